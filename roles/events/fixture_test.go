@@ -63,7 +63,7 @@ func (p *plane) write(run string, n int) {
 	require.NoError(p, err)
 }
 
-// prune cuts the outbox as retention does.
+// prune empties the outbox; unlike retention, also of what an open transaction still holds back.
 func (p *plane) prune() {
 	p.Helper()
 	_, err := p.super.Exec(p.Context(), `ALTER TABLE forge.outbox DISABLE TRIGGER outbox_pruned; DELETE FROM forge.outbox; ALTER TABLE forge.outbox ENABLE TRIGGER outbox_pruned`)

@@ -134,8 +134,11 @@ func Read(ctx context.Context, db Database, after Cursor, run string, limit int)
 	if err != nil {
 		return Page{}, fmt.Errorf("read the outbox: %w", err)
 	}
-	if !after.follows(at.head) || after.before(at.floor) {
+	switch {
+	case !after.follows(at.head), after.before(at.floor) && !at.head.before(at.floor):
 		return Page{Next: at.head, Gap: true}, nil
+	case after.before(at.floor): // the head lies in the gap too: whoever went on from there would be told of it again and again
+		return Page{Next: after, More: true}, nil
 	}
 	for i := range found {
 		found[i].Cursor.System, found[i].Cursor.Timeline = at.head.System, at.head.Timeline

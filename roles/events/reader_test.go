@@ -163,6 +163,31 @@ func TestGapIsSaid(t *testing.T) {
 	require.True(t, page.Gap, "a cursor of another history says nothing about this one")
 }
 
+// The outbox is cut beyond its head, which an open transaction holds back. A reader that went on from the head would
+// meet the same gap again and again; one that went on from the floor would never learn what that transaction writes.
+func TestGapBeyondTheHeadIsSaidOnce(t *testing.T) {
+	p := newPlane(t)
+	start, err := events.Head(t.Context(), p.store)
+	require.NoError(t, err)
+	open, err := p.session().Begin(t.Context())
+	require.NoError(t, err)
+	_, err = open.Exec(t.Context(), `SELECT pg_current_xact_id()`)
+	require.NoError(t, err)
+	p.write("", 1)
+	p.prune()
+
+	page, err := events.Read(t.Context(), p.store, start, "", 10)
+	require.NoError(t, err)
+	require.Equal(t, events.Page{Next: start, More: true}, page, "there is no place to go on from yet")
+	require.NoError(t, open.Commit(t.Context()))
+	p.db.AwaitHorizon(t)
+	page, err = events.Read(t.Context(), p.store, start, "", 10)
+	require.NoError(t, err)
+	require.True(t, page.Gap)
+	p.write("", 2)
+	p.reads(page.Next, "", 2)
+}
+
 // What retention takes between any two statements of a reading is read or said to be gone.
 func TestPruneAmidAReading(t *testing.T) {
 	p := newPlane(t)
@@ -170,6 +195,7 @@ func TestPruneAmidAReading(t *testing.T) {
 		start, err := events.Head(t.Context(), p.store)
 		require.NoError(t, err)
 		p.write("", 1)
+		p.db.AwaitHorizon(t)
 		statement := 0
 		apart := database(func(ctx context.Context, fill func(*pgx.Batch)) error {
 			var whole pgx.Batch

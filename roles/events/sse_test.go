@@ -104,8 +104,7 @@ func TestResyncAfterPrune(t *testing.T) {
 	at, err := events.Head(t.Context(), p.store)
 	require.NoError(t, err)
 	p.write("", 1)
-	_, err = p.super.Exec(t.Context(), `ALTER TABLE forge.outbox DISABLE TRIGGER outbox_pruned; DELETE FROM forge.outbox; ALTER TABLE forge.outbox ENABLE TRIGGER outbox_pruned`)
-	require.NoError(t, err)
+	p.prune()
 	c := &client{plane: p, path: "/v1/events", lastID: at.String()}
 	c.connect(d)
 	defer c.cut()
