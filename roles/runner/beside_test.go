@@ -88,11 +88,11 @@ func completed(s *spoken, lease string) bool {
 	}).Accepted
 }
 
-// waits returns once some session waits for a lock.
+// waits returns once some session waits for a lock that the test holds.
 func (p *plane) waits() {
 	p.Helper()
 	require.Eventually(p, func() bool {
-		return one[bool](p, `SELECT EXISTS (SELECT FROM pg_locks WHERE NOT granted)`)
+		return one[bool](p, `SELECT EXISTS (SELECT FROM pg_locks WHERE NOT granted AND pg_backend_pid() = ANY(pg_blocking_pids(pid)))`)
 	}, soon, time.Millisecond)
 }
 

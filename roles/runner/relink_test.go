@@ -37,7 +37,8 @@ CREATE TRIGGER hold BEFORE UPDATE ON forge.dispatch FOR EACH ROW WHEN (OLD.state
 	second := &spoken{plane: p, Link: link, id: "a"}
 	second.say(runner.Message{Hello: &runner.Hello{Protocol: runner.ProtocolVersion, Session: "s-a", Slots: 100}})
 	require.Eventually(t, func() bool {
-		return one[bool](p, `SELECT (SELECT count(*) FROM pg_locks WHERE NOT granted) > 1 OR EXISTS (SELECT FROM forge.agents WHERE node = 'd2')`)
+		return one[bool](p, `SELECT (SELECT count(*) FROM pg_stat_activity WHERE datname = current_database() AND wait_event_type = 'Lock') > 1
+			OR EXISTS (SELECT FROM forge.agents WHERE node = 'd2')`)
 	}, soon, time.Millisecond, "it neither waits nor is registered")
 	_, err = p.super.Exec(context.WithoutCancel(t.Context()), `SELECT pg_advisory_unlock(4711)`)
 	require.NoError(t, err)

@@ -165,7 +165,7 @@ func TestClockThatWentBackCrossesNoHeartbeat(t *testing.T) {
 	}()
 	require.Eventually(t, func() bool {
 		var waits bool
-		return beat.QueryRow(t.Context(), `SELECT EXISTS (SELECT FROM pg_stat_activity WHERE wait_event_type = 'Lock' AND datname = current_database())`).Scan(&waits) == nil && waits
+		return beat.QueryRow(t.Context(), `SELECT EXISTS (SELECT FROM pg_locks WHERE NOT granted AND pg_backend_pid() = ANY(pg_blocking_pids(pid)))`).Scan(&waits) == nil && waits
 	}, soon, 10*time.Millisecond)
 	_, err = beat.Exec(t.Context(), `UPDATE forge.agents SET last_seen = coordination.clock() WHERE id = 'lives'`)
 	require.NoError(t, err)

@@ -61,6 +61,7 @@ func TestRetention(t *testing.T) {
 	p.exec(`UPDATE forge.outbox SET at = at - interval '4 d' WHERE kind <> 'job.succeeded'`)
 	p.exec(`UPDATE forge.collections SET at = at - ` + long)
 	p.exec(`UPDATE coordination.events SET seen_at = seen_at - interval '1 y'`)
+	p.database.AwaitHorizon(t)
 	n = pass()
 	require.Equal(t, 4, one[int](p, `SELECT count(*) FROM coordination.events`), "nobody has looked at the view for long: it may still show them")
 	require.Equal(t, 1, one[int](p, `SELECT count(*) FROM forge.collections`), "the last one is shown")
