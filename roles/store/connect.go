@@ -107,7 +107,8 @@ func (s *Store) admit(ctx context.Context, c *pgx.Conn) error {
 	var mighty bool
 	var owner *string
 	// With synchronous_commit off a server that ends takes back what was committed last, and a job is leased again
-	// that runs. Whatever else it is set to stays: a standby may be waited for.
+	// that runs. Whatever else it is set to stays: a standby may be waited for. The session keeps this value through a
+	// reload of the server, which could switch it off.
 	err := c.QueryRow(ctx, `SELECT pg_backend_pid(), current_user, current_setting('idle_in_transaction_session_timeout'),
 		pg_has_role(current_user, n.nspowner, 'MEMBER'), (SELECT cluster_id FROM coordination.cluster)
 		FROM pg_namespace n, set_config('synchronous_commit', replace(current_setting('synchronous_commit'), 'off', 'on'), false)

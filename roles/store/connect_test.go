@@ -14,6 +14,7 @@ import (
 
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgproto3"
+	"github.com/jackc/pgx/v5/pgxpool"
 	"github.com/stretchr/testify/require"
 
 	"github.com/forgeyard/forgeyard/cluster"
@@ -241,9 +242,12 @@ func TestCommitsAreWaitedFor(t *testing.T) {
 		db := newDatabase(t)
 		_, err := session(t, db.Super).Exec(t.Context(), "ALTER DATABASE "+pgx.Identifier{db.Name}.Sanitize()+" SET synchronous_commit = '"+set+"'")
 		require.NoError(t, err)
-		var is string
-		require.NoError(t, open(t, db).app.QueryRow(t.Context(), "SHOW synchronous_commit").Scan(&is))
-		require.Equal(t, want, is)
+		s := open(t, db, func(c *Config) { c.Warm = []string{"SELECT 1"} }) // as a daemon has it
+		for kind, pool := range map[string]*pgxpool.Pool{"app": s.app, "fenced": s.fenced, "reserved": s.reserved, "leases": s.leases} {
+			var is string
+			require.NoError(t, pool.QueryRow(t.Context(), "SHOW synchronous_commit").Scan(&is))
+			require.Equal(t, want, is, "a session of the %s pool", kind)
+		}
 	}
 }
 

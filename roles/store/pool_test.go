@@ -17,30 +17,23 @@ import (
 // callers that get none return by their deadline.
 func TestExhaustedPoolLeavesFenceAndLeaseWorkAlone(t *testing.T) {
 	db := newDatabase(t)
-	s := open(t, db, func(c *Config) { c.MaxConns = 2; c.Timeout = 500 * time.Millisecond })
+	s := open(t, db, func(c *Config) { c.MaxConns = 2; c.Timeout = 2 * time.Second })
 	h := newHolder(t)
 	g := h.fenced(t, s, 1)
 
-	var holders sync.WaitGroup
-	held, release := make(chan struct{}, 2), make(chan struct{})
-	for range 2 {
-		holders.Go(func() {
-			rows, err := s.Query(context.WithoutCancel(t.Context()), "SELECT 1")
-			if err == nil {
-				held <- struct{}{}
-				<-release
-				rows.Close()
-			}
-		})
+	var held [2]pgx.Rows
+	for i := range held {
+		var err error
+		held[i], err = s.Query(t.Context(), "SELECT 1")
+		require.NoError(t, err)
+		defer held[i].Close()
 	}
-	<-held
-	<-held
 	start := time.Now()
 	_, err := s.Exec(t.Context(), "SELECT 1")
 	require.ErrorIs(t, err, ErrUnavailable)
 	require.ErrorIs(t, err, context.DeadlineExceeded)
 	require.Equal(t, NotApplied, Classify(err))
-	require.Less(t, time.Since(start), 5*500*time.Millisecond)
+	require.Less(t, time.Since(start), 5*s.cfg.Timeout)
 
 	require.NoError(t, s.AssertFence(t.Context(), g))
 	require.NoError(t, s.Fenced(t.Context(), g, insert("led on")))
@@ -54,8 +47,7 @@ func TestExhaustedPoolLeavesFenceAndLeaseWorkAlone(t *testing.T) {
 	}), "nor does a heartbeat wait")
 	require.Equal(t, 1, one)
 
-	close(release)
-	holders.Wait()
+	held[0].Close()
 	_, err = s.Exec(t.Context(), "SELECT 1")
 	require.NoError(t, err)
 }
