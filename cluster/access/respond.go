@@ -10,6 +10,7 @@ import (
 	"fmt"
 	"io"
 	"net/http"
+	"reflect"
 	"strconv"
 	"unicode/utf16"
 	"unicode/utf8"
@@ -205,38 +206,10 @@ func ReadJSON(w http.ResponseWriter, r *http.Request, v any) error {
 	if _, err := dec.Token(); !errors.Is(err, io.EOF) {
 		return ErrBadRequest.Because("the body holds more than one JSON document")
 	}
-	if key, err := repeatedKey(json.NewDecoder(bytes.NewReader(body))); err != nil || key != "" {
+	if key, err := repeatedKey(json.NewDecoder(bytes.NewReader(body)), reflect.TypeOf(v)); err != nil || key != "" {
 		return ErrBadRequest.Because("the body has the key %.100q twice in one object", key)
 	}
 	return nil
-}
-
-// repeatedKey finds a key that an object of a well-formed JSON document has twice:
-// the decoder mixes both values, and would run a command that nobody has written.
-func repeatedKey(d *json.Decoder) (string, error) {
-	t, err := d.Token()
-	open, nested := t.(json.Delim)
-	if err != nil || !nested {
-		return "", err
-	}
-	for seen := map[string]bool{}; d.More(); {
-		if open == '{' {
-			t, err := d.Token()
-			if err != nil {
-				return "", err
-			}
-			key, _ := t.(string)
-			if seen[key] {
-				return key, nil
-			}
-			seen[key] = true
-		}
-		if key, err := repeatedKey(d); err != nil || key != "" {
-			return key, err
-		}
-	}
-	_, err = d.Token() // its end
-	return "", err
 }
 
 // loneSurrogate reports whether a JSON text escapes one half of a surrogate pair without the other.

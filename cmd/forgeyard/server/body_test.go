@@ -90,8 +90,9 @@ func TestBodyIsUnicode(t *testing.T) {
 // TestRepeatedKeyIsRefused: a decoder would make one command out of two.
 func TestRepeatedKeyIsRefused(t *testing.T) {
 	type job struct {
-		Name string            `json:"name"`
-		Env  map[string]string `json:"env"`
+		Name  string            `json:"name"`
+		Env   map[string]string `json:"env"`
+		Needs []*job            `json:"needs,omitempty"`
 	}
 	read := func(w http.ResponseWriter, r *http.Request) {
 		var got []job
@@ -102,6 +103,8 @@ func TestRepeatedKeyIsRefused(t *testing.T) {
 	_, base, _ := serve(t, Config{Routes: []access.Route{route("POST", "/x", read)}})
 	for body, want := range map[string]int{
 		`[{"name":"a","name":"b"}]`: http.StatusBadRequest, `[{"name":"a","env":{"A":"1","A":"2"}}]`: http.StatusBadRequest,
+		`[{"name":"a","Name":"b"}]`: http.StatusBadRequest, `[{"needs":[{"name":"a"}],"needſ":[{}]}]`: http.StatusBadRequest,
+		`[{"NEEDS":[{"env":{},"Env":{}}]}]`: http.StatusBadRequest, `[{"Needs":[{"ENV":{"A":"1","a":"2"}}]}]`: http.StatusOK,
 		`[{"name":"a"},{"name":"b","env":{"A":"1","a":"name"}}]`: http.StatusOK,
 	} {
 		resp, text := send(t, http.DefaultClient, "POST", base+"/x", func(r *http.Request) {
