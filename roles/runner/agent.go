@@ -220,9 +220,7 @@ func (a *Agent) adopt() error {
 	}
 	left, err := leftSpools(a.cfg.Dir, a.space)
 	for lease, s := range left {
-		if e := a.journal.open[lease]; e.What == EntryFinish {
-			s.compare(e.LogBytes)
-		}
+		s.compare(a.journal.logged[lease])
 		a.keepLog(lease, s)
 	}
 	return err

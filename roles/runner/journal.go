@@ -89,10 +89,11 @@ type journal struct {
 	high    map[fsm.Role]mark
 	started map[string]bool // every lease that was started and can still be offered
 	open    map[string]Entry
-	limit   int   // of entries
-	entries int   // in the file
-	next    int   // the number of entries at which it is cut
-	broken  error // the first failed write: a half-written line must stay the last one
+	logged  map[string]int64 // by lease, closed or not: the length of each ended log that the file told of when it was opened
+	limit   int              // of entries
+	entries int              // in the file
+	next    int              // the number of entries at which it is cut
+	broken  error            // the first failed write: a half-written line must stay the last one
 }
 
 // openJournal takes the directory for this process and reads what an earlier
@@ -110,7 +111,7 @@ func openJournal(dir string, limit int) (*journal, error) {
 	if limit <= 0 {
 		limit = defaultJournalLimit
 	}
-	j := &journal{dir: dir, limit: limit, next: limit, high: map[fsm.Role]mark{}, started: map[string]bool{}, open: map[string]Entry{}}
+	j := &journal{dir: dir, limit: limit, next: limit, high: map[fsm.Role]mark{}, started: map[string]bool{}, open: map[string]Entry{}, logged: map[string]int64{}}
 	var err error
 	// The lock proves that the process whose leases this one gives up is gone.
 	if j.lock, err = os.OpenFile(filepath.Join(dir, lockFile), os.O_CREATE|os.O_RDWR, 0o600); err != nil {
@@ -254,6 +255,9 @@ func (j *journal) readStarts() error {
 		}
 		anySealed, anyPlain = anySealed || sealed, anyPlain || !sealed
 		whole += int64(len(line))
+		if e.What == EntryFinish {
+			j.logged[e.Lease] = e.LogBytes
+		}
 		j.note(e)
 	}
 }

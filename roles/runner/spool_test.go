@@ -73,22 +73,3 @@ func TestGapAtTheLimit(t *testing.T) {
 	require.True(t, strings.HasSuffix(string(text), "it is limited to 10 bytes, the rest of the output was dropped\n"), "%s", text)
 	require.NoError(t, s.remove())
 }
-
-// TestShortenedLogSaysSo: what a power cut took of an ended log is not passed over.
-func TestShortenedLogSaysSo(t *testing.T) {
-	space := logSpaceOf(AgentConfig{Dir: t.TempDir(), LogSpace: MaxLog})
-	s, err := newSpool(space.dir, "l1", 0, space)
-	require.NoError(t, err)
-	_, err = io.WriteString(s, "one\ntwo\n")
-	require.NoError(t, err)
-	was := s.end()
-	require.NoError(t, s.f.Truncate(4))
-	require.NoError(t, s.close())
-	left, err := leftSpools(space.dir, space)
-	require.NoError(t, err)
-	left["l1"].compare(was)
-	text, err := os.ReadFile(s.path)
-	require.NoError(t, err)
-	require.Equal(t, "one\n\n== output is missing here: the log had 8 bytes, and the agent's disk has kept 4\n", string(text))
-	require.NoError(t, left["l1"].close())
-}

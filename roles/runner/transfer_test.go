@@ -184,3 +184,27 @@ func TestLogOutlivesItsAgent(t *testing.T) {
 	require.Equal(t, "kept\n", w.theLog(t, "l1"))
 	require.EqualValues(t, 5, again.ends().LogBytes, "the completion was not acknowledged")
 }
+
+// TestShortenedLogSaysSo: what a power cut took of an ended log is not passed over, whether or not a daemon has taken
+// the result, which does not wait for the log.
+func TestShortenedLogSaysSo(t *testing.T) {
+	w, dir := newWarehouse(), t.TempDir()
+	w.setDown(true)
+	c := carry(t, dir, w, processes())
+	c.begin(shell("closed", "echo one; echo two"))
+	c.ends()
+	say(t, c.Link, runner.Message{Completed: &runner.Completed{Lease: "closed", Accepted: true}})
+	c.begin(shell("open", "echo one; echo two"))
+	for c.ends().Lease != "open" { // the first result may have been repeated
+	}
+	c.stop()
+	leases := []string{"open", "closed"}
+	for _, lease := range leases {
+		require.NoError(t, os.Truncate(filepath.Join(dir, "logs", lease+".log"), 4))
+	}
+	w.setDown(false)
+	carry(t, dir, w, processes())
+	for _, lease := range leases {
+		require.Equal(t, "one\n\n== output is missing here: the log had 8 bytes, and the agent's disk has kept 4\n", w.theLog(t, lease), lease)
+	}
+}
