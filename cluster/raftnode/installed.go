@@ -26,7 +26,7 @@ type installedLog struct {
 
 	// left is a log that a snapshot has overtaken and the disk had no room to remove; nil: none.
 	left atomic.Pointer[span]
-	// kept: a snapshot was installed of what the log has.
+	// kept: a snapshot was installed of a part of what the log has.
 	kept atomic.Bool
 	// shortened: the end of the log went for entries that are not there yet.
 	shortened atomic.Bool
@@ -132,7 +132,9 @@ func (l *installedLog) overtaken(snapshot *raft.SnapshotMeta, low, high uint64) 
 			return err
 		}
 		if same.Term == snapshot.Term {
-			l.kept.Store(true) // the leader is to hear first that it is installed, or it would send it again
+			// Only an entry beyond the snapshot can name other voters than it does. The leader is to hear first
+			// that it is installed, or it would send it again.
+			l.kept.Store(high > snapshot.Index)
 			return nil
 		}
 	}

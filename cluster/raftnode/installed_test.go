@@ -288,7 +288,7 @@ func TestLogBehindAnInstalledSnapshot(t *testing.T) {
 		stays, ends bool
 	}{
 		"it ends before the snapshot":             {last: 15, term: 1},
-		"it ends at the snapshot":                 {last: 20, term: 2, stays: true, ends: true},
+		"it ends at the snapshot":                 {last: 20, term: 2, stays: true},
 		"it ends at the snapshot, but in another": {last: 20, term: 1, ends: true},
 		"it is another one beyond the snapshot":   {last: 25, term: 1, ends: true},
 		"it leads to the snapshot and beyond":     {last: 25, term: 2, stays: true, ends: true},
@@ -308,7 +308,7 @@ func TestLogBehindAnInstalledSnapshot(t *testing.T) {
 			l := &installedLog{logStore: log, snapshots: st.snapshots, stuck: func(*cluster.Error) { ended = true }}
 			require.NoError(t, l.DeleteRange(1, c.last))
 			require.False(t, ended && c.stays, "its leader is to hear first that the snapshot is there")
-			_ = l.GetLog(snapshot, &raft.Log{}) // as the next append has it
+			_ = l.GetLog(snapshot, &raft.Log{}) // for the next append, or for a follower when it leads
 			require.Equal(t, c.ends, ended)
 			first, err := l.FirstIndex()
 			require.NoError(t, err)
