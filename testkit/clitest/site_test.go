@@ -5,7 +5,6 @@ package clitest
 import (
 	"context"
 	"encoding/json"
-	"net"
 	"net/http"
 	"os"
 	"path/filepath"
@@ -49,7 +48,7 @@ func siteOf(t testing.TB, exe string, ca *pki.Authority, id fsm.NodeID) *site {
 	t.Helper()
 	s := &site{exe: exe, dir: scratch(t), ca: ca, id: id}
 	s.Data = filepath.Join(s.dir, "data")
-	s.Cluster, s.Agents, s.HTTP = freeUDP(t), freeUDP(t), freeTCP(t)
+	s.Cluster, s.Agents, s.HTTP = free(t, "udp"), free(t, "udp"), free(t, "tcp")
 	s.CA = filepath.Join(s.dir, "ca.crt")
 	require.NoError(t, os.WriteFile(s.CA, ca.CertPEM(), 0o600))
 	s.Cert, s.Key = s.issue(t, ca, pki.Node(ca.Cluster(), id), "node", pki.Validity{})
@@ -75,20 +74,11 @@ func (s *site) branch(t testing.TB) *site {
 
 func (s *site) use(db *pgtest.Database) { s.Owner, s.App, s.Direct = db.Owner, db.App, db.Direct }
 
-func freeUDP(t testing.TB) string {
+func free(t testing.TB, network string) string {
 	t.Helper()
-	c, err := net.ListenPacket("udp", "127.0.0.1:0")
+	addr, err := fleet.FreeAddress(network)
 	require.NoError(t, err)
-	require.NoError(t, c.Close())
-	return c.LocalAddr().String()
-}
-
-func freeTCP(t testing.TB) string {
-	t.Helper()
-	l, err := net.Listen("tcp", "127.0.0.1:0")
-	require.NoError(t, err)
-	require.NoError(t, l.Close())
-	return l.Addr().String()
+	return addr.String()
 }
 
 var configText = template.Must(template.New("config").Parse(`(

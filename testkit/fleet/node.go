@@ -113,16 +113,16 @@ func (n *Node) pickAddresses(p Ports, i int, taken map[netip.AddrPort]bool) (err
 		return base + i*p.Step
 	}
 	for _, want := range []struct {
-		dst  *netip.AddrPort
-		pick func(int, int) (netip.AddrPort, error)
-		port int
+		dst     *netip.AddrPort
+		network string
+		port    int
 	}{
-		{&n.clusterAddr, udpPort, at(p.Cluster)}, {&n.agentAddr, udpPort, at(p.Agents)},
-		{&n.ownCluster, udpPort, 0}, {&n.ownAgents, udpPort, 0}, {&n.http, tcpPort, at(p.HTTP)},
+		{&n.clusterAddr, "udp", at(p.Cluster)}, {&n.agentAddr, "udp", at(p.Agents)},
+		{&n.ownCluster, "udp", 0}, {&n.ownAgents, "udp", 0}, {&n.http, "tcp", at(p.HTTP)},
 	} {
 		// Until a daemon runs, its port is free for the next one.
 		for port := want.port; !want.dst.IsValid() || taken[*want.dst]; {
-			if *want.dst, err = want.pick(port, p.Step); err != nil {
+			if *want.dst, err = addressNear(want.network, port, p.Step); err != nil {
 				return fmt.Errorf("%s: %w", n.Name, err)
 			}
 			if port > 0 {

@@ -4,6 +4,8 @@ package fleet
 
 import (
 	"fmt"
+	"io"
+	"math/rand/v2"
 	"net"
 	"net/netip"
 )
@@ -21,29 +23,30 @@ func DevPorts() Ports { return Ports{Cluster: 7443, Agents: 7444, HTTP: 7480, St
 
 var loopback = netip.AddrFrom4([4]byte{127, 0, 0, 1})
 
-// udpPort returns want when it is free, else the next free one in steps of step
-// (0: any free port).
-func udpPort(want, step int) (netip.AddrPort, error) {
-	for try := 0; try < 50; try++ {
-		c, err := net.ListenUDP("udp", &net.UDPAddr{IP: loopback.AsSlice(), Port: want})
-		if err == nil {
-			addr := c.LocalAddr().(*net.UDPAddr).AddrPort()
-			return netip.AddrPortFrom(loopback, addr.Port()), c.Close()
-		}
-		want += step
-	}
-	return netip.AddrPort{}, fmt.Errorf("no free UDP port near %d", want)
-}
+// Free ports are drawn below those that the kernel hands out by itself (from 32768 on, by default): a daemon holds its
+// port neither before it starts nor while it is killed, and any socket on this machine could be given it meanwhile.
+const firstFree, lastFree = 10000, 32767
 
-// tcpPort is udpPort for TCP.
-func tcpPort(want, step int) (netip.AddrPort, error) {
-	for try := 0; try < 50; try++ {
-		l, err := net.ListenTCP("tcp", &net.TCPAddr{IP: loopback.AsSlice(), Port: want})
-		if err == nil {
-			addr := l.Addr().(*net.TCPAddr).AddrPort()
-			return netip.AddrPortFrom(loopback, addr.Port()), l.Close()
+// FreeAddress returns a loopback address of the network "udp" or "tcp" for a process that is yet to listen there.
+// It fails when fifty ports in a row are taken.
+func FreeAddress(network string) (netip.AddrPort, error) { return addressNear(network, 0, 0) }
+
+// addressNear returns the port want when it is free, else the next free one in steps of step; for want 0, any free one.
+func addressNear(network string, want, step int) (_ netip.AddrPort, err error) {
+	for try := range 50 {
+		port := want + try*step
+		if want == 0 {
+			port = firstFree + rand.IntN(lastFree-firstFree+1)
 		}
-		want += step
+		var socket io.Closer
+		if addr := fmt.Sprintf("%s:%d", loopback, port); network == "udp" {
+			socket, err = net.ListenPacket(network, addr)
+		} else {
+			socket, err = net.Listen(network, addr)
+		}
+		if err == nil {
+			return netip.AddrPortFrom(loopback, uint16(port)), socket.Close()
+		}
 	}
-	return netip.AddrPort{}, fmt.Errorf("no free TCP port near %d", want)
+	return netip.AddrPort{}, fmt.Errorf("no free port: %w", err)
 }
