@@ -25,6 +25,14 @@ const (
 	logSuffix = ".log"
 )
 
+// The lines by which a log says that it is not all of the output: noteMark, one of two beginnings, and the reason.
+const (
+	noteMark = "\n== "
+	noteGap  = "output is missing here: "
+	noteEnd  = "the log ends here: "
+	maxNote  = 512 // bytes; no such line is longer
+)
+
 // spool is safe for concurrent use by one writer and one reader.
 type spool struct {
 	path  string
@@ -161,19 +169,19 @@ func (s *spool) gap(why string) {
 		return
 	}
 	s.gapped = true
-	s.note("output is missing here: " + why)
+	s.note(noteGap + why)
 	s.signal()
 }
 
 // last ends what a log holds with the line that says why.
 func (s *spool) last(why string) {
 	s.full = true
-	s.note("the log ends here: " + why + ", the rest of the output was dropped")
+	s.note(noteEnd + why + ", the rest of the output was dropped")
 }
 
 // note adds a line of the agent's own: the space has room for it beyond its bounds.
 func (s *spool) note(text string) {
-	s.untold += "\n== " + text + "\n"
+	s.untold += noteMark + text + "\n"
 	_ = s.tell()
 }
 
@@ -206,9 +214,20 @@ func (s *spool) cut(n int64, why string) error {
 func (s *spool) compare(was int64) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if s.size < was {
-		s.note(fmt.Sprintf("output is missing here: the log had %d bytes, and the agent's disk has kept %d", was, s.size))
+	if s.size < was && !s.endsInNote() {
+		s.note(noteGap + fmt.Sprintf("the log had %d bytes, and the agent's disk has kept %d", was, s.size))
 	}
+}
+
+// endsInNote reports whether the last line says already that output is missing, as after a cut or an earlier compare.
+func (s *spool) endsInNote() bool {
+	tail := make([]byte, min(s.size, maxNote))
+	if s.read(tail, s.size-int64(len(tail))) != nil {
+		return false
+	}
+	text := strings.TrimSuffix(string(tail)+s.untold, "\n")
+	line := text[max(0, strings.LastIndexByte(text, '\n')):]
+	return strings.HasPrefix(line, noteMark+noteGap) || strings.HasPrefix(line, noteMark+noteEnd)
 }
 
 // end says that nothing more will be written, and tells the length.

@@ -191,10 +191,10 @@ func TestShortenedLogSaysSo(t *testing.T) {
 	w, dir := newWarehouse(), t.TempDir()
 	w.setDown(true)
 	c := carry(t, dir, w, processes())
-	c.begin(shell("closed", "echo one; echo two"))
+	c.begin(shell("closed", "seq 100"))
 	c.ends()
 	say(t, c.Link, runner.Message{Completed: &runner.Completed{Lease: "closed", Accepted: true}})
-	c.begin(shell("open", "echo one; echo two"))
+	c.begin(shell("open", "seq 100"))
 	for c.ends().Lease != "open" { // the first result may have been repeated
 	}
 	c.stop()
@@ -202,9 +202,10 @@ func TestShortenedLogSaysSo(t *testing.T) {
 	for _, lease := range leases {
 		require.NoError(t, os.Truncate(filepath.Join(dir, "logs", lease+".log"), 4))
 	}
+	carry(t, dir, w, processes()).stop() // it is said once, however many processes find it
 	w.setDown(false)
 	carry(t, dir, w, processes())
 	for _, lease := range leases {
-		require.Equal(t, "one\n\n== output is missing here: the log had 8 bytes, and the agent's disk has kept 4\n", w.theLog(t, lease), lease)
+		require.Equal(t, "1\n2\n\n== output is missing here: the log had 292 bytes, and the agent's disk has kept 4\n", w.theLog(t, lease), lease)
 	}
 }
