@@ -175,6 +175,9 @@ func (j JobSpec) validate() error {
 	if err := name("name", j.Name); err != nil {
 		return err
 	}
+	if j.Name == "." || j.Name == ".." || j.Name == "/" {
+		return fmt.Errorf("name: %q cannot be part of a URL, by which its logs and artifacts are read", j.Name)
+	}
 	if err := j.validateSteps(); err != nil {
 		return err
 	}
