@@ -126,7 +126,7 @@ func (s *supervised) wait(ctx context.Context, p Process, t Task, output io.Writ
 	var left error
 	if s.err != nil {
 		// Its descendants have been given to some other process; all that still tells them is their environment.
-		left = killMarked(t.Lease, stuckBound)
+		left = killMarked([]string{t.Lease}, stuckBound)
 	}
 	// A process outside of the tree may have been handed the pipe.
 	late := time.AfterFunc(drainBound, func() { _ = s.output.Close(); _ = s.reports.Close() })

@@ -4,7 +4,9 @@ package runner_test
 
 import (
 	"context"
+	"crypto/rand"
 	"os"
+	"os/exec"
 	"path/filepath"
 	"syscall"
 	"testing"
@@ -19,12 +21,12 @@ import (
 // nothing of the old process's work runs, and clears its directories away, also
 // those that the job has locked.
 func TestRestartedAgentWaitsForTheDead(t *testing.T) {
-	dir := t.TempDir()
-	left := filepath.Join(dir, "work", "l1", "job", "locked")
+	dir, lease := t.TempDir(), rand.Text() // whatever carries it on this machine is killed
+	left := filepath.Join(dir, "work", lease, "job", "locked")
 	require.NoError(t, os.MkdirAll(left, 0o700))
 	require.NoError(t, os.WriteFile(filepath.Join(left, "file"), nil, 0o600))
 	require.NoError(t, os.Chmod(left, 0))
-	appendNew(t, dir, runner.Entry{What: runner.EntryStart, Lease: "l1", Job: "job", Attempt: 1})
+	appendNew(t, dir, runner.Entry{What: runner.EntryStart, Lease: lease, Job: "job", Attempt: 1})
 	guard, err := os.OpenFile(filepath.Join(dir, "work.lock"), os.O_CREATE|os.O_RDWR, 0o600)
 	require.NoError(t, err)
 	defer guard.Close()
@@ -43,10 +45,31 @@ func TestRestartedAgentWaitsForTheDead(t *testing.T) {
 	case <-time.After(100 * time.Millisecond):
 	}
 	require.NoError(t, syscall.Flock(int(guard.Fd()), syscall.LOCK_UN))
-	l := s.accept(runner.Welcome{Keep: []string{"l1"}})
-	require.Equal(t, runner.Release{Lease: "l1", Reason: "the agent process that ran it ended", Started: true}, hear(t, l, releases))
-	require.NoDirExists(t, filepath.Join(dir, "work", "l1"))
-	say(t, l, runner.Message{Completed: &runner.Completed{Lease: "l1", Accepted: true}})
+	l := s.accept(runner.Welcome{Keep: []string{lease}})
+	require.Equal(t, runner.Release{Lease: lease, Reason: "the agent process that ran it ended", Started: true}, hear(t, l, releases))
+	require.NoDirExists(t, filepath.Join(dir, "work", lease))
+	say(t, l, runner.Message{Completed: &runner.Completed{Lease: lease, Accepted: true}})
+}
+
+// TestRestartedAgentKillsOrphans: supervisors that were killed together with their agent have ended nothing. The next
+// process does so before it gives the leases up, and leaves the jobs of another agent on the machine alone.
+func TestRestartedAgentKillsOrphans(t *testing.T) {
+	orphan := func(dir string) (pid int) {
+		lease := rand.Text()
+		require.NoError(t, os.MkdirAll(filepath.Join(dir, "work", lease), 0o700))
+		job := exec.CommandContext(t.Context(), "sleep", "300")
+		job.Env = runner.Environment(runner.Task{Lease: lease})
+		require.NoError(t, job.Start())
+		t.Cleanup(func() { _ = job.Wait() }) // killed, by whomever
+		return job.Process.Pid
+	}
+	dir := t.TempDir()
+	own, foreign := []int{orphan(dir), orphan(dir)}, orphan(t.TempDir())
+	script(t, dir, newGate(), runner.Welcome{})
+	for _, pid := range own {
+		require.True(t, ended(pid), "the agent links while process %d of its earlier work runs", pid)
+	}
+	require.False(t, ended(foreign))
 }
 
 // appendNew is appendEntry in a directory that no agent has used.

@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"math"
 	"os"
+	"slices"
 	"strconv"
 	"strings"
 	"sync"
@@ -176,15 +177,14 @@ const (
 	execBound  = time.Second // how long a process may be without an environment, as within execve
 )
 
-// killMarked kills what carries the lease in the environment it was started
+// killMarked kills what carries one of the leases in the environment it was started
 // with, and waits for its end. It is for a tree whose supervisor was killed:
 // then nothing else tells where its processes belong. It repeats until it finds
 // none, at most for bound.
-func killMarked(lease string, bound time.Duration) error {
-	mark := []byte("\x00FORGEYARD_LEASE=" + lease + "\x00")
+func killMarked(leases []string, bound time.Duration) error {
 	quiet := 0
 	for began := time.Now(); time.Since(began) < bound; {
-		found, unclear, err := killOnce(mark, bound)
+		found, unclear, err := killOnce(leases, bound)
 		switch {
 		case err != nil:
 			return err
@@ -206,7 +206,7 @@ func killMarked(lease string, bound time.Duration) error {
 
 // killOnce looks at every process once. unclear tells that one of them cannot be
 // told apart yet.
-func killOnce(mark []byte, bound time.Duration) (found, unclear bool, err error) {
+func killOnce(leases []string, bound time.Duration) (found, unclear bool, err error) {
 	procs, err := os.ReadDir("/proc")
 	if err != nil {
 		return false, false, err
@@ -217,7 +217,7 @@ func killOnce(mark []byte, bound time.Duration) (found, unclear bool, err error)
 		if err != nil || pid == os.Getpid() {
 			continue
 		}
-		switch has, starting := marked(pid, mark); {
+		switch has, starting := marked(pid, leases); {
 		case starting:
 			unclear = true
 			continue
@@ -228,7 +228,7 @@ func killOnce(mark []byte, bound time.Duration) (found, unclear bool, err error)
 		if err != nil {
 			continue
 		}
-		if has, _ := marked(pid, mark); !has { // the id may be another process's by now
+		if has, _ := marked(pid, leases); !has { // the id may be another process's by now
 			unclear = true
 			_ = unix.Close(fd)
 			continue
@@ -260,10 +260,10 @@ func awaitEnd(fd int, bound time.Duration) {
 	}
 }
 
-// marked reports whether a process was started with the mark. starting tells
+// marked reports whether a process was started with one of the leases. starting tells
 // that it has no environment at all, as a process has none in the middle of
 // execve: it may turn out to be marked.
-func marked(pid int, mark []byte) (has, starting bool) {
+func marked(pid int, leases []string) (has, starting bool) {
 	dir := "/proc/" + strconv.Itoa(pid)
 	b, err := os.ReadFile(dir + "/environ")
 	if err != nil {
@@ -273,7 +273,12 @@ func marked(pid int, mark []byte) (has, starting bool) {
 		_, err := os.Readlink(dir + "/exe") // the kernel's own threads have none, nor what has ended
 		return false, err == nil
 	}
-	return strings.Contains("\x00"+string(b), string(mark)), false
+	for variable := range strings.SplitSeq(string(b), "\x00") {
+		if lease, ok := strings.CutPrefix(variable, "FORGEYARD_LEASE="); ok && slices.Contains(leases, lease) {
+			return true, false
+		}
+	}
+	return false, false
 }
 
 // diskUse is what a file occupies, and whether other names may share it.

@@ -23,7 +23,7 @@ func killTree() {}
 
 func descendants(int, int) map[int]bool { return nil }
 
-func killMarked(string, time.Duration) error { return nil }
+func killMarked([]string, time.Duration) error { return nil }
 
 func diskUse(info os.FileInfo) (bytes int64, inode uint64, shared bool) { return info.Size(), 0, false }
 

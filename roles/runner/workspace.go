@@ -104,9 +104,9 @@ func mergeIn(root *os.Root, from, to string) error {
 }
 
 // awaitQuiet waits until no supervisor of an earlier agent process runs: each
-// kills its attempt as soon as it sees that its agent is gone. Then it removes
-// their working directories. Giving their leases up before would let the next
-// attempt of a job meet the last.
+// kills its attempt as soon as it sees that its agent is gone. Then it kills
+// what they have left and removes their working directories. Giving their leases
+// up before would let the next attempt of a job meet the last.
 func awaitQuiet(ctx context.Context, dir string, bound time.Duration) error {
 	f, err := os.OpenFile(filepath.Join(dir, guardFile), os.O_CREATE|os.O_RDWR, 0o600)
 	if err != nil {
@@ -131,8 +131,28 @@ func awaitQuiet(ctx context.Context, dir string, bound time.Duration) error {
 			return fmt.Errorf("processes of an earlier agent still run below %s: %w", filepath.Join(dir, workDir), err)
 		}
 	}
+	if err := killOrphans(dir); err != nil {
+		return fmt.Errorf("processes of an earlier agent below %s: %w", filepath.Join(dir, workDir), err)
+	}
 	if err := removeAll(filepath.Join(dir, workDir)); err != nil {
 		return fmt.Errorf("working directories of an earlier agent: %w", err)
 	}
 	return nil
+}
+
+// killOrphans kills what still runs of the attempts whose directories are there. A supervisor that was killed together
+// with its agent, as by the name of their program, takes only the first process of its step with it.
+func killOrphans(dir string) error {
+	left, err := os.ReadDir(filepath.Join(dir, workDir))
+	if errors.Is(err, fs.ErrNotExist) {
+		return nil
+	}
+	if err != nil || len(left) == 0 {
+		return err
+	}
+	var leases []string
+	for _, e := range left {
+		leases = append(leases, e.Name())
+	}
+	return killMarked(leases, stuckBound)
 }
