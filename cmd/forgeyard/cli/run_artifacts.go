@@ -206,7 +206,7 @@ func (a *app) fetchOne(ctx context.Context, c *client.Client, run string, x runn
 func download(ctx context.Context, c *client.Client, run string, x runner.Artifact, f *os.File) error {
 	path := fmt.Sprintf("%s/jobs/%s/artifacts/%s", runPath(run), url.PathEscape(x.Job), url.PathEscape(x.Name))
 	return c.Follow(ctx, client.Stream{
-		Quiet: downloadQuiet, Patience: pollPatience,
+		Quiet: downloadQuiet, Patience: pollPatience, Restarts: true,
 		Request: func() (string, url.Values, http.Header) { return path, nil, nil },
 		Read: func(_ *http.Response, r io.Reader) error {
 			if _, err := f.Seek(0, io.SeekStart); err != nil {

@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/forgeyard/forgeyard/cluster/access"
+	"github.com/forgeyard/forgeyard/roles/artifact"
 )
 
 // Bounds of the pauses between attempts to go on with a stream, once every endpoint was tried in vain.
@@ -33,6 +34,11 @@ type Stream struct {
 	Quiet time.Duration
 	// Patience is how long no daemon may serve before the stream fails.
 	Patience time.Duration
+	// Restarts tells that each connection reads from the beginning. Then only one that comes further than all
+	// before it has served: a damaged blob breaks off at the same place for ever.
+	Restarts bool
+
+	furthest int64 // bytes of the longest answer so far
 }
 
 // brokenError is an answer that ended too early.
@@ -99,7 +105,10 @@ func resumable(err error) bool {
 // passing tells an outage from a lack that every endpoint may have, and keeps.
 func passing(err error) bool {
 	var failed *Error
-	return !errors.As(err, &failed) || failed.Status == 0 || failed.Problem.Kind != "Request" || failed.Status == http.StatusTooManyRequests
+	if !errors.As(err, &failed) || failed.Status == 0 || failed.Status == http.StatusTooManyRequests {
+		return true
+	}
+	return failed.Problem.Kind != "Request" && failed.Problem.Code != artifact.ErrCorrupt.Code
 }
 
 // abandoned is the error of a stream that nobody goes on with.
@@ -117,7 +126,7 @@ func abandoned(endpoint string, err error) error {
 
 // once reads over one connection. Progress means that something new was read,
 // or that a daemon served and there was nothing to read.
-func (s Stream) once(ctx context.Context, e *endpoint) (progress bool, err error) {
+func (s *Stream) once(ctx context.Context, e *endpoint) (progress bool, err error) {
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
 	watch := time.AfterFunc(ReadTimeout, func() { cancel(errSilent) }) // until the answer begins
@@ -153,6 +162,10 @@ func (s Stream) once(ctx context.Context, e *endpoint) (progress bool, err error
 	watch.Stop()
 	b := &body{Reader: resp.Body, watch: watch, quiet: s.Quiet}
 	err = s.Read(resp, b)
+	if s.Restarts {
+		progress, s.furthest = b.read > s.furthest, max(b.read, s.furthest)
+		return progress, err
+	}
 	return b.read > 0 || errors.Is(context.Cause(ctx), errSilent), err
 }
 

@@ -9,7 +9,9 @@ import (
 	"net"
 	"net/http"
 	"net/url"
+	"strings"
 	"testing"
+	"testing/iotest"
 	"testing/synctest"
 	"time"
 
@@ -141,4 +143,29 @@ func TestTheEndpointThatAnsweredIsAskedFirst(t *testing.T) {
 		}
 		require.Equal(t, ReadTimeout, time.Since(began))
 	})
+}
+
+// All daemons read the same blob: one that is damaged is not asked for without end, whether they say so or break off.
+func TestDamagedBlobEndsAStream(t *testing.T) {
+	for name, c := range map[string]struct {
+		status int
+		rest   error
+		most   int // requests
+	}{
+		"refused":    {http.StatusServiceUnavailable, io.EOF, 2},
+		"broken off": {http.StatusOK, io.ErrUnexpectedEOF, 100},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			asked := 0
+			daemon := func(*http.Request) (*http.Response, error) {
+				asked++
+				require.LessOrEqual(t, asked, c.most, name)
+				text := strings.NewReader(`{"error":{"code":"FY-CAS-002","kind":"StorageFailure","message":"damaged"}}`)
+				return &http.Response{StatusCode: c.status, Body: io.NopCloser(io.MultiReader(text, iotest.ErrReader(c.rest)))}, nil
+			}
+			s := streamTo(drain)
+			s.Restarts = true
+			require.Error(t, clientOf(daemon, daemon).Follow(t.Context(), s), name)
+		})
+	}
 }
