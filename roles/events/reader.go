@@ -107,6 +107,25 @@ func where(ctx context.Context, db Database) (place, error) {
 	return p, nil
 }
 
+const newestSQL = `
+SELECT e.xid::text::bigint, e.seq FROM (
+            SELECT xid, seq FROM forge.outbox_floor
+  UNION ALL (SELECT xid, seq FROM forge.outbox WHERE $1 = '' ORDER BY xid DESC, seq DESC LIMIT 1)
+  UNION ALL (SELECT xid, seq FROM forge.outbox WHERE run_id = $1 ORDER BY xid DESC, seq DESC LIMIT 1)) e
+ ORDER BY e.xid DESC, e.seq DESC LIMIT 1`
+
+// newest is how far a reader of one run, or with "" of all, must come to have everything that is committed now, also
+// what an open transaction still holds back. It is for comparing only, and names no history.
+func newest(ctx context.Context, db Database, run string) (c Cursor, err error) {
+	err = db.Batch(ctx, func(b *pgx.Batch) {
+		b.Queue(newestSQL, run).QueryRow(func(row pgx.Row) error { return row.Scan(&c.XID, &c.Seq) })
+	})
+	if err != nil {
+		return Cursor{}, fmt.Errorf("read the outbox: %w", err)
+	}
+	return c, nil
+}
+
 // Read returns at most limit events after a cursor, of one run or, with "", of
 // all. The head is read first, for a row that appears meanwhile lies beyond it and
 // is taken the next time; the floor last, for what retention takes meanwhile is

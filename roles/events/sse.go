@@ -17,9 +17,10 @@ import (
 
 // Bounds of the streams.
 const (
-	MaxClients = 1000             // streams of one daemon
-	heartbeat  = 15 * time.Second // a silent stream says that it lives, and moves its client's cursor on
-	batch      = 256              // events written before a flush
+	MaxClients = 1000                   // streams of one daemon
+	heartbeat  = 15 * time.Second       // a silent stream says that it lives, and moves its client's cursor on
+	batch      = 256                    // events written before a flush
+	heldPoll   = 250 * time.Millisecond // a stream that is to end looks so often for what is held back
 )
 
 // ErrTooManyClients (FY-EVENT-001): this daemon serves MaxClients streams already.
@@ -28,9 +29,11 @@ var ErrTooManyClients = &access.Fault{
 	Hint: "follow another daemon",
 }
 
-// kindResync is the kind of an event that comes from no row: what should follow is gone, so read the state again and go
-// on from here.
-const kindResync = "resync"
+// The kinds of event that come from no row.
+const (
+	kindResync = "resync" // what should follow is gone, so read the state again and go on from here
+	kindEnd    = "end"    // with follow=false: all that had happened when the stream began was sent
+)
 
 // message is the data of one event on the wire.
 type message struct {
@@ -43,7 +46,8 @@ type message struct {
 
 // Routes returns GET /v1/events (from now on, unless Last-Event-ID or ?after
 // names a cursor) and GET /v1/runs/{id}/events (everything that is still there
-// of that run, then what comes).
+// of that run, then what comes). With ?follow=false both end, by an event "end",
+// behind all that was committed when they were asked.
 func Routes(h *Hub) []access.Route {
 	return []access.Route{
 		{Method: http.MethodGet, Pattern: "/v1/events", Permission: access.RunRead, Stream: true, Handler: handler(h, Head)},
@@ -68,6 +72,11 @@ func handler(h *Hub, start func(context.Context, Database) (Cursor, error)) http
 		if errors.Is(err, errNoCursor) {
 			cursor, err = start(r.Context(), h.db)
 		}
+		var last Cursor
+		follow := r.URL.Query().Get("follow") != "false"
+		if err == nil && !follow {
+			last, err = newest(r.Context(), h.db, run)
+		}
 		if err != nil {
 			access.WriteError(w, err)
 			return
@@ -76,7 +85,11 @@ func handler(h *Hub, start func(context.Context, Database) (Cursor, error)) http
 		if err := s.open(cursor); err != nil {
 			return // the client is gone
 		}
-		s.serve(r.Context(), h, cursor, run)
+		if follow {
+			s.serve(r.Context(), h, cursor, run)
+		} else {
+			s.serveUpTo(r.Context(), h.db, cursor, last, run)
+		}
 	}
 }
 
@@ -129,18 +142,42 @@ func (s stream) serve(ctx context.Context, h *Hub, after Cursor, run string) {
 				return
 			}
 			continue
-		case page.Gap:
-			err = s.resync(page.Next)
-		case len(page.Events) == 0:
-			err = s.beat(page.Next)
-		default:
-			err = s.events(page)
-		}
-		if err != nil {
+		case s.page(page) != nil:
 			return
 		}
 		after = page.Next
 	}
+}
+
+// serveUpTo sends everything up to last, for however long it is held back, and then says that this was all.
+func (s stream) serveUpTo(ctx context.Context, db Database, after, last Cursor, run string) {
+	for {
+		page, err := Read(ctx, db, after, run, batch)
+		if err != nil { // PostgreSQL is away: the client asks again, and is told
+			sleep(ctx, failedIn)
+			return
+		}
+		if s.page(page) != nil {
+			return
+		}
+		if after = page.Next; !after.before(last) {
+			_ = s.event(after, kindEnd, map[string]string{"kind": kindEnd}) // a client that misses it asks again
+			return
+		}
+		if len(page.Events) < batch && !sleep(ctx, heldPoll) {
+			return
+		}
+	}
+}
+
+func (s stream) page(page Page) error {
+	switch {
+	case page.Gap:
+		return s.resync(page.Next)
+	case len(page.Events) == 0:
+		return s.beat(page.Next)
+	}
+	return s.events(page)
 }
 
 func (s stream) events(page Page) error {

@@ -98,6 +98,48 @@ func TestRunEventsFromTheStart(t *testing.T) {
 	require.Equal(t, 4, c.next().N)
 }
 
+// A stream that does not follow ends behind all that was committed, also what an open transaction held back.
+func TestEndComesAfterWhatIsHeldBack(t *testing.T) {
+	p := newPlane(t)
+	d := p.daemon()
+	start, err := events.Head(t.Context(), p.store)
+	require.NoError(t, err)
+	ask := func(path string) *client {
+		c := &client{plane: p, path: path + "/events?follow=false", lastID: start.String()}
+		c.connect(d)
+		t.Cleanup(c.cut)
+		return c
+	}
+	p.write(runID(1), 1)
+	open, err := p.session().Begin(t.Context())
+	require.NoError(t, err)
+	_, err = open.Exec(t.Context(), `SELECT pg_current_xact_id()`)
+	require.NoError(t, err)
+	const last = 600 // more than two pages
+	_, err = p.super.Exec(t.Context(), `INSERT INTO forge.outbox (kind, run_id, data)
+		SELECT 'test', $1, jsonb_build_object('n', n) FROM generate_series(2, $2) n`, runID(1), last)
+	require.NoError(t, err)
+
+	require.Equal(t, "end", ask("/v1/runs/"+runID(2)).next().Kind, "nothing of this run is held back")
+	clients := []*client{ask("/v1"), ask("/v1/runs/" + runID(1))}
+	for _, c := range clients {
+		require.Equal(t, 1, c.next().N)
+	}
+	require.NoError(t, open.Commit(t.Context()))
+	for _, c := range clients {
+		for n := 2; n <= last; n++ {
+			require.Equal(t, n, c.next().N)
+		}
+		require.Equal(t, "end", c.next().Kind)
+		require.False(t, c.body.Scan())
+	}
+
+	p.prune()
+	late := ask("/v1")
+	require.Equal(t, "resync", late.next().Kind)
+	require.Equal(t, "end", late.next().Kind)
+}
+
 func TestResyncAfterPrune(t *testing.T) {
 	p := newPlane(t)
 	d := p.daemon()

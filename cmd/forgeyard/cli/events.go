@@ -15,6 +15,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/forgeyard/forgeyard/cluster/access"
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/cli/client"
 	"github.com/forgeyard/forgeyard/roles/runner"
 )
@@ -34,8 +35,11 @@ type Event struct {
 // resyncEvent stands for events that are no longer there.
 const resyncEvent = "resync"
 
-// caughtUp is after which silence everything that had happened is shown.
-const caughtUp = time.Second
+// errEventsMissing (FY-EVENT-002): a daemon began to answer, and did not come to the end of what has happened.
+var errEventsMissing = &access.Fault{
+	Code: "FY-EVENT-002", Message: "not all events are shown: the rest did not come in time",
+	Hint: "an open transaction in PostgreSQL holds newer events back; wait for them with -f or a longer --timeout",
+}
 
 func (a *app) eventsCommand() *cobra.Command {
 	var follow bool
@@ -68,40 +72,69 @@ func (a *app) eventsCommand() *cobra.Command {
 	return c
 }
 
-// errAllShown ends a stream that was read as far as it goes.
-var errAllShown = errors.New("all shown")
-
 func (a *app) events(ctx context.Context, path, after, run string, follow bool) error {
 	c, err := a.client(ctx)
 	if err != nil {
 		return err
 	}
-	ctx, stop := context.WithCancelCause(ctx)
-	defer stop(nil)
-	idle := time.AfterFunc(a.timeout, func() { stop(errAllShown) }) // also bounds the wait for the first answer
-	defer idle.Stop()
 	if follow {
-		idle.Stop()
+		err = a.followEvents(ctx, c, path, after, run)
+	} else {
+		err = a.pastEvents(ctx, c, path, after)
 	}
-	rest := func() { // what is left of a run that has ended comes at once
-		if !follow || run != "" && a.hasEnded(ctx, run) {
-			idle.Reset(caughtUp)
+	if ctx.Err() != nil {
+		return verdict{ExitInterrupted} // how following ends well
+	}
+	return err
+}
+
+// errRunEnded ends the following of a run.
+var errRunEnded = errors.New("the run has ended")
+
+// followEvents shows events as they come; those of a run until it has ended, and then what is left of them.
+func (a *app) followEvents(ctx context.Context, c *client.Client, path, after, run string) error {
+	goOn := func() error {
+		if run != "" && a.hasEnded(ctx, run) {
+			return errRunEnded
 		}
+		return nil
 	}
-	err = c.Events(ctx, &client.Events{Path: path, After: after, Patience: pollPatience, Opened: rest, Each: func(e client.Event) error {
+	live := &client.Events{Path: path, After: after, Patience: pollPatience, Opened: goOn, Each: func(e client.Event) error {
 		if err := a.event(e); err != nil {
 			return err
 		}
-		if !follow || strings.HasPrefix(e.Kind, "job.") && runner.JobState(strings.TrimPrefix(e.Kind, "job.")).Ended() {
-			rest()
+		if state, ok := strings.CutPrefix(e.Kind, "job."); ok && runner.JobState(state).Ended() || e.Kind == resyncEvent {
+			return goOn()
 		}
 		return nil
-	}})
-	switch {
-	case errors.Is(context.Cause(ctx), errAllShown):
+	}}
+	if err := c.Events(ctx, live); !errors.Is(err, errRunEnded) {
+		return err
+	}
+	return c.Events(ctx, &client.Events{Path: path, After: live.After, Past: true, Patience: pollPatience, Each: a.event})
+}
+
+// pastEvents shows what has happened, and fails when the next of it does not come within the timeout.
+func (a *app) pastEvents(ctx context.Context, c *client.Client, path, after string) error {
+	ctx, stop := context.WithCancelCause(ctx)
+	defer stop(nil)
+	var idle *time.Timer // from the first answer on: before it, the client can tell better what is wrong
+	opened := func() error {
+		if idle == nil {
+			idle = time.AfterFunc(a.timeout, func() { stop(errEventsMissing) })
+		}
 		return nil
-	case ctx.Err() != nil:
-		return verdict{ExitInterrupted} // how following ends well
+	}
+	err := c.Events(ctx, &client.Events{Path: path, After: after, Past: true, Patience: a.timeout, Opened: opened, Each: func(e client.Event) error {
+		idle.Stop() // a pager is no silence of the daemon
+		defer idle.Reset(a.timeout)
+		return a.event(e)
+	}})
+	if idle != nil {
+		idle.Stop()
+	}
+	if errors.Is(err, context.Canceled) {
+		return context.Cause(ctx)
 	}
 	return err
 }

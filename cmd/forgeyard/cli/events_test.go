@@ -15,6 +15,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/forgeyard/forgeyard/cmd/forgeyard/cli/client"
 	"github.com/forgeyard/forgeyard/roles/runner"
 )
 
@@ -78,6 +79,20 @@ func TestEventsGoOnAfterCuts(t *testing.T) {
 		require.Equal(t, "j"+strconv.Itoa(n), e.Job)
 	}
 	require.Equal(t, events-1, n)
+}
+
+// Only a daemon can say that all is shown.
+func TestSilenceIsNotTheEndOfEvents(t *testing.T) {
+	t.Parallel()
+	held := fleet{"GET /v1/events": func(w http.ResponseWriter, r *http.Request) {
+		serveEvents(w, r, 3, len("retry: 1000\nid: c1\n\n"))
+		<-r.Context().Done()
+	}}
+	for endpoint, code := range map[string]string{held.serve(t): "FY-EVENT-002", "http://127.0.0.1:1": client.CodeUnreachable} {
+		s := invoke(t, []string{endpoint}, nil, "events", "--after", "c1", "--timeout", "200ms")
+		require.Equal(t, ExitFailed, s.code)
+		require.Contains(t, s.err.String(), code)
+	}
 }
 
 func TestCtrlCEndsEventsWell(t *testing.T) {

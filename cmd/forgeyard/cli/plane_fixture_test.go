@@ -130,6 +130,9 @@ func serveEvents(w http.ResponseWriter, r *http.Request, events, cut int) {
 			fmt.Fprintf(&b, ": a comment\nretry: 1000\nid: c%d\n\n", n)
 		}
 	}
+	if r.URL.Query().Get("follow") == "false" {
+		fmt.Fprintf(&b, "id: c%d\nevent: end\ndata: {\"kind\":\"end\"}\n\n", events-1)
+	}
 	w.Header().Set("Content-Type", "text/event-stream")
 	_, _ = w.Write([]byte(b.String()[:min(cut, b.Len())]))
 	_ = http.NewResponseController(w).Flush()

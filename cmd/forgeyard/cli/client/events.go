@@ -16,6 +16,7 @@ import (
 const (
 	eventQuiet = 40 * time.Second // daemons say every 15 s that they are there
 	maxEvent   = 1 << 20          // bytes of one line
+	endEvent   = "end"            // the kind of the event behind the past
 )
 
 // Event is one server-sent event with data.
@@ -30,11 +31,12 @@ type Events struct {
 	Path     string
 	After    string // cursor; "" leaves the beginning to the daemon. It moves on with what was read
 	Patience time.Duration
-	Opened   func()            // called when a daemon begins to answer; may be nil
+	Past     bool              // only what has happened: the daemon says when that was all
+	Opened   func() error      // called when a daemon begins to answer; may be nil. An error of it ends the stream
 	Each     func(Event) error // an error of it ends the stream
 }
 
-// Events reads events until ctx ends, the daemons refuse for good, or Each fails.
+// Events reads events until ctx ends, the daemons refuse for good, Each fails, or the Past is all read.
 func (c *Client) Events(ctx context.Context, s *Events) error {
 	return c.Follow(ctx, Stream{Quiet: eventQuiet, Patience: s.Patience, Request: s.request, Read: s.read})
 }
@@ -44,6 +46,9 @@ func (s *Events) request() (string, url.Values, http.Header) {
 	if s.After != "" {
 		h.Set("Last-Event-Id", s.After)
 	}
+	if s.Past {
+		return s.Path, url.Values{"follow": {"false"}}, h
+	}
 	return s.Path, nil, h
 }
 
@@ -51,7 +56,9 @@ func (s *Events) request() (string, url.Values, http.Header) {
 // the middle is not dispatched, and its id not taken.
 func (s *Events) read(_ *http.Response, r io.Reader) error {
 	if s.Opened != nil {
-		s.Opened()
+		if err := s.Opened(); err != nil {
+			return err
+		}
 	}
 	lines := bufio.NewScanner(r)
 	lines.Buffer(make([]byte, 0, 4096), maxEvent)
@@ -61,6 +68,9 @@ func (s *Events) read(_ *http.Response, r io.Reader) error {
 		line := lines.Text()
 		if line == "" {
 			s.After = id
+			if s.Past && e.Kind == endEvent {
+				return nil
+			}
 			if e.Data != nil {
 				e.ID = id
 				if err := s.Each(e); err != nil {
@@ -92,5 +102,5 @@ func (s *Events) read(_ *http.Response, r io.Reader) error {
 	} else if err != nil {
 		return &brokenError{err}
 	}
-	return Broken("the daemon ended the stream") // it never ends by itself
+	return Broken("the daemon ended the stream") // without saying that this was all
 }
