@@ -9,8 +9,11 @@ import (
 	"strings"
 )
 
+// structFields remembers the fields of each struct that a document has: listing them costs more than decoding one.
+type structFields map[reflect.Type][]reflect.StructField
+
 // repeatedKey finds such a key in the next value of a well-formed document, which is decoded into the given type.
-func repeatedKey(d *json.Decoder, into reflect.Type) (string, error) {
+func (s structFields) repeatedKey(d *json.Decoder, into reflect.Type) (string, error) {
 	t, err := d.Token()
 	open, nested := t.(json.Delim)
 	if err != nil || !nested {
@@ -24,12 +27,12 @@ func repeatedKey(d *json.Decoder, into reflect.Type) (string, error) {
 			}
 			key, _ = t.(string)
 		}
-		name, value := member(into, key)
+		name, value := s.member(into, key)
 		if open == '{' && seen[name] {
 			return name, nil
 		}
 		seen[name] = true
-		if key, err := repeatedKey(d, value); err != nil || key != "" {
+		if key, err := s.repeatedKey(d, value); err != nil || key != "" {
 			return key, err
 		}
 	}
@@ -39,14 +42,17 @@ func repeatedKey(d *json.Decoder, into reflect.Type) (string, error) {
 
 // member tells where the decoder puts the value of a key, or an element of a list: it finds a struct's field whatever
 // the case of the letters, while "PATH" and "path" are two keys of a map.
-func member(of reflect.Type, key string) (name string, value reflect.Type) {
+func (s structFields) member(of reflect.Type, key string) (name string, value reflect.Type) {
 	switch of.Kind() {
 	case reflect.Pointer:
-		return member(of.Elem(), key)
+		return s.member(of.Elem(), key)
 	case reflect.Map, reflect.Slice, reflect.Array:
 		return key, of.Elem()
 	case reflect.Struct:
-		for _, f := range reflect.VisibleFields(of) {
+		if s[of] == nil {
+			s[of] = reflect.VisibleFields(of)
+		}
+		for _, f := range s[of] {
 			tag, _, _ := strings.Cut(f.Tag.Get("json"), ",")
 			if name := cmp.Or(tag, f.Name); f.IsExported() && strings.EqualFold(name, key) {
 				return name, f.Type

@@ -206,7 +206,7 @@ func ReadJSON(w http.ResponseWriter, r *http.Request, v any) error {
 	if _, err := dec.Token(); !errors.Is(err, io.EOF) {
 		return ErrBadRequest.Because("the body holds more than one JSON document")
 	}
-	if key, err := repeatedKey(json.NewDecoder(bytes.NewReader(body)), reflect.TypeOf(v)); err != nil || key != "" {
+	if key, err := make(structFields).repeatedKey(json.NewDecoder(bytes.NewReader(body)), reflect.TypeOf(v)); err != nil || key != "" {
 		return ErrBadRequest.Because("the body has the key %.100q twice in one object", key)
 	}
 	return nil
