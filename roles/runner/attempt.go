@@ -165,9 +165,10 @@ func (a *Agent) execute(ctx context.Context, at *attempt) {
 	at.kill.Stop()
 	report := reportOf(o.Lease, res, time.Since(began))
 	e := entryOf(EntryFinish, o)
+	e.LogBytes = res.logBytes
 	if c := report.Complete; c != nil {
 		c.Tail = at.tail.Bytes()
-		e.Outcome, e.ExitCode, e.Duration, e.Reason, e.LogBytes = c.Outcome, c.ExitCode, c.Duration, c.Reason, c.LogBytes
+		e.Outcome, e.ExitCode, e.Duration, e.Reason = c.Outcome, c.ExitCode, c.Duration, c.Reason
 	} else {
 		e.Reason = report.Release.Reason
 	}

@@ -197,8 +197,13 @@ func TestShortenedLogSaysSo(t *testing.T) {
 	c.begin(shell("open", "seq 100"))
 	for c.ends().Lease != "open" { // the first result may have been repeated
 	}
+	c.begin(shell("released", "seq 100; exec sleep 300"))
+	require.Eventually(t, func() bool {
+		info, err := os.Stat(filepath.Join(dir, "logs", "released.log"))
+		return err == nil && info.Size() == 292
+	}, soon, time.Millisecond)
 	c.stop()
-	leases := []string{"open", "closed"}
+	leases := []string{"open", "closed", "released"}
 	for _, lease := range leases {
 		require.NoError(t, os.Truncate(filepath.Join(dir, "logs", lease+".log"), 4))
 	}
