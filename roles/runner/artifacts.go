@@ -3,6 +3,7 @@
 package runner
 
 import (
+	"bytes"
 	"encoding/base64"
 	"errors"
 	"fmt"
@@ -119,6 +120,10 @@ SELECT x.digest, x.size FROM forge.jobs j JOIN forge.leases l ON l.job_id = j.id
   JOIN forge.artifacts x ON x.lease_id = l.id AND x.name = $3
  WHERE j.run_id = $1 AND j.name = $2`
 
+// readAhead is how many bytes of an artifact are read before the answer begins: a smaller one that is damaged is refused
+// with its code.
+const readAhead = 64 << 10
+
 // download streams an artifact. What turns out damaged, or cannot be read to
 // its end, breaks the connection: a short answer is never a whole one.
 func (a *API) download(w http.ResponseWriter, r *http.Request) error {
@@ -152,13 +157,17 @@ func (a *API) download(w http.ResponseWriter, r *http.Request) error {
 		return err
 	}
 	defer blob.Close()
+	first, err := io.ReadAll(io.LimitReader(blob, readAhead))
+	if err != nil {
+		return err
+	}
 	h := w.Header()
 	h.Set("Content-Type", archiveType)
 	h.Set("Content-Length", strconv.FormatInt(size, 10))
 	h.Set("Content-Digest", "sha-256=:"+base64.StdEncoding.EncodeToString(d.Bytes())+":")
 	h.Set("Content-Disposition", `attachment; filename="`+what+`.tar.zst"`)
 	h.Set("Cache-Control", "no-store")
-	if err := copyHeld(w, blob); err != nil {
+	if err := copyHeld(w, io.MultiReader(bytes.NewReader(first), blob)); err != nil {
 		a.cfg.Logger.Warn("a download was cut", "run", id, "job", job, "artifact", what, "err", err)
 		return &cutError{err}
 	}

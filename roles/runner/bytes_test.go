@@ -26,6 +26,7 @@ import (
 // depot is a daemon with an artifact store that can go away.
 type depot struct {
 	*plane
+	dir    string // of the store
 	blobs  *outage
 	logs   *artifact.Logs
 	server *runner.Transfers
@@ -57,10 +58,11 @@ func (o *outage) Get(ctx context.Context, d artifact.Digest) (io.ReadCloser, int
 func newDepot(t *testing.T) *depot {
 	t.Helper()
 	p := newPlane(t)
-	s, err := artifact.Open(t.Context(), "file://"+t.TempDir(), cluster.NewClusterID(), artifact.Options{})
+	dir := t.TempDir()
+	s, err := artifact.Open(t.Context(), "file://"+dir, cluster.NewClusterID(), artifact.Options{})
 	require.NoError(t, err)
 	t.Cleanup(func() { require.NoError(t, s.Close()) })
-	d := &depot{plane: p, blobs: &outage{Store: s}, topics: make(chan string, 1000)}
+	d := &depot{plane: p, dir: dir, blobs: &outage{Store: s}, topics: make(chan string, 1000)}
 	d.logs, err = artifact.NewLogs(d.blobs, p.store)
 	require.NoError(t, err)
 	t.Cleanup(d.logs.Close)
@@ -238,6 +240,17 @@ func TestSourceAndArtifacts(t *testing.T) {
 	status, _ = d.call("GET", "/v1/runs/"+run.ID, nil, &run)
 	require.Equal(t, http.StatusOK, status)
 	require.Equal(t, digest, run.Jobs[0].Leases[0].Artifacts[0].Digest)
+
+	require.NoError(t, filepath.WalkDir(filepath.Join(d.dir, "blobs"), func(path string, e os.DirEntry, err error) error {
+		if err != nil || e.IsDir() {
+			return err
+		}
+		require.NoError(t, os.Chmod(path, 0o600))
+		return os.WriteFile(path, []byte("damaged"), 0o600)
+	}))
+	status, _ = d.call("GET", "/v1/runs/"+run.ID+"/jobs/build/artifacts/bin", nil, &text)
+	require.Equal(t, http.StatusServiceUnavailable, status)
+	require.Contains(t, text, "FY-CAS-002")
 }
 
 // logs is a log stream of an agent under the test's control.

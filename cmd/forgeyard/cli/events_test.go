@@ -15,6 +15,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/forgeyard/forgeyard/cluster/access"
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/cli/client"
 	"github.com/forgeyard/forgeyard/roles/runner"
 )
@@ -50,9 +51,15 @@ func TestEventsGoOnAfterCuts(t *testing.T) {
 	rng, left := rand.New(rand.NewPCG(7, 7)), cuts
 	var mu sync.Mutex
 	f := plane()
-	done := waiting()
-	done.State = runner.RunSucceeded
-	f["GET /v1/runs/"+waitingRun] = done
+	f["GET /v1/runs/"+waitingRun] = func(w http.ResponseWriter, _ *http.Request) {
+		mu.Lock()
+		defer mu.Unlock()
+		run := waiting()
+		if left < cuts/2 { // half of the cuts hit a run that goes on, half what is left of it
+			run.State = runner.RunSucceeded
+		}
+		access.WriteJSON(w, http.StatusOK, run)
+	}
 	f["GET /v1/runs/"+waitingRun+"/events"] = func(w http.ResponseWriter, r *http.Request) {
 		mu.Lock()
 		cut := 1 << 20

@@ -38,7 +38,11 @@ type Events struct {
 
 // Events reads events until ctx ends, the daemons refuse for good, Each fails, or the Past is all read.
 func (c *Client) Events(ctx context.Context, s *Events) error {
-	return c.Follow(ctx, Stream{Quiet: eventQuiet, Patience: s.Patience, Request: s.request, Read: s.read})
+	quiet := eventQuiet
+	if s.Past { // also what waits is answered several times a second
+		quiet = ReadTimeout
+	}
+	return c.Follow(ctx, Stream{Quiet: quiet, Patience: s.Patience, Request: s.request, Read: s.read})
 }
 
 func (s *Events) request() (string, url.Values, http.Header) {

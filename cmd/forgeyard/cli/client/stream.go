@@ -21,6 +21,9 @@ const (
 	maxPause = 2 * time.Second
 )
 
+// maxRestarts is more than a restart of every daemon costs a download.
+const maxRestarts = 10
+
 // Stream is an answer that is read over as many connections as it takes.
 type Stream struct {
 	// Request says what to ask for. It is called again for each connection, and
@@ -34,11 +37,9 @@ type Stream struct {
 	Quiet time.Duration
 	// Patience is how long no daemon may serve before the stream fails.
 	Patience time.Duration
-	// Restarts tells that each connection reads from the beginning. Then only one that comes further than all
-	// before it has served: a damaged blob breaks off at the same place for ever.
+	// Restarts tells that each connection reads from the beginning, so that what it read is no progress
+	// that lasts: the stream fails once maxRestarts answers have broken off.
 	Restarts bool
-
-	furthest int64 // bytes of the longest answer so far
 }
 
 // brokenError is an answer that ended too early.
@@ -55,7 +56,7 @@ func Broken(format string, args ...any) error { return &brokenError{fmt.Errorf(f
 func (c *Client) Follow(ctx context.Context, s Stream) error {
 	served, pause := time.Now(), minPause
 	order := c.from()
-	for next, failures := 0, 0; ; next++ {
+	for next, failures, restarts := 0, 0, 0; ; next++ {
 		e := order[next%len(order)]
 		progress, err := s.once(ctx, e)
 		switch {
@@ -65,6 +66,10 @@ func (c *Client) Follow(ctx context.Context, s Stream) error {
 			return ctx.Err()
 		case !resumable(err):
 			return err
+		case s.Restarts && progress:
+			if restarts++; restarts == maxRestarts {
+				return neverWhole(err)
+			}
 		}
 		if failures++; progress {
 			served, pause, failures = time.Now(), minPause, 0
@@ -124,9 +129,18 @@ func abandoned(endpoint string, err error) error {
 	}}
 }
 
+// neverWhole is the error of a stream that was begun anew too often.
+func neverWhole(err error) error {
+	return &Error{Err: err, Problem: access.Problem{
+		Code: CodeUnreachable, Kind: "TransportFailure",
+		Message: fmt.Sprintf("the download broke off %d times: %s", maxRestarts, reason(err)),
+		Hint:    "a daemon breaks off what turns out damaged: look for " + artifact.ErrCorrupt.Code + " in the daemons' logs",
+	}}
+}
+
 // once reads over one connection. Progress means that something new was read,
 // or that a daemon served and there was nothing to read.
-func (s *Stream) once(ctx context.Context, e *endpoint) (progress bool, err error) {
+func (s Stream) once(ctx context.Context, e *endpoint) (progress bool, err error) {
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
 	watch := time.AfterFunc(ReadTimeout, func() { cancel(errSilent) }) // until the answer begins
@@ -162,10 +176,6 @@ func (s *Stream) once(ctx context.Context, e *endpoint) (progress bool, err erro
 	watch.Stop()
 	b := &body{Reader: resp.Body, watch: watch, quiet: s.Quiet}
 	err = s.Read(resp, b)
-	if s.Restarts {
-		progress, s.furthest = b.read > s.furthest, max(b.read, s.furthest)
-		return progress, err
-	}
 	return b.read > 0 || errors.Is(context.Cause(ctx), errSilent), err
 }
 

@@ -153,7 +153,7 @@ func TestDamagedBlobEndsAStream(t *testing.T) {
 		most   int // requests
 	}{
 		"refused":    {http.StatusServiceUnavailable, io.EOF, 2},
-		"broken off": {http.StatusOK, io.ErrUnexpectedEOF, 100},
+		"broken off": {http.StatusOK, io.ErrUnexpectedEOF, maxRestarts},
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			asked := 0
@@ -165,7 +165,38 @@ func TestDamagedBlobEndsAStream(t *testing.T) {
 			}
 			s := streamTo(drain)
 			s.Restarts = true
-			require.Error(t, clientOf(daemon, daemon).Follow(t.Context(), s), name)
+			var failed *Error
+			require.ErrorAs(t, clientOf(daemon, daemon).Follow(t.Context(), s), &failed, name)
+			require.Contains(t, failed.Problem.Code+failed.Problem.Hint, "FY-CAS-002", name)
 		})
 	}
+}
+
+// A download that is broken off here and there, as by restarts of daemons, is no damaged one.
+func TestDownloadOutlastsRestarts(t *testing.T) {
+	cuts := maxRestarts - 1
+	daemon := func(*http.Request) (*http.Response, error) {
+		var text io.Reader = strings.NewReader(strings.Repeat("x", 100))
+		if cuts > 0 {
+			text = io.MultiReader(io.LimitReader(text, int64(cuts)), iotest.ErrReader(io.ErrUnexpectedEOF))
+			cuts--
+		}
+		return &http.Response{StatusCode: http.StatusOK, Body: io.NopCloser(text)}, nil
+	}
+	s := streamTo(drain)
+	s.Restarts, s.Patience = true, time.Second
+	synctest.Test(t, func(t *testing.T) { require.NoError(t, clientOf(daemon, daemon).Follow(t.Context(), s)) })
+	require.Zero(t, cuts)
+}
+
+// Events of the past come without a pause, so a daemon that hangs amid them is left before the command's timeout.
+func TestPastEventsLeaveASilentDaemon(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		whole := func(*http.Request) (*http.Response, error) {
+			return &http.Response{StatusCode: http.StatusOK, Body: io.NopCloser(strings.NewReader("event: end\ndata: {}\n\n"))}, nil
+		}
+		ctx, cancel := context.WithTimeout(t.Context(), 10*time.Second)
+		defer cancel()
+		require.NoError(t, clientOf(silent, whole).Events(ctx, &Events{Past: true, Patience: time.Minute}))
+	})
 }
