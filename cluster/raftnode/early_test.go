@@ -36,9 +36,7 @@ func TestElectionStabilityEarlyAfterACrash(t *testing.T) {
 		// The next crash comes too soon: it is left to the timers.
 		at = time.Now()
 		w.crash(next)
-		w.leader(w.others(next)...)
-		require.Greater(t, time.Since(at), DefaultTimers().HeartbeatTimeout-110*time.Millisecond)
-		require.Equal(t, term+2, w.term())
+		w.byTimers(at, term+1, w.others(next)...)
 	})
 }
 
@@ -83,29 +81,29 @@ func TestElectionStabilityCostsNoTerm(t *testing.T) {
 	})
 }
 
-// TestElectionStabilityCostsOneTerm: a leader that is dead costs one term,
+// TestElectionStabilityCostsOneTerm: a leader that is dead costs one term that has a leader,
 // whatever is heard of its death.
 func TestElectionStabilityCostsOneTerm(t *testing.T) {
 	wired(t, func(t *testing.T, w *wires) {
 		w.sim.LoseRefusals(true)
 		leader, term, at := w.leader(), w.term(), time.Now()
 		w.crash(leader)
-		next := w.leader(w.others(leader)...)
-		require.Greater(t, time.Since(at), DefaultTimers().HeartbeatTimeout-110*time.Millisecond, "by the timers alone")
+		next, term := w.byTimers(at, term, w.others(leader)...)
 		w.kill(leader)
 		leader.start(w.plug(leader))
 		<-time.After(2 * time.Second)
 		require.NotZero(t, w.sim.Stats().Refused, "nothing was dropped")
-		require.Equal(t, term+1, w.term())
+		require.Equal(t, term, w.term())
 
 		w.sim.LoseRefusals(false)
 		at = time.Now()
 		w.kill(next)
 		next.start(w.plug(next))
 		require.LessOrEqual(t, time.Since(at), 50*time.Millisecond, "its port was closed for longer")
+		next, term = w.byTimers(at, term)
 		<-time.After(3 * time.Second)
-		w.leader()
-		require.Equal(t, term+2, w.term())
+		require.Same(t, next, w.leader())
+		require.Equal(t, term, w.term())
 	})
 }
 

@@ -28,10 +28,8 @@ func TestChaosElectionsLeaderBackAtOnce(t *testing.T) {
 			old, term, at := w.leader(), w.term(), time.Now()
 			w.kill(old)
 			old.start(w.plug(old))
-			next := w.leader()
-			require.Greater(t, time.Since(at), DefaultTimers().HeartbeatTimeout-110*time.Millisecond, "by the timers alone")
-			led := w.term()
-			split += led - term - 1 // two timers may end at once: that costs a term and no leader
+			next, led := w.byTimers(at, term)
+			split += led - term - 1
 			<-time.After(12*time.Second - time.Since(at))
 			require.Equal(t, led, w.term())
 			require.Same(t, next, w.leader())

@@ -45,6 +45,11 @@ func wired(t *testing.T, run func(t *testing.T, w *wires)) {
 		ca, err := pki.NewAuthority("", pki.AuthorityOptions{Validity: pki.Validity{NotBefore: time.Unix(0, 0)}})
 		require.NoError(t, err)
 		w := &wires{fleet: newFleet(t), sim: netsim.New(1), ca: ca, ports: map[fsm.NodeID]string{}, open: map[*member]wire{}}
+		defer func() { // also after a failure: a bubble that is left with goroutines panics, and ends all other tests
+			for _, m := range w.nodes {
+				w.kill(m)
+			}
+		}()
 		w.cluster = ca.Cluster()
 		w.sim.Delay(time.Millisecond, 3*time.Millisecond)
 		w.member().start(bootstrap, w.plug(w.nodes[0]))
@@ -54,9 +59,6 @@ func wired(t *testing.T, run func(t *testing.T, w *wires)) {
 		}
 		w.settle()
 		run(t, w)
-		for _, m := range w.nodes {
-			w.kill(m)
-		}
 	})
 }
 
@@ -148,4 +150,16 @@ func (w *wires) term() (highest uint64) {
 		}
 	}
 	return highest
+}
+
+// byTimers waits for the successor of a leader that died at that time and in that term, and requires that the timers
+// alone elected it. Two of them may end at once and split the votes: that costs a term, and a whole election timeout.
+func (w *wires) byTimers(died time.Time, term uint64, among ...*member) (next *member, led uint64) {
+	w.t.Helper()
+	const oldestAppend = 110 * time.Millisecond // when a leader dies
+	next, led = w.leader(among...), w.term()
+	require.Greater(w.t, led, term)
+	timers, splits := DefaultTimers(), time.Duration(led-term-1)
+	require.Greater(w.t, time.Since(died), timers.HeartbeatTimeout-oldestAppend+splits*timers.ElectionTimeout, "%d terms by the timers alone", led-term)
+	return next, led
 }
