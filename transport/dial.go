@@ -66,6 +66,14 @@ func (e *Endpoint) connAddr(ctx context.Context, addr string) (*conn, error) {
 	return e.dial(ctx, dialKey{addr, ""})
 }
 
+// connected returns a live connection that makes an attempt needless, or nil.
+func (e *Endpoint) connected(k dialKey) *conn {
+	if k.id == "" {
+		return e.peers.dialled(k.addr)
+	}
+	return e.peers.get(peerKey{pki.KindNode, k.id})
+}
+
 func (e *Endpoint) resolve(n fsm.NodeID) (string, bool) {
 	if f := e.resolver.Load(); f != nil {
 		if addr, ok := (*f)(n); ok {
@@ -114,6 +122,11 @@ func (d *dialer) join(k dialKey, e *Endpoint) (a *attempt, wait time.Duration, l
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	if a := d.running[k]; a != nil {
+		return a, 0, nil
+	}
+	if c := e.connected(k); c != nil { // since the caller looked
+		a = &attempt{done: make(chan struct{}), c: c}
+		close(a.done)
 		return a, 0, nil
 	}
 	if f, ok := d.failures[k]; ok {

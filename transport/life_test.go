@@ -290,3 +290,25 @@ func TestLastHelloIsAnAddress(t *testing.T) {
 	require.Equal(t, transport.CodeRemoved, server.refused.next(t).Code)
 	require.NoError(t, server.Call(soon(t), client.id, transport.FamilyControl, "echo", 1, nil), "dialled at the endpoint of the last hello")
 }
+
+// A caller that found no connection, and comes to dial only when another has made one, takes that one.
+func TestLateCallerSharesTheConnection(t *testing.T) {
+	ca := authority(t)
+	var hellos atomic.Int64
+	server := listen(t, options{
+		identity: identity(t, ca, pki.Node(ca.Cluster(), nodeID())), accept: pki.KindNode,
+		hello: func(*transport.Hello) { hellos.Add(1) },
+	})
+	server.Handle(transport.FamilyControl, "echo", echo)
+	client := node(t, ca)
+	call := func() { require.NoError(t, client.Call(soon(t), server.id, transport.FamilyControl, "echo", 1, nil)) }
+	var overtaken atomic.Bool
+	client.SetResolver(func(fsm.NodeID) (string, bool) {
+		if !overtaken.Swap(true) {
+			call()
+		}
+		return server.Addr().String(), true
+	})
+	call()
+	require.Equal(t, int64(1), hellos.Load())
+}
