@@ -32,7 +32,7 @@ type Deps struct {
 func Run(ctx context.Context, io IO, deps Deps, args []string) int {
 	a := &app{io: io}
 	root := a.tree(deps)
-	root.SetArgs(args)
+	root.SetArgs(append([]string{}, args...)) // for nil, cobra would take the process's own
 	defer a.close()
 	if ran, err := root.ExecuteContextC(ctx); err != nil {
 		if wrong := (*usageError)(nil); errors.As(err, &wrong) && !a.structured() {

@@ -47,7 +47,8 @@ func (a *app) eventsCommand() *cobra.Command {
 	c := &cobra.Command{
 		Use: "events", Short: "Show what happens in the fleet", Args: noArguments,
 		Long: "Show events. With -f they come as they happen, until Ctrl-C: from daemon to daemon, none missing and none twice.\n" +
-			"--run shows those of one run from its beginning, and with -f ends with the run. --after goes on after an event's id.",
+			"--run shows those of one run from its beginning, and with -f ends with the run. --after goes on after an event's id,\n" +
+			"which -o json shows. At least one of the three is needed.",
 		Example: "  forgeyard events -f\n  forgeyard events --run 01JDVW\n  forgeyard events -f -o json",
 		RunE: func(c *cobra.Command, _ []string) error {
 			if !follow && run == "" && after == "" {
