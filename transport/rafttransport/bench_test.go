@@ -54,7 +54,7 @@ func BenchmarkRaftAgainstTCP(b *testing.B) {
 		for i, name := range []string{"QUIC", "TCP+TLS"} {
 			b.Logf("%-8s p50 %4.0f µs alone, %6.0f/s with %d proposers (medians of %d rounds)", name, median(latency[i]), median(throughput[i]), benchProposers, benchRounds)
 		}
-		b.Logf("QUIC to TCP+TLS, median of the rounds' ratios: p50 %.2f (goal ≤ 1.10), throughput %.2f (goal ≥ 1.0)",
+		b.Logf("QUIC to TCP+TLS, median of the rounds' ratios: p50 %.3f (goal ≤ 1.10), throughput %.3f (goal ≥ 1.0)",
 			medianRatio(latency[0], latency[1]), medianRatio(throughput[0], throughput[1]))
 	}
 }
