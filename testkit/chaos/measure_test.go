@@ -7,6 +7,7 @@ package chaos
 import (
 	"bufio"
 	"fmt"
+	"math"
 	"net/http"
 	"os"
 	"strconv"
@@ -31,6 +32,9 @@ func goroutines() figure  { return figure{"goroutines", Flat{Least: 10}} } // of
 func threads() figure     { return figure{"threads", Flat{Share: 0.10, Least: 3}} }
 func descriptors() figure { return figure{"file descriptors", Flat{Share: 0.05, Least: 6}} }
 func connections() figure { return figure{"database connections", Flat{Least: 3}} } // of all daemons
+
+// connectionsOf is a part of connections. It has no bound of its own: it says where the sum grew.
+func connectionsOf(pool string) figure { return figure{"  of them " + pool, Flat{Least: math.Inf(1)}} }
 
 // series is one figure of one process, or of all daemons together.
 type series struct {
@@ -64,22 +68,35 @@ func (m *measures) take(t *testing.T) {
 	t.Helper()
 	// Whoever leads or owns a role holds more of these, and both move: only the sum says something.
 	var running, sessions float64
+	byPool := map[string]float64{}
 	for _, n := range m.w.Nodes() {
 		require.Equal(t, m.pids[n.Name], n.PID(), "%s was replaced; see %s", n.Name, n.LogFile())
 		m.process(t, n.Name, n.PID())
 		running += metric(t, n.Endpoint()+"/metrics", "go_goroutines")
-		var open int
-		require.NoError(t, m.w.Query(t.Context(), `SELECT count(*) FROM pg_stat_activity WHERE application_name LIKE $1`, []any{"forgeyard " + n.Name + " %"}, &open))
-		require.Positive(t, open, "no session of %s is found", n.Name)
-		sessions += float64(open)
+		for _, pool := range m.sessions(t, n.Name) {
+			sessions++
+			byPool[pool]++
+		}
 	}
 	m.add("daemons", goroutines(), running)
 	m.add("daemons", connections(), sessions)
+	for _, pool := range []string{"app", "fenced", "leases", "reserved"} {
+		m.add("daemons", connectionsOf(pool), byPool[pool])
+	}
 	for _, a := range m.w.Agents() {
 		require.Equal(t, m.pids[a.Name], a.PID())
 		m.process(t, a.Name, a.PID())
 		m.add(a.Name, threads(), status(t, a.PID(), "Threads"))
 	}
+}
+
+// sessions names, for each session that PostgreSQL has of a daemon, its pool.
+func (m *measures) sessions(t *testing.T, node string) (pools []string) {
+	t.Helper()
+	require.NoError(t, m.w.Query(t.Context(), `SELECT array_agg(split_part(application_name, ' ', 3))
+		FROM pg_stat_activity WHERE application_name LIKE $1`, []any{"forgeyard " + node + " %"}, &pools))
+	require.NotEmpty(t, pools, "no session of %s is found", node)
+	return pools
 }
 
 func (m *measures) process(t *testing.T, name string, pid int) {
