@@ -206,8 +206,8 @@ func ReadJSON(w http.ResponseWriter, r *http.Request, v any) error {
 	if _, err := dec.Token(); !errors.Is(err, io.EOF) {
 		return ErrBadRequest.Because("the body holds more than one JSON document")
 	}
-	if key, err := make(structFields).repeatedKey(json.NewDecoder(bytes.NewReader(body)), reflect.TypeOf(v)); err != nil || key != "" {
-		return ErrBadRequest.Because("the body has the key %.100q twice in one object", key)
+	if _, err := make(structFields).check(json.NewDecoder(bytes.NewReader(body)), ".", reflect.TypeOf(v)); err != nil {
+		return ErrBadRequest.Because("the body is ambiguous: %v", err)
 	}
 	return nil
 }

@@ -113,3 +113,32 @@ func TestRepeatedKeyIsRefused(t *testing.T) {
 		require.Equal(t, want, resp.StatusCode, "%s: %s", body, text)
 	}
 }
+
+// TestNullElementIsRefused: a decoder would make an empty argument of it. A field that is null is one that is not given.
+func TestNullElementIsRefused(t *testing.T) {
+	read := func(w http.ResponseWriter, r *http.Request) {
+		var got []struct {
+			Argv []string
+			Env  map[string]string
+		}
+		if err := access.ReadJSON(w, r, &got); err != nil {
+			access.WriteError(w, err)
+		}
+	}
+	_, base, _ := serve(t, Config{Routes: []access.Route{route("POST", "/x", read)}})
+	for body, says := range map[string]string{
+		`[{"argv":["rm",null]}]`: `null in "Argv"`, `[{"env":{"DIR":null}}]`: `null in "Env"`, `[null]`: "null in",
+		`[{"argv":null,"env":null}]`: "", `[{"argv":["","null"]}]`: "",
+		`[{"env":{"":"1","":"2"}}]`: "twice",
+	} {
+		resp, text := send(t, http.DefaultClient, "POST", base+"/x", func(r *http.Request) {
+			r.Body, r.ContentLength = io.NopCloser(strings.NewReader(body)), int64(len(body))
+		})
+		if says == "" {
+			require.Equal(t, http.StatusOK, resp.StatusCode, "%s: %s", body, text)
+			continue
+		}
+		require.Equal(t, http.StatusBadRequest, resp.StatusCode, "%s: %s", body, text)
+		require.Contains(t, problem(t, text).Message, says)
+	}
+}

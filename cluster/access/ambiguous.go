@@ -1,10 +1,12 @@
-// Keys that a JSON object has twice: the decoder mixes both values, and would run a command that nobody has written.
+// What the JSON decoder accepts and would make a command of that nobody has written: a key that an object has twice,
+// whose values it mixes, and null in a list or a map, which it takes for an empty value.
 
 package access
 
 import (
 	"cmp"
 	"encoding/json"
+	"fmt"
 	"reflect"
 	"strings"
 )
@@ -12,40 +14,45 @@ import (
 // structFields remembers the fields of each struct that a document has: listing them costs more than decoding one.
 type structFields map[reflect.Type][]reflect.StructField
 
-// repeatedKey finds such a key in the next value of a well-formed document, which is decoded into the given type.
-func (s structFields) repeatedKey(d *json.Decoder, into reflect.Type) (string, error) {
+// check refuses both in the next value of a well-formed document, which stands under the given key and is decoded into
+// the given type. It tells whether that value itself is null.
+func (s structFields) check(d *json.Decoder, under string, into reflect.Type) (null bool, err error) {
 	t, err := d.Token()
 	open, nested := t.(json.Delim)
 	if err != nil || !nested {
-		return "", err
+		return t == nil, err
+	}
+	for into.Kind() == reflect.Pointer {
+		into = into.Elem()
 	}
 	for seen := map[string]bool{}; d.More(); {
-		var key string
+		key := under
 		if open == '{' {
 			if t, err = d.Token(); err != nil {
-				return "", err
+				return false, err
 			}
 			key, _ = t.(string)
 		}
 		name, value := s.member(into, key)
 		if open == '{' && seen[name] {
-			return name, nil
+			return false, fmt.Errorf("it has the key %.100q twice in one object", name)
 		}
 		seen[name] = true
-		if key, err := s.repeatedKey(d, value); err != nil || key != "" {
-			return key, err
+		if null, err = s.check(d, name, value); err != nil {
+			return false, err
+		}
+		if null && into.Kind() != reflect.Struct && value.Kind() != reflect.Interface {
+			return false, fmt.Errorf("it has null in %.100q, where a value must stand", under)
 		}
 	}
 	_, err = d.Token() // its end
-	return "", err
+	return false, err
 }
 
 // member tells where the decoder puts the value of a key, or an element of a list: it finds a struct's field whatever
 // the case of the letters, while "PATH" and "path" are two keys of a map.
 func (s structFields) member(of reflect.Type, key string) (name string, value reflect.Type) {
 	switch of.Kind() {
-	case reflect.Pointer:
-		return s.member(of.Elem(), key)
 	case reflect.Map, reflect.Slice, reflect.Array:
 		return key, of.Elem()
 	case reflect.Struct:
