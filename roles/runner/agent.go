@@ -220,7 +220,7 @@ func (a *Agent) adopt() error {
 	}
 	left, err := leftSpools(a.cfg.Dir, a.space)
 	for lease, s := range left {
-		s.compare(a.journal.logged[lease])
+		s.compare(a.journal.logBytes(lease))
 		a.keepLog(lease, s)
 	}
 	return err

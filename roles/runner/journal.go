@@ -8,8 +8,10 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"maps"
 	"os"
 	"path/filepath"
+	"slices"
 	"sync"
 	"syscall"
 	"time"
@@ -89,11 +91,11 @@ type journal struct {
 	high    map[fsm.Role]mark
 	started map[string]bool // every lease that was started and can still be offered
 	open    map[string]Entry
-	logged  map[string]int64 // by lease, closed or not: the length of each ended log that the file told of when it was opened
-	limit   int              // of entries
-	entries int              // in the file
-	next    int              // the number of entries at which it is cut
-	broken  error            // the first failed write: a half-written line must stay the last one
+	unsent  map[string][2]Entry // finish and close of the closed leases whose log is still here: the first has its length
+	limit   int                 // of entries
+	entries int                 // in the file
+	next    int                 // the number of entries at which it is cut
+	broken  error               // the first failed write: a half-written line must stay the last one
 }
 
 // openJournal takes the directory for this process and reads what an earlier
@@ -111,7 +113,7 @@ func openJournal(dir string, limit int) (*journal, error) {
 	if limit <= 0 {
 		limit = defaultJournalLimit
 	}
-	j := &journal{dir: dir, limit: limit, next: limit, high: map[fsm.Role]mark{}, started: map[string]bool{}, open: map[string]Entry{}, logged: map[string]int64{}}
+	j := &journal{dir: dir, limit: limit, next: limit, high: map[fsm.Role]mark{}, started: map[string]bool{}, open: map[string]Entry{}, unsent: map[string][2]Entry{}}
 	var err error
 	// The lock proves that the process whose leases this one gives up is gone.
 	if j.lock, err = os.OpenFile(filepath.Join(dir, lockFile), os.O_CREATE|os.O_RDWR, 0o600); err != nil {
@@ -153,13 +155,17 @@ func (j *journal) openStarts() error {
 }
 
 // shorten cuts a file that has grown too long down to the leases that are not
-// closed. At every moment a whole file has the name.
+// closed or whose log is still here. At every moment a whole file has the name.
 func (j *journal) shorten() error {
 	if j.entries <= j.next {
 		return nil
 	}
+	needed := slices.Collect(maps.Values(j.open))
+	for _, closed := range j.unsent {
+		needed = append(needed, closed[:]...)
+	}
 	var kept []byte
-	for _, e := range j.open {
+	for _, e := range needed {
 		line, err := encodeLine(e)
 		if err != nil {
 			return fmt.Errorf("agent journal: %w", err)
@@ -177,7 +183,7 @@ func (j *journal) shorten() error {
 	for lease := range j.open {
 		j.started[lease] = true
 	}
-	j.entries, j.next = len(j.open), max(j.limit, 2*len(j.open))
+	j.entries, j.next = len(needed), max(j.limit, 2*len(needed))
 	return j.openStarts()
 }
 
@@ -255,9 +261,6 @@ func (j *journal) readStarts() error {
 		}
 		anySealed, anyPlain = anySealed || sealed, anyPlain || !sealed
 		whole += int64(len(line))
-		if e.What == EntryFinish {
-			j.logged[e.Lease] = e.LogBytes
-		}
 		j.note(e)
 	}
 }
@@ -269,8 +272,27 @@ func (j *journal) note(e Entry) {
 		j.started[e.Lease] = true
 		j.open[e.Lease] = e
 	case EntryClose:
+		if finish := j.open[e.Lease]; finish.LogBytes > 0 {
+			if _, err := os.Stat(spoolPath(j.dir, e.Lease)); err == nil {
+				j.unsent[e.Lease] = [2]Entry{finish, e}
+			}
+		}
 		delete(j.open, e.Lease)
 	}
+}
+
+// logBytes is the length that a log which is still here had at its end; 0 when it had not ended.
+func (j *journal) logBytes(lease string) int64 {
+	j.mu.Lock()
+	defer j.mu.Unlock()
+	return max(j.open[lease].LogBytes, j.unsent[lease][0].LogBytes)
+}
+
+// forgetLog is called after a log's file was removed.
+func (j *journal) forgetLog(lease string) {
+	j.mu.Lock()
+	defer j.mu.Unlock()
+	delete(j.unsent, lease)
 }
 
 // write appends one entry and, when the agent's next act relies on it, syncs it.

@@ -57,6 +57,7 @@ func (a *Agent) ship(lease string, s *spool) {
 				a.log.Warn("a log was refused; its rest is dropped", "lease", lease, "err", err)
 			}
 			a.warn("a stored log could not be removed", s.remove())
+			a.journal.forgetLog(lease)
 			return
 		case err == nil && progress == logYielded: // waits for its next turn
 			wait = retryFirst
@@ -77,6 +78,7 @@ func (a *Agent) ship(lease string, s *spool) {
 	}
 	a.log.Warn("a log could not be stored in time; its rest is dropped", "lease", lease)
 	a.warn("a dropped log could not be removed", s.remove())
+	a.journal.forgetLog(lease)
 }
 
 // grown waits until the spool has more, or has ended.
@@ -111,6 +113,9 @@ func (a *Agent) shipOnce(ctx context.Context, lease string, s *spool) (shipped, 
 		return logStuck, err
 	}
 	defer stream.done()
+	if err := s.resume(ready.Offset); err != nil {
+		return logStuck, err
+	}
 	l := &logStream{TransferStream: stream.TransferStream, spool: s, sent: ready.Offset, acked: ready.Offset, buf: make([]byte, MaxData)}
 	opened := time.Now()
 	l.active = opened

@@ -43,6 +43,7 @@ type spool struct {
 	mu     sync.Mutex
 	f      *os.File
 	size   int64  // bytes written
+	lost   int64  // bytes of its end that the disk did not keep, until resume has said so
 	full   bool   // the limit was reached, or the disk failed; the rest is dropped
 	gapped bool   // the disk had no room for what was written last
 	untold string // what the log is to say next: the disk had no room for that either, and may have none to the end
@@ -210,16 +211,37 @@ func (s *spool) cut(n int64, why string) error {
 	return nil
 }
 
-// compare tells in the log of an earlier process that it was longer: nothing syncs it, so a power cut may have its end.
+// compare finds that the log of an earlier process was longer: nothing syncs it, so a power cut may have its end.
 func (s *spool) compare(was int64) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.size < was && !s.endsInNote() {
-		s.note(noteGap + fmt.Sprintf("the log had %d bytes, and the agent's disk has kept %d", was, s.size))
+		s.lost = was - s.size
 	}
 }
 
-// endsInNote reports whether the last line says already that output is missing, as after a cut or an earlier compare.
+// resume says what compare has found, once it is known how many bytes are stored: these may be more than the disk has
+// kept, and a note that began before their end would arrive in part.
+func (s *spool) resume(stored int64) error {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.lost == 0 {
+		return nil
+	}
+	kept, was := s.size, s.size+s.lost
+	size := max(kept, min(stored, was))
+	if err := s.f.Truncate(size); err != nil { // a hole stands for what is stored, and is never sent
+		return fmt.Errorf("log: %w", err)
+	}
+	s.space.add(size - kept)
+	s.size, s.lost = size, 0
+	if size < was {
+		s.note(noteGap + fmt.Sprintf("the log had %d bytes, and the agent's disk has kept %d", was, kept))
+	}
+	return nil
+}
+
+// endsInNote reports whether the last line says already that output is missing, as after a cut or an earlier resume.
 func (s *spool) endsInNote() bool {
 	tail := make([]byte, min(s.size, maxNote))
 	if s.read(tail, s.size-int64(len(tail))) != nil {

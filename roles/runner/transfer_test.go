@@ -186,31 +186,39 @@ func TestLogOutlivesItsAgent(t *testing.T) {
 }
 
 // TestShortenedLogSaysSo: what a power cut took of an ended log is not passed over, whether or not a daemon has taken
-// the result, which does not wait for the log.
+// the result, which does not wait for the log, and however much of the log was stored before.
 func TestShortenedLogSaysSo(t *testing.T) {
-	w, dir := newWarehouse(), t.TempDir()
-	w.setDown(true)
-	c := carry(t, dir, w, processes())
-	c.begin(shell("closed", "seq 100"))
-	c.ends()
-	say(t, c.Link, runner.Message{Completed: &runner.Completed{Lease: "closed", Accepted: true}})
-	c.begin(shell("open", "seq 100"))
-	for c.ends().Lease != "open" { // the first result may have been repeated
-	}
-	c.begin(shell("released", "seq 100; exec sleep 300"))
-	require.Eventually(t, func() bool {
-		info, err := os.Stat(filepath.Join(dir, "logs", "released.log"))
-		return err == nil && info.Size() == 292
-	}, soon, time.Millisecond)
-	c.stop()
-	leases := []string{"open", "closed", "released"}
-	for _, lease := range leases {
-		require.NoError(t, os.Truncate(filepath.Join(dir, "logs", lease+".log"), 4))
-	}
-	carry(t, dir, w, processes()).stop() // it is said once, however many processes find it
-	w.setDown(false)
-	carry(t, dir, w, processes())
-	for _, lease := range leases {
-		require.Equal(t, "1\n2\n\n== output is missing here: the log had 292 bytes, and the agent's disk has kept 4\n", w.theLog(t, lease), lease)
+	const size, onDisk = 200, 4
+	output := strings.Repeat("0", size)
+	for name, tc := range map[string]struct{ stored, journalLimit int }{
+		"nothing stored": {}, "less stored than on disk": {stored: 2}, "a little more stored": {stored: 20},
+		"much more stored": {stored: 150}, "all stored": {stored: size}, "the journal was cut": {journalLimit: 1},
+	} {
+		t.Run(name, func(t *testing.T) {
+			w, dir := newWarehouse(), t.TempDir()
+			w.setDown(true)
+			c := carry(t, dir, w, processes(), func(c *runner.AgentConfig) { c.JournalLimit = tc.journalLimit })
+			c.begin(shell("closed", "printf "+output))
+			c.ends()
+			say(t, c.Link, runner.Message{Completed: &runner.Completed{Lease: "closed", Accepted: true}})
+			c.begin(shell("open", "printf "+output))
+			for c.ends().Lease != "open" { // the first result may have been repeated
+			}
+			c.stop()
+			leases := []string{"open", "closed"}
+			for _, lease := range leases {
+				require.NoError(t, os.Truncate(filepath.Join(dir, "logs", lease+".log"), onDisk))
+				w.locked(func() { w.logs[lease] = []byte(output[:tc.stored]) })
+			}
+			w.setDown(false)
+			carry(t, dir, w, processes())
+			want := output[:max(onDisk, tc.stored)]
+			if len(want) < size {
+				want += fmt.Sprintf("\n== output is missing here: the log had %d bytes, and the agent's disk has kept %d\n", size, onDisk)
+			}
+			for _, lease := range leases {
+				require.Equal(t, want, w.theLog(t, lease), lease)
+			}
+		})
 	}
 }
