@@ -8,6 +8,7 @@ package events
 
 import (
 	"context"
+	"errors"
 	"log/slog"
 	"sync"
 	"time"
@@ -88,6 +89,9 @@ func (h *Hub) look(ctx context.Context) time.Duration {
 		after := h.upto
 		h.mu.Unlock()
 		page, err := Read(ctx, h.db, after, "", pageSize)
+		if errors.Is(err, ErrRestored) { // without a ring each client reads for itself, and finds it
+			page, err = Page{Gap: true}, nil
+		}
 		if err != nil {
 			if ctx.Err() == nil {
 				h.log.Debug("the outbox cannot be read", "err", err)

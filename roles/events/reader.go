@@ -7,10 +7,12 @@ import (
 	"encoding/json"
 	"fmt"
 	"math"
+	"net/http"
 	"time"
 
 	"github.com/jackc/pgx/v5"
 
+	"github.com/forgeyard/forgeyard/cluster/access"
 	"github.com/forgeyard/forgeyard/migrations/mutant"
 )
 
@@ -55,13 +57,25 @@ const headSQL = `
 SELECT coordination.system_identifier(), coordination.timeline(), pg_snapshot_xmin(pg_current_snapshot())::text::bigint,
        EXISTS (SELECT FROM forge.outbox o WHERE o.xid >= pg_snapshot_xmin(pg_current_snapshot()))`
 
-const floorSQL = `SELECT xid::text::bigint, seq FROM forge.outbox_floor`
+// Whatever a statement sees was committed below its snapshot's xmax, unless another server gave it its number.
+const floorSQL = `
+SELECT f.xid::text::bigint, f.seq,
+       greatest(f.xid, (SELECT o.xid FROM forge.outbox o ORDER BY o.xid DESC LIMIT 1)) >= pg_snapshot_xmax(pg_current_snapshot())
+  FROM forge.outbox_floor f`
+
+// ErrRestored (FY-EVENT-003) is what Head, Floor and Read answer when a dump has brought the outbox from a server with
+// higher transaction ids: a reader would wait until this one has caught up, which may be never.
+var ErrRestored = &access.Fault{
+	Status: http.StatusConflict, Code: "FY-EVENT-003", Message: "the events were restored from another PostgreSQL server and cannot be ordered on this one",
+	Hint: "discard them (runs, logs and artifacts stay), as forgeyard_owner: TRUNCATE forge.outbox; UPDATE forge.outbox_floor SET xid = pg_current_xact_id(), seq = 0",
+}
 
 // place is where the outbox begins and ends for a reader at this moment.
 type place struct {
 	head    Cursor // everything up to here is decided
 	floor   Cursor // everything up to here may be gone
 	pending bool   // there are rows beyond the head
+	foreign bool   // rows or the floor lie beyond every transaction of this server
 }
 
 func queueHead(b *pgx.Batch, p *place) {
@@ -77,7 +91,7 @@ func queueHead(b *pgx.Batch, p *place) {
 func queueFloor(b *pgx.Batch, p *place) {
 	b.Queue(floorSQL).QueryRow(func(row pgx.Row) error {
 		var xid int64
-		err := row.Scan(&xid, &p.floor.Seq)
+		err := row.Scan(&xid, &p.floor.Seq, &p.foreign)
 		p.floor.System, p.floor.Timeline, p.floor.XID = p.head.System, p.head.Timeline, uint64(xid)
 		return err
 	})
@@ -103,6 +117,9 @@ func where(ctx context.Context, db Database) (place, error) {
 	})
 	if err != nil {
 		return place{}, fmt.Errorf("read the outbox: %w", err)
+	}
+	if p.foreign {
+		return place{}, ErrRestored
 	}
 	return p, nil
 }
@@ -154,6 +171,8 @@ func Read(ctx context.Context, db Database, after Cursor, run string, limit int)
 		return Page{}, fmt.Errorf("read the outbox: %w", err)
 	}
 	switch {
+	case at.foreign:
+		return Page{}, ErrRestored
 	case !after.follows(at.head), after.before(at.floor) && !at.head.before(at.floor):
 		return Page{Next: at.head, Gap: true}, nil
 	case after.before(at.floor): // the head lies in the gap too: whoever went on from there would be told of it again and again

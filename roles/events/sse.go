@@ -71,6 +71,8 @@ func handler(h *Hub, start func(context.Context, Database) (Cursor, error)) http
 		cursor, err := resume(r)
 		if errors.Is(err, errNoCursor) {
 			cursor, err = start(r.Context(), h.db)
+		} else if err == nil && restored(r.Context(), h.db) {
+			err = ErrRestored
 		}
 		var last Cursor
 		follow := r.URL.Query().Get("follow") != "false"
@@ -91,6 +93,15 @@ func handler(h *Hub, start func(context.Context, Database) (Cursor, error)) http
 			s.serveUpTo(r.Context(), h.db, cursor, last, run)
 		}
 	}
+}
+
+// restored reports whether the outbox is seen to be another server's. A client that has a cursor gets its stream also
+// while PostgreSQL is away, so no other error counts, and the answer is not waited for long.
+func restored(ctx context.Context, db Database) bool {
+	ctx, cancel := context.WithTimeout(ctx, failedIn)
+	defer cancel()
+	_, err := where(ctx, db)
+	return errors.Is(err, ErrRestored)
 }
 
 var errNoCursor = errors.New("no cursor was given")
@@ -136,6 +147,8 @@ func (s stream) serve(ctx context.Context, h *Hub, after Cursor, run string) {
 		done()
 		switch {
 		case ctx.Err() != nil:
+			return
+		case errors.Is(err, ErrRestored): // the client asks again, and is told
 			return
 		case err != nil: // PostgreSQL is away: the stream stays, and says so by a heartbeat only
 			if s.beat(after) != nil || !sleep(ctx, failedIn) {

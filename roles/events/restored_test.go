@@ -1,0 +1,69 @@
+// An outbox that a dump has brought from a server with higher transaction ids.
+
+package events_test
+
+import (
+	"encoding/json"
+	"net/http"
+	"strings"
+	"testing"
+
+	"github.com/jackc/pgx/v5"
+	"github.com/stretchr/testify/require"
+
+	"github.com/forgeyard/forgeyard/cluster/access"
+	"github.com/forgeyard/forgeyard/roles/events"
+)
+
+// TestRestoredOutboxIsRefused: no kind of stream waits for the server to catch up, and what the refusal advises helps.
+func TestRestoredOutboxIsRefused(t *testing.T) {
+	for name, restore := range map[string]string{
+		"its events": `INSERT INTO forge.outbox (xid, kind) VALUES ('9000000000', 'test')`,
+		"its floor":  `UPDATE forge.outbox_floor SET xid = '9000000000'`,
+	} {
+		t.Run(name, func(t *testing.T) {
+			p := newPlane(t)
+			_, err := p.super.Exec(t.Context(), restore)
+			require.NoError(t, err)
+			d, ofRun := p.daemon(), "/v1/runs/"+runID(1)+"/events"
+			var refusal access.Document
+			for _, path := range []string{"/v1/events", "/v1/events?follow=false", "/v1/events?after=" + events.Cursor{System: 1}.String(), ofRun} {
+				resp, err := d.Client().Get(d.URL + path)
+				require.NoError(t, err)
+				defer resp.Body.Close()
+				require.Equal(t, http.StatusConflict, resp.StatusCode, path)
+				require.NoError(t, json.NewDecoder(resp.Body).Decode(&refusal))
+				require.Equal(t, "FY-EVENT-003", refusal.Error.Code)
+			}
+
+			owner, err := pgx.Connect(t.Context(), p.db.Owner)
+			require.NoError(t, err)
+			defer owner.Close(t.Context())
+			_, remedy, _ := strings.Cut(refusal.Error.Hint, ": ")
+			_, err = owner.Exec(t.Context(), remedy)
+			require.NoError(t, err)
+			p.write(runID(1), 7)
+			c := &client{plane: p, path: ofRun}
+			c.connect(d)
+			defer c.cut()
+			require.Equal(t, 7, c.next().N)
+		})
+	}
+}
+
+// TestStreamEndsAtARestoredOutbox: one that is open when its daemon finds such a database ends, so that its client asks again.
+func TestStreamEndsAtARestoredOutbox(t *testing.T) {
+	p := newPlane(t)
+	d := p.daemon()
+	c := &client{plane: p, path: "/v1/events"}
+	d.Client().Timeout = soon
+	c.connect(d)
+	defer c.cut()
+	p.write("", 1)
+	c.next()
+	_, err := p.super.Exec(t.Context(), `UPDATE forge.outbox_floor SET xid = '9000000000'`)
+	require.NoError(t, err)
+	for c.body.Scan() {
+	}
+	require.NoError(t, c.body.Err())
+}
