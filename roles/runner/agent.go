@@ -67,7 +67,7 @@ type AgentConfig struct {
 	// Grace is how long Run waits for running attempts once it shall end; 0 kills them at once.
 	Grace time.Duration
 	// JournalLimit is how many entries the journal may have before what is closed
-	// in it is put aside; 0 means 50,000.
+	// in it, and has no log to send, is put aside; 0 means 50,000.
 	JournalLimit int
 	Timing       Timing // LeaseTTL and Heartbeat come from the daemon instead
 	Logger       *slog.Logger

@@ -81,6 +81,9 @@ func (m mark) below(o mark) bool {
 	return m.Generation < o.Generation || m.Generation == o.Generation && m.Epoch < o.Epoch
 }
 
+// closedLease is the last two entries of a lease; finish has the length of its log.
+type closedLease struct{ finish, close Entry }
+
 // journal is safe for concurrent use. One process has it open at a time.
 type journal struct {
 	dir string
@@ -91,11 +94,11 @@ type journal struct {
 	high    map[fsm.Role]mark
 	started map[string]bool // every lease that was started and can still be offered
 	open    map[string]Entry
-	unsent  map[string][2]Entry // finish and close of the closed leases whose log is still here: the first has its length
-	limit   int                 // of entries
-	entries int                 // in the file
-	next    int                 // the number of entries at which it is cut
-	broken  error               // the first failed write: a half-written line must stay the last one
+	unsent  map[string]closedLease // those whose log is still here
+	limit   int                    // of entries
+	entries int                    // in the file
+	next    int                    // the number of entries at which it is cut
+	broken  error                  // the first failed write: a half-written line must stay the last one
 }
 
 // openJournal takes the directory for this process and reads what an earlier
@@ -103,7 +106,7 @@ type journal struct {
 // entry or else its Start entry.
 //
 // Once it has more than limit entries (0: the default), and where an earlier build
-// wrote some without a checksum, closed leases are put aside. They need no memory:
+// wrote some without a checksum, closed leases whose log is gone are put aside. They need no memory:
 // a closed lease has ended in the database, or the reason why it was given up stands
 // there, so it is not offered again, and a stale offer of one is answered but never granted.
 func openJournal(dir string, limit int) (*journal, error) {
@@ -113,7 +116,7 @@ func openJournal(dir string, limit int) (*journal, error) {
 	if limit <= 0 {
 		limit = defaultJournalLimit
 	}
-	j := &journal{dir: dir, limit: limit, next: limit, high: map[fsm.Role]mark{}, started: map[string]bool{}, open: map[string]Entry{}, unsent: map[string][2]Entry{}}
+	j := &journal{dir: dir, limit: limit, next: limit, high: map[fsm.Role]mark{}, started: map[string]bool{}, open: map[string]Entry{}, unsent: map[string]closedLease{}}
 	var err error
 	// The lock proves that the process whose leases this one gives up is gone.
 	if j.lock, err = os.OpenFile(filepath.Join(dir, lockFile), os.O_CREATE|os.O_RDWR, 0o600); err != nil {
@@ -162,7 +165,7 @@ func (j *journal) shorten() error {
 	}
 	needed := slices.Collect(maps.Values(j.open))
 	for _, closed := range j.unsent {
-		needed = append(needed, closed[:]...)
+		needed = append(needed, closed.finish, closed.close)
 	}
 	var kept []byte
 	for _, e := range needed {
@@ -273,8 +276,8 @@ func (j *journal) note(e Entry) {
 		j.open[e.Lease] = e
 	case EntryClose:
 		if finish := j.open[e.Lease]; finish.LogBytes > 0 {
-			if _, err := os.Stat(spoolPath(j.dir, e.Lease)); err == nil {
-				j.unsent[e.Lease] = [2]Entry{finish, e}
+			if _, err := os.Stat(spoolPath(j.dir, e.Lease)); !errors.Is(err, os.ErrNotExist) {
+				j.unsent[e.Lease] = closedLease{finish, e}
 			}
 		}
 		delete(j.open, e.Lease)
@@ -285,7 +288,7 @@ func (j *journal) note(e Entry) {
 func (j *journal) logBytes(lease string) int64 {
 	j.mu.Lock()
 	defer j.mu.Unlock()
-	return max(j.open[lease].LogBytes, j.unsent[lease][0].LogBytes)
+	return max(j.open[lease].LogBytes, j.unsent[lease].finish.LogBytes)
 }
 
 // forgetLog is called after a log's file was removed.

@@ -50,6 +50,23 @@ func TestJournalIsBounded(t *testing.T) {
 	require.NoError(t, j.close())
 }
 
+// TestJournalKeepsALengthAsLongAsItsLog, and no longer.
+func TestJournalKeepsALengthAsLongAsItsLog(t *testing.T) {
+	dir := t.TempDir()
+	j, err := openJournal(dir, 1)
+	require.NoError(t, err)
+	s, err := newSpool(dir, "unsent", 0, logSpaceOf(AgentConfig{Dir: dir, LogSpace: MaxLog}))
+	require.NoError(t, err)
+	for _, lease := range []string{"unsent", "sent"} {
+		require.NoError(t, j.write(Entry{What: EntryFinish, Lease: lease, LogBytes: 7}, false))
+		require.NoError(t, j.write(Entry{What: EntryClose, Lease: lease}, false))
+	}
+	require.EqualValues(t, 7, j.logBytes("unsent"))
+	require.NoError(t, (&Agent{journal: j}).removeLog("unsent", s))
+	require.Empty(t, j.unsent)
+	require.NoError(t, j.close())
+}
+
 func lines(t *testing.T, path string) int {
 	t.Helper()
 	f, err := os.Open(path)

@@ -56,8 +56,7 @@ func (a *Agent) ship(lease string, s *spool) {
 			if err != nil {
 				a.log.Warn("a log was refused; its rest is dropped", "lease", lease, "err", err)
 			}
-			a.warn("a stored log could not be removed", s.remove())
-			a.journal.forgetLog(lease)
+			a.warn("a stored log could not be removed", a.removeLog(lease, s))
 			return
 		case err == nil && progress == logYielded: // waits for its next turn
 			wait = retryFirst
@@ -77,8 +76,12 @@ func (a *Agent) ship(lease string, s *spool) {
 		return
 	}
 	a.log.Warn("a log could not be stored in time; its rest is dropped", "lease", lease)
-	a.warn("a dropped log could not be removed", s.remove())
-	a.journal.forgetLog(lease)
+	a.warn("a dropped log could not be removed", a.removeLog(lease, s))
+}
+
+func (a *Agent) removeLog(lease string, s *spool) error {
+	defer a.journal.forgetLog(lease)
+	return s.remove()
 }
 
 // grown waits until the spool has more, or has ended.

@@ -229,22 +229,23 @@ func (s *spool) resume(stored int64) error {
 		return nil
 	}
 	kept, was := s.size, s.size+s.lost
-	size := max(kept, min(stored, was))
-	if err := s.f.Truncate(size); err != nil { // a hole stands for what is stored, and is never sent
-		return fmt.Errorf("log: %w", err)
+	if size := min(stored, was); size > kept {
+		if err := s.f.Truncate(size); err != nil { // a hole stands for what is stored, and is never sent
+			return fmt.Errorf("log: %w", err)
+		}
+		s.space.add(size - kept)
+		s.size = size
 	}
-	s.space.add(size - kept)
-	s.size, s.lost = size, 0
-	if size < was {
+	if s.lost = 0; s.size < was {
 		s.note(noteGap + fmt.Sprintf("the log had %d bytes, and the agent's disk has kept %d", was, kept))
 	}
-	return nil
+	return s.f.Sync() // or another power cut would have it said twice
 }
 
 // endsInNote reports whether the last line says already that output is missing, as after a cut or an earlier resume.
 func (s *spool) endsInNote() bool {
 	tail := make([]byte, min(s.size, maxNote))
-	if s.read(tail, s.size-int64(len(tail))) != nil {
+	if _, err := s.f.ReadAt(tail, s.size-int64(len(tail))); err != nil {
 		return false
 	}
 	text := strings.TrimSuffix(string(tail)+s.untold, "\n")
@@ -259,6 +260,14 @@ func (s *spool) end() int64 {
 	s.ended = true
 	_ = s.tell()
 	s.signal()
+	return s.length()
+}
+
+// length counts, once the log has ended, also the notes that found no room: they are sent from memory.
+func (s *spool) length() int64 {
+	if s.ended {
+		return s.size + int64(len(s.untold))
+	}
 	return s.size
 }
 
@@ -273,12 +282,16 @@ func (s *spool) signal() {
 func (s *spool) state() (size int64, ended bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	return s.size, s.ended
+	return s.length(), s.ended
 }
 
 // read fills p from an offset below the log's length.
 func (s *spool) read(p []byte, at int64) error {
-	_, err := s.f.ReadAt(p, at)
+	s.mu.Lock()
+	onDisk := min(int64(len(p)), max(0, s.size-at))
+	copy(p[onDisk:], s.untold[max(0, at-s.size):])
+	s.mu.Unlock()
+	_, err := s.f.ReadAt(p[:onDisk], at)
 	return err
 }
 

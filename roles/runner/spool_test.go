@@ -73,3 +73,32 @@ func TestGapAtTheLimit(t *testing.T) {
 	require.True(t, strings.HasSuffix(string(text), "it is limited to 10 bytes, the rest of the output was dropped\n"), "%s", text)
 	require.NoError(t, s.remove())
 }
+
+// TestShortenedLogSaysSoOnce, however many processes find it, and also when the disk has no room for the note.
+func TestShortenedLogSaysSoOnce(t *testing.T) {
+	space := logSpaceOf(AgentConfig{Dir: t.TempDir(), LogSpace: MaxLog})
+	s, err := newSpool(space.dir, "l1", 0, space)
+	require.NoError(t, err)
+	_, err = io.WriteString(s, "one\n")
+	require.NoError(t, err)
+	require.NoError(t, s.close())
+	for _, mode := range []int{os.O_RDONLY, os.O_RDWR, os.O_RDWR} { // the first process can write nothing
+		left, err := leftSpools(space.dir, space)
+		require.NoError(t, err)
+		s = left["l1"]
+		require.NoError(t, s.close())
+		s.f, err = os.OpenFile(s.path, mode, 0)
+		require.NoError(t, err)
+		s.compare(900)
+		require.NoError(t, s.resume(0))
+		const want = "one\n\n== output is missing here: the log had 900 bytes, and the agent's disk has kept 4\n"
+		size, _ := s.state()
+		require.EqualValues(t, len(want), size)
+		for at := range size {
+			rest := make([]byte, size-at)
+			require.NoError(t, s.read(rest, at))
+			require.Equal(t, want[at:], string(rest))
+		}
+		require.NoError(t, s.close())
+	}
+}

@@ -204,12 +204,18 @@ func TestShortenedLogSaysSo(t *testing.T) {
 			c.begin(shell("open", "printf "+output))
 			for c.ends().Lease != "open" { // the first result may have been repeated
 			}
+			c.begin(shell("released", "printf "+output+"; exec sleep 300"))
+			require.Eventually(t, func() bool {
+				info, err := os.Stat(filepath.Join(dir, "logs", "released.log"))
+				return err == nil && info.Size() == size
+			}, soon, time.Millisecond)
 			c.stop()
-			leases := []string{"open", "closed"}
+			leases := []string{"open", "closed", "released"}
 			for _, lease := range leases {
 				require.NoError(t, os.Truncate(filepath.Join(dir, "logs", lease+".log"), onDisk))
 				w.locked(func() { w.logs[lease] = []byte(output[:tc.stored]) })
 			}
+			carry(t, dir, w, processes()).stop() // a process that reaches no store leaves it to the next
 			w.setDown(false)
 			carry(t, dir, w, processes())
 			want := output[:max(onDisk, tc.stored)]

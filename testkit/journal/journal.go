@@ -14,7 +14,7 @@ import (
 
 // Read returns the entries of an agent's directory, oldest first, and none when it
 // was never given anything. What the agent put aside when its file had grown too
-// long comes first; the open leases that it then wrote once more come once. Only
+// long comes first; the entries that it then wrote once more come once. Only
 // the last such part is kept: of an agent that has shortened its file twice, the
 // oldest entries are gone. A last line without its end is no entry, as it is none
 // for the agent. Whoever needs the last entries too stops the agent first, or
