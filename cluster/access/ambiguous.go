@@ -1,5 +1,5 @@
-// What the JSON decoder accepts and would make a command of that nobody has written: a key that an object has twice,
-// whose values it mixes, and null in a list or a map, which it takes for an empty value.
+// Two things that the JSON decoder accepts and alters: it mixes the values of a repeated key, and takes null in a list
+// or a map for an empty value. Either would run a command that nobody has written.
 
 package access
 
