@@ -18,6 +18,7 @@ import (
 	"go.uber.org/goleak"
 
 	"github.com/forgeyard/forgeyard/cluster"
+	"github.com/forgeyard/forgeyard/fsm"
 	"github.com/forgeyard/forgeyard/roles/events"
 	"github.com/forgeyard/forgeyard/roles/store"
 	"github.com/forgeyard/forgeyard/testkit/pgtest"
@@ -30,20 +31,33 @@ const soon = 30 * time.Second
 type plane struct {
 	*testing.T
 	db    *pgtest.Database
+	id    fsm.ClusterID
 	super *pgx.Conn
 	store *store.Store
 }
 
 func newPlane(t *testing.T) *plane {
 	t.Helper()
-	p := &plane{T: t, db: pgtest.New(t)}
+	return planeOn(t, pgtest.New(t))
+}
+
+func planeOn(t *testing.T, db *pgtest.Database) *plane {
+	t.Helper()
+	p := &plane{T: t, db: db, id: cluster.NewClusterID()}
+	p.connect()
+	return p
+}
+
+// connect gives the plane a new store and a new session.
+func (p *plane) connect() {
+	t := p.T
+	t.Helper()
 	var err error
-	p.store, err = store.Open(t.Context(), store.Config{Owner: p.db.Owner, App: p.db.App, Direct: p.db.Direct, Cluster: cluster.NewClusterID()})
+	p.store, err = store.Open(t.Context(), store.Config{Owner: p.db.Owner, App: p.db.App, Direct: p.db.Direct, Cluster: p.id})
 	require.NoError(t, err)
 	t.Cleanup(p.store.Close)
 	require.NoError(t, p.store.Migrate(t.Context()))
 	p.super = p.session()
-	return p
 }
 
 func (p *plane) session() *pgx.Conn {

@@ -11,6 +11,7 @@ import (
 	"errors"
 	"log/slog"
 	"sync"
+	"sync/atomic"
 	"time"
 )
 
@@ -28,6 +29,8 @@ type Hub struct {
 	db   Database
 	log  *slog.Logger
 	wake chan struct{}
+
+	foreign atomic.Bool // a reader has met ErrRestored
 
 	mu      sync.Mutex
 	clients int

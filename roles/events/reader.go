@@ -53,15 +53,19 @@ const (
 	readRunSQL = readSQL + ` AND o.run_id = $4 ORDER BY o.xid, o.seq LIMIT $3`
 )
 
+// topSQL is the highest transaction id that the outbox has, or has had.
+const topSQL = `greatest((SELECT xid FROM forge.outbox_floor), (SELECT xid FROM forge.outbox ORDER BY xid DESC LIMIT 1))`
+
+// The head lies below every running transaction, and not above the newest event: after a crash PostgreSQL gives those
+// ids out again that no commit had followed to its disk, and a cursor beyond them would pass over their events.
 const headSQL = `
-SELECT coordination.system_identifier(), coordination.timeline(), pg_snapshot_xmin(pg_current_snapshot())::text::bigint,
+SELECT coordination.system_identifier(), coordination.timeline(),
+       least(pg_snapshot_xmin(pg_current_snapshot())::text::bigint - 1, ` + topSQL + `::text::bigint),
        EXISTS (SELECT FROM forge.outbox o WHERE o.xid >= pg_snapshot_xmin(pg_current_snapshot()))`
 
 // Whatever a statement sees was committed below its snapshot's xmax, unless another server gave it its number.
 const floorSQL = `
-SELECT f.xid::text::bigint, f.seq,
-       greatest(f.xid, (SELECT o.xid FROM forge.outbox o ORDER BY o.xid DESC LIMIT 1)) >= pg_snapshot_xmax(pg_current_snapshot())
-  FROM forge.outbox_floor f`
+SELECT f.xid::text::bigint, f.seq, ` + topSQL + ` >= pg_snapshot_xmax(pg_current_snapshot()) FROM forge.outbox_floor f`
 
 // ErrRestored (FY-EVENT-003) is what Head, Floor and Read answer when a dump has brought the outbox from a server with
 // higher transaction ids: a reader would wait until this one has caught up, which may be never.
@@ -80,10 +84,8 @@ type place struct {
 
 func queueHead(b *pgx.Batch, p *place) {
 	b.Queue(headSQL).QueryRow(func(row pgx.Row) error {
-		var xmin int64
-		err := row.Scan(&p.head.System, &p.head.Timeline, &xmin, &p.pending)
-		p.head.XID, p.head.Seq = uint64(xmin-1), math.MaxInt64
-		return err
+		p.head.Seq = math.MaxInt64
+		return row.Scan(&p.head.System, &p.head.Timeline, &p.head.XID, &p.pending)
 	})
 }
 

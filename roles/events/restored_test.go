@@ -66,4 +66,8 @@ func TestStreamEndsAtARestoredOutbox(t *testing.T) {
 	for c.body.Scan() {
 	}
 	require.NoError(t, c.body.Err())
+	resp, err := d.Client().Get(d.URL + "/v1/events?after=" + c.lastID)
+	require.NoError(t, err)
+	defer resp.Body.Close()
+	require.Equal(t, http.StatusConflict, resp.StatusCode)
 }

@@ -71,7 +71,7 @@ func handler(h *Hub, start func(context.Context, Database) (Cursor, error)) http
 		cursor, err := resume(r)
 		if errors.Is(err, errNoCursor) {
 			cursor, err = start(r.Context(), h.db)
-		} else if err == nil && restored(r.Context(), h.db) {
+		} else if err == nil && h.restored(r.Context()) {
 			err = ErrRestored
 		}
 		var last Cursor
@@ -80,6 +80,7 @@ func handler(h *Hub, start func(context.Context, Database) (Cursor, error)) http
 			last, err = newest(r.Context(), h.db, run)
 		}
 		if err != nil {
+			h.notice(err)
 			access.WriteError(w, err)
 			return
 		}
@@ -90,18 +91,27 @@ func handler(h *Hub, start func(context.Context, Database) (Cursor, error)) http
 		if follow {
 			s.serve(r.Context(), h, cursor, run)
 		} else {
-			s.serveUpTo(r.Context(), h.db, cursor, last, run)
+			s.serveUpTo(r.Context(), h, cursor, last, run)
 		}
 	}
 }
 
-// restored reports whether the outbox is seen to be another server's. A client that has a cursor gets its stream also
-// while PostgreSQL is away, so no other error counts, and the answer is not waited for long.
-func restored(ctx context.Context, db Database) bool {
-	ctx, cancel := context.WithTimeout(ctx, failedIn)
-	defer cancel()
-	_, err := where(ctx, db)
+// restored reports whether the outbox was seen to be, and still is, another server's. A client that has a cursor gets its stream also
+// while PostgreSQL is away, so no other error counts.
+func (h *Hub) restored(ctx context.Context) bool {
+	if !h.foreign.Load() { // many clients that come back at once cost the database nothing
+		return false
+	}
+	_, err := where(ctx, h.db)
+	h.foreign.Store(errors.Is(err, ErrRestored))
 	return errors.Is(err, ErrRestored)
+}
+
+// notice remembers a reader's error that says so, and logs the first.
+func (h *Hub) notice(err error) {
+	if errors.Is(err, ErrRestored) && !h.foreign.Swap(true) {
+		h.log.Error("event streams are refused", "err", err, "hint", ErrRestored.Hint)
+	}
 }
 
 var errNoCursor = errors.New("no cursor was given")
@@ -149,6 +159,7 @@ func (s stream) serve(ctx context.Context, h *Hub, after Cursor, run string) {
 		case ctx.Err() != nil:
 			return
 		case errors.Is(err, ErrRestored): // the client asks again, and is told
+			h.notice(err)
 			return
 		case err != nil: // PostgreSQL is away: the stream stays, and says so by a heartbeat only
 			if s.beat(after) != nil || !sleep(ctx, failedIn) {
@@ -163,10 +174,11 @@ func (s stream) serve(ctx context.Context, h *Hub, after Cursor, run string) {
 }
 
 // serveUpTo sends everything up to last, for however long it is held back, and then says that this was all.
-func (s stream) serveUpTo(ctx context.Context, db Database, after, last Cursor, run string) {
+func (s stream) serveUpTo(ctx context.Context, h *Hub, after, last Cursor, run string) {
 	for {
-		page, err := Read(ctx, db, after, run, batch)
+		page, err := Read(ctx, h.db, after, run, batch)
 		if err != nil { // PostgreSQL is away: the client asks again, and is told
+			h.notice(err)
 			sleep(ctx, failedIn)
 			return
 		}

@@ -1,0 +1,80 @@
+// A cursor through a crash of PostgreSQL, which gives transaction ids out again that had left nothing on its disk.
+
+package events_test
+
+import (
+	"context"
+	"os"
+	"syscall"
+	"testing"
+	"time"
+
+	"github.com/jackc/pgx/v5"
+	"github.com/stretchr/testify/require"
+
+	"github.com/forgeyard/forgeyard/roles/events"
+	"github.com/forgeyard/forgeyard/testkit/pgtest"
+	"github.com/forgeyard/forgeyard/testkit/postgres"
+)
+
+// TestCursorOutlivesACrash: neither the head nor the end of a page lies beyond an event that is still to come.
+func TestCursorOutlivesACrash(t *testing.T) {
+	p := planeOn(t, privateDatabase(t))
+	at, err := events.Floor(t.Context(), p.store)
+	require.NoError(t, err)
+	for n := range 10 { // the server may happen to write its log just before the crash
+		var before uint64
+		for range 20 {
+			before = p.wasteID()
+		}
+		at = p.reads(at, "").Next
+		head, err := events.Head(t.Context(), p.store)
+		require.NoError(t, err)
+		p.crash()
+		p.write("", n)
+		p.reads(head, "", n)
+		page := p.reads(at, "", n)
+		if at = page.Next; page.Events[0].Cursor.XID <= before {
+			return
+		}
+	}
+	t.Fatal("no transaction id was given out twice")
+}
+
+// privateDatabase is on a server that the test may crash.
+func privateDatabase(t *testing.T) *pgtest.Database {
+	t.Helper()
+	dir, err := os.MkdirTemp("/tmp", "fypg") // short enough for a socket's name
+	require.NoError(t, err)
+	srv, err := postgres.Start(t.Context(), postgres.Options{Dir: dir, Remove: true, Extra: []string{"synchronous_commit=on", "wal_writer_delay=10s"}})
+	require.NoError(t, err)
+	t.Cleanup(func() { require.NoError(t, srv.Stop(context.Background())) })
+	const name = "forgeyard"
+	require.NoError(t, srv.Bootstrap(t.Context(), name))
+	return &pgtest.Database{Owner: srv.DSN("forgeyard_owner", name), App: srv.DSN("forgeyard_app", name), Super: srv.DSN(postgres.Superuser, name)}
+}
+
+// wasteID rolls a transaction back, as a refused write does, and returns its id.
+func (p *plane) wasteID() (xid uint64) {
+	p.Helper()
+	tx, err := p.super.Begin(p.Context())
+	require.NoError(p, err)
+	require.NoError(p, tx.QueryRow(p.Context(), `SELECT pg_current_xact_id()::text::bigint`).Scan(&xid))
+	require.NoError(p, tx.Rollback(p.Context()))
+	return xid
+}
+
+// crash kills a backend, for which the server ends all others and recovers from its log.
+func (p *plane) crash() {
+	p.Helper()
+	witness := p.session()
+	require.NoError(p, syscall.Kill(int(p.super.PgConn().PID()), syscall.SIGKILL))
+	require.Eventually(p, func() bool {
+		return p.super.Ping(p.Context()) != nil && witness.Ping(p.Context()) != nil
+	}, soon, 10*time.Millisecond)
+	require.Eventually(p, func() bool {
+		c, err := pgx.Connect(p.Context(), p.db.Super)
+		return err == nil && c.Close(p.Context()) == nil
+	}, soon, 10*time.Millisecond)
+	p.connect()
+}
