@@ -37,6 +37,7 @@ const (
 type spool struct {
 	path  string
 	limit int64
+	left  bool          // by an earlier process
 	space *logSpace     // counts it while its file is there
 	grew  chan struct{} // there is more to send, or the end
 
@@ -95,7 +96,7 @@ func leftSpools(dir string, space *logSpace) (map[string]*spool, error) {
 		if err != nil {
 			return left, errors.Join(fmt.Errorf("log: %w", err), f.Close())
 		}
-		left[lease] = &spool{path: path, space: space, grew: make(chan struct{}, 1), f: f, size: info.Size(), full: true, ended: true}
+		left[lease] = &spool{path: path, space: space, grew: make(chan struct{}, 1), f: f, size: info.Size(), left: true, full: true, ended: true}
 		space.add(info.Size())
 	}
 	over, why := space.excess()
@@ -199,8 +200,7 @@ func (s *spool) tell() error {
 	return err
 }
 
-// cut drops the last n bytes and says so in their place. A daemon that has
-// stored some of them already refuses the log's end, which the agent logs.
+// cut drops the last n bytes and says so in their place.
 func (s *spool) cut(n int64, why string) error {
 	if err := s.f.Truncate(s.size - n); err != nil {
 		return err
@@ -220,25 +220,29 @@ func (s *spool) compare(was int64) {
 	}
 }
 
-// resume says what compare has found, once it is known how many bytes are stored: these may be more than the disk has
+// resume says what the disk has lost, once it is known how many bytes are stored: these may be more than the disk has
 // kept, and a note that began before their end would arrive in part.
 func (s *spool) resume(stored int64) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if s.lost == 0 {
+	if !s.left || s.lost == 0 && stored <= s.length() {
 		return nil
 	}
 	kept, was := s.size, s.size+s.lost
-	if size := min(stored, was); size > kept {
-		if err := s.f.Truncate(size); err != nil { // a hole stands for what is stored, and is never sent
+	if stored > kept {
+		if err := s.f.Truncate(stored); err != nil { // a hole stands for what is stored, and is never sent
 			return fmt.Errorf("log: %w", err)
 		}
-		s.space.add(size - kept)
-		s.size = size
+		s.space.add(stored - kept)
+		s.size = stored
 	}
-	if s.lost = 0; s.size < was {
+	switch {
+	case s.lost == 0: // how long it was, nobody knows
+		s.note(noteEnd + fmt.Sprintf("the agent's disk has kept only %d bytes of it", kept))
+	case s.size < was:
 		s.note(noteGap + fmt.Sprintf("the log had %d bytes, and the agent's disk has kept %d", was, kept))
 	}
+	s.lost = 0
 	return s.f.Sync() // or another power cut would have it said twice
 }
 

@@ -228,3 +228,13 @@ func TestShortenedLogSaysSo(t *testing.T) {
 		})
 	}
 }
+
+// TestShortenedLogOfUnknownLength: the power went while the job ran, and only what is stored shows that the disk lost some.
+func TestShortenedLogOfUnknownLength(t *testing.T) {
+	w, dir := newWarehouse(), t.TempDir()
+	require.NoError(t, os.Mkdir(filepath.Join(dir, "logs"), 0o700))
+	require.NoError(t, os.WriteFile(filepath.Join(dir, "logs", "l1.log"), []byte("one\n"), 0o600))
+	w.logs["l1"] = []byte("one\ntwo\n")
+	carry(t, dir, w, processes())
+	require.Equal(t, "one\ntwo\n\n== the log ends here: the agent's disk has kept only 4 bytes of it\n", w.theLog(t, "l1"))
+}
