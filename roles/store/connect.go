@@ -32,6 +32,10 @@ const (
 	idleInTxTimeout  = 5 * time.Second
 )
 
+// burstIdle is how long the app pool keeps a session that nobody uses. Requests come in bursts; were it minutes, each
+// daemon would hold as many of the server's sessions as its worst moment needed. The other pools are small and must be warm.
+const burstIdle = 15 * time.Second
+
 var errReadOnlyServer = errors.New("the server is read-only")
 
 // pool prepares a pool of at most size sessions, each admitted once, and keeps
@@ -45,6 +49,10 @@ func (s *Store) pool(ctx context.Context, kind, dsn string, size, idle int, admi
 	cfg.MaxConns, cfg.MinIdleConns = int32(size), int32(idle)
 	cfg.MaxConnLifetime, cfg.MaxConnLifetimeJitter = time.Hour, 10*time.Minute
 	cfg.MaxConnIdleTime = 10 * time.Minute
+	if kind == "app" {
+		cfg.MaxConnIdleTime, cfg.HealthCheckPeriod = burstIdle, burstIdle/3
+		cfg.MinConns = int32(idle) // or a quiet daemon would replace its last session as often
+	}
 	cfg.PingTimeout = connectTimeout
 	ownBound := cfg.ConnConfig.ConnectTimeout == 0 // the DSN has none
 	if ownBound {
