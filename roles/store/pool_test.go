@@ -114,6 +114,28 @@ func TestPgLocksTxCancelledRequestsLeakNothing(t *testing.T) {
 	require.NoError(t, err)
 }
 
+// The server gets back the sessions that a burst has opened, though single requests go on.
+func TestPgConnectionBurstIsGivenBack(t *testing.T) {
+	const burst = 8
+	s := open(t, newDatabase(t), func(c *Config) { c.MaxConns = burst })
+	var held [burst]pgx.Rows
+	for i := range held {
+		var err error
+		held[i], err = s.Query(t.Context(), "SELECT 1")
+		require.NoError(t, err)
+	}
+	for _, rows := range held {
+		rows.Close()
+	}
+	sessions := func() (n int) {
+		require.NoError(t, s.QueryRow(t.Context(), `SELECT count(*) FROM pg_stat_activity
+			WHERE datname = current_database() AND application_name = current_setting('application_name')`).Scan(&n))
+		return n
+	}
+	require.Equal(t, burst, sessions())
+	require.Eventually(t, func() bool { return sessions() <= 3 }, 5*burstIdle, 200*time.Millisecond)
+}
+
 // A guard that is revoked ends the fenced call that is under way.
 func TestRevokedGuardEndsTheCall(t *testing.T) {
 	db := newDatabase(t)
