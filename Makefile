@@ -1,6 +1,6 @@
 # Forgeyard: `make help` lists the targets.
 SHELL := /bin/sh
-export GOFLAGS := -tags=hashicorpmetrics -buildvcs=false
+export GOFLAGS := -trimpath -buildvcs=false
 BIN := bin/forgeyard
 CHAOS_MINUTES ?= 50
 SOAK_MINUTES ?= 60
@@ -34,12 +34,12 @@ test: build postgres lint ## everything that a change must pass
 lint: ## gofmt, vet, staticcheck
 	@out=$$(gofmt -l $$(git ls-files '*.go')); test -z "$$out" || { echo "not gofmt-ed: $$out"; exit 1; }
 	go vet ./...
-	go vet -tags=hashicorpmetrics,chaos $(CHAOS_TAGGED)
-	go vet -tags=hashicorpmetrics,mutants $(MUTANTS_TAGGED)
+	go vet -tags=chaos $(CHAOS_TAGGED)
+	go vet -tags=mutants $(MUTANTS_TAGGED)
 	cd testkit/peers && go vet ./...
 	go tool staticcheck ./...
-	go tool staticcheck -tags=hashicorpmetrics,chaos $(CHAOS_TAGGED)
-	go tool staticcheck -tags=hashicorpmetrics,mutants $(MUTANTS_TAGGED)
+	go tool staticcheck -tags=chaos $(CHAOS_TAGGED)
+	go tool staticcheck -tags=mutants $(MUTANTS_TAGGED)
 
 bench: build postgres ## figures, measured side by side (never asserted)
 	FORGEYARD_BIN=$(CURDIR)/$(BIN) go run ./testkit/withpg -- .ci/bench

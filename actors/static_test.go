@@ -137,7 +137,7 @@ func TestGuardNeverLeaves(t *testing.T) {
 
 func TestNoProtoactorRemote(t *testing.T) {
 	cmd := exec.Command("go", "list", "-deps", ".")
-	cmd.Env = append(os.Environ(), "GOFLAGS=-buildvcs=false -tags=hashicorpmetrics")
+	cmd.Env = append(os.Environ(), "GOFLAGS=-buildvcs=false")
 	out, err := cmd.CombinedOutput()
 	require.NoError(t, err, "%s", out)
 	for _, pkg := range strings.Fields(string(out)) {

@@ -100,7 +100,7 @@ func (d declared) unseen(t *testing.T, root, cell string) (found int, unseen []s
 		switch {
 		case isCommand:
 			words := strings.Fields(strings.NewReplacer("'", "", `\|`, "|").Replace(command))
-			pattern, tags := words[len(words)-1], []string{"hashicorpmetrics"}
+			pattern, tags := words[len(words)-1], []string{}
 			for _, w := range words {
 				if list, ok := strings.CutPrefix(w, "-tags="); ok {
 					tags = strings.Split(list, ",")
@@ -118,7 +118,7 @@ func (d declared) unseen(t *testing.T, root, cell string) (found int, unseen []s
 				}
 			}
 		case bareTest.MatchString(text):
-			tags := []string{"hashicorpmetrics"}
+			tags := []string{}
 			if strings.Contains(text, "Chaos") {
 				tags = append(tags, "chaos")
 			}
@@ -163,7 +163,7 @@ func TestCommandThatRunsNothing(t *testing.T) {
 		"`go test -run TestRecordAddsUpRuns ./testkit/record`":                                0,
 		"`go test -run 'TestRecordAddsUpRuns\\|TestShow' ./testkit/record/...`":               0,
 		"`go test -run TestDamagedFiles/log ./cluster/raftnode`; `TestChaosDiskFails`":        0,
-		"`go test -tags=hashicorpmetrics,chaos -run TestReplay ./testkit/seeds`":              0,
+		"`go test -tags=chaos -run TestReplay ./testkit/seeds`":              0,
 		"`go test -run '^$' -bench FailoverEarly -benchtime 1x ./testkit/fleetbench`":         0,
 		"`go test -run TestRecordAdds ./testkit/record`":                                      1,
 		"`go test -run TestShow ./testkit/record`":                                            1,

@@ -17,7 +17,7 @@ import (
 )
 
 // Tags are those of a mutants build.
-const Tags = "hashicorpmetrics,mutants"
+const Tags = "mutants"
 
 // testTimeout ends a test that hangs; a mutant that only makes a test hang has not been caught.
 const testTimeout = 90 * time.Second

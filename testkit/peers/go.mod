@@ -4,8 +4,6 @@ go 1.26.0
 
 replace github.com/forgeyard/forgeyard => ../..
 
-exclude github.com/hashicorp/go-metrics v0.7.0
-
 require (
 	github.com/riverqueue/river v0.51.2
 	github.com/riverqueue/river/riverdriver/riverpgxv5 v0.51.2

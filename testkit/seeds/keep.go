@@ -57,7 +57,7 @@ func (w *world) keep(db *pgtest.Database) {
 		return
 	}
 	story := w.schedule.String() + "\nwhat happened:\n" + w.tally.String()
-	w.t.Logf("%s\nlogs, traces, journals, rows and operations of everybody are in %s\nreplay: FORGEYARD_SEED=%d FORGEYARD_FAULTS=%s FORGEYARD_REPLAY=50 go test -tags=hashicorpmetrics,chaos -run TestReplay -timeout 2h ./testkit/seeds",
+	w.t.Logf("%s\nlogs, traces, journals, rows and operations of everybody are in %s\nreplay: FORGEYARD_SEED=%d FORGEYARD_FAULTS=%s FORGEYARD_REPLAY=50 go test -tags=chaos -run TestReplay -timeout 2h ./testkit/seeds",
 		story, w.dir, w.schedule.Seed, w.schedule.Length)
 	errs := []error{
 		os.WriteFile(filepath.Join(w.dir, scheduleFile), []byte(story), 0o600),
