@@ -2,6 +2,7 @@
 //
 //	cluster               the id of the cluster that owns the store
 //	blobs/sha256/ab/cdef… one blob, complete from the moment it has its name
+//	kept/sha256/ab/cdef…  one blob that is never collected
 //	tmp/                  what is being written; leftovers of crashes
 //	trash/cdef….nonce     what a Delete is just deciding about
 //
@@ -30,6 +31,7 @@ import (
 
 type fileStore struct {
 	dir   string
+	area  area
 	owner fsm.ClusterID
 	admit admission
 	copy  func(io.Writer, io.Reader) (int64, error) // io.Copy
@@ -37,14 +39,14 @@ type fileStore struct {
 }
 
 func openFile(dir string, owner fsm.ClusterID) *fileStore {
-	s := &fileStore{dir: dir, owner: owner, copy: io.Copy, sync: (*os.File).Sync}
+	s := &fileStore{dir: dir, area: collected, owner: owner, copy: io.Copy, sync: (*os.File).Sync}
 	s.admit.check = s.claim
 	return s
 }
 
 func (s *fileStore) tmp() string               { return filepath.Join(s.dir, "tmp") }
 func (s *fileStore) trash() string             { return filepath.Join(s.dir, "trash") }
-func (s *fileStore) blobs() string             { return filepath.Join(s.dir, "blobs", "sha256") }
+func (s *fileStore) blobs() string             { return filepath.Join(s.dir, string(s.area), "sha256") }
 func (s *fileStore) shard(shard string) string { return filepath.Join(s.blobs(), shard) }
 
 func (s *fileStore) path(d Digest) string {

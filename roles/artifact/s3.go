@@ -3,6 +3,7 @@
 //	<prefix>/cluster                      the id of the cluster that owns the store
 //	<prefix>/clock                        rewritten to learn the store's time
 //	<prefix>/blobs/sha256/ab/cdef…/nonce  one copy of one blob
+//	<prefix>/kept/sha256/ab/cdef…/nonce   one copy of a blob that is never collected
 //
 // S3 cannot delete "only if unchanged". So a copy's key is never used twice: a
 // Put that renews an old blob adds a copy, and a Delete, even one that arrives
@@ -37,6 +38,7 @@ type s3Store struct {
 	close  func()
 	bucket string
 	prefix string // "" or ends with "/"
+	area   area
 	spool  string
 	owner  fsm.ClusterID
 	admit  admission
@@ -48,7 +50,7 @@ type copyOf struct {
 	key string
 }
 
-func (s *s3Store) blobs() string { return s.prefix + "blobs/sha256/" }
+func (s *s3Store) blobs() string { return s.prefix + string(s.area) + "/sha256/" }
 
 func (s *s3Store) folder(d Digest) string {
 	h := d.hex()

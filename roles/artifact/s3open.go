@@ -61,7 +61,7 @@ func openS3(u *url.URL, owner fsm.ClusterID, opts Options) (*s3Store, error) {
 	if prefix != "" {
 		prefix += "/"
 	}
-	s := &s3Store{client: client, close: transport.CloseIdleConnections, bucket: u.Host, prefix: prefix, spool: opts.Spool, owner: owner}
+	s := &s3Store{client: client, close: transport.CloseIdleConnections, bucket: u.Host, prefix: prefix, area: collected, spool: opts.Spool, owner: owner}
 	s.admit.check = s.claim
 	return s, nil
 }

@@ -1,0 +1,60 @@
+// The kept area of a store: blobs of releases and deployments, which garbage collection never lists.
+
+package artifact
+
+import (
+	"context"
+	"fmt"
+	"io"
+	"path/filepath"
+)
+
+// area is the top-level folder of a store under which blobs are stored.
+type area string
+
+const (
+	collected area = "blobs"
+	kept      area = "kept"
+)
+
+// Kept stores blobs for ever, under the prefix kept/ of a Store. The collector
+// deletes every blob under blobs/ that no run, log or artifact names, and the
+// collector of an older daemon knows no other tables. It never lists kept/.
+//
+// The methods behave as those of Store. A blob in one area is not visible in the other.
+type Kept interface {
+	Put(ctx context.Context, r io.Reader, want Want) (Blob, error)
+	Get(ctx context.Context, d Digest) (io.ReadCloser, int64, error)
+	Stat(ctx context.Context, d Digest) (Blob, error)
+}
+
+// KeptIn returns the kept area of a store that Open returned. It is usable until the store is closed.
+func KeptIn(s Store) (Kept, error) {
+	switch s := s.(type) {
+	case *fileStore:
+		k := &fileStore{dir: s.dir, area: kept, owner: s.owner, copy: s.copy, sync: s.sync}
+		k.admit.check = func(ctx context.Context) error {
+			if err := s.admit.pass(ctx); err != nil {
+				return err
+			}
+			if err := explainFile(k.checkMarker()); err != nil { // also creates kept/sha256
+				return err
+			}
+			return explainFile(k.syncArea())
+		}
+		return k, nil
+	case *s3Store:
+		k := &s3Store{client: s.client, bucket: s.bucket, prefix: s.prefix, area: kept, spool: s.spool, owner: s.owner}
+		k.admit.check = s.admit.pass
+		return k, nil
+	}
+	return nil, fmt.Errorf("artifact: a store of type %T has no kept area", s)
+}
+
+// syncArea makes the directories of the store's area durable.
+func (s *fileStore) syncArea() error {
+	if err := s.syncDir(filepath.Dir(s.blobs())); err != nil {
+		return err
+	}
+	return s.syncDir(s.dir)
+}
