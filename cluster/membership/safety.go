@@ -1,0 +1,256 @@
+// Safety checks: pure predicates that say whether a member may be stopped, drained, removed or promoted.
+
+package membership
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/forgeyard/forgeyard/cluster"
+	"github.com/forgeyard/forgeyard/fsm"
+)
+
+// ErrUnsafe is the error of a change that a safety check refused. Its message has the arithmetic.
+var ErrUnsafe = &cluster.Error{Kind: cluster.MembershipConflict, Code: "FY-QUORUM-002", Message: "the change is not safe",
+	Hint: "bring the missing voters back, undrain drained ones, or remove lost ones with: forgeyard cluster remove --force"}
+
+// Reachable is the set of members that answer and keep up with the log.
+type Reachable map[fsm.NodeID]bool
+
+// Quorum is the arithmetic of one set of voters.
+type Quorum struct {
+	Voters int `json:"voters"`
+	Needed int `json:"needed"`
+	// Reachable voters decide whether Raft commits now.
+	Reachable int `json:"reachable"`
+	// Available voters are reachable and neither draining nor leaving. Safety
+	// checks count these, because a drained node may be stopped at any moment.
+	Available int `json:"available"`
+	// CanLose is how many more available voters may fail; never negative.
+	CanLose int `json:"can_lose"`
+}
+
+// Holds reports whether Raft can commit with the reachable voters.
+func (q Quorum) Holds() bool { return q.Reachable >= q.Needed }
+
+// Safe reports whether the quorum holds even if every drained voter stops.
+func (q Quorum) Safe() bool { return q.Available >= q.Needed }
+
+// Verdict is the answer of a safety check.
+type Verdict struct {
+	Allowed  bool     `json:"allowed"`
+	Reason   string   `json:"reason,omitempty"` // why not
+	Hint     string   `json:"hint,omitempty"`   // what to do instead
+	Before   Quorum   `json:"before"`
+	After    Quorum   `json:"after"`
+	Warnings []string `json:"warnings,omitempty"`
+	// LeaderMoves and RolesMove say what the members in question hold now.
+	LeaderMoves bool       `json:"leader_moves"`
+	RolesMove   []fsm.Role `json:"roles_move,omitempty"`
+}
+
+// Err is nil for an allowed change, and ErrUnsafe with the reason otherwise.
+func (v Verdict) Err() error {
+	if v.Allowed {
+		return nil
+	}
+	e := ErrUnsafe.Wrap(nil, "%s", v.Reason)
+	if v.Hint != "" {
+		e.Hint = v.Hint
+	}
+	return e
+}
+
+// QuorumOf counts the voters of a view.
+func QuorumOf(v fsm.View, up Reachable) Quorum { return count(v.Members, up) }
+
+func count(members []fsm.Member, up Reachable) (q Quorum) {
+	for _, m := range members {
+		if m.Role != fsm.Voter {
+			continue
+		}
+		q.Voters++
+		if up[m.Node] {
+			q.Reachable++
+		}
+		if up[m.Node] && m.State == fsm.Active {
+			q.Available++
+		}
+	}
+	q.Needed = q.Voters/2 + 1
+	q.CanLose = max(0, q.Available-q.Needed)
+	return q
+}
+
+// CanStop says whether the nodes may be stopped together. After.Holds() is what
+// Raft would do; Allowed also counts drained voters as gone. Stopping a node
+// that has no vote, or is unreachable already, is always allowed.
+func CanStop(v fsm.View, up Reachable, nodes ...fsm.NodeID) Verdict {
+	left, costsVote := Reachable{}, false
+	for _, m := range v.Members {
+		stops := slices.Contains(nodes, m.Node)
+		left[m.Node] = up[m.Node] && !stops
+		costsVote = costsVote || stops && up[m.Node] && m.Role == fsm.Voter
+	}
+	out := newVerdict(v, up, count(v.Members, left), nodes...)
+	if out.Allowed && costsVote && !out.After.Safe() {
+		return out.costsQuorum("stopping", v, up, nodes...)
+	}
+	return out
+}
+
+// CanDrain says whether a member may be drained. A drain announces a stop, so it
+// is refused where the stop would be. Repeating a drain is allowed.
+func CanDrain(v fsm.View, up Reachable, node fsm.NodeID) Verdict {
+	m, _ := v.Member(node)
+	after := changed(v, node, func(m *fsm.Member) { m.State = fsm.Draining })
+	out := newVerdict(v, up, count(after, up), node)
+	switch {
+	case !out.Allowed:
+	case !out.Before.Holds():
+		return out.noQuorum(v, up)
+	case m.State == fsm.Joining:
+		return out.refuse("wait until it is active, or remove it", "%s is still joining", Name(m))
+	case m.Role == fsm.Voter && m.State == fsm.Active && up[node] && !out.After.Safe():
+		return out.costsQuorum("draining", v, up, node)
+	}
+	return out
+}
+
+// CanRemove says whether a member may be removed. An unreachable voter needs
+// force. Force never overrides the quorum arithmetic.
+func CanRemove(v fsm.View, up Reachable, node fsm.NodeID, force bool) Verdict {
+	m, _ := v.Member(node)
+	after := slices.DeleteFunc(slices.Clone(v.Members), func(m fsm.Member) bool { return m.Node == node })
+	out := newVerdict(v, up, count(after, up), node)
+	switch {
+	case !out.Allowed:
+	case !out.Before.Holds():
+		return out.noQuorum(v, up)
+	case m.Role != fsm.Voter:
+	case out.After.Voters == 0:
+		return out.refuse("add and promote another node first", "%s is the only voter", Name(m))
+	case !up[node] && !force && m.State != fsm.Leaving:
+		return out.refuse("if it is lost for good: forgeyard cluster remove --force "+Name(m), "%s is unreachable and cannot be drained", Name(m))
+	case up[node] && !out.After.Safe():
+		return out.costsQuorum("removing", v, up, node)
+	default:
+		out.warnOfEvenCount()
+	}
+	return out
+}
+
+// CanPromoteLearner says whether a learner may become a voter as far as the
+// quorum goes. CanPromote checks its replication progress, which only the leader knows.
+func CanPromoteLearner(v fsm.View, up Reachable, node fsm.NodeID) Verdict {
+	m, _ := v.Member(node)
+	after := changed(v, node, func(m *fsm.Member) { m.Role = fsm.Voter })
+	out := newVerdict(v, up, count(after, up), node)
+	out.LeaderMoves, out.RolesMove = false, nil
+	switch {
+	case !out.Allowed, m.Role == fsm.Voter:
+	case !out.Before.Holds():
+		return out.noQuorum(v, up)
+	case m.Role != fsm.Learner || m.State != fsm.Active || !up[node]:
+		return out.refuse(ErrNotReady.Hint, "only an active, reachable learner is promoted; %s is %s", Name(m), describe(m, up))
+	case !out.After.Safe():
+		return out.costsQuorum("promoting", v, up, node)
+	default:
+		out.warnOfEvenCount()
+	}
+	return out
+}
+
+// Name is a member's name, or its id when it has none.
+func Name(m fsm.Member) string {
+	if m.Name == "" {
+		return m.Node.String()
+	}
+	return m.Name
+}
+
+func changed(v fsm.View, node fsm.NodeID, change func(*fsm.Member)) []fsm.Member {
+	members := slices.Clone(v.Members)
+	for i := range members {
+		if members[i].Node == node {
+			change(&members[i])
+		}
+	}
+	return members
+}
+
+// newVerdict allows the change unless one of the nodes is not a member.
+func newVerdict(v fsm.View, up Reachable, after Quorum, nodes ...fsm.NodeID) Verdict {
+	out := Verdict{Allowed: true, Before: QuorumOf(v, up), After: after, LeaderMoves: slices.Contains(nodes, v.Leader)}
+	for _, n := range nodes {
+		if _, known := v.Member(n); !known {
+			return out.refuse(ErrNoMember.Hint, "node %s is not a member", n)
+		}
+	}
+	for _, g := range v.Roles {
+		if slices.Contains(nodes, g.Owner) {
+			out.RolesMove = append(out.RolesMove, g.Role)
+		}
+	}
+	return out
+}
+
+func (v Verdict) refuse(hint, format string, args ...any) Verdict {
+	v.Allowed, v.Reason, v.Hint = false, fmt.Sprintf(format, args...), hint
+	return v
+}
+
+func (v Verdict) noQuorum(view fsm.View, up Reachable) Verdict {
+	return v.refuse("bring voters back; if they are lost for good, the cluster must be recovered",
+		"there is no quorum: %d of %d voters are reachable and %d are needed%s", v.Before.Reachable, v.Before.Voters, v.Before.Needed, missing(view, up))
+}
+
+func (v Verdict) costsQuorum(verb string, view fsm.View, up Reachable, nodes ...fsm.NodeID) Verdict {
+	var names []string
+	for _, n := range nodes {
+		m, _ := view.Member(n)
+		names = append(names, Name(m))
+	}
+	others, hint := missing(view, up, nodes...), ErrUnsafe.Hint
+	if others == "" {
+		hint = "a fleet needs three voters to lose one, and five to lose two: add and promote more nodes first"
+	}
+	return v.refuse(hint, "%s %s would leave %d of %d voters available, and the quorum needs %d%s",
+		verb, strings.Join(names, " and "), v.After.Available, v.After.Voters, v.After.Needed, others)
+}
+
+func (v *Verdict) warnOfEvenCount() {
+	switch n := v.After.Voters; {
+	case n <= 2:
+		v.Warnings = append(v.Warnings, fmt.Sprintf("with a voter count of %d, losing any voter stops the cluster", n))
+	case n%2 == 0:
+		v.Warnings = append(v.Warnings, fmt.Sprintf("%d voters survive no more failures than %d", n, n-1))
+	}
+}
+
+// missing names the voters that are not available, as a parenthesis; "" when all are.
+func missing(v fsm.View, up Reachable, except ...fsm.NodeID) string {
+	var out []string
+	for _, m := range v.Members {
+		switch {
+		case m.Role != fsm.Voter || slices.Contains(except, m.Node):
+		case !up[m.Node]:
+			out = append(out, Name(m)+" is unreachable")
+		case m.State != fsm.Active:
+			out = append(out, Name(m)+" is "+strings.ToLower(m.State.String()))
+		}
+	}
+	if out == nil {
+		return ""
+	}
+	return " (" + strings.Join(out, ", ") + ")"
+}
+
+func describe(m fsm.Member, up Reachable) string {
+	text := strings.ToLower(m.Role.String() + ", " + m.State.String())
+	if !up[m.Node] {
+		text += ", unreachable"
+	}
+	return text
+}
