@@ -53,7 +53,7 @@ var floors = []string{
 	"migrations", "fsm", "transport/pki", "transport", "transport/rafttransport",
 	"cluster/trace", "cluster/access", "cluster", "cluster/", // contract, then its rooms
 	"actors",
-	"roles/store", "roles/events", "roles/artifact", "roles/runner", "roles/scheduler", "roles/release", "roles/deploy", "roles/migration",
+	"roles/store", "roles/internal", "roles/events", "roles/artifact", "roles/runner", "roles/scheduler", "roles/release", "roles/deploy", "roles/migration",
 	"cmd/forgeyard/",
 	"cmd/forgeyard",
 }
@@ -95,6 +95,7 @@ func TestImportsOnlyGoDown(t *testing.T) {
 				continue
 			}
 			sameRoom := floors[from] == floors[to] && strings.HasPrefix(floors[from], "c") // rooms of cluster and of cmd
+			sameRoom = sameRoom || from == to && floors[from] != "migrations" && strings.Contains(imp, "/internal/") // the compiler refuses cycles among these
 			nested := strings.HasPrefix(imp, p.ImportPath+"/") || strings.HasPrefix(p.ImportPath, imp+"/")
 			require.True(t, to < from || sameRoom || nested, "%s must not import %s: imports only go down", p.ImportPath, imp)
 		}

@@ -11,6 +11,7 @@ import (
 
 	"github.com/forgeyard/forgeyard/actors"
 	"github.com/forgeyard/forgeyard/cluster"
+	"github.com/forgeyard/forgeyard/roles/internal/loop"
 )
 
 // A server that is away takes nothing from the epoch: each attempt is known to have
@@ -24,7 +25,7 @@ func TestRoleEndsWithoutPostgres(t *testing.T) {
 		"no session is taken": {func(p *plane) {
 			p.database.Refuse(p)
 			// No session is used meanwhile, so that none is lost with a write, and the epoch with it.
-			require.Eventually(p, func() bool { ok, since := p.store.Writable(); return !ok && since > outage }, soon, 10*time.Millisecond)
+			require.Eventually(p, func() bool { ok, since := p.store.Writable(); return !ok && since > loop.Outage }, soon, 10*time.Millisecond)
 		}, true},
 	} {
 		t.Run(name, func(t *testing.T) {

@@ -13,6 +13,7 @@ import (
 	"github.com/forgeyard/forgeyard/actors"
 	"github.com/forgeyard/forgeyard/cluster"
 	"github.com/forgeyard/forgeyard/fsm"
+	"github.com/forgeyard/forgeyard/roles/internal/loop"
 )
 
 // Store is what the scheduler needs of roles/store: every statement that writes or decides is fenced.
@@ -73,8 +74,8 @@ func (c Config) withDefaults() Config {
 // made anew for each epoch (§84, §249).
 type Scheduler struct {
 	cfg    Config
-	leases *bell // there may be something to lease
-	upkeep *bell // there may be something to end or to settle
+	leases *loop.Wake // there may be something to lease
+	upkeep *loop.Wake // there may be something to end or to settle
 	meter  *meter
 
 	mu     sync.Mutex
@@ -83,14 +84,14 @@ type Scheduler struct {
 
 // New makes a scheduler; its loops run only under a guard.
 func New(cfg Config) *Scheduler {
-	return &Scheduler{cfg: cfg.withDefaults(), leases: newBell(), upkeep: newBell(), meter: newMeter()}
+	return &Scheduler{cfg: cfg.withDefaults(), leases: loop.NewWake(), upkeep: loop.NewWake(), meter: newMeter()}
 }
 
 // Wake hints that jobs were submitted, ended or cancelled, or that agents became
 // free. It never blocks and means nothing on a daemon that does not own the role.
 func (s *Scheduler) Wake() {
-	s.leases.ring()
-	s.upkeep.ring()
+	s.leases.Notify()
+	s.upkeep.Notify()
 }
 
 // Spec describes the role to the actor system.
@@ -102,11 +103,16 @@ func (s *Scheduler) Spec() actors.RoleSpec {
 		Loops: []actors.Loop{
 			// The first leases wait for nothing. What reconciliation has just done, and what nobody
 			// waits for, would only take the server's time from them.
-			{Name: "lease", Run: s.loop("lease", s.leases, 0, s.lease)},
+			s.loop("lease", s.leases, 0, s.lease),
 			// Woken again and again by a busy fleet, the upkeep runs ten times a tick at most.
-			{Name: "upkeep", Run: s.loop("upkeep", s.upkeep, s.cfg.Tick/10, s.keep)},
-			{Name: "survey", Run: s.loop("survey", nil, s.cfg.Tick/2, s.survey)},
-			{Name: "retention", Run: s.loop("retention", nil, s.cfg.Tick, s.prune)},
+			s.loop("upkeep", s.upkeep, s.cfg.Tick/10, s.keep),
+			s.loop("survey", nil, s.cfg.Tick/2, s.survey),
+			s.loop("retention", nil, s.cfg.Tick, s.prune),
 		},
 	}
+}
+
+func (s *Scheduler) loop(name string, wake *loop.Wake, rest time.Duration, step loop.Step) actors.Loop {
+	writable := func() (bool, time.Duration) { return s.cfg.Store.Writable() }
+	return loop.Config{Name: name, Step: step, Wake: wake, Rest: rest, Retry: s.cfg.Tick, Writable: writable, Logger: s.cfg.Logger}.Loop()
 }

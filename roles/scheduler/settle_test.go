@@ -147,14 +147,14 @@ func TestUpkeepWakesForAllThatIsLeasable(t *testing.T) {
 	} {
 		c.wait(c.name)
 		select {
-		case <-p.leases.rung():
+		case <-p.leases.C():
 		default:
 		}
 		_, err := p.keep(t.Context(), g)
 		require.NoError(t, err)
 		rung := false
 		select {
-		case <-p.leases.rung():
+		case <-p.leases.C():
 			rung = true
 		default:
 		}

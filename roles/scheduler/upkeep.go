@@ -79,7 +79,7 @@ func (s *Scheduler) keep(ctx context.Context, g cluster.RoleGuard) (time.Duratio
 		s.cfg.Dispatched()
 	}
 	if k.work {
-		s.leases.ring()
+		s.leases.Notify()
 	}
 	full := int64(s.cfg.BatchSize)
 	if k.expired.leases > 0 || k.cancelled == full || k.skipped > 0 {

@@ -1,0 +1,111 @@
+// Package loop runs the steps of a role: when they are due, when a wake-up arrives, and only while the guard is active.
+package loop
+
+import (
+	"context"
+	"fmt"
+	"log/slog"
+	"time"
+
+	"github.com/forgeyard/forgeyard/actors"
+	"github.com/forgeyard/forgeyard/cluster"
+)
+
+// maxFailures is how often in a row a step may fail before its loop ends and the supervisor restarts it.
+const maxFailures = 5
+
+// Outage is how long this node may be unable to write before a failed step gives the role up. Without a write of
+// unknown outcome nothing else would. A writable server that refuses one statement is no reason to move the role.
+const Outage = 5 * time.Second
+
+// A Step does one bounded piece of work and returns when the next one is due at the latest; 0 means at once.
+type Step func(context.Context, cluster.RoleGuard) (next time.Duration, err error)
+
+// Config describes one loop.
+type Config struct {
+	Name     string
+	Step     Step
+	Wake     *Wake                                 // runs the step early; nil: only its time does
+	Rest     time.Duration                         // least time before the first step, and between a step and a wake-up
+	Retry    time.Duration                         // pause after a failed step
+	Writable func() (ok bool, since time.Duration) // as store.Store.Writable
+	Logger   *slog.Logger
+}
+
+// Loop returns the loop for an actors.RoleSpec.
+func (c Config) Loop() actors.Loop { return actors.Loop{Name: c.Name, Run: c.Run} }
+
+// Run repeats the step until ctx ends, the guard is revoked or the step keeps failing.
+func (c Config) Run(ctx context.Context, g cluster.RoleGuard) error {
+	t := time.NewTimer(c.Rest)
+	defer t.Stop()
+	select {
+	case <-ctx.Done():
+		return nil
+	case <-t.C:
+	}
+	failed := 0
+	for ctx.Err() == nil {
+		if err := g.CheckActive(); err != nil {
+			return err
+		}
+		next, err := c.Step(ctx, g)
+		switch {
+		case err == nil:
+			failed = 0
+		case ctx.Err() != nil:
+			return nil
+		default:
+			if ok, since := c.Writable(); !ok && since >= Outage {
+				return actors.Stuck(fmt.Errorf("PostgreSQL could not be written to for %s: %w", since.Round(time.Second), err))
+			}
+			if failed++; failed >= maxFailures || g.Check() != nil {
+				return fmt.Errorf("%s: %w", c.Name, err)
+			}
+			c.Logger.Warn("a step failed and will be retried", "role", g.Role(), "loop", c.Name, "epoch", g.Epoch(), "err", err)
+			next = c.Retry
+		}
+		if next > 0 {
+			c.wait(ctx, t, next)
+		}
+	}
+	return nil
+}
+
+// wait returns after next, or after Rest if a wake-up has arrived by then.
+func (c Config) wait(ctx context.Context, t *time.Timer, next time.Duration) {
+	t.Reset(min(c.Rest, next))
+	select {
+	case <-ctx.Done():
+		return
+	case <-t.C:
+	}
+	t.Reset(max(0, next-c.Rest))
+	select {
+	case <-ctx.Done():
+	case <-t.C:
+	case <-c.Wake.C():
+	}
+}
+
+// Wake is a wake-up that coalesces. A nil Wake never fires.
+type Wake struct{ c chan struct{} }
+
+// NewWake makes a Wake with no wake-up pending.
+func NewWake() *Wake { return &Wake{c: make(chan struct{}, 1)} }
+
+// Notify wakes the loop. It never blocks.
+func (w *Wake) Notify() {
+	select {
+	case w.c <- struct{}{}:
+	default:
+	}
+}
+
+// C receives one value for any number of calls of Notify.
+func (w *Wake) C() <-chan struct{} {
+	if w == nil {
+		return nil
+	}
+	return w.c
+}
