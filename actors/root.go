@@ -103,6 +103,9 @@ func (k *coordination) roster() []*subordinate {
 		}
 		list = append(list, &subordinate{rec: rec, seat: seat, make: make, crashes: failures{budget: k.sys.cfg.Budget}})
 	}
+	for _, service := range k.sys.services {
+		add(servicePath(service.Name), KindService, nil, func(rec *record) actor.Actor { return newServiceActor(k.sys, rec, service) })
+	}
 	for _, seat := range k.sys.seats {
 		add(rolePath(seat.spec.Role), KindRoleSupervisor, seat, func(rec *record) actor.Actor {
 			return &roleSupervisor{sys: k.sys, rec: rec, seat: seat}
@@ -144,7 +147,7 @@ func (k *coordination) find(pid *actor.PID) *subordinate {
 
 // HandleFailure restarts a child within its budget. Beyond it, a role
 // supervisor takes a pause of one window with its role given up, so the other
-// roles go on (§143), and the reconciler, which no role needs, just a pause;
+// roles go on (§143), and the reconciler and services, which no role needs, just a pause;
 // without a watcher or leader supervisor no role can be controlled, so that
 // failure goes up.
 func (k *coordination) HandleFailure(_ *actor.ActorSystem, sup actor.Supervisor, child *actor.PID, _ *actor.RestartStatistics, reason, message any) {
@@ -155,7 +158,7 @@ func (k *coordination) HandleFailure(_ *actor.ActorSystem, sup actor.Supervisor,
 	case s.crashes.add(k.sys.cfg.Now()):
 		s.rec.failed(reason, true)
 		sup.RestartChildren(child)
-	case s.rec.kind == KindReconciler:
+	case s.rec.kind == KindReconciler || s.rec.kind == KindService:
 		k.suspend(s)
 		sup.StopChildren(child)
 	case s.seat != nil:

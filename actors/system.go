@@ -31,6 +31,8 @@ type Config struct {
 	Backend cluster.Backend // for the coordination-leader actor
 	Roles   []RoleSpec      // the roles this build can run
 
+	Services []Service // run on this node whatever it owns
+
 	// NewPlanner makes the planner of one leadership, as Placement.Begin does.
 	NewPlanner func() Planner
 
@@ -100,6 +102,7 @@ type System struct {
 	registry registry
 	seats    []*seat // one for each role, in the order of Config.Roles
 	lead     leadSeat
+	services []*serviceState
 
 	root     *actor.PID
 	rootGone chan struct{} // closed when the root actor has stopped
@@ -137,6 +140,10 @@ func Start(cfg Config) (*System, error) {
 		}
 		seen[spec.Role] = true
 		s.seats = append(s.seats, newSeat(spec))
+	}
+	var err error
+	if s.services, err = newServices(cfg.Services); err != nil {
+		return nil, err
 	}
 	s.proto = newProtoSystem(s.log)
 	s.unsubscribe = s.countDeadLetters()
