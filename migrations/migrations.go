@@ -13,8 +13,6 @@ import (
 
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/stdlib"
-	"github.com/pressly/goose/v3"
-	"github.com/pressly/goose/v3/database"
 
 	"github.com/forgeyard/forgeyard/migrations/mutant"
 )
@@ -37,7 +35,7 @@ const VersionTable = "coordination.schema_version"
 // RolesSQL makes the two database roles; a superuser runs it once per server.
 func RolesSQL() string { return rolesSQL }
 
-// Sources are the embedded migration files.
+// Sources are the migration files of the first release. Later ones belong to Modules.
 func Sources() fs.FS { return mutant.Files(sources) }
 
 // Config names the two connections a migration needs.
@@ -62,9 +60,12 @@ func (e *NewerSchemaError) Error() string {
 
 // Up brings the database to this binary's version, under a lock that one
 // migrator holds at a time. It returns how many migrations ran.
-// *LockedError when another migrator keeps the lock, *NewerSchemaError when the
-// database is ahead.
-func Up(ctx context.Context, c Config) (ran int, err error) {
+// *LockedError when another migrator keeps the lock, *NewerSchemaError or
+// *TooOldError when this binary may not run on the database.
+func Up(ctx context.Context, c Config) (ran int, err error) { return UpWith(ctx, c) }
+
+// UpWith is Up, followed by the migrations of further modules.
+func UpWith(ctx context.Context, c Config, extra ...Module) (ran int, err error) {
 	l, err := acquire(ctx, c)
 	if err != nil {
 		return 0, err
@@ -80,14 +81,9 @@ func Up(ctx context.Context, c Config) (ran int, err error) {
 	if _, err := db.ExecContext(ctx, "CREATE SCHEMA IF NOT EXISTS coordination"); err != nil {
 		return 0, fmt.Errorf("schema coordination: %w", err)
 	}
-	// The store carries the dialect, which is why NewProvider gets none.
-	versions, err := database.NewStore(goose.DialectPostgres, VersionTable)
+	p, err := provider(db, VersionTable, Sources())
 	if err != nil {
-		return 0, fmt.Errorf("version table: %w", err)
-	}
-	p, err := goose.NewProvider(goose.DialectCustom, db, Sources(), goose.WithStore(versions), goose.WithDisableGlobalRegistry(true))
-	if err != nil {
-		return 0, fmt.Errorf("read migrations: %w", err)
+		return 0, err
 	}
 	have, want, err := p.GetVersions(ctx)
 	if err != nil {
@@ -96,9 +92,19 @@ func Up(ctx context.Context, c Config) (ran int, err error) {
 	if have > want {
 		return 0, &NewerSchemaError{Database: have, Binary: want}
 	}
+	if err := checkFloor(ctx, db); err != nil {
+		return 0, err
+	}
 	done, err := p.Up(ctx)
 	if err != nil {
 		return len(done), fmt.Errorf("migrate: %w", err)
 	}
-	return len(done), nil
+	ran = len(done)
+	for _, m := range append(Modules(), extra...) {
+		n, err := m.up(ctx, db)
+		if ran += n; err != nil {
+			return ran, err
+		}
+	}
+	return ran, nil
 }

@@ -42,6 +42,11 @@ func TestUpIsRepeatableAndConcurrent(t *testing.T) {
 	db := pgtest.NewEmpty(t)
 	files, err := fs.Glob(migrations.Sources(), "*.sql")
 	require.NoError(t, err)
+	for _, m := range migrations.Modules() {
+		more, err := fs.Glob(m.Files, "*.sql")
+		require.NoError(t, err)
+		files = append(files, more...)
+	}
 	var mu sync.Mutex
 	var total int
 	var nodes sync.WaitGroup

@@ -4,6 +4,7 @@ package migrations_test
 
 import (
 	"os"
+	"path/filepath"
 	"slices"
 	"strings"
 	"testing"
@@ -22,7 +23,15 @@ type move struct{ table, from, to, writer string }
 
 func design(t *testing.T) (columns []owned, moves []move) {
 	t.Helper()
-	b, err := os.ReadFile("DESIGN.md")
+	columns, moves = ownership(t, "DESIGN.md")
+	require.NotEmpty(t, columns)
+	require.NotEmpty(t, moves)
+	return columns, moves
+}
+
+func ownership(t *testing.T, file string) (columns []owned, moves []move) {
+	t.Helper()
+	b, err := os.ReadFile(file)
 	require.NoError(t, err)
 	for line := range strings.Lines(string(b)) {
 		cells := strings.Split(strings.Trim(strings.TrimSpace(line), "|"), "|")
@@ -41,8 +50,6 @@ func design(t *testing.T) (columns []owned, moves []move) {
 			moves = append(moves, move{cells[0], cells[1], cells[2], cells[3]})
 		}
 	}
-	require.NotEmpty(t, columns)
-	require.NotEmpty(t, moves)
 	return columns, moves
 }
 
@@ -67,6 +74,12 @@ func filled(t *testing.T) *pgtest.Database {
 
 func TestEveryColumnHasAWriter(t *testing.T) {
 	columns, _ := design(t)
+	modules, err := filepath.Glob("modules/*/OWNERSHIP.md")
+	require.NoError(t, err)
+	for _, file := range modules {
+		more, _ := ownership(t, file)
+		columns = append(columns, more...)
+	}
 	var listed []string
 	for _, c := range columns {
 		listed = append(listed, c.table+"."+c.column)
@@ -77,9 +90,10 @@ func TestEveryColumnHasAWriter(t *testing.T) {
 	require.NoError(t, err)
 	actual, err := pgx.CollectRows(rows, pgx.RowTo[string])
 	require.NoError(t, err)
+	actual = slices.DeleteFunc(actual, func(c string) bool { return strings.HasPrefix(c, "coordination.schema_version_") }) // goose's own
 	slices.Sort(actual)
 	slices.Sort(listed)
-	require.Equal(t, actual, listed, "DESIGN.md and the schema list different columns")
+	require.Equal(t, actual, listed, "DESIGN.md with the modules' OWNERSHIP.md, and the schema, list different columns")
 }
 
 // refusal tells which refusal the app role gets outside a fence: FY002 from a

@@ -192,11 +192,14 @@ func rollback(ctx context.Context, tx pgx.Tx) {
 // Migrate brings the database to this binary's schema version and claims it for
 // this cluster. It refuses another cluster's database before it changes
 // anything, and one whose schema is newer than this binary.
-func (s *Store) Migrate(ctx context.Context) error {
+func (s *Store) Migrate(ctx context.Context) error { return s.MigrateWith(ctx) }
+
+// MigrateWith is Migrate, followed by the migrations of further modules.
+func (s *Store) MigrateWith(ctx context.Context, extra ...migrations.Module) error {
 	if err := s.claimed(ctx, false); err != nil {
 		return err
 	}
-	ran, err := migrations.Up(ctx, migrations.Config{Owner: s.cfg.Owner, Direct: s.cfg.Direct, Name: s.cfg.Name})
+	ran, err := migrations.UpWith(ctx, migrations.Config{Owner: s.cfg.Owner, Direct: s.cfg.Direct, Name: s.cfg.Name}, extra...)
 	if err != nil {
 		return explainMigration(err)
 	}

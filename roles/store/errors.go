@@ -99,7 +99,10 @@ func unreached(err error) bool {
 func explainMigration(err error) error {
 	var newer *migrations.NewerSchemaError
 	var locked *migrations.LockedError
+	var old *migrations.TooOldError
 	switch {
+	case errors.As(err, &old):
+		return ErrNewerSchema.Wrap(err, "%s", old)
 	case errors.As(err, &newer):
 		return ErrNewerSchema.Wrap(err, "the database has schema version %d, this binary knows up to %d", newer.Database, newer.Binary)
 	case errors.As(err, &locked):

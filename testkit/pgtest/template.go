@@ -70,17 +70,19 @@ func (s server) bootstrap(ctx context.Context, db string) error {
 func fingerprint() (string, error) {
 	h := sha256.New()
 	h.Write([]byte(migrations.RolesSQL()))
-	err := fs.WalkDir(migrations.Sources(), ".", func(path string, e fs.DirEntry, err error) error {
-		if err != nil || e.IsDir() {
+	for _, m := range append(migrations.Modules(), migrations.Module{Files: migrations.Sources()}) {
+		err := fs.WalkDir(m.Files, ".", func(path string, e fs.DirEntry, err error) error {
+			if err != nil || e.IsDir() {
+				return err
+			}
+			b, err := fs.ReadFile(m.Files, path)
+			h.Write([]byte(m.Name + path))
+			h.Write(b)
 			return err
+		})
+		if err != nil {
+			return "", fmt.Errorf("read migrations: %w", err)
 		}
-		b, err := fs.ReadFile(migrations.Sources(), path)
-		h.Write([]byte(path))
-		h.Write(b)
-		return err
-	})
-	if err != nil {
-		return "", fmt.Errorf("read migrations: %w", err)
 	}
 	return hex.EncodeToString(h.Sum(nil)[:6]), nil
 }

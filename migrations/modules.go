@@ -1,0 +1,133 @@
+// Migrations of modules. The first release refuses a database whose coordination.schema_version is above its own, so
+// every later migration is recorded in a version table of its module, which that release never reads.
+
+package migrations
+
+import (
+	"context"
+	"database/sql"
+	"embed"
+	"errors"
+	"fmt"
+	"io/fs"
+	"regexp"
+	"strings"
+
+	"github.com/jackc/pgx/v5/pgconn"
+	"github.com/pressly/goose/v3"
+	"github.com/pressly/goose/v3/database"
+)
+
+//go:embed modules/*/*.sql
+var moduleSources embed.FS
+
+// Module is a set of goose migrations with a version table of its own. They may only expand the schema: older builds
+// keep running on it.
+type Module struct {
+	Name  string // lower-case letters, digits and underscores; at most 32
+	Files fs.FS  // NNNN_name.sql at its root
+}
+
+// Modules lists the modules of this build in the order in which they are applied.
+func Modules() []Module {
+	dirs, _ := fs.Glob(moduleSources, "modules/*") // the pattern is well-formed
+	modules := make([]Module, len(dirs))
+	for i, dir := range dirs {
+		_, modules[i].Name, _ = strings.Cut(dir, "_")
+		modules[i].Files, _ = fs.Sub(moduleSources, dir) // the path is valid
+	}
+	return modules
+}
+
+// VersionTable records which of the module's migrations a database has.
+func (m Module) VersionTable() string { return VersionTable + "_" + m.Name }
+
+// Version is the number of the module's newest migration.
+func (m Module) Version() int64 {
+	files, _ := fs.Glob(m.Files, "*.sql") // the pattern is well-formed
+	var newest int64
+	for _, f := range files {
+		if v, err := goose.NumericComponent(f); err == nil {
+			newest = max(newest, v)
+		}
+	}
+	return newest
+}
+
+// TooOldError says that a contract step has removed something that this build needs.
+type TooOldError struct {
+	Module        string
+	Needs, Binary int64  // versions of the module
+	OldestBuild   string // the first build that has version Needs
+}
+
+func (e *TooOldError) Error() string {
+	return fmt.Sprintf("the database needs build %s or later (module %s at version %d); this binary has version %d of it",
+		e.OldestBuild, e.Module, e.Needs, e.Binary)
+}
+
+var moduleName = regexp.MustCompile(`^[a-z][a-z0-9_]{0,31}$`)
+
+// checkFloor refuses a database that this build may not run on. Without the table there is no floor yet.
+func checkFloor(ctx context.Context, db *sql.DB) error {
+	known := map[string]int64{}
+	for _, m := range Modules() {
+		known[m.Name] = m.Version()
+	}
+	rows, err := db.QueryContext(ctx, "SELECT module, version, oldest_build FROM coordination.schema_floor")
+	if pg := (*pgconn.PgError)(nil); errors.As(err, &pg) && pg.Code == "42P01" {
+		return nil
+	} else if err != nil {
+		return fmt.Errorf("read the schema floor: %w", err)
+	}
+	defer rows.Close()
+	for rows.Next() {
+		var floor TooOldError
+		if err := rows.Scan(&floor.Module, &floor.Needs, &floor.OldestBuild); err != nil {
+			return fmt.Errorf("read the schema floor: %w", err)
+		}
+		if floor.Binary = known[floor.Module]; floor.Binary < floor.Needs {
+			return &floor
+		}
+	}
+	return rows.Err()
+}
+
+// up applies what the database lacks. A database that is ahead is fine: newer migrations only expand.
+func (m Module) up(ctx context.Context, db *sql.DB) (int, error) {
+	if !moduleName.MatchString(m.Name) {
+		return 0, fmt.Errorf("module name %q does not match %s", m.Name, moduleName)
+	}
+	p, err := provider(db, m.VersionTable(), m.Files)
+	if err != nil {
+		return 0, fmt.Errorf("module %s: %w", m.Name, err)
+	}
+	have, want, err := p.GetVersions(ctx)
+	if err != nil {
+		return 0, fmt.Errorf("schema version of module %s: %w", m.Name, err)
+	}
+	if have >= want {
+		return 0, nil
+	}
+	if _, err := db.ExecContext(ctx, "GRANT SELECT ON "+m.VersionTable()+" TO "+AppRole); err != nil {
+		return 0, fmt.Errorf("version table of module %s: %w", m.Name, err)
+	}
+	done, err := p.Up(ctx)
+	if err != nil {
+		return len(done), fmt.Errorf("migrate module %s: %w", m.Name, err)
+	}
+	return len(done), nil
+}
+
+func provider(db *sql.DB, table string, files fs.FS) (*goose.Provider, error) {
+	// The store carries the dialect, which is why NewProvider gets none.
+	versions, err := database.NewStore(goose.DialectPostgres, table)
+	if err != nil {
+		return nil, fmt.Errorf("version table: %w", err)
+	}
+	p, err := goose.NewProvider(goose.DialectCustom, db, files, goose.WithStore(versions), goose.WithDisableGlobalRegistry(true))
+	if err != nil {
+		return nil, fmt.Errorf("read migrations: %w", err)
+	}
+	return p, nil
+}
