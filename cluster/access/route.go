@@ -56,4 +56,11 @@ type Route struct {
 	// for ever, each write has its own deadline, and the request's context ends
 	// when the server stops.
 	Stream bool
+
+	// Activity is what the route starts. The server refuses the request in the maintenance states that forbid it.
+	Activity Activity
+	// Audit is the action under which the server records every request of a known caller, such as "cluster.drain".
+	Audit string
+	// StepUp demands the administration socket or an admin certificate besides the permission.
+	StepUp bool
 }

@@ -43,7 +43,7 @@ type CollectRequest struct {
 func (c *Collector) Routes() []access.Route {
 	return []access.Route{
 		{Method: http.MethodGet, Pattern: "/v1/gc", Permission: access.ClusterRead, Handler: http.HandlerFunc(c.serveLast)},
-		{Method: http.MethodPost, Pattern: "/v1/gc", Permission: access.ClusterManage, Stream: true, Handler: http.HandlerFunc(c.serveCollect)},
+		{Method: http.MethodPost, Pattern: "/v1/gc", Permission: access.ClusterManage, Activity: access.Write, Audit: "gc.collect", Stream: true, Handler: http.HandlerFunc(c.serveCollect)},
 	}
 }
 

@@ -82,14 +82,14 @@ func NewAPI(cfg APIConfig) *API {
 func (a *API) Routes() []access.Route {
 	const get, post = http.MethodGet, http.MethodPost
 	return []access.Route{
-		{Method: post, Pattern: "/v1/runs", Permission: access.RunSubmit, Handler: handler(a.submit)},
+		{Method: post, Pattern: "/v1/runs", Permission: access.RunSubmit, Activity: access.Write, Handler: handler(a.submit)},
 		{Method: get, Pattern: "/v1/runs", Permission: access.RunRead, Handler: handler(a.list)},
 		{Method: get, Pattern: "/v1/runs/{id}", Permission: access.RunRead, Handler: handler(a.show)},
 		{Method: post, Pattern: "/v1/runs/{id}/cancel", Permission: access.RunCancel, Handler: handler(a.cancel)},
 		{Method: get, Pattern: "/v1/runs/{id}/artifacts", Permission: access.RunRead, Handler: handler(a.artifacts)},
 		{Method: get, Pattern: "/v1/runs/{id}/jobs/{job}/artifacts/{name}", Permission: access.RunRead, Stream: true, Handler: handler(a.download)},
 		{Method: get, Pattern: "/v1/runs/{id}/jobs/{job}/logs", Permission: access.RunRead, Stream: true, Handler: handler(a.logs)},
-		{Method: post, Pattern: "/v1/sources", Permission: access.RunSubmit, Upload: MaxSource, Handler: handler(a.upload)},
+		{Method: post, Pattern: "/v1/sources", Permission: access.RunSubmit, Activity: access.Write, Upload: MaxSource, Handler: handler(a.upload)},
 		{Method: get, Pattern: "/v1/agents", Permission: access.ClusterRead, Handler: handler(a.agents)},
 		{Method: get, Pattern: "/v1/agents/{id}", Permission: access.ClusterRead, Handler: handler(a.agent)},
 		{Method: post, Pattern: "/v1/agents/{id}/drain", Permission: access.ClusterManage, Handler: handler(a.change(drainAgent))},

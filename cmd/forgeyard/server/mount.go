@@ -68,6 +68,13 @@ func (s *Server) guard(route access.Route, web bool, next http.Handler) http.Han
 	if route.Permission == access.Public {
 		return next
 	}
+	known := s.audited(route, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if err := s.refusal(route, access.CallerOf(r.Context())); err != nil {
+			s.deny(w, r, err)
+			return
+		}
+		next.ServeHTTP(w, r)
+	}))
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		caller := access.NewCaller(access.BySocket, "", "", access.Permissions()...) // whoever could open it
 		if web {
@@ -77,15 +84,11 @@ func (s *Server) guard(route access.Route, web bool, next http.Handler) http.Han
 				return
 			}
 		}
-		if !caller.May(route.Permission) {
-			s.deny(w, r, errDenied.Because("%s lacks the permission %s", caller, route.Permission))
-			return
-		}
-		next.ServeHTTP(w, r.WithContext(access.WithCaller(r.Context(), caller)))
+		known.ServeHTTP(w, r.WithContext(access.WithCaller(r.Context(), caller)))
 	})
 }
 
-// deny answers 401 or 403. The log line has the reason, never a credential.
+// deny answers a refusal. The log line has the reason, never a credential.
 func (s *Server) deny(w http.ResponseWriter, r *http.Request, err error) {
 	if status, _ := access.Explain(err); status == http.StatusUnauthorized {
 		w.Header().Set("WWW-Authenticate", `Bearer realm="forgeyard"`)

@@ -18,7 +18,9 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
+	"github.com/forgeyard/forgeyard/cluster"
 	"github.com/forgeyard/forgeyard/cluster/access"
+	"github.com/forgeyard/forgeyard/fsm"
 )
 
 // Bounds of the server.
@@ -55,6 +57,9 @@ type Config struct {
 	MaxBody    int64 // bytes of a request body; 0 is access.MaxBody
 	Logger     *slog.Logger
 	Now        func() time.Time
+
+	Maintenance func() fsm.Maintenance // the cluster's state, for Route.Activity; nil forbids nothing
+	Audit       cluster.Audit          // takes the records of Route.Audit, without node and epoch; nil keeps none
 }
 
 // Server serves until Close.

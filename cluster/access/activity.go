@@ -1,0 +1,36 @@
+// Activities: what a route starts, and which maintenance states forbid it.
+
+package access
+
+import (
+	"net/http"
+
+	"github.com/forgeyard/forgeyard/fsm"
+)
+
+// Activity is a kind of work that maintenance can forbid. The zero value (reads, administration) is never forbidden.
+type Activity uint8
+
+// The activities.
+const (
+	Write      Activity = iota + 1 // any business write: a run, a source, a release
+	Promotion                      // moving a release channel
+	Deployment                     // changing the code of the fleet
+)
+
+// BlockedBy reports whether the maintenance state forbids the activity.
+func (a Activity) BlockedBy(m fsm.Maintenance) bool {
+	switch m {
+	case fsm.ReadOnly, fsm.FullMaintenance:
+		return a != 0
+	case fsm.NoReleasePromotion:
+		return a == Promotion
+	}
+	return false
+}
+
+// ErrMaintenance (FY-API-020): the cluster's maintenance state forbids the request.
+var ErrMaintenance = &Fault{
+	Status: http.StatusConflict, Code: "FY-API-020", Message: "the cluster is in maintenance",
+	Hint: "see why and for how long: forgeyard cluster status",
+}

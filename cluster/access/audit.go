@@ -1,0 +1,33 @@
+// What a handler adds to the audit record that the server writes for its route.
+
+package access
+
+import "context"
+
+// AuditNote is the handler's part of an audit record.
+type AuditNote struct {
+	Target string // what was acted on; the request's path when empty
+	Detail string // before and after, and the caller's reason
+	Skip   bool   // nothing was attempted, as in a dry run
+}
+
+type auditKey struct{}
+
+// WithAuditNote gives a request a note for Describe and SkipAudit to fill in. The server calls it.
+func WithAuditNote(ctx context.Context, note *AuditNote) context.Context {
+	return context.WithValue(ctx, auditKey{}, note)
+}
+
+// Describe sets the target and detail of the request's audit record. Call it from the handler's goroutine; the last call counts.
+func Describe(ctx context.Context, target, detail string) {
+	if note, ok := ctx.Value(auditKey{}).(*AuditNote); ok {
+		note.Target, note.Detail = target, detail
+	}
+}
+
+// SkipAudit leaves the request out of the audit log: it was a dry run, or its own transaction has written the record.
+func SkipAudit(ctx context.Context) {
+	if note, ok := ctx.Value(auditKey{}).(*AuditNote); ok {
+		note.Skip = true
+	}
+}

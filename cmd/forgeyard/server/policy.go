@@ -1,0 +1,84 @@
+// Route attributes that the server applies for every handler: step-up, maintenance and audit.
+
+package server
+
+import (
+	"cmp"
+	"context"
+	"encoding/json"
+	"net/http"
+	"strings"
+
+	"github.com/forgeyard/forgeyard/cluster"
+	"github.com/forgeyard/forgeyard/cluster/access"
+)
+
+// errStepUp (FY-AUTH-020): the act is too dangerous for a bearer token or an anonymous local caller.
+var errStepUp = &access.Fault{
+	Status: http.StatusForbidden, Code: "FY-AUTH-020", Message: "this act needs the administration socket or an admin certificate",
+	Hint: "on a daemon's host add --endpoint unix://PATH (the setting admin.socket); elsewhere add --cert and --cert-key",
+}
+
+// refusal says why a known caller may not use the route now; nil when it may.
+func (s *Server) refusal(route access.Route, caller access.Caller) error {
+	switch {
+	case !caller.May(route.Permission):
+		return errDenied.Because("%s lacks the permission %s", caller, route.Permission)
+	case route.StepUp && caller.Means != access.BySocket && caller.Means != access.ByCertificate:
+		return errStepUp
+	case route.Activity != 0 && s.cfg.Maintenance != nil:
+		if m := s.cfg.Maintenance(); route.Activity.BlockedBy(m) {
+			return access.ErrMaintenance.Because("the cluster is in maintenance (%s), which forbids this request", m)
+		}
+	}
+	return nil
+}
+
+// audited records the outcome of a known caller's request, refusals too. Unknown callers are only logged, or anybody
+// could fill the audit table.
+func (s *Server) audited(route access.Route, next http.Handler) http.Handler {
+	if route.Audit == "" || s.cfg.Audit == nil {
+		return next
+	}
+	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		var note access.AuditNote
+		out := &problemWriter{statusWriter: statusWriter{ResponseWriter: w, status: http.StatusOK}}
+		next.ServeHTTP(out, r.WithContext(access.WithAuditNote(r.Context(), &note)))
+		if note.Skip {
+			return
+		}
+		record := cluster.AuditRecord{
+			Actor: access.CallerOf(r.Context()).String(), Action: route.Audit, Target: cmp.Or(note.Target, r.URL.Path),
+			Outcome: "accepted", Detail: note.Detail,
+		}
+		if out.status >= http.StatusBadRequest {
+			var doc access.Document
+			_ = json.Unmarshal(out.body, &doc) // without a document the record has the outcome alone
+			record.Outcome = "refused"
+			if doc.Error.OutcomeUnknown {
+				record.Outcome = "unknown"
+			}
+			record.Detail = strings.TrimPrefix(note.Detail+"; "+doc.Error.Code+": "+doc.Error.Message, "; ")
+		}
+		// A caller that hangs up must not keep its act out of the record.
+		if err := s.cfg.Audit.Record(context.WithoutCancel(r.Context()), record); err != nil {
+			s.cfg.Logger.Error("audit record lost", "action", record.Action, "actor", record.Actor, "target", record.Target, "outcome", record.Outcome, "error", err)
+		}
+	})
+}
+
+// maxProblem bounds how much of an error document is kept, in bytes.
+const maxProblem = 16 << 10
+
+// problemWriter keeps the body of an error answer.
+type problemWriter struct {
+	statusWriter
+	body []byte
+}
+
+func (w *problemWriter) Write(b []byte) (int, error) {
+	if w.status >= http.StatusBadRequest && len(w.body)+len(b) <= maxProblem {
+		w.body = append(w.body, b...)
+	}
+	return w.statusWriter.Write(b)
+}
