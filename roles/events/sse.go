@@ -8,6 +8,7 @@ import (
 	"errors"
 	"fmt"
 	"net/http"
+	"slices"
 	"time"
 
 	"github.com/oklog/ulid/v2"
@@ -47,7 +48,8 @@ type message struct {
 // Routes returns GET /v1/events (from now on, unless Last-Event-ID or ?after
 // names a cursor) and GET /v1/runs/{id}/events (everything that is still there
 // of that run, then what comes). With ?follow=false both end, by an event "end",
-// behind all that was committed when they were asked.
+// behind all that was committed when they were asked. ?subject= keeps only the
+// events about that subject or one below it.
 func Routes(h *Hub) []access.Route {
 	return []access.Route{
 		{Method: http.MethodGet, Pattern: "/v1/events", Permission: access.RunRead, Stream: true, Handler: handler(h, Head)},
@@ -84,7 +86,7 @@ func handler(h *Hub, start func(context.Context, Database) (Cursor, error)) http
 			access.WriteError(w, err)
 			return
 		}
-		s := stream{w: w, flush: http.NewResponseController(w)}
+		s := stream{w: w, flush: http.NewResponseController(w), subject: r.URL.Query().Get("subject")}
 		if err := s.open(cursor); err != nil {
 			return // the client is gone
 		}
@@ -136,8 +138,9 @@ func resume(r *http.Request) (Cursor, error) {
 // stream writes events to one client. A write that cannot be finished in time
 // ends it; the client comes back with its cursor.
 type stream struct {
-	w     http.ResponseWriter
-	flush *http.ResponseController
+	w       http.ResponseWriter
+	flush   *http.ResponseController
+	subject string // only events about it are sent; "": all
 }
 
 func (s stream) open(c Cursor) error {
@@ -196,6 +199,9 @@ func (s stream) serveUpTo(ctx context.Context, h *Hub, after, last Cursor, run s
 }
 
 func (s stream) page(page Page) error {
+	if s.subject != "" { // on a copy: streams may share a page
+		page.Events = slices.DeleteFunc(slices.Clone(page.Events), func(e Event) bool { return !e.about(s.subject) })
+	}
 	switch {
 	case page.Gap:
 		return s.resync(page.Next)

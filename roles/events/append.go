@@ -1,0 +1,34 @@
+// Events about something else than a run: they name a subject, such as "release/app/1.4.0".
+
+package events
+
+import (
+	"encoding/json"
+	"strings"
+
+	"github.com/jackc/pgx/v5"
+)
+
+// Append queues an event in the batch, so that it commits with what it reports. data must encode as a JSON object, or
+// be nil; the subject is stored in it under "subject". After the commit, notify the topic Happens.
+func Append[T any](b *pgx.Batch, kind, subject string, data T) {
+	text, err := json.Marshal(data)
+	if err != nil || string(text) == "null" {
+		text = []byte("{}")
+	}
+	b.Queue(`INSERT INTO forge.outbox (kind, data) VALUES ($1, $3::jsonb || jsonb_build_object('subject', $2::text))`, kind, subject, string(text))
+}
+
+// about reports whether the event's subject is the given one or lies below it. Every event is about "".
+func (e Event) about(subject string) bool {
+	if subject == "" {
+		return true
+	}
+	var data struct {
+		Subject string `json:"subject"`
+	}
+	if json.Unmarshal(e.Data, &data) != nil {
+		return false
+	}
+	return data.Subject == subject || strings.HasPrefix(data.Subject, strings.TrimSuffix(subject, "/")+"/")
+}
