@@ -6,6 +6,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"time"
 
 	"github.com/forgeyard/forgeyard/actors"
@@ -18,7 +19,6 @@ import (
 	"github.com/forgeyard/forgeyard/fsm"
 	"github.com/forgeyard/forgeyard/roles/events"
 	"github.com/forgeyard/forgeyard/roles/runner"
-	"github.com/forgeyard/forgeyard/roles/scheduler"
 	"github.com/forgeyard/forgeyard/roles/store"
 	"github.com/forgeyard/forgeyard/transport/pki"
 )
@@ -31,14 +31,13 @@ func (d *Daemon) serveAPI(context.Context) (err error) {
 	if err != nil {
 		return err
 	}
-	d.checks = server.NewChecks(d.out.Now,
-		server.Check{Name: "view", Ask: d.hasView},
-		server.Check{Name: "postgresql", Ask: d.hasDatabase},
-	)
+	checks := []server.Check{{Name: "view", Ask: d.hasView}, {Name: "postgresql", Ask: d.hasDatabase}}
+	d.checks = server.NewChecks(d.out.Now, append(checks, fromModules(d, func(m Module) []server.Check { return m.Checks })...)...)
 	shared, private := d.routes()
 	d.api, err = server.New(server.Config{
 		Listen: d.out.API, Admin: d.out.Admin, Access: callers, Routes: shared, Private: private,
 		Ready: d.checks, Version: d.out.Version, Collectors: d.collectors(), MaxBody: int64(d.cfg.Cluster.Limits.Body), Logger: d.log, Now: d.out.Now,
+		Maintenance: func() fsm.Maintenance { return d.backend.View().Maintenance }, Audit: d.audit,
 	})
 	if err != nil {
 		return err
@@ -61,7 +60,7 @@ func (d *Daemon) serveAPI(context.Context) (err error) {
 // socket alone. The authorisation table is tested against this list.
 func (d *Daemon) routes() (shared, private []access.Route) {
 	shared = append(shared, runner.NewAPI(d.runsAPI()).Routes()...)
-	shared = append(shared, scheduler.Routes(d.store, d)...)
+	shared = append(shared, fromModules(d, func(m Module) []access.Route { return m.Routes })...)
 	shared = append(shared, events.Routes(d.hub)...)
 	shared = append(shared, health.Routes(d.observer)...)
 	shared = append(shared, actors.Routes(d.system)...)
@@ -73,9 +72,10 @@ func (d *Daemon) routes() (shared, private []access.Route) {
 	}
 	tokens := token.Granter{
 		Cluster: d.self.Cluster, Node: d.self.Node, Epoch: func() fsm.Epoch { return d.backend.View().Epoch },
-		Keys: d.tokenKeys, Audit: d.store.Audit(), Now: d.out.Now,
+		Keys: d.tokenKeys, Audit: d.audit, Now: d.out.Now,
 	}
-	return shared, append(tokens.Routes(), d.crashRoutes()...)
+	private = fromModules(d, func(m Module) []access.Route { return m.PrivateRoutes })
+	return shared, slices.Concat(private, tokens.Routes(), d.crashRoutes())
 }
 
 // callers says how callers of the API prove who they are.

@@ -11,6 +11,7 @@ import (
 	"net"
 	"net/http"
 	"os"
+	"path/filepath"
 	"regexp"
 	"slices"
 	"strings"
@@ -24,7 +25,6 @@ import (
 	"github.com/forgeyard/forgeyard/cluster/config"
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/server"
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/server/servertest"
-	"github.com/forgeyard/forgeyard/roles/artifact"
 	"github.com/forgeyard/forgeyard/transport/pki"
 )
 
@@ -40,17 +40,33 @@ type visitors struct {
 	tokens  map[string]string
 }
 
+// started is a running daemon with every module. It has no database, which no route needs in order to be mounted.
+func started(t *testing.T, c *servertest.Cluster) *Daemon {
+	t.Helper()
+	conn, err := net.ListenPacket("udp", "127.0.0.1:0")
+	require.NoError(t, err)
+	out := Outside{Logger: slog.New(slog.DiscardHandler), Now: time.Now, Identity: c.Identity, Cluster: conn, Polling: true}
+	out.Agents, err = net.ListenPacket("udp", "127.0.0.1:0")
+	require.NoError(t, err)
+	out.API, err = net.Listen("tcp", "127.0.0.1:0")
+	require.NoError(t, err)
+	out.Actors.AllowCrash = true
+	cfg := config.Default()
+	cfg.DataDir, cfg.CAS.URL = t.TempDir(), "file://"+t.TempDir()
+	cfg.Cluster.Mode, cfg.Cluster.Name, cfg.Cluster.NodeID, cfg.Cluster.Advertise = config.Distributed, "test", "node-a", conn.LocalAddr().String()
+	cfg.Postgres.App = config.InlineDSN("host=" + t.TempDir())
+	require.NoError(t, os.MkdirAll(cfg.IdentityDir(), 0o700))
+	d := New(cfg, Start{Bootstrap: true}, out)
+	t.Cleanup(func() { require.NoError(t, d.Stop(context.Background())) })
+	require.NoError(t, d.Start(t.Context()))
+	return d
+}
+
 // mounted is a server with the daemon's routes, whose handlers only say that they were reached.
 func mounted(t *testing.T) (*server.Server, visitors) {
 	t.Helper()
 	c := servertest.New(t)
-	cfg := config.Default()
-	cfg.Cluster.Mode = config.Distributed
-	out := Outside{Logger: slog.New(slog.DiscardHandler), Now: time.Now}
-	out.Actors.AllowCrash = true
-	d := New(cfg, Start{}, out)
-	d.content = &content{collector: &artifact.Collector{}}
-	shared, private := d.routes() // a value: nothing of the daemon needs to run
+	shared, private := started(t, c).routes()
 	reached := http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { w.WriteHeader(http.StatusNoContent) })
 	for _, list := range [][]access.Route{shared, private} {
 		for i := range list {
@@ -127,8 +143,14 @@ func TestAuthorizationTable(t *testing.T) {
 // reviewed reads the table: comments and the width of gaps do not count.
 func reviewed(t *testing.T) []string {
 	t.Helper()
-	text, err := os.ReadFile("testdata/authorization.txt")
+	files, err := filepath.Glob("testdata/authorization*.txt")
 	require.NoError(t, err)
+	var text []byte
+	for _, file := range files {
+		more, err := os.ReadFile(file)
+		require.NoError(t, err)
+		text = append(append(text, more...), '\n')
+	}
 	var rows []string
 	for line := range strings.Lines(string(text)) {
 		if fields := strings.Fields(line); len(fields) > 0 && fields[0] != "#" {

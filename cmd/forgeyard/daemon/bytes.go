@@ -58,7 +58,7 @@ func (d *Daemon) openContent(ctx context.Context) error {
 // runsAPI is what the routes of runs, bytes and agents work with.
 func (d *Daemon) runsAPI() runner.APIConfig {
 	cfg := runner.APIConfig{
-		Store: d.store, Notify: d.bus.Notify, Subscribe: d.bus.Subscribe, Audit: d.store.Audit(), Whose: d.signs, Logger: d.log,
+		Store: d.store, Notify: d.bus.Notify, Subscribe: d.bus.Subscribe, Audit: d.audit, Whose: d.signs, Logger: d.log,
 	}
 	if c := d.content; c != nil {
 		cfg.Blobs, cfg.Sources, cfg.Logs = c.store, artifact.Sources{Store: c.store}, c.logs

@@ -43,7 +43,10 @@ const (
 )
 
 // Command returns `forgeyard daemon`.
-func Command(version server.Version) *cobra.Command {
+func Command(version server.Version) *cobra.Command { return CommandWith(version) }
+
+// CommandWith returns `forgeyard daemon` for a program that embeds the daemon with modules of its own.
+func CommandWith(version server.Version, modules ...NewModule) *cobra.Command {
 	var file, tokenFile string
 	var bootstrap bool
 	cmd := &cobra.Command{
@@ -84,7 +87,7 @@ func Command(version server.Version) *cobra.Command {
 				return err
 			}
 			start := Start{Bootstrap: bootstrap, Token: token}
-			return run(told, tell, loaded.Config, start, Outside{Logger: logger, Version: version, Exit: exit, Phase: watch.Enter})
+			return run(told, tell, loaded.Config, start, Outside{Logger: logger, Version: version, Exit: exit, Phase: watch.Enter, Modules: modules})
 		},
 	}
 	cmd.Flags().StringVar(&file, "config", "", "configuration file (default: $FORGEYARD_CONFIG, "+strings.Join(config.SearchPath(), ", ")+")")

@@ -90,7 +90,7 @@ func (d *Daemon) openRaft(ctx context.Context) (err error) {
 	d.use(node)
 	d.directory.Bind(func() fsm.View { return node.View().View })
 	d.members = membership.Start(membership.Config{
-		Engine: node, Control: d.endpoint, Tokens: d.store.Tokens(), Audit: d.store.Audit(),
+		Engine: node, Control: d.endpoint, Tokens: d.store.Tokens(), Audit: d.audit,
 		Protocol: protocol, Logger: d.log, Now: d.out.Now,
 	})
 	d.onStop("membership", func(context.Context) error { d.members.Close(); return nil })

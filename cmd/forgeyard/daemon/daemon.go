@@ -48,6 +48,7 @@ type Outside struct {
 	Exit    func(code int, reason string)
 	Phase   func(part string) // hears which part starts or stops next; nil: nobody does
 	Version server.Version
+	Modules []NewModule // an embedder's own, after the built-in ones
 
 	Postgres  store.Dial                            // reaches PostgreSQL; nil in production
 	Disk      Disk                                  // between the Raft engine and its disk; empty in production
@@ -80,7 +81,9 @@ type Daemon struct {
 	log   *slog.Logger
 	self  cluster.Identity
 
+	modules    []Module
 	store      *store.Store
+	audit      cluster.Audit                   // adds this node and its epoch to each record
 	bus        *events.Bus                     // wake-ups, from here and from other daemons
 	hub        *events.Hub                     // who follows the outbox here
 	endpoint   *transport.Endpoint             // between nodes; nil in standalone mode
@@ -147,6 +150,7 @@ func (d *Daemon) Start(ctx context.Context) error {
 		{"database", d.openDatabase},
 		{"consensus", d.openConsensus},
 		{"content store", d.openContent},
+		{"modules", d.makeModules},
 		{"roles", d.startRoles},
 		{"agents", d.serveAgents},
 		{"API", d.serveAPI},

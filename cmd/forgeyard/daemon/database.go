@@ -41,6 +41,7 @@ func (d *Daemon) openDatabase(ctx context.Context) error {
 		return err
 	}
 	d.onStop("the database", func(context.Context) error { d.store.Close(); return nil })
+	d.openAudit()
 	try, cancel := context.WithTimeout(ctx, firstTry)
 	defer cancel()
 	if err := d.migrate(try); err == nil {

@@ -40,8 +40,7 @@ func (d *Daemon) collectors() []prometheus.Collector {
 		obs.NewRaft(d.engine, d.out.Now), obs.NewRoles(d.backend, func() []cluster.RoleStatus { return d.service.Status() }),
 		obs.NewHealth(d.observer), obs.NewFindings(d.reconciler.Last), d.system.Collector(),
 	}
-	all = append(all, d.scheduler.Collectors()...)
-	all = append(all, d.sessions.Collectors()...)
+	all = append(all, fromModules(d, func(m Module) []prometheus.Collector { return m.Collectors })...)
 	if d.content != nil {
 		all = append(all, d.content.transfers.Collectors()...)
 	}

@@ -1,25 +1,22 @@
-// Roles: the coordination service, the job plane's coordinator, and the actor system that supervises both.
+// Roles: the coordination service, and the actor system that supervises the modules' roles and services.
 
 package daemon
 
 import (
 	"context"
+	"slices"
 	"time"
 
 	"github.com/forgeyard/forgeyard/actors"
 	"github.com/forgeyard/forgeyard/cluster"
 	"github.com/forgeyard/forgeyard/cluster/reconcile"
 	"github.com/forgeyard/forgeyard/fsm"
-	"github.com/forgeyard/forgeyard/roles/events"
-	"github.com/forgeyard/forgeyard/roles/runner"
-	"github.com/forgeyard/forgeyard/roles/scheduler"
 )
 
 // startRoles begins to follow the committed views. The reporter is set before
 // the backend's first ping can carry a report.
 func (d *Daemon) startRoles(context.Context) error {
-	d.planJobs()
-	specs := d.runnable([]actors.RoleSpec{d.scheduler.Spec()})
+	specs := d.runnable()
 	roles := make([]fsm.Role, len(specs))
 	for i, s := range specs {
 		roles[i] = s.Role
@@ -35,6 +32,7 @@ func (d *Daemon) startRoles(context.Context) error {
 	cfg := d.out.Actors
 	cfg.Trees, cfg.Backend, cfg.Roles, cfg.NewPlanner = d.service, d.backend, specs, d.planner.Begin
 	cfg.Reconciler = d.reconciler
+	cfg.Services = fromModules(d, func(m Module) []actors.Service { return m.Services })
 	cfg.Tracer, cfg.Logger, cfg.Now, cfg.Exit = d.figures.guards, d.log, d.out.Now, d.out.Exit
 	system, err := actors.Start(cfg)
 	if err != nil {
@@ -43,44 +41,6 @@ func (d *Daemon) startRoles(context.Context) error {
 	d.system = system
 	d.service.Start()
 	return nil
-}
-
-// planJobs makes the two sides of the job plane and connects what one does with
-// who has to look at it, on this daemon and on the others.
-func (d *Daemon) planJobs() {
-	d.hub = events.NewHub(d.store, d.bus, d.log)
-	links := runner.SessionsConfig{Store: d.store.LeaseWork(), Node: d.self.Node.String(), Wake: func() { d.bus.Notify(events.Work) }, Logger: d.log}
-	if d.content != nil {
-		links.Transfers = d.content.transfers
-	}
-	schedule := d.out.Scheduler
-	if schedule.LeaseTTL > 0 {
-		links.Timing = runner.Timing{LeaseTTL: schedule.LeaseTTL, Heartbeat: schedule.LeaseTTL / beatsPerLease}
-	}
-	d.sessions = runner.NewSessions(links)
-	schedule.Store, schedule.Logger = d.store, d.log
-	schedule.Retention.Runs, schedule.Retention.Outbox = d.cfg.Retention.Runs, d.cfg.Retention.Events
-	schedule.Dispatched = func() { d.bus.Notify(events.Orders) }
-	schedule.Hold = d.holdsScheduling
-	d.scheduler = scheduler.New(schedule)
-	d.bus.Subscribe(events.Work, d.scheduler.Wake)
-	d.bus.Subscribe(events.Cancels, d.scheduler.Wake)
-	d.bus.Subscribe(events.Orders, d.sessions.Wake)
-	d.bus.Subscribe(events.Cancels, d.sessions.Wake)
-	d.background("events", d.hub.Run)
-	d.background("projection", events.NewProjector(d.backend, d.store, d.bus, d.log).Run)
-	if !d.out.Polling {
-		d.background("wake-ups", events.NewNotifier(d.bus, d.store, d.self.Incarnation.String(), d.log).Run)
-	}
-}
-
-// holdsScheduling names the maintenance state that forbids to lease; "" when none does (§129).
-func (d *Daemon) holdsScheduling() string {
-	switch m := d.backend.View().Maintenance; m {
-	case fsm.ReadOnly, fsm.NoScheduling, fsm.FullMaintenance:
-		return "the cluster is in maintenance: " + m.String()
-	}
-	return ""
 }
 
 // releaseBound is how long a stopping daemon tries to release its roles and to
@@ -109,17 +69,16 @@ func (d *Daemon) stopRoles(ctx context.Context) error {
 	return d.system.Stop(ctx)
 }
 
-// runnable keeps the roles that the configuration lets this daemon run.
-func (d *Daemon) runnable(specs []actors.RoleSpec) []actors.RoleSpec {
-	var out []actors.RoleSpec
-	for _, s := range specs {
-		for _, r := range d.cfg.Roles {
-			if s.Role == r {
-				out = append(out, s)
-			}
+// runnable lists the modules' roles that this daemon may run. The setting roles chooses among Forgeyard's own; an
+// embedder's role runs wherever its module is.
+func (d *Daemon) runnable() []actors.RoleSpec {
+	var specs []actors.RoleSpec
+	for _, m := range d.modules {
+		if m.Role != nil && (slices.Contains(d.cfg.Roles, m.Role.Role) || m.Role.Role > fsm.MigrationCoordinator) {
+			specs = append(specs, *m.Role)
 		}
 	}
-	return out
+	return specs
 }
 
 // report is what this node tells the leader with every ping. A node that stops

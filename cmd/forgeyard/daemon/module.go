@@ -1,0 +1,147 @@
+// Modules: the one seam through which a subsystem, ours or an embedder's, becomes part of the daemon.
+
+package daemon
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io/fs"
+	"log/slog"
+	"time"
+
+	"github.com/prometheus/client_golang/prometheus"
+
+	"github.com/forgeyard/forgeyard/actors"
+	"github.com/forgeyard/forgeyard/cluster"
+	"github.com/forgeyard/forgeyard/cluster/access"
+	"github.com/forgeyard/forgeyard/cmd/forgeyard/server"
+	"github.com/forgeyard/forgeyard/migrations"
+	"github.com/forgeyard/forgeyard/roles/artifact"
+	"github.com/forgeyard/forgeyard/roles/events"
+	"github.com/forgeyard/forgeyard/roles/store"
+)
+
+// Module is one subsystem of the daemon. Only Name is required.
+type Module struct {
+	Name          string           // lower-case letters, digits and underscores
+	Role          *actors.RoleSpec // runs on the one node that owns the role
+	Services      []actors.Service // run on every node
+	Routes        []access.Route   // on the API's listener and the administration socket
+	PrivateRoutes []access.Route   // on the administration socket alone
+	Collectors    []prometheus.Collector
+	Checks        []server.Check // readiness
+	// Migrations are goose files that only expand the schema. The role starts once they are applied. Forgeyard's own
+	// modules leave this nil: theirs are in package migrations and are applied before Raft starts.
+	Migrations fs.FS
+}
+
+// Host is what a daemon offers to a module.
+type Host struct {
+	Self         cluster.Identity
+	Store        *store.Store
+	Coordination cluster.Backend
+	Blobs        artifact.Store // nil without a content store
+	Bus          *events.Bus
+	DataDir      string
+	Logger       *slog.Logger
+	Now          func() time.Time
+}
+
+// NewModule makes a module for a starting daemon. It must start no goroutine: that is what Services are for.
+type NewModule func(Host) (Module, error)
+
+// builtinModules lists Forgeyard's own modules in the order in which they are made.
+func (d *Daemon) builtinModules() []func(context.Context) (Module, error) {
+	return []func(context.Context) (Module, error){
+		d.schedulerModule,
+	}
+}
+
+// makeModules runs once the database, consensus and the content store are open, and before any actor starts.
+func (d *Daemon) makeModules(ctx context.Context) error {
+	makers := d.builtinModules()
+	for _, newModule := range d.out.Modules {
+		makers = append(makers, func(context.Context) (Module, error) { return newModule(d.host()) })
+	}
+	seen := map[string]bool{}
+	for _, newModule := range makers {
+		m, err := newModule(ctx)
+		if err != nil {
+			return err
+		}
+		if m.Name == "" || seen[m.Name] {
+			return fmt.Errorf("module %q needs a name of its own", m.Name)
+		}
+		seen[m.Name] = true
+		if m.Migrations != nil && !d.cfg.Postgres.Owner.IsZero() {
+			m = d.withMigrations(m)
+		}
+		d.modules = append(d.modules, m)
+	}
+	return nil
+}
+
+func (d *Daemon) host() Host {
+	h := Host{Self: d.self, Store: d.store, Coordination: d.backend, Bus: d.bus, DataDir: d.cfg.DataDir, Logger: d.log, Now: d.out.Now}
+	if d.content != nil {
+		h.Blobs = d.content.store
+	}
+	return h
+}
+
+var errNotMigrated = errors.New("the module's migrations have not been applied yet")
+
+// withMigrations applies a module's migrations in the background, for PostgreSQL may be away. Until then the daemon is
+// unready and the module's role waits.
+func (d *Daemon) withMigrations(m Module) Module {
+	applied := make(chan struct{})
+	set := migrations.Module{Name: m.Name, Files: m.Migrations}
+	d.background("migrations of "+m.Name, func(ctx context.Context) error {
+		for {
+			try, cancel := context.WithTimeout(ctx, laterTry)
+			err := d.store.MigrateWith(try, set)
+			cancel()
+			if err == nil {
+				close(applied)
+				return nil
+			}
+			d.log.Warn("a module's migrations failed and will be retried", "module", set.Name, "error", err)
+			select {
+			case <-ctx.Done():
+				return nil
+			case <-time.After(retryEvery):
+			}
+		}
+	})
+	m.Checks = append(m.Checks, server.Check{Name: m.Name + "-schema", Ask: func(context.Context) error {
+		select {
+		case <-applied:
+			return nil
+		default:
+			return errNotMigrated
+		}
+	}})
+	if m.Role != nil {
+		role, raise := *m.Role, m.Role.Raise
+		role.Raise = func(ctx context.Context, g cluster.RoleGuard) error {
+			select {
+			case <-applied:
+				return raise(ctx, g)
+			case <-ctx.Done():
+				return errors.Join(errNotMigrated, ctx.Err())
+			}
+		}
+		m.Role = &role
+	}
+	return m
+}
+
+// fromModules concatenates one list of every module.
+func fromModules[T any](d *Daemon, list func(Module) []T) []T {
+	var all []T
+	for _, m := range d.modules {
+		all = append(all, list(m)...)
+	}
+	return all
+}
