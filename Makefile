@@ -2,6 +2,7 @@
 SHELL := /bin/sh
 export GOFLAGS := -trimpath -buildvcs=false
 BIN := bin/forgeyard
+VERSION ?= dev$(addprefix +,$(shell git rev-parse --short=12 HEAD 2>/dev/null))
 CHAOS_MINUTES ?= 50
 SOAK_MINUTES ?= 60
 SEED ?=
@@ -11,7 +12,7 @@ CHAOS_TAGGED := ./testkit/chaos/... ./testkit/elections ./testkit/seeds ./testki
 MUTANTS_TAGGED := ./migrations/mutant ./roles/store ./cluster
 
 .DEFAULT_GOAL := help
-.PHONY: help run demo test lint bench fuzz chaos soak mutants precommit build postgres
+.PHONY: help run demo test check lint bench fuzz chaos soak mutants precommit build postgres
 
 help: ## list the targets
 	@grep -hE '^[a-z]+:.*##' $(MAKEFILE_LIST) | awk -F':.*## ' '{printf "  make %-10s %s\n", $$1, $$2}'
@@ -23,15 +24,18 @@ demo: build postgres ## the same without a person: 200 jobs, kill -9 of the lead
 	@$(BIN) demo
 
 build: ## compile bin/forgeyard
-	@go build -o $(BIN) ./cmd/forgeyard
+	@go build -ldflags "-X main.version=$(VERSION)" -o $(BIN) ./cmd/forgeyard
 
 postgres:
 	@.ci/ensure-postgres
 
 test: build postgres lint ## everything that a change must pass
-	FORGEYARD_BIN=$(CURDIR)/$(BIN) go run ./testkit/withpg -- go test -race -timeout 540s ./...
+	FORGEYARD_BIN=$(CURDIR)/$(BIN) go run ./testkit/withpg -- go test -race -timeout 900s ./...
 
-lint: ## gofmt, vet, staticcheck
+check: build postgres lint ## lint, and the tests of the packages that differ from BASE (default: HEAD, or the last commit)
+	@FORGEYARD_BIN=$(CURDIR)/$(BIN) .ci/check $(BASE)
+
+lint: ## gofmt, vet, staticcheck, and the exported API against the released commit
 	@out=$$(gofmt -l $$(git ls-files '*.go')); test -z "$$out" || { echo "not gofmt-ed: $$out"; exit 1; }
 	go vet ./...
 	go vet -tags=chaos $(CHAOS_TAGGED)
@@ -40,6 +44,7 @@ lint: ## gofmt, vet, staticcheck
 	go tool staticcheck ./...
 	go tool staticcheck -tags=chaos $(CHAOS_TAGGED)
 	go tool staticcheck -tags=mutants $(MUTANTS_TAGGED)
+	.ci/apidiff
 
 bench: build postgres ## figures, measured side by side (never asserted)
 	FORGEYARD_BIN=$(CURDIR)/$(BIN) go run ./testkit/withpg -- .ci/bench

@@ -67,6 +67,9 @@ func (a *app) tree(deps Deps) *cobra.Command {
 		Short: "A CI/CD control plane that keeps its own quorum",
 		Long:  "Forgeyard runs jobs on agents through a fleet of identical daemons that elect an owner for every responsibility.",
 	}
+	root.Version = versionLine(BuildVersion(deps.Version))
+	root.SetVersionTemplate("{{.Version}}\n")
+	root.Flags().Bool("version", false, "show the version of this binary")
 	group(root)
 	root.SilenceErrors, root.SilenceUsage = true, true
 	root.SetIn(a.io.In)

@@ -3,11 +3,14 @@
 package cli
 
 import (
+	"cmp"
+	"fmt"
 	"runtime"
 	"runtime/debug"
 	"strings"
 
 	"github.com/spf13/cobra"
+	"golang.org/x/mod/module"
 
 	"github.com/forgeyard/forgeyard/cluster/config/ron"
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/cli/codes"
@@ -101,24 +104,41 @@ func (a *app) versionCommand(version string) *cobra.Command {
 			v := BuildVersion(version)
 			v.APIVersion, v.Kind = apiVersion, "Version"
 			return a.print(result{doc: v, names: []string{"version/" + v.Version}, draw: func(p *painter) {
-				p.line("forgeyard %s (%s, %s, %s/%s)", v.Version, v.Commit, v.Go, runtime.GOOS, runtime.GOARCH)
+				p.line("%s", versionLine(v))
 			}})
 		},
 	}
 }
 
-// BuildVersion describes this binary; version is "dev" when empty.
+// BuildVersion describes this binary. A version set by the linker may end in "+COMMIT". Without one it is the
+// module's version, as `go install` and `go build` record it, else "dev".
 func BuildVersion(version string) server.Version {
-	v := server.Version{Version: version, Commit: "unknown commit", Go: runtime.Version()}
-	if v.Version == "" {
-		v.Version = "dev"
+	info, _ := debug.ReadBuildInfo()
+	return describeBuild(version, info)
+}
+
+func describeBuild(version string, info *debug.BuildInfo) server.Version {
+	v := server.Version{Version: version, Go: runtime.Version()}
+	if _, commit, ok := strings.Cut(version, "+"); ok {
+		v.Commit = commit
 	}
-	if info, ok := debug.ReadBuildInfo(); ok {
+	if info != nil {
+		if v.Version == "" && info.Main.Version != "(devel)" {
+			v.Version = info.Main.Version
+		}
+		if commit, err := module.PseudoVersionRev(info.Main.Version); err == nil {
+			v.Commit = cmp.Or(v.Commit, commit)
+		}
 		for _, s := range info.Settings {
 			if s.Key == "vcs.revision" {
 				v.Commit = s.Value
 			}
 		}
 	}
+	v.Version, v.Commit = cmp.Or(v.Version, "dev"), cmp.Or(v.Commit, "unknown commit")
 	return v
+}
+
+func versionLine(v server.Version) string {
+	return fmt.Sprintf("forgeyard %s (%s, %s, %s/%s)", v.Version, v.Commit, v.Go, runtime.GOOS, runtime.GOARCH)
 }
