@@ -163,7 +163,7 @@ func TestCommandThatRunsNothing(t *testing.T) {
 		"`go test -run TestRecordAddsUpRuns ./testkit/record`":                                0,
 		"`go test -run 'TestRecordAddsUpRuns\\|TestShow' ./testkit/record/...`":               0,
 		"`go test -run TestDamagedFiles/log ./cluster/raftnode`; `TestChaosDiskFails`":        0,
-		"`go test -tags=chaos -run TestReplay ./testkit/seeds`":              0,
+		"`go test -tags=chaos -run TestReplay ./testkit/seeds`":                               0,
 		"`go test -run '^$' -bench FailoverEarly -benchtime 1x ./testkit/fleetbench`":         0,
 		"`go test -run TestRecordAdds ./testkit/record`":                                      1,
 		"`go test -run TestShow ./testkit/record`":                                            1,

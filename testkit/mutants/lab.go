@@ -17,7 +17,7 @@ import (
 )
 
 // Tags are those of a mutants build.
-const Tags = "mutants"
+const Tags = "hashicorpmetrics,mutants" // the first selects nothing any more; the value is released
 
 // testTimeout ends a test that hangs; a mutant that only makes a test hang has not been caught.
 const testTimeout = 90 * time.Second
