@@ -66,6 +66,8 @@ type HealthReport struct {
 	RunnableRoles []fsm.Role    `json:"runnable_roles"`
 	AppliedIndex  uint64        `json:"applied_index"`
 	Roles         []RoleStatus  `json:"roles"`
+	// Unfit says why this node may neither lead nor own a role; empty when it may.
+	Unfit string `json:"unfit,omitempty"`
 }
 
 // NodeReport is a health report and when the leader received it (monotonic).

@@ -7,6 +7,7 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"slices"
 	"sync"
 	"time"
 
@@ -93,6 +94,11 @@ func NewService(cfg ServiceConfig) *Service {
 	s.ctx, s.cancel = context.WithCancel(context.Background())
 	for _, role := range fsm.Roles() {
 		s.seats = append(s.seats, newSeat(s, role, cfg.Roles))
+	}
+	for _, role := range slices.Compact(slices.Sorted(slices.Values(cfg.Roles))) {
+		if role.Custom() {
+			s.seats = append(s.seats, newSeat(s, role, cfg.Roles))
+		}
 	}
 	return s
 }

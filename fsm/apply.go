@@ -22,6 +22,9 @@ func (s *State) Apply(index, term uint64, p Proposal) (Result, error) {
 	if next.ClusterID.IsZero() && p.Command.Kind() != KindInitCluster {
 		return Result{}, reject(RejectUninitialised, "the cluster is not initialised")
 	}
+	if rej := admits(next.Feature, p.Command); rej != nil {
+		return Result{}, s.body.describe(rej)
+	}
 	res, rej := p.Command.apply(&next, s.at)
 	if rej != nil {
 		return Result{}, s.body.describe(rej)

@@ -23,7 +23,7 @@ func (c SetMaintenance) apply(b *body, _ entry) (Result, *Rejection) {
 	if c.State == b.Maintenance {
 		return Result{Epoch: b.MaintenanceEpoch, NoOp: true}, nil
 	}
-	b.Maintenance, b.MaintenanceEpoch = c.State, b.take()
+	b.Maintenance, b.MaintenanceNote, b.MaintenanceEpoch = c.State, MaintenanceNote{}, b.take()
 	return Result{Epoch: b.MaintenanceEpoch}, nil
 }
 
@@ -37,7 +37,7 @@ func (c ActivateFeature) apply(b *body, _ entry) (Result, *Rejection) {
 				m.Node, m.Protocol.Max, c.Feature)
 		}
 	}
-	b.Feature = c.Feature
+	b.Feature, b.Schema = c.Feature, schemaOf(c.Feature)
 	return Result{}, nil
 }
 

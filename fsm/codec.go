@@ -136,6 +136,14 @@ func decodeCommand(kind CommandKind, body []byte) (Command, error) {
 		return decodeAs[CompleteExclusiveOperation](body)
 	case KindActivateFeature:
 		return decodeAs[ActivateFeature](body)
+	case KindDeclareMaintenance:
+		return decodeAs[DeclareMaintenance](body)
+	case KindRevokeCertificate:
+		return decodeAs[RevokeCertificate](body)
+	case KindRotateAuthority:
+		return decodeAs[RotateAuthority](body)
+	case KindRaiseGeneration:
+		return decodeAs[RaiseGeneration](body)
 	}
 	return nil, fmt.Errorf("command kind %d: %w", uint8(kind), ErrIncompatible)
 }

@@ -30,7 +30,7 @@ func golden(t *testing.T, name, got string) {
 func TestCommandSetClosed(t *testing.T) {
 	var set, wire strings.Builder
 	kinds := map[CommandKind]bool{}
-	for _, c := range everyCommand() {
+	for _, c := range append(everyCommand(), feature2Commands()...) {
 		kinds[c.Kind()] = true
 		fmt.Fprintf(&set, "%d %s\n", c.Kind(), c.Kind())
 		rt := reflect.TypeOf(c)
@@ -41,8 +41,8 @@ func TestCommandSetClosed(t *testing.T) {
 		require.NoError(t, err)
 		fmt.Fprintf(&wire, "%s %s\n", c.Kind(), hex.EncodeToString(data))
 	}
-	require.Len(t, kinds, 12)
-	require.Len(t, kindNames, 12)
+	require.Len(t, kinds, 16)
+	require.Len(t, kindNames, 16)
 	golden(t, "commands.golden", set.String())
 	golden(t, "commands.wire.golden", wire.String())
 }
@@ -131,7 +131,7 @@ func TestEnumClosed(t *testing.T) {
 				kind, body := e.encode(uint8(v))
 				_, err := DecodeProposal(envelopeOf(t, kind, body))
 				textErr := e.text(e.name(uint8(v)))
-				if v > e.max {
+				if v > e.max && !(name == "CoordinatedRole" && Role(v).Custom()) {
 					require.ErrorIs(t, err, ErrMalformed, "value %d", v)
 					require.Error(t, textErr, "value %d", v)
 					continue

@@ -26,7 +26,8 @@ var kindNames = map[CommandKind]string{
 	KindRemoveMember: "RemoveMember", KindUpdateMember: "UpdateMember", KindAssignRole: "AssignRole",
 	KindBumpEpoch: "BumpEpoch", KindReleaseRole: "ReleaseRole", KindSetMaintenance: "SetMaintenance",
 	KindStartExclusive: "StartExclusiveOperation", KindCompleteExclusive: "CompleteExclusiveOperation",
-	KindActivateFeature: "ActivateFeature",
+	KindActivateFeature: "ActivateFeature", KindDeclareMaintenance: "DeclareMaintenance",
+	KindRevokeCertificate: "RevokeCertificate", KindRotateAuthority: "RotateAuthority", KindRaiseGeneration: "RaiseGeneration",
 }
 
 func (k CommandKind) String() string { return enumName("CommandKind", kindNames, k) }

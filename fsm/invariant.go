@@ -11,8 +11,8 @@ import (
 // checkInvariants returns the first invariant that does not hold. It is the
 // gate of DecodeSnapshot, since a valid checksum proves only who wrote a state.
 func (b *body) checkInvariants() error {
-	if b.Schema != SchemaVersion {
-		return fmt.Errorf("state schema %d, this build knows %d", b.Schema, SchemaVersion)
+	if b.Schema != schemaOf(b.Feature) {
+		return fmt.Errorf("state schema %d does not fit feature version %d", b.Schema, b.Feature)
 	}
 	if b.ClusterID.IsZero() {
 		return b.checkBlank()
@@ -29,7 +29,7 @@ func (b *body) checkInvariants() error {
 	if b.MaintenanceEpoch > b.Epoch || b.Leader.Epoch.Epoch > b.Epoch {
 		return errors.New("an epoch above the counter")
 	}
-	return errors.Join(b.checkMembers(), b.checkRoles(), b.checkExclusive(), b.checkRecent())
+	return errors.Join(b.checkMembers(), b.checkRoles(), b.checkExclusive(), b.checkRecent(), b.checkFeature2())
 }
 
 // checkBlank: before InitCluster nothing can have been accepted.

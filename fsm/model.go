@@ -31,7 +31,8 @@ type LeaderEpoch struct {
 // Endpoint is a validated host:port of at most MaxEndpoint bytes (§14).
 type Endpoint string
 
-// VersionRange is the span of protocol versions a build speaks (§153).
+// VersionRange is the span of protocol versions a build speaks. Max is also the
+// highest feature version that it supports.
 type VersionRange struct {
 	Min uint32 `json:"min" cbor:"1,keyasint"`
 	Max uint32 `json:"max" cbor:"2,keyasint"`
@@ -111,6 +112,12 @@ type View struct {
 	MaintenanceEpoch Epoch            `json:"maintenance_epoch"`
 	Feature          FeatureVersion   `json:"feature_version"`
 	RemovedIDs       []NodeID         `json:"removed_ids"`
+
+	// Facts of feature version 2; empty until it is active.
+	MaintenanceNote MaintenanceNote `json:"maintenance_note,omitzero"`
+	Revoked         []Revocation    `json:"revoked,omitempty"` // sorted by id
+	Rotation        Rotation        `json:"rotation,omitzero"`
+	Founded         Generation      `json:"founded,omitempty"` // read it with FoundedGeneration
 }
 
 // Initialised reports whether InitCluster has been applied.
@@ -124,6 +131,17 @@ func (v View) Role(r Role) RoleGrant {
 		}
 	}
 	return RoleGrant{Role: r}
+}
+
+// KnownRoles returns the built-in roles and the custom ones that were ever granted, in number order.
+func (v View) KnownRoles() []Role {
+	roles := Roles()
+	for _, g := range v.Roles {
+		if g.Role.Custom() {
+			roles = append(roles, g.Role)
+		}
+	}
+	return roles
 }
 
 // Release returns the last release of a role.

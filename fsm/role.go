@@ -2,7 +2,11 @@
 
 package fsm
 
-import "fmt"
+import (
+	"fmt"
+	"strconv"
+	"strings"
+)
 
 // Role is a coordinated responsibility (§42). The zero value is no role.
 type Role uint8
@@ -15,7 +19,14 @@ const (
 	MigrationCoordinator  Role = 4
 )
 
-// Roles returns every role in number order.
+// FirstCustomRole is the lowest of the role numbers 128 to 255, which are
+// reserved for embedders. They can be granted once Feature2 is active.
+const FirstCustomRole Role = 128
+
+// Custom reports whether the role is an embedder's own. Its name is "Role(N)".
+func (r Role) Custom() bool { return r >= FirstCustomRole }
+
+// Roles returns every built-in role in number order.
 func Roles() []Role {
 	return []Role{SchedulerLeader, ReleaseCoordinator, DeploymentCoordinator, MigrationCoordinator}
 }
@@ -114,8 +125,8 @@ func (r MemberRole) String() string  { return enumName("MemberRole", memberRoleN
 func (s MemberState) String() string { return enumName("MemberState", memberStateNames, s) }
 func (m Maintenance) String() string { return enumName("Maintenance", maintenanceNames, m) }
 
-// Valid reports whether the value is one of the closed set.
-func (r Role) Valid() bool { return roleNames[r] != "" }
+// Valid reports whether the role is a built-in or a custom one.
+func (r Role) Valid() bool { return roleNames[r] != "" || r.Custom() }
 
 // Valid reports whether the value is one of the closed set.
 func (s Scope) Valid() bool { return scopeNames[s] != "" }
@@ -130,7 +141,13 @@ func (s MemberState) Valid() bool { return memberStateNames[s] != "" }
 func (m Maintenance) Valid() bool { return maintenanceNames[m] != "" }
 
 // ParseRole reads a role's name.
-func ParseRole(s string) (Role, error) { return parseEnum("role", roleNames, s) }
+func ParseRole(s string) (Role, error) {
+	n, err := strconv.ParseUint(strings.TrimSuffix(strings.TrimPrefix(s, "Role("), ")"), 10, 8)
+	if r := Role(n); err == nil && r.Custom() && r.String() == s {
+		return r, nil
+	}
+	return parseEnum("role", roleNames, s)
+}
 
 // ParseScope reads a scope's name.
 func ParseScope(s string) (Scope, error) { return parseEnum("exclusive scope", scopeNames, s) }

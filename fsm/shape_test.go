@@ -34,7 +34,7 @@ func walk(t reflect.Type, path string, visit func(path string, f reflect.StructF
 
 func walkAll(visit func(path string, f reflect.StructField)) {
 	walk(reflect.TypeFor[snapshot](), "snapshot", visit)
-	for _, c := range everyCommand() {
+	for _, c := range append(everyCommand(), feature2Commands()...) {
 		walk(reflect.TypeOf(c), c.Kind().String(), visit)
 	}
 }
@@ -43,11 +43,11 @@ func TestNoArbitraryPayloadFields(t *testing.T) {
 	// The only text there is, each with the bound that check enforces.
 	bounded := map[string]int{
 		"Name": MaxName, "ClusterName": MaxName, "Build": MaxBuild, "Code": MaxCode, "Reason": MaxReason,
-		"Endpoint": MaxEndpoint, "Agents": MaxEndpoint,
+		"Endpoint": MaxEndpoint, "Agents": MaxEndpoint, "By": MaxBy,
 	}
 	lists := map[string]int{
 		"Members": MaxMembers, "Roles": len(Roles()), "Releases": len(Roles()), "Exclusive": len(scopeNames),
-		"Recent": MaxRecent, "Removed": MaxRemoved,
+		"Recent": MaxRecent, "Removed": MaxRemoved, "Revoked": MaxRevoked,
 	}
 	walkAll(func(path string, f reflect.StructField) {
 		switch f.Type.Kind() {
@@ -248,7 +248,7 @@ func TestEveryCommandJustified(t *testing.T) {
 func TestNoImpureImports(t *testing.T) {
 	// cbor and ulid encode; everything else is pure computation.
 	allowed := []string{
-		"bytes", "crypto/sha256", "encoding/binary", "errors", "fmt", "net/netip", "slices", "strconv", "strings",
+		"bytes", "crypto/sha256", "encoding/binary", "encoding/hex", "errors", "fmt", "net/netip", "slices", "strconv", "strings",
 		"unicode", "unicode/utf8", "github.com/fxamacker/cbor/v2", "github.com/oklog/ulid/v2",
 	}
 	files, err := filepath.Glob("*.go")

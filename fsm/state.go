@@ -7,8 +7,18 @@ import (
 	"slices"
 )
 
-// SchemaVersion is the version of the state's encoding (§149).
+// SchemaVersion is the version of the state's encoding until Feature2 is active.
 const SchemaVersion uint32 = 1
+
+// schemaFeature2 makes an older build report a snapshot as incompatible instead of damaged.
+const schemaFeature2 uint32 = 2
+
+func schemaOf(f FeatureVersion) uint32 {
+	if f >= Feature2 {
+		return schemaFeature2
+	}
+	return SchemaVersion
+}
 
 // State is the coordination state machine of one replica. It is not safe for
 // concurrent use: whoever applies entries owns it and hands out Views.
@@ -43,6 +53,12 @@ type body struct {
 	Feature          FeatureVersion   `cbor:"13,keyasint"`
 	Recent           []request        `cbor:"14,keyasint"`
 	Removed          []NodeID         `cbor:"15,keyasint"`
+
+	// Facts of feature version 2. They are omitted while empty, so schema 1 keeps its bytes.
+	MaintenanceNote MaintenanceNote `cbor:"16,keyasint,omitzero"`
+	Revoked         []Revocation    `cbor:"17,keyasint,omitempty"`
+	Rotation        Rotation        `cbor:"18,keyasint,omitzero"`
+	Founded         Generation      `cbor:"19,keyasint,omitempty"`
 }
 
 // leader is the current coordination leadership (§24) and who committed it.
@@ -85,6 +101,7 @@ func (b body) clone() body {
 	b.Exclusive = slices.Clone(b.Exclusive)
 	b.Recent = slices.Clone(b.Recent)
 	b.Removed = slices.Clone(b.Removed)
+	b.Revoked = slices.Clone(b.Revoked)
 	return b
 }
 
@@ -109,6 +126,7 @@ func (s *State) View() View {
 		Roles: b.Roles, Releases: b.Releases, Exclusive: b.Exclusive,
 		Maintenance: b.Maintenance, MaintenanceEpoch: b.MaintenanceEpoch,
 		Feature: b.Feature, RemovedIDs: b.Removed,
+		MaintenanceNote: b.MaintenanceNote, Revoked: b.Revoked, Rotation: b.Rotation, Founded: b.Founded,
 	}
 }
 

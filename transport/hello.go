@@ -10,7 +10,7 @@ import (
 // Hello is what each side says of itself before anything else.
 type Hello struct {
 	Cluster fsm.ClusterID `cbor:"1,keyasint"`
-	// Generation is the recovery generation; 0 when not known yet (a joiner, an agent).
+	// Generation is the one at which the Raft history was founded; 0 when not known yet (a joiner, an agent).
 	Generation  fsm.Generation    `cbor:"2,keyasint"`
 	ID          string            `cbor:"3,keyasint"` // must be the certificate's
 	Incarnation fsm.IncarnationID `cbor:"4,keyasint"`

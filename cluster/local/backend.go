@@ -25,10 +25,12 @@ type Config struct {
 	Dir string
 	// Self is this process. A zero Cluster or Node is taken from Dir, or minted
 	// when Dir is new; a zero Incarnation is minted.
-	Self   cluster.Identity
-	Name   string           // of a new cluster, a label; empty: "standalone"
-	Logger *slog.Logger     // nil: nothing is logged
-	Now    func() time.Time // nil: time.Now
+	Self cluster.Identity
+	Name string // of a new cluster, a label; empty: "standalone"
+	// Protocol is what this build supports. A new cluster activates the latest feature version if it is in range.
+	Protocol fsm.VersionRange
+	Logger   *slog.Logger     // nil: nothing is logged
+	Now      func() time.Time // nil: time.Now
 }
 
 // Backend is the engine of a standalone node. One goroutine owns the state.
@@ -87,7 +89,7 @@ func Open(cfg Config) (*Backend, error) {
 			return nil, err
 		}
 	}
-	state, err := b.begin(state, cfg.Name)
+	state, err := b.begin(state, cfg.Name, cfg.Protocol)
 	if err != nil {
 		return nil, errors.Join(err, b.store.close())
 	}
@@ -99,7 +101,7 @@ func Open(cfg Config) (*Backend, error) {
 
 // begin makes this process the leader and only voter: it founds the cluster, or
 // replaces the process that ran before, which loses its roles by that (§13).
-func (b *Backend) begin(state *fsm.State, name string) (*fsm.State, error) {
+func (b *Backend) begin(state *fsm.State, name string, protocol fsm.VersionRange) (*fsm.State, error) {
 	v := state.View()
 	b.term = v.Term + 1
 	if b.self.Incarnation.IsZero() {
@@ -111,7 +113,7 @@ func (b *Backend) begin(state *fsm.State, name string) (*fsm.State, error) {
 		if err != nil {
 			return nil, err
 		}
-		cmd = fsm.UpdateMember{Node: b.self.Node, ExpectedIncarnation: member.Incarnation, Incarnation: b.self.Incarnation}
+		cmd = fsm.UpdateMember{Node: b.self.Node, ExpectedIncarnation: member.Incarnation, Incarnation: b.self.Incarnation, Protocol: protocol}
 	} else {
 		if b.self.Cluster.IsZero() {
 			b.self.Cluster = cluster.NewClusterID()
@@ -119,10 +121,15 @@ func (b *Backend) begin(state *fsm.State, name string) (*fsm.State, error) {
 		if b.self.Node.IsZero() {
 			b.self.Node = cluster.NewNodeID()
 		}
-		founder := fsm.Member{Node: b.self.Node, Incarnation: b.self.Incarnation, Name: b.self.Name, Role: fsm.Voter, State: fsm.Active}
+		founder := fsm.Member{Node: b.self.Node, Incarnation: b.self.Incarnation, Name: b.self.Name, Role: fsm.Voter, State: fsm.Active, Protocol: protocol}
 		cmd = fsm.InitCluster{ClusterID: b.self.Cluster, Name: name, Founder: founder}
 	}
 	next, _, err := b.apply(state, fsm.Proposal{Request: cluster.NewRequestID(), Command: cmd})
+	if latest := fsm.LatestFeature(); !v.Initialised() && protocol.Max >= uint32(latest) {
+		for f := fsm.FeatureVersion(1); f <= latest && err == nil; f++ {
+			next, _, err = b.apply(next, fsm.Proposal{Request: cluster.NewRequestID(), Command: fsm.ActivateFeature{Expected: f - 1, Feature: f}})
+		}
+	}
 	if err != nil {
 		return nil, fmt.Errorf("begin standalone coordination: %w", err)
 	}

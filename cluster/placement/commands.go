@@ -16,6 +16,8 @@ const (
 	CodeInactive    = "FY-ROLE-023" // not Active within cluster.InactiveBound
 	CodeNoPostgres  = "FY-ROLE-024" // owner without PostgreSQL for PostgresGrace
 	CodeUnplaceable = "FY-ROLE-025" // no node can run the role after a change of leader
+	CodeMaintenance = "FY-ROLE-026" // the cluster is in FullMaintenance
+	CodeUnfit       = "FY-ROLE-028" // the owner reports that it is unfit
 )
 
 func (p *planner) assign(g fsm.RoleGrant, to fsm.Member) fsm.Command {

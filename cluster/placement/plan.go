@@ -3,6 +3,7 @@
 package placement
 
 import (
+	"slices"
 	"time"
 
 	"github.com/forgeyard/forgeyard/cluster"
@@ -43,12 +44,27 @@ func Plan(in Input) (cmds []fsm.Command, next Backoff) {
 		p.reports[r.Node] = r
 	}
 	p.Backoff = in.Backoff.observe(&p)
-	for _, role := range fsm.Roles() {
+	for _, role := range in.roles() {
 		if cmd := p.decide(role); cmd != nil {
 			cmds = append(cmds, cmd)
 		}
 	}
 	return cmds, p.Backoff
+}
+
+// roles returns the roles to place: the built-in ones and, once the cluster
+// knows custom roles, those that were granted or that some node can run.
+func (in Input) roles() []fsm.Role {
+	roles := in.View.KnownRoles()
+	for _, r := range in.Reports {
+		for _, role := range r.RunnableRoles {
+			if role.Custom() && in.View.Feature >= fsm.Feature2 && !slices.Contains(roles, role) {
+				roles = append(roles, role)
+			}
+		}
+	}
+	slices.Sort(roles)
+	return roles
 }
 
 // Settled reports whether without a new view only InactiveBound can change the
@@ -63,9 +79,9 @@ func Settled(in Input) bool {
 		for _, role := range r.RunnableRoles {
 			wanted[role] = true
 		}
-		writable = writable || r.Node == in.Self && r.PGWritable
+		writable = writable || r.Node == in.Self && r.PGWritable && r.Unfit == ""
 	}
-	for _, role := range fsm.Roles() {
+	for _, role := range in.roles() {
 		g := in.View.Role(role)
 		if g.Vacant() && !wanted[role] {
 			continue
@@ -84,10 +100,12 @@ type planner struct {
 
 // decide judges one role. The first line that holds decides:
 //
+//	FullMaintenance                             vacate, and assign nothing
 //	released with the database ahead            nothing, until an operator acts
 //	vacant, or granted before this leadership   assign to the candidate
 //	- no candidate, the leadership has just begun   wait
 //	- no candidate, owned                           vacate: unplaceable
+//	owner unfit                                 vacate
 //	owner silent                                vacate
 //	not Active for too long                     vacate
 //	owner not Active in the membership          assign to another candidate, if any
@@ -98,11 +116,20 @@ type planner struct {
 // committed first, so that operators can read why a role moved.
 func (p *planner) decide(role fsm.Role) fsm.Command {
 	g := p.View.Role(role)
+	if p.View.Maintenance == fsm.FullMaintenance {
+		if g.Vacant() {
+			return nil
+		}
+		return p.vacate(g, CodeMaintenance, "the cluster is in FullMaintenance")
+	}
 	if p.held(g) {
 		return nil
 	}
 	if g.Vacant() || g.Epoch < p.View.LeaderEpoch.Epoch {
 		return p.place(g)
+	}
+	if r := p.reports[g.Owner]; r.Incarnation == g.Incarnation && r.Unfit != "" {
+		return p.vacate(g, CodeUnfit, "the owner is unfit: %s", r.Unfit)
 	}
 	if d := p.silence(g); d > cluster.OwnerSilence {
 		return p.vacate(g, CodeOwnerSilent, "no sign of life from the owner for %s", d)
@@ -166,7 +193,7 @@ func (p *planner) candidate(role fsm.Role, except fsm.NodeID) (fsm.Member, bool)
 func (p *planner) eligible(m fsm.Member, role fsm.Role) bool {
 	r, ok := p.report(m)
 	return ok && m.Role == fsm.Voter && m.State == fsm.Active &&
-		p.Now.Sub(r.Received) < ReportFresh && r.PGWritable && runs(r, role) &&
+		p.Now.Sub(r.Received) < ReportFresh && r.PGWritable && r.Unfit == "" && runs(r, role) &&
 		!p.Backoff.blocks(role, m.Node, p.Now)
 }
 

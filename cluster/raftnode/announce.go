@@ -65,6 +65,7 @@ func (n *Node) announcement(v fsm.View, m fsm.Member, member bool) fsm.Command {
 		}
 		want.Node, want.Incarnation = n.cfg.Self.Node, n.cfg.Self.Incarnation
 		want.Role, want.State = fsm.Voter, fsm.Active
+		n.founded.Store(true)
 		return fsm.InitCluster{ClusterID: n.cfg.Self.Cluster, Name: n.cfg.ClusterName, Founder: want}
 	}
 	if !member {
@@ -75,12 +76,23 @@ func (n *Node) announcement(v fsm.View, m fsm.Member, member bool) fsm.Command {
 	next.Name, next.Endpoint, next.Agents = cmp.Or(want.Name, m.Name), cmp.Or(want.Endpoint, m.Endpoint), cmp.Or(want.Agents, m.Agents)
 	next.Protocol, next.Build = cmp.Or(want.Protocol, m.Protocol), cmp.Or(want.Build, m.Build)
 	if next == m {
-		return nil
+		return n.activation(v)
 	}
 	return fsm.UpdateMember{
 		Node: m.Node, ExpectedIncarnation: m.Incarnation, Incarnation: next.Incarnation,
 		Name: next.Name, Endpoint: next.Endpoint, Agents: next.Agents, Protocol: next.Protocol, Build: next.Build,
 	}
+}
+
+// activation is the next step by which a cluster that this process founded
+// reaches the latest feature version; nil when there is none. An upgraded
+// cluster never activates by itself, because that ends the way back.
+func (n *Node) activation(v fsm.View) fsm.Command {
+	latest := fsm.LatestFeature()
+	if _, leads := n.established(); !leads || !n.founded.Load() || v.Feature >= latest || len(v.Members) > 1 || len(v.Unsupporting(latest)) > 0 {
+		return nil
+	}
+	return fsm.ActivateFeature{Expected: v.Feature, Feature: v.Feature + 1}
 }
 
 // propose returns nil once this node shows what it had committed: the leader

@@ -29,6 +29,7 @@ type Node struct {
 	reports   reports
 	hints     cluster.Hints
 	readyTerm atomic.Uint64 // the term whose barrier has passed here; 0 when none
+	founded   atomic.Bool   // this process proposed InitCluster
 	failure   atomic.Pointer[cluster.Error]
 	reporter  atomic.Pointer[func() cluster.HealthReport]
 

@@ -126,8 +126,8 @@ func (n *Node) pingInterval(leader fsm.NodeID, known bool) time.Duration {
 // owns reports whether the applied view gives this process any role.
 func (n *Node) owns() bool {
 	v := n.machine.current()
-	return slices.ContainsFunc(fsm.Roles(), func(r fsm.Role) bool {
-		return v.Role(r).HeldBy(n.cfg.Self.Node, n.cfg.Self.Incarnation)
+	return slices.ContainsFunc(v.Roles, func(g fsm.RoleGrant) bool {
+		return g.HeldBy(n.cfg.Self.Node, n.cfg.Self.Incarnation)
 	})
 }
 
@@ -177,7 +177,12 @@ func (n *Node) report() cluster.HealthReport {
 		r = (*f)()
 	}
 	r.Node, r.Incarnation = n.cfg.Self.Node, n.cfg.Self.Incarnation
-	r.AppliedIndex = n.machine.current().Index
+	v := n.machine.current()
+	r.AppliedIndex = v.Index
+	if v.Feature < fsm.Feature2 { // an older build cannot read custom roles
+		r.RunnableRoles = slices.DeleteFunc(slices.Clone(r.RunnableRoles), fsm.Role.Custom)
+		r.Roles = slices.DeleteFunc(slices.Clone(r.Roles), func(s cluster.RoleStatus) bool { return s.Role.Custom() })
+	}
 	return r
 }
 

@@ -25,6 +25,9 @@ func (n *Node) Propose(ctx context.Context, p fsm.Proposal) (cluster.Commit, err
 	if err != nil {
 		return cluster.Commit{}, cluster.ErrMalformedCommand.Wrap(err, "the proposal cannot be encoded")
 	}
+	if err := n.admits(p.Command); err != nil {
+		return cluster.Commit{}, err
+	}
 	ctx, cancel := bounded(ctx)
 	defer cancel()
 	changed, unsubscribe := n.hints.Subscribe()
@@ -46,6 +49,15 @@ func (n *Node) Propose(ctx context.Context, p fsm.Proposal) (cluster.Commit, err
 		case <-pause.C:
 		}
 	}
+}
+
+// admits keeps a command of an inactive feature version out of the log: older replicas would stop at it.
+func (n *Node) admits(c fsm.Command) error {
+	var rejection *fsm.Rejection
+	if errors.As(n.machine.current().Admits(c), &rejection) {
+		return cluster.FromRejection(rejection)
+	}
+	return nil
 }
 
 // withOutcome marks an error whose proposal may have been committed by an earlier

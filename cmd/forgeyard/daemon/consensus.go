@@ -18,8 +18,8 @@ import (
 	"github.com/forgeyard/forgeyard/transport/rafttransport"
 )
 
-// protocol is what this build speaks.
-var protocol = fsm.VersionRange{Min: 1, Max: 1}
+// protocol is what this build speaks; Max is also the highest feature version that it supports.
+var protocol = fsm.VersionRange{Min: 1, Max: uint32(fsm.LatestFeature())}
 
 // identify binds the data directory to the certificate's node, or in standalone
 // mode without a certificate to ids minted once, and takes a new incarnation (§12).
@@ -57,7 +57,7 @@ func (d *Daemon) openConsensus(ctx context.Context) error {
 		return d.openRaft(ctx)
 	}
 	b, err := local.Open(local.Config{
-		Dir: filepath.Join(d.cfg.DataDir, "standalone"), Self: d.self, Name: d.cfg.Cluster.Name, Logger: d.log, Now: d.out.Now,
+		Dir: filepath.Join(d.cfg.DataDir, "standalone"), Self: d.self, Name: d.cfg.Cluster.Name, Protocol: protocol, Logger: d.log, Now: d.out.Now,
 	})
 	if err != nil {
 		return err

@@ -27,7 +27,7 @@ func (d *Daemon) hello() transport.Hello {
 		ProtocolMin: protocol.Min, ProtocolMax: protocol.Max, Endpoint: d.cfg.Cluster.Advertise,
 	}
 	if b := d.known.Load(); b != nil {
-		h.Generation = (*b).View().Generation
+		h.Generation = (*b).View().FoundedGeneration() // a follower that missed a raised generation must still catch up
 	}
 	return h
 }

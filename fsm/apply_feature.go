@@ -1,0 +1,135 @@
+// Checks, application and invariants of the commands of feature version 2.
+
+package fsm
+
+import (
+	"errors"
+	"slices"
+)
+
+// maxRecovered keeps recovered counters far below PostgreSQL's bigint.
+const maxRecovered = 1 << 62
+
+func (n MaintenanceNote) check() error {
+	if n.Until != 0 && n.Until <= n.Since {
+		return errors.New("the maintenance ends before it begins")
+	}
+	return errors.Join(checkLabel("reason", n.Reason, MaxReason), checkLabel("operator name", n.By, MaxBy))
+}
+
+func (c DeclareMaintenance) check() error {
+	if !c.State.Valid() {
+		return errNoValue
+	}
+	if c.State == Normal && c.Note.Until != 0 {
+		return errors.New("the state Normal does not expire")
+	}
+	return c.Note.check()
+}
+
+func (c DeclareMaintenance) apply(b *body, _ entry) (Result, *Rejection) {
+	if c.ExpectedEpoch != b.MaintenanceEpoch {
+		return Result{}, staleEpoch("maintenance", c.ExpectedEpoch, b.MaintenanceEpoch)
+	}
+	b.Maintenance, b.MaintenanceNote, b.MaintenanceEpoch = c.State, c.Note, b.take()
+	return Result{Epoch: b.MaintenanceEpoch}, nil
+}
+
+func (c RevokeCertificate) check() error {
+	if c.Revocation.Expires == 0 {
+		return errors.New("a revocation has an expiry")
+	}
+	return checkIDs(!c.Revocation.ID.IsZero())
+}
+
+func (c RevokeCertificate) apply(b *body, _ entry) (Result, *Rejection) {
+	return b.revoke(c.Revocation, c.Now)
+}
+
+func (b *body) revoke(r Revocation, now UnixMilli) (Result, *Rejection) {
+	if _, known := slices.BinarySearchFunc(b.Revoked, r, compareRevocations); known {
+		return Result{NoOp: true}, nil
+	}
+	// Prune only when full: a proposer with a wrong clock then rarely drops a live entry.
+	if len(b.Revoked) >= MaxRevoked {
+		b.Revoked = slices.DeleteFunc(b.Revoked, func(old Revocation) bool { return old.Expires < now })
+	}
+	if len(b.Revoked) >= MaxRevoked {
+		return Result{}, reject(RejectBound, "the cluster has its maximum of %d revoked certificates", MaxRevoked)
+	}
+	i, _ := slices.BinarySearchFunc(b.Revoked, r, compareRevocations)
+	b.Revoked = slices.Insert(b.Revoked, i, r)
+	return Result{}, nil
+}
+
+func compareRevocations(x, y Revocation) int { return slices.Compare(x.ID[:], y.ID[:]) }
+
+func (r Rotation) check() error {
+	if r.From == r.To {
+		return errors.New("the old and the new authority are the same")
+	}
+	return checkIDs(!r.From.IsZero(), !r.To.IsZero())
+}
+
+func (c RotateAuthority) check() error { return c.Rotation.check() }
+
+func (c RotateAuthority) apply(b *body, _ entry) (Result, *Rejection) {
+	i, held := b.scope(TrustRootRotation)
+	if !held || b.Exclusive[i].Epoch != c.Epoch || b.abandoned(b.Exclusive[i]) {
+		return Result{}, reject(RejectNotOwner, "%s is not held under epoch %d", TrustRootRotation, c.Epoch)
+	}
+	switch {
+	case b.Rotation != c.Rotation && b.Rotation != Rotation{}:
+		return Result{}, reject(RejectHeld, "the rotation to authority %s is not finished", b.Rotation.To)
+	case c.Retire == 0:
+		b.Rotation = c.Rotation
+		return Result{}, nil
+	case b.Rotation != c.Rotation:
+		return Result{}, reject(RejectMember, "no rotation to authority %s has begun", c.Rotation.To)
+	}
+	b.Rotation = Rotation{}
+	_, rej := b.revoke(Revocation{ID: c.Rotation.From, Expires: c.Retire}, c.Now)
+	return Result{}, rej
+}
+
+func (c RaiseGeneration) check() error {
+	if c.To <= c.Expected || c.To > maxRecovered || c.MinEpoch > maxRecovered {
+		return errors.New("the generation does not rise, or a counter is out of range")
+	}
+	return nil
+}
+
+func (c RaiseGeneration) apply(b *body, _ entry) (Result, *Rejection) {
+	if c.Expected != b.Generation {
+		return Result{}, reject(RejectStaleEpoch, "the generation is %d, not %d", b.Generation, c.Expected)
+	}
+	b.Generation, b.Epoch = c.To, max(b.Epoch, c.MinEpoch)
+	if c.Refound {
+		b.Founded = c.To
+	}
+	// Vacant roles too: their last release may say that the database is ahead, which blocks placement.
+	for _, g := range b.Roles {
+		b.vacate(g, CodeGenerationRaised, "a recovery raised the generation")
+	}
+	return Result{Epoch: b.Epoch}, nil
+}
+
+// checkFeature2 holds the invariants of the facts of feature version 2.
+func (b *body) checkFeature2() error {
+	if b.Feature < Feature2 {
+		custom := slices.ContainsFunc(b.Roles, func(g RoleGrant) bool { return g.Role.Custom() })
+		if custom || b.MaintenanceNote != (MaintenanceNote{}) || len(b.Revoked) > 0 || b.Rotation != (Rotation{}) || b.Founded != 0 {
+			return errors.New("facts of a feature version that is not active")
+		}
+		return nil
+	}
+	if len(b.Revoked) > MaxRevoked || !strictly(b.Revoked, compareRevocations) || b.Founded > b.Generation {
+		return errors.New("revocations or the founded generation out of bounds")
+	}
+	if b.Rotation != (Rotation{}) {
+		if err := b.Rotation.check(); err != nil {
+			return err
+		}
+	}
+	return b.MaintenanceNote.check()
+}
