@@ -37,6 +37,7 @@ func Build(in Input) ClusterStatus {
 	var why []string
 	s.Quorum, why = quorum(in, s.Members)
 	s.conclude(in, why)
+	s.Findings = s.findings()
 	return s
 }
 
@@ -146,7 +147,7 @@ func (s *ClusterStatus) conclude(in Input, quorumWhy []string) {
 		}
 	}
 	if s.Quorum.Health == QuorumDegraded {
-		s.Hint = "look at the unreachable or lagging voters first; writes continue"
+		s.Hint = "look at the unreachable or lagging voters first"
 	}
 	switch n := s.Quorum.VotersTotal; {
 	case n == 1:

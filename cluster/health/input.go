@@ -126,3 +126,8 @@ func (in Input) current() bool {
 	age, ok := in.age()
 	return ok && age <= cluster.ConfirmationBound && !in.View.KnownLeader.IsZero()
 }
+
+// unconfirmedSince reports whether the view's last confirmation was still good at a time, and so has run out since.
+func (in Input) unconfirmedSince(t time.Time) bool {
+	return !in.View.Confirmed.IsZero() && t.Sub(in.View.Confirmed) <= cluster.ConfirmationBound
+}

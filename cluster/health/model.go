@@ -75,6 +75,7 @@ type ClusterStatus struct {
 	Reasons  []string     `json:"reasons"` // why the headline is not HEALTHY; most important first
 	Notes    []string     `json:"notes"`   // what is worth knowing and changes no headline
 	Hint     string       `json:"hint,omitempty"`
+	Findings []Finding    `json:"findings"` // the reasons with codes and fixes; most urgent first
 	Quorum   QuorumStatus `json:"quorum"`
 	Leader   LeaderStatus `json:"leader"`
 

@@ -82,6 +82,11 @@ func (row *MemberRow) byProbe(in Input) {
 	if !p.LastOK.IsZero() {
 		row.ContactMS = in.Now.Sub(p.LastOK).Milliseconds()
 	}
+	if p.Err == "" && row.Node == in.View.Leader && !in.current() && in.unconfirmedSince(p.LastOK) {
+		// A leader that has just died still has a good probe, from before it fell silent.
+		row.Health, row.Reason = MemberUnknown, "it has stopped confirming this node's view"
+		return
+	}
 	if p.Err == "" {
 		row.Health = MemberHealthy
 		return

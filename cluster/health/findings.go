@@ -1,0 +1,155 @@
+// Findings: what is wrong, the evidence, and a fix that can be pasted. Status, doctor, why and the console show the same ones.
+
+package health
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/forgeyard/forgeyard/fsm"
+)
+
+// Severity says how urgent a finding is.
+type Severity string
+
+// The severities, from least to most urgent.
+const (
+	SeverityNote    Severity = "note"    // worth knowing; changes no exit code
+	SeverityWarning Severity = "warning" // the fleet works, but somebody should look
+	SeverityFailure Severity = "failure" // something does not work
+)
+
+// Rank orders severities; a higher one is more urgent.
+func (s Severity) Rank() int {
+	return slices.Index([]Severity{SeverityNote, SeverityWarning, SeverityFailure}, s) + 1
+}
+
+// Finding is one thing that is wrong. `forgeyard explain CODE` has its long text.
+type Finding struct {
+	Code     string   `json:"code"`
+	Severity Severity `json:"severity"`
+	Subject  string   `json:"subject,omitempty"` // the node or role
+	Summary  string   `json:"summary"`
+	Evidence string   `json:"evidence,omitempty"`
+	Fix      string   `json:"fix,omitempty"`
+}
+
+// The codes of the findings that a status alone shows.
+const (
+	CodeNoQuorum        = "FY-CHECK-001"
+	CodeCannotTell      = "FY-CHECK-002"
+	CodeUnreachable     = "FY-CHECK-003"
+	CodeLagging         = "FY-CHECK-004"
+	CodeRoleInactive    = "FY-CHECK-005"
+	CodePostgresMissing = "FY-CHECK-006"
+	CodeMaintenanceOn   = "FY-CHECK-007"
+	CodeVoterCount      = "FY-CHECK-008"
+	CodeMemberInTransit = "FY-CHECK-009"
+)
+
+// SortFindings puts the most urgent findings first and keeps the order among equals.
+func SortFindings(list []Finding) {
+	slices.SortStableFunc(list, func(a, b Finding) int { return b.Severity.Rank() - a.Severity.Rank() })
+}
+
+func (s ClusterStatus) findings() []Finding {
+	found := append([]Finding{}, slices.Concat(s.quorumFindings(), s.memberFindings(), s.roleFindings())...)
+	if m := s.Maintenance.State; m != fsm.Normal {
+		found = append(found, Finding{
+			Code: CodeMaintenanceOn, Severity: SeverityWarning, Summary: "the cluster is in maintenance: " + m.String(),
+			Fix: "when the work is done: forgeyard cluster maintenance Normal",
+		})
+	}
+	SortFindings(found)
+	return found
+}
+
+func (s ClusterStatus) quorumFindings() (found []Finding) {
+	switch s.Headline {
+	case NoQuorum:
+		found = append(found, Finding{
+			Code: CodeNoQuorum, Severity: SeverityFailure, Evidence: s.Reasons[0],
+			Summary: fmt.Sprintf("there is no quorum: %d of %d voters are needed", s.Quorum.Needed, s.Quorum.VotersTotal),
+			Fix:     "start the missing voters; if they are lost for good: forgeyard explain " + CodeNoQuorum,
+		})
+	case Unknown:
+		found = append(found, Finding{
+			Code: CodeCannotTell, Severity: SeverityFailure, Subject: s.ObservedName, Evidence: s.Reasons[0],
+			Summary: s.ObservedName + " cannot tell whether there is a quorum", Fix: "ask again in a few seconds, or ask another node with --endpoint",
+		})
+	}
+	const grow = "add a voter: forgeyard cluster add --help"
+	switch n := s.Quorum.VotersTotal; {
+	case n == 1:
+		found = append(found, Finding{Code: CodeVoterCount, Severity: SeverityNote, Summary: "one voter: no high availability"})
+	case n == 2:
+		found = append(found, Finding{Code: CodeVoterCount, Severity: SeverityWarning, Summary: "two voters: losing either one stops the cluster", Fix: grow})
+	case n > 2 && n%2 == 0:
+		found = append(found, Finding{Code: CodeVoterCount, Severity: SeverityWarning, Summary: fmt.Sprintf("%d voters survive no more failures than %d", n, n-1), Fix: grow})
+	}
+	return found
+}
+
+func (s ClusterStatus) memberFindings() (found []Finding) {
+	for _, m := range s.Members {
+		switch m.Health {
+		case MemberUnreachable:
+			f := Finding{
+				Code: CodeUnreachable, Severity: SeverityWarning, Subject: m.Name, Summary: m.Name + " is unreachable", Evidence: m.Reason,
+				Fix: fmt.Sprintf("on %s: forgeyard cluster doctor --local; if it is lost for good: forgeyard cluster remove --force %s", m.Name, m.Name),
+			}
+			if s.Headline == NoQuorum { // a removal needs a quorum
+				f.Fix = fmt.Sprintf("on %s: forgeyard cluster doctor --local", m.Name)
+			}
+			if m.Role == fsm.Voter && m.State == fsm.Active {
+				f.Severity = SeverityFailure
+			}
+			found = append(found, f)
+		case MemberLagging:
+			found = append(found, Finding{
+				Code: CodeLagging, Severity: SeverityWarning, Subject: m.Name, Summary: m.Name + " lags behind the leader", Evidence: m.Reason,
+				Fix: "check its disk and network: forgeyard cluster doctor --category storage,network",
+			})
+		}
+		if m.State != fsm.Active {
+			found = append(found, Finding{
+				Code: CodeMemberInTransit, Severity: SeverityWarning, Subject: m.Name,
+				Summary: fmt.Sprintf("%s is %s", m.Name, strings.ToLower(m.State.String())), Fix: transitFix(m),
+			})
+		}
+	}
+	if missing := s.PostgreSQL.Missing; len(missing) > 0 {
+		found = append(found, Finding{
+			Code: CodePostgresMissing, Severity: SeverityFailure, Summary: strings.Join(missing, ", ") + " cannot write to PostgreSQL",
+			Fix: "forgeyard cluster doctor --category postgres",
+		})
+	}
+	return found
+}
+
+func transitFix(m MemberRow) string {
+	switch m.State {
+	case fsm.Draining:
+		return "when the work on it is done: forgeyard cluster undrain " + m.Name
+	case fsm.Leaving:
+		return "finish the removal: forgeyard cluster remove " + m.Name
+	}
+	return "start its daemon with the join token, or give up: forgeyard cluster remove --force " + m.Name
+}
+
+// roleFindings is silent where another finding is the cause: no quorum, or maintenance that stops every role.
+func (s ClusterStatus) roleFindings() (found []Finding) {
+	if s.Headline == NoQuorum || s.Headline == Unknown || s.Maintenance.State == fsm.FullMaintenance {
+		return nil
+	}
+	for _, r := range s.RoleRows {
+		if !r.Unregistered && r.Active != Yes {
+			found = append(found, Finding{
+				Code: CodeRoleInactive, Severity: SeverityFailure, Subject: r.Role.String(), Summary: r.Role.String() + " is not active",
+				Evidence: r.Why, Fix: "forgeyard cluster why role/" + r.Role.String(),
+			})
+		}
+	}
+	return found
+}
