@@ -68,13 +68,7 @@ func (s *Server) guard(route access.Route, web bool, next http.Handler) http.Han
 	if route.Permission == access.Public {
 		return next
 	}
-	known := s.audited(route, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		if err := s.refusal(route, access.CallerOf(r.Context())); err != nil {
-			s.deny(w, r, err)
-			return
-		}
-		next.ServeHTTP(w, r)
-	}))
+	allowed := s.audited(route.Audit, next)
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		caller := access.NewCaller(access.BySocket, "", "", access.Permissions()...) // whoever could open it
 		if web {
@@ -84,7 +78,11 @@ func (s *Server) guard(route access.Route, web bool, next http.Handler) http.Han
 				return
 			}
 		}
-		known.ServeHTTP(w, r.WithContext(access.WithCaller(r.Context(), caller)))
+		handler := allowed
+		if err := s.refusal(route, caller); err != nil {
+			handler = s.audited(refusedAction(route), http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) { s.deny(w, r, err) }))
+		}
+		handler.ServeHTTP(w, r.WithContext(access.WithCaller(r.Context(), caller)))
 	})
 }
 

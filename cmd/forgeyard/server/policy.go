@@ -34,10 +34,19 @@ func (s *Server) refusal(route access.Route, caller access.Caller) error {
 	return nil
 }
 
+// refusedAction names a refused request in the audit log. Some administrative routes write their own records; the
+// server records only their refusals, which never reach the handler.
+func refusedAction(route access.Route) string {
+	if route.Audit != "" || route.Method == http.MethodGet || !strings.HasPrefix(string(route.Permission), "cluster.") {
+		return route.Audit
+	}
+	return strings.NewReplacer("/v1/", "", "/{id}", "", "/", ".").Replace(route.Pattern)
+}
+
 // audited records the outcome of a known caller's request, refusals too. Unknown callers are only logged, or anybody
 // could fill the audit table.
-func (s *Server) audited(route access.Route, next http.Handler) http.Handler {
-	if route.Audit == "" || s.cfg.Audit == nil {
+func (s *Server) audited(action string, next http.Handler) http.Handler {
+	if action == "" || s.cfg.Audit == nil {
 		return next
 	}
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
@@ -48,7 +57,7 @@ func (s *Server) audited(route access.Route, next http.Handler) http.Handler {
 			return
 		}
 		record := cluster.AuditRecord{
-			Actor: access.CallerOf(r.Context()).String(), Action: route.Audit, Target: cmp.Or(note.Target, r.URL.Path),
+			Actor: access.CallerOf(r.Context()).String(), Action: action, Target: cmp.Or(note.Target, r.URL.Path),
 			Outcome: "accepted", Detail: note.Detail,
 		}
 		if out.status >= http.StatusBadRequest {
