@@ -46,15 +46,31 @@ func Persist(dir string, want NodeState, mustMatch bool) (NodeState, error) {
 	case err != nil:
 		return NodeState{}, &Error{Code: CodeIdentity, Err: err, Hint: "restore the file from a backup, or enrol the node again with an empty data_dir"}
 	case mustMatch && have != want:
-		return NodeState{}, &Error{
-			Code: CodeIdentity,
-			Err:  fmt.Errorf("%s belongs to node %s of cluster %s; the certificate names node %s of cluster %s", dir, have.Node, have.Cluster, want.Node, want.Cluster),
-			Hint: "use this node's own certificate, or an empty data_dir for a new node",
-		}
+		return NodeState{}, otherNode(dir, have, want)
 	case !sealed: // an earlier build's: a changed digit of an id would be another id
 		return have, writeNodeState(dir, path, have)
 	}
 	return have, nil
+}
+
+// CheckIdentity reports whether a daemon with the certificate of want could start on the directory. It changes nothing.
+func CheckIdentity(dir string, want NodeState) error {
+	have, _, err := readNodeState(filepath.Join(dir, nodeStateFile))
+	switch {
+	case errors.Is(err, fs.ErrNotExist):
+		return nil
+	case err == nil && have != want:
+		return otherNode(dir, have, want)
+	}
+	return err
+}
+
+func otherNode(dir string, have, want NodeState) error {
+	return &Error{
+		Code: CodeIdentity,
+		Err:  fmt.Errorf("%s belongs to node %s of cluster %s; the certificate names node %s of cluster %s", dir, have.Node, have.Cluster, want.Node, want.Cluster),
+		Hint: "use this node's own certificate, or an empty data_dir for a new node",
+	}
 }
 
 // readNodeState also tells whether a checksum proves what it read.

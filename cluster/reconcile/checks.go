@@ -43,6 +43,15 @@ type RecordedMaintenance struct {
 // looked at: fenced transactions are single round trips.
 const LockGrace = 5 * time.Second
 
+// Compare runs every check once. stored is nil when the database did not answer; the view must have been read after it.
+func Compare(v fsm.View, stored *Facts) []Finding {
+	found := checkView(v)
+	if stored != nil {
+		found = append(found, checkDatabase(v, *stored)...)
+	}
+	return found
+}
+
 // checkView finds what the committed view alone tells.
 func checkView(v fsm.View) []Finding {
 	var found []Finding

@@ -18,6 +18,7 @@ import (
 func (a *app) clusterCommand() *cobra.Command {
 	c := group(&cobra.Command{Use: "cluster", Short: "See and change the fleet of daemons"})
 	c.AddCommand(a.statusCommand(), a.membersCommand(), a.rolesCommand(), a.addCommand(), a.promoteCommand())
+	c.AddCommand(a.doctorCommand(), a.clusterWhyCommand(), a.whatIfCommand(), a.canStopCommand(), a.clusterHistoryCommand())
 	return c
 }
 
@@ -80,8 +81,8 @@ func statusResult(s health.ClusterStatus) result {
 		facts := [][2]string{
 			{"cluster", fmt.Sprintf("%s  %s", s.ClusterName, s.ClusterID)},
 			{"leader", leaderText(s)},
-			{"voters", fmt.Sprintf("%s of %d healthy, quorum %d, can lose %s", count(s.Quorum.VotersHealthy), s.Quorum.VotersTotal, s.Quorum.Needed, count(s.Quorum.CanLose))},
-			{"log", fmt.Sprintf("term %d, applied %d, epoch %d, generation %d", s.Term, s.AppliedIndex, s.Epoch, s.Generation)},
+			{"voters", votersText(s.Quorum)},
+			{"raft", fmt.Sprintf("term %d, applied index %d, generation %d", s.Term, s.AppliedIndex, s.Generation)},
 			{"roles", fmt.Sprintf("%d of %d active", s.Roles.Active, s.Roles.Runnable)},
 			{"postgres", postgresText(s.PostgreSQL)},
 			{"maintenance", s.Maintenance.State.String()},
@@ -100,6 +101,9 @@ func statusResult(s health.ClusterStatus) result {
 		}
 		p.provenance(s.Provenance)
 		p.problem(s.Reasons, s.Hint)
+		if i := slices.IndexFunc(s.Findings, func(f health.Finding) bool { return f.Fix != "" }); i >= 0 {
+			p.prose("fix: %s (%s)", s.Findings[i].Fix, s.Findings[i].Code)
+		}
 	}}
 }
 
@@ -116,7 +120,7 @@ func (p *painter) headline(h health.Headline) cell {
 func headlineTail(s health.ClusterStatus) string {
 	switch s.Headline {
 	case health.Healthy:
-		return fmt.Sprintf(" - can lose %s more %s", count(s.Quorum.CanLose), plural(s.Quorum.CanLose, "voter"))
+		return " - " + margin(s.Quorum)
 	case health.Degraded:
 		if missing := len(s.PostgreSQL.Missing); missing > 0 && len(s.PostgreSQL.Writable) == 0 {
 			if missing < len(s.Members) { // nothing is known of the others
@@ -124,11 +128,35 @@ func headlineTail(s health.ClusterStatus) string {
 			}
 			return " - no daemon can write to PostgreSQL: no run is accepted, no job started"
 		}
-		return fmt.Sprintf(" - writes continue, can lose %s more %s", count(s.Quorum.CanLose), plural(s.Quorum.CanLose, "voter"))
+		if slices.ContainsFunc(s.RoleRows, func(r health.RoleRow) bool { return r.Role == fsm.SchedulerLeader && r.Active != health.Yes }) {
+			return " - no scheduler is active, so no job starts"
+		}
+		if m := s.Maintenance.State; m == fsm.ReadOnly || m == fsm.NoScheduling {
+			return " - no job starts during this maintenance; " + margin(s.Quorum)
+		}
+		return " - jobs still start; " + margin(s.Quorum)
 	case health.NoQuorum:
-		return " - writes stopped; running jobs go on"
+		return " - no job starts; running jobs go on"
 	}
 	return " - cannot tell: no leader has confirmed what this node knows"
+}
+
+// margin says how many more voters may fail.
+func margin(q health.QuorumStatus) string {
+	switch {
+	case q.CanLose < 0:
+		return "the leader has not said which voters are up"
+	case q.CanLose == 0 && q.VotersTotal > 1:
+		return "losing one more voter stops the cluster"
+	}
+	return fmt.Sprintf("can lose %d more %s", q.CanLose, plural(q.CanLose, "voter"))
+}
+
+func votersText(q health.QuorumStatus) string {
+	if q.VotersHealthy < 0 {
+		return fmt.Sprintf("%d configured, %d needed; this node cannot tell how many are up", q.VotersTotal, q.Needed)
+	}
+	return fmt.Sprintf("%d of %d healthy, %d needed", q.VotersHealthy, q.VotersTotal, q.Needed)
 }
 
 func leaderText(s health.ClusterStatus) string {
@@ -138,7 +166,7 @@ func leaderText(s health.ClusterStatus) string {
 	if s.Headline == health.Unknown {
 		return "not confirmed; the last one known is " + s.Leader.Name
 	}
-	return fmt.Sprintf("%s for %s, leader epoch %d of term %d", s.Leader.Name, span(s.Leader.SinceMS), s.Leader.Epoch.Epoch, s.Leader.Epoch.Term)
+	return fmt.Sprintf("%s for %s", s.Leader.Name, span(s.Leader.SinceMS))
 }
 
 func postgresText(s health.PostgresStatus) string {
@@ -222,10 +250,14 @@ func (p *painter) members(rows []health.MemberRow, told []string) {
 		if m.Self {
 			name += "*"
 		}
-		if m.Leader {
+		if m.Leader && m.Health == health.MemberHealthy {
 			role = "leader"
 		}
-		row := cells(name, strings.ToLower(m.State.String()), role)
+		state := strings.ToLower(m.State.String())
+		if m.State == fsm.Active {
+			state = "member" // "active" would read as "alive"
+		}
+		row := cells(name, state, role)
 		row = append(row, p.memberHealth(m.Health))
 		row = append(row, cells(amount(m.LagEntries), ago(m.ContactMS), yesNo(m.PGWritable), m.Build, m.Reason,
 			m.Node.String(), string(m.Endpoint), string(m.Agents), fmt.Sprintf("%d-%d", m.Protocol.Min, m.Protocol.Max))...)
@@ -293,13 +325,13 @@ func offer(rows []health.RoleRow) (offered []health.RoleRow, others []string) {
 
 func (p *painter) roles(rows []health.RoleRow) {
 	cols := []column{
-		{head: "ROLE"}, {head: "OWNER"}, {head: "EPOCH"}, {head: "OWNED", drop: 3}, {head: "FENCED", drop: 3}, {head: "ACTIVE"},
+		{head: "ROLE"}, {head: "OWNER"}, {head: "EPOCH"}, {head: "OWNED", drop: 3}, {head: "FENCE", drop: 3}, {head: "ACTIVE"},
 		{head: "WHY", drop: 1}, {head: "LAST RELEASE", wide: true}, {head: "BACKOFF", wide: true}, {head: "INCARNATION", wide: true},
 	}
 	var out [][]cell
 	for _, r := range rows {
 		row := cells(r.Role.String(), r.OwnerName, fmt.Sprint(uint64(r.Epoch)))
-		row = append(row, p.fact(r.Owned), p.fact(r.Fenced), p.fact(r.Active))
+		row = append(row, p.fact(r.Owned), p.fence(r.Fenced), p.fact(r.Active))
 		row = append(row, cells(r.Why, releaseText(r.LastRelease), backoffText(r.Backoff), incarnation(r.Incarnation))...)
 		out = append(out, row)
 	}
@@ -328,6 +360,17 @@ func (p *painter) fact(f health.Fact) cell {
 		return p.bad(string(f))
 	}
 	return p.warn(string(f))
+}
+
+// fence avoids the word "fenced", which as an error means that a write was refused.
+func (p *painter) fence(f health.Fact) cell {
+	c := p.fact(f)
+	if f == health.Yes {
+		c.text = "held"
+	} else if f == health.No {
+		c.text = "none"
+	}
+	return c
 }
 
 func releaseText(r *fsm.Release) string {

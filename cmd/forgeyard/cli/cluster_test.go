@@ -46,7 +46,7 @@ func TestHeadlineWithoutPostgres(t *testing.T) {
 	var s health.ClusterStatus
 	s.Headline, s.Quorum.CanLose = health.Degraded, 1
 	s.PostgreSQL.Writable, s.PostgreSQL.Missing = []string{"node-a"}, []string{"node-b"}
-	require.Contains(t, headlineTail(s), "writes continue")
+	require.Contains(t, headlineTail(s), "jobs still start")
 	s.Members = make([]health.MemberRow, 3)
 	s.PostgreSQL.Writable, s.PostgreSQL.Missing = nil, []string{"node-a", "node-b"}
 	require.Contains(t, headlineTail(s), "no daemon is known that can write to PostgreSQL")

@@ -211,7 +211,7 @@ func TestTextsNameCommandsThatExist(t *testing.T) {
 			texts = append(texts, literal.FindAllString(string(b), -1)...)
 		}
 	}
-	mention := regexp.MustCompile(`forgeyard ((?:[a-z]+ ?)+)`)
+	mention := regexp.MustCompile(`forgeyard ((?:[a-z][a-z-]* ?)+)`)
 	found := 0
 	for _, text := range texts {
 		for _, m := range mention.FindAllStringSubmatch(text, -1) {

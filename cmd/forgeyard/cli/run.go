@@ -150,12 +150,20 @@ func (p *painter) runs(runs []runner.Run) {
 	var rows [][]cell
 	for _, r := range runs {
 		c := r.Counts
-		row := append(cells(r.ID, r.Name), p.runState(string(r.State)))
+		row := append(cells(r.ID, r.Name), p.runState(shownState(r)))
 		row = append(row, cells(fmt.Sprintf("%d/%d", c.Total()-c.Open(), c.Total()), fmt.Sprint(c.Failed), r.Queue, stamp(r.SubmittedAt),
 			fmt.Sprint(c.Blocked+c.Queued+c.Backoff), fmt.Sprint(c.Leased), fmt.Sprint(c.Cancelled), fmt.Sprint(c.Skipped), r.SubmittedBy, r.Source)...)
 		rows = append(rows, row)
 	}
 	p.table(cols, rows)
+}
+
+// shownState is a run's state for people: a run of which no job has started is waiting, not running.
+func shownState(r runner.Run) string {
+	if c := r.Counts; r.State == runner.RunRunning && c.Queued+c.Blocked == c.Total() {
+		return string(runner.JobQueued)
+	}
+	return string(r.State)
 }
 
 func stamp(t time.Time) string { return t.UTC().Format("2006-01-02T15:04:05Z") }

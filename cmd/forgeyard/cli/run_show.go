@@ -48,7 +48,7 @@ func runResult(d runner.RunDocument, why string) result {
 
 // run draws all but output.
 func (p *painter) run(r runner.Run) {
-	p.line("%s  %s  %s  submitted %s", p.runState(string(r.State)), r.Name, r.ID, stamp(r.SubmittedAt))
+	p.line("%s  %s  %s  submitted %s", p.runState(shownState(r)), r.Name, r.ID, stamp(r.SubmittedAt))
 	p.origin(r)
 	cols := []column{
 		{head: "JOB"}, {head: "STATE"}, {head: "ATTEMPT"}, {head: "AGENT", drop: 1}, {head: "EPOCH", drop: 4}, {head: "EXIT"},

@@ -87,7 +87,7 @@ func CommandWith(version server.Version, modules ...NewModule) *cobra.Command {
 				return err
 			}
 			start := Start{Bootstrap: bootstrap, Token: token}
-			return run(told, tell, loaded.Config, start, Outside{Logger: logger, Version: version, Exit: exit, Phase: watch.Enter, Modules: modules})
+			return run(told, tell, loaded.Config, start, Outside{Logger: logger, Version: version, Exit: exit, Phase: watch.Enter, Modules: modules, ConfigWarnings: loaded.Warnings})
 		},
 	}
 	cmd.Flags().StringVar(&file, "config", "", "configuration file (default: $FORGEYARD_CONFIG, "+strings.Join(config.SearchPath(), ", ")+")")

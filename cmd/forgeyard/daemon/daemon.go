@@ -22,6 +22,7 @@ import (
 	"github.com/forgeyard/forgeyard/cluster/raftnode"
 	"github.com/forgeyard/forgeyard/cluster/reconcile"
 	"github.com/forgeyard/forgeyard/cluster/trace"
+	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/audit"
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/server"
 	"github.com/forgeyard/forgeyard/roles/events"
 	"github.com/forgeyard/forgeyard/roles/runner"
@@ -48,7 +49,9 @@ type Outside struct {
 	Exit    func(code int, reason string)
 	Phase   func(part string) // hears which part starts or stops next; nil: nobody does
 	Version server.Version
-	Modules []NewModule // an embedder's own, after the built-in ones
+
+	ConfigWarnings []string    // for doctor
+	Modules        []NewModule // an embedder's own, after the built-in ones
 
 	Postgres  store.Dial                            // reaches PostgreSQL; nil in production
 	Disk      Disk                                  // between the Raft engine and its disk; empty in production
@@ -83,15 +86,17 @@ type Daemon struct {
 
 	modules    []Module
 	store      *store.Store
-	audit      cluster.Audit                   // adds this node and its epoch to each record
-	bus        *events.Bus                     // wake-ups, from here and from other daemons
-	hub        *events.Hub                     // who follows the outbox here
-	endpoint   *transport.Endpoint             // between nodes; nil in standalone mode
-	agents     *transport.Endpoint             // for agents; nil in standalone mode
-	engine     cluster.Backend                 // as it was opened
-	backend    cluster.Backend                 // the engine, measured: what everybody uses
-	known      atomic.Pointer[cluster.Backend] // backend, for handshakes that may come before it is open
-	members    *membership.Registrar           // nil in standalone mode
+	audit      *audit.Log
+	examiner   *examiner
+	findings   []func(context.Context) []health.Finding // what modules add to doctor; each returns by its deadline
+	bus        *events.Bus                              // wake-ups, from here and from other daemons
+	hub        *events.Hub                              // who follows the outbox here
+	endpoint   *transport.Endpoint                      // between nodes; nil in standalone mode
+	agents     *transport.Endpoint                      // for agents; nil in standalone mode
+	engine     cluster.Backend                          // as it was opened
+	backend    cluster.Backend                          // the engine, measured: what everybody uses
+	known      atomic.Pointer[cluster.Backend]          // backend, for handshakes that may come before it is open
+	members    *membership.Registrar                    // nil in standalone mode
 	admission  *membership.Admission
 	directory  *membership.Directory
 	service    *cluster.Service
@@ -160,6 +165,7 @@ func (d *Daemon) Start(ctx context.Context) error {
 			return fmt.Errorf("start %s: %w", part.name, err)
 		}
 	}
+	d.examiner.started.Store(true)
 	d.log.Info("daemon started", "node", d.self.Node, "name", d.self.Name, "incarnation", d.self.Incarnation, "mode", d.cfg.Cluster.Mode)
 	return nil
 }

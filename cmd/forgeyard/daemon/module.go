@@ -55,6 +55,7 @@ type NewModule func(Host) (Module, error)
 func (d *Daemon) builtinModules() []func(context.Context) (Module, error) {
 	return []func(context.Context) (Module, error){
 		d.schedulerModule,
+		d.doctorModule,
 	}
 }
 

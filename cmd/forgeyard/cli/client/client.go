@@ -272,6 +272,10 @@ func (e *endpoint) call(ctx context.Context, r request, out any) error {
 	if out == nil {
 		return nil
 	}
+	if text, ok := out.(*Text); ok {
+		*text = answer
+		return nil
+	}
 	if err := json.Unmarshal(answer, out); err != nil {
 		return &Error{Status: resp.StatusCode, Err: err, Problem: access.Problem{
 			Code: CodeAnswer, Kind: "Internal", Message: "the answer of " + e.name + " cannot be understood: " + err.Error(),
@@ -330,3 +334,6 @@ func refused(resp *http.Response, answer []byte) error {
 	}
 	return &Error{Status: resp.StatusCode, Problem: doc.Error}
 }
+
+// Text, given as the out of a call, takes an answer that is no JSON.
+type Text []byte

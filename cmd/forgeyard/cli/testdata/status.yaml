@@ -11,6 +11,7 @@ reasons:
   - 'voter node-c is unreachable: no contact for 42 s'
 notes: null
 hint: bring node-c back
+findings: null
 quorum:
   health: Degraded
   voters_healthy: 2

@@ -1,0 +1,35 @@
+// Typed query parameters.
+
+package access
+
+import (
+	"net/url"
+	"strconv"
+	"time"
+)
+
+// QueryInt reads a parameter that is a number from 1 to most; absent is fallback. The error is an ErrBadRequest.
+func QueryInt(query url.Values, name string, fallback, most int) (int, error) {
+	text := query.Get(name)
+	if text == "" {
+		return fallback, nil
+	}
+	n, err := strconv.Atoi(text)
+	if err != nil || n < 1 || n > most {
+		return 0, ErrBadRequest.Because("%s is %.64q, not a number from 1 to %d", name, text, most)
+	}
+	return n, nil
+}
+
+// QueryTime reads a parameter that is an RFC 3339 time; absent is the zero time. The error is an ErrBadRequest.
+func QueryTime(query url.Values, name string) (time.Time, error) {
+	text := query.Get(name)
+	if text == "" {
+		return time.Time{}, nil
+	}
+	t, err := time.Parse(time.RFC3339, text)
+	if err != nil {
+		return t, ErrBadRequest.Because("%s is %.64q, not a time such as 2026-01-31T12:00:00Z", name, text)
+	}
+	return t, nil
+}

@@ -1,0 +1,109 @@
+// Reading the audit log, and its route.
+
+package audit
+
+import (
+	"context"
+	"math"
+	"net/http"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/forgeyard/forgeyard/cluster/access"
+)
+
+// Query chooses entries. Empty fields choose all.
+type Query struct {
+	Actor, Action, Target string // parts of the text
+	Since                 time.Time
+	Before                int64 // a Seq
+	Limit                 int
+}
+
+// List is GET /v1/cluster/audit, newest entry first.
+type List struct {
+	APIVersion string  `json:"apiVersion"`
+	Kind       string  `json:"kind"`
+	Entries    []Entry `json:"entries"`
+	Next       int64   `json:"next,omitzero"` // give it as "before" for the next page
+	// Incomplete says why only the entries that wait on this node are shown.
+	Incomplete string `json:"incomplete,omitempty"`
+}
+
+const listSQL = `
+SELECT seq, at, actor, action, target, outcome, detail, node, epoch FROM coordination.audit
+ WHERE seq < $1 AND at >= $2 AND strpos(actor, $3) > 0 AND strpos(action, $4) > 0 AND strpos(target, $5) > 0
+ ORDER BY seq DESC LIMIT $6`
+
+// List returns the stored entries; the first page begins with those that wait on this node.
+func (l *Log) List(ctx context.Context, q Query) List {
+	list := List{APIVersion: "forgeyard.dev/v1", Kind: "AuditList", Entries: []Entry{}}
+	if q.Before == 0 {
+		q.Before = math.MaxInt64
+		waiting, _, _ := l.pending() // Run reports a file that cannot be read
+		for _, e := range slices.Backward(waiting) {
+			if len(list.Entries) < q.Limit && q.matches(e) {
+				list.Entries = append(list.Entries, e)
+			}
+		}
+	}
+	stored, err := l.stored(ctx, q)
+	if err != nil {
+		list.Incomplete = "PostgreSQL did not answer, so only the entries that wait on this node are shown: " + err.Error()
+		return list
+	}
+	if len(stored) == q.Limit {
+		list.Next = stored[len(stored)-1].Seq
+	}
+	list.Entries = append(list.Entries, stored...)
+	return list
+}
+
+func (q Query) matches(e Entry) bool {
+	return !e.At.Before(q.Since) && strings.Contains(e.Actor, q.Actor) && strings.Contains(e.Action, q.Action) && strings.Contains(e.Target, q.Target)
+}
+
+func (l *Log) stored(ctx context.Context, q Query) (entries []Entry, err error) {
+	rows, err := l.cfg.Store.Query(ctx, listSQL, q.Before, q.Since, clip(q.Actor), clip(q.Action), clip(q.Target), q.Limit)
+	if err != nil {
+		return nil, err
+	}
+	defer rows.Close()
+	for rows.Next() {
+		var e Entry
+		if err := rows.Scan(&e.Seq, &e.At, &e.Actor, &e.Action, &e.Target, &e.Outcome, &e.Detail, &e.Node, &e.Epoch); err != nil {
+			return nil, err
+		}
+		e.At = e.At.UTC()
+		entries = append(entries, e)
+	}
+	return entries, rows.Err()
+}
+
+// Routes returns GET /v1/cluster/audit, which takes actor, action, target, since, before and limit.
+func (l *Log) Routes() []access.Route {
+	return []access.Route{{Method: http.MethodGet, Pattern: "/v1/cluster/audit", Permission: access.ClusterRead, Handler: http.HandlerFunc(l.serve)}}
+}
+
+// listTimeout keeps the answer quick while PostgreSQL hangs.
+const listTimeout = 1500 * time.Millisecond
+
+func (l *Log) serve(w http.ResponseWriter, r *http.Request) {
+	values := r.URL.Query()
+	q := Query{Actor: values.Get("actor"), Action: values.Get("action"), Target: values.Get("target")}
+	before, err := access.QueryInt(values, "before", 0, math.MaxInt)
+	if q.Before = int64(before); err == nil {
+		q.Limit, err = access.QueryInt(values, "limit", 50, 1000)
+	}
+	if err == nil {
+		q.Since, err = access.QueryTime(values, "since")
+	}
+	if err != nil {
+		access.WriteError(w, err)
+		return
+	}
+	ctx, cancel := context.WithTimeout(r.Context(), listTimeout)
+	defer cancel()
+	access.WriteJSON(w, http.StatusOK, l.List(ctx, q))
+}

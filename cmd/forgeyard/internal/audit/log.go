@@ -1,0 +1,190 @@
+// Package audit keeps the record of administrative acts: it writes them to PostgreSQL, holds them in an fsynced local
+// file while PostgreSQL is away, and lists them.
+//
+// This file: writing.
+package audit
+
+import (
+	"bytes"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io/fs"
+	"log/slog"
+	"os"
+	"path/filepath"
+	"sync"
+	"time"
+
+	"github.com/forgeyard/forgeyard/cluster"
+	"github.com/forgeyard/forgeyard/fsm"
+	"github.com/forgeyard/forgeyard/roles/store"
+)
+
+const (
+	writeTimeout = 700 * time.Millisecond // an act must not wait long for a database that hangs
+	retryEvery   = 2 * time.Second
+	maxText      = 1024     // bytes of each text of a record
+	maxPending   = 64 << 20 // bytes of the local file
+)
+
+// Entry is one administrative act.
+type Entry struct {
+	Seq     int64     `json:"seq,omitzero"` // 0 while it waits in a node's local file
+	At      time.Time `json:"at"`
+	Actor   string    `json:"actor"`
+	Action  string    `json:"action"`
+	Target  string    `json:"target"`
+	Outcome string    `json:"outcome"` // accepted, refused or unknown
+	Detail  string    `json:"detail,omitempty"`
+	Node    string    `json:"node"`
+	Epoch   fsm.Epoch `json:"epoch"`
+}
+
+// Config is what a Log is made of.
+type Config struct {
+	Store  *store.Store
+	Dir    string                         // of the local file
+	Signer func() (fsm.NodeID, fsm.Epoch) // for records that name no node
+	Now    func() time.Time
+	Logger *slog.Logger
+}
+
+// Log is a cluster.Audit. Run it, so that waiting records reach PostgreSQL.
+type Log struct {
+	cfg     Config
+	file    string
+	mu      sync.Mutex    // guards the file
+	waiting chan struct{} // the file has grown
+}
+
+// New makes a Log.
+func New(cfg Config) *Log {
+	return &Log{cfg: cfg, file: filepath.Join(cfg.Dir, "audit-pending.jsonl"), waiting: make(chan struct{}, 1)}
+}
+
+// Record stores a record durably, in PostgreSQL or else in the local file.
+func (l *Log) Record(ctx context.Context, r cluster.AuditRecord) error {
+	if r.Node.IsZero() {
+		r.Node, r.Epoch = l.cfg.Signer()
+	}
+	e := Entry{
+		At: l.cfg.Now().UTC().Truncate(time.Microsecond), Actor: clip(r.Actor), Action: clip(r.Action), Target: clip(r.Target),
+		Outcome: clip(r.Outcome), Detail: clip(r.Detail), Node: r.Node.String(), Epoch: r.Epoch,
+	}
+	ctx, cancel := context.WithTimeout(ctx, writeTimeout)
+	defer cancel()
+	if l.insert(ctx, insertSQL, e) == nil {
+		return nil
+	}
+	if err := l.spool(e); err != nil {
+		return fmt.Errorf("audit: neither PostgreSQL nor the local file took the record: %w", err)
+	}
+	select {
+	case l.waiting <- struct{}{}:
+	default:
+	}
+	return nil
+}
+
+// clip makes any text one that PostgreSQL stores, so that no spelling keeps an act out of the record.
+func clip(s string) string {
+	const cut = "…"
+	if text := store.Text(s, maxText+len(cut)); len(text) <= maxText {
+		return text
+	}
+	return store.Text(s, maxText-len(cut)) + cut
+}
+
+const insertSQL = `
+INSERT INTO coordination.audit (at, actor, action, target, outcome, detail, node, epoch)
+SELECT $1::timestamptz, $2::text, $3::text, $4::text, $5::text, $6::text, $7::text, $8::bigint`
+
+// A waiting record may be there already: its first write timed out after the commit, or the node died before it had
+// emptied the file.
+const insertOnceSQL = insertSQL + `
+ WHERE NOT EXISTS (SELECT FROM coordination.audit WHERE (at, actor, action, target, outcome, detail, node) = ($1, $2, $3, $4, $5, $6, $7))`
+
+func (l *Log) insert(ctx context.Context, sql string, e Entry) error {
+	_, err := l.cfg.Store.Exec(ctx, sql, e.At, e.Actor, e.Action, e.Target, e.Outcome, e.Detail, e.Node, int64(e.Epoch))
+	return err
+}
+
+func (l *Log) spool(e Entry) error {
+	line, err := json.Marshal(e)
+	if err != nil {
+		return err
+	}
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if info, err := os.Stat(l.file); err == nil && info.Size() > maxPending {
+		return fmt.Errorf("%s is larger than %d bytes", l.file, maxPending)
+	}
+	f, err := os.OpenFile(l.file, os.O_WRONLY|os.O_APPEND|os.O_CREATE, 0o600)
+	if err != nil {
+		return err
+	}
+	// The first newline ends a line that a crash has cut short.
+	_, err = fmt.Fprintf(f, "\n%s\n", line)
+	if err = errors.Join(err, f.Sync(), f.Close()); err != nil {
+		return err
+	}
+	dir, err := os.Open(l.cfg.Dir)
+	if err != nil {
+		return err
+	}
+	return errors.Join(dir.Sync(), dir.Close())
+}
+
+// pending reads the waiting records and the size of their file.
+func (l *Log) pending() (entries []Entry, size int, err error) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	text, err := os.ReadFile(l.file)
+	if errors.Is(err, fs.ErrNotExist) {
+		return nil, 0, nil
+	}
+	for line := range bytes.Lines(text) {
+		var e Entry
+		if json.Unmarshal(line, &e) == nil { // a line that was cut short was never acknowledged
+			entries = append(entries, e)
+		}
+	}
+	return entries, len(text), err
+}
+
+// Run moves waiting records to PostgreSQL until ctx ends. While none wait it sleeps.
+func (l *Log) Run(ctx context.Context) error {
+	for {
+		var retry <-chan time.Time
+		if err := l.flush(ctx); err != nil {
+			l.cfg.Logger.Debug("audit records wait for PostgreSQL", "error", err)
+			retry = time.After(retryEvery)
+		}
+		select {
+		case <-ctx.Done():
+			return nil
+		case <-l.waiting:
+		case <-retry:
+		}
+	}
+}
+
+func (l *Log) flush(ctx context.Context) error {
+	entries, size, err := l.pending()
+	if err != nil || size == 0 {
+		return err
+	}
+	for _, e := range entries {
+		if err := l.insert(ctx, insertOnceSQL, e); err != nil {
+			return err
+		}
+	}
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if info, err := os.Stat(l.file); err != nil || info.Size() != int64(size) {
+		return err // it has grown, and Record has asked for another round
+	}
+	return os.Remove(l.file)
+}

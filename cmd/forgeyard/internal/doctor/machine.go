@@ -1,0 +1,139 @@
+// Facts of the machine that a node runs on: certificates, disk, snapshots and socket buffers. None needs a running daemon.
+
+package doctor
+
+import (
+	"bytes"
+	"crypto/x509"
+	"encoding/json"
+	"encoding/pem"
+	"errors"
+	"fmt"
+	"hash/crc64"
+	"os"
+	"path/filepath"
+	"strconv"
+	"strings"
+	"syscall"
+	"time"
+
+	"github.com/forgeyard/forgeyard/transport/pki"
+)
+
+// MachineFacts is what Inspect found.
+type MachineFacts struct {
+	CertExpires      time.Time `json:"cert_expires,omitzero"` // zero without a certificate
+	AuthorityExpires time.Time `json:"authority_expires,omitzero"`
+	CertError        string    `json:"cert_error,omitempty"`
+
+	DataDir   string        `json:"data_dir"`
+	DiskFree  uint64        `json:"disk_free"` // bytes
+	Fsync     time.Duration `json:"fsync_ns"`
+	DiskError string        `json:"disk_error,omitempty"`
+
+	Snapshot  Snapshot `json:"snapshot,omitzero"` // the newest
+	UDPBuffer int      `json:"udp_buffer"`        // net.core.rmem_max; 0 when unknown
+}
+
+// Snapshot describes a Raft snapshot on disk.
+type Snapshot struct {
+	Index  uint64    `json:"index"`
+	Size   int64     `json:"size"`
+	Taken  time.Time `json:"taken"`
+	Damage string    `json:"damage,omitempty"`
+}
+
+// Inspect looks at this machine. id is nil without a certificate; caFile may be empty. It blocks while the disk does.
+func Inspect(dataDir string, id *pki.Identity, caFile string) MachineFacts {
+	m := MachineFacts{DataDir: dataDir, Snapshot: newestSnapshot(filepath.Join(dataDir, "raft"))}
+	if id != nil {
+		m.CertExpires, m.AuthorityExpires = id.Leaf().NotAfter, authorityExpiry(caFile)
+		if err := id.LastError(); err != nil {
+			m.CertError = err.Error()
+		}
+	}
+	if err := m.measureDisk(); err != nil {
+		m.DiskError = err.Error()
+	}
+	if text, err := os.ReadFile("/proc/sys/net/core/rmem_max"); err == nil {
+		m.UDPBuffer, _ = strconv.Atoi(strings.TrimSpace(string(text))) // 0 says unknown
+	}
+	return m
+}
+
+// authorityExpiry is when the last of the trusted authorities expires: during a rotation the old one may go first.
+func authorityExpiry(file string) (last time.Time) {
+	text, _ := os.ReadFile(file) // an unreadable file is reported by the identity
+	for block, rest := pem.Decode(text); block != nil; block, rest = pem.Decode(rest) {
+		if c, err := x509.ParseCertificate(block.Bytes); err == nil && c.NotAfter.After(last) {
+			last = c.NotAfter
+		}
+	}
+	return last
+}
+
+func (m *MachineFacts) measureDisk() error {
+	var fs syscall.Statfs_t
+	if err := syscall.Statfs(m.DataDir, &fs); err != nil {
+		return fmt.Errorf("%s: %w", m.DataDir, err)
+	}
+	m.DiskFree = fs.Bavail * uint64(fs.Bsize)
+	f, err := os.CreateTemp(m.DataDir, ".doctor-*")
+	if err != nil {
+		return err
+	}
+	if err = os.Remove(f.Name()); err == nil { // first, so that a killed process leaves nothing
+		_, err = f.Write(make([]byte, 4096))
+	}
+	began := time.Now()
+	err = errors.Join(err, f.Sync())
+	m.Fsync = time.Since(began)
+	return errors.Join(err, f.Close())
+}
+
+// newestSnapshot reads the newest snapshot of hashicorp/raft's file store and verifies its checksum.
+func newestSnapshot(raftDir string) (newest Snapshot) {
+	dirs, _ := os.ReadDir(filepath.Join(raftDir, "snapshots")) // none yet
+	for _, d := range dirs {
+		// The name is TERM-INDEX-MILLISECONDS, with ".tmp" while it is written.
+		parts := strings.Split(d.Name(), "-")
+		if len(parts) != 3 {
+			continue
+		}
+		index, err1 := strconv.ParseUint(parts[1], 10, 64)
+		ms, err2 := strconv.ParseInt(parts[2], 10, 64)
+		if err1 != nil || err2 != nil || index < newest.Index {
+			continue
+		}
+		dir := filepath.Join(raftDir, "snapshots", d.Name())
+		newest = Snapshot{Index: index, Taken: time.UnixMilli(ms).UTC()}
+		var err error
+		if newest.Size, err = verifySnapshot(dir); err != nil {
+			if _, gone := os.Stat(dir); gone == nil { // otherwise Raft has just pruned it
+				newest.Damage = err.Error()
+			}
+		}
+	}
+	return newest
+}
+
+func verifySnapshot(dir string) (size int64, err error) {
+	text, err := os.ReadFile(filepath.Join(dir, "meta.json"))
+	if err != nil {
+		return 0, err
+	}
+	var meta struct{ CRC []byte }
+	if err := json.Unmarshal(text, &meta); err != nil {
+		return 0, fmt.Errorf("%s/meta.json: %w", dir, err)
+	}
+	state, err := os.ReadFile(filepath.Join(dir, "state.bin")) // at most 1 MiB
+	if err != nil {
+		return 0, err
+	}
+	sum := crc64.New(crc64.MakeTable(crc64.ECMA))
+	sum.Write(state)
+	if !bytes.Equal(sum.Sum(nil), meta.CRC) {
+		return int64(len(state)), fmt.Errorf("%s/state.bin does not match its checksum", dir)
+	}
+	return int64(len(state)), nil
+}

@@ -1,0 +1,171 @@
+// Checks that look at one node at a time.
+
+package doctor
+
+import (
+	"fmt"
+	"strings"
+	"time"
+
+	"github.com/forgeyard/forgeyard/cluster/health"
+)
+
+// Thresholds. docs/doctor.md lists them.
+const (
+	maxSkew          = 2 * time.Second
+	certWarning      = 30 * 24 * time.Hour
+	authorityWarning = 180 * 24 * time.Hour
+	diskWarning      = 256 << 20 // bytes free
+	diskFailure      = 16 << 20
+	slowFsync        = 250 * time.Millisecond
+	wantedUDPBuffer  = 7 << 20 // what quic-go asks for
+	manyRestarts     = 3
+
+	// StuckActor is the age of a message from which its actor counts as stuck.
+	StuckActor = 5 * time.Second
+)
+
+// eachNode runs a check for every node that answered, and names the node in its findings.
+func eachNode(find func(NodeFacts, time.Time) []health.Finding) func(Input) []health.Finding {
+	return func(in Input) (found []health.Finding) {
+		for _, n := range in.Nodes {
+			for _, f := range find(n, in.Now) {
+				f.Subject, f.Summary = n.Name, n.Name+": "+f.Summary
+				found = append(found, f)
+			}
+		}
+		return found
+	}
+}
+
+func clockSkew(n NodeFacts, _ time.Time) []health.Finding {
+	if n.Skew.Abs() <= maxSkew {
+		return nil
+	}
+	return []health.Finding{{
+		Code: codeClockSkew, Severity: warning, Fix: "run NTP on every host",
+		Summary: fmt.Sprintf("its clock differs from the asking node's by %s", n.Skew.Abs().Round(100*time.Millisecond)),
+	}}
+}
+
+// udpBuffer gives one note for all nodes: most hosts have the same default.
+func udpBuffer(in Input) []health.Finding {
+	var small []string
+	for _, n := range in.Nodes {
+		if size := n.Machine.UDPBuffer; size > 0 && size < wantedUDPBuffer {
+			small = append(small, n.Name)
+		}
+	}
+	if small == nil {
+		return nil
+	}
+	return []health.Finding{{
+		Code: codeUDPBuffer, Severity: note, Summary: "small UDP buffers can slow large transfers on " + strings.Join(small, ", "),
+		Fix: "sysctl -w net.core.rmem_max=7500000 net.core.wmem_max=7500000",
+	}}
+}
+
+func certificates(n NodeFacts, now time.Time) (found []health.Finding) {
+	if n.Machine.CertError != "" {
+		found = append(found, health.Finding{
+			Code: codeCertUnusable, Severity: failure, Summary: "the certificate files cannot be used", Evidence: n.Machine.CertError,
+			Fix: "put back a matching certificate, key and authority before the daemon restarts",
+		})
+	}
+	expiry := func(what string, at time.Time, warn time.Duration, fix string) {
+		f := health.Finding{Code: codeCertExpiry, Severity: warning, Evidence: "not valid after " + at.UTC().Format(time.RFC3339), Fix: fix}
+		switch left := at.Sub(now); {
+		case at.IsZero() || left > warn:
+			return
+		case left <= 0:
+			f.Severity, f.Summary = failure, what+" has expired"
+		default:
+			f.Summary = fmt.Sprintf("%s expires in %.1f days", what, left.Hours()/24)
+		}
+		found = append(found, f)
+	}
+	expiry("the certificate", n.Machine.CertExpires, certWarning, "renew it, without a restart: forgeyard pki renew --help")
+	expiry("the authority", n.Machine.AuthorityExpires, authorityWarning, "rotate it: forgeyard pki --help")
+	return found
+}
+
+func disk(n NodeFacts, _ time.Time) (found []health.Finding) {
+	m := n.Machine
+	if m.DiskError != "" {
+		return []health.Finding{{Code: codeDisk, Severity: failure, Summary: "the data directory cannot be written", Evidence: m.DiskError, Fix: "check the disk and the owner of " + m.DataDir}}
+	}
+	if m.DiskFree < diskWarning {
+		f := health.Finding{Code: codeDisk, Severity: warning, Summary: fmt.Sprintf("only %d MiB are free", m.DiskFree>>20), Fix: "free space on the file system of " + m.DataDir}
+		if m.DiskFree < diskFailure {
+			f.Severity = failure
+		}
+		found = append(found, f)
+	}
+	if m.Fsync > slowFsync {
+		found = append(found, health.Finding{
+			Code: codeDisk, Severity: warning, Summary: fmt.Sprintf("an fsync took %s, which can cause elections", m.Fsync.Round(time.Millisecond)),
+			Fix: "move " + m.DataDir + " to a disk that other work does not saturate",
+		})
+	}
+	return found
+}
+
+func snapshots(n NodeFacts, _ time.Time) []health.Finding {
+	s := n.Machine.Snapshot
+	switch {
+	case s.Damage != "":
+		return []health.Finding{{
+			Code: codeSnapshot, Severity: failure, Summary: "the newest snapshot is damaged", Evidence: s.Damage,
+			Fix: "replace the node's state while the others have a quorum: forgeyard explain " + codeSnapshot,
+		}}
+	case n.SnapshotEvery > 0 && n.Index > s.Index+max(3*n.SnapshotEvery, 1024):
+		return []health.Finding{{
+			Code: codeSnapshot, Severity: warning, Summary: "snapshots are overdue", Fix: "look for \"snapshot\" in the daemon's log",
+			Evidence: fmt.Sprintf("applied index %d, newest snapshot at %d, one is due every %d entries", n.Index, s.Index, n.SnapshotEvery),
+		}}
+	}
+	return nil
+}
+
+func contentStore(n NodeFacts, _ time.Time) []health.Finding {
+	if n.ContentError == "" {
+		return nil
+	}
+	return []health.Finding{{
+		Code: codeContentStore, Severity: failure, Summary: "the content store cannot be used", Evidence: n.ContentError,
+		Fix: "check the store and the setting cas.url: forgeyard config show",
+	}}
+}
+
+func actors(n NodeFacts, _ time.Time) (found []health.Finding) {
+	for _, a := range n.Actors {
+		f := health.Finding{Code: codeActor, Severity: warning, Evidence: a.LastFailure, Fix: "ask " + n.Name + ": forgeyard actors"}
+		switch {
+		case a.Waiting >= StuckActor:
+			f.Severity, f.Summary = failure, fmt.Sprintf("the actor %s has been busy with one message for %s", a.Path, a.Waiting.Round(time.Second))
+		case a.Restarts >= manyRestarts:
+			f.Severity, f.Summary = note, fmt.Sprintf("the actor %s was restarted %d times", a.Path, a.Restarts)
+		default:
+			continue
+		}
+		found = append(found, f)
+	}
+	return found
+}
+
+func readiness(n NodeFacts, _ time.Time) (found []health.Finding) {
+	for _, u := range n.Unready {
+		if u.Check == "postgresql" && n.PostgresError != "" {
+			continue // it has a finding of its own
+		}
+		found = append(found, health.Finding{Code: codeUnready, Severity: warning, Summary: "not ready: the check " + u.Check + " fails", Evidence: u.Reason})
+	}
+	return found
+}
+
+func configuration(n NodeFacts, _ time.Time) (found []health.Finding) {
+	for _, w := range n.ConfigWarnings {
+		found = append(found, health.Finding{Code: codeConfiguration, Severity: note, Summary: w, Fix: "forgeyard config check"})
+	}
+	return found
+}

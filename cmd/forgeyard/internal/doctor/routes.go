@@ -1,0 +1,90 @@
+// The HTTP routes of doctor, why, whatif and history. They answer 200 also without a quorum or PostgreSQL.
+
+package doctor
+
+import (
+	"context"
+	"net/http"
+	"runtime/pprof"
+	"strings"
+	"time"
+
+	"github.com/forgeyard/forgeyard/cluster/access"
+	"github.com/forgeyard/forgeyard/cluster/health"
+	"github.com/forgeyard/forgeyard/fsm"
+)
+
+// AskTimeout is how long a node or PostgreSQL may take to describe itself. Every answer comes within about this time.
+const AskTimeout = time.Second
+
+// Source gathers facts; the daemon is one.
+type Source interface {
+	Status(ctx context.Context) (health.ClusterStatus, fsm.View)
+	Gather(ctx context.Context) Input
+	History(ctx context.Context) History
+}
+
+// Goroutines is GET /v1/cluster/goroutines.
+type Goroutines struct {
+	APIVersion string `json:"apiVersion"`
+	Kind       string `json:"kind"`
+	Text       string `json:"text"`
+}
+
+// Routes returns the routes.
+func Routes(src Source) []access.Route {
+	return []access.Route{
+		get("/v1/cluster/doctor", access.ClusterRead, func(r *http.Request) (Report, error) { return Examine(src.Gather(r.Context())), nil }),
+		get("/v1/cluster/why", access.ClusterRead, func(r *http.Request) (Why, error) {
+			in := src.Gather(r.Context())
+			row, err := FindRole(in.Status, r.URL.Query().Get("role"))
+			if err != nil {
+				return Why{}, err
+			}
+			return Explain(in, row), nil
+		}),
+		get("/v1/cluster/whatif", access.ClusterRead, func(r *http.Request) (WhatIf, error) {
+			s, v := src.Status(r.Context())
+			return Lose(s, v, r.URL.Query()["lose"])
+		}),
+		get("/v1/cluster/history", access.ClusterRead, func(r *http.Request) (History, error) { return history(src, r) }),
+		get("/v1/cluster/goroutines", access.ClusterManage, func(*http.Request) (Goroutines, error) {
+			var text strings.Builder
+			err := pprof.Lookup("goroutine").WriteTo(&text, 1)
+			return Goroutines{APIVersion: health.APIVersion, Kind: "Goroutines", Text: text.String()}, err
+		}),
+	}
+}
+
+func history(src Source, r *http.Request) (History, error) {
+	query := r.URL.Query()
+	limit, err := access.QueryInt(query, "limit", 50, historyRows)
+	if err != nil {
+		return History{}, err
+	}
+	since, err := access.QueryTime(query, "since")
+	if err != nil {
+		return History{}, err
+	}
+	subject := query.Get("subject")
+	if ref := query.Get("role"); ref != "" {
+		s, _ := src.Status(r.Context())
+		row, err := FindRole(s, ref)
+		if err != nil {
+			return History{}, err
+		}
+		subject = "role/" + row.Role.String()
+	}
+	return src.History(r.Context()).Filter(subject, since, limit), nil
+}
+
+func get[T any](pattern string, p access.Permission, answer func(*http.Request) (T, error)) access.Route {
+	return access.Route{Method: http.MethodGet, Pattern: pattern, Permission: p, Handler: http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		doc, err := answer(r)
+		if err != nil {
+			access.WriteError(w, err)
+			return
+		}
+		access.WriteJSON(w, http.StatusOK, doc)
+	})}
+}
