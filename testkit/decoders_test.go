@@ -50,6 +50,10 @@ var decoders = map[string]string{
 	"roles/runner contentDigest": "roles/runner FuzzContentDigest", "roles/runner readHigh": "roles/runner FuzzJournal", "roles/runner readStarts": "roles/runner FuzzJournal", "roles/runner decodeLine": "roles/runner FuzzJournal",
 	"roles/runner readOrders": "roles/runner FuzzSupervisorLines", "roles/runner Supervise": "roles/runner FuzzSupervisorLines", "roles/runner listen": "none: a pipe from a process of the same binary",
 
+	"cluster/config UnmarshalRON": "cluster/config FuzzLoad", "roles/release/internal/api create": "cmd/forgeyard/daemon FuzzBodies",
+	"roles/release/internal/api setChannel": "cmd/forgeyard/daemon FuzzBodies", "roles/release/internal/api promote": "cmd/forgeyard/daemon FuzzBodies",
+	"roles/release/internal/publish decodePointer": "none: a pointer that the fleet wrote, read by encoding/json alone",
+
 	"cmd/forgeyard/server ownName": "cmd/forgeyard/server FuzzHost", "cmd/forgeyard/server admissible": "cmd/forgeyard/server FuzzCrossSite",
 	"cmd/forgeyard/daemon askFacts":    "none: the leader's own view, read by encoding/json alone",
 	"cmd/forgeyard/cli/client refused": "cmd/forgeyard/cli/client FuzzRefusal", "cmd/forgeyard/cli/client read": "cmd/forgeyard/cli/client FuzzEventStream",

@@ -23,9 +23,19 @@ const (
 	RunCancel     Permission = "run.cancel"
 )
 
+// The permissions of releases.
+const (
+	ReleaseRead    Permission = "release.read"
+	ReleaseCreate  Permission = "release.create"
+	ReleasePromote Permission = "release.promote" // also retry, roll back and cancel
+	ReleaseApprove Permission = "release.approve"
+	ReleaseManage  Permission = "release.manage" // change channels, give up a stuck promotion
+)
+
 // Permissions lists every permission that a caller can hold.
 func Permissions() []Permission {
-	return []Permission{RunSubmit, RunRead, RunCancel, ClusterRead, ClusterManage}
+	return []Permission{RunSubmit, RunRead, RunCancel, ClusterRead, ClusterManage,
+		ReleaseRead, ReleaseCreate, ReleasePromote, ReleaseApprove, ReleaseManage}
 }
 
 // Known reports whether p is one that a caller can hold.

@@ -25,6 +25,7 @@ type Config struct {
 	Postgres  Postgres   `ron:"postgres"`
 	CAS       CAS        `ron:"cas"`
 	Retention Retention  `ron:"retention"`
+	Release   Release    `ron:"release"`
 	Roles     []fsm.Role `ron:"roles" choices:"SchedulerLeader,ReleaseCoordinator,DeploymentCoordinator,MigrationCoordinator" doc:"coordinated roles that this daemon can run"`
 	DataDir   string     `ron:"data_dir" doc:"directory of identity/ and raft/"`
 	Log       Log        `ron:"log"`

@@ -7,12 +7,13 @@ package events
 
 // The topics of wake-ups. Whoever is woken reads the database; a topic only says who should.
 const (
-	Work    = "work"    // something may be leasable, due, or to be settled: the scheduler
-	Orders  = "orders"  // dispatch rows were made: the daemons that hold agents
-	Cancels = "cancels" // an end was asked for: the daemons that hold agents, and the scheduler
-	Logs    = "logs"    // bytes of a log were stored: whoever follows one
-	Happens = "events"  // the outbox grew; every topic but Logs says so too
+	Work       = "work"       // something may be leasable, due, or to be settled: the scheduler
+	Orders     = "orders"     // dispatch rows were made: the daemons that hold agents
+	Cancels    = "cancels"    // an end was asked for: the daemons that hold agents, and the scheduler
+	Logs       = "logs"       // bytes of a log were stored: whoever follows one
+	Promotions = "promotions" // a promotion was requested, approved or given up: the release coordinator
+	Happens    = "events"     // the outbox grew; every topic but Logs says so too
 )
 
 // Topics lists every topic.
-func Topics() []string { return []string{Work, Orders, Cancels, Logs, Happens} }
+func Topics() []string { return []string{Work, Orders, Cancels, Logs, Happens, Promotions} }

@@ -32,6 +32,7 @@ func fitHelp(root *cobra.Command, columns int) {
 		return // another layout: complete, if long
 	}
 	t = strings.TrimRight(t[:from], "\n") + sharedFlags + t[to:]
+	t = strings.Replace(t, "for more information about a command.", "for more about a command.", 1) // it must fit a nested group, too
 	root.SetUsageTemplate(strings.ReplaceAll(t, ".LocalFlags.FlagUsages", fmt.Sprintf(".LocalFlags.FlagUsagesWrapped %d", width)))
 }
 

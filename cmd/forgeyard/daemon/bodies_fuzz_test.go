@@ -19,13 +19,15 @@ import (
 	"github.com/forgeyard/forgeyard/cluster/membership"
 	"github.com/forgeyard/forgeyard/fsm"
 	"github.com/forgeyard/forgeyard/roles/artifact"
+	"github.com/forgeyard/forgeyard/roles/release/model"
 	"github.com/forgeyard/forgeyard/roles/runner"
 	"github.com/forgeyard/forgeyard/testkit/corpus"
 )
 
 // bodies makes one of each to decode into.
 func bodies() []any {
-	return []any{&runner.CancelRequest{}, &runner.AgentRequest{}, &membership.AddRequest{}, &membership.PromoteRequest{}, &token.Request{}, &artifact.CollectRequest{}}
+	return []any{&runner.CancelRequest{}, &runner.AgentRequest{}, &membership.AddRequest{}, &membership.PromoteRequest{}, &token.Request{}, &artifact.CollectRequest{},
+		&model.CreateRequest{}, &model.ChannelRequest{}, &model.PromoteRequest{}}
 }
 
 // A body means one thing or is refused as a bad request, whichever route reads it.

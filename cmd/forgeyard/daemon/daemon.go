@@ -25,6 +25,7 @@ import (
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/audit"
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/server"
 	"github.com/forgeyard/forgeyard/roles/events"
+	"github.com/forgeyard/forgeyard/roles/release"
 	"github.com/forgeyard/forgeyard/roles/runner"
 	"github.com/forgeyard/forgeyard/roles/scheduler"
 	"github.com/forgeyard/forgeyard/roles/store"
@@ -52,6 +53,8 @@ type Outside struct {
 
 	ConfigWarnings []string    // for doctor
 	Modules        []NewModule // an embedder's own, after the built-in ones
+
+	Release release.Destinations // an embedder's own publishers, beside those of the configuration
 
 	Postgres  store.Dial                            // reaches PostgreSQL; nil in production
 	Disk      Disk                                  // between the Raft engine and its disk; empty in production

@@ -1,0 +1,143 @@
+// The publishers of releases: how they are written, shown and checked.
+
+package config
+
+import (
+	"net/url"
+	"path/filepath"
+	"regexp"
+	"strings"
+
+	"github.com/forgeyard/forgeyard/cluster/config/ron"
+)
+
+// Release is where promotions may publish. An API caller can name a publisher, but never a path or a URL.
+type Release struct {
+	Publishers []Publisher `ron:"publishers" doc:"Directory(name, path), S3(name, url) or Webhook(name, url, secret); the same on every daemon"`
+}
+
+// PublisherKind is Directory, S3 or Webhook.
+type PublisherKind string
+
+// The kinds of publisher.
+const (
+	DirectoryPublisher PublisherKind = "Directory"
+	S3Publisher        PublisherKind = "S3"
+	WebhookPublisher   PublisherKind = "Webhook"
+)
+
+// UnmarshalText reads the name.
+func (k *PublisherKind) UnmarshalText(b []byte) error {
+	return oneOf((*string)(k), string(b), string(DirectoryPublisher), string(S3Publisher), string(WebhookPublisher))
+}
+
+// Publisher is one named destination. RON writes the kind before the parenthesis; JSON has the field kind.
+type Publisher struct {
+	Kind      PublisherKind `ron:"kind" choices:"Directory,S3,Webhook"`
+	Name      string        `ron:"name"`
+	Path      string        `ron:"path"`       // Directory
+	URL       string        `ron:"url"`        // S3, Webhook
+	AccessKey SecretRef     `ron:"access_key"` // S3, optional
+	SecretKey SecretRef     `ron:"secret_key"` // S3, with access_key
+	Secret    SecretRef     `ron:"secret"`     // Webhook
+	StatusURL string        `ron:"status_url"` // Webhook, optional
+}
+
+// UnmarshalRON reads one publisher and checks it, so that an error points at it.
+func (p *Publisher) UnmarshalRON(v ron.Value) error {
+	type fields Publisher // without this method
+	if _, err := ron.Decode(v, (*fields)(p)); err != nil {
+		return err
+	}
+	if v.Name != "" && p.Kind.UnmarshalText([]byte(v.Name)) != nil || p.Kind == "" {
+		return v.Errorf("a publisher is Directory(…), S3(…) or Webhook(…)")
+	}
+	if problem := p.problem(); problem != "" {
+		return v.Errorf("publisher %.64q: %s", p.Name, problem)
+	}
+	return nil
+}
+
+var publisherName = regexp.MustCompile(`^[a-z0-9][a-z0-9._-]{0,63}$`)
+
+// problem says what is wrong with the publisher; "" if nothing is.
+func (p Publisher) problem() string {
+	if !publisherName.MatchString(p.Name) {
+		return "name must have 1 to 64 lower-case letters, digits, '.', '_' and '-'"
+	}
+	own := Publisher{Kind: p.Kind, Name: p.Name}
+	switch p.Kind {
+	case DirectoryPublisher:
+		if own.Path = p.Path; own != p {
+			return "a Directory has only name and path"
+		}
+		if !filepath.IsAbs(p.Path) {
+			return "path must be absolute"
+		}
+	case S3Publisher:
+		if own.URL, own.AccessKey, own.SecretKey = p.URL, p.AccessKey, p.SecretKey; own != p {
+			return "an S3 has only name, url, access_key and secret_key"
+		}
+		if !bucketURL(p.URL) {
+			return "url must be s3://bucket/prefix, with at most ?endpoint=host:port&region=name&insecure=true"
+		}
+		if p.AccessKey.IsZero() != p.SecretKey.IsZero() {
+			return "give both access_key and secret_key, or neither"
+		}
+	case WebhookPublisher:
+		if own.URL, own.Secret, own.StatusURL = p.URL, p.Secret, p.StatusURL; own != p {
+			return "a Webhook has only name, url, secret and status_url"
+		}
+		switch {
+		case !webURL(p.URL):
+			return "url must be http:// or https://, without credentials"
+		case p.Secret.IsZero():
+			return `secret is missing; write secret: File("path") or Env("NAME")`
+		case p.StatusURL != "" && (!webURL(p.StatusURL) || !strings.Contains(p.StatusURL, "{id}")):
+			return "status_url must be http:// or https:// and contain {id}"
+		}
+	}
+	return ""
+}
+
+func bucketURL(text string) bool {
+	u, err := url.Parse(text)
+	if err != nil || u.Scheme != "s3" || u.Host == "" || u.User != nil {
+		return false
+	}
+	for key, values := range u.Query() {
+		if key != "endpoint" && key != "region" && (key != "insecure" || values[0] != "true" && values[0] != "false") {
+			return false
+		}
+	}
+	return true
+}
+
+func webURL(text string) bool {
+	u, err := url.Parse(text)
+	return err == nil && (u.Scheme == "http" || u.Scheme == "https") && u.Host != "" && u.User == nil
+}
+
+// String is the publisher as RON writes it. It holds references to secrets, never the secrets.
+func (p Publisher) String() string {
+	fields := []string{"name: " + quote(p.Name)}
+	for _, f := range []struct{ name, value string }{
+		{"path", quote(p.Path)}, {"url", quote(p.URL)}, {"status_url", quote(p.StatusURL)},
+		{"access_key", p.AccessKey.String()}, {"secret_key", p.SecretKey.String()}, {"secret", p.Secret.String()},
+	} {
+		if f.value != `""` && f.value != "None" {
+			fields = append(fields, f.name+": "+f.value)
+		}
+	}
+	return string(p.Kind) + "(" + strings.Join(fields, ", ") + ")"
+}
+
+func (c *checker) publishers() {
+	seen := map[string]bool{}
+	for i, p := range c.l.Release.Publishers {
+		if seen[p.Name] {
+			c.invalid(c.item("release.publishers", i), "channels refer to a publisher by its name", "two publishers are named %q", p.Name)
+		}
+		seen[p.Name] = true
+	}
+}

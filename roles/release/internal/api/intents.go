@@ -1,0 +1,205 @@
+// Requests for a promotion: promote, retry and rollback all store one intent.
+
+package api
+
+import (
+	"cmp"
+	"context"
+	"crypto/sha256"
+	"errors"
+	"fmt"
+	"net/http"
+	"slices"
+	"strings"
+
+	"github.com/jackc/pgx/v5"
+	"github.com/oklog/ulid/v2"
+
+	"github.com/forgeyard/forgeyard/cluster/access"
+	"github.com/forgeyard/forgeyard/roles/release/model"
+)
+
+// intent is a request for a promotion.
+type intent struct {
+	action    model.Action
+	channel   channelName
+	request   string // what the caller asked for, to recognise a repetition
+	overwrite string
+	// choose returns the version to promote, given the channel as it is now.
+	choose func(model.Channel) (string, error)
+}
+
+func (a api) promote(w http.ResponseWriter, r *http.Request) (int, any, error) {
+	var in model.PromoteRequest
+	n, err := channelOf(r)
+	if err = cmp.Or(err, access.ReadJSON(w, r, &in), model.CheckVersion(in.Version)); err != nil {
+		return 0, nil, err
+	}
+	if _, err := ulid.ParseStrict(in.Overwrite); err != nil && in.Overwrite != "" {
+		return 0, nil, access.ErrBadRequest.Because("overwrite must be the id of the promotion that the pointer names")
+	}
+	request := in.Version + " " + in.Overwrite
+	if in.Expect != nil {
+		request += " expect " + *in.Expect
+	}
+	return a.request(r, intent{action: model.Promote, channel: n, request: request, overwrite: in.Overwrite, choose: func(c model.Channel) (string, error) {
+		if in.Expect != nil && *in.Expect != c.Version {
+			return "", moved(c, *in.Expect)
+		}
+		return in.Version, nil
+	}})
+}
+
+// retry repeats a promotion that did not reach all its publishers, unless the channel has moved on since.
+func (a api) retry(_ http.ResponseWriter, r *http.Request) (int, any, error) {
+	p, err := a.promotionOf(r)
+	if err != nil {
+		return 0, nil, err
+	}
+	return a.request(r, intent{action: model.Retry, channel: channelName{p.Project, p.Channel}, request: p.ID, choose: func(c model.Channel) (string, error) {
+		expected := p.Previous
+		switch {
+		case p.State == model.Published && slices.ContainsFunc(p.Publications, func(x model.Publication) bool { return !x.Open && x.State != model.Published }):
+			expected = p.Version // a webhook was refused or given up
+		case p.State != model.Failed:
+			return "", model.ErrState.Because("promotion %s is %s; only a failed one can be retried", p.ID, p.State).Hinted("see: forgeyard release show %s", p.ID)
+		}
+		if c.Version != expected {
+			return "", moved(c, expected)
+		}
+		return p.Version, nil
+	}})
+}
+
+// rollbackSQL chooses the current release if a failed promotion has moved a pointer away from it, or may have.
+// Otherwise it chooses the latest release of the channel's history that is not the current one.
+const rollbackSQL = `
+SELECT coalesce(CASE WHEN EXISTS (
+         SELECT FROM forge.promotions p JOIN forge.publications x ON x.promotion_id = p.id
+          WHERE p.project = $1 AND p.channel = $2 AND p.state = 'Failed' AND p.seq > $4 AND x.state IN ('Published', 'Unknown'))
+       THEN $3::text END,
+       (SELECT version FROM forge.promotions WHERE project = $1 AND channel = $2 AND state = 'Published' AND version <> $3 ORDER BY seq DESC LIMIT 1), '')`
+
+func (a api) rollback(_ http.ResponseWriter, r *http.Request) (int, any, error) {
+	n, err := channelOf(r)
+	if err != nil {
+		return 0, nil, err
+	}
+	return a.request(r, intent{action: model.Rollback, channel: n, choose: func(c model.Channel) (version string, err error) {
+		err = a.DB.Batch(r.Context(), func(b *pgx.Batch) {
+			b.Queue(rollbackSQL, c.Project, c.Name, c.Version, c.Seq).QueryRow(func(row pgx.Row) error { return row.Scan(&version) })
+		})
+		if err == nil && version == "" {
+			err = model.ErrState.Because("channel %s has no earlier release to roll back to", n).Hinted("see: forgeyard release history %s", n)
+		}
+		return version, err
+	}})
+}
+
+func moved(c model.Channel, expected string) error {
+	return model.ErrMoved.Because("channel %s/%s has %s, not %.140s", c.Project, c.Name, cmp.Or(c.Version, "no release"), cmp.Or(expected, "no release")).
+		Hinted("see: forgeyard release history %s/%s", c.Project, c.Name)
+}
+
+// origin identifies a request for idempotency.
+type origin struct {
+	caller, key string
+	digest      [sha256.Size]byte
+}
+
+// request stores an intent, or returns the promotion that an earlier request with the same idempotency key made.
+func (a api) request(r *http.Request, in intent) (int, any, error) {
+	ctx := r.Context()
+	o := origin{caller(r), r.Header.Get("Idempotency-Key"), sha256.Sum256(fmt.Appendf(nil, "%s %s %s", in.action, in.channel, in.request))}
+	if len(o.key) > 128 || strings.ContainsFunc(o.key, func(r rune) bool { return r < ' ' || r > '~' }) {
+		return 0, nil, access.ErrBadRequest.Because("an idempotency key has at most 128 printable ASCII characters")
+	}
+	status := http.StatusOK
+	id, err := a.repeated(ctx, o)
+	if err == nil && id == "" {
+		status = http.StatusAccepted
+		if id, err = a.insert(ctx, o, in); err != nil {
+			// The same request may have been stored through another daemon meanwhile.
+			if first, other := a.repeated(ctx, o); first != "" || errors.Is(other, model.ErrKeyReused) {
+				status, id, err = http.StatusOK, first, other
+			}
+		}
+	}
+	if err != nil {
+		return 0, nil, err
+	}
+	p, err := a.promotion(ctx, id)
+	if err == nil {
+		access.Describe(ctx, in.channel.target(), fmt.Sprintf("promotion %s: %s -> %s", p.ID, cmp.Or(p.Previous, "none"), p.Version))
+	}
+	return status, p, err
+}
+
+// repeated returns the promotion that the caller's key has made; "" if there is none.
+func (a api) repeated(ctx context.Context, o origin) (string, error) {
+	if o.key == "" {
+		return "", nil
+	}
+	type earlier struct {
+		ID   string
+		Same bool
+	}
+	var found []earlier
+	err := a.DB.Batch(ctx, func(b *pgx.Batch) {
+		collect(b, &found, pgx.RowToStructByPos[earlier],
+			`SELECT id, request_digest = $3 FROM forge.promotions WHERE requested_by = $1 AND idempotency_key = $2`, o.caller, o.key, o.digest[:])
+	})
+	switch {
+	case err != nil || len(found) == 0:
+		return "", err
+	case !found[0].Same:
+		return "", model.ErrKeyReused.Because("idempotency key %q made promotion %s, which was another request", o.key, found[0].ID).Hinted("use a new key")
+	}
+	return found[0].ID, nil
+}
+
+// insertSQL stores nothing if the channel has advanced since it was read.
+const insertSQL = `
+INSERT INTO forge.promotions (id, project, channel, version, previous, action, overwrite, requested_by, idempotency_key, request_digest, admitted_by, state)
+SELECT $3, c.project, c.name, $4, c.version, $5, nullif($6, ''), $7, nullif($8, ''), $9, nullif($10, ''),
+       CASE c.approvals WHEN 0 THEN 'Approved' ELSE 'Pending' END
+  FROM forge.channels c WHERE c.project = $1 AND c.name = $2 AND c.seq = $11`
+
+const uniqueViolation = "23505"
+
+func (a api) insert(ctx context.Context, o origin, in intent) (string, error) {
+	c, err := a.channel(ctx, in.channel)
+	if err != nil {
+		return "", err
+	}
+	if c.InFlight != "" {
+		return "", inFlight(c)
+	}
+	version, err := in.choose(c)
+	if err != nil {
+		return "", err
+	}
+	release, err := a.release(ctx, c.Project, version)
+	if err != nil {
+		return "", err
+	}
+	var revision string
+	if a.Admit != nil {
+		revision, err = a.Admit(ctx, model.Intent{
+			Project: c.Project, Channel: c.Name, Version: version, Previous: c.Version, Action: in.action,
+			Global: c.Global, Run: release.Run, Files: release.Files, RequestedBy: o.caller,
+		})
+		if err != nil {
+			return "", err
+		}
+	}
+	id, stored := ulid.Make().String(), false
+	err = a.write(ctx, func(b *pgx.Batch) {
+		b.Queue(lockChannelSQL, c.Project, c.Name)
+		affected(b, &stored, insertSQL, c.Project, c.Name, id, version, in.action, in.overwrite, o.caller, o.key, o.digest[:], revision, c.Seq)
+	})
+	if sqlState(err) == uniqueViolation || err == nil && !stored {
+		return "", model.ErrInFlight.Because("another promotion of channel %s came first", in.channel).Hinted("see: forgeyard release history %s", in.channel)
+	}
+	return id, err
+}

@@ -1,0 +1,157 @@
+// A stored promotion: showing, approving, cancelling and abandoning it.
+
+package api
+
+import (
+	"context"
+	"fmt"
+	"net/http"
+	"regexp"
+	"slices"
+	"strings"
+
+	"github.com/jackc/pgx/v5"
+
+	"github.com/forgeyard/forgeyard/cluster/access"
+	"github.com/forgeyard/forgeyard/roles/release/model"
+)
+
+const promotionSQL = `
+SELECT p.ordinal, p.id, p.project, p.channel, p.version, coalesce(p.previous, ''), p.action, p.state, p.reason,
+       CASE p.state WHEN 'Published' THEN p.seq ELSE 0 END, coalesce(p.epoch, 0), p.requested_by, p.requested_at, coalesce(p.admitted_by, ''),
+       ARRAY(SELECT a.approver FROM forge.approvals a WHERE a.promotion_id = p.id ORDER BY a.at),
+       CASE p.state WHEN 'Pending' THEN c.approvals ELSE 0 END, coalesce(p.cancelled_by, ''), p.finished_at, c.global,
+       (SELECT coalesce(jsonb_agg(to_jsonb(x) ORDER BY x.position), '[]') FROM forge.publications x WHERE x.promotion_id = p.id)
+  FROM forge.promotions p JOIN forge.channels c ON (c.project, c.name) = (p.project, p.channel) `
+
+func (a api) scanPromotion(row pgx.CollectableRow) (n numbered[model.Promotion], err error) {
+	p, global := &n.item, false
+	err = row.Scan(&n.ordinal, &p.ID, &p.Project, &p.Channel, &p.Version, &p.Previous, &p.Action, &p.State, &p.Reason, &p.Seq, &p.Epoch,
+		&p.RequestedBy, &p.RequestedAt, &p.AdmittedBy, &p.ApprovedBy, &p.ApprovalsNeeded, &p.CancelledBy, &p.FinishedAt, &global, &p.Publications)
+	p.Waiting = a.waiting(*p, global)
+	return n, err
+}
+
+// waiting says what an unfinished promotion waits for; "" if it is just being worked on.
+func (a api) waiting(p model.Promotion, global bool) string {
+	maintenance := a.View().Maintenance
+	switch {
+	case p.State.Final():
+		return ""
+	case p.State == model.Pending:
+		return fmt.Sprintf("approval (%d of %d)", len(p.ApprovedBy), p.ApprovalsNeeded)
+	case p.State == model.Approved && access.Promotion.BlockedBy(maintenance):
+		return fmt.Sprintf("the end of maintenance (%s)", maintenance)
+	case !a.coordinated():
+		return "a ReleaseCoordinator; see: forgeyard cluster roles"
+	case p.State == model.Approved && global:
+		return "its turn among the global channels"
+	}
+	for _, x := range p.Publications {
+		if x.State == model.Unknown {
+			return "publisher " + x.Publisher + ": " + x.Detail
+		}
+	}
+	return ""
+}
+
+var idPrefix = regexp.MustCompile(`^[0-9A-Z]{1,26}$`)
+
+// promotion reads the promotion whose id starts with given.
+func (a api) promotion(ctx context.Context, given string) (model.Promotion, error) {
+	var found []numbered[model.Promotion]
+	if prefix := strings.ToUpper(given); idPrefix.MatchString(prefix) {
+		err := a.DB.Batch(ctx, func(b *pgx.Batch) {
+			collect(b, &found, a.scanPromotion, promotionSQL+`WHERE p.id >= $1 AND p.id < $1 || '~' LIMIT 2`, prefix)
+		})
+		if err != nil {
+			return model.Promotion{}, err
+		}
+	}
+	switch len(found) {
+	case 0:
+		return model.Promotion{}, access.ErrNotFound.Because("no promotion %.64q", given).Hinted("list them with: forgeyard release history PROJECT/CHANNEL")
+	case 2:
+		return model.Promotion{}, access.ErrBadRequest.Because("several promotions start with %q", given).Hinted("give more of the id")
+	}
+	found[0].item.Meta = meta("Promotion")
+	return found[0].item, nil
+}
+
+func (a api) promotionOf(r *http.Request) (model.Promotion, error) {
+	p, err := a.promotion(r.Context(), r.PathValue("id"))
+	if err == nil {
+		access.Describe(r.Context(), channelName{p.Project, p.Channel}.target(), "promotion "+p.ID+" of "+p.Version)
+	}
+	return p, err
+}
+
+func (a api) showPromotion(_ http.ResponseWriter, r *http.Request) (int, any, error) {
+	p, err := a.promotionOf(r)
+	return http.StatusOK, p, err
+}
+
+// change runs statements that take the promotion's id and the caller, and returns the promotion afterwards.
+func (a api) change(r *http.Request, fill func(b *pgx.Batch, id, caller string)) (model.Promotion, error) {
+	p, err := a.promotionOf(r)
+	if err == nil {
+		err = a.write(r.Context(), func(b *pgx.Batch) { fill(b, p.ID, caller(r)) })
+	}
+	if err != nil {
+		return p, err
+	}
+	return a.promotion(r.Context(), p.ID)
+}
+
+func wrongState(p model.Promotion, verb string) *access.Fault {
+	return model.ErrState.Because("promotion %s is %s and cannot be %s", p.ID, p.State, verb).Hinted("see: forgeyard release show %s", p.ID)
+}
+
+// approve is idempotent for one approver.
+func (a api) approve(_ http.ResponseWriter, r *http.Request) (int, any, error) {
+	var counted []bool
+	p, err := a.change(r, func(b *pgx.Batch, id, caller string) {
+		b.Queue(`SELECT FROM forge.promotions WHERE id = $1 FOR NO KEY UPDATE`, id) // two last approvals must see each other
+		b.Queue(`INSERT INTO forge.approvals (promotion_id, approver)
+			SELECT id, $2 FROM forge.promotions WHERE id = $1 AND state = 'Pending' ON CONFLICT DO NOTHING`, id, caller)
+		b.Queue(`UPDATE forge.promotions p SET state = 'Approved' FROM forge.channels c
+			WHERE p.id = $1 AND p.state = 'Pending' AND (c.project, c.name) = (p.project, p.channel)
+			  AND (SELECT count(*) FROM forge.approvals WHERE promotion_id = $1) >= c.approvals`, id)
+		collect(b, &counted, pgx.RowTo[bool], `SELECT true FROM forge.approvals WHERE promotion_id = $1 AND forge.principal(approver) = forge.principal($2)`, id, caller)
+	})
+	switch {
+	case sqlState(err) == "FY302":
+		err = model.ErrOwn.Because("%s requested promotion %s and cannot approve it", caller(r), p.ID).
+			Hinted("somebody else approves it, with a token or certificate of their own, or on a daemon's administration socket")
+	case err == nil && len(counted) == 0:
+		err = wrongState(p, "approved")
+	}
+	return http.StatusOK, p, err
+}
+
+const cancelSQL = `UPDATE forge.promotions SET state = 'Cancelled', cancelled_by = $2 WHERE id = $1 AND state IN ('Pending', 'Approved')`
+
+func (a api) cancel(_ http.ResponseWriter, r *http.Request) (int, any, error) {
+	p, err := a.change(r, func(b *pgx.Batch, id, caller string) { b.Queue(cancelSQL, id, caller) })
+	if err != nil || p.State == model.Cancelled {
+		return http.StatusOK, p, err
+	}
+	refusal := wrongState(p, "cancelled")
+	if slices.ContainsFunc(p.Publications, func(x model.Publication) bool { return x.Open }) {
+		refusal = refusal.Hinted("if a publisher is stuck, give it up with: forgeyard release cancel %s --force", p.ID)
+	}
+	return 0, nil, refusal
+}
+
+// abandon cancels a promotion that has not begun. Otherwise it asks the coordinator to give up the open publications.
+func (a api) abandon(_ http.ResponseWriter, r *http.Request) (int, any, error) {
+	p, err := a.change(r, func(b *pgx.Batch, id, caller string) {
+		b.Queue(cancelSQL, id, caller)
+		b.Queue(`UPDATE forge.promotions SET cancelled_by = $2 WHERE id = $1 AND cancelled_by IS NULL
+			AND (state = 'Promoting' OR EXISTS (SELECT FROM forge.publications WHERE promotion_id = $1 AND open))`, id, caller)
+	})
+	if err == nil && p.CancelledBy == "" {
+		err = wrongState(p, "cancelled")
+	}
+	return http.StatusAccepted, p, err
+}

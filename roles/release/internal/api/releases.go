@@ -1,0 +1,177 @@
+// Releases: uploading files, creating a release, listing and showing.
+
+package api
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"net/http"
+	"slices"
+
+	"github.com/jackc/pgx/v5"
+
+	"github.com/forgeyard/forgeyard/cluster/access"
+	"github.com/forgeyard/forgeyard/roles/artifact"
+	"github.com/forgeyard/forgeyard/roles/release/model"
+)
+
+// upload stores the body. With ?digest= it stores nothing unless the body has that digest.
+func (a api) upload(_ http.ResponseWriter, r *http.Request) (int, any, error) {
+	if a.Files == nil {
+		return 0, nil, model.ErrNoStore
+	}
+	want := artifact.Want{Limit: model.MaxFileSize}
+	if text := r.URL.Query().Get("digest"); text != "" {
+		if err := want.Digest.UnmarshalText([]byte(text)); err != nil {
+			return 0, nil, access.ErrBadRequest.Because("%v", err)
+		}
+	}
+	blob, err := a.Files.Put(r.Context(), r.Body, want)
+	return http.StatusCreated, model.Upload{Meta: meta("ReleaseFile"), Digest: blob.Digest, Size: blob.Size}, err
+}
+
+func (a api) create(w http.ResponseWriter, r *http.Request) (int, any, error) {
+	var in model.CreateRequest
+	if err := access.ReadJSON(w, r, &in); err != nil {
+		return 0, nil, err
+	}
+	ctx, target := r.Context(), "release/"+in.Project+"/"+in.Version
+	access.Describe(ctx, target, "")
+	if err := cmp.Or(model.CheckName("project", in.Project), model.CheckVersion(in.Version)); err != nil {
+		return 0, nil, err
+	}
+	files, err := a.filesOf(ctx, in)
+	if err != nil {
+		return 0, nil, err
+	}
+	access.Describe(ctx, target, fmt.Sprintf("files: %d, run: %s", len(files), cmp.Or(in.Run, "none")))
+	var created bool
+	err = a.write(ctx, func(b *pgx.Batch) {
+		affected(b, &created, `INSERT INTO forge.releases (project, version, files, run_id, created_by)
+			VALUES ($1, $2, $3, nullif($4, ''), $5) ON CONFLICT DO NOTHING`, in.Project, in.Version, files, in.Run, caller(r))
+	})
+	if err != nil {
+		return 0, nil, err
+	}
+	stored, err := a.release(ctx, in.Project, in.Version)
+	switch {
+	case err != nil || created:
+		return http.StatusCreated, stored, err
+	case !slices.Equal(stored.Files, files):
+		return 0, nil, model.ErrExists.Because("release %s %s exists with other files (%s)", in.Project, in.Version, difference(stored.Files, files)).
+			Hinted("a release never changes; choose a new version")
+	}
+	return http.StatusOK, stored, nil
+}
+
+// filesOf returns the request's files, checked, stored and sorted by name.
+func (a api) filesOf(ctx context.Context, in model.CreateRequest) ([]model.File, error) {
+	if a.Files == nil {
+		return nil, model.ErrNoStore
+	}
+	files := slices.Clone(in.Files)
+	for i := range files {
+		files[i].Mode = cmp.Or(files[i].Mode, model.Regular)
+	}
+	switch {
+	case in.Run != "":
+		more, err := a.copyRun(ctx, in.Run, in.Artifacts)
+		if err != nil {
+			return nil, err
+		}
+		files = append(files, more...)
+	case len(in.Artifacts) > 0:
+		return nil, access.ErrBadRequest.Because("artifacts are named without a run")
+	}
+	if err := model.CheckFiles(files); err != nil {
+		return nil, err
+	}
+	for i, f := range in.Files {
+		blob, err := a.Files.Stat(ctx, f.Digest)
+		switch {
+		case errors.Is(err, artifact.ErrMissing):
+			return nil, model.ErrFiles.Because("file %q has not been uploaded", f.Name).Hinted("send its bytes to POST /v1/release-files first")
+		case err != nil:
+			return nil, err
+		case f.Size != 0 && f.Size != blob.Size:
+			return nil, model.ErrFiles.Because("file %q has %d bytes, not %d", f.Name, blob.Size, f.Size)
+		}
+		files[i].Size = blob.Size
+	}
+	slices.SortFunc(files, func(x, y model.File) int { return cmp.Compare(x.Name, y.Name) })
+	return files, nil
+}
+
+// difference names one file in which two different lists differ.
+func difference(stored, given []model.File) string {
+	for _, f := range slices.Concat(given, stored) {
+		if !slices.Contains(stored, f) || !slices.Contains(given, f) {
+			return fmt.Sprintf("%q differs", f.Name)
+		}
+	}
+	return ""
+}
+
+const releaseSQL = `
+SELECT r.ordinal, r.project, r.version, jsonb_array_length(r.files), (SELECT sum((f->>'size')::bigint) FROM jsonb_array_elements(r.files) f)::bigint,
+       coalesce(r.run_id, ''), r.created_by, r.created_at,
+       ARRAY(SELECT c.name FROM forge.channels c WHERE (c.project, c.version) = (r.project, r.version) ORDER BY c.name)
+  FROM forge.releases r `
+
+func scanRelease(row pgx.CollectableRow) (n numbered[model.Release], err error) {
+	r := &n.item
+	err = row.Scan(&n.ordinal, &r.Project, &r.Version, &r.FileCount, &r.Size, &r.Run, &r.CreatedBy, &r.CreatedAt, &r.Channels)
+	return n, err
+}
+
+func (a api) release(ctx context.Context, project, version string) (model.Release, error) {
+	if err := cmp.Or(model.CheckName("project", project), model.CheckVersion(version)); err != nil {
+		return model.Release{}, err
+	}
+	var rows []numbered[model.Release]
+	var files [][]model.File
+	var latest []numbered[model.Promotion]
+	err := a.DB.Batch(ctx, func(b *pgx.Batch) {
+		const of = `WHERE project = $1 AND version = $2`
+		collect(b, &rows, scanRelease, releaseSQL+of, project, version)
+		collect(b, &files, pgx.RowTo[[]model.File], `SELECT files FROM forge.releases `+of, project, version)
+		collect(b, &latest, a.scanPromotion, promotionSQL+`WHERE p.id IN (SELECT DISTINCT ON (channel) id FROM forge.promotions `+of+`
+			ORDER BY channel, ordinal DESC) ORDER BY p.channel`, project, version)
+	})
+	if err != nil {
+		return model.Release{}, err
+	}
+	if len(rows) == 0 {
+		return model.Release{}, access.ErrNotFound.Because("no release %s %s", project, version).Hinted("list them with: forgeyard release list %s", project)
+	}
+	r := rows[0].item
+	r.Meta, r.Files = meta("Release"), files[0]
+	r.Promotions, _ = cut(latest, len(latest))
+	return r, nil
+}
+
+func (a api) showRelease(_ http.ResponseWriter, r *http.Request) (int, any, error) {
+	doc, err := a.release(r.Context(), r.PathValue("project"), r.PathValue("version"))
+	return http.StatusOK, doc, err
+}
+
+func (a api) listReleases(_ http.ResponseWriter, r *http.Request) (int, any, error) {
+	p, err := pageOf(r)
+	project := r.URL.Query().Get("project")
+	if err == nil && project != "" {
+		err = model.CheckName("project", project)
+	}
+	if err != nil {
+		return 0, nil, err
+	}
+	var rows []numbered[model.Release]
+	err = a.DB.Batch(r.Context(), func(b *pgx.Batch) {
+		collect(b, &rows, scanRelease, releaseSQL+`WHERE $1 IN ('', r.project) AND ($2::bigint = 0 OR r.ordinal < $2) ORDER BY r.ordinal DESC LIMIT $3`,
+			project, p.after, p.limit+1)
+	})
+	doc := model.ReleaseList{Meta: meta("ReleaseList")}
+	doc.Releases, doc.Next = cut(rows, p.limit)
+	return http.StatusOK, doc, err
+}

@@ -1,0 +1,169 @@
+// Package coordinator is the ReleaseCoordinator role: it claims approved promotions, publishes them and
+// delivers their webhooks. roles/release/DESIGN.md describes the flow and the fences.
+//
+// This file: the role, its reconciliation and the loop that hands work to workers.
+package coordinator
+
+import (
+	"context"
+	"fmt"
+	"log/slog"
+	"time"
+
+	"github.com/jackc/pgx/v5"
+
+	"github.com/forgeyard/forgeyard/actors"
+	"github.com/forgeyard/forgeyard/cluster"
+	"github.com/forgeyard/forgeyard/cluster/access"
+	"github.com/forgeyard/forgeyard/cluster/exclusive"
+	"github.com/forgeyard/forgeyard/fsm"
+	"github.com/forgeyard/forgeyard/roles/artifact"
+	"github.com/forgeyard/forgeyard/roles/internal/loop"
+	"github.com/forgeyard/forgeyard/roles/release/model"
+)
+
+// poll is how often the coordinator looks for work without a wake-up. The scan also asserts the fence.
+const poll = time.Second
+
+// Store is the fenced part of roles/store.
+type Store interface {
+	RaiseFence(ctx context.Context, g cluster.RoleGuard) error
+	Fenced(ctx context.Context, g cluster.RoleGuard, fill func(*pgx.Batch)) error
+	Writable() (ok bool, since time.Duration)
+}
+
+// Config is what the coordinator uses.
+type Config struct {
+	Store      Store
+	Cluster    exclusive.Backend
+	Files      artifact.Kept // nil without an artifact store
+	Publishers map[string]model.Publisher
+	Notifiers  map[string]model.Notifier
+	Changed    func() // called after a commit that wrote events
+	Logger     *slog.Logger
+	Now        func() time.Time
+}
+
+// Coordinator keeps no state that PostgreSQL and the publishers do not hold.
+type Coordinator struct {
+	cfg     Config
+	wake    *loop.Wake
+	scopes  *exclusive.Operations
+	metrics metrics
+}
+
+// New makes a coordinator. It works only under a guard.
+func New(cfg Config) *Coordinator {
+	return &Coordinator{cfg: cfg, wake: loop.NewWake(), scopes: exclusive.New(cfg.Cluster, cfg.Now), metrics: newMetrics()}
+}
+
+// Wake tells the coordinator that there may be work. It never blocks.
+func (c *Coordinator) Wake() { c.wake.Notify() }
+
+// Spec describes the role to the actor system.
+func (c *Coordinator) Spec() actors.RoleSpec {
+	return actors.RoleSpec{
+		Role: fsm.ReleaseCoordinator, Raise: c.cfg.Store.RaiseFence, Reconcile: c.reconcile,
+		Loops: []actors.Loop{{Name: "promote", Run: c.run}},
+	}
+}
+
+// reconcile marks what the predecessor left in progress as Unknown. The workers fence and inspect each of these
+// before they act; doing it here would let one dead publisher keep the role from becoming active.
+func (c *Coordinator) reconcile(ctx context.Context, g cluster.RoleGuard) (string, error) {
+	var approved, promoting, unknown int
+	err := c.cfg.Store.Fenced(ctx, g, func(b *pgx.Batch) {
+		b.Queue(`UPDATE forge.publications SET state = 'Unknown', detail = 'the coordinator changed during the publication'
+			WHERE open AND state = 'Publishing'`)
+		b.Queue(`SELECT count(*) FILTER (WHERE state = 'Approved'), count(*) FILTER (WHERE state = 'Promoting'),
+			       (SELECT count(*) FROM forge.publications WHERE open AND state = 'Unknown')
+			  FROM forge.promotions WHERE state IN ('Approved', 'Promoting')`).
+			QueryRow(func(row pgx.Row) error { return row.Scan(&approved, &promoting, &unknown) })
+	})
+	if err != nil {
+		return "", fmt.Errorf("scan promotions: %w", err)
+	}
+	scope, _ := exclusive.StateOf(c.cfg.Cluster.View().View, fsm.ReleaseChannelPromotion)
+	return fmt.Sprintf("promotions: %d approved, %d promoting; publications to inspect: %d; global scope: %s", approved, promoting, unknown, scope), nil
+}
+
+// run is the role's one loop. It returns only when all its workers have.
+func (c *Coordinator) run(ctx context.Context, g cluster.RoleGuard) error {
+	ctx, cancel := context.WithCancel(ctx)
+	w := newWorkers(c.cfg.Logger, c.Wake)
+	defer func() {
+		cancel()
+		w.wait()
+		c.metrics.open.Reset()
+	}()
+	return loop.Config{
+		Name: "promote", Wake: c.wake, Retry: poll, Writable: c.cfg.Store.Writable, Logger: c.cfg.Logger,
+		Step: func(_ context.Context, g cluster.RoleGuard) (time.Duration, error) {
+			return poll, c.dispatch(ctx, g, w)
+		},
+	}.Run(ctx, g)
+}
+
+// globalLane is shared by all global channels, as the scope is. Every other channel has a lane of its own.
+const globalLane = "global"
+
+// dispatch starts a worker for each piece of work whose lane is free.
+func (c *Coordinator) dispatch(ctx context.Context, g cluster.RoleGuard, w *workers) error {
+	if err := w.reap(); err != nil { // before the scan, which then sees what the finished workers committed
+		return err
+	}
+	found, err := c.scan(ctx, g)
+	if err != nil {
+		return err
+	}
+	c.metrics.count(found)
+	view := c.cfg.Cluster.View()
+	for _, t := range found {
+		switch {
+		case t.State == model.Pending, t.State == model.Approved && access.Promotion.BlockedBy(view.Maintenance):
+		case t.Webhook != "":
+			w.start(ctx, t.channel()+"/"+t.Webhook, t, func(ctx, calls context.Context) error { return c.notify(ctx, calls, g, t) })
+		case t.Global:
+			w.start(ctx, globalLane, t, func(ctx, calls context.Context) error { return c.promoteGlobally(ctx, calls, g, t) })
+		default:
+			w.start(ctx, t.channel(), t, func(ctx, calls context.Context) error { return c.promote(ctx, calls, g, t, nil) })
+		}
+	}
+	if scope, _ := exclusive.StateOf(view.View, fsm.ReleaseChannelPromotion); scope != exclusive.Free {
+		// The lane is free only if no global promotion is Promoting, so the scope's holder left nothing unknown.
+		w.start(ctx, globalLane, task{}, func(ctx, _ context.Context) error { return c.freeScope(ctx, g) })
+	}
+	return nil
+}
+
+// task is an unfinished promotion, or the next notification of one webhook of a channel.
+type task struct {
+	ID               string
+	Project, Channel string
+	State            model.State // of the promotion
+	Global           bool
+	AbandonedBy      string // who asked to give it up
+	Webhook          string
+}
+
+func (t task) channel() string { return t.Project + "/" + t.Channel }
+
+// Promoting comes first: a global promotion that was taken over must get the lane before a new one.
+const scanSQL = `
+(SELECT p.id, p.project, p.channel, p.state, c.global, coalesce(p.cancelled_by, ''), ''
+   FROM forge.promotions p JOIN forge.channels c ON (c.project, c.name) = (p.project, p.channel)
+  WHERE p.state IN ('Pending', 'Approved', 'Promoting') ORDER BY p.state <> 'Promoting', p.ordinal)
+UNION ALL
+(SELECT DISTINCT ON (p.project, p.channel, x.publisher) p.id, p.project, p.channel, p.state, false, coalesce(p.cancelled_by, ''), x.publisher
+   FROM forge.publications x JOIN forge.promotions p ON p.id = x.promotion_id
+  WHERE x.open AND p.state = 'Published' ORDER BY p.project, p.channel, x.publisher, p.seq)`
+
+func (c *Coordinator) scan(ctx context.Context, g cluster.RoleGuard) (found []task, err error) {
+	err = c.cfg.Store.Fenced(ctx, g, func(b *pgx.Batch) {
+		b.Queue(scanSQL).Query(func(rows pgx.Rows) (err error) {
+			found, err = pgx.CollectRows(rows, pgx.RowToStructByPos[task])
+			return err
+		})
+	})
+	return found, err
+}

@@ -1,0 +1,176 @@
+// One promotion from its claim to its decision: resolve doubts, store the files, move the pointers.
+
+package coordinator
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/forgeyard/forgeyard/cluster"
+	"github.com/forgeyard/forgeyard/cluster/access"
+	"github.com/forgeyard/forgeyard/cluster/exclusive"
+	"github.com/forgeyard/forgeyard/fsm"
+	"github.com/forgeyard/forgeyard/roles/release/model"
+)
+
+// maxBackoff is the longest pause between two attempts of a promotion.
+const maxBackoff = 30 * time.Second
+
+// promote works on a promotion until it is decided. scope is nil unless the channel is global.
+func (c *Coordinator) promote(ctx, calls context.Context, g cluster.RoleGuard, t task, scope *exclusive.Operation) error {
+	if t.State == model.Approved && access.Promotion.BlockedBy(c.cfg.Cluster.View().Maintenance) {
+		return nil // it began while this worker waited for the scope
+	}
+	p, err := c.claim(ctx, g, t)
+	if err != nil || p.state != model.Promoting {
+		return err
+	}
+	if t.AbandonedBy != "" {
+		return c.decide(ctx, g, p, "cancelled with --force by "+t.AbandonedBy+p.summary())
+	}
+	a := attempt{Coordinator: c, ctx: ctx, calls: calls, guard: g, scope: scope, p: p}
+	for failures := 0; calls.Err() == nil; failures++ {
+		if err := a.run(); err != nil {
+			return err
+		}
+		switch failed := p.failed(); {
+		case failed != nil && !slices.ContainsFunc(p.publications, func(x *publication) bool { return x.inDoubt }):
+			return c.decide(ctx, g, p, failed.Name+": "+failed.Detail+p.summary())
+		case failed == nil && !slices.ContainsFunc(p.publications, unresolved):
+			return c.decide(ctx, g, p, "")
+		}
+		sleep(calls, backoff(failures, maxBackoff))
+	}
+	return nil
+}
+
+// failed returns the first publication that was refused, or nil.
+func (p *promotion) failed() *publication {
+	for _, x := range p.publications {
+		if x.State == model.Failed {
+			return x
+		}
+	}
+	return nil
+}
+
+// summary says which pointers a failed promotion has moved, or may have.
+func (p *promotion) summary() (text string) {
+	if moved := p.names(func(x *publication) bool { return x.State == model.Published }); len(moved) > 0 {
+		text += "; the pointer has moved at " + strings.Join(moved, ", ")
+	}
+	if unknown := p.names(func(x *publication) bool { return x.inDoubt }); len(unknown) > 0 {
+		text += "; it is unknown whether the pointer has moved at " + strings.Join(unknown, ", ")
+	}
+	return text
+}
+
+// attempt is what the steps of one promotion share.
+type attempt struct {
+	*Coordinator
+	ctx   context.Context // of transactions
+	calls context.Context // of publisher calls
+	guard cluster.RoleGuard
+	scope *exclusive.Operation
+	p     *promotion
+}
+
+// step does one thing at one publisher, and reports whether the pointer now names the promotion.
+type step func(*publication, model.Publisher) (moved bool, err error)
+
+// run takes every publisher through each step before the next step begins. So no pointer moves until all
+// publishers have all files, and most refusals come while nothing is visible.
+func (a attempt) run() error {
+	for i, s := range []step{a.resolve, a.storeFiles, a.movePointer} {
+		complete := true
+		for _, x := range a.p.publications {
+			if !unresolved(x) {
+				continue
+			}
+			ok, err := a.take(s, x)
+			if err != nil || !ok && i > 0 { // every doubt is resolved, whatever happens to another one
+				return err
+			}
+			complete = complete && ok
+		}
+		if !complete || a.p.failed() != nil {
+			return nil
+		}
+	}
+	return nil
+}
+
+// take runs a step and records its outcome. ok is false if the publisher failed; err is the coordinator's own failure.
+func (a attempt) take(s step, x *publication) (ok bool, err error) {
+	if err := a.authorised(); err != nil {
+		return false, err
+	}
+	moved, failure := false, model.Refusef("the coordinator's daemon has no such publisher in release.publishers")
+	if publisher := a.cfg.Publishers[x.Name]; publisher != nil {
+		moved, failure = s(x, publisher)
+	}
+	switch {
+	case a.calls.Err() != nil:
+		return false, a.calls.Err()
+	case moved:
+		return true, a.record(a.ctx, a.guard, a.p, x, model.Published, "")
+	case failure == nil:
+		return true, nil
+	case errors.Is(failure, model.ErrRefused) && !x.inDoubt:
+		return false, a.record(a.ctx, a.guard, a.p, x, model.Failed, failure.Error())
+	}
+	return false, a.record(a.ctx, a.guard, a.p, x, model.Unknown, failure.Error())
+}
+
+// authorised returns nil while this coordinator may cause an effect outside the database.
+func (a attempt) authorised() error {
+	if a.scope != nil {
+		return a.scope.Check()
+	}
+	return a.guard.Check()
+}
+
+// promoteGlobally is promote under the ReleaseChannelPromotion scope. After an error the scope stays held:
+// the next worker of the lane continues with it or frees it.
+func (c *Coordinator) promoteGlobally(ctx, calls context.Context, g cluster.RoleGuard, t task) error {
+	scope, err := c.takeScope(ctx, g)
+	if err != nil {
+		return err
+	}
+	if err := c.promote(ctx, calls, g, t, scope); err != nil || calls.Err() != nil {
+		return err
+	}
+	return scope.Complete(ctx)
+}
+
+// freeScope ends an operation whose promotion is decided or was never claimed.
+func (c *Coordinator) freeScope(ctx context.Context, g cluster.RoleGuard) error {
+	sleep(ctx, poll) // this node's view may not show yet that the last worker completed it
+	if state, _ := exclusive.StateOf(c.cfg.Cluster.View().View, fsm.ReleaseChannelPromotion); state == exclusive.Free {
+		return nil
+	}
+	scope, err := c.takeScope(ctx, g)
+	if err != nil {
+		return err
+	}
+	return scope.Complete(ctx)
+}
+
+func (c *Coordinator) takeScope(ctx context.Context, g cluster.RoleGuard) (scope *exclusive.Operation, err error) {
+	scope, held := c.scopes.Current(fsm.ReleaseChannelPromotion)
+	if !held {
+		r := exclusive.Request{Scope: fsm.ReleaseChannelPromotion, Guard: g}
+		if state, left := exclusive.StateOf(c.cfg.Cluster.View().View, r.Scope); state == exclusive.Unknown {
+			r.Abandoned = left.Epoch
+		}
+		if scope, err = c.scopes.Begin(ctx, r); err != nil {
+			return nil, fmt.Errorf("take the scope of global channels: %w", err)
+		}
+	}
+	// An abandoned operation's promotion is still Promoting, and is the first to get the lane. Its first step is the inspection.
+	return scope, scope.Inspect(ctx, func(context.Context) error { return nil })
+}

@@ -1,0 +1,139 @@
+// The three steps at a publisher, and the fence in its pointer.
+
+package coordinator
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"encoding/hex"
+	"errors"
+	"fmt"
+	"io"
+	"slices"
+	"time"
+
+	"github.com/forgeyard/forgeyard/roles/artifact"
+	"github.com/forgeyard/forgeyard/roles/release/model"
+)
+
+// Timeouts of publisher calls.
+const (
+	callTimeout = 30 * time.Second
+	slowestRate = 256 << 10 // bytes a second; a file's upload may take this much longer
+)
+
+// resolve finds out what became of an earlier write. It first rewrites the pointer under this epoch with its
+// content unchanged. After that, no write that was prepared earlier can succeed, so what it has read stays true.
+func (a attempt) resolve(x *publication, publisher model.Publisher) (moved bool, err error) {
+	if !x.inDoubt {
+		return false, nil
+	}
+	found, revision, err := a.readPointer(publisher)
+	if errors.Is(err, errForeign) {
+		x.inDoubt = false // no coordinator replaces that pointer
+	}
+	if err != nil {
+		return false, err
+	}
+	ours := a.p.pointer
+	found.Project, found.Channel = ours.Project, ours.Channel
+	found.Cluster, found.Generation, found.Epoch = ours.Cluster, ours.Generation, ours.Epoch
+	found.Writes++
+	if err := a.swap(publisher, found, revision); err != nil {
+		return false, err
+	}
+	x.inDoubt = false
+	return found.Promotion == ours.Promotion, nil
+}
+
+// storeFiles stores the release's files and their checksums.
+func (a attempt) storeFiles(_ *publication, publisher model.Publisher) (moved bool, err error) {
+	put := func(f model.File, open model.Opener) error {
+		if err := a.authorised(); err != nil {
+			return err
+		}
+		return do(a.calls, callTimeout+time.Duration(f.Size/slowestRate)*time.Second, func(ctx context.Context) error {
+			return publisher.PutFile(ctx, a.p.pointer.Project, a.p.pointer.Version, f, open)
+		})
+	}
+	var sums []byte
+	for _, f := range a.p.pointer.Files {
+		if err := put(f, a.opener(f)); err != nil {
+			return false, err
+		}
+		sums = fmt.Appendf(sums, "%s  %s\n", hex.EncodeToString(f.Digest.Bytes()), f.Name)
+	}
+	if slices.ContainsFunc(a.p.pointer.Files, func(f model.File) bool { return f.Name == model.Checksums }) {
+		return false, nil
+	}
+	return false, put(model.File{Name: model.Checksums, Size: int64(len(sums)), Digest: artifact.DigestOf(sums), Mode: model.Regular},
+		func(context.Context) (io.ReadCloser, error) { return io.NopCloser(bytes.NewReader(sums)), nil })
+}
+
+func (c *Coordinator) opener(f model.File) model.Opener {
+	return func(ctx context.Context) (io.ReadCloser, error) {
+		if c.cfg.Files == nil {
+			return nil, model.Refusef("the coordinator's daemon has no artifact store: set cas.url")
+		}
+		body, _, err := c.cfg.Files.Get(ctx, f.Digest)
+		if errors.Is(err, artifact.ErrMissing) {
+			return nil, model.Refusef("file %s: %w", f.Name, err)
+		}
+		return body, err
+	}
+}
+
+// movePointer makes the pointer name the promotion.
+func (a attempt) movePointer(x *publication, publisher model.Publisher) (moved bool, err error) {
+	found, revision, err := a.readPointer(publisher)
+	if err != nil {
+		return false, err
+	}
+	next := a.p.pointer
+	next.Writes = found.Writes + 1
+	err = a.swap(publisher, next, revision)
+	x.inDoubt = err != nil && !errors.Is(err, model.ErrRefused)
+	return err == nil, err
+}
+
+func (a attempt) swap(publisher model.Publisher, p model.Pointer, old model.Revision) error {
+	if err := a.authorised(); err != nil {
+		return err
+	}
+	return do(a.calls, callTimeout, func(ctx context.Context) error { return publisher.SwapPointer(ctx, p, old) })
+}
+
+// errForeign marks the refusal of a pointer that this promotion may not replace.
+var errForeign = errors.New("the pointer is not replaced")
+
+// readPointer reads the channel's pointer, and refuses one that this coordinator may not replace.
+func (a attempt) readPointer(publisher model.Publisher) (model.Pointer, model.Revision, error) {
+	type answer struct {
+		pointer  model.Pointer
+		revision model.Revision
+	}
+	ours := a.p.pointer
+	got, err := call(a.calls, callTimeout, func(ctx context.Context) (got answer, err error) {
+		got.pointer, got.revision, err = publisher.ReadPointer(ctx, ours.Project, ours.Channel)
+		return got, err
+	})
+	found := got.pointer
+	if err != nil || got.revision == "" {
+		return found, "", err
+	}
+	// Usually this coordinator has been replaced, and the database will refuse to record this error.
+	if found.Cluster == ours.Cluster && cmp.Or(cmp.Compare(found.Generation, ours.Generation), cmp.Compare(found.Epoch, ours.Epoch)) > 0 {
+		return found, "", model.Refusef("%w: it was written in generation %d, epoch %d, after this coordinator's generation %d, epoch %d",
+			errForeign, found.Generation, found.Epoch, ours.Generation, ours.Epoch)
+	}
+	if found.Promotion == "" || found.Promotion == ours.Promotion || found.Promotion == a.p.overwrite {
+		return found, got.revision, nil
+	}
+	known, err := a.recorded(a.ctx, a.guard, found, ours)
+	if err == nil && !known {
+		err = model.Refusef("%w: it names version %.128s by promotion %.64s, which this database does not have; PostgreSQL lost commits, "+
+			"or another cluster publishes here. To replace it, promote with --overwrite-pointer %.64s", errForeign, found.Version, found.Promotion, found.Promotion)
+	}
+	return found, got.revision, err
+}

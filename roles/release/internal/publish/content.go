@@ -1,0 +1,43 @@
+// What the publishers share: the pointer's JSON form, and the comparison of an existing file.
+
+package publish
+
+import (
+	"crypto/sha256"
+	"encoding/json"
+	"io"
+
+	"github.com/forgeyard/forgeyard/roles/artifact"
+	"github.com/forgeyard/forgeyard/roles/release/model"
+)
+
+// maxPointer is above the size of a pointer with the most and longest file names, in bytes.
+const maxPointer = 8 << 20
+
+func encodePointer(p model.Pointer) []byte {
+	text, _ := json.MarshalIndent(p, "", "  ") // strings and numbers cannot fail
+	return append(text, '\n')
+}
+
+func decodePointer(r io.Reader, where string) (p model.Pointer, err error) {
+	text, err := io.ReadAll(io.LimitReader(r, maxPointer))
+	if err != nil {
+		return p, err
+	}
+	if json.Unmarshal(text, &p) != nil || p.Cluster == "" {
+		return model.Pointer{}, model.Refusef("%s is not a channel pointer of Forgeyard; move it away", where)
+	}
+	return p, nil
+}
+
+// sameContent returns a refusal unless existing has the content of f.
+func sameContent(existing io.Reader, f model.File, where string) error {
+	sum := sha256.New()
+	if _, err := io.Copy(sum, existing); err != nil {
+		return err
+	}
+	if artifact.Digest(sum.Sum(nil)) != f.Digest {
+		return model.Refusef("%s exists with other content", where)
+	}
+	return nil
+}

@@ -1,0 +1,239 @@
+// Package publish holds the built-in publishers: directory, S3 and webhook.
+//
+// This file: the directory publisher.
+//
+//	PROJECT/VERSION/…             the files; linked into place, never replaced
+//	PROJECT/channels/NAME/N.json  every write of the pointer; the highest N counts
+//	PROJECT/NAME.json             the highest of them, for readers
+//	PROJECT/.staging/             files that are being written
+//
+// link(2) fails when its target exists, which makes the creation of N.json a compare-and-swap. rename(2) is
+// unconditional, and a stopped process would keep a flock, so neither could fence a paused coordinator.
+package publish
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"strconv"
+	"strings"
+	"syscall"
+	"time"
+
+	"github.com/forgeyard/forgeyard/roles/release/model"
+)
+
+// staleAfter is the age at which a staged file is taken for the leftover of a crash.
+const staleAfter = 24 * time.Hour
+
+// Directory publishes into a directory that every daemon reaches.
+type Directory struct {
+	root string
+	link func(old, new string) error // os.Link; tests pause a writer around it
+}
+
+// NewDirectory returns the publisher of an absolute path. The directory is created at first use; its parent must exist.
+func NewDirectory(root string) *Directory {
+	return &Directory{root: filepath.Clean(root), link: os.Link}
+}
+
+// PutFile implements model.Publisher.
+func (d *Directory) PutFile(ctx context.Context, project, version string, f model.File, open model.Opener) error {
+	return refuseIfPermanent(d.putFile(ctx, project, version, f, open))
+}
+
+func (d *Directory) putFile(ctx context.Context, project, version string, f model.File, open model.Opener) error {
+	target := filepath.Join(d.root, project, version, filepath.FromSlash(f.Name))
+	if err := confirm(target, f); !errors.Is(err, fs.ErrNotExist) {
+		return err
+	}
+	body, err := open(ctx)
+	if err != nil {
+		return err
+	}
+	defer body.Close()
+	mode := fs.FileMode(0o644)
+	if f.Mode == model.Executable {
+		mode = 0o755
+	}
+	staged, err := d.stage(filepath.Join(d.root, project, ".staging"), "file-*", body, mode)
+	if err != nil {
+		return err
+	}
+	defer os.Remove(staged)
+	if err := d.makeDir(filepath.Dir(target)); err != nil {
+		return err
+	}
+	switch err := d.link(staged, target); {
+	case errors.Is(err, fs.ErrExist):
+		return confirm(target, f)
+	case err != nil:
+		return err
+	}
+	return syncDir(filepath.Dir(target))
+}
+
+// confirm checks that an existing file has the wanted content, and makes its name durable.
+func confirm(path string, f model.File) error {
+	existing, err := os.Open(path)
+	if err != nil {
+		return err
+	}
+	defer existing.Close()
+	if err := sameContent(existing, f, path); err != nil {
+		return err
+	}
+	return syncDir(filepath.Dir(path))
+}
+
+// ReadPointer implements model.Publisher.
+func (d *Directory) ReadPointer(_ context.Context, project, channel string) (model.Pointer, model.Revision, error) {
+	dir := filepath.Join(d.root, project, "channels", channel)
+	entries, err := os.ReadDir(dir)
+	if err != nil && !errors.Is(err, fs.ErrNotExist) {
+		return model.Pointer{}, "", refuseIfPermanent(err)
+	}
+	highest := 0
+	for _, e := range entries {
+		if n, err := strconv.Atoi(strings.TrimSuffix(e.Name(), ".json")); err == nil {
+			highest = max(highest, n)
+		}
+	}
+	path := filepath.Join(dir, strconv.Itoa(highest)+".json")
+	if highest == 0 { // a copy of the directory may have the readers' pointer alone
+		path = filepath.Join(d.root, project, channel+".json")
+	}
+	f, err := os.Open(path)
+	if highest == 0 && errors.Is(err, fs.ErrNotExist) {
+		return model.Pointer{}, "", nil
+	}
+	if err != nil {
+		return model.Pointer{}, "", refuseIfPermanent(err)
+	}
+	defer f.Close()
+	p, err := decodePointer(f, path)
+	return p, model.Revision(strconv.Itoa(highest)), refuseIfPermanent(err)
+}
+
+// SwapPointer implements model.Publisher.
+//
+// The new pointer is staged before N.json is linked, and each writer removes the staged files of earlier writers
+// before it renames its own. So a writer that was paused after its link has nothing left to rename over NAME.json.
+func (d *Directory) SwapPointer(_ context.Context, p model.Pointer, old model.Revision) error {
+	n, _ := strconv.Atoi(string(old)) // "" counts as 0
+	n++
+	dir := filepath.Join(d.root, p.Project, "channels", p.Channel)
+	staging := filepath.Join(dir, ".staging")
+	staged, err := d.stage(staging, strconv.Itoa(n)+"-*", bytes.NewReader(encodePointer(p)), 0o644)
+	if err != nil {
+		return refuseIfPermanent(err)
+	}
+	defer os.Remove(staged)
+	switch err := d.link(staged, filepath.Join(dir, strconv.Itoa(n)+".json")); {
+	case errors.Is(err, fs.ErrExist), errors.Is(err, fs.ErrNotExist):
+		return model.ErrPointerChanged
+	case err != nil:
+		return refuseIfPermanent(err)
+	}
+	// The pointer has moved, so no later error is a refusal.
+	if err := errors.Join(syncDir(dir), removeEarlier(staging, n)); err != nil || p.Version == "" {
+		return err
+	}
+	switch err := os.Rename(staged, filepath.Join(d.root, p.Project, p.Channel+".json")); {
+	case errors.Is(err, fs.ErrNotExist):
+		return model.ErrPointerChanged
+	case err != nil:
+		return err
+	}
+	return syncDir(filepath.Join(d.root, p.Project))
+}
+
+// removeEarlier removes the staged pointers of writes before the nth.
+func removeEarlier(staging string, n int) error {
+	entries, err := os.ReadDir(staging)
+	for _, e := range entries {
+		prefix, _, _ := strings.Cut(e.Name(), "-")
+		if other, bad := strconv.Atoi(prefix); bad == nil && other < n {
+			if failed := os.Remove(filepath.Join(staging, e.Name())); !errors.Is(failed, fs.ErrNotExist) {
+				err = errors.Join(err, failed)
+			}
+		}
+	}
+	return err
+}
+
+// stage writes a durable temporary file in dir.
+func (d *Directory) stage(dir, pattern string, body io.Reader, mode fs.FileMode) (string, error) {
+	if err := d.makeDir(dir); err != nil {
+		return "", err
+	}
+	f, err := os.CreateTemp(dir, pattern)
+	if err != nil {
+		return "", err
+	}
+	if info, err := f.Stat(); err == nil {
+		removeOlder(dir, info.ModTime().Add(-staleAfter)) // by the file server's clock
+	}
+	_, err = io.Copy(f, body)
+	if err := errors.Join(err, f.Chmod(mode), f.Sync(), f.Close()); err != nil {
+		return "", errors.Join(err, os.Remove(f.Name()))
+	}
+	return f.Name(), nil
+}
+
+// removeOlder frees the space of leftovers. A failure only leaves them for the next time.
+func removeOlder(dir string, cutoff time.Time) {
+	entries, _ := os.ReadDir(dir)
+	for _, e := range entries {
+		if info, err := e.Info(); err == nil && info.ModTime().Before(cutoff) {
+			_ = os.Remove(filepath.Join(dir, e.Name()))
+		}
+	}
+}
+
+// makeDir creates a directory and its parents up to the root, durably and readable for a web server.
+// It creates nothing above the root: a missing parent may be a file system that is not mounted.
+func (d *Directory) makeDir(dir string) error {
+	err := os.Mkdir(dir, 0o755)
+	if errors.Is(err, fs.ErrNotExist) {
+		if dir == d.root {
+			return model.Refusef("the parent of the publisher's directory %s does not exist", d.root)
+		}
+		if err = d.makeDir(filepath.Dir(dir)); err == nil {
+			err = os.Mkdir(dir, 0o755)
+		}
+	}
+	switch {
+	case errors.Is(err, fs.ErrExist):
+		return nil
+	case err != nil:
+		return err
+	}
+	return errors.Join(os.Chmod(dir, 0o755), syncDir(filepath.Dir(dir))) // whatever the daemon's umask is
+}
+
+func syncDir(dir string) error {
+	f, err := os.Open(dir)
+	if err != nil {
+		return err
+	}
+	if err := errors.Join(f.Sync(), f.Close()); err != nil {
+		return fmt.Errorf("sync %s: %w", dir, err)
+	}
+	return nil
+}
+
+// refuseIfPermanent marks the errors of a file system that waiting does not cure.
+func refuseIfPermanent(err error) error {
+	for _, permanent := range []error{fs.ErrPermission, syscall.EROFS, syscall.ENOTDIR, syscall.EISDIR, syscall.ENAMETOOLONG} {
+		if errors.Is(err, permanent) && !errors.Is(err, model.ErrRefused) {
+			return model.Refusef("%w", err)
+		}
+	}
+	return err
+}

@@ -1,0 +1,210 @@
+// Package model holds what the release API, the coordinator and publishers share: documents, names, errors
+// and the interfaces that a publisher implements.
+//
+// This file: the documents of the HTTP API.
+package model
+
+import (
+	"time"
+
+	"github.com/forgeyard/forgeyard/roles/artifact"
+)
+
+// Meta starts every document that the API returns.
+type Meta struct {
+	APIVersion string `json:"apiVersion,omitempty"`
+	Kind       string `json:"kind,omitempty"`
+}
+
+// Mode is the permission of a published file.
+type Mode string
+
+// The two modes.
+const (
+	Regular    Mode = "0644"
+	Executable Mode = "0755"
+)
+
+// File is one file of a release.
+type File struct {
+	Name   string          `json:"name"` // relative path with forward slashes
+	Size   int64           `json:"size"`
+	Digest artifact.Digest `json:"digest"`
+	Mode   Mode            `json:"mode"`
+}
+
+// Release is an immutable set of files under a project and a version.
+type Release struct {
+	Meta
+	Project   string    `json:"project"`
+	Version   string    `json:"version"`
+	Files     []File    `json:"files,omitempty"` // left out in lists
+	FileCount int       `json:"file_count"`
+	Size      int64     `json:"size"`
+	Run       string    `json:"run,omitempty"`
+	CreatedBy string    `json:"created_by"`
+	CreatedAt time.Time `json:"created_at"`
+	Channels  []string  `json:"channels"` // whose current release it is
+
+	Promotions []Promotion `json:"promotions,omitempty"` // the latest to each channel; left out in lists
+}
+
+// ReleaseList is a page of releases, newest first.
+type ReleaseList struct {
+	Meta
+	Releases []Release `json:"releases"`
+	Next     string    `json:"next,omitempty"` // pass it as "after" for the next page
+}
+
+// Channel is a named pointer to one release of a project.
+type Channel struct {
+	Meta
+	Project    string   `json:"project"`
+	Name       string   `json:"name"`
+	Publishers []string `json:"publishers"`
+	Approvals  int      `json:"approvals"`
+	Global     bool     `json:"global"`
+	Version    string   `json:"version,omitempty"`   // the current release
+	Seq        int64    `json:"seq"`                 // number of published promotions
+	InFlight   string   `json:"in_flight,omitempty"` // id of the promotion that has not finished
+}
+
+// ChannelList is all channels, and the publishers that the answering daemon has.
+type ChannelList struct {
+	Meta
+	Channels   []Channel `json:"channels"`
+	Publishers []string  `json:"publishers"`
+}
+
+// State is the state of a promotion or of a publication.
+type State string
+
+// A promotion goes Pending, Approved, Promoting, then Published or Failed; it can be Cancelled before Promoting.
+// A publication goes Pending, Publishing, then Published, Failed or Unknown.
+const (
+	Pending    State = "Pending"
+	Approved   State = "Approved"
+	Promoting  State = "Promoting"
+	Publishing State = "Publishing"
+	Published  State = "Published"
+	Failed     State = "Failed"
+	Cancelled  State = "Cancelled"
+	Unknown    State = "Unknown"
+)
+
+// Final reports whether a promotion in this state has finished.
+func (s State) Final() bool { return s == Published || s == Failed || s == Cancelled }
+
+// Action is the command that requested a promotion.
+type Action string
+
+// The actions.
+const (
+	Promote  Action = "promote"
+	Retry    Action = "retry"
+	Rollback Action = "rollback"
+)
+
+// Promotion is the request to make a release the current one of a channel, and its progress.
+type Promotion struct {
+	Meta
+	ID              string        `json:"id"`
+	Project         string        `json:"project"`
+	Channel         string        `json:"channel"`
+	Version         string        `json:"version"`
+	Previous        string        `json:"previous,omitempty"` // the channel's release when it was requested
+	Action          Action        `json:"action"`
+	State           State         `json:"state"`
+	Reason          string        `json:"reason,omitempty"`  // why it failed
+	Waiting         string        `json:"waiting,omitempty"` // what an unfinished one waits for
+	Seq             int64         `json:"seq,omitempty"`     // its place in the channel's history, once Published
+	Epoch           uint64        `json:"epoch,omitempty"`   // of the coordinator that last changed its state
+	RequestedBy     string        `json:"requested_by"`
+	RequestedAt     time.Time     `json:"requested_at"`
+	AdmittedBy      string        `json:"admitted_by,omitempty"` // revision of the admission modules
+	ApprovedBy      []string      `json:"approved_by"`
+	ApprovalsNeeded int           `json:"approvals_needed,omitempty"` // while it is Pending
+	CancelledBy     string        `json:"cancelled_by,omitempty"`
+	FinishedAt      *time.Time    `json:"finished_at,omitempty"`
+	Publications    []Publication `json:"publications"`
+}
+
+// Delivery is the guarantee that a publisher gives.
+type Delivery string
+
+// The guarantees.
+const (
+	ByPointer   Delivery = "pointer"       // files, then a fenced pointer
+	Inspected   Delivery = "inspected"     // a webhook whose receiver is asked before a retry
+	AtLeastOnce Delivery = "at-least-once" // a webhook that may arrive twice
+)
+
+// Publication is what one publisher has of one promotion.
+type Publication struct {
+	Publisher string   `json:"publisher"`
+	Delivery  Delivery `json:"delivery"`
+	State     State    `json:"state"`
+	Open      bool     `json:"open"` // the coordinator still works on it
+	Attempts  int      `json:"attempts"`
+	Detail    string   `json:"detail,omitempty"` // the publisher's last answer
+}
+
+// History is a channel and a page of its promotions, newest first.
+type History struct {
+	Meta
+	Channel    Channel     `json:"channel"`
+	Promotions []Promotion `json:"promotions"`
+	Next       string      `json:"next,omitempty"`
+}
+
+// Upload is the answer to POST /v1/release-files.
+type Upload struct {
+	Meta
+	Digest artifact.Digest `json:"digest"`
+	Size   int64           `json:"size"`
+}
+
+// CreateRequest is the body of POST /v1/releases. It names uploaded files, a run, or both.
+type CreateRequest struct {
+	Project   string      `json:"project"`
+	Version   string      `json:"version"`
+	Files     []File      `json:"files,omitempty"`
+	Run       string      `json:"run,omitempty"`
+	Artifacts []Selection `json:"artifacts,omitempty"` // of the run; none means all
+}
+
+// Selection picks artifacts of a run.
+type Selection struct {
+	Job  string `json:"job,omitempty"` // empty: of any job
+	Name string `json:"name"`
+	Dir  string `json:"dir,omitempty"` // folder of the release that receives its files
+}
+
+// ChannelRequest is the body of POST /v1/channels/{project}/{channel}. Absent fields keep their values.
+type ChannelRequest struct {
+	Publishers *[]string `json:"publishers,omitempty"`
+	Approvals  *int      `json:"approvals,omitempty"`
+	Global     *bool     `json:"global,omitempty"`
+}
+
+// PromoteRequest is the body of POST /v1/channels/{project}/{channel}/promote.
+type PromoteRequest struct {
+	Version string `json:"version"`
+	// Expect is the version that the channel must have now; "" means that it must have none.
+	Expect *string `json:"expect,omitempty"`
+	// Overwrite is the id of a promotion that a pointer names and the database does not. That pointer may be replaced.
+	Overwrite string `json:"overwrite,omitempty"`
+}
+
+// Intent is what admission learns of a promotion before it is stored.
+type Intent struct {
+	Project     string `json:"project"`
+	Channel     string `json:"channel"`
+	Version     string `json:"version"`
+	Previous    string `json:"previous,omitempty"`
+	Action      Action `json:"action"`
+	Global      bool   `json:"global"`
+	Run         string `json:"run,omitempty"`
+	Files       []File `json:"files"`
+	RequestedBy string `json:"requested_by"`
+}

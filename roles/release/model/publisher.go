@@ -1,0 +1,76 @@
+// The interfaces that a publisher implements, and what it is given.
+
+package model
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+
+	"github.com/forgeyard/forgeyard/fsm"
+)
+
+// Publisher is a place that serves release files and one pointer for each channel. It needs only an atomic
+// compare-and-swap of the pointer: the coordinator does the fencing with it.
+//
+// Calls may be concurrent and may be repeated. An error that wraps ErrRefused fails the promotion. Every other
+// error means that the outcome is unknown; the coordinator reads the pointer and tries again.
+type Publisher interface {
+	// PutFile stores a file of a release durably. It never replaces one: the same
+	// content under that name is a success, other content is ErrRefused.
+	PutFile(ctx context.Context, project, version string, f File, open Opener) error
+	// ReadPointer returns a channel's pointer and its revision; the revision is "" when there is no pointer.
+	ReadPointer(ctx context.Context, project, channel string) (Pointer, Revision, error)
+	// SwapPointer writes p if the pointer is still at revision old, and returns ErrPointerChanged otherwise.
+	SwapPointer(ctx context.Context, p Pointer, old Revision) error
+}
+
+// Opener opens the content of a file. The content is verified only once Read has returned io.EOF.
+type Opener func(context.Context) (io.ReadCloser, error)
+
+// Revision identifies one write of a pointer, as an ETag does.
+type Revision string
+
+// Notifier is told of each published promotion, in the order of the channel's history.
+// Its errors mean what those of a Publisher mean.
+type Notifier interface {
+	// Notify delivers the channel's new pointer. key is the same for every repetition.
+	Notify(ctx context.Context, key string, p Pointer) error
+}
+
+// Inspector is a Notifier that can ask its receiver. It is asked before a notification is repeated.
+type Inspector interface {
+	Notifier
+	// Received reports whether the notification with this key has arrived.
+	Received(ctx context.Context, key string) (bool, error)
+}
+
+// Pointer names the current release of a channel. Publishers store it as JSON.
+type Pointer struct {
+	Project string `json:"project"`
+	Channel string `json:"channel"`
+	// Version and Promotion are empty in a pointer that only holds a fence: the channel has no release yet.
+	Version   string `json:"version,omitempty"`
+	Promotion string `json:"promotion,omitempty"`
+	Seq       int64  `json:"seq"`
+	Files     []File `json:"files,omitempty"`
+
+	// The coordinator that wrote it. One with a lower (generation, epoch) in that cluster must not replace it.
+	Cluster    string         `json:"cluster"`
+	Generation fsm.Generation `json:"generation"`
+	Epoch      fsm.Epoch      `json:"epoch"`
+	// Writes rises with every write, so that no two writes have the same content or ETag.
+	Writes int64 `json:"writes,omitempty"`
+}
+
+// The errors that a publisher returns.
+var (
+	ErrRefused        = errors.New("refused")                          // nothing was changed, and a retry cannot succeed
+	ErrPointerChanged = errors.New("the pointer changed concurrently") // read it again
+)
+
+// Refusef returns an error that wraps ErrRefused.
+func Refusef(format string, args ...any) error {
+	return fmt.Errorf("%w: %w", ErrRefused, fmt.Errorf(format, args...))
+}

@@ -1,0 +1,99 @@
+// Package release is the ReleaseCoordinator: immutable releases, channels that point to them, and promotions
+// that publish to directories, buckets and webhooks. Package model has its documents and the Publisher interface.
+package release
+
+import (
+	"context"
+	"log/slog"
+	"maps"
+	"net/http"
+	"slices"
+	"time"
+
+	"github.com/prometheus/client_golang/prometheus"
+
+	"github.com/forgeyard/forgeyard/actors"
+	"github.com/forgeyard/forgeyard/cluster"
+	"github.com/forgeyard/forgeyard/cluster/access"
+	"github.com/forgeyard/forgeyard/roles/artifact"
+	"github.com/forgeyard/forgeyard/roles/events"
+	"github.com/forgeyard/forgeyard/roles/release/internal/api"
+	"github.com/forgeyard/forgeyard/roles/release/internal/coordinator"
+	"github.com/forgeyard/forgeyard/roles/release/internal/publish"
+	"github.com/forgeyard/forgeyard/roles/release/model"
+	"github.com/forgeyard/forgeyard/roles/store"
+)
+
+// Destinations are the publishers and webhooks that channels may name. No name may be in both maps.
+type Destinations struct {
+	Publishers map[string]model.Publisher
+	Notifiers  map[string]model.Notifier
+}
+
+// Config is what the release subsystem of one daemon uses.
+type Config struct {
+	Destinations
+	Store    *store.Store
+	Cluster  cluster.Backend
+	Blobs    artifact.Store // nil: releases cannot be created
+	Bus      *events.Bus
+	Runnable bool // this daemon's configuration has the role
+	// Admit is asked before a promotion is stored, but not for a repeated request. Its error goes to the caller.
+	// The revision is stored in promotions.admitted_by; "" is stored as NULL. nil admits everything.
+	Admit  func(context.Context, model.Intent) (revision string, err error)
+	Logger *slog.Logger
+	Now    func() time.Time
+}
+
+// Parts are what a daemon registers.
+type Parts struct {
+	Role       actors.RoleSpec
+	Routes     []access.Route
+	Collectors []prometheus.Collector
+}
+
+// New makes the role and its routes. It starts nothing.
+func New(cfg Config) (Parts, error) {
+	var files artifact.Kept
+	if cfg.Blobs != nil {
+		var err error
+		if files, err = artifact.KeptIn(cfg.Blobs); err != nil {
+			return Parts{}, err
+		}
+	}
+	names := slices.AppendSeq(slices.AppendSeq([]string{}, maps.Keys(cfg.Publishers)), maps.Keys(cfg.Notifiers))
+	slices.Sort(names)
+	for _, name := range names {
+		if err := model.CheckName("publisher", name); err != nil {
+			return Parts{}, err
+		}
+	}
+	c := coordinator.New(coordinator.Config{
+		Store: cfg.Store, Cluster: cfg.Cluster, Files: files, Publishers: cfg.Publishers, Notifiers: cfg.Notifiers,
+		Changed: func() { cfg.Bus.Notify(events.Happens) }, Logger: cfg.Logger, Now: cfg.Now,
+	})
+	cfg.Bus.Subscribe(events.Promotions, c.Wake)
+	return Parts{Role: c.Spec(), Collectors: c.Collectors(), Routes: api.Routes(api.Config{
+		DB: cfg.Store, Blobs: cfg.Blobs, Files: files, Publishers: names, View: cfg.Cluster.View, Runnable: cfg.Runnable,
+		Admit: cfg.Admit, Changed: func() { cfg.Bus.Notify(events.Promotions) }, Logger: cfg.Logger,
+	})}, nil
+}
+
+// Directory returns the publisher of a directory that every daemon reaches under this absolute path.
+func Directory(path string) model.Publisher { return publish.NewDirectory(path) }
+
+// S3 returns the publisher of s3://bucket/prefix?endpoint=host:port&region=name&insecure=true. Without an access
+// key the credentials come from the environment or the shared AWS credentials file.
+func S3(url string, keys artifact.Credentials, transport http.RoundTripper) (model.Publisher, error) {
+	p, err := publish.NewS3(url, keys, transport)
+	if err != nil {
+		return nil, err
+	}
+	return p, nil
+}
+
+// Webhook returns a notifier that posts to url, signed with secret as Standard Webhooks describes.
+// statusURL may be empty; "{id}" in it stands for the webhook-id.
+func Webhook(url, statusURL, secret string, transport http.RoundTripper) (model.Notifier, error) {
+	return publish.NewWebhook(url, statusURL, secret, transport)
+}
