@@ -1,0 +1,98 @@
+// forgeyard release channel: create, change and list channels.
+
+package cli
+
+import (
+	"cmp"
+	"context"
+	"crypto/rand"
+	"net/url"
+	"slices"
+	"strings"
+
+	"github.com/spf13/cobra"
+
+	"github.com/forgeyard/forgeyard/cmd/forgeyard/cli/client"
+	"github.com/forgeyard/forgeyard/roles/release/model"
+)
+
+func (a *app) releaseChannelCommand() *cobra.Command {
+	c := group(&cobra.Command{Use: "channel", Short: "Create, change and list channels"})
+	c.AddCommand(a.channelSetCommand(), &cobra.Command{
+		Use: "list [PROJECT]", Short: "List channels, and the publishers that they may use", Args: args(0, 1, "[PROJECT]"),
+		RunE: func(c *cobra.Command, given []string) error {
+			var l model.ChannelList
+			err := a.call(c.Context(), func(ctx context.Context, c *client.Client) error {
+				return c.Get(ctx, "/v1/channels", url.Values{"project": given}, &l)
+			})
+			if err != nil {
+				return err
+			}
+			return a.print(channelsResult(l, l.Channels, "configured publishers: "+cmp.Or(strings.Join(l.Publishers, ", "), "none")))
+		},
+	})
+	return c
+}
+
+func (a *app) channelSetCommand() *cobra.Command {
+	var publishers []string
+	var approvals int
+	var global bool
+	c := &cobra.Command{
+		Use: "set PROJECT/CHANNEL", Short: "Create a channel or change its settings", Args: args(1, 1, "PROJECT/CHANNEL"),
+		Long:    "Create a channel or change its settings. A setting whose flag is left out keeps its value.",
+		Example: "  forgeyard release channel set app/stable --publish downloads --approvals 1",
+		RunE: func(c *cobra.Command, given []string) error {
+			path, err := channelPath(given[0])
+			if err != nil {
+				return err
+			}
+			var in model.ChannelRequest
+			if c.Flags().Changed("publish") {
+				names := slices.DeleteFunc(append([]string{}, publishers...), func(s string) bool { return s == "" })
+				in.Publishers = &names
+			}
+			if c.Flags().Changed("approvals") {
+				in.Approvals = &approvals
+			}
+			if c.Flags().Changed("global") {
+				in.Global = &global
+			}
+			var ch model.Channel
+			if err := a.postRepeatable(c.Context(), path, "", in, &ch); err != nil {
+				return err
+			}
+			return a.print(channelsResult(ch, []model.Channel{ch}, "next: forgeyard release promote "+ch.Project+" VERSION --to "+ch.Name))
+		},
+	}
+	c.Flags().StringSliceVar(&publishers, "publish", nil, `publisher of the daemons' configuration; repeat it for more, or give "" for none`)
+	c.Flags().IntVar(&approvals, "approvals", 0, "how many other people must approve each promotion")
+	c.Flags().BoolVar(&global, "global", false, "promote only while no other global channel does")
+	return c
+}
+
+// postRepeatable sends a request that may be repeated at another daemon. Without a key it draws one.
+func (a *app) postRepeatable(ctx context.Context, path, key string, in, out any) error {
+	return a.call(ctx, func(ctx context.Context, c *client.Client) error {
+		return c.Post(ctx, path, cmp.Or(key, rand.Text()), in, out)
+	})
+}
+
+func channelsResult(doc any, channels []model.Channel, footer string) result {
+	var names []string
+	var rows [][]cell
+	for _, c := range channels {
+		names = append(names, "channel/"+c.Project+"/"+c.Name)
+		rows = append(rows, cells(c.Project+"/"+c.Name, c.Version, amount(c.Seq), strings.Join(c.Publishers, ","), count(c.Approvals), yesNo(&c.Global), c.InFlight))
+	}
+	return result{doc: doc, names: names, draw: func(p *painter) {
+		if len(rows) == 0 {
+			p.line("no channels; create one with: forgeyard release channel set PROJECT/CHANNEL")
+		} else {
+			p.table([]column{{head: "CHANNEL"}, {head: "VERSION"}, {head: "SEQ", drop: 3}, {head: "PUBLISHERS"}, {head: "APPROVALS", drop: 1},
+				{head: "GLOBAL", drop: 2}, {head: "IN FLIGHT"}}, rows)
+		}
+		p.line("")
+		p.line("%s", footer)
+	}}
+}
