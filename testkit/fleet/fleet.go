@@ -32,6 +32,9 @@ type Options struct {
 	Env    []string // further environment of daemons and agents
 	Timers string   // raft timers as config text; empty: shipped defaults
 	CAS    string   // URL of the artifact store; empty: a directory of the fleet
+
+	Downloads bool // give the daemons a directory publisher named downloads
+
 	// Namespaces gives each daemon a network of its own, where this process is privileged.
 	Namespaces bool
 	// DataSpace gives each daemon's data directory so many bytes, on a file system in

@@ -164,7 +164,10 @@ var configText = template.Must(template.New("config").Parse(`// Written by the f
     ),
     cas: (
         url: "{{.CAS}}",
-    ),
+    ),{{with .Downloads}}
+    release: (
+        publishers: [Directory(name: "downloads", path: "{{.}}")],
+    ),{{end}}
 )
 `))
 
@@ -180,9 +183,17 @@ func (f *Fleet) writeConfig(n *Node) error {
 	defer out.Close()
 	return configText.Execute(out, map[string]any{
 		"Name": n.Name, "Dir": n.dir, "OwnCluster": n.ownCluster, "Cluster": n.clusterAddr, "OwnAgents": n.ownAgents,
-		"Agents": n.agentAddr, "HTTP": n.http, "CAS": f.casURL(), "Seeds": seeds, "Timers": f.opts.Timers,
+		"Agents": n.agentAddr, "HTTP": n.http, "CAS": f.casURL(), "Downloads": f.Downloads(), "Seeds": seeds, "Timers": f.opts.Timers,
 		"Owner": n.DSN("forgeyard_owner"), "App": n.DSN("forgeyard_app"), "Direct": n.DSN("forgeyard_app"),
 	})
+}
+
+// Downloads is the folder of the fleet's directory publisher, which is named downloads; "" without Options.Downloads.
+func (f *Fleet) Downloads() string {
+	if !f.opts.Downloads {
+		return ""
+	}
+	return f.path("downloads")
 }
 
 func (f *Fleet) casURL() string {
