@@ -28,6 +28,7 @@ const (
 	CodeIDMismatch    Code = 0x15
 	CodeBadName       Code = 0x16 // not exactly one URI SAN
 	CodeWrongPurpose  Code = 0x17
+	CodeRevoked       Code = 0x18
 
 	CodeGeneration Code = 0x20
 	CodeProtocol   Code = 0x21
@@ -90,6 +91,8 @@ func (c Code) fact() codeFact {
 		return cert(pki.ErrSAN)
 	case CodeWrongPurpose:
 		return cert(pki.ErrPurpose)
+	case CodeRevoked:
+		return cert(pki.ErrRevoked)
 	case CodeGeneration:
 		return codeFact{"FY-NET-010", "the peer is of another recovery generation", "the side with the older generation must join again", kindMembershipConflict, true}
 	case CodeProtocol:
@@ -125,7 +128,7 @@ func (c Code) closes() bool { return c == CodeRemoved }
 
 // certCode translates a judgement of package pki.
 func certCode(e *pki.Error) Code {
-	for _, c := range []Code{CodeNoCertificate, CodeAuthority, CodeExpired, CodeWrongCluster, CodeWrongKind, CodeIDMismatch, CodeBadName, CodeWrongPurpose} {
+	for _, c := range []Code{CodeNoCertificate, CodeAuthority, CodeExpired, CodeWrongCluster, CodeWrongKind, CodeIDMismatch, CodeBadName, CodeWrongPurpose, CodeRevoked} {
 		if c.fact().fy == e.Code {
 			return c
 		}

@@ -20,6 +20,7 @@ type conn struct {
 	dialled  string    // the address it was made to; empty for an incoming one
 	notAfter time.Time // end of the peer's certificate
 	kept     kept
+	verified pki.Revision // under which the peer was last verified; recheckLoop owns it after registration
 }
 
 func (c *conn) alive() bool { return c.qc.Context().Err() == nil }
@@ -63,8 +64,9 @@ func (e *Endpoint) welcome(qc *quic.Conn) {
 func (e *Endpoint) answerHello(qc *quic.Conn) (*conn, *Error) {
 	ctx, cancel := context.WithTimeout(e.ctx, e.limits.Handshake)
 	defer cancel()
+	revision := e.cfg.Identity.Revision()
 	peer, until, refused := e.judge(qc, pki.Expect{Purpose: pki.AsClient, Kind: e.cfg.Accept})
-	c := &conn{e: e, qc: qc, peer: peer, notAfter: until}
+	c := &conn{e: e, qc: qc, peer: peer, notAfter: until, verified: revision}
 	if refused != nil {
 		return c, refused
 	}
@@ -103,8 +105,9 @@ func (e *Endpoint) answerHello(qc *quic.Conn) (*conn, *Error) {
 
 // greet judges a dialled connection, says hello, and registers it when the hello is answered.
 func (e *Endpoint) greet(ctx context.Context, qc *quic.Conn, addr string, id string) (*conn, *Error) {
+	revision := e.cfg.Identity.Revision()
 	peer, until, refused := e.judge(qc, pki.Expect{Purpose: pki.AsServer, Kind: pki.KindNode, ID: id})
-	c := &conn{e: e, qc: qc, peer: peer, notAfter: until, dialled: addr}
+	c := &conn{e: e, qc: qc, peer: peer, notAfter: until, dialled: addr, verified: revision}
 	qs, err := qc.OpenStreamSync(ctx)
 	if err != nil {
 		return c, first(refused, asError(err))

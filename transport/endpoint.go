@@ -134,6 +134,7 @@ func Listen(cfg Config) (*Endpoint, error) {
 		}
 		e.tasks.Go(e.accept)
 	}
+	e.tasks.Go(e.recheckLoop)
 	if cfg.Echo {
 		e.tasks.Go(e.answerEchoes)
 	}

@@ -11,13 +11,13 @@ import (
 )
 
 // ServerTLS is the API listener's configuration: TLS 1.3 with this node's
-// newest certificate. A client may show a certificate, and proves then that it
+// newest certificate, or its API certificate. A client may show a certificate, and proves then that it
 // has the key; whether it is acceptable is VerifyClient's answer for every
 // request, because a refused handshake could not say why, and a certificate
 // runs out while its connection stays open. Nothing is resumed.
 func (i *Identity) ServerTLS() *tls.Config {
 	return &tls.Config{
-		MinVersion: tls.VersionTLS13, GetCertificate: i.GetCertificate, ClientAuth: tls.RequestClientCert,
+		MinVersion: tls.VersionTLS13, GetCertificate: i.serverCertificate, ClientAuth: tls.RequestClientCert,
 		SessionTicketsDisabled: true, NextProtos: []string{"h2", "http/1.1"},
 	}
 }
@@ -25,8 +25,7 @@ func (i *Identity) ServerTLS() *tls.Config {
 // VerifyClient judges the certificate of an API client: as Verify, but every
 // kind is a subject, and what a kind may do is the caller's business.
 func (i *Identity) VerifyClient(chain []*x509.Certificate, now time.Time) (Subject, error) {
-	m := i.fresh()
-	return judge(m.subject.Cluster, m.roots, chain, Expect{Purpose: AsClient, Now: now})
+	return i.check(chain, Expect{Purpose: AsClient, Now: now})
 }
 
 // Authorities is what an API client trusts: the authorities of one cluster.
@@ -78,7 +77,7 @@ func (a *Authorities) Cluster() fsm.ClusterID { return a.cluster }
 // is the client's certificate, nil for none.
 func (a *Authorities) ClientTLS(own *tls.Certificate, now func() time.Time) *tls.Config {
 	c := &tls.Config{
-		MinVersion: tls.VersionTLS13, NextProtos: []string{"h2", "http/1.1"},
+		MinVersion: tls.VersionTLS13, NextProtos: []string{"h2", "http/1.1", wantsNode},
 		InsecureSkipVerify: true, // replaced by VerifyConnection, which runs on every handshake
 		VerifyConnection: func(s tls.ConnectionState) error {
 			_, err := judge(a.cluster, a.roots, s.PeerCertificates, Expect{Purpose: AsServer, Kind: KindNode, Now: now()})

@@ -3,6 +3,7 @@
 package pki
 
 import (
+	"crypto"
 	"crypto/ed25519"
 	"crypto/rand"
 	"crypto/x509"
@@ -14,6 +15,7 @@ import (
 	"net/url"
 	"os"
 	"path/filepath"
+	"slices"
 	"time"
 
 	"github.com/forgeyard/forgeyard/fsm"
@@ -54,6 +56,7 @@ type Authority struct {
 	cluster fsm.ClusterID
 	cert    *x509.Certificate
 	key     ed25519.PrivateKey
+	bundle  []*x509.Certificate // all of ca.crt: during a rotation the old and the new authority
 }
 
 // AuthorityOptions vary a new authority. The zero value mints a cluster id and lasts AuthorityLifetime.
@@ -90,7 +93,7 @@ func NewAuthority(dir string, o AuthorityOptions) (*Authority, error) {
 	if err != nil {
 		return nil, err
 	}
-	a := &Authority{cluster: o.Cluster, cert: cert, key: key}
+	a := &Authority{cluster: o.Cluster, cert: cert, key: key, bundle: []*x509.Certificate{cert}}
 	if dir == "" {
 		return a, nil
 	}
@@ -119,15 +122,15 @@ func LoadAuthority(dir string) (*Authority, error) {
 	if err != nil {
 		return nil, ErrFiles.with(err, "%s", CAKeyFile)
 	}
-	cert := certs[0]
-	if pub, ok := cert.PublicKey.(ed25519.PublicKey); !ok || !pub.Equal(key.Public()) {
+	signer := slices.IndexFunc(certs, func(c *x509.Certificate) bool { return key.Public().(ed25519.PublicKey).Equal(c.PublicKey) })
+	if signer < 0 {
 		return nil, ErrFiles.with(nil, "%s and %s in %s do not belong together", CAFile, CAKeyFile, dir)
 	}
-	c, err := clusterOf(cert)
+	c, err := clusterOf(certs[signer])
 	if err != nil {
 		return nil, err
 	}
-	return &Authority{cluster: c, cert: cert, key: key}, nil
+	return &Authority{cluster: c, cert: certs[signer], key: key, bundle: certs}, nil
 }
 
 // Cluster is the cluster whose certificates this authority signs.
@@ -135,6 +138,14 @@ func (a *Authority) Cluster() fsm.ClusterID { return a.cluster }
 
 // CertPEM is the authority's certificate, which every peer trusts.
 func (a *Authority) CertPEM() []byte { return encodeCert(a.cert) }
+
+// BundlePEM is the content of ca.crt: every authority that peers must trust now.
+func (a *Authority) BundlePEM() (out []byte) {
+	for _, c := range a.bundle {
+		out = append(out, encodeCert(c)...)
+	}
+	return out
+}
 
 // Issue signs a certificate with a fresh key. A zero Subject.Cluster means the
 // authority's; another cluster's is refused. A certificate never outlives its authority.
@@ -201,7 +212,7 @@ func (i *Issued) Write(dir, name string) (certFile, keyFile string, err error) {
 }
 
 // sign completes the template with a serial number and signs it; a nil parent means self-signed.
-func sign(t, parent *x509.Certificate, pub ed25519.PublicKey, key ed25519.PrivateKey) (*x509.Certificate, error) {
+func sign(t, parent *x509.Certificate, pub crypto.PublicKey, key crypto.Signer) (*x509.Certificate, error) {
 	serial, err := rand.Int(rand.Reader, new(big.Int).Lsh(big.NewInt(1), 127))
 	if err != nil {
 		return nil, fmt.Errorf("serial number: %w", err)
@@ -221,7 +232,7 @@ func encodeCert(c *x509.Certificate) []byte {
 	return pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: c.Raw})
 }
 
-func encodeKey(k ed25519.PrivateKey) ([]byte, error) {
+func encodeKey(k crypto.Signer) ([]byte, error) {
 	der, err := x509.MarshalPKCS8PrivateKey(k)
 	if err != nil {
 		return nil, fmt.Errorf("encode key: %w", err)

@@ -22,6 +22,8 @@ type Identity struct {
 
 	cur     atomic.Pointer[material]
 	lastErr atomic.Pointer[Error]
+	revoked atomic.Pointer[revokedSet]
+	api     atomic.Pointer[apiCertificate] // nil: the API shows the node certificate
 
 	mu    sync.Mutex // one reload at a time
 	stamp [3]fileStamp
@@ -29,9 +31,10 @@ type Identity struct {
 
 // material is one consistent set of certificate, key and authorities.
 type material struct {
-	cert    tls.Certificate
-	subject Subject
-	roots   *x509.CertPool
+	cert        tls.Certificate
+	subject     Subject
+	roots       *x509.CertPool
+	authorities []*x509.Certificate // the certificates of roots
 }
 
 type fileStamp struct {
@@ -197,5 +200,5 @@ func parse(certPEM, keyPEM, caPEM []byte) (*material, *Error) {
 	for _, c := range cas {
 		roots.AddCert(c)
 	}
-	return &material{cert: pair, subject: s, roots: roots}, nil
+	return &material{cert: pair, subject: s, roots: roots, authorities: cas}, nil
 }

@@ -29,11 +29,10 @@ type Expect struct {
 
 // Verify judges a peer's certificate chain, leaf first: exactly one name, of
 // this cluster, of the expected kind and id, signed by a trusted authority,
-// valid now, issued for the purpose. The error is an *Error. The checks of the
+// valid now, issued for the purpose, not revoked. The error is an *Error. The checks of the
 // names come first only because their reasons say more; none is optional.
 func (i *Identity) Verify(chain []*x509.Certificate, want Expect) (Subject, error) {
-	m := i.fresh()
-	s, err := judge(m.subject.Cluster, m.roots, chain, want)
+	s, err := i.check(chain, want)
 	if err == nil && want.Kind == "" {
 		return s, ErrKind.with(nil, "no kind of certificate is expected here")
 	}

@@ -1,0 +1,164 @@
+// Renewal: replacing a certificate, its key and its authority file in place, and the record of what was issued.
+
+package pki
+
+import (
+	"crypto/x509"
+	"errors"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"syscall"
+)
+
+// issuedDir keeps a copy of every issued certificate, so that one can be revoked after its holder is lost.
+const issuedDir = "issued"
+
+// ReadCertificate reads the first certificate of a PEM file. Errors match ErrFiles.
+func ReadCertificate(file string) (*x509.Certificate, error) {
+	certs, err := readCerts(file)
+	if err != nil {
+		return nil, err
+	}
+	return certs[0], nil
+}
+
+func readCerts(file string) ([]*x509.Certificate, error) {
+	text, err := os.ReadFile(file)
+	if err != nil {
+		return nil, ErrFiles.with(err, "%s cannot be read", file)
+	}
+	certs, err := decodeCerts(text)
+	if err != nil {
+		return nil, ErrFiles.with(err, "%s is not a certificate", file)
+	}
+	return certs, nil
+}
+
+// Record keeps a copy of the certificate, without its key, in the authority's directory.
+func (i *Issued) Record(dir string) error {
+	if err := os.MkdirAll(filepath.Join(dir, issuedDir), 0o700); err != nil {
+		return ErrFiles.with(err, "the issued certificate cannot be recorded")
+	}
+	return writeNew(filepath.Join(dir, issuedDir, SerialOf(i.Certificate).String()+".crt"), i.CertPEM)
+}
+
+// IssuedTo returns the certificates of one holder that the subdirectories of the authority's directory contain.
+func IssuedTo(dir string, kind Kind, id string) []*x509.Certificate {
+	files, _ := fs.Glob(os.DirFS(dir), "*/*.crt") // the pattern is valid
+	var out []*x509.Certificate
+	for _, file := range files {
+		c, err := ReadCertificate(filepath.Join(dir, file))
+		if err != nil {
+			continue
+		}
+		if s, err := SubjectOf(c); err == nil && s.Kind == kind && s.ID == id && !slices.ContainsFunc(out, c.Equal) {
+			out = append(out, c)
+		}
+	}
+	return out
+}
+
+// KeyFileOf is the key that belongs to a certificate file: NAME.key beside NAME.crt.
+func KeyFileOf(certFile string) string {
+	return strings.TrimSuffix(certFile, filepath.Ext(certFile)) + ".key"
+}
+
+// Renew replaces a certificate and its key by new ones for the same holder, and
+// brings the ca.crt beside them up to date. dir is the authority's directory. The
+// old certificate may have expired, but one of dir's authorities must have signed it.
+func Renew(dir, certFile string, v Validity) (*Issued, error) {
+	old, err := ReadCertificate(certFile)
+	if err != nil {
+		return nil, err
+	}
+	if old.IsCA {
+		return nil, ErrFiles.with(nil, "%s is an authority; replace it with forgeyard pki rotate", certFile)
+	}
+	var issued *Issued
+	var files []replacement
+	if api, apiErr := ReadCertificate(filepath.Join(dir, APICAFile)); apiErr == nil && old.CheckSignatureFrom(api) == nil {
+		hosts := old.DNSNames
+		for _, ip := range old.IPAddresses {
+			hosts = append(hosts, ip.String())
+		}
+		issued, err = IssueAPI(dir, hosts, v)
+	} else {
+		var bundle []byte
+		issued, bundle, err = reissue(dir, old, v)
+		files = append(files, replacement{filepath.Join(filepath.Dir(certFile), CAFile), bundle})
+	}
+	if err != nil {
+		return nil, err
+	}
+	// The authority file goes first, so that the holder trusts its own new certificate.
+	return issued, replaceFiles(append(files, replacement{KeyFileOf(certFile), issued.KeyPEM}, replacement{certFile, issued.CertPEM})...)
+}
+
+func reissue(dir string, old *x509.Certificate, v Validity) (*Issued, []byte, error) {
+	ca, err := LoadAuthority(dir)
+	if err != nil {
+		return nil, nil, err
+	}
+	if !slices.ContainsFunc(ca.bundle, func(c *x509.Certificate) bool { return old.CheckSignatureFrom(c) == nil }) {
+		return nil, nil, ErrAuthority.with(nil, "no authority in %s signed this certificate; issue a new one instead", dir)
+	}
+	subject, err := SubjectOf(old)
+	if err != nil {
+		return nil, nil, err
+	}
+	issued, err := ca.Issue(subject, v)
+	return issued, ca.BundlePEM(), err
+}
+
+type replacement struct {
+	path string
+	data []byte
+}
+
+// replaceFiles writes every new file completely before it renames the first, so
+// that a failure changes nothing and a reader never sees half a file.
+func replaceFiles(files ...replacement) error {
+	for _, f := range files {
+		defer os.Remove(f.path + ".new") // gone already after a rename
+		if err := f.stage(); err != nil {
+			return err
+		}
+	}
+	for _, f := range files {
+		if err := os.Rename(f.path+".new", f.path); err != nil {
+			return ErrFiles.with(err, "%s cannot be replaced", f.path)
+		}
+	}
+	dir, err := os.Open(filepath.Dir(files[0].path))
+	if err != nil {
+		return ErrFiles.with(err, "the directory cannot be synced")
+	}
+	return errors.Join(dir.Sync(), dir.Close())
+}
+
+// stage keeps the old file's mode and owner: the daemon may run as another user than the operator.
+func (f replacement) stage() error {
+	staged := f.path + ".new"
+	_ = os.Remove(staged) // left by an interrupted run; writeNew reports one that stays
+	if err := writeNew(staged, f.data); err != nil {
+		return err
+	}
+	old, err := os.Stat(f.path)
+	if errors.Is(err, fs.ErrNotExist) {
+		return nil
+	}
+	if err == nil {
+		err = os.Chmod(staged, old.Mode().Perm())
+	}
+	if err == nil && os.Geteuid() == 0 {
+		owner := old.Sys().(*syscall.Stat_t)
+		err = os.Chown(staged, int(owner.Uid), int(owner.Gid))
+	}
+	if err != nil {
+		return ErrFiles.with(err, "the mode and owner of %s cannot be kept", f.path)
+	}
+	return nil
+}

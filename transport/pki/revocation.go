@@ -1,0 +1,130 @@
+// Revocation: the certificates and authorities that an identity refuses, and what it reports about its own trust.
+
+package pki
+
+import (
+	"crypto/sha256"
+	"crypto/x509"
+	"maps"
+	"time"
+
+	"github.com/forgeyard/forgeyard/fsm"
+)
+
+// ExpiryCode is the code of the warning that a certificate expires soon.
+const ExpiryCode = "FY-CERT-003"
+
+// SerialOf names a certificate by its serial number. A serial of another
+// issuer that is longer than 16 bytes is replaced by its digest.
+func SerialOf(c *x509.Certificate) (id fsm.CertificateID) {
+	if c.SerialNumber.BitLen() > 8*len(id) {
+		return digest(c.SerialNumber.Bytes())
+	}
+	c.SerialNumber.FillBytes(id[:])
+	return id
+}
+
+// AuthorityID names an authority by its public key.
+func AuthorityID(ca *x509.Certificate) fsm.CertificateID { return digest(ca.RawSubjectPublicKeyInfo) }
+
+func digest(b []byte) (id fsm.CertificateID) {
+	sum := sha256.Sum256(b)
+	copy(id[:], sum[:])
+	return id
+}
+
+type revokedSet map[fsm.CertificateID]bool
+
+// SetRevoked replaces the list of revoked certificates and retired authorities.
+func (i *Identity) SetRevoked(list []fsm.Revocation) {
+	set := make(revokedSet, len(list))
+	for _, r := range list {
+		set[r.ID] = true
+	}
+	if !maps.Equal(set, i.revokedNow()) {
+		i.revoked.Store(&set)
+	}
+}
+
+func (i *Identity) revokedNow() revokedSet {
+	if set := i.revoked.Load(); set != nil {
+		return *set
+	}
+	return nil
+}
+
+// check is judge followed by the revocation list.
+func (i *Identity) check(chain []*x509.Certificate, want Expect) (Subject, error) {
+	m, revoked := i.fresh(), i.revokedNow()
+	s, err := judge(m.subject.Cluster, m.roots, chain, want)
+	if err != nil || len(revoked) == 0 {
+		return s, err
+	}
+	if serial := SerialOf(chain[0]); revoked[serial] {
+		return s, ErrRevoked.with(nil, "certificate %s of %s %s was revoked", serial, s.Kind, s.ID)
+	}
+	current, retired := x509.NewCertPool(), false
+	for _, ca := range m.authorities {
+		if revoked[AuthorityID(ca)] {
+			retired = true
+			continue
+		}
+		current.AddCert(ca)
+	}
+	if retired && verifyChain(current, chain, want) != nil {
+		return s, ErrRevoked.with(nil, "the certificate of %s %s is signed by a retired authority", s.Kind, s.ID)
+	}
+	return s, nil
+}
+
+// Revision identifies the files and revocations in use. A peer that was verified
+// under one revision must be verified again under another.
+type Revision struct {
+	material *material
+	revoked  *revokedSet
+}
+
+// Revision reloads changed files and returns the current revision.
+func (i *Identity) Revision() Revision { return Revision{i.fresh(), i.revoked.Load()} }
+
+// SameCertificate reports whether this process shows the same certificate under both revisions.
+func (r Revision) SameCertificate(other Revision) bool {
+	return r.material.cert.Leaf.Equal(other.material.cert.Leaf)
+}
+
+// TrustedAuthorities returns the certificates of the authority file now in use.
+func (i *Identity) TrustedAuthorities() []*x509.Certificate {
+	return append([]*x509.Certificate(nil), i.fresh().authorities...)
+}
+
+// IssuerOf returns the id of the trusted authority that signed a certificate; zero when none did.
+func (i *Identity) IssuerOf(c *x509.Certificate) fsm.CertificateID {
+	for _, ca := range i.cur.Load().authorities {
+		if c.CheckSignatureFrom(ca) == nil {
+			return AuthorityID(ca)
+		}
+	}
+	return fsm.CertificateID{}
+}
+
+// Expiry is when one of the certificates that a process depends on expires.
+type Expiry struct {
+	What string // "node certificate", "authority" or "API certificate"
+	At   time.Time
+}
+
+// Expiries lists this process's certificate, its authority and, if there is one, the API certificate.
+func (i *Identity) Expiries() []Expiry {
+	m := i.fresh()
+	out := []Expiry{{string(m.subject.Kind) + " certificate", m.cert.Leaf.NotAfter}}
+	issuer := i.IssuerOf(m.cert.Leaf)
+	for _, ca := range m.authorities {
+		if AuthorityID(ca) == issuer {
+			out = append(out, Expiry{"authority", ca.NotAfter})
+		}
+	}
+	if api := i.api.Load(); api != nil {
+		out = append(out, Expiry{"API certificate", api.current().Leaf.NotAfter})
+	}
+	return out
+}

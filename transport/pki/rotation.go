@@ -1,0 +1,84 @@
+// Rotation of the authority, as it changes the authority's directory. Each step can be repeated after an interruption.
+//
+//	phase     ca.crt     ca.key   other
+//	none      old        old
+//	started   old, new   old      ca-next.key
+//	switched  old, new   new
+//	finished  new        new
+
+package pki
+
+import (
+	"crypto/x509"
+	"os"
+	"path/filepath"
+)
+
+const nextKeyFile = "ca-next.key"
+
+// Rotation is a rotation that was started in an authority's directory.
+type Rotation struct {
+	From, To *x509.Certificate
+	Switched bool // the new authority signs
+	dir      string
+}
+
+// StartRotation creates a second authority for the same cluster and adds it to
+// ca.crt. The old one goes on signing. A rotation that was started is returned as it is.
+func StartRotation(dir string, v Validity) (*Rotation, error) {
+	ca, err := LoadAuthority(dir)
+	if err != nil {
+		return nil, err
+	}
+	if len(ca.bundle) > 1 {
+		return LoadRotation(dir)
+	}
+	next, err := NewAuthority("", AuthorityOptions{Cluster: ca.cluster, Validity: v})
+	if err != nil {
+		return nil, err
+	}
+	keyPEM, err := encodeKey(next.key)
+	if err != nil {
+		return nil, err
+	}
+	err = replaceFiles(
+		replacement{filepath.Join(dir, nextKeyFile), keyPEM},
+		replacement{filepath.Join(dir, CAFile), append(ca.CertPEM(), next.CertPEM()...)})
+	return &Rotation{From: ca.cert, To: next.cert, dir: dir}, err
+}
+
+// LoadRotation reads the rotation in progress; ErrNoRotation when there is none.
+func LoadRotation(dir string) (*Rotation, error) {
+	ca, err := LoadAuthority(dir)
+	if err != nil {
+		return nil, err
+	}
+	if len(ca.bundle) != 2 {
+		return nil, ErrNoRotation.with(nil, "no rotation is in progress in %s: %s must hold the old and the new authority", dir, CAFile)
+	}
+	r := &Rotation{From: ca.bundle[0], To: ca.bundle[1], Switched: ca.cert == ca.bundle[1], dir: dir}
+	if _, err := os.Stat(filepath.Join(dir, nextKeyFile)); err != nil && !r.Switched {
+		return nil, ErrFiles.with(err, "%s holds a second authority, but its key is missing", CAFile)
+	}
+	return r, nil
+}
+
+// Switch makes the new authority sign, and discards the old one's key.
+func (r *Rotation) Switch() error {
+	if r.Switched {
+		return nil
+	}
+	if err := os.Rename(filepath.Join(r.dir, nextKeyFile), filepath.Join(r.dir, CAKeyFile)); err != nil {
+		return ErrFiles.with(err, "%s cannot be replaced", CAKeyFile)
+	}
+	r.Switched = true
+	return nil
+}
+
+// Finish takes the old authority out of ca.crt.
+func (r *Rotation) Finish() error {
+	if !r.Switched {
+		return ErrNoRotation.with(nil, "the new authority does not sign yet")
+	}
+	return replaceFiles(replacement{filepath.Join(r.dir, CAFile), encodeCert(r.To)})
+}
