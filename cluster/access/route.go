@@ -15,12 +15,14 @@ type Permission string
 
 // The permissions of coordination and of the job plane.
 const (
-	Public        Permission = "" // for the few routes that the server's own list of public ones names
-	ClusterRead   Permission = "cluster.read"
-	ClusterManage Permission = "cluster.manage"
-	RunSubmit     Permission = "run.submit"
-	RunRead       Permission = "run.read"
-	RunCancel     Permission = "run.cancel"
+	Public             Permission = "" // for the few routes that the server's own list of public ones names
+	ClusterRead        Permission = "cluster.read"
+	ClusterManage      Permission = "cluster.manage"
+	ClusterMaintenance Permission = "cluster.maintenance"
+	ClusterRecover     Permission = "cluster.recover"
+	RunSubmit          Permission = "run.submit"
+	RunRead            Permission = "run.read"
+	RunCancel          Permission = "run.cancel"
 )
 
 // The permissions of releases.
@@ -34,7 +36,7 @@ const (
 
 // Permissions lists every permission that a caller can hold.
 func Permissions() []Permission {
-	return []Permission{RunSubmit, RunRead, RunCancel, ClusterRead, ClusterManage,
+	return []Permission{RunSubmit, RunRead, RunCancel, ClusterRead, ClusterManage, ClusterMaintenance, ClusterRecover,
 		ReleaseRead, ReleaseCreate, ReleasePromote, ReleaseApprove, ReleaseManage}
 }
 

@@ -100,10 +100,12 @@ type HTTP struct {
 // API is how its callers prove who they are. With neither TLS nor token keys,
 // whoever runs on this machine may call it over loopback.
 type API struct {
-	TLS     bool     `ron:"tls" doc:"serve TLS 1.3 with this node's certificate, and accept admin certificates of this cluster"`
-	Tokens  Tokens   `ron:"tokens"`
-	Hosts   []string `ron:"hosts" doc:"names by which the API is reached, besides its addresses"`
-	Metrics Audience `ron:"metrics" choices:"Permission,Public" doc:"who reads /metrics: Permission (cluster.read) or Public"`
+	TLS     bool      `ron:"tls" doc:"serve TLS 1.3 with this node's certificate, and accept admin certificates of this cluster"`
+	Cert    SecretRef `ron:"cert" doc:"certificate with host names for curl, Prometheus and browsers: File(\"…\")"`
+	Key     SecretRef `ron:"key" doc:"its private key: File(\"…\")"`
+	Tokens  Tokens    `ron:"tokens"`
+	Hosts   []string  `ron:"hosts" doc:"names by which the API is reached, besides its addresses"`
+	Metrics Audience  `ron:"metrics" choices:"Permission,Public" doc:"who reads /metrics: Permission (cluster.read) or Public"`
 }
 
 // Tokens says whose signatures make a token good. Daemons hold public keys only.

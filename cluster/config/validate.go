@@ -201,6 +201,13 @@ func badAddress(addr string, listening bool) string {
 
 // api checks what api.* refers to; the key files themselves are read at the start.
 func (c *checker) api() {
+	switch api := c.l.API; {
+	case api.Cert.IsZero() && api.Key.IsZero():
+	case api.Cert.Source != FromFile || api.Key.Source != FromFile:
+		c.invalid("api.cert", "forgeyard pki issue api --host NAME writes both files", "api.cert and api.key must both be File(\"path\")")
+	case !api.TLS:
+		c.invalid("api.cert", "set api.tls to true", "a certificate is set, but the API does not serve TLS")
+	}
 	for i, path := range c.l.API.Tokens.Keys {
 		if !filepath.IsAbs(path) {
 			c.invalid(c.item("api.tokens.keys", i), "", "%q is not an absolute path", path)

@@ -32,7 +32,7 @@ type Knowledge interface {
 //	a voter of the join reply                 every node family, until the first
 //	                                          committed configuration is here
 //	anyone else                               "join" alone; and raft, once a majority
-//	                                          of the voters known here vouches for it
+//	                                          of the voters known here vouches for it or an operator trusts it
 type Admission struct {
 	self    cluster.Identity
 	logger  *slog.Logger
@@ -40,8 +40,10 @@ type Admission struct {
 	engine  atomic.Pointer[engine]
 	vouched vouching
 
-	mu      sync.Mutex
-	trusted []fsm.NodeID
+	mu             sync.Mutex
+	trusted        []fsm.NodeID
+	operatorTrusts fsm.NodeID // until trustEnds
+	trustEnds      time.Time
 }
 
 // engine is what exists only after the endpoint that asks this policy.
@@ -109,7 +111,7 @@ func (a *Admission) Admit(p transport.Peer, family transport.Family, method stri
 		return nil
 	case !v.Initialised() && a.trusts(node):
 		return nil
-	case family == transport.FamilyRaft && a.vouchedFor(e, node):
+	case family == transport.FamilyRaft && (a.trustedByOperator(node) || a.vouchedFor(e, node)):
 		return nil
 	}
 	return transport.Refuse(transport.CodeNotMember, "node %s is not a member", node)

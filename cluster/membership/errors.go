@@ -42,5 +42,5 @@ var (
 		Hint: "join it: forgeyard cluster add"}
 	// ErrUnconfirmedPeer: a peer this node does not know could not be confirmed by a majority of the voters it knows.
 	ErrUnconfirmedPeer = &cluster.Error{Kind: cluster.MembershipConflict, Code: "FY-MEMBER-004", Message: "an unknown node speaks Raft to this one and the known voters do not confirm it",
-		Hint: "if all voters this node knows are gone, remove it and join under a new identity"}
+		Hint: "if the peer is a member, run forgeyard cluster trust NODE-ID on this node's administration socket"}
 )

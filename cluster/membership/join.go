@@ -116,6 +116,9 @@ func (r *Registrar) admit(ctx context.Context, from transport.Peer, node fsm.Nod
 	}
 	m := req.Member
 	m.Node, m.Incarnation, m.Role, m.State = node, from.Hello.Incarnation, fsm.Learner, fsm.Joining
+	if Token(req.Token).observer() {
+		m.Role = fsm.Observer
+	}
 	for try := 0; ; try++ {
 		old, known := v.Member(node)
 		m.Role, m.State = cmp.Or(old.Role, m.Role), cmp.Or(old.State, m.State)
@@ -151,7 +154,7 @@ func (r *Registrar) listens(v cluster.View, node fsm.NodeID) (any, error) {
 	switch {
 	case !known:
 		return nil, ErrNotMember.Wrap(nil, "node %s has not joined", node)
-	case m.State != fsm.Joining:
+	case m.State != fsm.Joining && m.Role != fsm.Observer: // an observer never holds data
 		return nil, ErrAlreadyMember.Wrap(nil, "node %s is a member already (%s %s), but holds no data", label(m), m.State, m.Role)
 	}
 	select {
@@ -163,15 +166,6 @@ func (r *Registrar) listens(v cluster.View, node fsm.NodeID) (any, error) {
 
 func (r *Registrar) handleHere(_ context.Context, from transport.Peer, _ []byte) (any, error) {
 	return hereReply{Incarnation: r.cfg.Engine.Self().Incarnation}, nil
-}
-
-// member refuses a caller that is not in the committed view.
-func (r *Registrar) member(from transport.Peer) error {
-	v := r.cfg.Engine.View()
-	if _, known := v.Member(from.Node()); !known || from.Node().IsZero() {
-		return ErrNotMember.Wrap(nil, "%s is not a member", from.Subject)
-	}
-	return nil
 }
 
 // source is what join attempts are counted by: who and from where, so that one

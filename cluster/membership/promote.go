@@ -7,9 +7,7 @@ import (
 	"time"
 
 	"github.com/forgeyard/forgeyard/cluster"
-	"github.com/forgeyard/forgeyard/cluster/raftnode"
 	"github.com/forgeyard/forgeyard/fsm"
-	"github.com/forgeyard/forgeyard/transport"
 )
 
 const methodPromote = "promote"
@@ -33,47 +31,10 @@ type Promoted struct {
 // Promote makes a learner a voter, through the leader where this node does not
 // lead. A node that is one already is left alone. ErrNotReady states the numbers.
 func (r *Registrar) Promote(ctx context.Context, req PromoteRequest, actor string) (Promoted, error) {
-	p, err := r.promoteAnywhere(ctx, req)
+	p, err := r.promotion.Do(ctx, req)
 	r.audit(ctx, actor, "cluster.promote", req.Node, p.Name, err)
 	p.APIVersion, p.Kind = apiVersion, "Promotion"
 	return p, err
-}
-
-func (r *Registrar) promoteAnywhere(ctx context.Context, req PromoteRequest) (Promoted, error) {
-	if _, leads := r.cfg.Engine.Leadership(); leads {
-		return r.promote(ctx, req)
-	}
-	leader := r.cfg.Engine.View().KnownLeader
-	switch {
-	case leader.IsZero():
-		return Promoted{}, cluster.ErrNoQuorum.Wrap(nil, "no leader is known to this node")
-	case leader == r.cfg.Engine.Self().Node:
-		return Promoted{}, cluster.ErrNotLeader // its barrier has not passed yet
-	}
-	var p Promoted
-	if err := r.cfg.Control.Call(ctx, leader, transport.FamilyControl, methodPromote, req, &p); err != nil {
-		return Promoted{}, raftnode.CallError(err)
-	}
-	return p, nil
-}
-
-// handlePromote serves a member that was asked by an operator whom it authorised.
-func (r *Registrar) handlePromote(ctx context.Context, from transport.Peer, body []byte) (any, error) {
-	if err := r.member(from); err != nil {
-		return nil, err
-	}
-	var req PromoteRequest
-	if err := raftnode.DecodeRequest(body, &req); err != nil {
-		return nil, err
-	}
-	if _, leads := r.cfg.Engine.Leadership(); !leads {
-		return nil, cluster.ErrNotLeader
-	}
-	p, err := r.promote(ctx, req)
-	if err != nil {
-		return nil, err
-	}
-	return p, nil
 }
 
 // promote commits the intent, then gives the vote. A crash between the two is
@@ -110,6 +71,9 @@ func (r *Registrar) intend(ctx context.Context, req PromoteRequest) (Promoted, e
 	}
 	// Before the intent is committed: a vote that cannot be given now is refused, not left pending.
 	if err := r.cfg.Engine.Settled(); err != nil {
+		return Promoted{}, err
+	}
+	if err := CanPromoteLearner(v.View, Probe(ctx, r.cfg.Control, v.View, r.cfg.Engine.Self().Node), m.Node).Err(); err != nil {
 		return Promoted{}, err
 	}
 	_, err = r.propose(ctx, fsm.PromoteVoter{ExpectedConfig: v.Config, Node: m.Node})

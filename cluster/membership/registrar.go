@@ -55,11 +55,12 @@ type Config struct {
 // Registrar serves membership on one node. Every node answers; what only the
 // leader can do is handed to it.
 type Registrar struct {
-	cfg    Config
-	joins  limiter
-	poke   chan struct{} // a joiner listens: look now
-	cancel context.CancelFunc
-	done   sync.WaitGroup
+	cfg       Config
+	joins     limiter
+	promotion *LeaderCall[PromoteRequest, Promoted]
+	poke      chan struct{} // a joiner listens: look now
+	cancel    context.CancelFunc
+	done      sync.WaitGroup
 }
 
 // Start registers the handlers and begins to finish committed intents whenever this node leads.
@@ -76,7 +77,8 @@ func Start(cfg Config) *Registrar {
 	cfg.Control.HandleUpTo(transport.FamilyControl, methodJoin, maxJoin, r.handleJoin)
 	cfg.Control.Handle(transport.FamilyControl, methodHere, r.handleHere)
 	cfg.Control.Handle(transport.FamilyControl, methodVouch, r.handleVouch)
-	cfg.Control.Handle(transport.FamilyControl, methodPromote, r.handlePromote)
+	cfg.Control.Handle(transport.FamilyControl, methodObserve, r.handleObserve)
+	r.promotion = NewLeaderCall(cfg.Engine, cfg.Control, methodPromote, r.promote)
 	r.done.Go(func() { r.repairLoop(ctx) })
 	return r
 }
@@ -92,6 +94,8 @@ type AddRequest struct {
 	Node fsm.NodeID `json:"node"`           // the id that `forgeyard pki issue node` printed
 	Name string     `json:"name,omitempty"` // a label for the answer
 	TTL  string     `json:"ttl,omitempty"`  // a Go duration; empty: DefaultTokenTTL
+	// Observer admits the node without a log or a vote.
+	Observer bool `json:"observer,omitempty"`
 }
 
 // Added is the only place where a token is ever shown.
@@ -103,6 +107,7 @@ type Added struct {
 	Name       string        `json:"name,omitempty"`
 	Token      string        `json:"token"`
 	TTLSeconds int64         `json:"ttl_seconds"`
+	Observer   bool          `json:"observer,omitempty"`
 }
 
 // Add makes a single-use token for one node id (§230). It needs PostgreSQL but
@@ -135,6 +140,12 @@ func (r *Registrar) add(ctx context.Context, req AddRequest, actor string) (Adde
 		return Added{}, err
 	}
 	token := newToken()
+	if req.Observer {
+		if err := RequireFeature(v.View, fsm.Feature2, "an observer"); err != nil {
+			return Added{}, err
+		}
+		token = token.forObserver()
+	}
 	hash, err := token.hash()
 	if err != nil {
 		return Added{}, err
@@ -144,7 +155,7 @@ func (r *Registrar) add(ctx context.Context, req AddRequest, actor string) (Adde
 	}
 	return Added{
 		APIVersion: apiVersion, Kind: "JoinToken", ClusterID: v.ClusterID, Node: req.Node, Name: req.Name,
-		Token: string(token), TTLSeconds: int64(ttl / time.Second),
+		Token: string(token), TTLSeconds: int64(ttl / time.Second), Observer: req.Observer,
 	}, nil
 }
 

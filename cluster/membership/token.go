@@ -18,6 +18,15 @@ const (
 
 const tokenPrefix = "fyj_" // so that scanners of repositories and logs recognise a leaked one
 
+// observerSuffix marks the token of an observer. It is part of the hash, so a joiner cannot add or drop it.
+const observerSuffix = ".observer"
+
+func (t Token) forObserver() Token { return t + observerSuffix }
+
+func (t Token) observer() bool {
+	return strings.HasSuffix(strings.TrimSpace(string(t)), observerSuffix)
+}
+
 // Token is a join token in its text form. It is a secret until it is redeemed.
 type Token string
 
@@ -37,9 +46,13 @@ func (t Token) Check() error {
 // hash is what is stored of the token. ErrToken when the text is none.
 func (t Token) hash() ([sha256.Size]byte, error) {
 	text, ok := strings.CutPrefix(strings.TrimSpace(string(t)), tokenPrefix)
+	text = strings.TrimSuffix(text, observerSuffix)
 	secret, err := base64.RawURLEncoding.Strict().DecodeString(text)
 	if !ok || err != nil || len(secret) != 32 || len(text) != base64.RawURLEncoding.EncodedLen(32) { // it passes over line ends
 		return [sha256.Size]byte{}, ErrToken.Wrap(nil, "the text is not a join token")
+	}
+	if t.observer() {
+		secret = append(secret, observerSuffix...)
 	}
 	return sha256.Sum256(secret), nil
 }

@@ -29,6 +29,7 @@ type Backoff struct {
 	released   map[fsm.Role]fsm.Epoch // newest release that has been counted
 	activity   map[fsm.Role]activity
 	noPostgres map[fsm.NodeID]time.Time // since when a node reports no writable PostgreSQL
+	draining   time.Time                // since when the planning node is Draining; zero when it is not
 }
 
 type place struct {
@@ -102,6 +103,9 @@ func (b Backoff) observe(p *planner) Backoff {
 		released:   make(map[fsm.Role]fsm.Epoch),
 		activity:   make(map[fsm.Role]activity),
 		noPostgres: make(map[fsm.NodeID]time.Time),
+	}
+	if self, _ := p.View.Member(p.Self); self.State == fsm.Draining {
+		next.draining = cmp.Or(b.draining, p.Now)
 	}
 	maps.Copy(next.failures, b.failures)
 	maps.DeleteFunc(next.failures, func(_ place, f failure) bool { return p.Now.Sub(f.until) >= BackoffReset })

@@ -17,6 +17,9 @@ const (
 	// StartWait is how long a new leader that cannot run a role itself waits for
 	// reports before it looks for another node.
 	StartWait = 300 * time.Millisecond
+	// HandOverWait is how long a drained leader keeps its roles. It is about to
+	// transfer leadership, which moves them all in one epoch change.
+	HandOverWait = time.Second
 	// PostgresGrace is how long an owner may be without a writable PostgreSQL
 	// before a role moves to a node that has one. Shorter faults move nothing.
 	PostgresGrace = 5 * time.Second
@@ -142,6 +145,9 @@ func (p *planner) decide(role fsm.Role) fsm.Command {
 		return nil
 	}
 	if m, _ := p.View.Member(g.Owner); m.State != fsm.Active {
+		if g.Owner == p.Self && p.Now.Sub(p.Backoff.draining) < HandOverWait {
+			return nil
+		}
 		return p.assign(g, other)
 	}
 	if d := p.Backoff.withoutPostgres(g.Owner, p.Now); d > PostgresGrace {

@@ -6,6 +6,7 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"slices"
 	"time"
 
 	"github.com/hashicorp/raft"
@@ -144,7 +145,7 @@ func (n *Node) handOver() {
 	}
 	ctx, cancel := context.WithTimeout(n.stop, n.cfg.Timers.ElectionTimeout)
 	defer cancel()
-	if err := n.transfer(ctx); err != nil {
+	if err := n.transfer(ctx, n.raft.LeadershipTransfer); err != nil {
 		n.cfg.Logger.Warn("leadership could not be handed over", "error", err)
 	}
 }
@@ -160,21 +161,31 @@ func (n *Node) StepDown(ctx context.Context, reason string) error {
 	n.cfg.Logger.Info("stepping down", "reason", reason)
 	ctx, cancel := bounded(ctx)
 	defer cancel()
-	return n.transfer(ctx)
+	return n.transfer(ctx, n.raft.LeadershipTransfer)
+}
+
+// TransferTo hands leadership to one voter. Leader only.
+func (n *Node) TransferTo(ctx context.Context, to fsm.NodeID) error {
+	if !slices.Contains(n.Suffrage().Voters, to) { // the library does not check this
+		return ErrConfigurationMoved.Wrap(nil, "node %s has no vote", to)
+	}
+	ctx, cancel := bounded(ctx)
+	defer cancel()
+	return n.transfer(ctx, func() raft.Future { return n.raft.LeadershipTransferToServer(serverID(to), serverAddress(to)) })
 }
 
 // heir reports whether there is another voter.
 func (n *Node) heir() bool { return len(n.Suffrage().Voters) > 1 }
 
-// transfer lets the library pick the most advanced voter; it never picks one
-// without a vote. While a write to the log hangs nobody takes the request up: it
+// transfer makes one request to hand leadership over. Without a target the
+// library picks the most advanced voter. While a write to the log hangs nobody takes the request up: it
 // is not made when the hang can be seen.
-func (n *Node) transfer(ctx context.Context) error {
+func (n *Node) transfer(ctx context.Context, request func() raft.Future) error {
 	now := n.cfg.Now()
 	if max(n.log.logWrite.lasts(now), n.log.stableWrite.lasts(now)) > n.cfg.Timers.HeartbeatTimeout {
 		return ErrStoreStalled.Wrap(nil, "leadership cannot be handed over")
 	}
-	err := n.await(ctx, func() error { return n.answer(n.raft.LeadershipTransfer()) })
+	err := n.await(ctx, func() error { return n.answer(request()) })
 	switch {
 	case err == nil:
 		return nil
@@ -190,6 +201,9 @@ func (n *Node) transfer(ctx context.Context) error {
 func (n *Node) Confirmed() time.Time {
 	if n.failure.Load() != nil || n.stop.Err() != nil {
 		return time.Time{}
+	}
+	if v := n.observed.Load(); v != nil {
+		return v.Confirmed
 	}
 	if l, leads := n.Leadership(); leads {
 		at := n.cfg.Now()

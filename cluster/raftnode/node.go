@@ -28,8 +28,9 @@ type Node struct {
 	confirmed confirmation
 	reports   reports
 	hints     cluster.Hints
-	readyTerm atomic.Uint64 // the term whose barrier has passed here; 0 when none
-	founded   atomic.Bool   // this process proposed InitCluster
+	readyTerm atomic.Uint64                // the term whose barrier has passed here; 0 when none
+	founded   atomic.Bool                  // this process proposed InitCluster
+	observed  atomic.Pointer[cluster.View] // an observer's view; nil on every other node
 	failure   atomic.Pointer[cluster.Error]
 	reporter  atomic.Pointer[func() cluster.HealthReport]
 
@@ -164,6 +165,9 @@ func (n *Node) Failure() error {
 
 // View implements cluster.Backend.
 func (n *Node) View() cluster.View {
+	if v := n.observed.Load(); v != nil {
+		return *v
+	}
 	v := cluster.View{Confirmed: n.Confirmed(), RaftTerm: n.raft.CurrentTerm()}
 	v.View = n.machine.current()
 	v.KnownLeader, _ = n.leader()

@@ -171,6 +171,9 @@ func (n *Node) usable() error {
 	if e := n.failure.Load(); e != nil {
 		return e
 	}
+	if n.observed.Load() != nil {
+		return ErrNotPermitted.Wrap(nil, "this node is an observer; ask a voter")
+	}
 	return nil
 }
 

@@ -192,8 +192,11 @@ func (n *Node) awaitSettled(ctx context.Context) {
 // not. It also says so of a voter that has not answered this leader yet.
 func (n *Node) Settled() error { return n.settled(fsm.NodeID{}) }
 
-// settled is Settled without asking for a voter that leaves: one that is gone for
-// good would otherwise stop its own removal.
+// SettledWithout is Settled for the removal of a node.
+func (n *Node) SettledWithout(leaving fsm.NodeID) error { return n.settled(leaving) }
+
+// settled is Settled without asking for voters that leave: one that is gone for
+// good would otherwise block its own removal, and two would block each other's.
 func (n *Node) settled(leaving fsm.NodeID) error {
 	prev := n.machine.configuredAt()
 	if prev == 0 {
@@ -204,8 +207,9 @@ func (n *Node) settled(leaving fsm.NodeID) error {
 	for _, p := range n.cfg.Transport.Peers() {
 		match[p.Node] = p.MatchIndex
 	}
+	view := n.machine.current()
 	for _, v := range n.Suffrage().Voters {
-		if v != leaving && match[v] < prev {
+		if m, _ := view.Member(v); v != leaving && (leaving.IsZero() || m.State != fsm.Leaving) && match[v] < prev {
 			return ErrConfigurationMoved.Wrap(nil, "voter %s is not known to have stored the previous change (entry %d, it has %d)", v, prev, match[v])
 		}
 	}

@@ -1,0 +1,69 @@
+// Activation of the latest feature version, once every member supports it.
+
+package admin
+
+import (
+	"context"
+
+	"github.com/forgeyard/forgeyard/cluster/membership"
+	"github.com/forgeyard/forgeyard/fsm"
+)
+
+// ActivateRequest asks for the latest feature version of the leader's build.
+type ActivateRequest struct {
+	DryRun bool `json:"dry_run,omitempty"`
+}
+
+// Activation is the answer to an ActivateRequest.
+type Activation struct {
+	APIVersion string             `json:"apiVersion"`
+	Kind       string             `json:"kind"`
+	DryRun     bool               `json:"dry_run"`
+	Before     fsm.FeatureVersion `json:"before"`
+	After      fsm.FeatureVersion `json:"after"`
+	Members    []Support          `json:"members"`
+}
+
+// Support is the highest feature version of one member's build.
+type Support struct {
+	Name     string             `json:"name"`
+	Build    string             `json:"build"`
+	Supports fsm.FeatureVersion `json:"supports"`
+}
+
+// Activate raises the feature version to the latest. Older builds cannot run in
+// the cluster afterwards. membership.ErrFeature names the members that hold it back.
+func (o *Operator) Activate(ctx context.Context, req ActivateRequest) (Activation, error) {
+	// Checked here too, because a leader of an older build does not know the call.
+	if err := supported(o.cfg.Backend.View().View); err != nil {
+		return Activation{}, err
+	}
+	ctx, cancel := context.WithTimeout(ctx, commandTimeout)
+	defer cancel()
+	a, err := o.activate.Do(ctx, req)
+	a.APIVersion, a.Kind, a.DryRun = apiVersion, "Activation", req.DryRun
+	if err == nil && !req.DryRun {
+		o.awaitView(ctx, func(v fsm.View) bool { return v.Feature >= a.After })
+	}
+	return a, err
+}
+
+// supported asks for every member, not only the voters: a learner applies the log too.
+func supported(v fsm.View) error {
+	if len(v.Unsupporting(fsm.LatestFeature())) == 0 {
+		return nil
+	}
+	return membership.RequireFeature(v, fsm.LatestFeature(), "the activation")
+}
+
+func (o *Operator) serveActivate(ctx context.Context, v fsm.View, req ActivateRequest) (Activation, error) {
+	a := Activation{Before: v.Feature, After: max(v.Feature, fsm.LatestFeature())}
+	for _, m := range v.Members {
+		a.Members = append(a.Members, Support{Name: membership.Name(m), Build: m.Build, Supports: fsm.FeatureVersion(m.Protocol.Max)})
+	}
+	err := supported(v)
+	for f := v.Feature; f < a.After && err == nil && !req.DryRun; f++ {
+		err = o.propose(ctx, fsm.ActivateFeature{Expected: f, Feature: f + 1})
+	}
+	return a, err
+}

@@ -1,0 +1,184 @@
+// Which certificates the members use and trust, and the revocation of certificates.
+
+package admin
+
+import (
+	"context"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/forgeyard/forgeyard/cluster/access"
+	"github.com/forgeyard/forgeyard/cluster/membership"
+	"github.com/forgeyard/forgeyard/fsm"
+	"github.com/forgeyard/forgeyard/transport"
+	"github.com/forgeyard/forgeyard/transport/pki"
+)
+
+const (
+	methodCertificates = "certificates"
+	// maxRevokedAtOnce keeps a request within the limits of the control family.
+	maxRevokedAtOnce = 200
+)
+
+// Certificates is the state of trust in the fleet.
+type Certificates struct {
+	APIVersion string            `json:"apiVersion"`
+	Kind       string            `json:"kind"`
+	Nodes      []NodeCertificate `json:"nodes"`
+	Rotation   fsm.Rotation      `json:"rotation,omitzero"`
+	Revoked    []fsm.Revocation  `json:"revoked"`
+}
+
+// NodeCertificate is what one member shows and trusts.
+type NodeCertificate struct {
+	Node    fsm.NodeID          `json:"node"`
+	Name    string              `json:"name"`
+	Error   string              `json:"error,omitempty"` // why the rest is unknown
+	Serial  fsm.CertificateID   `json:"serial,omitzero"`
+	Expires fsm.UnixMilli       `json:"expires_ms,omitempty"`
+	Issuer  fsm.CertificateID   `json:"issuer,omitzero"`
+	Trusts  []fsm.CertificateID `json:"trusts,omitempty"`
+	Agents  []AgentCertificate  `json:"agents,omitempty"` // connected to this member
+}
+
+// AgentCertificate is the certificate of a connected agent.
+type AgentCertificate struct {
+	Name    string            `json:"name"`
+	Serial  fsm.CertificateID `json:"serial"`
+	Expires fsm.UnixMilli     `json:"expires_ms"`
+	Issuer  fsm.CertificateID `json:"issuer"`
+}
+
+// Certificates asks every member. One that does not answer within two seconds has an Error.
+func (o *Operator) Certificates(ctx context.Context) Certificates {
+	v := o.cfg.Backend.View()
+	out := Certificates{APIVersion: apiVersion, Kind: "Certificates", Rotation: v.Rotation, Revoked: append([]fsm.Revocation{}, v.Revoked...)}
+	out.Nodes = make([]NodeCertificate, len(v.Members))
+	ctx, cancel := context.WithTimeout(ctx, 2*time.Second)
+	defer cancel()
+	var calls sync.WaitGroup
+	for i, m := range v.Members {
+		calls.Go(func() {
+			n := &out.Nodes[i]
+			if m.Node == o.self() {
+				*n = o.ownCertificates()
+			} else if err := o.askCertificates(ctx, m.Node, n); err != nil {
+				n.Error = err.Error()
+			}
+			n.Node, n.Name = m.Node, membership.Name(m)
+		})
+	}
+	calls.Wait()
+	return out
+}
+
+// askCertificates tries twice, because a member that has just loaded a new certificate closes its connections.
+func (o *Operator) askCertificates(ctx context.Context, node fsm.NodeID, into *NodeCertificate) error {
+	err := o.cfg.Control.Call(ctx, node, transport.FamilyControl, methodCertificates, nil, into)
+	if err != nil && ctx.Err() == nil {
+		err = o.cfg.Control.Call(ctx, node, transport.FamilyControl, methodCertificates, nil, into)
+	}
+	return err
+}
+
+func (o *Operator) ownCertificates() (n NodeCertificate) {
+	id := o.cfg.Identity
+	if id == nil {
+		return NodeCertificate{Error: "this node has no certificate"}
+	}
+	for _, ca := range id.TrustedAuthorities() {
+		n.Trusts = append(n.Trusts, pki.AuthorityID(ca))
+	}
+	leaf := id.Leaf()
+	n.Serial, n.Expires, n.Issuer = pki.SerialOf(leaf), fsm.UnixMilli(leaf.NotAfter.UnixMilli()), id.IssuerOf(leaf)
+	if o.cfg.Agents == nil {
+		return n
+	}
+	for _, c := range o.cfg.Agents() {
+		subject, _ := pki.SubjectOf(c) // it was verified at the handshake
+		n.Agents = append(n.Agents, AgentCertificate{
+			Name: subject.ID, Serial: pki.SerialOf(c), Expires: fsm.UnixMilli(c.NotAfter.UnixMilli()), Issuer: id.IssuerOf(c),
+		})
+	}
+	return n
+}
+
+// RevokeRequest names the certificates to revoke.
+type RevokeRequest struct {
+	Certificates []fsm.Revocation `json:"certificates"`
+	Holder       string           `json:"holder,omitempty"` // for the audit record
+	Reason       string           `json:"reason,omitempty"` // for the audit record
+	DryRun       bool             `json:"dry_run,omitempty"`
+}
+
+// Revoked is the answer to a RevokeRequest.
+type Revoked struct {
+	APIVersion string              `json:"apiVersion"`
+	Kind       string              `json:"kind"`
+	DryRun     bool                `json:"dry_run"`
+	Revoked    []fsm.CertificateID `json:"revoked"`
+	Already    []fsm.CertificateID `json:"already,omitempty"`
+	InUseBy    []string            `json:"in_use_by,omitempty"` // members and connected agents that are cut off
+}
+
+// Revoke makes every member refuse the certificates and close their connections.
+// A member's current certificate is revoked only if that member could be stopped.
+func (o *Operator) Revoke(ctx context.Context, req RevokeRequest) (Revoked, error) {
+	if n := len(req.Certificates); n == 0 || n > maxRevokedAtOnce {
+		return Revoked{}, access.ErrBadRequest.Because("certificates: name 1 to %d", maxRevokedAtOnce)
+	}
+	if slices.ContainsFunc(req.Certificates, func(r fsm.Revocation) bool { return r.ID.IsZero() || r.Expires == 0 }) {
+		return Revoked{}, access.ErrBadRequest.Because("certificates: each needs its serial and its expiry")
+	}
+	ctx, cancel := context.WithTimeout(ctx, commandTimeout)
+	defer cancel()
+	r, err := o.revoke.Do(ctx, req)
+	r.APIVersion, r.Kind, r.DryRun = apiVersion, "Revocation", req.DryRun
+	return r, err
+}
+
+func (o *Operator) serveRevoke(ctx context.Context, v fsm.View, req RevokeRequest) (out Revoked, err error) {
+	if err := membership.RequireFeature(v, fsm.Feature2, "revoking a certificate"); err != nil {
+		return out, err
+	}
+	var pending []fsm.Revocation
+	for _, r := range req.Certificates {
+		if revoked(v, r.ID) {
+			out.Already = append(out.Already, r.ID)
+			continue
+		}
+		pending, out.Revoked = append(pending, r), append(out.Revoked, r.ID)
+	}
+	var cut []fsm.NodeID
+	up := membership.Reachable{}
+	for _, n := range o.Certificates(ctx).Nodes {
+		up[n.Node] = n.Error == ""
+		if slices.Contains(out.Revoked, n.Issuer) {
+			return out, membership.ErrUnsafe.Wrap(nil, "%s is the authority of %s; replace it with forgeyard pki rotate", n.Issuer, n.Name)
+		}
+		if slices.Contains(out.Revoked, n.Serial) {
+			cut, out.InUseBy = append(cut, n.Node), append(out.InUseBy, n.Name)
+		}
+		for _, a := range n.Agents {
+			if slices.Contains(out.Revoked, a.Serial) && !slices.Contains(out.InUseBy, a.Name) {
+				out.InUseBy = append(out.InUseBy, a.Name)
+			}
+		}
+	}
+	if verdict := membership.CanStop(v, up, cut...); !verdict.Allowed {
+		verdict.Reason = "a member uses this certificate, and " + verdict.Reason
+		verdict.Hint = "give the member a new certificate first: forgeyard pki renew"
+		return out, verdict.Err()
+	}
+	for _, r := range pending {
+		if err == nil && !req.DryRun {
+			err = o.propose(ctx, fsm.RevokeCertificate{Revocation: r, Now: o.now()})
+		}
+	}
+	return out, err
+}
+
+func revoked(v fsm.View, id fsm.CertificateID) bool {
+	return slices.ContainsFunc(v.Revoked, func(r fsm.Revocation) bool { return r.ID == id })
+}

@@ -1,0 +1,181 @@
+// The request and the answer of drain, undrain, remove and transfer-leader, and the wait for roles to move.
+
+package admin
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/forgeyard/forgeyard/cluster"
+	"github.com/forgeyard/forgeyard/cluster/membership"
+	"github.com/forgeyard/forgeyard/fsm"
+)
+
+// Request names the member of a change.
+type Request struct {
+	Node   string `json:"node"` // a name, an id or a unique prefix; a transfer may leave it empty
+	DryRun bool   `json:"dry_run,omitempty"`
+	// ExpectedConfig makes the change fail with ErrConflict when the membership
+	// is no longer the one of a dry run; 0 expects nothing.
+	ExpectedConfig fsm.ConfigVersion `json:"expected_config,omitempty"`
+	Reason         string            `json:"reason,omitempty"`  // for the audit record
+	Force          bool              `json:"force,omitempty"`   // remove: the voter is lost and cannot be drained
+	Confirm        string            `json:"confirm,omitempty"` // remove: the member's name or id, typed again
+}
+
+// Change says what a command did, or would do. A dry run reports a refusal in Verdict instead of as an error.
+type Change struct {
+	APIVersion string             `json:"apiVersion"`
+	Kind       string             `json:"kind"` // Drain, Undrain, Removal or LeaderTransfer
+	Node       fsm.NodeID         `json:"node"`
+	Name       string             `json:"name"`
+	DryRun     bool               `json:"dry_run"`
+	Already    bool               `json:"already"`        // it had been done before
+	Config     fsm.ConfigVersion  `json:"config_version"` // of the membership that was checked
+	Verdict    membership.Verdict `json:"verdict"`
+	Before     Placement          `json:"before"`
+	After      Placement          `json:"after,omitzero"` // empty in a dry run
+	TookMS     int64              `json:"took_ms"`
+}
+
+// Placement is who leads and who owns the roles.
+type Placement struct {
+	Leader string  `json:"leader"`
+	Roles  []Owner `json:"roles"`
+}
+
+// Owner is the grant of one role.
+type Owner struct {
+	Role   fsm.Role  `json:"role"`
+	Node   string    `json:"node"` // empty when the role is vacant
+	Epoch  fsm.Epoch `json:"epoch"`
+	Active bool      `json:"active"`
+}
+
+// placement is read on the leader, which has the owners' reports.
+func (o *Operator) placement(v fsm.View) Placement {
+	p, reports := Placement{Leader: nameOf(v, o.self()), Roles: []Owner{}}, o.cfg.Backend.Reports()
+	for _, g := range v.Roles {
+		active := slices.ContainsFunc(reports, func(r cluster.NodeReport) bool {
+			return r.Node == g.Owner && slices.Contains(r.Roles, cluster.RoleStatus{Role: g.Role, Epoch: g.Epoch, State: cluster.GuardActive})
+		})
+		p.Roles = append(p.Roles, Owner{Role: g.Role, Node: nameOf(v, g.Owner), Epoch: g.Epoch, Active: active})
+	}
+	return p
+}
+
+func (o *Operator) newChange(v fsm.View, m fsm.Member, verdict membership.Verdict) Change {
+	return Change{Node: m.Node, Name: membership.Name(m), Config: v.Config, Verdict: verdict, Before: o.placement(v)}
+}
+
+// check refuses a change that has not begun yet, when the verdict forbids it or the membership moved.
+func (r Request) check(c Change) error {
+	if c.Verdict.Allowed && r.ExpectedConfig != 0 && r.ExpectedConfig != c.Config {
+		return ErrConflict.Wrap(nil, "the fleet changed after this command checked it")
+	}
+	return c.Verdict.Err()
+}
+
+// run plans a change, carries it out for the member that the plan found, and
+// waits for the roles. Naming the member by id keeps a retry on the same one.
+// vacates says that the member must end without a role.
+func (o *Operator) run(ctx context.Context, kind string, req Request, vacates bool, call func(context.Context, Request) (Change, error)) (Change, error) {
+	ctx, cancel := context.WithTimeout(ctx, commandTimeout)
+	defer cancel()
+	begun, dry := o.cfg.Now(), req
+	dry.DryRun = true
+	c, err := call(ctx, dry)
+	c.APIVersion, c.Kind, c.DryRun = apiVersion, kind, req.DryRun
+	if err != nil || req.DryRun {
+		return c, err
+	}
+	req.Node = c.Node.String()
+	_, err = call(ctx, req)
+	if c.TookMS = o.cfg.Now().Sub(begun).Milliseconds(); err != nil {
+		return c, err
+	}
+	wait := settleRequest{}
+	if vacates {
+		wait.Vacate = c.Node
+	}
+	for _, owner := range c.Before.Roles {
+		if owner.Active {
+			wait.Roles = append(wait.Roles, owner.Role)
+		}
+	}
+	c.After, err = o.settle.Do(ctx, wait)
+	if c.TookMS = o.cfg.Now().Sub(begun).Milliseconds(); err != nil {
+		return c, err
+	}
+	for _, role := range c.After.inactive(wait.Roles) {
+		c.Verdict.Warnings = append(c.Verdict.Warnings, fmt.Sprintf("%s is not active again yet; see forgeyard cluster roles", role))
+	}
+	return c, nil
+}
+
+func (p Placement) inactive(roles []fsm.Role) []fsm.Role {
+	return slices.DeleteFunc(slices.Clone(roles), func(r fsm.Role) bool {
+		return slices.ContainsFunc(p.Roles, func(o Owner) bool { return o.Role == r && o.Active })
+	})
+}
+
+// settleRequest says what a change waits for.
+type settleRequest struct {
+	Vacate fsm.NodeID // must neither lead nor run a role; zero for none
+	Roles  []fsm.Role // should be active again
+}
+
+const (
+	settleTimeout = 5 * time.Second
+	settlePoll    = 5 * time.Millisecond
+)
+
+// serveSettle fails only when the member keeps a role. A role that does not become
+// active elsewhere, as without PostgreSQL, must not block the work on a host.
+func (o *Operator) serveSettle(ctx context.Context, req settleRequest) (Placement, error) {
+	ctx, cancel := context.WithTimeout(ctx, settleTimeout)
+	defer cancel()
+	tick := time.NewTicker(settlePoll)
+	defer tick.Stop()
+	for {
+		v := o.cfg.Backend.View().View
+		leadership, leads := o.cfg.Backend.Leadership()
+		if !leads {
+			return Placement{}, cluster.ErrNotLeader
+		}
+		current := v.LeaderEpoch.Term == leadership.Term && !slices.ContainsFunc(v.Roles, func(g fsm.RoleGrant) bool {
+			return !g.Vacant() && g.Epoch < v.LeaderEpoch.Epoch
+		})
+		p, vacated := o.placement(v), req.Vacate.IsZero() || o.vacated(v, req.Vacate)
+		if current && vacated && len(p.inactive(req.Roles)) == 0 {
+			return p, nil
+		}
+		select {
+		case <-tick.C:
+		case <-ctx.Done():
+			if !vacated {
+				return p, ErrUnfinished.Wrap(nil, "%s still leads or owns a role: no other node can take it over", nameOf(v, req.Vacate))
+			}
+			return p, nil
+		}
+	}
+}
+
+// vacated reports whether a node neither leads nor owns a role, and reports no role instance that is still stopping.
+func (o *Operator) vacated(v fsm.View, n fsm.NodeID) bool {
+	owns := slices.ContainsFunc(v.Roles, func(g fsm.RoleGrant) bool { return g.Owner == n })
+	r, fresh := o.report(n)
+	return n != o.self() && !owns && (!fresh || len(r.Roles) == 0)
+}
+
+// report is a node's health report, if the leader has a recent one.
+func (o *Operator) report(n fsm.NodeID) (cluster.HealthReport, bool) {
+	for _, r := range o.cfg.Backend.Reports() {
+		if r.Node == n {
+			return r.HealthReport, o.cfg.Now().Sub(r.Received) < cluster.OwnerSilence
+		}
+	}
+	return cluster.HealthReport{}, false
+}

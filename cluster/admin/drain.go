@@ -1,0 +1,91 @@
+// Drain and undrain: take leadership and roles off a member, and make it eligible again.
+
+package admin
+
+import (
+	"context"
+	"slices"
+
+	"github.com/forgeyard/forgeyard/cluster/membership"
+	"github.com/forgeyard/forgeyard/fsm"
+)
+
+// Drain returns once the member neither leads nor runs a role. It keeps its vote,
+// and stays drained through restarts until Undrain. membership.ErrUnsafe when
+// the quorum could not spare it.
+func (o *Operator) Drain(ctx context.Context, req Request) (Change, error) {
+	return o.run(ctx, "Drain", req, true, o.drain.Do)
+}
+
+// Undrain makes a drained member active again. Roles do not move back.
+func (o *Operator) Undrain(ctx context.Context, req Request) (Change, error) {
+	return o.run(ctx, "Undrain", req, false, o.undrain.Do)
+}
+
+func (o *Operator) serveDrain(ctx context.Context, v fsm.View, req Request) (Change, error) {
+	m, err := membership.Resolve(v, req.Node)
+	if err != nil {
+		return Change{}, err
+	}
+	up := o.reachable(ctx, v)
+	c := o.newChange(v, m, membership.CanDrain(v, up, m.Node))
+	c.Already = m.State == fsm.Draining || m.State == fsm.Leaving
+	if req.DryRun {
+		return c, nil
+	}
+	if !c.Already {
+		if err := req.check(c); err != nil {
+			return c, err
+		}
+	}
+	return c, o.beginDrain(ctx, v, up, m)
+}
+
+// beginDrain commits Draining and, when the member is this leader, hands leadership over.
+func (o *Operator) beginDrain(ctx context.Context, v fsm.View, up membership.Reachable, m fsm.Member) error {
+	var target fsm.Member
+	var err error
+	if m.Node == o.self() {
+		if target, err = o.pickTarget(v, up); err != nil {
+			return err
+		}
+	}
+	if m.State == fsm.Active {
+		err = o.setState(ctx, m, fsm.Draining)
+	}
+	if err != nil || m.Node != o.self() {
+		return err
+	}
+	// From here on a caller that hangs up must not leave the transfer half done.
+	ctx = context.WithoutCancel(ctx)
+	if err = o.transferTo(ctx, target); err != nil && m.State == fsm.Active {
+		if undo := o.setState(ctx, m, fsm.Active); undo != nil {
+			return undo // no longer the leader: the caller repeats the drain on the next one
+		}
+	}
+	return err
+}
+
+func (o *Operator) serveUndrain(ctx context.Context, v fsm.View, req Request) (Change, error) {
+	m, err := membership.Resolve(v, req.Node)
+	if err != nil {
+		return Change{}, err
+	}
+	if m.State != fsm.Draining && m.State != fsm.Active {
+		return Change{}, ErrState.Wrap(nil, "%s is %s; only a drained member can be undrained", membership.Name(m), m.State)
+	}
+	up, after := o.reachable(ctx, v), v
+	after.Members = slices.Clone(v.Members)
+	after.Members[slices.Index(v.Members, m)].State = fsm.Active
+	c := o.newChange(v, m, membership.Verdict{Allowed: true, Before: membership.QuorumOf(v, up), After: membership.QuorumOf(after, up)})
+	if !up[m.Node] {
+		c.Verdict.Warnings = append(c.Verdict.Warnings, c.Name+" is unreachable")
+	}
+	if c.Already = m.State == fsm.Active; c.Already || req.DryRun {
+		return c, nil
+	}
+	if err := req.check(c); err != nil {
+		return c, err
+	}
+	return c, o.setState(ctx, m, fsm.Active)
+}

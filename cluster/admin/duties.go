@@ -1,0 +1,89 @@
+// What the leader does without being asked: hand over when it should not lead, finish removals, end expired maintenance.
+
+package admin
+
+import (
+	"context"
+	"errors"
+	"time"
+
+	"github.com/forgeyard/forgeyard/fsm"
+)
+
+// dutyInterval is the longest pause between two looks, and the shortest after a failure.
+const dutyInterval = time.Second
+
+// Run does the leader's duties whenever this node leads, until ctx ends.
+func (o *Operator) Run(ctx context.Context) error {
+	changed, stop := o.cfg.Backend.Changes()
+	defer stop()
+	tick := time.NewTicker(dutyInterval)
+	defer tick.Stop()
+	failure := ""
+	for {
+		wake := changed
+		if err := o.duties(ctx); err == nil {
+			failure = ""
+		} else {
+			wake = nil // a rejected command changes the view too, and would wake this loop at once
+			if err.Error() != failure && ctx.Err() == nil {
+				o.cfg.Logger.Warn("a task of the leader failed and will be retried", "error", err)
+			}
+			failure = err.Error()
+		}
+		select {
+		case <-ctx.Done():
+			return nil
+		case <-wake:
+		case <-tick.C:
+		}
+	}
+}
+
+func (o *Operator) duties(ctx context.Context) error {
+	if _, leads := o.cfg.Backend.Leadership(); !leads {
+		return nil
+	}
+	select {
+	case o.turn <- struct{}{}:
+		defer func() { <-o.turn }()
+	default:
+		return nil // a command is at work
+	}
+	v := o.cfg.Backend.View().View
+	err := o.expireMaintenance(ctx, v)
+	if o.cfg.Raft == nil {
+		return err
+	}
+	return errors.Join(err, o.finishRemovals(ctx, v), o.handOverIfUnfit(ctx, v))
+}
+
+// handOverIfUnfit exists because Raft elects any voter, also one that is drained or unfit.
+func (o *Operator) handOverIfUnfit(ctx context.Context, v fsm.View) error {
+	self, _ := v.Member(o.self())
+	report, _ := o.report(o.self())
+	if self.State == fsm.Active && report.Unfit == "" {
+		return nil
+	}
+	target, err := o.pickTarget(v, o.reachable(ctx, v))
+	if err != nil {
+		return err
+	}
+	o.cfg.Logger.Warn("this node should not lead", "state", self.State, "unfit", report.Unfit)
+	return o.transferTo(ctx, target)
+}
+
+func (o *Operator) finishRemovals(ctx context.Context, v fsm.View) (err error) {
+	for _, m := range v.Members {
+		if m.State == fsm.Leaving && m.Node != o.self() {
+			err = errors.Join(err, o.expel(ctx, m))
+		}
+	}
+	// A joiner may have been given the log while it was being removed.
+	for _, n := range o.cfg.Raft.Suffrage().Nonvoters {
+		if v.Tombstoned(n) {
+			err = errors.Join(err, o.cfg.Raft.RemoveServer(ctx, n))
+		}
+	}
+	return err
+}

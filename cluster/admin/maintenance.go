@@ -1,0 +1,182 @@
+// Maintenance: reading and setting the cluster-wide state, and ending it when it expires.
+
+package admin
+
+import (
+	"context"
+	"fmt"
+	"strings"
+	"time"
+
+	"github.com/forgeyard/forgeyard/cluster"
+	"github.com/forgeyard/forgeyard/cluster/access"
+	"github.com/forgeyard/forgeyard/cluster/membership"
+	"github.com/forgeyard/forgeyard/fsm"
+)
+
+// maxMaintenance bounds the duration of a state that expires.
+const maxMaintenance = 366 * 24 * time.Hour
+
+// Maintenance is the current state with its note. Before feature version 2 there is no note.
+type Maintenance struct {
+	APIVersion string          `json:"apiVersion,omitempty"`
+	Kind       string          `json:"kind,omitempty"`
+	State      fsm.Maintenance `json:"state"`
+	Epoch      fsm.Epoch       `json:"epoch"`
+	Reason     string          `json:"reason,omitempty"`
+	By         string          `json:"by,omitempty"`
+	Since      time.Time       `json:"since,omitzero"`
+	Until      time.Time       `json:"until,omitzero"`
+}
+
+// MaintenanceRequest asks for a state.
+type MaintenanceRequest struct {
+	State  fsm.Maintenance `json:"state"`
+	Reason string          `json:"reason,omitempty"` // required for every state but Normal
+	For    string          `json:"for,omitempty"`    // a Go duration; empty: until somebody ends it
+	DryRun bool            `json:"dry_run,omitempty"`
+	// ExpectedEpoch makes the change fail with ErrConflict when somebody else changed the state first.
+	ExpectedEpoch *fsm.Epoch `json:"expected_epoch,omitempty"`
+}
+
+// MaintenanceChange is the answer to a MaintenanceRequest.
+type MaintenanceChange struct {
+	APIVersion string      `json:"apiVersion"`
+	Kind       string      `json:"kind"`
+	DryRun     bool        `json:"dry_run"`
+	Before     Maintenance `json:"before"`
+	After      Maintenance `json:"after"`
+}
+
+// maintenanceOrder is a checked request on its way to the leader.
+type maintenanceOrder struct {
+	ID       fsm.RequestID // makes a retry on the next leader harmless
+	State    fsm.Maintenance
+	Reason   string
+	By       string
+	For      time.Duration
+	DryRun   bool
+	Expected *fsm.Epoch
+}
+
+// Maintenance returns the state as this node last applied it.
+func (o *Operator) Maintenance() Maintenance {
+	v := o.cfg.Backend.View()
+	m := describeMaintenance(v.Maintenance, v.MaintenanceEpoch, v.MaintenanceNote)
+	m.APIVersion, m.Kind = apiVersion, "Maintenance"
+	return m
+}
+
+func describeMaintenance(state fsm.Maintenance, epoch fsm.Epoch, note fsm.MaintenanceNote) Maintenance {
+	return Maintenance{State: state, Epoch: epoch, Reason: note.Reason, By: note.By, Since: timeOf(note.Since), Until: timeOf(note.Until)}
+}
+
+func timeOf(t fsm.UnixMilli) time.Time {
+	if t == 0 {
+		return time.Time{}
+	}
+	return time.UnixMilli(int64(t)).UTC().Truncate(time.Second)
+}
+
+// SetMaintenance changes the state; by names the operator. It returns once this
+// node has applied the change, so its caller's next request meets the new state.
+func (o *Operator) SetMaintenance(ctx context.Context, req MaintenanceRequest, by string) (MaintenanceChange, error) {
+	order, err := req.order(by)
+	if err != nil {
+		return MaintenanceChange{}, err
+	}
+	ctx, cancel := context.WithTimeout(ctx, commandTimeout)
+	defer cancel()
+	c, err := o.maintain.Do(ctx, order)
+	c.APIVersion, c.Kind, c.DryRun = apiVersion, "MaintenanceChange", req.DryRun
+	for _, t := range []*time.Time{&c.Before.Since, &c.Before.Until, &c.After.Since, &c.After.Until} {
+		*t = t.UTC() // CBOR decodes into the local zone
+	}
+	if err == nil && !req.DryRun {
+		o.awaitView(ctx, func(v fsm.View) bool { return v.MaintenanceEpoch >= c.After.Epoch })
+	}
+	return c, err
+}
+
+func (r MaintenanceRequest) order(by string) (o maintenanceOrder, err error) {
+	o = maintenanceOrder{
+		ID: cluster.NewRequestID(), State: r.State, By: fsm.Clip(by, fsm.MaxBy), DryRun: r.DryRun, Expected: r.ExpectedEpoch,
+		Reason: strings.TrimSpace(fsm.Clip(r.Reason, fsm.MaxReason)),
+	}
+	switch {
+	case !r.State.Valid():
+		return o, access.ErrBadRequest.Because("state: choose Normal, ReadOnly, NoScheduling, NoReleasePromotion or FullMaintenance")
+	case len(r.Reason) > fsm.MaxReason:
+		return o, access.ErrBadRequest.Because("reason: %d bytes, at most %d", len(r.Reason), fsm.MaxReason)
+	case o.Reason == "" && r.State != fsm.Normal:
+		return o, access.ErrBadRequest.Because("reason: say why the cluster enters %s", r.State)
+	case r.For == "":
+		return o, nil
+	case r.State == fsm.Normal:
+		return o, access.ErrBadRequest.Because("for: the state Normal does not expire")
+	}
+	if o.For, err = time.ParseDuration(r.For); err != nil || o.For < time.Second || o.For > maxMaintenance {
+		return o, access.ErrBadRequest.Because("for: %q is not a duration between 1s and a year", r.For)
+	}
+	return o, nil
+}
+
+func (o *Operator) serveMaintenance(ctx context.Context, v fsm.View, order maintenanceOrder) (MaintenanceChange, error) {
+	expected, note := v.MaintenanceEpoch, fsm.MaintenanceNote{Reason: order.Reason, By: order.By, Since: o.now()}
+	if order.Expected != nil {
+		expected = *order.Expected
+	}
+	if order.For > 0 {
+		if err := membership.RequireFeature(v, fsm.Feature2, "maintenance that expires"); err != nil {
+			return MaintenanceChange{}, err
+		}
+		note.Until = note.Since + fsm.UnixMilli(order.For.Milliseconds())
+	}
+	c := MaintenanceChange{Before: describeMaintenance(v.Maintenance, v.MaintenanceEpoch, v.MaintenanceNote)}
+	if order.DryRun {
+		c.After = describeMaintenance(order.State, 0, note)
+		return c, nil
+	}
+	var command fsm.Command = fsm.DeclareMaintenance{ExpectedEpoch: expected, State: order.State, Note: note}
+	if v.Feature < fsm.Feature2 {
+		command = fsm.SetMaintenance{ExpectedEpoch: expected, State: order.State}
+	}
+	err := o.proposeAs(ctx, order.ID, command)
+	v = o.cfg.Backend.View().View
+	if cluster.KindOf(err) == cluster.Fenced {
+		err = ErrConflict.Wrap(nil, "somebody else changed the maintenance state first; it is %s now", v.Maintenance)
+	}
+	c.After = describeMaintenance(v.Maintenance, v.MaintenanceEpoch, v.MaintenanceNote)
+	return c, err
+}
+
+// expireMaintenance runs on the leader, whose wall clock decides.
+func (o *Operator) expireMaintenance(ctx context.Context, v fsm.View) error {
+	if until := v.MaintenanceNote.Until; until == 0 || o.now() < until {
+		return nil
+	}
+	note := fsm.MaintenanceNote{Reason: v.Maintenance.String() + " expired", By: "forgeyard", Since: o.now()}
+	if err := o.propose(ctx, fsm.DeclareMaintenance{ExpectedEpoch: v.MaintenanceEpoch, State: fsm.Normal, Note: note}); err != nil {
+		return err
+	}
+	o.cfg.Logger.Info("maintenance expired", "state", v.Maintenance)
+	ctx, cancel := context.WithTimeout(ctx, time.Second)
+	defer cancel()
+	return o.cfg.Audit.Record(ctx, cluster.AuditRecord{
+		Actor: note.By, Action: "cluster.maintenance", Target: fsm.Normal.String(), Outcome: "accepted", Detail: fmt.Sprintf("%s -> Normal; expired", v.Maintenance),
+	})
+}
+
+// awaitView waits briefly until this node has applied a change that the leader committed.
+func (o *Operator) awaitView(ctx context.Context, shows func(fsm.View) bool) {
+	changed, stop := o.cfg.Backend.Changes()
+	defer stop()
+	ctx, cancel := context.WithTimeout(ctx, time.Second)
+	defer cancel()
+	for !shows(o.cfg.Backend.View().View) && ctx.Err() == nil {
+		select {
+		case <-changed:
+		case <-ctx.Done():
+		}
+	}
+}

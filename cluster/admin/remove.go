@@ -1,0 +1,110 @@
+// Removal: Draining, Leaving, out of Raft's configuration, out of the members.
+
+package admin
+
+import (
+	"context"
+	"errors"
+	"strings"
+
+	"github.com/forgeyard/forgeyard/cluster"
+	"github.com/forgeyard/forgeyard/cluster/membership"
+	"github.com/forgeyard/forgeyard/cluster/raftnode"
+	"github.com/forgeyard/forgeyard/fsm"
+	"github.com/forgeyard/forgeyard/transport"
+)
+
+// Remove takes a member out of the cluster for good. req.Confirm must repeat its name or id.
+func (o *Operator) Remove(ctx context.Context, req Request) (Change, error) {
+	c, err := o.run(ctx, "Removal", req, false, o.remove.Do)
+	// A node that removes itself is cut off before the leader's answer arrives.
+	if c.Node == o.self() && (errors.Is(err, &transport.Error{Code: transport.CodeRemoved}) || errors.Is(err, membership.ErrNotMember)) {
+		return c, nil
+	}
+	return c, err
+}
+
+func (o *Operator) serveRemove(ctx context.Context, v fsm.View, req Request) (Change, error) {
+	if id, err := fsm.ParseNodeID(req.Node); err == nil && v.Tombstoned(id) {
+		q := membership.QuorumOf(v, o.reachable(ctx, v))
+		c := o.newChange(v, fsm.Member{Node: id}, membership.Verdict{Allowed: true, Before: q, After: q})
+		c.Already = true
+		return c, nil
+	}
+	m, err := membership.Resolve(v, req.Node)
+	if err != nil {
+		return Change{}, err
+	}
+	up := o.reachable(ctx, v)
+	c := o.newChange(v, m, membership.CanRemove(v, up, m.Node, req.Force))
+	if req.DryRun {
+		return c, nil
+	}
+	if err := c.Verdict.Err(); err != nil {
+		return c, err
+	}
+	if req.Confirm != c.Name && !strings.EqualFold(req.Confirm, m.Node.String()) {
+		return c, ErrUnconfirmed.Wrap(nil, "the confirmation %q does not name %s", fsm.Clip(req.Confirm, fsm.MaxName), c.Name)
+	}
+	if m.State == fsm.Leaving {
+		return c, o.expel(ctx, m)
+	}
+	if m.State == fsm.Draining && req.ExpectedConfig+1 == v.Config {
+		req.ExpectedConfig = 0 // the one change since the plan is this command's own drain, on the previous leader
+	}
+	if err := req.check(c); err != nil {
+		return c, err
+	}
+	if m.State != fsm.Joining {
+		if err := o.beginLeaving(ctx, v, up, m); err != nil {
+			return c, err
+		}
+	}
+	return c, o.expel(ctx, m)
+}
+
+// beginLeaving drains the member and commits Leaving, from which there is no way back.
+func (o *Operator) beginLeaving(ctx context.Context, v fsm.View, up membership.Reachable, m fsm.Member) error {
+	if up[m.Node] && o.cfg.Raft.Suffrage().Contains(m.Node) {
+		if err := o.cfg.Raft.SettledWithout(m.Node); err != nil {
+			return err
+		}
+	}
+	if err := o.beginDrain(ctx, v, up, m); err != nil {
+		return err
+	}
+	if m.Node == o.self() {
+		return cluster.ErrNotLeader // the caller repeats the command on the new leader
+	}
+	if up[m.Node] {
+		// A role that no other node can run is vacated by the removal itself.
+		if _, err := o.serveSettle(ctx, settleRequest{Vacate: m.Node}); err != nil && !errors.Is(err, ErrUnfinished) {
+			return err
+		}
+	}
+	return o.setState(ctx, m, fsm.Leaving)
+}
+
+// expel finishes the removal of a member that is Leaving or never finished joining.
+func (o *Operator) expel(ctx context.Context, m fsm.Member) error {
+	step, cancel := context.WithTimeout(ctx, cluster.DefaultRequestTimeout)
+	defer cancel()
+	err := o.cfg.Raft.RemoveServer(step, m.Node)
+	if errors.Is(err, raftnode.ErrConfigurationMoved) {
+		e := ErrUnfinished.Wrap(nil, "%s is leaving, but is still in Raft's configuration: %s", membership.Name(m), err)
+		e.Hint = "bring that voter back, or remove it too with --force; the leader then finishes both"
+		return e
+	}
+	if err != nil {
+		return err
+	}
+	v := o.cfg.Backend.View()
+	if v.Tombstoned(m.Node) {
+		return nil
+	}
+	if err := o.propose(ctx, fsm.RemoveMember{ExpectedConfig: v.Config, Node: m.Node, Force: m.State == fsm.Joining}); err != nil {
+		return err
+	}
+	o.cfg.Logger.Info("member removed", "node", m.Node, "name", m.Name)
+	return nil
+}

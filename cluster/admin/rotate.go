@@ -1,0 +1,109 @@
+// Rotation of the authority: the fleet's checks before each step, committed under the TrustRootRotation scope.
+
+package admin
+
+import (
+	"context"
+	"errors"
+	"slices"
+	"strings"
+
+	"github.com/forgeyard/forgeyard/cluster"
+	"github.com/forgeyard/forgeyard/cluster/access"
+	"github.com/forgeyard/forgeyard/cluster/exclusive"
+	"github.com/forgeyard/forgeyard/cluster/membership"
+	"github.com/forgeyard/forgeyard/fsm"
+)
+
+// RotateRequest asks for one step. Without Retire the fleet confirms that every member
+// trusts the new authority. With it, the old authority is refused from then on.
+type RotateRequest struct {
+	Rotation fsm.Rotation  `json:"rotation"`
+	Retire   fsm.UnixMilli `json:"retire_ms,omitempty"` // when the old authority expires
+	Force    bool          `json:"force,omitempty"`     // retire although connected agents still use the old authority
+	DryRun   bool          `json:"dry_run,omitempty"`
+}
+
+// Rotated is the answer to a RotateRequest.
+type Rotated struct {
+	APIVersion string       `json:"apiVersion"`
+	Kind       string       `json:"kind"`
+	DryRun     bool         `json:"dry_run"`
+	Rotation   fsm.Rotation `json:"rotation"`
+	Retired    bool         `json:"retired"`
+}
+
+// Rotate checks and commits one step. ErrRotation names who is not ready.
+func (o *Operator) Rotate(ctx context.Context, req RotateRequest) (Rotated, error) {
+	if r := req.Rotation; r.From.IsZero() || r.To.IsZero() || r.From == r.To {
+		return Rotated{}, access.ErrBadRequest.Because("rotation: name the old and the new authority")
+	}
+	ctx, cancel := context.WithTimeout(ctx, commandTimeout)
+	defer cancel()
+	r, err := o.rotate.Do(ctx, req)
+	r.APIVersion, r.Kind, r.DryRun = apiVersion, "Rotation", req.DryRun
+	return r, err
+}
+
+func (o *Operator) serveRotate(ctx context.Context, v fsm.View, req RotateRequest) (Rotated, error) {
+	out := Rotated{Rotation: req.Rotation, Retired: req.Retire != 0}
+	if err := membership.RequireFeature(v, fsm.Feature2, "rotating the authority"); err != nil {
+		return out, err
+	}
+	if revoked(v, req.Rotation.From) && v.Rotation != req.Rotation { // finished before
+		return out, nil
+	}
+	if err := readyToRotate(o.Certificates(ctx), req); err != nil || req.DryRun {
+		return out, err
+	}
+	op, held := o.scopes.Current(fsm.TrustRootRotation)
+	if !held {
+		// A step is one command, so an abandoned scope leaves nothing half done to inspect.
+		_, abandoned := exclusive.StateOf(v, fsm.TrustRootRotation)
+		var err error
+		if op, err = o.scopes.Begin(ctx, exclusive.Request{Scope: fsm.TrustRootRotation, Abandoned: abandoned.Epoch}); err != nil {
+			return out, err
+		}
+	}
+	err := op.Inspect(ctx, func(context.Context) error { return nil })
+	if err == nil {
+		err = o.propose(ctx, fsm.RotateAuthority{Epoch: op.Epoch(), Rotation: req.Rotation, Retire: req.Retire, Now: o.now()})
+	}
+	// Release the scope even if the caller has left: nobody else can while this process lives.
+	release, cancel := context.WithTimeout(context.WithoutCancel(ctx), cluster.DefaultRequestTimeout)
+	defer cancel()
+	return out, errors.Join(err, op.Complete(release))
+}
+
+func readyToRotate(fleet Certificates, req RotateRequest) error {
+	var blockers []string
+	for _, n := range fleet.Nodes {
+		switch {
+		case n.Error != "":
+			blockers = append(blockers, n.Name+" does not answer")
+		case !slices.Contains(n.Trusts, req.Rotation.To):
+			blockers = append(blockers, n.Name+" does not trust the new authority")
+		case req.Retire != 0 && n.Issuer != req.Rotation.To:
+			blockers = append(blockers, n.Name+" has a certificate of the old authority")
+		}
+		for _, a := range n.Agents {
+			if req.Retire != 0 && !req.Force && a.Issuer != req.Rotation.To {
+				blockers = append(blockers, "agent "+a.Name+" has a certificate of the old authority")
+			}
+		}
+	}
+	if blockers == nil {
+		return nil
+	}
+	slices.Sort(blockers)
+	const most = 10
+	if blockers = slices.Compact(blockers); len(blockers) > most {
+		blockers = append(blockers[:most], "and more")
+	}
+	e := ErrRotation.Wrap(nil, "the fleet is not ready: %s", strings.Join(blockers, "; "))
+	e.Hint = "copy the authority directory's ca.crt to every node, agent and admin; see the state with: forgeyard pki status"
+	if req.Retire != 0 {
+		e.Hint = "renew these certificates with forgeyard pki renew; see the state with: forgeyard pki status"
+	}
+	return e
+}

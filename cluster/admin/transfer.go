@@ -1,0 +1,127 @@
+// Leadership transfer, and which voters may take over.
+
+package admin
+
+import (
+	"context"
+	"slices"
+	"strings"
+
+	"github.com/forgeyard/forgeyard/cluster"
+	"github.com/forgeyard/forgeyard/cluster/membership"
+	"github.com/forgeyard/forgeyard/fsm"
+)
+
+// TransferLeader hands leadership, and with it the roles, to the named voter,
+// or to the best one. ErrTarget when that node cannot lead.
+func (o *Operator) TransferLeader(ctx context.Context, req Request) (Change, error) {
+	led := false // the target led before this command
+	return o.run(ctx, "LeaderTransfer", req, false, func(ctx context.Context, req Request) (Change, error) {
+		c, err := o.transfer.Do(ctx, req)
+		switch {
+		case err != nil:
+			return c, err
+		case req.DryRun:
+			led = c.Already
+			return c, nil
+		case led:
+			return c, ErrTarget.Wrap(nil, "%s is the leader already", c.Name)
+		case c.Already:
+			return c, nil
+		}
+		// The library only knows that the old leader stepped down. Ask the new one who it is.
+		req.DryRun = true
+		if c, err = o.transfer.Do(ctx, req); err == nil && !c.Already {
+			err = ErrTransfer.Wrap(nil, "%s won the election instead of %s", c.Before.Leader, c.Name)
+		}
+		return c, err
+	})
+}
+
+func (o *Operator) serveTransfer(ctx context.Context, v fsm.View, req Request) (Change, error) {
+	up := o.reachable(ctx, v)
+	target, err := o.pickTarget(v, up)
+	if req.Node != "" {
+		if target, err = membership.Resolve(v, req.Node); err == nil && target.Node != o.self() {
+			if why := o.ineligible(target, up); why != "" {
+				err = ErrTarget.Wrap(nil, "%s cannot lead: %s", membership.Name(target), why)
+			}
+		}
+	}
+	if err != nil {
+		return Change{}, err
+	}
+	q := membership.QuorumOf(v, up)
+	c := o.newChange(v, target, membership.Verdict{Allowed: true, Before: q, After: q})
+	if c.Already = target.Node == o.self(); c.Already {
+		return c, nil
+	}
+	c.Verdict.LeaderMoves = true
+	for _, g := range v.Roles {
+		if !g.Vacant() {
+			c.Verdict.RolesMove = append(c.Verdict.RolesMove, g.Role)
+		}
+	}
+	if req.DryRun {
+		return c, nil
+	}
+	if err := req.check(c); err != nil {
+		return c, err
+	}
+	return c, o.transferTo(context.WithoutCancel(ctx), target)
+}
+
+// ineligible says why a member may not take over leadership; "" when it may.
+func (o *Operator) ineligible(m fsm.Member, up membership.Reachable) string {
+	r, _ := o.report(m.Node)
+	switch {
+	case o.cfg.Raft == nil || !slices.Contains(o.cfg.Raft.Suffrage().Voters, m.Node):
+		return "it has no vote"
+	case m.State != fsm.Active:
+		return "it is " + strings.ToLower(m.State.String())
+	case !up[m.Node]:
+		return "it is unreachable or far behind"
+	}
+	return r.Unfit
+}
+
+// pickTarget prefers a voter that can run roles, and among those the one with the longest log.
+func (o *Operator) pickTarget(v fsm.View, up membership.Reachable) (fsm.Member, error) {
+	match := map[fsm.NodeID]uint64{}
+	for _, p := range o.cfg.Backend.Peers() {
+		match[p.Node] = p.MatchIndex
+	}
+	var best fsm.Member
+	var bestRuns bool
+	var reasons []string
+	for _, m := range v.Members {
+		if m.Node == o.self() || m.Role != fsm.Voter {
+			continue
+		}
+		if why := o.ineligible(m, up); why != "" {
+			reasons = append(reasons, membership.Name(m)+": "+why)
+			continue
+		}
+		r, fresh := o.report(m.Node)
+		runs := fresh && r.PGWritable && len(r.RunnableRoles) > 0
+		if best.Node.IsZero() || runs && !bestRuns || runs == bestRuns && match[m.Node] > match[best.Node] {
+			best, bestRuns = m, runs
+		}
+	}
+	switch {
+	case !best.Node.IsZero():
+		return best, nil
+	case reasons == nil:
+		return best, ErrTarget.Wrap(nil, "there is no other voter")
+	}
+	return best, ErrTarget.Wrap(nil, "no other voter can lead (%s)", strings.Join(reasons, "; "))
+}
+
+func (o *Operator) transferTo(ctx context.Context, target fsm.Member) error {
+	o.cfg.Logger.Info("transferring leadership", "to", membership.Name(target))
+	err := o.cfg.Raft.TransferTo(ctx, target.Node)
+	if err == nil || cluster.KindOf(err) == cluster.NotLeader {
+		return err
+	}
+	return ErrTransfer.Wrap(err, "leadership was not transferred to %s", membership.Name(target))
+}

@@ -1,0 +1,134 @@
+// LeaderCall: the one way to run an administrative call on the leader from any node.
+
+package membership
+
+import (
+	"context"
+	"sync"
+	"time"
+
+	"github.com/forgeyard/forgeyard/cluster"
+	"github.com/forgeyard/forgeyard/cluster/raftnode"
+	"github.com/forgeyard/forgeyard/fsm"
+	"github.com/forgeyard/forgeyard/transport"
+)
+
+const (
+	// leaderWait is how long a call is retried while no leader serves it: a few elections.
+	leaderWait = 4 * time.Second
+	// leaderPoll is the pause between attempts, and how often a call in flight checks who leads.
+	leaderPoll = 20 * time.Millisecond
+)
+
+// Leading is what a LeaderCall needs of a cluster.Backend.
+type Leading interface {
+	Self() cluster.Identity
+	View() cluster.View
+	Leadership() (cluster.Leadership, bool)
+}
+
+// LeaderCall runs one function on whichever node leads. The node that an
+// operator called has authorised the request; the leader checks only that this
+// node is a member. A call takes one hop and is never passed on.
+type LeaderCall[Req, Resp any] struct {
+	engine  Leading
+	control Control
+	method  string
+	serve   func(context.Context, Req) (Resp, error)
+}
+
+// NewLeaderCall registers serve under a method of the control family; control is
+// nil on a standalone node. Req and Resp travel as CBOR, and errors must be
+// *cluster.Error to keep their code. serve must be idempotent, because Do retries.
+func NewLeaderCall[Req, Resp any](engine Leading, control Control, method string, serve func(context.Context, Req) (Resp, error)) *LeaderCall[Req, Resp] {
+	c := &LeaderCall[Req, Resp]{engine: engine, control: control, method: method, serve: serve}
+	if control != nil {
+		control.Handle(transport.FamilyControl, method, c.handle)
+	}
+	return c
+}
+
+// Do runs the call on the leader. It retries while the leader changes, and
+// returns NoQuorum when none appears. An error after an attempt that may have
+// taken effect has OutcomeUnknown set.
+func (c *LeaderCall[Req, Resp]) Do(ctx context.Context, req Req) (Resp, error) {
+	var failingSince time.Time
+	unknown := false
+	for {
+		resp, err := c.attempt(ctx, req)
+		if err == nil || !cluster.KindOf(err).Retryable() {
+			return resp, err
+		}
+		unknown = unknown || cluster.OutcomeUnknown(err)
+		if failingSince.IsZero() {
+			failingSince = time.Now()
+		}
+		select {
+		case <-ctx.Done():
+		case <-time.After(leaderPoll):
+			if time.Since(failingSince) < leaderWait {
+				continue
+			}
+		}
+		last := *raftnode.CallError(err).(*cluster.Error)
+		last.OutcomeUnknown = unknown
+		return resp, &last
+	}
+}
+
+func (c *LeaderCall[Req, Resp]) attempt(ctx context.Context, req Req) (resp Resp, err error) {
+	if _, leads := c.engine.Leadership(); leads {
+		return c.serve(ctx, req)
+	}
+	leader := c.engine.View().KnownLeader
+	switch {
+	case leader.IsZero() || c.control == nil:
+		return resp, cluster.ErrNoQuorum.Wrap(nil, "no leader is known to this node")
+	case leader == c.engine.Self().Node:
+		return resp, cluster.ErrNotLeader // its barrier has not passed yet
+	}
+	ctx, cancel := context.WithCancel(ctx)
+	var watch sync.WaitGroup
+	defer watch.Wait()
+	defer cancel()
+	watch.Go(func() {
+		c.awaitOtherLeader(ctx, leader)
+		cancel()
+	})
+	err = c.control.Call(ctx, leader, transport.FamilyControl, c.method, req, &resp)
+	return resp, raftnode.CallError(err)
+}
+
+// awaitOtherLeader returns when another leader is known, or none has been for
+// leaderWait. A dead leader would otherwise hold the call until its deadline.
+func (c *LeaderCall[Req, Resp]) awaitOtherLeader(ctx context.Context, leader fsm.NodeID) {
+	tick := time.NewTicker(leaderPoll)
+	defer tick.Stop()
+	for seen := time.Now(); time.Since(seen) < leaderWait; {
+		select {
+		case <-ctx.Done():
+			return
+		case <-tick.C:
+		}
+		switch now := c.engine.View().KnownLeader; {
+		case now == leader:
+			seen = time.Now()
+		case !now.IsZero():
+			return
+		}
+	}
+}
+
+func (c *LeaderCall[Req, Resp]) handle(ctx context.Context, from transport.Peer, body []byte) (any, error) {
+	if _, member := c.engine.View().Member(from.Node()); !member {
+		return nil, ErrNotMember.Wrap(nil, "%s is not a member", from.Subject)
+	}
+	var req Req
+	if err := raftnode.DecodeRequest(body, &req); err != nil {
+		return nil, err
+	}
+	if _, leads := c.engine.Leadership(); !leads {
+		return nil, cluster.ErrNotLeader
+	}
+	return c.serve(ctx, req)
+}

@@ -1,0 +1,41 @@
+// Probing: which members answer right now.
+
+package membership
+
+import (
+	"context"
+	"sync"
+
+	"github.com/forgeyard/forgeyard/fsm"
+	"github.com/forgeyard/forgeyard/transport"
+)
+
+// Probe asks all members at once and returns those that answer within a second.
+// A restarted process counts once its incarnation is committed, which shows that
+// it takes part again. control may be nil when self is the only member.
+func Probe(ctx context.Context, control Control, v fsm.View, self fsm.NodeID) Reachable {
+	ctx, cancel := context.WithTimeout(ctx, reachBound)
+	defer cancel()
+	answered := make([]bool, len(v.Members))
+	var calls sync.WaitGroup
+	for i, m := range v.Members {
+		if m.Node == self {
+			answered[i] = true
+			continue
+		}
+		calls.Go(func() {
+			var reply hereReply
+			err := control.Call(ctx, m.Node, transport.FamilyControl, methodHere, nil, &reply)
+			if err != nil && ctx.Err() == nil { // the connection may be one to a previous process
+				err = control.Call(ctx, m.Node, transport.FamilyControl, methodHere, nil, &reply)
+			}
+			answered[i] = err == nil && reply.Incarnation == m.Incarnation
+		})
+	}
+	calls.Wait()
+	up := Reachable{}
+	for i, m := range v.Members {
+		up[m.Node] = answered[i]
+	}
+	return up
+}

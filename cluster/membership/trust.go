@@ -1,0 +1,78 @@
+// cluster trust: an operator admits a Raft peer that the voters known to this node cannot confirm.
+
+package membership
+
+import (
+	"net/http"
+	"time"
+
+	"github.com/forgeyard/forgeyard/cluster/access"
+	"github.com/forgeyard/forgeyard/fsm"
+)
+
+// trustLasts is ample time for the peer's log to arrive, which makes it a known member.
+const trustLasts = 10 * time.Minute
+
+// TrustRequest names the peer (POST /v1/cluster/trust, on the administration socket).
+type TrustRequest struct {
+	Node fsm.NodeID `json:"node"`
+}
+
+// Trusted is the answer to a TrustRequest.
+type Trusted struct {
+	APIVersion string     `json:"apiVersion"`
+	Kind       string     `json:"kind"`
+	Node       fsm.NodeID `json:"node"`
+	Already    bool       `json:"already"` // this node knows the peer as a member
+	Seconds    int64      `json:"seconds"` // how long the peer is admitted
+}
+
+// TrustPeer admits one unknown node on the Raft family of this process, for a
+// limited time. Its certificate is still verified, and a removed id is refused.
+func (a *Admission) TrustPeer(node fsm.NodeID) (Trusted, error) {
+	out := Trusted{APIVersion: apiVersion, Kind: "Trust", Node: node}
+	if node.IsZero() {
+		return out, access.ErrBadRequest.Because("the node id is missing")
+	}
+	if e := a.engine.Load(); e != nil {
+		v := e.knowledge.View()
+		if v.Tombstoned(node) {
+			return out, ErrRemoved.Wrap(nil, "node %s was removed from the cluster and may never return", node)
+		}
+		if _, out.Already = v.Member(node); out.Already {
+			return out, nil
+		}
+	}
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	a.operatorTrusts, a.trustEnds = node, a.now().Add(trustLasts)
+	out.Seconds = int64(trustLasts / time.Second)
+	return out, nil
+}
+
+func (a *Admission) trustedByOperator(node fsm.NodeID) bool {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	return node == a.operatorTrusts && a.now().Before(a.trustEnds)
+}
+
+// TrustRoutes is POST /v1/cluster/trust. It acts on one node, so it belongs on the administration socket alone.
+func TrustRoutes(a *Admission) []access.Route {
+	serve := func(w http.ResponseWriter, r *http.Request) {
+		var in TrustRequest
+		if err := access.ReadJSON(w, r, &in); err != nil {
+			access.WriteError(w, err)
+			return
+		}
+		access.Describe(r.Context(), in.Node.String(), "")
+		out, err := a.TrustPeer(in.Node)
+		if err != nil {
+			access.WriteError(w, err)
+			return
+		}
+		access.WriteJSON(w, http.StatusOK, out)
+	}
+	return []access.Route{{
+		Method: http.MethodPost, Pattern: "/v1/cluster/trust", Permission: access.ClusterManage, Audit: "cluster.trust", Handler: http.HandlerFunc(serve),
+	}}
+}
