@@ -64,6 +64,8 @@ type Fleet struct {
 	authority *pki.Authority
 	taken     map[netip.AddrPort]bool // by a daemon of this fleet, whether it runs or not
 
+	adding sync.Mutex // one AddNode at a time
+
 	mu      sync.Mutex
 	cutting Cutting
 	pg      *postgres.Server
@@ -135,14 +137,18 @@ func (f *Fleet) progress(subject, state, detail string) {
 
 // issue writes a certificate of the fleet's authority, and the authority's own, into dir.
 func (f *Fleet) issue(kind pki.Kind, id, dir, name string) error {
-	issued, err := f.authority.Issue(pki.Subject{Cluster: f.Cluster(), Kind: kind, ID: id}, pki.Validity{})
+	authority, err := pki.LoadAuthority(f.path("pki")) // it may have been rotated
+	if err != nil {
+		return err
+	}
+	issued, err := authority.Issue(pki.Subject{Cluster: f.Cluster(), Kind: kind, ID: id}, pki.Validity{})
 	if err != nil {
 		return fmt.Errorf("certificate of %s: %w", name, err)
 	}
 	if _, _, err := issued.Write(dir, name); err != nil {
 		return err
 	}
-	return os.WriteFile(filepath.Join(dir, "ca.crt"), f.authority.CertPEM(), 0o600)
+	return errors.Join(issued.Record(f.path("pki")), os.WriteFile(filepath.Join(dir, "ca.crt"), authority.BundlePEM(), 0o600))
 }
 
 // Cluster is the fleet's cluster id.

@@ -172,10 +172,6 @@ var configText = template.Must(template.New("config").Parse(`// Written by the f
 `))
 
 func (f *Fleet) writeConfig(n *Node) error {
-	var seeds []string
-	if len(f.nodes) > 0 {
-		seeds = append(seeds, f.nodes[0].clusterAddr.String())
-	}
 	out, err := os.OpenFile(n.configFile(), os.O_CREATE|os.O_TRUNC|os.O_WRONLY, 0o600)
 	if err != nil {
 		return err
@@ -183,7 +179,7 @@ func (f *Fleet) writeConfig(n *Node) error {
 	defer out.Close()
 	return configText.Execute(out, map[string]any{
 		"Name": n.Name, "Dir": n.dir, "OwnCluster": n.ownCluster, "Cluster": n.clusterAddr, "OwnAgents": n.ownAgents,
-		"Agents": n.agentAddr, "HTTP": n.http, "CAS": f.casURL(), "Downloads": f.Downloads(), "Seeds": seeds, "Timers": f.opts.Timers,
+		"Agents": n.agentAddr, "HTTP": n.http, "CAS": f.casURL(), "Downloads": f.Downloads(), "Seeds": f.seeds(), "Timers": f.opts.Timers,
 		"Owner": n.DSN("forgeyard_owner"), "App": n.DSN("forgeyard_app"), "Direct": n.DSN("forgeyard_app"),
 	})
 }

@@ -9,6 +9,7 @@ import (
 	"math/rand/v2"
 	"net"
 	"os"
+	"sync"
 	"time"
 
 	charm "github.com/charmbracelet/log"
@@ -97,6 +98,11 @@ func Command(build string) *cobra.Command {
 			}
 			cfg.Logger.Info("agent started", "agent", identity.Subject().ID, "session", a.Session(), "slots", cfg.Slots)
 			defer onSecondSignal(func() { a.Hurry(); hurry() })()
+			var warnings sync.WaitGroup
+			defer warnings.Wait()
+			running, stopWarnings := context.WithCancel(ctx)
+			defer stopWarnings()
+			warnings.Go(func() { identity.WarnOfExpiry(running, cfg.Logger, time.Now) })
 			return a.Run(ctx)
 		},
 	}

@@ -3,7 +3,6 @@
 package cli
 
 import (
-	"context"
 	"crypto/x509"
 	"encoding/pem"
 	"errors"
@@ -15,37 +14,42 @@ import (
 
 	"github.com/forgeyard/forgeyard/cluster/health"
 	"github.com/forgeyard/forgeyard/cluster/membership"
-	"github.com/forgeyard/forgeyard/cmd/forgeyard/cli/client"
 	"github.com/forgeyard/forgeyard/fsm"
 	"github.com/forgeyard/forgeyard/transport/pki"
 )
 
 func (a *app) addCommand() *cobra.Command {
 	var name, file string
+	var observer bool
 	var ttl time.Duration
 	c := &cobra.Command{
 		Use: "add NODE", Short: "Make a join token for a new node", Args: args(1, 1, "NODE"),
 		Long: "Make a join token. NODE is the id that pki issue printed, or the path of the certificate it wrote.\n" +
-			"The token is shown once, works once, for this node only, and expires. The node joins as a learner.",
-		Example: "  forgeyard cluster add pki/node-d/node.crt --name node-d\n  forgeyard cluster add pki/node-d/node.crt --token-file token",
+			"The token is shown once, works once, for this node only, and expires. The node joins as a learner.\n" +
+			"On this command --token-file is the older name of --out; give an API token with --api-token-file.",
+		Example: "  forgeyard cluster add pki/node-d/node.crt --name node-d\n  forgeyard cluster add pki/node-d/node.crt --out join-token",
 		RunE: func(c *cobra.Command, given []string) error {
 			node, err := untilInterrupted(c.Context(), func() (fsm.NodeID, error) { return nodeID(given[0]) })
 			if err != nil {
 				return err
 			}
-			req := membership.AddRequest{Node: node, Name: name, TTL: ttl.String()}
+			if _, err := os.Lstat(file); err == nil && c.Flags().Changed("token-file") {
+				return usagef("give an API token with --api-token-file, and a new file for the join token with --out",
+					"%s exists; on cluster add, --token-file names the file to write the join token to", file)
+			}
+			req := membership.AddRequest{Node: node, Name: name, TTL: ttl.String(), Observer: observer}
 			var added membership.Added
-			err = a.call(c.Context(), func(ctx context.Context, c *client.Client) error {
-				return c.Post(ctx, "/v1/cluster/add", "", req, &added)
-			})
-			if err != nil {
+			if err := a.post(c.Context(), "/v1/cluster/add", req, &added); err != nil {
 				return err
 			}
 			return a.showToken(added, file)
 		},
 	}
 	c.Flags().StringVar(&name, "name", "", "label of the node")
-	c.Flags().StringVar(&file, "token-file", "", "write the token to this new file (0600) instead of showing it")
+	c.Flags().StringVar(&file, "out", "", "write the join token to this new `file` (0600) instead of showing it")
+	c.Flags().StringVar(&file, "token-file", "", "same as --out; it replaces the global flag of this name")
+	c.Flags().StringVar(&a.shown.tokenFile, "api-token-file", "", "`file` with an API token, as the global --token-file elsewhere")
+	c.Flags().BoolVar(&observer, "observer", false, "join without a log or a vote, to serve the API only")
 	c.Flags().DurationVar(&ttl, "ttl", membership.DefaultTokenTTL, "how long the token is valid, at most "+membership.MaxTokenTTL.String())
 	return c
 }
@@ -98,7 +102,9 @@ func (a *app) showToken(added membership.Added, file string) error {
 			p.line("wrote %s; it lets node %s join within %s", file, added.Node.String(), expires)
 			p.line("next, on that node: forgeyard daemon --join-token-file %s", where)
 		}
-		p.line("then: forgeyard cluster promote %s", added.Node.String())
+		if !added.Observer {
+			p.line("then: forgeyard cluster promote %s", added.Node.String())
+		}
 	}})
 }
 
@@ -129,10 +135,7 @@ func (a *app) promoteCommand() *cobra.Command {
 				}
 			}
 			var p membership.Promoted
-			err = a.call(c.Context(), func(ctx context.Context, c *client.Client) error {
-				return c.Post(ctx, "/v1/cluster/promote", "", membership.PromoteRequest{Node: given[0]}, &p)
-			})
-			if err != nil {
+			if err := a.post(c.Context(), "/v1/cluster/promote", membership.PromoteRequest{Node: given[0]}, &p); err != nil {
 				return err
 			}
 			return a.print(promoted(p, before))

@@ -19,6 +19,7 @@ func (a *app) clusterCommand() *cobra.Command {
 	c := group(&cobra.Command{Use: "cluster", Short: "See and change the fleet of daemons"})
 	c.AddCommand(a.statusCommand(), a.membersCommand(), a.rolesCommand(), a.addCommand(), a.promoteCommand())
 	c.AddCommand(a.doctorCommand(), a.clusterWhyCommand(), a.whatIfCommand(), a.canStopCommand(), a.clusterHistoryCommand())
+	c.AddCommand(a.operationCommands()...)
 	return c
 }
 

@@ -1,4 +1,4 @@
-// forgeyard pki init|issue: the cluster's certificate authority, run on the operator's machine.
+// forgeyard pki init and issue: the cluster's certificate authority, run on the operator's machine.
 
 package cli
 
@@ -18,22 +18,23 @@ import (
 )
 
 func (a *app) pkiCommand() *cobra.Command {
-	c := group(&cobra.Command{Use: "pki", Short: "Create the cluster's authority and issue certificates"})
-	c.AddCommand(a.pkiInitCommand(), a.pkiIssueCommand())
+	c := group(&cobra.Command{Use: "pki", Short: "Create the cluster's authority; issue, renew and revoke certificates"})
+	c.AddCommand(a.pkiInitCommand(), a.pkiIssueCommand(), a.pkiRenewCommand(), a.pkiRevokeCommand(), a.pkiRotateCommand(), a.pkiStatusCommand())
 	return c
 }
 
 // Issued is what the pki commands answer.
 type Issued struct {
-	APIVersion string        `json:"apiVersion"`
-	Kind       string        `json:"kind"`
-	Cluster    fsm.ClusterID `json:"cluster_id"`
-	Subject    string        `json:"subject"`
-	ID         string        `json:"id"`
-	Cert       string        `json:"cert"`
-	Key        string        `json:"key"`
-	CA         string        `json:"ca"`
-	Expires    time.Time     `json:"expires"`
+	APIVersion string            `json:"apiVersion"`
+	Kind       string            `json:"kind"`
+	Cluster    fsm.ClusterID     `json:"cluster_id"`
+	Subject    string            `json:"subject"`
+	ID         string            `json:"id"`
+	Cert       string            `json:"cert"`
+	Key        string            `json:"key"`
+	CA         string            `json:"ca"`
+	Expires    time.Time         `json:"expires"`
+	Serial     fsm.CertificateID `json:"serial,omitzero"`
 }
 
 func (a *app) pkiInitCommand() *cobra.Command {
@@ -68,40 +69,49 @@ func (a *app) pkiInitCommand() *cobra.Command {
 func (a *app) pkiIssueCommand() *cobra.Command {
 	var dir, out, id string
 	var days int
+	var hosts []string
 	c := &cobra.Command{
-		Use: "issue node|agent|admin NAME", Short: "Issue a certificate for a node, an agent or an administrator",
-		Args: args(2, 2, "node|agent|admin NAME"),
+		Use: "issue node|agent|admin NAME", Short: "Issue a certificate for a node, an agent, an administrator or the API",
+		Args: func(c *cobra.Command, given []string) error {
+			if len(given) == 1 && given[0] == "api" {
+				return nil
+			}
+			return args(2, 2, "node|agent|admin NAME")(c, given)
+		},
 		Long: "Issue a certificate. For a node the permanent node id is minted here and NAME only names the files,\n" +
-			"unless --id gives the id of a node that gets a new certificate. For an agent or admin NAME is the id.",
-		Example: "  forgeyard pki issue node node-a --out /var/lib/forgeyard/identity\n  forgeyard pki issue agent agent-1",
+			"unless --id gives the id of a node that gets a new certificate. For an agent or admin NAME is the id.\n" +
+			"issue api --host NAME makes a server certificate that curl, Prometheus and browsers can verify.",
+		Example: "  forgeyard pki issue node node-a --out /var/lib/forgeyard/identity\n  forgeyard pki issue agent agent-1\n  forgeyard pki issue api --host ci.example.org --host 10.0.0.11",
 		RunE: func(c *cobra.Command, names []string) error {
-			if days < 1 || days > 3650 {
-				return usagef("for example --days 365", "--days must be between 1 and 3650")
-			}
-			if out == "" {
-				out = filepath.Join(dir, names[1])
-			}
-			doc, err := issue(c.Context(), dir, out, names[0], names[1], id, days)
+			validity, err := validFor(days)
 			if err != nil {
 				return err
 			}
-			return a.print(result{doc: doc, names: []string{names[0] + "/" + doc.ID}, draw: func(p *painter) {
-				p.line("issued %s", doc.Subject)
-				p.line("  certificate %s", doc.Cert)
-				p.line("  key         %s", doc.Key)
-				p.line("  authority   %s", doc.CA)
-				p.line("  expires     %s", doc.Expires.Format(time.DateOnly))
-			}})
+			if out == "" {
+				out = filepath.Join(dir, names[len(names)-1])
+			}
+			if names[0] == "api" {
+				return a.issueAPI(dir, out, hosts, validity)
+			}
+			if len(hosts) > 0 {
+				return usagef("leave it out", "--host is for: forgeyard pki issue api")
+			}
+			doc, err := a.issue(c.Context(), dir, out, names[0], names[1], id, validity)
+			if err != nil {
+				return err
+			}
+			return a.print(result{doc: doc, names: []string{names[0] + "/" + doc.ID}, draw: func(p *painter) { drawIssued(p, doc) }})
 		},
 	}
 	c.Flags().StringVar(&dir, "dir", "pki", "directory of the authority")
 	c.Flags().StringVar(&out, "out", "", "directory to write to (default DIR/NAME)")
 	c.Flags().StringVar(&id, "id", "", "id of an existing node, when it gets a new certificate")
+	c.Flags().StringSliceVar(&hosts, "host", nil, "for api: a host `name` or IP address; repeat it for more")
 	c.Flags().IntVar(&days, "days", 365, "days until it expires")
 	return c
 }
 
-func issue(ctx context.Context, dir, out, kind, name, id string, days int) (Issued, error) {
+func (a *app) issue(ctx context.Context, dir, out, kind, name, id string, validity pki.Validity) (Issued, error) {
 	ca, err := untilInterrupted(ctx, func() (*pki.Authority, error) { return pki.LoadAuthority(dir) })
 	if err != nil {
 		return Issued{}, err
@@ -124,7 +134,7 @@ func issue(ctx context.Context, dir, out, kind, name, id string, days int) (Issu
 	if err := subject.Validate(); err != nil {
 		return Issued{}, usagef("", "%s", err.Error())
 	}
-	issued, err := ca.Issue(subject, pki.Validity{NotAfter: time.Now().AddDate(0, 0, days)})
+	issued, err := ca.Issue(subject, validity)
 	if err != nil {
 		return Issued{}, err
 	}
@@ -133,12 +143,13 @@ func issue(ctx context.Context, dir, out, kind, name, id string, days int) (Issu
 		return Issued{}, err
 	}
 	caFile := filepath.Join(out, pki.CAFile)
-	if err := placeAuthority(caFile, ca.CertPEM()); err != nil {
+	if err := placeAuthority(caFile, ca.BundlePEM()); err != nil {
 		return Issued{}, err
 	}
+	a.record(issued, dir)
 	return Issued{
 		APIVersion: apiVersion, Kind: "Certificate", Cluster: ca.Cluster(), Subject: subject.String(), ID: subject.ID,
-		Cert: cert, Key: key, CA: caFile, Expires: issued.Certificate.NotAfter.UTC(),
+		Cert: cert, Key: key, CA: caFile, Expires: issued.Certificate.NotAfter.UTC(), Serial: pki.SerialOf(issued.Certificate),
 	}, nil
 }
 

@@ -133,17 +133,24 @@ func (d *Daemon) early() *early.Outside {
 	return &early.Outside{Dial: d.out.Probe, Resolve: d.directory.Resolve}
 }
 
-// join redeems the token, if this start has one, and asks for the log until it comes.
+// join redeems the token, if this start has one, and asks for the log until it comes. An
+// observer has no log, so it comes here at every start and fetches the view instead.
 func (d *Daemon) join(joiner *membership.Joiner, node *raftnode.Node) {
+	admitted := func(v fsm.View) {
+		d.trust(v)
+		if m, _ := v.Member(d.self.Node); m.Role == fsm.Observer && !d.operations.observing.Swap(true) {
+			d.background("observer", func(ctx context.Context) error { return joiner.Observe(ctx, v, d.out.Now, node.Observe) })
+		}
+	}
 	d.background("join", func(ctx context.Context) error {
 		if d.start.Token != "" {
 			v, err := joiner.Join(ctx, d.start.Token)
 			if err != nil {
 				return err
 			}
-			d.trust(v)
+			admitted(v)
 		}
-		return joiner.Settle(ctx, d.trust, func() bool { return node.View().Initialised() })
+		return joiner.Settle(ctx, admitted, func() bool { return node.View().Initialised() })
 	})
 }
 

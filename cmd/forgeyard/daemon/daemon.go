@@ -100,6 +100,7 @@ type Daemon struct {
 	backend    cluster.Backend                          // the engine, measured: what everybody uses
 	known      atomic.Pointer[cluster.Backend]          // backend, for handshakes that may come before it is open
 	members    *membership.Registrar                    // nil in standalone mode
+	operations operations
 	admission  *membership.Admission
 	directory  *membership.Directory
 	service    *cluster.Service

@@ -14,7 +14,7 @@ import (
 // listen opens an endpoint that accepts one kind of peer, and at most so many connections.
 func (d *Daemon) listen(conn net.PacketConn, accept pki.Kind, most int, admit func(transport.Peer, transport.Family, string) error) (*transport.Endpoint, error) {
 	return transport.Listen(transport.Config{
-		Conn: conn, Identity: d.out.Identity, Accept: accept, Hello: d.hello, Admit: admit,
+		Conn: conn, Identity: d.out.Identity, Accept: accept, Hello: d.hello, Admit: admit, Rejected: d.noteRefusal,
 		Limits: transport.Limits{Connections: most}, Logger: d.log, Now: d.out.Now,
 		Echo: accept == pki.KindNode && d.cfg.Cluster.EarlyElection,
 	})
@@ -43,6 +43,7 @@ func (d *Daemon) serveAgents(context.Context) (err error) {
 	if d.agents, err = d.listen(d.out.Agents, pki.KindAgent, d.cfg.Cluster.Limits.Agents, anyAgent); err != nil {
 		return err
 	}
+	d.operations.agents.Store(d.agents)
 	runner.Attach(d.agents, d.sessions)
 	d.onStop("the agents' endpoint", func(context.Context) error { return d.agents.Close() })
 	d.background("agent sessions", d.sessions.Run)

@@ -90,6 +90,6 @@ func (d *Daemon) report(roles []fsm.Role) cluster.HealthReport {
 	}
 	return cluster.HealthReport{
 		Node: d.self.Node, Incarnation: d.self.Incarnation, PGWritable: writable, PGWritableFor: since,
-		RunnableRoles: roles, AppliedIndex: d.backend.View().Index, Roles: d.service.Status(),
+		RunnableRoles: roles, AppliedIndex: d.backend.View().Index, Roles: d.service.Status(), Unfit: d.unfit(),
 	}
 }

@@ -1,0 +1,260 @@
+// forgeyard cluster drain|undrain|remove|transfer-leader: show the plan, confirm, change, show before and after.
+
+package cli
+
+import (
+	"bufio"
+	"context"
+	"fmt"
+	"math"
+	"strings"
+
+	"github.com/spf13/cobra"
+
+	"github.com/forgeyard/forgeyard/cluster/admin"
+	"github.com/forgeyard/forgeyard/cluster/health"
+	"github.com/forgeyard/forgeyard/cluster/membership"
+	"github.com/forgeyard/forgeyard/cmd/forgeyard/cli/client"
+)
+
+// operationCommands are the subcommands of cluster that change the fleet.
+func (a *app) operationCommands() []*cobra.Command {
+	return []*cobra.Command{
+		a.drainCommand(), a.undrainCommand(), a.removeCommand(), a.transferCommand(),
+		a.maintenanceCommand(), a.activateCommand(), a.trustCommand(),
+	}
+}
+
+// fleetChange is one command that changes a member. The texts take the member's name.
+type fleetChange struct {
+	verb, would, doing, done, already string
+	next                              string // what to do afterwards; may be empty
+	// confirm asks before the change, and may add to the request; nil asks nothing.
+	confirm func(context.Context, admin.Change, *admin.Request) error
+	req     admin.Request
+}
+
+func (a *app) changeCommand(c *cobra.Command, f *fleetChange) *cobra.Command {
+	c.ValidArgsFunction = a.completeMember
+	c.RunE = func(c *cobra.Command, given []string) error {
+		if len(given) > 0 {
+			f.req.Node = given[0]
+		}
+		return a.change(c.Context(), f)
+	}
+	c.Flags().BoolVar(&f.req.DryRun, "dry-run", false, "show what would happen and change nothing; exit 5 if it would be refused")
+	c.Flags().StringVar(&f.req.Reason, "reason", "", "why, for the audit log")
+	return c
+}
+
+func (a *app) post(ctx context.Context, path string, in, out any) error {
+	return a.call(ctx, func(ctx context.Context, c *client.Client) error { return c.Post(ctx, path, "", in, out) })
+}
+
+func (a *app) change(ctx context.Context, f *fleetChange) error {
+	path, req := "/v1/cluster/"+f.verb, f.req
+	req.DryRun = true
+	var plan, done admin.Change
+	if err := a.post(ctx, path, req, &plan); err != nil {
+		return err
+	}
+	if f.req.DryRun {
+		if err := a.print(f.result(plan)); err != nil {
+			return err
+		}
+		return plan.Verdict.Err()
+	}
+	req.DryRun, req.Node, req.ExpectedConfig = false, plan.Node.String(), plan.Config
+	switch {
+	case !plan.Verdict.Allowed:
+		// Send it anyway, so that the refusal is audited. It was not confirmed, so it must fail even if it has become safe.
+		req.ExpectedConfig = math.MaxInt32
+	case f.confirm != nil && !plan.Already:
+		if err := f.confirm(ctx, plan, &req); err != nil {
+			return err
+		}
+		if !a.structured() {
+			fmt.Fprintf(a.io.Err, f.doing+" ...\n", clean(plan.Name))
+		}
+	}
+	if err := a.post(ctx, path, req, &done); err != nil {
+		return err
+	}
+	return a.print(f.result(done))
+}
+
+func (f *fleetChange) result(c admin.Change) result {
+	return result{doc: c, names: []string{"member/" + c.Name}, draw: func(p *painter) {
+		switch {
+		case c.Already:
+			p.line(f.already+"; nothing was changed", c.Name)
+			return
+		case c.DryRun && !c.Verdict.Allowed:
+			p.line("dry run: would refuse to "+f.would, c.Name)
+		case c.DryRun:
+			p.line("dry run: would "+f.would, c.Name)
+		default:
+			p.line(f.done+" in %s", c.Name, span(c.TookMS))
+		}
+		p.table([]column{{head: ""}, {head: "VOTERS"}, {head: "AVAILABLE"}, {head: "QUORUM"}, {head: "CAN LOSE"}}, [][]cell{
+			quorumRow("before", c.Verdict.Before), quorumRow("after", c.Verdict.After),
+		})
+		if c.After.Leader == "" {
+			p.prose("moves: %s", whatMoves(c.Verdict))
+		} else if rows := movedRows(c); rows != nil {
+			p.table([]column{{head: "MOVED"}, {head: "BEFORE"}, {head: "AFTER"}}, rows)
+		}
+		for _, w := range c.Verdict.Warnings {
+			p.prose("warning: %s", w)
+		}
+		if f.next != "" && !c.DryRun {
+			p.prose("next: "+f.next, c.Name)
+		}
+	}}
+}
+
+func quorumRow(label string, q membership.Quorum) []cell {
+	return cells(label, count(q.Voters), count(q.Available), count(q.Needed), count(q.CanLose))
+}
+
+func whatMoves(v membership.Verdict) string {
+	var parts []string
+	if v.LeaderMoves {
+		parts = append(parts, "leadership")
+	}
+	for _, r := range v.RolesMove {
+		parts = append(parts, r.String())
+	}
+	if parts == nil {
+		return "nothing"
+	}
+	return strings.Join(parts, ", ")
+}
+
+func movedRows(c admin.Change) (rows [][]cell) {
+	if c.Before.Leader != c.After.Leader {
+		rows = append(rows, cells("leadership", c.Before.Leader, c.After.Leader))
+	}
+	owner := func(o admin.Owner) string {
+		if o.Node == "" {
+			return "vacant"
+		}
+		return fmt.Sprintf("%s, epoch %d", o.Node, o.Epoch)
+	}
+	for _, before := range c.Before.Roles {
+		for _, after := range c.After.Roles {
+			if before.Role == after.Role && owner(before) != owner(after) {
+				rows = append(rows, cells(before.Role.String(), owner(before), owner(after)))
+			}
+		}
+	}
+	return rows
+}
+
+// consequence is the plan in one sentence, for a prompt.
+func consequence(doing string, c admin.Change) string {
+	q := c.Verdict.After
+	text := fmt.Sprintf(doing+" moves %s and leaves %d of %d voters available; the quorum needs %d", c.Name, whatMoves(c.Verdict), q.Available, q.Voters, q.Needed)
+	return strings.Join(append([]string{text}, c.Verdict.Warnings...), "; ")
+}
+
+// askFirst makes the change a moderate one: it takes y or --yes.
+func (a *app) askFirst(c *cobra.Command, f *fleetChange) *cobra.Command {
+	yes := c.Flags().Bool("yes", false, "do not ask")
+	f.confirm = func(ctx context.Context, plan admin.Change, _ *admin.Request) error {
+		return a.confirm(ctx, *yes, consequence(f.doing, plan), "Go on?")
+	}
+	return a.changeCommand(c, f)
+}
+
+func (a *app) drainCommand() *cobra.Command {
+	return a.askFirst(&cobra.Command{
+		Use: "drain NODE", Short: "Move leadership and roles off a node", Args: args(1, 1, "NODE"),
+		Long: "Move leadership and roles off a node, so that it can be stopped. It keeps its vote and answers requests, but\n" +
+			"reports unready. It stays drained through restarts until undrain. Exits 5 if the quorum cannot spare it.",
+		Example: "  forgeyard cluster drain node-b --dry-run\n  forgeyard cluster drain node-b --yes --reason \"kernel update\"",
+	}, &fleetChange{
+		verb: "drain", would: "drain %s", doing: "draining %s", done: "drained %s", already: "%s is drained already",
+		next: "stop it; when it is back: forgeyard cluster undrain %s",
+	})
+}
+
+func (a *app) undrainCommand() *cobra.Command {
+	c := &cobra.Command{
+		Use: "undrain NODE", Short: "Let a drained node lead and own roles again", Args: args(1, 1, "NODE"),
+		Long: "Let a drained node lead and own roles again. Nothing moves back by itself.",
+	}
+	c.Flags().Bool("yes", false, "accepted for symmetry with drain; undrain never asks")
+	return a.changeCommand(c, &fleetChange{verb: "undrain", would: "undrain %s", done: "undrained %s", already: "%s is not drained"})
+}
+
+func (a *app) transferCommand() *cobra.Command {
+	return a.askFirst(&cobra.Command{
+		Use: "transfer-leader [NODE]", Short: "Hand leadership and roles to another voter", Args: args(0, 1, "[NODE]"),
+		Long:    "Hand leadership, and with it the roles, to NODE or to the most advanced healthy voter.",
+		Example: "  forgeyard cluster transfer-leader --yes\n  forgeyard cluster transfer-leader node-c",
+	}, &fleetChange{
+		verb: "transfer-leader", would: "transfer leadership to %s", doing: "transferring leadership to %s",
+		done: "transferred leadership to %s", already: "%s is the leader already",
+	})
+}
+
+func (a *app) removeCommand() *cobra.Command {
+	f := &fleetChange{
+		verb: "remove", would: "remove %s", doing: "removing %s", done: "removed %s", already: "%s was removed before",
+		next: "disable the service of %s; its daemon exits, and its id can never return",
+	}
+	f.confirm = func(ctx context.Context, plan admin.Change, req *admin.Request) (err error) {
+		if req.Confirm == "" {
+			req.Confirm, err = a.askForName(ctx, consequence(f.doing, plan)+"; a removed node can never return", plan.Name)
+		}
+		return err
+	}
+	c := a.changeCommand(&cobra.Command{
+		Use: "remove NODE", Short: "Remove a node from the cluster for good", Args: args(1, 1, "NODE"),
+		Long: "Drain a node and remove it. Its id and certificate never work again. This needs the administration socket or an\n" +
+			"admin certificate, and the node's name typed again. Exits 5 if the quorum cannot spare it, with --force too.",
+		Example: "  forgeyard cluster remove node-d --confirm node-d\n  forgeyard cluster remove node-c --force --confirm node-c",
+		PreRun:  a.stepUp,
+	}, f)
+	c.Flags().BoolVar(&f.req.Force, "force", false, "the voter is lost and cannot be drained")
+	c.Flags().StringVar(&f.req.Confirm, "confirm", "", "the node's `name`, instead of typing it")
+	c.Flags().Bool("yes", false, "not enough for a removal: use --confirm")
+	return c
+}
+
+// stepUp makes a command that needs the administration socket use $FORGEYARD_ADMIN_ENDPOINTS, unless --endpoint is given.
+func (a *app) stepUp(*cobra.Command, []string) {
+	if len(a.endpoints) == 0 {
+		a.endpoints = strings.FieldsFunc(a.io.getenv("FORGEYARD_ADMIN_ENDPOINTS"), func(r rune) bool { return r == ',' })
+	}
+}
+
+// askForName is the confirmation of a severe act. Without a terminal it refuses, with exit code 5.
+func (a *app) askForName(ctx context.Context, danger, name string) (string, error) {
+	if !a.io.InTTY || !a.io.OutTTY || a.noInput {
+		return "", &refusal{message: danger, hint: "add --confirm " + name + " when that is intended"}
+	}
+	if _, err := fmt.Fprintf(a.io.Err, "%s\nType %s to confirm: ", clean(danger), clean(name)); err != nil {
+		return "", err
+	}
+	answer, _ := untilInterrupted(ctx, func() (string, error) { return bufio.NewReader(a.io.In).ReadString('\n') })
+	if ctx.Err() != nil {
+		return "", ctx.Err()
+	}
+	if strings.TrimSpace(answer) != name {
+		return "", &refusal{message: "not confirmed; nothing was changed"}
+	}
+	return name, nil
+}
+
+func (a *app) completeMember(c *cobra.Command, given []string, _ string) ([]cobra.Completion, cobra.ShellCompDirective) {
+	var s health.ClusterStatus
+	var out []cobra.Completion
+	if len(given) == 0 && a.ask(c, "/v1/cluster/status", nil, &s) {
+		for _, m := range s.Members {
+			out = append(out, cobra.CompletionWithDesc(clean(m.Name), m.State.String()+" "+m.Role.String()))
+		}
+	}
+	return out, cobra.ShellCompDirectiveNoFileComp
+}

@@ -1,0 +1,250 @@
+// forgeyard pki renew, revoke and issue api.
+
+package cli
+
+import (
+	"crypto/x509"
+	"errors"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"github.com/forgeyard/forgeyard/cluster/admin"
+	"github.com/forgeyard/forgeyard/fsm"
+	"github.com/forgeyard/forgeyard/transport/pki"
+)
+
+func validFor(days int) (pki.Validity, error) {
+	if days < 1 || days > 3650 {
+		return pki.Validity{}, usagef("for example --days 365", "--days must be between 1 and 3650")
+	}
+	return pki.Validity{NotAfter: time.Now().AddDate(0, 0, days)}, nil
+}
+
+// record warns instead of failing: the certificate is written already, and the authority's directory may be read-only.
+func (a *app) record(issued *pki.Issued, dir string) {
+	if err := issued.Record(dir); err != nil {
+		_, _ = a.io.Err.Write([]byte("warning: keep a copy of the certificate in order to revoke it: " + clean(err.Error()) + "\n"))
+	}
+}
+
+func (a *app) issueAPI(dir, out string, hosts []string, v pki.Validity) error {
+	if len(hosts) == 0 {
+		return usagef("for example --host ci.example.org --host 10.0.0.11", "an API certificate needs --host")
+	}
+	for _, host := range hosts {
+		if err := pki.CheckHost(host); err != nil {
+			return usagef("give a name or an address alone, without scheme or port", "--host: %s", err.Error())
+		}
+	}
+	ca, err := pki.LoadAuthority(dir)
+	if err != nil {
+		return err
+	}
+	issued, err := pki.IssueAPI(dir, hosts, v)
+	if err != nil {
+		return err
+	}
+	doc := Issued{
+		APIVersion: apiVersion, Kind: "APICertificate", Cluster: ca.Cluster(), Subject: strings.Join(hosts, ","), ID: hosts[0],
+		CA: filepath.Join(dir, pki.APICAFile), Expires: issued.Certificate.NotAfter.UTC(), Serial: pki.SerialOf(issued.Certificate),
+	}
+	if doc.Cert, doc.Key, err = issued.Write(out, "api"); err != nil {
+		return err
+	}
+	return a.print(result{doc: doc, names: []string{"api/" + doc.ID}, draw: func(p *painter) {
+		drawIssued(p, doc)
+		p.line("next: set api.tls, api.cert and api.key on the daemons; clients trust the authority above:")
+		p.line("  curl --cacert %s https://%s:7480/readyz", doc.CA, doc.ID)
+	}})
+}
+
+func drawIssued(p *painter, doc Issued) {
+	p.line("issued %s", doc.Subject)
+	p.line("  certificate %s", doc.Cert)
+	p.line("  key         %s", doc.Key)
+	p.line("  authority   %s", doc.CA)
+	p.line("  serial      %s", doc.Serial.String())
+	p.line("  expires     %s", doc.Expires.Format(time.DateOnly))
+}
+
+// renewal is what pki renew answers.
+type renewal struct {
+	APIVersion   string    `json:"apiVersion"`
+	Kind         string    `json:"kind"`
+	Certificates []renewed `json:"certificates"`
+}
+
+type renewed struct {
+	Cert    string            `json:"cert"`
+	Holder  string            `json:"holder"`
+	Serial  fsm.CertificateID `json:"serial"`
+	Expires time.Time         `json:"expires"`
+}
+
+func (a *app) pkiRenewCommand() *cobra.Command {
+	var dir string
+	var days int
+	c := &cobra.Command{
+		Use: "renew CERT...", Short: "Replace certificates and their keys in place", Args: args(1, 10000, "CERT..."),
+		Long: "Replace each NAME.crt and its NAME.key by new ones for the same holder, and update the ca.crt beside them.\n" +
+			"Daemons and agents load replaced files within seconds. The old certificate stays valid until it expires or is revoked.",
+		Example: "  forgeyard pki renew /var/lib/forgeyard/identity/node.crt --dir pki",
+		RunE: func(_ *cobra.Command, files []string) error {
+			v, err := validFor(days)
+			if err != nil {
+				return err
+			}
+			doc := renewal{APIVersion: apiVersion, Kind: "Renewal"}
+			for _, file := range files {
+				var issued *pki.Issued
+				if issued, err = pki.Renew(dir, file, v); err != nil {
+					break
+				}
+				a.record(issued, dir)
+				leaf := issued.Certificate
+				doc.Certificates = append(doc.Certificates, renewed{file, holderOf(leaf), pki.SerialOf(leaf), leaf.NotAfter.UTC()})
+			}
+			if doc.Certificates == nil {
+				return err
+			}
+			return errors.Join(err, a.print(doc.result())) // what was replaced before an error is shown too
+		},
+	}
+	c.Flags().StringVar(&dir, "dir", "pki", "directory of the authority")
+	c.Flags().IntVar(&days, "days", 365, "days until it expires")
+	return c
+}
+
+func (doc renewal) result() result {
+	r := result{doc: doc}
+	for _, c := range doc.Certificates {
+		r.names = append(r.names, c.Holder)
+	}
+	r.draw = func(p *painter) {
+		for _, c := range doc.Certificates {
+			p.line("renewed %s until %s: %s", c.Holder, c.Expires.Format(time.DateOnly), c.Cert)
+		}
+	}
+	return r
+}
+
+func holderOf(c *x509.Certificate) string {
+	if s, err := pki.SubjectOf(c); err == nil {
+		return string(s.Kind) + "/" + s.ID
+	}
+	return "api"
+}
+
+func (a *app) pkiRevokeCommand() *cobra.Command {
+	var req admin.RevokeRequest
+	var dir, serial string
+	var yes bool
+	c := &cobra.Command{
+		Use: "revoke CERT | node|agent|admin ID", Short: "Make the fleet refuse a certificate", Args: args(0, 2, "CERT | node|agent|admin ID"),
+		Long: "Make every daemon refuse a certificate and close its connections. Name the certificate's file, its serial, or its\n" +
+			"holder: that revokes every certificate of the holder of which --dir has a copy. This cannot be undone, and\n" +
+			"needs the administration socket or an admin certificate.",
+		Example: "  forgeyard pki revoke pki/agent-7/agent.crt --yes\n  forgeyard pki revoke admin oncall --reason \"laptop lost\"",
+		PreRun:  a.stepUp,
+		RunE: func(c *cobra.Command, given []string) (err error) {
+			const path = "/v1/cluster/revoke"
+			named, err := untilInterrupted(c.Context(), func() (admin.RevokeRequest, error) { return toRevoke(dir, serial, given) })
+			if err != nil {
+				return err
+			}
+			req.Holder, req.Certificates = named.Holder, named.Certificates
+			var doc admin.Revoked
+			plan := req
+			plan.DryRun = true
+			if err := a.post(c.Context(), path, plan, &doc); err != nil {
+				return err
+			}
+			if !req.DryRun && len(doc.Revoked) > 0 {
+				danger := "this revokes " + plural(len(doc.Revoked), "certificate") + " of " + req.Holder + " for good" + cutsOff(doc)
+				if err := a.confirm(c.Context(), yes, danger, "Go on?"); err != nil {
+					return err
+				}
+				if err := a.post(c.Context(), path, req, &doc); err != nil {
+					return err
+				}
+			}
+			doc.DryRun = req.DryRun
+			return a.print(revokedResult(doc, req.Holder))
+		},
+	}
+	c.Flags().StringVar(&dir, "dir", "pki", "directory of the authority, to find a holder's certificates")
+	c.Flags().StringVar(&serial, "serial", "", "the certificate's serial, as pki status -o wide shows it")
+	c.Flags().StringVar(&req.Reason, "reason", "", "why, for the audit log")
+	c.Flags().BoolVar(&req.DryRun, "dry-run", false, "show what would happen and change nothing")
+	c.Flags().BoolVar(&yes, "yes", false, "do not ask")
+	return c
+}
+
+func cutsOff(doc admin.Revoked) string {
+	if len(doc.InUseBy) == 0 {
+		return ""
+	}
+	return " and cuts off " + strings.Join(doc.InUseBy, ", ")
+}
+
+func revokedResult(doc admin.Revoked, holder string) result {
+	return result{doc: doc, names: []string{holder}, draw: func(p *painter) {
+		verb := "revoked"
+		if doc.DryRun {
+			verb = "dry run: would revoke"
+		}
+		for _, id := range doc.Revoked {
+			p.line("%s certificate %s of %s", verb, id.String(), holder)
+		}
+		for _, id := range doc.Already {
+			p.line("certificate %s was revoked before", id.String())
+		}
+		if len(doc.InUseBy) > 0 {
+			p.prose("this cuts off %s", strings.Join(doc.InUseBy, ", "))
+		}
+	}}
+}
+
+// toRevoke finds the certificates that the command line names.
+func toRevoke(dir, serial string, given []string) (req admin.RevokeRequest, err error) {
+	const hint = "name a certificate's file, a holder such as: agent agent-7, or --serial"
+	var certs []*x509.Certificate
+	switch {
+	case (serial == "") == (len(given) == 0):
+		return req, usagef(hint, "name the certificate in exactly one way")
+	case serial != "":
+		id, err := fsm.ParseCertificateID(strings.ReplaceAll(serial, ":", ""))
+		if err != nil {
+			return req, usagef(hint, "--serial: %s", err.Error())
+		}
+		expires := fsm.UnixMilli(time.Now().Add(pki.AuthorityLifetime).UnixMilli()) // no certificate lives longer
+		return admin.RevokeRequest{Holder: "an unnamed holder", Certificates: []fsm.Revocation{{ID: id, Expires: expires}}}, nil
+	case len(given) == 2:
+		if _, err := os.Stat(dir); err != nil {
+			return req, usagef("name the authority's directory with --dir", "%s", err.Error())
+		}
+		certs = slices.DeleteFunc(pki.IssuedTo(dir, pki.Kind(given[0]), given[1]), func(c *x509.Certificate) bool { return time.Now().After(c.NotAfter) })
+		if len(certs) == 0 {
+			return req, usagef(hint, "%s has no copy of a valid certificate of %s %s", dir, given[0], given[1])
+		}
+	default:
+		cert, err := pki.ReadCertificate(given[0])
+		if err != nil {
+			return req, err
+		}
+		if _, err := pki.SubjectOf(cert); err != nil {
+			return req, usagef("an authority is replaced with forgeyard pki rotate", "%s is not the certificate of a node, an agent or an admin", given[0])
+		}
+		certs = append(certs, cert)
+	}
+	req.Holder = holderOf(certs[0])
+	for _, c := range certs {
+		req.Certificates = append(req.Certificates, fsm.Revocation{ID: pki.SerialOf(c), Expires: fsm.UnixMilli(c.NotAfter.UnixMilli())})
+	}
+	return req, nil
+}

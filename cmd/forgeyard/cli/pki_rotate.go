@@ -1,0 +1,191 @@
+// forgeyard pki status and pki rotate: what the fleet trusts, and replacing the authority.
+
+package cli
+
+import (
+	"context"
+	"path/filepath"
+	"strings"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"github.com/forgeyard/forgeyard/cluster/admin"
+	"github.com/forgeyard/forgeyard/cmd/forgeyard/cli/client"
+	"github.com/forgeyard/forgeyard/fsm"
+	"github.com/forgeyard/forgeyard/transport/pki"
+)
+
+func (a *app) pkiStatusCommand() *cobra.Command {
+	return &cobra.Command{
+		Use: "status", Short: "Show the certificates of the members and the connected agents", Args: noArguments,
+		RunE: func(c *cobra.Command, _ []string) error {
+			var doc admin.Certificates
+			err := a.call(c.Context(), func(ctx context.Context, c *client.Client) error {
+				return c.Get(ctx, "/v1/cluster/certificates", nil, &doc)
+			})
+			if err != nil {
+				return err
+			}
+			return a.print(certificatesResult(doc, a.format == formatWide))
+		},
+	}
+}
+
+func shortAuthority(id fsm.CertificateID) string {
+	if id.IsZero() {
+		return "unknown"
+	}
+	return id.String()[:8]
+}
+
+func certificatesResult(doc admin.Certificates, wide bool) result {
+	r := result{doc: doc}
+	var nodes, agents [][]cell
+	row := func(kind, name string, expires fsm.UnixMilli, issuer, serial fsm.CertificateID, trusts string) []cell {
+		r.names = append(r.names, kind+"/"+name)
+		out := cells(name, kind, time.UnixMilli(int64(expires)).UTC().Format(time.DateOnly), shortAuthority(issuer), trusts)
+		if wide {
+			out = append(out, plain(serial.String()))
+		}
+		return out
+	}
+	for _, n := range doc.Nodes {
+		if n.Error != "" {
+			continue
+		}
+		var trusts []string
+		for _, id := range n.Trusts {
+			trusts = append(trusts, shortAuthority(id))
+		}
+		nodes = append(nodes, row("node", n.Name, n.Expires, n.Issuer, n.Serial, strings.Join(trusts, ",")))
+		for _, agent := range n.Agents {
+			agents = append(agents, row("agent", agent.Name, agent.Expires, agent.Issuer, agent.Serial, "-"))
+		}
+	}
+	r.draw = func(p *painter) {
+		columns := []column{{head: "NAME"}, {head: "KIND"}, {head: "EXPIRES"}, {head: "AUTHORITY"}, {head: "TRUSTS"}}
+		if wide {
+			columns = append(columns, column{head: "SERIAL"})
+		}
+		p.table(columns, append(nodes, agents...))
+		for _, n := range doc.Nodes {
+			if n.Error != "" {
+				p.prose("%s is unknown: %s", n.Name, n.Error)
+			}
+		}
+		if len(doc.Revoked) > 0 {
+			p.line("revoked certificates and retired authorities: %d", len(doc.Revoked))
+		}
+		if !doc.Rotation.To.IsZero() {
+			p.line("the rotation from authority %s to %s is not finished", shortAuthority(doc.Rotation.From), shortAuthority(doc.Rotation.To))
+		}
+	}
+	return r
+}
+
+func (a *app) pkiRotateCommand() *cobra.Command {
+	var dir string
+	var dry, force, yes bool
+	c := group(&cobra.Command{
+		Use: "rotate", Short: "Replace the cluster's authority without a restart",
+		Long: "Replace the cluster's authority in three steps, each of which can be repeated:\n\n" +
+			"  start    create the new authority; then copy ca.crt to every node, agent and admin\n" +
+			"  switch   sign with the new authority; then renew every certificate\n" +
+			"  finish   make the fleet refuse the old authority\n\n" +
+			"switch and finish need the administration socket or an admin certificate.",
+	})
+	c.PersistentFlags().StringVar(&dir, "dir", "pki", "directory of the authority")
+	start := &cobra.Command{
+		Use: "start", Short: "Create the new authority and add it to ca.crt", Args: noArguments,
+		RunE: func(c *cobra.Command, _ []string) error {
+			r, err := untilInterrupted(c.Context(), func() (*pki.Rotation, error) { return pki.StartRotation(dir, pki.Validity{}) })
+			if err != nil {
+				return err
+			}
+			return a.printRotation(admin.Rotated{APIVersion: apiVersion, Kind: "Rotation", Rotation: rotationOf(r)},
+				"ca.crt now holds the old authority %s and the new one %s",
+				"copy "+filepath.Join(dir, pki.CAFile)+" to every node, agent and admin, then: forgeyard pki rotate switch --dir "+dir)
+		},
+	}
+	sign := &cobra.Command{
+		Use: "switch", Short: "Sign with the new authority, once every member trusts it", Args: noArguments, PreRun: a.stepUp,
+		RunE: func(c *cobra.Command, _ []string) error { return a.switchAuthority(c.Context(), dir, dry) },
+	}
+	finish := &cobra.Command{
+		Use: "finish", Short: "Refuse the old authority, once every certificate is renewed", Args: noArguments, PreRun: a.stepUp,
+		RunE: func(c *cobra.Command, _ []string) error { return a.finishRotation(c.Context(), dir, dry, force, yes) },
+	}
+	for _, step := range []*cobra.Command{sign, finish} {
+		step.Flags().BoolVar(&dry, "dry-run", false, "check the fleet and change nothing")
+	}
+	finish.Flags().BoolVar(&force, "force", false, "cut off connected agents that still use the old authority")
+	finish.Flags().BoolVar(&yes, "yes", false, "do not ask")
+	c.AddCommand(start, sign, finish)
+	return c
+}
+
+const rotatePath = "/v1/cluster/rotate"
+
+func rotationOf(r *pki.Rotation) fsm.Rotation {
+	return fsm.Rotation{From: pki.AuthorityID(r.From), To: pki.AuthorityID(r.To)}
+}
+
+func (a *app) switchAuthority(ctx context.Context, dir string, dry bool) error {
+	r, err := untilInterrupted(ctx, func() (*pki.Rotation, error) { return pki.LoadRotation(dir) })
+	if err != nil {
+		return err
+	}
+	var doc admin.Rotated
+	if err := a.post(ctx, rotatePath, admin.RotateRequest{Rotation: rotationOf(r), DryRun: dry}, &doc); err != nil {
+		return err
+	}
+	if !dry {
+		if err := r.Switch(); err != nil {
+			return err
+		}
+	}
+	return a.printRotation(doc, "authority %s no longer signs; every member trusts %s, which does",
+		"forgeyard pki renew every node, agent and admin certificate, then: forgeyard pki rotate finish --dir "+dir)
+}
+
+func (a *app) finishRotation(ctx context.Context, dir string, dry, force, yes bool) error {
+	r, err := untilInterrupted(ctx, func() (*pki.Rotation, error) { return pki.LoadRotation(dir) })
+	if err != nil {
+		return err
+	}
+	if !r.Switched {
+		return &refusal{message: "the new authority does not sign yet", hint: "first run: forgeyard pki rotate switch"}
+	}
+	req := admin.RotateRequest{Rotation: rotationOf(r), Retire: fsm.UnixMilli(r.From.NotAfter.UnixMilli()), Force: force, DryRun: true}
+	var doc admin.Rotated
+	if err := a.post(ctx, rotatePath, req, &doc); err != nil {
+		return err
+	}
+	if req.DryRun = dry; !dry {
+		danger := "every certificate of the old authority stops working, also those of admins and of agents that are not connected"
+		if err := a.confirm(ctx, yes, danger, "Go on?"); err != nil {
+			return err
+		}
+		if err := a.post(ctx, rotatePath, req, &doc); err != nil {
+			return err
+		}
+		if err := r.Finish(); err != nil {
+			return err
+		}
+	}
+	return a.printRotation(doc, "authority %s is retired; only %s is accepted",
+		"copy "+filepath.Join(dir, pki.CAFile)+" to every node, agent and admin once more, so that clients drop the old authority too")
+}
+
+// printRotation shows one step; done takes the old and the new authority.
+func (a *app) printRotation(doc admin.Rotated, done, next string) error {
+	return a.print(result{doc: doc, names: []string{"authority/" + doc.Rotation.To.String()}, draw: func(p *painter) {
+		if doc.DryRun {
+			p.line("dry run: the fleet is ready for this step")
+			return
+		}
+		p.line(done, shortAuthority(doc.Rotation.From), shortAuthority(doc.Rotation.To))
+		p.prose("next: %s", next)
+	}})
+}

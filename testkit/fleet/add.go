@@ -1,0 +1,74 @@
+// Adding a daemon to a fleet that runs.
+
+package fleet
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net/http"
+	"os"
+	"path/filepath"
+	"slices"
+
+	"github.com/forgeyard/forgeyard/cluster/health"
+	"github.com/forgeyard/forgeyard/cluster/membership"
+	"github.com/forgeyard/forgeyard/fsm"
+)
+
+// maxNodes is how many daemons can be named node-a to node-z.
+const maxNodes = 26
+
+// AddNode starts one more daemon and returns once it is an active learner or observer.
+func (f *Fleet) AddNode(ctx context.Context, observer bool) (*Node, error) {
+	f.adding.Lock()
+	defer f.adding.Unlock()
+	ctx, cancel := context.WithTimeout(ctx, readyBound/2)
+	defer cancel()
+	if len(f.Nodes()) == maxNodes {
+		return nil, fmt.Errorf("a fleet on one machine has at most %d daemons", maxNodes)
+	}
+	leader, err := f.Leader(ctx)
+	if err != nil {
+		return nil, err
+	}
+	n, err := f.newNode(len(f.Nodes()))
+	if err != nil {
+		return nil, err
+	}
+	f.mu.Lock()
+	f.nodes = append(f.nodes, n)
+	f.mu.Unlock()
+	var added membership.Added
+	if err := leader.call(ctx, http.MethodPost, "/v1/cluster/add", membership.AddRequest{Node: n.ID, Name: n.Name, Observer: observer}, &added); err != nil {
+		return nil, fmt.Errorf("token for %s: %w", n.Name, err)
+	}
+	token := filepath.Join(n.dir, "join-token")
+	if err := os.WriteFile(token, []byte(added.Token), 0o600); err != nil {
+		return nil, err
+	}
+	if err := n.start("--join-token-file", token); err != nil {
+		return nil, err
+	}
+	_, err = n.WaitStatus(ctx, n.Name+" to join", func(s health.ClusterStatus) bool {
+		return slices.ContainsFunc(s.Members, func(m health.MemberRow) bool { return m.Node == n.ID && m.State == fsm.Active })
+	})
+	if err != nil && !n.process().Running() {
+		err = errors.Join(err, n.ended())
+	}
+	return n, err
+}
+
+// seeds are the daemons that run; while the fleet starts, the first one.
+func (f *Fleet) seeds() (seeds []string) {
+	nodes := f.Nodes()
+	for _, n := range nodes {
+		if n.State() == "running" {
+			seeds = append(seeds, n.clusterAddr.String())
+		}
+	}
+	if seeds == nil && len(nodes) > 0 {
+		seeds = append(seeds, nodes[0].clusterAddr.String())
+	}
+	return seeds
+}
