@@ -29,7 +29,9 @@ var decoders = map[string]string{
 	"cluster/trace read": "cluster/trace FuzzRead", "cluster/config/ron Parse": "cluster/config/ron FuzzRON", "cluster/config readFile": "cluster/config FuzzLoad",
 	"cluster/config readNodeState": "cluster/config FuzzNodeState", "cluster/config InlineDSN": "cluster/config FuzzShownDSN",
 	"cluster/membership handleJoin": "cluster/membership FuzzJoinMessages", "cluster/membership handleVouch": "cluster/membership FuzzJoinMessages",
-	"cluster/membership handlePromote": "cluster/membership FuzzJoinMessages", "cluster/membership Check": "cluster/membership FuzzToken",
+	"cluster/membership handle": "cluster/membership FuzzJoinMessages", "cluster/membership Check": "cluster/membership FuzzToken",
+	"cluster/membership handleObserve": "cluster/membership FuzzJoinMessages", "cluster/membership TrustRoutes": "cmd/forgeyard/daemon FuzzBodies",
+	"cluster/admin post":          "cmd/forgeyard/daemon FuzzBodies",
 	"cluster/access/token Verify": "cluster/access/token FuzzVerify", "cluster/access/token readBlock": "cluster/access/token FuzzReadPublic", "cluster/access/token ReadSigner": "cluster/access/token FuzzReadSigner",
 
 	"cluster/raftnode DecodeRequest": "cluster/raftnode FuzzControlRequest", "cluster/raftnode handlePing": "cluster/raftnode FuzzControlRequest",

@@ -19,7 +19,7 @@ import (
 
 // messages makes one of each message to decode into.
 func messages() []any {
-	return []any{&joinRequest{}, &joinReply{}, &hereReply{}, &vouchRequest{}, &vouchReply{}, &PromoteRequest{}}
+	return []any{&joinRequest{}, &joinReply{}, &hereReply{}, &vouchRequest{}, &vouchReply{}, &PromoteRequest{}, &observeRequest{}, &observeReply{}}
 }
 
 func FuzzJoinMessages(f *testing.F) {
@@ -71,6 +71,7 @@ func FuzzJoinMessages(f *testing.F) {
 
 func FuzzToken(f *testing.F) {
 	good := string(newToken())
+	f.Add(good + observerSuffix)
 	for name, s := range map[string]string{
 		"token": good, "with a line's end": good + "\n", "no prefix": good[len(tokenPrefix):], "short": good[:len(good)-4], "long": good + "AAAA",
 		"padded": good + "=", "capitals": "FYJ_" + good[len(tokenPrefix):], "a line inside": good[:20] + "\n" + good[20:], "nothing": "",
@@ -85,6 +86,12 @@ func FuzzToken(f *testing.F) {
 			require.ErrorIs(t, err, ErrToken)
 			require.Zero(t, sum)
 			require.NotContains(t, err.Error(), "fyj_", "a refusal shows no token")
+			return
+		}
+		if Token(s).observer() {
+			plain, err := Token(strings.TrimSuffix(strings.TrimSpace(s), observerSuffix)).hash()
+			require.NoError(t, err)
+			require.NotEqual(t, plain, sum, "an observer's token admits no learner")
 			return
 		}
 		secret, err := base64.RawURLEncoding.DecodeString(strings.TrimSpace(s)[len(tokenPrefix):])

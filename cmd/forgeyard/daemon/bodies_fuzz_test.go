@@ -16,6 +16,7 @@ import (
 
 	"github.com/forgeyard/forgeyard/cluster/access"
 	"github.com/forgeyard/forgeyard/cluster/access/token"
+	"github.com/forgeyard/forgeyard/cluster/admin"
 	"github.com/forgeyard/forgeyard/cluster/membership"
 	"github.com/forgeyard/forgeyard/fsm"
 	"github.com/forgeyard/forgeyard/roles/artifact"
@@ -27,6 +28,7 @@ import (
 // bodies makes one of each to decode into.
 func bodies() []any {
 	return []any{&runner.CancelRequest{}, &runner.AgentRequest{}, &membership.AddRequest{}, &membership.PromoteRequest{}, &token.Request{}, &artifact.CollectRequest{},
+		&admin.Request{}, &admin.RevokeRequest{}, &admin.RotateRequest{}, &membership.TrustRequest{},
 		&model.CreateRequest{}, &model.ChannelRequest{}, &model.PromoteRequest{}}
 }
 
