@@ -61,10 +61,11 @@ func TestStartingLeaderTakesProposalsLater(t *testing.T) {
 		leader.listen()
 		<-time.After(20 * time.Millisecond) // what ends the old connection has arrived; whoever still uses it cannot tell the outcome
 		require.Equal(t, leader.id, follower.node.View().KnownLeader)
-		_, err := follower.registrar.Promote(t.Context(), PromoteRequest{Node: leader.name}, "the test")
-		require.True(t, cluster.KindOf(err).Retryable(), "%v", err)
-		require.False(t, cluster.OutcomeUnknown(err), "it was refused: %v", err)
-		answer := make(chan error, 1)
+		answer, promoted := make(chan error, 1), make(chan error, 1)
+		go func() {
+			_, err := follower.registrar.Promote(t.Context(), PromoteRequest{Node: leader.name}, "the test")
+			promoted <- err
+		}()
 		go func() {
 			_, err := follower.registrar.propose(t.Context(), fsm.ReleaseRole{
 				Role: fsm.SchedulerLeader, ExpectedEpoch: 1, Node: follower.id, Incarnation: follower.self.Incarnation,
@@ -73,8 +74,10 @@ func TestStartingLeaderTakesProposalsLater(t *testing.T) {
 		}()
 		<-time.After(100 * time.Millisecond)
 		require.Empty(t, answer, "it is tried again")
+		require.Empty(t, promoted, "it is tried again")
 		leader.open(false)
-		err = <-answer
+		require.NoError(t, <-promoted)
+		err := <-answer
 		require.ErrorIs(t, err, cluster.ErrFenced, "the log has judged it")
 		require.False(t, cluster.OutcomeUnknown(err), "%v", err)
 	})

@@ -179,6 +179,7 @@ func (f *Fleet) Stop() {
 	for _, n := range f.Nodes {
 		n.Stop()
 	}
+	<-time.After(2 * time.Millisecond) // after a dead letter, the actor library keeps a goroutine for a millisecond
 	f.requireOrder()
 }
 

@@ -18,7 +18,7 @@ import (
 )
 
 func (a *app) pkiCommand() *cobra.Command {
-	c := group(&cobra.Command{Use: "pki", Short: "Create the cluster's authority; issue, renew and revoke certificates"})
+	c := group(&cobra.Command{Use: "pki", Short: "Issue, renew and revoke the cluster's certificates"})
 	c.AddCommand(a.pkiInitCommand(), a.pkiIssueCommand(), a.pkiRenewCommand(), a.pkiRevokeCommand(), a.pkiRotateCommand(), a.pkiStatusCommand())
 	return c
 }
