@@ -1,0 +1,93 @@
+// Package deploytest makes tiny modules and artifacts for tests. They load in about a millisecond, where a Go module takes seconds.
+package deploytest
+
+import (
+	"encoding/binary"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+
+	"github.com/forgeyard/forgeyard/roles/deploy/internal/bundle"
+	"github.com/forgeyard/forgeyard/roles/deploy/internal/wasmhost"
+)
+
+// Allow is a deploy.allow setting that admits the modules of Artifact.
+func Allow() []string { return []string{bundle.AdmissionPrefix, bundle.HookPrefix} }
+
+// VersionHook is the route at which the hook of Artifact answers with its version as the message.
+const VersionHook = "/v1/hooks/version"
+
+// Artifact holds an admission module that admits everything, and a hook that answers with version.
+func Artifact(version string) []byte {
+	return Pack(map[string][]byte{
+		"admission.all": Answering(`{}`),
+		"hook.version":  Answering(fmt.Sprintf(`{"message":%q}`, version)),
+	})
+}
+
+// Revision is the revision that the fleet reports once the artifact is live.
+func Revision(artifact []byte) string { return string(bundle.DigestOf(artifact)) }
+
+// Pack makes an artifact of modules by name, without test vectors. It panics on a bad name or size.
+func Pack(modules map[string][]byte) []byte {
+	m := bundle.Manifest{
+		Repository: "example.com/modules", SourceSHA: strings.Repeat("a1", 20), Toolchain: "prebuilt", ABI: wasmhost.ABI,
+		Classification: bundle.Classification{Class: bundle.Direct},
+	}
+	for _, name := range slices.Sorted(maps.Keys(modules)) {
+		m.Modules = append(m.Modules, bundle.Module{Name: name, Memory: 1 << 20, DeadlineMS: bundle.DefaultDeadline.Milliseconds()})
+	}
+	data, err := bundle.Write(m, modules)
+	if err != nil {
+		panic(err)
+	}
+	return data
+}
+
+// WebAssembly opcodes and types.
+const (
+	opUnreachable = 0x00
+	opLoop        = 0x03
+	opEnd         = 0x0b
+	opBranch      = 0x0c
+	opI32Const    = 0x41
+	opI64Const    = 0x42
+	typeNone      = 0x40
+	typeFunction  = 0x60
+	typeI64       = 0x7e
+	typeI32       = 0x7f
+)
+
+// Answering is a module that gives every call the same answer, of less than 8 KiB.
+func Answering(answer string) []byte {
+	// The answer lies at address 0, so the result is its length: a signed LEB128 of two bytes.
+	return assemble(answer, opI64Const, byte(len(answer))|0x80, byte(len(answer)>>7))
+}
+
+// Trapping is a module that traps in every call.
+func Trapping() []byte { return assemble("", opUnreachable) }
+
+// Looping is a module whose calls never return. Do not call it under virtual time.
+func Looping() []byte { return assemble("", opLoop, typeNone, opBranch, 0, opEnd, opUnreachable) }
+
+// assemble makes a module with 128 KiB of memory that holds data at address 0, and takes its input at 8 KiB.
+func assemble(data string, call ...byte) []byte {
+	sized := func(parts ...[]byte) []byte {
+		content := slices.Concat(parts...)
+		return append(binary.AppendUvarint(nil, uint64(len(content))), content...)
+	}
+	section := func(id, count byte, parts ...[]byte) []byte {
+		return append([]byte{id}, sized([]byte{count}, slices.Concat(parts...))...)
+	}
+	export := func(name string, kind, index byte) []byte { return append(sized([]byte(name)), kind, index) }
+	return slices.Concat(
+		[]byte("\x00asm\x01\x00\x00\x00"),
+		section(1, 2, []byte{typeFunction, 1, typeI32, 1, typeI32}, []byte{typeFunction, 2, typeI32, typeI32, 1, typeI64}),
+		section(3, 2, []byte{0, 1}),
+		section(5, 1, []byte{0, 2}),
+		section(7, 3, export("memory", 2, 0), export("forgeyard_alloc", 0, 0), export("forgeyard_call", 0, 1)),
+		section(10, 2, sized([]byte{0, opI32Const, 0x80, 0xc0, 0x00, opEnd}), sized([]byte{0}, call, []byte{opEnd})),
+		section(11, 1, []byte{0, opI32Const, 0, opEnd}, sized([]byte(data))),
+	)
+}

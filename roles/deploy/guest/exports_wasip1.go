@@ -1,0 +1,20 @@
+// The two functions that the host calls.
+
+package guest
+
+import "unsafe"
+
+// The buffers are variables so that the garbage collector keeps them while the host uses them.
+var input, output []byte
+
+//go:wasmexport forgeyard_alloc
+func alloc(size uint32) unsafe.Pointer {
+	input = make([]byte, size)
+	return unsafe.Pointer(unsafe.SliceData(input))
+}
+
+//go:wasmexport forgeyard_call
+func call(_, size uint32) uint64 {
+	output = Call(input[:size])
+	return uint64(uintptr(unsafe.Pointer(unsafe.SliceData(output))))<<32 | uint64(len(output))
+}

@@ -1,0 +1,126 @@
+// Package guest turns a Go function into a Forgeyard module. Register the function in init, because
+// a module's main never runs:
+//
+//	func init() {
+//		guest.Admission(func(r guest.Request) guest.Decision {
+//			if r.Run != nil && r.Run.Queue == "frozen" {
+//				return guest.Decision{Deny: "the queue is frozen"}
+//			}
+//			return guest.Decision{}
+//		})
+//	}
+//
+//	func main() {}
+//
+// `forgeyard deploy build` compiles it. A module has no files, network, environment or real clock.
+// It must keep no state between calls: the host runs several instances and replaces them at any time.
+package guest
+
+import "encoding/json"
+
+// Request asks an admission module about a run or a promotion. Exactly one of the two is set.
+type Request struct {
+	Caller    string     `json:"caller"` // as in audit records, such as "token:ci"
+	Run       *Run       `json:"run,omitempty"`
+	Promotion *Promotion `json:"promotion,omitempty"`
+}
+
+// Promotion is a request to move a release to a channel.
+type Promotion struct {
+	Project string `json:"project"`
+	Version string `json:"version"`
+	Channel string `json:"channel"`
+}
+
+// Decision is the answer of an admission module. The zero Decision admits the request unchanged.
+type Decision struct {
+	Deny  string               `json:"deny,omitempty"`  // the reason that the caller sees
+	Queue string               `json:"queue,omitempty"` // moves the run to this queue
+	Jobs  map[string]JobChange `json:"jobs,omitempty"`  // by job name
+}
+
+// JobChange replaces settings of one job. Zero fields change nothing.
+type JobChange struct {
+	Priority *int     `json:"priority,omitempty"`
+	Labels   []string `json:"labels,omitzero"`   // the whole new list; an empty, non-nil list removes all
+	Timeout  string   `json:"timeout,omitempty"` // such as "30m"
+}
+
+// Run is a run specification as POST /v1/runs takes it. Admission modules see it with defaults filled in.
+type Run struct {
+	Name   string `json:"name"`
+	Queue  string `json:"queue,omitempty"`
+	Source string `json:"source,omitempty"`
+	Jobs   []Job  `json:"jobs"`
+}
+
+// Job is one job of a Run.
+type Job struct {
+	Name         string            `json:"name"`
+	Steps        []Step            `json:"steps"`
+	Env          map[string]string `json:"env,omitempty"`
+	Labels       []string          `json:"labels,omitempty"`
+	Needs        []string          `json:"needs,omitempty"`
+	Outputs      []Output          `json:"outputs,omitempty"`
+	Priority     int               `json:"priority,omitempty"`
+	Timeout      string            `json:"timeout,omitempty"` // as time.ParseDuration reads it
+	AttemptLimit int               `json:"attempt_limit,omitempty"`
+	Retries      int               `json:"retries,omitempty"`
+}
+
+// Step is one command of a Job.
+type Step struct {
+	Name string   `json:"name,omitempty"`
+	Argv []string `json:"argv"`
+}
+
+// Output is a file or directory that is kept when its Job succeeds.
+type Output struct {
+	Name string `json:"name"`
+	Path string `json:"path"`
+}
+
+// Delivery is an authenticated request to POST /v1/hooks/NAME.
+type Delivery struct {
+	Headers map[string]string `json:"headers,omitempty"` // lower-case names; never credentials
+	Body    json.RawMessage   `json:"body,omitempty"`
+}
+
+// Response is the answer of a hook module.
+type Response struct {
+	Status  int    `json:"status,omitempty"`  // 200 to 299 or 400 to 499; 0 means 201 for a new run, else 200
+	Message string `json:"message,omitempty"` // shown to the sender
+	Run     *Run   `json:"run,omitempty"`     // started once for each delivery id, after admission
+}
+
+// handler is the module's one function. The exported entry point can reach it only through a variable.
+var handler func(input []byte) []byte
+
+// Admission makes decide the function of an `admission.*` module.
+func Admission(decide func(Request) Decision) { handler = overJSON(decide) }
+
+// Hook makes respond the function of a `hook.*` module.
+func Hook(respond func(Delivery) Response) { handler = overJSON(respond) }
+
+// Call runs the registered function on a JSON document, as the host does. It lets `go test` try a module without WebAssembly.
+func Call(input []byte) []byte {
+	if handler == nil {
+		panic("no function is registered: call guest.Admission or guest.Hook in init")
+	}
+	return handler(input)
+}
+
+// overJSON panics on bad JSON. The host reports that as a trap, with the panic's message.
+func overJSON[In, Out any](f func(In) Out) func([]byte) []byte {
+	return func(input []byte) []byte {
+		var in In
+		if err := json.Unmarshal(input, &in); err != nil {
+			panic(err)
+		}
+		output, err := json.Marshal(f(in))
+		if err != nil {
+			panic(err)
+		}
+		return output
+	}
+}

@@ -1,0 +1,84 @@
+// The canonical form of a manifest: RFC 8785, for a document of strings, integers and booleans.
+
+package bundle
+
+import (
+	"bytes"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+)
+
+// Canonical encodes the manifest with sorted keys, no white space and minimal escapes.
+func (m Manifest) Canonical() []byte {
+	// Neither step can fail: a Manifest holds only strings, integers and lists.
+	text, _ := json.Marshal(m)
+	var tree any
+	dec := json.NewDecoder(bytes.NewReader(text))
+	dec.UseNumber()
+	_ = dec.Decode(&tree)
+	return appendCanonical(nil, tree)
+}
+
+func appendCanonical(out []byte, value any) []byte {
+	switch v := value.(type) {
+	case map[string]any:
+		out = append(out, '{')
+		// Keys are ASCII, where byte order equals the RFC's UTF-16 order.
+		for i, key := range slices.Sorted(maps.Keys(v)) {
+			if i > 0 {
+				out = append(out, ',')
+			}
+			out = appendCanonical(append(appendString(out, key), ':'), v[key])
+		}
+		return append(out, '}')
+	case []any:
+		out = append(out, '[')
+		for i, item := range v {
+			if i > 0 {
+				out = append(out, ',')
+			}
+			out = appendCanonical(out, item)
+		}
+		return append(out, ']')
+	case string:
+		return appendString(out, v)
+	}
+	return fmt.Append(out, value)
+}
+
+// appendString escapes only what the RFC escapes. encoding/json also escapes U+2028 and U+2029.
+func appendString(out []byte, s string) []byte {
+	const special, letters = "\"\\\b\f\n\r\t", `"\bfnrt`
+	out = append(out, '"')
+	for _, c := range []byte(s) {
+		switch i := bytes.IndexByte([]byte(special), c); {
+		case i >= 0:
+			out = append(out, '\\', letters[i])
+		case c < 0x20:
+			out = fmt.Appendf(out, `\u%04x`, c)
+		default:
+			out = append(out, c)
+		}
+	}
+	return append(out, '"')
+}
+
+// ParseManifest reads a manifest. It accepts only the canonical form of a valid one.
+func ParseManifest(text []byte) (Manifest, error) {
+	var m Manifest
+	dec := json.NewDecoder(bytes.NewReader(text))
+	dec.DisallowUnknownFields()
+	if err := dec.Decode(&m); err != nil {
+		return m, err
+	}
+	if err := m.check(); err != nil {
+		return m, err
+	}
+	if !bytes.Equal(m.Canonical(), text) {
+		return m, errors.New("it is not in canonical form (RFC 8785)")
+	}
+	return m, nil
+}

@@ -1,0 +1,77 @@
+// The classifier, which picks a candidate's lane, and the allowlist.
+
+package bundle
+
+import (
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+)
+
+// Class is the lane that a candidate needs.
+type Class string
+
+// The classes.
+const (
+	Direct     Class = "direct_candidate" // running daemons can load it
+	Structural Class = "structural"       // the daemons must be replaced
+)
+
+// Classification is a class with its reasons.
+type Classification struct {
+	Class   Class    `json:"class"`
+	Reasons []string `json:"reasons,omitempty"`
+}
+
+// Classify compares a candidate with the live manifest, for daemons that load abi.
+func Classify(live, candidate Manifest, abi string) Classification {
+	var reasons []string
+	if candidate.Image != "" && candidate.Image != live.Image {
+		reasons = append(reasons, "it names another daemon image")
+	}
+	if candidate.ABI != abi {
+		reasons = append(reasons, fmt.Sprintf("its toolchain targets ABI %q, and the daemon loads %q", candidate.ABI, abi))
+	}
+	differs := map[string]bool{}
+	for _, pair := range [][2][]File{{live.Private, candidate.Private}, {candidate.Private, live.Private}} {
+		for _, f := range pair[0] {
+			if !slices.Contains(pair[1], f) {
+				differs[f.Path] = true
+			}
+		}
+	}
+	for _, path := range slices.Sorted(maps.Keys(differs)) {
+		reasons = append(reasons, path+" changed, and direct loading cannot install files")
+	}
+	if len(reasons) > 0 {
+		return Classification{Class: Structural, Reasons: reasons}
+	}
+	return Classification{Class: Direct, Reasons: []string{"only modules change"}}
+}
+
+// CheckDirect refuses a candidate that its builder or the classifier finds structural.
+func CheckDirect(live, candidate Manifest, abi string) error {
+	for _, c := range []Classification{Classify(live, candidate, abi), candidate.Classification} {
+		if c.Class != Direct {
+			return fmt.Errorf("its classification is %s: %s", c.Class, strings.Join(c.Reasons, "; "))
+		}
+	}
+	return nil
+}
+
+// Allowlist holds exact module names, and prefixes that end in a dot.
+type Allowlist []string
+
+// Check names every module that the list does not allow.
+func (l Allowlist) Check(modules []string) error {
+	refused := slices.DeleteFunc(slices.Clone(modules), func(name string) bool {
+		return slices.ContainsFunc(l, func(entry string) bool {
+			return entry == name || strings.HasSuffix(entry, ".") && strings.HasPrefix(name, entry)
+		})
+	})
+	if len(refused) > 0 {
+		return fmt.Errorf("not on the allowlist (deploy.allow): %s", strings.Join(refused, ", "))
+	}
+	return nil
+}

@@ -1,0 +1,39 @@
+// Package loader is the contract between the deployment transaction and the code that it deploys.
+// The daemon's own Loader runs WebAssembly. A Go program that embeds the daemon can supply another
+// one, and deploy something else with the same transaction.
+package loader
+
+import (
+	"context"
+	"crypto/sha256"
+	"time"
+)
+
+// Module is one named unit of code from a verified artifact.
+type Module struct {
+	Name     string
+	Code     []byte        // must not be changed
+	Memory   int64         // most bytes that one call may use
+	Deadline time.Duration // of one call
+}
+
+// Loader turns the modules of an artifact into a Generation. It must be safe for concurrent use.
+type Loader interface {
+	// ABI names the calling convention. An artifact for another ABI is never loaded.
+	ABI() string
+	// Load does all slow work and has no visible effect. An empty list is the set that a daemon starts with.
+	Load(ctx context.Context, modules []Module) (Generation, error)
+}
+
+// Generation is an immutable set of loaded modules. It must be safe for concurrent use.
+type Generation interface {
+	// Activate is called each time the generation becomes the node's current one: on apply, on
+	// rollback to it, and at boot. The node is unready meanwhile, so it must be quick.
+	Activate(ctx context.Context) error
+	// Digests hashes the loaded code again and returns the result by module name.
+	Digests() map[string][sha256.Size]byte
+	// Call runs a module on a JSON document and returns the module's JSON answer.
+	Call(ctx context.Context, module string, input []byte) ([]byte, error)
+	// Close releases the generation. No call is running, and none follows.
+	Close()
+}
