@@ -56,6 +56,14 @@ var decoders = map[string]string{
 	"roles/release/internal/api setChannel": "cmd/forgeyard/daemon FuzzBodies", "roles/release/internal/api promote": "cmd/forgeyard/daemon FuzzBodies",
 	"roles/release/internal/publish decodePointer": "none: a pointer that the fleet wrote, read by encoding/json alone",
 
+	"roles/deploy/internal/bundle ParseManifest": "roles/deploy/internal/bundle FuzzRead", "roles/deploy/internal/bundle Canonical": "roles/deploy/internal/bundle FuzzRead",
+	"roles/deploy/internal/bundle Docs": "roles/deploy/internal/bundle FuzzRead", "roles/deploy/internal/wasmhost checkSizes": "roles/deploy/internal/wasmhost FuzzCheckSizes",
+	"roles/deploy/internal/bundle run": "none: read by encoding/json alone", "roles/deploy/internal/admission call": "none: a module's answer, read by encoding/json and then validated as a run is",
+	"roles/deploy/internal/build readProject": "cluster/config/ron FuzzRON", "roles/deploy/internal/build readVectors": "none: read by encoding/json alone",
+	"roles/deploy/internal/api rollback": "none: one boolean, read by access.ReadJSON", "roles/deploy/internal/participant readFence": "none: this node's own file, read by encoding/json alone",
+	"roles/deploy serve": "none: a member's request, read by the CBOR library alone", "roles/deploy/guest overJSON": "none: runs inside the module's sandbox",
+	"cmd/forgeyard/examples/modules/push respond": "none: runs inside the module's sandbox",
+
 	"cmd/forgeyard/server ownName": "cmd/forgeyard/server FuzzHost", "cmd/forgeyard/server admissible": "cmd/forgeyard/server FuzzCrossSite",
 	"cmd/forgeyard/daemon askFacts":    "none: the leader's own view, read by encoding/json alone",
 	"cmd/forgeyard/cli/client refused": "cmd/forgeyard/cli/client FuzzRefusal", "cmd/forgeyard/cli/client read": "cmd/forgeyard/cli/client FuzzEventStream",

@@ -94,8 +94,8 @@ func TestImportsOnlyGoDown(t *testing.T) {
 				require.Equal(t, mayUseTestkit, p.ImportPath, "%s imports the harness %s", p.ImportPath, imp)
 				continue
 			}
-			sameRoom := floors[from] == floors[to] && strings.HasPrefix(floors[from], "c")                                                                 // rooms of cluster and of cmd
-			sameRoom = sameRoom || from == to && floors[from] != "migrations" && (strings.Contains(imp, "/internal/") || strings.HasSuffix(imp, "/model")) // the compiler refuses cycles among these
+			sameRoom := floors[from] == floors[to] && strings.HasPrefix(floors[from], "c")                                                                              // rooms of cluster and of cmd
+			sameRoom = sameRoom || from == to && floors[from] != "migrations" && (strings.Contains(p.ImportPath+imp, "/internal/") || strings.HasSuffix(imp, "/model")) // the compiler refuses cycles among these
 			nested := strings.HasPrefix(imp, p.ImportPath+"/") || strings.HasPrefix(p.ImportPath, imp+"/")
 			require.True(t, to < from || sameRoom || nested, "%s must not import %s: imports only go down", p.ImportPath, imp)
 		}

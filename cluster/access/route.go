@@ -34,10 +34,17 @@ const (
 	ReleaseManage  Permission = "release.manage" // change channels, give up a stuck promotion
 )
 
+// The permissions of deployments.
+const (
+	DeployRead  Permission = "deploy.read"
+	DeployApply Permission = "deploy.apply" // also plan, abort and roll back
+	HookCall    Permission = "hook.call"
+)
+
 // Permissions lists every permission that a caller can hold.
 func Permissions() []Permission {
 	return []Permission{RunSubmit, RunRead, RunCancel, ClusterRead, ClusterManage, ClusterMaintenance, ClusterRecover,
-		ReleaseRead, ReleaseCreate, ReleasePromote, ReleaseApprove, ReleaseManage}
+		ReleaseRead, ReleaseCreate, ReleasePromote, ReleaseApprove, ReleaseManage, DeployRead, DeployApply, HookCall}
 }
 
 // Known reports whether p is one that a caller can hold.

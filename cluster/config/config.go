@@ -26,6 +26,7 @@ type Config struct {
 	CAS       CAS        `ron:"cas"`
 	Retention Retention  `ron:"retention"`
 	Release   Release    `ron:"release"`
+	Deploy    Deploy     `ron:"deploy"`
 	Roles     []fsm.Role `ron:"roles" choices:"SchedulerLeader,ReleaseCoordinator,DeploymentCoordinator,MigrationCoordinator" doc:"coordinated roles that this daemon can run"`
 	DataDir   string     `ron:"data_dir" doc:"directory of identity/ and raft/"`
 	Log       Log        `ron:"log"`
@@ -162,9 +163,10 @@ func Default() Config {
 		Agents:    Agents{Listen: "127.0.0.1:7444"},
 		HTTP:      HTTP{Listen: "127.0.0.1:7480"},
 		API:       API{Metrics: "Permission"},
-		Roles:     []fsm.Role{fsm.SchedulerLeader},
+		Roles:     []fsm.Role{fsm.SchedulerLeader, fsm.DeploymentCoordinator},
 		CAS:       CAS{Grace: 24 * time.Hour, Every: 6 * time.Hour},
 		Retention: Retention{Runs: 30 * 24 * time.Hour, Events: 3 * 24 * time.Hour},
+		Deploy:    defaultDeploy(),
 		DataDir:   "/var/lib/forgeyard",
 		Log:       Log{Level: "Info", Format: "Text"},
 	}

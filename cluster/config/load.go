@@ -76,6 +76,9 @@ func Load(o Options) (*Loaded, error) {
 			return nil, err
 		}
 	}
+	if err := l.applyAliases(o.Environ); err != nil {
+		return nil, err
+	}
 	if err := l.overlay(env, o.Flags); err != nil {
 		return nil, err
 	}

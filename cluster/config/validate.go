@@ -44,6 +44,7 @@ func (l *Loaded) validate() Errors {
 	c.paths()
 	c.roles()
 	c.bytes()
+	c.deploy()
 	c.publishers()
 	l.Warnings = c.warnings()
 	return c.faults

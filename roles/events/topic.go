@@ -12,8 +12,9 @@ const (
 	Cancels    = "cancels"    // an end was asked for: the daemons that hold agents, and the scheduler
 	Logs       = "logs"       // bytes of a log were stored: whoever follows one
 	Promotions = "promotions" // a promotion was requested, approved or given up: the release coordinator
+	Deploys    = "deploys"    // a deployment target was promoted or moved: the deployment coordinator and every participant
 	Happens    = "events"     // the outbox grew; every topic but Logs says so too
 )
 
 // Topics lists every topic.
-func Topics() []string { return []string{Work, Orders, Cancels, Logs, Happens, Promotions} }
+func Topics() []string { return []string{Work, Orders, Cancels, Logs, Happens, Promotions, Deploys} }

@@ -49,6 +49,7 @@ type APIConfig struct {
 	Audit cluster.Audit                             // of what is done to agents
 	Whose func() (node fsm.NodeID, epoch fsm.Epoch) // what audit records name
 
+	Admit  Admit // nil admits every run unchanged
 	Limits QueueLimits
 	Logger *slog.Logger
 }
@@ -64,6 +65,9 @@ type API struct {
 func NewAPI(cfg APIConfig) *API {
 	if cfg.Notify == nil {
 		cfg.Notify = func(string) {}
+	}
+	if cfg.Admit == nil {
+		cfg.Admit = admitAll
 	}
 	if cfg.Logger == nil {
 		cfg.Logger = slog.New(slog.DiscardHandler)

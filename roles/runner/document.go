@@ -80,7 +80,8 @@ type Run struct {
 	Source      string    `json:"source,omitempty"` // digest
 	State       RunState  `json:"state"`
 	SubmittedBy string    `json:"submitted_by,omitempty"`
-	SubmittedAt time.Time `json:"submitted_at"` // database time
+	SubmittedAt time.Time `json:"submitted_at"`          // database time
+	AdmittedBy  string    `json:"admitted_by,omitempty"` // revision of the modules that admitted it
 	Counts      Counts    `json:"counts"`
 	Jobs        []Job     `json:"jobs,omitempty"` // in submission order; only GET /v1/runs/{id} fills it
 }

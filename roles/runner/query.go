@@ -30,7 +30,7 @@ count(*) FILTER (WHERE j.state = 'blocked'), count(*) FILTER (WHERE j.state = 'q
 count(*) FILTER (WHERE j.state = 'backoff'), count(*) FILTER (WHERE j.state = 'succeeded'), count(*) FILTER (WHERE j.state = 'failed'),
 count(*) FILTER (WHERE j.state = 'cancelled'), count(*) FILTER (WHERE j.state = 'skipped')`
 
-const runColumnsSQL = `r.id, r.name, r.queue, coalesce('sha256:' || encode(r.source, 'hex'), ''), r.submitted_by, r.submitted_at`
+const runColumnsSQL = `r.id, r.name, r.queue, coalesce('sha256:' || encode(r.source, 'hex'), ''), r.submitted_by, r.submitted_at, coalesce(r.admitted_by, '')`
 
 // The newest runs are found first, and only their jobs are counted.
 const listSQL = `
@@ -38,7 +38,7 @@ WITH newest AS MATERIALIZED (
   SELECT * FROM forge.runs WHERE ($2 = '' OR id < $2) AND ($3 = '' OR queue = $3) ORDER BY id DESC LIMIT $1)
 SELECT ` + runColumnsSQL + `, ` + countsSQL + `
   FROM newest r JOIN forge.jobs j ON j.run_id = r.id
- GROUP BY r.id, r.name, r.queue, r.source, r.submitted_by, r.submitted_at ORDER BY r.id DESC`
+ GROUP BY r.id, r.name, r.queue, r.source, r.submitted_by, r.submitted_at, r.admitted_by ORDER BY r.id DESC`
 
 const runSQL = `
 SELECT ` + runColumnsSQL + `, ` + countsSQL + ` FROM forge.runs r JOIN forge.jobs j ON j.run_id = r.id WHERE r.id = $1 GROUP BY r.id`
@@ -166,7 +166,7 @@ func Get(ctx context.Context, db Database, id string) (Run, error) {
 func scanRun(row pgx.Row) (Run, error) {
 	var r Run
 	c := &r.Counts
-	err := row.Scan(&r.ID, &r.Name, &r.Queue, &r.Source, &r.SubmittedBy, &r.SubmittedAt,
+	err := row.Scan(&r.ID, &r.Name, &r.Queue, &r.Source, &r.SubmittedBy, &r.SubmittedAt, &r.AdmittedBy,
 		&c.Blocked, &c.Queued, &c.Leased, &c.Backoff, &c.Succeeded, &c.Failed, &c.Cancelled, &c.Skipped)
 	r.State = c.State()
 	return r, err

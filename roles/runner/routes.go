@@ -43,35 +43,18 @@ func (a *API) submit(w http.ResponseWriter, r *http.Request) error {
 	if err := access.ReadJSON(w, r, &spec); err != nil {
 		return err
 	}
-	if err := spec.Validate(); err != nil {
-		return ErrSpec.Because("%v", err)
+	id, created, err := a.Submit(r.Context(), spec, r.Header.Get(IdempotencyHeader))
+	if errors.Is(err, ErrQueueFull) {
+		w.Header().Set("Retry-After", strconv.Itoa(int(quotaRetry/time.Second)))
 	}
-	spec = spec.normal()
-	key := r.Header.Get(IdempotencyHeader)
-	if refused := a.admit(r.Context(), spec); refused != nil {
-		// What was accepted before stays accepted: the queue may have filled up since, its own jobs among them.
-		switch id, err := replayed(r.Context(), a.cfg.Store, spec, key); {
-		case err != nil:
-			return err
-		case id != "":
-			return a.answer(w, r, http.StatusOK, id, spec)
-		}
-		if errors.Is(refused, ErrQueueFull) {
-			w.Header().Set("Retry-After", strconv.Itoa(int(quotaRetry/time.Second)))
-		}
-		return refused
-	}
-	id, created, err := Submit(r.Context(), a.cfg.Store, spec, key)
 	if err != nil {
 		return err
 	}
 	status := http.StatusOK
 	if created {
-		a.quota.took(spec.Queue, len(spec.Jobs))
-		a.cfg.Notify(events.Work)
 		status = http.StatusCreated
 	}
-	return a.answer(w, r, status, id, spec)
+	return a.answer(w, r, status, id, spec.normal())
 }
 
 // answer shows the run that a submission made or repeated.

@@ -30,8 +30,8 @@ var ErrSpec = &access.Fault{
 }
 
 const insertRunSQL = `
-INSERT INTO forge.runs (id, name, idempotency_key, request_digest, queue, source, submitted_by)
-VALUES ($1, $2, nullif($3, ''), $4, $5, $6, $7)
+INSERT INTO forge.runs (id, name, idempotency_key, request_digest, queue, source, submitted_by, admitted_by)
+VALUES ($1, $2, nullif($3, ''), $4, $5, $6, $7, nullif($8, ''))
 ON CONFLICT (submitted_by, idempotency_key) DO NOTHING`
 
 // The jobs follow the run only if this transaction inserted it. Their ids rise
@@ -100,14 +100,19 @@ func Submit(ctx context.Context, db Database, spec RunSpec, key string) (id stri
 	if err := spec.Validate(); err != nil {
 		return "", false, ErrSpec.Because("%v", err)
 	}
+	spec = spec.normal()
+	return insertRun(ctx, db, spec, spec, "", key)
+}
+
+// insertRun stores spec, which the modules of revision made of submitted. Both are valid and normal.
+func insertRun(ctx context.Context, db Database, submitted, spec RunSpec, revision, key string) (id string, created bool, err error) {
 	if err := checkKey(key); err != nil {
 		return "", false, err
 	}
-	spec = spec.normal()
 	ids := ulid.Monotonic(rand.Reader, 0)
 	newID := func() string { return ulid.MustNew(ulid.Now(), ids).String() } // the entropy of crypto/rand does not fail
 	id = newID()
-	digest, err := spec.requestDigest()
+	digest, err := submitted.requestDigest()
 	if err != nil {
 		return "", false, fmt.Errorf("submit: %w", err)
 	}
@@ -128,7 +133,7 @@ func Submit(ctx context.Context, db Database, spec RunSpec, key string) (id stri
 	var found string
 	var stored []byte
 	err = db.Batch(ctx, func(b *pgx.Batch) {
-		b.Queue(insertRunSQL, id, spec.Name, key, digest, spec.Queue, source, caller).Exec(func(tag pgconn.CommandTag) error {
+		b.Queue(insertRunSQL, id, spec.Name, key, digest, spec.Queue, source, caller, revision).Exec(func(tag pgconn.CommandTag) error {
 			created = tag.RowsAffected() == 1
 			return nil
 		})

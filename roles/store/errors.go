@@ -42,6 +42,8 @@ var (
 	ErrDSN = &cluster.Error{Kind: cluster.StorageFailure, Code: "FY-DB-012", Message: "PostgreSQL refuses the DSN", Hint: "check user, password and database name; migrations/roles.sql makes the roles"}
 	// ErrRaiseBlocked (FY-DB-013): sessions of an older owner could not be ended in time.
 	ErrRaiseBlocked = &cluster.Error{Kind: cluster.StorageFailure, Code: "FY-DB-013", Message: "sessions under an older fence do not end", Hint: "find them in pg_locks (locktype advisory) and end them; the role is tried again by itself"}
+	// ErrNotAdmitted (FY-DEPLOY-013): a run or promotion does not name the live revision of the admission modules. It may be retried.
+	ErrNotAdmitted = &cluster.Error{Kind: cluster.TransportFailure, Code: "FY-DEPLOY-013", Message: "the live admission modules changed while the request was admitted", Hint: "nothing was stored; try again"}
 	// ErrUnfenced (FY-DB-014): a write of leader-owned columns outside a fence, which is a defect. Kind Internal.
 	ErrUnfenced = &cluster.Error{Kind: cluster.Internal, Code: "FY-DB-014", Message: "leader-owned columns were written outside a fence", Hint: "report this with the log"}
 )
@@ -74,6 +76,8 @@ func explain(err error) error {
 		return cluster.ErrFenced.Wrap(err, "the database refused the epoch")
 	case code == "FY002":
 		return ErrUnfenced.Wrap(err, "")
+	case code == "FY040":
+		return ErrNotAdmitted.Wrap(err, "")
 	case code == "FY004":
 		return ErrDatabaseHistory.Wrap(err, "")
 	case code == readOnly, errors.Is(err, errReadOnlyServer):

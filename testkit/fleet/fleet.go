@@ -34,6 +34,7 @@ type Options struct {
 	CAS    string   // URL of the artifact store; empty: a directory of the fleet
 
 	Downloads bool // give the daemons a directory publisher named downloads
+	Modules   bool // allow admission.* and hook.* modules, and give the hook push a secret
 
 	// Namespaces gives each daemon a network of its own, where this process is privileged.
 	Namespaces bool
@@ -94,7 +95,7 @@ func Start(ctx context.Context, opts Options) (f *Fleet, err error) {
 		return f, err
 	}
 	for _, step := range []func(context.Context) error{
-		f.startPostgres, f.issueCertificates, f.startFirstNode, f.startOtherNodes, f.startAgents, f.waitRoles,
+		f.startPostgres, f.issueCertificates, f.writeHookSecret, f.startFirstNode, f.startOtherNodes, f.startAgents, f.waitRoles,
 	} {
 		if err := step(ctx); err != nil {
 			return f, err

@@ -18,7 +18,6 @@ import (
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/server"
 	"github.com/forgeyard/forgeyard/fsm"
 	"github.com/forgeyard/forgeyard/roles/events"
-	"github.com/forgeyard/forgeyard/roles/runner"
 	"github.com/forgeyard/forgeyard/roles/store"
 	"github.com/forgeyard/forgeyard/transport/pki"
 )
@@ -33,6 +32,7 @@ func (d *Daemon) serveAPI(context.Context) (err error) {
 	}
 	checks := []server.Check{{Name: "view", Ask: d.hasView}, {Name: "postgresql", Ask: d.hasDatabase}}
 	d.checks = server.NewChecks(d.out.Now, append(checks, fromModules(d, func(m Module) []server.Check { return m.Checks })...)...)
+	d.checks.Uncache(deploymentCheck)
 	shared, private := d.routes()
 	d.api, err = server.New(server.Config{
 		Listen: d.out.API, Admin: d.out.Admin, Access: callers, Routes: shared, Private: private,
@@ -59,7 +59,7 @@ func (d *Daemon) serveAPI(context.Context) (err error) {
 // the shared ones on both listeners, the private ones on the administration
 // socket alone. The authorisation table is tested against this list.
 func (d *Daemon) routes() (shared, private []access.Route) {
-	shared = append(shared, runner.NewAPI(d.runsAPI()).Routes()...)
+	shared = append(shared, d.runs.Routes()...)
 	shared = append(shared, fromModules(d, func(m Module) []access.Route { return m.Routes })...)
 	shared = append(shared, events.Routes(d.hub)...)
 	shared = append(shared, health.Routes(d.observer)...)

@@ -59,6 +59,7 @@ func (d *Daemon) openContent(ctx context.Context) error {
 func (d *Daemon) runsAPI() runner.APIConfig {
 	cfg := runner.APIConfig{
 		Store: d.store, Notify: d.bus.Notify, Subscribe: d.bus.Subscribe, Audit: d.audit, Whose: d.signs, Logger: d.log,
+		Admit: d.admitRun,
 	}
 	if c := d.content; c != nil {
 		cfg.Blobs, cfg.Sources, cfg.Logs = c.store, artifact.Sources{Store: c.store}, c.logs

@@ -47,6 +47,12 @@ func Command(version server.Version) *cobra.Command { return CommandWith(version
 
 // CommandWith returns `forgeyard daemon` for a program that embeds the daemon with modules of its own.
 func CommandWith(version server.Version, modules ...NewModule) *cobra.Command {
+	return CommandWithOutside(version, func(out *Outside) { out.Modules = modules })
+}
+
+// CommandWithOutside returns `forgeyard daemon` for a program that also brings publishers or a deployment Loader.
+// adjust is called once, before the sockets are opened.
+func CommandWithOutside(version server.Version, adjust func(*Outside)) *cobra.Command {
 	var file, tokenFile string
 	var bootstrap bool
 	cmd := &cobra.Command{
@@ -87,7 +93,9 @@ func CommandWith(version server.Version, modules ...NewModule) *cobra.Command {
 				return err
 			}
 			start := Start{Bootstrap: bootstrap, Token: token}
-			return run(told, tell, loaded.Config, start, Outside{Logger: logger, Version: version, Exit: exit, Phase: watch.Enter, Modules: modules, ConfigWarnings: loaded.Warnings})
+			out := Outside{Logger: logger, Version: version, Exit: exit, Phase: watch.Enter, ConfigWarnings: loaded.Warnings}
+			adjust(&out)
+			return run(told, tell, loaded.Config, start, out)
 		},
 	}
 	cmd.Flags().StringVar(&file, "config", "", "configuration file (default: $FORGEYARD_CONFIG, "+strings.Join(config.SearchPath(), ", ")+")")

@@ -24,6 +24,7 @@ import (
 	"github.com/forgeyard/forgeyard/cluster/trace"
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/audit"
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/server"
+	"github.com/forgeyard/forgeyard/roles/deploy"
 	"github.com/forgeyard/forgeyard/roles/events"
 	"github.com/forgeyard/forgeyard/roles/release"
 	"github.com/forgeyard/forgeyard/roles/runner"
@@ -62,6 +63,7 @@ type Outside struct {
 	Applied   func(index uint64, hash [32]byte)     // hears the coordination state's hash after every entry; nil but for harnesses
 	Watch     func(cluster.Backend) cluster.Backend // between the engine and who uses it; nil in production
 	Scheduler scheduler.Config                      // durations; Store, Dispatched and Logger are filled in
+	Deploy    deploy.Options                        // an embedder's Loader, and a harness's faults; empty in production
 	Actors    actors.Config                         // budget, back-off and AllowCrash; the rest is filled in
 	Polling   bool                                  // hear other daemons by polling alone: a session that listens would stop virtual time
 }
@@ -109,6 +111,8 @@ type Daemon struct {
 	reconciler *reconcile.Reconciler
 	scheduler  *scheduler.Scheduler
 	sessions   *runner.Sessions
+	runs       *runner.API
+	deploys    *deploy.System
 	system     *actors.System
 	leaving    atomic.Bool // roles are being given up for good
 	checks     *server.Checks

@@ -57,6 +57,7 @@ func (d *Daemon) builtinModules() []func(context.Context) (Module, error) {
 		d.schedulerModule,
 		d.doctorModule,
 		d.releaseModule,
+		d.deployModule,
 		d.operationsModule,
 	}
 }

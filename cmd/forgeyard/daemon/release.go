@@ -26,7 +26,7 @@ func (d *Daemon) releaseModule(context.Context) (Module, error) {
 	h := d.host()
 	parts, err := release.New(release.Config{
 		Destinations: destinations, Store: h.Store, Cluster: h.Coordination, Blobs: h.Blobs, Bus: h.Bus, Logger: h.Logger, Now: h.Now,
-		Runnable: slices.Contains(d.cfg.Roles, fsm.ReleaseCoordinator),
+		Runnable: slices.Contains(d.cfg.Roles, fsm.ReleaseCoordinator), Admit: d.admitPromotion,
 	})
 	return Module{Name: "release", Role: &parts.Role, Routes: parts.Routes, Collectors: parts.Collectors}, err
 }

@@ -23,6 +23,7 @@ func (d *Daemon) schedulerModule(context.Context) (Module, error) {
 		links.Timing = runner.Timing{LeaseTTL: schedule.LeaseTTL, Heartbeat: schedule.LeaseTTL / beatsPerLease}
 	}
 	d.sessions = runner.NewSessions(links)
+	d.runs = runner.NewAPI(d.runsAPI())
 	schedule.Store, schedule.Logger = d.store, d.log
 	schedule.Retention.Runs, schedule.Retention.Outbox = d.cfg.Retention.Runs, d.cfg.Retention.Events
 	schedule.Dispatched = func() { d.bus.Notify(events.Orders) }

@@ -6,6 +6,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"sync"
 	"time"
 )
@@ -44,12 +45,20 @@ type Checks struct {
 	checks   []Check
 	cached   []Result
 	asking   []chan struct{} // per check: closed when its asker has answered; nil when none asks
+	uncached []string        // names of the checks that every probe asks
 	draining bool
 }
 
 // NewChecks makes a set of checks, asked in the order given.
 func NewChecks(now func() time.Time, checks ...Check) *Checks {
 	return &Checks{now: now, checks: checks, cached: make([]Result, len(checks)), asking: make([]chan struct{}, len(checks))}
+}
+
+// Uncache has every probe ask the named check, whose answer must not be a second old. Probes at the same time still share one answer.
+func (c *Checks) Uncache(name string) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.uncached = append(c.uncached, name)
 }
 
 // Drain makes the daemon unready from now on, before it stops serving.
@@ -96,7 +105,7 @@ func (c *Checks) ask() []chan struct{} {
 	}
 	var waits []chan struct{}
 	for i, check := range c.checks {
-		fresh := !c.cached[i].At.IsZero() && c.now().Sub(c.cached[i].At) < CheckMaxAge
+		fresh := !c.cached[i].At.IsZero() && c.now().Sub(c.cached[i].At) < CheckMaxAge && !slices.Contains(c.uncached, check.Name)
 		if c.asking[i] == nil && !fresh {
 			c.asking[i] = make(chan struct{})
 			c.wait.Go(func() { c.answer(i, check) })

@@ -70,13 +70,10 @@ func (s *Server) guard(route access.Route, web bool, next http.Handler) http.Han
 	}
 	allowed := s.audited(route.Audit, next)
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		caller := access.NewCaller(access.BySocket, "", "", access.Permissions()...) // whoever could open it
-		if web {
-			var err error
-			if caller, err = s.cfg.Access.identify(r, s.cfg.Now()); err != nil {
-				s.deny(w, r, err)
-				return
-			}
+		caller, err := s.callerOf(r, route, web)
+		if err != nil {
+			s.deny(w, r, err)
+			return
 		}
 		handler := allowed
 		if err := s.refusal(route, caller); err != nil {
@@ -84,6 +81,19 @@ func (s *Server) guard(route access.Route, web bool, next http.Handler) http.Han
 		}
 		handler.ServeHTTP(w, r.WithContext(access.WithCaller(r.Context(), caller)))
 	})
+}
+
+// callerOf asks the route's own authenticator first, if it has one.
+func (s *Server) callerOf(r *http.Request, route access.Route, web bool) (access.Caller, error) {
+	if own, ok := route.Handler.(access.Authenticator); ok {
+		if caller, presented, err := own.Authenticate(r); presented {
+			return caller, err
+		}
+	}
+	if !web {
+		return access.NewCaller(access.BySocket, "", "", access.Permissions()...), nil // whoever could open it
+	}
+	return s.cfg.Access.identify(r, s.cfg.Now())
 }
 
 // deny answers a refusal. The log line has the reason, never a credential.

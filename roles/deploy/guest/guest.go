@@ -27,9 +27,13 @@ type Request struct {
 
 // Promotion is a request to move a release to a channel.
 type Promotion struct {
-	Project string `json:"project"`
-	Version string `json:"version"`
-	Channel string `json:"channel"`
+	Project  string `json:"project"`
+	Version  string `json:"version"`
+	Channel  string `json:"channel"`
+	Previous string `json:"previous,omitempty"` // the channel's current version
+	Action   string `json:"action,omitempty"`   // promote, retry or rollback
+	Global   bool   `json:"global,omitempty"`   // the channel is a global one
+	Run      string `json:"run,omitempty"`      // id of the run that built the release, if one did
 }
 
 // Decision is the answer of an admission module. The zero Decision admits the request unchanged.

@@ -54,7 +54,7 @@ func Run(ctx context.Context, o Options) ([]byte, *bundle.Artifact, error) {
 	if o.Loader == nil {
 		o.Loader = wasmhost.New()
 	}
-	if o.Environ == nil {
+	if len(o.Environ) == 0 {
 		o.Environ = os.Environ()
 	}
 	p, err := readProject(o.Dir)

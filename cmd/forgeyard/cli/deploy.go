@@ -1,0 +1,215 @@
+// forgeyard deploy: the command group, and the commands that work on an artifact file.
+
+package cli
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"net/http"
+	"os"
+	"path/filepath"
+	"strings"
+	"time"
+
+	"github.com/oklog/ulid/v2"
+	"github.com/spf13/cobra"
+
+	"github.com/forgeyard/forgeyard/cluster/access"
+	"github.com/forgeyard/forgeyard/cmd/forgeyard/cli/client"
+	"github.com/forgeyard/forgeyard/roles/deploy"
+	"github.com/forgeyard/forgeyard/roles/runner"
+)
+
+const deploymentsPath = "/v1/deployments"
+
+// liveLookup bounds how long a build waits for the live manifest: a build needs no fleet.
+const liveLookup = 2 * time.Second
+
+var errBuild = &access.Fault{Code: "FY-DEPLOY-012", Message: "the modules cannot be built", Hint: "no artifact was written; see: forgeyard deploy build --help"}
+
+func (a *app) deployCommand() *cobra.Command {
+	c := group(&cobra.Command{
+		Use: "deploy", Short: "Change the modules of the whole fleet at once",
+		Long: "Modules are WebAssembly functions that admit runs and promotions, and turn webhooks into runs. " +
+			"A deployment makes one set of them live on every daemon, or on none, without a restart.",
+		Example: "  forgeyard deploy build ./modules --out modules.tar\n  forgeyard deploy apply modules.tar",
+	})
+	c.AddCommand(a.deployBuildCommand(), a.deployPlanCommand(), a.deployApplyCommand(), a.deployStatusCommand(),
+		a.deployListCommand(), a.deployReceiptCommand(), a.deployAbortCommand(), a.deployRollbackCommand())
+	return c
+}
+
+// builtDocument is what deploy build prints as JSON.
+type builtDocument struct {
+	APIVersion string          `json:"apiVersion"`
+	Kind       string          `json:"kind"`
+	File       string          `json:"file"`
+	Revision   string          `json:"revision"`
+	Manifest   deploy.Manifest `json:"manifest"`
+}
+
+func (a *app) deployBuildCommand() *cobra.Command {
+	var out string
+	var offline bool
+	options := deploy.BuildOptions{}
+	c := &cobra.Command{
+		Use: "build DIR", Short: "Compile and test modules, and write the artifact", Args: args(1, 1, "DIR"),
+		Long: "Compile the modules that DIR/modules.ron lists, run their test vectors, classify the result against what is live, and write one artifact. " +
+			"The same source and toolchain give the same bytes. A module's source is a Go main package or a compiled .wasm file.",
+		Example: `  # DIR/modules.ron:
+  #   (repository: "example.com/ci", modules: [
+  #     (name: "hook.push", source: "push",
+  #      vectors: "push/vectors.json")])
+  forgeyard deploy build DIR --out modules.tar`,
+		RunE: func(c *cobra.Command, given []string) error {
+			options.Dir, options.Environ = given[0], a.io.Environ
+			if !offline {
+				ctx, cancel := context.WithTimeout(c.Context(), liveLookup)
+				if a.get(ctx, "/v1/deploy/manifest", &options.Live) != nil {
+					a.note("the live revision could not be read; classifying against the empty set")
+				}
+				cancel()
+			}
+			data, built, err := deploy.Build(c.Context(), options)
+			if err != nil {
+				return cmp.Or[error](c.Context().Err(), errBuild.Because("%v", err))
+			}
+			if err := replaceFile(out, data); err != nil {
+				return errBuild.Because("write %s: %v", out, err).Hinted("choose another place with --out")
+			}
+			return a.print(builtResult(out, built))
+		},
+	}
+	c.Flags().StringVar(&out, "out", "modules.tar", "file to write")
+	c.Flags().StringVar(&options.SourceSHA, "source-sha", "", "full commit SHA to record (default: HEAD of DIR; outside Git, a hash of the modules)")
+	c.Flags().BoolVar(&offline, "offline", false, "call no daemon, and classify against the empty set")
+	return c
+}
+
+// replaceFile leaves an existing file as it is when the write fails.
+func replaceFile(path string, content []byte) error {
+	if info, err := os.Stat(path); err == nil && !info.Mode().IsRegular() {
+		return errors.New("it is not a regular file")
+	}
+	f, err := os.CreateTemp(filepath.Dir(path), ".forgeyard-")
+	if err != nil {
+		return err
+	}
+	_, err = f.Write(content)
+	if err = errors.Join(err, f.Chmod(0o644), f.Close()); err == nil {
+		err = os.Rename(f.Name(), path)
+	}
+	if err != nil {
+		return errors.Join(err, os.Remove(f.Name()))
+	}
+	return nil
+}
+
+func builtResult(file string, built *deploy.Artifact) result {
+	m, revision := built.Manifest, built.Identity.Revision
+	doc := builtDocument{APIVersion: "forgeyard.dev/v1", Kind: "DeploymentArtifact", File: file, Revision: string(revision), Manifest: m}
+	return result{doc: doc, names: []string{"artifact/" + string(revision)}, draw: func(p *painter) {
+		var rows [][]cell
+		for _, module := range m.Modules {
+			rows = append(rows, cells(module.Name, bytesText(module.Size), module.SHA256.Short(), fmt.Sprint(len(module.Vectors))))
+		}
+		p.table([]column{{head: "MODULE"}, {head: "SIZE"}, {head: "SHA-256", drop: 1}, {head: "VECTORS PASSED"}}, rows)
+		p.line("")
+		p.line("wrote %s", file)
+		p.line("  revision  %s", revision.Short())
+		p.hanging(12, "  source    %s at %.12s", m.Repository, m.SourceSHA)
+		p.hanging(12, "  class     %s: %s", string(m.Classification.Class), strings.Join(m.Classification.Reasons, "; "))
+	}}
+}
+
+// sendArtifact checks an artifact file and uploads it.
+func sendArtifact[Answer any](ctx context.Context, a *app, file, path, key string) (answer Answer, err error) {
+	data, err := untilInterrupted(ctx, func() ([]byte, error) {
+		f, err := os.Open(file)
+		if err != nil {
+			return nil, err
+		}
+		defer f.Close()
+		return io.ReadAll(io.LimitReader(f, deploy.MaxArtifact+1))
+	})
+	if err != nil {
+		return answer, cmp.Or(ctx.Err(), usagef("name the file that forgeyard deploy build wrote", "%v", err))
+	}
+	if _, err := deploy.ReadArtifact(data); err != nil {
+		return answer, err
+	}
+	c, err := a.client(ctx)
+	if err != nil {
+		return answer, err
+	}
+	header := http.Header{"Content-Type": {"application/octet-stream"}, runner.IdempotencyHeader: {cmp.Or(key, ulid.Make().String())}}
+	err = c.Upload(ctx, client.Upload{
+		Path: path, Header: header, Size: int64(len(data)),
+		Open: func() (io.ReadCloser, error) { return io.NopCloser(bytes.NewReader(data)), nil },
+	}, &answer)
+	return answer, err
+}
+
+func (a *app) deployPlanCommand() *cobra.Command {
+	return &cobra.Command{
+		Use: "plan ARTIFACT", Short: "Show what an artifact would change, and what blocks it", Args: args(1, 1, "ARTIFACT"),
+		Long: "Check every precondition of a deployment and change nothing. The exit code is 5 when one fails.",
+		RunE: func(c *cobra.Command, given []string) error {
+			d, err := sendArtifact[deploy.PlanDocument](c.Context(), a, given[0], "/v1/deploy/plan", "")
+			if err != nil {
+				return err
+			}
+			if err := a.print(planResult(d)); err != nil || len(d.Problems) == 0 {
+				return err
+			}
+			return verdict{ExitRefused}
+		},
+	}
+}
+
+func planResult(d deploy.PlanDocument) result {
+	return result{doc: d, names: []string{"artifact/" + string(d.Revision)}, draw: func(p *painter) {
+		p.line("revision %s would replace %s on %s", d.Revision.Short(), d.Live.Short(), numberOf(d.Nodes, "node"))
+		p.hanging(11, "  changes  %s", listOrNone(d.Changed))
+		if len(d.Problems) == 0 {
+			p.line("%s: every precondition holds", p.good("ready"))
+			return
+		}
+		p.line("%s: %s", p.bad("blocked"), numberOf(len(d.Problems), "problem"))
+		for _, problem := range d.Problems {
+			p.hanging(4, "  - %s", problem)
+		}
+	}}
+}
+
+func listOrNone(names []string) string { return cmp.Or(strings.Join(names, ", "), "none") }
+
+func (a *app) deployApplyCommand() *cobra.Command {
+	var key string
+	var detach bool
+	c := &cobra.Command{
+		Use: "apply ARTIFACT", Short: "Make an artifact live on every daemon", Args: args(1, 1, "ARTIFACT"),
+		Long: "Upload an artifact, follow its deployment, and print the receipt. The exit code is 0 when it went live, 5 when it was refused " +
+			"before any change, and 1 when it was rolled back. Ctrl-C stops following; the deployment goes on.",
+		RunE: func(c *cobra.Command, given []string) error {
+			d, err := sendArtifact[deploy.TargetDocument](c.Context(), a, given[0], deploymentsPath, key)
+			if err != nil {
+				return err
+			}
+			return a.concludeDeployment(c, d, detach)
+		},
+	}
+	c.Flags().StringVar(&key, "idempotency-key", "", "repeating the command with this key returns the first deployment")
+	detachFlag(c, &detach)
+	return c
+}
+
+func detachFlag(c *cobra.Command, detach *bool) {
+	c.Flags().BoolVar(detach, "no-wait", false, "return once the request is stored")
+}
+
+func numberOf(n int, word string) string { return count(n) + " " + plural(n, word) }

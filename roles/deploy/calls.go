@@ -1,0 +1,61 @@
+// The participant's calls over the deploy family, and within the process for this node itself.
+
+package deploy
+
+import (
+	"context"
+	"errors"
+
+	"github.com/fxamacker/cbor/v2"
+
+	"github.com/forgeyard/forgeyard/cluster"
+	"github.com/forgeyard/forgeyard/fsm"
+	"github.com/forgeyard/forgeyard/roles/deploy/internal/coordinator"
+	"github.com/forgeyard/forgeyard/roles/deploy/internal/participant"
+	"github.com/forgeyard/forgeyard/transport"
+)
+
+func (s *System) serve() {
+	if s.cfg.Endpoint == nil {
+		return
+	}
+	for _, m := range participant.Methods() {
+		s.cfg.Endpoint.Handle(transport.FamilyDeploy, string(m), func(ctx context.Context, from transport.Peer, body []byte) (any, error) {
+			var r participant.Request
+			if err := cbor.Unmarshal(body, &r); err != nil {
+				return nil, participant.ErrRefused.Wrap(err, "the request is malformed")
+			}
+			return s.handle(ctx, participant.Caller{Node: from.Node(), Incarnation: from.Hello.Incarnation}, m, r)
+		})
+	}
+}
+
+func (s *System) handle(ctx context.Context, from participant.Caller, m Method, r participant.Request) (reply participant.Reply, err error) {
+	if s.cfg.Intercept == nil {
+		return s.node.Handle(ctx, from, m, r)
+	}
+	err = s.cfg.Intercept(ctx, m, func() (err error) {
+		reply, err = s.node.Handle(ctx, from, m, r)
+		return err
+	})
+	return reply, err
+}
+
+func (s *System) call(ctx context.Context, to fsm.NodeID, m Method, r participant.Request) (reply participant.Reply, err error) {
+	if self := s.cfg.Coordination.Self(); to == self.Node {
+		return s.handle(ctx, participant.Caller{Node: self.Node, Incarnation: self.Incarnation}, m, r)
+	}
+	if s.cfg.Endpoint == nil {
+		return reply, errors.New("a standalone daemon has no peers")
+	}
+	err = s.cfg.Endpoint.Call(ctx, to, transport.FamilyDeploy, string(m), r, &reply)
+	var answered *transport.WireError
+	var failed *transport.Error
+	switch {
+	case errors.As(err, &answered):
+		err = cluster.FromWireFields(answered.WireFields())
+	case errors.As(err, &failed) && (failed.Code == transport.CodeNoHandler || failed.Code == transport.CodeUnknownFamily):
+		err = coordinator.ErrNoParticipant
+	}
+	return reply, err
+}

@@ -1,0 +1,172 @@
+// Package deploy changes the modules of the whole fleet in one transaction, without a restart.
+// DESIGN.md describes the transaction. Module authors use package guest; embedders use package loader.
+//
+// This file: the subsystem as the daemon assembles it.
+package deploy
+
+import (
+	"bytes"
+	"context"
+	"fmt"
+	"log/slog"
+	"time"
+
+	"github.com/prometheus/client_golang/prometheus"
+
+	"github.com/forgeyard/forgeyard/actors"
+	"github.com/forgeyard/forgeyard/cluster"
+	"github.com/forgeyard/forgeyard/cluster/access"
+	"github.com/forgeyard/forgeyard/cluster/config"
+	"github.com/forgeyard/forgeyard/cluster/exclusive"
+	"github.com/forgeyard/forgeyard/roles/artifact"
+	"github.com/forgeyard/forgeyard/roles/deploy/guest"
+	"github.com/forgeyard/forgeyard/roles/deploy/internal/admission"
+	"github.com/forgeyard/forgeyard/roles/deploy/internal/api"
+	"github.com/forgeyard/forgeyard/roles/deploy/internal/coordinator"
+	"github.com/forgeyard/forgeyard/roles/deploy/internal/participant"
+	"github.com/forgeyard/forgeyard/roles/deploy/internal/record"
+	"github.com/forgeyard/forgeyard/roles/deploy/internal/wasmhost"
+	"github.com/forgeyard/forgeyard/roles/deploy/loader"
+	"github.com/forgeyard/forgeyard/roles/events"
+	"github.com/forgeyard/forgeyard/roles/runner"
+	"github.com/forgeyard/forgeyard/roles/store"
+	"github.com/forgeyard/forgeyard/transport"
+)
+
+// The names of the two services on every daemon.
+const (
+	ParticipantService = "deploy-participant"
+	ConvergenceService = "deploy-convergence"
+)
+
+// Options is what an embedder or a test harness may replace. The zero value is production.
+type Options struct {
+	// Loader loads the modules; nil means WebAssembly.
+	Loader loader.Loader
+	// Intercept wraps this node's handling of each call, so that a harness can fail or delay it.
+	Intercept func(ctx context.Context, m Method, handle func() error) error
+	// Stored is called on the coordinator after it has stored a phase, and before that phase's calls.
+	Stored func(ctx context.Context, p Phase)
+}
+
+// Config is everything that the subsystem uses of the daemon.
+type Config struct {
+	Options
+	Settings    config.Deploy
+	Coordinates bool // this daemon may run the role
+	Build       string
+	DataDir     string
+
+	Store        *store.Store
+	Blobs        artifact.Kept // nil without a content store
+	Coordination cluster.Backend
+	Scopes       *exclusive.Operations
+	Endpoint     *transport.Endpoint // nil in standalone mode
+	Bus          *events.Bus
+	// Submit starts the run of a hook, as runner.API.Submit does.
+	Submit func(ctx context.Context, spec runner.RunSpec, key string) (id string, created bool, err error)
+	Logger *slog.Logger
+	Now    func() time.Time
+}
+
+// System is one daemon's coordinator, participant and routes.
+type System struct {
+	cfg         Config
+	node        *participant.Node
+	coordinator *coordinator.Coordinator
+	api         *api.API
+	modules     admission.Modules
+	meter       *meter
+}
+
+// Open makes the subsystem and tries, for at most five seconds, to load the live revision.
+func Open(ctx context.Context, cfg Config) (_ *System, err error) {
+	if cfg.Loader == nil {
+		cfg.Loader = wasmhost.New()
+	}
+	if cfg.Stored == nil {
+		cfg.Stored = func(context.Context, Phase) {}
+	}
+	s := &System{cfg: cfg, meter: newMeter()}
+	for hook := range cfg.Settings.HookKeys {
+		if _, err := s.secret(hook); err != nil {
+			return nil, &config.Error{Code: config.CodeInvalid, Path: "deploy.hook_keys", Err: err, Hint: "name a file or variable that holds the secret"}
+		}
+	}
+	set, db := cfg.Settings, record.DB{Store: cfg.Store}
+	changed := func() { cfg.Bus.Notify(events.Deploys) }
+	s.node, err = participant.New(ctx, participant.Config{
+		DB: db, Blobs: cfg.Blobs, Views: cfg.Coordination, Loader: cfg.Loader, Allow: set.Allow, DataDir: cfg.DataDir, Build: cfg.Build,
+		Coordinates: cfg.Coordinates, Converge: set.BootConvergence, Timeout: set.Timeout, TokenTTL: set.TokenTTL,
+		RetryMin: set.BootRetryMin, RetryMax: set.BootRetryMax, Changed: changed, Fenced: s.meter.fenced, Logger: cfg.Logger, Now: cfg.Now,
+	})
+	if err != nil {
+		return nil, err
+	}
+	fleet := coordinator.Fleet{Call: s.call, View: cfg.Coordination.View, ExpectedSize: set.ExpectedFleetSize, Timeout: set.Timeout}
+	s.coordinator = coordinator.New(coordinator.Config{
+		DB: db, Fleet: fleet, Scopes: cfg.Scopes, ABI: cfg.Loader.ABI(), Enabled: set.Enabled, StageTimeout: set.StageTimeout, TokenTTL: set.TokenTTL,
+		Changed: changed, Stored: cfg.Stored, Took: s.meter.took, Ended: s.meter.ended, Logger: cfg.Logger,
+	})
+	s.api = api.New(api.Config{DB: db, Blobs: cfg.Blobs, Node: s.node, Fleet: fleet, Loader: cfg.Loader, Enabled: set.Enabled, Changed: changed, Now: cfg.Now})
+	s.modules = admission.Modules{Node: s.node, Meter: s.meter}
+	cfg.Bus.Subscribe(events.Deploys, s.coordinator.Wake)
+	cfg.Bus.Subscribe(events.Deploys, s.node.Wake)
+	s.serve()
+	s.node.Boot(ctx)
+	return s, nil
+}
+
+// Close releases the modules, after the role and the services have ended.
+func (s *System) Close() { s.node.Close() }
+
+// Role is the DeploymentCoordinator.
+func (s *System) Role() actors.RoleSpec { return s.coordinator.Spec() }
+
+// Services are the actors that run on every daemon.
+func (s *System) Services() []actors.Service {
+	return []actors.Service{{Name: ParticipantService, Run: s.node.Run}, {Name: ConvergenceService, Run: s.node.Converge}}
+}
+
+// Routes lists the deployment routes, the hook route and /status.
+func (s *System) Routes() []access.Route {
+	hooks := admission.Hooks{Modules: s.modules, Secret: s.secret, Submit: s.cfg.Submit, Logger: s.cfg.Logger}
+	return append(s.api.Routes(), hooks.Route())
+}
+
+// Collectors returns the metrics.
+func (s *System) Collectors() []prometheus.Collector { return s.meter.collectors(s.node) }
+
+// Ready returns nil when no deployment is in flight and this daemon runs the live revision. Do not cache its answer.
+func (s *System) Ready(ctx context.Context) error { return s.node.Ready(ctx) }
+
+// AdmitRun passes a run through the live admission modules. It is a runner.Admit.
+func (s *System) AdmitRun(ctx context.Context, spec runner.RunSpec, store func(admitted runner.RunSpec, revision string) error) error {
+	return s.modules.AdmitRun(ctx, spec, store)
+}
+
+// AdmitPromotion passes a promotion through the live admission modules, and returns their revision.
+func (s *System) AdmitPromotion(ctx context.Context, p guest.Promotion) (revision string, err error) {
+	return s.modules.AdmitPromotion(ctx, p)
+}
+
+// Call runs a live module of any kind, for an embedder. During a deployment the call is held like any request.
+func (s *System) Call(ctx context.Context, module string, input []byte) ([]byte, error) {
+	return s.modules.Call(ctx, module, input)
+}
+
+// secret reads a hook's secret at each use, so that it can be rotated without a restart.
+func (s *System) secret(hook string) ([]byte, error) {
+	ref, ok := s.cfg.Settings.HookKeys[hook]
+	if !ok {
+		return nil, nil
+	}
+	secret, err := ref.Read()
+	if err != nil {
+		return nil, fmt.Errorf("the secret of hook %s: %w", hook, err)
+	}
+	if secret = bytes.TrimRight(secret, "\r\n"); len(secret) == 0 {
+		return nil, fmt.Errorf("the secret of hook %s is empty", hook)
+	}
+	return secret, nil
+}

@@ -1,0 +1,77 @@
+// What clients of the API need: its documents, and building and reading an artifact.
+
+package deploy
+
+import (
+	"context"
+
+	"github.com/forgeyard/forgeyard/roles/deploy/internal/admission"
+	"github.com/forgeyard/forgeyard/roles/deploy/internal/api"
+	"github.com/forgeyard/forgeyard/roles/deploy/internal/build"
+	"github.com/forgeyard/forgeyard/roles/deploy/internal/bundle"
+	"github.com/forgeyard/forgeyard/roles/deploy/internal/participant"
+	"github.com/forgeyard/forgeyard/roles/deploy/internal/record"
+)
+
+// The documents of the API.
+type (
+	TargetDocument  = api.TargetDocument   // POST /v1/deployments, GET /v1/deployments/{id}, abort and rollback
+	ListDocument    = api.ListDocument     // GET /v1/deployments
+	StatusDocument  = api.StatusDocument   // GET /v1/deploy/status
+	PlanDocument    = api.PlanDocument     // POST /v1/deploy/plan
+	RollbackRequest = api.RollbackRequest  // POST /v1/deploy/rollback and /v1/deploy/force-rollback
+	HookResult      = admission.HookResult // POST /v1/hooks/{name}
+	Manifest        = bundle.Manifest      // GET /v1/deploy/manifest
+	Target          = record.Target
+	Receipt         = record.Receipt
+	State           = record.State
+	Phase           = record.Phase
+)
+
+// The states of a target.
+const (
+	Built        = record.Built
+	Deploying    = record.Deploying
+	Rolling      = record.Rolling
+	Live         = record.Live
+	Reverted     = record.Reverted
+	Failed       = record.Failed
+	Superseded   = record.Superseded
+	NeedsRolling = record.NeedsRolling
+	Refused      = record.Refused
+)
+
+// The stored phases of a deployment.
+const (
+	PhasePrepare  = record.PhasePrepare
+	PhaseCanary   = record.PhaseCanary
+	PhaseApply    = record.PhaseApply
+	PhaseVerify   = record.PhaseVerify
+	PhaseCommit   = record.PhaseCommit
+	PhaseFinalize = record.PhaseFinalize
+	PhaseRollback = record.PhaseRollback
+)
+
+// Method names a call from the coordinator to a participant.
+type Method = participant.Method
+
+// MaxArtifact is the largest artifact, in bytes.
+const MaxArtifact = bundle.MaxArtifact
+
+// BuildOptions say what Build builds.
+type BuildOptions = build.Options
+
+// Artifact is a parsed artifact whose modules match its manifest.
+type Artifact = bundle.Artifact
+
+// Build compiles the modules that a directory's modules.ron lists, runs their test vectors, and returns the artifact.
+func Build(ctx context.Context, o BuildOptions) ([]byte, *Artifact, error) { return build.Run(ctx, o) }
+
+// ReadArtifact parses an artifact and checks it against its manifest. Its error is FY-DEPLOY-001.
+func ReadArtifact(data []byte) (*Artifact, error) {
+	a, err := bundle.Read(data)
+	if err != nil {
+		return nil, api.ErrArtifact.Because("the artifact is invalid: %v", err)
+	}
+	return a, nil
+}

@@ -1,0 +1,193 @@
+// Package admission runs the live modules for outside requests: admission modules for runs and
+// promotions, and hook modules for webhooks.
+//
+// This file: pinning a generation, and admission.
+package admission
+
+import (
+	"bytes"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"net/http"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/forgeyard/forgeyard/cluster/access"
+	"github.com/forgeyard/forgeyard/roles/deploy/guest"
+	"github.com/forgeyard/forgeyard/roles/deploy/internal/bundle"
+	"github.com/forgeyard/forgeyard/roles/deploy/internal/participant"
+	"github.com/forgeyard/forgeyard/roles/runner"
+	"github.com/forgeyard/forgeyard/roles/store"
+)
+
+// ErrDenied (FY-DEPLOY-003): an admission module denied the request, or failed.
+var ErrDenied = &access.Fault{
+	Status: http.StatusUnprocessableEntity, Code: "FY-DEPLOY-003", Message: "an admission module denied the request",
+	Hint: "change the request, or ask who operates the fleet; the live modules are in: forgeyard deploy status",
+}
+
+const (
+	maxReason = 1024 // bytes of a module's text that a caller is shown
+	maxTries  = 3    // of a request during which the live revision changes
+)
+
+// Meter is told of module calls and held requests.
+type Meter interface {
+	Called(module string, took time.Duration, err error)
+	Held()
+}
+
+// Modules calls the live modules of one node.
+type Modules struct {
+	Node  *participant.Node
+	Meter Meter
+}
+
+type pinKey struct{}
+
+// pinned runs f on the live generation. If PostgreSQL then refuses f's write because another revision
+// has gone live, f runs again on that one. A nested call uses the outer call's generation.
+func (m Modules) pinned(ctx context.Context, prefix string, f func(context.Context, *participant.Generation) error) error {
+	if g, ok := ctx.Value(pinKey{}).(*participant.Generation); ok {
+		return f(ctx, g)
+	}
+	for range maxTries {
+		g, held, err := m.Node.Acquire(ctx, prefix)
+		if held {
+			m.Meter.Held()
+		}
+		if err != nil {
+			return err
+		}
+		err = func() error {
+			defer g.Release()
+			return f(context.WithValue(ctx, pinKey{}, g), g)
+		}()
+		if !errors.Is(err, store.ErrNotAdmitted) {
+			return err
+		}
+		m.Node.Refresh(ctx)
+	}
+	return store.ErrNotAdmitted
+}
+
+// Call runs any live module.
+func (m Modules) Call(ctx context.Context, module string, input []byte) (output []byte, err error) {
+	err = m.pinned(ctx, module, func(ctx context.Context, g *participant.Generation) (err error) {
+		output, err = g.Call(ctx, module, input)
+		return err
+	})
+	return output, err
+}
+
+// call runs a module on a document and reads its answer strictly.
+func call[In, Out any](ctx context.Context, m Modules, g *participant.Generation, module string, in In) (out Out, err error) {
+	began := time.Now()
+	defer func() { m.Meter.Called(module, time.Since(began), err) }()
+	input, err := json.Marshal(in)
+	if err != nil {
+		return out, err
+	}
+	output, err := g.Call(ctx, module, input)
+	if err != nil {
+		return out, err
+	}
+	dec := json.NewDecoder(bytes.NewReader(output))
+	dec.DisallowUnknownFields()
+	if err = dec.Decode(&out); err == nil && (dec.More() || bytes.TrimSpace(output)[0] != '{') {
+		err = errors.New("it is not one JSON object")
+	}
+	if err != nil {
+		return out, fmt.Errorf("its answer is invalid: %w", err)
+	}
+	return out, nil
+}
+
+// request is guest.Request with the runner's own type, whose JSON is that of guest.Run.
+type request struct {
+	Caller    string           `json:"caller"`
+	Run       *runner.RunSpec  `json:"run,omitempty"`
+	Promotion *guest.Promotion `json:"promotion,omitempty"`
+}
+
+// admit asks the admission modules in name order. Each sees the changes of those before it.
+func (m Modules) admit(ctx context.Context, g *participant.Generation, r request) error {
+	r.Caller = access.CallerOf(ctx).String()
+	for _, module := range g.Manifest.Modules {
+		if !strings.HasPrefix(module.Name, bundle.AdmissionPrefix) {
+			continue
+		}
+		d, err := call[request, guest.Decision](ctx, m, g, module.Name, r)
+		if err == nil && d.Deny == "" && r.Run != nil {
+			err = change(r.Run, d)
+		}
+		switch {
+		case ctx.Err() != nil:
+			return ctx.Err()
+		case err != nil:
+			return ErrDenied.Because("denied because module %s failed: %s", module.Name, store.Text(err.Error(), maxReason)).
+				Hinted("the module is faulty; deploy a corrected one, or go back with: forgeyard deploy rollback")
+		case d.Deny != "":
+			return ErrDenied.Because("denied by %s: %s", module.Name, store.Text(d.Deny, maxReason))
+		}
+	}
+	return nil
+}
+
+// change applies a decision to a run. It does not write to the slices that the run came with.
+func change(run *runner.RunSpec, d guest.Decision) error {
+	if d.Queue == "" && len(d.Jobs) == 0 {
+		return nil
+	}
+	if d.Queue != "" {
+		run.Queue = d.Queue
+	}
+	run.Jobs = slices.Clone(run.Jobs)
+	for name, c := range d.Jobs {
+		i := slices.IndexFunc(run.Jobs, func(j runner.JobSpec) bool { return j.Name == name })
+		if i < 0 {
+			return fmt.Errorf("it changes the job %.80q, which the run does not have", name)
+		}
+		job := &run.Jobs[i]
+		if c.Priority != nil {
+			job.Priority = *c.Priority
+		}
+		if c.Labels != nil {
+			job.Labels = c.Labels
+		}
+		if c.Timeout != "" {
+			if err := job.Timeout.UnmarshalText([]byte(c.Timeout)); err != nil {
+				return err
+			}
+		}
+	}
+	if err := run.Validate(); err != nil {
+		return fmt.Errorf("its changes make the run invalid: %w", err)
+	}
+	return nil
+}
+
+// AdmitRun implements runner.Admit.
+func (m Modules) AdmitRun(ctx context.Context, spec runner.RunSpec, store func(admitted runner.RunSpec, revision string) error) error {
+	return m.pinned(ctx, bundle.AdmissionPrefix, func(ctx context.Context, g *participant.Generation) error {
+		admitted := spec
+		if err := m.admit(ctx, g, request{Run: &admitted}); err != nil {
+			return err
+		}
+		return store(admitted, string(g.Identity.Revision))
+	})
+}
+
+// AdmitPromotion asks the admission modules, and returns the revision that admitted the promotion.
+// Its caller does not retry when the revision is stale, so the node reads the live target first.
+func (m Modules) AdmitPromotion(ctx context.Context, p guest.Promotion) (revision string, err error) {
+	m.Node.Refresh(ctx)
+	err = m.pinned(ctx, bundle.AdmissionPrefix, func(ctx context.Context, g *participant.Generation) error {
+		revision = string(g.Identity.Revision)
+		return m.admit(ctx, g, request{Promotion: &p})
+	})
+	return revision, err
+}

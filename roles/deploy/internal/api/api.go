@@ -1,0 +1,216 @@
+// Package api is the HTTP side of deployments. Any daemon serves every route, and none is gated by a deployment.
+//
+// This file: the route table, and the routes that read.
+package api
+
+import (
+	"context"
+	"maps"
+	"net/http"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/forgeyard/forgeyard/cluster/access"
+	"github.com/forgeyard/forgeyard/fsm"
+	"github.com/forgeyard/forgeyard/roles/artifact"
+	"github.com/forgeyard/forgeyard/roles/deploy/internal/bundle"
+	"github.com/forgeyard/forgeyard/roles/deploy/internal/coordinator"
+	"github.com/forgeyard/forgeyard/roles/deploy/internal/participant"
+	"github.com/forgeyard/forgeyard/roles/deploy/internal/record"
+	"github.com/forgeyard/forgeyard/roles/deploy/loader"
+)
+
+const (
+	defaultPage = 20
+	maxPage     = 200
+	// inspectBound is how long a report for people waits for a node.
+	inspectBound = 2 * time.Second
+)
+
+// Config is everything that the routes use.
+type Config struct {
+	DB      record.DB
+	Blobs   artifact.Kept // nil without a content store
+	Node    *participant.Node
+	Fleet   coordinator.Fleet
+	Loader  loader.Loader
+	Enabled bool
+	Changed func() // called after a target was stored or aborted
+	Now     func() time.Time
+}
+
+// API serves the deployment routes.
+type API struct {
+	cfg    Config
+	public publicCache
+}
+
+// New makes the API.
+func New(cfg Config) *API {
+	cfg.Fleet.Timeout = min(cfg.Fleet.Timeout, inspectBound)
+	return &API{cfg: cfg, public: publicCache{turn: make(chan struct{}, 1)}}
+}
+
+// Routes lists the routes.
+func (a *API) Routes() []access.Route {
+	const get, post, read, apply = http.MethodGet, http.MethodPost, access.DeployRead, access.DeployApply
+	return []access.Route{
+		{Method: get, Pattern: "/status", Permission: access.Public, Handler: http.HandlerFunc(a.publicStatus)},
+		{Method: get, Pattern: "/v1/deploy/status", Permission: read, Handler: serve(a.status)},
+		{Method: get, Pattern: "/v1/deploy/manifest", Permission: read, Handler: serve(a.manifest)},
+		{Method: get, Pattern: "/v1/deployments", Permission: read, Handler: serve(a.list)},
+		{Method: get, Pattern: "/v1/deployments/{id}", Permission: read, Handler: serve(a.show)},
+		{Method: get, Pattern: "/v1/docs/{page...}", Permission: read, Handler: http.HandlerFunc(a.docs)},
+		{Method: post, Pattern: "/v1/deploy/plan", Permission: apply, Upload: bundle.MaxArtifact, Handler: serve(a.plan)},
+		{Method: post, Pattern: "/v1/deployments", Permission: apply, Upload: bundle.MaxArtifact, Activity: access.Deployment, Audit: "deploy.apply", Handler: serve(a.apply)},
+		{Method: post, Pattern: "/v1/deployments/{id}/abort", Permission: apply, Audit: "deploy.abort", Handler: serve(a.abort)},
+		{Method: post, Pattern: "/v1/deploy/rollback", Permission: apply, Activity: access.Deployment, Audit: "deploy.rollback", Handler: serve(a.rollback(false))},
+		{Method: post, Pattern: "/v1/deploy/force-rollback", Permission: apply, Activity: access.Deployment, Audit: "deploy.force-rollback", StepUp: true, Handler: serve(a.rollback(true))},
+	}
+}
+
+// serve answers with the document that a handler returns.
+func serve[Document any](h func(http.ResponseWriter, *http.Request) (Document, error)) http.Handler {
+	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		doc, err := h(w, r)
+		switch {
+		case err != nil:
+			access.WriteError(w, err)
+		case w.Header().Get("Location") != "":
+			access.WriteJSON(w, http.StatusCreated, doc)
+		default:
+			access.WriteJSON(w, http.StatusOK, doc)
+		}
+	})
+}
+
+// Header begins every document.
+type Header struct {
+	APIVersion string `json:"apiVersion"`
+	Kind       string `json:"kind"`
+}
+
+func header(kind string) Header { return Header{"forgeyard.dev/v1", kind} }
+
+// TargetDocument is one target with its deployment and receipt.
+type TargetDocument struct {
+	Header
+	record.Target
+}
+
+func document(t *record.Target) TargetDocument { return TargetDocument{header("Deployment"), *t} }
+
+// ListDocument is a page of targets, newest first.
+type ListDocument struct {
+	Header
+	Targets []record.Target `json:"deployments"`
+	Next    string          `json:"next,omitempty"` // give it as "after" for the next page
+}
+
+// StatusDocument is what is live, what is on its way, and where each node stands.
+type StatusDocument struct {
+	Header
+	Live        *record.Target           `json:"live,omitempty"`
+	Pending     *record.Target           `json:"pending,omitempty"`
+	Coordinator string                   `json:"coordinator,omitempty"` // name of the role's owner
+	Epoch       fsm.Epoch                `json:"epoch,omitempty"`
+	Warning     string                   `json:"warning,omitempty"` // why nothing can be deployed
+	Nodes       []coordinator.NodeStatus `json:"nodes"`
+}
+
+func (a *API) status(_ http.ResponseWriter, r *http.Request) (d StatusDocument, err error) {
+	d.Header = header("DeploymentStatus")
+	d.Nodes = a.cfg.Fleet.Inspect(r.Context())
+	slices.SortFunc(d.Nodes, func(x, y coordinator.NodeStatus) int { return strings.Compare(x.Name, y.Name) })
+	view := a.cfg.Fleet.View()
+	if grant := view.Role(fsm.DeploymentCoordinator); !grant.Vacant() {
+		owner, _ := view.Member(grant.Owner)
+		d.Coordinator, d.Epoch = owner.Name, grant.Epoch
+	}
+	if fault := a.unavailable(func() []coordinator.NodeStatus { return d.Nodes }); fault != nil {
+		d.Warning = fault.Message + "; " + fault.Hint
+	}
+	if d.Live, err = a.cfg.DB.Live(r.Context()); err != nil {
+		return d, err
+	}
+	d.Pending, err = a.cfg.DB.Pending(r.Context())
+	return d, err
+}
+
+func (a *API) manifest(_ http.ResponseWriter, r *http.Request) (bundle.Manifest, error) {
+	live, err := a.cfg.DB.Live(r.Context())
+	if err != nil {
+		return bundle.Manifest{}, err
+	}
+	return a.cfg.DB.Manifest(r.Context(), live)
+}
+
+func (a *API) list(_ http.ResponseWriter, r *http.Request) (d ListDocument, err error) {
+	limit, after := defaultPage, int64(0)
+	if text := r.URL.Query().Get("limit"); text != "" {
+		if limit, err = strconv.Atoi(text); err != nil || limit < 1 || limit > maxPage {
+			return d, access.ErrBadRequest.Because("limit: %.20q is not a number from 1 to %d", text, maxPage)
+		}
+	}
+	if text := r.URL.Query().Get("after"); text != "" {
+		if after, err = strconv.ParseInt(text, 10, 64); err != nil || after < 1 {
+			return d, access.ErrBadRequest.Because("after: %.20q is not the next of an earlier page", text)
+		}
+	}
+	d.Header = header("DeploymentList")
+	if d.Targets, err = a.cfg.DB.List(r.Context(), after, limit+1); len(d.Targets) > limit {
+		d.Targets, d.Next = d.Targets[:limit], strconv.FormatInt(d.Targets[limit-1].Seq, 10)
+	}
+	return d, err
+}
+
+func (a *API) show(_ http.ResponseWriter, r *http.Request) (TargetDocument, error) {
+	t, err := a.find(r.Context(), r.PathValue("id"))
+	if err != nil {
+		return TargetDocument{}, err
+	}
+	return document(t), nil
+}
+
+var errNoDeployment = access.ErrNotFound.Hinted("list them with: forgeyard deploy list")
+
+// find accepts a target's id, a unique prefix of it, or a deployment's id.
+func (a *API) find(ctx context.Context, id string) (*record.Target, error) {
+	var found []record.Target
+	var err error
+	if prefix := strings.ToUpper(id); strings.Trim(prefix, "0123456789ABCDEFGHJKMNPQRSTVWXYZ") == "" {
+		found, err = a.cfg.DB.Find(ctx, prefix)
+	}
+	switch {
+	case err != nil:
+		return nil, err
+	case len(found) == 0:
+		return nil, errNoDeployment.Because("there is no deployment %.40q", id)
+	case len(found) > 1:
+		return nil, errNoDeployment.Because("more than one deployment begins with %q", id)
+	}
+	return &found[0], nil
+}
+
+// DocsDocument lists the pages of the live docs catalog.
+type DocsDocument struct {
+	Header
+	Pages []string `json:"pages"`
+}
+
+func (a *API) docs(w http.ResponseWriter, r *http.Request) {
+	g := a.cfg.Node.Serving()
+	defer g.Release()
+	path := r.PathValue("page")
+	switch page, ok := g.Docs[path]; {
+	case path == "":
+		access.WriteJSON(w, http.StatusOK, DocsDocument{header("Docs"), append([]string{}, slices.Sorted(maps.Keys(g.Docs))...)})
+	case !ok:
+		access.WriteError(w, access.ErrNotFound.Because("the live docs catalog has no page %.80q", path).Hinted("GET /v1/docs/ lists them"))
+	default:
+		w.Header().Set("Content-Type", "text/markdown; charset=utf-8")
+		_, _ = w.Write([]byte(page)) // the client is gone
+	}
+}

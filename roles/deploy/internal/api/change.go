@@ -1,0 +1,236 @@
+// The routes that plan, promote, abort and roll back.
+
+package api
+
+import (
+	"bytes"
+	"context"
+	"fmt"
+	"io"
+	"net/http"
+	"slices"
+
+	"github.com/forgeyard/forgeyard/cluster/access"
+	"github.com/forgeyard/forgeyard/fsm"
+	"github.com/forgeyard/forgeyard/roles/artifact"
+	"github.com/forgeyard/forgeyard/roles/deploy/internal/bundle"
+	"github.com/forgeyard/forgeyard/roles/deploy/internal/coordinator"
+	"github.com/forgeyard/forgeyard/roles/deploy/internal/record"
+	"github.com/forgeyard/forgeyard/roles/runner"
+	"github.com/forgeyard/forgeyard/roles/store"
+)
+
+// The faults of the deployment routes.
+var (
+	ErrArtifact = &access.Fault{
+		Status: http.StatusUnprocessableEntity, Code: "FY-DEPLOY-001", Message: "the artifact is invalid",
+		Hint: "nothing was changed; build it again: forgeyard deploy build DIR --out FILE",
+	}
+	ErrUnavailable = &access.Fault{Status: http.StatusConflict, Code: "FY-DEPLOY-006", Message: "this fleet is not set up to deploy"}
+	ErrNothingToDo = &access.Fault{
+		Status: http.StatusConflict, Code: "FY-DEPLOY-010", Message: "there is nothing to abort or roll back", Hint: "see: forgeyard deploy list",
+	}
+	errKeyReused = &access.Fault{
+		Status: http.StatusConflict, Code: "FY-DEPLOY-011", Message: "the idempotency key belongs to another deployment request", Hint: "use a new key",
+	}
+)
+
+// maxCaller bounds a caller's name and its idempotency key, in bytes.
+const maxCaller = 128
+
+func caller(ctx context.Context) string { return store.Text(access.CallerOf(ctx).String(), maxCaller) }
+
+// unavailable says what the configuration lacks for deployments; nil when nothing. It calls nodes only if the role is vacant.
+func (a *API) unavailable(nodes func() []coordinator.NodeStatus) *access.Fault {
+	mayCoordinate := func(n coordinator.NodeStatus) bool { return n.Report == nil || n.Report.Coordinates }
+	switch {
+	case !a.cfg.Enabled:
+		return ErrUnavailable.Because("deployments are turned off").Hinted("set deploy.enabled to true on every daemon")
+	case a.cfg.Fleet.View().Role(fsm.DeploymentCoordinator).Vacant() && !a.cfg.Node.Report().Coordinates && !slices.ContainsFunc(nodes(), mayCoordinate):
+		return ErrUnavailable.Because("no daemon runs the DeploymentCoordinator role").
+			Hinted("add DeploymentCoordinator to roles in the daemons' configuration, or remove that setting, and restart them")
+	case a.cfg.Blobs == nil:
+		return ErrUnavailable.Because("this daemon has no content store for artifacts").Hinted("set cas.url on every daemon")
+	}
+	return nil
+}
+
+func (a *API) checkAvailable(ctx context.Context) error {
+	if fault := a.unavailable(func() []coordinator.NodeStatus { return a.cfg.Fleet.Inspect(ctx) }); fault != nil {
+		return fault
+	}
+	return nil
+}
+
+func readArtifact(r *http.Request) ([]byte, *bundle.Artifact, error) {
+	data, err := io.ReadAll(r.Body)
+	if err != nil {
+		return nil, nil, err
+	}
+	parsed, err := bundle.Read(data)
+	if err != nil {
+		return nil, nil, ErrArtifact.Because("the artifact is invalid: %v", err)
+	}
+	return data, parsed, nil
+}
+
+// PlanDocument says what deploying an artifact would change, and everything that would refuse it.
+type PlanDocument struct {
+	Header
+	bundle.Identity
+	Live     bundle.Digest `json:"live_revision"`
+	Changed  []string      `json:"changed_modules"`
+	Nodes    int           `json:"nodes"`
+	Problems []string      `json:"problems"`
+}
+
+func (a *API) plan(_ http.ResponseWriter, r *http.Request) (d PlanDocument, err error) {
+	ctx := r.Context()
+	_, candidate, err := readArtifact(r)
+	if err != nil {
+		return d, err
+	}
+	live, err := a.cfg.DB.Live(ctx)
+	if err != nil {
+		return d, err
+	}
+	base, err := a.cfg.DB.Manifest(ctx, live)
+	if err != nil {
+		return d, err
+	}
+	nodes := a.cfg.Fleet.Inspect(ctx)
+	d = PlanDocument{
+		Header: header("DeploymentPlan"), Identity: candidate.Identity, Changed: bundle.Changed(base, candidate.Manifest), Nodes: len(nodes), Problems: []string{},
+	}
+	if live != nil {
+		d.Live = live.Revision
+	}
+	view := a.cfg.Fleet.View()
+	if fault := a.unavailable(func() []coordinator.NodeStatus { return nodes }); fault != nil {
+		d.Problems = append(d.Problems, fault.Message+"; "+fault.Hint)
+	} else if view.Role(fsm.DeploymentCoordinator).Vacant() || view.Stale(a.cfg.Now()) {
+		d.Problems = append(d.Problems, "no DeploymentCoordinator is active; see: forgeyard cluster status")
+	}
+	if access.Deployment.BlockedBy(view.Maintenance) {
+		d.Problems = append(d.Problems, "the cluster is in maintenance: "+view.Maintenance.String())
+	}
+	d.Problems = append(d.Problems, a.cfg.Fleet.Preconditions(nodes, d.Live, candidate.Manifest)...)
+	if err := a.tryLoad(ctx, base, candidate); err != nil {
+		d.Problems = append(d.Problems, err.Error())
+	}
+	return d, nil
+}
+
+// tryLoad classifies, compiles and tests a candidate on this daemon, and discards the result.
+func (a *API) tryLoad(ctx context.Context, base bundle.Manifest, candidate *bundle.Artifact) error {
+	if err := bundle.CheckDirect(base, candidate.Manifest, a.cfg.Loader.ABI()); err != nil {
+		return err
+	}
+	if a.cfg.Node.Report().Allow.Check(candidate.Manifest.Names()) != nil {
+		return nil // the preconditions name it, and code that is not allowed must not run
+	}
+	if _, err := candidate.Docs(); err != nil {
+		return err
+	}
+	g, err := candidate.Load(ctx, a.cfg.Loader)
+	if err == nil {
+		g.Close()
+	}
+	return err
+}
+
+func (a *API) apply(w http.ResponseWriter, r *http.Request) (d TargetDocument, err error) {
+	data, candidate, err := readArtifact(r)
+	if err != nil {
+		return d, err
+	}
+	if err := a.checkAvailable(r.Context()); err != nil {
+		return d, err
+	}
+	if _, err := a.cfg.Blobs.Put(r.Context(), bytes.NewReader(data), artifact.Want{Digest: artifact.DigestOf(data)}); err != nil {
+		return d, err
+	}
+	return a.promote(w, r, record.Request{Identity: candidate.Identity, Manifest: candidate.Manifest})
+}
+
+func (a *API) promote(w http.ResponseWriter, r *http.Request, request record.Request) (d TargetDocument, err error) {
+	request.By, request.Key = caller(r.Context()), r.Header.Get(runner.IdempotencyHeader)
+	if store.Text(request.Key, maxCaller) != request.Key {
+		return d, access.ErrBadRequest.Because("the idempotency key is not UTF-8 of at most %d bytes", maxCaller)
+	}
+	t, created, err := a.cfg.DB.Promote(r.Context(), request)
+	switch {
+	case err != nil:
+		return d, err
+	// A repeated rollback names another revision once the first one is live.
+	case t.Rollback != request.Rollback || t.Forced != request.Forced || !t.Rollback && t.Identity != request.Identity:
+		return d, errKeyReused
+	case created:
+		w.Header().Set("Location", "/v1/deployments/"+t.ID)
+		a.cfg.Changed()
+	}
+	access.Describe(r.Context(), "deploy/"+t.ID, fmt.Sprintf("revision %s, modules %v", t.Revision.Short(), t.Modules))
+	return document(t), nil
+}
+
+// RollbackRequest is the body of the rollback routes.
+type RollbackRequest struct {
+	Empty bool `json:"empty,omitempty"` // go to the empty set instead of the predecessor
+}
+
+func (a *API) rollback(forced bool) func(http.ResponseWriter, *http.Request) (TargetDocument, error) {
+	return func(w http.ResponseWriter, r *http.Request) (d TargetDocument, err error) {
+		ctx := r.Context()
+		var body RollbackRequest
+		if r.ContentLength != 0 {
+			if err := access.ReadJSON(w, r, &body); err != nil {
+				return d, err
+			}
+		}
+		if err := a.checkAvailable(ctx); err != nil {
+			return d, err
+		}
+		live, err := a.cfg.DB.Live(ctx)
+		if err != nil {
+			return d, err
+		}
+		if live == nil {
+			return d, ErrNothingToDo.Because("nothing was deployed yet, so there is nothing to roll back")
+		}
+		var before *record.Target
+		if !body.Empty {
+			if before, err = a.cfg.DB.Predecessor(ctx, *live); err != nil {
+				return d, err
+			}
+		}
+		request := record.Request{Rollback: true, Forced: forced}
+		if before != nil {
+			request.Identity = before.Identity
+		}
+		if request.Manifest, err = a.cfg.DB.Manifest(ctx, before); err != nil {
+			return d, err
+		}
+		return a.promote(w, r, request)
+	}
+}
+
+func (a *API) abort(_ http.ResponseWriter, r *http.Request) (d TargetDocument, err error) {
+	ctx := r.Context()
+	t, err := a.find(ctx, r.PathValue("id"))
+	if err != nil {
+		return d, err
+	}
+	access.Describe(ctx, "deploy/"+t.ID, "it was "+string(t.State))
+	accepted, err := a.cfg.DB.Abort(ctx, t.ID, caller(ctx))
+	if err != nil {
+		return d, err
+	}
+	a.cfg.Changed()
+	if t, err = a.find(ctx, t.ID); err != nil {
+		return d, err
+	}
+	if !accepted && t.AbortRequestedBy == "" {
+		return d, ErrNothingToDo.Because("deployment %s has ended already: %s", t.ID, t.State).Hinted("to undo the live one: forgeyard deploy rollback")
+	}
+	return document(t), nil
+}

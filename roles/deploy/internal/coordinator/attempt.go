@@ -1,0 +1,250 @@
+// A claimed deployment: its phases in order, the decision, rollback, and recovery by a later epoch.
+
+package coordinator
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/forgeyard/forgeyard/cluster"
+	"github.com/forgeyard/forgeyard/fsm"
+	"github.com/forgeyard/forgeyard/roles/deploy/internal/participant"
+	"github.com/forgeyard/forgeyard/roles/deploy/internal/record"
+	"github.com/forgeyard/forgeyard/roles/store"
+)
+
+type attempt struct {
+	*Coordinator
+	guard      cluster.RoleGuard
+	target     record.Target
+	deployment record.Deployment
+	tokens     map[fsm.NodeID][]byte // only in memory
+	canary     record.Canary
+}
+
+// failure is why a deployment is rolled back.
+type failure struct {
+	code  record.Code
+	cause string
+}
+
+func (c *Coordinator) attempt(g cluster.RoleGuard, t record.Target, d record.Deployment) *attempt {
+	return &attempt{Coordinator: c, guard: g, target: t, deployment: d, tokens: map[fsm.NodeID][]byte{}, canary: record.CanaryNotRun}
+}
+
+func (a *attempt) request(to record.Member) participant.Request {
+	d := a.deployment
+	return participant.Request{
+		Generation: a.guard.Generation(), Epoch: a.guard.Epoch(), Token: a.tokens[to.Node],
+		Binding: participant.Binding{Deployment: d.ID, Target: a.target.ID, Candidate: a.target.Identity, Prior: d.Prior, Members: d.Nodes},
+	}
+}
+
+// run takes a claimed deployment to its end. After an error it is still open, and the next step or epoch recovers it.
+func (a *attempt) run(ctx context.Context) error {
+	all := a.deployment.Nodes
+	for _, p := range []struct {
+		phase   record.Phase
+		nodes   []record.Member
+		methods []participant.Method
+		code    record.Code
+	}{
+		{record.PhasePrepare, all, []participant.Method{participant.Prepare}, record.CodePrepare},
+		{record.PhaseCanary, all[:1], []participant.Method{participant.Apply, participant.Verify}, record.CodeCanary},
+		{record.PhaseApply, all[1:], []participant.Method{participant.Apply}, record.CodeApply},
+		{record.PhaseVerify, all, []participant.Method{participant.Verify}, record.CodeVerify},
+		{record.PhaseCommit, all, []participant.Method{participant.Commit}, record.CodeCommit},
+	} {
+		began := time.Now()
+		failed, err := a.enter(ctx, p.phase)
+		if err != nil {
+			return err
+		}
+		if failed == nil {
+			failed = a.callAll(ctx, p.nodes, p.methods, p.code)
+			if p.phase == record.PhaseCanary {
+				if a.canary = record.CanaryPassed; failed != nil {
+					a.canary = record.CanaryFailed
+				}
+			}
+		}
+		a.cfg.Took(string(p.phase), time.Since(began))
+		if failed != nil {
+			return a.rollback(ctx, *failed)
+		}
+	}
+	return a.decide(ctx)
+}
+
+// enter stores the intent of a phase, and then rechecks the membership.
+func (a *attempt) enter(ctx context.Context, p record.Phase) (*failure, error) {
+	if p != record.PhasePrepare { // the claim has stored that one
+		standing, err := a.cfg.DB.Advance(ctx, a.guard, a.deployment.ID, p)
+		if err != nil {
+			return nil, err
+		}
+		if failed := interrupted(standing); failed != nil {
+			return failed, nil
+		}
+	}
+	a.cfg.Stored(ctx, p)
+	return a.recheck(), a.guard.Check()
+}
+
+func interrupted(s record.Standing) *failure {
+	switch {
+	case s.State != record.Deploying:
+		return &failure{record.CodeExpired, "the tokens expired"}
+	case s.AbortedBy != "":
+		return &failure{record.CodeAborted, "aborted by " + s.AbortedBy}
+	}
+	return nil
+}
+
+func (a *attempt) recheck() *failure {
+	if err := a.cfg.Fleet.recheck(a.deployment.Nodes); err != nil {
+		return &failure{record.CodeMembership, err.Error()}
+	}
+	return nil
+}
+
+// callAll makes the calls of one phase under one deadline.
+func (a *attempt) callAll(ctx context.Context, nodes []record.Member, methods []participant.Method, code record.Code) *failure {
+	fleet := a.cfg.Fleet
+	ctx, cancel := context.WithTimeout(ctx, fleet.Timeout)
+	defer cancel()
+	for _, m := range methods {
+		answers := fleet.fanOut(ctx, fleet.Timeout, nodes, m, a.request)
+		for i := range answers {
+			got := &answers[i]
+			switch {
+			case got.timedOut:
+				code = record.CodeTimeout
+			case got.err != nil:
+			case m == participant.Prepare:
+				a.tokens[got.Node] = got.Token
+			case m == participant.Verify:
+				got.err = a.checkVerified(*got)
+			}
+		}
+		if cause := failures(answers); cause != "" {
+			return &failure{code, cause}
+		}
+	}
+	return nil
+}
+
+// checkVerified compares what a node reports after its own verification with what the deployment expects.
+func (a *attempt) checkVerified(got answer) error {
+	member, _ := a.cfg.Fleet.View().Member(got.Node)
+	switch r := got.Report; {
+	case r.Revision != a.target.Revision:
+		return fmt.Errorf("it runs revision %s, not the candidate", r.Revision.Short())
+	case r.Incarnation != got.Incarnation || member.Build != "" && r.Build != member.Build:
+		return fmt.Errorf("process %s of build %q answered, which is not the member's", r.Incarnation, r.Build)
+	case r.Transaction != participant.Verified:
+		return fmt.Errorf("its transaction is %q", r.Transaction)
+	}
+	return nil
+}
+
+// decide makes the target live and writes the receipt, in one transaction.
+func (a *attempt) decide(ctx context.Context) error {
+	if failed := a.recheck(); failed != nil {
+		return a.rollback(ctx, *failed)
+	}
+	v := record.Verdict{Outcome: record.Live, Canary: a.canary, Nodes: map[fsm.NodeID]record.NodeOutcome{}}
+	for _, m := range a.deployment.Nodes {
+		v.Nodes[m.Node] = record.Committed
+	}
+	standing, err := a.cfg.DB.Conclude(ctx, a.guard, a.deployment.ID, v)
+	switch {
+	case store.Classify(err) == store.NotApplied:
+		return a.rollback(ctx, failure{record.CodeDecision, err.Error()})
+	case err != nil:
+		// The target may be live, so nothing may be rolled back. The store has revoked the
+		// guard; the next epoch raises the fence, and what it reads then is definite.
+		return err
+	case standing.State != record.Live:
+		return a.rollback(ctx, *cmp.Or(interrupted(standing), &failure{record.CodeDecision, "PostgreSQL did not accept the decision"}))
+	}
+	a.ended(a.target, record.Live, "")
+	a.cfg.Stored(ctx, record.PhaseFinalize)
+	return a.finalize(ctx)
+}
+
+// finalize releases the nodes. One that misses the call finalizes when it reads the live row itself.
+func (a *attempt) finalize(ctx context.Context) error {
+	fleet, began := a.cfg.Fleet, time.Now()
+	a.cfg.Changed()
+	if cause := failures(fleet.fanOut(ctx, fleet.Timeout, a.deployment.Nodes, participant.Finalize, a.request)); cause != "" {
+		a.cfg.Logger.Warn("some nodes were not finalized; they converge by themselves", "deployment", a.deployment.ID, "cause", cause)
+	}
+	a.cfg.Took(string(record.PhaseFinalize), time.Since(began))
+	_, err := a.cfg.DB.Advance(ctx, a.guard, a.deployment.ID, record.PhaseDone)
+	return err
+}
+
+// rollback restores every expected node, since a call that timed out may have been applied, and writes the receipt.
+func (a *attempt) rollback(ctx context.Context, f failure) error {
+	fleet, began := a.cfg.Fleet, time.Now()
+	if _, err := a.cfg.DB.Advance(ctx, a.guard, a.deployment.ID, record.PhaseRollback); err != nil {
+		return err
+	}
+	a.cfg.Stored(ctx, record.PhaseRollback)
+	if err := a.guard.Check(); err != nil {
+		return err
+	}
+	v := verdict(fleet.fanOut(ctx, fleet.Timeout, a.deployment.Nodes, participant.Rollback, a.request))
+	v.Code, v.Cause, v.Canary = f.code, f.cause, a.canary
+	standing, err := a.cfg.DB.Conclude(ctx, a.guard, a.deployment.ID, v)
+	if err != nil {
+		return err
+	}
+	a.cfg.Changed()
+	a.cfg.Took(string(record.PhaseRollback), time.Since(began))
+	a.ended(a.target, standing.State, f.cause)
+	return nil
+}
+
+// verdict is reverted only when some node applied the candidate and every node verified its restoration.
+func verdict(rollbacks []answer) record.Verdict {
+	v := record.Verdict{Outcome: record.Failed, RollbackVerified: true, Nodes: map[fsm.NodeID]record.NodeOutcome{}}
+	applied := false
+	for _, r := range rollbacks {
+		outcome := r.Outcome
+		switch {
+		case r.err != nil:
+			outcome = record.Unreachable
+		case r.Report.Incarnation != r.Incarnation:
+			outcome = record.Restarted
+		}
+		v.Nodes[r.Node] = outcome
+		applied = applied || outcome == record.Restored
+		v.RollbackVerified = v.RollbackVerified && (outcome == record.Restored || outcome == record.Untouched)
+	}
+	if applied && v.RollbackVerified {
+		v.Outcome = record.Reverted
+	}
+	return v
+}
+
+// recover never resumes forward: a live target is finalized, and anything else is rolled back.
+func (a *attempt) recover(ctx context.Context) error {
+	if a.target.State == record.Live {
+		return a.finalize(ctx)
+	}
+	d := a.deployment
+	reached := func(p record.Phase) bool {
+		return slices.ContainsFunc(d.Steps, func(s record.Step) bool { return s.Phase == p })
+	}
+	if reached(record.PhaseApply) {
+		a.canary = record.CanaryPassed
+	} else if reached(record.PhaseCanary) {
+		a.canary = record.CanaryUnknown
+	}
+	return a.rollback(ctx, failure{record.CodeCoordinatorLost, fmt.Sprintf("the coordinator of epoch %d stopped in phase %s", d.Epoch, d.Phase)})
+}

@@ -1,0 +1,258 @@
+// Package coordinator is the DeploymentCoordinator role: it drives one deployment at a time through the
+// participants, and ends the deployments that an earlier epoch left open.
+//
+// This file: the role, its loop, and everything up to the claim.
+package coordinator
+
+import (
+	"context"
+	"fmt"
+	"log/slog"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/oklog/ulid/v2"
+
+	"github.com/forgeyard/forgeyard/actors"
+	"github.com/forgeyard/forgeyard/cluster"
+	"github.com/forgeyard/forgeyard/cluster/access"
+	"github.com/forgeyard/forgeyard/cluster/exclusive"
+	"github.com/forgeyard/forgeyard/fsm"
+	"github.com/forgeyard/forgeyard/roles/deploy/internal/bundle"
+	"github.com/forgeyard/forgeyard/roles/deploy/internal/participant"
+	"github.com/forgeyard/forgeyard/roles/deploy/internal/record"
+	"github.com/forgeyard/forgeyard/roles/internal/loop"
+)
+
+const (
+	scanEvery   = time.Second // without a wake-up; the scan also asserts the fence
+	settlePause = 100 * time.Millisecond
+)
+
+// Config is everything that the coordinator uses.
+type Config struct {
+	DB           record.DB
+	Fleet        Fleet
+	Scopes       *exclusive.Operations
+	ABI          string
+	Enabled      bool
+	StageTimeout time.Duration
+	TokenTTL     time.Duration
+
+	Changed func()                              // called after a target's state was committed
+	Stored  func(context.Context, record.Phase) // called after a phase's intent was committed, before its calls
+	Took    func(phase string, d time.Duration)
+	Ended   func(record.State)
+	Logger  *slog.Logger
+}
+
+// Coordinator keeps nothing between two steps: PostgreSQL is the only record.
+type Coordinator struct {
+	cfg  Config
+	wake *loop.Wake
+}
+
+// New makes a coordinator. It acts only under a guard.
+func New(cfg Config) *Coordinator { return &Coordinator{cfg: cfg, wake: loop.NewWake()} }
+
+// Wake hints that a target was promoted.
+func (c *Coordinator) Wake() { c.wake.Notify() }
+
+// Spec describes the role to the actor system.
+func (c *Coordinator) Spec() actors.RoleSpec {
+	store := c.cfg.DB.Store
+	return actors.RoleSpec{
+		Role: fsm.DeploymentCoordinator, Raise: store.RaiseFence, Reconcile: c.reconcile,
+		Loops: []actors.Loop{
+			loop.Config{Name: "deploy", Step: c.step, Wake: c.wake, Retry: scanEvery, Writable: store.Writable, Logger: c.cfg.Logger}.Loop(),
+		},
+	}
+}
+
+// reconcile only reports. Recovery waits for nodes that may be dead, so it is the loop's first step, before any new claim.
+func (c *Coordinator) reconcile(ctx context.Context, g cluster.RoleGuard) (string, error) {
+	w, err := c.cfg.DB.Scan(ctx, g)
+	switch {
+	case err != nil:
+		return "", err
+	case len(w.Open) > 0:
+		d := w.Open[0].Deployment
+		return fmt.Sprintf("deployment %s of epoch %d was left in phase %s", d.ID, d.Epoch, d.Phase), nil
+	case w.Next != nil:
+		return "target " + w.Next.ID + " waits", nil
+	}
+	return "no deployment is open", nil
+}
+
+func (c *Coordinator) step(ctx context.Context, g cluster.RoleGuard) (time.Duration, error) {
+	w, err := c.cfg.DB.Scan(ctx, g)
+	if err != nil {
+		return 0, err
+	}
+	for _, t := range w.Open {
+		if err := c.attempt(g, t, *t.Deployment).recover(ctx); err != nil {
+			return 0, err
+		}
+	}
+	// Nothing is open now, so whatever the scope's last holder did is known.
+	if err := c.releaseScope(ctx, g); err != nil || w.Next == nil {
+		return scanEvery, err
+	}
+	return 0, c.deploy(ctx, g, *w.Next)
+}
+
+// holdScope takes DeploymentGlobalSwitch, also from an owner that abandoned it. Call it only when no deployment is open.
+func (c *Coordinator) holdScope(ctx context.Context, g cluster.RoleGuard) (op *exclusive.Operation, err error) {
+	ctx, cancel := context.WithTimeout(ctx, c.cfg.Fleet.Timeout)
+	defer cancel()
+	op, held := c.cfg.Scopes.Current(fsm.DeploymentGlobalSwitch)
+	if !held {
+		request := exclusive.Request{Scope: fsm.DeploymentGlobalSwitch, Guard: g}
+		if state, lease := exclusive.StateOf(c.cfg.Fleet.View().View, request.Scope); state == exclusive.Unknown {
+			request.Abandoned = lease.Epoch
+		}
+		if op, err = c.cfg.Scopes.Begin(ctx, request); err != nil {
+			return nil, err
+		}
+	}
+	if err := op.Inspect(ctx, func(context.Context) error { return nil }); err != nil {
+		return nil, err
+	}
+	return op, op.Check()
+}
+
+func (c *Coordinator) releaseScope(ctx context.Context, g cluster.RoleGuard) error {
+	if state, _ := exclusive.StateOf(c.cfg.Fleet.View().View, fsm.DeploymentGlobalSwitch); state == exclusive.Free {
+		return nil
+	}
+	op, err := c.holdScope(ctx, g)
+	if err != nil {
+		return err
+	}
+	ctx, cancel := context.WithTimeout(ctx, c.cfg.Fleet.Timeout)
+	defer cancel()
+	return op.Complete(ctx)
+}
+
+// refusal ends a target before its claim.
+type refusal struct {
+	state record.State
+	code  record.Code
+	cause string
+}
+
+func precondition(causes ...string) *refusal {
+	return &refusal{record.Refused, record.CodePrecondition, strings.Join(causes, "; ")}
+}
+
+// deploy stages a target and then claims it, so that the fleet is unready only for calls and commits.
+func (c *Coordinator) deploy(ctx context.Context, g cluster.RoleGuard, t record.Target) error {
+	live, err := c.cfg.DB.Live(ctx)
+	if err != nil {
+		return err
+	}
+	base, err := c.cfg.DB.Manifest(ctx, live)
+	if err != nil {
+		return err
+	}
+	candidate, err := c.cfg.DB.Manifest(ctx, &t)
+	if err != nil {
+		return err
+	}
+	d := record.Deployment{ID: ulid.Make().String(), Nodes: c.cfg.Fleet.Members(), Changed: bundle.Changed(base, candidate)}
+	if live != nil {
+		d.Prior = live.Revision
+	}
+	refused := c.forbidden()
+	if refused == nil && !t.Forced {
+		refused = c.stage(ctx, g, t, &d, base, candidate)
+	}
+	if refused == nil {
+		refused = c.forbidden() // maintenance may have begun while the nodes compiled
+	}
+	if refused != nil {
+		return c.refuse(ctx, g, t, *refused)
+	}
+	if _, err := c.holdScope(ctx, g); err != nil {
+		return err
+	}
+	claimed, err := c.cfg.DB.Claim(ctx, g, t, d, c.cfg.TokenTTL)
+	if err != nil {
+		return err
+	}
+	c.cfg.Changed()
+	switch {
+	case !claimed: // superseded or aborted meanwhile
+		return nil
+	case t.Forced:
+		c.ended(t, record.Live, "forced")
+		return nil
+	}
+	return c.attempt(g, t, d).run(ctx)
+}
+
+func (c *Coordinator) forbidden() *refusal {
+	if !c.cfg.Enabled {
+		return precondition("deploy.enabled is off on the coordinator")
+	}
+	if m := c.cfg.Fleet.View().Maintenance; access.Deployment.BlockedBy(m) {
+		return precondition("the cluster is in maintenance: " + m.String())
+	}
+	return nil
+}
+
+// stage checks the preconditions, fixes the member set in d, and has every node verify and compile the candidate.
+func (c *Coordinator) stage(ctx context.Context, g cluster.RoleGuard, t record.Target, d *record.Deployment, base, candidate bundle.Manifest) *refusal {
+	if err := bundle.CheckDirect(base, candidate, c.cfg.ABI); err != nil && t.Revision != "" {
+		return &refusal{record.NeedsRolling, record.CodeStructural, err.Error()}
+	}
+	began, fleet := time.Now(), c.cfg.Fleet
+	defer func() { c.cfg.Took("stage", time.Since(began)) }()
+	nodes := fleet.Inspect(ctx)
+	for settling(nodes) && time.Since(began) < fleet.Timeout && pause(ctx, settlePause) {
+		nodes = fleet.Inspect(ctx)
+	}
+	if failed := fleet.Preconditions(nodes, d.Prior, candidate); len(failed) > 0 {
+		return precondition(failed...)
+	}
+	d.Nodes = nil
+	for _, n := range nodes {
+		if n.Node == g.Owner() {
+			d.Nodes = slices.Insert(d.Nodes, 0, n.Member) // the canary
+		} else {
+			d.Nodes = append(d.Nodes, n.Member)
+		}
+	}
+	if failed := failures(fleet.fanOut(ctx, c.cfg.StageTimeout, d.Nodes, participant.Stage, c.attempt(g, t, *d).request)); failed != "" {
+		return &refusal{record.Refused, record.CodeStage, failed}
+	}
+	if err := fleet.recheck(d.Nodes); err != nil {
+		return precondition(err.Error())
+	}
+	return nil
+}
+
+func (c *Coordinator) refuse(ctx context.Context, g cluster.RoleGuard, t record.Target, r refusal) error {
+	if err := c.cfg.DB.Refuse(ctx, g, t.ID, r.state, r.code, r.cause); err != nil {
+		return err
+	}
+	c.cfg.Changed()
+	c.ended(t, r.state, r.cause)
+	return nil
+}
+
+func (c *Coordinator) ended(t record.Target, state record.State, cause string) {
+	c.cfg.Ended(state)
+	c.cfg.Logger.Info("target ended", "target", t.ID, "revision", t.Revision.Short(), "state", state, "cause", cause)
+}
+
+// pause reports false when ctx ends first.
+func pause(ctx context.Context, d time.Duration) bool {
+	select {
+	case <-ctx.Done():
+		return false
+	case <-time.After(d):
+		return true
+	}
+}

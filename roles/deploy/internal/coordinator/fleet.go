@@ -1,0 +1,196 @@
+// Calls to all participants at once, and the preconditions that their reports must meet.
+
+package coordinator
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/forgeyard/forgeyard/cluster"
+	"github.com/forgeyard/forgeyard/fsm"
+	"github.com/forgeyard/forgeyard/roles/deploy/internal/bundle"
+	"github.com/forgeyard/forgeyard/roles/deploy/internal/participant"
+	"github.com/forgeyard/forgeyard/roles/deploy/internal/record"
+)
+
+// ErrNoParticipant is what Call returns for a daemon that does not serve the deploy family.
+var ErrNoParticipant = errors.New("it has no deployment participant: it is still starting, or its build is too old")
+
+// Fleet reaches the participants. Any daemon may inspect them.
+type Fleet struct {
+	Call         func(context.Context, fsm.NodeID, participant.Method, participant.Request) (participant.Reply, error)
+	View         func() cluster.View
+	ExpectedSize int           // 0: the size of the committed membership
+	Timeout      time.Duration // of one phase
+}
+
+// Members is the committed membership, sorted by node id.
+func (f Fleet) Members() []record.Member {
+	members := []record.Member{}
+	for _, m := range f.View().Members {
+		if m.State != fsm.Removed {
+			members = append(members, record.Member{Node: m.Node, Incarnation: m.Incarnation, Name: m.Name})
+		}
+	}
+	return members
+}
+
+// recheck compares the committed membership with the exact set that a deployment expects.
+func (f Fleet) recheck(expected []record.Member) error {
+	now := f.Members()
+	var changes []string
+	for _, m := range expected {
+		if !slices.Contains(now, m) {
+			changes = append(changes, m.Name+" left or restarted")
+		}
+	}
+	for _, m := range now {
+		if !slices.ContainsFunc(expected, func(e record.Member) bool { return e.Node == m.Node }) {
+			changes = append(changes, m.Name+" joined")
+		}
+	}
+	if len(changes) > 0 {
+		return errors.New(strings.Join(changes, "; "))
+	}
+	return nil
+}
+
+type answer struct {
+	record.Member
+	participant.Reply
+	err      error
+	timedOut bool
+}
+
+// fanOut calls the members in parallel under one deadline.
+func (f Fleet) fanOut(ctx context.Context, timeout time.Duration, to []record.Member, m participant.Method, request func(record.Member) participant.Request) []answer {
+	ctx, cancel := context.WithTimeout(ctx, timeout)
+	defer cancel()
+	deadline, _ := ctx.Deadline()
+	answers := make([]answer, len(to))
+	var calls sync.WaitGroup
+	for i, member := range to {
+		r := request(member)
+		calls.Go(func() {
+			a := answer{Member: member}
+			a.Reply, a.err = f.Call(ctx, member.Node, m, r)
+			// By the clock, because a stream's own deadline may fire just before the context's.
+			if a.timedOut = a.err != nil && !time.Now().Before(deadline); a.timedOut {
+				a.err = fmt.Errorf("no answer to %s within %s", m, timeout)
+			}
+			answers[i] = a
+		})
+	}
+	calls.Wait()
+	return answers
+}
+
+// reason is an error's message without its code.
+func reason(err error) string {
+	var known *cluster.Error
+	if errors.As(err, &known) {
+		return known.Message
+	}
+	return err.Error()
+}
+
+// problems collects what is wrong, and names the nodes that share a problem together.
+type problems struct {
+	texts []string
+	nodes map[string][]string
+}
+
+func (p *problems) add(node, format string, args ...any) {
+	text := fmt.Sprintf(format, args...)
+	if p.nodes == nil {
+		p.nodes = map[string][]string{}
+	}
+	if p.nodes[text] == nil {
+		p.texts = append(p.texts, text)
+	}
+	p.nodes[text] = append(p.nodes[text], node)
+}
+
+func (p *problems) list() []string {
+	var out []string
+	for _, text := range p.texts {
+		out = append(out, strings.Join(p.nodes[text], ", ")+": "+text)
+	}
+	return out
+}
+
+// failures describes the calls that failed; "" when none did.
+func failures(answers []answer) string {
+	var p problems
+	for _, a := range answers {
+		if a.err != nil {
+			p.add(a.Name, "%s", reason(a.err))
+		}
+	}
+	return strings.Join(p.list(), "; ")
+}
+
+// NodeStatus is a member with its report, or with the reason why there is none.
+type NodeStatus struct {
+	record.Member
+	Report *participant.Report `json:"report,omitempty"`
+	Error  string              `json:"error,omitempty"`
+}
+
+// Inspect asks every member for its report.
+func (f Fleet) Inspect(ctx context.Context) []NodeStatus {
+	var nodes []NodeStatus
+	for _, a := range f.fanOut(ctx, f.Timeout, f.Members(), participant.Inspect, func(record.Member) participant.Request { return participant.Request{} }) {
+		if a.err != nil {
+			nodes = append(nodes, NodeStatus{Member: a.Member, Error: reason(a.err)})
+		} else {
+			nodes = append(nodes, NodeStatus{Member: a.Member, Report: &a.Report})
+		}
+	}
+	return nodes
+}
+
+// Preconditions lists every reason why the nodes cannot go from the live revision to the candidate.
+func (f Fleet) Preconditions(nodes []NodeStatus, live bundle.Digest, candidate bundle.Manifest) []string {
+	var p problems
+	if f.ExpectedSize > 0 && len(nodes) != f.ExpectedSize {
+		p.add("fleet", "it has %d members, and deploy.expected_fleet_size is %d", len(nodes), f.ExpectedSize)
+	}
+	for _, n := range nodes {
+		r := n.Report
+		switch {
+		case r == nil:
+			p.add(n.Name, "%s", n.Error)
+			continue
+		case r.Incarnation != n.Incarnation:
+			p.add(n.Name, "it has restarted, and the membership does not show that yet")
+		case !r.Ready:
+			p.add(n.Name, "%s", r.Reason)
+		case r.Revision != live:
+			p.add(n.Name, "it runs revision %s, and %s is live", r.Revision.Short(), live.Short())
+		}
+		if err := r.Allow.Check(candidate.Names()); err != nil {
+			p.add(n.Name, "%v", err)
+		}
+		if candidate.ABI != "" && candidate.ABI != r.ABI {
+			p.add(n.Name, "it loads ABI %q, and the artifact is for %q", r.ABI, candidate.ABI)
+		}
+	}
+	return p.list()
+}
+
+// settling reports whether a node is about to become ready by itself.
+func settling(nodes []NodeStatus) bool {
+	return slices.ContainsFunc(nodes, func(n NodeStatus) bool {
+		r := n.Report
+		if r == nil {
+			return n.Error == ErrNoParticipant.Error()
+		}
+		return r.Incarnation != n.Incarnation || !r.Ready && r.Convergence != participant.Degraded
+	})
+}

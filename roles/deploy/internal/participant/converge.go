@@ -1,0 +1,220 @@
+// Convergence: reading what PostgreSQL says is live, and loading it. It runs at boot and then for ever.
+
+package participant
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+	"time"
+
+	"github.com/forgeyard/forgeyard/roles/deploy/internal/record"
+)
+
+const (
+	bootTry      = 5 * time.Second
+	recheckEvery = 5 * time.Second        // without a wake-up
+	pollEvery    = 250 * time.Millisecond // while a deployment is in flight
+	refreshBound = 300 * time.Millisecond // of a read that a probe or a request waits for
+	rereads      = 3
+)
+
+// Boot makes the first try to converge, before the actors run. It takes at most five seconds; Converge carries on.
+func (n *Node) Boot(ctx context.Context) {
+	ctx, cancel := context.WithTimeout(ctx, bootTry)
+	defer cancel()
+	inline := func(ctx context.Context, f func(context.Context) error) error { return f(ctx) }
+	read, stop := context.WithTimeout(ctx, time.Second)
+	defer stop()
+	if _, err := n.observe(read); err != nil {
+		return // the store reports that PostgreSQL is away
+	}
+	if err := n.catchUp(ctx, inline); err != nil {
+		n.cfg.Logger.Warn("this node does not run the live revision yet and stays unready", "error", err)
+	}
+}
+
+// Converge is the convergence actor. Failures are retried with exponential backoff.
+func (n *Node) Converge(ctx context.Context) error {
+	backoff := n.cfg.RetryMin
+	var tidied string // the live target for which the cache was last pruned
+	for {
+		wait := recheckEvery
+		a, err := n.observe(ctx)
+		inFlight := a.Deploying != "" || len(n.transactions()) > 0
+		if inFlight {
+			err = errors.Join(err, n.endOverdue(ctx, a))
+		}
+		if err == nil {
+			if err = n.catchUp(ctx, n.onActor); err != nil && ctx.Err() == nil {
+				n.cfg.Logger.Warn("this node cannot load the live revision and stays unready", "error", err, "retry_in", backoff)
+			}
+		}
+		if err == nil && !inFlight && a.Live.ID != tidied && n.tidy(ctx, a.Live) {
+			tidied = a.Live.ID
+		}
+		switch {
+		case err != nil:
+			wait, backoff = backoff, min(2*backoff, n.cfg.RetryMax)
+		default:
+			backoff = n.cfg.RetryMin
+		}
+		if inFlight {
+			wait = pollEvery
+		}
+		select {
+		case <-ctx.Done():
+			return nil
+		case <-time.After(wait):
+		case <-n.wake.C():
+		}
+	}
+}
+
+// Refresh reads PostgreSQL now, if it answers quickly. Without it the node keeps what it knows.
+func (n *Node) Refresh(ctx context.Context) {
+	if writable, _ := n.cfg.DB.Store.Writable(); !writable {
+		return
+	}
+	ctx, cancel := context.WithTimeout(ctx, refreshBound)
+	defer cancel()
+	_, _ = n.observe(ctx) // the convergence actor retries
+}
+
+// observe reads the authority and adopts it. A read during which the node's state changed may be older than that change, and is repeated.
+func (n *Node) observe(ctx context.Context) (a record.Authority, err error) {
+	for range rereads {
+		n.mu.Lock()
+		version, open := n.version, slices.Collect(maps.Keys(n.open))
+		n.mu.Unlock()
+		if a, err = n.cfg.DB.Authority(ctx, open); err != nil {
+			return record.Authority{}, err
+		}
+		if n.adopt(a, version) {
+			break
+		}
+	}
+	return a, nil
+}
+
+func (n *Node) adopt(a record.Authority, version uint64) bool {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	if n.version != version {
+		return false
+	}
+	if n.live.ID != a.Live.ID {
+		n.failure = nil
+	}
+	if n.checked.IsZero() || n.live.ID != a.Live.ID || n.deploying != a.Deploying {
+		n.announce()
+		n.Wake()
+	}
+	n.live, n.deploying, n.checked = a.Live, a.Deploying, n.cfg.Now()
+	return true
+}
+
+// endOverdue ends what no coordinator has ended: this node's transactions, and an expired deployment.
+func (n *Node) endOverdue(ctx context.Context, a record.Authority) error {
+	if a.Expired {
+		ended, err := n.cfg.DB.Expire(ctx, a.Deploying)
+		if err != nil {
+			return err
+		}
+		if ended {
+			n.cfg.Logger.Warn("no coordinator decided the deployment in time; it has failed", "deployment", a.Deploying)
+			n.cfg.Changed()
+		}
+	}
+	return n.onActor(ctx, func(ctx context.Context) error {
+		n.resolve(ctx, a.States)
+		return nil
+	})
+}
+
+type executor func(context.Context, func(context.Context) error) error
+
+// catchUp loads the live target unless the node runs it already or is in a transaction.
+func (n *Node) catchUp(ctx context.Context, run executor) error {
+	n.mu.Lock()
+	live, idle := n.live, len(n.open) > 0 || n.matchesLive()
+	n.mu.Unlock()
+	if idle {
+		return nil
+	}
+	err := n.install(ctx, live, run)
+	if errors.Is(err, errUndecided) {
+		return nil
+	}
+	if ctx.Err() == nil { // a load that outlasts the first try has not failed
+		n.update(func() { n.failure = err })
+	}
+	return err
+}
+
+// matchesLive needs the lock.
+func (n *Node) matchesLive() bool {
+	return !n.unverified && n.current.Identity == n.live.Identity && len(n.current.Manifest.Modules) == len(n.live.Modules)
+}
+
+func (n *Node) install(ctx context.Context, live record.Target, run executor) error {
+	switch {
+	case !n.cfg.Converge:
+		return errors.New("deploy.boot_convergence is off")
+	case live.Revision == "" && len(live.Modules) > 0:
+		return fmt.Errorf("the live target %s names modules but no artifact", live.ID)
+	}
+	g, err := n.stage(ctx, live.Identity)
+	if err != nil {
+		return err
+	}
+	defer g.Release()
+	return run(ctx, func(ctx context.Context) error {
+		n.mu.Lock()
+		prior, trusted := n.current.retain(), !n.unverified
+		defer prior.Release()
+		if len(n.open) > 0 || n.live.ID != live.ID {
+			n.mu.Unlock()
+			return errUndecided
+		}
+		n.unverified = true // keeps requests away until the new generation is verified
+		n.unstage(g)
+		n.mu.Unlock()
+		if err := n.switchTo(ctx, g); err != nil {
+			if trusted {
+				err = errors.Join(err, n.restore(ctx, prior))
+			}
+			return err
+		}
+		n.update(func() {
+			if n.unverified = false; trusted {
+				replace(&n.predecessor, prior)
+			}
+		})
+		n.cfg.Logger.Info("converged to the live revision", "revision", live.Revision.Short(), "modules", len(live.Modules))
+		if err := n.writeFence(); err != nil {
+			n.cfg.Logger.Warn("the deployment fence could not be updated", "error", err)
+		}
+		return nil
+	})
+}
+
+// tidy keeps the live artifact and its predecessor in the cache, and removes the others. It reports whether it is done.
+func (n *Node) tidy(ctx context.Context, live record.Target) bool {
+	before, err := n.cfg.DB.Predecessor(ctx, live)
+	if err != nil {
+		return false
+	}
+	if before == nil {
+		before = &record.Target{}
+	}
+	if before.Revision != "" {
+		_, err = n.fetch(ctx, before.Identity)
+	}
+	if err := errors.Join(err, n.prune(live.Revision, before.Revision)); err != nil && ctx.Err() == nil {
+		n.cfg.Logger.Warn("the artifact cache could not be tidied; the live revision is not affected", "error", err)
+	}
+	return true
+}

@@ -1,0 +1,166 @@
+// The participant's files: the digest-addressed artifact cache, and the fence.
+
+package participant
+
+import (
+	"context"
+	"encoding/hex"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"slices"
+
+	"github.com/forgeyard/forgeyard/roles/artifact"
+	"github.com/forgeyard/forgeyard/roles/deploy/internal/bundle"
+)
+
+func (n *Node) cacheDir() string  { return filepath.Join(n.cfg.DataDir, "cache", "deploy") }
+func (n *Node) fencePath() string { return filepath.Join(n.cfg.DataDir, "deploy", "fence.json") }
+
+func cacheName(revision bundle.Digest) string { return revision.Hex() + ".tar" }
+
+// fetch returns the verified artifact, from the cache or else from the content store.
+func (n *Node) fetch(ctx context.Context, want bundle.Identity) (*bundle.Artifact, error) {
+	digest, err := artifact.ParseDigest(string(want.Revision))
+	if err != nil {
+		return nil, err
+	}
+	path := filepath.Join(n.cacheDir(), cacheName(want.Revision))
+	data, err := os.ReadFile(path)
+	if err == nil && bundle.DigestOf(data) != want.Revision {
+		n.cfg.Logger.Warn("a cached artifact is damaged; it is set aside and fetched again", "file", path)
+		err = errors.Join(fs.ErrInvalid, os.Rename(path, filepath.Join(n.cacheDir(), damagedName)))
+	}
+	if err != nil {
+		if data, err = n.download(ctx, digest); err != nil {
+			return nil, fmt.Errorf("fetch artifact %s: %w", want.Revision.Short(), err)
+		}
+		if err := writeDurably(path, data); err != nil {
+			return nil, fmt.Errorf("cache artifact %s: %w", want.Revision.Short(), err)
+		}
+	}
+	a, err := bundle.Read(data)
+	if err != nil {
+		return nil, err
+	}
+	return a, a.Identity.Expect(want)
+}
+
+func (n *Node) download(ctx context.Context, digest artifact.Digest) ([]byte, error) {
+	if n.cfg.Blobs == nil {
+		return nil, errors.New("this daemon has no content store (cas.url)")
+	}
+	r, _, err := n.cfg.Blobs.Get(ctx, digest)
+	if err != nil {
+		return nil, err
+	}
+	defer r.Close()
+	return io.ReadAll(io.LimitReader(r, bundle.MaxArtifact+1))
+}
+
+// damagedName holds the last damaged cache entry, for an operator to look at.
+const damagedName = "damaged"
+
+// prune removes the cached artifacts that are neither in keep nor staged.
+func (n *Node) prune(keep ...bundle.Digest) error {
+	entries, err := os.ReadDir(n.cacheDir())
+	if errors.Is(err, fs.ErrNotExist) {
+		return nil
+	}
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	for _, s := range n.staged {
+		if s.generation == nil {
+			return err // a load is writing to the cache; the next deployment prunes
+		}
+		keep = append(keep, s.identity.Revision)
+	}
+	for _, e := range entries {
+		if e.Name() != damagedName && !slices.ContainsFunc(keep, func(d bundle.Digest) bool { return cacheName(d) == e.Name() }) {
+			err = errors.Join(err, os.Remove(filepath.Join(n.cacheDir(), e.Name())))
+		}
+	}
+	return err
+}
+
+// fence is what a killed process must know at its next start. It holds no code and no token.
+type fence struct {
+	Revision     bundle.Digest       `json:"revision"`
+	Transactions []fencedTransaction `json:"transactions,omitempty"`
+}
+
+type fencedTransaction struct {
+	Deployment   string                   `json:"deployment"`
+	Target       string                   `json:"target"`
+	State        TransactionState         `json:"state"`
+	Candidate    bundle.Digest            `json:"candidate"`
+	PriorModules map[string]bundle.Digest `json:"prior_modules"`
+	TokenSHA256  string                   `json:"token_sha256"`
+}
+
+func (n *Node) writeFence() error {
+	n.mu.Lock()
+	f := fence{Revision: n.current.Identity.Revision}
+	for id, t := range n.open {
+		prior := map[string]bundle.Digest{}
+		for _, m := range t.prior.Manifest.Modules {
+			prior[m.Name] = m.SHA256
+		}
+		f.Transactions = append(f.Transactions, fencedTransaction{
+			Deployment: id, Target: t.binding.Target, State: t.state, Candidate: t.binding.Candidate.Revision,
+			PriorModules: prior, TokenSHA256: hex.EncodeToString(t.token[:]),
+		})
+	}
+	n.mu.Unlock()
+	text, err := json.Marshal(f)
+	if err != nil {
+		return err
+	}
+	return writeDurably(n.fencePath(), text)
+}
+
+// readFence reports whether the last process ran modules or was in a transaction. If so, or if the file
+// is unreadable, this process must not assume that the empty set is live.
+func (n *Node) readFence() (deployed bool) {
+	text, err := os.ReadFile(n.fencePath())
+	if errors.Is(err, fs.ErrNotExist) {
+		return false
+	}
+	var f fence
+	if err := errors.Join(err, json.Unmarshal(text, &f)); err != nil {
+		n.cfg.Logger.Warn("the deployment fence is unreadable; PostgreSQL decides", "file", n.fencePath(), "error", err)
+		return true
+	}
+	for _, t := range f.Transactions {
+		n.cfg.Logger.Warn("the last process ended during a deployment; PostgreSQL decides", "deployment", t.Deployment)
+	}
+	return f.Revision != "" || len(f.Transactions) > 0
+}
+
+// writeDurably replaces a file atomically and syncs it and its directory.
+func writeDurably(path string, content []byte) error {
+	dir := filepath.Dir(path)
+	if err := os.MkdirAll(dir, 0o700); err != nil {
+		return err
+	}
+	f, err := os.CreateTemp(dir, ".new-")
+	if err != nil {
+		return err
+	}
+	_, err = f.Write(content)
+	if err = errors.Join(err, f.Sync(), f.Close()); err == nil {
+		err = os.Rename(f.Name(), path)
+	}
+	if err != nil {
+		return errors.Join(err, os.Remove(f.Name()))
+	}
+	d, err := os.Open(dir)
+	if err != nil {
+		return err
+	}
+	return errors.Join(d.Sync(), d.Close())
+}

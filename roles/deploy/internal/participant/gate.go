@@ -1,0 +1,138 @@
+// Readiness, and the gate that keeps candidate code away from outside requests.
+
+package participant
+
+import (
+	"context"
+	"errors"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/forgeyard/forgeyard/cluster"
+	"github.com/forgeyard/forgeyard/roles/deploy/internal/record"
+)
+
+// holdLimit is how long a request waits for a deployment to end.
+const holdLimit = 5 * time.Second
+
+// ErrHeld (FY-DEPLOY-005): the request needs a module, and this node cannot run one now.
+var ErrHeld = &cluster.Error{
+	Kind: cluster.TransportFailure, Code: "FY-DEPLOY-005", Message: "this daemon cannot run modules now",
+	Hint: "nothing was changed; try again, and see: forgeyard deploy status",
+}
+
+// Ready returns nil when no deployment is in flight and this node runs the live revision.
+// It asks PostgreSQL, so that a node that missed a claim or a decision is unready at once.
+func (n *Node) Ready(ctx context.Context) error {
+	n.Refresh(ctx)
+	if r := n.Report(); !r.Ready {
+		return errors.New(r.Reason)
+	}
+	return nil
+}
+
+// Report describes the node now.
+func (n *Node) Report() Report {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	r := Report{
+		Incarnation: n.cfg.Views.Self().Incarnation, Build: n.cfg.Build, ABI: n.cfg.Loader.ABI(), Allow: n.cfg.Allow, Coordinates: n.cfg.Coordinates,
+		Revision: n.current.Identity.Revision, Convergence: n.convergence(), Reason: n.unready(),
+	}
+	r.Ready = r.Reason == ""
+	for _, t := range n.open {
+		if r.Transaction == "" || t.applied() {
+			r.Transaction = t.state
+		}
+	}
+	return r
+}
+
+// Checked is when the node last read the live target; zero before the first time.
+func (n *Node) Checked() time.Time {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	return n.checked
+}
+
+// convergence needs the lock.
+func (n *Node) convergence() Convergence {
+	switch settled := len(n.open) > 0 || n.matchesLive(); {
+	case n.checked.IsZero() && n.deployed:
+		return Converging
+	case settled && n.live.ID == "":
+		return ImageOnly
+	case settled:
+		return Converged
+	case n.failure != nil:
+		return Degraded
+	}
+	return Converging
+}
+
+// unready says why the gate is closed; "" when it is open. It needs the lock.
+func (n *Node) unready() string {
+	if len(n.open) > 0 {
+		return "a deployment is in flight"
+	}
+	switch c := n.convergence(); {
+	case c == Degraded && n.unverified:
+		return string(record.Unverified) + ": " + n.failure.Error()
+	case c == Degraded:
+		return "the live revision cannot be loaded: " + n.failure.Error()
+	case c == Converging:
+		return "the live revision is not loaded yet"
+	case n.deploying != "":
+		return "a deployment is in flight"
+	}
+	return ""
+}
+
+// Serving returns the generation that was last known to be live here, never a candidate. The caller must release it.
+func (n *Node) Serving() *Generation {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	return n.serving().retain()
+}
+
+func (n *Node) serving() *Generation {
+	if t := n.appliedTransaction(); t != nil {
+		return t.prior
+	}
+	return n.current
+}
+
+// Acquire pins the live generation for a request that needs the modules with a prefix. The caller must
+// release it. During a deployment the request is held, and continues on whichever revision won.
+func (n *Node) Acquire(ctx context.Context, prefix string) (g *Generation, held bool, err error) {
+	var limit <-chan time.Time
+	for {
+		n.mu.Lock()
+		reason, changed := n.unready(), n.changed
+		if reason == "" || !n.concerns(prefix) {
+			defer n.mu.Unlock()
+			return n.serving().retain(), limit != nil, nil
+		}
+		n.mu.Unlock()
+		if limit == nil {
+			limit = time.After(holdLimit)
+		}
+		select {
+		case <-changed:
+		case <-limit:
+			return nil, true, ErrHeld.Wrap(nil, "this daemon cannot run modules now: %s", reason)
+		case <-ctx.Done():
+			return nil, true, ErrHeld.Wrap(ctx.Err(), "")
+		}
+	}
+}
+
+// concerns reports whether any revision that may turn out to be live has a module with the prefix. It needs the lock.
+func (n *Node) concerns(prefix string) bool {
+	names := slices.Concat(n.live.Modules, n.serving().Manifest.Names())
+	for _, t := range n.open {
+		names = append(names, t.candidate.Manifest.Names()...)
+	}
+	return n.checked.IsZero() && n.deployed || slices.ContainsFunc(names, func(name string) bool { return strings.HasPrefix(name, prefix) })
+}

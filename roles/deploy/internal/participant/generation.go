@@ -1,0 +1,193 @@
+// Generations, and staging: fetching, verifying and compiling an artifact without any visible effect.
+
+package participant
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"sync/atomic"
+
+	"github.com/forgeyard/forgeyard/roles/deploy/internal/bundle"
+	"github.com/forgeyard/forgeyard/roles/deploy/loader"
+)
+
+// maxStaged bounds the candidates that stay compiled without a transaction.
+const maxStaged = 2
+
+// Generation is a loaded artifact. It is closed when its last holder releases it.
+type Generation struct {
+	Identity bundle.Identity
+	Manifest bundle.Manifest
+	Docs     map[string]string // pages by path
+
+	code    loader.Generation
+	holders atomic.Int64
+}
+
+func newGeneration(a *bundle.Artifact, code loader.Generation, docs map[string]string) *Generation {
+	return (&Generation{Identity: a.Identity, Manifest: a.Manifest, Docs: docs, code: code}).retain()
+}
+
+// Call runs a module.
+func (g *Generation) Call(ctx context.Context, module string, input []byte) ([]byte, error) {
+	return g.code.Call(ctx, module, input)
+}
+
+// Release gives up one hold. It does nothing on nil.
+func (g *Generation) Release() {
+	if g != nil && g.holders.Add(-1) == 0 {
+		g.code.Close()
+	}
+}
+
+func (g *Generation) retain() *Generation {
+	g.holders.Add(1)
+	return g
+}
+
+func (g *Generation) verify(ctx context.Context) error { return g.Manifest.Verify(ctx, g.code) }
+
+// replace moves the hold of a field to g.
+func replace(field **Generation, g *Generation) {
+	old := *field
+	*field = g.retain()
+	old.Release()
+}
+
+// staging is one load of an artifact. Its result is set, under the node's lock, before done is closed.
+type staging struct {
+	identity   bundle.Identity
+	done       chan struct{}
+	generation *Generation
+	err        error
+}
+
+// stageCandidate checks that a candidate may be deployed on this node, and keeps it compiled.
+func (n *Node) stageCandidate(ctx context.Context, want bundle.Identity) error {
+	g, err := n.stage(ctx, want)
+	if err != nil {
+		return refuse("%v", err)
+	}
+	defer g.Release()
+	if want.Revision == "" {
+		return nil
+	}
+	current := n.Serving()
+	defer current.Release()
+	if err := bundle.CheckDirect(current.Manifest, g.Manifest, n.cfg.Loader.ABI()); err != nil {
+		return refuse("%v", err)
+	}
+	// The candidate may be compiled already while its cache entry is gone.
+	if _, err := n.fetch(ctx, want); err != nil {
+		return refuse("%v", err)
+	}
+	return nil
+}
+
+// stage returns the loaded artifact, which the caller must release. If ctx ends first the load goes on, and a later call finds it.
+func (n *Node) stage(ctx context.Context, want bundle.Identity) (*Generation, error) {
+	for {
+		n.mu.Lock()
+		if g := n.loaded(want.Revision); g != nil {
+			defer n.mu.Unlock()
+			if err := g.Identity.Expect(want); err != nil {
+				return nil, err
+			}
+			return g.retain(), nil
+		}
+		s := n.startStaging(want)
+		n.mu.Unlock()
+		select {
+		case <-ctx.Done():
+			return nil, fmt.Errorf("revision %s is still loading: %w", want.Revision.Short(), ctx.Err())
+		case <-s.done:
+		}
+		if s.err != nil {
+			return nil, s.err
+		}
+	}
+}
+
+// loaded finds a compiled revision. It needs the lock. After an unverified rollback the current generation does not count.
+func (n *Node) loaded(revision bundle.Digest) *Generation {
+	held := []*Generation{n.current, n.predecessor}
+	for _, s := range n.staged {
+		held = append(held, s.generation)
+	}
+	for _, g := range held {
+		if g != nil && g.Identity.Revision == revision && !(n.unverified && g == n.current) {
+			return g
+		}
+	}
+	return nil
+}
+
+// startStaging joins a load that is running, or starts one. It needs the lock.
+func (n *Node) startStaging(want bundle.Identity) *staging {
+	for _, s := range n.staged {
+		if s.identity == want && s.generation == nil {
+			return s
+		}
+	}
+	s := &staging{identity: want, done: make(chan struct{})}
+	if s.err = n.ctx.Err(); s.err != nil {
+		close(s.done)
+		return s
+	}
+	n.staged = append(n.staged, s)
+	n.work.Go(func() {
+		defer close(s.done)
+		g, err := n.load(n.ctx, want)
+		n.mu.Lock()
+		defer n.mu.Unlock()
+		s.generation, s.err = g, err
+		n.staged = slices.DeleteFunc(n.staged, func(other *staging) bool { return other == s })
+		if err != nil {
+			return
+		}
+		for len(n.staged) >= maxStaged && n.staged[0].generation != nil {
+			n.unstage(n.staged[0].generation)
+		}
+		n.staged = append(n.staged, s)
+	})
+	return s
+}
+
+// unstage drops the staging area's hold of g. It needs the lock.
+func (n *Node) unstage(g *Generation) {
+	if i := slices.IndexFunc(n.staged, func(s *staging) bool { return s.generation == g }); i >= 0 {
+		n.staged = slices.Delete(n.staged, i, i+1)
+		g.Release()
+	}
+}
+
+// load is the one verifier: a deployment and boot convergence both pass through it.
+func (n *Node) load(ctx context.Context, want bundle.Identity) (g *Generation, err error) {
+	defer func() {
+		if r := recover(); r != nil {
+			err = fmt.Errorf("the loader panicked: %v", r)
+		}
+	}()
+	a := &bundle.Artifact{}
+	if want.Revision != "" {
+		if a, err = n.fetch(ctx, want); err != nil {
+			return nil, err
+		}
+		if err := bundle.CheckDirect(a.Manifest, a.Manifest, n.cfg.Loader.ABI()); err != nil {
+			return nil, err
+		}
+		if err := n.cfg.Allow.Check(a.Manifest.Names()); err != nil {
+			return nil, err
+		}
+	}
+	docs, err := a.Docs()
+	if err != nil {
+		return nil, err
+	}
+	code, err := a.Load(ctx, n.cfg.Loader)
+	if err != nil {
+		return nil, err
+	}
+	return newGeneration(a, code, docs), nil
+}

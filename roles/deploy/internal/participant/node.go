@@ -1,0 +1,218 @@
+// Package participant is a daemon's part in deployments: it holds the loaded modules, answers the
+// coordinator's calls, converges to the live target, and gates the requests that need a module.
+//
+// This file: the node's state, and the actor that alone changes what is loaded.
+package participant
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"sync"
+	"time"
+
+	"github.com/forgeyard/forgeyard/cluster"
+	"github.com/forgeyard/forgeyard/fsm"
+	"github.com/forgeyard/forgeyard/roles/artifact"
+	"github.com/forgeyard/forgeyard/roles/deploy/internal/bundle"
+	"github.com/forgeyard/forgeyard/roles/deploy/internal/record"
+	"github.com/forgeyard/forgeyard/roles/deploy/loader"
+	"github.com/forgeyard/forgeyard/roles/internal/loop"
+)
+
+// Views is the node's committed view of the cluster.
+type Views interface {
+	Self() cluster.Identity
+	View() cluster.View
+	Changes() (hint <-chan struct{}, stop func())
+}
+
+// Config is everything that a participant uses.
+type Config struct {
+	DB          record.DB
+	Blobs       artifact.Kept // nil without a content store
+	Views       Views
+	Loader      loader.Loader
+	Allow       bundle.Allowlist
+	DataDir     string
+	Build       string
+	Coordinates bool
+	Converge    bool // load the live target; without it a node that differs stays unready
+
+	Timeout            time.Duration // of one phase
+	TokenTTL           time.Duration
+	RetryMin, RetryMax time.Duration // of convergence
+
+	Changed func()              // called after this node ended a deployment in PostgreSQL
+	Fenced  func(time.Duration) // told how long each transaction kept the node unready
+	Logger  *slog.Logger
+	Now     func() time.Time
+}
+
+// Node is the participant's state. It outlives the actors, so a restart of one loses no rollback data.
+type Node struct {
+	cfg     Config
+	mailbox chan func()
+	wake    *loop.Wake // of the convergence worker
+
+	ctx    context.Context // of staging, which outlives the call that began it
+	cancel context.CancelFunc
+	work   sync.WaitGroup
+
+	mu      sync.Mutex
+	changed chan struct{} // closed and replaced on every change that requests may wait for
+	version uint64        // counts those changes; a database read that spans one is discarded
+
+	current     *Generation
+	predecessor *Generation
+	staged      []*staging // newest last
+	open        map[string]*transaction
+	settled     []settlement // newest last
+	unverified  bool         // a rollback failed, so what is loaded is unknown
+
+	live      record.Target // as PostgreSQL or the last finalize said
+	deploying string        // the deployment that PostgreSQL showed in flight
+	checked   time.Time     // of the last read of PostgreSQL; zero before the first
+	deployed  bool          // the data directory shows an earlier deployment
+	failure   error         // of the last try to converge
+}
+
+// New makes a participant that runs the empty set. Call Boot before it serves requests.
+func New(ctx context.Context, cfg Config) (*Node, error) {
+	empty, err := cfg.Loader.Load(ctx, nil)
+	if err != nil {
+		return nil, fmt.Errorf("load the empty module set: %w", err)
+	}
+	n := &Node{
+		cfg: cfg, mailbox: make(chan func()), wake: loop.NewWake(), changed: make(chan struct{}), open: map[string]*transaction{},
+		current: newGeneration(&bundle.Artifact{}, empty, nil),
+	}
+	n.ctx, n.cancel = context.WithCancel(context.Background())
+	n.deployed = n.readFence()
+	return n, nil
+}
+
+// Close releases all modules. The actors must have ended.
+func (n *Node) Close() {
+	n.cancel()
+	n.work.Wait()
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	for _, t := range n.open {
+		t.release()
+	}
+	for _, s := range n.staged {
+		s.generation.Release()
+	}
+	n.predecessor.Release()
+	n.current.Release()
+}
+
+// Wake makes the node read the live target soon.
+func (n *Node) Wake() { n.wake.Notify() }
+
+// Run is the participant actor. It applies, rolls back and installs one thing at a time.
+func (n *Node) Run(ctx context.Context) error {
+	for {
+		select {
+		case <-ctx.Done():
+			return nil
+		case job := <-n.mailbox:
+			job()
+		}
+	}
+}
+
+var errPanicked = errors.New("the participant panicked")
+
+// onActor runs f on the participant actor. Once f has begun it runs to its end, whatever becomes of ctx.
+func (n *Node) onActor(ctx context.Context, f func(context.Context) error) error {
+	done := make(chan error, 1)
+	job := func() {
+		err := errPanicked
+		defer func() { done <- err }()
+		bounded, cancel := context.WithTimeout(n.ctx, n.cfg.Timeout)
+		defer cancel()
+		err = f(bounded)
+	}
+	select {
+	case n.mailbox <- job:
+		return <-done
+	case <-ctx.Done():
+		return ctx.Err()
+	}
+}
+
+// update changes the state under the lock, and wakes the held requests.
+func (n *Node) update(change func()) {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	change()
+	n.announce()
+}
+
+// announce needs the lock.
+func (n *Node) announce() {
+	n.version++
+	close(n.changed)
+	n.changed = make(chan struct{})
+}
+
+// Caller is the process that made a call, as its certificate and hello name it.
+type Caller struct {
+	Node        fsm.NodeID
+	Incarnation fsm.IncarnationID
+}
+
+// Handle answers one call of the coordinator.
+func (n *Node) Handle(ctx context.Context, from Caller, m Method, r Request) (reply Reply, err error) {
+	if m == Inspect {
+		n.Refresh(ctx)
+		return Reply{Report: n.Report()}, nil
+	}
+	if err := n.awaitEpoch(ctx, r); err != nil {
+		return reply, err
+	}
+	if m == Stage {
+		if err = n.authorize(from, r); err == nil {
+			err = n.stageCandidate(ctx, r.Binding.Candidate)
+		}
+		return Reply{Report: n.Report()}, err
+	}
+	err = n.onActor(ctx, func(ctx context.Context) (err error) {
+		// Checked on the actor, because the role may have moved while the call waited.
+		if err = n.authorize(from, r); err == nil {
+			reply, err = n.step(ctx, m, r)
+			reply.Report = n.Report()
+		}
+		return err
+	})
+	return reply, err
+}
+
+// awaitEpoch waits until this node's view has caught up with the caller's epoch.
+func (n *Node) awaitEpoch(ctx context.Context, r Request) error {
+	hint, stop := n.cfg.Views.Changes()
+	defer stop()
+	for {
+		if v := n.cfg.Views.View(); v.Generation != r.Generation || v.Epoch >= r.Epoch {
+			return nil
+		}
+		select {
+		case <-ctx.Done():
+			return refuse("this node has not seen epoch %d", r.Epoch)
+		case <-hint:
+		}
+	}
+}
+
+// authorize accepts only the process that owns the role at exactly the call's epoch.
+func (n *Node) authorize(from Caller, r Request) error {
+	v := n.cfg.Views.View()
+	grant := v.Role(fsm.DeploymentCoordinator)
+	if v.Generation != r.Generation || grant.Epoch != r.Epoch || !grant.HeldBy(from.Node, from.Incarnation) {
+		return cluster.ErrFenced.Wrap(nil, "node %s does not own %s at epoch %d; the role is at epoch %d", from.Node, grant.Role, r.Epoch, grant.Epoch)
+	}
+	return nil
+}

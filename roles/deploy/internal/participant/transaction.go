@@ -1,0 +1,308 @@
+// A node's transactions. Every function here runs on the participant actor.
+//
+//	(none) --prepare--> prepared --apply--> verifying --verify--> verified --commit--> committed --finalize--> (settled)
+//
+//	any state           rollback, or PostgreSQL shows a final state other than live:  restore the prior generation
+//	before committed    the token expires:                                             restore the prior generation
+//	committed           the token expires:                                             unknown; wait for PostgreSQL
+//	committed, unknown  PostgreSQL shows live:                                         finalize
+
+package participant
+
+import (
+	"context"
+	"crypto/rand"
+	"crypto/sha256"
+	"crypto/subtle"
+	"errors"
+	"fmt"
+	"reflect"
+	"slices"
+	"time"
+
+	"github.com/forgeyard/forgeyard/roles/deploy/internal/record"
+)
+
+const (
+	maxPrepared = 4
+	maxSettled  = 64 // remembered, to answer repeated and late calls
+)
+
+type transaction struct {
+	binding          Binding
+	token            [sha256.Size]byte // its hash
+	state            TransactionState
+	candidate, prior *Generation
+	began            time.Time
+}
+
+func (t *transaction) applied() bool { return t.state != Prepared }
+
+func (t *transaction) committed() bool { return t.state == Committed || t.state == Unknown }
+
+func (t *transaction) release() {
+	t.candidate.Release()
+	t.prior.Release()
+}
+
+type settlement struct {
+	deployment string
+	outcome    record.NodeOutcome
+}
+
+func (n *Node) step(ctx context.Context, m Method, r Request) (reply Reply, err error) {
+	id := r.Binding.Deployment
+	n.mu.Lock()
+	t := n.open[id]
+	outcome, settled := n.outcomeOf(id)
+	n.mu.Unlock()
+	switch {
+	case settled && m == Rollback, settled && m == Finalize && outcome == record.Committed:
+		return Reply{Outcome: outcome}, nil
+	case settled:
+		return reply, refuse("deployment %s has ended on this node: %s", id, outcome)
+	case m == Prepare:
+		reply.Token, err = n.prepare(r.Binding)
+		return reply, err
+	case t == nil && m == Rollback:
+		// Remember it, so that a prepare that is still on its way is refused.
+		n.update(func() { n.remember(id, record.Untouched) })
+		return Reply{Outcome: record.Untouched}, nil
+	case t == nil:
+		return reply, refuse("deployment %s is not prepared on this node", id)
+	}
+	if err := t.check(m, r); err != nil {
+		return reply, err
+	}
+	switch {
+	case m == Rollback:
+		return Reply{Outcome: n.rollback(ctx, t)}, nil
+	case m == Finalize && t.committed():
+		n.finalize(t)
+	case n.expired(t):
+		return reply, refuse("the token of deployment %s has expired", id)
+	case m == Apply && t.state == Prepared:
+		err = n.apply(ctx, t)
+	case m == Verify && (t.state == Verifying || t.state == Verified):
+		err = n.verify(ctx, t)
+	case m == Commit && t.state == Verified:
+		n.setState(t, Committed)
+	case m == Apply && t.state == Verifying, m == Commit && t.state == Committed: // a repeated call
+	default:
+		err = refuse("%s is not allowed while deployment %s is %s", m, id, t.state)
+	}
+	return reply, err
+}
+
+// check compares a call's token and binding with those of the prepare.
+func (t *transaction) check(m Method, r Request) error {
+	if len(r.Token) == 0 && (m == Rollback || m == Finalize) {
+		return nil
+	}
+	hash := sha256.Sum256(r.Token)
+	if subtle.ConstantTimeCompare(hash[:], t.token[:]) != 1 || !reflect.DeepEqual(r.Binding, t.binding) {
+		return refuse("the token was not issued for this deployment, target, artifact, prior revision and member set")
+	}
+	return nil
+}
+
+func (n *Node) expired(t *transaction) bool { return n.cfg.Now().Sub(t.began) >= n.cfg.TokenTTL }
+
+func (n *Node) setState(t *transaction, s TransactionState) { n.update(func() { t.state = s }) }
+
+// prepare fences the node and captures the prior generation. A repeated prepare replaces the token.
+func (n *Node) prepare(b Binding) (token []byte, err error) {
+	token = make([]byte, 32)
+	_, _ = rand.Read(token) // it never fails
+	n.update(func() {
+		t := n.open[b.Deployment]
+		if t == nil {
+			t, err = n.begin(b)
+		} else if t.applied() || !reflect.DeepEqual(b, t.binding) {
+			err = refuse("deployment %s is %s already", b.Deployment, t.state)
+		}
+		if err == nil {
+			t.token = sha256.Sum256(token)
+		}
+	})
+	if err != nil {
+		return nil, err
+	}
+	n.Wake()
+	if err := n.writeFence(); err != nil {
+		return nil, refuse("the fence cannot be written: %v", err)
+	}
+	return token, nil
+}
+
+// begin is the target-scoped health check: the node must run exactly the revision that this deployment replaces. It needs the lock.
+func (n *Node) begin(b Binding) (*transaction, error) {
+	self := n.cfg.Views.Self()
+	candidate := n.loaded(b.Candidate.Revision)
+	switch {
+	case n.unverified:
+		return nil, refuse("an earlier rollback is unverified")
+	case n.current.Identity.Revision != b.Prior:
+		return nil, refuse("this node runs revision %s, not %s", n.current.Identity.Revision.Short(), b.Prior.Short())
+	case !slices.ContainsFunc(b.Members, func(m record.Member) bool { return m.Node == self.Node && m.Incarnation == self.Incarnation }):
+		return nil, refuse("this process is not in the expected member set")
+	case len(n.open) >= maxPrepared:
+		return nil, refuse("%d transactions are prepared already", maxPrepared)
+	case n.appliedTransaction() != nil:
+		return nil, refuse("another deployment is applied")
+	case candidate == nil:
+		return nil, refuse("revision %s is not staged", b.Candidate.Revision.Short())
+	}
+	if err := candidate.Identity.Expect(b.Candidate); err != nil {
+		return nil, refuse("%v", err)
+	}
+	t := &transaction{binding: b, state: Prepared, candidate: candidate.retain(), prior: n.current.retain(), began: n.cfg.Now()}
+	n.open[b.Deployment] = t
+	return t, nil
+}
+
+// appliedTransaction needs the lock. At most one transaction is applied.
+func (n *Node) appliedTransaction() *transaction {
+	for _, t := range n.open {
+		if t.applied() {
+			return t
+		}
+	}
+	return nil
+}
+
+func (n *Node) apply(ctx context.Context, t *transaction) (err error) {
+	n.update(func() {
+		if n.appliedTransaction() != nil || n.current != t.prior {
+			err = refuse("another deployment was applied after this one was prepared")
+			return
+		}
+		t.state = Applying
+	})
+	if err != nil {
+		return err
+	}
+	if err := n.activate(ctx, t.candidate); err != nil {
+		return refuse("the candidate cannot be activated: %v", err)
+	}
+	n.setState(t, Verifying)
+	return nil
+}
+
+func (n *Node) verify(ctx context.Context, t *transaction) error {
+	if err := t.candidate.verify(ctx); err != nil {
+		return refuse("%v", err)
+	}
+	n.setState(t, Verified)
+	return nil
+}
+
+// activate makes g the current generation.
+func (n *Node) activate(ctx context.Context, g *Generation) error {
+	n.update(func() { replace(&n.current, g) })
+	return g.code.Activate(ctx)
+}
+
+// switchTo activates a generation and verifies it. Rollback and convergence both use it.
+func (n *Node) switchTo(ctx context.Context, g *Generation) error {
+	if err := n.activate(ctx, g); err != nil {
+		return err
+	}
+	return g.verify(ctx)
+}
+
+// restore swaps the held prior generation back. If that cannot be verified, the node stays unready until convergence repairs it.
+func (n *Node) restore(ctx context.Context, prior *Generation) error {
+	n.update(func() { n.unverified = true }) // stays set if the loader panics
+	if err := n.switchTo(ctx, prior); err != nil {
+		n.cfg.Logger.Error("the rollback could not be verified; this node stays unready", "revision", prior.Identity.Revision.Short(), "error", err)
+		return fmt.Errorf("%s: %w", record.Unverified, err)
+	}
+	n.update(func() { n.unverified = false })
+	return nil
+}
+
+func (n *Node) rollback(ctx context.Context, t *transaction) record.NodeOutcome {
+	outcome := record.Untouched
+	if t.applied() {
+		n.setState(t, RollingBack)
+		if outcome = record.Restored; n.restore(ctx, t.prior) != nil {
+			outcome = record.Unverified
+		}
+	}
+	n.settle(t, outcome, func() {})
+	return outcome
+}
+
+func (n *Node) finalize(t *transaction) {
+	n.settle(t, record.Committed, func() {
+		n.live = record.Target{ID: t.binding.Target, Identity: t.candidate.Identity, Modules: t.candidate.Manifest.Names()}
+		if n.deploying == t.binding.Deployment {
+			n.deploying = ""
+		}
+		if t.prior != t.candidate {
+			replace(&n.predecessor, t.prior)
+		}
+	})
+}
+
+// settle ends a transaction. It runs also in the same critical section, so that no request sees one change without the other.
+func (n *Node) settle(t *transaction, outcome record.NodeOutcome, also func()) {
+	id := t.binding.Deployment
+	n.update(func() {
+		delete(n.open, id)
+		n.remember(id, outcome)
+		n.unstage(t.candidate)
+		also()
+	})
+	t.release()
+	n.cfg.Fenced(n.cfg.Now().Sub(t.began))
+	n.cfg.Logger.Info("deployment ended on this node", "deployment", id, "outcome", outcome, "candidate", t.binding.Candidate.Revision.Short())
+	if err := n.writeFence(); err != nil {
+		n.cfg.Logger.Warn("the deployment fence could not be updated", "error", err)
+	}
+	n.Wake()
+}
+
+// remember needs the lock.
+func (n *Node) remember(deployment string, outcome record.NodeOutcome) {
+	n.settled = append(n.settled[max(0, len(n.settled)-maxSettled+1):], settlement{deployment, outcome})
+}
+
+// outcomeOf needs the lock.
+func (n *Node) outcomeOf(deployment string) (record.NodeOutcome, bool) {
+	for _, s := range n.settled {
+		if s.deployment == deployment {
+			return s.outcome, true
+		}
+	}
+	return "", false
+}
+
+var errUndecided = errors.New("a deployment is open")
+
+// resolve ends the transactions that PostgreSQL has decided or that expired before their commit.
+// states holds what PostgreSQL said; it is empty when PostgreSQL is unavailable.
+func (n *Node) resolve(ctx context.Context, states map[string]record.State) {
+	for _, t := range n.transactions() {
+		state, known := states[t.binding.Deployment]
+		switch {
+		case state == record.Live && t.committed():
+			n.finalize(t)
+		case known && state.Final(), n.expired(t) && !t.committed():
+			n.rollback(ctx, t)
+		case n.expired(t) && t.state != Unknown:
+			n.setState(t, Unknown)
+		}
+	}
+}
+
+func (n *Node) transactions() []*transaction {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	all := make([]*transaction, 0, len(n.open))
+	for _, t := range n.open {
+		all = append(all, t)
+	}
+	return all
+}

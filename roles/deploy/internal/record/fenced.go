@@ -1,0 +1,122 @@
+// The coordinator's statements. Each method is one transaction under the role's fence.
+
+package record
+
+import (
+	"context"
+	"time"
+
+	"github.com/jackc/pgx/v5"
+
+	"github.com/forgeyard/forgeyard/cluster"
+	"github.com/forgeyard/forgeyard/fsm"
+	"github.com/forgeyard/forgeyard/roles/store"
+)
+
+// maxCause bounds the explanation of a target's end, in bytes.
+const maxCause = 4096
+
+// Work is what the coordinator has to do.
+type Work struct {
+	Open []Target // claimed, and not done
+	Next *Target  // the newest built target
+}
+
+// Scan finds the coordinator's work.
+func (db DB) Scan(ctx context.Context, g cluster.RoleGuard) (w Work, err error) {
+	err = db.Store.Fenced(ctx, g, func(b *pgx.Batch) {
+		b.Queue(targetsSQL + `WHERE t.kind = 'modules' AND t.id IN (
+			SELECT target_id FROM forge.deployments WHERE phase <> 'done' UNION ALL
+			SELECT id FROM forge.deploy_targets WHERE state = 'built') ORDER BY t.seq`).Query(func(rows pgx.Rows) error {
+			found, err := pgx.CollectRows(rows, pgx.RowTo[Target])
+			for _, t := range found {
+				if t.State == Built {
+					w.Next = &t
+				} else {
+					w.Open = append(w.Open, t)
+				}
+			}
+			return err
+		})
+	})
+	return w, err
+}
+
+// supersedeSQL ends the built targets that have a newer one. That includes one whose insert committed after a newer target's claim.
+const supersedeSQL = `
+UPDATE forge.deploy_targets SET state = 'superseded', cause = 'a newer target was promoted'
+ WHERE state = 'built' AND kind = 'modules'
+   AND seq < (SELECT max(seq) FROM forge.deploy_targets WHERE kind = 'modules' AND (abort_requested_by IS NULL OR state <> 'refused'))`
+
+// Refuse ends a target that was not claimed.
+func (db DB) Refuse(ctx context.Context, g cluster.RoleGuard, target string, state State, code Code, cause string) error {
+	return db.Store.Fenced(ctx, g, func(b *pgx.Batch) {
+		b.Queue(`UPDATE forge.deploy_targets SET state = $2, code = $3, cause = $4 WHERE id = $1 AND state = 'built'`,
+			target, state, code, store.Text(cause, maxCause))
+		b.Queue(supersedeSQL)
+	})
+}
+
+const claimSQL = `
+WITH claimed AS (UPDATE forge.deploy_targets SET state = 'deploying' WHERE id = $1 AND state = 'built' RETURNING id)
+INSERT INTO forge.deployments (id, target_id, prior_revision, nodes, changed_modules, phase, steps, expires_at)
+SELECT $2, id, $3, $4, $5, 'prepare', CASE WHEN $7 THEN '[]' ELSE jsonb_build_array(jsonb_build_object('phase', 'prepare', 'at', coordination.clock())) END,
+       coordination.clock() + $6::bigint * interval '1 millisecond'
+  FROM claimed`
+
+const concludeSQL = `SELECT forge.deploy_conclude($1, $2, $3, $4, $5, $6, $7)`
+
+// Claim moves a target to deploying, if it is still the newest and built, and stores its deployment.
+// A forced target goes live with its receipt in the same transaction.
+func (db DB) Claim(ctx context.Context, g cluster.RoleGuard, t Target, d Deployment, tokenTTL time.Duration) (claimed bool, err error) {
+	err = db.Store.Fenced(ctx, g, func(b *pgx.Batch) {
+		b.Queue(supersedeSQL)
+		b.Queue(claimSQL, t.ID, d.ID, d.Prior, d.Nodes, d.Changed, tokenTTL.Milliseconds(), t.Forced).Exec(affected(&claimed))
+		if t.Forced {
+			b.Queue(concludeSQL, d.ID, Live, "", "", "{}", CanaryNotRun, false)
+		}
+	})
+	return claimed, err
+}
+
+// Standing is what the database says of a deployment in flight.
+type Standing struct {
+	State     State
+	AbortedBy string // "" unless an abort was requested
+}
+
+// Advance stores the intent of a phase.
+func (db DB) Advance(ctx context.Context, g cluster.RoleGuard, deployment string, p Phase) (s Standing, err error) {
+	err = db.Store.Fenced(ctx, g, func(b *pgx.Batch) {
+		b.Queue(`UPDATE forge.deployments SET phase = $2,
+			steps = CASE WHEN $2 IN (phase, 'done') THEN steps ELSE steps || jsonb_build_object('phase', $2::text, 'at', coordination.clock()) END
+			WHERE id = $1 AND phase <> 'done'`, deployment, p)
+		queueStanding(b, deployment, &s)
+	})
+	return s, err
+}
+
+func queueStanding(b *pgx.Batch, deployment string, s *Standing) {
+	b.Queue(`SELECT t.state, coalesce(t.abort_requested_by, '') FROM forge.deploy_targets t JOIN forge.deployments d ON d.target_id = t.id WHERE d.id = $1`, deployment).
+		QueryRow(func(row pgx.Row) error { return row.Scan(&s.State, &s.AbortedBy) })
+}
+
+// Verdict is the coordinator's part of a receipt.
+type Verdict struct {
+	Outcome          State
+	Code             Code
+	Cause            string
+	Nodes            map[fsm.NodeID]NodeOutcome
+	Canary           Canary
+	RollbackVerified bool
+}
+
+// Conclude writes the outcome and the receipt, and returns what holds afterwards. That differs from the
+// verdict when a participant has expired the deployment, or when an abort came before a live verdict.
+func (db DB) Conclude(ctx context.Context, g cluster.RoleGuard, deployment string, v Verdict) (s Standing, err error) {
+	err = db.Store.Fenced(ctx, g, func(b *pgx.Batch) {
+		b.Queue(concludeSQL, deployment, v.Outcome, v.Code, store.Text(v.Cause, maxCause), v.Nodes, v.Canary, v.RollbackVerified)
+		queueStanding(b, deployment, &s)
+	})
+	return s, err
+}

@@ -1,0 +1,159 @@
+// Reads that need no fence, and the writes that any daemon may make.
+
+package record
+
+import (
+	"context"
+	"fmt"
+
+	"github.com/jackc/pgx/v5"
+	"github.com/jackc/pgx/v5/pgconn"
+	"github.com/oklog/ulid/v2"
+
+	"github.com/forgeyard/forgeyard/roles/deploy/internal/bundle"
+	"github.com/forgeyard/forgeyard/roles/store"
+)
+
+// DB reads and writes the deployment tables.
+type DB struct{ Store *store.Store }
+
+// Column names are the JSON names of the model, so rows travel as JSON.
+const (
+	bareTargetSQL = `to_jsonb(t) - 'manifest'`
+	targetsSQL    = `
+SELECT ` + bareTargetSQL + ` || jsonb_build_object('deployment', to_jsonb(d), 'receipt', to_jsonb(r))
+  FROM forge.deploy_targets t LEFT JOIN forge.deployments d ON d.target_id = t.id LEFT JOIN forge.deploy_receipts r ON r.target_id = t.id `
+	isLiveSQL     = `t.state = 'live' AND t.kind = 'modules'`
+	newestLiveSQL = ` FROM forge.deploy_targets t WHERE ` + isLiveSQL + ` ORDER BY t.seq DESC LIMIT 1`
+)
+
+func (db DB) targets(ctx context.Context, where string, args ...any) ([]Target, error) {
+	rows, err := db.Store.Query(ctx, targetsSQL+where, args...)
+	if err != nil {
+		return nil, err
+	}
+	return pgx.CollectRows(rows, pgx.RowTo[Target])
+}
+
+// first returns nil when there is no row.
+func first(targets []Target, err error) (*Target, error) {
+	if err != nil || len(targets) == 0 {
+		return nil, err
+	}
+	return &targets[0], nil
+}
+
+// List returns targets below the sequence number before, newest first. 0 starts at the newest.
+func (db DB) List(ctx context.Context, before int64, limit int) ([]Target, error) {
+	return db.targets(ctx, `WHERE $1::bigint = 0 OR t.seq < $1 ORDER BY t.seq DESC LIMIT $2`, before, limit)
+}
+
+// Find returns at most two targets whose id, or whose deployment's id, begins with prefix.
+func (db DB) Find(ctx context.Context, prefix string) ([]Target, error) {
+	return db.targets(ctx, `WHERE starts_with(t.id, $1) OR d.id = $1 LIMIT 2`, prefix)
+}
+
+// Live returns the target that the fleet should run; nil when it has never deployed.
+func (db DB) Live(ctx context.Context) (*Target, error) {
+	return first(db.targets(ctx, `WHERE `+isLiveSQL+` ORDER BY t.seq DESC LIMIT 1`))
+}
+
+// Pending returns the target in flight, or else the newest one that waits; nil when there is neither.
+func (db DB) Pending(ctx context.Context) (*Target, error) {
+	return first(db.targets(ctx, `WHERE t.state IN ('built', 'deploying', 'rolling') ORDER BY t.state = 'built', t.seq DESC LIMIT 1`))
+}
+
+// Predecessor returns the newest target that was live before live with another revision; nil when there is none.
+func (db DB) Predecessor(ctx context.Context, live Target) (*Target, error) {
+	return first(db.targets(ctx, `WHERE `+isLiveSQL+` AND t.seq < $1 AND t.revision <> $2 ORDER BY t.seq DESC LIMIT 1`, live.Seq, live.Revision))
+}
+
+// Manifest returns a target's manifest. That of nil, and of the empty set, is the zero Manifest.
+func (db DB) Manifest(ctx context.Context, t *Target) (bundle.Manifest, error) {
+	if t == nil || t.Revision == "" {
+		return bundle.Manifest{}, nil
+	}
+	var text []byte
+	if err := db.Store.QueryRow(ctx, `SELECT manifest FROM forge.deploy_targets WHERE id = $1`, t.ID).Scan(&text); err != nil {
+		return bundle.Manifest{}, err
+	}
+	return bundle.ParseManifest(text)
+}
+
+// Authority is one snapshot of what decides a node's readiness.
+type Authority struct {
+	Live      Target           // zero when the fleet has never deployed
+	Deploying string           // id of the deployment in flight, if any
+	Expired   bool             // its tokens have expired by the database's clock
+	States    map[string]State // of the targets of the deployments that were asked about
+}
+
+const authoritySQL = `
+SELECT coalesce((SELECT ` + bareTargetSQL + newestLiveSQL + `), '{}'), coalesce(f.id, ''), coalesce(f.expired, false),
+       (SELECT coalesce(jsonb_object_agg(d.id, t.state), '{}')
+          FROM forge.deployments d JOIN forge.deploy_targets t ON t.id = d.target_id WHERE d.id = ANY ($1))
+  FROM (SELECT) one LEFT JOIN (
+       SELECT d.id, d.expires_at <= coordination.clock() AS expired
+         FROM forge.deploy_targets t JOIN forge.deployments d ON d.target_id = t.id WHERE t.state = 'deploying') f ON true`
+
+// Authority reads the live target, the deployment in flight, and the state of the named deployments.
+func (db DB) Authority(ctx context.Context, deployments []string) (a Authority, err error) {
+	err = db.Store.QueryRow(ctx, authoritySQL, deployments).Scan(&a.Live, &a.Deploying, &a.Expired, &a.States)
+	return a, err
+}
+
+// Expire fails a deployment whose tokens have expired, and reports whether this call did.
+func (db DB) Expire(ctx context.Context, deployment string) (ended bool, err error) {
+	err = db.Store.QueryRow(ctx, `SELECT forge.deploy_expire($1)`, deployment).Scan(&ended)
+	return ended, err
+}
+
+// Request is a new target.
+type Request struct {
+	Identity         bundle.Identity
+	Manifest         bundle.Manifest
+	Rollback, Forced bool
+	By, Key          string // the caller and its idempotency key, which may be empty
+}
+
+const promoteSQL = `
+INSERT INTO forge.deploy_targets (id, revision, manifest_sha256, repository, source_sha, build_id, modules, manifest, rollback, forced, requested_by, idempotency_key)
+VALUES ($1, $2, $3, $4, $5, $6, $7, $8, $9, $10, $11, nullif($12, '')) ON CONFLICT (requested_by, idempotency_key) DO NOTHING`
+
+// Promote stores a built target. If the caller has used the key before, it returns that target instead.
+func (db DB) Promote(ctx context.Context, r Request) (t *Target, created bool, err error) {
+	id, i := ulid.Make().String(), r.Identity
+	var manifest []byte
+	if i.Revision != "" {
+		manifest = r.Manifest.Canonical()
+	}
+	_, err = db.Store.Exec(ctx, promoteSQL, id, i.Revision, i.Manifest, i.Repository, i.SourceSHA, i.BuildID,
+		r.Manifest.Names(), manifest, r.Rollback, r.Forced, r.By, r.Key)
+	if err != nil {
+		return nil, false, fmt.Errorf("store the target: %w", err)
+	}
+	t, err = first(db.targets(ctx, `WHERE t.id = $1 OR t.requested_by = $2 AND t.idempotency_key = $3`, id, r.By, r.Key))
+	if t == nil {
+		return nil, false, store.ErrUnknown.Wrap(err, "the target was stored, but cannot be read")
+	}
+	return t, t.ID == id, nil
+}
+
+// Abort ends a target that was not claimed, or asks the coordinator to roll a claimed one back.
+// It reports false when the target has ended already.
+func (db DB) Abort(ctx context.Context, target, by string) (accepted bool, err error) {
+	err = db.Store.Batch(ctx, func(b *pgx.Batch) {
+		b.Queue(`UPDATE forge.deploy_targets SET abort_requested_by = coalesce(abort_requested_by, $2)
+			WHERE id = $1 AND state IN ('built', 'deploying', 'rolling')`, target, by).Exec(affected(&accepted))
+		b.Queue(`UPDATE forge.deploy_targets SET state = 'refused', code = $2, cause = 'aborted by ' || abort_requested_by
+			WHERE id = $1 AND state = 'built'`, target, CodeAborted)
+	})
+	return accepted, err
+}
+
+func affected(some *bool) func(pgconn.CommandTag) error {
+	return func(tag pgconn.CommandTag) error {
+		*some = tag.RowsAffected() > 0
+		return nil
+	}
+}

@@ -1,0 +1,69 @@
+// The metrics of deployments and module calls.
+
+package deploy
+
+import (
+	"time"
+
+	"github.com/prometheus/client_golang/prometheus"
+
+	"github.com/forgeyard/forgeyard/roles/deploy/internal/participant"
+)
+
+const metricPrefix = "forgeyard_deploy_"
+
+type meter struct {
+	targets, calls    *prometheus.CounterVec
+	phases, callTimes *prometheus.HistogramVec
+	unready           prometheus.Histogram
+	held              prometheus.Counter
+}
+
+func newMeter() *meter {
+	counter := func(name, help string) prometheus.CounterOpts {
+		return prometheus.CounterOpts{Name: metricPrefix + name, Help: help}
+	}
+	seconds := func(name, help string, least float64) prometheus.HistogramOpts {
+		return prometheus.HistogramOpts{Name: metricPrefix + name, Help: help, Buckets: prometheus.ExponentialBuckets(least, 3, 10)}
+	}
+	return &meter{
+		targets:   prometheus.NewCounterVec(counter("targets_total", "Targets that this daemon ended as coordinator, by final state."), []string{"state"}),
+		calls:     prometheus.NewCounterVec(counter("module_calls_total", "Module calls for outside requests, by module and result."), []string{"module", "result"}),
+		held:      prometheus.NewCounter(counter("held_requests_total", "Requests that waited for a deployment or for convergence.")),
+		phases:    prometheus.NewHistogramVec(seconds("phase_seconds", "Time of each phase on the coordinator.", 0.001), []string{"phase"}),
+		callTimes: prometheus.NewHistogramVec(seconds("module_call_seconds", "Time of a module call.", 0.0001), []string{"module"}),
+		unready:   prometheus.NewHistogram(seconds("fenced_seconds", "Time from this node's prepare to its finalize or rollback.", 0.003)),
+	}
+}
+
+func (m *meter) collectors(n *participant.Node) []prometheus.Collector {
+	ready := prometheus.NewGaugeFunc(prometheus.GaugeOpts{
+		Name: metricPrefix + "ready", Help: "1 while this node runs the live revision and no deployment is in flight.",
+	}, func() float64 {
+		if n.Report().Ready {
+			return 1
+		}
+		return 0
+	})
+	return []prometheus.Collector{m.targets, m.calls, m.held, m.phases, m.callTimes, m.unready, ready}
+}
+
+func (m *meter) ended(s State)          { m.targets.WithLabelValues(string(s)).Inc() }
+func (m *meter) fenced(d time.Duration) { m.unready.Observe(d.Seconds()) }
+
+func (m *meter) took(phase string, d time.Duration) {
+	m.phases.WithLabelValues(phase).Observe(d.Seconds())
+}
+
+// Held implements admission.Meter.
+func (m *meter) Held() { m.held.Inc() }
+
+// Called implements admission.Meter.
+func (m *meter) Called(module string, took time.Duration, err error) {
+	result := "answered"
+	if err != nil {
+		result = "failed"
+	}
+	m.calls.WithLabelValues(module, result).Inc()
+	m.callTimes.WithLabelValues(module).Observe(took.Seconds())
+}
