@@ -57,7 +57,7 @@ func (a *app) maintenanceCommand() *cobra.Command {
 	c := &cobra.Command{
 		Use: "maintenance [STATE]", Short: "Show or set the maintenance state", Args: args(0, 1, "[STATE]"),
 		Long:    "Show or set the maintenance state of the whole cluster. Running jobs go on in every state.\n",
-		Example: "  forgeyard cluster maintenance no-scheduling --reason \"database upgrade\" --for 30m\n  forgeyard cluster maintenance normal",
+		Example: "  forgeyard cluster maintenance read-only --reason \"new disks\" --for 30m\n  forgeyard cluster maintenance normal",
 		RunE: func(c *cobra.Command, given []string) error {
 			if len(given) == 0 {
 				if req.Reason != "" || duration != 0 {
