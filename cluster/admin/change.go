@@ -139,7 +139,7 @@ func (o *Operator) serveSettle(ctx context.Context, req settleRequest) (Placemen
 	defer cancel()
 	tick := time.NewTicker(settlePoll)
 	defer tick.Stop()
-	for {
+	for begun := o.cfg.Now(); ; {
 		v := o.cfg.Backend.View().View
 		leadership, leads := o.cfg.Backend.Leadership()
 		if !leads {
@@ -148,7 +148,7 @@ func (o *Operator) serveSettle(ctx context.Context, req settleRequest) (Placemen
 		current := v.LeaderEpoch.Term == leadership.Term && !slices.ContainsFunc(v.Roles, func(g fsm.RoleGrant) bool {
 			return !g.Vacant() && g.Epoch < v.LeaderEpoch.Epoch
 		})
-		p, vacated := o.placement(v), req.Vacate.IsZero() || o.vacated(v, req.Vacate)
+		p, vacated := o.placement(v), req.Vacate.IsZero() || o.vacated(v, req.Vacate, o.cfg.Now().Sub(begun))
 		if current && vacated && len(p.inactive(req.Roles)) == 0 {
 			return p, nil
 		}
@@ -164,10 +164,11 @@ func (o *Operator) serveSettle(ctx context.Context, req settleRequest) (Placemen
 }
 
 // vacated reports whether a node neither leads nor owns a role, and reports no role instance that is still stopping.
-func (o *Operator) vacated(v fsm.View, n fsm.NodeID) bool {
+// A new leader has no report yet, so silence counts only once the node's guards would have expired.
+func (o *Operator) vacated(v fsm.View, n fsm.NodeID, waited time.Duration) bool {
 	owns := slices.ContainsFunc(v.Roles, func(g fsm.RoleGrant) bool { return g.Owner == n })
 	r, fresh := o.report(n)
-	return n != o.self() && !owns && (!fresh || len(r.Roles) == 0)
+	return n != o.self() && !owns && (fresh && len(r.Roles) == 0 || !fresh && waited > cluster.OwnerSilence)
 }
 
 // report is a node's health report, if the leader has a recent one.

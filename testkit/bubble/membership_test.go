@@ -1,0 +1,216 @@
+// Changes of membership and leadership by an operator, with faults in between.
+
+package bubble
+
+import (
+	"fmt"
+	"math/rand/v2"
+	"net/http"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/forgeyard/forgeyard/cluster/admin"
+	"github.com/forgeyard/forgeyard/cluster/membership"
+	"github.com/forgeyard/forgeyard/cmd/forgeyard/daemon"
+	"github.com/forgeyard/forgeyard/fsm"
+	"github.com/forgeyard/forgeyard/roles/runner"
+)
+
+// TestGrowAndShrinkUnderFaults goes from 1 to 3 to 5 to 3 voters. The leader is
+// killed or cut off at a seeded moment of every change.
+func TestGrowAndShrinkUnderFaults(t *testing.T) {
+	for seed := range uint64(2) {
+		t.Run(fmt.Sprint("seed ", seed), func(t *testing.T) {
+			operate(t, 1, seed, func(t *testing.T, f *Fleet) {
+				random, faults := rand.New(rand.NewPCG(seed, 0)), int(seed)
+				interrupted := func(name string, req any) {
+					leader, through := f.awaitLeader(), f.running()[random.IntN(len(f.running()))]
+					var first sync.WaitGroup
+					first.Go(func() { _ = through.command(name, req, nil) }) // any outcome is allowed
+					f.pass(time.Duration(random.IntN(60)) * time.Millisecond)
+					if faults++; faults%2 == 0 {
+						leader.Kill()
+					} else {
+						f.Isolate(leader)
+					}
+					f.pass(2 * time.Second)
+					f.Heal()
+					if !leader.Running() {
+						require.NoError(t, leader.Start(daemon.Start{}))
+					}
+					first.Wait()
+					f.insist(name, req, nil)
+				}
+				finish := f.load(t, f.Nodes[0])
+				for voters := 2; voters <= 5; voters++ {
+					n := f.start(false)
+					f.awaitMember(n)
+					interrupted("promote", membership.PromoteRequest{Node: n.Name})
+					f.requireVoters(voters)
+				}
+				for voters := 4; voters >= 3; voters-- {
+					leaving := f.awaitLeader()
+					if leaving == f.Nodes[0] { // the agent knows only this one
+						leaving = f.running()[1]
+					}
+					interrupted("remove", removal(leaving, false))
+					f.Await(leaving.Name+" exits", func() bool { return leaving.Ended() != "" })
+					leaving.Stop()
+					f.requireVoters(voters)
+				}
+				finish()
+				require.Greater(t, f.awaitLeader().Coordination().View().RaftTerm, uint64(6), "the faults caused no elections")
+			})
+		})
+	}
+}
+
+func TestRemovedNodeIsRefusedAndRaisesNoTerm(t *testing.T) {
+	operate(t, 3, 1, func(t *testing.T, f *Fleet) {
+		leader := f.awaitLeader()
+		lost, other := f.except(leader)[0], f.except(leader)[1]
+		lost.Kill()
+		requireCode(t, other.command("remove", removal(leader, true), nil), "1 of 2 voters available")
+		requireCode(t, other.command("remove", removal(lost, false), nil), "unreachable and cannot be drained")
+		requireCode(t, other.command("remove", admin.Request{Node: lost.Name, Confirm: other.Name, Force: true}, nil), admin.ErrUnconfirmed.Code)
+		require.NoError(t, other.command("remove", removal(lost, true), nil))
+		before := leader.Coordination().View()
+
+		require.NoError(t, lost.Start(daemon.Start{}))
+		require.Len(t, lost.Coordination().View().Members, 3, "it still believes that it is a voter")
+		reason := ""
+		f.Await("it learns of its removal", func() bool { reason = lost.Ended(); return reason != "" })
+		require.Contains(t, reason, membership.ErrRemoved.Code)
+		f.pass(5 * time.Second) // the harness keeps it running, so it campaigns
+		require.False(t, lost.ready())
+		for _, n := range f.except(lost) {
+			v := n.Coordination().View()
+			require.Equal(t, before.RaftTerm, v.RaftTerm, n.Name)
+			require.Equal(t, before.Members, v.Members, n.Name)
+		}
+		require.Less(t, lost.Coordination().View().Index, before.Index, "it received nothing")
+		requireCode(t, other.command("add", membership.AddRequest{Node: lost.ID}, nil), membership.ErrRemoved.Code)
+	})
+}
+
+// TestTwoLostVotersCanBeRemoved: the next leader has never heard from either, so each would block the other.
+func TestTwoLostVotersCanBeRemoved(t *testing.T) {
+	operate(t, 5, 1, func(t *testing.T, f *Fleet) {
+		first := f.awaitLeader()
+		second := f.except(first)[0]
+		first.Kill()
+		second.Kill()
+		requireCode(t, f.awaitLeader().command("remove", removal(first, true), nil), "remove it too")
+		require.NoError(t, f.awaitLeader().command("remove", removal(second, true), nil))
+		f.requireVoters(3)
+	})
+}
+
+func TestTwoOperatorsAtOnce(t *testing.T) {
+	operate(t, 5, 1, func(t *testing.T, f *Fleet) {
+		// Either change alone is safe, and so are both: only the plan that each operator saw is outdated.
+		for _, name := range []string{"drain", "remove"} {
+			config := f.awaitLeader().Coordination().View().Config
+			errs := make([]error, 2)
+			var operators sync.WaitGroup
+			for i := range errs {
+				req := removal(f.Nodes[3+i], false)
+				if name == "remove" {
+					req = removal(f.Nodes[1+i], false)
+				}
+				req.ExpectedConfig = config
+				operators.Go(func() { errs[i] = f.Nodes[3*i].command(name, req, nil) })
+			}
+			operators.Wait()
+			if errs[0] != nil {
+				errs[0], errs[1] = errs[1], errs[0]
+			}
+			require.NoError(t, errs[0])
+			if name == "drain" {
+				requireCode(t, errs[1], admin.ErrConflict.Code)
+			} else { // with one voter drained, the second removal is unsafe as well
+				requireCode(t, errs[1], admin.ErrConflict.Code, membership.ErrUnsafe.Code)
+			}
+		}
+		f.requireVoters(4)
+	})
+}
+
+func TestDrainLastsThroughRestartsAndElections(t *testing.T) {
+	operate(t, 3, 1, func(t *testing.T, f *Fleet) {
+		drained := f.awaitLeader()
+		_, epoch := f.ActiveAbove(fsm.SchedulerLeader, 0, drained)
+		var change admin.Change
+		require.NoError(t, drained.command("drain", admin.Request{Node: drained.Name}, &change))
+		require.Empty(t, drained.Roles())
+		require.Empty(t, change.Verdict.Warnings)
+		require.NotEqual(t, drained.Name, change.After.Leader)
+		for _, owner := range change.After.Roles {
+			require.Equal(t, change.After.Leader, owner.Node, owner.Role)
+		}
+		require.Greater(t, change.After.Roles[0].Epoch, epoch)
+		requireCode(t, drained.command("drain", admin.Request{Node: f.awaitLeader().Name}, nil), membership.ErrUnsafe.Code)
+		requireCode(t, drained.command("transfer-leader", admin.Request{Node: drained.Name}, nil), "it is draining")
+
+		drained.Stop()
+		require.NoError(t, drained.Start(daemon.Start{}))
+		f.pass(2 * time.Second)
+		require.False(t, drained.ready())
+		term := f.awaitLeader().Coordination().View().RaftTerm
+		require.NoError(t, f.awaitLeader().Coordination().(admin.Raft).TransferTo(t.Context(), drained.ID)) // as an election might
+		f.Await("the drained node has handed over again", func() bool { return f.awaitLeader() != drained && f.awaitLeader().Coordination().View().RaftTerm >= term+2 })
+
+		require.NoError(t, drained.command("undrain", admin.Request{Node: drained.Name}, nil))
+		require.NoError(t, drained.command("transfer-leader", admin.Request{Node: drained.Name}, nil))
+		require.Equal(t, drained, f.awaitLeader())
+		f.Await("it is ready", drained.ready)
+	})
+}
+
+func TestObserverServesTheAPIWithoutALog(t *testing.T) {
+	operate(t, 3, 1, func(t *testing.T, f *Fleet) {
+		observer := f.start(true)
+		f.awaitMember(observer)
+		require.False(t, f.awaitLeader().Coordination().(admin.Raft).Suffrage().Contains(observer.ID))
+		requireCode(t, observer.command("promote", membership.PromoteRequest{Node: observer.Name}, nil), membership.ErrNotReady.Code)
+		requireCode(t, observer.command("transfer-leader", admin.Request{Node: observer.Name}, nil), "it has no vote")
+
+		observer.Stop()
+		f.awaitLeader().Kill()
+		require.NoError(t, observer.Start(daemon.Start{}))
+		f.awaitMember(observer)
+		require.Zero(t, observer.Coordination().(admin.Raft).LastIndex())
+		f.StartAgent("agent-1", 2, (&starts{count: map[string]int{}}).executor(0))
+		var doc runner.RunDocument
+		observer.Call(http.MethodPost, "/v1/runs", run("observed", 2), &doc)
+		f.awaitDone(observer, doc.ID, 2)
+		require.False(t, observer.Coordination().View().Stale(time.Now()))
+
+		require.NoError(t, observer.command("remove", removal(observer, false), nil))
+		f.Await("it exits", func() bool { return observer.Ended() != "" })
+	})
+}
+
+// TestTrustAdmitsAnUnknownLeader: a learner sleeps while the only voter that it knows is replaced.
+func TestTrustAdmitsAnUnknownLeader(t *testing.T) {
+	operate(t, 1, 1, func(t *testing.T, f *Fleet) {
+		founder, sleeper := f.Nodes[0], f.start(false)
+		f.awaitMember(sleeper)
+		sleeper.Stop()
+		successor := f.start(false)
+		f.insist("promote", membership.PromoteRequest{Node: successor.Name}, nil)
+		require.NoError(t, successor.command("remove", removal(founder, false), nil))
+		founder.Stop()
+
+		require.NoError(t, sleeper.Start(daemon.Start{}))
+		f.pass(10 * time.Second)
+		_, knows := sleeper.Coordination().View().Member(successor.ID)
+		require.False(t, knows)
+		require.NoError(t, sleeper.command("trust", membership.TrustRequest{Node: successor.ID}, nil))
+		f.awaitMember(sleeper)
+		require.True(t, sleeper.Coordination().View().Tombstoned(founder.ID))
+	})
+}
