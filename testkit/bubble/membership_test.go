@@ -161,7 +161,9 @@ func TestDrainLastsThroughRestartsAndElections(t *testing.T) {
 		require.False(t, drained.ready())
 		term := f.awaitLeader().Coordination().View().RaftTerm
 		require.NoError(t, f.awaitLeader().Coordination().(admin.Raft).TransferTo(t.Context(), drained.ID)) // as an election might
-		f.Await("the drained node has handed over again", func() bool { return f.awaitLeader() != drained && f.awaitLeader().Coordination().View().RaftTerm >= term+2 })
+		f.Await("the drained node has handed over again", func() bool {
+			return f.awaitLeader() != drained && f.awaitLeader().Coordination().View().RaftTerm >= term+2
+		})
 
 		require.NoError(t, drained.command("undrain", admin.Request{Node: drained.Name}, nil))
 		require.NoError(t, drained.command("transfer-leader", admin.Request{Node: drained.Name}, nil))

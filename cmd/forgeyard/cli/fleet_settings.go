@@ -195,7 +195,7 @@ func (a *app) trustCommand() *cobra.Command {
 		Use: "trust NODE-ID", Short: "Let one node accept a leader that it has never heard of", Args: args(1, 1, "NODE-ID"),
 		Long: "A node that was down while its voters were replaced cannot confirm the new leader, and logs FY-MEMBER-004.\n" +
 			"Check on a healthy node that the id is a member's, then run this on the lagging node's administration socket.",
-		Example: "  forgeyard cluster trust NODE-ID --endpoint unix:///var/lib/forgeyard/admin.sock",
+		Example: "  forgeyard cluster trust NODE-ID --endpoint unix:///path/to/admin.sock",
 		RunE: func(c *cobra.Command, given []string) error {
 			node, err := untilInterrupted(c.Context(), func() (fsm.NodeID, error) { return nodeID(given[0]) })
 			if err != nil {
