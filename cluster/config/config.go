@@ -163,7 +163,7 @@ func Default() Config {
 		Agents:    Agents{Listen: "127.0.0.1:7444"},
 		HTTP:      HTTP{Listen: "127.0.0.1:7480"},
 		API:       API{Metrics: "Permission"},
-		Roles:     []fsm.Role{fsm.SchedulerLeader, fsm.DeploymentCoordinator},
+		Roles:     []fsm.Role{fsm.SchedulerLeader, fsm.ReleaseCoordinator, fsm.DeploymentCoordinator},
 		CAS:       CAS{Grace: 24 * time.Hour, Every: 6 * time.Hour},
 		Retention: Retention{Runs: 30 * 24 * time.Hour, Events: 3 * 24 * time.Hour},
 		Deploy:    defaultDeploy(),
