@@ -1,0 +1,151 @@
+// Tests of the publishers: the contract of both pointer stores, the directory's paused writer, the probe and signatures.
+
+package publish
+
+import (
+	"context"
+	"fmt"
+	"io"
+	"net/http"
+	"net/http/httptest"
+	"os"
+	"path/filepath"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/forgeyard/forgeyard/roles/artifact"
+	"github.com/forgeyard/forgeyard/roles/release/model"
+	"github.com/forgeyard/forgeyard/testkit/s3test"
+)
+
+func pointer(version string) model.Pointer {
+	return model.Pointer{Project: "app", Channel: "stable", Version: version, Promotion: "p" + version, Cluster: "c"}
+}
+
+func putText(ctx context.Context, p model.Publisher, text string) error {
+	f := model.File{Name: "bin/a+b ü", Size: int64(len(text)), Digest: artifact.DigestOf([]byte(text)), Mode: model.Regular}
+	return p.PutFile(ctx, "app", "1+build", f, func(context.Context) (io.ReadCloser, error) { return io.NopCloser(strings.NewReader(text)), nil })
+}
+
+func newBucket(t *testing.T, url string) *S3 {
+	s, err := NewS3(url, artifact.Credentials{AccessKey: "test", SecretKey: "test"}, http.DefaultTransport)
+	require.NoError(t, err)
+	return s
+}
+
+func TestContract(t *testing.T) {
+	for name, p := range map[string]model.Publisher{"directory": NewDirectory(t.TempDir()), "S3": newBucket(t, s3test.New(t).URL)} {
+		t.Run(name, func(t *testing.T) {
+			ctx := t.Context()
+			require.NoError(t, putText(ctx, p, "one"))
+			require.NoError(t, putText(ctx, p, "one"))
+			require.ErrorIs(t, putText(ctx, p, "two"), model.ErrRefused)
+			for round := range 3 {
+				_, revision, err := p.ReadPointer(ctx, "app", "stable")
+				require.NoError(t, err)
+				require.Equal(t, round == 0, revision == "")
+				errs := make([]error, 6)
+				var all sync.WaitGroup
+				for i := range errs {
+					all.Go(func() { errs[i] = p.SwapPointer(ctx, pointer(fmt.Sprint(round, ".", i)), revision) })
+				}
+				all.Wait()
+				got, _, err := p.ReadPointer(ctx, "app", "stable")
+				require.NoError(t, err)
+				for i, err := range errs {
+					if got.Version == fmt.Sprint(round, ".", i) {
+						require.NoError(t, err)
+					} else {
+						require.ErrorIs(t, err, model.ErrPointerChanged, "only one writer wins")
+					}
+				}
+			}
+		})
+	}
+}
+
+func TestPausedWriterCannotRewindTheDirectory(t *testing.T) {
+	for _, linked := range []bool{false, true} {
+		dir, ctx := t.TempDir(), t.Context()
+		paused, successor := NewDirectory(dir), NewDirectory(dir)
+		paused.link = func(old, new string) error {
+			if linked {
+				require.NoError(t, os.Link(old, new))
+			}
+			_, revision, err := successor.ReadPointer(ctx, "app", "stable")
+			require.NoError(t, err)
+			require.NoError(t, successor.SwapPointer(ctx, pointer("new"), revision))
+			if linked {
+				return nil
+			}
+			return os.Link(old, new)
+		}
+		require.ErrorIs(t, paused.SwapPointer(ctx, pointer("old"), ""), model.ErrPointerChanged)
+		text, err := os.ReadFile(filepath.Join(dir, "app", "stable.json"))
+		require.NoError(t, err)
+		require.Contains(t, string(text), `"version": "new"`)
+	}
+}
+
+func TestDirectoryRefusals(t *testing.T) {
+	dir := t.TempDir()
+	require.ErrorContains(t, putText(t.Context(), NewDirectory(filepath.Join(dir, "unmounted", "site")), "x"), "refused: the parent")
+	require.NoError(t, os.Mkdir(filepath.Join(dir, "app"), 0o755))
+	require.NoError(t, os.WriteFile(filepath.Join(dir, "app", "stable.json"), []byte(`{"latest":"7"}`), 0o644))
+	_, _, err := NewDirectory(dir).ReadPointer(t.Context(), "app", "stable")
+	require.ErrorIs(t, err, model.ErrRefused, "somebody else's file is left alone")
+}
+
+func TestBucketThatIgnoresConditionsIsRefused(t *testing.T) {
+	for _, header := range []string{"If-Match", "If-None-Match"} {
+		server := s3test.New(t)
+		server.Intercept(func(w http.ResponseWriter, r *http.Request, next http.Handler) {
+			r.Header.Del(header)
+			next.ServeHTTP(w, r)
+		})
+		err := putText(t.Context(), newBucket(t, server.URL), "x")
+		require.ErrorIs(t, err, model.ErrRefused)
+		require.ErrorContains(t, err, "ignores conditional writes")
+	}
+}
+
+func TestWebhook(t *testing.T) {
+	var status atomic.Int32
+	var last atomic.Pointer[http.Request]
+	receiver := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		body, _ := io.ReadAll(r.Body)
+		last.Store(r)
+		w.Header().Set("Location", "/elsewhere")
+		if r.Header.Get("webhook-signature") != sign([]byte("key"), r.Header.Get("webhook-id"), r.Header.Get("webhook-timestamp"), body) {
+			w.WriteHeader(http.StatusUnauthorized)
+			return
+		}
+		w.WriteHeader(int(status.Load()))
+	}))
+	n, err := NewWebhook(receiver.URL+"/hidden", receiver.URL+"/seen/{id}", "whsec_a2V5", http.DefaultTransport)
+	require.NoError(t, err)
+	for code, want := range map[int32]string{204: "<nil>", 302: "refused: ", 410: "refused: ", 429: "the receiver", 500: "the receiver"} {
+		status.Store(code)
+		require.Regexp(t, "^"+want, fmt.Sprint(n.Notify(t.Context(), "id-1", pointer("1"))), code)
+		require.Equal(t, "/hidden", last.Load().URL.Path)
+	}
+	for code, want := range map[int32]bool{200: true, 404: false, 500: false} {
+		status.Store(code)
+		received, err := n.(model.Inspector).Received(t.Context(), "id-1")
+		require.Equal(t, []bool{want, code == 500}, []bool{received, err != nil})
+		require.Equal(t, "/seen/id-1", last.Load().URL.Path)
+	}
+	receiver.Close()
+	err = n.Notify(t.Context(), "id-1", pointer("1"))
+	require.Error(t, err)
+	require.NotContains(t, err.Error(), "hidden")
+}
+
+// The expected value is from: printf 'id-1.1700000000.{}' | openssl dgst -sha256 -hmac key -binary | base64
+func TestSignature(t *testing.T) {
+	require.Equal(t, "v1,E98AYSNogJnwNU702HYvoYIu/imf0sHzkTbSuarQAx8=", sign([]byte("key"), "id-1", "1700000000", []byte("{}")))
+}
