@@ -27,6 +27,7 @@ import (
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/daemon"
 	"github.com/forgeyard/forgeyard/fsm"
 	"github.com/forgeyard/forgeyard/testkit/bubble"
+	"github.com/forgeyard/forgeyard/testkit/channels"
 	"github.com/forgeyard/forgeyard/testkit/history"
 	"github.com/forgeyard/forgeyard/testkit/linear"
 	"github.com/forgeyard/forgeyard/testkit/netsim"
@@ -39,6 +40,8 @@ const (
 	agents   = 2
 	slots    = 4
 	leaseTTL = 15 * time.Second // so that an agent that is cut off loses what it had
+
+	promoteEvery = time.Second // pause of each release client
 
 	// Log entries from one snapshot to the next, and those that stay behind it:
 	// who was away for some seconds, or is new, is sent a snapshot.
@@ -62,6 +65,7 @@ type world struct {
 	tally    *Tally
 	work     *work
 	traffic  *traffic
+	releases *channels.Traffic
 	locks    *locks
 	replicas *replicas
 	grants   linear.Recorder
@@ -121,6 +125,7 @@ func open(t testing.TB, s Schedule, dir string) *world {
 	w := &world{
 		t: t, ctx: ctx, schedule: s, dir: dir, file: file, tokens: map[*bubble.Node]membership.Token{}, tally: NewTally(),
 		work: &work{starts: map[string]int{}}, replicas: newReplicas(), starts: map[string]int{},
+		releases: channels.NewTraffic(filepath.Join(dir, "releases")),
 	}
 	w.nemesis = &nemesis{w: w, cuts: map[*cut]bool{}, asked: make(chan func(), 1)}
 	w.log = slog.New(slog.NewTextHandler(file, nil)).With("on", "nemesis")
@@ -137,6 +142,7 @@ func open(t testing.TB, s Schedule, dir string) *world {
 			w.locks.halt()
 		}
 		w.side.Wait()
+		w.releases.Wait()
 	})
 	return w
 }
@@ -150,7 +156,7 @@ func (w *world) begin(db *pgtest.Database) {
 	require.NoError(w.t, err)
 	w.t.Cleanup(func() { require.NoError(w.t, w.super.Close(context.Background())) })
 	w.fleet = bubble.NewWith(w.t, db, bubble.Options{
-		Size: daemons, Seed: w.schedule.Seed, Log: w.file, Config: compactOften, Outside: w.outside, Ended: w.keepFiles,
+		Size: daemons, Seed: w.schedule.Seed, Log: w.file, Config: w.configure, Outside: w.outside, Ended: w.keepFiles,
 	})
 	for _, n := range w.fleet.Nodes {
 		w.places[n.Place()].Store(n)
@@ -162,10 +168,16 @@ func (w *world) begin(db *pgtest.Database) {
 	w.firstTerm = w.fleet.Nodes[0].Coordination().View().LeaderEpoch.Term
 	w.traffic = startTraffic(w.ctx, w.schedule.Seed, w.node, w.log)
 	w.locks = startLocks(w.ctx, w.node)
+	w.releases.Start(w.ctx, func(ctx context.Context, n int, method, path string, header http.Header, req, resp any) (int, error) {
+		return w.node(n).Ask(ctx, method, path, header, req, resp)
+	}, promoteEvery)
 }
 
-// compactOften makes snapshots as often as some seconds of traffic allow.
-func compactOften(cfg *config.Config) { cfg.Cluster.Snapshots.Entries = compactAfter }
+// configure makes snapshots as often as some seconds of traffic allow, and adds an artifact store for releases.
+func (w *world) configure(cfg *config.Config) {
+	cfg.Cluster.Snapshots.Entries = compactAfter
+	w.releases.Configure(cfg)
+}
 
 // outside puts the harness between a new incarnation and the world.
 func (w *world) outside(n *bubble.Node, out *daemon.Outside) {
@@ -177,6 +189,7 @@ func (w *world) outside(n *bubble.Node, out *daemon.Outside) {
 	out.Watch = w.grants.Watch
 	out.Logger = slog.New(overheard{out.Logger.Handler(), &listener{tally: w.tally}})
 	out.Scheduler.LeaseTTL = leaseTTL
+	w.releases.Equip(out)
 }
 
 // process names the current incarnation of a node.

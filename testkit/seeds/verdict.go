@@ -30,10 +30,11 @@ const (
 
 // Least traffic of a run, for each ten seconds of faults: less would prove nothing.
 const (
-	leastRuns     = 3
-	leastLeases   = 4
-	leastEntries  = 5 // compared between replicas
-	leastTakeover = 1 // operations of the administrator
+	leastRuns       = 3
+	leastLeases     = 4
+	leastPromotions = 1
+	leastEntries    = 5 // compared between replicas
+	leastTakeover   = 1 // operations of the administrator
 )
 
 // What recover itself adds to the traffic.
@@ -49,6 +50,7 @@ func (w *world) recover() {
 	w.await("the role is active", roleBound, func() bool { return w.owners() == 1 })
 	roles := time.Since(healed)
 	w.traffic.stop()
+	w.await("every promotion has finished", workBound, w.releases.Stop)
 	answered := make(chan struct{})
 	go func() { // ends with answered; a client asks until w.ctx ends
 		for i := range daemons {
@@ -134,6 +136,10 @@ func (w *world) judge() {
 	w.query(func(ctx context.Context, c *pgx.Conn) {
 		w.judgeHistory(ctx, c, tens)
 		w.judgeLeases(ctx, c)
+		published, err := w.releases.Verdict(ctx, c)
+		require.NoError(w.t, err, "release channels")
+		require.GreaterOrEqual(w.t, published, leastPromotions*tens, "too few promotions were published")
+		w.t.Logf("seed %d: %d promotions", w.schedule.Seed, published)
 	})
 
 	compared, differ := w.replicas.verdict()
