@@ -66,7 +66,7 @@ func statusSaysWhy(t testing.TB, n *fleet.Node) {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), Bound)
 	defer cancel()
-	cmd := exec.CommandContext(ctx, binary(t), "cluster", "status", "--endpoint", n.Endpoint())
+	cmd := exec.CommandContext(ctx, Binary(t), "cluster", "status", "--endpoint", n.Endpoint())
 	began := now()
 	text, err := cmd.CombinedOutput()
 	within(t, 2*time.Second, began, now(), "cluster status without a quorum")

@@ -53,7 +53,7 @@ func Start(t testing.TB, o fleet.Options) *World {
 	ctx := bounded(t)
 	dir, err := os.MkdirTemp("", "fyt") // short: unix sockets live below it
 	require.NoError(t, err)
-	o.Dir, o.Binary, o.Trace, o.LoseReplies, o.Env = dir, binary(t), true, true, append(o.Env, fleet.CrashEnv)
+	o.Dir, o.Binary, o.Trace, o.LoseReplies, o.Env = dir, Binary(t), true, true, append(o.Env, fleet.CrashEnv)
 	f, err := fleet.Start(ctx, o)
 	if err != nil {
 		t.Logf("logs are kept in %s", dir)
@@ -74,8 +74,8 @@ func Start(t testing.TB, o fleet.Options) *World {
 	return w
 }
 
-// binary is the product: FORGEYARD_BIN, else built for this test.
-func binary(t testing.TB) string {
+// Binary is the product: FORGEYARD_BIN, else built for this test.
+func Binary(t testing.TB) string {
 	t.Helper()
 	if b := os.Getenv("FORGEYARD_BIN"); b != "" {
 		return b

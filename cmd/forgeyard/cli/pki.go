@@ -71,7 +71,7 @@ func (a *app) pkiIssueCommand() *cobra.Command {
 	var days int
 	var hosts []string
 	c := &cobra.Command{
-		Use: "issue node|agent|admin NAME", Short: "Issue a certificate for a node, an agent, an administrator or the API",
+		Use: "issue node|agent|admin NAME", Short: "Issue a certificate for a node, an agent, an admin or the API",
 		Args: func(c *cobra.Command, given []string) error {
 			if len(given) == 1 && given[0] == "api" {
 				return nil

@@ -1,0 +1,145 @@
+// An operator of a process fleet: runs the CLI against it, and a client that sends steady requests.
+
+package fleettest
+
+import (
+	"context"
+	"fmt"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"strings"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/forgeyard/forgeyard/cmd/forgeyard/cli/client"
+	"github.com/forgeyard/forgeyard/roles/runner"
+	"github.com/forgeyard/forgeyard/testkit/fleet"
+)
+
+type operator struct {
+	t *testing.T
+	*fleet.Fleet
+	exe string
+}
+
+// operatorOf uses the binary that the fleet's daemons run now.
+func operatorOf(t *testing.T, f *fleet.Fleet) operator {
+	exe, err := os.Readlink(fmt.Sprintf("/proc/%d/exe", f.Nodes()[0].PID()))
+	require.NoError(t, err)
+	return operator{t, f, exe}
+}
+
+// try runs the CLI in the fleet's directory, through the administration sockets.
+func (o operator) try(args ...string) (output string, exit int) {
+	var sockets []string
+	for _, n := range o.Nodes() {
+		sockets = append(sockets, "unix://"+filepath.Join(n.DataDir(), "admin.sock"))
+	}
+	cmd := exec.CommandContext(o.t.Context(), o.exe, args...)
+	cmd.Dir, cmd.Env = o.Dir(), []string{"FORGEYARD_ENDPOINTS=" + strings.Join(sockets, ",")}
+	text, _ := cmd.CombinedOutput()
+	return string(text), cmd.ProcessState.ExitCode()
+}
+
+func (o operator) run(args ...string) string {
+	o.t.Helper()
+	return o.expect(0, "", args...)
+}
+
+func (o operator) expect(exit int, text string, args ...string) string {
+	o.t.Helper()
+	output, got := o.try(args...)
+	require.Equal(o.t, exit, got, "forgeyard %v:\n%s", args, output)
+	require.Contains(o.t, output, text)
+	return output
+}
+
+// insist repeats a command until it succeeds.
+func (o operator) insist(args ...string) {
+	o.t.Helper()
+	for deadline := time.Now().Add(time.Minute); ; <-time.After(200 * time.Millisecond) {
+		output, exit := o.try(args...)
+		if exit == 0 {
+			return
+		}
+		require.True(o.t, time.Now().Before(deadline), "forgeyard %v:\n%s", args, output)
+	}
+}
+
+func (o operator) await(what string, ok func() bool) {
+	o.t.Helper()
+	require.Eventually(o.t, ok, time.Minute, 50*time.Millisecond, what)
+}
+
+func (o operator) leader() *fleet.Node {
+	o.t.Helper()
+	ctx, cancel := context.WithTimeout(o.t.Context(), time.Minute)
+	defer cancel()
+	n, err := o.Leader(ctx)
+	require.NoError(o.t, err)
+	return n
+}
+
+// stop ends a daemon with SIGTERM.
+func (o operator) stop(n *fleet.Node) {
+	o.t.Helper()
+	require.NoError(o.t, n.Terminate())
+	o.await(n.Name+" stops", func() bool { return n.State() == "dead" })
+}
+
+// requests sends 50 requests a second through the CLI's client, which knows every
+// daemon; each fifth submits a run. The returned function stops it and requires that none failed.
+func (o operator) requests() (finish func()) {
+	var endpoints []string
+	for _, n := range o.Nodes() {
+		endpoints = append(endpoints, n.Endpoint())
+	}
+	var clients []*client.Client // each begins with another daemon
+	for i := range endpoints {
+		c, err := client.New(append(endpoints[i:len(endpoints):len(endpoints)], endpoints[:i]...))
+		require.NoError(o.t, err)
+		o.t.Cleanup(c.Close)
+		clients = append(clients, c)
+	}
+	var mu sync.Mutex
+	var failed []error
+	var work sync.WaitGroup
+	sent := 0
+	send := func(i int) {
+		ctx, cancel := context.WithTimeout(context.Background(), 10*time.Second)
+		defer cancel()
+		var err error
+		if c := clients[i%len(clients)]; i%5 == 0 {
+			err = c.Post(ctx, "/v1/runs", fmt.Sprint("request-", i), fleet.ShellRun("request", 1, "true"), &runner.RunDocument{})
+		} else {
+			err = c.Get(ctx, "/v1/agents", nil, &runner.AgentListDocument{})
+		}
+		if err != nil {
+			mu.Lock()
+			defer mu.Unlock()
+			failed = append(failed, err)
+		}
+	}
+	ctx, stop := context.WithCancel(o.t.Context())
+	work.Go(func() {
+		tick := time.NewTicker(time.Second / 50)
+		defer tick.Stop()
+		for ; ctx.Err() == nil; sent++ {
+			i := sent
+			work.Go(func() { send(i) })
+			<-tick.C
+		}
+	})
+	o.t.Cleanup(work.Wait)
+	return func() {
+		stop()
+		work.Wait()
+		o.t.Logf("%d requests, %d failed", sent, len(failed))
+		require.Empty(o.t, failed)
+		require.Greater(o.t, sent, 100)
+	}
+}
