@@ -31,6 +31,7 @@ type Change struct {
 	Kind       string             `json:"kind"` // Drain, Undrain, Removal or LeaderTransfer
 	Node       fsm.NodeID         `json:"node"`
 	Name       string             `json:"name"`
+	Reachable  bool               `json:"reachable"`
 	DryRun     bool               `json:"dry_run"`
 	Already    bool               `json:"already"`        // it had been done before
 	Config     fsm.ConfigVersion  `json:"config_version"` // of the membership that was checked
@@ -66,8 +67,8 @@ func (o *Operator) placement(v fsm.View) Placement {
 	return p
 }
 
-func (o *Operator) newChange(v fsm.View, m fsm.Member, verdict membership.Verdict) Change {
-	return Change{Node: m.Node, Name: membership.Name(m), Config: v.Config, Verdict: verdict, Before: o.placement(v)}
+func (o *Operator) newChange(v fsm.View, up membership.Reachable, m fsm.Member, verdict membership.Verdict) Change {
+	return Change{Node: m.Node, Name: membership.Name(m), Reachable: up[m.Node], Config: v.Config, Verdict: verdict, Before: o.placement(v)}
 }
 
 // check refuses a change that has not begun yet, when the verdict forbids it or the membership moved.

@@ -4,17 +4,53 @@ package admin
 
 import (
 	"context"
+	"fmt"
 	"slices"
+	"time"
 
 	"github.com/forgeyard/forgeyard/cluster/membership"
 	"github.com/forgeyard/forgeyard/fsm"
+	"github.com/forgeyard/forgeyard/transport"
 )
 
-// Drain returns once the member neither leads nor runs a role. It keeps its vote,
-// and stays drained through restarts until Undrain. membership.ErrUnsafe when
-// the quorum could not spare it.
+const (
+	methodAwaitRequests = "await-requests"
+	// requestWait is how long a drain waits for the member's requests in flight.
+	requestWait = 4 * time.Second
+)
+
+// Drain returns once the member neither leads nor runs a role, and its requests in
+// flight have finished; slow ones are a warning. It keeps its vote, and stays drained
+// through restarts until Undrain. membership.ErrUnsafe when the quorum could not spare it.
 func (o *Operator) Drain(ctx context.Context, req Request) (Change, error) {
-	return o.run(ctx, "Drain", req, true, o.drain.Do)
+	c, err := o.run(ctx, "Drain", req, true, o.drain.Do)
+	if err != nil || req.DryRun {
+		return c, err
+	}
+	begun, unfinished := o.cfg.Now(), 0
+	if c.Node == o.self() {
+		unfinished = o.awaitOwnRequests(ctx)
+	} else if c.Reachable {
+		ctx, cancel := context.WithTimeout(ctx, requestWait+time.Second)
+		defer cancel()
+		if o.cfg.Control.Call(ctx, c.Node, transport.FamilyControl, methodAwaitRequests, nil, &unfinished) != nil {
+			c.Verdict.Warnings = append(c.Verdict.Warnings, c.Name+" did not report its requests in flight")
+		}
+	}
+	if unfinished > 0 {
+		c.Verdict.Warnings = append(c.Verdict.Warnings, fmt.Sprintf("requests still in flight on %s: %d; repeat the drain to wait for them", c.Name, unfinished))
+	}
+	c.TookMS += o.cfg.Now().Sub(begun).Milliseconds()
+	return c, nil
+}
+
+func (o *Operator) awaitOwnRequests(ctx context.Context) (unfinished int) {
+	if o.cfg.AwaitRequests == nil {
+		return 0
+	}
+	ctx, cancel := context.WithTimeout(ctx, requestWait)
+	defer cancel()
+	return o.cfg.AwaitRequests(ctx)
 }
 
 // Undrain makes a drained member active again. Roles do not move back.
@@ -28,7 +64,7 @@ func (o *Operator) serveDrain(ctx context.Context, v fsm.View, req Request) (Cha
 		return Change{}, err
 	}
 	up := o.reachable(ctx, v)
-	c := o.newChange(v, m, membership.CanDrain(v, up, m.Node))
+	c := o.newChange(v, up, m, membership.CanDrain(v, up, m.Node))
 	c.Already = m.State == fsm.Draining || m.State == fsm.Leaving
 	if req.DryRun {
 		return c, nil
@@ -77,7 +113,7 @@ func (o *Operator) serveUndrain(ctx context.Context, v fsm.View, req Request) (C
 	up, after := o.reachable(ctx, v), v
 	after.Members = slices.Clone(v.Members)
 	after.Members[slices.Index(v.Members, m)].State = fsm.Active
-	c := o.newChange(v, m, membership.Verdict{Allowed: true, Before: membership.QuorumOf(v, up), After: membership.QuorumOf(after, up)})
+	c := o.newChange(v, up, m, membership.Verdict{Allowed: true, Before: membership.QuorumOf(v, up), After: membership.QuorumOf(after, up)})
 	if !up[m.Node] {
 		c.Verdict.Warnings = append(c.Verdict.Warnings, c.Name+" is unreachable")
 	}

@@ -44,6 +44,8 @@ type Config struct {
 	Identity *pki.Identity
 	// Agents returns the certificates of the agents connected to this node; may be nil.
 	Agents func() []*x509.Certificate
+	// AwaitRequests waits for this node's requests in flight, and returns how many outlast ctx; may be nil.
+	AwaitRequests func(ctx context.Context) (unfinished int)
 	// Audit records what the leader does by itself. The server records the commands.
 	Audit  cluster.Audit
 	Logger *slog.Logger
@@ -80,6 +82,9 @@ func New(cfg Config) *Operator {
 	if cfg.Control != nil {
 		cfg.Control.Handle(transport.FamilyControl, methodCertificates, func(context.Context, transport.Peer, []byte) (any, error) {
 			return o.ownCertificates(), nil
+		})
+		cfg.Control.Handle(transport.FamilyControl, methodAwaitRequests, func(ctx context.Context, _ transport.Peer, _ []byte) (any, error) {
+			return o.awaitOwnRequests(ctx), nil
 		})
 	}
 	return o

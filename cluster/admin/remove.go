@@ -27,7 +27,7 @@ func (o *Operator) Remove(ctx context.Context, req Request) (Change, error) {
 func (o *Operator) serveRemove(ctx context.Context, v fsm.View, req Request) (Change, error) {
 	if id, err := fsm.ParseNodeID(req.Node); err == nil && v.Tombstoned(id) {
 		q := membership.QuorumOf(v, o.reachable(ctx, v))
-		c := o.newChange(v, fsm.Member{Node: id}, membership.Verdict{Allowed: true, Before: q, After: q})
+		c := o.newChange(v, nil, fsm.Member{Node: id}, membership.Verdict{Allowed: true, Before: q, After: q})
 		c.Already = true
 		return c, nil
 	}
@@ -36,7 +36,7 @@ func (o *Operator) serveRemove(ctx context.Context, v fsm.View, req Request) (Ch
 		return Change{}, err
 	}
 	up := o.reachable(ctx, v)
-	c := o.newChange(v, m, membership.CanRemove(v, up, m.Node, req.Force))
+	c := o.newChange(v, up, m, membership.CanRemove(v, up, m.Node, req.Force))
 	if req.DryRun {
 		return c, nil
 	}

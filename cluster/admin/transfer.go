@@ -52,7 +52,7 @@ func (o *Operator) serveTransfer(ctx context.Context, v fsm.View, req Request) (
 		return Change{}, err
 	}
 	q := membership.QuorumOf(v, up)
-	c := o.newChange(v, target, membership.Verdict{Allowed: true, Before: q, After: q})
+	c := o.newChange(v, up, target, membership.Verdict{Allowed: true, Before: q, After: q})
 	if c.Already = target.Node == o.self(); c.Already {
 		return c, nil
 	}

@@ -3,7 +3,9 @@
 package bubble
 
 import (
+	"encoding/json"
 	"fmt"
+	"io"
 	"math/rand/v2"
 	"net/http"
 	"sync"
@@ -214,5 +216,35 @@ func TestTrustAdmitsAnUnknownLeader(t *testing.T) {
 		require.NoError(t, sleeper.command("trust", membership.TrustRequest{Node: successor.ID}, nil))
 		f.awaitMember(sleeper)
 		require.True(t, sleeper.Coordination().View().Tombstoned(founder.ID))
+	})
+}
+
+func TestDrainWaitsForRequestsInFlight(t *testing.T) {
+	operate(t, 3, 1, func(t *testing.T, f *Fleet) {
+		busy := f.except(f.awaitLeader())[0]
+		body, upload := io.Pipe()
+		req, err := http.NewRequestWithContext(t.Context(), http.MethodPost, "http://localhost/v1/runs", body)
+		require.NoError(t, err)
+		req.Header.Set("Content-Type", "application/json")
+		status := make(chan int, 1)
+		go func() {
+			defer close(status)
+			if resp, err := busy.api.Load().client().Do(req); err == nil {
+				status <- resp.StatusCode
+				resp.Body.Close()
+			}
+		}()
+		_, err = upload.Write([]byte(" "))
+		require.NoError(t, err)
+		var slow, finished admin.Change
+		require.NoError(t, f.awaitLeader().command("drain", admin.Request{Node: busy.Name}, &slow))
+		require.Len(t, slow.Verdict.Warnings, 1)
+		require.Contains(t, slow.Verdict.Warnings[0], "still in flight")
+
+		time.AfterFunc(2*time.Second, func() { upload.CloseWithError(json.NewEncoder(upload).Encode(run("slow", 1))) })
+		require.NoError(t, busy.command("drain", admin.Request{Node: busy.Name}, &finished))
+		require.Empty(t, finished.Verdict.Warnings)
+		require.GreaterOrEqual(t, finished.TookMS, int64(1900))
+		require.Less(t, <-status, http.StatusMultipleChoices)
 	})
 }

@@ -88,6 +88,7 @@ func (f *fleetChange) result(c admin.Change) result {
 		switch {
 		case c.Already:
 			p.line(f.already+"; nothing was changed", c.Name)
+			drawWarnings(p, c.Verdict)
 			return
 		case c.DryRun && !c.Verdict.Allowed:
 			p.line("dry run: would refuse to "+f.would, c.Name)
@@ -104,13 +105,17 @@ func (f *fleetChange) result(c admin.Change) result {
 		} else if rows := movedRows(c); rows != nil {
 			p.table([]column{{head: "MOVED"}, {head: "BEFORE"}, {head: "AFTER"}}, rows)
 		}
-		for _, w := range c.Verdict.Warnings {
-			p.prose("warning: %s", w)
-		}
+		drawWarnings(p, c.Verdict)
 		if f.next != "" && !c.DryRun {
 			p.prose("next: "+f.next, c.Name)
 		}
 	}}
+}
+
+func drawWarnings(p *painter, v membership.Verdict) {
+	for _, w := range v.Warnings {
+		p.prose("warning: %s", w)
+	}
 }
 
 func quorumRow(label string, q membership.Quorum) []cell {

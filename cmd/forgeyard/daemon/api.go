@@ -42,6 +42,7 @@ func (d *Daemon) serveAPI(context.Context) (err error) {
 	if err != nil {
 		return err
 	}
+	d.operations.api.Store(d.api)
 	d.api.Start()
 	d.onStop("the API", d.api.Close)
 	d.background("API", func(ctx context.Context) error {

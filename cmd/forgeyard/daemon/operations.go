@@ -26,6 +26,7 @@ import (
 type operations struct {
 	*admin.Operator
 	agents    atomic.Pointer[transport.Endpoint] // opened after the module is made
+	api       atomic.Pointer[server.Server]      // likewise
 	distrust  atomic.Pointer[string]             // why peers would refuse this node's certificate; nil when they would not
 	removed   atomic.Bool
 	observing atomic.Bool
@@ -35,7 +36,10 @@ type operations struct {
 func (d *Daemon) Operator() *admin.Operator { return d.operations.Operator }
 
 func (d *Daemon) operationsModule(context.Context) (Module, error) {
-	cfg := admin.Config{Backend: d.backend, Identity: d.out.Identity, Agents: d.agentCertificates, Audit: d.audit, Logger: d.log, Now: d.out.Now}
+	cfg := admin.Config{
+		Backend: d.backend, Identity: d.out.Identity, Agents: d.agentCertificates, AwaitRequests: d.awaitRequests,
+		Audit: d.audit, Logger: d.log, Now: d.out.Now,
+	}
 	if raft, ok := d.engine.(admin.Raft); ok {
 		cfg.Raft, cfg.Control = raft, d.endpoint
 	}
@@ -74,6 +78,13 @@ func (d *Daemon) agentCertificates() []*x509.Certificate {
 		return agents.PeerCertificates()
 	}
 	return nil
+}
+
+func (d *Daemon) awaitRequests(ctx context.Context) (unfinished int) {
+	if api := d.operations.api.Load(); api != nil {
+		return api.AwaitRequests(ctx)
+	}
+	return 0
 }
 
 // followTrust applies committed revocations and removals, and checks this node's own certificate.

@@ -79,6 +79,7 @@ type Server struct {
 	stopping context.Context // ends when Close begins: streams end with it
 	stop     context.CancelFunc
 	active   active
+	inFlight inFlight
 }
 
 // New checks the configuration and builds the mux. A route that conflicts with
