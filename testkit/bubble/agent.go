@@ -135,7 +135,7 @@ func (s *Stranger) Redeem(ctx context.Context, token membership.Token) error {
 	}
 	joiner := membership.Joiner{Control: endpoint, Seeds: s.seeds, Member: fsm.Member{
 		Node: s.ID, Incarnation: incarnation, Name: "stranger-" + s.ID.String(), Endpoint: fsm.Endpoint(s.address), Agents: fsm.Endpoint(s.address),
-		Protocol: fsm.VersionRange{Min: 1, Max: 1},
+		Protocol: fsm.VersionRange{Min: 1, Max: uint32(fsm.LatestFeature())},
 	}}
 	_, err = joiner.Join(ctx, token)
 	if closed := endpoint.Close(); err == nil {

@@ -130,7 +130,7 @@ func redeem(t *testing.T, s *site, token string) {
 	defer func() { require.NoError(t, e.Close()) }()
 	joiner := &membership.Joiner{Control: e, Seeds: []string{s.Seed}, Member: fsm.Member{
 		Node: s.id, Incarnation: cluster.NewIncarnationID(), Name: "first", Endpoint: fsm.Endpoint(s.Cluster),
-		Agents: fsm.Endpoint(s.Agents), Protocol: fsm.VersionRange{Min: 1, Max: 1}, Build: "test",
+		Agents: fsm.Endpoint(s.Agents), Protocol: fsm.VersionRange{Min: 1, Max: uint32(fsm.LatestFeature())}, Build: "test",
 	}}
 	ctx, cancel := context.WithTimeout(t.Context(), commandBound)
 	defer cancel()
