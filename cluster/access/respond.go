@@ -102,10 +102,28 @@ func WriteJSON(w http.ResponseWriter, status int, v any) {
 func WriteError(w http.ResponseWriter, err error) {
 	status, p := Explain(err)
 	p.RequestID = w.Header().Get(RequestIDHeader)
+	if status == http.StatusInternalServerError {
+		reportCause(w, err)
+	}
 	if s := retryAfter(status, p); s > 0 {
 		w.Header().Set("Retry-After", strconv.Itoa(s))
 	}
 	WriteJSON(w, status, Document{Error: p})
+}
+
+// reportCause hands the cause of an internal error to the server, which logs it: the caller is not told.
+func reportCause(w http.ResponseWriter, err error) {
+	for {
+		switch inner := w.(type) {
+		case interface{ InternalError(error) }:
+			inner.InternalError(err)
+			return
+		case interface{ Unwrap() http.ResponseWriter }:
+			w = inner.Unwrap()
+		default:
+			return
+		}
+	}
 }
 
 // Explain maps an error to its HTTP status and problem. No answer is a redirect

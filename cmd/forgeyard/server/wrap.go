@@ -86,6 +86,24 @@ func (s *Server) recovered(w http.ResponseWriter, r *http.Request, id string) {
 	access.WriteError(w, errors.New("panic"))
 }
 
+// logFailures logs the cause of every 500 under the request's id.
+func (s *Server) logFailures(next http.Handler) http.Handler {
+	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		next.ServeHTTP(failureWriter{w, func(cause error) {
+			s.cfg.Logger.Error("request failed", "request", w.Header().Get(access.RequestIDHeader), "method", r.Method, "path", r.URL.Path, "error", cause)
+		}}, r)
+	})
+}
+
+// failureWriter is told by access.WriteError why a request failed.
+type failureWriter struct {
+	http.ResponseWriter
+	log func(error)
+}
+
+func (w failureWriter) InternalError(cause error)   { w.log(cause) }
+func (w failureWriter) Unwrap() http.ResponseWriter { return w.ResponseWriter }
+
 // headerSize is the header's size in bytes, about as it was sent.
 func headerSize(r *http.Request) int {
 	n := len(r.Method) + len(r.RequestURI) + len(r.Host)
