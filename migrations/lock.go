@@ -40,12 +40,15 @@ func acquire(ctx context.Context, c Config) (*lock, error) {
 		return nil, fmt.Errorf("direct DSN: %w", err)
 	}
 	cfg.RuntimeParams["application_name"] = "forgeyard migrate " + c.Name
-	cfg.RuntimeParams["lock_timeout"] = strconv.FormatInt(c.Wait.Milliseconds(), 10)
 	conn, err := pgx.ConnectConfig(ctx, cfg)
 	if err != nil {
 		return nil, fmt.Errorf("connect for the migration lock: %w", err)
 	}
-	if _, err = conn.Exec(ctx, "SELECT pg_advisory_lock($1)", lockKey); err == nil {
+	// Not as a startup parameter, which poolers refuse or drop.
+	if _, err = conn.Exec(ctx, "SET lock_timeout = "+strconv.FormatInt(c.Wait.Milliseconds(), 10)); err == nil {
+		_, err = conn.Exec(ctx, "SELECT pg_advisory_lock($1)", lockKey)
+	}
+	if err == nil {
 		return &lock{conn: conn}, nil
 	}
 	var pg *pgconn.PgError

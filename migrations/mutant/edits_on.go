@@ -24,7 +24,7 @@ var edits = map[Name][]edit{
 	// The head of the outbox is the last number below every running transaction: from there on, numbers alone.
 	CursorBySeq: {
 		{
-			"WHERE (o.xid, o.seq) > ($1::text::xid8, $2::bigint) AND o.xid < pg_snapshot_xmin(pg_current_snapshot())",
+			"WHERE (o.xid, o.seq) > ($1::text::xid8, $2::bigint) AND o.xid < (SELECT forge.outbox_horizon())",
 			"WHERE o.seq > CASE $2::bigint WHEN 9223372036854775807 THEN (SELECT coalesce(max(h.seq), 0) FROM forge.outbox h WHERE h.xid <= $1::text::xid8) ELSE $2::bigint END",
 		},
 		{"ORDER BY o.xid, o.seq", "ORDER BY o.seq"},

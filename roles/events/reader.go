@@ -40,12 +40,12 @@ type Page struct {
 	Gap    bool   // retention, or another history of the database, has taken what should follow: Events is empty
 }
 
-// Only rows of transactions older than every running one are taken: nothing
+// Only rows of transactions older than every running one of this database are taken: nothing
 // that commits later can come to lie before them. The rest waits.
 const readSQL = `
 SELECT o.xid::text::bigint, o.seq, o.at, o.kind, coalesce(o.run_id, ''), coalesce(o.job_id, ''), o.data
   FROM forge.outbox o
- WHERE (o.xid, o.seq) > ($1::text::xid8, $2::bigint) AND o.xid < pg_snapshot_xmin(pg_current_snapshot())`
+ WHERE (o.xid, o.seq) > ($1::text::xid8, $2::bigint) AND o.xid < (SELECT forge.outbox_horizon())`
 
 // Two statements, so that each has its plan: a run's events are found by its index.
 const (
@@ -58,10 +58,13 @@ const topSQL = `greatest((SELECT xid FROM forge.outbox_floor), (SELECT xid FROM 
 
 // The head lies below every running transaction, and not above the newest event: after a crash PostgreSQL gives those
 // ids out again that no commit had followed to its disk, and a cursor beyond them would pass over their events.
+//
+// A recovery's generation is folded into the timeline, so that cursors from before a restore are answered with a resync.
 const headSQL = `
-SELECT coordination.system_identifier(), coordination.timeline(),
-       least(pg_snapshot_xmin(pg_current_snapshot())::text::bigint - 1, ` + topSQL + `::text::bigint),
-       EXISTS (SELECT FROM forge.outbox o WHERE o.xid >= pg_snapshot_xmin(pg_current_snapshot()))`
+SELECT coordination.system_identifier(),
+       coordination.timeline() + coalesce((SELECT (generation - 1) % 32768 FROM coordination.cluster), 0)::int * 65536,
+       least(h.xid::text::bigint - 1, ` + topSQL + `::text::bigint), EXISTS (SELECT FROM forge.outbox o WHERE o.xid >= h.xid)
+  FROM (SELECT forge.outbox_horizon() AS xid OFFSET 0) h`
 
 // Whatever a statement sees was committed below its snapshot's xmax, unless another server gave it its number.
 const floorSQL = `
@@ -71,7 +74,7 @@ SELECT f.xid::text::bigint, f.seq, ` + topSQL + ` >= pg_snapshot_xmax(pg_current
 // higher transaction ids: a reader would wait until this one has caught up, which may be never.
 var ErrRestored = &access.Fault{
 	Status: http.StatusConflict, Code: "FY-EVENT-003", Message: "the events were restored from another PostgreSQL server and cannot be ordered on this one",
-	Hint: "discard them (runs, logs and artifacts stay), as forgeyard_owner: TRUNCATE forge.outbox; UPDATE forge.outbox_floor SET xid = pg_current_xact_id(), seq = 0",
+	Hint: "renumber them: forgeyard cluster recover database",
 }
 
 // place is where the outbox begins and ends for a reader at this moment.

@@ -5,7 +5,6 @@ package events_test
 import (
 	"encoding/json"
 	"net/http"
-	"strings"
 	"testing"
 
 	"github.com/jackc/pgx/v5"
@@ -39,8 +38,8 @@ func TestRestoredOutboxIsRefused(t *testing.T) {
 			owner, err := pgx.Connect(t.Context(), p.db.Owner)
 			require.NoError(t, err)
 			defer owner.Close(t.Context())
-			_, remedy, _ := strings.Cut(refusal.Error.Hint, ": ")
-			_, err = owner.Exec(t.Context(), remedy)
+			require.Contains(t, refusal.Error.Hint, "forgeyard cluster recover database")
+			_, err = owner.Exec(t.Context(), "SELECT coordination.recover_database(1, 2)")
 			require.NoError(t, err)
 			p.write(runID(1), 7)
 			c := &client{plane: p, path: ofRun}

@@ -38,13 +38,25 @@ const burstIdle = 15 * time.Second
 
 var errReadOnlyServer = errors.New("the server is read-only")
 
-// pool prepares a pool of at most size sessions, each admitted once, and keeps
-// idle of them open, so that a role which comes to this node does not begin by
-// connecting.
-func (s *Store) pool(ctx context.Context, kind, dsn string, size, idle int, admit func(context.Context, *pgx.Conn) error) (*pgxpool.Pool, error) {
+// poolSpec describes one pool.
+type poolSpec struct {
+	is          **pgxpool.Pool
+	kind        string
+	size, idle  int  // idle sessions stay open, so that a role which comes to this node does not begin by connecting
+	direct      bool // it uses the direct DSN
+	warm        bool
+	lockTimeout time.Duration
+}
+
+// openPool prepares a pool whose sessions are each admitted once.
+func (s *Store) openPool(ctx context.Context, spec poolSpec) error {
+	kind, size, idle, dsn := spec.kind, spec.size, spec.idle, s.cfg.App
+	if spec.direct {
+		dsn = s.cfg.Direct
+	}
 	cfg, err := pgxpool.ParseConfig(dsn)
 	if err != nil {
-		return nil, ErrDSN.Wrap(err, "the %s DSN cannot be read", kind)
+		return ErrDSN.Wrap(err, "the %s DSN cannot be read", kind)
 	}
 	cfg.MaxConns, cfg.MinIdleConns = int32(size), int32(idle)
 	cfg.MaxConnLifetime, cfg.MaxConnLifetimeJitter = time.Hour, 10*time.Minute
@@ -62,38 +74,38 @@ func (s *Store) pool(ctx context.Context, kind, dsn string, size, idle int, admi
 	if s.cfg.Dial != nil {
 		cfg.ConnConfig.DialFunc = s.cfg.Dial
 	}
-	settings := map[string]string{
-		"application_name":                    strings.Join(strings.Fields("forgeyard "+s.cfg.Name+" "+kind), " "),
-		"statement_timeout":                   milliseconds(statementTimeout),
-		"idle_in_transaction_session_timeout": milliseconds(idleInTxTimeout),
-		// The fence refuses every other level; a database default must not decide it.
-		"default_transaction_isolation": "read committed",
-		// A prepared statement keeps its plan until the tables are analysed again. Made while they were empty, as at a
-		// first start, it would read them whole for each row of a batch when the first thousand jobs come: rather always
-		// an index. What has none pays an imagined cost for it, which must not start the compiler.
-		"enable_seqscan": "off",
-		"jit":            "off",
+	if _, ok := cfg.ConnConfig.RuntimeParams["application_name"]; !ok {
+		cfg.ConnConfig.RuntimeParams["application_name"] = strings.Join(strings.Fields("forgeyard "+s.cfg.Name+" "+kind), " ")
 	}
-	if kind == "fenced" { // the server must say that it waited for one lock in vain before the client gives up, which would cost the epoch
-		settings["lock_timeout"] = milliseconds(s.cfg.Timeout * 4 / 5)
-	}
-	for name, value := range settings { // those that the DSN does not have
-		if _, ok := cfg.ConnConfig.RuntimeParams[name]; !ok {
-			cfg.ConnConfig.RuntimeParams[name] = value
-		}
+	set := takeSettings(cfg.ConnConfig, spec.lockTimeout)
+	if spec.direct {
+		s.directSettings = set
 	}
 	// With several hosts in the DSN this is what finds the writable one; with
 	// one it keeps a demoted server's sessions out of the pool.
-	cfg.ConnConfig.ValidateConnect = writable
+	cfg.ConnConfig.ValidateConnect = s.validate
 	if ownBound && several(cfg.ConnConfig) {
 		(&patience{}).of(cfg)
 	}
-	cfg.AfterConnect = admit
+	// Only an app DSN with a direct one beside it may lead through a transaction pooler.
+	mayPool := dsn != s.cfg.Direct
+	before := cfg.BeforeConnect
+	cfg.BeforeConnect = func(ctx context.Context, c *pgx.ConnConfig) error {
+		if mayPool && s.behindPooler.Load() {
+			c.DefaultQueryExecMode = pgx.QueryExecModeCacheDescribe // unnamed statements, which need no session
+		}
+		if before == nil {
+			return nil
+		}
+		return before(ctx, c)
+	}
+	cfg.AfterConnect = func(ctx context.Context, c *pgx.Conn) error { return s.admit(ctx, c, set, mayPool, spec.warm) }
 	p, err := pgxpool.NewWithConfig(ctx, cfg)
 	if err != nil {
-		return nil, fmt.Errorf("%s pool: %w", kind, err)
+		return fmt.Errorf("%s pool: %w", kind, err)
 	}
-	return p, nil
+	*spec.is, s.settings[p] = p, set
+	return nil
 }
 
 func milliseconds(d time.Duration) string { return strconv.FormatInt(d.Milliseconds(), 10) }
@@ -105,48 +117,71 @@ func writable(ctx context.Context, c *pgconn.PgConn) error {
 	return nil
 }
 
-// admit looks at a new session: the right database, of this cluster, by a user
-// that cannot switch the fence off, with no transaction pooler between.
-func (s *Store) admit(ctx context.Context, c *pgx.Conn) error {
-	ctx, cancel := context.WithTimeout(ctx, beginTimeout) // the pool sets no bound
-	defer cancel()
-	var pid uint32
-	var user, timeout string
-	var mighty bool
-	var owner *string
-	// With synchronous_commit off a server that ends takes back what was committed last, and a job is leased again
-	// that runs. Whatever else it is set to stays: a standby may be waited for. The session keeps this value through a
-	// reload of the server, which could switch it off.
-	err := c.QueryRow(ctx, `SELECT pg_backend_pid(), current_user, current_setting('idle_in_transaction_session_timeout'),
-		pg_has_role(current_user, n.nspowner, 'MEMBER'), (SELECT cluster_id FROM coordination.cluster)
-		FROM pg_namespace n, set_config('synchronous_commit', replace(current_setting('synchronous_commit'), 'off', 'on'), false)
-		WHERE n.nspname = 'coordination'`, pgx.QueryExecModeExec).Scan(&pid, &user, &timeout, &mighty, &owner)
-	switch code := state(err); {
-	case code == "42P01" || code == "3F000" || errors.Is(err, pgx.ErrNoRows):
-		return ErrNotMigrated.Wrap(err, "the database %q has no Forgeyard schema", c.Config().Database)
-	case code == "42501":
-		return ErrDSN.Wrap(err, "the user %q may not use the database %q", c.Config().User, c.Config().Database)
-	case err != nil:
-		return err
-	case mighty:
-		return ErrAppPrivileges.Wrap(nil, "the user %q may change the schema", user)
-	case owner == nil:
-		return ErrNotMigrated.Wrap(nil, "the database %q was migrated but belongs to no cluster yet", c.Config().Database)
-	case *owner != s.cfg.Cluster.String():
-		return ErrOtherCluster.Wrap(nil, "the database %q belongs to cluster %s, this node to %s", c.Config().Database, *owner, s.cfg.Cluster)
-	case timeout == "0":
-		return ErrPooler.Wrap(nil, "the server did not get this node's startup parameters")
-	case pid != c.PgConn().PID():
-		return s.rejectPooler(ctx, c)
-	}
-	return nil
+// admitDirect admits a session of the direct DSN that belongs to no pool.
+func (s *Store) admitDirect(ctx context.Context, c *pgx.Conn) error {
+	return s.admit(ctx, c, s.directSettings, false, false)
 }
 
-func (s *Store) admitWarm(ctx context.Context, c *pgx.Conn) error {
-	if err := s.admit(ctx, c); err != nil {
+// admit checks a new session and applies its settings.
+func (s *Store) admit(ctx context.Context, c *pgx.Conn, set settings, mayPool, warm bool) error {
+	ctx, cancel := context.WithTimeout(ctx, beginTimeout) // the pool sets no bound
+	defer cancel()
+	pid, err := s.checkDatabase(ctx, c)
+	switch proxied := pid != c.PgConn().PID(); {
+	case err != nil:
 		return err
+	case mayPool && c.Config().DefaultQueryExecMode == pgx.QueryExecModeCacheDescribe && s.behindPooler.Load():
+		return nil // each transaction brings its settings
+	case mayPool && proxied:
+		// No test tells the modes of a busy pooler apart for sure, and what works in transaction mode works in all.
+		s.behindPooler.Store(true)
+		return errUsePoolerMode
+	case proxied:
+		if err := s.rejectPooler(ctx, c); err != nil {
+			return err
+		}
 	}
-	return s.warm(ctx, c)
+	if warm {
+		if err := s.warm(ctx, c); err != nil {
+			return err
+		}
+	}
+	_, err = c.Exec(ctx, settingsSQL, pgx.QueryExecModeExec, set.names, set.values, false)
+	return err
+}
+
+const admitSQL = `
+SELECT pg_backend_pid(), current_user, n.nspowner::regrole::text, pg_has_role(current_user, n.nspowner, 'MEMBER'),
+       pg_has_role(n.nspowner, current_user, 'USAGE') OR pg_has_role(n.nspowner, 'pg_signal_backend', 'USAGE'),
+       (SELECT cluster_id FROM coordination.cluster), to_regclass('coordination.witness') IS NOT NULL
+  FROM pg_namespace n WHERE n.nspname = 'coordination'`
+
+// checkDatabase wants the right database, of this cluster, and a user that cannot switch the fence off. It returns the
+// backend's process id.
+func (s *Store) checkDatabase(ctx context.Context, c *pgx.Conn) (pid uint32, err error) {
+	var user, schemaOwner string
+	var mighty, endable, witnessed bool
+	var owner *string
+	err = c.QueryRow(ctx, admitSQL, pgx.QueryExecModeExec).Scan(&pid, &user, &schemaOwner, &mighty, &endable, &owner, &witnessed)
+	switch code, database := state(err), c.Config().Database; {
+	case code == "42P01" || code == "3F000" || errors.Is(err, pgx.ErrNoRows):
+		err = ErrNotMigrated.Wrap(err, "the database %q has no Forgeyard schema", database)
+	case code == "42501":
+		err = ErrDSN.Wrap(err, "the user %q may not use the database %q", c.Config().User, database)
+	case err != nil:
+	case mighty:
+		err = ErrAppPrivileges.Wrap(nil, "the user %q may change the schema", user)
+	case owner == nil:
+		err = ErrNotMigrated.Wrap(nil, "the database %q was migrated but belongs to no cluster yet", database)
+	case *owner != s.cfg.Cluster.String():
+		err = ErrOtherCluster.Wrap(nil, "the database %q belongs to cluster %s, this node to %s", database, *owner, s.cfg.Cluster)
+	case !witnessed && s.cfg.Witness != nil:
+		err = ErrNotMigrated.Wrap(nil, "the database %q lacks the migrations of this build", database)
+	case !endable:
+		err = ErrOwnerPrivileges.Wrap(nil, "a takeover could not end the sessions of an old owner; as an administrator run: GRANT %s TO %s",
+			pgx.Identifier{user}.Sanitize(), schemaOwner)
+	}
+	return pid, err
 }
 
 // rejectPooler decides about a session whose backend id is not the one that the

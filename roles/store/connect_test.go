@@ -6,6 +6,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"net"
 	"path/filepath"
 	"sync"
@@ -140,7 +141,7 @@ func TestPgConnectionTransactionPoolerIsRefused(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			p := newPooler(t, db, c.swap)
-			s, err := Open(t.Context(), Config{App: p, Direct: db.Direct, Cluster: direct.cfg.Cluster})
+			s, err := Open(t.Context(), Config{App: p, Cluster: direct.cfg.Cluster})
 			require.NoError(t, err)
 			defer s.Close()
 			_, err = s.Exec(t.Context(), "SELECT 1", pgx.QueryExecModeExec)
@@ -178,6 +179,9 @@ func serveClient(conn net.Conn, socket string, swap bool) error {
 	startup, err := client.ReceiveStartupMessage()
 	if err != nil {
 		return err
+	}
+	if hello, ok := startup.(*pgproto3.StartupMessage); ok {
+		maps.DeleteFunc(hello.Parameters, func(name, _ string) bool { return name != "user" && name != "database" })
 	}
 	var backends []*pgproto3.Frontend
 	for i := range 2 {

@@ -27,15 +27,15 @@ var (
 	// ErrReadOnly (FY-DB-005): the server accepts no writes; the connection was dropped.
 	ErrReadOnly = &cluster.Error{Kind: cluster.StorageFailure, Code: "FY-DB-005", Message: "PostgreSQL accepts no writes", Hint: "the server is a standby or was demoted; list all servers in the DSN so that the writable one is found"}
 	// ErrDatabaseAhead (FY-DB-006): the fence is above the committed epoch at the same generation.
-	ErrDatabaseAhead = &cluster.Error{Kind: cluster.StorageFailure, Code: cluster.CodeDatabaseAhead, Message: "the database fence is above the committed epoch", Hint: "Raft state was lost or a second fleet uses this database: stop the other fleet, or raise the cluster's generation; until then the role stays unassigned"}
+	ErrDatabaseAhead = &cluster.Error{Kind: cluster.StorageFailure, Code: cluster.CodeDatabaseAhead, Message: "the database fence is above the committed epoch", Hint: "Raft state was lost or a second fleet uses this database: stop the other fleet, then run: forgeyard cluster recover database"}
 	// ErrDatabaseHistory (FY-DB-007): PostgreSQL's system identifier or timeline changed under the fence.
-	ErrDatabaseHistory = &cluster.Error{Kind: cluster.StorageFailure, Code: cluster.CodeDatabaseHistory, Message: "PostgreSQL is on another history than the fence", Hint: "a standby was promoted or a backup restored: verify that no acknowledged work is missing, then raise the cluster's generation"}
+	ErrDatabaseHistory = &cluster.Error{Kind: cluster.StorageFailure, Code: cluster.CodeDatabaseHistory, Message: "PostgreSQL is on another history than the fence", Hint: recoverHint}
 	// ErrUnknown (FY-DB-008): the write may or may not have happened.
 	ErrUnknown = &cluster.Error{Kind: cluster.StorageFailure, Code: "FY-DB-008", Message: "the outcome of a write is unknown", Hint: "read the truth before retrying", OutcomeUnknown: true}
 	// ErrMigrationLocked (FY-DB-009): another migrator kept the lock.
 	ErrMigrationLocked = &cluster.Error{Kind: cluster.StorageFailure, Code: "FY-DB-009", Message: "another migration is running", Hint: "wait for it, or end the session that is named"}
 	// ErrPooler (FY-DB-010): a transaction pooler sits between this node and PostgreSQL.
-	ErrPooler = &cluster.Error{Kind: cluster.StorageFailure, Code: "FY-DB-010", Message: "a transaction pooler sits between this node and PostgreSQL", Hint: "point the DSN at PostgreSQL itself, or run the pooler in session mode and let it pass the startup parameters"}
+	ErrPooler = &cluster.Error{Kind: cluster.StorageFailure, Code: "FY-DB-010", Message: "a transaction pooler sits between this node and PostgreSQL", Hint: "set postgres.direct to a connection string that reaches PostgreSQL itself; postgres.app may then use the pooler"}
 	// ErrAppPrivileges (FY-DB-011): the app DSN's user could switch the fence off.
 	ErrAppPrivileges = &cluster.Error{Kind: cluster.StorageFailure, Code: "FY-DB-011", Message: "the app DSN's user may change the schema", Hint: "connect as forgeyard_app; only the owner DSN uses forgeyard_owner"}
 	// ErrDSN (FY-DB-012): the server refused the DSN's user, password or database.
@@ -46,7 +46,16 @@ var (
 	ErrNotAdmitted = &cluster.Error{Kind: cluster.TransportFailure, Code: "FY-DEPLOY-013", Message: "the live admission modules changed while the request was admitted", Hint: "nothing was stored; try again"}
 	// ErrUnfenced (FY-DB-014): a write of leader-owned columns outside a fence, which is a defect. Kind Internal.
 	ErrUnfenced = &cluster.Error{Kind: cluster.Internal, Code: "FY-DB-014", Message: "leader-owned columns were written outside a fence", Hint: "report this with the log"}
+	// ErrCommitsLost (FY-DB-030): the server lacks commits that PostgreSQL had acknowledged.
+	ErrCommitsLost = &cluster.Error{Kind: cluster.StorageFailure, Code: "FY-DB-030", Message: "the database lacks acknowledged commits", Hint: recoverHint}
+	// ErrOwnerPrivileges (FY-DB-031): the owner role could not end the sessions of the app role.
+	ErrOwnerPrivileges = &cluster.Error{Kind: cluster.StorageFailure, Code: "FY-DB-031", Message: "the owner role is not a member of the app role", Hint: "run the GRANT that the message names; the daemon continues by itself"}
 )
+
+const recoverHint = "point the daemons at the right server, or accept this one: forgeyard cluster recover database"
+
+// witnessMissing is the SQLSTATE of coordination.assert_witness.
+const witnessMissing = "FY006"
 
 // notSent marks an error from before anything was sent.
 type notSent struct{ err error }
@@ -80,6 +89,10 @@ func explain(err error) error {
 		return ErrNotAdmitted.Wrap(err, "")
 	case code == "FY004":
 		return ErrDatabaseHistory.Wrap(err, "")
+	case code == witnessMissing:
+		return ErrCommitsLost.Wrap(err, "")
+	case stalePlan(err):
+		return ErrUnavailable.Wrap(err, "a table has changed under a prepared statement; nothing was written")
 	case code == readOnly, errors.Is(err, errReadOnlyServer):
 		return ErrReadOnly.Wrap(err, "")
 	case code == "28000", code == "28P01", code == "3D000":

@@ -12,6 +12,7 @@ import (
 	"github.com/jackc/pgx/v5/pgxpool"
 
 	"github.com/forgeyard/forgeyard/cluster"
+	"github.com/forgeyard/forgeyard/fsm"
 )
 
 // authority is what the database compares: a guard without its life.
@@ -76,7 +77,10 @@ func (s *Store) sendFenced(ctx context.Context, p *pgxpool.Pool, a authority, st
 		if err := still(); err != nil {
 			return err
 		}
-		return send(ctx, c, b)
+		if err := s.failedOver(fsm.Role(a.role)); err != nil {
+			return err
+		}
+		return s.sendBatch(ctx, p, c, b)
 	})
 }
 
@@ -149,6 +153,9 @@ func (s *Store) RaiseFence(ctx context.Context, g cluster.RoleGuard) (err error)
 			return s.ahead(ctx, g, err)
 		case code == "55P03":
 			return ErrRaiseBlocked.Wrap(err, "")
+		case s.Refusal() != nil:
+			// Not as ErrDatabaseHistory, which would keep the role unassigned even after the right server is back.
+			return ErrUnavailable.Wrap(nil, "%v", s.Refusal())
 		case code == "FY004", Classify(err) == NotApplied && !Retryable(err):
 			return err
 		}
@@ -163,6 +170,10 @@ func (s *Store) RaiseFence(ctx context.Context, g cluster.RoleGuard) (err error)
 func (s *Store) raise(ctx context.Context, a authority) error {
 	return s.use(ctx, s.reserved, func(ctx context.Context, c *pgx.Conn) error {
 		_, err := c.Exec(ctx, "SELECT coordination.raise_fence($1, $2, $3, $4, $5)", a.role, a.generation, a.epoch, a.owner, a.incarnation)
+		if err == nil {
+			s.history.raisedOn.Store(fsm.Role(a.role), s.history.timeline.Load())
+			s.committed()
+		}
 		return err
 	})
 }

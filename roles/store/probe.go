@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/jackc/pgx/v5"
+	"github.com/jackc/pgx/v5/pgxpool"
 
 	"github.com/forgeyard/forgeyard/cluster"
 )
@@ -127,12 +128,37 @@ func (p *prober) stop() {
 	<-p.ended
 }
 
-// writeProbe really writes: a full disk or a demoted server fails it, though both still answer reads.
+// writeProbe really writes: a full disk or a demoted server fails it, though both still answer reads. It also goes the
+// way that work takes, where that is another.
 func (s *Store) writeProbe(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, 2*s.cfg.ProbeInterval)
 	defer cancel()
-	return explain(s.lend(ctx, s.reserved, func(ctx context.Context, c *pgx.Conn) error {
-		_, err := c.Exec(ctx, "UPDATE coordination.probe SET at = coordination.clock()")
+	err := s.probeOn(ctx, s.reserved, func(c *pgx.Conn) error {
+		if s.cfg.Witness != nil {
+			return s.advance(ctx, c)
+		}
+		_, err := c.Exec(ctx, probeSQL)
 		return err
-	}))
+	})
+	if err == nil && s.appProbe != nil {
+		err = s.probeOn(ctx, s.appProbe, func(c *pgx.Conn) error {
+			b := &pgx.Batch{QueuedQueries: s.preamble(s.appProbe)}
+			b.Queue(probeSQL)
+			return send(ctx, c, b)
+		})
+	}
+	s.noteVerdict(err)
+	return err
+}
+
+const probeSQL = "UPDATE coordination.probe SET at = coordination.clock()"
+
+// probeOn is use without its effects on the probe: a refusal does not stop it, and its failure asks for no other probe.
+func (s *Store) probeOn(ctx context.Context, p *pgxpool.Pool, f func(*pgx.Conn) error) error {
+	c, err := acquire(ctx, p)
+	if err == nil {
+		err = f(c.Conn())
+		s.release(p, c, err)
+	}
+	return explain(err)
 }

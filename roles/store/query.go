@@ -3,6 +3,7 @@
 package store
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"time"
@@ -19,7 +20,17 @@ func (s *Store) bounded(ctx context.Context) (context.Context, context.CancelFun
 
 // acquire takes a connection within ctx; its errors are known not to have sent anything.
 func (s *Store) acquire(ctx context.Context, p *pgxpool.Pool) (*pgxpool.Conn, error) {
+	if refusal := s.Refusal(); refusal != nil {
+		return nil, &notSent{refusal}
+	}
+	return acquire(ctx, p)
+}
+
+func acquire(ctx context.Context, p *pgxpool.Pool) (*pgxpool.Conn, error) {
 	c, err := p.Acquire(ctx)
+	if errors.Is(err, errUsePoolerMode) {
+		c, err = p.Acquire(ctx)
+	}
 	if err != nil {
 		return nil, &notSent{err}
 	}
@@ -51,8 +62,7 @@ func (s *Store) use(ctx context.Context, p *pgxpool.Pool, f func(context.Context
 
 // lend runs f on a connection of p, within ctx and the store's deadline, which
 // begins once there is a connection: a batch that waited for one, and is late,
-// would cost its epoch. The probe calls it alone: its own failure must not make
-// it look again.
+// would cost its epoch.
 func (s *Store) lend(ctx context.Context, p *pgxpool.Pool, f func(context.Context, *pgx.Conn) error) error {
 	wait, enough := s.bounded(ctx)
 	c, err := s.acquire(wait, p)
@@ -70,7 +80,7 @@ func (s *Store) lend(ctx context.Context, p *pgxpool.Pool, f func(context.Contex
 // doubt asks for a probe after an error that speaks of the server or the way to it.
 func (s *Store) doubt(err error) {
 	var unsent *notSent
-	if err != nil && (errors.As(err, &unsent) || broken(err)) {
+	if err != nil && (errors.As(err, &unsent) || broken(err) || state(err) == witnessMissing) {
 		s.probe.kick()
 	}
 }
@@ -78,10 +88,30 @@ func (s *Store) doubt(err error) {
 // Exec runs one statement. Classify tells the outcome of an error.
 func (s *Store) Exec(ctx context.Context, sql string, args ...any) (tag pgconn.CommandTag, err error) {
 	err = s.use(ctx, s.app, func(ctx context.Context, c *pgx.Conn) (err error) {
-		tag, err = c.Exec(ctx, sql, args...)
+		if s.pooled(s.app) {
+			b := &pgx.Batch{}
+			b.Queue(sql, withoutMode(args)...).Exec(func(t pgconn.CommandTag) error { tag = t; return nil })
+			return s.sendBatch(ctx, s.app, c, b)
+		}
+		if tag, err = c.Exec(ctx, sql, args...); stalePlan(err) { // pgx has dropped the statement
+			tag, err = c.Exec(ctx, sql, args...)
+		}
+		if err == nil && writes(sql) {
+			s.committed()
+		}
 		return err
 	})
 	return tag, err
+}
+
+// withoutMode drops a leading pgx.QueryExecMode, which a batch does not take.
+func withoutMode(args []any) []any {
+	if len(args) > 0 {
+		if _, ok := args[0].(pgx.QueryExecMode); ok {
+			return args[1:]
+		}
+	}
+	return args
 }
 
 // Batch runs what fill queues as one transaction and one round trip. Results
@@ -95,7 +125,7 @@ func (s *Store) batch(ctx context.Context, p *pgxpool.Pool, fill func(*pgx.Batch
 	b := &pgx.Batch{}
 	fill(b)
 	return s.use(ctx, p, func(ctx context.Context, c *pgx.Conn) error {
-		return send(ctx, c, b)
+		return s.sendBatch(ctx, p, c, b)
 	})
 }
 
@@ -135,9 +165,15 @@ func (s *Store) Tx(ctx context.Context, f func(ctx context.Context, tx pgx.Tx) e
 			return err
 		}
 		defer rollback(ctx, tx) // nothing left to do after a commit
+		if first := s.preamble(s.app); first != nil {
+			if err := tx.SendBatch(ctx, &pgx.Batch{QueuedQueries: first}).Close(); err != nil {
+				return err
+			}
+		}
 		if err := f(ctx, tx); err != nil {
 			return err
 		}
+		defer s.committed()
 		return tx.Commit(ctx)
 	})
 }
@@ -151,18 +187,48 @@ func (s *Store) Query(ctx context.Context, sql string, args ...any) (pgx.Rows, e
 		cancel()
 		return nil, explain(err)
 	}
-	r, err := c.Query(ctx, sql, args...)
-	if err != nil {
+	r := &rows{}
+	r.end = func(err error) {
 		s.release(s.app, c, err)
 		s.doubt(err)
 		cancel()
+		if err == nil && writes(sql) {
+			s.committed()
+		}
+	}
+	r.again = func() (err error) {
+		r.Rows, r.batch, err = s.startQuery(ctx, c.Conn(), sql, args)
+		return err
+	}
+	if err = r.again(); stalePlan(err) {
+		err = r.again()
+	}
+	if err != nil {
+		r.end(err)
 		return nil, explain(err)
 	}
-	return &rows{Rows: r, end: func(err error) {
-		s.release(s.app, c, err)
-		s.doubt(err)
-		cancel()
-	}}, nil
+	return r, nil
+}
+
+// startQuery sends a query. Behind a pooler it is the last statement of a batch, which the caller must close.
+func (s *Store) startQuery(ctx context.Context, c *pgx.Conn, sql string, args []any) (pgx.Rows, pgx.BatchResults, error) {
+	first := s.preamble(s.app)
+	if first == nil {
+		r, err := c.Query(ctx, sql, args...)
+		return r, nil, err
+	}
+	b := &pgx.Batch{QueuedQueries: first}
+	b.Queue(sql, withoutMode(args)...)
+	results := c.SendBatch(ctx, b)
+	for range first {
+		_, _ = results.Exec() // an error comes again from Query
+	}
+	r, err := results.Query()
+	if err != nil {
+		_ = results.Close() // it repeats err
+		return r, nil, err
+	}
+	return r, results, nil
 }
 
 // QueryRow runs a query for one row; errors, pgx.ErrNoRows among them, come from Scan.
@@ -174,26 +240,36 @@ func (s *Store) QueryRow(ctx context.Context, sql string, args ...any) pgx.Row {
 // rows gives the connection back at the end of its reading.
 type rows struct {
 	pgx.Rows
-	end func(error)
+	batch  pgx.BatchResults // that the rows belong to; may be nil
+	commit error            // the batch's own
+	again  func() error     // sends the query once more; nil once a row was asked for
+	end    func(error)
 }
 
 func (r *rows) Next() bool {
-	if r.Rows.Next() {
-		return true
+	more, again := r.Rows.Next(), r.again
+	if r.again = nil; !more && again != nil && r.batch == nil && stalePlan(r.Rows.Err()) && again() == nil {
+		more = r.Rows.Next()
 	}
-	r.Close()
-	return false
+	if !more {
+		r.Close()
+	}
+	return more
 }
 
 func (r *rows) Close() {
 	r.Rows.Close()
-	if r.end != nil {
-		r.end(r.Rows.Err())
-		r.end = nil
+	if r.end == nil {
+		return
 	}
+	if r.batch != nil {
+		r.commit = r.batch.Close()
+	}
+	r.end(cmp.Or(r.Rows.Err(), r.commit))
+	r.end, r.again = nil, nil
 }
 
-func (r *rows) Err() error { return explain(r.Rows.Err()) }
+func (r *rows) Err() error { return explain(cmp.Or(r.Rows.Err(), r.commit)) }
 
 type row struct {
 	rows pgx.Rows

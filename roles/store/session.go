@@ -16,7 +16,7 @@ func (s *Store) Session(ctx context.Context) (*pgx.Conn, error) {
 	if err != nil {
 		return nil, explain(err)
 	}
-	if err := s.admit(ctx, c); err != nil {
+	if err := s.admitDirect(ctx, c); err != nil {
 		_ = c.Close(ctx) // refused: nothing was done on it
 		return nil, fmt.Errorf("open a session: %w", explain(err))
 	}

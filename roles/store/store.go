@@ -9,10 +9,11 @@ import (
 	"fmt"
 	"log/slog"
 	"net"
+	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
-	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgxpool"
 
 	"github.com/forgeyard/forgeyard/fsm"
@@ -39,6 +40,9 @@ type Config struct {
 
 	Logger *slog.Logger     // nil = discard
 	Now    func() time.Time // nil = time.Now; must carry the monotonic clock
+
+	// Witness makes the store refuse a server that lacks acknowledged commits; nil: only its timeline is checked, by the fence.
+	Witness *Witness
 
 	Dial Dial // reaches the server; nil = a dialler with a bound of its own
 
@@ -68,8 +72,14 @@ type Store struct {
 	fenced   *pgxpool.Pool // fenced batches
 	reserved *pgxpool.Pool // raise, assert, probe
 	leases   *pgxpool.Pool // agents' leases
+	appProbe *pgxpool.Pool // probes the way of the app DSN; nil where that is the direct one
 	probe    *prober
-	close    sync.Once
+
+	settings       map[*pgxpool.Pool]settings
+	behindPooler   atomic.Bool // of the app DSN
+	history        history
+	directSettings settings
+	close          sync.Once
 }
 
 // Open prepares the pools and starts the writability probe. It fails only on a
@@ -93,22 +103,19 @@ func Open(ctx context.Context, cfg Config) (*Store, error) {
 	if cfg.Observe == nil {
 		cfg.Observe = func(context.Context, Operation) {}
 	}
-	s := &Store{cfg: cfg}
-	for _, p := range []struct {
-		is   **pgxpool.Pool
-		kind string
-		dsn  string
-		size int
-		idle int
-		take func(context.Context, *pgx.Conn) error
-	}{
-		{&s.app, "app", cfg.App, cfg.MaxConns, 1, s.admit},
-		{&s.fenced, "fenced", cfg.App, cfg.FencedConns, min(2, cfg.FencedConns), s.admitWarm},
-		{&s.reserved, "reserved", cfg.Direct, reservedConns, 1, s.admit},
-		{&s.leases, "leases", cfg.App, leaseConns, 1, s.admit},
-	} {
-		var err error
-		if *p.is, err = s.pool(ctx, p.kind, p.dsn, p.size, p.idle, p.take); err != nil {
+	s := &Store{cfg: cfg, settings: map[*pgxpool.Pool]settings{}}
+	pools := []poolSpec{
+		{is: &s.app, kind: "app", size: cfg.MaxConns, idle: 1},
+		// The server must report a lock that it waited for in vain before the client gives up, which would cost the epoch.
+		{is: &s.fenced, kind: "fenced", size: cfg.FencedConns, idle: min(2, cfg.FencedConns), warm: true, lockTimeout: cfg.Timeout * 4 / 5},
+		{is: &s.reserved, kind: "reserved", size: reservedConns, idle: 1, direct: true},
+		{is: &s.leases, kind: "leases", size: leaseConns, idle: 1},
+	}
+	if cfg.Direct != cfg.App {
+		pools = append(pools, poolSpec{is: &s.appProbe, kind: "probe", size: 1})
+	}
+	for _, spec := range pools {
+		if err := s.openPool(ctx, spec); err != nil {
 			s.closePools()
 			return nil, err
 		}
@@ -127,11 +134,13 @@ func (s *Store) Close() {
 	})
 }
 
+func (s *Store) pools() []*pgxpool.Pool {
+	return slices.DeleteFunc([]*pgxpool.Pool{s.app, s.fenced, s.reserved, s.leases, s.appProbe}, func(p *pgxpool.Pool) bool { return p == nil })
+}
+
 func (s *Store) closePools() {
-	for _, p := range []*pgxpool.Pool{s.app, s.fenced, s.reserved, s.leases} {
-		if p != nil {
-			p.Close()
-		}
+	for _, p := range s.pools() {
+		p.Close()
 	}
 }
 

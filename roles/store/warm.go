@@ -61,7 +61,6 @@ func (s *Store) warm(ctx context.Context, c *pgx.Conn) error {
 			return err
 		}
 	}
-	// Not RESET ALL: what admit has set must stay.
 	_, err := c.Exec(ctx, "RESET statement_timeout; RESET lock_timeout; RESET plan_cache_mode", pgx.QueryExecModeSimpleProtocol)
 	return err
 }

@@ -1,0 +1,72 @@
+// Sending a batch: its preamble, and one retry when a table has changed under a prepared statement.
+
+package store
+
+import (
+	"context"
+	"errors"
+	"regexp"
+	"slices"
+	"sync"
+
+	"github.com/jackc/pgx/v5"
+	"github.com/jackc/pgx/v5/pgconn"
+	"github.com/jackc/pgx/v5/pgxpool"
+)
+
+// stalePlan reports the error of a prepared statement whose result columns have changed type.
+func stalePlan(err error) bool {
+	var pg *pgconn.PgError
+	return errors.As(err, &pg) && pg.Code == "0A000" && pg.Routine == "RevalidateCachedQuery"
+}
+
+var (
+	writeWord = regexp.MustCompile(`(?i)\b(insert|update|delete|merge|call)\b`)
+	writing   sync.Map // SQL text → bool; the texts are constants of the program
+)
+
+// writes reports whether a statement may write. A write inside a function is not seen; the probe witnesses it later.
+func writes(sql string) bool {
+	if known, ok := writing.Load(sql); ok {
+		return known.(bool)
+	}
+	found := writeWord.MatchString(sql)
+	writing.Store(sql, found)
+	return found
+}
+
+func anyWrites(list []*pgx.QueuedQuery) bool {
+	return slices.ContainsFunc(list, func(q *pgx.QueuedQuery) bool { return writes(q.SQL) })
+}
+
+// sendBatch runs a batch on a connection of p as one transaction.
+//
+// A stale plan rolls the transaction back, and it is sent once more. Callbacks that have already run are not run twice.
+// That is right only if they saw no write, whose results would differ; otherwise the caller gets a retryable error.
+func (s *Store) sendBatch(ctx context.Context, p *pgxpool.Pool, c *pgx.Conn, b *pgx.Batch) error {
+	answered := 0 // statements up to the last one whose callback has run
+	attempt := func() error {
+		out := &pgx.Batch{QueuedQueries: s.preamble(p)}
+		for i, q := range b.QueuedQueries {
+			next := out.Queue(q.SQL, q.Arguments...)
+			if q.Fn != nil && i >= answered {
+				next.Fn = func(results pgx.BatchResults) error {
+					err := q.Fn(results)
+					if err == nil {
+						answered = i + 1
+					}
+					return err
+				}
+			}
+		}
+		return send(ctx, c, out)
+	}
+	err := attempt()
+	if stalePlan(err) && c.DeallocateAll(ctx) == nil && !anyWrites(b.QueuedQueries[:answered]) {
+		err = attempt()
+	}
+	if err == nil && anyWrites(b.QueuedQueries) {
+		s.committed()
+	}
+	return err
+}

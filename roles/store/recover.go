@@ -1,0 +1,105 @@
+// Recovery of the database: accepting a server that the witness refuses, under a new generation.
+
+package store
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"time"
+
+	"github.com/jackc/pgx/v5"
+
+	"github.com/forgeyard/forgeyard/fsm"
+)
+
+// Inspection describes the database for an operator who decides about a recovery.
+type Inspection struct {
+	Server           string         `json:"server"` // the address that answered
+	SystemIdentifier int64          `json:"system_identifier,string"`
+	Timeline         int32          `json:"timeline"`
+	Generation       fsm.Generation `json:"generation"`
+	HighestFence     Stamp          `json:"-"`
+	HighestEpoch     fsm.Epoch      `json:"highest_epoch"`
+	// Problem says why the witness refuses the database, or why its events cannot be read; "" when neither holds.
+	Problem string `json:"problem,omitempty"`
+	// UnfinishedJobs are unfinished in this database. Those that finished in the lost time would run again.
+	UnfinishedJobs int      `json:"unfinished_jobs"`
+	SomeJobs       []string `json:"some_jobs"` // the first 20, as RUN/JOB
+}
+
+const inspectSQL = `
+SELECT (SELECT count(*) FROM forge.jobs WHERE finished_at IS NULL),
+       ARRAY(SELECT run_id || '/' || name FROM forge.jobs WHERE finished_at IS NULL ORDER BY seq LIMIT 20),
+       coalesce(f.generation, 0), coalesce(f.epoch, 0),
+       greatest((SELECT max(epoch) FROM coordination.fence), (SELECT max(epoch) FROM forge.leases WHERE state = 'active'),
+                (SELECT max(epoch) FROM forge.dispatch WHERE state = 'open'), (SELECT epoch FROM forge.tick)),
+       greatest((SELECT xid FROM forge.outbox_floor), (SELECT xid FROM forge.outbox ORDER BY xid DESC LIMIT 1)) >= pg_snapshot_xmax(pg_current_snapshot())
+  FROM (SELECT) one LEFT JOIN (SELECT generation, epoch FROM coordination.fence ORDER BY generation DESC, epoch DESC LIMIT 1) f ON true`
+
+// unchecked runs f on a session of the first writable server of this cluster, whatever the witness says of it.
+func (s *Store) unchecked(ctx context.Context, f func(*pgx.Conn) error) error {
+	cfg := s.reserved.Config().ConnConfig
+	cfg.ValidateConnect = writable
+	c, err := pgx.ConnectConfig(ctx, cfg)
+	if err != nil {
+		return explain(err)
+	}
+	defer func() {
+		bye, cancel := context.WithTimeout(context.WithoutCancel(ctx), time.Second)
+		defer cancel()
+		_ = c.Close(bye) // the work is done or has failed already
+	}()
+	if err := s.admitDirect(ctx, c); err != nil {
+		return explain(err)
+	}
+	// These statements read or rewrite whole tables.
+	if _, err := c.Exec(ctx, "RESET enable_seqscan; SET statement_timeout = 0"); err != nil {
+		return explain(err)
+	}
+	return explain(f(c))
+}
+
+// Inspect describes the database, also one that the store refuses.
+func (s *Store) Inspect(ctx context.Context) (in Inspection, err error) {
+	var known Witnessed
+	if s.cfg.Witness != nil {
+		s.cfg.Witness.askPeers(ctx)
+		known = s.cfg.Witness.Known()
+	}
+	err = s.unchecked(ctx, func(c *pgx.Conn) error {
+		sv, err := readServer(ctx, c.PgConn())
+		if err != nil {
+			return err
+		}
+		in = Inspection{Server: c.PgConn().Conn().RemoteAddr().String(), SystemIdentifier: sv.System, Timeline: sv.Timeline, Generation: sv.Generation}
+		var foreignEvents bool
+		err = c.QueryRow(ctx, inspectSQL).Scan(&in.UnfinishedJobs, &in.SomeJobs, &in.HighestFence.Generation, &in.HighestFence.Epoch, &in.HighestEpoch, &foreignEvents)
+		refusal := sv.judge(known)
+		if sv.ClaimedSystem = sv.System; refusal != nil && !errors.Is(refusal, ErrCommitsLost) {
+			if lost := sv.judge(known); errors.Is(lost, ErrCommitsLost) { // another system may lack commits as well
+				refusal = fmt.Errorf("%w; %w", refusal, lost)
+			}
+		}
+		switch {
+		case refusal != nil:
+			in.Problem = refusal.Error()
+		case foreignEvents:
+			in.Problem = "the events carry the transaction ids of another server"
+		}
+		return err
+	})
+	return in, err
+}
+
+// Recover makes the database, as it is, that of a new generation; it changes no business row. expected is the
+// generation that Inspect reported. Daemons refuse the database until Raft has the new generation too.
+func (s *Store) Recover(ctx context.Context, expected, to fsm.Generation) error {
+	return s.unchecked(ctx, func(c *pgx.Conn) error {
+		_, err := c.Exec(ctx, "SELECT coordination.recover_database($1, $2)", int64(expected), int64(to))
+		if state(err) == witnessMissing {
+			return ErrDatabaseHistory.Wrap(err, "another recovery has changed the database's generation meanwhile")
+		}
+		return err
+	})
+}

@@ -1,0 +1,73 @@
+// Session settings, and how they reach the server: once a session, or behind a pooler once a transaction.
+//
+// They are never sent as startup parameters, which PgBouncer refuses and some proxies drop without a word.
+
+package store
+
+import (
+	"errors"
+	"time"
+
+	"github.com/jackc/pgx/v5"
+	"github.com/jackc/pgx/v5/pgxpool"
+)
+
+// settings are the names and values of one pool's sessions.
+type settings struct{ names, values []string }
+
+// takeSettings returns the settings of a pool. One that the DSN has wins, and is taken out of the startup parameters.
+func takeSettings(cfg *pgx.ConnConfig, lockTimeout time.Duration) settings {
+	wanted := [][2]string{
+		{"statement_timeout", milliseconds(statementTimeout)},
+		{"idle_in_transaction_session_timeout", milliseconds(idleInTxTimeout)},
+		// The fence refuses every other level; a database default must not decide it.
+		{"default_transaction_isolation", "read committed"},
+		// A prepared statement keeps its plan until the tables are analysed again. A plan made while they were empty
+		// would read them whole for each row of a batch later, so always prefer an index. A table without one then gets
+		// a huge estimated cost, which must not start the JIT compiler.
+		{"enable_seqscan", "off"},
+		{"jit", "off"},
+	}
+	if lockTimeout > 0 {
+		wanted = append(wanted, [2]string{"lock_timeout", milliseconds(lockTimeout)})
+	}
+	var s settings
+	for _, w := range wanted {
+		if own, ok := cfg.RuntimeParams[w[0]]; ok {
+			w[1] = own
+			delete(cfg.RuntimeParams, w[0])
+		}
+		s.names, s.values = append(s.names, w[0]), append(s.values, w[1])
+	}
+	return s
+}
+
+// settingsSQL applies settings, for the transaction ($3) or for the session.
+//
+// With synchronous_commit off a crash takes back the last commits, and a running job is leased again. Any other value
+// stays, for a standby may be waited for; setting it keeps a reload of the server from switching it off.
+const settingsSQL = `
+SELECT count(set_config(name, value, $3::bool)) FROM (
+  SELECT * FROM unnest($1::text[], $2::text[])
+  UNION ALL SELECT 'synchronous_commit', replace(current_setting('synchronous_commit'), 'off', 'on')) s (name, value)`
+
+// errUsePoolerMode ends the first session that finds a pooler: it was opened with named prepared statements.
+var errUsePoolerMode = errors.New("a pooler was found; connecting again without prepared statements")
+
+// pooled reports whether any transaction of the pool may run on another backend than the one before.
+func (s *Store) pooled(p *pgxpool.Pool) bool { return p != s.reserved && s.behindPooler.Load() }
+
+// preamble returns the statements that come first in a transaction. A pooler hides reconnections and keeps no session
+// settings, so behind one every transaction sets its own and asserts the witness. Fenced work always asserts it: a dump
+// can be restored under sessions that stay open.
+func (s *Store) preamble(p *pgxpool.Pool) (first []*pgx.QueuedQuery) {
+	if s.pooled(p) {
+		set := s.settings[p]
+		first = append(first, &pgx.QueuedQuery{SQL: settingsSQL, Arguments: []any{set.names, set.values, true}})
+	}
+	if s.cfg.Witness != nil && (s.pooled(p) || p == s.fenced) {
+		node, generation, value := s.cfg.Witness.own()
+		first = append(first, &pgx.QueuedQuery{SQL: assertSQL, Arguments: []any{node, generation, value}})
+	}
+	return first
+}
