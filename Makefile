@@ -12,7 +12,7 @@ CHAOS_TAGGED := ./testkit/chaos/... ./testkit/elections ./testkit/seeds ./testki
 MUTANTS_TAGGED := ./migrations/mutant ./roles/store ./cluster
 
 .DEFAULT_GOAL := help
-.PHONY: help run demo test check lint bench fuzz chaos soak mutants precommit build postgres
+.PHONY: help run demo test check lint bench fuzz chaos soak mutants precommit build postgres programs
 
 help: ## list the targets
 	@grep -hE '^[a-z]+:.*##' $(MAKEFILE_LIST) | awk -F':.*## ' '{printf "  make %-10s %s\n", $$1, $$2}'
@@ -29,10 +29,13 @@ build: ## compile bin/forgeyard
 postgres:
 	@.ci/ensure-postgres
 
-test: build postgres lint ## everything that a change must pass
+programs:
+	@.ci/ensure-program pgbouncer pgbouncer
+
+test: build postgres programs lint ## everything that a change must pass
 	FORGEYARD_BIN=$(CURDIR)/$(BIN) go run ./testkit/withpg -- go test -race -timeout 900s ./...
 
-check: build postgres lint ## lint, and the tests of the packages that differ from BASE (default: HEAD, or the last commit)
+check: build postgres programs lint ## lint, and the tests of the packages that differ from BASE (default: HEAD, or the last commit)
 	@FORGEYARD_BIN=$(CURDIR)/$(BIN) .ci/check $(BASE)
 
 lint: ## gofmt, vet, staticcheck, and the exported API against the released commit

@@ -124,6 +124,19 @@ type Postgres struct {
 	Owner  DSN `ron:"owner" doc:"connection string of the owner role, for migrations"`
 	App    DSN `ron:"app" doc:"connection string of the application role, may go through a pooler"`
 	Direct DSN `ron:"direct" doc:"connection string of the application role without a pooler"`
+
+	OnLoss OnLoss `ron:"on_loss" choices:"Refuse,Continue" doc:"when the database lacks acknowledged commits: Refuse it until an operator recovers, or Continue by itself"`
+}
+
+// OnLoss is what the fleet does with a database that lacks acknowledged commits: Refuse or Continue.
+type OnLoss string
+
+// Continue recovers such a database without an operator; finished jobs may then run again.
+const Continue OnLoss = "Continue"
+
+// UnmarshalText reads the name.
+func (o *OnLoss) UnmarshalText(b []byte) error {
+	return oneOf((*string)(o), string(b), "Refuse", string(Continue))
 }
 
 // CAS is where bytes are kept: sources, logs, artifacts. All daemons share one; without it jobs run, but
@@ -162,6 +175,7 @@ func Default() Config {
 		},
 		Agents:    Agents{Listen: "127.0.0.1:7444"},
 		HTTP:      HTTP{Listen: "127.0.0.1:7480"},
+		Postgres:  Postgres{OnLoss: "Refuse"},
 		API:       API{Metrics: "Permission"},
 		Roles:     []fsm.Role{fsm.SchedulerLeader, fsm.ReleaseCoordinator, fsm.DeploymentCoordinator},
 		CAS:       CAS{Grace: 24 * time.Hour, Every: 6 * time.Hour},

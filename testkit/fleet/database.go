@@ -31,9 +31,7 @@ func (f *Fleet) Postgres() *postgres.Server {
 // StartPostgres starts the server over the fleet's one data directory: the same
 // database at the same address as before. It must not run already.
 func (f *Fleet) StartPostgres(ctx context.Context) error {
-	srv, err := postgres.Start(ctx, postgres.Options{
-		Dir: f.path("pg"), Fsync: f.opts.Fsync, LogFile: f.path("postgres.log"),
-	})
+	srv, err := postgres.Start(ctx, f.postgresOptions(f.postgresDir()))
 	if err != nil {
 		return err
 	}

@@ -70,6 +70,7 @@ type Fleet struct {
 	mu      sync.Mutex
 	cutting Cutting
 	pg      *postgres.Server
+	pgDir   string // of pg; "": the first server's
 	nodes   []*Node
 	agents  []*Agent
 }

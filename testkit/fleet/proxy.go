@@ -61,7 +61,10 @@ func (p *Proxy) accept() {
 func (p *Proxy) serve(client net.Conn) {
 	defer p.wg.Done()
 	defer p.release(client)
-	server, err := p.dial(p.network, p.target)
+	p.mu.Lock()
+	target := p.target
+	p.mu.Unlock()
+	server, err := p.dial(p.network, target)
 	if err != nil || !p.adopt(server) {
 		return
 	}

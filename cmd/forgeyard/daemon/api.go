@@ -113,6 +113,9 @@ func (d *Daemon) hasView(context.Context) error {
 // hasDatabase forgives a short outage: a blip must not take the whole fleet out
 // of a load balancer. A daemon that never reached PostgreSQL is not ready.
 func (d *Daemon) hasDatabase(context.Context) error {
+	if refusal := d.store.Refusal(); refusal != nil {
+		return refusal
+	}
 	ok, since := d.store.Writable()
 	if ok {
 		d.reached.Store(true)

@@ -89,6 +89,7 @@ type Daemon struct {
 	log   *slog.Logger
 	self  cluster.Identity
 
+	witness    witness
 	modules    []Module
 	store      *store.Store
 	audit      *audit.Log

@@ -7,6 +7,8 @@ import (
 	"encoding/json"
 	"strings"
 
+	"github.com/fxamacker/cbor/v2"
+
 	"github.com/forgeyard/forgeyard/cluster"
 	"github.com/forgeyard/forgeyard/cluster/health"
 	"github.com/forgeyard/forgeyard/fsm"
@@ -33,7 +35,11 @@ func (d *Daemon) observe(report func() cluster.HealthReport) {
 		d.endpoint.Handle(transport.FamilyControl, methodFacts, func(context.Context, transport.Peer, []byte) (any, error) {
 			return json.Marshal(d.observer.Facts())
 		})
-		d.endpoint.Handle(transport.FamilyControl, methodEcho, func(context.Context, transport.Peer, []byte) (any, error) {
+		d.endpoint.Handle(transport.FamilyControl, methodEcho, func(_ context.Context, _ transport.Peer, body []byte) (any, error) {
+			var witness []byte
+			if cbor.Unmarshal(body, &witness) == nil { // the first release sends "true"
+				d.learnWitness(witness)
+			}
 			return true, nil
 		})
 	}
@@ -71,7 +77,12 @@ func (d *Daemon) askFacts(ctx context.Context, leader fsm.NodeID) (health.Facts,
 	return f, json.Unmarshal(text, &f)
 }
 
+// echo probes a member, and tells it what PostgreSQL has acknowledged.
 func (d *Daemon) echo(ctx context.Context, n fsm.NodeID) error {
+	witness, err := json.Marshal(d.witness.Known())
+	if err != nil {
+		return err
+	}
 	var yes bool
-	return d.endpoint.Call(ctx, n, transport.FamilyControl, methodEcho, true, &yes)
+	return d.endpoint.Call(ctx, n, transport.FamilyControl, methodEcho, witness, &yes)
 }

@@ -83,7 +83,7 @@ func Command() *cobra.Command {
 			},
 		})
 	}
-	cmd.AddCommand(statusCommand(), envCommand(), addCommand())
+	cmd.AddCommand(statusCommand(), envCommand(), addCommand(), postgresCommand())
 	return cmd
 }
 

@@ -57,6 +57,7 @@ func openControl(f *fleet.Fleet) (*control, error) {
 		w.Header().Set("Content-Type", "application/json")
 		_ = json.NewEncoder(w).Encode(statusOf(f)) // the client is gone
 	})
+	mux.HandleFunc("POST /failover/{kind}", serveFailover(f))
 	mux.HandleFunc("POST /add", serveAdd(f))
 	mux.HandleFunc("POST /{act}/{node}", func(w http.ResponseWriter, r *http.Request) {
 		if err := act(r.Context(), f, r.PathValue("act"), r.PathValue("node")); err != nil {

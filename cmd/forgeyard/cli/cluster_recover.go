@@ -1,0 +1,91 @@
+// forgeyard cluster recover, and its verb database.
+
+package cli
+
+import (
+	"context"
+	"fmt"
+	"strings"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"github.com/forgeyard/forgeyard/cmd/forgeyard/cli/client"
+	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/dbrecovery"
+)
+
+func (a *app) recoverCommand() *cobra.Command {
+	c := group(&cobra.Command{Use: "recover", Short: "Recover from a disaster; shows its plan and asks first"})
+	c.AddCommand(a.recoverDatabaseCommand())
+	return c
+}
+
+func (a *app) recoverDatabaseCommand() *cobra.Command {
+	var confirm string
+	var dryRun bool
+	c := &cobra.Command{
+		Use: "database", Short: "Accept a PostgreSQL server that lacks commits or is another system", Args: noArguments, PreRun: a.stepUp,
+		Long: "Accept the database as it is, under a new generation: after a lossy failover, a restore, a move or pg_upgrade.\n" +
+			"Running jobs are stopped and run again, and so do jobs that finished in the lost time. No business row changes.\n" +
+			"This needs a quorum, the administration socket or an admin certificate, and the cluster's id typed.",
+		Example: "  forgeyard cluster recover database --dry-run\n  forgeyard cluster recover database --confirm 01JDVW5Z3M8Q4T6XKB2N7R9CFH",
+		RunE: func(c *cobra.Command, _ []string) (err error) {
+			if !c.Flags().Changed("timeout") {
+				a.timeout = time.Minute // whole tables are read
+			}
+			ctx := c.Context()
+			var plan dbrecovery.Plan
+			if confirm == "" || dryRun {
+				if err := a.get(ctx, dbrecovery.Path, &plan); err != nil {
+					return err
+				}
+				if err := a.print(databaseRecoveryResult(plan)); err != nil || dryRun || !plan.Needed {
+					return err
+				}
+				if confirm, err = a.askForName(ctx, "a recovery cannot be undone", plan.ClusterID.String()); err != nil {
+					return err
+				}
+			}
+			err = a.call(ctx, func(ctx context.Context, c *client.Client) error {
+				return c.Post(ctx, dbrecovery.Path, "", dbrecovery.Request{Confirm: confirm}, &plan)
+			})
+			if err != nil {
+				return err
+			}
+			return a.print(databaseRecoveryResult(plan))
+		},
+	}
+	c.Flags().StringVar(&confirm, "confirm", "", "the cluster's `id`, instead of typing it")
+	c.Flags().BoolVar(&dryRun, "dry-run", false, "show the plan and change nothing")
+	return c
+}
+
+func databaseRecoveryResult(plan dbrecovery.Plan) result {
+	return result{doc: plan, names: []string{"cluster/" + plan.ClusterID.String()}, draw: func(p *painter) {
+		db := plan.Database
+		row := func(name, text string) { p.hanging(13, "  %-10s %s", name, text) }
+		switch {
+		case plan.Done:
+			p.line("%s: the fleet continues in generation %d", p.good("recovered"), plan.To)
+		case plan.Needed:
+			p.line("%s", p.bad("the database needs a recovery"))
+		default:
+			p.line("%s", p.good("the database needs no recovery"))
+		}
+		row("cluster", plan.ClusterID.String())
+		row("server", fmt.Sprintf("%s, system %d, timeline %d", db.Server, db.SystemIdentifier, db.Timeline))
+		if !plan.Needed {
+			return
+		}
+		row("problem", plan.Reason)
+		row("generation", fmt.Sprintf("%d -> %d; every role takes an epoch above %d and reconciles", plan.From, plan.To, db.HighestEpoch))
+		row("jobs", fmt.Sprintf("%d unfinished in this database; any of them that ran in the lost time runs again", db.UnfinishedJobs))
+		if more := db.UnfinishedJobs - len(db.SomeJobs); more > 0 {
+			db.SomeJobs = append(db.SomeJobs, fmt.Sprintf("and %d more", more))
+		}
+		if len(db.SomeJobs) > 0 {
+			row("", strings.Join(db.SomeJobs, " "))
+		}
+		row("runs", "those that were submitted in the lost time are gone; submit them again")
+	}}
+}

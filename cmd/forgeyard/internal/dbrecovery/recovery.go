@@ -1,0 +1,161 @@
+// Package dbrecovery is `cluster recover database`: it accepts a PostgreSQL server that lacks commits, or is another
+// system, under a new generation in PostgreSQL and in Raft. It also keeps a node's witness on disk.
+//
+// This file: plan, recovery and routes.
+package dbrecovery
+
+import (
+	"context"
+	"fmt"
+	"net/http"
+	"strings"
+	"time"
+
+	"github.com/forgeyard/forgeyard/cluster"
+	"github.com/forgeyard/forgeyard/cluster/access"
+	"github.com/forgeyard/forgeyard/cluster/membership"
+	"github.com/forgeyard/forgeyard/fsm"
+	"github.com/forgeyard/forgeyard/roles/store"
+)
+
+// Path is the route of the plan (GET) and of the recovery (POST).
+const Path = "/v1/cluster/recover/database"
+
+// Action names a recovery in the audit log.
+const Action = "cluster.recover_database"
+
+var (
+	errNotNeeded = &cluster.Error{
+		Kind: cluster.MembershipConflict, Code: "FY-DB-032", Message: "the database needs no recovery; nothing was changed",
+		Hint: "see what else is wrong: forgeyard cluster doctor",
+	}
+	errUnconfirmed = &cluster.Error{
+		Kind: cluster.MembershipConflict, Code: "FY-DB-033", Message: "the confirmation is not this cluster's id; nothing was changed",
+		Hint: "forgeyard cluster status shows the id",
+	}
+)
+
+// Plan says what differs and what a recovery does, or has done.
+type Plan struct {
+	APIVersion string           `json:"apiVersion"`
+	Kind       string           `json:"kind"`
+	ClusterID  fsm.ClusterID    `json:"cluster_id"`
+	Needed     bool             `json:"needed"`
+	Reason     string           `json:"reason,omitempty"`
+	Database   store.Inspection `json:"database"`
+	From       fsm.Generation   `json:"from_generation"`
+	To         fsm.Generation   `json:"to_generation"`
+	Done       bool             `json:"done"`
+}
+
+// Request is the body of a recovery.
+type Request struct {
+	Confirm string `json:"confirm"` // the cluster's id
+}
+
+// Recovery works on one daemon's store and coordination engine.
+type Recovery struct {
+	Store   *store.Store
+	Backend cluster.Backend
+	// Migrate brings a restored dump of an older build up to date first.
+	Migrate func(context.Context) error
+}
+
+// Plan changes nothing.
+func (r Recovery) Plan(ctx context.Context) (Plan, error) {
+	db, err := r.Store.Inspect(ctx)
+	if err != nil {
+		return Plan{}, err
+	}
+	v := r.Backend.View() // after the database, or a fence that was raised meanwhile would seem to be ahead
+	p := Plan{
+		APIVersion: "forgeyard.dev/v1", Kind: "DatabaseRecovery", ClusterID: v.ClusterID, Database: db, Reason: db.Problem,
+		From: v.Generation, To: max(v.Generation, db.Generation, db.HighestFence.Generation) + 1,
+	}
+	switch {
+	case p.Reason != "":
+	case db.Generation != v.Generation:
+		p.Reason = fmt.Sprintf("the database is at generation %d and Raft at %d: a recovery was interrupted", db.Generation, v.Generation)
+	case db.HighestFence.Above(store.Stamp{Generation: v.Generation, Epoch: v.Epoch}) || db.HighestEpoch > v.Epoch:
+		p.Reason = fmt.Sprintf("the database has seen epoch %d, above Raft's %d", db.HighestEpoch, v.Epoch)
+	}
+	for _, x := range v.Releases {
+		if p.Reason == "" && v.Role(x.Role).Vacant() && (x.Code == cluster.CodeDatabaseAhead || x.Code == cluster.CodeDatabaseHistory) {
+			p.Reason = fmt.Sprintf("%s stays unassigned: %s", x.Role, x.Reason)
+		}
+	}
+	p.Needed = p.Reason != ""
+	return p, nil
+}
+
+// Run recovers. PostgreSQL comes first: if Raft's step is missing the daemons still refuse the database, and running
+// it again finishes the work.
+func (r Recovery) Run(ctx context.Context) (Plan, error) {
+	v := r.Backend.View()
+	if err := membership.RequireFeature(v.View, fsm.Feature2, "recovering the database"); err != nil {
+		return Plan{}, err
+	}
+	if v.Stale(time.Now()) {
+		return Plan{}, cluster.ErrNoQuorum.Wrap(nil, "recovering the database needs a quorum; nothing was changed")
+	}
+	if err := r.Migrate(ctx); err != nil {
+		return Plan{}, err
+	}
+	p, err := r.Plan(ctx)
+	if err != nil {
+		return p, err
+	}
+	if !p.Needed {
+		return p, errNotNeeded
+	}
+	if err := r.Store.Recover(ctx, p.Database.Generation, p.To); err != nil {
+		return p, err
+	}
+	raise := fsm.RaiseGeneration{Expected: p.From, To: p.To, MinEpoch: p.Database.HighestEpoch}
+	_, err = r.Backend.Propose(context.WithoutCancel(ctx), fsm.Proposal{Request: cluster.NewRequestID(), Command: raise})
+	p.Done = err == nil
+	return p, err
+}
+
+// Detail is the plan for the audit log.
+func (p Plan) Detail() string {
+	return fmt.Sprintf("generation %d -> %d; %d unfinished jobs; %s", p.From, p.To, p.Database.UnfinishedJobs, p.Reason)
+}
+
+// Routes returns the plan and the recovery.
+func (r Recovery) Routes() []access.Route {
+	return []access.Route{
+		{Method: http.MethodGet, Pattern: Path, Permission: access.ClusterRecover, Handler: answer(func(_ http.ResponseWriter, req *http.Request) (Plan, error) {
+			ctx, cancel := context.WithTimeout(req.Context(), time.Minute)
+			defer cancel()
+			return r.Plan(ctx)
+		})},
+		{Method: http.MethodPost, Pattern: Path, Permission: access.ClusterRecover, StepUp: true, Audit: Action, Handler: answer(r.serve)},
+	}
+}
+
+func (r Recovery) serve(w http.ResponseWriter, req *http.Request) (Plan, error) {
+	var body Request
+	if err := access.ReadJSON(w, req, &body); err != nil {
+		return Plan{}, err
+	}
+	if !strings.EqualFold(strings.TrimSpace(body.Confirm), r.Backend.Self().Cluster.String()) {
+		return Plan{}, errUnconfirmed
+	}
+	p, err := r.Run(req.Context())
+	if p.Needed {
+		access.Describe(req.Context(), "postgresql", p.Detail())
+	}
+	return p, err
+}
+
+func answer(do func(http.ResponseWriter, *http.Request) (Plan, error)) http.HandlerFunc {
+	return func(w http.ResponseWriter, req *http.Request) {
+		p, err := do(w, req)
+		if err != nil {
+			access.WriteError(w, err)
+			return
+		}
+		access.WriteJSON(w, http.StatusOK, p)
+	}
+}
