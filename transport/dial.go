@@ -46,8 +46,19 @@ func (d *dialer) init(l Limits) {
 	d.running, d.failures = map[dialKey]*attempt{}, map[dialKey]failure{}
 }
 
-// connTo returns a live connection to a node, making one if needed.
-func (e *Endpoint) connTo(ctx context.Context, n fsm.NodeID) (*conn, error) {
+// connTo returns a live connection to a node that was not removed, also not during the dial.
+func (e *Endpoint) connTo(ctx context.Context, n fsm.NodeID) (c *conn, err error) {
+	if _, removed := e.removed.Load(n); !removed {
+		c, err = e.reach(ctx, n)
+	}
+	if _, removed := e.removed.Load(n); removed {
+		return nil, &Error{Code: CodeUnknownPeer, Message: n.String() + " was removed"}
+	}
+	return c, err
+}
+
+// reach returns a live connection to a node, making one if needed.
+func (e *Endpoint) reach(ctx context.Context, n fsm.NodeID) (*conn, error) {
 	if c := e.peers.get(peerKey{pki.KindNode, n.String()}); c != nil {
 		return c, nil
 	}

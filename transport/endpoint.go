@@ -77,6 +77,7 @@ type Endpoint struct {
 	dials    dialer
 	refusals refusalLog
 	routes   routes
+	removed  sync.Map // of fsm.NodeID: the nodes given to CloseNode
 	resolver atomic.Pointer[func(fsm.NodeID) (string, bool)]
 }
 
@@ -148,8 +149,10 @@ func (e *Endpoint) Addr() net.Addr { return e.cfg.Conn.LocalAddr() }
 // last hello is used when the resolver knows none.
 func (e *Endpoint) SetResolver(f func(fsm.NodeID) (addr string, ok bool)) { e.resolver.Store(&f) }
 
-// CloseNode closes every connection of a node, telling it that it was removed and why (§215).
+// CloseNode closes every connection of a node, telling it that it was removed and why.
+// The node is never called again: Raft would otherwise go on sending it the log for a while.
 func (e *Endpoint) CloseNode(n fsm.NodeID, reason string) {
+	e.removed.Store(n, true)
 	for _, c := range e.peers.of(peerKey{pki.KindNode, n.String()}) {
 		c.close(&Error{Code: CodeRemoved, Message: reason})
 	}

@@ -11,14 +11,13 @@ import (
 	"github.com/forgeyard/forgeyard/cluster/membership"
 	"github.com/forgeyard/forgeyard/cluster/raftnode"
 	"github.com/forgeyard/forgeyard/fsm"
-	"github.com/forgeyard/forgeyard/transport"
 )
 
 // Remove takes a member out of the cluster for good. req.Confirm must repeat its name or id.
 func (o *Operator) Remove(ctx context.Context, req Request) (Change, error) {
 	c, err := o.run(ctx, "Removal", req, false, o.remove.Do)
 	// A node that removes itself is cut off before the leader's answer arrives.
-	if c.Node == o.self() && (errors.Is(err, &transport.Error{Code: transport.CodeRemoved}) || errors.Is(err, membership.ErrNotMember)) {
+	if c.Node == o.self() && (membership.RefusedAsRemoved(err) || errors.Is(err, membership.ErrNotMember)) {
 		return c, nil
 	}
 	return c, err

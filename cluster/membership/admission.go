@@ -3,6 +3,7 @@
 package membership
 
 import (
+	"errors"
 	"log/slog"
 	"slices"
 	"sync"
@@ -115,6 +116,13 @@ func (a *Admission) Admit(p transport.Peer, family transport.Family, method stri
 		return nil
 	}
 	return transport.Refuse(transport.CodeNotMember, "node %s is not a member", node)
+}
+
+// RefusedAsRemoved reports whether a call failed because the peer knows this node as removed.
+// The same code without Remote means that this node cut off a removed peer.
+func RefusedAsRemoved(err error) bool {
+	var refusal *transport.Error
+	return errors.As(err, &refusal) && refusal.Remote && refusal.Code == transport.CodeRemoved
 }
 
 func (a *Admission) trusts(node fsm.NodeID) bool {

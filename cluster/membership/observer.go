@@ -89,7 +89,7 @@ func (j *Joiner) Observe(ctx context.Context, admitted fsm.View, now func() time
 		switch {
 		case errors.Is(err, raftnode.ErrSuperseded), errors.Is(err, cluster.FromRejection(&fsm.Rejection{Code: fsm.RejectUnsupported})):
 			return err
-		case errors.Is(err, &transport.Error{Code: transport.CodeRemoved}):
+		case RefusedAsRemoved(err):
 			return ErrRemoved
 		case err == nil && reply.Leader == ask:
 			if reply.View != nil {

@@ -9,6 +9,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/forgeyard/forgeyard/cluster"
 	"github.com/forgeyard/forgeyard/cluster/access"
 	"github.com/forgeyard/forgeyard/cluster/admin"
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/daemon"
@@ -95,7 +96,9 @@ func TestRevokedLeaderIsCutOff(t *testing.T) {
 		}
 		require.NoError(t, revoke(old))
 		f.pass(5 * time.Second)
-		require.Empty(t, old.Roles())
+		for _, role := range old.Roles() {
+			require.NotEqual(t, cluster.GuardActive, role.State, role.Role)
+		}
 		require.True(t, old.Coordination().View().Stale(time.Now()), "it still talks to the others")
 		f.ActiveAbove(fsm.SchedulerLeader, epoch, others...)
 		requireCode(t, revoke(others[1]), "a member uses this certificate")
