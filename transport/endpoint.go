@@ -77,7 +77,7 @@ type Endpoint struct {
 	dials    dialer
 	refusals refusalLog
 	routes   routes
-	removed  sync.Map // of fsm.NodeID: the nodes given to CloseNode
+	removed  sync.Map // of fsm.NodeID: the nodes given to BanNode
 	resolver atomic.Pointer[func(fsm.NodeID) (string, bool)]
 }
 
@@ -149,10 +149,15 @@ func (e *Endpoint) Addr() net.Addr { return e.cfg.Conn.LocalAddr() }
 // last hello is used when the resolver knows none.
 func (e *Endpoint) SetResolver(f func(fsm.NodeID) (addr string, ok bool)) { e.resolver.Store(&f) }
 
-// CloseNode closes every connection of a node, telling it that it was removed and why.
-// The node is never called again: Raft would otherwise go on sending it the log for a while.
-func (e *Endpoint) CloseNode(n fsm.NodeID, reason string) {
+// BanNode is CloseNode for good: the node is never called again. Raft would
+// otherwise go on sending the log to a removed node for a while.
+func (e *Endpoint) BanNode(n fsm.NodeID, reason string) {
 	e.removed.Store(n, true)
+	e.CloseNode(n, reason)
+}
+
+// CloseNode closes every connection of a node, telling it that it was removed and why.
+func (e *Endpoint) CloseNode(n fsm.NodeID, reason string) {
 	for _, c := range e.peers.of(peerKey{pki.KindNode, n.String()}) {
 		c.close(&Error{Code: CodeRemoved, Message: reason})
 	}

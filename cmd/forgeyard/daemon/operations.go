@@ -99,7 +99,7 @@ func (d *Daemon) followTrust(ctx context.Context) error {
 		if len(v.RemovedIDs) != removed && d.endpoint != nil {
 			removed = len(v.RemovedIDs)
 			for _, n := range v.RemovedIDs {
-				d.endpoint.CloseNode(n, "the node was removed from the cluster")
+				d.endpoint.BanNode(n, "the node was removed from the cluster")
 			}
 		}
 		if v.Tombstoned(d.self.Node) {
