@@ -39,7 +39,7 @@ func (n *Node) Boot(ctx context.Context) {
 // Converge is the convergence actor. Failures are retried with exponential backoff.
 func (n *Node) Converge(ctx context.Context) error {
 	backoff := n.cfg.RetryMin
-	var tidied string // the live target for which the cache was last pruned
+	var tidied cacheState
 	for {
 		wait := recheckEvery
 		a, err := n.observe(ctx)
@@ -52,13 +52,12 @@ func (n *Node) Converge(ctx context.Context) error {
 				n.cfg.Logger.Warn("this node cannot load the live revision and stays unready", "error", err, "retry_in", backoff)
 			}
 		}
-		if err == nil && !inFlight && a.Live.ID != tidied && n.tidy(ctx, a.Live) {
-			tidied = a.Live.ID
+		if now := (cacheState{a.Live.ID, n.downloads.Load()}); err == nil && !inFlight && now != tidied && n.tidy(ctx, a.Live) {
+			tidied = now
 		}
-		switch {
-		case err != nil:
+		if err != nil {
 			wait, backoff = backoff, min(2*backoff, n.cfg.RetryMax)
-		default:
+		} else {
 			backoff = n.cfg.RetryMin
 		}
 		if inFlight {
@@ -201,6 +200,12 @@ func (n *Node) install(ctx context.Context, live record.Target, run executor) er
 	})
 }
 
+// cacheState changes whenever the cache may hold something to prune: a refused candidate, or an older revision.
+type cacheState struct {
+	live      string
+	downloads int64
+}
+
 // tidy keeps the live artifact and its predecessor in the cache, and removes the others. It reports whether it is done.
 func (n *Node) tidy(ctx context.Context, live record.Target) bool {
 	before, err := n.cfg.DB.Predecessor(ctx, live)
@@ -213,8 +218,9 @@ func (n *Node) tidy(ctx context.Context, live record.Target) bool {
 	if before.Revision != "" {
 		_, err = n.fetch(ctx, before.Identity)
 	}
-	if err := errors.Join(err, n.prune(live.Revision, before.Revision)); err != nil && ctx.Err() == nil {
+	pruned, pruneErr := n.prune(live.Revision, before.Revision)
+	if err := errors.Join(err, pruneErr); err != nil && ctx.Err() == nil {
 		n.cfg.Logger.Warn("the artifact cache could not be tidied; the live revision is not affected", "error", err)
 	}
-	return true
+	return pruned
 }

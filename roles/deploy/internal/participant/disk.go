@@ -13,6 +13,7 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
+	"strings"
 
 	"github.com/forgeyard/forgeyard/roles/artifact"
 	"github.com/forgeyard/forgeyard/roles/deploy/internal/bundle"
@@ -21,7 +22,12 @@ import (
 func (n *Node) cacheDir() string  { return filepath.Join(n.cfg.DataDir, "cache", "deploy") }
 func (n *Node) fencePath() string { return filepath.Join(n.cfg.DataDir, "deploy", "fence.json") }
 
-func cacheName(revision bundle.Digest) string { return revision.Hex() + ".tar" }
+const (
+	cacheSuffix     = ".tar"
+	temporaryPrefix = ".new-"
+)
+
+func cacheName(revision bundle.Digest) string { return revision.Hex() + cacheSuffix }
 
 // fetch returns the verified artifact, from the cache or else from the content store.
 func (n *Node) fetch(ctx context.Context, want bundle.Identity) (*bundle.Artifact, error) {
@@ -42,6 +48,7 @@ func (n *Node) fetch(ctx context.Context, want bundle.Identity) (*bundle.Artifac
 		if err := writeDurably(path, data); err != nil {
 			return nil, fmt.Errorf("cache artifact %s: %w", want.Revision.Short(), err)
 		}
+		n.downloads.Add(1)
 	}
 	a, err := bundle.Read(data)
 	if err != nil {
@@ -65,26 +72,39 @@ func (n *Node) download(ctx context.Context, digest artifact.Digest) ([]byte, er
 // damagedName holds the last damaged cache entry, for an operator to look at.
 const damagedName = "damaged"
 
-// prune removes the cached artifacts that are neither in keep nor staged.
-func (n *Node) prune(keep ...bundle.Digest) error {
+// prune removes the cached artifacts that are neither in keep nor staged. It does nothing while a load may be writing to the cache.
+func (n *Node) prune(keep ...bundle.Digest) (done bool, err error) {
 	entries, err := os.ReadDir(n.cacheDir())
 	if errors.Is(err, fs.ErrNotExist) {
-		return nil
+		return true, nil
 	}
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	for _, s := range n.staged {
 		if s.generation == nil {
-			return err // a load is writing to the cache; the next deployment prunes
+			return false, err
 		}
 		keep = append(keep, s.identity.Revision)
 	}
 	for _, e := range entries {
-		if e.Name() != damagedName && !slices.ContainsFunc(keep, func(d bundle.Digest) bool { return cacheName(d) == e.Name() }) {
+		// A fetch outside a load may be writing its temporary file.
+		if strings.HasSuffix(e.Name(), cacheSuffix) && !slices.ContainsFunc(keep, func(d bundle.Digest) bool { return cacheName(d) == e.Name() }) {
 			err = errors.Join(err, os.Remove(filepath.Join(n.cacheDir(), e.Name())))
 		}
 	}
-	return err
+	return true, err
+}
+
+// removeLeftovers deletes the temporary files of a process that was killed while it wrote them.
+func (n *Node) removeLeftovers() {
+	for _, dir := range []string{n.cacheDir(), filepath.Dir(n.fencePath())} {
+		entries, _ := os.ReadDir(dir) // it may not exist yet
+		for _, e := range entries {
+			if strings.HasPrefix(e.Name(), temporaryPrefix) {
+				_ = os.Remove(filepath.Join(dir, e.Name())) // the next start tries again
+			}
+		}
+	}
 }
 
 // fence is what a killed process must know at its next start. It holds no code and no token.
@@ -147,7 +167,7 @@ func writeDurably(path string, content []byte) error {
 	if err := os.MkdirAll(dir, 0o700); err != nil {
 		return err
 	}
-	f, err := os.CreateTemp(dir, ".new-")
+	f, err := os.CreateTemp(dir, temporaryPrefix)
 	if err != nil {
 		return err
 	}

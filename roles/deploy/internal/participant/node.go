@@ -10,6 +10,7 @@ import (
 	"fmt"
 	"log/slog"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/forgeyard/forgeyard/cluster"
@@ -60,6 +61,8 @@ type Node struct {
 	cancel context.CancelFunc
 	work   sync.WaitGroup
 
+	downloads atomic.Int64 // artifacts written to the cache
+
 	mu      sync.Mutex
 	changed chan struct{} // closed and replaced on every change that requests may wait for
 	version uint64        // counts those changes; a database read that spans one is discarded
@@ -89,6 +92,7 @@ func New(ctx context.Context, cfg Config) (*Node, error) {
 		current: newGeneration(&bundle.Artifact{}, empty, nil),
 	}
 	n.ctx, n.cancel = context.WithCancel(context.Background())
+	n.removeLeftovers()
 	n.deployed = n.readFence()
 	return n, nil
 }
