@@ -9,6 +9,7 @@ import (
 	"github.com/forgeyard/forgeyard/roles/deploy/internal/api"
 	"github.com/forgeyard/forgeyard/roles/deploy/internal/build"
 	"github.com/forgeyard/forgeyard/roles/deploy/internal/bundle"
+	"github.com/forgeyard/forgeyard/roles/deploy/internal/coordinator"
 	"github.com/forgeyard/forgeyard/roles/deploy/internal/participant"
 	"github.com/forgeyard/forgeyard/roles/deploy/internal/record"
 )
@@ -22,6 +23,7 @@ type (
 	RollbackRequest = api.RollbackRequest  // POST /v1/deploy/rollback and /v1/deploy/force-rollback
 	HookResult      = admission.HookResult // POST /v1/hooks/{name}
 	Manifest        = bundle.Manifest      // GET /v1/deploy/manifest
+	NodeStatus      = coordinator.NodeStatus
 	Target          = record.Target
 	Receipt         = record.Receipt
 	State           = record.State

@@ -150,9 +150,12 @@ func TestChangedListsAddedChangedAndRemoved(t *testing.T) {
 
 // FuzzRead checks that every accepted artifact is the one that Write makes of its content.
 func FuzzRead(f *testing.F) {
-	data, _ := written(f)
+	data, a := written(f)
 	corpus.Add(f, "two modules", data)
 	corpus.Add(f, "cut short", data[:700])
+	corpus.Add(f, "a bare manifest", a.Manifest.Canonical())
+	corpus.Add(f, "a path that leaves", archive(f, "../x", ""))
+	corpus.Add(f, "bytes after the end", append(bytes.Clone(data), 1))
 	f.Fuzz(func(t *testing.T, data []byte) {
 		_, _ = ParseManifest(data)
 		a, err := Read(data)

@@ -36,5 +36,8 @@ func TestCostlyModulesAreRefusedBeforeCompiling(t *testing.T) {
 func FuzzCheckSizes(f *testing.F) {
 	corpus.Add(f, "a function", withSection(sectionCode, sized([]byte{1, 2, 0x7f, 0x0b})))
 	corpus.Add(f, "a table", withSection(sectionTable, []byte{0x70, 1, 1, 2}))
+	corpus.Add(f, "many locals", withSection(sectionCode, sized([]byte{1, 0xff, 0xff, 0xff, 0x7f, 0x7f})))
+	corpus.Add(f, "a body past the end", withSection(sectionCode, []byte{0x7f}))
+	corpus.Add(f, "a custom section", withSection(0, []byte("x")))
 	f.Fuzz(func(_ *testing.T, code []byte) { _ = checkSizes(code) })
 }

@@ -1,0 +1,208 @@
+// What live modules do to runs, promotions and webhooks, and the example modules in Go.
+
+package deploy_test
+
+import (
+	"context"
+	"crypto/hmac"
+	"crypto/sha256"
+	"encoding/hex"
+	"encoding/json"
+	"fmt"
+	"net/http"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/forgeyard/forgeyard/cmd/forgeyard/cli"
+	"github.com/forgeyard/forgeyard/roles/deploy"
+	"github.com/forgeyard/forgeyard/roles/deploy/deploytest"
+	"github.com/forgeyard/forgeyard/roles/deploy/guest"
+	"github.com/forgeyard/forgeyard/roles/deploy/internal/bundle"
+	"github.com/forgeyard/forgeyard/roles/runner"
+)
+
+// withVector packs code as hook.a with a test vector that expects {}.
+func withVector(t *testing.T, code []byte) []byte {
+	a, err := deploy.ReadArtifact(deploytest.Pack(map[string][]byte{"hook.a": code}))
+	require.NoError(t, err)
+	a.Manifest.Modules[0].Vectors = []bundle.Vector{{Name: "v", Input: "{}", Output: "{}"}}
+	if string(code) == string(deploytest.Looping()) {
+		a.Manifest.Modules[0].DeadlineMS = 20
+	}
+	data, err := bundle.Write(a.Manifest, a.Code)
+	require.NoError(t, err)
+	return data
+}
+
+func TestAdmissionOfRuns(t *testing.T) {
+	s := newStandalone(t, "")
+	artifact := answering(
+		"admission.a", `{"queue":"first","jobs":{"j":{"priority":7,"labels":["gpu"],"timeout":"5m"}}}`, "admission.b", `{"queue":"second"}`)
+	s.deploy(artifact)
+	run := ask[runner.Run](s.api, http.MethodPost, "/v1/runs", []byte(aRun), runner.IdempotencyHeader, "k")
+	require.Equal(t, "second", run.Queue, "modules are asked in name order")
+	require.Equal(t, deploytest.Revision(artifact), run.AdmittedBy)
+	job := run.Jobs[0]
+	require.Equal(t, "7 [gpu] 5m0s", fmt.Sprint(job.Priority, " ", job.Labels, " ", time.Duration(job.Timeout)))
+
+	// This is the insert of a daemon that knows no modules.
+	require.ErrorContains(t, s.exec(s.db.App, `INSERT INTO forge.runs (id, name, request_digest) VALUES (repeat('0', 26), 'r', sha256(''))`), "FY040")
+
+	for cause, artifact := range map[string][]byte{
+		"denied by admission.a: not today":         answering("admission.a", `{"deny":"not today"}`),
+		"module admission.a failed: it trapped":    deploytest.Pack(map[string][]byte{"admission.a": deploytest.Trapping()}),
+		"admission.a failed: it ran past its dead": deploytest.Pack(map[string][]byte{"admission.a": deploytest.Looping()}),
+		`unknown field \"denied\"`:                 answering("admission.a", `{"denied":"typo"}`),
+		"it is not one JSON object":                answering("admission.a", `null`),
+		"its changes make the run invalid":         answering("admission.a", `{"jobs":{"j":{"priority":1000}}}`),
+		"which the run does not have":              answering("admission.a", `{"jobs":{"x":{}}}`),
+	} {
+		s.deploy(artifact) // a broken admission module does not block its own repair
+		status, text := s.do(http.MethodPost, "/v1/runs", []byte(aRun))
+		require.Equal(t, http.StatusUnprocessableEntity, status, text)
+		require.Contains(t, text, cause)
+		require.Equal(t, run.ID, ask[runner.Run](s.api, http.MethodPost, "/v1/runs", []byte(aRun), runner.IdempotencyHeader, "k").ID, "what was accepted stays accepted")
+	}
+	s.deploy(answering("admission.a", `{"queue":"third"}`))
+	require.Equal(t, run.ID, ask[runner.Run](s.api, http.MethodPost, "/v1/runs", []byte(aRun), runner.IdempotencyHeader, "k").ID)
+	require.Len(t, ask[runner.RunListDocument](s.api, http.MethodGet, "/v1/runs", nil).Runs, 1)
+}
+
+// A run that was admitted just before another revision went live is admitted again, by that revision.
+func TestStaleAdmissionIsRepeated(t *testing.T) {
+	s := newStandalone(t, "")
+	s.deploy(answering("admission.a", `{"queue":"old"}`))
+	var revisions []string
+	newer := answering("admission.a", `{"queue":"new"}`)
+	var spec runner.RunSpec
+	require.NoError(t, json.Unmarshal([]byte(aRun), &spec))
+	runs := runner.NewAPI(runner.APIConfig{Store: s.host.Store, Admit: func(ctx context.Context, spec runner.RunSpec, store func(runner.RunSpec, string) error) error {
+		return s.daemon.Deployments().AdmitRun(ctx, spec, func(admitted runner.RunSpec, revision string) error {
+			if revisions = append(revisions, revision); len(revisions) == 1 {
+				s.deploy(newer)
+			}
+			return store(admitted, revision)
+		})
+	}})
+	id, _, err := runs.Submit(t.Context(), spec, "")
+	require.NoError(t, err)
+	require.Len(t, revisions, 2)
+	require.Equal(t, "new", ask[runner.Run](s.api, http.MethodGet, "/v1/runs/"+id, nil).Queue)
+}
+
+func TestAdmissionOfPromotions(t *testing.T) {
+	s := newStandalone(t, "")
+	s.cli("release create app 1 --file %s", s.write("app", "binary")).succeeded()
+	s.cli("release channel set app/stable --publish site").succeeded()
+	s.deploy(answering("admission.a", `{"deny":"frozen"}`))
+	require.Contains(t, s.cli("release promote app 1 --to stable").exited(cli.ExitFailed), "denied by admission.a: frozen")
+	require.ErrorContains(t, s.exec(s.db.App, `INSERT INTO forge.promotions (id, project, channel, version, action, requested_by, request_digest, state)
+		VALUES (repeat('0', 26), 'app', 'stable', '1', 'promote', 'test', sha256(''), 'Approved')`), "FY040")
+	allowing := deploytest.Artifact("1")
+	s.deploy(allowing)
+	require.Contains(t, s.cli("release promote app 1 --to stable -o json").succeeded(), deploytest.Revision(allowing))
+}
+
+func sign(secret, body string) string {
+	mac := hmac.New(sha256.New, []byte(secret))
+	mac.Write([]byte(body))
+	return "sha256=" + hex.EncodeToString(mac.Sum(nil))
+}
+
+func TestSignedHookStartsOneRun(t *testing.T) {
+	keys := filepath.Join(t.TempDir(), "keys")
+	runCLI(t, "http://127.0.0.1:1", "token keygen --out "+keys).succeeded()
+	s := newStandalone(t, fmt.Sprintf("api: (tokens: (keys: [%q])),", keys))
+	apply := func(artifact []byte) { s.cli("deploy apply %s", s.write("a.tar", string(artifact))).succeeded() }
+	apply(answering("hook.push", `{"message":"ok","run":`+aRun+`}`, "hook.other", `{}`, "admission.a", `{"queue":"admitted"}`))
+	const body, signature, delivery = `{"ref":"main"}`, "X-Hub-Signature-256", "X-GitHub-Delivery"
+	post := func(hook string, header ...string) (int, string) {
+		return s.do(http.MethodPost, "/v1/hooks/"+hook, []byte(body), header...)
+	}
+	for name, call := range map[string][]string{
+		"no credential":           {"push"},
+		"another secret":          {"push", signature, sign("guess", body)},
+		"another body":            {"push", signature, sign(hookSecret, "{}")},
+		"a hook without a secret": {"other", signature, sign(hookSecret, body)},
+		"the empty secret":        {"other", signature, sign("", body)},
+	} {
+		status, _ := post(call[0], call[1:]...)
+		require.Equal(t, http.StatusUnauthorized, status, name)
+	}
+	require.Empty(t, s.cli("run list -o name").succeeded())
+
+	good := sign(hookSecret, body)
+	status, first := post("push", signature, good, delivery, "1")
+	require.Equal(t, http.StatusCreated, status, first)
+	status, again := post("push", signature, good, delivery, "1")
+	require.Equal(t, http.StatusOK, status)
+	require.Equal(t, first, again)
+	post("push", signature, good, delivery, "2")
+	require.Len(t, strings.Fields(s.cli("run list -o name").succeeded()), 2)
+	require.Regexp(t, `(?s)"queue": "admitted".*"submitted_by": "signature:hook.push"`, s.cli("run list -o json").succeeded())
+
+	for want, artifact := range map[string][]byte{
+		"502 .*hook.push failed: it trapped": deploytest.Pack(map[string][]byte{"hook.push": deploytest.Trapping()}),
+		"502 .*its run is invalid":           answering("hook.push", `{"run":{"name":"r"}}`),
+		"422 .*denied by admission.a":        answering("hook.push", `{"run":`+aRun+`}`, "admission.a", `{"deny":"no"}`),
+		"400 .*no ref":                       answering("hook.push", `{"status":400,"message":"no ref"}`),
+		"404 .*no module":                    answering("hook.other", `{}`),
+	} {
+		apply(artifact)
+		status, text := post("push", signature, good, delivery, "3")
+		require.Regexp(t, want, fmt.Sprint(status, " ", text))
+	}
+	require.Len(t, strings.Fields(s.cli("run list -o name").succeeded()), 2)
+}
+
+func TestGuestRunCarriesEveryFieldOfARun(t *testing.T) {
+	want := runner.RunSpec{Name: "r", Queue: "q", Source: "s", Jobs: []runner.JobSpec{{
+		Name: "j", Steps: []runner.Step{{Name: "s", Argv: []string{"a"}}}, Env: map[string]string{"A": "b"}, Labels: []string{"l"}, Needs: []string{"n"},
+		Outputs: []runner.Output{{Name: "o", Path: "p"}}, Priority: 1, Timeout: runner.Duration(time.Minute), AttemptLimit: 2, Retries: 1,
+	}}}
+	text, err := json.Marshal(want)
+	require.NoError(t, err)
+	var run guest.Run
+	require.NoError(t, json.Unmarshal(text, &run))
+	again, err := json.Marshal(run)
+	require.NoError(t, err)
+	require.JSONEq(t, string(text), string(again))
+}
+
+// binary is a forgeyard built without the race detector, under which compiling a Go module takes most of a minute.
+func binary(t testing.TB) string {
+	path := os.Getenv("FORGEYARD_BIN")
+	if path == "" {
+		path = filepath.Join(t.TempDir(), "forgeyard")
+		text, err := exec.Command("go", "build", "-o", path, "github.com/forgeyard/forgeyard/cmd/forgeyard").CombinedOutput()
+		require.NoError(t, err, string(text))
+	}
+	return path
+}
+
+func buildExamples(t testing.TB, forgeyard string) *deploy.Artifact {
+	out := filepath.Join(t.TempDir(), "modules.tar")
+	text, err := exec.Command(forgeyard, "deploy", "build", "../../cmd/forgeyard/examples/modules", "--offline", "--out", out).CombinedOutput()
+	require.NoError(t, err, string(text))
+	data, err := os.ReadFile(out)
+	require.NoError(t, err)
+	a, err := deploy.ReadArtifact(data)
+	require.NoError(t, err)
+	return a
+}
+
+// The build runs every test vector through the guest package on the real host.
+func TestExampleModulesPassTheirVectors(t *testing.T) {
+	m := buildExamples(t, binary(t)).Manifest
+	require.Equal(t, []string{"admission.policy", "hook.push"}, m.Names())
+	require.Contains(t, m.Toolchain, "wasip1")
+	for _, module := range m.Modules {
+		require.NotEmpty(t, module.Vectors)
+	}
+}
