@@ -34,7 +34,7 @@ var tables = [...]string{
 	"public.hist", "public.agent_log", "public.client_op", "public.nemesis",
 	"coordination.fence", "coordination.audit", "coordination.join_tokens",
 	"forge.runs", "forge.jobs", "forge.leases", "forge.dispatch", "forge.agents", "forge.tick",
-	"forge.channels", "forge.promotions", "forge.publications",
+	"forge.channels", "forge.promotions", "forge.publications", "forge.deploy_targets", "forge.deployments", "forge.deploy_receipts",
 }
 
 // failed reports whether the run failed or ended in the middle: a test that panics

@@ -103,7 +103,7 @@ func (w *world) expel(ctx context.Context, engine cluster.Backend, gone fsm.Node
 		if !known {
 			return nil
 		}
-		if m.State >= state {
+		if m.State >= state || m.State == fsm.Joining {
 			continue
 		}
 		if err := propose(fsm.UpdateMember{Node: gone, ExpectedIncarnation: m.Incarnation, State: state}); err != nil {
@@ -116,5 +116,6 @@ func (w *world) expel(ctx context.Context, engine cluster.Backend, gone fsm.Node
 	if v, err = engine.LinearizableView(ctx); err != nil {
 		return err
 	}
-	return propose(fsm.RemoveMember{ExpectedConfig: v.Config, Node: gone})
+	m, _ := v.Member(gone)
+	return propose(fsm.RemoveMember{ExpectedConfig: v.Config, Node: gone, Force: m.State == fsm.Joining})
 }

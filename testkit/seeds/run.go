@@ -32,6 +32,7 @@ import (
 	"github.com/forgeyard/forgeyard/testkit/linear"
 	"github.com/forgeyard/forgeyard/testkit/netsim"
 	"github.com/forgeyard/forgeyard/testkit/pgtest"
+	"github.com/forgeyard/forgeyard/testkit/targets"
 )
 
 // The fleet of every seed.
@@ -42,6 +43,7 @@ const (
 	leaseTTL = 15 * time.Second // so that an agent that is cut off loses what it had
 
 	promoteEvery = time.Second // pause of each release client
+	deployEvery  = time.Second // between two deployments
 
 	// Log entries from one snapshot to the next, and those that stay behind it:
 	// who was away for some seconds, or is new, is sent a snapshot.
@@ -66,20 +68,22 @@ type world struct {
 	work     *work
 	traffic  *traffic
 	releases *channels.Traffic
+	deploys  *targets.Traffic
 	locks    *locks
 	replicas *replicas
 	grants   linear.Recorder
 	nemesis  *nemesis
 	side     sync.WaitGroup // what is asked beside the traffic: token races, promotions, the filling of all slots
 
-	firstTerm uint64 // in which somebody led before the first fault
-	lastTerm  uint64 // and after the last
-	strangers int
-	starts    map[string]int // of each node
-	ended     int            // daemons that ended by themselves
-	judged    bool           // the verdict was reached
-	mu        sync.Mutex
-	problems  []string
+	firstTerm       uint64 // in which somebody led before the first fault
+	lastTerm        uint64 // and after the last
+	strangers       int
+	removedStranger bool
+	starts          map[string]int // of each node
+	ended           int            // daemons that ended by themselves
+	judged          bool           // the verdict was reached
+	mu              sync.Mutex
+	problems        []string
 }
 
 // Run runs one schedule on a fleet of its own and judges it: no invariant broken
@@ -140,6 +144,7 @@ func open(t testing.TB, s Schedule, dir string) *world {
 		if w.traffic != nil {
 			w.traffic.halt()
 			w.locks.halt()
+			w.deploys.Wait()
 		}
 		w.side.Wait()
 		w.releases.Wait()
@@ -171,12 +176,14 @@ func (w *world) begin(db *pgtest.Database) {
 	w.releases.Start(w.ctx, func(ctx context.Context, n int, method, path string, header http.Header, req, resp any) (int, error) {
 		return w.node(n).Ask(ctx, method, path, header, req, resp)
 	}, promoteEvery)
+	w.deploys = targets.Start(w.ctx, func(n int) *http.Client { return w.node(n).Client() }, deployEvery)
 }
 
-// configure makes snapshots as often as some seconds of traffic allow, and adds an artifact store for releases.
+// configure makes snapshots as often as some seconds of traffic allow, and prepares releases and deployments.
 func (w *world) configure(cfg *config.Config) {
 	cfg.Cluster.Snapshots.Entries = compactAfter
 	w.releases.Configure(cfg)
+	targets.Configure(cfg)
 }
 
 // outside puts the harness between a new incarnation and the world.

@@ -7,6 +7,7 @@ import (
 	"errors"
 	"fmt"
 	"net/http"
+	"strings"
 	"sync"
 	"time"
 
@@ -107,4 +108,18 @@ func (w *world) problem(format string, args ...any) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	w.problems = append(w.problems, text)
+}
+
+// removeStrangers removes the winners of token races, as an operator would. They were admitted and never
+// started, and a member that does not answer blocks every deployment.
+func (w *world) removeStrangers() {
+	for _, n := range w.fleet.Nodes {
+		for _, m := range n.Coordination().View().Members {
+			if !n.Running() || !strings.HasPrefix(m.Name, "stranger-") {
+				continue
+			}
+			w.removedStranger = true
+			w.note("removal of %s on %s: %v", m.Name, n.Name, w.expel(w.ctx, n.Coordination(), m.Node))
+		}
+	}
 }

@@ -51,6 +51,10 @@ func (w *world) recover() {
 	roles := time.Since(healed)
 	w.traffic.stop()
 	w.await("every promotion has finished", workBound, w.releases.Stop)
+	w.await("all daemons run the last deployment", workBound, func() bool {
+		w.removeStrangers()
+		return w.deploys.Stop(daemons)
+	})
 	answered := make(chan struct{})
 	go func() { // ends with answered; a client asks until w.ctx ends
 		for i := range daemons {
@@ -139,7 +143,9 @@ func (w *world) judge() {
 		published, err := w.releases.Verdict(ctx, c)
 		require.NoError(w.t, err, "release channels")
 		require.GreaterOrEqual(w.t, published, leastPromotions*tens, "too few promotions were published")
-		w.t.Logf("seed %d: %d promotions", w.schedule.Seed, published)
+		deployed, err := w.deploys.Verdict(ctx, c)
+		require.NoError(w.t, err, "deployment targets")
+		w.t.Logf("seed %d: %d promotions, targets %v", w.schedule.Seed, published, deployed)
 	})
 
 	compared, differ := w.replicas.verdict()
@@ -151,7 +157,7 @@ func (w *world) judge() {
 	require.GreaterOrEqual(w.t, taken, leastTakeover*tens, "too few exclusive operations")
 	grants := w.grants.Grants()
 	require.NoError(w.t, linear.Grants(grants))
-	require.Equal(w.t, w.tally.Counts()[LoseDisk] > 0, slices.ContainsFunc(grants, func(g linear.Grant) bool { return g.Kind == linear.Remove }), "removals of members")
+	require.Equal(w.t, w.tally.Counts()[LoseDisk] > 0 || w.removedStranger, slices.ContainsFunc(grants, func(g linear.Grant) bool { return g.Kind == linear.Remove }), "removals of members")
 	var events []trace.Event
 	for _, incarnations := range w.fleet.Traces() {
 		events = slices.Concat(append(incarnations, events)...)
