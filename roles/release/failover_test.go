@@ -10,6 +10,7 @@ import (
 	"io"
 	"net"
 	"net/http"
+	"os"
 	"path/filepath"
 	"slices"
 	"sync"
@@ -340,5 +341,23 @@ func TestTimeoutIsUnknown(t *testing.T) {
 		require.Equal(t, "no answer within 30s", reason)
 		trap.resume <- nil
 		require.ErrorIs(t, <-trap.outcome, model.ErrPointerChanged)
+	})
+}
+
+// The successor fences the pointer even though it never publishes, so Failed stays true when the predecessor wakes.
+func TestFailedPromotionIsNotPublishedLate(t *testing.T) {
+	inFleet(t, func(t *testing.T, f *fleet) {
+		owner, _, others := f.settled()
+		f.published(owner, f.promote(owner))
+		trap := f.site.set("before swap")
+		p := f.promote(others[0])
+		f.Await("the coordinator reaches the swap", trap.reached.Load)
+		require.NoError(t, os.WriteFile(filepath.Join(f.dir, "app", p.Version, "app"), []byte("other content"), 0o644))
+		f.Isolate(owner)
+		f.Await("the successor fails it", func() bool { return f.show(others[0], p.ID).State == model.Failed })
+		trap.resume <- nil
+		require.ErrorIs(t, <-trap.outcome, model.ErrPointerChanged)
+		f.Heal()
+		f.versions-- // it was not published
 	})
 }
