@@ -198,6 +198,7 @@ func TestBadInputChangesNothing(t *testing.T) {
 	s.write("src/big.wasm", strings.Repeat("x", 8<<20+1))
 	s.write("src/wrong.json", `[{"name": "v", "input": {}, "output": 1}]`)
 	s.write("src/half.json", `[{"name": "v", "input": {}}]`)
+	s.write("src/comma.json", "[\n{},\n]")
 	out := s.write("kept.tar", "earlier")
 	for cause, module := range map[string]string{
 		`module name "../x"`:          `name: "../x", source: "a.wasm"`,
@@ -206,6 +207,7 @@ func TestBadInputChangesNothing(t *testing.T) {
 		"no such file":                `name: "hook.a", source: "none.wasm"`,
 		"the answer is {}, expected":  `name: "hook.a", source: "a.wasm", vectors: "wrong.json"`,
 		"needs a name, an input and":  `name: "hook.a", source: "a.wasm", vectors: "half.json"`,
+		"line 3: invalid character":   `name: "hook.a", source: "a.wasm", vectors: "comma.json"`,
 		"deadline is 60000 ms":        `name: "hook.a", source: "a.wasm", deadline: "1m"`,
 		"module hook.a is listed twi": `name: "hook.a", source: "a.wasm"), (name: "hook.a", source: "a.wasm"`,
 		"modules.ron:1:":              `name: "hook.a", sorce: "a.wasm"`,

@@ -198,10 +198,14 @@ func readVectors(path string) ([]bundle.Vector, error) {
 		Input  json.RawMessage `json:"input"`
 		Output json.RawMessage `json:"output"`
 	}
-	dec := json.NewDecoder(bytes.NewReader(bytes.TrimPrefix(text, []byte(byteOrderMark))))
+	text = bytes.TrimPrefix(text, []byte(byteOrderMark))
+	dec := json.NewDecoder(bytes.NewReader(text))
 	dec.DisallowUnknownFields()
 	if err = dec.Decode(&listed); err == nil && dec.More() {
 		err = errors.New("more text follows the list")
+	}
+	if syntax := (*json.SyntaxError)(nil); errors.As(err, &syntax) {
+		err = fmt.Errorf("line %d: %w", 1+bytes.Count(text[:min(int(syntax.Offset), len(text))], []byte("\n")), err)
 	}
 	if err != nil {
 		return nil, fmt.Errorf(`%s is not a JSON list of {"name", "input", "output"}: %w`, path, err)
