@@ -174,6 +174,9 @@ func (s *ClusterStatus) shortcomings() []string {
 		}
 	}
 	for _, m := range s.Members {
+		if m.Unfit != "" {
+			out = append(out, m.Name+" is unfit to lead: "+m.Unfit)
+		}
 		if m.Role != fsm.Voter && (m.Health == MemberUnreachable || m.Health == MemberLagging) {
 			out = append(out, fmt.Sprintf("%s is %s: %s", m.Name, m.Health, m.Reason))
 		}

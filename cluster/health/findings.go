@@ -46,7 +46,11 @@ const (
 	CodeMaintenanceOn   = "FY-CHECK-007"
 	CodeVoterCount      = "FY-CHECK-008"
 	CodeMemberInTransit = "FY-CHECK-009"
+	CodeUnfit           = "FY-CHECK-010"
 )
+
+// FromStatus reports whether a status alone shows findings of this kind.
+func (f Finding) FromStatus() bool { return f.Code >= CodeNoQuorum && f.Code <= CodeUnfit }
 
 // SortFindings puts the most urgent findings first and keeps the order among equals.
 func SortFindings(list []Finding) {
@@ -110,6 +114,12 @@ func (s ClusterStatus) memberFindings() (found []Finding) {
 			found = append(found, Finding{
 				Code: CodeLagging, Severity: SeverityWarning, Subject: m.Name, Summary: m.Name + " lags behind the leader", Evidence: m.Reason,
 				Fix: "check its disk and network: forgeyard cluster doctor --category storage,network",
+			})
+		}
+		if m.Unfit != "" {
+			found = append(found, Finding{
+				Code: CodeUnfit, Severity: SeverityFailure, Subject: m.Name, Summary: m.Name + " may neither lead nor own a role", Evidence: m.Unfit,
+				Fix: "on " + m.Name + ": forgeyard cluster doctor --local",
 			})
 		}
 		if m.State != fsm.Active {

@@ -147,6 +147,7 @@ type MemberRow struct {
 	Agents      fsm.Endpoint      `json:"agent_endpoint"`
 	Protocol    fsm.VersionRange  `json:"protocol"`
 	Build       string            `json:"build"`
+	Unfit       string            `json:"unfit,omitempty"` // why it may neither lead nor own a role
 }
 
 // Fact is yes, no or unknown.

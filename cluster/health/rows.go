@@ -27,7 +27,7 @@ func memberRow(in Input, m fsm.Member) MemberRow {
 		Endpoint: m.Endpoint, Agents: m.Agents, Protocol: m.Protocol, Build: m.Build,
 	}
 	if r, ok := in.report(m); ok {
-		row.PGWritable = &r.PGWritable
+		row.PGWritable, row.Unfit = &r.PGWritable, r.Unfit
 	}
 	row.contact(in)
 	return row
@@ -111,7 +111,7 @@ func (row *MemberRow) probed(in Input) {
 
 func roleRows(in Input) []RoleRow {
 	rows := make([]RoleRow, 0, len(fsm.Roles()))
-	for _, r := range fsm.Roles() {
+	for _, r := range in.View.KnownRoles() {
 		rows = append(rows, roleRow(in, r))
 	}
 	return rows
@@ -176,6 +176,8 @@ func (row *RoleRow) owned(in Input, g fsm.RoleGrant) {
 		row.Why = "granted under an earlier leadership; the leader assigns it anew"
 	case !r.PGWritable:
 		row.Why = fmt.Sprintf("%s cannot write to PostgreSQL", row.OwnerName)
+	case at == cluster.GuardRevoked && !in.current():
+		row.Why = "stopped: no quorum confirms its grant"
 	case at == cluster.GuardRevoked:
 		row.Why = "its epoch is spent; a new one is being taken"
 	case at == cluster.GuardFenced:

@@ -58,6 +58,15 @@ func (e *examiner) Status(ctx context.Context) (health.ClusterStatus, fsm.View) 
 	return health.Build(in), in.View.View
 }
 
+// Probe returns the members that answer now.
+func (e *examiner) Probe(ctx context.Context) membership.Reachable {
+	var control membership.Control
+	if e.d.endpoint != nil {
+		control = e.d.endpoint
+	}
+	return membership.Probe(ctx, control, e.d.backend.View().View, e.d.self.Node)
+}
+
 // History reads the history, or what the view shows of it while PostgreSQL is away.
 func (e *examiner) History(ctx context.Context) doctor.History {
 	status, _ := e.Status(ctx)

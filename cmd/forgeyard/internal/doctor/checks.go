@@ -47,7 +47,7 @@ func checks() []check {
 		{id: "leader-agreed", category: Quorum, find: leaderAgreed},
 		{id: "voter-count", category: Quorum, find: fromStatus(health.CodeVoterCount)},
 		{id: "replication", category: Quorum, find: fromStatus(health.CodeLagging)},
-		{id: "member-states", category: Quorum, find: fromStatus(health.CodeMemberInTransit)},
+		{id: "member-states", category: Quorum, find: fromStatus(health.CodeMemberInTransit, health.CodeUnfit)},
 
 		{id: "links", category: Network, find: links},
 		{id: "clocks", category: Network, find: eachNode(clockSkew)},

@@ -67,6 +67,7 @@ func TestDoctorOnAFleet(t *testing.T) {
 		close(release)
 
 		a.Kill()
+		require.False(t, get[doctor.WhatIf](t, b, "/v1/cluster/whatif?lose=node-c").Allowed, "at once, while the status still shows all three")
 		await("members-reachable")
 		leaders := get[doctor.History](t, b, "/v1/cluster/history?subject=leader").Changes
 		require.Equal(t, a.Name, leaders[len(leaders)-1].From)

@@ -11,6 +11,7 @@ import (
 
 	"github.com/forgeyard/forgeyard/cluster/access"
 	"github.com/forgeyard/forgeyard/cluster/health"
+	"github.com/forgeyard/forgeyard/cluster/membership"
 	"github.com/forgeyard/forgeyard/fsm"
 )
 
@@ -20,6 +21,8 @@ const AskTimeout = time.Second
 // Source gathers facts; the daemon is one.
 type Source interface {
 	Status(ctx context.Context) (health.ClusterStatus, fsm.View)
+	// Probe asks the members now. A status may still show a member as healthy that stopped a second ago.
+	Probe(ctx context.Context) membership.Reachable
 	Gather(ctx context.Context) Input
 	History(ctx context.Context) History
 }
@@ -44,7 +47,13 @@ func Routes(src Source) []access.Route {
 			return Explain(in, row), nil
 		}),
 		get("/v1/cluster/whatif", access.ClusterRead, func(r *http.Request) (WhatIf, error) {
+			answers := src.Probe(r.Context())
 			s, v := src.Status(r.Context())
+			for i, m := range s.Members {
+				if !answers[m.Node] {
+					s.Members[i].Health = health.MemberUnreachable
+				}
+			}
 			return Lose(s, v, r.URL.Query()["lose"])
 		}),
 		get("/v1/cluster/history", access.ClusterRead, func(r *http.Request) (History, error) { return history(src, r) }),
