@@ -15,6 +15,7 @@ import (
 	"time"
 
 	"github.com/forgeyard/forgeyard/cluster"
+	"github.com/forgeyard/forgeyard/cluster/internal/spans"
 	"github.com/forgeyard/forgeyard/fsm"
 )
 
@@ -202,13 +203,15 @@ func (b *Backend) publish(state *fsm.State) {
 }
 
 // Propose commits a proposal.
-func (b *Backend) Propose(ctx context.Context, p fsm.Proposal) (cluster.Commit, error) {
+func (b *Backend) Propose(ctx context.Context, p fsm.Proposal) (commit cluster.Commit, err error) {
 	if err := b.usable(ctx); err != nil {
 		return cluster.Commit{}, err
 	}
 	if _, err := fsm.EncodeProposal(p); err != nil { // the same bounds as in a fleet
 		return cluster.Commit{}, cluster.ErrMalformedCommand.Wrap(err, "")
 	}
+	ctx, end := spans.Propose(ctx, p.Command)
+	defer func() { end(commit, err) }()
 	ctx, cancel := bounded(ctx)
 	defer cancel()
 	r := request{p, make(chan answer, 1)}

@@ -44,7 +44,7 @@ func NewFences(spans Spans, log *slog.Logger) *Fences {
 	if log == nil {
 		log = slog.New(slog.DiscardHandler)
 	}
-	return &Fences{
+	f := &Fences{
 		spans: spans, log: log,
 		operations: prometheus.NewCounterVec(prometheus.CounterOpts{
 			Namespace: namespace, Name: "coordination_fenced_operations_total",
@@ -55,6 +55,15 @@ func NewFences(spans Spans, log *slog.Logger) *Fences {
 			Help: "Operations that were refused because their epoch may not write, by the guard or by the database.",
 		}, []string{"role"}),
 	}
+	for _, r := range fsm.Roles() { // a counter that appears with its first event hides that event from increase()
+		f.rejected.WithLabelValues(r.String())
+		for _, operation := range []string{"write", "raise"} {
+			for _, outcome := range []string{"Applied", "NotApplied", "Lost", "Unknown"} {
+				f.operations.WithLabelValues(r.String(), operation, outcome)
+			}
+		}
+	}
+	return f
 }
 
 // Observe notes one operation; whoever performs it calls this once, when its outcome is known.

@@ -27,7 +27,7 @@ func NewGuards(next trace.Tracer) *Guards {
 	if next == nil {
 		next = trace.Discard
 	}
-	return &Guards{
+	g := &Guards{
 		next: next,
 		revoked: prometheus.NewCounterVec(prometheus.CounterOpts{
 			Namespace: namespace, Name: "guard_revocations_total", Help: "Guards that this process lost, by role and cause.",
@@ -39,6 +39,12 @@ func NewGuards(next trace.Tracer) *Guards {
 		}, []string{"role"}),
 		granted: map[fsm.Role]trace.Event{},
 	}
+	for _, r := range fsm.Roles() {
+		for _, cause := range []string{"moved", "regenerated", "unconfirmed", "fenced", "unknown", "gave_up", "died", "declined"} {
+			g.revoked.WithLabelValues(r.String(), cause)
+		}
+	}
+	return g
 }
 
 // Trace implements trace.Tracer.

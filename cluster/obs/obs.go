@@ -35,6 +35,8 @@ type Span struct {
 }
 
 // Spans takes ended spans; an exporter is one. It must not block and is called concurrently.
+//
+// The daemon does not use it: its spans go to OpenTelemetry's global tracer provider. Prefer that.
 type Spans interface {
 	Span(ctx context.Context, s Span)
 }

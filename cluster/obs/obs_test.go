@@ -49,6 +49,9 @@ func gather(t *testing.T, all ...prometheus.Collector) map[string]float64 {
 			}
 			switch f.GetType().String() {
 			case "COUNTER":
+				if m.GetCounter().GetValue() == 0 && len(labels) > 0 {
+					continue // it exists before its first event
+				}
 				out[name] = m.GetCounter().GetValue()
 			case "HISTOGRAM":
 				out[name] = float64(m.GetHistogram().GetSampleCount())

@@ -30,7 +30,7 @@ func NewProposals(spans Spans, now func() time.Time) *Proposals {
 	if now == nil {
 		now = time.Now
 	}
-	return &Proposals{
+	p := &Proposals{
 		spans: spans, now: now,
 		latency: prometheus.NewHistogram(prometheus.HistogramOpts{
 			Namespace: namespace, Name: "raft_commit_latency_seconds",
@@ -41,6 +41,10 @@ func NewProposals(spans Spans, now func() time.Time) *Proposals {
 			Namespace: namespace, Name: "raft_proposals_failed_total", Help: "Proposals of this process that were not accepted, by kind of error.",
 		}, []string{"kind"}),
 	}
+	for kind := cluster.NotLeader; kind <= cluster.Internal; kind++ {
+		p.failed.WithLabelValues(kind.String())
+	}
+	return p
 }
 
 // Wrap returns the backend with its proposals measured.

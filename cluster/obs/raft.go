@@ -136,7 +136,7 @@ func (c *roleCollector) Collect(out chan<- prometheus.Metric) {
 	for _, r := range c.status() {
 		active[r.Role] = r.State == cluster.GuardActive
 	}
-	for _, r := range fsm.Roles() {
+	for _, r := range v.KnownRoles() {
 		s.flag(c.active, active[r], r.String())
 		s.gauge(c.epoch, float64(v.Role(r).Epoch), r.String())
 	}

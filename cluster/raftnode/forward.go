@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/forgeyard/forgeyard/cluster"
+	"github.com/forgeyard/forgeyard/cluster/internal/spans"
 	"github.com/forgeyard/forgeyard/fsm"
 	"github.com/forgeyard/forgeyard/transport"
 	"github.com/forgeyard/forgeyard/transport/pki"
@@ -19,7 +20,8 @@ const methodPropose = "propose"
 const leaderLook = 100 * time.Millisecond
 
 type proposeRequest struct {
-	Proposal []byte `cbor:"1,keyasint"` // as in the log
+	Proposal []byte `cbor:"1,keyasint"`           // as in the log
+	Parent   string `cbor:"2,keyasint,omitempty"` // W3C traceparent; an older leader ignores it
 }
 
 type proposeReply struct {
@@ -38,7 +40,7 @@ func (n *Node) forward(ctx context.Context, leader fsm.NodeID, data []byte) (clu
 	ctx, cancel := n.whileFollowing(ctx, leader)
 	defer cancel()
 	var reply proposeReply
-	if err := n.cfg.Control.Call(ctx, leader, transport.FamilyControl, methodPropose, proposeRequest{Proposal: data}, &reply); err != nil {
+	if err := n.cfg.Control.Call(ctx, leader, transport.FamilyControl, methodPropose, proposeRequest{Proposal: data, Parent: spans.Parent(ctx)}, &reply); err != nil {
 		return cluster.Commit{}, CallError(err)
 	}
 	return reply.commit(), nil
@@ -97,7 +99,7 @@ func (n *Node) handlePropose(ctx context.Context, from transport.Peer, body []by
 	n.reports.heard(member, from.Hello.Incarnation, n.cfg.Now())
 	ctx, cancel := bounded(ctx)
 	defer cancel()
-	commit, err := n.append(ctx, req.Proposal)
+	commit, err := n.append(spans.Under(ctx, req.Parent), req.Proposal)
 	if err != nil {
 		return nil, err
 	}

@@ -52,6 +52,8 @@ type Node struct {
 	ended   chan struct{} // closed once the library has stopped
 	closing sync.Once
 	closed  error
+
+	snapshotFailures atomic.Uint64
 }
 
 var _ cluster.Backend = (*Node)(nil)
@@ -117,7 +119,7 @@ func (n *Node) start() error {
 	if n.cfg.WrapSnapshots != nil {
 		snapshots = n.cfg.WrapSnapshots(snapshots)
 	}
-	snapshots = watchedSnapshots{snapshots, n.log}
+	snapshots = watchedSnapshots{countedSnapshots{snapshots, &n.snapshotFailures}, n.log}
 
 	// The library blocks on this channel, so it is read before the library starts.
 	transitions := make(chan bool, 16)

@@ -11,6 +11,7 @@ import (
 	"github.com/hashicorp/raft"
 
 	"github.com/forgeyard/forgeyard/cluster"
+	"github.com/forgeyard/forgeyard/cluster/internal/spans"
 	"github.com/forgeyard/forgeyard/fsm"
 )
 
@@ -20,7 +21,7 @@ const proposePause = 50 * time.Millisecond
 // Propose implements cluster.Backend. Attempts that certainly changed nothing,
 // or whose outcome the request id makes harmless to repeat, are made again
 // through whichever node leads until the time is up.
-func (n *Node) Propose(ctx context.Context, p fsm.Proposal) (cluster.Commit, error) {
+func (n *Node) Propose(ctx context.Context, p fsm.Proposal) (commit cluster.Commit, err error) {
 	data, err := fsm.EncodeProposal(p)
 	if err != nil {
 		return cluster.Commit{}, cluster.ErrMalformedCommand.Wrap(err, "the proposal cannot be encoded")
@@ -28,6 +29,8 @@ func (n *Node) Propose(ctx context.Context, p fsm.Proposal) (cluster.Commit, err
 	if err := n.admits(p.Command); err != nil {
 		return cluster.Commit{}, err
 	}
+	ctx, end := spans.Propose(ctx, p.Command)
+	defer func() { end(commit, err) }()
 	ctx, cancel := bounded(ctx)
 	defer cancel()
 	changed, unsubscribe := n.hints.Subscribe()
@@ -100,13 +103,15 @@ func (n *Node) attempt(ctx context.Context, c fsm.Command, data []byte) (cluster
 }
 
 // append hands the proposal to the log and waits for its result.
-func (n *Node) append(ctx context.Context, data []byte) (cluster.Commit, error) {
+func (n *Node) append(ctx context.Context, data []byte) (commit cluster.Commit, err error) {
+	ctx, end := spans.Commit(ctx)
+	defer func() { end(commit, err) }()
 	enqueue := cluster.DefaultRequestTimeout
 	if deadline, ok := ctx.Deadline(); ok {
 		enqueue = max(time.Millisecond, time.Until(deadline))
 	}
 	var result applied
-	err := n.await(ctx, func() error {
+	err = n.await(ctx, func() error {
 		f := n.raft.Apply(data, enqueue)
 		err := n.answer(f)
 		n.noteHandover(err)

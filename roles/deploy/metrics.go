@@ -45,6 +45,9 @@ func (m *meter) collectors(n *participant.Node) []prometheus.Collector {
 		}
 		return 0
 	})
+	for _, s := range []State{Live, Reverted, Failed, Superseded, NeedsRolling, Refused} {
+		m.targets.WithLabelValues(string(s))
+	}
 	return []prometheus.Collector{m.targets, m.calls, m.held, m.phases, m.callTimes, m.unready, ready}
 }
 

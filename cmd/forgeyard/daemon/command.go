@@ -135,6 +135,11 @@ func givenFlags(cmd *cobra.Command) map[string]string {
 // it tells, and stops it. Of out it is given the logger, the version, the exit and who hears the phase.
 func run(told context.Context, tell func(), cfg config.Config, start Start, out Outside) (err error) {
 	out.Now, out.Tracer, out.Probe = time.Now, trace.Discard, echo.DialUDP
+	stopTracing, err := startTracing(cfg, out.Version.Version, out.Logger)
+	if err != nil {
+		return err
+	}
+	defer stopTracing()
 	out.Phase("opening sockets and files")
 	if err := open(&out, cfg); err != nil {
 		return errors.Join(err, out.close())

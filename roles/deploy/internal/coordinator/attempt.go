@@ -14,6 +14,7 @@ import (
 	"github.com/forgeyard/forgeyard/roles/deploy/internal/participant"
 	"github.com/forgeyard/forgeyard/roles/deploy/internal/record"
 	"github.com/forgeyard/forgeyard/roles/store"
+	"github.com/forgeyard/forgeyard/roles/internal/loop"
 )
 
 type attempt struct {
@@ -44,7 +45,9 @@ func (a *attempt) request(to record.Member) participant.Request {
 }
 
 // run takes a claimed deployment to its end. After an error it is still open, and the next step or epoch recovers it.
-func (a *attempt) run(ctx context.Context) error {
+func (a *attempt) run(ctx context.Context) (err error) {
+	ctx, end := loop.Span(ctx, "deploy.transaction", a.guard, a.target.ID)
+	defer func() { end(err) }()
 	all := a.deployment.Nodes
 	for _, p := range []struct {
 		phase   record.Phase

@@ -15,16 +15,19 @@ import (
 	"github.com/forgeyard/forgeyard/cluster/exclusive"
 	"github.com/forgeyard/forgeyard/fsm"
 	"github.com/forgeyard/forgeyard/roles/release/model"
+	"github.com/forgeyard/forgeyard/roles/internal/loop"
 )
 
 // maxBackoff is the longest pause between two attempts of a promotion.
 const maxBackoff = 30 * time.Second
 
 // promote works on a promotion until it is decided. scope is nil unless the channel is global.
-func (c *Coordinator) promote(ctx, calls context.Context, g cluster.RoleGuard, t task, scope *exclusive.Operation) error {
+func (c *Coordinator) promote(ctx, calls context.Context, g cluster.RoleGuard, t task, scope *exclusive.Operation) (err error) {
 	if t.State == model.Approved && access.Promotion.BlockedBy(c.cfg.Cluster.View().Maintenance) {
 		return nil // it began while this worker waited for the scope
 	}
+	ctx, end := loop.Span(ctx, "release.promote", g, t.ID)
+	defer func() { end(err) }()
 	p, err := c.claim(ctx, g, t)
 	if err != nil || p.state != model.Promoting {
 		return err

@@ -1,0 +1,53 @@
+// Counting the snapshots that could not be written, for the alert on them.
+
+package raftnode
+
+import (
+	"sync/atomic"
+
+	"github.com/hashicorp/raft"
+)
+
+// SnapshotFailures is how many snapshots this process began, to take or to install, and did not complete.
+func (n *Node) SnapshotFailures() uint64 { return n.snapshotFailures.Load() }
+
+type countedSnapshots struct {
+	raft.SnapshotStore
+	failures *atomic.Uint64
+}
+
+func (s countedSnapshots) Create(v raft.SnapshotVersion, index, term uint64, c raft.Configuration, cIndex uint64, t raft.Transport) (raft.SnapshotSink, error) {
+	sink, err := s.SnapshotStore.Create(v, index, term, c, cIndex, t)
+	if err != nil {
+		s.failures.Add(1)
+		return nil, err
+	}
+	return &countedSink{SnapshotSink: sink, failures: s.failures}, nil
+}
+
+// countedSink counts once: both the state machine and the library close or cancel a sink.
+type countedSink struct {
+	raft.SnapshotSink
+	failures *atomic.Uint64
+	counted  bool
+}
+
+func (s *countedSink) fail() {
+	if !s.counted {
+		s.counted = true
+		s.failures.Add(1)
+	}
+}
+
+func (s *countedSink) Close() error {
+	err := s.SnapshotSink.Close()
+	if err != nil {
+		s.fail()
+	}
+	return err
+}
+
+func (s *countedSink) Cancel() error {
+	s.fail()
+	return s.SnapshotSink.Cancel()
+}
