@@ -31,6 +31,8 @@ postgres:
 
 programs:
 	@.ci/ensure-program pgbouncer pgbouncer
+	@.ci/ensure-program chromium chromium fonts-dejavu-core
+	@.ci/ensure-promtool
 
 test: build postgres programs lint ## everything that a change must pass
 	FORGEYARD_BIN=$(CURDIR)/$(BIN) go run ./testkit/withpg -- go test -race -timeout 900s ./...

@@ -12,6 +12,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 )
 
@@ -64,6 +65,13 @@ var decoders = map[string]string{
 	"roles/deploy serve": "none: a member's request, read by the CBOR library alone", "roles/deploy/guest overJSON": "none: runs inside the module's sandbox",
 	"cmd/forgeyard/examples/modules/push respond": "none: runs inside the module's sandbox",
 
+	"cmd/forgeyard/daemon ask": ownDocument, "cmd/forgeyard/daemon observe": ownDocument, "cmd/forgeyard/daemon learnWitness": ownDocument,
+	"cmd/forgeyard/internal/audit pending": ownDocument, "cmd/forgeyard/internal/dbrecovery Load": ownDocument, "cmd/forgeyard/server audited": ownDocument,
+	"cmd/forgeyard/internal/console post": ownDocument, "cmd/forgeyard/internal/console call": ownDocument, "cmd/forgeyard/internal/console read": ownDocument,
+	"cmd/forgeyard/internal/console report": ownDocument, "cmd/forgeyard/internal/doctor readEvents": ownDocument, "roles/events about": ownDocument,
+	"cmd/forgeyard/internal/doctor authorityExpiry": ownDocument, "cmd/forgeyard/internal/doctor verifySnapshot": ownDocument, "roles/store readServer": ownDocument,
+	"cmd/forgeyard/internal/console serveLink": "none: one boolean, read by access.ReadJSON", "cmd/forgeyard/internal/dbrecovery serve": "none: one string, read by access.ReadJSON",
+
 	"cmd/forgeyard/server ownName": "cmd/forgeyard/server FuzzHost", "cmd/forgeyard/server admissible": "cmd/forgeyard/server FuzzCrossSite",
 	"cmd/forgeyard/daemon askFacts":    "none: the leader's own view, read by encoding/json alone",
 	"cmd/forgeyard/cli/client refused": "cmd/forgeyard/cli/client FuzzRefusal", "cmd/forgeyard/cli/client read": "cmd/forgeyard/cli/client FuzzEventStream",
@@ -73,6 +81,8 @@ var decoders = map[string]string{
 	"cmd/forgeyard/cli readSpec": "roles/runner FuzzRunSpec", "cmd/forgeyard/cli nodeID": "transport/pki FuzzCertificateName",
 	"cmd/forgeyard/dev exampleSpec": "none: a file inside the binary", "cmd/forgeyard/dev status": "none: the harness's own socket",
 }
+
+const ownDocument = "none: written by this fleet, and read by a library alone"
 
 // generalDecoders are the names under which a text of any kind is decoded.
 var generalDecoders = []string{"Unmarshal", "Decode", "ReadJSON", "optionalJSON", "DecodeRequest"}
@@ -97,7 +107,7 @@ func TestEveryDecoderHasItsTarget(t *testing.T) {
 				targets[name] = false
 			case !test:
 				functions[name] = true
-				require.True(t, decoders[name] != "" || !callsGeneralDecoder(f), "%s decodes something: give it a fuzz target, or say in this file why not", name)
+				assert.True(t, decoders[name] != "" || !callsGeneralDecoder(f), "%s decodes something: give it a fuzz target, or say in this file why not", name)
 			}
 		}
 	})

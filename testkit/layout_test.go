@@ -152,7 +152,7 @@ func TestTopLevelIsFixed(t *testing.T) {
 	dir := strings.TrimSpace(string(root))
 	entries, err := os.ReadDir(dir)
 	require.NoError(t, err)
-	fixed := []string{"actors", "roles", "cluster", "fsm", "transport", "cmd", "migrations", "testkit", "go.mod", "go.sum", "Makefile", "README.md", "LICENSE"}
+	fixed := []string{"actors", "roles", "cluster", "fsm", "transport", "cmd", "migrations", "testkit", "docs", "go.mod", "go.sum", "Makefile", "README.md", "LICENSE"}
 	for _, e := range entries {
 		if strings.HasPrefix(e.Name(), ".") || e.Name() == "bin" {
 			continue

@@ -17,6 +17,7 @@ const (
 	BySocket      Means = "socket"      // it could open the administration socket
 	ByToken       Means = "token"       // a signed token
 	ByCertificate Means = "certificate" // a client certificate of this cluster
+	BySession     Means = "session"     // a console session; its Name is the String of the caller who signed in
 )
 
 // Caller is who makes a request. The zero Caller may do nothing.
@@ -40,6 +41,9 @@ func (c Caller) May(p Permission) bool { return p.Known() && slices.Contains(c.p
 func (c Caller) String() string {
 	if c.Name == "" {
 		return string(c.Means)
+	}
+	if c.Means == BySession { // the same person, or a requester could approve their own promotion in the console
+		return c.Name
 	}
 	return string(c.Means) + ":" + c.Name
 }

@@ -76,6 +76,9 @@ type Route struct {
 	// when the server stops.
 	Stream bool
 
+	// Form marks a route that takes an HTML form. Another site can make a browser send one, so its handler must check a CSRF token.
+	Form bool
+
 	// Activity is what the route starts. The server refuses the request in the maintenance states that forbid it.
 	Activity Activity
 	// Audit is the action under which the server records every request of a known caller, such as "cluster.drain".

@@ -23,7 +23,7 @@ func Add(f *testing.F, name string, args ...any) {
 	if os.Getenv("UPDATE_GOLDEN") == "" {
 		return
 	}
-	path := filepath.Join("testdata", "fuzz", f.Name(), strings.ReplaceAll(name, " ", "-"))
+	path := filepath.Join("testdata", "fuzz", f.Name(), strings.NewReplacer("'s ", "-", " ", "-", "NUL", "nul-byte").Replace(name)) // as a module zip allows
 	if _, err := os.Lstat(path); err == nil {
 		return
 	}

@@ -35,7 +35,7 @@ func (a *app) releaseCreateCommand() *cobra.Command {
 			"again with the same files succeeds, and with other files fails.",
 		Example: "  forgeyard release create app 1.4.0 --from-run RUN\n" +
 			"  forgeyard release create app 1.4.0 --file dist/*\n" +
-			"  forgeyard release create app 1.4.0 --from-run RUN --artifact build-arm/app=arm64",
+			"  forgeyard release create app 1.4.0 --from-run RUN --artifact arm/app=arm64",
 		RunE: func(c *cobra.Command, given []string) (err error) {
 			in := model.CreateRequest{Project: given[0], Version: given[1], Artifacts: selections(artifacts)}
 			switch {

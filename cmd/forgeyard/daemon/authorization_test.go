@@ -104,7 +104,7 @@ func mounted(t *testing.T) (*server.Server, visitors) {
 // ask returns "yes" when the handler was reached, else the status.
 func (v visitors) ask(t *testing.T, kind string, r access.Route) string {
 	t.Helper()
-	path := regexp.MustCompile(`\{[^}]*\}`).ReplaceAllString(r.Pattern, "x")
+	path := regexp.MustCompile(`\{[^}]*\}`).ReplaceAllString(strings.TrimSuffix(r.Pattern, "{$}"), "x")
 	req, err := http.NewRequest(r.Method, v.base+path, nil)
 	require.NoError(t, err)
 	if v.tokens[kind] != "" {

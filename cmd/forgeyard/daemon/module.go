@@ -56,6 +56,7 @@ func (d *Daemon) builtinModules() []func(context.Context) (Module, error) {
 	return []func(context.Context) (Module, error){
 		d.schedulerModule,
 		d.doctorModule,
+		d.consoleModule,
 		d.witnessModule,
 		d.releaseModule,
 		d.deployModule,

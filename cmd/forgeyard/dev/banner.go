@@ -53,6 +53,7 @@ func logsLine(dir string) string { return "Logs        " + dir + "/node-*/daemon
 
 // printPlaces tells where things are, once the fleet is ready.
 func printPlaces(out io.Writer, f *fleet.Fleet, exe string) {
+	fmt.Fprintf(out, "Console     %s/console/\n", f.Nodes()[0].Endpoint())
 	fmt.Fprintf(out, "API         %s\n", f.Nodes()[0].Endpoint())
 	fmt.Fprintln(out, logsLine(f.Dir()))
 	fmt.Fprintf(out, "Downloads   %s\n", f.Downloads())

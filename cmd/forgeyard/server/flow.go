@@ -28,7 +28,7 @@ func (s *Server) limit(route access.Route, web bool, next http.Handler) http.Han
 		most = route.Upload
 	}
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		if web {
+		if web && !route.Form {
 			if err := checkType(r, route.Upload > 0); err != nil {
 				access.WriteError(w, err)
 				return

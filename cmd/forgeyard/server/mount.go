@@ -58,6 +58,8 @@ func (s *Server) mountable(r access.Route) error {
 		return fmt.Errorf("unknown permission %q", r.Permission)
 	case r.Method == http.MethodGet && slices.Contains([]string{"/livez", "/readyz", "/health", "/status"}, r.Pattern):
 		return nil
+	case r.Method == http.MethodGet && slices.Contains([]string{"/{$}", "/console/signin", "/console/assets/{file}"}, r.Pattern):
+		return nil // the way to the sign-in; none says anything of the fleet
 	case r.Method == http.MethodGet && r.Pattern == "/metrics" && s.cfg.Access.PublicMetrics:
 		return nil
 	}
@@ -69,19 +71,32 @@ func (s *Server) guard(route access.Route, web bool, next http.Handler) http.Han
 	if route.Permission == access.Public {
 		return next
 	}
-	allowed := s.audited(route.Audit, next)
+	known := s.authorize(route, next)
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		caller, err := s.callerOf(r, route, web)
 		if err != nil {
-			s.deny(w, r, err)
+			s.deny(w, r, route, err)
 			return
 		}
-		handler := allowed
-		if err := s.refusal(route, caller); err != nil {
-			handler = s.audited(refusedAction(route), http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) { s.deny(w, r, err) }))
-		}
-		handler.ServeHTTP(w, r.WithContext(access.WithCaller(r.Context(), caller)))
+		known.ServeHTTP(w, r.WithContext(access.WithCaller(r.Context(), caller)))
 	})
+}
+
+// authorize lets the caller of the request's context pass if it may use the route now.
+func (s *Server) authorize(route access.Route, next http.Handler) http.Handler {
+	allowed := s.audited(route.Audit, next)
+	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		handler := allowed
+		if err := s.refusal(route, access.CallerOf(r.Context())); err != nil {
+			handler = s.audited(refusedAction(route), http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) { s.deny(w, r, route, err) }))
+		}
+		handler.ServeHTTP(w, r)
+	})
+}
+
+// refuser is a handler for browsers, which shows a refusal as a page.
+type refuser interface {
+	Refuse(w http.ResponseWriter, r *http.Request, err error)
 }
 
 // callerOf asks the route's own authenticator first, if it has one.
@@ -98,11 +113,15 @@ func (s *Server) callerOf(r *http.Request, route access.Route, web bool) (access
 }
 
 // deny answers a refusal. The log line has the reason, never a credential.
-func (s *Server) deny(w http.ResponseWriter, r *http.Request, err error) {
+func (s *Server) deny(w http.ResponseWriter, r *http.Request, route access.Route, err error) {
 	if status, _ := access.Explain(err); status == http.StatusUnauthorized {
 		w.Header().Set("WWW-Authenticate", `Bearer realm="forgeyard"`)
 	}
 	s.cfg.Logger.Debug("request refused", "request", w.Header().Get(access.RequestIDHeader), "method", r.Method, "path", r.URL.Path, "from", r.RemoteAddr, "reason", err)
+	if page, ok := route.Handler.(refuser); ok {
+		page.Refuse(w, r, err)
+		return
+	}
 	access.WriteError(w, err)
 }
 

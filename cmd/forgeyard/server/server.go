@@ -64,17 +64,18 @@ type Config struct {
 
 // Server serves until Close.
 type Server struct {
-	cfg     Config
-	origin  *http.CrossOriginProtection
-	metrics *Metrics
-	shared  []access.Route // on both listeners
-	handler http.Handler   // of the TCP listener
-	admin   http.Handler   // of the administration socket
-	servers []*http.Server
-	wait    sync.WaitGroup
-	failed  chan error
-	uploads chan struct{} // a place each
-	streams chan struct{} // a place each
+	cfg      Config
+	origin   *http.CrossOriginProtection
+	metrics  *Metrics
+	shared   []access.Route // on both listeners
+	handler  http.Handler   // of the TCP listener
+	internal http.Handler   // of ServeInternal
+	admin    http.Handler   // of the administration socket
+	servers  []*http.Server
+	wait     sync.WaitGroup
+	failed   chan error
+	uploads  chan struct{} // a place each
+	streams  chan struct{} // a place each
 
 	stopping context.Context // ends when Close begins: streams end with it
 	stop     context.CancelFunc
@@ -123,6 +124,7 @@ func New(cfg Config) (*Server, error) {
 	if s.admin, err = s.mount(append(slices.Clone(s.shared), cfg.Private...), false); err != nil {
 		return nil, err
 	}
+	s.internal = s.mountInternal(s.shared)
 	return s, nil
 }
 

@@ -1,0 +1,156 @@
+// Actions: drain, undrain, transfer, maintenance and approve. Each shows the API's own pre-check and asks before it acts.
+
+package console
+
+import (
+	"encoding/json"
+	"fmt"
+	"net/http"
+	"net/url"
+	"strconv"
+
+	"github.com/forgeyard/forgeyard/cluster/access"
+	"github.com/forgeyard/forgeyard/cluster/admin"
+	"github.com/forgeyard/forgeyard/fsm"
+	"github.com/forgeyard/forgeyard/roles/release/model"
+)
+
+var errCSRF = &access.Fault{
+	Status: http.StatusForbidden, Code: "FY-AUTH-031", Message: "the form is not from this session", Hint: "load the page again and repeat the action",
+}
+
+// question is the page that asks before an action.
+type question struct {
+	Action  string
+	Title   string
+	Lines   []string
+	Warning []string
+	Fields  url.Values // sent again with the answer
+	Back    string
+}
+
+// An action either asks its question or, once confirmed, acts.
+type action func(v *visit, q *question, confirmed bool) *access.Problem
+
+func (c *Console) act(w http.ResponseWriter, r *http.Request) {
+	name := r.PathValue("action")
+	q := &question{Action: name, Back: "/console/"}
+	do, known := map[string]action{
+		"drain": changeMember("Drain", "/console/members"), "undrain": changeMember("Undrain", "/console/members"),
+		"transfer-leader": changeMember("Transfer leadership to", "/console/leadership"), "maintenance": setMaintenance, "approve": approve,
+	}[name]
+	v, confirmed := c.visit(r), r.PostFormValue("confirmed") != ""
+	q.Fields = r.PostForm
+	var problem *access.Problem
+	switch {
+	case !validCSRF(r):
+		problem = problemOf(errCSRF)
+	case name == "signout":
+		setCookie(w, r, "", -1)
+		http.Redirect(w, r, "/console/signin", http.StatusSeeOther)
+		return
+	case !known:
+		problem = problemOf(access.ErrNotFound)
+	default:
+		problem = do(v, q, confirmed)
+	}
+	s := section{Title: "Confirm", Path: q.Back, template: "confirm"}
+	switch {
+	case problem != nil:
+		s.Title, q.Title, v.problems = "Refused", "", append(v.problems, *problem)
+		if problem.OutcomeUnknown {
+			s.Title = "Outcome unknown"
+		}
+		c.render(w, http.StatusConflict, v.view(s, q, false))
+	case confirmed:
+		http.Redirect(w, r, q.Back, http.StatusSeeOther)
+	default:
+		c.render(w, http.StatusOK, v.view(s, q, false))
+	}
+}
+
+func problemOf(err error) *access.Problem {
+	_, p := access.Explain(err)
+	return &p
+}
+
+func post[Answer, Request any](v *visit, path string, req Request) (doc Answer, problem *access.Problem) {
+	body, err := json.Marshal(req)
+	if err != nil {
+		return doc, problemOf(err)
+	}
+	body, problem = v.console.call(v.request.Context(), http.MethodPost, path, body)
+	_ = json.Unmarshal(body, &doc) // the daemon's own document, or nothing
+	return doc, problem
+}
+
+func changeMember(verb, back string) action {
+	return func(v *visit, q *question, confirmed bool) *access.Problem {
+		q.Back = back
+		expected, _ := strconv.ParseUint(q.Fields.Get("config"), 10, 64) // absent before the question was asked
+		req := admin.Request{Node: q.Fields.Get("node"), DryRun: !confirmed, ExpectedConfig: fsm.ConfigVersion(expected)}
+		plan, problem := post[admin.Change](v, "/v1/cluster/"+q.Action, req)
+		if problem == nil && !confirmed && !plan.Verdict.Allowed && !plan.Already {
+			problem = problemOf(plan.Verdict.Err())
+		}
+		q.Fields.Set("config", fmt.Sprint(plan.Config))
+		q.Title, q.Warning = verb+" "+plan.Name+"?", plan.Verdict.Warnings
+		if before, after := plan.Verdict.Before, plan.Verdict.After; after.Voters > 0 {
+			q.Lines = append(q.Lines, fmt.Sprintf("Available voters: %d now, %d afterwards. The quorum needs %d.", before.Available, after.Available, after.Needed))
+		}
+		if plan.Verdict.LeaderMoves || q.Action == "transfer-leader" {
+			q.Lines = append(q.Lines, "Leadership moves away from "+plan.Before.Leader+", and every role takes a new epoch. Running jobs go on.")
+		}
+		return problem
+	}
+}
+
+func setMaintenance(v *visit, q *question, confirmed bool) *access.Problem {
+	q.Back = "/console/maintenance"
+	req := admin.MaintenanceRequest{DryRun: !confirmed}
+	if err := req.State.UnmarshalText([]byte(q.Fields.Get("state"))); err != nil {
+		return problemOf(access.ErrBadRequest.Because("choose a maintenance state"))
+	}
+	if req.State != fsm.Normal {
+		req.Reason, req.For = q.Fields.Get("reason"), q.Fields.Get("for")
+	}
+	if epoch, err := strconv.ParseUint(q.Fields.Get("epoch"), 10, 64); err == nil {
+		req.ExpectedEpoch = new(fsm.Epoch(epoch))
+	}
+	plan, problem := post[admin.MaintenanceChange](v, "/v1/cluster/maintenance", req)
+	q.Fields.Set("epoch", fmt.Sprint(plan.Before.Epoch))
+	q.Title, q.Lines = fmt.Sprintf("Change maintenance from %s to %s?", plan.Before.State, req.State), []string{maintenanceEffect(req.State)}
+	if req.Reason != "" {
+		q.Lines = append(q.Lines, "Reason: "+req.Reason)
+	}
+	if req.For != "" {
+		q.Lines = append(q.Lines, "It ends by itself after "+req.For+".")
+	}
+	return problem
+}
+
+func maintenanceEffect(m fsm.Maintenance) string {
+	return map[fsm.Maintenance]string{
+		fsm.Normal:             "Everything works.",
+		fsm.NoScheduling:       "No job starts. Runs are accepted, and running jobs go on.",
+		fsm.NoReleasePromotion: "Promotions are held. Everything else works.",
+		fsm.ReadOnly:           "No run is accepted, no job starts, nothing is promoted or deployed. Running jobs go on.",
+		fsm.FullMaintenance:    "As ReadOnly, and every role is stopped.",
+	}[m]
+}
+
+func approve(v *visit, q *question, confirmed bool) *access.Problem {
+	q.Back = "/console/releases"
+	path := "/v1/promotions/" + url.PathEscape(q.Fields.Get("promotion"))
+	if confirmed {
+		_, problem := post[model.Promotion](v, path+"/approve", struct{}{})
+		return problem
+	}
+	p := read[model.Promotion](v, path)
+	if p.ID == "" {
+		return problemOf(access.ErrNotFound.Because("the promotion cannot be read"))
+	}
+	q.Title = fmt.Sprintf("Approve %s %s for the channel %s?", p.Project, p.Version, p.Channel)
+	q.Lines = []string{fmt.Sprintf("Requested by %s. It has %d of %d approvals, and is published with the last one.", p.RequestedBy, len(p.ApprovedBy), p.ApprovalsNeeded)}
+	return nil
+}

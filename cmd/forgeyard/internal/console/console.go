@@ -1,0 +1,197 @@
+// Package console is the web console that every daemon serves. It renders pages on the server from the daemon's own
+// API, called in process with the visitor's permissions, so it can show and do nothing that the API would refuse.
+// A small script refreshes an open page. Start at Routes.
+//
+// This file: routes and rendering.
+package console
+
+import (
+	"bytes"
+	"context"
+	"embed"
+	"errors"
+	"fmt"
+	"html/template"
+	"io/fs"
+	"net/http"
+	"path"
+	"strings"
+	"time"
+
+	"github.com/forgeyard/forgeyard/cluster"
+	"github.com/forgeyard/forgeyard/cluster/access"
+	"github.com/forgeyard/forgeyard/cluster/health"
+	"github.com/forgeyard/forgeyard/transport/pki"
+)
+
+//go:embed pages/*.html assets/*
+var files embed.FS
+
+// policy allows the console's own script and style sheet, and nothing inline or foreign.
+const policy = "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self'; connect-src 'self'; " +
+	"form-action 'self'; base-uri 'none'; frame-ancestors 'none'"
+
+// Config is what a console is made of.
+type Config struct {
+	// API serves the daemon's routes to the caller in the request's context.
+	API      http.Handler
+	Backend  cluster.Backend
+	Identity *pki.Identity // signs sessions; nil: they end with this process
+	Go       func(func())  // runs background work that the daemon waits for
+	Now      func() time.Time
+}
+
+// Console serves the pages. It does nothing while nobody looks.
+type Console struct {
+	cfg      Config
+	sessions *sessions
+	report   reportCache
+	lag      lagHistory
+}
+
+// New makes a console.
+func New(cfg Config) *Console {
+	return &Console{cfg: cfg, sessions: newSessions(cfg)}
+}
+
+// section is one entry of the navigation.
+type section struct {
+	Group, Title, Path, Key string
+	template                string
+	load                    func(*visit) any // its result is the template's .Data
+}
+
+func sections() []section {
+	return []section{
+		{"Fleet", "Overview", "/console/", "o", "overview", (*visit).overview},
+		{"Fleet", "Members", "/console/members", "m", "members", (*visit).members},
+		{"Fleet", "Leadership", "/console/leadership", "l", "leadership", (*visit).leadership},
+		{"Fleet", "Roles and epochs", "/console/roles", "r", "roles", (*visit).roles},
+		{"Fleet", "Quorum", "/console/quorum", "q", "quorum", (*visit).quorum},
+		{"Fleet", "Replication lag", "/console/lag", "p", "lag", (*visit).lag},
+		{"Fleet", "Actors", "/console/actors", "t", "actors", (*visit).actors},
+		{"Work", "Runs", "/console/runs", "u", "runs", (*visit).runs},
+		{"Work", "Releases", "/console/releases", "e", "releases", (*visit).releases},
+		{"Work", "Deployments", "/console/deployments", "d", "deployments", (*visit).deployments},
+		{"Operate", "Maintenance", "/console/maintenance", "n", "maintenance", (*visit).maintenance},
+		{"Operate", "Recovery", "/console/recovery", "c", "recovery", (*visit).recovery},
+		{"Operate", "Audit", "/console/audit", "a", "audit", (*visit).audit},
+	}
+}
+
+// Routes returns the pages, their stream and assets, the actions, and the sign-in.
+func (c *Console) Routes() []access.Route {
+	get := func(pattern string, h http.HandlerFunc) access.Route {
+		return access.Route{Method: http.MethodGet, Pattern: pattern, Permission: access.ClusterRead, Handler: signedIn{c, h}}
+	}
+	public := func(pattern string, h http.Handler) access.Route {
+		return access.Route{Method: http.MethodGet, Pattern: pattern, Permission: access.Public, Handler: h}
+	}
+	live := get("/console/live", c.live)
+	live.Stream = true
+	routes := []access.Route{
+		live,
+		get("/console/runs/{id}", c.page(section{Title: "Run", Path: "/console/runs", template: "run", load: (*visit).run})),
+		get("/console/deployments/{id}", c.page(section{Title: "Deployment", Path: "/console/deployments", template: "deployment", load: (*visit).deployment})),
+		// The API behind each action demands that action's own permission.
+		{Method: http.MethodPost, Pattern: "/console/act/{action}", Permission: access.ClusterRead, Form: true, Handler: signedIn{c, c.act}},
+		{Method: http.MethodPost, Pattern: LinksPath, Permission: access.ClusterRead, Audit: "console.link", Handler: http.HandlerFunc(c.sessions.serveLink)},
+		public("/console/signin", http.HandlerFunc(c.signIn)),
+		public("/console/assets/{file}", http.HandlerFunc(asset)),
+		public("/{$}", http.RedirectHandler("/console/", http.StatusSeeOther)),
+	}
+	for _, s := range sections() {
+		pattern := s.Path
+		if strings.HasSuffix(pattern, "/") {
+			pattern += "{$}"
+		}
+		routes = append(routes, get(pattern, c.page(s)))
+	}
+	return routes
+}
+
+func asset(w http.ResponseWriter, r *http.Request) {
+	w.Header().Set("Cache-Control", "no-cache")
+	http.ServeFileFS(w, r, files, path.Join("assets", path.Base(r.PathValue("file"))))
+}
+
+// view is what every template gets.
+type view struct {
+	Section  section
+	Sections []section
+	Status   health.ClusterStatus
+	Caller   access.Caller
+	CSRF     string
+	Live     bool // the page refreshes itself
+	Problems []access.Problem
+	Data     any
+}
+
+// May reports whether the visitor holds a permission, so that a page offers only what would work.
+func (v view) May(p string) bool { return v.Caller.May(access.Permission(p)) }
+
+// SignedIn reports whether the visitor has a session that can be ended.
+func (v view) SignedIn() bool { return v.Caller.Means == access.BySession }
+
+func (c *Console) page(s section) http.HandlerFunc {
+	return func(w http.ResponseWriter, r *http.Request) {
+		v := c.visit(r)
+		data := s.load(v)
+		c.render(w, http.StatusOK, v.view(s, data, true))
+	}
+}
+
+func (c *Console) render(w http.ResponseWriter, status int, v view) {
+	var page bytes.Buffer
+	if err := templates()[v.Section.template].ExecuteTemplate(&page, "layout", v); err != nil {
+		access.WriteError(w, fmt.Errorf("render the page %s: %w", v.Section.template, err))
+		return
+	}
+	h := w.Header()
+	h.Set("Content-Type", "text/html; charset=utf-8")
+	h.Set("Content-Security-Policy", policy)
+	h.Set("Referrer-Policy", "same-origin")
+	h.Set("Cache-Control", "no-store")
+	w.WriteHeader(status)
+	_, _ = page.WriteTo(w) // the visitor has left
+}
+
+// parseTemplates joins each page with the layout and the shared parts. The files are embedded, so an error is a defect.
+func parseTemplates() map[string]*template.Template {
+	base := template.Must(template.New("").Funcs(functions()).ParseFS(files, "pages/_*.html"))
+	names, _ := fs.Glob(files, "pages/[a-z]*.html")
+	pages := map[string]*template.Template{}
+	for _, name := range names {
+		pages[strings.TrimSuffix(path.Base(name), ".html")] = template.Must(template.Must(base.Clone()).ParseFS(files, name))
+	}
+	return pages
+}
+
+// tickEvery is how often an open page is refreshed when the committed view does not change.
+const tickEvery = time.Second
+
+// live tells an open page when to refresh itself. Its ticks also prove that the stream is alive.
+func (c *Console) live(w http.ResponseWriter, r *http.Request) {
+	changed, stop := c.cfg.Backend.Changes()
+	defer stop()
+	w.Header().Set("Content-Type", "text/event-stream")
+	w.Header().Set("Cache-Control", "no-store")
+	w.Header().Set("X-Accel-Buffering", "no")
+	// The browser reconnects, which checks its session again.
+	ctx, cancel := context.WithTimeout(r.Context(), 5*time.Minute)
+	defer cancel()
+	tick := time.NewTicker(tickEvery)
+	defer tick.Stop()
+	for open := true; open; {
+		_, err := fmt.Fprint(w, "retry: 1000\ndata: tick\n\n")
+		if errors.Join(err, http.NewResponseController(w).Flush()) != nil {
+			return
+		}
+		select {
+		case <-ctx.Done():
+			return
+		case _, open = <-changed:
+		case <-tick.C:
+		}
+	}
+}

@@ -1,0 +1,192 @@
+// What the pages about the fleet show.
+
+package console
+
+import (
+	"net/url"
+	"slices"
+	"strings"
+
+	"github.com/forgeyard/forgeyard/actors"
+	"github.com/forgeyard/forgeyard/cluster/admin"
+	"github.com/forgeyard/forgeyard/cluster/health"
+	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/audit"
+	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/doctor"
+	"github.com/forgeyard/forgeyard/fsm"
+)
+
+// history is a list of changes, newest first, and why it may be incomplete.
+type history struct {
+	Changes    []doctor.Change
+	Incomplete string
+}
+
+func (v *visit) history(query string) history {
+	h := read[doctor.History](v, "/v1/cluster/history?"+query)
+	slices.Reverse(h.Changes)
+	return history{h.Changes, h.Incomplete}
+}
+
+func (v *visit) overview() any {
+	report := v.report()
+	var page struct {
+		Findings, Notes []health.Finding
+		Topology        topology
+		Operations      []fsm.ExclusiveLease
+		History         history
+	}
+	for _, f := range v.findings(report) {
+		if f.Severity == health.SeverityNote {
+			page.Notes = append(page.Notes, f)
+		} else {
+			page.Findings = append(page.Findings, f)
+		}
+	}
+	page.Topology, page.Operations = drawTopology(v.status, report), v.console.cfg.Backend.View().Exclusive
+	if len(v.status.PostgreSQL.Writable) > 0 { // or the page that matters most would wait for the database
+		page.History = v.history("limit=8")
+	}
+	return page
+}
+
+type memberCard struct {
+	health.MemberRow
+	Facts   *doctor.NodeFacts // nil when it did not answer
+	CanStop doctor.WhatIf
+}
+
+func (v *visit) memberCards() (cards []memberCard) {
+	report, view := v.report(), v.console.cfg.Backend.View().View
+	for _, m := range v.status.Members {
+		card := memberCard{MemberRow: m, Facts: factsOf(v.status, report, m)}
+		card.CanStop, _ = doctor.Lose(v.status, view, []string{m.Node.String()}) // removed meanwhile: not allowed, with no reason
+		cards = append(cards, card)
+	}
+	return cards
+}
+
+// factsOf returns what a member said of itself; nil when it is silent.
+func factsOf(s health.ClusterStatus, report doctor.Report, m health.MemberRow) *doctor.NodeFacts {
+	i := slices.IndexFunc(report.Nodes, func(n doctor.NodeFacts) bool { return n.Node == m.Node })
+	if i < 0 || m.Health == health.MemberUnreachable {
+		return nil
+	}
+	facts := report.Nodes[i]
+	if m.Self { // the status is fresher than the report
+		facts.Leader, facts.Term = s.Leader.Name, s.Term
+	}
+	return &facts
+}
+
+func (v *visit) members() any { return v.memberCards() }
+
+func (v *visit) leadership() any {
+	targets := slices.DeleteFunc(slices.Clone(v.status.Members), func(m health.MemberRow) bool {
+		return m.Leader || m.Role != fsm.Voter || m.State != fsm.Active || m.Health != health.MemberHealthy
+	})
+	slices.SortStableFunc(targets, func(a, b health.MemberRow) int { return int(a.LagEntries - b.LagEntries) })
+	return struct {
+		Topology topology
+		Targets  []health.MemberRow
+		History  history
+	}{drawTopology(v.status, v.report()), targets, v.history("subject=leader&limit=30")}
+}
+
+func (v *visit) roles() any {
+	var page struct {
+		Timeline timeline
+		History  history
+		Why      *doctor.Why
+	}
+	page.History = v.history("subject=role/&limit=48")
+	page.Timeline = drawTimeline(v.status, page.History.Changes)
+	if role := v.query("why"); role != "" {
+		if why := read[doctor.Why](v, "/v1/cluster/why?role="+url.QueryEscape(role)); why.Chain != nil {
+			page.Why = &why
+		}
+	}
+	return page
+}
+
+func (v *visit) quorum() any {
+	page := struct {
+		Lose   map[string]bool
+		WhatIf *doctor.WhatIf
+	}{Lose: map[string]bool{}}
+	lose := v.request.URL.Query()["lose"]
+	if w, err := doctor.Lose(v.status, v.console.cfg.Backend.View().View, lose); err != nil {
+		v.problems = append(v.problems, *problemOf(err))
+	} else if len(w.Lose) > 0 {
+		page.WhatIf = &w
+		for _, name := range w.Lose {
+			page.Lose[name] = true
+		}
+	}
+	return page
+}
+
+func (v *visit) lag() any {
+	type row struct {
+		health.MemberRow
+		Lag, Contact sparkline
+	}
+	var rows []row
+	for _, m := range v.status.Members {
+		lag, contact := v.console.lag.lines(m.Node)
+		rows = append(rows, row{m, lag, contact})
+	}
+	return rows
+}
+
+// actorNode is an actor with its children.
+type actorNode struct {
+	actors.ActorInfo
+	Name     string // its path below its parent's
+	Children []*actorNode
+}
+
+func (v *visit) actors() any {
+	forest := read[actors.Forest](v, "/v1/cluster/actors")
+	top := &actorNode{}
+	byPath := map[string]*actorNode{"": top}
+	for _, a := range forest.Actors { // parents come first
+		node := &actorNode{ActorInfo: a, Name: strings.TrimPrefix(a.Path, a.Parent+"/")}
+		parent, ok := byPath[a.Parent]
+		if !ok {
+			parent = top
+		}
+		parent.Children, byPath[a.Path] = append(parent.Children, node), node
+	}
+	return struct {
+		actors.Forest
+		Roots []*actorNode
+	}{forest, top.Children}
+}
+
+func (v *visit) maintenance() any {
+	return struct {
+		Now     admin.Maintenance
+		History history
+	}{read[admin.Maintenance](v, "/v1/cluster/maintenance"), v.history("subject=maintenance&limit=20")}
+}
+
+func (v *visit) recovery() any {
+	page := struct {
+		Members  []memberCard
+		Database []health.Finding
+	}{Members: v.memberCards()}
+	for _, f := range v.findings(v.report()) {
+		if strings.HasPrefix(f.Code, "FY-DB-") {
+			page.Database = append(page.Database, f)
+		}
+	}
+	return page
+}
+
+func (v *visit) audit() any {
+	query := url.Values{"actor": {v.query("actor")}, "action": {v.query("action")}, "before": {v.query("before")}}
+	return struct {
+		audit.List
+		Actor, Action string
+	}{read[audit.List](v, "/v1/cluster/audit?"+query.Encode()), v.query("actor"), v.query("action")}
+}

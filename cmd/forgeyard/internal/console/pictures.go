@@ -1,0 +1,213 @@
+// The geometry of the pictures. Templates turn it into SVG, so that names are escaped like any other text.
+
+package console
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/forgeyard/forgeyard/cluster/health"
+	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/doctor"
+	"github.com/forgeyard/forgeyard/fsm"
+	"github.com/forgeyard/forgeyard/roles/runner"
+)
+
+// box is a rectangle with up to three lines of text.
+type box struct {
+	X, Y, Width       int
+	Class             string
+	Title, Line, Note string
+	Link              string
+}
+
+// topology shows the members in a row, with an arrow from each to the node that it takes for the leader.
+type topology struct {
+	Width  int
+	Boxes  []box
+	Arrows []string // SVG paths
+}
+
+func drawTopology(s health.ClusterStatus, report doctor.Report) topology {
+	const width, gap, top = 200, 28, 56
+	t := topology{Width: max(1, len(s.Members))*(width+gap) - gap + 4}
+	centre := func(i int) int { return 2 + i*(width+gap) + width/2 }
+	for i, m := range s.Members {
+		b := box{X: centre(i) - width/2, Y: top, Width: width, Class: tone(string(m.Health)), Title: clip(m.Name, 20), Note: "its view is not known"}
+		b.Line = strings.ToLower(m.Role.String()) + ", " + string(m.Health)
+		if leads(s, m) {
+			b.Line, b.Class = "leader, healthy", b.Class+" leader"
+		}
+		if m.State != fsm.Active {
+			b.Line, b.Class = strings.ToLower(m.State.String())+", "+string(m.Health), "warn"
+		}
+		if n := factsOf(s, report, m); n != nil {
+			follows, term := n.Leader, n.Term
+			to := slices.IndexFunc(s.Members, func(l health.MemberRow) bool { return l.Name == follows })
+			switch {
+			case to < 0:
+				b.Note, b.Class = fmt.Sprintf("knows no leader, term %d", term), "bad"
+			case to == i:
+				b.Note = fmt.Sprintf("leads term %d", term)
+			default:
+				b.Note = fmt.Sprintf("follows %s, term %d", clip(follows, 12), term)
+				from, end, rise := centre(i), centre(to)+max(-80, min(80, 24*(i-to))), top-min(68, 28+20*max(i-to, to-i))
+				t.Arrows = append(t.Arrows, fmt.Sprintf("M%d %d C%d %d %d %d %d %d", from, top, from, rise, end, rise, end, top-3))
+			}
+		}
+		t.Boxes = append(t.Boxes, b)
+	}
+	return t
+}
+
+// leads reports whether the member is the leader now, and not merely the last one that this node knew.
+func leads(s health.ClusterStatus, m health.MemberRow) bool {
+	return m.Leader && s.Read == health.ReadQuorum
+}
+
+// timeline has a lane for each role and a box for each epoch. Changes are evenly spaced: on a true scale a failover
+// of 100 ms would not show beside an epoch of a week.
+type timeline struct {
+	Width, Height int
+	Lanes, Boxes  []box
+	Marks         []box // the times of the changes
+}
+
+func drawTimeline(s health.ClusterStatus, newestFirst []doctor.Change) timeline {
+	const left, step, lane, together = 180, 124, 38, 300 * time.Millisecond
+	t := timeline{Height: 26}
+	laneOf, open := map[string]int{}, map[string]int{}
+	var column time.Time
+	for _, c := range slices.Backward(newestFirst) {
+		i, seen := open[c.Subject]
+		if c.At.Sub(column) > together || seen && t.Boxes[i].X == t.Marks[len(t.Marks)-1].X {
+			column, t.Marks = c.At, append(t.Marks, box{X: left + len(t.Marks)*step, Title: c.At.Format("Jan 2 15:04:05")})
+		}
+		x := t.Marks[len(t.Marks)-1].X
+		if seen {
+			t.Boxes[i].Width = x - t.Boxes[i].X - 2
+		} else {
+			laneOf[c.Subject], t.Height = t.Height, t.Height+lane
+			t.Lanes = append(t.Lanes, box{Y: laneOf[c.Subject], Title: strings.TrimPrefix(c.Subject, "role/")})
+		}
+		b := box{X: x, Y: laneOf[c.Subject], Class: "vacant", Title: doctor.Vacant, Note: c.Reason}
+		if c.To != doctor.Vacant {
+			owner := slices.IndexFunc(s.Members, func(m health.MemberRow) bool { return m.Name == c.To })
+			b.Class, b.Title = fmt.Sprintf("owner%d", (owner+1)%6), fmt.Sprintf("%d %s", c.Epoch, clip(c.To, 10))
+		}
+		open[c.Subject], t.Boxes = len(t.Boxes), append(t.Boxes, b)
+	}
+	t.Width = left + (len(t.Marks)+1)*step
+	for _, i := range open {
+		t.Boxes[i].Width = t.Width - t.Boxes[i].X
+	}
+	return t
+}
+
+// jobGraph puts each job one column right of the last job that it needs.
+type jobGraph struct {
+	Width, Height int
+	Boxes         []box
+	Edges         []string
+	Omitted       int
+}
+
+func drawJobs(jobs []runner.Job, selected string) jobGraph {
+	const width, height, column, row, most = 176, 46, 230, 58, 120
+	var g jobGraph
+	byName, depths := map[string]runner.Job{}, map[string]int{}
+	for _, j := range jobs {
+		byName[j.Name] = j
+	}
+	var depth func(name string) int
+	depth = func(name string) int { // a submitted run has no cycle
+		if _, known := depths[name]; !known {
+			depths[name] = 0
+			for _, need := range byName[name].Needs {
+				depths[name] = max(depths[name], depth(need)+1)
+			}
+		}
+		return depths[name]
+	}
+	g.Omitted = max(0, len(jobs)-most)
+	jobs = jobs[:len(jobs)-g.Omitted]
+	rows, placed := map[int]int{}, map[string]box{}
+	for _, j := range jobs {
+		d := depth(j.Name)
+		b := box{X: 2 + d*column, Y: 2 + rows[d]*row, Width: width, Class: tone(string(j.State)), Title: clip(j.Name, 19), Line: jobState(j.State), Link: j.Name}
+		if j.Name == selected {
+			b.Class += " selected"
+		}
+		rows[d]++
+		g.Width, g.Height, g.Boxes, placed[j.Name] = max(g.Width, b.X+width+2), max(g.Height, b.Y+height+2), append(g.Boxes, b), b
+	}
+	for _, j := range jobs {
+		for _, need := range j.Needs {
+			if from, ok := placed[need]; ok {
+				x1, y1, x2, y2 := from.X+width, from.Y+height/2, placed[j.Name].X-3, placed[j.Name].Y+height/2
+				g.Edges = append(g.Edges, fmt.Sprintf("M%d %d C%d %d %d %d %d %d", x1, y1, x1+28, y1, x2-28, y2, x2, y2))
+			}
+		}
+	}
+	return g
+}
+
+// lagSamples is how many seconds of history the sparklines have.
+const lagSamples = 900
+
+// lagHistory is sampled by page views, so a console that nobody looks at costs nothing.
+type lagHistory struct {
+	mu      sync.Mutex
+	last    time.Time
+	samples [][]health.MemberRow
+}
+
+func (h *lagHistory) add(s health.ClusterStatus) {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	gap := s.ObservedAt.Sub(h.last)
+	if gap > time.Minute {
+		h.samples = nil // a line across the gap would be invented
+	}
+	if gap >= tickEvery*9/10 {
+		h.last, h.samples = s.ObservedAt, append(h.samples[max(0, len(h.samples)-lagSamples+1):], s.Members)
+	}
+}
+
+// sparkline is a line in a box of 240 by 36; unknown values leave gaps.
+type sparkline struct {
+	Path string
+	Peak int64
+}
+
+func (h *lagHistory) lines(node fsm.NodeID) (lag, contact sparkline) {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	var lags, contacts []int64
+	for _, members := range h.samples {
+		if i := slices.IndexFunc(members, func(m health.MemberRow) bool { return m.Node == node }); i >= 0 {
+			lags, contacts = append(lags, members[i].LagEntries), append(contacts, members[i].ContactMS)
+		}
+	}
+	return drawSparkline(lags, 10), drawSparkline(contacts, 500)
+}
+
+// drawSparkline scales to the peak, but not below least: noise must not look like a mountain.
+func drawSparkline(values []int64, least int64) (s sparkline) {
+	s.Peak = slices.Max(append([]int64{0}, values...))
+	var path strings.Builder
+	for i, v := range values {
+		if v < 0 {
+			continue
+		}
+		x, y := 2+236*float64(i)/float64(max(1, len(values)-1)), 33-30*float64(v)/float64(max(s.Peak, least))
+		if i == 0 || values[i-1] < 0 {
+			fmt.Fprintf(&path, "M%.1f %.1f", x, y)
+		}
+		fmt.Fprintf(&path, "L%.1f %.1f", x, y)
+	}
+	s.Path = path.String()
+	return s
+}

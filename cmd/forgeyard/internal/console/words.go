@@ -1,0 +1,100 @@
+// The functions of the templates: words, times and the colour that goes with a state.
+
+package console
+
+import (
+	"fmt"
+	"html/template"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/forgeyard/forgeyard/cluster/health"
+	"github.com/forgeyard/forgeyard/fsm"
+	"github.com/forgeyard/forgeyard/roles/runner"
+)
+
+func functions() template.FuncMap {
+	return template.FuncMap{
+		"tone": tone, "leads": leads, "jobState": jobState, "runState": runState, "verdict": verdict, "effect": maintenanceEffect,
+		"lower": func(s fmt.Stringer) string { return strings.ToLower(s.String()) },
+		"join":  func(list []string) string { return strings.Join(list, ", ") },
+		"span":  span,
+		"when":  func(t time.Time) string { return t.UTC().Format("2006-01-02 15:04:05") },
+		"short": func(s string) string { return s[:min(len(s), 12)] },
+		"add":   func(a, b int) int { return a + b },
+		"sub":   func(a, b int) int { return a - b },
+		"states": func() []fsm.Maintenance {
+			return []fsm.Maintenance{fsm.Normal, fsm.NoScheduling, fsm.NoReleasePromotion, fsm.ReadOnly, fsm.FullMaintenance}
+		},
+	}
+}
+
+// tone is the class that colours a state's word. The word always says the same as the colour.
+func tone(state string) string {
+	for class, states := range map[string][]string{
+		"good": {"healthy", "yes", "ok", "succeeded", "published", "live", "accepted", "done", "committed", "active", "normal"},
+		"bad":  {"no quorum", "lost", "unreachable", "no", "failure", "broken", "failed", "refused", "rollback_unverified", "revoked"},
+		"busy": {"running", "leased", "promoting", "publishing", "deploying", "rolling", "approved"},
+		"idle": {"note", "queued", "blocked", "skipped", "cancelled", "superseded", "waiting", "untouched", "built", ""},
+	} {
+		if slices.Contains(states, strings.ToLower(state)) {
+			return class
+		}
+	}
+	return "warn"
+}
+
+func jobState(s runner.JobState) string {
+	if s == runner.JobLeased {
+		return "running"
+	}
+	return string(s)
+}
+
+func runState(r runner.Run) string {
+	if c := r.Counts; r.State == runner.RunRunning && c.Queued+c.Blocked == c.Total() {
+		return string(runner.JobQueued)
+	}
+	return string(r.State)
+}
+
+// verdict is the state of the fleet in one sentence.
+func verdict(s health.ClusterStatus) string {
+	switch s.Headline {
+	case health.NoQuorum:
+		return "No job starts, and nothing is promoted or deployed. Running jobs go on."
+	case health.Unknown:
+		return "No leader has confirmed what this node knows. An election may be running."
+	case health.Degraded:
+		return "The fleet has a quorum, but needs attention."
+	}
+	if s.Quorum.CanLose == 0 {
+		return "The fleet works, but would not survive the loss of a voter."
+	}
+	return fmt.Sprintf("The fleet works, and can lose %d of its %d voters.", s.Quorum.CanLose, s.Quorum.VotersTotal)
+}
+
+// span writes milliseconds for people; a negative number is unknown.
+func span(ms int64) string {
+	switch d := time.Duration(ms) * time.Millisecond; {
+	case ms < 0:
+		return "unknown"
+	case d < time.Second:
+		return fmt.Sprintf("%d ms", ms)
+	case d < time.Hour:
+		return d.Round(time.Second).String()
+	case d < 48*time.Hour:
+		return strings.TrimSuffix(d.Round(time.Minute).String(), "0s")
+	default:
+		return fmt.Sprintf("%d days", d/(24*time.Hour))
+	}
+}
+
+// clip shortens a name to what fits a box.
+func clip(s string, most int) string {
+	if r := []rune(s); len(r) > most {
+		return string(r[:most-1]) + "…"
+	}
+	return s
+}

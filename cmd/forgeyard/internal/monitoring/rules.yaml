@@ -1,0 +1,127 @@
+# Prometheus rules for Forgeyard. They expect one scrape job for each fleet.
+# Each runbook is a command that works offline; `forgeyard cluster doctor` shows the finding itself.
+groups:
+  - name: forgeyard
+    rules:
+      - alert: ForgeyardQuorumLost
+        expr: max by (job) (forgeyard_cluster_quorum_health{state="Lost"}) == 1 unless max by (job) (forgeyard_raft_state{state="leader"}) == 1
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "The fleet has no quorum: no job starts."
+          runbook: forgeyard explain FY-CHECK-001
+      - alert: ForgeyardNoLeader
+        expr: forgeyard_raft_has_leader == 0
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: "A daemon knows no leader."
+          runbook: forgeyard explain FY-CHECK-002
+      - alert: ForgeyardQuorumAtRisk
+        expr: min by (job) (forgeyard_quorum_failure_tolerance) == 0 and max by (job) (forgeyard_quorum_voters_configured) > 1
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "Losing one more voter stops the fleet."
+          runbook: forgeyard explain FY-CHECK-003
+      - alert: ForgeyardLeaderChurn
+        expr: max by (job) (increase(forgeyard_raft_leader_changes_total[15m])) > 4
+        labels: {severity: warning}
+        annotations:
+          summary: "The leader changed more than four times in 15 minutes."
+          runbook: forgeyard explain FY-CHECK-021
+      - alert: ForgeyardFollowerLagging
+        expr: max by (job, peer) (forgeyard_raft_replication_lag_entries) > 256
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "A member is more than 256 log entries behind."
+          runbook: forgeyard explain FY-CHECK-004
+      - alert: ForgeyardSnapshotFailing
+        expr: increase(forgeyard_raft_snapshot_failures_total[30m]) > 0
+        labels: {severity: warning}
+        annotations:
+          summary: "A daemon could not write a Raft snapshot."
+          runbook: forgeyard explain FY-CHECK-029
+      - alert: ForgeyardStaleNodeFenced
+        expr: sum by (job, instance) (increase(forgeyard_fence_rejected_total[5m])) > 0
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "A daemon keeps trying to write under an epoch that is over."
+          runbook: forgeyard explain FENCED
+      - alert: ForgeyardRoleInactive
+        expr: max by (job, role) (forgeyard_role_active) == 0 and max by (job, role) (forgeyard_role_epoch) > 0 unless on (job) forgeyard_maintenance_active{scope="FullMaintenance"} == 1
+        for: 2m
+        labels: {severity: critical}
+        annotations:
+          summary: "A role is active on no daemon."
+          runbook: forgeyard explain FY-CHECK-005
+      - alert: ForgeyardPostgresUnavailable
+        expr: forgeyard_pg_up == 0
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "A daemon cannot write to PostgreSQL."
+          runbook: forgeyard explain FY-CHECK-006
+      - alert: ForgeyardDatabaseRefused
+        expr: max by (job) (forgeyard_pg_refused) == 1
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "The database lacks acknowledged commits or is another system; an operator must decide."
+          runbook: forgeyard explain FY-DB-030
+      - alert: ForgeyardCertificateExpiring
+        expr: forgeyard_cert_expiry_timestamp_seconds - time() < 14 * 86400
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "A daemon's certificate expires within 14 days."
+          runbook: forgeyard explain FY-CHECK-026
+      - alert: ForgeyardNodeNotConverged
+        expr: forgeyard_deploy_ready == 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "A daemon does not run the live deployment."
+          runbook: forgeyard explain FY-CHECK-032
+      - alert: ForgeyardMaintenanceForgotten
+        expr: max by (job) (forgeyard_maintenance_active{scope!="Normal"}) == 1
+        for: 4h
+        labels: {severity: warning}
+        annotations:
+          summary: "The fleet has been in maintenance for four hours."
+          runbook: forgeyard explain FY-CHECK-007
+      - alert: ForgeyardVersionSkew
+        expr: count by (job) (count by (job, version) (forgeyard_build_info)) > 1
+        for: 4h
+        labels: {severity: warning}
+        annotations:
+          summary: "The daemons have run different builds for four hours."
+          runbook: forgeyard explain FY-CHECK-025
+
+  # The SLO: a coordination leader is available 99.9 % of the time. While no daemon can be scraped there is no sample,
+  # so also alert on `up` for the job.
+  - name: forgeyard-slo
+    rules:
+      - record: job:forgeyard_leader_available
+        expr: max by (job) (forgeyard_raft_state{state="leader"})
+      - record: job:forgeyard_leader_available:ratio_5m
+        expr: avg_over_time(job:forgeyard_leader_available[5m])
+      - record: job:forgeyard_leader_available:ratio_1h
+        expr: avg_over_time(job:forgeyard_leader_available[1h])
+      - record: job:forgeyard_leader_available:ratio_30d
+        expr: avg_over_time(job:forgeyard_leader_available[30d])
+      - alert: ForgeyardLeaderBudgetBurningFast
+        expr: 1 - job:forgeyard_leader_available:ratio_1h > 14.4 * 0.001 and 1 - job:forgeyard_leader_available:ratio_5m > 14.4 * 0.001
+        labels: {severity: critical}
+        annotations:
+          summary: "At this rate the month's budget without a leader is spent in two days."
+          runbook: forgeyard explain FY-CHECK-001
+      - alert: ForgeyardLeaderSLOMissed
+        expr: job:forgeyard_leader_available:ratio_30d < 0.999
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: "A leader was available for less than 99.9 % of the last 30 days."
+          runbook: forgeyard explain FY-CHECK-001

@@ -1,0 +1,167 @@
+# For `promtool test rules`: each alert is silent while its series is healthy, and fires after its fault.
+rule_files: [rules.yaml]
+evaluation_interval: 1m
+tests:
+  - interval: 1m
+    input_series:
+      - {series: 'forgeyard_cluster_quorum_health{job="f",instance="a",state="Lost"}', values: '0x5 1x60'}
+    alert_rule_test:
+      - {alertname: ForgeyardQuorumLost, eval_time: 4m}
+      - alertname: ForgeyardQuorumLost
+        eval_time: 30m
+        exp_alerts:
+          - exp_labels: {job: f, severity: critical}
+            exp_annotations: {summary: "The fleet has no quorum: no job starts.", runbook: forgeyard explain FY-CHECK-001}
+  - interval: 1m
+    input_series:
+      - {series: 'forgeyard_raft_has_leader{job="f",instance="a"}', values: '1x5 0x60'}
+    alert_rule_test:
+      - {alertname: ForgeyardNoLeader, eval_time: 4m}
+      - alertname: ForgeyardNoLeader
+        eval_time: 30m
+        exp_alerts:
+          - exp_labels: {job: f, severity: warning, instance: a}
+            exp_annotations: {summary: "A daemon knows no leader.", runbook: forgeyard explain FY-CHECK-002}
+  - interval: 1m
+    input_series:
+      - {series: 'forgeyard_quorum_failure_tolerance{job="f",instance="a"}', values: '1x5 0x60'}
+      - {series: 'forgeyard_quorum_voters_configured{job="f",instance="a"}', values: '3x66'}
+    alert_rule_test:
+      - {alertname: ForgeyardQuorumAtRisk, eval_time: 4m}
+      - alertname: ForgeyardQuorumAtRisk
+        eval_time: 30m
+        exp_alerts:
+          - exp_labels: {job: f, severity: warning}
+            exp_annotations: {summary: "Losing one more voter stops the fleet.", runbook: forgeyard explain FY-CHECK-003}
+  - interval: 1m
+    input_series:
+      - {series: 'forgeyard_raft_leader_changes_total{job="f",instance="a"}', values: '1x5 2+1x60'}
+    alert_rule_test:
+      - {alertname: ForgeyardLeaderChurn, eval_time: 4m}
+      - alertname: ForgeyardLeaderChurn
+        eval_time: 30m
+        exp_alerts:
+          - exp_labels: {job: f, severity: warning}
+            exp_annotations: {summary: "The leader changed more than four times in 15 minutes.", runbook: forgeyard explain FY-CHECK-021}
+  - interval: 1m
+    input_series:
+      - {series: 'forgeyard_raft_replication_lag_entries{job="f",instance="a",peer="b"}', values: '0x5 900x60'}
+    alert_rule_test:
+      - {alertname: ForgeyardFollowerLagging, eval_time: 4m}
+      - alertname: ForgeyardFollowerLagging
+        eval_time: 30m
+        exp_alerts:
+          - exp_labels: {job: f, severity: warning, peer: b}
+            exp_annotations: {summary: "A member is more than 256 log entries behind.", runbook: forgeyard explain FY-CHECK-004}
+  - interval: 1m
+    input_series:
+      - {series: 'forgeyard_raft_snapshot_failures_total{job="f",instance="a"}', values: '0x5 1x60'}
+    alert_rule_test:
+      - {alertname: ForgeyardSnapshotFailing, eval_time: 4m}
+      - alertname: ForgeyardSnapshotFailing
+        eval_time: 30m
+        exp_alerts:
+          - exp_labels: {job: f, severity: warning, instance: a}
+            exp_annotations: {summary: "A daemon could not write a Raft snapshot.", runbook: forgeyard explain FY-CHECK-029}
+  - interval: 1m
+    input_series:
+      - {series: 'forgeyard_fence_rejected_total{job="f",instance="a",role="SchedulerLeader"}', values: '0x5 1+1x60'}
+    alert_rule_test:
+      - {alertname: ForgeyardStaleNodeFenced, eval_time: 4m}
+      - alertname: ForgeyardStaleNodeFenced
+        eval_time: 30m
+        exp_alerts:
+          - exp_labels: {job: f, severity: warning, instance: a}
+            exp_annotations: {summary: "A daemon keeps trying to write under an epoch that is over.", runbook: forgeyard explain FENCED}
+  - interval: 1m
+    input_series:
+      - {series: 'forgeyard_role_active{job="f",instance="a",role="SchedulerLeader"}', values: '1x5 0x60'}
+      - {series: 'forgeyard_role_epoch{job="f",instance="a",role="SchedulerLeader"}', values: '7x66'}
+    alert_rule_test:
+      - {alertname: ForgeyardRoleInactive, eval_time: 4m}
+      - alertname: ForgeyardRoleInactive
+        eval_time: 30m
+        exp_alerts:
+          - exp_labels: {job: f, severity: critical, role: SchedulerLeader}
+            exp_annotations: {summary: "A role is active on no daemon.", runbook: forgeyard explain FY-CHECK-005}
+  - interval: 1m
+    input_series:
+      - {series: 'forgeyard_pg_up{job="f",instance="a"}', values: '1x5 0x60'}
+    alert_rule_test:
+      - {alertname: ForgeyardPostgresUnavailable, eval_time: 4m}
+      - alertname: ForgeyardPostgresUnavailable
+        eval_time: 30m
+        exp_alerts:
+          - exp_labels: {job: f, severity: critical, instance: a}
+            exp_annotations: {summary: "A daemon cannot write to PostgreSQL.", runbook: forgeyard explain FY-CHECK-006}
+  - interval: 1m
+    input_series:
+      - {series: 'forgeyard_pg_refused{job="f",instance="a"}', values: '0x5 1x60'}
+    alert_rule_test:
+      - {alertname: ForgeyardDatabaseRefused, eval_time: 4m}
+      - alertname: ForgeyardDatabaseRefused
+        eval_time: 30m
+        exp_alerts:
+          - exp_labels: {job: f, severity: critical}
+            exp_annotations: {summary: "The database lacks acknowledged commits or is another system; an operator must decide.", runbook: forgeyard explain FY-DB-030}
+  - interval: 1m
+    input_series:
+      - {series: 'forgeyard_cert_expiry_timestamp_seconds{job="f",instance="a"}', values: '9000000x5 86400x60'}
+    alert_rule_test:
+      - {alertname: ForgeyardCertificateExpiring, eval_time: 4m}
+      - alertname: ForgeyardCertificateExpiring
+        eval_time: 30m
+        exp_alerts:
+          - exp_labels: {job: f, severity: warning, instance: a}
+            exp_annotations: {summary: "A daemon's certificate expires within 14 days.", runbook: forgeyard explain FY-CHECK-026}
+  - interval: 1m
+    input_series:
+      - {series: 'forgeyard_deploy_ready{job="f",instance="a"}', values: '1x5 0x60'}
+    alert_rule_test:
+      - {alertname: ForgeyardNodeNotConverged, eval_time: 4m}
+      - alertname: ForgeyardNodeNotConverged
+        eval_time: 30m
+        exp_alerts:
+          - exp_labels: {job: f, severity: warning, instance: a}
+            exp_annotations: {summary: "A daemon does not run the live deployment.", runbook: forgeyard explain FY-CHECK-032}
+  - interval: 1m
+    input_series:
+      - {series: 'forgeyard_maintenance_active{job="f",instance="a",scope="ReadOnly"}', values: '0x5 1x300'}
+    alert_rule_test:
+      - {alertname: ForgeyardMaintenanceForgotten, eval_time: 4m}
+      - alertname: ForgeyardMaintenanceForgotten
+        eval_time: 260m
+        exp_alerts:
+          - exp_labels: {job: f, severity: warning}
+            exp_annotations: {summary: "The fleet has been in maintenance for four hours.", runbook: forgeyard explain FY-CHECK-007}
+  - interval: 1m
+    input_series:
+      - {series: 'forgeyard_build_info{job="f",instance="a",version="1"}', values: '1x306'}
+      - {series: 'forgeyard_build_info{job="f",instance="b",version="2"}', values: '_x5 1x300'}
+    alert_rule_test:
+      - {alertname: ForgeyardVersionSkew, eval_time: 4m}
+      - alertname: ForgeyardVersionSkew
+        eval_time: 260m
+        exp_alerts:
+          - exp_labels: {job: f, severity: warning}
+            exp_annotations: {summary: "The daemons have run different builds for four hours.", runbook: forgeyard explain FY-CHECK-025}
+  - interval: 1m
+    input_series:
+      - {series: 'forgeyard_raft_state{job="f",instance="a",state="leader"}', values: '1x5 0x60'}
+    alert_rule_test:
+      - {alertname: ForgeyardLeaderBudgetBurningFast, eval_time: 4m}
+      - alertname: ForgeyardLeaderBudgetBurningFast
+        eval_time: 30m
+        exp_alerts:
+          - exp_labels: {job: f, severity: critical}
+            exp_annotations: {summary: "At this rate the month's budget without a leader is spent in two days.", runbook: forgeyard explain FY-CHECK-001}
+  - interval: 1m
+    input_series:
+      - {series: 'forgeyard_raft_state{job="f",instance="a",state="leader"}', values: '1x5 0x3 1x60'}
+    alert_rule_test:
+      - {alertname: ForgeyardLeaderSLOMissed, eval_time: 4m}
+      - alertname: ForgeyardLeaderSLOMissed
+        eval_time: 30m
+        exp_alerts:
+          - exp_labels: {job: f, severity: warning}
+            exp_annotations: {summary: "A leader was available for less than 99.9 % of the last 30 days.", runbook: forgeyard explain FY-CHECK-001}

@@ -1,0 +1,24 @@
+// Calls of the API from inside the process, as the console makes them.
+
+package server
+
+import (
+	"net/http"
+
+	"github.com/forgeyard/forgeyard/cluster/access"
+)
+
+// ServeInternal serves a route of the API's listener to the caller that the request's context already names.
+// Permissions, step-up, maintenance and audit apply as they do to a request from outside.
+func (s *Server) ServeInternal(w http.ResponseWriter, r *http.Request) { s.internal.ServeHTTP(w, r) }
+
+// mountInternal comes after mount, which has checked the routes.
+func (s *Server) mountInternal(routes []access.Route) http.Handler {
+	mux := http.NewServeMux()
+	for _, r := range routes {
+		if r.Permission != access.Public {
+			mux.Handle(r.Method+" "+r.Pattern, s.logFailures(s.authorize(r, r.Handler)))
+		}
+	}
+	return mux
+}
