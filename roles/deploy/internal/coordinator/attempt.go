@@ -13,8 +13,8 @@ import (
 	"github.com/forgeyard/forgeyard/fsm"
 	"github.com/forgeyard/forgeyard/roles/deploy/internal/participant"
 	"github.com/forgeyard/forgeyard/roles/deploy/internal/record"
-	"github.com/forgeyard/forgeyard/roles/store"
 	"github.com/forgeyard/forgeyard/roles/internal/loop"
+	"github.com/forgeyard/forgeyard/roles/store"
 )
 
 type attempt struct {
