@@ -79,6 +79,7 @@ var decoders = map[string]string{
 	"cmd/forgeyard/cli event": "none: the daemon's answer, read by encoding/json alone", "cmd/forgeyard/cli facts": "none: the daemon's answer, read by encoding/json alone",
 	"cmd/forgeyard/cli timeless": "none: what this command wrote itself", "cmd/forgeyard/cli writeYAML": "none: what this command wrote itself",
 	"cmd/forgeyard/cli readSpec": "roles/runner FuzzRunSpec", "cmd/forgeyard/cli nodeID": "transport/pki FuzzCertificateName",
+	"cmd/forgeyard/dev forgeyard": "none: the output of this same binary", "cmd/forgeyard/dev push": "none: the answer of the fleet that this process started",
 	"cmd/forgeyard/dev exampleSpec": "none: a file inside the binary", "cmd/forgeyard/dev status": "none: the harness's own socket",
 }
 

@@ -30,6 +30,8 @@ var tryNext = []suggestion{
 	{"forgeyard cluster status --watch", "see it live (Ctrl-C ends it)"},
 	{"forgeyard cluster roles", "who owns what, under which epoch"},
 	{"forgeyard run exec -- echo hello", "run a job and see its log live"},
+	{"forgeyard release channel list", "where each release channel points"},
+	{"forgeyard deploy status", "the modules that each daemon runs"},
 	{"forgeyard queues", "what waits, and for how long"},
 	{"forgeyard dev kill LEADER", "end the leader and watch a failover"},
 	{"forgeyard dev resume LEADER", "start it again, as a new incarnation"},

@@ -54,7 +54,7 @@ func Command() *cobra.Command {
 		},
 	}
 	cmd.Flags().StringVar(&opts.keep, "keep", "", "keep everything in this new directory")
-	cmd.Flags().BoolVar(&opts.example, "example", false, "submit the example run once the fleet is ready (needs the module's folder as working directory)")
+	cmd.Flags().BoolVar(&opts.example, "example", false, "build, release and deploy the examples once the fleet is ready (run it in the repository's root)")
 	opts.agents = 2
 	cmd.Flags().Var(&opts.agents, "agents", "number of agents")
 	cmd.Flags().IntVar(&opts.port, "port", fleet.DevPorts().Cluster, "the first node's port; the others follow from it, and taken ones are passed over; 0 picks any free ports")
@@ -228,8 +228,8 @@ func run(ctx context.Context, out io.Writer, o runOptions) (err error) {
 	defer func() { err = errors.Join(err, unpoint(dir)) }()
 	printPlaces(out, f, exe)
 	if o.example {
-		if err := runExample(ctx, out, f); err != nil && ctx.Err() == nil {
-			fmt.Fprintf(out, "  ! example run: %v\n", err)
+		if err := runTour(ctx, out, f); err != nil && ctx.Err() == nil {
+			fmt.Fprintf(out, "  ! example: %v\n", err)
 		}
 	}
 	if ctx.Err() == nil {

@@ -1,4 +1,4 @@
-// `forgeyard demo`: the main claim without a person. 200 jobs, the leader killed mid-way, a verdict by exit code.
+// `forgeyard demo`: kills the leader amid jobs, a promotion and a deployment, and gives its verdict as the exit code.
 
 package dev
 
@@ -14,23 +14,27 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/forgeyard/forgeyard/fsm"
 	"github.com/forgeyard/forgeyard/testkit/fleet"
 )
 
-// demoJobs is how many jobs the demo submits, in runs of demoBatch. demoBound is
-// for their work alone, on a machine that has much else to do.
 const (
-	demoJobs  = 200
-	demoBatch = 10
-	demoBound = 5 * time.Minute
+	demoTimeout  = 10 * time.Minute // for all stages, on a busy machine
+	demoAttempts = 8                // of one stage, while its kill comes too late
 )
+
+// errMissed: the work had finished or the role had moved when the daemon died, so the attempt proves nothing.
+var errMissed = errors.New("the kill did not interrupt the work")
 
 // DemoCommand returns `forgeyard demo`.
 func DemoCommand() *cobra.Command {
 	return &cobra.Command{
 		Use:   "demo",
-		Short: "Kill the leader amid 200 jobs; none may be lost or done twice",
-		Args:  cobra.NoArgs,
+		Short: "Kill the leader amid jobs, a promotion and a deployment, and check the results",
+		Long: `Starts a temporary fleet and kills its leader three times: amid 200 jobs, amid a release
+promotion and amid a deployment. Exits with 0 only if every job ran once, the channel has one
+chain of promotions that agrees with its publisher, and all daemons run the receipt's revision.`,
+		Args: cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			ctx, stop := signal.NotifyContext(cmd.Context(), os.Interrupt, syscall.SIGTERM, syscall.SIGHUP)
 			defer stop()
@@ -48,8 +52,8 @@ func demo(ctx context.Context, out io.Writer) (err error) {
 	if err != nil {
 		return err
 	}
-	fmt.Fprintf(out, "forgeyard demo: %d jobs on three daemons; the leader is killed mid-way\n", demoJobs)
-	f, err := fleet.Start(ctx, fleet.Options{Dir: dir, Binary: exe, Trace: true, Progress: progressPrinter(out)})
+	fmt.Fprintln(out, "forgeyard demo: three daemons; the leader is killed amid jobs, a promotion and a deployment")
+	f, err := fleet.Start(ctx, fleet.Options{Dir: dir, Binary: exe, Trace: true, Downloads: true, Modules: true, Progress: progressPrinter(out)})
 	if err != nil {
 		return errors.Join(err, fmt.Errorf("the logs are kept in %s", dir))
 	}
@@ -62,56 +66,98 @@ func demo(ctx context.Context, out io.Writer) (err error) {
 			fmt.Fprintf(out, "the logs are kept in %s\n", dir)
 		}
 	}()
-	work, cancel := context.WithTimeout(ctx, demoBound)
+	work, cancel := context.WithTimeout(ctx, demoTimeout)
 	defer cancel()
-	verdict, err := killLeaderMidway(work, out, f)
-	switch {
+	switch err := (&demoRun{fleet: f, out: out, exe: exe}).stages(work); {
 	case err != nil && work.Err() != nil && ctx.Err() == nil:
-		return fmt.Errorf("the work was not done within %s: this machine may have too much else to do: %w", demoBound, err)
+		return fmt.Errorf("the demo did not finish within %s; this machine may be overloaded: %w", demoTimeout, err)
 	case err != nil:
-		return err
-	}
-	problems := verdict.Problems()
-	for _, p := range problems {
-		fmt.Fprintln(out, "  ! "+p)
-	}
-	if len(problems) > 0 {
-		return fmt.Errorf("demo failed: %d problems", len(problems))
+		return fmt.Errorf("demo failed: %w", err)
 	}
 	passed = true
 	fmt.Fprintln(out, "demo passed")
 	return nil
 }
 
-// killLeaderMidway submits the jobs, kills the leader once half of them are
-// done, waits for the rest and reports.
-func killLeaderMidway(ctx context.Context, out io.Writer, f *fleet.Fleet) (fleet.Verdict, error) {
-	for i := range demoJobs / demoBatch {
-		if _, err := f.Submit(ctx, i, fleet.ShellRun(fmt.Sprintf("demo-%02d", i+1), demoBatch, "sleep 0.1; echo done")); err != nil {
-			return fleet.Verdict{}, err
+type demoRun struct {
+	fleet *fleet.Fleet
+	out   io.Writer
+	exe   string // the file that is released: it is large, so publishing it takes long enough to interrupt
+}
+
+// victim is the daemon that an attempt kills, and the epoch under which it owns the stage's role.
+type victim struct {
+	*fleet.Node
+	pid   int
+	epoch fsm.Epoch
+}
+
+// stage kills the owner of a role amid its work. attempt returns errMissed to be run again; n counts from 1.
+type stage struct {
+	name    string
+	role    fsm.Role
+	attempt func(ctx context.Context, v victim, n int) error
+	check   func(ctx context.Context) error
+}
+
+// stages runs all three, then checks all three, so that a later kill cannot damage an earlier result unnoticed.
+func (d *demoRun) stages(ctx context.Context) error {
+	all := []stage{
+		{"jobs", fsm.SchedulerLeader, d.killAmidJobs, d.checkJobs},
+		{"promotion", fsm.ReleaseCoordinator, d.killAmidPromotion, d.checkChannel},
+		{"deployment", fsm.DeploymentCoordinator, d.killAmidDeployment, d.checkRevision},
+	}
+	for _, s := range all {
+		fmt.Fprintln(d.out, s.name)
+		if err := d.untilHit(ctx, s); err != nil {
+			return fmt.Errorf("%s: %w", s.name, err)
 		}
 	}
-	fmt.Fprintf(out, "submitted    %d jobs\n", demoJobs)
-	if err := f.WaitFinished(ctx, demoJobs/2); err != nil {
-		return fleet.Verdict{}, err
+	if err := d.redeploy(ctx); err != nil {
+		return err
 	}
-	failover, err := f.KillLeader(ctx)
-	if err != nil {
-		return fleet.Verdict{}, err
+	fmt.Fprintln(d.out, "verdict")
+	var problems error
+	for _, s := range all {
+		if err := s.check(ctx); err != nil {
+			problems = errors.Join(problems, fmt.Errorf("%s: %w", s.name, err))
+		}
 	}
-	fmt.Fprintf(out, "killed       the leader %s (pid %d) with kill -9 after %d of %d jobs\n", failover.Node, failover.PID, failover.FinishedBefore, demoJobs)
-	fmt.Fprintf(out, "failover     %.2fs from the kill to the first lease of the new epoch\n", failover.Took.Seconds())
-	fmt.Fprintf(out, "epochs       SchedulerLeader %d -> %d\n", failover.EpochBefore, failover.EpochAfter)
-	if err := f.WaitTerminal(ctx); err != nil {
-		return fleet.Verdict{}, err
+	return problems
+}
+
+// untilHit repeats a stage until its kill interrupts the work. It restarts the victim after each attempt.
+func (d *demoRun) untilHit(ctx context.Context, s stage) error {
+	for n := 1; n <= demoAttempts; n++ {
+		owner, epoch, err := d.fleet.RoleOwner(ctx, s.role, 0)
+		if err != nil {
+			return err
+		}
+		result := s.attempt(ctx, victim{owner, owner.PID(), epoch}, n)
+		if result != nil && !errors.Is(result, errMissed) {
+			return result
+		}
+		if owner.PID() == 0 {
+			if err := owner.Resume(ctx); err != nil {
+				return err
+			}
+		}
+		if err := d.fleet.WaitHealthy(ctx); err != nil {
+			return err
+		}
+		if result == nil {
+			d.print("restarted", "%s; three healthy voters again", owner.Name)
+			return nil
+		}
+		d.print("missed", "%v (attempt %d of %d)", result, n, demoAttempts)
 	}
-	v, err := f.Check(ctx)
-	if err != nil {
-		return v, err
-	}
-	fmt.Fprintf(out, "jobs         %d submitted, %d terminal, %d succeeded, most attempts %d\n", v.Submitted, v.Terminal, v.Succeeded, v.MaxAttempt)
-	fmt.Fprintf(out, "starts       %d in the agents' own logs\n", v.Starts)
-	fmt.Fprintf(out, "duplicates   %d\n", v.Duplicates)
-	fmt.Fprintf(out, "overlaps     %d\n", v.Overlaps)
-	return v, nil
+	return fmt.Errorf("%d times, %w", demoAttempts, errMissed)
+}
+
+func (d *demoRun) print(subject, format string, args ...any) {
+	fmt.Fprintf(d.out, "  %-12s %s\n", subject, fmt.Sprintf(format, args...))
+}
+
+func (d *demoRun) killed(v victim, when string) {
+	d.print("killed", "the leader %s (pid %d) with kill -9 %s", v.Name, v.pid, when)
 }

@@ -1,4 +1,4 @@
-// The example run of `forgeyard dev --example`: this very module, vetted and built by the fleet.
+// The example pipeline of `forgeyard dev --example`: this very module, vetted and built by the fleet.
 
 package dev
 
@@ -18,30 +18,30 @@ import (
 	"github.com/forgeyard/forgeyard/testkit/fleet"
 )
 
-// runExample submits the example, follows it to its end and says how it went.
-func runExample(ctx context.Context, out io.Writer, f *fleet.Fleet) error {
+// runPipeline submits the example pipeline, waits for it and prints each job's result. It returns the run's id.
+func runPipeline(ctx context.Context, out io.Writer, f *fleet.Fleet) (string, error) {
 	spec, tree, err := exampleSpec()
 	if err != nil {
-		return err
+		return "", err
 	}
 	if spec.Source, err = f.Upload(ctx, tree); err != nil {
-		return err
+		return "", err
 	}
 	run, err := f.Submit(ctx, 1, spec)
 	if err != nil {
-		return err
+		return "", err
 	}
-	fmt.Fprintf(out, "  > example    run %s: %d jobs that check this module; follow it with: forgeyard run logs -f %s\n", run.ID, len(spec.Jobs), run.ID)
+	fmt.Fprintf(out, "  > pipeline   run %s: %d jobs that check this module; follow it with: forgeyard run logs -f %s\n", run.ID, len(spec.Jobs), run.ID)
 	if run, err = f.WaitRun(ctx, run.ID); err != nil {
-		return err
+		return "", err
 	}
 	for _, j := range run.Jobs {
 		fmt.Fprintf(out, "  %s %-10s %-9s %5.1fs   %s\n", mark(j.State), j.Name, j.State, took(j).Seconds(), lastWords(j))
 	}
 	if run.State != runner.RunSucceeded {
-		return fmt.Errorf("run %s %s; see it with: forgeyard run show %s", run.ID, run.State, run.ID)
+		return "", fmt.Errorf("run %s %s; see it with: forgeyard run show %s", run.ID, run.State, run.ID)
 	}
-	return nil
+	return run.ID, nil
 }
 
 // exampleSpec is the example with the working directory as its source, and with
