@@ -8,7 +8,7 @@ import (
 )
 
 // startHints starts the hint goroutine; cancelHints ends it and Stop waits for
-// it. It never blocks on an actor: a mailbox holds at most one tick (§288).
+// it. It never blocks on an actor: a mailbox holds at most one tick.
 func (s *System) startHints() {
 	ctx, cancel := context.WithCancel(context.Background())
 	s.cancelHints = cancel

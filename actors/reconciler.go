@@ -1,4 +1,4 @@
-// The cluster reconciler: sweeps the checks of §244 while this node leads, after each leadership change and periodically (§88).
+// The cluster reconciler: runs the consistency checks while this node leads, after each leadership change and periodically.
 
 package actors
 

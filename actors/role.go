@@ -16,9 +16,9 @@ import (
 // context.
 type RoleSpec struct {
 	Role fsm.Role
-	// Raise moves the database fence to the guard's epoch before anything is read (§83).
+	// Raise moves the database fence to the guard's epoch before anything is read.
 	Raise func(ctx context.Context, g cluster.RoleGuard) error
-	// Reconcile scans the authoritative state before any loop starts (§88) and
+	// Reconcile scans the authoritative state before any loop starts and
 	// returns one line that says what it found.
 	Reconcile func(ctx context.Context, g cluster.RoleGuard) (string, error)
 	// Loops run while the guard is active.

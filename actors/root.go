@@ -147,7 +147,7 @@ func (k *coordination) find(pid *actor.PID) *subordinate {
 
 // HandleFailure restarts a child within its budget. Beyond it, a role
 // supervisor takes a pause of one window with its role given up, so the other
-// roles go on (§143), and the reconciler and services, which no role needs, just a pause;
+// roles go on, and the reconciler and services, which no role needs, just a pause;
 // without a watcher or leader supervisor no role can be controlled, so that
 // failure goes up.
 func (k *coordination) HandleFailure(_ *actor.ActorSystem, sup actor.Supervisor, child *actor.PID, _ *actor.RestartStatistics, reason, message any) {

@@ -74,7 +74,7 @@ func (r *roleSupervisor) spawn(c actor.Context, epoch fsm.Epoch) {
 
 // HandleFailure never restarts a role actor in place. It stops, its epoch is
 // spent, and a new tree starts under the next one; beyond the budget the role
-// is given up (§143).
+// is given up.
 func (r *roleSupervisor) HandleFailure(_ *actor.ActorSystem, sup actor.Supervisor, child *actor.PID, _ *actor.RestartStatistics, reason, _ any) {
 	if t := r.seat.crashed(child); t != nil {
 		again := r.seat.failed(r.sys.cfg.Now(), r.sys.cfg.Budget)

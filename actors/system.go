@@ -36,7 +36,7 @@ type Config struct {
 	// NewPlanner makes the planner of one leadership, as Placement.Begin does.
 	NewPlanner func() Planner
 
-	// Reconciler runs the checks of §244 while this node leads; nil: there is no such actor.
+	// Reconciler runs the consistency checks while this node leads; nil: there is no such actor.
 	Reconciler Reconciler
 
 	Tracer trace.Tracer     // nil: nothing is traced
@@ -56,7 +56,7 @@ type Config struct {
 	AllowCrash bool
 }
 
-// stopGrace is how long a poisoned role actor may drain its mailbox before it is stopped (§294).
+// stopGrace is how long a poisoned role actor may drain its mailbox before it is stopped.
 const stopGrace = time.Second
 
 func (c Config) withDefaults() Config {

@@ -80,7 +80,7 @@ func newTree(s *System, seat *seat, epoch fsm.Epoch) *tree {
 func (t *tree) role() fsm.Role { return t.seat.spec.Role }
 func (t *tree) path() string   { return treePath(t.role(), t.epoch) }
 
-// begin acquires the guard, raises the fence, reconciles and starts the loops, in this order (§83, §88).
+// begin acquires the guard, raises the fence, reconciles and starts the loops, in this order.
 func (t *tree) begin() {
 	err := protect(t.becomeActive)
 	var p *panicError
@@ -227,7 +227,7 @@ func (t *tree) pause(d time.Duration) error {
 	}
 }
 
-// giveUp ends the role on this node by a committed release (§143).
+// giveUp ends the role on this node by a committed release.
 func (t *tree) giveUp(code, reason string) {
 	if r, ok := t.sys.registry.get(rolePath(t.role())); ok {
 		r.failed(reason, false)
@@ -255,7 +255,7 @@ func (t *tree) leaveOffice() {
 	t.cancel(errStopped)
 }
 
-// poison lets the actor drain its mailbox, and stops it after stopGrace (§294).
+// poison lets the actor drain its mailbox, and stops it after stopGrace.
 func (t *tree) poison() {
 	t.sys.trace(trace.Poison, t.role(), t.epoch, t.path())
 	t.sys.proto.Root.Poison(t.sys.pid(t.path()))

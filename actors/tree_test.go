@@ -63,7 +63,7 @@ func TestScanBeforeWork(t *testing.T) {
 	}, &probe{role: role})
 }
 
-// Every cause of a revocation leads through the same order (§294).
+// Every cause of a revocation leads through the same order.
 func TestStopOrderAllCauses(t *testing.T) {
 	var failing atomic.Bool
 	causes := map[string]struct {

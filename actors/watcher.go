@@ -10,7 +10,7 @@ import (
 
 // spawn and poison are what the watcher tells a role supervisor. They name the
 // epoch for the log; the supervisor asks the service again what is wanted, so a
-// doubled, late or reordered message does no harm (§291).
+// doubled, late or reordered message does no harm.
 type (
 	spawn  struct{ epoch fsm.Epoch }
 	poison struct{ epoch fsm.Epoch }
@@ -18,7 +18,7 @@ type (
 
 // watcher compares, at each tick, the tree that should exist for each role with
 // the one it last asked for. A tick comes when the service hints at a change and
-// at least every Config.Reload, so a lost hint only delays (§292). It starts
+// at least every Config.Reload, so a lost hint only delays. It starts
 // from nothing, so after a restart it tells every supervisor once more.
 type watcher struct {
 	sys  *System

@@ -15,7 +15,7 @@ import (
 // how many may run at a time.
 const MaxWork = 64
 
-// ErrOverloaded: the role actor has MaxWork pieces of work already (§219).
+// ErrOverloaded: the role actor has MaxWork pieces of work already.
 var ErrOverloaded = &cluster.Error{Kind: cluster.TransportFailure, Code: "FY-ROLE-013",
 	Message: "the role has too much work queued", Hint: "retry with back-off"}
 

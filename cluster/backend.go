@@ -1,4 +1,4 @@
-// The contract between the coordination service and its two engines (§160): a backend publishes views and proposes, no more.
+// The contract between the coordination service and its two engines: a backend publishes views and proposes, no more.
 
 package cluster
 
@@ -17,7 +17,7 @@ type Identity struct {
 	Name        string // label only
 }
 
-// View is the committed view with a freshness marker (§309). It is an immutable copy.
+// View is the committed view with a freshness marker. It is an immutable copy.
 type View struct {
 	fsm.View
 	// Confirmed is the send time of the newest exchange that proves this view
@@ -32,10 +32,10 @@ type View struct {
 // Age is how long ago the view was last proved current; the longest duration when it never was.
 func (v View) Age(now time.Time) time.Duration { return now.Sub(v.Confirmed) }
 
-// Stale reports whether the view may be out of date (§309).
+// Stale reports whether the view may be out of date.
 func (v View) Stale(now time.Time) bool { return v.Age(now) > ConfirmationBound }
 
-// Commit tells what a proposal produced (§160).
+// Commit tells what a proposal produced.
 type Commit struct {
 	fsm.Result
 	Index uint64
@@ -83,7 +83,7 @@ type Peer struct {
 	LastContact time.Time // monotonic; zero when never
 }
 
-// Backend is a coordination engine: cluster/local or cluster/raftnode (§160).
+// Backend is a coordination engine: cluster/local or cluster/raftnode.
 // All methods are safe for concurrent use. None but Propose and
 // LinearizableView blocks on I/O; those two are bounded by ctx and, without a
 // deadline, by DefaultRequestTimeout.
@@ -92,10 +92,10 @@ type Backend interface {
 	// View returns the cached committed view; it never waits for consensus.
 	View() View
 	// Changes returns a channel that receives a value after views changed; it
-	// coalesces and may be lost, so callers also reload on a timer (§292).
+	// coalesces and may be lost, so callers also reload on a timer.
 	// stop releases it.
 	Changes() (hint <-chan struct{}, stop func())
-	// LinearizableView proves leadership first; NotLeader or NoQuorum when unprovable (§308).
+	// LinearizableView proves leadership first; NotLeader or NoQuorum when unprovable.
 	LinearizableView(ctx context.Context) (View, error)
 	// Propose commits a proposal, through the leader when this node follows.
 	// Retrying with the same request id is harmless.
@@ -120,7 +120,7 @@ type Backend interface {
 
 // Bounds of the coordination service.
 const (
-	// DefaultRequestTimeout bounds Propose and LinearizableView (§184).
+	// DefaultRequestTimeout bounds Propose and LinearizableView.
 	DefaultRequestTimeout = 5 * time.Second
 	// ConfirmationBound is how old the last confirmation of the view may be
 	// before every guard of this node refuses.

@@ -34,7 +34,7 @@ func TestInactiveAndInvalidRefuseAlone(t *testing.T) {
 	require.ErrorIs(t, RoleGuard{c}.CheckGranted(), ErrFenced)
 }
 
-// TestRevokeTakesEveryStep of §294.
+// TestRevokeTakesEveryStep: a revocation follows the stop order.
 func TestRevokeTakesEveryStep(t *testing.T) {
 	rec := &trace.Recorder{}
 	service := &Service{tracer: rec, log: slog.New(slog.DiscardHandler), now: time.Now}

@@ -1,4 +1,4 @@
-// The coordination API (§310): what roles and the actor system see of the Service.
+// The coordination API: what roles and the actor system see of the Service.
 
 package cluster
 
@@ -26,7 +26,7 @@ const (
 	TreeEnded  TreeEvent = 4 // Terminated was received and every loop goroutine has ended
 )
 
-// Coordination is what roles and services see of the Service (§310).
+// Coordination is what roles and services see of the Service.
 type Coordination interface {
 	// AcquireRole returns the guard of an already committed assignment to this
 	// process; it never proposes. NotLeader (FY-ROLE-001) otherwise.

@@ -1,4 +1,4 @@
-// The error model of coordination (§314, §315): nine kinds, a stable code each, one retry rule per kind.
+// The error model of coordination: nine kinds, a stable code each, one retry rule per kind.
 
 package cluster
 
@@ -7,7 +7,7 @@ import (
 	"fmt"
 )
 
-// Kind is one of the nine kinds of coordination error (§314).
+// Kind is one of the nine kinds of coordination error.
 type Kind uint8
 
 // The nine kinds.
@@ -36,7 +36,7 @@ func (k Kind) String() string {
 	return fmt.Sprintf("Kind(%d)", uint8(k))
 }
 
-// Retryable reports whether the same call may simply be made again later (§315).
+// Retryable reports whether the same call may simply be made again later.
 func (k Kind) Retryable() bool { return k == NotLeader || k == NoQuorum || k == TransportFailure }
 
 // Error is what every coordination call returns. It survives every hop: it is
@@ -104,7 +104,7 @@ const CodeDatabaseHistory = "FY-DB-007"
 
 // The errors of guards and of the service. Packages add their own beside the code that returns them.
 var (
-	// ErrFenced (FENCED): the epoch is no longer, or not yet, the current one (§95).
+	// ErrFenced (FENCED): the epoch is no longer, or not yet, the current one.
 	ErrFenced = &Error{Kind: Fenced, Code: "FENCED", Message: "this epoch may not write", Hint: "the role stops and the current owner goes on; nothing to do"}
 	// ErrNotOwner: the committed view gives the role to someone else.
 	ErrNotOwner = &Error{Kind: NotLeader, Code: "FY-ROLE-001", Message: "the committed view does not give this role to this process"}

@@ -13,7 +13,7 @@ import (
 	"github.com/forgeyard/forgeyard/fsm"
 )
 
-// TestErrorMapping: what a caller may do after each kind of error (§314, §315).
+// TestErrorMapping: what a caller may do after each kind of error.
 func TestErrorMapping(t *testing.T) {
 	kinds := []struct {
 		kind  cluster.Kind
@@ -43,7 +43,7 @@ func TestErrorMapping(t *testing.T) {
 	require.Equal(t, "Kind(77)", cluster.Kind(77).String())
 }
 
-// TestFencedError: FENCED is one typed error with one wire code, unlike every other (§95).
+// TestFencedError: FENCED is one typed error with one wire code, unlike every other.
 func TestFencedError(t *testing.T) {
 	require.Equal(t, "FENCED", cluster.ErrFenced.Code)
 	wrapped := fmt.Errorf("lease: %w", cluster.ErrFenced.Wrap(errLost, "SchedulerLeader epoch %d may not write", 7))

@@ -1,4 +1,4 @@
-// RoleGuard: the capability that every leader-owned mutation needs (§297–§305).
+// RoleGuard: the capability that every leader-owned mutation needs.
 
 package cluster
 
@@ -144,7 +144,7 @@ func (g RoleGuard) CheckGranted() error { return g.check(GuardGranted) }
 // Check returns nil when the guard may write: reconciliation and loops call it
 // before every mutation. It reads atomics only and compares the monotonic clock
 // with the last confirmation, so a process that wakes from a pause refuses
-// before any timer fires (§288).
+// before any timer fires.
 func (g RoleGuard) Check() error { return g.check(GuardFenced) }
 
 // CheckActive returns nil when loops may work.

@@ -35,7 +35,7 @@ func TestZeroGuardRefused(t *testing.T) {
 	g.Lost(cluster.ErrFenced) // has nobody to tell
 }
 
-// TestGuardValidation: each state permits exactly its own work (§302).
+// TestGuardValidation: each state permits exactly its own work.
 func TestGuardValidation(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newRig(t)
@@ -78,7 +78,7 @@ func TestGuardValidation(t *testing.T) {
 	})
 }
 
-// TestInvalidateReachesCopies: one revocation ends every copy at once (§294).
+// TestInvalidateReachesCopies: one revocation ends every copy at once.
 func TestInvalidateReachesCopies(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newRig(t)
@@ -111,7 +111,7 @@ func TestInvalidateReachesCopies(t *testing.T) {
 	})
 }
 
-// TestAcquireRole: only a committed assignment to this very process gives a guard (§311).
+// TestAcquireRole: only a committed assignment to this very process gives a guard.
 func TestAcquireRole(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newRig(t)
@@ -152,7 +152,7 @@ func TestAcquireRole(t *testing.T) {
 	})
 }
 
-// TestServiceInterface: the API of §310 and its cached view with a freshness marker (§309).
+// TestServiceInterface: the coordination API and its cached view with a freshness marker.
 func TestServiceInterface(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newRig(t)
@@ -240,7 +240,7 @@ func TestRealTimeLeavesNothing(t *testing.T) {
 	goleak.VerifyNone(t, leaks)
 }
 
-// TestCannotMint builds packages outside `cluster` that try to make a guard: none compiles (§304, §305).
+// TestCannotMint builds packages outside `cluster` that try to make a guard: none compiles.
 func TestCannotMint(t *testing.T) {
 	packages, err := filepath.Glob("testdata/mint/*")
 	require.NoError(t, err)

@@ -1,4 +1,4 @@
-// Hints: a broadcast that says "look again", coalesced for slow readers (§291, §292).
+// Hints: a broadcast that says "look again", coalesced for slow readers.
 
 package cluster
 

@@ -15,7 +15,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// TestContractImportsNoEngine: the root package knows neither Raft nor a network nor actors (§161).
+// TestContractImportsNoEngine: the root package knows neither Raft nor a network nor actors.
 func TestContractImportsNoEngine(t *testing.T) {
 	out, err := exec.Command("go", "list", "-deps", ".").Output()
 	require.NoError(t, err)
@@ -32,7 +32,7 @@ func TestContractImportsNoEngine(t *testing.T) {
 	}
 }
 
-// TestModeNeutral: actors and roles cannot tell a standalone node from a fleet (§164).
+// TestModeNeutral: actors and roles cannot tell a standalone node from a fleet.
 func TestModeNeutral(t *testing.T) {
 	files := 0
 	for _, root := range []string{"../actors", "../roles"} {

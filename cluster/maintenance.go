@@ -1,4 +1,4 @@
-// MaintenanceGuard: the capability that every destructive act on the cluster needs (§306).
+// MaintenanceGuard: the capability that every destructive act on the cluster needs.
 
 package cluster
 

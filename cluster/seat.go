@@ -144,7 +144,7 @@ func (s *seat) mint() {
 	s.trace(trace.Grant, g.epoch, "")
 }
 
-// revoke is the stop order of §294 on the cell that every copy of the guard
+// revoke is the stop order on the cell that every copy of the guard
 // shares. The lines are written afterwards, so that no disk delays a revocation.
 func (s *seat) revoke(c cause, why error) {
 	cell := s.cell

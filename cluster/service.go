@@ -1,4 +1,4 @@
-// Service: it alone mints and revokes guards, by executing the role lifecycle (§304, §310).
+// Service: it alone mints and revokes guards, by executing the role lifecycle.
 
 package cluster
 
@@ -242,7 +242,7 @@ func signal(ch chan struct{}) {
 }
 
 // AcquireRole returns the guard of an already committed assignment to this
-// process (§311). It never proposes and never waits.
+// process. It never proposes and never waits.
 func (s *Service) AcquireRole(ctx context.Context, role fsm.Role) (RoleGuard, error) {
 	if err := ctx.Err(); err != nil {
 		return RoleGuard{}, fmt.Errorf("acquire %s: %w", role, err)

@@ -20,7 +20,7 @@ import (
 var unknown = &cluster.Error{Kind: cluster.StorageFailure, Code: "FY-TEST-003", Message: "57P01", OutcomeUnknown: true, Err: errLost}
 
 // TestStopOrderForEveryCause: inactive → cancel → invalidate, then the tree's
-// end, whatever the reason (§294), and each spent epoch ends in one command.
+// end, whatever the reason, and each spent epoch ends in one command.
 func TestStopOrderForEveryCause(t *testing.T) {
 	const (
 		nothing = iota
@@ -281,7 +281,7 @@ func TestFenceThatCannotBeRaisedIsNotClimbedOver(t *testing.T) {
 	})
 }
 
-// TestWatchDroppedStillConverges: with every hint lost the view is still followed (§292).
+// TestWatchDroppedStillConverges: with every hint lost the view is still followed.
 func TestWatchDroppedStillConverges(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newRig(t, func(e *engine, _ *cluster.ServiceConfig) { e.deaf = true })

@@ -92,7 +92,7 @@ func TestTreeThatNobodyHeardOf(t *testing.T) {
 	})
 }
 
-// TestFlappingNeverDoublesATree: fast loss and gain, with trees that end late (§283).
+// TestFlappingNeverDoublesATree: fast loss and gain, with trees that end late.
 func TestFlappingNeverDoublesATree(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newRig(t)

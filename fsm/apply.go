@@ -1,4 +1,4 @@
-// Apply: one log entry in, one result or rejection out, the same on every replica (§44, §48).
+// Apply: one log entry in, one result or rejection out, the same on every replica.
 
 package fsm
 

@@ -1,4 +1,4 @@
-// Commands about cluster-wide exclusive operations (§31).
+// Commands about cluster-wide exclusive operations.
 
 package fsm
 

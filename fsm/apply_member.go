@@ -4,7 +4,7 @@ package fsm
 
 import "slices"
 
-// Legal moves of a member's state (§19):
+// Legal moves of a member's state:
 //
 //	from     \ to  Active   Draining  Leaving   Removed
 //	(none)         Joining by AddLearner, Active by InitCluster
@@ -161,7 +161,7 @@ func (b *body) onlyVoter(n NodeID) bool {
 }
 
 // process returns the member that this very process is; a process that is not
-// the committed incarnation of its node may do nothing (§13).
+// the committed incarnation of its node may do nothing.
 func (b *body) process(n NodeID, inc IncarnationID) (Member, *Rejection) {
 	i, known := b.member(n)
 	if !known {
@@ -174,9 +174,9 @@ func (b *body) process(n NodeID, inc IncarnationID) (Member, *Rejection) {
 	return m, nil
 }
 
-// strip takes every role from a node (§13). Its exclusive operations stay held
+// strip takes every role from a node. Its exclusive operations stay held
 // without anybody's authority: they are abandoned until a successor has inspected
-// what they did (§245, §246).
+// what they did.
 func (b *body) strip(n NodeID, code, reason string) {
 	for _, g := range b.Roles {
 		if g.Owner == n {

@@ -37,7 +37,7 @@ func (c BumpEpoch) apply(b *body, e entry) (Result, *Rejection) {
 }
 
 // beginLeadership commits the LeaderEpoch of a new leadership, once per term
-// (§24). Raft alone decides who leads, so any member process may begin one, but
+// Raft alone decides who leads, so any member process may begin one, but
 // only inside the term it leads: a proposal that a later leader appended is
 // refused. Repeating it in the same term by the same process changes nothing.
 func (c BumpEpoch) beginLeadership(b *body, e entry) (Result, *Rejection) {

@@ -62,7 +62,7 @@ func testAddLearner(t *testing.T) {
 
 	voter := member(3)
 	voter.Role = Voter
-	l.refuse(RejectInvalid, AddLearner{ExpectedConfig: 2, Member: voter}) // learner first (§63)
+	l.refuse(RejectInvalid, AddLearner{ExpectedConfig: 2, Member: voter}) // learner first
 
 	observer := member(3)
 	observer.Role = Observer
@@ -145,7 +145,7 @@ func testUpdateMember(t *testing.T) {
 	require.Equal(t, Active, m.State, "zero fields stay")
 	require.True(t, l.s.View().Role(SchedulerLeader).HeldBy(node(2), inc(2)), "the same process keeps its roles")
 
-	// A restart: the new process inherits nothing (§13).
+	// A restart: the new process inherits nothing.
 	l.must(UpdateMember{Node: node(2), ExpectedIncarnation: inc(2), Incarnation: inc(22)})
 	v := l.s.View()
 	require.True(t, v.Role(SchedulerLeader).Vacant())

@@ -1,4 +1,4 @@
-// Static checks: what no state may accept, whoever proposes it (§47).
+// Static checks: what no state may accept, whoever proposes it.
 
 package fsm
 

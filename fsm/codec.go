@@ -1,4 +1,4 @@
-// The wire form of proposals: a version byte and canonical CBOR, refused unless exact (§151).
+// The wire form of proposals: a version byte and canonical CBOR, refused unless exact.
 
 package fsm
 

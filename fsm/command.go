@@ -1,11 +1,11 @@
-// The closed command set (§45) and what every command must state before it may change anything.
+// The closed command set and what every command must state before it may change anything.
 
 package fsm
 
 // CommandKind numbers the commands on the wire; never reuse a number.
 type CommandKind uint8
 
-// The closed command set: the eight of §45 and four that §12, §19, §125 and §155 need.
+// The closed command set.
 const (
 	KindInitCluster       CommandKind = 1
 	KindAddLearner        CommandKind = 2
@@ -70,7 +70,7 @@ type RemoveMember struct {
 }
 
 // UpdateMember changes what a member says of itself. ExpectedIncarnation is the
-// committed one; a new Incarnation vacates the roles of the old one (§13).
+// committed one; a new Incarnation vacates the roles of the old one.
 // Zero fields leave what they name as it is.
 type UpdateMember struct {
 	Node                NodeID        `cbor:"1,keyasint"`
@@ -127,7 +127,7 @@ type SetMaintenance struct {
 // StartExclusiveOperation takes a free scope under a new epoch. A scope with a
 // Coordinator is started by the owner of that role only. With Abandoned it takes
 // over the abandoned operation of that epoch instead, whose effects are unknown
-// until its new owner has inspected them (§245, §246).
+// until its new owner has inspected them.
 type StartExclusiveOperation struct {
 	Scope       Scope         `cbor:"1,keyasint"`
 	Owner       NodeID        `cbor:"2,keyasint"`

@@ -1,4 +1,4 @@
-// Endpoint validation (§14): host:port that can be dialled, of bounded length.
+// Endpoint validation: host:port that can be dialled, of bounded length.
 
 package fsm
 

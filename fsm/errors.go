@@ -10,13 +10,13 @@ import (
 // Decoding and size errors; match them with errors.Is.
 var (
 	// ErrIncompatible: a version or command this build does not know. A replica
-	// that meets it stops applying; it never skips (§151).
+	// that meets it stops applying; it never skips.
 	ErrIncompatible = errors.New("incompatible version")
 	// ErrMalformed: bytes that no build of this version writes.
 	ErrMalformed = errors.New("malformed")
 	// ErrTooLarge: more bytes than MaxCommand or MaxSnapshot.
 	ErrTooLarge = errors.New("too large")
-	// ErrIntegrity: a snapshot whose checksum does not match (§53).
+	// ErrIntegrity: a snapshot whose checksum does not match.
 	ErrIntegrity = errors.New("checksum mismatch")
 )
 

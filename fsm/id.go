@@ -9,15 +9,15 @@ import (
 	"github.com/oklog/ulid/v2"
 )
 
-// ClusterID names one cluster for ever (§125). It is created once, at bootstrap.
+// ClusterID names one cluster for ever. It is created once, at bootstrap.
 type ClusterID ulid.ULID
 
-// NodeID names one daemon for ever (§11). It is persisted, never derived from a
+// NodeID names one daemon for ever. It is persisted, never derived from a
 // hostname, and never reused after the node was removed.
 type NodeID ulid.ULID
 
-// IncarnationID names one process of a node (§12). Every start mints a new one,
-// so a restarted process inherits nothing (§13).
+// IncarnationID names one process of a node. Every start mints a new one,
+// so a restarted process inherits nothing.
 type IncarnationID ulid.ULID
 
 // RequestID names one proposal, so that a retry after an unknown outcome

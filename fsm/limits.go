@@ -1,4 +1,4 @@
-// The bounds of coordination state (§47, §182): every one of them, in one place.
+// The bounds of coordination state: every one of them, in one place.
 
 package fsm
 

@@ -4,7 +4,7 @@ package fsm
 
 import "slices"
 
-// Epoch is the coordination epoch (§23): one counter in the state machine from
+// Epoch is the coordination epoch: one counter in the state machine from
 // which every role grant, exclusive operation and leader change takes the next
 // value. 0 means "none". A role's epochs rise strictly but have gaps.
 type Epoch uint64
@@ -12,23 +12,23 @@ type Epoch uint64
 // Generation rises only in disaster recovery and is compared before the epoch.
 type Generation uint64
 
-// SchedulerEpoch is the epoch of a SchedulerLeader grant (§26); only
+// SchedulerEpoch is the epoch of a SchedulerLeader grant; only
 // RoleGrant.SchedulerEpoch makes one.
 type SchedulerEpoch uint64
 
-// ConfigVersion rises by one on every accepted membership change (§21).
+// ConfigVersion rises by one on every accepted membership change.
 type ConfigVersion uint64
 
-// FeatureVersion is the activated cluster feature level (§154); it only rises.
+// FeatureVersion is the activated cluster feature level; it only rises.
 type FeatureVersion uint32
 
-// LeaderEpoch identifies one coordination leadership (§24).
+// LeaderEpoch identifies one coordination leadership.
 type LeaderEpoch struct {
 	Term  uint64 `json:"term" cbor:"1,keyasint"`
 	Epoch Epoch  `json:"epoch" cbor:"2,keyasint"`
 }
 
-// Endpoint is a validated host:port of at most MaxEndpoint bytes (§14).
+// Endpoint is a validated host:port of at most MaxEndpoint bytes.
 type Endpoint string
 
 // VersionRange is the span of protocol versions a build speaks. Max is also the
@@ -38,7 +38,7 @@ type VersionRange struct {
 	Max uint32 `json:"max" cbor:"2,keyasint"`
 }
 
-// Member is one node of the fleet (§14).
+// Member is one node of the fleet.
 type Member struct {
 	Node        NodeID        `json:"node" cbor:"1,keyasint"`
 	Incarnation IncarnationID `json:"incarnation" cbor:"2,keyasint"`
@@ -51,7 +51,7 @@ type Member struct {
 	Build       string        `json:"build" cbor:"9,keyasint"` // at most MaxBuild bytes
 }
 
-// RoleGrant is the current assignment of one role (§43). A vacant role has a
+// RoleGrant is the current assignment of one role. A vacant role has a
 // zero Owner and keeps the Epoch of its last grant, so expectations stay exact.
 type RoleGrant struct {
 	Role        Role          `json:"role" cbor:"1,keyasint"`
@@ -83,7 +83,7 @@ type Release struct {
 	Reason      string        `json:"reason" cbor:"6,keyasint"` // one sentence, at most MaxReason bytes
 }
 
-// ExclusiveLease is a held exclusive operation (§31); it has no time-to-live.
+// ExclusiveLease is a held exclusive operation; it has no time-to-live.
 type ExclusiveLease struct {
 	Scope       Scope         `json:"scope" cbor:"1,keyasint"`
 	Owner       NodeID        `json:"owner" cbor:"2,keyasint"`
@@ -91,7 +91,7 @@ type ExclusiveLease struct {
 	Epoch       Epoch         `json:"epoch" cbor:"4,keyasint"`
 }
 
-// View is an immutable copy of the committed state at one index (§160). Slices
+// View is an immutable copy of the committed state at one index. Slices
 // are sorted (members by node, roles and scopes by number) and must not be changed.
 type View struct {
 	ClusterID        ClusterID        `json:"cluster_id"`
@@ -177,7 +177,7 @@ func (v View) Held(s Scope) (ExclusiveLease, bool) {
 // Abandoned reports whether nobody has the authority to complete a held
 // operation any more: its owner is no member, was replaced by another process,
 // or lost the coordinator role under which it began. What it did is unknown
-// until a successor has inspected it (§245, §246); no clock abandons one.
+// until a successor has inspected it; no clock abandons one.
 func (v View) Abandoned(x ExclusiveLease) bool {
 	m, _ := v.Member(x.Owner)
 	role, _ := x.Scope.Coordinator()

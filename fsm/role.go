@@ -8,7 +8,7 @@ import (
 	"strings"
 )
 
-// Role is a coordinated responsibility (§42). The zero value is no role.
+// Role is a coordinated responsibility. The zero value is no role.
 type Role uint8
 
 // The four coordinated roles. The numbers are wire and lock numbers: never reuse one.
@@ -36,7 +36,7 @@ var roleNames = map[Role]string{
 	DeploymentCoordinator: "DeploymentCoordinator", MigrationCoordinator: "MigrationCoordinator",
 }
 
-// Scope is a cluster-wide exclusive operation (§32); it takes no parameter.
+// Scope is a cluster-wide exclusive operation; it takes no parameter.
 type Scope uint8
 
 // The five exclusive scopes.
@@ -73,7 +73,7 @@ func Scopes() []Scope {
 	return []Scope{ReleaseChannelPromotion, ClusterMigration, TrustRootRotation, GlobalGcCoordination, DeploymentGlobalSwitch}
 }
 
-// MemberRole is a member's part in consensus (§15).
+// MemberRole is a member's part in consensus.
 type MemberRole uint8
 
 // Voter counts in the quorum, Learner receives the log, Observer reads views only.
@@ -85,7 +85,7 @@ const (
 
 var memberRoleNames = map[MemberRole]string{Voter: "Voter", Learner: "Learner", Observer: "Observer"}
 
-// MemberState is a member's place in its life (§19).
+// MemberState is a member's place in its life.
 type MemberState uint8
 
 // The states of a member. Legal moves: Joining→Active→Draining→Leaving→Removed,
@@ -102,7 +102,7 @@ var memberStateNames = map[MemberState]string{
 	Joining: "Joining", Active: "Active", Draining: "Draining", Leaving: "Leaving", Removed: "Removed",
 }
 
-// Maintenance is the cluster-wide maintenance state (§129); exactly one holds.
+// Maintenance is the cluster-wide maintenance state; exactly one holds.
 type Maintenance uint8
 
 // The maintenance states.

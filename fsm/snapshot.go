@@ -1,4 +1,4 @@
-// Snapshots: the whole state with its position, versioned and checksummed (§51–§53, §149).
+// Snapshots: the whole state with its position, versioned and checksummed.
 
 package fsm
 

@@ -1,4 +1,4 @@
-// State: the replicated coordination state (§46), its copies and its hash.
+// State: the replicated coordination state, its copies and its hash.
 
 package fsm
 
@@ -35,7 +35,7 @@ type entry struct {
 	Term  uint64 `cbor:"2,keyasint"`
 }
 
-// body is everything that is replicated, and nothing else (§46, §52). Lists are
+// body is everything that is replicated, and nothing else. Lists are
 // sorted and hold at most one entry per key; Recent is in order of application.
 type body struct {
 	Schema           uint32           `cbor:"1,keyasint"`
@@ -61,14 +61,14 @@ type body struct {
 	Founded         Generation      `cbor:"19,keyasint,omitempty"`
 }
 
-// leader is the current coordination leadership (§24) and who committed it.
+// leader is the current coordination leadership and who committed it.
 type leader struct {
 	Epoch       LeaderEpoch   `cbor:"1,keyasint"`
 	Node        NodeID        `cbor:"2,keyasint"`
 	Incarnation IncarnationID `cbor:"3,keyasint"`
 }
 
-// configuration is the cluster configuration (§20), members in node order.
+// configuration is the cluster configuration, members in node order.
 type configuration struct {
 	Version ConfigVersion `cbor:"1,keyasint"`
 	Members []Member      `cbor:"2,keyasint"`
@@ -114,7 +114,7 @@ func (s *State) Hash() [sha256.Size]byte {
 	return sha256.Sum256(encodeBody(s.body))
 }
 
-// View returns an immutable copy of the committed state (§160). Index and Term
+// View returns an immutable copy of the committed state. Index and Term
 // are those of the last entry handed to Apply, rejected or not.
 func (s *State) View() View {
 	b := s.body.clone()
@@ -130,7 +130,7 @@ func (s *State) View() View {
 	}
 }
 
-// take hands out the next epoch (§23).
+// take hands out the next epoch.
 func (b *body) take() Epoch {
 	b.Epoch++
 	return b.Epoch

@@ -196,7 +196,7 @@ func TestLeaderWritesUnderItsFence(t *testing.T) {
 	require.Nil(t, epoch)
 }
 
-// Rows that a coordinated role makes carry the epoch and generation they were made under (§92).
+// Rows that a coordinated role makes carry the epoch and generation they were made under.
 func TestFencingColumns(t *testing.T) {
 	c := session(t, pgtest.New(t).Super)
 	for _, table := range []string{"forge.leases", "forge.dispatch"} {

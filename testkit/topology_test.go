@@ -11,7 +11,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// TestTopologyDocPresent looks for each statement that the notes owe their reader (§120, §121, §189–193).
+// TestTopologyDocPresent looks for each statement that the notes owe their reader.
 func TestTopologyDocPresent(t *testing.T) {
 	for file, statements := range map[string][]string{
 		"README.md": {

@@ -47,7 +47,7 @@ const (
 )
 
 // codeFact is what is known of a reason: its code for people, the kind of
-// coordination error it becomes (§314), its text and the next step.
+// coordination error it becomes, its text and the next step.
 type codeFact struct {
 	fy, text, hint string
 	kind           uint8

@@ -193,7 +193,7 @@ func (e *Endpoint) register(c *conn) *Error {
 func (e *Endpoint) live(c *conn) {
 	defer e.peers.remove(c)
 	// An open connection keeps the certificate of its handshake, so the end of
-	// that certificate must end the connection (§214).
+	// that certificate must end the connection.
 	expiry := time.NewTimer(c.notAfter.Sub(e.cfg.Now()))
 	defer expiry.Stop()
 	if !e.tasks.Go(func() { e.serve(c) }) {

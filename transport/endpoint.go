@@ -81,7 +81,7 @@ type Endpoint struct {
 	resolver atomic.Pointer[func(fsm.NodeID) (string, bool)]
 }
 
-// alpn names the protocol in the TLS handshake; a public client does not know it (§212).
+// alpn names the protocol in the TLS handshake; a public client does not know it.
 const alpn = "forgeyard/1"
 
 // Listen starts an endpoint on cfg.Conn. On an error the socket stays the caller's.

@@ -16,7 +16,7 @@ import (
 	"github.com/quic-go/quic-go"
 )
 
-// Error is a transport failure or refusal with its reason (§184, §314).
+// Error is a transport failure or refusal with its reason.
 type Error struct {
 	Code    Code
 	Message string
@@ -58,7 +58,7 @@ func (e *Error) Is(target error) bool {
 // Final reports whether trying the same again cannot help.
 func (e *Error) Final() bool { return e.Code.fact().final }
 
-// WireFields gives the fields of the coordination error that this is (§314).
+// WireFields gives the fields of the coordination error that this is.
 func (e *Error) WireFields() (kind uint8, code, message, hint string, outcomeUnknown bool) {
 	f := e.Code.fact()
 	msg := f.text
@@ -162,7 +162,7 @@ func endsConnection(err error) bool {
 	return errors.As(err, &tr) || errors.As(err, &idle) || errors.As(err, &reset)
 }
 
-// cryptoErrorBase is where QUIC puts TLS alerts among its transport error codes (RFC 9001 §4.8).
+// cryptoErrorBase is where QUIC puts TLS alerts among its transport error codes (RFC 9001, section 4.8).
 const (
 	cryptoErrorBase          = 0x100
 	alertCertificateRequired = tls.AlertError(116)

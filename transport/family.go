@@ -1,4 +1,4 @@
-// Package transport is the one QUIC endpoint of a socket: mutual TLS identity, message families, calls and streams (§54–§59).
+// Package transport is the one QUIC endpoint of a socket: mutual TLS identity, message families, calls and streams.
 package transport
 
 import (
@@ -7,7 +7,7 @@ import (
 	"github.com/forgeyard/forgeyard/transport/pki"
 )
 
-// Family is a kind of traffic (§55). Every frame carries it, so a stream of one
+// Family is a kind of traffic. Every frame carries it, so a stream of one
 // family can never carry another's messages.
 type Family uint8
 
@@ -26,7 +26,7 @@ const familyVersion = 1
 // familyRule is what is fixed about a family.
 type familyRule struct {
 	name     string
-	maxFrame int // bytes of payload, checked before anything is allocated (§219)
+	maxFrame int // bytes of payload, checked before anything is allocated
 }
 
 func (f Family) rule() (familyRule, bool) {
@@ -60,7 +60,7 @@ func (f Family) MaxFrame() int {
 }
 
 // open reports whether holders of these two kinds may use the family between
-// them: nodes the node families, an agent and a node the agent family, nobody else anything (§58).
+// them: nodes the node families, an agent and a node the agent family, nobody else anything.
 func (f Family) open(a, b pki.Kind) bool {
 	switch f {
 	case FamilyRaft, FamilyControl, FamilyDeploy:

@@ -1,4 +1,4 @@
-// Frames: family, version, length, payload. The length is checked before anything is allocated (§219).
+// Frames: family, version, length, payload. The length is checked before anything is allocated.
 
 package transport
 

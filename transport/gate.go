@@ -1,4 +1,4 @@
-// Gate: how many strangers may be at the door. Incoming connections count from their first packet to their hello (§219).
+// Gate: how many strangers may be at the door. Incoming connections count from their first packet to their hello.
 
 package transport
 

@@ -1,4 +1,4 @@
-// Hello: the first exchange of a connection. Only its answer means "connected" (§126).
+// Hello: the first exchange of a connection. Only its answer means "connected".
 
 package transport
 
@@ -21,7 +21,7 @@ type Hello struct {
 
 // greeting is the frame that opens a connection: the dialling side's hello, or
 // why it refuses the side it dialled. A close alone could not tell that: sent
-// before the handshake is confirmed, QUIC strips it of its reason (RFC 9000 §10.2.3).
+// before the handshake is confirmed, QUIC strips it of its reason (RFC 9000, section 10.2.3).
 type greeting struct {
 	Hello   Hello    `cbor:"1,keyasint,omitzero"`
 	Refused *refusal `cbor:"2,keyasint,omitempty"`

@@ -77,7 +77,7 @@ func TestMTLSMandatory(t *testing.T) {
 	require.Equal(t, transport.CodeNoCertificate, server.refused.next(t).Code)
 }
 
-// TestInternalListenerOnly: a public client does not even get a connection (§212).
+// TestInternalListenerOnly: a public client does not even get a connection.
 func TestInternalListenerOnly(t *testing.T) {
 	f := newForger(t)
 	server := node(t, f.Authority)

@@ -1,4 +1,4 @@
-// Limits: the bounds of one endpoint (§219).
+// Limits: the bounds of one endpoint.
 
 package transport
 
@@ -21,7 +21,7 @@ type Limits struct {
 	BackoffMax time.Duration // longest pause between two attempts to reach a peer; 500 ms
 }
 
-// DefaultCallTimeout bounds calls and stream openings whose context has no deadline (§184).
+// DefaultCallTimeout bounds calls and stream openings whose context has no deadline.
 const DefaultCallTimeout = 5 * time.Second
 
 // MaxCallTimeout bounds how long a handler may work for one call, whatever its caller asks.

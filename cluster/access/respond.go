@@ -1,4 +1,4 @@
-// How handlers answer: JSON documents, strict request bodies, and one mapping from an error to its HTTP answer (§314, §316).
+// How handlers answer: JSON documents, strict request bodies, and one mapping from an error to its HTTP answer.
 
 package access
 
@@ -24,7 +24,7 @@ const MaxBody = 1 << 20
 // Problem is what every refused or failed request answers, under the key "error".
 type Problem struct {
 	Code           string `json:"code"` // stable; `forgeyard explain CODE`
-	Kind           string `json:"kind"` // one of the nine kinds of §314, or "Request"
+	Kind           string `json:"kind"` // one of the nine kinds of cluster.Error, or "Request"
 	Message        string `json:"message"`
 	Hint           string `json:"hint,omitempty"`
 	Retryable      bool   `json:"retryable"`
@@ -127,7 +127,7 @@ func reportCause(w http.ResponseWriter, err error) {
 }
 
 // Explain maps an error to its HTTP status and problem. No answer is a redirect
-// and none names the leader's address (§105).
+// and none names the leader's address.
 func Explain(err error) (int, Problem) {
 	var e *cluster.Error
 	var f *Fault

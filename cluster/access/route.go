@@ -1,5 +1,5 @@
 // Package access describes HTTP routes as values, who calls them and what a caller may do: every package exports its
-// routes, the server mounts them and lets nobody through that lacks the permission a route names (§224).
+// routes, the server mounts them and lets nobody through that lacks the permission a route names.
 //
 // This file: permissions and routes.
 package access
@@ -10,7 +10,7 @@ import (
 	"strings"
 )
 
-// Permission is what a caller must hold to use a route (§224). No permission implies another.
+// Permission is what a caller must hold to use a route. No permission implies another.
 type Permission string
 
 // The permissions of coordination and of the job plane.

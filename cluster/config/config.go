@@ -1,5 +1,5 @@
 // Package config is the daemon's configuration: what can be set, its defaults,
-// where a value came from, and what is refused with a reason (§317–§321).
+// where a value came from, and what is refused with a reason.
 //
 // This file: the settings. A setting's dotted path gives all its names:
 // cluster.listen in the file, FORGEYARD_CLUSTER_LISTEN in the environment,
@@ -45,12 +45,12 @@ type Cluster struct {
 	Timers    Timers   `ron:"timers"`
 	// EarlyElection must be the same on all nodes to be of use: a majority must see that the leader is gone.
 	EarlyElection bool `ron:"early_election" doc:"elect at once when a majority sees that the leader's process is gone, instead of waiting for the timers"`
-	// Snapshots bound the log between two of them (§181).
+	// Snapshots bound the log between two of them.
 	Snapshots Snapshots `ron:"snapshots"`
 	Limits    Limits    `ron:"limits"`
 }
 
-// TLS refers to this node's certificate; key material itself is refused (§321).
+// TLS refers to this node's certificate; key material itself is refused.
 type TLS struct {
 	Cert SecretRef `ron:"cert" doc:"certificate: File(\"…\")"`
 	Key  SecretRef `ron:"key" doc:"private key: File(\"…\")"`
@@ -58,7 +58,7 @@ type TLS struct {
 }
 
 // Timers are the Raft timers. Multiplier scales all three at once; MaxRTT is the
-// slowest round trip between voters that they must leave margin for (§185).
+// slowest round trip between voters that they must leave margin for.
 type Timers struct {
 	Multiplier float64       `ron:"multiplier" doc:"scales all three timers at once, 0.2 to 20"`
 	Heartbeat  time.Duration `ron:"heartbeat" doc:"how long a follower waits for the leader before it suspects it"`
@@ -210,7 +210,7 @@ func (c *Config) derive() {
 	}
 }
 
-// Mode is how the daemon coordinates (§325).
+// Mode is how the daemon coordinates.
 type Mode uint8
 
 // Standalone coordinates inside one process, Distributed through Raft.

@@ -17,7 +17,7 @@ import (
 	"github.com/forgeyard/forgeyard/fsm"
 )
 
-// sample is §318, character by character.
+// sample is the expected output, character by character.
 const sample = `(
     cluster: (
         mode: Distributed,
@@ -253,7 +253,7 @@ func TestSecretRefReads(t *testing.T) {
 	require.Error(t, err)
 }
 
-// There is no cluster-wide shared secret anywhere in the configuration (§128):
+// There is no cluster-wide shared secret anywhere in the configuration:
 // every secret is a reference or a connection string, and no setting is named like one.
 func TestNoSharedSecretKey(t *testing.T) {
 	for _, s := range Settings() {

@@ -1,4 +1,4 @@
-// The node's identity on disk (§205, §207, §319): written once, then the only truth; names and addresses never matter.
+// The node's identity on disk: written once, then the only truth; names and addresses never matter.
 
 package config
 

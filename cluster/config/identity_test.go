@@ -51,7 +51,7 @@ func TestNodeIDPersisted(t *testing.T) {
 	require.Len(t, left, 1, "no temporary file stays")
 }
 
-// The label, the addresses and the host have no part in the identity (§207).
+// The label, the addresses and the host have no part in the identity.
 func TestNodeIDNotHostname(t *testing.T) {
 	dir := filepath.Join(t.TempDir(), "identity")
 	first := mint()

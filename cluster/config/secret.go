@@ -1,4 +1,4 @@
-// References to secrets (§321): where a secret is, never the secret; and connection strings, which are shown redacted.
+// References to secrets: where a secret is, never the secret; and connection strings, which are shown redacted.
 
 package config
 

@@ -1,4 +1,4 @@
-// Validation: every fault at once, each at its line, with what to do about it (§185, §318–§321).
+// Validation: every fault at once, each at its line, with what to do about it.
 
 package config
 
@@ -21,7 +21,7 @@ const (
 	MaxLabel      = 64  // bytes of a node label or cluster name
 	MaxSeeds      = 64  // seed addresses
 	MaxSocketPath = 100 // bytes; the system's limit for unix sockets is 107
-	RTTMargin     = 10  // the election timeout is at least this many round trips (§185)
+	RTTMargin     = 10  // the election timeout is at least this many round trips
 
 	// MinTimer and MaxTimer bound each Raft timer after scaling.
 	MinTimer = 20 * time.Millisecond

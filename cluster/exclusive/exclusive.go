@@ -1,7 +1,7 @@
 // Begins exclusive operations, takes abandoned ones over, and keeps what this process holds.
 
 // Package exclusive is how a process holds one of the five cluster-wide scopes
-// (§31–§33): it begins an operation under a new epoch, asks before every step
+// it begins an operation under a new epoch, asks before every step
 // whether it still has the authority, and completes it. See DESIGN.md.
 package exclusive
 

@@ -113,7 +113,7 @@ func TestStartComplete(t *testing.T) {
 }
 
 // TestAbandonedIsUnknown: an operation whose process ended is neither free nor
-// finished; its successor may do nothing before it has inspected it (§245, §246).
+// finished; its successor may do nothing before it has inspected it.
 func TestAbandonedIsUnknown(t *testing.T) {
 	n := newNode(t)
 	ops := New(n, nil)
@@ -144,7 +144,7 @@ func TestAbandonedIsUnknown(t *testing.T) {
 	require.Equal(t, Free, n.state(scope))
 }
 
-// TestIncarnationVoidsOperation: the process that was replaced can neither go on nor complete (§13).
+// TestIncarnationVoidsOperation: the process that was replaced can neither go on nor complete.
 func TestIncarnationVoidsOperation(t *testing.T) {
 	n := newNode(t)
 	op, err := New(n, nil).Begin(t.Context(), Request{Scope: fsm.TrustRootRotation})

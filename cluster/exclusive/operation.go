@@ -12,7 +12,7 @@ import (
 	"github.com/forgeyard/forgeyard/fsm"
 )
 
-// Operation is one held exclusive operation (§31). It has no time-to-live: the
+// Operation is one held exclusive operation. It has no time-to-live: the
 // scope stays held until Complete, or until the process is replaced, its node is
 // removed or its coordinator role moves on, and is abandoned then. All methods
 // are safe for concurrent use.

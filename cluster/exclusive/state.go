@@ -11,7 +11,7 @@ type State string
 const (
 	Free    State = "Free"
 	Held    State = "Held"    // a living process has the authority to complete it
-	Unknown State = "Unknown" // abandoned: nobody knows what it did until a successor has inspected it (§246)
+	Unknown State = "Unknown" // abandoned: nobody knows what it did until a successor has inspected it
 )
 
 // StateOf returns where a scope stands and the operation that holds it, if any.

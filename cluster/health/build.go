@@ -21,7 +21,7 @@ const (
 )
 
 // Build concludes a status. It answers from the cached view when there is no
-// quorum, and says so (§309).
+// quorum, and says so.
 func Build(in Input) ClusterStatus {
 	v := in.View
 	s := ClusterStatus{

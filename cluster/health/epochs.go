@@ -1,4 +1,4 @@
-// Database and committed epochs: neither may be behind what the other has handed out (§243).
+// Database and committed epochs: neither may be behind what the other has handed out.
 
 package health
 

@@ -1,4 +1,4 @@
-// Package health says how the cluster is (§138–§141): one status model for the
+// Package health says how the cluster is: one status model for the
 // HTTP API and the command line, built by a pure function from what one node knows.
 package health
 
@@ -8,7 +8,7 @@ import (
 	"github.com/forgeyard/forgeyard/fsm"
 )
 
-// QuorumHealth is the state of consensus as this node sees it (§139).
+// QuorumHealth is the state of consensus as this node sees it.
 type QuorumHealth string
 
 // The four values.
@@ -30,7 +30,7 @@ const (
 	Unknown  Headline = "UNKNOWN"
 )
 
-// MemberHealth is what this node knows of a member's process (§141).
+// MemberHealth is what this node knows of a member's process.
 type MemberHealth string
 
 // The values of MemberHealth.
@@ -41,7 +41,7 @@ const (
 	MemberUnknown     MemberHealth = "unknown"     // this node cannot tell
 )
 
-// Read says what a status rests on (§309).
+// Read says what a status rests on.
 type Read string
 
 // The kinds of read.
@@ -123,7 +123,7 @@ type RoleCounts struct {
 	Runnable int `json:"runnable"` // roles that some node registers, owns or owned
 }
 
-// MaintenanceStatus is the committed maintenance state (§129).
+// MaintenanceStatus is the committed maintenance state.
 type MaintenanceStatus struct {
 	State fsm.Maintenance `json:"state"`
 	Epoch fsm.Epoch       `json:"epoch"`

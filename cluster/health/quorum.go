@@ -1,4 +1,4 @@
-// Quorum: is there a majority, and how many more voters may fail (§139).
+// Quorum: is there a majority, and how many more voters may fail.
 
 package health
 

@@ -1,8 +1,8 @@
 // The backend of a standalone node: the same state machine and commands as a fleet, without consensus.
 
-// Package local is the coordination engine of one standalone node (§162). It
+// Package local is the coordination engine of one standalone node. It
 // applies the same commands to the same state machine as a fleet does, keeps
-// epochs in one durable file (§165), and opens no socket.
+// epochs in one durable file, and opens no socket.
 package local
 
 import (
@@ -101,7 +101,7 @@ func Open(cfg Config) (*Backend, error) {
 }
 
 // begin makes this process the leader and only voter: it founds the cluster, or
-// replaces the process that ran before, which loses its roles by that (§13).
+// replaces the process that ran before, which loses its roles by that.
 func (b *Backend) begin(state *fsm.State, name string, protocol fsm.VersionRange) (*fsm.State, error) {
 	v := state.View()
 	b.term = v.Term + 1
@@ -230,7 +230,7 @@ func (b *Backend) Propose(ctx context.Context, p fsm.Proposal) (commit cluster.C
 	}
 }
 
-// bounded gives a context without a deadline the default one (§184).
+// bounded gives a context without a deadline the default one.
 func bounded(ctx context.Context) (context.Context, context.CancelFunc) {
 	if _, ok := ctx.Deadline(); ok {
 		return ctx, func() {}

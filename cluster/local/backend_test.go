@@ -52,7 +52,7 @@ func TestBackendConformance(t *testing.T) {
 }
 
 // TestLocalEpochs shows that standalone epochs start at 1 and never fall or
-// repeat across restarts, and that a restarted process owns nothing (§13, §165).
+// repeat across restarts, and that a restarted process owns nothing.
 func TestLocalEpochs(t *testing.T) {
 	dir := t.TempDir()
 	var last fsm.Epoch

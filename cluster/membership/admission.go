@@ -1,4 +1,4 @@
-// Who may talk to this node: the policy behind transport.Config.Admit (§59, §126).
+// Who may talk to this node: the policy behind transport.Config.Admit.
 
 package membership
 

@@ -12,7 +12,7 @@ var (
 	// ErrTooManyJoins: the rate limit of join attempts.
 	ErrTooManyJoins = &cluster.Error{Kind: cluster.TransportFailure, Code: "FY-JOIN-002", Message: "too many join attempts",
 		Hint: "wait a minute"}
-	// ErrRemoved: the id was removed and never returns (§268).
+	// ErrRemoved: the id was removed and never returns.
 	ErrRemoved = &cluster.Error{Kind: cluster.JoinRejected, Code: "FY-JOIN-003", Message: "this node id was removed from the cluster",
 		Hint: "issue the machine a new node identity: forgeyard pki issue node"}
 	// ErrAlreadyMember: the id belongs to a member that has finished joining.
@@ -34,7 +34,7 @@ var (
 	// ErrNoMember: no member, or more than one, is meant by a name.
 	ErrNoMember = &cluster.Error{Kind: cluster.MembershipConflict, Code: "FY-MEMBER-001", Message: "no such member",
 		Hint: "see `forgeyard cluster members`; a name, an id or a unique prefix is accepted"}
-	// ErrNotReady: a learner that may not vote yet (§231).
+	// ErrNotReady: a learner that may not vote yet.
 	ErrNotReady = &cluster.Error{Kind: cluster.MembershipConflict, Code: "FY-MEMBER-002", Message: "the learner is not ready to vote",
 		Hint: "wait until `forgeyard cluster members` shows it healthy and caught up, then promote again"}
 	// ErrNotMember: a node that is no member asked for what members may ask.

@@ -1,4 +1,4 @@
-// Joining, the cluster's side (§62): a certificate says who, a token says that an operator wants it, the log says it is so.
+// Joining, the cluster's side: a certificate says who, a token says that an operator wants it, the log says it is so.
 
 package membership
 

@@ -1,4 +1,4 @@
-// Joining, the new node's side (§62): find the leader, redeem the token, then ask for the log until it comes.
+// Joining, the new node's side: find the leader, redeem the token, then ask for the log until it comes.
 
 package membership
 
@@ -57,7 +57,7 @@ func (j *Joiner) Settle(ctx context.Context, admitted func(fsm.View), joined fun
 	return err
 }
 
-// CheckNoCluster refuses a bootstrap where a seed answers for a cluster (§60):
+// CheckNoCluster refuses a bootstrap where a seed answers for a cluster:
 // founding a second one beside it would split the fleet. All seeds are asked at once, for 5 s at most;
 // silent ones, and those that are still starting by then, do not stop it.
 func (j *Joiner) CheckNoCluster(ctx context.Context) error {

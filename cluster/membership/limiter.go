@@ -1,4 +1,4 @@
-// Bounds join attempts, of each source and of all together (§219).
+// Bounds join attempts, of each source and of all together.
 
 package membership
 

@@ -1,4 +1,4 @@
-// Promotion: a caught-up learner becomes a voter by an operator's explicit act (§62, §63, §231).
+// Promotion: a caught-up learner becomes a voter by an operator's explicit act.
 
 package membership
 

@@ -1,4 +1,4 @@
-// May a learner vote? A pure predicate over what the leader knows (§62, §231).
+// May a learner vote? A pure predicate over what the leader knows.
 
 package membership
 

@@ -1,4 +1,4 @@
-// Package membership lets nodes into the cluster: tokens, joining, promotion, and who may talk to this node (§55–§63).
+// Package membership lets nodes into the cluster: tokens, joining, promotion, and who may talk to this node.
 package membership
 
 import (
@@ -110,7 +110,7 @@ type Added struct {
 	Observer   bool          `json:"observer,omitempty"`
 }
 
-// Add makes a single-use token for one node id (§230). It needs PostgreSQL but
+// Add makes a single-use token for one node id. It needs PostgreSQL but
 // not the leader: the token is checked against the committed members again when
 // it is redeemed.
 func (r *Registrar) Add(ctx context.Context, req AddRequest, actor string) (Added, error) {

@@ -1,4 +1,4 @@
-// Repair: the leader finishes what was committed but not carried out, also by a leader that crashed in between (§240).
+// Repair: the leader finishes what was committed but not carried out, also by a leader that crashed in between.
 
 package membership
 

@@ -1,4 +1,4 @@
-// HTTP routes of membership (§222, §224).
+// HTTP routes of membership.
 
 package membership
 

@@ -1,4 +1,4 @@
-// Join tokens: 256 random bits that are printed once; only their SHA-256 is kept (§61).
+// Join tokens: 256 random bits that are printed once; only their SHA-256 is kept.
 
 package membership
 

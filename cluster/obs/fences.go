@@ -1,4 +1,4 @@
-// Fenced operations: each is counted, traced and logged once, with its role and epochs (§250, §252).
+// Fenced operations: each is counted, traced and logged once, with its role and epochs.
 
 package obs
 

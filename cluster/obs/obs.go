@@ -1,10 +1,10 @@
 // Figures and spans of coordination: what they are called, and the helpers that make them.
 
 // Package obs turns what coordination already knows into Prometheus figures and
-// trace spans (§250–§252). Collectors read the same calls as everybody else at
+// trace spans. Collectors read the same calls as everybody else at
 // each scrape and keep no state of their own; what only passes by (fenced
 // operations, revocations, proposals) is counted where it passes. Nothing here
-// registers itself. Labels are closed sets or members' names, never ids (§251).
+// registers itself. Labels are closed sets or members' names, never ids.
 package obs
 
 import (
@@ -17,7 +17,7 @@ import (
 
 const namespace = "forgeyard"
 
-// The spans of coordination (§252).
+// The spans of coordination.
 const (
 	SpanPropose      = "coordination.propose"
 	SpanLeaderChange = "coordination.leader_change"

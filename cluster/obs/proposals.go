@@ -83,7 +83,7 @@ func label(k cluster.Kind) string {
 	return cluster.Internal.String()
 }
 
-// spanOf names the span of a proposal (§252).
+// spanOf names the span of a proposal.
 func spanOf(c fsm.Command) string {
 	switch c := c.(type) {
 	case fsm.AddLearner, fsm.PromoteVoter, fsm.RemoveMember, fsm.UpdateMember:

@@ -1,4 +1,4 @@
-// Package placement decides which process owns which role (§40–§42). It is
+// Package placement decides which process owns which role. It is
 // pure: the coordination leader executes what it returns.
 package placement
 

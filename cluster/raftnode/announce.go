@@ -1,4 +1,4 @@
-// Announces this process: founds the cluster where that was asked for, and commits each start's new incarnation (§12, §13).
+// Announces this process: founds the cluster where that was asked for, and commits each start's new incarnation.
 
 package raftnode
 

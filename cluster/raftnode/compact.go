@@ -12,7 +12,7 @@ import (
 	"github.com/forgeyard/forgeyard/cluster"
 )
 
-// SnapshotPolicy says when the log is compacted (§181): at whichever comes
+// SnapshotPolicy says when the log is compacted: at whichever comes
 // first, and when anything changed within two minutes. Zero fields take the defaults.
 type SnapshotPolicy struct {
 	Entries uint64 // log entries since the last snapshot; default 1024
@@ -96,7 +96,7 @@ func (n *Node) flushMark() error {
 	return n.store.high.flush()
 }
 
-// snapshot compacts what changed since the last one, however little (§179). The
+// snapshot compacts what changed since the last one, however little. The
 // volume counts anew also when it fails, so that a failing disk is asked again
 // after as many bytes and not at every write.
 func (n *Node) snapshot() {

@@ -47,7 +47,7 @@ type Config struct {
 	Transport   RaftTransport
 	Control     Control
 	Timers      Timers // zero: DefaultTimers
-	// Bootstrap creates the cluster with this node as its only voter; refused over existing state (§60).
+	// Bootstrap creates the cluster with this node as its only voter; refused over existing state.
 	Bootstrap   bool
 	ClusterName string        // used by Bootstrap
 	StallLimit  time.Duration // one log write or one apply may be under way this long; 0: 10 s

@@ -1,4 +1,4 @@
-// Confirmation of the view, counted from send times (§288): what this node can prove was current, and when.
+// Confirmation of the view, counted from send times: what this node can prove was current, and when.
 
 package raftnode
 

@@ -1,4 +1,4 @@
-// Early election: what the engine tells of its standing, the messages between voters, and the order to campaign (§5).
+// Early election: what the engine tells of its standing, the messages between voters, and the order to campaign.
 
 package raftnode
 

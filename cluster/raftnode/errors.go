@@ -38,7 +38,7 @@ var (
 	ErrSuperseded = &cluster.Error{Kind: cluster.Fenced, Code: "FY-RAFT-009", Message: "another process runs under this node id",
 		Hint: "two machines share one identity: stop one and issue it its own certificate"}
 
-	// ErrBootstrapTwice: bootstrap over existing state (§60).
+	// ErrBootstrapTwice: bootstrap over existing state.
 	ErrBootstrapTwice = &cluster.Error{Kind: cluster.MembershipConflict, Code: "FY-BOOT-001", Message: "this node already belongs to a cluster",
 		Hint: "start without --bootstrap"}
 )

@@ -1,4 +1,4 @@
-// Forwarded proposals: what a member may ask its leader to commit, authorised by its certificate (§104, §220).
+// Forwarded proposals: what a member may ask its leader to commit, authorised by its certificate.
 
 package raftnode
 

@@ -1,4 +1,4 @@
-// An installed snapshot takes the log's place, also when a crash comes in between (§179).
+// An installed snapshot takes the log's place, also when a crash comes in between.
 
 package raftnode
 

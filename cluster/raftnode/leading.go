@@ -67,7 +67,7 @@ func (n *Node) turn() {
 	}
 }
 
-// leadLoop passes the barrier of each term this node leads (§509 of the library's
+// leadLoop passes the barrier of each term this node leads (the library's
 // own issue list: the signal comes before older entries are applied).
 func (n *Node) leadLoop() {
 	again := time.NewTimer(leadershipPoll)

@@ -97,7 +97,7 @@ func (m *machine) Apply(entry *raft.Log) any {
 	}
 	p, err := fsm.DecodeProposal(entry.Data)
 	if err != nil {
-		// Skipping it would let this replica diverge from those that know it (§151).
+		// Skipping it would let this replica diverge from those that know it.
 		e := cluster.ErrNewerBuild.Wrap(err, "entry %d of term %d cannot be read by this build", entry.Index, entry.Term)
 		m.stopped = e
 		m.giveUp(e)

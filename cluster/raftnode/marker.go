@@ -1,5 +1,5 @@
 // The identity marker and the high-water mark: what this node remembers outside the Raft directory, so that an emptied or
-// older log store is noticed (§169, §172).
+// older log store is noticed.
 
 package raftnode
 

@@ -1,4 +1,4 @@
-// Package raftnode is the distributed coordination engine (§159–§163): cluster.Backend on hashicorp/raft.
+// Package raftnode is the distributed coordination engine: cluster.Backend on hashicorp/raft.
 package raftnode
 
 import (

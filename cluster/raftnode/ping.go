@@ -110,7 +110,7 @@ func (n *Node) pingLoop() {
 	}
 }
 
-// pingInterval is short for an owner, whose guards live by its pings (§288), and
+// pingInterval is short for an owner, whose guards live by its pings, and
 // while there is no leader, so that a new one hears of this node at once. The
 // leader itself has nobody to ping until a hint tells that it lost its office.
 func (n *Node) pingInterval(leader fsm.NodeID, known bool) time.Duration {

@@ -143,7 +143,7 @@ func appendError(err error) error {
 }
 
 // LinearizableView implements cluster.Backend: it proves leadership by a round
-// to a majority, then waits until everything committed before is applied (§308).
+// to a majority, then waits until everything committed before is applied.
 func (n *Node) LinearizableView(ctx context.Context) (cluster.View, error) {
 	if err := n.usable(); err != nil {
 		return cluster.View{}, err
@@ -208,7 +208,7 @@ func (n *Node) answer(f raft.Future) error {
 	return f.Error()
 }
 
-// bounded gives a context without a deadline the default one (§184).
+// bounded gives a context without a deadline the default one.
 func bounded(ctx context.Context) (context.Context, context.CancelFunc) {
 	if _, ok := ctx.Deadline(); ok {
 		return context.WithCancel(ctx)

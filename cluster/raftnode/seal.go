@@ -1,5 +1,5 @@
 // Checksums over what the bolt file holds: bolt has none for its data, and a vote or an entry that changed under a node must
-// stop it (§172).
+// stop it.
 
 package raftnode
 

@@ -1,4 +1,4 @@
-// The store refuses every doubt with its own code and leaves the files as they are (§168, §169, §172).
+// The store refuses every doubt with its own code and leaves the files as they are.
 
 package raftnode
 

@@ -1,4 +1,4 @@
-// Suffrage: changes of the library's configuration, one at a time, each against the committed one (§157, §158).
+// Suffrage: changes of the library's configuration, one at a time, each against the committed one.
 
 package raftnode
 
@@ -74,7 +74,7 @@ func (n *Node) AddNonvoter(ctx context.Context, node fsm.NodeID) error {
 }
 
 // AddVoter gives the vote to a promoted member that receives the log already
-// (§63): nobody becomes a voter without having been a learner. Leader only.
+// nobody becomes a voter without having been a learner. Leader only.
 func (n *Node) AddVoter(ctx context.Context, node fsm.NodeID) error {
 	m, member := n.machine.current().Member(node)
 	if !member || m.Role != fsm.Voter {

@@ -1,4 +1,4 @@
-// The tail mark: the index of the newest entry, kept outside the bolt file, so that a log that lost its end is noticed (§172).
+// The tail mark: the index of the newest entry, kept outside the bolt file, so that a log that lost its end is noticed.
 
 package raftnode
 

@@ -9,7 +9,7 @@ import (
 	"github.com/forgeyard/forgeyard/cluster"
 )
 
-// Timers are the consensus timers (§185, §186). The library jitters them: an
+// Timers are the consensus timers. The library jitters them: an
 // election starts between one and two ElectionTimeouts, heartbeats leave about
 // every HeartbeatTimeout/10.
 type Timers struct {

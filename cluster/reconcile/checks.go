@@ -21,7 +21,7 @@ type Facts struct {
 	// StaleDispatches counts undelivered dispatches whose stamp is below the
 	// fence of SchedulerLeader.
 	StaleDispatches int
-	// Maintenance is what the database records of the maintenance state (§132);
+	// Maintenance is what the database records of the maintenance state;
 	// nil when it records none.
 	Maintenance *RecordedMaintenance
 }

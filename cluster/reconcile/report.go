@@ -1,6 +1,6 @@
 // What a sweep found.
 
-// Package reconcile runs the checks of §244: where committed coordination state,
+// Package reconcile runs the consistency checks: where committed coordination state,
 // the database and the fleet disagree. It finds and says; the owner of each
 // thing puts it right: the planner moves roles, the next holder inspects an
 // abandoned operation, raising a fence ends old sessions, a role's own scan
@@ -15,7 +15,7 @@ import (
 // Check names one of the checks; the set is closed, so it may be a metric label.
 type Check string
 
-// The checks of §244, and that of §243.
+// The consistency checks.
 const (
 	RoleOwner   Check = "role_owner"  // a role's owner is no process of the cluster
 	Exclusive   Check = "exclusive"   // an exclusive operation was abandoned

@@ -1,5 +1,5 @@
 // Package trace records what a process did with its authority, in order, so that
-// tests can assert the order from the outside (§294): one JSON object a line.
+// tests can assert the order from the outside: one JSON object a line.
 package trace
 
 import (

@@ -21,7 +21,7 @@ type Scope interface {
 // Begin takes the scope of garbage collection.
 type Begin func(context.Context) (Scope, error)
 
-// Exclusively takes GlobalGcCoordination (§31). A collection that was abandoned
+// Exclusively takes GlobalGcCoordination. A collection that was abandoned
 // is taken over at once: each of its deletions was right by itself, so there is
 // nothing to inspect or to undo. The same holds for one of this process whose
 // scope could not be freed, or not be handed out: the next Begin goes on with it,

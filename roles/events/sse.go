@@ -1,4 +1,4 @@
-// Server-sent events: the outbox as a stream that a client can leave on one daemon and go on with on another (§112).
+// Server-sent events: the outbox as a stream that a client can leave on one daemon and go on with on another.
 
 package events
 

@@ -45,7 +45,7 @@ func (p *plane) writeUntil(stop <-chan struct{}, daemons ...*daemon) <-chan int 
 }
 
 // A client whose connection is cut a hundred times, each time resuming on the
-// other daemon, sees every event once (§112).
+// other daemon, sees every event once.
 func TestReconnectBackfill(t *testing.T) {
 	p := newPlane(t)
 	daemons := []*daemon{p.daemon(), p.daemon()}

@@ -1,4 +1,4 @@
-// Agent: the process that executes what is leased to it. It keeps one link to any one daemon (§114, §115, §121).
+// Agent: the process that executes what is leased to it. It keeps one link to any one daemon.
 
 package runner
 
@@ -48,7 +48,7 @@ func (t Timing) WithDefaults() Timing {
 
 // AgentConfig is everything an agent uses of the outside.
 type AgentConfig struct {
-	Endpoints []string // host:port of daemons' agent sockets, tried in turn; names may resolve to several (§119)
+	Endpoints []string // host:port of daemons' agent sockets, tried in turn; names may resolve to several
 	Dialer    Dialer
 	Resolve   func(ctx context.Context, host string) ([]string, error) // nil: the system's resolver
 	Dir       string                                                   // the agent's own; one process at a time
@@ -102,7 +102,7 @@ type Agent struct {
 }
 
 // NewAgent checks the configuration and takes a new session id, which stays the
-// same for as long as the agent runs, whatever happens to its links (§118).
+// same for as long as the agent runs, whatever happens to its links.
 func NewAgent(cfg AgentConfig) (*Agent, error) {
 	cfg.Timing = cfg.Timing.WithDefaults()
 	if cfg.Logger == nil {

@@ -49,7 +49,7 @@ func TestJobFromOrderToResult(t *testing.T) {
 
 // TestAgentReconnect kills the daemon that holds an agent's link: the agent
 // links to the next one, its lease runs on, and the other daemon takes the
-// completion (§115, §116).
+// completion.
 func TestAgentReconnect(t *testing.T) {
 	p := newPlane(t)
 	p.daemon("d1")
@@ -70,7 +70,7 @@ func TestAgentReconnect(t *testing.T) {
 }
 
 // TestTransportSessionChanges at every connect, and TestAgentSessionStable shows
-// what stays: the agent links to any daemon that answers (§114, §117).
+// what stays: the agent links to any daemon that answers.
 func TestTransportSessionChanges(t *testing.T) {
 	p := newPlane(t)
 	p.daemon("d1")
@@ -89,7 +89,7 @@ func TestTransportSessionChanges(t *testing.T) {
 }
 
 // TestAgentSessionStable: the session is the agent process's: the same on all
-// its links, another one for the next process (§118).
+// its links, another one for the next process.
 func TestAgentSessionStable(t *testing.T) {
 	dir := t.TempDir()
 	hellos := func(s scripted) string {
@@ -111,7 +111,7 @@ func TestAgentSessionStable(t *testing.T) {
 }
 
 // TestAgentResyncLeases: what the next daemon keeps runs on and is completed
-// there; what it does not keep is killed and reported (§116).
+// there; what it does not keep is killed and reported.
 func TestAgentResyncLeases(t *testing.T) {
 	ex := newGate()
 	l, s, _ := script(t, t.TempDir(), ex, runner.Welcome{})

@@ -91,7 +91,7 @@ func (a *Agent) hello(ctx context.Context, link Link) (Welcome, []string, error)
 	return *m.Welcome, known, nil
 }
 
-// resync drops what the database no longer gives to this agent. The rest runs on (§116).
+// resync drops what the database no longer gives to this agent. The rest runs on.
 func (a *Agent) resync(l *agentLink, known []string) {
 	keep := setOf(l.welcome.Keep)
 	a.mu.Lock()

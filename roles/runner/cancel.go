@@ -15,7 +15,7 @@ import (
 )
 
 // The request marks the jobs and then, with a new snapshot, the leases that
-// were made before it (§116: an agent is told by lease id, so that a later
+// were made before it (an agent is told by lease id, so that a later
 // attempt is never hit; there is none, for a marked job is not leased any more).
 // A lease that no agent has accepted has nothing to end: its time is over.
 //

@@ -1,4 +1,4 @@
-// Which daemon an agent tries next: a list of endpoints whose names may stand for several addresses (§119, §121).
+// Which daemon an agent tries next: a list of endpoints whose names may stand for several addresses.
 
 package runner
 

@@ -1,4 +1,4 @@
-// The messages between an agent and a daemon, and the link that carries them (agent family, §114–§118).
+// The messages between an agent and a daemon, and the link that carries them (agent family).
 
 package runner
 
@@ -57,7 +57,7 @@ type Message struct {
 	Drain     *Drain       `cbor:"17,keyasint,omitempty"`
 }
 
-// Hello opens a link. Session stays the same while the agent process lives (§118).
+// Hello opens a link. Session stays the same while the agent process lives.
 type Hello struct {
 	Protocol uint32   `cbor:"1,keyasint"`
 	Session  string   `cbor:"2,keyasint"`
@@ -137,7 +137,7 @@ type Release struct {
 // Welcome answers Hello from the database's truth. Leases in Known that are not in Keep are no longer the agent's.
 type Welcome struct {
 	Node  string        `cbor:"1,keyasint"` // the daemon
-	Link  string        `cbor:"2,keyasint"` // transport session: new at each connect (§117)
+	Link  string        `cbor:"2,keyasint"` // transport session: new at each connect
 	TTL   time.Duration `cbor:"3,keyasint"` // how long a heartbeat extends a lease
 	Every time.Duration `cbor:"4,keyasint"` // heartbeat interval
 	Keep  []string      `cbor:"5,keyasint"`

@@ -16,7 +16,7 @@ import (
 )
 
 // TestEndpointDiscovery: addresses stay, names give all their addresses, what
-// does not resolve stays for the dial to name it, nothing is tried twice (§119).
+// does not resolve stays for the dial to name it, nothing is tried twice.
 func TestEndpointDiscovery(t *testing.T) {
 	resolve := func(_ context.Context, host string) ([]string, error) {
 		switch host {

@@ -44,7 +44,7 @@ SELECT link, id::text FROM mine WHERE granted`
 const againSQL = `(e.outcome IN ('failed', 'timeout', 'error') AND j.failures < j.retries AND j.attempt < j.attempt_limit AND j.cancel_requested_at IS NULL)`
 
 // A completion ends an active lease with its result, whoever leads and
-// whichever daemon the agent reports to (§77); a repeated one finds it done and
+// whichever daemon the agent reports to; a repeated one finds it done and
 // is accepted again. In the same statement the jobs that need the ended ones
 // learn of it: how many of their needs are left, or (-1) that one will never
 // succeed. They are locked in id order, and nobody but completions, each of

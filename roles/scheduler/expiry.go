@@ -1,4 +1,4 @@
-// The lease clock and the end of leases: both count only the time in which a scheduler was active (§196).
+// The lease clock and the end of leases: both count only the time in which a scheduler was active.
 
 package scheduler
 

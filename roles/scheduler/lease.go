@@ -20,7 +20,7 @@ import (
 // stopped being queued, was cancelled or asks for labels that the agent no
 // longer carries, and one whose row another transaction holds, is skipped. A
 // stale plan so makes fewer leases, never wrong ones. Attempt, lease and order
-// change together or not at all; epoch and generation are the fence's by default (§92).
+// change together or not at all; epoch and generation are the fence's by default.
 // The state is not compared by "=", or the planner may take the index of the queue for that of the id.
 const leaseSQL = `
 WITH offered AS MATERIALIZED (
@@ -72,8 +72,8 @@ func (s *Scheduler) ledgerOf(g cluster.RoleGuard) *ledger {
 
 // LeaseBatch leases up to BatchSize queued jobs to agents with free capacity
 // and returns how many; plan tells in which order. It is the only way to create
-// a lease (§299, §300): its transactions are fenced by the guard, and PostgreSQL
-// alone decides (§38, §289); nothing is proposed to the cluster per job.
+// a lease: its transactions are fenced by the guard, and PostgreSQL
+// alone decides; nothing is proposed to the cluster per job.
 //
 // One batch is one fenced round trip, which also reads what the next one is
 // planned from. Only when nothing was left to plan, a reading comes first. On an

@@ -19,7 +19,7 @@ import (
 )
 
 // TestLeaseBatch shows that a batch serves the queue in its order, within the
-// agents' capacity and labels, and nowhere else is a lease made (§299, §300).
+// agents' capacity and labels, and nowhere else is a lease made.
 func TestLeaseBatch(t *testing.T) {
 	p := newPlane(t, Config{BatchSize: 4})
 	g := p.lead()
@@ -72,7 +72,7 @@ func TestLeaseBatch(t *testing.T) {
 	}
 }
 
-// TestLeaseRow shows what a lease records (§92, §196).
+// TestLeaseRow shows what a lease records.
 func TestLeaseRow(t *testing.T) {
 	p := newPlane(t, Config{LeaseTTL: 42 * time.Second})
 	p.lead()
@@ -98,7 +98,7 @@ func TestLeaseRow(t *testing.T) {
 }
 
 // TestLeaseExpiryUsesDBTime shows that the daemon's clock plays no part: with a
-// database hours away from it, a lease lives exactly as long (§196).
+// database hours away from it, a lease lives exactly as long.
 func TestLeaseExpiryUsesDBTime(t *testing.T) {
 	for _, shift := range []time.Duration{-5 * time.Hour, 5 * time.Hour} {
 		t.Run(shift.String(), func(t *testing.T) {
@@ -122,7 +122,7 @@ func TestLeaseExpiryUsesDBTime(t *testing.T) {
 	}
 }
 
-// TestLeaseProposesNothing shows that leasing is PostgreSQL's work alone (§287, §289).
+// TestLeaseProposesNothing shows that leasing is PostgreSQL's work alone.
 func TestLeaseProposesNothing(t *testing.T) {
 	p := newPlane(t, Config{})
 	g := p.lead()
@@ -137,7 +137,7 @@ func TestLeaseProposesNothing(t *testing.T) {
 }
 
 // TestStaleSchedulerLeaseDoubleRun shows that an epoch that was overtaken can create,
-// re-stamp and end nothing, and that the guard is revoked by the refusal (§262, §263).
+// re-stamp and end nothing, and that the guard is revoked by the refusal.
 func TestStaleSchedulerLeaseDoubleRun(t *testing.T) {
 	acts := map[string]func(*plane, cluster.RoleGuard) error{
 		"lease":   func(p *plane, g cluster.RoleGuard) error { _, err := p.LeaseBatch(p.Context(), g); return err },
@@ -189,7 +189,7 @@ func (p *plane) picture() string {
 }
 
 // TestLeaseSurvivesFailover shows that the next epoch leaves a lease alone: the
-// maker's epoch stays, heartbeats and the completion are accepted (§77, §116).
+// maker's epoch stays, heartbeats and the completion are accepted.
 func TestLeaseSurvivesFailover(t *testing.T) {
 	p := newPlane(t, Config{})
 	maker := p.lead()
@@ -229,7 +229,7 @@ func (u unfenced) Fenced(ctx context.Context, _ cluster.RoleGuard, fill func(*pg
 
 // TestAtomicLeaseWithoutRaft lets eight schedulers without fences lease the same
 // queue at once: no job gets two active leases, and the constraint alone
-// refuses a second one (§38).
+// refuses a second one.
 func TestAtomicLeaseWithoutRaft(t *testing.T) {
 	p := newPlane(t, Config{})
 	for table, triggers := range map[string]string{
@@ -276,7 +276,7 @@ func TestAtomicLeaseWithoutRaft(t *testing.T) {
 	require.ErrorContains(t, err, "leases_one_active")
 }
 
-// TestLoopNeedsGuard shows that a loop does nothing without an active guard and ends with it (§296).
+// TestLoopNeedsGuard shows that a loop does nothing without an active guard and ends with it.
 func TestLoopNeedsGuard(t *testing.T) {
 	p := newPlane(t, Config{Tick: time.Millisecond})
 	spec := p.Spec()

@@ -180,7 +180,7 @@ func TestManyKinds(t *testing.T) {
 	require.Equal(t, []string{"{}"}, all[string](p, `SELECT labels::text FROM forge.jobs WHERE state = 'leased'`))
 }
 
-// TestMaintenanceStopsLeasing shows that a reason not to lease is asked for with every batch (§129, §130).
+// TestMaintenanceStopsLeasing shows that a reason not to lease is asked for with every batch.
 func TestMaintenanceStopsLeasing(t *testing.T) {
 	hold := "maintenance: NoScheduling"
 	p := newPlane(t, Config{BatchSize: 1, Hold: func() string { return hold }})

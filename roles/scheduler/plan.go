@@ -117,7 +117,7 @@ func lines(jobs []job, p *pool) []*line {
 	return all
 }
 
-// before is the order within a queue, the same for every leader (§249).
+// before is the order within a queue, the same for every leader.
 func before(a, b job) int {
 	return cmp.Or(cmp.Compare(b.priority, a.priority), cmp.Compare(a.seq, b.seq), strings.Compare(a.id, b.id))
 }

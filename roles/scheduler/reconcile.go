@@ -1,4 +1,4 @@
-// What a new SchedulerLeader does before it leases anything (§85, §88, §244).
+// What a new SchedulerLeader does before it leases anything.
 
 package scheduler
 
@@ -99,7 +99,7 @@ func (s *Scheduler) Reconcile(ctx context.Context, g cluster.RoleGuard) (string,
 // own, then scans: eligible jobs, active leases, open orders, agents. All in
 // one fenced transaction, so that a leader which dies here leaves all or nothing.
 // Whose turn it is and the first window of the queue are read with it, so that
-// the first batch is planned when it returns (§84).
+// the first batch is planned when it returns.
 func (s *Scheduler) Recover(ctx context.Context, g cluster.RoleGuard) (Scan, error) {
 	l := s.ledgerOf(g)
 	l.mu.Lock()

@@ -34,7 +34,7 @@ func TestStatementsArePlanned(t *testing.T) {
 	}
 }
 
-// TestRecoveryScan shows that a new leader looks at everything it will work on (§85, §249).
+// TestRecoveryScan shows that a new leader looks at everything it will work on.
 func TestRecoveryScan(t *testing.T) {
 	p := newPlane(t, Config{})
 	old := p.lead()
@@ -237,7 +237,7 @@ func TestExpiryRequeuesUntilTheLimit(t *testing.T) {
 
 // TestStaleDispatchReconciled shows what becomes of the orders of an epoch that
 // ended: delivered ones stay, open ones take the new epoch before the first new
-// lease, those whose lease has ended are void (§244).
+// lease, those whose lease has ended are void.
 func TestStaleDispatchReconciled(t *testing.T) {
 	p := newPlane(t, Config{})
 	old := p.lead()
@@ -268,7 +268,7 @@ func TestStaleDispatchReconciled(t *testing.T) {
 }
 
 // TestQueueRebuiltEqual shows that a leader which starts in the middle serves
-// the rest in the order in which a leader that never failed would have (§37, §249).
+// the rest in the order in which a leader that never failed would have.
 func TestQueueRebuiltEqual(t *testing.T) {
 	orders := make([][]string, 2)
 	for i, failovers := range []bool{false, true} {

@@ -1,4 +1,4 @@
-// The scheduler's role: what the one SchedulerLeader does with its guard (§36, §37).
+// The scheduler's role: what the one SchedulerLeader does with its guard.
 
 package scheduler
 
@@ -71,7 +71,7 @@ func (c Config) withDefaults() Config {
 
 // Scheduler knows nothing about jobs that PostgreSQL does not hold: what it
 // keeps between two transactions is a plan that the next one verifies, and is
-// made anew for each epoch (§84, §249).
+// made anew for each epoch.
 type Scheduler struct {
 	cfg    Config
 	leases *loop.Wake // there may be something to lease

@@ -8,7 +8,7 @@ const turnsKept = 4096
 
 // turns says for each queue how long ago, counted in leases, it was last
 // served. It follows from the last turnsKept leases in the order of their making, so
-// that a new leader that reads them knows exactly what the old one knew (§84).
+// that a new leader that reads them knows exactly what the old one knew.
 type turns struct {
 	made   uint64 // leases
 	lastOf map[string]uint64

@@ -121,7 +121,7 @@ func TestEveryJobStartsOnce(t *testing.T) {
 }
 
 // TestDispatchIdempotent replays every order after a failover: what has
-// started is not started again (§85, §88).
+// started is not started again.
 func TestDispatchIdempotent(t *testing.T) {
 	p := newPlane(t, Config{Tick: 20 * time.Millisecond})
 	net := runnertest.NewNetwork()

@@ -1,4 +1,4 @@
-// Audit records in PostgreSQL (§133): append-only, the app role can neither change nor remove them.
+// Audit records in PostgreSQL: append-only, the app role can neither change nor remove them.
 
 package store
 

@@ -1,4 +1,4 @@
-// The highest epochs that the database holds, to compare with the committed ones (§243).
+// The highest epochs that the database holds, to compare with the committed ones.
 
 package store
 

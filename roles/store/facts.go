@@ -1,4 +1,4 @@
-// What the database knows of coordination, for the reconciler that compares it with the committed view (§243, §244).
+// What the database knows of coordination, for the reconciler that compares it with the committed view.
 
 package store
 

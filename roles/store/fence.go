@@ -1,4 +1,4 @@
-// Fenced work: the only writes of leader-owned columns (§28, §302).
+// Fenced work: the only writes of leader-owned columns.
 
 package store
 
@@ -120,7 +120,7 @@ const (
 )
 
 // RaiseFence moves the role's fence up to the guard's epoch; nothing may be
-// read or written for the role before it returned nil (§83). It repeats an
+// read or written for the role before it returned nil. It repeats an
 // attempt whose reply was lost, for the raise is idempotent, and takes at most
 // about 5 s.
 //

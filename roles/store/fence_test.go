@@ -51,7 +51,7 @@ func TestFenceEqualityOnly(t *testing.T) {
 	require.EqualValues(t, 7, one[int64](t, db, "SELECT epoch FROM work WHERE note = 'holder'"), "the row's epoch is the fence's")
 }
 
-// Who may raise the fence, and to what (§28): rows run in this order on one fence.
+// Who may raise the fence, and to what: rows run in this order on one fence.
 func TestFenceRaiseMonotonic(t *testing.T) {
 	db := newDatabase(t)
 	s := open(t, db)

@@ -1,4 +1,4 @@
-// What is told about each fenced operation: once, when its outcome is known (§250, §252, §254).
+// What is told about each fenced operation: once, when its outcome is known.
 
 package store
 

@@ -53,7 +53,7 @@ func (o *observer) next(t *testing.T) (op Operation, lost int, log string) {
 }
 
 // Each fenced operation is told once, with the guard's role and epoch, and
-// logged once when it cost the epoch (§250, §252, §254).
+// logged once when it cost the epoch.
 func TestFencedOperationsAreTold(t *testing.T) {
 	db := newDatabase(t)
 	o := &observer{}

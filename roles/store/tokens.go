@@ -1,4 +1,4 @@
-// Join tokens in PostgreSQL (§61).
+// Join tokens in PostgreSQL.
 
 package store
 

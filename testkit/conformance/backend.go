@@ -1,5 +1,5 @@
 // Package conformance holds the one suite that every coordination engine must
-// pass (§327): what cluster.Backend promises, and nothing of how an engine works.
+// pass: what cluster.Backend promises, and nothing of how an engine works.
 package conformance
 
 import (

@@ -49,7 +49,7 @@ func Require(t testing.TB, events []trace.Event) {
 
 // Revocation checks the end of one epoch and returns its cause: inactive,
 // cancel, invalidate, each once, after everything that needs a guard and before
-// anything that ends the tree (§294).
+// anything that ends the tree.
 func Revocation(t testing.TB, events []trace.Event) (cause string) {
 	t.Helper()
 	var steps []trace.Kind

@@ -1,4 +1,4 @@
-// Identity: this process's certificate, key and trusted authorities, re-read when the files change (§214).
+// Identity: this process's certificate, key and trusted authorities, re-read when the files change.
 
 package pki
 

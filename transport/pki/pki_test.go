@@ -117,7 +117,7 @@ func TestCertificateNeverOutlivesItsAuthority(t *testing.T) {
 	require.Equal(t, end, issue(t, a, pki.Node(a.Cluster(), nodeID())).Certificate.NotAfter)
 }
 
-// TestCertBindsNodeID: the id in the certificate is the only id of its holder (§57).
+// TestCertBindsNodeID: the id in the certificate is the only id of its holder.
 func TestCertBindsNodeID(t *testing.T) {
 	a := authority(t, "")
 	i := issue(t, a, pki.Node(a.Cluster(), nodeID()))
@@ -132,7 +132,7 @@ func TestCertBindsNodeID(t *testing.T) {
 	require.NoError(t, err)
 }
 
-// TestCertPurposeSeparated: each kind opens its own door and no other (§58).
+// TestCertPurposeSeparated: each kind opens its own door and no other.
 func TestCertPurposeSeparated(t *testing.T) {
 	a := authority(t, "")
 	certs := map[pki.Kind]*pki.Issued{

@@ -1,4 +1,4 @@
-// Subject: who a certificate speaks for, written as its only URI SAN (§57, §58).
+// Subject: who a certificate speaks for, written as its only URI SAN.
 
 package pki
 
@@ -16,7 +16,7 @@ import (
 )
 
 // Kind is what a certificate's holder is. The kinds have separate purposes:
-// none is accepted in another's place (§58).
+// none is accepted in another's place.
 type Kind string
 
 // The kinds of certificate holder.
@@ -119,7 +119,7 @@ func SubjectOf(c *x509.Certificate) (Subject, error) {
 	return s, nil
 }
 
-// oidNames is the extension of subject alternative names (RFC 5280 §4.2.1.6), tagURI a name of it.
+// oidNames is the extension of subject alternative names (RFC 5280, section 4.2.1.6), tagURI a name of it.
 var oidNames = asn1.ObjectIdentifier{2, 5, 29, 17}
 
 const tagURI = 6

@@ -1,4 +1,4 @@
-// Verify: the one judgement of a peer's certificate, before anything of the peer is read (§56, §57, §58).
+// Verify: the one judgement of a peer's certificate, before anything of the peer is read.
 
 package pki
 

@@ -143,7 +143,7 @@ func (t *Transport) exchange(ctx context.Context, l *lane, node fsm.NodeID, kind
 }
 
 // checkHeader requires that a message speaks for the certificate's holder and
-// for nobody else (§57). The older fields in which Raft repeats the sender do
+// for nobody else. The older fields in which Raft repeats the sender do
 // not travel at all.
 func checkHeader(h raft.RPCHeader, p transport.Peer) error {
 	if mutant.Planted(mutant.HeaderUnchecked) {

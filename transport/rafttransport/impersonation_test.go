@@ -1,4 +1,4 @@
-// A node's certificate speaks for that node only, in every message and in every answer (§57, §216).
+// A node's certificate speaks for that node only, in every message and in every answer.
 
 package rafttransport_test
 

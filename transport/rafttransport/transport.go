@@ -1,4 +1,4 @@
-// Package rafttransport carries hashicorp/raft over the raft family of a transport.Endpoint (§54).
+// Package rafttransport carries hashicorp/raft over the raft family of a transport.Endpoint.
 package rafttransport
 
 import (

@@ -1,4 +1,4 @@
-// Package token is the API's signed bearer tokens (§109, §113): who grants them, how they are signed, and how a daemon
+// Package token is the API's signed bearer tokens: who grants them, how they are signed, and how a daemon
 // judges one. A token is an EdDSA JWT for one cluster, valid for at most twelve hours; nothing about it is stored.
 //
 // This file: what a token says, and the rules for granting one.

@@ -22,7 +22,7 @@ import (
 var protocol = fsm.VersionRange{Min: 1, Max: uint32(fsm.LatestFeature())}
 
 // identify binds the data directory to the certificate's node, or in standalone
-// mode without a certificate to ids minted once, and takes a new incarnation (§12).
+// mode without a certificate to ids minted once, and takes a new incarnation.
 func (d *Daemon) identify(context.Context) error {
 	want, mustMatch := config.NodeState{Cluster: cluster.NewClusterID(), Node: cluster.NewNodeID()}, false
 	if d.out.Identity != nil {

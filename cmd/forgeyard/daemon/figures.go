@@ -26,7 +26,7 @@ func newFigures(out Outside) figures {
 	}
 }
 
-// fenced counts one fenced operation of the store (§250).
+// fenced counts one fenced operation of the store.
 func (f figures) fenced(ctx context.Context, op store.Operation) {
 	traceFence(ctx, op)
 	f.fences.Observe(ctx, obs.FencedOperation{

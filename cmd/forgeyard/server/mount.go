@@ -47,7 +47,7 @@ func (s *Server) mount(routes []access.Route, web bool) (mux *http.ServeMux, err
 }
 
 // mountable refuses a route that would be open by accident: what is public is
-// listed here and nowhere else (§224).
+// listed here and nowhere else.
 func (s *Server) mountable(r access.Route) error {
 	switch {
 	case r.Method == "" || r.Handler == nil:

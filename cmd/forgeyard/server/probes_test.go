@@ -19,7 +19,7 @@ import (
 	"github.com/forgeyard/forgeyard/cluster/access"
 )
 
-// Only the probes are public, and /metrics where that is configured (§224).
+// Only the probes are public, and /metrics where that is configured.
 func TestPublicEndpointSet(t *testing.T) {
 	for open, want := range map[bool][]string{
 		false: {"/livez", "/readyz", "/health"},

@@ -113,7 +113,7 @@ func TestStatusMapping(t *testing.T) {
 	}
 }
 
-// A NoQuorum answer is a safe degraded response (§316).
+// A NoQuorum answer is a safe degraded response.
 func TestNoQuorumResponse(t *testing.T) {
 	err := cluster.ErrNoQuorum.Wrap(errors.New("dial 10.0.0.12:7443"), "")
 	_, base, _ := serve(t, Config{Routes: []access.Route{route("POST", "/x", fail(err))}})
@@ -126,7 +126,7 @@ func TestNoQuorumResponse(t *testing.T) {
 	require.NotContains(t, body, "10.0.0.12")
 }
 
-// Clients are never sent to the leader (§105): no 3xx, and no address in the answer.
+// Clients are never sent to the leader: no 3xx, and no address in the answer.
 func TestNoLeaderRedirect(t *testing.T) {
 	err := cluster.ErrNotLeader.Wrap(errors.New("leader is 10.0.0.11:7443"), "")
 	_, base, _ := serve(t, Config{Routes: []access.Route{route("POST", "/v1/x", fail(err))}})
