@@ -250,7 +250,7 @@ func collectSchema(t *testing.T, p *plane) {
 		columns = append(columns, c)
 	}
 	require.NoError(t, rows.Err())
-	noBlob := []string{"leases.output_tail", "runs.request_digest"}
+	noBlob := []string{"deploy_targets.manifest", "leases.output_tail", "promotions.request_digest", "runs.request_digest"}
 	marked := []string{"artifacts.digest", "log_chunks.digest", "runs.source"}
 	want := slices.Concat(noBlob, marked)
 	slices.Sort(want)

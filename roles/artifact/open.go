@@ -18,8 +18,8 @@ import (
 // Options are what a URL does not say.
 type Options struct {
 	// Credentials reads those of an s3 store when they are first needed. nil = the
-	// environment (AWS_ACCESS_KEY_ID, AWS_SECRET_ACCESS_KEY, AWS_SESSION_TOKEN) or
-	// the shared AWS credentials file.
+	// environment (AWS_ACCESS_KEY_ID, AWS_SECRET_ACCESS_KEY, AWS_SESSION_TOKEN), the
+	// shared AWS credentials file, or the role of the pod or instance.
 	Credentials func() (Credentials, error)
 
 	Spool  string       // directory where an s3 store hashes large uploads before it sends them; "" = os.TempDir()

@@ -9,6 +9,7 @@ import (
 	"net"
 	"net/http"
 	"net/url"
+	"slices"
 	"strings"
 	"time"
 
@@ -17,6 +18,7 @@ import (
 
 	"github.com/forgeyard/forgeyard/cluster"
 	"github.com/forgeyard/forgeyard/fsm"
+	"github.com/forgeyard/forgeyard/roles/internal/s3client"
 )
 
 // Bounds of one request to an S3 store. A transfer may take any time as long as bytes move.
@@ -26,6 +28,7 @@ const (
 	s3Stall   = 20 * time.Second // without one byte moving
 	s3Retries = 3                // of a request, with growing pauses of less than a second
 	s3Idle    = 30 * time.Second // before an unused connection is closed
+	s3Piece   = 64 << 10         // bytes that are written under one deadline
 )
 
 func openS3(u *url.URL, owner fsm.ClusterID, opts Options) (*s3Store, error) {
@@ -45,13 +48,10 @@ func openS3(u *url.URL, owner fsm.ClusterID, opts Options) (*s3Store, error) {
 	if endpoint == "" {
 		endpoint = "s3.amazonaws.com"
 	}
-	region := q.Get("region")
-	if region == "" {
-		region = "us-east-1" // a fixed one, so that no request is spent on asking for it
-	}
+	region := s3client.Region(q.Get("region"), endpoint)
 	transport := newTransport(opts)
 	client, err := minio.NewCore(endpoint, &minio.Options{
-		Creds: chooseCredentials(opts), Secure: insecure != "true", Transport: transport, Region: region,
+		Creds: chooseCredentials(opts, endpoint, region), Secure: insecure != "true", Transport: transport, Region: region,
 		MaxRetries: s3Retries, BucketLookup: minio.BucketLookupAuto,
 	})
 	if err != nil {
@@ -67,7 +67,7 @@ func openS3(u *url.URL, owner fsm.ClusterID, opts Options) (*s3Store, error) {
 }
 
 func newTransport(opts Options) *http.Transport {
-	dialer := &net.Dialer{Timeout: s3Dial}
+	dialer := &net.Dialer{Timeout: s3Dial, Control: limitUnsent}
 	return &http.Transport{
 		Proxy: http.ProxyFromEnvironment,
 		DialContext: func(ctx context.Context, network, addr string) (net.Conn, error) {
@@ -92,18 +92,25 @@ func (c *movingConn) Read(p []byte) (int, error) {
 	return c.Conn.Read(p)
 }
 
-func (c *movingConn) Write(p []byte) (int, error) {
-	if err := c.SetWriteDeadline(time.Now().Add(s3Stall)); err != nil {
-		return 0, err
+// Write renews the read deadline too: net/http waits for the answer all the while it sends the request.
+func (c *movingConn) Write(p []byte) (written int, err error) {
+	for piece := range slices.Chunk(p, s3Piece) {
+		if err := c.SetDeadline(time.Now().Add(s3Stall)); err != nil {
+			return written, err
+		}
+		n, err := c.Conn.Write(piece)
+		if written += n; err != nil {
+			return written, err
+		}
 	}
-	return c.Conn.Write(p)
+	return written, nil
 }
 
-func chooseCredentials(opts Options) *credentials.Credentials {
+func chooseCredentials(opts Options, endpoint, region string) *credentials.Credentials {
 	if opts.Credentials != nil {
 		return credentials.New(&given{read: opts.Credentials})
 	}
-	return credentials.NewChainCredentials([]credentials.Provider{&credentials.EnvAWS{}, &credentials.FileAWSCredentials{}})
+	return s3client.Credentials(endpoint, region)
 }
 
 // given are credentials read by the caller's function.

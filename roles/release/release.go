@@ -83,7 +83,7 @@ func New(cfg Config) (Parts, error) {
 func Directory(path string) model.Publisher { return publish.NewDirectory(path) }
 
 // S3 returns the publisher of s3://bucket/prefix?endpoint=host:port&region=name&insecure=true. Without an access
-// key the credentials come from the environment or the shared AWS credentials file.
+// key the credentials come from the environment, the shared AWS credentials file or a role.
 func S3(url string, keys artifact.Credentials, transport http.RoundTripper) (model.Publisher, error) {
 	p, err := publish.NewS3(url, keys, transport)
 	if err != nil {

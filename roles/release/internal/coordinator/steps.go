@@ -20,7 +20,7 @@ import (
 // Timeouts of publisher calls.
 const (
 	callTimeout = 30 * time.Second
-	slowestRate = 256 << 10 // bytes a second; a file's upload may take this much longer
+	slowestRate = 256 << 10 // bytes a second; a publisher that buffers a file may take this much longer after its last read
 )
 
 // resolve finds out what became of an earlier write. It first rewrites the pointer under this epoch with its
@@ -53,7 +53,7 @@ func (a attempt) storeFiles(_ *publication, publisher model.Publisher) (moved bo
 		if err := a.authorised(); err != nil {
 			return err
 		}
-		return do(a.calls, callTimeout+time.Duration(f.Size/slowestRate)*time.Second, func(ctx context.Context) error {
+		return upload(a.calls, callTimeout+time.Duration(f.Size/slowestRate)*time.Second, open, func(ctx context.Context, open model.Opener) error {
 			return publisher.PutFile(ctx, a.p.pointer.Project, a.p.pointer.Version, f, open)
 		})
 	}

@@ -21,6 +21,7 @@ import (
 	"github.com/minio/minio-go/v7/pkg/credentials"
 
 	"github.com/forgeyard/forgeyard/roles/artifact"
+	"github.com/forgeyard/forgeyard/roles/internal/s3client"
 	"github.com/forgeyard/forgeyard/roles/release/model"
 )
 
@@ -36,19 +37,21 @@ type S3 struct {
 }
 
 // NewS3 returns the publisher of s3://bucket/prefix?endpoint=host:port&region=name&insecure=true.
-// Without an access key the credentials come from the environment or the shared AWS credentials file.
+// Without an access key the credentials come from the environment, the shared AWS credentials file or a role.
 func NewS3(rawURL string, keys artifact.Credentials, transport http.RoundTripper) (*S3, error) {
 	u, err := url.Parse(rawURL)
 	if err != nil || u.Scheme != "s3" || u.Host == "" {
 		return nil, errors.New("the URL is not s3://bucket/prefix")
 	}
-	creds := credentials.NewChainCredentials([]credentials.Provider{&credentials.EnvAWS{}, &credentials.FileAWSCredentials{}})
+	q := u.Query()
+	endpoint := cmp.Or(q.Get("endpoint"), "s3.amazonaws.com")
+	region := s3client.Region(q.Get("region"), endpoint)
+	creds := s3client.Credentials(endpoint, region)
 	if keys.AccessKey != "" {
 		creds = credentials.NewStaticV4(keys.AccessKey, keys.SecretKey, keys.SessionToken)
 	}
-	q := u.Query()
-	client, err := minio.NewCore(cmp.Or(q.Get("endpoint"), "s3.amazonaws.com"), &minio.Options{
-		Creds: creds, Secure: q.Get("insecure") != "true", Region: cmp.Or(q.Get("region"), "us-east-1"), Transport: transport,
+	client, err := minio.NewCore(endpoint, &minio.Options{
+		Creds: creds, Secure: q.Get("insecure") != "true", Region: region, Transport: transport,
 		// A repeated conditional write would report the success of the first one as a conflict.
 		MaxRetries: 1,
 	})

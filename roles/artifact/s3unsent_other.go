@@ -1,0 +1,9 @@
+// Other systems keep their own bound on unsent bytes.
+
+//go:build !linux
+
+package artifact
+
+import "syscall"
+
+func limitUnsent(_, _ string, _ syscall.RawConn) error { return nil }

@@ -1,0 +1,86 @@
+// Package s3client is what the content store and the release publisher share of reaching S3.
+//
+// This file: region and credentials, found as the AWS tools find them.
+package s3client
+
+import (
+	"cmp"
+	"fmt"
+	"net/http"
+	"net/url"
+	"os"
+	"strings"
+	"time"
+
+	"github.com/minio/minio-go/v7/pkg/credentials"
+	"github.com/minio/minio-go/v7/pkg/s3utils"
+)
+
+// roleTimeout bounds one request for a role's credentials.
+const roleTimeout = 5 * time.Second
+
+// Region returns the first of: the configured region, the one in the endpoint's name, AWS_REGION, AWS_DEFAULT_REGION and
+// us-east-1. It is never empty, so that no request is spent on asking for it.
+func Region(configured, endpoint string) string {
+	return cmp.Or(configured, s3utils.GetRegionFromURL(url.URL{Host: endpoint}), os.Getenv("AWS_REGION"), os.Getenv("AWS_DEFAULT_REGION"), "us-east-1")
+}
+
+// Credentials come from the environment, the shared credentials file, or else the role of the pod, task or instance.
+func Credentials(endpoint, region string) *credentials.Credentials {
+	return credentials.New(&ambient{
+		keys: &credentials.Chain{Providers: []credentials.Provider{&credentials.EnvAWS{}, &credentials.FileAWSCredentials{}}},
+		role: roleOf(endpoint, region),
+	})
+}
+
+// roleOf returns the source of role credentials, or nil. The instance's metadata service is asked only for an endpoint of
+// AWS or where the environment names the service: elsewhere its address is somebody else's, or nobody's.
+func roleOf(endpoint, region string) *credentials.IAM {
+	// No proxy may see the requests to a metadata service.
+	transport := &http.Transport{DisableKeepAlives: true}
+	role := &credentials.IAM{Client: &http.Client{Transport: transport, Timeout: roleTimeout}, Region: region}
+	host := (&url.URL{Host: endpoint}).Hostname()
+	switch metadata := os.Getenv("AWS_EC2_METADATA_SERVICE_ENDPOINT"); {
+	case os.Getenv("AWS_WEB_IDENTITY_TOKEN_FILE") != "":
+		role.Endpoint, transport.Proxy = os.Getenv("AWS_ENDPOINT_URL_STS"), http.ProxyFromEnvironment
+	case os.Getenv("AWS_CONTAINER_CREDENTIALS_RELATIVE_URI") != "", os.Getenv("AWS_CONTAINER_CREDENTIALS_FULL_URI") != "":
+	case strings.EqualFold(os.Getenv("AWS_EC2_METADATA_DISABLED"), "true"):
+		return nil
+	case metadata != "":
+		role.Endpoint = strings.TrimSuffix(metadata, "/")
+	case !strings.HasSuffix(host, ".amazonaws.com") && !strings.HasSuffix(host, ".amazonaws.com.cn"):
+		return nil
+	}
+	return role
+}
+
+// ambient differs from the library's chain in that a role which cannot be fetched is an error. The chain would send an
+// anonymous request, and its AccessDenied would make a passing fault look final.
+type ambient struct {
+	keys     *credentials.Chain
+	role     *credentials.IAM
+	fromRole bool
+}
+
+// RetrieveWithCredContext implements credentials.Provider.
+func (a *ambient) RetrieveWithCredContext(cc *credentials.CredContext) (credentials.Value, error) {
+	v, err := a.keys.RetrieveWithCredContext(cc)
+	if a.fromRole = v.AccessKeyID == "" && a.role != nil; !a.fromRole {
+		return v, err
+	}
+	if v, err = a.role.RetrieveWithCredContext(cc); err != nil {
+		return v, fmt.Errorf("no AWS access key is set, and the role's credentials could not be fetched: %w", err)
+	}
+	return v, nil
+}
+
+// Retrieve implements credentials.Provider.
+func (a *ambient) Retrieve() (credentials.Value, error) { return a.RetrieveWithCredContext(nil) }
+
+// IsExpired implements credentials.Provider.
+func (a *ambient) IsExpired() bool {
+	if a.fromRole {
+		return a.role.IsExpired()
+	}
+	return a.keys.IsExpired()
+}

@@ -1,0 +1,43 @@
+// The timeout of an upload, which counts from the last byte that the publisher read.
+
+package coordinator
+
+import (
+	"context"
+	"fmt"
+	"io"
+	"math"
+	"time"
+
+	"github.com/forgeyard/forgeyard/roles/release/model"
+)
+
+// upload is do for a method that reads a file. It may take any time, as long as no read is further apart than patience.
+func upload(ctx context.Context, patience time.Duration, open model.Opener, method func(context.Context, model.Opener) error) error {
+	ctx, cancel := context.WithCancelCause(ctx)
+	defer cancel(nil)
+	stalled := time.AfterFunc(patience, func() { cancel(fmt.Errorf("no answer within %s", patience)) })
+	defer stalled.Stop()
+	return do(ctx, math.MaxInt64, func(ctx context.Context) error {
+		return method(ctx, func(ctx context.Context) (io.ReadCloser, error) {
+			body, err := open(ctx)
+			if err != nil {
+				return nil, err
+			}
+			return watchedFile{body, func() { stalled.Reset(patience) }}, nil
+		})
+	})
+}
+
+type watchedFile struct {
+	io.ReadCloser
+	moved func()
+}
+
+func (f watchedFile) Read(p []byte) (int, error) {
+	n, err := f.ReadCloser.Read(p)
+	if n > 0 {
+		f.moved()
+	}
+	return n, err
+}
