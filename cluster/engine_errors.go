@@ -9,10 +9,10 @@ var (
 		Hint: "another forgeyard process runs on this directory; stop it or choose another directory"}
 	// ErrStoreEmptied: this node has run here before, but the store is gone.
 	ErrStoreEmptied = &Error{Kind: StorageFailure, Code: "FY-STORE-002", Message: "the store is missing or empty, though this node has run before",
-		Hint: "an emptied voter could vote twice and epochs would start again; restore the volume, or remove the node and join under a new identity"}
+		Hint: "an emptied voter could vote twice and epochs would start again; restore the volume, or remove the node, run forgeyard node reset and join under a new identity"}
 	// ErrStoreCorrupt: the store cannot be read.
 	ErrStoreCorrupt = &Error{Kind: StorageFailure, Code: "FY-STORE-003", Message: "the store is corrupt",
-		Hint: "the files were left as they are; keep them, remove the node and join under a new identity"}
+		Hint: "the files were left as they are; remove the node, run forgeyard node reset and join under a new identity"}
 	// ErrStoreForeign: the directory belongs to another node or cluster.
 	ErrStoreForeign = &Error{Kind: StorageFailure, Code: "FY-STORE-005", Message: "the data directory belongs to another node",
 		Hint: "start with the identity this directory was made with, or choose an empty directory"}

@@ -164,7 +164,7 @@ func TestNoQueryAPIOnState(t *testing.T) {
 	for i := range st.NumMethod() {
 		methods = append(methods, st.Method(i).Name)
 	}
-	require.Equal(t, []string{"Apply", "Clone", "EncodeSnapshot", "Hash", "View"}, methods)
+	require.Equal(t, []string{"Apply", "Clone", "EncodeSnapshot", "Hash", "Refound", "View"}, methods)
 }
 
 func TestClusterMemberFields(t *testing.T) {

@@ -8,7 +8,7 @@ import "github.com/forgeyard/forgeyard/cluster"
 var (
 	// ErrStoreBackwards: the log store is older than what this node is known to have had.
 	ErrStoreBackwards = &cluster.Error{Kind: cluster.StorageFailure, Code: "FY-STORE-004", Message: "the log store went backwards",
-		Hint: "an old copy was put in its place; restore the newest one, or remove the node and join under a new identity"}
+		Hint: "an old copy was put in its place; restore the newest one, or remove the node, run forgeyard node reset and join under a new identity"}
 	// ErrStoreUnmarked: the log store holds state but the identity marker is gone.
 	ErrStoreUnmarked = &cluster.Error{Kind: cluster.StorageFailure, Code: "FY-STORE-006", Message: "the log store holds state but the identity marker is missing",
 		Hint: "restore the identity directory that belongs to this log store"}

@@ -23,6 +23,7 @@ type machine struct {
 	begun   uint64 // what had passed once a snapshot was restored
 
 	view       atomic.Pointer[fsm.View]
+	shared     atomic.Pointer[fsm.State]     // a copy of the state behind view; never changed
 	configured atomic.Pointer[configuration] // the newest committed one, nil while unknown
 	passed     atomic.Uint64                 // every entry up to this index has been applied; it only rises
 	busy       timer                         // since when the library waits for Apply
@@ -54,6 +55,7 @@ func newMachine(restored *fsm.State, now func() time.Time) *machine {
 	m := &machine{state: fsm.NewState(), now: now}
 	v := restored.View()
 	m.view.Store(&v)
+	m.shared.Store(restored.Clone())
 	m.passed.Store(v.Index)
 	return m
 }
@@ -67,6 +69,7 @@ func (m *machine) publish() {
 	if v.Index < m.view.Load().Index {
 		return
 	}
+	m.shared.Store(m.state.Clone())
 	m.view.Store(&v)
 	m.published(v)
 }

@@ -1,0 +1,40 @@
+// What a node tells others of its store: its state, its position, and how often it has started.
+
+package raftnode
+
+import (
+	"path/filepath"
+
+	"github.com/forgeyard/forgeyard/fsm"
+)
+
+const bootsFile = "raft-boots.json"
+
+// State returns a copy of the newest committed state. It is empty on an observer.
+func (n *Node) State() *fsm.State { return n.machine.shared.Load().Clone() }
+
+// Opened is the position that the store had when this process opened it.
+func (n *Node) Opened() Position {
+	return Position{Term: n.store.found.term, Index: n.store.found.held()}
+}
+
+// Durable is a position that the store has reached on disk and can never fall behind.
+func (n *Node) Durable() Position {
+	return Position{Term: n.raft.CurrentTerm(), Index: n.machine.current().Index}
+}
+
+// Boots is a data directory's count of its starts.
+type Boots struct {
+	Count uint64 `json:"count"`
+	// Outdated says how the directory was found to be an old copy; such a directory is never used again.
+	Outdated string `json:"outdated,omitempty"`
+}
+
+// Boots reads the count, which is zero in a directory that has none yet.
+func (f Files) Boots() (b Boots, err error) {
+	_, err = readJSON(filepath.Join(f.IdentityDir, bootsFile), &b)
+	return b, err
+}
+
+// SetBoots replaces the count durably.
+func (f Files) SetBoots(b Boots) error { return writeJSON(filepath.Join(f.IdentityDir, bootsFile), b) }

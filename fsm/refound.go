@@ -1,0 +1,55 @@
+// Refounding: the state with which a cluster that lost its quorum begins a new Raft history.
+
+package fsm
+
+import (
+	"errors"
+	"fmt"
+	"slices"
+)
+
+// Refounding describes a new Raft history of an existing cluster.
+type Refounding struct {
+	Cluster    ClusterID
+	Name       string // of the cluster; used only when the old state is empty
+	Founder    Member // the only member; Role and State are not used
+	Generation Generation
+	MinEpoch   Epoch
+	// Index and Term are the position of the new state in the new log.
+	Index, Term uint64
+}
+
+// Refound returns the first state of a new history; s, which may be empty, is unchanged. Every other member is removed
+// and every role is vacant. Maintenance and revocations stay, and exclusive operations stay as abandoned ones.
+func (s *State) Refound(r Refounding) (*State, error) {
+	b := s.body.clone()
+	if b.ClusterID.IsZero() {
+		b.ClusterID, b.ClusterName, b.Maintenance = r.Cluster, r.Name, Normal
+	}
+	if b.ClusterID != r.Cluster {
+		return nil, fmt.Errorf("the state belongs to cluster %s, not %s", b.ClusterID, r.Cluster)
+	}
+	if _, gone := b.removed(r.Founder.Node); gone {
+		return nil, fmt.Errorf("node %s was removed and may never return", r.Founder.Node)
+	}
+	if err := errors.Join(RaiseGeneration{Expected: b.Generation, To: r.Generation, MinEpoch: r.MinEpoch}.check(), r.Founder.check()); err != nil {
+		return nil, err
+	}
+	for _, m := range b.Config.Members {
+		if m.Node != r.Founder.Node {
+			i, _ := b.removed(m.Node)
+			b.Removed = slices.Insert(b.Removed, i, m.Node)
+		}
+	}
+	r.Founder.Role, r.Founder.State = Voter, Active
+	b.Config = configuration{Version: b.Config.Version + 1, Members: []Member{r.Founder}}
+	b.Leader, b.Recent = leader{}, []request{}
+	b.Feature = max(b.Feature, Feature2) // which has the founded generation
+	b.Schema = schemaOf(b.Feature)
+	next := &State{at: entry{Index: r.Index, Term: r.Term}}
+	if _, rej := (RaiseGeneration{Expected: b.Generation, To: r.Generation, MinEpoch: r.MinEpoch, Refound: true}).apply(&b, next.at); rej != nil {
+		return nil, rej
+	}
+	next.body = b
+	return next, b.checkInvariants()
+}
