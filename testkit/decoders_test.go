@@ -72,6 +72,8 @@ var decoders = map[string]string{
 	"cmd/forgeyard/internal/doctor authorityExpiry": ownDocument, "cmd/forgeyard/internal/doctor verifySnapshot": ownDocument, "roles/store readServer": ownDocument,
 	"cmd/forgeyard/internal/console serveLink": "none: one boolean, read by access.ReadJSON", "cmd/forgeyard/internal/dbrecovery serve": "none: one string, read by access.ReadJSON",
 
+	"cmd/forgeyard/internal/bootwitness handle": "none: a member's request of numbers, read by the CBOR library alone",
+
 	"cmd/forgeyard/server ownName": "cmd/forgeyard/server FuzzHost", "cmd/forgeyard/server admissible": "cmd/forgeyard/server FuzzCrossSite",
 	"cmd/forgeyard/daemon askFacts":    "none: the leader's own view, read by encoding/json alone",
 	"cmd/forgeyard/cli/client refused": "cmd/forgeyard/cli/client FuzzRefusal", "cmd/forgeyard/cli/client read": "cmd/forgeyard/cli/client FuzzEventStream",

@@ -36,6 +36,7 @@ const (
 	CodeRemoved    Code = 0x23
 	CodeRefused    Code = 0x24 // the admission policy refused, its message says why
 	CodeStarting   Code = 0x25 // what would serve this is not there yet
+	CodeDuplicate  Code = 0x26 // an earlier process with the same node id still answers
 
 	CodeBusy          Code = 0x30 // a bound on connections was reached
 	CodeMalformed     Code = 0x31
@@ -94,7 +95,7 @@ func (c Code) fact() codeFact {
 	case CodeRevoked:
 		return cert(pki.ErrRevoked)
 	case CodeGeneration:
-		return codeFact{"FY-NET-010", "the peer is of another recovery generation", "the side with the older generation must join again", kindMembershipConflict, true}
+		return codeFact{"FY-NET-010", "the peer is of another recovery generation", "on the side with the older generation run forgeyard node reset, and join again", kindMembershipConflict, true}
 	case CodeProtocol:
 		return codeFact{"FY-NET-011", "the two builds speak no common protocol version", "upgrade the older build", kindIncompatibleVersion, true}
 	case CodeNotMember:
@@ -105,6 +106,8 @@ func (c Code) fact() codeFact {
 		return codeFact{"FY-NET-014", "the peer refused", "", kindJoinRejected, true}
 	case CodeStarting:
 		return codeFact{"FY-NET-015", "the node is starting", "nothing to do: it is asked again by itself; if it stays so, see that node's log", tf, false}
+	case CodeDuplicate:
+		return codeFact{"FY-NET-016", "another process already runs under this node id", "stop the copy; a new node needs its own certificate: forgeyard pki issue node", tf, false}
 	case CodeBusy:
 		return codeFact{"FY-NET-020", "the peer has no room for another connection", "", tf, false}
 	case CodeMalformed:

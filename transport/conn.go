@@ -92,6 +92,9 @@ func (e *Endpoint) answerHello(qc *quic.Conn) (*conn, *Error) {
 	if err := checkHello(own, c.peer.Hello, peer.Subject); err != nil {
 		return c, err
 	}
+	if err := e.checkDuplicate(ctx, c); err != nil {
+		return c, err
+	}
 	// Registered before the answer: the peer may use the connection at once.
 	if err := e.register(c); err != nil {
 		return c, err

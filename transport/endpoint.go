@@ -49,6 +49,9 @@ type Config struct {
 	Admit func(p Peer, fam Family, method string) error
 	// Rejected hears why this side refused a peer, or a peer this side. It must not block.
 	Rejected func(remote net.Addr, peer pki.Subject, err *Error)
+	// Incumbent names the process that holds a node id. While that one answers, connections of other processes with
+	// the id are refused. Nil: the later process always wins.
+	Incumbent func(fsm.NodeID) fsm.IncarnationID
 	// Echo answers whoever asks the port which process holds it (transport/echo).
 	Echo   bool
 	Limits Limits

@@ -20,7 +20,7 @@ func (a *app) clusterCommand() *cobra.Command {
 	c.AddCommand(a.statusCommand(), a.membersCommand(), a.rolesCommand(), a.addCommand(), a.promoteCommand())
 	c.AddCommand(a.doctorCommand(), a.clusterWhyCommand(), a.whatIfCommand(), a.canStopCommand(), a.clusterHistoryCommand())
 	c.AddCommand(a.operationCommands()...)
-	c.AddCommand(a.recoverCommand())
+	c.AddCommand(a.recoverCommand(), a.snapshotCommand())
 	return c
 }
 

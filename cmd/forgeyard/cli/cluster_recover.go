@@ -16,7 +16,7 @@ import (
 
 func (a *app) recoverCommand() *cobra.Command {
 	c := group(&cobra.Command{Use: "recover", Short: "Recover from a disaster; shows its plan and asks first"})
-	c.AddCommand(a.recoverDatabaseCommand())
+	c.AddCommand(a.recoverDatabaseCommand(), a.recoverQuorumCommand())
 	return c
 }
 

@@ -4,6 +4,7 @@ package cli
 
 import (
 	"encoding/json"
+	"io/fs"
 	"os"
 	"path/filepath"
 	"regexp"
@@ -12,6 +13,7 @@ import (
 	"unicode/utf8"
 
 	"github.com/spf13/cobra"
+	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
 	"github.com/forgeyard/forgeyard/cluster/config"
@@ -199,26 +201,27 @@ func TestTextsNameCommandsThatExist(t *testing.T) {
 		texts = append(texts, e.Text)
 	}
 	literal := regexp.MustCompile("\"(?:[^\"\\\\]|\\\\.)*\"")
-	for _, dir := range []string{".", "client", "../server", "../../../cluster", "../../../cluster/config", "../../../cluster/membership", "../../../cluster/raftnode", "../../../transport", "../../../transport/pki", "../../../roles/store", "../../../roles/runner", "../../../roles/scheduler", "../../../roles/artifact", "../../../roles/events"} {
-		files, err := filepath.Glob(filepath.Join(dir, "*.go"))
-		require.NoError(t, err)
-		for _, f := range files {
-			if strings.HasSuffix(f, "_test.go") {
-				continue
-			}
-			b, err := os.ReadFile(f)
-			require.NoError(t, err)
-			texts = append(texts, literal.FindAllString(string(b), -1)...)
+	require.NoError(t, filepath.WalkDir("../../..", func(path string, d fs.DirEntry, err error) error {
+		if err != nil || !strings.HasSuffix(path, ".go") || strings.HasSuffix(path, "_test.go") {
+			return err
 		}
-	}
-	mention := regexp.MustCompile(`forgeyard ((?:[a-z][a-z-]* ?)+)`)
+		b, err := os.ReadFile(path)
+		texts = append(texts, literal.FindAllString(string(b), -1)...)
+		return err
+	}))
+	// Words, then the arguments and flags that follow them.
+	mention := regexp.MustCompile(`forgeyard ((?:[a-z][a-z-]* ?)+)((?:(?:--[a-z0-9-]+|[A-Z%][A-Za-z_-]*) ?)*)`)
+	page := regexp.MustCompile(`docs/[a-z-]+\.md`)
 	found := 0
 	for _, text := range texts {
+		for _, name := range page.FindAllString(text, -1) {
+			assert.FileExists(t, filepath.Join("../../..", name), text)
+		}
 		for _, m := range mention.FindAllStringSubmatch(text, -1) {
 			words := strings.Fields(m[1])
 			if first, _, err := root.Find(words[:1]); err != nil || first == root {
-				if words[0] == "process" || words[0] == "quic" {
-					continue // a sentence about the program, a name of a key
+				if words[0] == "process" || words[0] == "quic" || text == `"forgeyard migrate "` {
+					continue // a sentence about the program, the name of a key or of a database session
 				}
 				t.Errorf("%q names no command: %s", words[0], text)
 				continue
@@ -228,6 +231,12 @@ func TestTextsNameCommandsThatExist(t *testing.T) {
 			require.NoError(t, err)
 			if c.HasSubCommands() && len(rest) > 0 {
 				t.Errorf("%q has no command %q: %s", c.CommandPath(), rest[0], text)
+			}
+			for _, word := range strings.Fields(m[2]) {
+				// The commands that run processes are stubs here.
+				if flag, ok := strings.CutPrefix(word, "--"); ok && c.GroupID != "Processes:" && flag != "help" && c.Flag(flag) == nil {
+					t.Errorf("%q has no flag %s: %s", c.CommandPath(), word, text)
+				}
 			}
 		}
 	}

@@ -72,7 +72,7 @@ func (d *Daemon) openRaft(ctx context.Context) (err error) {
 	d.directory = membership.NewDirectory()
 	d.admission = membership.NewAdmission(d.self, d.log, d.out.Now)
 	d.onStop("admission", func(context.Context) error { d.admission.Close(); return nil })
-	if d.endpoint, err = d.listen(d.out.Cluster, pki.KindNode, d.cfg.Cluster.Limits.Connections, d.admission.Admit); err != nil {
+	if d.endpoint, err = d.listen(d.out.Cluster, pki.KindNode, d.cfg.Cluster.Limits.Connections, d.admitNode); err != nil {
 		return err
 	}
 	d.endpoint.SetResolver(d.directory.Resolve)
@@ -82,6 +82,9 @@ func (d *Daemon) openRaft(ctx context.Context) (err error) {
 		if err := joiner.CheckNoCluster(ctx); err != nil {
 			return err
 		}
+	}
+	if err := d.openBootWitness(); err != nil {
+		return err
 	}
 	node, err := d.openNode()
 	if err != nil {
@@ -94,6 +97,7 @@ func (d *Daemon) openRaft(ctx context.Context) (err error) {
 		Protocol: protocol, Logger: d.log, Now: d.out.Now,
 	})
 	d.onStop("membership", func(context.Context) error { d.members.Close(); return nil })
+	d.watchBoots(node)
 	d.admission.Bind(node, d.endpoint) // last: until all is served that peers may ask for, they are told to ask again
 	if node.Fresh() && !d.start.Bootstrap {
 		d.join(joiner, node)

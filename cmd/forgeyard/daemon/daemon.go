@@ -90,6 +90,7 @@ type Daemon struct {
 	self  cluster.Identity
 
 	witness    witness
+	raftState  raftState
 	modules    []Module
 	store      *store.Store
 	audit      *audit.Log

@@ -58,6 +58,7 @@ func (d *Daemon) builtinModules() []func(context.Context) (Module, error) {
 		d.doctorModule,
 		d.consoleModule,
 		d.witnessModule,
+		d.raftStateModule,
 		d.releaseModule,
 		d.deployModule,
 		d.operationsModule,

@@ -44,7 +44,7 @@ type Entry struct {
 
 // Config is what a Log is made of.
 type Config struct {
-	Store  *store.Store
+	Store  *store.Store                   // nil in an offline command, whose records wait for the daemon's next start
 	Dir    string                         // of the local file
 	Signer func() (fsm.NodeID, fsm.Epoch) // for records that name no node
 	Now    func() time.Time
@@ -75,7 +75,7 @@ func (l *Log) Record(ctx context.Context, r cluster.AuditRecord) error {
 	}
 	ctx, cancel := context.WithTimeout(ctx, writeTimeout)
 	defer cancel()
-	if l.insert(ctx, insertSQL, e) == nil {
+	if l.cfg.Store != nil && l.insert(ctx, insertSQL, e) == nil {
 		return nil
 	}
 	if err := l.spool(e); err != nil {

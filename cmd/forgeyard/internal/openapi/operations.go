@@ -11,6 +11,7 @@ import (
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/console"
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/dbrecovery"
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/doctor"
+	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/raftrecovery"
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/server"
 	"github.com/forgeyard/forgeyard/roles/artifact"
 	"github.com/forgeyard/forgeyard/roles/deploy"
@@ -121,6 +122,8 @@ func operations() map[string]entry {
 		"POST /v1/cluster/rotate":          {"Take a step in rotating the authority", "", is[admin.RotateRequest](), is[admin.Rotated]()},
 		"GET " + dbrecovery.Path:           {"Plan the recovery of the database", "", none, is[dbrecovery.Plan]()},
 		"POST " + dbrecovery.Path:          {"Accept the database under a new generation", "", is[dbrecovery.Request](), is[dbrecovery.Plan]()},
+		"GET " + raftrecovery.ListPath:     {"List this node's Raft snapshots", "", none, is[raftrecovery.SnapshotList]()},
+		"POST " + raftrecovery.ExportPath:  {"Export this node's coordination state", "", none, is[raftrecovery.Export]()},
 		"POST " + console.LinksPath:        {"Make a sign-in link for the console", "", is[console.LinkRequest](), is[console.Link]()},
 	}
 }

@@ -1,0 +1,168 @@
+// Asking and telling the witnesses: the peers and PostgreSQL.
+
+package bootwitness
+
+import (
+	"context"
+	"errors"
+	"sync"
+	"time"
+
+	"github.com/forgeyard/forgeyard/cluster/raftnode"
+	"github.com/forgeyard/forgeyard/fsm"
+	"github.com/forgeyard/forgeyard/roles/store"
+	"github.com/forgeyard/forgeyard/transport"
+)
+
+const methodProgress = "progress"
+
+const (
+	askTimeout      = 300 * time.Millisecond
+	databaseTimeout = 2 * time.Second
+	tellEvery       = 250 * time.Millisecond // at most
+	retryEvery      = 2 * time.Second
+)
+
+// request is answered with the progress that the peer remembers of the sender.
+type request struct {
+	Start store.NodeProgress `cbor:"1,keyasint"`
+	Now   store.NodeProgress `cbor:"2,keyasint"` // zero: only ask
+}
+
+func (w *Witness) handle(_ context.Context, from transport.Peer, body []byte) (any, error) {
+	var req request
+	if err := raftnode.DecodeRequest(body, &req); err != nil {
+		return nil, err
+	}
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	known := w.peers[from.Node()]
+	if req.Now.Founded != 0 && !behind(req.Start, known) {
+		w.peers[from.Node()] = req.Now
+	}
+	return known, nil
+}
+
+func (w *Witness) exchange(ctx context.Context, peer fsm.NodeID, now store.NodeProgress) error {
+	var known store.NodeProgress
+	err := w.cfg.Endpoint.Call(ctx, peer, transport.FamilyControl, methodProgress, request{Start: w.start, Now: now}, &known)
+	switch {
+	case errors.Is(err, &transport.Error{Code: transport.CodeNoHandler}): // an older build witnesses nothing
+		return nil
+	case err == nil:
+		w.judge("node "+peer.String(), known)
+	}
+	return err
+}
+
+// progress is what the witnesses are told. It is zero until the cluster has committed this process as the node's, so
+// that a refused copy leaves no trace which would stop the original.
+func (w *Witness) progress() store.NodeProgress {
+	v, self := w.node.View(), w.node.Self()
+	if m, _ := v.Member(self.Node); m.Incarnation != self.Incarnation || m.Role == fsm.Observer || !w.count() {
+		return store.NodeProgress{}
+	}
+	at := w.node.Durable()
+	return store.NodeProgress{Incarnation: w.start.Incarnation, Founded: v.FoundedGeneration(), Boots: w.boots.Count + 1, Term: at.Term, Index: at.Index}
+}
+
+// count reports whether this start is counted on disk.
+func (w *Witness) count() bool {
+	w.file.Lock()
+	defer w.file.Unlock()
+	if !w.counted && !w.stopped.Load() {
+		err := w.cfg.Files.SetBoots(raftnode.Boots{Count: w.boots.Count + 1})
+		if w.counted = err == nil; err != nil {
+			w.cfg.Logger.Warn("the boot count could not be written", "error", err)
+		}
+	}
+	return w.counted && !w.stopped.Load()
+}
+
+// Run asks the witnesses and keeps them informed until ctx ends. While the view stands still it sends nothing.
+func (w *Witness) Run(ctx context.Context) error {
+	var wg sync.WaitGroup
+	wg.Go(func() { w.follow(ctx, w.tellPeers()) })
+	if w.readDatabase(ctx) {
+		var told store.NodeProgress
+		w.follow(ctx, func(ctx context.Context, now store.NodeProgress) bool {
+			ctx, cancel := context.WithTimeout(ctx, databaseTimeout)
+			defer cancel()
+			if now != told && now.Founded != 0 && w.cfg.Store.RecordProgress(ctx, w.node.Self().Node, now) != nil {
+				return false
+			}
+			told = now
+			return true
+		})
+	}
+	wg.Wait()
+	return nil
+}
+
+// readDatabase tries until PostgreSQL has answered. Nothing may overwrite this node's row before.
+func (w *Witness) readDatabase(ctx context.Context) bool {
+	tried := sync.OnceFunc(func() { close(w.read) })
+	defer tried()
+	for w.start.Founded != 0 {
+		try, cancel := context.WithTimeout(ctx, databaseTimeout)
+		known, err := w.cfg.Store.NodeProgress(try, w.node.Self().Node)
+		cancel()
+		if err == nil {
+			w.judge("PostgreSQL", known)
+			break
+		}
+		tried()
+		select {
+		case <-ctx.Done():
+			return false
+		case <-time.After(retryEvery):
+		}
+	}
+	return true
+}
+
+// follow calls tell after every change, and again later while it reports failure.
+func (w *Witness) follow(ctx context.Context, tell func(context.Context, store.NodeProgress) bool) {
+	changed, unsubscribe := w.node.Changes()
+	defer unsubscribe()
+	for ctx.Err() == nil {
+		var retry <-chan time.Time
+		if !tell(ctx, w.progress()) {
+			retry = time.After(retryEvery)
+		}
+		select {
+		case <-ctx.Done():
+		case <-time.After(tellEvery):
+		}
+		select {
+		case <-ctx.Done():
+		case <-changed:
+		case <-retry:
+		}
+	}
+}
+
+// tellPeers returns a function that tells each voter what it has not heard yet.
+func (w *Witness) tellPeers() func(context.Context, store.NodeProgress) bool {
+	told := map[fsm.NodeID]store.NodeProgress{}
+	return func(ctx context.Context, now store.NodeProgress) bool {
+		ctx, cancel := context.WithTimeout(ctx, askTimeout)
+		defer cancel()
+		members := w.node.View().Members
+		failed := make([]bool, len(members))
+		var wg sync.WaitGroup
+		for i, m := range members {
+			if heard, asked := told[m.Node]; m.Role == fsm.Voter && m.Node != w.node.Self().Node && (!asked || heard != now) {
+				wg.Go(func() { failed[i] = w.exchange(ctx, m.Node, now) != nil })
+			}
+		}
+		wg.Wait()
+		clear(told)
+		for i, m := range members {
+			if !failed[i] {
+				told[m.Node] = now
+			}
+		}
+		return len(told) == len(members)
+	}
+}

@@ -1,0 +1,157 @@
+// Package bootwitness keeps a node from voting with a data directory that was restored from a copy. Each node tells its
+// peers and PostgreSQL its boot count, term and log index once they are on disk. At a start it asks them, and stops if
+// an earlier process of its own had come further than the directory.
+//
+// This file: the comparison and its verdicts.
+package bootwitness
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/forgeyard/forgeyard/cluster"
+	"github.com/forgeyard/forgeyard/cluster/raftnode"
+	"github.com/forgeyard/forgeyard/fsm"
+	"github.com/forgeyard/forgeyard/roles/store"
+	"github.com/forgeyard/forgeyard/transport"
+)
+
+// duplicatePatience is how long a process waits for an earlier one with its identity to end.
+const duplicatePatience = 10 * time.Second
+
+var (
+	errOutdated = &cluster.Error{
+		Kind: cluster.StorageFailure, Code: "FY-STORE-009", Message: "the data directory is an old copy",
+		Hint: "if the original still runs, only stop this copy; otherwise replace the node: forgeyard cluster remove NODE --force, then forgeyard node reset",
+	}
+	errRefounded = &cluster.Error{
+		Kind: cluster.MembershipConflict, Code: "FY-STORE-010", Message: "the cluster's quorum was recovered without this node",
+		Hint: "run forgeyard node reset, then join with a new certificate",
+	}
+)
+
+// Config is what a Witness is made of.
+type Config struct {
+	Files    raftnode.Files
+	Store    *store.Store
+	Endpoint *transport.Endpoint
+	Logger   *slog.Logger
+	Stop     func(error) // ends the daemon
+}
+
+// Witness is one node's part: it asks and tells others of this node, and remembers what they tell of themselves.
+type Witness struct {
+	cfg   Config
+	boots raftnode.Boots // as this process found them
+
+	// Set by Bind.
+	node  *raftnode.Node
+	start store.NodeProgress // Founded is zero on a node that has had no state yet
+
+	stopped  atomic.Bool
+	read     chan struct{} // closed after the first attempt to read PostgreSQL
+	compared sync.Map      // of fsm.NodeID: the peers that were asked
+
+	file    sync.Mutex // held over a write of the boot count, so nothing else may wait for it
+	counted bool       // this start is counted on disk
+
+	mu                        sync.Mutex
+	peers                     map[fsm.NodeID]store.NodeProgress
+	firstRefusal, lastRefusal time.Time // as a duplicate
+}
+
+// Open reads the boot count, and refuses a directory that an earlier start found to be an old copy.
+func Open(cfg Config) (*Witness, error) {
+	boots, err := cfg.Files.Boots()
+	if err != nil {
+		return nil, cluster.ErrStoreCorrupt.Wrap(err, "the boot count in %s cannot be read", cfg.Files.IdentityDir)
+	}
+	if boots.Outdated != "" {
+		return nil, outdated(boots.Outdated)
+	}
+	return &Witness{cfg: cfg, boots: boots, read: make(chan struct{}), peers: map[fsm.NodeID]store.NodeProgress{}}, nil
+}
+
+func outdated(evidence string) error {
+	return errOutdated.Wrap(nil, "the data directory was restored from a backup, or is a copy of a node that still runs: %s", evidence)
+}
+
+// Bind gives the witness the engine. It must come before any peer is admitted.
+func (w *Witness) Bind(node *raftnode.Node) {
+	w.node = node
+	at := node.Opened()
+	w.start = store.NodeProgress{Incarnation: node.Self().Incarnation.String(), Boots: w.boots.Count, Term: at.Term, Index: at.Index}
+	if at.Index > 0 {
+		w.start.Founded = node.View().FoundedGeneration()
+	}
+	w.cfg.Endpoint.Handle(transport.FamilyControl, methodProgress, w.handle)
+}
+
+// behind reports whether a process that began at start lacks what an earlier one had.
+func behind(start, earlier store.NodeProgress) bool {
+	return earlier.Founded == start.Founded && earlier.Incarnation != start.Incarnation &&
+		(earlier.Boots > start.Boots || earlier.Term > start.Term || earlier.Index > start.Index)
+}
+
+// judge stops the daemon if what a witness knows shows that the directory is old.
+func (w *Witness) judge(witness string, known store.NodeProgress) {
+	switch {
+	case w.start.Founded == 0: // the leader judges a member that comes without any state
+	case known.Founded > w.start.Founded:
+		w.stop(errRefounded.Wrap(nil, "the quorum was recovered in generation %d, and this node is from before that", known.Founded))
+	case behind(w.start, known):
+		evidence := fmt.Sprintf("it holds start %d, term %d, entry %d, and %s has seen start %d, term %d, entry %d",
+			w.start.Boots, w.start.Term, w.start.Index, witness, known.Boots, known.Term, known.Index)
+		if w.stopped.Swap(true) {
+			return
+		}
+		w.file.Lock()
+		defer w.file.Unlock()
+		// Remembered, or a later start that reaches no witness would vote.
+		w.cfg.Stop(errors.Join(outdated(evidence), w.cfg.Files.SetBoots(raftnode.Boots{Count: w.boots.Count, Outdated: evidence})))
+	}
+}
+
+func (w *Witness) stop(err error) {
+	if !w.stopped.Swap(true) {
+		w.cfg.Stop(err)
+	}
+}
+
+// Admit decides whether Raft messages of a peer may come in. The first one waits until that peer and PostgreSQL were
+// asked, so a witness that is down delays nothing and one that hangs delays only this, by askTimeout.
+func (w *Witness) Admit(ctx context.Context, peer fsm.NodeID) error {
+	if _, done := w.compared.Load(peer); !done && w.start.Founded != 0 {
+		ctx, cancel := context.WithTimeout(ctx, askTimeout)
+		defer cancel()
+		_ = w.exchange(ctx, peer, store.NodeProgress{}) // Run repeats it
+		select {
+		case <-w.read:
+		case <-ctx.Done():
+		}
+		w.compared.Store(peer, true)
+	}
+	if w.stopped.Load() {
+		return transport.Refuse(transport.CodeShutdown, "this node's data directory is outdated")
+	}
+	return nil
+}
+
+// Refused hears that a peer refused this process because an earlier one with its identity answers.
+func (w *Witness) Refused(err *transport.Error) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	now := time.Now()
+	if now.Sub(w.lastRefusal) > duplicatePatience/2 {
+		w.firstRefusal = now
+	}
+	w.lastRefusal = now
+	if now.Sub(w.firstRefusal) >= duplicatePatience {
+		w.stop(raftnode.ErrSuperseded.Wrap(nil, "this is a copy of a node that still runs: %s", err.Message))
+	}
+}

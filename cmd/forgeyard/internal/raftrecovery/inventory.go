@@ -1,0 +1,128 @@
+// The inventory before a recovery: who still runs, and what PostgreSQL has seen.
+
+package raftrecovery
+
+import (
+	"context"
+	"errors"
+	"net"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/forgeyard/forgeyard/cluster/membership"
+	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/dbrecovery"
+	"github.com/forgeyard/forgeyard/fsm"
+	"github.com/forgeyard/forgeyard/roles/store"
+	"github.com/forgeyard/forgeyard/transport"
+)
+
+// surveyTime is how long peers have to answer. A running daemon advances its witness in PostgreSQL twice in it.
+const surveyTime = 2500 * time.Millisecond
+
+var protocol = fsm.VersionRange{Min: 1, Max: uint32(fsm.LatestFeature())}
+
+// Peer is a known member or a seed.
+type Peer struct {
+	Name     string              `json:"name,omitempty"` // empty for a seed
+	Address  string              `json:"address"`
+	Presence membership.Presence `json:"presence"`
+}
+
+func (p Peer) String() string {
+	if p.Name == "" {
+		return "the seed " + p.Address
+	}
+	return p.Name + " at " + p.Address
+}
+
+func (s *Stopped) openStore(ctx context.Context, witness *store.Witness) (*store.Store, error) {
+	pg := s.cfg.Postgres
+	owner, ownerErr := pg.Owner.Read()
+	app, appErr := pg.App.Read()
+	direct, directErr := pg.Direct.Read()
+	if err := errors.Join(ownerErr, appErr, directErr); err != nil {
+		return nil, err
+	}
+	return store.Open(ctx, store.Config{Owner: owner, App: app, Direct: direct, Cluster: s.files.Self.Cluster, Name: "recovery", Witness: witness})
+}
+
+// inventory fills in peers and database, and returns the highest epoch that PostgreSQL has seen.
+func (s *Stopped) inventory(ctx context.Context, p *Plan, members []fsm.Member) (highest fsm.Epoch, err error) {
+	db, err := s.openStore(ctx, nil)
+	if err != nil {
+		return 0, err
+	}
+	defer db.Close()
+	// This comes before the migrations, which would claim an empty database that was named by mistake.
+	if err := db.QueryRow(ctx, "SELECT coalesce(max(epoch), 0) FROM coordination.audit").Scan(&highest); err != nil {
+		return 0, err
+	}
+	if !s.cfg.Postgres.Owner.IsZero() { // the last daemon may have been of an older build
+		if err := db.Migrate(ctx); err != nil {
+			return 0, err
+		}
+	}
+	var before []string
+	if err := db.QueryRow(ctx, "SELECT ARRAY(SELECT node || value FROM coordination.witness)").Scan(&before); err != nil {
+		return 0, err
+	}
+	if p.Peers, err = s.survey(ctx, members); err != nil {
+		return 0, err
+	}
+	// Daemons that this node cannot reach, or has never heard of, show here.
+	err = db.QueryRow(ctx, "SELECT ARRAY(SELECT node FROM coordination.witness WHERE node || value <> ALL($1) ORDER BY node)", before).Scan(&p.Writers)
+	if err != nil {
+		return 0, err
+	}
+	// Only a store with the node's witness tells whether commits are missing. It writes under this node's id.
+	if known, err := dbrecovery.Load(s.cfg.DataDir); err == nil && known.Generation != 0 && p.Alive() == nil {
+		if db, err = s.openStore(ctx, store.NewWitness(s.files.Self.Node, known, func(context.Context) {})); err != nil {
+			return 0, err
+		}
+		defer db.Close()
+	}
+	p.Database, err = db.Inspect(ctx)
+	return max(highest, p.Database.HighestEpoch), err
+}
+
+// survey asks the other members and the seeds at once. It always takes surveyTime.
+func (s *Stopped) survey(ctx context.Context, members []fsm.Member) ([]Peer, error) {
+	self, peers := s.files.Self, []Peer{}
+	add := func(name, address string) {
+		if address != "" && !slices.ContainsFunc(peers, func(p Peer) bool { return p.Address == address }) {
+			peers = append(peers, Peer{Name: name, Address: address})
+		}
+	}
+	for _, m := range members {
+		if m.Node != self.Node {
+			add(m.Name, string(m.Endpoint))
+		}
+	}
+	for _, seed := range s.cfg.Cluster.Seeds {
+		if seed != s.cfg.Cluster.Advertise {
+			add("", seed)
+		}
+	}
+	// The daemon's own address, which firewalls let through.
+	conn, err := net.ListenPacket("udp", s.cfg.Cluster.Listen)
+	if err != nil {
+		return nil, errDirectory.Wrap(err, "cluster.listen %s could not be opened", s.cfg.Cluster.Listen)
+	}
+	// The hello names no generation, so a cluster that was recovered already answers too.
+	endpoint, err := transport.Listen(transport.Config{Conn: conn, Identity: s.identity, Hello: func() transport.Hello {
+		return transport.Hello{Cluster: self.Cluster, ID: self.Node.String(), Incarnation: self.Incarnation, ProtocolMin: protocol.Min, ProtocolMax: protocol.Max}
+	}})
+	if err != nil {
+		return nil, errors.Join(err, conn.Close())
+	}
+	asking, cancel := context.WithTimeout(ctx, surveyTime)
+	defer cancel()
+	var wg sync.WaitGroup
+	for i := range peers {
+		wg.Go(func() { peers[i].Presence = membership.Survey(asking, endpoint, peers[i].Address) })
+	}
+	wg.Wait()
+	<-asking.Done()
+	return peers, errors.Join(endpoint.Close(), ctx.Err())
+}

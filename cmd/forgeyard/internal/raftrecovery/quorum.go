@@ -1,0 +1,192 @@
+// Recovering the quorum: one stopped node becomes the only voter of a new Raft history.
+
+package raftrecovery
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"path/filepath"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/forgeyard/forgeyard/cluster/config"
+	"github.com/forgeyard/forgeyard/cluster/membership"
+	"github.com/forgeyard/forgeyard/cluster/raftnode"
+	"github.com/forgeyard/forgeyard/fsm"
+	"github.com/forgeyard/forgeyard/roles/store"
+	"github.com/forgeyard/forgeyard/transport/pki"
+)
+
+const actionRecover = "cluster.recover_quorum"
+
+// epochMargin covers epochs that the lost voters handed out and that reached neither the source nor the database.
+// Safety does not rest on it: the generation is compared first.
+const epochMargin = 1000
+
+// Source is where the recovered state comes from. The zero value is the node's own store.
+type Source struct {
+	Snapshot string // an exported file
+	SHA256   string // of that file
+	Database bool   // PostgreSQL alone
+}
+
+// Plan is the inventory, and what a recovery does or has done.
+type Plan struct {
+	APIVersion string            `json:"apiVersion"`
+	Kind       string            `json:"kind"`
+	ClusterID  fsm.ClusterID     `json:"cluster_id"`
+	Node       string            `json:"node"`
+	Source     string            `json:"source"`
+	Position   raftnode.Position `json:"position"` // of the source
+	Peers      []Peer            `json:"peers"`
+	Writers    []string          `json:"database_writers"` // nodes that write to PostgreSQL right now
+	Database   store.Inspection  `json:"database"`
+	From       fsm.Generation    `json:"from_generation"`
+	To         fsm.Generation    `json:"to_generation"`
+	Epoch      fsm.Epoch         `json:"epoch"` // every new epoch is above it
+	Notes      []string          `json:"notes"`
+	Files      []string          `json:"files"`               // to be set aside
+	SetAside   string            `json:"set_aside,omitempty"` // where they are once it is done
+
+	old, next *fsm.State
+}
+
+// Alive is the refusal of a recovery beside running members; nil when none runs.
+func (p Plan) Alive() error {
+	var alive []string
+	for _, peer := range p.Peers {
+		if peer.Presence != membership.Silent {
+			alive = append(alive, fmt.Sprintf("%s is %s", peer, peer.Presence))
+		}
+	}
+	if alive == nil {
+		for _, node := range p.Writers {
+			alive = append(alive, "node "+node+" is writing to PostgreSQL")
+		}
+	}
+	if alive == nil {
+		return nil
+	}
+	return errAlive.Wrap(nil, "%s; nothing was changed", strings.Join(alive, ", "))
+}
+
+// Plan takes the inventory. It leaves the node's state and every business row as they are.
+func (s *Stopped) Plan(ctx context.Context, from Source) (p Plan, err error) {
+	self := s.files.Self
+	p = Plan{APIVersion: apiVersion, Kind: "QuorumRecovery", ClusterID: self.Cluster, Node: self.Name, Notes: []string{}, Files: s.existing("witness.json")}
+	if err := s.identity.Usable(pki.KindNode, time.Now()); err != nil {
+		return p, err
+	}
+	if err := config.CheckIdentity(s.cfg.IdentityDir(), config.NodeState{Cluster: self.Cluster, Node: self.Node}); err != nil {
+		return p, errFounder.Wrap(err, "")
+	}
+	own, err := s.readSource(from, &p)
+	if err != nil {
+		return p, err
+	}
+	v := p.old.View()
+	highest, err := s.inventory(ctx, &p, slices.Concat(v.Members, own.Members))
+	if err != nil {
+		return p, err
+	}
+	p.From = max(v.Generation, own.Generation, p.Database.Generation, p.Database.HighestFence.Generation)
+	p.To, p.Epoch = p.From+1, max(v.Epoch, own.Epoch, highest)+epochMargin
+	p.next, err = p.old.Refound(fsm.Refounding{
+		Cluster: self.Cluster, Name: s.cfg.Cluster.Name, Generation: p.To, MinEpoch: p.Epoch, Index: p.Position.Index + 1, Term: p.Position.Term + 1,
+		Founder: fsm.Member{
+			Node: self.Node, Incarnation: self.Incarnation, Name: self.Name, Endpoint: fsm.Endpoint(s.cfg.Cluster.Advertise),
+			Agents: fsm.Endpoint(s.cfg.Agents.Advertise), Protocol: protocol,
+		},
+	})
+	if err != nil {
+		return p, errFounder.Wrap(err, "")
+	}
+	p.note(from.Database, "maintenance and certificate revocations are not in PostgreSQL: set and revoke them again")
+	p.note(from.Snapshot != "", "maintenance and certificate revocations are those of the snapshot: repeat later changes")
+	p.note(from != Source{} && own.Index > v.Index, fmt.Sprintf("this node's own store is newer (entry %d); name no source to use it", own.Index))
+	p.note(v.Initialised() && v.Feature < fsm.Feature2, "feature version 2 becomes active, so older builds cannot join")
+	p.note(v.Initialised() && v.Maintenance != fsm.Normal, fmt.Sprintf("the cluster stays in maintenance (%s)", v.Maintenance))
+	p.note(p.Database.Problem != "", "the database is accepted as it is, although "+p.Database.Problem)
+	return p, nil
+}
+
+func (p *Plan) note(applies bool, text string) {
+	if applies {
+		p.Notes = append(p.Notes, text)
+	}
+}
+
+// readSource fills in the old state. It returns what the node's own store holds, which may be nothing.
+func (s *Stopped) readSource(from Source, p *Plan) (own fsm.View, err error) {
+	state, at, unreadable := s.files.Read()
+	if unreadable == nil {
+		own = state.View()
+	}
+	switch {
+	case from.Database:
+		p.old, p.Source = fsm.NewState(), "PostgreSQL alone"
+	case from.Snapshot != "":
+		if p.old, err = readExport(from.Snapshot, from.SHA256); err != nil {
+			return own, err
+		}
+		v := p.old.View()
+		if v.ClusterID != p.ClusterID {
+			return own, errSnapshot.Wrap(nil, "%s is of cluster %s, and this node's certificate of cluster %s", from.Snapshot, v.ClusterID, p.ClusterID)
+		}
+		p.Source, p.Position = "snapshot "+from.Snapshot, raftnode.Position{Term: v.Term, Index: v.Index}
+	case unreadable != nil || !own.Initialised():
+		return own, errNoState.Wrap(unreadable, "%s holds no usable Raft state", s.files.Dir)
+	default:
+		p.old, p.Source, p.Position = state, "this node's store", at
+	}
+	return own, nil
+}
+
+// Recover takes a fresh inventory and recovers. confirm must be the cluster's id.
+func (s *Stopped) Recover(ctx context.Context, from Source, confirm string) (Plan, error) {
+	if id := s.files.Self.Cluster; !strings.EqualFold(strings.TrimSpace(confirm), id.String()) {
+		return Plan{}, s.refuse(ctx, actionRecover, errUnconfirmed.Wrap(nil, "%q is not the id of this node's cluster; nothing was changed", confirm))
+	}
+	p, err := s.Plan(ctx, from)
+	if err == nil {
+		err = p.Alive()
+	}
+	if err != nil {
+		return p, s.refuse(ctx, actionRecover, err)
+	}
+	// The record comes first, so that no interruption leaves a recovery without one.
+	detail := fmt.Sprintf("from %s; generation %d -> %d; epochs above %d", p.Source, p.From, p.To, p.Epoch)
+	if err := s.audit(ctx, actionRecover, "accepted", detail); err != nil {
+		return p, err
+	}
+	if err := s.refound(ctx, &p); err != nil {
+		return p, errors.Join(err, s.audit(ctx, actionRecover, "unknown", err.Error()))
+	}
+	return p, nil
+}
+
+// refound changes PostgreSQL first, which fences every old member. From then on a second run takes the next generation.
+func (s *Stopped) refound(ctx context.Context, p *Plan) error {
+	db, err := s.openStore(ctx, nil)
+	if err != nil {
+		return err
+	}
+	defer db.Close()
+	if p.SetAside, err = s.newAside(); err != nil {
+		return err
+	}
+	if source, err := export(p.old); err == nil { // what a second run imports if this one ends before the new store exists
+		if err := WriteFile(filepath.Join(p.SetAside, "source.snapshot"), source.Content); err != nil {
+			return err
+		}
+	}
+	if err := db.Recover(ctx, p.Database.Generation, p.To); err != nil {
+		return err
+	}
+	if err := s.setAside(p.SetAside, p.Files); err != nil {
+		return err
+	}
+	return s.files.Found(p.next)
+}

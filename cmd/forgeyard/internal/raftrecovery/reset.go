@@ -1,0 +1,42 @@
+// Resetting a node, so that it can join again under a new identity.
+
+package raftrecovery
+
+import (
+	"context"
+	"path/filepath"
+)
+
+const actionReset = "node.reset"
+
+// Reset is what a reset sets aside, or has set aside.
+type Reset struct {
+	APIVersion string   `json:"apiVersion"`
+	Kind       string   `json:"kind"`
+	Node       string   `json:"node"`
+	Files      []string `json:"files"`
+	SetAside   string   `json:"set_aside,omitempty"` // where they are once it is done
+}
+
+// PlanReset changes nothing. Certificates, the artifact cache and waiting audit records stay.
+func (s *Stopped) PlanReset() Reset {
+	return Reset{
+		APIVersion: apiVersion, Kind: "NodeReset", Node: s.files.Self.Name,
+		Files: s.existing("witness.json", "deploy", filepath.Join("identity", "node.json")),
+	}
+}
+
+// Reset sets the node's state aside. confirm must be the node's name.
+func (s *Stopped) Reset(ctx context.Context, confirm string) (r Reset, err error) {
+	r = s.PlanReset()
+	if confirm != r.Node {
+		return r, s.refuse(ctx, actionReset, errUnconfirmed.Wrap(nil, "this node is %s, not %q; nothing was changed", r.Node, confirm))
+	}
+	if r.SetAside, err = s.newAside(); err != nil {
+		return r, err
+	}
+	if err := s.audit(ctx, actionReset, "accepted", "set aside in "+r.SetAside); err != nil {
+		return r, err
+	}
+	return r, s.setAside(r.SetAside, r.Files)
+}

@@ -1,0 +1,114 @@
+// Snapshots for operators: listing a node's own, exporting its state, and reading an exported file.
+
+package raftrecovery
+
+import (
+	"crypto/sha256"
+	"encoding/hex"
+	"io"
+	"net/http"
+	"os"
+	"strings"
+
+	"github.com/forgeyard/forgeyard/cluster/access"
+	"github.com/forgeyard/forgeyard/cluster/raftnode"
+	"github.com/forgeyard/forgeyard/fsm"
+)
+
+// The routes of a running daemon.
+const (
+	ListPath   = "/v1/cluster/snapshots"
+	ExportPath = "/v1/cluster/snapshots/export"
+)
+
+const actionExport = "cluster.snapshot_export"
+
+// SnapshotList is the snapshots in one node's store.
+type SnapshotList struct {
+	APIVersion string                    `json:"apiVersion"`
+	Kind       string                    `json:"kind"`
+	Node       string                    `json:"node"`
+	Items      []raftnode.StoredSnapshot `json:"items"`
+}
+
+// Export is a coordination state. An exported file holds Content and nothing else.
+type Export struct {
+	APIVersion string             `json:"apiVersion"`
+	Kind       string             `json:"kind"`
+	ClusterID  fsm.ClusterID      `json:"cluster_id"`
+	Generation fsm.Generation     `json:"generation"`
+	Epoch      fsm.Epoch          `json:"epoch"`
+	Feature    fsm.FeatureVersion `json:"feature_version"`
+	raftnode.Position
+	SHA256  string `json:"sha256"`
+	Content []byte `json:"content,omitempty"`
+}
+
+// List lists the snapshots of a node, whether it runs or not.
+func List(files raftnode.Files) (SnapshotList, error) {
+	items, err := files.Snapshots()
+	return SnapshotList{APIVersion: apiVersion, Kind: "SnapshotList", Node: files.Self.Name, Items: items}, err
+}
+
+func export(state *fsm.State) (Export, error) {
+	v := state.View()
+	if !v.Initialised() {
+		return Export{}, errNoState.Wrap(nil, "this node holds no Raft state; ask a voter")
+	}
+	content, err := state.EncodeSnapshot()
+	return Export{
+		APIVersion: apiVersion, Kind: "Snapshot", ClusterID: v.ClusterID, Generation: v.Generation, Epoch: v.Epoch, Feature: v.Feature,
+		Position: raftnode.Position{Term: v.Term, Index: v.Index}, SHA256: digest(content), Content: content,
+	}, err
+}
+
+func digest(content []byte) string {
+	sum := sha256.Sum256(content)
+	return hex.EncodeToString(sum[:])
+}
+
+// readExport reads an exported file, which must have the digest that the operator gave.
+func readExport(path, want string) (*fsm.State, error) {
+	f, err := os.Open(path)
+	if err != nil {
+		return nil, errSnapshot.Wrap(err, "the snapshot cannot be read")
+	}
+	defer f.Close()
+	content, err := io.ReadAll(io.LimitReader(f, fsm.MaxSnapshot+1))
+	if err != nil {
+		return nil, errSnapshot.Wrap(err, "the snapshot cannot be read")
+	}
+	state, err := fsm.DecodeSnapshot(content)
+	if err != nil {
+		return nil, errSnapshot.Wrap(err, "%s is damaged, or is no snapshot that this build reads", path)
+	}
+	if got := digest(content); !strings.EqualFold(got, strings.TrimSpace(want)) {
+		return nil, errSnapshot.Wrap(nil, "%s has the SHA-256 %s, not %s", path, got, want)
+	}
+	if !state.View().Initialised() {
+		return nil, errSnapshot.Wrap(nil, "%s holds no cluster", path)
+	}
+	return state, nil
+}
+
+// Routes returns the routes of a daemon. node is nil in standalone mode.
+func Routes(files raftnode.Files, node *raftnode.Node) []access.Route {
+	return []access.Route{
+		{Method: http.MethodGet, Pattern: ListPath, Permission: access.ClusterRead, Handler: respond(node, func() (SnapshotList, error) { return List(files) })},
+		{Method: http.MethodPost, Pattern: ExportPath, Permission: access.ClusterRecover, Audit: actionExport, Handler: respond(node, func() (Export, error) {
+			return export(node.State())
+		})},
+	}
+}
+
+func respond[T any](node *raftnode.Node, get func() (T, error)) http.HandlerFunc {
+	return func(w http.ResponseWriter, _ *http.Request) {
+		if node == nil {
+			access.WriteError(w, errStandalone)
+		} else if doc, err := get(); err != nil {
+			access.WriteError(w, err)
+		} else {
+			access.WriteJSON(w, http.StatusOK, doc)
+		}
+	}
+}
