@@ -17,7 +17,9 @@ import (
 
 func TestUploadLastsWhileBytesMove(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		file := func(context.Context) (io.ReadCloser, error) { return io.NopCloser(strings.NewReader("ten bytes.")), nil }
+		file := func(context.Context) (io.ReadCloser, error) {
+			return io.NopCloser(strings.NewReader("ten bytes.")), nil
+		}
 		oneByteEvery := func(pause time.Duration) error {
 			return upload(t.Context(), time.Minute, file, func(ctx context.Context, open model.Opener) error {
 				body, err := open(ctx)
