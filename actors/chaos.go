@@ -7,8 +7,8 @@ import (
 	"fmt"
 )
 
-// nudge wakes an actor that has a crash pending.
-type nudge struct{}
+// wakeUp wakes an actor that has a crash pending.
+type wakeUp struct{}
 
 // stall keeps an actor's handler busy until release closes.
 type stall struct{ release <-chan struct{} }
@@ -22,7 +22,7 @@ func (s *System) Crash(path string) error {
 		return err
 	}
 	rec.crash.Store(1)
-	s.send(path, &nudge{})
+	s.send(path, &wakeUp{})
 	return nil
 }
 
@@ -50,7 +50,7 @@ func (s *System) victim(path string) (*record, error) {
 // misbehave does what a chaos message asks for and reports whether msg was one.
 func (s *System) misbehave(msg any) bool {
 	switch m := msg.(type) {
-	case *nudge: // the crash that came with it was for an earlier message
+	case *wakeUp: // the crash that came with it was for an earlier message
 		return true
 	case *stall:
 		<-m.release

@@ -23,7 +23,7 @@ func TestCrashRestartFreshGuard(t *testing.T) {
 		h.backend.assign(role, 1)
 		epoch := h.active(role)
 		old := h.probes[role].lastGuard()
-		h.crash(treePath(role, epoch))
+		h.crash(instancePath(role, epoch))
 		next := h.active(role)
 		require.Greater(t, next, epoch)
 		require.ErrorIs(t, old.Check(), cluster.ErrFenced)
@@ -42,7 +42,7 @@ func TestRestartIntensityEscalates(t *testing.T) {
 	bubble(t, nil, func(t *testing.T, h *host) {
 		h.backend.assign(role, 1)
 		for range 4 {
-			h.crash(treePath(role, h.active(role)))
+			h.crash(instancePath(role, h.active(role)))
 			h.settle(100 * time.Millisecond)
 		}
 		h.eventually("given up", func() bool { return h.backend.view().Role(role).Vacant() })
@@ -91,7 +91,7 @@ func TestActorLifecyclePanicWhileStopping(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			bubble(t, nil, func(t *testing.T, h *host) {
 				h.backend.assign(role, 1)
-				rec, ok := h.sys.registry.get(treePath(role, h.active(role)))
+				rec, ok := h.sys.registry.get(instancePath(role, h.active(role)))
 				require.True(t, ok)
 				stopping := rec.onStopping
 				rec.onStopping = func() {
@@ -221,11 +221,11 @@ func TestChaosKillActors(t *testing.T) {
 	t.Logf("seed %d", seed)
 	rng := rand.New(rand.NewPCG(seed, 1))
 	victims := map[string]func(*host) string{
-		"role actor":      func(h *host) string { return treePath(role, h.backend.view().Role(role).Epoch) },
+		"role actor":      func(h *host) string { return instancePath(role, h.backend.view().Role(role).Epoch) },
 		"role supervisor": func(*host) string { return rolePath(role) },
 		"watcher":         func(*host) string { return pathWatcher },
 		"leader": func(h *host) string {
-			if l := h.sys.lead.current(); l != nil {
+			if l := h.sys.leader.current(); l != nil {
 				return l.path()
 			}
 			return pathLeader

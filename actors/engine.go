@@ -21,8 +21,8 @@ func newProtoSystem(log *slog.Logger) *actor.ActorSystem {
 	)
 }
 
-// warnings lets only warnings and errors through: what the engine says at a
-// lower level, this package says itself with more detail.
+// warnings passes only the engine's warnings and errors. This package logs the rest itself, in more
+// detail.
 type warnings struct{ next slog.Handler }
 
 func (h warnings) Enabled(ctx context.Context, l slog.Level) bool {
@@ -46,7 +46,7 @@ func (s *System) countDeadLetters() (stop func()) {
 
 func (s *System) undelivered(to string, msg any) {
 	switch m := msg.(type) {
-	case actor.SystemMessage, *actor.PoisonPill, *tick, *poison, *treeEnded, *swept:
+	case actor.SystemMessage, *actor.PoisonPill, *tick, *poison, *instanceEnded, *swept:
 		return // stopping what has stopped, and hinting at nobody, are no loss
 	case *work:
 		m.refuse(errRoleStopped)
@@ -55,8 +55,8 @@ func (s *System) undelivered(to string, msg any) {
 	s.log.Warn("message reached no actor", "to", to, "message", typeName(msg))
 }
 
-// ignored is the default case of every Receive: lifecycle messages need no
-// handling, anything else is a message nobody has a use for.
+// ignored is the default case of every Receive. It counts any message that is not a lifecycle message
+// as unhandled.
 func (s *System) ignored(rec *record, msg any) {
 	if _, infrastructure := msg.(actor.AutoReceiveMessage); infrastructure || !fromMailbox(msg) {
 		return

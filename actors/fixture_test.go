@@ -226,7 +226,7 @@ func (h *host) active(r fsm.Role) fsm.Epoch {
 	var g fsm.RoleGrant
 	h.eventually(r.String()+" is active", func() bool {
 		g = h.backend.view().Role(r)
-		info, ok := h.entry(treePath(r, g.Epoch))
+		info, ok := h.entry(instancePath(r, g.Epoch))
 		return g.HeldBy(member(1).Node, member(1).Incarnation) && ok && info.GuardState == cluster.GuardActive &&
 			slices.Equal(h.probes[r].epochs(), []fsm.Epoch{g.Epoch})
 	})
@@ -243,7 +243,7 @@ func (h *host) crash(path string) {
 func (h *host) gone(r fsm.Role) {
 	h.t.Helper()
 	h.eventually(r.String()+" is gone", func() bool {
-		return h.sys.treeOf(r) == nil && len(h.probes[r].epochs()) == 0
+		return h.sys.instanceOf(r) == nil && len(h.probes[r].epochs()) == 0
 	})
 }
 

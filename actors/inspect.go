@@ -73,7 +73,8 @@ func (s *System) Tree() []ActorInfo {
 	return infos
 }
 
-// rank puts the two whose names are not part of their children's paths first.
+// rank sorts the root and the coordination supervisor first, since their names are not part of their
+// children's paths.
 func (k Kind) rank() int {
 	switch k {
 	case KindRoot:
@@ -150,13 +151,13 @@ func (s *System) serveActors(w http.ResponseWriter, r *http.Request) {
 	})
 }
 
-// name is what this node is called in the committed view, else by itself.
+// name is this node's name in the committed view, or else its own.
 func (s *System) name() string {
 	m, _ := s.cfg.Backend.View().Member(s.self.Node)
 	return cmp.Or(m.Name, s.self.Name, s.self.Node.String())
 }
 
-// Collector is the figures of the actors, to be registered once a process.
+// Collector returns the actors' metrics. Register it once per process.
 func (s *System) Collector() prometheus.Collector {
 	return obs.NewActors(func() []obs.ActorSample {
 		var samples []obs.ActorSample

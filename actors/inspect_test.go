@@ -37,13 +37,13 @@ func TestIntrospectionTree(t *testing.T) {
 		require.Equal(t, "ActorTree", forest.Kind)
 		require.Equal(t, member(1).Node, forest.Node)
 		require.Equal(t, "node-1", forest.NodeName)
-		require.Equal(t, []string{pathRoot, pathCoordination, pathLeader, rolePath(role), treePath(role, epoch), treePath(role, epoch) + "/idle", pathWatcher}, pathsOf(forest))
+		require.Equal(t, []string{pathRoot, pathCoordination, pathLeader, rolePath(role), instancePath(role, epoch), instancePath(role, epoch) + "/idle", pathWatcher}, pathsOf(forest))
 		seen := map[string]bool{"": true}
 		for _, a := range forest.Actors {
 			require.True(t, seen[a.Parent], "%s stands before its parent", a.Path)
 			seen[a.Path] = true
 		}
-		i := slices.IndexFunc(forest.Actors, func(a ActorInfo) bool { return a.Path == treePath(role, epoch) })
+		i := slices.IndexFunc(forest.Actors, func(a ActorInfo) bool { return a.Path == instancePath(role, epoch) })
 		require.GreaterOrEqual(t, i, 0)
 		got := forest.Actors[i]
 		require.Equal(t, KindRole, got.Kind)
@@ -77,9 +77,9 @@ func TestActorsEndpointFilters(t *testing.T) {
 		}
 		require.Equal(t, []string{"root"}, paths("?depth=0"))
 		require.Equal(t, []string{"root", "coordination"}, paths("?depth=1"))
-		require.NotContains(t, paths("?depth=2"), treePath(role, epoch))
-		require.Contains(t, paths("?depth=3"), treePath(role, epoch))
-		require.Equal(t, []string{treePath(role, epoch), treePath(role, epoch) + "/idle"}, paths("?path="+treePath(role, epoch)))
+		require.NotContains(t, paths("?depth=2"), instancePath(role, epoch))
+		require.Contains(t, paths("?depth=3"), instancePath(role, epoch))
+		require.Equal(t, []string{instancePath(role, epoch), instancePath(role, epoch) + "/idle"}, paths("?path="+instancePath(role, epoch)))
 		for _, bad := range []string{"?depth=-1", "?depth=x"} {
 			code, body := ask(t, h.sys, bad)
 			require.Equal(t, http.StatusBadRequest, code)
@@ -118,7 +118,7 @@ func TestActorFigures(t *testing.T) {
 	bubble(t, nil, func(t *testing.T, h *host) {
 		h.backend.assign(role, 1)
 		first := h.active(role)
-		h.crash(treePath(role, first))
+		h.crash(instancePath(role, first))
 		require.Greater(t, h.active(role), first)
 		reg := prometheus.NewPedanticRegistry()
 		require.NoError(t, reg.Register(h.sys.Collector()))
@@ -158,7 +158,7 @@ func BenchmarkActorsEndpoint(b *testing.B) {
 		require.NoError(b, h.service.Close(b.Context()))
 		require.NoError(b, h.sys.Stop(b.Context()))
 	}()
-	parent := treePath(role, 1)
+	parent := instancePath(role, 1)
 	for i := len(h.sys.Tree()); i < 200; i++ {
 		rec := &record{path: parent + "/" + string(rune('a'+i%26)) + strings.Repeat("x", i), parent: parent, kind: KindLoop, role: role, epoch: 1}
 		h.sys.registry.add(rec, time.Now())

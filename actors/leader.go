@@ -15,23 +15,23 @@ import (
 	"github.com/forgeyard/forgeyard/cluster"
 )
 
-// leadSeat is the one place a coordination leader can occupy in this process.
-// It outlives the supervisor, like the seat of a role.
-type leadSeat struct {
-	mu   sync.Mutex
-	lead *lead // until its actor has stopped and its goroutine has returned
+// leaderState holds this process's current leadership, of which there is at most one. Like roleState,
+// it outlives its supervisor.
+type leaderState struct {
+	mu         sync.Mutex
+	leadership *leadership // until its actor has stopped and its goroutine has returned
 }
 
-func (s *leadSeat) current() *lead {
+func (s *leaderState) current() *leadership {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	return s.lead
+	return s.leadership
 }
 
-func (s *leadSeat) set(l *lead) {
+func (s *leaderState) set(l *leadership) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.lead = l
+	s.leadership = l
 }
 
 // leaderSupervisor follows the leadership of this node:
@@ -71,7 +71,7 @@ func (v *leaderSupervisor) Receive(c actor.Context) {
 
 func (v *leaderSupervisor) converge(c actor.Context) {
 	leadership, leads := v.sys.cfg.Backend.Leadership()
-	switch l := v.sys.lead.current(); {
+	switch l := v.sys.leader.current(); {
 	case l != nil && (!leads || l.term != leadership.Term):
 		if v.child != nil {
 			c.Stop(v.child)
@@ -82,11 +82,11 @@ func (v *leaderSupervisor) converge(c actor.Context) {
 }
 
 func (v *leaderSupervisor) spawn(c actor.Context, term uint64) {
-	l := newLead(v.sys, term)
-	v.sys.lead.set(l)
-	pid, err := c.SpawnNamed(v.sys.props(l.rec, func() actor.Actor { return &leaderActor{lead: l} }), strconv.FormatUint(term, 10))
+	l := newLeadership(v.sys, term)
+	v.sys.leader.set(l)
+	pid, err := c.SpawnNamed(v.sys.props(l.rec, func() actor.Actor { return &leaderActor{leadership: l} }), strconv.FormatUint(term, 10))
 	if err != nil {
-		l.life.leave()
+		l.tasks.done()
 		panic(fmt.Errorf("spawn the coordination leader: %w", err))
 	}
 	v.child = pid
@@ -119,13 +119,13 @@ func (s *System) stepDown(reason string) {
 }
 
 // leaderActor owns one leadership. Its goroutine proposes; its mailbox only wakes it.
-type leaderActor struct{ lead *lead }
+type leaderActor struct{ leadership *leadership }
 
 func (a *leaderActor) Receive(c actor.Context) {
-	l := a.lead
+	l := a.leadership
 	switch m := c.Message().(type) {
 	case *actor.Started:
-		l.life.start(l.run)
+		l.tasks.start(l.run)
 	case *tick:
 		select {
 		case l.wake <- struct{}{}:
@@ -138,35 +138,35 @@ func (a *leaderActor) Receive(c actor.Context) {
 	}
 }
 
-// lead is one leadership of this node: the term, and the goroutine that leads it.
-type lead struct {
+// leadership is one term in which this node leads, and the goroutine that runs it.
+type leadership struct {
 	sys    *System
 	term   uint64
 	rec    *record
-	life   *life
+	tasks  *waitGroup
 	wake   chan struct{}
 	ctx    context.Context // ends when the actor stops
 	cancel context.CancelFunc
 }
 
-func newLead(s *System, term uint64) *lead {
-	l := &lead{sys: s, term: term, wake: make(chan struct{}, 1)}
+func newLeadership(s *System, term uint64) *leadership {
+	l := &leadership{sys: s, term: term, wake: make(chan struct{}, 1)}
 	l.ctx, l.cancel = context.WithCancel(context.Background())
-	l.life = newLife(&s.work, l.ended)
-	l.rec = &record{path: l.path(), parent: pathLeader, kind: KindLeader, onStopping: l.cancel, onStopped: l.life.leave}
+	l.tasks = newWaitGroup(&s.work, l.ended)
+	l.rec = &record{path: l.path(), parent: pathLeader, kind: KindLeader, onStopping: l.cancel, onStopped: l.tasks.done}
 	return l
 }
 
-func (l *lead) path() string { return pathLeader + "/" + strconv.FormatUint(l.term, 10) }
+func (l *leadership) path() string { return pathLeader + "/" + strconv.FormatUint(l.term, 10) }
 
-func (l *lead) ended() {
+func (l *leadership) ended() {
 	l.cancel()
-	l.sys.lead.set(nil)
+	l.sys.leader.set(nil)
 	l.sys.send(pathLeader, &tick{})
 }
 
-func (l *lead) run() {
-	err := protect(l.preside)
+func (l *leadership) run() {
+	err := protect(l.leaderLoop)
 	var p *panicError
 	if errors.As(err, &p) {
 		l.sys.log.Error("coordination leader panicked", "term", l.term, "reason", p.value, "stack", string(p.stack))

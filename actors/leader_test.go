@@ -53,7 +53,7 @@ func TestLeaderLifecycleBeginsThenPlans(t *testing.T) {
 		require.Greater(t, h.active(role), epoch, "a leader change takes a new epoch for every role")
 
 		h.backend.follow()
-		h.eventually("no leader", func() bool { return h.sys.lead.current() == nil })
+		h.eventually("no leader", func() bool { return h.sys.leader.current() == nil })
 	}, &probe{role: role})
 }
 
@@ -86,7 +86,7 @@ func TestLeaderThatIsNeverAnnouncedStepsDown(t *testing.T) {
 			Node: m.Node, ExpectedIncarnation: m.Incarnation, Incarnation: member(2).Incarnation, Name: m.Name, Endpoint: m.Endpoint, Agents: m.Agents, Protocol: m.Protocol, Build: m.Build,
 		})
 		h.backend.lead()
-		h.settle(beginBound)
+		h.settle(establishTimeout)
 		require.Empty(t, h.backend.steppedDown())
 		h.settle(2 * time.Second)
 		require.Len(t, h.backend.steppedDown(), 1)
@@ -99,11 +99,11 @@ func TestLeaderThatIsNoMemberStepsDown(t *testing.T) {
 	bubble(t, planWith(grantHere), func(t *testing.T, h *host) {
 		h.backend.commit(fsm.RemoveMember{ExpectedConfig: h.backend.view().Config, Node: member(1).Node, Force: true})
 		h.backend.lead()
-		h.settle(beginBound)
+		h.settle(establishTimeout)
 		require.Empty(t, h.backend.steppedDown())
 		h.settle(2 * time.Second)
 		require.Len(t, h.backend.steppedDown(), 1)
-		h.settle(beginBound)
+		h.settle(establishTimeout)
 		require.Len(t, h.backend.steppedDown(), 2, "it is asked again")
 		require.Empty(t, h.backend.proposed())
 	}, &probe{role: role})
@@ -114,7 +114,7 @@ func TestLeaderWhoseEpochIsRefusedStepsDown(t *testing.T) {
 	bubble(t, planWith(grantHere), func(t *testing.T, h *host) {
 		h.backend.refuseWith(&cluster.Error{Kind: cluster.Fenced, Code: "FY-TEST-004"})
 		h.backend.lead()
-		h.settle(beginBound)
+		h.settle(establishTimeout)
 		require.Empty(t, h.backend.steppedDown())
 		h.settle(2 * time.Second)
 		require.Len(t, h.backend.steppedDown(), 1)
@@ -127,7 +127,7 @@ func TestOnlyMemberIsNotAskedToHandOver(t *testing.T) {
 		h.backend.commit(fsm.RemoveMember{ExpectedConfig: h.backend.view().Config, Node: member(2).Node, Force: true})
 		h.backend.refuseWith(&cluster.Error{Kind: cluster.Fenced, Code: "FY-TEST-004"})
 		h.backend.lead()
-		h.settle(2*beginBound + time.Second)
+		h.settle(2*establishTimeout + time.Second)
 		require.Greater(t, len(h.backend.proposed()), 100)
 		h.backend.refuseWith(nil)
 		h.active(role)
@@ -144,7 +144,7 @@ func TestLeaderRestsAfterARefusal(t *testing.T) {
 			h.backend.hints.Notify()
 			h.settle(time.Millisecond)
 		}
-		require.InDelta(t, time.Second/refusedRest, len(h.backend.proposed()), 5)
+		require.InDelta(t, time.Second/proposalBackoff, len(h.backend.proposed()), 5)
 	}, &probe{role: role})
 }
 
@@ -183,10 +183,10 @@ func TestCrashedLeaderGoesOn(t *testing.T) {
 	bubble(t, planWith(grantHere), func(t *testing.T, h *host) {
 		h.backend.lead()
 		h.active(role)
-		first := h.sys.lead.current()
+		first := h.sys.leader.current()
 		h.crash(first.path())
 		h.eventually("a new leader actor", func() bool {
-			l := h.sys.lead.current()
+			l := h.sys.leader.current()
 			return l != nil && l != first
 		})
 		h.backend.vacate(role)

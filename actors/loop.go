@@ -14,7 +14,7 @@ var errLoopReturned = errors.New("the loop returned while the role is active")
 
 // runLoop runs a loop on its one goroutine, so a restart can only follow the
 // end of the run before it.
-func (t *tree) runLoop(g cluster.RoleGuard, loop Loop) {
+func (t *roleInstance) runLoop(g cluster.RoleGuard, loop Loop) {
 	rec := &record{
 		path: t.path() + "/" + loop.Name, parent: t.path(), kind: KindLoop, role: t.role(), epoch: t.epoch,
 		guard: g.State,
@@ -53,7 +53,7 @@ func (t *tree) runLoop(g cluster.RoleGuard, loop Loop) {
 	}
 }
 
-func (t *tree) runOnce(rec *record, g cluster.RoleGuard, loop Loop) error {
+func (t *roleInstance) runOnce(rec *record, g cluster.RoleGuard, loop Loop) error {
 	t.sys.trace(trace.LoopStart, t.role(), t.epoch, loop.Name)
 	defer t.sys.trace(trace.LoopEnd, t.role(), t.epoch, loop.Name)
 	err := protect(func() error { return loop.Run(g.Context(), g) })

@@ -8,16 +8,15 @@ import (
 	"github.com/asynkron/protoactor-go/actor"
 )
 
-// tick tells an actor to look at the world again. It carries nothing, so at
-// most one waits in a mailbox at a time.
+// tick tells an actor to reread its inputs. It carries no data, so a mailbox holds at most one.
 type tick struct{}
 
 // mailbox wraps the engine's mailbox. The engine's own bounded mailbox blocks
 // the sender when it is full; this one refuses work with a typed answer.
 //
-// The engine makes an actor's name known before its mailbox can take a message:
-// one that is posted in between would end the process with a nil dereference,
-// or be handled before Started. Senders wait for these few instructions.
+// The engine registers an actor's name before its mailbox can take messages. A message posted in
+// between would cause a nil dereference or be handled before Started, so senders wait until the
+// mailbox has started.
 type mailbox struct {
 	actor.Mailbox
 	sys     *System
@@ -43,8 +42,7 @@ func (m *mailbox) PostSystemMessage(msg any) {
 	m.Mailbox.PostSystemMessage(msg)
 }
 
-// PostUserMessage queues a message, unless it is a tick that says nothing new
-// or work beyond the bound.
+// PostUserMessage queues a message, unless it is a duplicate tick or work beyond MaxWork.
 func (m *mailbox) PostUserMessage(msg any) {
 	<-m.started
 	switch w := actor.UnwrapEnvelopeMessage(msg).(type) {

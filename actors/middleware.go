@@ -109,7 +109,7 @@ func (s *System) panicked(rec *record, msg, reason any) {
 	}
 }
 
-// discard drops a message of an actor that is on its way out; work is answered.
+// discard drops a message to a stopping actor. Work gets an error as its answer.
 func (s *System) discard(rec *record, msg any) {
 	switch m := msg.(type) {
 	case *work:

@@ -91,10 +91,10 @@ func (o *office) CurrentView(context.Context) (cluster.View, error) { return clu
 // of the actors taken one by one.
 type desk struct {
 	office  *office
-	seat    *seat
-	told    told
+	seat    *roleState
+	told    request
 	mailbox []any // what the watcher sent, and the ends of trees
-	running []*tree
+	running []*roleInstance
 	started map[fsm.Epoch]int
 	stops   map[fsm.Epoch]int // poison steps
 }
@@ -113,7 +113,7 @@ func (d *desk) converge(t *rapid.T) {
 	case stepPoison:
 		d.stops[old.epoch]++
 	case stepSpawn:
-		grown := d.seat.take(func() *tree { return &tree{seat: d.seat, epoch: want, over: make(chan struct{})} })
+		grown := d.seat.take(func() *roleInstance { return &roleInstance{state: d.seat, epoch: want, over: make(chan struct{})} })
 		require.NotNil(t, grown, "the seat was free a moment ago")
 		d.started[want]++
 		d.running = append(d.running, grown)
@@ -126,7 +126,7 @@ func (d *desk) end() {
 	d.running = nil
 	d.seat.free(old)
 	d.office.Report(d.seat.spec.Role, old.epoch, cluster.TreeEnded, "", "")
-	d.mailbox = append(d.mailbox, &treeEnded{old.epoch})
+	d.mailbox = append(d.mailbox, &instanceEnded{old.epoch})
 }
 
 // TestWatcherAndSupervisor: whatever becomes of the messages between them, a role
@@ -139,7 +139,7 @@ func TestWatcherAndSupervisor(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		d := &desk{
 			office: &office{owed: map[fsm.Epoch]bool{}, ended: map[fsm.Epoch]int{}, failed: map[fsm.Epoch]bool{}},
-			seat:   newSeat(RoleSpec{Role: fsm.SchedulerLeader}), started: map[fsm.Epoch]int{}, stops: map[fsm.Epoch]int{},
+			seat:   newRoleState(RoleSpec{Role: fsm.SchedulerLeader}), started: map[fsm.Epoch]int{}, stops: map[fsm.Epoch]int{},
 		}
 		var epoch fsm.Epoch
 		pick := func(t *rapid.T, do func(i int)) { // nothing of an empty mailbox
@@ -181,7 +181,7 @@ func TestWatcherAndSupervisor(t *testing.T) {
 				require.Len(t, d.mailbox, at, "the same view asked for something again")
 				d.office.seen.doubled++
 			},
-			"the watcher is renewed": func(*rapid.T) { d.told = told{}; d.look() },
+			"the watcher is renewed": func(*rapid.T) { d.told = request{}; d.look() },
 			"a message comes":        func(t *rapid.T) { pick(t, func(i int) { drop(i); d.converge(t) }) }, // in any order
 			"a message comes twice":  func(t *rapid.T) { pick(t, func(int) { d.converge(t) }) },
 			"a message is lost":      func(t *rapid.T) { pick(t, drop) },
@@ -210,7 +210,7 @@ func TestWatcherAndSupervisor(t *testing.T) {
 		// The next ticks find everything out, though every message so far is lost.
 		d.mailbox, d.office.late = nil, nil
 		for range 4 {
-			d.told = told{}
+			d.told = request{}
 			d.look()
 			d.converge(t)
 			if len(d.running) > 0 && (d.running[0].epoch != d.office.desired || d.stops[d.running[0].epoch] > 0) {

@@ -1,4 +1,4 @@
-// Planners: what a coordination leader executes, and the one of cluster/placement, whose memory the status shows.
+// The Planner interface, and its implementation on cluster/placement.
 
 package actors
 

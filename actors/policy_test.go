@@ -15,19 +15,19 @@ import (
 
 func TestWatcherCommittedOnly(t *testing.T) {
 	for name, c := range map[string]struct {
-		told told
+		told request
 		want fsm.Epoch
-		next told
+		next request
 		says []any
 	}{
-		"nothing wanted":         {told{}, 0, told{}, nil},
-		"granted":                {told{}, 7, told{7, 7}, []any{&spawn{7}}},
-		"unchanged":              {told{7, 7}, 7, told{7, 7}, nil},
-		"lost":                   {told{7, 7}, 0, told{0, 7}, []any{&poison{7}}},
-		"renewed":                {told{7, 7}, 9, told{9, 9}, []any{&poison{7}, &spawn{9}}},
-		"older view":             {told{9, 9}, 7, told{9, 9}, nil},
-		"older view, after loss": {told{0, 9}, 7, told{0, 9}, nil},
-		"again, after loss":      {told{0, 9}, 9, told{0, 9}, nil},
+		"nothing wanted":         {request{}, 0, request{}, nil},
+		"granted":                {request{}, 7, request{7, 7}, []any{&spawn{7}}},
+		"unchanged":              {request{7, 7}, 7, request{7, 7}, nil},
+		"lost":                   {request{7, 7}, 0, request{0, 7}, []any{&poison{7}}},
+		"renewed":                {request{7, 7}, 9, request{9, 9}, []any{&poison{7}, &spawn{9}}},
+		"older view":             {request{9, 9}, 7, request{9, 9}, nil},
+		"older view, after loss": {request{0, 9}, 7, request{0, 9}, nil},
+		"again, after loss":      {request{0, 9}, 9, request{0, 9}, nil},
 	} {
 		t.Run(name, func(t *testing.T) {
 			next, says := c.told.next(c.want)
@@ -40,7 +40,7 @@ func TestWatcherCommittedOnly(t *testing.T) {
 // Doubled, coalesced and older views cause no other message than the newest view alone would.
 func TestWatcherIdempotent(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
-		var w told
+		var w request
 		spawned := map[fsm.Epoch]int{}
 		open := fsm.Epoch(0)
 		for _, want := range rapid.SliceOf(rapid.Uint64Range(0, 6)).Draw(t, "views") {
@@ -73,7 +73,7 @@ func TestWatcherIdempotent(t *testing.T) {
 // Under every order of wants and ends a seat holds one tree at a time, each epoch once.
 func TestSeatPolicy(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
-		var o occupancy
+		var o supervisorInput
 		var order []fsm.Epoch
 		for range rapid.IntRange(0, 60).Draw(t, "steps") {
 			if rapid.Bool().Draw(t, "the tree ends") && o.have != 0 {

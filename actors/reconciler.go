@@ -21,8 +21,8 @@ type Reconciler interface {
 const (
 	// recheck is when a sweep that found anything, or failed, is followed by the next one.
 	recheck = 5 * time.Second
-	// sweepBound is how long one sweep may take.
-	sweepBound = 10 * time.Second
+	// sweepTimeout is how long one sweep may take.
+	sweepTimeout = 10 * time.Second
 )
 
 // reconcilerActor starts a sweep when one is due; sweeps run off the mailbox,
@@ -53,9 +53,9 @@ type swept struct {
 func (a *reconcilerActor) Receive(c actor.Context) {
 	switch m := c.Message().(type) {
 	case *actor.Started:
-		a.look()
+		a.sweepIfDue()
 	case *tick:
-		a.look()
+		a.sweepIfDue()
 	case *swept:
 		if m.from == a {
 			a.note(m)
@@ -65,8 +65,8 @@ func (a *reconcilerActor) Receive(c actor.Context) {
 	}
 }
 
-// look starts a sweep when this node has begun to lead a term, or the last one is old.
-func (a *reconcilerActor) look() {
+// sweepIfDue starts a sweep when this node has begun to lead a term, or the last one is old.
+func (a *reconcilerActor) sweepIfDue() {
 	view := a.sys.cfg.Backend.View()
 	leadership, leads := a.sys.cfg.Backend.Leadership()
 	inOffice := leads && view.LeaderEpoch.Term == leadership.Term && view.Leader == a.sys.self.Node && view.LeaderInc == a.sys.self.Incarnation
@@ -79,7 +79,7 @@ func (a *reconcilerActor) look() {
 }
 
 func (a *reconcilerActor) sweep() {
-	ctx, cancel := context.WithTimeout(a.ctx, sweepBound)
+	ctx, cancel := context.WithTimeout(a.ctx, sweepTimeout)
 	defer cancel()
 	out := &swept{from: a}
 	out.err = protect(func() (err error) {

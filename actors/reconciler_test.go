@@ -100,7 +100,7 @@ func TestReconcilerLooksAgain(t *testing.T) {
 			s := &sweeper{answer: answer}
 			bubble(t, sweepWith(s), func(t *testing.T, h *host) {
 				h.backend.lead()
-				h.settle(sweepBound + recheck + 3*time.Second)
+				h.settle(sweepTimeout + recheck + 3*time.Second)
 				require.GreaterOrEqual(t, s.sweeps(), 2)
 				require.LessOrEqual(t, s.sweeps(), 4)
 				require.Equal(t, 1, s.most, "one at a time")

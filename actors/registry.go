@@ -42,7 +42,7 @@ const (
 
 func rolePath(r fsm.Role) string { return "roles/" + r.String() }
 
-func treePath(r fsm.Role, e fsm.Epoch) string { return fmt.Sprintf("%s/%d", rolePath(r), e) }
+func instancePath(r fsm.Role, e fsm.Epoch) string { return fmt.Sprintf("%s/%d", rolePath(r), e) }
 
 // processID is the protoactor id of a path.
 func processID(path string) string {

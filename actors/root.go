@@ -48,8 +48,7 @@ func (r *root) HandleFailure(_ *actor.ActorSystem, sup actor.Supervisor, child *
 	}
 }
 
-// die ends the process because the root cannot go on. What fails while the
-// process ends adds nothing.
+// die exits the process because the root cannot continue. Later failures are ignored.
 func (s *System) die(reason string) {
 	s.death.Do(func() {
 		s.log.Error("the root supervisor died; this process ends and another node takes its roles", "reason", reason)
@@ -63,13 +62,13 @@ func (s *System) die(reason string) {
 type coordination struct {
 	sys      *System
 	rec      *record
-	children []*subordinate
+	children []*childSpec
 }
 
-// subordinate is a child that coordination keeps running.
-type subordinate struct {
+// childSpec is a child that coordination keeps running.
+type childSpec struct {
 	rec     *record
-	seat    *seat // nil: not a role supervisor
+	state   *roleState // nil: not a role supervisor
 	make    func(rec *record) actor.Actor
 	running bool
 	due     time.Time // not to be spawned before
@@ -79,7 +78,7 @@ type subordinate struct {
 func (k *coordination) Receive(c actor.Context) {
 	switch m := c.Message().(type) {
 	case *actor.Started:
-		k.children = k.roster()
+		k.children = k.childSpecs()
 		k.spawnDue(c)
 	case *tick:
 		k.spawnDue(c)
@@ -92,23 +91,23 @@ func (k *coordination) Receive(c actor.Context) {
 	}
 }
 
-// roster lists the children in the order they start; they stop in reverse, so
+// childSpecs lists the children in the order they start; they stop in reverse, so
 // the watcher, which is last, stops first.
-func (k *coordination) roster() []*subordinate {
-	var list []*subordinate
-	add := func(path string, kind Kind, seat *seat, make func(*record) actor.Actor) {
+func (k *coordination) childSpecs() []*childSpec {
+	var list []*childSpec
+	add := func(path string, kind Kind, rs *roleState, make func(*record) actor.Actor) {
 		rec := &record{path: path, parent: pathCoordination, kind: kind}
-		if seat != nil {
-			rec.role = seat.spec.Role
+		if rs != nil {
+			rec.role = rs.spec.Role
 		}
-		list = append(list, &subordinate{rec: rec, seat: seat, make: make, crashes: failures{budget: k.sys.cfg.Budget}})
+		list = append(list, &childSpec{rec: rec, state: rs, make: make, crashes: failures{budget: k.sys.cfg.Budget}})
 	}
 	for _, service := range k.sys.services {
 		add(servicePath(service.Name), KindService, nil, func(rec *record) actor.Actor { return newServiceActor(k.sys, rec, service) })
 	}
-	for _, seat := range k.sys.seats {
-		add(rolePath(seat.spec.Role), KindRoleSupervisor, seat, func(rec *record) actor.Actor {
-			return &roleSupervisor{sys: k.sys, rec: rec, seat: seat}
+	for _, rs := range k.sys.roles {
+		add(rolePath(rs.spec.Role), KindRoleSupervisor, rs, func(rec *record) actor.Actor {
+			return &roleSupervisor{sys: k.sys, rec: rec, state: rs}
 		})
 	}
 	if k.sys.cfg.Reconciler != nil {
@@ -136,7 +135,7 @@ func (k *coordination) spawnDue(c actor.Context) {
 	}
 }
 
-func (k *coordination) find(pid *actor.PID) *subordinate {
+func (k *coordination) find(pid *actor.PID) *childSpec {
 	for _, s := range k.children {
 		if processID(s.rec.path) == pid.GetId() {
 			return s
@@ -145,11 +144,10 @@ func (k *coordination) find(pid *actor.PID) *subordinate {
 	return nil
 }
 
-// HandleFailure restarts a child within its budget. Beyond it, a role
-// supervisor takes a pause of one window with its role given up, so the other
-// roles go on, and the reconciler and services, which no role needs, just a pause;
-// without a watcher or leader supervisor no role can be controlled, so that
-// failure goes up.
+// HandleFailure restarts a child within its budget. Beyond the budget, a role supervisor releases its
+// role and pauses for one window, so other roles continue. The reconciler and services only pause. A
+// failure of the watcher or the leader supervisor is escalated, because no role can be controlled
+// without them.
 func (k *coordination) HandleFailure(_ *actor.ActorSystem, sup actor.Supervisor, child *actor.PID, _ *actor.RestartStatistics, reason, message any) {
 	s := k.find(child)
 	switch {
@@ -161,10 +159,10 @@ func (k *coordination) HandleFailure(_ *actor.ActorSystem, sup actor.Supervisor,
 	case s.rec.kind == KindReconciler || s.rec.kind == KindService:
 		k.suspend(s)
 		sup.StopChildren(child)
-	case s.seat != nil:
+	case s.state != nil:
 		k.suspend(s)
-		if want := s.seat.wanted(k.sys.cfg.Trees); want != 0 {
-			k.sys.report(s.seat.spec.Role, want, cluster.TreeFailed, CodeBudgetSpent,
+		if want := s.state.wanted(k.sys.cfg.Trees); want != 0 {
+			k.sys.report(s.state.spec.Role, want, cluster.TreeFailed, CodeBudgetSpent,
 				fmt.Sprintf("the role's supervisor failed more than %d times in %s: %v", s.crashes.budget.Restarts, s.crashes.budget.Window, reason))
 		}
 		sup.StopChildren(child)
@@ -174,7 +172,7 @@ func (k *coordination) HandleFailure(_ *actor.ActorSystem, sup actor.Supervisor,
 }
 
 // suspend keeps a child down for one window; its budget begins anew.
-func (k *coordination) suspend(s *subordinate) {
+func (k *coordination) suspend(s *childSpec) {
 	s.crashes.reset()
 	s.due = k.sys.cfg.Now().Add(s.crashes.budget.Window)
 }

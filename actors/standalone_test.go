@@ -54,7 +54,7 @@ func runStandalone(t *testing.T, dir string, above fsm.Epoch) fsm.Epoch {
 		return backend.View().Role(role).Epoch
 	}
 	first := activeAbove(above)
-	require.NoError(t, sys.Crash(treePath(role, first)))
+	require.NoError(t, sys.Crash(instancePath(role, first)))
 	second := activeAbove(first)
 	require.False(t, p.overlapped())
 

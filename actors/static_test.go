@@ -132,7 +132,7 @@ func TestGuardNeverLeaves(t *testing.T) {
 			return true
 		})
 	}
-	require.Equal(t, []string{"tree"}, holders)
+	require.Equal(t, []string{"roleInstance"}, holders)
 }
 
 func TestNoProtoactorRemote(t *testing.T) {

@@ -19,21 +19,21 @@ const (
 	CodeStuck        = "FY-ROLE-015" // a loop can do nothing on this node
 )
 
-// treeEnded tells the supervisor that a tree and all its loops have ended.
-type treeEnded struct{ epoch fsm.Epoch }
+// instanceEnded tells the supervisor that a tree and all its loops have ended.
+type instanceEnded struct{ epoch fsm.Epoch }
 
-// roleSupervisor brings the role's seat to what the service wants, whenever
-// something may have changed. What must outlive it is in the seat.
+// roleSupervisor starts and stops the role's instance to match what the service wants. State that must
+// survive its restart is in roleState.
 type roleSupervisor struct {
 	sys   *System
 	rec   *record
-	seat  *seat
+	state *roleState
 	child *actor.PID // until its Terminated
 }
 
 func (r *roleSupervisor) Receive(c actor.Context) {
 	switch m := c.Message().(type) {
-	case *actor.Started, *spawn, *poison, *treeEnded:
+	case *actor.Started, *spawn, *poison, *instanceEnded:
 		r.converge(c)
 	case *actor.Terminated:
 		r.child = nil
@@ -46,8 +46,8 @@ func (r *roleSupervisor) Receive(c actor.Context) {
 }
 
 func (r *roleSupervisor) converge(c actor.Context) {
-	want := r.seat.wanted(r.sys.cfg.Trees)
-	switch step, t := r.seat.decide(want); step {
+	want := r.state.wanted(r.sys.cfg.Trees)
+	switch step, t := r.state.decide(want); step {
 	case stepPoison:
 		t.poison()
 	case stepSpawn:
@@ -59,14 +59,14 @@ func (r *roleSupervisor) converge(c actor.Context) {
 }
 
 func (r *roleSupervisor) spawn(c actor.Context, epoch fsm.Epoch) {
-	t := r.seat.take(func() *tree { return newTree(r.sys, r.seat, epoch) })
+	t := r.state.take(func() *roleInstance { return newRoleInstance(r.sys, r.state, epoch) })
 	if t == nil {
 		return
 	}
-	pid, err := c.SpawnNamed(r.sys.props(t.rec, func() actor.Actor { return &roleActor{tree: t} }), fmt.Sprint(epoch))
+	pid, err := c.SpawnNamed(r.sys.props(t.rec, func() actor.Actor { return &roleActor{instance: t} }), fmt.Sprint(epoch))
 	if err != nil {
 		t.giveUp(CodeNotActive, fmt.Sprintf("the role actor could not be spawned: %v", err))
-		t.life.leave()
+		t.tasks.done()
 		return
 	}
 	r.child = pid
@@ -76,8 +76,8 @@ func (r *roleSupervisor) spawn(c actor.Context, epoch fsm.Epoch) {
 // spent, and a new tree starts under the next one; beyond the budget the role
 // is given up.
 func (r *roleSupervisor) HandleFailure(_ *actor.ActorSystem, sup actor.Supervisor, child *actor.PID, _ *actor.RestartStatistics, reason, _ any) {
-	if t := r.seat.crashed(child); t != nil {
-		again := r.seat.failed(r.sys.cfg.Now(), r.sys.cfg.Budget)
+	if t := r.state.crashed(child); t != nil {
+		again := r.state.failed(r.sys.cfg.Now(), r.sys.cfg.Budget)
 		r.rec.failed(reason, again)
 		if again {
 			t.abandon(fmt.Errorf("the role actor panicked: %v", reason))

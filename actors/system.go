@@ -100,21 +100,21 @@ type System struct {
 	proto *actor.ActorSystem
 
 	registry registry
-	seats    []*seat // one for each role, in the order of Config.Roles
-	lead     leadSeat
+	roles    []*roleState // one for each role, in the order of Config.Roles
+	leader   leaderState
 	services []*serviceState
 
 	root     *actor.PID
 	rootGone chan struct{} // closed when the root actor has stopped
 
-	stopping    atomic.Bool
-	stopOnce    sync.Once
-	death       sync.Once // of the root: Exit is called once
-	cancelHints context.CancelFunc
-	work        sync.WaitGroup // every goroutine of this system off a mailbox
-	unsubscribe func()
-	deadLetters atomic.Uint64
-	unhandled   atomic.Uint64
+	stopping     atomic.Bool
+	stopOnce     sync.Once
+	death        sync.Once // of the root: Exit is called once
+	stopNotifier context.CancelFunc
+	work         sync.WaitGroup // every goroutine of this system off a mailbox
+	unsubscribe  func()
+	deadLetters  atomic.Uint64
+	unhandled    atomic.Uint64
 }
 
 // Start starts the actor system. It returns once the root actor is spawned; the
@@ -139,7 +139,7 @@ func Start(cfg Config) (*System, error) {
 			return nil, fmt.Errorf("actors: role %s has two specs", spec.Role)
 		}
 		seen[spec.Role] = true
-		s.seats = append(s.seats, newSeat(spec))
+		s.roles = append(s.roles, newRoleState(spec))
 	}
 	var err error
 	if s.services, err = newServices(cfg.Services); err != nil {
@@ -155,7 +155,7 @@ func Start(cfg Config) (*System, error) {
 		return nil, fmt.Errorf("actors: spawn the root: %w", err)
 	}
 	s.root = pid
-	s.startHints()
+	s.startNotifier()
 	return s, nil
 }
 
@@ -166,16 +166,16 @@ func Start(cfg Config) (*System, error) {
 func (s *System) Stop(ctx context.Context) error {
 	s.stopOnce.Do(func() {
 		s.stopping.Store(true) // from here on no tree starts
-		for _, seat := range s.seats {
-			s.retire(seat)
+		for _, rs := range s.roles {
+			s.retire(rs)
 		}
 	})
-	for _, seat := range s.seats {
-		if err := s.await(ctx, seat.vacant()); err != nil {
+	for _, rs := range s.roles {
+		if err := s.await(ctx, rs.vacant()); err != nil {
 			return err
 		}
 	}
-	s.cancelHints()           // the watcher hears nothing more
+	s.stopNotifier()          // the watcher hears nothing more
 	s.proto.Root.Stop(s.root) // stops its children, the youngest first
 	if err := s.await(ctx, s.rootGone); err != nil {
 		return err

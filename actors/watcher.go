@@ -16,41 +16,40 @@ type (
 	poison struct{ epoch fsm.Epoch }
 )
 
-// watcher compares, at each tick, the tree that should exist for each role with
-// the one it last asked for. A tick comes when the service hints at a change and
-// at least every Config.Reload, so a lost hint only delays. It starts
-// from nothing, so after a restart it tells every supervisor once more.
+// watcher compares, on each tick, the desired instance of each role with the one it last requested. It
+// ticks on each notification and at least every Config.Reload, so a lost notification only delays it.
+// After a restart it sends every request again.
 type watcher struct {
-	sys  *System
-	rec  *record
-	told map[fsm.Role]told
+	sys      *System
+	rec      *record
+	requests map[fsm.Role]request
 }
 
 func (w *watcher) Receive(c actor.Context) {
 	switch m := c.Message().(type) {
 	case *actor.Started:
-		w.told = map[fsm.Role]told{}
-		w.look()
+		w.requests = map[fsm.Role]request{}
+		w.reconcile()
 	case *tick:
-		w.look()
+		w.reconcile()
 	default:
 		w.sys.ignored(w.rec, m)
 	}
 }
 
-func (w *watcher) look() {
-	for _, seat := range w.sys.seats {
-		role := seat.spec.Role
-		next, messages := w.told[role].next(seat.wanted(w.sys.cfg.Trees))
-		w.told[role] = next
+func (w *watcher) reconcile() {
+	for _, rs := range w.sys.roles {
+		role := rs.spec.Role
+		next, messages := w.requests[role].next(rs.wanted(w.sys.cfg.Trees))
+		w.requests[role] = next
 		for _, m := range messages {
 			w.sys.send(rolePath(role), m)
 		}
 	}
 }
 
-// told is what the watcher last asked of one role supervisor.
-type told struct {
+// request is what the watcher last asked of one role supervisor.
+type request struct {
 	live    fsm.Epoch // the tree it asked for; 0: none
 	highest fsm.Epoch // the highest epoch it ever asked for
 }
@@ -62,7 +61,7 @@ type told struct {
 //	0                  → poison the tree asked for
 //	a higher epoch     → poison the tree asked for, if any; spawn
 //	any other epoch    → none: epochs only rise, so the view is an older one
-func (t told) next(want fsm.Epoch) (told, []any) {
+func (t request) next(want fsm.Epoch) (request, []any) {
 	if want == t.live || (want != 0 && want <= t.highest) {
 		return t, nil
 	}
@@ -73,5 +72,5 @@ func (t told) next(want fsm.Epoch) (told, []any) {
 	if want != 0 {
 		messages = append(messages, &spawn{want})
 	}
-	return told{live: want, highest: max(t.highest, want)}, messages
+	return request{live: want, highest: max(t.highest, want)}, messages
 }

@@ -26,7 +26,7 @@ var errRoleStopped = cluster.ErrFenced.Wrap(nil, "the role stopped before the wo
 var errNotActive = &cluster.Error{Kind: cluster.NotLeader, Code: "FY-ROLE-014",
 	Message: "the role is not active yet", Hint: "retry with back-off"}
 
-// The states of a piece of work: whoever moves it out of waiting answers for it.
+// The states of a piece of work. Whoever moves it out of waiting must answer it.
 const (
 	workWaiting int32 = 0
 	workTaken   int32 = 1
@@ -54,7 +54,7 @@ func (w *work) refuse(err error) {
 // (FY-ROLE-001) when this process does not own the role, ErrOverloaded when
 // MaxWork is reached. When ctx ends first, a function that has begun goes on.
 func (s *System) Do(ctx context.Context, role fsm.Role, do func(context.Context, cluster.RoleGuard) error) error {
-	t := s.treeOf(role)
+	t := s.instanceOf(role)
 	if t == nil {
 		return cluster.ErrNotOwner.Wrap(nil, "%s does not run on this node", role)
 	}
@@ -78,7 +78,7 @@ func (s *System) Do(ctx context.Context, role fsm.Role, do func(context.Context,
 }
 
 // perform starts a piece of work that reached the actor.
-func (t *tree) perform(w *work) {
+func (t *roleInstance) perform(w *work) {
 	g := t.currentGuard()
 	switch {
 	case t.ctx.Err() != nil:
@@ -92,7 +92,7 @@ func (t *tree) perform(w *work) {
 		w.refuse(ErrOverloaded)
 	case !w.take():
 		t.working.Add(-1)
-	case !t.life.start(func() {
+	case !t.tasks.start(func() {
 		defer t.working.Add(-1)
 		w.answer <- protect(func() error { return w.do(g.Context(), g) })
 	}):

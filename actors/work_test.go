@@ -65,7 +65,7 @@ func TestPoisonDrainsAsFenced(t *testing.T) {
 				h.backend.assign(role, 1)
 				epoch := h.active(role)
 				release := make(chan struct{})
-				require.NoError(t, h.sys.Stall(treePath(role, epoch), release))
+				require.NoError(t, h.sys.Stall(instancePath(role, epoch), release))
 				h.settle(time.Millisecond)
 				var answers []<-chan error
 				for range 20 {
@@ -102,7 +102,7 @@ func contains(kinds []trace.Kind, k trace.Kind) bool {
 func TestMailboxBounded(t *testing.T) {
 	bubble(t, nil, func(t *testing.T, h *host) {
 		h.backend.assign(role, 1)
-		path := treePath(role, h.active(role))
+		path := instancePath(role, h.active(role))
 		release := make(chan struct{})
 		require.NoError(t, h.sys.Stall(path, release))
 		h.settle(time.Millisecond)
@@ -161,11 +161,11 @@ func TestActorLifecycleTicksCoalesce(t *testing.T) {
 
 func TestDeadLettersCountedActorLifecycle(t *testing.T) {
 	bubble(t, nil, func(t *testing.T, h *host) {
-		h.sys.send(treePath(role, 99), &failed{errTest})
-		h.sys.proto.Root.Send(h.sys.pid(treePath(role, 99)), &failed{errTest})
+		h.sys.send(instancePath(role, 99), &failed{errTest})
+		h.sys.proto.Root.Send(h.sys.pid(instancePath(role, 99)), &failed{errTest})
 		require.EqualValues(t, 2, h.sys.DeadLetters())
 		lost := &work{answer: make(chan error, 1)}
-		h.sys.proto.Root.Send(h.sys.pid(treePath(role, 99)), lost)
+		h.sys.proto.Root.Send(h.sys.pid(instancePath(role, 99)), lost)
 		require.ErrorIs(t, <-lost.answer, cluster.ErrFenced)
 		require.EqualValues(t, 3, h.sys.DeadLetters())
 

@@ -1,4 +1,4 @@
-// Why a guard was revoked, as a word for the trace and as the error that its context tells.
+// The causes of a revocation, as trace words and as the errors of the guard's context.
 
 package cluster
 
@@ -20,7 +20,7 @@ func (c cause) String() string {
 	return fmt.Sprintf("cause(%d)", uint8(c))
 }
 
-// err is the error of a revocation that no guard brought.
+// err is the context error of a revocation that was not reported through a guard.
 func (c cause) err(role fsm.Role, epoch fsm.Epoch, e event) error {
 	switch c {
 	case causeMoved:

@@ -14,10 +14,10 @@ import (
 	"github.com/forgeyard/forgeyard/fsm"
 )
 
-func activeCell() *cell {
-	c := &cell{role: fsm.SchedulerLeader, epoch: 7, now: time.Now, confirmed: time.Now}
+func activeCell() *guardCell {
+	c := &guardCell{role: fsm.SchedulerLeader, epoch: 7, now: time.Now, confirmed: time.Now}
 	c.ctx, c.cancel = context.WithCancelCause(context.Background())
-	c.refused = func(*cell, error) {}
+	c.refused = func(*guardCell, error) {}
 	c.state.Store(int32(GuardActive))
 	c.valid.Store(true)
 	return c
@@ -38,7 +38,7 @@ func TestInactiveAndInvalidRefuseAlone(t *testing.T) {
 func TestRevokeTakesEveryStep(t *testing.T) {
 	rec := &trace.Recorder{}
 	service := &Service{tracer: rec, log: slog.New(slog.DiscardHandler), now: time.Now}
-	s := &seat{service: service, role: fsm.SchedulerLeader, cell: activeCell()}
+	s := &roleState{service: service, role: fsm.SchedulerLeader, cell: activeCell()}
 	s.revoke(causeFenced, ErrFenced)
 	require.Equal(t, GuardRevoked, RoleGuard{s.cell}.State())
 	require.False(t, s.cell.valid.Load())

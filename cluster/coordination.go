@@ -38,9 +38,8 @@ type Coordination interface {
 // Trees is what the actor system sees of the Service.
 type Trees interface {
 	Coordination
-	// Desired returns the tree that should exist now. Whoever has been told of an
-	// epoch owes a Report of TreeEnded for it, also when no tree was started; an
-	// epoch that nobody was told of needs none.
+	// Desired returns the tree that should exist now. A caller that has received an epoch must later
+	// Report TreeEnded for it, even if it started no tree. Epochs that were never returned need no report.
 	Desired(role fsm.Role) Tree
 	// Changes hints that some Desired changed; coalescing, may be lost.
 	Changes() (hint <-chan struct{}, stop func())

@@ -58,11 +58,11 @@ func (s *GuardState) UnmarshalText(b []byte) error {
 // epoch. Only Service mints one; the zero guard is refused everywhere. Copies
 // share one cell, so a revocation reaches all of them at once.
 type RoleGuard struct {
-	cell *cell
+	cell *guardCell
 }
 
-// cell is the shared state of one grant. The Service owns it.
-type cell struct {
+// guardCell is the shared state of one grant. The Service owns it.
+type guardCell struct {
 	role        fsm.Role
 	epoch       fsm.Epoch
 	generation  fsm.Generation
@@ -75,9 +75,9 @@ type cell struct {
 	cancel    context.CancelCauseFunc
 	confirmed func() time.Time
 	now       func() time.Time
-	lost      func(c *cell, cause error) // tells the Service, which revokes before it returns
-	traced    atomic.Bool                // the first refusal was traced
-	refused   func(c *cell, err error)   // traces it
+	lost      func(c *guardCell, cause error) // tells the Service, which revokes before it returns
+	traced    atomic.Bool                     // the first refusal was traced
+	refused   func(c *guardCell, err error)   // traces it
 }
 
 // Role is the guarded role; 0 for the zero guard.
@@ -168,7 +168,7 @@ func (g RoleGuard) check(least GuardState) error {
 	return err
 }
 
-func (c *cell) check(least GuardState) *Error {
+func (c *guardCell) check(least GuardState) *Error {
 	st := GuardState(c.state.Load())
 	if !c.valid.Load() || st == GuardRevoked || st < least {
 		return ErrFenced.Wrap(context.Cause(c.ctx), "%s epoch %d is %s", c.role, c.epoch, st)

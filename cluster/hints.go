@@ -1,4 +1,4 @@
-// Hints: a broadcast that says "look again", coalesced for slow readers.
+// Change notifications, coalesced for slow readers.
 
 package cluster
 
@@ -28,7 +28,7 @@ func (h *Hints) Subscribe() (hint <-chan struct{}, stop func()) {
 	}
 }
 
-// Notify hints all subscribers.
+// Notify wakes all subscribers.
 func (h *Hints) Notify() {
 	h.mu.Lock()
 	defer h.mu.Unlock()

@@ -7,44 +7,44 @@ import "github.com/forgeyard/forgeyard/fsm"
 // lifecycle is everything that decides about one role here. It is a comparable
 // value without clock or pointers, so that its whole state space can be explored.
 type lifecycle struct {
-	view      grant      // what the newest committed view says of the role
-	confirmed bool       // the view is known to be current
-	declined  debt       // set when this process wants no grant: it closes or cannot run the role
-	tree      grant      // the one actor tree here (Ours always true); zero when there is none
-	phase     GuardState // of tree: Granted, Fenced, Active, or Revoked while it ends
-	taken     bool       // the actor system has been told of tree and owes a TreeEnded
-	floor     fsm.Epoch  // highest epoch that was ever minted or declined here; it is never minted again
-	debt      debt       // the command that ends the spent epoch view.epoch
-	ask       ask        // the proposal for it
-	alarmed   bool       // the exit was ordered
+	view      grant          // what the newest committed view says of the role
+	confirmed bool           // the view is known to be current
+	declined  pendingCommand // set when this process wants no grant: it closes or cannot run the role
+	tree      grant          // the one actor tree here (Ours always true); zero when there is none
+	phase     GuardState     // of tree: Granted, Fenced, Active, or Revoked while it ends
+	taken     bool           // the actor system has been told of tree and owes a TreeEnded
+	floor     fsm.Epoch      // highest epoch that was ever minted or declined here; it is never minted again
+	pending   pendingCommand // the command that ends the spent epoch view.epoch
+	proposal  proposalState  // the proposal for it
+	alarmed   bool           // the exit was ordered
 }
 
-// grant is the view's word about one role.
+// grant is one role's assignment in the committed view.
 type grant struct {
 	epoch      fsm.Epoch
 	generation fsm.Generation
 	ours       bool // this node and this incarnation own it
 }
 
-// debt is the committed command that a spent epoch still needs.
-type debt struct {
-	kind         debtKind
+// pendingCommand is the command that must be committed for a spent epoch.
+type pendingCommand struct {
+	kind         commandKind
 	code, reason string // of a release
 }
 
-type debtKind uint8
+type commandKind uint8
 
 const (
-	debtNone    debtKind = iota
-	debtBump             // BumpEpoch: this process can go on under a new epoch
-	debtRelease          // ReleaseRole: it cannot
+	commandNone    commandKind = iota
+	commandBump                // BumpEpoch: this process can go on under a new epoch
+	commandRelease             // ReleaseRole: it cannot
 )
 
-// ask is the newest proposal for a spent epoch.
-type ask struct {
-	epoch fsm.Epoch
-	kind  debtKind
-	out   bool // in flight; otherwise it waits for the retry timer
+// proposalState is the newest proposal for a spent epoch.
+type proposalState struct {
+	epoch    fsm.Epoch
+	kind     commandKind
+	inFlight bool // in flight; otherwise it waits for the retry timer
 }
 
 type eventKind uint8
@@ -85,16 +85,16 @@ const (
 	outPoison                     // the tree is not desired any more
 	outArmStop                    // evOverdue after the stop bound
 	outSpent                      // the epoch is spent (trace)
-	outPropose                    // propose debt for epoch
+	outPropose                    // propose the pending command for epoch
 	outArmRetry                   // evRetry after the back-off
 	outExit                       // alarm, and end the process
 )
 
 type output struct {
-	kind  outputKind
-	epoch fsm.Epoch
-	cause cause // outRevoke
-	debt  debt  // outPropose
+	kind    outputKind
+	epoch   fsm.Epoch
+	cause   cause          // outRevoke
+	pending pendingCommand // outPropose
 }
 
 // cause says why a guard was revoked.
@@ -145,20 +145,20 @@ const (
 // view, and only when no tree exists; a revoke precedes its poison and the next
 // mint; a command is proposed only for an epoch that no guard may use.
 func step(s lifecycle, e event) (lifecycle, []output) {
-	m := machine{lifecycle: s}
+	m := transition{lifecycle: s}
 	m.apply(e)
 	m.settle()
 	return m.lifecycle, m.out
 }
 
-// machine is one step at work.
-type machine struct {
+// transition holds the state and outputs of one step while it is computed.
+type transition struct {
 	lifecycle
 	out []output
 }
 
-// apply takes the event in; settle draws the conclusions that hold whatever the event was.
-func (m *machine) apply(e event) {
+// apply handles the event; settle then applies the rules that hold after any event.
+func (m *transition) apply(e event) {
 	mine := m.live() && e.epoch == m.tree.epoch // the event speaks of the guard in use
 	switch e.kind {
 	case evTaken, evRaised, evActive, evFailed:
@@ -172,24 +172,24 @@ func (m *machine) apply(e event) {
 	case evUnconfirmed:
 		m.confirmed = false
 		if m.live() {
-			m.spend(causeUnconfirmed, debt{kind: debtBump})
+			m.spend(causeUnconfirmed, pendingCommand{kind: commandBump})
 		}
 	case evDecline:
-		m.declined = debt{debtRelease, e.code, e.reason}
+		m.declined = pendingCommand{commandRelease, e.code, e.reason}
 	case evFenced:
 		if !mine {
 			return
 		}
-		owed := debt{kind: debtBump}
+		owed := pendingCommand{kind: commandBump}
 		if m.phase == GuardGranted {
-			// The fence row is above or beside this epoch. A new epoch would climb
-			// over it, and hide lost Raft state or a second fleet.
-			owed = debt{debtRelease, ErrFenced.Code, "the database refused to raise the fence to this epoch"}
+			// The fence row is ahead of this epoch or has another owner. Renewing would pass it, and hide lost
+			// Raft state or a second fleet.
+			owed = pendingCommand{commandRelease, ErrFenced.Code, "the database refused to raise the fence to this epoch"}
 		}
 		m.spend(causeFenced, owed)
 	case evUnknown:
 		if mine {
-			m.spend(causeUnknown, debt{kind: debtBump})
+			m.spend(causeUnknown, pendingCommand{kind: commandBump})
 		}
 	case evRaised:
 		if mine && m.phase == GuardGranted {
@@ -203,14 +203,14 @@ func (m *machine) apply(e event) {
 		}
 	case evFailed:
 		if mine {
-			m.spend(causeGaveUp, debt{debtRelease, e.code, e.reason})
+			m.spend(causeGaveUp, pendingCommand{commandRelease, e.code, e.reason})
 		}
 	case evEnded:
 		if mine {
-			m.spend(causeDied, debt{kind: debtBump})
+			m.spend(causeDied, pendingCommand{kind: commandBump})
 		}
 		if e.epoch == m.tree.epoch {
-			m.bury()
+			m.forgetTree()
 		}
 	case evOverdue:
 		if m.phase == GuardRevoked && e.epoch == m.tree.epoch && !m.alarmed {
@@ -218,56 +218,56 @@ func (m *machine) apply(e event) {
 			m.emit(output{kind: outExit, epoch: e.epoch})
 		}
 	case evCommitted, evUncertain, evRefused:
-		if !m.ask.out || e.epoch != m.ask.epoch {
+		if !m.proposal.inFlight || e.epoch != m.proposal.epoch {
 			return
 		}
-		if e.kind == evRefused && m.ask.kind == debtBump && m.debt.kind == debtBump {
-			// Not a matter of time (the view would have passed): the member may not hold roles now.
-			m.debt = debt{debtRelease, ErrNotRenewed.Code, ErrNotRenewed.Message}
+		if e.kind == evRefused && m.proposal.kind == commandBump && m.pending.kind == commandBump {
+			// The view has not passed the epoch, so the refusal is not lag: this member may not hold roles now.
+			m.pending = pendingCommand{commandRelease, ErrNotRenewed.Code, ErrNotRenewed.Message}
 		}
-		m.ask.out = false
+		m.proposal.inFlight = false
 		m.emit(output{kind: outArmRetry, epoch: e.epoch})
 	case evRetry:
-		if m.spent() && !m.ask.out && e.epoch == m.ask.epoch {
+		if m.spent() && !m.proposal.inFlight && e.epoch == m.proposal.epoch {
 			m.propose()
 		}
 	}
 }
 
-// settle draws the conclusions.
-func (m *machine) settle() {
+// settle applies the rules that hold after any event.
+func (m *transition) settle() {
 	if m.live() && m.view != m.tree {
 		if m.view.epoch == m.tree.epoch && m.view.ours {
-			m.spend(causeRegenerated, debt{kind: debtBump})
+			m.spend(causeRegenerated, pendingCommand{kind: commandBump})
 		} else {
 			m.revoke(causeMoved)
 		}
 	}
-	if m.live() && m.declined.kind != debtNone {
+	if m.live() && m.declined.kind != commandNone {
 		m.spend(causeDeclined, m.declined)
 	}
 	if m.phase == GuardRevoked && !m.taken {
-		m.bury() // nobody heard of this tree, so nobody will report its end
+		m.forgetTree() // nobody heard of this tree, so nobody will report its end
 	}
 	fresh := m.view.ours && m.view.epoch > m.floor
 	switch {
-	case fresh && m.declined.kind != debtNone:
+	case fresh && m.declined.kind != commandNone:
 		m.floor = m.view.epoch
 	case fresh && m.confirmed && m.phase == GuardNone:
 		m.floor, m.tree, m.phase = m.view.epoch, m.view, GuardGranted
 		m.emit(output{kind: outMint, epoch: m.tree.epoch})
 	}
 	if !m.spent() {
-		m.debt, m.ask = debt{}, ask{}
+		m.pending, m.proposal = pendingCommand{}, proposalState{}
 		return
 	}
-	if m.declined.kind != debtNone {
-		m.debt = m.declined
+	if m.declined.kind != commandNone {
+		m.pending = m.declined
 	}
-	if m.debt.kind == debtNone {
-		m.debt = debt{kind: debtBump}
+	if m.pending.kind == commandNone {
+		m.pending = pendingCommand{kind: commandBump}
 	}
-	if m.ask.epoch != m.view.epoch {
+	if m.proposal.epoch != m.view.epoch {
 		m.propose()
 	}
 }
@@ -288,14 +288,14 @@ func (s lifecycle) spent() bool {
 	return s.view.ours && s.view.epoch <= s.floor && !(s.live() && s.tree == s.view)
 }
 
-// spend revokes the guard in use without an order of the view.
-func (m *machine) spend(c cause, owed debt) {
-	m.debt = owed
+// spend revokes the current guard although the view still grants it.
+func (m *transition) spend(c cause, owed pendingCommand) {
+	m.pending = owed
 	m.revoke(c)
 	m.emit(output{kind: outSpent, epoch: m.tree.epoch})
 }
 
-func (m *machine) revoke(c cause) {
+func (m *transition) revoke(c cause) {
 	m.phase = GuardRevoked
 	m.emit(output{kind: outRevoke, epoch: m.tree.epoch, cause: c})
 	m.emit(output{kind: outPoison, epoch: m.tree.epoch})
@@ -304,12 +304,12 @@ func (m *machine) revoke(c cause) {
 	}
 }
 
-// bury forgets the tree after its end.
-func (m *machine) bury() { m.tree, m.phase, m.taken = grant{}, GuardNone, false }
+// forgetTree forgets the tree after its end.
+func (m *transition) forgetTree() { m.tree, m.phase, m.taken = grant{}, GuardNone, false }
 
-func (m *machine) propose() {
-	m.ask = ask{epoch: m.view.epoch, kind: m.debt.kind, out: true}
-	m.emit(output{kind: outPropose, epoch: m.view.epoch, debt: m.debt})
+func (m *transition) propose() {
+	m.proposal = proposalState{epoch: m.view.epoch, kind: m.pending.kind, inFlight: true}
+	m.emit(output{kind: outPropose, epoch: m.view.epoch, pending: m.pending})
 }
 
-func (m *machine) emit(o output) { m.out = append(m.out, o) }
+func (m *transition) emit(o output) { m.out = append(m.out, o) }

@@ -32,7 +32,7 @@ type world struct {
 // call is a proposal. A lost one may still be applied after its caller was told of a failure.
 type call struct {
 	epoch  fsm.Epoch
-	kind   debtKind
+	kind   commandKind
 	waited bool // its caller still waits
 }
 
@@ -109,7 +109,7 @@ func (w *world) play(o output) error {
 		if w.guard == o.epoch || !w.s.view.ours || w.s.view.epoch != o.epoch {
 			return fmt.Errorf("proposed to end an epoch that is not spent")
 		}
-		w.start(call{o.epoch, o.debt.kind, true})
+		w.start(call{o.epoch, o.pending.kind, true})
 	case outArmRetry:
 		w.retry = o.epoch
 	case outExit:
@@ -217,7 +217,7 @@ func (x explorer) callEdges(w world, add func(edgeKind, string, world, ...event)
 		}
 		possible := w.committed.ours && w.committed.epoch == c.epoch
 		applied := done
-		if c.kind == debtBump {
+		if c.kind == commandBump {
 			applied.committed.epoch++
 		} else {
 			applied.committed.ours = false
@@ -229,7 +229,7 @@ func (x explorer) callEdges(w world, add func(edgeKind, string, world, ...event)
 				add(hostile, "late proposal is applied", applied)
 			}
 			continue
-		case possible && c.kind == debtBump:
+		case possible && c.kind == commandBump:
 			add(renewing, "bump committed", applied, event{kind: evCommitted, epoch: c.epoch})
 			add(unrenewing, "bump refused", done, event{kind: evRefused, epoch: c.epoch})
 			add(hostile, "bump committed, answer lost", applied, event{kind: evUncertain, epoch: c.epoch})
@@ -261,7 +261,7 @@ func (w world) settled() bool {
 // matters, so an unbounded history folds into finitely many states.
 func (w world) canonical() world {
 	epochs := []*fsm.Epoch{
-		&w.s.view.epoch, &w.s.tree.epoch, &w.s.floor, &w.s.ask.epoch, &w.committed.epoch, &w.guard,
+		&w.s.view.epoch, &w.s.tree.epoch, &w.s.floor, &w.s.proposal.epoch, &w.committed.epoch, &w.guard,
 		&w.minted, &w.desired, &w.tree, &w.calls[0].epoch, &w.calls[1].epoch, &w.retry, &w.stop,
 	}
 	rank(epochs)

@@ -54,7 +54,7 @@ func TestExplorerCatchesMutants(t *testing.T) {
 		"proposes while the guard is in use": {func(s lifecycle, e event) (lifecycle, []output) {
 			next, out := step(s, e)
 			if e.kind == evActive && next.phase == GuardActive {
-				out = append(out, output{kind: outPropose, epoch: next.tree.epoch, debt: debt{kind: debtBump}})
+				out = append(out, output{kind: outPropose, epoch: next.tree.epoch, pending: pendingCommand{kind: commandBump}})
 			}
 			return next, out
 		}, "not spent"},

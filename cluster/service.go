@@ -24,8 +24,8 @@ const (
 	// unconfirmedPoll is how often it looks for a new confirmation while it has
 	// none and a role here waits for it.
 	unconfirmedPoll = 20 * time.Millisecond
-	// defaultStopBound is how long a revoked tree may take to end.
-	defaultStopBound = 10 * time.Second
+	// defaultStopTimeout is how long a revoked tree may take to end.
+	defaultStopTimeout = 10 * time.Second
 	// exitTreeHung is the exit code of a process that cannot end its own work (EX_SOFTWARE).
 	exitTreeHung = 70
 )
@@ -46,22 +46,22 @@ type ServiceConfig struct {
 // Service is the coordination service of one process. All methods are safe for
 // concurrent use.
 type Service struct {
-	backend Backend
-	self    Identity
-	tracer  trace.Tracer
-	log     *slog.Logger
-	now     func() time.Time
-	exit    func(code int, reason string)
-	bound   time.Duration
+	backend     Backend
+	self        Identity
+	tracer      trace.Tracer
+	log         *slog.Logger
+	now         func() time.Time
+	exit        func(code int, reason string)
+	stopTimeout time.Duration
 
-	seats []*seat // one for each role, in role order
-	hints Hints
-	kick  chan struct{} // wakes the loop: a deadline was set
+	roles    []*roleState // one for each role, in role order
+	notifier Hints
+	wake     chan struct{} // wakes the loop: a deadline was set
 
 	ctx    context.Context
 	cancel context.CancelFunc
 	work   sync.WaitGroup // the loop and every proposal
-	quiet  chan struct{}  // a seat may have come to rest; capacity 1
+	idle   chan struct{}  // a role may have become idle; capacity 1
 
 	starting, closing sync.Once
 	closed            error // of the first Close
@@ -73,8 +73,8 @@ var _ Trees = (*Service)(nil)
 func NewService(cfg ServiceConfig) *Service {
 	s := &Service{
 		backend: cfg.Backend, self: cfg.Backend.Self(),
-		tracer: cfg.Tracer, log: cfg.Logger, now: cfg.Now, exit: cfg.Exit, bound: cfg.StopBound,
-		kick: make(chan struct{}, 1), quiet: make(chan struct{}, 1),
+		tracer: cfg.Tracer, log: cfg.Logger, now: cfg.Now, exit: cfg.Exit, stopTimeout: cfg.StopBound,
+		wake: make(chan struct{}, 1), idle: make(chan struct{}, 1),
 	}
 	if s.tracer == nil {
 		s.tracer = trace.Discard
@@ -88,16 +88,16 @@ func NewService(cfg ServiceConfig) *Service {
 	if s.exit == nil {
 		s.exit = func(int, string) {}
 	}
-	if s.bound == 0 {
-		s.bound = defaultStopBound
+	if s.stopTimeout == 0 {
+		s.stopTimeout = defaultStopTimeout
 	}
 	s.ctx, s.cancel = context.WithCancel(context.Background())
 	for _, role := range fsm.Roles() {
-		s.seats = append(s.seats, newSeat(s, role, cfg.Roles))
+		s.roles = append(s.roles, newRoleState(s, role, cfg.Roles))
 	}
 	for _, role := range slices.Compact(slices.Sorted(slices.Values(cfg.Roles))) {
 		if role.Custom() {
-			s.seats = append(s.seats, newSeat(s, role, cfg.Roles))
+			s.roles = append(s.roles, newRoleState(s, role, cfg.Roles))
 		}
 	}
 	return s
@@ -117,19 +117,19 @@ func (s *Service) Close(ctx context.Context) error {
 }
 
 func (s *Service) close(ctx context.Context) error {
-	for _, seat := range s.seats {
-		seat.feed(event{kind: evDecline, code: ErrClosing.Code, reason: ErrClosing.Message})
+	for _, rs := range s.roles {
+		rs.feed(event{kind: evDecline, code: ErrClosing.Code, reason: ErrClosing.Message})
 	}
 	s.Start() // proposals are retried by the loop
 	var left error
 	for left = s.busy(); left != nil && ctx.Err() == nil; left = s.busy() {
 		select {
-		case <-s.quiet:
+		case <-s.idle:
 		case <-ctx.Done():
 		}
 	}
-	for _, seat := range s.seats {
-		seat.close()
+	for _, rs := range s.roles {
+		rs.close()
 	}
 	s.cancel()
 	s.work.Wait()
@@ -139,11 +139,11 @@ func (s *Service) close(ctx context.Context) error {
 	return nil
 }
 
-// busy says which roles are not at rest.
+// busy reports the roles that are not idle.
 func (s *Service) busy() error {
 	var left []error
-	for _, seat := range s.seats {
-		left = append(left, seat.busy())
+	for _, rs := range s.roles {
+		left = append(left, rs.busy())
 	}
 	return errors.Join(left...)
 }
@@ -160,7 +160,7 @@ func (s *Service) run() {
 		case <-s.ctx.Done():
 			return
 		case <-changed:
-		case <-s.kick:
+		case <-s.wake:
 		case <-timer.C:
 		}
 		timer.Reset(s.refresh(&seen))
@@ -182,7 +182,7 @@ func (p *seenView) newer(v View) bool {
 	return true
 }
 
-// refresh acts on what is true now and returns how long nothing can change by itself.
+// refresh applies the current confirmation and view, and returns the time until the next deadline.
 func (s *Service) refresh(seen *seenView) time.Duration {
 	// The confirmation is read before the view: so the view is at least as new
 	// as what was confirmed. An expired one revokes before anything else happens.
@@ -192,16 +192,16 @@ func (s *Service) refresh(seen *seenView) time.Duration {
 		s.feedAll(event{kind: evUnconfirmed})
 	}
 	if v := s.backend.View(); seen.newer(v) {
-		for _, seat := range s.seats {
-			seat.feed(event{kind: evView, grant: s.granted(v, seat.role)})
+		for _, rs := range s.roles {
+			rs.feed(event{kind: evView, grant: s.granted(v, rs.role)})
 		}
 	}
 	if age <= ConfirmationBound {
 		s.feedAll(event{kind: evConfirmed})
 	}
 	next := reloadInterval
-	for _, seat := range s.seats {
-		next = min(next, seat.fire(now))
+	for _, rs := range s.roles {
+		next = min(next, rs.fire(now))
 	}
 	switch {
 	case len(s.Status()) == 0: // no role here lives by confirmations; a grant comes with a hint
@@ -214,8 +214,8 @@ func (s *Service) refresh(seen *seenView) time.Duration {
 }
 
 func (s *Service) feedAll(e event) {
-	for _, seat := range s.seats {
-		seat.feed(e)
+	for _, rs := range s.roles {
+		rs.feed(e)
 	}
 }
 
@@ -224,10 +224,10 @@ func (s *Service) granted(v View, role fsm.Role) grant {
 	return grant{epoch: g.Epoch, generation: v.Generation, ours: g.HeldBy(s.self.Node, s.self.Incarnation)}
 }
 
-func (s *Service) seat(role fsm.Role) *seat {
-	for _, seat := range s.seats {
-		if seat.role == role {
-			return seat
+func (s *Service) roleState(role fsm.Role) *roleState {
+	for _, rs := range s.roles {
+		if rs.role == role {
+			return rs
 		}
 	}
 	return nil
@@ -247,11 +247,11 @@ func (s *Service) AcquireRole(ctx context.Context, role fsm.Role) (RoleGuard, er
 	if err := ctx.Err(); err != nil {
 		return RoleGuard{}, fmt.Errorf("acquire %s: %w", role, err)
 	}
-	seat := s.seat(role)
-	if seat == nil {
+	rs := s.roleState(role)
+	if rs == nil {
 		return RoleGuard{}, ErrNotOwner.Wrap(nil, "%s is no role", role)
 	}
-	return seat.acquire()
+	return rs.acquire()
 }
 
 // CurrentView returns the cached committed view with its freshness marker.
@@ -264,29 +264,29 @@ func (s *Service) CurrentView(ctx context.Context) (View, error) {
 
 // Desired returns the tree that should exist now; see Trees.
 func (s *Service) Desired(role fsm.Role) Tree {
-	if seat := s.seat(role); seat != nil {
-		return Tree{Role: role, Epoch: seat.desired()}
+	if rs := s.roleState(role); rs != nil {
+		return Tree{Role: role, Epoch: rs.desired()}
 	}
 	return Tree{Role: role}
 }
 
 // Changes hints that some Desired changed; coalescing, may be lost.
-func (s *Service) Changes() (hint <-chan struct{}, stop func()) { return s.hints.Subscribe() }
+func (s *Service) Changes() (hint <-chan struct{}, stop func()) { return s.notifier.Subscribe() }
 
 // Report tells what happened to the tree of an epoch. Reports of other epochs are ignored.
 func (s *Service) Report(role fsm.Role, epoch fsm.Epoch, ev TreeEvent, code, reason string) {
 	kinds := map[TreeEvent]eventKind{TreeFenced: evRaised, TreeActive: evActive, TreeFailed: evFailed, TreeEnded: evEnded}
 	kind, known := kinds[ev]
-	if seat := s.seat(role); known && seat != nil {
-		seat.feed(event{kind: kind, epoch: epoch, code: code, reason: reason})
+	if rs := s.roleState(role); known && rs != nil {
+		rs.feed(event{kind: kind, epoch: epoch, code: code, reason: reason})
 	}
 }
 
 // Status lists the roles that concern this process, for its health report.
 func (s *Service) Status() []RoleStatus {
 	var all []RoleStatus
-	for _, seat := range s.seats {
-		if st, ok := seat.status(); ok {
+	for _, rs := range s.roles {
+		if st, ok := rs.status(); ok {
 			all = append(all, st)
 		}
 	}

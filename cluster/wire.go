@@ -8,9 +8,9 @@ import (
 	"github.com/forgeyard/forgeyard/fsm"
 )
 
-// rejected gives each rejection its kind and code. A rejection is final for the
+// rejectionErrors gives each rejection its kind and code. A rejection is final for the
 // proposal as it stands: the outcome is known and nothing changed.
-var rejected = map[fsm.RejectCode]Error{
+var rejectionErrors = map[fsm.RejectCode]Error{
 	fsm.RejectInvalid:       {Kind: Internal, Code: "FY-CMD-001"},
 	fsm.RejectUninitialised: {Kind: MembershipConflict, Code: "FY-CMD-002", Hint: "bootstrap the cluster on one node first"},
 	fsm.RejectInitialised:   {Kind: MembershipConflict, Code: "FY-CMD-003", Hint: "start without --bootstrap"},
@@ -27,30 +27,28 @@ var rejected = map[fsm.RejectCode]Error{
 	fsm.RejectUnsupported:   {Kind: IncompatibleVersion, Code: "FY-CMD-009", Hint: "upgrade every member, then run: forgeyard cluster activate"},
 }
 
-// lasting are the codes of the rejections that no later entry takes back: epochs,
-// terms and versions only rise, an incarnation and a removed id never return.
-// Membership, a held scope and a bound may pass.
-var lasting = map[string]bool{
-	rejected[fsm.RejectInvalid].Code: true, rejected[fsm.RejectInitialised].Code: true, rejected[fsm.RejectStaleEpoch].Code: true,
-	rejected[fsm.RejectConfig].Code: true, rejected[fsm.RejectRemoved].Code: true,
+// permanentRejections lists the codes for which a retry can never succeed: epochs, terms and versions
+// only rise, and incarnations and removed ids never return. Rejections for membership, a held scope or
+// a limit may pass.
+var permanentRejections = map[string]bool{
+	rejectionErrors[fsm.RejectInvalid].Code: true, rejectionErrors[fsm.RejectInitialised].Code: true, rejectionErrors[fsm.RejectStaleEpoch].Code: true,
+	rejectionErrors[fsm.RejectConfig].Code: true, rejectionErrors[fsm.RejectRemoved].Code: true,
 }
 
-// Settles reports whether err, which an attempt to have c committed brought, makes
-// the outcome of every attempt known, also of one that may still be on its way: the
-// state machine has refused c for a reason that lasts. Nothing else that is of the
-// same kind does: a transport refuses strangers and older builds, too. A code that
-// this build does not know settles nothing.
+// Settles reports whether err proves that no attempt to commit c can succeed, including one still in
+// flight: the state machine rejected c permanently. Other errors of the same kind, such as a
+// transport's refusal, and unknown codes prove nothing.
 func Settles(err error, c fsm.Command) bool {
 	if _, begins := c.(fsm.StartExclusiveOperation); begins {
 		return false // it expects no epoch: what refuses it now may accept it later
 	}
 	var e *Error
-	return errors.As(err, &e) && lasting[e.Code]
+	return errors.As(err, &e) && permanentRejections[e.Code]
 }
 
 // FromRejection turns a rejection of the state machine into a coordination error.
 func FromRejection(r *fsm.Rejection) *Error {
-	e, ok := rejected[r.Code]
+	e, ok := rejectionErrors[r.Code]
 	if !ok {
 		e = Error{Kind: Internal, Code: "FY-CMD-001"}
 	}

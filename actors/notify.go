@@ -1,4 +1,4 @@
-// Hints: one goroutine that turns changed views, and rarely the passing of time, into ticks.
+// The notifier: one goroutine that turns view changes and a timer into ticks.
 
 package actors
 
@@ -7,21 +7,21 @@ import (
 	"time"
 )
 
-// startHints starts the hint goroutine; cancelHints ends it and Stop waits for
-// it. It never blocks on an actor: a mailbox holds at most one tick.
-func (s *System) startHints() {
+// startNotifier starts the notifier goroutine; stopNotifier cancels it and Stop waits for it. It never
+// blocks on an actor, because a mailbox holds at most one tick.
+func (s *System) startNotifier() {
 	ctx, cancel := context.WithCancel(context.Background())
-	s.cancelHints = cancel
+	s.stopNotifier = cancel
 	trees, stopTrees := s.cfg.Trees.Changes()
 	views, stopViews := s.cfg.Backend.Changes()
 	s.work.Go(func() {
 		defer stopTrees()
 		defer stopViews()
-		s.hint(ctx, trees, views)
+		s.notify(ctx, trees, views)
 	})
 }
 
-func (s *System) hint(ctx context.Context, trees, views <-chan struct{}) {
+func (s *System) notify(ctx context.Context, trees, views <-chan struct{}) {
 	reload := time.NewTicker(s.cfg.Reload)
 	defer reload.Stop()
 	for {

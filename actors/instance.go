@@ -1,4 +1,4 @@
-// The tree of one role under one epoch: the role actor, what it does to become active, and how it ends.
+// One instance of a role: its actor, the steps that make it active, and its shutdown.
 
 package actors
 
@@ -29,13 +29,13 @@ type failed struct{ err error }
 
 // roleActor owns a tree. Its mailbox never waits for anything: whatever can
 // block runs on the tree's goroutines, under the guard's context.
-type roleActor struct{ tree *tree }
+type roleActor struct{ instance *roleInstance }
 
 func (a *roleActor) Receive(c actor.Context) {
-	t := a.tree
+	t := a.instance
 	switch m := c.Message().(type) {
 	case *actor.Started:
-		t.life.start(t.begin)
+		t.tasks.start(t.begin)
 	case *work:
 		t.perform(m)
 	case *failed:
@@ -45,14 +45,14 @@ func (a *roleActor) Receive(c actor.Context) {
 	}
 }
 
-// tree is one epoch of one role in this process. It is made for its epoch and
-// never reused, so nothing of an older epoch can leak into it.
-type tree struct {
+// roleInstance is one epoch of one role in this process. It is never reused, so no state leaks between
+// epochs.
+type roleInstance struct {
 	sys   *System
-	seat  *seat
+	state *roleState
 	epoch fsm.Epoch
 	rec   *record
-	life  *life
+	tasks *waitGroup
 	over  chan struct{} // closed when the actor has stopped and every goroutine has returned
 
 	ctx     context.Context // ends when the guard is revoked or the actor stops
@@ -66,22 +66,22 @@ type tree struct {
 	grace   *time.Timer       // from poison to stop
 }
 
-func newTree(s *System, seat *seat, epoch fsm.Epoch) *tree {
-	t := &tree{sys: s, seat: seat, epoch: epoch, over: make(chan struct{})}
+func newRoleInstance(s *System, rs *roleState, epoch fsm.Epoch) *roleInstance {
+	t := &roleInstance{sys: s, state: rs, epoch: epoch, over: make(chan struct{})}
 	t.ctx, t.cancel = context.WithCancelCause(context.Background())
-	t.life = newLife(&s.work, t.ended)
+	t.tasks = newWaitGroup(&s.work, t.ended)
 	t.rec = &record{
 		path: t.path(), parent: rolePath(t.role()), kind: KindRole, role: t.role(), epoch: epoch,
-		guard: t.guardState, bound: MaxWork, onStopping: t.leaveOffice, onStopped: t.life.leave,
+		guard: t.guardState, bound: MaxWork, onStopping: t.revokeGuard, onStopped: t.tasks.done,
 	}
 	return t
 }
 
-func (t *tree) role() fsm.Role { return t.seat.spec.Role }
-func (t *tree) path() string   { return treePath(t.role(), t.epoch) }
+func (t *roleInstance) role() fsm.Role { return t.state.spec.Role }
+func (t *roleInstance) path() string   { return instancePath(t.role(), t.epoch) }
 
 // begin acquires the guard, raises the fence, reconciles and starts the loops, in this order.
-func (t *tree) begin() {
+func (t *roleInstance) begin() {
 	err := protect(t.becomeActive)
 	var p *panicError
 	switch {
@@ -104,9 +104,9 @@ func (t *tree) begin() {
 	}
 }
 
-func (t *tree) becomeActive() error {
-	spec := t.seat.spec
-	if err := t.pause(t.seat.pause(t.sys.cfg.Backoff)); err != nil {
+func (t *roleInstance) becomeActive() error {
+	spec := t.state.spec
+	if err := t.pause(t.state.pause(t.sys.cfg.Backoff)); err != nil {
 		return err
 	}
 	g, err := t.acquire()
@@ -137,13 +137,13 @@ func (t *tree) becomeActive() error {
 			go t.runLoop(g, loop)
 			continue
 		}
-		t.life.start(func() { t.runLoop(g, loop) })
+		t.tasks.start(func() { t.runLoop(g, loop) })
 	}
 	return nil
 }
 
 // acquire takes the guard of exactly this epoch; it exists unless the epoch is over.
-func (t *tree) acquire() (cluster.RoleGuard, error) {
+func (t *roleInstance) acquire() (cluster.RoleGuard, error) {
 	g, err := t.sys.cfg.Trees.AcquireRole(t.ctx, t.role())
 	if err != nil {
 		return g, fmt.Errorf("%w: %w", errNotOurs, err)
@@ -167,7 +167,7 @@ func (t *tree) acquire() (cluster.RoleGuard, error) {
 }
 
 // advance reports progress and waits until the service has moved the guard on.
-func (t *tree) advance(g cluster.RoleGuard, ev cluster.TreeEvent, to cluster.GuardState) error {
+func (t *roleInstance) advance(g cluster.RoleGuard, ev cluster.TreeEvent, to cluster.GuardState) error {
 	t.sys.report(t.role(), t.epoch, ev, "", "")
 	for g.State() < to {
 		if err := t.pause(time.Millisecond); err != nil {
@@ -179,7 +179,7 @@ func (t *tree) advance(g cluster.RoleGuard, ev cluster.TreeEvent, to cluster.Gua
 
 // attempt repeats a step with back-off while its error may pass, for at most
 // Config.BringUp. It returns nil only when the step succeeded under a live guard.
-func (t *tree) attempt(what string, step func() error) error {
+func (t *roleInstance) attempt(what string, step func() error) error {
 	deadline := t.sys.cfg.Now().Add(t.sys.cfg.BringUp)
 	for n := 0; ; n++ {
 		err := step()
@@ -201,8 +201,8 @@ func (t *tree) attempt(what string, step func() error) error {
 	}
 }
 
-// final reports whether trying again cannot help. A fence that refuses its own
-// epoch means lost state or a second fleet: an operator has to look.
+// final reports whether a retry cannot help. A fence that refuses its own epoch means lost Raft state
+// or a second fleet, which needs an operator.
 func final(err error) bool {
 	var e *cluster.Error
 	if !errors.As(err, &e) {
@@ -216,7 +216,7 @@ func final(err error) bool {
 }
 
 // pause waits, or returns why the tree ends.
-func (t *tree) pause(d time.Duration) error {
+func (t *roleInstance) pause(d time.Duration) error {
 	timer := time.NewTimer(d)
 	defer timer.Stop()
 	select {
@@ -228,7 +228,7 @@ func (t *tree) pause(d time.Duration) error {
 }
 
 // giveUp ends the role on this node by a committed release.
-func (t *tree) giveUp(code, reason string) {
+func (t *roleInstance) giveUp(code, reason string) {
 	if r, ok := t.sys.registry.get(rolePath(t.role())); ok {
 		r.failed(reason, false)
 	}
@@ -236,16 +236,16 @@ func (t *tree) giveUp(code, reason string) {
 	t.sys.report(t.role(), t.epoch, cluster.TreeFailed, code, fsm.Clip(reason, fsm.MaxReason))
 }
 
-// abandon revokes the guard: the epoch is spent and the service takes the next
-// one. Before the guard was acquired, the end of the tree says the same.
-func (t *tree) abandon(cause error) {
+// abandon revokes the guard, which spends the epoch, and the service requests a new one. If the guard
+// was not acquired yet, the instance's end has the same effect.
+func (t *roleInstance) abandon(cause error) {
 	t.currentGuard().Lost(cause)
 	t.cancel(cause)
 }
 
-// leaveOffice runs before the actor stops, whatever stops it: no actor that is
-// gone leaves a live guard behind.
-func (t *tree) leaveOffice() {
+// revokeGuard runs before the actor stops for any reason, so that a stopped actor never leaves a valid
+// guard.
+func (t *roleInstance) revokeGuard() {
 	t.mu.Lock()
 	t.leaving = true
 	t.mu.Unlock()
@@ -256,7 +256,7 @@ func (t *tree) leaveOffice() {
 }
 
 // poison lets the actor drain its mailbox, and stops it after stopGrace.
-func (t *tree) poison() {
+func (t *roleInstance) poison() {
 	t.sys.trace(trace.Poison, t.role(), t.epoch, t.path())
 	t.sys.proto.Root.Poison(t.sys.pid(t.path()))
 	t.mu.Lock()
@@ -268,7 +268,7 @@ func (t *tree) poison() {
 }
 
 // ended runs once, when the actor has stopped and every goroutine has returned.
-func (t *tree) ended() {
+func (t *roleInstance) ended() {
 	t.mu.Lock()
 	if t.grace != nil {
 		t.grace.Stop()
@@ -277,17 +277,17 @@ func (t *tree) ended() {
 	t.cancel(errStopped)
 	t.sys.trace(trace.Terminated, t.role(), t.epoch, t.path())
 	t.sys.report(t.role(), t.epoch, cluster.TreeEnded, "", "")
-	t.seat.free(t)
+	t.state.free(t)
 	close(t.over)
-	t.sys.send(rolePath(t.role()), &treeEnded{t.epoch})
+	t.sys.send(rolePath(t.role()), &instanceEnded{t.epoch})
 }
 
-func (t *tree) currentGuard() cluster.RoleGuard {
+func (t *roleInstance) currentGuard() cluster.RoleGuard {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	return t.guard
 }
 
-func (t *tree) guardState() cluster.GuardState { return t.currentGuard().State() }
+func (t *roleInstance) guardState() cluster.GuardState { return t.currentGuard().State() }
 
-func (t *tree) revoked() <-chan struct{} { return t.ctx.Done() }
+func (t *roleInstance) revoked() <-chan struct{} { return t.ctx.Done() }

@@ -1,4 +1,4 @@
-// Claims: the proposals that end a spent epoch, retried until the view has passed it.
+// The proposals that renew or release a spent epoch, retried until the view has passed it.
 
 package cluster
 
@@ -15,34 +15,34 @@ import (
 const (
 	firstRetry = 50 * time.Millisecond
 	lastRetry  = time.Second
-	// patience is how many refusals are laid on a view that lags, or on a leader
-	// that is about to assign the role anew, before one is believed: about 1.5 s.
-	patience = 5
+	// maxRefusals is how many refusals are retried before one is final: about 1.5 s. Earlier ones may come
+	// from a lagging view, or from a leader that is about to reassign the role.
+	maxRefusals = 5
 )
 
-// claim is the proposal of one command for one spent epoch. Its request id stays
-// the same over all attempts, so an attempt that was applied is not applied again.
-type claim struct {
+// retryingProposal proposes one command for one spent epoch. All attempts share a request id, so the
+// command applies at most once.
+type retryingProposal struct {
 	epoch    fsm.Epoch
-	kind     debtKind
+	kind     commandKind
 	request  fsm.RequestID
 	attempts int
 	refusals int
 	done     bool // committed; the view is about to pass the epoch
 }
 
-func (c claim) backoff() time.Duration {
+func (c retryingProposal) backoff() time.Duration {
 	return min(firstRetry<<min(max(c.attempts-1, 0), 8), lastRetry)
 }
 
-// propose starts one attempt. The seat's lock is held.
-func (s *seat) propose(epoch fsm.Epoch, owed debt) {
-	if s.claim.epoch != epoch || s.claim.kind != owed.kind {
-		s.claim = claim{epoch: epoch, kind: owed.kind, request: NewRequestID()}
+// propose starts one attempt. The caller holds the role's lock.
+func (s *roleState) propose(epoch fsm.Epoch, owed pendingCommand) {
+	if s.proposal.epoch != epoch || s.proposal.kind != owed.kind {
+		s.proposal = retryingProposal{epoch: epoch, kind: owed.kind, request: NewRequestID()}
 	}
-	s.claim.attempts++
+	s.proposal.attempts++
 	s.unanswered++
-	p := fsm.Proposal{Request: s.claim.request, Command: s.command(epoch, owed)}
+	p := fsm.Proposal{Request: s.proposal.request, Command: s.command(epoch, owed)}
 	s.service.work.Go(func() {
 		ctx, cancel := context.WithTimeout(s.service.ctx, DefaultRequestTimeout)
 		defer cancel()
@@ -51,8 +51,8 @@ func (s *seat) propose(epoch fsm.Epoch, owed debt) {
 	})
 }
 
-func (s *seat) command(epoch fsm.Epoch, owed debt) fsm.Command {
-	if owed.kind == debtBump {
+func (s *roleState) command(epoch fsm.Epoch, owed pendingCommand) fsm.Command {
+	if owed.kind == commandBump {
 		return fsm.BumpEpoch{Role: s.role, ExpectedEpoch: epoch, Node: s.service.self.Node, Incarnation: s.service.self.Incarnation}
 	}
 	return fsm.ReleaseRole{
@@ -62,11 +62,11 @@ func (s *seat) command(epoch fsm.Epoch, owed debt) fsm.Command {
 }
 
 // answer notes the outcome of an attempt and says what it means.
-func (s *seat) answer(request fsm.RequestID, owed debt, err error) eventKind {
+func (s *roleState) answer(request fsm.RequestID, owed pendingCommand, err error) eventKind {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.unanswered--
-	c := &s.claim
+	c := &s.proposal
 	if c.request != request {
 		return evUncertain // another epoch is spent by now; the lifecycle ignores this one
 	}
@@ -78,7 +78,7 @@ func (s *seat) answer(request fsm.RequestID, owed debt, err error) eventKind {
 		}
 		return evCommitted
 	case refusal(err):
-		if c.refusals++; c.refusals > patience {
+		if c.refusals++; c.refusals > maxRefusals {
 			return evRefused
 		}
 	}
@@ -86,8 +86,8 @@ func (s *seat) answer(request fsm.RequestID, owed debt, err error) eventKind {
 	return evUncertain
 }
 
-func (k debtKind) traced() trace.Kind {
-	if k == debtRelease {
+func (k commandKind) traced() trace.Kind {
+	if k == commandRelease {
 		return trace.Release
 	}
 	return trace.Bump

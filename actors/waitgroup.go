@@ -1,4 +1,4 @@
-// life: one actor and the goroutines it started, followed to their common end.
+// A wait group for one actor and the goroutines that it started.
 
 package actors
 
@@ -7,22 +7,22 @@ import (
 	"sync"
 )
 
-// life ends when its actor has stopped and every goroutine has returned. The
-// last one out runs ended.
-type life struct {
+// waitGroup ends when its actor has stopped and every goroutine has returned. The last to finish calls
+// ended.
+type waitGroup struct {
 	mu    sync.Mutex
 	open  int // the actor counts as one
 	wg    *sync.WaitGroup
 	ended func()
 }
 
-func newLife(wg *sync.WaitGroup, ended func()) *life {
+func newWaitGroup(wg *sync.WaitGroup, ended func()) *waitGroup {
 	wg.Add(1)
-	return &life{open: 1, wg: wg, ended: ended}
+	return &waitGroup{open: 1, wg: wg, ended: ended}
 }
 
-// start runs f on a goroutine; false when this life has ended. f must not panic.
-func (l *life) start(f func()) bool {
+// start runs f on a goroutine, or returns false if the group has ended. f must not panic.
+func (l *waitGroup) start(f func()) bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if l.open == 0 {
@@ -31,14 +31,14 @@ func (l *life) start(f func()) bool {
 	l.open++
 	l.wg.Add(1)
 	go func() {
-		defer l.leave()
+		defer l.done()
 		f()
 	}()
 	return true
 }
 
-// leave is called once by the actor, and by every goroutine as its last act.
-func (l *life) leave() {
+// done is called once by the actor, and by every goroutine as its last act.
+func (l *waitGroup) done() {
 	defer l.wg.Done()
 	l.mu.Lock()
 	l.open--

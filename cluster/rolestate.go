@@ -1,4 +1,4 @@
-// A seat executes the lifecycle of one role: events in under its lock, outputs carried out.
+// Executes the lifecycle of one role: takes events under its lock and carries out the outputs.
 
 package cluster
 
@@ -15,18 +15,18 @@ import (
 	"github.com/forgeyard/forgeyard/fsm"
 )
 
-// seat is one role in this process. Its lock is held for pure steps, atomics and
+// roleState is one role in this process. Its lock is held for pure steps, atomics and
 // trace lines, never across a proposal.
-type seat struct {
+type roleState struct {
 	service *Service
 	role    fsm.Role
 
 	mu         sync.Mutex
 	state      lifecycle
-	cell       *cell // of the newest grant minted here
+	cell       *guardCell // of the newest grant minted here
 	stop       deadline
 	retry      deadline
-	claim      claim
+	proposal   retryingProposal
 	unanswered int // proposals under way
 	closed     bool
 }
@@ -37,19 +37,19 @@ type deadline struct {
 	at    time.Time
 }
 
-func newSeat(s *Service, role fsm.Role, runnable []fsm.Role) *seat {
-	seat := &seat{service: s, role: role}
+func newRoleState(s *Service, role fsm.Role, runnable []fsm.Role) *roleState {
+	rs := &roleState{service: s, role: role}
 	if !slices.Contains(runnable, role) {
-		seat.state.declined = debt{debtRelease, ErrNotRunnable.Code, ErrNotRunnable.Message}
+		rs.state.declined = pendingCommand{commandRelease, ErrNotRunnable.Code, ErrNotRunnable.Message}
 	}
-	return seat
+	return rs
 }
 
 // feed runs one event.
-func (s *seat) feed(e event) { s.handle(e, nil, nil) }
+func (s *roleState) feed(e event) { s.handle(e, nil, nil) }
 
 // lost is called by a guard: its cell is revoked when lost returns, at the latest.
-func (s *seat) lost(c *cell, why error) {
+func (s *roleState) lost(c *guardCell, why error) {
 	kind := evUnknown
 	switch {
 	case errors.Is(why, ErrUnconfirmed):
@@ -60,14 +60,14 @@ func (s *seat) lost(c *cell, why error) {
 	s.handle(event{kind: kind, epoch: c.epoch}, c, why)
 }
 
-// handle runs one event that came from the guard of a cell, or from elsewhere
-// (nil), and tells whoever must know.
-func (s *seat) handle(e event, from *cell, why error) {
+// handle runs one event, reported through the guard of a cell or from elsewhere (nil), and sends the
+// resulting notifications.
+func (s *roleState) handle(e event, from *guardCell, why error) {
 	exit, moved := s.advance(e, from, why)
 	if moved {
-		s.service.hints.Notify()
+		s.service.notifier.Notify()
 	}
-	signal(s.service.quiet)
+	signal(s.service.idle)
 	if exit != "" {
 		s.service.log.Error(exit, "role", s.role, "code", ErrTreeHung.Code)
 		s.service.exit(exitTreeHung, exit)
@@ -76,7 +76,7 @@ func (s *seat) handle(e event, from *cell, why error) {
 
 // advance steps the lifecycle. moved tells that another tree is desired, exit
 // that the process must end and why.
-func (s *seat) advance(e event, from *cell, why error) (exit string, moved bool) {
+func (s *roleState) advance(e event, from *guardCell, why error) (exit string, moved bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.closed || from != nil && from != s.cell {
@@ -87,18 +87,18 @@ func (s *seat) advance(e event, from *cell, why error) (exit string, moved bool)
 	s.state = next
 	for _, o := range out {
 		if o.kind == outExit {
-			exit = fmt.Sprintf("%s epoch %d was revoked, but its work did not end in %s", s.role, o.epoch, s.service.bound)
+			exit = fmt.Sprintf("%s epoch %d was revoked, but its work did not end in %s", s.role, o.epoch, s.service.stopTimeout)
 			s.trace(trace.Exit, o.epoch, exit)
 			continue
 		}
-		s.play(o, e, why)
+		s.execute(o, e, why)
 	}
 	return exit, next.wanted() != before
 }
 
-// play carries out one output. why is what a revoked guard's context tells; nil
-// when no guard brought the event.
-func (s *seat) play(o output, e event, why error) {
+// execute carries out one output. why becomes the cause of a revoked guard's context; it is nil if no
+// guard reported the event.
+func (s *roleState) execute(o output, e event, why error) {
 	switch o.kind {
 	case outMint:
 		s.mint()
@@ -114,23 +114,23 @@ func (s *seat) play(o output, e event, why error) {
 		}
 		s.revoke(o.cause, why)
 	case outPoison:
-		// Desired follows the state, and the hint of handle makes the actor system look.
+		// Desired is derived from the state, and handle notifies the actor system.
 	case outArmStop:
-		s.stop = deadline{o.epoch, s.service.now().Add(s.service.bound)}
-		signal(s.service.kick)
+		s.stop = deadline{o.epoch, s.service.now().Add(s.service.stopTimeout)}
+		signal(s.service.wake)
 	case outSpent:
 		s.trace(trace.Spent, o.epoch, "")
 	case outPropose:
-		s.propose(o.epoch, o.debt)
+		s.propose(o.epoch, o.pending)
 	case outArmRetry:
-		s.retry = deadline{o.epoch, s.service.now().Add(s.claim.backoff())}
-		signal(s.service.kick)
+		s.retry = deadline{o.epoch, s.service.now().Add(s.proposal.backoff())}
+		signal(s.service.wake)
 	}
 }
 
-func (s *seat) mint() {
+func (s *roleState) mint() {
 	g := s.state.tree
-	c := &cell{
+	c := &guardCell{
 		role: s.role, epoch: g.epoch, generation: g.generation,
 		node: s.service.self.Node, incarnation: s.service.self.Incarnation,
 		confirmed: s.service.backend.Confirmed, now: s.service.now,
@@ -144,9 +144,9 @@ func (s *seat) mint() {
 	s.trace(trace.Grant, g.epoch, "")
 }
 
-// revoke is the stop order on the cell that every copy of the guard
-// shares. The lines are written afterwards, so that no disk delays a revocation.
-func (s *seat) revoke(c cause, why error) {
+// revoke invalidates the cell that all copies of the guard share: mark it inactive, cancel its
+// context, invalidate its epoch. Tracing comes last, so that a slow disk cannot delay it.
+func (s *roleState) revoke(c cause, why error) {
 	cell := s.cell
 	cell.state.Store(int32(GuardRevoked))
 	inactive := s.service.now()
@@ -161,10 +161,12 @@ func (s *seat) revoke(c cause, why error) {
 	s.service.log.Info("role revoked", "role", s.role, "epoch", cell.epoch, "cause", c, "err", why)
 }
 
-func (s *seat) refused(c *cell, err error) { s.trace(trace.CheckRefused, c.epoch, err.Error()) }
+func (s *roleState) refused(c *guardCell, err error) {
+	s.trace(trace.CheckRefused, c.epoch, err.Error())
+}
 
 // fire runs the deadlines that have passed and returns the time to the next one.
-func (s *seat) fire(now time.Time) time.Duration {
+func (s *roleState) fire(now time.Time) time.Duration {
 	for _, d := range []struct {
 		timer *deadline
 		kind  eventKind
@@ -191,7 +193,7 @@ func (s *seat) fire(now time.Time) time.Duration {
 	return next
 }
 
-func (s *seat) acquire() (RoleGuard, error) {
+func (s *roleState) acquire() (RoleGuard, error) {
 	s.mu.Lock()
 	live, g := s.state.live(), RoleGuard{s.cell}
 	s.mu.Unlock()
@@ -204,7 +206,7 @@ func (s *seat) acquire() (RoleGuard, error) {
 	return g, nil
 }
 
-func (s *seat) desired() fsm.Epoch {
+func (s *roleState) desired() fsm.Epoch {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	epoch := s.state.wanted()
@@ -215,7 +217,7 @@ func (s *seat) desired() fsm.Epoch {
 	return epoch
 }
 
-func (s *seat) status() (RoleStatus, bool) {
+func (s *roleState) status() (RoleStatus, bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	st := RoleStatus{Role: s.role}
@@ -234,8 +236,8 @@ func (s *seat) status() (RoleStatus, bool) {
 	return st, true
 }
 
-// busy says what keeps the seat from rest.
-func (s *seat) busy() error {
+// busy reports why the role is not idle.
+func (s *roleState) busy() error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	switch {
@@ -249,18 +251,18 @@ func (s *seat) busy() error {
 	return nil
 }
 
-// close makes every later event void.
-func (s *seat) close() {
+// close makes later events no-ops.
+func (s *roleState) close() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.closed = true
 }
 
-func (s *seat) trace(kind trace.Kind, epoch fsm.Epoch, detail string) {
+func (s *roleState) trace(kind trace.Kind, epoch fsm.Epoch, detail string) {
 	s.traceAt(s.service.now(), kind, epoch, detail)
 }
 
-func (s *seat) traceAt(at time.Time, kind trace.Kind, epoch fsm.Epoch, detail string) {
+func (s *roleState) traceAt(at time.Time, kind trace.Kind, epoch fsm.Epoch, detail string) {
 	s.service.tracer.Trace(trace.Event{
 		Mono: trace.Mono(at), Node: s.service.self.Node, Incarnation: s.service.self.Incarnation,
 		Kind: kind, Role: s.role, Epoch: epoch, Detail: detail,

@@ -1,4 +1,4 @@
-// What a coordination leader does: begin its leadership by a committed epoch, then execute plans.
+// The leader loop: establish leadership by committing an epoch, then execute placement plans.
 
 package actors
 
@@ -12,23 +12,22 @@ import (
 	"github.com/forgeyard/forgeyard/fsm"
 )
 
-// refusedRest is the least time between a proposal that failed, for whatever reason, and the next.
-const refusedRest = 50 * time.Millisecond
+// proposalBackoff is the minimum time between a failed proposal and the next.
+const proposalBackoff = 50 * time.Millisecond
 
-// beginBound is how long an elected leader may take to begin: two attempts that
-// hang to their end. Who cannot, as a build that the cluster has outgrown or a
-// node that is no member, must not keep the office from those who can.
-const beginBound = 2*cluster.DefaultRequestTimeout + time.Second
+// establishTimeout is how long an elected leader may take to commit its epoch: two attempts that time
+// out. A leader that cannot, such as an outdated build or a non-member, must transfer leadership.
+const establishTimeout = 2*cluster.DefaultRequestTimeout + time.Second
 
-// preside leads the term until it ends.
-func (l *lead) preside() error {
-	if !l.inaugurate() {
+// leaderLoop runs until the term ends.
+func (l *leadership) leaderLoop() error {
+	if !l.establishLeadership() {
 		return nil
 	}
 	planner := l.sys.cfg.NewPlanner()
 	for l.leading() {
 		view := l.sys.cfg.Backend.View()
-		if !l.inOffice(view) {
+		if !l.established(view) {
 			return nil // another leader has begun
 		}
 		var seen uint64
@@ -51,20 +50,20 @@ func (l *lead) preside() error {
 	return nil
 }
 
-// inaugurate proposes this leadership's epoch until the view shows it. An
-// attempt with an unknown outcome is repeated under its request id, so that it
-// is applied once; a view that moved on needs another proposal.
-func (l *lead) inaugurate() bool {
+// establishLeadership proposes this leadership's epoch until the view shows it. After an unknown
+// outcome it retries with the same request id, so the command applies once. A changed view needs a new
+// proposal.
+func (l *leadership) establishLeadership() bool {
 	var p fsm.Proposal
 	began := l.sys.cfg.Now()
 	for l.leading() {
 		view := l.sys.cfg.Backend.View()
-		if l.inOffice(view) {
+		if l.established(view) {
 			l.sys.log.Info("coordination leadership begins", "term", l.term, "epoch", view.LeaderEpoch.Epoch)
 			return true
 		}
-		if waited := l.sys.cfg.Now().Sub(began); waited > beginBound {
-			l.cannotBegin(view, waited)
+		if waited := l.sys.cfg.Now().Sub(began); waited > establishTimeout {
+			l.transferLeadership(view, waited)
 			began = l.sys.cfg.Now()
 		}
 		applied := uint64(0)
@@ -86,8 +85,8 @@ func (l *lead) inaugurate() bool {
 	return false
 }
 
-// cannotBegin hands the leadership to another member, where there is one.
-func (l *lead) cannotBegin(view cluster.View, waited time.Duration) {
+// transferLeadership hands the leadership to another member, where there is one.
+func (l *leadership) transferLeadership(view cluster.View, waited time.Duration) {
 	reason := fmt.Sprintf("its epoch is not committed %s after its election", waited.Round(time.Second))
 	if !l.announced(view) {
 		reason = fmt.Sprintf("the members do not show this process %s after its election", waited.Round(time.Second))
@@ -99,23 +98,23 @@ func (l *lead) cannotBegin(view cluster.View, waited time.Duration) {
 	l.sys.log.Error("coordination leadership does not begin, and no other member could take it", "term", l.term, "reason", reason)
 }
 
-// announced reports whether the members show this process: who was elected before that
-// is so would have its epoch refused, and each refusal is an entry.
-func (l *lead) announced(view cluster.View) bool {
+// announced reports whether the view lists this incarnation. Until then its epoch would be refused,
+// and each refusal costs a log entry.
+func (l *leadership) announced(view cluster.View) bool {
 	m, member := view.Member(l.sys.self.Node)
 	return member && m.Incarnation == l.sys.self.Incarnation
 }
 
-func (l *lead) inOffice(v cluster.View) bool {
+func (l *leadership) established(v cluster.View) bool {
 	return v.LeaderEpoch.Term == l.term && v.Leader == l.sys.self.Node && v.LeaderInc == l.sys.self.Incarnation
 }
 
-func (l *lead) leading() bool {
+func (l *leadership) leading() bool {
 	leadership, ok := l.sys.cfg.Backend.Leadership()
 	return ok && leadership.Term == l.term && l.ctx.Err() == nil
 }
 
-func (l *lead) propose(p fsm.Proposal) (cluster.Commit, bool) {
+func (l *leadership) propose(p fsm.Proposal) (cluster.Commit, bool) {
 	ctx, cancel := context.WithTimeout(l.ctx, cluster.DefaultRequestTimeout)
 	defer cancel()
 	commit, err := l.sys.cfg.Backend.Propose(ctx, p)
@@ -123,7 +122,7 @@ func (l *lead) propose(p fsm.Proposal) (cluster.Commit, bool) {
 		l.rec.failed(err, false)
 		l.sys.log.Warn("proposal of the coordination leader failed", "term", l.term, "command", typeName(p.Command), "error", err)
 		// A refused command is an entry too: it changes the view, which wakes this loop.
-		rest := time.NewTimer(min(refusedRest, l.sys.cfg.Tick))
+		rest := time.NewTimer(min(proposalBackoff, l.sys.cfg.Tick))
 		defer rest.Stop()
 		select {
 		case <-rest.C:
@@ -133,9 +132,9 @@ func (l *lead) propose(p fsm.Proposal) (cluster.Commit, bool) {
 	return commit, err == nil
 }
 
-// wait returns true at the next tick, or once the pace has passed, when the view
-// shows everything up to index: a plan from an older view would propose the same again.
-func (l *lead) wait(index uint64, pace time.Duration) bool {
+// wait returns true at the next wake-up or after pace, once the view has reached index. A plan from an
+// older view would repeat the same proposals.
+func (l *leadership) wait(index uint64, pace time.Duration) bool {
 	again := time.NewTicker(pace)
 	defer again.Stop()
 	for {

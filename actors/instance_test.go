@@ -24,9 +24,9 @@ func TestTreeShape(t *testing.T) {
 		h.backend.assign(role, 1)
 		epoch := h.active(role)
 		h.backend.lead()
-		h.eventually("a leader", func() bool { return h.sys.lead.current() != nil })
-		tree := treePath(role, epoch)
-		lead := h.sys.lead.current().path()
+		h.eventually("a leader", func() bool { return h.sys.leader.current() != nil })
+		tree := instancePath(role, epoch)
+		lead := h.sys.leader.current().path()
 		parents := map[string]string{}
 		for _, i := range h.sys.Tree() {
 			parents[i.Path] = i.Parent
@@ -57,7 +57,7 @@ func TestScanBeforeWork(t *testing.T) {
 		epoch := h.active(role)
 		require.Equal(t, []string{"raise", "reconcile", "loop idle"}, h.probes[role].seen())
 		h.requireInOrder(role, epoch, trace.Grant, trace.Fenced, trace.Active, trace.LoopStart)
-		info, ok := h.entry(treePath(role, epoch))
+		info, ok := h.entry(instancePath(role, epoch))
 		require.True(t, ok)
 		require.Equal(t, "3 jobs, 1 lease", info.LastScan.Result)
 	}, &probe{role: role})
@@ -75,7 +75,7 @@ func TestStopOrderAllCauses(t *testing.T) {
 		"unconfirmed":            {func(h *host) { h.backend.cut(); h.settle(2 * time.Second); h.backend.heal() }, true},
 		"fenced":                 {func(h *host) { h.probes[role].lastGuard().Lost(cluster.ErrFenced) }, true},
 		"unknown":                {func(h *host) { h.probes[role].lastGuard().Lost(errTest) }, true},
-		"panic":                  {func(h *host) { h.crash(treePath(role, h.backend.view().Role(role).Epoch)) }, true},
+		"panic":                  {func(h *host) { h.crash(instancePath(role, h.backend.view().Role(role).Epoch)) }, true},
 		"supervisor panic":       {func(h *host) { h.crash(rolePath(role)) }, true},
 		"upper supervisor panic": {func(h *host) { h.crash(pathCoordination) }, true},
 		"budget of a loop":       {func(h *host) { failing.Store(true) }, false},
@@ -122,7 +122,7 @@ func TestStopOrderWhileBlocked(t *testing.T) {
 		h.backend.assign(role, 1)
 		epoch := h.active(role)
 		release := make(chan struct{})
-		require.NoError(t, h.sys.Stall(treePath(role, epoch), release))
+		require.NoError(t, h.sys.Stall(instancePath(role, epoch), release))
 		h.settle(0)
 		guard := h.probes[role].lastGuard()
 		began := time.Now()
@@ -134,7 +134,7 @@ func TestStopOrderWhileBlocked(t *testing.T) {
 		require.NotContains(t, trace.Kinds(h.trace.Of(role, epoch)), trace.Terminated, "a stuck actor has not ended")
 		back := h.backend.assign(role, 1)
 		h.settle(2 * time.Second)
-		require.Equal(t, epoch, h.sys.treeOf(role).epoch, "no second tree beside the stuck one")
+		require.Equal(t, epoch, h.sys.instanceOf(role).epoch, "no second tree beside the stuck one")
 		close(release)
 		require.Equal(t, back, h.active(role))
 	}, &probe{role: role})
@@ -232,7 +232,7 @@ func TestLoopRestartsInsideItsEpoch(t *testing.T) {
 		granted := h.backend.assign(role, 1)
 		h.eventually("four runs", func() bool { return runs.Load() == 4 })
 		require.Equal(t, granted, h.active(role))
-		info, ok := h.entry(treePath(role, granted) + "/busy")
+		info, ok := h.entry(instancePath(role, granted) + "/busy")
 		require.True(t, ok)
 		require.Equal(t, 3, info.Restarts)
 		require.Equal(t, errLoopReturned.Error(), info.LastFailure)
@@ -294,7 +294,7 @@ func TestRoleIsolation(t *testing.T) {
 		h.backend.assign(role, 1)
 		h.backend.assign(fsm.ReleaseCoordinator, 1)
 		lost, kept := h.active(role), h.active(fsm.ReleaseCoordinator)
-		h.crash(treePath(role, lost))
+		h.crash(instancePath(role, lost))
 		require.Greater(t, h.active(role), lost)
 		h.backend.vacate(role)
 		h.gone(role)
@@ -330,7 +330,7 @@ func TestStopNamesWhatStillRuns(t *testing.T) {
 		epoch := h.active(role)
 		ctx, cancel := context.WithTimeout(t.Context(), 3*time.Second)
 		defer cancel()
-		require.ErrorContains(t, h.sys.Stop(ctx), treePath(role, epoch)+"/busy")
+		require.ErrorContains(t, h.sys.Stop(ctx), instancePath(role, epoch)+"/busy")
 		require.Equal(t, cluster.GuardRevoked, p.lastGuard().State())
 		close(p.release)
 	}, p)
