@@ -36,7 +36,7 @@ func (s *leaderState) set(l *leadership) {
 
 // leaderSupervisor follows the leadership of this node:
 //
-//	leads term t, seat empty          → spawn leader/t
+//	leads term t, no leader actor     → spawn leader/t
 //	leads another term, or not at all → stop; the next one waits for the end
 //
 // A crashed leader is spawned anew under the same term. Beyond the budget this

@@ -5,6 +5,8 @@ package actors
 import (
 	"context"
 	"time"
+
+	"github.com/forgeyard/forgeyard/fsm"
 )
 
 // startNotifier starts the notifier goroutine; stopNotifier cancels it and Stop waits for it. It never
@@ -24,6 +26,7 @@ func (s *System) startNotifier() {
 func (s *System) notify(ctx context.Context, trees, views <-chan struct{}) {
 	reload := time.NewTicker(s.cfg.Reload)
 	defer reload.Stop()
+	seen := map[fsm.Role]unassignable{}
 	for {
 		select {
 		case <-ctx.Done():
@@ -39,6 +42,7 @@ func (s *System) notify(ctx context.Context, trees, views <-chan struct{}) {
 			}
 			s.send(pathLeader, &tick{})
 		case <-reload.C:
+			s.warnUnassignable(seen)
 			s.send(pathCoordination, &tick{})
 			s.send(pathLeader, &tick{})
 			s.send(pathWatcher, &tick{})

@@ -26,7 +26,10 @@ type RoleSpec struct {
 }
 
 func (s RoleSpec) check() error {
-	if !s.Role.Valid() || s.Raise == nil || s.Reconcile == nil {
+	if !s.Role.Valid() {
+		return fmt.Errorf("actors: %d is not a role number; an embedder's roles are %d to 255", s.Role, fsm.FirstCustomRole)
+	}
+	if s.Raise == nil || s.Reconcile == nil {
 		return fmt.Errorf("actors: role %s needs Raise and Reconcile", s.Role)
 	}
 	seen := map[string]bool{}

@@ -86,7 +86,7 @@ type supervisorInput struct {
 
 // next is the whole policy of a role supervisor, a pure function:
 //
-//	seat      wanted   → step
+//	instance  wanted   → step
 //	ending    any      → nothing: the next tree waits for the end of this one
 //	e         e        → nothing
 //	e         other    → poison e

@@ -106,7 +106,7 @@ func TestEnginesConfined(t *testing.T) {
 	allowed := map[string][]string{
 		"github.com/hashicorp/raft":                {"transport/rafttransport", "cluster/raftnode", "cluster/recovery", "testkit"},
 		"github.com/asynkron/protoactor-go":        {"actors"},
-		"github.com/jackc/pgx":                     {"roles", "migrations", "testkit", "cmd/forgeyard/daemon"},
+		"github.com/jackc/pgx":                     {"roles", "migrations", "testkit", "cmd/forgeyard/daemon", "cmd/forgeyard/examples/embedding"},
 		"github.com/quic-go/quic-go":               {"transport", "testkit"},
 		"github.com/spf13/cobra":                   {"cmd"},
 		"github.com/asynkron/protoactor-go/remote": nil,
