@@ -4,4 +4,4 @@ package cell
 import "github.com/forgeyard/forgeyard/cluster"
 
 // Cell is forged.
-var Cell cluster.guardCell // want: name cell not exported by package cluster
+var Cell cluster.guardCell // want: name guardCell not exported by package cluster
