@@ -13,6 +13,7 @@ import (
 	"github.com/forgeyard/forgeyard/cluster/access"
 	"github.com/forgeyard/forgeyard/cluster/config"
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/cli/client"
+	"github.com/forgeyard/forgeyard/cmd/forgeyard/cli/internal/render"
 	"github.com/forgeyard/forgeyard/transport/pki"
 )
 
@@ -153,7 +154,7 @@ func (a *app) report(err error) int {
 	}
 	var b strings.Builder
 	lines := strings.Split(p.Message, "\n")
-	prose := func(text string) { fmt.Fprintln(&b, wrap(text, a.io.ErrWidth, len(label.FindString(text)))) }
+	prose := func(text string) { fmt.Fprintln(&b, render.Prose(text, a.io.ErrWidth)) }
 	prose("error: " + cleanKeepingTabs(lines[0]))
 	for _, l := range lines[1:] {
 		fmt.Fprintln(&b, cleanKeepingTabs(l))

@@ -1,20 +1,14 @@
-// forgeyard explain CODE: the offline catalogue. forgeyard version.
+// forgeyard explain CODE: the offline catalogue.
 
 package cli
 
 import (
-	"cmp"
-	"fmt"
-	"runtime"
-	"runtime/debug"
 	"strings"
 
 	"github.com/spf13/cobra"
-	"golang.org/x/mod/module"
 
 	"github.com/forgeyard/forgeyard/cluster/config/ron"
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/cli/codes"
-	"github.com/forgeyard/forgeyard/cmd/forgeyard/server"
 )
 
 // Explanation is what explain answers.
@@ -95,50 +89,4 @@ func (a *app) listCodes() error {
 		}
 		p.table([]column{{head: "CODE"}, {head: "MEANING"}}, rows)
 	}})
-}
-
-func (a *app) versionCommand(version string) *cobra.Command {
-	return &cobra.Command{
-		Use: "version", Short: "Show the version of this binary", Args: noArguments,
-		RunE: func(*cobra.Command, []string) error {
-			v := BuildVersion(version)
-			v.APIVersion, v.Kind = apiVersion, "Version"
-			return a.print(result{doc: v, names: []string{"version/" + v.Version}, draw: func(p *painter) {
-				p.line("%s", versionLine(v))
-			}})
-		},
-	}
-}
-
-// BuildVersion describes this binary. A version set by the linker may end in "+COMMIT". Without one it is the
-// module's version, as `go install` and `go build` record it, else "dev".
-func BuildVersion(version string) server.Version {
-	info, _ := debug.ReadBuildInfo()
-	return describeBuild(version, info)
-}
-
-func describeBuild(version string, info *debug.BuildInfo) server.Version {
-	v := server.Version{Version: version, Go: runtime.Version()}
-	if _, commit, ok := strings.Cut(version, "+"); ok {
-		v.Commit = commit
-	}
-	if info != nil {
-		if v.Version == "" && info.Main.Version != "(devel)" {
-			v.Version = info.Main.Version
-		}
-		if commit, err := module.PseudoVersionRev(info.Main.Version); err == nil {
-			v.Commit = cmp.Or(v.Commit, commit)
-		}
-		for _, s := range info.Settings {
-			if s.Key == "vcs.revision" {
-				v.Commit = s.Value
-			}
-		}
-	}
-	v.Version, v.Commit = cmp.Or(v.Version, "dev"), cmp.Or(v.Commit, "unknown commit")
-	return v
-}
-
-func versionLine(v server.Version) string {
-	return fmt.Sprintf("forgeyard %s (%s, %s, %s/%s)", v.Version, v.Commit, v.Go, runtime.GOOS, runtime.GOARCH)
 }

@@ -3,13 +3,11 @@
 package cli
 
 import (
-	"encoding/json"
 	"fmt"
 	"io"
-	"slices"
 	"strings"
 
-	"gopkg.in/yaml.v3"
+	"github.com/forgeyard/forgeyard/cmd/forgeyard/cli/internal/render"
 )
 
 // Formats of -o.
@@ -51,45 +49,6 @@ func (a *app) print(r result) error {
 	r.draw(p)
 	_, err := io.WriteString(a.io.Out, p.String())
 	return err
-}
-
-func writeJSON(w io.Writer, doc any, indent string) error {
-	enc := json.NewEncoder(w)
-	enc.SetEscapeHTML(false)
-	enc.SetIndent("", indent)
-	return enc.Encode(doc)
-}
-
-// writeYAML goes through JSON, so that both formats have the same names and order.
-func writeYAML(w io.Writer, doc any) error {
-	b, err := json.Marshal(doc)
-	if err != nil {
-		return err
-	}
-	var n yaml.Node
-	if err := yaml.Unmarshal(b, &n); err != nil {
-		return err
-	}
-	block(&n)
-	enc := yaml.NewEncoder(w)
-	enc.SetIndent(2)
-	if err := enc.Encode(&n); err != nil {
-		return err
-	}
-	return enc.Close()
-}
-
-// block turns JSON's flow style into the usual YAML; empty lists and maps stay [] and {}.
-func block(n *yaml.Node) {
-	if len(n.Content) > 0 {
-		n.Style = 0
-	}
-	if n.Kind == yaml.ScalarNode {
-		n.Style = 0 // quoted only where YAML needs it
-	}
-	for _, c := range n.Content {
-		block(c)
-	}
 }
 
 // column is one column of a table. Columns with drop 0 always stay; of the
@@ -151,81 +110,51 @@ func cells(texts ...string) []cell {
 	return out
 }
 
+// prose writes a line as line does, and folds it.
+func (p *painter) prose(format string, args ...any) {
+	text := p.text(format, args...)
+	p.WriteString(render.Prose(text, p.width) + "\n")
+}
+
+// hanging is prose of which all lines but the first begin in the given column.
+func (p *painter) hanging(column int, format string, args ...any) {
+	p.WriteString(wrap(p.text(format, args...), p.width, column) + "\n")
+}
+
+func (p *painter) style() render.Style {
+	return render.Style{Wide: p.wide, Width: p.width, Colour: p.colour}
+}
+
 func (p *painter) paint(c cell) string {
-	if !p.colour || c.colour == "" {
-		return c.text
-	}
-	return "\x1b[" + c.colour + "m" + c.text + "\x1b[0m"
+	return p.style().Paint(render.Cell{Text: c.text, Colour: c.colour})
 }
 
-// table draws rows without borders, so that they can be read and grepped. It
-// returns the headings that there was room for.
+// table draws rows and returns the headings that fitted.
 func (p *painter) table(cols []column, rows [][]cell) (shown []string) {
-	widths := make([]int, len(cols))
+	columns := make([]render.Column, len(cols))
 	for i, c := range cols {
-		widths[i] = len(c.head)
+		columns[i] = render.Column{Head: c.head, Drop: c.drop, Wide: c.wide}
 	}
-	for _, row := range rows {
-		for i := range row {
-			row[i].text = clean(row[i].text)
-			widths[i] = max(widths[i], len([]rune(row[i].text)))
+	body := make([][]render.Cell, len(rows))
+	for i, row := range rows {
+		for _, c := range row {
+			body[i] = append(body[i], render.Cell{Text: c.text, Colour: c.colour})
 		}
 	}
-	show := p.fit(cols, widths)
-	for _, i := range show {
-		shown = append(shown, cols[i].head)
-	}
-	head := make([]cell, len(cols))
-	for i, c := range cols {
-		head[i] = plain(c.head)
-	}
-	for r, row := range append([][]cell{head}, rows...) {
-		var b strings.Builder
-		for n, i := range show {
-			text := row[i].text
-			if text == "" && r > 0 {
-				text, row[i].text = "-", "-"
-			}
-			b.WriteString(p.paint(row[i]))
-			if n < len(show)-1 {
-				b.WriteString(strings.Repeat(" ", widths[i]-len([]rune(text))+2))
-			}
-		}
-		p.WriteString(strings.TrimRight(b.String(), " ") + "\n")
-	}
-	return shown
+	return p.style().Table(&p.Builder, columns, body)
 }
 
-// fit picks the columns that the terminal has room for.
-func (p *painter) fit(cols []column, widths []int) []int {
-	var show []int
-	for i, c := range cols {
-		if !c.wide || p.wide {
-			show = append(show, i)
-		}
-	}
-	for p.width > 0 && !p.wide {
-		total, worst := -2, -1
-		for n, i := range show {
-			total += widths[i] + 2
-			if cols[i].drop > 0 && (worst < 0 || cols[i].drop > cols[show[worst]].drop) {
-				worst = n
-			}
-		}
-		if total <= p.width || worst < 0 {
-			break
-		}
-		show = slices.Delete(show, worst, worst+1)
-	}
-	return show
-}
-
-// clean removes what could steer a terminal or break a row.
-func clean(s string) string {
-	return strings.Map(func(r rune) rune {
-		if r < ' ' || r == 0x7f || r >= 0x80 && r < 0xa0 || r >= 0x200b && r <= 0x200f || r >= 0x2028 && r <= 0x202e || r >= 0x2066 && r <= 0x2069 || r == 0x061c {
-			return '?'
-		}
-		return r
-	}, s)
-}
+// Short names for what most commands use of package render.
+var (
+	writeJSON = render.JSON
+	writeYAML = render.YAML
+	clean     = render.Clean
+	wrap      = render.Wrap
+	span      = render.Span
+	ago       = render.Ago
+	amount    = render.Amount
+	count     = render.Count
+	plural    = render.Plural
+	yesNo     = render.YesNo
+	bytesText = render.Bytes
+)

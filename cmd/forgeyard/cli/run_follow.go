@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/cli/client"
+	"github.com/forgeyard/forgeyard/cmd/forgeyard/cli/internal/render"
 	"github.com/forgeyard/forgeyard/roles/runner"
 	"github.com/forgeyard/forgeyard/roles/scheduler"
 )
@@ -65,7 +66,7 @@ type progress struct {
 // note writes a line for people. A failure to write it harms nothing.
 func (a *app) note(format string, args ...any) {
 	text := clean(fmt.Sprintf(format, args...))
-	_, _ = fmt.Fprintln(a.io.Err, wrap(text, a.io.ErrWidth, len(label.FindString(text))))
+	_, _ = fmt.Fprintln(a.io.Err, render.Prose(text, a.io.ErrWidth))
 }
 
 // tell says what changed, and after a while of nothing why nothing does.

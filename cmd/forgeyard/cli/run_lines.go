@@ -6,10 +6,11 @@ import (
 	"bytes"
 	"encoding/json"
 	"io"
-	"regexp"
 	"strings"
 	"sync"
 	"unicode/utf8"
+
+	"github.com/forgeyard/forgeyard/cmd/forgeyard/cli/internal/render"
 )
 
 // LogLine is one line of a log, as -o json and yaml give it: one document per line.
@@ -150,8 +151,6 @@ func (a *app) document(doc any) error {
 	return err
 }
 
-var sgr = regexp.MustCompile("\x1b\\[[0-9;:]*m")
-
 // tame lets a job colour its lines, if colour is welcome, and nothing else:
 // it cannot move the cursor, set a title or overwrite what was said.
 func tame(text string, colour bool) string {
@@ -167,7 +166,7 @@ func tame(text string, colour bool) string {
 	}
 	coloured := false
 	for {
-		at := sgr.FindStringIndex(text)
+		at := render.SGR.FindStringIndex(text)
 		if at == nil {
 			put(text)
 			break

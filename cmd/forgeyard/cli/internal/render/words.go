@@ -1,6 +1,6 @@
-// Small words for people: ages, counts, plurals.
+// Durations, counts, sizes and plurals as people read them.
 
-package cli
+package render
 
 import (
 	"fmt"
@@ -8,8 +8,8 @@ import (
 	"time"
 )
 
-// span writes milliseconds the way people read a duration: 850 ms, 3.2 s, 4m10s, 3h05m, 12d.
-func span(ms int64) string {
+// Span writes milliseconds the way people read a duration: 850 ms, 3.2 s, 4m10s, 3h05m, 12d.
+func Span(ms int64) string {
 	d := time.Duration(ms) * time.Millisecond
 	switch {
 	case ms < 0:
@@ -26,31 +26,35 @@ func span(ms int64) string {
 	return fmt.Sprintf("%dd", int(d.Hours())/24)
 }
 
-func ago(ms int64) string {
+// Ago writes an age in milliseconds; a negative one is unknown.
+func Ago(ms int64) string {
 	if ms < 0 {
 		return "unknown"
 	}
-	return span(ms) + " ago"
+	return Span(ms) + " ago"
 }
 
-// amount writes a count of which -1 means unknown.
-func amount(n int64) string {
+// Amount writes a count of which -1 means unknown.
+func Amount(n int64) string {
 	if n < 0 {
 		return "unknown"
 	}
 	return strconv.FormatInt(n, 10)
 }
 
-func count(n int) string { return amount(int64(n)) }
+// Count is Amount for an int.
+func Count(n int) string { return Amount(int64(n)) }
 
-func plural(n int, word string) string {
+// Plural appends an s unless n is 1.
+func Plural(n int, word string) string {
 	if n == 1 {
 		return word
 	}
 	return word + "s"
 }
 
-func yesNo(b *bool) string {
+// YesNo writes yes, no or, for nil, unknown.
+func YesNo(b *bool) string {
 	switch {
 	case b == nil:
 		return "unknown"
@@ -60,8 +64,8 @@ func yesNo(b *bool) string {
 	return "no"
 }
 
-// bytesText writes a number of bytes: 512 B, 1.5 KiB, 20.0 MiB.
-func bytesText(n int64) string {
+// Bytes writes a number of bytes: 512 B, 1.5 KiB, 20.0 MiB.
+func Bytes(n int64) string {
 	if n < 1024 {
 		return fmt.Sprintf("%d B", n)
 	}

@@ -1,0 +1,48 @@
+// Word wrapping to the terminal's width.
+
+package render
+
+import (
+	"regexp"
+	"strings"
+	"unicode/utf8"
+)
+
+// Wrap folds one line at blanks, to lines of at most width columns; hang is how
+// far all but the first are indented. Width 0 is unlimited, a longer word alone
+// takes more, and what fits stays as it is. Colours take no columns.
+func Wrap(text string, width, hang int) string {
+	if width <= 0 || columns(text) <= width {
+		return text
+	}
+	indent := strings.Repeat(" ", min(hang, width/3))
+	var b strings.Builder
+	column, words := 0, 0 // of the line that is written
+	for rest := text; rest != ""; {
+		word := strings.TrimLeft(rest, " ")
+		blanks := rest[:len(rest)-len(word)]
+		if end := strings.IndexByte(word, ' '); end >= 0 {
+			word = word[:end]
+		}
+		rest = rest[len(blanks)+len(word):]
+		if words > 0 && column+len(blanks)+columns(word) > width {
+			b.WriteString("\n")
+			blanks, column, words = indent, 0, 0
+		}
+		b.WriteString(blanks + word)
+		column, words = column+len(blanks)+columns(word), words+1
+	}
+	return b.String()
+}
+
+// columns is how much of a line a text takes.
+func columns(text string) int { return utf8.RuneCountInString(SGR.ReplaceAllString(text, "")) }
+
+// label matches a prefix such as "why: ".
+var label = regexp.MustCompile(`^ *[A-Za-z]{2,8}: `)
+
+// Prose wraps a line, and indents its continuation past a leading label such as "why: ".
+func Prose(text string, width int) string { return Wrap(text, width, len(label.FindString(text))) }
+
+// SGR matches an escape sequence that sets a colour or a style.
+var SGR = regexp.MustCompile("\x1b\\[[0-9;:]*m")
