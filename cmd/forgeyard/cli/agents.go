@@ -17,11 +17,11 @@ import (
 )
 
 func (a *app) agentsCommand() *cobra.Command {
-	c := group(&cobra.Command{Use: "agents", Short: "See the agents, drain them, or keep work away from them"})
+	c := group(&cobra.Command{Use: "agents", Short: "List, drain and quarantine agents"})
 	c.AddCommand(a.agentsListCommand(), a.agentShowCommand(),
 		a.agentActCommand("drain", "Let an agent finish what it runs and give it nothing new", false),
 		a.agentActCommand("undrain", "Let a drained agent take work again", false),
-		a.agentActCommand("quarantine", "Give an agent nothing until it is released", true),
+		a.agentActCommand("quarantine", "Give an agent no jobs until it is released", true),
 		a.agentActCommand("release", "Let an agent out of quarantine", false))
 	return c
 }
@@ -166,6 +166,6 @@ func (a *app) agentActCommand(act, short string, needsReason bool) *cobra.Comman
 			}})
 		},
 	}
-	c.Flags().StringVar(&reason, "reason", "", "why, for the record")
+	c.Flags().StringVar(&reason, "reason", "", "why, for the audit log")
 	return c
 }

@@ -18,7 +18,7 @@ func (a *app) auditCommand() *cobra.Command {
 	var limit int
 	var before int64
 	list := &cobra.Command{
-		Use: "list", Short: "List administrative acts, newest first, refused ones too", Args: noArguments,
+		Use: "list", Short: "List administrative actions, newest first, including refused ones", Args: noArguments,
 		Example: "  forgeyard audit list --since 24h\n  forgeyard audit list --action cluster.remove -o json",
 		RunE: func(c *cobra.Command, _ []string) error {
 			query, err := sinceQuery(url.Values{"actor": {actor}, "action": {action}, "target": {target}}, since, limit)
@@ -40,7 +40,7 @@ func (a *app) auditCommand() *cobra.Command {
 	f.StringVar(&action, "action", "", "only where the action contains this")
 	f.StringVar(&target, "target", "", "only where the target contains this")
 	f.DurationVar(&since, "since", 0, "only this far back, such as 24h")
-	f.IntVar(&limit, "limit", 50, "most entries, up to 1000")
+	f.IntVar(&limit, "limit", 50, "maximum number of entries, up to 1000")
 	f.Int64Var(&before, "before", 0, "only entries below this number, for the next page")
 	c := group(&cobra.Command{Use: "audit", Short: "See who did what to the fleet"})
 	c.AddCommand(list)

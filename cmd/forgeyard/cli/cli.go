@@ -94,7 +94,7 @@ func (a *app) globals(root *cobra.Command) {
 	f.BoolVar(&a.noColour, "no-color", false, "same as --color=never")
 	f.BoolVar(&a.noInput, "no-input", false, "never ask")
 	f.StringArrayVar(&a.endpoints, "endpoint", nil, "daemon to call: http(s)://host:port or unix:///path; repeat it to try more (default $FORGEYARD_ENDPOINTS, then "+client.DefaultEndpoint+")")
-	f.DurationVar(&a.timeout, "timeout", 10*time.Second, "how long a call may take in all")
+	f.DurationVar(&a.timeout, "timeout", 10*time.Second, "total time limit of a call")
 	a.shown.flags(f)
 	completeFlag(root, "output", formats())
 	completeFlag(root, "color", []string{"auto", "always", "never"})

@@ -25,7 +25,7 @@ func getWith[T any](ctx context.Context, a *app, path string, query url.Values) 
 func (a *app) clusterWhyCommand() *cobra.Command {
 	return &cobra.Command{
 		Use: "why role/ROLE", Short: "Explain why a role is active where it is, or why it is not", Args: args(1, 1, "role/ROLE"),
-		Long:      "Walk from the quorum over grant, epoch and fence row to the role's actor, and name the first broken link.",
+		Long:      "Check the quorum, grant, epoch, fence row and the role's actor in turn, and name the first that is wrong.",
 		Example:   "  forgeyard cluster why role/scheduler\n  forgeyard cluster why role/ReleaseCoordinator -o json",
 		ValidArgs: []string{"role/scheduler", "role/release", "role/deployment", "role/migration"},
 		RunE: func(c *cobra.Command, given []string) error {
@@ -172,8 +172,8 @@ func (a *app) clusterHistoryCommand() *cobra.Command {
 	}
 	f := c.Flags()
 	f.StringVar(&role, "role", "", "only this role, such as scheduler")
-	f.StringVar(&subject, "subject", "", "only subjects that begin so: leader, role/, member/, maintenance, operation/, operator")
+	f.StringVar(&subject, "subject", "", "only subjects with this prefix: leader, role/, member/, maintenance, operation/, operator")
 	f.DurationVar(&since, "since", 0, "only this far back, such as 2h")
-	f.IntVar(&limit, "limit", 50, "most lines")
+	f.IntVar(&limit, "limit", 50, "maximum number of lines")
 	return c
 }

@@ -93,7 +93,7 @@ func (a *app) configShowCommand() *cobra.Command {
 	var file string
 	var origin bool
 	c := &cobra.Command{
-		Use: "show", Short: "Show the configuration in effect, passwords replaced", Args: noArguments,
+		Use: "show", Short: "Show the configuration in effect, with passwords hidden", Args: noArguments,
 		Example: "  forgeyard config show --origin\n  forgeyard config show --config forgeyard.ron -o json",
 		RunE: func(c *cobra.Command, _ []string) error {
 			l, err := a.load(c.Context(), file)

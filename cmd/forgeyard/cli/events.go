@@ -45,9 +45,9 @@ func (a *app) eventsCommand() *cobra.Command {
 	var follow bool
 	var run, after string
 	c := &cobra.Command{
-		Use: "events", Short: "Show what happens in the fleet", Args: noArguments,
-		Long: "Show events. With -f they come as they happen, until Ctrl-C: from daemon to daemon, none missing and none twice.\n" +
-			"--run shows those of one run from its beginning, and with -f ends with the run. --after goes on after an event's id,\n" +
+		Use: "events", Short: "Show the fleet's events", Args: noArguments,
+		Long: "Show events. -f follows them until Ctrl-C, and switches daemons without gaps or duplicates.\n" +
+			"--run shows those of one run from its beginning, and with -f ends with the run. --after resumes after an event's id,\n" +
 			"which -o json shows. At least one of the three is needed.",
 		Example: "  forgeyard events -f\n  forgeyard events --run 01JDVW\n  forgeyard events -f -o json",
 		RunE: func(c *cobra.Command, _ []string) error {
@@ -66,9 +66,9 @@ func (a *app) eventsCommand() *cobra.Command {
 		},
 	}
 	f := c.Flags()
-	f.BoolVarP(&follow, "follow", "f", false, "go on until Ctrl-C")
+	f.BoolVarP(&follow, "follow", "f", false, "follow until Ctrl-C")
 	f.StringVar(&run, "run", "", "only of this run")
-	f.StringVar(&after, "after", "", "go on after the event with this id")
+	f.StringVar(&after, "after", "", "resume after the event with this id")
 	_ = c.RegisterFlagCompletionFunc("run", a.completeRun) // fails only for a flag that does not exist
 	return c
 }

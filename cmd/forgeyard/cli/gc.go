@@ -24,8 +24,8 @@ const gcTimeout = 10 * time.Minute
 
 func (a *app) gcCommand() *cobra.Command {
 	c := group(&cobra.Command{
-		Use: "gc", Short: "See and start the collection of stored bytes that nothing names",
-		Long: "Logs, sources and artifacts that no run names are deleted after a grace period. One collection runs in the whole fleet at a time.",
+		Use: "gc", Short: "Show or start garbage collection of the artifact store",
+		Long: "Logs, sources and artifacts that no run refers to are deleted after a grace period. One collection runs in the whole fleet at a time.",
 	})
 	c.AddCommand(a.gcStatusCommand(), a.gcRunCommand())
 	return c
@@ -47,7 +47,7 @@ func (a *app) gcStatusCommand() *cobra.Command {
 func (a *app) gcRunCommand() *cobra.Command {
 	var dry bool
 	c := &cobra.Command{
-		Use: "run", Short: "Collect now, and wait for the end", Args: noArguments,
+		Use: "run", Short: "Collect garbage now, and wait until it is done", Args: noArguments,
 		Example: "  forgeyard gc run --dry-run",
 		RunE: func(c *cobra.Command, _ []string) error {
 			if !c.Flags().Changed("timeout") {

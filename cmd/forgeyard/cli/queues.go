@@ -15,8 +15,8 @@ import (
 
 func (a *app) queuesCommand() *cobra.Command {
 	return &cobra.Command{
-		Use: "queues", Short: "Show what waits, by queue and by the labels it asks for", Args: noArguments,
-		Long: "Show how many jobs wait, how long the oldest has, and for which labels: what an autoscaler of agents wants to know.",
+		Use: "queues", Short: "Show waiting jobs by queue and by required labels", Args: noArguments,
+		Long: "Show how many jobs are waiting, for how long, and which labels they need. Use it to autoscale agents.",
 		RunE: func(c *cobra.Command, _ []string) error {
 			var d scheduler.QueuesDocument
 			if err := a.get(c.Context(), "/v1/queues", &d); err != nil {

@@ -36,7 +36,7 @@ var tryNext = []suggestion{
 	{"forgeyard dev kill LEADER", "end the leader and watch a failover"},
 	{"forgeyard dev resume LEADER", "start it again, as a new incarnation"},
 	{"forgeyard dev partition FOLLOWER", "cut a daemon off"},
-	{"forgeyard dev heal FOLLOWER", "mend it"},
+	{"forgeyard dev heal FOLLOWER", "reconnect it"},
 	{"forgeyard actors", "the live actor tree"},
 }
 

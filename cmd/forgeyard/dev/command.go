@@ -62,7 +62,7 @@ func Command() *cobra.Command {
 		use, short, done string
 		meant            []string
 	}{
-		{"kill", "End a daemon at once (SIGKILL)", "killed", []string{"stop"}},
+		{"kill", "Kill a daemon (SIGKILL)", "killed", []string{"stop"}},
 		{"pause", "Stop a daemon's process (SIGSTOP), as a long pause would", "paused", nil},
 		{"resume", "Wake a paused daemon, or start a killed one again", "resumed", []string{"start", "restart", "continue"}},
 		{"partition", "Cut a daemon off from all other daemons and the agents", "cut off", []string{"cut", "isolate"}},
