@@ -22,14 +22,14 @@ func (a *API) Submit(ctx context.Context, spec RunSpec, key string) (id string, 
 	if err := spec.Validate(); err != nil {
 		return "", false, ErrSpec.Because("%v", err)
 	}
-	spec = spec.normal()
+	spec = spec.Normalized()
 	var attempted bool // the last error is that of the insert, which recognises a repetition itself
 	err = a.cfg.Admit(ctx, spec, func(admitted RunSpec, revision string) (err error) {
 		attempted = false
 		if err := a.admit(ctx, admitted); err != nil {
 			return err
 		}
-		id, created, err = insertRun(ctx, a.cfg.Store, spec, admitted.normal(), revision, key)
+		id, created, err = insertRun(ctx, a.cfg.Store, spec, admitted.Normalized(), revision, key)
 		if attempted = true; created {
 			a.quota.took(admitted.Queue, len(admitted.Jobs))
 			a.cfg.Notify(events.Work)

@@ -15,37 +15,6 @@ import (
 	"github.com/oklog/ulid/v2"
 )
 
-// Timing holds the durations of the lease protocol. Zero fields take the defaults.
-type Timing struct {
-	LeaseTTL  time.Duration // 60 s; how long a heartbeat extends a lease
-	Heartbeat time.Duration // 10 s
-	Margin    time.Duration // 5 s; how long before its own deadline an agent kills a job
-	Retry     time.Duration // 2 s; how often what is not answered, an acceptance or the end of an attempt, is sent again
-	Poll      time.Duration // 1 s; how often a daemon that holds links looks for orders without being woken
-	Claim     time.Duration // 5 s; how long an order sent on a link may stay unanswered before it is sent again
-	Request   time.Duration // 5 s; bound of one exchange or database call
-	Blind     time.Duration // 5 s; how long a daemon that cannot reach the database keeps the links of its agents
-	Still     time.Duration // 25 s; how long the work of an attempt may stand still under its heartbeats; see Progress
-	Transfer  time.Duration // 1 h; within which all inputs of an attempt are there, and after its steps all outputs stored
-}
-
-// WithDefaults fills the zero fields.
-func (t Timing) WithDefaults() Timing {
-	for _, d := range []struct {
-		v *time.Duration
-		d time.Duration
-	}{
-		{&t.LeaseTTL, time.Minute}, {&t.Heartbeat, 10 * time.Second}, {&t.Margin, 5 * time.Second}, {&t.Retry, 2 * time.Second},
-		{&t.Poll, time.Second}, {&t.Claim, 5 * time.Second}, {&t.Request, 5 * time.Second}, {&t.Blind, 5 * time.Second}, {&t.Still, 25 * time.Second},
-		{&t.Transfer, time.Hour},
-	} {
-		if *d.v <= 0 {
-			*d.v = d.d
-		}
-	}
-	return t
-}
-
 // AgentConfig is everything an agent uses of the outside.
 type AgentConfig struct {
 	Endpoints []string // host:port of daemons' agent sockets, tried in turn; names may resolve to several
@@ -120,13 +89,13 @@ func NewAgent(cfg AgentConfig) (*Agent, error) {
 		return nil, fmt.Errorf("agent: %d slots are not within 1 and %d", cfg.Slots, MaxSlots)
 	}
 	if cfg.Disk <= 0 {
-		cfg.Disk = Limits{}.withDefaults().Disk
+		cfg.Disk = Limits{}.WithDefaults().Disk
 	}
 	if cfg.LogSpace <= 0 {
 		cfg.LogSpace = int64(cfg.Slots+spareLogs) * MaxLog
 	}
 	if cfg.DiskFree <= 0 {
-		cfg.DiskFree = Limits{}.withDefaults().DiskFree
+		cfg.DiskFree = Limits{}.WithDefaults().DiskFree
 	}
 	if err := ValidateLabels(cfg.Labels); err != nil {
 		return nil, fmt.Errorf("agent: %w", err)
@@ -144,9 +113,9 @@ func NewAgent(cfg AgentConfig) (*Agent, error) {
 // Session is the id of this agent process.
 func (a *Agent) Session() string { return a.session }
 
-// quietBound is how long a new process waits for what an earlier one left
+// leftoverTimeout is how long a new process waits for what an earlier one left
 // running. A supervisor kills at once when its agent is gone.
-const quietBound = 30 * time.Second
+const leftoverTimeout = 30 * time.Second
 
 // Run serves until ctx ends. Then it takes nothing new, lets running attempts
 // end for AgentConfig.Grace unless Hurry is called, kills the rest, tells a
@@ -163,7 +132,7 @@ func (a *Agent) Run(ctx context.Context) error {
 	}
 	a.journal = j
 	a.cfg.Phase("waiting for what an earlier process left running")
-	if err := awaitQuiet(ctx, a.cfg.Dir, quietBound); err != nil {
+	if err := awaitLeftovers(ctx, a.cfg.Dir, leftoverTimeout); err != nil {
 		return errors.Join(err, j.close())
 	}
 	// Links and transfers outlive ctx: what ends during the grace, and what is given up, is reported on them.
@@ -245,7 +214,7 @@ func (a *Agent) close() {
 	defer a.mu.Unlock()
 	a.closing = true
 	if a.link != nil {
-		a.link.announce()
+		a.link.beatNow()
 	}
 }
 

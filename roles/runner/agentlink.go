@@ -14,7 +14,7 @@ import (
 // Back-off between rounds over all endpoints; within a round the next one is tried at once.
 const (
 	backoffFirst = 100 * time.Millisecond
-	backoffMost  = 5 * time.Second
+	backoffMax   = 5 * time.Second
 )
 
 // keepLinked holds a link to some daemon while ctx lives.
@@ -39,7 +39,7 @@ func (a *Agent) keepLinked(ctx context.Context) {
 		case <-t.C:
 		}
 		t.Stop()
-		wait = min(2*wait, backoffMost)
+		wait = min(2*wait, backoffMax)
 	}
 }
 
@@ -57,7 +57,7 @@ func (a *Agent) connect(ctx context.Context, endpoint string) (served bool, err 
 	if err != nil {
 		return false, err
 	}
-	l := &agentLink{agent: a, link: link, welcome: w, poke: make(chan struct{}, 1), news: make(chan struct{}, 1), beats: map[uint64]beat{}}
+	l := &agentLink{agent: a, link: link, welcome: w, reportWake: make(chan struct{}, 1), beatWake: make(chan struct{}, 1), beats: map[uint64]beat{}}
 	a.resync(l, sent)
 	a.log.Info("linked to a daemon", "endpoint", endpoint, "node", w.Node, "link", w.Link)
 	err = l.serve(ctx)
@@ -133,30 +133,30 @@ type beat struct {
 
 // agentLink is one link in use.
 type agentLink struct {
-	agent   *Agent
-	link    Uplink
-	welcome Welcome
-	poke    chan struct{} // an attempt ended
-	news    chan struct{} // the next beat says something new
-	sendMu  sync.Mutex
+	agent      *Agent
+	link       Uplink
+	welcome    Welcome
+	reportWake chan struct{} // an attempt ended
+	beatWake   chan struct{} // the next beat says something new
+	sendMu     sync.Mutex
 
 	mu    sync.Mutex
 	seq   uint64
 	beats map[uint64]beat
 }
 
-// nudge makes the link send reports now.
-func (l *agentLink) nudge() {
+// reportNow makes the link send reports now.
+func (l *agentLink) reportNow() {
 	select {
-	case l.poke <- struct{}{}:
+	case l.reportWake <- struct{}{}:
 	default:
 	}
 }
 
-// announce makes the link send a beat now.
-func (l *agentLink) announce() {
+// beatNow makes the link send a beat now.
+func (l *agentLink) beatNow() {
 	select {
-	case l.news <- struct{}{}:
+	case l.beatWake <- struct{}{}:
 	default:
 	}
 }
@@ -181,11 +181,11 @@ func (l *agentLink) serve(ctx context.Context) error {
 			return context.Cause(ctx)
 		case <-heartbeat.C:
 			err = l.beat(ctx)
-		case <-l.news:
+		case <-l.beatWake:
 			err = l.beat(ctx)
 		case <-again.C:
 			err = l.report(ctx, true)
-		case <-l.poke:
+		case <-l.reportWake:
 			err = l.report(ctx, false)
 		}
 	}
@@ -208,7 +208,7 @@ func (l *agentLink) beat(ctx context.Context) error {
 	m.Closing = l.agent.closing
 	for lease, at := range l.agent.attempts {
 		if at.phase == phaseRunning {
-			work, note := at.life.beat()
+			work, note := at.life.Heartbeat()
 			b.leases = append(b.leases, lease)
 			m.Leases = append(m.Leases, Progress{Lease: lease, Bytes: at.tail.Total(), Work: work, Note: note})
 		}
@@ -226,9 +226,9 @@ func (l *agentLink) beat(ctx context.Context) error {
 // maxUnansweredBeats bounds what a silent daemon can make an agent remember.
 const maxUnansweredBeats = 64
 
-// pulse takes the answer of a heartbeat: its leases live until TTL after it was
+// handlePulse takes the answer of a heartbeat: its leases live until TTL after it was
 // sent, and those it does not name are gone.
-func (l *agentLink) pulse(p Pulse) {
+func (l *agentLink) handlePulse(p Pulse) {
 	l.mu.Lock()
 	b, ok := l.beats[p.Seq]
 	delete(l.beats, p.Seq)
@@ -251,7 +251,7 @@ func (l *agentLink) pulse(p Pulse) {
 		}
 		deadline := b.sent.Add(l.welcome.TTL - a.cfg.Timing.Margin)
 		at.kill.Reset(time.Until(deadline))
-		at.life.until(deadline)
+		at.life.SetDeadline(deadline)
 	}
 }
 
@@ -301,7 +301,7 @@ func (l *agentLink) handle(ctx context.Context, m Message) error {
 	a := l.agent
 	switch {
 	case m.Offer != nil:
-		answer, err := a.consider(*m.Offer)
+		answer, err := a.answerOffer(*m.Offer)
 		if err != nil {
 			return err
 		}
@@ -309,7 +309,7 @@ func (l *agentLink) handle(ctx context.Context, m Message) error {
 	case m.Start != nil:
 		return a.start(*m.Start, l.welcome.TTL)
 	case m.Pulse != nil:
-		l.pulse(*m.Pulse)
+		l.handlePulse(*m.Pulse)
 	case m.Completed != nil:
 		return a.settle(m.Completed.Lease)
 	case m.Cancel != nil:

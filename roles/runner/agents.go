@@ -104,7 +104,7 @@ func Agents(ctx context.Context, db Database) ([]AgentInfo, error) {
 	if err := db.Batch(ctx, func(b *pgx.Batch) { queueAgent(b, "", &all) }); err != nil {
 		return nil, fmt.Errorf("list agents: %w", err)
 	}
-	return orEmpty(all), nil
+	return OrEmpty(all), nil
 }
 
 // agentInfo returns one agent with its leases; access.ErrNotFound when there is none.
@@ -134,7 +134,7 @@ func (a *API) agentInfo(ctx context.Context, id string) (AgentInfo, error) {
 }
 
 // validAgent refuses what cannot be an agent's id, and the "" that means all of them.
-func validAgent(id string) bool { return id != "" && len(id) <= 64 && name("agent", id) == nil }
+func validAgent(id string) bool { return id != "" && len(id) <= 64 && ValidateName("agent", id) == nil }
 
 func (a *API) agents(w http.ResponseWriter, r *http.Request) error {
 	all, err := Agents(r.Context(), a.cfg.Store)
@@ -154,21 +154,21 @@ func (a *API) agent(w http.ResponseWriter, r *http.Request) error {
 	return nil
 }
 
-// agentAct is something that an operator does to an agent. Each may be
+// agentAction is something that an operator does to an agent. Each may be
 // repeated, and changes only what is the client's.
-type agentAct struct {
+type agentAction struct {
 	action string // in the audit
 	sql    string // of the agent $1; $2 is the reason
 }
 
 var (
-	drainAgent = agentAct{"agent.drain", `
+	drainAgent = agentAction{"agent.drain", `
 UPDATE forge.agents SET drain_requested_at = coalesce(drain_requested_at, coordination.clock()) WHERE id = $1 AND $2::text IS NOT NULL`}
-	undrainAgent = agentAct{"agent.undrain", `
+	undrainAgent = agentAction{"agent.undrain", `
 UPDATE forge.agents SET drain_requested_at = NULL WHERE id = $1 AND $2::text IS NOT NULL`}
-	quarantineAgent = agentAct{"agent.quarantine", `
+	quarantineAgent = agentAction{"agent.quarantine", `
 UPDATE forge.agents SET quarantined_at = coalesce(quarantined_at, coordination.clock()), quarantine_reason = $2 WHERE id = $1`}
-	releaseAgent = agentAct{"agent.release", `
+	releaseAgent = agentAction{"agent.release", `
 UPDATE forge.agents SET quarantined_at = NULL, quarantine_reason = '', unaccepted = 0 WHERE id = $1 AND $2::text IS NOT NULL`}
 )
 
@@ -178,7 +178,7 @@ type AgentRequest struct {
 }
 
 // change does something to an agent, audited, and answers with the agent.
-func (a *API) change(act agentAct) func(http.ResponseWriter, *http.Request) error {
+func (a *API) change(act agentAction) func(http.ResponseWriter, *http.Request) error {
 	return func(w http.ResponseWriter, r *http.Request) error {
 		var req AgentRequest
 		if err := optionalJSON(w, r, &req); err != nil {
@@ -188,11 +188,11 @@ func (a *API) change(act agentAct) func(http.ResponseWriter, *http.Request) erro
 		if !validAgent(id) {
 			return access.ErrNoAgent.Because("no agent %.64q", id)
 		}
-		if len(req.Reason) > MaxReason || name("reason", "x"+req.Reason) != nil && req.Reason != "" {
+		if len(req.Reason) > MaxReason || ValidateName("reason", "x"+req.Reason) != nil && req.Reason != "" {
 			return access.ErrBadRequest.Because("reason: it is longer than %d bytes or not printable", MaxReason)
 		}
 		var n int64
-		err := a.cfg.Store.Batch(r.Context(), func(b *pgx.Batch) { b.Queue(act.sql, id, req.Reason).Exec(affected(&n)) })
+		err := a.cfg.Store.Batch(r.Context(), func(b *pgx.Batch) { b.Queue(act.sql, id, req.Reason).Exec(RowsAffected(&n)) })
 		switch {
 		case err != nil:
 			err = fmt.Errorf("%s %s: %w", act.action, id, err)
@@ -214,8 +214,8 @@ func (a *API) change(act agentAct) func(http.ResponseWriter, *http.Request) erro
 	}
 }
 
-// auditBound is how long an answer waits for its record.
-const auditBound = time.Second
+// auditTimeout is how long an answer waits for its record.
+const auditTimeout = time.Second
 
 // audit records what was done or refused, also when the client has left.
 func (a *API) audit(ctx context.Context, action, target, detail string, result error) {
@@ -231,7 +231,7 @@ func (a *API) audit(ctx context.Context, action, target, detail string, result e
 	} else if result != nil {
 		rec.Outcome, rec.Detail = "unknown", result.Error()
 	}
-	ctx, done := context.WithTimeout(context.WithoutCancel(ctx), auditBound)
+	ctx, done := context.WithTimeout(context.WithoutCancel(ctx), auditTimeout)
 	defer done()
 	if err := a.cfg.Audit.Record(ctx, rec); err != nil {
 		a.cfg.Logger.Warn("audit record not written", "action", action, "target", target, "outcome", rec.Outcome, "err", err)

@@ -108,7 +108,7 @@ type handler func(w http.ResponseWriter, r *http.Request) error
 
 func (h handler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	err := h(w, r)
-	var cut *cutError
+	var cut *abortError
 	switch {
 	case err == nil:
 	case errors.As(err, &cut):
@@ -118,11 +118,11 @@ func (h handler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	}
 }
 
-// cutError ends an answer that has begun and cannot be finished.
-type cutError struct{ err error }
+// abortError ends an answer that has begun and cannot be finished.
+type abortError struct{ err error }
 
-func (e *cutError) Error() string { return e.err.Error() }
-func (e *cutError) Unwrap() error { return e.err }
+func (e *abortError) Error() string { return e.err.Error() }
+func (e *abortError) Unwrap() error { return e.err }
 
 // optionalJSON reads a body that may be missing.
 func optionalJSON(w http.ResponseWriter, r *http.Request, v any) error {

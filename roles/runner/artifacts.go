@@ -131,7 +131,7 @@ func (a *API) download(w http.ResponseWriter, r *http.Request) error {
 	if _, err := ulid.ParseStrict(id); err != nil {
 		return access.ErrNoRun.Because("no run %.64q", id)
 	}
-	if name("job", job) != nil || !ValidArtifactName(what) {
+	if ValidateName("job", job) != nil || !ValidArtifactName(what) {
 		return noArtifact(id, job, what)
 	}
 	if a.cfg.Blobs == nil {
@@ -169,7 +169,7 @@ func (a *API) download(w http.ResponseWriter, r *http.Request) error {
 	h.Set("Cache-Control", "no-store")
 	if err := copyHeld(w, io.MultiReader(bytes.NewReader(first), blob)); err != nil {
 		a.cfg.Logger.Warn("a download was cut", "run", id, "job", job, "artifact", what, "err", err)
-		return &cutError{err}
+		return &abortError{err}
 	}
 	return nil
 }

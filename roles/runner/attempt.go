@@ -25,9 +25,7 @@ var (
 	errTimeout   = errors.New("time limit")
 	errTransfer  = errors.New("the time in which inputs come or outputs go is over")
 	errCancelled = errors.New("cancelled by a client")
-	errDeadline  = errors.New("the lease could not be extended in time")
 	errStopping  = errors.New("the agent is stopping")
-	errDropped   = errors.New("the lease is no longer this agent's")
 )
 
 // attempt is guarded by Agent.mu.
@@ -37,7 +35,7 @@ type attempt struct {
 	answered time.Time // when the acceptance was first sent: the lease ends no earlier than TTL after it
 	report   Message   // Complete or Release
 	reported bool      // sent at least once
-	tail     *tail
+	tail     *Tail
 	life     *Lifeline
 	cancel   context.CancelCauseFunc // nil unless running
 	dropped  bool                    // it was someone else's or nobody's while it ran
@@ -51,9 +49,9 @@ func (at *attempt) end(why error) {
 	}
 }
 
-// consider answers an offer. It never starts anything.
-func (a *Agent) consider(o Offer) (Message, error) {
-	ok, newGeneration, err := a.journal.admit(o.Role, mark{Generation: o.Generation, Epoch: o.Epoch})
+// answerOffer answers an offer. It never starts anything.
+func (a *Agent) answerOffer(o Offer) (Message, error) {
+	ok, newGeneration, err := a.journal.admit(o.Role, watermark{Generation: o.Generation, Epoch: o.Epoch})
 	if err != nil {
 		return Message{}, err
 	}
@@ -110,7 +108,7 @@ func (a *Agent) drop(lease string, at *attempt) {
 		return
 	}
 	at.dropped = true
-	at.end(errDropped)
+	at.end(ErrDropped)
 }
 
 func (a *Agent) occupied() int {
@@ -145,9 +143,9 @@ func (a *Agent) start(s Start, ttl time.Duration) error {
 		return err
 	}
 	ctx, cancel := context.WithCancelCause(context.Background())
-	at.phase, at.cancel, at.tail, at.life = phaseRunning, cancel, newTail(MaxTail), &Lifeline{}
-	at.life.until(deadline)
-	at.kill = time.AfterFunc(time.Until(deadline), func() { cancel(errDeadline) })
+	at.phase, at.cancel, at.tail, at.life = phaseRunning, cancel, NewTail(MaxTail), &Lifeline{}
+	at.life.SetDeadline(deadline)
+	at.kill = time.AfterFunc(time.Until(deadline), func() { cancel(ErrDeadline) })
 	a.tasks.Add(1)
 	go func() {
 		defer a.tasks.Done()
@@ -182,7 +180,7 @@ func (a *Agent) execute(ctx context.Context, at *attempt) {
 	link := a.link
 	a.mu.Unlock()
 	if link != nil {
-		link.nudge()
+		link.reportNow()
 	}
 }
 

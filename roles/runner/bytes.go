@@ -23,10 +23,10 @@ import (
 
 // Bounds of what one agent may have under way at one daemon.
 const (
-	MaxTransfers   = 64      // streams of one agent; logs of its running leases among them
-	MaxStored      = 4 << 30 // bytes of one artifact, as stored
-	transferPause  = time.Minute
-	transferDBWait = 5 * time.Second
+	MaxTransfers        = 64      // streams of one agent; logs of its running leases among them
+	MaxStored           = 4 << 30 // bytes of one artifact, as stored
+	transferIdleTimeout = time.Minute
+	transferDBTimeout   = 5 * time.Second
 )
 
 // The refusals of transfers and artifacts.
@@ -65,10 +65,10 @@ type TransfersConfig struct {
 // an agent goes on with another daemon wherever it stopped. While the artifact
 // store is away they refuse with Retry, and links and leases go on.
 type Transfers struct {
-	cfg    TransfersConfig
-	meter  *transfers
-	mu     sync.Mutex
-	active map[string]int // streams by agent
+	cfg     TransfersConfig
+	metrics *transferMetrics
+	mu      sync.Mutex
+	active  map[string]int // streams by agent
 }
 
 // NewTransfers makes a daemon's end of transfer streams.
@@ -79,11 +79,11 @@ func NewTransfers(cfg TransfersConfig) *Transfers {
 	if cfg.Logger == nil {
 		cfg.Logger = slog.New(slog.DiscardHandler)
 	}
-	return &Transfers{cfg: cfg, meter: newTransfers(), active: map[string]int{}}
+	return &Transfers{cfg: cfg, metrics: newTransferMetrics(), active: map[string]int{}}
 }
 
 // Collectors returns the figures of the transfers.
-func (t *Transfers) Collectors() []prometheus.Collector { return t.meter.collectors() }
+func (t *Transfers) Collectors() []prometheus.Collector { return t.metrics.collectors() }
 
 // ServeTransfer implements TransferServer.
 func (t *Transfers) ServeTransfer(ctx context.Context, agent string, open Transfer, s TransferStream) error {
@@ -100,11 +100,11 @@ func (t *Transfers) ServeTransfer(ctx context.Context, agent string, open Transf
 	default:
 		result = "refused"
 		// The agent learns why; when it cannot be told its stream ends all the same.
-		ctx, done := context.WithTimeout(ctx, transferDBWait)
+		ctx, done := context.WithTimeout(ctx, transferDBTimeout)
 		err = errors.Join(err, s.Send(ctx, Frame{Refused: refusal}))
 		done()
 	}
-	t.meter.total.WithLabelValues(kind, result).Inc()
+	t.metrics.total.WithLabelValues(kind, result).Inc()
 	if err != nil {
 		return fmt.Errorf("%s: %w", kind, err)
 	}
@@ -119,7 +119,7 @@ func (t *Transfers) admitted(ctx context.Context, agent, kind string, s Transfer
 		return err
 	}
 	defer t.leave(agent)
-	active := t.meter.active.WithLabelValues(kind)
+	active := t.metrics.active.WithLabelValues(kind)
 	active.Inc()
 	defer active.Dec()
 	return serve(ctx, agent, s)
@@ -204,20 +204,20 @@ func (t *Transfers) fetch(ctx context.Context, agent string, f Fetch, s Transfer
 		return err
 	}
 	defer r.Close()
-	if err := bounded(ctx, s, Frame{Ready: &Ready{Size: size}}); err != nil {
+	if err := sendWithTimeout(ctx, s, Frame{Ready: &Ready{Size: size}}); err != nil {
 		return err
 	}
 	buf := make([]byte, MaxData)
 	for {
 		n, err := io.ReadFull(r, buf)
 		if n > 0 {
-			if err := bounded(ctx, s, Frame{Data: buf[:n]}); err != nil {
+			if err := sendWithTimeout(ctx, s, Frame{Data: buf[:n]}); err != nil {
 				return err
 			}
-			t.meter.bytes.WithLabelValues("fetch").Add(float64(n))
+			t.metrics.bytes.WithLabelValues("fetch").Add(float64(n))
 		}
 		if errors.Is(err, io.EOF) || errors.Is(err, io.ErrUnexpectedEOF) {
-			return bounded(ctx, s, Frame{End: &End{Size: size, Digest: d.String()}}) // only now the hash was verified
+			return sendWithTimeout(ctx, s, Frame{End: &End{Size: size, Digest: d.String()}}) // only now the hash was verified
 		}
 		if err != nil {
 			return err
@@ -225,9 +225,9 @@ func (t *Transfers) fetch(ctx context.Context, agent string, f Fetch, s Transfer
 	}
 }
 
-// bounded sends a frame; a peer that takes none for too long loses its stream.
-func bounded(ctx context.Context, s TransferStream, f Frame) error {
-	ctx, done := context.WithTimeout(ctx, transferPause)
+// sendWithTimeout sends a frame; a peer that takes none for too long loses its stream.
+func sendWithTimeout(ctx context.Context, s TransferStream, f Frame) error {
+	ctx, done := context.WithTimeout(ctx, transferIdleTimeout)
 	defer done()
 	if err := s.Send(ctx, f); err != nil {
 		return &streamError{err}
@@ -245,7 +245,7 @@ SELECT EXISTS (SELECT FROM forge.leases l JOIN forge.jobs j ON j.id = l.job_id J
 
 // allowed refuses unless the query says true.
 func (t *Transfers) allowed(ctx context.Context, sql string, args ...any) error {
-	ctx, done := context.WithTimeout(ctx, transferDBWait)
+	ctx, done := context.WithTimeout(ctx, transferDBTimeout)
 	defer done()
 	var ok bool
 	err := t.cfg.Store.Batch(ctx, func(b *pgx.Batch) {
@@ -288,32 +288,32 @@ func (t *Transfers) store(ctx context.Context, agent string, o Store, s Transfer
 	if err := t.allowed(ctx, outputSQL, o.Lease, agent, o.Name, o.Path); err != nil {
 		return err
 	}
-	if err := bounded(ctx, s, Frame{Ready: &Ready{}}); err != nil {
+	if err := sendWithTimeout(ctx, s, Frame{Ready: &Ready{}}); err != nil {
 		return err
 	}
-	data := &patient{ctx: ctx, s: s}
+	data := &idleTimeoutReader{ctx: ctx, s: s}
 	b, err := t.cfg.Blobs.Put(ctx, data, artifact.Want{Digest: want, Limit: max(o.Size, 1)})
 	if err != nil {
 		return err
 	}
-	t.meter.bytes.WithLabelValues("store").Add(float64(b.Size))
+	t.metrics.bytes.WithLabelValues("store").Add(float64(b.Size))
 	if err := t.allowed(ctx, keepArtifactSQL, o.Lease, agent, o.Name, o.Path, want.Bytes(), b.Size); err != nil {
 		return err
 	}
-	return bounded(ctx, s, Frame{Done: &Done{}})
+	return sendWithTimeout(ctx, s, Frame{Done: &Done{}})
 }
 
-// patient reads Data frames, each within transferPause of the one before.
-type patient struct {
+// idleTimeoutReader reads Data frames, each within transferPause of the one before.
+type idleTimeoutReader struct {
 	ctx  context.Context
 	s    TransferStream
 	rest []byte
 	err  error
 }
 
-func (p *patient) Read(b []byte) (int, error) {
+func (p *idleTimeoutReader) Read(b []byte) (int, error) {
 	for len(p.rest) == 0 && p.err == nil {
-		ctx, done := context.WithTimeout(p.ctx, transferPause)
+		ctx, done := context.WithTimeout(p.ctx, transferIdleTimeout)
 		f, err := p.s.Receive(ctx)
 		done()
 		switch {

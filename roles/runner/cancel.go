@@ -47,8 +47,8 @@ SELECT count(*), count(*) FILTER (WHERE j.finished_at IS NULL AND j.cancel_reque
 
 // How often what somebody holds is tried again.
 const (
-	cancelFirst = 2 * time.Millisecond
-	cancelMost  = 100 * time.Millisecond
+	cancelRetryFirst = 2 * time.Millisecond
+	cancelRetryMax   = 100 * time.Millisecond
 )
 
 // CancelRun asks for the end of a run, or with a job's name of that job alone, in
@@ -60,7 +60,7 @@ func CancelRun(ctx context.Context, db Database, run, job, reason string) (marke
 	if _, err := ulid.ParseStrict(run); err != nil {
 		return 0, access.ErrNoRun.Because("no run %.64q", run)
 	}
-	if job != "" && name("job", job) != nil {
+	if job != "" && ValidateName("job", job) != nil {
 		return 0, noJob(run, "run %s has no job %.140q", run, job)
 	}
 	if len(reason) > MaxReason {
@@ -70,11 +70,11 @@ func CancelRun(ctx context.Context, db Database, run, job, reason string) (marke
 	if reason != "" {
 		why += ": " + reason
 	}
-	for wait := cancelFirst; ; wait = min(2*wait, cancelMost) {
+	for wait := cancelRetryFirst; ; wait = min(2*wait, cancelRetryMax) {
 		var n int64
 		var found, jobs, leases int
 		err := db.Batch(ctx, func(b *pgx.Batch) {
-			b.Queue(cancelJobsSQL, run, job, store.Text(why, MaxReason)).Exec(affected(&n))
+			b.Queue(cancelJobsSQL, run, job, store.Text(why, MaxReason)).Exec(RowsAffected(&n))
 		})
 		if err == nil {
 			err = db.Batch(ctx, func(b *pgx.Batch) {
@@ -93,20 +93,8 @@ func CancelRun(ctx context.Context, db Database, run, job, reason string) (marke
 		case jobs == 0 && leases == 0:
 			return marked, nil
 		}
-		if err := pause(ctx, wait); err != nil {
+		if err := Sleep(ctx, wait); err != nil {
 			return marked, fmt.Errorf("cancel run %s: %d jobs and %d leases are held by others: %w", run, jobs, leases, err)
 		}
-	}
-}
-
-// pause waits for a time, or until ctx ends.
-func pause(ctx context.Context, d time.Duration) error {
-	t := time.NewTimer(d)
-	defer t.Stop()
-	select {
-	case <-t.C:
-		return nil
-	case <-ctx.Done():
-		return ctx.Err()
 	}
 }

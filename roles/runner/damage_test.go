@@ -23,7 +23,7 @@ import (
 
 // memory is what a journal knows.
 type memory struct {
-	high    map[fsm.Role]mark
+	high    map[fsm.Role]watermark
 	started map[string]bool
 	open    map[string]Entry
 }
@@ -46,7 +46,7 @@ func journalFiles(t *testing.T) (files map[string][]byte) {
 	j, err := openJournal(dir, 0)
 	require.NoError(t, err)
 	for _, role := range []fsm.Role{fsm.SchedulerLeader, fsm.ReleaseCoordinator} {
-		_, _, err = j.admit(role, mark{Generation: 3, Epoch: 1957})
+		_, _, err = j.admit(role, watermark{Generation: 3, Epoch: 1957})
 		require.NoError(t, err)
 	}
 	code := 7
@@ -84,7 +84,7 @@ func lay(t *testing.T, files map[string][]byte) (dir string) {
 func TestDamagedFiles(t *testing.T) {
 	const flips, cuts = 100, 50
 	whole := journalFiles(t)
-	known := []memory{{map[fsm.Role]mark{}, map[string]bool{}, map[string]Entry{}}} // after each line
+	known := []memory{{map[fsm.Role]watermark{}, map[string]bool{}, map[string]Entry{}}} // after each line
 	for i, b := range whole[StartsFile] {
 		if b == '\n' {
 			m, err := remember(t, lay(t, map[string][]byte{StartsFile: whole[StartsFile][:i+1]}))
@@ -180,5 +180,5 @@ func TestFilesOfAnEarlierBuild(t *testing.T) {
 	// Behind a line with a checksum there is none without.
 	mixed := append(slices.Clone(whole[StartsFile]), plain...)
 	_, err = remember(t, lay(t, map[string][]byte{StartsFile: mixed}))
-	require.ErrorIs(t, err, errUnsealed)
+	require.ErrorIs(t, err, errNoChecksum)
 }

@@ -15,30 +15,30 @@ import (
 )
 
 const (
-	deskWorkers = 2   // transactions under way at once: while one commits, the other gathers
-	workBatch   = 512 // messages handled in one transaction
+	batchWorkers = 2   // transactions under way at once: while one commits, the other gathers
+	maxBatch     = 512 // messages handled in one transaction
 )
 
-// desk hands each agent's messages to the same worker, so that they are
+// batcher hands each agent's messages to the same worker, so that they are
 // handled in the order in which they came.
-type desk struct {
-	in [deskWorkers]chan said
+type batcher struct {
+	in [batchWorkers]chan inbound
 }
 
-func newDesk() *desk {
-	d := &desk{}
+func newBatcher() *batcher {
+	d := &batcher{}
 	for i := range d.in {
-		d.in[i] = make(chan said, workBatch)
+		d.in[i] = make(chan inbound, maxBatch)
 	}
 	return d
 }
 
 // put waits for a place. Senders get theirs in turn, so that no agent crowds out the others.
-func (d *desk) put(ctx context.Context, s said) error {
+func (d *batcher) put(ctx context.Context, s inbound) error {
 	h := fnv.New32a()
 	_, _ = h.Write([]byte(s.from.agent)) // never fails
 	select {
-	case d.in[h.Sum32()%deskWorkers] <- s:
+	case d.in[h.Sum32()%batchWorkers] <- s:
 		return nil
 	case <-ctx.Done():
 		return ctx.Err()
@@ -46,9 +46,9 @@ func (d *desk) put(ctx context.Context, s said) error {
 }
 
 // work handles messages in the order of arrival, as many together as have arrived.
-func (s *Sessions) work(ctx context.Context, in <-chan said) {
+func (s *Sessions) work(ctx context.Context, in <-chan inbound) {
 	for {
-		var batch []said
+		var batch []inbound
 		select {
 		case <-ctx.Done():
 			return
@@ -56,7 +56,7 @@ func (s *Sessions) work(ctx context.Context, in <-chan said) {
 			batch = append(batch, m)
 		}
 	more:
-		for len(batch) < workBatch {
+		for len(batch) < maxBatch {
 			select {
 			case m := <-in:
 				batch = append(batch, m)
@@ -72,14 +72,14 @@ func (s *Sessions) work(ctx context.Context, in <-chan said) {
 // not it has committed: the agent repeats each message until it is answered, and
 // each is harmless to repeat. When the database refuses a transaction of several
 // agents, each gets one of its own, so that none can spoil the others' for ever.
-func (s *Sessions) handle(ctx context.Context, batch []said) {
-	batch = slices.DeleteFunc(batch, func(m said) bool {
+func (s *Sessions) handle(ctx context.Context, batch []inbound) {
+	batch = slices.DeleteFunc(batch, func(m inbound) bool {
 		if m.message.Answer != nil && m.from.ctx.Err() != nil {
 			return true // no Start could reach the agent any more
 		}
 		err := malformed(m.message)
 		if err != nil {
-			m.from.cut(err)
+			m.from.disconnect(err)
 		}
 		return err != nil
 	})
@@ -90,7 +90,7 @@ func (s *Sessions) handle(ctx context.Context, batch []said) {
 	if err == nil || ctx.Err() != nil {
 		return
 	}
-	agents := map[*session][]said{}
+	agents := map[*session][]inbound{}
 	for _, m := range batch {
 		agents[m.from] = append(agents[m.from], m)
 	}
@@ -108,16 +108,16 @@ func (s *Sessions) handle(ctx context.Context, batch []said) {
 }
 
 // apply handles messages in one transaction and answers after it committed.
-func (s *Sessions) apply(ctx context.Context, batch []said) error {
+func (s *Sessions) apply(ctx context.Context, batch []inbound) error {
 	ctx, done := context.WithTimeout(ctx, s.cfg.Timing.Request)
 	defer done()
-	w := newWork(batch, s.cfg.Timing.LeaseTTL, time.Now(), s.cfg.Timing.Still)
+	w := newTransaction(batch, s.cfg.Timing.LeaseTTL, time.Now(), s.cfg.Timing.Still)
 	if err := s.cfg.Store.Batch(ctx, func(b *pgx.Batch) { w.queue(b) }); err != nil {
 		return err
 	}
-	s.meter.ends(w.ended)
+	s.metrics.countCompletions(w.ended)
 	for _, l := range w.reply() {
-		l.cut(&protocolError{what: "the agent has a newer link"})
+		l.disconnect(&protocolError{what: "the agent has a newer link"})
 	}
 	if w.freed {
 		s.cfg.Wake()
@@ -154,7 +154,7 @@ func malformed(m Message) error {
 	switch {
 	case m.Beat != nil && len(m.Beat.Leases) > 2*MaxSlots:
 		return &protocolError{what: "a heartbeat with too many leases"}
-	case m.Complete != nil && (!m.Complete.Outcome.valid() || len(m.Complete.Tail) > MaxTail || m.Complete.Duration < 0 || m.Complete.LogBytes < 0):
+	case m.Complete != nil && (!m.Complete.Outcome.Valid() || len(m.Complete.Tail) > MaxTail || m.Complete.Duration < 0 || m.Complete.LogBytes < 0):
 		return &protocolError{what: "a malformed completion"}
 	}
 	if m.Beat != nil {
@@ -186,4 +186,13 @@ func validLease(id string) bool {
 		}
 	}
 	return true
+}
+
+// Queued is how many messages wait for a worker of the desk.
+func (s *Sessions) Queued() int {
+	n := 0
+	for _, in := range s.batcher.in {
+		n += len(in)
+	}
+	return n
 }

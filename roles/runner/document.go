@@ -179,9 +179,18 @@ func (o Outcome) JobState() JobState {
 	return JobFailed
 }
 
-func (o Outcome) valid() bool {
+func (o Outcome) Valid() bool {
 	switch o {
 	case Succeeded, Failed, TimedOut, Cancelled, Errored:
+		return true
+	}
+	return false
+}
+
+// Ended reports whether a job in this state stays in it.
+func (s JobState) Ended() bool {
+	switch s {
+	case JobSucceeded, JobFailed, JobCancelled, JobSkipped:
 		return true
 	}
 	return false

@@ -7,48 +7,48 @@ import (
 	"sync"
 )
 
-// doors has one door for each agent that is at one. The zero value is ready.
-type doors struct {
+// agentLocks has one door for each agent that is at one. The zero value is ready.
+type agentLocks struct {
 	mu      sync.Mutex
-	byAgent map[string]*door
+	byAgent map[string]*agentLock
 }
 
-type door struct {
-	free chan struct{} // holds a token while nobody is inside
-	at   int           // inside or waiting
+type agentLock struct {
+	free  chan struct{} // holds a token while nobody is inside
+	users int           // inside or waiting
 }
 
-// enter waits until nobody else is inside for the agent, or ctx ends. The
+// lock waits until nobody else is inside for the agent, or ctx ends. The
 // caller must leave once it is in.
-func (d *doors) enter(ctx context.Context, agent string) (leave func(), err error) {
+func (d *agentLocks) lock(ctx context.Context, agent string) (leave func(), err error) {
 	d.mu.Lock()
 	if d.byAgent == nil {
-		d.byAgent = map[string]*door{}
+		d.byAgent = map[string]*agentLock{}
 	}
 	x := d.byAgent[agent]
 	if x == nil {
-		x = &door{free: make(chan struct{}, 1)}
+		x = &agentLock{free: make(chan struct{}, 1)}
 		x.free <- struct{}{}
 		d.byAgent[agent] = x
 	}
-	x.at++
+	x.users++
 	d.mu.Unlock()
 	select {
 	case <-x.free:
 		return func() {
 			x.free <- struct{}{}
-			d.forget(agent, x)
+			d.release(agent, x)
 		}, nil
 	case <-ctx.Done():
-		d.forget(agent, x)
+		d.release(agent, x)
 		return nil, ctx.Err()
 	}
 }
 
-func (d *doors) forget(agent string, x *door) {
+func (d *agentLocks) release(agent string, x *agentLock) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	if x.at--; x.at == 0 {
+	if x.users--; x.users == 0 {
 		delete(d.byAgent, agent)
 	}
 }

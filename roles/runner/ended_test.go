@@ -53,7 +53,7 @@ func TestEndedWorkKeepsItsResult(t *testing.T) {
 		"failed, time limit":           {run: ended(3), outcome: Failed},
 		"succeeded, agent stops":       {run: ended(0), removing: (*Agent).stop, outcome: Succeeded},
 		"succeeded, cancelled":         {run: ended(0), removing: why(errCancelled), outcome: Succeeded},
-		"succeeded, dropped":           {run: ended(0), removing: why(errDropped), outcome: Succeeded},
+		"succeeded, dropped":           {run: ended(0), removing: why(ErrDropped), outcome: Succeeded},
 		"succeeded, lease ends":        {run: ended(0), lost: limit - time.Second, outcome: Succeeded},
 		"ends because of its limit":    {run: polite, outcome: TimedOut},
 		"ends because the agent stops": {run: polite, early: (*Agent).stop},
@@ -75,7 +75,7 @@ func TestEndedWorkKeepsItsResult(t *testing.T) {
 					<-time.After(5 * time.Second) // past the time limit
 					return w.remove()
 				}
-				answer, err := a.consider(Offer{Lease: lease, Role: 1, Generation: 1, Epoch: 1, Job: "j", Attempt: 1, Timeout: limit, Steps: []Step{{Argv: []string{"x"}}}})
+				answer, err := a.answerOffer(Offer{Lease: lease, Role: 1, Generation: 1, Epoch: 1, Job: "j", Attempt: 1, Timeout: limit, Steps: []Step{{Argv: []string{"x"}}}})
 				require.NoError(t, err)
 				require.Equal(t, Accepted, answer.Answer.Verdict)
 				ttl := 2 * limit

@@ -4,6 +4,7 @@ package runner
 
 import (
 	"context"
+	"errors"
 	"io"
 	"sync"
 )
@@ -51,18 +52,18 @@ func (f ExecutorFunc) Run(ctx context.Context, t Task, output io.Writer) Exit {
 	return f(ctx, t, output)
 }
 
-// tail keeps the last bytes written to it and counts all of them, so that a
+// Tail keeps the last bytes written to it and counts all of them, so that a
 // flood of output costs neither memory nor a slow reader.
-type tail struct {
+type Tail struct {
 	mu    sync.Mutex
 	limit int
 	buf   []byte // at most 2*limit, so that trimming is rare
 	total int64
 }
 
-func newTail(limit int) *tail { return &tail{limit: limit} }
+func NewTail(limit int) *Tail { return &Tail{limit: limit} }
 
-func (t *tail) Write(p []byte) (int, error) {
+func (t *Tail) Write(p []byte) (int, error) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	n := len(p)
@@ -79,15 +80,21 @@ func (t *tail) Write(p []byte) (int, error) {
 }
 
 // Bytes returns a copy of the last limit bytes.
-func (t *tail) Bytes() []byte {
+func (t *Tail) Bytes() []byte {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	return append([]byte(nil), t.buf[max(0, len(t.buf)-t.limit):]...)
 }
 
 // Total is how many bytes were ever written.
-func (t *tail) Total() int64 {
+func (t *Tail) Total() int64 {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	return t.total
 }
+
+// Cancellation causes after which a task gets no grace period: its lease is lost or about to expire.
+var (
+	ErrDeadline = errors.New("the lease could not be extended in time")
+	ErrDropped  = errors.New("the lease is no longer this agent's")
+)

@@ -27,7 +27,7 @@ func (w *firstWrite) Write(p []byte) (int, error) {
 // TestNoGraceWithoutALease: a task that ignores SIGTERM must not reach into the
 // time of the next attempt.
 func TestNoGraceWithoutALease(t *testing.T) {
-	for _, why := range []error{errDeadline, errDropped} {
+	for _, why := range []error{ErrDeadline, ErrDropped} {
 		ctx, cancel := context.WithCancelCause(t.Context())
 		out := &firstWrite{up: make(chan struct{})}
 		ended := make(chan Exit, 1)

@@ -18,29 +18,29 @@ import (
 // archiveLimit bounds one fetched or stored archive, in bytes.
 const archiveLimit = 4 << 30
 
-// given is one archive that an attempt is given.
-type given struct {
+// inputArchive is one archive that an attempt is given.
+type inputArchive struct {
 	what   string // for people
 	digest string
 }
 
-func givenTo(o Offer) []given {
-	var all []given
+func inputsOf(o Offer) []inputArchive {
+	var all []inputArchive
 	if o.Source != "" {
-		all = append(all, given{"its source", o.Source})
+		all = append(all, inputArchive{"its source", o.Source})
 	}
 	for _, in := range o.Inputs {
-		all = append(all, given{fmt.Sprintf("the artifact %s of %s", in.Name, in.Job), in.Digest})
+		all = append(all, inputArchive{fmt.Sprintf("the artifact %s of %s", in.Name, in.Job), in.Digest})
 	}
 	return all
 }
 
-// notNow is a failure that waiting may mend: the attempt gives its lease up when
+// retryableError is a failure that waiting may mend: the attempt gives its lease up when
 // it has waited too long, for nothing of the job ran yet.
-type notNow struct{ err error }
+type retryableError struct{ err error }
 
-func (e *notNow) Error() string { return e.err.Error() }
-func (e *notNow) Unwrap() error { return e.err }
+func (e *retryableError) Error() string { return e.err.Error() }
+func (e *retryableError) Unwrap() error { return e.err }
 
 // fetchAll fills the working directory. The error is a notNow when ctx ended
 // while a daemon or the artifact store could not be reached. What all archives
@@ -48,7 +48,7 @@ func (e *notNow) Unwrap() error { return e.err }
 // and a few stored bytes may unpack to many.
 func (a *Agent) fetchAll(ctx context.Context, at *attempt, w workspace) error {
 	left := a.cfg.Disk
-	for _, g := range givenTo(at.offer) {
+	for _, g := range inputsOf(at.offer) {
 		n, err := a.fetch(ctx, at, w, g, left)
 		if err != nil {
 			return err
@@ -59,13 +59,13 @@ func (a *Agent) fetchAll(ctx context.Context, at *attempt, w workspace) error {
 }
 
 // fetch returns how many bytes were unpacked, at most left.
-func (a *Agent) fetch(ctx context.Context, at *attempt, w workspace, g given, left int64) (int64, error) {
+func (a *Agent) fetch(ctx context.Context, at *attempt, w workspace, g inputArchive, left int64) (int64, error) {
 	digest, err := artifact.ParseDigest(g.digest)
 	if err != nil {
 		return 0, fmt.Errorf("%s cannot be fetched: %w", g.what, err)
 	}
 	file := filepath.Join(w.path(stagePart), "archive")
-	err = a.patiently(ctx, at, "waiting for "+g.what, func() error { return a.download(ctx, at.offer.Lease, digest, file) })
+	err = a.retry(ctx, at, "waiting for "+g.what, func() error { return a.download(ctx, at.offer.Lease, digest, file) })
 	if err != nil {
 		return 0, fmt.Errorf("%s cannot be fetched: %w", g.what, err)
 	}
@@ -95,13 +95,13 @@ func unpackInto(ctx context.Context, w workspace, file string, left int64) (int6
 	return had.Bytes, errors.Join(os.RemoveAll(w.path(fresh)), os.Remove(file))
 }
 
-// patiently repeats f until it succeeds, fails for good, or ctx ends. Meanwhile
+// retry repeats f until it succeeds, fails for good, or ctx ends. Meanwhile
 // the attempt's heartbeats carry what it waits for and why.
-func (a *Agent) patiently(ctx context.Context, at *attempt, what string, f func() error) error {
-	defer at.life.wait("")
-	at.life.wait(what)
+func (a *Agent) retry(ctx context.Context, at *attempt, what string, f func() error) error {
+	defer at.life.SetNote("")
+	at.life.SetNote(what)
 	var last error
-	for wait := retryFirst; ; wait = min(2*wait, retryMost) {
+	for wait := retryFirst; ; wait = min(2*wait, retryMax) {
 		err := f()
 		if err == nil {
 			return nil
@@ -119,11 +119,11 @@ func (a *Agent) patiently(ctx context.Context, at *attempt, what string, f func(
 			if last == nil {
 				last = err
 			}
-			return &notNow{last}
+			return &retryableError{last}
 		}
-		at.life.wait(what + ": " + err.Error())
+		at.life.SetNote(what + ": " + err.Error())
 		a.log.Debug(what, "lease", at.offer.Lease, "err", err)
-		_ = pause(ctx, wait)
+		_ = Sleep(ctx, wait)
 	}
 }
 
@@ -133,9 +133,9 @@ type finalError struct{ err error }
 func (e *finalError) Error() string { return e.err.Error() }
 func (e *finalError) Unwrap() error { return e.err }
 
-// idleBound is how long a transfer may stand still before it is begun anew; after
+// idleTimeout is how long a transfer may stand still before it is begun anew; after
 // the last byte of an output access.StoreTime more.
-const idleBound = ackBound
+const idleTimeout = ackTimeout
 
 // download writes a blob to a file and checks its digest.
 func (a *Agent) download(ctx context.Context, lease string, digest artifact.Digest, file string) (err error) {
@@ -154,11 +154,11 @@ func (a *Agent) download(ctx context.Context, lease string, digest artifact.Dige
 	if ready.Size > archiveLimit {
 		return &finalError{fmt.Errorf("%d bytes are more than %d", ready.Size, int64(archiveLimit))}
 	}
-	idle := time.AfterFunc(idleBound, func() { cancel(errors.New("the daemon sends nothing")) })
+	idle := time.AfterFunc(idleTimeout, func() { cancel(errors.New("the daemon sends nothing")) })
 	defer idle.Stop()
 	hash := sha256.New()
-	r := &ticking{r: io.LimitReader(stream.Reader(ctx), archiveLimit+1), tick: func() { idle.Reset(idleBound) }}
-	n, err := io.Copy(onDisk{io.MultiWriter(f, hash)}, r)
+	r := &progressReader{r: io.LimitReader(stream.Reader(ctx), archiveLimit+1), tick: func() { idle.Reset(idleTimeout) }}
+	n, err := io.Copy(diskWriter{io.MultiWriter(f, hash)}, r)
 	switch {
 	case err != nil:
 		return err
@@ -170,13 +170,13 @@ func (a *Agent) download(ctx context.Context, lease string, digest artifact.Dige
 	return nil
 }
 
-// ticking calls tick whenever something was read.
-type ticking struct {
+// progressReader calls tick whenever something was read.
+type progressReader struct {
 	r    io.Reader
 	tick func()
 }
 
-func (t *ticking) Read(p []byte) (int, error) {
+func (t *progressReader) Read(p []byte) (int, error) {
 	n, err := t.r.Read(p)
 	if n > 0 {
 		t.tick()
@@ -184,10 +184,10 @@ func (t *ticking) Read(p []byte) (int, error) {
 	return n, err
 }
 
-// onDisk marks the errors of a write to this machine's disk as final.
-type onDisk struct{ w io.Writer }
+// diskWriter marks the errors of a write to this machine's disk as final.
+type diskWriter struct{ w io.Writer }
 
-func (d onDisk) Write(p []byte) (int, error) {
+func (d diskWriter) Write(p []byte) (int, error) {
 	n, err := d.w.Write(p)
 	if err != nil {
 		err = &finalError{err}

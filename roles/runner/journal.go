@@ -71,13 +71,13 @@ type Entry struct {
 	LogBytes   int64          `json:"log_bytes,omitempty"`
 }
 
-// mark is the highest order seen of one role.
-type mark struct {
+// watermark is the highest order seen of one role.
+type watermark struct {
 	Generation fsm.Generation `json:"generation"`
 	Epoch      fsm.Epoch      `json:"epoch"`
 }
 
-func (m mark) below(o mark) bool {
+func (m watermark) below(o watermark) bool {
 	return m.Generation < o.Generation || m.Generation == o.Generation && m.Epoch < o.Epoch
 }
 
@@ -91,7 +91,7 @@ type journal struct {
 	mu      sync.Mutex
 	lock    *os.File
 	starts  *os.File
-	high    map[fsm.Role]mark
+	high    map[fsm.Role]watermark
 	started map[string]bool // every lease that was started and can still be offered
 	open    map[string]Entry
 	unsent  map[string]closedLease // those whose log is still here
@@ -116,7 +116,7 @@ func openJournal(dir string, limit int) (*journal, error) {
 	if limit <= 0 {
 		limit = defaultJournalLimit
 	}
-	j := &journal{dir: dir, limit: limit, next: limit, high: map[fsm.Role]mark{}, started: map[string]bool{}, open: map[string]Entry{}, unsent: map[string]closedLease{}}
+	j := &journal{dir: dir, limit: limit, next: limit, high: map[fsm.Role]watermark{}, started: map[string]bool{}, open: map[string]Entry{}, unsent: map[string]closedLease{}}
 	var err error
 	// The lock proves that the process whose leases this one gives up is gone.
 	if j.lock, err = os.OpenFile(filepath.Join(dir, lockFile), os.O_CREATE|os.O_RDWR, 0o600); err != nil {
@@ -138,7 +138,7 @@ func openJournal(dir string, limit int) (*journal, error) {
 		_ = j.lock.Close()
 		return nil, err
 	}
-	err = j.shorten()
+	err = j.compact()
 	if err == nil && !sealed { // an earlier build's marks: a changed digit would be another mark
 		err = j.writeHigh()
 	}
@@ -157,9 +157,9 @@ func (j *journal) openStarts() error {
 	return nil
 }
 
-// shorten cuts a file that has grown too long down to the leases that are not
+// compact cuts a file that has grown too long down to the leases that are not
 // closed or whose log is still here. At every moment a whole file has the name.
-func (j *journal) shorten() error {
+func (j *journal) compact() error {
 	if j.entries <= j.next {
 		return nil
 	}
@@ -169,7 +169,7 @@ func (j *journal) shorten() error {
 	}
 	var kept []byte
 	for _, e := range needed {
-		line, err := encodeLine(e)
+		line, err := EncodeLine(e)
 		if err != nil {
 			return fmt.Errorf("agent journal: %w", err)
 		}
@@ -257,7 +257,7 @@ func (j *journal) readStarts() error {
 		}
 		e, sealed, err := decodeLine(line[:len(line)-1])
 		if err == nil && anySealed && !sealed {
-			err = errUnsealed
+			err = errNoChecksum
 		}
 		if err != nil {
 			return ErrDirDamaged.Wrap(err, "the agent's journal %s is damaged at byte %d", f.Name(), whole)
@@ -307,7 +307,7 @@ func (j *journal) write(e Entry, sync bool) error {
 	}
 	now := time.Now()
 	e.Mono, e.Wall = trace.Mono(now), now.UTC()
-	line, err := encodeLine(e)
+	line, err := EncodeLine(e)
 	if err == nil {
 		_, err = j.starts.Write(line)
 	}
@@ -319,7 +319,7 @@ func (j *journal) write(e Entry, sync bool) error {
 		return j.broken
 	}
 	j.note(e)
-	if err := j.shorten(); err != nil {
+	if err := j.compact(); err != nil {
 		j.broken = err
 	}
 	return j.broken
@@ -334,7 +334,7 @@ func (j *journal) hasStarted(lease string) bool {
 
 // admit reports whether an order may be obeyed. An order above the role's mark
 // raises it durably first; newGeneration tells that the generation rose.
-func (j *journal) admit(role fsm.Role, m mark) (ok, newGeneration bool, err error) {
+func (j *journal) admit(role fsm.Role, m watermark) (ok, newGeneration bool, err error) {
 	j.mu.Lock()
 	defer j.mu.Unlock()
 	high := j.high[role]

@@ -23,12 +23,12 @@ func FuzzJournal(f *testing.F) {
 		return string(b) + "\n"
 	}
 	high := func(epoch fsm.Epoch) string {
-		b, err := json.Marshal(map[fsm.Role]mark{fsm.SchedulerLeader: {Generation: 1, Epoch: epoch}})
+		b, err := json.Marshal(map[fsm.Role]watermark{fsm.SchedulerLeader: {Generation: 1, Epoch: epoch}})
 		require.NoError(f, err)
 		return string(b)
 	}
-	start, finish := line(Entry{What: EntryStart, Lease: someLease, Job: "j", Attempt: 1, Epoch: 7, Generation: 1}), line(Entry{What: EntryFinish, Lease: someLease, Outcome: Succeeded})
-	closed := line(Entry{What: EntryClose, Lease: someLease})
+	start, finish := line(Entry{What: EntryStart, Lease: aLease, Job: "j", Attempt: 1, Epoch: 7, Generation: 1}), line(Entry{What: EntryFinish, Lease: aLease, Outcome: Succeeded})
+	closed := line(Entry{What: EntryClose, Lease: aLease})
 	corpus.Add(f, "started", start, high(7))
 	corpus.Add(f, "finished", start+finish, high(7))
 	corpus.Add(f, "closed", start+finish+closed, high(7))
@@ -36,7 +36,7 @@ func FuzzJournal(f *testing.F) {
 	corpus.Add(f, "an empty line", start+"\n"+finish, high(7))
 	corpus.Add(f, "null", "null\n", "null")
 	corpus.Add(f, "cut beside null", start+finish[:len(finish)/2], "null")
-	sealed, err := encodeLine(Entry{What: EntryStart, Lease: someLease, Job: "j", Attempt: 1, Epoch: 7, Generation: 1})
+	sealed, err := EncodeLine(Entry{What: EntryStart, Lease: aLease, Job: "j", Attempt: 1, Epoch: 7, Generation: 1})
 	require.NoError(f, err)
 	corpus.Add(f, "sealed", string(sealed), string(seal.Add([]byte(high(7)))))
 	corpus.Add(f, "the first line of an earlier build", finish+string(sealed), high(7))
@@ -65,7 +65,7 @@ func FuzzJournal(f *testing.F) {
 		for lease := range open {
 			require.True(t, j.hasStarted(lease))
 		}
-		_, _, err = j.admit(fsm.SchedulerLeader, mark{Generation: 1, Epoch: 9})
+		_, _, err = j.admit(fsm.SchedulerLeader, watermark{Generation: 1, Epoch: 9})
 		require.NoError(t, err)
 		require.NoError(t, j.close())
 		again, err := openJournal(dir, 0)
@@ -75,3 +75,5 @@ func FuzzJournal(f *testing.F) {
 		require.NoError(t, again.close())
 	})
 }
+
+const aLease = "00000000-0000-0000-0000-00000000000a"

@@ -18,7 +18,7 @@ func TestJournalIsBounded(t *testing.T) {
 	dir := t.TempDir()
 	j, err := openJournal(dir, 30)
 	require.NoError(t, err)
-	_, _, err = j.admit(1, mark{Generation: 1, Epoch: 9})
+	_, _, err = j.admit(1, watermark{Generation: 1, Epoch: 9})
 	require.NoError(t, err)
 	require.NoError(t, j.write(Entry{What: EntryStart, Lease: "runs"}, true))
 	require.NoError(t, j.write(Entry{What: EntryStart, Lease: "ended"}, true))
@@ -35,7 +35,7 @@ func TestJournalIsBounded(t *testing.T) {
 		require.True(t, j.hasStarted("runs") && j.hasStarted("ended"))
 		require.Equal(t, Succeeded, j.open["ended"].Outcome)
 		require.EqualValues(t, 7, j.open["ended"].LogBytes)
-		ok, _, err := j.admit(1, mark{Generation: 1, Epoch: 8})
+		ok, _, err := j.admit(1, watermark{Generation: 1, Epoch: 8})
 		require.NoError(t, err)
 		require.False(t, ok)
 	}

@@ -17,8 +17,8 @@ import (
 var ErrDirDamaged = &cluster.Error{Kind: cluster.StorageFailure, Code: "FY-AGENT-001", Message: "the agent's directory is damaged",
 	Hint: "keep a copy and restore the file, or start with an empty --dir: what the agent ran then runs out and is repeated; check the disk"}
 
-// errUnsealed: a line without a checksum behind one that has it. Only earlier builds wrote such lines.
-var errUnsealed = errors.New("the line has no checksum")
+// errNoChecksum: a line without a checksum behind one that has it. Only earlier builds wrote such lines.
+var errNoChecksum = errors.New("the line has no checksum")
 
 const (
 	lineSum    = `,"crc":"%08x"}`
@@ -26,17 +26,17 @@ const (
 	lineSumLen = len(lineSumKey) + 8 + len(`"}`)
 )
 
-// encodeLine is the entry as a line of the journal, with its end.
-func encodeLine(e Entry) ([]byte, error) {
+// EncodeLine is the entry as a line of the journal, with its end.
+func EncodeLine(e Entry) ([]byte, error) {
 	b, err := json.Marshal(e)
 	if err != nil {
 		return nil, err
 	}
-	return append(sealLine(b), '\n'), nil
+	return append(addChecksum(b), '\n'), nil
 }
 
-// sealLine gives a JSON object with fields its last one.
-func sealLine(object []byte) []byte {
+// addChecksum gives a JSON object with fields its last one.
+func addChecksum(object []byte) []byte {
 	return fmt.Appendf(slices.Clone(object[:len(object)-1]), lineSum, seal.Sum(object))
 }
 
@@ -44,7 +44,7 @@ func sealLine(object []byte) []byte {
 func decodeLine(line []byte) (e Entry, sealed bool, err error) {
 	if at := len(line) - lineSumLen; at > 0 && bytes.HasPrefix(line[at:], []byte(lineSumKey)) {
 		sealed = true
-		if !bytes.Equal(line, sealLine(append(slices.Clone(line[:at]), '}'))) {
+		if !bytes.Equal(line, addChecksum(append(slices.Clone(line[:at]), '}'))) {
 			return e, sealed, seal.ErrBroken
 		}
 	}

@@ -59,15 +59,15 @@ func (l *Lifeline) watch(ask func(), extend func(time.Time)) {
 	}
 }
 
-// wait says what the attempt waits for; "" for nothing.
-func (l *Lifeline) wait(note string) {
+// SetNote says what the attempt waits for; "" for nothing.
+func (l *Lifeline) SetNote(note string) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.note = store.Text(note, MaxNote)
 }
 
-// beat is what a heartbeat carries. It asks for the next sign of life.
-func (l *Lifeline) beat() (work uint64, note string) {
+// Heartbeat is what a heartbeat carries. It asks for the next sign of life.
+func (l *Lifeline) Heartbeat() (work uint64, note string) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if l.ask == nil {
@@ -78,8 +78,8 @@ func (l *Lifeline) beat() (work uint64, note string) {
 	return l.work, l.note
 }
 
-// until moves the deadline.
-func (l *Lifeline) until(t time.Time) {
+// SetDeadline moves the deadline.
+func (l *Lifeline) SetDeadline(t time.Time) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.deadline = t

@@ -22,7 +22,7 @@ type Limits struct {
 	DiskFree int64 `json:"disk_free"`
 }
 
-func (l Limits) withDefaults() Limits {
+func (l Limits) WithDefaults() Limits {
 	if l.Processes <= 0 {
 		l.Processes = 1024
 	}
@@ -41,10 +41,10 @@ func (l Limits) withDefaults() Limits {
 // job that waits.
 const (
 	countEvery = 50 * time.Millisecond
-	countMost  = 400 * time.Millisecond
+	countMax   = 400 * time.Millisecond
 	freeEvery  = 500 * time.Millisecond
 	walkEvery  = time.Second
-	walkMost   = time.Minute
+	walkMax    = time.Minute
 	watchShare = 20
 )
 
@@ -63,7 +63,7 @@ type watch struct {
 
 func newWatch(root string, l Limits) *watch {
 	w := &watch{
-		root: root, limits: l.withDefaults(), count: time.NewTimer(countEvery),
+		root: root, limits: l.WithDefaults(), count: time.NewTimer(countEvery),
 		disk: make(chan string, 1), quit: make(chan struct{}), ended: make(chan struct{}),
 	}
 	go w.watchDisk()
@@ -86,7 +86,7 @@ func (w *watch) again(d time.Duration) { w.count.Reset(d) }
 func (w *watch) check() string {
 	began := time.Now()
 	n := len(descendants(os.Getpid(), w.limits.Processes))
-	if w.every = min(2*w.every, countMost); n != w.last {
+	if w.every = min(2*w.every, countMax); n != w.last {
 		w.every, w.last = countEvery, n
 	}
 	w.count.Reset(max(w.every, watchShare*time.Since(began)))
@@ -110,21 +110,21 @@ func (w *watch) watchDisk() {
 			return
 		case <-tick.C:
 		}
-		free, err := diskFree(w.root)
+		free, err := DiskFree(w.root)
 		if err != nil || time.Now().Before(next) && free >= w.limits.DiskFree && seen-free < w.limits.Disk/watchShare {
 			continue
 		}
 		began := time.Now()
 		used, err := w.walk()
-		seen, next = free, began.Add(min(walkMost, max(walkEvery, watchShare*time.Since(began))))
-		if broken := w.judge(used, free, err); broken != "" {
+		seen, next = free, began.Add(min(walkMax, max(walkEvery, watchShare*time.Since(began))))
+		if broken := w.enforce(used, free, err); broken != "" {
 			w.disk <- broken
 			return
 		}
 	}
 }
 
-func (w *watch) judge(used, free int64, err error) string {
+func (w *watch) enforce(used, free int64, err error) string {
 	switch {
 	case err != nil:
 		return fmt.Sprintf("killed: its working directory cannot be measured: %v", err)

@@ -16,15 +16,11 @@ import (
 )
 
 const (
-	// MaxLog bounds what daemons store of one attempt's log, in bytes: the limit
-	// that agents keep, and room for the line that says so.
-	MaxLog = DefaultLogLimit + 4<<10
-
 	logsAfterEnd = 10 * time.Minute // how long after its lease ended an agent may still send a log
 
 	smallChunk  = MaxData / 16                   // bytes; a chunk below it is small
 	smallBurst  = 64                             // small chunks in a row that are taken at once,
-	smallEvery  = logEvery / 2                   // and then one in this time: twice as often as agents send them
+	smallEvery  = LogFlushInterval / 2           // and then one in this time: twice as often as agents send them
 	smallCredit = smallBurst * int64(smallEvery) // what may be saved up
 )
 
@@ -46,7 +42,7 @@ func (t *Transfers) log(ctx context.Context, agent string, l Log, s TransferStre
 	if at.Start, err = t.logEnd(ctx, at); err != nil {
 		return err
 	}
-	if err := bounded(ctx, s, Frame{Ready: &Ready{Offset: at.Start}}); err != nil {
+	if err := sendWithTimeout(ctx, s, Frame{Ready: &Ready{Offset: at.Start}}); err != nil {
 		return err
 	}
 	pace := newPacer()
@@ -63,7 +59,7 @@ func (t *Transfers) log(ctx context.Context, agent string, l Log, s TransferStre
 				return err
 			}
 			t.cfg.Logged()
-			return bounded(ctx, s, Frame{Done: &Done{}})
+			return sendWithTimeout(ctx, s, Frame{Done: &Done{}})
 		case f.Chunk == nil || len(f.Chunk.Data) == 0:
 			return &protocolError{what: "neither a chunk nor the log's end"}
 		}
@@ -78,16 +74,16 @@ func (t *Transfers) log(ctx context.Context, agent string, l Log, s TransferStre
 		if err != nil {
 			return err
 		}
-		t.meter.logBytes.Add(float64(len(f.Chunk.Data)))
+		t.metrics.logBytes.Add(float64(len(f.Chunk.Data)))
 		t.cfg.Logged()
-		if err := bounded(ctx, s, Frame{Ack: &Ack{Offset: end}}); err != nil {
+		if err := sendWithTimeout(ctx, s, Frame{Ack: &Ack{Offset: end}}); err != nil {
 			return err
 		}
 	}
 }
 
 func (t *Transfers) logEnd(ctx context.Context, at artifact.Place) (end int64, err error) {
-	ctx, done := context.WithTimeout(ctx, transferDBWait)
+	ctx, done := context.WithTimeout(ctx, transferDBTimeout)
 	defer done()
 	err = t.cfg.Store.Batch(ctx, func(b *pgx.Batch) {
 		b.Queue(logSQL, at.Lease, at.Agent, logsAfterEnd).QueryRow(func(row pgx.Row) error { return row.Scan(&end) })
@@ -121,5 +117,5 @@ func (p *pacer) wait(ctx context.Context, n int) error {
 	if p.saved >= 0 {
 		return nil
 	}
-	return pause(ctx, time.Duration(-p.saved))
+	return Sleep(ctx, time.Duration(-p.saved))
 }

@@ -21,12 +21,12 @@ func TestPacer(t *testing.T) {
 		require.NoError(t, p.wait(t.Context(), 1), "its last bytes")
 		require.Zero(t, time.Since(began))
 		for range 1000 { // a job that prints a little all the time
-			require.NoError(t, pause(t.Context(), logEvery))
+			require.NoError(t, Sleep(t.Context(), LogFlushInterval))
 			before := time.Now()
 			require.NoError(t, p.wait(t.Context(), 1))
 			require.Zero(t, time.Since(before))
 		}
-		require.NoError(t, pause(t.Context(), smallEvery))
+		require.NoError(t, Sleep(t.Context(), smallEvery))
 		before := time.Now()
 		for range 1000 {
 			require.NoError(t, p.wait(t.Context(), 1))

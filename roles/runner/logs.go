@@ -31,7 +31,7 @@ const (
 )
 
 // place is an attempt whose log is read.
-type logPlace struct {
+type logTarget struct {
 	lease   string // "" while the attempt has not begun
 	attempt int
 	job     JobState
@@ -39,15 +39,15 @@ type logPlace struct {
 }
 
 // With attempt 0 the newest one is meant.
-const logPlaceSQL = `
+const logTargetSQL = `
 SELECT j.state, coalesce(l.id::text, ''), coalesce(l.attempt, 0), coordination.clock() - l.ended_at
   FROM forge.jobs j LEFT JOIN LATERAL (
     SELECT l.id, l.attempt, l.ended_at FROM forge.leases l WHERE l.job_id = j.id AND ($3 = 0 OR l.attempt = $3) ORDER BY l.attempt DESC LIMIT 1) l ON true
  WHERE j.run_id = $1 AND j.name = $2`
 
-func (a *API) logPlace(ctx context.Context, run, job string, attempt int) (p logPlace, err error) {
+func (a *API) logTarget(ctx context.Context, run, job string, attempt int) (p logTarget, err error) {
 	err = a.cfg.Store.Batch(ctx, func(b *pgx.Batch) {
-		b.Queue(logPlaceSQL, run, job, attempt).QueryRow(func(row pgx.Row) error { return row.Scan(&p.job, &p.lease, &p.attempt, &p.ended) })
+		b.Queue(logTargetSQL, run, job, attempt).QueryRow(func(row pgx.Row) error { return row.Scan(&p.job, &p.lease, &p.attempt, &p.ended) })
 	})
 	if errors.Is(err, pgx.ErrNoRows) {
 		return p, noJob(run, "run %s has no job %q, or there is no such run", run, job)
@@ -59,20 +59,11 @@ func (a *API) logPlace(ctx context.Context, run, job string, attempt int) (p log
 }
 
 // finished reports whether nothing more can come.
-func (p logPlace) finished() bool {
+func (p logTarget) finished() bool {
 	if p.lease == "" {
 		return p.job.Ended()
 	}
 	return p.ended != nil && *p.ended > logGrace
-}
-
-// Ended reports whether a job in this state stays in it.
-func (s JobState) Ended() bool {
-	switch s {
-	case JobSucceeded, JobFailed, JobCancelled, JobSkipped:
-		return true
-	}
-	return false
 }
 
 // logs answers with the bytes of an attempt's log from an offset. With
@@ -94,23 +85,23 @@ func (a *API) logs(w http.ResponseWriter, r *http.Request) error {
 	if _, err := ulid.ParseStrict(run); err != nil {
 		return access.ErrNoRun.Because("no run %.64q", run)
 	}
-	if name("job", job) != nil {
+	if ValidateName("job", job) != nil {
 		return noJob(run, "run %s has no job %.140q", run, job)
 	}
 	if a.cfg.Logs == nil {
 		return ErrNoArtifactStore
 	}
 	grown := a.grown.wait()
-	p, err := a.logPlace(r.Context(), run, job, int(attempt))
+	p, err := a.logTarget(r.Context(), run, job, int(attempt))
 	if err != nil {
 		return err
 	}
 	for p.lease == "" && follow && !p.finished() { // the attempt is still to begin
 		if err := a.await(r.Context(), grown); err != nil {
-			return &cutError{err} // the client is gone, or the daemon stops: no answer, so that it asks another
+			return &abortError{err} // the client is gone, or the daemon stops: no answer, so that it asks another
 		}
 		grown = a.grown.wait()
-		if p, err = a.logPlace(r.Context(), run, job, int(attempt)); err != nil {
+		if p, err = a.logTarget(r.Context(), run, job, int(attempt)); err != nil {
 			return err
 		}
 	}
@@ -120,7 +111,7 @@ func (a *API) logs(w http.ResponseWriter, r *http.Request) error {
 	return a.stream(w, r, run, job, p, offset, follow)
 }
 
-func (a *API) stream(w http.ResponseWriter, r *http.Request, run, job string, p logPlace, offset int64, follow bool) error {
+func (a *API) stream(w http.ResponseWriter, r *http.Request, run, job string, p logTarget, offset int64, follow bool) error {
 	ctx, out := r.Context(), http.NewResponseController(w)
 	begun := false
 	begin := func() {
@@ -149,12 +140,12 @@ func (a *API) stream(w http.ResponseWriter, r *http.Request, run, job string, p 
 		case err != nil && !begun:
 			return err
 		case err != nil:
-			return &cutError{err}
+			return &abortError{err}
 		case !begun:
 			begin() // an empty log is an answer too
 		}
 		if err := out.Flush(); err != nil && !errors.Is(err, http.ErrNotSupported) {
-			return &cutError{err}
+			return &abortError{err}
 		}
 		if tail.Complete || !follow || p.finished() {
 			if !tail.Complete && p.ended != nil {
@@ -163,17 +154,17 @@ func (a *API) stream(w http.ResponseWriter, r *http.Request, run, job string, p 
 			return nil
 		}
 		if err := a.await(ctx, grown); err != nil {
-			return &cutError{err}
+			return &abortError{err}
 		}
-		if p, err = a.logPlace(ctx, run, job, p.attempt); err != nil {
-			return &cutError{err}
+		if p, err = a.logTarget(ctx, run, job, p.attempt); err != nil {
+			return &abortError{err}
 		}
 	}
 }
 
 // await waits until some log has grown, though not less than logPace, or for logPoll.
 func (a *API) await(ctx context.Context, grown <-chan struct{}) error {
-	if err := pause(ctx, logPace); err != nil {
+	if err := Sleep(ctx, logPace); err != nil {
 		return err
 	}
 	t := time.NewTimer(logPoll)

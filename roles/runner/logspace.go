@@ -13,15 +13,15 @@ import (
 // spareLogs is how many full logs may wait for a daemon beside those of attempts that run.
 const spareLogs = 16
 
-// askEvery is how many bytes logs take at most before the disk is asked again what is free.
-const askEvery = 1 << 20
+// statfsEvery is how many bytes logs take at most before the disk is asked again what is free.
+const statfsEvery = 1 << 20
 
 // logSpace is safe for concurrent use.
 type logSpace struct {
-	dir  string
-	most int64 // bytes of all logs
-	free int64 // bytes that logs leave free on the disk when they grow
-	keep int64 // bytes that the journal needs: for them an earlier process's logs are cut
+	dir   string
+	limit int64 // bytes of all logs
+	free  int64 // bytes that logs leave free on the disk when they grow
+	keep  int64 // bytes that the journal needs: for them an earlier process's logs are cut
 
 	mu      sync.Mutex
 	held    int64 // bytes of all logs that are there
@@ -32,7 +32,7 @@ type logSpace struct {
 // DiskFree the jobs that fill the disk are killed; logs pause when that did not
 // help, for they cannot be had again.
 func logSpaceOf(cfg AgentConfig) *logSpace {
-	return &logSpace{dir: cfg.Dir, most: cfg.LogSpace, free: cfg.DiskFree / 2, keep: cfg.DiskFree / 16}
+	return &logSpace{dir: cfg.Dir, limit: cfg.LogSpace, free: cfg.DiskFree / 2, keep: cfg.DiskFree / 16}
 }
 
 // take grants up to n bytes more, and says why not all of them. A disk without room
@@ -45,10 +45,10 @@ func (s *logSpace) take(n int) (granted int, why string, passes bool) {
 		if spare < int64(n) {
 			return 0, lowDisk(s.free), true
 		}
-		s.unasked = min(askEvery, spare) - int64(n)
+		s.unasked = min(statfsEvery, spare) - int64(n)
 	}
 	granted = n
-	if room := s.most - s.held; room < int64(n) {
+	if room := s.limit - s.held; room < int64(n) {
 		granted, why = int(max(0, room)), s.tooMuch()
 	}
 	s.held += int64(granted)
@@ -66,7 +66,7 @@ func (s *logSpace) add(n int64) {
 func (s *logSpace) excess() (over int64, why string) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	over, lacking := s.held-s.most, -s.spare(s.keep)
+	over, lacking := s.held-s.limit, -s.spare(s.keep)
 	if over >= lacking {
 		return max(0, over), s.tooMuch()
 	}
@@ -76,7 +76,7 @@ func (s *logSpace) excess() (over int64, why string) {
 // spare is how many bytes more are free on the disk than shall stay; a disk that
 // does not tell has enough.
 func (s *logSpace) spare(stay int64) int64 {
-	free, err := diskFree(s.dir)
+	free, err := DiskFree(s.dir)
 	if err != nil {
 		return math.MaxInt64
 	}
@@ -84,7 +84,7 @@ func (s *logSpace) spare(stay int64) int64 {
 }
 
 func (s *logSpace) tooMuch() string {
-	return fmt.Sprintf("the logs that the agent holds are limited to %d bytes together", s.most)
+	return fmt.Sprintf("the logs that the agent holds are limited to %d bytes together", s.limit)
 }
 
 func lowDisk(stay int64) string {

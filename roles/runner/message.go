@@ -25,8 +25,6 @@ const (
 	MaxSlots = 1024
 	// MaxNote bounds the note of a Progress.
 	MaxNote = 256
-	// MaxInputs bounds the artifacts of needs that one offer names, in artifacts.
-	MaxInputs = 512
 	// StillBeats is how many beats in a row may show the same Work; see Progress.
 	StillBeats = 3
 )
@@ -160,13 +158,6 @@ type Offer struct {
 	Inputs     []Input           `cbor:"12,keyasint,omitempty"` // artifacts of the job's needs, unpacked after the source in this order
 	Outputs    []Output          `cbor:"13,keyasint,omitempty"` // stored after the last step, before Complete
 	LogLimit   int64             `cbor:"14,keyasint,omitempty"` // bytes of log kept; 0: DefaultLogLimit
-}
-
-// Output is a declared output of a job: a file or directory below its working
-// directory that is kept when all steps succeeded. One that is missing fails the job.
-type Output struct {
-	Name string `json:"name" cbor:"1,keyasint"` // unique within the job
-	Path string `json:"path" cbor:"2,keyasint"` // relative, slash-separated, within the working directory
 }
 
 // Input is a stored artifact that an attempt is given.

@@ -4,18 +4,18 @@ package runner
 
 import "github.com/prometheus/client_golang/prometheus"
 
-// meter counts what the agents of one daemon do.
-type meter struct {
+// sessionMetrics counts what the agents of one daemon do.
+type sessionMetrics struct {
 	completions *prometheus.CounterVec
 }
 
-func newMeter() *meter {
-	return &meter{completions: prometheus.NewCounterVec(prometheus.CounterOpts{
+func newSessionMetrics() *sessionMetrics {
+	return &sessionMetrics{completions: prometheus.NewCounterVec(prometheus.CounterOpts{
 		Name: "forgeyard_completions_total", Help: "Attempts that ended through this daemon, by outcome.",
 	}, []string{"outcome"})}
 }
 
-func (m *meter) ends(of map[Outcome]int) {
+func (m *sessionMetrics) countCompletions(of map[Outcome]int) {
 	for o, n := range of {
 		m.completions.WithLabelValues(string(o)).Add(float64(n))
 	}
@@ -24,7 +24,7 @@ func (m *meter) ends(of map[Outcome]int) {
 // Collectors returns the figures of the agents linked to this daemon.
 func (s *Sessions) Collectors() []prometheus.Collector {
 	return []prometheus.Collector{
-		s.meter.completions,
+		s.metrics.completions,
 		prometheus.NewGaugeFunc(prometheus.GaugeOpts{
 			Name: "forgeyard_agents_linked", Help: "Agents whose link this daemon holds.",
 		}, func() float64 {
@@ -35,16 +35,16 @@ func (s *Sessions) Collectors() []prometheus.Collector {
 	}
 }
 
-// transfers counts the transfer streams of one daemon.
-type transfers struct {
+// transferMetrics counts the transfer streams of one daemon.
+type transferMetrics struct {
 	active   *prometheus.GaugeVec
 	total    *prometheus.CounterVec
 	bytes    *prometheus.CounterVec
 	logBytes prometheus.Counter
 }
 
-func newTransfers() *transfers {
-	return &transfers{
+func newTransferMetrics() *transferMetrics {
+	return &transferMetrics{
 		active: prometheus.NewGaugeVec(prometheus.GaugeOpts{
 			Name: "forgeyard_transfers", Help: "Transfer streams of agents that are open at this daemon, by kind.",
 		}, []string{"kind"}),
@@ -60,6 +60,6 @@ func newTransfers() *transfers {
 	}
 }
 
-func (t *transfers) collectors() []prometheus.Collector {
+func (t *transferMetrics) collectors() []prometheus.Collector {
 	return []prometheus.Collector{t.active, t.total, t.bytes, t.logBytes}
 }

@@ -104,3 +104,6 @@ func chain(jobs []JobSpec, c []int) string {
 	}
 	return strings.Join(names, " → ")
 }
+
+// MaxInputs bounds the artifacts of needs that one offer names, in artifacts.
+const MaxInputs = 512

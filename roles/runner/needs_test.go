@@ -114,5 +114,5 @@ func TestRefusedShapes(t *testing.T) {
 		require.Error(t, with(func(j *JobSpec) { j.Outputs = []Output{{Name: "a", Path: path}} }).Validate(), path)
 	}
 	require.NoError(t, run(leaves("a", "one"), leaves("b", "two"), job("c", "a", "b"), job("d", "c", "a")).Validate())
-	require.Equal(t, 8, RunSpec{Jobs: []JobSpec{{Retries: 5}}}.normal().Jobs[0].AttemptLimit, "three losses on top of the retries")
+	require.Equal(t, 8, RunSpec{Jobs: []JobSpec{{Retries: 5}}}.Normalized().Jobs[0].AttemptLimit, "three losses on top of the retries")
 }

@@ -39,7 +39,7 @@ func (a *Agent) storeOne(ctx context.Context, at *attempt, w workspace, out Outp
 		return err
 	}
 	what := fmt.Sprintf("storing the output %s", out.Name)
-	err = a.patiently(ctx, at, what, func() error { return a.upload(ctx, at.offer.Lease, out, file, p) })
+	err = a.retry(ctx, at, what, func() error { return a.upload(ctx, at.offer.Lease, out, file, p) })
 	if err != nil {
 		return fmt.Errorf("the output %s cannot be stored: %w", out.Name, err)
 	}
@@ -116,13 +116,13 @@ func (a *Agent) upload(ctx context.Context, lease string, out Output, file strin
 		return err
 	}
 	defer stream.done()
-	idle := time.AfterFunc(idleBound, func() { cancel(errors.New("the daemon takes nothing")) })
+	idle := time.AfterFunc(idleTimeout, func() { cancel(errors.New("the daemon takes nothing")) })
 	defer idle.Stop()
-	sent, err := stream.SendAll(ctx, &ticking{r: f, tick: func() { idle.Reset(idleBound) }})
+	sent, err := stream.SendAll(ctx, &progressReader{r: f, tick: func() { idle.Reset(idleTimeout) }})
 	if err == nil {
 		err = stream.Send(ctx, Frame{End: &End{Size: p.size, Digest: p.digest.String()}})
 	}
-	idle.Reset(idleBound + access.StoreTime(sent))
+	idle.Reset(idleTimeout + access.StoreTime(sent))
 	// Also after a failed write: a daemon that refuses amid the data says why before it closes.
 	answer, heard := stream.Receive(ctx)
 	switch refused := (*Refused)(nil); {

@@ -23,10 +23,10 @@ type result struct {
 	logBytes int64
 }
 
-// ended gives a result the cause that its work ended with. Removing a large tree
+// withCause gives a result the cause that its work ended with. Removing a large tree
 // on a slow disk takes long: what comes meanwhile, the time limit or the agent's
 // end, changes nothing about work that is done.
-func ended(ctx context.Context, res result) result {
+func withCause(ctx context.Context, res result) result {
 	res.cause = context.Cause(ctx)
 	return res
 }
@@ -36,14 +36,14 @@ func ended(ctx context.Context, res result) result {
 func (a *Agent) perform(ctx context.Context, at *attempt) (res result) {
 	log, err := newSpool(a.cfg.Dir, at.offer.Lease, at.offer.LogLimit, a.space)
 	if err != nil {
-		return ended(ctx, result{Exit: Exit{Err: err}})
+		return withCause(ctx, result{Exit: Exit{Err: err}})
 	}
 	a.keepLog(at.offer.Lease, log)
 	defer func() { res.logBytes = log.end() }()
 	w, err := newWorkspace(a.cfg.Dir, at.offer.Lease)
 	defer func() { a.warn("a working directory could not be removed", a.clear(w)) }()
 	if err != nil {
-		return ended(ctx, result{Exit: Exit{Err: err}})
+		return withCause(ctx, result{Exit: Exit{Err: err}})
 	}
 	return a.work(ctx, at, w, io.MultiWriter(at.tail, log))
 }
@@ -53,20 +53,20 @@ func (a *Agent) perform(ctx context.Context, at *attempt) (res result) {
 // bytes are on their way, or waited for while a daemon or the artifact store is
 // away, is not the job's doing, and has a bound of its own.
 func (a *Agent) work(ctx context.Context, at *attempt, w workspace, out io.Writer) (res result) {
-	if err := a.moved(ctx, func(ctx context.Context) error { return a.fetchAll(ctx, at, w) }); err != nil {
+	if err := a.withTransferTimeout(ctx, func(ctx context.Context) error { return a.fetchAll(ctx, at, w) }); err != nil {
 		_, _ = fmt.Fprintf(out, "== %s\n", err)
-		return ended(ctx, unfetched(err))
+		return withCause(ctx, unfetched(err))
 	}
 	res = a.steps(ctx, at, w, out)
 	if res.Err != nil || res.Limit != "" || res.Late || res.Code == nil || *res.Code != 0 || res.cause != nil {
 		return res
 	}
-	err := a.moved(ctx, func(ctx context.Context) error { return a.storeAll(ctx, at, w) })
+	err := a.withTransferTimeout(ctx, func(ctx context.Context) error { return a.storeAll(ctx, at, w) })
 	if err != nil {
 		_, _ = fmt.Fprintf(out, "== %s\n", err)
 	}
 	var blamed *errNoOutput
-	var later *notNow
+	var later *retryableError
 	switch {
 	case errors.As(err, &blamed):
 		res.unkept = blamed.reason
@@ -75,24 +75,24 @@ func (a *Agent) work(ctx context.Context, at *attempt, w workspace, out io.Write
 	case err != nil:
 		res.Err = err
 	}
-	return ended(ctx, res)
+	return withCause(ctx, res)
 }
 
 func (a *Agent) steps(ctx context.Context, at *attempt, w workspace, out io.Writer) result {
 	ctx, stop := context.WithTimeoutCause(ctx, at.offer.Timeout, errTimeout)
 	defer stop()
-	return ended(ctx, result{began: true, Exit: a.cfg.Executor.Run(ctx, a.taskOf(at, w), out)})
+	return withCause(ctx, result{began: true, Exit: a.cfg.Executor.Run(ctx, a.taskOf(at, w), out)})
 }
 
-// moved bounds the time in which an attempt's inputs come, or its outputs go.
-func (a *Agent) moved(ctx context.Context, f func(context.Context) error) error {
+// withTransferTimeout bounds the time in which an attempt's inputs come, or its outputs go.
+func (a *Agent) withTransferTimeout(ctx context.Context, f func(context.Context) error) error {
 	ctx, stop := context.WithTimeoutCause(ctx, a.cfg.Timing.Transfer, errTransfer)
 	defer stop()
 	return f(ctx)
 }
 
 func unfetched(err error) result {
-	if later := (*notNow)(nil); errors.As(err, &later) {
+	if later := (*retryableError)(nil); errors.As(err, &later) {
 		return result{waited: err}
 	}
 	return result{Exit: Exit{Err: err}}
@@ -132,7 +132,7 @@ func reportOf(lease string, x result, took time.Duration) Message {
 	case cause != nil && !errors.Is(cause, errTimeout):
 		return release(cause.Error())
 	case cause == nil && x.Late:
-		return release(errDeadline.Error())
+		return release(ErrDeadline.Error())
 	case cause != nil:
 		c.Outcome, c.Reason = TimedOut, "killed at its time limit"
 	case x.waited != nil && !x.began:

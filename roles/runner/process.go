@@ -30,10 +30,10 @@ type Process struct {
 	Limits Limits
 }
 
-// stuckBound is how long a supervisor may take for the kill before it is killed
+// KillTimeout is how long a supervisor may take for the kill before it is killed
 // itself, and how long its leftovers are looked for then. A supervisor has
 // nothing to wait for but the kernel.
-const stuckBound = 10 * time.Second
+const KillTimeout = 10 * time.Second
 
 // Run executes the steps of t in order below one supervisor and waits until
 // nothing of them runs. When ctx ends the step gets SIGTERM and the whole tree,
@@ -126,10 +126,10 @@ func (s *supervised) wait(ctx context.Context, p Process, t Task, output io.Writ
 	var left error
 	if s.err != nil {
 		// Its descendants have been given to some other process; all that still tells them is their environment.
-		left = killMarked([]string{t.Lease}, stuckBound)
+		left = KillByLease([]string{t.Lease}, KillTimeout)
 	}
 	// A process outside of the tree may have been handed the pipe.
-	late := time.AfterFunc(drainBound, func() { _ = s.output.Close(); _ = s.reports.Close() })
+	late := time.AfterFunc(drainTimeout, func() { _ = s.output.Close(); _ = s.reports.Close() })
 	parts.Wait()
 	late.Stop()
 	_, _ = s.output.Close(), s.reports.Close()
@@ -139,8 +139,8 @@ func (s *supervised) wait(ctx context.Context, p Process, t Task, output io.Writ
 	return end.exit()
 }
 
-// drainBound is how long the output of an ended task is still read.
-const drainBound = time.Second
+// drainTimeout is how long the output of an ended task is still read.
+const drainTimeout = time.Second
 
 // listen reads what the supervisor reports, to its end.
 func (s *supervised) listen(life *Lifeline) (end *supervisorEnd) {
@@ -168,12 +168,12 @@ func (s *supervised) stopOn(ctx context.Context, grace time.Duration) {
 	if grace <= 0 {
 		grace = 5 * time.Second
 	}
-	if why := context.Cause(ctx); errors.Is(why, errDeadline) || errors.Is(why, errDropped) {
+	if why := context.Cause(ctx); errors.Is(why, ErrDeadline) || errors.Is(why, ErrDropped) {
 		grace = 0 // the next attempt may start when the lease ends
 	}
 	s.orders.add(supervisorOrder{Stop: &grace})
 	_ = s.cmd.Process.Signal(syscall.SIGCONT) // its job may have stopped it
-	t := time.NewTimer(grace + stuckBound)
+	t := time.NewTimer(grace + KillTimeout)
 	defer t.Stop()
 	select {
 	case <-s.ended:

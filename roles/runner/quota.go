@@ -27,10 +27,10 @@ var ErrQueueFull = &access.Fault{
 }
 
 const (
-	quotaRetry  = 10 * time.Second
-	quotaFresh  = 2 * time.Second // a count serves for so long,
-	quotaFactor = 50              // or for so many times as long as the counting took
-	quotaBound  = 5 * time.Second // how long a count may take
+	quotaRetry   = 10 * time.Second
+	quotaFresh   = 2 * time.Second // a count serves for so long,
+	quotaFactor  = 50              // or for so many times as long as the counting took
+	quotaTimeout = 5 * time.Second // how long a count may take
 )
 
 // quota counts from time to time and adds what was submitted here since. It is
@@ -105,7 +105,7 @@ func (q *quota) refresh(ctx context.Context) error {
 		return err
 	}
 	began := time.Now()
-	bounded, done := context.WithTimeout(ctx, quotaBound)
+	bounded, done := context.WithTimeout(ctx, quotaTimeout)
 	defer done()
 	byQueue, total, err := q.count(bounded)
 	if err != nil && ctx.Err() != nil {

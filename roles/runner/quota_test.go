@@ -55,7 +55,7 @@ func TestQuotaWaitsNoLongerThanItsClient(t *testing.T) {
 		for range 3 {
 			require.ErrorIs(t, <-slow, context.DeadlineExceeded)
 		}
-		require.Equal(t, quotaBound, time.Since(began))
+		require.Equal(t, quotaTimeout, time.Since(began))
 		require.EqualValues(t, 1, db.asked.Load(), "one count for all of them")
 
 		db.hangs.Store(false)

@@ -27,7 +27,7 @@ func submitter(ctx context.Context) string {
 
 // requestDigest is the SHA-256 by which a repeated submission is recognised. The
 // specification is a normal one, so that what was left out equals what was meant.
-func (s RunSpec) requestDigest() ([]byte, error) {
+func requestDigest(s RunSpec) ([]byte, error) {
 	canonical, err := json.Marshal(s)
 	if err != nil {
 		return nil, fmt.Errorf("encode the run specification: %w", err)
@@ -42,7 +42,7 @@ func replayed(ctx context.Context, db Database, spec RunSpec, key string) (id st
 	if checkKey(key) != nil || key == "" {
 		return "", nil
 	}
-	digest, err := spec.requestDigest()
+	digest, err := requestDigest(spec)
 	if err != nil {
 		return "", err
 	}
@@ -67,7 +67,7 @@ func replayed(ctx context.Context, db Database, spec RunSpec, key string) (id st
 
 // checkKey says what is wrong with an idempotency key; "", which is none, is not.
 func checkKey(key string) error {
-	if len(key) > MaxIdempotencyKey || key != "" && name("idempotency key", key) != nil {
+	if len(key) > MaxIdempotencyKey || key != "" && ValidateName("idempotency key", key) != nil {
 		return ErrSpec.Because("the idempotency key is not 1 to %d printable bytes", MaxIdempotencyKey)
 	}
 	return nil

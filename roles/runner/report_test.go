@@ -13,7 +13,7 @@ import (
 // TestReports is the table of how an attempt's end becomes its report.
 func TestReports(t *testing.T) {
 	zero, three := 0, 3
-	away := &notNow{errors.New("FY-CAS-001 away")}
+	away := &retryableError{errors.New("FY-CAS-001 away")}
 	for name, c := range map[string]struct {
 		end     result
 		cause   error
@@ -32,10 +32,10 @@ func TestReports(t *testing.T) {
 		"waits for inputs": {end: result{waited: away}, reason: "FY-CAS-001 away"},
 		"waits to store":   {end: result{Exit: Exit{Code: &zero}, began: true, waited: away}, outcome: Errored, reason: "FY-CAS-001 away"},
 		"cancelled":        {end: result{Exit: Exit{Signal: "killed"}}, cause: errCancelled, outcome: Cancelled, reason: "cancelled"},
-		"own deadline":     {end: result{Exit: Exit{Signal: "killed"}, began: true}, cause: errDeadline, reason: "could not be extended"},
+		"own deadline":     {end: result{Exit: Exit{Signal: "killed"}, began: true}, cause: ErrDeadline, reason: "could not be extended"},
 		"late, seen first": {end: result{Exit: Exit{Signal: "killed", Late: true}, began: true}, reason: "could not be extended"},
 		"agent stops":      {end: result{Exit: Exit{Signal: "killed"}, began: true}, cause: errStopping, reason: "stopping"},
-		"lease is another": {end: result{Exit: Exit{Signal: "killed"}}, cause: errDropped, reason: "no longer"},
+		"lease is another": {end: result{Exit: Exit{Signal: "killed"}}, cause: ErrDropped, reason: "no longer"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			c.end.cause = c.cause

@@ -54,7 +54,7 @@ func (a *API) submit(w http.ResponseWriter, r *http.Request) error {
 	if created {
 		status = http.StatusCreated
 	}
-	return a.answer(w, r, status, id, spec.normal())
+	return a.answer(w, r, status, id, spec.Normalized())
 }
 
 // answer shows the run that a submission made or repeated.
@@ -130,7 +130,7 @@ func filterOf(r *http.Request) (Filter, error) {
 	default:
 		return f, access.ErrBadRequest.Because("state: %.20q is none of running, succeeded, failed, cancelled", string(f.State))
 	}
-	if f.Queue != "" && !plain(f.Queue, MaxQueue) {
+	if f.Queue != "" && !IsPlain(f.Queue, MaxQueue) {
 		return f, access.ErrBadRequest.Because("queue: %.80q is no queue's name", f.Queue)
 	}
 	return f, nil

@@ -7,42 +7,42 @@ import (
 	"time"
 )
 
-// orderColumns are orders, as a statement takes them.
-type orderColumns struct {
+// dispatchColumns are orders, as a statement takes them.
+type dispatchColumns struct {
 	leases              []string
 	generations, epochs []int64
 }
 
-// sentOrders are the unanswered orders of one link. They end with it: over the
+// sentDispatches are the unanswered orders of one link. They end with it: over the
 // next link everything that is open is sent again. The zero value is ready.
-type sentOrders struct {
+type sentDispatches struct {
 	mu      sync.Mutex
-	byLease map[string]sentOrder
+	byLease map[string]sentDispatch
 }
 
-type sentOrder struct {
+type sentDispatch struct {
 	generation, epoch int64
 	at                time.Time
 }
 
-func (s *sentOrders) add(o *Offer, at time.Time) {
+func (s *sentDispatches) add(o *Offer, at time.Time) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.byLease == nil {
-		s.byLease = map[string]sentOrder{}
+		s.byLease = map[string]sentDispatch{}
 	}
-	s.byLease[o.Lease] = sentOrder{int64(o.Generation), int64(o.Epoch), at}
+	s.byLease[o.Lease] = sentDispatch{int64(o.Generation), int64(o.Epoch), at}
 }
 
 // answered forgets an order: if it is still open, it is sent again.
-func (s *sentOrders) answered(lease string) {
+func (s *sentDispatches) answered(lease string) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	delete(s.byLease, lease)
 }
 
 // unanswered adds what was sent since the given time to into, and forgets the rest.
-func (s *sentOrders) unanswered(since time.Time, into *orderColumns) {
+func (s *sentDispatches) unanswered(since time.Time, into *dispatchColumns) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	for lease, o := range s.byLease {

@@ -21,10 +21,10 @@ type session struct {
 	ctx    context.Context
 	cancel context.CancelCauseFunc
 
-	asked   bool // its registration was sent: the database may know the link
-	sent    sentOrders
-	pulse   pulses // of its desk worker
-	drained bool   // what the agent was last told; of Sessions.Run once the session is live
+	asked    bool // its registration was sent: the database may know the link
+	sent     sentDispatches
+	progress progressCounters // of its desk worker
+	drained  bool             // what the agent was last told; of Sessions.Run once the session is live
 }
 
 func newSession(of *Sessions, agent, id string, link Link) *session {
@@ -32,8 +32,8 @@ func newSession(of *Sessions, agent, id string, link Link) *session {
 	return &session{of: of, agent: agent, id: id, link: link, ctx: ctx, cancel: cancel, outbox: make(chan Message, outboxSize)}
 }
 
-// cut ends the session.
-func (l *session) cut(why error) { l.cancel(why) }
+// disconnect ends the session.
+func (l *session) disconnect(why error) { l.cancel(why) }
 
 // post queues a message for the agent. It never blocks: an agent that does not
 // read loses its link, not this daemon its time.
@@ -41,17 +41,17 @@ func (l *session) post(m Message) {
 	select {
 	case l.outbox <- m:
 	default:
-		l.cut(errors.New("the agent does not read"))
+		l.disconnect(errors.New("the agent does not read"))
 	}
 }
 
 // serve returns why the link ended, after its goroutines have.
 func (l *session) serve(ctx context.Context) error {
-	stop := context.AfterFunc(ctx, func() { l.cut(fmt.Errorf("the connection or the daemon ended: %w", context.Cause(ctx))) })
+	stop := context.AfterFunc(ctx, func() { l.disconnect(fmt.Errorf("the connection or the daemon ended: %w", context.Cause(ctx))) })
 	defer stop()
 	var parts sync.WaitGroup
-	parts.Go(func() { l.cut(l.read()) })
-	parts.Go(func() { l.cut(l.write()) })
+	parts.Go(func() { l.disconnect(l.read()) })
+	parts.Go(func() { l.disconnect(l.write()) })
 	<-l.ctx.Done()
 	_ = l.link.Close() // lets the reader and the writer go
 	parts.Wait()
@@ -64,7 +64,7 @@ func (l *session) read() error {
 		if err != nil {
 			return fmt.Errorf("receive: %w", err)
 		}
-		if err := l.of.desk.put(l.ctx, said{from: l, message: m}); err != nil {
+		if err := l.of.batcher.put(l.ctx, inbound{from: l, message: m}); err != nil {
 			return err
 		}
 	}

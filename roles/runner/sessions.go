@@ -17,13 +17,6 @@ import (
 	"github.com/oklog/ulid/v2"
 )
 
-// Database is what the job plane needs of roles/store for everything that no
-// fence protects: one batch is one implicit transaction and one round trip.
-// What its callbacks read counts only after Batch has returned nil.
-type Database interface {
-	Batch(ctx context.Context, fill func(*pgx.Batch)) error
-}
-
 // SessionsConfig is everything Sessions use of the outside.
 type SessionsConfig struct {
 	Store Database
@@ -38,12 +31,12 @@ type SessionsConfig struct {
 // Sessions serve the agents that linked to this daemon. Leases are read from and
 // written to the database only, so that any other daemon can go on with them.
 type Sessions struct {
-	cfg   SessionsConfig
-	log   *slog.Logger
-	wake  chan struct{}
-	desk  *desk
-	meter *meter
-	doors doors // one hello of an agent at a time, so that live and the database agree on its newest link
+	cfg     SessionsConfig
+	log     *slog.Logger
+	wake    chan struct{}
+	batcher *batcher
+	metrics *sessionMetrics
+	locks   agentLocks // one hello of an agent at a time, so that live and the database agree on its newest link
 
 	mu    sync.Mutex
 	live  map[string]*session // by agent id
@@ -59,7 +52,7 @@ func NewSessions(cfg SessionsConfig) *Sessions {
 	if cfg.Logger == nil {
 		cfg.Logger = slog.New(slog.DiscardHandler)
 	}
-	return &Sessions{cfg: cfg, log: cfg.Logger, wake: make(chan struct{}, 1), desk: newDesk(), meter: newMeter(), live: map[string]*session{}, ended: map[string][]string{}}
+	return &Sessions{cfg: cfg, log: cfg.Logger, wake: make(chan struct{}, 1), batcher: newBatcher(), metrics: newSessionMetrics(), live: map[string]*session{}, ended: map[string][]string{}}
 }
 
 // Wake hints that orders for agents of this daemon may be waiting. It never blocks.
@@ -90,7 +83,7 @@ func (s *Sessions) Agents() []string {
 func (s *Sessions) Run(ctx context.Context) error {
 	var workers sync.WaitGroup
 	defer workers.Wait()
-	for _, in := range s.desk.in {
+	for _, in := range s.batcher.in {
 		workers.Go(func() { s.work(ctx, in) })
 	}
 	tick := time.NewTicker(s.cfg.Timing.Poll)
@@ -108,7 +101,7 @@ func (s *Sessions) Run(ctx context.Context) error {
 			blind = time.Now()
 			s.log.Warn("orders cannot be read", "err", err)
 		case err != nil && time.Since(blind) > s.cfg.Timing.Blind:
-			s.cutAll(fmt.Errorf("this daemon cannot reach the database: %w", err))
+			s.disconnectAll(fmt.Errorf("this daemon cannot reach the database: %w", err))
 		case err == nil:
 			blind = time.Time{}
 		}
@@ -121,13 +114,13 @@ func (s *Sessions) Run(ctx context.Context) error {
 	}
 }
 
-// cutAll ends every link. The agents try the next daemon, and come back when
+// disconnectAll ends every link. The agents try the next daemon, and come back when
 // this one can register them.
-func (s *Sessions) cutAll(why error) {
+func (s *Sessions) disconnectAll(why error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	for _, l := range s.live {
-		l.cut(why)
+		l.disconnect(why)
 	}
 }
 
@@ -139,7 +132,7 @@ func (s *Sessions) deliver(ctx context.Context) (idle bool, err error) {
 	s.mu.Lock()
 	byAgent := make(map[string]*session, len(s.live))
 	agents, links := make([]string, 0, len(s.live)), make([]string, 0, len(s.live))
-	var sent orderColumns
+	var sent dispatchColumns
 	for id, l := range s.live {
 		byAgent[id] = l
 		agents, links = append(agents, id), append(links, l.id)
@@ -155,7 +148,7 @@ func (s *Sessions) deliver(ctx context.Context) (idle bool, err error) {
 	}
 	ctx, done := context.WithTimeout(ctx, s.cfg.Timing.Request)
 	defer done()
-	var out []addressed
+	var out []outbound
 	draining := map[string]bool{}
 	err = s.cfg.Store.Batch(ctx, func(b *pgx.Batch) {
 		queueClaims(b, agents, links, sent, &out)
@@ -184,8 +177,8 @@ func (s *Sessions) deliver(ctx context.Context) (idle bool, err error) {
 	return false, nil
 }
 
-// addressed is a message for one agent.
-type addressed struct {
+// outbound is a message for one agent.
+type outbound struct {
 	agent   string
 	message Message
 }
@@ -242,7 +235,7 @@ func admissible(agent string, h *Hello) error {
 // register makes the link the agent's current one, in the database and here,
 // and closes an older one.
 func (s *Sessions) register(ctx context.Context, l *session, h Hello) (Welcome, error) {
-	leave, err := s.doors.enter(ctx, l.agent)
+	leave, err := s.locks.lock(ctx, l.agent)
 	if err != nil {
 		return Welcome{}, err
 	}
@@ -257,7 +250,7 @@ func (s *Sessions) register(ctx context.Context, l *session, h Hello) (Welcome, 
 	s.live[l.agent] = l
 	s.mu.Unlock()
 	if old != nil {
-		old.cut(errors.New("the agent opened a newer link"))
+		old.disconnect(errors.New("the agent opened a newer link"))
 	}
 	return welcome, nil
 }

@@ -6,9 +6,9 @@ import (
 	"context"
 	"time"
 
-	"github.com/forgeyard/forgeyard/fsm"
 	"github.com/jackc/pgx/v5"
-	"github.com/jackc/pgx/v5/pgconn"
+
+	"github.com/forgeyard/forgeyard/fsm"
 )
 
 const registerSQL = `
@@ -44,7 +44,7 @@ func (s *Sessions) record(ctx context.Context, l *session, h Hello) (Welcome, er
 			return w, &protocolError{what: "a known lease is no lease id"}
 		}
 	}
-	known, labels := orEmpty(h.Known), orEmpty(h.Labels)
+	known, labels := OrEmpty(h.Known), OrEmpty(h.Labels)
 	l.asked = true
 	err := s.cfg.Store.Batch(ctx, func(b *pgx.Batch) {
 		b.Queue(awaitAcceptedSQL, l.agent)
@@ -87,8 +87,8 @@ const inputsSQL = `
     FROM forge.jobs n JOIN forge.leases nl ON nl.job_id = n.id AND nl.outcome = 'succeeded' JOIN forge.artifacts x ON x.lease_id = nl.id
    WHERE n.run_id = j.run_id AND n.name = ANY (j.needs))`
 
-func queueClaims(b *pgx.Batch, agents, links []string, sent orderColumns, out *[]addressed) {
-	b.Queue(claimSQL, agents, links, orEmpty(sent.leases), orEmpty(sent.generations), orEmpty(sent.epochs)).Query(func(rows pgx.Rows) error {
+func queueClaims(b *pgx.Batch, agents, links []string, sent dispatchColumns, out *[]outbound) {
+	b.Queue(claimSQL, agents, links, OrEmpty(sent.leases), OrEmpty(sent.generations), OrEmpty(sent.epochs)).Query(func(rows pgx.Rows) error {
 		for rows.Next() {
 			o := &Offer{Role: fsm.SchedulerLeader}
 			var agent string
@@ -98,7 +98,7 @@ func queueClaims(b *pgx.Batch, agents, links []string, sent orderColumns, out *[
 				return err
 			}
 			o.Timeout = time.Duration(timeout) * time.Millisecond
-			*out = append(*out, addressed{agent: agent, message: Message{Offer: o}})
+			*out = append(*out, outbound{agent: agent, message: Message{Offer: o}})
 		}
 		return rows.Err()
 	})
@@ -113,14 +113,14 @@ UNION
 SELECT l.agent_id, l.id::text FROM forge.jobs j JOIN forge.leases l ON l.job_id = j.id AND l.state = 'active'
  WHERE j.cancel_requested_at IS NOT NULL AND j.finished_at IS NULL AND l.agent_id = ANY ($1) AND l.accepted_at IS NOT NULL`
 
-func queueCancels(b *pgx.Batch, agents []string, out *[]addressed) {
+func queueCancels(b *pgx.Batch, agents []string, out *[]outbound) {
 	b.Queue(cancelsSQL, agents).Query(func(rows pgx.Rows) error {
 		for rows.Next() {
 			var agent, lease string
 			if err := rows.Scan(&agent, &lease); err != nil {
 				return err
 			}
-			*out = append(*out, addressed{agent: agent, message: Message{Cancel: &CancelOrder{Lease: lease}}})
+			*out = append(*out, outbound{agent: agent, message: Message{Cancel: &CancelOrder{Lease: lease}}})
 		}
 		return rows.Err()
 	})
@@ -136,12 +136,5 @@ func collect(into *[]string) func(pgx.Rows) error {
 		ids, err := pgx.CollectRows(rows, pgx.RowTo[string])
 		*into = ids
 		return err
-	}
-}
-
-func affected(n *int64) func(pgconn.CommandTag) error {
-	return func(tag pgconn.CommandTag) error {
-		*n = tag.RowsAffected()
-		return nil
 	}
 }

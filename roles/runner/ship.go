@@ -10,17 +10,15 @@ import (
 )
 
 const (
-	// logEvery is how long output may wait for more of it before it is sent.
-	logEvery = 500 * time.Millisecond
 	// logLinger is how long a stream without anything to send stays open.
 	logLinger = 5 * time.Second
 	// logKeep is how long the rest of a log is offered after its attempt has ended, or its agent has started again.
 	logKeep = 10 * time.Minute
-	// ackBound is how long a daemon may take to store one chunk.
-	ackBound = 30 * time.Second
+	// ackTimeout is how long a daemon may take to store one chunk.
+	ackTimeout = 30 * time.Second
 	// logTurn is how long a log keeps its stream while others wait for one: long
 	// enough that what was there at its beginning is sent.
-	logTurn = 2 * logEvery
+	logTurn = 2 * LogFlushInterval
 	// maxStreams bounds the transfer streams of one agent, below what a daemon lets one peer open.
 	maxStreams = 64
 	// maxLogStreams bounds those of logs, which jobs that write without a pause
@@ -28,7 +26,7 @@ const (
 	maxLogStreams = maxStreams - 16
 
 	retryFirst = 200 * time.Millisecond
-	retryMost  = 5 * time.Second
+	retryMax   = 5 * time.Second
 )
 
 // ship brings a log to the daemons until all of it is stored, a daemon refuses
@@ -68,8 +66,8 @@ func (a *Agent) ship(lease string, s *spool) {
 			wait = retryFirst
 		}
 		a.log.Debug("a log stream ended early", "lease", lease, "err", err)
-		_ = pause(ctx, wait)
-		wait = min(2*wait, retryMost)
+		_ = Sleep(ctx, wait)
+		wait = min(2*wait, retryMax)
 	}
 	if a.transfers.Err() != nil {
 		a.warn("a log file could not be closed", s.close())
@@ -187,7 +185,7 @@ func (l *logStream) due() bool {
 	if l.first.IsZero() {
 		l.first = time.Now()
 	}
-	return time.Since(l.first) >= logEvery
+	return time.Since(l.first) >= LogFlushInterval
 }
 
 func (l *logStream) chunk(ctx context.Context, n int64) error {
@@ -237,7 +235,7 @@ func (l *logStream) finish(ctx context.Context, size int64) error {
 }
 
 func (l *logStream) bounded(ctx context.Context, f func(context.Context) error) error {
-	ctx, done := context.WithTimeout(ctx, ackBound)
+	ctx, done := context.WithTimeout(ctx, ackTimeout)
 	defer done()
 	return f(ctx)
 }
@@ -245,7 +243,7 @@ func (l *logStream) bounded(ctx context.Context, f func(context.Context) error) 
 // more waits for output to send, or for output that waits to become due. It looks up
 // soon in any case: others may want the stream by then.
 func (l *logStream) more(ctx context.Context) error {
-	wait := logEvery
+	wait := LogFlushInterval
 	if !l.first.IsZero() {
 		wait = max(0, wait-time.Since(l.first))
 	}

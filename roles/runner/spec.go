@@ -85,8 +85,8 @@ type JobSpec struct {
 	Retries      int               `json:"retries,omitempty"`       // how often a failed attempt is repeated, 0 to MaxRetries
 }
 
-// normal returns the specification with its defaults filled in and labels sorted.
-func (s RunSpec) normal() RunSpec {
+// Normalized returns the specification with its defaults filled in and labels sorted.
+func (s RunSpec) Normalized() RunSpec {
 	if s.Queue == "" {
 		s.Queue = DefaultQueue
 	}
@@ -111,10 +111,10 @@ func (s RunSpec) normal() RunSpec {
 
 // Validate says what is wrong with the specification, naming the job and the field; nil when nothing is.
 func (s RunSpec) Validate() error {
-	if err := name("name", s.Name); err != nil {
+	if err := ValidateName("name", s.Name); err != nil {
 		return err
 	}
-	if s.Queue != "" && !plain(s.Queue, MaxQueue) {
+	if s.Queue != "" && !IsPlain(s.Queue, MaxQueue) {
 		return fmt.Errorf("queue: %.80q is not 1 to %d letters, digits or any of . _ - / : =", s.Queue, MaxQueue)
 	}
 	if s.Source != "" {
@@ -172,7 +172,7 @@ func (s RunSpec) size() (n int) {
 }
 
 func (j JobSpec) validate() error {
-	if err := name("name", j.Name); err != nil {
+	if err := ValidateName("name", j.Name); err != nil {
 		return err
 	}
 	if j.Name == "." || j.Name == ".." || j.Name == "/" {
@@ -220,7 +220,7 @@ func (j JobSpec) validateOutputs() error {
 			return fmt.Errorf("outputs[%d].name: %.140q is not 1 to %d letters, digits or any of . _ -", i, o.Name, MaxName)
 		case seen[o.Name]:
 			return fmt.Errorf("outputs[%d].name: %q is there already", i, o.Name)
-		case len(o.Path) > MaxOutputPath || !fs.ValidPath(o.Path) || name("path", o.Path) != nil || strings.Contains(o.Path, "\\"):
+		case len(o.Path) > MaxOutputPath || !fs.ValidPath(o.Path) || ValidateName("path", o.Path) != nil || strings.Contains(o.Path, "\\"):
 			return fmt.Errorf("outputs[%d].path: %.140q is no clean path below the working directory", i, o.Path)
 		}
 		seen[o.Name] = true
@@ -230,7 +230,7 @@ func (j JobSpec) validateOutputs() error {
 
 // ValidArtifactName reports whether an output may have the name: it is part of URLs and file names.
 func ValidArtifactName(s string) bool {
-	return plain(s, MaxName) && !strings.ContainsAny(s, "/:=") && s != "." && s != ".."
+	return IsPlain(s, MaxName) && !strings.ContainsAny(s, "/:=") && s != "." && s != ".."
 }
 
 func (j JobSpec) validateSteps() error {
@@ -245,7 +245,7 @@ func (j JobSpec) validateSteps() error {
 	total := 0
 	for i, s := range j.Steps {
 		if s.Name != "" {
-			if err := name("name", s.Name); err != nil {
+			if err := ValidateName("name", s.Name); err != nil {
 				return fmt.Errorf("steps[%d].%w", i, err)
 			}
 		}
@@ -275,14 +275,14 @@ func ValidateLabels(labels []string) error {
 		return fmt.Errorf("labels: %d are more than %d", len(labels), MaxLabels)
 	}
 	for _, l := range labels {
-		if !plain(l, MaxLabel) {
+		if !IsPlain(l, MaxLabel) {
 			return fmt.Errorf("labels: %q is not 1 to %d letters, digits or any of . _ - / : =", l, MaxLabel)
 		}
 	}
 	return nil
 }
 
-func name(field, s string) error {
+func ValidateName(field, s string) error {
 	if s == "" || len(s) > MaxName {
 		return fmt.Errorf("%s: %d bytes are not within 1 and %d", field, len(s), MaxName)
 	}
@@ -312,11 +312,18 @@ func texts(field string, all []string, count, size int) error {
 	return nil
 }
 
-// plain reports whether s is 1 to limit bytes that need no quoting anywhere.
-func plain(s string, limit int) bool {
+// IsPlain reports whether s is 1 to limit bytes that need no quoting anywhere.
+func IsPlain(s string, limit int) bool {
 	return s != "" && len(s) <= limit && strings.IndexFunc(s, isNotNameRune) < 0
 }
 
 func isNotNameRune(r rune) bool {
 	return !(r >= 'a' && r <= 'z' || r >= 'A' && r <= 'Z' || r >= '0' && r <= '9' || strings.ContainsRune("._-/:=", r))
+}
+
+// Output is a declared output of a job: a file or directory below its working
+// directory that is kept when all steps succeeded. One that is missing fails the job.
+type Output struct {
+	Name string `json:"name" cbor:"1,keyasint"` // unique within the job
+	Path string `json:"path" cbor:"2,keyasint"` // relative, slash-separated, within the working directory
 }

@@ -41,14 +41,14 @@ type spool struct {
 	space *logSpace     // counts it while its file is there
 	grew  chan struct{} // there is more to send, or the end
 
-	mu     sync.Mutex
-	f      *os.File
-	size   int64  // bytes written
-	lost   int64  // bytes of its end that the disk did not keep, until resume has said so
-	full   bool   // the limit was reached, or the disk failed; the rest is dropped
-	gapped bool   // the disk had no room for what was written last
-	untold string // what the log is to say next: the disk had no room for that either, and may have none to the end
-	ended  bool   // nothing more will be written
+	mu           sync.Mutex
+	f            *os.File
+	size         int64  // bytes written
+	lost         int64  // bytes of its end that the disk did not keep, until resume has said so
+	full         bool   // the limit was reached, or the disk failed; the rest is dropped
+	gapped       bool   // the disk had no room for what was written last
+	pendingNotes string // what the log is to say next: the disk had no room for that either, and may have none to the end
+	ended        bool   // nothing more will be written
 }
 
 func spoolPath(dir, lease string) string { return filepath.Join(dir, logDir, lease+logSuffix) }
@@ -134,7 +134,7 @@ func (s *spool) Write(p []byte) (int, error) {
 	if granted < len(p) {
 		p, why = p[:granted], less
 	}
-	err := s.tell()
+	err := s.flushNotes()
 	if err == nil {
 		err = s.put(p)
 	} else {
@@ -183,19 +183,19 @@ func (s *spool) last(why string) {
 
 // note adds a line of the agent's own: the space has room for it beyond its bounds.
 func (s *spool) note(text string) {
-	s.untold += noteMark + text + "\n"
-	_ = s.tell()
+	s.pendingNotes += noteMark + text + "\n"
+	_ = s.flushNotes()
 }
 
-// tell writes the notes that are not in the log yet, if the disk has room for them by now.
-func (s *spool) tell() error {
-	if s.untold == "" {
+// flushNotes writes the notes that are not in the log yet, if the disk has room for them by now.
+func (s *spool) flushNotes() error {
+	if s.pendingNotes == "" {
 		return nil
 	}
-	s.space.add(int64(len(s.untold)))
-	err := s.put([]byte(s.untold))
+	s.space.add(int64(len(s.pendingNotes)))
+	err := s.put([]byte(s.pendingNotes))
 	if err == nil {
-		s.untold = ""
+		s.pendingNotes = ""
 	}
 	return err
 }
@@ -252,7 +252,7 @@ func (s *spool) endsInNote() bool {
 	if _, err := s.f.ReadAt(tail, s.size-int64(len(tail))); err != nil {
 		return false
 	}
-	text := strings.TrimSuffix(string(tail)+s.untold, "\n")
+	text := strings.TrimSuffix(string(tail)+s.pendingNotes, "\n")
 	line := text[max(0, strings.LastIndexByte(text, '\n')):]
 	return strings.HasPrefix(line, noteMark+noteGap) || strings.HasPrefix(line, noteMark+noteEnd)
 }
@@ -262,7 +262,7 @@ func (s *spool) end() int64 {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.ended = true
-	_ = s.tell()
+	_ = s.flushNotes()
 	s.signal()
 	return s.length()
 }
@@ -270,7 +270,7 @@ func (s *spool) end() int64 {
 // length counts, once the log has ended, also the notes that found no room: they are sent from memory.
 func (s *spool) length() int64 {
 	if s.ended {
-		return s.size + int64(len(s.untold))
+		return s.size + int64(len(s.pendingNotes))
 	}
 	return s.size
 }
@@ -293,7 +293,7 @@ func (s *spool) state() (size int64, ended bool) {
 func (s *spool) read(p []byte, at int64) error {
 	s.mu.Lock()
 	onDisk := min(int64(len(p)), max(0, s.size-at))
-	copy(p[onDisk:], s.untold[max(0, at-s.size):])
+	copy(p[onDisk:], s.pendingNotes[max(0, at-s.size):])
 	s.mu.Unlock()
 	_, err := s.f.ReadAt(p[:onDisk], at)
 	return err

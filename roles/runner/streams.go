@@ -23,7 +23,7 @@ func (a *Agent) openTransfer(ctx context.Context, what Transfer) (openStream, Re
 		leave()
 		return openStream{}, Ready{}, err
 	}
-	bounded, cancel := context.WithTimeout(ctx, ackBound)
+	bounded, cancel := context.WithTimeout(ctx, ackTimeout)
 	defer cancel()
 	frames, err := link.Open(bounded)
 	if err != nil {

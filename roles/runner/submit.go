@@ -73,8 +73,8 @@ func rowsOf(spec RunSpec, newID func() string) []jobRow {
 	rows := make([]jobRow, len(spec.Jobs))
 	for i, j := range spec.Jobs {
 		rows[i] = jobRow{
-			ID: newID(), Name: j.Name, Steps: j.Steps, Env: j.Env, Labels: orEmpty(j.Labels), Priority: j.Priority,
-			TimeoutMS: time.Duration(j.Timeout).Milliseconds(), Needs: orEmpty(j.Needs), Needed: needed[j.Name], Outputs: orEmpty(j.Outputs),
+			ID: newID(), Name: j.Name, Steps: j.Steps, Env: j.Env, Labels: OrEmpty(j.Labels), Priority: j.Priority,
+			TimeoutMS: time.Duration(j.Timeout).Milliseconds(), Needs: OrEmpty(j.Needs), Needed: needed[j.Name], Outputs: OrEmpty(j.Outputs),
 			AttemptLimit: j.AttemptLimit, Retries: j.Retries,
 		}
 		if rows[i].Env == nil {
@@ -82,14 +82,6 @@ func rowsOf(spec RunSpec, newID func() string) []jobRow {
 		}
 	}
 	return rows
-}
-
-// orEmpty turns no slice into one without elements: the columns hold no NULL.
-func orEmpty[T any](s []T) []T {
-	if s == nil {
-		return []T{}
-	}
-	return s
 }
 
 // Submit stores a run and its jobs, queued or blocked, in the name of the
@@ -100,7 +92,7 @@ func Submit(ctx context.Context, db Database, spec RunSpec, key string) (id stri
 	if err := spec.Validate(); err != nil {
 		return "", false, ErrSpec.Because("%v", err)
 	}
-	spec = spec.normal()
+	spec = spec.Normalized()
 	return insertRun(ctx, db, spec, spec, "", key)
 }
 
@@ -112,7 +104,7 @@ func insertRun(ctx context.Context, db Database, submitted, spec RunSpec, revisi
 	ids := ulid.Monotonic(rand.Reader, 0)
 	newID := func() string { return ulid.MustNew(ulid.Now(), ids).String() } // the entropy of crypto/rand does not fail
 	id = newID()
-	digest, err := submitted.requestDigest()
+	digest, err := requestDigest(submitted)
 	if err != nil {
 		return "", false, fmt.Errorf("submit: %w", err)
 	}

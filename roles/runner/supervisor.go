@@ -66,7 +66,7 @@ type supervisorEnd struct {
 func Supervise() error {
 	// PR_SET_PDEATHSIG of the steps names the thread that started them.
 	runtime.LockOSThread()
-	if err := becomeAncestor(); err != nil {
+	if err := becomeSubreaper(); err != nil {
 		return err
 	}
 	// Caught and dropped, not ignored: an ignored signal would be ignored by the steps too.

@@ -138,6 +138,9 @@ type TransferStream struct {
 	frames Frames
 }
 
+// NewTransferStream wraps a stream whose Transfer message has been read.
+func NewTransferStream(f Frames) TransferStream { return TransferStream{frames: f} }
+
 // OpenTransfer begins a transfer on a stream of an Uplink: it says what the
 // stream is for and waits for Ready. The caller closes the stream in any case.
 func OpenTransfer(ctx context.Context, f Frames, open Transfer) (TransferStream, Ready, error) {
@@ -272,3 +275,7 @@ func DecodeFrame(b []byte) (Frame, error) {
 	}
 	return f, nil
 }
+
+// MaxLog bounds what daemons store of one attempt's log, in bytes: the limit
+// that agents keep, and room for the line that says so.
+const MaxLog = DefaultLogLimit + 4<<10

@@ -17,9 +17,9 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// becomeAncestor makes orphans below this process its children, and keeps its
+// becomeSubreaper makes orphans below this process its children, and keeps its
 // file descriptors from them.
-func becomeAncestor() error {
+func becomeSubreaper() error {
 	if err := unix.Prctl(unix.PR_SET_CHILD_SUBREAPER, 1, 0, 0, 0); err != nil {
 		return fmt.Errorf("supervisor: become the reaper of orphans: %w", err)
 	}
@@ -30,7 +30,7 @@ func becomeAncestor() error {
 	if err := unix.CloseRange(3, math.MaxUint32, unix.CLOSE_RANGE_CLOEXEC); err != nil {
 		return fmt.Errorf("supervisor: keep file descriptors: %w", err)
 	}
-	comeFirst()
+	raisePriority()
 	// A core file of a job is nobody's to read and may be as large as its memory.
 	return unix.Setrlimit(unix.RLIMIT_CORE, &unix.Rlimit{})
 }
@@ -41,19 +41,19 @@ var niceness = sync.OnceValue(func() int32 {
 	return 20 - int32(n)                           // the system call counts from the other end
 })
 
-// first is the highest ordinary priority, and none for children.
-var first = unix.SchedAttr{Policy: unix.SCHED_NORMAL, Flags: unix.SCHED_FLAG_RESET_ON_FORK, Nice: -20}
+// highestPriority is the highest ordinary priority, and none for children.
+var highestPriority = unix.SchedAttr{Policy: unix.SCHED_NORMAL, Flags: unix.SCHED_FLAG_RESET_ON_FORK, Nice: -20}
 
-// comeFirst gives this process's threads the highest ordinary priority: a fork
+// raisePriority gives this process's threads the highest ordinary priority: a fork
 // bomb must not outrun the one that counts and kills it. Without the right to do
 // so (root has it) what is left is that the kernel gives each session an equal
 // share, where it groups by session.
-func comeFirst() {
+func raisePriority() {
 	_ = niceness()
 	threads, _ := os.ReadDir("/proc/self/task") // there is always one
 	for _, t := range threads {
 		tid, _ := strconv.Atoi(t.Name())
-		_ = unix.SchedSetAttr(tid, &first, 0)
+		_ = unix.SchedSetAttr(tid, &highestPriority, 0)
 	}
 }
 
@@ -61,7 +61,7 @@ func comeFirst() {
 // long the priority that the process was started with: the child inherits it.
 func fork(start func() (pid int, err error)) (pid int, err error) {
 	if unix.SchedSetAttr(0, &unix.SchedAttr{Policy: unix.SCHED_NORMAL, Nice: niceness()}, 0) == nil {
-		defer func() { _ = unix.SchedSetAttr(0, &first, 0) }()
+		defer func() { _ = unix.SchedSetAttr(0, &highestPriority, 0) }()
 	}
 	return start()
 }
@@ -172,16 +172,16 @@ func childrenFile(pid, tid int) string {
 
 // Looking for what a killed supervisor leaves.
 const (
-	lookAgain  = time.Millisecond
-	quietLooks = 2           // in a row that must find nothing: what is forked during one is seen by the next
-	execBound  = time.Second // how long a process may be without an environment, as within execve
+	lookAgain   = time.Millisecond
+	quietLooks  = 2           // in a row that must find nothing: what is forked during one is seen by the next
+	execTimeout = time.Second // how long a process may be without an environment, as within execve
 )
 
-// killMarked kills what carries one of the leases in the environment it was started
+// KillByLease kills what carries one of the leases in the environment it was started
 // with, and waits for its end. It is for a tree whose supervisor was killed:
 // then nothing else tells where its processes belong. It repeats until it finds
 // none, at most for bound.
-func killMarked(leases []string, bound time.Duration) error {
+func KillByLease(leases []string, bound time.Duration) error {
 	quiet := 0
 	for began := time.Now(); time.Since(began) < bound; {
 		found, unclear, err := killOnce(leases, bound)
@@ -191,7 +191,7 @@ func killMarked(leases []string, bound time.Duration) error {
 		case found:
 			quiet = 0
 			continue
-		case unclear && time.Since(began) < execBound:
+		case unclear && time.Since(began) < execTimeout:
 			quiet = 0
 		default:
 			quiet++
@@ -217,7 +217,7 @@ func killOnce(leases []string, bound time.Duration) (found, unclear bool, err er
 		if err != nil || pid == os.Getpid() {
 			continue
 		}
-		switch has, starting := marked(pid, leases); {
+		switch has, starting := hasLease(pid, leases); {
 		case starting:
 			unclear = true
 			continue
@@ -228,7 +228,7 @@ func killOnce(leases []string, bound time.Duration) (found, unclear bool, err er
 		if err != nil {
 			continue
 		}
-		if has, _ := marked(pid, leases); !has { // the id may be another process's by now
+		if has, _ := hasLease(pid, leases); !has { // the id may be another process's by now
 			unclear = true
 			_ = unix.Close(fd)
 			continue
@@ -260,10 +260,10 @@ func awaitEnd(fd int, bound time.Duration) {
 	}
 }
 
-// marked reports whether a process was started with one of the leases. starting tells
+// hasLease reports whether a process was started with one of the leases. starting tells
 // that it has no environment at all, as a process has none in the middle of
 // execve: it may turn out to be marked.
-func marked(pid int, leases []string) (has, starting bool) {
+func hasLease(pid int, leases []string) (has, starting bool) {
 	dir := "/proc/" + strconv.Itoa(pid)
 	b, err := os.ReadFile(dir + "/environ")
 	if err != nil {
@@ -290,8 +290,8 @@ func diskUse(info os.FileInfo) (bytes int64, inode uint64, shared bool) {
 	return st.Blocks * 512, st.Ino, st.Nlink > 1 && !info.IsDir()
 }
 
-// diskFree is how many bytes are free for this user where dir is.
-func diskFree(dir string) (int64, error) {
+// DiskFree is how many bytes are free for this user where dir is.
+func DiskFree(dir string) (int64, error) {
 	var fs unix.Statfs_t
 	if err := unix.Statfs(dir, &fs); err != nil {
 		return 0, err

@@ -10,7 +10,7 @@ import (
 	"time"
 )
 
-func becomeAncestor() error { return nil }
+func becomeSubreaper() error { return nil }
 
 func fork(start func() (int, error)) (int, error) { return start() }
 
@@ -23,11 +23,11 @@ func killTree() {}
 
 func descendants(int, int) map[int]bool { return nil }
 
-func killMarked([]string, time.Duration) error { return nil }
+func KillByLease([]string, time.Duration) error { return nil }
 
 func diskUse(info os.FileInfo) (bytes int64, inode uint64, shared bool) { return info.Size(), 0, false }
 
-func diskFree(dir string) (int64, error) {
+func DiskFree(dir string) (int64, error) {
 	var fs syscall.Statfs_t
 	if err := syscall.Statfs(dir, &fs); err != nil {
 		return 0, err

@@ -11,8 +11,8 @@ import (
 	"github.com/forgeyard/forgeyard/roles/store"
 )
 
-// said is a message and the link that brought it.
-type said struct {
+// inbound is a message and the link that brought it.
+type inbound struct {
 	from    *session
 	message Message
 }
@@ -22,11 +22,11 @@ type said struct {
 // its own must not become the answer to the owner, nor keep the owner's from being heard.
 type claim struct{ by, lease string }
 
-// work is one transaction. However many messages it takes, from however many
+// transaction is one transaction. However many messages it takes, from however many
 // agents, it is a handful of statements: each takes arrays.
-type work struct {
+type transaction struct {
 	ttl     time.Duration
-	batch   []said
+	batch   []inbound
 	stale   map[*session]map[string]bool // leases whose work stands still: they are not extended
 	alive   map[claim]bool               // leases that a heartbeat of the agent has extended
 	granted map[claim]bool               // leases that may start, by link: of an agent's processes one alone gets them
@@ -36,14 +36,14 @@ type work struct {
 	ended   map[Outcome]int              // attempts that ended now
 }
 
-func newWork(batch []said, ttl time.Duration, now time.Time, still time.Duration) *work {
-	w := &work{
+func newTransaction(batch []inbound, ttl time.Duration, now time.Time, still time.Duration) *transaction {
+	w := &transaction{
 		ttl: ttl, batch: batch, stale: map[*session]map[string]bool{}, alive: map[claim]bool{}, granted: map[claim]bool{},
 		settled: map[claim]bool{}, linked: map[string]bool{}, ended: map[Outcome]int{},
 	}
 	for _, s := range batch {
 		if s.message.Beat != nil {
-			w.stale[s.from] = s.from.pulse.beat(s.message.Beat.Leases, now, still)
+			w.stale[s.from] = s.from.progress.observe(s.message.Beat.Leases, now, still)
 		}
 	}
 	return w
@@ -52,7 +52,7 @@ func newWork(batch []said, ttl time.Duration, now time.Time, still time.Duration
 // queue puts the transaction's statements in the one order of locks: leases,
 // jobs, orders, agents, each by id, so that none deadlocks with another, nor
 // with the scheduler.
-func (w *work) queue(b *pgx.Batch) {
+func (w *transaction) queue(b *pgx.Batch) {
 	var named, accepted leaseArrays
 	for _, s := range w.batch {
 		for _, id := range leasesOf(s.message) {
@@ -69,7 +69,7 @@ func (w *work) queue(b *pgx.Batch) {
 	w.queueCompletions(b)
 	w.queueReleases(b)
 	if len(accepted.ids) > 0 { // they become the agent process's own for a full time before they may start
-		b.Queue(lockOrdersSQL, accepted.ids, accepted.agents)
+		b.Queue(lockDispatchesSQL, accepted.ids, accepted.agents)
 		b.Queue(acceptSQL, accepted.ids, accepted.agents, accepted.links, w.ttl).Query(collectClaims(w.granted))
 	}
 	w.queueAgents(b)
@@ -80,11 +80,11 @@ type leaseArrays struct {
 	ids, agents, links []string
 }
 
-func (l *leaseArrays) add(id string, s said) {
+func (l *leaseArrays) add(id string, s inbound) {
 	l.ids, l.agents, l.links = append(l.ids, id), append(l.agents, s.from.agent), append(l.links, s.from.id)
 }
 
-func (w *work) queueBeats(b *pgx.Batch) {
+func (w *transaction) queueBeats(b *pgx.Batch) {
 	var of leaseArrays
 	var bytes []int64
 	var notes []string
@@ -113,7 +113,7 @@ func (w *work) queueBeats(b *pgx.Batch) {
 	}
 }
 
-func (w *work) queueCompletions(b *pgx.Batch) {
+func (w *transaction) queueCompletions(b *pgx.Batch) {
 	var of leaseArrays
 	var outcomes, reasons []string
 	var codes []*int
@@ -133,7 +133,7 @@ func (w *work) queueCompletions(b *pgx.Batch) {
 		of.add(c.Lease, s)
 		outcomes, reasons = append(outcomes, string(c.Outcome)), append(reasons, store.Text(c.Reason, MaxReason))
 		codes, took, logs = append(codes, c.ExitCode), append(took, c.Duration.Milliseconds()), append(logs, c.LogBytes)
-		tails = append(tails, orEmpty(c.Tail))
+		tails = append(tails, OrEmpty(c.Tail))
 	}
 	if len(of.ids) == 0 {
 		return
@@ -155,7 +155,7 @@ func (w *work) queueCompletions(b *pgx.Batch) {
 	})
 }
 
-func (w *work) queueReleases(b *pgx.Batch) {
+func (w *transaction) queueReleases(b *pgx.Batch) {
 	var of leaseArrays
 	var reasons []string
 	for _, s := range w.batch {
@@ -183,7 +183,7 @@ func (w *work) queueReleases(b *pgx.Batch) {
 
 // queueAgents notes who was heard of. A heartbeat over a link that is not the
 // agent's current one tells that the agent has a newer link, here or elsewhere.
-func (w *work) queueAgents(b *pgx.Batch) {
+func (w *transaction) queueAgents(b *pgx.Batch) {
 	type heard struct{ beat, accepted, closing bool }
 	of := map[*session]heard{}
 	for _, s := range w.batch {
@@ -207,12 +207,12 @@ func (w *work) queueAgents(b *pgx.Batch) {
 		agents, links = append(agents, s.agent), append(links, s.id)
 		beats, accepted, closing = append(beats, h.beat), append(accepted, h.accepted), append(closing, h.closing)
 	}
-	b.Queue(heardSQL, agents, links, beats, accepted, closing).Query(collectSet(w.linked))
+	b.Queue(lastSeenSQL, agents, links, beats, accepted, closing).Query(collectSet(w.linked))
 }
 
 // reply hands out the answers; the transaction has committed. It returns the
 // links that the database no longer knows.
-func (w *work) reply() (replaced []*session) {
+func (w *transaction) reply() (replaced []*session) {
 	for _, s := range w.batch {
 		if s.message.Answer != nil {
 			s.from.sent.answered(s.message.Answer.Lease)

@@ -103,11 +103,11 @@ func mergeIn(root *os.Root, from, to string) error {
 	return nil
 }
 
-// awaitQuiet waits until no supervisor of an earlier agent process runs: each
+// awaitLeftovers waits until no supervisor of an earlier agent process runs: each
 // kills its attempt as soon as it sees that its agent is gone. Then it kills
 // what they have left and removes their working directories. Giving their leases
 // up before would let the next attempt of a job meet the last.
-func awaitQuiet(ctx context.Context, dir string, bound time.Duration) error {
+func awaitLeftovers(ctx context.Context, dir string, bound time.Duration) error {
 	f, err := os.OpenFile(filepath.Join(dir, guardFile), os.O_CREATE|os.O_RDWR, 0o600)
 	if err != nil {
 		return fmt.Errorf("agent directory: %w", err)
@@ -154,5 +154,5 @@ func killOrphans(dir string) error {
 	for _, e := range left {
 		leases = append(leases, e.Name())
 	}
-	return killMarked(leases, stuckBound)
+	return KillByLease(leases, KillTimeout)
 }

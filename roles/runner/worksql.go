@@ -10,7 +10,7 @@ const lockLeasesSQL = `
 SELECT FROM forge.leases l JOIN unnest($1::text[]::uuid[], $2::text[]) AS m(id, agent) ON l.id = m.id AND l.agent_id = m.agent
  ORDER BY l.id FOR NO KEY UPDATE OF l`
 
-const lockOrdersSQL = `
+const lockDispatchesSQL = `
 SELECT FROM forge.dispatch d JOIN unnest($1::text[]::uuid[], $2::text[]) AS m(id, agent) ON d.lease_id = m.id AND d.agent_id = m.agent
  WHERE d.state IS NOT DISTINCT FROM 'open' ORDER BY d.lease_id FOR NO KEY UPDATE OF d`
 
@@ -39,9 +39,9 @@ WITH m AS MATERIALIZED (
     FROM mine WHERE d.lease_id = mine.id AND d.state IS NOT DISTINCT FROM 'open')
 SELECT link, id::text FROM mine WHERE granted`
 
-// againSQL tells whether a failed attempt of job j, which ended as e, is
+// retrySQL tells whether a failed attempt of job j, which ended as e, is
 // repeated: after 1 s, and twice as long each further time, up to 60 s.
-const againSQL = `(e.outcome IN ('failed', 'timeout', 'error') AND j.failures < j.retries AND j.attempt < j.attempt_limit AND j.cancel_requested_at IS NULL)`
+const retrySQL = `(e.outcome IN ('failed', 'timeout', 'error') AND j.failures < j.retries AND j.attempt < j.attempt_limit AND j.cancel_requested_at IS NULL)`
 
 // A completion ends an active lease with its result, whoever leads and
 // whichever daemon the agent reports to; a repeated one finds it done and
@@ -60,13 +60,13 @@ WITH m AS MATERIALIZED (
     FROM m WHERE l.id = m.id AND l.agent_id = m.agent AND l.state IS NOT DISTINCT FROM 'active'
   RETURNING l.agent_id, l.id, l.job_id, l.outcome, l.reason), j AS (
   UPDATE forge.jobs j
-     SET state = CASE WHEN e.outcome = 'succeeded' THEN 'succeeded' WHEN ` + againSQL + ` THEN 'backoff'
+     SET state = CASE WHEN e.outcome = 'succeeded' THEN 'succeeded' WHEN ` + retrySQL + ` THEN 'backoff'
                       WHEN e.outcome = 'cancelled' OR j.cancel_requested_at IS NOT NULL THEN 'cancelled' ELSE 'failed' END,
          failures = j.failures + (e.outcome IN ('failed', 'timeout', 'error'))::integer,
-         not_before = CASE WHEN ` + againSQL + ` THEN coordination.clock() + least(interval '60 s', interval '1 s' * 2 ^ j.failures) END,
+         not_before = CASE WHEN ` + retrySQL + ` THEN coordination.clock() + least(interval '60 s', interval '1 s' * 2 ^ j.failures) END,
          reason = CASE WHEN e.outcome <> 'succeeded' AND j.cancel_requested_at IS NOT NULL AND j.reason <> '' THEN j.reason
                        WHEN e.outcome = 'succeeded' THEN '' ELSE e.reason END,
-         finished_at = CASE WHEN ` + againSQL + ` THEN NULL ELSE coordination.clock() END
+         finished_at = CASE WHEN ` + retrySQL + ` THEN NULL ELSE coordination.clock() END
     FROM e WHERE j.id = e.job_id AND j.state = 'leased'
   RETURNING j.run_id, j.name, j.needed, j.state), told AS (
   SELECT run_id, name, state = 'succeeded' AS ok FROM j WHERE needed AND state <> 'backoff'), hit AS (
@@ -90,7 +90,7 @@ WITH m AS MATERIALIZED (
 SELECT agent, id::text, was <> 'done' FROM m`
 
 // Of the agents that sent a heartbeat those come back whose link it is.
-const heardSQL = `
+const lastSeenSQL = `
 WITH m AS MATERIALIZED (
   SELECT * FROM unnest($1::text[], $2::text[], $3::boolean[], $4::boolean[], $5::boolean[]) AS m(id, link, beat, accepted, closing)), held AS (
   SELECT a.id, m.link, m.beat, m.accepted, m.closing FROM forge.agents a JOIN m ON a.id = m.id AND a.link = m.link
