@@ -42,16 +42,16 @@ var decoders = map[string]string{
 	"cluster/raftnode unsealStable": "cluster/raftnode FuzzSealedStable", "cluster/raftnode look": "cluster/raftnode FuzzSnapshotMeta", "cluster/raftnode checkBoltFile": "cluster/raftnode FuzzBoltFile",
 
 	"cluster/access ReadJSON": "cmd/forgeyard/daemon FuzzBodies", "cluster/access/token serve": "cmd/forgeyard/daemon FuzzBodies", "cluster/membership serveAdd": "cmd/forgeyard/daemon FuzzBodies",
-	"cluster/membership servePromote": "cmd/forgeyard/daemon FuzzBodies", "roles/artifact serveCollect": "cmd/forgeyard/daemon FuzzBodies", "roles/runner optionalJSON": "cmd/forgeyard/daemon FuzzBodies",
-	"roles/runner cancel": "cmd/forgeyard/daemon FuzzBodies", "roles/runner change": "cmd/forgeyard/daemon FuzzBodies", "roles/runner submit": "roles/runner FuzzRunSpec",
+	"cluster/membership servePromote": "cmd/forgeyard/daemon FuzzBodies", "roles/artifact serveCollect": "cmd/forgeyard/daemon FuzzBodies", "roles/runner/internal/runapi optionalJSON": "cmd/forgeyard/daemon FuzzBodies",
+	"roles/runner/internal/runapi cancel": "cmd/forgeyard/daemon FuzzBodies", "roles/runner/internal/runapi change": "cmd/forgeyard/daemon FuzzBodies", "roles/runner/internal/runapi submit": "roles/runner/model FuzzRunSpec",
 
 	"roles/events ParseCursor": "roles/events FuzzParseCursor", "roles/events resume": "roles/events FuzzResume", "roles/events parse": "roles/events FuzzNotification",
 	"roles/artifact ParseDigest": "roles/artifact FuzzParseDigest", "roles/artifact parseHex": "roles/artifact FuzzParseDigest", "roles/artifact open": "roles/artifact FuzzOpenURL",
 	"roles/artifact NewLogs": "roles/artifact FuzzLogChunk", "roles/artifact Unpack": "roles/artifact FuzzUnpack", "roles/artifact UnpackZstd": "roles/artifact FuzzUnpackZstd",
-	"roles/artifact Last":        "none: this fleet's own rows",
-	"roles/runner DecodeMessage": "roles/runner FuzzDecodeMessage", "roles/runner DecodeFrame": "roles/runner FuzzDecodeFrame", "roles/runner filterOf": "roles/runner FuzzFilter",
-	"roles/runner contentDigest": "roles/runner FuzzContentDigest", "roles/runner readHigh": "roles/runner FuzzJournal", "roles/runner readStarts": "roles/runner FuzzJournal", "roles/runner decodeLine": "roles/runner FuzzJournal",
-	"roles/runner readOrders": "roles/runner FuzzSupervisorLines", "roles/runner Supervise": "roles/runner FuzzSupervisorLines", "roles/runner listen": "none: a pipe from a process of the same binary",
+	"roles/artifact Last":                      "none: this fleet's own rows",
+	"roles/runner/internal/wire DecodeMessage": "roles/runner/internal/gateway FuzzDecodeMessage", "roles/runner/internal/wire DecodeFrame": "roles/runner/internal/gateway FuzzDecodeFrame", "roles/runner/internal/runapi filterOf": "roles/runner/internal/runapi FuzzFilter",
+	"roles/runner/internal/runapi contentDigest": "roles/runner/internal/runapi FuzzContentDigest", "roles/runner/internal/agent readHigh": "roles/runner/internal/agent FuzzJournal", "roles/runner/internal/agent readStarts": "roles/runner/internal/agent FuzzJournal", "roles/runner/internal/agent decodeLine": "roles/runner/internal/agent FuzzJournal",
+	"roles/runner/internal/executor readOrders": "roles/runner/internal/executor FuzzSupervisorLines", "roles/runner/internal/executor Supervise": "roles/runner/internal/executor FuzzSupervisorLines", "roles/runner/internal/executor listen": "none: a pipe from a process of the same binary",
 
 	"cluster/config UnmarshalRON": "cluster/config FuzzLoad", "roles/release/internal/api create": "cmd/forgeyard/daemon FuzzBodies",
 	"roles/release/internal/api setChannel": "cmd/forgeyard/daemon FuzzBodies", "roles/release/internal/api promote": "cmd/forgeyard/daemon FuzzBodies",
@@ -80,7 +80,7 @@ var decoders = map[string]string{
 	"cmd/forgeyard/cli/client call": "none: the daemon's answer, read by encoding/json alone", "cmd/forgeyard/cli/internal/render Clean": "cmd/forgeyard/cli FuzzClean",
 	"cmd/forgeyard/cli event": "none: the daemon's answer, read by encoding/json alone", "cmd/forgeyard/cli facts": "none: the daemon's answer, read by encoding/json alone",
 	"cmd/forgeyard/cli timeless": "none: what this command wrote itself", "cmd/forgeyard/cli/internal/render YAML": "none: what this command wrote itself",
-	"cmd/forgeyard/cli readSpec": "roles/runner FuzzRunSpec", "cmd/forgeyard/cli nodeID": "transport/pki FuzzCertificateName",
+	"cmd/forgeyard/cli readSpec": "roles/runner/model FuzzRunSpec", "cmd/forgeyard/cli nodeID": "transport/pki FuzzCertificateName",
 	"cmd/forgeyard/dev forgeyard": "none: the output of this same binary", "cmd/forgeyard/dev push": "none: the answer of the fleet that this process started",
 	"cmd/forgeyard/dev exampleSpec": "none: a file inside the binary", "cmd/forgeyard/dev status": "none: the harness's own socket",
 }

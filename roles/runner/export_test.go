@@ -1,3 +1,8 @@
-// What tests of the package's users need of its inside.
+// Internals that the external tests use.
 
 package runner
+
+import "github.com/forgeyard/forgeyard/roles/runner/internal/agent"
+
+// EncodeLine encodes one line of the journal.
+var EncodeLine = agent.EncodeLine

@@ -1,0 +1,283 @@
+// Agent: the process that executes what is leased to it. It keeps one link to any one daemon (§114, §115, §121).
+
+package agent
+
+import (
+	"context"
+	"crypto/rand"
+	"errors"
+	"fmt"
+	"log/slog"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/oklog/ulid/v2"
+
+	"github.com/forgeyard/forgeyard/roles/runner/internal/executor"
+	"github.com/forgeyard/forgeyard/roles/runner/internal/wire"
+	"github.com/forgeyard/forgeyard/roles/runner/model"
+)
+
+// AgentConfig is everything an agent uses of the outside.
+type AgentConfig struct {
+	Endpoints []string // host:port of daemons' agent sockets, tried in turn; names may resolve to several (§119)
+	Dialer    wire.Dialer
+	Resolve   func(ctx context.Context, host string) ([]string, error) // nil: the system's resolver
+	Dir       string                                                   // the agent's own; one process at a time
+	Slots     int                                                      // leases held at once, 1 to MaxSlots
+	Labels    []string
+	Build     string
+	Executor  executor.Executor
+	Disk      int64 // most bytes that what one attempt is given unpacks to; 0 means 10 GiB, as Limits.Disk
+	// LogSpace is how many bytes of Dir the logs that are not wholly stored yet
+	// may take together; 0 means a full one (MaxLog) for each slot and 16 more.
+	// What exceeds it is dropped, and the log ends with a line that says so.
+	LogSpace int64
+	// DiskFree is that of the executor's Limits; 0 means 256 MiB. When half of it
+	// is left on the disk of Dir, logs take nothing more.
+	DiskFree int64
+	// Grace is how long Run waits for running attempts once it shall end; 0 kills them at once.
+	Grace time.Duration
+	// JournalLimit is how many entries the journal may have before what is closed
+	// in it, and has no log to send, is put aside; 0 means 50,000.
+	JournalLimit int
+	Timing       wire.Timing // LeaseTTL and Heartbeat come from the daemon instead
+	Logger       *slog.Logger
+	Phase        func(part string) // hears what Run does next; nil: nobody does
+}
+
+// Agent executes leases. Make one with NewAgent and Run it once.
+type Agent struct {
+	cfg        AgentConfig
+	session    string
+	log        *slog.Logger
+	journal    *journal
+	tasks      sync.WaitGroup          // one goroutine per running attempt
+	logs       sync.WaitGroup          // one goroutine per log that is not stored yet
+	fail       context.CancelCauseFunc // the journal cannot be written: stop, it is what prevents a second start
+	transfers  context.Context         // of logs; ends last
+	space      *logSpace               // what logs may take of the disk
+	streams    chan struct{}           // a token for each open transfer stream
+	logStreams chan struct{}           // a token for each of them that is a log's
+	logsWait   atomic.Int32            // logs that wait for one, which others that have had their turn give up
+	hurry      chan struct{}           // closed by Hurry
+	hurryOnce  sync.Once
+	clear      func(workspace) error // removes what an ended attempt leaves behind; may take long
+
+	mu          sync.Mutex
+	attempts    map[string]*attempt // by lease
+	link        *agentLink          // nil while none is up
+	linkChanged chan struct{}       // closed when link changes
+	shipping    int                 // logs under way
+	closing     bool                // Run shall end: nothing new is taken
+	draining    bool                // the daemon wants nothing new to be taken
+}
+
+// NewAgent checks the configuration and takes a new session id, which stays the
+// same for as long as the agent runs, whatever happens to its links (§118).
+func NewAgent(cfg AgentConfig) (*Agent, error) {
+	cfg.Timing = cfg.Timing.WithDefaults()
+	if cfg.Logger == nil {
+		cfg.Logger = slog.New(slog.DiscardHandler)
+	}
+	if cfg.Phase == nil {
+		cfg.Phase = func(string) {}
+	}
+	switch {
+	case len(cfg.Endpoints) == 0:
+		return nil, errors.New("agent: no daemon endpoint is given")
+	case cfg.Dialer == nil || cfg.Executor == nil || cfg.Dir == "":
+		return nil, errors.New("agent: dialer, executor and directory are required")
+	case cfg.Slots < 1 || cfg.Slots > wire.MaxSlots:
+		return nil, fmt.Errorf("agent: %d slots are not within 1 and %d", cfg.Slots, wire.MaxSlots)
+	}
+	if cfg.Disk <= 0 {
+		cfg.Disk = executor.Limits{}.WithDefaults().Disk
+	}
+	if cfg.LogSpace <= 0 {
+		cfg.LogSpace = int64(cfg.Slots+spareLogs) * wire.MaxLog
+	}
+	if cfg.DiskFree <= 0 {
+		cfg.DiskFree = executor.Limits{}.WithDefaults().DiskFree
+	}
+	if err := model.ValidateLabels(cfg.Labels); err != nil {
+		return nil, fmt.Errorf("agent: %w", err)
+	}
+	id, err := ulid.New(ulid.Now(), rand.Reader)
+	if err != nil {
+		return nil, fmt.Errorf("agent: session id: %w", err)
+	}
+	return &Agent{
+		cfg: cfg, session: id.String(), log: cfg.Logger, attempts: map[string]*attempt{}, linkChanged: make(chan struct{}), space: logSpaceOf(cfg),
+		streams: make(chan struct{}, maxStreams), logStreams: make(chan struct{}, maxLogStreams), hurry: make(chan struct{}), clear: workspace.remove,
+	}, nil
+}
+
+// Session is the id of this agent process.
+func (a *Agent) Session() string { return a.session }
+
+// leftoverTimeout is how long a new process waits for what an earlier one left
+// running. A supervisor kills at once when its agent is gone.
+const leftoverTimeout = 30 * time.Second
+
+// Run serves until ctx ends. Then it takes nothing new, lets running attempts
+// end for AgentConfig.Grace unless Hurry is called, kills the rest, tells a
+// daemon that those leases are given up (bounded by Timing.Request) and returns
+// nil. It returns an error only when the agent's directory cannot be used, or no
+// longer.
+func (a *Agent) Run(ctx context.Context) error {
+	ctx, a.fail = context.WithCancelCause(ctx)
+	defer a.fail(nil)
+	a.cfg.Phase("opening the agent's directory")
+	j, err := openJournal(a.cfg.Dir, a.cfg.JournalLimit)
+	if err != nil {
+		return err
+	}
+	a.journal = j
+	a.cfg.Phase("waiting for what an earlier process left running")
+	if err := awaitLeftovers(ctx, a.cfg.Dir, leftoverTimeout); err != nil {
+		return errors.Join(err, j.close())
+	}
+	// Links and transfers outlive ctx: what ends during the grace, and what is given up, is reported on them.
+	serving, quit := context.WithCancel(context.WithoutCancel(ctx))
+	defer quit()
+	a.transfers = serving
+	a.cfg.Phase("reading what an earlier process left behind")
+	if err := a.adopt(); err != nil {
+		quit()
+		a.logs.Wait()
+		return errors.Join(err, j.close())
+	}
+	linked := make(chan struct{})
+	go func() {
+		defer close(linked)
+		a.keepLinked(serving)
+	}()
+	a.cfg.Phase("running")
+	<-ctx.Done()
+	a.cfg.Phase("jobs have their grace")
+	a.close()
+	a.await()
+	a.cfg.Phase("ending jobs")
+	a.stop()
+	a.tasks.Wait()
+	a.cfg.Phase("reporting what has ended")
+	a.flush()
+	quit()
+	a.cfg.Phase("bringing logs away")
+	a.logs.Wait()
+	<-linked
+	a.cfg.Phase("closing the agent's directory")
+	return errors.Join(j.failed(), j.close())
+}
+
+// Hurry ends the grace of a Run that shall end. It may be called at any time and repeatedly.
+func (a *Agent) Hurry() { a.hurryOnce.Do(func() { close(a.hurry) }) }
+
+// adopt answers for what an earlier process of this agent started: a result
+// that was not acknowledged is sent again, a start without a result is given
+// up, the rest of a log is brought away. Nothing is ever started twice.
+func (a *Agent) adopt() error {
+	for lease, e := range a.journal.open {
+		at := &attempt{offer: wire.Offer{Lease: lease, Job: e.Job, Attempt: e.Attempt, Epoch: e.Epoch, Generation: e.Generation}}
+		if e.What == EntryFinish && e.Outcome != "" {
+			at.report = wire.Message{Complete: &wire.Complete{
+				Lease: lease, Outcome: e.Outcome, ExitCode: e.ExitCode, Duration: e.Duration, Reason: e.Reason, LogBytes: e.LogBytes,
+			}}
+		} else {
+			at.report = wire.Message{Release: &wire.Release{Lease: lease, Reason: "the agent process that ran it ended", Started: true}}
+		}
+		at.phase = phaseEnded
+		a.attempts[lease] = at
+	}
+	left, err := leftSpools(a.cfg.Dir, a.space)
+	for lease, s := range left {
+		s.compare(a.journal.logBytes(lease))
+		a.keepLog(lease, s)
+	}
+	return err
+}
+
+// keepLog brings a log away in a goroutine of its own.
+func (a *Agent) keepLog(lease string, s *spool) {
+	a.mu.Lock()
+	a.shipping++
+	a.mu.Unlock()
+	a.logs.Go(func() {
+		a.ship(lease, s)
+		a.mu.Lock()
+		a.shipping--
+		a.mu.Unlock()
+	})
+}
+
+// close refuses everything new from now on.
+func (a *Agent) close() {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	a.closing = true
+	if a.link != nil {
+		a.link.beatNow()
+	}
+}
+
+// await gives running attempts their grace.
+func (a *Agent) await() {
+	if a.cfg.Grace <= 0 || a.journal.failed() != nil {
+		return
+	}
+	idle := make(chan struct{})
+	go func() { // ends with the tasks, which Run waits for
+		defer close(idle)
+		a.tasks.Wait()
+	}()
+	grace := time.NewTimer(a.cfg.Grace)
+	defer grace.Stop()
+	select {
+	case <-idle:
+	case <-grace.C:
+	case <-a.hurry:
+	}
+}
+
+// stop makes every running attempt end.
+func (a *Agent) stop() {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	for _, at := range a.attempts {
+		at.end(errStopping)
+	}
+}
+
+// flush waits until a daemon has answered for every ended attempt and has its log, bounded.
+func (a *Agent) flush() {
+	deadline := time.NewTimer(a.cfg.Timing.Request)
+	defer deadline.Stop()
+	tick := time.NewTicker(10 * time.Millisecond)
+	defer tick.Stop()
+	for a.unreported() && a.current() != nil {
+		select {
+		case <-tick.C:
+		case <-deadline.C:
+			return
+		}
+	}
+}
+
+func (a *Agent) unreported() bool {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	for _, at := range a.attempts {
+		if at.phase == phaseEnded {
+			return true
+		}
+	}
+	return a.shipping > 0
+}
+
+func (a *Agent) current() *agentLink {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	return a.link
+}

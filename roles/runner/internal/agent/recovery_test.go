@@ -1,0 +1,72 @@
+// Endpoint discovery, and the journal after a crash or a failed write.
+
+package agent
+
+import (
+	"context"
+	"errors"
+	"os"
+	"path/filepath"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+)
+
+// TestEndpointDiscovery: addresses stay, names give all their addresses, what
+// does not resolve stays for the dial to name it, nothing is tried twice.
+func TestEndpointDiscovery(t *testing.T) {
+	resolve := func(_ context.Context, host string) ([]string, error) {
+		switch host {
+		case "fleet.example":
+			return []string{"10.0.0.1", "10.0.0.2", "fd00::1"}, nil
+		case "lb.example":
+			return []string{"10.0.0.2"}, nil
+		}
+		return nil, errors.New("no such host")
+	}
+	require.Equal(t,
+		[]string{"127.0.0.1:7444", "10.0.0.1:7444", "10.0.0.2:7444", "[fd00::1]:7444", "10.0.0.2:9", "gone.example:7444"},
+		expand(t.Context(), []string{"127.0.0.1:7444", "fleet.example:7444", "lb.example:7444", "lb.example:9", "gone.example:7444", "127.0.0.1:7444"}, resolve))
+}
+
+// TestJournalSurvivesACut: a line that a crash cut short is dropped, every whole one counts, and the next line is whole.
+func TestJournalSurvivesACut(t *testing.T) {
+	dir := t.TempDir()
+	j, err := openJournal(dir, 0)
+	require.NoError(t, err)
+	require.NoError(t, j.write(Entry{What: EntryStart, Lease: "l1"}, true))
+	require.NoError(t, j.write(Entry{What: EntryStart, Lease: "l2"}, true))
+	require.NoError(t, j.write(Entry{What: EntryClose, Lease: "l2"}, true))
+	require.NoError(t, j.close())
+	path := filepath.Join(dir, StartsFile)
+	whole, err := os.ReadFile(path)
+	require.NoError(t, err)
+	require.NoError(t, os.WriteFile(path, append(whole, `{"what":"start","lease":"l3`...), 0o600))
+
+	j, err = openJournal(dir, 0)
+	require.NoError(t, err)
+	require.True(t, j.hasStarted("l1") && j.hasStarted("l2"))
+	require.False(t, j.hasStarted("l3"))
+	require.Len(t, j.open, 1)
+	require.NoError(t, j.write(Entry{What: EntryStart, Lease: "l4"}, true))
+	require.NoError(t, j.close())
+	j, err = openJournal(dir, 0)
+	require.NoError(t, err)
+	require.True(t, j.hasStarted("l4"))
+	require.NoError(t, j.close())
+
+	require.NoError(t, os.WriteFile(path, []byte("garbage\n"), 0o600))
+	_, err = openJournal(dir, 0)
+	require.ErrorContains(t, err, "at byte 0", "a damaged journal is no empty one")
+}
+
+// TestJournalBreaksOnce: after a failed write nothing more is written, for the line could be half there.
+func TestJournalBreaksOnce(t *testing.T) {
+	j, err := openJournal(t.TempDir(), 0)
+	require.NoError(t, err)
+	require.NoError(t, j.starts.Close())
+	require.Error(t, j.write(Entry{What: EntryStart, Lease: "l1"}, true))
+	require.False(t, j.hasStarted("l1"))
+	require.Error(t, j.failed())
+	require.NoError(t, j.lock.Close())
+}

@@ -1,0 +1,316 @@
+// Spool: an attempt's log on the agent's own disk, until a daemon has stored it.
+//
+// A job writes against this file alone. It is never held up by a daemon, the
+// network or the artifact store; what exceeds its limit, or what all logs may take
+// of the disk, is read and dropped.
+
+package agent
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"io/fs"
+	"maps"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"sync"
+	"syscall"
+
+	"github.com/forgeyard/forgeyard/roles/runner/internal/wire"
+)
+
+const (
+	logDir    = "logs"
+	logSuffix = ".log"
+)
+
+// The lines by which a log says that it is not all of the output: noteMark, one of two beginnings, and the reason.
+const (
+	noteMark = "\n== "
+	noteGap  = "output is missing here: "
+	noteEnd  = "the log ends here: "
+	maxNote  = 512 // bytes; no such line is longer
+)
+
+// spool is safe for concurrent use by one writer and one reader.
+type spool struct {
+	path  string
+	limit int64
+	left  bool          // by an earlier process
+	space *logSpace     // counts it while its file is there
+	grew  chan struct{} // there is more to send, or the end
+
+	mu           sync.Mutex
+	f            *os.File
+	size         int64  // bytes written
+	lost         int64  // bytes of its end that the disk did not keep, until resume has said so
+	full         bool   // the limit was reached, or the disk failed; the rest is dropped
+	gapped       bool   // the disk had no room for what was written last
+	pendingNotes string // what the log is to say next: the disk had no room for that either, and may have none to the end
+	ended        bool   // nothing more will be written
+}
+
+func spoolPath(dir, lease string) string { return filepath.Join(dir, logDir, lease+logSuffix) }
+
+// newSpool begins an attempt's log.
+func newSpool(dir, lease string, limit int64, space *logSpace) (*spool, error) {
+	if limit <= 0 {
+		limit = wire.DefaultLogLimit
+	}
+	path := spoolPath(dir, lease)
+	if err := os.MkdirAll(filepath.Dir(path), 0o700); err != nil {
+		return nil, fmt.Errorf("log: %w", err)
+	}
+	f, err := os.OpenFile(path, os.O_CREATE|os.O_RDWR|os.O_TRUNC, 0o600)
+	if err != nil {
+		return nil, fmt.Errorf("log: %w", err)
+	}
+	return &spool{path: path, limit: limit, space: space, grew: make(chan struct{}, 1), f: f}, nil
+}
+
+// leftSpools opens the logs that an earlier process of this agent did not bring
+// away, by lease. They have ended. What is more than logs may take is cut off the
+// ends of the largest, which leaves the journal room on a disk that an earlier
+// build, or one with other bounds, has filled.
+func leftSpools(dir string, space *logSpace) (map[string]*spool, error) {
+	held, err := os.ReadDir(filepath.Join(dir, logDir))
+	if errors.Is(err, fs.ErrNotExist) {
+		return nil, nil
+	}
+	if err != nil {
+		return nil, fmt.Errorf("log: %w", err)
+	}
+	left := map[string]*spool{}
+	for _, e := range held {
+		lease, ok := strings.CutSuffix(e.Name(), logSuffix)
+		if !ok {
+			continue
+		}
+		path := filepath.Join(dir, logDir, e.Name())
+		f, err := os.OpenFile(path, os.O_RDWR, 0)
+		if err != nil {
+			return left, fmt.Errorf("log: %w", err)
+		}
+		info, err := f.Stat()
+		if err != nil {
+			return left, errors.Join(fmt.Errorf("log: %w", err), f.Close())
+		}
+		left[lease] = &spool{path: path, space: space, grew: make(chan struct{}, 1), f: f, size: info.Size(), left: true, full: true, ended: true}
+		space.add(info.Size())
+	}
+	over, why := space.excess()
+	largest := slices.SortedFunc(maps.Values(left), func(a, b *spool) int { return cmp.Compare(b.size, a.size) })
+	for _, s := range largest {
+		n := min(over, s.size)
+		if n == 0 {
+			break
+		}
+		if err := s.cut(n, why); err != nil {
+			return left, fmt.Errorf("log: %w", err)
+		}
+		over -= n
+	}
+	return left, nil
+}
+
+// Write never fails and never takes less.
+func (s *spool) Write(p []byte) (int, error) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	n := len(p)
+	if s.full || s.ended {
+		return n, nil
+	}
+	var why string
+	if room := max(0, s.limit-s.size); int64(len(p)) > room {
+		p, why = p[:room], fmt.Sprintf("it is limited to %d bytes", s.limit)
+	}
+	granted, less, passes := s.space.take(len(p))
+	if passes {
+		s.gap(less)
+		return n, nil
+	}
+	if granted < len(p) {
+		p, why = p[:granted], less
+	}
+	err := s.flushNotes()
+	if err == nil {
+		err = s.put(p)
+	} else {
+		s.space.add(-int64(len(p)))
+	}
+	switch {
+	case errors.Is(err, syscall.ENOSPC), errors.Is(err, syscall.EDQUOT):
+		s.gap("the agent's disk is full")
+		return n, nil
+	case err != nil:
+		why = "the agent's disk failed"
+	}
+	s.gapped = false
+	if why != "" {
+		s.last(why)
+	}
+	s.signal()
+	return n, nil
+}
+
+// put appends all of what was taken of the space, or nothing.
+func (s *spool) put(p []byte) error {
+	if _, err := s.f.WriteAt(p, s.size); err != nil {
+		s.space.add(-int64(len(p)))
+		return errors.Join(err, s.f.Truncate(s.size))
+	}
+	s.size += int64(len(p))
+	return nil
+}
+
+// gap says once, in its place, that output is missing.
+func (s *spool) gap(why string) {
+	if s.gapped {
+		return
+	}
+	s.gapped = true
+	s.note(noteGap + why)
+	s.signal()
+}
+
+// last ends what a log holds with the line that says why.
+func (s *spool) last(why string) {
+	s.full = true
+	s.note(noteEnd + why + ", the rest of the output was dropped")
+}
+
+// note adds a line of the agent's own: the space has room for it beyond its bounds.
+func (s *spool) note(text string) {
+	s.pendingNotes += noteMark + text + "\n"
+	_ = s.flushNotes()
+}
+
+// flushNotes writes the notes that are not in the log yet, if the disk has room for them by now.
+func (s *spool) flushNotes() error {
+	if s.pendingNotes == "" {
+		return nil
+	}
+	s.space.add(int64(len(s.pendingNotes)))
+	err := s.put([]byte(s.pendingNotes))
+	if err == nil {
+		s.pendingNotes = ""
+	}
+	return err
+}
+
+// cut drops the last n bytes and says so in their place.
+func (s *spool) cut(n int64, why string) error {
+	if err := s.f.Truncate(s.size - n); err != nil {
+		return err
+	}
+	s.size -= n
+	s.space.add(-n)
+	s.last(why)
+	return nil
+}
+
+// compare finds that the log of an earlier process was longer: nothing syncs it, so a power cut may have its end.
+func (s *spool) compare(was int64) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.size < was && !s.endsInNote() {
+		s.lost = was - s.size
+	}
+}
+
+// resume says what the disk has lost, once it is known how many bytes are stored: these may be more than the disk has
+// kept, and a note that began before their end would arrive in part.
+func (s *spool) resume(stored int64) error {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if !s.left || s.lost == 0 && stored <= s.length() {
+		return nil
+	}
+	kept, was := s.size, s.size+s.lost
+	if stored > kept {
+		if err := s.f.Truncate(stored); err != nil { // a hole stands for what is stored, and is never sent
+			return fmt.Errorf("log: %w", err)
+		}
+		s.space.add(stored - kept)
+		s.size = stored
+	}
+	switch {
+	case s.lost == 0: // how long it was, nobody knows
+		s.note(noteEnd + fmt.Sprintf("the agent's disk has kept only %d bytes of it", kept))
+	case s.size < was:
+		s.note(noteGap + fmt.Sprintf("the log had %d bytes, and the agent's disk has kept %d", was, kept))
+	}
+	s.lost = 0
+	return s.f.Sync() // or another power cut would have it said twice
+}
+
+// endsInNote reports whether the last line says already that output is missing, as after a cut or an earlier resume.
+func (s *spool) endsInNote() bool {
+	tail := make([]byte, min(s.size, maxNote))
+	if _, err := s.f.ReadAt(tail, s.size-int64(len(tail))); err != nil {
+		return false
+	}
+	text := strings.TrimSuffix(string(tail)+s.pendingNotes, "\n")
+	line := text[max(0, strings.LastIndexByte(text, '\n')):]
+	return strings.HasPrefix(line, noteMark+noteGap) || strings.HasPrefix(line, noteMark+noteEnd)
+}
+
+// end says that nothing more will be written, and tells the length.
+func (s *spool) end() int64 {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.ended = true
+	_ = s.flushNotes()
+	s.signal()
+	return s.length()
+}
+
+// length counts, once the log has ended, also the notes that found no room: they are sent from memory.
+func (s *spool) length() int64 {
+	if s.ended {
+		return s.size + int64(len(s.pendingNotes))
+	}
+	return s.size
+}
+
+func (s *spool) signal() {
+	select {
+	case s.grew <- struct{}{}:
+	default:
+	}
+}
+
+// state tells how long the log is and whether it has ended.
+func (s *spool) state() (size int64, ended bool) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.length(), s.ended
+}
+
+// read fills p from an offset below the log's length.
+func (s *spool) read(p []byte, at int64) error {
+	s.mu.Lock()
+	onDisk := min(int64(len(p)), max(0, s.size-at))
+	copy(p[onDisk:], s.pendingNotes[max(0, at-s.size):])
+	s.mu.Unlock()
+	_, err := s.f.ReadAt(p[:onDisk], at)
+	return err
+}
+
+// close gives the file back; remove also deletes it, and what is written later is dropped.
+func (s *spool) close() error { return s.f.Close() }
+
+func (s *spool) remove() error {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.full = true
+	gone := os.Remove(s.path)
+	if gone == nil {
+		s.space.add(-s.size)
+	}
+	return errors.Join(s.f.Close(), gone)
+}

@@ -1,0 +1,44 @@
+// Fuzzing of the lines between an agent and a supervisor.
+
+package executor
+
+import (
+	"encoding/json"
+	"reflect"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/forgeyard/forgeyard/roles/runner/model"
+	"github.com/forgeyard/forgeyard/testkit/corpus"
+)
+
+// What a supervisor is told and what it reports: JSON lines over a pipe.
+func FuzzSupervisorLines(f *testing.F) {
+	code, grace := 3, time.Second
+	line := func(v any) string {
+		b, err := json.Marshal(v)
+		require.NoError(f, err)
+		return string(b) + "\n"
+	}
+	for name, s := range map[string]string{
+		"begin": line(supervisorOrder{Begin: &supervision{Steps: []model.Step{{Argv: []string{"x"}}}, Env: []string{"A=b"}, Dir: "/d", Deadline: 5}}), "deadline": line(supervisorOrder{Deadline: 9}),
+		"ask": line(supervisorOrder{Ask: 4}), "stop": line(supervisorOrder{Stop: &grace}), "alive": line(supervisorReport{Alive: 4}),
+		"end": line(supervisorReport{End: &supervisorEnd{Code: &code, Step: "vet", Late: true}}), "cut": line(supervisorOrder{Ask: 4})[:5], "null": "null\n", "nothing": "",
+	} {
+		corpus.Add(f, name, s)
+	}
+	f.Fuzz(func(t *testing.T, s string) {
+		orders := make(chan supervisorOrder, len(s)+1)
+		readOrders(json.NewDecoder(strings.NewReader(s)), orders) // closes: it never waits for what does not come
+		for o := range orders {
+			b, err := json.Marshal(o)
+			require.NoError(t, err)
+			var back supervisorOrder
+			require.NoError(t, json.Unmarshal(b, &back))
+			require.True(t, reflect.DeepEqual(o, back) || o.Begin != nil, "%+v became %+v", o, back)
+		}
+	})
+}

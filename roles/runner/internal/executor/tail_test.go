@@ -1,0 +1,27 @@
+// The bounded tail of the output of a task.
+
+package executor
+
+import (
+	"testing"
+
+	"github.com/stretchr/testify/require"
+	"pgregory.net/rapid"
+)
+
+// TestTail: whatever is written in whatever pieces, the last bytes are kept and all are counted, in bounded memory.
+func TestTail(t *testing.T) {
+	rapid.Check(t, func(t *rapid.T) {
+		const limit = 8
+		tl, all := NewTail(limit), ""
+		for _, piece := range rapid.SliceOf(rapid.StringN(0, 30, 30)).Draw(t, "pieces") {
+			n, err := tl.Write([]byte(piece))
+			require.NoError(t, err)
+			require.Equal(t, len(piece), n)
+			all += piece
+			require.LessOrEqual(t, len(tl.buf), 2*limit)
+		}
+		require.Equal(t, all[max(0, len(all)-limit):], string(tl.Bytes()))
+		require.EqualValues(t, len(all), tl.Total())
+	})
+}

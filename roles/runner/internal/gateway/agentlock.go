@@ -1,0 +1,54 @@
+// Doors: what may happen for one agent at a time, while other agents do not wait.
+
+package gateway
+
+import (
+	"context"
+	"sync"
+)
+
+// agentLocks has one door for each agent that is at one. The zero value is ready.
+type agentLocks struct {
+	mu      sync.Mutex
+	byAgent map[string]*agentLock
+}
+
+type agentLock struct {
+	free  chan struct{} // holds a token while nobody is inside
+	users int           // inside or waiting
+}
+
+// lock waits until nobody else is inside for the agent, or ctx ends. The
+// caller must leave once it is in.
+func (d *agentLocks) lock(ctx context.Context, agent string) (leave func(), err error) {
+	d.mu.Lock()
+	if d.byAgent == nil {
+		d.byAgent = map[string]*agentLock{}
+	}
+	x := d.byAgent[agent]
+	if x == nil {
+		x = &agentLock{free: make(chan struct{}, 1)}
+		x.free <- struct{}{}
+		d.byAgent[agent] = x
+	}
+	x.users++
+	d.mu.Unlock()
+	select {
+	case <-x.free:
+		return func() {
+			x.free <- struct{}{}
+			d.release(agent, x)
+		}, nil
+	case <-ctx.Done():
+		d.release(agent, x)
+		return nil, ctx.Err()
+	}
+}
+
+func (d *agentLocks) release(agent string, x *agentLock) {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	if x.users--; x.users == 0 {
+		delete(d.byAgent, agent)
+	}
+}

@@ -1,0 +1,33 @@
+// What the gateway and the HTTP API need of PostgreSQL.
+
+package gateway
+
+import (
+	"context"
+
+	"github.com/jackc/pgx/v5"
+	"github.com/jackc/pgx/v5/pgconn"
+)
+
+// Database is what the job plane needs of roles/store for everything that no
+// fence protects: one batch is one implicit transaction and one round trip.
+// What its callbacks read counts only after Batch has returned nil.
+type Database interface {
+	Batch(ctx context.Context, fill func(*pgx.Batch)) error
+}
+
+// OrEmpty turns no slice into one without elements: the columns hold no NULL.
+func OrEmpty[T any](s []T) []T {
+	if s == nil {
+		return []T{}
+	}
+	return s
+}
+
+// RowsAffected stores the number of rows that a statement changed in n.
+func RowsAffected(n *int64) func(pgconn.CommandTag) error {
+	return func(tag pgconn.CommandTag) error {
+		*n = tag.RowsAffected()
+		return nil
+	}
+}

@@ -1,0 +1,89 @@
+// One agent's link on a daemon: a reader that passes messages to the desk, and a writer of what is posted.
+
+package gateway
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"sync"
+
+	"github.com/forgeyard/forgeyard/roles/runner/internal/wire"
+)
+
+const outboxSize = 4096 // far above what MaxSlots leases can have under way
+
+type session struct {
+	of    *Sessions
+	agent string
+	id    string // transport session (§117)
+	link  wire.Link
+
+	outbox chan wire.Message
+	ctx    context.Context
+	cancel context.CancelCauseFunc
+
+	asked    bool // its registration was sent: the database may know the link
+	sent     sentDispatches
+	progress progressCounters // of its desk worker
+	drained  bool             // what the agent was last told; of Sessions.Run once the session is live
+}
+
+func newSession(of *Sessions, agent, id string, link wire.Link) *session {
+	ctx, cancel := context.WithCancelCause(context.Background())
+	return &session{of: of, agent: agent, id: id, link: link, ctx: ctx, cancel: cancel, outbox: make(chan wire.Message, outboxSize)}
+}
+
+// disconnect ends the session.
+func (l *session) disconnect(why error) { l.cancel(why) }
+
+// post queues a message for the agent. It never blocks: an agent that does not
+// read loses its link, not this daemon its time.
+func (l *session) post(m wire.Message) {
+	select {
+	case l.outbox <- m:
+	default:
+		l.disconnect(errors.New("the agent does not read"))
+	}
+}
+
+// serve returns why the link ended, after its goroutines have.
+func (l *session) serve(ctx context.Context) error {
+	stop := context.AfterFunc(ctx, func() { l.disconnect(fmt.Errorf("the connection or the daemon ended: %w", context.Cause(ctx))) })
+	defer stop()
+	var parts sync.WaitGroup
+	parts.Go(func() { l.disconnect(l.read()) })
+	parts.Go(func() { l.disconnect(l.write()) })
+	<-l.ctx.Done()
+	_ = l.link.Close() // lets the reader and the writer go
+	parts.Wait()
+	return context.Cause(l.ctx)
+}
+
+func (l *session) read() error {
+	for {
+		m, err := l.link.Receive(l.ctx)
+		if err != nil {
+			return fmt.Errorf("receive: %w", err)
+		}
+		if err := l.of.batcher.put(l.ctx, inbound{from: l, message: m}); err != nil {
+			return err
+		}
+	}
+}
+
+func (l *session) write() error {
+	for {
+		select {
+		case <-l.ctx.Done():
+			return l.ctx.Err()
+		case m := <-l.outbox:
+			ctx, done := context.WithTimeout(l.ctx, l.of.cfg.Timing.Request)
+			err := l.link.Send(ctx, m)
+			done()
+			if err != nil {
+				return fmt.Errorf("send: %w", err)
+			}
+		}
+	}
+}

@@ -1,0 +1,66 @@
+// Streams of the agent family: what a daemon does with one, and the agent's dialer over a QUIC endpoint.
+
+package gateway
+
+import (
+	"context"
+	"fmt"
+
+	"github.com/forgeyard/forgeyard/roles/runner/internal/wire"
+	"github.com/forgeyard/forgeyard/transport"
+)
+
+// Attach serves the agents that link to the endpoint, each under the id in its
+// certificate. The endpoint's own Close ends them.
+func Attach(e *transport.Endpoint, s *Sessions) {
+	e.HandleStream(transport.FamilyAgent, func(ctx context.Context, from transport.Peer, stream *transport.Stream) {
+		if err := s.ServeStream(ctx, from.Subject.ID, stream); err != nil {
+			s.log.Debug("agent stream", "agent", from.Subject.ID, "remote", from.Remote, "err", err)
+		}
+	})
+}
+
+// ServeStream handles one stream of an agent until it ends, and closes it. Its
+// first message says what it is: a link or a transfer.
+func (s *Sessions) ServeStream(ctx context.Context, agent string, f wire.Frames) error {
+	defer f.Close()
+	link := wire.NewLink(f)
+	first, done := context.WithTimeout(ctx, s.cfg.Timing.Request)
+	m, err := link.Receive(first)
+	done()
+	switch {
+	case err != nil:
+		return fmt.Errorf("agent %s: first message: %w", agent, err)
+	case m.Transfer != nil:
+		if stream, ok := f.(*transport.Stream); ok {
+			stream.SetPriority(wire.TransferPriority)
+		}
+		return serveTransfer(ctx, agent, *m.Transfer, f, s.cfg.Transfers)
+	}
+	return s.Serve(ctx, agent, &peekedLink{Link: link, first: &m})
+}
+
+func serveTransfer(ctx context.Context, agent string, open wire.Transfer, f wire.Frames, by wire.TransferServer) error {
+	s := wire.NewTransferStream(f)
+	if by == nil {
+		return s.Send(ctx, wire.Frame{Refused: &wire.Refused{Reason: "this daemon has no artifact store"}})
+	}
+	if err := by.ServeTransfer(ctx, agent, open, s); err != nil {
+		return fmt.Errorf("agent %s: transfer: %w", agent, err)
+	}
+	return nil
+}
+
+// peekedLink is a link whose first message was read already.
+type peekedLink struct {
+	wire.Link
+	first *wire.Message
+}
+
+func (l *peekedLink) Receive(ctx context.Context) (wire.Message, error) {
+	if m := l.first; m != nil {
+		l.first = nil
+		return *m, nil
+	}
+	return l.Link.Receive(ctx)
+}

@@ -1,0 +1,48 @@
+// Submitting through the API: admission, the queue's quota, and the answer to a repeated submission.
+
+package runapi
+
+import (
+	"context"
+
+	"github.com/forgeyard/forgeyard/roles/events"
+	"github.com/forgeyard/forgeyard/roles/runner/model"
+)
+
+// Admit judges a run before it is stored. It either returns a refusal, or calls store with the run as it
+// is to be stored and the revision of the modules that admitted it. It may call store again after an error.
+type Admit func(ctx context.Context, spec model.RunSpec, store func(admitted model.RunSpec, revision string) error) error
+
+func admitAll(_ context.Context, spec model.RunSpec, store func(model.RunSpec, string) error) error {
+	return store(spec, "")
+}
+
+// Submit does what POST /v1/runs does, in the name of the context's caller. A repeated submission is
+// recognised by the specification as submitted, whatever admission makes of it.
+func (a *API) Submit(ctx context.Context, spec model.RunSpec, key string) (id string, created bool, err error) {
+	if err := spec.Validate(); err != nil {
+		return "", false, ErrSpec.Because("%v", err)
+	}
+	spec = spec.Normalized()
+	var attempted bool // the last error is that of the insert, which recognises a repetition itself
+	err = a.cfg.Admit(ctx, spec, func(admitted model.RunSpec, revision string) (err error) {
+		attempted = false
+		if err := a.admit(ctx, admitted); err != nil {
+			return err
+		}
+		id, created, err = insertRun(ctx, a.cfg.Store, spec, admitted.Normalized(), revision, key)
+		if attempted = true; created {
+			a.quota.took(admitted.Queue, len(admitted.Jobs))
+			a.cfg.Notify(events.Work)
+		}
+		return err
+	})
+	if err == nil || attempted {
+		return id, created, err
+	}
+	// What was accepted before stays accepted: the queue may have filled up since, or the modules may have changed.
+	if id, replayErr := replayed(ctx, a.cfg.Store, spec, key); replayErr != nil || id != "" {
+		return id, false, replayErr
+	}
+	return "", false, err
+}

@@ -1,0 +1,79 @@
+// A link over a stream of frames, and the dialer that agents use over QUIC.
+
+package wire
+
+import (
+	"context"
+
+	"github.com/forgeyard/forgeyard/transport"
+)
+
+// The order of an agent's streams on its connection: bytes never hold up heartbeats.
+const (
+	linkPriority     = 1
+	TransferPriority = 5
+)
+
+// QUIC dials daemons through an agent's endpoint.
+type QUIC struct {
+	Endpoint *transport.Endpoint
+}
+
+// Dial opens a link to the daemon at addr.
+func (q QUIC) Dial(ctx context.Context, addr string) (Uplink, error) {
+	stream, err := q.open(ctx, addr, linkPriority)
+	if err != nil {
+		return nil, err
+	}
+	return quicUplink{Link: NewLink(stream), dialer: q, addr: addr}, nil
+}
+
+func (q QUIC) open(ctx context.Context, addr string, urgency int8) (*transport.Stream, error) {
+	stream, _, err := q.Endpoint.OpenStreamAddr(ctx, addr, transport.FamilyAgent)
+	if err != nil {
+		return nil, err
+	}
+	stream.SetPriority(urgency)
+	return stream, nil
+}
+
+type quicUplink struct {
+	Link
+	dialer QUIC
+	addr   string
+}
+
+// Open opens a stream on the connection of the link, which is the only live one to that address.
+func (l quicUplink) Open(ctx context.Context) (Frames, error) {
+	stream, err := l.dialer.open(ctx, l.addr, TransferPriority)
+	if err != nil {
+		return nil, err // not a nil *Stream in the interface
+	}
+	return stream, nil
+}
+
+// NewLink carries one message per frame.
+func NewLink(f Frames) Link { return frameLink{f} }
+
+type frameLink struct{ frames Frames }
+
+func (l frameLink) Send(ctx context.Context, m Message) error {
+	b, err := EncodeMessage(m)
+	if err != nil {
+		return err
+	}
+	return l.frames.WriteFrame(ctx, b)
+}
+
+func (l frameLink) Receive(ctx context.Context) (Message, error) {
+	b, err := l.frames.ReadFrame(ctx)
+	if err != nil {
+		return Message{}, err
+	}
+	return DecodeMessage(b)
+}
+
+func (l frameLink) Close() error {
+	l.frames.Close()
+	return nil
+}

@@ -1,0 +1,54 @@
+// The durations that agents and daemons agree on.
+
+package wire
+
+import (
+	"context"
+	"time"
+)
+
+// Timing holds the durations of the lease protocol. Zero fields take the defaults.
+type Timing struct {
+	LeaseTTL  time.Duration // 60 s; how long a heartbeat extends a lease
+	Heartbeat time.Duration // 10 s
+	Margin    time.Duration // 5 s; how long before its own deadline an agent kills a job
+	Retry     time.Duration // 2 s; how often what is not answered, an acceptance or the end of an attempt, is sent again
+	Poll      time.Duration // 1 s; how often a daemon that holds links looks for orders without being woken
+	Claim     time.Duration // 5 s; how long an order sent on a link may stay unanswered before it is sent again
+	Request   time.Duration // 5 s; bound of one exchange or database call
+	Blind     time.Duration // 5 s; how long a daemon that cannot reach the database keeps the links of its agents
+	Still     time.Duration // 25 s; how long the work of an attempt may stand still under its heartbeats; see Progress
+	Transfer  time.Duration // 1 h; within which all inputs of an attempt are there, and after its steps all outputs stored
+}
+
+// WithDefaults fills the zero fields.
+func (t Timing) WithDefaults() Timing {
+	for _, d := range []struct {
+		v *time.Duration
+		d time.Duration
+	}{
+		{&t.LeaseTTL, time.Minute}, {&t.Heartbeat, 10 * time.Second}, {&t.Margin, 5 * time.Second}, {&t.Retry, 2 * time.Second},
+		{&t.Poll, time.Second}, {&t.Claim, 5 * time.Second}, {&t.Request, 5 * time.Second}, {&t.Blind, 5 * time.Second}, {&t.Still, 25 * time.Second},
+		{&t.Transfer, time.Hour},
+	} {
+		if *d.v <= 0 {
+			*d.v = d.d
+		}
+	}
+	return t
+}
+
+// LogFlushInterval is how long output may wait for more of it before it is sent.
+const LogFlushInterval = 500 * time.Millisecond
+
+// Sleep waits for a time, or until ctx ends.
+func Sleep(ctx context.Context, d time.Duration) error {
+	t := time.NewTimer(d)
+	defer t.Stop()
+	select {
+	case <-t.C:
+		return nil
+	case <-ctx.Done():
+		return ctx.Err()
+	}
+}

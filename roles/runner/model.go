@@ -1,0 +1,76 @@
+// Run specifications and documents: the public names of package model.
+
+package runner
+
+import "github.com/forgeyard/forgeyard/roles/runner/model"
+
+// Types that package model defines and documents.
+type (
+	Artifact   = model.Artifact
+	Counts     = model.Counts
+	Duration   = model.Duration
+	Job        = model.Job
+	JobSpec    = model.JobSpec
+	JobState   = model.JobState
+	Lease      = model.Lease
+	LeaseState = model.LeaseState
+	Outcome    = model.Outcome
+	Output     = model.Output
+	Run        = model.Run
+	RunSpec    = model.RunSpec
+	RunState   = model.RunState
+	Step       = model.Step
+)
+
+// Constants that package model defines and documents.
+const (
+	Cancelled           = model.Cancelled
+	DefaultAttemptLimit = model.DefaultAttemptLimit
+	DefaultQueue        = model.DefaultQueue
+	DefaultTimeout      = model.DefaultTimeout
+	Errored             = model.Errored
+	Failed              = model.Failed
+	JobBackoff          = model.JobBackoff
+	JobBlocked          = model.JobBlocked
+	JobCancelled        = model.JobCancelled
+	JobFailed           = model.JobFailed
+	JobLeased           = model.JobLeased
+	JobQueued           = model.JobQueued
+	JobSkipped          = model.JobSkipped
+	JobSucceeded        = model.JobSucceeded
+	LeaseActive         = model.LeaseActive
+	LeaseDone           = model.LeaseDone
+	LeaseExpired        = model.LeaseExpired
+	MaxArgumentBytes    = model.MaxArgumentBytes
+	MaxArguments        = model.MaxArguments
+	MaxAttemptLimit     = model.MaxAttemptLimit
+	MaxIdempotencyKey   = model.MaxIdempotencyKey
+	MaxInputBytes       = model.MaxInputBytes
+	MaxInputs           = model.MaxInputs
+	MaxJobs             = model.MaxJobs
+	MaxLabel            = model.MaxLabel
+	MaxLabels           = model.MaxLabels
+	MaxName             = model.MaxName
+	MaxNeeds            = model.MaxNeeds
+	MaxOutputPath       = model.MaxOutputPath
+	MaxOutputs          = model.MaxOutputs
+	MaxQueue            = model.MaxQueue
+	MaxRetries          = model.MaxRetries
+	MaxRunBytes         = model.MaxRunBytes
+	MaxSteps            = model.MaxSteps
+	MaxTimeout          = model.MaxTimeout
+	MaxVariableBytes    = model.MaxVariableBytes
+	MaxVariables        = model.MaxVariables
+	RunCancelled        = model.RunCancelled
+	RunFailed           = model.RunFailed
+	RunRunning          = model.RunRunning
+	RunSucceeded        = model.RunSucceeded
+	Succeeded           = model.Succeeded
+	TimedOut            = model.TimedOut
+)
+
+// ValidArtifactName forwards to [model.ValidArtifactName].
+func ValidArtifactName(s string) bool { return model.ValidArtifactName(s) }
+
+// ValidateLabels forwards to [model.ValidateLabels].
+func ValidateLabels(labels []string) error { return model.ValidateLabels(labels) }

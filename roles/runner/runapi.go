@@ -1,0 +1,81 @@
+// The HTTP API of runs and agents: the public names of package runapi.
+
+package runner
+
+import (
+	"context"
+
+	"github.com/forgeyard/forgeyard/roles/runner/internal/runapi"
+)
+
+// Types that package runapi defines and documents.
+type (
+	API                  = runapi.API
+	APIConfig            = runapi.APIConfig
+	Admit                = runapi.Admit
+	AgentDocument        = runapi.AgentDocument
+	AgentInfo            = runapi.AgentInfo
+	AgentLease           = runapi.AgentLease
+	AgentListDocument    = runapi.AgentListDocument
+	AgentRequest         = runapi.AgentRequest
+	AgentState           = runapi.AgentState
+	ArtifactListDocument = runapi.ArtifactListDocument
+	CancelRequest        = runapi.CancelRequest
+	Filter               = runapi.Filter
+	QueueLimits          = runapi.QueueLimits
+	RunDocument          = runapi.RunDocument
+	RunListDocument      = runapi.RunListDocument
+	SourceDocument       = runapi.SourceDocument
+	SourceStore          = runapi.SourceStore
+)
+
+// Constants that package runapi defines and documents.
+const (
+	AgentAway         = runapi.AgentAway
+	AgentClosing      = runapi.AgentClosing
+	AgentDraining     = runapi.AgentDraining
+	AgentQuarantined  = runapi.AgentQuarantined
+	AgentReady        = runapi.AgentReady
+	AgentSilence      = runapi.AgentSilence
+	DefaultList       = runapi.DefaultList
+	IdempotencyHeader = runapi.IdempotencyHeader
+	LogAttemptHeader  = runapi.LogAttemptHeader
+	LogOffsetHeader   = runapi.LogOffsetHeader
+	LogShortTrailer   = runapi.LogShortTrailer
+	MaxList           = runapi.MaxList
+	MaxSource         = runapi.MaxSource
+	MaxTails          = runapi.MaxTails
+)
+
+// Errors that package runapi defines and documents.
+var (
+	ErrKeyReused       = runapi.ErrKeyReused
+	ErrNoArtifactStore = runapi.ErrNoArtifactStore
+	ErrQueueFull       = runapi.ErrQueueFull
+	ErrSourceMissing   = runapi.ErrSourceMissing
+	ErrSpec            = runapi.ErrSpec
+)
+
+// Agents forwards to [runapi.Agents].
+func Agents(ctx context.Context, db Database) ([]AgentInfo, error) { return runapi.Agents(ctx, db) }
+
+// CancelRun forwards to [runapi.CancelRun].
+func CancelRun(ctx context.Context, db Database, run string, job string, reason string) (marked int, err error) {
+	return runapi.CancelRun(ctx, db, run, job, reason)
+}
+
+// Get forwards to [runapi.Get].
+func Get(ctx context.Context, db Database, id string) (Run, error) { return runapi.Get(ctx, db, id) }
+
+// List forwards to [runapi.List].
+func List(ctx context.Context, db Database, f Filter) (runs []Run, next string, err error) {
+	return runapi.List(ctx, db, f)
+}
+
+// NewAPI forwards to [runapi.NewAPI].
+func NewAPI(cfg APIConfig) *API { return runapi.NewAPI(cfg) }
+
+// Submit forwards to [runapi.Submit].
+func Submit(ctx context.Context, db Database, spec RunSpec, key string) (id string, created bool, err error) {
+	return runapi.Submit(ctx, db, spec, key)
+}
