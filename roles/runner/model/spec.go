@@ -144,8 +144,8 @@ func (s RunSpec) Validate() error {
 // textCost is what a text costs beside its bytes wherever a run is stored, sent or shown.
 const textCost = 8
 
-// size is what all jobs together take, however they share it out: each bound of a
-// job times MaxJobs would be hundreds of megabytes, which every reading of the run moves.
+// size is the total size of all jobs. The per-job limits times MaxJobs would allow hundreds of
+// megabytes, which every read of the run would transfer.
 func (s RunSpec) size() (n int) {
 	add := func(texts ...string) {
 		for _, t := range texts {
@@ -228,7 +228,7 @@ func (j JobSpec) validateOutputs() error {
 	return nil
 }
 
-// ValidArtifactName reports whether an output may have the name: it is part of URLs and file names.
+// ValidArtifactName reports whether s may name an output. Such names appear in URLs and file names.
 func ValidArtifactName(s string) bool {
 	return IsPlain(s, MaxName) && !strings.ContainsAny(s, "/:=") && s != "." && s != ".."
 }

@@ -1,4 +1,4 @@
-// Agent: the process that executes what is leased to it. It keeps one link to any one daemon (§114, §115, §121).
+// The agent's configuration, start and graceful stop.
 
 package agent
 
@@ -19,7 +19,7 @@ import (
 	"github.com/forgeyard/forgeyard/roles/runner/model"
 )
 
-// AgentConfig is everything an agent uses of the outside.
+// AgentConfig holds an agent's settings and dependencies.
 type AgentConfig struct {
 	Endpoints []string // host:port of daemons' agent sockets, tried in turn; names may resolve to several (§119)
 	Dialer    wire.Dialer
@@ -30,17 +30,16 @@ type AgentConfig struct {
 	Build     string
 	Executor  executor.Executor
 	Disk      int64 // most bytes that what one attempt is given unpacks to; 0 means 10 GiB, as Limits.Disk
-	// LogSpace is how many bytes of Dir the logs that are not wholly stored yet
-	// may take together; 0 means a full one (MaxLog) for each slot and 16 more.
-	// What exceeds it is dropped, and the log ends with a line that says so.
+	// LogSpace limits the total bytes in Dir of logs that are not fully stored yet; 0 means MaxLog for
+	// each slot plus 16 more. Output beyond it is dropped, and the log ends with a line that says so.
 	LogSpace int64
-	// DiskFree is that of the executor's Limits; 0 means 256 MiB. When half of it
-	// is left on the disk of Dir, logs take nothing more.
+	// DiskFree equals the executor's Limits.DiskFree; 0 means 256 MiB. Logs stop growing when less than
+	// half of it is free on the disk of Dir.
 	DiskFree int64
-	// Grace is how long Run waits for running attempts once it shall end; 0 kills them at once.
+	// Grace is how long Run waits for running attempts at shutdown; 0 kills them at once.
 	Grace time.Duration
-	// JournalLimit is how many entries the journal may have before what is closed
-	// in it, and has no log to send, is put aside; 0 means 50,000.
+	// JournalLimit is the number of journal entries above which closed leases with no log left to send are
+	// archived; 0 means 50,000.
 	JournalLimit int
 	Timing       wire.Timing // LeaseTTL and Heartbeat come from the daemon instead
 	Logger       *slog.Logger
@@ -74,8 +73,8 @@ type Agent struct {
 	draining    bool                // the daemon wants nothing new to be taken
 }
 
-// NewAgent checks the configuration and takes a new session id, which stays the
-// same for as long as the agent runs, whatever happens to its links (§118).
+// NewAgent checks the configuration and picks a session id, which stays the same across links for as
+// long as the agent runs.
 func NewAgent(cfg AgentConfig) (*Agent, error) {
 	cfg.Timing = cfg.Timing.WithDefaults()
 	if cfg.Logger == nil {
@@ -117,15 +116,14 @@ func NewAgent(cfg AgentConfig) (*Agent, error) {
 // Session is the id of this agent process.
 func (a *Agent) Session() string { return a.session }
 
-// leftoverTimeout is how long a new process waits for what an earlier one left
-// running. A supervisor kills at once when its agent is gone.
+// leftoverTimeout is how long a new process waits for the previous one's supervisors to exit. A
+// supervisor kills its job as soon as its agent is gone.
 const leftoverTimeout = 30 * time.Second
 
-// Run serves until ctx ends. Then it takes nothing new, lets running attempts
-// end for AgentConfig.Grace unless Hurry is called, kills the rest, tells a
-// daemon that those leases are given up (bounded by Timing.Request) and returns
-// nil. It returns an error only when the agent's directory cannot be used, or no
-// longer.
+// Run serves until ctx is cancelled. It then refuses new leases, gives running attempts
+// AgentConfig.Grace to finish (unless Hurry is called), kills the rest, releases their leases within
+// Timing.Request and returns nil. It returns an error only if the agent's directory is or becomes
+// unusable.
 func (a *Agent) Run(ctx context.Context) error {
 	ctx, a.fail = context.WithCancelCause(ctx)
 	defer a.fail(nil)
@@ -139,7 +137,7 @@ func (a *Agent) Run(ctx context.Context) error {
 	if err := awaitLeftovers(ctx, a.cfg.Dir, leftoverTimeout); err != nil {
 		return errors.Join(err, j.close())
 	}
-	// Links and transfers outlive ctx: what ends during the grace, and what is given up, is reported on them.
+	// Links and transfers outlive ctx, so that completions and releases are reported during shutdown.
 	serving, quit := context.WithCancel(context.WithoutCancel(ctx))
 	defer quit()
 	a.transfers = serving
@@ -172,12 +170,11 @@ func (a *Agent) Run(ctx context.Context) error {
 	return errors.Join(j.failed(), j.close())
 }
 
-// Hurry ends the grace of a Run that shall end. It may be called at any time and repeatedly.
+// Hurry cuts the shutdown grace period short. It may be called at any time and repeatedly.
 func (a *Agent) Hurry() { a.hurryOnce.Do(func() { close(a.hurry) }) }
 
-// adopt answers for what an earlier process of this agent started: a result
-// that was not acknowledged is sent again, a start without a result is given
-// up, the rest of a log is brought away. Nothing is ever started twice.
+// adopt takes over what the agent's previous process started: it resends unacknowledged results,
+// releases leases that have no result, and ships remaining logs. It starts nothing again.
 func (a *Agent) adopt() error {
 	for lease, e := range a.journal.open {
 		at := &attempt{offer: wire.Offer{Lease: lease, Job: e.Job, Attempt: e.Attempt, Epoch: e.Epoch, Generation: e.Generation}}
@@ -199,7 +196,7 @@ func (a *Agent) adopt() error {
 	return err
 }
 
-// keepLog brings a log away in a goroutine of its own.
+// keepLog ships a log in its own goroutine.
 func (a *Agent) keepLog(lease string, s *spool) {
 	a.mu.Lock()
 	a.shipping++
@@ -241,7 +238,7 @@ func (a *Agent) await() {
 	}
 }
 
-// stop makes every running attempt end.
+// stop cancels every running attempt.
 func (a *Agent) stop() {
 	a.mu.Lock()
 	defer a.mu.Unlock()
@@ -250,7 +247,8 @@ func (a *Agent) stop() {
 	}
 }
 
-// flush waits until a daemon has answered for every ended attempt and has its log, bounded.
+// flush waits, up to a timeout, until a daemon has acknowledged every finished attempt and stored its
+// log.
 func (a *Agent) flush() {
 	deadline := time.NewTimer(a.cfg.Timing.Request)
 	defer deadline.Stop()

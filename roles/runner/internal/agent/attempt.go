@@ -12,8 +12,8 @@ import (
 	"github.com/forgeyard/forgeyard/roles/runner/internal/wire"
 )
 
-// phase is an attempt's place in its life. An accepted attempt whose link broke
-// before Start is forgotten: nothing has happened, and it will be offered again.
+// phase is the state of an attempt. An accepted attempt whose link broke before Start is forgotten:
+// nothing has run, and it will be offered again.
 type phase uint8
 
 const (
@@ -22,7 +22,7 @@ const (
 	phaseEnded // report is set; repeated until a daemon answers
 )
 
-// Why an attempt was made to end.
+// Causes with which an attempt is cancelled.
 var (
 	errTimeout   = errors.New("time limit")
 	errTransfer  = errors.New("the time in which inputs come or outputs go is over")
@@ -44,7 +44,7 @@ type attempt struct {
 	kill     *time.Timer             // fires Margin before the agent's own lease deadline
 }
 
-// end makes a running attempt end for a reason; others are left alone.
+// end cancels a running attempt with a cause. It ignores attempts in other phases.
 func (at *attempt) end(why error) {
 	if at.phase == phaseRunning {
 		at.cancel(why)
@@ -93,9 +93,8 @@ func (a *Agent) answerOffer(o wire.Offer) (wire.Message, error) {
 	return answer(wire.Accepted), nil
 }
 
-// dropOlder ends what an earlier recovery generation ordered: after a disaster
-// recovery the database may not know of it. What has not begun is forgotten: a
-// Start for it may still be on its way.
+// dropOlder drops the attempts of earlier recovery generations, which a restored database may not
+// know. Those that have not started are forgotten, because their Start may still be in flight.
 func (a *Agent) dropOlder(g fsm.Generation) {
 	for lease, at := range a.attempts {
 		if at.offer.Generation < g {
@@ -104,8 +103,8 @@ func (a *Agent) dropOlder(g fsm.Generation) {
 	}
 }
 
-// drop ends an attempt that is no longer this agent's. What has already ended
-// keeps its report: the daemon's refusal of it closes the matter.
+// drop stops an attempt that this agent no longer owns. A finished attempt keeps its report until the
+// daemon refuses it.
 func (a *Agent) drop(lease string, at *attempt) {
 	if at.phase == phaseAccepted {
 		delete(a.attempts, lease)
@@ -125,7 +124,7 @@ func (a *Agent) occupied() int {
 	return n
 }
 
-// start begins an accepted attempt, once: the journal's line is on disk before.
+// start starts an accepted attempt at most once: its journal line is synced first.
 func (a *Agent) start(s wire.Start, ttl time.Duration) error {
 	a.mu.Lock()
 	defer a.mu.Unlock()
@@ -174,7 +173,8 @@ func (a *Agent) execute(ctx context.Context, at *attempt) {
 	} else {
 		e.Reason = report.Release.Reason
 	}
-	// A result that is not on disk is still reported by this process; only a restarted one gives the lease up instead.
+	// If this write fails, this process still reports the result. A restarted agent would release the
+	// lease instead.
 	if err := a.journal.write(e, true); err != nil {
 		a.fail(err)
 	}

@@ -1,4 +1,5 @@
-// What an attempt is given: its run's source and its needs' artifacts, fetched, verified and unpacked before the first step.
+// Inputs of an attempt: its run's source and its needs' artifacts are fetched, verified and unpacked before the first
+// step.
 
 package agent
 
@@ -19,7 +20,7 @@ import (
 // archiveLimit bounds one fetched or stored archive, in bytes.
 const archiveLimit = 4 << 30
 
-// inputArchive is one archive that an attempt is given.
+// inputArchive is one archive that an attempt receives.
 type inputArchive struct {
 	what   string // for people
 	digest string
@@ -36,17 +37,16 @@ func inputsOf(o wire.Offer) []inputArchive {
 	return all
 }
 
-// retryableError is a failure that waiting may mend: the attempt gives its lease up when
-// it has waited too long, for nothing of the job ran yet.
+// retryableError is a failure that may pass. If it lasts too long the attempt releases its lease,
+// since no step has run.
 type retryableError struct{ err error }
 
 func (e *retryableError) Error() string { return e.err.Error() }
 func (e *retryableError) Unwrap() error { return e.err }
 
-// fetchAll fills the working directory. The error is a notNow when ctx ended
-// while a daemon or the artifact store could not be reached. What all archives
-// together unpack to is bounded here: nothing watches the disk before the steps,
-// and a few stored bytes may unpack to many.
+// fetchAll fills the working directory. It returns a retryableError if ctx expired while a daemon or
+// the artifact store was unreachable. It limits the total unpacked size itself, because the disk is
+// not watched before the steps and a small archive can expand enormously.
 func (a *Agent) fetchAll(ctx context.Context, at *attempt, w workspace) error {
 	left := a.cfg.Disk
 	for _, g := range inputsOf(at.offer) {
@@ -96,8 +96,8 @@ func unpackInto(ctx context.Context, w workspace, file string, left int64) (int6
 	return had.Bytes, errors.Join(os.RemoveAll(w.path(fresh)), os.Remove(file))
 }
 
-// retry repeats f until it succeeds, fails for good, or ctx ends. Meanwhile
-// the attempt's heartbeats carry what it waits for and why.
+// retry repeats f until it succeeds, fails permanently or ctx is done. Meanwhile the attempt's
+// heartbeats report what it waits for and why.
 func (a *Agent) retry(ctx context.Context, at *attempt, what string, f func() error) error {
 	defer at.life.SetNote("")
 	at.life.SetNote(what)
@@ -128,14 +128,14 @@ func (a *Agent) retry(ctx context.Context, at *attempt, what string, f func() er
 	}
 }
 
-// finalError is a failure on this machine that repeating does not mend.
+// finalError is a local failure that a retry cannot fix.
 type finalError struct{ err error }
 
 func (e *finalError) Error() string { return e.err.Error() }
 func (e *finalError) Unwrap() error { return e.err }
 
-// idleTimeout is how long a transfer may stand still before it is begun anew; after
-// the last byte of an output access.StoreTime more.
+// idleTimeout is how long a transfer may stall before it is restarted. After the last byte of an
+// output, access.StoreTime is added.
 const idleTimeout = ackTimeout
 
 // download writes a blob to a file and checks its digest.

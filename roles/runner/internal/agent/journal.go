@@ -1,4 +1,4 @@
-// What an agent remembers across restarts: the highest order it has seen and every lease it ever started.
+// The journal: the highest epoch that the agent has seen and every lease that it has started, kept across restarts.
 
 package agent
 
@@ -27,11 +27,12 @@ import (
 // lines of Entry, each with a checksum. Checkers read it; so does the agent when it starts again.
 const StartsFile = "starts.jsonl"
 
-// OldStartsFile is what StartsFile was before it last grew too long. Only people and checkers read it.
+// OldStartsFile is the previous StartsFile, kept at the last compaction. Only people and checkers read
+// it.
 const OldStartsFile = "starts.old.jsonl"
 
-// maxEntry bounds a line of StartsFile, in bytes: no entry comes near it, and a
-// file of anything else must not become memory.
+// maxEntry limits a line of StartsFile, in bytes, so that a damaged file cannot exhaust memory. No
+// real entry comes near it.
 const maxEntry = 1 << 20
 
 // defaultJournalLimit is some 15 MB of entries.
@@ -45,9 +46,8 @@ const (
 // EntryKind says what an Entry records.
 type EntryKind string
 
-// The kinds of entry. Dispatch: an order was accepted. Start: about to execute
-// (written and synced before). Finish: execution ended. Close: a daemon
-// acknowledged or refused the result, so nobody will ask for it again.
+// The kinds of entry. Dispatch: an offer was accepted. Start: about to execute (synced first). Finish:
+// execution ended. Close: a daemon acknowledged or refused the result, so it is not needed again.
 const (
 	EntryDispatch EntryKind = "dispatch"
 	EntryStart    EntryKind = "start"
@@ -72,7 +72,7 @@ type Entry struct {
 	LogBytes   int64          `json:"log_bytes,omitempty"`
 }
 
-// watermark is the highest order seen of one role.
+// watermark is the highest generation and epoch seen for one role.
 type watermark struct {
 	Generation fsm.Generation `json:"generation"`
 	Epoch      fsm.Epoch      `json:"epoch"`
@@ -102,14 +102,12 @@ type journal struct {
 	broken  error                  // the first failed write: a half-written line must stay the last one
 }
 
-// openJournal takes the directory for this process and reads what an earlier
-// one left: open holds, for every started lease that was not closed, its Finish
-// entry or else its Start entry.
+// openJournal locks the directory and reads what the previous process left. For every started lease
+// that was not closed, open holds its Finish entry, or else its Start entry.
 //
-// Once it has more than limit entries (0: the default), and where an earlier build
-// wrote some without a checksum, closed leases whose log is gone are put aside. They need no memory:
-// a closed lease has ended in the database, or the reason why it was given up stands
-// there, so it is not offered again, and a stale offer of one is answered but never granted.
+// If there are more than limit entries (0: the default), or entries without a checksum, closed leases
+// whose log is gone are archived. Forgetting them is safe: the database has ended or released a closed
+// lease, so a stale offer of it is never granted.
 func openJournal(dir string, limit int) (*journal, error) {
 	if err := os.MkdirAll(dir, 0o700); err != nil {
 		return nil, fmt.Errorf("agent directory: %w", err)
@@ -119,7 +117,7 @@ func openJournal(dir string, limit int) (*journal, error) {
 	}
 	j := &journal{dir: dir, limit: limit, next: limit, high: map[fsm.Role]watermark{}, started: map[string]bool{}, open: map[string]Entry{}, unsent: map[string]closedLease{}}
 	var err error
-	// The lock proves that the process whose leases this one gives up is gone.
+	// Holding the lock proves that the previous process, whose leases this one releases, has exited.
 	if j.lock, err = os.OpenFile(filepath.Join(dir, lockFile), os.O_CREATE|os.O_RDWR, 0o600); err != nil {
 		return nil, fmt.Errorf("agent directory: %w", err)
 	}
@@ -158,8 +156,8 @@ func (j *journal) openStarts() error {
 	return nil
 }
 
-// compact cuts a file that has grown too long down to the leases that are not
-// closed or whose log is still here. At every moment a whole file has the name.
+// compact atomically rewrites the journal with only the leases that are not closed or still have a
+// local log.
 func (j *journal) compact() error {
 	if j.entries <= j.next {
 		return nil
@@ -204,7 +202,7 @@ func (j *journal) close() error {
 	return errors.Join(j.starts.Close(), j.lock.Close())
 }
 
-// readHigh also tells whether the marks that are there have a checksum.
+// readHigh reads the watermarks and reports whether they have a checksum.
 func (j *journal) readHigh() (sealed bool, err error) {
 	path := filepath.Join(j.dir, highWaterFile)
 	b, err := os.ReadFile(path)
@@ -285,7 +283,7 @@ func (j *journal) note(e Entry) {
 	}
 }
 
-// logBytes is the length that a log which is still here had at its end; 0 when it had not ended.
+// logBytes is the final length of a log that is still on disk; 0 if it had not ended.
 func (j *journal) logBytes(lease string) int64 {
 	j.mu.Lock()
 	defer j.mu.Unlock()
@@ -333,8 +331,8 @@ func (j *journal) hasStarted(lease string) bool {
 	return j.started[lease]
 }
 
-// admit reports whether an order may be obeyed. An order above the role's mark
-// raises it durably first; newGeneration tells that the generation rose.
+// admit reports whether a dispatch may be obeyed. One above the role's watermark raises it durably
+// first; newGeneration reports that the generation rose.
 func (j *journal) admit(role fsm.Role, m watermark) (ok, newGeneration bool, err error) {
 	j.mu.Lock()
 	defer j.mu.Unlock()

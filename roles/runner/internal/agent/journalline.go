@@ -1,4 +1,4 @@
-// A line of the agent's journal: one JSON object whose last field is the checksum of what it would be without.
+// The journal's line format: a JSON object whose last field is the checksum of the object without that field.
 
 package agent
 
@@ -26,7 +26,7 @@ const (
 	lineSumLen = len(lineSumKey) + 8 + len(`"}`)
 )
 
-// EncodeLine is the entry as a line of the journal, with its end.
+// EncodeLine encodes an entry as a journal line, including the newline.
 func EncodeLine(e Entry) ([]byte, error) {
 	b, err := json.Marshal(e)
 	if err != nil {
@@ -35,12 +35,13 @@ func EncodeLine(e Entry) ([]byte, error) {
 	return append(addChecksum(b), '\n'), nil
 }
 
-// addChecksum gives a JSON object with fields its last one.
+// addChecksum appends the checksum field to a non-empty JSON object.
 func addChecksum(object []byte) []byte {
 	return fmt.Appendf(slices.Clone(object[:len(object)-1]), lineSum, seal.Sum(object))
 }
 
-// decodeLine reads a line without its end. Not sealed is one of an earlier build.
+// decodeLine decodes a line without its newline. sealed is false for a line of an earlier build, which
+// has no checksum.
 func decodeLine(line []byte) (e Entry, sealed bool, err error) {
 	if at := len(line) - lineSumLen; at > 0 && bytes.HasPrefix(line[at:], []byte(lineSumKey)) {
 		sealed = true

@@ -45,8 +45,8 @@ func (a *Agent) keepLinked(ctx context.Context) {
 	}
 }
 
-// connect dials one endpoint and serves the link until it breaks. served tells
-// whether the daemon had welcomed this agent.
+// connect dials one endpoint and serves the link until it breaks. served reports whether the daemon
+// sent Welcome.
 func (a *Agent) connect(ctx context.Context, endpoint string) (served bool, err error) {
 	dialCtx, done := context.WithTimeout(ctx, a.cfg.Timing.Request)
 	defer done()
@@ -67,7 +67,7 @@ func (a *Agent) connect(ctx context.Context, endpoint string) (served bool, err 
 	return true, err
 }
 
-// hello says which leases this agent answers for and hears which of them are still its own.
+// hello sends the leases that this agent knows and receives those that it still owns.
 func (a *Agent) hello(ctx context.Context, link wire.Link) (wire.Welcome, []string, error) {
 	a.mu.Lock()
 	known := make([]string, 0, len(a.attempts))
@@ -93,7 +93,7 @@ func (a *Agent) hello(ctx context.Context, link wire.Link) (wire.Welcome, []stri
 	return *m.Welcome, known, nil
 }
 
-// resync drops what the database no longer gives to this agent. The rest runs on.
+// resync drops the leases that the database no longer assigns to this agent. The others keep running.
 func (a *Agent) resync(l *agentLink, known []string) {
 	keep := setOf(l.welcome.Keep)
 	a.mu.Lock()
@@ -107,7 +107,7 @@ func (a *Agent) resync(l *agentLink, known []string) {
 	}
 }
 
-// lose ends an attempt whose lease is someone else's or nobody's now.
+// lose stops an attempt whose lease this agent no longer owns.
 func (a *Agent) lose(lease string) {
 	if at := a.attempts[lease]; at != nil {
 		a.drop(lease, at)
@@ -228,8 +228,8 @@ func (l *agentLink) beat(ctx context.Context) error {
 // maxUnansweredBeats bounds what a silent daemon can make an agent remember.
 const maxUnansweredBeats = 64
 
-// handlePulse takes the answer of a heartbeat: its leases live until TTL after it was
-// sent, and those it does not name are gone.
+// handlePulse applies the reply to a heartbeat. Listed leases are valid until TTL after the heartbeat
+// was sent; the others are lost.
 func (l *agentLink) handlePulse(p wire.Pulse) {
 	l.mu.Lock()
 	b, ok := l.beats[p.Seq]
@@ -257,10 +257,9 @@ func (l *agentLink) handlePulse(p wire.Pulse) {
 	}
 }
 
-// report sends what ended: everything again, or only what was never sent on any
-// link. Again also means the acceptances that nobody has answered for a while:
-// where the database took one and the daemon could not learn of that, no order
-// brings it up any more, and its slot would stay taken.
+// report sends the reports that were never sent or, with again, all of them. With again it also
+// repeats unanswered acceptances: if the database committed one and the daemon missed the commit, no
+// dispatch would mention it again and its slot would stay taken.
 func (l *agentLink) report(ctx context.Context, again bool) error {
 	a := l.agent
 	var out []wire.Message
@@ -283,7 +282,7 @@ func (l *agentLink) report(ctx context.Context, again bool) error {
 	return nil
 }
 
-// read handles what the daemon says; it returns why the link ended.
+// read handles the daemon's messages and returns why the link closed.
 func (l *agentLink) read(ctx context.Context) error {
 	for {
 		m, err := l.link.Receive(ctx)

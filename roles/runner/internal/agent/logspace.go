@@ -1,4 +1,4 @@
-// Log space: what the spools of all attempts may take of the agent's disk together.
+// The disk quota that the log spools of all attempts share.
 //
 // The agent's journal is on that disk too, and an agent that cannot write it ends.
 
@@ -15,7 +15,7 @@ import (
 // spareLogs is how many full logs may wait for a daemon beside those of attempts that run.
 const spareLogs = 16
 
-// statfsEvery is how many bytes logs take at most before the disk is asked again what is free.
+// statfsEvery is how many bytes logs may write between two checks of free disk space.
 const statfsEvery = 1 << 20
 
 // logSpace is safe for concurrent use.
@@ -30,15 +30,14 @@ type logSpace struct {
 	unasked int64 // bytes that may be taken before the disk is asked again
 }
 
-// logSpaceOf is the space of an agent's logs by its configuration. Below
-// DiskFree the jobs that fill the disk are killed; logs pause when that did not
-// help, for they cannot be had again.
+// logSpaceOf derives the log quota from the configuration. Below DiskFree, jobs that fill the disk are
+// killed. Logs pause only if that did not help, because dropped output is lost for good.
 func logSpaceOf(cfg AgentConfig) *logSpace {
 	return &logSpace{dir: cfg.Dir, limit: cfg.LogSpace, free: cfg.DiskFree / 2, keep: cfg.DiskFree / 16}
 }
 
-// take grants up to n bytes more, and says why not all of them. A disk without room
-// grants none, and may have room again in a moment: then passes is true.
+// take grants up to n more bytes, with the reason if it grants fewer. A full disk grants none but may
+// recover; passes is then true.
 func (s *logSpace) take(n int) (granted int, why string, passes bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -57,14 +56,14 @@ func (s *logSpace) take(n int) (granted int, why string, passes bool) {
 	return granted, why, false
 }
 
-// add counts what is there beyond what was granted, or is there no longer.
+// add adjusts the usage by n bytes, outside any grant.
 func (s *logSpace) add(n int64) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.held += n
 }
 
-// excess is how many bytes logs hold beyond their bounds, and beyond which.
+// excess is how many bytes logs hold above a limit, and which limit that is.
 func (s *logSpace) excess() (over int64, why string) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -75,8 +74,7 @@ func (s *logSpace) excess() (over int64, why string) {
 	return max(0, lacking), lowDisk(s.keep)
 }
 
-// spare is how many bytes more are free on the disk than shall stay; a disk that
-// does not tell has enough.
+// spare is the free disk space above stay. If it cannot be read, there is assumed to be enough.
 func (s *logSpace) spare(stay int64) int64 {
 	free, err := executor.DiskFree(s.dir)
 	if err != nil {

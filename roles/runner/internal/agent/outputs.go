@@ -1,4 +1,4 @@
-// What an attempt leaves: its declared outputs, packed and stored after the last step and before its completion.
+// Outputs of an attempt: packed and stored after the last step and before the completion.
 
 package agent
 
@@ -24,7 +24,7 @@ type errNoOutput struct{ reason string }
 
 func (e *errNoOutput) Error() string { return e.reason }
 
-// storeAll stores the outputs in their order. What the job is to blame for comes as errNoOutput.
+// storeAll stores the outputs in order. Failures that are the job's fault are errNoOutput.
 func (a *Agent) storeAll(ctx context.Context, at *attempt, w workspace) error {
 	for _, out := range at.offer.Outputs {
 		if err := a.storeOne(ctx, at, w, out); err != nil {
@@ -45,8 +45,7 @@ func (a *Agent) storeOne(ctx context.Context, at *attempt, w workspace, out mode
 	if err != nil {
 		return fmt.Errorf("the output %s cannot be stored: %w", out.Name, err)
 	}
-	// The file stays: the next output takes its place, and removing the last one,
-	// which may take long, is no part of the work.
+	// Keep the file: the next output overwrites it, and a slow removal must not delay the completion.
 	return nil
 }
 
@@ -125,7 +124,8 @@ func (a *Agent) upload(ctx context.Context, lease string, out model.Output, file
 		err = stream.Send(ctx, wire.Frame{End: &wire.End{Size: p.size, Digest: p.digest.String()}})
 	}
 	idle.Reset(idleTimeout + access.StoreTime(sent))
-	// Also after a failed write: a daemon that refuses amid the data says why before it closes.
+	// Read even after a failed write: a daemon that refuses mid-transfer sends its reason before it
+	// closes.
 	answer, heard := stream.Receive(ctx)
 	switch refused := (*wire.Refused)(nil); {
 	case errors.As(heard, &refused):

@@ -26,16 +26,15 @@ type result struct {
 	logBytes int64
 }
 
-// withCause gives a result the cause that its work ended with. Removing a large tree
-// on a slow disk takes long: what comes meanwhile, the time limit or the agent's
-// end, changes nothing about work that is done.
+// withCause records the cancellation cause at the moment the work ends. Cleanup can be slow, and a
+// timeout or shutdown during cleanup must not change a finished result.
 func withCause(ctx context.Context, res result) result {
 	res.cause = context.Cause(ctx)
 	return res
 }
 
-// perform does the work of an attempt. When it returns nothing of it runs, its
-// directories are gone, and its log has its length, though it may not be stored yet.
+// perform executes an attempt. When it returns, no process of the attempt runs, its directories are
+// removed and its log is complete, though perhaps not stored yet.
 func (a *Agent) perform(ctx context.Context, at *attempt) (res result) {
 	log, err := newSpool(a.cfg.Dir, at.offer.Lease, at.offer.LogLimit, a.space)
 	if err != nil {
@@ -51,10 +50,8 @@ func (a *Agent) perform(ctx context.Context, at *attempt) (res result) {
 	return a.work(ctx, at, w, io.MultiWriter(at.tail, log))
 }
 
-// work fetches what the attempt is given, runs its steps and stores its outputs.
-// The job's time limit counts while its steps run and at no other time: how long
-// bytes are on their way, or waited for while a daemon or the artifact store is
-// away, is not the job's doing, and has a bound of its own.
+// work fetches the inputs, runs the steps and stores the outputs. The job's timeout covers only the
+// steps; transfers, including waits for a daemon or the artifact store, have their own.
 func (a *Agent) work(ctx context.Context, at *attempt, w workspace, out io.Writer) (res result) {
 	if err := a.withTransferTimeout(ctx, func(ctx context.Context) error { return a.fetchAll(ctx, at, w) }); err != nil {
 		_, _ = fmt.Fprintf(out, "== %s\n", err)
@@ -87,7 +84,7 @@ func (a *Agent) steps(ctx context.Context, at *attempt, w workspace, out io.Writ
 	return withCause(ctx, result{began: true, Exit: a.cfg.Executor.Run(ctx, a.taskOf(at, w), out)})
 }
 
-// withTransferTimeout bounds the time in which an attempt's inputs come, or its outputs go.
+// withTransferTimeout runs f within Timing.Transfer.
 func (a *Agent) withTransferTimeout(ctx context.Context, f func(context.Context) error) error {
 	ctx, stop := context.WithTimeoutCause(ctx, a.cfg.Timing.Transfer, errTransfer)
 	defer stop()
@@ -110,7 +107,7 @@ func (a *Agent) taskOf(at *attempt, w workspace) executor.Task {
 	}
 }
 
-// reportOf turns how an attempt ended, and the cause that made it end, into what its agent reports.
+// reportOf builds an attempt's report from its result and cancellation cause.
 //
 //	cause                 report
 //	none                  the exit itself: succeeded, failed, error

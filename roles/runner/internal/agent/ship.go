@@ -12,28 +12,27 @@ import (
 )
 
 const (
-	// logLinger is how long a stream without anything to send stays open.
+	// logLinger is how long an idle stream stays open.
 	logLinger = 5 * time.Second
-	// logKeep is how long the rest of a log is offered after its attempt has ended, or its agent has started again.
+	// logKeep is how long shipping is retried after the attempt finished or the agent restarted.
 	logKeep = 10 * time.Minute
 	// ackTimeout is how long a daemon may take to store one chunk.
 	ackTimeout = 30 * time.Second
-	// logTurn is how long a log keeps its stream while others wait for one: long
-	// enough that what was there at its beginning is sent.
+	// logTurn is how long a log keeps its stream while others wait for one. It is long enough to send what
+	// was pending when the turn began.
 	logTurn = 2 * wire.LogFlushInterval
 	// maxStreams bounds the transfer streams of one agent, below what a daemon lets one peer open.
 	maxStreams = 64
-	// maxLogStreams bounds those of logs, which jobs that write without a pause
-	// never give up by themselves: the rest is left to inputs and outputs.
+	// maxLogStreams limits log streams, which a job that writes continuously never closes. The remaining
+	// streams are reserved for inputs and outputs.
 	maxLogStreams = maxStreams - 16
 
 	retryFirst = 200 * time.Millisecond
 	retryMax   = 5 * time.Second
 )
 
-// ship brings a log to the daemons until all of it is stored, a daemon refuses
-// it for good, logKeep is over, or the agent ends. Then the spool is removed,
-// except in the last case: the agent's next process goes on with it.
+// ship sends a log until it is fully stored, a daemon refuses it permanently, logKeep passes or the
+// agent stops. It then removes the spool, unless the agent stopped: the next process resumes it.
 func (a *Agent) ship(lease string, s *spool) {
 	ctx, cancel := context.WithCancel(a.transfers)
 	defer cancel()
@@ -102,8 +101,8 @@ const (
 	logStored                 // all of it, and the log has ended
 )
 
-// shipOnce sends what there is on one stream. It returns nil also when nothing
-// more came for a while, and when its turn was over.
+// shipOnce sends pending output on one stream. It also returns nil when the stream went idle or its
+// turn is over.
 func (a *Agent) shipOnce(ctx context.Context, lease string, s *spool) (shipped, error) {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
@@ -150,8 +149,7 @@ func (a *Agent) shipOnce(ctx context.Context, lease string, s *spool) (shipped, 
 	}
 }
 
-// awaitTurn takes one of the streams that logs may have. Logs get them in the
-// order in which they came to wait.
+// awaitTurn acquires one of the log streams, first come first served.
 func (a *Agent) awaitTurn(ctx context.Context) error {
 	a.logsWait.Add(1)
 	defer a.logsWait.Add(-1)
@@ -182,7 +180,7 @@ func (l *logStream) moved() shipped {
 	return logStuck
 }
 
-// due tells whether output that is no full chunk has waited long enough.
+// due reports whether a partial chunk has waited long enough to be sent.
 func (l *logStream) due() bool {
 	if l.first.IsZero() {
 		l.first = time.Now()
@@ -242,8 +240,8 @@ func (l *logStream) bounded(ctx context.Context, f func(context.Context) error) 
 	return f(ctx)
 }
 
-// more waits for output to send, or for output that waits to become due. It looks up
-// soon in any case: others may want the stream by then.
+// more waits for new output, or for a partial chunk to become due. It always returns soon, because
+// another log may need the stream.
 func (l *logStream) more(ctx context.Context) error {
 	wait := wire.LogFlushInterval
 	if !l.first.IsZero() {

@@ -27,7 +27,7 @@ const (
 	logSuffix = ".log"
 )
 
-// The lines by which a log says that it is not all of the output: noteMark, one of two beginnings, and the reason.
+// Parts of the note that marks missing output: noteMark, one of two prefixes, then the reason.
 const (
 	noteMark = "\n== "
 	noteGap  = "output is missing here: "
@@ -71,10 +71,9 @@ func newSpool(dir, lease string, limit int64, space *logSpace) (*spool, error) {
 	return &spool{path: path, limit: limit, space: space, grew: make(chan struct{}, 1), f: f}, nil
 }
 
-// leftSpools opens the logs that an earlier process of this agent did not bring
-// away, by lease. They have ended. What is more than logs may take is cut off the
-// ends of the largest, which leaves the journal room on a disk that an earlier
-// build, or one with other bounds, has filled.
+// leftSpools opens the unshipped logs of the previous process, by lease. If they exceed the quota, the
+// largest are truncated. This leaves room for the journal on a disk that was filled under other
+// limits.
 func leftSpools(dir string, space *logSpace) (map[string]*spool, error) {
 	held, err := os.ReadDir(filepath.Join(dir, logDir))
 	if errors.Is(err, fs.ErrNotExist) {
@@ -157,7 +156,7 @@ func (s *spool) Write(p []byte) (int, error) {
 	return n, nil
 }
 
-// put appends all of what was taken of the space, or nothing.
+// put appends all of p, for which space has been granted, or nothing.
 func (s *spool) put(p []byte) error {
 	if _, err := s.f.WriteAt(p, s.size); err != nil {
 		s.space.add(-int64(len(p)))
@@ -167,7 +166,7 @@ func (s *spool) put(p []byte) error {
 	return nil
 }
 
-// gap says once, in its place, that output is missing.
+// gap writes one note at the place where output is missing.
 func (s *spool) gap(why string) {
 	if s.gapped {
 		return
@@ -177,19 +176,19 @@ func (s *spool) gap(why string) {
 	s.signal()
 }
 
-// last ends what a log holds with the line that says why.
+// last closes the log to further output with a note that gives the reason.
 func (s *spool) last(why string) {
 	s.full = true
 	s.note(noteEnd + why + ", the rest of the output was dropped")
 }
 
-// note adds a line of the agent's own: the space has room for it beyond its bounds.
+// note appends a line from the agent itself. Notes are exempt from the quota.
 func (s *spool) note(text string) {
 	s.pendingNotes += noteMark + text + "\n"
 	_ = s.flushNotes()
 }
 
-// flushNotes writes the notes that are not in the log yet, if the disk has room for them by now.
+// flushNotes writes the pending notes if the disk now has room.
 func (s *spool) flushNotes() error {
 	if s.pendingNotes == "" {
 		return nil
@@ -213,7 +212,8 @@ func (s *spool) cut(n int64, why string) error {
 	return nil
 }
 
-// compare finds that the log of an earlier process was longer: nothing syncs it, so a power cut may have its end.
+// compare detects that the previous process's log was longer. Spools are not synced, so a power cut
+// can lose the end.
 func (s *spool) compare(was int64) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -222,8 +222,8 @@ func (s *spool) compare(was int64) {
 	}
 }
 
-// resume says what the disk has lost, once it is known how many bytes are stored: these may be more than the disk has
-// kept, and a note that began before their end would arrive in part.
+// resume notes lost output once the stored length is known. The stored log may be longer than the
+// local file, and a note written before that offset would arrive truncated.
 func (s *spool) resume(stored int64) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -248,7 +248,8 @@ func (s *spool) resume(stored int64) error {
 	return s.f.Sync() // or another power cut would have it said twice
 }
 
-// endsInNote reports whether the last line says already that output is missing, as after a cut or an earlier resume.
+// endsInNote reports whether the last line already says that output is missing, as after a cut or an
+// earlier resume.
 func (s *spool) endsInNote() bool {
 	tail := make([]byte, min(s.size, maxNote))
 	if _, err := s.f.ReadAt(tail, s.size-int64(len(tail))); err != nil {
@@ -259,7 +260,7 @@ func (s *spool) endsInNote() bool {
 	return strings.HasPrefix(line, noteMark+noteGap) || strings.HasPrefix(line, noteMark+noteEnd)
 }
 
-// end says that nothing more will be written, and tells the length.
+// end marks the log complete and returns its length.
 func (s *spool) end() int64 {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -269,7 +270,7 @@ func (s *spool) end() int64 {
 	return s.length()
 }
 
-// length counts, once the log has ended, also the notes that found no room: they are sent from memory.
+// length includes, for a complete log, the notes that did not fit on disk. They are sent from memory.
 func (s *spool) length() int64 {
 	if s.ended {
 		return s.size + int64(len(s.pendingNotes))
@@ -301,7 +302,7 @@ func (s *spool) read(p []byte, at int64) error {
 	return err
 }
 
-// close gives the file back; remove also deletes it, and what is written later is dropped.
+// close closes the file. remove also deletes it and drops later writes.
 func (s *spool) close() error { return s.f.Close() }
 
 func (s *spool) remove() error {

@@ -67,7 +67,7 @@ func (a *Agent) setLink(l *agentLink) {
 	a.linkChanged = make(chan struct{})
 }
 
-// warn logs what went wrong beside the work, if anything did.
+// warn logs err, if it is not nil.
 func (a *Agent) warn(what string, err error) {
 	if err != nil {
 		a.log.Warn(what, "err", err)

@@ -67,9 +67,8 @@ func removeAll(dir string) error {
 	return os.RemoveAll(dir)
 }
 
-// merge moves what was unpacked at from to where to is. A directory is joined
-// with one of the same name, a file takes the place of a file; anything else is
-// refused, so that no link that came with another archive is passed through.
+// merge moves the unpacked tree at from into to. Directories are merged and files replace files.
+// Anything else is refused, so that a symlink from another archive is never followed.
 func (w workspace) merge(from, to string) error {
 	root, err := os.OpenRoot(w.root)
 	if err != nil {
@@ -105,10 +104,9 @@ func mergeIn(root *os.Root, from, to string) error {
 	return nil
 }
 
-// awaitLeftovers waits until no supervisor of an earlier agent process runs: each
-// kills its attempt as soon as it sees that its agent is gone. Then it kills
-// what they have left and removes their working directories. Giving their leases
-// up before would let the next attempt of a job meet the last.
+// awaitLeftovers waits until the previous process's supervisors have exited, then kills any processes
+// that they left and removes their directories. Releasing the leases earlier could let a job's next
+// attempt overlap the previous one.
 func awaitLeftovers(ctx context.Context, dir string, bound time.Duration) error {
 	f, err := os.OpenFile(filepath.Join(dir, guardFile), os.O_CREATE|os.O_RDWR, 0o600)
 	if err != nil {
@@ -142,8 +140,8 @@ func awaitLeftovers(ctx context.Context, dir string, bound time.Duration) error 
 	return nil
 }
 
-// killOrphans kills what still runs of the attempts whose directories are there. A supervisor that was killed together
-// with its agent, as by the name of their program, takes only the first process of its step with it.
+// killOrphans kills the surviving processes of attempts whose directories still exist. A supervisor
+// that was killed together with its agent takes only the step's first process with it.
 func killOrphans(dir string) error {
 	left, err := os.ReadDir(filepath.Join(dir, workDir))
 	if errors.Is(err, fs.ErrNotExist) {

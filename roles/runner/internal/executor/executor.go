@@ -20,8 +20,8 @@ type Task struct {
 	Steps   []model.Step // at least one
 	Env     map[string]string
 	Dir     string // fresh and its own; the steps start in it
-	// Beside Dir: the directory that holds all of the attempt, whose size is
-	// bounded, and its home and temporary directories; empty means Dir.
+	// Root holds the whole attempt and is subject to the disk limit; Home and Temp are its home and
+	// temporary directories. Empty means Dir.
 	Root, Home, Temp string
 	Guard            string    // a file to hold a shared lock on while anything of the task runs; empty: none
 	Life             *Lifeline // may be nil
@@ -39,8 +39,8 @@ type Exit struct {
 	Err    error  // it could not be started
 }
 
-// Executor runs tasks. Run returns only when nothing of the task runs any more;
-// when ctx ends it makes that happen. It may be called from many goroutines.
+// Executor runs tasks. Run returns only when no process of the task is left, and kills them when ctx
+// is done. It may be called from many goroutines.
 type Executor interface {
 	Run(ctx context.Context, t Task, output io.Writer) Exit
 }

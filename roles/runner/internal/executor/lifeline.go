@@ -1,4 +1,4 @@
-// Lifeline: what ties an attempt's executor to its lease: signs of life up, the deadline down.
+// The lifeline carries an attempt's progress to its heartbeats, and its lease deadline to the executor.
 
 package executor
 
@@ -11,9 +11,8 @@ import (
 	"github.com/forgeyard/forgeyard/roles/store"
 )
 
-// Lifeline is safe for concurrent use. Without a watcher every question counts
-// as its own answer: then the attempt works as long as its executor has not
-// returned. A nil Lifeline has no deadline and counts nothing.
+// Lifeline is safe for concurrent use. If no executor watches it, every heartbeat counts as progress
+// until the executor returns. A nil Lifeline has no deadline and counts nothing.
 type Lifeline struct {
 	mu       sync.Mutex
 	work     uint64
@@ -46,8 +45,7 @@ func (l *Lifeline) Deadline() time.Time {
 	return l.deadline
 }
 
-// watch makes ask and extend follow the attempt's heartbeats; neither may block.
-// Nil ends that.
+// watch registers callbacks for heartbeats and deadline changes; neither may block. Nil unregisters.
 func (l *Lifeline) watch(ask func(), extend func(time.Time)) {
 	if l == nil {
 		return
@@ -60,14 +58,14 @@ func (l *Lifeline) watch(ask func(), extend func(time.Time)) {
 	}
 }
 
-// SetNote says what the attempt waits for; "" for nothing.
+// SetNote sets what the attempt is waiting for; "" clears it.
 func (l *Lifeline) SetNote(note string) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.note = store.Text(note, wire.MaxNote)
 }
 
-// Heartbeat is what a heartbeat carries. It asks for the next sign of life.
+// Heartbeat returns the progress counter and note for a heartbeat, and asks for the next sign of life.
 func (l *Lifeline) Heartbeat() (work uint64, note string) {
 	l.mu.Lock()
 	defer l.mu.Unlock()

@@ -35,10 +35,8 @@ func (l Limits) WithDefaults() Limits {
 	return l
 }
 
-// How often the watch looks. Processes are counted more and more rarely while
-// their number stays the same, and what takes long is done more rarely too, so
-// that watching stays below a twentieth of one processor, and far below for a
-// job that waits.
+// Polling intervals. The process count is polled less often while it is stable, and slow checks are
+// spaced out, so that watching costs under 5 % of a CPU, and far less for an idle job.
 const (
 	countEvery = 50 * time.Millisecond
 	countMax   = 400 * time.Millisecond
@@ -179,9 +177,8 @@ func (w *watch) walk() (int64, error) {
 	return used, err
 }
 
-// gone tells what a directory in use may answer at any time from what hides
-// bytes. What the job forbids itself to read it cannot have filled unseen for
-// long: the free space shows it.
+// gone reports whether a walk error is normal for a directory in use. A job cannot hide much in a
+// directory that it made unreadable, because the free space check still sees it.
 func gone(err error) bool {
 	return errors.Is(err, fs.ErrNotExist) || errors.Is(err, fs.ErrPermission)
 }

@@ -1,4 +1,4 @@
-// A supervisor started ahead: what its start costs is not on the way of the next attempt.
+// Prestarts a supervisor, so that the next attempt does not wait for the process to start.
 
 package executor
 
@@ -8,10 +8,8 @@ import (
 	"sync"
 )
 
-// Prestarted runs tasks as Process does. Once a task has come it keeps one
-// supervisor started and waiting for the next, for the start of this binary
-// takes longer than anything else between a submission and a job's first step.
-// An agent that was never given a job holds none.
+// Prestarted runs tasks as Process does. After the first task it keeps one idle supervisor ready,
+// because starting this binary is the slowest step between a submission and a job's first step.
 type Prestarted struct {
 	process Process
 	fills   sync.WaitGroup // at most one

@@ -23,16 +23,14 @@ import (
 type Process struct {
 	// Supervisor is a command that calls Supervise.
 	Supervisor []string
-	// Grace is how long a task has between SIGTERM and SIGKILL; 0 means 5 s. A
-	// task whose lease has ended, or is about to, has none: the margin before the
-	// deadline is for the kill, not for the task.
+	// Grace is the time between SIGTERM and SIGKILL; 0 means 5 s. A task whose lease is lost or about to
+	// expire gets none, because the margin before the deadline is needed for the kill.
 	Grace  time.Duration
 	Limits Limits
 }
 
-// KillTimeout is how long a supervisor may take for the kill before it is killed
-// itself, and how long its leftovers are looked for then. A supervisor has
-// nothing to wait for but the kernel.
+// KillTimeout is how long a supervisor may take to kill its tree before it is killed itself, and then
+// how long its leftovers are searched for. A supervisor waits only for the kernel.
 const KillTimeout = 10 * time.Second
 
 // Run executes the steps of t in order below one supervisor and waits until
@@ -125,7 +123,7 @@ func (s *supervised) wait(ctx context.Context, p Process, t Task, output io.Writ
 	s.orders.close()
 	var left error
 	if s.err != nil {
-		// Its descendants have been given to some other process; all that still tells them is their environment.
+		// Its descendants were reparented, so only their environment still identifies them.
 		left = KillByLease([]string{t.Lease}, KillTimeout)
 	}
 	// A process outside of the tree may have been handed the pipe.
@@ -182,8 +180,8 @@ func (s *supervised) stopOn(ctx context.Context, grace time.Duration) {
 	}
 }
 
-// orders are what the agent tells a supervisor. Telling never blocks, whatever
-// the supervisor does: of deadlines and questions only the newest counts.
+// orders queues the agent's commands to a supervisor. Sending never blocks; only the newest deadline
+// and the newest progress request are kept.
 type orders struct {
 	w    *os.File
 	wake chan struct{}
@@ -212,13 +210,13 @@ func (o *orders) add(one supervisorOrder) { o.change(func() { o.queue = append(o
 func (o *orders) ask()                    { o.change(func() { o.asked++; o.asking = true }) }
 func (o *orders) extend(to time.Time)     { o.change(func() { o.deadline = monoOf(to) }) }
 
-// close ends write, also one that blocks.
+// close stops write, even if it is blocked.
 func (o *orders) close() {
 	o.change(func() { o.closed = true })
 	_ = o.w.Close()
 }
 
-// write sends orders until close. The supervisor's end shows elsewhere.
+// write sends commands until close. The supervisor's exit is detected elsewhere.
 func (o *orders) write() {
 	enc := json.NewEncoder(o.w)
 	for range o.wake {
@@ -245,10 +243,9 @@ func (o *orders) write() {
 	}
 }
 
-// Environment is what the steps of a task run with, as NAME=VALUE: a small base,
-// then the job's own variables, then what identifies the attempt. The later
-// overrides the earlier, and each name stands once, for of two values programs
-// take the one or the other. Nothing else of the agent's environment is passed on.
+// Environment returns a task's variables as NAME=VALUE: a small base, then the job's own, then those
+// that identify the attempt. Later values override earlier ones, and each name appears once because
+// programs disagree about duplicates. Nothing else is inherited from the agent.
 func Environment(t Task) []string {
 	all := map[string]string{"HOME": or(t.Home, t.Dir), "TMPDIR": or(t.Temp, t.Dir), "LANG": "C.UTF-8"}
 	if path, ok := os.LookupEnv("PATH"); ok {

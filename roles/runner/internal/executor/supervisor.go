@@ -208,9 +208,9 @@ func (s *supervisor) run(orders <-chan supervisorOrder) {
 	}
 }
 
-// advance goes on to the next step, or begins the end when there is none. The line
-// that names a step goes the way of its output, which nobody may be reading: a stopped
-// agent does not. It is not waited for here, or no deadline would be kept meanwhile.
+// advance moves to the next step, or starts the shutdown after the last. The line that names the step
+// is written asynchronously: a stopped agent does not read the output, and blocking here would miss
+// the deadline.
 func (s *supervisor) advance() {
 	if s.dying {
 		return
@@ -267,8 +267,8 @@ func startStep(argv, env []string) (int, error) {
 	return pid, nil
 }
 
-// reap buries what has ended and reports whether no child is left, and so no
-// descendant: orphans become children.
+// reap collects exited children and reports whether none is left. Orphans become children, so no child
+// means no descendant.
 func (s *supervisor) reap() (childless bool) {
 	for {
 		var ws syscall.WaitStatus

@@ -31,7 +31,7 @@ func becomeSubreaper() error {
 		return fmt.Errorf("supervisor: keep file descriptors: %w", err)
 	}
 	raisePriority()
-	// A core file of a job is nobody's to read and may be as large as its memory.
+	// Disable core dumps: nobody reads them, and they can be as large as the job's memory.
 	return unix.Setrlimit(unix.RLIMIT_CORE, &unix.Rlimit{})
 }
 
@@ -41,13 +41,12 @@ var niceness = sync.OnceValue(func() int32 {
 	return 20 - int32(n)                           // the system call counts from the other end
 })
 
-// highestPriority is the highest ordinary priority, and none for children.
+// highestPriority is the highest non-realtime priority. Children do not inherit it.
 var highestPriority = unix.SchedAttr{Policy: unix.SCHED_NORMAL, Flags: unix.SCHED_FLAG_RESET_ON_FORK, Nice: -20}
 
-// raisePriority gives this process's threads the highest ordinary priority: a fork
-// bomb must not outrun the one that counts and kills it. Without the right to do
-// so (root has it) what is left is that the kernel gives each session an equal
-// share, where it groups by session.
+// raisePriority gives this process's threads the highest non-realtime priority, so that a fork bomb
+// cannot starve its supervisor. Without the privilege, only the kernel's per-session fair share (where
+// enabled) protects it.
 func raisePriority() {
 	_ = niceness()
 	threads, _ := os.ReadDir("/proc/self/task") // there is always one
@@ -57,8 +56,8 @@ func raisePriority() {
 	}
 }
 
-// fork runs start on a thread, which must be the caller's alone, that has for so
-// long the priority that the process was started with: the child inherits it.
+// fork calls start with the thread's priority temporarily reset to the process's original one, which
+// the child inherits. The caller must have locked its thread.
 func fork(start func() (pid int, err error)) (pid int, err error) {
 	if unix.SchedSetAttr(0, &unix.SchedAttr{Policy: unix.SCHED_NORMAL, Nice: niceness()}, 0) == nil {
 		defer func() { _ = unix.SchedSetAttr(0, &highestPriority, 0) }()
@@ -66,9 +65,8 @@ func fork(start func() (pid int, err error)) (pid int, err error) {
 	return start()
 }
 
-// stepAttributes asks for a session and group of the step's own, apart from the
-// terminal and, where the kernel groups by session, with a share of the
-// processors of its own; and for SIGKILL when the supervisor dies.
+// stepAttributes gives a step its own session and process group, which detaches it from the terminal
+// and gives it a separate CPU share, and asks for SIGKILL when the supervisor dies.
 func stepAttributes() *syscall.SysProcAttr {
 	return &syscall.SysProcAttr{Setsid: true, Pdeathsig: syscall.SIGKILL}
 }
@@ -108,9 +106,8 @@ func killTree() {
 	}
 }
 
-// signalIn signals a process that is still below this one. Its id may have been
-// freed and given away since it was listed, so it is held by a descriptor
-// before its parent is looked at again.
+// signalIn signals a process if it is still a descendant. Its pid may have been reused since it was
+// listed, so it is pinned by a pidfd before its parent is checked again.
 func signalIn(tree map[int]bool, pid int, sig unix.Signal) {
 	fd, err := unix.PidfdOpen(pid, 0)
 	if err != nil {
@@ -204,8 +201,7 @@ func KillByLease(leases []string, bound time.Duration) error {
 	return errors.New("processes of the attempt could not be killed")
 }
 
-// killOnce looks at every process once. unclear tells that one of them cannot be
-// told apart yet.
+// killOnce scans every process once. unclear reports that one of them could not be classified yet.
 func killOnce(leases []string, bound time.Duration) (found, unclear bool, err error) {
 	procs, err := os.ReadDir("/proc")
 	if err != nil {
@@ -237,8 +233,8 @@ func killOnce(leases []string, bound time.Duration) (found, unclear bool, err er
 		_ = unix.PidfdSendSignal(fd, unix.SIGKILL, nil, 0)
 		killed = append(killed, fd)
 	}
-	// All have their signal before one is waited for. A process that is ending
-	// loses its environment first, so a second look would not show that it is there.
+	// Signal all before waiting for any. An exiting process loses its environment first, so a second scan
+	// would miss it.
 	for _, fd := range killed {
 		awaitEnd(fd, bound)
 		_ = unix.Close(fd)
@@ -260,9 +256,8 @@ func awaitEnd(fd int, bound time.Duration) {
 	}
 }
 
-// hasLease reports whether a process was started with one of the leases. starting tells
-// that it has no environment at all, as a process has none in the middle of
-// execve: it may turn out to be marked.
+// hasLease reports whether a process's environment names one of the leases. starting reports an empty
+// environment, as in the middle of execve, so the process must be checked again.
 func hasLease(pid int, leases []string) (has, starting bool) {
 	dir := "/proc/" + strconv.Itoa(pid)
 	b, err := os.ReadFile(dir + "/environ")

@@ -1,4 +1,4 @@
-// Doors: what may happen for one agent at a time, while other agents do not wait.
+// A lock for each agent.
 
 package gateway
 
@@ -7,7 +7,7 @@ import (
 	"sync"
 )
 
-// agentLocks has one door for each agent that is at one. The zero value is ready.
+// agentLocks holds a lock for each agent that is using one. The zero value is ready.
 type agentLocks struct {
 	mu      sync.Mutex
 	byAgent map[string]*agentLock
@@ -18,8 +18,7 @@ type agentLock struct {
 	users int           // inside or waiting
 }
 
-// lock waits until nobody else is inside for the agent, or ctx ends. The
-// caller must leave once it is in.
+// lock acquires the agent's lock, or fails when ctx is done. The caller must call leave.
 func (d *agentLocks) lock(ctx context.Context, agent string) (leave func(), err error) {
 	d.mu.Lock()
 	if d.byAgent == nil {

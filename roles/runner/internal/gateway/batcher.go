@@ -1,4 +1,4 @@
-// The desk: where a daemon handles what its agents say, many messages of many agents in one transaction.
+// The batcher writes the messages of many agents to PostgreSQL in one transaction.
 
 package gateway
 
@@ -21,8 +21,7 @@ const (
 	maxBatch     = 512 // messages handled in one transaction
 )
 
-// batcher hands each agent's messages to the same worker, so that they are
-// handled in the order in which they came.
+// batcher routes all messages of an agent to the same worker, which keeps them in order.
 type batcher struct {
 	in [batchWorkers]chan inbound
 }
@@ -35,7 +34,7 @@ func newBatcher() *batcher {
 	return d
 }
 
-// put waits for a place. Senders get theirs in turn, so that no agent crowds out the others.
+// put blocks until the worker has room. Senders are served in order, so no agent starves the others.
 func (d *batcher) put(ctx context.Context, s inbound) error {
 	h := fnv.New32a()
 	_, _ = h.Write([]byte(s.from.agent)) // never fails
@@ -70,10 +69,9 @@ func (s *Sessions) work(ctx context.Context, in <-chan inbound) {
 	}
 }
 
-// handle applies messages and answers them. What fails is dropped, whether or
-// not it has committed: the agent repeats each message until it is answered, and
-// each is harmless to repeat. When the database refuses a transaction of several
-// agents, each gets one of its own, so that none can spoil the others' for ever.
+// handle applies messages and replies. After a failure the batch is dropped, committed or not: agents
+// repeat each message until it is answered, and all messages are idempotent. If the database rejects a
+// batch of several agents, it is retried per agent, so that one agent cannot block the others.
 func (s *Sessions) handle(ctx context.Context, batch []inbound) {
 	batch = slices.DeleteFunc(batch, func(m inbound) bool {
 		if m.message.Answer != nil && m.from.ctx.Err() != nil {
@@ -127,7 +125,7 @@ func (s *Sessions) apply(ctx context.Context, batch []inbound) error {
 	return nil
 }
 
-// protocolError is a message that no correct agent sends; it costs the link.
+// protocolError is a message that no correct agent sends. The link is closed.
 type protocolError struct{ what string }
 
 func (e *protocolError) Error() string { return "protocol: " + e.what }
@@ -190,7 +188,7 @@ func validLease(id string) bool {
 	return true
 }
 
-// Queued is how many messages wait for a worker of the desk.
+// Queued is the number of agent messages that wait to be written to the database.
 func (s *Sessions) Queued() int {
 	n := 0
 	for _, in := range s.batcher.in {

@@ -9,9 +9,8 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 )
 
-// Database is what the job plane needs of roles/store for everything that no
-// fence protects: one batch is one implicit transaction and one round trip.
-// What its callbacks read counts only after Batch has returned nil.
+// Database runs the job plane's unfenced SQL. One batch is one implicit transaction and one round
+// trip. Values read by its callbacks are valid only after Batch has returned nil.
 type Database interface {
 	Batch(ctx context.Context, fill func(*pgx.Batch)) error
 }

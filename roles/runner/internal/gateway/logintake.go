@@ -1,4 +1,4 @@
-// A daemon's end of a log stream: what it takes of an attempt's output, however an agent behaves.
+// The daemon's end of a log stream, with limits on size and rate that hold however the agent behaves.
 
 package gateway
 
@@ -32,8 +32,8 @@ const logSQL = `
 SELECT log_bytes FROM forge.leases
  WHERE id = $1::text::uuid AND agent_id = $2 AND (ended_at IS NULL OR ended_at > coordination.clock() - $3::interval)`
 
-// log appends to an attempt's log until the agent says that it is whole, or
-// ends the stream. It may do so for some time after its lease has ended.
+// log appends to an attempt's log until the agent finishes it or closes the stream. This is allowed
+// for a while after the lease has ended.
 func (t *Transfers) log(ctx context.Context, agent string, l wire.Log, s wire.TransferStream) error {
 	if !validLease(l.Lease) {
 		return ErrTransferDenied.Because("no such lease")
@@ -98,8 +98,7 @@ func (t *Transfers) logEnd(ctx context.Context, at artifact.Place) (end int64, e
 	return end, nil
 }
 
-// pacer holds back a stream of small chunks: each costs a row and a blob however
-// small it is, and MaxLog alone would let an agent make millions of them.
+// pacer rate-limits small chunks. Each costs a row and a blob, and MaxLog alone would allow millions.
 type pacer struct {
 	saved int64 // nanoseconds
 	at    time.Time

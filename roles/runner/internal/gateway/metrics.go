@@ -1,4 +1,4 @@
-// Figures of a daemon's side of the job plane, for /metrics.
+// Prometheus metrics of agent sessions and transfers.
 
 package gateway
 
@@ -25,7 +25,7 @@ func (m *sessionMetrics) countCompletions(of map[model.Outcome]int) {
 	}
 }
 
-// Collectors returns the figures of the agents linked to this daemon.
+// Collectors returns the metrics of the agents linked to this daemon.
 func (s *Sessions) Collectors() []prometheus.Collector {
 	return []prometheus.Collector{
 		s.metrics.completions,

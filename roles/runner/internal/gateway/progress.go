@@ -1,4 +1,4 @@
-// Whether the work behind a heartbeat lives: what a link remembers of the work counters of its leases.
+// Detects leases whose agent sends heartbeats although their work has stalled.
 
 package gateway
 
@@ -8,9 +8,8 @@ import (
 	"github.com/forgeyard/forgeyard/roles/runner/internal/wire"
 )
 
-// progressCounters remembers, for one link, since when and for how many heartbeats each
-// lease has shown the same work. It belongs to the worker that handles the link's
-// agent.
+// progressCounters records, for one link, since when and for how many heartbeats each lease's counter
+// has not changed. Only the agent's batch worker uses it.
 type progressCounters map[string]progressCounter
 
 type progressCounter struct {
@@ -19,9 +18,8 @@ type progressCounter struct {
 	beats int // in a row with this work
 }
 
-// observe takes the progress of a heartbeat and returns the leases whose work has
-// stood still for StillBeats heartbeats and for at least the given time: their
-// agent's link lives, and what should do the work does not. Work 0 is not counted.
+// observe records a heartbeat and returns the leases whose counter has not changed for StillBeats
+// heartbeats and for at least patience. A counter of 0 is ignored.
 func (p *progressCounters) observe(of []wire.Progress, now time.Time, patience time.Duration) (stale map[string]bool) {
 	next := make(progressCounters, len(of))
 	for _, x := range of {

@@ -1,4 +1,4 @@
-// What was sent over a link and is not answered yet, so that it is sent once.
+// Tracks the unanswered dispatches of a link, so that each is sent once.
 
 package gateway
 
@@ -9,14 +9,14 @@ import (
 	"github.com/forgeyard/forgeyard/roles/runner/internal/wire"
 )
 
-// dispatchColumns are orders, as a statement takes them.
+// dispatchColumns holds dispatches as SQL array parameters.
 type dispatchColumns struct {
 	leases              []string
 	generations, epochs []int64
 }
 
-// sentDispatches are the unanswered orders of one link. They end with it: over the
-// next link everything that is open is sent again. The zero value is ready.
+// sentDispatches are the unanswered dispatches of one link. A new link starts empty, so all open
+// dispatches are sent again. The zero value is ready.
 type sentDispatches struct {
 	mu      sync.Mutex
 	byLease map[string]sentDispatch
@@ -36,7 +36,7 @@ func (s *sentDispatches) add(o *wire.Offer, at time.Time) {
 	s.byLease[o.Lease] = sentDispatch{int64(o.Generation), int64(o.Epoch), at}
 }
 
-// answered forgets an order: if it is still open, it is sent again.
+// answered forgets a dispatch. If it is still open, it is sent again.
 func (s *sentDispatches) answered(lease string) {
 	s.mu.Lock()
 	defer s.mu.Unlock()

@@ -1,4 +1,4 @@
-// One agent's link on a daemon: a reader that passes messages to the desk, and a writer of what is posted.
+// One agent's session on a daemon: a reader that feeds the batcher, and a writer that drains the outbox.
 
 package gateway
 
@@ -37,8 +37,7 @@ func newSession(of *Sessions, agent, id string, link wire.Link) *session {
 // disconnect ends the session.
 func (l *session) disconnect(why error) { l.cancel(why) }
 
-// post queues a message for the agent. It never blocks: an agent that does not
-// read loses its link, not this daemon its time.
+// post queues a message for the agent. It never blocks: an agent that does not read is disconnected.
 func (l *session) post(m wire.Message) {
 	select {
 	case l.outbox <- m:

@@ -20,7 +20,7 @@ import (
 	"github.com/forgeyard/forgeyard/roles/runner/model"
 )
 
-// SessionsConfig is everything Sessions use of the outside.
+// SessionsConfig holds the dependencies of Sessions.
 type SessionsConfig struct {
 	Store Database
 	Node  string // this daemon's node id
@@ -58,7 +58,7 @@ func NewSessions(cfg SessionsConfig) *Sessions {
 	return &Sessions{cfg: cfg, log: cfg.Logger, wake: make(chan struct{}, 1), batcher: newBatcher(), metrics: newSessionMetrics(), live: map[string]*session{}, ended: map[string][]string{}}
 }
 
-// Wake hints that orders for agents of this daemon may be waiting. It never blocks.
+// Wake signals that dispatches for this daemon's agents may be waiting. It never blocks.
 func (s *Sessions) Wake() {
 	select {
 	case s.wake <- struct{}{}:
@@ -77,9 +77,9 @@ func (s *Sessions) Agents() []string {
 	return ids
 }
 
-// Run takes orders from the database and sends them until ctx ends. A daemon
-// that cannot reach the database for Timing.Blind cuts its agents off: another
-// daemon may reach it, and here their heartbeats extend no lease.
+// Run reads dispatches from the database and sends them until ctx is done. If the database is
+// unreachable for Timing.Blind it disconnects its agents: their heartbeats extend nothing here, and
+// another daemon may be able to serve them.
 //
 // Wake makes it look at once; underneath it looks every Timing.Poll while an
 // agent is linked, and never while none is.
@@ -117,8 +117,7 @@ func (s *Sessions) Run(ctx context.Context) error {
 	}
 }
 
-// disconnectAll ends every link. The agents try the next daemon, and come back when
-// this one can register them.
+// disconnectAll closes every link. The agents try the next daemon.
 func (s *Sessions) disconnectAll(why error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -127,10 +126,8 @@ func (s *Sessions) disconnectAll(why error) {
 	}
 }
 
-// deliver claims the open orders of the agents linked here and sends them, the
-// cancellations of their leases, and whether they shall take nothing new. It also
-// records the ends of links that could not be recorded at once. idle tells that
-// there was nothing to do.
+// deliver sends open dispatches, cancellations and drain state to the linked agents. It also records
+// disconnects that could not be recorded earlier. idle reports that there was nothing to do.
 func (s *Sessions) deliver(ctx context.Context) (idle bool, err error) {
 	s.mu.Lock()
 	byAgent := make(map[string]*session, len(s.live))
@@ -258,9 +255,8 @@ func (s *Sessions) register(ctx context.Context, l *session, h wire.Hello) (wire
 	return welcome, nil
 }
 
-// unregister tells the database that the link is gone, unless a newer one has
-// replaced it. While the database cannot be told, work would be leased to an
-// agent that nobody reaches: deliver tries again.
+// unregister records that the link has closed, unless a newer one replaced it. If that fails, deliver
+// retries, or work would be leased to an unreachable agent.
 func (s *Sessions) unregister(ctx context.Context, l *session) {
 	s.mu.Lock()
 	if s.live[l.agent] == l {
@@ -272,7 +268,7 @@ func (s *Sessions) unregister(ctx context.Context, l *session) {
 	}
 	s.ended[l.agent] = append(links, l.id)
 	s.mu.Unlock()
-	// ctx may have ended with the link; its bound does not depend on it.
+	// ctx may have been cancelled with the link, so use an independent timeout.
 	ctx, done := context.WithTimeout(context.WithoutCancel(ctx), time.Second)
 	defer done()
 	if err := s.cfg.Store.Batch(ctx, func(b *pgx.Batch) { queueUnlink(b, l.agent, []string{l.id}) }); err != nil {
@@ -283,12 +279,11 @@ func (s *Sessions) unregister(ctx context.Context, l *session) {
 	s.recorded(map[string][]string{l.agent: {l.id}})
 }
 
-// maxEnded bounds the links of one agent whose end is to be told. The first was
-// the agent's when the outage began; the others are of hellos of which nobody
-// heard whether they were recorded, and of these the latest are kept.
+// maxEnded limits the unrecorded disconnects kept for one agent. The first is the link that was
+// current when the outage began. The others are the latest hellos whose commit outcome is unknown.
 const maxEnded = 8
 
-// recorded forgets ends that the database has been told of.
+// recorded forgets the disconnects that the database now has.
 func (s *Sessions) recorded(ended map[string][]string) {
 	s.mu.Lock()
 	defer s.mu.Unlock()

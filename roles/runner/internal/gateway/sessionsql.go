@@ -1,4 +1,4 @@
-// The SQL of links: an agent's registration, and what a daemon has to tell the agents whose links it holds.
+// The SQL of sessions: registering an agent, and reading what must be sent to it.
 
 package gateway
 
@@ -19,25 +19,25 @@ ON CONFLICT (id) DO UPDATE SET session = EXCLUDED.session, link = EXCLUDED.link,
   slots = EXCLUDED.slots, labels = EXCLUDED.labels, build = EXCLUDED.build, last_seen = coordination.clock(), closing = false
 RETURNING drain_requested_at IS NOT NULL`
 
-// A lease that this same agent process accepted but does not know of lost its
-// Start on the way: its order is opened again. A lease that it gave up says why,
-// and is nobody's until a scheduler ends it. A lease that another process of the
-// agent accepted is left to run out, unless that agent's journal gives it up.
+// If this agent process accepted a lease but does not list it, its Start was lost, so the dispatch is
+// reopened. A lease that it released has a reason and waits for the scheduler to end it. A lease that
+// another process of the agent accepted is left to expire, unless the agent releases it from its
+// journal.
 const reopenSQL = `
 UPDATE forge.dispatch d SET state = 'open'
   FROM forge.leases l
  WHERE l.agent_id = $1 AND l.state = 'active' AND l.session = $2 AND l.id <> ALL ($3::text[]::uuid[])
    AND l.reason = '' AND d.lease_id = l.id AND d.state = 'delivered'`
 
-// An acceptance that came by the link before may not have ended yet: it holds the
-// lease's row. Whoever registers waits for it, and so sees below what it did; one
-// that comes later waits for the registration, and finds that its link is no more.
+// An acceptance from the previous link may still hold the lease's row. Registration waits for it, so
+// the statements below see its effect. A later acceptance waits for the registration and then finds
+// its link replaced.
 const awaitAcceptedSQL = `
 SELECT FROM forge.leases WHERE agent_id = $1 AND state = 'active' ORDER BY id FOR NO KEY UPDATE`
 
 const keepSQL = `SELECT id::text FROM forge.leases WHERE agent_id = $1 AND state = 'active' AND id = ANY ($2::text[]::uuid[])`
 
-// record writes the link down and answers from the database's truth.
+// record stores the link and builds the Welcome from the database.
 func (s *Sessions) record(ctx context.Context, l *session, h wire.Hello) (wire.Welcome, error) {
 	w := wire.Welcome{Node: s.cfg.Node, Link: l.id, TTL: s.cfg.Timing.LeaseTTL, Every: s.cfg.Timing.Heartbeat}
 	for _, id := range h.Known {
@@ -61,12 +61,10 @@ func queueUnlink(b *pgx.Batch, agent string, links []string) {
 	b.Queue(`UPDATE forge.agents SET link = NULL, node = NULL WHERE id = $1 AND link = ANY ($2)`, agent, links)
 }
 
-// The epoch is read by the statement that claims the row, by its lock: a row
-// that a new leader is re-stamping is either skipped or read with the new epoch.
-// SKIP LOCKED also keeps this from waiting, and so from deadlocks. The join on
-// the link keeps a daemon that does not yet know that its agent has moved from
-// claiming anything. An order that was sent under the epoch which it still has,
-// $3 to $5, is left out: that costs the database nothing, a note in the row would cost as much as the order.
+// The statement that locks the row also reads its epoch, so a row that a new leader is re-stamping is
+// either skipped or read with the new epoch. SKIP LOCKED also prevents deadlocks. The join on the link
+// stops a daemon from claiming for an agent that has moved. Dispatches already sent under their
+// current epoch ($3 to $5) are left out; marking them in the row would cost a write each.
 const claimSQL = `
 WITH sent AS MATERIALIZED (
   SELECT * FROM unnest($3::text[]::uuid[], $4::bigint[], $5::bigint[]) AS s(lease, generation, epoch)), taken AS (
@@ -105,8 +103,8 @@ func queueClaims(b *pgx.Batch, agents, links []string, sent dispatchColumns, out
 	})
 }
 
-// A lease that was made before the end of its job was asked for is cancelled by
-// that, also when the daemon which took the request died before it marked the lease.
+// A lease created before its job's cancel request is cancelled too, even if the daemon that took the
+// request died before marking the lease.
 const cancelsSQL = `
 SELECT l.agent_id, l.id::text FROM forge.leases l
  WHERE l.agent_id = ANY ($1) AND l.state = 'active' AND l.cancel_requested_at IS NOT NULL AND l.accepted_at IS NOT NULL

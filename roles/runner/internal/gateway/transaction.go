@@ -1,4 +1,4 @@
-// One transaction of a daemon's agents: what their messages become together, and what each is answered.
+// One transaction for a batch of agent messages, and the reply to each.
 
 package gateway
 
@@ -19,9 +19,8 @@ type inbound struct {
 	message wire.Message
 }
 
-// claim is a lease and who speaks of it. Nothing of a message is noted by its
-// lease alone: any agent can name any lease, and what it says of one that is not
-// its own must not become the answer to the owner, nor keep the owner's from being heard.
+// claim is a lease and the agent that names it. Results are never keyed by lease alone: any agent can
+// name any lease, and a non-owner's message must not replace or hide the owner's.
 type claim struct{ by, lease string }
 
 // transaction is one transaction. However many messages it takes, from however many
@@ -51,9 +50,8 @@ func newTransaction(batch []inbound, ttl time.Duration, now time.Time, still tim
 	return w
 }
 
-// queue puts the transaction's statements in the one order of locks: leases,
-// jobs, orders, agents, each by id, so that none deadlocks with another, nor
-// with the scheduler.
+// queue adds the statements in the global lock order: leases, jobs, dispatches, agents, each by id.
+// This prevents deadlocks with other batches and with the scheduler.
 func (w *transaction) queue(b *pgx.Batch) {
 	var named, accepted leaseArrays
 	for _, s := range w.batch {
@@ -183,8 +181,8 @@ func (w *transaction) queueReleases(b *pgx.Batch) {
 	})
 }
 
-// queueAgents notes who was heard of. A heartbeat over a link that is not the
-// agent's current one tells that the agent has a newer link, here or elsewhere.
+// queueAgents records when each agent was last seen. A heartbeat on a link that is not current reveals
+// that the agent has a newer link.
 func (w *transaction) queueAgents(b *pgx.Batch) {
 	type heard struct{ beat, accepted, closing bool }
 	of := map[*session]heard{}
@@ -212,8 +210,7 @@ func (w *transaction) queueAgents(b *pgx.Batch) {
 	b.Queue(lastSeenSQL, agents, links, beats, accepted, closing).Query(collectSet(w.linked))
 }
 
-// reply hands out the answers; the transaction has committed. It returns the
-// links that the database no longer knows.
+// reply sends the answers after the commit. It returns the sessions whose link has been replaced.
 func (w *transaction) reply() (replaced []*session) {
 	for _, s := range w.batch {
 		if s.message.Answer != nil {

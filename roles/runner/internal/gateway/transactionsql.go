@@ -1,10 +1,10 @@
-// The SQL of what agents say: runner-owned columns only, always under the row lock and the agent's certificate id.
+// The SQL of agent messages. It writes only runner-owned columns, under the row lock and the agent's certificate id.
 
 package gateway
 
-// A row that is looked for by its id is compared with IS NOT DISTINCT FROM where an equality would match the condition
-// of a partial index: while few rows are in that state the planner takes such an index for as good as the key, and reads
-// all of it for each row of the batch once they are many.
+// Lookups by id use IS NOT DISTINCT FROM where an equality would match a partial index. While that
+// index is small the planner prefers it to the primary key, and once it has grown the cached plan
+// scans all of it for each row of the batch.
 
 const lockLeasesSQL = `
 SELECT FROM forge.leases l JOIN unnest($1::text[]::uuid[], $2::text[]) AS m(id, agent) ON l.id = m.id AND l.agent_id = m.agent
@@ -21,11 +21,9 @@ UPDATE forge.leases l SET heartbeat_at = coordination.clock(), progress = greate
  WHERE l.id = m.id AND l.agent_id = m.agent AND l.state IS NOT DISTINCT FROM 'active'
 RETURNING l.agent_id, l.id::text`
 
-// A lease is accepted by one process of its agent and by no other, not even in
-// the moment in which the agent's link moves and both processes hold the order.
-// One that its agent gave up is nobody's. One whose end was asked for is not
-// started any more: its time ends instead, unless it was accepted before, for it
-// may run, and its agent is told.
+// Only one process of an agent can accept a lease, even if two hold the dispatch while the link moves.
+// A released lease cannot be accepted. A cancelled lease is expired instead of started, unless it was
+// already accepted: then it may be running, and its agent gets the cancellation.
 const acceptSQL = `
 WITH m AS MATERIALIZED (
   SELECT m.id, m.agent, m.link, a.session
@@ -39,16 +37,14 @@ WITH m AS MATERIALIZED (
     FROM mine WHERE d.lease_id = mine.id AND d.state IS NOT DISTINCT FROM 'open')
 SELECT link, id::text FROM mine WHERE granted`
 
-// retrySQL tells whether a failed attempt of job j, which ended as e, is
-// repeated: after 1 s, and twice as long each further time, up to 60 s.
+// retrySQL is true if job j, whose attempt ended as e, is retried. The backoff starts at 1 s and
+// doubles up to 60 s.
 const retrySQL = `(e.outcome IN ('failed', 'timeout', 'error') AND j.failures < j.retries AND j.attempt < j.attempt_limit AND j.cancel_requested_at IS NULL)`
 
-// A completion ends an active lease with its result, whoever leads and
-// whichever daemon the agent reports to; a repeated one finds it done and
-// is accepted again. In the same statement the jobs that need the ended ones
-// learn of it: how many of their needs are left, or (-1) that one will never
-// succeed. They are locked in id order, and nobody but completions, each of
-// which ends other jobs, waits for a job with another in its hands.
+// A completion ends an active lease, whichever node leads and whichever daemon receives it. A repeated
+// completion is accepted again. The same statement updates dependent jobs: it decrements their unmet
+// needs, or sets -1 if a need can never succeed. Dependents are locked in id order. Only completions
+// wait for a job while holding another, and each ends different jobs.
 const completeSQL = `
 WITH m AS MATERIALIZED (
   SELECT m.*, l.state AS was
@@ -77,9 +73,8 @@ WITH m AS MATERIALIZED (
     FROM hit JOIN held USING (id) WHERE d.id = hit.id AND d.state IS NOT DISTINCT FROM 'blocked')
 SELECT agent_id, id::text, true FROM e UNION ALL SELECT agent, id::text, false FROM m WHERE was = 'done'`
 
-// A release gives a lease up at once by ending its time; the fenced expiry loop
-// does the rest. The tick may add time to it, which only delays that. It is an
-// answer: an agent that refuses is not one whose work loop is dead.
+// A release expires a lease at once; the fenced expiry loop does the rest. The scheduler's tick may
+// extend it, which only delays that. It counts as an answer: an agent that refuses work is not stuck.
 const releaseSQL = `
 WITH m AS MATERIALIZED (
   SELECT m.*, l.state AS was
@@ -89,7 +84,7 @@ WITH m AS MATERIALIZED (
     FROM m WHERE l.id = m.id AND l.state IS NOT DISTINCT FROM 'active')
 SELECT agent, id::text, was <> 'done' FROM m`
 
-// Of the agents that sent a heartbeat those come back whose link it is.
+// Returns those agents of the batch whose heartbeat came over their current link.
 const lastSeenSQL = `
 WITH m AS MATERIALIZED (
   SELECT * FROM unnest($1::text[], $2::text[], $3::boolean[], $4::boolean[], $5::boolean[]) AS m(id, link, beat, accepted, closing)), held AS (

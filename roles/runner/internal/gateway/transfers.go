@@ -1,4 +1,4 @@
-// A daemon's end of the transfer streams: who may move which bytes, and between which ends.
+// The daemon's end of transfer streams: authorisation, downloads and uploads.
 
 package gateway
 
@@ -54,7 +54,7 @@ type Blobs interface {
 	Now(ctx context.Context) (time.Time, error)
 }
 
-// TransfersConfig is everything Transfers use of the outside.
+// TransfersConfig holds the dependencies of Transfers.
 type TransfersConfig struct {
 	Store  Database
 	Blobs  Blobs
@@ -63,9 +63,9 @@ type TransfersConfig struct {
 	Logger *slog.Logger
 }
 
-// Transfers serve the agents' transfer streams. They hold nothing but a count:
-// an agent goes on with another daemon wherever it stopped. While the artifact
-// store is away they refuse with Retry, and links and leases go on.
+// Transfers serves the agents' transfer streams. Its only state is a count, so an agent can resume on
+// another daemon. While the artifact store is down it refuses with Retry; links and leases are not
+// affected.
 type Transfers struct {
 	cfg     TransfersConfig
 	metrics *transferMetrics
@@ -84,7 +84,7 @@ func NewTransfers(cfg TransfersConfig) *Transfers {
 	return &Transfers{cfg: cfg, metrics: newTransferMetrics(), active: map[string]int{}}
 }
 
-// Collectors returns the figures of the transfers.
+// Collectors returns the transfer metrics.
 func (t *Transfers) Collectors() []prometheus.Collector { return t.metrics.collectors() }
 
 // ServeTransfer implements TransferServer.
@@ -101,7 +101,7 @@ func (t *Transfers) ServeTransfer(ctx context.Context, agent string, open wire.T
 		result = "broken" // the agent or its connection ended it
 	default:
 		result = "refused"
-		// The agent learns why; when it cannot be told its stream ends all the same.
+		// Send the reason. The stream is closed even if that fails.
 		ctx, done := context.WithTimeout(ctx, transferDBTimeout)
 		err = errors.Join(err, s.Send(ctx, wire.Frame{Refused: refusal}))
 		done()
@@ -115,7 +115,7 @@ func (t *Transfers) ServeTransfer(ctx context.Context, agent string, open wire.T
 
 type serveFunc func(ctx context.Context, agent string, s wire.TransferStream) error
 
-// admitted serves within the agent's bound; its place is free again however that ends.
+// admitted runs serve within the agent's limit on concurrent transfers.
 func (t *Transfers) admitted(ctx context.Context, agent, kind string, s wire.TransferStream, serve serveFunc) error {
 	if err := t.enter(agent); err != nil {
 		return err
@@ -163,13 +163,13 @@ func (t *Transfers) leave(agent string) {
 	}
 }
 
-// streamError is a fault of the stream itself: nobody is left to be told.
+// streamError is a failure of the stream itself, so no refusal can be sent.
 type streamError struct{ err error }
 
 func (e *streamError) Error() string { return e.err.Error() }
 func (e *streamError) Unwrap() error { return e.err }
 
-// refusalOf is what an agent is told of an error; nil when it ended the stream itself.
+// refusalOf converts an error to the refusal for the agent; nil if the agent closed the stream.
 func refusalOf(err error) *wire.Refused {
 	var gone *streamError
 	var fault *access.Fault
@@ -227,7 +227,7 @@ func (t *Transfers) fetch(ctx context.Context, agent string, f wire.Fetch, s wir
 	}
 }
 
-// sendWithTimeout sends a frame; a peer that takes none for too long loses its stream.
+// sendWithTimeout sends a frame. A peer that stops reading loses its stream.
 func sendWithTimeout(ctx context.Context, s wire.TransferStream, f wire.Frame) error {
 	ctx, done := context.WithTimeout(ctx, transferIdleTimeout)
 	defer done()
@@ -267,9 +267,9 @@ SELECT EXISTS (SELECT FROM forge.leases l JOIN forge.jobs j ON j.id = l.job_id
   WHERE l.id = $1::text::uuid AND l.agent_id = $2 AND l.state = 'active'
     AND j.outputs @> jsonb_build_array(jsonb_build_object('name', $3::text, 'path', $4::text)))`
 
-// The row and the lease are looked at together: a lease that has ended meanwhile
-// keeps nothing more. FOR SHARE waits for a completion that is under way; a key
-// share would let it pass. Nothing but the lease and, after it, keys are locked.
+// The insert checks the lease in the same statement, so a lease that has ended stores nothing. FOR
+// SHARE waits for a completion in progress, which FOR KEY SHARE would not. Only the lease, and then
+// foreign keys, are locked.
 const keepArtifactSQL = `
 WITH l AS (
   SELECT l.id, l.job_id, j.run_id FROM forge.leases l JOIN forge.jobs j ON j.id = l.job_id

@@ -1,4 +1,4 @@
-// HTTP handlers of agents: who there is, and what an operator does to one.
+// HTTP handlers that list, drain and quarantine agents.
 
 package runapi
 
@@ -31,7 +31,7 @@ const (
 	AgentReady       AgentState = "ready"
 )
 
-// AgentSilence is after which silence an agent counts as away.
+// AgentSilence is how long an agent may be silent before it counts as away.
 const AgentSilence = 30 * time.Second
 
 // AgentInfo is an agent as the daemons know it.
@@ -159,8 +159,8 @@ func (a *API) agent(w http.ResponseWriter, r *http.Request) error {
 	return nil
 }
 
-// agentAction is something that an operator does to an agent. Each may be
-// repeated, and changes only what is the client's.
+// agentAction is an operator's action on an agent. Each is idempotent and writes only client-owned
+// columns.
 type agentAction struct {
 	action string // in the audit
 	sql    string // of the agent $1; $2 is the reason
@@ -182,7 +182,7 @@ type AgentRequest struct {
 	Reason string `json:"reason,omitempty"`
 }
 
-// change does something to an agent, audited, and answers with the agent.
+// change applies an action, audits it and responds with the agent.
 func (a *API) change(act agentAction) func(http.ResponseWriter, *http.Request) error {
 	return func(w http.ResponseWriter, r *http.Request) error {
 		var req AgentRequest
@@ -219,7 +219,7 @@ func (a *API) change(act agentAction) func(http.ResponseWriter, *http.Request) e
 	}
 }
 
-// auditTimeout is how long an answer waits for its record.
+// auditTimeout is how long a response waits for its audit record.
 const auditTimeout = time.Second
 
 // audit records what was done or refused, also when the client has left.

@@ -1,4 +1,4 @@
-// The HTTP routes of runs, their bytes, and agents: what they use of the outside, and the table.
+// The dependencies and the route table of the API of runs, artifacts and agents.
 
 package runapi
 
@@ -37,7 +37,7 @@ type SourceStore interface {
 	Put(ctx context.Context, r io.Reader, want artifact.Digest) (artifact.Source, error)
 }
 
-// APIConfig is everything the routes use of the outside. All but Store may be zero.
+// APIConfig holds the dependencies of the routes. All but Store may be zero.
 type APIConfig struct {
 	Store   gateway.Database
 	Blobs   gateway.Blobs    // nil: sources and artifacts are refused with ErrNoArtifactStore
@@ -104,7 +104,8 @@ func (a *API) Routes() []access.Route {
 	}
 }
 
-// handler answers an error where the handler returned one before it wrote anything.
+// handler adapts a function that returns an error, which becomes the response if nothing has been
+// written.
 type handler func(w http.ResponseWriter, r *http.Request) error
 
 func (h handler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
@@ -119,7 +120,7 @@ func (h handler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	}
 }
 
-// abortError ends an answer that has begun and cannot be finished.
+// abortError aborts a response that has begun and cannot be completed.
 type abortError struct{ err error }
 
 func (e *abortError) Error() string { return e.err.Error() }

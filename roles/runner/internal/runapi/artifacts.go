@@ -1,4 +1,4 @@
-// HTTP handlers of bytes: uploading sources, listing and downloading artifacts.
+// HTTP handlers that upload sources, and list and download artifacts.
 
 package runapi
 
@@ -43,10 +43,8 @@ type ArtifactListDocument struct {
 	Artifacts  []model.Artifact `json:"artifacts"`
 }
 
-// upload stores a source tree. A Content-Digest is checked; without one the
-// answer tells what was stored. The content is the source's name: storing the
-// same tree again, whoever does, is the same source and the same answer, so that
-// an idempotency key would say nothing more and none is looked at.
+// upload stores a source tree and checks its Content-Digest, if given. Sources are content-addressed,
+// so a repeated upload gets the same answer and no idempotency key is needed.
 func (a *API) upload(w http.ResponseWriter, r *http.Request) error {
 	if a.cfg.Sources == nil {
 		return ErrNoArtifactStore
@@ -125,8 +123,8 @@ SELECT x.digest, x.size FROM forge.jobs j JOIN forge.leases l ON l.job_id = j.id
 // with its code.
 const readAhead = 64 << 10
 
-// download streams an artifact. What turns out damaged, or cannot be read to
-// its end, breaks the connection: a short answer is never a whole one.
+// download streams an artifact. If it proves damaged or unreadable, the connection is aborted so that
+// the client cannot mistake a part for the whole.
 func (a *API) download(w http.ResponseWriter, r *http.Request) error {
 	id, job, what := r.PathValue("id"), r.PathValue("job"), r.PathValue("name")
 	if _, err := ulid.ParseStrict(id); err != nil {
@@ -180,9 +178,8 @@ func noArtifact(run, job, what string) error {
 	return access.ErrNotFound.Hinted("list what it has left: forgeyard run artifacts %s", run).Because("job %.140q of run %s has left no artifact %.140q", job, run, what)
 }
 
-// copyHeld copies all but holds the last bytes back until the source has said
-// that it is whole: with a Content-Length, a client that got them all would
-// think so too early.
+// copyHeld withholds the last bytes until the source has been verified. Otherwise a client that has
+// Content-Length bytes would accept a damaged artifact.
 func copyHeld(w io.Writer, r io.Reader) error {
 	buf, held := make([]byte, 64<<10), make([]byte, 0, 64<<10)
 	for {

@@ -17,14 +17,12 @@ import (
 	"github.com/forgeyard/forgeyard/roles/store"
 )
 
-// The request marks the jobs and then, with a new snapshot, the leases that
-// were made before it (an agent is told by lease id, so that a later
-// attempt is never hit; there is none, for a marked job is not leased any more).
-// A lease that no agent has accepted has nothing to end: its time is over.
+// Cancel marks the jobs and then, with a new snapshot, their existing leases; a marked job is not
+// leased again. Agents are told by lease id, so a later attempt is never hit. A lease that no agent
+// has accepted is expired at once.
 //
-// Both take only the rows that nobody holds, and no transaction waits for one
-// row with another in its hands; what was held is taken the next time. So a
-// cancel of thousands of jobs deadlocks with nobody.
+// Both statements skip locked rows, which are retried later. Cancel never waits for a lock while
+// holding one, so cancelling thousands of jobs cannot deadlock.
 const (
 	cancelJobsSQL = `
 WITH due AS (
@@ -48,17 +46,16 @@ SELECT count(*), count(*) FILTER (WHERE j.finished_at IS NULL AND j.cancel_reque
  WHERE j.run_id = $1 AND ($2 = '' OR j.name = $2)`
 )
 
-// How often what somebody holds is tried again.
+// Backoff for retrying locked rows.
 const (
 	cancelRetryFirst = 2 * time.Millisecond
 	cancelRetryMax   = 100 * time.Millisecond
 )
 
-// CancelRun asks for the end of a run, or with a job's name of that job alone, in
-// the name of the context's caller. What has finished stays as it is; asking
-// again changes nothing. marked is how many jobs it was asked for the first time.
-// When it returns nil every unfinished job is marked. Errors:
-// access.ErrNotFound, access.ErrBadRequest, and the database's.
+// CancelRun requests cancellation of a run, or of one job if job is set, as the context's caller. It
+// is idempotent and leaves finished jobs alone. marked counts the newly marked jobs. If err is nil,
+// every unfinished job is marked. Errors: access.ErrNotFound, access.ErrBadRequest, and the
+// database's.
 func CancelRun(ctx context.Context, db gateway.Database, run, job, reason string) (marked int, err error) {
 	if _, err := ulid.ParseStrict(run); err != nil {
 		return 0, access.ErrNoRun.Because("no run %.64q", run)

@@ -32,7 +32,7 @@ const (
 	logGrace = 30 * time.Second       // how long after its lease ended the rest of a log is waited for
 )
 
-// place is an attempt whose log is read.
+// logTarget is the attempt whose log is read.
 type logTarget struct {
 	lease   string // "" while the attempt has not begun
 	attempt int
@@ -68,10 +68,9 @@ func (p logTarget) finished() bool {
 	return p.ended != nil && *p.ended > logGrace
 }
 
-// logs answers with the bytes of an attempt's log from an offset. With
-// follow=true the answer goes on until the log is whole: the attempt has ended
-// and all of its output came, or did not come for logGrace. An answer that
-// cannot go on breaks off; the client continues at the offset it has come to.
+// logs serves an attempt's log from an offset. With follow=true it streams until the attempt has ended
+// and all output has arrived, or logGrace has passed. If it cannot continue it aborts, and the client
+// resumes from its offset.
 func (a *API) logs(w http.ResponseWriter, r *http.Request) error {
 	q := r.URL.Query()
 	attempt, err := number(q.Get("attempt"), "attempt", model.MaxAttemptLimit)

@@ -34,9 +34,8 @@ const (
 	quotaTimeout = 5 * time.Second // how long a count may take
 )
 
-// quota counts from time to time and adds what was submitted here since. It is
-// a guard against floods, not an account: other daemons' submissions are seen
-// with the next count.
+// quota counts waiting jobs periodically and adds this daemon's submissions since. It is approximate
+// flood protection: other daemons' submissions appear with the next count.
 type quota struct {
 	db     gateway.Database
 	limits QueueLimits
@@ -90,8 +89,8 @@ func (q *quota) took(queue string, n int) {
 	q.total += n
 }
 
-// refresh counts unless the last count still serves. Of those who come
-// meanwhile each waits no longer than its own ctx.
+// refresh recounts unless the last count is still fresh. Concurrent callers wait no longer than their
+// own ctx.
 func (q *quota) refresh(ctx context.Context) error {
 	if serves, err := q.last(); serves {
 		return err
@@ -123,7 +122,7 @@ func (q *quota) refresh(ctx context.Context) error {
 	return nil
 }
 
-// last tells whether the last count serves, and its failure.
+// last reports whether the last count is still fresh, and its error.
 func (q *quota) last() (serves bool, failure error) {
 	q.mu.Lock()
 	defer q.mu.Unlock()

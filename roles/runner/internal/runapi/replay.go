@@ -17,9 +17,8 @@ import (
 	"github.com/forgeyard/forgeyard/roles/store"
 )
 
-// A key belongs to the caller who sent it, by the means of which it is known
-// and its name, so that nobody meets, or guesses at, the runs of others. A new
-// token of the same subject is the same caller.
+// A key is scoped to its caller (authentication method and name), so nobody can collide with or probe
+// another's runs. A new token for the same subject is the same caller.
 const replaySQL = `SELECT id, request_digest FROM forge.runs WHERE submitted_by = $1 AND idempotency_key = $2`
 
 // submitter names the context's caller as runs have it.
@@ -27,8 +26,8 @@ func submitter(ctx context.Context) string {
 	return store.Text(access.CallerOf(ctx).String(), model.MaxName)
 }
 
-// requestDigest is the SHA-256 by which a repeated submission is recognised. The
-// specification is a normal one, so that what was left out equals what was meant.
+// requestDigest is the SHA-256 that identifies a repeated submission. s must be normalized, so that an
+// omitted field equals its default.
 func requestDigest(s model.RunSpec) ([]byte, error) {
 	canonical, err := json.Marshal(s)
 	if err != nil {
@@ -67,7 +66,7 @@ func replayed(ctx context.Context, db gateway.Database, spec model.RunSpec, key 
 	return id, nil
 }
 
-// checkKey says what is wrong with an idempotency key; "", which is none, is not.
+// checkKey validates an idempotency key. The empty key means none and is valid.
 func checkKey(key string) error {
 	if len(key) > model.MaxIdempotencyKey || key != "" && model.ValidateName("idempotency key", key) != nil {
 		return ErrSpec.Because("the idempotency key is not 1 to %d printable bytes", model.MaxIdempotencyKey)

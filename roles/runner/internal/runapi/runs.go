@@ -77,8 +77,8 @@ func (a *API) admit(ctx context.Context, spec model.RunSpec) error {
 	return a.quota.admit(ctx, spec.Queue, len(spec.Jobs))
 }
 
-// haveSource refuses a run whose source is not there. One that was stored long
-// ago is stored anew, or it might be collected before the run refers to it.
+// haveSource refuses a run whose source is not stored. An old source is stored again, or garbage
+// collection could remove it before the run refers to it.
 func (a *API) haveSource(ctx context.Context, source string) error {
 	if source == "" {
 		return nil

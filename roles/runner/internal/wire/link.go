@@ -8,7 +8,7 @@ import (
 	"github.com/forgeyard/forgeyard/transport"
 )
 
-// The order of an agent's streams on its connection: bytes never hold up heartbeats.
+// Stream priorities: transfers never delay heartbeats.
 const (
 	linkPriority     = 1
 	TransferPriority = 5

@@ -95,14 +95,11 @@ type Beat struct {
 
 // Progress is how far one attempt has come.
 //
-// Work counts signs of life of the loop that does the attempt's work: with
-// processes, the answers of the attempt's supervisor process to the question
-// that the agent asks it before every beat; otherwise the steps of the attempt's
-// own goroutine. It never falls within one session of the agent. A beat alone
-// only proves that the agent's link lives. A daemon therefore stops extending a
-// lease (leaves it out of Pulse.Alive) once StillBeats beats in a row on one
-// link showed the same Work and Timing.Still has passed since the first of them:
-// the agent then kills the attempt, or, if it cannot, the lease runs out.
+// Work counts signs of life of the attempt: its supervisor's answers to the probe before each
+// heartbeat or, without a supervisor, the steps of its goroutine. It never decreases within an agent
+// session. A heartbeat alone proves only that the link is alive. So a daemon stops extending a lease
+// (omits it from Pulse.Alive) once StillBeats consecutive heartbeats on one link showed the same Work
+// and Timing.Still has passed since the first. The agent then kills the attempt, or the lease expires.
 type Progress struct {
 	Lease string `cbor:"1,keyasint"`
 	Bytes int64  `cbor:"2,keyasint"` // of output so far
@@ -134,7 +131,8 @@ type Release struct {
 	Started bool   `cbor:"3,keyasint,omitempty"`
 }
 
-// Welcome answers Hello from the database's truth. Leases in Known that are not in Keep are no longer the agent's.
+// Welcome answers Hello from the database. Leases in Known that are not in Keep are no longer the
+// agent's.
 type Welcome struct {
 	Node  string        `cbor:"1,keyasint"` // the daemon
 	Link  string        `cbor:"2,keyasint"` // transport session: new at each connect

@@ -38,10 +38,10 @@ func (t Timing) WithDefaults() Timing {
 	return t
 }
 
-// LogFlushInterval is how long output may wait for more of it before it is sent.
+// LogFlushInterval is how long an agent buffers output before it sends a partial chunk.
 const LogFlushInterval = 500 * time.Millisecond
 
-// Sleep waits for a time, or until ctx ends.
+// Sleep waits for d, or until ctx is done.
 func Sleep(ctx context.Context, d time.Duration) error {
 	t := time.NewTimer(d)
 	defer t.Stop()
