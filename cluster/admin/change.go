@@ -4,6 +4,7 @@ package admin
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"slices"
 	"time"
@@ -11,6 +12,7 @@ import (
 	"github.com/forgeyard/forgeyard/cluster"
 	"github.com/forgeyard/forgeyard/cluster/membership"
 	"github.com/forgeyard/forgeyard/fsm"
+	"github.com/forgeyard/forgeyard/transport"
 )
 
 // Request names the member of a change.
@@ -94,7 +96,11 @@ func (o *Operator) run(ctx context.Context, kind string, req Request, vacates bo
 	}
 	req.Node = c.Node.String()
 	_, err = call(ctx, req)
-	if c.TookMS = o.cfg.Now().Sub(begun).Milliseconds(); err != nil {
+	c.TookMS = o.cfg.Now().Sub(begun).Milliseconds()
+	if olderLeader(err) && handedOver(o.cfg.Backend.View(), c) {
+		return o.doneUnderOlderLeader(c), nil
+	}
+	if err != nil {
 		return c, err
 	}
 	wait := settleRequest{}
@@ -107,13 +113,37 @@ func (o *Operator) run(ctx context.Context, kind string, req Request, vacates bo
 		}
 	}
 	c.After, err = o.settle.Do(ctx, wait)
-	if c.TookMS = o.cfg.Now().Sub(begun).Milliseconds(); err != nil {
+	c.TookMS = o.cfg.Now().Sub(begun).Milliseconds()
+	if olderLeader(err) {
+		return o.doneUnderOlderLeader(c), nil
+	}
+	if err != nil {
 		return c, err
 	}
 	for _, role := range c.After.inactive(wait.Roles) {
 		c.Verdict.Warnings = append(c.Verdict.Warnings, fmt.Sprintf("%s is not active again yet; see forgeyard cluster roles", role))
 	}
 	return c, nil
+}
+
+// olderLeader reports whether a call reached a leader whose build does not have it.
+func olderLeader(err error) bool {
+	var failed *transport.Error
+	return errors.As(err, &failed) && failed.Code == transport.CodeNoHandler
+}
+
+// handedOver reports whether the view shows the effect of a change that moves leadership.
+func handedOver(v cluster.View, c Change) bool {
+	m, _ := v.Member(c.Node)
+	return c.Kind == "LeaderTransfer" && v.KnownLeader == c.Node || c.Kind == "Drain" && m.State == fsm.Draining && v.KnownLeader != c.Node
+}
+
+// doneUnderOlderLeader ends a change that has made an older build the leader.
+func (o *Operator) doneUnderOlderLeader(c Change) Change {
+	v := o.cfg.Backend.View()
+	c.After = Placement{Leader: nameOf(v.View, v.KnownLeader), Roles: []Owner{}}
+	c.Verdict.Warnings = append(c.Verdict.Warnings, "the new leader runs an older build, which cannot drain, undrain or transfer; see forgeyard cluster roles")
+	return c
 }
 
 func (p Placement) inactive(roles []fsm.Role) []fsm.Role {
