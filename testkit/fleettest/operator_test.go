@@ -9,15 +9,13 @@ import (
 	"os/exec"
 	"path/filepath"
 	"strings"
-	"sync"
 	"testing"
 	"time"
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/forgeyard/forgeyard/cmd/forgeyard/cli/client"
-	"github.com/forgeyard/forgeyard/roles/runner"
 	"github.com/forgeyard/forgeyard/testkit/fleet"
+	"github.com/forgeyard/forgeyard/testkit/steady"
 )
 
 type operator struct {
@@ -91,53 +89,13 @@ func (o operator) stop(n *fleet.Node) {
 	o.await(n.Name+" stops", func() bool { return n.State() == "dead" })
 }
 
-// requests sends 50 requests a second through the CLI's client, which knows every
-// daemon; each fifth submits a run. The returned function stops it and requires that none failed.
+// requests starts a steady client. The returned function stops it and requires that no request failed.
 func (o operator) requests() (finish func()) {
-	var endpoints []string
-	for _, n := range o.Nodes() {
-		endpoints = append(endpoints, n.Endpoint())
-	}
-	var clients []*client.Client // each begins with another daemon
-	for i := range endpoints {
-		c, err := client.New(append(endpoints[i:len(endpoints):len(endpoints)], endpoints[:i]...))
-		require.NoError(o.t, err)
-		o.t.Cleanup(c.Close)
-		clients = append(clients, c)
-	}
-	var mu sync.Mutex
-	var failed []error
-	var work sync.WaitGroup
-	sent := 0
-	send := func(i int) {
-		ctx, cancel := context.WithTimeout(context.Background(), 10*time.Second)
-		defer cancel()
-		var err error
-		if c := clients[i%len(clients)]; i%5 == 0 {
-			err = c.Post(ctx, "/v1/runs", fmt.Sprint("request-", i), fleet.ShellRun("request", 1, "true"), &runner.RunDocument{})
-		} else {
-			err = c.Get(ctx, "/v1/agents", nil, &runner.AgentListDocument{})
-		}
-		if err != nil {
-			mu.Lock()
-			defer mu.Unlock()
-			failed = append(failed, err)
-		}
-	}
-	ctx, stop := context.WithCancel(o.t.Context())
-	work.Go(func() {
-		tick := time.NewTicker(time.Second / 50)
-		defer tick.Stop()
-		for ; ctx.Err() == nil; sent++ {
-			i := sent
-			work.Go(func() { send(i) })
-			<-tick.C
-		}
-	})
-	o.t.Cleanup(work.Wait)
+	stop, err := steady.Start(o.Fleet)
+	require.NoError(o.t, err)
+	o.t.Cleanup(func() { stop() })
 	return func() {
-		stop()
-		work.Wait()
+		sent, failed := stop()
 		o.t.Logf("%d requests, %d failed", sent, len(failed))
 		require.Empty(o.t, failed)
 		require.Greater(o.t, sent, 100)
