@@ -24,6 +24,8 @@ type Deploy struct {
 	StageTimeout      time.Duration `ron:"stage_timeout" doc:"how long the nodes may take to fetch and compile an artifact"`
 	BootRetryMin      time.Duration `ron:"boot_retry_min" doc:"first pause between two tries to load the live modules"`
 	BootRetryMax      time.Duration `ron:"boot_retry_max" doc:"longest pause between them"`
+	Provider          string        `ron:"provider" doc:"what replaces daemons in a rolling deployment: an executable's absolute path, or unix:// and a supervisor's socket"`
+	StepTimeout       time.Duration `ron:"step_timeout" doc:"how long one step of a rolling deployment may take, such as waiting for a node to become ready"`
 }
 
 // phasesPerToken is how many phase timeouts a token must outlive: all phases and a rollback.
@@ -32,7 +34,7 @@ const phasesPerToken = 8
 func defaultDeploy() Deploy {
 	return Deploy{
 		Enabled: true, BootConvergence: true, Timeout: 5 * time.Second, TokenTTL: 40 * time.Second, StageTimeout: 2 * time.Minute,
-		BootRetryMin: 250 * time.Millisecond, BootRetryMax: 30 * time.Second,
+		BootRetryMin: 250 * time.Millisecond, BootRetryMax: 30 * time.Second, StepTimeout: 2 * time.Minute,
 	}
 }
 
@@ -108,13 +110,16 @@ func (c *checker) deploy() {
 			c.invalid("deploy.hook_keys", `the module hook.push has the key "push"`, "%q is not the name of a hook", name)
 		}
 	}
+	if d.Provider != "" && !strings.HasPrefix(strings.TrimPrefix(d.Provider, "unix://"), "/") {
+		c.invalid("deploy.provider", `for example "/etc/forgeyard/systemd.sh"`, "%q is not an absolute path", d.Provider)
+	}
 	if d.ExpectedFleetSize < 0 {
 		c.invalid("deploy.expected_fleet_size", "0 takes the committed membership", "%d is negative", d.ExpectedFleetSize)
 	}
 	for _, s := range []struct {
 		path  string
 		value time.Duration
-	}{{"deploy.timeout", d.Timeout}, {"deploy.stage_timeout", d.StageTimeout}, {"deploy.boot_retry_min", d.BootRetryMin}} {
+	}{{"deploy.timeout", d.Timeout}, {"deploy.stage_timeout", d.StageTimeout}, {"deploy.boot_retry_min", d.BootRetryMin}, {"deploy.step_timeout", d.StepTimeout}} {
 		if s.value < time.Millisecond || s.value > time.Hour {
 			c.invalid(s.path, `for example "5s"`, "%s is not between 1ms and 1h", s.value)
 		}

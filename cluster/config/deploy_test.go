@@ -18,7 +18,7 @@ func TestDeployAliases(t *testing.T) {
 	require.NoError(t, err)
 	want := Deploy{
 		Allow: []string{"hook."}, HookKeys: HookKeys{"push": {FromEnv, "PUSH"}}, ExpectedFleetSize: 3, Timeout: time.Second, TokenTTL: 8 * time.Second,
-		StageTimeout: 2 * time.Minute, BootRetryMin: 10 * time.Millisecond, BootRetryMax: 30 * time.Millisecond,
+		StageTimeout: 2 * time.Minute, BootRetryMin: 10 * time.Millisecond, BootRetryMax: 30 * time.Millisecond, StepTimeout: 2 * time.Minute,
 	}
 	require.Equal(t, want, l.Deploy)
 	require.Equal(t, "OPENAGENTS_FORGE_DEPLOY_TIMEOUT_MS", l.Origins["deploy.timeout"].String())

@@ -31,6 +31,9 @@ func (s *System) serve() {
 }
 
 func (s *System) handle(ctx context.Context, from participant.Caller, m Method, r participant.Request) (reply participant.Reply, err error) {
+	if m == participant.Inspect {
+		defer func() { s.describeProcess(ctx, &reply.Report) }()
+	}
 	if s.cfg.Intercept == nil {
 		return s.node.Handle(ctx, from, m, r)
 	}

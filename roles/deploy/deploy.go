@@ -9,6 +9,7 @@ import (
 	"context"
 	"fmt"
 	"log/slog"
+	"sync"
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
@@ -16,17 +17,21 @@ import (
 	"github.com/forgeyard/forgeyard/actors"
 	"github.com/forgeyard/forgeyard/cluster"
 	"github.com/forgeyard/forgeyard/cluster/access"
+	"github.com/forgeyard/forgeyard/cluster/admin"
 	"github.com/forgeyard/forgeyard/cluster/config"
 	"github.com/forgeyard/forgeyard/cluster/exclusive"
 	"github.com/forgeyard/forgeyard/roles/artifact"
 	"github.com/forgeyard/forgeyard/roles/deploy/guest"
 	"github.com/forgeyard/forgeyard/roles/deploy/internal/admission"
 	"github.com/forgeyard/forgeyard/roles/deploy/internal/api"
+	"github.com/forgeyard/forgeyard/roles/deploy/internal/bundle"
 	"github.com/forgeyard/forgeyard/roles/deploy/internal/coordinator"
 	"github.com/forgeyard/forgeyard/roles/deploy/internal/participant"
 	"github.com/forgeyard/forgeyard/roles/deploy/internal/record"
+	"github.com/forgeyard/forgeyard/roles/deploy/internal/rolling"
 	"github.com/forgeyard/forgeyard/roles/deploy/internal/wasmhost"
 	"github.com/forgeyard/forgeyard/roles/deploy/loader"
+	"github.com/forgeyard/forgeyard/roles/deploy/provider"
 	"github.com/forgeyard/forgeyard/roles/events"
 	"github.com/forgeyard/forgeyard/roles/runner"
 	"github.com/forgeyard/forgeyard/roles/store"
@@ -45,7 +50,7 @@ type Options struct {
 	Loader loader.Loader
 	// Intercept wraps this node's handling of each call, so that a harness can fail or delay it.
 	Intercept func(ctx context.Context, m Method, handle func() error) error
-	// Stored is called on the coordinator after it has stored a phase, and before that phase's calls.
+	// Stored is called on the coordinator after it has stored a phase or a rolling step, and before its calls.
 	Stored func(ctx context.Context, p Phase)
 }
 
@@ -63,6 +68,10 @@ type Config struct {
 	Scopes       *exclusive.Operations
 	Endpoint     *transport.Endpoint // nil in standalone mode
 	Bus          *events.Bus
+	// Operator returns what drains nodes. It is not called before the role starts.
+	Operator func() *admin.Operator
+	// Serving says why this daemon would be unready if it were not drained.
+	Serving func(context.Context) error
 	// Submit starts the run of a hook, as runner.API.Submit does.
 	Submit func(ctx context.Context, spec runner.RunSpec, key string) (id string, created bool, err error)
 	Logger *slog.Logger
@@ -77,6 +86,7 @@ type System struct {
 	api         *api.API
 	modules     admission.Modules
 	meter       *meter
+	image       func() bundle.Digest
 }
 
 // Open makes the subsystem and tries, for at most five seconds, to load the live revision.
@@ -87,7 +97,7 @@ func Open(ctx context.Context, cfg Config) (_ *System, err error) {
 	if cfg.Stored == nil {
 		cfg.Stored = func(context.Context, Phase) {}
 	}
-	s := &System{cfg: cfg, meter: newMeter()}
+	s := &System{cfg: cfg, meter: newMeter(), image: sync.OnceValue(runningImage)}
 	for hook := range cfg.Settings.HookKeys {
 		if _, err := s.secret(hook); err != nil {
 			return nil, &config.Error{Code: config.CodeInvalid, Path: "deploy.hook_keys", Err: err, Hint: "name a file or variable that holds the secret"}
@@ -104,11 +114,15 @@ func Open(ctx context.Context, cfg Config) (_ *System, err error) {
 		return nil, err
 	}
 	fleet := coordinator.Fleet{Call: s.call, View: cfg.Coordination.View, ExpectedSize: set.ExpectedFleetSize, Timeout: set.Timeout}
+	lane := rolling.New(rolling.Config{
+		DB: db, Blobs: cfg.Blobs, Fleet: fleet, Operator: func() rolling.Operator { return cfg.Operator() }, Provider: provider.Open(set.Provider),
+		DataDir: cfg.DataDir, StepTimeout: set.StepTimeout, Changed: changed, Stored: cfg.Stored, Ended: s.meter.ended, Logger: cfg.Logger, Now: cfg.Now,
+	})
 	s.coordinator = coordinator.New(coordinator.Config{
 		DB: db, Fleet: fleet, Scopes: cfg.Scopes, ABI: cfg.Loader.ABI(), Enabled: set.Enabled, StageTimeout: set.StageTimeout, TokenTTL: set.TokenTTL,
-		Changed: changed, Stored: cfg.Stored, Took: s.meter.took, Ended: s.meter.ended, Logger: cfg.Logger,
+		Roll: lane.Advance, Changed: changed, Stored: cfg.Stored, Took: s.meter.took, Ended: s.meter.ended, Logger: cfg.Logger,
 	})
-	s.api = api.New(api.Config{DB: db, Blobs: cfg.Blobs, Node: s.node, Fleet: fleet, Loader: cfg.Loader, Enabled: set.Enabled, Changed: changed, Now: cfg.Now})
+	s.api = api.New(api.Config{DB: db, Blobs: cfg.Blobs, Node: s.node, Fleet: fleet, Loader: cfg.Loader, Enabled: set.Enabled, CanRoll: lane.Preconditions, Changed: changed, Now: cfg.Now})
 	s.modules = admission.Modules{Node: s.node, Meter: s.meter}
 	cfg.Bus.Subscribe(events.Deploys, s.coordinator.Wake)
 	cfg.Bus.Subscribe(events.Deploys, s.node.Wake)

@@ -37,7 +37,10 @@ func TestMain(m *testing.M) {
 		os.Exit(m.Run())
 	}
 	build := cli.BuildVersion("")
-	withFaults := daemon.CommandWithOutside(build, func(out *daemon.Outside) { out.Deploy = faults("faults").options() })
+	withFaults := daemon.CommandWithOutside(build, func(out *daemon.Outside) {
+		out.Deploy = faults("faults").options()
+		actOnTrailer(out)
+	})
 	ctx, stop := signal.NotifyContext(context.Background(), syscall.SIGTERM)
 	defer stop()
 	os.Exit(cli.Run(ctx, cli.System(), cli.Deps{Daemon: withFaults, Agent: agent.Command(build.Version)}, os.Args[1:]))

@@ -35,6 +35,7 @@ type Options struct {
 
 	Downloads bool // give the daemons a directory publisher named downloads
 	Modules   bool // allow admission.* and hook.* modules, and give the hook push a secret
+	Rolling   bool // be the daemons' rolling provider
 
 	// Namespaces gives each daemon a network of its own, where this process is privileged.
 	Namespaces bool
@@ -59,11 +60,12 @@ type Fleet struct {
 	opts    Options
 	started time.Time
 
-	relay     *Relay
-	router    *router // nil: the relay is between the daemons too
-	refuser   *refuser
-	authority *pki.Authority
-	taken     map[netip.AddrPort]bool // by a daemon of this fleet, whether it runs or not
+	relay      *Relay
+	router     *router // nil: the relay is between the daemons too
+	refuser    *refuser
+	supervisor *supervisor // nil without Options.Rolling
+	authority  *pki.Authority
+	taken      map[netip.AddrPort]bool // by a daemon of this fleet, whether it runs or not
 
 	adding sync.Mutex // one AddNode at a time
 
@@ -96,7 +98,7 @@ func Start(ctx context.Context, opts Options) (f *Fleet, err error) {
 		return f, err
 	}
 	for _, step := range []func(context.Context) error{
-		f.startPostgres, f.issueCertificates, f.writeHookSecret, f.startFirstNode, f.startOtherNodes, f.startAgents, f.waitRoles,
+		f.startPostgres, f.issueCertificates, f.writeHookSecret, f.startSupervisor, f.startFirstNode, f.startOtherNodes, f.startAgents, f.waitRoles,
 	} {
 		if err := step(ctx); err != nil {
 			return f, err
@@ -213,7 +215,7 @@ func (f *Fleet) Node(name string) (*Node, error) {
 
 // Stop ends agents, daemons, relays and PostgreSQL, in this order, and waits for each.
 func (f *Fleet) Stop(ctx context.Context) error {
-	var errs []error
+	errs := []error{f.supervisor.close()}
 	var wg sync.WaitGroup
 	var mu sync.Mutex
 	stop := func(p *Process) {

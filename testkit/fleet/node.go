@@ -167,10 +167,11 @@ var configText = template.Must(template.New("config").Parse(`// Written by the f
     ),{{with .Downloads}}
     release: (
         publishers: [Directory(name: "downloads", path: "{{.}}")],
-    ),{{end}}{{with .HookSecret}}
-    deploy: (
+    ),{{end}}{{if or .HookSecret .Provider}}
+    deploy: ({{with .Provider}}
+        provider: "{{.}}",{{end}}{{with .HookSecret}}
         allow: ["admission.", "hook.", "docs.catalog"],
-        hook_keys: {"push": File("{{.}}")},
+        hook_keys: {"push": File("{{.}}")},{{end}}
     ),{{end}}
 )
 `))
@@ -183,7 +184,7 @@ func (f *Fleet) writeConfig(n *Node) error {
 	defer out.Close()
 	return configText.Execute(out, map[string]any{
 		"Name": n.Name, "Dir": n.dir, "OwnCluster": n.ownCluster, "Cluster": n.clusterAddr, "OwnAgents": n.ownAgents,
-		"Agents": n.agentAddr, "HTTP": n.http, "CAS": f.casURL(), "Downloads": f.Downloads(), "HookSecret": f.HookSecretFile(), "Seeds": f.seeds(), "Timers": f.opts.Timers,
+		"Agents": n.agentAddr, "HTTP": n.http, "CAS": f.casURL(), "Downloads": f.Downloads(), "HookSecret": f.HookSecretFile(), "Provider": f.providerSetting(), "Seeds": f.seeds(), "Timers": f.opts.Timers,
 		"Owner": n.DSN("forgeyard_owner"), "App": n.DSN("forgeyard_app"), "Direct": n.DSN("forgeyard_app"),
 	})
 }

@@ -33,13 +33,13 @@ var errBuild = &access.Fault{Code: "FY-DEPLOY-012", Message: "the modules cannot
 
 func (a *app) deployCommand() *cobra.Command {
 	c := group(&cobra.Command{
-		Use: "deploy", Short: "Change the modules of the whole fleet at once",
+		Use: "deploy", Short: "Change the fleet's modules at once, or its binary node by node",
 		Long: "Modules are WebAssembly functions that admit runs and promotions, and turn webhooks into runs. " +
-			"A deployment makes one set of them live on every daemon, or on none, without a restart.",
+			"A deployment makes one set of them live on every daemon, or on none, without a restart. A daemon image is deployed by replacing one node at a time.",
 		Example: "  forgeyard deploy build ./modules --out modules.tar\n  forgeyard deploy apply modules.tar",
 	})
 	c.AddCommand(a.deployBuildCommand(), a.deployPlanCommand(), a.deployApplyCommand(), a.deployStatusCommand(),
-		a.deployListCommand(), a.deployReceiptCommand(), a.deployAbortCommand(), a.deployRollbackCommand())
+		a.deployListCommand(), a.deployReceiptCommand(), a.deployPauseCommand(), a.deployResumeCommand(), a.deployAbortCommand(), a.deployRollbackCommand())
 	return c
 }
 
@@ -53,19 +53,27 @@ type builtDocument struct {
 }
 
 func (a *app) deployBuildCommand() *cobra.Command {
-	var out string
+	var out, image string
 	var offline bool
 	options := deploy.BuildOptions{}
 	c := &cobra.Command{
-		Use: "build DIR", Short: "Compile and test modules, and write the artifact", Args: args(1, 1, "DIR"),
+		Use: "build DIR | build --image FILE", Short: "Write the artifact of modules, or of a daemon binary", Args: args(0, 1, "DIR"),
 		Long: "Compile the modules that DIR/modules.ron lists, run their test vectors, classify the result against what is live, and write one artifact. " +
 			"The same source and toolchain give the same bytes. A module's source is a Go main package or a compiled .wasm file.",
 		Example: `  # DIR/modules.ron:
   #   (repository: "example.com/ci", modules: [
   #     (name: "hook.push", source: "push",
   #      vectors: "push/vectors.json")])
-  forgeyard deploy build DIR --out modules.tar`,
+  forgeyard deploy build DIR --out modules.tar
+  forgeyard deploy build --image bin/forgeyard --out image.tar`,
 		RunE: func(c *cobra.Command, given []string) error {
+			if (len(given) == 0) == (image == "") {
+				return usagef("modules and daemon images are separate artifacts", "name one DIR or one --image FILE")
+			}
+			if image != "" {
+				return a.buildImage(image, cmp.Or(out, "image.tar"), options.SourceSHA)
+			}
+			out = cmp.Or(out, "modules.tar")
 			options.Dir, options.Environ = given[0], a.io.Environ
 			if !offline {
 				ctx, cancel := context.WithTimeout(c.Context(), liveLookup)
@@ -84,7 +92,8 @@ func (a *app) deployBuildCommand() *cobra.Command {
 			return a.print(builtResult(out, built))
 		},
 	}
-	c.Flags().StringVar(&out, "out", "modules.tar", "file to write")
+	c.Flags().StringVar(&out, "out", "", "file to write (default: modules.tar, or image.tar with --image)")
+	c.Flags().StringVar(&image, "image", "", "pack this daemon binary for a rolling deployment")
 	c.Flags().StringVar(&options.SourceSHA, "source-sha", "", "full commit SHA to record (default: HEAD of DIR; outside Git, a hash of the modules)")
 	c.Flags().BoolVar(&offline, "offline", false, "call no daemon, and classify against the empty set")
 	return c
@@ -92,6 +101,13 @@ func (a *app) deployBuildCommand() *cobra.Command {
 
 // replaceFile leaves an existing file as it is when the write fails.
 func replaceFile(path string, content []byte) error {
+	return replaceFileWith(path, func(w io.Writer) error {
+		_, err := w.Write(content)
+		return err
+	})
+}
+
+func replaceFileWith(path string, write func(io.Writer) error) error {
 	if info, err := os.Stat(path); err == nil && !info.Mode().IsRegular() {
 		return errors.New("it is not a regular file")
 	}
@@ -99,8 +115,7 @@ func replaceFile(path string, content []byte) error {
 	if err != nil {
 		return err
 	}
-	_, err = f.Write(content)
-	if err = errors.Join(err, f.Chmod(0o644), f.Close()); err == nil {
+	if err = errors.Join(write(f), f.Chmod(0o644), f.Close()); err == nil {
 		err = os.Rename(f.Name(), path)
 	}
 	if err != nil {
@@ -126,22 +141,7 @@ func builtResult(file string, built *deploy.Artifact) result {
 	}}
 }
 
-// sendArtifact checks an artifact file and uploads it.
-func sendArtifact[Answer any](ctx context.Context, a *app, file, path, key string) (answer Answer, err error) {
-	data, err := untilInterrupted(ctx, func() ([]byte, error) {
-		f, err := os.Open(file)
-		if err != nil {
-			return nil, err
-		}
-		defer f.Close()
-		return io.ReadAll(io.LimitReader(f, deploy.MaxArtifact+1))
-	})
-	if err != nil {
-		return answer, cmp.Or(ctx.Err(), usagef("name the file that forgeyard deploy build wrote", "%v", err))
-	}
-	if _, err := deploy.ReadArtifact(data); err != nil {
-		return answer, err
-	}
+func sendArtifact[Answer any](ctx context.Context, a *app, data []byte, path, key string) (answer Answer, err error) {
 	c, err := a.client(ctx)
 	if err != nil {
 		return answer, err
@@ -155,11 +155,16 @@ func sendArtifact[Answer any](ctx context.Context, a *app, file, path, key strin
 }
 
 func (a *app) deployPlanCommand() *cobra.Command {
-	return &cobra.Command{
-		Use: "plan ARTIFACT", Short: "Show what an artifact would change, and what blocks it", Args: args(1, 1, "ARTIFACT"),
+	var release string
+	c := &cobra.Command{
+		Use: "plan ARTIFACT", Short: "Show what an artifact would change, and what blocks it", Args: args(0, 1, "ARTIFACT"),
 		Long: "Check every precondition of a deployment and change nothing. The exit code is 5 when one fails.",
 		RunE: func(c *cobra.Command, given []string) error {
-			d, err := sendArtifact[deploy.PlanDocument](c.Context(), a, given[0], "/v1/deploy/plan", "")
+			data, err := a.loadArtifact(c.Context(), given, release, false)
+			if err != nil {
+				return err
+			}
+			d, err := sendArtifact[deploy.PlanDocument](c.Context(), a, data, "/v1/deploy/plan", "")
 			if err != nil {
 				return err
 			}
@@ -169,12 +174,18 @@ func (a *app) deployPlanCommand() *cobra.Command {
 			return verdict{ExitRefused}
 		},
 	}
+	releaseFlag(c, &release)
+	return c
 }
 
 func planResult(d deploy.PlanDocument) result {
 	return result{doc: d, names: []string{"artifact/" + string(d.Revision)}, draw: func(p *painter) {
-		p.line("revision %s would replace %s on %s", d.Revision.Short(), d.Live.Short(), numberOf(d.Nodes, "node"))
-		p.hanging(11, "  changes  %s", listOrNone(d.Changed))
+		if d.Image != "" {
+			p.line("image %s would be installed on %s, one at a time", d.Image.Short(), numberOf(d.Nodes, "node"))
+		} else {
+			p.line("revision %s would replace %s on %s", d.Revision.Short(), d.Live.Short(), numberOf(d.Nodes, "node"))
+			p.hanging(11, "  changes  %s", listOrNone(d.Changed))
+		}
 		if len(d.Problems) == 0 {
 			p.line("%s: every precondition holds", p.good("ready"))
 			return
@@ -189,14 +200,18 @@ func planResult(d deploy.PlanDocument) result {
 func listOrNone(names []string) string { return cmp.Or(strings.Join(names, ", "), "none") }
 
 func (a *app) deployApplyCommand() *cobra.Command {
-	var key string
+	var key, release string
 	var detach bool
 	c := &cobra.Command{
-		Use: "apply ARTIFACT", Short: "Make an artifact live on every daemon", Args: args(1, 1, "ARTIFACT"),
+		Use: "apply ARTIFACT", Short: "Make an artifact live on every daemon", Args: args(0, 1, "ARTIFACT"),
 		Long: "Upload an artifact, follow its deployment, and print the receipt. The exit code is 0 when it went live, 5 when it was refused " +
 			"before any change, and 1 when it was rolled back. Ctrl-C stops following; the deployment goes on.",
 		RunE: func(c *cobra.Command, given []string) error {
-			d, err := sendArtifact[deploy.TargetDocument](c.Context(), a, given[0], deploymentsPath, key)
+			data, err := a.loadArtifact(c.Context(), given, release, true)
+			if err != nil {
+				return err
+			}
+			d, err := sendArtifact[deploy.TargetDocument](c.Context(), a, data, deploymentsPath, key)
 			if err != nil {
 				return err
 			}
@@ -204,6 +219,7 @@ func (a *app) deployApplyCommand() *cobra.Command {
 		},
 	}
 	c.Flags().StringVar(&key, "idempotency-key", "", "repeating the command with this key returns the first deployment")
+	releaseFlag(c, &release)
 	detachFlag(c, &detach)
 	return c
 }

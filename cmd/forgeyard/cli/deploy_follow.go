@@ -22,12 +22,15 @@ const (
 	deploymentPoll = 50 * time.Millisecond
 	// deploymentWait bounds following, unless --timeout is given. It outlasts the default stage timeout and token lifetime.
 	deploymentWait = 5 * time.Minute
+	rollingWait    = time.Hour
+	rollingPoll    = 200 * time.Millisecond
 )
 
 // The ends of a deployment that was followed and did not go live. The kinds choose the exit codes.
 var (
 	errDeployRefused = &cluster.Error{Kind: cluster.MembershipConflict, Code: "FY-DEPLOY-002", Hint: "nothing was changed; list every obstacle with: forgeyard deploy plan ARTIFACT"}
 	errDeployFailed  = &access.Fault{Code: "FY-DEPLOY-007", Hint: "the earlier revision stays live; see the nodes with: forgeyard deploy status"}
+	errRollingFailed = &access.Fault{Code: "FY-DEPLOY-015", Hint: "see which image each node runs with: forgeyard deploy status"}
 	errDeployPending = &cluster.Error{Kind: cluster.TransportFailure, Code: "FY-DEPLOY-014", Hint: "it goes on; see: forgeyard deploy status", OutcomeUnknown: true}
 )
 
@@ -66,20 +69,10 @@ func (a *app) deployRollbackCommand() *cobra.Command {
 func (a *app) deployAbortCommand() *cobra.Command {
 	return &cobra.Command{
 		Use: "abort [DEPLOYMENT]", Short: "Stop a deployment that is not live yet", Args: args(0, 1, "[DEPLOYMENT]"),
-		Long: "Stop a deployment, by default the one in flight. Nodes that applied it are rolled back.",
+		Long: "Stop a deployment, by default the one in flight. Nodes that applied its modules are rolled back. " +
+			"A rolling deployment restores the node that is being replaced; those before it keep the new image.",
 		RunE: func(c *cobra.Command, given []string) error {
-			if len(given) == 0 {
-				var s deploy.StatusDocument
-				if err := a.get(c.Context(), deployStatusPath, &s); err != nil {
-					return err
-				}
-				if s.Pending == nil {
-					return &refusal{message: "no deployment is in flight", hint: "to undo the live one: forgeyard deploy rollback"}
-				}
-				given = []string{s.Pending.ID}
-			}
-			var d deploy.TargetDocument
-			err := a.postRepeatable(c.Context(), deploymentPath(given[0])+"/abort", ulid.Make().String(), struct{}{}, &d)
+			d, err := a.changeDeployment(c.Context(), given, "abort")
 			if err == nil {
 				d, err = a.followDeployment(c, d)
 			}
@@ -96,8 +89,12 @@ func (a *app) concludeDeployment(c *cobra.Command, d deploy.TargetDocument, deta
 	if detach {
 		return a.print(targetResult(d))
 	}
-	a.note("deployment %s: revision %s, %s", d.ID, d.Revision.Short(), numberOf(len(d.Modules), "module"))
-	if d.State == deploy.Built && !d.Forced {
+	if d.Image != "" {
+		a.note("deployment %s: image %s, one node at a time", d.ID, d.Image.Short())
+	} else {
+		a.note("deployment %s: revision %s, %s", d.ID, d.Revision.Short(), numberOf(len(d.Modules), "module"))
+	}
+	if d.State == deploy.Built && !d.Forced && d.Image == "" {
 		a.note("  %-9s every node fetches, verifies and compiles", "stage")
 	}
 	if d, err = a.followDeployment(c, d); err != nil {
@@ -112,6 +109,9 @@ func (a *app) concludeDeployment(c *cobra.Command, d deploy.TargetDocument, deta
 	case deploy.Live:
 		return nil
 	case deploy.Reverted, deploy.Failed:
+		if d.Image != "" {
+			return errRollingFailed.Because("deployment %s failed: %s", d.ID, d.Cause)
+		}
 		return errDeployFailed.Because("deployment %s %s: %s", d.ID, d.State, d.Cause)
 	}
 	return errDeployRefused.Wrap(nil, "deployment %s ended as %s: %s", d.ID, d.State, d.Cause)
@@ -119,14 +119,19 @@ func (a *app) concludeDeployment(c *cobra.Command, d deploy.TargetDocument, deta
 
 // followDeployment reports each phase as it is stored. It outlasts a failover, and the loss of the daemon that it asks.
 func (a *app) followDeployment(c *cobra.Command, d deploy.TargetDocument) (deploy.TargetDocument, error) {
-	wait := deploymentWait
+	wait, poll := deploymentWait, deploymentPoll
+	if d.Image != "" {
+		wait, poll = rollingWait, rollingPoll
+	}
 	if c.Flags().Changed("timeout") {
 		wait = a.timeout
 	}
 	ctx, cancel := context.WithTimeout(c.Context(), wait)
 	defer cancel()
 	var finalizing time.Time
+	var progress rollingProgress
 	for shown := 0; ; {
+		progress.note(a, d.Target)
 		if d.Deployment != nil {
 			for ; shown < len(d.Deployment.Steps); shown++ {
 				a.noteStep(d.Target, shown)
@@ -151,7 +156,7 @@ func (a *app) followDeployment(c *cobra.Command, d deploy.TargetDocument) (deplo
 		select {
 		case <-ctx.Done():
 			continue
-		case <-time.After(deploymentPoll):
+		case <-time.After(poll):
 		}
 		var next deploy.TargetDocument
 		var refused *client.Error

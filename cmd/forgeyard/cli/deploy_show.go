@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"net/url"
 	"strconv"
+	"strings"
 
 	"github.com/spf13/cobra"
 
@@ -47,7 +48,18 @@ func drawDeployStatus(p *painter, d deploy.StatusDocument) {
 	} else {
 		p.line("coordinator  %s, epoch %d", d.Coordinator, d.Epoch)
 	}
-	if t := d.Pending; t != nil {
+	if t := d.Image; t != nil {
+		p.line("image        %s, since %s", t.Image.Short(), stamp(t.Receipt.CompletedAt))
+	}
+	if t := d.Pending; t != nil && t.Image != "" {
+		p.line("in flight    %s, image %s, requested %s", t.ID, t.Image.Short(), stamp(t.RequestedAt))
+		if n := len(t.RollingSteps); n > 0 {
+			p.line("             %s: %s", t.RollingSteps[n-1].Name, stepText(t.RollingSteps[n-1]))
+		}
+		if t.PausedBy != "" {
+			p.hanging(13, "             paused by %s; continue with: forgeyard deploy resume", t.PausedBy)
+		}
+	} else if t != nil {
 		p.line("in flight    %s, revision %s, requested %s", t.ID, t.Revision.Short(), stamp(t.RequestedAt))
 		if at := t.Deployment; at != nil {
 			p.line("             phase %s under epoch %d; fails by itself at %s", string(at.Phase), at.Epoch, stamp(at.ExpiresAt))
@@ -80,6 +92,7 @@ func drawDeployStatus(p *painter, d deploy.StatusDocument) {
 	for _, r := range reasons {
 		p.hanging(2, "%s: %s", r[0], r[1])
 	}
+	drawImages(p, d)
 }
 
 func (a *app) listDeployments(ctx context.Context, limit int, after string) (d deploy.ListDocument, err error) {
@@ -122,6 +135,8 @@ func drawDeployments(p *painter, d deploy.ListDocument) {
 			note = cmp.Or(note, "forced rollback")
 		} else if t.Rollback {
 			note = cmp.Or(note, "rollback")
+		} else if t.Image != "" {
+			note = strings.TrimSpace("image " + t.Image.Short() + " " + note)
 		}
 		rows = append(rows, append([]cell{plain(t.ID), deployState(p, t.State)},
 			cells(t.Revision.Short(), cmp.Or(note, "-"), stamp(t.RequestedAt), count(len(t.Modules)), t.RequestedBy, fmt.Sprintf("%.12s", cmp.Or(t.SourceSHA, "-")))...))
@@ -172,7 +187,11 @@ func (a *app) deployReceiptCommand() *cobra.Command {
 func targetResult(d deploy.TargetDocument) result {
 	return result{doc: d, names: []string{"deploy/" + d.ID}, draw: func(p *painter) {
 		p.line("deployment %s: %s", d.ID, deployState(p, d.State))
-		p.line("  revision   %s", d.Revision.Short())
+		if d.Image != "" {
+			p.line("  image      %s", d.Image.Short())
+		} else {
+			p.line("  revision   %s", d.Revision.Short())
+		}
 		if d.Revision != "" {
 			p.hanging(13, "  source     %s at %.12s", d.Repository, d.SourceSHA)
 		}
@@ -180,7 +199,9 @@ func targetResult(d deploy.TargetDocument) result {
 		if d.Cause != "" {
 			p.hanging(13, "  cause      %s: %s", cmp.Or(string(d.Code), string(d.State)), d.Cause)
 		}
-		if d.Receipt != nil {
+		if d.Image != "" {
+			drawRolling(p, d.Target)
+		} else if d.Receipt != nil {
 			drawReceipt(p, *d.Receipt)
 		}
 	}}

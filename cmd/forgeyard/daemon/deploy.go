@@ -4,6 +4,8 @@ package daemon
 
 import (
 	"context"
+	"errors"
+	"fmt"
 	"slices"
 
 	"github.com/forgeyard/forgeyard/cluster/exclusive"
@@ -24,7 +26,7 @@ func (d *Daemon) deployModule(ctx context.Context) (_ Module, err error) {
 	cfg := deploy.Config{
 		Options: d.out.Deploy, Settings: d.cfg.Deploy, Coordinates: slices.Contains(d.cfg.Roles, fsm.DeploymentCoordinator),
 		Build: d.out.Version.Version, DataDir: d.cfg.DataDir, Store: d.store, Coordination: d.backend, Scopes: exclusive.New(d.backend, d.out.Now),
-		Endpoint: d.endpoint, Bus: d.bus, Submit: d.runs.Submit, Logger: d.log, Now: d.out.Now,
+		Endpoint: d.endpoint, Bus: d.bus, Submit: d.runs.Submit, Operator: d.Operator, Serving: d.servingButForDrain, Logger: d.log, Now: d.out.Now,
 	}
 	if d.content != nil {
 		if cfg.Blobs, err = artifact.KeptIn(d.content.store); err != nil {
@@ -40,6 +42,19 @@ func (d *Daemon) deployModule(ctx context.Context) (_ Module, err error) {
 		Name: "deploy", Role: &role, Services: d.deploys.Services(), Routes: d.deploys.Routes(), Collectors: d.deploys.Collectors(),
 		Checks: []server.Check{{Name: deploymentCheck, Ask: d.deploys.Ready}},
 	}, nil
+}
+
+// servingButForDrain runs the readiness checks, except the one that a drained node fails.
+func (d *Daemon) servingButForDrain(ctx context.Context) error {
+	if d.operations.api.Load() == nil {
+		return errors.New("it is still starting")
+	}
+	for _, r := range d.checks.Run(ctx) {
+		if r.Err != nil && r.Name != "membership" {
+			return fmt.Errorf("%s: %w", r.Name, r.Err)
+		}
+	}
+	return nil
 }
 
 // Deployments is the deployment subsystem, through which an embedder calls its own modules. It is nil before Start.

@@ -208,7 +208,7 @@ func run(ctx context.Context, out io.Writer, o runOptions) (err error) {
 		fmt.Fprintf(out, "  - removed %s, which a killed fleet had left\n", left)
 	}
 	f, err := fleet.Start(ctx, fleet.Options{
-		Dir: dir, Binary: exe, Agents: int(o.agents), Ports: ports(o.port), Progress: progressPrinter(out), Downloads: true, Modules: true,
+		Dir: dir, Binary: exe, Agents: int(o.agents), Ports: ports(o.port), Progress: progressPrinter(out), Downloads: true, Modules: true, Rolling: true,
 	})
 	switch {
 	case err != nil && ctx.Err() != nil && temporary: // Ctrl-C while it started

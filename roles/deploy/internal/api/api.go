@@ -37,6 +37,8 @@ type Config struct {
 	Fleet   coordinator.Fleet
 	Loader  loader.Loader
 	Enabled bool
+	// CanRoll lists the failed preconditions of a rolling deployment.
+	CanRoll func(context.Context, []coordinator.NodeStatus) []string
 	Changed func() // called after a target was stored or aborted
 	Now     func() time.Time
 }
@@ -66,6 +68,9 @@ func (a *API) Routes() []access.Route {
 		{Method: post, Pattern: "/v1/deploy/plan", Permission: apply, Upload: bundle.MaxArtifact, Handler: serve(a.plan)},
 		{Method: post, Pattern: "/v1/deployments", Permission: apply, Upload: bundle.MaxArtifact, Activity: access.Deployment, Audit: "deploy.apply", Handler: serve(a.apply)},
 		{Method: post, Pattern: "/v1/deployments/{id}/abort", Permission: apply, Audit: "deploy.abort", Handler: serve(a.abort)},
+		{Method: post, Pattern: "/v1/deployments/{id}/pause", Permission: apply, Audit: "deploy.pause", Handler: serve(a.pause(true))},
+		{Method: post, Pattern: "/v1/deployments/{id}/resume", Permission: apply, Activity: access.Deployment, Audit: "deploy.resume", Handler: serve(a.pause(false))},
+		{Method: post, Pattern: "/v1/deploy/images", Permission: apply, Upload: bundle.MaxImage, Activity: access.Deployment, Audit: "deploy.image", Handler: serve(a.uploadImage)},
 		{Method: post, Pattern: "/v1/deploy/rollback", Permission: apply, Activity: access.Deployment, Audit: "deploy.rollback", Handler: serve(a.rollback(false))},
 		{Method: post, Pattern: "/v1/deploy/force-rollback", Permission: apply, Activity: access.Deployment, Audit: "deploy.force-rollback", StepUp: true, Handler: serve(a.rollback(true))},
 	}
@@ -113,6 +118,7 @@ type ListDocument struct {
 type StatusDocument struct {
 	Header
 	Live        *record.Target           `json:"live,omitempty"`
+	Image       *record.Target           `json:"image,omitempty"` // the newest rolling deployment that went live
 	Pending     *record.Target           `json:"pending,omitempty"`
 	Coordinator string                   `json:"coordinator,omitempty"` // name of the role's owner
 	Epoch       fsm.Epoch                `json:"epoch,omitempty"`
@@ -133,6 +139,9 @@ func (a *API) status(_ http.ResponseWriter, r *http.Request) (d StatusDocument, 
 		d.Warning = fault.Message + "; " + fault.Hint
 	}
 	if d.Live, err = a.cfg.DB.Live(r.Context()); err != nil {
+		return d, err
+	}
+	if d.Image, err = a.cfg.DB.LiveImage(r.Context()); err != nil {
 		return d, err
 	}
 	d.Pending, err = a.cfg.DB.Pending(r.Context())

@@ -79,6 +79,7 @@ type PlanDocument struct {
 	Header
 	bundle.Identity
 	Live     bundle.Digest `json:"live_revision"`
+	Image    bundle.Digest `json:"image,omitempty"` // set for the rolling lane only
 	Changed  []string      `json:"changed_modules"`
 	Nodes    int           `json:"nodes"`
 	Problems []string      `json:"problems"`
@@ -114,6 +115,17 @@ func (a *API) plan(_ http.ResponseWriter, r *http.Request) (d PlanDocument, err 
 	if access.Deployment.BlockedBy(view.Maintenance) {
 		d.Problems = append(d.Problems, "the cluster is in maintenance: "+view.Maintenance.String())
 	}
+	pending, err := a.cfg.DB.Pending(ctx)
+	if err != nil {
+		return d, err
+	}
+	if pending != nil && pending.State == record.Rolling {
+		d.Problems = append(d.Problems, coordinator.RollingInFlight(*pending))
+	}
+	if candidate.Manifest.IsImage() {
+		d.Image, d.Changed, d.Problems = candidate.Manifest.Image, []string{}, append(d.Problems, a.cfg.CanRoll(ctx, nodes)...)
+		return d, nil
+	}
 	d.Problems = append(d.Problems, a.cfg.Fleet.Preconditions(nodes, d.Live, candidate.Manifest)...)
 	if err := a.tryLoad(ctx, base, candidate); err != nil {
 		d.Problems = append(d.Problems, err.Error())
@@ -147,6 +159,11 @@ func (a *API) apply(w http.ResponseWriter, r *http.Request) (d TargetDocument, e
 	if err := a.checkAvailable(r.Context()); err != nil {
 		return d, err
 	}
+	if candidate.Manifest.IsImage() {
+		if err := a.checkImage(r.Context(), candidate.Manifest.Image); err != nil {
+			return d, err
+		}
+	}
 	if _, err := a.cfg.Blobs.Put(r.Context(), bytes.NewReader(data), artifact.Want{Digest: artifact.DigestOf(data)}); err != nil {
 		return d, err
 	}
@@ -169,7 +186,11 @@ func (a *API) promote(w http.ResponseWriter, r *http.Request, request record.Req
 		w.Header().Set("Location", "/v1/deployments/"+t.ID)
 		a.cfg.Changed()
 	}
-	access.Describe(r.Context(), "deploy/"+t.ID, fmt.Sprintf("revision %s, modules %v", t.Revision.Short(), t.Modules))
+	detail := fmt.Sprintf("revision %s, modules %v", t.Revision.Short(), t.Modules)
+	if t.Image != "" {
+		detail = "image " + string(t.Image)
+	}
+	access.Describe(r.Context(), "deploy/"+t.ID, detail)
 	return document(t), nil
 }
 

@@ -23,6 +23,7 @@ import (
 	"github.com/forgeyard/forgeyard/roles/deploy/internal/participant"
 	"github.com/forgeyard/forgeyard/roles/deploy/internal/record"
 	"github.com/forgeyard/forgeyard/roles/internal/loop"
+	"github.com/forgeyard/forgeyard/roles/internal/scope"
 )
 
 const (
@@ -39,6 +40,8 @@ type Config struct {
 	Enabled      bool
 	StageTimeout time.Duration
 	TokenTTL     time.Duration
+	// Roll advances a built or rolling image target, and returns when it is due again.
+	Roll func(context.Context, cluster.RoleGuard, record.Target) (time.Duration, error)
 
 	Changed func()                              // called after a target's state was committed
 	Stored  func(context.Context, record.Phase) // called after a phase's intent was committed, before its calls
@@ -79,6 +82,8 @@ func (c *Coordinator) reconcile(ctx context.Context, g cluster.RoleGuard) (strin
 	case len(w.Open) > 0:
 		d := w.Open[0].Deployment
 		return fmt.Sprintf("deployment %s of epoch %d was left in phase %s", d.ID, d.Epoch, d.Phase), nil
+	case w.Rolling != nil:
+		return "rolling deployment " + w.Rolling.ID + " resumes", nil
 	case w.Next != nil:
 		return "target " + w.Next.ID + " waits", nil
 	}
@@ -96,43 +101,47 @@ func (c *Coordinator) step(ctx context.Context, g cluster.RoleGuard) (time.Durat
 		}
 	}
 	// Nothing is open now, so whatever the scope's last holder did is known.
-	if err := c.releaseScope(ctx, g); err != nil || w.Next == nil {
-		return scanEvery, err
+	if err := c.scope().Release(ctx, g); err != nil {
+		return 0, err
 	}
-	return 0, c.deploy(ctx, g, *w.Next)
+	switch {
+	case w.Rolling != nil:
+		return c.continueRolling(ctx, g, w)
+	case w.Next != nil:
+		return 0, c.deploy(ctx, g, *w.Next)
+	case len(w.Images) == 0:
+		return scanEvery, nil
+	case len(w.Images) > 1:
+		return 0, c.refuse(ctx, g, w.Images[0], refusal{state: record.Superseded, cause: "a newer image was promoted"})
+	}
+	if refused := c.forbidden(); refused != nil {
+		return 0, c.refuse(ctx, g, w.Images[0], *refused)
+	}
+	return c.cfg.Roll(ctx, g, w.Images[0])
 }
 
-// holdScope takes DeploymentGlobalSwitch, also from an owner that abandoned it. Call it only when no deployment is open.
-func (c *Coordinator) holdScope(ctx context.Context, g cluster.RoleGuard) (op *exclusive.Operation, err error) {
-	ctx, cancel := context.WithTimeout(ctx, c.cfg.Fleet.Timeout)
-	defer cancel()
-	op, held := c.cfg.Scopes.Current(fsm.DeploymentGlobalSwitch)
-	if !held {
-		request := exclusive.Request{Scope: fsm.DeploymentGlobalSwitch, Guard: g}
-		if state, lease := exclusive.StateOf(c.cfg.Fleet.View().View, request.Scope); state == exclusive.Unknown {
-			request.Abandoned = lease.Epoch
-		}
-		if op, err = c.cfg.Scopes.Begin(ctx, request); err != nil {
-			return nil, err
+// continueRolling refuses other targets instead of queueing them: a rolling deployment may be paused for days.
+func (c *Coordinator) continueRolling(ctx context.Context, g cluster.RoleGuard, w record.Work) (time.Duration, error) {
+	waiting := w.Images
+	if w.Next != nil {
+		waiting = append(waiting, *w.Next)
+	}
+	for _, t := range waiting {
+		if err := c.refuse(ctx, g, t, *precondition(RollingInFlight(*w.Rolling))); err != nil {
+			return 0, err
 		}
 	}
-	if err := op.Inspect(ctx, func(context.Context) error { return nil }); err != nil {
-		return nil, err
-	}
-	return op, op.Check()
+	return c.cfg.Roll(ctx, g, *w.Rolling)
 }
 
-func (c *Coordinator) releaseScope(ctx context.Context, g cluster.RoleGuard) error {
-	if state, _ := exclusive.StateOf(c.cfg.Fleet.View().View, fsm.DeploymentGlobalSwitch); state == exclusive.Free {
-		return nil
-	}
-	op, err := c.holdScope(ctx, g)
-	if err != nil {
-		return err
-	}
-	ctx, cancel := context.WithTimeout(ctx, c.cfg.Fleet.Timeout)
-	defer cancel()
-	return op.Complete(ctx)
+// RollingInFlight is why nothing else can be deployed while t is rolling.
+func RollingInFlight(t record.Target) string {
+	return "rolling deployment " + t.ID + " is in flight; wait for it, or run: forgeyard deploy abort"
+}
+
+// scope is DeploymentGlobalSwitch. Use it only when no deployment is open.
+func (c *Coordinator) scope() scope.Holder {
+	return scope.Holder{Scope: fsm.DeploymentGlobalSwitch, Operations: c.cfg.Scopes, View: c.cfg.Fleet.View, Timeout: c.cfg.Fleet.Timeout}
 }
 
 // refusal ends a target before its claim.
@@ -174,7 +183,7 @@ func (c *Coordinator) deploy(ctx context.Context, g cluster.RoleGuard, t record.
 	if refused != nil {
 		return c.refuse(ctx, g, t, *refused)
 	}
-	if _, err := c.holdScope(ctx, g); err != nil {
+	if err := c.scope().Hold(ctx, g); err != nil {
 		return err
 	}
 	claimed, err := c.cfg.DB.Claim(ctx, g, t, d, c.cfg.TokenTTL)

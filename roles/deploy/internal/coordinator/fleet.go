@@ -144,8 +144,18 @@ type NodeStatus struct {
 
 // Inspect asks every member for its report.
 func (f Fleet) Inspect(ctx context.Context) []NodeStatus {
+	return f.inspect(ctx, f.Timeout, f.Members())
+}
+
+// InspectOne asks one member for its report.
+func (f Fleet) InspectOne(ctx context.Context, node fsm.NodeID, timeout time.Duration) NodeStatus {
+	m, _ := f.View().Member(node)
+	return f.inspect(ctx, timeout, []record.Member{{Node: node, Incarnation: m.Incarnation, Name: m.Name}})[0]
+}
+
+func (f Fleet) inspect(ctx context.Context, timeout time.Duration, members []record.Member) []NodeStatus {
 	var nodes []NodeStatus
-	for _, a := range f.fanOut(ctx, f.Timeout, f.Members(), participant.Inspect, func(record.Member) participant.Request { return participant.Request{} }) {
+	for _, a := range f.fanOut(ctx, timeout, members, participant.Inspect, func(record.Member) participant.Request { return participant.Request{} }) {
 		if a.err != nil {
 			nodes = append(nodes, NodeStatus{Member: a.Member, Error: reason(a.err)})
 		} else {

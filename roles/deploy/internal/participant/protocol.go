@@ -97,4 +97,9 @@ type Report struct {
 	Transaction TransactionState  `json:"transaction,omitempty"`
 	Ready       bool              `json:"ready"`
 	Reason      string            `json:"reason,omitempty"` // why it is not ready
+
+	// Only a daemon with a rolling provider reports these.
+	Image      bundle.Digest `json:"image,omitempty"`       // of its executable
+	NotServing string        `json:"not_serving,omitempty"` // the readiness checks that fail, apart from being drained
+	Applied    uint64        `json:"applied_index,omitempty"`
 }

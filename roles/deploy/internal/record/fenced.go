@@ -20,19 +20,27 @@ const maxCause = 4096
 type Work struct {
 	Open []Target // claimed, and not done
 	Next *Target  // the newest built target
+
+	Rolling *Target  // the image target in flight
+	Images  []Target // the built image targets, oldest first
 }
 
 // Scan finds the coordinator's work.
 func (db DB) Scan(ctx context.Context, g cluster.RoleGuard) (w Work, err error) {
 	err = db.Store.Fenced(ctx, g, func(b *pgx.Batch) {
-		b.Queue(targetsSQL + `WHERE t.kind = 'modules' AND t.id IN (
+		b.Queue(targetsSQL + `WHERE t.kind IN ('modules', 'image') AND t.id IN (
 			SELECT target_id FROM forge.deployments WHERE phase <> 'done' UNION ALL
 			SELECT id FROM forge.deploy_targets WHERE state = 'built') ORDER BY t.seq`).Query(func(rows pgx.Rows) error {
 			found, err := pgx.CollectRows(rows, pgx.RowTo[Target])
 			for _, t := range found {
-				if t.State == Built {
+				switch {
+				case t.State == Rolling:
+					w.Rolling = &t
+				case t.Image != "":
+					w.Images = append(w.Images, t)
+				case t.State == Built:
 					w.Next = &t
-				} else {
+				default:
 					w.Open = append(w.Open, t)
 				}
 			}

@@ -105,17 +105,20 @@ type Target struct {
 	ID  string `json:"id"`
 	Seq int64  `json:"seq"`
 	bundle.Identity
-	Modules          []string    `json:"modules"`
-	Rollback         bool        `json:"rollback,omitempty"`
-	Forced           bool        `json:"forced,omitempty"`
-	RequestedBy      string      `json:"requested_by"`
-	RequestedAt      time.Time   `json:"requested_at"`
-	AbortRequestedBy string      `json:"abort_requested_by,omitempty"`
-	State            State       `json:"state"`
-	Code             Code        `json:"code,omitempty"`
-	Cause            string      `json:"cause,omitempty"`
-	Deployment       *Deployment `json:"deployment,omitempty"` // from the claim on
-	Receipt          *Receipt    `json:"receipt,omitempty"`    // once the deployment has ended
+	Modules          []string      `json:"modules"`
+	Rollback         bool          `json:"rollback,omitempty"`
+	Forced           bool          `json:"forced,omitempty"`
+	RequestedBy      string        `json:"requested_by"`
+	RequestedAt      time.Time     `json:"requested_at"`
+	AbortRequestedBy string        `json:"abort_requested_by,omitempty"`
+	State            State         `json:"state"`
+	Code             Code          `json:"code,omitempty"`
+	Cause            string        `json:"cause,omitempty"`
+	Image            bundle.Digest `json:"image,omitempty"` // set for the rolling lane only
+	PausedBy         string        `json:"paused_by,omitempty"`
+	RollingSteps     []RollingStep `json:"rolling_steps,omitempty"`
+	Deployment       *Deployment   `json:"deployment,omitempty"` // from the claim on
+	Receipt          *Receipt      `json:"receipt,omitempty"`    // once the deployment has ended
 }
 
 // Deployment is the one attempt to deploy a target.

@@ -21,7 +21,8 @@ type DB struct{ Store *store.Store }
 const (
 	bareTargetSQL = `to_jsonb(t) - 'manifest'`
 	targetsSQL    = `
-SELECT ` + bareTargetSQL + ` || jsonb_build_object('deployment', to_jsonb(d), 'receipt', to_jsonb(r))
+SELECT ` + bareTargetSQL + ` || jsonb_build_object('deployment', to_jsonb(d), 'receipt', to_jsonb(r),
+       'rolling_steps', (SELECT jsonb_agg(s ORDER BY s.seq) FROM forge.rolling_steps s WHERE s.deployment_id = d.id))
   FROM forge.deploy_targets t LEFT JOIN forge.deployments d ON d.target_id = t.id LEFT JOIN forge.deploy_receipts r ON r.target_id = t.id `
 	isLiveSQL     = `t.state = 'live' AND t.kind = 'modules'`
 	newestLiveSQL = ` FROM forge.deploy_targets t WHERE ` + isLiveSQL + ` ORDER BY t.seq DESC LIMIT 1`
@@ -117,18 +118,23 @@ type Request struct {
 }
 
 const promoteSQL = `
-INSERT INTO forge.deploy_targets (id, revision, manifest_sha256, repository, source_sha, build_id, modules, manifest, rollback, forced, requested_by, idempotency_key)
-VALUES ($1, $2, $3, $4, $5, $6, $7, $8, $9, $10, $11, nullif($12, '')) ON CONFLICT (requested_by, idempotency_key) DO NOTHING`
+INSERT INTO forge.deploy_targets (id, revision, manifest_sha256, repository, source_sha, build_id, modules, manifest, rollback, forced, requested_by, idempotency_key, image, kind)
+VALUES ($1, $2, $3, $4, $5, $6, $7, $8, $9, $10, $11, nullif($12, ''), nullif($13, ''), CASE $13 WHEN '' THEN 'modules' ELSE 'image' END)
+ON CONFLICT (requested_by, idempotency_key) DO NOTHING`
 
 // Promote stores a built target. If the caller has used the key before, it returns that target instead.
 func (db DB) Promote(ctx context.Context, r Request) (t *Target, created bool, err error) {
 	id, i := ulid.Make().String(), r.Identity
+	var image bundle.Digest
+	if r.Manifest.IsImage() {
+		image = r.Manifest.Image
+	}
 	var manifest []byte
 	if i.Revision != "" {
 		manifest = r.Manifest.Canonical()
 	}
 	_, err = db.Store.Exec(ctx, promoteSQL, id, i.Revision, i.Manifest, i.Repository, i.SourceSHA, i.BuildID,
-		r.Manifest.Names(), manifest, r.Rollback, r.Forced, r.By, r.Key)
+		r.Manifest.Names(), manifest, r.Rollback, r.Forced, r.By, r.Key, image)
 	if err != nil {
 		return nil, false, fmt.Errorf("store the target: %w", err)
 	}

@@ -1,0 +1,70 @@
+// The rolling lane as clients and the daemon see it: image artifacts, and what a node reports of its image.
+
+package deploy
+
+import (
+	"context"
+	"io"
+	"os"
+
+	"github.com/forgeyard/forgeyard/roles/deploy/internal/api"
+	"github.com/forgeyard/forgeyard/roles/deploy/internal/build"
+	"github.com/forgeyard/forgeyard/roles/deploy/internal/bundle"
+	"github.com/forgeyard/forgeyard/roles/deploy/internal/participant"
+	"github.com/forgeyard/forgeyard/roles/deploy/internal/record"
+)
+
+// The documents of the rolling lane.
+type (
+	ImageDocument = api.ImageDocument // POST /v1/deploy/images
+	RollingStep   = record.RollingStep
+)
+
+// StepDone is the action of the last step of a node.
+const StepDone = record.Done
+
+// BuildImage writes the artifact file of the daemon binary at path. sourceSHA may be empty.
+func BuildImage(out io.Writer, path, sourceSHA string) (*Artifact, error) {
+	return build.Image(out, path, sourceSHA)
+}
+
+// ReadImage checks a file that BuildImage wrote, and returns the two uploads that deploy it.
+// Both are nil for any other file. Its error is FY-DEPLOY-001.
+func ReadImage(file io.ReaderAt) (artifact []byte, image *io.SectionReader, err error) {
+	if artifact, image, err = bundle.ReadImageFile(file); err != nil {
+		return nil, nil, api.ErrArtifact.Because("the artifact is invalid: %v", err).Hinted("build it again: forgeyard deploy build --image FILE")
+	}
+	return artifact, image, nil
+}
+
+// StoredImage returns the artifact of an image that the fleet has already, such as a release's file.
+func StoredImage(digest, origin string) ([]byte, error) {
+	image := bundle.Digest(digest)
+	return bundle.ForImage(image, origin, image.Hex(), "prebuilt")
+}
+
+// runningImage hashes this process's executable, even if its file has been replaced. It is "" when that fails.
+func runningImage() bundle.Digest {
+	f, err := os.Open("/proc/self/exe")
+	if err != nil {
+		return ""
+	}
+	defer f.Close()
+	digest, _, err := bundle.Hash(f)
+	if err != nil {
+		return ""
+	}
+	return digest
+}
+
+// describeProcess adds what the rolling lane asks of a node. A daemon without a provider never hashes itself.
+func (s *System) describeProcess(ctx context.Context, r *participant.Report) {
+	if s.cfg.Settings.Provider == "" {
+		return
+	}
+	r.Image = s.image()
+	if err := s.cfg.Serving(ctx); err != nil {
+		r.NotServing = err.Error()
+	}
+	r.Applied = s.cfg.Coordination.View().Index
+}

@@ -1,0 +1,94 @@
+// The routes of the rolling lane: uploading an image, pausing and resuming.
+
+package api
+
+import (
+	"context"
+	"errors"
+	"net/http"
+
+	"github.com/forgeyard/forgeyard/cluster/access"
+	"github.com/forgeyard/forgeyard/roles/artifact"
+	"github.com/forgeyard/forgeyard/roles/deploy/internal/bundle"
+)
+
+// ImageDocument names an uploaded image.
+type ImageDocument struct {
+	Header
+	Image bundle.Digest `json:"image"`
+	Size  int64         `json:"size"`
+}
+
+var errMayNotReplace = &access.Fault{
+	Status: http.StatusForbidden, Code: "FY-DEPLOY-016", Message: "deploying a daemon image needs the permission cluster.manage as well",
+	Hint: "use a token that has both deploy.apply and cluster.manage",
+}
+
+// mayReplaceDaemons asks for more than deploy.apply, because an image runs outside any sandbox, with the daemon's keys.
+func mayReplaceDaemons(ctx context.Context) error {
+	if !access.CallerOf(ctx).May(access.ClusterManage) {
+		return errMayNotReplace
+	}
+	return nil
+}
+
+func (a *API) uploadImage(_ http.ResponseWriter, r *http.Request) (d ImageDocument, err error) {
+	ctx := r.Context()
+	if err := mayReplaceDaemons(ctx); err != nil {
+		return d, err
+	}
+	if err := a.checkAvailable(ctx); err != nil {
+		return d, err
+	}
+	blob, err := a.cfg.Blobs.Put(ctx, r.Body, artifact.Want{Limit: bundle.MaxImage})
+	if err != nil {
+		return d, err
+	}
+	access.Describe(ctx, "image/"+blob.Digest.String(), "")
+	return ImageDocument{header("Image"), bundle.Digest(blob.Digest.String()), blob.Size}, nil
+}
+
+// checkImage refuses an image that the caller may not deploy, or that the store lacks.
+func (a *API) checkImage(ctx context.Context, image bundle.Digest) error {
+	if err := mayReplaceDaemons(ctx); err != nil {
+		return err
+	}
+	digest, err := artifact.ParseDigest(string(image))
+	if err != nil {
+		return ErrArtifact.Because("the artifact is invalid: %v", err)
+	}
+	blob, err := a.cfg.Blobs.Stat(ctx, digest)
+	switch {
+	case errors.Is(err, artifact.ErrMissing):
+		return ErrArtifact.Because("image %s was not uploaded", image.Short()).Hinted("send it to POST /v1/deploy/images first")
+	case err == nil && blob.Size > bundle.MaxImage:
+		return ErrArtifact.Because("the image has %d bytes; the limit is %d", blob.Size, bundle.MaxImage).Hinted("name the daemon's binary")
+	}
+	return err
+}
+
+func (a *API) pause(paused bool) func(http.ResponseWriter, *http.Request) (TargetDocument, error) {
+	return func(_ http.ResponseWriter, r *http.Request) (d TargetDocument, err error) {
+		ctx, by := r.Context(), ""
+		t, err := a.find(ctx, r.PathValue("id"))
+		if err != nil {
+			return d, err
+		}
+		access.Describe(ctx, "deploy/"+t.ID, "it was "+string(t.State))
+		if paused {
+			by = caller(ctx)
+		} else if err := mayReplaceDaemons(ctx); err != nil {
+			return d, err
+		}
+		accepted, err := a.cfg.DB.Pause(ctx, t.ID, by)
+		if err != nil {
+			return d, err
+		}
+		if !accepted {
+			return d, ErrNothingToDo.Because("deployment %s is not a rolling deployment in flight", t.ID)
+		}
+		a.cfg.Changed()
+		t.PausedBy = by
+		return document(t), nil
+	}
+}

@@ -1,0 +1,78 @@
+// Image artifacts: a manifest that names a daemon binary, and the file that carries both.
+
+package bundle
+
+import (
+	"archive/tar"
+	"crypto/sha256"
+	"errors"
+	"fmt"
+	"io"
+)
+
+const (
+	// MaxImage is the largest daemon binary, in bytes.
+	MaxImage = 512 << 20
+	// imageABI marks the manifest of an image. No module loader has this ABI.
+	imageABI   = "daemon-image/1"
+	imageEntry = "image"
+)
+
+// IsImage reports whether the manifest is for the rolling lane.
+func (m Manifest) IsImage() bool { return m.ABI == imageABI && m.Image != "" && len(m.Modules) == 0 }
+
+// ForImage returns the artifact that names an image. The image itself is a blob of its own.
+func ForImage(image Digest, repository, sourceSHA, toolchain string) ([]byte, error) {
+	return Write(Manifest{
+		Repository: repository, SourceSHA: sourceSHA, Toolchain: toolchain, ABI: imageABI, Image: image,
+		Classification: Classification{Class: Structural, Reasons: []string{"it holds a daemon image"}},
+	}, nil)
+}
+
+// Hash returns the digest and the size of what r yields.
+func Hash(r io.Reader) (Digest, int64, error) {
+	h := sha256.New()
+	size, err := io.Copy(h, r)
+	return DigestFromSum([sha256.Size]byte(h.Sum(nil))), size, err
+}
+
+// WriteImageFile writes a tar of a manifest and its image.
+func WriteImageFile(out io.Writer, m Manifest, image io.Reader, size int64) error {
+	w, manifest := tar.NewWriter(out), m.Canonical()
+	if err := w.WriteHeader(&tar.Header{Name: manifestEntry, Mode: 0o644, Size: int64(len(manifest)), Format: tar.FormatUSTAR}); err != nil {
+		return err
+	}
+	if _, err := w.Write(manifest); err != nil {
+		return err
+	}
+	if err := w.WriteHeader(&tar.Header{Name: imageEntry, Mode: 0o755, Size: size, Format: tar.FormatUSTAR}); err != nil {
+		return err
+	}
+	_, err := io.Copy(w, image)
+	return errors.Join(err, w.Close())
+}
+
+// ReadImageFile checks what WriteImageFile wrote, and returns the artifact and the image's place in the file.
+// Both are nil when the file does not begin with the manifest of an image.
+func ReadImageFile(file io.ReaderAt) (artifact []byte, image *io.SectionReader, err error) {
+	in := io.NewSectionReader(file, 0, 2*MaxImage)
+	r := tar.NewReader(in)
+	text, err := readEntry(r, manifestEntry, MaxManifest)
+	if err != nil {
+		return nil, nil, nil
+	}
+	m, err := ParseManifest(text)
+	if err != nil || !m.IsImage() {
+		return nil, nil, nil
+	}
+	h, err := r.Next()
+	if err != nil || h.Name != imageEntry || h.Size > MaxImage {
+		return nil, nil, fmt.Errorf("it does not hold an image of at most %d bytes", MaxImage)
+	}
+	offset, _ := in.Seek(0, io.SeekCurrent) // cannot fail
+	if digest, _, err := Hash(r); err != nil || digest != m.Image {
+		return nil, nil, errors.New("its image is cut short, or does not match the sha256 in the manifest")
+	}
+	artifact, err = pack(m, nil)
+	return artifact, io.NewSectionReader(file, offset, h.Size), err
+}

@@ -1,0 +1,95 @@
+// The rolling lane's rows and statements.
+
+package record
+
+import (
+	"context"
+	"time"
+
+	"github.com/jackc/pgx/v5"
+
+	"github.com/forgeyard/forgeyard/cluster"
+	"github.com/forgeyard/forgeyard/fsm"
+	"github.com/forgeyard/forgeyard/roles/deploy/internal/bundle"
+	"github.com/forgeyard/forgeyard/roles/store"
+)
+
+// Action is what a step does to its node.
+type Action string
+
+// The actions. Package rolling has their order.
+const (
+	Stage         Action = "stage"
+	Drain         Action = "drain"
+	Replace       Action = "replace"
+	Verify        Action = "verify"
+	Restore       Action = "restore"
+	VerifyRestore Action = "verify-restore"
+	Undrain       Action = "undrain"
+	Done          Action = "done"
+)
+
+// The outcomes of a node that only a rolling deployment has.
+const (
+	Replaced  NodeOutcome = "replaced"
+	Unchanged NodeOutcome = "unchanged" // it ran the image already
+	Removed   NodeOutcome = "removed"   // it left the cluster during its turn
+)
+
+// RollingStep is the stored intent of one action on one node. It repeats all that is known of the node's turn.
+type RollingStep struct {
+	Seq        int           `json:"seq"`
+	Node       fsm.NodeID    `json:"node"`
+	Name       string        `json:"name"`
+	Action     Action        `json:"action"`
+	Previous   bundle.Digest `json:"previous"`
+	WasDrained bool          `json:"was_drained,omitempty"`
+	Outcome    NodeOutcome   `json:"outcome,omitempty"`
+	Code       Code          `json:"code,omitempty"`
+	Cause      string        `json:"cause,omitempty"`
+	Epoch      fsm.Epoch     `json:"epoch"`
+	At         time.Time     `json:"at"`
+}
+
+// LiveImage returns the newest image target that went live; nil when there is none.
+func (db DB) LiveImage(ctx context.Context) (*Target, error) {
+	return first(db.targets(ctx, `WHERE t.state = 'live' AND t.kind = 'image' ORDER BY t.seq DESC LIMIT 1`))
+}
+
+// Pause holds a rolling deployment before its next node; by "" resumes it. It reports false when the target has ended or is no image.
+func (db DB) Pause(ctx context.Context, target, by string) (accepted bool, err error) {
+	tag, err := db.Store.Exec(ctx, `UPDATE forge.deploy_targets SET paused_by = nullif($2, '')
+		WHERE id = $1 AND kind = 'image' AND state IN ('built', 'rolling')`, target, by)
+	return tag.RowsAffected() > 0, err
+}
+
+// ClaimRolling moves a built image target to rolling, which authorises its image.
+func (db DB) ClaimRolling(ctx context.Context, g cluster.RoleGuard, target string, d Deployment) error {
+	return db.Store.Fenced(ctx, g, func(b *pgx.Batch) {
+		b.Queue(`
+WITH claimed AS (UPDATE forge.deploy_targets SET state = 'rolling' WHERE id = $1 AND state = 'built' RETURNING id)
+INSERT INTO forge.deployments (id, target_id, prior_revision, nodes, changed_modules, phase, expires_at)
+SELECT $2, id, '', $3, '{}', 'rolling', coordination.clock() FROM claimed`, target, d.ID, d.Nodes)
+	})
+}
+
+// AddStep stores the intent of a step, with its event.
+func (db DB) AddStep(ctx context.Context, g cluster.RoleGuard, t Target, s RollingStep) error {
+	return db.Store.Fenced(ctx, g, func(b *pgx.Batch) {
+		b.Queue(`INSERT INTO forge.rolling_steps (deployment_id, seq, node, name, action, previous, was_drained, outcome, code, cause)
+			VALUES ($1, $2, $3, $4, $5, $6, $7, $8, $9, $10)`,
+			t.Deployment.ID, len(t.RollingSteps)+1, s.Node.String(), s.Name, s.Action, s.Previous, s.WasDrained, s.Outcome, s.Code, store.Text(s.Cause, maxCause))
+		b.Queue(`INSERT INTO forge.outbox (kind, data) VALUES ('deploy.step', jsonb_build_object('subject', 'deploy/' || $1, 'node', $2::text, 'action', $3::text))`,
+			t.ID, s.Name, s.Action)
+	})
+}
+
+// ConcludeRolling writes the outcome and the receipt. An abort that came before a live verdict leaves the target rolling.
+func (db DB) ConcludeRolling(ctx context.Context, g cluster.RoleGuard, deployment string, v Verdict) (s Standing, err error) {
+	err = db.Store.Fenced(ctx, g, func(b *pgx.Batch) {
+		b.Queue(concludeSQL, deployment, v.Outcome, v.Code, store.Text(v.Cause, maxCause), v.Nodes, v.Canary, v.RollbackVerified)
+		b.Queue(`UPDATE forge.deployments SET phase = 'done', steps = '[]' WHERE id = $1 AND phase = 'finalize'`, deployment) // nothing is left to finalize
+		queueStanding(b, deployment, &s)
+	})
+	return s, err
+}

@@ -1,0 +1,211 @@
+// Package rolling replaces the daemons with another image, one node at a time. It runs in the
+// DeploymentCoordinator's loop. Every step is stored first and can be repeated, so a new epoch resumes it.
+//
+// This file: a deployment from its preconditions to its receipt.
+package rolling
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"log/slog"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/oklog/ulid/v2"
+
+	"github.com/forgeyard/forgeyard/cluster"
+	"github.com/forgeyard/forgeyard/cluster/admin"
+	"github.com/forgeyard/forgeyard/cluster/membership"
+	"github.com/forgeyard/forgeyard/fsm"
+	"github.com/forgeyard/forgeyard/roles/artifact"
+	"github.com/forgeyard/forgeyard/roles/deploy/internal/coordinator"
+	"github.com/forgeyard/forgeyard/roles/deploy/internal/record"
+	"github.com/forgeyard/forgeyard/roles/deploy/provider"
+)
+
+const (
+	pollEvery  = 100 * time.Millisecond // while a step waits
+	pausedPoll = time.Second
+)
+
+// Operator changes the fleet; admin.Operator is one.
+type Operator interface {
+	CanStop(ctx context.Context, node string) (membership.Verdict, error)
+	Drain(context.Context, admin.Request) (admin.Change, error)
+	Undrain(context.Context, admin.Request) (admin.Change, error)
+}
+
+// Config is everything that the lane uses.
+type Config struct {
+	DB          record.DB
+	Blobs       artifact.Kept
+	Fleet       coordinator.Fleet
+	Operator    func() Operator
+	Provider    provider.Provider // nil when none is configured
+	DataDir     string
+	StepTimeout time.Duration
+
+	Changed func()
+	Stored  func(context.Context, record.Phase) // called with a step's action after it was committed
+	Ended   func(record.State)
+	Logger  *slog.Logger
+	Now     func() time.Time
+}
+
+// Lane drives image targets. Only the coordinator's loop may call Advance.
+type Lane struct {
+	cfg   Config
+	timer stepTimer
+}
+
+// New makes a lane.
+func New(cfg Config) *Lane { return &Lane{cfg: cfg} }
+
+// Preconditions lists every reason why a rolling deployment cannot start.
+func (l *Lane) Preconditions(ctx context.Context, nodes []coordinator.NodeStatus) (problems []string) {
+	if l.cfg.Provider == nil {
+		return []string{errNoProvider.Error()}
+	}
+	if want := l.cfg.Fleet.ExpectedSize; want > 0 && len(nodes) != want {
+		problems = append(problems, fmt.Sprintf("the fleet has %d members, and deploy.expected_fleet_size is %d", len(nodes), want))
+	}
+	for _, n := range nodes {
+		if err := serving(n); err != nil {
+			problems = append(problems, n.Name+": "+err.Error())
+		}
+	}
+	for _, n := range nodes {
+		if err := l.canStop(ctx, n.Node); err != nil {
+			return append(problems, err.Error()) // the other voters would get the same answer
+		}
+	}
+	return problems
+}
+
+// Advance does the next piece of work on a built or rolling target, and returns when the one after it is due.
+func (l *Lane) Advance(ctx context.Context, g cluster.RoleGuard, t record.Target) (time.Duration, error) {
+	if t.State == record.Built {
+		return l.claim(ctx, g, t)
+	}
+	if len(t.RollingSteps) > 0 {
+		switch last := t.RollingSteps[len(t.RollingSteps)-1]; {
+		case last.Action != record.Done:
+			return turn{l, g, t, last}.advance(ctx)
+		case last.Code != "":
+			return 0, l.conclude(ctx, g, t, last.Code, last.Cause)
+		}
+	}
+	next, found := l.nextNode(g, t)
+	switch {
+	case t.AbortRequestedBy != "":
+		return 0, l.conclude(ctx, g, t, record.CodeAborted, "aborted by "+t.AbortRequestedBy)
+	case !found:
+		return 0, l.conclude(ctx, g, t, "", "")
+	case t.PausedBy != "":
+		return pausedPoll, nil
+	}
+	return 0, l.store(ctx, g, t, record.RollingStep{Node: next.Node, Name: membership.Name(next), Action: record.Stage, WasDrained: next.State == fsm.Draining})
+}
+
+func (l *Lane) claim(ctx context.Context, g cluster.RoleGuard, t record.Target) (time.Duration, error) {
+	nodes := l.cfg.Fleet.Inspect(ctx)
+	if problems := l.Preconditions(ctx, nodes); len(problems) > 0 {
+		// A node that has just started needs a moment.
+		if l.cfg.Provider != nil && l.elapsed(g, t) < l.cfg.Fleet.Timeout {
+			return pollEvery, nil
+		}
+		cause := strings.Join(problems, "; ")
+		if err := l.cfg.DB.Refuse(ctx, g, t.ID, record.Refused, record.CodePrecondition, cause); err != nil {
+			return 0, err
+		}
+		l.ended(t, record.Refused, cause)
+		return 0, nil
+	}
+	d := record.Deployment{ID: ulid.Make().String()}
+	for _, n := range nodes {
+		d.Nodes = append(d.Nodes, n.Member)
+	}
+	defer l.cfg.Changed()
+	return 0, l.cfg.DB.ClaimRolling(ctx, g, t.ID, d)
+}
+
+// nextNode picks among the members that have had no turn: followers first, then the coordinator, the leader last.
+func (l *Lane) nextNode(g cluster.RoleGuard, t record.Target) (fsm.Member, bool) {
+	v := l.cfg.Fleet.View()
+	left := slices.DeleteFunc(slices.Clone(v.Members), func(m fsm.Member) bool {
+		return m.State != fsm.Active && m.State != fsm.Draining ||
+			slices.ContainsFunc(t.RollingSteps, func(s record.RollingStep) bool { return s.Node == m.Node })
+	})
+	if len(left) == 0 {
+		return fsm.Member{}, false
+	}
+	rank := map[fsm.NodeID]int{g.Owner(): 1}
+	rank[v.KnownLeader] = 2
+	return slices.MinFunc(left, func(a, b fsm.Member) int { return cmp.Or(rank[a.Node]-rank[b.Node], strings.Compare(a.Name, b.Name)) }), true
+}
+
+func (l *Lane) store(ctx context.Context, g cluster.RoleGuard, t record.Target, s record.RollingStep) error {
+	if err := l.cfg.DB.AddStep(ctx, g, t, s); err != nil {
+		return err
+	}
+	l.cfg.Logger.Info("rolling step", "target", t.ID, "node", s.Name, "action", s.Action, "cause", s.Cause)
+	l.cfg.Changed()
+	l.cfg.Stored(ctx, record.Phase(s.Action))
+	return nil
+}
+
+// conclude writes the receipt; code "" means that every member runs the image.
+func (l *Lane) conclude(ctx context.Context, g cluster.RoleGuard, t record.Target, code record.Code, cause string) error {
+	v := record.Verdict{Outcome: record.Live, Code: code, Cause: cause, Nodes: map[fsm.NodeID]record.NodeOutcome{}, Canary: record.CanaryNotRun, RollbackVerified: true}
+	if code != "" {
+		v.Outcome = record.Failed
+	}
+	for _, m := range t.Deployment.Nodes {
+		v.Nodes[m.Node] = record.Untouched
+	}
+	for _, s := range t.RollingSteps {
+		if s.Action != record.Done {
+			continue
+		}
+		v.Nodes[s.Node] = s.Outcome
+		switch s.Outcome {
+		case record.Replaced:
+			v.Canary, v.RollbackVerified = record.CanaryPassed, false // it keeps the new image
+		case record.Restored, record.Unverified:
+			if v.Canary == record.CanaryNotRun && code != record.CodeAborted {
+				v.Canary = record.CanaryFailed
+			}
+			v.RollbackVerified = v.RollbackVerified && s.Outcome == record.Restored
+		}
+	}
+	standing, err := l.cfg.DB.ConcludeRolling(ctx, g, t.Deployment.ID, v)
+	if err == nil && standing.State.Final() {
+		l.ended(t, standing.State, cause)
+	}
+	return err
+}
+
+func (l *Lane) ended(t record.Target, state record.State, cause string) {
+	l.cfg.Changed()
+	l.cfg.Ended(state)
+	l.cfg.Logger.Info("target ended", "target", t.ID, "image", t.Image.Short(), "state", state, "cause", cause)
+}
+
+// stepTimer times the newest step. It restarts with each epoch, so that an outage does not use up a step's time.
+type stepTimer struct {
+	target   string
+	steps    int
+	epoch    fsm.Epoch
+	began    time.Time
+	observed time.Time // when a waiting step last asked the provider
+	failures int       // of the provider, in this step
+}
+
+func (l *Lane) elapsed(g cluster.RoleGuard, t record.Target) time.Duration {
+	if s := l.timer; s.target != t.ID || s.steps != len(t.RollingSteps) || s.epoch != g.Epoch() {
+		l.timer = stepTimer{target: t.ID, steps: len(t.RollingSteps), epoch: g.Epoch(), began: l.cfg.Now()}
+	}
+	return l.cfg.Now().Sub(l.timer.began)
+}

@@ -1,0 +1,283 @@
+// One node's turn.
+//
+//	stage -> drain -> replace -> verify ---------------------> undrain -> done
+//	  |        |         |         |                             ^
+//	  |        |         +---------+-> restore -> verify-restore-+      on a failure or an abort
+//	  |        +-------------------------------------------------+
+//	  +-> done
+//
+// A node that cannot be restored stays drained.
+
+package rolling
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"net"
+	"os"
+	"path/filepath"
+	"time"
+
+	"github.com/forgeyard/forgeyard/cluster"
+	"github.com/forgeyard/forgeyard/cluster/admin"
+	"github.com/forgeyard/forgeyard/fsm"
+	"github.com/forgeyard/forgeyard/roles/artifact"
+	"github.com/forgeyard/forgeyard/roles/deploy/internal/bundle"
+	"github.com/forgeyard/forgeyard/roles/deploy/internal/coordinator"
+	"github.com/forgeyard/forgeyard/roles/deploy/internal/record"
+	"github.com/forgeyard/forgeyard/roles/deploy/provider"
+)
+
+const (
+	// providerTries is how often a provider may fail in one step. A restore is retried until its timeout instead.
+	providerTries = 3
+	observeEvery  = time.Second
+	// inspectTimeout is short because a call to a process that has just stopped gets no answer.
+	inspectTimeout = time.Second
+)
+
+var errNoProvider = errors.New("no rolling provider is configured; set deploy.provider on every daemon")
+
+// providerError is a failed call of the provider. Every other error of a step is a reason to wait.
+type providerError struct{ error }
+
+// stoppedError says that the new process has exited, so that waiting is pointless.
+type stoppedError struct{ error }
+
+type turn struct {
+	*Lane
+	guard  cluster.RoleGuard
+	target record.Target
+	step   record.RollingStep
+}
+
+// advance tries the stored step once, and stores the next one when it has succeeded or finally failed.
+func (t turn) advance(ctx context.Context) (time.Duration, error) {
+	elapsed, s := t.elapsed(t.guard, t.target), t.step
+	if m, known := t.cfg.Fleet.View().Member(s.Node); !known || m.State == fsm.Leaving || m.State == fsm.Removed {
+		s.Action, s.Outcome = record.Done, record.Removed
+		return 0, t.store(ctx, t.guard, t.target, s)
+	}
+	if by := t.target.AbortRequestedBy; by != "" && s.Code == "" && s.Action != record.Undrain {
+		return 0, t.store(ctx, t.guard, t.target, failed(s, record.CodeAborted, "aborted by "+by))
+	}
+	bounded, cancel := context.WithTimeout(ctx, t.cfg.StepTimeout)
+	next, err := t.try(bounded)
+	cancel()
+	switch {
+	case ctx.Err() != nil:
+		return 0, ctx.Err() // the role has moved, which the drain of this node does on purpose
+	case err == nil:
+		return 0, t.store(ctx, t.guard, t.target, next)
+	}
+	pause, final := pollEvery, errors.As(err, new(stoppedError))
+	if errors.As(err, new(providerError)) {
+		t.timer.failures++
+		pause, final = observeEvery, t.timer.failures >= providerTries && (s.Action == record.Stage || s.Action == record.Replace)
+	}
+	if !final {
+		if elapsed < t.cfg.StepTimeout {
+			return pause, nil
+		}
+		err = fmt.Errorf("not done after %s: %w", t.cfg.StepTimeout, err)
+	}
+	codes := map[record.Action]record.Code{record.Stage: record.CodePrepare, record.Drain: record.CodePrepare, record.Replace: record.CodeApply, record.Undrain: record.CodeCommit}
+	code, named := codes[s.Action]
+	if !named {
+		code = record.CodeVerify
+	}
+	return 0, t.store(ctx, t.guard, t.target, failed(s, code, fmt.Sprintf("%s: %s: %v", s.Name, s.Action, err)))
+}
+
+// failed returns the step that follows a failure of s. The first failure's code stays.
+func failed(s record.RollingStep, code record.Code, cause string) record.RollingStep {
+	if s.Code == "" {
+		s.Code, s.Cause = code, cause
+	} else {
+		s.Cause += "; then " + cause
+	}
+	switch s.Action {
+	case record.Stage:
+		s.Action, s.Outcome = record.Done, record.Untouched
+	case record.Drain:
+		s.Action, s.Outcome = record.Undrain, record.Untouched
+	case record.Replace, record.Verify:
+		s.Action = record.Restore
+	case record.Restore, record.VerifyRestore:
+		s.Action, s.Outcome = record.Done, record.Unverified
+	default:
+		s.Action = record.Done
+	}
+	return s
+}
+
+// try does the stored step, and returns the one that follows its success.
+func (t turn) try(ctx context.Context) (next record.RollingStep, err error) {
+	next = t.step
+	if t.cfg.Provider == nil {
+		return next, providerError{errNoProvider}
+	}
+	request := admin.Request{Node: next.Node.String(), Reason: "rolling deployment " + t.target.ID}
+	switch t.step.Action {
+	case record.Stage:
+		next.Action = record.Drain
+		if next.Previous, err = t.stage(ctx); next.Previous == t.target.Image {
+			next.Action, next.Outcome = record.Done, record.Unchanged
+		}
+	case record.Drain:
+		next.Action = record.Replace
+		if err = t.canStop(ctx, next.Node); err == nil {
+			_, err = t.cfg.Operator().Drain(ctx, request)
+		}
+	case record.Replace:
+		next.Action, err = record.Verify, t.replace(ctx)
+	case record.Verify:
+		next.Action, next.Outcome, err = record.Undrain, record.Replaced, t.verify(ctx, t.target.Image)
+	case record.Restore:
+		next.Action, err = record.VerifyRestore, ofProvider(t.cfg.Provider.Replace(ctx, t.request(next.Previous)))
+	case record.VerifyRestore:
+		next.Action, next.Outcome, err = record.Undrain, record.Restored, t.verify(ctx, next.Previous)
+	case record.Undrain:
+		if next.Action = record.Done; !next.WasDrained {
+			_, err = t.cfg.Operator().Undrain(ctx, request)
+		}
+	default:
+		err = fmt.Errorf("this build does not know the action %q", t.step.Action)
+	}
+	return next, err
+}
+
+func ofProvider(err error) error {
+	if err != nil {
+		return providerError{err}
+	}
+	return nil
+}
+
+func (t turn) request(image bundle.Digest) provider.Request {
+	m, _ := t.cfg.Fleet.View().Member(t.step.Node)
+	host, _, _ := net.SplitHostPort(string(m.Endpoint)) // Raft has validated it
+	return provider.Request{
+		Deployment: t.target.Deployment.ID, Node: t.step.Node, Step: string(t.step.Action), Name: t.step.Name, Host: host,
+		Generation: t.guard.Generation(), Epoch: t.guard.Epoch(), Image: image.Hex(),
+	}
+}
+
+// stage returns the image that the node runs. The provider must agree, or it manages another process.
+func (t turn) stage(ctx context.Context) (previous bundle.Digest, err error) {
+	n := t.cfg.Fleet.InspectOne(ctx, t.step.Node, inspectTimeout)
+	if err := serving(n); err != nil {
+		return "", err
+	}
+	if previous = n.Report.Image; previous == t.target.Image {
+		return previous, nil
+	}
+	request := t.request(t.target.Image)
+	seen, err := t.cfg.Provider.Observe(ctx, request)
+	if err == nil && seen.Image != previous.Hex() {
+		err = fmt.Errorf("the node runs image %s, but the provider sees a process that is %s %.12s", previous.Short(), seen.State, seen.Image)
+	}
+	if err != nil {
+		return "", ofProvider(err)
+	}
+	request.File = filepath.Join(t.cfg.DataDir, "cache", "image")
+	defer os.Remove(request.File)
+	if err := t.fetch(ctx, request.File); err != nil {
+		return "", fmt.Errorf("fetch the image: %w", err)
+	}
+	return previous, ofProvider(t.cfg.Provider.Stage(ctx, request))
+}
+
+func (t turn) fetch(ctx context.Context, path string) error {
+	digest, err := artifact.ParseDigest(string(t.target.Image))
+	if err != nil {
+		return err
+	}
+	if t.cfg.Blobs == nil {
+		return errors.New("this daemon has no cas.url")
+	}
+	blob, _, err := t.cfg.Blobs.Get(ctx, digest)
+	if err != nil {
+		return err
+	}
+	defer blob.Close()
+	if err := os.MkdirAll(filepath.Dir(path), 0o700); err != nil {
+		return err
+	}
+	f, err := os.OpenFile(path, os.O_WRONLY|os.O_CREATE|os.O_TRUNC, 0o600)
+	if err != nil {
+		return err
+	}
+	_, err = io.Copy(f, blob) // the store verifies the hash
+	return errors.Join(err, f.Close())
+}
+
+// replace asks the provider first, because an earlier epoch may have begun or finished this step.
+func (t turn) replace(ctx context.Context) error {
+	request := t.request(t.target.Image)
+	seen, err := t.cfg.Provider.Observe(ctx, request)
+	switch {
+	case err != nil:
+		return ofProvider(err)
+	case seen.State == provider.Changing:
+		return errors.New("the provider is still changing the process")
+	case seen.Image == request.Image:
+		return nil
+	case seen.State == provider.Running:
+		// Another voter may have failed since the drain.
+		if err := t.canStop(ctx, t.step.Node); err != nil {
+			return err
+		}
+	}
+	if err := t.guard.CheckActive(); err != nil {
+		return err
+	}
+	return ofProvider(t.cfg.Provider.Replace(ctx, request))
+}
+
+// verify returns nil once the node is a member that runs exactly the image, has caught up and would be ready if undrained.
+func (t turn) verify(ctx context.Context, image bundle.Digest) error {
+	index := t.cfg.Fleet.View().Index
+	n := t.cfg.Fleet.InspectOne(ctx, t.step.Node, inspectTimeout)
+	err := serving(n)
+	switch {
+	case err != nil:
+	case n.Report.Image != image:
+		err = fmt.Errorf("it runs image %s instead of %s", n.Report.Image.Short(), image.Short())
+	case n.Report.Applied < index:
+		err = errors.New("it has not caught up with the log")
+	}
+	if n.Report != nil || t.cfg.Now().Sub(t.timer.observed) < observeEvery {
+		return err
+	}
+	t.timer.observed = t.cfg.Now()
+	if seen, failure := t.cfg.Provider.Observe(ctx, t.request(image)); failure == nil && seen.State == provider.Stopped {
+		return stoppedError{fmt.Errorf("the process stopped %s", seen.Detail)}
+	}
+	return err
+}
+
+// serving says why a node does not count as healthy.
+func serving(n coordinator.NodeStatus) error {
+	switch r := n.Report; {
+	case r == nil:
+		return errors.New(n.Error)
+	case r.Image == "":
+		return errors.New("it reports no image; set deploy.provider there")
+	case r.Incarnation != n.Incarnation:
+		return errors.New("it has restarted, and the membership does not show that yet")
+	case r.NotServing != "":
+		return errors.New("it is not ready: " + r.NotServing)
+	}
+	return nil
+}
+
+func (l *Lane) canStop(ctx context.Context, node fsm.NodeID) error {
+	verdict, err := l.cfg.Operator().CanStop(ctx, node.String())
+	if err != nil {
+		return err
+	}
+	return verdict.Err()
+}

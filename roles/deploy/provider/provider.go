@@ -1,0 +1,64 @@
+// Package provider is how a rolling deployment replaces a daemon's process. A provider outlives the daemons.
+// docs/upgrades.md describes the contract, and systemd.sh implements it for systemd hosts.
+//
+// This file: the contract.
+package provider
+
+import (
+	"context"
+	"strings"
+
+	"github.com/forgeyard/forgeyard/fsm"
+)
+
+// Provider replaces daemons. Every call may be repeated. Stage and Replace must refuse a
+// request whose (Generation, Epoch) is below one that the provider has seen for the node.
+type Provider interface {
+	// Stage makes the image in File available to the node, and keeps the image that the node runs now.
+	Stage(context.Context, Request) error
+	// Replace restarts the node on a staged or kept image. It does nothing when the node runs that image.
+	Replace(context.Context, Request) error
+	// Observe says what the node runs.
+	Observe(context.Context, Request) (Observation, error)
+}
+
+// Request is the argument of every call. Deployment, Node and Step identify it.
+type Request struct {
+	Deployment string         `json:"deployment"`
+	Node       fsm.NodeID     `json:"node"`
+	Step       string         `json:"step"`
+	Name       string         `json:"name"` // of the node
+	Host       string         `json:"host"` // of its advertised cluster address
+	Generation fsm.Generation `json:"generation"`
+	Epoch      fsm.Epoch      `json:"epoch"`
+	Image      string         `json:"image"`          // SHA-256 in hex
+	File       string         `json:"file,omitempty"` // Stage only: the image, until the call returns
+}
+
+// State is the state of a node's process.
+type State string
+
+// The states of a process.
+const (
+	Running  State = "running"
+	Changing State = "changing" // it is being stopped or started
+	Stopped  State = "stopped"
+)
+
+// Observation is the answer of Observe.
+type Observation struct {
+	State  State  `json:"state"`
+	Image  string `json:"image,omitempty"`  // of a running process: SHA-256 in hex
+	Detail string `json:"detail,omitempty"` // of a stopped one: why it stopped
+}
+
+// Open returns the provider that the setting deploy.provider names; nil for "".
+func Open(setting string) Provider {
+	if socket, ok := strings.CutPrefix(setting, "unix://"); ok {
+		return supervisor{socket}
+	}
+	if setting == "" {
+		return nil
+	}
+	return executable{setting}
+}
