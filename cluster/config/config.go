@@ -177,7 +177,7 @@ func Default() Config {
 		HTTP:      HTTP{Listen: "127.0.0.1:7480"},
 		Postgres:  Postgres{OnLoss: "Refuse"},
 		API:       API{Metrics: "Permission"},
-		Roles:     []fsm.Role{fsm.SchedulerLeader, fsm.ReleaseCoordinator, fsm.DeploymentCoordinator},
+		Roles:     []fsm.Role{fsm.SchedulerLeader, fsm.ReleaseCoordinator, fsm.DeploymentCoordinator, fsm.MigrationCoordinator},
 		CAS:       CAS{Grace: 24 * time.Hour, Every: 6 * time.Hour},
 		Retention: Retention{Runs: 30 * 24 * time.Hour, Events: 3 * 24 * time.Hour},
 		Deploy:    defaultDeploy(),

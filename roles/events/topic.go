@@ -13,8 +13,11 @@ const (
 	Logs       = "logs"       // bytes of a log were stored: whoever follows one
 	Promotions = "promotions" // a promotion was requested, approved or given up: the release coordinator
 	Deploys    = "deploys"    // a deployment target was promoted or moved: the deployment coordinator and every participant
+	Migrations = "migrations" // migration steps were requested: the migration coordinator
 	Happens    = "events"     // the outbox grew; every topic but Logs says so too
 )
 
 // Topics lists every topic.
-func Topics() []string { return []string{Work, Orders, Cancels, Logs, Happens, Promotions, Deploys} }
+func Topics() []string {
+	return []string{Work, Orders, Cancels, Logs, Happens, Promotions, Deploys, Migrations}
+}

@@ -79,7 +79,7 @@ func (a *app) tree(deps Deps) *cobra.Command {
 	a.globals(root)
 	add(root, "Processes:", deps.Dev, deps.Demo, deps.Daemon, deps.Agent)
 	add(root, "Use the fleet:", a.runCommand(), a.releaseCommand(), a.deployCommand(), a.queuesCommand(), a.eventsCommand())
-	add(root, "Operate the fleet:", a.clusterCommand(), a.nodeCommand(), a.agentsCommand(), a.actorsCommand(), a.auditCommand(), a.consoleCommand(), a.gcCommand())
+	add(root, "Operate the fleet:", a.clusterCommand(), a.nodeCommand(), a.agentsCommand(), a.actorsCommand(), a.auditCommand(), a.consoleCommand(), a.gcCommand(), a.migrateCommand())
 	add(root, "Set up:", a.pkiCommand(), a.tokenCommand(), a.configCommand(), a.monitoringCommand())
 	add(root, "", a.explainCommand(), a.versionCommand(deps.Version))
 	fitHelp(root, a.io.Width)

@@ -17,7 +17,7 @@ import (
 
 func (a *app) clusterCommand() *cobra.Command {
 	c := group(&cobra.Command{Use: "cluster", Short: "See and change the fleet of daemons"})
-	c.AddCommand(a.statusCommand(), a.membersCommand(), a.rolesCommand(), a.addCommand(), a.promoteCommand())
+	c.AddCommand(a.statusCommand(), a.membersCommand(), a.versionsCommand(), a.rolesCommand(), a.addCommand(), a.promoteCommand())
 	c.AddCommand(a.doctorCommand(), a.clusterWhyCommand(), a.whatIfCommand(), a.canStopCommand(), a.clusterHistoryCommand())
 	c.AddCommand(a.operationCommands()...)
 	c.AddCommand(a.recoverCommand(), a.snapshotCommand())
@@ -230,6 +230,7 @@ func (a *app) membersCommand() *cobra.Command {
 			return a.print(result{doc: l, names: names, draw: func(p *painter) {
 				p.banner(l.Headline)
 				p.members(l.Members, l.Reasons)
+				drawSkew(p, a.skew(c.Context()))
 				p.provenance(l.Provenance)
 				p.problem(l.Reasons, "")
 			}})

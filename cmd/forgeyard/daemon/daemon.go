@@ -26,6 +26,7 @@ import (
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/server"
 	"github.com/forgeyard/forgeyard/roles/deploy"
 	"github.com/forgeyard/forgeyard/roles/events"
+	"github.com/forgeyard/forgeyard/roles/migration"
 	"github.com/forgeyard/forgeyard/roles/release"
 	"github.com/forgeyard/forgeyard/roles/runner"
 	"github.com/forgeyard/forgeyard/roles/scheduler"
@@ -55,7 +56,8 @@ type Outside struct {
 	ConfigWarnings []string    // for doctor
 	Modules        []NewModule // an embedder's own, after the built-in ones
 
-	Release release.Destinations // an embedder's own publishers, beside those of the configuration
+	MigrationSteps []migration.Step     // an embedder's backfills and contracts, in order
+	Release        release.Destinations // an embedder's own publishers, beside those of the configuration
 
 	Postgres  store.Dial                            // reaches PostgreSQL; nil in production
 	Disk      Disk                                  // between the Raft engine and its disk; empty in production

@@ -61,6 +61,7 @@ func (d *Daemon) builtinModules() []func(context.Context) (Module, error) {
 		d.raftStateModule,
 		d.releaseModule,
 		d.deployModule,
+		d.migrationModule,
 		d.operationsModule,
 	}
 }

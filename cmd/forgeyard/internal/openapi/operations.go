@@ -5,6 +5,7 @@ package openapi
 import (
 	"github.com/forgeyard/forgeyard/actors"
 	"github.com/forgeyard/forgeyard/cluster/admin"
+	"github.com/forgeyard/forgeyard/cluster/features"
 	"github.com/forgeyard/forgeyard/cluster/health"
 	"github.com/forgeyard/forgeyard/cluster/membership"
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/audit"
@@ -15,6 +16,7 @@ import (
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/server"
 	"github.com/forgeyard/forgeyard/roles/artifact"
 	"github.com/forgeyard/forgeyard/roles/deploy"
+	"github.com/forgeyard/forgeyard/roles/migration"
 	release "github.com/forgeyard/forgeyard/roles/release/model"
 	"github.com/forgeyard/forgeyard/roles/runner"
 	"github.com/forgeyard/forgeyard/roles/scheduler"
@@ -85,17 +87,24 @@ func operations() map[string]entry {
 		"POST /v1/promotions/{id}/abandon":     {"Fail a promotion that is stuck", "", none, promotion},
 		"POST /v1/promotions/{id}/retry":       {"Repeat a failed promotion", key, none, promotion},
 
-		"POST /v1/deploy/plan":            {"Check an artifact against the fleet", "", bytes, is[deploy.PlanDocument]()},
-		"POST /v1/deployments":            {"Deploy an artifact", key, bytes, target},
-		"GET /v1/deployments":             {"List deployments, newest first", "limit after", none, is[deploy.ListDocument]()},
-		"GET /v1/deployments/{id}":        {"A deployment with its receipt", "", none, target},
-		"POST /v1/deployments/{id}/abort": {"Abort a deployment", "", none, target},
-		"GET /v1/deploy/status":           {"What is live, and each node's revision", "", none, is[deploy.StatusDocument]()},
-		"GET /v1/deploy/manifest":         {"The manifest of what is live", "", none, is[deploy.Manifest]()},
-		"POST /v1/deploy/rollback":        {"Deploy the previous revision", key, is[deploy.RollbackRequest](), target},
-		"POST /v1/deploy/force-rollback":  {"Make the previous revision live without preconditions", key, is[deploy.RollbackRequest](), target},
-		"GET /v1/docs/{page...}":          {"A page of the deployed documentation", "", none, text},
-		"POST /v1/hooks/{name}":           {"Call a hook module, with a token or a signature", "X-Hub-Signature-256", object, is[deploy.HookResult]()},
+		"POST /v1/deploy/plan":             {"Check an artifact against the fleet", "", bytes, is[deploy.PlanDocument]()},
+		"POST /v1/deployments":             {"Deploy an artifact", key, bytes, target},
+		"GET /v1/deployments":              {"List deployments, newest first", "limit after", none, is[deploy.ListDocument]()},
+		"GET /v1/deployments/{id}":         {"A deployment with its receipt", "", none, target},
+		"POST /v1/deployments/{id}/abort":  {"Abort a deployment", "", none, target},
+		"POST /v1/deployments/{id}/pause":  {"Hold a rolling deployment before its next node", "", none, target},
+		"POST /v1/deployments/{id}/resume": {"Continue a rolling deployment", "", none, target},
+		"POST /v1/deploy/images":           {"Upload a daemon image", "", bytes, is[deploy.ImageDocument]()},
+		"GET /v1/deploy/status":            {"What is live, and each node's revision", "", none, is[deploy.StatusDocument]()},
+		"GET /v1/deploy/manifest":          {"The manifest of what is live", "", none, is[deploy.Manifest]()},
+		"POST /v1/deploy/rollback":         {"Deploy the previous revision", key, is[deploy.RollbackRequest](), target},
+		"POST /v1/deploy/force-rollback":   {"Make the previous revision live without preconditions", key, is[deploy.RollbackRequest](), target},
+		"GET /v1/docs/{page...}":           {"A page of the deployed documentation", "", none, text},
+		"POST /v1/hooks/{name}":            {"Call a hook module, with a token or a signature", "X-Hub-Signature-256", object, is[deploy.HookResult]()},
+
+		"GET /v1/migrations":       {"Schema versions, backfills and contract steps", "", none, is[migration.Status]()},
+		"POST /v1/migrations/up":   {"Request the unfinished migration steps", "", none, is[migration.Status]()},
+		"GET /v1/cluster/versions": {"The members' builds, and the supported mixes", "", none, is[features.Report]()},
 
 		"GET /v1/cluster/status":       {"Quorum, leader, roles and findings", "", none, is[health.ClusterStatus]()},
 		"GET /v1/cluster/members":      {"List members", "", none, is[health.MemberList]()},

@@ -1,0 +1,111 @@
+// Package features declares which versions work together, and reports the skew of a cluster.
+// The rule is N/N-1: a build works with the release before it, which is commit c98472f.
+package features
+
+import (
+	"fmt"
+	"net/http"
+	"strings"
+
+	"github.com/forgeyard/forgeyard/cluster/access"
+	"github.com/forgeyard/forgeyard/cluster/health"
+	"github.com/forgeyard/forgeyard/cluster/membership"
+	"github.com/forgeyard/forgeyard/fsm"
+)
+
+// PreviousRelease is the build N-1.
+const PreviousRelease = "c98472f"
+
+// Support says until when a pair of versions works together.
+type Support string
+
+// The extents of support.
+const (
+	Always          Support = "supported"
+	UntilActivation Support = "until activation"
+	UntilContract   Support = "until a contract step"
+)
+
+// Pair is one cell of the matrix.
+type Pair struct {
+	Part    string  `json:"part"`
+	With    string  `json:"with"`
+	Support Support `json:"support"`
+}
+
+// Matrix lists the supported mixes of this build (N) and PreviousRelease (N-1). No other mix is supported.
+func Matrix() []Pair {
+	return []Pair{
+		{"daemon N-1", "daemon N", UntilActivation},
+		{"daemon N-1", "schema N", UntilContract},
+		{"daemon N", "schema and data directory N-1", Always},
+		{"agent N-1", "daemon N", Always},
+		{"agent N", "daemon N-1", Always},
+		{"CLI N-1", "daemon N", Always},
+		{"CLI N", "daemon N-1", "the commands of N-1"},
+	}
+}
+
+// Member is the version of one member.
+type Member struct {
+	Name      string             `json:"name"`
+	Build     string             `json:"build"`
+	Supports  fsm.FeatureVersion `json:"supports"`
+	HoldsBack bool               `json:"holds_back"` // it keeps the latest feature version from being activated
+}
+
+// Report is the answer of GET /v1/cluster/versions.
+type Report struct {
+	APIVersion string             `json:"apiVersion"`
+	Kind       string             `json:"kind"`
+	Active     fsm.FeatureVersion `json:"active_feature"`
+	Latest     fsm.FeatureVersion `json:"latest_feature"` // of the answering daemon's build
+	Members    []Member           `json:"members"`
+	Previous   string             `json:"previous_release"`
+	Matrix     []Pair             `json:"matrix"`
+	Findings   []health.Finding   `json:"findings"`
+}
+
+// The codes of the findings.
+const (
+	CodeHeldBack = "FY-FEATURE-010"
+	CodeInactive = "FY-FEATURE-011"
+)
+
+// Of describes the versions in a view.
+func Of(v fsm.View) Report {
+	r := Report{
+		APIVersion: "forgeyard.dev/v1", Kind: "Versions", Active: v.Feature, Latest: fsm.LatestFeature(),
+		Members: []Member{}, Previous: PreviousRelease, Matrix: Matrix(), Findings: []health.Finding{},
+	}
+	var older []string
+	for _, m := range v.Members {
+		row := Member{Name: membership.Name(m), Build: m.Build, Supports: fsm.FeatureVersion(m.Protocol.Max)}
+		if row.HoldsBack = row.Supports < r.Latest; row.HoldsBack {
+			older = append(older, fmt.Sprintf("%s (build %s)", row.Name, row.Build))
+		}
+		r.Members = append(r.Members, row)
+	}
+	switch {
+	case len(v.Members) == 0 || r.Active >= r.Latest:
+	case older != nil:
+		r.Findings = append(r.Findings, health.Finding{
+			Code: CodeHeldBack, Severity: health.SeverityNote, Fix: "upgrade them, then run: forgeyard cluster activate",
+			Summary: fmt.Sprintf("feature version %d is held back by %s", r.Latest, strings.Join(older, ", ")),
+		})
+	default:
+		r.Findings = append(r.Findings, health.Finding{
+			Code: CodeInactive, Severity: health.SeverityNote, Fix: "when you no longer need to downgrade, run: forgeyard cluster activate",
+			Summary: fmt.Sprintf("every member supports feature version %d, but %d is active", r.Latest, r.Active),
+		})
+	}
+	return r
+}
+
+// Route serves the report of the current view.
+func Route(view func() fsm.View) access.Route {
+	return access.Route{
+		Method: http.MethodGet, Pattern: "/v1/cluster/versions", Permission: access.ClusterRead,
+		Handler: http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { access.WriteJSON(w, http.StatusOK, Of(view())) }),
+	}
+}

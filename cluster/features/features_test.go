@@ -1,0 +1,34 @@
+// The declared matrix is the one of the manual and of the upgrade test.
+
+package features
+
+import (
+	"fmt"
+	"os"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/forgeyard/forgeyard/fsm"
+)
+
+func TestDeclaredMatrix(t *testing.T) {
+	manual, err := os.ReadFile("../../docs/upgrades.md")
+	require.NoError(t, err)
+	for _, p := range Matrix() {
+		require.Contains(t, string(manual), fmt.Sprintf("| %s | %s | %s |", p.Part, p.With, p.Support))
+	}
+	script, err := os.ReadFile("../../.ci/released")
+	require.NoError(t, err)
+	require.Contains(t, string(script), "commit="+PreviousRelease, "the upgrade test must start from the declared release")
+}
+
+func TestFindingsFollowAnUpgrade(t *testing.T) {
+	latest := fsm.VersionRange{Min: 1, Max: uint32(fsm.LatestFeature())}
+	v := fsm.View{Members: []fsm.Member{{Name: "a", Protocol: latest}, {Name: "b", Build: "old", Protocol: fsm.VersionRange{Min: 1, Max: 1}}}}
+	require.Contains(t, Of(v).Findings[0].Summary, "held back by b (build old)")
+	v.Members[1].Protocol = latest
+	require.Equal(t, CodeInactive, Of(v).Findings[0].Code)
+	v.Feature = fsm.LatestFeature()
+	require.Empty(t, Of(v).Findings)
+}

@@ -1,0 +1,113 @@
+// Package migration is the MigrationCoordinator. A daemon's start only expands the schema. This role does the rest
+// of a schema change, once every member can live with it: it backfills rows in fenced batches, and drops what is unused.
+//
+// This file: the steps, and the subsystem as the daemon assembles it.
+package migration
+
+import (
+	"context"
+	"fmt"
+	"log/slog"
+	"regexp"
+	"slices"
+
+	"github.com/forgeyard/forgeyard/cluster"
+	"github.com/forgeyard/forgeyard/cluster/exclusive"
+	"github.com/forgeyard/forgeyard/fsm"
+	"github.com/forgeyard/forgeyard/migrations"
+	"github.com/forgeyard/forgeyard/roles/events"
+	"github.com/forgeyard/forgeyard/roles/internal/loop"
+	"github.com/forgeyard/forgeyard/roles/store"
+	"github.com/forgeyard/forgeyard/transport"
+)
+
+// Kind is what a step does.
+type Kind string
+
+// The kinds of step.
+const (
+	// Backfill changes rows. It starts by itself once every member's build has the step.
+	Backfill Kind = "backfill"
+	// Contract removes what older builds need. It also waits for `forgeyard migrate up`.
+	Contract Kind = "contract"
+)
+
+// Step is one backfill or contract. Steps run in order, each once. A build must keep listing the steps that it has shipped.
+type Step struct {
+	Name    string // lower-case letters, digits, dots, - and _; it never changes
+	Kind    Kind
+	Summary string
+
+	// SQL of a backfill is one data-modifying statement, run as the app role. It changes at most $2 rows whose key
+	// is above the text $1, in key order, and returns each key in a column named key. $1 is "" in the first batch.
+	// The backfill ends with the first batch that returns no row.
+	//
+	// SQL of a contract is any number of statements, run as the owner role in one transaction.
+	SQL       string
+	BatchSize int // of a backfill; 0 means 1,000
+
+	// Feature, if set, must be active first. Activation keeps older builds out of the cluster.
+	Feature fsm.FeatureVersion
+	// Floor, if set, is raised with a contract, so that older builds refuse to start on the database.
+	Floor Floor
+}
+
+// Floor is the oldest build that can run after a contract.
+type Floor struct {
+	Module  string // one of migrations.Modules
+	Version int64  // of that module
+	Build   string // the first build that has this version, for the error message
+}
+
+var stepName = regexp.MustCompile(`^[a-z][a-z0-9._-]{0,127}$`)
+
+func (s Step) check() error {
+	reached := func(m migrations.Module) bool { return m.Name == s.Floor.Module && m.Version() >= s.Floor.Version }
+	switch {
+	case !stepName.MatchString(s.Name):
+		return fmt.Errorf("its name does not match %s", stepName)
+	case s.Kind != Backfill && s.Kind != Contract || s.SQL == "" || s.BatchSize < 0:
+		return fmt.Errorf("it needs SQL, the kind %s or %s, and a batch size that is not negative", Backfill, Contract)
+	case s.Floor != Floor{} && (s.Kind != Contract || s.Floor.Version < 1 || !slices.ContainsFunc(migrations.Modules(), reached)):
+		return fmt.Errorf("only a contract has a floor, and it must name a module version of this build")
+	}
+	return nil
+}
+
+// Config is everything that the subsystem uses of the daemon.
+type Config struct {
+	Steps        []Step
+	Store        *store.Store
+	OwnerDSN     string // "" when this daemon may not change the schema
+	Coordination cluster.Backend
+	Scopes       *exclusive.Operations
+	Endpoint     *transport.Endpoint // nil in standalone mode
+	Bus          *events.Bus
+	Logger       *slog.Logger
+}
+
+// System is one daemon's coordinator and routes. It keeps no progress: PostgreSQL is the only record.
+type System struct {
+	cfg  Config
+	wake *loop.Wake
+}
+
+// New checks the steps and makes the subsystem.
+func New(cfg Config) (*System, error) {
+	var names []string
+	for _, step := range cfg.Steps {
+		if err := step.check(); err != nil {
+			return nil, fmt.Errorf("migration step %q: %w", step.Name, err)
+		}
+		if slices.Contains(names, step.Name) {
+			return nil, fmt.Errorf("migration step %q is listed twice", step.Name)
+		}
+		names = append(names, step.Name)
+	}
+	s := &System{cfg: cfg, wake: loop.NewWake()}
+	cfg.Bus.Subscribe(events.Migrations, s.wake.Notify)
+	if cfg.Endpoint != nil {
+		cfg.Endpoint.Handle(transport.FamilyControl, methodSteps, func(context.Context, transport.Peer, []byte) (any, error) { return names, nil })
+	}
+	return s, nil
+}

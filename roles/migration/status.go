@@ -1,0 +1,197 @@
+// The routes, their document, and the findings for doctor.
+
+package migration
+
+import (
+	"context"
+	"fmt"
+	"net/http"
+	"strings"
+	"time"
+
+	"github.com/forgeyard/forgeyard/cluster/access"
+	"github.com/forgeyard/forgeyard/cluster/health"
+	"github.com/forgeyard/forgeyard/fsm"
+	"github.com/forgeyard/forgeyard/migrations"
+	"github.com/forgeyard/forgeyard/roles/events"
+	"github.com/forgeyard/forgeyard/roles/store"
+)
+
+// State is where a step stands.
+type State string
+
+// The states of a step.
+const (
+	Done    State = "done"
+	Running State = "running" // nothing holds it back
+	Queued  State = "queued"  // behind an earlier step
+	Ready   State = "ready"   // a contract that waits only for `migrate up`
+	Blocked State = "blocked"
+	Failing State = "failing" // its last try failed; it is retried
+)
+
+// Progress is a step's row in PostgreSQL.
+type Progress struct {
+	RequestedBy string     `json:"requested_by,omitempty"`
+	LastKey     string     `json:"last_key,omitempty"`
+	Batches     int64      `json:"batches"`
+	Rows        int64      `json:"rows_done"`
+	Error       string     `json:"error,omitempty"`
+	FinishedAt  *time.Time `json:"finished_at,omitempty"`
+}
+
+// StepStatus is one step of the answering daemon's build.
+type StepStatus struct {
+	Name      string   `json:"name"`
+	Kind      Kind     `json:"kind"`
+	Summary   string   `json:"summary"`
+	SQL       string   `json:"sql"`
+	State     State    `json:"state"`
+	BlockedBy []string `json:"blocked_by,omitempty"`
+	Progress
+}
+
+// Schema is the version of one module's expand migrations.
+type Schema struct {
+	Module      string `json:"module"`
+	Database    int64  `json:"database"`
+	Build       int64  `json:"build"`                  // what the answering daemon has
+	OldestBuild string `json:"oldest_build,omitempty"` // set once a contract has raised the floor
+}
+
+// Status is the answer of GET /v1/migrations and POST /v1/migrations/up.
+type Status struct {
+	APIVersion string       `json:"apiVersion"`
+	Kind       string       `json:"kind"`
+	Schemas    []Schema     `json:"schemas"`
+	Steps      []StepStatus `json:"steps"`
+}
+
+// ErrBlocked (FY-MIGRATE-001): a step may not run yet, so nothing was requested.
+var ErrBlocked = &access.Fault{Status: http.StatusConflict, Code: "FY-MIGRATE-001", Message: "a migration step is blocked", Hint: "see: forgeyard migrate plan"}
+
+// CodeFailing is the code of a step whose last try failed.
+const CodeFailing = "FY-MIGRATE-002"
+
+// Routes lists the routes.
+func (s *System) Routes() []access.Route {
+	serve := func(answer func(context.Context) (Status, error)) http.Handler {
+		return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+			status, err := answer(r.Context())
+			if err != nil {
+				access.WriteError(w, err)
+				return
+			}
+			access.WriteJSON(w, http.StatusOK, status)
+		})
+	}
+	return []access.Route{
+		{Method: http.MethodGet, Pattern: "/v1/migrations", Permission: access.ClusterRead, Handler: serve(s.status)},
+		{Method: http.MethodPost, Pattern: "/v1/migrations/up", Permission: access.ClusterManage, Activity: access.Write, Audit: "migration.up", Handler: serve(s.up)},
+	}
+}
+
+func (s *System) status(ctx context.Context) (Status, error) {
+	status := Status{APIVersion: "forgeyard.dev/v1", Kind: "MigrationStatus"}
+	core := migrations.Module{Name: "core", Files: migrations.Sources()}
+	for _, m := range append([]migrations.Module{core}, migrations.Modules()...) {
+		schema, table := Schema{Module: m.Name, Build: m.Version()}, m.VersionTable()
+		if m.Name == core.Name {
+			table = migrations.VersionTable
+		}
+		err := s.cfg.Store.QueryRow(ctx, `SELECT max(version_id), coalesce((SELECT oldest_build FROM coordination.schema_floor WHERE module = $1), '') FROM `+table, m.Name).
+			Scan(&schema.Database, &schema.OldestBuild)
+		if err != nil {
+			return status, err
+		}
+		status.Schemas = append(status.Schemas, schema)
+	}
+	var err error
+	status.Steps, err = s.steps(ctx)
+	return status, err
+}
+
+func (s *System) steps(ctx context.Context) ([]StepStatus, error) {
+	var r records
+	if err := s.cfg.Store.QueryRow(ctx, recordsSQL).Scan(&r.steps, &r.rolling); err != nil {
+		return nil, err
+	}
+	next, pending := s.next(r)
+	var members []memberSteps
+	if pending {
+		members = s.askMembers(ctx)
+	}
+	list := []StepStatus{}
+	for _, step := range s.cfg.Steps {
+		row := StepStatus{Name: step.Name, Kind: step.Kind, Summary: step.Summary, SQL: step.SQL, Progress: r.steps[step.Name]}
+		if row.FinishedAt == nil {
+			row.BlockedBy = s.obstacles(step, members, r.rolling)
+			if s.cfg.Coordination.View().Role(fsm.MigrationCoordinator).Vacant() {
+				row.BlockedBy = append(row.BlockedBy, "no daemon owns the MigrationCoordinator role")
+			}
+		}
+		switch {
+		case row.FinishedAt != nil:
+			row.State = Done
+		case len(row.BlockedBy) > 0:
+			row.State = Blocked
+		case row.Error != "":
+			row.State = Failing
+		case step.Name != next.Name:
+			row.State = Queued
+		case step.Kind == Contract && row.RequestedBy == "":
+			row.State = Ready
+		default:
+			row.State = Running
+		}
+		list = append(list, row)
+	}
+	return list, nil
+}
+
+// up requests every unfinished step, or none: a request that stayed behind would drop data at a moment that nobody chose.
+func (s *System) up(ctx context.Context) (Status, error) {
+	status, err := s.status(ctx)
+	if err != nil {
+		return status, err
+	}
+	var names []string
+	for _, step := range status.Steps {
+		if step.State == Blocked {
+			return status, ErrBlocked.Because("step %s is blocked: %s", step.Name, strings.Join(step.BlockedBy, "; "))
+		}
+		if step.State != Done {
+			names = append(names, step.Name)
+		}
+	}
+	access.Describe(ctx, "migrations", strings.Join(names, ", "))
+	_, err = s.cfg.Store.Exec(ctx, `INSERT INTO coordination.migration_steps (name, requested_by) SELECT unnest($1::text[]), $2
+		ON CONFLICT (name) DO UPDATE SET requested_by = $2`, names, store.Text(access.CallerOf(ctx).String(), 128))
+	s.cfg.Bus.Notify(events.Migrations)
+	return status, err
+}
+
+// Findings reports the first unfinished step, unless it is running.
+func (s *System) Findings(ctx context.Context) []health.Finding {
+	if len(s.cfg.Steps) == 0 {
+		return nil
+	}
+	steps, _ := s.steps(ctx) // doctor has its own check of PostgreSQL
+	for _, step := range steps {
+		f := health.Finding{Code: ErrBlocked.Code, Severity: health.SeverityNote, Subject: step.Name, Summary: fmt.Sprintf("migration step %s is %s", step.Name, step.State)}
+		switch step.State {
+		case Done:
+			continue
+		case Blocked:
+			f.Evidence, f.Fix = strings.Join(step.BlockedBy, "; "), "forgeyard migrate plan"
+		case Ready:
+			f.Fix = "forgeyard migrate up"
+		case Failing:
+			f.Code, f.Severity, f.Evidence, f.Fix = CodeFailing, health.SeverityWarning, step.Error, "forgeyard migrate plan"
+		default:
+			return nil
+		}
+		return []health.Finding{f}
+	}
+	return nil
+}
