@@ -12,7 +12,7 @@ CHAOS_TAGGED := ./testkit/chaos/... ./testkit/elections ./testkit/seeds ./testki
 MUTANTS_TAGGED := ./migrations/mutant ./roles/store ./cluster
 
 .DEFAULT_GOAL := help
-.PHONY: help run demo test check lint bench fuzz chaos soak mutants precommit build postgres programs
+.PHONY: help run demo dogfood test check lint bench fuzz chaos soak mutants precommit build postgres programs
 
 help: ## list the targets
 	@grep -hE '^[a-z]+:.*##' $(MAKEFILE_LIST) | awk -F':.*## ' '{printf "  make %-10s %s\n", $$1, $$2}'
@@ -22,6 +22,9 @@ run: build postgres ## set up this machine and start a three-daemon fleet that r
 
 demo: build postgres ## the same without a person: 200 jobs, kill -9 of the leader mid-way, verdict by exit code
 	@$(BIN) demo
+
+dogfood: build postgres ## a fleet builds this module, releases and promotes the binary, and upgrades itself to it under load
+	@go run ./testkit/dogfood $(BIN)
 
 build: ## compile bin/forgeyard
 	@go build -ldflags "-X main.version=$(VERSION)" -o $(BIN) ./cmd/forgeyard
