@@ -50,7 +50,7 @@ func productPackages(t *testing.T) []pkg {
 
 // floors orders the house from bottom to top: a package may import only lower floors.
 var floors = []string{
-	"migrations", "fsm", "transport/pki", "transport", "transport/rafttransport",
+	"migrations", "cluster/config/userinput", "fsm", "transport/pki", "transport", "transport/rafttransport",
 	"cluster/trace", "cluster/access", "cluster", "cluster/", // contract, then its rooms
 	"actors",
 	"roles/store", "roles/internal", "roles/events", "roles/artifact", "roles/runner", "roles/scheduler", "roles/release", "roles/deploy", "roles/migration",
@@ -106,7 +106,7 @@ func TestEnginesConfined(t *testing.T) {
 	allowed := map[string][]string{
 		"github.com/hashicorp/raft":                {"transport/rafttransport", "cluster/raftnode", "cluster/recovery", "testkit"},
 		"github.com/asynkron/protoactor-go":        {"actors"},
-		"github.com/jackc/pgx":                     {"roles", "migrations", "testkit", "cmd/forgeyard/daemon", "cmd/forgeyard/examples/embedding"},
+		"github.com/jackc/pgx":                     {"roles", "migrations", "testkit", "cmd/forgeyard/daemon", "cmd/forgeyard/internal/setup", "cmd/forgeyard/examples/embedding"},
 		"github.com/quic-go/quic-go":               {"transport", "testkit"},
 		"github.com/spf13/cobra":                   {"cmd"},
 		"github.com/asynkron/protoactor-go/remote": nil,

@@ -9,9 +9,11 @@ package config
 import (
 	"fmt"
 	"path/filepath"
+	"strings"
 	"time"
 
 	"github.com/forgeyard/forgeyard/cluster/config/ron"
+	"github.com/forgeyard/forgeyard/cluster/config/userinput"
 	"github.com/forgeyard/forgeyard/fsm"
 )
 
@@ -188,6 +190,13 @@ func Default() Config {
 
 // derive fills the settings whose defaults follow from others.
 func (c *Config) derive() {
+	c.DataDir, c.Admin.Socket = userinput.Path(c.DataDir), userinput.Path(c.Admin.Socket)
+	for i, path := range c.API.Tokens.Keys {
+		c.API.Tokens.Keys[i] = userinput.Path(path)
+	}
+	if dir, ok := strings.CutPrefix(c.CAS.URL, "file://~/"); ok {
+		c.CAS.URL = "file://" + userinput.Path("~/"+dir)
+	}
 	identity := filepath.Join(c.DataDir, "identity")
 	for ref, name := range map[*SecretRef]string{
 		&c.Cluster.TLS.Cert: "node.crt", &c.Cluster.TLS.Key: "node.key", &c.Cluster.TLS.CA: "ca.crt",

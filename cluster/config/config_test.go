@@ -195,7 +195,7 @@ func TestFaultsOfEnvironmentAndFlags(t *testing.T) {
 	require.EqualError(t, err, `FORGEYARD_CLUSTER_LISTEN: cluster.listen: "nowhere" is not an address with a port`)
 	_, err = Load(Options{Flags: map[string]string{"cluster.timers.lease": "5"}})
 	requireCode(t, err, CodeSyntax)
-	require.ErrorContains(t, err, `--cluster-timers-lease: "5" is not a duration`)
+	require.ErrorContains(t, err, `--cluster-timers-lease: a duration needs a unit`)
 	_, err = Load(Options{Environ: []string{"FORGEYARD_CLUSTER_LISTE=127.0.0.1:1"}})
 	requireCode(t, err, CodeUnknownEnv)
 	var e *Error
@@ -237,10 +237,10 @@ func TestTLSRefsOnly(t *testing.T) {
 
 func TestSecretRefReads(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "s")
-	require.NoError(t, os.WriteFile(path, []byte("dsn\n"), 0o600))
+	require.NoError(t, os.WriteFile(path, []byte("\ufeffhost=db\r\n"), 0o600))
 	got, err := DSN{Ref: SecretRef{FromFile, path}}.Read()
 	require.NoError(t, err)
-	require.Equal(t, "dsn", got)
+	require.Equal(t, "host=db", got)
 	t.Setenv("FORGEYARD_TEST_SECRET", "from env")
 	b, err := SecretRef{FromEnv, "FORGEYARD_TEST_SECRET"}.Read()
 	require.NoError(t, err)

@@ -13,6 +13,7 @@ import (
 	"strings"
 
 	"github.com/forgeyard/forgeyard/cluster/config/ron"
+	"github.com/forgeyard/forgeyard/cluster/config/userinput"
 )
 
 // Layer is where a value came from.
@@ -97,7 +98,7 @@ func find(o Options, env map[string]string) (string, error) {
 		named = env["FORGEYARD_CONFIG"]
 	}
 	if named != "" {
-		return named, nil
+		return userinput.Path(named), nil
 	}
 	for _, path := range o.Search {
 		_, err := os.Stat(path)

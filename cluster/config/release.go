@@ -9,6 +9,7 @@ import (
 	"strings"
 
 	"github.com/forgeyard/forgeyard/cluster/config/ron"
+	"github.com/forgeyard/forgeyard/cluster/config/userinput"
 )
 
 // Release is where promotions may publish. An API caller can name a publisher, but never a path or a URL.
@@ -49,6 +50,7 @@ func (p *Publisher) UnmarshalRON(v ron.Value) error {
 	if _, err := ron.Decode(v, (*fields)(p)); err != nil {
 		return err
 	}
+	p.Path = userinput.Path(p.Path)
 	if v.Name != "" && p.Kind.UnmarshalText([]byte(v.Name)) != nil || p.Kind == "" {
 		return v.Errorf("a publisher is Directory(…), S3(…) or Webhook(…)")
 	}

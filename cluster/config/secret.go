@@ -13,6 +13,7 @@ import (
 	"strings"
 
 	"github.com/forgeyard/forgeyard/cluster/config/ron"
+	"github.com/forgeyard/forgeyard/cluster/config/userinput"
 )
 
 // Source says where a secret is kept.
@@ -90,13 +91,13 @@ func parseRef(v ron.Value) (SecretRef, bool) {
 	case v.Kind == ron.Tuple && len(v.Items) == 1 && v.Items[0].Kind == ron.String && v.Items[0].Text != "":
 		switch v.Name {
 		case "File":
-			return SecretRef{FromFile, v.Items[0].Text}, true
+			return SecretRef{FromFile, userinput.Path(v.Items[0].Text)}, true
 		case "Env":
 			return SecretRef{FromEnv, v.Items[0].Text}, true
 		}
 	case v.Kind == ron.String:
 		if name, ok := strings.CutPrefix(v.Text, "file:"); ok && name != "" {
-			return SecretRef{FromFile, name}, true
+			return SecretRef{FromFile, userinput.Path(name)}, true
 		}
 		if name, ok := strings.CutPrefix(v.Text, "env:"); ok && name != "" {
 			return SecretRef{FromEnv, name}, true
@@ -124,7 +125,14 @@ func (d DSN) Read() (string, error) {
 		return d.inline, nil
 	}
 	b, err := d.Ref.Read()
-	return strings.TrimSpace(string(b)), err
+	if err != nil {
+		return "", err
+	}
+	dsn := strings.TrimSpace(string(userinput.Text(b)))
+	if err := checkDSN(dsn); err != nil {
+		return "", &Error{Code: CodeInvalid, Hint: dsnHint, Err: fmt.Errorf("the connection string in %s %w", d.Ref, err)}
+	}
+	return dsn, nil
 }
 
 // UnmarshalRON reads a connection string or a reference to one.
@@ -136,7 +144,7 @@ func (d *DSN) UnmarshalRON(v ron.Value) error {
 	if v.Kind != ron.String {
 		return v.Errorf("expected a connection string, File(\"path\") or Env(\"NAME\")")
 	}
-	*d = DSN{inline: v.Text}
+	*d = DSN{inline: strings.TrimSpace(v.Text)}
 	return nil
 }
 
@@ -161,7 +169,10 @@ const hidden = "REDACTED"
 
 func redact(dsn string) string {
 	// As the driver tells them apart: a "://" may also stand in a value.
-	if !strings.HasPrefix(dsn, "postgres://") && !strings.HasPrefix(dsn, "postgresql://") {
+	if checkDSN(dsn) != nil {
+		return hidden
+	}
+	if !isURL(dsn) {
 		return keywordPassword.ReplaceAllString(dsn, "$1="+hidden)
 	}
 	u, err := url.Parse(dsn)

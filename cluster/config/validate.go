@@ -13,6 +13,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/forgeyard/forgeyard/cluster/config/userinput"
 	"github.com/forgeyard/forgeyard/fsm"
 )
 
@@ -42,6 +43,7 @@ func (l *Loaded) validate() Errors {
 	c.addresses()
 	c.api()
 	c.paths()
+	c.postgres()
 	c.roles()
 	c.bytes()
 	c.deploy()
@@ -52,7 +54,7 @@ func (l *Loaded) validate() Errors {
 
 // fault records that a setting is wrong and points at where it was given.
 func (c *checker) fault(code, path, hint, format string, args ...any) {
-	message := path + ": " + fmt.Sprintf(format, args...)
+	message := path + ": " + userinput.HidePasswords(fmt.Sprintf(format, args...))
 	err := fmt.Errorf("%s", message)
 	switch o := c.l.Origins[path]; {
 	case o.Layer == FromConfigFile:

@@ -19,6 +19,7 @@ import (
 	"github.com/forgeyard/forgeyard/cluster/access"
 	"github.com/forgeyard/forgeyard/cluster/admin"
 	"github.com/forgeyard/forgeyard/cluster/config"
+	"github.com/forgeyard/forgeyard/cluster/config/userinput"
 	"github.com/forgeyard/forgeyard/cluster/exclusive"
 	"github.com/forgeyard/forgeyard/roles/artifact"
 	"github.com/forgeyard/forgeyard/roles/deploy/guest"
@@ -179,7 +180,7 @@ func (s *System) secret(hook string) ([]byte, error) {
 	if err != nil {
 		return nil, fmt.Errorf("the secret of hook %s: %w", hook, err)
 	}
-	if secret = bytes.TrimRight(secret, "\r\n"); len(secret) == 0 {
+	if secret = bytes.TrimRight(userinput.Text(secret), "\r\n"); len(secret) == 0 {
 		return nil, fmt.Errorf("the secret of hook %s is empty", hook)
 	}
 	return secret, nil

@@ -3,6 +3,7 @@
 package store
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -56,7 +57,7 @@ func (s *Store) openPool(ctx context.Context, spec poolSpec) error {
 	}
 	cfg, err := pgxpool.ParseConfig(dsn)
 	if err != nil {
-		return ErrDSN.Wrap(err, "the %s DSN cannot be read", kind)
+		return ErrDSN.Wrap(CheckDSN(dsn), "the %s DSN cannot be read", kind)
 	}
 	cfg.MaxConns, cfg.MinIdleConns = int32(size), int32(idle)
 	cfg.MaxConnLifetime, cfg.MaxConnLifetimeJitter = time.Hour, 10*time.Minute
@@ -73,6 +74,10 @@ func (s *Store) openPool(ctx context.Context, spec poolSpec) error {
 	}
 	if s.cfg.Dial != nil {
 		cfg.ConnConfig.DialFunc = s.cfg.Dial
+	}
+	if dsn == "" { // the driver would try libpq's default socket, and whatever server is there
+		cfg.ConnConfig.Host, cfg.ConnConfig.Fallbacks = "/not-configured", nil
+		cfg.ConnConfig.DialFunc = func(context.Context, string, string) (net.Conn, error) { return nil, errNoDSN }
 	}
 	if _, ok := cfg.ConnConfig.RuntimeParams["application_name"]; !ok {
 		cfg.ConnConfig.RuntimeParams["application_name"] = strings.Join(strings.Fields("forgeyard "+s.cfg.Name+" "+kind), " ")
@@ -106,6 +111,21 @@ func (s *Store) openPool(ctx context.Context, spec poolSpec) error {
 	}
 	*spec.is, s.settings[p] = p, set
 	return nil
+}
+
+var errNoDSN = errors.New("postgres.app is not set")
+
+// CheckDSN says why the driver cannot read a connection string. The error shows no password.
+func CheckDSN(dsn string) error {
+	_, err := pgxpool.ParseConfig(dsn)
+	if err == nil {
+		return nil
+	}
+	// The driver's text repeats the string, and pieces of it that a malformed password was taken for.
+	if _, cause, ok := strings.Cut(err.Error(), "`: "); ok && !strings.ContainsAny(cause, "\"`") && !strings.Contains(cause, "port") {
+		return errors.New(cause)
+	}
+	return errors.New("it is malformed; in a URL, write special characters of the password as %40, %23, %2F and so on")
 }
 
 func milliseconds(d time.Duration) string { return strconv.FormatInt(d.Milliseconds(), 10) }
@@ -234,7 +254,7 @@ func (s *Store) MigrateWith(ctx context.Context, extra ...migrations.Module) err
 	if err := s.claimed(ctx, false); err != nil {
 		return err
 	}
-	ran, err := migrations.UpWith(ctx, migrations.Config{Owner: s.cfg.Owner, Direct: s.cfg.Direct, Name: s.cfg.Name}, extra...)
+	ran, err := migrations.UpWith(ctx, migrations.Config{Owner: s.cfg.Owner, Direct: cmp.Or(s.cfg.Direct, s.cfg.Owner), Name: s.cfg.Name}, extra...)
 	if err != nil {
 		return explainMigration(err)
 	}

@@ -12,6 +12,8 @@ import (
 	"sync"
 	"sync/atomic"
 	"time"
+
+	"github.com/forgeyard/forgeyard/cluster/config/userinput"
 )
 
 // Identity is what a process shows to its peers and trusts in them. New
@@ -170,7 +172,7 @@ func (i *Identity) readFiles() (*material, [3]fileStamp, *Error) {
 			return nil, stamp, ErrFiles.with(err, "a file cannot be read")
 		}
 	}
-	m, perr := parse(data[0], data[1], data[2])
+	m, perr := parse(userinput.Text(data[0]), userinput.Text(data[1]), userinput.Text(data[2]))
 	if perr != nil {
 		return nil, stamp, perr
 	}

@@ -3,6 +3,7 @@
 package token
 
 import (
+	"bytes"
 	"crypto/ed25519"
 	"crypto/rand"
 	"crypto/sha256"
@@ -16,6 +17,8 @@ import (
 	"path/filepath"
 
 	"github.com/golang-jwt/jwt/v5"
+
+	"github.com/forgeyard/forgeyard/cluster/config/userinput"
 )
 
 // Names of the files that Generate writes; daemons read the files of a directory that end in PublicSuffix.
@@ -135,7 +138,7 @@ func readBlock(path, kind string) ([]byte, error) {
 	if err := errors.Join(err, f.Close()); err != nil {
 		return nil, fmt.Errorf("token key: %w", err)
 	}
-	block, rest := pem.Decode(text)
+	block, rest := pem.Decode(bytes.TrimSpace(userinput.Text(text)))
 	if len(text) > maxKeyFile || block == nil || block.Type != kind || len(rest) > 0 {
 		return nil, fmt.Errorf("token key: %s is not one PEM block %q", path, kind)
 	}

@@ -7,9 +7,12 @@ import (
 	"fmt"
 	"math"
 	"reflect"
+	"regexp"
 	"strconv"
 	"strings"
 	"time"
+
+	"github.com/forgeyard/forgeyard/cluster/config/userinput"
 )
 
 // Unmarshaler decodes itself from a value; errors made with Value.Errorf point at it.
@@ -40,8 +43,9 @@ func Decode(v Value, dst any) (Places, error) {
 func DecodeText(source, text string, dst any, choices string) error {
 	rv := reflect.ValueOf(dst).Elem()
 	doc := &Document{File: source}
+	text = strings.TrimSpace(text) // an environment file saved on Windows leaves a CR
 	v := Value{Kind: String, Text: text, doc: doc}
-	if trimmed := strings.TrimSpace(text); trimmed != "" && strings.ContainsRune("[({", rune(trimmed[0])) {
+	if text != "" && strings.ContainsRune("[({", rune(text[0])) && !ipv6Address.MatchString(text) {
 		parsed, err := Parse(source, []byte(text))
 		if err != nil {
 			return err
@@ -66,6 +70,8 @@ func DecodeText(source, text string, dst any, choices string) error {
 	d := decoder{places: Places{}}
 	return d.value(v, rv, "", choices)
 }
+
+var ipv6Address = regexp.MustCompile(`^\[[0-9A-Fa-f.]*:[^\]"]*\]`)
 
 var durationType = reflect.TypeFor[time.Duration]()
 
@@ -162,9 +168,9 @@ func (d *decoder) duration(v Value, dst reflect.Value, path string) error {
 	if v.Kind != String {
 		return d.mismatch(v, path, "a duration such as \"10s\"")
 	}
-	n, err := time.ParseDuration(v.Text)
+	n, err := userinput.Duration(v.Text)
 	if err != nil {
-		return v.Errorf("%s%q is not a duration; write \"500ms\", \"10s\" or \"1h30m\"", label(path), clip(v.Text, 40))
+		return v.Errorf("%s%v", label(path), err)
 	}
 	dst.SetInt(int64(n))
 	return nil

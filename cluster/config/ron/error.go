@@ -6,6 +6,8 @@ import (
 	"fmt"
 	"strings"
 	"unicode"
+
+	"github.com/forgeyard/forgeyard/cluster/config/userinput"
 )
 
 // Error is a fault at one place of a document.
@@ -44,7 +46,7 @@ type Document struct {
 const maxShown = 100
 
 func (d *Document) errorAt(s Span, format string, args ...any) error {
-	e := &Error{Span: s, Message: fmt.Sprintf(format, args...)}
+	e := &Error{Span: s, Message: userinput.HidePasswords(fmt.Sprintf(format, args...))}
 	if d == nil {
 		e.File = "value"
 		e.Span = Span{}
@@ -54,7 +56,7 @@ func (d *Document) errorAt(s Span, format string, args ...any) error {
 	if s.Line == 0 {
 		return e
 	}
-	line := []rune(d.line(s.Line))
+	line := []rune(userinput.HidePasswords(d.line(s.Line)))
 	from, col := 0, s.Col-1
 	if len(line) > maxShown && col > maxShown/2 {
 		from = min(col-maxShown/2, max(0, len(line)-maxShown))
@@ -134,6 +136,7 @@ func distance(a, b string) int {
 }
 
 func clip(s string, n int) string {
+	s = userinput.HidePasswords(s) // first: half of a URL would not be recognised
 	r := []rune(s)
 	if len(r) <= n {
 		return s

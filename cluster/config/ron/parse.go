@@ -8,16 +8,18 @@ import (
 	"strconv"
 	"strings"
 	"unicode/utf8"
+
+	"github.com/forgeyard/forgeyard/cluster/config/userinput"
 )
 
-// Parse reads one document of at most MaxSize bytes of UTF-8. file is the name
+// Parse reads one document of at most MaxSize bytes of UTF-8 or UTF-16. file is the name
 // that errors show. Its errors are *Error.
 func Parse(file string, src []byte) (Value, error) {
 	doc := &Document{File: file}
 	if len(src) > MaxSize {
 		return Value{}, doc.errorAt(Span{}, "the file has more than %d bytes", MaxSize)
 	}
-	text := strings.TrimPrefix(string(src), "\ufeff")
+	text := string(userinput.Text(src))
 	doc.src = text
 	if !utf8.ValidString(text) {
 		line := 1 + slices.IndexFunc(strings.Split(text, "\n"), func(l string) bool { return !utf8.ValidString(l) })
@@ -51,7 +53,7 @@ func (p *parser) advance() (err error) {
 	return err
 }
 
-// extensions skips `#![enable(…)]` lines: the extensions a configuration needs are always on.
+// extensions skips `#![…]` attributes: the extensions a configuration needs are always on, and the others are for editors.
 func (p *parser) extensions() error {
 	for p.tok.is("#") {
 		for !p.tok.is("]") {

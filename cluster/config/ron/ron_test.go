@@ -116,7 +116,7 @@ func TestErrorsShowThePlace(t *testing.T) {
 		{"duration without unit", `(cluster: (wait: 10))`,
 			"forgeyard.ron:1:18: cluster.wait: a duration needs a unit: write \"10s\" or \"10ms\"\n  1 | (cluster: (wait: 10))\n    |                  ^^"},
 		{"bad duration", `(cluster: (wait: "ten"))`,
-			"forgeyard.ron:1:18: cluster.wait: \"ten\" is not a duration; write \"500ms\", \"10s\" or \"1h30m\"\n  1 | (cluster: (wait: \"ten\"))\n    |                  ^^^^^"},
+			"forgeyard.ron:1:18: cluster.wait: \"ten\" is not a duration; write \"500ms\", \"10s\", \"1h30m\" or \"30d\"\n  1 | (cluster: (wait: \"ten\"))\n    |                  ^^^^^"},
 		{"misspelt variant", `(cluster: (mode: Distribted))`,
 			"forgeyard.ron:1:18: cluster.mode: unknown value `Distribted`; did you mean `Distributed`?\n  1 | (cluster: (mode: Distribted))\n    |                  ^^^^^^^^^^"},
 		{"unknown variant", `(cluster: (mode: Swarm))`,

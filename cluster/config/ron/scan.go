@@ -128,7 +128,11 @@ func (s *scanner) next() (token, error) {
 		return s.char(t)
 	case rest[0] == 'r' && len(rest) > 1 && (rest[1] == '"' || rest[1] == '#' && isRaw(rest[1:])):
 		return s.raw(t)
-	case strings.ContainsRune("()[]{}:,#!", c):
+	case c == '#' && !strings.HasPrefix(strings.TrimLeft(rest[1:], " "), "!["):
+		return t, s.doc.errorAt(t.span, "comments start with //, not with #")
+	case strings.ContainsRune("“”„‘’", c):
+		return t, s.doc.errorAt(t.span, "%c is a typographic quote; write \"", c)
+	case strings.ContainsRune("()[]{}:,#!=", c):
 		t.kind, t.text = tokPunct, string(s.step())
 		return t, nil
 	case c == '+' || c == '-' || c == '.' || c >= '0' && c <= '9':
@@ -173,6 +177,9 @@ func (s *scanner) quoted(t token) (token, error) {
 		case '"':
 			t.text = b.String()
 			t.span.Len = lengthOnLine(t.span, s)
+			if !utf8.ValidString(t.text) {
+				return t, s.doc.errorAt(t.span, "the \\x escapes of this string are not UTF-8; write a character as \\u{e9}")
+			}
 			return t, nil
 		case '\\':
 			if err := s.escape(&b, at); err != nil {
@@ -204,7 +211,7 @@ func (s *scanner) char(t token) (token, error) {
 	} else if c != 0 && c != '\'' && c != '\n' {
 		b.WriteRune(c)
 	}
-	if b.Len() == 0 || s.step() != '\'' {
+	if b.Len() == 0 || !utf8.ValidString(b.String()) || s.step() != '\'' {
 		return t, s.doc.errorAt(t.span, "a character is written 'c'; write a string with double quotes")
 	}
 	t.text = b.String()
@@ -264,6 +271,10 @@ func (s *scanner) escape(b *strings.Builder, at Span) error {
 	n, err := strconv.ParseUint(digits, 16, 32)
 	if err != nil {
 		return s.doc.errorAt(at, "this escape is not a character")
+	}
+	if c == 'x' { // a byte, so that "\xc3\xa9" is é
+		b.WriteByte(byte(n))
+		return nil
 	}
 	r := rune(n)
 	if r >= 0xD800 && r < 0xDC00 && strings.HasPrefix(s.src[s.off:], `\u`) { // JSON writes a high surrogate and its low half

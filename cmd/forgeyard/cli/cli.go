@@ -82,6 +82,7 @@ func (a *app) tree(deps Deps) *cobra.Command {
 	add(root, "Operate the fleet:", a.clusterCommand(), a.nodeCommand(), a.agentsCommand(), a.actorsCommand(), a.auditCommand(), a.consoleCommand(), a.gcCommand(), a.migrateCommand())
 	add(root, "Set up:", a.pkiCommand(), a.tokenCommand(), a.configCommand(), a.monitoringCommand())
 	add(root, "", a.explainCommand(), a.versionCommand(deps.Version))
+	acceptUsualForms(root)
 	fitHelp(root, a.io.Width)
 	return root
 }

@@ -5,6 +5,7 @@ package cli
 import (
 	"context"
 	"strings"
+	"time"
 
 	"github.com/spf13/cobra"
 
@@ -37,13 +38,24 @@ type ConfigCheck struct {
 }
 
 func (a *app) configCheckCommand() *cobra.Command {
-	return &cobra.Command{
+	var syntaxOnly bool
+	c := &cobra.Command{
 		Use: "check [FILE]", Short: "Check a configuration, offline; exits 2 when it is wrong", Args: args(0, 1, "[FILE]"),
+		Long:    "Checks a configuration as a start would, with the certificates, keys and secrets that it names. It connects to nothing.",
 		Example: "  forgeyard config check forgeyard.ron",
 		RunE: func(c *cobra.Command, files []string) error {
 			l, err := a.load(c.Context(), strings.Join(files, ""))
 			if err != nil {
 				return err
+			}
+			if !syntaxOnly {
+				faults, err := untilInterrupted(c.Context(), func() (config.Errors, error) { return startFaults(l.Config, time.Now()), nil })
+				if err != nil {
+					return err
+				}
+				if len(faults) > 0 {
+					return faults
+				}
 			}
 			doc := ConfigCheck{APIVersion: apiVersion, Kind: "ConfigCheck", File: l.File, OK: true, Warnings: append([]string{}, l.Warnings...)}
 			return a.print(result{doc: doc, names: []string{"config/" + l.File}, draw: func(p *painter) {
@@ -58,6 +70,8 @@ func (a *app) configCheckCommand() *cobra.Command {
 			}})
 		},
 	}
+	c.Flags().BoolVar(&syntaxOnly, "syntax-only", false, "do not read the files that it names: for another machine's configuration")
+	return c
 }
 
 func (a *app) configExampleCommand() *cobra.Command {

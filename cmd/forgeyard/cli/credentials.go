@@ -13,6 +13,7 @@ import (
 	"github.com/spf13/pflag"
 
 	"github.com/forgeyard/forgeyard/cluster/access/token"
+	"github.com/forgeyard/forgeyard/cluster/config/userinput"
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/cli/client"
 	"github.com/forgeyard/forgeyard/transport/pki"
 )
@@ -33,7 +34,7 @@ func (c *credentials) read(in IO) (s client.Security, err error) {
 		if flag != "" {
 			return flag
 		}
-		return in.getenv(env)
+		return userinput.Path(strings.TrimSpace(in.getenv(env)))
 	}
 	if s.Token, err = readToken(or(c.tokenFile, "FORGEYARD_TOKEN_FILE"), in.getenv("FORGEYARD_TOKEN")); err != nil {
 		return s, err
@@ -43,7 +44,7 @@ func (c *credentials) read(in IO) (s client.Security, err error) {
 		if err != nil {
 			return s, usagef(readable(err, "give the cluster's ca.crt"), "--ca: %s", err.Error())
 		}
-		if s.Authorities, err = pki.ParseAuthorities(pem); err != nil {
+		if s.Authorities, err = pki.ParseAuthorities(userinput.Text(pem)); err != nil {
 			return s, err
 		}
 	}
@@ -78,16 +79,16 @@ func readToken(file, env string) (client.Token, error) {
 		if err != nil {
 			return "", usagef(readable(err, "write one with: forgeyard token issue"), "--token-file: %s", err.Error())
 		}
-		b, err := io.ReadAll(io.LimitReader(f, token.MaxSize+2))
+		b, err := io.ReadAll(io.LimitReader(f, 4*token.MaxSize))
 		if err := errors.Join(err, f.Close()); err != nil {
 			return "", usagef(readable(err, "write one with: forgeyard token issue"), "--token-file: %s", err.Error())
 		}
 		text = string(b)
-		if strings.TrimSpace(text) == "" {
+		if userinput.Token(b) == "" {
 			return "", usagef("write one with: forgeyard token issue", "--token-file: %s is empty", file)
 		}
 	}
-	text = strings.TrimSpace(text)
+	text = strings.TrimPrefix(userinput.Token([]byte(text)), "Bearer ")
 	if len(text) > token.MaxSize || strings.ContainsFunc(text, func(r rune) bool { return r <= ' ' || r > '~' }) {
 		return "", usagef("get one with: forgeyard token issue", "what is given as a token is none")
 	}

@@ -81,7 +81,7 @@ func TestConfigCommands(t *testing.T) {
 	example := invoke(t, nil, nil, "config", "example")
 	require.Zero(t, example.code)
 	require.NoError(t, os.WriteFile(path, example.out.Bytes(), 0o600))
-	s := invoke(t, nil, nil, "config", "check", path)
+	s := invoke(t, nil, nil, "config", "check", "--syntax-only", path)
 	require.Zero(t, s.code, s.err.String())
 	require.Equal(t, "ok: "+path+"\n", s.out.String())
 

@@ -22,6 +22,7 @@ import (
 
 	"github.com/forgeyard/forgeyard/cluster"
 	"github.com/forgeyard/forgeyard/cluster/config"
+	"github.com/forgeyard/forgeyard/cluster/config/userinput"
 	"github.com/forgeyard/forgeyard/cluster/membership"
 	"github.com/forgeyard/forgeyard/cluster/trace"
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/asynclog"
@@ -116,7 +117,7 @@ func readToken(file string) (membership.Token, error) {
 	if err != nil {
 		return "", fmt.Errorf("join token: %w", err)
 	}
-	token := membership.Token(strings.TrimSpace(string(text)))
+	token := membership.Token(userinput.Token(text))
 	return token, token.Check()
 }
 

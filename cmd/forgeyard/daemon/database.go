@@ -31,6 +31,11 @@ func (d *Daemon) openDatabase(ctx context.Context) error {
 			return err
 		}
 	}
+	if dsn[0] != "" {
+		if err := store.CheckDSN(dsn[0]); err != nil {
+			return store.ErrDSN.Wrap(err, "postgres.owner cannot be read")
+		}
+	}
 	var err error
 	d.store, err = store.Open(ctx, store.Config{
 		Owner: dsn[0], App: dsn[1], Direct: dsn[2],

@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/forgeyard/forgeyard/cluster/config"
+	"github.com/forgeyard/forgeyard/cluster/config/userinput"
 	"github.com/forgeyard/forgeyard/fsm"
 	"github.com/forgeyard/forgeyard/roles/artifact"
 	"github.com/forgeyard/forgeyard/roles/release"
@@ -66,7 +67,7 @@ func addDestination(all release.Destinations, p config.Publisher, transport http
 		if err != nil {
 			return err
 		}
-		*value = strings.TrimSpace(string(text))
+		*value = strings.TrimSpace(string(userinput.Text(text)))
 	}
 	switch p.Kind {
 	case config.DirectoryPublisher:

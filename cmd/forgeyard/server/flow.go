@@ -77,6 +77,7 @@ func (s *Server) stream(next http.Handler) http.Handler {
 			access.WriteError(w, err)
 			return
 		}
+		w.Header().Set("X-Accel-Buffering", "no") // or nginx holds lines back until its buffer is full
 		ended := make(chan struct{})
 		stop := context.AfterFunc(s.stopping, func() {
 			defer close(ended)

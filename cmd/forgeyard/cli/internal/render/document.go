@@ -4,7 +4,9 @@ package render
 
 import (
 	"encoding/json"
+	"fmt"
 	"io"
+	"regexp"
 
 	"gopkg.in/yaml.v3"
 )
@@ -23,6 +25,8 @@ func YAML(w io.Writer, doc any) error {
 	if err != nil {
 		return err
 	}
+	// JSON may hold characters that YAML allows only as escapes, or reads as line ends.
+	b = notInYAML.ReplaceAllFunc(b, func(c []byte) []byte { return fmt.Appendf(nil, `\u%04x`, []rune(string(c))[0]) })
 	var n yaml.Node
 	if err := yaml.Unmarshal(b, &n); err != nil {
 		return err
@@ -36,12 +40,18 @@ func YAML(w io.Writer, doc any) error {
 	return enc.Close()
 }
 
+var notInYAML = regexp.MustCompile(`[\x{7f}-\x{9f}\x{feff}\x{fffe}\x{ffff}]`)
+
+// misreadUnquoted is text that the encoder would leave bare or write as a block, and that then reads differently:
+// leading white space, and what YAML 1.1 takes for a boolean or a base-60 number.
+var misreadUnquoted = regexp.MustCompile(`^[\s\x{2028}\x{2029}]|^(?i:y|n|yes|no|on|off)$|^\d+(:[0-5]?\d)+$`)
+
 // block turns JSON's flow style into the usual YAML; empty lists and maps stay [] and {}.
 func block(n *yaml.Node) {
 	if len(n.Content) > 0 {
 		n.Style = 0
 	}
-	if n.Kind == yaml.ScalarNode {
+	if n.Kind == yaml.ScalarNode && !misreadUnquoted.MatchString(n.Value) {
 		n.Style = 0 // quoted only where YAML needs it
 	}
 	for _, c := range n.Content {

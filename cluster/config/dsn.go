@@ -1,0 +1,50 @@
+// What a connection string must look like, checked before any driver guesses at it.
+
+package config
+
+import (
+	"errors"
+	"regexp"
+	"strings"
+)
+
+var keywordForm = regexp.MustCompile(`^[a-z_]+\s*=`)
+
+const dsnHint = "write postgres://USER:PASSWORD@HOST:5432/DATABASE, or host=… user=… dbname=…"
+
+func isURL(dsn string) bool {
+	return strings.HasPrefix(dsn, "postgres://") || strings.HasPrefix(dsn, "postgresql://")
+}
+
+// checkDSN says why a text is no connection string. The error shows nothing of the text.
+func checkDSN(dsn string) error {
+	switch {
+	case dsn == "":
+		return errors.New("is empty")
+	case dsn[0] == '"' || dsn[0] == '\'':
+		return errors.New("has quotes inside the value; remove them")
+	case strings.HasPrefix(dsn, "jdbc:"):
+		return errors.New("is a JDBC URL; remove \"jdbc:\"")
+	case !isURL(dsn) && !keywordForm.MatchString(dsn):
+		return errors.New("is not a PostgreSQL connection string")
+	}
+	return nil
+}
+
+// Settings returns the three connection strings by their dotted paths.
+func (p Postgres) Settings() map[string]DSN {
+	return map[string]DSN{"postgres.owner": p.Owner, "postgres.app": p.App, "postgres.direct": p.Direct}
+}
+
+// postgres checks the strings that are written inline. Those in files are checked when they are read.
+func (c *checker) postgres() {
+	all := c.l.Postgres.Settings()
+	for _, path := range []string{"postgres.owner", "postgres.app", "postgres.direct"} {
+		if all[path].inline == "" || c.l.Origins[path].Layer == FromDefault {
+			continue
+		}
+		if err := checkDSN(all[path].inline); err != nil {
+			c.invalid(path, dsnHint, "%v", err)
+		}
+	}
+}

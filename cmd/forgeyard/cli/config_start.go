@@ -1,0 +1,84 @@
+// What config check adds to the syntax: the files and secrets that a start would read.
+
+package cli
+
+import (
+	"crypto/tls"
+	"fmt"
+	"log/slog"
+	"maps"
+	"os"
+	"slices"
+	"time"
+
+	"github.com/forgeyard/forgeyard/cluster/access/token"
+	"github.com/forgeyard/forgeyard/cluster/config"
+	"github.com/forgeyard/forgeyard/roles/store"
+	"github.com/forgeyard/forgeyard/transport/pki"
+)
+
+// startFaults reads what the configuration refers to, as a start would. It connects to nothing and writes nothing.
+func startFaults(cfg config.Config, now time.Time) (faults config.Errors) {
+	check := func(path string, err error) {
+		if err != nil {
+			faults = append(faults, &config.Error{
+				Code: config.CodeInvalid, Path: path, Err: fmt.Errorf("%s: %w", path, err),
+				Hint: "a daemon would not start with this; to check a file that is meant for another machine, add --syntax-only",
+			})
+		}
+	}
+	if info, err := os.Stat(cfg.DataDir); err == nil && !info.IsDir() {
+		check("data_dir", fmt.Errorf("%s is not a directory", cfg.DataDir))
+	}
+	check("cluster.tls", identityFault(cfg, now))
+	if !cfg.API.Cert.IsZero() {
+		_, err := tls.LoadX509KeyPair(cfg.API.Cert.Name, cfg.API.Key.Name)
+		check("api.cert", err)
+	}
+	if keys := cfg.API.Tokens.Keys; len(keys) > 0 {
+		_, err := token.OpenKeys(keys, func() time.Time { return now }, slog.New(slog.DiscardHandler))
+		check("api.tokens.keys", err)
+	}
+	dsns := cfg.Postgres.Settings()
+	if cfg.Postgres.Direct == cfg.Postgres.App {
+		delete(dsns, "postgres.direct")
+	}
+	for _, path := range slices.Sorted(maps.Keys(dsns)) {
+		dsn, err := dsns[path].Read()
+		if err == nil && dsn != "" {
+			err = store.CheckDSN(dsn)
+		}
+		check(path, err)
+	}
+	secret := func(path string, ref config.SecretRef) {
+		if !ref.IsZero() {
+			_, err := ref.Read()
+			check(path, err)
+		}
+	}
+	for _, p := range cfg.Release.Publishers {
+		for _, ref := range []config.SecretRef{p.AccessKey, p.SecretKey, p.Secret} {
+			secret("release.publishers", ref)
+		}
+	}
+	for _, name := range slices.Sorted(maps.Keys(cfg.Deploy.HookKeys)) {
+		secret("deploy.hook_keys", cfg.Deploy.HookKeys[name])
+	}
+	return faults
+}
+
+func identityFault(cfg config.Config, now time.Time) error {
+	files := cfg.Cluster.TLS
+	if _, err := os.Stat(files.Cert.Name); err != nil && cfg.Cluster.Mode == config.Standalone && !cfg.API.TLS {
+		return nil // a standalone daemon needs a certificate only to serve agents
+	}
+	id, err := pki.Load(files.Cert.Name, files.Key.Name, files.CA.Name)
+	if err != nil {
+		return err
+	}
+	if err := id.Usable(pki.KindNode, now); err != nil {
+		return err
+	}
+	node, _ := id.Subject().NodeID() // Usable has checked the kind
+	return config.CheckIdentity(cfg.IdentityDir(), config.NodeState{Cluster: id.Subject().Cluster, Node: node})
+}
