@@ -12,15 +12,15 @@ CHAOS_TAGGED := ./testkit/chaos/... ./testkit/elections ./testkit/seeds ./testki
 MUTANTS_TAGGED := ./migrations/mutant ./roles/store ./cluster
 
 .DEFAULT_GOAL := help
-.PHONY: help run demo dogfood test check lint bench fuzz chaos soak mutants precommit build postgres programs
+.PHONY: help run demo dogfood test check lint bench fuzz chaos soak mutants precommit build dist postgres programs
 
 help: ## list the targets
 	@grep -hE '^[a-z]+:.*##' $(MAKEFILE_LIST) | awk -F':.*## ' '{printf "  make %-10s %s\n", $$1, $$2}'
 
-run: build postgres ## set up this machine and start a three-daemon fleet that runs a pipeline (Ctrl-C stops it)
+run: build postgres ## start a three-daemon fleet that builds, releases and deploys an example (Ctrl-C stops it)
 	@exec $(BIN) dev --example
 
-demo: build postgres ## the same without a person: 200 jobs, kill -9 of the leader mid-way, verdict by exit code
+demo: build postgres ## kill -9 each coordinator in the middle of its work; the exit code is the verdict
 	@$(BIN) demo
 
 dogfood: build postgres ## a fleet builds this module, releases and promotes the binary, and upgrades itself to it under load
@@ -29,12 +29,18 @@ dogfood: build postgres ## a fleet builds this module, releases and promotes the
 build: ## compile bin/forgeyard
 	@go build -ldflags "-X main.version=$(VERSION)" -o $(BIN) ./cmd/forgeyard
 
+dist: ## static archives for Linux and the CLI for macOS, with checksums, in bin/dist
+	@.ci/dist $(VERSION)
+
 postgres:
 	@.ci/ensure-postgres
 
 programs:
 	@.ci/ensure-program pgbouncer pgbouncer
 	@.ci/ensure-program chromium chromium fonts-dejavu-core
+	@.ci/ensure-program nginx nginx-light
+	@.ci/ensure-program systemd-analyze systemd
+	@.ci/ensure-program curl curl
 	@.ci/ensure-promtool
 
 test: build postgres programs lint ## everything that a change must pass

@@ -28,7 +28,9 @@ var decoders = map[string]string{
 	"transport/rafttransport decodeRequest": "transport/rafttransport FuzzDecodeRequest", "transport/rafttransport decodeAppendResponse": "transport/rafttransport FuzzDecodeAnswer",
 
 	"cluster/trace read": "cluster/trace FuzzRead", "cluster/config/ron Parse": "cluster/config/ron FuzzRON", "cluster/config readFile": "cluster/config FuzzLoad",
-	"cluster/config readNodeState": "cluster/config FuzzNodeState", "cluster/config InlineDSN": "cluster/config FuzzShownDSN",
+	"cluster/config/userinput fromUTF16": "cluster/config/ron FuzzRON", "cmd/forgeyard/internal/firststart Read": "none: written by forgeyard init, read by encoding/json alone",
+	"cmd/forgeyard/internal/setup founder": "none: written by forgeyard init, read by encoding/json alone",
+	"cluster/config readNodeState":         "cluster/config FuzzNodeState", "cluster/config InlineDSN": "cluster/config FuzzShownDSN",
 	"cluster/membership handleJoin": "cluster/membership FuzzJoinMessages", "cluster/membership handleVouch": "cluster/membership FuzzJoinMessages",
 	"cluster/membership handle": "cluster/membership FuzzJoinMessages", "cluster/membership Check": "cluster/membership FuzzToken",
 	"cluster/membership handleObserve": "cluster/membership FuzzJoinMessages", "cluster/membership TrustRoutes": "cmd/forgeyard/daemon FuzzBodies",

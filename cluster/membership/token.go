@@ -3,11 +3,15 @@
 package membership
 
 import (
+	"context"
 	"crypto/rand"
 	"crypto/sha256"
 	"encoding/base64"
 	"strings"
 	"time"
+
+	"github.com/forgeyard/forgeyard/cluster"
+	"github.com/forgeyard/forgeyard/fsm"
 )
 
 // Bounds of a token's life.
@@ -59,3 +63,13 @@ func (t Token) hash() ([sha256.Size]byte, error) {
 
 // String hides the secret from logs.
 func (t Token) String() string { return tokenPrefix + "…" }
+
+// IssueToken stores a token that lasts MaxTokenTTL, for a cluster that may not be running yet.
+func IssueToken(ctx context.Context, tokens cluster.TokenStore, c fsm.ClusterID, node fsm.NodeID, by string) (Token, error) {
+	token := newToken()
+	hash, err := token.hash()
+	if err != nil {
+		return "", err
+	}
+	return token, tokens.CreateToken(ctx, hash, c, node, MaxTokenTTL, by)
+}

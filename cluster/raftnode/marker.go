@@ -178,3 +178,9 @@ func syncDir(path string) error {
 	}
 	return errors.Join(dir.Sync(), dir.Close())
 }
+
+// HadState reports whether the node with this identity directory has ever had a Raft store.
+func HadState(identityDir string) bool {
+	_, found, err := readMarker(identityDir)
+	return found || err != nil
+}

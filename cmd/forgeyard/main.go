@@ -10,7 +10,6 @@ import (
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/agent"
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/cli"
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/daemon"
-	"github.com/forgeyard/forgeyard/cmd/forgeyard/dev"
 )
 
 // version is set by the linker: -ldflags "-X main.version=…".
@@ -23,7 +22,8 @@ func run() int {
 	defer stop()
 	context.AfterFunc(ctx, stop) // a second signal ends the process at once
 	build := cli.BuildVersion(version)
+	dev, demo := devCommands()
 	return cli.Run(ctx, cli.System(), cli.Deps{
-		Daemon: daemon.Command(build), Agent: agent.Command(build.Version), Dev: dev.Command(), Demo: dev.DemoCommand(), Version: version,
+		Daemon: daemon.Command(build), Agent: agent.Command(build.Version), Dev: dev, Demo: demo, Version: version,
 	}, os.Args[1:])
 }

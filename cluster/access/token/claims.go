@@ -76,8 +76,8 @@ func (r Request) Check() error {
 	return nil
 }
 
-// grant makes the claims for a request that Check accepts.
-func (r Request) grant(c fsm.ClusterID, now time.Time) Claims {
+// Claims makes the claims for a request that Check accepts.
+func (r Request) Claims(c fsm.ClusterID, now time.Time) Claims {
 	now = now.Truncate(time.Second)
 	return Claims{
 		RegisteredClaims: jwt.RegisteredClaims{

@@ -61,7 +61,7 @@ func (g Granter) Grant(ctx context.Context, in Request) (Grant, error) {
 	if _, ok := g.Keys.Find(in.KeyID); !ok {
 		return Grant{}, ErrUnknownSigner
 	}
-	claims := in.grant(g.Cluster, g.Now())
+	claims := in.Claims(g.Cluster, g.Now())
 	ctx, cancel := context.WithTimeout(ctx, auditBound)
 	defer cancel()
 	if err := g.Audit.Record(ctx, cluster.AuditRecord{

@@ -62,7 +62,7 @@ func (r *rig) key(t testing.TB, dir string) Signer {
 }
 
 func (r *rig) claims() Claims {
-	return Request{Subject: "ci", Permissions: []access.Permission{access.RunSubmit}, TTLSeconds: 3600}.grant(r.cluster, r.clock)
+	return Request{Subject: "ci", Permissions: []access.Permission{access.RunSubmit}, TTLSeconds: 3600}.Claims(r.cluster, r.clock)
 }
 
 func requireFault(t *testing.T, err error, want *access.Fault) {

@@ -1,3 +1,5 @@
+// Each form gives the value of its clean twin.
+
 package userinput_test
 
 import (

@@ -13,7 +13,7 @@ import (
 )
 
 // pathFlags name a file or directory, as does every flag that ends in -file or -dir.
-var pathFlags = []string{"bundle", "ca", "cert", "cert-key", "config", "dir", "file", "key", "out", "source"}
+var pathFlags = []string{"binary", "bundle", "ca", "cert", "cert-key", "config", "dir", "file", "key", "out", "source"}
 
 // acceptUsualForms lets every duration flag of the tree take days, and every path flag a leading ~.
 func acceptUsualForms(c *cobra.Command) {

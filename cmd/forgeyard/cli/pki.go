@@ -38,14 +38,18 @@ type Issued struct {
 }
 
 func (a *app) pkiInitCommand() *cobra.Command {
-	var dir string
+	var dir, clusterID string
 	c := &cobra.Command{
 		Use: "init", Short: "Create the authority of a new cluster", Args: noArguments,
 		Long: "Create the authority of a new cluster: ca.crt and ca.key. The cluster's id is minted here.\n" +
 			"Keep ca.key away from the daemons; whoever holds it can join the cluster.",
 		Example: "  forgeyard pki init --dir pki",
 		RunE: func(*cobra.Command, []string) error {
-			ca, err := pki.NewAuthority(dir, pki.AuthorityOptions{})
+			var options pki.AuthorityOptions
+			if clusterID != "" && options.Cluster.UnmarshalText([]byte(clusterID)) != nil {
+				return usagef("forgeyard cluster status shows it", "--cluster-id: %q is not the id of a cluster", clusterID)
+			}
+			ca, err := pki.NewAuthority(dir, options)
 			if err != nil {
 				return err
 			}
@@ -63,6 +67,7 @@ func (a *app) pkiInitCommand() *cobra.Command {
 		},
 	}
 	c.Flags().StringVar(&dir, "dir", "pki", "directory of the authority")
+	c.Flags().StringVar(&clusterID, "cluster-id", "", "`id` of a standalone daemon's cluster, which has had no authority so far")
 	return c
 }
 

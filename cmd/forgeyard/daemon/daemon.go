@@ -23,6 +23,7 @@ import (
 	"github.com/forgeyard/forgeyard/cluster/reconcile"
 	"github.com/forgeyard/forgeyard/cluster/trace"
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/audit"
+	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/firststart"
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/server"
 	"github.com/forgeyard/forgeyard/roles/deploy"
 	"github.com/forgeyard/forgeyard/roles/events"
@@ -91,6 +92,7 @@ type Daemon struct {
 	log   *slog.Logger
 	self  cluster.Identity
 
+	ticket     firststart.Ticket
 	witness    witness
 	raftState  raftState
 	modules    []Module
@@ -165,7 +167,9 @@ func (d *Daemon) Start(ctx context.Context) error {
 	}{
 		{"identity", d.identify},
 		{"database", d.openDatabase},
+		{"first-start ticket", d.readTicket},
 		{"consensus", d.openConsensus},
+		{"membership", d.useTicket},
 		{"content store", d.openContent},
 		{"modules", d.makeModules},
 		{"roles", d.startRoles},

@@ -4,6 +4,7 @@ package daemon
 
 import (
 	"context"
+	"fmt"
 	"net"
 
 	"github.com/forgeyard/forgeyard/roles/runner"
@@ -36,7 +37,9 @@ func (d *Daemon) hello() transport.Hello {
 // their cluster, so a standalone daemon without one takes submissions only.
 func (d *Daemon) serveAgents(context.Context) (err error) {
 	if d.out.Identity == nil {
-		d.log.Warn("no node certificate: agents cannot connect", "hint", "issue one with `forgeyard pki issue node` and set cluster.tls")
+		d.log.Warn("no node certificate: agents cannot connect", "hint", fmt.Sprintf(
+			"run `forgeyard pki init --cluster-id %s` and `forgeyard pki issue node NAME --id %s --out %s`, then restart",
+			d.self.Cluster, d.self.Node, d.cfg.IdentityDir()))
 		return nil
 	}
 	anyAgent := func(transport.Peer, transport.Family, string) error { return nil } // kind and family were checked

@@ -5,6 +5,7 @@
 package dbrecovery
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"net/http"
@@ -59,6 +60,8 @@ type Recovery struct {
 	Backend cluster.Backend
 	// Migrate brings a restored dump of an older build up to date first.
 	Migrate func(context.Context) error
+	// Reason, when set, makes a recovery needed whatever the database looks like.
+	Reason string
 }
 
 // Plan changes nothing.
@@ -69,7 +72,7 @@ func (r Recovery) Plan(ctx context.Context) (Plan, error) {
 	}
 	v := r.Backend.View() // after the database, or a fence that was raised meanwhile would seem to be ahead
 	p := Plan{
-		APIVersion: "forgeyard.dev/v1", Kind: "DatabaseRecovery", ClusterID: v.ClusterID, Database: db, Reason: db.Problem,
+		APIVersion: "forgeyard.dev/v1", Kind: "DatabaseRecovery", ClusterID: v.ClusterID, Database: db, Reason: cmp.Or(r.Reason, db.Problem),
 		From: v.Generation, To: max(v.Generation, db.Generation, db.HighestFence.Generation) + 1,
 	}
 	switch {

@@ -1,0 +1,150 @@
+// forgeyard init: the database, the authority and a folder for each host, in one command.
+
+package cli
+
+import (
+	"cmp"
+	"errors"
+	"net"
+	"os"
+	"path/filepath"
+	"runtime"
+	"slices"
+	"strings"
+
+	"github.com/spf13/cobra"
+	"github.com/spf13/pflag"
+
+	"github.com/forgeyard/forgeyard/cluster/config"
+	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/setup"
+	"github.com/forgeyard/forgeyard/transport/pki"
+)
+
+// adminURLVariable keeps the administrator's password out of the process list and the shell's history.
+const adminURLVariable = "FORGEYARD_INIT_POSTGRES"
+
+func databaseFlags(f *pflag.FlagSet, d *setup.Database) {
+	f.StringVar(&d.Admin, "postgres", "", "`URL` of a PostgreSQL user with CREATEROLE and CREATEDB; it is not stored (default $"+adminURLVariable+")")
+	f.StringVar(&d.Name, "database", "forgeyard", "`name` of the database to create")
+	f.StringVar(&d.Owner, "postgres-owner", "", "`URL` of forgeyard_owner, when the roles exist")
+	f.StringVar(&d.App, "postgres-app", "", "`URL` of forgeyard_app, when the roles exist")
+}
+
+func (a *app) checkDatabaseFlags(d *setup.Database) error {
+	d.Admin = strings.TrimSpace(cmp.Or(d.Admin, a.io.getenv(adminURLVariable)))
+	if (d.Owner == "") != (d.App == "") {
+		return usagef("give both", "--postgres-owner and --postgres-app belong together")
+	}
+	return nil
+}
+
+func setupError(err error) error {
+	if errors.Is(err, setup.ErrNoDatabase) {
+		return usagef("for example --postgres postgres://admin:PASSWORD@db.example.org/postgres", "--postgres is needed the first time")
+	}
+	return err
+}
+
+type initDocument struct {
+	APIVersion string `json:"apiVersion"`
+	Kind       string `json:"kind"`
+	setup.Result
+}
+
+func (a *app) initCommand() *cobra.Command {
+	var f setup.Fleet
+	var printSQL bool
+	c := &cobra.Command{
+		Use: "init", Short: "Prepare the database and a folder for each host of a fleet", Args: noArguments,
+		Long: "Creates the database roles and the database, the cluster's authority, and for each host a folder with certificates, " +
+			"configuration and systemd units. Running it again replaces no key, password or configuration; give more hosts to add them.",
+		Example: "  forgeyard init --host 10.0.0.11,10.0.0.12,10.0.0.13 --agent 10.0.0.21 \\\n" +
+			"      --postgres postgres://admin:PASSWORD@db.example.org/postgres \\\n      --cas s3://bucket/forgeyard",
+		RunE: func(c *cobra.Command, _ []string) (err error) {
+			shown := filepath.Clean(f.Dir)
+			if err := a.checkInit(&f); err != nil {
+				return err
+			}
+			if printSQL {
+				text, err := f.Database.SQL(f.Dir)
+				if err != nil {
+					return setupError(err)
+				}
+				doc := map[string]string{"apiVersion": apiVersion, "kind": "SetupSQL", "text": text}
+				return a.print(result{doc: doc, names: []string{"sql/setup"}, draw: func(p *painter) { p.WriteString(text) }})
+			}
+			if len(f.Hosts) == 0 {
+				return usagef("for one machine alone, use: forgeyard standalone", "--host is needed: the addresses of the daemons, usually three")
+			}
+			written, err := f.Write(c.Context())
+			if err != nil {
+				return setupError(err)
+			}
+			doc := initDocument{APIVersion: apiVersion, Kind: "Setup", Result: written}
+			return a.print(result{doc: doc, names: []string{"cluster/" + written.Cluster.String()}, draw: func(p *painter) { drawInit(p, written, shown) }})
+		},
+	}
+	flags := c.Flags()
+	flags.StringSliceVar(&f.Hosts, "host", nil, "`address` or name of a daemon's machine, without a port; repeat it or use commas")
+	flags.StringSliceVar(&f.Agents, "agent", nil, "`address` or name of an agent's machine")
+	databaseFlags(flags, &f.Database)
+	flags.StringVar(&f.CAS, "cas", "", "`URL` of the content store that all daemons share: s3://bucket/dir or file:///directory")
+	flags.StringVar(&f.Dir, "out", "fleet", "`directory` to write")
+	flags.StringVar(&f.Name, "name", "forgeyard", "name of the cluster")
+	flags.StringVar(&f.Binary, "binary", "", "`file` with the hosts' Linux binary (default: this one)")
+	flags.BoolVar(&f.Adopt, "adopt", false, "take over the database of a stopped standalone daemon")
+	flags.BoolVar(&printSQL, "print-sql", false, "print the statements for a DBA and stop")
+	return c
+}
+
+// checkInit refuses what is wrong before anything is written, and completes the paths.
+func (a *app) checkInit(f *setup.Fleet) (err error) {
+	if err := a.checkDatabaseFlags(&f.Database); err != nil {
+		return err
+	}
+	for _, hosts := range [][]string{f.Hosts, f.Agents} {
+		for i := range hosts {
+			hosts[i] = strings.Trim(hosts[i], " []")
+			if err := pki.CheckHost(hosts[i]); err != nil || strings.HasPrefix(hosts[i], "*") || net.ParseIP(hosts[i]).IsUnspecified() {
+				return usagef("give a name or an address alone, without user, scheme or port", "%q is not a host", hosts[i])
+			}
+			if slices.Contains(hosts[:i], hosts[i]) {
+				return usagef("name each host once", "%s is given twice", hosts[i])
+			}
+		}
+	}
+	if _, err := config.Load(config.Options{Flags: map[string]string{"cas.url": f.CAS, "cluster.name": f.Name}}); err != nil {
+		return err
+	}
+	switch {
+	case f.Binary != "":
+		if _, err := os.Stat(f.Binary); err != nil {
+			return usagef("give the forgeyard file of a Linux archive", "--binary: %s", err.Error())
+		}
+	case runtime.GOOS != "linux":
+		return usagef("give the forgeyard file of a Linux archive", "--binary is needed: this program does not run on the hosts")
+	default:
+		if f.Binary, err = os.Executable(); err != nil {
+			return err
+		}
+	}
+	f.Dir, err = filepath.Abs(f.Dir)
+	return err
+}
+
+func drawInit(p *painter, r setup.Result, dir string) {
+	for _, w := range r.Warnings {
+		p.prose("warning: %s", w)
+	}
+	p.line("cluster %s: the database is ready", r.Cluster.String())
+	p.line("  %s/hosts     a folder for each host, with its keys", dir)
+	p.line("  %s/pki       the authority; keep it private, and keep a backup", dir)
+	p.line("  %s/ci.token  submits and reads runs for 12 hours", dir)
+	if len(r.Waiting) > 0 {
+		p.prose("not members yet: %s; install them within 24 hours, or run init again", strings.Join(r.Waiting, ", "))
+	}
+	p.line("next:")
+	p.line("  %s/install.sh", dir)
+	p.line("  . %s/env", dir)
+	p.line("  forgeyard run exec -- uname -a")
+}

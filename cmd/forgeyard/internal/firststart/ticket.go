@@ -1,0 +1,62 @@
+// Package firststart is the file that forgeyard init leaves in a data directory to say how the node becomes a member.
+// The daemon deletes it when that is done, so the same command line serves every start.
+package firststart
+
+import (
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"path/filepath"
+
+	"github.com/forgeyard/forgeyard/cluster/membership"
+	"github.com/forgeyard/forgeyard/fsm"
+)
+
+// File is the ticket's name in the data directory.
+const File = "first-start.json"
+
+// Ticket has either Found or Join.
+type Ticket struct {
+	Found *Founding `json:"found,omitempty"`
+	Join  *Joining  `json:"join,omitempty"`
+}
+
+// Founding lets a node create the cluster while the database is at this generation and epoch.
+// The first role that the cluster takes moves the epoch, so a copy of the ticket cannot create a second cluster.
+type Founding struct {
+	Generation fsm.Generation `json:"generation"`
+	Epoch      fsm.Epoch      `json:"epoch"`
+	Adopt      bool           `json:"adopt,omitempty"` // the database is that of a standalone daemon
+}
+
+// Joining lets a node join, and ask for a vote once it has caught up.
+type Joining struct {
+	Token membership.Token `json:"token"`
+	Voter bool             `json:"voter"`
+}
+
+// Read returns the zero Ticket when there is none.
+func Read(dataDir string) (t Ticket, err error) {
+	path := filepath.Join(dataDir, File)
+	text, err := os.ReadFile(path)
+	if errors.Is(err, fs.ErrNotExist) {
+		return t, nil
+	}
+	if err == nil {
+		err = json.Unmarshal(text, &t)
+	}
+	if err != nil {
+		return Ticket{}, fmt.Errorf("%s cannot be read; copy it again from the folder that forgeyard init wrote: %w", path, err)
+	}
+	return t, nil
+}
+
+// Remove deletes the ticket, if there is one.
+func Remove(dataDir string) error {
+	if err := os.Remove(filepath.Join(dataDir, File)); !errors.Is(err, fs.ErrNotExist) {
+		return err
+	}
+	return nil
+}

@@ -1,0 +1,261 @@
+// The two roles and the database, made by an administrator who need not be a superuser.
+
+package setup
+
+import (
+	"context"
+	"crypto/hmac"
+	"crypto/pbkdf2"
+	"crypto/rand"
+	"crypto/sha256"
+	"encoding/base64"
+	"errors"
+	"fmt"
+	"net/url"
+	"path/filepath"
+	"strings"
+	"time"
+
+	"github.com/jackc/pgx/v5"
+	"github.com/jackc/pgx/v5/pgconn"
+
+	"github.com/forgeyard/forgeyard/cluster/config"
+	"github.com/forgeyard/forgeyard/fsm"
+	"github.com/forgeyard/forgeyard/migrations"
+	"github.com/forgeyard/forgeyard/roles/store"
+)
+
+// Database says where PostgreSQL is. Either Admin, or Owner and App, are needed at the first run.
+type Database struct {
+	Admin      string // URL of a user who may create roles and databases; it is never stored
+	Name       string
+	Owner, App string // connection strings of roles that exist
+}
+
+// ErrNoDatabase says that neither the flags nor an earlier run name a database.
+var ErrNoDatabase = errors.New("no database is given")
+
+// database is a prepared database, connected as its owner.
+type database struct {
+	owner, app string
+	conn       *pgx.Conn
+	store      *store.Store // once it is migrated
+}
+
+func ownerFile(dir string) string { return filepath.Join(dir, "postgres", "owner.url") }
+func appFile(dir string) string   { return filepath.Join(dir, "postgres", "app.url") }
+
+// logins returns the roles' connection strings. New passwords are saved before the server hears of them.
+func (d Database) logins(dir string) (db *database, err error) {
+	db = &database{}
+	for _, role := range []struct {
+		name, file, given string
+		dsn               *string
+	}{{migrations.OwnerRole, ownerFile(dir), d.Owner, &db.owner}, {migrations.AppRole, appFile(dir), d.App, &db.app}} {
+		switch {
+		case role.given != "":
+			*role.dsn = role.given
+		case exists(role.file):
+			*role.dsn, err = config.DSN{Ref: config.SecretRef{Source: config.FromFile, Name: role.file}}.Read()
+			if err == nil && d.Admin != "" && !exists(filepath.Join(dir, "pki")) { // an earlier try may have named the wrong server
+				*role.dsn, err = d.roleURL(role.name, passwordOf(*role.dsn))
+			}
+		case d.Admin == "":
+			return nil, ErrNoDatabase
+		default:
+			*role.dsn, err = d.roleURL(role.name, rand.Text())
+		}
+		if err == nil {
+			err = store.CheckDSN(*role.dsn)
+		}
+		if err != nil {
+			return nil, store.ErrDSN.Wrap(err, "the URL of %s cannot be made", role.name)
+		}
+	}
+	return db, nil
+}
+
+func (db *database) save(dir string) error {
+	return errors.Join(replace(ownerFile(dir), []byte(db.owner+"\n"), 0o600), replace(appFile(dir), []byte(db.app+"\n"), 0o600))
+}
+
+// roleURL is the administrator's URL with another user and database. Options such as sslmode stay.
+func (d Database) roleURL(role, password string) (string, error) {
+	u, err := url.Parse(d.Admin)
+	if err != nil || u.Scheme != "postgres" && u.Scheme != "postgresql" {
+		return "", errors.New("--postgres must be postgres://USER:PASSWORD@HOST:5432/postgres, with special characters written as %40, %23 and so on")
+	}
+	options := u.Query()
+	for _, key := range []string{"user", "password", "dbname"} {
+		options.Del(key)
+	}
+	u.User, u.Path, u.RawQuery = url.UserPassword(role, password), "/"+d.Name, strings.ReplaceAll(options.Encode(), "+", "%20")
+	return u.String(), nil
+}
+
+func passwordOf(dsn string) string {
+	cfg, err := pgconn.ParseConfig(dsn)
+	if err != nil {
+		return ""
+	}
+	return cfg.Password
+}
+
+// statement is run unless its query says that it is done.
+type statement struct{ sql, done string }
+
+func (db *database) statements() ([]statement, error) {
+	cfg, err := pgconn.ParseConfig(db.owner)
+	if err != nil {
+		return nil, err
+	}
+	role := func(name, dsn string) statement {
+		return statement{
+			"CREATE ROLE " + name + " LOGIN PASSWORD '" + scramVerifier(passwordOf(dsn)) + "'",
+			"SELECT EXISTS (SELECT FROM pg_roles WHERE rolname = '" + name + "')",
+		}
+	}
+	const owner, app = migrations.OwnerRole, migrations.AppRole
+	created := "SELECT EXISTS (SELECT FROM pg_database WHERE datname = '" + strings.ReplaceAll(cfg.Database, "'", "''") + "')"
+	return []statement{
+		role(app, db.app), role(owner, db.owner),
+		{"GRANT " + app + " TO " + owner, "SELECT pg_has_role('" + owner + "', '" + app + "', 'USAGE')"},
+		// Only a member of a role may create a database for it.
+		{"GRANT " + owner + " TO CURRENT_USER", created + " OR pg_has_role('" + owner + "', 'USAGE')"},
+		{"CREATE DATABASE " + pgx.Identifier{cfg.Database}.Sanitize() + " OWNER " + owner, created},
+	}, nil
+}
+
+// scramVerifier is what PostgreSQL stores of a password (RFC 5803), so that neither a DBA nor the server's log sees it.
+func scramVerifier(password string) string {
+	const rounds = 4096
+	salt := []byte(rand.Text()[:16])
+	salted, _ := pbkdf2.Key(sha256.New, password, salt, rounds, sha256.Size) // fails only for sizes other than these
+	key := func(name string) []byte {
+		h := hmac.New(sha256.New, salted)
+		h.Write([]byte(name))
+		return h.Sum(nil)
+	}
+	stored, text := sha256.Sum256(key("Client Key")), base64.StdEncoding.EncodeToString
+	return fmt.Sprintf("SCRAM-SHA-256$%d:%s$%s:%s", rounds, text(salt), text(stored[:]), text(key("Server Key")))
+}
+
+// SQL saves the roles' passwords in dir and returns the statements that a DBA must run. It connects to nothing.
+func (d Database) SQL(dir string) (string, error) {
+	db, err := d.logins(dir)
+	if err != nil {
+		return "", err
+	}
+	all, err := db.statements()
+	if err != nil {
+		return "", err
+	}
+	text := "-- Run as a user with CREATEROLE and CREATEDB, outside a transaction.\n"
+	for _, s := range all {
+		text += s.sql + ";\n"
+	}
+	return text, db.save(dir)
+}
+
+func connect(ctx context.Context, dsn string) (*pgx.Conn, error) {
+	ctx, cancel := context.WithTimeout(ctx, 15*time.Second)
+	defer cancel()
+	return pgx.Connect(ctx, dsn)
+}
+
+// prepare creates what is missing. It needs the administrator only while the roles cannot log in.
+func (d Database) prepare(ctx context.Context, dir string) (*database, error) {
+	db, err := d.logins(dir)
+	if err != nil {
+		return nil, err
+	}
+	if err = db.logIn(ctx); err != nil && d.Admin != "" {
+		if err := db.save(dir); err != nil {
+			return nil, err
+		}
+		if err := db.administer(ctx, d.Admin); err != nil {
+			return nil, errDatabase.Wrap(err, "")
+		}
+		if err = db.logIn(ctx); sqlState(err) == "28P01" {
+			return nil, errRoleExists.Wrap(err, "")
+		}
+	}
+	if err != nil {
+		return nil, errDatabase.Wrap(err, "a role cannot log in")
+	}
+	if err := db.save(dir); err != nil {
+		db.close(ctx)
+		return nil, err
+	}
+	return db, nil
+}
+
+func (db *database) logIn(ctx context.Context) error {
+	app, err := connect(ctx, db.app)
+	if err != nil {
+		return err
+	}
+	if err := app.Close(ctx); err != nil {
+		return err
+	}
+	db.conn, err = connect(ctx, db.owner)
+	return err
+}
+
+func (db *database) administer(ctx context.Context, adminURL string) error {
+	all, err := db.statements()
+	if err != nil {
+		return err
+	}
+	admin, err := connect(ctx, adminURL)
+	if err != nil {
+		return err
+	}
+	defer admin.Close(context.WithoutCancel(ctx))
+	for _, s := range all {
+		var done bool
+		if err = admin.QueryRow(ctx, s.done).Scan(&done); err == nil && !done {
+			_, err = admin.Exec(ctx, s.sql)
+		}
+		if err != nil {
+			what, _, _ := strings.Cut(s.sql, " LOGIN")
+			return fmt.Errorf("%s: %w", what, err)
+		}
+	}
+	return nil
+}
+
+func sqlState(err error) string {
+	if e := (*pgconn.PgError)(nil); errors.As(err, &e) {
+		return e.Code
+	}
+	return ""
+}
+
+// claimedBy is the cluster that the database belongs to; zero for a new one.
+func (db *database) claimedBy(ctx context.Context) (id fsm.ClusterID, err error) {
+	var text string
+	err = db.conn.QueryRow(ctx, "SELECT cluster_id FROM coordination.cluster").Scan(&text)
+	if errors.Is(err, pgx.ErrNoRows) || sqlState(err) == "42P01" {
+		return id, nil
+	}
+	if err != nil {
+		return id, errDatabase.Wrap(err, "")
+	}
+	return fsm.ParseClusterID(text)
+}
+
+// open migrates the database and claims it for the cluster.
+func (db *database) open(ctx context.Context, id fsm.ClusterID) (err error) {
+	if db.store, err = store.Open(ctx, store.Config{Owner: db.owner, App: db.app, Cluster: id, Name: "init"}); err != nil {
+		return err
+	}
+	return db.store.Migrate(ctx)
+}
+
+func (db *database) close(ctx context.Context) {
+	if db.store != nil {
+		db.store.Close()
+	}
+	_ = db.conn.Close(context.WithoutCancel(ctx)) // nothing is open on it
+}

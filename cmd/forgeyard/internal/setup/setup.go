@@ -1,0 +1,225 @@
+// Package setup is forgeyard init and the first half of forgeyard standalone. It prepares the database and writes
+// a directory with everything that the hosts and the operator need. Running it again replaces no key, password or configuration.
+package setup
+
+import (
+	"context"
+	"errors"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"slices"
+	"time"
+
+	"github.com/forgeyard/forgeyard/cluster"
+	"github.com/forgeyard/forgeyard/cluster/access"
+	"github.com/forgeyard/forgeyard/cluster/access/token"
+	"github.com/forgeyard/forgeyard/fsm"
+	"github.com/forgeyard/forgeyard/transport/pki"
+)
+
+var (
+	errDatabase = &cluster.Error{
+		Kind: cluster.StorageFailure, Code: "FY-INIT-001", Message: "the database could not be prepared",
+		Hint: "the user of --postgres needs CREATEROLE and CREATEDB; or add --print-sql and give the statements to a DBA",
+	}
+	errRoleExists = &cluster.Error{
+		Kind: cluster.MembershipConflict, Code: "FY-INIT-002", Message: "a role exists already, and its password is left as it is",
+		Hint: "give both roles' URLs with --postgres-owner and --postgres-app",
+	}
+	errInUse = &cluster.Error{
+		Kind: cluster.MembershipConflict, Code: "FY-INIT-003", Message: "the database is in use; nothing in it was changed",
+		Hint: "to turn a standalone daemon into a cluster, stop it and add --adopt; for another cluster, choose another --database",
+	}
+)
+
+// Fleet is what forgeyard init is asked for.
+type Fleet struct {
+	Dir      string
+	Name     string
+	Hosts    []string // of daemons; the first creates the cluster
+	Agents   []string
+	Database Database
+	CAS      string
+	Binary   string // the Linux binary for the hosts
+	Adopt    bool   // take over the database of a standalone daemon
+}
+
+// Result says what was written.
+type Result struct {
+	Cluster fsm.ClusterID `json:"cluster_id"`
+	Dir     string        `json:"dir"`
+	Hosts   []string      `json:"hosts"`
+	Agents  []string      `json:"agents"`
+	Voters  int           `json:"voters"`
+	// Waiting are the hosts that have not become members yet. They have a day to do so.
+	Waiting  []string `json:"waiting"`
+	Warnings []string `json:"warnings"`
+}
+
+// maxVoters is where more voters cost more than they give; further hosts stay learners.
+const maxVoters = 5
+
+// voters is the largest odd number of the hosts: an even number survives no more failures.
+func (f Fleet) voters() int { return min(maxVoters, (len(f.Hosts)-1)/2*2+1) }
+
+// Write prepares the database and writes the directory.
+func (f Fleet) Write(ctx context.Context) (Result, error) {
+	db, err := f.Database.prepare(ctx, f.Dir)
+	if err != nil {
+		return Result{}, err
+	}
+	defer db.close(ctx)
+	ca, err := authority(ctx, f.Dir, db, f.Adopt)
+	if err != nil {
+		return Result{}, err
+	}
+	first, err := f.founder(ctx, db)
+	if err != nil {
+		return Result{}, err
+	}
+	if err := db.open(ctx, ca.Cluster()); err != nil {
+		return Result{}, err
+	}
+	if err := f.writeOperator(ca); err != nil {
+		return Result{}, err
+	}
+	r := Result{Cluster: ca.Cluster(), Dir: f.Dir, Hosts: f.Hosts, Agents: append([]string{}, f.Agents...), Voters: f.voters(), Waiting: []string{}, Warnings: f.warnings(db)}
+	for _, host := range f.machines() {
+		node, err := f.writeHost(ca, db, host)
+		if err != nil {
+			return Result{}, err
+		}
+		if node.IsZero() {
+			continue
+		}
+		waiting, err := f.writeTicket(ctx, db, first, host, pki.Node(ca.Cluster(), node))
+		if err != nil {
+			return Result{}, err
+		}
+		if waiting {
+			r.Waiting = append(r.Waiting, host)
+		}
+	}
+	return r, nil
+}
+
+// machines are the daemons' and agents' hosts, each once.
+func (f Fleet) machines() []string {
+	return append(slices.Clone(f.Hosts), slices.DeleteFunc(slices.Clone(f.Agents), func(h string) bool { return slices.Contains(f.Hosts, h) })...)
+}
+
+func (f Fleet) warnings(db *database) []string {
+	w := []string{}
+	if f.voters() < 3 {
+		w = append(w, "with fewer than three hosts the fleet does not survive the loss of one")
+	}
+	if f.CAS == "" {
+		w = append(w, "without --cas, sources and artifacts are refused and only the tail of a log is kept")
+	}
+	if isLocal(db.conn.Config().Host) && !isLocal(f.Hosts[0]) {
+		w = append(w, "the database URL names this machine; correct it in each host's postgres-owner.url and postgres-app.url")
+	}
+	return w
+}
+
+func pkiDir(dir string) string { return filepath.Join(dir, "pki") }
+
+// authority loads or creates the cluster's authority. A database that is claimed already decides the cluster's id.
+func authority(ctx context.Context, dir string, db *database, adopt bool) (*pki.Authority, error) {
+	claimed, err := db.claimedBy(ctx)
+	if err != nil {
+		return nil, err
+	}
+	if exists(filepath.Join(pkiDir(dir), pki.CAFile)) {
+		return pki.LoadAuthority(pkiDir(dir))
+	}
+	if !claimed.IsZero() && !adopt {
+		return nil, errInUse.Wrap(nil, "the database belongs to cluster %s, whose authority is not in %s", claimed, pkiDir(dir))
+	}
+	return pki.NewAuthority(pkiDir(dir), pki.AuthorityOptions{Cluster: claimed})
+}
+
+// writeOperator writes what stays with the operator: an admin certificate, a signing key, a token and two scripts.
+func (f Fleet) writeOperator(ca *pki.Authority) error {
+	if _, err := certificate(ca, f.Dir, filepath.Join(f.Dir, "admin"), pki.Subject{Cluster: ca.Cluster(), Kind: pki.KindAdmin, ID: "admin"}); err != nil {
+		return err
+	}
+	keyFile := filepath.Join(f.Dir, "token", token.PrivateFile)
+	if !exists(keyFile) {
+		if _, err := token.Generate(filepath.Dir(keyFile)); err != nil {
+			return err
+		}
+	}
+	signer, err := token.ReadSigner(keyFile)
+	if err != nil {
+		return err
+	}
+	request := token.Request{Subject: "ci", Permissions: []access.Permission{access.RunSubmit, access.RunRead}, TTLSeconds: int64(token.MaxLifetime / time.Second)}
+	text, err := signer.Sign(request.Claims(ca.Cluster(), time.Now()))
+	if err != nil {
+		return err
+	}
+	data := f.page("")
+	return errors.Join(
+		replace(filepath.Join(f.Dir, "ci.token"), []byte(text+"\n"), 0o600),
+		replace(filepath.Join(f.Dir, "env"), render("env", data), 0o600),
+		replace(filepath.Join(f.Dir, "install.sh"), render("install-all.sh", data), 0o700),
+		create(filepath.Join(f.Dir, ".gitignore"), []byte("# Keys and passwords: keep them out of version control.\n*\n")),
+	)
+}
+
+// certificate makes sure that out holds KIND.crt, KIND.key and ca.crt, and returns whom the certificate names.
+func certificate(ca *pki.Authority, dir, out string, subject pki.Subject) (pki.Subject, error) {
+	name := string(subject.Kind)
+	cert, key, bundle := filepath.Join(out, name+".crt"), filepath.Join(out, name+".key"), filepath.Join(out, pki.CAFile)
+	if !exists(cert) {
+		issued, err := ca.Issue(subject, pki.Validity{})
+		if err != nil {
+			return subject, err
+		}
+		if _, _, err := issued.Write(out, name); err != nil {
+			return subject, err
+		}
+		if err := issued.Record(pkiDir(dir)); err != nil {
+			return subject, err
+		}
+	}
+	if err := create(bundle, ca.BundlePEM()); err != nil {
+		return subject, err
+	}
+	id, err := pki.Load(cert, key, bundle)
+	if err != nil {
+		return subject, err
+	}
+	return id.Subject(), nil
+}
+
+func exists(path string) bool {
+	_, err := os.Stat(path)
+	return !errors.Is(err, fs.ErrNotExist)
+}
+
+// create writes a private file unless it exists.
+func create(path string, content []byte) error {
+	if exists(path) {
+		return nil
+	}
+	return replace(path, content, 0o600)
+}
+
+// replace writes a file whole or not at all.
+func replace(path string, content []byte, mode fs.FileMode) error {
+	if err := os.MkdirAll(filepath.Dir(path), 0o700); err != nil {
+		return err
+	}
+	f, err := os.CreateTemp(filepath.Dir(path), ".new-*")
+	if err != nil {
+		return err
+	}
+	_, err = f.Write(content)
+	if err := errors.Join(err, f.Chmod(mode), f.Sync(), f.Close()); err != nil {
+		return errors.Join(err, os.Remove(f.Name()))
+	}
+	return os.Rename(f.Name(), path)
+}

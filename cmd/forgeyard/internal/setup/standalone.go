@@ -1,0 +1,49 @@
+// One machine: a daemon without Raft and an agent. The directory is laid out as a fleet's, so init --adopt continues from it.
+
+package setup
+
+import (
+	"context"
+	"net/url"
+	"path/filepath"
+
+	"github.com/forgeyard/forgeyard/cluster"
+	"github.com/forgeyard/forgeyard/transport/pki"
+)
+
+// Standalone names the files of a prepared machine.
+type Standalone struct {
+	Config   string
+	AgentDir string // holds agent.crt, agent.key, ca.crt and the agent's work
+}
+
+// WriteStandalone prepares the database and dir, which is an absolute path.
+func WriteStandalone(ctx context.Context, dir string, d Database) (Standalone, error) {
+	s := Standalone{Config: filepath.Join(dir, "standalone.ron"), AgentDir: filepath.Join(dir, "agent")}
+	if exists(filepath.Join(dir, "founder.json")) {
+		return s, errInUse.Wrap(nil, "%s is the directory of a cluster now", dir)
+	}
+	if exists(s.Config) && d.Owner == "" {
+		return s, nil // a daemon starts while PostgreSQL is down, and so does this
+	}
+	db, err := d.prepare(ctx, dir)
+	if err != nil {
+		return s, err
+	}
+	defer db.close(ctx)
+	ca, err := authority(ctx, dir, db, false)
+	if err != nil {
+		return s, err
+	}
+	for out, subject := range map[string]pki.Subject{
+		filepath.Join(dir, "data", "identity"): pki.Node(ca.Cluster(), cluster.NewNodeID()),
+		s.AgentDir:                             {Cluster: ca.Cluster(), Kind: pki.KindAgent, ID: "local"},
+	} {
+		if _, err := certificate(ca, dir, out, subject); err != nil {
+			return s, err
+		}
+	}
+	return s, create(s.Config, render("standalone.ron", page{Fleet: Fleet{Dir: dir, CAS: fileURL(filepath.Join(dir, "cas"))}}))
+}
+
+func fileURL(path string) string { return (&url.URL{Scheme: "file", Path: path}).String() }

@@ -1,0 +1,101 @@
+// Who creates the cluster and who joins it: each host's first-start ticket.
+
+package setup
+
+import (
+	"context"
+	"encoding/json"
+	"fmt"
+	"os"
+	"path/filepath"
+	"slices"
+
+	"github.com/forgeyard/forgeyard/cluster/membership"
+	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/firststart"
+	"github.com/forgeyard/forgeyard/fsm"
+	"github.com/forgeyard/forgeyard/transport/pki"
+)
+
+// founder is chosen at the first run and remembered, so that no later run names a second one.
+type founder struct {
+	Host       string         `json:"host"`
+	Adopt      bool           `json:"adopt"`
+	Generation fsm.Generation `json:"generation"` // of an adopted database; the adoption raises it
+}
+
+// pending reports whether the cluster is still to be created.
+func (f founder) pending(generation fsm.Generation, epoch fsm.Epoch) bool {
+	if f.Adopt {
+		return generation == f.Generation
+	}
+	return epoch == 0
+}
+
+func (f Fleet) founder(ctx context.Context, db *database) (first founder, err error) {
+	var generation fsm.Generation
+	var epoch fsm.Epoch
+	var daemons int
+	err = db.conn.QueryRow(ctx, `SELECT coalesce(max(generation), 0), (SELECT coalesce(max(epoch), 0) FROM coordination.fence),
+		(SELECT count(*) FROM pg_stat_activity WHERE datname = current_database() AND application_name LIKE 'forgeyard%')
+		FROM coordination.cluster`).Scan(&generation, &epoch, &daemons)
+	if err != nil && sqlState(err) != "42P01" { // a new database has no tables
+		return first, errDatabase.Wrap(err, "")
+	}
+	file := filepath.Join(f.Dir, "founder.json")
+	if first = (founder{Host: f.Hosts[0], Adopt: epoch > 0, Generation: generation}); exists(file) {
+		text, err := os.ReadFile(file)
+		if err == nil {
+			err = json.Unmarshal(text, &first)
+		}
+		if err != nil {
+			return first, fmt.Errorf("%s: %w", file, err)
+		}
+	} else if first.Adopt && !f.Adopt {
+		return first, errInUse.Wrap(nil, "a daemon has worked on this database")
+	}
+	if first.Adopt && first.pending(generation, epoch) && daemons > 0 {
+		return first, errInUse.Wrap(nil, "a daemon is still connected to the database")
+	}
+	text, err := json.Marshal(first)
+	if err != nil {
+		return first, err
+	}
+	return first, create(file, append(text, '\n'))
+}
+
+// writeTicket gives a host that is no member yet a fresh ticket, and takes the ticket of one that is.
+func (f Fleet) writeTicket(ctx context.Context, db *database, first founder, host string, subject pki.Subject) (waiting bool, err error) {
+	var ticket firststart.Ticket
+	if host == first.Host {
+		at, err := db.store.Inspect(ctx)
+		if err != nil {
+			return false, err
+		}
+		if first.pending(at.Generation, at.HighestEpoch) {
+			ticket.Found = &firststart.Founding{Generation: at.Generation, Epoch: at.HighestEpoch, Adopt: first.Adopt}
+		}
+	} else if ticket.Join, err = db.joining(ctx, subject, slices.Index(f.Hosts, host) < f.voters()); err != nil {
+		return false, err
+	}
+	dir := filepath.Join(f.hostDir(host), "daemon")
+	if ticket == (firststart.Ticket{}) {
+		return false, firststart.Remove(dir)
+	}
+	text, err := json.Marshal(ticket)
+	if err != nil {
+		return false, err
+	}
+	return true, replace(filepath.Join(dir, firststart.File), append(text, '\n'), 0o600)
+}
+
+// joining is nil for a node that has joined.
+func (db *database) joining(ctx context.Context, subject pki.Subject, voter bool) (*firststart.Joining, error) {
+	var joined bool
+	err := db.conn.QueryRow(ctx, "SELECT EXISTS (SELECT FROM coordination.join_tokens WHERE node_id = $1 AND redeemed_at IS NOT NULL)", subject.ID).Scan(&joined)
+	if err != nil || joined {
+		return nil, err
+	}
+	node, _ := subject.NodeID() // it was made by pki.Node
+	token, err := membership.IssueToken(ctx, db.store.Tokens(), subject.Cluster, node, "forgeyard init")
+	return &firststart.Joining{Token: token, Voter: voter}, err
+}
