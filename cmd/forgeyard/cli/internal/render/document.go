@@ -42,16 +42,15 @@ func YAML(w io.Writer, doc any) error {
 
 var notInYAML = regexp.MustCompile(`[\x{7f}-\x{9f}\x{feff}\x{fffe}\x{ffff}]`)
 
-// misreadUnquoted is text that the encoder would leave bare or write as a block, and that then reads differently:
-// leading white space, and what YAML 1.1 takes for a boolean or a base-60 number.
-var misreadUnquoted = regexp.MustCompile(`^[\s\x{2028}\x{2029}]|^(?i:y|n|yes|no|on|off)$|^\d+(:[0-5]?\d)+$`)
+// leadingSpace must stay quoted: the encoder loses it in a block scalar.
+var leadingSpace = regexp.MustCompile(`^[\s\x{2028}\x{2029}]`)
 
 // block turns JSON's flow style into the usual YAML; empty lists and maps stay [] and {}.
 func block(n *yaml.Node) {
 	if len(n.Content) > 0 {
 		n.Style = 0
 	}
-	if n.Kind == yaml.ScalarNode && !misreadUnquoted.MatchString(n.Value) {
+	if n.Kind == yaml.ScalarNode && !leadingSpace.MatchString(n.Value) {
 		n.Style = 0 // quoted only where YAML needs it
 	}
 	for _, c := range n.Content {
