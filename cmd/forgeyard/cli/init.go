@@ -119,10 +119,10 @@ func (a *app) checkInit(f *setup.Fleet) (err error) {
 	switch {
 	case f.Binary != "":
 		if _, err := os.Stat(f.Binary); err != nil {
-			return usagef("give the forgeyard file of a Linux archive", "--binary: %s", err.Error())
+			return usagef("give the binary from a Linux archive", "--binary: %s", err.Error())
 		}
 	case runtime.GOOS != "linux":
-		return usagef("give the forgeyard file of a Linux archive", "--binary is needed: this program does not run on the hosts")
+		return usagef("give the binary from a Linux archive", "--binary is needed: this program does not run on the hosts")
 	default:
 		if f.Binary, err = os.Executable(); err != nil {
 			return err
