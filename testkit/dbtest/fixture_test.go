@@ -9,6 +9,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"slices"
 	"strings"
 	"sync"
 	"testing"
@@ -86,9 +87,12 @@ func (s *site) load() (stop func() []string) {
 }
 
 // cli runs a command over the first daemon's administration socket.
-func (s *site) cli(args ...string) (out string, code int) {
+func (s *site) cli(args ...string) (out string, code int) { return s.cliOn(s.Nodes()[0], args...) }
+
+// cliOn runs the command line against one node's administration socket.
+func (s *site) cliOn(node *fleet.Node, args ...string) (out string, code int) {
 	cmd := exec.Command(s.exe, args...)
-	cmd.Env = append(os.Environ(), "FORGEYARD_ENDPOINTS=unix://"+filepath.Join(s.Nodes()[0].DataDir(), "admin.sock"))
+	cmd.Env = append(os.Environ(), "FORGEYARD_ENDPOINTS=unix://"+filepath.Join(node.DataDir(), "admin.sock"))
 	text, err := cmd.CombinedOutput()
 	if exit := (*exec.ExitError)(nil); !errors.As(err, &exit) {
 		require.NoError(s.t, err)
@@ -136,7 +140,11 @@ func (s *site) awaitRefusal(code string) {
 
 // recover is the operator's one command.
 func (s *site) recover() {
-	out, exit := s.cli("cluster", "recover", "database", "--confirm", s.Cluster().String())
+	leader, err := s.Leader(s.t.Context())
+	require.NoError(s.t, err)
+	nodes := s.Nodes()
+	follower := nodes[(slices.Index(nodes, leader)+1)%len(nodes)] // an operator's socket is rarely the leader's
+	out, exit := s.cliOn(follower, "cluster", "recover", "database", "--confirm", s.Cluster().String())
 	require.Zero(s.t, exit, out)
 	s.awaitLease()
 }

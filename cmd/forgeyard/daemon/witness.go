@@ -14,6 +14,7 @@ import (
 	"github.com/forgeyard/forgeyard/cluster"
 	"github.com/forgeyard/forgeyard/cluster/config"
 	"github.com/forgeyard/forgeyard/cluster/health"
+	"github.com/forgeyard/forgeyard/cluster/membership"
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/dbrecovery"
 	"github.com/forgeyard/forgeyard/roles/store"
 	"github.com/forgeyard/forgeyard/transport"
@@ -46,7 +47,9 @@ func (d *Daemon) openWitness() *store.Witness {
 }
 
 func (d *Daemon) witnessModule(context.Context) (Module, error) {
+	var control membership.Control
 	if d.endpoint != nil {
+		control = d.endpoint
 		d.endpoint.Handle(transport.FamilyControl, methodWitness, func(context.Context, transport.Peer, []byte) (any, error) {
 			return json.Marshal(d.witness.Known())
 		})
@@ -60,7 +63,7 @@ func (d *Daemon) witnessModule(context.Context) (Module, error) {
 		}
 		return []health.Finding{{Code: refusal.Code, Severity: health.SeverityFailure, Summary: refusal.Message, Fix: refusal.Hint}}
 	})
-	m := Module{Name: "witness", Routes: recovery.Routes(), Services: []actors.Service{
+	m := Module{Name: "witness", Routes: recovery.Routes(control), Services: []actors.Service{
 		{Name: "witness", Run: d.followGeneration}, {Name: "witness-file", Run: d.saveWitness},
 	}}
 	if d.cfg.Postgres.OnLoss == config.Continue {

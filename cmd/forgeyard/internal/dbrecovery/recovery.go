@@ -7,6 +7,7 @@ package dbrecovery
 import (
 	"cmp"
 	"context"
+	"encoding/json"
 	"fmt"
 	"net/http"
 	"strings"
@@ -24,6 +25,10 @@ const Path = "/v1/cluster/recover/database"
 
 // Action names a recovery in the audit log.
 const Action = "cluster.recover_database"
+
+// recoveryTimeout replaces the short default of a call between nodes, because a recovery migrates and reads whole tables.
+// A call that a follower passes on still ends after transport.MaxCallTimeout.
+const recoveryTimeout = 10 * time.Minute
 
 var (
 	errNotNeeded = &cluster.Error{
@@ -91,8 +96,8 @@ func (r Recovery) Plan(ctx context.Context) (Plan, error) {
 	return p, nil
 }
 
-// Run recovers. PostgreSQL comes first: if Raft's step is missing the daemons still refuse the database, and running
-// it again finishes the work.
+// Run recovers, on the leader: no other node may propose Raft's step. PostgreSQL comes first: if Raft's step is missing
+// the daemons still refuse the database, and running it again finishes the work.
 func (r Recovery) Run(ctx context.Context) (Plan, error) {
 	v := r.Backend.View()
 	if err := membership.RequireFeature(v.View, fsm.Feature2, "recovering the database"); err != nil {
@@ -125,19 +130,30 @@ func (p Plan) Detail() string {
 	return fmt.Sprintf("generation %d -> %d; %d unfinished jobs; %s", p.From, p.To, p.Database.UnfinishedJobs, p.Reason)
 }
 
-// Routes returns the plan and the recovery.
-func (r Recovery) Routes() []access.Route {
+// leaderCall passes a recovery to the leader, which answers with its Plan as JSON.
+type leaderCall = membership.LeaderCall[struct{}, []byte]
+
+// Routes returns the plan and the recovery, which work on any node. control is nil on a standalone node.
+func (r Recovery) Routes(control membership.Control) []access.Route {
+	leader := membership.NewLeaderCall(r.Backend, control, "recover-database", func(ctx context.Context, _ struct{}) ([]byte, error) {
+		p, err := r.Run(ctx)
+		if err != nil {
+			return nil, err
+		}
+		return json.Marshal(p)
+	})
+	serve := func(w http.ResponseWriter, req *http.Request) (Plan, error) { return r.serve(w, req, leader) }
 	return []access.Route{
 		{Method: http.MethodGet, Pattern: Path, Permission: access.ClusterRecover, Handler: answer(func(_ http.ResponseWriter, req *http.Request) (Plan, error) {
 			ctx, cancel := context.WithTimeout(req.Context(), time.Minute)
 			defer cancel()
 			return r.Plan(ctx)
 		})},
-		{Method: http.MethodPost, Pattern: Path, Permission: access.ClusterRecover, StepUp: true, Audit: Action, Handler: answer(r.serve)},
+		{Method: http.MethodPost, Pattern: Path, Permission: access.ClusterRecover, StepUp: true, Audit: Action, Handler: answer(serve)},
 	}
 }
 
-func (r Recovery) serve(w http.ResponseWriter, req *http.Request) (Plan, error) {
+func (r Recovery) serve(w http.ResponseWriter, req *http.Request, leader *leaderCall) (Plan, error) {
 	var body Request
 	if err := access.ReadJSON(w, req, &body); err != nil {
 		return Plan{}, err
@@ -145,11 +161,19 @@ func (r Recovery) serve(w http.ResponseWriter, req *http.Request) (Plan, error) 
 	if !strings.EqualFold(strings.TrimSpace(body.Confirm), r.Backend.Self().Cluster.String()) {
 		return Plan{}, errUnconfirmed
 	}
-	p, err := r.Run(req.Context())
-	if p.Needed {
-		access.Describe(req.Context(), "postgresql", p.Detail())
+	access.Describe(req.Context(), "postgresql", "")
+	ctx, cancel := context.WithTimeout(req.Context(), recoveryTimeout)
+	defer cancel()
+	text, err := leader.Do(ctx, struct{}{})
+	if err != nil {
+		return Plan{}, err
 	}
-	return p, err
+	var p Plan
+	if err := json.Unmarshal(text, &p); err != nil {
+		return Plan{}, err
+	}
+	access.Describe(req.Context(), "postgresql", p.Detail())
+	return p, nil
 }
 
 func answer(do func(http.ResponseWriter, *http.Request) (Plan, error)) http.HandlerFunc {
