@@ -228,10 +228,10 @@ func (a *app) removeCommand() *cobra.Command {
 	return c
 }
 
-// stepUp makes a command that needs the administration socket use $FORGEYARD_ADMIN_ENDPOINTS, unless --endpoint is given.
+// stepUp makes a command that needs the administration socket use $FORGEYARD_STEP_UP_ENDPOINTS, unless --endpoint is given.
 func (a *app) stepUp(*cobra.Command, []string) {
 	if len(a.endpoints) == 0 {
-		a.endpoints = strings.FieldsFunc(a.io.getenv("FORGEYARD_ADMIN_ENDPOINTS"), func(r rune) bool { return r == ',' })
+		a.endpoints = strings.FieldsFunc(a.io.getenv("FORGEYARD_STEP_UP_ENDPOINTS"), func(r rune) bool { return r == ',' })
 	}
 }
 

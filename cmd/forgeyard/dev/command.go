@@ -166,7 +166,7 @@ func envCommand() *cobra.Command {
 			}
 			fmt.Fprintf(cmd.OutOrStdout(), "export FORGEYARD_DEV=%q\nexport FORGEYARD_ENDPOINTS=%q\nexport PATH=%q:\"$PATH\"\n",
 				s.Dir, strings.Join(s.Endpoints, ","), filepath.Dir(exe))
-			fmt.Fprintf(cmd.OutOrStdout(), "export FORGEYARD_ADMIN_ENDPOINTS=%q\n", adminEndpoints(s))
+			fmt.Fprintf(cmd.OutOrStdout(), "export FORGEYARD_STEP_UP_ENDPOINTS=%q\n", adminEndpoints(s))
 			return nil
 		},
 	}

@@ -4,6 +4,7 @@ package dev
 
 import (
 	"encoding/json"
+	"fmt"
 	"net"
 	"net/http"
 	"os"
@@ -12,6 +13,8 @@ import (
 	"testing"
 
 	"github.com/stretchr/testify/require"
+
+	"github.com/forgeyard/forgeyard/cluster/config"
 )
 
 // shortDir is a directory whose path leaves room for a socket's name.
@@ -62,6 +65,9 @@ func TestFindsTheRunningFleet(t *testing.T) {
 	env.SetOut(&out)
 	require.NoError(t, env.RunE(env, nil))
 	require.Contains(t, out.String(), `export FORGEYARD_DEV="`+now+`"`)
+	environ := strings.Split(strings.NewReplacer("export ", "", `"`, "").Replace(out.String()), "\n")
+	_, err = config.Load(config.Options{Environ: environ})
+	require.NotContains(t, fmt.Sprint(err), "sets nothing", "a daemon must start in a shell with these settings")
 
 	answering(t, ended)
 	s, err = runningFleet()
