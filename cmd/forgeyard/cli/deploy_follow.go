@@ -47,6 +47,7 @@ func (a *app) deployRollbackCommand() *cobra.Command {
 		RunE: func(c *cobra.Command, _ []string) error {
 			path := "/v1/deploy/rollback"
 			if force {
+				a.stepUp(c, nil)
 				path = "/v1/deploy/force-rollback"
 				if err := a.confirm(c.Context(), yes, "a forced rollback asks no node, and one that cannot load the revision stays unready", "Force it?"); err != nil {
 					return err
