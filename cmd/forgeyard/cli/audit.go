@@ -65,7 +65,7 @@ func auditResult(l audit.List) result {
 			row := append(cells(seq, stamp(e.At), e.Actor, e.Action, e.Target), outcome)
 			rows = append(rows, append(row, cells(e.Detail, e.Node, fmt.Sprint(uint64(e.Epoch)))...))
 		}
-		p.table([]column{
+		p.tableKeeping([]string{"TARGET", "DETAIL"}, []column{
 			{head: "SEQ", drop: 3}, {head: "TIME"}, {head: "ACTOR"}, {head: "ACTION"}, {head: "TARGET", drop: 1}, {head: "OUTCOME"}, {head: "DETAIL", drop: 2},
 			{head: "NODE", wide: true}, {head: "EPOCH", wide: true},
 		}, rows)

@@ -159,9 +159,9 @@ func (a *app) clusterHistoryCommand() *cobra.Command {
 				names, rows = append(names, x.Subject), append(rows, cells(stamp(x.At), epoch, x.Subject, x.From, x.To, lasted, x.Actor, x.Reason))
 			}
 			return a.print(result{doc: h, names: names, draw: func(p *painter) {
-				p.table([]column{
+				p.tableKeeping([]string{"REASON"}, []column{
 					{head: "TIME"}, {head: "EPOCH", drop: 2}, {head: "SUBJECT"}, {head: "FROM", drop: 4}, {head: "TO"}, {head: "LASTED", drop: 3},
-					{head: "ACTOR", drop: 5}, {head: "REASON", drop: 1},
+					{head: "ACTOR", drop: 5}, {head: "REASON", drop: 6},
 				}, rows)
 				if h.Incomplete != "" {
 					p.prose("note: %s", h.Incomplete)
