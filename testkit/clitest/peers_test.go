@@ -175,20 +175,26 @@ func TestMalformedFrames(t *testing.T) {
 // larger than any command, and what is no command: nothing reaches the log.
 func TestOversizeProposal(t *testing.T) {
 	d := newSite(t, product(t)).start(t, "--bootstrap").leads()
-	before, ok := d.status()
-	require.True(t, ok)
 	who := pki.Node(d.ca.Cluster(), d.id)
 	cert, err := tls.LoadX509KeyPair(d.Cert, d.Key)
 	require.NoError(t, err)
 	conn := dial(t, d.Cluster, cert)
 	require.NoError(t, conn.greet(hello(who)))
-	for _, proposal := range [][]byte{make([]byte, fsm.MaxCommand+1), make([]byte, 512<<10), []byte("garbage"), {}} {
-		status, fields := conn.call(transport.FamilyControl, "propose", map[int]any{1: proposal})
-		require.EqualValues(t, 1, status)
-		require.Equal(t, "FY-RAFT-003", fields[2], "%d bytes: %v", len(proposal), fields)
+	// A new leader still commits its roles. A proposal that got through would move the index in every round.
+	for round := 1; ; round++ {
+		before, ok := d.status()
+		require.True(t, ok)
+		for _, proposal := range [][]byte{make([]byte, fsm.MaxCommand+1), make([]byte, 512<<10), []byte("garbage"), {}} {
+			status, fields := conn.call(transport.FamilyControl, "propose", map[int]any{1: proposal})
+			require.EqualValues(t, 1, status)
+			require.Equal(t, "FY-RAFT-003", fields[2], "%d bytes: %v", len(proposal), fields)
+		}
+		d.healthy()
+		after, ok := d.status()
+		require.True(t, ok)
+		if before.AppliedIndex == after.AppliedIndex {
+			return
+		}
+		require.Less(t, round, 10, "the log grows with the refused proposals")
 	}
-	d.healthy()
-	after, ok := d.status()
-	require.True(t, ok)
-	require.Equal(t, before.AppliedIndex, after.AppliedIndex)
 }

@@ -119,7 +119,14 @@ func (b *browser) await(selector, want string) {
 
 func (b *browser) click(selector string) {
 	b.t.Helper()
-	b.eval(fmt.Sprintf("document.querySelector(%q).click()", selector))
+	// One script finds and clicks, because the page may be loading or be replaced by an update.
+	script := fmt.Sprintf(`(e => (e?.click(), Boolean(e)))(document.readyState == "complete" ? document.querySelector(%q) : null)`, selector)
+	for deadline := time.Now().Add(patience); ; <-time.After(poll) {
+		if clicked, _ := chromedp.Run(b.ctx, chromedp.Evaluate[bool](script)); clicked { // it fails during a navigation
+			return
+		}
+		require.True(b.t, time.Now().Before(deadline), "nothing to click at %s", selector)
+	}
 }
 
 // inspect takes the optional screenshots of the open page, and runs the optional accessibility check.
