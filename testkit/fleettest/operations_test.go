@@ -12,6 +12,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
 	"github.com/forgeyard/forgeyard/cluster/health"
@@ -144,10 +145,10 @@ func TestPlannedWorkFailsNoRequest(t *testing.T) {
 	require.Len(t, certificates, 4)
 	renew := slices.Concat([]string{"pki", "renew"}, certificates)
 	connected := func() string {
-		o.await("all certificates are in use", func() bool {
+		require.EventuallyWithT(t, func(c *assert.CollectT) {
 			status, _ := o.try("pki", "status", "-o", "name")
-			return strings.Count(status, "\n") == len(certificates)
-		})
+			assert.Len(c, strings.Fields(status), len(certificates), "each certificate is listed once")
+		}, 30*time.Second, 100*time.Millisecond)
 		return o.run("pki", "status", "-o", "json")
 	}
 	old := regexp.MustCompile(`"serial": "\w+"`).FindAllString(connected(), -1)

@@ -42,6 +42,7 @@ func shortAuthority(id fsm.CertificateID) string {
 func certificatesResult(doc admin.Certificates, wide bool) result {
 	r := result{doc: doc}
 	var nodes, agents [][]cell
+	listed := map[fsm.CertificateID]bool{} // an agent may be connected to several daemons
 	row := func(kind, name string, expires fsm.UnixMilli, issuer, serial fsm.CertificateID, trusts string) []cell {
 		r.names = append(r.names, kind+"/"+name)
 		out := cells(name, kind, time.UnixMilli(int64(expires)).UTC().Format(time.DateOnly), shortAuthority(issuer), trusts)
@@ -60,7 +61,10 @@ func certificatesResult(doc admin.Certificates, wide bool) result {
 		}
 		nodes = append(nodes, row("node", n.Name, n.Expires, n.Issuer, n.Serial, strings.Join(trusts, ",")))
 		for _, agent := range n.Agents {
-			agents = append(agents, row("agent", agent.Name, agent.Expires, agent.Issuer, agent.Serial, "-"))
+			if !listed[agent.Serial] {
+				listed[agent.Serial] = true
+				agents = append(agents, row("agent", agent.Name, agent.Expires, agent.Issuer, agent.Serial, "-"))
+			}
 		}
 	}
 	r.draw = func(p *painter) {
