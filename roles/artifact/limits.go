@@ -4,8 +4,10 @@ package artifact
 
 import (
 	"archive/tar"
+	"io/fs"
 	"path"
 	"strings"
+	"time"
 )
 
 // Limits bound an archive. A zero field means its default.
@@ -86,10 +88,15 @@ type entry struct {
 	kind   kind
 	target string // of a link; of a hard link the path of an earlier file
 	hard   bool
-	exec   bool
+	mode   fs.FileMode
+	time   time.Time // of a file
 	size   int64
 	again  bool // the path was there before, as the same kind
 }
+
+// fileMode and directoryMode keep permissions, except that the owner can always use the entry and nobody else can write to it.
+func fileMode(m fs.FileMode) fs.FileMode      { return m&0o755 | 0o400 }
+func directoryMode(m fs.FileMode) fs.FileMode { return m&0o755 | 0o700 }
 
 // admit judges a header; skip tells that it is no entry of its own.
 func (r *rules) admit(h *tar.Header) (e entry, skip bool, err error) {
@@ -150,9 +157,9 @@ func (r *rules) classify(h *tar.Header, e *entry) error {
 	}
 	switch h.Typeflag {
 	case tar.TypeDir:
-		e.kind = directory
+		e.kind, e.mode = directory, directoryMode(fs.FileMode(h.Mode))
 	case tar.TypeReg:
-		e.kind, e.size, e.exec = file, h.Size, h.Mode&0o111 != 0
+		e.kind, e.size, e.mode, e.time = file, h.Size, fileMode(fs.FileMode(h.Mode)), h.ModTime
 		if h.Size > r.limits.File {
 			return ErrLimit.Because("entry %q has %d bytes, more than %d", shown(h.Name), h.Size, r.limits.File)
 		}

@@ -11,6 +11,7 @@ import (
 	"io/fs"
 	"os"
 	"path"
+	"path/filepath"
 	"slices"
 	"strings"
 	"syscall"
@@ -22,7 +23,19 @@ import (
 // Packed tells what Pack wrote and what it left out.
 type Packed struct {
 	Contents
-	Skipped []string // links that lead out of the tree, devices, pipes and sockets
+	Skipped  []string // links that lead out of the tree, devices, pipes and sockets
+	Dangling []string // links that were packed although their existing targets were not
+}
+
+// PackOptions select what PackTree packs. The zero value packs as Pack does.
+type PackOptions struct {
+	Paths  []string // below the root; none means all of it
+	Limits Limits
+	Modes  bool // keep permission bits, except write permission for group and others
+	Times  bool // keep the modification times of files, so that make sees what is stale
+	Git    bool // keep entries named .git
+	// Exclude is asked about each entry below Paths, a directory before its contents. It may be nil.
+	Exclude func(name string, dir bool) (bool, error)
 }
 
 // Pack writes a tar of the paths below root; no paths mean all of root. Names
@@ -32,12 +45,17 @@ type Packed struct {
 // Errors: ErrLimit, ErrEscape for a path outside of root, and those of the file
 // system and of w.
 func Pack(ctx context.Context, root string, paths []string, limits Limits, w io.Writer) (Packed, error) {
+	return pack(ctx, root, PackOptions{Paths: paths, Limits: limits}, w)
+}
+
+func pack(ctx context.Context, root string, o PackOptions, w io.Writer) (Packed, error) {
 	r, err := os.OpenRoot(root)
 	if err != nil {
 		return Packed{}, fmt.Errorf("pack: %w", err)
 	}
 	defer r.Close()
-	p := &packer{ctx: ctx, root: r, tar: tar.NewWriter(w), rules: newRules(limits)}
+	p := &packer{ctx: ctx, root: r, tar: tar.NewWriter(w), rules: newRules(o.Limits), options: o}
+	paths := o.Paths
 	if len(paths) == 0 {
 		paths = []string{"."}
 	}
@@ -49,17 +67,22 @@ func Pack(ctx context.Context, root string, paths []string, limits Limits, w io.
 	if err := p.tar.Close(); err != nil {
 		return Packed{}, fmt.Errorf("pack: %w", err)
 	}
-	return Packed{Contents: p.rules.contents, Skipped: p.skipped}, nil
+	return Packed{Contents: p.rules.contents, Skipped: p.skipped, Dangling: p.dangling()}, nil
 }
 
 // PackZstd is Pack in one zstd frame, which is how trees are stored. The same
 // tree gives the same bytes as long as the binary is the same.
 func PackZstd(ctx context.Context, root string, paths []string, limits Limits, w io.Writer) (Packed, error) {
+	return PackTree(ctx, root, PackOptions{Paths: paths, Limits: limits}, w)
+}
+
+// PackTree is PackZstd with options.
+func PackTree(ctx context.Context, root string, o PackOptions, w io.Writer) (Packed, error) {
 	z, err := zstd.NewWriter(w, zstd.WithEncoderConcurrency(1), zstd.WithWindowSize(maxWindow))
 	if err != nil {
 		return Packed{}, fmt.Errorf("pack: %w", err)
 	}
-	p, err := Pack(ctx, root, paths, limits, z)
+	p, err := pack(ctx, root, o, z)
 	if closed := z.Close(); err == nil && closed != nil {
 		err = fmt.Errorf("pack: %w", closed)
 	}
@@ -98,12 +121,34 @@ type packer struct {
 	root    *os.Root
 	tar     *tar.Writer
 	rules   *rules
+	options PackOptions
 	skipped []string
+	links   []link
+}
+
+type link struct{ name, target string }
+
+// dangling lists the packed links that lead to something in the tree but to nothing in the archive.
+func (p *packer) dangling() (names []string) {
+	for _, l := range p.links {
+		to := path.Join(path.Dir(l.name), l.target)
+		known := to
+		for known != "." && p.rules.seen[known] == 0 {
+			known = path.Dir(known)
+		}
+		if known == to || p.rules.seen[known] == symlink {
+			continue
+		}
+		if _, err := p.root.Lstat(to); err == nil {
+			names = append(names, l.name)
+		}
+	}
+	return names
 }
 
 // add packs a path and everything below it, and before it the directories above that are not packed yet.
 func (p *packer) add(top string) error {
-	if !fs.ValidPath(top) {
+	if !filepath.IsLocal(top) {
 		return ErrEscape.Because("%q does not lie below the directory to pack", shown(top))
 	}
 	for i := range len(top) {
@@ -120,31 +165,50 @@ func (p *packer) add(top string) error {
 			}
 		}
 	}
-	if info, err := p.root.Lstat(top); err != nil {
+	return p.walk(top)
+}
+
+// walk packs an entry and what is below it. It avoids io/fs, which refuses names that are not UTF-8.
+func (p *packer) walk(name string) error {
+	info, err := p.root.Lstat(name)
+	if err != nil {
 		return err
-	} else if !info.IsDir() { // a walk would follow a link here, and only here
-		return p.entry(top, info)
 	}
-	return fs.WalkDir(p.root.FS(), top, func(name string, d fs.DirEntry, err error) error {
-		switch {
-		case err != nil:
+	if name != "." {
+		if err := p.entry(name, info); err != nil || !info.IsDir() {
 			return err
-		case p.ctx.Err() != nil:
-			return p.ctx.Err()
-		case name == ".":
-			return nil
-		case d.Name() == ".git":
-			if d.IsDir() {
-				return fs.SkipDir
-			}
-			return nil
 		}
-		info, err := d.Info()
+	}
+	dir, err := p.root.OpenFile(name, os.O_RDONLY|syscall.O_DIRECTORY, 0)
+	if err != nil {
+		return err
+	}
+	held, err := dir.ReadDir(-1)
+	if err = errors.Join(err, dir.Close()); err != nil {
+		return err
+	}
+	slices.SortFunc(held, func(a, b fs.DirEntry) int { return strings.Compare(a.Name(), b.Name()) })
+	for _, e := range held {
+		below := path.Join(name, e.Name())
+		excluded, err := p.excludes(below, e)
+		if err == nil && !excluded {
+			err = p.walk(below)
+		}
 		if err != nil {
 			return err
 		}
-		return p.entry(name, info)
-	})
+	}
+	return p.ctx.Err()
+}
+
+func (p *packer) excludes(name string, e fs.DirEntry) (bool, error) {
+	switch {
+	case e.Name() == ".git" && !p.options.Git:
+		return true, nil
+	case p.options.Exclude == nil:
+		return false, nil
+	}
+	return p.options.Exclude(name, e.IsDir())
 }
 
 func (p *packer) entry(name string, info fs.FileInfo) error {
@@ -152,6 +216,9 @@ func (p *packer) entry(name string, info fs.FileInfo) error {
 	switch mode := info.Mode(); {
 	case mode.IsDir():
 		h.Typeflag, h.Name, h.Mode = tar.TypeDir, name+"/", 0o755
+		if p.options.Modes {
+			h.Mode = int64(directoryMode(mode))
+		}
 	case mode.IsRegular():
 		return p.file(h)
 	case mode.Type() == fs.ModeSymlink:
@@ -164,6 +231,7 @@ func (p *packer) entry(name string, info fs.FileInfo) error {
 			return nil
 		}
 		h.Typeflag, h.Linkname, h.Mode = tar.TypeSymlink, target, 0o777
+		p.links = append(p.links, link{name, target})
 	default:
 		p.skipped = append(p.skipped, name)
 		return nil
@@ -189,6 +257,12 @@ func (p *packer) file(h *tar.Header) error {
 	h.Typeflag, h.Size = tar.TypeReg, info.Size()
 	if info.Mode()&0o111 != 0 {
 		h.Mode = 0o755
+	}
+	if p.options.Modes {
+		h.Mode = int64(fileMode(info.Mode()))
+	}
+	if p.options.Times {
+		h.ModTime, h.Format = info.ModTime(), tar.FormatPAX // the other formats round to seconds
 	}
 	if err := p.header(h); err != nil {
 		return err

@@ -11,6 +11,7 @@ import (
 	"io/fs"
 	"os"
 	"path"
+	"time"
 
 	"github.com/klauspost/compress/zstd"
 )
@@ -37,7 +38,7 @@ func Unpack(ctx context.Context, r io.Reader, dest string, limits Limits) (Conte
 	if err != nil {
 		return Contents{}, fmt.Errorf("unpack: %w", err)
 	}
-	u := &unpacker{root: root}
+	u := &unpacker{root: root, began: time.Now().Add(-clockTick)}
 	contents, err := scan(ctx, r, limits, u.write)
 	if err != nil {
 		err = errors.Join(err, empty(root))
@@ -178,8 +179,15 @@ func (b *bounded) explain(err error) error {
 	return ErrArchive.Because("the archive cannot be read: %v", err)
 }
 
+// clockTick is how far the kernel's coarse clock for file times may lag. A file that is written right after
+// unpacking must not look older than the unpacked ones.
+const clockTick = 10 * time.Millisecond
+
 // unpacker writes entries below a root that no name can leave.
-type unpacker struct{ root *os.Root }
+type unpacker struct {
+	root  *os.Root
+	began time.Time
+}
 
 // writeError marks a failure of the file system that is unpacked into.
 type writeError struct{ err error }
@@ -199,7 +207,7 @@ func (u *unpacker) write(e entry, r io.Reader) error {
 
 func (u *unpacker) place(e entry, r io.Reader) error {
 	if e.kind == directory {
-		return u.root.MkdirAll(e.path, 0o755)
+		return u.root.MkdirAll(e.path, e.mode)
 	}
 	if parent := path.Dir(e.path); parent != "." {
 		if err := u.root.MkdirAll(parent, 0o755); err != nil {
@@ -221,14 +229,18 @@ func (u *unpacker) place(e entry, r io.Reader) error {
 }
 
 func (u *unpacker) file(e entry, r io.Reader) error {
-	mode := fs.FileMode(0o644)
-	if e.exec {
-		mode = 0o755
-	}
-	f, err := u.root.OpenFile(e.path, os.O_CREATE|os.O_EXCL|os.O_WRONLY, mode)
+	f, err := u.root.OpenFile(e.path, os.O_CREATE|os.O_EXCL|os.O_WRONLY, e.mode)
 	if err != nil {
 		return err
 	}
 	_, err = io.Copy(f, r)
-	return errors.Join(err, f.Close())
+	if err = errors.Join(err, f.Close()); err != nil {
+		return err
+	}
+	// Files without a time all get the same one, or make would see them age in the order of their names.
+	// A time in the future would make it rebuild for ever.
+	if e.time.Unix() <= 0 || e.time.After(u.began) {
+		e.time = u.began
+	}
+	return u.root.Chtimes(e.path, time.Time{}, e.time)
 }
