@@ -14,9 +14,14 @@ type sessionMetrics struct {
 }
 
 func newSessionMetrics() *sessionMetrics {
-	return &sessionMetrics{completions: prometheus.NewCounterVec(prometheus.CounterOpts{
+	m := &sessionMetrics{completions: prometheus.NewCounterVec(prometheus.CounterOpts{
 		Name: "forgeyard_completions_total", Help: "Attempts that ended through this daemon, by outcome.",
 	}, []string{"outcome"})}
+	// A series that first appears at 1 hides that event from rate() and increase().
+	for _, o := range []model.Outcome{model.Succeeded, model.Failed, model.TimedOut, model.Cancelled, model.Errored} {
+		m.completions.WithLabelValues(string(o))
+	}
+	return m
 }
 
 func (m *sessionMetrics) countCompletions(of map[model.Outcome]int) {

@@ -16,7 +16,7 @@ const outboxSize = 4096 // far above what MaxSlots leases can have under way
 type session struct {
 	of    *Sessions
 	agent string
-	id    string // transport session (§117)
+	id    string // transport session
 	link  wire.Link
 
 	outbox chan wire.Message
