@@ -20,10 +20,13 @@ type (
 	RunSpec    = model.RunSpec
 	RunState   = model.RunState
 	Step       = model.Step
+	When       = model.When
 )
 
 // Constants that package model defines and documents.
 const (
+	Always              = model.Always
+	OnSuccess           = model.OnSuccess
 	Cancelled           = model.Cancelled
 	DefaultAttemptLimit = model.DefaultAttemptLimit
 	DefaultQueue        = model.DefaultQueue

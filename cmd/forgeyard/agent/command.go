@@ -10,6 +10,7 @@ import (
 	"net"
 	"os"
 	"sync"
+	"syscall"
 	"time"
 
 	charm "github.com/charmbracelet/log"
@@ -44,6 +45,7 @@ func Command(build string) *cobra.Command {
 		Args:  cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) (err error) {
 			ctx := cmd.Context()
+			syscall.Umask(0o022) // sources keep their modes whatever started the agent; its own files are created private
 			lines := asynclog.New(cmd.ErrOrStderr(), func(lost uint64) {
 				cfg.Logger.Warn("lines of this log are missing: nobody took them", "lines", lost)
 			})
@@ -112,6 +114,7 @@ func Command(build string) *cobra.Command {
 	f.StringVar(&cfg.Dir, "dir", "/var/lib/forgeyard-agent", "the agent's own directory")
 	f.IntVar(&cfg.Slots, "slots", 1, "jobs that run at a time")
 	f.StringSliceVar(&cfg.Labels, "label", nil, "labels that jobs may ask for")
+	f.StringVar(&cfg.SecretsDir, "secrets-dir", "", "`directory` with one file for each secret that jobs may name")
 	f.DurationVar(&cfg.Grace, "grace", 30*time.Second, "how long running jobs may go on once the agent shall stop")
 	f.IntVar(&limits.Processes, "max-processes", 1024, "processes that one job may have at a time")
 	f.Int64Var(&limits.Disk, "max-disk", 10<<30, "bytes that one job may have in its working directory")

@@ -92,6 +92,7 @@ type Job struct {
 	Name         string     `json:"name"`
 	Steps        []Step     `json:"steps"`
 	Labels       []string   `json:"labels,omitempty"`
+	Secrets      []string   `json:"secrets,omitempty"` // names only
 	Needs        []string   `json:"needs,omitempty"`
 	Outputs      []Output   `json:"outputs,omitempty"`
 	Priority     int        `json:"priority"`
@@ -134,7 +135,7 @@ type Lease struct {
 	Note       string         `json:"note,omitempty"` // what the attempt waits for, as its agent says
 	EndedAt    *time.Time     `json:"ended_at,omitempty"`
 	Outcome    Outcome        `json:"outcome,omitempty"`
-	ExitCode   *int           `json:"exit_code,omitempty"` // absent when the program never ended by itself
+	ExitCode   *int           `json:"exit_code,omitempty"` // as a shell reports it; absent when the agent killed the program
 	Duration   *Duration      `json:"duration,omitempty"`  // as the agent measured it
 	Reason     string         `json:"reason,omitempty"`
 	LogBytes   int64          `json:"log_bytes"`                     // stored so far
@@ -144,8 +145,8 @@ type Lease struct {
 	OutputTail string         `json:"output_tail,omitempty"`         // the last bytes of stdout and stderr, bad UTF-8 replaced; see MaxTails
 }
 
-// Artifact is a declared output that an attempt left behind. It counts once the
-// attempt has succeeded.
+// Artifact is a declared output that an attempt left behind. It counts once the attempt has
+// succeeded or, if it is kept always, once the job has failed with this attempt.
 type Artifact struct {
 	Job     string    `json:"job"`
 	Name    string    `json:"name"`

@@ -110,7 +110,7 @@ func TestRefusedShapes(t *testing.T) {
 	} {
 		require.ErrorContains(t, spec.Validate(), want)
 	}
-	for _, path := range []string{"/x", "a/../b", "a//b", "./a", `a\b`, "", "a\n", strings.Repeat("x", MaxOutputPath+1)} {
+	for _, path := range []string{"/x", "a/../b", `a\b`, "", "a\n", strings.Repeat("x", MaxOutputPath+1)} {
 		require.Error(t, with(func(j *JobSpec) { j.Outputs = []Output{{Name: "a", Path: path}} }).Validate(), path)
 	}
 	require.NoError(t, run(leaves("a", "one"), leaves("b", "two"), job("c", "a", "b"), job("d", "c", "a")).Validate())

@@ -11,6 +11,9 @@ import (
 	"time"
 	"unicode/utf8"
 
+	"github.com/bmatcuk/doublestar/v4"
+
+	"github.com/forgeyard/forgeyard/cluster/config/userinput"
 	"github.com/forgeyard/forgeyard/roles/artifact"
 )
 
@@ -29,6 +32,7 @@ const (
 	MaxQueue          = 64
 	MaxNeeds          = 64 // of a job
 	MaxOutputs        = 32 // of a job
+	MaxSecrets        = 64 // of a job
 	MaxOutputPath     = 512
 	MaxIdempotencyKey = 128
 	MaxAttemptLimit   = 10
@@ -46,11 +50,11 @@ type Duration time.Duration
 // MarshalText writes the duration as Go writes it.
 func (d Duration) MarshalText() ([]byte, error) { return []byte(time.Duration(d).String()), nil }
 
-// UnmarshalText reads what time.ParseDuration reads.
+// UnmarshalText reads a number with a unit, days included.
 func (d *Duration) UnmarshalText(b []byte) error {
-	v, err := time.ParseDuration(string(b))
+	v, err := userinput.Duration(string(b))
 	if err != nil {
-		return fmt.Errorf("duration %q: write a number and a unit, such as \"90s\" or \"5m\"", b)
+		return fmt.Errorf("duration %q: write a number and a unit, such as \"90s\", \"5m\" or \"1d\"", b)
 	}
 	*d = Duration(v)
 	return nil
@@ -64,21 +68,24 @@ type RunSpec struct {
 	Jobs   []JobSpec `json:"jobs"`             // 1 to MaxJobs
 }
 
-// Step is one command of a job; no shell is involved.
+// Step is one command of a job: a program with its arguments, or a shell script.
 type Step struct {
 	Name string   `json:"name,omitempty" cbor:"1,keyasint,omitempty"` // shown in the log
 	Argv []string `json:"argv" cbor:"2,keyasint"`                     // the program and its arguments
+	Run  string   `json:"run,omitempty" cbor:"-"`                     // instead of Argv: a script, stored as the Argv that ShellArgv gives
 }
 
 // JobSpec is what runs in one working directory on one agent.
 type JobSpec struct {
 	Name         string            `json:"name"`                    // unique within the run
 	Argv         []string          `json:"argv,omitempty"`          // short for one step without a name
+	Run          string            `json:"run,omitempty"`           // short for one step that is a script
 	Steps        []Step            `json:"steps,omitempty"`         // 1 to MaxSteps, in order; the first that fails ends the attempt
 	Env          map[string]string `json:"env,omitempty"`           // added to the agent's small base environment
+	Secrets      []string          `json:"secrets,omitempty"`       // variables whose values the agent holds
 	Labels       []string          `json:"labels,omitempty"`        // the agent must carry all of them
 	Needs        []string          `json:"needs,omitempty"`         // jobs of the run that must succeed first; their outputs are put in place
-	Outputs      []Output          `json:"outputs,omitempty"`       // what is kept when the job succeeds
+	Outputs      []Output          `json:"outputs,omitempty"`       // what is kept of the working directory
 	Priority     int               `json:"priority,omitempty"`      // -100 to 100, higher first
 	Timeout      Duration          `json:"timeout,omitempty"`       // 0 means DefaultTimeout
 	AttemptLimit int               `json:"attempt_limit,omitempty"` // of leases, lost ones among them: 1 to MaxAttemptLimit; 0 means the default
@@ -96,10 +103,12 @@ func (s RunSpec) Normalized() RunSpec {
 		if j.Timeout == 0 {
 			j.Timeout = Duration(DefaultTimeout)
 		}
+		*j = j.Expanded()
 		if len(j.Steps) == 0 {
 			j.Steps = []Step{{Argv: j.Argv}}
 		}
 		j.Argv = nil
+		j.Secrets = slices.Compact(slices.Sorted(slices.Values(j.Secrets)))
 		if j.AttemptLimit == 0 {
 			j.AttemptLimit = min(MaxAttemptLimit, j.Retries+DefaultAttemptLimit)
 		}
@@ -153,7 +162,9 @@ func (s RunSpec) size() (n int) {
 		}
 	}
 	for _, j := range s.Jobs {
+		j = j.Expanded()
 		add(j.Name)
+		add(j.Secrets...)
 		add(j.Argv...)
 		for _, st := range j.Steps {
 			add(st.Name)
@@ -178,7 +189,14 @@ func (j JobSpec) validate() error {
 	if j.Name == "." || j.Name == ".." || j.Name == "/" {
 		return fmt.Errorf("name: %q cannot be part of a URL, by which its logs and artifacts are read", j.Name)
 	}
+	if err := j.validateScripts(); err != nil {
+		return err
+	}
+	j = j.Expanded()
 	if err := j.validateSteps(); err != nil {
+		return err
+	}
+	if err := j.validateSecrets(); err != nil {
 		return err
 	}
 	pairs := make([]string, 0, len(j.Env))
@@ -220,8 +238,14 @@ func (j JobSpec) validateOutputs() error {
 			return fmt.Errorf("outputs[%d].name: %.140q is not 1 to %d letters, digits or any of . _ -", i, o.Name, MaxName)
 		case seen[o.Name]:
 			return fmt.Errorf("outputs[%d].name: %q is there already", i, o.Name)
-		case len(o.Path) > MaxOutputPath || !fs.ValidPath(o.Path) || ValidateName("path", o.Path) != nil || strings.Contains(o.Path, "\\"):
-			return fmt.Errorf("outputs[%d].path: %.140q is no clean path below the working directory", i, o.Path)
+		case len(o.Path) > MaxOutputPath:
+			return fmt.Errorf("outputs[%d].path: %d bytes are more than %d", i, len(o.Path), MaxOutputPath)
+		case !fs.ValidPath(o.Path) || strings.HasPrefix(o.Path, "~/") || strings.ContainsFunc(o.Path, isUnprintable) || strings.Contains(o.Path, "\\"):
+			return fmt.Errorf("outputs[%d].path: %.140q is no clean path below the working directory; write it like dist/app", i, o.Path)
+		case o.IsPattern() && !doublestar.ValidatePattern(o.Path):
+			return fmt.Errorf("outputs[%d].path: the pattern %.140q has an unclosed [ or {", i, o.Path)
+		case o.When != "" && o.When != Always:
+			return fmt.Errorf("outputs[%d].when: %.40q is neither %q nor %q", i, o.When, OnSuccess, Always)
 		}
 		seen[o.Name] = true
 	}
@@ -283,16 +307,19 @@ func ValidateLabels(labels []string) error {
 }
 
 func ValidateName(field, s string) error {
-	if s == "" || len(s) > MaxName {
+	if s == "" {
+		return fmt.Errorf("%s: it is missing; give 1 to %d bytes", field, MaxName)
+	}
+	if len(s) > MaxName {
 		return fmt.Errorf("%s: %d bytes are not within 1 and %d", field, len(s), MaxName)
 	}
-	for _, r := range s {
-		if r == utf8.RuneError || r < ' ' || r == 0x7f {
-			return fmt.Errorf("%s: %q has a control character or is not UTF-8", field, s)
-		}
+	if strings.ContainsFunc(s, isUnprintable) {
+		return fmt.Errorf("%s: %q has a control character or is not UTF-8", field, s)
 	}
 	return nil
 }
+
+func isUnprintable(r rune) bool { return r == utf8.RuneError || r < ' ' || r == 0x7f }
 
 func texts(field string, all []string, count, size int) error {
 	if len(all) > count {
@@ -321,9 +348,23 @@ func isNotNameRune(r rune) bool {
 	return !(r >= 'a' && r <= 'z' || r >= 'A' && r <= 'Z' || r >= '0' && r <= '9' || strings.ContainsRune("._-/:=", r))
 }
 
-// Output is a declared output of a job: a file or directory below its working
-// directory that is kept when all steps succeeded. One that is missing fails the job.
+// Output is a declared output of a job: files below its working directory that are kept.
+// One that is missing fails the job.
 type Output struct {
-	Name string `json:"name" cbor:"1,keyasint"` // unique within the job
-	Path string `json:"path" cbor:"2,keyasint"` // relative, slash-separated, within the working directory
+	Name string `json:"name" cbor:"1,keyasint"`  // unique within the job
+	Path string `json:"path" cbor:"2,keyasint"`  // a file, directory or glob pattern; relative and slash-separated
+	When When   `json:"when,omitempty" cbor:"-"` // "" means OnSuccess; agents learn it from Extras
 }
+
+// IsPattern reports whether the path can only be meant as a glob pattern.
+// Brackets alone do not count, because directories such as [id] are common.
+func (o Output) IsPattern() bool { return strings.ContainsAny(o.Path, "*?{") }
+
+// When says after which attempts an output is kept.
+type When string
+
+// The values of When.
+const (
+	OnSuccess When = "success"
+	Always    When = "always" // also after a failed step or a timeout
+)

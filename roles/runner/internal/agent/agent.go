@@ -8,6 +8,8 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"path/filepath"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -21,15 +23,17 @@ import (
 
 // AgentConfig holds an agent's settings and dependencies.
 type AgentConfig struct {
-	Endpoints []string // host:port of daemons' agent sockets, tried in turn; names may resolve to several (§119)
+	Endpoints []string // host:port of daemons' agent sockets, tried in turn; names may resolve to several
 	Dialer    wire.Dialer
 	Resolve   func(ctx context.Context, host string) ([]string, error) // nil: the system's resolver
 	Dir       string                                                   // the agent's own; one process at a time
 	Slots     int                                                      // leases held at once, 1 to MaxSlots
 	Labels    []string
-	Build     string
-	Executor  executor.Executor
-	Disk      int64 // most bytes that what one attempt is given unpacks to; 0 means 10 GiB, as Limits.Disk
+	// SecretsDir holds one file for each secret that jobs may name; "" means that the agent takes no job with secrets.
+	SecretsDir string
+	Build      string
+	Executor   executor.Executor
+	Disk       int64 // most bytes that what one attempt is given unpacks to; 0 means 10 GiB, as Limits.Disk
 	// LogSpace limits the total bytes in Dir of logs that are not fully stored yet; 0 means MaxLog for
 	// each slot plus 16 more. Output beyond it is dropped, and the log ends with a line that says so.
 	LogSpace int64
@@ -103,6 +107,15 @@ func NewAgent(cfg AgentConfig) (*Agent, error) {
 	if err := model.ValidateLabels(cfg.Labels); err != nil {
 		return nil, fmt.Errorf("agent: %w", err)
 	}
+	labels, err := advertised(cfg)
+	if err != nil {
+		return nil, fmt.Errorf("agent: %w", err)
+	}
+	cfg.Labels = labels
+	// HOME and TMPDIR lie below it, and must hold wherever a job changes to.
+	if cfg.Dir, err = filepath.Abs(cfg.Dir); err != nil {
+		return nil, fmt.Errorf("agent: %w", err)
+	}
 	id, err := ulid.New(ulid.Now(), rand.Reader)
 	if err != nil {
 		return nil, fmt.Errorf("agent: session id: %w", err)
@@ -111,6 +124,24 @@ func NewAgent(cfg AgentConfig) (*Agent, error) {
 		cfg: cfg, session: id.String(), log: cfg.Logger, attempts: map[string]*attempt{}, linkChanged: make(chan struct{}), space: logSpaceOf(cfg),
 		streams: make(chan struct{}, maxStreams), logStreams: make(chan struct{}, maxLogStreams), hurry: make(chan struct{}), clear: workspace.remove,
 	}, nil
+}
+
+// advertised returns the agent's labels and those of its features.
+func advertised(cfg AgentConfig) ([]string, error) {
+	labels := slices.Clone(cfg.Labels)
+	if cfg.SecretsDir != "" {
+		if err := checkSecretsDir(cfg.SecretsDir); err != nil {
+			return nil, err
+		}
+		if labels = append(labels, model.FeatureSecrets); len(labels) > model.MaxLabels {
+			return nil, fmt.Errorf("an agent with secrets has at most %d labels", model.MaxLabels-1)
+		}
+	}
+	if len(labels) == model.MaxLabels {
+		cfg.Logger.Warn("this agent has the most labels possible, so it takes no job whose outputs use patterns or `when`", "labels", len(labels))
+		return labels, nil
+	}
+	return append(labels, model.FeatureOutputs), nil
 }
 
 // Session is the id of this agent process.

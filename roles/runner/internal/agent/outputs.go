@@ -3,6 +3,7 @@
 package agent
 
 import (
+	"cmp"
 	"context"
 	"crypto/sha256"
 	"errors"
@@ -11,7 +12,11 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
+	"slices"
+	"strings"
 	"time"
+
+	"github.com/bmatcuk/doublestar/v4"
 
 	"github.com/forgeyard/forgeyard/cluster/access"
 	"github.com/forgeyard/forgeyard/roles/artifact"
@@ -24,19 +29,24 @@ type errNoOutput struct{ reason string }
 
 func (e *errNoOutput) Error() string { return e.reason }
 
-// storeAll stores the outputs in order. Failures that are the job's fault are errNoOutput.
-func (a *Agent) storeAll(ctx context.Context, at *attempt, w workspace) error {
+// storeAll stores the outputs in order and returns the first error; errNoOutput is the job's fault.
+// Once the attempt has failed, only the outputs named in always are stored.
+func (a *Agent) storeAll(ctx context.Context, at *attempt, w workspace, always []string, failed bool, log io.Writer) (first error) {
 	for _, out := range at.offer.Outputs {
-		if err := a.storeOne(ctx, at, w, out); err != nil {
-			return err
+		if (failed || first != nil) && !slices.Contains(always, out.Name) {
+			continue
+		}
+		if err := a.storeOne(ctx, at, w, out, log); err != nil {
+			_, _ = fmt.Fprintf(log, "== %s\n", err)
+			first = cmp.Or(first, err)
 		}
 	}
-	return nil
+	return first
 }
 
-func (a *Agent) storeOne(ctx context.Context, at *attempt, w workspace, out model.Output) error {
+func (a *Agent) storeOne(ctx context.Context, at *attempt, w workspace, out model.Output, log io.Writer) error {
 	file := filepath.Join(w.path(stagePart), "output")
-	p, err := packOutput(ctx, w.path(jobPart), out, file)
+	p, err := packOutput(ctx, w.path(jobPart), out, file, log)
 	if err != nil {
 		return err
 	}
@@ -55,8 +65,9 @@ type packed struct {
 	digest artifact.Digest
 }
 
-func packOutput(ctx context.Context, dir string, out model.Output, file string) (p packed, err error) {
-	if err := exists(dir, out); err != nil {
+func packOutput(ctx context.Context, dir string, out model.Output, file string, log io.Writer) (p packed, err error) {
+	paths, err := locate(ctx, dir, out)
+	if err != nil {
 		return p, err
 	}
 	f, err := os.OpenFile(file, os.O_CREATE|os.O_WRONLY|os.O_TRUNC, 0o600)
@@ -66,30 +77,82 @@ func packOutput(ctx context.Context, dir string, out model.Output, file string) 
 	defer func() { err = errors.Join(err, f.Close()) }()
 	hash := sha256.New()
 	count := &counter{w: io.MultiWriter(f, hash)}
-	if _, err := artifact.PackZstd(ctx, dir, []string{filepath.ToSlash(filepath.Clean(out.Path))}, artifact.Limits{}, count); err != nil {
+	tree, err := artifact.PackTree(ctx, dir, artifact.PackOptions{Paths: paths, Modes: true, Git: true}, count)
+	if err != nil {
 		if ctx.Err() != nil {
 			return p, context.Cause(ctx)
 		}
 		return p, &errNoOutput{fmt.Sprintf("the output %s cannot be packed: %v", out.Name, err)}
 	}
+	if len(paths) == 1 && slices.Contains(tree.Skipped, paths[0]) {
+		return p, &errNoOutput{fmt.Sprintf("the output %s cannot be kept: %q is a special file, or a link that is absolute or leaves the working directory; copy the files there instead", out.Name, paths[0])}
+	}
+	tell(log, out, "leaves out special files, and links that are absolute or leave the working directory", tree.Skipped)
+	tell(log, out, "has links whose targets are not part of it", tree.Dangling)
 	return packed{size: count.n, digest: artifact.Digest(hash.Sum(nil))}, nil
 }
 
-// exists looks without following a link out of the working directory.
-func exists(dir string, out model.Output) error {
-	root, err := os.OpenRoot(dir)
+// tell writes a warning about some paths of an output to the job's log.
+func tell(log io.Writer, out model.Output, what string, paths []string) {
+	const shown = 20
+	if len(paths) > 0 {
+		_, _ = fmt.Fprintf(log, "== warning: the output %s %s (%d): %q\n", out.Name, what, len(paths), paths[:min(len(paths), shown)])
+	}
+}
+
+// locate returns the paths that an output names: its path if that exists, or else the matches of it as a pattern.
+func locate(ctx context.Context, dir string, out model.Output) ([]string, error) {
+	root, err := os.OpenRoot(dir) // follows no link out of the working directory
 	if err != nil {
-		return &errNoOutput{fmt.Sprintf("the working directory is gone: %v", err)}
+		return nil, &errNoOutput{fmt.Sprintf("the working directory is gone: %v", err)}
 	}
 	defer root.Close()
-	_, err = root.Lstat(filepath.Clean(out.Path))
-	switch {
-	case errors.Is(err, fs.ErrNotExist):
-		return &errNoOutput{fmt.Sprintf("the declared output %s is missing: nothing is at %q", out.Name, out.Path)}
-	case err != nil:
-		return &errNoOutput{fmt.Sprintf("the declared output %s cannot be kept: %v", out.Name, err)}
+	name := filepath.Clean(out.Path)
+	_, err = root.Lstat(name)
+	if err == nil {
+		return []string{name}, nil
 	}
-	return nil
+	var found []string
+	if errors.Is(err, fs.ErrNotExist) {
+		found, err = matches(ctx, dir, name)
+	}
+	switch {
+	case err != nil:
+		return nil, &errNoOutput{fmt.Sprintf("the declared output %s cannot be kept: %v", out.Name, err)}
+	case len(found) == 0:
+		return nil, &errNoOutput{fmt.Sprintf("the declared output %s is missing: nothing is at %q", out.Name, out.Path)}
+	}
+	return found, nil
+}
+
+// maxMatches is the most entries that an archive can have.
+const maxMatches = 100_000
+
+// matches lists what a pattern matches below dir. It walks itself because doublestar.Glob goes through
+// io/fs, which refuses names that are not UTF-8.
+func matches(ctx context.Context, dir, pattern string) (found []string, err error) {
+	base, _ := doublestar.SplitPattern(pattern)
+	err = filepath.WalkDir(filepath.Join(dir, base), func(full string, d fs.DirEntry, err error) error {
+		if errors.Is(err, fs.ErrNotExist) {
+			return nil
+		}
+		if err = cmp.Or(err, ctx.Err()); err != nil || full == dir {
+			return err
+		}
+		name := strings.TrimPrefix(full, dir+"/")
+		matched := doublestar.MatchUnvalidated(pattern, name)
+		if matched {
+			if found = append(found, name); len(found) > maxMatches {
+				return fmt.Errorf("%q matches more than %d entries", pattern, maxMatches)
+			}
+		}
+		deepest := !strings.Contains(pattern, "**") && strings.Count(name, "/") >= strings.Count(pattern, "/")
+		if d.IsDir() && (matched || deepest) {
+			return fs.SkipDir
+		}
+		return nil
+	})
+	return found, err
 }
 
 type counter struct {

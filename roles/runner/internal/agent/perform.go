@@ -7,6 +7,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"maps"
 	"path/filepath"
 	"time"
 
@@ -53,17 +54,31 @@ func (a *Agent) perform(ctx context.Context, at *attempt) (res result) {
 // work fetches the inputs, runs the steps and stores the outputs. The job's timeout covers only the
 // steps; transfers, including waits for a daemon or the artifact store, have their own.
 func (a *Agent) work(ctx context.Context, at *attempt, w workspace, out io.Writer) (res result) {
+	env, extras := model.SplitExtras(at.offer.Env)
+	secrets, err := readSecrets(a.cfg.SecretsDir, extras.Secrets)
+	if err != nil {
+		_, _ = fmt.Fprintf(out, "== %s\n", err)
+		return withCause(ctx, result{Exit: executor.Exit{Err: err}})
+	}
+	maps.Copy(env, secrets)
+	masked := newMasker(out, secrets)
+	out = masked
+	defer func() {
+		masked.flush()
+		res.unkept = masked.hide(res.unkept) // it may quote a file name that the job chose
+	}()
 	if err := a.withTransferTimeout(ctx, func(ctx context.Context) error { return a.fetchAll(ctx, at, w) }); err != nil {
 		_, _ = fmt.Fprintf(out, "== %s\n", err)
 		return withCause(ctx, unfetched(err))
 	}
-	res = a.steps(ctx, at, w, out)
-	if res.Err != nil || res.Limit != "" || res.Late || res.Code == nil || *res.Code != 0 || res.cause != nil {
+	res = a.steps(ctx, a.taskOf(at, w, env), at.offer.Timeout, out)
+	if res.Limit != "" || res.Late || ctx.Err() != nil && res.cause != nil {
 		return res
 	}
-	err := a.withTransferTimeout(ctx, func(ctx context.Context) error { return a.storeAll(ctx, at, w) })
-	if err != nil {
-		_, _ = fmt.Fprintf(out, "== %s\n", err)
+	failed := res.Err != nil || res.Code == nil || *res.Code != 0 || res.cause != nil
+	err = a.withTransferTimeout(ctx, func(ctx context.Context) error { return a.storeAll(ctx, at, w, extras.Always, failed, out) })
+	if failed {
+		return res // the step's failure is the result, whatever became of the outputs
 	}
 	var blamed *errNoOutput
 	var later *retryableError
@@ -78,10 +93,10 @@ func (a *Agent) work(ctx context.Context, at *attempt, w workspace, out io.Write
 	return withCause(ctx, res)
 }
 
-func (a *Agent) steps(ctx context.Context, at *attempt, w workspace, out io.Writer) result {
-	ctx, stop := context.WithTimeoutCause(ctx, at.offer.Timeout, errTimeout)
+func (a *Agent) steps(ctx context.Context, task executor.Task, timeout time.Duration, out io.Writer) result {
+	ctx, stop := context.WithTimeoutCause(ctx, timeout, errTimeout)
 	defer stop()
-	return withCause(ctx, result{began: true, Exit: a.cfg.Executor.Run(ctx, a.taskOf(at, w), out)})
+	return withCause(ctx, result{began: true, Exit: a.cfg.Executor.Run(ctx, task, out)})
 }
 
 // withTransferTimeout runs f within Timing.Transfer.
@@ -98,10 +113,10 @@ func unfetched(err error) result {
 	return result{Exit: executor.Exit{Err: err}}
 }
 
-func (a *Agent) taskOf(at *attempt, w workspace) executor.Task {
+func (a *Agent) taskOf(at *attempt, w workspace, env map[string]string) executor.Task {
 	o := at.offer
 	return executor.Task{
-		Lease: o.Lease, Run: o.Run, Job: o.Job, Attempt: o.Attempt, Steps: o.Steps, Env: o.Env,
+		Lease: o.Lease, Run: o.Run, Job: o.Job, Attempt: o.Attempt, Steps: o.Steps, Env: env,
 		Dir: w.path(jobPart), Root: w.root, Home: w.path(homePart), Temp: w.path(tempPart),
 		Guard: filepath.Join(a.cfg.Dir, guardFile), Life: at.life,
 	}
@@ -147,6 +162,7 @@ func reportOf(lease string, x result, took time.Duration) wire.Message {
 		c.Outcome, c.Reason = model.Failed, x.unkept
 	case x.Signal != "":
 		c.Outcome, c.Reason = model.Failed, "ended by signal: "+x.Signal
+		c.ExitCode = executor.SignalStatus(x.Signal)
 	case x.Code == nil:
 		c.Outcome, c.Reason = model.Errored, "the executor returned no exit status"
 	case *x.Code != 0:

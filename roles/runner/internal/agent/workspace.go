@@ -47,7 +47,8 @@ func newWorkspace(dir, lease string) (workspace, error) {
 			return w, fmt.Errorf("working directory: %w", err)
 		}
 	}
-	return w, nil
+	// As a checkout has it: a container that mounts it often runs as another user. Its parent stays private.
+	return w, os.Chmod(w.path(jobPart), 0o755)
 }
 
 func (w workspace) remove() error { return removeAll(w.root) }
@@ -79,8 +80,12 @@ func (w workspace) merge(from, to string) error {
 }
 
 func mergeIn(root *os.Root, from, to string) error {
-	held, err := fs.ReadDir(root.FS(), from)
+	dir, err := root.Open(from) // not through io/fs, which refuses names that are not UTF-8
 	if err != nil {
+		return err
+	}
+	held, err := dir.ReadDir(-1)
+	if err = errors.Join(err, dir.Close()); err != nil {
 		return err
 	}
 	for _, e := range held {

@@ -3,6 +3,7 @@
 package executor
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"io"
@@ -27,11 +28,11 @@ type Task struct {
 	Life             *Lifeline // may be nil
 }
 
-func (t Task) root() string { return or(t.Root, t.Dir) }
+func (t Task) root() string { return cmp.Or(t.Root, t.Dir) }
 
 // Exit is how a task ended. All of it is zero when the task was killed on demand.
 type Exit struct {
-	Code   *int   // exit status of the last step that ran; nil when it did not end by itself
+	Code   *int   // exit status of the last step that ran; 126 or 127 if it could not start; nil if a signal ended it
 	Signal string // the signal that ended it, if one did
 	Step   string // the name of that step
 	Limit  string // why the task was killed although nobody asked for it: the limit it broke

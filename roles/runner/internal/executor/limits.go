@@ -43,6 +43,7 @@ const (
 	freeEvery  = 500 * time.Millisecond
 	walkEvery  = time.Second
 	walkMax    = time.Minute
+	walkIdle   = 10 * time.Minute // far from the limit
 	watchShare = 20
 )
 
@@ -64,7 +65,8 @@ func newWatch(root string, l Limits) *watch {
 		root: root, limits: l.WithDefaults(), count: time.NewTimer(countEvery),
 		disk: make(chan string, 1), quit: make(chan struct{}), ended: make(chan struct{}),
 	}
-	go w.watchDisk()
+	free, _ := DiskFree(root) // before the first step writes; a failure shows again at the next look
+	go w.watchDisk(free)
 	return w
 }
 
@@ -94,14 +96,19 @@ func (w *watch) check() string {
 	return ""
 }
 
-// watchDisk walks the directory now and then, sooner when the file system's
-// free space falls quickly.
-func (w *watch) watchDisk() {
+// nearLimit is the room, in bytes, below which the directory is walked regularly.
+const nearLimit = 1 << 30
+
+// watchDisk enforces the disk limits. A walk opens the job's directories, which file watchers see. So
+// while the job is far from its limit, only the file system's free space is watched, and a walk waits
+// until half of the job's room may be gone.
+func (w *watch) watchDisk(before int64) {
 	defer close(w.ended)
 	tick := time.NewTicker(freeEvery)
 	defer tick.Stop()
 	var next time.Time
-	var seen int64 // free bytes at the last walk
+	var used, grown int64 // at the last walk; written to the file system since then, by anybody
+	walked := time.Now()
 	for {
 		select {
 		case <-w.quit:
@@ -109,12 +116,18 @@ func (w *watch) watchDisk() {
 		case <-tick.C:
 		}
 		free, err := DiskFree(w.root)
-		if err != nil || time.Now().Before(next) && free >= w.limits.DiskFree && seen-free < w.limits.Disk/watchShare {
+		if err != nil {
 			continue
 		}
-		began := time.Now()
-		used, err := w.walk()
-		seen, next = free, began.Add(min(walkMax, max(walkEvery, watchShare*time.Since(began))))
+		grown, before = grown+max(0, before-free), free
+		room := w.limits.Disk - used
+		due := room < nearLimit && time.Now().After(next) || time.Since(walked) > walkIdle
+		if !due && free >= w.limits.DiskFree && grown < max(room/2, w.limits.Disk/watchShare) {
+			continue
+		}
+		walked = time.Now()
+		used, err = w.walk()
+		grown, next = 0, walked.Add(min(walkMax, max(walkEvery, watchShare*time.Since(walked))))
 		if broken := w.enforce(used, free, err); broken != "" {
 			w.disk <- broken
 			return

@@ -8,11 +8,8 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"maps"
 	"os"
 	"os/exec"
-	"slices"
-	"strconv"
 	"sync"
 	"syscall"
 	"time"
@@ -34,7 +31,7 @@ type Process struct {
 const KillTimeout = 10 * time.Second
 
 // Run executes the steps of t in order below one supervisor and waits until
-// nothing of them runs. When ctx ends the step gets SIGTERM and the whole tree,
+// nothing of them runs. When ctx ends the whole tree gets SIGTERM and,
 // after the grace, SIGKILL. What the steps leave behind is killed at their end.
 func (p Process) Run(ctx context.Context, t Task, output io.Writer) Exit {
 	s, err := p.start()
@@ -241,30 +238,4 @@ func (o *orders) write() {
 			}
 		}
 	}
-}
-
-// Environment returns a task's variables as NAME=VALUE: a small base, then the job's own, then those
-// that identify the attempt. Later values override earlier ones, and each name appears once because
-// programs disagree about duplicates. Nothing else is inherited from the agent.
-func Environment(t Task) []string {
-	all := map[string]string{"HOME": or(t.Home, t.Dir), "TMPDIR": or(t.Temp, t.Dir), "LANG": "C.UTF-8"}
-	if path, ok := os.LookupEnv("PATH"); ok {
-		all["PATH"] = path
-	}
-	maps.Copy(all, t.Env)
-	maps.Copy(all, map[string]string{
-		"FORGEYARD_RUN": t.Run, "FORGEYARD_JOB": t.Job, "FORGEYARD_LEASE": t.Lease, "FORGEYARD_ATTEMPT": strconv.Itoa(t.Attempt),
-	})
-	env := make([]string, 0, len(all))
-	for _, name := range slices.Sorted(maps.Keys(all)) {
-		env = append(env, name+"="+all[name])
-	}
-	return env
-}
-
-func or(s, otherwise string) string {
-	if s == "" {
-		return otherwise
-	}
-	return s
 }

@@ -73,7 +73,7 @@ func Supervise() error {
 	}
 	// Caught and dropped, not ignored: an ignored signal would be ignored by the steps too.
 	dropped := make(chan os.Signal, 1)
-	signal.Notify(dropped, syscall.SIGTERM, syscall.SIGINT, syscall.SIGHUP, syscall.SIGPIPE)
+	signal.Notify(dropped, syscall.SIGTERM, syscall.SIGINT, syscall.SIGHUP, syscall.SIGPIPE, syscall.SIGTSTP, syscall.SIGTTIN, syscall.SIGTTOU)
 	syscall.Umask(0o022)
 
 	in := json.NewDecoder(os.NewFile(ordersFD, "orders"))
@@ -119,11 +119,12 @@ type supervisor struct {
 	guard    *os.File
 	watch    *watch
 
-	next  int           // of the steps
-	named chan struct{} // closed once the line with the name of the step before next is written; nil: none is
-	pid   int           // of the current step's first process; 0 once it has ended
-	dying bool          // nothing more is started; the tree is being killed
-	end   supervisorEnd
+	next     int           // of the steps
+	named    chan struct{} // closed once the line with the name of the step before next is written; nil: none is
+	pid      int           // of the current step's first process; 0 once it has ended
+	stopping bool          // the tree has had SIGTERM, and its grace period runs
+	dying    bool          // nothing more is started; the tree is being killed
+	end      supervisorEnd
 }
 
 func (s *supervisor) report(r supervisorReport) error {
@@ -166,7 +167,7 @@ func (s *supervisor) run(orders <-chan supervisorOrder) {
 	defer s.watch.stop()
 	s.advance()
 	for {
-		if childless := s.reap(); childless && s.dying {
+		if childless := s.reap(); childless && (s.dying || s.stopping) {
 			return
 		}
 		select {
@@ -180,8 +181,8 @@ func (s *supervisor) run(orders <-chan supervisorOrder) {
 			case o.Deadline != 0:
 				deadline.Reset(untilMono(o.Deadline))
 			case o.Stop != nil && *o.Stop > 0 && s.pid != 0:
-				s.next = len(s.task.Steps) // the step may heed the signal; none follows it
-				_ = syscall.Kill(-s.pid, syscall.SIGTERM)
+				s.stopping = true
+				terminateTree(s.pid)
 				grace.Reset(*o.Stop)
 			case o.Stop != nil:
 				s.kill("")
@@ -241,14 +242,14 @@ func (s *supervisor) begin() {
 	}
 	var err error
 	if s.pid, err = startStep(s.task.Steps[s.next-1].Argv, s.task.Env); err != nil {
-		s.pid, s.end.Err = 0, err.Error()
+		s.pid, s.end.Err, s.end.Code = 0, err.Error(), startStatus(err)
 		s.kill("")
 	}
 }
 
 func startStep(argv, env []string) (int, error) {
 	path, err := exec.LookPath(argv[0])
-	if err != nil {
+	if err != nil && !errors.Is(err, exec.ErrDot) { // a shell honours relative entries of PATH
 		return 0, fmt.Errorf("start: %w", err)
 	}
 	null, err := os.Open(os.DevNull)
@@ -256,11 +257,17 @@ func startStep(argv, env []string) (int, error) {
 		return 0, fmt.Errorf("start: %w", err)
 	}
 	defer null.Close()
+	attr := &syscall.ProcAttr{Env: env, Files: []uintptr{null.Fd(), os.Stdout.Fd(), os.Stdout.Fd()}, Sys: stepAttributes()}
 	pid, err := fork(func() (int, error) {
-		return syscall.ForkExec(path, argv, &syscall.ProcAttr{
-			Env: env, Files: []uintptr{null.Fd(), os.Stdout.Fd(), os.Stdout.Fd()}, Sys: stepAttributes(),
-		})
+		pid, err := syscall.ForkExec(path, argv, attr)
+		if errors.Is(err, syscall.ENOEXEC) { // a script without #!, which a shell runs itself
+			return syscall.ForkExec(model.Shell, append([]string{model.Shell, path}, argv[1:]...), attr)
+		}
+		return pid, err
 	})
+	if errors.Is(err, syscall.ENOENT) {
+		err = fmt.Errorf("%w: the interpreter on its #! line is missing, or the line ends in CR LF", err)
+	}
 	if err != nil {
 		return 0, fmt.Errorf("start %s: %w", path, err)
 	}
@@ -291,16 +298,17 @@ func (s *supervisor) ended(ws syscall.WaitStatus) {
 	s.pid = 0
 	if ws.Signaled() {
 		s.end.Signal = ws.Signal().String()
-		s.kill("")
-		return
+	} else {
+		code := ws.ExitStatus()
+		s.end.Code = &code
 	}
-	code := ws.ExitStatus()
-	s.end.Code = &code
-	if code != 0 {
+	switch {
+	case s.stopping: // a shell dies of SIGTERM at once, but its children keep their grace period
+	case ws.ExitStatus() != 0:
 		s.kill("")
-		return
+	default:
+		s.advance()
 	}
-	s.advance()
 }
 
 // kill begins the end of the whole tree; limit says which bound it broke, if that is why.

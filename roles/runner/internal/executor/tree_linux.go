@@ -106,6 +106,20 @@ func killTree() {
 	}
 }
 
+// terminateTree sends one SIGTERM to every descendant, and continues those that are stopped so that
+// they can act on it. group is the current step's, which is signalled at once so that no fork escapes.
+func terminateTree(group int) {
+	tree := descendants(os.Getpid(), math.MaxInt)
+	for _, sig := range []unix.Signal{unix.SIGTERM, unix.SIGCONT} {
+		_ = unix.Kill(-group, sig)
+		for pid := range tree {
+			if in, err := unix.Getpgid(pid); err == nil && in != group {
+				signalIn(tree, pid, sig)
+			}
+		}
+	}
+}
+
 // signalIn signals a process if it is still a descendant. Its pid may have been reused since it was
 // listed, so it is pinned by a pidfd before its parent is checked again.
 func signalIn(tree map[int]bool, pid int, sig unix.Signal) {

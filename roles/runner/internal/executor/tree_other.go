@@ -21,6 +21,8 @@ func untilMono(int64) time.Duration { return 365 * 24 * time.Hour }
 
 func killTree() {}
 
+func terminateTree(group int) { _ = syscall.Kill(-group, syscall.SIGTERM) }
+
 func descendants(int, int) map[int]bool { return nil }
 
 func KillByLease([]string, time.Duration) error { return nil }

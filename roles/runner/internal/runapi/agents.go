@@ -42,6 +42,7 @@ type AgentInfo struct {
 	Slots            int          `json:"slots"`
 	Held             int          `json:"held"` // active leases
 	Labels           []string     `json:"labels"`
+	Features         []string     `json:"features,omitempty"` // labels that the agent adds by itself
 	Build            string       `json:"build,omitempty"`
 	Session          string       `json:"session"` // its process
 	Unaccepted       int          `json:"unaccepted"`
@@ -94,8 +95,10 @@ SELECT l.id::text, j.run_id, j.name, l.attempt, l.leased_at, l.accepted_at, l.ex
 func queueAgent(b *pgx.Batch, id string, into *[]AgentInfo) {
 	b.Queue(agentsSQL, id, AgentSilence).Query(func(rows pgx.Rows) (err error) {
 		*into, err = pgx.CollectRows(rows, func(row pgx.CollectableRow) (a AgentInfo, err error) {
-			return a, row.Scan(&a.ID, &a.State, &a.Node, &a.Slots, &a.Held, &a.Labels, &a.Build, &a.Session, &a.Unaccepted,
+			err = row.Scan(&a.ID, &a.State, &a.Node, &a.Slots, &a.Held, &a.Labels, &a.Build, &a.Session, &a.Unaccepted,
 				&a.FirstSeen, &a.LastSeen, &a.DrainRequestedAt, &a.QuarantinedAt, &a.QuarantineReason)
+			a.Labels, a.Features = model.SplitFeatures(a.Labels)
+			return a, err
 		})
 		return err
 	})

@@ -115,9 +115,9 @@ func (a *API) artifacts(w http.ResponseWriter, r *http.Request) error {
 }
 
 const artifactSQL = `
-SELECT x.digest, x.size FROM forge.jobs j JOIN forge.leases l ON l.job_id = j.id AND l.outcome = 'succeeded'
+SELECT x.digest, x.size FROM forge.jobs j JOIN forge.leases l ON l.job_id = j.id
   JOIN forge.artifacts x ON x.lease_id = l.id AND x.name = $3
- WHERE j.run_id = $1 AND j.name = $2`
+ WHERE j.run_id = $1 AND j.name = $2 AND ` + keptSQL
 
 // readAhead is how many bytes of an artifact are read before the answer begins: a smaller one that is damaged is refused
 // with its code.

@@ -48,7 +48,8 @@ SELECT ` + runColumnsSQL + `, ` + countsSQL + ` FROM forge.runs r JOIN forge.job
 
 const jobsSQL = `
 SELECT id, name, steps, labels, needs, outputs, priority, timeout_ms, state, reason, attempt, attempt_limit, retries, failures,
-       CASE WHEN state = 'backoff' THEN not_before END, cancel_requested_at, finished_at
+       CASE WHEN state = 'backoff' THEN not_before END, cancel_requested_at, finished_at,
+       string_to_array(env ->> '` + model.SecretsVariable + `', ',')
   FROM forge.jobs WHERE run_id = $1 ORDER BY seq`
 
 // Tails are given up to $2 bytes, those of attempts that did not succeed first, then the newest.
@@ -59,10 +60,15 @@ SELECT l.job_id, l.id::text, l.attempt, l.agent_id, l.epoch, l.generation, l.sta
             THEN l.output_tail ELSE '' END
   FROM forge.leases l JOIN forge.jobs j ON j.id = l.job_id WHERE j.run_id = $1 ORDER BY l.attempt`
 
+// keptSQL selects the artifacts that count: those of the attempt that succeeded, and those that the
+// last attempt of a failed job was told to keep always.
+const keptSQL = `(l.outcome = 'succeeded' OR j.state = 'failed' AND l.attempt = j.attempt
+   AND j.outputs @> jsonb_build_array(jsonb_build_object('name', x.name, 'when', 'always')))`
+
 const artifactsSQL = `
 SELECT x.lease_id::text, j.name, x.name, x.path, 'sha256:' || encode(x.digest, 'hex'), x.size, l.attempt, x.at
   FROM forge.artifacts x JOIN forge.jobs j ON j.id = x.job_id JOIN forge.leases l ON l.id = x.lease_id
- WHERE x.run_id = $1 AND ($2 OR l.outcome = 'succeeded') ORDER BY j.seq, x.name, l.attempt`
+ WHERE x.run_id = $1 AND ($2 OR ` + keptSQL + `) ORDER BY j.seq, x.name, l.attempt`
 
 // Filter says which runs List returns. The zero Filter returns the newest ones.
 type Filter struct {
@@ -179,7 +185,8 @@ func scanJob(row pgx.CollectableRow) (model.Job, error) {
 	var j model.Job
 	var timeout int64
 	err := row.Scan(&j.ID, &j.Name, &j.Steps, &j.Labels, &j.Needs, &j.Outputs, &j.Priority, &timeout, &j.State, &j.Reason, &j.Attempt,
-		&j.AttemptLimit, &j.Retries, &j.Failures, &j.NotBefore, &j.CancelledAt, &j.FinishedAt)
+		&j.AttemptLimit, &j.Retries, &j.Failures, &j.NotBefore, &j.CancelledAt, &j.FinishedAt, &j.Secrets)
+	j.Labels, _ = model.SplitFeatures(j.Labels)
 	j.Timeout = milliseconds(timeout)
 	return j, err
 }

@@ -75,13 +75,11 @@ func rowsOf(spec model.RunSpec, newID func() string) []jobRow {
 	}
 	rows := make([]jobRow, len(spec.Jobs))
 	for i, j := range spec.Jobs {
+		env, labels := j.Stored()
 		rows[i] = jobRow{
-			ID: newID(), Name: j.Name, Steps: j.Steps, Env: j.Env, Labels: gateway.OrEmpty(j.Labels), Priority: j.Priority,
+			ID: newID(), Name: j.Name, Steps: j.Steps, Env: env, Labels: gateway.OrEmpty(labels), Priority: j.Priority,
 			TimeoutMS: time.Duration(j.Timeout).Milliseconds(), Needs: gateway.OrEmpty(j.Needs), Needed: needed[j.Name], Outputs: gateway.OrEmpty(j.Outputs),
 			AttemptLimit: j.AttemptLimit, Retries: j.Retries,
-		}
-		if rows[i].Env == nil {
-			rows[i].Env = map[string]string{}
 		}
 	}
 	return rows

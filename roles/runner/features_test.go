@@ -1,0 +1,171 @@
+// Secrets, outputs that are kept always and patterns, from the submission to the client.
+
+package runner_test
+
+import (
+	"context"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/forgeyard/forgeyard/roles/artifact"
+	"github.com/forgeyard/forgeyard/roles/runner"
+)
+
+// realAgent links an agent that runs processes.
+func (d *depot) realAgent(id, secrets string) {
+	a, err := runner.NewAgent(runner.AgentConfig{
+		Endpoints: []string{"d1"}, Dialer: d.net.Dialer(id), Dir: d.TempDir(), Slots: 4, Executor: processes(), Timing: quick, SecretsDir: secrets,
+		Resolve: func(context.Context, string) ([]string, error) { return nil, nil },
+	})
+	require.NoError(d, err)
+	ctx, cancel := context.WithCancel(context.Background())
+	ended := make(chan error, 1)
+	go func() { ended <- a.Run(ctx) }()
+	d.Cleanup(func() { cancel(); require.NoError(d, <-ended) })
+	require.Eventually(d, func() bool {
+		return one[bool](d.plane, `SELECT EXISTS (SELECT FROM forge.agents WHERE id = $1 AND link IS NOT NULL)`, id)
+	}, soon, 5*time.Millisecond)
+}
+
+// finish runs a job on agent a and returns its run's path, the job and its log.
+func (d *depot) finish(job runner.JobSpec) (path string, j runner.Job, log string) {
+	job.Name = "job"
+	lease := d.lease("a", func(j *runner.JobSpec) { *j = job })
+	d.becomes(lease, "done")
+	require.Eventually(d, func() bool {
+		return one[bool](d.plane, `SELECT log_final FROM forge.leases WHERE id = $1::text::uuid`, lease)
+	}, soon, 5*time.Millisecond)
+	path = "/v1/runs/" + one[string](d.plane, `SELECT run_id FROM forge.jobs j JOIN forge.leases l ON l.job_id = j.id WHERE l.id = $1::text::uuid`, lease)
+	var run runner.RunDocument
+	d.call("GET", path, nil, &run)
+	d.call("GET", path+"/jobs/job/logs", nil, &log)
+	return path, run.Jobs[0], log
+}
+
+// downloaded lists the files and links of all artifacts of a run.
+func (d *depot) downloaded(run string) (names []string) {
+	var list runner.ArtifactListDocument
+	d.call("GET", run+"/artifacts", nil, &list)
+	for _, x := range list.Artifacts {
+		var archive string
+		d.call("GET", run+"/jobs/job/artifacts/"+x.Name, nil, &archive)
+		dest := d.TempDir()
+		_, err := artifact.UnpackZstd(d.Context(), strings.NewReader(archive), dest, artifact.Limits{})
+		require.NoError(d, err)
+		require.NoError(d, filepath.WalkDir(dest, func(path string, e os.DirEntry, err error) error {
+			if err == nil && !e.IsDir() {
+				names = append(names, strings.TrimPrefix(path, dest+"/"))
+			}
+			return err
+		}))
+	}
+	return names
+}
+
+func TestSecretsStayOnTheAgent(t *testing.T) {
+	d, secrets := newDepot(t), t.TempDir()
+	require.NoError(t, os.WriteFile(filepath.Join(secrets, "TOKEN"), []byte("swordfish\r\n"), 0o600))
+	require.NoError(t, os.WriteFile(filepath.Join(secrets, "OTHER"), []byte("unnamed"), 0o600))
+	d.realAgent("a", secrets)
+	_, j, log := d.finish(runner.JobSpec{
+		Secrets: []string{"TOKEN"}, Run: `echo "${#TOKEN} $TOKEN [$OTHER$FORGEYARD_JOB_SECRETS]"; ln -s /x "$TOKEN"; printf sword`,
+		Outputs: []runner.Output{{Name: "o", Path: "s*"}},
+	})
+	require.Contains(t, log, "9 *** []\nsword")
+	require.Contains(t, j.Reason, `"***" is a special file`)
+	require.Equal(t, []string{"TOKEN"}, j.Secrets)
+	require.NotContains(t, log+j.Leases[0].OutputTail+one[string](d.plane, `SELECT j::text || l::text FROM forge.jobs j, forge.leases l`), "swordfish")
+
+	_, j, _ = d.finish(runner.JobSpec{Secrets: []string{"ABSENT"}, Run: "true"})
+	require.Equal(t, runner.JobFailed, j.State)
+	require.Contains(t, j.Reason, "this agent has no secret ABSENT")
+}
+
+// Schedulers of every release lease a job only to agents that have all its stored labels.
+func TestNewFieldsFitOnlyAgentsThatAdvertiseThem(t *testing.T) {
+	d := newDepot(t)
+	d.speak("old", "d1")
+	d.realAgent("new", "")
+	d.realAgent("vault", t.TempDir())
+	for _, c := range []struct {
+		job  runner.JobSpec
+		fits string
+	}{
+		{runner.JobSpec{Outputs: []runner.Output{{Name: "o", Path: "./dist/", When: runner.OnSuccess}}}, "new old vault"},
+		{runner.JobSpec{Outputs: []runner.Output{{Name: "o", Path: "dist", When: runner.Always}}}, "new vault"},
+		{runner.JobSpec{Outputs: []runner.Output{{Name: "o", Path: "dist/*.js"}}}, "new vault"},
+		{runner.JobSpec{Secrets: []string{"TOKEN"}}, "vault"},
+	} {
+		c.job.Name, c.job.Run = "job", "make"
+		run, _, err := runner.Submit(t.Context(), d.store, runner.RunSpec{Name: "r", Jobs: []runner.JobSpec{c.job}}, "")
+		require.NoError(t, err)
+		require.Equal(t, c.fits, one[string](d.plane, `SELECT string_agg(a.id, ' ' ORDER BY a.id) FROM forge.agents a, forge.jobs j WHERE j.run_id = $1 AND j.labels <@ a.labels`, run))
+		require.JSONEq(t, `[{"argv": ["/bin/sh", "-ec", "make"]}]`, one[string](d.plane, `SELECT steps::text FROM forge.jobs WHERE run_id = $1`, run))
+	}
+}
+
+func TestOutputsArriveOrTheLogSaysWhyNot(t *testing.T) {
+	d := newDepot(t)
+	d.realAgent("a", "")
+	reports := []runner.Output{{Name: "absent", Path: "none", When: runner.Always}, {Name: "bin", Path: "bin"}, {Name: "report", Path: "report", When: runner.Always}}
+	at := func(path string) []runner.Output { return []runner.Output{{Name: "o", Path: path}} }
+	for name, c := range map[string]struct {
+		job                runner.JobSpec
+		reason, files, log string
+	}{
+		"failed":    {runner.JobSpec{Run: "touch bin report; exit 3", Outputs: reports}, "exit status 3", "report", "absent is missing"},
+		"timed out": {runner.JobSpec{Run: "touch bin report; sleep 300", Outputs: reports, Timeout: runner.Duration(2 * time.Second)}, "time limit", "report", ""},
+		"pattern":   {runner.JobSpec{Run: "mkdir -p a/.b; touch x.xml a/.b/y.xml a/z.txt", Outputs: at("./**/*.xml")}, "", "a/.b/y.xml x.xml", ""},
+		"no match":  {runner.JobSpec{Run: "true", Outputs: at("dist/*")}, `nothing is at "dist/*"`, "", ""},
+		"brackets":  {runner.JobSpec{Run: "touch i '[id]'", Outputs: at("[id]")}, "", "[id]", ""},
+		"hidden":    {runner.JobSpec{Run: `mkdir -p o/.git; cd o; d=$(printf 'caf\351'); mkdir $d; touch .git/HEAD $d/f`, Outputs: at("o/")}, "", "o/.git/HEAD o/caf\xe9/f", ""},
+		"absolute":  {runner.JobSpec{Run: "mkdir o; ln -s /bin/sh o/python", Outputs: at("o")}, "", "", `leaves out special files, and links that are absolute or leave the working directory (1): ["o/python"]`},
+		"only link": {runner.JobSpec{Run: `mkdir real; ln -s "$PWD/real" o`, Outputs: at("o")}, "copy the files there instead", "", ""},
+		"dangling":  {runner.JobSpec{Run: "mkdir real; ln -s real o", Outputs: at("o")}, "", "o", "targets are not part of it"},
+		"too large": {runner.JobSpec{Run: "truncate -s 20G o", Outputs: at("o")}, "more than 2147483648", "", ""},
+	} {
+		run, j, log := d.finish(c.job)
+		require.Equal(t, c.reason == "", j.State == runner.JobSucceeded, "%s: %s", name, j.Reason)
+		require.Contains(t, j.Reason, c.reason, name)
+		require.Equal(t, c.files, strings.Join(d.downloaded(run), " "), name)
+		require.Contains(t, log, c.log, name)
+	}
+}
+
+func TestExitStatusesAreTheShells(t *testing.T) {
+	d := newDepot(t)
+	d.realAgent("a", "")
+	script := func(mode, argv0 string) []runner.Step {
+		return []runner.Step{{Run: "mkdir bin; echo exit 7 > bin/tool; chmod " + mode + " bin/tool"}, {Argv: []string{argv0}}}
+	}
+	for want, job := range map[int]runner.JobSpec{
+		143: {Run: "kill $$"},
+		127: {Argv: []string{"no-such-program"}},
+		126: {Steps: script("644", "bin/tool")},
+		7:   {Steps: script("755", "tool"), Env: map[string]string{"PATH": "bin:/usr/bin:/bin"}}, // no #!, and a relative PATH
+		1:   {Run: "false\ntrue"},
+		0:   {Run: `set -u; test "$USER $LOGNAME" = "$(id -un) $(id -un)"; "$SHELL" -c true; cd /; test -d "$HOME" -a -d "$TMPDIR"`},
+	} {
+		_, j, log := d.finish(job)
+		require.Equal(t, &want, j.Leases[0].ExitCode, "%s %s", j.Reason, log)
+	}
+}
+
+func TestWholeTreeGetsTheGracePeriod(t *testing.T) {
+	tk := task(t, `setsid sh tool detached & sh tool child; echo after`)
+	tool := `trap 'sleep 0.3; touch $1; exit' TERM; sh -c 'echo $$ >> pids; exec sleep 300' & wait`
+	require.NoError(t, os.WriteFile(filepath.Join(tk.Dir, "tool"), []byte(tool), 0o600))
+	p := processes()
+	p.Grace = 2 * soon // the task ends when its last process does
+	end, exits := started(t, p, tk)
+	pids(t, tk.Dir, 2)
+	end(nil)
+	require.Equal(t, "terminated", exitSoon(t, exits).Signal)
+	require.FileExists(t, filepath.Join(tk.Dir, "child"))
+	require.FileExists(t, filepath.Join(tk.Dir, "detached"))
+}

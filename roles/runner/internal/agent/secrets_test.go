@@ -1,0 +1,35 @@
+// Masking, however a job's output is split into writes.
+
+package agent
+
+import (
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+)
+
+func TestMaskingAcrossWrites(t *testing.T) {
+	secrets := map[string]string{"A": "abcd", "B": "cdef", "C": "abcdxy", "KEY": "{\n  first-line\n  second-line\n}"}
+	for text, want := range map[string]string{
+		"1 abcd 2":                  "1 *** 2",
+		"abcdef abcdxy abcdx abc":   "*** *** ***x abc",
+		"<" + secrets["KEY"] + ">":  "<***>",
+		"{ first-line second-line}": "{ *** ***}",
+	} {
+		for size := 1; size <= len(text); size++ {
+			var out strings.Builder
+			m := newMasker(&out, secrets)
+			for part := range slices.Chunk([]byte(text), size) {
+				_, err := m.Write(part)
+				require.NoError(t, err)
+			}
+			m.flush()
+			require.Equal(t, want, out.String(), "in writes of %d bytes", size)
+		}
+	}
+	var out strings.Builder
+	_, _ = newMasker(&out, secrets).Write([]byte("progress: 5%"))
+	require.Equal(t, "progress: 5%", out.String(), "other output stays live")
+}

@@ -1,0 +1,31 @@
+// The disk watch as a job's file watcher sees it.
+
+package executor
+
+import (
+	"testing"
+
+	"github.com/stretchr/testify/require"
+	"golang.org/x/sys/unix"
+)
+
+func TestDirectoryIsWalkedOnlyNearTheLimit(t *testing.T) {
+	opened := func(l Limits, milliseconds int) bool {
+		dir := t.TempDir()
+		fd, err := unix.InotifyInit()
+		require.NoError(t, err)
+		defer unix.Close(fd)
+		_, err = unix.InotifyAddWatch(fd, dir, unix.IN_OPEN)
+		require.NoError(t, err)
+		defer newWatch(dir, l).stop()
+		for {
+			n, err := unix.Poll([]unix.PollFd{{Fd: int32(fd), Events: unix.POLLIN}}, milliseconds)
+			if err != unix.EINTR {
+				require.NoError(t, err)
+				return n > 0
+			}
+		}
+	}
+	require.True(t, opened(Limits{Disk: 1 << 20}, 30_000))
+	require.False(t, opened(Limits{DiskFree: 1}, 1500))
+}

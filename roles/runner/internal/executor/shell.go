@@ -1,0 +1,83 @@
+// What a job has in common with a command in a shell: its variables and its exit statuses.
+
+package executor
+
+import (
+	"cmp"
+	"errors"
+	"io/fs"
+	"maps"
+	"os"
+	"os/exec"
+	"os/user"
+	"path/filepath"
+	"slices"
+	"strconv"
+	"sync"
+	"syscall"
+
+	"github.com/forgeyard/forgeyard/roles/runner/model"
+)
+
+// defaultPath is for an agent that was started without PATH.
+const defaultPath = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"
+
+// Environment returns a task's variables as NAME=VALUE: what a login sets, then the job's own, then those
+// that identify the attempt. Later values override earlier ones, and each name appears once because
+// programs disagree about duplicates. Only PATH, SHELL and TZ are inherited from the agent.
+func Environment(t Task) []string {
+	all := map[string]string{
+		"HOME": cmp.Or(t.Home, t.Dir), "TMPDIR": cmp.Or(t.Temp, t.Dir), "PWD": t.Dir, "LANG": "C.UTF-8",
+		"USER": userName(), "LOGNAME": userName(), "SHELL": loginShell(), "PATH": cmp.Or(os.Getenv("PATH"), defaultPath),
+	}
+	if zone, ok := os.LookupEnv("TZ"); ok {
+		all["TZ"] = zone
+	}
+	maps.Copy(all, t.Env)
+	maps.Copy(all, map[string]string{
+		"FORGEYARD_RUN": t.Run, "FORGEYARD_JOB": t.Job, "FORGEYARD_LEASE": t.Lease, "FORGEYARD_ATTEMPT": strconv.Itoa(t.Attempt),
+	})
+	env := make([]string, 0, len(all))
+	for _, name := range slices.Sorted(maps.Keys(all)) {
+		env = append(env, name+"="+all[name])
+	}
+	return env
+}
+
+// userName falls back to the number, since a container's user may have no name.
+var userName = sync.OnceValue(func() string {
+	if u, err := user.Current(); err == nil {
+		return u.Username
+	}
+	return strconv.Itoa(os.Getuid())
+})
+
+// loginShell is the agent's SHELL, unless that is the placeholder of a service account.
+func loginShell() string {
+	shell := os.Getenv("SHELL")
+	if name := filepath.Base(shell); shell == "" || name == "nologin" || name == "false" {
+		return model.Shell
+	}
+	return shell
+}
+
+// startStatus is a shell's exit status for a command that it could not start.
+func startStatus(err error) *int {
+	status := 126
+	if errors.Is(err, exec.ErrNotFound) || errors.Is(err, fs.ErrNotExist) {
+		status = 127
+	}
+	return &status
+}
+
+// SignalStatus is a shell's exit status for a command that ended by Exit.Signal: 128 plus its number.
+// It is nil for a name that is no signal's.
+func SignalStatus(name string) *int {
+	for n := 1; n <= 64; n++ {
+		if syscall.Signal(n).String() == name {
+			status := 128 + n
+			return &status
+		}
+	}
+	return nil
+}

@@ -1,0 +1,109 @@
+// Job fields that not every agent supports, and how they travel through a fleet of mixed builds.
+//
+// An older daemon drops fields that it does not know from an offer, but it passes a job's variables on
+// and matches its labels. So such fields travel as reserved variables, and the job asks for a reserved
+// label that only capable agents carry.
+
+package model
+
+import (
+	"fmt"
+	"maps"
+	"regexp"
+	"slices"
+	"strings"
+)
+
+// The labels by which agents advertise features.
+const (
+	FeatureOutputs = "forgeyard:outputs" // glob patterns and `when` in outputs
+	FeatureSecrets = "forgeyard:secrets" // the agent has a directory of secrets
+)
+
+// The reserved variables. Each holds names, separated by commas. No step sees them.
+const (
+	SecretsVariable = "FORGEYARD_JOB_SECRETS"
+	alwaysVariable  = "FORGEYARD_JOB_ALWAYS"
+)
+
+// Extras are the fields that travel as reserved variables.
+type Extras struct {
+	Secrets []string
+	Always  []string // names of the outputs that are kept after a failure too
+}
+
+// Stored returns the variables and labels with which a normalized job is stored.
+func (j JobSpec) Stored() (env map[string]string, labels []string) {
+	env, labels = map[string]string{}, slices.Clone(j.Labels)
+	maps.Copy(env, j.Env)
+	var always []string
+	for _, o := range j.Outputs {
+		if o.When == Always {
+			always = append(always, o.Name)
+			env[alwaysVariable] = strings.Join(always, ",")
+		}
+		if o.When == Always || o.IsPattern() {
+			labels = append(labels, FeatureOutputs)
+		}
+	}
+	if len(j.Secrets) > 0 {
+		env[SecretsVariable] = strings.Join(j.Secrets, ",")
+		labels = append(labels, FeatureSecrets)
+	}
+	slices.Sort(labels)
+	return env, slices.Compact(labels)
+}
+
+// SplitExtras separates stored variables into the job's own and the extras. own is a new map.
+func SplitExtras(env map[string]string) (own map[string]string, x Extras) {
+	own = map[string]string{}
+	for name, value := range env {
+		switch name {
+		case SecretsVariable:
+			x.Secrets = strings.Split(value, ",")
+		case alwaysVariable:
+			x.Always = strings.Split(value, ",")
+		default:
+			own[name] = value
+		}
+	}
+	return own, x
+}
+
+// SplitFeatures separates stored labels into those that a user gave and those of features.
+func SplitFeatures(labels []string) (own, features []string) {
+	own = labels[:0:0]
+	for _, l := range labels {
+		if l == FeatureOutputs || l == FeatureSecrets {
+			features = append(features, l)
+		} else {
+			own = append(own, l)
+		}
+	}
+	return own, features
+}
+
+var secretName = regexp.MustCompile(`^[A-Za-z_][A-Za-z0-9_]{0,127}$`)
+
+// ValidSecretName reports whether s may name a secret, which is both a variable and a file.
+func ValidSecretName(s string) bool { return secretName.MatchString(s) }
+
+func (j JobSpec) validateSecrets() error {
+	for _, name := range []string{SecretsVariable, alwaysVariable} {
+		if _, set := j.Env[name]; set {
+			return fmt.Errorf("env: the name %s is reserved", name)
+		}
+	}
+	if len(j.Secrets) > MaxSecrets {
+		return fmt.Errorf("secrets: %d are more than %d", len(j.Secrets), MaxSecrets)
+	}
+	for i, name := range j.Secrets {
+		if !ValidSecretName(name) { // not quoted: it may be the secret itself
+			return fmt.Errorf("secrets[%d]: give only a name, such as NPM_TOKEN; the value belongs in the agent's --secrets-dir", i)
+		}
+		if _, set := j.Env[name]; set {
+			return fmt.Errorf("secrets[%d]: %s is in env too", i, name)
+		}
+	}
+	return nil
+}

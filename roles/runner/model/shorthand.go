@@ -1,0 +1,65 @@
+// Short and loose spellings of a job, and the plain form that they stand for.
+
+package model
+
+import (
+	"errors"
+	"fmt"
+	"path"
+	"slices"
+	"strings"
+)
+
+// Shell runs the scripts of `run`.
+const Shell = "/bin/sh"
+
+// ShellArgv is the command that runs a script. It stops at the first command that fails.
+func ShellArgv(script string) []string { return []string{Shell, "-ec", script} }
+
+// Expanded returns the job with scripts turned into commands and output paths cleaned.
+// Daemons of every release understand that form. The job must be valid.
+func (j JobSpec) Expanded() JobSpec {
+	if j.Run != "" {
+		j.Argv, j.Run = ShellArgv(j.Run), ""
+	}
+	j.Steps, j.Outputs = slices.Clone(j.Steps), slices.Clone(j.Outputs)
+	for i, s := range j.Steps {
+		if s.Run != "" {
+			j.Steps[i] = Step{Name: s.Name, Argv: ShellArgv(s.Run)}
+		}
+	}
+	for i := range j.Outputs {
+		o := &j.Outputs[i]
+		if o.Path = cleanPath(o.Path); o.When == OnSuccess {
+			o.When = ""
+		}
+	}
+	return j
+}
+
+// cleanPath makes dist of ./dist and dist/. A path with .. stays as it is, to be refused:
+// cleaning it would change its meaning if it passes through a link.
+func cleanPath(p string) string {
+	if p == "" || slices.Contains(strings.Split(p, "/"), "..") {
+		return p
+	}
+	return path.Clean(p)
+}
+
+func (j JobSpec) validateScripts() error {
+	if j.Run != "" && len(j.Argv)+len(j.Steps) > 0 {
+		return errors.New("run: a job has only one of run, argv and steps")
+	}
+	if err := texts("run", []string{j.Run}, 1, MaxArgumentBytes); err != nil {
+		return err
+	}
+	for i, s := range j.Steps {
+		if s.Run != "" && len(s.Argv) > 0 {
+			return fmt.Errorf("steps[%d].run: a step has run or argv, not both", i)
+		}
+		if err := texts("run", []string{s.Run}, 1, MaxArgumentBytes); err != nil {
+			return fmt.Errorf("steps[%d].%w", i, err)
+		}
+	}
+	return nil
+}
