@@ -37,7 +37,7 @@ func (a *app) execCommand() *cobra.Command {
 				}
 				spec.Jobs[0].Outputs = append(spec.Jobs[0].Outputs, runner.Output{Name: name, Path: path})
 			}
-			if err := a.complete(&spec, f); err != nil {
+			if err := a.complete(c, &spec, f); err != nil {
 				return err
 			}
 			return a.exec(c.Context(), spec, f)
@@ -125,7 +125,7 @@ func (a *app) execVerdict(d runner.RunDocument, interrupted bool) error {
 		if j.Reason != "" {
 			reason += ": " + j.Reason
 		}
-		if n := len(j.Leases); n > 0 && j.Leases[n-1].Outcome == runner.Failed && j.Leases[n-1].ExitCode != nil {
+		if n := len(j.Leases); n > 0 && (j.Leases[n-1].Outcome == runner.Failed || j.Leases[n-1].Outcome == runner.Errored) && j.Leases[n-1].ExitCode != nil {
 			code = *j.Leases[n-1].ExitCode
 		}
 	}

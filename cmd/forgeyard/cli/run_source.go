@@ -14,15 +14,24 @@ import (
 	"strings"
 
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/cli/client"
+	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/sourcefilter"
 	"github.com/forgeyard/forgeyard/roles/artifact"
 	"github.com/forgeyard/forgeyard/roles/runner"
 )
 
 // uploadSource packs a directory, stores it, and returns its digest.
-func (a *app) uploadSource(ctx context.Context, c *client.Client, dir string) (digest string, err error) {
+func (a *app) uploadSource(ctx context.Context, c *client.Client, flags runFlags) (digest string, err error) {
+	dir := flags.source
 	if info, err := os.Stat(dir); err != nil || !info.IsDir() {
 		return "", usagef("give a directory", "--source %s: it is no directory that can be read", dir)
 	}
+	filter, err := sourcefilter.New(ctx, dir, flags.exclude, flags.gitignore)
+	if err != nil {
+		return "", usagef("--exclude takes patterns such as '*.log' or build/, and --gitignore needs git", "%s", err.Error())
+	}
+	options := artifact.PackOptions{Modes: true, Times: true, Exclude: func(name string, isDir bool) (bool, error) {
+		return filter.Excludes(ctx, name, isDir)
+	}}
 	f, err := os.CreateTemp("", "forgeyard-source-*.tar.zst")
 	if err != nil {
 		return "", fmt.Errorf("pack the source: %w", err)
@@ -30,7 +39,7 @@ func (a *app) uploadSource(ctx context.Context, c *client.Client, dir string) (d
 	defer func() { err = errors.Join(err, f.Close(), os.Remove(f.Name())) }()
 	hash := sha256.New()
 	packed, err := untilInterrupted(ctx, func() (artifact.Packed, error) { // the directory may hang
-		return artifact.PackZstd(ctx, dir, nil, artifact.Limits{}, io.MultiWriter(f, hash))
+		return artifact.PackTree(ctx, dir, options, io.MultiWriter(&sourceLimit{left: runner.MaxSource}, f, hash))
 	})
 	if err != nil {
 		return "", err
@@ -39,13 +48,11 @@ func (a *app) uploadSource(ctx context.Context, c *client.Client, dir string) (d
 	if err != nil {
 		return "", fmt.Errorf("pack the source: %w", err)
 	}
-	if size > runner.MaxSource {
-		return "", artifact.ErrTooLarge.Because("the source has %s packed, more than %s", bytesText(size), bytesText(runner.MaxSource))
-	}
 	a.note("source %s: %d %s, %s, %s packed", dir, packed.Entries, entries(packed.Entries), bytesText(packed.Bytes), bytesText(size))
-	if n := len(packed.Skipped); n > 0 {
-		a.note("left out: %s", strings.Join(packed.Skipped[:min(n, 5)], ", ")+more(n-5))
-	}
+	a.noteNames("left out: %s", packed.Skipped)
+	a.noteNames("warning: the targets of these links are left out: %s", packed.Dangling)
+	a.noteNames("warning: --exclude matches nothing: %s", filter.Unused)
+	a.noteNames("warning: uploading what git ignores: %s; --gitignore leaves it out", filter.Uploaded)
 	var doc runner.SourceDocument
 	err = c.Upload(ctx, client.Upload{
 		Path: "/v1/sources", Size: size,
@@ -63,6 +70,23 @@ func (a *app) uploadSource(ctx context.Context, c *client.Client, dir string) (d
 		return "", artifact.ErrMismatch.Because("the daemon stored the source as %s, not as %s", clean(doc.Digest), want)
 	}
 	return doc.Digest, nil
+}
+
+// sourceLimit stops the packing as soon as the archive is too large to upload.
+type sourceLimit struct{ left int64 }
+
+func (l *sourceLimit) Write(p []byte) (int, error) {
+	if l.left -= int64(len(p)); l.left < 0 {
+		return 0, artifact.ErrTooLarge.Because("the source has more than %s packed; leave files out with --exclude or --gitignore", bytesText(runner.MaxSource))
+	}
+	return len(p), nil
+}
+
+// noteNames shows the first few names, if there are any. format has one %s for them.
+func (a *app) noteNames(format string, names []string) {
+	if n := len(names); n > 0 {
+		a.note(format, strings.Join(names[:min(n, 5)], ", ")+more(n-5))
+	}
 }
 
 func more(n int) string {

@@ -5,7 +5,6 @@ package cli
 import (
 	"context"
 	"errors"
-	"io"
 	"os"
 	"path/filepath"
 	"strings"
@@ -15,8 +14,9 @@ import (
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
 
-	"github.com/forgeyard/forgeyard/cluster/config/ron"
+	"github.com/forgeyard/forgeyard/cluster/config/userinput"
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/cli/client"
+	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/runfile"
 	"github.com/forgeyard/forgeyard/roles/runner"
 )
 
@@ -25,9 +25,12 @@ type runFlags struct {
 	queue, source string
 	env           []string
 	key           string
+	exclude       []string
+	gitignore     bool
 
 	name     string
 	labels   []string
+	secrets  []string
 	limit    time.Duration
 	attempts int
 	priority int
@@ -36,6 +39,9 @@ type runFlags struct {
 func (f *runFlags) register(fl *pflag.FlagSet) {
 	fl.StringVar(&f.queue, "queue", "", "queue of the run; queues share the agents fairly (default \""+runner.DefaultQueue+"\")")
 	fl.StringVar(&f.source, "source", "", "pack this `directory`, without .git, upload it, and start each job in a copy of it")
+	fl.StringArrayVar(&f.exclude, "exclude", nil, "leave what matches this `pattern` out of --source; repeatable")
+	fl.BoolVar(&f.gitignore, "gitignore", false, "leave what git ignores out of --source")
+	fl.StringArrayVar(&f.secrets, "secret", nil, "`name` of a secret on the agent, given to the command as a variable; repeatable")
 	fl.StringArrayVar(&f.env, "env", nil, "NAME=VALUE for the command, or for the jobs of a file that do not set it; NAME alone takes the value from here; repeatable")
 	fl.StringVar(&f.key, "idempotency-key", "", "submitting again under the same key, as the same caller, returns the first run")
 	fl.StringVar(&f.name, "name", "", "name of the run (default: the command's)")
@@ -102,7 +108,7 @@ func (a *app) submitCommand() *cobra.Command {
 // submit uploads the source, if one is given, and submits the run.
 func (a *app) submit(ctx context.Context, c *client.Client, spec runner.RunSpec, f runFlags) (d runner.RunDocument, err error) {
 	if f.source != "" {
-		if spec.Source, err = a.uploadSource(ctx, c, f.source); err != nil {
+		if spec.Source, err = a.uploadSource(ctx, c, f); err != nil {
 			if ctx.Err() != nil {
 				a.note("interrupted: nothing was submitted")
 			}
@@ -134,7 +140,7 @@ func (a *app) spec(c *cobra.Command, f runFlags, given []string) (spec runner.Ru
 	case dash > 0:
 		return spec, usagef("see: forgeyard run submit --help", "give a file or a command after --, not both")
 	default:
-		for _, name := range []string{"name", "label", "job-timeout", "attempts", "priority"} {
+		for _, name := range []string{"name", "label", "secret", "job-timeout", "attempts", "priority"} {
 			if c.Flags().Changed(name) {
 				return spec, usagef("write it into the file", "--%s describes a command after --, not a file", name)
 			}
@@ -147,11 +153,17 @@ func (a *app) spec(c *cobra.Command, f runFlags, given []string) (spec runner.Ru
 	if err != nil {
 		return spec, err
 	}
-	return spec, a.complete(&spec, f)
+	return spec, a.complete(c, &spec, f)
 }
 
 // complete adds what flags say of any run, and checks the whole.
-func (a *app) complete(spec *runner.RunSpec, f runFlags) error {
+func (a *app) complete(c *cobra.Command, spec *runner.RunSpec, f runFlags) error {
+	if f.source == "" && (f.gitignore || len(f.exclude) > 0) {
+		return usagef("add --source DIRECTORY", "--exclude and --gitignore filter a source, and none is given")
+	}
+	if c.Flags().Changed("job-timeout") && f.limit == 0 {
+		a.note("%s", runfile.ZeroTimeout("--job-timeout"))
+	}
 	if f.queue != "" {
 		spec.Queue = f.queue
 	}
@@ -178,13 +190,16 @@ func (a *app) complete(spec *runner.RunSpec, f runFlags) error {
 	if err := spec.Validate(); err != nil {
 		return usagef("what a run may have: forgeyard run submit --help", "%s", err.Error())
 	}
+	for i, j := range spec.Jobs {
+		spec.Jobs[i] = j.Expanded() // older daemons know only that form
+	}
 	return nil
 }
 
 // command makes a run of one job.
 func (f runFlags) command(argv []string) runner.RunSpec {
 	job := runner.JobSpec{
-		Name: filepath.Base(argv[0]), Argv: argv, Labels: f.labels, Priority: f.priority,
+		Name: filepath.Base(argv[0]), Argv: argv, Labels: f.labels, Secrets: f.secrets, Priority: f.priority,
 		Timeout: runner.Duration(f.limit), AttemptLimit: f.attempts,
 	}
 	name := f.name
@@ -208,23 +223,22 @@ const fileHint = "give the path of a file, or put -- before a command: forgeyard
 func (a *app) readSpec(path string) (spec runner.RunSpec, err error) {
 	in := a.io.In
 	if path != "-" {
-		f, err := os.Open(path)
+		f, err := os.Open(userinput.Path(path))
 		if err != nil {
 			return spec, usagef(fileHint, "the run's file cannot be read: %s", err.Error())
 		}
 		defer func() { err = errors.Join(err, f.Close()) }()
 		in = f
 	}
-	src, err := io.ReadAll(io.LimitReader(in, ron.MaxSize+1))
-	if err != nil {
-		return spec, usagef(fileHint, "the run's file cannot be read: %s", err.Error())
-	}
-	v, err := ron.Parse(path, src)
-	if err == nil {
-		_, err = ron.Decode(v, &spec)
+	file, err := runfile.Read(path, in)
+	if unread := (*os.PathError)(nil); errors.As(err, &unread) {
+		return spec, usagef(fileHint, "%s", err.Error())
 	}
 	if err != nil {
 		return spec, usagef("what a file holds: forgeyard run submit --help", "%s", err.Error())
 	}
-	return spec, nil
+	for _, note := range file.Notes {
+		a.note("%s", note)
+	}
+	return file.Spec, nil
 }

@@ -9,6 +9,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/forgeyard/forgeyard/roles/runner/model"
 	"github.com/forgeyard/forgeyard/roles/scheduler"
 )
 
@@ -201,7 +202,16 @@ func fixes(j scheduler.JobWhy) []string {
 		case scheduler.WaitsForScheduler:
 			add("see who should schedule: forgeyard cluster roles")
 		case scheduler.WaitsForLabels:
-			add("start an agent with the labels %s, or change the job's", strings.Join(j.Labels, ", "))
+			own, features := model.SplitFeatures(j.Labels)
+			if len(own) > 0 {
+				add("start an agent with the labels %s, or change the job's", strings.Join(own, ", "))
+			}
+			if slices.Contains(features, model.FeatureSecrets) {
+				add("the job names secrets: start an agent with --secrets-dir")
+			}
+			if slices.Contains(features, model.FeatureOutputs) {
+				add("its outputs use a pattern or `when`: it needs an agent of this version")
+			}
 		case scheduler.WaitsForCapacity:
 			if len(r.Agents) == 0 {
 				add("start an agent: forgeyard agent --help")

@@ -1,0 +1,103 @@
+// Run files in every format and spelling, and what is said of the wrong ones.
+
+package runfile
+
+import (
+	"math/rand/v2"
+	"runtime"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/forgeyard/forgeyard/roles/runner"
+)
+
+func TestEveryFormatGivesTheSameRun(t *testing.T) {
+	want := runner.RunSpec{Name: "ci", Jobs: []runner.JobSpec{
+		{Name: "a", Argv: []string{"sleep", "1"}, Env: map[string]string{"PORT": "8080", "GO": "1.20", "CI": "true"}, Timeout: runner.Duration(24 * time.Hour), Retries: 2},
+		{Name: "b", Needs: []string{"a"}, Steps: []runner.Step{{Run: "make\nmake test\n"}}, Outputs: []runner.Output{{Name: "o", Path: "dist", When: runner.Always}}},
+	}}.Normalized()
+	yaml := `x-base: &base {retries: 2, timeout: 5m}
+jobs:
+  a:
+    <<: *base
+    argv: [sleep, 1]
+    env: {PORT: 8080, GO: 1.20, CI: true}
+    timeout: 1d
+  b:
+    needs: a
+    steps:
+      - |
+        make
+        make test
+    outputs: [{name: o, path: ./dist/, when: always}]
+`
+	for path, text := range map[string]string{
+		"dir/ci.yaml": yaml, "ci": yaml,
+		"ci.json": `{"jobs": [{"name": "a", "argv": ["sleep", 1], "env": {"PORT": 8080, "GO": 1.20, "CI": true}, "timeout": "1d", "retries": 2},
+ {"name": "b", "needs": ["a"], "run": "make\nmake test\n", "outputs": [{"name": "o", "path": "dist/", "when": "always"}]}]}`,
+		"ci.ron": `(jobs: [(name: "a", argv: ["sleep", "1"], env: {"PORT": 8080, "GO": "1.20", "CI": true}, timeout: "24h", retries: 2),
+ (name: "b", needs: ["a"], steps: [(run: r#"make
+make test
+"#)], outputs: [(name: "o", path: "dist", when: "always")])])`,
+	} {
+		for _, saved := range []string{text, "\ufeff" + strings.ReplaceAll(text, "\n", "\r\n")} {
+			f, err := Read(path, strings.NewReader(saved))
+			require.NoError(t, err, path)
+			require.Equal(t, want, f.Spec.Normalized(), path)
+			require.Empty(t, f.Notes)
+		}
+	}
+}
+
+func TestZeroTimeoutIsExplained(t *testing.T) {
+	f, err := Read("-", strings.NewReader(`{"jobs": [{"name": "a", "run": "true", "timeout": "0s"}]}`))
+	require.NoError(t, err)
+	require.Equal(t, "run", f.Spec.Name)
+	require.Equal(t, []string{"job a: a timeout of 0 means the default of 1h, not unlimited; the longest is 24h"}, f.Notes)
+}
+
+func TestMistakesNameFileLineAndCause(t *testing.T) {
+	const job = "jobs:\n  - name: a\n    run: make\n"
+	for text, want := range map[string]string{
+		job + "    timeout: 300":                               `f:4:14: timeout: a duration needs a unit: write "300s"`,
+		`{"jobs": [{"timeout": 300}]}`:                         `f:1:23: timeout: a duration needs a unit: write "300s"`,
+		job + "    timeout: 2d":                                "f:4:14: jobs[0].timeout: 48h0m0s is not within",
+		job + "    lables: [x]":                                "f:4:5: unknown field `lables` in jobs[0]; did you mean `labels`?",
+		job + "    run: again":                                 `f:4:5: "run" is given twice`,
+		job + "    argv: [make]":                               "f:3:10: jobs[0].run: a job has only one of",
+		job + "    argv: make test":                            "f:4:11: argv is a list",
+		job + "    secrets: [TOKEN=hunter2]":                   "f:4:15: jobs[0].secrets[0]: give only a name",
+		job + "    outputs: [{name: o, path: o, when: never}]": `jobs[0].outputs[0].when: "never" is neither`,
+		job + "---\n" + job:                                    "f:4: a second document",
+		"jobs:\n  - run: make":                                 "f:2:5: jobs[0].name: it is missing",
+		"jobs:\n\t- name: a":                                   "line 2",
+		"jobs: &a [*a]":                                        "levels",
+		"# nothing":                                            "it is empty",
+	} {
+		_, err := Read("f", strings.NewReader(text))
+		require.ErrorContains(t, err, want)
+		require.NotContains(t, err.Error(), "hunter2")
+	}
+}
+
+func TestEndlessFileIsRefusedInBoundedMemory(t *testing.T) {
+	var before, after runtime.MemStats
+	runtime.ReadMemStats(&before)
+	_, err := Read("f.yaml", rand.NewChaCha8([32]byte{}))
+	runtime.ReadMemStats(&after)
+	require.ErrorContains(t, err, "at most 1 MiB")
+	require.Less(t, after.TotalAlloc-before.TotalAlloc, uint64(8*MaxSize))
+}
+
+func FuzzRead(f *testing.F) {
+	f.Add("jobs: {a: {<<: &x {run: make}, needs: b}, b: *x}")
+	f.Add(`(jobs: [(name: "a", steps: ["make"])])`)
+	f.Fuzz(func(t *testing.T, text string) {
+		if file, err := Read("-", strings.NewReader(text)); err == nil {
+			require.NoError(t, file.Spec.Normalized().Validate())
+		}
+	})
+}

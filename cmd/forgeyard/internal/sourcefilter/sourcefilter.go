@@ -1,0 +1,129 @@
+// Package sourcefilter decides which files of a source directory are uploaded.
+package sourcefilter
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"fmt"
+	"os"
+	"os/exec"
+	"path"
+	"path/filepath"
+	"slices"
+	"strings"
+
+	"github.com/bmatcuk/doublestar/v4"
+)
+
+// Filter applies --exclude and --gitignore during one walk of a directory.
+type Filter struct {
+	dir       string
+	patterns  []pattern
+	gitignore bool
+	ignored   map[string]bool // by git
+
+	// Uploaded lists what git ignores but the filter let through; of a directory, only itself.
+	Uploaded []string
+	// Unused lists the patterns that have matched nothing so far.
+	Unused []string
+}
+
+type pattern struct {
+	given, glob string
+	onlyDirs    bool
+}
+
+// New makes a filter. As in .gitignore, a pattern without an inner or leading slash matches at any depth,
+// and one that ends in a slash matches only directories.
+func New(ctx context.Context, dir string, exclude []string, gitignore bool) (*Filter, error) {
+	f := &Filter{dir: dir, gitignore: gitignore, ignored: map[string]bool{}, Unused: slices.Clone(exclude)}
+	for _, given := range exclude {
+		glob, onlyDirs := strings.CutSuffix(given, "/")
+		if !strings.Contains(glob, "/") {
+			glob = "**/" + glob
+		}
+		if glob = strings.TrimPrefix(path.Clean(glob), "/"); strings.Trim(given, "/") == "" || !doublestar.ValidatePattern(glob) {
+			return nil, fmt.Errorf("--exclude %q: the pattern is empty or has an unclosed [ or {", given)
+		}
+		f.patterns = append(f.patterns, pattern{given, glob, onlyDirs})
+	}
+	return f, f.askGit(ctx, ".")
+}
+
+// Excludes reports whether an entry is left out. A directory must be asked about before its contents.
+func (f *Filter) Excludes(ctx context.Context, name string, dir bool) (bool, error) {
+	excluded := false
+	for _, p := range f.patterns {
+		if (dir || !p.onlyDirs) && doublestar.MatchUnvalidated(p.glob, name) {
+			excluded = true
+			f.Unused = slices.DeleteFunc(f.Unused, func(given string) bool { return given == p.given })
+		}
+	}
+	if excluded || f.ignored[name] && f.gitignore {
+		return true, nil
+	}
+	if n := len(f.Uploaded); f.ignored[name] && (n == 0 || !strings.HasPrefix(name, f.Uploaded[n-1]+"/")) {
+		f.Uploaded = append(f.Uploaded, name)
+	}
+	if dir && f.has(name, ".git") { // git does not look into submodules
+		return false, f.askGit(ctx, name)
+	}
+	return false, nil
+}
+
+func (f *Filter) has(dir, name string) bool {
+	_, err := os.Lstat(filepath.Join(f.dir, dir, name))
+	return err == nil
+}
+
+// askGit learns what is ignored below a directory. Only git itself knows the global excludes, and the files
+// that are tracked despite a pattern. Without --gitignore the answer serves only a warning, so errors are dropped.
+func (f *Filter) askGit(ctx context.Context, below string) error {
+	dir := filepath.Join(f.dir, below)
+	names, err := ignoredIn(ctx, dir)
+	// Outside a repository, or in a directory that is ignored as a whole, its own .gitignore files decide.
+	if (err != nil && !f.has(below, ".git") || slices.Contains(names, "./")) && (f.gitignore || f.has(below, ".gitignore")) {
+		names, err = ignoredWithoutRepository(ctx, dir)
+	}
+	if err != nil && f.gitignore {
+		return fmt.Errorf("--gitignore asks git about %s: %w", dir, err)
+	}
+	for _, name := range names {
+		f.ignored[path.Join(below, name)] = true
+	}
+	return nil
+}
+
+func ignoredWithoutRepository(ctx context.Context, dir string) (names []string, err error) {
+	empty, err := os.MkdirTemp("", "forgeyard-git-*")
+	if err != nil {
+		return nil, err
+	}
+	defer func() { err = errors.Join(err, os.RemoveAll(empty)) }()
+	if _, err := git(ctx, empty, "init", "--quiet", "--bare", "--template="); err != nil {
+		return nil, err
+	}
+	return ignoredIn(ctx, dir, "--git-dir", empty, "--work-tree", ".")
+}
+
+func ignoredIn(ctx context.Context, dir string, options ...string) ([]string, error) {
+	out, err := git(ctx, dir, append(options, "ls-files", "-z", "--others", "--ignored", "--exclude-standard", "--directory")...)
+	return strings.FieldsFunc(out, func(r rune) bool { return r == 0 }), err
+}
+
+func git(ctx context.Context, dir string, args ...string) (string, error) {
+	// An upload must not run a program that the directory's own configuration names.
+	cmd := exec.CommandContext(ctx, "git", append([]string{"-c", "core.fsmonitor=false"}, args...)...)
+	cmd.Dir = dir
+	// A git hook sets these for its own repository.
+	cmd.Env = slices.DeleteFunc(cmd.Environ(), func(kv string) bool {
+		name, _, _ := strings.Cut(kv, "=")
+		return name == "GIT_DIR" || name == "GIT_WORK_TREE" || name == "GIT_INDEX_FILE"
+	})
+	out, err := cmd.Output()
+	if failed := (*exec.ExitError)(nil); errors.As(err, &failed) {
+		err = fmt.Errorf("%w: %s", err, bytes.TrimSpace(failed.Stderr))
+	}
+	return string(out), err
+}
