@@ -35,7 +35,7 @@ func acquire(ctx context.Context, c Config) (*lock, error) {
 	if c.Wait == 0 {
 		c.Wait = DefaultWait
 	}
-	cfg, err := pgx.ParseConfig(c.Direct)
+	cfg, err := parsePrimary(c.Direct)
 	if err != nil {
 		return nil, fmt.Errorf("direct DSN: %w", err)
 	}

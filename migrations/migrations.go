@@ -11,7 +11,6 @@ import (
 	"io/fs"
 	"time"
 
-	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/stdlib"
 
 	"github.com/forgeyard/forgeyard/migrations/mutant"
@@ -72,7 +71,7 @@ func UpWith(ctx context.Context, c Config, extra ...Module) (ran int, err error)
 	}
 	defer func() { err = errors.Join(err, l.release(ctx)) }()
 
-	cfg, err := pgx.ParseConfig(c.Owner)
+	cfg, err := parsePrimary(c.Owner)
 	if err != nil {
 		return 0, fmt.Errorf("owner DSN: %w", err)
 	}

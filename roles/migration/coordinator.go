@@ -14,6 +14,7 @@ import (
 	"github.com/forgeyard/forgeyard/actors"
 	"github.com/forgeyard/forgeyard/cluster"
 	"github.com/forgeyard/forgeyard/fsm"
+	"github.com/forgeyard/forgeyard/migrations"
 	"github.com/forgeyard/forgeyard/roles/events"
 	"github.com/forgeyard/forgeyard/roles/internal/loop"
 	"github.com/forgeyard/forgeyard/roles/internal/scope"
@@ -145,7 +146,7 @@ func (s *System) contract(ctx context.Context, g cluster.RoleGuard, step Step) e
 	}
 	ctx, cancel := context.WithTimeout(ctx, contractTimeout)
 	defer cancel()
-	conn, err := pgx.Connect(ctx, s.cfg.OwnerDSN)
+	conn, err := migrations.Connect(ctx, s.cfg.OwnerDSN)
 	if err != nil {
 		return err
 	}

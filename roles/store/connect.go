@@ -271,7 +271,7 @@ func (s *Store) MigrateWith(ctx context.Context, extra ...migrations.Module) err
 // claimed checks whose database this is, over the owner's connection; with
 // claim an unclaimed one becomes this cluster's.
 func (s *Store) claimed(ctx context.Context, claim bool) error {
-	conn, err := pgx.Connect(ctx, s.cfg.Owner)
+	conn, err := migrations.Connect(ctx, s.cfg.Owner)
 	if err != nil {
 		return explain(err)
 	}

@@ -160,7 +160,7 @@ func (d Database) SQL(dir string) (string, error) {
 func connect(ctx context.Context, dsn string) (*pgx.Conn, error) {
 	ctx, cancel := context.WithTimeout(ctx, 15*time.Second)
 	defer cancel()
-	return pgx.Connect(ctx, dsn)
+	return migrations.Connect(ctx, dsn)
 }
 
 // prepare creates what is missing. It needs the administrator only while the roles cannot log in.

@@ -1,0 +1,41 @@
+// Finding the primary among the hosts of a DSN, for connections that change the schema.
+
+package migrations
+
+import (
+	"context"
+	"net"
+	"slices"
+	"time"
+
+	"github.com/jackc/pgx/v5"
+	"github.com/jackc/pgx/v5/pgconn"
+)
+
+// How long one of several hosts may take, unless the DSN has a connect_timeout.
+const (
+	dialTimeout    = 3 * time.Second
+	sessionTimeout = 10 * time.Second
+)
+
+// parsePrimary reads a DSN. Of several hosts it passes over standbys and those that do not answer.
+func parsePrimary(dsn string) (*pgx.ConnConfig, error) {
+	cfg, err := pgx.ParseConfig(dsn)
+	if err != nil || !slices.ContainsFunc(cfg.Fallbacks, func(f *pgconn.FallbackConfig) bool { return f.Host != cfg.Host || f.Port != cfg.Port }) {
+		return cfg, err
+	}
+	cfg.ValidateConnect = pgconn.ValidateConnectTargetSessionAttrsReadWrite
+	if cfg.ConnectTimeout == 0 {
+		cfg.ConnectTimeout, cfg.DialFunc = sessionTimeout, (&net.Dialer{Timeout: dialTimeout}).DialContext
+	}
+	return cfg, nil
+}
+
+// Connect opens a session as a migration does: of several hosts in the DSN, on the first writable one.
+func Connect(ctx context.Context, dsn string) (*pgx.Conn, error) {
+	cfg, err := parsePrimary(dsn)
+	if err != nil {
+		return nil, err
+	}
+	return pgx.ConnectConfig(ctx, cfg)
+}
