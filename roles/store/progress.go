@@ -33,7 +33,7 @@ INSERT INTO coordination.node_progress AS p (node, incarnation, founded, boots, 
 // NodeProgress reads a node's progress in the newest Raft history. It also reads a server that the store refuses: what
 // such a server says is old at worst.
 func (s *Store) NodeProgress(ctx context.Context, node fsm.NodeID) (p NodeProgress, err error) {
-	err = s.unchecked(ctx, func(c *pgx.Conn) error {
+	err = s.unchecked(ctx, writable, func(c *pgx.Conn) error {
 		return c.QueryRow(ctx, readProgressSQL, node.String()).Scan(&p.Incarnation, &p.Founded, &p.Boots, &p.Term, &p.Index)
 	})
 	return p, err

@@ -3,12 +3,14 @@
 package store
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"time"
 
 	"github.com/jackc/pgx/v5"
+	"github.com/jackc/pgx/v5/pgconn"
 
 	"github.com/forgeyard/forgeyard/fsm"
 )
@@ -37,10 +39,55 @@ SELECT (SELECT count(*) FROM forge.jobs WHERE finished_at IS NULL),
        greatest((SELECT xid FROM forge.outbox_floor), (SELECT xid FROM forge.outbox ORDER BY xid DESC LIMIT 1)) >= pg_snapshot_xmax(pg_current_snapshot())
   FROM (SELECT) one LEFT JOIN (SELECT generation, epoch FROM coordination.fence ORDER BY generation DESC, epoch DESC LIMIT 1) f ON true`
 
-// unchecked runs f on a session of the first writable server of this cluster, whatever the witness says of it.
-func (s *Store) unchecked(ctx context.Context, f func(*pgx.Conn) error) error {
+var errPassedOver = errors.New("another host has more of the cluster's commits")
+
+// furthest returns a check that passes only the writable host with the most of the cluster's history. An old primary
+// that still runs may come first in the DSN, and recovering it would give up everything since the failover.
+func (s *Store) furthest(ctx context.Context) pgconn.ValidateConnectFunc {
 	cfg := s.reserved.Config().ConnConfig
-	cfg.ValidateConnect = writable
+	if !several(cfg) {
+		return writable
+	}
+	var best server
+	cfg.ValidateConnect = func(ctx context.Context, c *pgconn.PgConn) error {
+		if writable(ctx, c) == nil {
+			if sv, err := readServer(ctx, c); err == nil && sv.Cluster == s.cfg.Cluster.String() && sv.ahead(best) {
+				best = sv
+			}
+		}
+		return errPassedOver // so that every host is asked
+	}
+	_, _ = pgx.ConnectConfig(ctx, cfg) // no host passes
+	if best.Instance == "" {
+		return writable // the next attempt says what is wrong
+	}
+	return func(ctx context.Context, c *pgconn.PgConn) error {
+		if err := writable(ctx, c); err != nil {
+			return err
+		}
+		sv, err := readServer(ctx, c)
+		if err != nil || sv.Instance != best.Instance {
+			return errPassedOver
+		}
+		return nil
+	}
+}
+
+// ahead compares generations, then how often the witnesses have advanced, which needs no clock.
+func (sv server) ahead(other server) bool {
+	advances := func(sv server) (n int64) {
+		for _, v := range sv.Values {
+			n += v.Value
+		}
+		return n
+	}
+	return cmp.Or(cmp.Compare(sv.Generation, other.Generation), cmp.Compare(advances(sv), advances(other))) > 0
+}
+
+// unchecked runs f on a session of the first server that passes choose, whatever the witness says of it.
+func (s *Store) unchecked(ctx context.Context, choose pgconn.ValidateConnectFunc, f func(*pgx.Conn) error) error {
+	cfg := s.reserved.Config().ConnConfig
+	cfg.ValidateConnect = choose
 	c, err := pgx.ConnectConfig(ctx, cfg)
 	if err != nil {
 		return explain(err)
@@ -67,7 +114,7 @@ func (s *Store) Inspect(ctx context.Context) (in Inspection, err error) {
 		s.cfg.Witness.askPeers(ctx)
 		known = s.cfg.Witness.Known()
 	}
-	err = s.unchecked(ctx, func(c *pgx.Conn) error {
+	err = s.unchecked(ctx, s.furthest(ctx), func(c *pgx.Conn) error {
 		sv, err := readServer(ctx, c.PgConn())
 		if err != nil {
 			return err
@@ -95,7 +142,7 @@ func (s *Store) Inspect(ctx context.Context) (in Inspection, err error) {
 // Recover makes the database, as it is, that of a new generation; it changes no business row. expected is the
 // generation that Inspect reported. Daemons refuse the database until Raft has the new generation too.
 func (s *Store) Recover(ctx context.Context, expected, to fsm.Generation) error {
-	return s.unchecked(ctx, func(c *pgx.Conn) error {
+	return s.unchecked(ctx, s.furthest(ctx), func(c *pgx.Conn) error {
 		_, err := c.Exec(ctx, "SELECT coordination.recover_database($1, $2)", int64(expected), int64(to))
 		if state(err) == witnessMissing {
 			return ErrDatabaseHistory.Wrap(err, "another recovery has changed the database's generation meanwhile")

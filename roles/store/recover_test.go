@@ -1,0 +1,58 @@
+// Which of a DSN's hosts a recovery inspects and accepts.
+
+package store
+
+import (
+	"context"
+	"fmt"
+	"os"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/forgeyard/forgeyard/cluster"
+	"github.com/forgeyard/forgeyard/testkit/postgres"
+)
+
+func TestRecoveryPassesOverAnOldPrimary(t *testing.T) {
+	ctx, id := t.Context(), cluster.NewClusterID()
+	start := func(how func(context.Context, postgres.Options) (*postgres.Server, error)) *postgres.Server {
+		dir, err := os.MkdirTemp("/tmp", "fypg")
+		require.NoError(t, err)
+		srv, err := how(ctx, postgres.Options{Dir: dir, Remove: true, Extra: postgres.Replicable()})
+		require.NoError(t, err)
+		t.Cleanup(func() { require.NoError(t, srv.Stop(context.Background())) })
+		return srv
+	}
+	open := func(first, second *postgres.Server) *Store {
+		dsn := fmt.Sprintf("host=%s,%s port=%d dbname=forgeyard sslmode=disable user=", first.Host(), second.Host(), first.Port())
+		s, err := Open(ctx, Config{Owner: dsn + "forgeyard_owner", App: dsn + "forgeyard_app", Cluster: id})
+		require.NoError(t, err)
+		t.Cleanup(s.Close)
+		return s
+	}
+	number := func(srv *postgres.Server, sql string) (n int) {
+		require.NoError(t, session(t, srv.DSN(postgres.Superuser, "forgeyard")).QueryRow(ctx, sql).Scan(&n))
+		return n
+	}
+	old := start(postgres.Start)
+	require.NoError(t, old.Bootstrap(ctx, "forgeyard"))
+	require.NoError(t, open(old, old).Migrate(ctx))
+	number(old, "INSERT INTO coordination.witness VALUES ('a', 5, now()) RETURNING value")
+	current := start(old.StartStandby)
+	require.NoError(t, open(current, old).Migrate(ctx), "a recovery migrates first, and the first host may be a standby")
+	require.NoError(t, current.Promote(ctx))
+	number(current, "UPDATE coordination.witness SET value = 900 RETURNING value")
+
+	s := open(old, current)
+	in, err := s.Inspect(ctx)
+	require.NoError(t, err)
+	require.EqualValues(t, 2, in.Timeline, "the promoted server is described")
+	require.NoError(t, s.Recover(ctx, in.Generation, 7))
+	require.Equal(t, 7, number(current, "SELECT generation FROM coordination.cluster"))
+	require.Equal(t, 1, number(old, "SELECT generation FROM coordination.cluster"))
+
+	in, err = s.Inspect(ctx)
+	require.NoError(t, err)
+	require.EqualValues(t, 7, in.Generation, "an interrupted recovery goes on at the same server")
+}
