@@ -183,7 +183,7 @@ func (s *site) serveUnits() {
 }
 
 var (
-	hostPath  = regexp.MustCompile(`([ "=])(/etc/|/var/lib/|/usr/local/)`)
+	hostPath  = regexp.MustCompile(`([ "=])(/etc/|/var/lib/|/opt/)`)
 	execStart = regexp.MustCompile(`(?m)^ExecStart=(.*)$`)
 )
 

@@ -23,7 +23,11 @@ put() { # OWNER MODE DIRECTORY FILE...
 	done
 }
 
-put root 755 /usr/local/bin forgeyard
+# The units start the link "current", which a rolling upgrade moves to another binary.
+put root 755 /opt/forgeyard forgeyard
+[ -L "$root/opt/forgeyard/current" ] || ln -s forgeyard "$root/opt/forgeyard/current"
+mkdir -p "$root/usr/local/bin"
+[ -e "$root/usr/local/bin/forgeyard" ] || ln -s "$root/opt/forgeyard/current" "$root/usr/local/bin/forgeyard"
 {{- if .Daemon}}
 
 account forgeyard
