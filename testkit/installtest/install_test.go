@@ -36,6 +36,8 @@ func TestFleet(t *testing.T) {
 	before := s.run(secretSums + "; cp fleet/hosts/10.0.0.11/daemon/first-start.json used-ticket")
 	require.Zero(t, s.stopDaemon(11).cmd.ProcessState.ExitCode())
 	require.NotContains(t, s.run(page), "not members yet")
+	s.refuses("forgeyard init --host 10.0.0.11 --postgres-owner postgres://forgeyard_owner:typo@db.example.org/forgeyard "+
+		"--postgres-app postgres://forgeyard_app:typo@db.example.org/forgeyard"+adminURL, "FY-INIT-002")
 	require.Equal(t, before, s.run(secretSums))
 	require.Len(t, strings.Fields(s.run(". fleet/env; forgeyard run list -o name")), 2)
 

@@ -79,6 +79,14 @@ func (db *database) save(dir string) error {
 	return errors.Join(replace(ownerFile(dir), []byte(db.owner+"\n"), 0o600), replace(appFile(dir), []byte(db.app+"\n"), 0o600))
 }
 
+// saveGenerated saves passwords that exist nowhere else. URLs that were given replace the saved ones only after a login.
+func (d Database) saveGenerated(db *database, dir string) error {
+	if d.Owner != "" {
+		return nil
+	}
+	return db.save(dir)
+}
+
 // roleURL is the administrator's URL with another user and database. Options such as sslmode stay.
 func (d Database) roleURL(role, password string) (string, error) {
 	u, err := url.Parse(d.Admin)
@@ -154,7 +162,7 @@ func (d Database) SQL(dir string) (string, error) {
 	for _, s := range all {
 		text += s.sql + ";\n"
 	}
-	return text, db.save(dir)
+	return text, d.saveGenerated(db, dir)
 }
 
 func connect(ctx context.Context, dsn string) (*pgx.Conn, error) {
@@ -170,7 +178,7 @@ func (d Database) prepare(ctx context.Context, dir string) (*database, error) {
 		return nil, err
 	}
 	if err = db.logIn(ctx); err != nil && d.Admin != "" {
-		if err := db.save(dir); err != nil {
+		if err := d.saveGenerated(db, dir); err != nil {
 			return nil, err
 		}
 		if err := db.administer(ctx, d.Admin); err != nil {
