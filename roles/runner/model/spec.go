@@ -259,6 +259,8 @@ func ValidArtifactName(s string) bool {
 
 func (j JobSpec) validateSteps() error {
 	switch {
+	case len(j.Steps) == 0 && len(j.Argv) == 0:
+		return errors.New("argv: the program to run is missing; give run, argv or steps")
 	case len(j.Steps) == 0:
 		return argv("argv", j.Argv)
 	case len(j.Argv) > 0:

@@ -136,13 +136,20 @@ func loosen(run *ron.Value) error {
 	return nil
 }
 
-var bareNumber = regexp.MustCompile(`^[0-9][0-9_.]*$`)
+var (
+	bareNumber  = regexp.MustCompile(`^[0-9][0-9_.]*$`)
+	wholeNumber = regexp.MustCompile(`^[-+]?[0-9]+(\.0)?$`)
+)
 
 func loosenJobField(name string, v *ron.Value) error {
 	switch name {
 	case "timeout":
 		if asText(v); v.Text != "0" && bareNumber.MatchString(v.Text) {
 			return v.Errorf("timeout: a duration needs a unit: write %q or %q", v.Text+"s", v.Text+"m")
+		}
+	case "priority", "attempt_limit", "retries":
+		if wholeNumber.MatchString(v.Text) {
+			v.Kind, v.Text = ron.Number, strings.TrimSuffix(v.Text, ".0")
 		}
 	case "env":
 		for i := range v.Fields {

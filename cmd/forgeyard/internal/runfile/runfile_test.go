@@ -36,7 +36,7 @@ jobs:
 `
 	for path, text := range map[string]string{
 		"dir/ci.yaml": yaml, "ci": yaml,
-		"ci.json": `{"jobs": [{"name": "a", "argv": ["sleep", 1], "env": {"PORT": 8080, "GO": 1.20, "CI": true}, "timeout": "1d", "retries": 2},
+		"ci.json": `{"jobs": [{"name": "a", "argv": ["sleep", 1], "env": {"PORT": 8080, "GO": 1.20, "CI": true}, "timeout": "1d", "retries": "2"},
  {"name": "b", "needs": ["a"], "run": "make\nmake test\n", "outputs": [{"name": "o", "path": "dist/", "when": "always"}]}]}`,
 		"ci.ron": `(jobs: [(name: "a", argv: ["sleep", "1"], env: {"PORT": 8080, "GO": "1.20", "CI": true}, timeout: "24h", retries: 2),
  (name: "b", needs: ["a"], steps: [(run: r#"make
@@ -73,8 +73,9 @@ func TestMistakesNameFileLineAndCause(t *testing.T) {
 		job + "    outputs: [{name: o, path: o, when: never}]": `jobs[0].outputs[0].when: "never" is neither`,
 		job + "---\n" + job:                                    "f:4: a second document",
 		"jobs:\n  - run: make":                                 "f:2:5: jobs[0].name: it is missing",
-		"jobs:\n\t- name: a":                                   "line 2",
+		"jobs:\n\t- name: a":                                   "indent with spaces, not tabs",
 		"jobs: &a [*a]":                                        "levels",
+		job + "    outputs:\n      - path: *.xml":              "f:5: did not find expected alphabetic or numeric character; quote a value",
 		"# nothing":                                            "it is empty",
 	} {
 		_, err := Read("f", strings.NewReader(text))

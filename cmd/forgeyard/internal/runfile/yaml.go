@@ -7,6 +7,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"regexp"
 	"slices"
 	"strings"
 
@@ -18,9 +19,6 @@ import (
 // maxValues bounds a document with its aliases expanded.
 const maxValues = 250_000
 
-// numeric are the only fields whose scalars are not text. Elsewhere `no`, `1.10` and `007` stay as they are spelt.
-var numeric = []string{"priority", "attempt_limit", "retries"}
-
 func parseYAML(path string, text []byte) (ron.Value, error) {
 	var root *yaml.Node
 	for documents := yaml.NewDecoder(bytes.NewReader(text)); ; {
@@ -31,7 +29,7 @@ func parseYAML(path string, text []byte) (ron.Value, error) {
 		}
 		switch {
 		case err != nil:
-			return ron.Value{}, fmt.Errorf("%s: %w", path, err)
+			return ron.Value{}, syntaxError(path, text, err)
 		case len(doc.Content) == 0 || doc.Content[0].Tag == "!!null":
 		case root != nil:
 			return ron.Value{}, fmt.Errorf("%s:%d: a second document begins; a file holds one run", path, doc.Line)
@@ -50,6 +48,29 @@ func parseYAML(path string, text []byte) (ron.Value, error) {
 	blank.Text = ""
 	c := converter{path: path, blank: blank}
 	return c.value(root, "", 0)
+}
+
+var errorLine = regexp.MustCompile(`^yaml: line (\d+): `)
+
+// syntaxError adds the likely cause to the library's message, which rarely names it.
+func syntaxError(path string, text []byte, err error) error {
+	message := err.Error()
+	if m := errorLine.FindStringSubmatch(message); m != nil {
+		path, message = path+":"+m[1], message[len(m[0]):]
+	}
+	switch {
+	case bytes.Contains(text, []byte("\n\t")):
+		message += "; indent with spaces, not tabs"
+	case bytes.ContainsRune(text, '\u00a0'):
+		message += "; the file has a no-break space (U+00A0), which YAML does not take for a space"
+	case bytes.HasPrefix(text, []byte("```")):
+		message += "; remove the ``` lines"
+	case strings.Contains(message, "mapping values"):
+		message += `; check the indentation, and quote a value that contains ": "`
+	case strings.Contains(message, "alphabetic or numeric"):
+		message += "; quote a value that starts with * or &"
+	}
+	return fmt.Errorf("%s: %s", path, message)
 }
 
 type converter struct {
@@ -89,9 +110,7 @@ func (c *converter) value(n *yaml.Node, name string, depth int) (ron.Value, erro
 		}
 	case n.Tag == "!!null" && name != "":
 		v.Kind, v.Name = ron.Variant, "null"
-	case slices.Contains(numeric, name) && n.Tag == "!!int":
-		v.Kind, v.Text = ron.Number, n.Value
-	default:
+	default: // text, so that `no`, `1.10` and `007` stay as they are spelt; loosen knows which fields are numbers
 		v.Kind, v.Text = ron.String, n.Value
 	}
 	return v, nil
