@@ -1,0 +1,40 @@
+// What --source says about ignored files, and its size limit.
+
+package cli
+
+import (
+	"os"
+	"path/filepath"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/forgeyard/forgeyard/roles/runner"
+)
+
+func TestUploadOfIgnoredFilesIsAnnounced(t *testing.T) {
+	t.Parallel()
+	dir := t.TempDir()
+	for _, name := range []string{".gitignore", ".env"} {
+		require.NoError(t, os.WriteFile(filepath.Join(dir, name), []byte(".env\n"), 0o600))
+	}
+	said := func(flag string) string {
+		return invoke(t, []string{fleet{}.serve(t)}, nil, "run", "submit", "--source", dir, flag, "--", "make").err.String()
+	}
+	require.Contains(t, said("--gitignore=false"), "warning: uploading what git ignores: .env")
+	for _, flag := range []string{"--gitignore", "--exclude=.env"} {
+		text := said(flag)
+		require.Contains(t, text, ": 1 entry")
+		require.NotContains(t, text, "warning")
+	}
+}
+
+func TestPackingStopsAtTheSourceLimit(t *testing.T) {
+	limit, chunk := &sourceLimit{left: runner.MaxSource}, make([]byte, 1<<20)
+	for range runner.MaxSource >> 20 {
+		_, err := limit.Write(chunk)
+		require.NoError(t, err)
+	}
+	_, err := limit.Write([]byte{0})
+	require.ErrorContains(t, err, "more than "+bytesText(runner.MaxSource))
+}
