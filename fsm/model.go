@@ -51,6 +51,14 @@ type Member struct {
 	Build       string        `json:"build" cbor:"9,keyasint"` // at most MaxBuild bytes
 }
 
+// Label is the member's name, or its id when it has none.
+func (m Member) Label() string {
+	if m.Name == "" {
+		return m.Node.String()
+	}
+	return m.Name
+}
+
 // RoleGrant is the current assignment of one role. A vacant role has a
 // zero Owner and keeps the Epoch of its last grant, so expectations stay exact.
 type RoleGrant struct {

@@ -152,6 +152,15 @@ func (o *Operator) CanStop(ctx context.Context, node string) (membership.Verdict
 	return membership.CanStop(v, o.reachable(ctx, v), m.Node), nil
 }
 
+// CheckStop is CanStop as an error, for roles, which know nothing of voters.
+func (o *Operator) CheckStop(ctx context.Context, node fsm.NodeID) error {
+	verdict, err := o.CanStop(ctx, node.String())
+	if err != nil {
+		return err
+	}
+	return verdict.Err()
+}
+
 // nameOf is a member's name; empty for no member.
 func nameOf(v fsm.View, n fsm.NodeID) string {
 	if m, known := v.Member(n); known {

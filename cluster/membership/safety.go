@@ -163,12 +163,7 @@ func CanPromoteLearner(v fsm.View, up Reachable, node fsm.NodeID) Verdict {
 }
 
 // Name is a member's name, or its id when it has none.
-func Name(m fsm.Member) string {
-	if m.Name == "" {
-		return m.Node.String()
-	}
-	return m.Name
-}
+func Name(m fsm.Member) string { return m.Label() }
 
 func changed(v fsm.View, node fsm.NodeID, change func(*fsm.Member)) []fsm.Member {
 	members := slices.Clone(v.Members)

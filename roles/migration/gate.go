@@ -11,7 +11,6 @@ import (
 	"time"
 
 	"github.com/forgeyard/forgeyard/cluster/access"
-	"github.com/forgeyard/forgeyard/cluster/membership"
 	"github.com/forgeyard/forgeyard/fsm"
 	"github.com/forgeyard/forgeyard/transport"
 )
@@ -55,7 +54,7 @@ func (s *System) askMembers(ctx context.Context) []memberSteps {
 // obstacles lists why a step may not run now, apart from earlier steps and a missing request.
 func (s *System) obstacles(step Step, members []memberSteps, rolling bool) (found []string) {
 	for _, m := range members {
-		switch name := membership.Name(m.Member); {
+		switch name := m.Member.Label(); {
 		case m.err != nil:
 			found = append(found, name+" does not answer, so its build is unknown")
 		case !slices.Contains(m.steps, step.Name):

@@ -17,7 +17,6 @@ import (
 
 	"github.com/forgeyard/forgeyard/cluster"
 	"github.com/forgeyard/forgeyard/cluster/admin"
-	"github.com/forgeyard/forgeyard/cluster/membership"
 	"github.com/forgeyard/forgeyard/fsm"
 	"github.com/forgeyard/forgeyard/roles/artifact"
 	"github.com/forgeyard/forgeyard/roles/deploy/internal/coordinator"
@@ -32,7 +31,7 @@ const (
 
 // Operator changes the fleet; admin.Operator is one.
 type Operator interface {
-	CanStop(ctx context.Context, node string) (membership.Verdict, error)
+	CheckStop(context.Context, fsm.NodeID) error
 	Drain(context.Context, admin.Request) (admin.Change, error)
 	Undrain(context.Context, admin.Request) (admin.Change, error)
 }
@@ -106,7 +105,7 @@ func (l *Lane) Advance(ctx context.Context, g cluster.RoleGuard, t record.Target
 	case t.PausedBy != "":
 		return pausedPoll, nil
 	}
-	return 0, l.store(ctx, g, t, record.RollingStep{Node: next.Node, Name: membership.Name(next), Action: record.Stage, WasDrained: next.State == fsm.Draining})
+	return 0, l.store(ctx, g, t, record.RollingStep{Node: next.Node, Name: next.Label(), Action: record.Stage, WasDrained: next.State == fsm.Draining})
 }
 
 func (l *Lane) claim(ctx context.Context, g cluster.RoleGuard, t record.Target) (time.Duration, error) {

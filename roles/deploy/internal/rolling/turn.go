@@ -275,9 +275,5 @@ func serving(n coordinator.NodeStatus) error {
 }
 
 func (l *Lane) canStop(ctx context.Context, node fsm.NodeID) error {
-	verdict, err := l.cfg.Operator().CanStop(ctx, node.String())
-	if err != nil {
-		return err
-	}
-	return verdict.Err()
+	return l.cfg.Operator().CheckStop(ctx, node)
 }
