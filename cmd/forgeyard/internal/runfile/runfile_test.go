@@ -12,6 +12,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/forgeyard/forgeyard/roles/runner"
+	"github.com/forgeyard/forgeyard/testkit/corpus"
 )
 
 func TestEveryFormatGivesTheSameRun(t *testing.T) {
@@ -94,8 +95,12 @@ func TestEndlessFileIsRefusedInBoundedMemory(t *testing.T) {
 }
 
 func FuzzRead(f *testing.F) {
-	f.Add("jobs: {a: {<<: &x {run: make}, needs: b}, b: *x}")
-	f.Add(`(jobs: [(name: "a", steps: ["make"])])`)
+	for name, text := range map[string]string{
+		"merge": "jobs: {a: {<<: &x {run: make}, needs: b}, b: *x}", "alias loop": "jobs: &a [*a]", "two documents": "jobs: []\n---\njobs: []",
+		"RON": `(jobs: [(name: "a", steps: ["make"])])`, "JSON": `{"jobs": {"a": {"argv": ["sleep", 1], "retries": "2"}}}`,
+	} {
+		corpus.Add(f, name, text)
+	}
 	f.Fuzz(func(t *testing.T, text string) {
 		if file, err := Read("-", strings.NewReader(text)); err == nil {
 			require.NoError(t, file.Spec.Normalized().Validate())
