@@ -299,7 +299,7 @@ func TestFold(t *testing.T) {
 
 // What help shows as a run's file must be one.
 func TestSampleRun(t *testing.T) {
-	path := filepath.Join(t.TempDir(), "sample.ron")
+	path := filepath.Join(t.TempDir(), "sample.yaml")
 	require.NoError(t, os.WriteFile(path, []byte(sampleRun), 0o600))
 	spec, err := (&app{}).readSpec(path)
 	require.NoError(t, err)

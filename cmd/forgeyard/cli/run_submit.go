@@ -52,12 +52,15 @@ func (f *runFlags) register(fl *pflag.FlagSet) {
 }
 
 // sampleRun is what help shows of a run's file; a test reads it as one.
-const sampleRun = `  (name: "app", jobs: [
-      (name: "build", argv: ["go", "build", "-o", "app", "."],
-       outputs: [(name: "binary", path: "app")]),
-      (name: "test", needs: ["build"], timeout: "5m", labels: ["linux"],
-       steps: [(name: "try", argv: ["./app", "--version"])]),
-  ])`
+const sampleRun = `  jobs:
+    - name: build
+      run: go build -o app .
+      outputs: [{name: binary, path: app}]
+    - name: test
+      needs: [build]
+      timeout: 5m
+      labels: [linux]
+      steps: [{name: try, argv: [./app, --version]}]`
 
 func (a *app) submitCommand() *cobra.Command {
 	var f runFlags
@@ -65,11 +68,11 @@ func (a *app) submitCommand() *cobra.Command {
 	c := &cobra.Command{
 		Use: "submit FILE | submit -- COMMAND [ARG…]", Short: "Submit a run from a file, or one command",
 		Args: args(1, -1, "FILE, or -- COMMAND [ARG…]"),
-		Long: "Submit a run. FILE is RON or JSON, - is standard input; what follows -- is the command of a run with one job.\n" +
-			"No shell is involved. With --wait or --follow the run is followed to its end: exit 0 when it succeeded, 1 when\n" +
+		Long: "Submit a run. FILE is YAML, JSON or RON, - is standard input; what follows -- is the command of a run with one job.\n" +
+			"That command runs without a shell. With --wait or --follow the run is followed to its end: exit 0 when it succeeded, 1 when\n" +
 			"not; --follow also shows the logs as they come. Ctrl-C then leaves the run running.",
-		Example: "  forgeyard run submit -- go version\n  forgeyard run submit build.ron --source . --follow\n  forgeyard run submit --label linux --env CI=1 --wait -- go build ./...\n\n" +
-			"A file, with an output that a later job finds in its working directory:\n" + sampleRun,
+		Example: "  forgeyard run submit -- go version\n  forgeyard run submit ci.yaml --source . --gitignore --follow\n  forgeyard run submit --label linux --env CI=1 --wait -- go build ./...\n\n" +
+			"A file in which one job uses the output of another (all fields: docs/runs.md):\n" + sampleRun,
 		RunE: func(c *cobra.Command, given []string) error {
 			if wait && follow {
 				return usagef("--follow waits too, and shows the logs", "--wait and --follow exclude each other")
