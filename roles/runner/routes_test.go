@@ -104,7 +104,7 @@ func TestRefusedSpecifications(t *testing.T) {
 		`{`:                                  "FY-API-001",
 		`{"name":"r","job":[]}`:              "unknown field",
 		`{"name":"r","jobs":[]}`:             "1 to 2000 jobs",
-		`{"name":"","jobs":[{}]}`:            "name: 0 bytes",
+		`{"name":"","jobs":[{}]}`:            "name: it is missing",
 		`{"name":"r","jobs":[{"name":"j"}]}`: "jobs[0].argv: the program to run is missing",
 		`{"name":"r","jobs":[{"name":".","argv":["x"]}]}`:                           `cannot be part of a URL`,
 		`{"name":"r","jobs":[{"name":"..","argv":["x"]}]}`:                          `cannot be part of a URL`,
