@@ -3,6 +3,7 @@
 package store
 
 import (
+	"bytes"
 	"io"
 	"net"
 	"path/filepath"
@@ -27,6 +28,8 @@ type cutter struct {
 	slow  atomic.Int64 // nanoseconds before a new connection is served
 	conns atomic.Int32 // accepted
 	addr  *net.TCPAddr
+	// only, when set, spares the exchanges whose request lacks these bytes, such as the probes of other connections.
+	only []byte
 }
 
 const (
@@ -35,11 +38,11 @@ const (
 	cutReply
 )
 
-func newCutter(t *testing.T, db *pgtest.Database) *cutter {
+func newCutter(t *testing.T, db *pgtest.Database, only ...byte) *cutter {
 	t.Helper()
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	require.NoError(t, err)
-	p := &cutter{addr: l.Addr().(*net.TCPAddr)}
+	p := &cutter{addr: l.Addr().(*net.TCPAddr), only: only}
 	var conns sync.WaitGroup
 	conns.Go(func() {
 		for {
@@ -66,16 +69,20 @@ func (p *cutter) serve(client net.Conn, socket string) {
 		return
 	}
 	var both sync.WaitGroup
-	both.Go(func() { p.pump(server, client, cutRequest); server.Close() })
-	both.Go(func() { p.pump(client, server, cutReply); client.Close() })
+	var chosen atomic.Bool // the last request may be cut
+	both.Go(func() { p.pump(server, client, cutRequest, &chosen); server.Close() })
+	both.Go(func() { p.pump(client, server, cutReply, &chosen); client.Close() })
 	both.Wait()
 }
 
-func (p *cutter) pump(to io.Writer, from io.Reader, mode int32) {
+func (p *cutter) pump(to io.Writer, from io.Reader, mode int32, chosen *atomic.Bool) {
 	buf := make([]byte, 64<<10)
 	for {
 		n, err := from.Read(buf)
-		if n > 0 && p.mode.CompareAndSwap(mode, cutNothing) {
+		if mode == cutRequest {
+			chosen.Store(bytes.Contains(buf[:n], p.only))
+		}
+		if n > 0 && chosen.Load() && p.mode.CompareAndSwap(mode, cutNothing) {
 			p.cuts.Add(1)
 			return
 		}
@@ -91,7 +98,7 @@ func (p *cutter) dsn(db *pgtest.Database, user string) string {
 
 func TestConnectionCutAroundCommit(t *testing.T) {
 	db := newDatabase(t)
-	p := newCutter(t, db)
+	p := newCutter(t, db, []byte(" lost")...)
 	s := open(t, db, func(c *Config) { c.App = p.dsn(db, "forgeyard_app"); c.FencedConns = 1 })
 	h := newHolder(t)
 	for epoch, mode := range map[int]int32{10: cutRequest, 20: cutReply} {
