@@ -53,12 +53,12 @@ func TestUnassignableRoleIsExplained(t *testing.T) {
 					Logger: slog.New(slog.NewTextHandler(file, nil)),
 				})
 				require.NoError(t, err)
-				time.Sleep(time.Minute) // virtual
+				<-time.After(time.Minute) // virtual
 				running := len(p.epochs())
 				require.NoError(t, service.Close(t.Context()))
 				require.NoError(t, sys.Stop(t.Context()))
 				require.NoError(t, backend.Close())
-				time.Sleep(time.Minute) // lets the engine's dead-letter throttle end
+				<-time.After(time.Minute) // lets the engine's dead-letter throttle end
 
 				log, err := os.ReadFile(file.Name())
 				require.NoError(t, err)

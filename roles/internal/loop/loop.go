@@ -72,7 +72,7 @@ func (c Config) Run(ctx context.Context, g cluster.RoleGuard) error {
 	return nil
 }
 
-// wait returns after next, or after Rest if a wake-up has arrived by then.
+// wait returns after next, or after Rest if a wake-up has arrived by then, or soon after PostgreSQL is lost.
 func (c Config) wait(ctx context.Context, t *time.Timer, next time.Duration) {
 	t.Reset(min(c.Rest, next))
 	select {
@@ -80,11 +80,21 @@ func (c Config) wait(ctx context.Context, t *time.Timer, next time.Duration) {
 		return
 	case <-t.C:
 	}
-	t.Reset(max(0, next-c.Rest))
-	select {
-	case <-ctx.Done():
-	case <-t.C:
-	case <-c.Wake.C():
+	for left := next - c.Rest; ; {
+		t.Reset(max(0, min(left, Outage)))
+		select {
+		case <-ctx.Done():
+			return
+		case <-c.Wake.C():
+			return
+		case <-t.C:
+		}
+		if left -= Outage; left <= 0 {
+			return
+		}
+		if ok, _ := c.Writable(); !ok {
+			return // the step fails, so an idle role does not stay active without PostgreSQL
+		}
 	}
 }
 
