@@ -55,6 +55,21 @@ func (s *Stream) WriteFrame(ctx context.Context, payload []byte) error {
 	return s.write(ctx, b)
 }
 
+// WriteFrames writes several frames at once, so that small ones share packets. If one is too large, none is written.
+func (s *Stream) WriteFrames(ctx context.Context, payloads [][]byte) (err error) {
+	size := 0
+	for _, p := range payloads {
+		size += headerSize + len(p)
+	}
+	b := make([]byte, 0, size)
+	for _, p := range payloads {
+		if b, err = appendFrame(b, s.fam, p); err != nil {
+			return err
+		}
+	}
+	return s.write(ctx, b)
+}
+
 func (s *Stream) write(ctx context.Context, b []byte) error {
 	return s.bounded(ctx, s.qs.SetWriteDeadline, func() error {
 		_, err := s.qs.Write(b)

@@ -11,15 +11,13 @@ import (
 	"github.com/forgeyard/forgeyard/roles/runner/internal/wire"
 )
 
-const outboxSize = 4096 // far above what MaxSlots leases can have under way
-
 type session struct {
 	of    *Sessions
 	agent string
 	id    string // transport session
 	link  wire.Link
 
-	outbox chan wire.Message
+	outbox *wire.Outbox
 	ctx    context.Context
 	cancel context.CancelCauseFunc
 
@@ -31,7 +29,7 @@ type session struct {
 
 func newSession(of *Sessions, agent, id string, link wire.Link) *session {
 	ctx, cancel := context.WithCancelCause(context.Background())
-	return &session{of: of, agent: agent, id: id, link: link, ctx: ctx, cancel: cancel, outbox: make(chan wire.Message, outboxSize)}
+	return &session{of: of, agent: agent, id: id, link: link, ctx: ctx, cancel: cancel, outbox: wire.NewOutbox()}
 }
 
 // disconnect ends the session.
@@ -39,9 +37,7 @@ func (l *session) disconnect(why error) { l.cancel(why) }
 
 // post queues a message for the agent. It never blocks: an agent that does not read is disconnected.
 func (l *session) post(m wire.Message) {
-	select {
-	case l.outbox <- m:
-	default:
+	if !l.outbox.Post(m) {
 		l.disconnect(errors.New("the agent does not read"))
 	}
 }
@@ -76,11 +72,8 @@ func (l *session) write() error {
 		select {
 		case <-l.ctx.Done():
 			return l.ctx.Err()
-		case m := <-l.outbox:
-			ctx, done := context.WithTimeout(l.ctx, l.of.cfg.Timing.Request)
-			err := l.link.Send(ctx, m)
-			done()
-			if err != nil {
+		case <-l.outbox.Ready():
+			if err := wire.SendAll(l.ctx, l.link, l.outbox.Take(), l.of.cfg.Timing.Request); err != nil {
 				return fmt.Errorf("send: %w", err)
 			}
 		}

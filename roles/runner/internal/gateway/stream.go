@@ -37,7 +37,7 @@ func (s *Sessions) ServeStream(ctx context.Context, agent string, f wire.Frames)
 		}
 		return serveTransfer(ctx, agent, *m.Transfer, f, s.cfg.Transfers)
 	}
-	return s.Serve(ctx, agent, &peekedLink{Link: link, first: &m})
+	return s.Serve(ctx, agent, wire.Peeked(link, m))
 }
 
 func serveTransfer(ctx context.Context, agent string, open wire.Transfer, f wire.Frames, by wire.TransferServer) error {
@@ -49,18 +49,4 @@ func serveTransfer(ctx context.Context, agent string, open wire.Transfer, f wire
 		return fmt.Errorf("agent %s: transfer: %w", agent, err)
 	}
 	return nil
-}
-
-// peekedLink is a link whose first message was read already.
-type peekedLink struct {
-	wire.Link
-	first *wire.Message
-}
-
-func (l *peekedLink) Receive(ctx context.Context) (wire.Message, error) {
-	if m := l.first; m != nil {
-		l.first = nil
-		return *m, nil
-	}
-	return l.Link.Receive(ctx)
 }

@@ -25,7 +25,7 @@ func (q QUIC) Dial(ctx context.Context, addr string) (Uplink, error) {
 	if err != nil {
 		return nil, err
 	}
-	return quicUplink{Link: NewLink(stream), dialer: q, addr: addr}, nil
+	return quicUplink{frameLink: frameLink{stream}, dialer: q, addr: addr}, nil
 }
 
 func (q QUIC) open(ctx context.Context, addr string, urgency int8) (*transport.Stream, error) {
@@ -38,7 +38,7 @@ func (q QUIC) open(ctx context.Context, addr string, urgency int8) (*transport.S
 }
 
 type quicUplink struct {
-	Link
+	frameLink
 	dialer QUIC
 	addr   string
 }
@@ -76,4 +76,20 @@ func (l frameLink) Receive(ctx context.Context) (Message, error) {
 func (l frameLink) Close() error {
 	l.frames.Close()
 	return nil
+}
+
+// Peeked returns l, whose first message was read already, as a link that receives that message again.
+func Peeked(l Link, first Message) Link { return &peekedLink{Link: l, first: &first} }
+
+type peekedLink struct {
+	Link
+	first *Message
+}
+
+func (l *peekedLink) Receive(ctx context.Context) (Message, error) {
+	if m := l.first; m != nil {
+		l.first = nil
+		return *m, nil
+	}
+	return l.Link.Receive(ctx)
 }
