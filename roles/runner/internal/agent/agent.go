@@ -66,6 +66,7 @@ type Agent struct {
 	logsWait   atomic.Int32            // logs that wait for one, which others that have had their turn give up
 	hurry      chan struct{}           // closed by Hurry
 	hurryOnce  sync.Once
+	workspaces *workspaces
 	clear      func(workspace) error // removes what an ended attempt leaves behind; may take long
 
 	mu          sync.Mutex
@@ -120,9 +121,11 @@ func NewAgent(cfg AgentConfig) (*Agent, error) {
 	if err != nil {
 		return nil, fmt.Errorf("agent: session id: %w", err)
 	}
+	dirs := &workspaces{dir: cfg.Dir}
 	return &Agent{
 		cfg: cfg, session: id.String(), log: cfg.Logger, attempts: map[string]*attempt{}, linkChanged: make(chan struct{}), space: logSpaceOf(cfg),
-		streams: make(chan struct{}, maxStreams), logStreams: make(chan struct{}, maxLogStreams), hurry: make(chan struct{}), clear: workspace.remove,
+		streams: make(chan struct{}, maxStreams), logStreams: make(chan struct{}, maxLogStreams), hurry: make(chan struct{}),
+		workspaces: dirs, clear: dirs.release,
 	}, nil
 }
 
@@ -168,6 +171,9 @@ func (a *Agent) Run(ctx context.Context) error {
 	if err := awaitLeftovers(ctx, a.cfg.Dir, leftoverTimeout); err != nil {
 		return errors.Join(err, j.close())
 	}
+	if err := a.workspaces.removeSpares(); err != nil {
+		return errors.Join(err, j.close())
+	}
 	// Links and transfers outlive ctx, so that completions and releases are reported during shutdown.
 	serving, quit := context.WithCancel(context.WithoutCancel(ctx))
 	defer quit()
@@ -195,9 +201,10 @@ func (a *Agent) Run(ctx context.Context) error {
 	a.flush()
 	quit()
 	a.cfg.Phase("bringing logs away")
+	<-linked // the link's reader may still begin to ship a log
 	a.logs.Wait()
-	<-linked
 	a.cfg.Phase("closing the agent's directory")
+	a.warn("a working directory could not be removed", a.workspaces.removeSpares())
 	return errors.Join(j.failed(), j.close())
 }
 
@@ -216,11 +223,14 @@ func (a *Agent) adopt() error {
 		} else {
 			at.report = wire.Message{Release: &wire.Release{Lease: lease, Reason: "the agent process that ran it ended", Started: true}}
 		}
-		at.phase = phaseEnded
+		at.phase, at.silent = phaseEnded, e.LogBytes == 0
 		a.attempts[lease] = at
 	}
 	left, err := leftSpools(a.cfg.Dir, a.space)
 	for lease, s := range left {
+		if at := a.attempts[lease]; at != nil {
+			at.silent = false
+		}
 		s.compare(a.journal.logBytes(lease))
 		a.keepLog(lease, s)
 	}
@@ -230,8 +240,12 @@ func (a *Agent) adopt() error {
 // keepLog ships a log in its own goroutine.
 func (a *Agent) keepLog(lease string, s *spool) {
 	a.mu.Lock()
+	defer a.mu.Unlock()
+	a.keepLogLocked(lease, s)
+}
+
+func (a *Agent) keepLogLocked(lease string, s *spool) {
 	a.shipping++
-	a.mu.Unlock()
 	a.logs.Go(func() {
 		a.ship(lease, s)
 		a.mu.Lock()

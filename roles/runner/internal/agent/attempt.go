@@ -5,6 +5,7 @@ package agent
 import (
 	"context"
 	"errors"
+	"sync/atomic"
 	"time"
 
 	"github.com/forgeyard/forgeyard/fsm"
@@ -37,6 +38,8 @@ type attempt struct {
 	answered time.Time    // when the acceptance was first sent: the lease ends no earlier than TTL after it
 	report   wire.Message // Complete or Release
 	reported bool         // sent at least once
+	silent   bool         // it has ended without output, so no log is being shipped
+	synced   atomic.Bool  // its start is durable; until then no heartbeat extends it, so that a hung disk holds no lease
 	tail     *executor.Tail
 	life     *executor.Lifeline
 	cancel   context.CancelCauseFunc // nil unless running
@@ -83,7 +86,7 @@ func (a *Agent) answerOffer(o wire.Offer) (wire.Message, error) {
 		return wire.Message{Release: &wire.Release{Lease: o.Lease, Reason: "this agent started it before", Started: true}}, nil
 	case a.closing || a.draining:
 		return wire.Message{Release: &wire.Release{Lease: o.Lease, Reason: "the agent takes nothing new"}}, nil
-	case a.occupied() >= a.cfg.Slots:
+	case len(a.attempts) >= a.cfg.Slots && a.occupied() >= a.cfg.Slots:
 		return answer(wire.Busy), nil
 	}
 	if err := a.journal.write(entryOf(EntryDispatch, o), false); err != nil {
@@ -124,7 +127,8 @@ func (a *Agent) occupied() int {
 	return n
 }
 
-// start starts an accepted attempt at most once: its journal line is synced first.
+// start starts an accepted attempt at most once. It writes the journal line, and the attempt's goroutine
+// waits for the sync, which the starts that arrive meanwhile share.
 func (a *Agent) start(s wire.Start, ttl time.Duration) error {
 	a.mu.Lock()
 	defer a.mu.Unlock()
@@ -141,7 +145,8 @@ func (a *Agent) start(s wire.Start, ttl time.Duration) error {
 		at.phase, at.report = phaseEnded, wire.Message{Release: &wire.Release{Lease: s.Lease, Reason: "the order to start came too late"}}
 		return nil
 	}
-	if err := a.journal.write(entryOf(EntryStart, at.offer), true); err != nil {
+	line, err := a.journal.append(entryOf(EntryStart, at.offer))
+	if err != nil {
 		delete(a.attempts, s.Lease)
 		return err
 	}
@@ -153,9 +158,23 @@ func (a *Agent) start(s wire.Start, ttl time.Duration) error {
 	go func() {
 		defer a.tasks.Done()
 		defer cancel(nil)
+		if err := a.journal.awaitDurable(line); err != nil {
+			a.abandon(at, err)
+			return
+		}
+		at.synced.Store(true)
 		a.execute(ctx, at)
 	}()
 	return nil
+}
+
+// abandon forgets an attempt whose start could not be synced, and stops the agent. Nothing of it has run.
+func (a *Agent) abandon(at *attempt, err error) {
+	at.kill.Stop()
+	a.fail(err)
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	delete(a.attempts, at.offer.Lease)
 }
 
 // execute runs one attempt to its end and leaves its report.
@@ -180,7 +199,7 @@ func (a *Agent) execute(ctx context.Context, at *attempt) {
 	}
 	a.log.Debug("attempt ended", "lease", o.Lease, "job", o.Job, "attempt", o.Attempt, "outcome", e.Outcome, "reason", e.Reason)
 	a.mu.Lock()
-	at.phase, at.report = phaseEnded, report
+	at.phase, at.report, at.silent = phaseEnded, report, res.logBytes == 0
 	link := a.link
 	a.mu.Unlock()
 	if link != nil {
@@ -189,14 +208,20 @@ func (a *Agent) execute(ctx context.Context, at *attempt) {
 }
 
 // settle forgets an attempt whose report a daemon has accepted or refused.
-func (a *Agent) settle(lease string) error {
+func (a *Agent) settle(c wire.Completed) error {
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	at := a.attempts[lease]
+	at := a.attempts[c.Lease]
 	if at == nil || at.phase != phaseEnded {
 		return nil
 	}
-	delete(a.attempts, lease)
+	delete(a.attempts, c.Lease)
+	// An accepted completion makes an empty log final. In every other case a log stream has to.
+	if at.silent && (at.report.Complete == nil || !c.Accepted) {
+		empty := newSpool(a.cfg.Dir, c.Lease, 0, a.space)
+		empty.end()
+		a.keepLogLocked(c.Lease, empty)
+	}
 	return a.journal.write(entryOf(EntryClose, at.offer), false)
 }
 

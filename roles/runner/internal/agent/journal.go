@@ -17,7 +17,6 @@ import (
 	"time"
 
 	"github.com/forgeyard/forgeyard/cluster/seal"
-	"github.com/forgeyard/forgeyard/cluster/trace"
 	"github.com/forgeyard/forgeyard/fsm"
 	"github.com/forgeyard/forgeyard/migrations/mutant"
 	"github.com/forgeyard/forgeyard/roles/runner/model"
@@ -87,7 +86,8 @@ type closedLease struct{ finish, close Entry }
 
 // journal is safe for concurrent use. One process has it open at a time.
 type journal struct {
-	dir string
+	dir      string
+	syncFile func(*os.File) error
 
 	mu      sync.Mutex
 	lock    *os.File
@@ -100,6 +100,11 @@ type journal struct {
 	entries int                    // in the file
 	next    int                    // the number of entries at which it is cut
 	broken  error                  // the first failed write: a half-written line must stay the last one
+
+	written uint64    // entries that this process has appended
+	durable uint64    // how many of them are synced
+	syncing bool      // a sync is under way, without mu
+	synced  sync.Cond // a sync has ended
 }
 
 // openJournal locks the directory and reads what the previous process left. For every started lease
@@ -116,6 +121,7 @@ func openJournal(dir string, limit int) (*journal, error) {
 		limit = defaultJournalLimit
 	}
 	j := &journal{dir: dir, limit: limit, next: limit, high: map[fsm.Role]watermark{}, started: map[string]bool{}, open: map[string]Entry{}, unsent: map[string]closedLease{}}
+	j.syncFile, j.synced.L = (*os.File).Sync, &j.mu
 	var err error
 	// Holding the lock proves that the previous process, whose leases this one releases, has exited.
 	if j.lock, err = os.OpenFile(filepath.Join(dir, lockFile), os.O_CREATE|os.O_RDWR, 0o600); err != nil {
@@ -181,6 +187,7 @@ func (j *journal) compact() error {
 	if err := errors.Join(os.Link(path, aside), replaceFile(path, kept), j.starts.Close()); err != nil {
 		return fmt.Errorf("agent journal: %w", err)
 	}
+	j.durable = j.written
 	j.started = make(map[string]bool, len(j.open))
 	for lease := range j.open {
 		j.started[lease] = true
@@ -295,33 +302,6 @@ func (j *journal) forgetLog(lease string) {
 	j.mu.Lock()
 	defer j.mu.Unlock()
 	delete(j.unsent, lease)
-}
-
-// write appends one entry and, when the agent's next act relies on it, syncs it.
-func (j *journal) write(e Entry, sync bool) error {
-	j.mu.Lock()
-	defer j.mu.Unlock()
-	if j.broken != nil {
-		return j.broken
-	}
-	now := time.Now()
-	e.Mono, e.Wall = trace.Mono(now), now.UTC()
-	line, err := EncodeLine(e)
-	if err == nil {
-		_, err = j.starts.Write(line)
-	}
-	if err == nil && sync {
-		err = j.starts.Sync()
-	}
-	if err != nil {
-		j.broken = fmt.Errorf("agent journal: %w", err)
-		return j.broken
-	}
-	j.note(e)
-	if err := j.compact(); err != nil {
-		j.broken = err
-	}
-	return j.broken
 }
 
 // hasStarted reports whether any process with this directory ever started the lease.

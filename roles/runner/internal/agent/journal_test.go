@@ -58,8 +58,8 @@ func TestJournalKeepsALengthAsLongAsItsLog(t *testing.T) {
 	dir := t.TempDir()
 	j, err := openJournal(dir, 1)
 	require.NoError(t, err)
-	s, err := newSpool(dir, "unsent", 0, logSpaceOf(AgentConfig{Dir: dir, LogSpace: wire.MaxLog}))
-	require.NoError(t, err)
+	s := newSpool(dir, "unsent", 0, logSpaceOf(AgentConfig{Dir: dir, LogSpace: wire.MaxLog}))
+	require.NoError(t, s.create())
 	for _, lease := range []string{"unsent", "sent"} {
 		require.NoError(t, j.write(Entry{What: EntryFinish, Lease: lease, LogBytes: 7}, false))
 		require.NoError(t, j.write(Entry{What: EntryClose, Lease: lease}, false))

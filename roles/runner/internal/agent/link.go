@@ -59,7 +59,7 @@ func (a *Agent) connect(ctx context.Context, endpoint string) (served bool, err 
 	if err != nil {
 		return false, err
 	}
-	l := &agentLink{agent: a, link: link, welcome: w, reportWake: make(chan struct{}, 1), beatWake: make(chan struct{}, 1), beats: map[uint64]beat{}}
+	l := &agentLink{agent: a, link: link, welcome: w, reportWake: make(chan struct{}, 1), beatWake: make(chan struct{}, 1), answers: wire.NewOutbox(), beats: map[uint64]beat{}}
 	a.resync(l, sent)
 	a.log.Info("linked to a daemon", "endpoint", endpoint, "node", w.Node, "link", w.Link)
 	err = l.serve(ctx)
@@ -140,7 +140,7 @@ type agentLink struct {
 	welcome    wire.Welcome
 	reportWake chan struct{} // an attempt ended
 	beatWake   chan struct{} // the next beat says something new
-	sendMu     sync.Mutex
+	answers    *wire.Outbox  // to offers; serve sends them, so that the reader never waits for a write
 
 	mu    sync.Mutex
 	seq   uint64
@@ -189,17 +189,16 @@ func (l *agentLink) serve(ctx context.Context) error {
 			err = l.report(ctx, true)
 		case <-l.reportWake:
 			err = l.report(ctx, false)
+		case <-l.answers.Ready():
+			err = l.send(ctx)
 		}
 	}
 	return err
 }
 
-func (l *agentLink) send(ctx context.Context, m wire.Message) error {
-	ctx, done := context.WithTimeout(ctx, l.agent.cfg.Timing.Request)
-	defer done()
-	l.sendMu.Lock()
-	defer l.sendMu.Unlock()
-	return l.link.Send(ctx, m)
+// send sends the answers that wait, and then messages. Only serve calls it.
+func (l *agentLink) send(ctx context.Context, messages ...wire.Message) error {
+	return wire.SendAll(ctx, l.link, append(l.answers.Take(), messages...), l.agent.cfg.Timing.Request)
 }
 
 // beat extends every lease that runs here.
@@ -209,7 +208,7 @@ func (l *agentLink) beat(ctx context.Context) error {
 	l.agent.mu.Lock()
 	m.Closing = l.agent.closing
 	for lease, at := range l.agent.attempts {
-		if at.phase == phaseRunning {
+		if at.phase == phaseRunning && at.synced.Load() {
 			work, note := at.life.Heartbeat()
 			b.leases = append(b.leases, lease)
 			m.Leases = append(m.Leases, wire.Progress{Lease: lease, Bytes: at.tail.Total(), Work: work, Note: note})
@@ -274,12 +273,7 @@ func (l *agentLink) report(ctx context.Context, again bool) error {
 		}
 	}
 	a.mu.Unlock()
-	for _, m := range out {
-		if err := l.send(ctx, m); err != nil {
-			return err
-		}
-	}
-	return nil
+	return l.send(ctx, out...)
 }
 
 // read handles the daemon's messages and returns why the link closed.
@@ -289,7 +283,7 @@ func (l *agentLink) read(ctx context.Context) error {
 		if err != nil {
 			return fmt.Errorf("receive: %w", err)
 		}
-		if err := l.handle(ctx, m); err != nil {
+		if err := l.handle(m); err != nil {
 			if broken := l.agent.journal.failed(); broken != nil {
 				l.agent.fail(broken)
 			}
@@ -298,7 +292,7 @@ func (l *agentLink) read(ctx context.Context) error {
 	}
 }
 
-func (l *agentLink) handle(ctx context.Context, m wire.Message) error {
+func (l *agentLink) handle(m wire.Message) error {
 	a := l.agent
 	switch {
 	case m.Offer != nil:
@@ -306,13 +300,15 @@ func (l *agentLink) handle(ctx context.Context, m wire.Message) error {
 		if err != nil {
 			return err
 		}
-		return l.send(ctx, answer)
+		if !l.answers.Post(answer) {
+			return errors.New("the daemon does not read")
+		}
 	case m.Start != nil:
 		return a.start(*m.Start, l.welcome.TTL)
 	case m.Pulse != nil:
 		l.handlePulse(*m.Pulse)
 	case m.Completed != nil:
-		return a.settle(m.Completed.Lease)
+		return a.settle(*m.Completed)
 	case m.Cancel != nil:
 		a.mu.Lock()
 		defer a.mu.Unlock()

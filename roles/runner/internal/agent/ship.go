@@ -6,6 +6,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"time"
 
 	"github.com/forgeyard/forgeyard/roles/runner/internal/wire"
@@ -118,7 +119,7 @@ func (a *Agent) shipOnce(ctx context.Context, lease string, s *spool) (shipped, 
 	if err := s.resume(ready.Offset); err != nil {
 		return logStuck, err
 	}
-	l := &logStream{TransferStream: stream.TransferStream, spool: s, sent: ready.Offset, acked: ready.Offset, buf: make([]byte, wire.MaxData)}
+	l := &logStream{TransferStream: stream.TransferStream, spool: s, sent: ready.Offset, acked: ready.Offset}
 	opened := time.Now()
 	l.active = opened
 	for {
@@ -189,6 +190,7 @@ func (l *logStream) due() bool {
 }
 
 func (l *logStream) chunk(ctx context.Context, n int64) error {
+	l.buf = slices.Grow(l.buf[:0], int(n)) // most logs are far shorter than a chunk
 	p := l.buf[:n]
 	if err := l.spool.read(p, l.sent); err != nil {
 		return fmt.Errorf("read the log: %w", err)

@@ -42,33 +42,42 @@ type spool struct {
 	left  bool          // by an earlier process
 	space *logSpace     // counts it while its file is there
 	grew  chan struct{} // there is more to send, or the end
+	begun func()        // called for the first output, which is when shipping has to begin; may be nil
 
 	mu           sync.Mutex
-	f            *os.File
-	size         int64  // bytes written
-	lost         int64  // bytes of its end that the disk did not keep, until resume has said so
-	full         bool   // the limit was reached, or the disk failed; the rest is dropped
-	gapped       bool   // the disk had no room for what was written last
-	pendingNotes string // what the log is to say next: the disk had no room for that either, and may have none to the end
-	ended        bool   // nothing more will be written
+	f            *os.File // nil until something is written
+	size         int64    // bytes written
+	lost         int64    // bytes of its end that the disk did not keep, until resume has said so
+	full         bool     // the limit was reached, or the disk failed; the rest is dropped
+	gapped       bool     // the disk had no room for what was written last
+	pendingNotes string   // what the log is to say next: the disk had no room for that either, and may have none to the end
+	ended        bool     // nothing more will be written
 }
 
 func spoolPath(dir, lease string) string { return filepath.Join(dir, logDir, lease+logSuffix) }
 
-// newSpool begins an attempt's log.
-func newSpool(dir, lease string, limit int64, space *logSpace) (*spool, error) {
+// newSpool begins an attempt's log. Its file is made for the first byte.
+func newSpool(dir, lease string, limit int64, space *logSpace) *spool {
 	if limit <= 0 {
 		limit = wire.DefaultLogLimit
 	}
-	path := spoolPath(dir, lease)
-	if err := os.MkdirAll(filepath.Dir(path), 0o700); err != nil {
-		return nil, fmt.Errorf("log: %w", err)
+	return &spool{path: spoolPath(dir, lease), limit: limit, space: space, grew: make(chan struct{}, 1)}
+}
+
+// create makes the file, unless it is open.
+func (s *spool) create() error {
+	if s.f != nil {
+		return nil
 	}
-	f, err := os.OpenFile(path, os.O_CREATE|os.O_RDWR|os.O_TRUNC, 0o600)
-	if err != nil {
-		return nil, fmt.Errorf("log: %w", err)
+	const flags = os.O_CREATE | os.O_RDWR | os.O_TRUNC
+	f, err := os.OpenFile(s.path, flags, 0o600)
+	if errors.Is(err, fs.ErrNotExist) {
+		if err = os.MkdirAll(filepath.Dir(s.path), 0o700); err == nil {
+			f, err = os.OpenFile(s.path, flags, 0o600)
+		}
 	}
-	return &spool{path: path, limit: limit, space: space, grew: make(chan struct{}, 1), f: f}, nil
+	s.f = f
+	return err
 }
 
 // leftSpools opens the unshipped logs of the previous process, by lease. If they exceed the quota, the
@@ -120,8 +129,12 @@ func (s *spool) Write(p []byte) (int, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	n := len(p)
-	if s.full || s.ended {
+	if s.full || s.ended || n == 0 {
 		return n, nil
+	}
+	if s.begun != nil {
+		s.begun()
+		s.begun = nil
 	}
 	var why string
 	if room := max(0, s.limit-s.size); int64(len(p)) > room {
@@ -158,6 +171,10 @@ func (s *spool) Write(p []byte) (int, error) {
 
 // put appends all of p, for which space has been granted, or nothing.
 func (s *spool) put(p []byte) error {
+	if err := s.create(); err != nil {
+		s.space.add(-int64(len(p)))
+		return err
+	}
 	if _, err := s.f.WriteAt(p, s.size); err != nil {
 		s.space.add(-int64(len(p)))
 		return errors.Join(err, s.f.Truncate(s.size))
@@ -297,18 +314,32 @@ func (s *spool) read(p []byte, at int64) error {
 	s.mu.Lock()
 	onDisk := min(int64(len(p)), max(0, s.size-at))
 	copy(p[onDisk:], s.pendingNotes[max(0, at-s.size):])
+	f := s.f
 	s.mu.Unlock()
-	_, err := s.f.ReadAt(p[:onDisk], at)
+	if onDisk == 0 {
+		return nil
+	}
+	_, err := f.ReadAt(p[:onDisk], at)
 	return err
 }
 
 // close closes the file. remove also deletes it and drops later writes.
-func (s *spool) close() error { return s.f.Close() }
+func (s *spool) close() error {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.f == nil {
+		return nil
+	}
+	return s.f.Close()
+}
 
 func (s *spool) remove() error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.full = true
+	if s.f == nil {
+		return nil
+	}
 	gone := os.Remove(s.path)
 	if gone == nil {
 		s.space.add(-s.size)

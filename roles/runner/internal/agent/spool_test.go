@@ -17,8 +17,7 @@ import (
 // its place; what comes afterwards is there.
 func TestLogOutlivesAFullDisk(t *testing.T) {
 	space := logSpaceOf(AgentConfig{Dir: t.TempDir(), LogSpace: wire.MaxLog})
-	s, err := newSpool(space.dir, "l1", 0, space)
-	require.NoError(t, err)
+	s := newSpool(space.dir, "l1", 0, space)
 	for _, free := range []int64{0, 1 << 60, 1 << 60, 0} {
 		space.free, space.unasked = free, 0
 		_, err := io.WriteString(s, "a line\n")
@@ -37,8 +36,8 @@ func TestLogOutlivesAFullDisk(t *testing.T) {
 // comes as soon as it has, before the next output or at the end.
 func TestLogOfADiskWithoutAByte(t *testing.T) {
 	space := logSpaceOf(AgentConfig{Dir: t.TempDir(), LogSpace: wire.MaxLog})
-	s, err := newSpool(space.dir, "l1", 0, space)
-	require.NoError(t, err)
+	s := newSpool(space.dir, "l1", 0, space)
+	require.NoError(t, s.create())
 	disk := s.f
 	full, err := os.OpenFile("/dev/full", os.O_RDWR, 0)
 	require.NoError(t, err)
@@ -63,8 +62,7 @@ func TestLogOfADiskWithoutAByte(t *testing.T) {
 // TestGapAtTheLimit: the line that says so may reach beyond the log's own limit.
 func TestGapAtTheLimit(t *testing.T) {
 	space := logSpaceOf(AgentConfig{Dir: t.TempDir(), LogSpace: wire.MaxLog})
-	s, err := newSpool(space.dir, "l1", 10, space)
-	require.NoError(t, err)
+	s := newSpool(space.dir, "l1", 10, space)
 	for _, free := range []int64{0, 1 << 60, 0} {
 		space.free, space.unasked = free, 0
 		_, err := io.WriteString(s, "a line\n")
@@ -79,9 +77,8 @@ func TestGapAtTheLimit(t *testing.T) {
 // TestShortenedLogSaysSoOnce, however many processes find it, and also when the disk has no room for the note.
 func TestShortenedLogSaysSoOnce(t *testing.T) {
 	space := logSpaceOf(AgentConfig{Dir: t.TempDir(), LogSpace: wire.MaxLog})
-	s, err := newSpool(space.dir, "l1", 0, space)
-	require.NoError(t, err)
-	_, err = io.WriteString(s, "one\n")
+	s := newSpool(space.dir, "l1", 0, space)
+	_, err := io.WriteString(s, "one\n")
 	require.NoError(t, err)
 	require.NoError(t, s.close())
 	for _, mode := range []int{os.O_RDONLY, os.O_RDWR, os.O_RDWR} { // the first process can write nothing

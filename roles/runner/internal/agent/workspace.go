@@ -23,7 +23,9 @@ const (
 
 // workspace is one attempt's. Its limits count everything below root.
 type workspace struct {
-	root string
+	root       string
+	rootStamp  stamp
+	partStamps [len(parts)]stamp
 }
 
 // The parts of a workspace.
@@ -34,21 +36,76 @@ const (
 	stagePart = "stage" // archives on their way in and out; not the job's
 )
 
-func (w workspace) path(part string) string { return filepath.Join(w.root, part) }
+var parts = [...]string{jobPart, homePart, tempPart, stagePart}
+
+func (w workspace) path(part string) string { return w.root + "/" + part }
 
 // newWorkspace makes an attempt's directories. What a dead process left under the name is removed.
-func newWorkspace(dir, lease string) (workspace, error) {
-	w := workspace{root: filepath.Join(dir, workDir, lease)}
-	if err := removeAll(w.root); err != nil {
+func newWorkspace(root string) (workspace, error) {
+	w := workspace{root: root}
+	err := removeAll(root)
+	if err == nil {
+		err = os.MkdirAll(root, 0o700)
+	}
+	for i := 0; i < len(parts) && err == nil; i++ {
+		err = w.makePart(i)
+	}
+	if err != nil {
 		return w, fmt.Errorf("working directory: %w", err)
 	}
-	for _, part := range []string{jobPart, homePart, tempPart, stagePart} {
-		if err := os.MkdirAll(w.path(part), 0o700); err != nil {
-			return w, fmt.Errorf("working directory: %w", err)
+	w.rootStamp = newStamp(root)
+	return w, nil
+}
+
+func (w *workspace) makePart(i int) error {
+	dir := w.path(parts[i])
+	err := os.Mkdir(dir, 0o700)
+	if err == nil && parts[i] == jobPart {
+		// As a checkout has it: a container that mounts it often runs as another user. Its parent stays private.
+		err = os.Chmod(dir, 0o755)
+	}
+	w.partStamps[i] = newStamp(dir)
+	return err
+}
+
+// errRootChanged means that a job has written beside its directories, so the workspace is not reused.
+var errRootChanged = errors.New("the root of the workspace was changed")
+
+// renew replaces each part that has changed by an empty one.
+func (w *workspace) renew() error {
+	if !w.rootStamp.matches(w.root) {
+		return errRootChanged
+	}
+	replaced := false
+	for i, part := range parts {
+		if w.partStamps[i].matches(w.path(part)) {
+			continue
+		}
+		if err := removeAll(w.path(part)); err != nil {
+			return err
+		}
+		if err := w.makePart(i); err != nil {
+			return err
+		}
+		replaced = true
+	}
+	if replaced {
+		w.rootStamp = newStamp(w.root)
+	}
+	return nil
+}
+
+// untouched reports whether a renewed workspace has only been renamed since.
+func (w *workspace) untouched() bool {
+	if !w.rootStamp.renamed(w.root) {
+		return false
+	}
+	for i, part := range parts {
+		if !w.partStamps[i].matches(w.path(part)) {
+			return false
 		}
 	}
-	// As a checkout has it: a container that mounts it often runs as another user. Its parent stays private.
-	return w, os.Chmod(w.path(jobPart), 0o755)
+	return true
 }
 
 func (w workspace) remove() error { return removeAll(w.root) }

@@ -1,0 +1,81 @@
+// Appending to the journal, and group commit: entries that wait at the same time share one sync.
+
+package agent
+
+import (
+	"fmt"
+	"time"
+
+	"github.com/forgeyard/forgeyard/cluster/trace"
+)
+
+// write appends one entry and, when the agent's next act relies on it, waits until it is durable.
+func (j *journal) write(e Entry, sync bool) error {
+	n, err := j.append(e)
+	if err != nil || !sync {
+		return err
+	}
+	return j.awaitDurable(n)
+}
+
+// append writes one entry without a sync, and returns its number for awaitDurable.
+func (j *journal) append(e Entry) (n uint64, err error) {
+	j.mu.Lock()
+	defer j.mu.Unlock()
+	if j.broken != nil {
+		return 0, j.broken
+	}
+	now := time.Now()
+	e.Mono, e.Wall = trace.Mono(now), now.UTC()
+	line, err := EncodeLine(e)
+	if err == nil {
+		_, err = j.starts.Write(line)
+	}
+	if err != nil {
+		j.broken = fmt.Errorf("agent journal: %w", err)
+		return 0, j.broken
+	}
+	j.written++
+	j.note(e)
+	if err := j.compact(); err != nil {
+		j.broken = err
+	}
+	return j.written, j.broken
+}
+
+// awaitDurable returns nil once a sync that began after entry n was written has succeeded. The first
+// caller that finds no sync under way runs the next one, for every entry written until then.
+func (j *journal) awaitDurable(n uint64) error {
+	j.mu.Lock()
+	defer j.mu.Unlock()
+	for j.durable < n {
+		switch {
+		case j.broken != nil:
+			return j.broken
+		case j.syncing:
+			j.synced.Wait()
+		default:
+			j.syncWritten()
+		}
+	}
+	return nil
+}
+
+// syncWritten makes the entries written so far durable. It releases j.mu meanwhile, so that appends go on.
+func (j *journal) syncWritten() {
+	f, upTo := j.starts, j.written
+	j.syncing = true
+	j.mu.Unlock()
+	err := j.syncFile(f)
+	j.mu.Lock()
+	j.syncing = false
+	switch {
+	case j.durable >= upTo: // a compaction has closed the file, after it made a durable copy
+	case err == nil:
+		j.durable = upTo
+	case j.broken == nil:
+		// No retry: after a failed sync the kernel may have dropped the pages, and the next one would succeed.
+		j.broken = fmt.Errorf("agent journal: %w", err)
+	}
+	j.synced.Broadcast()
+}

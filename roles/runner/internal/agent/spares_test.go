@@ -1,0 +1,92 @@
+// Whatever one attempt does to its directories, the next one finds its own empty and unchanged.
+
+package agent
+
+import (
+	"io/fs"
+	"os"
+	"path/filepath"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+)
+
+// treeOf lists the modes of everything below root, by relative path.
+func treeOf(t *testing.T, root string) map[string]fs.FileMode {
+	tree := map[string]fs.FileMode{}
+	require.NoError(t, filepath.Walk(root, func(path string, info fs.FileInfo, err error) error {
+		if err == nil {
+			tree[path[len(root):]] = info.Mode()
+		}
+		return err
+	}))
+	return tree
+}
+
+func TestNextAttemptInheritsNothing(t *testing.T) {
+	outside := t.TempDir()
+	require.NoError(t, os.WriteFile(filepath.Join(outside, "kept"), nil, 0o600))
+	changes := map[string]func(dir string) error{
+		"file":    func(dir string) error { return os.WriteFile(dir+"/left", []byte("x"), 0o600) },
+		"tree":    func(dir string) error { return os.MkdirAll(dir+"/a/b", 0o700) },
+		"mode":    func(dir string) error { return os.Chmod(dir, 0o777) },
+		"removed": os.RemoveAll,
+		"link":    func(dir string) error { _ = os.RemoveAll(dir); return os.Symlink(outside, dir) },
+	}
+	for name, change := range changes {
+		for _, part := range append(parts[:], "") {
+			for _, when := range []string{"running", "spare"} {
+				t.Run(name+"/"+part+"/"+when, func(t *testing.T) {
+					p := &workspaces{dir: t.TempDir()}
+					w, err := p.take("l1")
+					require.NoError(t, err)
+					fresh := treeOf(t, w.root)
+					if when == "running" {
+						require.NoError(t, change(filepath.Join(w.root, part)))
+					}
+					require.NoError(t, p.release(w))
+					_, err = os.Lstat(w.root)
+					require.ErrorIs(t, err, fs.ErrNotExist)
+					if when == "spare" {
+						require.NoError(t, change(filepath.Join(p.spares[0].root, part)))
+					}
+					w, err = p.take("l2")
+					require.NoError(t, err)
+					require.Equal(t, fresh, treeOf(t, w.root))
+					require.FileExists(t, filepath.Join(outside, "kept"))
+				})
+			}
+		}
+	}
+}
+
+// TestOnlyUntouchedDirectoriesAreReused: a process that still holds a directory which the job wrote to
+// cannot write into the next attempt's.
+func TestOnlyUntouchedDirectoriesAreReused(t *testing.T) {
+	p := &workspaces{dir: t.TempDir()}
+	w, err := p.take("l1")
+	require.NoError(t, err)
+	job, err := os.OpenRoot(w.path(jobPart))
+	require.NoError(t, err)
+	defer job.Close()
+	home, err := os.Open(w.path(homePart)) // held open, so that no new directory gets its inode
+	require.NoError(t, err)
+	defer home.Close()
+	require.NoError(t, job.WriteFile("scratch", nil, 0o600))
+	require.NoError(t, job.Remove("scratch"))
+	for _, lease := range []string{"l2", "l3"} {
+		require.NoError(t, p.release(w))
+		w, err = p.take(lease)
+		require.NoError(t, err)
+	}
+	require.Error(t, job.WriteFile("late", nil, 0o600))
+	was, err := home.Stat()
+	require.NoError(t, err)
+	is, err := os.Stat(w.path(homePart))
+	require.NoError(t, err)
+	require.True(t, os.SameFile(was, is))
+
+	require.NoError(t, p.release(w))
+	require.NoError(t, p.removeSpares())
+	require.NoDirExists(t, filepath.Join(p.dir, spareDir))
+}

@@ -1,0 +1,165 @@
+// Starts that share a sync of the journal, and what an attempt without output costs.
+
+package agent
+
+import (
+	"context"
+	"fmt"
+	"io"
+	"os"
+	"path/filepath"
+	"sync/atomic"
+	"syscall"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/forgeyard/forgeyard/roles/runner/internal/executor"
+	"github.com/forgeyard/forgeyard/roles/runner/internal/wire"
+	"github.com/forgeyard/forgeyard/roles/runner/model"
+)
+
+// unlinkedAgent is an agent without a daemon, whose jobs succeed at once and whose syncs the test answers.
+type unlinkedAgent struct {
+	*Agent
+	syncs   chan error
+	ran     atomic.Int32
+	stopped context.Context
+}
+
+func newUnlinkedAgent(t *testing.T, output string) *unlinkedAgent {
+	u := &unlinkedAgent{syncs: make(chan error)}
+	run := executor.ExecutorFunc(func(_ context.Context, _ executor.Task, out io.Writer) executor.Exit {
+		u.ran.Add(1)
+		_, _ = io.WriteString(out, output)
+		return executor.Exit{Code: new(0)}
+	})
+	var err error
+	u.Agent, err = NewAgent(AgentConfig{Endpoints: []string{"d:1"}, Dialer: undialled{}, Dir: t.TempDir(), Slots: 100, Executor: run})
+	require.NoError(t, err)
+	u.journal, err = openJournal(u.cfg.Dir, 0)
+	require.NoError(t, err)
+	u.journal.syncFile = func(*os.File) error { return <-u.syncs }
+	u.transfers = t.Context()
+	u.stopped, u.fail = context.WithCancelCause(t.Context())
+	t.Cleanup(func() {
+		u.logs.Wait()
+		require.NoError(t, u.journal.close())
+	})
+	return u
+}
+
+func (u *unlinkedAgent) begin(t *testing.T, lease string) {
+	_, err := u.answerOffer(wire.Offer{Lease: lease, Role: 1, Generation: 1, Epoch: 1, Timeout: time.Hour, Steps: []model.Step{{Argv: []string{"x"}}}})
+	require.NoError(t, err)
+	require.NoError(t, u.start(wire.Start{Lease: lease, Granted: true}, time.Minute))
+	synctest.Wait()
+}
+
+// finish lets every further sync succeed and waits for the attempts.
+func (u *unlinkedAgent) finish() {
+	close(u.syncs)
+	u.tasks.Wait()
+}
+
+// TestStartsShareASync: a job runs only after a sync that began after its entry was written, and one
+// sync serves all that wait.
+func TestStartsShareASync(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		u := newUnlinkedAgent(t, "")
+		for i := range 20 {
+			u.begin(t, fmt.Sprint(i))
+		}
+		require.Zero(t, u.ran.Load())
+		u.syncs <- nil
+		synctest.Wait()
+		require.EqualValues(t, 1, u.ran.Load(), "the others were written after this sync began")
+		u.syncs <- nil
+		synctest.Wait()
+		require.EqualValues(t, 20, u.ran.Load())
+		u.finish()
+	})
+}
+
+func TestFailedSyncStartsNothing(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		u := newUnlinkedAgent(t, "")
+		u.begin(t, "first")
+		u.begin(t, "waiting")
+		u.syncs <- syscall.EIO
+		u.finish()
+		require.Zero(t, u.ran.Load())
+		require.ErrorIs(t, context.Cause(u.stopped), syscall.EIO)
+		require.Empty(t, u.attempts)
+	})
+}
+
+// sentMessages is a link that records what is sent on it.
+type sentMessages struct {
+	wire.Uplink
+	all []wire.Message
+}
+
+func (s *sentMessages) Send(_ context.Context, m wire.Message) error {
+	s.all = append(s.all, m)
+	return nil
+}
+
+// TestHungSyncHoldsNoLease: no heartbeat extends the lease, and the job does not start once it is over.
+func TestHungSyncHoldsNoLease(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		u, sent := newUnlinkedAgent(t, ""), &sentMessages{}
+		u.begin(t, "l1")
+		link := &agentLink{agent: u.Agent, link: sent, answers: wire.NewOutbox(), beats: map[uint64]beat{}}
+		require.NoError(t, link.beat(t.Context()))
+		require.Empty(t, sent.all[0].Beat.Leases)
+		<-time.After(time.Minute)
+		u.finish()
+		require.Zero(t, u.ran.Load())
+		require.False(t, u.attempts["l1"].report.Release.Started)
+	})
+}
+
+// TestCompactionDuringASync: the sync of the replaced file fails, but the entries are durable in the new one.
+func TestCompactionDuringASync(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		u := newUnlinkedAgent(t, "")
+		u.begin(t, "l1")
+		u.journal.next = 0
+		require.NoError(t, u.journal.write(Entry{What: EntryDispatch, Lease: "l2"}, false))
+		u.syncs <- os.ErrClosed
+		u.finish()
+		require.EqualValues(t, 1, u.ran.Load())
+		require.NoError(t, u.journal.failed())
+	})
+}
+
+// TestLogIsShippedOnlyIfNeeded: an accepted completion is all that an empty log needs.
+func TestLogIsShippedOnlyIfNeeded(t *testing.T) {
+	for name, c := range map[string]struct {
+		output          string
+		accepted        bool
+		files, shipping int
+	}{
+		"no output":                     {accepted: true},
+		"no output, completion refused": {shipping: 1},
+		"output":                        {output: "a line\n", accepted: true, files: 1, shipping: 1},
+		"output, completion refused":    {output: "a line\n", files: 1, shipping: 1},
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				u := newUnlinkedAgent(t, c.output)
+				u.begin(t, "l1")
+				u.finish()
+				require.NoError(t, u.settle(wire.Completed{Lease: "l1", Accepted: c.accepted}))
+				synctest.Wait()
+				files, err := filepath.Glob(filepath.Join(u.cfg.Dir, logDir, "*"))
+				require.NoError(t, err)
+				require.Len(t, files, c.files)
+				require.Equal(t, c.shipping, u.shipping)
+			})
+		})
+	}
+}
