@@ -15,10 +15,12 @@ import (
 	"testing"
 	"time"
 
+	"github.com/jackc/pgx/v5"
 	"github.com/stretchr/testify/require"
 
 	"github.com/forgeyard/forgeyard/roles/runner"
 	"github.com/forgeyard/forgeyard/testkit/fleet"
+	"github.com/forgeyard/forgeyard/testkit/postgres"
 	"github.com/forgeyard/forgeyard/transport"
 	"github.com/forgeyard/forgeyard/transport/pki"
 )
@@ -116,11 +118,14 @@ func agentEndpoint(b *testing.B, f *fleet.Fleet, id string) *transport.Endpoint 
 }
 
 // awaitCount waits until a query returns want.
-func awaitCount(ctx context.Context, b *testing.B, f *fleet.Fleet, want int, sql string, args ...any) {
+func awaitCount(ctx context.Context, b *testing.B, f *fleet.Fleet, want int, sql string) {
 	b.Helper()
-	tick := time.NewTicker(50 * time.Millisecond)
+	conn, err := pgx.Connect(ctx, f.DSN(postgres.Superuser)) // one for all polls: a new one costs as much as a short job
+	require.NoError(b, err)
+	defer conn.Close(ctx)
+	tick := time.NewTicker(20 * time.Millisecond)
 	defer tick.Stop()
 	for have := -1; have != want; <-tick.C {
-		require.NoError(b, f.Query(ctx, sql, args, &have), "%s: %d of %d", sql, have, want)
+		require.NoError(b, conn.QueryRow(ctx, sql).Scan(&have), "%s: %d of %d", sql, have, want)
 	}
 }

@@ -41,6 +41,9 @@ func BenchmarkShortJobs(b *testing.B) {
 		awaitCount(ctx, b, f, (round+1)*shortJobs, `SELECT count(*) FROM forge.leases WHERE outcome = 'succeeded' AND log_final AND log_bytes > 0`)
 		rates = append(rates, shortJobs/time.Since(began).Seconds())
 	}
+	var leased, onAgent float64
+	require.NoError(b, f.Query(ctx, `SELECT 1000 * extract(epoch FROM avg(ended_at - accepted_at)), avg(duration_ms) FROM forge.leases`, nil, &leased, &onAgent))
+	b.Logf("a job takes %.0f ms from acceptance to completion, %.0f ms of them on its agent", leased, onAgent)
 	slices.Sort(rates)
 	b.ReportMetric(0, "ns/op")
 	b.ReportMetric(rates[len(rates)/2], "jobs/s")
