@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/forgeyard/forgeyard/roles/runner/internal/executor"
+	"github.com/forgeyard/forgeyard/roles/runner/internal/supervisor"
 )
 
 // Types that package executor defines and documents.
@@ -29,5 +30,9 @@ func NewLifeline(deadline time.Time) *Lifeline { return executor.NewLifeline(dea
 // NewPrestarted forwards to [executor.NewPrestarted].
 func NewPrestarted(p Process) *Prestarted { return executor.NewPrestarted(p) }
 
-// Supervise forwards to [executor.Supervise].
-func Supervise() error { return executor.Supervise() }
+// Supervise forwards to [supervisor.Supervise].
+func Supervise() error { return supervisor.Supervise() }
+
+// SuperviseAtInit, as the last argument of Process.Supervisor, makes a program that imports this package
+// a supervisor before most of its packages are initialized. Its main function does not run.
+const SuperviseAtInit = supervisor.AtInit

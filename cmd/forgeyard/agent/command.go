@@ -79,7 +79,7 @@ func Command(build string) *cobra.Command {
 				cfg.Endpoints[i], cfg.Endpoints[j] = cfg.Endpoints[j], cfg.Endpoints[i]
 			})
 			// The link in /proc stays true when the binary is replaced under a running agent.
-			processes := runner.NewPrestarted(runner.Process{Supervisor: []string{"/proc/self/exe", cmd.Name(), superviseName}, Limits: limits})
+			processes := runner.NewPrestarted(runner.Process{Supervisor: []string{"/proc/self/exe", cmd.Name(), superviseName, runner.SuperviseAtInit}, Limits: limits})
 			defer func() {
 				watch.Enter("ending the supervisor that waits for a job")
 				processes.Close()

@@ -13,7 +13,7 @@ import (
 )
 
 // unsupervisedEnv, set to 1, lets an agent run steps as its own children. A
-// supervisor costs tens of milliseconds of CPU for each job, which a fleet that
+// supervisor costs several milliseconds of CPU for each job, which a fleet that
 // is tested with thousands of leases on two cores cannot spare. It is for
 // harnesses only, where jobs are known: a job that leaves its process group is
 // not found again, and nothing bounds it.

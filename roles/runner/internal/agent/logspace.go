@@ -9,7 +9,7 @@ import (
 	"math"
 	"sync"
 
-	"github.com/forgeyard/forgeyard/roles/runner/internal/executor"
+	"github.com/forgeyard/forgeyard/roles/runner/internal/supervisor"
 )
 
 // spareLogs is how many full logs may wait for a daemon beside those of attempts that run.
@@ -76,7 +76,7 @@ func (s *logSpace) excess() (over int64, why string) {
 
 // spare is the free disk space above stay. If it cannot be read, there is assumed to be enough.
 func (s *logSpace) spare(stay int64) int64 {
-	free, err := executor.DiskFree(s.dir)
+	free, err := supervisor.DiskFree(s.dir)
 	if err != nil {
 		return math.MaxInt64
 	}

@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"github.com/forgeyard/forgeyard/roles/runner/internal/executor"
+	"github.com/forgeyard/forgeyard/roles/runner/internal/supervisor"
 )
 
 const (
@@ -216,5 +217,5 @@ func killOrphans(dir string) error {
 	for _, e := range left {
 		leases = append(leases, e.Name())
 	}
-	return executor.KillByLease(leases, executor.KillTimeout)
+	return supervisor.KillByLease(leases, executor.KillTimeout)
 }

@@ -1,4 +1,3 @@
-// Package executor runs the steps of one attempt below a supervisor process, enforces
-// its limits and kills its whole process tree. [Process] is the agent's side and
-// [Supervise] the supervisor's.
+// Package executor runs the steps of one attempt below a supervisor process. [Process] is
+// the agent's side; package supervisor is the other.
 package executor

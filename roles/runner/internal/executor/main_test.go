@@ -7,11 +7,13 @@ import (
 	"testing"
 
 	"go.uber.org/goleak"
+
+	"github.com/forgeyard/forgeyard/roles/runner/internal/supervisor"
 )
 
 func TestMain(m *testing.M) {
 	if len(os.Args) == 2 && os.Args[1] == "supervise" {
-		if err := Supervise(); err != nil {
+		if err := supervisor.Supervise(); err != nil {
 			panic(err)
 		}
 		os.Exit(0)

@@ -13,12 +13,14 @@ import (
 	"sync"
 	"syscall"
 	"time"
+
+	"github.com/forgeyard/forgeyard/roles/runner/internal/supervisor"
 )
 
 // Process runs tasks as processes of this machine, each task below a supervisor
-// process of its own (supervisor.go).
+// process of its own (package supervisor).
 type Process struct {
-	// Supervisor is a command that calls Supervise.
+	// Supervisor is a command that calls Supervise, or whose last argument is SuperviseAtInit.
 	Supervisor []string
 	// Grace is the time between SIGTERM and SIGKILL; 0 means 5 s. A task whose lease is lost or about to
 	// expire gets none, because the margin before the deadline is needed for the kill.
@@ -71,8 +73,8 @@ func (p Process) start() (_ *supervised, err error) {
 	reportsR, reportsW := pipe()
 	if err == nil {
 		cmd := exec.Command(p.Supervisor[0], p.Supervisor[1:]...)
-		cmd.Dir = "/"                      // it goes to the task's directory itself
-		cmd.Env = []string{"GOMAXPROCS=2"} // nothing of the agent's environment: its descendants could read it
+		cmd.Dir = "/" // it goes to the task's directory itself
+		cmd.Env = supervisor.Environment()
 		cmd.Stdout, cmd.Stderr = outW, os.Stderr
 		cmd.ExtraFiles = []*os.File{ordersR, reportsW} // ordersFD, reportsFD
 		cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true}
@@ -102,9 +104,13 @@ func (s *supervised) discard() {
 }
 
 func (s *supervised) wait(ctx context.Context, p Process, t Task, output io.Writer) Exit {
-	env := Environment(t)
-	s.orders.add(supervisorOrder{Begin: &supervision{
-		Steps: t.Steps, Env: env, Dir: t.Dir, Root: t.root(), Guard: t.Guard, Deadline: monoOf(t.Life.Deadline()), Limits: p.Limits,
+	steps := make([]supervisor.Step, len(t.Steps))
+	for i, step := range t.Steps {
+		steps[i] = supervisor.Step{Name: step.Name, Argv: step.Argv}
+	}
+	s.orders.add(supervisor.Order{Begin: &supervisor.Task{
+		Steps: steps, Env: Environment(t), Dir: t.Dir, Root: t.root(), Guard: t.Guard, Deadline: monoOf(t.Life.Deadline()),
+		Limits: supervisor.Limits(p.Limits.WithDefaults()),
 	}})
 	t.Life.watch(s.orders.ask, s.orders.extend)
 	defer t.Life.watch(nil, nil)
@@ -112,7 +118,7 @@ func (s *supervised) wait(ctx context.Context, p Process, t Task, output io.Writ
 	var parts sync.WaitGroup
 	parts.Go(s.orders.write)
 	parts.Go(func() { _, _ = io.Copy(output, s.output) }) // ends when nothing of the tree holds the pipe, or it is closed below
-	var end *supervisorEnd
+	var end *supervisor.End
 	parts.Go(func() { end = s.listen(t.Life) })
 	parts.Go(func() { s.stopOn(ctx, p.Grace) })
 
@@ -121,7 +127,7 @@ func (s *supervised) wait(ctx context.Context, p Process, t Task, output io.Writ
 	var left error
 	if s.err != nil {
 		// Its descendants were reparented, so only their environment still identifies them.
-		left = KillByLease([]string{t.Lease}, KillTimeout)
+		left = supervisor.KillByLease([]string{t.Lease}, KillTimeout)
 	}
 	// A process outside of the tree may have been handed the pipe.
 	late := time.AfterFunc(drainTimeout, func() { _ = s.output.Close(); _ = s.reports.Close() })
@@ -131,16 +137,20 @@ func (s *supervised) wait(ctx context.Context, p Process, t Task, output io.Writ
 	if end == nil {
 		return Exit{Err: fmt.Errorf("its supervisor ended early: %w", errors.Join(s.err, left, errors.New(s.cmd.ProcessState.String())))}
 	}
-	return end.exit()
+	x := Exit{Code: end.Code, Signal: end.Signal, Step: end.Step, Limit: end.Limit, Late: end.Late}
+	if end.Err != "" {
+		x.Err = errors.New(end.Err)
+	}
+	return x
 }
 
 // drainTimeout is how long the output of an ended task is still read.
 const drainTimeout = time.Second
 
 // listen reads what the supervisor reports, to its end.
-func (s *supervised) listen(life *Lifeline) (end *supervisorEnd) {
+func (s *supervised) listen(life *Lifeline) (end *supervisor.End) {
 	for d := json.NewDecoder(s.reports); ; {
-		var r supervisorReport
+		var r supervisor.Report
 		if err := d.Decode(&r); err != nil {
 			return end
 		}
@@ -166,7 +176,7 @@ func (s *supervised) stopOn(ctx context.Context, grace time.Duration) {
 	if why := context.Cause(ctx); errors.Is(why, ErrDeadline) || errors.Is(why, ErrDropped) {
 		grace = 0 // the next attempt may start when the lease ends
 	}
-	s.orders.add(supervisorOrder{Stop: &grace})
+	s.orders.add(supervisor.Order{Stop: &grace})
 	_ = s.cmd.Process.Signal(syscall.SIGCONT) // its job may have stopped it
 	t := time.NewTimer(grace + KillTimeout)
 	defer t.Stop()
@@ -184,10 +194,10 @@ type orders struct {
 	wake chan struct{}
 
 	mu       sync.Mutex
-	queue    []supervisorOrder // begin and stop
-	asked    uint64            // questions so far
-	asking   bool              // the last one is not sent yet
-	deadline int64             // not sent yet; 0: none
+	queue    []supervisor.Order // begin and stop
+	asked    uint64             // questions so far
+	asking   bool               // the last one is not sent yet
+	deadline int64              // not sent yet; 0: none
 	closed   bool
 }
 
@@ -203,9 +213,9 @@ func (o *orders) change(f func()) {
 	}
 }
 
-func (o *orders) add(one supervisorOrder) { o.change(func() { o.queue = append(o.queue, one) }) }
-func (o *orders) ask()                    { o.change(func() { o.asked++; o.asking = true }) }
-func (o *orders) extend(to time.Time)     { o.change(func() { o.deadline = monoOf(to) }) }
+func (o *orders) add(one supervisor.Order) { o.change(func() { o.queue = append(o.queue, one) }) }
+func (o *orders) ask()                     { o.change(func() { o.asked++; o.asking = true }) }
+func (o *orders) extend(to time.Time)      { o.change(func() { o.deadline = monoOf(to) }) }
 
 // close stops write, even if it is blocked.
 func (o *orders) close() {
@@ -221,10 +231,10 @@ func (o *orders) write() {
 		out := o.queue
 		o.queue = nil
 		if o.deadline != 0 {
-			out = append(out, supervisorOrder{Deadline: o.deadline})
+			out = append(out, supervisor.Order{Deadline: o.deadline})
 		}
 		if o.asking {
-			out = append(out, supervisorOrder{Ask: o.asked})
+			out = append(out, supervisor.Order{Ask: o.asked})
 		}
 		o.deadline, o.asking = 0, false
 		closed := o.closed

@@ -4,11 +4,8 @@ package executor
 
 import (
 	"cmp"
-	"errors"
-	"io/fs"
 	"maps"
 	"os"
-	"os/exec"
 	"os/user"
 	"path/filepath"
 	"slices"
@@ -59,15 +56,6 @@ func loginShell() string {
 		return model.Shell
 	}
 	return shell
-}
-
-// startStatus is a shell's exit status for a command that it could not start.
-func startStatus(err error) *int {
-	status := 126
-	if errors.Is(err, exec.ErrNotFound) || errors.Is(err, fs.ErrNotExist) {
-		status = 127
-	}
-	return &status
 }
 
 // SignalStatus is a shell's exit status for a command that ended by Exit.Signal: 128 plus its number.

@@ -1,6 +1,6 @@
-// The limits of one attempt, and the supervisor's watch over them.
+// The supervisor's watch over the limits of one attempt.
 
-package executor
+package supervisor
 
 import (
 	"errors"
@@ -11,28 +11,11 @@ import (
 	"time"
 )
 
-// Limits bound what one attempt may take of its machine. A zero field takes its
-// default. An attempt that breaks one is killed as a whole and fails with that reason.
+// Limits has the fields of executor.Limits, with the defaults filled in.
 type Limits struct {
-	Processes int   `json:"processes"` // at a time, threads not counted; 1024
-	Disk      int64 `json:"disk"`      // bytes below the attempt's directory; 10 GiB
-	// DiskFree is how many bytes stay free on that file system; 256 MiB. Below
-	// it an attempt is killed whose own directory holds a sixteenth of Disk or
-	// more: the neighbours of one that fills the disk are left alone.
-	DiskFree int64 `json:"disk_free"`
-}
-
-func (l Limits) WithDefaults() Limits {
-	if l.Processes <= 0 {
-		l.Processes = 1024
-	}
-	if l.Disk <= 0 {
-		l.Disk = 10 << 30
-	}
-	if l.DiskFree <= 0 {
-		l.DiskFree = 256 << 20
-	}
-	return l
+	Processes int   `json:"processes"`
+	Disk      int64 `json:"disk"`
+	DiskFree  int64 `json:"disk_free"`
 }
 
 // Polling intervals. The process count is polled less often while it is stable, and slow checks are
@@ -62,7 +45,7 @@ type watch struct {
 
 func newWatch(root string, l Limits) *watch {
 	w := &watch{
-		root: root, limits: l.WithDefaults(), count: time.NewTimer(countEvery),
+		root: root, limits: l, count: time.NewTimer(countEvery),
 		disk: make(chan string, 1), quit: make(chan struct{}), ended: make(chan struct{}),
 	}
 	free, _ := DiskFree(root) // before the first step writes; a failure shows again at the next look

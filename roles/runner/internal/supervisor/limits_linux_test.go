@@ -1,6 +1,6 @@
 // The disk watch as a job's file watcher sees it.
 
-package executor
+package supervisor
 
 import (
 	"testing"
@@ -26,6 +26,6 @@ func TestDirectoryIsWalkedOnlyNearTheLimit(t *testing.T) {
 			}
 		}
 	}
-	require.True(t, opened(Limits{Disk: 1 << 20}, 30_000))
-	require.False(t, opened(Limits{DiskFree: 1}, 1500))
+	require.True(t, opened(Limits{Disk: 1 << 20, DiskFree: 1}, 30_000))
+	require.False(t, opened(Limits{Disk: 10 << 30, DiskFree: 1}, 1500))
 }

@@ -6,21 +6,20 @@
 // the lease's deadline passes, even if the agent is stopped, and when the tree
 // breaks a limit.
 
-package executor
+package supervisor
 
 import (
 	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
+	"io/fs"
 	"os"
 	"os/exec"
 	"os/signal"
 	"runtime"
 	"syscall"
 	"time"
-
-	"github.com/forgeyard/forgeyard/roles/runner/model"
 )
 
 // The supervisor's own file descriptors.
@@ -29,32 +28,42 @@ const (
 	reportsFD = 4
 )
 
-// supervisorOrder is one line from the agent; exactly one field is set.
-type supervisorOrder struct {
-	Begin    *supervision   `json:"begin,omitempty"`    // first, and once
+// Order is one line from the agent; exactly one field is set.
+type Order struct {
+	Begin    *Task          `json:"begin,omitempty"`    // first, and once
 	Deadline int64          `json:"deadline,omitempty"` // CLOCK_MONOTONIC nanoseconds: kill then
 	Ask      uint64         `json:"ask,omitempty"`      // to be answered by Alive
 	Stop     *time.Duration `json:"stop,omitempty"`     // SIGTERM now and SIGKILL after it
 }
 
-// supervision is what is to be run.
-type supervision struct {
-	Steps    []model.Step `json:"steps"`
-	Env      []string     `json:"env"`
-	Dir      string       `json:"dir"`
-	Root     string       `json:"root"`  // whose size is bounded; it holds Dir
-	Guard    string       `json:"guard"` // file to hold a shared lock on; "" = none
-	Deadline int64        `json:"deadline"`
-	Limits   Limits       `json:"limits"`
+// Task is what is to be run.
+type Task struct {
+	Steps    []Step   `json:"steps"`
+	Env      []string `json:"env"`
+	Dir      string   `json:"dir"`
+	Root     string   `json:"root"`  // whose size is bounded; it holds Dir
+	Guard    string   `json:"guard"` // file to hold a shared lock on; "" = none
+	Deadline int64    `json:"deadline"`
+	Limits   Limits   `json:"limits"`
 }
 
-// supervisorReport is one line to the agent.
-type supervisorReport struct {
-	Alive uint64         `json:"alive,omitempty"`
-	End   *supervisorEnd `json:"end,omitempty"` // last
+// Step is one command of a Task.
+type Step struct {
+	Name string   `json:"name,omitempty"`
+	Argv []string `json:"argv"`
 }
 
-type supervisorEnd struct {
+// Shell runs a script that has no #! line.
+const Shell = "/bin/sh"
+
+// Report is one line to the agent.
+type Report struct {
+	Alive uint64 `json:"alive,omitempty"`
+	End   *End   `json:"end,omitempty"` // last
+}
+
+// End is how a Task ended.
+type End struct {
 	Code   *int   `json:"code,omitempty"`
 	Signal string `json:"signal,omitempty"`
 	Step   string `json:"step,omitempty"`  // the step that ended so
@@ -64,7 +73,7 @@ type supervisorEnd struct {
 }
 
 // Supervise is the whole life of a supervisor process; main calls it and exits.
-// Process.Supervisor names the command that does.
+// executor.Process.Supervisor names the command that does.
 func Supervise() error {
 	// PR_SET_PDEATHSIG of the steps names the thread that started them.
 	runtime.LockOSThread()
@@ -77,7 +86,7 @@ func Supervise() error {
 	syscall.Umask(0o022)
 
 	in := json.NewDecoder(os.NewFile(ordersFD, "orders"))
-	var first supervisorOrder
+	var first Order
 	if err := in.Decode(&first); errors.Is(err, io.EOF) {
 		return nil // the agent had nothing more to run, or is gone
 	} else if err != nil {
@@ -89,19 +98,19 @@ func Supervise() error {
 	s := &supervisor{task: *first.Begin, reports: json.NewEncoder(os.NewFile(reportsFD, "reports")), children: make(chan os.Signal, 1)}
 	signal.Notify(s.children, syscall.SIGCHLD)
 	if err := s.prepare(); err != nil {
-		return s.report(supervisorReport{End: &supervisorEnd{Err: err.Error()}})
+		return s.report(Report{End: &End{Err: err.Error()}})
 	}
-	orders := make(chan supervisorOrder)
+	orders := make(chan Order)
 	go readOrders(in, orders) // ends with the process
 	s.run(orders)
-	return s.report(supervisorReport{End: &s.end})
+	return s.report(Report{End: &s.end})
 }
 
 // readOrders closes orders when the agent is gone.
-func readOrders(in *json.Decoder, orders chan<- supervisorOrder) {
+func readOrders(in *json.Decoder, orders chan<- Order) {
 	defer close(orders)
 	for {
-		var o supervisorOrder
+		var o Order
 		if err := in.Decode(&o); err != nil {
 			return
 		}
@@ -113,7 +122,7 @@ func readOrders(in *json.Decoder, orders chan<- supervisorOrder) {
 const killEvery = 10 * time.Millisecond
 
 type supervisor struct {
-	task     supervision
+	task     Task
 	reports  *json.Encoder
 	children chan os.Signal // SIGCHLD
 	guard    *os.File
@@ -124,10 +133,10 @@ type supervisor struct {
 	pid      int           // of the current step's first process; 0 once it has ended
 	stopping bool          // the tree has had SIGTERM, and its grace period runs
 	dying    bool          // nothing more is started; the tree is being killed
-	end      supervisorEnd
+	end      End
 }
 
-func (s *supervisor) report(r supervisorReport) error {
+func (s *supervisor) report(r Report) error {
 	err := s.reports.Encode(r)
 	if errors.Is(err, syscall.EPIPE) {
 		return nil // the agent is gone
@@ -158,7 +167,7 @@ func (s *supervisor) prepare() error {
 }
 
 // run returns when no descendant is left.
-func (s *supervisor) run(orders <-chan supervisorOrder) {
+func (s *supervisor) run(orders <-chan Order) {
 	deadline := time.NewTimer(untilMono(s.task.Deadline))
 	defer deadline.Stop()
 	grace := time.NewTimer(time.Hour)
@@ -177,7 +186,7 @@ func (s *supervisor) run(orders <-chan supervisorOrder) {
 				orders = nil
 				s.kill("")
 			case o.Ask != 0:
-				_ = s.report(supervisorReport{Alive: o.Ask})
+				_ = s.report(Report{Alive: o.Ask})
 			case o.Deadline != 0:
 				deadline.Reset(untilMono(o.Deadline))
 			case o.Stop != nil && *o.Stop > 0 && s.pid != 0:
@@ -222,7 +231,7 @@ func (s *supervisor) advance() {
 	}
 	name := s.task.Steps[s.next].Name
 	s.next++
-	s.end = supervisorEnd{Step: name}
+	s.end = End{Step: name}
 	if name == "" {
 		s.begin()
 		return
@@ -261,7 +270,7 @@ func startStep(argv, env []string) (int, error) {
 	pid, err := fork(func() (int, error) {
 		pid, err := syscall.ForkExec(path, argv, attr)
 		if errors.Is(err, syscall.ENOEXEC) { // a script without #!, which a shell runs itself
-			return syscall.ForkExec(model.Shell, append([]string{model.Shell, path}, argv[1:]...), attr)
+			return syscall.ForkExec(Shell, append([]string{Shell, path}, argv[1:]...), attr)
 		}
 		return pid, err
 	})
@@ -323,11 +332,11 @@ func (s *supervisor) kill(limit string) {
 	s.watch.again(killEvery)
 }
 
-// exit makes an Exit of the last report.
-func (e supervisorEnd) exit() Exit {
-	x := Exit{Code: e.Code, Signal: e.Signal, Step: e.Step, Limit: e.Limit, Late: e.Late}
-	if e.Err != "" {
-		x.Err = errors.New(e.Err)
+// startStatus is a shell's exit status for a command that it could not start.
+func startStatus(err error) *int {
+	status := 126
+	if errors.Is(err, exec.ErrNotFound) || errors.Is(err, fs.ErrNotExist) {
+		status = 127
 	}
-	return x
+	return &status
 }

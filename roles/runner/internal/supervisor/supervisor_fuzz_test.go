@@ -1,6 +1,6 @@
 // Fuzzing of the lines between an agent and a supervisor.
 
-package executor
+package supervisor
 
 import (
 	"encoding/json"
@@ -11,7 +11,6 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/forgeyard/forgeyard/roles/runner/model"
 	"github.com/forgeyard/forgeyard/testkit/corpus"
 )
 
@@ -24,19 +23,19 @@ func FuzzSupervisorLines(f *testing.F) {
 		return string(b) + "\n"
 	}
 	for name, s := range map[string]string{
-		"begin": line(supervisorOrder{Begin: &supervision{Steps: []model.Step{{Argv: []string{"x"}}}, Env: []string{"A=b"}, Dir: "/d", Deadline: 5}}), "deadline": line(supervisorOrder{Deadline: 9}),
-		"ask": line(supervisorOrder{Ask: 4}), "stop": line(supervisorOrder{Stop: &grace}), "alive": line(supervisorReport{Alive: 4}),
-		"end": line(supervisorReport{End: &supervisorEnd{Code: &code, Step: "vet", Late: true}}), "cut": line(supervisorOrder{Ask: 4})[:5], "null": "null\n", "nothing": "",
+		"begin": line(Order{Begin: &Task{Steps: []Step{{Argv: []string{"x"}}}, Env: []string{"A=b"}, Dir: "/d", Deadline: 5}}), "deadline": line(Order{Deadline: 9}),
+		"ask": line(Order{Ask: 4}), "stop": line(Order{Stop: &grace}), "alive": line(Report{Alive: 4}),
+		"end": line(Report{End: &End{Code: &code, Step: "vet", Late: true}}), "cut": line(Order{Ask: 4})[:5], "null": "null\n", "nothing": "",
 	} {
 		corpus.Add(f, name, s)
 	}
 	f.Fuzz(func(t *testing.T, s string) {
-		orders := make(chan supervisorOrder, len(s)+1)
+		orders := make(chan Order, len(s)+1)
 		readOrders(json.NewDecoder(strings.NewReader(s)), orders) // closes: it never waits for what does not come
 		for o := range orders {
 			b, err := json.Marshal(o)
 			require.NoError(t, err)
-			var back supervisorOrder
+			var back Order
 			require.NoError(t, json.Unmarshal(b, &back))
 			require.True(t, reflect.DeepEqual(o, back) || o.Begin != nil, "%+v became %+v", o, back)
 		}

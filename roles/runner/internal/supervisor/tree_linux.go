@@ -1,6 +1,6 @@
 // The process tree below a supervisor, on Linux: adopted whole, listed, and killed whole.
 
-package executor
+package supervisor
 
 import (
 	"errors"

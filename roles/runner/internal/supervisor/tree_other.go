@@ -2,7 +2,7 @@
 
 //go:build !linux
 
-package executor
+package supervisor
 
 import (
 	"os"

@@ -1,0 +1,34 @@
+// A supervisor that runs before main.
+
+package executor
+
+import (
+	"bytes"
+	"os"
+	"os/exec"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/forgeyard/forgeyard/roles/runner/internal/supervisor"
+	"github.com/forgeyard/forgeyard/roles/runner/model"
+)
+
+// TestSuperviseAtInit: this binary's main would refuse the argument, and does when no agent has started it.
+func TestSuperviseAtInit(t *testing.T) {
+	var out bytes.Buffer
+	x := Process{Supervisor: []string{os.Args[0], supervisor.AtInit}}.Run(t.Context(), Task{Lease: "l", Dir: t.TempDir(), Steps: []model.Step{
+		{Name: "first", Argv: []string{"sh", "-c", "echo one$FORGEYARD_SUPERVISOR"}}, {Name: "second", Argv: []string{"sh", "-c", "exit 3"}},
+	}}, &out)
+	require.Equal(t, Exit{Code: new(3), Step: "second"}, x)
+	require.Equal(t, "== step first\none\n== step second\n", out.String())
+
+	text, err := exec.Command(os.Args[0], supervisor.AtInit).CombinedOutput()
+	require.Error(t, err)
+	require.Contains(t, string(text), "flag provided but not defined")
+}
+
+// The supervisor cannot import the model without being initialized after it.
+func TestSupervisorUsesTheShellOfScripts(t *testing.T) {
+	require.Equal(t, model.Shell, supervisor.Shell)
+}

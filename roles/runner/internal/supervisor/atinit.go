@@ -1,0 +1,30 @@
+// Becoming a supervisor before the rest of the program is initialized.
+
+package supervisor
+
+import (
+	"fmt"
+	"os"
+)
+
+// AtInit, as the last argument of a program that links this package, makes it a supervisor while Go
+// still initializes packages; main never runs. An agent starts a supervisor for each job, and
+// initializing the daemon's and the CLI's packages is most of what a short job would cost.
+const AtInit = "--forgeyard-supervise-at-init"
+
+func init() {
+	// The environment shows that an agent started it, and not a user who passes the argument on to a job.
+	if len(os.Args) < 2 || os.Args[len(os.Args)-1] != AtInit || os.Getenv(markName) == "" {
+		return
+	}
+	if err := Supervise(); err != nil {
+		fmt.Fprintln(os.Stderr, err)
+		os.Exit(1)
+	}
+	os.Exit(0)
+}
+
+const markName = "FORGEYARD_SUPERVISOR"
+
+// Environment is a supervisor's own. It has nothing of the agent's, because a job could read it.
+func Environment() []string { return []string{"GOMAXPROCS=2", markName + "=1"} }
