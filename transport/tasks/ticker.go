@@ -1,0 +1,57 @@
+// Aligned timers: periodic work is due at multiples of its period on the wall clock, so that one wake-up serves all of it.
+
+package tasks
+
+import (
+	"sync"
+	"time"
+)
+
+// Aligned is the time until the next multiple of period. A multiple that is less than a hundredth of the period away
+// is skipped, because the caller has just been woken for it.
+func Aligned(period time.Duration) time.Duration {
+	wait := period - time.Duration(time.Now().UnixNano())%period
+	if wait < period/100 {
+		wait += period
+	}
+	return wait
+}
+
+// Ticker is a time.Ticker whose ticks are aligned. The first may come at any time within one period.
+type Ticker struct {
+	C <-chan struct{}
+
+	mu    sync.Mutex
+	timer *time.Timer // nil after Stop
+}
+
+// NewTicker starts a Ticker. The period must be positive.
+func NewTicker(period time.Duration) *Ticker {
+	c := make(chan struct{}, 1)
+	t := &Ticker{C: c}
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	t.timer = time.AfterFunc(Aligned(period), func() {
+		t.mu.Lock()
+		defer t.mu.Unlock()
+		if t.timer == nil {
+			return
+		}
+		t.timer.Reset(Aligned(period))
+		select {
+		case c <- struct{}{}:
+		default:
+		}
+	})
+	return t
+}
+
+// Stop ends the ticks.
+func (t *Ticker) Stop() {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if t.timer != nil {
+		t.timer.Stop()
+		t.timer = nil
+	}
+}
