@@ -124,7 +124,7 @@ func Listen(cfg Config) (*Endpoint, error) {
 	// at once. Each socket has its own: one must not reset the other's connections.
 	key := quic.StatelessResetKey(cfg.Identity.ResetKey("accept " + string(cfg.Accept)))
 	e.tr = &quic.Transport{
-		Conn:               cfg.Conn,
+		Conn:               quiet(cfg.Conn),
 		ConnectionIDLength: 8,
 		StatelessResetKey:  &key,
 		ConnContext:        e.enter,

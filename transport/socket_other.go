@@ -1,0 +1,9 @@
+// The UDP socket on other systems than Linux.
+
+//go:build !linux
+
+package transport
+
+import "net"
+
+func quiet(conn net.PacketConn) net.PacketConn { return conn }
