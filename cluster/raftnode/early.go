@@ -36,6 +36,9 @@ func (c consensus) Standing() early.Standing {
 			s.Incarnation = m.Incarnation
 		}
 		s.Appended = later(n.cfg.Transport.Heard(leader), n.raft.LastContact())
+		if n.log.logWrite.since.Load() != nil {
+			s.Appended = n.cfg.Now() // the end of the log is about to move, and with it the choice of the candidate
+		}
 	}
 	s.Follows = known && n.failure.Load() == nil && n.stop.Err() == nil && n.raft.State() == raft.Follower && n.raft.CurrentTerm() == term
 	return s

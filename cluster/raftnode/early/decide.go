@@ -22,7 +22,7 @@ const (
 	Silence = 120 * time.Millisecond
 	// AskAfter is the age of the last append from which on the port is asked, and a
 	// refusal counts: before the silence is complete, see fresh. Idle leaders append
-	// every 50 to 100 ms, so each is asked a few times a second.
+	// every 50 to 100 ms, so one without a lifeline is asked a few times a second.
 	AskAfter = 75 * time.Millisecond
 	// EchoAge is how old the echo may be without which a refusal proves nothing:
 	// only what has answered here can have gone away.
@@ -33,6 +33,8 @@ const (
 	// that leader since: a kernel refuses one host six datagrams at a stroke and
 	// then one a second, and QUIC was seen to use them up within those 120 ms.
 	fresh = time.Second
+	// inFlight is how long after a lifeline has closed an append may still be read. A later one shows that the leader lives.
+	inFlight = 10 * time.Millisecond
 )
 
 // Standing is what a node's engine knows of its own part at one moment.
@@ -68,6 +70,14 @@ type Sight struct {
 	Echoed  time.Time         // when the newest answered question was sent
 	EchoOf  fsm.IncarnationID // whose answer it was
 	Refused time.Time         // when the newest refused question was sent, unless one was answered since
+
+	Closed   time.Time         // when the lifeline was closed in order, unless a question was answered since
+	ClosedBy fsm.IncarnationID // whose lifeline it was
+}
+
+// closedFor reports whether the lifeline of the leader's process has closed, and nothing has come from it since.
+func (e Sight) closedFor(s Standing) bool {
+	return !e.Closed.IsZero() && e.ClosedBy == s.Incarnation && s.Appended.Sub(e.Closed) <= inFlight
 }
 
 // Case is whose end is in question.
@@ -107,14 +117,16 @@ const (
 
 // sees judges what this node sees by itself.
 func sees(self fsm.NodeID, s Standing, eye Sight, rest Rested, now time.Time) Finding {
+	// A closed lifeline, and a refusal after it, stand in for the silence.
+	closed := eye.closedFor(s) && eye.Refused.After(eye.Closed) && eye.Refused.After(s.Appended)
 	switch {
 	case !s.Follows || s.Leader.IsZero() || s.Leader == self:
 		return NotFollowing
 	case !slices.Contains(s.Voters, self):
 		return NoVote
-	case s.Appended.IsZero() || now.Sub(s.Appended) <= Silence:
+	case s.Appended.IsZero() || !closed && now.Sub(s.Appended) <= Silence:
 		return Appending
-	case eye.Refused.IsZero() || eye.Refused.Sub(s.Appended) <= AskAfter || now.Sub(eye.Refused) > fresh || eye.Echoed.After(eye.Refused):
+	case eye.Refused.IsZero() || !closed && eye.Refused.Sub(s.Appended) <= AskAfter || now.Sub(eye.Refused) > fresh || eye.Echoed.After(eye.Refused):
 		return NotRefused
 	case eye.EchoOf != s.Incarnation || s.Incarnation.IsZero() || eye.Refused.Sub(eye.Echoed) > EchoAge:
 		return NoEcho

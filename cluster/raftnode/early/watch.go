@@ -10,6 +10,7 @@ import (
 
 	"github.com/forgeyard/forgeyard/fsm"
 	"github.com/forgeyard/forgeyard/transport/echo"
+	"github.com/forgeyard/forgeyard/transport/tasks"
 )
 
 // Engine is the node's part in consensus; raftnode.Node is behind it.
@@ -26,17 +27,20 @@ type Engine interface {
 type Outside struct {
 	Dial    echo.Dial
 	Resolve func(fsm.NodeID) (addr string, known bool)
+	// Lifeline connects to the TCP port with the number of the leader's UDP port; nil: silence alone raises a doubt.
+	Lifeline echo.DialLifeline
 }
 
 // The pace of a watch. An echo each second at least keeps the rule's two seconds
 // satisfied, also when one is lost; questions follow each other closely only
 // while a leader is doubted.
 const (
-	idlePause  = 500 * time.Millisecond // without a leader to watch
+	idlePause  = 500 * time.Millisecond // without a leader to watch, and while a lifeline is held
 	echoEvery  = time.Second
 	echoAgain  = 200 * time.Millisecond // after silence
 	echoWait   = 30 * time.Millisecond
 	doubtPause = 15 * time.Millisecond
+	hurryPause = 2 * time.Millisecond  // in place of doubtPause, for the length of Silence after a lifeline has closed
 	askWait    = 40 * time.Millisecond // for the other voters' testimony
 	orderWait  = 10 * time.Millisecond // for the engine to take the order to campaign
 )
@@ -52,6 +56,8 @@ type Watch struct {
 	mu   sync.Mutex
 	eye  Sight
 	rest Rested
+	held fsm.IncarnationID // whose lifeline is held; zero: nobody's
+	wake chan struct{}     // a lifeline has ended
 
 	// Of Run's goroutine alone.
 	socket *echo.Socket
@@ -59,6 +65,9 @@ type Watch struct {
 	asked  time.Time     // when the last question to the port was sent
 	pause  time.Duration // from then to the next, while the leader appends
 	doubt  doubt
+
+	roundTrip time.Duration // of the last echo
+	release   func()        // ends the lifeline to at; nil when none is kept
 }
 
 // doubt is what the rule said last of a silent leader; zero when none is doubted.
@@ -75,7 +84,7 @@ type target struct {
 
 // New makes a watch for a node.
 func New(self fsm.NodeID, engine Engine, out Outside, log *slog.Logger, now func() time.Time) *Watch {
-	return &Watch{self: self, engine: engine, out: out, log: log, now: now}
+	return &Watch{self: self, engine: engine, out: out, log: log, now: now, wake: make(chan struct{}, 1)}
 }
 
 // Run watches until ctx ends.
@@ -87,6 +96,8 @@ func (w *Watch) Run(ctx context.Context) {
 		case <-ctx.Done():
 			pause.Stop()
 			return
+		case <-w.wake:
+			pause.Stop()
 		case <-pause.C:
 		}
 	}
@@ -97,11 +108,19 @@ func (w *Watch) look(ctx context.Context) time.Duration {
 	s := w.engine.Standing()
 	w.conclude(s)
 	if f := sees(w.self, s, Sight{}, Rested{}, w.now()); f == NotFollowing || f == NoVote || !w.face(s.Leader) {
-		return idlePause
+		return tasks.Aligned(idlePause)
 	}
 	now := w.now()
 	quiet := now.Sub(s.Appended)
-	if quiet <= Silence {
+	switch held, closed := w.lifeline(s); {
+	case !closed.IsZero() && now.Sub(closed) <= Silence:
+		return w.hurry(ctx, s, closed)
+	case held && quiet <= Silence:
+		if now.Sub(w.asked) > w.pause-idlePause/2 {
+			w.question(echoWait)
+		}
+		return tasks.Aligned(idlePause)
+	case quiet <= Silence:
 		due := w.pause - now.Sub(w.asked)
 		if from := s.Appended.Add(AskAfter); !w.asked.After(from) {
 			due = min(due, from.Sub(now)+time.Millisecond)
@@ -110,7 +129,7 @@ func (w *Watch) look(ctx context.Context) time.Duration {
 			return min(due, Silence-quiet+time.Millisecond)
 		}
 	}
-	w.question()
+	w.question(echoWait)
 	if quiet > Silence {
 		w.doubt = doubt{s.about(), w.judge(ctx)}
 		return doubtPause
@@ -152,7 +171,10 @@ func (w *Watch) turnTo(to target) {
 	if w.socket != nil {
 		_ = w.socket.Close()
 	}
-	w.socket, w.at, w.asked = nil, to, time.Time{}
+	if w.release != nil {
+		w.release()
+	}
+	w.socket, w.at, w.asked, w.release = nil, to, time.Time{}, nil
 	w.mu.Lock()
 	w.eye = Sight{}
 	w.mu.Unlock()
@@ -165,11 +187,14 @@ func (w *Watch) turnTo(to target) {
 		return
 	}
 	w.socket = echo.NewSocket(conn, w.now)
+	if w.out.Lifeline != nil {
+		w.release = w.holdLifeline(to)
+	}
 }
 
 // question asks the port once and keeps what was seen.
-func (w *Watch) question() {
-	reply, err := w.socket.Ask(echoWait)
+func (w *Watch) question(wait time.Duration) {
+	reply, err := w.socket.Ask(wait)
 	w.asked = reply.Sent
 	if err != nil {
 		w.turnTo(target{})
@@ -182,7 +207,11 @@ func (w *Watch) question() {
 	case echo.Silent:
 		w.pause = echoAgain
 	case echo.Echoed:
-		w.eye = Sight{Echoed: reply.Sent, EchoOf: reply.Incarnation}
+		if w.eye.Closed.Before(reply.Sent) {
+			w.eye = Sight{}
+		}
+		w.eye.Echoed, w.eye.EchoOf, w.eye.Refused = reply.Sent, reply.Incarnation, time.Time{}
+		w.roundTrip = w.now().Sub(reply.Sent)
 	case echo.Refused:
 		w.eye.Refused = reply.Sent
 	}

@@ -43,7 +43,7 @@ const leads, watches = "10.0.0.3:1", "10.0.0.1:1"
 
 // watch has a voter watch a leader on a simulated network for the length of a test. The
 // leader's process ends with the last of what is returned.
-func watch(t *testing.T) (sim *netsim.Network, w *Watch, engine *lone, die func()) {
+func watch(t *testing.T, change ...func(*Outside)) (sim *netsim.Network, w *Watch, engine *lone, die func()) {
 	sim = netsim.New(1)
 	sim.Delay(time.Millisecond, time.Millisecond)
 	port := sim.Listen(leads)
@@ -59,10 +59,14 @@ func watch(t *testing.T) (sim *netsim.Network, w *Watch, engine *lone, die func(
 		}
 	}()
 	engine = &lone{}
-	w = New(node(1), engine, Outside{
+	out := Outside{
 		Dial:    func(to string) (net.Conn, error) { return sim.Dial(watches, to), nil },
 		Resolve: func(fsm.NodeID) (string, bool) { return leads, true },
-	}, slog.New(slog.DiscardHandler), time.Now)
+	}
+	for _, c := range change {
+		c(&out)
+	}
+	w = New(node(1), engine, out, slog.New(slog.DiscardHandler), time.Now)
 	ctx, stop := context.WithCancel(context.Background())
 	ended := make(chan struct{})
 	go func() { defer close(ended); w.Run(ctx) }()

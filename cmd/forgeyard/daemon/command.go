@@ -135,7 +135,7 @@ func givenFlags(cmd *cobra.Command) map[string]string {
 // run opens what the configuration names, runs the daemon until told ends or it fails, which
 // it tells, and stops it. Of out it is given the logger, the version, the exit and who hears the phase.
 func run(told context.Context, tell func(), cfg config.Config, start Start, out Outside) (err error) {
-	out.Now, out.Tracer, out.Probe = time.Now, trace.Discard, echo.DialUDP
+	out.Now, out.Tracer, out.Probe, out.Lifeline = time.Now, trace.Discard, echo.DialUDP, echo.DialTCP
 	stopTracing, err := startTracing(cfg, out.Version.Version, out.Logger)
 	if err != nil {
 		return err
@@ -206,6 +206,11 @@ func open(out *Outside, cfg config.Config) (err error) {
 	if distributed {
 		if out.Cluster, err = net.ListenPacket("udp", cfg.Cluster.Listen); err != nil {
 			return portError("cluster.listen", cfg.Cluster.Listen, err)
+		}
+		if cfg.Cluster.EarlyElection { // after the API, which may have the same TCP port
+			if out.Lifelines, err = net.Listen("tcp", cfg.Cluster.Listen); err != nil {
+				out.Logger.Warn("the TCP port of cluster.listen could not be opened; a crash of this node is noticed about 100 ms later", "error", err)
+			}
 		}
 	}
 	if out.Identity == nil {

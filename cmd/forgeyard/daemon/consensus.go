@@ -14,6 +14,7 @@ import (
 	"github.com/forgeyard/forgeyard/cluster/raftnode"
 	"github.com/forgeyard/forgeyard/cluster/raftnode/early"
 	"github.com/forgeyard/forgeyard/fsm"
+	"github.com/forgeyard/forgeyard/transport/echo"
 	"github.com/forgeyard/forgeyard/transport/pki"
 	"github.com/forgeyard/forgeyard/transport/rafttransport"
 )
@@ -77,6 +78,10 @@ func (d *Daemon) openRaft(ctx context.Context) (err error) {
 	}
 	d.endpoint.SetResolver(d.directory.Resolve)
 	d.onStop("the nodes' endpoint", func(context.Context) error { return d.endpoint.Close() })
+	if l := d.out.Lifelines; l != nil {
+		d.work.Go(func() { echo.ServeLifelines(l, d.self.Incarnation) })
+		d.onStop("the lifelines", func(context.Context) error { return l.Close() })
+	}
 	joiner := &membership.Joiner{Control: d.endpoint, Seeds: d.cfg.Cluster.Seeds, Member: d.member(), Logger: d.log}
 	if d.start.Bootstrap {
 		if err := joiner.CheckNoCluster(ctx); err != nil {
@@ -134,7 +139,7 @@ func (d *Daemon) early() *early.Outside {
 	if !d.cfg.Cluster.EarlyElection || d.out.Probe == nil {
 		return nil
 	}
-	return &early.Outside{Dial: d.out.Probe, Resolve: d.directory.Resolve}
+	return &early.Outside{Dial: d.out.Probe, Resolve: d.directory.Resolve, Lifeline: d.out.Lifeline}
 }
 
 // join redeems the token, if this start has one, and asks for the log until it comes. An

@@ -47,6 +47,9 @@ type Outside struct {
 	Identity *pki.Identity  // nil in standalone mode without a certificate
 	Probe    echo.Dial      // asks other nodes' ports for early election; nil: there is none
 
+	Lifelines net.Listener      // TCP, on the address of Cluster: other voters hold lifelines to it; nil serves none
+	Lifeline  echo.DialLifeline // reaches the leader's; nil holds none
+
 	Tracer  trace.Tracer
 	Logger  *slog.Logger
 	Now     func() time.Time
@@ -235,7 +238,7 @@ func (d *Daemon) fail(err error) {
 // close closes what no part has taken over. Closing twice is harmless.
 func (o Outside) close() error {
 	var errs []error
-	for _, c := range []interface{ Close() error }{o.Admin, o.API, o.Cluster, o.Agents} {
+	for _, c := range []interface{ Close() error }{o.Admin, o.API, o.Cluster, o.Agents, o.Lifelines} {
 		if c == nil {
 			continue
 		}

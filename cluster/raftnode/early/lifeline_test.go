@@ -1,0 +1,117 @@
+// A closed lifeline stands in for the silence, and for nothing else.
+
+package early
+
+import (
+	"context"
+	"net"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/forgeyard/forgeyard/fsm"
+)
+
+func TestClosedLifelineInTheRule(t *testing.T) {
+	const ms = time.Millisecond
+	for name, change := range map[string]func(*scene){
+		"closed and refused":          func(*scene) {},
+		"an append was in flight":     func(c *scene) { c.s.Appended = c.eye.Closed.Add(ms) },
+		"not closed":                  func(c *scene) { c.eye.Closed, c.wants = time.Time{}, Appending },
+		"closed by another process":   func(c *scene) { c.eye.ClosedBy, c.wants = process(9), Appending },
+		"not refused":                 func(c *scene) { c.eye.Refused, c.wants = time.Time{}, Appending },
+		"refused before the close":    func(c *scene) { c.eye.Refused, c.wants = c.eye.Closed.Add(-ms), Appending },
+		"an append after the refusal": func(c *scene) { c.s.Appended, c.wants = c.eye.Refused.Add(1), Appending },
+		"appends go on, refused between them": func(c *scene) {
+			c.s.Appended = c.eye.Closed.Add(inFlight + 1)
+			c.eye.Refused, c.now, c.wants = c.s.Appended.Add(ms), c.s.Appended.Add(2*ms), Appending
+		},
+		"no echo before":          func(c *scene) { c.eye.EchoOf, c.wants = fsm.IncarnationID{}, NoEcho },
+		"nobody else says so":     func(c *scene) { c.said, c.wants = nil, Minority },
+		"a campaign a moment ago": func(c *scene) { c.rest.Campaigned, c.wants = c.now.Add(-time.Second), Resting },
+	} {
+		t.Run(name, func(t *testing.T) {
+			c := gone()
+			c.eye.Closed, c.eye.ClosedBy, c.eye.Refused, c.now = zero.Add(5*ms), process(3), zero.Add(7*ms), zero.Add(8*ms)
+			change(&c)
+			require.Equal(t, c.wants, c.decide())
+		})
+	}
+}
+
+// lifelines gives a watch lifelines in memory, and closes the newest.
+type lifelines struct{ far atomic.Pointer[net.Conn] }
+
+func (l *lifelines) attach(out *Outside) {
+	out.Lifeline = func(context.Context, string) (net.Conn, error) {
+		near, far := net.Pipe()
+		l.far.Store(&far)
+		of := process(3)
+		go func() { _, _ = far.Write(append([]byte("Forgeyard lifeline 1"), of[:]...)) }()
+		return near, nil
+	}
+}
+
+func (l *lifelines) close() { _ = (*l.far.Load()).Close() }
+
+func TestDeathIsSeenAtOnceByItsLifeline(t *testing.T) {
+	for alive := 1050 * time.Millisecond; alive < 3*time.Second; alive += 170 * time.Millisecond {
+		for _, portLater := range []time.Duration{0, 3 * time.Millisecond} {
+			synctest.Test(t, func(t *testing.T) {
+				var l lifelines
+				sim, w, _, die := watch(t, l.attach)
+				<-time.After(alive)
+				if portLater > 0 { // the kernel closes the port after the lifeline
+					sim.CutOneWay(watches, leads)
+				}
+				die()
+				l.close()
+				<-time.After(portLater)
+				sim.Heal(watches, leads)
+				<-time.After(10 * time.Millisecond)
+				require.True(t, w.Testify().Gone)
+			})
+		}
+	}
+}
+
+func TestLivingLeaderOutlastsItsLifeline(t *testing.T) {
+	for name, fault := range map[string]func(*lone, func(bool)){
+		"it is paused":              func(engine *lone, _ func(bool)) { engine.fallSilent() },
+		"its questions are refused": func(_ *lone, reject func(bool)) { reject(true) },
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				var l lifelines
+				sim, w, engine, _ := watch(t, l.attach)
+				<-time.After(1300 * time.Millisecond)
+				first := l.far.Load()
+				fault(engine, func(on bool) { sim.Reject(leads, on) })
+				l.close()
+				for range 2000 {
+					<-time.After(time.Millisecond)
+					require.False(t, w.Testify().Gone)
+				}
+				require.NotSame(t, first, l.far.Load(), "another lifeline is held")
+			})
+		})
+	}
+}
+
+// A firewall, or a leader of an older build, allows no lifeline.
+func TestSilenceServesWithoutALifeline(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var dials atomic.Int32
+		_, w, _, die := watch(t, func(out *Outside) {
+			out.Lifeline = func(context.Context, string) (net.Conn, error) { dials.Add(1); return nil, net.ErrClosed }
+		})
+		<-time.After(time.Minute)
+		require.EqualValues(t, 6, dials.Load(), "the attempts back off")
+		die()
+		<-time.After(Silence + 5*time.Millisecond)
+		require.True(t, w.Testify().Gone)
+	})
+}
