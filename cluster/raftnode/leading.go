@@ -14,6 +14,7 @@ import (
 	"github.com/forgeyard/forgeyard/cluster"
 	"github.com/forgeyard/forgeyard/fsm"
 	"github.com/forgeyard/forgeyard/migrations/mutant"
+	"github.com/forgeyard/forgeyard/transport/tasks"
 )
 
 // The library's notifications are hints, the state is read; these back them up.
@@ -52,7 +53,10 @@ func (n *Node) drainNotifications(transitions <-chan bool) {
 		select {
 		case <-n.stop.Done():
 			return
-		case <-transitions:
+		case leads := <-transitions:
+			if !leads {
+				n.appending(0) // sent later, an append of this term would put off the followers' election
+			}
 			n.hints.Notify()
 			n.turn()
 		}
@@ -101,7 +105,7 @@ func (n *Node) leadershipPause() time.Duration {
 	if n.raft.State() == raft.Leader && (n.failure.Load() != nil || n.readyTerm.Load() != n.raft.CurrentTerm()) {
 		return leadershipPoll
 	}
-	return leadershipReload
+	return tasks.Aligned(leadershipReload)
 }
 
 // establish makes a term count. The barrier may take as long as the state

@@ -28,7 +28,8 @@ type logStore struct {
 	// written any more.
 	dead atomic.Bool
 
-	wrote func([]*raft.Log)
+	writing func(last uint64) // before a write of entries; may be nil
+	wrote   func([]*raft.Log)
 
 	logWrite, stableWrite timer
 	otherWrites           several // deletions, snapshots, the high-water mark
@@ -37,6 +38,9 @@ type logStore struct {
 func (s *logStore) StoreLog(entry *raft.Log) error { return s.StoreLogs([]*raft.Log{entry}) }
 
 func (s *logStore) StoreLogs(entries []*raft.Log) error {
+	if s.writing != nil && len(entries) > 0 {
+		s.writing(entries[len(entries)-1].Index)
+	}
 	s.logWrite.start(s.now())
 	defer s.logWrite.stop()
 	if err := s.write(func() error { return s.LogStore.StoreLogs(entries) }); err != nil {

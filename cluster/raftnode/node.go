@@ -97,7 +97,7 @@ func (n *Node) start() error {
 	if n.cfg.WrapLog != nil {
 		inner = n.cfg.WrapLog(inner)
 	}
-	n.log = &logStore{LogStore: inner, now: n.cfg.Now, broken: n.logBroken, failed: n.logFailed, wrote: n.volume.wrote}
+	n.log = &logStore{LogStore: inner, now: n.cfg.Now, broken: n.logBroken, failed: n.logFailed, writing: n.appending, wrote: n.volume.wrote}
 	log, err := n.installed()
 	if err != nil {
 		return err
@@ -146,6 +146,13 @@ func (n *Node) start() error {
 	n.marks.Go(n.markLoop)
 	n.loops.Go(n.watch)
 	return nil
+}
+
+// appending lets a transport hold back the appends that repeat a commit index, until the log grows; 0 holds none back.
+func (n *Node) appending(last uint64) {
+	if t, ok := n.cfg.Transport.(interface{ Appending(uint64) }); ok {
+		t.Appending(last)
+	}
 }
 
 // Self implements cluster.Backend.
@@ -226,7 +233,9 @@ func (n *Node) shutdown() error {
 	// It outlives this call when the disk hangs, and then closes the store when the disk is back, so that
 	// another process can open it; its error is the log's.
 	go func() {
-		err := n.raft.Shutdown().Error()
+		stopping := n.raft.Shutdown()
+		n.appending(0) // the library waits for its appends
+		err := stopping.Error()
 		close(n.ended)
 		n.calls.drain(drainBound)
 		n.marks.Wait()

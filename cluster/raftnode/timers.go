@@ -21,7 +21,7 @@ type Timers struct {
 
 // DefaultTimers are the shipped timers: a failover ends within about 1.5 s.
 // The leader repeats its commit index to every follower each CommitTimeout, also
-// when nothing happens: most of what an idle fleet costs. 100 ms is the most that
+// when nothing happens; the transport holds those repeats back. 100 ms is the most that
 // lets a follower's proofs, which wait for what was committed, stay well within
 // ConfirmationBound.
 func DefaultTimers() Timers {

@@ -60,6 +60,7 @@ type Transport struct {
 
 	progress progress
 	heard    heard
+	repeats  repeats
 }
 
 var (
@@ -129,6 +130,8 @@ func (t *Transport) AppendEntries(id raft.ServerID, _ raft.ServerAddress, req *r
 	kind, wait := laneAppend, t.cfg.AppendTimeout
 	if isHeartbeat(req) {
 		kind, wait = laneHeartbeat, t.cfg.HeartbeatTimeout
+	} else {
+		t.repeats.wait(t.ctx.Done(), id, req)
 	}
 	sent, err := t.roundTrip(id, kind, wait, encodeAppend(req), func(b []byte) (raft.RPCHeader, error) {
 		return decodeAppendResponse(b, resp)
@@ -144,6 +147,9 @@ func (t *Transport) AppendEntries(id raft.ServerID, _ raft.ServerAddress, req *r
 			return err
 		}
 		t.progress.acknowledged(node, req, sent, t.cfg.Now())
+		if kind == laneAppend {
+			t.repeats.acknowledged(id, req)
+		}
 	case !resp.NoRetryBackoff:
 		return errNotStored
 	}

@@ -1,0 +1,82 @@
+// Repeats: an empty append that tells a follower nothing new waits, so that an idle leader sends only heartbeats.
+
+package rafttransport
+
+import (
+	"sync"
+	"time"
+
+	"github.com/hashicorp/raft"
+
+	"github.com/forgeyard/forgeyard/transport/tasks"
+)
+
+// repeatEvery is the longest that a repeat waits. It is how a follower that has restarted learns the commit index of an idle log.
+const repeatEvery = 2 * time.Second
+
+// repeats holds back the commit index that the library sends to every follower each CommitTimeout. A repeat is only
+// delayed, never answered here: the library counts every answer as contact with the follower.
+type repeats struct {
+	mu      sync.Mutex
+	last    uint64                  // the newest entry of this node's log; 0 holds nothing back
+	changed chan struct{}           // closed when last is set
+	settled map[raft.ServerID]point // what each follower has stored and knows to be committed
+}
+
+// point is an index in the log of the leader of a term.
+type point struct{ term, index uint64 }
+
+// Appending tells the transport that this node's log is about to end at index. From then on, an empty append that a
+// follower has acknowledged before waits until the next call, or two seconds. Index 0 holds nothing back: use it when
+// leadership ends.
+func (t *Transport) Appending(index uint64) {
+	r := &t.repeats
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.last = index
+	if r.changed != nil {
+		close(r.changed)
+		r.changed = nil
+	}
+}
+
+// settles is the point that a request declares committed, if it carries no entries and leaves none uncommitted.
+func settles(req *raft.AppendEntriesRequest) point {
+	if len(req.Entries) > 0 || req.PrevLogEntry != req.LeaderCommitIndex {
+		return point{}
+	}
+	return point{req.Term, req.PrevLogEntry}
+}
+
+// wait delays a request if it is a repeat.
+func (r *repeats) wait(closed <-chan struct{}, id raft.ServerID, req *raft.AppendEntriesRequest) {
+	at := settles(req)
+	r.mu.Lock()
+	repeat := at.index != 0 && at.index == r.last && at == r.settled[id]
+	delete(r.settled, id) // until it is acknowledged again
+	if repeat && r.changed == nil {
+		r.changed = make(chan struct{})
+	}
+	changed := r.changed
+	r.mu.Unlock()
+	if !repeat {
+		return
+	}
+	due := time.NewTimer(tasks.Aligned(repeatEvery))
+	defer due.Stop()
+	select {
+	case <-due.C:
+	case <-changed:
+	case <-closed:
+	}
+}
+
+// acknowledged notes a request that the follower has accepted.
+func (r *repeats) acknowledged(id raft.ServerID, req *raft.AppendEntriesRequest) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if r.settled == nil {
+		r.settled = map[raft.ServerID]point{}
+	}
+	r.settled[id] = settles(req)
+}
