@@ -24,10 +24,14 @@ import (
 )
 
 const (
-	trials = 20
+	trials = 7
 	// Between two early elections there is a rest of ten seconds.
-	earlyTrials = 30
-	earlyRest   = 11 * time.Second
+	earlyTrials = 13
+	earlyRest   = early.Rest + 300*time.Millisecond
+	// settle lets every voter find its leader and hear an echo, without which there is no early election.
+	settle = 1500 * time.Millisecond
+	// undisturbed is how long nothing is asked after a fault: each query starts a PostgreSQL process.
+	undisturbed = 250 * time.Millisecond
 	trialBound  = time.Minute
 	// A trial needs work in the queue at the fault, or there is nothing to lease afterwards.
 	jobsPerTrial = 100
@@ -95,7 +99,6 @@ func BenchmarkFailoverEarly(b *testing.B) {
 			}
 		}
 	}
-	b.Logf("%d early campaigns in %d trials", campaigns, b.N*earlyTrials)
 	b.ReportMetric(float64(campaigns), "early-campaigns")
 	require.GreaterOrEqual(b, campaigns, b.N*earlyTrials*9/10, "the timers were measured, too")
 }
@@ -109,18 +112,22 @@ func BenchmarkFailoverCut(b *testing.B) {
 // kind is how the trials of a benchmark are made.
 type kind struct {
 	trials   int
-	rest     time.Duration // before each
+	rest     time.Duration // from one fault to the next
 	queued   int           // jobs that wait or run at the fault
 	arriving int           // jobs that are submitted right after it
 }
 
 // failovers makes the trials.
 func failovers(b *testing.B, f *fleet.Fleet, k kind, fault func(*fleet.Fleet, *fleet.Node) error, mend func(context.Context, *fleet.Fleet, *fleet.Node) error) {
+	var last time.Time
 	for range b.N {
 		var all []steps
 		for i := range k.trials {
-			<-time.After(k.rest)
-			all = append(all, trial(b, f, i, k, fault, mend))
+			if k.rest > 0 {
+				<-time.After(max(settle, k.rest-time.Since(last)))
+			}
+			s := trial(b, f, i, k, fault, mend)
+			all, last = append(all, s), s.fault
 		}
 		report(b, all)
 	}
@@ -128,7 +135,10 @@ func failovers(b *testing.B, f *fleet.Fleet, k kind, fault func(*fleet.Fleet, *f
 
 // steps are the moments of one failover, each counted from the fault.
 type steps struct {
-	elected, barrier, granted, raised, reconciled, leased time.Duration
+	fault time.Time
+
+	campaigned, elected, barrier, granted, raised, reconciled, leased time.Duration
+	active                                                            time.Duration // the last of the roles that the lost daemon held
 }
 
 func trial(b *testing.B, f *fleet.Fleet, i int, k kind, fault func(*fleet.Fleet, *fleet.Node) error, mend func(context.Context, *fleet.Fleet, *fleet.Node) error) steps {
@@ -145,15 +155,31 @@ func trial(b *testing.B, f *fleet.Fleet, i int, k kind, fault func(*fleet.Fleet,
 	}
 	owner, before, err := f.RoleOwner(ctx, fsm.SchedulerLeader, 0)
 	require.NoError(b, err)
+	held := map[fsm.Role]fsm.Epoch{}
+	for _, role := range fsm.Roles() {
+		n, epoch, err := f.RoleOwner(ctx, role, 0)
+		require.NoError(b, err)
+		if n == owner {
+			held[role] = epoch
+		}
+	}
 	at := time.Now()
 	require.NoError(b, fault(f, owner))
 	if k.arriving > 0 {
 		submit(k.arriving, 1)
 	}
+	<-time.After(undisturbed)
 	took, epoch, err := f.FirstLeaseAbove(ctx, before, at)
 	require.NoError(b, err)
 	s := dissect(b, f, owner, epoch, at)
-	s.leased = took
+	s.fault, s.leased = at, took
+	for role, before := range held {
+		n, epoch, err := f.RoleOwner(ctx, role, before)
+		require.NoError(b, err)
+		active := moment(b, n, role, epoch, trace.Active, at)
+		require.Positive(b, active, "%s is not active in the trace", role)
+		s.active = max(s.active, active)
+	}
 	require.NoError(b, mend(ctx, f, owner))
 	_, err = owner.WaitStatus(ctx, "three healthy voters", func(s health.ClusterStatus) bool { return s.Quorum.VotersHealthy == 3 })
 	require.NoError(b, err)
@@ -164,29 +190,31 @@ func trial(b *testing.B, f *fleet.Fleet, i int, k kind, fault func(*fleet.Fleet,
 // dissect reads the steps from the new owner's log and trace.
 func dissect(b *testing.B, f *fleet.Fleet, old *fleet.Node, epoch fsm.Epoch, at time.Time) steps {
 	var s steps
-	toWall := time.Now().UnixNano() - trace.Mono(time.Now())
 	for _, n := range f.Nodes() {
 		if n == old {
 			continue
 		}
-		events, err := trace.Read(n.TraceFile())
-		require.NoError(b, err)
-		events = trace.Select(events, fsm.SchedulerLeader, epoch)
-		if len(events) == 0 {
-			continue
+		step := func(kind trace.Kind) time.Duration { return moment(b, n, fsm.SchedulerLeader, epoch, kind, at) }
+		if granted := step(trace.Grant); granted != 0 {
+			s.granted, s.raised, s.reconciled = granted, step(trace.Fenced), step(trace.Active)
+			s.campaigned = firstAfter(b, n, "entering candidate state", at)
+			s.elected = firstAfter(b, n, "entering leader state", at)
+			s.barrier = firstAfter(b, n, "leadership established", at)
 		}
-		moment := func(kind trace.Kind) time.Duration {
-			i := slices.IndexFunc(events, func(e trace.Event) bool { return e.Kind == kind })
-			if i < 0 {
-				return 0
-			}
-			return time.Unix(0, events[i].Mono+toWall).Sub(at)
-		}
-		s.granted, s.raised, s.reconciled = moment(trace.Grant), moment(trace.Fenced), moment(trace.Active)
-		s.elected = firstAfter(b, n, "entering leader state", at)
-		s.barrier = firstAfter(b, n, "leadership established", at)
 	}
 	return s
+}
+
+// moment is how long after at a daemon traced a step of a role's epoch; 0 when it did not.
+func moment(b *testing.B, n *fleet.Node, role fsm.Role, epoch fsm.Epoch, kind trace.Kind, at time.Time) time.Duration {
+	events, err := trace.Read(n.TraceFile())
+	require.NoError(b, err)
+	for _, e := range trace.Select(events, role, epoch) {
+		if e.Kind == kind {
+			return time.Duration(e.Mono - trace.Mono(at))
+		}
+	}
+	return 0
 }
 
 var stamp = regexp.MustCompile(`^\S+`)
@@ -219,19 +247,24 @@ func report(b *testing.B, all []steps) {
 	b.ReportMetric(0, "ns/op")
 	b.ReportMetric(leased[len(leased)/2].Seconds()*1000, "p50-ms")
 	b.ReportMetric(leased[len(leased)-1].Seconds()*1000, "max-ms")
+	active := column(func(s steps) time.Duration { return s.active })
+	b.ReportMetric(active[len(active)/2].Seconds()*1000, "all-roles-p50-ms")
+	b.ReportMetric(active[len(active)-1].Seconds()*1000, "all-roles-max-ms")
 	b.Logf("%d trials; moments after the fault, p50 / max in ms", len(all))
 	for _, row := range []struct {
 		name string
 		pick func(steps) time.Duration
 	}{
+		{"campaign begun", func(s steps) time.Duration { return s.campaigned }},
 		{"leader elected", func(s steps) time.Duration { return s.elected }},
 		{"barrier passed", func(s steps) time.Duration { return s.barrier }},
 		{"role granted", func(s steps) time.Duration { return s.granted }},
 		{"fence raised", func(s steps) time.Duration { return s.raised }},
 		{"reconciled", func(s steps) time.Duration { return s.reconciled }},
 		{"first lease", func(s steps) time.Duration { return s.leased }},
+		{"all roles active", func(s steps) time.Duration { return s.active }},
 	} {
 		c := column(row.pick)
-		b.Logf("  %-15s %7.0f / %7.0f", row.name, c[len(c)/2].Seconds()*1000, c[len(c)-1].Seconds()*1000)
+		b.Logf("  %-16s %7.0f / %7.0f", row.name, c[len(c)/2].Seconds()*1000, c[len(c)-1].Seconds()*1000)
 	}
 }

@@ -3,9 +3,9 @@
 package fleetbench
 
 import (
-	"context"
 	"fmt"
 	"os"
+	"path/filepath"
 	"strconv"
 	"strings"
 	"testing"
@@ -16,55 +16,67 @@ import (
 	"github.com/forgeyard/forgeyard/testkit/fleet"
 )
 
-// idleFor is how long CPU time is counted.
-const idleFor = 30 * time.Second
+const (
+	idleAfter = 4 * time.Second  // the start is over by then
+	idleFor   = 15 * time.Second // how long CPU time is counted
+)
 
-// BenchmarkIdleDaemon reports resident memory and CPU of the leader and of a
-// follower in a fleet without work.
+// BenchmarkIdleDaemon reports resident memory, CPU and context switches of the leader and of the busier follower
+// in a fleet without work. Where it is privileged the daemons reach each other directly, as in production. Otherwise
+// a relay is between them, which passes no lifelines.
 func BenchmarkIdleDaemon(b *testing.B) {
-	f := startFleet(b)
-	ctx, cancel := context.WithTimeout(context.Background(), 2*idleFor)
-	defer cancel()
-	leader, err := f.Leader(ctx)
+	f := startFleetWith(b, fleet.Options{Namespaces: fleet.Privileged()})
+	leader, err := f.Leader(b.Context())
 	require.NoError(b, err)
+	<-time.After(idleAfter)
 	for range b.N {
-		before := map[*fleet.Node]time.Duration{}
+		before := map[*fleet.Node]usage{}
 		for _, n := range f.Nodes() {
-			before[n] = cpuTime(b, n.PID())
+			before[n] = usageOf(b, n.PID())
 		}
-		select {
-		case <-time.After(idleFor):
-		case <-ctx.Done():
-		}
-		var follower *fleet.Node
+		<-time.After(idleFor)
+		figures := map[string]float64{}
 		for _, n := range f.Nodes() {
-			used := 100 * (cpuTime(b, n.PID()) - before[n]).Seconds() / idleFor.Seconds()
-			b.Logf("%s (leader: %v): %.1f MiB resident, %.2f %% of a core", n.Name, n == leader, resident(b, n.PID()), used)
+			now, part := usageOf(b, n.PID()), "follower"
 			if n == leader {
-				b.ReportMetric(used, "leader-cpu-%")
-				b.ReportMetric(resident(b, n.PID()), "leader-MiB")
-			} else if follower == nil {
-				follower = n
-				b.ReportMetric(used, "follower-cpu-%")
-				b.ReportMetric(resident(b, n.PID()), "follower-MiB")
+				part = "leader"
 			}
+			for unit, v := range map[string]float64{
+				"-cpu-%":      100 * (now.cpu - before[n].cpu).Seconds() / idleFor.Seconds(),
+				"-switches/s": float64(now.switches-before[n].switches) / idleFor.Seconds(),
+				"-MiB":        resident(b, n.PID()),
+			} {
+				figures[part+unit] = max(figures[part+unit], v)
+			}
+		}
+		for unit, v := range figures {
+			b.ReportMetric(v, unit)
 		}
 	}
 	b.ReportMetric(0, "ns/op")
 }
 
-// clockTick is USER_HZ, which Linux fixes at 100 for /proc.
-const clockTick = 10 * time.Millisecond
+// usage is what the threads of a process have used so far.
+type usage struct {
+	cpu      time.Duration
+	switches int64
+}
 
-func cpuTime(b *testing.B, pid int) time.Duration {
-	text, err := os.ReadFile(fmt.Sprintf("/proc/%d/stat", pid))
+// usageOf reads the scheduler's own counts: /proc/PID/stat has only hundredths of a second.
+func usageOf(b *testing.B, pid int) (sum usage) {
+	threads, err := filepath.Glob(fmt.Sprintf("/proc/%d/task/*/schedstat", pid))
 	require.NoError(b, err)
-	fields := strings.Fields(string(text[strings.LastIndexByte(string(text), ')')+2:]))
-	user, err := strconv.Atoi(fields[11])
-	require.NoError(b, err)
-	system, err := strconv.Atoi(fields[12])
-	require.NoError(b, err)
-	return time.Duration(user+system) * clockTick
+	require.NotEmpty(b, threads)
+	for _, file := range threads {
+		text, err := os.ReadFile(file)
+		require.NoError(b, err)
+		var ran, waited, switches int64
+		_, err = fmt.Sscan(string(text), &ran, &waited, &switches)
+		require.NoError(b, err)
+		sum.cpu += time.Duration(ran)
+		sum.switches += switches
+	}
+	return sum
 }
 
 func resident(b *testing.B, pid int) float64 {
