@@ -10,6 +10,7 @@ import (
 
 	"github.com/forgeyard/forgeyard/cluster"
 	"github.com/forgeyard/forgeyard/fsm"
+	"github.com/forgeyard/forgeyard/transport/tasks"
 )
 
 // proposalBackoff is the minimum time between a failed proposal and the next.
@@ -135,7 +136,7 @@ func (l *leadership) propose(p fsm.Proposal) (cluster.Commit, bool) {
 // wait returns true at the next wake-up or after pace, once the view has reached index. A plan from an
 // older view would repeat the same proposals.
 func (l *leadership) wait(index uint64, pace time.Duration) bool {
-	again := time.NewTicker(pace)
+	again := tasks.NewTicker(pace)
 	defer again.Stop()
 	for {
 		select {

@@ -4,9 +4,9 @@ package actors
 
 import (
 	"context"
-	"time"
 
 	"github.com/forgeyard/forgeyard/fsm"
+	"github.com/forgeyard/forgeyard/transport/tasks"
 )
 
 // startNotifier starts the notifier goroutine; stopNotifier cancels it and Stop waits for it. It never
@@ -24,7 +24,7 @@ func (s *System) startNotifier() {
 }
 
 func (s *System) notify(ctx context.Context, trees, views <-chan struct{}) {
-	reload := time.NewTicker(s.cfg.Reload)
+	reload := tasks.NewTicker(s.cfg.Reload)
 	defer reload.Stop()
 	seen := map[fsm.Role]unassignable{}
 	for {

@@ -199,7 +199,7 @@ func (s *Service) refresh(seen *seenView) time.Duration {
 	if age <= ConfirmationBound {
 		s.feedAll(event{kind: evConfirmed})
 	}
-	next := reloadInterval
+	next := reloadInterval - time.Duration(now.UnixNano())%reloadInterval // with the daemon's other timers
 	for _, rs := range s.roles {
 		next = min(next, rs.fire(now))
 	}

@@ -7,13 +7,14 @@ import (
 	"time"
 
 	"github.com/forgeyard/forgeyard/transport/pki"
+	"github.com/forgeyard/forgeyard/transport/tasks"
 )
 
 // recheckInterval bounds how long a connection outlives a revocation or a replaced file.
 const recheckInterval = time.Second
 
 func (e *Endpoint) recheckLoop() {
-	tick := time.NewTicker(recheckInterval)
+	tick := tasks.NewTicker(recheckInterval)
 	defer tick.Stop()
 	for {
 		select {

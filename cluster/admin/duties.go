@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/forgeyard/forgeyard/fsm"
+	"github.com/forgeyard/forgeyard/transport/tasks"
 )
 
 // dutyInterval is the longest pause between two looks, and the shortest after a failure.
@@ -17,7 +18,7 @@ const dutyInterval = time.Second
 func (o *Operator) Run(ctx context.Context) error {
 	changed, stop := o.cfg.Backend.Changes()
 	defer stop()
-	tick := time.NewTicker(dutyInterval)
+	tick := tasks.NewTicker(dutyInterval)
 	defer tick.Stop()
 	failure := ""
 	for {

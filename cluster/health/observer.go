@@ -10,6 +10,7 @@ import (
 	"github.com/forgeyard/forgeyard/cluster"
 	"github.com/forgeyard/forgeyard/cluster/placement"
 	"github.com/forgeyard/forgeyard/fsm"
+	"github.com/forgeyard/forgeyard/transport/tasks"
 )
 
 // Bounds of observing.
@@ -72,7 +73,7 @@ func (o *Observer) Run(ctx context.Context) {
 }
 
 func (o *Observer) every(ctx context.Context, d time.Duration, do func(context.Context)) {
-	tick := time.NewTicker(d)
+	tick := tasks.NewTicker(d)
 	defer tick.Stop()
 	for {
 		do(ctx)

@@ -10,6 +10,7 @@ import (
 
 	"github.com/forgeyard/forgeyard/fsm"
 	"github.com/forgeyard/forgeyard/transport"
+	"github.com/forgeyard/forgeyard/transport/tasks"
 )
 
 // Pace of the repair loop, under the hints that wake it.
@@ -33,7 +34,7 @@ func (r *Registrar) repairLoop(ctx context.Context) {
 	again := time.NewTimer(repairReload)
 	defer again.Stop()
 	for {
-		pause := repairReload
+		pause := tasks.Aligned(repairReload)
 		if _, leads := r.cfg.Engine.Leadership(); leads && r.repair(ctx) {
 			pause = repairInterval
 		}

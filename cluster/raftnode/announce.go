@@ -9,6 +9,7 @@ import (
 
 	"github.com/forgeyard/forgeyard/cluster"
 	"github.com/forgeyard/forgeyard/fsm"
+	"github.com/forgeyard/forgeyard/transport/tasks"
 )
 
 // announceLoop repeats until the committed member entry is what this process
@@ -32,7 +33,7 @@ func (n *Node) announceLoop() {
 		announced = announced || current
 
 		command := n.announcement(v, m, member)
-		wait := announceBackoffMax
+		wait := tasks.Aligned(announceBackoffMax)
 		if command != nil {
 			if err := n.propose(command, changed); err != nil {
 				n.cfg.Logger.Debug("announcement not committed yet", "error", err)

@@ -10,6 +10,7 @@ import (
 	"github.com/hashicorp/raft"
 
 	"github.com/forgeyard/forgeyard/cluster"
+	"github.com/forgeyard/forgeyard/transport/tasks"
 )
 
 // SnapshotPolicy says when the log is compacted: at whichever comes
@@ -62,7 +63,7 @@ func (v *volume) reset() { v.bytes.Store(0) }
 // after a membership change, else once per markInterval) and takes the
 // snapshots that are due by time or by bytes.
 func (n *Node) markLoop() {
-	tick := time.NewTicker(markInterval)
+	tick := tasks.NewTicker(markInterval)
 	defer tick.Stop()
 	config := n.machine.current().Config
 	period := time.NewTicker(snapshotPeriod)

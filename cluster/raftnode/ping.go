@@ -11,6 +11,7 @@ import (
 	"github.com/forgeyard/forgeyard/cluster"
 	"github.com/forgeyard/forgeyard/fsm"
 	"github.com/forgeyard/forgeyard/transport"
+	"github.com/forgeyard/forgeyard/transport/tasks"
 )
 
 const methodPing = "ping"
@@ -82,20 +83,22 @@ func (n *Node) pingLoop() {
 	due := time.NewTimer(cluster.PingInterval)
 	defer due.Stop()
 	for {
+		timed := false
 		select {
 		case <-n.stop.Done():
 			return
 		case <-changed: // perhaps this node was given a role
 		case <-due.C:
+			timed = true
 		}
 		leader, known := n.leader()
 		interval := n.pingInterval(leader, known)
-		if wait := interval - time.Since(last); wait > 0 {
-			due.Reset(wait)
+		if wait := interval - time.Since(last); wait > 0 && !timed {
+			due.Reset(min(wait, tasks.Aligned(interval)))
 			continue
 		}
 		last = time.Now()
-		due.Reset(interval)
+		due.Reset(tasks.Aligned(interval))
 		if !known || leader == n.cfg.Self.Node {
 			continue
 		}

@@ -8,6 +8,7 @@ import (
 	"github.com/hashicorp/raft"
 
 	"github.com/forgeyard/forgeyard/cluster"
+	"github.com/forgeyard/forgeyard/transport/tasks"
 )
 
 // watch looks twenty times per StallLimit. Heartbeats leave on goroutines of
@@ -24,7 +25,7 @@ import (
 // Each bound is exceeded by at most two looks.
 func (n *Node) watch() {
 	interval := max(n.cfg.StallLimit/20, time.Millisecond)
-	tick := time.NewTicker(interval)
+	tick := tasks.NewTicker(interval)
 	defer tick.Stop()
 	entry, vote, other := stall{timer: &n.log.logWrite}, stall{timer: &n.log.stableWrite}, stall{timer: &n.log.otherWrites.timer}
 	apply := stall{timer: &n.machine.busy}

@@ -14,6 +14,7 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/forgeyard/forgeyard/cluster"
+	"github.com/forgeyard/forgeyard/transport/tasks"
 )
 
 const (
@@ -55,7 +56,7 @@ func NewProjector(views Views, db Database, bus *Bus, logger *slog.Logger) *Proj
 func (p *Projector) Run(ctx context.Context) error {
 	hint, stop := p.views.Changes()
 	defer stop()
-	t := time.NewTicker(reloadEvery)
+	t := tasks.NewTicker(reloadEvery)
 	defer t.Stop()
 	for {
 		if _, leads := p.views.Leadership(); leads {

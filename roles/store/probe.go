@@ -12,6 +12,7 @@ import (
 	"github.com/jackc/pgx/v5/pgxpool"
 
 	"github.com/forgeyard/forgeyard/cluster"
+	"github.com/forgeyard/forgeyard/transport/tasks"
 )
 
 // probeRest is the least time between two probes, whoever asks for them.
@@ -46,21 +47,34 @@ func (p *prober) start() {
 
 func (p *prober) run(ctx context.Context) {
 	defer close(p.ended)
-	tick := time.NewTicker(p.cfg.ProbeInterval)
-	defer tick.Stop()
-	for ctx.Err() == nil {
+	interval := p.cfg.ProbeInterval
+	rest := min(interval/10, probeRest)
+	due := time.NewTimer(interval)
+	defer due.Stop()
+	for kicked := false; ctx.Err() == nil; {
+		begun := time.Now()
 		p.once(ctx)
-		// Everybody's failure is a hint. While the server is away they all fail, and each probe dials.
-		rest := time.NewTimer(min(p.cfg.ProbeInterval/10, probeRest))
-		select {
-		case <-ctx.Done():
-		case <-rest.C:
+		ended := time.Now()
+		if kicked {
+			// The roles' periodic work kicks once an interval, and its probe stands in for the timed one.
+			due.Reset(interval + rest - ended.Sub(begun))
+		} else {
+			due.Reset(min(tasks.Aligned(interval), interval-ended.Sub(begun)))
 		}
-		rest.Stop()
 		select {
 		case <-ctx.Done():
-		case <-tick.C:
+		case <-due.C:
+			kicked = false
 		case <-p.hint:
+			kicked = true
+		}
+		// Everybody's failure is a hint. While the server is away they all fail, and each probe dials.
+		if left := rest - time.Since(ended); left > 0 {
+			due.Reset(left)
+			select {
+			case <-ctx.Done():
+			case <-due.C:
+			}
 		}
 	}
 }

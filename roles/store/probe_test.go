@@ -118,3 +118,24 @@ func TestProbeSaysWhyOnce(t *testing.T) {
 		require.True(t, strings.Contains(log.String(), step.text), log.String())
 	}
 }
+
+// The roles commit once a second, also when idle, and each commit asks for a probe.
+func TestKickedProbeStandsInForTheTimedOne(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var probes atomic.Int32
+		p := newProber(Config{ProbeInterval: time.Second, Logger: slog.New(slog.DiscardHandler), Now: time.Now}, func(context.Context) error {
+			probes.Add(1)
+			return nil
+		})
+		p.start()
+		defer p.stop()
+		<-time.After(300 * time.Millisecond)
+		for range 10 {
+			p.kick()
+			<-time.After(time.Second)
+		}
+		require.EqualValues(t, 1+10, probes.Load())
+		<-time.After(5 * time.Second)
+		require.EqualValues(t, 1+10+6, probes.Load(), "the timer takes over")
+	})
+}

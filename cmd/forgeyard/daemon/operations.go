@@ -20,6 +20,7 @@ import (
 	"github.com/forgeyard/forgeyard/fsm"
 	"github.com/forgeyard/forgeyard/transport"
 	"github.com/forgeyard/forgeyard/transport/pki"
+	"github.com/forgeyard/forgeyard/transport/tasks"
 )
 
 // operations is the module's part of the daemon's state.
@@ -91,7 +92,7 @@ func (d *Daemon) awaitRequests(ctx context.Context) (unfinished int) {
 func (d *Daemon) followTrust(ctx context.Context) error {
 	changed, stop := d.backend.Changes()
 	defer stop()
-	tick := time.NewTicker(time.Second)
+	tick := tasks.NewTicker(time.Second)
 	defer tick.Stop()
 	for removed := 0; ; {
 		v := d.backend.View()

@@ -25,7 +25,7 @@ const methodWitness = "witness"
 
 const (
 	askPeersTimeout = 300 * time.Millisecond
-	saveEvery       = time.Second // at most
+	saveEvery       = 900 * time.Millisecond // at most; below the roles' second, so that an idle daemon needs no timer for it
 	// lossPatience is how long on_loss: Continue waits for a server that holds everything.
 	lossPatience = 3 * time.Second
 )
@@ -121,20 +121,24 @@ func (d *Daemon) followGeneration(ctx context.Context) error {
 
 // saveWitness has a service of its own, so that a disk that hangs holds up nothing else.
 func (d *Daemon) saveWitness(ctx context.Context) error {
+	var saved time.Time
 	for failing := false; ctx.Err() == nil; {
 		select {
 		case <-ctx.Done():
 		case <-d.witness.Committed():
 		}
+		if rest := saveEvery - time.Since(saved); rest > 0 {
+			select {
+			case <-ctx.Done():
+			case <-time.After(rest):
+			}
+		}
+		saved = time.Now()
 		err := dbrecovery.Save(d.cfg.DataDir, d.witness.Known())
 		if err != nil && !failing {
 			d.log.Warn("the database's witness could not be saved", "error", err)
 		}
 		failing = err != nil
-		select {
-		case <-ctx.Done():
-		case <-time.After(saveEvery):
-		}
 	}
 	return nil
 }

@@ -9,6 +9,7 @@ import (
 
 	"github.com/forgeyard/forgeyard/actors"
 	"github.com/forgeyard/forgeyard/cluster"
+	"github.com/forgeyard/forgeyard/transport/tasks"
 )
 
 // maxFailures is how often in a row a step may fail before its loop ends and the supervisor restarts it.
@@ -52,7 +53,7 @@ func (c Config) Run(ctx context.Context, g cluster.RoleGuard) error {
 		next, err := c.Step(ctx, g)
 		switch {
 		case err == nil:
-			failed = 0
+			failed, next = 0, aligned(next)
 		case ctx.Err() != nil:
 			return nil
 		default:
@@ -72,20 +73,34 @@ func (c Config) Run(ctx context.Context, g cluster.RoleGuard) error {
 	return nil
 }
 
+// aligned shortens a pause of whole seconds so that it ends on a second, when the daemon's other timers wake it anyway.
+func aligned(next time.Duration) time.Duration {
+	if next <= 0 || next%time.Second != 0 {
+		return next
+	}
+	return min(next, next-time.Second+tasks.Aligned(time.Second))
+}
+
 // wait returns after next, or after Rest if a wake-up has arrived by then, or soon after PostgreSQL is lost.
 func (c Config) wait(ctx context.Context, t *time.Timer, next time.Duration) {
-	t.Reset(min(c.Rest, next))
-	select {
-	case <-ctx.Done():
-		return
-	case <-t.C:
-	}
-	for left := next - c.Rest; ; {
-		t.Reset(max(0, min(left, Outage)))
+	rested := time.Now().Add(min(c.Rest, next))
+	for left := next; ; {
+		t.Reset(min(left, Outage))
 		select {
 		case <-ctx.Done():
 			return
 		case <-c.Wake.C():
+			if rest := time.Until(rested); rest > 0 {
+				t.Reset(rest)
+				select {
+				case <-ctx.Done():
+				case <-t.C:
+				}
+				select {
+				case <-c.Wake.C(): // the coming step serves the wake-ups of the rest, too
+				default:
+				}
+			}
 			return
 		case <-t.C:
 		}
