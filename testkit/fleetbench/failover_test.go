@@ -137,8 +137,8 @@ func failovers(b *testing.B, f *fleet.Fleet, k kind, fault func(*fleet.Fleet, *f
 type steps struct {
 	fault time.Time
 
-	campaigned, elected, barrier, granted, raised, reconciled, leased time.Duration
-	active                                                            time.Duration // the last of the roles that the lost daemon held
+	noticed, campaigned, elected, barrier, granted, raised, reconciled, leased time.Duration
+	active                                                                     time.Duration // the last of the roles that the lost daemon held
 }
 
 func trial(b *testing.B, f *fleet.Fleet, i int, k kind, fault func(*fleet.Fleet, *fleet.Node) error, mend func(context.Context, *fleet.Fleet, *fleet.Node) error) steps {
@@ -197,6 +197,7 @@ func dissect(b *testing.B, f *fleet.Fleet, old *fleet.Node, epoch fsm.Epoch, at 
 		step := func(kind trace.Kind) time.Duration { return moment(b, n, fsm.SchedulerLeader, epoch, kind, at) }
 		if granted := step(trace.Grant); granted != 0 {
 			s.granted, s.raised, s.reconciled = granted, step(trace.Fenced), step(trace.Active)
+			s.noticed = firstAfter(b, n, "the lifeline to the leader has ended", at)
 			s.campaigned = firstAfter(b, n, "entering candidate state", at)
 			s.elected = firstAfter(b, n, "entering leader state", at)
 			s.barrier = firstAfter(b, n, "leadership established", at)
@@ -255,6 +256,7 @@ func report(b *testing.B, all []steps) {
 		name string
 		pick func(steps) time.Duration
 	}{
+		{"lifeline ended", func(s steps) time.Duration { return s.noticed }},
 		{"campaign begun", func(s steps) time.Duration { return s.campaigned }},
 		{"leader elected", func(s steps) time.Duration { return s.elected }},
 		{"barrier passed", func(s steps) time.Duration { return s.barrier }},

@@ -79,6 +79,8 @@ func usageOf(b *testing.B, pid int) (sum usage) {
 	return sum
 }
 
+func cpuTime(b *testing.B, pid int) time.Duration { return usageOf(b, pid).cpu }
+
 func resident(b *testing.B, pid int) float64 {
 	text, err := os.ReadFile(fmt.Sprintf("/proc/%d/status", pid))
 	require.NoError(b, err)
