@@ -29,18 +29,15 @@ func (p *Prestarted) Run(ctx context.Context, t Task, output io.Writer) Exit {
 	if err != nil {
 		return Exit{Err: err}
 	}
-	return s.wait(ctx, p.process, t, output)
+	// The next supervisor starts after this task's first step, with which it would compete for the CPU.
+	return s.wait(ctx, p.process, t, output, p.refill)
 }
 
-// take returns a supervisor of its own for a task and has the next one started.
+// take returns a supervisor of its own for a task.
 func (p *Prestarted) take() (*supervised, error) {
 	p.mu.Lock()
 	s := p.spare
 	p.spare = nil
-	if !p.filling && !p.closed {
-		p.filling = true
-		p.fills.Go(p.fill)
-	}
 	p.mu.Unlock()
 	if s != nil {
 		select {
@@ -51,6 +48,16 @@ func (p *Prestarted) take() (*supervised, error) {
 		}
 	}
 	return p.process.start()
+}
+
+// refill has a supervisor started, unless one waits or is being started.
+func (p *Prestarted) refill() {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if p.spare == nil && !p.filling && !p.closed {
+		p.filling = true
+		p.fills.Go(p.fill)
+	}
 }
 
 func (p *Prestarted) fill() {

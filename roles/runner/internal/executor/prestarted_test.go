@@ -4,6 +4,8 @@ package executor
 
 import (
 	"bytes"
+	"context"
+	"io"
 	"os"
 	"strconv"
 	"strings"
@@ -59,4 +61,19 @@ func TestPrestarted(t *testing.T) {
 	require.NoError(t, s.err, "told that there is nothing more, it ends as if nothing were wrong")
 	supervisorOf()
 	require.False(t, p.filling, "a closed one starts none ahead")
+}
+
+// TestNextSupervisorStartsWhileTheTaskRuns, so that a task which arrives during a long one finds it.
+func TestNextSupervisorStartsWhileTheTaskRuns(t *testing.T) {
+	p := NewPrestarted(Process{Supervisor: []string{os.Args[0], "supervise"}})
+	defer p.Close()
+	ctx, cancel := context.WithCancel(t.Context())
+	defer cancel()
+	ended := make(chan Exit, 1)
+	go func() {
+		ended <- p.Run(ctx, Task{Lease: "l", Dir: t.TempDir(), Steps: []model.Step{{Name: "long", Argv: []string{"sleep", "600"}}}}, io.Discard)
+	}()
+	p.waiting(t)
+	cancel()
+	require.Equal(t, "terminated", (<-ended).Signal, "its step was running")
 }

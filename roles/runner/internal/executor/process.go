@@ -40,7 +40,7 @@ func (p Process) Run(ctx context.Context, t Task, output io.Writer) Exit {
 	if err != nil {
 		return Exit{Err: err}
 	}
-	return s.wait(ctx, p, t, output)
+	return s.wait(ctx, p, t, output, func() {})
 }
 
 // supervised is a supervisor process and the agent's ends of its pipes.
@@ -103,7 +103,8 @@ func (s *supervised) discard() {
 	_, _ = s.output.Close(), s.reports.Close()
 }
 
-func (s *supervised) wait(ctx context.Context, p Process, t Task, output io.Writer) Exit {
+// wait runs a task below the supervisor. It calls begun when the first step has been started.
+func (s *supervised) wait(ctx context.Context, p Process, t Task, output io.Writer, begun func()) Exit {
 	steps := make([]supervisor.Step, len(t.Steps))
 	for i, step := range t.Steps {
 		steps[i] = supervisor.Step{Name: step.Name, Argv: step.Argv}
@@ -119,7 +120,7 @@ func (s *supervised) wait(ctx context.Context, p Process, t Task, output io.Writ
 	parts.Go(s.orders.write)
 	parts.Go(func() { _, _ = io.Copy(output, s.output) }) // ends when nothing of the tree holds the pipe, or it is closed below
 	var end *supervisor.End
-	parts.Go(func() { end = s.listen(t.Life) })
+	parts.Go(func() { end = s.listen(t.Life, begun) })
 	parts.Go(func() { s.stopOn(ctx, p.Grace) })
 
 	<-s.ended
@@ -148,11 +149,14 @@ func (s *supervised) wait(ctx context.Context, p Process, t Task, output io.Writ
 const drainTimeout = time.Second
 
 // listen reads what the supervisor reports, to its end.
-func (s *supervised) listen(life *Lifeline) (end *supervisor.End) {
+func (s *supervised) listen(life *Lifeline, begun func()) (end *supervisor.End) {
 	for d := json.NewDecoder(s.reports); ; {
 		var r supervisor.Report
 		if err := d.Decode(&r); err != nil {
 			return end
+		}
+		if r.Begun {
+			begun()
 		}
 		if r.Alive != 0 {
 			life.Show()

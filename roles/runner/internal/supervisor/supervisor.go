@@ -58,6 +58,7 @@ const Shell = "/bin/sh"
 
 // Report is one line to the agent.
 type Report struct {
+	Begun bool   `json:"begun,omitempty"` // the first step has been started
 	Alive uint64 `json:"alive,omitempty"`
 	End   *End   `json:"end,omitempty"` // last
 }
@@ -85,6 +86,11 @@ func Supervise() error {
 	signal.Notify(dropped, syscall.SIGTERM, syscall.SIGINT, syscall.SIGHUP, syscall.SIGPIPE, syscall.SIGTSTP, syscall.SIGTTIN, syscall.SIGTTOU)
 	syscall.Umask(0o022)
 
+	s := &supervisor{reports: json.NewEncoder(os.NewFile(reportsFD, "reports")), children: make(chan os.Signal, 1)}
+	signal.Notify(s.children, syscall.SIGCHLD)
+	// encoding/json inspects a type at its first use. A prestarted supervisor has time for that now.
+	_ = json.Unmarshal([]byte(`{"begin":{"steps":[{}],"limits":{}}}`), new(Order))
+
 	in := json.NewDecoder(os.NewFile(ordersFD, "orders"))
 	var first Order
 	if err := in.Decode(&first); errors.Is(err, io.EOF) {
@@ -95,8 +101,7 @@ func Supervise() error {
 	if first.Begin == nil {
 		return errors.New("supervisor: the first order is not to begin")
 	}
-	s := &supervisor{task: *first.Begin, reports: json.NewEncoder(os.NewFile(reportsFD, "reports")), children: make(chan os.Signal, 1)}
-	signal.Notify(s.children, syscall.SIGCHLD)
+	s.task = *first.Begin
 	if err := s.prepare(); err != nil {
 		return s.report(Report{End: &End{Err: err.Error()}})
 	}
@@ -253,6 +258,8 @@ func (s *supervisor) begin() {
 	if s.pid, err = startStep(s.task.Steps[s.next-1].Argv, s.task.Env); err != nil {
 		s.pid, s.end.Err, s.end.Code = 0, err.Error(), startStatus(err)
 		s.kill("")
+	} else if s.next == 1 {
+		_ = s.report(Report{Begun: true})
 	}
 }
 
