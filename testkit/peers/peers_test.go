@@ -25,12 +25,12 @@ const (
 )
 
 // durable starts the PostgreSQL that both sides use, with fsync.
-func durable(b *testing.B) *postgres.Server {
+func durable(b *testing.B, settings ...string) *postgres.Server {
 	b.Helper()
 	dir, err := os.MkdirTemp("/tmp", "fypeers")
 	require.NoError(b, err)
 	srv, err := postgres.Start(b.Context(), postgres.Options{
-		Dir: dir, Fsync: true, Remove: true, Extra: []string{"max_wal_size=4GB", "shared_buffers=512MB"},
+		Dir: dir, Fsync: true, Remove: true, Extra: append([]string{"max_wal_size=4GB", "shared_buffers=512MB"}, settings...),
 	})
 	require.NoError(b, err)
 	b.Cleanup(func() { require.NoError(b, srv.Stop(context.WithoutCancel(b.Context()))) })
@@ -56,14 +56,18 @@ func BenchmarkLeaseAndComplete(b *testing.B) {
 			defer stop()
 			for range b.N {
 				var theirs, ours []float64
+				var theirCost, ourCost cost
+				jobs := way.thousands * 1000
 				for range rounds {
 					river.tidy(b)
 					fleet.tidy(b)
-					river.insert(b, way.thousands*1000)
-					theirs = append(theirs, float64(way.thousands)*1000/river.drain(b).Seconds())
+					river.insert(b, jobs)
+					theirCost.add(b, srv, fleet.super, func() { theirs = append(theirs, float64(jobs)/river.drain(b).Seconds()) })
 					fleet.insert(b, way.thousands)
-					ours = append(ours, float64(way.thousands)*1000/fleet.drain(b).Seconds())
+					ourCost.add(b, srv, fleet.super, func() { ours = append(ours, float64(jobs)/fleet.drain(b).Seconds()) })
+					fleet.allSucceeded(b)
 				}
+				b.Logf("a job costs %s; in River %s", ourCost.perJob(rounds*jobs), theirCost.perJob(rounds*jobs))
 				compare(b, "jobs/s", ours, theirs)
 			}
 		})
@@ -77,15 +81,21 @@ func BenchmarkSubmit(b *testing.B) {
 	spec := thousand()
 	for range b.N {
 		var theirs, ours []float64
+		var theirCost, ourCost cost
 		for range 10 * rounds {
-			began := time.Now()
-			river.insert(b, 1000)
-			theirs = append(theirs, 1000/time.Since(began).Seconds())
-			began = time.Now()
-			_, _, err := runner.Submit(b.Context(), fleet.store, spec, "")
-			require.NoError(b, err)
-			ours = append(ours, 1000/time.Since(began).Seconds())
+			theirCost.add(b, srv, fleet.super, func() {
+				began := time.Now()
+				river.insert(b, 1000)
+				theirs = append(theirs, 1000/time.Since(began).Seconds())
+			})
+			ourCost.add(b, srv, fleet.super, func() {
+				began := time.Now()
+				_, _, err := runner.Submit(b.Context(), fleet.store, spec, "")
+				require.NoError(b, err)
+				ours = append(ours, 1000/time.Since(began).Seconds())
+			})
 		}
+		b.Logf("a job costs %s; in River %s", ourCost.perJob(len(ours)*1000), theirCost.perJob(len(theirs)*1000))
 		compare(b, "jobs/s", ours, theirs)
 	}
 }
@@ -103,6 +113,7 @@ func BenchmarkAgents(b *testing.B) {
 					fleet.tidy(b)
 					fleet.insert(b, many)
 					ours = append(ours, many*1000/fleet.drain(b).Seconds())
+					fleet.allSucceeded(b)
 				}
 				slices.Sort(ours)
 				b.ReportMetric(0, "ns/op")

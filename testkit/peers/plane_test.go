@@ -48,7 +48,7 @@ func newPlane(b *testing.B, srv *postgres.Server, db string) *plane {
 	require.NoError(b, err)
 	b.Cleanup(p.super.Close)
 
-	p.sessions = runner.NewSessions(runner.SessionsConfig{Store: p.store, Node: "daemon", Wake: func() { p.sched.Wake() }})
+	p.sessions = runner.NewSessions(runner.SessionsConfig{Store: p.store.LeaseWork(), Node: "daemon", Wake: func() { p.sched.Wake() }})
 	p.sched = scheduler.New(scheduler.Config{Store: p.store, Dispatched: p.sessions.Wake, Hold: func() string {
 		if p.held.Load() {
 			return "the round has not begun"
@@ -146,7 +146,7 @@ func (p *plane) insert(b *testing.B, thousands int) {
 	}
 }
 
-// drain lets the scheduler go and returns how long it took until every job had succeeded.
+// drain lets the scheduler go and returns how long it took until every job had ended.
 func (p *plane) drain(b *testing.B) time.Duration {
 	b.Helper()
 	began := time.Now()
@@ -160,10 +160,15 @@ func (p *plane) drain(b *testing.B) time.Duration {
 	})
 	took := time.Since(began)
 	p.held.Store(true)
+	return took
+}
+
+// allSucceeded fails unless every job has succeeded at its first attempt.
+func (p *plane) allSucceeded(b *testing.B) {
+	b.Helper()
 	var unfit int
 	require.NoError(b, p.super.QueryRow(b.Context(), `SELECT count(*) FROM forge.jobs WHERE state <> 'succeeded' OR attempt <> 1`).Scan(&unfit))
 	require.Zero(b, unfit, "jobs that did not succeed at the first attempt")
-	return took
 }
 
 func (p *plane) tidy(b *testing.B) {
