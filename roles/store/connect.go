@@ -46,6 +46,7 @@ type poolSpec struct {
 	size, idle  int  // idle sessions stay open, so that a role which comes to this node does not begin by connecting
 	direct      bool // it uses the direct DSN
 	warm        bool
+	planOnce    bool // its statements are written for a generic plan
 	lockTimeout time.Duration
 }
 
@@ -82,7 +83,7 @@ func (s *Store) openPool(ctx context.Context, spec poolSpec) error {
 	if _, ok := cfg.ConnConfig.RuntimeParams["application_name"]; !ok {
 		cfg.ConnConfig.RuntimeParams["application_name"] = strings.Join(strings.Fields("forgeyard "+s.cfg.Name+" "+kind), " ")
 	}
-	set := takeSettings(cfg.ConnConfig, spec.lockTimeout)
+	set := takeSettings(cfg.ConnConfig, spec)
 	if spec.direct {
 		s.directSettings = set
 	}

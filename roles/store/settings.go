@@ -6,7 +6,6 @@ package store
 
 import (
 	"errors"
-	"time"
 
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgxpool"
@@ -16,7 +15,7 @@ import (
 type settings struct{ names, values []string }
 
 // takeSettings returns the settings of a pool. One that the DSN has wins, and is taken out of the startup parameters.
-func takeSettings(cfg *pgx.ConnConfig, lockTimeout time.Duration) settings {
+func takeSettings(cfg *pgx.ConnConfig, spec poolSpec) settings {
 	wanted := [][2]string{
 		{"statement_timeout", milliseconds(statementTimeout)},
 		{"idle_in_transaction_session_timeout", milliseconds(idleInTxTimeout)},
@@ -28,8 +27,13 @@ func takeSettings(cfg *pgx.ConnConfig, lockTimeout time.Duration) settings {
 		{"enable_seqscan", "off"},
 		{"jit", "off"},
 	}
-	if lockTimeout > 0 {
-		wanted = append(wanted, [2]string{"lock_timeout", milliseconds(lockTimeout)})
+	if spec.lockTimeout > 0 {
+		wanted = append(wanted, [2]string{"lock_timeout", milliseconds(spec.lockTimeout)})
+	}
+	if spec.planOnce {
+		// For a batch of one row a custom plan looks cheaper, so the server would plan each call anew, which takes
+		// longer than running it.
+		wanted = append(wanted, [2]string{"plan_cache_mode", "force_generic_plan"})
 	}
 	var s settings
 	for _, w := range wanted {
