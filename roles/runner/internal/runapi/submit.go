@@ -5,10 +5,8 @@ package runapi
 import (
 	"context"
 	"crypto/rand"
-	"encoding/json"
 	"fmt"
 	"net/http"
-	"time"
 
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgconn"
@@ -37,54 +35,6 @@ INSERT INTO forge.runs (id, name, idempotency_key, request_digest, queue, source
 VALUES ($1, $2, nullif($3, ''), $4, $5, $6, $7, nullif($8, ''))
 ON CONFLICT (submitted_by, idempotency_key) DO NOTHING`
 
-// The jobs follow the run only if this transaction inserted it. Their ids rise
-// in the order of the specification, which so becomes the order of the queue.
-const insertJobsSQL = `
-INSERT INTO forge.jobs (id, run_id, name, steps, env, labels, priority, timeout_ms, queue, needs, needed, unmet, state, outputs, attempt_limit, retries)
-SELECT j.id, $1, j.name, j.steps, j.env, j.labels, j.priority, j.timeout_ms, $3, j.needs, j.needed, cardinality(j.needs),
-       CASE WHEN j.needs = '{}' THEN 'queued' ELSE 'blocked' END, j.outputs, j.attempt_limit, j.retries
-  FROM jsonb_to_recordset($2::jsonb)
-       AS j(id text, name text, steps jsonb, env jsonb, labels text[], priority smallint, timeout_ms integer, needs text[],
-            needed boolean, outputs jsonb, attempt_limit smallint, retries smallint)
- WHERE EXISTS (SELECT FROM forge.runs WHERE id = $1)
- ORDER BY j.id`
-
-// jobRow is a job as insertJobsSQL reads it.
-type jobRow struct {
-	ID           string            `json:"id"`
-	Name         string            `json:"name"`
-	Steps        []model.Step      `json:"steps"`
-	Env          map[string]string `json:"env"`
-	Labels       []string          `json:"labels"`
-	Priority     int               `json:"priority"`
-	TimeoutMS    int64             `json:"timeout_ms"`
-	Needs        []string          `json:"needs"`
-	Needed       bool              `json:"needed"`
-	Outputs      []model.Output    `json:"outputs"`
-	AttemptLimit int               `json:"attempt_limit"`
-	Retries      int               `json:"retries"`
-}
-
-// rowsOf makes the rows of a normal specification.
-func rowsOf(spec model.RunSpec, newID func() string) []jobRow {
-	needed := map[string]bool{}
-	for _, j := range spec.Jobs {
-		for _, n := range j.Needs {
-			needed[n] = true
-		}
-	}
-	rows := make([]jobRow, len(spec.Jobs))
-	for i, j := range spec.Jobs {
-		env, labels := j.Stored()
-		rows[i] = jobRow{
-			ID: newID(), Name: j.Name, Steps: j.Steps, Env: env, Labels: gateway.OrEmpty(labels), Priority: j.Priority,
-			TimeoutMS: time.Duration(j.Timeout).Milliseconds(), Needs: gateway.OrEmpty(j.Needs), Needed: needed[j.Name], Outputs: gateway.OrEmpty(j.Outputs),
-			AttemptLimit: j.AttemptLimit, Retries: j.Retries,
-		}
-	}
-	return rows
-}
-
 // Submit stores a run and its jobs, queued or blocked, in the name of the
 // context's caller, and returns the run's id. With a key, the caller who submits
 // the same specification again gets the first run's id; created tells which it was.
@@ -109,7 +59,7 @@ func insertRun(ctx context.Context, db gateway.Database, submitted, spec model.R
 	if err != nil {
 		return "", false, fmt.Errorf("submit: %w", err)
 	}
-	jobs, err := json.Marshal(rowsOf(spec, newID))
+	jobs, err := columnsOf(spec, newID)
 	if err != nil {
 		return "", false, fmt.Errorf("submit: %w", err)
 	}
@@ -130,7 +80,7 @@ func insertRun(ctx context.Context, db gateway.Database, submitted, spec model.R
 			created = tag.RowsAffected() == 1
 			return nil
 		})
-		b.Queue(insertJobsSQL, id, jobs, spec.Queue)
+		jobs.queueInsert(b, id, spec.Queue)
 		b.Queue(`SELECT id, request_digest FROM forge.runs WHERE id = $1 OR submitted_by = $3 AND idempotency_key = nullif($2, '')`, id, key, caller).
 			QueryRow(func(row pgx.Row) error { return row.Scan(&found, &stored) })
 	})
