@@ -172,22 +172,6 @@ func malformed(m wire.Message) error {
 	return nil
 }
 
-// validLease accepts the text form of a UUID, which is what the database makes.
-func validLease(id string) bool {
-	if len(id) != 36 {
-		return false
-	}
-	for i, r := range []byte(id) {
-		if dash := i == 8 || i == 13 || i == 18 || i == 23; dash != (r == '-') {
-			return false
-		}
-		if r != '-' && !(r >= '0' && r <= '9' || r >= 'a' && r <= 'f') {
-			return false
-		}
-	}
-	return true
-}
-
 // Queued is the number of agent messages that wait to be written to the database.
 func (s *Sessions) Queued() int {
 	n := 0

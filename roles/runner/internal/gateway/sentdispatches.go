@@ -11,7 +11,7 @@ import (
 
 // dispatchColumns holds dispatches as SQL array parameters.
 type dispatchColumns struct {
-	leases              []string
+	leases              []leaseID
 	generations, epochs []int64
 }
 
@@ -23,6 +23,7 @@ type sentDispatches struct {
 }
 
 type sentDispatch struct {
+	id                leaseID
 	generation, epoch int64
 	at                time.Time
 }
@@ -33,7 +34,7 @@ func (s *sentDispatches) add(o *wire.Offer, at time.Time) {
 	if s.byLease == nil {
 		s.byLease = map[string]sentDispatch{}
 	}
-	s.byLease[o.Lease] = sentDispatch{int64(o.Generation), int64(o.Epoch), at}
+	s.byLease[o.Lease] = sentDispatch{parseLease(o.Lease), int64(o.Generation), int64(o.Epoch), at}
 }
 
 // answered forgets a dispatch. If it is still open, it is sent again.
@@ -52,7 +53,7 @@ func (s *sentDispatches) unanswered(since time.Time, into *dispatchColumns) {
 			delete(s.byLease, lease)
 			continue
 		}
-		into.leases = append(into.leases, lease)
+		into.leases = append(into.leases, o.id)
 		into.generations, into.epochs = append(into.generations, o.generation), append(into.epochs, o.epoch)
 	}
 }

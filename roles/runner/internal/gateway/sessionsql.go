@@ -61,23 +61,27 @@ func queueUnlink(b *pgx.Batch, agent string, links []string) {
 	b.Queue(`UPDATE forge.agents SET link = NULL, node = NULL WHERE id = $1 AND link = ANY ($2)`, agent, links)
 }
 
-// The statement that locks the row also reads its epoch, so a row that a new leader is re-stamping is
-// either skipped or read with the new epoch. SKIP LOCKED also prevents deadlocks. The join on the link
-// stops a daemon from claiming for an agent that has moved. Dispatches already sent under their
-// current epoch ($3 to $5) are left out; marking them in the row would cost a write each.
+// The statement that finds a dispatch also reads its epoch. It takes no lock, so it writes nothing and
+// waits for no commit. A dispatch that a new leader is re-stamping goes out with its old epoch, as it
+// would have a moment earlier, and again with the new one. The check of the link stops a daemon from
+// claiming for an agent that has moved. Dispatches already sent under their current epoch ($3 to $5)
+// are left out; marking them in the row would cost a write each.
 const claimSQL = `
-WITH sent AS MATERIALIZED (
-  SELECT * FROM unnest($3::text[]::uuid[], $4::bigint[], $5::bigint[]) AS s(lease, generation, epoch)), taken AS (
-  SELECT d.lease_id, d.generation, d.epoch
-    FROM unnest($1::text[], $2::text[]) AS mine(agent, link)
-    JOIN forge.agents a ON a.id = mine.agent AND a.link = mine.link
-    JOIN forge.dispatch d ON d.agent_id = a.id AND d.state = 'open'
-   WHERE (d.lease_id, d.generation, d.epoch) NOT IN (SELECT lease, generation, epoch FROM sent)
-     FOR UPDATE OF d SKIP LOCKED)
-SELECT l.agent_id, l.id::text, d.generation, d.epoch, j.run_id, j.id, l.attempt, j.steps, j.env, j.timeout_ms,
-       coalesce('sha256:' || encode(r.source, 'hex'), ''), j.outputs, CASE WHEN j.needs = '{}' THEN '[]' ELSE ` + inputsSQL + ` END
-  FROM taken d JOIN forge.leases l ON l.id = d.lease_id JOIN forge.jobs j ON j.id = l.job_id JOIN forge.runs r ON r.id = j.run_id
- WHERE l.state IS NOT DISTINCT FROM 'active' AND l.cancel_requested_at IS NULL`
+WITH waiting AS MATERIALIZED (
+  SELECT d.lease_id, d.agent_id, d.generation, d.epoch FROM forge.dispatch d
+   WHERE d.state = 'open' AND d.agent_id = ANY ($1::text[])
+     AND (d.lease_id, d.generation, d.epoch) NOT IN (SELECT * FROM unnest($3::uuid[], $4::bigint[], $5::bigint[]))
+   ORDER BY d.agent_id, d.lease_id), moved AS MATERIALIZED (
+  SELECT w.agent_id FROM (SELECT DISTINCT agent_id FROM waiting) w
+   WHERE ((SELECT a.link FROM forge.agents a WHERE a.id = w.agent_id) = ANY ($2::text[])) IS NOT TRUE)
+SELECT d.agent_id, d.lease_id::text, d.generation, d.epoch, j.run_id, j.id, l.attempt, j.steps, j.env, j.timeout_ms,
+       coalesce((SELECT 'sha256:' || encode(r.source, 'hex') FROM forge.runs r WHERE r.id = j.run_id), ''),
+       j.outputs, CASE WHEN j.needs = '{}' THEN '[]' ELSE ` + inputsSQL + ` END
+  FROM waiting d CROSS JOIN LATERAL (
+    SELECT l.job_id, l.attempt FROM forge.leases l
+     WHERE l.id = d.lease_id AND l.state IS NOT DISTINCT FROM 'active' AND l.cancel_requested_at IS NULL OFFSET 0) l CROSS JOIN LATERAL (
+    SELECT j.id, j.run_id, j.steps, j.env, j.timeout_ms, j.outputs, j.needs FROM forge.jobs j WHERE j.id = l.job_id OFFSET 0) j
+ WHERE d.agent_id NOT IN (SELECT agent_id FROM moved)`
 
 // inputsSQL lists the artifacts of the needs of job j, those of the attempt that succeeded.
 const inputsSQL = `
@@ -103,14 +107,13 @@ func queueClaims(b *pgx.Batch, agents, links []string, sent dispatchColumns, out
 	})
 }
 
-// A lease created before its job's cancel request is cancelled too, even if the daemon that took the
-// request died before marking the lease.
+// It begins at the jobs whose end was asked for, which are few, and not at the agents' leases. So a lease
+// is cancelled even if the daemon that took the request died before marking it.
 const cancelsSQL = `
-SELECT l.agent_id, l.id::text FROM forge.leases l
- WHERE l.agent_id = ANY ($1) AND l.state = 'active' AND l.cancel_requested_at IS NOT NULL AND l.accepted_at IS NOT NULL
-UNION
-SELECT l.agent_id, l.id::text FROM forge.jobs j JOIN forge.leases l ON l.job_id = j.id AND l.state = 'active'
- WHERE j.cancel_requested_at IS NOT NULL AND j.finished_at IS NULL AND l.agent_id = ANY ($1) AND l.accepted_at IS NOT NULL`
+SELECT l.agent_id, l.id::text FROM forge.jobs j CROSS JOIN LATERAL (
+  SELECT l.id, l.agent_id FROM forge.leases l
+   WHERE l.job_id = j.id AND l.attempt = j.attempt AND l.state IS NOT DISTINCT FROM 'active' AND l.accepted_at IS NOT NULL OFFSET 0) l
+ WHERE j.cancel_requested_at IS NOT NULL AND j.finished_at IS NULL AND j.state = 'leased' AND l.agent_id = ANY ($1)`
 
 func queueCancels(b *pgx.Batch, agents []string, out *[]outbound) {
 	b.Queue(cancelsSQL, agents).Query(func(rows pgx.Rows) error {

@@ -69,7 +69,6 @@ func (w *transaction) queue(b *pgx.Batch) {
 	w.queueCompletions(b)
 	w.queueReleases(b)
 	if len(accepted.ids) > 0 { // they become the agent process's own for a full time before they may start
-		b.Queue(lockDispatchesSQL, accepted.ids, accepted.agents)
 		b.Queue(acceptSQL, accepted.ids, accepted.agents, accepted.links, w.ttl).Query(collectClaims(w.granted))
 	}
 	w.queueAgents(b)
@@ -77,11 +76,12 @@ func (w *transaction) queue(b *pgx.Batch) {
 
 // leaseArrays name leases, each with the agent that speaks of it and its link.
 type leaseArrays struct {
-	ids, agents, links []string
+	ids           []leaseID
+	agents, links []string
 }
 
 func (l *leaseArrays) add(id string, s inbound) {
-	l.ids, l.agents, l.links = append(l.ids, id), append(l.agents, s.from.agent), append(l.links, s.from.id)
+	l.ids, l.agents, l.links = append(l.ids, parseLease(id)), append(l.agents, s.from.agent), append(l.links, s.from.id)
 }
 
 func (w *transaction) queueBeats(b *pgx.Batch) {

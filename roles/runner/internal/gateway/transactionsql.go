@@ -7,27 +7,24 @@ package gateway
 // scans all of it for each row of the batch.
 
 const lockLeasesSQL = `
-SELECT FROM forge.leases l JOIN unnest($1::text[]::uuid[], $2::text[]) AS m(id, agent) ON l.id = m.id AND l.agent_id = m.agent
+SELECT FROM forge.leases l JOIN unnest($1::uuid[], $2::text[]) AS m(id, agent) ON l.id = m.id AND l.agent_id = m.agent
  ORDER BY l.id FOR NO KEY UPDATE OF l`
-
-const lockDispatchesSQL = `
-SELECT FROM forge.dispatch d JOIN unnest($1::text[]::uuid[], $2::text[]) AS m(id, agent) ON d.lease_id = m.id AND d.agent_id = m.agent
- WHERE d.state IS NOT DISTINCT FROM 'open' ORDER BY d.lease_id FOR NO KEY UPDATE OF d`
 
 const beatSQL = `
 UPDATE forge.leases l SET heartbeat_at = coordination.clock(), progress = greatest(l.progress, m.bytes), note = m.note,
        expires_at = greatest(l.expires_at, coordination.clock() + $5::interval)
-  FROM unnest($1::text[]::uuid[], $2::text[], $3::bigint[], $4::text[]) AS m(id, agent, bytes, note)
+  FROM unnest($1::uuid[], $2::text[], $3::bigint[], $4::text[]) AS m(id, agent, bytes, note)
  WHERE l.id = m.id AND l.agent_id = m.agent AND l.state IS NOT DISTINCT FROM 'active'
 RETURNING l.agent_id, l.id::text`
 
 // Only one process of an agent can accept a lease, even if two hold the dispatch while the link moves.
 // A released lease cannot be accepted. A cancelled lease is expired instead of started, unless it was
 // already accepted: then it may be running, and its agent gets the cancellation.
+// Dispatches need no lock in order: whoever waits for the dispatch of an active lease holds that lease.
 const acceptSQL = `
 WITH m AS MATERIALIZED (
   SELECT m.id, m.agent, m.link, a.session
-    FROM unnest($1::text[]::uuid[], $2::text[], $3::text[]) AS m(id, agent, link) JOIN forge.agents a ON a.id = m.agent AND a.link = m.link), mine AS (
+    FROM unnest($1::uuid[], $2::text[], $3::text[]) AS m(id, agent, link) JOIN forge.agents a ON a.id = m.agent AND a.link = m.link), mine AS (
   UPDATE forge.leases l SET session = m.session, accepted_at = coalesce(l.accepted_at, coordination.clock()), heartbeat_at = coordination.clock(),
          expires_at = CASE WHEN l.cancel_requested_at IS NULL THEN greatest(l.expires_at, coordination.clock() + $4::interval)
                            WHEN l.accepted_at IS NULL THEN least(l.expires_at, coordination.clock()) ELSE l.expires_at END
@@ -47,10 +44,8 @@ const retrySQL = `(e.outcome IN ('failed', 'timeout', 'error') AND j.failures < 
 // wait for a job while holding another, and each ends different jobs.
 const completeSQL = `
 WITH m AS MATERIALIZED (
-  SELECT m.*, l.state AS was
-    FROM unnest($1::text[]::uuid[], $2::text[], $3::text[], $4::integer[], $5::bigint[], $6::bytea[], $7::text[], $8::bigint[])
-         AS m(id, agent, outcome, code, took, tail, reason, log)
-    JOIN forge.leases l ON l.id = m.id AND l.agent_id = m.agent), e AS (
+  SELECT * FROM unnest($1::uuid[], $2::text[], $3::text[], $4::integer[], $5::bigint[], $6::bytea[], $7::text[], $8::bigint[])
+         AS m(id, agent, outcome, code, took, tail, reason, log)), e AS (
   UPDATE forge.leases l SET state = 'done', ended_at = coordination.clock(), outcome = m.outcome, exit_code = m.code, duration_ms = m.took,
          output_tail = m.tail, reason = m.reason, note = '', log_final = l.log_final OR l.log_bytes >= m.log
     FROM m WHERE l.id = m.id AND l.agent_id = m.agent AND l.state IS NOT DISTINCT FROM 'active'
@@ -71,14 +66,18 @@ WITH m AS MATERIALIZED (
   SELECT d.id FROM forge.jobs d WHERE d.id IN (SELECT id FROM hit) AND d.state IS NOT DISTINCT FROM 'blocked' ORDER BY d.id FOR NO KEY UPDATE), needs AS (
   UPDATE forge.jobs d SET unmet = CASE WHEN d.unmet < 0 OR NOT hit.ok THEN -1 ELSE d.unmet - hit.n END
     FROM hit JOIN held USING (id) WHERE d.id = hit.id AND d.state IS NOT DISTINCT FROM 'blocked')
-SELECT agent_id, id::text, true FROM e UNION ALL SELECT agent, id::text, false FROM m WHERE was = 'done'`
+SELECT agent_id, id::text, true FROM e
+UNION ALL
+SELECT agent, id::text, false FROM m
+ WHERE CASE WHEN (m.id, m.agent) NOT IN (SELECT id, agent_id FROM e)
+            THEN (SELECT l.state = 'done' AND l.agent_id = m.agent FROM forge.leases l WHERE l.id = m.id) END`
 
 // A release expires a lease at once; the fenced expiry loop does the rest. The scheduler's tick may
 // extend it, which only delays that. It counts as an answer: an agent that refuses work is not stuck.
 const releaseSQL = `
 WITH m AS MATERIALIZED (
   SELECT m.*, l.state AS was
-    FROM unnest($1::text[]::uuid[], $2::text[], $3::text[]) AS m(id, agent, reason) JOIN forge.leases l ON l.id = m.id AND l.agent_id = m.agent), given AS (
+    FROM unnest($1::uuid[], $2::text[], $3::text[]) AS m(id, agent, reason) JOIN forge.leases l ON l.id = m.id AND l.agent_id = m.agent), given AS (
   UPDATE forge.leases l SET expires_at = least(l.expires_at, coordination.clock()), reason = coalesce(nullif(m.reason, ''), 'given up'), note = '',
          accepted_at = coalesce(l.accepted_at, coordination.clock()), heartbeat_at = coordination.clock()
     FROM m WHERE l.id = m.id AND l.state IS NOT DISTINCT FROM 'active')
