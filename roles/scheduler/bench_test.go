@@ -3,35 +3,18 @@
 package scheduler
 
 import (
-	"context"
+	"math"
 	"fmt"
 	"runtime"
 	"slices"
 	"testing"
 	"time"
 
-	"github.com/jackc/pgx/v5"
 	"github.com/stretchr/testify/require"
 
 	"github.com/forgeyard/forgeyard/cluster"
 	"github.com/forgeyard/forgeyard/roles/store"
 )
-
-// bare sends what the scheduler sends, in one transaction too, with the fence's note but without its lock, row and comparison.
-type bare struct{ *plane }
-
-func (bare) RaiseFence(context.Context, cluster.RoleGuard) error { return nil }
-
-func (b bare) Batch(ctx context.Context, fill func(*pgx.Batch)) error {
-	return b.store.Batch(ctx, fill)
-}
-
-func (b bare) Fenced(ctx context.Context, _ cluster.RoleGuard, fill func(*pgx.Batch)) error {
-	return b.store.Batch(ctx, func(q *pgx.Batch) {
-		q.Queue(`SELECT set_config('forgeyard.fence', '1:1:1', true)`)
-		fill(q)
-	})
-}
 
 // backlog stores n queued jobs in runs of 1,000, spread over queues and kinds of
 // labels. It is the database's work alone, so that millions take seconds.
@@ -47,34 +30,41 @@ func (p *plane) backlog(n, queues, kinds int) {
 	p.exec(`ALTER TABLE forge.jobs ENABLE TRIGGER jobs_born`)
 }
 
-// BenchmarkLease measures whole batches, planned and written, on 20 agents with
-// ample slots: leases/s. What was leased is completed between the batches, not timed.
-func BenchmarkLease(b *testing.B) {
-	for _, size := range []int{1, 16, 100, 256, 1000} {
-		for _, mode := range []string{"fenced", "bare"} {
-			b.Run(fmt.Sprintf("%s/%d", mode, size), func(b *testing.B) {
-				p := newPlane(b, Config{BatchSize: size})
-				for i := range 20 {
-					p.agent(fmt.Sprintf("agent-%02d", i), 1024)
-				}
-				p.backlog(size*(b.N+1), 4, 1)
-				p.exec(`ANALYZE forge.jobs`)
-				g := p.lead()
-				if mode == "bare" {
-					p.Scheduler = New(Config{Store: bare{p}, BatchSize: size})
-				}
-				require.Equal(b, size, p.batch(g)) // what was read comes with the batch before
-				b.ResetTimer()
-				for range b.N {
-					b.StopTimer()
-					p.completeAll()
-					b.StartTimer()
-					require.Equal(b, size, p.batch(g))
-				}
-				b.ReportMetric(float64(size*b.N)/b.Elapsed().Seconds(), "leases/s")
-			})
+// BenchmarkFencedLease times the scheduler's real batch beside the same batch on a database without a fence, in turns.
+// The server does not sync, so no disk hides the fence. What was leased is completed between the batches, not timed.
+func BenchmarkFencedLease(b *testing.B) {
+	const rounds = 101
+	var logs float64
+	least, sizes := math.Inf(1), []int{1, 16, 100}
+	for _, size := range sizes {
+		fenced, plain := newPlane(b, Config{BatchSize: size}), newPlane(b, Config{})
+		plain.removeFence()
+		plain.Scheduler = New(Config{Store: unfenced{plain}, BatchSize: size})
+		sides, guards := []*plane{fenced, plain}, []cluster.RoleGuard{fenced.lead(), {}}
+		for _, p := range sides {
+			p.agent("agent", 1024)
+			p.backlog(size*rounds, 4, 1)
+			p.exec(`ANALYZE forge.jobs`)
 		}
+		var ratios []float64
+		for round := range rounds {
+			var took [2]time.Duration
+			for _, i := range []int{round % 2, 1 - round%2} {
+				began := time.Now()
+				require.Equal(b, size, sides[i].batch(guards[i]))
+				took[i] = time.Since(began)
+				sides[i].completeAll()
+			}
+			ratios = append(ratios, took[1].Seconds()/took[0].Seconds())
+		}
+		slices.Sort(ratios)
+		ratio := ratios[rounds/2]
+		b.Logf("batches of %d: %.2f of the speed without a fence", size, ratio)
+		logs, least = logs+math.Log(ratio), min(least, ratio)
 	}
+	b.ReportMetric(0, "ns/op")
+	b.ReportMetric(math.Exp(logs/float64(len(sizes))), "ratio-geomean")
+	b.ReportMetric(least, "ratio-min")
 }
 
 func (p *plane) completeAll() {

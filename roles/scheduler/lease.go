@@ -20,24 +20,27 @@ import (
 // stopped being queued, was cancelled or asks for labels that the agent no
 // longer carries, and one whose row another transaction holds, is skipped. A
 // stale plan so makes fewer leases, never wrong ones. Attempt, lease and order
-// change together or not at all; epoch and generation are the fence's by default.
+// change together or not at all.
 // The state is not compared by "=", or the planner may take the index of the queue for that of the id.
+// The update finds each locked row by its place, which saves a second look into the index; a row that
+// changed after the statement began is not found there, and is planned again.
 const leaseSQL = `
 WITH offered AS MATERIALIZED (
-  SELECT o.job, o.agent, o.lease, o.n, row_number() OVER (PARTITION BY o.agent ORDER BY o.n) AS nth
+  SELECT o.job, o.agent, o.lease, o.n, row_number() OVER (PARTITION BY o.agent COLLATE "C" ORDER BY o.n) AS nth
     FROM unnest($2::text[], $3::text[], $4::uuid[]) WITH ORDINALITY AS o(job, agent, lease, n)), room AS MATERIALIZED (
-  SELECT f.id, f.labels, f.free FROM (` + freeSQL + ` AND a.id = ANY ($3)) f), picked AS (
-  SELECT j.id, o.agent, o.lease, o.n
-    FROM offered o JOIN room r ON r.id = o.agent AND o.nth <= r.free JOIN forge.jobs j ON j.id = o.job
-   WHERE j.state IS NOT DISTINCT FROM 'queued' AND j.attempt < j.attempt_limit AND j.cancel_requested_at IS NULL AND j.labels <@ r.labels
-     FOR UPDATE OF j SKIP LOCKED), taken AS (
+  SELECT f.id, f.labels, f.free FROM (` + freeSQL + ` AND a.id = ANY ($3)) f), picked AS MATERIALIZED (
+  SELECT j.place, o.agent, o.lease, o.n
+    FROM offered o JOIN room r ON r.id = o.agent AND o.nth <= r.free CROSS JOIN LATERAL (
+      SELECT j.ctid AS place FROM forge.jobs j
+       WHERE j.id = o.job AND j.state IS NOT DISTINCT FROM 'queued' AND j.attempt < j.attempt_limit AND j.cancel_requested_at IS NULL AND j.labels <@ r.labels
+         FOR NO KEY UPDATE SKIP LOCKED) j), taken AS (
   UPDATE forge.jobs j SET state = 'leased', attempt = j.attempt + 1
-    FROM picked p WHERE j.id = p.id
-  RETURNING j.id, j.attempt, p.agent, p.lease, p.n), made AS (
-  INSERT INTO forge.leases (id, job_id, attempt, agent_id, expires_at)
-  SELECT lease, id, attempt, agent, coordination.clock() + $5::interval FROM taken
-  RETURNING id, agent_id), ordered AS (
-  INSERT INTO forge.dispatch (lease_id, agent_id) SELECT id, agent_id FROM made)
+    FROM picked p WHERE j.ctid = p.place
+  RETURNING j.id, j.attempt, p.agent, p.lease, p.n), fence AS MATERIALIZED (
+  SELECT coordination.fenced_epoch() AS epoch, coordination.fenced_generation() AS generation, coordination.clock() AS now), made AS (
+  INSERT INTO forge.leases (id, job_id, attempt, agent_id, epoch, generation, leased_at, expires_at)
+  SELECT lease, id, attempt, agent, epoch, generation, now, now + $5::interval FROM taken, fence), ordered AS (
+  INSERT INTO forge.dispatch (lease_id, agent_id, epoch, generation, issued_at) SELECT lease, agent, epoch, generation, now FROM taken, fence)
 SELECT n FROM taken ORDER BY n`
 
 // ledger is what one epoch keeps between two round trips. It holds at most one

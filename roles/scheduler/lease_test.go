@@ -4,8 +4,6 @@ package scheduler
 
 import (
 	"context"
-	"fmt"
-	"strings"
 	"sync"
 	"testing"
 	"time"
@@ -224,7 +222,7 @@ func (u unfenced) Batch(ctx context.Context, fill func(*pgx.Batch)) error {
 }
 
 func (u unfenced) Fenced(ctx context.Context, _ cluster.RoleGuard, fill func(*pgx.Batch)) error {
-	return u.p.store.Batch(ctx, fill)
+	return u.p.store.LeaseWork().Batch(ctx, fill) // its sessions plan as the fenced ones do
 }
 
 // TestAtomicLeaseWithoutRaft lets eight schedulers without fences lease the same
@@ -232,16 +230,7 @@ func (u unfenced) Fenced(ctx context.Context, _ cluster.RoleGuard, fill func(*pg
 // refuses a second one.
 func TestAtomicLeaseWithoutRaft(t *testing.T) {
 	p := newPlane(t, Config{})
-	for table, triggers := range map[string]string{
-		"jobs": "jobs_leader_columns, jobs_leader_moves", "leases": "leases_leader_columns", "dispatch": "dispatch_leader_columns",
-	} {
-		for _, trigger := range strings.Split(triggers, ", ") {
-			p.exec(fmt.Sprintf(`ALTER TABLE forge.%s DISABLE TRIGGER %s`, table, trigger))
-		}
-		if table != "jobs" {
-			p.exec(fmt.Sprintf(`ALTER TABLE forge.%s ALTER epoch SET DEFAULT 0, ALTER generation SET DEFAULT 0`, table))
-		}
-	}
+	p.removeFence()
 	const jobs = 400
 	p.agent("a", 1000)
 	p.submit(jobs, nil)
@@ -274,6 +263,15 @@ func TestAtomicLeaseWithoutRaft(t *testing.T) {
 
 	_, err := p.super.Exec(t.Context(), `INSERT INTO forge.leases (job_id, attempt, agent_id, expires_at) SELECT job_id, 2, 'a', now() FROM forge.leases LIMIT 1`)
 	require.ErrorContains(t, err, "leases_one_active")
+}
+
+// removeFence lets transactions without a fence make leases.
+func (p *plane) removeFence() {
+	p.exec(`ALTER TABLE forge.jobs DISABLE TRIGGER jobs_leader_columns, DISABLE TRIGGER jobs_leader_moves`)
+	p.exec(`ALTER TABLE forge.leases DISABLE TRIGGER leases_leader_columns`)
+	p.exec(`ALTER TABLE forge.dispatch DISABLE TRIGGER dispatch_leader_columns`)
+	p.exec(`CREATE OR REPLACE FUNCTION coordination.fenced_epoch() RETURNS bigint LANGUAGE sql IMMUTABLE RETURN 0`)
+	p.exec(`CREATE OR REPLACE FUNCTION coordination.fenced_generation() RETURNS bigint LANGUAGE sql IMMUTABLE RETURN 0`)
 }
 
 // TestLoopNeedsGuard shows that a loop does nothing without an active guard and ends with it.

@@ -18,10 +18,13 @@ const takesSQL = `a.link IS NOT NULL AND a.last_seen > (SELECT coordination.cloc
 
 // Capacity is what an agent offers less what it holds. One that takes no work has
 // none; one that let its last lease expire unaccepted must prove itself with one.
+// The range and the order leave the planner only the index by agent. With "=" it may take the
+// other index of active leases, and then reads all of them once for each agent.
 const freeSQL = `
 SELECT a.id, a.labels, CASE WHEN a.unaccepted > 0 THEN 1 ELSE a.slots END - held.n AS free, a.unaccepted > 0 AS doubted
   FROM forge.agents a
- CROSS JOIN LATERAL (SELECT count(*)::int AS n FROM forge.leases l WHERE l.agent_id = a.id AND l.state = 'active') held
+ CROSS JOIN LATERAL (SELECT count(*)::int AS n FROM (
+   SELECT FROM forge.leases l WHERE l.agent_id BETWEEN a.id AND a.id AND l.state = 'active' ORDER BY l.agent_id, l.id) own) held
  WHERE ` + takesSQL + ` AND a.slots > held.n`
 
 // leapSQL is the recursive part of the CTE "kind": from one kind of queued jobs to the next.

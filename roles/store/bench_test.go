@@ -57,10 +57,14 @@ func durable(b *testing.B, conns int) *Store {
 	return s
 }
 
+// lease inserts leases as the scheduler does: the fenced statement reads its epoch once, not for each row.
 func lease(table string, jobs []string) func(*pgx.Batch) {
-	return func(b *pgx.Batch) {
-		b.Queue("INSERT INTO "+table+" (job, agent, expires_at) SELECT j, 'agent', coordination.clock() + interval '60 seconds' FROM unnest($1::text[]) AS j", jobs)
+	columns, values := "", ""
+	if table == "lease_fenced" {
+		columns, values = ", epoch, generation", ", (SELECT coordination.fenced_epoch()), (SELECT coordination.fenced_generation())"
 	}
+	sql := "INSERT INTO " + table + " (job, agent, expires_at" + columns + ") SELECT j, 'agent', coordination.clock() + interval '60 seconds'" + values + " FROM unnest($1::text[]) AS j"
+	return func(b *pgx.Batch) { b.Queue(sql, jobs) }
 }
 
 // throughput runs write on conns goroutines for a while and returns writes per second.
@@ -87,7 +91,7 @@ func throughput(b *testing.B, conns int, write func() error) float64 {
 
 // BenchmarkFencedWrite compares a fenced lease statement with the same statement
 // unfenced, in interleaved rounds, so that the machine's noise meets both.
-// Goal: geometric mean of the ratios ≥ 0.95, no cell < 0.80.
+// Goal: geometric mean of the ratios ≥ 0.95, no cell < 0.85.
 func BenchmarkFencedWrite(b *testing.B) {
 	const rounds = 33
 	s := durable(b, 32)
