@@ -3,8 +3,8 @@
 package scheduler
 
 import (
-	"math"
 	"fmt"
+	"math"
 	"runtime"
 	"slices"
 	"testing"
