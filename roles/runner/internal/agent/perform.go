@@ -37,9 +37,6 @@ func withCause(ctx context.Context, res result) result {
 // perform executes an attempt. When it returns, no process of the attempt runs, its directories are
 // removed and its log is complete, though perhaps not stored yet.
 func (a *Agent) perform(ctx context.Context, at *attempt) (res result) {
-	if ctx.Err() != nil { // while its start was being synced; the lease may be over by now
-		return withCause(ctx, result{})
-	}
 	log := newSpool(a.cfg.Dir, at.offer.Lease, at.offer.LogLimit, a.space)
 	log.begun = func() { a.keepLog(at.offer.Lease, log) }
 	defer func() { res.logBytes = log.end() }()
@@ -47,6 +44,9 @@ func (a *Agent) perform(ctx context.Context, at *attempt) (res result) {
 	defer func() { a.warn("a working directory could not be removed", a.clear(w)) }()
 	if err != nil {
 		return withCause(ctx, result{Exit: executor.Exit{Err: err}})
+	}
+	if ctx.Err() != nil { // while its start was being synced; the lease may be over by now
+		return withCause(ctx, result{})
 	}
 	return a.work(ctx, at, w, io.MultiWriter(at.tail, log))
 }

@@ -11,6 +11,7 @@ import (
 	"path/filepath"
 	"strconv"
 	"sync"
+	"sync/atomic"
 	"syscall"
 )
 
@@ -19,17 +20,21 @@ const spareDir = "spare"
 
 // workspaces hands out the workspaces of one agent, and holds at most one for each slot. It is safe for concurrent use.
 type workspaces struct {
-	dir string
+	dir      string
+	expected atomic.Int32 // attempts that have been started and have no workspace yet
 
-	mu     sync.Mutex // also held while a workspace is renamed: the kernel would serialise that too, with a thread for each waiter
-	spares []workspace
-	named  int // spares so far
+	mu       sync.Mutex  // also held while a workspace is renamed: the kernel would serialise that too, with a thread for each waiter
+	spares   []workspace // in spareDir
+	promised []workspace // still under their last lease, at most one for each expected attempt
+	named    int         // spares so far
 }
 
-// take returns empty directories for an attempt.
+// expect announces a call of take.
+func (p *workspaces) expect() { p.expected.Add(1) }
+
+// take returns empty directories for an attempt that was announced by expect.
 func (p *workspaces) take(lease string) (workspace, error) {
 	root := filepath.Join(p.dir, workDir, lease)
-	// A spare is checked again, because any process of this user could reach it while it waited.
 	if w, ok := p.takeSpare(root); ok && w.untouched() {
 		return w, nil
 	}
@@ -39,17 +44,22 @@ func (p *workspaces) take(lease string) (workspace, error) {
 func (p *workspaces) takeSpare(root string) (w workspace, ok bool) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	last := len(p.spares) - 1
+	p.expected.Add(-1)
+	from := &p.promised
+	if len(*from) == 0 {
+		from = &p.spares
+	}
+	last := len(*from) - 1
 	if last < 0 {
 		return w, false
 	}
-	w, p.spares = p.spares[last], p.spares[:last]
+	w, *from = (*from)[last], (*from)[:last]
 	ok = w.moveTo(root) == nil
 	return w, ok
 }
 
-// release removes all that an attempt has left in its workspace. Afterwards nothing exists under the
-// workspace's name.
+// release removes all that an attempt has left in its workspace. The workspace's name is gone
+// afterwards, or as soon as an attempt that is already starting takes it.
 func (p *workspaces) release(w workspace) error {
 	if w.renew() != nil || p.keep(w) != nil {
 		return w.remove()
@@ -60,6 +70,10 @@ func (p *workspaces) release(w workspace) error {
 func (p *workspaces) keep(w workspace) error {
 	p.mu.Lock()
 	defer p.mu.Unlock()
+	if len(p.promised) < int(p.expected.Load()) { // saves one of two renames
+		p.promised = append(p.promised, w)
+		return nil
+	}
 	if p.named == 0 {
 		if err := os.MkdirAll(filepath.Join(p.dir, spareDir), 0o700); err != nil {
 			return err

@@ -23,6 +23,33 @@ func treeOf(t *testing.T, root string) map[string]fs.FileMode {
 	return tree
 }
 
+// next is the workspace of an attempt that starts now.
+func (p *workspaces) next(lease string) (workspace, error) {
+	p.expect()
+	return p.take(lease)
+}
+
+// TestStartingAttemptTakesOver: it gets a released workspace directly and emptied, and no name stays behind.
+func TestStartingAttemptTakesOver(t *testing.T) {
+	p := &workspaces{dir: t.TempDir()}
+	first, err := p.next("l1")
+	require.NoError(t, err)
+	second, err := p.next("l2")
+	require.NoError(t, err)
+	fresh := treeOf(t, first.root)
+	require.NoError(t, os.WriteFile(first.path(tempPart)+"/left", nil, 0o600))
+	p.expect()
+	require.NoError(t, p.release(first))
+	require.NoError(t, p.release(second))
+	third, err := p.take("l3")
+	require.NoError(t, err)
+	require.Equal(t, first.rootStamp.inode, third.rootStamp.inode)
+	require.Equal(t, fresh, treeOf(t, third.root))
+	names, err := filepath.Glob(filepath.Join(p.dir, workDir, "*"))
+	require.NoError(t, err)
+	require.Equal(t, []string{third.root}, names)
+}
+
 func TestNextAttemptInheritsNothing(t *testing.T) {
 	outside := t.TempDir()
 	require.NoError(t, os.WriteFile(filepath.Join(outside, "kept"), nil, 0o600))
@@ -38,7 +65,7 @@ func TestNextAttemptInheritsNothing(t *testing.T) {
 			for _, when := range []string{"running", "spare"} {
 				t.Run(name+"/"+part+"/"+when, func(t *testing.T) {
 					p := &workspaces{dir: t.TempDir()}
-					w, err := p.take("l1")
+					w, err := p.next("l1")
 					require.NoError(t, err)
 					fresh := treeOf(t, w.root)
 					if when == "running" {
@@ -50,7 +77,7 @@ func TestNextAttemptInheritsNothing(t *testing.T) {
 					if when == "spare" {
 						require.NoError(t, change(filepath.Join(p.spares[0].root, part)))
 					}
-					w, err = p.take("l2")
+					w, err = p.next("l2")
 					require.NoError(t, err)
 					require.Equal(t, fresh, treeOf(t, w.root))
 					require.FileExists(t, filepath.Join(outside, "kept"))
@@ -64,7 +91,7 @@ func TestNextAttemptInheritsNothing(t *testing.T) {
 // cannot write into the next attempt's.
 func TestOnlyUntouchedDirectoriesAreReused(t *testing.T) {
 	p := &workspaces{dir: t.TempDir()}
-	w, err := p.take("l1")
+	w, err := p.next("l1")
 	require.NoError(t, err)
 	job, err := os.OpenRoot(w.path(jobPart))
 	require.NoError(t, err)
@@ -76,7 +103,7 @@ func TestOnlyUntouchedDirectoriesAreReused(t *testing.T) {
 	require.NoError(t, job.Remove("scratch"))
 	for _, lease := range []string{"l2", "l3"} {
 		require.NoError(t, p.release(w))
-		w, err = p.take(lease)
+		w, err = p.next(lease)
 		require.NoError(t, err)
 	}
 	require.Error(t, job.WriteFile("late", nil, 0o600))

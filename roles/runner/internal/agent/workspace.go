@@ -96,7 +96,8 @@ func (w *workspace) renew() error {
 	return nil
 }
 
-// untouched reports whether a renewed workspace has only been renamed since.
+// untouched reports whether a renewed workspace has only been renamed since. Any process of this user
+// could reach it while it waited.
 func (w *workspace) untouched() bool {
 	if !w.rootStamp.renamed(w.root) {
 		return false
