@@ -18,14 +18,14 @@ import (
 )
 
 // submissions are made one after the other, each once the one before has ended, to every daemon in turn.
-const submissions = 100
+const submissions = 300
 
-// BenchmarkSubmitToStarted takes three moments of each job after the client began to send it, on a durable PostgreSQL:
-// the daemon's answer, the start that the agent noted, and the job's own first look at the clock.
+// BenchmarkSubmitToStarted takes the moments of each job after the client began to send it, on a durable PostgreSQL:
+// its insertion, the daemon's answer, its lease, the acceptance, the start that the agent noted, and the job's own first look at the clock.
 func BenchmarkSubmitToStarted(b *testing.B) {
 	f := startFleetWith(b, fleet.Options{Fsync: true})
 	for range b.N {
-		var answered, started, running []time.Duration
+		var inserted, answered, leased, accepted, started, running []time.Duration
 		began := map[string]time.Time{} // by job
 		for i := range submissions {
 			ctx, cancel := context.WithTimeout(context.Background(), trialBound)
@@ -36,8 +36,10 @@ func BenchmarkSubmitToStarted(b *testing.B) {
 			answered = append(answered, time.Since(at))
 			require.NoError(b, f.WaitTerminal(ctx))
 			var job, text string
-			require.NoError(b, f.Query(ctx, `SELECT l.job_id, convert_from(l.output_tail, 'UTF8')
-				FROM forge.leases l JOIN forge.jobs j ON j.id = l.job_id WHERE j.run_id = $1 AND l.outcome = 'succeeded'`, []any{run.ID}, &job, &text))
+			var insertedAt, leasedAt, acceptedAt time.Time
+			require.NoError(b, f.Query(ctx, `SELECT l.job_id, convert_from(l.output_tail, 'UTF8'), j.queued_at, l.leased_at, l.accepted_at
+				FROM forge.leases l JOIN forge.jobs j ON j.id = l.job_id WHERE j.run_id = $1 AND l.outcome = 'succeeded'`, []any{run.ID}, &job, &text, &insertedAt, &leasedAt, &acceptedAt))
+			inserted, leased, accepted = append(inserted, insertedAt.Sub(at)), append(leased, leasedAt.Sub(at)), append(accepted, acceptedAt.Sub(at))
 			began[job] = at
 			lines := strings.Fields(text)
 			clock, err := strconv.ParseInt(lines[len(lines)-1], 10, 64)
@@ -53,7 +55,7 @@ func BenchmarkSubmitToStarted(b *testing.B) {
 		for _, row := range []struct {
 			name  string
 			times []time.Duration
-		}{{"answered", answered}, {"started", started}, {"running", running}} {
+		}{{"inserted", inserted}, {"answered", answered}, {"leased", leased}, {"accepted", accepted}, {"started", started}, {"running", running}} {
 			slices.Sort(row.times)
 			p50, p99 := milliseconds(row.times[len(row.times)/2]), milliseconds(row.times[len(row.times)*99/100])
 			b.ReportMetric(p50, row.name+"-p50-ms")
