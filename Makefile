@@ -60,7 +60,7 @@ lint: ## gofmt, vet, staticcheck, and the exported API against the released comm
 	go tool staticcheck -tags=mutants $(MUTANTS_TAGGED)
 	.ci/apidiff
 
-bench: build postgres ## figures, measured side by side (never asserted)
+bench: build postgres ## the benchmarks, ending in one table of figures and goals (never asserted)
 	FORGEYARD_BIN=$(CURDIR)/$(BIN) go run ./testkit/withpg -- .ci/bench
 
 fuzz: ## every fuzz target for FUZZ_TIME each

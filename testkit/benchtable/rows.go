@@ -1,0 +1,65 @@
+// The rows of the table, and their goals.
+
+package main
+
+import "fmt"
+
+type row struct {
+	title  string
+	metric metric
+	suffix string
+	goal   goal
+}
+
+// goal has at most one bound; with none the row only informs.
+type goal struct{ least, most float64 }
+
+func (g goal) text(suffix string) string {
+	switch {
+	case g.least > 0:
+		return fmt.Sprintf("≥ %g%s", g.least, suffix)
+	case g.most > 0:
+		return fmt.Sprintf("≤ %g%s", g.most, suffix)
+	}
+	return ""
+}
+
+func (g goal) verdict(v float64) string {
+	switch {
+	case g == goal{}:
+		return ""
+	case v < g.least, g.most > 0 && v > g.most:
+		return "missed"
+	}
+	return "met"
+}
+
+var rows = []row{
+	{"lease + complete", metric{"LeaseAndComplete/bare", "jobs/s"}, " jobs/s", goal{}},
+	{"  River", metric{"LeaseAndComplete/bare", "river-jobs/s"}, " jobs/s", goal{}},
+	{"  ratio", metric{"LeaseAndComplete/bare", "x-river"}, "x", goal{least: 1.2}},
+	{"through two whole agents over QUIC", metric{"LeaseAndComplete/quic", "jobs/s"}, " jobs/s", goal{}},
+	{"  River", metric{"LeaseAndComplete/quic", "river-jobs/s"}, " jobs/s", goal{}},
+	{"  ratio", metric{"LeaseAndComplete/quic", "x-river"}, "x", goal{least: 0.3}},
+	{"short shell jobs with stored logs", metric{"ShortJobs", "jobs/s"}, " jobs/s", goal{}},
+	{"submit a run of 1,000 jobs", metric{"Submit", "jobs/s"}, " jobs/s", goal{}},
+	{"  River's InsertMany", metric{"Submit", "river-jobs/s"}, " jobs/s", goal{}},
+	{"  ratio", metric{"Submit", "x-river"}, "x", goal{least: 1}},
+	{"fenced / unfenced INSERT, mean", metric{"FencedWrite", "ratio-geomean"}, "x", goal{least: 0.95}},
+	{"  worst cell", metric{"FencedWrite", "ratio-min"}, "x", goal{least: 0.85}},
+	{"fenced / unfenced lease batch, mean", metric{"FencedLease", "ratio-geomean"}, "x", goal{}},
+	{"  worst cell", metric{"FencedLease", "ratio-min"}, "x", goal{}},
+	{"submit to started, p50", metric{"SubmitToStarted", "started-p50-ms"}, " ms", goal{most: 10}},
+	{"  p99", metric{"SubmitToStarted", "started-p99-ms"}, " ms", goal{most: 40}},
+	{"idle leader, share of a core", metric{"IdleDaemon", "leader-cpu-%"}, " %", goal{most: 1}},
+	{"  memory", metric{"IdleDaemon", "leader-MiB"}, " MiB", goal{most: 60}},
+	{"idle follower, share of a core", metric{"IdleDaemon", "follower-cpu-%"}, " %", goal{most: 1}},
+	{"  memory", metric{"IdleDaemon", "follower-MiB"}, " MiB", goal{most: 60}},
+	{"kill -9 to first lease, p50", metric{"FailoverEarly", "p50-ms"}, " ms", goal{most: 100}},
+	{"  max", metric{"FailoverEarly", "max-ms"}, " ms", goal{most: 200}},
+	{"  all roles active, p50", metric{"FailoverEarly", "all-roles-p50-ms"}, " ms", goal{most: 100}},
+	{"  all roles active, max", metric{"FailoverEarly", "all-roles-max-ms"}, " ms", goal{most: 200}},
+	{"silent death to first lease, p50", metric{"FailoverKill", "p50-ms"}, " ms", goal{}},
+	{"cost of a job, 1,000,000 / 10,000 stored", metric{"History", "x-cost"}, "x", goal{most: 1.2}},
+	{"daemon with 1,000 agents", metric{"ManyAgents", "MiB"}, " MiB", goal{most: 250}},
+}
