@@ -77,7 +77,8 @@ func (d *Daemon) openRaft(ctx context.Context) (err error) {
 		return err
 	}
 	d.endpoint.SetResolver(d.directory.Resolve)
-	d.onStop("the nodes' endpoint", func(context.Context) error { return d.endpoint.Close() })
+	release := closeFirst(d.out.Cluster)
+	d.onStop("the nodes' endpoint", func(context.Context) error { release(); return d.endpoint.Close() })
 	if l := d.out.Lifelines; l != nil {
 		d.work.Go(func() { echo.ServeLifelines(l, d.self.Incarnation) })
 		d.onStop("the lifelines", func(context.Context) error { return l.Close() })

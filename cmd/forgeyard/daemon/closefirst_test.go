@@ -1,0 +1,23 @@
+// The second descriptor of the nodes' socket holds its port until it is released.
+
+package daemon
+
+import (
+	"net"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+)
+
+func TestCloseFirstReleasesThePort(t *testing.T) {
+	conn, err := net.ListenPacket("udp", "127.0.0.1:0")
+	require.NoError(t, err)
+	addr, release := conn.LocalAddr().String(), closeFirst(conn)
+	require.NoError(t, conn.Close())
+	_, err = net.ListenPacket("udp", addr)
+	require.Error(t, err, "there is no second descriptor")
+	release()
+	conn, err = net.ListenPacket("udp", addr)
+	require.NoError(t, err)
+	require.NoError(t, conn.Close())
+}
