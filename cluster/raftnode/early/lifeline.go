@@ -82,16 +82,16 @@ func (w *Watch) lifeline(s Standing) (held bool, closed time.Time) {
 // death at about the same moment, so a verdict of Minority is worth repeating soon.
 func (w *Watch) hurry(ctx context.Context, s Standing, closed time.Time) time.Duration {
 	begun := w.now()
+	pace := max(hurryPause, begun.Sub(closed)/4) // it slows down, to leave the processor to the election
 	w.mu.Lock()
 	refused := w.eye.Refused
 	w.mu.Unlock()
 	if !refused.After(closed) || !refused.After(s.Appended) {
 		// The kernel may close the lifeline before the port, and a question in between gets no answer: so it waits briefly.
-		wait := min(echoWait, max(hurryPause, 2*w.roundTrip, w.now().Sub(closed)/4))
-		w.question(wait)
+		w.question(min(echoWait, max(pace, 2*w.roundTrip)))
 	}
 	if w.judge(ctx) == Campaign { // any other finding is too early to explain a delay
 		w.doubt = doubt{s.about(), Campaign}
 	}
-	return hurryPause - w.now().Sub(begun)
+	return pace - w.now().Sub(begun)
 }

@@ -115,3 +115,25 @@ func TestSilenceServesWithoutALifeline(t *testing.T) {
 		require.True(t, w.Testify().Gone)
 	})
 }
+
+// busy takes the order to campaign only at its second attempt.
+type busy struct {
+	lone
+	orders int
+}
+
+func (b *busy) Campaign(ctx context.Context, _ Standing) error {
+	if b.orders++; b.orders > 1 {
+		return nil
+	}
+	<-ctx.Done()
+	return ctx.Err()
+}
+
+func TestAnOrderThatTimedOutIsRepeated(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		engine := &busy{}
+		require.NoError(t, (&Watch{engine: engine}).order(t.Context(), Standing{}))
+		require.Equal(t, 2, engine.orders)
+	})
+}

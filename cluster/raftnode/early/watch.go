@@ -4,6 +4,7 @@ package early
 
 import (
 	"context"
+	"errors"
 	"log/slog"
 	"sync"
 	"time"
@@ -43,6 +44,7 @@ const (
 	hurryPause = 2 * time.Millisecond  // in place of doubtPause, for the length of Silence after a lifeline has closed
 	askWait    = 40 * time.Millisecond // for the other voters' testimony
 	orderWait  = 10 * time.Millisecond // for the engine to take the order to campaign
+	orderTries = 3
 )
 
 // Watch watches whichever leader the engine follows. Run it once.
@@ -238,12 +240,23 @@ func (w *Watch) judge(ctx context.Context) Finding {
 	}
 	w.log.Info("campaigning early: the leader's process is gone", "leader", s.Leader, "incarnation", s.Incarnation, "term", s.Term,
 		"silent", w.now().Sub(s.Appended).Round(time.Millisecond))
-	ctx, cancel := context.WithTimeout(ctx, orderWait)
-	defer cancel()
-	if err := w.engine.Campaign(ctx, s); err != nil {
+	if err := w.order(ctx, s); err != nil {
 		w.log.Info("no early campaign", "error", err)
 	}
 	return found
+}
+
+// order has the engine campaign. A busy machine can let orderWait pass, so it tries again; the engine checks its leader each time.
+func (w *Watch) order(ctx context.Context, s Standing) (err error) {
+	for range orderTries {
+		try, cancel := context.WithTimeout(ctx, orderWait)
+		err = w.engine.Campaign(try, s)
+		cancel()
+		if !errors.Is(err, context.DeadlineExceeded) {
+			break
+		}
+	}
+	return err
 }
 
 // finding is what this node sees by itself. Once it says that a leader is gone,
