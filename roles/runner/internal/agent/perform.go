@@ -41,7 +41,10 @@ func (a *Agent) perform(ctx context.Context, at *attempt) (res result) {
 	log.begun = func() { a.keepLog(at.offer.Lease, log) }
 	defer func() { res.logBytes = log.end() }()
 	w, err := a.workspaces.take(at.offer.Lease)
-	defer func() { a.warn("a working directory could not be removed", a.clear(w)) }()
+	defer func() {
+		w.exposed = executor.StartedProcesses(at.life)
+		a.warn("a working directory could not be removed", a.clear(w))
+	}()
 	if err != nil {
 		return withCause(ctx, result{Exit: executor.Exit{Err: err}})
 	}

@@ -2,6 +2,7 @@
 //
 // Making and removing a directory costs a file system far more than renaming one. A directory that a
 // job has written to, or changed in any other way, is never used again: it is removed and made anew.
+// Nor is one that a job's processes have seen: a container that they started may outlive them and still mount it.
 
 package agent
 
@@ -61,7 +62,7 @@ func (p *workspaces) takeSpare(root string) (w workspace, ok bool) {
 // release removes all that an attempt has left in its workspace. The workspace's name is gone
 // afterwards, or as soon as an attempt that is already starting takes it.
 func (p *workspaces) release(w workspace) error {
-	if w.renew() != nil || p.keep(w) != nil {
+	if w.exposed || w.renew() != nil || p.keep(w) != nil {
 		return w.remove()
 	}
 	return nil

@@ -27,6 +27,7 @@ type workspace struct {
 	root       string
 	rootStamp  stamp
 	partStamps [len(parts)]stamp
+	exposed    bool // to a job's processes
 }
 
 // The parts of a workspace.
