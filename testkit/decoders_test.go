@@ -51,6 +51,7 @@ var decoders = map[string]string{
 	"roles/artifact ParseDigest": "roles/artifact FuzzParseDigest", "roles/artifact parseHex": "roles/artifact FuzzParseDigest", "roles/artifact open": "roles/artifact FuzzOpenURL",
 	"roles/artifact NewLogs": "roles/artifact FuzzLogChunk", "roles/artifact Unpack": "roles/artifact FuzzUnpack", "roles/artifact UnpackZstd": "roles/artifact FuzzUnpackZstd",
 	"roles/artifact Last":                      "none: this fleet's own rows",
+	"roles/runner/internal/gateway parseLease": "roles/runner/internal/gateway FuzzDecodeMessage",
 	"roles/runner/internal/wire DecodeMessage": "roles/runner/internal/gateway FuzzDecodeMessage", "roles/runner/internal/wire DecodeFrame": "roles/runner/internal/gateway FuzzDecodeFrame", "roles/runner/internal/runapi filterOf": "roles/runner/internal/runapi FuzzFilter",
 	"roles/runner/internal/runapi contentDigest": "roles/runner/internal/runapi FuzzContentDigest", "roles/runner/internal/agent readHigh": "roles/runner/internal/agent FuzzJournal", "roles/runner/internal/agent readStarts": "roles/runner/internal/agent FuzzJournal", "roles/runner/internal/agent decodeLine": "roles/runner/internal/agent FuzzJournal",
 	"roles/runner/internal/supervisor readOrders": "roles/runner/internal/supervisor FuzzSupervisorLines", "roles/runner/internal/supervisor Supervise": "roles/runner/internal/supervisor FuzzSupervisorLines", "roles/runner/internal/executor listen": "none: a pipe from a process of the same binary",

@@ -4,6 +4,8 @@ package gateway
 
 import (
 	"bytes"
+	"encoding/hex"
+	"strings"
 	"testing"
 	"time"
 
@@ -70,6 +72,8 @@ func FuzzDecodeMessage(f *testing.F) {
 		if malformed(m) == nil {
 			for _, lease := range leasesOf(m) {
 				require.True(t, validLease(lease), "%q reaches the database", lease)
+				id := parseLease(lease)
+				require.Equal(t, strings.ReplaceAll(lease, "-", ""), hex.EncodeToString(id[:]))
 			}
 		}
 	})
