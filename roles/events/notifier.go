@@ -16,6 +16,8 @@ import (
 	"time"
 
 	"github.com/jackc/pgx/v5"
+
+	"golang.org/x/time/rate"
 )
 
 // channel is the one LISTEN channel of the fleet; databases are not shared between fleets.
@@ -26,7 +28,8 @@ const probe = "probe"
 
 // Timing of the notifier.
 const (
-	sendEvery  = 5 * time.Millisecond // at most one NOTIFY in this time
+	sendEvery  = 5 * time.Millisecond // one NOTIFY in this time, on average
+	sendBurst  = 8                    // so that the wake-ups of one job, which follow each other closely, do not wait
 	sendBound  = 5 * time.Second
 	probeEvery = 10 * time.Second // a session that stays silent for one and a half of it is given up
 	retryMost  = 5 * time.Second
@@ -169,6 +172,7 @@ func (n *Notifier) hear() { n.heard.Store(int64(time.Since(n.born))) }
 func (n *Notifier) send(ctx context.Context, c *pgx.Conn) error {
 	t := time.NewTicker(n.probe)
 	defer t.Stop()
+	pace := rate.NewLimiter(rate.Every(sendEvery), sendBurst)
 	for {
 		topics := []string{probe}
 		select {
@@ -186,10 +190,8 @@ func (n *Notifier) send(ctx context.Context, c *pgx.Conn) error {
 		if err := n.notify(ctx, c, topics); err != nil {
 			return err
 		}
-		select {
-		case <-ctx.Done():
-			return ctx.Err()
-		case <-time.After(sendEvery):
+		if err := pace.Wait(ctx); err != nil {
+			return err
 		}
 	}
 }
