@@ -162,13 +162,17 @@ func (s *Store) admit(ctx context.Context, c *pgx.Conn, set settings, mayPool, w
 			return err
 		}
 	}
-	if warm {
-		if err := s.warm(ctx, c); err != nil {
-			return err
-		}
+	configure := func() error {
+		_, err := c.Exec(ctx, settingsSQL, pgx.QueryExecModeExec, set.names, set.values, false)
+		return err
 	}
-	_, err = c.Exec(ctx, settingsSQL, pgx.QueryExecModeExec, set.names, set.values, false)
-	return err
+	if err := configure(); err != nil || !warm {
+		return err
+	}
+	if err := s.warm(ctx, c); err != nil {
+		return err
+	}
+	return configure()
 }
 
 const admitSQL = `

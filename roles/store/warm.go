@@ -24,8 +24,8 @@ const (
 	planLock = 100 * time.Millisecond // that one statement waits for a lock, as a migration holds
 )
 
-// warm has the server plan each statement of Config.Warm once, which fills the
-// session's caches of tables, indexes and statistics: without that, the first
+// warm prepares and plans each statement of Config.Warm, and the session keeps the
+// plans. The session's settings must be in force, and it resets some. Without it, the first
 // transaction of a role that comes to this node takes ten times as long as the
 // next one, and nobody has the role meanwhile. Nothing is executed. A statement
 // that cannot be planned, or not in time, as in a schema that is not migrated
@@ -51,7 +51,10 @@ func (s *Store) warm(ctx context.Context, c *pgx.Conn) error {
 			s.cfg.Logger.Debug("a session is used before all was planned", "planned", i, "of", len(s.cfg.Warm))
 			break
 		}
-		_, err := Plan(ctx, c, sql)
+		statement, err := c.Prepare(ctx, sql, sql) // named by its text, pgx uses it for that text
+		if err == nil {
+			_, err = explainStatement(ctx, c, statement)
+		}
 		var refused *pgconn.PgError
 		if errors.As(err, &refused) && !c.IsClosed() {
 			s.cfg.Logger.Debug("a statement was not planned ahead", "err", err)
@@ -75,11 +78,15 @@ func Plan(ctx context.Context, c *pgx.Conn, sql string) (lines []string, err err
 		return nil, err
 	}
 	defer func() { err = errors.Join(err, c.Deallocate(ctx, warmName)) }()
+	return explainStatement(ctx, c, statement)
+}
+
+func explainStatement(ctx context.Context, c *pgx.Conn, statement *pgconn.StatementDescription) ([]string, error) {
 	args := ""
 	if n := len(statement.ParamOIDs); n > 0 {
 		args = "(" + strings.TrimSuffix(strings.Repeat("NULL,", n), ",") + ")"
 	}
-	rows, err := c.Query(ctx, fmt.Sprintf("EXPLAIN EXECUTE %s%s", warmName, args), pgx.QueryExecModeSimpleProtocol)
+	rows, err := c.Query(ctx, fmt.Sprintf("EXPLAIN EXECUTE %s%s", statement.Name, args), pgx.QueryExecModeSimpleProtocol)
 	if err != nil {
 		return nil, err
 	}

@@ -31,13 +31,14 @@ func TestWarmSession(t *testing.T) {
 	g := h.fenced(t, s, 1)
 	var backends [2]uint32
 	for i := range backends {
-		var left int
+		var plans int
 		require.NoError(t, s.Fenced(t.Context(), g, func(b *pgx.Batch) {
-			b.Queue(`SELECT count(*), pg_backend_pid() FROM pg_prepared_statements WHERE name = $1`, warmName).QueryRow(func(row pgx.Row) error {
-				return row.Scan(&left, &backends[i])
+			b.Queue(`SELECT sum(generic_plans), pg_backend_pid() FROM pg_prepared_statements WHERE statement = $1`, s.cfg.Warm[0]).QueryRow(func(row pgx.Row) error {
+				return row.Scan(&plans, &backends[i])
 			})
+			b.Queue(s.cfg.Warm[0], "x")
 		}))
-		require.Zero(t, left)
+		require.Equal(t, 1+i, plans, "the warmed plan is kept, and is the one that runs")
 	}
 	require.NotZero(t, backends[0])
 	require.Equal(t, backends[0], backends[1], "the session was of use afterwards")
@@ -77,6 +78,6 @@ func TestWarmingWaitsForNobody(t *testing.T) {
 				current_setting('plan_cache_mode'), current_setting('enable_seqscan')`).Scan(&pid, &statement, &lock, &plans, &scans)
 		}))
 		require.Equal(t, warmed, pid, "the session was thrown away")
-		require.Equal(t, []string{"10s", (s.cfg.Timeout * 4 / 5).String(), "auto", "off"}, []string{statement, lock, plans, scans})
+		require.Equal(t, []string{"10s", (s.cfg.Timeout * 4 / 5).String(), "force_generic_plan", "off"}, []string{statement, lock, plans, scans})
 	}
 }
