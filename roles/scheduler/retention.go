@@ -72,13 +72,26 @@ type removed struct {
 // bounds how far is looked past those that must stay, in batches.
 const look = 20
 
+// oldestSQL selects the first rows of a table in the order of key, which is the first column of order. It stops after a
+// hundred that are too young to go, or each pass would read more as the table fills. last is above every key.
+func oldestSQL(table, key, order, columns, at, last string) string {
+	return fmt.Sprintf(`(SELECT %[4]s FROM forge.%[1]s WHERE %[2]s <= coalesce((
+      SELECT %[2]s FROM (SELECT %[2]s, %[5]s FROM forge.%[1]s ORDER BY %[3]s LIMIT $3::bigint) head
+       WHERE %[5]s >= coordination.clock() - $1::interval OFFSET 100 LIMIT 1), '%[6]s') ORDER BY %[3]s LIMIT $3::bigint)`, table, key, order, columns, at, last)
+}
+
+const (
+	lastRun   = "~"
+	lastLease = "ffffffff-ffff-ffff-ffff-ffffffffffff"
+)
+
 // Runs go as a whole, the oldest first, as many as have at most $2 jobs
 // together, or one. A run that has not ended, or has ended of late, is left
 // alone with everything that belongs to it. What hangs on a job goes first.
-const oldRunsSQL = `
+var oldRunsSQL = `
 SELECT id FROM (
   SELECT r.id, row_number() OVER (ORDER BY r.id) AS nth, sum(ended.jobs) OVER (ORDER BY r.id) AS jobs
-    FROM (SELECT f.id FROM (SELECT id, submitted_at FROM forge.runs ORDER BY id LIMIT $3::bigint) f
+    FROM (SELECT f.id FROM ` + oldestSQL("runs", "id", "id", "id, submitted_at", "submitted_at", lastRun) + ` f
            WHERE f.submitted_at < coordination.clock() - $1::interval ORDER BY f.id LIMIT $2::bigint) r
    CROSS JOIN LATERAL (
      SELECT count(*) AS jobs, bool_and(coalesce(j.finished_at < coordination.clock() - $1::interval, false)) AS old
@@ -86,9 +99,9 @@ SELECT id FROM (
    WHERE ended.old IS NOT FALSE) old
  WHERE nth = 1 OR jobs <= $2::bigint`
 
-const oldDispatchSQL = `
+var oldDispatchSQL = `
 DELETE FROM forge.dispatch d USING (
-  SELECT o.lease_id FROM (SELECT lease_id, state, issued_at FROM forge.dispatch ORDER BY lease_id LIMIT $3::bigint) o
+  SELECT o.lease_id FROM ` + oldestSQL("dispatch", "lease_id", "lease_id", "lease_id, state, issued_at", "issued_at", lastLease) + ` o
     JOIN forge.leases l ON l.id = o.lease_id
    WHERE o.state <> 'open' AND o.issued_at < coordination.clock() - $1::interval AND l.state <> 'active'
    ORDER BY o.lease_id LIMIT $2::bigint) old
@@ -116,14 +129,16 @@ DELETE FROM forge.collections c USING (
 
 // A live job may need what another of its run kept, so only what belongs to a
 // run without one goes.
-const oldContentSQL = `
+func oldContentSQL(table, part string) string {
+	return fmt.Sprintf(`
 DELETE FROM forge.%[1]s c USING (
-  SELECT o.lease_id, o.%[2]s FROM (SELECT lease_id, %[2]s, at FROM forge.%[1]s ORDER BY lease_id, %[2]s LIMIT $3::bigint) o
+  SELECT o.lease_id, o.%[2]s FROM %[3]s o
     JOIN forge.leases l ON l.id = o.lease_id JOIN forge.jobs j ON j.id = l.job_id
    WHERE o.at < coordination.clock() - $1::interval
      AND NOT EXISTS (SELECT FROM forge.jobs x WHERE x.run_id = j.run_id AND x.finished_at IS NULL)
    ORDER BY o.lease_id LIMIT $2::bigint) old
- WHERE c.lease_id = old.lease_id AND c.%[2]s = old.%[2]s`
+ WHERE c.lease_id = old.lease_id AND c.%[2]s = old.%[2]s`, table, part, oldestSQL(table, "lease_id", "lease_id, "+part, "lease_id, at, "+part, "at", lastLease))
+}
 
 // prune is the loop's step: one batch of everything, and at once the next one after a pause as long as one was full.
 func (s *Scheduler) prune(ctx context.Context, g cluster.RoleGuard) (time.Duration, error) {
@@ -161,10 +176,10 @@ func (s *Scheduler) prune(ctx context.Context, g cluster.RoleGuard) (time.Durati
 		b.Queue(oldFactsSQL, r.Facts, r.Batch).Exec(affected(&n.Facts))
 		b.Queue(oldGarbageSQL, r.Garbage, r.Batch).Exec(affected(&n.Garbage))
 		if r.Logs < r.Runs {
-			b.Queue(fmt.Sprintf(oldContentSQL, "log_chunks", "start"), r.Logs, r.Batch, look*r.Batch).Exec(affected(&logs))
+			b.Queue(oldContentSQL("log_chunks", "start"), r.Logs, r.Batch, look*r.Batch).Exec(affected(&logs))
 		}
 		if r.Artifacts < r.Runs {
-			b.Queue(fmt.Sprintf(oldContentSQL, "artifacts", "name"), r.Artifacts, r.Batch, look*r.Batch).Exec(affected(&kept))
+			b.Queue(oldContentSQL("artifacts", "name"), r.Artifacts, r.Batch, look*r.Batch).Exec(affected(&kept))
 		}
 	})
 	if err != nil {

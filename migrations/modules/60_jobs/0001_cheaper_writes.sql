@@ -79,3 +79,9 @@ BEGIN
   RETURN NULL;
 END $$;
 -- +goose StatementEnd
+
+-- The indexes of waiting and active rows keep their dead entries until a vacuum. By default that comes when a fifth of the
+-- table is dead, so the longer the history, the more of them each look at the queue would pass.
+ALTER TABLE forge.jobs SET (autovacuum_vacuum_scale_factor = 0.02, vacuum_index_cleanup = on);
+ALTER TABLE forge.leases SET (autovacuum_vacuum_scale_factor = 0.02, vacuum_index_cleanup = on);
+ALTER TABLE forge.dispatch SET (autovacuum_vacuum_scale_factor = 0.02, vacuum_index_cleanup = on);
