@@ -34,6 +34,7 @@ func BenchmarkSubmitToStarted(b *testing.B) {
 			run, err := f.Submit(ctx, i, spec)
 			require.NoError(b, err)
 			answered = append(answered, time.Since(at))
+			<-time.After(40 * time.Millisecond) // polling opens a connection, which would take a core from the job's start
 			require.NoError(b, f.WaitTerminal(ctx))
 			var job, text string
 			var insertedAt, leasedAt, acceptedAt time.Time
