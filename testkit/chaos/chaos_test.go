@@ -82,8 +82,9 @@ func TestChaosProcesses(t *testing.T) {
 	for _, f := range faults {
 		counts.Add(f.Name, done[f.Name])
 	}
+	require.NotEmpty(t, done, "no fault happened")
 	for _, f := range faults {
-		require.NotZero(t, done[f.Name], "%s never happened: give it more minutes", f.Name)
+		record.RequireHappened(t, f.Name, done[f.Name])
 	}
 }
 

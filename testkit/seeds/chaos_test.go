@@ -41,10 +41,11 @@ func TestChaosSeeds(t *testing.T) {
 		}
 	}
 	t.Logf("%d seeds from %d; what happened:\n%s", done, first, total)
+	require.NotZero(t, done, "no seed has passed")
 	counts.Add(aSeed, done)
 	for _, kind := range slices.Concat(Kinds(), Effects()) {
 		counts.Add(string(kind), total.Counts()[kind])
-		require.NotZero(t, total.Counts()[kind], "%s never happened: give it more minutes", kind)
+		record.RequireHappened(t, string(kind), total.Counts()[kind])
 	}
 }
 

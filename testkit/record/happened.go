@@ -1,0 +1,23 @@
+// Whether a run must have met every kind of fault.
+
+package record
+
+import (
+	"os"
+	"testing"
+)
+
+// shortEnv is set in a run that is too short to meet every kind.
+const shortEnv = "FORGEYARD_CHAOS_SHORT"
+
+// RequireHappened fails the test if a kind of fault never happened. A short run only says so.
+func RequireHappened(t testing.TB, kind string, count int) {
+	t.Helper()
+	switch {
+	case count > 0:
+	case os.Getenv(shortEnv) != "":
+		t.Logf("%s did not happen in this short run", kind)
+	default:
+		t.Errorf("%s never happened: give it more minutes", kind)
+	}
+}
