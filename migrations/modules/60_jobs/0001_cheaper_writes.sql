@@ -2,8 +2,12 @@
 
 -- +goose Up
 
--- Running daemons take these tables in several orders. The wait is shorter than deadlock_timeout, so the migration gives
--- way and tries again, and work queues behind it for 200 ms at most.
+-- PostgreSQL cancels an autovacuum for a lock that has waited for deadlock_timeout. This lock stops no read or write.
+SET LOCAL lock_timeout = '30s';
+LOCK forge.leases, forge.jobs, forge.dispatch, forge.runs IN SHARE UPDATE EXCLUSIVE MODE;
+
+-- Running daemons take these tables in several orders. The four waits together are shorter than deadlock_timeout, so
+-- the migration gives way and tries again, and work never queues behind it for a second.
 -- +goose StatementBegin
 DO $$
 BEGIN
@@ -16,7 +20,7 @@ BEGIN
       PERFORM pg_sleep(0.1);
     END;
   END LOOP;
-  RAISE EXCEPTION 'the job tables stayed locked for 30 s; let the backup or long transaction finish and start again' USING ERRCODE = '55P03';
+  RAISE EXCEPTION 'the job tables stay locked; let the backup or long transaction finish and start again' USING ERRCODE = '55P03';
 END $$;
 -- +goose StatementEnd
 
