@@ -220,6 +220,7 @@ func (a *Agent) settle(c wire.Completed) error {
 	// An accepted completion makes an empty log final. In every other case a log stream has to.
 	if at.silent && (at.report.Complete == nil || !c.Accepted) {
 		empty := newSpool(a.cfg.Dir, c.Lease, 0, a.space)
+		a.warn("an empty log could not be kept for the next process", empty.create())
 		empty.end()
 		a.keepLogLocked(c.Lease, empty)
 	}

@@ -144,7 +144,7 @@ func TestLogIsShippedOnlyIfNeeded(t *testing.T) {
 		files, shipping int
 	}{
 		"no output":                     {accepted: true},
-		"no output, completion refused": {shipping: 1},
+		"no output, completion refused": {files: 1, shipping: 1},
 		"output":                        {output: "a line\n", accepted: true, files: 1, shipping: 1},
 		"output, completion refused":    {output: "a line\n", files: 1, shipping: 1},
 	} {
