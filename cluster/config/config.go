@@ -39,7 +39,7 @@ type Cluster struct {
 	Mode   Mode   `ron:"mode" choices:"Standalone,Distributed" doc:"Standalone (one process, no Raft) or Distributed"`
 	Name   string `ron:"name" doc:"name of the cluster, used when it is created"`
 	NodeID string `ron:"node_id" doc:"label of this node; the real id is minted once and kept in data_dir"`
-	Listen string `ron:"listen" doc:"UDP address for other nodes"`
+	Listen string `ron:"listen" doc:"UDP address for other nodes; the same TCP port lets them notice a crash sooner"`
 	// Advertise is where other nodes reach this one when that is not Listen.
 	Advertise string   `ron:"advertise" doc:"UDP address that other nodes use for this one; listen when empty"`
 	Seeds     []string `ron:"seeds" doc:"UDP addresses of other nodes, for discovery only"`
