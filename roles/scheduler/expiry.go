@@ -15,6 +15,7 @@ import (
 // to every active lease: heartbeats may have had nowhere to go, and nothing
 // could tell a dead agent from an unheard one. Both happen in one statement, so
 // no time is given back twice. Leases are locked in id order, as everywhere.
+// Reconciliation ($1 = 0) always locks them, because it then waits for their dispatches.
 //
 // A clock that went back by more than a second gives nothing, and what was promised
 // by it before would last longer by as much: no lease has more time left than a new
@@ -24,7 +25,7 @@ WITH moment AS MATERIALIZED (
   SELECT t.at, coordination.clock() AS now FROM forge.tick t FOR UPDATE), gap AS MATERIALIZED (
   SELECT now, CASE WHEN now - at > $1::interval THEN now - at ELSE interval '0' END AS lost,
          CASE WHEN at - now > interval '1 s' THEN at - now ELSE interval '0' END AS back FROM moment), held AS (
-  SELECT l.id FROM forge.leases l, gap WHERE l.state = 'active' AND gap.lost + gap.back > interval '0' ORDER BY l.id FOR NO KEY UPDATE OF l), moved AS (
+  SELECT l.id FROM forge.leases l, gap WHERE l.state = 'active' AND (gap.lost + gap.back > interval '0' OR $1::interval = interval '0') ORDER BY l.id FOR NO KEY UPDATE OF l), moved AS (
   UPDATE forge.leases l SET expires_at = CASE WHEN gap.back > interval '0' THEN least(l.expires_at, gap.now + $2::interval) ELSE l.expires_at + gap.lost END
     FROM gap, held WHERE l.id = held.id), ticked AS (
   UPDATE forge.tick SET at = gap.now, epoch = coordination.fenced_epoch(), generation = coordination.fenced_generation() FROM gap)

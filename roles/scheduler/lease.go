@@ -43,6 +43,11 @@ WITH offered AS MATERIALIZED (
   INSERT INTO forge.dispatch (lease_id, agent_id, epoch, generation, issued_at) SELECT lease, agent, epoch, generation, now FROM taken, fence)
 SELECT n FROM taken ORDER BY n`
 
+// planOnceSQL makes a transaction use generic plans. For a small batch the server would otherwise plan each statement
+// anew, which takes longer than running it. A generic plan takes "LIMIT $1" for a tenth of the rows, so the statements
+// after it must not join the result of such a limit to a large table.
+const planOnceSQL = `SELECT set_config('plan_cache_mode', 'force_generic_plan', true)`
+
 // ledger is what one epoch keeps between two round trips. It holds at most one
 // window, and is never a fact: the next round trip verifies it.
 type ledger struct {
@@ -120,6 +125,7 @@ func (s *Scheduler) trip(ctx context.Context, g cluster.RoleGuard, l *ledger) (i
 	var next place
 	history := l.turns
 	err := s.cfg.Store.Fenced(ctx, g, func(b *pgx.Batch) {
+		b.Queue(planOnceSQL)
 		if len(picks) > 0 {
 			s.queueLeases(b, l.ids(len(picks)), picks, &made)
 		}

@@ -19,8 +19,8 @@ const (
 )
 
 // restampSQL: orders that nobody has delivered must carry the current epoch, or
-// agents that have seen it refuse them. Locked in lease order; daemons skip a
-// row that is being stamped.
+// agents that have seen it refuse them. Locked in lease order; a daemon that
+// reads a row meanwhile sends it again afterwards.
 func restampSQL(held string) string {
 	return `
 WITH stale AS (
@@ -126,6 +126,7 @@ type recovery struct {
 }
 
 func (s *Scheduler) queueRecovery(b *pgx.Batch, r *recovery) {
+	b.Queue(planOnceSQL)
 	s.queueClock(b, 0, &r.clock)
 	b.Queue(voidSQL(awaitHeld)).Exec(affected(&r.voided))
 	b.Queue(restampSQL(awaitHeld)).Exec(affected(&r.restamped))

@@ -9,17 +9,17 @@ import (
 // Jobs whose needs have all succeeded, and failed ones whose time to be repeated
 // has come. Nothing here waits for a lock, so it may share a transaction with leases.
 const readySQL = `
-WITH ready AS (
+UPDATE forge.jobs j SET state = 'queued', queued_at = coordination.clock()
+ WHERE j.state IS NOT DISTINCT FROM 'blocked' AND j.id = ANY (ARRAY(
   SELECT id FROM forge.jobs WHERE state = 'blocked' AND unmet = 0 AND cancel_requested_at IS NULL
-   ORDER BY id LIMIT $1 FOR UPDATE SKIP LOCKED)
-UPDATE forge.jobs j SET state = 'queued', queued_at = coordination.clock() FROM ready WHERE j.id = ready.id AND j.state IS NOT DISTINCT FROM 'blocked'`
+   ORDER BY id LIMIT $1 FOR UPDATE SKIP LOCKED))`
 
 const dueSQL = `
-WITH due AS (
+UPDATE forge.jobs j SET state = 'queued', queued_at = coordination.clock(), not_before = NULL
+ WHERE j.state IS NOT DISTINCT FROM 'backoff' AND j.id = ANY (ARRAY(
   SELECT id FROM forge.jobs
    WHERE state = 'backoff' AND not_before <= (SELECT coordination.clock()) AND cancel_requested_at IS NULL
-   ORDER BY not_before LIMIT $1 FOR UPDATE SKIP LOCKED)
-UPDATE forge.jobs j SET state = 'queued', queued_at = coordination.clock(), not_before = NULL FROM due WHERE j.id = due.id AND j.state IS NOT DISTINCT FROM 'backoff'`
+   ORDER BY not_before LIMIT $1 FOR UPDATE SKIP LOCKED))`
 
 func (s *Scheduler) queueReady(b *pgx.Batch) {
 	b.Queue(readySQL, s.cfg.BatchSize)

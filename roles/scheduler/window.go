@@ -102,9 +102,8 @@ func (s *Scheduler) queueWindow(b *pgx.Batch, from place, w *window, next *place
 
 // The last leases in the order of their making, which is the order of their ids.
 const turnsSQL = `
-SELECT last.queue FROM (
-  SELECT l.id, j.queue FROM forge.leases l JOIN forge.jobs j ON j.id = l.job_id ORDER BY l.id DESC LIMIT $1) last
- ORDER BY last.id`
+SELECT (SELECT j.queue FROM forge.jobs j WHERE j.id = last.job_id)
+  FROM (SELECT id, job_id FROM forge.leases ORDER BY id DESC LIMIT $1) last ORDER BY last.id`
 
 func queueTurns(b *pgx.Batch, t *turns) {
 	b.Queue(turnsSQL, turnsKept).Query(func(rows pgx.Rows) error {

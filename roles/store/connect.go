@@ -46,6 +46,7 @@ type poolSpec struct {
 	size, idle  int  // idle sessions stay open, so that a role which comes to this node does not begin by connecting
 	direct      bool // it uses the direct DSN
 	warm        bool
+	queues      bool // it polls indexes of rows that come and go
 	planOnce    bool // its statements are written for a generic plan
 	lockTimeout time.Duration
 }

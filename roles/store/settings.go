@@ -34,6 +34,8 @@ func takeSettings(cfg *pgx.ConnConfig, spec poolSpec) settings {
 		// For a batch of one row a custom plan looks cheaper, so the server would plan each call anew, which takes
 		// longer than running it.
 		wanted = append(wanted, [2]string{"plan_cache_mode", "force_generic_plan"})
+	}
+	if spec.queues {
 		// An index scan marks the entries of dead rows and skips them next time. A bitmap scan does not, so it would read
 		// every lease that has ended since the last vacuum, each time.
 		wanted = append(wanted, [2]string{"enable_bitmapscan", "off"})

@@ -36,6 +36,7 @@ func TestWarmSession(t *testing.T) {
 			b.Queue(`SELECT sum(generic_plans), pg_backend_pid() FROM pg_prepared_statements WHERE statement = $1`, s.cfg.Warm[0]).QueryRow(func(row pgx.Row) error {
 				return row.Scan(&plans, &backends[i])
 			})
+			b.Queue(`SELECT set_config('plan_cache_mode', 'force_generic_plan', true)`)
 			b.Queue(s.cfg.Warm[0], "x")
 		}))
 		require.Equal(t, 1+i, plans, "the warmed plan is kept, and is the one that runs")
@@ -78,6 +79,6 @@ func TestWarmingWaitsForNobody(t *testing.T) {
 				current_setting('plan_cache_mode'), current_setting('enable_seqscan')`).Scan(&pid, &statement, &lock, &plans, &scans)
 		}))
 		require.Equal(t, warmed, pid, "the session was thrown away")
-		require.Equal(t, []string{"10s", (s.cfg.Timeout * 4 / 5).String(), "force_generic_plan", "off"}, []string{statement, lock, plans, scans})
+		require.Equal(t, []string{"10s", (s.cfg.Timeout * 4 / 5).String(), "auto", "off"}, []string{statement, lock, plans, scans})
 	}
 }
