@@ -6,7 +6,9 @@ import (
 	"context"
 	"os"
 	"path/filepath"
+	"strings"
 	"testing"
+	"time"
 
 	"github.com/stretchr/testify/require"
 
@@ -111,8 +113,11 @@ func TestLostCommitsAndAnotherSystemNeedOneCommand(t *testing.T) {
 	out, exit = s.cli("events", "--run", acknowledged[len(acknowledged)-1])
 	require.Zero(t, exit, out)
 	require.Contains(t, out, "job.succeeded")
-	out, _ = s.cli("audit", "list", "--action", "recover_database")
-	require.Contains(t, out, "generation 3 -> 4")
+	// The daemon still refused the database when it made the record, so it stores it from its spool a little later.
+	require.Eventually(t, func() bool {
+		out, _ := s.cli("audit", "list", "--action", "recover_database")
+		return strings.Contains(out, "generation 3 -> 4")
+	}, patience, 200*time.Millisecond)
 }
 
 func TestOnLossContinue(t *testing.T) {
