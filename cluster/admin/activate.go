@@ -34,6 +34,8 @@ type Support struct {
 // Activate raises the feature version to the latest. Older builds cannot run in
 // the cluster afterwards. membership.ErrFeature names the members that hold it back.
 func (o *Operator) Activate(ctx context.Context, req ActivateRequest) (Activation, error) {
+	// A member that has just been upgraded is ready a moment before the view shows its new build.
+	o.awaitView(ctx, func(v fsm.View) bool { return supported(v) == nil })
 	// Checked here too, because a leader of an older build does not know the call.
 	if err := supported(o.cfg.Backend.View().View); err != nil {
 		return Activation{}, err

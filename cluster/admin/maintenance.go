@@ -167,7 +167,7 @@ func (o *Operator) expireMaintenance(ctx context.Context, v fsm.View) error {
 	})
 }
 
-// awaitView waits briefly until this node has applied a change that the leader committed.
+// awaitView waits briefly until this node has applied a change that is on its way.
 func (o *Operator) awaitView(ctx context.Context, shows func(fsm.View) bool) {
 	changed, stop := o.cfg.Backend.Changes()
 	defer stop()

@@ -1,0 +1,45 @@
+// An activation that is asked for just before a member's new build is committed.
+
+package admin_test
+
+import (
+	"log/slog"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/forgeyard/forgeyard/cluster"
+	"github.com/forgeyard/forgeyard/cluster/admin"
+	"github.com/forgeyard/forgeyard/cluster/local"
+	"github.com/forgeyard/forgeyard/cluster/membership"
+	"github.com/forgeyard/forgeyard/fsm"
+)
+
+func TestActivateWaitsForAMemberThatWasJustUpgraded(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		backend, err := local.Open(local.Config{Protocol: fsm.VersionRange{Min: 1, Max: 1}})
+		require.NoError(t, err)
+		defer func() { require.NoError(t, backend.Close()) }()
+		operator := admin.New(admin.Config{Backend: backend, Logger: slog.New(slog.DiscardHandler), Now: time.Now})
+
+		_, err = operator.Activate(t.Context(), admin.ActivateRequest{})
+		require.ErrorIs(t, err, membership.ErrFeature, "a member that stays on its old build holds the version back")
+
+		activated := make(chan error, 1)
+		go func() {
+			_, err := operator.Activate(t.Context(), admin.ActivateRequest{})
+			activated <- err
+		}()
+		synctest.Wait()
+		self := backend.Self()
+		_, err = backend.Propose(t.Context(), fsm.Proposal{Request: cluster.NewRequestID(), Command: fsm.UpdateMember{
+			Node: self.Node, ExpectedIncarnation: self.Incarnation, Protocol: fsm.VersionRange{Min: 1, Max: uint32(fsm.LatestFeature())},
+		}})
+		require.NoError(t, err)
+
+		require.NoError(t, <-activated)
+		require.Equal(t, fsm.LatestFeature(), backend.View().Feature)
+	})
+}
