@@ -193,10 +193,7 @@ func TestActivationWaitsForEveryBuild(t *testing.T) {
 	o, nodes := operator{t, f, current}, f.Nodes()
 	switchTo := func(binary string, n *fleet.Node) {
 		install(binary)
-		o.stop(n)
-		require.NoError(t, n.Resume(t.Context()))
-		_, err := n.WaitStatus(t.Context(), "the node to rejoin", func(s health.ClusterStatus) bool { return s.Quorum.Health == health.QuorumHealthy })
-		require.NoError(t, err)
+		o.restart(n)
 	}
 	switchTo(current, nodes[0])
 	switchTo(current, nodes[1])

@@ -8,12 +8,15 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"slices"
 	"strings"
 	"testing"
 	"time"
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/forgeyard/forgeyard/cluster/health"
+	"github.com/forgeyard/forgeyard/fsm"
 	"github.com/forgeyard/forgeyard/testkit/fleet"
 	"github.com/forgeyard/forgeyard/testkit/steady"
 )
@@ -87,6 +90,31 @@ func (o operator) stop(n *fleet.Node) {
 	o.t.Helper()
 	require.NoError(o.t, n.Terminate())
 	o.await(n.Name+" stops", func() bool { return n.State() == "dead" })
+}
+
+// restart stops a daemon and starts it again. It returns once every daemon knows
+// the new process, and so its build: /readyz and a healthy quorum can come sooner.
+func (o operator) restart(n *fleet.Node) {
+	o.t.Helper()
+	ctx, cancel := context.WithTimeout(o.t.Context(), time.Minute)
+	defer cancel()
+	incarnation := func(s health.ClusterStatus) (id fsm.IncarnationID) {
+		if i := slices.IndexFunc(s.Members, func(m health.MemberRow) bool { return m.Name == n.Name }); i >= 0 {
+			id = s.Members[i].Incarnation
+		}
+		return id
+	}
+	before, err := n.Status(ctx)
+	require.NoError(o.t, err)
+	o.stop(n)
+	require.NoError(o.t, n.Resume(ctx))
+	for _, other := range o.Nodes() {
+		_, err := other.WaitStatus(ctx, "the new process of "+n.Name, func(s health.ClusterStatus) bool {
+			id := incarnation(s)
+			return s.Quorum.Health == health.QuorumHealthy && !id.IsZero() && id != incarnation(before)
+		})
+		require.NoError(o.t, err)
+	}
 }
 
 // requests starts a steady client. The returned function stops it and requires that no request failed.

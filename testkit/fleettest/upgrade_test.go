@@ -15,7 +15,6 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/forgeyard/forgeyard/cluster/features"
-	"github.com/forgeyard/forgeyard/cluster/health"
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/cli"
 	"github.com/forgeyard/forgeyard/roles/deploy/deploytest"
 	"github.com/forgeyard/forgeyard/testkit/fleet"
@@ -67,11 +66,8 @@ func TestUpgradeFromTheReleasedCommit(t *testing.T) {
 	oldCLI, o := operator{t, f, previous}, operator{t, f, current}
 	replace := func(n *fleet.Node, binary string) {
 		install(binary)
-		o.stop(n)
-		require.NoError(t, n.Resume(t.Context()))
+		o.restart(n)
 		o.await(n.Name+" is ready", func() bool { return n.Call(t.Context(), http.MethodGet, "/readyz", nil, nil) == nil })
-		_, err := n.WaitStatus(t.Context(), "a healthy quorum", func(s health.ClusterStatus) bool { return s.Quorum.Health == health.QuorumHealthy })
-		require.NoError(t, err)
 	}
 	leader := o.leader()
 	nodes := append(slices.DeleteFunc(f.Nodes(), func(n *fleet.Node) bool { return n == leader }), leader)
