@@ -13,6 +13,7 @@ import (
 	"os/exec"
 	"path/filepath"
 	"regexp"
+	"slices"
 	"strings"
 	"sync"
 	"syscall"
@@ -41,7 +42,7 @@ type site struct {
 	dir    string
 	subnet string // stands for 10.0.0.
 	pg     *postgres.Server
-	env    []string
+	env    []string // of the operator's shell; tests change it
 
 	mu      sync.Mutex
 	running map[string]*process // by host directory and unit
@@ -172,12 +173,13 @@ func (s *site) serveUnits() {
 	require.NoError(s.t, syscall.Mkfifo(pipe, 0o600))
 	requests, err := os.OpenFile(pipe, os.O_RDWR, 0)
 	require.NoError(s.t, err)
+	env := slices.Clone(s.env) // as under systemd, a unit does not see what the shell sets later
 	var served sync.WaitGroup
 	s.t.Cleanup(func() { _ = requests.Close(); served.Wait() })
 	served.Go(func() {
 		for lines := bufio.NewScanner(requests); lines.Scan(); {
 			root, unit, _ := strings.Cut(lines.Text(), " ")
-			s.startUnit(root, unit)
+			s.startUnit(root, unit, env)
 		}
 	})
 }
@@ -198,7 +200,7 @@ func rooted(root, path string) (string, error) {
 }
 
 // startUnit runs a unit's ExecStart, unless it runs already.
-func (s *site) startUnit(root, unit string) {
+func (s *site) startUnit(root, unit string, env []string) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.running[root+" "+unit] != nil {
@@ -212,7 +214,7 @@ func (s *site) startUnit(root, unit string) {
 	if assert.NoError(s.t, err) {
 		argv := strings.Fields(execStart.FindStringSubmatch(strings.ReplaceAll(text, "\\\n", ""))[1])
 		cmd := exec.Command(argv[0], argv[1:]...)
-		cmd.Env = s.env
+		cmd.Env = env
 		s.running[root+" "+unit] = s.start(cmd)
 	}
 }
