@@ -3,6 +3,8 @@
 package migrations_test
 
 import (
+	"context"
+	"os"
 	"testing"
 	"time"
 
@@ -11,6 +13,7 @@ import (
 
 	"github.com/forgeyard/forgeyard/migrations"
 	"github.com/forgeyard/forgeyard/testkit/pgtest"
+	"github.com/forgeyard/forgeyard/testkit/postgres"
 )
 
 func TestDeletionLeavesNoOrphans(t *testing.T) {
@@ -24,15 +27,18 @@ func TestDeletionLeavesNoOrphans(t *testing.T) {
 	require.NoError(t, fenced("DELETE FROM forge.dispatch; DELETE FROM forge.leases; DELETE FROM forge.jobs; DELETE FROM forge.runs"))
 }
 
+// undoJobsSQL takes a migrated database far enough back for the module to be applied again.
+const undoJobsSQL = `
+	DROP FUNCTION forge.refuse_orphans CASCADE;
+	ALTER TABLE forge.jobs ADD FOREIGN KEY (run_id) REFERENCES forge.runs;
+	ALTER TABLE forge.leases ADD FOREIGN KEY (job_id) REFERENCES forge.jobs;
+	DELETE FROM coordination.schema_version_jobs WHERE version_id > 0`
+
 // A transaction holds jobs and then wants leases, which the migration has taken first. The migration must give way.
 func TestJobsMigrationGivesWay(t *testing.T) {
 	db := pgtest.New(t)
 	super := session(t, db.Super)
-	_, err := super.Exec(t.Context(), `
-		DROP FUNCTION forge.refuse_orphans CASCADE;
-		ALTER TABLE forge.jobs ADD FOREIGN KEY (run_id) REFERENCES forge.runs;
-		ALTER TABLE forge.leases ADD FOREIGN KEY (job_id) REFERENCES forge.jobs;
-		DELETE FROM coordination.schema_version_jobs WHERE version_id > 0`)
+	_, err := super.Exec(t.Context(), undoJobsSQL)
 	require.NoError(t, err)
 	work, err := session(t, db.App).Begin(t.Context())
 	require.NoError(t, err)
@@ -52,4 +58,33 @@ func TestJobsMigrationGivesWay(t *testing.T) {
 	require.NoError(t, err)
 	require.NoError(t, work.Commit(t.Context()))
 	require.NoError(t, <-migrated)
+}
+
+// The vacuum is slowed down to last for minutes, which is longer than the migration waits for a lock.
+func TestJobsMigrationCancelsAnAutovacuum(t *testing.T) {
+	ctx, cancel := context.WithTimeout(t.Context(), 3*time.Minute)
+	defer cancel()
+	dir, err := os.MkdirTemp("", "fypg") // the server's user cannot enter t.TempDir
+	require.NoError(t, err)
+	srv, err := postgres.Start(ctx, postgres.Options{Dir: dir, Remove: true, Extra: []string{"autovacuum_naptime=1"}})
+	require.NoError(t, err)
+	t.Cleanup(func() { require.NoError(t, srv.Stop(context.Background())) })
+	const db = "forgeyard"
+	require.NoError(t, srv.Bootstrap(ctx, db))
+	cfg := migrations.Config{Owner: srv.DSN("forgeyard_owner", db), Direct: srv.DSN("forgeyard_app", db)}
+	_, err = migrations.Up(ctx, cfg)
+	require.NoError(t, err)
+	super := session(t, srv.DSN(postgres.Superuser, db))
+	_, err = super.Exec(ctx, undoJobsSQL+`;
+		ALTER TABLE forge.runs SET (autovacuum_vacuum_cost_delay = 100, autovacuum_vacuum_cost_limit = 1);
+		INSERT INTO forge.runs (id, name, request_digest) SELECT lpad(n::text, 26, '0'), 'run', sha256('x') FROM generate_series(1, 100000) n`)
+	require.NoError(t, err)
+	require.NoError(t, super.Close(ctx)) // which reports the inserts to autovacuum at once
+	require.NoError(t, srv.Await(ctx, db, `SELECT EXISTS (SELECT FROM pg_stat_progress_vacuum WHERE relid = 'forge.runs'::regclass)`))
+
+	_, err = migrations.Up(ctx, cfg)
+	require.NoError(t, err)
+	log, err := os.ReadFile(srv.LogFile())
+	require.NoError(t, err)
+	require.Contains(t, string(log), "canceling autovacuum task")
 }
