@@ -42,6 +42,7 @@ programs:
 	@.ci/ensure-program systemd-analyze systemd
 	@.ci/ensure-program curl curl
 	@.ci/ensure-promtool
+	@.ci/ensure-conda minio minio-server
 
 test: build postgres programs lint ## everything that a change must pass
 	FORGEYARD_BIN=$(CURDIR)/$(BIN) go run ./testkit/withpg -- go test -race -timeout 900s ./...
@@ -49,7 +50,7 @@ test: build postgres programs lint ## everything that a change must pass
 check: build postgres programs lint ## lint, and the tests of the packages that differ from BASE (default: HEAD, or the last commit)
 	@FORGEYARD_BIN=$(CURDIR)/$(BIN) .ci/check $(BASE)
 
-lint: ## gofmt, vet, staticcheck, and the exported API against the released commit
+lint: ## gofmt, vet, staticcheck, and the exported API against the released commits
 	@out=$$(gofmt -l $$(git ls-files '*.go')); test -z "$$out" || { echo "not gofmt-ed: $$out"; exit 1; }
 	go vet ./...
 	go vet -tags=chaos $(CHAOS_TAGGED)
