@@ -136,6 +136,9 @@ func (c *collection) run(ctx context.Context) error {
 		return err
 	}
 	c.report.At, c.cutoff = now, now.Add(-c.cfg.Grace)
+	if err := MayDelete(ctx, c.cfg.Store); err != nil { // also in a dry run: another site's blobs would be shown as garbage
+		return err
+	}
 	if err := c.mark(ctx); err != nil {
 		return err
 	}
@@ -205,6 +208,9 @@ func (c *collection) sweep(ctx context.Context) error {
 	c.batch = c.batch[:0]
 	garbage, err := c.unreferenced(ctx, batch)
 	if err != nil {
+		return err
+	}
+	if err := MayDelete(ctx, c.cfg.Store); err != nil {
 		return err
 	}
 	for _, b := range batch {

@@ -1,6 +1,7 @@
 // The file store: a directory that every daemon reaches.
 //
 //	cluster               the id of the cluster that owns the store
+//	site, question, answer  notes: see site.go
 //	blobs/sha256/ab/cdef… one blob, complete from the moment it has its name
 //	kept/sha256/ab/cdef…  one blob that is never collected
 //	tmp/                  what is being written; leftovers of crashes
@@ -33,6 +34,7 @@ type fileStore struct {
 	dir   string
 	area  area
 	owner fsm.ClusterID
+	site  Site // may be nil
 	admit admission
 	copy  func(io.Writer, io.Reader) (int64, error) // io.Copy
 	sync  func(*os.File) error                      // makes a file or a directory durable
@@ -286,6 +288,12 @@ func (s *fileStore) Now(ctx context.Context) (time.Time, error) {
 
 // Health: see Store.
 func (s *fileStore) Health(ctx context.Context) error {
+	if err := s.admit.pass(ctx); err != nil {
+		return err
+	}
+	if err := s.mounted(); err != nil {
+		return err
+	}
 	if _, err := s.Now(ctx); err != nil {
 		return err
 	}

@@ -16,16 +16,19 @@ const markerName = "cluster"
 // claim checks the marker, and makes it in a store that nobody has used. The
 // marker is complete before it has its name and never replaced, so of two
 // clusters that meet at an empty directory one wins and the other is told.
-func (s *fileStore) claim(context.Context) error {
+func (s *fileStore) claim(ctx context.Context) error {
 	err := s.checkMarker()
 	if !errors.Is(err, fs.ErrNotExist) {
 		return err
 	}
-	if err := os.MkdirAll(s.dir, 0o700); err != nil {
-		return explainFile(err)
-	}
 	if _, err := os.Stat(filepath.Join(s.dir, "blobs")); err == nil {
 		return ErrOtherCluster.Wrap(nil, "%s holds blobs but no marker of the cluster that owns them", s.dir)
+	}
+	if err := mayClaim(ctx, s.site); err != nil {
+		return err
+	}
+	if err := os.MkdirAll(s.dir, 0o700); err != nil {
+		return explainFile(err)
 	}
 	if err := s.writeMarker(); err != nil {
 		return explainFile(err)
@@ -73,8 +76,9 @@ func (s *fileStore) writeMarker() error {
 
 // mounted tells a store without a blob from a store that is not there.
 func (s *fileStore) mounted() error {
-	if _, err := os.Stat(filepath.Join(s.dir, markerName)); err != nil {
-		return explainFile(err)
+	_, err := os.Stat(filepath.Join(s.dir, markerName))
+	if errors.Is(err, fs.ErrNotExist) {
+		return ErrUnavailable.Wrap(err, "the artifact store's marker is gone: is it mounted?")
 	}
-	return nil
+	return explainFile(err)
 }

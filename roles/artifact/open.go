@@ -25,6 +25,7 @@ type Options struct {
 	Spool  string       // directory where an s3 store hashes large uploads before it sends them; "" = os.TempDir()
 	TLS    *tls.Config  // trust of an s3 store; nil = the system's
 	Logger *slog.Logger // nil = discard
+	Site   Site         // decides about claiming and deleting; nil allows both
 }
 
 // Credentials of an s3 store.
@@ -43,7 +44,7 @@ func (Credentials) GoString() string { return "REDACTED" }
 //	file:///directory
 //	s3://bucket/prefix?endpoint=host:port&region=name&insecure=true
 //
-// A store that no cluster has used becomes this cluster's; another's is refused
+// A store that no cluster has used becomes this cluster's if Options.Site agrees; another's is refused
 // with ErrOtherCluster. A store that cannot be reached is no error: its calls
 // answer ErrUnavailable, and the cluster is checked as soon as it answers.
 func Open(ctx context.Context, rawURL string, cluster fsm.ClusterID, opts Options) (Store, error) {
@@ -82,7 +83,9 @@ func open(rawURL string, cluster fsm.ClusterID, opts Options) (Store, error) {
 		if u.Host != "" || !filepath.IsAbs(u.Path) || u.RawQuery != "" {
 			return nil, ErrURL.Wrap(nil, "a file store's URL is file:// and an absolute directory, nothing else")
 		}
-		return openFile(filepath.Clean(u.Path), cluster), nil
+		s := openFile(filepath.Clean(u.Path), cluster)
+		s.site = opts.Site
+		return s, nil
 	case "s3":
 		return openS3(u, cluster, opts)
 	}

@@ -41,6 +41,7 @@ type s3Store struct {
 	area   area
 	spool  string
 	owner  fsm.ClusterID
+	site   Site // may be nil
 	admit  admission
 }
 

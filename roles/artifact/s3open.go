@@ -62,7 +62,7 @@ func openS3(u *url.URL, owner fsm.ClusterID, opts Options) (*s3Store, error) {
 		prefix += "/"
 	}
 	s := &s3Store{client: client, close: transport.CloseIdleConnections, bucket: u.Host, prefix: prefix, area: collected, spool: opts.Spool, owner: owner}
-	s.admit.check = s.claim
+	s.site, s.admit.check = opts.Site, s.claim
 	return s, nil
 }
 
@@ -145,6 +145,9 @@ func (s *s3Store) claim(ctx context.Context) error {
 			return explainS3(o.Err)
 		}
 		return ErrOtherCluster.Wrap(nil, "bucket %s holds blobs under %q but no marker of the cluster that owns them", s.bucket, s.prefix)
+	}
+	if err := mayClaim(ctx, s.site); err != nil {
+		return err
 	}
 	opts := putOptions()
 	opts.SetMatchETagExcept("*")

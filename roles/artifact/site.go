@@ -1,0 +1,142 @@
+// A store and the site that uses it. A copy of a cluster's database has the cluster's id too, so the marker alone
+// cannot say who may delete. The rules are the caller's (Options.Site); this file applies them and keeps their notes.
+
+package artifact
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"io/fs"
+	"os"
+	"path/filepath"
+
+	"github.com/minio/minio-go/v7"
+)
+
+// Site is one running copy of a cluster: its daemons and their database.
+type Site interface {
+	// MayClaim is asked before a store without a marker becomes this cluster's. Its error is that of the store's call.
+	MayClaim(ctx context.Context) error
+	// MayDelete returns nil if this site's database alone decides which blobs of the store are needed.
+	MayDelete(ctx context.Context) error
+}
+
+// MayDelete answers "may this site delete here?": nil, or why not. Whoever deletes blobs that no row names must ask
+// first, and again for each batch. It may take a few seconds. A store that was opened without a Site always allows it.
+func MayDelete(ctx context.Context, s Store) error {
+	if b, ok := s.(builtin); ok && b.usedBy() != nil {
+		return b.usedBy().MayDelete(ctx)
+	}
+	return nil
+}
+
+func mayClaim(ctx context.Context, site Site) error {
+	if site == nil {
+		return nil
+	}
+	return site.MayClaim(ctx)
+}
+
+// Notes are small named files beside a store's marker, which sites leave for each other.
+type Notes interface {
+	// ReadNote returns nil when there is no such note.
+	ReadNote(ctx context.Context, name string) ([]byte, error)
+	// WriteNote replaces a note in one step, durably.
+	WriteNote(ctx context.Context, name string, text []byte) error
+	RemoveNote(ctx context.Context, name string) error
+}
+
+// builtin is a store that Open returned.
+type builtin interface {
+	Notes
+	usedBy() Site
+}
+
+// NotesIn returns the notes of a store that Open returned.
+func NotesIn(s Store) (Notes, error) {
+	if b, ok := s.(builtin); ok {
+		return b, nil
+	}
+	return nil, fmt.Errorf("artifact: a store of type %T keeps no notes", s)
+}
+
+const maxNote = 64 << 10 // bytes
+
+func (s *fileStore) usedBy() Site { return s.site }
+
+// ReadNote: see Notes.
+func (s *fileStore) ReadNote(ctx context.Context, name string) ([]byte, error) {
+	if err := s.admit.pass(ctx); err != nil {
+		return nil, err
+	}
+	// Opening the directory makes an NFS client check what it has cached of the names in it.
+	if dir, err := os.Open(s.dir); err == nil {
+		defer dir.Close()
+	}
+	text, err := os.ReadFile(filepath.Join(s.dir, name))
+	if errors.Is(err, fs.ErrNotExist) {
+		return nil, s.mounted()
+	}
+	return text, explainFile(err)
+}
+
+// WriteNote: see Notes.
+func (s *fileStore) WriteNote(ctx context.Context, name string, text []byte) error {
+	if err := s.admit.pass(ctx); err != nil {
+		return err
+	}
+	f, err := os.CreateTemp(s.tmp(), "note-*")
+	if err != nil {
+		return explainFile(err)
+	}
+	defer os.Remove(f.Name())
+	_, err = f.Write(text)
+	if err := errors.Join(err, s.sync(f), f.Close()); err != nil {
+		return explainFile(err)
+	}
+	if err := os.Rename(f.Name(), filepath.Join(s.dir, name)); err != nil {
+		return explainFile(err)
+	}
+	return explainFile(s.syncDir(s.dir))
+}
+
+// RemoveNote: see Notes.
+func (s *fileStore) RemoveNote(_ context.Context, name string) error {
+	return ignoreMissing(os.Remove(filepath.Join(s.dir, name)))
+}
+
+func (s *s3Store) usedBy() Site { return s.site }
+
+// ReadNote: see Notes.
+func (s *s3Store) ReadNote(ctx context.Context, name string) ([]byte, error) {
+	if err := s.admit.pass(ctx); err != nil {
+		return nil, err
+	}
+	body, _, _, err := s.client.GetObject(ctx, s.bucket, s.prefix+name, minio.GetObjectOptions{})
+	if isNoKey(err) {
+		return nil, nil
+	}
+	if err != nil {
+		return nil, explainS3(err)
+	}
+	defer body.Close()
+	text, err := io.ReadAll(io.LimitReader(body, maxNote))
+	return text, explainS3(err)
+}
+
+// WriteNote: see Notes.
+func (s *s3Store) WriteNote(ctx context.Context, name string, text []byte) error {
+	if err := s.admit.pass(ctx); err != nil {
+		return err
+	}
+	_, err := s.client.Client.PutObject(ctx, s.bucket, s.prefix+name, bytes.NewReader(text), int64(len(text)), putOptions())
+	return explainS3(err)
+}
+
+// RemoveNote: see Notes.
+func (s *s3Store) RemoveNote(ctx context.Context, name string) error {
+	return s.remove(ctx, s.prefix+name)
+}
