@@ -85,4 +85,7 @@ type Route struct {
 	Audit string
 	// StepUp demands the administration socket or an admin certificate besides the permission.
 	StepUp bool
+
+	// Doc describes the route in the OpenAPI document.
+	Doc *Doc
 }

@@ -6,50 +6,21 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"io/fs"
-	"log/slog"
 	"time"
 
-	"github.com/prometheus/client_golang/prometheus"
-
-	"github.com/forgeyard/forgeyard/actors"
 	"github.com/forgeyard/forgeyard/cluster"
-	"github.com/forgeyard/forgeyard/cluster/access"
+	"github.com/forgeyard/forgeyard/cluster/exclusive"
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/server"
 	"github.com/forgeyard/forgeyard/migrations"
-	"github.com/forgeyard/forgeyard/roles/artifact"
-	"github.com/forgeyard/forgeyard/roles/events"
-	"github.com/forgeyard/forgeyard/roles/store"
+	"github.com/forgeyard/forgeyard/roles/module"
 )
 
-// Module is one subsystem of the daemon. Only Name is required.
-type Module struct {
-	Name          string           // lower-case letters, digits and underscores
-	Role          *actors.RoleSpec // runs on the one node that owns the role
-	Services      []actors.Service // run on every node
-	Routes        []access.Route   // on the API's listener and the administration socket
-	PrivateRoutes []access.Route   // on the administration socket alone
-	Collectors    []prometheus.Collector
-	Checks        []server.Check // readiness
-	// Migrations are goose files that only expand the schema. The role starts once they are applied. Forgeyard's own
-	// modules leave this nil: theirs are in package migrations and are applied before Raft starts.
-	Migrations fs.FS
-}
-
-// Host is what a daemon offers to a module.
-type Host struct {
-	Self         cluster.Identity
-	Store        *store.Store
-	Coordination cluster.Backend
-	Blobs        artifact.Store // nil without a content store
-	Bus          *events.Bus
-	DataDir      string
-	Logger       *slog.Logger
-	Now          func() time.Time
-}
-
-// NewModule makes a module for a starting daemon. It must start no goroutine: that is what Services are for.
-type NewModule func(Host) (Module, error)
+// The seam is in package module.
+type (
+	Module    = module.Module
+	Host      = module.Host
+	NewModule = module.New
+)
 
 // builtinModules lists Forgeyard's own modules in the order in which they are made.
 func (d *Daemon) builtinModules() []func(context.Context) (Module, error) {
@@ -85,13 +56,22 @@ func (d *Daemon) makeModules(ctx context.Context) error {
 		if m.Migrations != nil && !d.cfg.Postgres.Owner.IsZero() {
 			m = d.withMigrations(m)
 		}
+		if m.Findings != nil {
+			d.findings = append(d.findings, m.Findings)
+		}
+		if m.Close != nil {
+			d.onStop("module "+m.Name, m.Close)
+		}
 		d.modules = append(d.modules, m)
 	}
 	return nil
 }
 
 func (d *Daemon) host() Host {
-	h := Host{Self: d.self, Store: d.store, Coordination: d.backend, Bus: d.bus, DataDir: d.cfg.DataDir, Logger: d.log, Now: d.out.Now}
+	h := Host{
+		Self: d.self, Store: d.store, Coordination: d.backend, Bus: d.bus, DataDir: d.cfg.DataDir, Logger: d.log, Now: d.out.Now,
+		Endpoint: d.endpoint, Scopes: exclusive.New(d.backend, d.out.Now), Audit: d.audit,
+	}
 	if d.content != nil {
 		h.Blobs = d.content.store
 	}

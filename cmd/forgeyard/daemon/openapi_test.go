@@ -21,7 +21,7 @@ func TestOpenAPIDescribesTheMountedRoutes(t *testing.T) {
 	shared, _ := d.api.Routes()
 	var mounted []string
 	for _, r := range shared {
-		if openapi.Covers(r) {
+		if openapi.Covers(r) && r.Doc == nil {
 			mounted = append(mounted, r.Method+" "+r.Pattern)
 		}
 	}

@@ -9,6 +9,8 @@ import (
 	"slices"
 	"sync"
 	"time"
+
+	"github.com/forgeyard/forgeyard/roles/module"
 )
 
 // Bounds of readiness checks.
@@ -24,10 +26,7 @@ var (
 )
 
 // Check is one named question; nil is good.
-type Check struct {
-	Name string
-	Ask  func(ctx context.Context) error
-}
+type Check = module.Check
 
 // Result is the last answer of a check.
 type Result struct {

@@ -78,9 +78,21 @@ func Describe(routes []access.Route, version string) Document {
 		if doc.Paths[path] == nil {
 			doc.Paths[path] = map[string]operation{}
 		}
-		doc.Paths[path][strings.ToLower(r.Method)] = doc.operation(r, table[r.Method+" "+r.Pattern])
+		doc.Paths[path][strings.ToLower(r.Method)] = doc.operation(r, entryOf(r, table))
 	}
 	return doc
+}
+
+// entryOf returns the route's own description, or else its row of the table.
+func entryOf(r access.Route, table map[string]entry) entry {
+	if r.Doc == nil {
+		return table[r.Method+" "+r.Pattern]
+	}
+	e := entry{summary: r.Doc.Summary, request: content{r.Doc.Request.Media, r.Doc.Request.Type}, response: content{r.Doc.Response.Media, r.Doc.Response.Type}}
+	for _, p := range r.Doc.Parameters {
+		e.parameters += p.Name + " "
+	}
+	return e
 }
 
 func (doc Document) operation(r access.Route, e entry) operation {

@@ -1,0 +1,40 @@
+// A route's description, from which the OpenAPI document is made.
+
+package access
+
+import "reflect"
+
+// Doc describes a route.
+type Doc struct {
+	Summary    string
+	Parameters []Parameter // those of the path come from the pattern
+	Request    Content     // zero: no body
+	Response   Content     // of a success
+}
+
+// Parameter is a query parameter or a header of a request.
+type Parameter struct {
+	Name        string
+	Description string
+	Header      bool
+	Type        reflect.Type
+}
+
+// Query describes a query parameter whose values are of type T.
+func Query[T any](name, description string) Parameter {
+	return Parameter{Name: name, Description: description, Type: reflect.TypeFor[T]()}
+}
+
+// Header describes a request header.
+func Header(name, description string) Parameter {
+	return Parameter{Name: name, Description: description, Header: true, Type: reflect.TypeFor[string]()}
+}
+
+// Content is a body's media type and, for JSON, its Go type.
+type Content struct {
+	Media string
+	Type  reflect.Type
+}
+
+// JSONOf describes a JSON body of type T.
+func JSONOf[T any]() Content { return Content{Media: "application/json", Type: reflect.TypeFor[T]()} }

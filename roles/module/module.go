@@ -1,0 +1,65 @@
+// Package module is the one seam through which a subsystem, Forgeyard's or an embedder's, becomes part of a daemon.
+// A subsystem receives a Host and returns a Module.
+package module
+
+import (
+	"context"
+	"io/fs"
+	"log/slog"
+	"time"
+
+	"github.com/prometheus/client_golang/prometheus"
+
+	"github.com/forgeyard/forgeyard/actors"
+	"github.com/forgeyard/forgeyard/cluster"
+	"github.com/forgeyard/forgeyard/cluster/access"
+	"github.com/forgeyard/forgeyard/cluster/exclusive"
+	"github.com/forgeyard/forgeyard/cluster/health"
+	"github.com/forgeyard/forgeyard/roles/artifact"
+	"github.com/forgeyard/forgeyard/roles/events"
+	"github.com/forgeyard/forgeyard/roles/store"
+	"github.com/forgeyard/forgeyard/transport"
+)
+
+// Module is one subsystem of the daemon. Only Name is required.
+type Module struct {
+	Name          string           // lower-case letters, digits and underscores
+	Role          *actors.RoleSpec // runs on the one node that owns the role
+	Services      []actors.Service // run on every node
+	Routes        []access.Route   // on the API's listener and the administration socket
+	PrivateRoutes []access.Route   // on the administration socket alone
+	Collectors    []prometheus.Collector
+	Checks        []Check // readiness
+	// Migrations are goose files that only expand the schema. The role starts once they are applied. Forgeyard's own
+	// modules leave this nil: theirs are in package migrations and are applied before Raft starts.
+	Migrations fs.FS
+	// Findings is what the module adds to doctor. It must return by the context's deadline.
+	Findings func(context.Context) []health.Finding
+	// Close frees what the module holds. The daemon calls it once when it stops, after the roles and the API have ended.
+	Close func(context.Context) error
+}
+
+// Check is one condition of readiness. Ask returns nil while it holds.
+type Check struct {
+	Name string
+	Ask  func(ctx context.Context) error
+}
+
+// Host is what a daemon offers to a module.
+type Host struct {
+	Self         cluster.Identity
+	Store        *store.Store
+	Coordination cluster.Backend
+	Blobs        artifact.Store // nil without an artifact store
+	Bus          *events.Bus
+	DataDir      string
+	Logger       *slog.Logger
+	Now          func() time.Time
+
+	Endpoint *transport.Endpoint   // reaches the other daemons; nil in standalone mode
+	Scopes   *exclusive.Operations // the cluster's exclusive operations
+	Audit    cluster.Audit
+}
+
+// New makes a module for a starting daemon. It must start no goroutine: that is what Services are for.
+type New func(Host) (Module, error)
