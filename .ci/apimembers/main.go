@@ -1,73 +1,65 @@
-// Command apimembers lists the exported names, fields and methods of one package, one a line.
+// Command apimembers lists the exported API of the module in the current directory, one fact a line.
+// Given listings of released commits, it prints their facts that no longer hold, and fails if there are any.
 //
-// apidiff reports a type that moved behind an alias as changed, and then does not look inside it.
-// This listing follows aliases and prints types of subpackages as if they had not moved, so a
-// released line that is missing from today's listing is a real incompatibility.
+// golang.org/x/exp/cmd/apidiff cannot do this: it reports a type that moved behind an alias as changed,
+// and then does not look inside it. Here a type is known by the name under which the release exported it.
 package main
 
 import (
 	"fmt"
 	"go/types"
 	"log"
+	"maps"
 	"os"
-	"regexp"
+	"path/filepath"
+	"slices"
 	"strings"
 
 	"golang.org/x/tools/go/packages"
 )
 
 func main() {
-	pkgs, err := packages.Load(&packages.Config{Mode: packages.NeedName | packages.NeedTypes}, os.Args[1])
-	if err != nil || packages.PrintErrors(pkgs) > 0 {
-		log.Fatalf("load %s: %v", os.Args[1], err)
+	log.SetFlags(0)
+	module, public := load()
+	if len(os.Args) == 1 {
+		facts := list(module, public, func(string) bool { return true })
+		fmt.Println(strings.Join(slices.Sorted(maps.Keys(facts)), "\n"))
+		return
 	}
-	pkg := pkgs[0].Types
-	parameterName := regexp.MustCompile(`(\(|, )\w+ `)
-	text := func(t types.Type) string {
-		return parameterName.ReplaceAllString(types.TypeString(t, func(p *types.Package) string {
-			if strings.HasPrefix(p.Path()+"/", pkg.Path()+"/") {
-				return ""
-			}
-			return p.Path()
-		}), "$1")
-	}
-	for _, name := range pkg.Scope().Names() {
-		switch o := pkg.Scope().Lookup(name); {
-		case !o.Exported():
-		case is[*types.TypeName](o):
-			members(name, o.Type(), text)
-		case is[*types.Const](o):
-			fmt.Println(name, text(o.Type()), "=", o.(*types.Const).Val().ExactString())
-		default:
-			fmt.Println(name, text(o.Type()))
+	broken := false
+	for _, file := range os.Args[1:] {
+		text, err := os.ReadFile(file)
+		if err != nil {
+			log.Fatal(err)
 		}
+		released, names := strings.Split(strings.TrimSpace(string(text)), "\n"), map[string]bool{}
+		for _, fact := range released {
+			name, _, _ := strings.Cut(fact, " ")
+			names[name] = true
+		}
+		facts := list(module, public, func(name string) bool { return names[name] })
+		for _, fact := range released {
+			if !facts[fact] {
+				broken = true
+				fmt.Printf("lost or changed since %s: %s\n", filepath.Base(file), fact)
+			}
+		}
+	}
+	if broken {
+		os.Exit(1)
 	}
 }
 
-func is[T types.Object](o types.Object) bool {
-	_, ok := o.(T)
-	return ok
-}
-
-func members(name string, t types.Type, text func(types.Type) string) {
-	if types.Comparable(t) {
-		fmt.Println(name, "comparable")
+// load returns the module's path and the packages that other modules can import.
+func load() (module string, public []*types.Package) {
+	pkgs, err := packages.Load(&packages.Config{Mode: packages.NeedName | packages.NeedTypes | packages.NeedModule}, "./...")
+	if err != nil || packages.PrintErrors(pkgs) > 0 || len(pkgs) == 0 {
+		log.Fatalf("load the packages: %v", err)
 	}
-	if s, ok := t.Underlying().(*types.Struct); ok {
-		fmt.Println(name, "struct")
-		for f := range s.Fields() {
-			if f.Exported() {
-				fmt.Println(name, "field", f.Name(), text(f.Type()))
-			}
-		}
-	} else {
-		fmt.Println(name, text(t.Underlying())) // an interface is one line, so a new method changes it
-	}
-	for receiver, of := range map[string]types.Type{name: t, "*" + name: types.NewPointer(t)} {
-		for m := range types.NewMethodSet(of).Methods() {
-			if m.Obj().Exported() {
-				fmt.Println(receiver, "method", m.Obj().Name(), text(m.Type()))
-			}
+	for _, p := range pkgs {
+		if p.Name != "main" && !strings.Contains(p.PkgPath+"/", "/internal/") {
+			public = append(public, p.Types)
 		}
 	}
+	return pkgs[0].Module.Path, public
 }
