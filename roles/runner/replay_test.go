@@ -3,10 +3,12 @@
 package runner_test
 
 import (
+	"bytes"
 	"encoding/json"
 	"net/http"
 	"net/http/httptest"
 	"os"
+	"path/filepath"
 	"strings"
 	"testing"
 	"time"
@@ -51,6 +53,7 @@ func (d desk) submit(caller, key, spec string) (status int, run string, answer *
 // TestReplayAtAFullQueue: what was accepted is answered as before when there is
 // room for nothing new; a new run and a changed one are refused, each for its own reason.
 func TestReplayAtAFullQueue(t *testing.T) {
+	t.Parallel()
 	d := newDesk(newPlane(t), runner.APIConfig{Limits: runner.QueueLimits{Queue: 2}})
 	const spec = `{"name":"r","jobs":[{"name":"a","argv":["x"]},{"name":"b","argv":["x"]}]}`
 	status, first, _ := d.submit("ann", "k", spec)
@@ -74,6 +77,7 @@ func TestReplayAtAFullQueue(t *testing.T) {
 // TestKeysOfCallers never meet: the same key of another caller is another run,
 // and tells nothing of the first one's.
 func TestKeysOfCallers(t *testing.T) {
+	t.Parallel()
 	d := newDesk(newPlane(t), runner.APIConfig{})
 	const spec = `{"name":"r","jobs":[{"name":"a","argv":["x"]}]}`
 	status, ann, _ := d.submit("ann", "k", spec)
@@ -94,6 +98,7 @@ func TestKeysOfCallers(t *testing.T) {
 // stored anew first, so that no collection takes it from under the run; and the
 // replay of a run needs its source no more.
 func TestOldSource(t *testing.T) {
+	t.Parallel()
 	dir := t.TempDir()
 	blobs, err := artifact.Open(t.Context(), "file://"+dir, cluster.NewClusterID(), artifact.Options{})
 	require.NoError(t, err)
@@ -121,4 +126,45 @@ func TestOldSource(t *testing.T) {
 	status, _, w = d.submit("ann", "new", spec)
 	require.Equal(t, http.StatusUnprocessableEntity, status)
 	require.Contains(t, w.Body.String(), "FY-RUN-004")
+}
+
+func TestResubmissionFromAFreshCheckout(t *testing.T) {
+	t.Parallel()
+	blobs, err := artifact.Open(t.Context(), "file://"+t.TempDir(), cluster.NewClusterID(), artifact.Options{})
+	require.NoError(t, err)
+	t.Cleanup(func() { require.NoError(t, blobs.Close()) })
+	d := newDesk(newPlane(t), runner.APIConfig{Blobs: blobs, Limits: runner.QueueLimits{Queue: 2}})
+	seen := map[artifact.Digest]bool{}
+	checkout := func(name, content string, mode os.FileMode) (spec string) {
+		dir := t.TempDir()
+		file := filepath.Join(dir, name)
+		require.NoError(t, os.WriteFile(file, []byte(content), mode))
+		require.NoError(t, os.Chtimes(file, time.Time{}, time.Unix(int64(1e9+len(seen)), 0)))
+		var packed bytes.Buffer
+		_, err := artifact.PackTree(t.Context(), dir, artifact.PackOptions{Modes: true, Times: true}, &packed)
+		require.NoError(t, err)
+		source, err := blobs.Put(t.Context(), &packed, artifact.Want{})
+		require.NoError(t, err)
+		require.False(t, seen[source.Digest], "each checkout has a digest of its own")
+		seen[source.Digest] = true
+		return `{"name":"r","source":"` + source.Digest.String() + `","jobs":[{"name":"a","argv":["x"]}]}`
+	}
+	status, first, w := d.submit("ann", "k", checkout("file", "hello", 0o644))
+	require.Equal(t, http.StatusCreated, status, w.Body.String())
+	for _, mode := range []os.FileMode{0o644, 0o600} {
+		status, again, w := d.submit("ann", "k", checkout("file", "hello", mode))
+		require.Equal(t, []any{http.StatusOK, first}, []any{status, again}, w.Body.String())
+		d.submit("ann", "fills the queue", checkout("other", "", 0o644))
+	}
+	for what, spec := range map[string]string{
+		"content":    checkout("file", "hullo", 0o644),
+		"name":       checkout("fill", "hello", 0o644),
+		"executable": checkout("file", "hello", 0o755),
+		"command":    strings.Replace(checkout("file", "hello", 0o644), `"x"`, `"y"`, 1),
+	} {
+		status, _, w := d.submit("ann", "k", spec)
+		require.Equal(t, http.StatusConflict, status, what)
+		require.Contains(t, w.Body.String(), "FY-RUN-002", what)
+	}
+	require.Equal(t, 2, one[int](d.plane, `SELECT count(*) FROM forge.runs`))
 }

@@ -4,6 +4,7 @@ package runapi
 
 import (
 	"context"
+	"errors"
 
 	"github.com/forgeyard/forgeyard/roles/events"
 	"github.com/forgeyard/forgeyard/roles/runner/model"
@@ -24,6 +25,15 @@ func (a *API) Submit(ctx context.Context, spec model.RunSpec, key string) (id st
 		return "", false, ErrSpec.Because("%v", err)
 	}
 	spec = spec.Normalized()
+	id, created, err = a.submitOnce(ctx, spec, key)
+	if errors.Is(err, ErrKeyReused) && spec.Source != "" && a.cfg.Blobs != nil {
+		id, err = a.replayedFromOtherCheckout(ctx, spec, key)
+	}
+	return id, created, err
+}
+
+// submitOnce stores a normalized run, unless exactly this one was submitted under the key before.
+func (a *API) submitOnce(ctx context.Context, spec model.RunSpec, key string) (id string, created bool, err error) {
 	var attempted bool // the last error is that of the insert, which recognises a repetition itself
 	err = a.cfg.Admit(ctx, spec, func(admitted model.RunSpec, revision string) (err error) {
 		attempted = false

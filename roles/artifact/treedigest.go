@@ -1,0 +1,27 @@
+// The identity of a tree, whenever and wherever it was checked out.
+
+package artifact
+
+import (
+	"context"
+	"crypto/sha256"
+	"fmt"
+	"io"
+)
+
+// TreeDigest identifies what PackTree wrote by what a version control system keeps: names, contents, link targets and
+// the executable bit. Times and other permission bits, which depend on the checkout, do not count.
+func TreeDigest(ctx context.Context, r io.Reader) (Digest, error) {
+	z, err := decompress(r)
+	if err != nil {
+		return Digest{}, err
+	}
+	defer z.Close()
+	sum := sha256.New()
+	_, err = scan(ctx, z, Limits{}, func(e entry, content io.Reader) error {
+		fmt.Fprintf(sum, "%q %v %q %t %d\n", e.path, e.kind, e.target, e.mode&0o100 != 0, e.size)
+		_, err := io.Copy(sum, content)
+		return err
+	})
+	return Digest(sum.Sum(nil)), err
+}

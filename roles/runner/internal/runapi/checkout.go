@@ -1,0 +1,61 @@
+// A submission that is repeated from another checkout of the same files.
+
+package runapi
+
+import (
+	"context"
+	"errors"
+	"fmt"
+
+	"github.com/jackc/pgx/v5"
+
+	"github.com/forgeyard/forgeyard/roles/artifact"
+	"github.com/forgeyard/forgeyard/roles/runner/model"
+)
+
+// replayedFromOtherCheckout returns the run of a key if spec differs from its specification only in the times and
+// permissions of the source's files, which are part of a source's digest. Otherwise it returns ErrKeyReused.
+func (a *API) replayedFromOtherCheckout(ctx context.Context, spec model.RunSpec, key string) (string, error) {
+	first := spec
+	err := a.cfg.Store.Batch(ctx, func(b *pgx.Batch) {
+		b.Queue(`SELECT coalesce((SELECT 'sha256:' || encode(source, 'hex') FROM forge.runs WHERE submitted_by = $1 AND idempotency_key = $2), '')`,
+			submitter(ctx), key).QueryRow(func(row pgx.Row) error { return row.Scan(&first.Source) })
+	})
+	if err != nil {
+		return "", fmt.Errorf("look for an earlier submission: %w", err)
+	}
+	id, err := replayed(ctx, a.cfg.Store, first, key)
+	if err != nil {
+		return "", err
+	}
+	if id == "" || first.Source == "" {
+		return "", ErrKeyReused
+	}
+	var trees [2]artifact.Digest
+	for i, source := range []string{first.Source, spec.Source} {
+		trees[i], err = a.treeDigest(ctx, source)
+		if errors.Is(err, artifact.ErrMissing) || errors.Is(err, artifact.ErrArchive) {
+			return "", ErrKeyReused
+		}
+		if err != nil {
+			return "", fmt.Errorf("compare the source with that of run %s: %w", id, err)
+		}
+	}
+	if trees[0] != trees[1] {
+		return "", ErrKeyReused.Because("the idempotency key made run %s, whose source has other files", id)
+	}
+	return id, nil
+}
+
+func (a *API) treeDigest(ctx context.Context, source string) (artifact.Digest, error) {
+	d, err := artifact.ParseDigest(source)
+	if err != nil {
+		return artifact.Digest{}, ErrSpec.Because("source: %v", err)
+	}
+	body, _, err := a.cfg.Blobs.Get(ctx, d)
+	if err != nil {
+		return artifact.Digest{}, err
+	}
+	defer body.Close()
+	return artifact.TreeDigest(ctx, body)
+}
