@@ -14,6 +14,7 @@ import (
 // TestAcceptedLeaseIsOneProcesss: two processes under one certificate may both
 // hold an order while the agent's link moves; only the first one starts it.
 func TestAcceptedLeaseIsOneProcesss(t *testing.T) {
+	t.Parallel()
 	p := newPlane(t)
 	p.daemon("d1")
 	g := newGate()

@@ -19,6 +19,7 @@ import (
 
 // TestJobFromOrderToResult follows one lease through offer, start, output and completion.
 func TestJobFromOrderToResult(t *testing.T) {
+	t.Parallel()
 	p := newPlane(t)
 	p.daemon("d1")
 	dir := t.TempDir()
@@ -51,6 +52,7 @@ func TestJobFromOrderToResult(t *testing.T) {
 // links to the next one, its lease runs on, and the other daemon takes the
 // completion.
 func TestAgentReconnect(t *testing.T) {
+	t.Parallel()
 	p := newPlane(t)
 	p.daemon("d1")
 	p.daemon("d2")
@@ -72,6 +74,7 @@ func TestAgentReconnect(t *testing.T) {
 // TestTransportSessionChanges at every connect, and TestAgentSessionStable shows
 // what stays: the agent links to any daemon that answers.
 func TestTransportSessionChanges(t *testing.T) {
+	t.Parallel()
 	p := newPlane(t)
 	p.daemon("d1")
 	p.agent("a", t.TempDir(), newGate(), "none", "d1")
@@ -113,6 +116,7 @@ func TestAgentSessionStable(t *testing.T) {
 // TestAgentResyncLeases: what the next daemon keeps runs on and is completed
 // there; what it does not keep is killed and reported.
 func TestAgentResyncLeases(t *testing.T) {
+	t.Parallel()
 	ex := newGate()
 	l, s, _ := script(t, t.TempDir(), ex, runner.Welcome{})
 	for _, lease := range []string{"kept", "lost"} {
@@ -146,6 +150,7 @@ func (d *severable) Batch(ctx context.Context, fill func(*pgx.Batch)) error {
 // holds an agent's link: the agent moves to a daemon that reaches it, and its
 // lease is extended and completed there.
 func TestBlindDaemonSendsItsAgentsAway(t *testing.T) {
+	t.Parallel()
 	p := newPlane(t)
 	db := &severable{Database: p.store}
 	p.daemonOver("d1", db)

@@ -16,6 +16,7 @@ import (
 
 // TestAgentsOverHTTP: what an operator does shows, is recorded, and may be repeated.
 func TestAgentsOverHTTP(t *testing.T) {
+	t.Parallel()
 	d := newDepot(t)
 	a := d.speak("a", "d1")
 	lease := d.lease("a", nil)
@@ -56,6 +57,7 @@ func TestAgentsOverHTTP(t *testing.T) {
 
 // TestQueueLimit refuses what would wait beyond it, says when to come back, and stores nothing of it.
 func TestQueueLimit(t *testing.T) {
+	t.Parallel()
 	d := newDepot(t)
 	spec := func(queue string, n int) *strings.Reader {
 		jobs := make([]string, n)
@@ -80,6 +82,7 @@ func TestQueueLimit(t *testing.T) {
 
 // TestCancelOverHTTP, of a job and then of its run.
 func TestCancelOverHTTP(t *testing.T) {
+	t.Parallel()
 	d := newDepot(t)
 	run := d.submit(runner.JobSpec{Name: "a"}, runner.JobSpec{Name: "b"})
 	var doc runner.RunDocument
@@ -102,6 +105,7 @@ func TestCancelOverHTTP(t *testing.T) {
 
 // What does not exist is answered with the command that lists what does.
 func TestNotFoundNamesTheList(t *testing.T) {
+	t.Parallel()
 	d := newDepot(t)
 	run := d.submit(runner.JobSpec{Name: "a"})
 	const none = "01ARZ3NDEKTSV4RRFFQ69G5FAV"

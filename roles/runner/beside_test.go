@@ -16,6 +16,7 @@ import (
 // whether it comes before the owner's message or after it, the owner is answered as
 // if it were alone, and the other one as if the lease were nobody's.
 func TestForeignLeaseBesideItsOwners(t *testing.T) {
+	t.Parallel()
 	p := newPlane(t)
 	d := p.daemon("d1")
 	owner, other := p.speak("owner", "d1"), p.speak(neighbour("owner"), "d1")

@@ -168,6 +168,7 @@ func offerOf(m runner.Message) *runner.Offer { return m.Offer }
 
 // TestSourceAndArtifacts follows a tree from its upload through two jobs to a client.
 func TestSourceAndArtifacts(t *testing.T) {
+	t.Parallel()
 	d := newDepot(t)
 	source, output := tree(t, map[string]string{"main.go": "package main"}), tree(t, map[string]string{"prog": "binary"})
 	var up runner.SourceDocument
@@ -277,6 +278,7 @@ func (l logs) write(at int64, text string) int64 {
 // TestLogsAreFollowed from their first byte to their last one, whichever stream
 // brought them; bytes come once, and an answer that cannot go on breaks off.
 func TestLogsAreFollowed(t *testing.T) {
+	t.Parallel()
 	d := newDepot(t)
 	a := d.speak("a", "d1")
 	lease := d.lease("a", nil)
@@ -367,6 +369,7 @@ func TestLogsAreFollowed(t *testing.T) {
 
 // TestFollowBreaksWithTheStore: a client must not take what it has for the whole.
 func TestFollowBreaksWithTheStore(t *testing.T) {
+	t.Parallel()
 	d := newDepot(t)
 	d.speak("a", "d1")
 	lease := d.lease("a", nil)

@@ -22,6 +22,7 @@ import (
 // write. Another job gets its input and keeps its output all the same, and its
 // log is brought away while they go on; so are theirs.
 func TestChattyLogsLeaveStreams(t *testing.T) {
+	t.Parallel()
 	const chatty = 64
 	synctest.Test(t, func(t *testing.T) {
 		w := newWarehouse()

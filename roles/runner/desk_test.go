@@ -120,6 +120,7 @@ func (p *plane) stateOf(run, job string) string {
 // TestNeedsAreSettled: each end of a job tells those that need it, once, whether
 // they end together or apart, and whether it is reported twice.
 func TestNeedsAreSettled(t *testing.T) {
+	t.Parallel()
 	p := newPlane(t)
 	p.daemon("d1")
 	s := p.speak("a", "d1")
@@ -149,6 +150,7 @@ func TestNeedsAreSettled(t *testing.T) {
 // TestFailedAttemptsAreRepeated until the retries are used up, each time later;
 // nothing that needs the job learns of it before.
 func TestFailedAttemptsAreRepeated(t *testing.T) {
+	t.Parallel()
 	p := newPlane(t)
 	p.daemon("d1")
 	s := p.speak("a", "d1")
@@ -168,6 +170,7 @@ func TestFailedAttemptsAreRepeated(t *testing.T) {
 
 // TestCancelRun marks what has not ended, tells the agents by lease, and starts nothing more.
 func TestCancelRun(t *testing.T) {
+	t.Parallel()
 	p := newPlane(t)
 	p.daemon("d1")
 	s := p.speak("a", "d1")
@@ -222,6 +225,7 @@ func TestCancelRun(t *testing.T) {
 
 // TestStillWorkIsNotExtended: heartbeats alone do not keep a lease whose work stands still.
 func TestStillWorkIsNotExtended(t *testing.T) {
+	t.Parallel()
 	p := newPlane(t)
 	timing := quick
 	timing.Still = time.Millisecond
@@ -247,6 +251,7 @@ func TestStillWorkIsNotExtended(t *testing.T) {
 
 // TestDrainReachesTheAgent, and a closing agent says so until its next hello.
 func TestDrainReachesTheAgent(t *testing.T) {
+	t.Parallel()
 	p := newPlane(t)
 	p.daemon("d1")
 	a := p.speak("a", "d1")

@@ -21,6 +21,7 @@ func releases(m runner.Message) *runner.Release { return m.Release }
 
 // TestDrain: a draining agent finishes what it runs and gives what it is offered back unstarted.
 func TestDrain(t *testing.T) {
+	t.Parallel()
 	ex := newGate()
 	l, _, _ := script(t, t.TempDir(), ex, runner.Welcome{})
 	say(t, l, runner.Message{Offer: order("l1", 1, 1)})
@@ -63,6 +64,7 @@ func graceful(t *testing.T, ex runner.Executor) (l runner.Link, a *runner.Agent,
 // TestGrace: an agent that shall stop says so, finishes what it runs and reports
 // it; hurried, it gives it up at once.
 func TestGrace(t *testing.T) {
+	t.Parallel()
 	t.Run("the job ends", func(t *testing.T) {
 		ex := newGate()
 		l, _, shut, over := graceful(t, ex)
@@ -96,6 +98,7 @@ func TestGrace(t *testing.T) {
 // TestWorkIsShown: while its supervisor answers, an attempt's work counter
 // rises; when the supervisor stands still, so does the counter, whatever the beats say.
 func TestWorkIsShown(t *testing.T) {
+	t.Parallel()
 	c := carry(t, t.TempDir(), newWarehouse(), processes())
 	c.begin(shell("l1", "echo $PPID > pids; exec sleep 300"))
 	work := func() uint64 {

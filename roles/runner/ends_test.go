@@ -20,6 +20,7 @@ import (
 // TestNoOutputAfterTheCompletion: an output that meets the completion of its
 // lease waits for it, and is not kept once it has happened.
 func TestNoOutputAfterTheCompletion(t *testing.T) {
+	t.Parallel()
 	d := newDepot(t)
 	d.speak("a", "d1")
 	lease := d.lease("a", func(j *runner.JobSpec) { j.Outputs = []runner.Output{{Name: "bin", Path: "out"}} })
@@ -45,6 +46,7 @@ func TestNoOutputAfterTheCompletion(t *testing.T) {
 // TestFollowerOfNothingIsCut: a daemon that stops while an attempt is still to
 // begin gives no answer; an empty one would say that the log is whole.
 func TestFollowerOfNothingIsCut(t *testing.T) {
+	t.Parallel()
 	p := newPlane(t)
 	run, _, err := runner.Submit(t.Context(), p.store, runner.RunSpec{Name: "run", Jobs: []runner.JobSpec{{Name: "job", Argv: []string{"true"}}}}, "")
 	require.NoError(t, err)
@@ -76,6 +78,7 @@ func (s stopping) Batch(ctx context.Context, fill func(*pgx.Batch)) error {
 
 // TestTransferThatPanicsLeaves: its place and its count are given back.
 func TestTransferThatPanicsLeaves(t *testing.T) {
+	t.Parallel()
 	s := runner.NewTransfers(runner.TransfersConfig{Store: panickingDatabase{}})
 	lease := "00000000-0000-4000-8000-000000000000"
 	for range runner.MaxTransfers + 1 {

@@ -68,6 +68,7 @@ func (d *depot) downloaded(run string) (names []string) {
 }
 
 func TestSecretsStayOnTheAgent(t *testing.T) {
+	t.Parallel()
 	d, secrets := newDepot(t), t.TempDir()
 	require.NoError(t, os.WriteFile(filepath.Join(secrets, "TOKEN"), []byte("swordfish\r\n"), 0o600))
 	require.NoError(t, os.WriteFile(filepath.Join(secrets, "OTHER"), []byte("unnamed"), 0o600))
@@ -88,6 +89,7 @@ func TestSecretsStayOnTheAgent(t *testing.T) {
 
 // Schedulers of every release lease a job only to agents that have all its stored labels.
 func TestNewFieldsFitOnlyAgentsThatAdvertiseThem(t *testing.T) {
+	t.Parallel()
 	d := newDepot(t)
 	d.speak("old", "d1")
 	d.realAgent("new", "")
@@ -110,6 +112,7 @@ func TestNewFieldsFitOnlyAgentsThatAdvertiseThem(t *testing.T) {
 }
 
 func TestOutputsArriveOrTheLogSaysWhyNot(t *testing.T) {
+	t.Parallel()
 	d := newDepot(t)
 	d.realAgent("a", "")
 	reports := []runner.Output{{Name: "absent", Path: "none", When: runner.Always}, {Name: "bin", Path: "bin"}, {Name: "report", Path: "report", When: runner.Always}}
@@ -138,6 +141,7 @@ func TestOutputsArriveOrTheLogSaysWhyNot(t *testing.T) {
 }
 
 func TestExitStatusesAreTheShells(t *testing.T) {
+	t.Parallel()
 	d := newDepot(t)
 	d.realAgent("a", "")
 	script := func(mode, argv0 string) []runner.Step {
@@ -157,6 +161,7 @@ func TestExitStatusesAreTheShells(t *testing.T) {
 }
 
 func TestWholeTreeGetsTheGracePeriod(t *testing.T) {
+	t.Parallel()
 	tk := task(t, `setsid sh tool detached & sh tool child; echo after`)
 	tool := `trap 'sleep 0.3; touch $1; exit' TERM; sh -c 'echo $$ >> pids; exec sleep 300' & wait`
 	require.NoError(t, os.WriteFile(filepath.Join(tk.Dir, "tool"), []byte(tool), 0o600))

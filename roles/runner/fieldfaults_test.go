@@ -15,6 +15,7 @@ import (
 // Two daemons take the same submission at the same moment. The database decides
 // which is the first; the other answers with the same run.
 func TestFieldFaultDoubleRun(t *testing.T) {
+	t.Parallel()
 	t.Run("FB-074", func(t *testing.T) {
 		p := newPlane(t)
 		spec := runner.RunSpec{Name: "r", Jobs: []runner.JobSpec{{Name: "j", Argv: []string{"true"}}}}

@@ -5,6 +5,7 @@ package runner_test
 import (
 	"context"
 	"encoding/json"
+	"flag"
 	"io"
 	"os"
 	"path/filepath"
@@ -36,6 +37,11 @@ func TestMain(m *testing.M) {
 		playAgent(os.Args[2])
 		os.Exit(0)
 	}
+	// These tests mostly wait. Those that load the machine, or reopen an agent's directory, do not run in parallel:
+	// a process that another test is starting would hold the directory's lock for a moment.
+	if err := flag.Set("test.parallel", "4"); err != nil {
+		panic(err)
+	}
 	goleak.VerifyTestMain(m)
 }
 
@@ -45,9 +51,9 @@ const (
 	execute   = "execute" // and a directory: run the script in it as a task, whose lease lasts 2 s
 )
 
-// processes execute tasks below this test binary.
+// processes execute tasks below this test binary. By default the race detector would sleep a second at each exit.
 func processes() runner.Process {
-	return runner.Process{Supervisor: []string{os.Args[0], supervise}, Grace: 100 * time.Millisecond}
+	return runner.Process{Supervisor: []string{"env", "GORACE=atexit_sleep_ms=0", os.Args[0], supervise}, Grace: 100 * time.Millisecond}
 }
 
 const soon = 30 * time.Second

@@ -15,6 +15,7 @@ import (
 // recovery is not started after it, though leave to start it was on its way; under
 // an order of the new generation it is.
 func TestOlderGenerationIsNotStarted(t *testing.T) {
+	t.Parallel()
 	ex := newGate()
 	l, _, _ := script(t, t.TempDir(), ex, runner.Welcome{})
 	offer := func(lease string, generation int) runner.Verdict {

@@ -21,6 +21,7 @@ import (
 // when it has all of it. One that takes longer than a small output is given, and
 // no longer than this size is, gets it once; one that hangs is left all the same.
 func TestLargeOutputHasTimeToBeStored(t *testing.T) {
+	t.Parallel()
 	content := make([]byte, 16<<20) // does not shrink when it is packed
 	_, _ = rand.NewChaCha8([32]byte{}).Read(content)
 	for name, c := range map[string]struct {

@@ -77,6 +77,7 @@ func TestHostileJobHarmsItself(t *testing.T) {
 // TestPriorityIsKeptFromJobs: the supervisor comes before what it watches, and passes
 // none of that on: a job has the priority that the agent was started with.
 func TestPriorityIsKeptFromJobs(t *testing.T) {
+	t.Parallel()
 	own, err := syscall.Getpriority(syscall.PRIO_PROCESS, 0)
 	require.NoError(t, err)
 	own = 20 - own // the system call counts from the other end

@@ -14,6 +14,7 @@ import (
 // TestLogIsBounded: a daemon stores a log to its limit, which is what honest
 // agents keep and their last line, and refuses the next byte for good.
 func TestLogIsBounded(t *testing.T) {
+	t.Parallel()
 	d := newDepot(t)
 	d.speak("a", "d1")
 	lease := d.lease("a", nil)

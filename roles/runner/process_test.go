@@ -97,6 +97,7 @@ func TestNoInheritedFiles(t *testing.T) {
 
 // TestSteps run in order in one place; the first that fails ends the task.
 func TestSteps(t *testing.T) {
+	t.Parallel()
 	var out bytes.Buffer
 	tk := task(t, "")
 	sh := func(name, script string) runner.Step {
@@ -134,6 +135,7 @@ func exitSoon(t *testing.T, exits <-chan runner.Exit) runner.Exit {
 
 // TestTreeIsKilled: whatever a task does to get away, nothing of it is left when Run returns.
 func TestTreeIsKilled(t *testing.T) {
+	t.Parallel()
 	for name, script := range map[string]string{
 		"ignores SIGTERM": `trap '' TERM; (trap '' TERM; while :; do sleep 1; done) & echo $$ $! > pids; while :; do sleep 1; done`,
 		"new session":     `setsid sh -c 'trap "" TERM; echo $$ > own; while :; do sleep 1; done' & until [ -s own ]; do sleep 0.01; done; echo $$ $(cat own) > pids; sleep 300`,
@@ -156,6 +158,7 @@ func TestTreeIsKilled(t *testing.T) {
 // TestLeftoversAreKilled: what a task leaves behind ends with it, wherever it
 // went, and does not hold up its end.
 func TestLeftoversAreKilled(t *testing.T) {
+	t.Parallel()
 	tk := task(t, `sleep 300 & echo $! > pids; (setsid sh -c '(setsid sleep 300 & echo $! >> pids)'); until [ $(wc -l < pids) = 2 ]; do sleep 0.01; done; echo over`)
 	var out bytes.Buffer
 	x := processes().Run(t.Context(), tk, &out)
@@ -168,6 +171,7 @@ func TestLeftoversAreKilled(t *testing.T) {
 
 // TestProcessMayEndByItself: SIGTERM comes first, and a task that heeds it ends in its own way.
 func TestProcessMayEndByItself(t *testing.T) {
+	t.Parallel()
 	tk := task(t, `trap 'echo bye; exit 5' TERM; echo $$ > pids; while :; do sleep 0.01; done`)
 	ctx, cancel := context.WithCancel(t.Context())
 	exits := make(chan runner.Exit, 1)
@@ -242,6 +246,7 @@ const escapes = `setsid sh -c '(setsid sleep 300 & echo $! > own)'; until [ -s o
 
 // TestTreeDiesWithItsAgent kills the process that executes a task, as the kernel or an operator would.
 func TestTreeDiesWithItsAgent(t *testing.T) {
+	t.Parallel()
 	agent, dir := agentProcess(t, escapes)
 	all := pids(t, dir, 2)
 	require.NoError(t, agent.Process.Kill())
@@ -253,6 +258,7 @@ func TestTreeDiesWithItsAgent(t *testing.T) {
 
 // TestTreeDiesAtItsDeadline stops the agent: its task must not outlive the lease all the same.
 func TestTreeDiesAtItsDeadline(t *testing.T) {
+	t.Parallel()
 	agent, dir := agentProcess(t, escapes)
 	all := pids(t, dir, 2)
 	require.NoError(t, agent.Process.Signal(syscall.SIGSTOP))
@@ -266,6 +272,7 @@ func TestTreeDiesAtItsDeadline(t *testing.T) {
 // TestDeadlineHoldsBetweenSteps: nobody reads what the task writes while its agent is
 // stopped, so the line that names the next step cannot be written; the lease ends all the same.
 func TestDeadlineHoldsBetweenSteps(t *testing.T) {
+	t.Parallel()
 	agent, dir := agentProcess(t, `
 setsid sleep 300 > /dev/null 2>&1 & echo $! > quiet
 yes & echo $(cat quiet) $! > pids

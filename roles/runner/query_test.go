@@ -13,6 +13,7 @@ import (
 
 // TestTailsAreBounded: of many full tails those of failed attempts come first, then the newest.
 func TestTailsAreBounded(t *testing.T) {
+	t.Parallel()
 	p := newPlane(t)
 	const tail, jobs = 64 << 10, runner.MaxTails/(64<<10) + 8
 	specs := make([]runner.JobSpec, jobs)

@@ -33,6 +33,7 @@ func (p *plane) served(ca *pki.Authority, by runner.TransferServer) *transport.E
 // another daemon in the middle of one, and shows that an agent is who its
 // certificate says, whatever its address.
 func TestAgentOverQUIC(t *testing.T) {
+	t.Parallel()
 	p := newPlane(t)
 	ca, err := pki.NewAuthority("", pki.AuthorityOptions{})
 	require.NoError(t, err)

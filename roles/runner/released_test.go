@@ -14,6 +14,7 @@ import (
 // scheduler ends it. The agent does not know it any more when it links again, and
 // must not be offered it: its attempt has been started once.
 func TestReleasedIsNotOfferedAgain(t *testing.T) {
+	t.Parallel()
 	p := newPlane(t)
 	p.daemon("d1")
 	first := p.speak("a", "d1")

@@ -16,6 +16,7 @@ import (
 // its agent has begun to register elsewhere. Its Start goes to a link that is no more,
 // so the lease is offered again by the new one, at once and not when its time is over.
 func TestAcceptanceDuringRelinkIsOfferedAgain(t *testing.T) {
+	t.Parallel()
 	p := newPlane(t)
 	p.daemon("d1")
 	p.daemon("d2")

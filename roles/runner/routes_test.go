@@ -32,6 +32,7 @@ func (a api) call(method, path, body string, header ...string) (int, string) {
 }
 
 func TestRunRoutes(t *testing.T) {
+	t.Parallel()
 	p := newPlane(t)
 	woken := 0
 	a := api{t: t, mux: http.NewServeMux()}
@@ -94,6 +95,7 @@ func TestRunRoutes(t *testing.T) {
 
 // TestRefusedSpecifications names what is wrong, and stores nothing.
 func TestRefusedSpecifications(t *testing.T) {
+	t.Parallel()
 	p := newPlane(t)
 	a := api{t: t, mux: http.NewServeMux()}
 	for _, r := range runner.NewAPI(runner.APIConfig{Store: p.store}).Routes() {

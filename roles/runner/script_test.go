@@ -176,6 +176,7 @@ func TestAgentKillsBeforeItsDeadline(t *testing.T) {
 
 // TestLostLeaseIsDropped: what the daemon does not confirm is killed, in a heartbeat's answer and in a resync.
 func TestLostLeaseIsDropped(t *testing.T) {
+	t.Parallel()
 	ex := newGate()
 	l, s, _ := script(t, t.TempDir(), ex, runner.Welcome{TTL: quick.LeaseTTL, Every: 20 * time.Millisecond})
 	for _, lease := range []string{"l1", "l2"} {
@@ -200,6 +201,7 @@ func TestLostLeaseIsDropped(t *testing.T) {
 
 // TestCompletionIsRepeatedUntilAnswered across links and on one.
 func TestCompletionIsRepeatedUntilAnswered(t *testing.T) {
+	t.Parallel()
 	dir := t.TempDir()
 	ex := newGate()
 	ex.let()

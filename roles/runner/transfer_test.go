@@ -19,6 +19,7 @@ import (
 // TestInputsAndOutputs: source first, then the needs' artifacts, then the steps,
 // then the outputs, and only then the completion.
 func TestInputsAndOutputs(t *testing.T) {
+	t.Parallel()
 	w := newWarehouse()
 	c := carry(t, t.TempDir(), w, processes())
 	o := shell("l1", `sh build.sh; cat out/needed out/own > out/result; echo $HOME > home; [ -d "$HOME" -a -d "$TMPDIR" ]`)
@@ -44,6 +45,7 @@ func TestInputsAndOutputs(t *testing.T) {
 
 // TestWhatCannotBeGivenOrKept ends the attempt with the reason.
 func TestWhatCannotBeGivenOrKept(t *testing.T) {
+	t.Parallel()
 	w := newWarehouse()
 	garbage := artifact.DigestOf([]byte("no archive")).String()
 	w.blobs[garbage] = []byte("no archive")
@@ -80,6 +82,7 @@ func TestWhatCannotBeGivenOrKept(t *testing.T) {
 // TestStoreIsAway: an attempt whose inputs cannot be fetched waits and says so;
 // it goes on when the store is back.
 func TestStoreIsAway(t *testing.T) {
+	t.Parallel()
 	w := newWarehouse()
 	c := carry(t, t.TempDir(), w, processes())
 	waits := shell("l1", "cat file")
@@ -105,6 +108,7 @@ func TestStoreIsAway(t *testing.T) {
 // TestLogIsLiveAndWhole: output arrives while the job runs; streams break in
 // the middle, before and after acknowledgements, and no line is lost, none twice.
 func TestLogIsLiveAndWhole(t *testing.T) {
+	t.Parallel()
 	w := newWarehouse()
 	w.cutLogs = 4
 	c := carry(t, t.TempDir(), w, processes())
@@ -134,6 +138,7 @@ func TestLogIsLiveAndWhole(t *testing.T) {
 
 // TestEndsOnDemand: the time limit and a client's order end a job that ignores SIGTERM.
 func TestEndsOnDemand(t *testing.T) {
+	t.Parallel()
 	c := carry(t, t.TempDir(), newWarehouse(), processes())
 	const stubborn = `trap '' TERM; echo up; while :; do sleep 1; done`
 	slow := shell("l1", stubborn)
@@ -157,6 +162,7 @@ func TestEndsOnDemand(t *testing.T) {
 
 // TestFloodOfOutput costs the agent no more than the limit and the job nothing.
 func TestFloodOfOutput(t *testing.T) {
+	t.Parallel()
 	w := newWarehouse()
 	c := carry(t, t.TempDir(), w, processes())
 	o := shell("l1", `head -c 50000000 /dev/zero | tr '\0' x; echo; echo the end`)
@@ -231,6 +237,7 @@ func TestShortenedLogSaysSo(t *testing.T) {
 
 // TestShortenedLogOfUnknownLength: the power went while the job ran, and only what is stored shows that the disk lost some.
 func TestShortenedLogOfUnknownLength(t *testing.T) {
+	t.Parallel()
 	w, dir := newWarehouse(), t.TempDir()
 	require.NoError(t, os.Mkdir(filepath.Join(dir, "logs"), 0o700))
 	require.NoError(t, os.WriteFile(filepath.Join(dir, "logs", "l1.log"), []byte("one\n"), 0o600))

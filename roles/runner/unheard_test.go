@@ -51,6 +51,7 @@ func (u *unheard) Batch(ctx context.Context, fill func(*pgx.Batch)) error {
 // acceptance, a heartbeat, an end, the agent goes on with it and none of its
 // slots stays taken: each job runs once, in its first attempt.
 func TestUnheardCommits(t *testing.T) {
+	t.Parallel()
 	for _, each := range []int{1, 3} {
 		t.Run(fmt.Sprintf("%d of each kind", each), func(t *testing.T) {
 			p := newPlane(t)

@@ -21,6 +21,7 @@ import (
 // for more than an hour gives the lease up, or is an error. Steps that hang are
 // killed at the limit.
 func TestWaitingForBytesIsNotTheJobsTime(t *testing.T) {
+	t.Parallel()
 	const limit = 10 * time.Second
 	for name, c := range map[string]struct {
 		before, after, runs time.Duration // the store is away, from the first byte or from the end of the steps; how long the steps take
