@@ -1,5 +1,5 @@
 // Package features declares which versions work together, and reports the skew of a cluster.
-// The rule is N/N-1: a build works with the release before it, which is commit c98472f.
+// The rule is N/N-1: a build works with the release before it, which is commit aa5b62f.
 package features
 
 import (
@@ -14,7 +14,7 @@ import (
 )
 
 // PreviousRelease is the build N-1.
-const PreviousRelease = "c98472f"
+const PreviousRelease = "aa5b62f"
 
 // Support says until when a pair of versions works together.
 type Support string

@@ -38,6 +38,7 @@ func buildEmbedder(t *testing.T) string {
 }
 
 func TestEmbeddedRoleFailsOver(t *testing.T) {
+	t.Parallel()
 	binary := buildEmbedder(t)
 	ctx, cancel := context.WithTimeout(t.Context(), 2*time.Minute)
 	defer cancel()

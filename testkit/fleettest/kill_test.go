@@ -1,4 +1,4 @@
-// Daemons that die: kill -9 from outside, and the root actor's death from within.
+// Daemons that end under load: by kill -9, and by SIGTERM while the artifact store hangs.
 
 package fleettest
 
@@ -13,11 +13,13 @@ import (
 const leasesBeforeKill = 500
 
 func TestKillLeaderFailover(t *testing.T) {
+	t.Parallel()
 	w := scenario.Start(t, fleet.Options{Agents: 4, Slots: 8, Env: []string{fleet.CheapJobs}})
 	stop := w.Traffic(t)
 	for range 3 {
 		scenario.KillOwner(t, w, leasesBeforeKill)
 	}
+	t.Run("DaemonEndsThoughItsStoreHangs", func(t *testing.T) { scenario.StopOnHungStore(t, w) })
 	stop()
 	w.Settle(t, 3*leasesBeforeKill)
 }

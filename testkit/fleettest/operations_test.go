@@ -3,7 +3,6 @@
 package fleettest
 
 import (
-	"context"
 	"os"
 	"path/filepath"
 	"regexp"
@@ -18,7 +17,6 @@ import (
 	"github.com/forgeyard/forgeyard/cluster/health"
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/cli"
 	"github.com/forgeyard/forgeyard/testkit/fleet"
-	"github.com/forgeyard/forgeyard/testkit/internal/released"
 	"github.com/forgeyard/forgeyard/testkit/scenario"
 )
 
@@ -31,6 +29,7 @@ func (o operator) requireHealthyVoters(want int) {
 }
 
 func TestGrowAndShrinkWithProcesses(t *testing.T) {
+	t.Parallel()
 	w := scenario.Start(t, fleet.Options{Nodes: 1, Agents: 1, Env: []string{fleet.CheapJobs}})
 	o, stop := operatorOf(t, w.Fleet), w.Traffic(t)
 	// interrupted starts a command, strikes the leader meanwhile, and then repeats the command.
@@ -85,6 +84,7 @@ func runbook(t *testing.T, heading string) (commands [][]string) {
 }
 
 func TestRunbookReplacesADeadVoter(t *testing.T) {
+	t.Parallel()
 	w := scenario.Start(t, fleet.Options{Agents: 1})
 	o, lost := operatorOf(t, w.Fleet), w.Nodes()[2]
 	require.NoError(t, lost.Kill())
@@ -117,6 +117,7 @@ func TestRunbookReplacesADeadVoter(t *testing.T) {
 }
 
 func TestPlannedWorkFailsNoRequest(t *testing.T) {
+	t.Parallel()
 	w := scenario.Start(t, fleet.Options{Agents: 1, Env: []string{fleet.CheapJobs}})
 	o := operatorOf(t, w.Fleet)
 	_, err := w.Submit(t.Context(), 0, fleet.ShellRun("first", 1, "true"))
@@ -174,45 +175,4 @@ func TestPlannedWorkFailsNoRequest(t *testing.T) {
 		log, err := os.ReadFile(w.Agents()[0].LogFile())
 		return err == nil && strings.Contains(string(log), "FY-CERT-011")
 	})
-}
-
-// TestActivationWaitsForEveryBuild upgrades a fleet of the released build node by node, and downgrades one node in between.
-func TestActivationWaitsForEveryBuild(t *testing.T) {
-	dir, err := os.MkdirTemp("", "fyt")
-	require.NoError(t, err)
-	t.Cleanup(func() { require.NoError(t, os.RemoveAll(dir)) })
-	link, previous, current := filepath.Join(t.TempDir(), "forgeyard"), released.Binary(t), scenario.Binary(t)
-	install := func(binary string) {
-		require.NoError(t, os.RemoveAll(link))
-		require.NoError(t, os.Symlink(binary, link))
-	}
-	install(previous)
-	f, err := fleet.Start(t.Context(), fleet.Options{Dir: dir, Binary: link, Agents: 1})
-	require.NoError(t, err)
-	t.Cleanup(func() { require.NoError(t, f.Stop(context.Background())) })
-	o, nodes := operator{t, f, current}, f.Nodes()
-	switchTo := func(binary string, n *fleet.Node) {
-		install(binary)
-		o.restart(n)
-	}
-	switchTo(current, nodes[0])
-	switchTo(current, nodes[1])
-	if leader := o.leader(); leader == nodes[2] {
-		switchTo(previous, leader) // a restart hands leadership to a new build
-	}
-	o.expect(cli.ExitRefused, "held back by node-c", "cluster", "activate", "--yes")
-	o.expect(cli.ExitRefused, "held back by node-c", "cluster", "maintenance", "read-only", "--reason", "upgrade", "--for", "1h", "--yes")
-	o.run("cluster", "maintenance", "read-only", "--reason", "upgrade", "--yes")
-	o.run("cluster", "drain", "node-b", "--yes")
-	switchTo(previous, nodes[1])
-	o.await("the released build shows the maintenance", func() bool {
-		s, err := nodes[1].Status(t.Context())
-		return err == nil && s.Maintenance.State.String() == "ReadOnly"
-	})
-
-	switchTo(current, nodes[1])
-	switchTo(current, nodes[2])
-	o.expect(cli.ExitRefused, "run: forgeyard cluster activate", "cluster", "maintenance", "read-only", "--reason", "upgrade", "--for", "1h", "--yes")
-	o.expect(0, "feature version: 0 -> 2", "cluster", "activate", "--yes")
-	o.expect(0, "until", "cluster", "maintenance", "read-only", "--reason", "upgrade", "--for", "1h", "--yes")
 }

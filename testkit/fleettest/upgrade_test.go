@@ -1,25 +1,20 @@
-// A fleet of the released commit is upgraded by the steps of docs/upgrades.md, under load.
+// Fleets of the released commits are upgraded by the steps of docs/upgrades.md.
 
 package fleettest
 
 import (
-	"context"
 	"fmt"
-	"net/http"
 	"os"
 	"path/filepath"
-	"slices"
 	"strings"
 	"testing"
 
 	"github.com/stretchr/testify/require"
 
 	"github.com/forgeyard/forgeyard/cluster/features"
-	"github.com/forgeyard/forgeyard/cmd/forgeyard/cli"
-	"github.com/forgeyard/forgeyard/roles/deploy/deploytest"
+	"github.com/forgeyard/forgeyard/fsm"
 	"github.com/forgeyard/forgeyard/testkit/fleet"
 	"github.com/forgeyard/forgeyard/testkit/internal/released"
-	"github.com/forgeyard/forgeyard/testkit/scenario"
 )
 
 const storingRun = `(name: %[1]q, jobs: [(name: "write", argv: ["sh", "-c", "echo log of %[1]s; echo file of %[1]s > out"], outputs: [(name: "out", path: "out")])])`
@@ -44,74 +39,78 @@ func (o operator) reads(n *fleet.Node, name string) {
 	require.Equal(o.t, "file of "+name+"\n", string(content))
 }
 
-func TestUpgradeFromTheReleasedCommit(t *testing.T) {
-	dir, err := os.MkdirTemp("", "fyt")
-	require.NoError(t, err)
-	t.Cleanup(func() {
-		if t.Failed() {
-			t.Logf("logs are kept in %s", dir)
-			return
-		}
-		require.NoError(t, os.RemoveAll(dir))
+// publish creates a release and promotes it, both through one daemon.
+func (o operator) publish(n *fleet.Node, version string) {
+	file := filepath.Join(o.t.TempDir(), "app")
+	require.NoError(o.t, os.WriteFile(file, []byte(version), 0o600))
+	o.run("release", "create", "app", version, "--file", file, "--endpoint", n.Endpoint())
+	o.expect(0, "Published", "release", "promote", "app", version, "--to", "stable", "--wait", "--endpoint", n.Endpoint())
+}
+
+// requireHeldBack requires that an upgraded daemon names the one that keeps the newest feature version from being activated.
+func (o operator) requireHeldBack(upgraded, old *fleet.Node, build string) {
+	for _, command := range []string{"members", "versions", "doctor"} {
+		text, _ := o.try("cluster", command, "--endpoint", upgraded.Endpoint())
+		require.Contains(o.t, unwrapped(text), fmt.Sprintf("feature version %d is held back by %s (build %s)", fsm.LatestFeature(), old.Name, build))
+	}
+}
+
+// activate ends an upgrade.
+func (o operator) activate(n *fleet.Node) {
+	o.run("cluster", "activate", "--yes")
+	o.await("the newest feature version is active", func() bool {
+		var report features.Report
+		return n.Call(o.t.Context(), "GET", "/v1/cluster/versions", nil, &report) == nil && report.Active == fsm.LatestFeature()
 	})
-	link, previous, current := filepath.Join(t.TempDir(), "forgeyard"), released.Binary(t), scenario.Binary(t)
-	install := func(binary string) {
-		require.NoError(t, os.RemoveAll(link))
-		require.NoError(t, os.Symlink(binary, link))
-	}
-	install(previous)
-	f, err := fleet.Start(t.Context(), fleet.Options{Dir: dir, Binary: link, Env: []string{fleet.CheapJobs}})
-	require.NoError(t, err)
-	t.Cleanup(func() { require.NoError(t, f.Stop(context.Background())) })
-	oldCLI, o := operator{t, f, previous}, operator{t, f, current}
-	replace := func(n *fleet.Node, binary string) {
-		install(binary)
-		o.restart(n)
-		o.await(n.Name+" is ready", func() bool { return n.Call(t.Context(), http.MethodGet, "/readyz", nil, nil) == nil })
-	}
-	leader := o.leader()
-	nodes := append(slices.DeleteFunc(f.Nodes(), func(n *fleet.Node) bool { return n == leader }), leader)
+}
+
+// requireEveryJobRanOnce waits for the jobs and checks their history.
+func (o operator) requireEveryJobRanOnce() {
+	require.NoError(o.t, o.WaitTerminal(o.t.Context()))
+	verdict, err := o.Check(o.t.Context())
+	require.NoError(o.t, err)
+	require.Empty(o.t, verdict.Problems())
+	require.Equal(o.t, verdict.Submitted, verdict.Succeeded)
+	require.Equal(o.t, verdict.Submitted, verdict.LeasesMade, "no job was leased twice")
+}
+
+func TestUpgradeFromTheReleasedCommit(t *testing.T) {
+	t.Parallel()
+	o := startReleased(t, released.Binary(t), fleet.Options{Env: []string{fleet.CheapJobs}, Downloads: true})
+	oldCLI, nodes := o.oldCLI(), o.leaderLast()
 
 	oldCLI.store("before")
-	agent := f.Agents()[0] // an upgraded agent and CLI work with released daemons; the other agent stays as it is
-	install(current)
+	oldCLI.run("release", "channel", "set", "app/stable", "--publish", "downloads")
+	oldCLI.publish(nodes[0], "before")
+	agent := o.Agents()[0] // an upgraded agent and CLI work with released daemons; the other agent stays as it is
+	o.install(o.current)
 	require.NoError(t, agent.Kill())
 	require.NoError(t, agent.Start())
 	o.run("run", "submit", "--wait", "--label", agent.Name, "--", "true")
 	finish := o.requests()
-	replace(nodes[0], current)
+	o.replace(nodes[0], o.current)
 	o.store("mixed")
-	replace(nodes[1], current)
-
-	// A released member has no deployment participant.
-	artifact := filepath.Join(t.TempDir(), "modules.tar")
-	require.NoError(t, os.WriteFile(artifact, deploytest.Artifact("1"), 0o600))
-	upgraded := []string{"--endpoint", nodes[0].Endpoint()}
-	o.await("an upgraded daemon coordinates deployments", func() bool {
-		text, _ := o.try(append(upgraded, "deploy", "status")...)
-		return strings.Contains(text, ", epoch ")
-	})
-	refusal := o.expect(cli.ExitRefused, "FY-DEPLOY-002", append(upgraded, "deploy", "apply", artifact)...)
-	require.Contains(t, strings.Join(strings.Fields(refusal), " "), leader.Name+": it has no deployment participant")
-	for _, command := range []string{"members", "versions", "doctor"} {
-		text, _ := o.try(append(upgraded, "cluster", command)...)
-		require.Contains(t, strings.Join(strings.Fields(text), " "), "feature version 2 is held back by "+leader.Name+" (build "+features.PreviousRelease+")")
+	o.publish(nodes[0], "mixed")
+	o.replace(nodes[1], o.current)
+	if fsm.LatestFeature() > released.Feature {
+		o.requireHeldBack(nodes[0], nodes[2], features.PreviousRelease)
 	}
-
-	replace(nodes[2], current)
+	o.replace(nodes[2], o.current)
 	o.store("upgraded")
 
-	replace(nodes[0], previous)
+	o.replace(nodes[0], o.previous)
 	oldCLI.reads(nodes[0], "upgraded")
-	o.expect(0, "older build", "cluster", "transfer-leader", nodes[0].Name, "--yes", "--endpoint", nodes[1].Endpoint())
+	o.run("cluster", "transfer-leader", nodes[0].Name, "--yes", "--endpoint", nodes[1].Endpoint())
 	require.Equal(t, nodes[0], o.leader())
 	oldCLI.store("downgraded")
-	replace(nodes[0], current)
+	oldCLI.publish(nodes[0], "downgraded")
+	o.replace(nodes[0], o.current)
 
-	o.expect(0, "feature version: 0 -> 2", "cluster", "activate", "--yes")
+	o.activate(nodes[0])
 	oldCLI.store("activated")
-	oldCLI.run("run", "submit", "--wait", "--label", f.Agents()[1].Name, "--", "true")
-	for _, command := range []string{"cluster status", "cluster members", "agents list", "run list", "actors"} {
+	oldCLI.run("run", "submit", "--wait", "--label", o.Agents()[1].Name, "--", "true")
+	oldCLI.expect(0, "mixed", "release", "rollback", "app/stable", "--wait")
+	for _, command := range []string{"cluster status", "cluster members", "agents list", "run list", "actors", "release list", "deploy status"} {
 		oldCLI.run(strings.Fields(command)...)
 	}
 	finish()
@@ -119,10 +118,42 @@ func TestUpgradeFromTheReleasedCommit(t *testing.T) {
 		o.reads(nodes[i%len(nodes)], name)
 		oldCLI.reads(nodes[i%len(nodes)], name)
 	}
-	require.NoError(t, f.WaitTerminal(t.Context()))
-	verdict, err := f.Check(t.Context())
+	published, err := o.CheckChannels(t.Context())
 	require.NoError(t, err)
-	require.Empty(t, verdict.Problems())
-	require.Equal(t, verdict.Submitted, verdict.Succeeded)
-	require.Equal(t, verdict.Submitted, verdict.LeasesMade, "no job was leased twice")
+	require.Equal(t, 4, published)
+	o.requireEveryJobRanOnce()
+}
+
+func TestFirstReleaseComesUpWholeAfterAFullStop(t *testing.T) {
+	t.Parallel()
+	o := startReleased(t, released.BinaryOf(t, released.First), fleet.Options{Agents: 1, Env: []string{fleet.CheapJobs}})
+	oldCLI, nodes := o.oldCLI(), o.leaderLast()
+	oldCLI.store("before")
+	for _, n := range nodes {
+		o.stop(n)
+	}
+	o.install(o.current)
+	for _, n := range nodes {
+		require.NoError(t, n.Resume(t.Context()))
+	}
+	for _, n := range nodes {
+		o.awaitReady(n)
+	}
+	o.requireHealthyVoters(len(nodes))
+	o.store("upgraded") // on the agent of the first release
+	o.insist("cluster", "activate", "--yes")
+	o.activate(nodes[0])
+	require.NoError(t, o.WaitHealthy(t.Context()))
+	o.run("release", "channel", "set", "app/stable")
+	o.publish(nodes[0], "1")
+	oldCLI.store("activated")
+	oldCLI.run("run", "submit", "--wait", "--label", o.Agents()[0].Name, "--", "true")
+	for _, command := range []string{"cluster status", "cluster members", "agents list", "run list", "actors"} {
+		oldCLI.run(strings.Fields(command)...)
+	}
+	for i, name := range []string{"before", "upgraded", "activated"} {
+		o.reads(nodes[i], name)
+		oldCLI.reads(nodes[i], name)
+	}
+	o.requireEveryJobRanOnce()
 }

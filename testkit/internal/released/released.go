@@ -1,4 +1,4 @@
-// Package released gives tests the binary of the released commit, built from git history.
+// Package released gives tests the binaries of released commits, built from git history.
 package released
 
 import (
@@ -7,17 +7,31 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+
+	"github.com/forgeyard/forgeyard/cluster/features"
 )
 
-// Binary returns the path of the released forgeyard. The first call in a checkout builds it.
+// First is the commit of the first release, which supports only feature version 1.
+const First = "c98472f"
+
+// Feature is the newest feature version that the last release supports.
+const Feature = 2
+
+// Binary returns the path of the last release's forgeyard.
 func Binary(t testing.TB) string {
+	t.Helper()
+	return BinaryOf(t, features.PreviousRelease)
+}
+
+// BinaryOf returns the path of a released commit's forgeyard. It is built once, into a cache that all checkouts share.
+func BinaryOf(t testing.TB, commit string) string {
 	t.Helper()
 	mod, err := exec.Command("go", "env", "GOMOD").Output()
 	if err != nil {
 		t.Fatalf("find the module: %v", err)
 	}
 	var stderr bytes.Buffer
-	build := exec.Command(filepath.Join(filepath.Dir(string(mod)), ".ci", "released"), "binary")
+	build := exec.Command(filepath.Join(filepath.Dir(string(mod)), ".ci", "released"), "binary", commit)
 	build.Stderr = &stderr
 	out, err := build.Output()
 	if err != nil {
