@@ -120,8 +120,12 @@ func webURL(text string) bool {
 	return err == nil && (u.Scheme == "http" || u.Scheme == "https") && u.Host != "" && u.User == nil
 }
 
-// String is the publisher as RON writes it. It holds references to secrets, never the secrets.
+// String is the publisher as RON writes it. It holds references to secrets, never the secrets,
+// and what may be a token in a webhook's URL is hidden.
 func (p Publisher) String() string {
+	if p.Kind == WebhookPublisher {
+		p.URL, p.StatusURL = hideTokens(p.URL), hideTokens(p.StatusURL)
+	}
 	fields := []string{"name: " + quote(p.Name)}
 	for _, f := range []struct{ name, value string }{
 		{"path", quote(p.Path)}, {"url", quote(p.URL)}, {"status_url", quote(p.StatusURL)},
@@ -132,6 +136,31 @@ func (p Publisher) String() string {
 		}
 	}
 	return string(p.Kind) + "(" + strings.Join(fields, ", ") + ")"
+}
+
+var (
+	urlStart = regexp.MustCompile(`^[^/]*//[^/?#]*`)
+	urlPart  = regexp.MustCompile(`[?&][\w-]+=[^&]*|[^/?&]+`) // a parameter, or a segment of the path
+)
+
+// hideTokens hides the values of a URL's parameters, and the segments of its path that are longer than a word such
+// as "api" or "hook". Receivers put tokens in both places, and nothing marks them.
+func hideTokens(text string) string {
+	start := urlStart.FindString(text)
+	return start + urlPart.ReplaceAllStringFunc(text[len(start):], func(part string) string {
+		name, value := "", part
+		if part[0] == '?' || part[0] == '&' {
+			name, value, _ = strings.Cut(part, "=")
+			name += "="
+		}
+		switch {
+		case value == "{id}", name == "" && len(value) <= 4:
+			return part
+		case strings.Contains(value, "{id}"):
+			return name + hidden + "{id}"
+		}
+		return name + hidden
+	})
 }
 
 func (c *checker) publishers() {

@@ -44,3 +44,17 @@ func TestPublishers(t *testing.T) {
 		require.ErrorContains(t, err, "forgeyard.ron:1:")
 	}
 }
+
+func TestTokensInWebhookURLsAreHidden(t *testing.T) {
+	for given, shown := range map[string]string{
+		"https://h.example:8443/api/v1/hook":             "https://h.example:8443/api/v1/hook",
+		"https://h.example/services/T0123/abcdefghijkl":  "https://h.example/REDACTED/REDACTED/REDACTED",
+		"https://h.example/in?token=abc&sig=a/b=&secret": "https://h.example/in?token=REDACTED&sig=REDACTED&REDACTED",
+		"https://h.example?key=1":                        "https://h.example?key=REDACTED",
+		"https://h.example/bot12:token/{id}?id={id}":     "https://h.example/REDACTED/{id}?id={id}",
+		"https://h.example/token-{id}":                   "https://h.example/REDACTED{id}",
+	} {
+		p := Publisher{Kind: WebhookPublisher, Name: "a", URL: given, StatusURL: given}
+		require.Equal(t, `Webhook(name: "a", url: "`+shown+`", status_url: "`+shown+`")`, p.String())
+	}
+}

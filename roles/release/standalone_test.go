@@ -41,7 +41,8 @@ type standalone struct {
 
 	hookStatus atomic.Int32 // the receiver's answer
 	mu         sync.Mutex
-	hooks      []string // versions that the receiver accepted
+	hooks      []string        // versions that the receiver accepted
+	bodies     map[string]bool // of all requests
 }
 
 func newStandalone(t *testing.T, moreConfig string) *standalone {
@@ -49,7 +50,7 @@ func newStandalone(t *testing.T, moreConfig string) *standalone {
 	dir, err := os.MkdirTemp("", "release") // short enough for a socket
 	require.NoError(t, err)
 	t.Cleanup(func() { require.NoError(t, os.RemoveAll(dir)) })
-	s := &standalone{t: t, db: pgtest.New(t), dir: dir, s3: s3test.New(t)}
+	s := &standalone{t: t, db: pgtest.New(t), dir: dir, s3: s3test.New(t), bodies: map[string]bool{}}
 	s.hookStatus.Store(http.StatusOK)
 	receiver := httptest.NewServer(http.HandlerFunc(s.receive))
 	t.Cleanup(receiver.Close)
@@ -78,10 +79,15 @@ func newStandalone(t *testing.T, moreConfig string) *standalone {
 func (s *standalone) receive(w http.ResponseWriter, r *http.Request) {
 	var body struct{ Data model.Pointer }
 	status := int(s.hookStatus.Load())
-	if json.NewDecoder(r.Body).Decode(&body) == nil && status == http.StatusOK {
-		s.mu.Lock()
-		defer s.mu.Unlock()
+	text, _ := io.ReadAll(r.Body) // a part of it is no JSON
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.bodies[string(text)] = true
+	if json.Unmarshal(text, &body) == nil && status == http.StatusOK {
 		s.hooks = append(s.hooks, body.Data.Version)
+	}
+	if status == http.StatusTooManyRequests {
+		w.Header().Set("Retry-After", "3600")
 	}
 	w.WriteHeader(status)
 }

@@ -56,6 +56,7 @@ func (a *app) configCheckCommand() *cobra.Command {
 				if len(faults) > 0 {
 					return faults
 				}
+				l.Warnings = append(l.Warnings, startWarnings(l.Config)...)
 			}
 			doc := ConfigCheck{APIVersion: apiVersion, Kind: "ConfigCheck", File: l.File, OK: true, Warnings: append([]string{}, l.Warnings...)}
 			return a.print(result{doc: doc, names: []string{"config/" + l.File}, draw: func(p *painter) {

@@ -9,10 +9,13 @@ import (
 	"maps"
 	"os"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/forgeyard/forgeyard/cluster/access/token"
 	"github.com/forgeyard/forgeyard/cluster/config"
+	"github.com/forgeyard/forgeyard/cluster/config/userinput"
+	"github.com/forgeyard/forgeyard/roles/release/model"
 	"github.com/forgeyard/forgeyard/roles/store"
 	"github.com/forgeyard/forgeyard/transport/pki"
 )
@@ -57,9 +60,10 @@ func startFaults(cfg config.Config, now time.Time) (faults config.Errors) {
 		}
 	}
 	for _, p := range cfg.Release.Publishers {
-		for _, ref := range []config.SecretRef{p.AccessKey, p.SecretKey, p.Secret} {
-			secret("release.publishers", ref)
-		}
+		secret("release.publishers", p.AccessKey)
+		secret("release.publishers", p.SecretKey)
+		_, err := checkWebhookSecret(p)
+		check("release.publishers", err)
 	}
 	for _, name := range slices.Sorted(maps.Keys(cfg.Deploy.HookKeys)) {
 		secret("deploy.hook_keys", cfg.Deploy.HookKeys[name])
@@ -81,4 +85,28 @@ func identityFault(cfg config.Config, now time.Time) error {
 	}
 	node, _ := id.Subject().NodeID() // Usable has checked the kind
 	return config.CheckIdentity(cfg.IdentityDir(), config.NodeState{Cluster: id.Subject().Cluster, Node: node})
+}
+
+// startWarnings lists what a start would accept of the secrets, but warn about.
+func startWarnings(cfg config.Config) (warnings []string) {
+	for _, p := range cfg.Release.Publishers {
+		if warning, _ := checkWebhookSecret(p); warning != "" { // startFaults reports the error
+			warnings = append(warnings, "webhook "+p.Name+": "+warning)
+		}
+	}
+	return warnings
+}
+
+func checkWebhookSecret(p config.Publisher) (warning string, err error) {
+	if p.Kind != config.WebhookPublisher {
+		return "", nil
+	}
+	text, err := p.Secret.Read()
+	if err == nil {
+		warning, err = model.CheckWebhookSecret(strings.TrimSpace(string(userinput.Text(text))))
+	}
+	if err != nil {
+		return "", fmt.Errorf("webhook %s: %w", p.Name, err)
+	}
+	return warning, nil
 }

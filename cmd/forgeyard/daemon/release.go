@@ -43,7 +43,7 @@ func (d *Daemon) destinations() (release.Destinations, error) {
 		return nil
 	})
 	for _, p := range d.cfg.Release.Publishers {
-		if err := addDestination(all, p, transport); err != nil {
+		if err := d.addDestination(all, p, transport); err != nil {
 			return all, &config.Error{
 				Code: config.CodeInvalid, Path: "release.publishers", Err: fmt.Errorf("release.publishers: %s: %w", p.Name, err),
 				Hint: "correct that publisher, or provide its secret",
@@ -53,7 +53,7 @@ func (d *Daemon) destinations() (release.Destinations, error) {
 	return all, nil
 }
 
-func addDestination(all release.Destinations, p config.Publisher, transport http.RoundTripper) (err error) {
+func (d *Daemon) addDestination(all release.Destinations, p config.Publisher, transport http.RoundTripper) (err error) {
 	if all.Publishers[p.Name] != nil || all.Notifiers[p.Name] != nil {
 		return fmt.Errorf("the program has a publisher of this name already")
 	}
@@ -76,6 +76,11 @@ func addDestination(all release.Destinations, p config.Publisher, transport http
 		all.Publishers[p.Name], err = release.S3(p.URL, keys, transport)
 	case config.WebhookPublisher:
 		all.Notifiers[p.Name], err = release.Webhook(p.URL, p.StatusURL, secret, transport)
+		if warning, _ := model.CheckWebhookSecret(secret); warning != "" { // Webhook has returned its error
+			warning = "webhook " + p.Name + ": " + warning
+			d.log.Warn(warning)
+			d.out.ConfigWarnings = append(slices.Clip(d.out.ConfigWarnings), warning)
+		}
 	}
 	return err
 }

@@ -147,6 +147,8 @@ type Publication struct {
 	Open      bool     `json:"open"` // the coordinator still works on it
 	Attempts  int      `json:"attempts"`
 	Detail    string   `json:"detail,omitempty"` // the publisher's last answer
+
+	RetryAt *time.Time `json:"retry_at,omitempty"` // of a webhook that waits for its next attempt
 }
 
 // History is a channel and a page of its promotions, newest first.

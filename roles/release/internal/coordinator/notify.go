@@ -6,29 +6,50 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"math/rand/v2"
 	"slices"
 	"time"
 
 	"github.com/jackc/pgx/v5"
 
 	"github.com/forgeyard/forgeyard/cluster"
+	"github.com/forgeyard/forgeyard/roles/release/internal/publish"
 	"github.com/forgeyard/forgeyard/roles/release/model"
 )
 
-// Timing of notifications.
+// Timing of notifications. Standard Webhooks asks for exponential retries over several days.
 const (
 	notifyTimeout    = 15 * time.Second
-	maxNotifyBackoff = 5 * time.Minute
+	maxNotifyBackoff = time.Hour
+	giveUpAfter      = 75 * time.Hour // since the promotion was published
 )
 
-// notify makes one attempt to deliver a notification, and waits out the backoff if it must be repeated.
+// schedule is what decides whether and when a notification is sent.
+type schedule struct {
+	Published time.Time
+	Now       time.Time // by the database's clock, as the others are
+	RetryAt   *time.Time
+	Disabled  bool // the receiver's last answer, to any channel, was 410 Gone, and this is no retry
+}
+
+const scheduleSQL = `
+SELECT p.finished_at, coordination.clock(), x.retry_at,
+       p.action <> 'retry' AND coalesce((SELECT l.detail = $3 FROM forge.publications l
+                                          WHERE l.publisher = $2 AND l.state IN ('Published', 'Failed') ORDER BY l.promotion_id DESC LIMIT 1), false)
+  FROM forge.promotions p JOIN forge.publications x ON x.promotion_id = p.id WHERE p.id = $1 AND x.publisher = $2`
+
+// notify waits until a notification is due, and makes one attempt to deliver it.
 func (c *Coordinator) notify(ctx, calls context.Context, g cluster.RoleGuard, t task) error {
 	var p *promotion
+	var s schedule
 	err := c.write(ctx, g, func(b *pgx.Batch) {
 		p = c.load(b, g, t) // first: the state before this attempt says whether there was an earlier one
+		b.Queue(scheduleSQL, t.ID, t.Webhook, publish.ErrGone.Error()).QueryRow(func(row pgx.Row) error {
+			return row.Scan(&s.Published, &s.Now, &s.RetryAt, &s.Disabled)
+		})
 		const of = ` WHERE promotion_id = $1 AND publisher = $2 AND open`
 		if t.AbandonedBy != "" {
-			b.Queue(`UPDATE forge.publications SET open = false, detail = $3, state = CASE state WHEN 'Pending' THEN state ELSE 'Unknown' END`+of,
+			b.Queue(`UPDATE forge.publications SET open = false, detail = $3, retry_at = NULL, state = CASE state WHEN 'Pending' THEN state ELSE 'Unknown' END`+of,
 				t.ID, t.Webhook, "cancelled with --force by "+t.AbandonedBy)
 		} else {
 			b.Queue(`UPDATE forge.publications SET state = 'Publishing'`+of+` AND state = 'Pending'`, t.ID, t.Webhook)
@@ -38,23 +59,41 @@ func (c *Coordinator) notify(ctx, calls context.Context, g cluster.RoleGuard, t 
 		return err
 	}
 	x := p.publications[slices.IndexFunc(p.publications, func(x *publication) bool { return x.Name == t.Webhook })]
-	switch failure := c.deliver(calls, g, p.pointer, x); {
+	if s.Disabled {
+		return c.record(ctx, g, p, x, model.Failed, publish.ErrGone.Error())
+	}
+	if s.RetryAt != nil {
+		sleep(calls, s.RetryAt.Sub(s.Now))
+	}
+	failure := c.deliver(calls, g, p.pointer, x, s.Published)
+	switch {
 	case calls.Err() != nil:
 		return nil
 	case failure == nil:
 		return c.record(ctx, g, p, x, model.Published, "")
 	case errors.Is(failure, model.ErrRefused):
 		return c.record(ctx, g, p, x, model.Failed, failure.Error())
-	default:
-		if err := c.record(ctx, g, p, x, model.Unknown, failure.Error()); err != nil {
-			return err
-		}
+	case s.Now.Sub(s.Published) > giveUpAfter:
+		return c.record(ctx, g, p, x, model.Failed, fmt.Sprintf("given up after %.0f hours: %v", giveUpAfter.Hours(), failure))
 	}
-	sleep(calls, backoff(x.Attempts-1, maxNotifyBackoff))
-	return nil
+	x.pause = pauseAfter(x.Attempts, failure)
+	return c.record(ctx, g, p, x, model.Unknown, failure.Error())
 }
 
-func (c *Coordinator) deliver(ctx context.Context, g cluster.RoleGuard, p model.Pointer, x *publication) error {
+// pauseAfter is the backoff, or the longer pause that the receiver asked for. Jitter keeps channels from retrying together.
+func pauseAfter(failures int, failure error) time.Duration {
+	var throttled publish.Throttled
+	errors.As(failure, &throttled)
+	pause := backoff(failures, maxNotifyBackoff)
+	return max(pause, throttled.Pause) + rand.N(pause/4)
+}
+
+// timedNotifier is a Notifier that reports when the promotion was published.
+type timedNotifier interface {
+	NotifyAt(ctx context.Context, key string, p model.Pointer, published time.Time) error
+}
+
+func (c *Coordinator) deliver(ctx context.Context, g cluster.RoleGuard, p model.Pointer, x *publication, published time.Time) error {
 	notifier := c.cfg.Notifiers[x.Name]
 	if notifier == nil {
 		return errors.New("the coordinator's daemon has no such webhook in release.publishers")
@@ -62,8 +101,11 @@ func (c *Coordinator) deliver(ctx context.Context, g cluster.RoleGuard, p model.
 	key := p.Promotion + "-" + x.Name
 	if inspector, ok := notifier.(model.Inspector); ok && x.State != model.Pending {
 		received, err := call(ctx, notifyTimeout, func(ctx context.Context) (bool, error) { return inspector.Received(ctx, key) })
+		if errors.Is(err, model.ErrRefused) {
+			err = errors.New(err.Error()) // a refused question leaves the delivery unknown
+		}
 		if err != nil {
-			return fmt.Errorf("ask whether it has arrived: %v", err) // not wrapped: a refused question leaves the delivery unknown
+			return fmt.Errorf("ask whether it has arrived: %w", err)
 		}
 		if received {
 			return nil
@@ -72,5 +114,10 @@ func (c *Coordinator) deliver(ctx context.Context, g cluster.RoleGuard, p model.
 	if err := g.Check(); err != nil {
 		return err
 	}
-	return do(ctx, notifyTimeout, func(ctx context.Context) error { return notifier.Notify(ctx, key, p) })
+	return do(ctx, notifyTimeout, func(ctx context.Context) error {
+		if timed, ok := notifier.(timedNotifier); ok {
+			return timed.NotifyAt(ctx, key, p, published)
+		}
+		return notifier.Notify(ctx, key, p)
+	})
 }

@@ -32,7 +32,8 @@ type publication struct {
 	Attempts int
 	Detail   string
 
-	inDoubt bool // a write of the pointer may have happened, or may still happen
+	inDoubt bool          // a write of the pointer may have happened, or may still happen
+	pause   time.Duration // before a webhook's next attempt; record stores it
 }
 
 const lockChannelSQL = `SELECT FROM forge.channels WHERE project = $1 AND name = $2 FOR NO KEY UPDATE`
@@ -101,8 +102,9 @@ func (c *Coordinator) load(b *pgx.Batch, g cluster.RoleGuard, t task) *promotion
 func (c *Coordinator) record(ctx context.Context, g cluster.RoleGuard, p *promotion, x *publication, state model.State, detail string) error {
 	detail = store.Text(detail, maxDetail)
 	err := c.write(ctx, g, func(b *pgx.Batch) {
-		b.Queue(`UPDATE forge.publications SET state = $3, open = $3 = 'Unknown', attempts = attempts + 1, detail = $4
-			WHERE promotion_id = $1 AND publisher = $2 AND open`, p.pointer.Promotion, x.Name, state, detail)
+		b.Queue(`UPDATE forge.publications SET state = $3, open = $3 = 'Unknown', attempts = attempts + 1, detail = $4,
+			       retry_at = coordination.clock() + make_interval(secs => nullif($5::float8, 0))
+			WHERE promotion_id = $1 AND publisher = $2 AND open`, p.pointer.Promotion, x.Name, state, detail, x.pause.Seconds())
 	})
 	if err != nil {
 		return fmt.Errorf("record publication %s: %w", x.Name, err)

@@ -14,10 +14,12 @@ import (
 	"sync"
 	"sync/atomic"
 	"testing"
+	"time"
 
 	"github.com/stretchr/testify/require"
 
 	"github.com/forgeyard/forgeyard/roles/artifact"
+	"github.com/forgeyard/forgeyard/roles/release/internal/signature"
 	"github.com/forgeyard/forgeyard/roles/release/model"
 	"github.com/forgeyard/forgeyard/testkit/s3test"
 )
@@ -116,19 +118,22 @@ func TestBucketThatIgnoresConditionsIsRefused(t *testing.T) {
 func TestWebhook(t *testing.T) {
 	var status atomic.Int32
 	var last atomic.Pointer[http.Request]
+	keys, err := signature.Parse("key")
+	require.NoError(t, err)
 	receiver := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		body, _ := io.ReadAll(r.Body)
 		last.Store(r)
 		w.Header().Set("Location", "/elsewhere")
-		if r.Header.Get("webhook-signature") != sign([]byte("key"), r.Header.Get("webhook-id"), r.Header.Get("webhook-timestamp"), body) {
+		if r.Header.Get("webhook-signature") != keys.Sign(r.Header.Get("webhook-id"), r.Header.Get("webhook-timestamp"), body) {
 			w.WriteHeader(http.StatusUnauthorized)
 			return
 		}
 		w.WriteHeader(int(status.Load()))
+		fmt.Fprint(w, "Cannot POST ", r.URL)
 	}))
 	n, err := NewWebhook(receiver.URL+"/hidden", receiver.URL+"/seen/{id}", "whsec_a2V5", http.DefaultTransport)
 	require.NoError(t, err)
-	for code, want := range map[int32]string{204: "<nil>", 302: "refused: ", 410: "refused: ", 429: "the receiver", 500: "the receiver"} {
+	for code, want := range map[int32]string{204: "<nil>", 302: "the receiver", 401: "the receiver", 404: "the receiver", 410: "refused: ", 429: "the receiver", 500: "the receiver"} {
 		status.Store(code)
 		require.Regexp(t, "^"+want, fmt.Sprint(n.Notify(t.Context(), "id-1", pointer("1"))), code)
 		require.Equal(t, "/hidden", last.Load().URL.Path)
@@ -139,13 +144,24 @@ func TestWebhook(t *testing.T) {
 		require.Equal(t, []bool{want, code == 500}, []bool{received, err != nil})
 		require.Equal(t, "/seen/id-1", last.Load().URL.Path)
 	}
+	err = n.Notify(t.Context(), "id.1", pointer("1"))
+	require.ErrorContains(t, err, "Cannot POST /REDACTED")
+	require.Equal(t, "id~1", last.Load().Header.Get("webhook-id"))
 	receiver.Close()
 	err = n.Notify(t.Context(), "id-1", pointer("1"))
 	require.Error(t, err)
 	require.NotContains(t, err.Error(), "hidden")
 }
 
-// The expected value is from: printf 'id-1.1700000000.{}' | openssl dgst -sha256 -hmac key -binary | base64
-func TestSignature(t *testing.T) {
-	require.Equal(t, "v1,E98AYSNogJnwNU702HYvoYIu/imf0sHzkTbSuarQAx8=", sign([]byte("key"), "id-1", "1700000000", []byte("{}")))
+func TestReceiverAsksForAPause(t *testing.T) {
+	for _, c := range []struct {
+		status int
+		after  string
+		pause  time.Duration
+	}{
+		{500, "", 0}, {429, "", overloadPause}, {504, "soon", overloadPause}, {503, "120", 2 * time.Minute}, {503, "999999999", maxPause},
+		{503, time.Now().Add(time.Hour).UTC().Format(http.TimeFormat), time.Hour}, {503, "Mon, 01 Jan 2001 00:00:00 GMT", 0},
+	} {
+		require.InEpsilon(t, c.pause+1, pauseOf(&http.Response{StatusCode: c.status, Header: http.Header{"Retry-After": {c.after}}})+1, 0.05, c)
+	}
 }

@@ -193,3 +193,12 @@ func (s *S3) classify(key string, err error) error {
 	}
 	return fmt.Errorf("%s: %w", s.where(key), err)
 }
+
+// permanent reports whether an HTTP status says that the same request will never succeed.
+func permanent(status int) bool {
+	switch status {
+	case http.StatusRequestTimeout, http.StatusConflict, http.StatusTooEarly, http.StatusTooManyRequests:
+		return false
+	}
+	return status >= 300 && status < 500 || status == http.StatusNotImplemented
+}

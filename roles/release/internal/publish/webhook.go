@@ -5,9 +5,6 @@ package publish
 import (
 	"bytes"
 	"context"
-	"crypto/hmac"
-	"crypto/sha256"
-	"encoding/base64"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -18,15 +15,20 @@ import (
 	"strings"
 	"time"
 
+	"github.com/forgeyard/forgeyard/roles/release/internal/signature"
 	"github.com/forgeyard/forgeyard/roles/release/model"
 )
 
-// maxAnswer is how many bytes of a receiver's answer are reported.
-const maxAnswer = 200
+const (
+	maxAnswer     = 200 // bytes of a receiver's answer that are reported
+	shortestToken = 5   // a shorter part of a URL is not taken for a secret
+	overloadPause = 5 * time.Second
+	maxPause      = 24 * time.Hour // of a Retry-After
+)
 
 type webhook struct {
 	url    string
-	key    []byte
+	keys   signature.Keys
 	client *http.Client
 }
 
@@ -36,20 +38,23 @@ type inspectedWebhook struct {
 	statusURL string
 }
 
-// NewWebhook returns the notifier of a URL. A secret that starts with whsec_ is base64; any other is used as it is.
+// ErrGone is the refusal of a receiver that wants no more notifications.
+var ErrGone = model.Refusef("the webhook is disabled because its receiver answered 410 Gone; release retry enables it")
+
+// Throttled is the failure of a receiver that asks for a pause.
+type Throttled struct {
+	error
+	Pause time.Duration
+}
+
+// NewWebhook returns the notifier of a URL; signature.Parse describes the secret.
 // With a status URL the result is a model.Inspector; "{id}" in that URL stands for the webhook-id.
 func NewWebhook(target, statusURL, secret string, transport http.RoundTripper) (model.Notifier, error) {
-	key := []byte(secret)
-	if encoded, ok := strings.CutPrefix(secret, "whsec_"); ok {
-		var err error
-		if key, err = base64.StdEncoding.DecodeString(encoded); err != nil {
-			return nil, errors.New("the secret starts with whsec_ but is not base64")
-		}
+	keys, err := signature.Parse(secret)
+	if err != nil {
+		return nil, err
 	}
-	if len(key) == 0 {
-		return nil, errors.New("the secret is empty")
-	}
-	w := webhook{url: target, key: key, client: &http.Client{
+	w := webhook{url: target, keys: keys, client: &http.Client{
 		Transport:     transport,
 		CheckRedirect: func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse }, // only the configuration names URLs
 	}}
@@ -61,68 +66,94 @@ func NewWebhook(target, statusURL, secret string, transport http.RoundTripper) (
 
 // Notify implements model.Notifier.
 func (w webhook) Notify(ctx context.Context, key string, p model.Pointer) error {
+	return w.NotifyAt(ctx, key, p, time.Now())
+}
+
+// NotifyAt is Notify with the time of the event, which stays the same in every retry.
+func (w webhook) NotifyAt(ctx context.Context, key string, p model.Pointer, published time.Time) error {
 	body, err := json.Marshal(struct {
 		Type      string        `json:"type"`
 		Timestamp time.Time     `json:"timestamp"`
 		Data      model.Pointer `json:"data"`
-	}{"promotion.published", time.Now().UTC(), p})
+	}{"promotion.published", published.UTC(), p})
 	if err != nil {
 		return err
 	}
-	status, answer, err := w.send(ctx, http.MethodPost, w.url, key, body)
+	a, err := w.send(ctx, http.MethodPost, w.url, webhookID(key), body)
 	switch {
-	case err != nil || status/100 == 2:
+	case err != nil || a.status/100 == 2:
 		return err
-	case permanent(status):
-		return model.Refusef("the receiver answered %s", answer)
+	case a.status == http.StatusGone:
+		return ErrGone
 	}
-	return fmt.Errorf("the receiver answered %s", answer)
+	return a.failure("the receiver")
 }
 
 // Received implements model.Inspector.
 func (w inspectedWebhook) Received(ctx context.Context, key string) (bool, error) {
-	status, answer, err := w.send(ctx, http.MethodGet, strings.ReplaceAll(w.statusURL, "{id}", key), key, nil)
-	if err != nil || status/100 == 2 || status == http.StatusNotFound {
-		return status/100 == 2, err
+	id := webhookID(key)
+	a, err := w.send(ctx, http.MethodGet, strings.ReplaceAll(w.statusURL, "{id}", id), id, nil)
+	if err != nil || a.status/100 == 2 || a.status == http.StatusNotFound {
+		return a.status/100 == 2, err
 	}
-	return false, fmt.Errorf("the status URL answered %s", answer)
+	return false, a.failure("the status URL")
 }
 
-// send makes one signed request. answer is the status and the start of the body.
-func (w webhook) send(ctx context.Context, method, target, id string, body []byte) (status int, answer string, err error) {
+// webhookID replaces the dots of a publisher's name: they separate the parts of the signed text.
+func webhookID(key string) string { return strings.ReplaceAll(key, ".", "~") }
+
+type answer struct {
+	status int
+	text   string // the status and the start of the body
+	pause  time.Duration
+}
+
+func (a answer) failure(who string) error {
+	return Throttled{fmt.Errorf("%s answered %s", who, a.text), a.pause}
+}
+
+// send makes one signed request.
+func (w webhook) send(ctx context.Context, method, target, id string, body []byte) (answer, error) {
 	req, err := http.NewRequestWithContext(ctx, method, target, bytes.NewReader(body))
 	if err != nil {
-		return 0, "", model.Refusef("the webhook's URL is malformed")
+		return answer{}, model.Refusef("the webhook's URL is malformed")
 	}
 	now := strconv.FormatInt(time.Now().Unix(), 10)
 	req.Header.Set("Content-Type", "application/json")
 	req.Header.Set("Webhook-Id", id)
 	req.Header.Set("Webhook-Timestamp", now)
-	req.Header.Set("Webhook-Signature", sign(w.key, id, now, body))
+	req.Header.Set("Webhook-Signature", w.keys.Sign(id, now, body))
 	resp, err := w.client.Do(req)
 	if failed := (*url.Error)(nil); errors.As(err, &failed) {
 		err = failed.Err // the URL may hold a secret, and API callers read this error
 	}
 	if err != nil {
-		return 0, "", err
+		return answer{}, err
 	}
 	defer resp.Body.Close()
-	text, _ := io.ReadAll(io.LimitReader(resp.Body, maxAnswer)) // the status decides
-	return resp.StatusCode, strings.TrimSuffix(resp.Status+": "+strings.Join(strings.Fields(string(text)), " "), ": "), nil
-}
-
-func sign(key []byte, id, timestamp string, body []byte) string {
-	mac := hmac.New(sha256.New, key)
-	mac.Write([]byte(id + "." + timestamp + "."))
-	mac.Write(body)
-	return "v1," + base64.StdEncoding.EncodeToString(mac.Sum(nil))
-}
-
-// permanent reports whether an HTTP status says that the same request will never succeed.
-func permanent(status int) bool {
-	switch status {
-	case http.StatusRequestTimeout, http.StatusConflict, http.StatusTooEarly, http.StatusTooManyRequests:
-		return false
+	start, _ := io.ReadAll(io.LimitReader(resp.Body, maxAnswer)) // the status decides
+	text := strings.Join(strings.Fields(string(start)), " ")
+	// Error pages often quote the path, and redirects the whole URL.
+	for _, part := range strings.FieldsFunc(req.URL.RequestURI(), func(r rune) bool { return strings.ContainsRune("/?&=", r) }) {
+		if len(part) >= shortestToken {
+			text = strings.ReplaceAll(text, part, "REDACTED")
+		}
 	}
-	return status >= 300 && status < 500 || status == http.StatusNotImplemented
+	return answer{resp.StatusCode, strings.TrimSuffix(resp.Status+": "+text, ": "), pauseOf(resp)}, nil
+}
+
+// pauseOf returns how long a receiver wants to be left alone.
+func pauseOf(resp *http.Response) time.Duration {
+	after := resp.Header.Get("Retry-After")
+	if seconds, err := strconv.ParseUint(after, 10, 32); err == nil {
+		return min(time.Duration(seconds)*time.Second, maxPause)
+	}
+	if at, err := http.ParseTime(after); err == nil {
+		return min(max(time.Until(at), 0), maxPause)
+	}
+	switch resp.StatusCode {
+	case http.StatusTooManyRequests, http.StatusBadGateway, http.StatusGatewayTimeout:
+		return overloadPause
+	}
+	return 0
 }
