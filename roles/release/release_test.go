@@ -3,6 +3,7 @@
 package release_test
 
 import (
+	"encoding/json"
 	"fmt"
 	"net/http"
 	"net/http/httptest"
@@ -297,4 +298,20 @@ func TestCommandsSayWhichRoleToAdd(t *testing.T) {
 	for _, line := range []string{"create app 1 --file " + s.write("app", "x"), "channel set app/stable", "promote app 1 --to stable"} {
 		s.refused(line, "FY-REL-011", "add ReleaseCoordinator to roles")
 	}
+}
+
+func TestRepositoryDataIsLeftOut(t *testing.T) {
+	s := newStandalone(t, "")
+	for _, name := range []string{"index.html", ".gitignore", ".well-known/a", ".git/config", "theme/.git", "theme/z.css", "old/.svn/entries"} {
+		s.write("site/"+name, "x")
+	}
+	o := s.run("create site 1 -o json --file " + s.path("site"))
+	require.Contains(t, o.err, "left out: "+s.path("site/.git"))
+	var r model.Release
+	require.NoError(t, json.Unmarshal([]byte(o.out), &r))
+	var names []string
+	for _, f := range r.Files {
+		names = append(names, f.Name)
+	}
+	require.Equal(t, []string{".gitignore", ".well-known/a", "index.html", "theme/z.css"}, names)
 }

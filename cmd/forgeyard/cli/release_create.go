@@ -31,8 +31,8 @@ func (a *app) releaseCreateCommand() *cobra.Command {
 	var paths, artifacts []string
 	c := &cobra.Command{
 		Use: "create PROJECT VERSION", Short: "Create a release from files or from the artifacts of a run", Args: args(2, -1, "PROJECT VERSION"),
-		Long: "Create a release. A file keeps its base name, and a directory gives its contents. A release never changes: creating it\n" +
-			"again with the same files succeeds, and with other files fails.",
+		Long: "Create a release. A file keeps its base name, and a directory gives its contents without .git, .hg and .svn.\n" +
+			"A release never changes: creating it again with the same files succeeds, and with other files fails.",
 		Example: "  forgeyard release create app 1.4.0 --from-run RUN\n" +
 			"  forgeyard release create app 1.4.0 --file dist/*\n" +
 			"  forgeyard release create app 1.4.0 --from-run RUN --artifact arm/app=arm64",
@@ -95,7 +95,8 @@ type localFile struct {
 func (a *app) uploadReleaseFiles(ctx context.Context, flags []string) ([]model.File, error) {
 	var found []localFile
 	for _, flag := range flags {
-		more, err := findReleaseFiles(flag)
+		more, leftOut, err := findReleaseFiles(flag)
+		a.noteNames("left out: %s", leftOut)
 		if err != nil {
 			return nil, usagef("--file takes a file or a directory of regular files", "%v", err)
 		}
@@ -132,7 +133,7 @@ func (a *app) uploadReleaseFiles(ctx context.Context, flags []string) ([]model.F
 }
 
 // findReleaseFiles lists the files of one PATH[=NAME]. A link to a file counts as that file.
-func findReleaseFiles(flag string) (found []localFile, err error) {
+func findReleaseFiles(flag string) (found []localFile, leftOut []string, err error) {
 	root, name := flag, ""
 	if _, err := os.Lstat(flag); err != nil {
 		if i := strings.LastIndexByte(flag, '='); i > 0 {
@@ -156,15 +157,22 @@ func findReleaseFiles(flag string) (found []localFile, err error) {
 	}
 	if info, err := os.Stat(root); err != nil || !info.IsDir() {
 		err = add(root, cmp.Or(name, filepath.Base(root)))
-		return found, err
+		return found, leftOut, err
 	}
 	err = fs.WalkDir(os.DirFS(root), ".", func(relative string, d fs.DirEntry, err error) error {
+		if model.IsRepositoryData(relative) {
+			leftOut = append(leftOut, filepath.Join(root, relative))
+			if d.IsDir() {
+				return fs.SkipDir
+			}
+			return nil
+		}
 		if err != nil || d.IsDir() {
 			return err
 		}
 		return add(filepath.Join(root, relative), path.Join(name, relative))
 	})
-	return found, err
+	return found, leftOut, err
 }
 
 func fileDigest(path string) (artifact.Digest, error) {

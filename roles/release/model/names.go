@@ -5,6 +5,7 @@ package model
 import (
 	"path"
 	"regexp"
+	"slices"
 	"strings"
 	"unicode"
 	"unicode/utf8"
@@ -98,4 +99,10 @@ func CheckFiles(files []File) error {
 		}
 	}
 	return nil
+}
+
+// IsRepositoryData reports whether a relative path is, or lies in, the data of a version control system.
+// That holds the whole history and often credentials, so a directory's release leaves it out.
+func IsRepositoryData(name string) bool {
+	return slices.ContainsFunc(strings.Split(name, "/"), func(part string) bool { return part == ".git" || part == ".hg" || part == ".svn" })
 }

@@ -123,7 +123,7 @@ func (a api) copyOutput(ctx context.Context, o output, files []model.File) ([]mo
 			return files, err
 		case err != nil:
 			return nil, err
-		case h.Typeflag == tar.TypeDir:
+		case h.Typeflag == tar.TypeDir, h.Name != root && model.IsRepositoryData(strings.TrimPrefix(h.Name, root+"/")):
 			continue
 		case h.Typeflag != tar.TypeReg:
 			return nil, model.ErrFiles.Because("%.200q in artifact %s is a link; a release holds only regular files", h.Name, o).Hinted("pack the directory into an archive in the job")
