@@ -134,6 +134,7 @@ func (d *Directory) SwapPointer(_ context.Context, p model.Pointer, old model.Re
 		return refuseIfPermanent(err)
 	}
 	defer os.Remove(staged)
+	postdate(staged, filepath.Join(d.root, p.Project, p.Channel+".json"))
 	switch err := d.link(staged, filepath.Join(dir, strconv.Itoa(n)+".json")); {
 	case errors.Is(err, fs.ErrExist), errors.Is(err, fs.ErrNotExist):
 		return model.ErrPointerChanged
@@ -151,6 +152,19 @@ func (d *Directory) SwapPointer(_ context.Context, p model.Pointer, old model.Re
 		return err
 	}
 	return syncDir(filepath.Join(d.root, p.Project))
+}
+
+// postdate gives a staged pointer a later second than the one that it replaces. Web servers make Last-Modified, and
+// nginx its ETag, of whole seconds, and would answer 304 to a client that has the older pointer.
+func postdate(staged, current string) {
+	before, err := os.Stat(current)
+	if err != nil {
+		return
+	}
+	next := time.Unix(before.ModTime().Unix()+1, 0)
+	if info, err := os.Stat(staged); err == nil && info.ModTime().Before(next) {
+		_ = os.Chtimes(staged, time.Time{}, next) // a share that does not let times be set must still publish
+	}
 }
 
 // removeEarlier removes the staged pointers of writes before the nth.

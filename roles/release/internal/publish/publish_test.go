@@ -165,3 +165,18 @@ func TestReceiverAsksForAPause(t *testing.T) {
 		require.InEpsilon(t, c.pause+1, pauseOf(&http.Response{StatusCode: c.status, Header: http.Header{"Retry-After": {c.after}}})+1, 0.05, c)
 	}
 }
+
+func TestWebServerTellsQuickPointersApart(t *testing.T) {
+	dir := t.TempDir()
+	d, server, modified := NewDirectory(dir), http.FileServer(http.Dir(dir)), ""
+	for i := range 5 {
+		_, revision, err := d.ReadPointer(t.Context(), "app", "stable")
+		require.NoError(t, err)
+		require.NoError(t, d.SwapPointer(t.Context(), pointer(fmt.Sprint(i)), revision))
+		r, w := httptest.NewRequest(http.MethodGet, "/app/stable.json", nil), httptest.NewRecorder()
+		r.Header.Set("If-Modified-Since", modified)
+		server.ServeHTTP(w, r)
+		require.Equal(t, http.StatusOK, w.Code, "pointer %d", i)
+		modified = w.Header().Get("Last-Modified")
+	}
+}
