@@ -24,6 +24,7 @@ import (
 
 	"github.com/forgeyard/forgeyard/cluster"
 	"github.com/forgeyard/forgeyard/fsm"
+	"github.com/forgeyard/forgeyard/testkit/miniotest"
 )
 
 func TestMain(m *testing.M) {
@@ -31,7 +32,10 @@ func TestMain(m *testing.M) {
 		putUntilKilled(dir)
 		os.Exit(1)
 	}
-	goleak.VerifyTestMain(m)
+	goleak.VerifyTestMain(m, goleak.Cleanup(func(code int) {
+		miniotest.Stop()
+		os.Exit(code)
+	}))
 }
 
 const soon = 30 * time.Second
@@ -53,16 +57,17 @@ func (r *rig) open(t testing.TB, own fsm.ClusterID) (Store, error) {
 	return s, err
 }
 
-const secret = "hunter2-never-shown"
+const secret = miniotest.SecretKey
 
 func testCredentials() (Credentials, error) {
-	return Credentials{AccessKey: "access", SecretKey: secret}, nil
+	return Credentials{AccessKey: miniotest.AccessKey, SecretKey: secret}, nil
 }
 
-// eachStore runs a test of the contract against both.
+// eachStore runs a test of the contract against the file store, and the S3 store on a fake and on a real server.
 func eachStore(t *testing.T, test func(*testing.T, *rig)) {
 	t.Run("file", func(t *testing.T) { test(t, newFileRig(t)) })
 	t.Run("s3", func(t *testing.T) { test(t, newS3Rig(t).rig) })
+	t.Run("minio", func(t *testing.T) { test(t, newMinioRig(t)) })
 }
 
 func newFileRig(t testing.TB) *rig {

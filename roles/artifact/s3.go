@@ -25,6 +25,7 @@ import (
 	"github.com/minio/minio-go/v7"
 
 	"github.com/forgeyard/forgeyard/fsm"
+	"github.com/forgeyard/forgeyard/roles/internal/s3client"
 )
 
 // Sizes of uploads, in bytes.
@@ -98,9 +99,11 @@ func (s *s3Store) Put(ctx context.Context, r io.Reader, want Want) (Blob, error)
 	}
 	key := s.folder(d) + rand.Text()
 	if in.size <= wholeBelow {
-		opts := putOptions()
-		opts.DisableContentSha256 = true // signs the hash given, instead of the body in pieces: the server checks it
-		_, err = s.client.PutObject(ctx, s.bucket, key, body, in.size, "", d.hex(), opts)
+		var md5 string
+		if md5, err = s3client.ContentMD5(io.NewSectionReader(body, 0, in.size)); err != nil {
+			return Blob{}, explainFile(err)
+		}
+		_, err = s.client.PutObject(ctx, s.bucket, key, body, in.size, md5, d.hex(), putOptions())
 	} else {
 		_, err = s.client.Client.PutObject(ctx, s.bucket, key, body, in.size, putOptions())
 	}

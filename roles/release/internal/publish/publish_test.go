@@ -21,6 +21,7 @@ import (
 	"github.com/forgeyard/forgeyard/roles/artifact"
 	"github.com/forgeyard/forgeyard/roles/release/internal/signature"
 	"github.com/forgeyard/forgeyard/roles/release/model"
+	"github.com/forgeyard/forgeyard/testkit/miniotest"
 	"github.com/forgeyard/forgeyard/testkit/s3test"
 )
 
@@ -34,15 +35,39 @@ func putText(ctx context.Context, p model.Publisher, text string) error {
 }
 
 func newBucket(t *testing.T, url string) *S3 {
-	s, err := NewS3(url, artifact.Credentials{AccessKey: "test", SecretKey: "test"}, http.DefaultTransport)
+	s, err := NewS3(url, artifact.Credentials{AccessKey: miniotest.AccessKey, SecretKey: miniotest.SecretKey}, http.DefaultTransport)
 	require.NoError(t, err)
 	return s
 }
 
+// likeCeph compares If-Match with the bare ETag, so a quoted one never matches.
+func likeCeph(w http.ResponseWriter, r *http.Request, next http.Handler) {
+	if etag := r.Header.Get("If-Match"); strings.Contains(etag, `"`) {
+		r.Header.Set("If-Match", `"other"`)
+	} else if etag != "" {
+		r.Header.Set("If-Match", `"`+etag+`"`)
+	}
+	next.ServeHTTP(w, r)
+}
+
 func TestContract(t *testing.T) {
-	for name, p := range map[string]model.Publisher{"directory": NewDirectory(t.TempDir()), "S3": newBucket(t, s3test.New(t).URL)} {
+	t.Cleanup(miniotest.Stop)
+	ceph := s3test.New(t)
+	ceph.Intercept(likeCeph)
+	for name, open := range map[string]func(*testing.T) model.Publisher{
+		"directory":              func(t *testing.T) model.Publisher { return NewDirectory(t.TempDir()) },
+		"S3":                     func(t *testing.T) model.Publisher { return newBucket(t, s3test.New(t).URL) },
+		"Ceph's If-Match":        func(t *testing.T) model.Publisher { return newBucket(t, ceph.URL) },
+		"MinIO with Object Lock": func(t *testing.T) model.Publisher { return newBucket(t, miniotest.New(t, nil).URL) },
+		"MinIO without quotes": func(t *testing.T) model.Publisher { // a real server accepts the unsigned header
+			s := newBucket(t, miniotest.New(t, nil).URL)
+			s.unquoted.Store(true)
+			s.probed.Store(true)
+			return s
+		},
+	} {
 		t.Run(name, func(t *testing.T) {
-			ctx := t.Context()
+			ctx, p := t.Context(), open(t)
 			require.NoError(t, putText(ctx, p, "one"))
 			require.NoError(t, putText(ctx, p, "one"))
 			require.ErrorIs(t, putText(ctx, p, "two"), model.ErrRefused)
@@ -113,6 +138,19 @@ func TestBucketThatIgnoresConditionsIsRefused(t *testing.T) {
 		require.ErrorIs(t, err, model.ErrRefused)
 		require.ErrorContains(t, err, "ignores conditional writes")
 	}
+}
+
+func TestBucketThatMatchesNoETagIsRefused(t *testing.T) {
+	server := s3test.New(t)
+	server.Intercept(func(w http.ResponseWriter, r *http.Request, next http.Handler) {
+		if r.Header.Get("If-Match") != "" {
+			r.Header.Set("If-Match", `"other"`)
+		}
+		next.ServeHTTP(w, r)
+	})
+	err := putText(t.Context(), newBucket(t, server.URL), "x")
+	require.ErrorIs(t, err, model.ErrRefused)
+	require.ErrorContains(t, err, "refuses a write whose If-Match is right")
 }
 
 func TestWebhook(t *testing.T) {

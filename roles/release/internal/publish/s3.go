@@ -33,7 +33,9 @@ type S3 struct {
 	client *minio.Core
 	bucket string
 	prefix string
-	probed atomic.Bool
+
+	probed   atomic.Bool
+	unquoted atomic.Bool // the server needs If-Match without quotes
 }
 
 // NewS3 returns the publisher of s3://bucket/prefix?endpoint=host:port&region=name&insecure=true.
@@ -51,7 +53,7 @@ func NewS3(rawURL string, keys artifact.Credentials, transport http.RoundTripper
 		creds = credentials.NewStaticV4(keys.AccessKey, keys.SecretKey, keys.SessionToken)
 	}
 	client, err := minio.NewCore(endpoint, &minio.Options{
-		Creds: creds, Secure: q.Get("insecure") != "true", Region: region, Transport: transport,
+		Creds: creds, Secure: q.Get("insecure") != "true", Region: region, Transport: unquoting{cmp.Or(transport, http.DefaultTransport)},
 		// A repeated conditional write would report the success of the first one as a conflict.
 		MaxRetries: 1,
 	})
@@ -73,15 +75,11 @@ func (s *S3) PutFile(ctx context.Context, project, version string, f model.File,
 	if err := s.confirm(ctx, key, f); !isMissing(err) {
 		return s.classify(key, err)
 	}
-	body, err := open(ctx)
-	if err != nil {
-		return err
-	}
-	defer body.Close()
-	opts := conditional("")
-	opts.ContentType = cmp.Or(mime.TypeByExtension(path.Ext(f.Name)), "application/octet-stream")
-	opts.UserMetadata = map[string]string{digestHeader: f.Digest.String()}
-	if err = s.put(ctx, key, body, f.Size, f.Digest, opts); isConflict(err) {
+	err := s.put(ctx, key, f, open, condition{}, minio.PutObjectOptions{
+		ContentType:  cmp.Or(mime.TypeByExtension(path.Ext(f.Name)), "application/octet-stream"),
+		UserMetadata: map[string]string{digestHeader: f.Digest.String()},
+	})
+	if isConflict(err) {
 		err = s.confirm(ctx, key, f)
 	}
 	return s.classify(key, err)
@@ -122,56 +120,38 @@ func (s *S3) SwapPointer(ctx context.Context, p model.Pointer, old model.Revisio
 		return err
 	}
 	key := s.key(p.Project, p.Channel+".json")
-	err := s.putJSON(ctx, key, encodePointer(p), old)
+	err := s.putJSON(ctx, key, encodePointer(p), condition{old, s.unquoted.Load()})
 	if isConflict(err) || isMissing(err) {
 		return model.ErrPointerChanged
 	}
 	return s.classify(key, err)
 }
 
-// probe checks once that the server enforces both conditions. A server that ignores them could not refuse a
-// paused coordinator. The probe object never changes, so several daemons may probe at once.
-func (s *S3) probe(ctx context.Context) error {
-	if s.probed.Load() {
-		return nil
-	}
-	key, body := s.key(".forgeyard-probe"), []byte("{}\n")
-	if err := s.putJSON(ctx, key, body, ""); err != nil && !isConflict(err) {
-		return s.classify(key, err)
-	}
-	for _, wrong := range []model.Revision{"", "00000000000000000000000000000000"} {
-		switch err := s.putJSON(ctx, key, body, wrong); {
-		case err == nil:
-			return model.Refusef("the server of bucket %s ignores conditional writes (If-Match, If-None-Match), so its pointers cannot be fenced", s.bucket)
-		case !isConflict(err):
-			return s.classify(key, err)
-		}
-	}
-	s.probed.Store(true)
-	return nil
+func (s *S3) putJSON(ctx context.Context, key string, body []byte, c condition) error {
+	open := func(context.Context) (io.ReadCloser, error) { return io.NopCloser(bytes.NewReader(body)), nil }
+	f := model.File{Size: int64(len(body)), Digest: artifact.DigestOf(body)}
+	return s.put(ctx, key, f, open, c, minio.PutObjectOptions{ContentType: "application/json", CacheControl: "no-cache"})
 }
 
-func (s *S3) putJSON(ctx context.Context, key string, body []byte, old model.Revision) error {
-	opts := conditional(old)
-	opts.ContentType, opts.CacheControl = "application/json", "no-cache"
-	return s.put(ctx, key, bytes.NewReader(body), int64(len(body)), artifact.DigestOf(body), opts)
-}
-
-// put signs the body's hash, which the server checks.
-func (s *S3) put(ctx context.Context, key string, body io.Reader, size int64, d artifact.Digest, opts minio.PutObjectOptions) error {
-	_, err := s.client.PutObject(ctx, s.bucket, key, body, size, "", hex.EncodeToString(d.Bytes()), opts)
+// put reads the content twice: first for Content-MD5, without which a bucket with Object Lock refuses it.
+// It signs the content's SHA-256, which the server checks.
+func (s *S3) put(ctx context.Context, key string, f model.File, open model.Opener, c condition, opts minio.PutObjectOptions) error {
+	body, err := open(ctx)
+	if err != nil {
+		return err
+	}
+	md5, err := s3client.ContentMD5(body)
+	if err := errors.Join(err, body.Close()); err != nil {
+		return err
+	}
+	if body, err = open(ctx); err != nil {
+		return err
+	}
+	defer body.Close()
+	opts.DisableContentSha256 = true
+	ctx = c.apply(ctx, &opts)
+	_, err = s.client.PutObject(ctx, s.bucket, key, body, f.Size, md5, hex.EncodeToString(f.Digest.Bytes()), opts)
 	return err
-}
-
-// conditional returns the options of a write that succeeds only at revision old; "" means that the key is absent.
-func conditional(old model.Revision) minio.PutObjectOptions {
-	opts := minio.PutObjectOptions{DisableContentSha256: true}
-	if old == "" {
-		opts.SetMatchETagExcept("*")
-	} else {
-		opts.SetMatchETag(string(old))
-	}
-	return opts
 }
 
 func isMissing(err error) bool { return minio.ToErrorResponse(err).Code == minio.NoSuchKey }

@@ -1,0 +1,98 @@
+// Conditional writes to S3, and the probe that finds out how a server treats them.
+
+package publish
+
+import (
+	"context"
+	"errors"
+	"net/http"
+
+	"github.com/minio/minio-go/v7"
+
+	"github.com/forgeyard/forgeyard/roles/release/model"
+)
+
+// condition makes a write succeed only at one revision; "" means that the key is absent.
+type condition struct {
+	revision model.Revision
+	// unquoted is for Ceph, which compares If-Match with the ETag without removing the quotes that HTTP requires.
+	unquoted bool
+}
+
+type unquotedKey struct{}
+
+func (c condition) apply(ctx context.Context, opts *minio.PutObjectOptions) context.Context {
+	switch {
+	case c.revision == "":
+		opts.SetMatchETagExcept("*")
+	case c.unquoted:
+		return context.WithValue(ctx, unquotedKey{}, c.revision)
+	default:
+		opts.SetMatchETag(string(c.revision))
+	}
+	return ctx
+}
+
+// unquoting adds an If-Match without quotes, which the client library cannot send. S3 does not require it to be signed.
+type unquoting struct{ next http.RoundTripper }
+
+// RoundTrip implements http.RoundTripper.
+func (u unquoting) RoundTrip(r *http.Request) (*http.Response, error) {
+	if revision, ok := r.Context().Value(unquotedKey{}).(model.Revision); ok && r.Method == http.MethodPut {
+		r = r.Clone(r.Context())
+		r.Header.Set("If-Match", string(revision))
+	}
+	return u.next.RoundTrip(r)
+}
+
+const probeBody = "{}\n"
+
+// probe checks once that the server accepts a write whose condition holds, and refuses those whose condition does not.
+// Without the first no pointer could move twice; without the second a paused coordinator could not be stopped.
+func (s *S3) probe(ctx context.Context) error {
+	if s.probed.Load() {
+		return nil
+	}
+	key := s.key(".forgeyard-probe")
+	if err := s.putJSON(ctx, key, []byte(probeBody), condition{}); err != nil && !isConflict(err) {
+		return s.classify(key, err)
+	}
+	unquoted, err := s.probeMatch(ctx, key)
+	if err != nil {
+		return s.classify(key, err)
+	}
+	for _, wrong := range []model.Revision{"", "00000000000000000000000000000000"} {
+		switch err := s.putJSON(ctx, key, []byte(probeBody), condition{wrong, unquoted}); {
+		case err == nil:
+			return model.Refusef("the server of bucket %s ignores conditional writes (If-Match, If-None-Match), so its pointers cannot be fenced", s.bucket)
+		case !isConflict(err):
+			return s.classify(key, err)
+		}
+	}
+	s.unquoted.Store(unquoted)
+	s.probed.Store(true)
+	return nil
+}
+
+// probeMatch finds the form of If-Match in which the server accepts the probe object's ETag.
+func (s *S3) probeMatch(ctx context.Context, key string) (unquoted bool, err error) {
+	before, err := s.client.StatObject(ctx, s.bucket, key, minio.StatObjectOptions{})
+	if err != nil {
+		return false, err
+	}
+	for _, unquoted := range []bool{false, true} {
+		err := s.putJSON(ctx, key, []byte(probeBody), condition{model.Revision(before.ETag), unquoted})
+		if minio.ToErrorResponse(err).StatusCode != http.StatusPreconditionFailed {
+			return unquoted, err
+		}
+	}
+	// In an encrypted bucket every write makes a new ETag, so another probe may have come between.
+	after, err := s.client.StatObject(ctx, s.bucket, key, minio.StatObjectOptions{})
+	switch {
+	case err != nil:
+		return false, err
+	case after.ETag != before.ETag:
+		return false, errors.New("another probe wrote it meanwhile")
+	}
+	return false, model.Refusef("the server of bucket %s refuses a write whose If-Match is right, with and without quotes, so its pointers could not move", s.bucket)
+}
