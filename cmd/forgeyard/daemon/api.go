@@ -117,6 +117,9 @@ func (d *Daemon) hasDatabase(context.Context) error {
 		return refusal
 	}
 	ok, since := d.store.Writable()
+	if ok && d.migrating.Load() {
+		return store.ErrNotMigrated.Wrap(nil, "this build's migrations have not finished")
+	}
 	if ok {
 		d.reached.Store(true)
 		return nil

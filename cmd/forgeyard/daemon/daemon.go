@@ -126,6 +126,7 @@ type Daemon struct {
 	leaving    atomic.Bool // roles are being given up for good
 	checks     *server.Checks
 	reached    atomic.Bool // a readiness check has seen PostgreSQL writable
+	migrating  atomic.Bool // the schema may lack migrations of this build
 	api        *server.Server
 	content    *content // nil without a content store
 	figures    figures

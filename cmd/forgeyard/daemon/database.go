@@ -63,6 +63,8 @@ func (d *Daemon) migrate(ctx context.Context) error {
 		return nil // somebody else migrates; the pools check the schema's owner at every connect
 	}
 	err := d.store.Migrate(ctx)
+	// An owner that may not log in will never migrate, and another daemon may have done it.
+	d.migrating.Store(err != nil && !errors.Is(err, store.ErrDSN))
 	if err != nil && !final(err) {
 		d.log.Warn("PostgreSQL is not ready; roles stay off until it is", "error", err)
 	}
