@@ -116,8 +116,8 @@ func TestRunbookReplacesADeadVoter(t *testing.T) {
 	o.expect(0, "replaced", "run", "exec", "--", "echo", "replaced")
 }
 
+// It runs alone: a steady client does not slow down for a busy machine.
 func TestPlannedWorkFailsNoRequest(t *testing.T) {
-	t.Parallel()
 	w := scenario.Start(t, fleet.Options{Agents: 1, Env: []string{fleet.CheapJobs}})
 	o := operatorOf(t, w.Fleet)
 	_, err := w.Submit(t.Context(), 0, fleet.ShellRun("first", 1, "true"))

@@ -9,6 +9,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/jackc/pgx/v5"
 	"github.com/stretchr/testify/require"
 
 	"github.com/forgeyard/forgeyard/cluster/features"
@@ -74,8 +75,8 @@ func (o operator) requireEveryJobRanOnce() {
 	require.Equal(o.t, verdict.Submitted, verdict.LeasesMade, "no job was leased twice")
 }
 
+// It runs alone: a steady client does not slow down for a busy machine.
 func TestUpgradeFromTheReleasedCommit(t *testing.T) {
-	t.Parallel()
 	o := startReleased(t, released.Binary(t), fleet.Options{Env: []string{fleet.CheapJobs}, Downloads: true})
 	oldCLI, nodes := o.oldCLI(), o.leaderLast()
 
@@ -133,9 +134,19 @@ func TestFirstReleaseComesUpWholeAfterAFullStop(t *testing.T) {
 		o.stop(n)
 	}
 	o.install(o.current)
+	dump, err := pgx.Connect(t.Context(), o.DSN("postgres")) // holds a migration up, as pg_dump does
+	require.NoError(t, err)
+	_, err = dump.Exec(t.Context(), `BEGIN; LOCK forge.runs IN ACCESS SHARE MODE`)
+	require.NoError(t, err)
 	for _, n := range nodes {
 		require.NoError(t, n.Resume(t.Context()))
 	}
+	o.await("a daemon reaches the half-migrated database", func() bool {
+		s, err := nodes[0].Status(t.Context())
+		return err == nil && s.Roles.Active > 0
+	})
+	require.ErrorContains(t, nodes[0].Call(t.Context(), "GET", "/readyz", nil, nil), "503")
+	require.NoError(t, dump.Close(t.Context()))
 	for _, n := range nodes {
 		o.awaitReady(n)
 	}
