@@ -24,6 +24,8 @@ const (
 	AckBeforeCommit      Name = "ack-before-commit"          // a batch is acknowledged before BatchResults.Close
 	HeaderUnchecked      Name = "header-id-unchecked"        // a Raft header may name another node than the certificate
 	CursorBySeq          Name = "cursor-by-seq"              // the outbox is read by its bigserial alone
+
+	GenerationReused Name = "generation-reused" // a recovery overlooks the generation that the content store names
 )
 
 // Names lists all faults.
@@ -31,5 +33,6 @@ func Names() []Name {
 	return []Name{
 		PlainReadFence, KeyShareFence, FenceInsideStatement, NoBarrier, GuardOutlivesLease,
 		LoopNotJoined, AgentIgnoresEpochs, AckBeforeCommit, HeaderUnchecked, CursorBySeq,
+		GenerationReused,
 	}
 }

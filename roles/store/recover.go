@@ -28,16 +28,21 @@ type Inspection struct {
 	// UnfinishedJobs are unfinished in this database. Those that finished in the lost time would run again.
 	UnfinishedJobs int      `json:"unfinished_jobs"`
 	SomeJobs       []string `json:"some_jobs"` // the first 20, as RUN/JOB
+
+	Name     string    `json:"name"` // of the database on its server
+	Channels []Channel `json:"-"`
 }
 
 const inspectSQL = `
-SELECT (SELECT count(*) FROM forge.jobs WHERE finished_at IS NULL),
+SELECT current_database()::text, (SELECT count(*) FROM forge.jobs WHERE finished_at IS NULL),
        ARRAY(SELECT run_id || '/' || name FROM forge.jobs WHERE finished_at IS NULL ORDER BY seq LIMIT 20),
        coalesce(f.generation, 0), coalesce(f.epoch, 0),
        greatest((SELECT max(epoch) FROM coordination.fence), (SELECT max(epoch) FROM forge.leases WHERE state = 'active'),
                 (SELECT max(epoch) FROM forge.dispatch WHERE state = 'open'), (SELECT epoch FROM forge.tick)),
        greatest((SELECT xid FROM forge.outbox_floor), (SELECT xid FROM forge.outbox ORDER BY xid DESC LIMIT 1)) >= pg_snapshot_xmax(pg_current_snapshot())
   FROM (SELECT) one LEFT JOIN (SELECT generation, epoch FROM coordination.fence ORDER BY generation DESC, epoch DESC LIMIT 1) f ON true`
+
+const undefinedTable = "42P01"
 
 var errPassedOver = errors.New("another host has more of the cluster's commits")
 
@@ -121,7 +126,13 @@ func (s *Store) Inspect(ctx context.Context) (in Inspection, err error) {
 		}
 		in = Inspection{Server: c.PgConn().Conn().RemoteAddr().String(), SystemIdentifier: sv.System, Timeline: sv.Timeline, Generation: sv.Generation}
 		var foreignEvents bool
-		err = c.QueryRow(ctx, inspectSQL).Scan(&in.UnfinishedJobs, &in.SomeJobs, &in.HighestFence.Generation, &in.HighestFence.Epoch, &in.HighestEpoch, &foreignEvents)
+		err = c.QueryRow(ctx, inspectSQL).Scan(&in.Name, &in.UnfinishedJobs, &in.SomeJobs, &in.HighestFence.Generation, &in.HighestFence.Epoch, &in.HighestEpoch, &foreignEvents)
+		if err == nil {
+			in.Channels, err = collectChannels(c.Query(ctx, channelsSQL))
+		}
+		if state(err) == undefinedTable && in.Name != "" { // a dump from before releases that is not migrated yet
+			err = nil
+		}
 		refusal := sv.judge(known)
 		if sv.ClaimedSystem = sv.System; refusal != nil && !errors.Is(refusal, ErrCommitsLost) {
 			if lost := sv.judge(known); errors.Is(lost, ErrCommitsLost) { // another system may lack commits as well
@@ -147,6 +158,15 @@ func (s *Store) Recover(ctx context.Context, expected, to fsm.Generation) error 
 		if state(err) == witnessMissing {
 			return ErrDatabaseHistory.Wrap(err, "another recovery has changed the database's generation meanwhile")
 		}
+		return err
+	})
+}
+
+// AllowStoreClaim lets the daemons of a generation write this database's name into the content store; 0 lets none.
+// Like Recover it works on a database that the store refuses.
+func (s *Store) AllowStoreClaim(ctx context.Context, generation fsm.Generation) error {
+	return s.unchecked(ctx, s.furthest(ctx), func(c *pgx.Conn) error {
+		_, err := c.Exec(ctx, "UPDATE coordination.content_store SET claim_generation = $1", int64(generation))
 		return err
 	})
 }

@@ -39,6 +39,10 @@ func Catalog() []Case {
 			Test{"roles/store", "^TestAckOnlyAfterCommit$"},
 		},
 		{
+			mutant.GenerationReused, "two recoveries from one dump take the same generation, and agents refuse the second",
+			Test{"cmd/forgeyard/internal/storesite", "^TestTwoRecoveriesFromOneDump$"},
+		},
+		{
 			mutant.NoBarrier, "a leader decides by a state that lacks committed entries",
 			Test{"cluster/raftnode", "^TestBarrierBeforeLeadership$"},
 		},

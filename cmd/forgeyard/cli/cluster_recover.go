@@ -5,6 +5,7 @@ package cli
 import (
 	"context"
 	"fmt"
+	"net/url"
 	"strings"
 	"time"
 
@@ -12,17 +13,19 @@ import (
 
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/cli/client"
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/dbrecovery"
+	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/storesite"
 )
 
 func (a *app) recoverCommand() *cobra.Command {
 	c := group(&cobra.Command{Use: "recover", Short: "Recover from a disaster; shows its plan and asks first"})
-	c.AddCommand(a.recoverDatabaseCommand(), a.recoverQuorumCommand())
+	c.AddCommand(a.recoverDatabaseCommand(), a.recoverQuorumCommand(), a.recoverStoreCommand())
 	return c
 }
 
 func (a *app) recoverDatabaseCommand() *cobra.Command {
 	var confirm string
 	var dryRun bool
+	var choices storesite.Choices
 	c := &cobra.Command{
 		Use: "database", Short: "Accept a PostgreSQL server that lacks commits or is another system", Args: noArguments, PreRun: a.stepUp,
 		Long: "Accept the database as it is, under a new generation: after a lossy failover, a restore, a move or pg_upgrade.\n" +
@@ -36,10 +39,17 @@ func (a *app) recoverDatabaseCommand() *cobra.Command {
 			ctx := c.Context()
 			var plan dbrecovery.Plan
 			if confirm == "" || dryRun {
-				if err := a.get(ctx, dbrecovery.Path, &plan); err != nil {
+				query := url.Values{}
+				if choices.Generation != 0 {
+					query.Set("generation", fmt.Sprint(uint64(choices.Generation)))
+				}
+				if plan, err = getWith[dbrecovery.Plan](ctx, a, dbrecovery.Path, query); err != nil {
 					return err
 				}
-				if err := a.print(databaseRecoveryResult(plan)); err != nil || dryRun || !plan.Needed {
+				if err := a.print(databaseRecoveryResult(plan)); err != nil || !plan.Needed {
+					return err
+				}
+				if err := plan.Store.Refusal(choices); err != nil || dryRun {
 					return err
 				}
 				if confirm, err = a.askForName(ctx, "a recovery cannot be undone", plan.ClusterID.String()); err != nil {
@@ -47,7 +57,7 @@ func (a *app) recoverDatabaseCommand() *cobra.Command {
 				}
 			}
 			err = a.call(ctx, func(ctx context.Context, c *client.Client) error {
-				return c.Post(ctx, dbrecovery.Path, "", dbrecovery.Request{Confirm: confirm}, &plan)
+				return c.Post(ctx, dbrecovery.Path, "", dbrecovery.Request{Confirm: confirm, Choices: choices}, &plan)
 			})
 			if err != nil {
 				return err
@@ -56,6 +66,7 @@ func (a *app) recoverDatabaseCommand() *cobra.Command {
 		},
 	}
 	c.Flags().StringVar(&confirm, "confirm", "", "the cluster's `id`, instead of typing it")
+	registerChoices(c, &choices)
 	c.Flags().BoolVar(&dryRun, "dry-run", false, "show the plan and change nothing")
 	return c
 }
@@ -63,7 +74,7 @@ func (a *app) recoverDatabaseCommand() *cobra.Command {
 func databaseRecoveryResult(plan dbrecovery.Plan) result {
 	return result{doc: plan, names: []string{"cluster/" + plan.ClusterID.String()}, draw: func(p *painter) {
 		db := plan.Database
-		row := func(name, text string) { p.hanging(13, "  %-10s %s", name, text) }
+		row := p.planRow
 		switch {
 		case plan.Done:
 			p.line("%s: the fleet continues in generation %d", p.good("recovered"), plan.To)
@@ -87,5 +98,6 @@ func databaseRecoveryResult(plan dbrecovery.Plan) result {
 			row("", strings.Join(db.SomeJobs, " "))
 		}
 		row("runs", "those that were submitted in the lost time are gone; submit them again")
+		p.survey(plan.Store)
 	}}
 }

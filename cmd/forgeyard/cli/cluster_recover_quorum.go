@@ -49,6 +49,7 @@ func (a *app) recoverQuorumCommand() *cobra.Command {
 		RunE:    func(c *cobra.Command, _ []string) error { return a.recoverQuorum(c.Context(), flags, from) },
 	}
 	flags.register(c, "the cluster's `id`")
+	registerChoices(c, &from.Choices)
 	c.Flags().StringVar(&from.Snapshot, "snapshot", "", "recover from this exported `file`")
 	c.Flags().StringVar(&from.SHA256, "sha256", "", "the `digest` that the export printed")
 	c.Flags().BoolVar(&from.Database, "from-database", false, "recover from PostgreSQL alone")
@@ -68,7 +69,7 @@ func (a *app) recoverQuorum(ctx context.Context, flags offlineFlags, from raftre
 			if err != nil {
 				return err
 			}
-			if err := errors.Join(a.print(quorumRecoveryResult(plan)), plan.Alive()); err != nil || flags.dryRun {
+			if err := errors.Join(a.print(quorumRecoveryResult(plan)), plan.Alive(), plan.Store.Refusal(from.Choices)); err != nil || flags.dryRun {
 				return err
 			}
 			if flags.confirm, err = a.askForName(ctx, "a recovery cannot be undone, and the old voters must stay stopped", plan.ClusterID.String()); err != nil {
@@ -104,6 +105,7 @@ func quorumRecoveryResult(plan raftrecovery.Plan) result {
 		row("database", "%s, written to by %d %s", plan.Database.Server, len(plan.Writers), plural(len(plan.Writers), "daemon"))
 		row("generation", "%d -> %d; every role takes an epoch above %d and reconciles", plan.From, plan.To, plan.Epoch)
 		row("jobs", "%d unfinished; those that are running are stopped and run again", plan.Database.UnfinishedJobs)
+		p.survey(plan.Store)
 		for _, note := range plan.Notes {
 			row("note", "%s", note)
 		}

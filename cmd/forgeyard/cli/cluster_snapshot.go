@@ -112,6 +112,7 @@ func (a *app) snapshotImportCommand() *cobra.Command {
 		},
 	}
 	flags.register(c, "the cluster's `id`")
+	registerChoices(c, &from.Choices)
 	c.Flags().StringVar(&from.SHA256, "sha256", "", "the `digest` that the export printed")
 	return c
 }

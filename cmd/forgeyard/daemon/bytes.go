@@ -5,8 +5,10 @@ package daemon
 import (
 	"context"
 	"path/filepath"
+	"time"
 
 	"github.com/forgeyard/forgeyard/cluster/exclusive"
+	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/storesite"
 	"github.com/forgeyard/forgeyard/roles/artifact"
 	"github.com/forgeyard/forgeyard/roles/events"
 	"github.com/forgeyard/forgeyard/roles/runner"
@@ -24,12 +26,11 @@ type content struct {
 // openContent opens the store that all daemons share. One that cannot be
 // reached is tried at each use; coordination goes on without it.
 func (d *Daemon) openContent(ctx context.Context) error {
-	if d.cfg.CAS.URL == "" {
+	site := d.site()
+	if site.URL == "" {
 		return nil
 	}
-	store, err := artifact.Open(ctx, d.cfg.CAS.URL, d.self.Cluster, artifact.Options{
-		Spool: filepath.Join(d.cfg.DataDir, "cache"), Logger: d.log,
-	})
+	store, err := site.Open(ctx, artifact.Options{Spool: filepath.Join(d.cfg.DataDir, "cache"), Logger: d.log})
 	if err != nil {
 		return err
 	}
@@ -52,7 +53,36 @@ func (d *Daemon) openContent(ctx context.Context) error {
 		collector.Loop(ctx)
 		return nil
 	})
+	d.besideStore("the store's site", site.Follow)
+	d.besideStore("answers to other sites", site.Answer)
 	return nil
+}
+
+// site is this daemon's say in claiming the store and deleting in it. The first call comes during the start.
+func (d *Daemon) site() *storesite.Keeper {
+	if d.witness.site == nil {
+		d.witness.site = &storesite.Keeper{DB: d.store, Self: d.self, View: d.backend.View, URL: d.cfg.CAS.URL}
+	}
+	return d.witness.site
+}
+
+// hungShare is how long a stopping daemon waits for a call to the store, which heeds no deadline while its share hangs.
+const hungShare = time.Second
+
+// besideStore runs a loop that uses the store until Stop.
+func (d *Daemon) besideStore(name string, loop func(context.Context)) {
+	ended := make(chan struct{})
+	go func() {
+		defer close(ended)
+		loop(d.ctx)
+	}()
+	d.onStop(name, func(context.Context) error {
+		select {
+		case <-ended:
+		case <-time.After(hungShare):
+		}
+		return nil
+	})
 }
 
 // runsAPI is what the routes of runs, bytes and agents work with.

@@ -75,7 +75,7 @@ func (d *Daemon) useTicket(ctx context.Context) error {
 		if err := d.hasView(ctx); err != nil || !found.Adopt || d.backend.View().Generation > found.Generation {
 			return err
 		}
-		plan, err := dbrecovery.Recovery{Store: d.store, Backend: d.backend, Migrate: d.migrate, Reason: "adopted from a standalone daemon"}.Run(ctx)
+		plan, err := d.recovery("adopted from a standalone daemon").Run(ctx)
 		if err != nil {
 			return err
 		}

@@ -16,6 +16,8 @@ import (
 	"github.com/forgeyard/forgeyard/cluster/health"
 	"github.com/forgeyard/forgeyard/cluster/membership"
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/dbrecovery"
+	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/pointers"
+	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/storesite"
 	"github.com/forgeyard/forgeyard/roles/store"
 	"github.com/forgeyard/forgeyard/transport"
 )
@@ -34,6 +36,7 @@ const (
 type witness struct {
 	*store.Witness
 	peers atomic.Pointer[transport.Endpoint] // nil until Raft is open, and in standalone mode
+	site  *storesite.Keeper
 }
 
 // openWitness comes before the store, whose first connection is checked against it.
@@ -55,7 +58,7 @@ func (d *Daemon) witnessModule(context.Context) (Module, error) {
 		})
 		d.witness.peers.Store(d.endpoint)
 	}
-	recovery := dbrecovery.Recovery{Store: d.store, Backend: d.backend, Migrate: d.migrate}
+	recovery := d.recovery("")
 	d.findings = append(d.findings, func(context.Context) []health.Finding {
 		var refusal *cluster.Error
 		if !errors.As(d.store.Refusal(), &refusal) {
@@ -63,13 +66,26 @@ func (d *Daemon) witnessModule(context.Context) (Module, error) {
 		}
 		return []health.Finding{{Code: refusal.Code, Severity: health.SeverityFailure, Summary: refusal.Message, Fix: refusal.Hint}}
 	})
-	m := Module{Name: "witness", Routes: recovery.Routes(control), Services: []actors.Service{
+	m := Module{Name: "witness", Routes: append(recovery.Routes(control), d.site().Routes()...), Services: []actors.Service{
 		{Name: "witness", Run: d.followGeneration}, {Name: "witness-file", Run: d.saveWitness},
 	}}
 	if d.cfg.Postgres.OnLoss == config.Continue {
 		m.Services = append(m.Services, actors.Service{Name: "on-loss", Run: func(ctx context.Context) error { return d.continueOnLoss(ctx, recovery) }})
 	}
 	return m, nil
+}
+
+// recovery is the recovery of the database. A reason makes it needed whatever the database looks like.
+func (d *Daemon) recovery(reason string) dbrecovery.Recovery {
+	return dbrecovery.Recovery{Store: d.store, Backend: d.backend, Migrate: d.migrate, Reason: reason, Surveyor: storesite.Surveyor{
+		Cluster: d.self.Cluster, URL: d.cfg.CAS.URL, Publishers: d.publishers(), Processes: d.site().Processes,
+	}}
+}
+
+// publishers are for reading pointers. One that is configured wrongly ends the start in the release module.
+func (d *Daemon) publishers() pointers.Publishers {
+	all, _ := pointers.Open(d.cfg.Release.Publishers, d.out.Release.Publishers)
+	return all
 }
 
 // askWitnesses learns what the other members know. One that does not answer in time is left out.

@@ -10,12 +10,14 @@ import (
 	"encoding/json"
 	"fmt"
 	"net/http"
+	"strconv"
 	"strings"
 	"time"
 
 	"github.com/forgeyard/forgeyard/cluster"
 	"github.com/forgeyard/forgeyard/cluster/access"
 	"github.com/forgeyard/forgeyard/cluster/membership"
+	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/storesite"
 	"github.com/forgeyard/forgeyard/fsm"
 	"github.com/forgeyard/forgeyard/roles/store"
 )
@@ -49,6 +51,7 @@ type Plan struct {
 	Needed     bool             `json:"needed"`
 	Reason     string           `json:"reason,omitempty"`
 	Database   store.Inspection `json:"database"`
+	Store      storesite.Survey `json:"store"` // taken only when a recovery is needed
 	From       fsm.Generation   `json:"from_generation"`
 	To         fsm.Generation   `json:"to_generation"`
 	Done       bool             `json:"done"`
@@ -57,6 +60,7 @@ type Plan struct {
 // Request is the body of a recovery.
 type Request struct {
 	Confirm string `json:"confirm"` // the cluster's id
+	storesite.Choices
 }
 
 // Recovery works on one daemon's store and coordination engine.
@@ -67,10 +71,15 @@ type Recovery struct {
 	Migrate func(context.Context) error
 	// Reason, when set, makes a recovery needed whatever the database looks like.
 	Reason string
+	// Surveyor looks at the content store and the publishers.
+	Surveyor storesite.Surveyor
+	Choices  storesite.Choices
 }
 
 // Plan changes nothing.
-func (r Recovery) Plan(ctx context.Context) (Plan, error) {
+func (r Recovery) Plan(ctx context.Context) (Plan, error) { return r.plan(ctx, storesite.Glance) }
+
+func (r Recovery) plan(ctx context.Context, patience time.Duration) (Plan, error) {
 	db, err := r.Store.Inspect(ctx)
 	if err != nil {
 		return Plan{}, err
@@ -92,8 +101,15 @@ func (r Recovery) Plan(ctx context.Context) (Plan, error) {
 			p.Reason = fmt.Sprintf("%s stays unassigned: %s", x.Role, x.Reason)
 		}
 	}
-	p.Needed = p.Reason != ""
-	return p, nil
+	if p.Reason == "" && r.Choices.Generation != 0 {
+		p.Reason = "the operator names a new generation"
+	}
+	if p.Needed = p.Reason != ""; !p.Needed {
+		return p, nil
+	}
+	p.Store = r.Surveyor.Survey(ctx, db, patience)
+	p.To, err = p.Store.Next(p.To-1, r.Choices)
+	return p, err
 }
 
 // Run recovers, on the leader: no other node may propose Raft's step. PostgreSQL comes first: if Raft's step is missing
@@ -109,14 +125,14 @@ func (r Recovery) Run(ctx context.Context) (Plan, error) {
 	if err := r.Migrate(ctx); err != nil {
 		return Plan{}, err
 	}
-	p, err := r.Plan(ctx)
+	p, err := r.plan(ctx, storesite.Patience)
 	if err != nil {
 		return p, err
 	}
 	if !p.Needed {
 		return p, errNotNeeded
 	}
-	if err := r.Store.Recover(ctx, p.Database.Generation, p.To); err != nil {
+	if err := p.Store.Recover(ctx, r.Store, p.Database.Generation, p.To, r.Choices); err != nil {
 		return p, err
 	}
 	raise := fsm.RaiseGeneration{Expected: p.From, To: p.To, MinEpoch: p.Database.HighestEpoch}
@@ -127,15 +143,18 @@ func (r Recovery) Run(ctx context.Context) (Plan, error) {
 
 // Detail is the plan for the audit log.
 func (p Plan) Detail() string {
-	return fmt.Sprintf("generation %d -> %d; %d unfinished jobs; %s", p.From, p.To, p.Database.UnfinishedJobs, p.Reason)
+	return fmt.Sprintf("generation %d -> %d; %d unfinished jobs; %s%s", p.From, p.To, p.Database.UnfinishedJobs, p.Reason, p.Store.Detail())
 }
 
-// leaderCall passes a recovery to the leader, which answers with its Plan as JSON.
-type leaderCall = membership.LeaderCall[struct{}, []byte]
+// leaderCall passes a recovery to the leader, which answers with its Plan as JSON. Without choices the request is
+// the empty one that the previous release knows.
+type leaderCall = membership.LeaderCall[storesite.Choices, []byte]
 
 // Routes returns the plan and the recovery, which work on any node. control is nil on a standalone node.
 func (r Recovery) Routes(control membership.Control) []access.Route {
-	leader := membership.NewLeaderCall(r.Backend, control, "recover-database", func(ctx context.Context, _ struct{}) ([]byte, error) {
+	leader := membership.NewLeaderCall(r.Backend, control, "recover-database", func(ctx context.Context, choices storesite.Choices) ([]byte, error) {
+		r := r
+		r.Choices = choices
 		p, err := r.Run(ctx)
 		if err != nil {
 			return nil, err
@@ -147,6 +166,14 @@ func (r Recovery) Routes(control membership.Control) []access.Route {
 		{Method: http.MethodGet, Pattern: Path, Permission: access.ClusterRecover, Handler: answer(func(_ http.ResponseWriter, req *http.Request) (Plan, error) {
 			ctx, cancel := context.WithTimeout(req.Context(), time.Minute)
 			defer cancel()
+			r := r
+			if text := req.URL.Query().Get("generation"); text != "" {
+				n, err := strconv.ParseUint(text, 10, 64)
+				if err != nil {
+					return Plan{}, access.ErrBadRequest.Because("generation must be a number, not %.40q", text)
+				}
+				r.Choices.Generation = fsm.Generation(n)
+			}
 			return r.Plan(ctx)
 		})},
 		{Method: http.MethodPost, Pattern: Path, Permission: access.ClusterRecover, StepUp: true, Audit: Action, Handler: answer(serve)},
@@ -164,7 +191,7 @@ func (r Recovery) serve(w http.ResponseWriter, req *http.Request, leader *leader
 	access.Describe(req.Context(), "postgresql", "")
 	ctx, cancel := context.WithTimeout(req.Context(), recoveryTimeout)
 	defer cancel()
-	text, err := leader.Do(ctx, struct{}{})
+	text, err := leader.Do(ctx, body.Choices)
 	if err != nil {
 		return Plan{}, err
 	}

@@ -13,6 +13,7 @@ import (
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/dbrecovery"
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/doctor"
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/raftrecovery"
+	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/storesite"
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/server"
 	"github.com/forgeyard/forgeyard/roles/artifact"
 	"github.com/forgeyard/forgeyard/roles/deploy"
@@ -129,8 +130,10 @@ func operations() map[string]entry {
 		"POST /v1/cluster/activate":        {"Activate the newest feature version", "", is[admin.ActivateRequest](), is[admin.Activation]()},
 		"POST /v1/cluster/revoke":          {"Revoke certificates", "", is[admin.RevokeRequest](), is[admin.Revoked]()},
 		"POST /v1/cluster/rotate":          {"Take a step in rotating the authority", "", is[admin.RotateRequest](), is[admin.Rotated]()},
-		"GET " + dbrecovery.Path:           {"Plan the recovery of the database", "", none, is[dbrecovery.Plan]()},
+		"GET " + dbrecovery.Path:           {"Plan the recovery of the database", "generation", none, is[dbrecovery.Plan]()},
 		"POST " + dbrecovery.Path:          {"Accept the database under a new generation", "", is[dbrecovery.Request](), is[dbrecovery.Plan]()},
+		"GET " + storesite.Path:            {"Plan the recovery of the content store", "", none, is[storesite.Plan]()},
+		"POST " + storesite.Path:           {"Make the content store this site's", "", is[storesite.Request](), is[storesite.Plan]()},
 		"GET " + raftrecovery.ListPath:     {"List this node's Raft snapshots", "", none, is[raftrecovery.SnapshotList]()},
 		"POST " + raftrecovery.ExportPath:  {"Export this node's coordination state", "", none, is[raftrecovery.Export]()},
 		"POST " + console.LinksPath:        {"Make a sign-in link for the console", "", is[console.LinkRequest](), is[console.Link]()},

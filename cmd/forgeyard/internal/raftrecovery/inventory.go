@@ -1,10 +1,11 @@
-// The inventory before a recovery: who still runs, and what PostgreSQL has seen.
+// The inventory before a recovery: who still runs, and what PostgreSQL, the content store and the publishers have seen.
 
 package raftrecovery
 
 import (
 	"context"
 	"errors"
+	"fmt"
 	"net"
 	"slices"
 	"sync"
@@ -12,6 +13,8 @@ import (
 
 	"github.com/forgeyard/forgeyard/cluster/membership"
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/dbrecovery"
+	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/pointers"
+	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/storesite"
 	"github.com/forgeyard/forgeyard/fsm"
 	"github.com/forgeyard/forgeyard/roles/store"
 	"github.com/forgeyard/forgeyard/transport"
@@ -47,7 +50,7 @@ func (s *Stopped) openStore(ctx context.Context, witness *store.Witness) (*store
 	return store.Open(ctx, store.Config{Owner: owner, App: app, Direct: direct, Cluster: s.files.Self.Cluster, Name: "recovery", Witness: witness})
 }
 
-// inventory fills in peers and database, and returns the highest epoch that PostgreSQL has seen.
+// inventory fills in peers, database and content store, and returns the highest epoch that PostgreSQL has seen.
 func (s *Stopped) inventory(ctx context.Context, p *Plan, members []fsm.Member) (highest fsm.Epoch, err error) {
 	db, err := s.openStore(ctx, nil)
 	if err != nil {
@@ -82,8 +85,13 @@ func (s *Stopped) inventory(ctx context.Context, p *Plan, members []fsm.Member) 
 		}
 		defer db.Close()
 	}
-	p.Database, err = db.Inspect(ctx)
-	return max(highest, p.Database.HighestEpoch), err
+	if p.Database, err = db.Inspect(ctx); err != nil || p.Alive() != nil {
+		return max(highest, p.Database.HighestEpoch), err
+	}
+	publishers, err := pointers.Open(s.cfg.Release.Publishers, nil)
+	p.Store = storesite.Surveyor{Cluster: p.ClusterID, URL: s.cfg.CAS.URL, Publishers: publishers}.Survey(ctx, p.Database, storesite.Patience)
+	p.note(err != nil, fmt.Sprintf("the publishers were not asked (%v). If they have seen a later generation, name one above it with --generation", err))
+	return max(highest, p.Database.HighestEpoch), nil
 }
 
 // survey asks the other members and the seeds at once. It always takes surveyTime.

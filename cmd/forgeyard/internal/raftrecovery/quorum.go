@@ -3,6 +3,7 @@
 package raftrecovery
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -14,6 +15,7 @@ import (
 	"github.com/forgeyard/forgeyard/cluster/config"
 	"github.com/forgeyard/forgeyard/cluster/membership"
 	"github.com/forgeyard/forgeyard/cluster/raftnode"
+	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/storesite"
 	"github.com/forgeyard/forgeyard/fsm"
 	"github.com/forgeyard/forgeyard/roles/store"
 	"github.com/forgeyard/forgeyard/transport/pki"
@@ -25,11 +27,12 @@ const actionRecover = "cluster.recover_quorum"
 // Safety does not rest on it: the generation is compared first.
 const epochMargin = 1000
 
-// Source is where the recovered state comes from. The zero value is the node's own store.
+// Source is where the recovered state comes from, by default the node's own store, and what the operator chose.
 type Source struct {
 	Snapshot string // an exported file
 	SHA256   string // of that file
 	Database bool   // PostgreSQL alone
+	storesite.Choices
 }
 
 // Plan is the inventory, and what a recovery does or has done.
@@ -43,6 +46,7 @@ type Plan struct {
 	Peers      []Peer            `json:"peers"`
 	Writers    []string          `json:"database_writers"` // nodes that write to PostgreSQL right now
 	Database   store.Inspection  `json:"database"`
+	Store      storesite.Survey  `json:"store"`
 	From       fsm.Generation    `json:"from_generation"`
 	To         fsm.Generation    `json:"to_generation"`
 	Epoch      fsm.Epoch         `json:"epoch"` // every new epoch is above it
@@ -92,7 +96,10 @@ func (s *Stopped) Plan(ctx context.Context, from Source) (p Plan, err error) {
 		return p, err
 	}
 	p.From = max(v.Generation, own.Generation, p.Database.Generation, p.Database.HighestFence.Generation)
-	p.To, p.Epoch = p.From+1, max(v.Epoch, own.Epoch, highest)+epochMargin
+	p.Epoch = max(v.Epoch, own.Epoch, highest) + epochMargin
+	if p.To, err = p.Store.Next(p.From, from.Choices); err != nil {
+		return p, err
+	}
 	p.next, err = p.old.Refound(fsm.Refounding{
 		Cluster: self.Cluster, Name: s.cfg.Cluster.Name, Generation: p.To, MinEpoch: p.Epoch, Index: p.Position.Index + 1, Term: p.Position.Term + 1,
 		Founder: fsm.Member{
@@ -105,7 +112,7 @@ func (s *Stopped) Plan(ctx context.Context, from Source) (p Plan, err error) {
 	}
 	p.note(from.Database, "maintenance and certificate revocations are not in PostgreSQL: set and revoke them again")
 	p.note(from.Snapshot != "", "maintenance and certificate revocations are those of the snapshot: repeat later changes")
-	p.note(from != Source{} && own.Index > v.Index, fmt.Sprintf("this node's own store is newer (entry %d); name no source to use it", own.Index))
+	p.note((from.Database || from.Snapshot != "") && own.Index > v.Index, fmt.Sprintf("this node's own store is newer (entry %d); name no source to use it", own.Index))
 	p.note(v.Initialised() && v.Feature < fsm.Feature2, "feature version 2 becomes active, so older builds cannot join")
 	p.note(v.Initialised() && v.Maintenance != fsm.Normal, fmt.Sprintf("the cluster stays in maintenance (%s)", v.Maintenance))
 	p.note(p.Database.Problem != "", "the database is accepted as it is, although "+p.Database.Problem)
@@ -151,24 +158,24 @@ func (s *Stopped) Recover(ctx context.Context, from Source, confirm string) (Pla
 	}
 	p, err := s.Plan(ctx, from)
 	if err == nil {
-		err = p.Alive()
+		err = cmp.Or(p.Alive(), p.Store.Refusal(from.Choices))
 	}
 	if err != nil {
 		return p, s.refuse(ctx, actionRecover, err)
 	}
 	// The record comes first, so that no interruption leaves a recovery without one.
-	detail := fmt.Sprintf("from %s; generation %d -> %d; epochs above %d", p.Source, p.From, p.To, p.Epoch)
+	detail := fmt.Sprintf("from %s; generation %d -> %d; epochs above %d", p.Source, p.From, p.To, p.Epoch) + p.Store.Detail()
 	if err := s.audit(ctx, actionRecover, "accepted", detail); err != nil {
 		return p, err
 	}
-	if err := s.refound(ctx, &p); err != nil {
+	if err := s.refound(ctx, &p, from.Choices); err != nil {
 		return p, errors.Join(err, s.audit(ctx, actionRecover, "unknown", err.Error()))
 	}
 	return p, nil
 }
 
 // refound changes PostgreSQL first, which fences every old member. From then on a second run takes the next generation.
-func (s *Stopped) refound(ctx context.Context, p *Plan) error {
+func (s *Stopped) refound(ctx context.Context, p *Plan, choices storesite.Choices) error {
 	db, err := s.openStore(ctx, nil)
 	if err != nil {
 		return err
@@ -182,7 +189,7 @@ func (s *Stopped) refound(ctx context.Context, p *Plan) error {
 			return err
 		}
 	}
-	if err := db.Recover(ctx, p.Database.Generation, p.To); err != nil {
+	if err := p.Store.Recover(ctx, db, p.Database.Generation, p.To, choices); err != nil {
 		return err
 	}
 	if err := s.setAside(p.SetAside, p.Files); err != nil {

@@ -53,13 +53,15 @@ func newTransaction(batch []inbound, ttl time.Duration, now time.Time, still tim
 // queue adds the statements in the global lock order: leases, jobs, dispatches, agents, each by id.
 // This prevents deadlocks with other batches and with the scheduler.
 func (w *transaction) queue(b *pgx.Batch) {
-	var named, accepted leaseArrays
+	var named, accepted, refused leaseArrays
 	for _, s := range w.batch {
 		for _, id := range leasesOf(s.message) {
 			named.add(id, s)
 		}
 		if a := s.message.Answer; a != nil && a.Verdict == wire.Accepted {
 			accepted.add(a.Lease, s)
+		} else if a != nil && a.Verdict == wire.Reread {
+			refused.add(a.Lease, s)
 		}
 	}
 	if len(named.ids) > 0 {
@@ -72,6 +74,9 @@ func (w *transaction) queue(b *pgx.Batch) {
 		b.Queue(acceptSQL, accepted.ids, accepted.agents, accepted.links, w.ttl).Query(collectClaims(w.granted))
 	}
 	w.queueAgents(b)
+	if len(refused.ids) > 0 {
+		b.Queue(refusedSQL, refused.ids, refused.agents)
+	}
 }
 
 // leaseArrays name leases, each with the agent that speaks of it and its link.

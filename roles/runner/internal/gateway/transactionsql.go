@@ -93,3 +93,11 @@ UPDATE forge.agents a SET last_seen = coordination.clock(), unaccepted = CASE WH
        closing = a.closing OR held.closing
   FROM held WHERE a.id = held.id AND a.link = held.link
 RETURNING a.link`
+
+// An agent refuses an order when it has seen a later scheduler. The row lets status say so, should it go on.
+const refusedSQL = `
+INSERT INTO coordination.refused_orders AS r (agent_id, generation, epoch)
+SELECT DISTINCT ON (d.agent_id) d.agent_id, d.generation, d.epoch
+  FROM unnest($1::uuid[], $2::text[]) AS m(id, agent) JOIN forge.dispatch d ON d.lease_id = m.id AND d.agent_id = m.agent ORDER BY d.agent_id
+ON CONFLICT (agent_id) DO UPDATE SET generation = EXCLUDED.generation, epoch = EXCLUDED.epoch,
+   times = CASE WHEN (r.generation, r.epoch) = (EXCLUDED.generation, EXCLUDED.epoch) THEN r.times + 1 ELSE 1 END`

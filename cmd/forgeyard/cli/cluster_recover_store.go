@@ -1,0 +1,98 @@
+// forgeyard cluster recover store, and what all recoveries say of the content store.
+
+package cli
+
+import (
+	"context"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"github.com/forgeyard/forgeyard/cmd/forgeyard/cli/client"
+	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/storesite"
+)
+
+const takeStoreUsage = "take the content store although another site may use it; that site's blobs are then deleted as garbage"
+
+func registerChoices(c *cobra.Command, choices *storesite.Choices) {
+	c.Flags().Uint64Var((*uint64)(&choices.Generation), "generation", 0, "the new generation's `number` (default: above those in the database, the store and the publishers)")
+	c.Flags().BoolVar(&choices.TakeStore, "take-store", false, takeStoreUsage)
+}
+
+func (a *app) recoverStoreCommand() *cobra.Command {
+	var req storesite.Request
+	var dryRun bool
+	c := &cobra.Command{
+		Use: "store", Short: "Make the content store at cas.url this site's, or begin an empty one", Args: noArguments, PreRun: a.stepUp,
+		Long: "Write this site's database and generation into the content store, which lets it collect garbage there.\n" +
+			"A place without a marker becomes a new, empty store: first make sure that the real one is not just unmounted.\n" +
+			"This needs the administration socket or an admin certificate, and the cluster's id typed. Running jobs go on.",
+		Example: "  forgeyard cluster recover store --dry-run\n  forgeyard cluster recover store --confirm 01JDVW5Z3M8Q4T6XKB2N7R9CFH",
+		RunE: func(c *cobra.Command, _ []string) (err error) {
+			if !c.Flags().Changed("timeout") {
+				a.timeout = time.Minute // other sites get time to answer
+			}
+			ctx := c.Context()
+			var plan storesite.Plan
+			if req.Confirm == "" || dryRun {
+				if err := a.get(ctx, storesite.Path, &plan); err != nil {
+					return err
+				}
+				if err := a.print(storeRecoveryResult(plan)); err != nil || !plan.Needed {
+					return err
+				}
+				if err := plan.Store.Refusal(storesite.Choices{TakeStore: req.TakeStore}); err != nil || dryRun {
+					return err
+				}
+				if req.Confirm, err = a.askForName(ctx, "blobs that this site's database does not name will be deleted", plan.ClusterID.String()); err != nil {
+					return err
+				}
+			}
+			plan = storesite.Plan{}
+			if err := a.call(ctx, func(ctx context.Context, c *client.Client) error { return c.Post(ctx, storesite.Path, "", req, &plan) }); err != nil {
+				return err
+			}
+			return a.print(storeRecoveryResult(plan))
+		},
+	}
+	c.Flags().StringVar(&req.Confirm, "confirm", "", "the cluster's `id`, instead of typing it")
+	c.Flags().BoolVar(&req.TakeStore, "take-store", false, takeStoreUsage)
+	c.Flags().BoolVar(&dryRun, "dry-run", false, "show the plan and change nothing")
+	return c
+}
+
+func storeRecoveryResult(plan storesite.Plan) result {
+	return result{doc: plan, names: []string{"cluster/" + plan.ClusterID.String()}, draw: func(p *painter) {
+		switch {
+		case plan.Done:
+			p.line("%s: the content store is this site's", p.good("recovered"))
+		case plan.Needed:
+			p.line("%s: the content store becomes this site's", p.warn("plan"))
+		default:
+			p.line("%s", p.good("the content store is this site's already"))
+		}
+		p.planRow("cluster", plan.ClusterID.String())
+		p.planRow("this site", plan.Site.String())
+		if plan.Done {
+			return
+		}
+		if plan.Empty {
+			p.planRow("store", plan.Node+" finds no marker there. Is it mounted? An empty store lacks all earlier logs, artifacts, releases and bundles")
+		}
+		p.survey(plan.Store)
+	}}
+}
+
+func (p *painter) planRow(name, text string) { p.hanging(13, "  %-10s %s", name, text) }
+
+func (p *painter) survey(s storesite.Survey) {
+	if s.Site.Generation != 0 {
+		p.planRow("store", "names "+s.Site.String())
+	}
+	if s.InUseBy != "" {
+		p.planRow("in use", "by "+s.InUseBy+" of another site")
+	}
+	for _, note := range s.Notes {
+		p.planRow("note", note)
+	}
+}

@@ -1,0 +1,136 @@
+// `cluster recover store`: the operator makes the store at cas.url this site's, also an empty one.
+
+package storesite
+
+import (
+	"context"
+	"errors"
+	"net/http"
+	"strings"
+	"time"
+
+	"github.com/forgeyard/forgeyard/cluster"
+	"github.com/forgeyard/forgeyard/cluster/access"
+	"github.com/forgeyard/forgeyard/fsm"
+	"github.com/forgeyard/forgeyard/roles/artifact"
+	"github.com/forgeyard/forgeyard/roles/store"
+)
+
+// Path is the route of the plan (GET) and of the recovery (POST).
+const Path = "/v1/cluster/recover/store"
+
+var (
+	errUnconfirmed = &cluster.Error{
+		Kind: cluster.MembershipConflict, Code: "FY-RECOVER-002", Message: "the confirmation is not this cluster's id; nothing was changed",
+		Hint: "forgeyard cluster status shows the id",
+	}
+	errNoStore = &cluster.Error{
+		Kind: cluster.MembershipConflict, Code: "FY-RECOVER-010", Message: "this daemon has no content store", Hint: "set cas.url and restart it",
+	}
+)
+
+// Plan says whose the store is, and whether it has become this site's.
+type Plan struct {
+	APIVersion string        `json:"apiVersion"`
+	Kind       string        `json:"kind"`
+	ClusterID  fsm.ClusterID `json:"cluster_id"`
+	Node       string        `json:"node"` // that looked at the store
+	Site       Site          `json:"site"` // this one
+	Store      Survey        `json:"store"`
+	Empty      bool          `json:"empty"` // the place has no marker
+	Needed     bool          `json:"needed"`
+	Done       bool          `json:"done"`
+}
+
+// Request is the body of a recovery.
+type Request struct {
+	Confirm   string `json:"confirm"`              // the cluster's id
+	TakeStore bool   `json:"take_store,omitempty"` // although another site uses it
+}
+
+func (k *Keeper) plan(ctx context.Context, patience time.Duration) (p Plan, err error) {
+	if k.URL == "" {
+		return p, errNoStore
+	}
+	own, err := k.readRow(ctx)
+	if err != nil {
+		return p, err
+	}
+	p = Plan{APIVersion: "forgeyard.dev/v1", Kind: "StoreRecovery", ClusterID: k.Self.Cluster, Node: k.Self.Name, Site: own.Site}
+	surveyor := Surveyor{Cluster: k.Self.Cluster, URL: k.URL, Processes: k.Processes}
+	p.Store, err = surveyor.lookAtStore(ctx, store.Inspection{SystemIdentifier: own.System, Name: own.Database}, patience)
+	var cause *cluster.Error
+	if p.Empty = errors.As(err, &cause) && cause == errEmpty; p.Empty { // not errors.Is: an outage has the same code
+		err = nil
+	}
+	p.Needed = p.Store.Site != own.Site
+	return p, err
+}
+
+// Recover makes the store this site's. A repetition changes nothing.
+func (k *Keeper) Recover(ctx context.Context, req Request) (Plan, error) {
+	if !strings.EqualFold(strings.TrimSpace(req.Confirm), k.Self.Cluster.String()) {
+		return Plan{}, errUnconfirmed
+	}
+	p, err := k.plan(ctx, Patience)
+	if err != nil || !p.Needed {
+		return p, err
+	}
+	if err := p.Store.Refusal(Choices{TakeStore: req.TakeStore}); err != nil {
+		return p, err
+	}
+	blobs, err := artifact.Open(ctx, k.URL, k.Self.Cluster, artifact.Options{}) // without a Site, so it claims
+	if err != nil {
+		return p, err
+	}
+	defer blobs.Close()
+	notes, notesErr := artifact.NotesIn(blobs)
+	kept, keptErr := artifact.KeptIn(blobs)
+	if err := errors.Join(notesErr, keptErr); err != nil {
+		return p, err
+	}
+	// The first use makes the kept area's directories, which daemons that knew the lost store take for granted.
+	if _, err := kept.Stat(ctx, artifact.Digest{}); !errors.Is(err, artifact.ErrMissing) && err != nil {
+		return p, err
+	}
+	err = k.name(ctx, notes, p.Site, record{Highest: p.Store.Highest})
+	p.Done = err == nil
+	return p, err
+}
+
+// Routes returns the plan and the recovery. They work on the store as this daemon sees it.
+func (k *Keeper) Routes() []access.Route {
+	plan := func(w http.ResponseWriter, r *http.Request) {
+		p, err := k.plan(r.Context(), Glance)
+		reply(w, p, err)
+	}
+	return []access.Route{
+		{Method: http.MethodGet, Pattern: Path, Permission: access.ClusterRecover, Handler: http.HandlerFunc(plan)},
+		{Method: http.MethodPost, Pattern: Path, Permission: access.ClusterRecover, StepUp: true, Audit: "cluster.recover_store", Handler: http.HandlerFunc(k.serve)},
+	}
+}
+
+func (k *Keeper) serve(w http.ResponseWriter, r *http.Request) {
+	var req Request
+	if err := access.ReadJSON(w, r, &req); err != nil {
+		access.WriteError(w, err)
+		return
+	}
+	p, err := k.Recover(r.Context(), req)
+	was := "no site"
+	if p.Store.Site.Generation != 0 {
+		was = p.Store.Site.String()
+	}
+	if p.Done {
+		access.Describe(r.Context(), "content store", was+" -> "+p.Site.String())
+	}
+	reply(w, p, err)
+}
+
+func reply(w http.ResponseWriter, p Plan, err error) {
+	if err != nil {
+		access.WriteError(w, err)
+		return
+	}
+	access.WriteJSON(w, http.StatusOK, p)
+}

@@ -1,0 +1,219 @@
+// Package storesite keeps two sites of one cluster, such as the living one and a restored dump, from sharing a content
+// store. The store's note "site" names the one database and generation that may delete in it, and running daemons
+// answer whoever asks through the store whether it is in use.
+//
+// This file: a daemon's part, which decides about claiming and deleting.
+package storesite
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"sync/atomic"
+	"time"
+
+	"github.com/forgeyard/forgeyard/cluster"
+	"github.com/forgeyard/forgeyard/fsm"
+	"github.com/forgeyard/forgeyard/roles/artifact"
+	"github.com/forgeyard/forgeyard/roles/store"
+	"github.com/forgeyard/forgeyard/transport/tasks"
+)
+
+const siteNote = "site"
+
+const (
+	databaseTimeout = 2 * time.Second
+	// aloneFor is how long the silence of other sites is trusted, so that a collection does not ask for every batch.
+	aloneFor = time.Minute
+)
+
+// ErrOtherSite means that this site must delete nothing in its store.
+var ErrOtherSite = &cluster.Error{
+	Kind: cluster.MembershipConflict, Code: "FY-CAS-020", Message: "the content store is not this site's alone, so nothing is deleted in it",
+	Hint: "if this is a copy of a site, stop it and give it a store of its own; if it is the only site: forgeyard cluster recover store",
+}
+
+// Site is a database in one generation.
+type Site struct {
+	System     int64          `json:"system_identifier,string"`
+	Database   string         `json:"database"`
+	Generation fsm.Generation `json:"generation"`
+}
+
+func (s Site) String() string {
+	return fmt.Sprintf("database %.64q of PostgreSQL system %d in generation %d", s.Database, s.System, s.Generation)
+}
+
+// record is the note "site". Its zero value stands for a store without the note.
+type record struct {
+	Site
+	// Highest is above Generation once an operator has given the store back to an earlier generation.
+	Highest fsm.Generation `json:"highest_generation"`
+}
+
+// readNote leaves into unchanged when the note is missing or damaged. Either way it names nobody.
+func readNote[T record | question | answer](ctx context.Context, notes artifact.Notes, name string, into *T) error {
+	text, err := notes.ReadNote(ctx, name)
+	var note T
+	if json.Unmarshal(text, &note) == nil {
+		*into = note
+	}
+	return err
+}
+
+func writeNote[T record | question | answer](ctx context.Context, notes artifact.Notes, name string, note T) error {
+	text, err := json.Marshal(note)
+	if err != nil {
+		return err
+	}
+	return notes.WriteNote(ctx, name, append(text, '\n'))
+}
+
+// Keeper is the artifact.Site of a daemon.
+type Keeper struct {
+	DB   *store.Store
+	Self cluster.Identity
+	View func() cluster.View
+	URL  string // cas.url
+
+	notes artifact.Notes
+	alone atomic.Pointer[time.Time] // when other sites were last asked for and none answered
+}
+
+// Open opens the store under this site's rules.
+func (k *Keeper) Open(ctx context.Context, opts artifact.Options) (s artifact.Store, err error) {
+	opts.Site = k
+	if s, err = artifact.Open(ctx, k.URL, k.Self.Cluster, opts); err != nil {
+		return nil, err
+	}
+	k.notes, err = artifact.NotesIn(s)
+	return s, err
+}
+
+// Earlier releases did not set had_store; the rows that name blobs tell it instead.
+const claimSQL = `
+UPDATE coordination.content_store SET claim_generation = (SELECT generation FROM coordination.cluster)
+ WHERE NOT (had_store OR EXISTS (SELECT FROM forge.log_chunks) OR EXISTS (SELECT FROM forge.artifacts) OR EXISTS (SELECT FROM forge.releases)
+            OR EXISTS (SELECT FROM forge.deploy_targets WHERE revision <> '') OR EXISTS (SELECT FROM forge.runs WHERE source IS NOT NULL))`
+
+// MayClaim implements artifact.Site. Its errors are retryable, so the daemon starts and stays in the quorum.
+func (k *Keeper) MayClaim(ctx context.Context) error {
+	ctx, cancel := context.WithTimeout(ctx, databaseTimeout)
+	defer cancel()
+	first, err := k.DB.Exec(ctx, claimSQL)
+	if err != nil {
+		return artifact.ErrUnavailable.Wrap(err, "the content store has no marker: is it mounted? PostgreSQL cannot say whether this cluster has had a store")
+	}
+	if first.RowsAffected() > 0 {
+		return nil
+	}
+	missing := artifact.ErrUnavailable.Wrap(nil, "the content store has no marker, and this cluster has had a store: is it mounted?")
+	missing.Hint = "mount it, or correct cas.url; if it is lost for good, begin an empty one: forgeyard cluster recover store"
+	return missing
+}
+
+// row is what the database knows of itself and its store.
+type row struct {
+	Site
+	hadStore, mayClaim bool
+}
+
+func (k *Keeper) readRow(ctx context.Context) (r row, err error) {
+	ctx, cancel := context.WithTimeout(ctx, databaseTimeout)
+	defer cancel()
+	err = k.DB.QueryRow(ctx, `SELECT coordination.system_identifier(), current_database()::text, c.generation, s.had_store, s.claim_generation = c.generation
+		FROM coordination.cluster c, coordination.content_store s`).Scan(&r.System, &r.Database, &r.Generation, &r.hadStore, &r.mayClaim)
+	return r, err
+}
+
+// Owns returns ErrOtherSite unless the store names this site. It first writes the name if the database has the right to.
+func (k *Keeper) Owns(ctx context.Context) error {
+	own, err := k.readRow(ctx) // before the note, which another daemon writes before it gives up the right
+	if err != nil {
+		return err
+	}
+	var found record
+	if err := readNote(ctx, k.notes, siteNote, &found); err != nil {
+		return err
+	}
+	switch {
+	case found.Site == own.Site && own.hadStore && !own.mayClaim:
+		return nil
+	case found.Site == own.Site:
+		return k.remember(ctx, own.Site)
+	case own.mayClaim && found.Highest < own.Generation:
+		return k.name(ctx, k.notes, own.Site, found)
+	case found.Generation == 0:
+		return ErrOtherSite.Wrap(nil, "the content store names no site, and this site is %s; nothing is deleted in it", own.Site)
+	}
+	return ErrOtherSite.Wrap(nil, "the content store names %s, and this site is %s; nothing is deleted in it", found.Site, own.Site)
+}
+
+func (k *Keeper) name(ctx context.Context, notes artifact.Notes, own Site, found record) error {
+	if err := writeNote(ctx, notes, siteNote, record{Site: own, Highest: max(own.Generation, found.Highest)}); err != nil {
+		return err
+	}
+	return k.remember(ctx, own)
+}
+
+// remember gives up the right to claim, or a dump of this database would carry it to another site.
+func (k *Keeper) remember(ctx context.Context, own Site) error {
+	_, err := k.DB.Exec(ctx, "UPDATE coordination.content_store SET had_store = true, claim_generation = CASE WHEN claim_generation > $1 THEN claim_generation ELSE 0 END", int64(own.Generation))
+	return err
+}
+
+// MayDelete implements artifact.Site. The note cannot tell clones of whole machines apart, nor see a site that was
+// down while this one took the store, so other sites are asked too.
+func (k *Keeper) MayDelete(ctx context.Context) error {
+	if err := k.Owns(ctx); err != nil {
+		return err
+	}
+	if at := k.alone.Load(); at != nil && time.Since(*at) < aloneFor {
+		return nil
+	}
+	user, err := ask(ctx, k.notes, k.Processes, Patience)
+	if err != nil {
+		return err
+	}
+	if user != "" {
+		return ErrOtherSite.Wrap(nil, "%s of another site uses the content store too; nothing is deleted in it", user)
+	}
+	now := time.Now()
+	k.alone.Store(&now)
+	return nil
+}
+
+// Processes are the daemons of this site.
+func (k *Keeper) Processes() []fsm.IncarnationID {
+	all := []fsm.IncarnationID{k.Self.Incarnation}
+	for _, m := range k.View().Members {
+		all = append(all, m.Incarnation)
+	}
+	return all
+}
+
+// Follow writes this site's name into the store at the start and after each recovery, until ctx ends.
+func (k *Keeper) Follow(ctx context.Context) {
+	settled := ^fsm.Generation(0) // so the first look does not wait for a view
+	everySecond(ctx, func() {
+		if generation := k.View().Generation; generation != settled {
+			if err := k.Owns(ctx); err == nil || errors.Is(err, ErrOtherSite) { // which is a finding
+				settled = generation
+			}
+		}
+	})
+}
+
+func everySecond(ctx context.Context, do func()) {
+	tick := tasks.NewTicker(time.Second)
+	defer tick.Stop()
+	for {
+		do()
+		select {
+		case <-ctx.Done():
+			return
+		case <-tick.C:
+		}
+	}
+}

@@ -1,0 +1,184 @@
+// Two sites and one store, on real databases and in both kinds of store.
+
+package storesite
+
+import (
+	"context"
+	"os"
+	"path/filepath"
+	"strings"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/jackc/pgx/v5"
+	"github.com/stretchr/testify/require"
+
+	"github.com/forgeyard/forgeyard/cluster"
+	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/pointers"
+	"github.com/forgeyard/forgeyard/fsm"
+	"github.com/forgeyard/forgeyard/roles/artifact"
+	"github.com/forgeyard/forgeyard/roles/release"
+	"github.com/forgeyard/forgeyard/roles/release/model"
+	"github.com/forgeyard/forgeyard/roles/store"
+	"github.com/forgeyard/forgeyard/testkit/pgtest"
+	"github.com/forgeyard/forgeyard/testkit/s3test"
+)
+
+type site struct {
+	*Keeper
+	t     *testing.T
+	super string
+	blobs artifact.Store
+}
+
+// newSite makes a database of the cluster. restored makes it one that has had a store, as a dump of a site is.
+func newSite(t *testing.T, id fsm.ClusterID, url string, restored bool) *site {
+	pg := pgtest.New(t)
+	db, err := store.Open(t.Context(), store.Config{Owner: pg.Owner, App: pg.App, Cluster: id, Name: "test"})
+	require.NoError(t, err)
+	t.Cleanup(db.Close)
+	require.NoError(t, db.Migrate(t.Context()))
+	s := &site{t: t, super: pg.Super, Keeper: &Keeper{
+		DB: db, URL: url, View: func() cluster.View { return cluster.View{} },
+		Self: cluster.Identity{Cluster: id, Name: "node-a", Incarnation: cluster.NewIncarnationID()},
+	}}
+	if restored {
+		s.exec("UPDATE coordination.content_store SET had_store = true, claim_generation = 0")
+	}
+	return s
+}
+
+func (s *site) exec(sql string) {
+	c, err := pgx.Connect(s.t.Context(), s.super)
+	require.NoError(s.t, err)
+	defer c.Close(s.t.Context())
+	_, err = c.Exec(s.t.Context(), sql)
+	require.NoError(s.t, err)
+}
+
+func (s *site) open() *site {
+	blobs, err := s.Open(s.t.Context(), artifact.Options{})
+	require.NoError(s.t, err)
+	s.t.Cleanup(func() { require.NoError(s.t, blobs.Close()) })
+	s.blobs = blobs
+	return s
+}
+
+// live answers other sites until stop is called.
+func (s *site) live() (stop func()) {
+	ctx, cancel := context.WithCancel(s.t.Context())
+	var running sync.WaitGroup
+	running.Go(func() { s.Answer(ctx) })
+	stop = func() { cancel(); running.Wait() }
+	s.t.Cleanup(stop)
+	return stop
+}
+
+func (s *site) recoverDatabase(publishers pointers.Publishers, patience time.Duration, c Choices) (fsm.Generation, error) {
+	db, err := s.DB.Inspect(s.t.Context())
+	require.NoError(s.t, err)
+	survey := Surveyor{Cluster: s.Self.Cluster, URL: s.URL, Publishers: publishers, Processes: s.Processes}.Survey(s.t.Context(), db, patience)
+	next, err := survey.Next(db.Generation, c)
+	if err != nil {
+		return 0, err
+	}
+	return next, survey.Recover(s.t.Context(), s.DB, db.Generation, next, c)
+}
+
+func TestASecondSiteNeitherRecoversNorDeletes(t *testing.T) {
+	t.Setenv("AWS_ACCESS_KEY_ID", "test")
+	t.Setenv("AWS_SECRET_ACCESS_KEY", "test")
+	t.Setenv("AWS_EC2_METADATA_DISABLED", "true")
+	for kind, url := range map[string]string{"file": "file://" + t.TempDir(), "s3": s3test.New(t).URL} {
+		t.Run(kind, func(t *testing.T) {
+			ctx, id := t.Context(), cluster.NewClusterID()
+			living := newSite(t, id, url, false).open()
+			require.NoError(t, living.Owns(ctx))
+			stop := living.live()
+
+			drill := newSite(t, id, url, true).open()
+			require.ErrorIs(t, artifact.MayDelete(ctx, drill.blobs), ErrOtherSite)
+			_, err := drill.recoverDatabase(nil, Patience, Choices{})
+			require.ErrorIs(t, err, errInUse)
+			_, err = drill.Recover(ctx, Request{Confirm: id.String()})
+			require.ErrorIs(t, err, errInUse)
+			require.NoError(t, living.Owns(ctx))
+
+			_, err = drill.recoverDatabase(nil, Patience, Choices{TakeStore: true})
+			require.NoError(t, err)
+			require.NoError(t, drill.Owns(ctx))
+			require.ErrorIs(t, artifact.MayDelete(ctx, living.blobs), ErrOtherSite)
+			require.ErrorContains(t, artifact.MayDelete(ctx, drill.blobs), "of another site uses the content store too")
+			stop()
+			require.NoError(t, artifact.MayDelete(ctx, drill.blobs))
+		})
+	}
+}
+
+func TestTwoRecoveriesFromOneDump(t *testing.T) {
+	ctx, id, url := t.Context(), cluster.NewClusterID(), "file://"+t.TempDir()
+	require.NoError(t, newSite(t, id, url, false).open().Owns(ctx))
+	for _, want := range []fsm.Generation{2, 3} {
+		s := newSite(t, id, url, true).open()
+		got, err := s.recoverDatabase(nil, Glance, Choices{})
+		require.NoError(t, err)
+		require.Equal(t, want, got, "the generation is above the one that the store names")
+		require.NoError(t, s.Owns(ctx))
+	}
+
+	s := newSite(t, id, url, true).open()
+	s.exec("INSERT INTO forge.channels (project, name, publishers) VALUES ('app', 'stable', '{downloads}')")
+	downloads := release.Directory(t.TempDir())
+	require.NoError(t, downloads.SwapPointer(ctx, model.Pointer{Project: "app", Channel: "stable", Cluster: id.String(), Generation: 7}, ""))
+	publishers := pointers.Publishers{"downloads": downloads}
+	for _, bad := range []fsm.Generation{7, 1 << 63} {
+		_, err := s.recoverDatabase(publishers, lookEvery, Choices{Generation: bad})
+		require.ErrorIs(t, err, errGeneration)
+	}
+	got, err := s.recoverDatabase(publishers, Glance, Choices{})
+	require.NoError(t, err)
+	require.EqualValues(t, 8, got, "and above the publishers'")
+	got, err = s.recoverDatabase(publishers, lookEvery, Choices{Generation: 20})
+	require.NoError(t, err)
+	require.EqualValues(t, 20, got)
+}
+
+// A store of the previous release names no site, and its daemons answer no question.
+func TestAStoreOfThePreviousRelease(t *testing.T) {
+	ctx, id, dir := t.Context(), cluster.NewClusterID(), t.TempDir()
+	require.NoError(t, os.WriteFile(filepath.Join(dir, "cluster"), []byte(id.String()+"\n"), 0o600))
+	drill := newSite(t, id, "file://"+dir, false).open()
+	_, err := drill.recoverDatabase(nil, Glance, Choices{})
+	require.NoError(t, err)
+	require.ErrorIs(t, artifact.MayDelete(ctx, drill.blobs), ErrOtherSite)
+	require.NoError(t, newSite(t, id, "file://"+dir, false).open().Owns(ctx), "the upgraded site names itself")
+}
+
+func TestAnEmptyPlaceIsClaimedOnlyOnce(t *testing.T) {
+	for name, history := range map[string]string{
+		"this release":         "UPDATE coordination.content_store SET had_store = true",
+		"the previous release": `INSERT INTO forge.releases (project, version, files, created_by) VALUES ('app', '1', '[{}]', 'test')`,
+	} {
+		t.Run(name, func(t *testing.T) {
+			ctx, dir := t.Context(), t.TempDir()
+			s := newSite(t, cluster.NewClusterID(), "file://"+dir, false)
+			s.exec(history)
+			_, err := s.open().blobs.Put(ctx, strings.NewReader("log"), artifact.Want{})
+			require.ErrorContains(t, err, "is it mounted?")
+			require.True(t, artifact.Retryable(err))
+			_, err = s.Recover(ctx, Request{Confirm: "another"})
+			require.ErrorIs(t, err, errUnconfirmed)
+			written, err := os.ReadDir(dir)
+			require.NoError(t, err)
+			require.Empty(t, written)
+
+			plan, err := s.Recover(ctx, Request{Confirm: s.Self.Cluster.String()})
+			require.NoError(t, err)
+			require.True(t, plan.Empty && plan.Done)
+			_, err = s.blobs.Put(ctx, strings.NewReader("log"), artifact.Want{})
+			require.NoError(t, err)
+			require.NoError(t, s.Owns(ctx))
+		})
+	}
+}

@@ -1,0 +1,181 @@
+// What a recovery learns outside its database: whether the store is in use, and which generations were used before.
+
+package storesite
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"sync"
+	"time"
+
+	"github.com/forgeyard/forgeyard/cluster"
+	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/pointers"
+	"github.com/forgeyard/forgeyard/fsm"
+	"github.com/forgeyard/forgeyard/migrations/mutant"
+	"github.com/forgeyard/forgeyard/roles/artifact"
+	"github.com/forgeyard/forgeyard/roles/store"
+)
+
+// maxGeneration leaves room for later recoveries, and is exact in every JSON reader.
+const maxGeneration = 1 << 53
+
+var (
+	errInUse = &cluster.Error{
+		Kind: cluster.MembershipConflict, Code: "FY-RECOVER-008", Message: "another site uses the content store; nothing was changed",
+		Hint: "for a drill, give this site its own cas.url and publishers; to replace the other site, stop it, or add --take-store",
+	}
+	errGeneration = &cluster.Error{
+		Kind: cluster.MembershipConflict, Code: "FY-RECOVER-009", Message: "the generation cannot be used; nothing was changed",
+		Hint: "name a higher one, or leave --generation out",
+	}
+	errAskedTwice = errInUse.Wrap(nil, "somebody else asked at the same time whether the content store is in use; nothing was changed, so try again")
+	errEmpty      = artifact.ErrUnavailable.Wrap(nil, "the content store has no marker: is it mounted?")
+)
+
+// Choices are the operator's word in a recovery.
+type Choices struct {
+	Generation fsm.Generation `json:"generation,omitempty"` // 0: the next free one
+	TakeStore  bool           `json:"take_store,omitempty"` // although another site may use it
+}
+
+// Surveyor looks at the places that a site shares with its earlier and other selves.
+type Surveyor struct {
+	Cluster    fsm.ClusterID
+	URL        string // cas.url; "" when there is no store
+	Publishers pointers.Publishers
+	Processes  func() []fsm.IncarnationID // of this site; nil when none runs
+}
+
+// Survey is what a Surveyor found.
+type Survey struct {
+	Site    Site           `json:"site,omitzero"`       // that the store names
+	InUseBy string         `json:"in_use_by,omitempty"` // a daemon of another site
+	Highest fsm.Generation `json:"highest_generation"`  // in the store and the publishers
+	Notes   []string       `json:"notes,omitempty"`
+
+	readable bool
+	asked    error // why the answer to "in use?" is not known although the store is readable
+}
+
+// onlyLooking is the artifact.Site of a look at a store.
+type onlyLooking struct{}
+
+func (onlyLooking) MayClaim(context.Context) error  { return errEmpty }
+func (onlyLooking) MayDelete(context.Context) error { return ErrOtherSite }
+
+// Survey changes nothing that lasts. A place that does not answer is a note: a disaster may have taken it too.
+func (s Surveyor) Survey(ctx context.Context, db store.Inspection, patience time.Duration) Survey {
+	timeout := patience + time.Second
+	if patience >= Patience {
+		timeout = 6 * patience
+	}
+	ctx, cancel := context.WithTimeout(ctx, timeout)
+	defer cancel()
+	var found []pointers.Pointer
+	var wg sync.WaitGroup
+	wg.Go(func() { found = s.Publishers.Read(ctx, db.Channels) })
+	out, err := s.lookAtStore(ctx, db, patience)
+	wg.Wait()
+	switch {
+	case err != nil:
+		out.Notes = append(out.Notes, fmt.Sprintf("the content store cannot be read (%v). Once it can, or to begin an empty one: forgeyard cluster recover store", err))
+	case out.readable && out.Site.Generation == 0:
+		out.Notes = append(out.Notes, "the content store names no site, so a site of an earlier release may use it. If none does, afterwards: forgeyard cluster recover store")
+	}
+	silent := map[string]bool{}
+	for _, p := range found {
+		if p.Err == nil && p.Found.Cluster == s.Cluster.String() {
+			out.Highest = max(out.Highest, p.Found.Generation)
+		} else if p.Err != nil && !silent[p.Publisher] {
+			silent[p.Publisher] = true
+			out.Notes = append(out.Notes, fmt.Sprintf("publisher %s cannot be read (%v). If it has seen a later generation, name one above it with --generation", p.Publisher, p.Err))
+		}
+	}
+	return out
+}
+
+func (s Surveyor) lookAtStore(ctx context.Context, db store.Inspection, patience time.Duration) (out Survey, err error) {
+	if s.URL == "" {
+		return out, nil
+	}
+	blobs, err := artifact.Open(ctx, s.URL, s.Cluster, artifact.Options{Site: onlyLooking{}})
+	if err != nil {
+		return out, err
+	}
+	defer blobs.Close()
+	notes, err := artifact.NotesIn(blobs)
+	if err != nil {
+		return out, err
+	}
+	var found record
+	if err := readNote(ctx, notes, siteNote, &found); err != nil {
+		return out, err
+	}
+	out = Survey{Site: found.Site, Highest: found.Highest, readable: true}
+	if mutant.Planted(mutant.GenerationReused) {
+		out.Highest = 0
+	}
+	if patience >= Patience && (found.System != db.SystemIdentifier || found.Database != db.Name) {
+		patience *= 2 // a second site is likely, and its daemons may be busy
+	}
+	own := s.Processes
+	if own == nil {
+		own = func() []fsm.IncarnationID { return nil }
+	}
+	out.InUseBy, out.asked = ask(ctx, notes, own, patience)
+	return out, nil
+}
+
+// Refusal is why the store may not be taken; nil when it may.
+func (s Survey) Refusal(c Choices) error {
+	switch {
+	case c.TakeStore:
+		return nil
+	case s.InUseBy != "":
+		return errInUse.Wrap(nil, "the content store is in use: %s of another site answered through it; nothing was changed", s.InUseBy)
+	case s.asked != nil && !errors.Is(s.asked, errInUse):
+		return errInUse.Wrap(s.asked, "whether another site uses the content store could not be asked; nothing was changed")
+	}
+	return s.asked
+}
+
+// Detail ends the audit record of a recovery that took a store in use.
+func (s Survey) Detail() string {
+	if s.InUseBy == "" {
+		return ""
+	}
+	return "; the content store was taken from " + s.InUseBy + " of another site"
+}
+
+// Next chooses the new generation. known is the highest one in Raft and the database.
+func (s Survey) Next(known fsm.Generation, c Choices) (fsm.Generation, error) {
+	used := max(known, s.Highest)
+	next := cmp.Or(c.Generation, used+1)
+	switch {
+	case next <= used:
+		return 0, errGeneration.Wrap(nil, "generation %d is not above %d, which was used before; nothing was changed", next, used)
+	case next > maxGeneration:
+		tooHigh := errGeneration.Wrap(nil, "generation %d is above the limit of %d; nothing was changed", next, uint64(maxGeneration))
+		tooHigh.Hint = "name a lower one with --generation"
+		return 0, tooHigh
+	}
+	return next, nil
+}
+
+// Recover makes db the database of the new generation. If the store was found free, or the operator takes it, the
+// first daemon of that generation writes its name there.
+func (s Survey) Recover(ctx context.Context, db *store.Store, from, to fsm.Generation, c Choices) error {
+	if err := s.Refusal(c); err != nil {
+		return err
+	}
+	var claim fsm.Generation
+	if c.TakeStore || s.Site.Generation != 0 {
+		claim = to
+	}
+	if err := db.AllowStoreClaim(ctx, claim); err != nil {
+		return err
+	}
+	return db.Recover(ctx, from, to)
+}

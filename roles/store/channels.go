@@ -1,0 +1,42 @@
+// The channels of releases, for those who compare them with the publishers' pointers.
+
+package store
+
+import (
+	"context"
+
+	"github.com/jackc/pgx/v5"
+)
+
+// Channel is what the database expects a channel's pointers to say.
+type Channel struct {
+	Project, Name string
+	Publishers    []string
+	Version       string   // "" before the first promotion
+	Promotion     string   // that published Version
+	PublishedTo   []string // the publishers of that promotion; one that was added since has no pointer yet
+	Latest        string   // the newest promotion that has reached the publishers, whatever became of it
+	Moving        bool     // a promotion may be moving the pointers now
+}
+
+const channelsSQL = `
+SELECT c.project, c.name, c.publishers, coalesce(c.version, ''), coalesce(p.id, ''),
+       ARRAY(SELECT x.publisher::text FROM forge.publications x WHERE x.promotion_id = p.id AND x.state = 'Published'),
+       coalesce(latest.id, ''), coalesce(latest.state = 'Promoting', false)
+  FROM forge.channels c
+  LEFT JOIN forge.promotions p ON (p.project, p.channel, p.seq) = (c.project, c.name, c.seq) AND p.state = 'Published'
+  LEFT JOIN LATERAL (SELECT l.id, l.state FROM forge.promotions l WHERE (l.project, l.channel) = (c.project, c.name) AND l.seq IS NOT NULL
+                      ORDER BY l.ordinal DESC LIMIT 1) latest ON true
+ ORDER BY c.project, c.name`
+
+// Channels lists every channel.
+func (s *Store) Channels(ctx context.Context) ([]Channel, error) {
+	return collectChannels(s.Query(ctx, channelsSQL))
+}
+
+func collectChannels(rows pgx.Rows, err error) ([]Channel, error) {
+	if err != nil {
+		return nil, err
+	}
+	return pgx.CollectRows(rows, pgx.RowToStructByPos[Channel])
+}
