@@ -18,6 +18,7 @@ const methodProgress = "progress"
 
 const (
 	askTimeout      = 300 * time.Millisecond
+	startTimeout    = time.Second // for telling the voters of a start
 	databaseTimeout = 2 * time.Second
 	tellEvery       = 250 * time.Millisecond // at most
 	retryEvery      = 2 * time.Second
@@ -82,10 +83,14 @@ func (w *Witness) count() bool {
 // Run asks the witnesses and keeps them informed until ctx ends. While the view stands still it sends nothing.
 func (w *Witness) Run(ctx context.Context) error {
 	var wg sync.WaitGroup
-	wg.Go(func() { w.follow(ctx, w.tellPeers()) })
+	wg.Go(func() { w.follow(ctx, w.tellPeers(askTimeout)) })
 	if w.readDatabase(ctx) {
 		var told store.NodeProgress
 		w.follow(ctx, func(ctx context.Context, now store.NodeProgress) bool {
+			if now.Founded != 0 && told.Founded == 0 {
+				// The voters hear of a start first. A start that only PostgreSQL knew would go unnoticed while it is away.
+				w.tellPeers(startTimeout)(ctx, now)
+			}
 			ctx, cancel := context.WithTimeout(ctx, databaseTimeout)
 			defer cancel()
 			if now != told && now.Founded != 0 && w.cfg.Store.RecordProgress(ctx, w.node.Self().Node, now) != nil {
@@ -127,12 +132,15 @@ func (w *Witness) follow(ctx context.Context, tell func(context.Context, store.N
 	defer unsubscribe()
 	for ctx.Err() == nil {
 		var retry <-chan time.Time
-		if !tell(ctx, w.progress()) {
+		now := w.progress()
+		if !tell(ctx, now) {
 			retry = time.After(retryEvery)
 		}
-		select {
-		case <-ctx.Done():
-		case <-time.After(tellEvery):
+		if now.Founded != 0 || retry != nil { // the start itself is told without a pause
+			select {
+			case <-ctx.Done():
+			case <-time.After(tellEvery):
+			}
 		}
 		select {
 		case <-ctx.Done():
@@ -143,10 +151,10 @@ func (w *Witness) follow(ctx context.Context, tell func(context.Context, store.N
 }
 
 // tellPeers returns a function that tells each voter what it has not heard yet.
-func (w *Witness) tellPeers() func(context.Context, store.NodeProgress) bool {
+func (w *Witness) tellPeers(timeout time.Duration) func(context.Context, store.NodeProgress) bool {
 	told := map[fsm.NodeID]store.NodeProgress{}
 	return func(ctx context.Context, now store.NodeProgress) bool {
-		ctx, cancel := context.WithTimeout(ctx, askTimeout)
+		ctx, cancel := context.WithTimeout(ctx, timeout)
 		defer cancel()
 		members := w.node.View().Members
 		failed := make([]bool, len(members))
