@@ -14,6 +14,7 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/forgeyard/forgeyard/cluster"
+	"github.com/forgeyard/forgeyard/fsm"
 	"github.com/forgeyard/forgeyard/transport/tasks"
 )
 
@@ -30,7 +31,7 @@ type Views interface {
 }
 
 // Projector writes one event for each fact of the view: a leadership, a role's
-// grant or release, a member's state, an exclusive operation, a maintenance
+// grant or release, a member's state or removal, an exclusive operation, a maintenance
 // state. The event's id is made from the fact, so a fact is told once, by
 // whichever leader sees it first. Views coalesce: a grant that was replaced
 // before any leader looked is not told.
@@ -63,6 +64,8 @@ func (p *Projector) Run(ctx context.Context) error {
 			if err := p.project(ctx, p.views.View()); err != nil && ctx.Err() == nil {
 				p.log.Debug("coordination events wait for PostgreSQL", "err", err)
 			}
+		} else {
+			clear(p.told) // another leader may tell of a member's state in between
 		}
 		select {
 		case <-ctx.Done():
@@ -73,11 +76,17 @@ func (p *Projector) Run(ctx context.Context) error {
 	}
 }
 
-// Both rows or none: an id that is there already has told its event.
+// Both rows or none: an id that is there already has told its event. A member can return to an earlier state, so
+// its fact is compared with the last one told of it, and a repetition gets the view's index ($2) into its id.
 const projectSQL = `
 WITH fresh AS (
   INSERT INTO coordination.events (id, kind, data)
-  SELECT e.id, e.kind, e.data FROM jsonb_to_recordset($1::jsonb) AS e(id text, kind text, data jsonb)
+  SELECT CASE WHEN e.kind = 'member.changed' AND EXISTS (SELECT FROM coordination.events WHERE id = e.id) THEN e.id || '/' || $2::bigint ELSE e.id END,
+         e.kind, CASE WHEN e.member IS NULL THEN e.data ELSE jsonb_strip_nulls(jsonb_build_object('name', last.data->'name', 'index', $2::bigint)) || e.data END
+    FROM jsonb_to_recordset($1::jsonb) AS e(id text, kind text, data jsonb, member text)
+    LEFT JOIN LATERAL (SELECT id, data FROM coordination.events WHERE id > e.member AND id < e.member || '~'
+                        ORDER BY at DESC, (data->>'index')::bigint DESC LIMIT 1) last ON true
+   WHERE e.kind <> 'member.changed' OR last.id IS NULL OR NOT starts_with(last.id, e.id) AND coalesce((last.data->>'index')::bigint, 0) <= $2::bigint
   ON CONFLICT (id) DO NOTHING RETURNING id, kind, data)
 INSERT INTO forge.outbox (kind, data) SELECT kind, data FROM fresh ORDER BY id`
 
@@ -87,9 +96,10 @@ const seenSQL = `UPDATE coordination.events SET seen_at = (SELECT coordination.c
 
 // fact is one thing that a view shows.
 type fact struct {
-	ID   string         `json:"id"`
-	Kind string         `json:"kind"`
-	Data map[string]any `json:"data"`
+	ID     string         `json:"id"`
+	Kind   string         `json:"kind"`
+	Data   map[string]any `json:"data"`
+	Member string         `json:"member,omitempty"` // how the ids of this member's states begin
 }
 
 func (p *Projector) project(ctx context.Context, v cluster.View) error {
@@ -110,7 +120,7 @@ func (p *Projector) project(ctx context.Context, v cluster.View) error {
 		}
 		err = p.db.Batch(ctx, func(b *pgx.Batch) {
 			if len(fresh) > 0 {
-				b.Queue(projectSQL, rows)
+				b.Queue(projectSQL, rows, int64(v.Index))
 			}
 			if due {
 				b.Queue(seenSQL, slices.Collect(maps.Keys(told)))
@@ -155,9 +165,13 @@ func facts(v cluster.View) []fact {
 			Data: map[string]any{"role": r.Role.String(), "epoch": r.Epoch, "node": r.Node, "code": r.Code, "reason": r.Reason, "generation": generation},
 		})
 	}
+	member := func(n fsm.NodeID) string { return fmt.Sprintf("member/%d/%s/", generation, n) }
+	for _, n := range v.RemovedIDs {
+		out = append(out, fact{ID: "removed/" + n.String(), Kind: "member.removed", Member: member(n), Data: map[string]any{"node": n}})
+	}
 	for _, m := range v.Members {
 		out = append(out, fact{
-			ID: fmt.Sprintf("member/%d/%s/%s/%s/%s", generation, m.Node, m.Incarnation, m.Role, m.State), Kind: "member.changed",
+			ID: fmt.Sprintf("%s%s/%s/%s", member(m.Node), m.Incarnation, m.Role, m.State), Kind: "member.changed", Member: member(m.Node),
 			Data: map[string]any{"node": m.Node, "name": m.Name, "incarnation": m.Incarnation, "role": m.Role.String(), "state": m.State.String(), "build": m.Build},
 		})
 	}
