@@ -25,8 +25,13 @@ const staleSQL = `
 SELECT count(*) FROM forge.dispatch d, coordination.fence f
  WHERE d.state = 'open' AND f.role = 1 AND (d.generation, d.epoch) < (f.generation, f.epoch)`
 
-// CoordinationFacts reads the stored epochs, the fence locks that are held now
-// and the undelivered orders below the scheduler's fence.
+// The events of the leaders are the database's only record of maintenance.
+const maintenanceSQL = `
+SELECT e.data->>'state', (e.data->>'epoch')::bigint FROM coordination.events e, coordination.cluster c
+ WHERE e.id > 'maintenance/' AND e.id < 'maintenance/~' AND (e.data->>'generation')::bigint = c.generation ORDER BY 2 DESC LIMIT 1`
+
+// CoordinationFacts reads the stored epochs, the fence locks that are held now,
+// the undelivered orders below the scheduler's fence, and the recorded maintenance.
 func (s *Store) CoordinationFacts(ctx context.Context) (reconcile.Facts, error) {
 	stored, err := s.HighestEpochs(ctx)
 	if err != nil {
@@ -48,6 +53,17 @@ func (s *Store) CoordinationFacts(ctx context.Context) (reconcile.Facts, error) 
 			return err
 		})
 		b.Queue(staleSQL).QueryRow(func(row pgx.Row) error { return row.Scan(&facts.StaleDispatches) })
+		b.Queue(maintenanceSQL).Query(func(rows pgx.Rows) error {
+			var recorded reconcile.RecordedMaintenance
+			var state string
+			_, err := pgx.ForEachRow(rows, []any{&state, &recorded.Epoch}, func() error {
+				if recorded.State.UnmarshalText([]byte(state)) == nil { // a later build may know more states
+					facts.Maintenance = &recorded
+				}
+				return nil
+			})
+			return err
+		})
 	})
 	if err != nil {
 		return reconcile.Facts{}, fmt.Errorf("read what the database knows of coordination: %w", err)
