@@ -77,6 +77,7 @@ var decoders = map[string]string{
 	"cmd/forgeyard/internal/doctor authorityExpiry": ownDocument, "cmd/forgeyard/internal/doctor verifySnapshot": ownDocument, "roles/store readServer": ownDocument,
 	"cmd/forgeyard/internal/console serveLink": "none: one boolean, read by access.ReadJSON", "cmd/forgeyard/internal/dbrecovery serve": "none: one string, read by access.ReadJSON",
 
+	"cmd/forgeyard/daemon askSymptoms":          ownDocument,
 	"cmd/forgeyard/internal/storesite readNote": ownDocument, "cmd/forgeyard/internal/storesite serve": "none: a string and a boolean, read by access.ReadJSON",
 
 	"cmd/forgeyard/internal/bootwitness handle": "none: a member's request of numbers, read by the CBOR library alone",

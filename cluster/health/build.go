@@ -6,6 +6,7 @@ import (
 	"cmp"
 	"fmt"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/forgeyard/forgeyard/cluster"
@@ -36,8 +37,9 @@ func Build(in Input) ClusterStatus {
 	s.Roles = countRoles(s.RoleRows)
 	var why []string
 	s.Quorum, why = quorum(in, s.Members)
-	s.conclude(in, why)
-	s.Findings = s.findings()
+	symptoms := in.symptoms()
+	s.conclude(in, why, symptoms)
+	s.Findings = s.findings(symptoms)
 	return s
 }
 
@@ -130,7 +132,7 @@ func countRoles(rows []RoleRow) RoleCounts {
 }
 
 // conclude sets the headline and the reasons, the most important one first.
-func (s *ClusterStatus) conclude(in Input, quorumWhy []string) {
+func (s *ClusterStatus) conclude(in Input, quorumWhy []string, symptoms []Finding) {
 	s.Reasons, s.Notes = append([]string{}, quorumWhy...), []string{}
 	switch s.Quorum.Health {
 	case QuorumLost:
@@ -141,6 +143,11 @@ func (s *ClusterStatus) conclude(in Input, quorumWhy []string) {
 		s.Hint = "wait a few seconds and ask again, or ask another node"
 	default:
 		s.Reasons = append(s.Reasons, s.shortcomings()...)
+		for _, f := range symptoms {
+			if f.Severity != SeverityNote {
+				s.Reasons = append(s.Reasons, strings.TrimSuffix(f.Summary+": "+f.Evidence, ": "))
+			}
+		}
 		s.Headline = Healthy
 		if len(s.Reasons) > 0 {
 			s.Headline = Degraded
@@ -168,6 +175,9 @@ func (s *ClusterStatus) conclude(in Input, quorumWhy []string) {
 // shortcomings are what is wrong although there is a quorum.
 func (s *ClusterStatus) shortcomings() []string {
 	var out []string
+	for _, n := range s.PostgreSQL.Missing { // before the roles, which stop because of it
+		out = append(out, n+" cannot write to PostgreSQL")
+	}
 	for _, r := range s.RoleRows {
 		if !r.Unregistered && r.Active != Yes {
 			out = append(out, fmt.Sprintf("%s is not known to be active: %s", r.Role, r.Why))
@@ -180,9 +190,6 @@ func (s *ClusterStatus) shortcomings() []string {
 		if m.Role != fsm.Voter && (m.Health == MemberUnreachable || m.Health == MemberLagging) {
 			out = append(out, fmt.Sprintf("%s is %s: %s", m.Name, m.Health, m.Reason))
 		}
-	}
-	for _, n := range s.PostgreSQL.Missing {
-		out = append(out, n+" cannot write to PostgreSQL")
 	}
 	return out
 }

@@ -47,18 +47,37 @@ const (
 	CodeVoterCount      = "FY-CHECK-008"
 	CodeMemberInTransit = "FY-CHECK-009"
 	CodeUnfit           = "FY-CHECK-010"
+
+	CodeNoAgent          = "FY-CHECK-011"
+	CodeNoAgentFits      = "FY-CHECK-012"
+	CodeSchedulerRefused = "FY-CHECK-013"
+	CodeElections        = "FY-CHECK-014"
+	CodeChannel          = "FY-CHECK-015"
+	CodeStoreSite        = "FY-CHECK-016"
 )
 
 // FromStatus reports whether a status alone shows findings of this kind.
-func (f Finding) FromStatus() bool { return f.Code >= CodeNoQuorum && f.Code <= CodeUnfit }
+func (f Finding) FromStatus() bool { return f.Code >= CodeNoQuorum && f.Code <= CodeStoreSite }
 
 // SortFindings puts the most urgent findings first and keeps the order among equals.
 func SortFindings(list []Finding) {
 	slices.SortStableFunc(list, func(a, b Finding) int { return b.Severity.Rank() - a.Severity.Rank() })
 }
 
-func (s ClusterStatus) findings() []Finding {
-	found := append([]Finding{}, slices.Concat(s.quorumFindings(), s.memberFindings(), s.roleFindings())...)
+// symptoms lists each finding once, although several nodes may report it.
+func (in Input) symptoms() (found []Finding) {
+	all := append(in.Churn(), in.Found...)
+	SortFindings(all)
+	for _, f := range all {
+		if !slices.ContainsFunc(found, func(g Finding) bool { return g.Code == f.Code && g.Subject == f.Subject }) {
+			found = append(found, f)
+		}
+	}
+	return found
+}
+
+func (s ClusterStatus) findings(symptoms []Finding) []Finding {
+	found := append([]Finding{}, slices.Concat(s.quorumFindings(), s.memberFindings(), s.roleFindings(), symptoms)...)
 	if m := s.Maintenance.State; m != fsm.Normal {
 		found = append(found, Finding{
 			Code: CodeMaintenanceOn, Severity: SeverityWarning, Summary: "the cluster is in maintenance: " + m.String(),

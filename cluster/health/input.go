@@ -31,6 +31,9 @@ type Input struct {
 	// to none; zero when it has not looked yet.
 	LeaderSince time.Time
 	Now         time.Time
+	Elections   int // that this node has seen in the last five minutes
+	// Found is what a view cannot show, such as jobs that no agent takes. A warning or failure ends HEALTHY.
+	Found []Finding
 }
 
 // Facts are what only the leader knows, in a form that travels: ages, not times.

@@ -4,6 +4,7 @@ package health
 
 import (
 	"context"
+	"log/slog"
 	"sync"
 	"time"
 
@@ -44,18 +45,21 @@ type Config struct {
 	Probe    func(ctx context.Context, n fsm.NodeID) error
 	Election time.Duration // election timeout; 0 means DefaultElection
 	Now      func() time.Time
+	Logger   *slog.Logger // hears of a lost quorum; may be nil
 }
 
 // Observer is safe for concurrent use.
 type Observer struct {
-	cfg Config
+	cfg  Config
+	lost time.Time // since when the log says that there is no quorum
 
-	mu     sync.Mutex
-	leader fsm.NodeID
-	since  time.Time // of leader; zero before the first look
-	office office    // the last leadership that was seen
-	turns  uint64    // how many were
-	probes map[fsm.NodeID]Probe
+	mu        sync.Mutex
+	leader    fsm.NodeID
+	since     time.Time // of leader; zero before the first look
+	office    office    // the last leadership that was seen
+	turns     uint64    // how many were
+	probes    map[fsm.NodeID]Probe
+	elections elections
 }
 
 // New makes an Observer; it knows more once Run runs.
@@ -69,7 +73,7 @@ func (o *Observer) Run(ctx context.Context) {
 	var probing sync.WaitGroup
 	defer probing.Wait()
 	probing.Go(func() { o.every(ctx, ProbeInterval, o.probeAll) })
-	o.every(ctx, watchInterval, func(context.Context) { o.look() })
+	o.every(ctx, watchInterval, func(context.Context) { o.logQuorum(o.look()) })
 }
 
 func (o *Observer) every(ctx context.Context, d time.Duration, do func(context.Context)) {
@@ -97,6 +101,7 @@ func (o *Observer) look() cluster.View {
 		o.office = now
 		o.turns++
 	}
+	o.elections.see(v, o.cfg.Now())
 	return v
 }
 
@@ -194,7 +199,7 @@ func (o *Observer) Local() Input {
 	}
 	o.mu.Lock()
 	defer o.mu.Unlock()
-	in.LeaderSince = o.since
+	in.LeaderSince, in.Elections = o.since, len(o.elections.at)
 	for _, m := range v.Members {
 		if p, ok := o.probes[m.Node]; ok {
 			in.Probes = append(in.Probes, p)

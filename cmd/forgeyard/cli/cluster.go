@@ -35,14 +35,14 @@ func (a *app) statusCommand() *cobra.Command {
 			if watch {
 				return a.watch(c.Context(), a.fetchStatus)
 			}
-			s, err := a.status(c.Context())
+			s, err := a.bestStatus(c.Context())
 			if err != nil {
 				return err
 			}
-			if err := a.print(statusResult(s)); err != nil {
+			if err := a.print(fleetStatusResult(s)); err != nil {
 				return err
 			}
-			return statusVerdict(s, strict)
+			return statusVerdict(s.ClusterStatus, strict)
 		},
 	}
 	c.Flags().BoolVarP(&watch, "watch", "w", false, "follow changes until Ctrl-C")
@@ -63,13 +63,19 @@ func statusVerdict(s health.ClusterStatus, strict bool) error {
 }
 
 func (a *app) status(ctx context.Context) (s health.ClusterStatus, err error) {
-	err = a.get(ctx, "/v1/cluster/status", &s)
+	err = a.get(ctx, statusPath, &s)
 	return s, err
 }
 
 func (a *app) fetchStatus(ctx context.Context) (any, func(*painter), error) {
-	s, err := a.status(ctx)
-	return s, statusResult(s).draw, err
+	s, err := a.bestStatus(ctx)
+	return s, fleetStatusResult(s).draw, err
+}
+
+func fleetStatusResult(s fleetStatus) result {
+	r := statusResult(s.ClusterStatus).with(s)
+	r.doc = s
+	return r
 }
 
 func (a *app) get(ctx context.Context, path string, out any) error {
@@ -135,6 +141,11 @@ func headlineTail(s health.ClusterStatus) string {
 		}
 		if m := s.Maintenance.State; m == fsm.ReadOnly || m == fsm.NoScheduling {
 			return " - no job starts during this maintenance; " + margin(s.Quorum)
+		}
+		if slices.ContainsFunc(s.Findings, func(f health.Finding) bool {
+			return f.Code == health.CodeNoAgent || f.Code == health.CodeSchedulerRefused
+		}) {
+			return " - jobs wait for agents; " + margin(s.Quorum)
 		}
 		return " - jobs still start; " + margin(s.Quorum)
 	case health.NoQuorum:
@@ -220,7 +231,8 @@ func (a *app) membersCommand() *cobra.Command {
 		Use: "members", Short: "List every member, reachable or not", Args: noArguments,
 		RunE: func(c *cobra.Command, _ []string) error {
 			var l health.MemberList
-			if err := a.get(c.Context(), "/v1/cluster/members", &l); err != nil {
+			views, err := a.getBest(c.Context(), "/v1/cluster/members", &l)
+			if err != nil {
 				return err
 			}
 			var names []string
@@ -233,6 +245,7 @@ func (a *app) membersCommand() *cobra.Command {
 				drawSkew(p, a.skew(c.Context()))
 				p.provenance(l.Provenance)
 				p.problem(l.Reasons, "")
+				p.otherViews(views)
 			}})
 		},
 	}
@@ -294,7 +307,8 @@ func (a *app) rolesCommand() *cobra.Command {
 		Use: "roles", Short: "List the coordinated roles, their owners, and why", Args: noArguments,
 		RunE: func(c *cobra.Command, _ []string) error {
 			var l health.RoleList
-			if err := a.get(c.Context(), "/v1/cluster/roles", &l); err != nil {
+			views, err := a.getBest(c.Context(), "/v1/cluster/roles", &l)
+			if err != nil {
 				return err
 			}
 			var names []string
@@ -309,6 +323,7 @@ func (a *app) rolesCommand() *cobra.Command {
 					p.prose("not offered by any member: %s", strings.Join(others, ", "))
 				}
 				p.provenance(l.Provenance)
+				p.otherViews(views)
 			}})
 		},
 	}

@@ -8,7 +8,9 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
+	"net/url"
 	"os"
+	"path/filepath"
 	"slices"
 	"strings"
 	"time"
@@ -17,6 +19,7 @@ import (
 
 	"github.com/forgeyard/forgeyard/cluster/config"
 	"github.com/forgeyard/forgeyard/cluster/health"
+	"github.com/forgeyard/forgeyard/cmd/forgeyard/cli/client"
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/doctor"
 	"github.com/forgeyard/forgeyard/transport/pki"
 )
@@ -32,7 +35,7 @@ func (a *app) doctorCommand() *cobra.Command {
 		Use: "doctor", Short: "Check the fleet and say how to fix what is wrong", Args: noArguments,
 		Long: "Check quorum, network, roles, PostgreSQL, storage and certificates on every node. It also answers without a quorum.\n" +
 			"Exits 4 when a check fails, and with --strict 3 when one warns. --local checks this machine's configuration,\n" +
-			"certificates and data directory without a daemon.",
+			"certificates and data directory, and whether its daemon runs and reaches the others.",
 		Example: "  forgeyard cluster doctor\n  forgeyard cluster doctor --local --config forgeyard.ron\n  forgeyard cluster doctor --bundle support.zip",
 		RunE: func(c *cobra.Command, _ []string) (err error) {
 			var categories []doctor.Category
@@ -43,10 +46,11 @@ func (a *app) doctorCommand() *cobra.Command {
 				categories = append(categories, doctor.Category(name))
 			}
 			var r doctor.Report
+			var views fleetStatus
 			if local {
 				r, err = a.examineLocal(c.Context(), file)
 			} else {
-				err = a.get(c.Context(), "/v1/cluster/doctor", &r)
+				views, err = a.getBest(c.Context(), "/v1/cluster/doctor", &r)
 			}
 			if err != nil {
 				return err
@@ -57,7 +61,7 @@ func (a *app) doctorCommand() *cobra.Command {
 				}
 			}
 			r = r.Only(categories)
-			if err := a.print(doctorResult(r, short)); err != nil {
+			if err := a.print(doctorResult(r, short).with(views)); err != nil {
 				return err
 			}
 			switch {
@@ -70,7 +74,7 @@ func (a *app) doctorCommand() *cobra.Command {
 		},
 	}
 	f := c.Flags()
-	f.BoolVar(&local, "local", false, "check only this machine, without a daemon or the network")
+	f.BoolVar(&local, "local", false, "check only this machine and its daemon")
 	f.StringVar(&file, "config", "", "configuration `file` for --local and --bundle (default as for the daemon)")
 	f.StringSliceVar(&names, "category", nil, "only these: "+strings.Join(known, ", "))
 	f.BoolVar(&short, "short", false, "show only warnings and failures")
@@ -98,7 +102,28 @@ func (a *app) examineLocal(ctx context.Context, file string) (doctor.Report, err
 	if certErr != nil && (l.Cluster.Mode == config.Distributed || l.API.TLS) {
 		n.Machine.CertError = certErr.Error()
 	}
-	return doctor.ExamineLocal(n, time.Now()), nil
+	return doctor.ExamineLocal(n, time.Now()).WithDaemon(askLocalDaemon(ctx, l.Config)), nil
+}
+
+func askLocalDaemon(ctx context.Context, cfg config.Config) (d doctor.LocalDaemon) {
+	for _, trace := range []string{"raft", "witness.json"} {
+		if _, err := os.Stat(filepath.Join(cfg.DataDir, trace)); err == nil {
+			d.HasRun = true
+		}
+	}
+	socket, err := filepath.Abs(cfg.Admin.Socket)
+	var c *client.Client
+	if err == nil {
+		c, err = client.New([]string{(&url.URL{Scheme: "unix", Path: socket}).String()})
+	}
+	if err == nil {
+		defer c.Close()
+		err = c.Get(ctx, statusPath, nil, &d.Status)
+	}
+	if err != nil {
+		d.Error = err.Error()
+	}
+	return d
 }
 
 func doctorResult(r doctor.Report, short bool) result {
@@ -107,7 +132,7 @@ func doctorResult(r doctor.Report, short bool) result {
 		names = append(names, "finding/"+f.Code)
 	}
 	return result{doc: r, names: names, draw: func(p *painter) {
-		for _, category := range doctor.Categories() {
+		for _, category := range r.Categories() {
 			p.category(category, r.Only([]doctor.Category{category}), short)
 		}
 		failed, warned := r.Count(doctor.Result(health.SeverityFailure)), r.Count(doctor.Result(health.SeverityWarning))

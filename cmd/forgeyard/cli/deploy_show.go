@@ -24,14 +24,15 @@ func (a *app) deployStatusCommand() *cobra.Command {
 		Use: "status", Short: "Show the live revision, and what each daemon runs", Args: noArguments,
 		RunE: func(c *cobra.Command, _ []string) error {
 			var d deploy.StatusDocument
-			if err := a.get(c.Context(), deployStatusPath, &d); err != nil {
+			views, err := a.getBest(c.Context(), deployStatusPath, &d)
+			if err != nil {
 				return err
 			}
 			var names []string
 			if d.Live != nil {
 				names = []string{"deploy/" + d.Live.ID}
 			}
-			return a.print(result{doc: d, names: names, draw: func(p *painter) { drawDeployStatus(p, d) }})
+			return a.print(result{doc: d, names: names, draw: func(p *painter) { drawDeployStatus(p, d) }}.with(views))
 		},
 	}
 }

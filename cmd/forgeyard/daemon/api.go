@@ -63,7 +63,7 @@ func (d *Daemon) routes() (shared, private []access.Route) {
 	shared = append(shared, d.runs.Routes()...)
 	shared = append(shared, fromModules(d, func(m Module) []access.Route { return m.Routes })...)
 	shared = append(shared, events.Routes(d.hub)...)
-	shared = append(shared, health.Routes(d.observer)...)
+	shared = append(shared, health.Routes(d.examiner)...)
 	shared = append(shared, actors.Routes(d.system)...)
 	if d.content != nil {
 		shared = append(shared, d.content.collector.Routes()...)

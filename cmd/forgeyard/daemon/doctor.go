@@ -11,6 +11,8 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/prometheus/client_golang/prometheus"
+
 	"github.com/forgeyard/forgeyard/cluster/health"
 	"github.com/forgeyard/forgeyard/cluster/membership"
 	"github.com/forgeyard/forgeyard/cluster/reconcile"
@@ -29,6 +31,7 @@ const describeTimeout = doctor.AskTimeout * 7 / 10
 type examiner struct {
 	d       *Daemon
 	started atomic.Bool // the daemon has all its parts
+	looks   looks
 
 	mu         sync.Mutex
 	inspection *inspection // under way; at most one, for a disk that hangs would collect a goroutine for each question
@@ -41,6 +44,7 @@ type inspection struct {
 
 func (d *Daemon) doctorModule(context.Context) (Module, error) {
 	d.examiner = &examiner{d: d}
+	d.examiner.watchSymptoms()
 	if d.endpoint != nil {
 		d.endpoint.Handle(transport.FamilyControl, methodDescribe, func(ctx context.Context, _ transport.Peer, _ []byte) (any, error) {
 			if !d.examiner.started.Load() {
@@ -49,7 +53,7 @@ func (d *Daemon) doctorModule(context.Context) (Module, error) {
 			return json.Marshal(d.examiner.describe(ctx))
 		})
 	}
-	return Module{Name: "doctor", Routes: slices.Concat(doctor.Routes(d.examiner), d.audit.Routes())}, nil
+	return Module{Name: "doctor", Routes: slices.Concat(doctor.Routes(d.examiner), d.audit.Routes()), Collectors: []prometheus.Collector{d.examiner}}, nil
 }
 
 // Status is the status and the view that it was built from.
@@ -101,6 +105,8 @@ func (e *examiner) Gather(ctx context.Context) doctor.Input {
 			})
 		}
 	}
+	var found []health.Finding
+	wg.Go(func() { found = e.symptoms(describeTimeout) })
 	var stored *reconcile.Facts
 	wg.Go(func() {
 		database, facts := doctor.ReadDatabase(ask, d.store, d.out.Now)
@@ -110,7 +116,9 @@ func (e *examiner) Gather(ctx context.Context) doctor.Input {
 	})
 	wg.Wait()
 	// The view is read after the database, or a fence that was raised meanwhile would seem to be ahead of it.
-	in.Status, in.View = e.Status(ctx)
+	observed := d.observer.Observe(ctx)
+	observed.Found = found
+	in.Status, in.View = health.Build(observed), observed.View.View
 	in.Disputes, in.Now = reconcile.Compare(in.View, stored), d.out.Now()
 	slices.SortFunc(in.Nodes, func(a, b doctor.NodeFacts) int { return strings.Compare(a.Name, b.Name) })
 	return in

@@ -65,6 +65,17 @@ func (c *Client) from() []*endpoint {
 // answered notes an endpoint that did.
 func (c *Client) answered(e *endpoint) { c.good.Store(int32(slices.Index(c.endpoints, e))) }
 
+// Others returns a client for each endpoint but the one that answered last. They share c's connections.
+func (c *Client) Others() (others []*Client) {
+	for _, e := range c.from()[1:] {
+		others = append(others, &Client{endpoints: []*endpoint{e}})
+	}
+	return others
+}
+
+// Prefer makes the next call begin at the endpoint of other, which Others returned.
+func (c *Client) Prefer(other *Client) { c.answered(other.endpoints[0]) }
+
 type endpoint struct {
 	name string
 	base string

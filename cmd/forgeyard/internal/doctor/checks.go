@@ -25,9 +25,9 @@ const (
 	codeCertUnusable    = "FY-CHECK-027"
 	codeDisk            = "FY-CHECK-028"
 	codeSnapshot        = "FY-CHECK-029"
-	codeContentStore    = "FY-CHECK-030"
+	CodeContentStore    = "FY-CHECK-030"
 	codeActor           = "FY-CHECK-031"
-	codeUnready         = "FY-CHECK-032"
+	CodeUnready         = "FY-CHECK-032"
 	codeConfiguration   = "FY-CHECK-033"
 	codePostgresVersion = "FY-CHECK-034"
 	codeSchema          = "FY-CHECK-035"
@@ -48,6 +48,7 @@ func checks() []check {
 		{id: "voter-count", category: Quorum, find: fromStatus(health.CodeVoterCount)},
 		{id: "replication", category: Quorum, find: fromStatus(health.CodeLagging)},
 		{id: "member-states", category: Quorum, find: fromStatus(health.CodeMemberInTransit, health.CodeUnfit)},
+		{id: "elections", category: Quorum, find: fromStatus(health.CodeElections)},
 
 		{id: "links", category: Network, find: links},
 		{id: "clocks", category: Network, find: eachNode(clockSkew)},
@@ -57,6 +58,8 @@ func checks() []check {
 		{id: "role-owners", category: Roles, find: disputes(reconcile.RoleOwner)},
 		{id: "exclusive-operations", category: Roles, find: disputes(reconcile.Exclusive)},
 		{id: "maintenance", category: Roles, find: fromStatus(health.CodeMaintenanceOn)},
+		{id: "jobs", category: Roles, skip: noDatabaseOrQuorum, find: fromStatus(health.CodeNoAgent, health.CodeNoAgentFits, health.CodeSchedulerRefused)},
+		{id: "channels", category: Roles, skip: noDatabaseOrQuorum, find: fromStatus(health.CodeChannel)},
 		{id: "actors", category: Roles, find: eachNode(actors)},
 
 		{id: "postgres-writable", category: Postgres, find: postgresWritable},
@@ -68,6 +71,7 @@ func checks() []check {
 		{id: "disk", category: Storage, local: true, find: eachNode(disk)},
 		{id: "snapshots", category: Storage, local: true, find: eachNode(snapshots)},
 		{id: "content-store", category: Storage, find: eachNode(contentStore)},
+		{id: "store-site", category: Storage, skip: noDatabaseOrQuorum, find: fromStatus(health.CodeStoreSite)},
 
 		{id: "certificates", category: Certificates, local: true, find: eachNode(certificates)},
 

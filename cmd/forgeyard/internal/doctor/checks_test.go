@@ -5,6 +5,7 @@ package doctor
 import (
 	"os"
 	"path/filepath"
+	"slices"
 	"testing"
 	"time"
 
@@ -89,19 +90,35 @@ func TestEachCheckFiresOnItsFault(t *testing.T) {
 		"configuration":     func(w *world) { w.Nodes[0].ConfigWarnings = []string{"no content store"} },
 		"answers":           func(w *world) { w.Nodes, w.Silent["c"] = w.Nodes[:2], "unknown method" },
 		"readiness":         func(w *world) { w.Nodes[0].Unready = []Unready{{Check: "deployment", Reason: "not converged"}} },
+		"elections":         func(w *world) { w.health.Elections = 18 },
+		"jobs":              func(w *world) { w.health.Found = []health.Finding{{Code: health.CodeNoAgent, Severity: failure}} },
+		"channels":          func(w *world) { w.health.Found = []health.Finding{{Code: health.CodeChannel, Severity: failure}} },
+		"store-site":        func(w *world) { w.health.Found = []health.Finding{{Code: health.CodeStoreSite, Severity: failure}} },
 		"versions":          func(w *world) { w.health.View.Members[1].Build = "v2" },
 		"modules":           func(w *world) { w.Nodes[0].Findings = []health.Finding{{Code: codeActor, Severity: warning}} },
 	}
 	sound := Examine(healthy().input())
 	require.Empty(t, sound.Findings())
 	require.Len(t, faults, len(sound.Checks))
-	for i, c := range sound.Checks {
+	for _, c := range sound.Checks {
 		require.Equal(t, OK, c.Result, c.ID)
 		require.Contains(t, faults, c.ID)
 		w := healthy()
 		faults[c.ID](w)
-		require.NotEmpty(t, Examine(w.input()).Checks[i].Findings, c.ID)
+		checks := Examine(w.input()).Checks
+		require.NotEmpty(t, checks[slices.IndexFunc(checks, func(x Check) bool { return x.ID == c.ID })].Findings, c.ID)
 	}
+}
+
+func TestTheCauseComesFirst(t *testing.T) {
+	w := healthy()
+	w.health.Own.PGWritable, w.health.Own.Roles, w.Database.Error = false, nil, "connection refused"
+	in := w.input()
+	r := Examine(in)
+	require.Equal(t, []Category{Postgres, Quorum}, r.Categories()[:2])
+	require.Equal(t, health.CodePostgresMissing, r.Findings()[0].Code)
+	require.Equal(t, health.CodeRoleInactive, r.Findings()[1].Code)
+	require.Equal(t, "a cannot write to PostgreSQL", in.Status.Reasons[0])
 }
 
 func TestWhyNamesTheFirstBrokenLink(t *testing.T) {

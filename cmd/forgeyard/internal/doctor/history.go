@@ -149,6 +149,8 @@ func (e event) change(node string) Change {
 		c.Subject, c.To = "role/"+e.Role, Vacant
 	case "member.changed":
 		c.Subject, c.To = "member/"+node, strings.ToLower(e.State+" "+e.Role)
+	case "member.removed":
+		c.Subject, c.To = "member/"+node, "removed"
 	case "exclusive.begun":
 		c.Subject = "operation/" + e.Scope
 	case "cluster.maintenance":

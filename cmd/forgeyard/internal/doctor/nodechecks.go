@@ -38,6 +38,12 @@ func eachNode(find func(NodeFacts, time.Time) []health.Finding) func(Input) []he
 	}
 }
 
+// Symptoms are the findings of a node's readiness and content store, which a status shows too.
+func Symptoms(n NodeFacts) []health.Finding {
+	in := Input{Nodes: []NodeFacts{n}}
+	return append(eachNode(contentStore)(in), eachNode(readiness)(in)...)
+}
+
 func clockSkew(n NodeFacts, _ time.Time) []health.Finding {
 	if n.Skew.Abs() <= maxSkew {
 		return nil
@@ -132,8 +138,8 @@ func contentStore(n NodeFacts, _ time.Time) []health.Finding {
 		return nil
 	}
 	return []health.Finding{{
-		Code: codeContentStore, Severity: failure, Summary: "the content store cannot be used", Evidence: n.ContentError,
-		Fix: "check the store and the setting cas.url: forgeyard config show",
+		Code: CodeContentStore, Severity: failure, Summary: "the content store cannot be used", Evidence: n.ContentError,
+		Fix: "check that the store is mounted or reachable, and the setting cas.url: forgeyard config show",
 	}}
 }
 
@@ -158,7 +164,7 @@ func readiness(n NodeFacts, _ time.Time) (found []health.Finding) {
 		if u.Check == "postgresql" && n.PostgresError != "" {
 			continue // it has a finding of its own
 		}
-		found = append(found, health.Finding{Code: codeUnready, Severity: warning, Summary: "not ready: the check " + u.Check + " fails", Evidence: u.Reason})
+		found = append(found, health.Finding{Code: CodeUnready, Severity: warning, Summary: "not ready: the check " + u.Check + " fails", Evidence: u.Reason, Fix: "forgeyard explain " + CodeUnready})
 	}
 	return found
 }

@@ -23,7 +23,7 @@ const (
 	Nodes        Category = "nodes"
 )
 
-// Categories lists them in the order of a report.
+// Categories lists them in the order of a report without failures.
 func Categories() []Category {
 	return []Category{Quorum, Network, Roles, Postgres, Storage, Certificates, Nodes}
 }
@@ -69,7 +69,25 @@ func Examine(in Input) Report {
 	for _, c := range checks() {
 		r.Checks = append(r.Checks, c.run(in))
 	}
+	r.causeFirst(Quorum, Network, Postgres)
 	return r
+}
+
+// causeFirst moves those of the categories that have a failure to the front: what fails elsewhere follows from them.
+func (r Report) causeFirst(causes ...Category) {
+	failing := slices.DeleteFunc(slices.Clone(causes), func(c Category) bool { return r.Only([]Category{c}).Count(Result(failure)) == 0 })
+	rank := func(c Check) int { return slices.Index(append(failing, c.Category), c.Category) }
+	slices.SortStableFunc(r.Checks, func(a, b Check) int { return rank(a) - rank(b) })
+}
+
+// Categories lists the categories in the order of the report's checks.
+func (r Report) Categories() (list []Category) {
+	for _, c := range r.Checks {
+		if !slices.Contains(list, c.Category) {
+			list = append(list, c.Category)
+		}
+	}
+	return list
 }
 
 // ExamineLocal runs the checks that need no daemon and no network.

@@ -29,7 +29,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "The leader changed more than four times in 15 minutes."
-          runbook: forgeyard explain FY-CHECK-021
+          runbook: forgeyard explain FY-CHECK-014
       - alert: ForgeyardFollowerLagging
         expr: max by (job, peer) (forgeyard_raft_replication_lag_entries) > 256
         for: 5m
@@ -84,6 +84,55 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "A daemon does not run the live deployment."
+          runbook: forgeyard explain FY-CHECK-032
+      - alert: ForgeyardNoAgent
+        expr: max by (job) (forgeyard_finding_active{code="FY-CHECK-011"}) == 1
+        for: 2m
+        labels: {severity: critical}
+        annotations:
+          summary: "Jobs wait and no agent is alive."
+          runbook: forgeyard explain FY-CHECK-011
+      - alert: ForgeyardJobCannotStart
+        expr: max by (job) (forgeyard_finding_active{code="FY-CHECK-012"}) == 1
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "A job waits that no agent can take."
+          runbook: forgeyard explain FY-CHECK-012
+      - alert: ForgeyardSchedulerRefused
+        expr: max by (job) (forgeyard_finding_active{code="FY-CHECK-013"}) == 1
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "Agents refuse the scheduler's orders."
+          runbook: forgeyard explain FY-CHECK-013
+      - alert: ForgeyardChannelDisagrees
+        expr: max by (job) (forgeyard_finding_active{code="FY-CHECK-015"}) == 1
+        for: 5m
+        labels: {severity: critical}
+        annotations:
+          summary: "A publisher serves another release than its channel has."
+          runbook: forgeyard explain FY-CHECK-015
+      - alert: ForgeyardStoreOfAnotherSite
+        expr: max by (job) (forgeyard_finding_active{code="FY-CHECK-016"}) == 1
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "The content store names another site."
+          runbook: forgeyard explain FY-CHECK-016
+      - alert: ForgeyardContentStoreUnusable
+        expr: max by (job, instance) (forgeyard_finding_active{code="FY-CHECK-030"}) == 1
+        for: 2m
+        labels: {severity: critical}
+        annotations:
+          summary: "A daemon cannot use the content store."
+          runbook: forgeyard explain FY-CHECK-030
+      - alert: ForgeyardNodeUnready
+        expr: max by (job, instance) (forgeyard_finding_active{code="FY-CHECK-032"}) == 1
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "A daemon is not ready."
           runbook: forgeyard explain FY-CHECK-032
       - alert: ForgeyardMaintenanceForgotten
         expr: max by (job) (forgeyard_maintenance_active{scope!="Normal"}) == 1

@@ -42,7 +42,7 @@ tests:
         eval_time: 30m
         exp_alerts:
           - exp_labels: {job: f, severity: warning}
-            exp_annotations: {summary: "The leader changed more than four times in 15 minutes.", runbook: forgeyard explain FY-CHECK-021}
+            exp_annotations: {summary: "The leader changed more than four times in 15 minutes.", runbook: forgeyard explain FY-CHECK-014}
   - interval: 1m
     input_series:
       - {series: 'forgeyard_raft_replication_lag_entries{job="f",instance="a",peer="b"}', values: '0x5 900x60'}
@@ -165,3 +165,73 @@ tests:
         exp_alerts:
           - exp_labels: {job: f, severity: warning}
             exp_annotations: {summary: "A leader was available for less than 99.9 % of the last 30 days.", runbook: forgeyard explain FY-CHECK-001}
+  - interval: 1m
+    input_series:
+      - {series: 'forgeyard_finding_active{job="f",instance="a",code="FY-CHECK-011"}', values: '0x5 1x60'}
+    alert_rule_test:
+      - {alertname: ForgeyardNoAgent, eval_time: 4m}
+      - alertname: ForgeyardNoAgent
+        eval_time: 30m
+        exp_alerts:
+          - exp_labels: {job: f, severity: critical}
+            exp_annotations: {summary: "Jobs wait and no agent is alive.", runbook: forgeyard explain FY-CHECK-011}
+  - interval: 1m
+    input_series:
+      - {series: 'forgeyard_finding_active{job="f",instance="a",code="FY-CHECK-012"}', values: '0x5 1x60'}
+    alert_rule_test:
+      - {alertname: ForgeyardJobCannotStart, eval_time: 4m}
+      - alertname: ForgeyardJobCannotStart
+        eval_time: 30m
+        exp_alerts:
+          - exp_labels: {job: f, severity: warning}
+            exp_annotations: {summary: "A job waits that no agent can take.", runbook: forgeyard explain FY-CHECK-012}
+  - interval: 1m
+    input_series:
+      - {series: 'forgeyard_finding_active{job="f",instance="a",code="FY-CHECK-013"}', values: '0x5 1x60'}
+    alert_rule_test:
+      - {alertname: ForgeyardSchedulerRefused, eval_time: 4m}
+      - alertname: ForgeyardSchedulerRefused
+        eval_time: 30m
+        exp_alerts:
+          - exp_labels: {job: f, severity: critical}
+            exp_annotations: {summary: "Agents refuse the scheduler's orders.", runbook: forgeyard explain FY-CHECK-013}
+  - interval: 1m
+    input_series:
+      - {series: 'forgeyard_finding_active{job="f",instance="a",code="FY-CHECK-015"}', values: '0x5 1x60'}
+    alert_rule_test:
+      - {alertname: ForgeyardChannelDisagrees, eval_time: 4m}
+      - alertname: ForgeyardChannelDisagrees
+        eval_time: 30m
+        exp_alerts:
+          - exp_labels: {job: f, severity: critical}
+            exp_annotations: {summary: "A publisher serves another release than its channel has.", runbook: forgeyard explain FY-CHECK-015}
+  - interval: 1m
+    input_series:
+      - {series: 'forgeyard_finding_active{job="f",instance="a",code="FY-CHECK-016"}', values: '0x5 1x60'}
+    alert_rule_test:
+      - {alertname: ForgeyardStoreOfAnotherSite, eval_time: 4m}
+      - alertname: ForgeyardStoreOfAnotherSite
+        eval_time: 30m
+        exp_alerts:
+          - exp_labels: {job: f, severity: critical}
+            exp_annotations: {summary: "The content store names another site.", runbook: forgeyard explain FY-CHECK-016}
+  - interval: 1m
+    input_series:
+      - {series: 'forgeyard_finding_active{job="f",instance="a",code="FY-CHECK-030"}', values: '0x5 1x60'}
+    alert_rule_test:
+      - {alertname: ForgeyardContentStoreUnusable, eval_time: 4m}
+      - alertname: ForgeyardContentStoreUnusable
+        eval_time: 30m
+        exp_alerts:
+          - exp_labels: {job: f, severity: critical, instance: a}
+            exp_annotations: {summary: "A daemon cannot use the content store.", runbook: forgeyard explain FY-CHECK-030}
+  - interval: 1m
+    input_series:
+      - {series: 'forgeyard_finding_active{job="f",instance="a",code="FY-CHECK-032"}', values: '0x5 1x60'}
+    alert_rule_test:
+      - {alertname: ForgeyardNodeUnready, eval_time: 4m}
+      - alertname: ForgeyardNodeUnready
+        eval_time: 30m
+        exp_alerts:
+          - exp_labels: {job: f, severity: warning, instance: a}
+            exp_annotations: {summary: "A daemon is not ready.", runbook: forgeyard explain FY-CHECK-032}

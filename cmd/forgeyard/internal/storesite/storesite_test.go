@@ -25,6 +25,16 @@ import (
 	"github.com/forgeyard/forgeyard/testkit/s3test"
 )
 
+// TestMain sets the credentials of the S3 fake for the whole process, so that tests may wait for answers side by side.
+func TestMain(m *testing.M) {
+	for name, value := range map[string]string{"AWS_ACCESS_KEY_ID": "test", "AWS_SECRET_ACCESS_KEY": "test", "AWS_EC2_METADATA_DISABLED": "true"} {
+		if err := os.Setenv(name, value); err != nil {
+			panic(err)
+		}
+	}
+	m.Run()
+}
+
 type site struct {
 	*Keeper
 	t     *testing.T
@@ -87,11 +97,10 @@ func (s *site) recoverDatabase(publishers pointers.Publishers, patience time.Dur
 }
 
 func TestASecondSiteNeitherRecoversNorDeletes(t *testing.T) {
-	t.Setenv("AWS_ACCESS_KEY_ID", "test")
-	t.Setenv("AWS_SECRET_ACCESS_KEY", "test")
-	t.Setenv("AWS_EC2_METADATA_DISABLED", "true")
+	t.Parallel()
 	for kind, url := range map[string]string{"file": "file://" + t.TempDir(), "s3": s3test.New(t).URL} {
 		t.Run(kind, func(t *testing.T) {
+			t.Parallel()
 			ctx, id := t.Context(), cluster.NewClusterID()
 			living := newSite(t, id, url, false).open()
 			require.NoError(t, living.Owns(ctx))
@@ -117,6 +126,7 @@ func TestASecondSiteNeitherRecoversNorDeletes(t *testing.T) {
 }
 
 func TestTwoRecoveriesFromOneDump(t *testing.T) {
+	t.Parallel()
 	ctx, id, url := t.Context(), cluster.NewClusterID(), "file://"+t.TempDir()
 	require.NoError(t, newSite(t, id, url, false).open().Owns(ctx))
 	for _, want := range []fsm.Generation{2, 3} {
@@ -146,6 +156,7 @@ func TestTwoRecoveriesFromOneDump(t *testing.T) {
 
 // A store of the previous release names no site, and its daemons answer no question.
 func TestAStoreOfThePreviousRelease(t *testing.T) {
+	t.Parallel()
 	ctx, id, dir := t.Context(), cluster.NewClusterID(), t.TempDir()
 	require.NoError(t, os.WriteFile(filepath.Join(dir, "cluster"), []byte(id.String()+"\n"), 0o600))
 	drill := newSite(t, id, "file://"+dir, false).open()

@@ -1,0 +1,75 @@
+// Elections: counting the recent ones, and saying in the log when the quorum goes and returns.
+
+package health
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/forgeyard/forgeyard/cluster"
+)
+
+// Bounds of the finding about elections. A rolling restart of five voters stays below the warning.
+const (
+	electionWindow = 5 * time.Minute
+	someElections  = 5
+	manyElections  = 10
+	// followedWithin is how recently this node must have known a leader for the terms since then to be recent too.
+	followedWithin = 10 * time.Second
+)
+
+// elections dates the terms that this node has seen begin.
+type elections struct {
+	term     uint64
+	followed time.Time // when a leader was last known
+	at       []time.Time
+}
+
+// see counts terms and not leaders, because several may come and go between two looks.
+func (e *elections) see(v cluster.View, now time.Time) {
+	e.at = slices.DeleteFunc(e.at, func(t time.Time) bool { return now.Sub(t) > electionWindow })
+	if v.KnownLeader.IsZero() {
+		return
+	}
+	if e.term != 0 && v.RaftTerm > e.term {
+		n := uint64(1)
+		if now.Sub(e.followed) <= followedWithin {
+			n = min(v.RaftTerm-e.term, manyElections)
+		}
+		e.at = append(e.at, slices.Repeat([]time.Time{now}, int(n))...)
+	}
+	e.term, e.followed = v.RaftTerm, now
+}
+
+// Churn is the finding about the elections that this node has seen; none when they were few.
+func (in Input) Churn() []Finding {
+	if in.Elections < someElections {
+		return nil
+	}
+	f := Finding{
+		Code: CodeElections, Severity: SeverityNote, Summary: fmt.Sprintf("there were %d elections in the last five minutes", in.Elections),
+		Evidence: "each one stops and restarts every role", Fix: "see when and why: forgeyard cluster history --subject leader",
+	}
+	if in.Elections >= manyElections {
+		f.Severity = SeverityWarning
+	}
+	return []Finding{f}
+}
+
+// logQuorum writes one line when the quorum is lost and one when it is back. Only Run calls it.
+func (o *Observer) logQuorum(v cluster.View) {
+	switch confirmed := (Input{View: v, Now: o.cfg.Now()}).current(); {
+	case o.cfg.Logger == nil:
+	case confirmed && !o.lost.IsZero():
+		o.cfg.Logger.Info("the quorum is back", "after", span(o.cfg.Now().Sub(o.lost)))
+		o.lost = time.Time{}
+	case !confirmed && o.lost.IsZero():
+		in := o.Local()
+		if q, why := quorum(in, memberRows(in)); q.Health == QuorumLost {
+			o.lost = in.Now
+			o.cfg.Logger.Warn("the quorum is lost, or this node is cut off from it", "code", CodeNoQuorum, "why", strings.Join(why, "; "))
+		}
+	}
+}
