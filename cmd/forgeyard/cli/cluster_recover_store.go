@@ -23,7 +23,7 @@ func (a *app) recoverStoreCommand() *cobra.Command {
 	var req storesite.Request
 	var dryRun bool
 	c := &cobra.Command{
-		Use: "store", Short: "Make the content store at cas.url this site's, or begin an empty one", Args: noArguments, PreRun: a.stepUp,
+		Use: "store", Short: "Make the content store this site's, or begin an empty one", Args: noArguments, PreRun: a.stepUp,
 		Long: "Write this site's database and generation into the content store, which lets it collect garbage there.\n" +
 			"A place without a marker becomes a new, empty store: first make sure that the real one is not just unmounted.\n" +
 			"This needs the administration socket or an admin certificate, and the cluster's id typed. Running jobs go on.",
