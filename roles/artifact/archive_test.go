@@ -17,6 +17,8 @@ import (
 
 	"github.com/klauspost/compress/zstd"
 	"github.com/stretchr/testify/require"
+
+	"github.com/forgeyard/forgeyard/roles/artifact/internal/tarball"
 )
 
 // item is one entry of a hand-made archive.
@@ -237,7 +239,7 @@ func TestMillionEntries(t *testing.T) {
 		written <- n
 		pw.CloseWithError(w.Close())
 	}()
-	_, err := scan(t.Context(), pr, Limits{Entries: 10_000}, func(entry, io.Reader) error { return nil })
+	_, err := tarball.Inspect(t.Context(), pr, Limits{Entries: 10_000})
 	require.ErrorIs(t, err, ErrLimit)
 	require.NoError(t, pr.Close())
 	require.LessOrEqual(t, <-written, 10_001)
@@ -277,13 +279,13 @@ func TestCompressionBombs(t *testing.T) {
 
 func TestLargeTreesPassTheDecodersLimit(t *testing.T) {
 	root := t.TempDir()
-	require.NoError(t, os.WriteFile(filepath.Join(root, "zeros"), make([]byte, maxDecode+1<<20), 0o600))
+	require.NoError(t, os.WriteFile(filepath.Join(root, "zeros"), make([]byte, tarball.MaxDecode+1<<20), 0o600))
 	var b bytes.Buffer
 	_, err := PackZstd(t.Context(), root, nil, Limits{}, &b)
 	require.NoError(t, err)
 	got, err := InspectZstd(t.Context(), &b, Limits{})
 	require.NoError(t, err)
-	require.EqualValues(t, maxDecode+1<<20, got.Bytes)
+	require.EqualValues(t, tarball.MaxDecode+1<<20, got.Bytes)
 }
 
 func TestUnpackOverwritesNothing(t *testing.T) {

@@ -8,6 +8,7 @@ import (
 
 	"github.com/forgeyard/forgeyard/cluster"
 	"github.com/forgeyard/forgeyard/cluster/access"
+	"github.com/forgeyard/forgeyard/roles/artifact/internal/tarball"
 	"github.com/forgeyard/forgeyard/roles/store"
 )
 
@@ -40,21 +41,21 @@ var (
 // The reasons to refuse an archive; the message names the entry.
 var (
 	// ErrEscape (FY-TAR-001): a path is absolute, climbs with "..", or passes through a link.
-	ErrEscape = refusal("FY-TAR-001", "an entry's path leaves the archive's tree")
+	ErrEscape = tarball.ErrEscape
 	// ErrLink (FY-TAR-002): a link leads, or may lead, out of the tree.
-	ErrLink = refusal("FY-TAR-002", "a link leads out of the archive's tree")
+	ErrLink = tarball.ErrLink
 	// ErrSpecial (FY-TAR-003): a device, a pipe, a socket, a sparse or an unknown kind of entry.
-	ErrSpecial = refusal("FY-TAR-003", "an entry is neither file, directory nor link")
+	ErrSpecial = tarball.ErrSpecial
 	// ErrPrivileged (FY-TAR-004): an entry carries setuid, setgid or sticky bits.
-	ErrPrivileged = refusal("FY-TAR-004", "an entry carries privileged mode bits")
+	ErrPrivileged = tarball.ErrPrivileged
 	// ErrTypeSwitch (FY-TAR-005): a path appears twice as different kinds of entry.
-	ErrTypeSwitch = refusal("FY-TAR-005", "a path appears as two kinds of entry")
+	ErrTypeSwitch = tarball.ErrTypeSwitch
 	// ErrLimit (FY-TAR-006): the archive is larger than allowed, by one of the Limits.
-	ErrLimit = &access.Fault{Status: http.StatusRequestEntityTooLarge, Code: "FY-TAR-006", Message: "the archive is larger than allowed"}
+	ErrLimit = tarball.ErrLimit
 	// ErrArchive (FY-TAR-007): not an archive, or a damaged one.
-	ErrArchive = refusal("FY-TAR-007", "the archive cannot be read")
+	ErrArchive = tarball.ErrArchive
 	// ErrDestination (FY-TAR-008): the directory to unpack into holds something already.
-	ErrDestination = &access.Fault{Status: http.StatusConflict, Code: "FY-TAR-008", Message: "the directory to unpack into is not empty"}
+	ErrDestination = tarball.ErrDestination
 )
 
 // The faults of a log.
@@ -67,10 +68,6 @@ var (
 	ErrNoLease = &access.Fault{Status: http.StatusNotFound, Code: "FY-LOG-003", Message: "no such lease"}
 )
 
-func refusal(code, message string) *access.Fault {
-	return &access.Fault{Status: http.StatusUnprocessableEntity, Code: code, Message: message}
-}
-
 // Retryable reports whether the same call may succeed later without anyone
 // changing it: the store cannot be reached or is full, or the database says so.
 // Every call of this package is safe to repeat, so an unknown outcome counts too.
@@ -78,11 +75,4 @@ func Retryable(err error) bool {
 	return errors.Is(err, ErrUnavailable) || errors.Is(err, ErrFull) ||
 		errors.Is(err, store.ErrUnavailable) || errors.Is(err, store.ErrUnknown) || errors.Is(err, store.ErrReadOnly) ||
 		store.Retryable(err)
-}
-
-// isOwn reports whether an error has its place in the error model already.
-func isOwn(err error) bool {
-	var fault *access.Fault
-	var known *cluster.Error
-	return errors.As(err, &fault) || errors.As(err, &known)
 }

@@ -16,6 +16,8 @@ import (
 
 	"github.com/stretchr/testify/require"
 	"pgregory.net/rapid"
+
+	"github.com/forgeyard/forgeyard/roles/artifact/internal/tarball"
 )
 
 // tree makes files from "path": "content"; a path that ends with a slash is a
@@ -157,7 +159,7 @@ func TestTreesComeBackAsTheyWere(t *testing.T) {
 			}
 		}
 		for n, content := range made {
-			if target, link := strings.CutPrefix(content, "->"); strings.ContainsRune(content, 0) || link && !inside(n, target) {
+			if target, link := strings.CutPrefix(content, "->"); strings.ContainsRune(content, 0) || link && !tarball.Inside(n, target) {
 				made[n] = "plain"
 			}
 		}

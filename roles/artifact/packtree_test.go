@@ -14,6 +14,8 @@ import (
 	"time"
 
 	"github.com/stretchr/testify/require"
+
+	"github.com/forgeyard/forgeyard/roles/artifact/internal/tarball"
 )
 
 // copyTree packs and unpacks a tree, and returns a function that describes its entries.
@@ -66,7 +68,7 @@ func TestMemoryDoesNotGrowWithAFile(t *testing.T) {
 			_, err := Pack(t.Context(), root, nil, Limits{File: limit}, w)
 			w.CloseWithError(err)
 		}()
-		_, err := scan(t.Context(), r, Limits{File: limit}, func(entry, io.Reader) error { return nil })
+		_, err := tarball.Inspect(t.Context(), r, Limits{File: limit})
 		runtime.ReadMemStats(&after)
 		return after.TotalAlloc - before.TotalAlloc, err
 	}

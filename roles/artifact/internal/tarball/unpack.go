@@ -1,6 +1,6 @@
 // Unpacking an archive that nobody vouches for.
 
-package artifact
+package tarball
 
 import (
 	"archive/tar"
@@ -19,7 +19,7 @@ import (
 // Memory that decompression may use, in bytes.
 const (
 	maxWindow = 8 << 20
-	maxDecode = 16 << 20
+	MaxDecode = 16 << 20
 )
 
 // Unpack writes the archive into dest, which must be missing or empty. It reads
@@ -67,11 +67,16 @@ func InspectZstd(ctx context.Context, r io.Reader, limits Limits) (Contents, err
 		return Contents{}, err
 	}
 	defer z.Close()
-	return scan(ctx, z, limits, func(entry, io.Reader) error { return nil })
+	return Inspect(ctx, z, limits)
+}
+
+// Inspect judges an archive as Unpack would, and writes nothing.
+func Inspect(ctx context.Context, r io.Reader, limits Limits) (Contents, error) {
+	return scan(ctx, r, limits, func(entry, io.Reader) error { return nil })
 }
 
 func decompress(r io.Reader) (*zstd.Decoder, error) {
-	z, err := zstd.NewReader(r, zstd.WithDecoderConcurrency(1), zstd.WithDecoderMaxWindow(maxWindow), zstd.WithDecoderMaxMemory(maxDecode))
+	z, err := zstd.NewReader(r, zstd.WithDecoderConcurrency(1), zstd.WithDecoderMaxWindow(maxWindow), zstd.WithDecoderMaxMemory(MaxDecode))
 	if err != nil {
 		return nil, fmt.Errorf("unpack: %w", err)
 	}

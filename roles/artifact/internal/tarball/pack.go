@@ -1,6 +1,6 @@
 // Packing a directory: the same tree always gives the same bytes.
 
-package artifact
+package tarball
 
 import (
 	"archive/tar"
@@ -226,7 +226,7 @@ func (p *packer) entry(name string, info fs.FileInfo) error {
 		if err != nil {
 			return err
 		}
-		if !inside(name, target) {
+		if !Inside(name, target) {
 			p.skipped = append(p.skipped, name)
 			return nil
 		}

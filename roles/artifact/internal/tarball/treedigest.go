@@ -1,6 +1,6 @@
 // The identity of a tree, whenever and wherever it was checked out.
 
-package artifact
+package tarball
 
 import (
 	"context"
@@ -11,10 +11,10 @@ import (
 
 // TreeDigest identifies what PackTree wrote by what a version control system keeps: names, contents, link targets and
 // the executable bit. Times and other permission bits, which depend on the checkout, do not count.
-func TreeDigest(ctx context.Context, r io.Reader) (Digest, error) {
+func TreeDigest(ctx context.Context, r io.Reader) ([sha256.Size]byte, error) {
 	z, err := decompress(r)
 	if err != nil {
-		return Digest{}, err
+		return [sha256.Size]byte{}, err
 	}
 	defer z.Close()
 	sum := sha256.New()
@@ -23,5 +23,5 @@ func TreeDigest(ctx context.Context, r io.Reader) (Digest, error) {
 		_, err := io.Copy(sum, content)
 		return err
 	})
-	return Digest(sum.Sum(nil)), err
+	return [sha256.Size]byte(sum.Sum(nil)), err
 }

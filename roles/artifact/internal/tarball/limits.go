@@ -1,6 +1,6 @@
 // Limits of an archive, and the rules that every entry of it must keep.
 
-package artifact
+package tarball
 
 import (
 	"archive/tar"
@@ -165,7 +165,7 @@ func (r *rules) classify(h *tar.Header, e *entry) error {
 		}
 	case tar.TypeSymlink:
 		e.kind, e.target = symlink, h.Linkname
-		if !inside(e.path, h.Linkname) || len(h.Linkname) > r.limits.PathLen {
+		if !Inside(e.path, h.Linkname) || len(h.Linkname) > r.limits.PathLen {
 			return ErrLink.Because("link %q to %q may lead out of the tree", shown(h.Name), shown(h.Linkname))
 		}
 	case tar.TypeLink:
@@ -180,8 +180,8 @@ func (r *rules) classify(h *tar.Header, e *entry) error {
 	return nil
 }
 
-// inside reports whether a symbolic link at a path stays in the tree; see rules.
-func inside(at, target string) bool {
+// Inside reports whether a symbolic link at a path stays in the tree; see rules.
+func Inside(at, target string) bool {
 	if target == "" || strings.HasPrefix(target, "/") || strings.ContainsRune(target, 0) {
 		return false
 	}
