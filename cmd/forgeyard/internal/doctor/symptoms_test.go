@@ -103,13 +103,16 @@ func (w *watched) text(n *bubble.Node, path string) string {
 	return string(body)
 }
 
-// shows waits for a finding in the status of a follower, then demands it of doctor and of the metric behind its alert.
+// shows waits for a finding in the status of a follower, then demands it of doctor, the console and the metric behind its alert.
 func (w *watched) shows(code string) health.Finding {
 	w.t.Helper()
 	is := func(f health.Finding) bool { return f.Code == code && f.Severity != health.SeverityNote }
 	s := w.Nodes[1].Await(code, func(s health.ClusterStatus) bool { return slices.ContainsFunc(s.Findings, is) })
 	require.Equal(w.t, health.Degraded, s.Headline)
 	require.True(w.t, slices.ContainsFunc(get[doctor.Report](w.t, w.Nodes[1], "/v1/cluster/doctor").Findings(), is))
+	page := w.text(w.Nodes[1], "/console/")
+	require.Contains(w.t, page, code)
+	require.NotContains(w.t, page, "Nothing to do")
 	w.Await("the metric of "+code, func() bool {
 		<-time.After(5 * time.Second)
 		return code == health.CodeElections || slices.ContainsFunc(w.Nodes, func(n *bubble.Node) bool {

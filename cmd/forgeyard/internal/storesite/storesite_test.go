@@ -154,6 +154,35 @@ func TestTwoRecoveriesFromOneDump(t *testing.T) {
 	require.EqualValues(t, 20, got)
 }
 
+type heldScope struct{}
+
+func (heldScope) Check() error                   { return nil }
+func (heldScope) Complete(context.Context) error { return nil }
+
+func TestOnlyTheNamedSiteCollects(t *testing.T) {
+	t.Parallel()
+	ctx, id, dir := t.Context(), cluster.NewClusterID(), t.TempDir()
+	living := newSite(t, id, "file://"+dir, false).open()
+	require.NoError(t, living.Owns(ctx))
+	_, err := living.blobs.Put(ctx, strings.NewReader("log"), artifact.Want{})
+	require.NoError(t, err)
+	files, err := filepath.Glob(filepath.Join(dir, "blobs", "sha256", "*", "*"))
+	require.NoError(t, err)
+	require.NoError(t, os.Chtimes(files[0], time.Time{}, time.Now().Add(-2*artifact.DefaultGrace)))
+	collect := func(s *site) error {
+		c, err := artifact.NewCollector(artifact.CollectorConfig{
+			Store: s.blobs, DB: s.DB, Begin: func(context.Context) (artifact.Scope, error) { return heldScope{}, nil },
+		})
+		require.NoError(t, err)
+		_, err = c.Collect(ctx, false)
+		return err
+	}
+	require.ErrorIs(t, collect(newSite(t, id, "file://"+dir, true).open()), ErrOtherSite)
+	require.FileExists(t, files[0])
+	require.NoError(t, collect(living))
+	require.NoFileExists(t, files[0])
+}
+
 // A store of the previous release names no site, and its daemons answer no question.
 func TestAStoreOfThePreviousRelease(t *testing.T) {
 	t.Parallel()
