@@ -58,6 +58,7 @@ var decoders = map[string]string{
 
 	"cluster/config UnmarshalRON": "cluster/config FuzzLoad", "roles/release/internal/api create": "cmd/forgeyard/daemon FuzzBodies",
 	"roles/release/internal/api setChannel": "cmd/forgeyard/daemon FuzzBodies", "roles/release/internal/api promote": "cmd/forgeyard/daemon FuzzBodies",
+	"roles/release/internal/api delete": "cmd/forgeyard/daemon FuzzBodies", "roles/release/internal/api prune": "cmd/forgeyard/daemon FuzzBodies",
 	"roles/release/internal/publish decodePointer": "none: a pointer that the fleet wrote, read by encoding/json alone",
 
 	"roles/deploy/internal/bundle ParseManifest": "roles/deploy/internal/bundle FuzzRead", "roles/deploy/internal/bundle Canonical": "roles/deploy/internal/bundle FuzzRead",

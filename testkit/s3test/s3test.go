@@ -67,3 +67,9 @@ func (s *Server) Pointer(channel string) (p model.Pointer) {
 	require.NoError(s.t, json.Unmarshal([]byte(s.Object(channel+".json")), &p))
 	return p
 }
+
+// Has reports whether the publisher has an object under a key.
+func (s *Server) Has(key string) bool {
+	_, err := s.backend.HeadObject(bucket, "site/"+key)
+	return err == nil
+}

@@ -29,7 +29,7 @@ import (
 func bodies() []any {
 	return []any{&runner.CancelRequest{}, &runner.AgentRequest{}, &membership.AddRequest{}, &membership.PromoteRequest{}, &token.Request{}, &artifact.CollectRequest{},
 		&admin.Request{}, &admin.RevokeRequest{}, &admin.RotateRequest{}, &membership.TrustRequest{},
-		&model.CreateRequest{}, &model.ChannelRequest{}, &model.PromoteRequest{}}
+		&model.CreateRequest{}, &model.ChannelRequest{}, &model.PromoteRequest{}, &model.DeleteRequest{}, &model.PruneRequest{}}
 }
 
 // A body means one thing or is refused as a bad request, whichever route reads it.

@@ -182,6 +182,35 @@ type Selection struct {
 	Dir  string `json:"dir,omitempty"` // folder of the release that receives its files
 }
 
+// DeleteRequest is the body of POST /v1/releases/{project}/{version}/delete.
+type DeleteRequest struct {
+	GiveUpRollback bool `json:"give_up_rollback,omitempty"` // delete it although a rollback would return to it
+}
+
+// PruneRequest is the body of POST /v1/releases/prune. It needs Keep or OlderThan; a release must pass all that are given.
+type PruneRequest struct {
+	Project   string   `json:"project"`
+	Keep      *int     `json:"keep,omitempty"`       // so many of the newest releases stay
+	OlderThan string   `json:"older_than,omitempty"` // such as "720h"
+	Versions  []string `json:"versions,omitempty"`   // only these, as a dry run listed them
+	DryRun    bool     `json:"dry_run,omitempty"`
+}
+
+// Deletion is the answer to a DeleteRequest or a PruneRequest.
+type Deletion struct {
+	Meta
+	Project string   `json:"project"`
+	DryRun  bool     `json:"dry_run"`
+	Deleted []string `json:"deleted"` // versions, oldest first
+	Needed  []Need   `json:"needed"`  // what was not deleted because a channel needs it
+}
+
+// Need says why a release cannot be deleted.
+type Need struct {
+	Version string `json:"version"`
+	Why     string `json:"why"`
+}
+
 // ChannelRequest is the body of POST /v1/channels/{project}/{channel}. Absent fields keep their values.
 type ChannelRequest struct {
 	Publishers *[]string `json:"publishers,omitempty"`

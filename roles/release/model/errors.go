@@ -24,6 +24,8 @@ var (
 			Hinted("add ReleaseCoordinator to roles in forgeyard.ron, or remove roles to run the default ones, and restart the daemons")
 	ErrNoStore = fault(http.StatusConflict, "FY-REL-012", "this daemon has no artifact store for release files").
 			Hinted("set cas.url on every daemon")
+	ErrNeeded  = fault(http.StatusConflict, "FY-REL-014", "a channel needs this release")
+	ErrDeleted = fault(http.StatusConflict, "FY-REL-015", "this version was deleted and cannot be used again")
 )
 
 func fault(status int, code, message string) *access.Fault {

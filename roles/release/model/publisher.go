@@ -26,6 +26,12 @@ type Publisher interface {
 	SwapPointer(ctx context.Context, p Pointer, old Revision) error
 }
 
+// Remover is a Publisher that can take back the files of a deleted release. Any other publisher keeps them.
+type Remover interface {
+	// RemoveFile removes what PutFile stored. A missing file is a success, and so is one with other content, which stays.
+	RemoveFile(ctx context.Context, project, version string, f File) error
+}
+
 // Opener opens the content of a file. The content is verified only once Read has returned io.EOF.
 type Opener func(context.Context) (io.ReadCloser, error)
 

@@ -68,6 +68,8 @@ func Routes(cfg Config) []access.Route {
 		upload, create,
 		get("/v1/releases", a.listReleases),
 		get("/v1/releases/{project}/{version}", a.showRelease),
+		post("/v1/releases/{project}/{version}/delete", access.ReleaseManage, access.Write, "release.delete", a.delete),
+		post("/v1/releases/prune", access.ReleaseManage, access.Write, "release.prune", a.prune),
 		get("/v1/channels", a.listChannels),
 		get(channel, a.history),
 		get(promotion, a.showPromotion),

@@ -72,13 +72,14 @@ func (a api) retry(_ http.ResponseWriter, r *http.Request) (int, any, error) {
 }
 
 // rollbackSQL chooses the current release if a failed promotion has moved a pointer away from it, or may have.
-// Otherwise it chooses the latest release of the channel's history that is not the current one.
+// Otherwise it chooses the latest release of the channel's history that is neither the current one nor deleted.
 const rollbackSQL = `
 SELECT coalesce(CASE WHEN EXISTS (
          SELECT FROM forge.promotions p JOIN forge.publications x ON x.promotion_id = p.id
           WHERE p.project = $1 AND p.channel = $2 AND p.state = 'Failed' AND p.seq > $4 AND x.state IN ('Published', 'Unknown'))
        THEN $3::text END,
-       (SELECT version FROM forge.promotions WHERE project = $1 AND channel = $2 AND state = 'Published' AND version <> $3 ORDER BY seq DESC LIMIT 1), '')`
+       (SELECT version FROM forge.promotions JOIN forge.releases USING (project, version)
+         WHERE project = $1 AND channel = $2 AND state = 'Published' AND version <> $3 AND deleted_at IS NULL ORDER BY seq DESC LIMIT 1), '')`
 
 func (a api) rollback(_ http.ResponseWriter, r *http.Request) (int, any, error) {
 	n, err := channelOf(r)
@@ -165,7 +166,7 @@ SELECT $3, c.project, c.name, $4, c.version, $5, nullif($6, ''), $7, nullif($8, 
        CASE c.approvals WHEN 0 THEN 'Approved' ELSE 'Pending' END
   FROM forge.channels c WHERE c.project = $1 AND c.name = $2 AND c.seq = $11`
 
-const uniqueViolation = "23505"
+const uniqueViolation, releaseDeleted = "23505", "FY303"
 
 func (a api) insert(ctx context.Context, o origin, in intent) (string, error) {
 	c, err := a.channel(ctx, in.channel)
@@ -198,6 +199,9 @@ func (a api) insert(ctx context.Context, o origin, in intent) (string, error) {
 		b.Queue(lockChannelSQL, c.Project, c.Name)
 		affected(b, &stored, insertSQL, c.Project, c.Name, id, version, in.action, in.overwrite, o.caller, o.key, o.digest[:], revision, c.Seq)
 	})
+	if sqlState(err) == releaseDeleted {
+		return "", noRelease(c.Project, version)
+	}
 	if sqlState(err) == uniqueViolation || err == nil && !stored {
 		return "", model.ErrInFlight.Because("another promotion of channel %s came first", in.channel).Hinted("see: forgeyard release history %s", in.channel)
 	}

@@ -9,6 +9,7 @@ import (
 	"fmt"
 	"net/http"
 	"slices"
+	"time"
 
 	"github.com/jackc/pgx/v5"
 
@@ -41,6 +42,9 @@ func (a api) create(w http.ResponseWriter, r *http.Request) (int, any, error) {
 	access.Describe(ctx, target, "")
 	if err := cmp.Or(model.CheckName("project", in.Project), model.CheckVersion(in.Version)); err != nil {
 		return 0, nil, err
+	}
+	if deleted, err := a.whoDeleted(ctx, in.Project, in.Version); err != nil || deleted != "" {
+		return 0, nil, cmp.Or[error](err, model.ErrDeleted.Because("%s", deleted).Hinted("a version that was promoted is never used again; choose a new one"))
 	}
 	files, err := a.filesOf(ctx, in)
 	if err != nil {
@@ -89,7 +93,7 @@ func (a api) filesOf(ctx context.Context, in model.CreateRequest) ([]model.File,
 		return nil, err
 	}
 	for i, f := range in.Files {
-		blob, err := a.Files.Stat(ctx, f.Digest)
+		blob, err := artifact.Renew(ctx, renewable{a.Files, a.Blobs}, f.Digest) // an old upload may be collected before the row names it
 		switch {
 		case errors.Is(err, artifact.ErrMissing):
 			return nil, model.ErrFiles.Because("file %q has not been uploaded", f.Name).Hinted("send its bytes to POST /v1/release-files first")
@@ -103,6 +107,14 @@ func (a api) filesOf(ctx context.Context, in model.CreateRequest) ([]model.File,
 	slices.SortFunc(files, func(x, y model.File) int { return cmp.Compare(x.Name, y.Name) })
 	return files, nil
 }
+
+// renewable is the kept area with the clock of its store.
+type renewable struct {
+	artifact.Kept
+	store artifact.Store
+}
+
+func (r renewable) Now(ctx context.Context) (time.Time, error) { return r.store.Now(ctx) }
 
 // difference names one file in which two different lists differ.
 func difference(stored, given []model.File) string {
@@ -135,7 +147,7 @@ func (a api) release(ctx context.Context, project, version string) (model.Releas
 	var latest []numbered[model.Promotion]
 	err := a.DB.Batch(ctx, func(b *pgx.Batch) {
 		const of = `WHERE project = $1 AND version = $2`
-		collect(b, &rows, scanRelease, releaseSQL+of, project, version)
+		collect(b, &rows, scanRelease, releaseSQL+of+` AND deleted_at IS NULL`, project, version)
 		collect(b, &files, pgx.RowTo[[]model.File], `SELECT files FROM forge.releases `+of, project, version)
 		collect(b, &latest, a.scanPromotion, promotionSQL+`WHERE p.id IN (SELECT DISTINCT ON (channel) id FROM forge.promotions `+of+`
 			ORDER BY channel, ordinal DESC) ORDER BY p.channel`, project, version)
@@ -144,7 +156,11 @@ func (a api) release(ctx context.Context, project, version string) (model.Releas
 		return model.Release{}, err
 	}
 	if len(rows) == 0 {
-		return model.Release{}, access.ErrNotFound.Because("no release %s %s", project, version).Hinted("list them with: forgeyard release list %s", project)
+		deleted, err := a.whoDeleted(ctx, project, version)
+		if deleted != "" {
+			return model.Release{}, access.ErrNotFound.Because("%s", deleted).Hinted("list the others with: forgeyard release list %s", project)
+		}
+		return model.Release{}, cmp.Or[error](err, noRelease(project, version))
 	}
 	r := rows[0].item
 	r.Meta, r.Files = meta("Release"), files[0]
@@ -168,7 +184,7 @@ func (a api) listReleases(_ http.ResponseWriter, r *http.Request) (int, any, err
 	}
 	var rows []numbered[model.Release]
 	err = a.DB.Batch(r.Context(), func(b *pgx.Batch) {
-		collect(b, &rows, scanRelease, releaseSQL+`WHERE $1 IN ('', r.project) AND ($2::bigint = 0 OR r.ordinal < $2) ORDER BY r.ordinal DESC LIMIT $3`,
+		collect(b, &rows, scanRelease, releaseSQL+`WHERE r.deleted_at IS NULL AND $1 IN ('', r.project) AND ($2::bigint = 0 OR r.ordinal < $2) ORDER BY r.ordinal DESC LIMIT $3`,
 			project, p.after, p.limit+1)
 	})
 	doc := model.ReleaseList{Meta: meta("ReleaseList")}

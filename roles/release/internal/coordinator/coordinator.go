@@ -112,7 +112,7 @@ func (c *Coordinator) dispatch(ctx context.Context, g cluster.RoleGuard, w *work
 	if err := w.reap(); err != nil { // before the scan, which then sees what the finished workers committed
 		return err
 	}
-	found, err := c.scan(ctx, g)
+	found, removals, err := c.scan(ctx, g)
 	if err != nil {
 		return err
 	}
@@ -127,6 +127,11 @@ func (c *Coordinator) dispatch(ctx context.Context, g cluster.RoleGuard, w *work
 			w.start(ctx, globalLane, t, func(ctx, calls context.Context) error { return c.promoteGlobally(ctx, calls, g, t) })
 		default:
 			w.start(ctx, t.channel(), t, func(ctx, calls context.Context) error { return c.promote(ctx, calls, g, t, nil) })
+		}
+	}
+	for _, r := range removals {
+		if !access.Promotion.BlockedBy(view.Maintenance) {
+			w.start(ctx, "removal at "+r.Publisher, task{}, func(ctx, _ context.Context) error { return c.remove(ctx, g, r) })
 		}
 	}
 	if scope, _ := exclusive.StateOf(view.View, fsm.ReleaseChannelPromotion); scope != exclusive.Free {
@@ -158,12 +163,16 @@ UNION ALL
    FROM forge.publications x JOIN forge.promotions p ON p.id = x.promotion_id
   WHERE x.open AND p.state = 'Published' ORDER BY p.project, p.channel, x.publisher, p.seq)`
 
-func (c *Coordinator) scan(ctx context.Context, g cluster.RoleGuard) (found []task, err error) {
+func (c *Coordinator) scan(ctx context.Context, g cluster.RoleGuard) (found []task, removals []removal, err error) {
 	err = c.cfg.Store.Fenced(ctx, g, func(b *pgx.Batch) {
 		b.Queue(scanSQL).Query(func(rows pgx.Rows) (err error) {
 			found, err = pgx.CollectRows(rows, pgx.RowToStructByPos[task])
 			return err
 		})
+		b.Queue(removalsSQL).Query(func(rows pgx.Rows) (err error) {
+			removals, err = pgx.CollectRows(rows, pgx.RowToStructByPos[removal])
+			return err
+		})
 	})
-	return found, err
+	return found, removals, err
 }

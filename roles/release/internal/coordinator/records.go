@@ -80,12 +80,15 @@ func (c *Coordinator) claim(ctx context.Context, g cluster.RoleGuard, t task) (*
 	return p, nil
 }
 
+// pointerOf returns a channel's pointer with this coordinator's fence and no release.
+func (c *Coordinator) pointerOf(g cluster.RoleGuard, project, channel string) model.Pointer {
+	return model.Pointer{Project: project, Channel: channel, Cluster: c.cfg.Cluster.Self().Cluster.String(), Generation: g.Generation(), Epoch: g.Epoch()}
+}
+
 // load queues the reads that fill the returned promotion.
 func (c *Coordinator) load(b *pgx.Batch, g cluster.RoleGuard, t task) *promotion {
-	p := &promotion{pointer: model.Pointer{
-		Project: t.Project, Channel: t.Channel, Promotion: t.ID,
-		Cluster: c.cfg.Cluster.Self().Cluster.String(), Generation: g.Generation(), Epoch: g.Epoch(),
-	}}
+	p := &promotion{pointer: c.pointerOf(g, t.Project, t.Channel)}
+	p.pointer.Promotion = t.ID
 	b.Queue(`SELECT p.state, p.version, coalesce(p.seq, 0), coalesce(p.overwrite, ''), r.files
 		FROM forge.promotions p JOIN forge.releases r USING (project, version) WHERE p.id = $1`, t.ID).QueryRow(func(row pgx.Row) error {
 		return row.Scan(&p.state, &p.pointer.Version, &p.pointer.Seq, &p.overwrite, &p.pointer.Files)

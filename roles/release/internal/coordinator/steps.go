@@ -10,7 +10,6 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"slices"
 	"time"
 
 	"github.com/forgeyard/forgeyard/roles/artifact"
@@ -57,18 +56,27 @@ func (a attempt) storeFiles(_ *publication, publisher model.Publisher) (moved bo
 			return publisher.PutFile(ctx, a.p.pointer.Project, a.p.pointer.Version, f, open)
 		})
 	}
-	var sums []byte
 	for _, f := range a.p.pointer.Files {
 		if err := put(f, a.opener(f)); err != nil {
 			return false, err
 		}
-		sums = fmt.Appendf(sums, "%s  %s\n", hex.EncodeToString(f.Digest.Bytes()), f.Name)
 	}
-	if slices.ContainsFunc(a.p.pointer.Files, func(f model.File) bool { return f.Name == model.Checksums }) {
+	f, sums := checksums(a.p.pointer.Files)
+	if sums == nil {
 		return false, nil
 	}
-	return false, put(model.File{Name: model.Checksums, Size: int64(len(sums)), Digest: artifact.DigestOf(sums), Mode: model.Regular},
-		func(context.Context) (io.ReadCloser, error) { return io.NopCloser(bytes.NewReader(sums)), nil })
+	return false, put(f, func(context.Context) (io.ReadCloser, error) { return io.NopCloser(bytes.NewReader(sums)), nil })
+}
+
+// checksums returns the file that publishers get with a release. Its content is nil if the release has its own.
+func checksums(files []model.File) (_ model.File, sums []byte) {
+	for _, f := range files {
+		if f.Name == model.Checksums {
+			return model.File{}, nil
+		}
+		sums = fmt.Appendf(sums, "%s  %s\n", hex.EncodeToString(f.Digest.Bytes()), f.Name)
+	}
+	return model.File{Name: model.Checksums, Size: int64(len(sums)), Digest: artifact.DigestOf(sums), Mode: model.Regular}, sums
 }
 
 func (c *Coordinator) opener(f model.File) model.Opener {

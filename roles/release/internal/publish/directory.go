@@ -91,6 +91,28 @@ func confirm(path string, f model.File) error {
 	return syncDir(filepath.Dir(path))
 }
 
+// RemoveFile implements model.Remover. It also removes the folders that become empty.
+func (d *Directory) RemoveFile(_ context.Context, project, version string, f model.File) error {
+	top := filepath.Join(d.root, project)
+	if _, err := os.Stat(top); errors.Is(err, fs.ErrNotExist) {
+		return model.Refusef("%s does not exist; is it mounted?", top)
+	}
+	target := filepath.Join(top, version, filepath.FromSlash(f.Name))
+	err := confirm(target, f)
+	if err == nil {
+		err = os.Remove(target)
+	}
+	if err != nil && !errors.Is(err, fs.ErrNotExist) && !errors.Is(err, model.ErrRefused) {
+		return refuseIfPermanent(err)
+	}
+	for dir := filepath.Dir(target); dir != top; dir = filepath.Dir(dir) {
+		if err := syscall.Rmdir(dir); err != nil && !errors.Is(err, fs.ErrNotExist) {
+			return syncDir(dir)
+		}
+	}
+	return syncDir(top)
+}
+
 // ReadPointer implements model.Publisher.
 func (d *Directory) ReadPointer(_ context.Context, project, channel string) (model.Pointer, model.Revision, error) {
 	dir := filepath.Join(d.root, project, "channels", channel)

@@ -71,6 +71,15 @@ func TestContract(t *testing.T) {
 			require.NoError(t, putText(ctx, p, "one"))
 			require.NoError(t, putText(ctx, p, "one"))
 			require.ErrorIs(t, putText(ctx, p, "two"), model.ErrRefused)
+			remove := func(text string) {
+				f := model.File{Name: "bin/a+b ü", Size: 3, Digest: artifact.DigestOf([]byte(text))}
+				require.NoError(t, p.(model.Remover).RemoveFile(ctx, "app", "1+build", f))
+			}
+			remove("two")
+			require.ErrorIs(t, putText(ctx, p, "two"), model.ErrRefused, "a file with other content is not removed")
+			remove("one")
+			remove("one")
+			require.NoError(t, putText(ctx, p, "two"))
 			for round := range 3 {
 				_, revision, err := p.ReadPointer(ctx, "app", "stable")
 				require.NoError(t, err)

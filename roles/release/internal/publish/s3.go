@@ -99,6 +99,19 @@ func (s *S3) confirm(ctx context.Context, key string, f model.File) error {
 	return sameContent(body, f, s.where(key))
 }
 
+// RemoveFile implements model.Remover.
+func (s *S3) RemoveFile(ctx context.Context, project, version string, f model.File) error {
+	key := s.key(project, version, f.Name)
+	err := s.confirm(ctx, key, f)
+	if err == nil {
+		err = s.client.RemoveObject(ctx, s.bucket, key, minio.RemoveObjectOptions{})
+	}
+	if isMissing(err) || errors.Is(err, model.ErrRefused) {
+		return nil
+	}
+	return s.classify(key, err)
+}
+
 // ReadPointer implements model.Publisher.
 func (s *S3) ReadPointer(ctx context.Context, project, channel string) (model.Pointer, model.Revision, error) {
 	key := s.key(project, channel+".json")

@@ -1,0 +1,94 @@
+// Removing the files of deleted releases from publishers. A deleted version is never published again,
+// so a removal by a replaced coordinator is harmless and needs no fence at the publisher.
+
+package coordinator
+
+import (
+	"context"
+	"errors"
+	"time"
+
+	"github.com/jackc/pgx/v5"
+
+	"github.com/forgeyard/forgeyard/cluster"
+	"github.com/forgeyard/forgeyard/roles/release/model"
+	"github.com/forgeyard/forgeyard/roles/store"
+)
+
+// removal is the files of one deleted release at one publisher.
+type removal struct{ Project, Version, Publisher string }
+
+const (
+	removalsSQL = `SELECT DISTINCT ON (publisher) project, version, publisher FROM forge.removals WHERE open ORDER BY publisher, project, version`
+	ofRemoval   = ` WHERE project = $1 AND version = $2 AND publisher = $3`
+	// filesSQL also lists the project's channels that have had a pointer at the publisher.
+	filesSQL = `
+SELECT files, ARRAY(SELECT DISTINCT p.channel FROM forge.promotions p JOIN forge.publications x ON x.promotion_id = p.id WHERE p.project = $1 AND x.publisher = $3)
+  FROM forge.releases WHERE project = $1 AND version = $2`
+)
+
+// remove makes one attempt, and waits before it returns if another is needed.
+func (c *Coordinator) remove(ctx context.Context, g cluster.RoleGuard, r removal) error {
+	var files []model.File
+	var channels []string
+	err := c.cfg.Store.Fenced(ctx, g, func(b *pgx.Batch) {
+		b.Queue(filesSQL, r.Project, r.Version, r.Publisher).QueryRow(func(row pgx.Row) error { return row.Scan(&files, &channels) })
+	})
+	if err != nil {
+		return err
+	}
+	failure := c.removeFiles(ctx, g, r, files, channels)
+	if ctx.Err() != nil {
+		return nil
+	}
+	again := failure != nil && !errors.Is(failure, model.ErrRefused)
+	err = c.cfg.Store.Fenced(ctx, g, func(b *pgx.Batch) {
+		if failure == nil {
+			b.Queue(`DELETE FROM forge.removals`+ofRemoval, r.Project, r.Version, r.Publisher)
+		} else {
+			b.Queue(`UPDATE forge.removals SET open = $4, detail = $5`+ofRemoval, r.Project, r.Version, r.Publisher, again, store.Text(failure.Error(), maxDetail))
+		}
+	})
+	if failure != nil {
+		c.cfg.Logger.Warn("the files of a deleted release were not removed", "release", r.Project+"/"+r.Version, "publisher", r.Publisher, "retried", again, "err", failure)
+	}
+	if again {
+		sleep(ctx, maxBackoff)
+	}
+	return err
+}
+
+func (c *Coordinator) removeFiles(ctx context.Context, g cluster.RoleGuard, r removal, files []model.File, channels []string) error {
+	publisher := c.cfg.Publishers[r.Publisher]
+	remover, ok := publisher.(model.Remover)
+	if !ok {
+		return model.Refusef("the coordinator's daemon has no such publisher, or it cannot remove files")
+	}
+	// The database may not know all: a channel may have dropped this publisher, or this may be a restored copy.
+	for _, channel := range channels {
+		a := attempt{Coordinator: c, ctx: ctx, calls: ctx, guard: g, p: &promotion{pointer: c.pointerOf(g, r.Project, channel)}}
+		found, _, err := a.readPointer(publisher)
+		if err != nil {
+			return err
+		}
+		if found.Version == r.Version {
+			return model.Refusef("the pointer of %s/%s there still names this release", r.Project, channel)
+		}
+	}
+	if f, sums := checksums(files); sums != nil {
+		files = append(files, f)
+	}
+	for _, f := range files {
+		if err := g.Check(); err != nil {
+			return err
+		}
+		// The publisher may read the file, to be sure that it is this release's.
+		err := do(ctx, callTimeout+time.Duration(f.Size/slowestRate)*time.Second, func(ctx context.Context) error {
+			return remover.RemoveFile(ctx, r.Project, r.Version, f)
+		})
+		if err != nil {
+			return err
+		}
+	}
+	return nil
+}
