@@ -28,6 +28,8 @@ type CollectorConfig struct {
 	Grace time.Duration // 0 = DefaultGrace; at least MinGrace
 	Every time.Duration // between the runs of Loop; 0 = 6 h
 
+	SpareKept bool // leave the kept area alone: it has blobs that the database does not list
+
 	Logger *slog.Logger // nil = discard
 }
 
@@ -104,7 +106,7 @@ func (c *Collector) Collect(ctx context.Context, dryRun bool) (r Report, err err
 			err = errors.Join(err, fmt.Errorf("free the collection's scope: %w", failed))
 		}
 	}()
-	run := &collection{cfg: c.cfg, scope: scope, report: Report{DryRun: dryRun}}
+	run := &collection{cfg: c.cfg, scope: scope, report: Report{DryRun: dryRun}, garbageSQL: unreferencedSQL}
 	if err := run.run(ctx); err != nil {
 		return run.report, fmt.Errorf("collect garbage: %w", err)
 	}
@@ -128,6 +130,8 @@ type collection struct {
 	cutoff time.Time // what is newer stays
 	report Report
 	batch  []Blob // garbage, to be checked again
+
+	garbageSQL string // keeps those of some digests that are garbage now
 }
 
 func (c *collection) run(ctx context.Context) error {
@@ -142,7 +146,15 @@ func (c *collection) run(ctx context.Context) error {
 	if err := c.mark(ctx); err != nil {
 		return err
 	}
-	err = c.cfg.Store.List(ctx, Digest{}, func(b Blob) error {
+	if err := c.sweepAll(ctx); err != nil {
+		return err
+	}
+	return c.collectKept(ctx)
+}
+
+// sweepAll deletes the garbage of the store, and then what interrupted calls have left.
+func (c *collection) sweepAll(ctx context.Context) error {
+	err := c.cfg.Store.List(ctx, Digest{}, func(b Blob) error {
 		c.report.Blobs++
 		c.report.Bytes += b.Size
 		if b.Modified.After(c.cutoff) || c.named.has(b.Digest) {
@@ -163,7 +175,8 @@ func (c *collection) run(ctx context.Context) error {
 	if err := c.scope.Check(); err != nil {
 		return err
 	}
-	c.report.Leftovers, err = c.cfg.Store.Tidy(ctx, c.cutoff)
+	leftovers, err := c.cfg.Store.Tidy(ctx, c.cutoff)
+	c.report.Leftovers += leftovers
 	return err
 }
 
@@ -247,7 +260,7 @@ func (c *collection) unreferenced(ctx context.Context, batch []Blob) (map[Digest
 	}
 	garbage := map[Digest]bool{}
 	err := c.cfg.DB.Batch(ctx, func(q *pgx.Batch) {
-		q.Queue(unreferencedSQL, digests).Query(func(rows pgx.Rows) error {
+		q.Queue(c.garbageSQL, digests).Query(func(rows pgx.Rows) error {
 			for rows.Next() {
 				var digest []byte
 				if err := rows.Scan(&digest); err != nil {

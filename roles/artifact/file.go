@@ -3,7 +3,7 @@
 //	cluster               the id of the cluster that owns the store
 //	site, question, answer  notes: see site.go
 //	blobs/sha256/ab/cdef… one blob, complete from the moment it has its name
-//	kept/sha256/ab/cdef…  one blob that is never collected
+//	kept/sha256/ab/cdef…  one blob of a release or a deployment
 //	tmp/                  what is being written; leftovers of crashes
 //	trash/cdef….nonce     what a Delete is just deciding about
 //
@@ -46,8 +46,16 @@ func openFile(dir string, owner fsm.ClusterID) *fileStore {
 	return s
 }
 
-func (s *fileStore) tmp() string               { return filepath.Join(s.dir, "tmp") }
-func (s *fileStore) trash() string             { return filepath.Join(s.dir, "trash") }
+func (s *fileStore) tmp() string { return filepath.Join(s.dir, "tmp") }
+
+// trash is apart for each area, because Tidy puts what it finds there back into its own.
+func (s *fileStore) trash() string {
+	if s.area == kept {
+		return filepath.Join(s.dir, string(kept), "trash")
+	}
+	return filepath.Join(s.dir, "trash")
+}
+
 func (s *fileStore) blobs() string             { return filepath.Join(s.dir, string(s.area), "sha256") }
 func (s *fileStore) shard(shard string) string { return filepath.Join(s.blobs(), shard) }
 

@@ -1,4 +1,4 @@
-// The kept area of a store: blobs of releases and deployments, which garbage collection never lists.
+// The kept area of a store: blobs of releases and deployments, which no run names.
 
 package artifact
 
@@ -17,9 +17,8 @@ const (
 	kept      area = "kept"
 )
 
-// Kept stores blobs for ever, under the prefix kept/ of a Store. The collector
-// deletes every blob under blobs/ that no run, log or artifact names, and the
-// collector of an older daemon knows no other tables. It never lists kept/.
+// Kept stores blobs under the prefix kept/ of a Store, which the collector of an older daemon never lists.
+// A blob there is collected unless the SQL function forge.kept_blobs lists it, or CollectorConfig.SpareKept is set.
 //
 // The methods behave as those of Store. A blob in one area is not visible in the other.
 type Kept interface {
@@ -29,10 +28,12 @@ type Kept interface {
 }
 
 // KeptIn returns the kept area of a store that Open returned. It is usable until the store is closed.
-func KeptIn(s Store) (Kept, error) {
+func KeptIn(s Store) (Kept, error) { return keptArea(s) }
+
+func keptArea(s Store) (Store, error) {
 	switch s := s.(type) {
 	case *fileStore:
-		k := &fileStore{dir: s.dir, area: kept, owner: s.owner, copy: s.copy, sync: s.sync}
+		k := &fileStore{dir: s.dir, area: kept, owner: s.owner, site: s.site, copy: s.copy, sync: s.sync}
 		k.admit.check = func(ctx context.Context) error {
 			if err := s.admit.pass(ctx); err != nil {
 				return err
@@ -44,7 +45,7 @@ func KeptIn(s Store) (Kept, error) {
 		}
 		return k, nil
 	case *s3Store:
-		k := &s3Store{client: s.client, bucket: s.bucket, prefix: s.prefix, area: kept, spool: s.spool, owner: s.owner}
+		k := &s3Store{client: s.client, bucket: s.bucket, prefix: s.prefix, area: kept, spool: s.spool, owner: s.owner, site: s.site}
 		k.admit.check = s.admit.pass
 		return k, nil
 	}

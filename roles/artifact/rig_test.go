@@ -74,10 +74,10 @@ func newFileRig(t testing.TB) *rig {
 	dir := t.TempDir()
 	r := &rig{url: "file://" + dir, own: cluster.NewClusterID()}
 	r.pass = func(d time.Duration) {
-		for _, sub := range []string{"tmp", "trash", "blobs"} {
+		for _, sub := range []string{"tmp", "trash", "blobs", "kept"} {
 			require.NoError(t, filepath.WalkDir(filepath.Join(dir, sub), func(path string, e fs.DirEntry, err error) error {
 				if err != nil || e.IsDir() {
-					return err
+					return ignoreMissing(err) // kept is made at its first use
 				}
 				info, err := e.Info()
 				if err != nil {

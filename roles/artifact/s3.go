@@ -3,7 +3,7 @@
 //	<prefix>/cluster                      the id of the cluster that owns the store
 //	<prefix>/clock                        rewritten to learn the store's time
 //	<prefix>/blobs/sha256/ab/cdef…/nonce  one copy of one blob
-//	<prefix>/kept/sha256/ab/cdef…/nonce   one copy of a blob that is never collected
+//	<prefix>/kept/sha256/ab/cdef…/nonce   one copy of a blob of a release or a deployment
 //
 // S3 cannot delete "only if unchanged". So a copy's key is never used twice: a
 // Put that renews an old blob adds a copy, and a Delete, even one that arrives

@@ -41,7 +41,8 @@ func (d *Daemon) openContent(ctx context.Context) error {
 	}
 	collector, err := artifact.NewCollector(artifact.CollectorConfig{
 		Store: store, DB: d.store, Node: d.self.Name, Grace: d.cfg.CAS.Grace, Every: d.cfg.CAS.Every, Logger: d.log,
-		Begin: artifact.Exclusively(exclusive.New(d.backend, d.out.Now), d.backend.View),
+		SpareKept: len(d.out.Modules) > 0, // an embedder may keep blobs of its own there
+		Begin:     artifact.Exclusively(exclusive.New(d.backend, d.out.Now), d.backend.View),
 	})
 	if err != nil {
 		return err

@@ -1,0 +1,72 @@
+// Collection of the kept area spares what deployments and their rollbacks need.
+
+package artifact
+
+import (
+	"context"
+	"errors"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+)
+
+// deploymentsSQL writes past the triggers. The content of each blob is its name.
+const deploymentsSQL = `
+SET session_replication_role = replica;
+CREATE FUNCTION pg_temp.of(name text) RETURNS text RETURN 'sha256:' || encode(sha256(name::bytea), 'hex');
+INSERT INTO forge.deploy_targets (id, kind, revision, image, state, manifest_sha256, repository, source_sha, build_id, modules, requested_by)
+SELECT lpad(n::text, 26, '0'), kind, pg_temp.of(name), CASE kind WHEN 'image' THEN pg_temp.of(name || '.exe') END, state, '', '', '', '', '{}', 'test'
+  FROM (VALUES (1, 'modules', 'old', 'live'), (2, 'modules', 'previous', 'live'), (3, 'modules', 'live', 'live'), (4, 'modules', 'live', 'live'),
+               (5, 'modules', 'reverted', 'reverted'), (6, 'modules', 'waiting', 'built'),
+               (7, 'image', 'v0', 'live'), (8, 'image', 'v1', 'live'), (9, 'image', 'v2', 'live'), (10, 'image', 'v3', 'failed'), (11, 'image', 'v4', 'rolling')
+       ) t (n, kind, name, state) ORDER BY n;
+RESET session_replication_role`
+
+// otherSite is a site that may not delete.
+type otherSite struct{ Site }
+
+var errOtherSite = errors.New("the store names another database")
+
+func (otherSite) MayDelete(context.Context) error { return errOtherSite }
+
+func TestKeptAreaIsCollected(t *testing.T) {
+	p := newPlane(t)
+	_, err := p.super.Exec(t.Context(), deploymentsSQL)
+	require.NoError(t, err)
+	needed := strings.Fields("previous live waiting v1 v1.exe v2 v2.exe v3 v3.exe v4 v4.exe")
+	garbage := strings.Fields("old reverted v0 v0.exe upload")
+	eachStore(t, func(t *testing.T, r *rig) {
+		area, err := keptArea(r.Store)
+		require.NoError(t, err)
+		for _, name := range append(needed, garbage...) {
+			put(t, area, []byte(name))
+		}
+		r.pass(MinGrace + time.Minute)
+		put(t, area, []byte("young"))
+		stored := len(all(t, area))
+
+		other, err := Open(t.Context(), r.url, r.own, Options{Credentials: testCredentials, Site: otherSite{}})
+		require.NoError(t, err)
+		defer other.Close()
+		_, err = p.collector(other, unlimited()).Collect(t.Context(), false)
+		require.ErrorIs(t, err, errOtherSite)
+		c := p.collector(r.Store, unlimited())
+		report, err := c.Collect(t.Context(), true)
+		require.NoError(t, err)
+		require.EqualValues(t, len(garbage), report.Garbage)
+		c.cfg.SpareKept = true
+		_, err = c.Collect(t.Context(), false)
+		require.NoError(t, err)
+		require.Len(t, all(t, area), stored)
+
+		c.cfg.SpareKept = false
+		report, err = c.Collect(t.Context(), false)
+		require.NoError(t, err)
+		require.EqualValues(t, len(garbage), report.Deleted)
+		for _, name := range append(needed, "young") {
+			holds(t, area, []byte(name))
+		}
+	})
+}
