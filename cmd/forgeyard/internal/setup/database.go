@@ -13,6 +13,7 @@ import (
 	"fmt"
 	"net/url"
 	"path/filepath"
+	"regexp"
 	"strings"
 	"time"
 
@@ -110,7 +111,10 @@ func passwordOf(dsn string) string {
 }
 
 // statement is run unless its query says that it is done.
-type statement struct{ sql, done string }
+type statement struct {
+	sql, done string
+	plain     string // sql with the password in place of its hash; "" if it has none
+}
 
 func (db *database) statements() ([]statement, error) {
 	cfg, err := pgconn.ParseConfig(db.owner)
@@ -121,16 +125,17 @@ func (db *database) statements() ([]statement, error) {
 		return statement{
 			"CREATE ROLE " + name + " LOGIN PASSWORD '" + scramVerifier(passwordOf(dsn)) + "'",
 			"SELECT EXISTS (SELECT FROM pg_roles WHERE rolname = '" + name + "')",
+			"CREATE ROLE " + name + " LOGIN PASSWORD E'" + strings.NewReplacer(`\`, `\\`, "'", "''").Replace(passwordOf(dsn)) + "'",
 		}
 	}
 	const owner, app = migrations.OwnerRole, migrations.AppRole
 	created := "SELECT EXISTS (SELECT FROM pg_database WHERE datname = '" + strings.ReplaceAll(cfg.Database, "'", "''") + "')"
 	return []statement{
 		role(app, db.app), role(owner, db.owner),
-		{"GRANT " + app + " TO " + owner, "SELECT pg_has_role('" + owner + "', '" + app + "', 'USAGE')"},
+		{sql: "GRANT " + app + " TO " + owner, done: "SELECT pg_has_role('" + owner + "', '" + app + "', 'USAGE')"},
 		// Only a member of a role may create a database for it.
-		{"GRANT " + owner + " TO CURRENT_USER", created + " OR pg_has_role('" + owner + "', 'USAGE')"},
-		{"CREATE DATABASE " + pgx.Identifier{cfg.Database}.Sanitize() + " OWNER " + owner, created},
+		{sql: "GRANT " + owner + " TO CURRENT_USER", done: created + " OR pg_has_role('" + owner + "', 'USAGE')"},
+		{sql: "CREATE DATABASE " + pgx.Identifier{cfg.Database}.Sanitize() + " OWNER " + owner, done: created},
 	}, nil
 }
 
@@ -159,7 +164,18 @@ func (d Database) SQL(dir string) (string, error) {
 		return "", err
 	}
 	text := "-- Run as a user with CREATEROLE and CREATEDB, outside a transaction.\n"
+	cfg, err := pgconn.ParseConfig(db.owner)
+	if err != nil {
+		return "", err
+	}
+	neon := strings.HasSuffix(cfg.Host, ".neon.tech")
+	if neon {
+		text += "-- Neon refuses password hashes, so these statements hold the passwords. Keep them secret.\n"
+	}
 	for _, s := range all {
+		if neon && s.plain != "" {
+			s.sql = s.plain
+		}
 		text += s.sql + ";\n"
 	}
 	return text, d.saveGenerated(db, dir)
@@ -223,7 +239,9 @@ func (db *database) administer(ctx context.Context, adminURL string) error {
 	for _, s := range all {
 		var done bool
 		if err = admin.QueryRow(ctx, s.done).Scan(&done); err == nil && !done {
-			_, err = admin.Exec(ctx, s.sql)
+			if _, err = admin.Exec(ctx, s.sql); s.plain != "" && refusesHashes(err) {
+				_, err = admin.Exec(ctx, s.plain)
+			}
 		}
 		if err != nil {
 			what, _, _ := strings.Cut(s.sql, " LOGIN")
@@ -232,6 +250,15 @@ func (db *database) administer(ctx context.Context, adminURL string) error {
 	}
 	return nil
 }
+
+// refusesHashes reports whether a server wants a password as it is. Neon hands it to its control plane, and a server
+// that checks the strength of passwords cannot judge a hash. Neither has an error code for that.
+func refusesHashes(err error) bool {
+	var e *pgconn.PgError
+	return errors.As(err, &e) && plainPassword.MatchString(e.Message+" "+e.Detail)
+}
+
+var plainPassword = regexp.MustCompile(`(?i)plain[ -]?text|(hashed|encrypted) password`)
 
 func sqlState(err error) string {
 	if e := (*pgconn.PgError)(nil); errors.As(err, &e) {
