@@ -25,6 +25,9 @@ const (
 	HeaderUnchecked      Name = "header-id-unchecked"        // a Raft header may name another node than the certificate
 	CursorBySeq          Name = "cursor-by-seq"              // the outbox is read by its bigserial alone
 
+	PointerNotFenced Name = "pointer-not-fenced" // a successor reads a channel's pointer without raising its epoch
+	ContractUngated  Name = "contract-ungated"   // a requested contract step runs although something holds it back
+
 	GenerationReused Name = "generation-reused" // a recovery overlooks the generation that the content store names
 )
 
@@ -33,6 +36,7 @@ func Names() []Name {
 	return []Name{
 		PlainReadFence, KeyShareFence, FenceInsideStatement, NoBarrier, GuardOutlivesLease,
 		LoopNotJoined, AgentIgnoresEpochs, AckBeforeCommit, HeaderUnchecked, CursorBySeq,
+		PointerNotFenced, ContractUngated,
 		GenerationReused,
 	}
 }

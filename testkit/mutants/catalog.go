@@ -66,6 +66,14 @@ func Catalog() []Case {
 			mutant.CursorBySeq, "an event of a transaction that commits late is never read",
 			Test{"roles/events", "^TestLateCommitIsNotMissed$"},
 		},
+		{
+			mutant.PointerNotFenced, "a paused coordinator publishes a promotion that its successor has failed",
+			Test{"roles/release", "^TestFailedPromotionIsNotPublishedLate$"},
+		},
+		{
+			mutant.ContractUngated, "a column is dropped under a member that runs an older build",
+			Test{"roles/migration", "^TestContractWaitsForOlderMembers$"},
+		},
 	}
 }
 
