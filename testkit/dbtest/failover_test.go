@@ -53,6 +53,8 @@ func TestLosslessFailoverContinuesAndOldPrimaryIsRefused(t *testing.T) {
 func (s *site) tool(srv *postgres.Server, name string, args ...string) {
 	cmd, err := srv.Tool(s.t.Context(), name, args...)
 	require.NoError(s.t, err)
+	// A restore under open sessions deadlocks with them. Whoever checks first is cancelled, so let that be the daemons.
+	cmd.Env = append(cmd.Environ(), "PGOPTIONS=-c deadlock_timeout=1min")
 	out, err := cmd.CombinedOutput()
 	require.NoError(s.t, err, string(out))
 }
