@@ -67,6 +67,7 @@ var decoders = map[string]string{
 	"roles/deploy/internal/build readProject": "cluster/config/ron FuzzRON", "roles/deploy/internal/build readVectors": "none: read by encoding/json alone",
 	"roles/deploy/internal/api rollback": "none: one boolean, read by access.ReadJSON", "roles/deploy/internal/participant readFence": "none: this node's own file, read by encoding/json alone",
 	"roles/deploy serve": "none: a member's request, read by the CBOR library alone", "roles/deploy/guest overJSON": "none: runs inside the module's sandbox",
+	"roles/deploy/internal/wasmhost ask": "none: this executable's own worker, read by encoding/gob alone", "roles/deploy/internal/wasmhost serve": "none: the parent's request, read by encoding/gob alone",
 	"roles/deploy/internal/bundle ReadImageFile": "roles/deploy/internal/bundle FuzzReadImageFile",
 	"roles/deploy/provider call":                 "none: the supervisor's answer, read by encoding/json alone", "roles/deploy/provider Handler": "none: a private socket, read by encoding/json alone",
 	"cmd/forgeyard/examples/modules/push respond": "none: runs inside the module's sandbox",

@@ -34,7 +34,7 @@ func BenchmarkDeployment(b *testing.B) {
 	policy := func(variant int64) []byte {
 		m := examples.Manifest
 		m.Modules = slices.Clone(m.Modules[:1])
-		m.Modules[0].DeadlineMS += variant
+		m.Modules[0].Memory += variant << 20
 		data, err := bundle.Write(m, examples.Code)
 		require.NoError(b, err)
 		return data

@@ -9,6 +9,7 @@ import (
 	"context"
 	"fmt"
 	"log/slog"
+	"path/filepath"
 	"sync"
 	"time"
 
@@ -93,7 +94,7 @@ type System struct {
 // Open makes the subsystem and tries, for at most five seconds, to load the live revision.
 func Open(ctx context.Context, cfg Config) (_ *System, err error) {
 	if cfg.Loader == nil {
-		cfg.Loader = wasmhost.New()
+		cfg.Loader = wasmhost.New(wasmhost.Config{CacheDir: filepath.Join(cfg.DataDir, "cache", "compiled"), Logger: cfg.Logger})
 	}
 	if cfg.Stored == nil {
 		cfg.Stored = func(context.Context, Phase) {}

@@ -165,7 +165,7 @@ func (f faults) always(name string) bool {
 // options wires the faults into a daemon. "stop PHASE" blocks the coordinator until it loses its role, "hold PHASE" until it is disarmed.
 func (f faults) options() deploy.Options {
 	return deploy.Options{
-		Loader: faultyLoader{wasmhost.New(), f},
+		Loader: faultyLoader{wasmhost.New(wasmhost.Config{}), f},
 		Stored: func(ctx context.Context, p deploy.Phase) {
 			if f.once("stop " + string(p)) {
 				<-ctx.Done()

@@ -58,6 +58,7 @@ func TestAdmissionOfRuns(t *testing.T) {
 		"denied by admission.a: not today":         answering("admission.a", `{"deny":"not today"}`),
 		"module admission.a failed: it trapped":    deploytest.Pack(map[string][]byte{"admission.a": deploytest.Trapping()}),
 		"admission.a failed: it ran past its dead": deploytest.Pack(map[string][]byte{"admission.a": deploytest.Looping()}),
+		"failed: it ran past its deadline of 1s":   deploytest.Pack(map[string][]byte{"admission.a": deploytest.Recursing()}),
 		`unknown field \"denied\"`:                 answering("admission.a", `{"denied":"typo"}`),
 		"it is not one JSON object":                answering("admission.a", `null`),
 		"its changes make the run invalid":         answering("admission.a", `{"jobs":{"j":{"priority":1000}}}`),

@@ -51,6 +51,13 @@ const (
 	opLoop        = 0x03
 	opEnd         = 0x0b
 	opBranch      = 0x0c
+	opIf          = 0x04
+	opCall        = 0x10
+	opDrop        = 0x1a
+	opLocalGet    = 0x20
+	opLocalSet    = 0x21
+	opI32Less     = 0x49
+	opI32Add      = 0x6a
 	opI32Const    = 0x41
 	opI64Const    = 0x42
 	typeNone      = 0x40
@@ -68,8 +75,18 @@ func Answering(answer string) []byte {
 // Trapping is a module that traps in every call.
 func Trapping() []byte { return assemble("", opUnreachable) }
 
-// Looping is a module whose calls never return. Do not call it under virtual time.
+// Looping is a module whose calls never return.
 func Looping() []byte { return assemble("", opLoop, typeNone, opBranch, 0, opEnd, opUnreachable) }
+
+// Recursing is a module without a loop whose calls never return in practice: f(d) calls f(d+1) twice while d is below 60.
+func Recursing() []byte {
+	deeper := []byte{opI32Const, 0, opLocalGet, 1, opI32Const, 1, opI32Add, opCall, 1, opDrop}
+	// The size of the input serves as d, so a first call, whose address is not 0, starts at depth 0.
+	return assemble("", slices.Concat(
+		[]byte{opLocalGet, 0, opIf, typeNone, opI32Const, 0, opLocalSet, 1, opEnd},
+		[]byte{opLocalGet, 1, opI32Const, 60, opI32Less, opIf, typeNone}, deeper, deeper, []byte{opEnd, opI64Const, 0},
+	)...)
+}
 
 // assemble makes a module with 128 KiB of memory that holds data at address 0, and takes its input at 8 KiB.
 func assemble(data string, call ...byte) []byte {

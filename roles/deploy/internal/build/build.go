@@ -52,7 +52,7 @@ type projectModule struct {
 // Run compiles the modules, packs them, and loads the result as a daemon would.
 func Run(ctx context.Context, o Options) ([]byte, *bundle.Artifact, error) {
 	if o.Loader == nil {
-		o.Loader = wasmhost.New()
+		o.Loader = wasmhost.New(wasmhost.Config{})
 	}
 	if len(o.Environ) == 0 {
 		o.Environ = os.Environ()

@@ -57,7 +57,7 @@ func newRig(t *testing.T) *rig {
 	require.NoError(t, err)
 	r.candidate = a.Identity
 	r.Node, err = New(t.Context(), Config{
-		Blobs: kept, Views: r, Loader: wasmhost.New(), Allow: deploytest.Allow(), DataDir: t.TempDir(), Timeout: time.Minute, TokenTTL: time.Minute,
+		Blobs: kept, Views: r, Loader: wasmhost.New(wasmhost.Config{}), Allow: deploytest.Allow(), DataDir: t.TempDir(), Timeout: time.Minute, TokenTTL: time.Minute,
 		Fenced: func(time.Duration) {}, Logger: slog.New(slog.DiscardHandler), Now: func() time.Time { return r.now },
 	})
 	require.NoError(t, err)

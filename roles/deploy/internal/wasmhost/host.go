@@ -1,15 +1,21 @@
-// Package wasmhost is the daemon's Loader: it runs modules as WebAssembly on wazero.
+// Package wasmhost is the daemon's Loader: it runs modules as WebAssembly on wazero, in child processes.
 //
-// There is no compile cache on disk, because a swapped cache entry would run other code under the right digest.
+// Go cannot interrupt compiled WebAssembly, and a call that does not return blocks the garbage collector and
+// with it the whole process. So a module is compiled and called only in a worker: a child process of low
+// priority that serves one request at a time, and is killed when that request passes its deadline.
 //
-// This file: generations, and the compiled modules that they share.
+// This file: generations, and the modules that they share.
 package wasmhost
 
 import (
+	"cmp"
 	"context"
 	"crypto/sha256"
 	"fmt"
+	"log/slog"
+	"runtime"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/forgeyard/forgeyard/roles/deploy/loader"
@@ -18,74 +24,115 @@ import (
 // ABI names the exports and imports of a module. It changes only when old modules can no longer run.
 const ABI = "forgeyard-wasm/1"
 
-// Host compiles modules. Generations share a module that did not change between them.
-type Host struct {
-	mu     sync.Mutex
-	shared map[moduleKey]*module
+// deadlinePerMiB is added to a module's deadline for each full MiB of input, so that a large push can be parsed.
+const deadlinePerMiB = 250 * time.Millisecond
+
+// Config is what a Host uses. The zero value keeps nothing on disk and logs nothing.
+type Config struct {
+	CacheDir string // keeps compiled code across restarts
+	Logger   *slog.Logger
 }
 
+// Host loads modules. Generations share a module that did not change between them.
+// It has workers only while a module is loaded, so it needs no Close.
+type Host struct {
+	cfg       Config
+	perModule int           // calls of one module at a time; below the number of workers, so a faulty module cannot take them all
+	busy      chan struct{} // bounds the workers, and so the memory
+
+	mu      sync.Mutex
+	shared  map[moduleKey]*module
+	modules int       // that have a user
+	idle    []*worker // most recently used last
+}
+
+// moduleKey identifies compiled code.
 type moduleKey struct {
-	digest   [sha256.Size]byte
-	memory   int64
-	deadline time.Duration
+	Digest [sha256.Size]byte
+	Memory int64
+}
+
+type module struct {
+	key     moduleKey
+	code    []byte        // as handed to the compiler
+	users   int           // generations; guarded by the Host's mutex
+	proven  atomic.Bool   // it has compiled and started once
+	calls   chan struct{} // bounds the calls in flight
+	loading chan struct{} // held by the one worker that reads or writes the module's cache entry
 }
 
 // New makes a Host.
-func New() *Host { return &Host{shared: map[moduleKey]*module{}} }
+func New(cfg Config) *Host {
+	cfg.Logger = cmp.Or(cfg.Logger, slog.New(slog.DiscardHandler))
+	perModule := min(max(runtime.GOMAXPROCS(0)/2, 2), 4)
+	return &Host{cfg: cfg, perModule: perModule, busy: make(chan struct{}, 2*perModule+2), shared: map[moduleKey]*module{}}
+}
 
 // ABI implements loader.Loader.
 func (*Host) ABI() string { return ABI }
 
 // Load compiles the modules and starts one instance of each.
 func (h *Host) Load(ctx context.Context, modules []loader.Module) (loader.Generation, error) {
-	g := &generation{host: h, modules: map[string]*module{}}
-	for _, m := range modules {
-		compiled, err := h.acquire(ctx, m)
+	g := &generation{host: h, modules: map[string]namedModule{}}
+	for _, source := range modules {
+		m := h.acquire(source)
+		g.modules[source.Name] = namedModule{m, source.Name, source.Deadline}
+		err := checkSizes(source.Code)
+		if err == nil && !m.proven.Load() {
+			err = h.withInstance(ctx, g.modules[source.Name], func(*worker) error { m.proven.Store(true); return nil })
+		}
 		if err != nil {
 			g.Close()
-			return nil, fmt.Errorf("module %s: %w", m.Name, err)
+			return nil, fmt.Errorf("module %s: %w", source.Name, err)
 		}
-		g.modules[m.Name] = compiled
+	}
+	if len(modules) > 0 {
+		h.pruneCache()
 	}
 	return g, nil
 }
 
-func (h *Host) acquire(ctx context.Context, source loader.Module) (*module, error) {
-	key := moduleKey{sha256.Sum256(source.Code), source.Memory, source.Deadline}
-	h.mu.Lock()
-	m := h.shared[key]
-	if m != nil && sha256.Sum256(m.code) == key.digest {
-		m.users++
-		h.mu.Unlock()
-		return m, nil
-	}
-	h.mu.Unlock()
-	m, err := compile(ctx, source)
-	if err != nil {
-		return nil, err
-	}
-	m.key, m.users = key, 1
+func (h *Host) acquire(source loader.Module) *module {
+	key := moduleKey{sha256.Sum256(source.Code), source.Memory}
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	h.shared[key] = m
-	return m, nil
+	m := h.shared[key]
+	if m == nil || sha256.Sum256(m.code) != key.Digest {
+		m = &module{key: key, code: source.Code, calls: make(chan struct{}, h.perModule), loading: make(chan struct{}, 1)}
+		h.shared[key] = m
+		h.modules++
+	}
+	m.users++
+	return m
 }
 
 func (h *Host) release(m *module) {
+	var unneeded []*worker
 	h.mu.Lock()
-	defer h.mu.Unlock()
-	if m.users--; m.users > 0 {
-		return
+	if m.users--; m.users == 0 {
+		if h.shared[m.key] == m {
+			delete(h.shared, m.key)
+		}
+		if h.modules--; h.modules == 0 {
+			unneeded, h.idle = h.idle, nil
+		}
 	}
-	if h.shared[m.key] == m {
-		delete(h.shared, m.key)
+	h.mu.Unlock()
+	for _, w := range unneeded {
+		w.stop()
 	}
-	m.close()
+}
+
+// namedModule is a module as one generation lists it.
+type namedModule struct {
+	*module
+	name     string
+	deadline time.Duration
 }
 
 type generation struct {
 	host    *Host
-	modules map[string]*module
+	modules map[string]namedModule
 }
 
 // Activate has nothing to do: modules have no effect outside their calls.
@@ -99,16 +146,26 @@ func (g *generation) Digests() map[string][sha256.Size]byte {
 	return digests
 }
 
-func (g *generation) Call(ctx context.Context, name string, input []byte) ([]byte, error) {
+func (g *generation) Call(ctx context.Context, name string, input []byte) (output []byte, err error) {
 	m, ok := g.modules[name]
 	if !ok {
 		return nil, fmt.Errorf("there is no module %s", name)
 	}
-	return m.call(ctx, input)
+	if err := enter(ctx, m.calls); err != nil {
+		return nil, err
+	}
+	defer leave(m.calls)
+	deadline := m.deadline + time.Duration(len(input)>>20)*deadlinePerMiB
+	err = g.host.withInstance(ctx, m, func(w *worker) error {
+		r, err := w.ask(ctx, request{Op: opCall, Key: m.key, Data: input}, deadline)
+		output = r.Output
+		return err
+	})
+	return output, err
 }
 
 func (g *generation) Close() {
 	for _, m := range g.modules {
-		g.host.release(m)
+		g.host.release(m.module)
 	}
 }

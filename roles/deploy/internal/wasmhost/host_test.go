@@ -23,7 +23,7 @@ func one(code []byte, deadline time.Duration) []loader.Module {
 }
 
 func TestSharedModuleOutlivesAGeneration(t *testing.T) {
-	host, code := wasmhost.New(), deploytest.Answering(`{"a":1}`)
+	host, code := wasmhost.New(wasmhost.Config{}), deploytest.Answering(`{"a":1}`)
 	first, err := host.Load(t.Context(), one(code, time.Minute))
 	require.NoError(t, err)
 	second, err := host.Load(t.Context(), one(code, time.Minute))
@@ -47,11 +47,12 @@ func TestSharedModuleOutlivesAGeneration(t *testing.T) {
 func TestFailedCallsNameTheirCauseEveryTime(t *testing.T) {
 	for cause, modules := range map[string][]loader.Module{
 		"it trapped: wasm error: unreachable": one(deploytest.Trapping(), time.Minute),
+		"ran past its deadline of 11ms":       one(deploytest.Recursing(), 11*time.Millisecond),
 		"ran past its deadline of 10ms":       one(deploytest.Looping(), 10*time.Millisecond),
 	} {
-		g, err := wasmhost.New().Load(t.Context(), modules)
+		g, err := wasmhost.New(wasmhost.Config{}).Load(t.Context(), modules)
 		require.NoError(t, err)
-		for range 20 { // more than the pool holds
+		for range 11 { // more than the pool holds
 			_, err = g.Call(t.Context(), "hook.x", []byte("{}"))
 			require.ErrorContains(t, err, cause)
 		}
@@ -79,7 +80,7 @@ func TestModulesThatCannotBeLoaded(t *testing.T) {
 		"imports env.fd_close":                       one(importing("env", "fd_close"), time.Second),
 		"over limit of 1 pages":                      small,
 	} {
-		_, err := wasmhost.New().Load(t.Context(), modules)
+		_, err := wasmhost.New(wasmhost.Config{}).Load(t.Context(), modules)
 		require.ErrorContains(t, err, "module hook.x: ")
 		require.ErrorContains(t, err, cause)
 	}

@@ -1,0 +1,156 @@
+// Compiled code on disk. wazero runs whatever it finds under an entry's name, so an entry is used only if it
+// matches the digest that was recorded when it was compiled.
+
+package wasmhost
+
+import (
+	"context"
+	"crypto/sha256"
+	"errors"
+	"fmt"
+	"io"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"slices"
+	"time"
+
+	"github.com/tetratelabs/wazero"
+)
+
+// spareEntries is how many entries of modules that are not loaded stay on disk, for a rollback after a restart.
+const spareEntries = 6
+
+var errEntryChanged = errors.New("the compiled code does not match its recorded digest, and is compiled again")
+
+// cacheEntry is the directory of one module's compiled code; "" means no cache.
+type cacheEntry string
+
+func (h *Host) cacheEntry(key moduleKey) cacheEntry {
+	if h.cfg.CacheDir == "" {
+		return ""
+	}
+	return cacheEntry(filepath.Join(h.cfg.CacheDir, fmt.Sprintf("%x-%d", key.Digest, key.Memory)))
+}
+
+func (e cacheEntry) codeDir() string    { return filepath.Join(string(e), "code") }
+func (e cacheEntry) digestFile() string { return filepath.Join(string(e), "digest") }
+
+// compile loads the entry, or else compiles the module and stores it. A problem of the cache only costs time.
+func (e cacheEntry) compile(ctx context.Context, key moduleKey, code []byte) (p *program, problem, err error) {
+	if sha256.Sum256(code) != key.Digest {
+		return nil, nil, errors.New("the loaded code does not match its sha256")
+	}
+	var unstored error
+	if e != "" {
+		if p, problem = e.load(ctx, key, code); p != nil {
+			return p, nil, nil
+		}
+		if p, unstored = e.store(ctx, key, code); p != nil {
+			return p, errors.Join(problem, unstored), nil
+		}
+	}
+	// wazero reports a full disk as a failure to compile, so only this try can blame the module.
+	if p, err = compile(ctx, code, key.Memory, nil); err != nil {
+		return nil, nil, err
+	}
+	return p, errors.Join(problem, unstored), nil
+}
+
+// load returns nil twice when there is no entry.
+func (e cacheEntry) load(ctx context.Context, key moduleKey, code []byte) (*program, error) {
+	recorded, err := os.ReadFile(e.digestFile())
+	if errors.Is(err, fs.ErrNotExist) {
+		return nil, nil
+	} else if err != nil {
+		return nil, err
+	}
+	matches := func() bool {
+		digest, err := e.digest(key)
+		return err == nil && digest == string(recorded)
+	}
+	// Another version of wazero adds a directory here, which changes the digest.
+	cache, err := wazero.NewCompilationCacheWithDir(e.codeDir())
+	if err != nil {
+		return nil, err
+	}
+	if !matches() {
+		return nil, errEntryChanged
+	}
+	p, err := compile(ctx, code, key.Memory, cache)
+	if err != nil {
+		return nil, err
+	}
+	// The entry may have changed while it was read. On another processor wazero adds a file.
+	if !matches() {
+		p.close()
+		return nil, errEntryChanged
+	}
+	_ = os.Chtimes(string(e), time.Time{}, time.Now()) // it only orders the pruning
+	return p, nil
+}
+
+// store compiles into an empty entry. It returns the program and an error when only the digest could not be recorded.
+func (e cacheEntry) store(ctx context.Context, key moduleKey, code []byte) (*program, error) {
+	if err := os.RemoveAll(string(e)); err != nil {
+		return nil, err
+	}
+	cache, err := wazero.NewCompilationCacheWithDir(e.codeDir())
+	if err != nil {
+		return nil, err
+	}
+	p, err := compile(ctx, code, key.Memory, cache)
+	if err != nil {
+		return nil, errors.Join(err, os.RemoveAll(string(e)))
+	}
+	digest, err := e.digest(key)
+	if err != nil {
+		return p, err
+	}
+	return p, os.WriteFile(e.digestFile(), []byte(digest), 0o600) // a torn write matches nothing
+}
+
+// digest covers the module's key too, so that another module's entry does not pass with its own digest file.
+func (e cacheEntry) digest(key moduleKey) (string, error) {
+	sum, files := sha256.New(), os.DirFS(e.codeDir())
+	fmt.Fprintf(sum, "%x %d\n", key.Digest, key.Memory)
+	err := fs.WalkDir(files, ".", func(name string, d fs.DirEntry, err error) error {
+		if fmt.Fprintf(sum, "%q\n", name); err != nil || d.IsDir() {
+			return err
+		}
+		if !d.Type().IsRegular() {
+			return fs.ErrInvalid
+		}
+		f, err := files.Open(name)
+		if err != nil {
+			return err
+		}
+		size, err := io.Copy(sum, f)
+		fmt.Fprintf(sum, "\n%d\n", size)
+		return errors.Join(err, f.Close())
+	})
+	return fmt.Sprintf("%x\n", sum.Sum(nil)), err
+}
+
+// pruneCache keeps the entries of loaded modules, and the spareEntries others that were used last.
+func (h *Host) pruneCache() {
+	entries, _ := os.ReadDir(h.cfg.CacheDir) // there may be no cache
+	loaded := map[string]bool{}
+	h.mu.Lock()
+	for key := range h.shared {
+		loaded[filepath.Base(string(h.cacheEntry(key)))] = true
+	}
+	h.mu.Unlock()
+	var spare []fs.FileInfo
+	for _, e := range entries {
+		if info, err := e.Info(); err == nil && !loaded[e.Name()] {
+			spare = append(spare, info)
+		}
+	}
+	slices.SortFunc(spare, func(a, b fs.FileInfo) int { return b.ModTime().Compare(a.ModTime()) })
+	for _, old := range spare[min(len(spare), spareEntries):] {
+		if err := os.RemoveAll(filepath.Join(h.cfg.CacheDir, old.Name())); err != nil {
+			h.cfg.Logger.Warn("old compiled code could not be removed", "error", err)
+		}
+	}
+}

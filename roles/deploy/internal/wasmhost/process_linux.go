@@ -1,0 +1,36 @@
+// What a worker needs of Linux.
+
+package wasmhost
+
+import (
+	"fmt"
+	"os"
+	"os/exec"
+	"syscall"
+	"time"
+
+	"golang.org/x/sys/unix"
+)
+
+// startSelf starts this program at a low priority. /proc/self/exe is this build even after an upgrade has replaced its file.
+func startSelf(cmd *exec.Cmd) error {
+	cmd.Path = "/proc/self/exe"
+	// A worker inside a call cannot notice that its pipe has closed.
+	cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true, Pdeathsig: syscall.SIGKILL}
+	if err := cmd.Start(); err != nil {
+		return err
+	}
+	// A sandbox may forbid both settings, and the worker is correct without them. Naming the group reaches all its threads.
+	if raw, err := unix.Getpriority(unix.PRIO_PROCESS, 0); err == nil {
+		_ = unix.Setpriority(unix.PRIO_PGRP, cmd.Process.Pid, 20-raw+niceness) // the system call returns 20 minus the nice value
+	}
+	_ = os.WriteFile(fmt.Sprintf("/proc/%d/oom_score_adj", cmd.Process.Pid), []byte("1000"), 0)
+	return nil
+}
+
+// processorTime reads the process's CPU clock, whose id is made as in clock_getcpuclockid(3).
+func processorTime(pid int) (used time.Duration, known bool) {
+	var t unix.Timespec
+	err := unix.ClockGettime(^int32(pid)<<3|2, &t)
+	return time.Duration(t.Nano()), err == nil
+}

@@ -1,0 +1,106 @@
+// The worker's side: the messages, becoming a worker, and answering requests.
+
+package wasmhost
+
+import (
+	"context"
+	"encoding/gob"
+	"os"
+	"runtime/debug"
+)
+
+// A program that links this package becomes a worker when it is started with both of these. It does so while
+// Go initializes packages, so main never runs, and neither an embedding program nor a test has to prepare for it.
+const (
+	workerArgument = "--forgeyard-module-worker"
+	workerVariable = "FORGEYARD_MODULE_WORKER"
+)
+
+func init() {
+	if len(os.Args) == 2 && os.Args[1] == workerArgument && os.Getenv(workerVariable) != "" {
+		// Not the standard streams, to which another package's initialization may write.
+		serve(os.NewFile(3, "requests"), os.NewFile(4, "replies"))
+		os.Exit(0)
+	}
+}
+
+type operation int
+
+const (
+	opCompile operation = iota
+	opStart
+	opCall
+)
+
+// stage is how far a worker has got with a module.
+type stage int
+
+const (
+	absent stage = iota
+	compiled
+	started
+)
+
+// request and reply never cross builds: a worker is the daemon's own executable.
+type request struct {
+	Op         operation
+	Key        moduleKey
+	Data       []byte     // the code, or the input
+	CacheEntry cacheEntry // of opCompile
+	Unload     []moduleKey
+}
+
+type reply struct {
+	Stage        stage // of the module, after the request
+	Output       []byte
+	Failure      string
+	CacheProblem string
+}
+
+// largeData is the size of code or input after which the worker returns its garbage to the system.
+const largeData = 2 << 20
+
+// serve answers requests until the daemon closes its pipes.
+func serve(requests, replies *os.File) {
+	ctx, programs := context.Background(), map[moduleKey]*program{}
+	dec, enc := gob.NewDecoder(requests), gob.NewEncoder(replies)
+	for {
+		var q request
+		if dec.Decode(&q) != nil {
+			return
+		}
+		for _, key := range q.Unload {
+			programs[key].close()
+			delete(programs, key)
+		}
+		if enc.Encode(answer(ctx, programs, q)) != nil {
+			return
+		}
+		if len(q.Data) > largeData {
+			debug.FreeOSMemory()
+		}
+	}
+}
+
+func answer(ctx context.Context, programs map[moduleKey]*program, q request) (r reply) {
+	var err error
+	p := programs[q.Key]
+	switch q.Op {
+	case opCompile:
+		var problem error
+		if p, problem, err = q.CacheEntry.compile(ctx, q.Key, q.Data); err == nil {
+			programs[q.Key] = p
+		}
+		if problem != nil {
+			r.CacheProblem = problem.Error()
+		}
+	case opStart:
+		err = p.start(ctx)
+	case opCall:
+		r.Output, err = p.call(ctx, q.Data)
+	}
+	if r.Stage = p.stage(); err != nil {
+		r.Failure = err.Error()
+	}
+	return r
+}

@@ -1,0 +1,154 @@
+// A worker as the daemon sees it: starting the process, one request with its deadline, and killing it.
+
+package wasmhost
+
+import (
+	"context"
+	"encoding/gob"
+	"errors"
+	"fmt"
+	"os"
+	"os/exec"
+	"time"
+)
+
+const (
+	// niceness lowers a worker's priority below the daemon's. A higher value starves compiling on a busy machine.
+	niceness = 5
+	// cancelGrace lets a short call finish after its caller has left, which is cheaper than a new worker.
+	cancelGrace = 100 * time.Millisecond
+	// A worker that gets no processor is killed after stallFactor times the deadline, plus stallMargin.
+	stallFactor = 2
+	stallMargin = 5 * time.Second
+)
+
+var errWorkerEnded = errors.New("its process ended")
+
+// worker is used by one goroutine at a time. It has no goroutine of its own, so an idle one does not hold up virtual time.
+type worker struct {
+	cmd     *exec.Cmd
+	pipes   *pipes
+	enc     *gob.Encoder
+	dec     *gob.Decoder
+	holds   map[moduleKey]stage
+	unload  []moduleKey // sent with the next request
+	used    time.Time
+	stopped bool
+}
+
+func startWorker() (*worker, error) {
+	childReads, requests, err := os.Pipe()
+	if err != nil {
+		return nil, err
+	}
+	defer childReads.Close()
+	replies, childWrites, err := os.Pipe()
+	if err != nil {
+		return nil, errors.Join(err, requests.Close())
+	}
+	defer childWrites.Close()
+	cmd := &exec.Cmd{
+		Args: []string{"forgeyard", workerArgument}, Env: append(os.Environ(), workerVariable+"=1"),
+		ExtraFiles: []*os.File{childReads, childWrites}, Stderr: os.Stderr,
+	}
+	if err := startSelf(cmd); err != nil {
+		return nil, errors.Join(err, requests.Close(), replies.Close())
+	}
+	p := &pipes{requests: requests, replies: replies, pid: cmd.Process.Pid}
+	return &worker{cmd: cmd, pipes: p, enc: gob.NewEncoder(p), dec: gob.NewDecoder(p), holds: map[moduleKey]stage{}}, nil
+}
+
+// stop kills the process and waits for it. The errors say only that it had ended already, or was killed.
+func (w *worker) stop() {
+	w.stopped = true
+	_ = errors.Join(w.cmd.Process.Kill(), w.pipes.requests.Close(), w.pipes.replies.Close())
+	_ = w.cmd.Wait()
+}
+
+// ask sends one request. If no reply comes, the worker is stopped.
+func (w *worker) ask(ctx context.Context, q request, deadline time.Duration) (r reply, err error) {
+	if err := ctx.Err(); err != nil {
+		return r, err
+	}
+	finished, killed := make(chan struct{}), make(chan bool, 1)
+	unwatch := context.AfterFunc(ctx, func() {
+		select {
+		case <-finished:
+			killed <- false
+		case <-time.After(cancelGrace):
+			killed <- w.cmd.Process.Kill() == nil
+		}
+	})
+	q.Unload, w.unload = w.unload, nil
+	if err = w.pipes.begin(deadline); err == nil {
+		err = w.enc.Encode(q)
+	}
+	if err == nil {
+		err = w.dec.Decode(&r)
+	}
+	close(finished)
+	if cancelled := !unwatch() && <-killed; cancelled || err != nil {
+		w.stop()
+		switch {
+		case cancelled:
+			return reply{}, ctx.Err()
+		case errors.Is(err, os.ErrDeadlineExceeded):
+			return reply{}, fmt.Errorf("it ran past its deadline of %s", deadline)
+		}
+		return reply{}, fmt.Errorf("%w: %s", errWorkerEnded, w.cmd.ProcessState)
+	}
+	if w.holds[q.Key] = r.Stage; r.Failure != "" {
+		return r, errors.New(r.Failure)
+	}
+	return r, nil
+}
+
+// pipes connects to a worker, under the deadline of the current request. The deadline counts the worker's
+// processor time: at its low priority a busy machine would otherwise make correct modules deny requests.
+type pipes struct {
+	requests, replies *os.File
+	pid               int
+
+	deadline time.Duration
+	before   time.Duration // processor time when the request began
+	granted  time.Duration // waiting time so far; a pause of the daemon does not count
+}
+
+func (p *pipes) begin(deadline time.Duration) error {
+	p.deadline, p.granted = deadline, 0
+	p.before, _ = processorTime(p.pid)
+	return p.grant(deadline)
+}
+
+func (p *pipes) grant(wait time.Duration) error {
+	p.granted += wait
+	until := time.Now().Add(wait)
+	return errors.Join(p.requests.SetWriteDeadline(until), p.replies.SetReadDeadline(until))
+}
+
+// extended reports whether err is a timeout after which the worker still has time.
+func (p *pipes) extended(err error) bool {
+	if !errors.Is(err, os.ErrDeadlineExceeded) {
+		return false
+	}
+	now, known := processorTime(p.pid)
+	left := p.deadline - (now - p.before)
+	return known && left > 0 && p.granted < stallFactor*p.deadline+stallMargin && p.grant(max(left, 10*time.Millisecond)) == nil
+}
+
+func (p *pipes) Read(b []byte) (int, error) {
+	for {
+		if n, err := p.replies.Read(b); !p.extended(err) {
+			return n, err
+		}
+	}
+}
+
+func (p *pipes) Write(b []byte) (written int, err error) {
+	for {
+		n, err := p.requests.Write(b[written:])
+		if written += n; !p.extended(err) {
+			return written, err
+		}
+	}
+}
