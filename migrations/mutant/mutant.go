@@ -14,16 +14,17 @@ type Name string
 
 // The faults.
 const (
-	PlainReadFence       Name = "plain-read-fence"           // the fence row is read without the lock
-	KeyShareFence        Name = "key-share-fence"            // a FOR KEY SHARE row lock stands for the advisory lock
-	FenceInsideStatement Name = "fence-inside-the-statement" // the mutation's own statement takes the lock and reads the row
-	NoBarrier            Name = "no-barrier-before-leading"  // a leader counts before it applied what was committed
-	GuardOutlivesLease   Name = "guard-outlives-its-lease"   // a guard is not revoked when the view cannot be confirmed
-	LoopNotJoined        Name = "loop-not-joined"            // the next epoch does not wait for the loops of the one before
-	AgentIgnoresEpochs   Name = "agent-ignores-epochs"       // an agent takes orders of an overtaken scheduler
-	AckBeforeCommit      Name = "ack-before-commit"          // a batch is acknowledged before BatchResults.Close
-	HeaderUnchecked      Name = "header-id-unchecked"        // a Raft header may name another node than the certificate
-	CursorBySeq          Name = "cursor-by-seq"              // the outbox is read by its bigserial alone
+	PlainReadFence        Name = "plain-read-fence"           // the fence row is read without the lock
+	KeyShareFence         Name = "key-share-fence"            // a FOR KEY SHARE row lock stands for the advisory lock
+	FenceInsideStatement  Name = "fence-inside-the-statement" // the mutation's own statement takes the lock and reads the row
+	NoBarrier             Name = "no-barrier-before-leading"  // a leader counts before it applied what was committed
+	GuardOutlivesLease    Name = "guard-outlives-its-lease"   // a guard is not revoked when the view cannot be confirmed
+	LoopNotJoined         Name = "loop-not-joined"            // the next epoch does not wait for the loops of the one before
+	AgentIgnoresEpochs    Name = "agent-ignores-epochs"       // an agent takes orders of an overtaken scheduler
+	AckBeforeCommit       Name = "ack-before-commit"          // a batch is acknowledged before BatchResults.Close
+	HeaderUnchecked       Name = "header-id-unchecked"        // a Raft header may name another node than the certificate
+	CommittedTokenExpires Name = "committed-token-expires"    // a node rolls back by itself after it has committed its token
+	CursorBySeq           Name = "cursor-by-seq"              // the outbox is read by its bigserial alone
 
 	PointerNotFenced Name = "pointer-not-fenced" // a successor reads a channel's pointer without raising its epoch
 	ContractUngated  Name = "contract-ungated"   // a requested contract step runs although something holds it back
@@ -34,6 +35,7 @@ const (
 // Names lists all faults.
 func Names() []Name {
 	return []Name{
+		CommittedTokenExpires,
 		PlainReadFence, KeyShareFence, FenceInsideStatement, NoBarrier, GuardOutlivesLease,
 		LoopNotJoined, AgentIgnoresEpochs, AckBeforeCommit, HeaderUnchecked, CursorBySeq,
 		PointerNotFenced, ContractUngated,

@@ -30,6 +30,8 @@ import (
 	"github.com/forgeyard/forgeyard/testkit/pgtest"
 )
 
+const tokenTTL = 8 * time.Second
+
 type fleet struct {
 	*bubble.Fleet
 	t        *testing.T
@@ -49,7 +51,7 @@ func inFleet(t *testing.T, test func(*testing.T, *fleet)) {
 			Config: func(cfg *config.Config) {
 				cfg.CAS.URL, cfg.Roles = "file://"+filepath.Join(dir, "cas"), []fsm.Role{role}
 				d := &cfg.Deploy
-				d.Allow, d.Timeout, d.StageTimeout, d.TokenTTL = deploytest.Allow(), time.Second, time.Second, 8*time.Second
+				d.Allow, d.Timeout, d.StageTimeout, d.TokenTTL = deploytest.Allow(), time.Second, time.Second, tokenTTL
 				d.ExpectedFleetSize = 3
 			},
 			Outside: func(n *bubble.Node, out *daemon.Outside) {

@@ -63,6 +63,10 @@ func Catalog() []Case {
 			Test{"transport/rafttransport", "^TestSenderImpersonation$/^vote_id$"},
 		},
 		{
+			mutant.CommittedTokenExpires, "a node serves the old modules while the deployment may have gone live",
+			Test{"roles/deploy/internal/participant", "^TestExpiry$"},
+		},
+		{
 			mutant.CursorBySeq, "an event of a transaction that commits late is never read",
 			Test{"roles/events", "^TestLateCommitIsNotMissed$"},
 		},

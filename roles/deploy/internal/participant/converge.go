@@ -10,6 +10,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/forgeyard/forgeyard/fsm"
 	"github.com/forgeyard/forgeyard/roles/deploy/internal/record"
 )
 
@@ -42,10 +43,14 @@ func (n *Node) Converge(ctx context.Context) error {
 	var tidied cacheState
 	for {
 		wait := recheckEvery
+		readIn := n.cfg.Views.View().Generation
 		a, err := n.observe(ctx)
+		if err != nil {
+			readIn = 0
+		}
 		inFlight := a.Deploying != "" || len(n.transactions()) > 0
 		if inFlight {
-			err = errors.Join(err, n.endOverdue(ctx, a))
+			err = errors.Join(err, n.endOverdue(ctx, a, readIn))
 		}
 		if err == nil {
 			if err = n.catchUp(ctx, n.onActor); err != nil && ctx.Err() == nil {
@@ -116,7 +121,7 @@ func (n *Node) adopt(a record.Authority, version uint64) bool {
 }
 
 // endOverdue ends what no coordinator has ended: this node's transactions, and an expired deployment.
-func (n *Node) endOverdue(ctx context.Context, a record.Authority) error {
+func (n *Node) endOverdue(ctx context.Context, a record.Authority, readIn fsm.Generation) error {
 	if a.Expired {
 		ended, err := n.cfg.DB.Expire(ctx, a.Deploying)
 		if err != nil {
@@ -128,7 +133,7 @@ func (n *Node) endOverdue(ctx context.Context, a record.Authority) error {
 		}
 	}
 	return n.onActor(ctx, func(ctx context.Context) error {
-		n.resolve(ctx, a.States)
+		n.resolve(ctx, a.States, readIn)
 		return nil
 	})
 }

@@ -211,7 +211,7 @@ func TestExpiry(t *testing.T) {
 			r.now = r.now.Add(time.Minute)
 			require.ErrorContains(t, r.call(Commit, request), "has expired")
 			require.NoError(t, r.onActor(t.Context(), func(ctx context.Context) error {
-				r.resolve(ctx, c.database)
+				r.resolve(ctx, c.database, 1)
 				return nil
 			}))
 			report := r.Report()

@@ -5,6 +5,7 @@
 //	any state           rollback, or PostgreSQL shows a final state other than live:  restore the prior generation
 //	before committed    the token expires:                                             restore the prior generation
 //	committed           the token expires:                                             unknown; wait for PostgreSQL
+//	any state           PostgreSQL was recovered and lacks the deployment:             restore the prior generation
 //	committed, unknown  PostgreSQL shows live:                                         finalize
 
 package participant
@@ -20,6 +21,8 @@ import (
 	"slices"
 	"time"
 
+	"github.com/forgeyard/forgeyard/fsm"
+	"github.com/forgeyard/forgeyard/migrations/mutant"
 	"github.com/forgeyard/forgeyard/roles/deploy/internal/record"
 )
 
@@ -30,6 +33,7 @@ const (
 
 type transaction struct {
 	binding          Binding
+	generation       fsm.Generation    // of the cluster, at the prepare
 	token            [sha256.Size]byte // its hash
 	state            TransactionState
 	candidate, prior *Generation
@@ -156,7 +160,7 @@ func (n *Node) begin(b Binding) (*transaction, error) {
 	if err := candidate.Identity.Expect(b.Candidate); err != nil {
 		return nil, refuse("%v", err)
 	}
-	t := &transaction{binding: b, state: Prepared, candidate: candidate.retain(), prior: n.current.retain(), began: n.cfg.Now()}
+	t := &transaction{binding: b, generation: n.cfg.Views.View().Generation, state: Prepared, candidate: candidate.retain(), prior: n.current.retain(), began: n.cfg.Now()}
 	n.open[b.Deployment] = t
 	return t, nil
 }
@@ -281,15 +285,18 @@ func (n *Node) outcomeOf(deployment string) (record.NodeOutcome, bool) {
 
 var errUndecided = errors.New("a deployment is open")
 
-// resolve ends the transactions that PostgreSQL has decided or that expired before their commit.
-// states holds what PostgreSQL said; it is empty when PostgreSQL is unavailable.
-func (n *Node) resolve(ctx context.Context, states map[string]record.State) {
+// resolve ends the transactions that PostgreSQL has decided or lost, or that expired before their commit.
+// states holds what PostgreSQL said; it is empty when PostgreSQL is unavailable. readIn is the cluster's
+// generation before that read, and 0 without one.
+func (n *Node) resolve(ctx context.Context, states map[string]record.State, readIn fsm.Generation) {
 	for _, t := range n.transactions() {
 		state, known := states[t.binding.Deployment]
+		// A claim is stored before any prepare. A recovered database without it can never make the deployment live.
+		lost := !known && readIn > t.generation
 		switch {
 		case state == record.Live && t.committed():
 			n.finalize(t)
-		case known && state.Final(), n.expired(t) && !t.committed():
+		case known && state.Final(), lost, n.expired(t) && (!t.committed() || mutant.Planted(mutant.CommittedTokenExpires)):
 			n.rollback(ctx, t)
 		case n.expired(t) && t.state != Unknown:
 			n.setState(t, Unknown)
