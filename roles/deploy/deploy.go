@@ -124,7 +124,10 @@ func Open(ctx context.Context, cfg Config) (_ *System, err error) {
 		DB: db, Fleet: fleet, Scopes: cfg.Scopes, ABI: cfg.Loader.ABI(), Enabled: set.Enabled, StageTimeout: set.StageTimeout, TokenTTL: set.TokenTTL,
 		Roll: lane.Advance, Changed: changed, Stored: cfg.Stored, Took: s.meter.took, Ended: s.meter.ended, Logger: cfg.Logger,
 	})
-	s.api = api.New(api.Config{DB: db, Blobs: cfg.Blobs, Node: s.node, Fleet: fleet, Loader: cfg.Loader, Enabled: set.Enabled, CanRoll: lane.Preconditions, Changed: changed, Now: cfg.Now})
+	s.api = api.New(api.Config{
+		DB: db, Blobs: cfg.Blobs, Node: s.node, Fleet: fleet, Loader: cfg.Loader, Enabled: set.Enabled,
+		CanRoll: lane.Preconditions, Waiting: lane.Waiting, Changed: changed, Now: cfg.Now,
+	})
 	s.modules = admission.Modules{Node: s.node, Meter: s.meter}
 	cfg.Bus.Subscribe(events.Deploys, s.coordinator.Wake)
 	cfg.Bus.Subscribe(events.Deploys, s.node.Wake)

@@ -157,10 +157,11 @@ func (a *app) deployResumeCommand() *cobra.Command {
 	return c
 }
 
-// rollingProgress prints each step and each pause once.
+// rollingProgress prints each step, each pause and each reason to wait once.
 type rollingProgress struct {
-	shown  int
-	paused bool
+	shown   int
+	paused  bool
+	waiting string
 }
 
 func (r *rollingProgress) note(a *app, t deploy.Target) {
@@ -170,6 +171,11 @@ func (r *rollingProgress) note(a *app, t deploy.Target) {
 			a.note("  %s", s.Cause)
 		}
 		a.note("  %s  %-14s +%s", s.Name, stepText(s), span(s.At.Sub(t.RequestedAt).Milliseconds()))
+	}
+	if t.Waiting != r.waiting {
+		if r.waiting = t.Waiting; t.Waiting != "" {
+			a.note("  waiting: %s", t.Waiting)
+		}
 	}
 	if paused := t.PausedBy != "" && !t.State.Final(); paused != r.paused {
 		if r.paused = paused; paused {
@@ -189,6 +195,9 @@ func stepText(s deploy.RollingStep) string {
 func drawRolling(p *painter, t deploy.Target) {
 	if t.PausedBy != "" && !t.State.Final() {
 		p.hanging(13, "  paused     by %s, before the next node; continue with: forgeyard deploy resume", t.PausedBy)
+	}
+	if t.Waiting != "" {
+		p.hanging(13, "  %s    %s", p.warn("waiting"), t.Waiting)
 	}
 	if r := t.Receipt; r != nil {
 		p.line("  took       %s", span(r.CompletedAt.Sub(r.StartedAt).Milliseconds()))

@@ -57,6 +57,9 @@ func drawDeployStatus(p *painter, d deploy.StatusDocument) {
 		if n := len(t.RollingSteps); n > 0 {
 			p.line("             %s: %s", t.RollingSteps[n-1].Name, stepText(t.RollingSteps[n-1]))
 		}
+		if t.Waiting != "" {
+			p.hanging(13, "%s      %s", p.warn("waiting"), t.Waiting)
+		}
 		if t.PausedBy != "" {
 			p.hanging(13, "             paused by %s; continue with: forgeyard deploy resume", t.PausedBy)
 		}

@@ -39,6 +39,8 @@ type Config struct {
 	Enabled bool
 	// CanRoll lists the failed preconditions of a rolling deployment.
 	CanRoll func(context.Context, []coordinator.NodeStatus) []string
+	// Waiting says why a rolling deployment stands still.
+	Waiting func(context.Context, record.Target) string
 	Changed func() // called after a target was stored or aborted
 	Now     func() time.Time
 }
@@ -144,7 +146,9 @@ func (a *API) status(_ http.ResponseWriter, r *http.Request) (d StatusDocument, 
 	if d.Image, err = a.cfg.DB.LiveImage(r.Context()); err != nil {
 		return d, err
 	}
-	d.Pending, err = a.cfg.DB.Pending(r.Context())
+	if d.Pending, err = a.cfg.DB.Pending(r.Context()); d.Pending != nil {
+		d.Pending.Waiting = a.cfg.Waiting(r.Context(), *d.Pending)
+	}
 	return d, err
 }
 
@@ -180,6 +184,7 @@ func (a *API) show(_ http.ResponseWriter, r *http.Request) (TargetDocument, erro
 	if err != nil {
 		return TargetDocument{}, err
 	}
+	t.Waiting = a.cfg.Waiting(r.Context(), *t)
 	return document(t), nil
 }
 

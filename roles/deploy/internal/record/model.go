@@ -116,6 +116,7 @@ type Target struct {
 	Cause            string        `json:"cause,omitempty"`
 	Image            bundle.Digest `json:"image,omitempty"` // set for the rolling lane only
 	PausedBy         string        `json:"paused_by,omitempty"`
+	Waiting          string        `json:"waiting,omitempty"` // why a rolling deployment stands still; not stored
 	RollingSteps     []RollingStep `json:"rolling_steps,omitempty"`
 	Deployment       *Deployment   `json:"deployment,omitempty"` // from the claim on
 	Receipt          *Receipt      `json:"receipt,omitempty"`    // once the deployment has ended

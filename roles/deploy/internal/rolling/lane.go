@@ -105,6 +105,10 @@ func (l *Lane) Advance(ctx context.Context, g cluster.RoleGuard, t record.Target
 	case t.PausedBy != "":
 		return pausedPoll, nil
 	}
+	if err := l.maintenance(); err != nil {
+		l.elapsed(g, t)
+		return l.wait(err), nil
+	}
 	return 0, l.store(ctx, g, t, record.RollingStep{Node: next.Node, Name: next.Label(), Action: record.Stage, WasDrained: next.State == fsm.Draining})
 }
 
@@ -200,6 +204,7 @@ type stepTimer struct {
 	began    time.Time
 	observed time.Time // when a waiting step last asked the provider
 	failures int       // of the provider, in this step
+	waited   bool      // this step has logged why it waits
 }
 
 func (l *Lane) elapsed(g cluster.RoleGuard, t record.Target) time.Duration {

@@ -6,7 +6,7 @@
 //	  |        +-------------------------------------------------+
 //	  +-> done
 //
-// A node that cannot be restored stays drained.
+// A node that cannot be restored stays drained. wait.go has the reasons for which a step waits without a time limit.
 
 package rolling
 
@@ -56,12 +56,18 @@ type turn struct {
 // advance tries the stored step once, and stores the next one when it has succeeded or finally failed.
 func (t turn) advance(ctx context.Context) (time.Duration, error) {
 	elapsed, s := t.elapsed(t.guard, t.target), t.step
+	if !knownAction(s.Action) && t.target.AbortRequestedBy == "" {
+		return t.wait(errUnknownAction(s)), nil
+	}
 	if m, known := t.cfg.Fleet.View().Member(s.Node); !known || m.State == fsm.Leaving || m.State == fsm.Removed {
 		s.Action, s.Outcome = record.Done, record.Removed
 		return 0, t.store(ctx, t.guard, t.target, s)
 	}
-	if by := t.target.AbortRequestedBy; by != "" && s.Code == "" && s.Action != record.Undrain {
+	if by := t.target.AbortRequestedBy; by != "" && (s.Code == "" && s.Action != record.Undrain || !knownAction(s.Action)) {
 		return 0, t.store(ctx, t.guard, t.target, failed(s, record.CodeAborted, "aborted by "+by))
+	}
+	if err := t.maintenance(); err != nil && (s.Action == record.Stage || s.Action == record.Drain) {
+		return t.wait(err), nil
 	}
 	bounded, cancel := context.WithTimeout(ctx, t.cfg.StepTimeout)
 	next, err := t.try(bounded)
@@ -71,6 +77,8 @@ func (t turn) advance(ctx context.Context) (time.Duration, error) {
 		return 0, ctx.Err() // the role has moved, which the drain of this node does on purpose
 	case err == nil:
 		return 0, t.store(ctx, t.guard, t.target, next)
+	case errors.As(err, new(waitError)):
+		return t.wait(err), nil
 	}
 	pause, final := pollEvery, errors.As(err, new(stoppedError))
 	if errors.As(err, new(providerError)) {
@@ -107,8 +115,11 @@ func failed(s record.RollingStep, code record.Code, cause string) record.Rolling
 		s.Action = record.Restore
 	case record.Restore, record.VerifyRestore:
 		s.Action, s.Outcome = record.Done, record.Unverified
-	default:
+	case record.Undrain:
 		s.Action = record.Done
+	default:
+		s.Cause += fmt.Sprintf("; %s was left as it is, in the unknown step %q", s.Name, s.Action)
+		s.Action, s.Outcome = record.Done, record.Unverified
 	}
 	return s
 }
@@ -136,15 +147,13 @@ func (t turn) try(ctx context.Context) (next record.RollingStep, err error) {
 	case record.Verify:
 		next.Action, next.Outcome, err = record.Undrain, record.Replaced, t.verify(ctx, t.target.Image)
 	case record.Restore:
-		next.Action, err = record.VerifyRestore, ofProvider(t.cfg.Provider.Replace(ctx, t.request(next.Previous)))
+		next.Action, err = record.VerifyRestore, t.restore(ctx)
 	case record.VerifyRestore:
 		next.Action, next.Outcome, err = record.Undrain, record.Restored, t.verify(ctx, next.Previous)
 	case record.Undrain:
 		if next.Action = record.Done; !next.WasDrained {
 			_, err = t.cfg.Operator().Undrain(ctx, request)
 		}
-	default:
-		err = fmt.Errorf("this build does not know the action %q", t.step.Action)
 	}
 	return next, err
 }
@@ -225,10 +234,30 @@ func (t turn) replace(ctx context.Context) error {
 		return errors.New("the provider is still changing the process")
 	case seen.Image == request.Image:
 		return nil
-	case seen.State == provider.Running:
+	}
+	if err := t.maintenance(); err != nil {
+		return err
+	}
+	if seen.State == provider.Running {
 		// Another voter may have failed since the drain.
 		if err := t.canStop(ctx, t.step.Node); err != nil {
 			return err
+		}
+	}
+	if err := t.guard.CheckActive(); err != nil {
+		return err
+	}
+	return ofProvider(t.cfg.Provider.Replace(ctx, request))
+}
+
+// restore restarts the node on its previous image, once the quorum can spare it. A node that is
+// stopped, or that still runs that image, costs no vote.
+func (t turn) restore(ctx context.Context) error {
+	request := t.request(t.step.Previous)
+	if unsafe := t.canStop(ctx, t.step.Node); unsafe != nil {
+		seen, err := t.cfg.Provider.Observe(ctx, request)
+		if err != nil || seen.State != provider.Stopped && seen.Image != request.Image {
+			return errNoSpareVoter(t.step, unsafe)
 		}
 	}
 	if err := t.guard.CheckActive(); err != nil {

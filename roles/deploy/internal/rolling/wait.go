@@ -1,0 +1,76 @@
+// Why a rolling deployment stands still until an operator or the fleet does something.
+
+package rolling
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/forgeyard/forgeyard/cluster/access"
+	"github.com/forgeyard/forgeyard/roles/deploy/internal/record"
+)
+
+// waitError is a reason to wait that does not use up the step's time.
+type waitError struct{ error }
+
+// knownAction is false for a step that a newer build has stored.
+func knownAction(a record.Action) bool {
+	return slices.Contains([]record.Action{
+		record.Stage, record.Drain, record.Replace, record.Verify, record.Restore, record.VerifyRestore, record.Undrain, record.Done,
+	}, a)
+}
+
+func errUnknownAction(s record.RollingStep) error {
+	return waitError{fmt.Errorf("this build does not know the step %q of %s, and leaves it alone; "+
+		"move the leadership to a daemon of the newer build (forgeyard cluster transfer-leader), or run: forgeyard deploy abort", s.Action, s.Name)}
+}
+
+func errNoSpareVoter(s record.RollingStep, unsafe error) error {
+	return waitError{fmt.Errorf("%s is restored once the quorum can spare it: %w", s.Name, unsafe)}
+}
+
+// maintenance returns a waitError while no node may be drained or replaced.
+func (l *Lane) maintenance() error {
+	if m := l.cfg.Fleet.View().Maintenance; access.Deployment.BlockedBy(m) {
+		return waitError{fmt.Errorf("the cluster is in maintenance: %s; the deployment continues when that ends", m)}
+	}
+	return nil
+}
+
+// wait restarts the step's time, logs the reason once, and returns when to look again.
+func (l *Lane) wait(reason error) time.Duration {
+	if l.timer.began = l.cfg.Now(); !l.timer.waited {
+		l.timer.waited = true
+		l.cfg.Logger.Warn("the rolling deployment waits", "target", l.timer.target, "reason", reason)
+	}
+	return pausedPoll
+}
+
+// Waiting says why a target stands still, as this daemon sees it; "" when it does not. Any goroutine may call it.
+func (l *Lane) Waiting(ctx context.Context, t record.Target) string {
+	if t.State != record.Rolling {
+		return ""
+	}
+	s := record.RollingStep{Action: record.Done}
+	if n := len(t.RollingSteps); n > 0 {
+		s = t.RollingSteps[n-1]
+	}
+	var reason error
+	switch s.Action {
+	case record.Stage, record.Drain, record.Replace, record.Done:
+		reason = l.maintenance()
+	case record.Restore:
+		if unsafe := l.canStop(ctx, s.Node); unsafe != nil {
+			reason = errNoSpareVoter(s, unsafe)
+		}
+	}
+	if !knownAction(s.Action) {
+		reason = errUnknownAction(s)
+	}
+	if reason == nil {
+		return ""
+	}
+	return reason.Error()
+}
