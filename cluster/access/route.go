@@ -71,12 +71,14 @@ type Route struct {
 	// than JSON; 0 is a JSON route under the server's body limit. An upload may
 	// take any time as long as bytes keep coming.
 	Upload int64
+	// LargeBody raises the server's body limit, in bytes, for a route that is no upload: it keeps a request's deadlines.
+	LargeBody int64
 	// Stream marks an answer without an end (server-sent events). It may last
 	// for ever, each write has its own deadline, and the request's context ends
 	// when the server stops.
 	Stream bool
 
-	// Form marks a route that takes an HTML form. Another site can make a browser send one, so its handler must check a CSRF token.
+	// Form marks a route that takes an HTML form. Another site can make a browser send one, so its handler must check a CSRF token or a credential that browsers do not add.
 	Form bool
 
 	// Activity is what the route starts. The server refuses the request in the maintenance states that forbid it.

@@ -6,9 +6,7 @@ import (
 	"net/http"
 	"os"
 	"path/filepath"
-	"regexp"
 	"slices"
-	"strconv"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -19,6 +17,7 @@ import (
 	"github.com/forgeyard/forgeyard/roles/deploy"
 	"github.com/forgeyard/forgeyard/roles/deploy/internal/bundle"
 	processes "github.com/forgeyard/forgeyard/testkit/fleet"
+	"github.com/forgeyard/forgeyard/testkit/scenario"
 )
 
 func milliseconds(samples []time.Duration, quantile float64) float64 {
@@ -28,8 +27,8 @@ func milliseconds(samples []time.Duration, quantile float64) float64 {
 
 // BenchmarkDeployment has a fixed size: run it with -benchtime 1x.
 func BenchmarkDeployment(b *testing.B) {
-	forgeyard := binary(b)
-	examples := buildExamples(b, forgeyard)
+	forgeyard := scenario.Binary(b)
+	examples, _ := buildExamples(b, forgeyard)
 	// Another limit makes another module, which every node must compile.
 	policy := func(variant int64) []byte {
 		m := examples.Manifest
@@ -42,8 +41,7 @@ func BenchmarkDeployment(b *testing.B) {
 	f := startProcesses(b, processes.Options{Binary: forgeyard, Fsync: true})
 	owner, _, others := f.settled()
 	a := f.api(owner)
-	// No agent has the label, so no job competes for the processor.
-	run := []byte(`{"name":"r","jobs":[{"name":"j","argv":["true"],"labels":["none"]}]}`)
+	run := []byte(idleRun)
 	submits := func() float64 {
 		var took []time.Duration
 		for range 500 {
@@ -66,10 +64,7 @@ func BenchmarkDeployment(b *testing.B) {
 	}
 	b.ReportMetric(milliseconds(applies, 0.5), "apply-to-live-p50-ms")
 	b.ReportMetric(submits(), "submit-admitted-p50-ms")
-	_, metrics := a.do(http.MethodGet, "/metrics", nil)
-	seconds, err := strconv.ParseFloat(regexp.MustCompile(`module_call_seconds_sum\S+ (\S+)`).FindStringSubmatch(metrics)[1], 64)
-	require.NoError(b, err)
-	b.ReportMetric(seconds*1000/500, "admission-mean-ms")
+	b.ReportMetric(a.meanAdmission(), "admission-mean-ms")
 
 	var client sync.WaitGroup
 	var stop atomic.Bool

@@ -1,4 +1,4 @@
-// What live modules do to runs, promotions and webhooks, and the example modules in Go.
+// What live modules do to runs, promotions and webhooks.
 
 package deploy_test
 
@@ -10,9 +10,8 @@ import (
 	"encoding/json"
 	"fmt"
 	"net/http"
-	"os"
-	"os/exec"
 	"path/filepath"
+	"reflect"
 	"strings"
 	"testing"
 	"time"
@@ -164,9 +163,16 @@ func TestSignedHookStartsOneRun(t *testing.T) {
 
 func TestGuestRunCarriesEveryFieldOfARun(t *testing.T) {
 	want := runner.RunSpec{Name: "r", Queue: "q", Source: "s", Jobs: []runner.JobSpec{{
-		Name: "j", Steps: []runner.Step{{Name: "s", Argv: []string{"a"}}}, Env: map[string]string{"A": "b"}, Labels: []string{"l"}, Needs: []string{"n"},
-		Outputs: []runner.Output{{Name: "o", Path: "p"}}, Priority: 1, Timeout: runner.Duration(time.Minute), AttemptLimit: 2, Retries: 1,
+		Name: "j", Steps: []runner.Step{{Name: "s", Argv: []string{"a"}, Run: "b"}}, Env: map[string]string{"A": "b"}, Labels: []string{"l"}, Needs: []string{"n"},
+		Outputs: []runner.Output{{Name: "o", Path: "p", When: "always"}}, Secrets: []string{"S"}, Priority: 1, Timeout: runner.Duration(time.Minute), AttemptLimit: 2, Retries: 1,
 	}}}
+	// A field that is added to a run must be added here, and so to package guest. A job's Argv and Run are short for Steps.
+	for _, value := range []reflect.Value{reflect.ValueOf(want), reflect.ValueOf(want.Jobs[0]), reflect.ValueOf(want.Jobs[0].Steps[0]), reflect.ValueOf(want.Jobs[0].Outputs[0])} {
+		for field, v := range value.Fields() {
+			name := value.Type().Name() + "." + field.Name
+			require.True(t, !v.IsZero() || name == "JobSpec.Argv" || name == "JobSpec.Run", name)
+		}
+	}
 	text, err := json.Marshal(want)
 	require.NoError(t, err)
 	var run guest.Run
@@ -174,36 +180,4 @@ func TestGuestRunCarriesEveryFieldOfARun(t *testing.T) {
 	again, err := json.Marshal(run)
 	require.NoError(t, err)
 	require.JSONEq(t, string(text), string(again))
-}
-
-// binary is a forgeyard built without the race detector, under which compiling a Go module takes most of a minute.
-func binary(t testing.TB) string {
-	path := os.Getenv("FORGEYARD_BIN")
-	if path == "" {
-		path = filepath.Join(t.TempDir(), "forgeyard")
-		text, err := exec.Command("go", "build", "-o", path, "github.com/forgeyard/forgeyard/cmd/forgeyard").CombinedOutput()
-		require.NoError(t, err, string(text))
-	}
-	return path
-}
-
-func buildExamples(t testing.TB, forgeyard string) *deploy.Artifact {
-	out := filepath.Join(t.TempDir(), "modules.tar")
-	text, err := exec.Command(forgeyard, "deploy", "build", "../../cmd/forgeyard/examples/modules", "--offline", "--out", out).CombinedOutput()
-	require.NoError(t, err, string(text))
-	data, err := os.ReadFile(out)
-	require.NoError(t, err)
-	a, err := deploy.ReadArtifact(data)
-	require.NoError(t, err)
-	return a
-}
-
-// The build runs every test vector through the guest package on the real host.
-func TestExampleModulesPassTheirVectors(t *testing.T) {
-	m := buildExamples(t, binary(t)).Manifest
-	require.Equal(t, []string{"admission.policy", "hook.push"}, m.Names())
-	require.Contains(t, m.Toolchain, "wasip1")
-	for _, module := range m.Modules {
-		require.NotEmpty(t, module.Vectors)
-	}
 }

@@ -12,10 +12,15 @@ type row struct {
 }
 
 // goal has at most one bound; with none the row only informs.
-type goal struct{ least, most float64 }
+type goal struct {
+	least, most float64
+	none        bool // the figure must be 0
+}
 
 func (g goal) text(suffix string) string {
 	switch {
+	case g.none:
+		return "0"
 	case g.least > 0:
 		return fmt.Sprintf("≥ %g%s", g.least, suffix)
 	case g.most > 0:
@@ -28,7 +33,7 @@ func (g goal) verdict(v float64) string {
 	switch {
 	case g == goal{}:
 		return ""
-	case v < g.least, g.most > 0 && v > g.most:
+	case v < g.least, g.most > 0 && v > g.most, g.none && v != 0:
 		return "missed"
 	}
 	return "met"
@@ -61,5 +66,9 @@ var rows = []row{
 	{"  all roles active, max", metric{"FailoverEarly", "all-roles-max-ms"}, " ms", goal{most: 200}},
 	{"silent death to first lease, p50", metric{"FailoverKill", "p50-ms"}, " ms", goal{}},
 	{"cost of a job, 1,000,000 / 10,000 stored", metric{"History", "x-cost"}, "x", goal{most: 1.2}},
+	{"restart with the example modules, CPU", metric{"Modules/Restart", "cpu-ms"}, " ms", goal{most: 500}},
+	{"the example hook on 1 MB, p50", metric{"Modules/Hook", "p50-ms"}, " ms", goal{most: 300}},
+	{"admission of a submission, mean", metric{"Modules/Admission", "mean-ms"}, " ms", goal{most: 1}},
+	{"elections while modules compile under load", metric{"Modules/Compile", "elections"}, "", goal{none: true}},
 	{"daemon with 1,000 agents", metric{"ManyAgents", "MiB"}, " MiB", goal{most: 250}},
 }

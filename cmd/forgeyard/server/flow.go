@@ -23,7 +23,7 @@ var errBusy = &access.Fault{
 
 // limit bounds the body and demands its type before anything of it is read.
 func (s *Server) limit(route access.Route, web bool, next http.Handler) http.Handler {
-	most := s.cfg.MaxBody
+	most := max(s.cfg.MaxBody, route.LargeBody)
 	if route.Upload > 0 {
 		most = route.Upload
 	}

@@ -16,7 +16,10 @@
 // It must keep no state between calls: the host runs several instances and replaces them at any time.
 package guest
 
-import "encoding/json"
+import (
+	"bytes"
+	"encoding/json"
+)
 
 // Request asks an admission module about a run or a promotion. Exactly one of the two is set.
 type Request struct {
@@ -63,6 +66,7 @@ type Job struct {
 	Name         string            `json:"name"`
 	Steps        []Step            `json:"steps"`
 	Env          map[string]string `json:"env,omitempty"`
+	Secrets      []string          `json:"secrets,omitempty"` // names of variables whose values the agent holds
 	Labels       []string          `json:"labels,omitempty"`
 	Needs        []string          `json:"needs,omitempty"`
 	Outputs      []Output          `json:"outputs,omitempty"`
@@ -72,22 +76,24 @@ type Job struct {
 	Retries      int               `json:"retries,omitempty"`
 }
 
-// Step is one command of a Job.
+// Step is one command of a Job. Admission modules see a script as the Argv /bin/sh, -ec, SCRIPT.
 type Step struct {
 	Name string   `json:"name,omitempty"`
 	Argv []string `json:"argv"`
+	Run  string   `json:"run,omitempty"` // a script, which a hook may give instead of Argv
 }
 
-// Output is a file or directory that is kept when its Job succeeds.
+// Output is a file or directory that is kept of a Job.
 type Output struct {
 	Name string `json:"name"`
 	Path string `json:"path"`
+	When string `json:"when,omitempty"` // "always" keeps it after a failure too
 }
 
 // Delivery is an authenticated request to POST /v1/hooks/NAME.
 type Delivery struct {
 	Headers map[string]string `json:"headers,omitempty"` // lower-case names; never credentials
-	Body    json.RawMessage   `json:"body,omitempty"`
+	Body    json.RawMessage   `json:"body,omitempty"`    // up to 25 MiB; of a form, its field payload
 }
 
 // Response is the answer of a hook module.
@@ -101,10 +107,10 @@ type Response struct {
 var handler func(input []byte) []byte
 
 // Admission makes decide the function of an `admission.*` module.
-func Admission(decide func(Request) Decision) { handler = overJSON(decide) }
+func Admission(decide func(Request) Decision) { handler = overJSON(decode[Request], decide) }
 
 // Hook makes respond the function of a `hook.*` module.
-func Hook(respond func(Delivery) Response) { handler = overJSON(respond) }
+func Hook(respond func(Delivery) Response) { handler = overJSON(decodeDelivery, respond) }
 
 // Call runs the registered function on a JSON document, as the host does. It lets `go test` try a module without WebAssembly.
 func Call(input []byte) []byte {
@@ -115,10 +121,10 @@ func Call(input []byte) []byte {
 }
 
 // overJSON panics on bad JSON. The host reports that as a trap, with the panic's message.
-func overJSON[In, Out any](f func(In) Out) func([]byte) []byte {
+func overJSON[In, Out any](read func([]byte) (In, error), f func(In) Out) func([]byte) []byte {
 	return func(input []byte) []byte {
-		var in In
-		if err := json.Unmarshal(input, &in); err != nil {
+		in, err := read(input)
+		if err != nil {
 			panic(err)
 		}
 		output, err := json.Marshal(f(in))
@@ -127,4 +133,24 @@ func overJSON[In, Out any](f func(In) Out) func([]byte) []byte {
 		}
 		return output
 	}
+}
+
+func decode[In any](input []byte) (in In, err error) {
+	err = json.Unmarshal(input, &in)
+	return in, err
+}
+
+// decodeDelivery neither scans nor copies a large body, which the host has validated and puts last.
+func decodeDelivery(input []byte) (d Delivery, err error) {
+	if rest, ok := bytes.CutPrefix(input, []byte(`{"headers":`)); ok && len(input) > 64<<10 {
+		dec := json.NewDecoder(bytes.NewReader(rest))
+		if err := dec.Decode(&d.Headers); err != nil {
+			return d, err
+		}
+		if body, ok := bytes.CutPrefix(rest[dec.InputOffset():], []byte(`,"body":`)); ok {
+			d.Body = bytes.TrimSuffix(body, []byte("}"))
+			return d, nil
+		}
+	}
+	return decode[Delivery](input)
 }

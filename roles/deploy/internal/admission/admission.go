@@ -84,13 +84,9 @@ func (m Modules) Call(ctx context.Context, module string, input []byte) (output 
 }
 
 // call runs a module on a document and reads its answer strictly.
-func call[In, Out any](ctx context.Context, m Modules, g *participant.Generation, module string, in In) (out Out, err error) {
+func call[Out any](ctx context.Context, m Modules, g *participant.Generation, module string, input []byte) (out Out, err error) {
 	began := time.Now()
 	defer func() { m.Meter.Called(module, time.Since(began), err) }()
-	input, err := json.Marshal(in)
-	if err != nil {
-		return out, err
-	}
 	output, err := g.Call(ctx, module, input)
 	if err != nil {
 		return out, err
@@ -120,7 +116,11 @@ func (m Modules) admit(ctx context.Context, g *participant.Generation, r request
 		if !strings.HasPrefix(module.Name, bundle.AdmissionPrefix) {
 			continue
 		}
-		d, err := call[request, guest.Decision](ctx, m, g, module.Name, r)
+		input, err := json.Marshal(r)
+		if err != nil {
+			return err
+		}
+		d, err := call[guest.Decision](ctx, m, g, module.Name, input)
 		if err == nil && d.Deny == "" && r.Run != nil {
 			err = change(r.Run, d)
 		}

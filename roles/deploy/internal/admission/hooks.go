@@ -1,43 +1,27 @@
-// POST /v1/hooks/NAME: authenticating a webhook, running its module, and starting the run that it asks for.
+// POST /v1/hooks/NAME: running a webhook's module, and starting the run that it asks for.
 
 package admission
 
 import (
-	"bytes"
 	"cmp"
 	"context"
-	"crypto/hmac"
-	"crypto/sha256"
-	"encoding/hex"
-	"encoding/json"
 	"fmt"
-	"io"
 	"log/slog"
 	"net/http"
 	"slices"
-	"strings"
 
 	"github.com/forgeyard/forgeyard/cluster/access"
-	"github.com/forgeyard/forgeyard/roles/deploy/guest"
 	"github.com/forgeyard/forgeyard/roles/deploy/internal/bundle"
 	"github.com/forgeyard/forgeyard/roles/deploy/internal/participant"
 	"github.com/forgeyard/forgeyard/roles/runner"
 	"github.com/forgeyard/forgeyard/roles/store"
 )
 
-// The faults of a hook.
-var (
-	ErrHookFailed = &access.Fault{
-		Status: http.StatusBadGateway, Code: "FY-DEPLOY-004", Message: "the hook module failed",
-		Hint: "no run was started; deploy a corrected module, then send the delivery again",
-	}
-	ErrSignature = &access.Fault{
-		Status: http.StatusUnauthorized, Code: "FY-DEPLOY-008", Message: "the signature does not match the hook's secret",
-		Hint: "X-Hub-Signature-256 is sha256= and the hex HMAC-SHA256 of the body, keyed with the secret in deploy.hook_keys",
-	}
-)
-
-const signatureHeader = "X-Hub-Signature-256"
+// ErrHookFailed (FY-DEPLOY-004): the hook's module trapped, ran past its deadline or gave an invalid answer.
+var ErrHookFailed = &access.Fault{
+	Status: http.StatusBadGateway, Code: "FY-DEPLOY-004", Message: "the hook module failed",
+	Hint: "no run was started; deploy a corrected module, then send the delivery again",
+}
 
 // HookResult is the answer of a hook.
 type HookResult struct {
@@ -53,38 +37,17 @@ type Hooks struct {
 	Secret func(hook string) ([]byte, error)
 	Submit func(ctx context.Context, spec runner.RunSpec, key string) (id string, created bool, err error)
 	Logger *slog.Logger
+
+	large chan struct{} // one place for each large body in memory
 }
 
 // Route is the hook route.
 func (h Hooks) Route() access.Route {
-	return access.Route{Method: http.MethodPost, Pattern: "/v1/hooks/{name}", Permission: access.HookCall, Activity: access.Write, Handler: h}
-}
-
-// Authenticate implements access.Authenticator: a correct signature stands for the permission to call this one hook.
-func (h Hooks) Authenticate(r *http.Request) (access.Caller, bool, error) {
-	signature, name := r.Header.Get(signatureHeader), r.PathValue("name")
-	if signature == "" {
-		return access.Caller{}, false, nil
+	h.large = make(chan struct{}, maxLargeBodies)
+	return access.Route{
+		Method: http.MethodPost, Pattern: "/v1/hooks/{name}", Permission: access.HookCall, Activity: access.Write, Handler: h,
+		LargeBody: maxForm, Form: true,
 	}
-	secret, err := h.Secret(name)
-	if err != nil {
-		h.Logger.Error("a hook's secret cannot be read", "hook", name, "error", err)
-		return access.Caller{}, true, err
-	}
-	if secret == nil && r.Header.Get("Authorization") != "" {
-		return access.Caller{}, false, nil
-	}
-	body, err := io.ReadAll(r.Body)
-	if err != nil {
-		return access.Caller{}, true, err
-	}
-	r.Body = io.NopCloser(bytes.NewReader(body))
-	mac := hmac.New(sha256.New, secret)
-	mac.Write(body)
-	if secret == nil || !hmac.Equal([]byte(strings.ToLower(signature)), []byte("sha256="+hex.EncodeToString(mac.Sum(nil)))) {
-		return access.Caller{}, true, ErrSignature
-	}
-	return access.NewCaller(access.BySignature, bundle.HookPrefix+name, "", access.HookCall), true, nil
 }
 
 func (h Hooks) ServeHTTP(w http.ResponseWriter, r *http.Request) {
@@ -120,19 +83,19 @@ func (a response) check() error {
 
 func (h Hooks) deliver(r *http.Request) (status int, result HookResult, err error) {
 	module := bundle.HookPrefix + r.PathValue("name")
-	body, err := io.ReadAll(r.Body)
-	switch {
-	case err != nil:
+	payload, err := h.payload(r)
+	if err != nil {
 		return 0, result, err
-	case len(body) > 0 && !json.Valid(body):
-		return 0, result, access.ErrBadRequest.Because("the body is not JSON")
 	}
-	delivery := guest.Delivery{Headers: publicHeaders(r.Header), Body: body}
+	input, err := moduleInput(r.Header, payload)
+	if err != nil {
+		return 0, result, err
+	}
 	err = h.pinned(r.Context(), module, func(ctx context.Context, g *participant.Generation) error {
 		if !slices.Contains(g.Manifest.Names(), module) {
 			return access.ErrNotFound.Because("no module %.80q is live", module).Hinted("see the live modules: forgeyard deploy status")
 		}
-		answer, err := call[guest.Delivery, response](ctx, h.Modules, g, module, delivery)
+		answer, err := call[response](ctx, h.Modules, g, module, input)
 		if err == nil {
 			err = answer.check()
 		}
@@ -143,7 +106,7 @@ func (h Hooks) deliver(r *http.Request) (status int, result HookResult, err erro
 		usual := http.StatusOK
 		if answer.Run != nil {
 			var created bool
-			if result.Run, created, err = h.Submit(ctx, *answer.Run, deliveryKey(r, module, body)); created {
+			if result.Run, created, err = h.Submit(ctx, *answer.Run, deliveryKey(r, module, payload)); created {
 				usual = http.StatusCreated
 			}
 		}
@@ -151,28 +114,4 @@ func (h Hooks) deliver(r *http.Request) (status int, result HookResult, err erro
 		return err
 	})
 	return status, result, err
-}
-
-// deliveryKey makes a redelivery return the first run. A signed request without a delivery id is known by its body.
-func deliveryKey(r *http.Request, module string, body []byte) string {
-	id := cmp.Or(r.Header.Get("X-GitHub-Delivery"), r.Header.Get("X-Gitea-Delivery"), r.Header.Get(runner.IdempotencyHeader))
-	if id == "" {
-		if access.CallerOf(r.Context()).Means != access.BySignature {
-			return ""
-		}
-		id = string(body)
-	}
-	return "hook:" + bundle.DigestOf([]byte(module+" "+id)).Hex()
-}
-
-// publicHeaders leaves out whatever may be a credential.
-func publicHeaders(header http.Header) map[string]string {
-	out := map[string]string{}
-	for name, values := range header {
-		name = strings.ToLower(name)
-		if !slices.ContainsFunc([]string{"authorization", "cookie", "signature", "token", "secret"}, func(word string) bool { return strings.Contains(name, word) }) {
-			out[name] = strings.Join(values, ", ")
-		}
-	}
-	return out
 }

@@ -1,8 +1,7 @@
-// Command policy is an admission module. It refuses sudo, caps job timeouts, and keeps pre-releases off the stable channel.
+// Command policy is an admission module. It refuses sudo, caps job timeouts, and keeps release candidates off the stable channel.
 package main
 
 import (
-	"path"
 	"strings"
 	"time"
 
@@ -25,7 +24,7 @@ func decide(r guest.Request) guest.Decision {
 	changes := map[string]guest.JobChange{}
 	for _, job := range r.Run.Jobs {
 		for _, step := range job.Steps {
-			if path.Base(step.Argv[0]) == "sudo" {
+			if usesSudo(step.Argv) {
 				return guest.Decision{Deny: "job " + job.Name + " may not use sudo"}
 			}
 		}

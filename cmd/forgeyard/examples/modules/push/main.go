@@ -1,7 +1,8 @@
-// Command push is a hook module. It starts a run for each push webhook in the format of GitHub and Gitea.
+// Command push is a hook module. It starts a run for each push webhook in the format of GitHub, Gitea or GitLab.
 package main
 
 import (
+	"cmp"
 	"encoding/json"
 	"strings"
 
@@ -11,10 +12,12 @@ import (
 type push struct {
 	Ref        string `json:"ref"`
 	After      string `json:"after"`
-	Deleted    bool   `json:"deleted"`
 	Repository struct {
 		FullName string `json:"full_name"`
 	} `json:"repository"`
+	Project struct { // GitLab
+		Path string `json:"path_with_namespace"`
+	} `json:"project"`
 }
 
 func init() { guest.Hook(respond) }
@@ -22,7 +25,8 @@ func init() { guest.Hook(respond) }
 func main() {}
 
 func respond(d guest.Delivery) guest.Response {
-	if event := d.Headers["x-github-event"]; event != "" && event != "push" {
+	event := cmp.Or(d.Headers["x-github-event"], d.Headers["x-gitea-event"], d.Headers["x-gitlab-event"], "push")
+	if event != "push" && event != "Push Hook" {
 		return guest.Response{Message: "ignored: " + event + " is not a push"}
 	}
 	var p push
@@ -30,7 +34,8 @@ func respond(d guest.Delivery) guest.Response {
 		return guest.Response{Status: 400, Message: "a push needs ref and after"}
 	}
 	branch, isBranch := strings.CutPrefix(p.Ref, "refs/heads/")
-	if !isBranch || p.Deleted {
+	// A deleted branch has a commit of zeros. Only GitHub also says "deleted".
+	if !isBranch || strings.Trim(p.After, "0") == "" {
 		return guest.Response{Message: "ignored: no branch has a new commit"}
 	}
 	// Values from the request reach the shell as variables, never as part of the script.
@@ -38,7 +43,7 @@ func respond(d guest.Delivery) guest.Response {
 		Name: "push-" + p.After[:min(len(p.After), 12)],
 		Jobs: []guest.Job{{
 			Name:  "build",
-			Env:   map[string]string{"REPOSITORY": p.Repository.FullName, "BRANCH": branch, "COMMIT": p.After},
+			Env:   map[string]string{"REPOSITORY": cmp.Or(p.Repository.FullName, p.Project.Path), "BRANCH": branch, "COMMIT": p.After},
 			Steps: []guest.Step{{Argv: []string{"sh", "-c", `echo "building $REPOSITORY $BRANCH at $COMMIT"`}}},
 		}},
 	}}

@@ -1,0 +1,174 @@
+// A webhook as GitHub, Gitea and GitLab send it: its credential, its body, and what identifies it.
+
+package admission
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"crypto/hmac"
+	"crypto/sha256"
+	"encoding/hex"
+	"encoding/json"
+	"io"
+	"mime"
+	"net/http"
+	"net/url"
+	"slices"
+	"strings"
+
+	"github.com/forgeyard/forgeyard/cluster/access"
+	"github.com/forgeyard/forgeyard/roles/deploy/internal/bundle"
+	"github.com/forgeyard/forgeyard/roles/runner"
+)
+
+const (
+	maxPayload = 25 << 20       // bytes of JSON; GitHub sends no more
+	maxForm    = 2 * maxPayload // percent-encoding makes a payload longer
+	// A signature can be checked only after the body is read, so anybody can make the daemon hold one.
+	// Only this many bodies above access.MaxBody are held at a time; the others wait.
+	maxLargeBodies = 4
+
+	jsonType = "application/json"
+	formType = "application/x-www-form-urlencoded"
+)
+
+// ErrSignature (FY-DEPLOY-008): the sender does not know the hook's secret.
+var ErrSignature = &access.Fault{
+	Status: http.StatusUnauthorized, Code: "FY-DEPLOY-008", Message: "the signature does not match the hook's secret",
+	Hint: "X-Hub-Signature-256 is sha256= and the hex HMAC-SHA256 of the body, keyed with the secret in deploy.hook_keys; X-Gitlab-Token is that secret itself",
+}
+
+var errContentType = &access.Fault{
+	Status: http.StatusUnsupportedMediaType, Code: "FY-API-011", Message: "a hook takes JSON, or a form from a sender with a secret or a token",
+	Hint: "send Content-Type: " + jsonType + ", or " + formType + " with the JSON in the field payload",
+}
+
+// Authenticate implements access.Authenticator: knowing a hook's secret stands for the permission to call this one hook.
+func (h Hooks) Authenticate(r *http.Request) (access.Caller, bool, error) {
+	// Without a secret, Gitea sends the header with an empty signature.
+	signature := cmp.Or(strings.TrimPrefix(strings.ToLower(r.Header.Get("X-Hub-Signature-256")), "sha256="), r.Header.Get("X-Gitea-Signature"))
+	token, name := r.Header.Get("X-Gitlab-Token"), r.PathValue("name")
+	if signature == "" && (token == "" || r.Header.Get("Authorization") != "") {
+		return access.Caller{}, false, nil
+	}
+	secret, err := h.Secret(name)
+	switch {
+	case err != nil:
+		h.Logger.Error("a hook's secret cannot be read", "hook", name, "error", err)
+		return access.Caller{}, true, err
+	case secret == nil && r.Header.Get("Authorization") != "":
+		return access.Caller{}, false, nil
+	case secret == nil:
+		return access.Caller{}, true, ErrSignature
+	}
+	given, want := []byte(token), secret
+	if signature != "" {
+		body, err := h.body(r)
+		if err != nil {
+			return access.Caller{}, true, err
+		}
+		mac := hmac.New(sha256.New, secret)
+		mac.Write(body)
+		given, want = []byte(signature), hex.AppendEncode(nil, mac.Sum(nil))
+	}
+	if !hmac.Equal(given, want) {
+		return access.Caller{}, true, ErrSignature
+	}
+	return access.NewCaller(access.BySignature, bundle.HookPrefix+name, "", access.HookCall), true, nil
+}
+
+// heldBody replaces a request's body once it is read.
+type heldBody struct {
+	io.ReadCloser
+	content []byte
+}
+
+// body reads the request's body once. A large one holds its place until the request ends.
+func (h Hooks) body(r *http.Request) ([]byte, error) {
+	if held, ok := r.Body.(heldBody); ok {
+		return held.content, nil
+	}
+	var content bytes.Buffer
+	if _, err := content.ReadFrom(io.LimitReader(r.Body, access.MaxBody+1)); err != nil {
+		return nil, err
+	}
+	if content.Len() > access.MaxBody {
+		select {
+		case h.large <- struct{}{}:
+			context.AfterFunc(r.Context(), func() { <-h.large })
+		case <-r.Context().Done():
+			return nil, r.Context().Err()
+		}
+		content.Grow(int(min(max(r.ContentLength, 0), maxForm)))
+		if _, err := content.ReadFrom(r.Body); err != nil {
+			return nil, err
+		}
+	}
+	r.Body = heldBody{r.Body, content.Bytes()}
+	return content.Bytes(), nil
+}
+
+// payload returns the JSON of an authenticated request; it is empty without a body.
+func (h Hooks) payload(r *http.Request) ([]byte, error) {
+	payload, err := h.body(r)
+	if err != nil || len(payload) == 0 {
+		return nil, err
+	}
+	kind, _, _ := mime.ParseMediaType(r.Header.Get("Content-Type")) // an invalid one matches nothing
+	switch means := access.CallerOf(r.Context()).Means; {
+	case kind == jsonType, means == access.BySocket && kind != formType:
+	// A page of another site can make a browser send a form, but not a signature or a token.
+	case kind != formType, means != access.BySignature && means != access.ByToken && means != access.BySocket:
+		return nil, errContentType
+	case !json.Valid(payload): // curl -d calls JSON a form
+		form, err := url.ParseQuery(string(payload))
+		if payload = []byte(form.Get("payload")); err != nil || len(payload) == 0 {
+			return nil, access.ErrBadRequest.Because("the body is neither JSON nor a form with the field payload")
+		}
+	}
+	switch {
+	case len(payload) > maxPayload:
+		return nil, access.ErrTooLarge.Because("the payload is larger than %d bytes", maxPayload)
+	case !json.Valid(payload):
+		return nil, access.ErrBadRequest.Because("the body is not JSON")
+	}
+	return payload, nil
+}
+
+// moduleInput is the JSON of a guest.Delivery. The body comes last and unchanged, so a guest need not parse it twice.
+func moduleInput(header http.Header, payload []byte) ([]byte, error) {
+	headers, err := json.Marshal(publicHeaders(header))
+	if len(payload) == 0 {
+		return slices.Concat([]byte(`{"headers":`), headers, []byte("}")), err
+	}
+	return slices.Concat([]byte(`{"headers":`), headers, []byte(`,"body":`), payload, []byte("}")), err
+}
+
+// deliveryKey makes a redelivery return the first run. A signed request without a delivery id is known by its
+// payload. So is one from Gitea, whose Replay sends the same payload under a new id.
+func deliveryKey(r *http.Request, module string, payload []byte) string {
+	id := []byte(cmp.Or(r.Header.Get("X-GitHub-Delivery"), r.Header.Get("X-Gitea-Delivery"), r.Header.Get(runner.IdempotencyHeader)))
+	switch event := r.Header.Get("X-Gitea-Event"); {
+	case event != "":
+		id = slices.Concat([]byte(event+" "), payload)
+	case len(id) > 0:
+	case access.CallerOf(r.Context()).Means == access.BySignature:
+		id = payload
+	default:
+		return ""
+	}
+	return "hook:" + bundle.DigestOf(slices.Concat([]byte(module+" "), id)).Hex()
+}
+
+// publicHeaders leaves out whatever may be a credential.
+func publicHeaders(header http.Header) map[string]string {
+	out := map[string]string{}
+	for name, values := range header {
+		name = strings.ToLower(name)
+		if !slices.ContainsFunc([]string{"authorization", "cookie", "signature", "token", "secret"}, func(word string) bool { return strings.Contains(name, word) }) {
+			out[name] = strings.Join(values, ", ")
+		}
+	}
+	return out
+}
