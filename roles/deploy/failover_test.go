@@ -68,37 +68,47 @@ func TestEveryCallWithEveryFault(t *testing.T) {
 }
 
 func TestCoordinatorLostInEachPhase(t *testing.T) {
-	for _, how := range []string{"killed", "cut off"} {
-		t.Run(how, func(t *testing.T) {
-			inFleet(t, func(t *testing.T, f *fleet) {
-				for _, phase := range phases {
-					owner, epoch, others := f.settled()
-					f.faults(owner).arm(t, "stop "+string(phase))
-					if phase == deploy.PhaseRollback {
-						f.faults(others[1]).arm(t, "error commit")
-					}
-					target := f.start(owner)
-					if f.awaitHit(owner, "stop "+string(phase)); how == "killed" {
-						owner.Kill()
-					} else {
-						f.Isolate(owner)
-					}
-					target = f.conclude(others[0], target)
-					requireRecovered(t, target, phase, epoch, owner.Name)
-					f.api(others[0]).runs(f.live)
-					_, err := f.sql.Exec(t.Context(), `SELECT coordination.fence(3::smallint, $1, $2)`, others[0].Coordination().View().Generation, epoch)
-					require.ErrorContains(t, err, "FY001", "PostgreSQL refuses the old epoch")
-					if how == "killed" {
-						require.NoError(t, owner.Start(daemon.Start{}))
-					} else {
-						f.api(owner).runs(f.live) // it needs only PostgreSQL for that
-						f.Heal()
-					}
+	inFleet(t, func(t *testing.T, f *fleet) {
+		for _, how := range []string{"killed", "cut off"} {
+			for _, phase := range phases {
+				owner, epoch, others := f.settled()
+				f.faults(owner).arm(t, "stop "+string(phase))
+				if phase == deploy.PhaseRollback {
+					f.faults(others[1]).arm(t, "error commit")
 				}
-				f.settled()
-			})
-		})
-	}
+				target := f.start(owner)
+				if f.awaitHit(owner, "stop "+string(phase)); how == "killed" {
+					owner.Kill()
+				} else {
+					f.Isolate(owner)
+				}
+				target = f.conclude(others[0], target)
+				requireRecovered(t, target, phase, epoch, owner.Name)
+				f.api(others[0]).runs(f.live)
+				_, err := f.sql.Exec(t.Context(), `SELECT coordination.fence(3::smallint, $1, $2)`, others[0].Coordination().View().Generation, epoch)
+				require.ErrorContains(t, err, "FY001", "PostgreSQL refuses the old epoch")
+				if how == "killed" {
+					require.NoError(t, owner.Start(daemon.Start{}))
+				} else {
+					f.api(owner).runs(f.live) // it needs only PostgreSQL for that
+					f.Heal()
+				}
+			}
+		}
+		f.settled()
+	})
+}
+
+// These cases share a fleet. Virtual time allows no subtests, so a failure's trace names the case.
+func TestFaultsOnOneFleet(t *testing.T) {
+	inFleet(t, func(t *testing.T, f *fleet) {
+		recoveredDatabaseEndsALostTransaction(t, f)
+		faultsOfClaimAndDecision(t, f)
+		killedParticipantActorKeepsItsRollbackData(t, f)
+		heldRequestContinuesOnTheWinner(t, f)
+		quorumLossEndsInAReceipt(t, f)
+		onlyTheNewestTargetIsClaimedAndNotInMaintenance(t, f) // last: it leaves the fleet in maintenance
+	})
 }
 
 // requireRecovered checks the receipt of a deployment whose coordinator was lost in a phase, and did not return in time.
@@ -139,134 +149,126 @@ func (f *fleet) onMove(to deploy.State, statement string) {
 	require.NoError(f.t, err)
 }
 
-func TestFaultsOfClaimAndDecision(t *testing.T) {
-	inFleet(t, func(t *testing.T, f *fleet) {
-		for _, c := range []struct {
-			move      deploy.State
-			statement string
-			want      deploy.State
-			code      string
-		}{
-			{deploy.Deploying, "RAISE NOTICE '" + lossMark + "'", deploy.Failed, "coordinator_lost"},
-			{deploy.Live, "RAISE NOTICE '" + lossMark + "'", deploy.Live, ""},
-			{deploy.Live, "RAISE 'no room'", deploy.Reverted, "decision_failed"},
-		} {
-			owner, epoch, _ := f.settled()
-			f.onMove(c.move, c.statement)
-			target := f.conclude(owner, f.start(owner))
-			require.Equal(t, c.want, target.State, target.Cause)
-			require.EqualValues(t, c.code, target.Code)
-			_, after, _ := f.settled()
-			require.Equal(t, c.want != deploy.Reverted, after > epoch, "only a lost reply costs the epoch")
-		}
-	})
+func faultsOfClaimAndDecision(t *testing.T, f *fleet) {
+	for _, c := range []struct {
+		move      deploy.State
+		statement string
+		want      deploy.State
+		code      string
+	}{
+		{deploy.Deploying, "RAISE NOTICE '" + lossMark + "'", deploy.Failed, "coordinator_lost"},
+		{deploy.Live, "RAISE NOTICE '" + lossMark + "'", deploy.Live, ""},
+		{deploy.Live, "RAISE 'no room'", deploy.Reverted, "decision_failed"},
+	} {
+		owner, epoch, _ := f.settled()
+		f.onMove(c.move, c.statement)
+		target := f.conclude(owner, f.start(owner))
+		require.Equal(t, c.want, target.State, target.Cause)
+		require.EqualValues(t, c.code, target.Code)
+		_, after, _ := f.settled()
+		require.Equal(t, c.want != deploy.Reverted, after > epoch, "only a lost reply costs the epoch")
+	}
+	_, err := f.sql.Exec(t.Context(), `DROP TRIGGER fault ON forge.deploy_targets`)
+	require.NoError(t, err)
 }
 
-func TestQuorumLossEndsInAReceipt(t *testing.T) {
-	inFleet(t, func(t *testing.T, f *fleet) {
-		owner, _, others := f.settled()
-		f.faults(others[0]).arm(t, "lose-reply commit")
-		target := f.start(owner)
-		f.awaitHit(others[0], "lose-reply commit")
-		f.Isolate(owner)
-		f.Isolate(others[0])
+func quorumLossEndsInAReceipt(t *testing.T, f *fleet) {
+	owner, _, others := f.settled()
+	f.faults(others[0]).arm(t, "lose-reply commit")
+	target := f.start(owner)
+	f.awaitHit(others[0], "lose-reply commit")
+	f.Isolate(owner)
+	f.Isolate(others[0])
 
-		status, text := f.api(owner).do(http.MethodPost, deploytest.VersionHook, nil)
-		require.Equal(t, http.StatusServiceUnavailable, status, "a request is held, and then refused")
-		require.Contains(t, text, "FY-DEPLOY-005")
-		<-time.After(5 * time.Second)
-		for _, n := range f.Nodes {
-			require.False(t, f.api(n).ready(), "the tokens have expired here, but not by the database's clock")
-		}
-		require.NoError(t, f.Database.ShiftClock(t.Context(), time.Minute))
-		target = f.conclude(owner, target)
-		require.Equal(t, deploy.Failed, target.State)
-		require.EqualValues(t, "expired", target.Receipt.FailureCode)
-		for _, n := range f.Nodes {
-			f.api(n).runs(f.live)
-		}
+	status, text := f.api(owner).do(http.MethodPost, deploytest.VersionHook, nil)
+	require.Equal(t, http.StatusServiceUnavailable, status, "a request is held, and then refused")
+	require.Contains(t, text, "FY-DEPLOY-005")
+	<-time.After(5 * time.Second)
+	for _, n := range f.Nodes {
+		require.False(t, f.api(n).ready(), "the tokens have expired here, but not by the database's clock")
+	}
+	require.NoError(t, f.Database.ShiftClock(t.Context(), time.Minute))
+	target = f.conclude(owner, target)
+	require.Equal(t, deploy.Failed, target.State)
+	require.EqualValues(t, "expired", target.Receipt.FailureCode)
+	for _, n := range f.Nodes {
+		f.api(n).runs(f.live)
+	}
 
-		target = f.start(owner)
-		<-time.After(3 * time.Second)
-		require.Equal(t, deploy.Built, ask[deploy.Target](f.api(owner), http.MethodGet, "/v1/deployments/"+target.ID, nil).State, "nothing is claimed without a quorum")
-		aborted := ask[deploy.Target](f.api(owner), http.MethodPost, "/v1/deployments/"+target.ID+"/abort", nil)
-		require.Equal(t, deploy.Refused, aborted.State)
-		f.Heal()
-		f.settled()
-	})
+	target = f.start(owner)
+	<-time.After(3 * time.Second)
+	require.Equal(t, deploy.Built, ask[deploy.Target](f.api(owner), http.MethodGet, "/v1/deployments/"+target.ID, nil).State, "nothing is claimed without a quorum")
+	aborted := ask[deploy.Target](f.api(owner), http.MethodPost, "/v1/deployments/"+target.ID+"/abort", nil)
+	require.Equal(t, deploy.Refused, aborted.State)
+	f.Heal()
+	f.settled()
 }
 
-func TestKilledParticipantActorKeepsItsRollbackData(t *testing.T) {
-	inFleet(t, func(t *testing.T, f *fleet) {
+func killedParticipantActorKeepsItsRollbackData(t *testing.T, f *fleet) {
+	owner, _, others := f.settled()
+	f.faults(owner).arm(t, "hold commit")
+	f.faults(others[0]).arm(t, "error commit")
+	target := f.start(owner)
+	f.awaitHit(owner, "hold commit")
+	for _, n := range f.Nodes {
+		require.NoError(t, n.Actors().Crash("services/"+deploy.ParticipantService))
+		require.NoError(t, n.Actors().Crash("services/"+deploy.ConvergenceService))
+	}
+	<-time.After(2 * time.Second)
+	for _, n := range f.status(owner).Nodes {
+		require.False(t, n.Report.Ready)
+		require.Equal(t, target.Revision, n.Report.Revision)
+	}
+	f.faults(owner).disarm(t, "hold commit")
+	require.Equal(t, map[string]string{"node-a": "restored", "node-b": "restored", "node-c": "restored"}, outcomes(f.conclude(owner, target)))
+	f.settled()
+}
+
+func heldRequestContinuesOnTheWinner(t *testing.T, f *fleet) {
+	for _, abort := range []bool{true, false} {
 		owner, _, others := f.settled()
 		f.faults(owner).arm(t, "hold commit")
-		f.faults(others[0]).arm(t, "error commit")
 		target := f.start(owner)
 		f.awaitHit(owner, "hold commit")
-		for _, n := range f.Nodes {
-			require.NoError(t, n.Actors().Crash("services/"+deploy.ParticipantService))
-			require.NoError(t, n.Actors().Crash("services/"+deploy.ConvergenceService))
-		}
+		version, submitted := make(chan string, 1), make(chan int, 1)
+		go func() { version <- f.api(others[0]).version() }()
+		go func() {
+			status, _ := f.api(others[1]).do(http.MethodPost, "/v1/runs", []byte(aRun))
+			submitted <- status
+		}()
 		<-time.After(2 * time.Second)
-		for _, n := range f.status(owner).Nodes {
-			require.False(t, n.Report.Ready)
-			require.Equal(t, target.Revision, n.Report.Revision)
+		require.Empty(t, version)
+		require.Empty(t, submitted)
+		_, public := f.api(owner).do(http.MethodGet, "/status", nil)
+		require.Contains(t, public, `"state":"deploying","stage":"commit"`)
+		status, _ := f.api(owner).do(http.MethodGet, "/v1/runs", nil)
+		require.Equal(t, http.StatusOK, status, "reads are not held")
+		if abort {
+			ask[deploy.Target](f.api(owner), http.MethodPost, "/v1/deployments/"+target.ID+"/abort", nil)
 		}
 		f.faults(owner).disarm(t, "hold commit")
-		require.Equal(t, map[string]string{"node-a": "restored", "node-b": "restored", "node-c": "restored"}, outcomes(f.conclude(owner, target)))
-		f.settled()
-	})
+		target = f.conclude(owner, target)
+		require.Equal(t, abort, target.State == deploy.Reverted && target.Code == "aborted", target.Cause)
+		require.Equal(t, f.live, <-version)
+		require.Equal(t, http.StatusCreated, <-submitted)
+	}
 }
 
-func TestHeldRequestContinuesOnTheWinner(t *testing.T) {
-	inFleet(t, func(t *testing.T, f *fleet) {
-		for _, abort := range []bool{true, false} {
-			owner, _, others := f.settled()
-			f.faults(owner).arm(t, "hold commit")
-			target := f.start(owner)
-			f.awaitHit(owner, "hold commit")
-			version, submitted := make(chan string, 1), make(chan int, 1)
-			go func() { version <- f.api(others[0]).version() }()
-			go func() {
-				status, _ := f.api(others[1]).do(http.MethodPost, "/v1/runs", []byte(aRun))
-				submitted <- status
-			}()
-			<-time.After(2 * time.Second)
-			require.Empty(t, version)
-			require.Empty(t, submitted)
-			_, public := f.api(owner).do(http.MethodGet, "/status", nil)
-			require.Contains(t, public, `"state":"deploying","stage":"commit"`)
-			status, _ := f.api(owner).do(http.MethodGet, "/v1/runs", nil)
-			require.Equal(t, http.StatusOK, status, "reads are not held")
-			if abort {
-				ask[deploy.Target](f.api(owner), http.MethodPost, "/v1/deployments/"+target.ID+"/abort", nil)
-			}
-			f.faults(owner).disarm(t, "hold commit")
-			target = f.conclude(owner, target)
-			require.Equal(t, abort, target.State == deploy.Reverted && target.Code == "aborted", target.Cause)
-			require.Equal(t, f.live, <-version)
-			require.Equal(t, http.StatusCreated, <-submitted)
-		}
-	})
-}
+func onlyTheNewestTargetIsClaimedAndNotInMaintenance(t *testing.T, f *fleet) {
+	owner, _, others := f.settled()
+	f.faults(owner).arm(t, "hold commit")
+	first := f.start(owner)
+	f.awaitHit(owner, "hold commit")
+	second, third := f.start(owner), f.start(others[0])
+	engine := owner.Coordination()
+	_, err := engine.Propose(t.Context(), fsm.Proposal{Request: cluster.NewRequestID(), Command: fsm.SetMaintenance{ExpectedEpoch: engine.View().MaintenanceEpoch, State: fsm.ReadOnly}})
+	require.NoError(t, err)
+	f.faults(owner).disarm(t, "hold commit")
 
-func TestOnlyTheNewestTargetIsClaimedAndNotInMaintenance(t *testing.T) {
-	inFleet(t, func(t *testing.T, f *fleet) {
-		owner, _, others := f.settled()
-		f.faults(owner).arm(t, "hold commit")
-		first := f.start(owner)
-		f.awaitHit(owner, "hold commit")
-		second, third := f.start(owner), f.start(others[0])
-		engine := owner.Coordination()
-		_, err := engine.Propose(t.Context(), fsm.Proposal{Request: cluster.NewRequestID(), Command: fsm.SetMaintenance{ExpectedEpoch: engine.View().MaintenanceEpoch, State: fsm.ReadOnly}})
-		require.NoError(t, err)
-		f.faults(owner).disarm(t, "hold commit")
-
-		a := f.api(owner)
-		require.Equal(t, deploy.Live, a.ended(first).State, "a claimed deployment is finished")
-		require.Equal(t, deploy.Superseded, a.ended(second).State)
-		require.Contains(t, a.ended(third).Cause, "maintenance: ReadOnly")
-		_, text := a.do(http.MethodPost, "/v1/deploy/rollback", nil)
-		require.Contains(t, text, "FY-API-020")
-	})
+	a := f.api(owner)
+	require.Equal(t, deploy.Live, a.ended(first).State, "a claimed deployment is finished")
+	require.Equal(t, deploy.Superseded, a.ended(second).State)
+	require.Contains(t, a.ended(third).Cause, "maintenance: ReadOnly")
+	_, text := a.do(http.MethodPost, "/v1/deploy/rollback", nil)
+	require.Contains(t, text, "FY-API-020")
 }

@@ -43,6 +43,7 @@ type fleet struct {
 
 // inFleet starts a fleet on which version 1 is live.
 func inFleet(t *testing.T, test func(*testing.T, *fleet)) {
+	t.Parallel()
 	db, dir := pgtest.New(t), t.TempDir()
 	synctest.Test(t, func(t *testing.T) {
 		f := &fleet{t: t, dir: dir}

@@ -116,8 +116,15 @@ func (f *processFleet) conclude(n *processes.Node, t deploy.Target, want deploy.
 	return t
 }
 
-func TestProcessesClusterProofs(t *testing.T) {
+// TestProcesses mostly waits for timers, so it runs beside the other tests.
+func TestProcesses(t *testing.T) {
+	t.Parallel()
 	f := startFaultyProcesses(t)
+	clusterProofs(t, f)
+	t.Run("boot", func(t *testing.T) { bootSuite(t, f) })
+}
+
+func clusterProofs(t *testing.T, f *processFleet) {
 	prove := func(name string, proof func(t *testing.T, owner, odd, third *processes.Node)) {
 		require.True(t, t.Run(name, func(t *testing.T) {
 			f.t = t
@@ -197,8 +204,8 @@ func TestProcessesClusterProofs(t *testing.T) {
 	}
 }
 
-func TestProcessesBootSuite(t *testing.T) {
-	f := startFaultyProcesses(t)
+func bootSuite(t *testing.T, f *processFleet) {
+	f.t, f.versions = t, 0 // versions 1 to 3 are deployed again
 	owner, _, others := f.settled()
 	n := others[0]
 	cache := filepath.Join(n.DataDir(), "cache", "deploy")

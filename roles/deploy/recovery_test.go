@@ -26,42 +26,40 @@ func (f *fleet) forget(target deploy.Target) {
 	require.NoError(f.t, err)
 }
 
-func TestRecoveredDatabaseEndsALostTransaction(t *testing.T) {
-	inFleet(t, func(t *testing.T, f *fleet) {
-		for _, state := range []string{"verified", "committed"} {
-			owner, _, _ := f.settled()
-			// The coordinator stands still before its commit calls, or PostgreSQL is about to lose what follows them.
-			fault := "stop commit"
-			if state == "committed" {
-				fault = "lose-reply commit"
-				f.faults(owner).arm(t, "stop rollback")
-			}
-			f.faults(owner).arm(t, fault)
-			began, target := time.Now(), f.start(owner)
-			if f.awaitHit(owner, fault); state == "committed" {
-				f.awaitHit(owner, "stop rollback")
-			}
-			f.forget(target)
-			<-time.After(time.Second)
-			for _, n := range f.status(owner).Nodes {
-				require.EqualValues(t, state, n.Report.Transaction, "only a recovery makes the loss final")
-			}
-
-			// These are the two steps of `cluster recover database`, whose route needs the administration socket.
-			engine := owner.Coordination()
-			v := engine.View()
-			_, err := f.sql.Exec(t.Context(), `SELECT coordination.recover_database($1, $2)`, int64(v.Generation), int64(v.Generation+1))
-			require.NoError(t, err)
-			_, err = engine.Propose(t.Context(), fsm.Proposal{
-				Request: cluster.NewRequestID(), Command: fsm.RaiseGeneration{Expected: v.Generation, To: v.Generation + 1, MinEpoch: v.Epoch},
-			})
-			require.NoError(t, err)
-			for _, n := range f.Nodes {
-				f.api(n).runs(f.live)
-			}
-			require.Less(t, time.Since(began), tokenTTL, "no node waited for its token to expire")
-		}
+func recoveredDatabaseEndsALostTransaction(t *testing.T, f *fleet) {
+	for _, state := range []string{"verified", "committed"} {
 		owner, _, _ := f.settled()
-		require.Equal(t, deploy.Live, f.conclude(owner, f.start(owner)).State)
-	})
+		// The coordinator stands still before its commit calls, or PostgreSQL is about to lose what follows them.
+		fault := "stop commit"
+		if state == "committed" {
+			fault = "lose-reply commit"
+			f.faults(owner).arm(t, "stop rollback")
+		}
+		f.faults(owner).arm(t, fault)
+		began, target := time.Now(), f.start(owner)
+		if f.awaitHit(owner, fault); state == "committed" {
+			f.awaitHit(owner, "stop rollback")
+		}
+		f.forget(target)
+		<-time.After(time.Second)
+		for _, n := range f.status(owner).Nodes {
+			require.EqualValues(t, state, n.Report.Transaction, "only a recovery makes the loss final")
+		}
+
+		// These are the two steps of `cluster recover database`, whose route needs the administration socket.
+		engine := owner.Coordination()
+		v := engine.View()
+		_, err := f.sql.Exec(t.Context(), `SELECT coordination.recover_database($1, $2)`, int64(v.Generation), int64(v.Generation+1))
+		require.NoError(t, err)
+		_, err = engine.Propose(t.Context(), fsm.Proposal{
+			Request: cluster.NewRequestID(), Command: fsm.RaiseGeneration{Expected: v.Generation, To: v.Generation + 1, MinEpoch: v.Epoch},
+		})
+		require.NoError(t, err)
+		for _, n := range f.Nodes {
+			f.api(n).runs(f.live)
+		}
+		require.Less(t, time.Since(began), tokenTTL, "no node waited for its token to expire")
+	}
+	owner, _, _ := f.settled()
+	require.Equal(t, deploy.Live, f.conclude(owner, f.start(owner)).State)
 }

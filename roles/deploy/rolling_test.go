@@ -114,8 +114,12 @@ func (f rollingFleet) newest() (t deploy.Target) {
 // images waits for a healthy fleet with no drained node, and returns what each node runs.
 func (f rollingFleet) images() (digests []string) {
 	f.settled()
-	for _, n := range ask[deploy.StatusDocument](f.api(f.Nodes()[0]), http.MethodGet, "/v1/deploy/status", nil).Nodes {
-		require.NotNil(f.t, n.Report, n.Error)
+	var nodes []deploy.NodeStatus
+	await(f.t, "every node reports its image", func() bool { // a new process hashes its executable first
+		nodes = ask[deploy.StatusDocument](f.api(f.Nodes()[0]), http.MethodGet, "/v1/deploy/status", nil).Nodes
+		return !slices.ContainsFunc(nodes, func(n deploy.NodeStatus) bool { return n.Report == nil })
+	})
+	for _, n := range nodes {
 		digests = append(digests, n.Report.Image.Hex())
 	}
 	return digests
@@ -199,6 +203,7 @@ func (s *systemd) update(change func()) {
 	change()
 }
 
+// The rolling tests run alone, because an election that a starved leader causes would fail them.
 func TestRollingResumesAfterAKillInEachStep(t *testing.T) {
 	units := &systemd{dir: t.TempDir(), restarts: map[string]int{}}
 	script, err := filepath.Abs("testdata/systemd/provider")
@@ -256,7 +261,7 @@ func TestRollingResumesAfterAKillInEachStep(t *testing.T) {
 	}
 	f.armAll("drain")
 	f.cli("deploy resume --no-wait").succeeded()
-	require.Equal(t, last, f.stoppedAt("drain"))
+	require.Equal(t, last.Name, f.stoppedAt("drain").Name)
 	f.crash(last)
 
 	target := f.api(f.Nodes()[slices.IndexFunc(f.Nodes(), func(n *processes.Node) bool { return n != last })]).ended(deploy.Target{ID: id})
@@ -306,6 +311,10 @@ func TestRollingRestoresABadImage(t *testing.T) {
 	f.crash(f.stoppedAt("verify-restore"))
 	await(t, "the abort ends", func() bool { return f.newest().State.Final() })
 	require.EqualValues(t, "aborted", f.newest().Code)
+	require.Equal(t, before, f.images())
+
+	f.waitsForMaintenanceAndQuorum(t, file, digest)
+	f.leavesAnUnknownStepAlone(t, file)
 	require.Equal(t, before, f.images())
 
 	// Undisturbed, the leader drains itself last and its successor finishes.

@@ -1,0 +1,88 @@
+// A rolling deployment waits for maintenance and for the quorum, and leaves an unknown step alone.
+
+package deploy_test
+
+import (
+	"context"
+	"fmt"
+	"net/http"
+	"os"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/jackc/pgx/v5"
+	"github.com/stretchr/testify/require"
+
+	"github.com/forgeyard/forgeyard/roles/deploy"
+	processes "github.com/forgeyard/forgeyard/testkit/fleet"
+)
+
+// holdAt applies an image, and returns once the coordinator has stored the action and stands still.
+func (f rollingFleet) holdAt(action, file string) (owner *processes.Node, target deploy.Target) {
+	owner, _, _ = f.settled()
+	f.faults(owner).arm(f.t, "hold "+action)
+	f.cli("deploy apply --no-wait " + file).succeeded()
+	await(f.t, "the coordinator stores "+action, func() bool { return f.faults(owner).hit("hold " + action) })
+	return owner, f.newest()
+}
+
+// waits requires that the coordinator has chosen to wait, and that deploy status gives the reason.
+func (f rollingFleet) waits(owner *processes.Node, reason string) {
+	f.t.Helper()
+	await(f.t, "the coordinator waits: "+reason, func() bool {
+		log, err := os.ReadFile(owner.LogFile())
+		require.NoError(f.t, err)
+		return slices.ContainsFunc(strings.Split(string(log), "\n"), func(line string) bool {
+			return strings.Contains(line, "the rolling deployment waits") && strings.Contains(line, reason)
+		})
+	})
+	require.Regexp(f.t, "waiting .*"+reason, strings.Join(strings.Fields(runCLI(f.t, owner.Endpoint(), "deploy status").succeeded()), " "))
+}
+
+func (f rollingFleet) waitsForMaintenanceAndQuorum(t *testing.T, file, digest string) {
+	owner, target := f.holdAt("stage", file)
+	name, a := target.RollingSteps[0].Name, f.api(owner)
+	f.cli("cluster maintenance read-only --reason test --yes").succeeded()
+	f.faults(owner).arm(t, "hold verify")
+	f.faults(owner).disarm(t, "hold stage")
+	f.waits(owner, "in maintenance")
+	require.Equal(t, []string{"stage"}, actions(f.newest(), name))
+	f.cli("cluster maintenance normal --yes").succeeded()
+
+	await(t, "the node runs the new image", func() bool {
+		return slices.ContainsFunc(ask[deploy.StatusDocument](a, http.MethodGet, "/v1/deploy/status", nil).Nodes, func(n deploy.NodeStatus) bool {
+			return n.Report != nil && n.Report.Image.Hex() == digest && n.Report.Incarnation == n.Incarnation && n.Report.NotServing == ""
+		})
+	})
+	replaced, err := f.Node(name)
+	require.NoError(t, err)
+	pid := replaced.PID()
+	third := f.Nodes()[slices.IndexFunc(f.Nodes(), func(n *processes.Node) bool { return n != owner && n != replaced })]
+	require.NoError(t, third.Kill())
+	await(t, "the quorum cannot spare the node", func() bool { return runCLI(t, owner.Endpoint(), "cluster can-stop "+name).code != 0 })
+	ask[deploy.Target](a, http.MethodPost, "/v1/deployments/"+target.ID+"/abort", nil)
+	f.faults(owner).disarm(t, "hold verify")
+	f.waits(owner, "once the quorum can spare it")
+	require.Equal(t, pid, replaced.PID())
+
+	require.NoError(t, third.Resume(t.Context()))
+	target = f.conclude(owner, target, deploy.Failed, "aborted")
+	require.Equal(t, "restored", outcomes(target)[name])
+}
+
+func (f rollingFleet) leavesAnUnknownStepAlone(t *testing.T, file string) {
+	owner, target := f.holdAt("stage", file)
+	sql, err := pgx.Connect(t.Context(), f.DSN("forgeyard_app"))
+	require.NoError(t, err)
+	defer sql.Close(context.Background())
+	_, err = sql.Exec(t.Context(), fmt.Sprintf(`SELECT set_config('forgeyard.fence', '3:1:1', true);
+		INSERT INTO forge.rolling_steps (deployment_id, seq, node, name, action, previous, was_drained, outcome, code, cause)
+		SELECT deployment_id, 2, node, name, 'warm-up', previous, was_drained, '', '', '' FROM forge.rolling_steps WHERE deployment_id = '%s'`, target.Deployment.ID))
+	require.NoError(t, err)
+	f.faults(owner).disarm(t, "hold stage")
+	f.waits(owner, "does not know the step")
+	require.Equal(t, []string{"stage", "warm-up"}, actions(f.newest(), target.RollingSteps[0].Name))
+	require.Contains(t, f.cli("deploy abort").succeeded(), "warm-up")
+	f.conclude(owner, target, deploy.Failed, "aborted")
+}
