@@ -37,6 +37,7 @@ func TestPublishers(t *testing.T) {
 		`S3(name: "a", url: "s3://key:secret@b")`:                            "url must be s3://",
 		`S3(name: "a", url: "s3://b", access_key: Env("A"))`:                 "or neither",
 		`Webhook(name: "a", url: "https://c.example")`:                       "secret is missing",
+		`Webhook(name: "a", url: "https://c.example/token")`:                 `"https://c.example/*****"`,
 		`Webhook(name: "a", url: "https://c.example", secret: "plain")`:      "expected a reference",
 	} {
 		_, err := load(`(release: (publishers: [` + publishers + `]))`)

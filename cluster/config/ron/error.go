@@ -4,6 +4,7 @@ package ron
 
 import (
 	"fmt"
+	"regexp"
 	"strings"
 	"unicode"
 
@@ -56,7 +57,7 @@ func (d *Document) errorAt(s Span, format string, args ...any) error {
 	if s.Line == 0 {
 		return e
 	}
-	line := []rune(userinput.HidePasswords(d.line(s.Line)))
+	line := []rune(hideURLPaths(userinput.HidePasswords(d.line(s.Line))))
 	from, col := 0, s.Col-1
 	if len(line) > maxShown && col > maxShown/2 {
 		from = min(col-maxShown/2, max(0, len(line)-maxShown))
@@ -81,6 +82,16 @@ func (d *Document) errorAt(s Span, format string, args ...any) error {
 	width := max(1, min(s.Len, len(shown)-(col-from)))
 	e.Caret = string(pad) + strings.Repeat("^", width)
 	return e
+}
+
+var urlSetting = regexp.MustCompile(`(url"?\s*:\s*"https?://[^/?"]*[/?])([^"]*)`)
+
+// hideURLPaths masks what follows the host of a webhook's URL, which may hold a token. It keeps the columns.
+func hideURLPaths(line string) string {
+	return urlSetting.ReplaceAllStringFunc(line, func(setting string) string {
+		m := urlSetting.FindStringSubmatch(setting)
+		return m[1] + strings.Repeat("*", len([]rune(m[2])))
+	})
 }
 
 func (d *Document) line(n int) string {
