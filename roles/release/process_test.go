@@ -57,10 +57,10 @@ func TestProcessesReleaseARunThroughPauses(t *testing.T) {
 	}})
 	first, spec := f.Nodes()[0], filepath.Join(t.TempDir(), "run.json")
 	require.NoError(t, os.WriteFile(spec, []byte(`{"name":"build","jobs":[{"name":"make",
-		"argv":["sh","-c","mkdir -p out/docs/a; echo binary > out/app; chmod +x out/app; echo text > out/docs/a/page"],
+		"argv":["sh","-c","mkdir -p out/docs/a out/docs/.git; echo x > out/docs/.git/config; echo binary > out/app; chmod +x out/app; echo text > out/docs/a/page"],
 		"outputs":[{"name":"app","path":"out/app"},{"name":"docs","path":"out/docs"}]}]}`), 0o600))
 	run(first, "run submit --wait "+spec)
-	require.Regexp(t, `(?s)a/page +5 B +0644.*app +7 B +0755`, run(first, "release create app all --from-run build"))
+	require.Regexp(t, `(?s)2 files.*a/page +5 B +0644.*app +7 B +0755`, run(first, "release create app all --from-run build"))
 	require.Regexp(t, `(?s)1 file.*linux/app`, run(first, "release create app some --from-run build --artifact make/app=linux"))
 	require.Contains(t, runCLI(t.Context(), first.Endpoint(), "release create app none --from-run build --artifact nope").err, "it has: make/app, make/docs")
 	run(first, "release channel set app/stable --publish bucket")
