@@ -50,7 +50,7 @@ func productPackages(t *testing.T) []pkg {
 
 // floors orders the house from bottom to top: a package may import only lower floors.
 var floors = []string{
-	"migrations", "cluster/config/userinput", "fsm", "transport/pki", "transport", "transport/rafttransport",
+	"migrations", "fsm", "transport/atomicfile", "transport/textfile", "transport/pki", "transport", "transport/rafttransport",
 	"cluster/trace", "cluster/access", "cluster", "cluster/", // contract, then its rooms
 	"actors",
 	"roles/store", "roles/internal", "roles/events", "roles/artifact", "roles/module", "roles/runner", "roles/scheduler", "roles/release", "roles/deploy", "roles/migration",

@@ -12,6 +12,7 @@ import (
 
 	"github.com/forgeyard/forgeyard/cluster/seal"
 	"github.com/forgeyard/forgeyard/fsm"
+	"github.com/forgeyard/forgeyard/transport/atomicfile"
 )
 
 // NodeState is what a data directory remembers of the node it belongs to.
@@ -120,20 +121,5 @@ func writeNodeState(dir, path string, s NodeState) (err error) {
 	if err != nil {
 		return err
 	}
-	f, err := os.CreateTemp(dir, nodeStateFile+".*") // mode 0600
-	if err != nil {
-		return err
-	}
-	_, err = f.Write(seal.Add(b))
-	if err := errors.Join(err, f.Sync(), f.Close()); err != nil {
-		return errors.Join(err, os.Remove(f.Name()))
-	}
-	if err := os.Rename(f.Name(), path); err != nil {
-		return err
-	}
-	d, err := os.Open(dir)
-	if err != nil {
-		return err
-	}
-	return errors.Join(d.Sync(), d.Close())
+	return atomicfile.Write(path, seal.Add(b), 0o600)
 }

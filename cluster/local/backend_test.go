@@ -169,7 +169,7 @@ func TestTornWriteKeepsTheOldState(t *testing.T) {
 	b := open(t, Config{Dir: dir})
 	e := grant(t, b, fsm.SchedulerLeader)
 	require.NoError(t, b.Close())
-	require.NoError(t, os.WriteFile(filepath.Join(dir, tempFile), []byte("FYSN"), 0o600))
+	require.NoError(t, os.WriteFile(filepath.Join(dir, stateFile+".new"), []byte("FYSN"), 0o600))
 	b = open(t, Config{Dir: dir})
 	require.Equal(t, e, b.View().Role(fsm.SchedulerLeader).Epoch)
 }

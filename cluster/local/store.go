@@ -12,13 +12,13 @@ import (
 
 	"github.com/forgeyard/forgeyard/cluster"
 	"github.com/forgeyard/forgeyard/fsm"
+	"github.com/forgeyard/forgeyard/transport/atomicfile"
 )
 
 // The files of the directory. The lock file also marks that a state was written
 // once: an emptied directory must not pass for a new one.
 const (
 	stateFile = "state"
-	tempFile  = "state.tmp"
 	lockFile  = "lock"
 )
 
@@ -98,17 +98,10 @@ func (s *store) save(state *fsm.State) error {
 	if err != nil {
 		return err
 	}
-	temp := filepath.Join(s.dir, tempFile)
-	if err := writeSynced(temp, data); err != nil {
+	if err := atomicfile.WriteOwned(filepath.Join(s.dir, stateFile), data); err != nil {
 		return err
 	}
-	if err := os.Rename(temp, filepath.Join(s.dir, stateFile)); err != nil {
-		return err
-	}
-	if err := s.mark(); err != nil {
-		return err
-	}
-	return syncDir(s.dir)
+	return s.mark()
 }
 
 // mark notes, once, that the directory holds a state.
@@ -121,26 +114,6 @@ func (s *store) mark() error {
 	}
 	s.marked = true
 	return s.lock.Sync()
-}
-
-func writeSynced(path string, data []byte) error {
-	f, err := os.OpenFile(path, os.O_CREATE|os.O_TRUNC|os.O_WRONLY, 0o600)
-	if err != nil {
-		return err
-	}
-	_, err = f.Write(data)
-	if err == nil {
-		err = f.Sync()
-	}
-	return errors.Join(err, f.Close())
-}
-
-func syncDir(dir string) error {
-	d, err := os.Open(dir)
-	if err != nil {
-		return err
-	}
-	return errors.Join(d.Sync(), d.Close())
 }
 
 func (s *store) close() error {

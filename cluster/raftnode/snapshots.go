@@ -25,6 +25,7 @@ import (
 	"github.com/hashicorp/raft"
 
 	"github.com/forgeyard/forgeyard/fsm"
+	"github.com/forgeyard/forgeyard/transport/atomicfile"
 )
 
 // The file store's layout, and the file that this one adds to each snapshot.
@@ -239,7 +240,7 @@ func (s *snapshotSink) Close() error {
 		err = s.store.sealing()
 	}
 	if err == nil {
-		err = replaceFile(filepath.Join(dir, sealFile), []byte(seal))
+		err = atomicfile.WriteOwned(filepath.Join(dir, sealFile), []byte(seal))
 	}
 	if err != nil {
 		return errors.Join(fmt.Errorf("snapshot %s: %w", s.meta.ID, err), s.Cancel())

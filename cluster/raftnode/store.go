@@ -20,6 +20,7 @@ import (
 
 	"github.com/forgeyard/forgeyard/cluster"
 	"github.com/forgeyard/forgeyard/fsm"
+	"github.com/forgeyard/forgeyard/transport/atomicfile"
 )
 
 const (
@@ -131,7 +132,7 @@ func openStore(cfg Config) (*store, error) {
 // writeIdentity writes what this node remembers outside the Raft directory, the marker last.
 func writeIdentity(cfg Config) error {
 	for _, dir := range []string{filepath.Dir(cfg.Dir), filepath.Dir(cfg.IdentityDir), cfg.Dir} {
-		if err := syncDir(dir); err != nil {
+		if err := atomicfile.SyncDir(dir); err != nil {
 			return err
 		}
 	}
@@ -194,10 +195,7 @@ func createBolt(path string) error {
 	if err := bolt.Close(); err != nil {
 		return err
 	}
-	if err := os.Rename(tmp, path); err != nil {
-		return err
-	}
-	return syncDir(filepath.Dir(path))
+	return atomicfile.Rename(tmp, path)
 }
 
 func storeExists(path string) (bool, error) {

@@ -10,6 +10,8 @@ import (
 	"os"
 	"path/filepath"
 	"sync"
+
+	"github.com/forgeyard/forgeyard/transport/atomicfile"
 )
 
 const (
@@ -34,7 +36,7 @@ func createTail(dir string) error {
 	if _, err := os.Stat(tailPath(dir)); !errors.Is(err, fs.ErrNotExist) {
 		return err
 	}
-	return replaceFile(tailPath(dir), tailText(0))
+	return atomicfile.WriteOwned(tailPath(dir), tailText(0))
 }
 
 func tailText(last uint64) []byte {

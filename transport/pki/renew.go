@@ -11,6 +11,8 @@ import (
 	"slices"
 	"strings"
 	"syscall"
+
+	"github.com/forgeyard/forgeyard/transport/atomicfile"
 )
 
 // issuedDir keeps a copy of every issued certificate, so that one can be revoked after its holder is lost.
@@ -132,11 +134,10 @@ func replaceFiles(files ...replacement) error {
 			return ErrFiles.with(err, "%s cannot be replaced", f.path)
 		}
 	}
-	dir, err := os.Open(filepath.Dir(files[0].path))
-	if err != nil {
+	if err := atomicfile.SyncDir(filepath.Dir(files[0].path)); err != nil {
 		return ErrFiles.with(err, "the directory cannot be synced")
 	}
-	return errors.Join(dir.Sync(), dir.Close())
+	return nil
 }
 
 // stage keeps the old file's mode and owner: the daemon may run as another user than the operator.

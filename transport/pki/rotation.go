@@ -12,6 +12,8 @@ import (
 	"crypto/x509"
 	"os"
 	"path/filepath"
+
+	"github.com/forgeyard/forgeyard/transport/atomicfile"
 )
 
 const nextKeyFile = "ca-next.key"
@@ -68,7 +70,7 @@ func (r *Rotation) Switch() error {
 	if r.Switched {
 		return nil
 	}
-	if err := os.Rename(filepath.Join(r.dir, nextKeyFile), filepath.Join(r.dir, CAKeyFile)); err != nil {
+	if err := atomicfile.Rename(filepath.Join(r.dir, nextKeyFile), filepath.Join(r.dir, CAKeyFile)); err != nil {
 		return ErrFiles.with(err, "%s cannot be replaced", CAKeyFile)
 	}
 	r.Switched = true

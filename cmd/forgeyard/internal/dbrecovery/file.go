@@ -11,6 +11,7 @@ import (
 	"path/filepath"
 
 	"github.com/forgeyard/forgeyard/roles/store"
+	"github.com/forgeyard/forgeyard/transport/atomicfile"
 )
 
 const witnessFile = "witness.json"
@@ -31,15 +32,11 @@ func Load(dataDir string) (known store.Witnessed, err error) {
 	return known, nil
 }
 
-// Save replaces the file. The directory is not synced: after a power cut the previous content is as good, only older.
+// Save replaces the file.
 func Save(dataDir string, known store.Witnessed) error {
-	path := filepath.Join(dataDir, witnessFile)
-	f, err := os.OpenFile(path+".new", os.O_WRONLY|os.O_CREATE|os.O_TRUNC, 0o600)
+	text, err := json.Marshal(known)
 	if err != nil {
 		return err
 	}
-	if err := errors.Join(json.NewEncoder(f).Encode(known), f.Sync(), f.Close()); err != nil {
-		return err
-	}
-	return os.Rename(f.Name(), path)
+	return atomicfile.WriteOwned(filepath.Join(dataDir, witnessFile), append(text, '\n'))
 }

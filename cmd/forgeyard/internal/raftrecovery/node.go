@@ -23,6 +23,7 @@ import (
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/audit"
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/server"
 	"github.com/forgeyard/forgeyard/fsm"
+	"github.com/forgeyard/forgeyard/transport/atomicfile"
 	"github.com/forgeyard/forgeyard/transport/pki"
 )
 
@@ -167,15 +168,7 @@ func moveInto(dir, file string) error {
 	if err := os.Rename(file, filepath.Join(dir, filepath.Base(file))); err != nil {
 		return err
 	}
-	return errors.Join(syncPath(dir), syncPath(filepath.Dir(dir)), syncPath(filepath.Dir(file)))
-}
-
-func syncPath(path string) error {
-	f, err := os.Open(path)
-	if err != nil {
-		return err
-	}
-	return errors.Join(f.Sync(), f.Close())
+	return errors.Join(atomicfile.SyncDir(dir), atomicfile.SyncDir(filepath.Dir(dir)), atomicfile.SyncDir(filepath.Dir(file)))
 }
 
 // WriteFile creates a file durably. It never replaces one.
@@ -188,5 +181,5 @@ func WriteFile(path string, content []byte) error {
 	if err = errors.Join(err, f.Sync(), f.Close()); err != nil {
 		return errors.Join(err, os.Remove(path))
 	}
-	return syncPath(filepath.Dir(path))
+	return atomicfile.SyncDir(filepath.Dir(path))
 }

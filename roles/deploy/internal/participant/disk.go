@@ -17,14 +17,14 @@ import (
 
 	"github.com/forgeyard/forgeyard/roles/artifact"
 	"github.com/forgeyard/forgeyard/roles/deploy/internal/bundle"
+	"github.com/forgeyard/forgeyard/transport/atomicfile"
 )
 
 func (n *Node) cacheDir() string  { return filepath.Join(n.cfg.DataDir, "cache", "deploy") }
 func (n *Node) fencePath() string { return filepath.Join(n.cfg.DataDir, "deploy", "fence.json") }
 
 const (
-	cacheSuffix     = ".tar"
-	temporaryPrefix = ".new-"
+	cacheSuffix = ".tar"
 )
 
 func cacheName(revision bundle.Digest) string { return revision.Hex() + cacheSuffix }
@@ -100,7 +100,7 @@ func (n *Node) removeLeftovers() {
 	for _, dir := range []string{n.cacheDir(), filepath.Dir(n.fencePath())} {
 		entries, _ := os.ReadDir(dir) // it may not exist yet
 		for _, e := range entries {
-			if strings.HasPrefix(e.Name(), temporaryPrefix) {
+			if atomicfile.IsTemporary(e.Name()) {
 				_ = os.Remove(filepath.Join(dir, e.Name())) // the next start tries again
 			}
 		}
@@ -161,26 +161,10 @@ func (n *Node) readFence() (deployed bool) {
 	return f.Revision != "" || len(f.Transactions) > 0
 }
 
-// writeDurably replaces a file atomically and syncs it and its directory.
+// writeDurably replaces a private file, and creates its directory if needed.
 func writeDurably(path string, content []byte) error {
-	dir := filepath.Dir(path)
-	if err := os.MkdirAll(dir, 0o700); err != nil {
+	if err := os.MkdirAll(filepath.Dir(path), 0o700); err != nil {
 		return err
 	}
-	f, err := os.CreateTemp(dir, temporaryPrefix)
-	if err != nil {
-		return err
-	}
-	_, err = f.Write(content)
-	if err = errors.Join(err, f.Sync(), f.Close()); err == nil {
-		err = os.Rename(f.Name(), path)
-	}
-	if err != nil {
-		return errors.Join(err, os.Remove(f.Name()))
-	}
-	d, err := os.Open(dir)
-	if err != nil {
-		return err
-	}
-	return errors.Join(d.Sync(), d.Close())
+	return atomicfile.Write(path, content, 0o600)
 }

@@ -15,7 +15,6 @@ import (
 	"bytes"
 	"context"
 	"errors"
-	"fmt"
 	"io"
 	"io/fs"
 	"os"
@@ -26,6 +25,7 @@ import (
 	"time"
 
 	"github.com/forgeyard/forgeyard/roles/release/model"
+	"github.com/forgeyard/forgeyard/transport/atomicfile"
 )
 
 // staleAfter is the age at which a staged file is taken for the leftover of a crash.
@@ -75,7 +75,7 @@ func (d *Directory) putFile(ctx context.Context, project, version string, f mode
 	case err != nil:
 		return err
 	}
-	return syncDir(filepath.Dir(target))
+	return atomicfile.SyncDir(filepath.Dir(target))
 }
 
 // confirm checks that an existing file has the wanted content, and makes its name durable.
@@ -88,7 +88,7 @@ func confirm(path string, f model.File) error {
 	if err := sameContent(existing, f, path); err != nil {
 		return err
 	}
-	return syncDir(filepath.Dir(path))
+	return atomicfile.SyncDir(filepath.Dir(path))
 }
 
 // RemoveFile implements model.Remover. It also removes the folders that become empty.
@@ -107,10 +107,10 @@ func (d *Directory) RemoveFile(_ context.Context, project, version string, f mod
 	}
 	for dir := filepath.Dir(target); dir != top; dir = filepath.Dir(dir) {
 		if err := syscall.Rmdir(dir); err != nil && !errors.Is(err, fs.ErrNotExist) {
-			return syncDir(dir)
+			return atomicfile.SyncDir(dir)
 		}
 	}
-	return syncDir(top)
+	return atomicfile.SyncDir(top)
 }
 
 // ReadPointer implements model.Publisher.
@@ -164,7 +164,7 @@ func (d *Directory) SwapPointer(_ context.Context, p model.Pointer, old model.Re
 		return refuseIfPermanent(err)
 	}
 	// The pointer has moved, so no later error is a refusal.
-	if err := errors.Join(syncDir(dir), removeEarlier(staging, n)); err != nil || p.Version == "" {
+	if err := errors.Join(atomicfile.SyncDir(dir), removeEarlier(staging, n)); err != nil || p.Version == "" {
 		return err
 	}
 	switch err := os.Rename(staged, filepath.Join(d.root, p.Project, p.Channel+".json")); {
@@ -173,7 +173,7 @@ func (d *Directory) SwapPointer(_ context.Context, p model.Pointer, old model.Re
 	case err != nil:
 		return err
 	}
-	return syncDir(filepath.Join(d.root, p.Project))
+	return atomicfile.SyncDir(filepath.Join(d.root, p.Project))
 }
 
 // postdate gives a staged pointer a later second than the one that it replaces. Web servers make Last-Modified, and
@@ -250,18 +250,7 @@ func (d *Directory) makeDir(dir string) error {
 	case err != nil:
 		return err
 	}
-	return errors.Join(os.Chmod(dir, 0o755), syncDir(filepath.Dir(dir))) // whatever the daemon's umask is
-}
-
-func syncDir(dir string) error {
-	f, err := os.Open(dir)
-	if err != nil {
-		return err
-	}
-	if err := errors.Join(f.Sync(), f.Close()); err != nil {
-		return fmt.Errorf("sync %s: %w", dir, err)
-	}
-	return nil
+	return errors.Join(os.Chmod(dir, 0o755), atomicfile.SyncDir(filepath.Dir(dir))) // whatever the daemon's umask is
 }
 
 // refuseIfPermanent marks the errors of a file system that waiting does not cure.

@@ -20,6 +20,7 @@ import (
 	"github.com/forgeyard/forgeyard/fsm"
 	"github.com/forgeyard/forgeyard/migrations/mutant"
 	"github.com/forgeyard/forgeyard/roles/runner/model"
+	"github.com/forgeyard/forgeyard/transport/atomicfile"
 )
 
 // StartsFile is the agent's own log of what it did, in its directory: JSON
@@ -184,7 +185,7 @@ func (j *journal) compact() error {
 	if err := os.Remove(aside); err != nil && !errors.Is(err, os.ErrNotExist) {
 		return fmt.Errorf("agent journal: %w", err)
 	}
-	if err := errors.Join(os.Link(path, aside), replaceFile(path, kept), j.starts.Close()); err != nil {
+	if err := errors.Join(os.Link(path, aside), atomicfile.WriteOwned(path, kept), j.starts.Close()); err != nil {
 		return fmt.Errorf("agent journal: %w", err)
 	}
 	j.durable = j.written
@@ -335,28 +336,8 @@ func (j *journal) writeHigh() error {
 	if err != nil {
 		return fmt.Errorf("agent high-water mark: %w", err)
 	}
-	if err := replaceFile(filepath.Join(j.dir, highWaterFile), seal.Add(b)); err != nil {
+	if err := atomicfile.WriteOwned(filepath.Join(j.dir, highWaterFile), seal.Add(b)); err != nil {
 		return fmt.Errorf("agent high-water mark: %w", err)
 	}
 	return nil
-}
-
-// replaceFile makes the new content durable under the name, or leaves the old.
-func replaceFile(path string, content []byte) error {
-	f, err := os.OpenFile(path+".new", os.O_CREATE|os.O_WRONLY|os.O_TRUNC, 0o600)
-	if err != nil {
-		return err
-	}
-	_, err = f.Write(content)
-	if err = errors.Join(err, f.Sync(), f.Close()); err != nil {
-		return err
-	}
-	if err := os.Rename(f.Name(), path); err != nil {
-		return err
-	}
-	d, err := os.Open(filepath.Dir(path))
-	if err != nil {
-		return err
-	}
-	return errors.Join(d.Sync(), d.Close())
 }
