@@ -13,7 +13,7 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/forgeyard/forgeyard/cluster/config/userinput"
+	"github.com/forgeyard/forgeyard/transport/textfile"
 )
 
 // Identity is what a process shows to its peers and trusts in them. New
@@ -172,7 +172,7 @@ func (i *Identity) readFiles() (*material, [3]fileStamp, *Error) {
 			return nil, stamp, ErrFiles.with(err, "a file cannot be read")
 		}
 	}
-	m, perr := parse(userinput.Text(data[0]), userinput.Text(data[1]), userinput.Text(data[2]))
+	m, perr := parse(textfile.Decode(data[0]), textfile.Decode(data[1]), textfile.Decode(data[2]))
 	if perr != nil {
 		return nil, stamp, perr
 	}

@@ -3,8 +3,6 @@
 package userinput
 
 import (
-	"bytes"
-	"encoding/binary"
 	"fmt"
 	"math"
 	"os"
@@ -12,33 +10,12 @@ import (
 	"strconv"
 	"strings"
 	"time"
-	"unicode/utf16"
+
+	"github.com/forgeyard/forgeyard/transport/textfile"
 )
 
 // Text returns a text file as UTF-8 with LF line ends and no byte order mark.
-// It decodes UTF-16, which is what PowerShell's > writes. Other bytes stay as they are.
-func Text(file []byte) []byte {
-	switch {
-	case len(file) < 2 || len(file)%2 != 0:
-	case file[0] == 0xff && file[1] == 0xfe, file[0] != 0 && file[1] == 0:
-		file = fromUTF16(file, binary.LittleEndian)
-	case file[0] == 0xfe && file[1] == 0xff, file[0] == 0 && file[1] != 0:
-		file = fromUTF16(file, binary.BigEndian)
-	}
-	file = bytes.TrimPrefix(file, []byte("\ufeff"))
-	if !bytes.Contains(file, []byte("\n")) { // old Macs end lines with CR alone
-		return bytes.ReplaceAll(file, []byte("\r"), []byte("\n"))
-	}
-	return bytes.ReplaceAll(file, []byte("\r\n"), []byte("\n"))
-}
-
-func fromUTF16(file []byte, order binary.ByteOrder) []byte {
-	units := make([]uint16, len(file)/2)
-	for i := range units {
-		units[i] = order.Uint16(file[2*i:])
-	}
-	return []byte(string(utf16.Decode(units)))
-}
+func Text(file []byte) []byte { return textfile.Decode(file) }
 
 // Token returns the token in a file or variable, without the space or quotes around it.
 func Token(file []byte) string {
