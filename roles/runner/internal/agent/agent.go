@@ -66,7 +66,6 @@ type Agent struct {
 	logsWait   atomic.Int32            // logs that wait for one, which others that have had their turn give up
 	hurry      chan struct{}           // closed by Hurry
 	hurryOnce  sync.Once
-	workspaces *workspaces
 	clear      func(workspace) error // removes what an ended attempt leaves behind; may take long
 
 	mu          sync.Mutex
@@ -121,11 +120,10 @@ func NewAgent(cfg AgentConfig) (*Agent, error) {
 	if err != nil {
 		return nil, fmt.Errorf("agent: session id: %w", err)
 	}
-	dirs := &workspaces{dir: cfg.Dir}
 	return &Agent{
 		cfg: cfg, session: id.String(), log: cfg.Logger, attempts: map[string]*attempt{}, linkChanged: make(chan struct{}), space: logSpaceOf(cfg),
 		streams: make(chan struct{}, maxStreams), logStreams: make(chan struct{}, maxLogStreams), hurry: make(chan struct{}),
-		workspaces: dirs, clear: dirs.release,
+		clear: workspace.remove,
 	}, nil
 }
 
@@ -171,9 +169,6 @@ func (a *Agent) Run(ctx context.Context) error {
 	if err := awaitLeftovers(ctx, a.cfg.Dir, leftoverTimeout); err != nil {
 		return errors.Join(err, j.close())
 	}
-	if err := a.workspaces.removeSpares(); err != nil {
-		return errors.Join(err, j.close())
-	}
 	// Links and transfers outlive ctx, so that completions and releases are reported during shutdown.
 	serving, quit := context.WithCancel(context.WithoutCancel(ctx))
 	defer quit()
@@ -204,7 +199,6 @@ func (a *Agent) Run(ctx context.Context) error {
 	<-linked // the link's reader may still begin to ship a log
 	a.logs.Wait()
 	a.cfg.Phase("closing the agent's directory")
-	a.warn("a working directory could not be removed", a.workspaces.removeSpares())
 	return errors.Join(j.failed(), j.close())
 }
 

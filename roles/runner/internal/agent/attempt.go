@@ -154,7 +154,6 @@ func (a *Agent) start(s wire.Start, ttl time.Duration) error {
 	at.phase, at.cancel, at.tail, at.life = phaseRunning, cancel, executor.NewTail(wire.MaxTail), &executor.Lifeline{}
 	at.life.SetDeadline(deadline)
 	at.kill = time.AfterFunc(time.Until(deadline), func() { cancel(executor.ErrDeadline) })
-	a.workspaces.expect()
 	a.tasks.Add(1)
 	go func() {
 		defer a.tasks.Done()

@@ -40,11 +40,8 @@ func (a *Agent) perform(ctx context.Context, at *attempt) (res result) {
 	log := newSpool(a.cfg.Dir, at.offer.Lease, at.offer.LogLimit, a.space)
 	log.begun = func() { a.keepLog(at.offer.Lease, log) }
 	defer func() { res.logBytes = log.end() }()
-	w, err := a.workspaces.take(at.offer.Lease)
-	defer func() {
-		w.exposed = executor.StartedProcesses(at.life)
-		a.warn("a working directory could not be removed", a.clear(w))
-	}()
+	w, err := newWorkspace(filepath.Join(a.cfg.Dir, workDir, at.offer.Lease))
+	defer func() { a.warn("a working directory could not be removed", a.clear(w)) }()
 	if err != nil {
 		return withCause(ctx, result{Exit: executor.Exit{Err: err}})
 	}

@@ -19,16 +19,12 @@ import (
 
 const (
 	workDir   = "work"      // one directory for each attempt that runs
+	spareDir  = "spare"     // where earlier releases kept directories for reuse
 	guardFile = "work.lock" // shared lock of every supervisor
 )
 
 // workspace is one attempt's. Its limits count everything below root.
-type workspace struct {
-	root       string
-	rootStamp  stamp
-	partStamps [len(parts)]stamp
-	exposed    bool // to a job's processes
-}
+type workspace struct{ root string }
 
 // The parts of a workspace.
 const (
@@ -50,65 +46,22 @@ func newWorkspace(root string) (workspace, error) {
 		err = os.MkdirAll(root, 0o700)
 	}
 	for i := 0; i < len(parts) && err == nil; i++ {
-		err = w.makePart(i)
+		err = w.makePart(parts[i])
 	}
 	if err != nil {
 		return w, fmt.Errorf("working directory: %w", err)
 	}
-	w.rootStamp = newStamp(root)
 	return w, nil
 }
 
-func (w *workspace) makePart(i int) error {
-	dir := w.path(parts[i])
+func (w workspace) makePart(part string) error {
+	dir := w.path(part)
 	err := os.Mkdir(dir, 0o700)
-	if err == nil && parts[i] == jobPart {
+	if err == nil && part == jobPart {
 		// As a checkout has it: a container that mounts it often runs as another user. Its parent stays private.
 		err = os.Chmod(dir, 0o755)
 	}
-	w.partStamps[i] = newStamp(dir)
 	return err
-}
-
-// errRootChanged means that a job has written beside its directories, so the workspace is not reused.
-var errRootChanged = errors.New("the root of the workspace was changed")
-
-// renew replaces each part that has changed by an empty one.
-func (w *workspace) renew() error {
-	if !w.rootStamp.matches(w.root) {
-		return errRootChanged
-	}
-	replaced := false
-	for i, part := range parts {
-		if w.partStamps[i].matches(w.path(part)) {
-			continue
-		}
-		if err := removeAll(w.path(part)); err != nil {
-			return err
-		}
-		if err := w.makePart(i); err != nil {
-			return err
-		}
-		replaced = true
-	}
-	if replaced {
-		w.rootStamp = newStamp(w.root)
-	}
-	return nil
-}
-
-// untouched reports whether a renewed workspace has only been renamed since. Any process of this user
-// could reach it while it waited.
-func (w *workspace) untouched() bool {
-	if !w.rootStamp.renamed(w.root) {
-		return false
-	}
-	for i, part := range parts {
-		if !w.partStamps[i].matches(w.path(part)) {
-			return false
-		}
-	}
-	return true
 }
 
 func (w workspace) remove() error { return removeAll(w.root) }
@@ -199,7 +152,7 @@ func awaitLeftovers(ctx context.Context, dir string, bound time.Duration) error 
 	if err := killOrphans(dir); err != nil {
 		return fmt.Errorf("processes of an earlier agent below %s: %w", filepath.Join(dir, workDir), err)
 	}
-	if err := removeAll(filepath.Join(dir, workDir)); err != nil {
+	if err := errors.Join(removeAll(filepath.Join(dir, workDir)), removeAll(filepath.Join(dir, spareDir))); err != nil {
 		return fmt.Errorf("working directories of an earlier agent: %w", err)
 	}
 	return nil

@@ -20,7 +20,6 @@ type Lifeline struct {
 	deadline time.Time
 	ask      func()
 	extend   func(time.Time)
-	watched  bool // by a Process, now or before
 }
 
 // NewLifeline returns one whose attempt must have been killed at deadline; zero: never.
@@ -53,7 +52,7 @@ func (l *Lifeline) watch(ask func(), extend func(time.Time)) {
 	}
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	l.ask, l.extend, l.watched = ask, extend, true
+	l.ask, l.extend = ask, extend
 	if extend != nil && !l.deadline.IsZero() {
 		extend(l.deadline)
 	}
@@ -95,11 +94,4 @@ func monoOf(t time.Time) int64 {
 		return 1<<63 - 1
 	}
 	return trace.Mono(t)
-}
-
-// StartedProcesses reports whether a Process has run the task of this lifeline.
-func StartedProcesses(l *Lifeline) bool {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	return l.watched
 }

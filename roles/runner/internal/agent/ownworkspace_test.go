@@ -1,0 +1,45 @@
+// No attempt gets a directory that an earlier one had.
+
+package agent
+
+import (
+	"context"
+	"io"
+	"os"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
+	"github.com/forgeyard/forgeyard/roles/runner/internal/executor"
+	"github.com/forgeyard/forgeyard/roles/runner/internal/supervisor"
+	"github.com/forgeyard/forgeyard/roles/runner/internal/wire"
+	"github.com/forgeyard/forgeyard/roles/runner/model"
+)
+
+// A container can hold a directory as a mount, as this test holds it open. It must not become a later attempt's.
+func TestProcessesShareNoDirectory(t *testing.T) {
+	u := newUnlinkedAgent(t, "")
+	close(u.syncs)
+	var held []*os.Root
+	u.cfg.Executor = executor.ExecutorFunc(func(ctx context.Context, task executor.Task, out io.Writer) executor.Exit {
+		for _, earlier := range held {
+			assert.Error(t, earlier.WriteFile("left", nil, 0o600))
+		}
+		home, err := os.OpenRoot(task.Home)
+		assert.NoError(t, err)
+		held = append(held, home)
+		return executor.Process{Supervisor: []string{os.Args[0], supervisor.AtInit}}.Run(ctx, task, out)
+	})
+	for _, lease := range []string{"l1", "l2"} {
+		_, err := u.answerOffer(wire.Offer{Lease: lease, Role: 1, Generation: 1, Epoch: 1, Timeout: time.Hour, Steps: []model.Step{{Argv: []string{"true"}}}})
+		require.NoError(t, err)
+		require.NoError(t, u.start(wire.Start{Lease: lease, Granted: true}, time.Minute))
+		u.tasks.Wait()
+	}
+	require.Len(t, held, 2)
+	for _, home := range held {
+		require.NoError(t, home.Close())
+	}
+}
