@@ -1,4 +1,4 @@
-// Faults that fleets like this met in the field, by kind; testkit/FIELD_FAULTS.md lists them all.
+// Faults that fleets like this met in the field, by kind.
 
 package raftnode
 
