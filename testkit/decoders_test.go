@@ -40,8 +40,8 @@ var decoders = map[string]string{
 	"cluster/raftnode DecodeRequest": "cluster/raftnode FuzzControlRequest", "cluster/raftnode handlePing": "cluster/raftnode FuzzControlRequest",
 	"cluster/raftnode handlePropose": "cluster/raftnode FuzzControlRequest", "cluster/raftnode handleTestify": "none: the request has no fields",
 	"cluster/raftnode proof": "cluster/raftnode FuzzControlReply", "cluster/raftnode commit": "cluster/raftnode FuzzControlReply",
-	"cluster/raftnode readJSON": "cluster/raftnode FuzzGuardFiles", "cluster/raftnode readTail": "cluster/raftnode FuzzGuardFiles", "cluster/raftnode unsealEntry": "cluster/raftnode FuzzUnsealEntry",
-	"cluster/raftnode unsealStable": "cluster/raftnode FuzzSealedStable", "cluster/raftnode look": "cluster/raftnode FuzzSnapshotMeta", "cluster/raftnode checkBoltFile": "cluster/raftnode FuzzBoltFile",
+	"cluster/raftnode/internal/storage ReadJSON": "cluster/raftnode/internal/storage FuzzGuardFiles", "cluster/raftnode/internal/storage readTail": "cluster/raftnode/internal/storage FuzzGuardFiles", "cluster/raftnode/internal/storage unsealEntry": "cluster/raftnode/internal/storage FuzzUnsealEntry",
+	"cluster/raftnode/internal/storage unsealStable": "cluster/raftnode/internal/storage FuzzSealedStable", "cluster/raftnode/internal/storage look": "cluster/raftnode/internal/storage FuzzSnapshotMeta", "cluster/raftnode/internal/storage checkBoltFile": "cluster/raftnode/internal/storage FuzzBoltFile",
 
 	"cluster/access ReadJSON": "cmd/forgeyard/daemon FuzzBodies", "cluster/access/token serve": "cmd/forgeyard/daemon FuzzBodies", "cluster/membership serveAdd": "cmd/forgeyard/daemon FuzzBodies",
 	"cluster/membership servePromote": "cmd/forgeyard/daemon FuzzBodies", "roles/artifact serveCollect": "cmd/forgeyard/daemon FuzzBodies", "roles/runner/internal/runapi optionalJSON": "cmd/forgeyard/daemon FuzzBodies",

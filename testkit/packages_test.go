@@ -47,7 +47,6 @@ const maxPackageLines = 3500
 func TestPackagesStaySmall(t *testing.T) {
 	exempt := map[string]bool{
 		"cmd/forgeyard/cli": true, // one independent file for each command
-		"cluster/raftnode":  true, // still holds its storage layer
 	}
 	root, lines := moduleRoot(t), map[string]int{}
 	walkModule(t, root, func(path string) {

@@ -94,7 +94,7 @@ func (n *Node) markLoop() {
 // flushMark is timed: a disk that hangs here hangs for the terms as well, and perhaps nothing is appended that would show it.
 func (n *Node) flushMark() error {
 	defer n.log.otherWrites.start(n.cfg.Now())()
-	return n.store.high.flush()
+	return n.store.High.Flush()
 }
 
 // snapshot compacts what changed since the last one, however little. The

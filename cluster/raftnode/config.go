@@ -11,6 +11,7 @@ import (
 
 	"github.com/forgeyard/forgeyard/cluster"
 	"github.com/forgeyard/forgeyard/cluster/raftnode/early"
+	"github.com/forgeyard/forgeyard/cluster/raftnode/internal/storage"
 	"github.com/forgeyard/forgeyard/fsm"
 	"github.com/forgeyard/forgeyard/transport"
 	"github.com/forgeyard/forgeyard/transport/rafttransport"
@@ -124,7 +125,7 @@ func (c *Config) library(notify chan<- bool) *raft.Config {
 	lib.SnapshotInterval = snapshotInterval
 	lib.TrailingLogs = c.Snapshots.Trailing
 	lib.NotifyCh = notify
-	lib.Logger = newLogBridge(c.Logger)
+	lib.Logger = storage.NewLogBridge(c.Logger)
 	lib.NoLegacyTelemetry = true
 	// A removed node keeps serving diagnostics; the transport refuses it, and
 	// without a vote it cannot campaign.
@@ -135,3 +136,7 @@ func (c *Config) library(notify chan<- bool) *raft.Config {
 func serverID(n fsm.NodeID) raft.ServerID { return raft.ServerID(n.String()) }
 
 func serverAddress(n fsm.NodeID) raft.ServerAddress { return raft.ServerAddress(n.String()) }
+
+func openStore(c Config) (*storage.Store, error) {
+	return storage.Open(storage.Options{Self: c.Self, Dir: c.Dir, IdentityDir: c.IdentityDir, Bootstrap: c.Bootstrap, Logger: c.Logger, Now: c.Now})
+}

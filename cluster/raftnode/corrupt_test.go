@@ -18,6 +18,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/forgeyard/forgeyard/cluster"
+	"github.com/forgeyard/forgeyard/cluster/raftnode/internal/storage"
 	"github.com/forgeyard/forgeyard/fsm"
 	"github.com/forgeyard/forgeyard/testkit/disk"
 )
@@ -57,39 +58,39 @@ func pastOf(t *testing.T, m *member) past {
 	require.NoError(t, cfg.setDefaults())
 	st, err := openStore(cfg)
 	require.NoError(t, err)
-	p := past{terms: map[uint64]uint64{}, term: st.found.term, state: st.found.state.Hash()}
-	for i := st.found.first; i <= st.found.last; i++ {
+	p := past{terms: map[uint64]uint64{}, term: st.Found.Term, state: st.Found.State.Hash()}
+	for i := st.Found.First; i <= st.Found.Last; i++ {
 		var e raft.Log
-		require.NoError(t, st.log.GetLog(i, &e))
+		require.NoError(t, st.Log.GetLog(i, &e))
 		p.terms[i] = e.Term
 	}
-	p.voteTerm, _ = st.stable.GetUint64([]byte(keyLastVoteTerm))
-	vote, _ := st.stable.Get([]byte(keyLastVoteCand))
+	p.voteTerm, _ = st.Stable.GetUint64([]byte(keyLastVoteTerm))
+	vote, _ := st.Stable.Get([]byte(keyLastVoteCand))
 	p.vote = string(vote)
-	require.NoError(t, st.close())
+	require.NoError(t, st.Close())
 	return p
 }
 
 // forgotten reports what a start over damaged files no longer knows or shows.
 // Entries that the snapshot covers may be gone.
-func (p past) forgotten(st *store) error {
-	if st.found.term != p.term {
-		return fmt.Errorf("term %d, not %d", st.found.term, p.term)
+func (p past) forgotten(st *storage.Store) error {
+	if st.Found.Term != p.term {
+		return fmt.Errorf("term %d, not %d", st.Found.Term, p.term)
 	}
-	term, _ := st.stable.GetUint64([]byte(keyLastVoteTerm))
-	if vote, _ := st.stable.Get([]byte(keyLastVoteCand)); term != p.voteTerm || string(vote) != p.vote {
+	term, _ := st.Stable.GetUint64([]byte(keyLastVoteTerm))
+	if vote, _ := st.Stable.Get([]byte(keyLastVoteCand)); term != p.voteTerm || string(vote) != p.vote {
 		return fmt.Errorf("voted in term %d for %q, not in %d for %q", term, vote, p.voteTerm, p.vote)
 	}
-	if st.found.state.Hash() != p.state {
+	if st.Found.State.Hash() != p.state {
 		return errors.New("another state")
 	}
 	covered := uint64(0)
-	if st.found.snapshot != nil {
-		covered = st.found.snapshot.Index
+	if st.Found.Snapshot != nil {
+		covered = st.Found.Snapshot.Index
 	}
 	for i, term := range p.terms {
 		var e raft.Log
-		switch err := st.log.GetLog(i, &e); {
+		switch err := st.Log.GetLog(i, &e); {
 		case errors.Is(err, raft.ErrLogNotFound) && i <= covered:
 		case err != nil:
 			return fmt.Errorf("entry %d: %w", i, err)
@@ -125,7 +126,7 @@ func (f *fleet) damageOne(l *ledger, m *member, was *past, rejoin bool, pattern 
 	st, err := openStore(cfg)
 	if err == nil {
 		require.NoError(f.t, was.forgotten(st), what)
-		require.NoError(f.t, st.close())
+		require.NoError(f.t, st.Close())
 		if !rejoin {
 			require.NoError(f.t, os.WriteFile(path, whole, 0o600))
 			return same

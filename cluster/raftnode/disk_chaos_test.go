@@ -17,6 +17,7 @@ import (
 	"github.com/stretchr/testify/require"
 	"golang.org/x/sys/unix"
 
+	"github.com/forgeyard/forgeyard/cluster/raftnode/internal/storage"
 	"github.com/forgeyard/forgeyard/testkit/record"
 )
 
@@ -128,7 +129,7 @@ func TestChaosFileSystemFull(t *testing.T) {
 		require.NoError(t, f.Close())
 		full := func() bool {
 			for _, e := range n.Events() {
-				if e.Errno == unix.ENOSPC && strings.HasSuffix(e.Path, storeFile) {
+				if e.Errno == unix.ENOSPC && strings.HasSuffix(e.Path, storage.LogFile) {
 					return true
 				}
 			}

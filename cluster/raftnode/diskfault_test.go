@@ -18,6 +18,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/forgeyard/forgeyard/cluster"
+	"github.com/forgeyard/forgeyard/cluster/raftnode/internal/storage"
 	"github.com/forgeyard/forgeyard/fsm"
 )
 
@@ -60,8 +61,8 @@ func (d *badDisk) hangOnce(t *testing.T, leader *Node) {
 }
 
 var (
-	diskFull   = &fs.PathError{Op: "write", Path: storeFile, Err: syscall.ENOSPC}
-	diskFailed = &fs.PathError{Op: "write", Path: storeFile, Err: syscall.EIO}
+	diskFull   = &fs.PathError{Op: "write", Path: storage.LogFile, Err: syscall.ENOSPC}
+	diskFailed = &fs.PathError{Op: "write", Path: storage.LogFile, Err: syscall.EIO}
 )
 
 // withDisks is a fleet of three voters, each on a disk of its own.
@@ -323,7 +324,7 @@ func TestStorageStallFullDisk(t *testing.T) {
 // Bolt wraps no refusal of a file that it makes larger.
 func TestGrowingLogThatTheDiskRefuses(t *testing.T) {
 	for _, text := range []string{"file sync error: sync raft.db: input/output error", "file resize error: truncate raft.db: no space left on device"} {
-		err := guarded(storeFile, func() error { return errors.New(text) })
+		err := storage.Guarded(storage.LogFile, func() error { return errors.New(text) })
 		require.ErrorIs(t, err, cluster.ErrStoreFailed)
 		require.NotContains(t, err.Error(), cluster.ErrStoreCorrupt.Code, "or somebody throws a whole log away")
 		require.False(t, spaceMayReturn(err))
@@ -336,7 +337,7 @@ func TestSpaceMayReturn(t *testing.T) {
 	require.False(t, spaceMayReturn(diskFailed))
 	require.False(t, spaceMayReturn(syscall.ENOSPC), "bolt's sync answers so")
 	require.False(t, spaceMayReturn(&fs.PathError{Op: "sync", Err: syscall.ENOSPC}))
-	require.False(t, spaceMayReturn(errors.Join(errStoredUnmarked, diskFull)), "the entries are stored all the same")
+	require.False(t, spaceMayReturn(errors.Join(storage.ErrStoredUnmarked, diskFull)), "the entries are stored all the same")
 }
 
 // A follower that cannot store a snapshot is sent the next one later and later,
@@ -353,7 +354,7 @@ func TestSnapshotsDoNotLoop(t *testing.T) {
 		require.NoError(t, leader.node.raft.Snapshot().Error())
 		term := leader.node.View().RaftTerm
 
-		dir := filepath.Join(m.dir, "raft", snapshotsDir)
+		dir := filepath.Join(m.dir, "raft", storage.SnapshotsDir)
 		m.cfg = m.config()
 		l.watch(&m.cfg)
 		n, err := Open(m.cfg)
@@ -361,7 +362,7 @@ func TestSnapshotsDoNotLoop(t *testing.T) {
 		m.node = n
 		var attempts atomic.Int64
 		var room atomic.Bool
-		n.store.snapshots.sealing = func() error {
+		n.store.Snapshots.Sealing = func() error {
 			attempts.Add(1)
 			if room.Load() {
 				return nil

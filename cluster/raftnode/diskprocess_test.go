@@ -22,6 +22,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/forgeyard/forgeyard/cluster"
+	"github.com/forgeyard/forgeyard/cluster/raftnode/internal/storage"
 	"github.com/forgeyard/forgeyard/fsm"
 	"github.com/forgeyard/forgeyard/testkit/disk"
 	"github.com/forgeyard/forgeyard/transport"
@@ -161,9 +162,9 @@ func holdsIn(t *testing.T, dir string, last step) {
 	require.NoError(t, cfg.setDefaults())
 	st, err := openStore(cfg)
 	require.NoError(t, err)
-	require.GreaterOrEqual(t, st.found.last, last.Last)
-	require.GreaterOrEqual(t, st.found.term, last.Term)
-	require.NoError(t, st.close())
+	require.GreaterOrEqual(t, st.Found.Last, last.Last)
+	require.GreaterOrEqual(t, st.Found.Term, last.Term)
+	require.NoError(t, st.Close())
 }
 
 // diskCase is a fault and what it must lead to.
@@ -178,21 +179,21 @@ const made = 30
 
 // diskCases hit the high-water mark after eight syncs where the node is to go on: the first ones may be those of its terms.
 var diskCases = map[string]diskCase{
-	"log: a sync fails once":          {disk.Fault{Op: disk.Sync, Path: storeFile, Skip: made, Times: 1, Errno: unix.EIO}, ExitStorage, 200},
-	"log: a sync finds no space":      {disk.Fault{Op: disk.Sync, Path: storeFile, Skip: made, Times: 1, Errno: unix.ENOSPC}, ExitStorage, 200},
-	"log: a write fails once":         {disk.Fault{Op: disk.Write, Path: storeFile, Skip: made, Times: 1, Errno: unix.EIO}, ExitStorage, 200},
-	"store: it cannot be made":        {disk.Fault{Op: disk.Write, Path: storeFile, Times: 1, Errno: unix.EIO}, 1, 0},
-	"log: no space for a while":       {disk.Fault{Op: disk.Write, Path: storeFile, Skip: made, Times: 5, Errno: unix.ENOSPC}, 0, 200},
-	"tail mark: a write fails":        {disk.Fault{Op: disk.Write, Path: tailFile, Skip: made, Times: 1, Errno: unix.EIO}, ExitStorage, 200},
+	"log: a sync fails once":          {disk.Fault{Op: disk.Sync, Path: storage.LogFile, Skip: made, Times: 1, Errno: unix.EIO}, ExitStorage, 200},
+	"log: a sync finds no space":      {disk.Fault{Op: disk.Sync, Path: storage.LogFile, Skip: made, Times: 1, Errno: unix.ENOSPC}, ExitStorage, 200},
+	"log: a write fails once":         {disk.Fault{Op: disk.Write, Path: storage.LogFile, Skip: made, Times: 1, Errno: unix.EIO}, ExitStorage, 200},
+	"store: it cannot be made":        {disk.Fault{Op: disk.Write, Path: storage.LogFile, Times: 1, Errno: unix.EIO}, 1, 0},
+	"log: no space for a while":       {disk.Fault{Op: disk.Write, Path: storage.LogFile, Skip: made, Times: 5, Errno: unix.ENOSPC}, 0, 200},
+	"tail mark: a write fails":        {disk.Fault{Op: disk.Write, Path: storage.TailFile, Skip: made, Times: 1, Errno: unix.EIO}, ExitStorage, 200},
 	"snapshot: a sync fails":          {disk.Fault{Op: disk.Sync, Path: "state.bin", Times: 2, Errno: unix.EIO}, 0, 3},
 	"snapshot: a write fails":         {disk.Fault{Op: disk.Write, Path: "state.bin", Times: 2, Errno: unix.EIO}, 0, 3},
 	"snapshot: no space":              {disk.Fault{Op: disk.Create, Path: "meta.json", Times: 2, Errno: unix.ENOSPC}, 0, 3},
-	"snapshot: the seal fails":        {disk.Fault{Op: disk.Sync, Path: sealFile, Times: 2, Errno: unix.EIO}, 0, 3},
-	"snapshot: the rename fails":      {disk.Fault{Op: disk.Rename, Path: unfinishedSnapshot, Times: 2, Errno: unix.EIO}, 0, 3},
-	"snapshot: its directory fails":   {disk.Fault{Op: disk.Sync, Path: snapshotsDir, Times: 2, Errno: unix.EIO}, 0, 3},
-	"high-water mark: a sync fails":   {disk.Fault{Op: disk.Sync, Path: markFile, Skip: 8, Times: 1, Errno: unix.EIO}, 0, 0},
-	"high-water mark: of the term":    {disk.Fault{Op: disk.Sync, Path: markFile, Skip: 1, Times: 1, Errno: unix.EIO}, ExitStorage, 0},
-	"high-water mark: it has no room": {disk.Fault{Op: disk.Write, Path: markFile, Skip: 8, Times: 2, Errno: unix.ENOSPC}, 0, 0},
+	"snapshot: the seal fails":        {disk.Fault{Op: disk.Sync, Path: storage.SealFile, Times: 2, Errno: unix.EIO}, 0, 3},
+	"snapshot: the rename fails":      {disk.Fault{Op: disk.Rename, Path: storage.UnfinishedSnapshot, Times: 2, Errno: unix.EIO}, 0, 3},
+	"snapshot: its directory fails":   {disk.Fault{Op: disk.Sync, Path: storage.SnapshotsDir, Times: 2, Errno: unix.EIO}, 0, 3},
+	"high-water mark: a sync fails":   {disk.Fault{Op: disk.Sync, Path: storage.MarkFile, Skip: 8, Times: 1, Errno: unix.EIO}, 0, 0},
+	"high-water mark: of the term":    {disk.Fault{Op: disk.Sync, Path: storage.MarkFile, Skip: 1, Times: 1, Errno: unix.EIO}, ExitStorage, 0},
+	"high-water mark: it has no room": {disk.Fault{Op: disk.Write, Path: storage.MarkFile, Skip: 8, Times: 2, Errno: unix.ENOSPC}, 0, 0},
 }
 
 // run starts a node, hits it so many matching operations later, and checks what follows.

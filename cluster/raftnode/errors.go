@@ -2,16 +2,17 @@
 
 package raftnode
 
-import "github.com/forgeyard/forgeyard/cluster"
+import (
+	"github.com/forgeyard/forgeyard/cluster"
+	"github.com/forgeyard/forgeyard/cluster/raftnode/internal/storage"
+)
 
 // The errors that Open, Propose and the membership calls return.
 var (
 	// ErrStoreBackwards: the log store is older than what this node is known to have had.
-	ErrStoreBackwards = &cluster.Error{Kind: cluster.StorageFailure, Code: "FY-STORE-004", Message: "the log store went backwards",
-		Hint: "an old copy was put in its place; restore the newest one, or remove the node, run forgeyard node reset and join under a new identity"}
+	ErrStoreBackwards = storage.ErrStoreBackwards
 	// ErrStoreUnmarked: the log store holds state but the identity marker is gone.
-	ErrStoreUnmarked = &cluster.Error{Kind: cluster.StorageFailure, Code: "FY-STORE-006", Message: "the log store holds state but the identity marker is missing",
-		Hint: "restore the identity directory that belongs to this log store"}
+	ErrStoreUnmarked = storage.ErrStoreUnmarked
 	// ErrStoreStalled: one log write has been outstanding too long.
 	ErrStoreStalled = &cluster.Error{Kind: cluster.StorageFailure, Code: "FY-STORE-007", Message: "a log write hangs",
 		Hint: "check the disk under the data directory; the node stops so that another one can lead"}
@@ -39,6 +40,5 @@ var (
 		Hint: "two machines share one identity: stop one and issue it its own certificate"}
 
 	// ErrBootstrapTwice: bootstrap over existing state.
-	ErrBootstrapTwice = &cluster.Error{Kind: cluster.MembershipConflict, Code: "FY-BOOT-001", Message: "this node already belongs to a cluster",
-		Hint: "start without --bootstrap"}
+	ErrBootstrapTwice = storage.ErrBootstrapTwice
 )

@@ -18,6 +18,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/forgeyard/forgeyard/cluster"
+	"github.com/forgeyard/forgeyard/cluster/raftnode/internal/storage"
 	"github.com/forgeyard/forgeyard/fsm"
 )
 
@@ -49,7 +50,7 @@ type flaky struct {
 }
 
 // errFlaky is what may pass by itself; after any other failed write the node ends.
-var errFlaky = &fs.PathError{Op: "write", Path: storeFile, Err: syscall.ENOSPC}
+var errFlaky = &fs.PathError{Op: "write", Path: storage.LogFile, Err: syscall.ENOSPC}
 
 func (s *flaky) StoreLogs(entries []*raft.Log) error {
 	if s.broken.Load() {
@@ -95,8 +96,8 @@ func TestFieldFaultReplicationSnapshot(t *testing.T) {
 // small entry costs a few pages.
 func TestFieldFaultStorageFiles(t *testing.T) {
 	t.Run("FB-015", func(t *testing.T) {
-		path := filepath.Join(t.TempDir(), storeFile)
-		bolt, err := openBolt(path, false)
+		path := filepath.Join(t.TempDir(), storage.LogFile)
+		bolt, err := storage.OpenBolt(path, false)
 		require.NoError(t, err)
 		defer bolt.Close()
 		const batches, each = 40, 64
@@ -143,7 +144,7 @@ func divergedTail(t *testing.T, uncommitted int) {
 		f.eventually(func() bool { return stale.node.View().Index >= leader.node.View().Index })
 		fill(t, f.leader(), 1, 1)
 		f.eventually(func() bool { return stale.node.View().Index >= f.leader().node.View().Index })
-		first, err := stale.node.store.bolt.FirstIndex()
+		first, err := stale.node.store.Bolt.FirstIndex()
 		require.NoError(t, err)
 		require.Greater(t, first, from+uint64(min(uncommitted, trailingLogs)), "an entry that was never committed is still in the log")
 		require.LessOrEqual(t, len(snapshots(t, stale)), 2)

@@ -8,6 +8,7 @@ import (
 	"github.com/hashicorp/raft"
 
 	"github.com/forgeyard/forgeyard/cluster"
+	"github.com/forgeyard/forgeyard/cluster/raftnode/internal/storage"
 )
 
 // installedLog is the log as the library sees it. By default an installed
@@ -16,7 +17,7 @@ import (
 // far, as if they were.
 type installedLog struct {
 	*logStore
-	snapshots *snapshotStore
+	snapshots *storage.Snapshots
 	stuck     func(*cluster.Error)
 
 	// before is the entry that the log goes on from, the last one of a snapshot that was
@@ -38,7 +39,7 @@ type span struct{ low, high uint64 }
 // installed is the node's log for the library.
 func (n *Node) installed() (*installedLog, error) {
 	l := &installedLog{
-		logStore: n.log, snapshots: n.store.snapshots,
+		logStore: n.log, snapshots: n.store.Snapshots,
 		stuck: func(e *cluster.Error) {
 			n.fail(e)
 			n.cfg.Exit(ExitStorage, e.Error())
@@ -57,13 +58,13 @@ func (l *installedLog) begin(first uint64) error {
 	if first <= 2 {
 		return nil // entry 1 is in no snapshot alone
 	}
-	all, err := l.snapshots.all()
+	all, err := l.snapshots.All()
 	if err != nil {
 		return err
 	}
 	for _, s := range all {
-		if s.err == nil && s.meta.Index == first-1 {
-			l.before.Store(&raft.Log{Index: s.meta.Index, Term: s.meta.Term})
+		if s.Err == nil && s.Meta.Index == first-1 {
+			l.before.Store(&raft.Log{Index: s.Meta.Index, Term: s.Meta.Term})
 		}
 	}
 	return nil
@@ -106,7 +107,7 @@ func (l *installedLog) DeleteRange(low, high uint64) error {
 		return l.logStore.DeleteRange(low, high)
 	}
 	if low <= first {
-		meta, err := l.snapshots.newest()
+		meta, err := l.snapshots.Newest()
 		if err != nil {
 			l.stuck(cluster.ErrStoreFailed.Wrap(err, "the snapshots cannot be listed; a new start tries again"))
 			return err

@@ -12,6 +12,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/forgeyard/forgeyard/cluster"
+	"github.com/forgeyard/forgeyard/cluster/raftnode/internal/storage"
 	"github.com/forgeyard/forgeyard/fsm"
 )
 
@@ -29,11 +30,11 @@ func TestInterruptedInstallation(t *testing.T) {
 		m := f.others(leader)[0]
 		m.close()
 		leader.leaveBehind(16)
-		begins, _ := leader.node.store.bolt.FirstIndex()
+		begins, _ := leader.node.store.Bolt.FirstIndex()
 
 		n := m.start(func(c *Config) { c.WrapLog = func(s raft.LogStore) raft.LogStore { return keeping{s} } })
 		require.Contains(t, <-m.exits, cluster.ErrStoreFailed.Code)
-		last, err := n.store.bolt.LastIndex()
+		last, err := n.store.Bolt.LastIndex()
 		require.NoError(t, err)
 		require.NotEmpty(t, snapshots(t, m))
 		require.Greater(t, snapshots(t, m)[0].Index, begins)
@@ -142,7 +143,7 @@ func TestFullDiskIsNoConflict(t *testing.T) {
 		leader.leaveBehind(16)
 		fill(t, leader, 1, 1)
 		w.eventually(func() bool { return m.node.View().Index == leader.node.View().Index })
-		begins, err := m.node.store.bolt.FirstIndex()
+		begins, err := m.node.store.Bolt.FirstIndex()
 		require.NoError(t, err)
 		disk.fail(diskFull)
 		fill(t, leader, 1, 2)
@@ -153,7 +154,7 @@ func TestFullDiskIsNoConflict(t *testing.T) {
 		w.eventually(func() bool { return m.node.View().Index == leader.node.View().Index })
 		require.Same(t, leader, w.leader())
 		require.Empty(t, m.exits)
-		first, err := m.node.store.bolt.FirstIndex()
+		first, err := m.node.store.Bolt.FirstIndex()
 		require.NoError(t, err)
 		require.Equal(t, begins, first)
 	})
@@ -193,7 +194,7 @@ func TestLostAnswerBehindASnapshot(t *testing.T) {
 		fill(t, leader, 1, 2)
 		w.eventually(func() bool { return m.node.View().Index == leader.node.View().Index })
 		require.Empty(t, m.exits)
-		first, err := m.node.store.bolt.FirstIndex()
+		first, err := m.node.store.Bolt.FirstIndex()
 		require.NoError(t, err)
 		require.Equal(t, next, first, "it is sent one snapshot")
 	})
@@ -212,7 +213,7 @@ func TestInstalledSnapshotIsNotWrittenAgain(t *testing.T) {
 			m.link(o, true)
 		}
 		f.eventually(func() bool { return m.node.View().Index == leader.node.View().Index })
-		last, err := m.node.store.bolt.LastIndex()
+		last, err := m.node.store.Bolt.LastIndex()
 		require.NoError(t, err)
 		require.Zero(t, last)
 		was := snapshots(t, m)
@@ -257,24 +258,24 @@ func TestStoreBehindAnInstalledSnapshot(t *testing.T) {
 			require.NoError(t, err)
 			const first, snapshot = uint64(1), uint64(20)
 			for i := first; c.terms(i, snapshot) > 0; i++ {
-				require.NoError(t, st.log.StoreLogs([]*raft.Log{{Index: i, Term: c.terms(i, snapshot), Type: raft.LogNoop}}))
+				require.NoError(t, st.Log.StoreLogs([]*raft.Log{{Index: i, Term: c.terms(i, snapshot), Type: raft.LogNoop}}))
 			}
 			installSnapshot(t, st, snapshot, snapshotTerm)
-			require.NoError(t, st.close())
+			require.NoError(t, st.Close())
 
 			st, err = openStore(cfg)
 			require.NoError(t, err)
-			begins, err := st.log.FirstIndex()
+			begins, err := st.Log.FirstIndex()
 			require.NoError(t, err)
 			require.Equal(t, c.left, begins == first)
 			if !c.left {
 				require.Zero(t, begins)
-				require.NoError(t, st.log.StoreLogs([]*raft.Log{{Index: snapshot + 1, Term: snapshotTerm, Type: raft.LogNoop}}))
+				require.NoError(t, st.Log.StoreLogs([]*raft.Log{{Index: snapshot + 1, Term: snapshotTerm, Type: raft.LogNoop}}))
 			}
-			require.NoError(t, st.close())
+			require.NoError(t, st.Close())
 			st, err = openStore(cfg)
 			require.NoError(t, err)
-			require.NoError(t, st.close())
+			require.NoError(t, st.Close())
 		})
 	}
 }
@@ -298,14 +299,14 @@ func TestLogBehindAnInstalledSnapshot(t *testing.T) {
 			require.NoError(t, cfg.setDefaults())
 			st, err := openStore(cfg)
 			require.NoError(t, err)
-			defer func() { require.NoError(t, st.close()) }()
+			defer func() { require.NoError(t, st.Close()) }()
 			for i := uint64(1); i <= c.last; i++ {
-				require.NoError(t, st.log.StoreLogs([]*raft.Log{{Index: i, Term: c.term, Type: raft.LogNoop}}))
+				require.NoError(t, st.Log.StoreLogs([]*raft.Log{{Index: i, Term: c.term, Type: raft.LogNoop}}))
 			}
 			installSnapshot(t, st, snapshot, snapshotTerm)
 			ended := false
-			log := &logStore{LogStore: st.log, now: time.Now, broken: func(error) {}, failed: func(error) {}}
-			l := &installedLog{logStore: log, snapshots: st.snapshots, stuck: func(*cluster.Error) { ended = true }}
+			log := &logStore{LogStore: st.Log, now: time.Now, broken: func(error) {}, failed: func(error) {}}
+			l := &installedLog{logStore: log, snapshots: st.Snapshots, stuck: func(*cluster.Error) { ended = true }}
 			require.NoError(t, l.DeleteRange(1, c.last))
 			require.False(t, ended && c.stays, "its leader is to hear first that the snapshot is there")
 			_ = l.GetLog(snapshot, &raft.Log{}) // for the next append, or for a follower when it leads
@@ -317,11 +318,11 @@ func TestLogBehindAnInstalledSnapshot(t *testing.T) {
 	}
 }
 
-func installSnapshot(t *testing.T, st *store, index, term uint64) {
+func installSnapshot(t *testing.T, st *storage.Store, index, term uint64) {
 	t.Helper()
 	_, memory := raft.NewInmemTransportWithTimeout("a", time.Second)
 	defer memory.Close()
-	sink, err := st.snapshots.Create(raft.SnapshotVersionMax, index, term, raft.Configuration{}, 1, memory)
+	sink, err := st.Snapshots.Create(raft.SnapshotVersionMax, index, term, raft.Configuration{}, 1, memory)
 	require.NoError(t, err)
 	state, err := fsm.NewState().EncodeSnapshot()
 	require.NoError(t, err)

@@ -13,6 +13,8 @@ import (
 
 	"github.com/hashicorp/raft"
 	raftboltdb "github.com/hashicorp/raft-boltdb/v2"
+
+	"github.com/forgeyard/forgeyard/cluster/raftnode/internal/storage"
 )
 
 // logStore passes on to a raft.LogStore. Bolt's panics become errors, because a
@@ -55,7 +57,7 @@ func (s *logStore) write(do func() error) error {
 	if s.dead.Load() {
 		return errStoreDead
 	}
-	err := guarded(storeFile, do)
+	err := storage.Guarded(storage.LogFile, do)
 	if err != nil {
 		if !spaceMayReturn(err) {
 			s.dead.Store(true)
@@ -72,11 +74,11 @@ var errStoreDead = errors.New("the log store failed before; nothing is written a
 func spaceMayReturn(err error) bool {
 	var path *fs.PathError
 	full := errors.Is(err, syscall.ENOSPC) || errors.Is(err, syscall.EDQUOT)
-	return full && errors.As(err, &path) && path.Op == "write" && !errors.Is(err, errStoredUnmarked)
+	return full && errors.As(err, &path) && path.Op == "write" && !errors.Is(err, storage.ErrStoredUnmarked)
 }
 
 func (s *logStore) GetLog(index uint64, entry *raft.Log) error {
-	err := guarded(storeFile, func() error {
+	err := storage.Guarded(storage.LogFile, func() error {
 		err := s.LogStore.GetLog(index, entry)
 		if errors.Is(err, raft.ErrLogNotFound) {
 			return nil
@@ -108,7 +110,7 @@ func (s *logStore) DeleteRange(low, high uint64) error {
 // of a hung log write.
 type stableStore struct {
 	raft.StableStore
-	high *highWater
+	high *storage.HighWater
 	log  *logStore
 	stop context.Context
 	once bool // a failed write is an answer: nothing was promised yet
@@ -124,8 +126,8 @@ func (s stableStore) Set(key, value []byte) error {
 // term that it has read, when nobody watches the disk yet and who opens the store waits.
 func (s stableStore) SetUint64(key []byte, value uint64) error {
 	if was, err := s.GetUint64(key); was == value && (err == nil || errors.Is(err, raftboltdb.ErrKeyNotFound)) {
-		if string(key) == keyCurrentTerm {
-			_ = s.high.raiseTerm(value) // a crash may have kept the mark below; markLoop writes it again
+		if string(key) == storage.KeyCurrentTerm {
+			_ = s.high.RaiseTerm(value) // a crash may have kept the mark below; markLoop writes it again
 		}
 		return nil
 	}
@@ -133,8 +135,8 @@ func (s stableStore) SetUint64(key []byte, value uint64) error {
 		if err := s.StableStore.SetUint64(key, value); err != nil {
 			return err
 		}
-		if string(key) == keyCurrentTerm {
-			return s.high.raiseTerm(value)
+		if string(key) == storage.KeyCurrentTerm {
+			return s.high.RaiseTerm(value)
 		}
 		return nil
 	})

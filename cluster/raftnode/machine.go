@@ -12,6 +12,7 @@ import (
 	"github.com/hashicorp/raft"
 
 	"github.com/forgeyard/forgeyard/cluster"
+	"github.com/forgeyard/forgeyard/cluster/raftnode/internal/storage"
 	"github.com/forgeyard/forgeyard/fsm"
 )
 
@@ -175,7 +176,7 @@ func (m *machine) Snapshot() (raft.FSMSnapshot, error) {
 
 // Restore implements raft.FSM.
 func (m *machine) Restore(r io.ReadCloser) error {
-	state, err := readSnapshot(r)
+	state, err := storage.ReadSnapshot(r)
 	if errors.Is(err, fsm.ErrIncompatible) {
 		m.giveUp(cluster.ErrNewerBuild.Wrap(err, "the snapshot cannot be read by this build"))
 	}

@@ -13,6 +13,7 @@ import (
 
 	"github.com/forgeyard/forgeyard/cluster"
 	"github.com/forgeyard/forgeyard/cluster/raftnode/early"
+	"github.com/forgeyard/forgeyard/cluster/raftnode/internal/storage"
 	"github.com/forgeyard/forgeyard/fsm"
 	"github.com/forgeyard/forgeyard/transport"
 )
@@ -21,7 +22,7 @@ import (
 type Node struct {
 	cfg     Config
 	raft    *raft.Raft
-	store   *store
+	store   *storage.Store
 	log     *logStore
 	machine *machine
 
@@ -80,20 +81,20 @@ func Open(cfg Config) (*Node, error) {
 	if err := n.start(); err != nil {
 		n.cancel()
 		n.loops.Wait()
-		return nil, errors.Join(err, st.close())
+		return nil, errors.Join(err, st.Close())
 	}
 	return n, nil
 }
 
 func (n *Node) start() error {
-	n.machine = newMachine(n.store.found.state, n.cfg.Now)
+	n.machine = newMachine(n.store.Found.State, n.cfg.Now)
 	n.machine.published, n.machine.caughtUp, n.machine.giveUp, n.machine.before = n.viewPublished, n.caughtUp, n.fail, n.cfg.beforeApply
 	n.machine.hashed = n.cfg.Applied
-	n.store.high.writing = n.cfg.beforeMark
-	if c := n.store.found.configuration; c != nil {
-		n.machine.configure(c)
+	n.store.High.Writing = n.cfg.beforeMark
+	if c := n.store.Found.Configuration; c != nil {
+		n.machine.configure(&configuration{index: c.Index, suffrage: suffrageOf(c.Servers)})
 	}
-	var inner raft.LogStore = n.store.log
+	var inner raft.LogStore = n.store.Log
 	if n.cfg.WrapLog != nil {
 		inner = n.cfg.WrapLog(inner)
 	}
@@ -106,16 +107,16 @@ func (n *Node) start() error {
 	if err != nil {
 		return err
 	}
-	stable := stableStore{StableStore: n.store.stable, high: n.store.high, log: n.log, stop: n.stop}
+	stable := stableStore{StableStore: n.store.Stable, high: n.store.High, log: n.log, stop: n.stop}
 	if n.cfg.WrapStable != nil {
 		stable.StableStore = n.cfg.WrapStable(stable.StableStore)
 	}
-	n.store.snapshots.completed = func(index uint64, c raft.Configuration) {
+	n.store.Snapshots.Completed = func(index uint64, c raft.Configuration) {
 		n.volume.reset()
 		// Whether it is applied, Restore says: of an installed one the state machine has nothing yet.
 		n.machine.configure(&configuration{index: index, suffrage: suffrageOf(c)})
 	}
-	var snapshots raft.SnapshotStore = n.store.snapshots
+	var snapshots raft.SnapshotStore = n.store.Snapshots
 	if n.cfg.WrapSnapshots != nil {
 		snapshots = n.cfg.WrapSnapshots(snapshots)
 	}
@@ -201,7 +202,7 @@ func (n *Node) viewPublished(fsm.View) {
 
 // caughtUp runs on the library's apply goroutine: everything up to index is applied.
 func (n *Node) caughtUp(index uint64) {
-	n.store.high.raiseApplied(index)
+	n.store.High.RaiseApplied(index)
 	n.confirmed.appliedTo(index)
 }
 
@@ -239,8 +240,8 @@ func (n *Node) shutdown() error {
 		close(n.ended)
 		n.calls.drain(drainBound)
 		n.marks.Wait()
-		n.store.high.raiseApplied(n.machine.current().Index)
-		err = errors.Join(err, n.store.high.flush(), n.store.close())
+		n.store.High.RaiseApplied(n.machine.current().Index)
+		err = errors.Join(err, n.store.High.Flush(), n.store.Close())
 		select {
 		case <-late:
 			n.cfg.Logger.Warn("the engine stopped at last", "error", err)

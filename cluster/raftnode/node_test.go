@@ -12,6 +12,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/forgeyard/forgeyard/cluster"
+	"github.com/forgeyard/forgeyard/cluster/raftnode/internal/storage"
 	"github.com/forgeyard/forgeyard/fsm"
 )
 
@@ -178,9 +179,9 @@ func TestNeverFoundsAClusterByItself(t *testing.T) {
 func TestViewSurvivesACrash(t *testing.T) {
 	bubble(t, 3, func(t *testing.T, f *fleet) {
 		m := f.others(f.leader())[0]
-		var high mark
+		var high storage.Mark
 		f.eventually(func() bool {
-			_, err := readJSON(filepath.Join(m.cfg.IdentityDir, markFile), &high)
+			_, err := storage.ReadJSON(filepath.Join(m.cfg.IdentityDir, storage.MarkFile), &high)
 			// The mark also counts configuration entries, of which a view knows nothing.
 			return err == nil && high.Applied >= m.node.View().Index
 		})

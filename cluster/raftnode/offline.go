@@ -5,8 +5,6 @@ package raftnode
 import (
 	"errors"
 	"io/fs"
-	"log/slog"
-	"math"
 	"os"
 	"path/filepath"
 	"time"
@@ -14,6 +12,7 @@ import (
 	"github.com/hashicorp/raft"
 
 	"github.com/forgeyard/forgeyard/cluster"
+	"github.com/forgeyard/forgeyard/cluster/raftnode/internal/storage"
 	"github.com/forgeyard/forgeyard/fsm"
 )
 
@@ -31,50 +30,17 @@ type Position struct {
 
 // Paths lists every file and directory of the store, whether it exists or not.
 func (f Files) Paths() []string {
-	paths := []string{f.Dir}
-	for _, name := range []string{markerFile, markFile, tailFile, bootsFile} {
-		paths = append(paths, filepath.Join(f.IdentityDir, name))
-	}
-	return paths
+	return append(storage.Paths(f.Dir, f.IdentityDir), filepath.Join(f.IdentityDir, bootsFile))
 }
 
 // CheckUnused refuses a store that a process has open. A missing or damaged one is unused.
-func (f Files) CheckUnused() error {
-	path := filepath.Join(f.Dir, storeFile)
-	if exists, err := storeExists(path); err != nil || !exists {
-		return err
-	}
-	bolt, err := openBolt(path, true)
-	switch {
-	case err == nil:
-		return bolt.Close()
-	case errors.Is(err, cluster.ErrStoreInUse):
-		return err
-	}
-	return nil
-}
+func (f Files) CheckUnused() error { return storage.CheckUnused(f.Dir) }
 
 // Read returns the state after every entry in the store, which is empty when there is no store. Entries that this node
 // does not know to be committed count too, because the lost majority may have committed them.
 func (f Files) Read() (*fsm.State, Position, error) {
-	path := filepath.Join(f.Dir, storeFile)
-	if exists, err := storeExists(path); err != nil || !exists {
-		return fsm.NewState(), Position{}, err
-	}
-	snapshots, err := openSnapshots(f.Dir, slog.New(slog.DiscardHandler))
-	if err != nil {
-		return nil, Position{}, cluster.ErrStoreFailed.Wrap(err, "open the snapshots in %s", f.Dir)
-	}
-	found, err := inspect(path, true, snapshots, mark{}, f.Self)
-	if err != nil {
-		return nil, Position{}, err
-	}
-	bolt, err := openBolt(path, true)
-	if err != nil {
-		return nil, Position{}, err
-	}
-	err = guarded(path, func() error { return readLog(bolt, found.state, math.MaxUint64, f.Self, &found) })
-	return found.state, Position{Term: found.term, Index: found.held()}, errors.Join(err, bolt.Close())
+	found, err := storage.ReadAll(f.Dir, f.Self)
+	return found.State, Position{Term: found.Term, Index: found.Held()}, err
 }
 
 // Found creates a store that begins with state and has this node as its only voter. None of Paths may exist. The
@@ -92,14 +58,14 @@ func (f Files) Found(state *fsm.State) (err error) {
 	if err != nil {
 		return err
 	}
-	defer func() { err = errors.Join(err, st.close()) }()
+	defer func() { err = errors.Join(err, st.Close()) }()
 	v := state.View()
-	if err := st.stable.SetUint64([]byte(keyCurrentTerm), v.Term); err != nil {
+	if err := st.Stable.SetUint64([]byte(storage.KeyCurrentTerm), v.Term); err != nil {
 		return err
 	}
 	self := raft.Server{ID: serverID(f.Self.Node), Address: serverAddress(f.Self.Node)}
 	_, peerEncoder := raft.NewInmemTransport(self.Address)
-	sink, err := st.snapshots.Create(raft.SnapshotVersionMax, v.Index, v.Term, raft.Configuration{Servers: []raft.Server{self}}, v.Index, peerEncoder)
+	sink, err := st.Snapshots.Create(raft.SnapshotVersionMax, v.Index, v.Term, raft.Configuration{Servers: []raft.Server{self}}, v.Index, peerEncoder)
 	if err != nil {
 		return err
 	}
@@ -117,21 +83,23 @@ type StoredSnapshot struct {
 
 // Snapshots lists the snapshots, newest first. The node may be running.
 func (f Files) Snapshots() ([]StoredSnapshot, error) {
-	store := snapshotStore{dir: filepath.Join(f.Dir, snapshotsDir)}
-	all, err := store.all()
+	all, err := storage.ListSnapshots(f.Dir)
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return nil, cluster.ErrStoreFailed.Wrap(err, "list the snapshots in %s", f.Dir)
 	}
 	list := []StoredSnapshot{}
 	for _, found := range all {
-		s := StoredSnapshot{ID: found.meta.ID, Position: Position{Term: found.meta.Term, Index: found.meta.Index}, Bytes: found.meta.Size}
-		if info, err := os.Stat(filepath.Join(store.dir, s.ID)); err == nil {
+		s := StoredSnapshot{ID: found.Meta.ID, Position: Position{Term: found.Meta.Term, Index: found.Meta.Index}, Bytes: found.Meta.Size}
+		if info, err := os.Stat(filepath.Join(f.Dir, storage.SnapshotsDir, s.ID)); err == nil {
 			s.Written = info.ModTime().UTC()
 		}
-		if found.err != nil {
-			s.Problem = found.err.Error()
+		if found.Err != nil {
+			s.Problem = found.Err.Error()
 		}
 		list = append(list, s)
 	}
 	return list, nil
 }
+
+// HadState reports whether the node with this identity directory has ever had a Raft store.
+func HadState(identityDir string) bool { return storage.HadState(identityDir) }

@@ -17,6 +17,7 @@ import (
 	"github.com/hashicorp/raft"
 
 	"github.com/forgeyard/forgeyard/cluster"
+	"github.com/forgeyard/forgeyard/cluster/raftnode/internal/storage"
 	"github.com/forgeyard/forgeyard/fsm"
 	"github.com/forgeyard/forgeyard/testkit/disk"
 )
@@ -65,7 +66,7 @@ type driver struct {
 	journal *os.File
 	ctx     context.Context
 
-	st     *store
+	st     *storage.Store
 	log    *logStore
 	stable stableStore
 	fsm    *fsm.State
@@ -103,7 +104,7 @@ func drive(ctx context.Context) error {
 			return err
 		}
 	}
-	return errors.Join(d.st.close(), d.journal.Close())
+	return errors.Join(d.st.Close(), d.journal.Close())
 }
 
 func (d *driver) open() (err error) {
@@ -111,8 +112,8 @@ func (d *driver) open() (err error) {
 		return err
 	}
 	failed := func(error) {} // each step returns its error
-	d.log = &logStore{LogStore: d.st.log, now: time.Now, broken: failed, failed: failed, wrote: func([]*raft.Log) {}}
-	d.stable = stableStore{StableStore: d.st.stable, high: d.st.high, log: d.log, stop: d.ctx}
+	d.log = &logStore{LogStore: d.st.Log, now: time.Now, broken: failed, failed: failed, wrote: func([]*raft.Log) {}}
+	d.stable = stableStore{StableStore: d.st.Stable, high: d.st.High, log: d.log, stop: d.ctx}
 	return nil
 }
 
@@ -150,9 +151,9 @@ func (d *driver) step() error {
 	case p < 90:
 		return d.install()
 	case p < 96:
-		return d.promised(step{Kind: stepMark, Last: d.applied}, d.st.high.flush)
+		return d.promised(step{Kind: stepMark, Last: d.applied}, d.st.High.Flush)
 	default:
-		return d.promised(step{Kind: stepReopen}, func() error { return errors.Join(d.st.close(), d.open()) })
+		return d.promised(step{Kind: stepReopen}, func() error { return errors.Join(d.st.Close(), d.open()) })
 	}
 }
 
@@ -161,7 +162,7 @@ func (d *driver) vote() error {
 	s := step{Kind: stepVote, Term: d.term, Candidate: fmt.Sprint("candidate ", d.rng.IntN(100))}
 	return d.promised(s, func() error {
 		for _, set := range []func() error{
-			func() error { return d.stable.SetUint64([]byte(keyCurrentTerm), s.Term) },
+			func() error { return d.stable.SetUint64([]byte(storage.KeyCurrentTerm), s.Term) },
 			func() error { return d.stable.SetUint64([]byte(keyLastVoteTerm), s.Term) },
 			func() error { return d.stable.Set([]byte(keyLastVoteCand), []byte(s.Candidate)) },
 		} {
@@ -235,7 +236,7 @@ func (d *driver) commit() error {
 			}
 			_, _ = d.fsm.Apply(e.Index, e.Term, p) // refused or not, as a node does
 		}
-		d.st.high.raiseApplied(d.applied)
+		d.st.High.RaiseApplied(d.applied)
 		return nil
 	})
 }
@@ -244,7 +245,7 @@ func (d *driver) commit() error {
 func (d *driver) replace() error {
 	from := d.applied + 1 + d.rng.Uint64N(d.last-d.applied)
 	d.term++
-	if err := d.promised(step{Kind: stepVote, Term: d.term}, func() error { return d.stable.SetUint64([]byte(keyCurrentTerm), d.term) }); err != nil {
+	if err := d.promised(step{Kind: stepVote, Term: d.term}, func() error { return d.stable.SetUint64([]byte(storage.KeyCurrentTerm), d.term) }); err != nil {
 		return err
 	}
 	s := step{Kind: stepReplace, First: from, Last: from + d.rng.Uint64N(3), Term: d.term}
@@ -278,7 +279,7 @@ func (d *driver) install() error {
 	s := step{Kind: stepCompact, First: d.first, Last: index}
 	last := d.last
 	d.first, d.last, d.applied, d.terms[index] = index+1, index, index, d.term
-	d.st.high.raiseApplied(index)
+	d.st.High.RaiseApplied(index)
 	return d.promised(s, func() error { return d.log.DeleteRange(s.First, last) })
 }
 
@@ -287,7 +288,7 @@ func (d *driver) writeSnapshot(index, term uint64) error {
 	return d.promised(step{Kind: stepSnap, Last: index, Term: term}, func() error {
 		conf := raft.Configuration{Servers: []raft.Server{{ID: serverID(d.cfg.Self.Node), Address: serverAddress(d.cfg.Self.Node)}}}
 		_, transport := raft.NewInmemTransport("")
-		sink, err := d.st.snapshots.Create(1, index, term, conf, 1, transport)
+		sink, err := d.st.Snapshots.Create(1, index, term, conf, 1, transport)
 		if err != nil {
 			return err
 		}

@@ -19,6 +19,7 @@ import (
 	"github.com/hashicorp/raft"
 	"github.com/stretchr/testify/require"
 
+	"github.com/forgeyard/forgeyard/cluster/raftnode/internal/storage"
 	"github.com/forgeyard/forgeyard/testkit/disk"
 )
 
@@ -90,14 +91,14 @@ func (p promise) kept(dir string) error {
 	if err != nil {
 		return fmt.Errorf("the node does not start: %w", err)
 	}
-	defer st.close()
-	if st.found.term < p.term || st.found.term > max(p.term, p.open.Term) {
-		return fmt.Errorf("term %d, not %d", st.found.term, p.term)
+	defer st.Close()
+	if st.Found.Term < p.term || st.Found.Term > max(p.term, p.open.Term) {
+		return fmt.Errorf("term %d, not %d", st.Found.Term, p.term)
 	}
 	if err := p.keptVote(st); err != nil {
 		return err
 	}
-	if p.snapshot > 0 && (st.found.snapshot == nil || st.found.snapshot.Index < p.snapshot) {
+	if p.snapshot > 0 && (st.Found.Snapshot == nil || st.Found.Snapshot.Index < p.snapshot) {
 		return fmt.Errorf("no snapshot of entry %d", p.snapshot)
 	}
 	first, last := p.first, p.last
@@ -107,30 +108,30 @@ func (p promise) kept(dir string) error {
 	case stepReplace:
 		last = p.open.First - 1
 	}
-	if s := st.found.snapshot; s != nil && s.Index > last {
+	if s := st.Found.Snapshot; s != nil && s.Index > last {
 		first = s.Index + 1 // it was installed, and a start drops the log that it has overtaken
 	}
 	for i := first; i <= last; i++ {
 		var e raft.Log
-		if err := st.log.GetLog(i, &e); err != nil {
+		if err := st.Log.GetLog(i, &e); err != nil {
 			return fmt.Errorf("entry %d of %d to %d: %w", i, first, last, err)
 		}
 		if want := driverEntry(i, p.terms[i]); e.Term != want.Term || !bytes.Equal(e.Data, want.Data) {
 			return fmt.Errorf("entry %d is of term %d, not %d", i, e.Term, want.Term)
 		}
 	}
-	if end := max(p.last, p.open.Last); st.found.last > end {
-		return fmt.Errorf("entry %d, though only %d were ever written", st.found.last, end)
+	if end := max(p.last, p.open.Last); st.Found.Last > end {
+		return fmt.Errorf("entry %d, though only %d were ever written", st.Found.Last, end)
 	}
 	return nil
 }
 
-func (p promise) keptVote(st *store) error {
+func (p promise) keptVote(st *storage.Store) error {
 	term, candidate := uint64(0), ""
-	if v, err := st.stable.GetUint64([]byte(keyLastVoteTerm)); err == nil {
+	if v, err := st.Stable.GetUint64([]byte(keyLastVoteTerm)); err == nil {
 		term = v
 	}
-	if v, err := st.stable.Get([]byte(keyLastVoteCand)); err == nil {
+	if v, err := st.Stable.Get([]byte(keyLastVoteCand)); err == nil {
 		candidate = string(v)
 	}
 	given := term == p.voteTerm && candidate == p.candidate
@@ -187,7 +188,7 @@ func TestPowerCut(t *testing.T) {
 	t.Logf("%d operations recorded, %d lost at 4 crash points", len(events), lost)
 
 	// A store that does not wait for its disk is found out.
-	unsynced := slices.DeleteFunc(slices.Clone(events), func(e disk.Event) bool { return e.Op == disk.Sync && strings.HasSuffix(e.Path, storeFile) })
+	unsynced := slices.DeleteFunc(slices.Clone(events), func(e disk.Event) bool { return e.Op == disk.Sync && strings.HasSuffix(e.Path, storage.LogFile) })
 	p, err := promises(unsynced)
 	require.NoError(t, err)
 	to := t.TempDir()

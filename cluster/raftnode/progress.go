@@ -5,6 +5,7 @@ package raftnode
 import (
 	"path/filepath"
 
+	"github.com/forgeyard/forgeyard/cluster/raftnode/internal/storage"
 	"github.com/forgeyard/forgeyard/fsm"
 )
 
@@ -15,7 +16,7 @@ func (n *Node) State() *fsm.State { return n.machine.shared.Load().Clone() }
 
 // Opened is the position that the store had when this process opened it.
 func (n *Node) Opened() Position {
-	return Position{Term: n.store.found.term, Index: n.store.found.held()}
+	return Position{Term: n.store.Found.Term, Index: n.store.Found.Held()}
 }
 
 // Durable is a position that the store has reached on disk and can never fall behind.
@@ -32,9 +33,11 @@ type Boots struct {
 
 // Boots reads the count, which is zero in a directory that has none yet.
 func (f Files) Boots() (b Boots, err error) {
-	_, err = readJSON(filepath.Join(f.IdentityDir, bootsFile), &b)
+	_, err = storage.ReadJSON(filepath.Join(f.IdentityDir, bootsFile), &b)
 	return b, err
 }
 
 // SetBoots replaces the count durably.
-func (f Files) SetBoots(b Boots) error { return writeJSON(filepath.Join(f.IdentityDir, bootsFile), b) }
+func (f Files) SetBoots(b Boots) error {
+	return storage.WriteJSON(filepath.Join(f.IdentityDir, bootsFile), b)
+}

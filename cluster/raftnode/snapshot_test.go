@@ -15,6 +15,7 @@ import (
 
 	"github.com/forgeyard/forgeyard/cluster"
 	"github.com/forgeyard/forgeyard/cluster/config"
+	"github.com/forgeyard/forgeyard/cluster/raftnode/internal/storage"
 	"github.com/forgeyard/forgeyard/fsm"
 )
 
@@ -42,9 +43,9 @@ func TestRestartFromSnapshot(t *testing.T) {
 		require.NoError(t, cfg.setDefaults())
 		st, err := openStore(cfg)
 		require.NoError(t, err)
-		require.NoError(t, st.close())
-		require.NotNil(t, st.found.snapshot)
-		require.Equal(t, stopped.machine.state.Hash(), st.found.state.Hash())
+		require.NoError(t, st.Close())
+		require.NotNil(t, st.Found.Snapshot)
+		require.Equal(t, stopped.machine.state.Hash(), st.Found.State.Hash())
 
 		m.start()
 		require.Equal(t, stopped.machine.current().Epoch, m.node.View().Epoch)
@@ -70,7 +71,7 @@ func TestLogBounded(t *testing.T) {
 		proposers.Wait()
 		require.Greater(t, m.node.raft.LastIndex(), uint64(trailingLogs+2*snapshotEntries))
 		f.eventually(func() bool {
-			first, err := m.node.store.bolt.FirstIndex()
+			first, err := m.node.store.Bolt.FirstIndex()
 			return err == nil && m.node.raft.LastIndex()-first < trailingLogs+snapshotEntries
 		})
 	})
@@ -111,7 +112,7 @@ func TestSnapshotTriggers(t *testing.T) {
 
 func snapshots(t *testing.T, m *member) []*raft.SnapshotMeta {
 	t.Helper()
-	list, err := m.node.store.snapshots.List()
+	list, err := m.node.store.Snapshots.List()
 	require.NoError(t, err)
 	return list
 }
@@ -133,7 +134,7 @@ func TestInstalledSnapshotCarriesTheConfiguration(t *testing.T) {
 		}
 		proposers.Wait()
 		require.NoError(t, leader.node.raft.Snapshot().Error())
-		first, err := leader.node.store.bolt.FirstIndex()
+		first, err := leader.node.store.Bolt.FirstIndex()
 		require.NoError(t, err)
 		n := m.start()
 		require.Less(t, n.raft.LastIndex(), first, "it needs a snapshot")
@@ -191,7 +192,7 @@ func TestInstalledSnapshotCountsOnceRestored(t *testing.T) {
 		})
 		<-held
 		<-time.After(2 * cluster.ConfirmationBound)
-		passed, mark, confirmed, view := n.machine.passed.Load(), n.store.high.load().Applied, n.Confirmed(), n.View().Index
+		passed, mark, confirmed, view := n.machine.passed.Load(), n.store.High.Load().Applied, n.Confirmed(), n.View().Index
 		let <- struct{}{}
 		<-held // by the entry that announces its new incarnation
 		restored := n.machine.passed.Load()
@@ -217,12 +218,12 @@ func TestNewestSnapshotIsKnownWithoutItsState(t *testing.T) {
 			require.NoError(t, m.node.raft.Snapshot().Error())
 		}
 		want := snapshots(t, m)[0]
-		state := filepath.Join(m.cfg.Dir, snapshotsDir, want.ID, stateFile)
+		state := filepath.Join(m.cfg.Dir, storage.SnapshotsDir, want.ID, storage.StateFile)
 		require.NoError(t, os.Remove(state))
 		require.NoError(t, os.Mkdir(state, 0o700))
-		_, err := m.node.store.snapshots.List()
+		_, err := m.node.store.Snapshots.List()
 		require.ErrorIs(t, err, syscall.EISDIR)
-		got, err := m.node.store.snapshots.newest()
+		got, err := m.node.store.Snapshots.Newest()
 		require.NoError(t, err)
 		require.Equal(t, &raft.SnapshotMeta{ID: want.ID, Term: want.Term, Index: want.Index}, got)
 	})

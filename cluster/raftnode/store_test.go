@@ -19,6 +19,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/forgeyard/forgeyard/cluster"
+	"github.com/forgeyard/forgeyard/cluster/raftnode/internal/storage"
 	"github.com/forgeyard/forgeyard/fsm"
 )
 
@@ -56,7 +57,7 @@ func lived(t *testing.T) *member {
 }
 
 func TestStorageFilesInDoubtAreRefusedUntouched(t *testing.T) {
-	db := func(m *member) string { return filepath.Join(m.dir, "raft", storeFile) }
+	db := func(m *member) string { return filepath.Join(m.dir, "raft", storage.LogFile) }
 	edit := func(t *testing.T, path string, at int64, with []byte) {
 		t.Helper()
 		file, err := os.OpenFile(path, os.O_RDWR, 0)
@@ -78,7 +79,7 @@ func TestStorageFilesInDoubtAreRefusedUntouched(t *testing.T) {
 		"a fresh store in its place": {func(t *testing.T, m *member) {
 			require.NoError(t, os.RemoveAll(filepath.Join(m.dir, "raft")))
 			require.NoError(t, os.MkdirAll(filepath.Join(m.dir, "raft"), 0o700))
-			fresh, err := openBolt(db(m), false)
+			fresh, err := storage.OpenBolt(db(m), false)
 			require.NoError(t, err)
 			require.NoError(t, fresh.Close())
 		}, cluster.ErrStoreEmptied},
@@ -103,13 +104,13 @@ func TestStorageFilesInDoubtAreRefusedUntouched(t *testing.T) {
 			edit(t, db(m), 8192, noise)
 		}, cluster.ErrStoreCorrupt},
 		"older than the high-water mark": {func(t *testing.T, m *member) {
-			require.NoError(t, writeJSON(filepath.Join(m.dir, "identity", markFile), mark{Term: 2, Applied: 100_000}))
+			require.NoError(t, storage.WriteJSON(filepath.Join(m.dir, "identity", storage.MarkFile), storage.Mark{Term: 2, Applied: 100_000}))
 		}, ErrStoreBackwards},
 		"older term than the high-water mark": {func(t *testing.T, m *member) {
-			require.NoError(t, writeJSON(filepath.Join(m.dir, "identity", markFile), mark{Term: 99}))
+			require.NoError(t, storage.WriteJSON(filepath.Join(m.dir, "identity", storage.MarkFile), storage.Mark{Term: 99}))
 		}, ErrStoreBackwards},
 		"marker lost": {func(t *testing.T, m *member) {
-			require.NoError(t, os.Remove(filepath.Join(m.dir, "identity", markerFile)))
+			require.NoError(t, os.Remove(filepath.Join(m.dir, "identity", storage.MarkerFile)))
 		}, ErrStoreUnmarked},
 		"another node's log store": {func(t *testing.T, m *member) {
 			require.NoError(t, os.RemoveAll(filepath.Join(m.dir, "raft")))
@@ -170,7 +171,7 @@ func TestDirectoryInUse(t *testing.T) {
 	require.ErrorIs(t, err, cluster.ErrStoreInUse)
 	require.ErrorContains(t, err, filepath.Join(m.dir, "raft"))
 	require.Less(t, time.Since(start), 5*time.Second)
-	require.Equal(t, before[markerFile], files(t, filepath.Join(m.dir, "identity"))[markerFile])
+	require.Equal(t, before[storage.MarkerFile], files(t, filepath.Join(m.dir, "identity"))[storage.MarkerFile])
 }
 
 // A lock held by another process is seen too, not only one of this process.
@@ -179,7 +180,7 @@ func TestStorageFilesInUseByAnotherProcess(t *testing.T) {
 	m := lived(t)
 	flock, err := exec.LookPath("flock")
 	require.NoError(t, err)
-	holder := exec.CommandContext(t.Context(), flock, "-x", filepath.Join(m.dir, "raft", storeFile), "sh", "-c", "echo held; read x")
+	holder := exec.CommandContext(t.Context(), flock, "-x", filepath.Join(m.dir, "raft", storage.LogFile), "sh", "-c", "echo held; read x")
 	in, err := holder.StdinPipe()
 	require.NoError(t, err)
 	out, err := holder.StdoutPipe()
@@ -219,9 +220,9 @@ func TestBootstrapFinishedAfterCrash(t *testing.T) {
 	st, err := openStore(cfg)
 	require.NoError(t, err)
 	lib := cfg.library(nil)
-	require.NoError(t, raft.BootstrapCluster(lib, st.log, st.stable, st.snapshots, cfg.Transport,
+	require.NoError(t, raft.BootstrapCluster(lib, st.Log, st.Stable, st.Snapshots, cfg.Transport,
 		raft.Configuration{Servers: []raft.Server{{ID: lib.LocalID, Address: serverAddress(m.id)}}}))
-	require.NoError(t, st.close())
+	require.NoError(t, st.Close())
 	m.start(alone)
 	f.eventually(func() bool { return m.node.View().ClusterID == f.cluster })
 }
@@ -253,26 +254,26 @@ func TestElectionStabilityTimersThatCannotWork(t *testing.T) {
 // What the disk refuses to give is not called damaged: it would be thrown away.
 func TestRefusedReadIsNotDamage(t *testing.T) {
 	for _, errno := range []syscall.Errno{syscall.EIO, syscall.EACCES, syscall.EMFILE, syscall.ENOSPC, syscall.EROFS} {
-		err := fmt.Errorf("entry 7: %w", &fs.PathError{Op: "read", Path: storeFile, Err: errno})
-		require.ErrorIs(t, storeError(cluster.ErrStoreCorrupt, err, "x"), cluster.ErrStoreFailed, errno)
-		require.ErrorIs(t, guarded(storeFile, func() error { return err }), cluster.ErrStoreFailed, errno)
+		err := fmt.Errorf("entry 7: %w", &fs.PathError{Op: "read", Path: storage.LogFile, Err: errno})
+		require.ErrorIs(t, storage.Classify(cluster.ErrStoreCorrupt, err, "x"), cluster.ErrStoreFailed, errno)
+		require.ErrorIs(t, storage.Guarded(storage.LogFile, func() error { return err }), cluster.ErrStoreFailed, errno)
 	}
 	for damage, want := range map[any]error{
 		pageFault{}:            cluster.ErrStoreFailed,
 		"page 7 already freed": cluster.ErrStoreCorrupt,
 	} {
-		require.ErrorIs(t, guarded(storeFile, func() error { panic(damage) }), want)
+		require.ErrorIs(t, storage.Guarded(storage.LogFile, func() error { panic(damage) }), want)
 	}
-	require.ErrorIs(t, storeError(cluster.ErrStoreCorrupt, syscall.ENOENT, "x"), cluster.ErrStoreCorrupt)
-	require.ErrorIs(t, storeError(cluster.ErrStoreCorrupt, io.ErrUnexpectedEOF, "x"), cluster.ErrStoreCorrupt)
-	require.ErrorIs(t, storeError(cluster.ErrStoreCorrupt, cluster.ErrStoreForeign, "x"), cluster.ErrStoreForeign)
+	require.ErrorIs(t, storage.Classify(cluster.ErrStoreCorrupt, syscall.ENOENT, "x"), cluster.ErrStoreCorrupt)
+	require.ErrorIs(t, storage.Classify(cluster.ErrStoreCorrupt, io.ErrUnexpectedEOF, "x"), cluster.ErrStoreCorrupt)
+	require.ErrorIs(t, storage.Classify(cluster.ErrStoreCorrupt, cluster.ErrStoreForeign, "x"), cluster.ErrStoreForeign)
 }
 
 // blindLog is a log whose end the disk no longer gives.
 type blindLog struct{ raft.LogStore }
 
 func (blindLog) LastIndex() (uint64, error) {
-	return 0, &fs.PathError{Op: "read", Path: storeFile, Err: syscall.EIO}
+	return 0, &fs.PathError{Op: "read", Path: storage.LogFile, Err: syscall.EIO}
 }
 
 func TestRefusedReadWhenTheEngineBeginsIsNotDamage(t *testing.T) {
@@ -309,7 +310,7 @@ func TestUnreadableSnapshotIsRefused(t *testing.T) {
 	const newest, older = 0, 1
 	without := func(file string) func(*testing.T, Config) {
 		return func(t *testing.T, cfg Config) {
-			require.NoError(t, os.Remove(filepath.Join(cfg.Dir, snapshotsDir, taken[newest].ID, file)))
+			require.NoError(t, os.Remove(filepath.Join(cfg.Dir, storage.SnapshotsDir, taken[newest].ID, file)))
 		}
 	}
 	for name, c := range map[string]struct {
@@ -319,15 +320,15 @@ func TestUnreadableSnapshotIsRefused(t *testing.T) {
 		refused bool
 		from    int // which one a start goes on from, when it is not refused or no longer
 	}{
-		"newest, its state":                      {nil, newest, stateFile, true, newest},
-		"newest, its seal":                       {nil, newest, sealFile, true, newest},
-		"newest, its description":                {nil, newest, metaFile, true, newest},
-		"older, its state":                       {nil, older, stateFile, false, newest},
-		"older, its seal":                        {nil, older, sealFile, false, newest},
-		"older, its description":                 {nil, older, metaFile, false, newest},
-		"older behind one without a seal":        {without(sealFile), older, stateFile, true, older},
-		"older behind one without a description": {without(metaFile), older, metaFile, true, older},
-		"newest but for one that holds no state": {sealNoise, newest, stateFile, true, newest},
+		"newest, its state":                      {nil, newest, storage.StateFile, true, newest},
+		"newest, its seal":                       {nil, newest, storage.SealFile, true, newest},
+		"newest, its description":                {nil, newest, storage.MetaFile, true, newest},
+		"older, its state":                       {nil, older, storage.StateFile, false, newest},
+		"older, its seal":                        {nil, older, storage.SealFile, false, newest},
+		"older, its description":                 {nil, older, storage.MetaFile, false, newest},
+		"older behind one without a seal":        {without(storage.SealFile), older, storage.StateFile, true, older},
+		"older behind one without a description": {without(storage.MetaFile), older, storage.MetaFile, true, older},
+		"newest but for one that holds no state": {sealNoise, newest, storage.StateFile, true, newest},
 	} {
 		t.Run(name, func(t *testing.T) {
 			m := newFleet(t).add()
@@ -341,10 +342,10 @@ func TestUnreadableSnapshotIsRefused(t *testing.T) {
 			starts := func() {
 				st, err := openStore(cfg)
 				require.NoError(t, err)
-				require.Equal(t, taken[c.from].ID, st.found.snapshot.ID)
-				require.NoError(t, st.close())
+				require.Equal(t, taken[c.from].ID, st.Found.Snapshot.ID)
+				require.NoError(t, st.Close())
 			}
-			path, aside := filepath.Join(cfg.Dir, snapshotsDir, taken[c.refuse].ID, c.file), filepath.Join(t.TempDir(), c.file)
+			path, aside := filepath.Join(cfg.Dir, storage.SnapshotsDir, taken[c.refuse].ID, c.file), filepath.Join(t.TempDir(), c.file)
 			require.NoError(t, os.Rename(path, aside))
 			require.NoError(t, os.Mkdir(path, 0o700)) // to read a directory is refused
 			if c.refused {
@@ -367,7 +368,7 @@ func TestUnreadableSnapshotIsRefused(t *testing.T) {
 // sealNoise adds a newest snapshot that is as it was written, but no state.
 func sealNoise(t *testing.T, cfg Config) {
 	t.Helper()
-	s, err := openSnapshots(cfg.Dir, cfg.Logger)
+	s, err := storage.OpenSnapshots(cfg.Dir, cfg.Logger)
 	require.NoError(t, err)
 	list, err := s.List()
 	require.NoError(t, err)

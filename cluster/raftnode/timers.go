@@ -47,11 +47,7 @@ const (
 	snapshotPeriod   = 2 * time.Minute
 	// trailingLogs is the default of SnapshotPolicy.Trailing.
 	trailingLogs = 1024
-	// snapshotsKept on disk; start falls back to an older one that is whole.
-	snapshotsKept = 3
 
-	// storeLockTimeout bounds the wait for another process that holds the log store.
-	storeLockTimeout = 2 * time.Second
 	// defaultStallLimit is how long one log write, or one apply, may be under way before the node stops leading.
 	defaultStallLimit = 10 * time.Second
 	// markInterval is how often the high-water mark follows the applied index.

@@ -1,7 +1,7 @@
 // Reads a bolt file's own bookkeeping before bolt opens it: bolt panics on a truncated file and silently falls back when one
 // meta page is gone.
 
-package raftnode
+package storage
 
 import (
 	"encoding/binary"

@@ -1,6 +1,6 @@
 // Fuzzing of what a node reads back from its own disk: the record of term and vote, and a snapshot's description with its seal.
 
-package raftnode
+package storage
 
 import (
 	"bytes"
@@ -24,7 +24,7 @@ import (
 // inputs get a valid checksum and reach the decoder behind it.
 func FuzzSealedStable(f *testing.F) {
 	voted := map[string][]byte{
-		keyOwner: []byte("node a of cluster b"), keyCurrentTerm: {0, 0, 0, 0, 0, 0, 0, 7}, keyLastVoteTerm: {0, 0, 0, 0, 0, 0, 0, 7}, keyLastVoteCand: []byte("candidate"),
+		keyOwner: []byte("node a of cluster b"), KeyCurrentTerm: {0, 0, 0, 0, 0, 0, 0, 7}, "LastVoteTerm": {0, 0, 0, 0, 0, 0, 0, 7}, "LastVoteCand": []byte("candidate"),
 	}
 	whole, err := sealStable(voted)
 	require.NoError(f, err)
@@ -75,7 +75,7 @@ func FuzzSealedStable(f *testing.F) {
 func FuzzSnapshotMeta(f *testing.F) {
 	const id = "2-9-1796000000000"
 	dir := f.TempDir()
-	store, err := openSnapshots(dir, slog.New(slog.DiscardHandler))
+	store, err := OpenSnapshots(dir, slog.New(slog.DiscardHandler))
 	require.NoError(f, err)
 	state, err := fsm.NewState().EncodeSnapshot()
 	require.NoError(f, err)
@@ -88,7 +88,7 @@ func FuzzSnapshotMeta(f *testing.F) {
 	require.NoError(f, sink.Close())
 	original, _, err := store.Open(sink.ID())
 	require.NoError(f, err)
-	text, err := os.ReadFile(filepath.Join(store.dir, sink.ID(), metaFile))
+	text, err := os.ReadFile(filepath.Join(store.dir, sink.ID(), MetaFile))
 	require.NoError(f, err)
 	meta := bytes.ReplaceAll(text, []byte(sink.ID()), []byte(id)) // its own id tells the time
 	original.ID = id
@@ -119,7 +119,7 @@ func FuzzSnapshotMeta(f *testing.F) {
 	corpus.Add(f, "a state cut", meta, state[:len(state)/2], seal, true)
 	corpus.Add(f, "no seal", meta, state, "", false)
 	f.Fuzz(func(t *testing.T, meta, state []byte, seal string, reseal bool) {
-		store, err := openSnapshots(t.TempDir(), slog.New(slog.DiscardHandler))
+		store, err := OpenSnapshots(t.TempDir(), slog.New(slog.DiscardHandler))
 		require.NoError(t, err)
 		dir := filepath.Join(store.dir, id)
 		require.NoError(t, os.Mkdir(dir, 0o700))
@@ -127,17 +127,17 @@ func FuzzSnapshotMeta(f *testing.F) {
 		if reseal && json.NewDecoder(bytes.NewReader(meta)).Decode(&said) == nil {
 			seal = sealed(t, said, state)
 		}
-		for name, b := range map[string][]byte{metaFile: meta, stateFile: state, sealFile: []byte(seal)} {
+		for name, b := range map[string][]byte{MetaFile: meta, StateFile: state, SealFile: []byte(seal)} {
 			require.NoError(t, os.WriteFile(filepath.Join(dir, name), b, 0o600))
 		}
-		all, err := store.all()
+		all, err := store.All()
 		require.NoError(t, err)
 		require.Len(t, all, 1)
 		listed, err := store.List()
 		require.NoError(t, err)
-		if all[0].err != nil {
+		if all[0].Err != nil {
 			require.Empty(t, listed)
-			require.Equal(t, raft.SnapshotMeta{ID: id, Term: 2, Index: 9}, *all[0].meta)
+			require.Equal(t, raft.SnapshotMeta{ID: id, Term: 2, Index: 9}, *all[0].Meta)
 			return
 		}
 		require.Len(t, listed, 1)

@@ -1,6 +1,6 @@
 // Bridges the library's hclog lines into slog.
 
-package raftnode
+package storage
 
 import (
 	"context"
@@ -20,7 +20,7 @@ type logBridge struct {
 	args []any
 }
 
-func newLogBridge(to *slog.Logger) hclog.Logger {
+func NewLogBridge(to *slog.Logger) hclog.Logger {
 	return logBridge{to: to.With("engine", "raft"), name: "raft"}
 }
 

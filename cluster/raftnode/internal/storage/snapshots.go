@@ -1,7 +1,7 @@
 // The snapshot store: the library's file store, with a seal for what its checksum leaves out, directories made durable, a
 // limit, and nothing left behind by a disk that failed.
 
-package raftnode
+package storage
 
 import (
 	"bytes"
@@ -28,13 +28,16 @@ import (
 	"github.com/forgeyard/forgeyard/transport/atomicfile"
 )
 
+// snapshotsKept on disk; a start falls back to an older one that is whole.
+const snapshotsKept = 3
+
 // The file store's layout, and the file that this one adds to each snapshot.
 const (
-	snapshotsDir       = "snapshots"
-	unfinishedSnapshot = ".tmp"
-	metaFile           = "meta.json"
-	stateFile          = "state.bin"
-	sealFile           = "seal"
+	SnapshotsDir       = "snapshots"
+	UnfinishedSnapshot = ".tmp"
+	MetaFile           = "meta.json"
+	StateFile          = "state.bin"
+	SealFile           = "seal"
 )
 
 var (
@@ -42,57 +45,57 @@ var (
 	crcTable            = crc64.MakeTable(crc64.ECMA) // of the file store
 )
 
-// snapshotStore passes on to the file store. That one checks the state's bytes
+// Snapshots passes on to the file store. That one checks the state's bytes
 // only: index, term and voters of a snapshot would be believed whatever they say.
-type snapshotStore struct {
+type Snapshots struct {
 	*raft.FileSnapshotStore
 	dir    string
 	logger *slog.Logger
-	// completed is called with the configuration of each snapshot once it is
+	// Completed is called with the configuration of each snapshot once it is
 	// complete: after an installed one the library's StoreConfiguration hook stays silent.
-	completed func(index uint64, c raft.Configuration)
-	sealing   func() error // called before a snapshot is sealed; a test's way to have the disk fail
+	Completed func(index uint64, c raft.Configuration)
+	Sealing   func() error // called before a snapshot is sealed; a test's way to have the disk fail
 }
 
-func openSnapshots(dir string, logger *slog.Logger) (*snapshotStore, error) {
-	files, err := raft.NewFileSnapshotStoreWithLogger(dir, snapshotsKept, newLogBridge(logger))
+func OpenSnapshots(dir string, logger *slog.Logger) (*Snapshots, error) {
+	files, err := raft.NewFileSnapshotStoreWithLogger(dir, snapshotsKept, NewLogBridge(logger))
 	if err != nil {
 		return nil, err
 	}
-	return &snapshotStore{FileSnapshotStore: files, dir: filepath.Join(dir, snapshotsDir), logger: logger, completed: func(uint64, raft.Configuration) {}, sealing: func() error { return nil }}, nil
+	return &Snapshots{FileSnapshotStore: files, dir: filepath.Join(dir, SnapshotsDir), logger: logger, Completed: func(uint64, raft.Configuration) {}, Sealing: func() error { return nil }}, nil
 }
 
 // foundSnapshot is a snapshot on disk: whole, damaged, or refused by the disk, in
 // which case it may be whole and no older one stands in for it.
 type foundSnapshot struct {
-	meta *raft.SnapshotMeta // unless whole: id, term and index alone
-	err  error              // nil: whole
+	Meta *raft.SnapshotMeta // unless whole: id, term and index alone
+	Err  error              // nil: whole
 }
 
-// all looks at every snapshot, newest first. The file store's own list leaves out
+// All looks at every snapshot, newest first. The file store's own list leaves out
 // what it cannot read, for whatever reason.
-func (s *snapshotStore) all() (list []foundSnapshot, err error) {
+func (s *Snapshots) All() (list []foundSnapshot, err error) {
 	entries, err := os.ReadDir(s.dir)
 	if err != nil {
 		return nil, err
 	}
 	for _, e := range entries {
-		if e.IsDir() && !strings.HasSuffix(e.Name(), unfinishedSnapshot) {
+		if e.IsDir() && !strings.HasSuffix(e.Name(), UnfinishedSnapshot) {
 			list = append(list, s.look(e.Name()))
 		}
 	}
 	slices.SortFunc(list, func(a, b foundSnapshot) int { // as the file store does
-		return cmp.Or(cmp.Compare(b.meta.Term, a.meta.Term), cmp.Compare(b.meta.Index, a.meta.Index), cmp.Compare(b.meta.ID, a.meta.ID))
+		return cmp.Or(cmp.Compare(b.Meta.Term, a.Meta.Term), cmp.Compare(b.Meta.Index, a.Meta.Index), cmp.Compare(b.Meta.ID, a.Meta.ID))
 	})
 	return list, nil
 }
 
-func (s *snapshotStore) look(id string) foundSnapshot {
+func (s *Snapshots) look(id string) foundSnapshot {
 	var said struct { // as the file store writes it
 		raft.SnapshotMeta
 		CRC []byte
 	}
-	b, err := os.ReadFile(filepath.Join(s.dir, id, metaFile))
+	b, err := os.ReadFile(filepath.Join(s.dir, id, MetaFile))
 	if err == nil {
 		err = json.NewDecoder(bytes.NewReader(b)).Decode(&said)
 	}
@@ -108,35 +111,35 @@ func (s *snapshotStore) look(id string) foundSnapshot {
 		err = errUnsealed
 	}
 	if err == nil {
-		return foundSnapshot{meta: &said.SnapshotMeta}
+		return foundSnapshot{Meta: &said.SnapshotMeta}
 	}
 	named := &raft.SnapshotMeta{ID: id}
 	_, _ = fmt.Sscanf(id, "%d-%d-", &named.Term, &named.Index) // as the file store names it; another name sorts last
-	return foundSnapshot{meta: named, err: fmt.Errorf("snapshot %s: %w", id, err)}
+	return foundSnapshot{Meta: named, Err: fmt.Errorf("snapshot %s: %w", id, err)}
 }
 
-// newest is the newest snapshot that is not damaged, by id, term and index; nil when there is none.
-func (s *snapshotStore) newest() (*raft.SnapshotMeta, error) {
-	all, err := s.all()
+// Newest is the newest snapshot that is not damaged, by id, term and index; nil when there is none.
+func (s *Snapshots) Newest() (*raft.SnapshotMeta, error) {
+	all, err := s.All()
 	for _, found := range all {
-		if found.err == nil || refusedByKernel(found.err) {
-			return found.meta, nil
+		if found.Err == nil || refusedByKernel(found.Err) {
+			return found.Meta, nil
 		}
 	}
 	return nil, err
 }
 
 // List implements raft.SnapshotStore: those that are whole, down to one that the disk refuses.
-func (s *snapshotStore) List() ([]*raft.SnapshotMeta, error) {
-	all, err := s.all()
+func (s *Snapshots) List() ([]*raft.SnapshotMeta, error) {
+	all, err := s.All()
 	var list []*raft.SnapshotMeta
 	for _, found := range all {
 		switch {
-		case found.err == nil:
-			list = append(list, found.meta)
-		case refusedByKernel(found.err) && len(list) == 0:
-			return nil, found.err
-		case refusedByKernel(found.err):
+		case found.Err == nil:
+			list = append(list, found.Meta)
+		case refusedByKernel(found.Err) && len(list) == 0:
+			return nil, found.Err
+		case refusedByKernel(found.Err):
 			return list, nil
 		}
 	}
@@ -144,7 +147,7 @@ func (s *snapshotStore) List() ([]*raft.SnapshotMeta, error) {
 }
 
 // Open implements raft.SnapshotStore.
-func (s *snapshotStore) Open(id string) (*raft.SnapshotMeta, io.ReadCloser, error) {
+func (s *Snapshots) Open(id string) (*raft.SnapshotMeta, io.ReadCloser, error) {
 	meta, r, err := s.FileSnapshotStore.Open(id)
 	if err != nil {
 		return nil, nil, err
@@ -156,13 +159,13 @@ func (s *snapshotStore) Open(id string) (*raft.SnapshotMeta, io.ReadCloser, erro
 }
 
 // checkSeal returns the bytes of the state that the seal covers.
-func (s *snapshotStore) checkSeal(meta *raft.SnapshotMeta) (state []byte, err error) {
+func (s *Snapshots) checkSeal(meta *raft.SnapshotMeta) (state []byte, err error) {
 	dir := filepath.Join(s.dir, meta.ID)
-	sealed, err := os.ReadFile(filepath.Join(dir, sealFile))
+	sealed, err := os.ReadFile(filepath.Join(dir, SealFile))
 	if err != nil {
 		return nil, err
 	}
-	if state, err = os.ReadFile(filepath.Join(dir, stateFile)); err != nil {
+	if state, err = os.ReadFile(filepath.Join(dir, StateFile)); err != nil {
 		return nil, err
 	}
 	sum := sha256.Sum256(state)
@@ -188,7 +191,7 @@ func snapshotSeal(meta raft.SnapshotMeta, state []byte) (string, error) {
 }
 
 // Create implements raft.SnapshotStore.
-func (s *snapshotStore) Create(version raft.SnapshotVersion, index, term uint64, conf raft.Configuration, confIndex uint64, t raft.Transport) (raft.SnapshotSink, error) {
+func (s *Snapshots) Create(version raft.SnapshotVersion, index, term uint64, conf raft.Configuration, confIndex uint64, t raft.Transport) (raft.SnapshotSink, error) {
 	sink, err := s.FileSnapshotStore.Create(version, index, term, conf, confIndex, t)
 	if err != nil {
 		// It leaves what it had begun, once for each attempt on a full disk. Should
@@ -201,8 +204,8 @@ func (s *snapshotStore) Create(version raft.SnapshotVersion, index, term uint64,
 }
 
 // removeUnfinished removes the snapshots that a crash or a failed write left behind.
-func (s *snapshotStore) removeUnfinished() error {
-	left, err := filepath.Glob(filepath.Join(s.dir, "*"+unfinishedSnapshot))
+func (s *Snapshots) removeUnfinished() error {
+	left, err := filepath.Glob(filepath.Join(s.dir, "*"+UnfinishedSnapshot))
 	for _, dir := range left {
 		err = errors.Join(err, os.RemoveAll(dir))
 	}
@@ -211,7 +214,7 @@ func (s *snapshotStore) removeUnfinished() error {
 
 type snapshotSink struct {
 	raft.SnapshotSink
-	store *snapshotStore
+	store *Snapshots
 	meta  raft.SnapshotMeta
 	sum   hash.Hash
 	size  int
@@ -234,13 +237,13 @@ func (s *snapshotSink) Close() error {
 		return nil
 	}
 	s.done = true
-	dir := filepath.Join(s.store.dir, s.meta.ID+unfinishedSnapshot)
+	dir := filepath.Join(s.store.dir, s.meta.ID+UnfinishedSnapshot)
 	seal, err := snapshotSeal(s.meta, s.sum.Sum(nil))
 	if err == nil {
-		err = s.store.sealing()
+		err = s.store.Sealing()
 	}
 	if err == nil {
-		err = atomicfile.WriteOwned(filepath.Join(dir, sealFile), []byte(seal))
+		err = atomicfile.WriteOwned(filepath.Join(dir, SealFile), []byte(seal))
 	}
 	if err != nil {
 		return errors.Join(fmt.Errorf("snapshot %s: %w", s.meta.ID, err), s.Cancel())
@@ -248,14 +251,14 @@ func (s *snapshotSink) Close() error {
 	if err := s.SnapshotSink.Close(); err != nil {
 		return errors.Join(err, s.discard(dir))
 	}
-	s.store.completed(s.meta.ConfigurationIndex, s.meta.Configuration)
+	s.store.Completed(s.meta.ConfigurationIndex, s.meta.Configuration)
 	return nil
 }
 
 // Cancel discards the snapshot; the file store keeps it when its disk fails.
 func (s *snapshotSink) Cancel() error {
 	s.done = true
-	return errors.Join(s.SnapshotSink.Cancel(), s.discard(filepath.Join(s.store.dir, s.meta.ID+unfinishedSnapshot)))
+	return errors.Join(s.SnapshotSink.Cancel(), s.discard(filepath.Join(s.store.dir, s.meta.ID+UnfinishedSnapshot)))
 }
 
 func (s *snapshotSink) discard(dir string) error {
@@ -266,23 +269,23 @@ func (s *snapshotSink) discard(dir string) error {
 }
 
 // restore decodes the state of a snapshot, or says what is wrong with it.
-func (s *snapshotStore) restore(found foundSnapshot) (*fsm.State, error) {
-	if found.err != nil {
-		return nil, found.err
+func (s *Snapshots) restore(found foundSnapshot) (*fsm.State, error) {
+	if found.Err != nil {
+		return nil, found.Err
 	}
-	_, r, err := s.Open(found.meta.ID)
+	_, r, err := s.Open(found.Meta.ID)
 	if err != nil {
 		return nil, err
 	}
-	state, err := readSnapshot(r)
+	state, err := ReadSnapshot(r)
 	if err = errors.Join(err, r.Close()); err != nil {
-		return nil, fmt.Errorf("snapshot %s: %w", found.meta.ID, err)
+		return nil, fmt.Errorf("snapshot %s: %w", found.Meta.ID, err)
 	}
 	return state, nil
 }
 
-// readSnapshot decodes at most the permitted size.
-func readSnapshot(r io.Reader) (*fsm.State, error) {
+// ReadSnapshot decodes at most the permitted size.
+func ReadSnapshot(r io.Reader) (*fsm.State, error) {
 	b, err := io.ReadAll(io.LimitReader(r, fsm.MaxSnapshot+1))
 	if err != nil {
 		return nil, err

@@ -1,7 +1,7 @@
 // The identity marker and the high-water mark: what this node remembers outside the Raft directory, so that an emptied or
 // older log store is noticed.
 
-package raftnode
+package storage
 
 import (
 	"encoding/json"
@@ -20,8 +20,8 @@ import (
 )
 
 const (
-	markerFile = "raft-marker.json"
-	markFile   = "raft-high-water.json"
+	MarkerFile = "raft-marker.json"
+	MarkFile   = "raft-high-water.json"
 )
 
 // marker says whose log store this is. It is written once, after the store was created.
@@ -31,8 +31,8 @@ type marker struct {
 	Created time.Time     `json:"created"`
 }
 
-// mark is what the log store certainly held at some time: it never states more than is on disk.
-type mark struct {
+// Mark is what the log store certainly held at some time: it never states more than is on disk.
+type Mark struct {
 	Term    uint64 `json:"term"`
 	Applied uint64 `json:"applied_index"`
 }
@@ -40,56 +40,56 @@ type mark struct {
 // readMarker returns false when this node has no marker yet.
 func readMarker(dir string) (marker, bool, error) {
 	var m marker
-	ok, err := readJSON(filepath.Join(dir, markerFile), &m)
+	ok, err := ReadJSON(filepath.Join(dir, MarkerFile), &m)
 	return m, ok, err
 }
 
 func writeMarker(dir string, self cluster.Identity, now time.Time) error {
-	return writeJSON(filepath.Join(dir, markerFile), marker{Cluster: self.Cluster, Node: self.Node, Created: now.UTC()})
+	return WriteJSON(filepath.Join(dir, MarkerFile), marker{Cluster: self.Cluster, Node: self.Node, Created: now.UTC()})
 }
 
-// highWater keeps the mark on disk. Raising the term is durable at once (it
+// HighWater keeps the mark on disk. Raising the term is durable at once (it
 // guards against voting twice); the applied index follows in memory and is
 // written by flush. What is applied never waits for the disk: mu is not held over
 // a write.
-type highWater struct {
+type HighWater struct {
 	path  string
 	there bool // there was a file
 
 	turn    chan struct{} // holds a value while somebody writes; capacity 1
-	writing func()        // called before a write; a test's way to have the disk hang
+	Writing func()        // called before a write; a test's way to have the disk hang
 
 	mu      sync.Mutex
-	current mark
-	written mark // changed by whose turn it is
+	current Mark
+	written Mark // changed by whose turn it is
 }
 
 // createHighWater writes the mark of an empty log store; an existing one stays.
 func createHighWater(dir string) error {
-	path := filepath.Join(dir, markFile)
+	path := filepath.Join(dir, MarkFile)
 	if _, err := os.Stat(path); !errors.Is(err, fs.ErrNotExist) {
 		return err
 	}
-	return writeJSON(path, mark{})
+	return WriteJSON(path, Mark{})
 }
 
-func openHighWater(dir string) (*highWater, error) {
-	h := &highWater{path: filepath.Join(dir, markFile), turn: make(chan struct{}, 1), writing: func() {}}
+func openHighWater(dir string) (*HighWater, error) {
+	h := &HighWater{path: filepath.Join(dir, MarkFile), turn: make(chan struct{}, 1), Writing: func() {}}
 	var err error
-	if h.there, err = readJSON(h.path, &h.written); err != nil {
+	if h.there, err = ReadJSON(h.path, &h.written); err != nil {
 		return nil, err
 	}
 	h.current = h.written
 	return h, nil
 }
 
-func (h *highWater) load() mark {
+func (h *HighWater) Load() Mark {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	return h.current
 }
 
-func (h *highWater) raiseTerm(term uint64) error {
+func (h *HighWater) RaiseTerm(term uint64) error {
 	h.mu.Lock()
 	h.current.Term = max(h.current.Term, term)
 	durable := term <= h.written.Term
@@ -97,17 +97,17 @@ func (h *highWater) raiseTerm(term uint64) error {
 	if durable {
 		return nil
 	}
-	return h.flush()
+	return h.Flush()
 }
 
-func (h *highWater) raiseApplied(index uint64) {
+func (h *HighWater) RaiseApplied(index uint64) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	h.current.Applied = max(h.current.Applied, index)
 }
 
-// flush writes the mark as it is once the writes before have ended.
-func (h *highWater) flush() error {
+// Flush writes the mark as it is once the writes before have ended.
+func (h *HighWater) Flush() error {
 	h.turn <- struct{}{}
 	defer func() { <-h.turn }()
 	h.mu.Lock()
@@ -116,8 +116,8 @@ func (h *highWater) flush() error {
 	if next == was {
 		return nil
 	}
-	h.writing()
-	if err := writeJSON(h.path, next); err != nil {
+	h.Writing()
+	if err := WriteJSON(h.path, next); err != nil {
 		return fmt.Errorf("high-water mark: %w", err)
 	}
 	h.mu.Lock()
@@ -126,8 +126,8 @@ func (h *highWater) flush() error {
 	return nil
 }
 
-// readJSON returns false when the file does not exist. Its second line is the checksum of the first.
-func readJSON(path string, into any) (bool, error) {
+// ReadJSON returns false when the file does not exist. Its second line is the checksum of the first.
+func ReadJSON(path string, into any) (bool, error) {
 	b, err := os.ReadFile(path)
 	if errors.Is(err, fs.ErrNotExist) {
 		return false, nil
@@ -145,7 +145,7 @@ func readJSON(path string, into any) (bool, error) {
 	return true, nil
 }
 
-func writeJSON(path string, value any) error {
+func WriteJSON(path string, value any) error {
 	text, err := json.Marshal(value)
 	if err != nil {
 		return err

@@ -1,7 +1,7 @@
 // Checksums over what the bolt file holds: bolt has none for its data, and a vote or an entry that changed under a node must
 // stop it.
 
-package raftnode
+package storage
 
 import (
 	"encoding/binary"
@@ -48,13 +48,13 @@ func (s sealedLog) StoreLogs(entries []*raft.Log) error {
 		return err
 	}
 	if err := s.tail.follow(entries[len(entries)-1].Index); err != nil {
-		return fmt.Errorf("%w: %w", errStoredUnmarked, err)
+		return fmt.Errorf("%w: %w", ErrStoredUnmarked, err)
 	}
 	return nil
 }
 
-// errStoredUnmarked: the entries are there, whatever befell the mark.
-var errStoredUnmarked = errors.New("the log was written, and its mark was not")
+// ErrStoredUnmarked: the entries are there, whatever befell the mark.
+var ErrStoredUnmarked = errors.New("the log was written, and its mark was not")
 
 func (s sealedLog) GetLog(index uint64, entry *raft.Log) error {
 	if err := s.LogStore.GetLog(index, entry); err != nil {

@@ -1,7 +1,7 @@
 // Walks the page tree of a bolt file before bolt does: bolt checks its meta pages only, and a damaged page makes it panic,
 // recurse without end, lose entries or overwrite live ones.
 
-package raftnode
+package storage
 
 import (
 	"bytes"

@@ -1,6 +1,6 @@
 // Fuzzing of what reads a bolt file before bolt does: whatever it accepts, bolt opens, reads and writes without a panic.
 
-package raftnode
+package storage
 
 import (
 	"bytes"
@@ -27,12 +27,12 @@ var boltOptions = bbolt.Options{NoFreelistSync: true, FreelistType: bbolt.Freeli
 // boltFileOf is a log store with so many entries, without the pages that are not in use.
 func boltFileOf(f *testing.F, entries int) []byte {
 	f.Helper()
-	path := filepath.Join(f.TempDir(), storeFile)
+	path := filepath.Join(f.TempDir(), LogFile)
 	bolt, err := raftboltdb.New(raftboltdb.Options{Path: path, BoltOptions: &boltOptions})
 	require.NoError(f, err)
 	stable, err := openStable(bolt)
 	require.NoError(f, err)
-	require.NoError(f, stable.SetUint64([]byte(keyCurrentTerm), 3))
+	require.NoError(f, stable.SetUint64([]byte(KeyCurrentTerm), 3))
 	for i := range entries {
 		e := raft.Log{Index: uint64(i + 1), Term: 2, Data: bytes.Repeat([]byte{'x'}, 40)}
 		e.Extensions = binary.BigEndian.AppendUint32(nil, entrySum(&e))
@@ -122,7 +122,7 @@ func FuzzBoltFile(f *testing.F) {
 		if b = bytes.Clone(b); seal {
 			sealMetas(b)
 		}
-		path := filepath.Join(t.TempDir(), storeFile)
+		path := filepath.Join(t.TempDir(), LogFile)
 		require.NoError(t, os.WriteFile(path, b, 0o600))
 		if checkBoltFile(path) != nil {
 			return
@@ -138,8 +138,8 @@ func FuzzBoltFile(f *testing.F) {
 			return tx.ForEach(func(_ []byte, b *bbolt.Bucket) error { return b.ForEach(func(_, _ []byte) error { return nil }) })
 		}))
 		require.NoError(t, db.Close())
-		if bolt, err := openBolt(path, false); err == nil { // it adds the buckets that are missing
-			require.NoError(t, guarded(path, func() error { return bolt.Set([]byte(keyStable), []byte("x")) }))
+		if bolt, err := OpenBolt(path, false); err == nil { // it adds the buckets that are missing
+			require.NoError(t, Guarded(path, func() error { return bolt.Set([]byte(keyStable), []byte("x")) }))
 			require.NoError(t, bolt.Close())
 			require.NoError(t, checkBoltFile(path), "what bolt wrote on top")
 		}

@@ -1,6 +1,6 @@
 // The tail mark: the index of the newest entry, kept outside the bolt file, so that a log that lost its end is noticed.
 
-package raftnode
+package storage
 
 import (
 	"errors"
@@ -15,7 +15,7 @@ import (
 )
 
 const (
-	tailFile   = "raft-tail"
+	TailFile   = "raft-tail"
 	tailFormat = "%020d %08x\n" // less than a disk sector, so it is written whole or not at all
 )
 
@@ -29,7 +29,7 @@ type tailMark struct {
 	last uint64
 }
 
-func tailPath(dir string) string { return filepath.Join(dir, tailFile) }
+func tailPath(dir string) string { return filepath.Join(dir, TailFile) }
 
 // createTail writes the mark of an empty log; an existing one stays.
 func createTail(dir string) error {
@@ -52,7 +52,7 @@ func readTail(dir string) (last uint64, err error) {
 	}
 	var sum uint32
 	if _, err := fmt.Sscanf(string(b), tailFormat, &last, &sum); err != nil || string(b) != string(tailText(last)) {
-		return 0, fmt.Errorf("%s: %w", tailFile, errUnsealed)
+		return 0, fmt.Errorf("%s: %w", TailFile, errUnsealed)
 	}
 	return last, nil
 }

@@ -1,11 +1,12 @@
-// Opens the durable store safely: every doubt is a typed refusal that leaves the files as they are.
-
-package raftnode
+// Package storage is the durable state of one Raft node: log, term, vote, snapshots, and the marks that guard them.
+// It opens them safely: every doubt is a typed refusal that leaves the files as they are.
+package storage
 
 import (
 	"errors"
 	"fmt"
 	"io/fs"
+	"log/slog"
 	"os"
 	"path/filepath"
 	"runtime/debug"
@@ -24,46 +25,65 @@ import (
 )
 
 const (
-	storeFile      = "raft.db"
-	keyCurrentTerm = "CurrentTerm"
+	LogFile        = "raft.db"
+	KeyCurrentTerm = "CurrentTerm"
 )
+
+// lockTimeout bounds the wait for another process that holds the log store.
+const lockTimeout = 2 * time.Second
+
+// Options say where a store is and whose it is. All but Bootstrap are required.
+type Options struct {
+	Self        cluster.Identity
+	Dir         string // log, stable store and snapshots
+	IdentityDir string // identity marker, high-water mark and tail mark
+	Bootstrap   bool   // refuse a store that holds state
+	Logger      *slog.Logger
+	Now         func() time.Time
+}
+
+// Membership is a Raft configuration and the index of its entry.
+type Membership struct {
+	Index   uint64
+	Servers raft.Configuration
+}
 
 // contents is what a check of the files found.
 type contents struct {
-	term        uint64
-	first, last uint64
-	snapshot    *raft.SnapshotMeta // newest whole one, nil when there is none
+	Term        uint64
+	First, Last uint64
+	Snapshot    *raft.SnapshotMeta // newest whole one, nil when there is none
 	overtaken   bool               // the log is not what led to the snapshot: its installation was interrupted
-	state       *fsm.State         // the state as of the high-water mark
+	State       *fsm.State         // the state as of the high-water mark
 
-	configuration *configuration // the newest one known to be committed, nil when there is none
+	Configuration *Membership // the newest one known to be committed, nil when there is none
 }
 
-func (c contents) empty() bool { return c.term == 0 && c.last == 0 && c.snapshot == nil }
+func (c contents) empty() bool { return c.Term == 0 && c.Last == 0 && c.Snapshot == nil }
 
-// held is the newest entry that is in the log or a snapshot.
-func (c contents) held() uint64 {
-	if c.snapshot != nil {
-		return max(c.last, c.snapshot.Index)
+// Held is the newest entry that is in the log or a snapshot.
+func (c contents) Held() uint64 {
+	if c.Snapshot != nil {
+		return max(c.Last, c.Snapshot.Index)
 	}
-	return c.last
+	return c.Last
 }
 
-// store is the open durable state of one node.
-type store struct {
-	bolt      *raftboltdb.BoltStore // under log and stable, which everything goes through
-	log       sealedLog
-	stable    *sealedStable
-	snapshots *snapshotStore
-	high      *highWater
-	found     contents
+// Store is the open durable state of one node.
+type Store struct {
+	Bolt      *raftboltdb.BoltStore // under log and stable, which everything goes through
+	Log       sealedLog
+	Stable    *sealedStable
+	Snapshots *Snapshots
+	High      *HighWater
+	Found     contents
 }
 
-func (s *store) close() error { return errors.Join(s.bolt.Close(), s.log.tail.close()) }
+func (s *Store) Close() error { return errors.Join(s.Bolt.Close(), s.Log.tail.close()) }
 
-// openStore checks marker, marks, log store and snapshots against each other,
+// Open checks marker, marks, log store and snapshots against each other,
 // and only then opens the log store for writing.
-func openStore(cfg Config) (*store, error) {
+func Open(cfg Options) (*Store, error) {
 	for _, dir := range []string{cfg.Dir, cfg.IdentityDir} {
 		if err := os.MkdirAll(dir, 0o700); err != nil {
 			return nil, cluster.ErrStoreFailed.Wrap(err, "create %s", dir)
@@ -71,7 +91,7 @@ func openStore(cfg Config) (*store, error) {
 	}
 	m, marked, err := readMarker(cfg.IdentityDir)
 	if err != nil {
-		return nil, storeError(cluster.ErrStoreCorrupt, err, "the identity marker in %s cannot be read", cfg.IdentityDir)
+		return nil, Classify(cluster.ErrStoreCorrupt, err, "the identity marker in %s cannot be read", cfg.IdentityDir)
 	}
 	if marked && (m.Node != cfg.Self.Node || m.Cluster != cfg.Self.Cluster) {
 		return nil, cluster.ErrStoreForeign.Wrap(nil, "%s belongs to node %s of cluster %s, this is node %s of cluster %s",
@@ -82,16 +102,16 @@ func openStore(cfg Config) (*store, error) {
 		err = fs.ErrNotExist // it is written before the marker
 	}
 	if err != nil {
-		return nil, storeError(cluster.ErrStoreCorrupt, err, "the high-water mark in %s cannot be read", cfg.IdentityDir)
+		return nil, Classify(cluster.ErrStoreCorrupt, err, "the high-water mark in %s cannot be read", cfg.IdentityDir)
 	}
 	tail := uint64(0)
 	if marked {
 		if tail, err = readTail(cfg.IdentityDir); err != nil {
-			return nil, storeError(cluster.ErrStoreCorrupt, err, "the tail mark in %s cannot be read", cfg.IdentityDir)
+			return nil, Classify(cluster.ErrStoreCorrupt, err, "the tail mark in %s cannot be read", cfg.IdentityDir)
 		}
 	}
 
-	path := filepath.Join(cfg.Dir, storeFile)
+	path := filepath.Join(cfg.Dir, LogFile)
 	exists, err := storeExists(path)
 	if err != nil {
 		return nil, cluster.ErrStoreFailed.Wrap(err, "look at %s", path)
@@ -99,11 +119,11 @@ func openStore(cfg Config) (*store, error) {
 	if marked && !exists {
 		return nil, cluster.ErrStoreEmptied.Wrap(nil, "%s is missing or empty, though this node has run here since %s", path, m.Created.Format(time.RFC3339))
 	}
-	snapshots, err := openSnapshots(cfg.Dir, cfg.Logger)
+	snapshots, err := OpenSnapshots(cfg.Dir, cfg.Logger)
 	if err != nil {
 		return nil, cluster.ErrStoreFailed.Wrap(err, "open the snapshots in %s", cfg.Dir)
 	}
-	found, err := inspect(path, exists, snapshots, high.load(), cfg.Self)
+	found, err := inspect(path, exists, snapshots, high.Load(), cfg.Self)
 	if err != nil {
 		return nil, err
 	}
@@ -111,13 +131,13 @@ func openStore(cfg Config) (*store, error) {
 	case !marked && !found.empty():
 		return nil, ErrStoreUnmarked.Wrap(nil, "%s holds state, but %s has no marker", path, cfg.IdentityDir)
 	case cfg.Bootstrap && !found.empty():
-		return nil, ErrBootstrapTwice.Wrap(nil, "%s holds state of term %d", cfg.Dir, found.term)
-	case found.held() < tail: // after an installed snapshot the log may be empty
-		return nil, ErrStoreBackwards.Wrap(nil, "%s ends at entry %d; it had reached entry %d", path, found.last, tail)
+		return nil, ErrBootstrapTwice.Wrap(nil, "%s holds state of term %d", cfg.Dir, found.Term)
+	case found.Held() < tail: // after an installed snapshot the log may be empty
+		return nil, ErrStoreBackwards.Wrap(nil, "%s ends at entry %d; it had reached entry %d", path, found.Last, tail)
 	}
 	if !exists {
 		if err := createBolt(path); err != nil {
-			return nil, storeError(cluster.ErrStoreFailed, err, "create %s", path)
+			return nil, Classify(cluster.ErrStoreFailed, err, "create %s", path)
 		}
 	}
 	if !marked {
@@ -126,11 +146,11 @@ func openStore(cfg Config) (*store, error) {
 			return nil, cluster.ErrStoreFailed.Wrap(err, "write the marks in %s", cfg.IdentityDir)
 		}
 	}
-	return openForWriting(cfg, path, &store{snapshots: snapshots, high: high, found: found})
+	return openForWriting(cfg, path, &Store{Snapshots: snapshots, High: high, Found: found})
 }
 
 // writeIdentity writes what this node remembers outside the Raft directory, the marker last.
-func writeIdentity(cfg Config) error {
+func writeIdentity(cfg Options) error {
 	for _, dir := range []string{filepath.Dir(cfg.Dir), filepath.Dir(cfg.IdentityDir), cfg.Dir} {
 		if err := atomicfile.SyncDir(dir); err != nil {
 			return err
@@ -145,28 +165,28 @@ func writeIdentity(cfg Config) error {
 	return writeMarker(cfg.IdentityDir, cfg.Self, cfg.Now())
 }
 
-func openForWriting(cfg Config, path string, st *store) (_ *store, err error) {
-	if st.log.tail, err = openTail(cfg.IdentityDir); err != nil {
+func openForWriting(cfg Options, path string, st *Store) (_ *Store, err error) {
+	if st.Log.tail, err = openTail(cfg.IdentityDir); err != nil {
 		return nil, cluster.ErrStoreFailed.Wrap(err, "open the tail mark in %s", cfg.IdentityDir)
 	}
-	if st.bolt, err = openBolt(path, false); err != nil {
-		return nil, errors.Join(err, st.log.tail.close())
+	if st.Bolt, err = OpenBolt(path, false); err != nil {
+		return nil, errors.Join(err, st.Log.tail.close())
 	}
-	st.log.LogStore = st.bolt
-	if err := st.snapshots.removeUnfinished(); err != nil {
-		return nil, errors.Join(cluster.ErrStoreFailed.Wrap(err, "remove unfinished snapshots in %s", cfg.Dir), st.close())
+	st.Log.LogStore = st.Bolt
+	if err := st.Snapshots.removeUnfinished(); err != nil {
+		return nil, errors.Join(cluster.ErrStoreFailed.Wrap(err, "remove unfinished snapshots in %s", cfg.Dir), st.Close())
 	}
-	if st.stable, err = openStable(st.bolt); err != nil {
-		return nil, errors.Join(storeError(cluster.ErrStoreCorrupt, err, "%s", path), st.close())
+	if st.Stable, err = openStable(st.Bolt); err != nil {
+		return nil, errors.Join(Classify(cluster.ErrStoreCorrupt, err, "%s", path), st.Close())
 	}
-	if st.stable.owner() == "" {
-		if err := st.stable.Set([]byte(keyOwner), []byte(ownerOf(cfg.Self))); err != nil {
-			return nil, errors.Join(cluster.ErrStoreFailed.Wrap(err, "%s", path), st.close())
+	if st.Stable.owner() == "" {
+		if err := st.Stable.Set([]byte(keyOwner), []byte(ownerOf(cfg.Self))); err != nil {
+			return nil, errors.Join(cluster.ErrStoreFailed.Wrap(err, "%s", path), st.Close())
 		}
 	}
-	if st.found.overtaken {
+	if st.Found.overtaken {
 		if err := st.finishInstallation(); err != nil {
-			return nil, errors.Join(storeError(cluster.ErrStoreFailed, err, "%s", path), st.close())
+			return nil, errors.Join(Classify(cluster.ErrStoreFailed, err, "%s", path), st.Close())
 		}
 	}
 	return st, nil
@@ -177,8 +197,8 @@ func openForWriting(cfg Config, path string, st *store) (_ *store, err error) {
 // failed, came in between. Left there, it would have a gap as soon as the next
 // entry is appended behind the snapshot, and could not be told from a damaged one;
 // and what is in it may never have been committed.
-func (s *store) finishInstallation() error {
-	return guarded(storeFile, func() error { return s.log.DeleteRange(s.found.first, s.found.last) })
+func (s *Store) finishInstallation() error {
+	return Guarded(LogFile, func() error { return s.Log.DeleteRange(s.Found.First, s.Found.Last) })
 }
 
 // createBolt makes an empty store under its final name as one durable step: bolt
@@ -188,7 +208,7 @@ func createBolt(path string) error {
 	if err := os.RemoveAll(tmp); err != nil {
 		return err
 	}
-	bolt, err := openBolt(tmp, false)
+	bolt, err := OpenBolt(tmp, false)
 	if err != nil {
 		return err
 	}
@@ -210,7 +230,7 @@ func storeExists(path string) (bool, error) {
 }
 
 // inspect reads everything without writing anything.
-func inspect(path string, exists bool, snapshots *snapshotStore, high mark, self cluster.Identity) (contents, error) {
+func inspect(path string, exists bool, snapshots *Snapshots, high Mark, self cluster.Identity) (contents, error) {
 	var c contents
 	state, err := newestSnapshot(snapshots, &c)
 	if err != nil {
@@ -218,37 +238,37 @@ func inspect(path string, exists bool, snapshots *snapshotStore, high mark, self
 	}
 	if exists {
 		if err := checkBoltFile(path); err != nil {
-			return c, storeError(cluster.ErrStoreCorrupt, err, "%s", path)
+			return c, Classify(cluster.ErrStoreCorrupt, err, "%s", path)
 		}
-		bolt, err := openBolt(path, true)
+		bolt, err := OpenBolt(path, true)
 		if err != nil {
 			return c, err
 		}
-		err = guarded(path, func() error { return readLog(bolt, state, high.Applied, self, &c) })
+		err = Guarded(path, func() error { return readLog(bolt, state, high.Applied, self, &c) })
 		if err = errors.Join(err, bolt.Close()); err != nil {
 			return c, err
 		}
 	}
-	held := c.held()
+	held := c.Held()
 	if c.overtaken {
-		held = c.snapshot.Index
+		held = c.Snapshot.Index
 	}
 	switch {
-	case c.empty() && high != (mark{}):
+	case c.empty() && high != (Mark{}):
 		return c, cluster.ErrStoreEmptied.Wrap(nil, "%s holds nothing, though this node had reached term %d and entry %d", path, high.Term, high.Applied)
-	case c.term < high.Term || held < high.Applied:
-		return c, ErrStoreBackwards.Wrap(nil, "%s is at term %d, entry %d; this node had reached term %d, entry %d", path, c.term, held, high.Term, high.Applied)
+	case c.Term < high.Term || held < high.Applied:
+		return c, ErrStoreBackwards.Wrap(nil, "%s is at term %d, entry %d; this node had reached term %d, entry %d", path, c.Term, held, high.Term, high.Applied)
 	}
-	c.state = state
+	c.State = state
 	return c, nil
 }
 
 // newestSnapshot finds the newest snapshot that is whole, by restoring it. Each is
 // judged alone: that one is damaged says nothing of the next.
-func newestSnapshot(snapshots *snapshotStore, c *contents) (*fsm.State, error) {
-	all, err := snapshots.all()
+func newestSnapshot(snapshots *Snapshots, c *contents) (*fsm.State, error) {
+	all, err := snapshots.All()
 	if err != nil {
-		return nil, storeError(cluster.ErrStoreCorrupt, err, "list the snapshots")
+		return nil, Classify(cluster.ErrStoreCorrupt, err, "list the snapshots")
 	}
 	var damage error
 	for _, found := range all {
@@ -264,10 +284,10 @@ func newestSnapshot(snapshots *snapshotStore, c *contents) (*fsm.State, error) {
 		}
 		if damage != nil {
 			snapshots.logger.Error("a snapshot is damaged; an older one and the log stand in for it",
-				"code", cluster.ErrStoreCorrupt.Code, "error", damage, "used", found.meta.ID)
+				"code", cluster.ErrStoreCorrupt.Code, "error", damage, "used", found.Meta.ID)
 		}
-		c.snapshot = found.meta
-		c.configuration = &configuration{index: found.meta.ConfigurationIndex, suffrage: suffrageOf(found.meta.Configuration)}
+		c.Snapshot = found.Meta
+		c.Configuration = &Membership{Index: found.Meta.ConfigurationIndex, Servers: found.Meta.Configuration}
 		return state, nil
 	}
 	if damage != nil {
@@ -285,29 +305,29 @@ func readLog(bolt *raftboltdb.BoltStore, state *fsm.State, applied uint64, self 
 	if owner := stable.owner(); owner != "" && owner != ownerOf(self) {
 		return cluster.ErrStoreForeign.Wrap(nil, "the log store was written by %s, this is %s", owner, ownerOf(self))
 	}
-	if c.term, err = stable.GetUint64([]byte(keyCurrentTerm)); err != nil && !errors.Is(err, raftboltdb.ErrKeyNotFound) {
+	if c.Term, err = stable.GetUint64([]byte(KeyCurrentTerm)); err != nil && !errors.Is(err, raftboltdb.ErrKeyNotFound) {
 		return err
 	}
-	if c.first, err = bolt.FirstIndex(); err != nil {
+	if c.First, err = bolt.FirstIndex(); err != nil {
 		return err
 	}
-	if c.last, err = bolt.LastIndex(); err != nil || c.last == 0 {
+	if c.Last, err = bolt.LastIndex(); err != nil || c.Last == 0 {
 		return err
 	}
 	from := uint64(1)
-	if c.snapshot != nil {
-		from = c.snapshot.Index + 1
+	if c.Snapshot != nil {
+		from = c.Snapshot.Index + 1
 	}
-	if c.first > from {
-		return fmt.Errorf("entries %d to %d are in neither log nor snapshot", from, c.first-1)
+	if c.First > from {
+		return fmt.Errorf("entries %d to %d are in neither log nor snapshot", from, c.First-1)
 	}
-	c.overtaken = c.snapshot != nil && c.last < c.snapshot.Index
-	for i := c.first; i <= c.last; i++ {
+	c.overtaken = c.Snapshot != nil && c.Last < c.Snapshot.Index
+	for i := c.First; i <= c.Last; i++ {
 		var entry raft.Log
 		if err := (sealedLog{LogStore: bolt}).GetLog(i, &entry); err != nil {
 			return fmt.Errorf("entry %d: %w", i, err)
 		}
-		if c.snapshot != nil && i == c.snapshot.Index && entry.Term != c.snapshot.Term {
+		if c.Snapshot != nil && i == c.Snapshot.Index && entry.Term != c.Snapshot.Term {
 			c.overtaken = true
 			return nil // none of the entries behind it was ever committed
 		}
@@ -316,7 +336,7 @@ func readLog(bolt *raftboltdb.BoltStore, state *fsm.State, applied uint64, self 
 		}
 		switch entry.Type {
 		case raft.LogConfiguration:
-			c.configuration = &configuration{index: i, suffrage: suffrageOf(raft.DecodeConfiguration(entry.Data))}
+			c.Configuration = &Membership{Index: i, Servers: raft.DecodeConfiguration(entry.Data)}
 		case raft.LogCommand:
 			p, err := fsm.DecodeProposal(entry.Data)
 			if err != nil {
@@ -329,21 +349,21 @@ func readLog(bolt *raftboltdb.BoltStore, state *fsm.State, applied uint64, self 
 	return nil
 }
 
-// openBolt opens the log store: bounded wait for its lock, no free list on disk
+// OpenBolt opens the log store: bounded wait for its lock, no free list on disk
 // (bolt would rewrite all of it with every commit), fsync on.
-func openBolt(path string, readOnly bool) (bolt *raftboltdb.BoltStore, err error) {
-	err = guarded(path, func() (err error) {
+func OpenBolt(path string, readOnly bool) (bolt *raftboltdb.BoltStore, err error) {
+	err = Guarded(path, func() (err error) {
 		bolt, err = raftboltdb.New(raftboltdb.Options{Path: path, BoltOptions: &bbolt.Options{
-			Timeout: storeLockTimeout, NoFreelistSync: true, FreelistType: bbolt.FreelistMapType, ReadOnly: readOnly,
+			Timeout: lockTimeout, NoFreelistSync: true, FreelistType: bbolt.FreelistMapType, ReadOnly: readOnly,
 		}})
 		return err
 	})
 	return bolt, err
 }
 
-// guarded runs f against a bolt file and turns what bolt does with damage (an
+// Guarded runs f against a bolt file and turns what bolt does with damage (an
 // error, a panic or a fault in the mapped file) into a typed refusal.
-func guarded(path string, f func() error) (err error) {
+func Guarded(path string, f func() error) (err error) {
 	defer debug.SetPanicOnFault(debug.SetPanicOnFault(true))
 	defer func() {
 		switch r := recover(); r.(type) {
@@ -362,13 +382,13 @@ func guarded(path string, f func() error) (err error) {
 	case strings.HasPrefix(err.Error(), "file sync error: "), strings.HasPrefix(err.Error(), "file resize error: "):
 		return cluster.ErrStoreFailed.Wrap(err, "%s", path) // of a file that grows bolt gives the kernel's refusal as text alone
 	}
-	return storeError(cluster.ErrStoreCorrupt, err, "%s", path)
+	return Classify(cluster.ErrStoreCorrupt, err, "%s", path)
 }
 
-// storeError types err, unless it is typed already. What the kernel refused says
+// Classify types err, unless it is typed already. What the kernel refused says
 // nothing of the data: it may be whole, and is not to be given up as damaged. Only a
 // file that is missing is damage, as each is written before the one that states it.
-func storeError(otherwise *cluster.Error, err error, format string, args ...any) error {
+func Classify(otherwise *cluster.Error, err error, format string, args ...any) error {
 	var typed *cluster.Error
 	if errors.As(err, &typed) {
 		return err
