@@ -20,7 +20,7 @@ var ErrOverloaded = &cluster.Error{Kind: cluster.TransportFailure, Code: "FY-ROL
 	Message: "the role has too much work queued", Hint: "retry with back-off"}
 
 // errRoleStopped answers work that met a role actor on its way out.
-var errRoleStopped = cluster.ErrFenced.Wrap(nil, "the role stopped before the work began")
+var errRoleStopped = cluster.ErrFenced.Because("the role stopped before the work began")
 
 // errNotActive answers work that met a role before its reconciliation passed.
 var errNotActive = &cluster.Error{Kind: cluster.NotLeader, Code: "FY-ROLE-014",
@@ -56,7 +56,7 @@ func (w *work) refuse(err error) {
 func (s *System) Do(ctx context.Context, role fsm.Role, do func(context.Context, cluster.RoleGuard) error) error {
 	t := s.instanceOf(role)
 	if t == nil {
-		return cluster.ErrNotOwner.Wrap(nil, "%s does not run on this node", role)
+		return cluster.ErrNotOwner.Because("%s does not run on this node", role)
 	}
 	w := &work{do: do, answer: make(chan error, 1)}
 	s.send(t.path(), w)

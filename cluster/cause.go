@@ -25,19 +25,19 @@ func (c cause) err(role fsm.Role, epoch fsm.Epoch, e event) error {
 	switch c {
 	case causeMoved:
 		if e.grant.epoch == epoch {
-			return ErrNotOwner.Wrap(nil, "%s epoch %d was vacated", role, epoch)
+			return ErrNotOwner.Because("%s epoch %d was vacated", role, epoch)
 		}
-		return ErrNotOwner.Wrap(nil, "%s epoch %d was followed by epoch %d", role, epoch, e.grant.epoch)
+		return ErrNotOwner.Because("%s epoch %d was followed by epoch %d", role, epoch, e.grant.epoch)
 	case causeRegenerated:
-		return ErrFenced.Wrap(nil, "%s epoch %d: the cluster was recovered into generation %d", role, epoch, e.grant.generation)
+		return ErrFenced.Because("%s epoch %d: the cluster was recovered into generation %d", role, epoch, e.grant.generation)
 	case causeUnconfirmed:
-		return ErrUnconfirmed.Wrap(nil, "%s epoch %d: no confirmation within %s", role, epoch, ConfirmationBound)
+		return ErrUnconfirmed.Because("%s epoch %d: no confirmation within %s", role, epoch, ConfirmationBound)
 	case causeGaveUp:
 		return &Error{Kind: Fenced, Code: e.code, Message: fmt.Sprintf("%s epoch %d was given up: %s", role, epoch, e.reason)}
 	case causeDied:
-		return ErrTreeDied.Wrap(nil, "%s epoch %d: %s", role, epoch, ErrTreeDied.Message)
+		return ErrTreeDied.Because("%s epoch %d: %s", role, epoch, ErrTreeDied.Message)
 	case causeDeclined:
 		return &Error{Kind: Fenced, Code: e.code, Message: fmt.Sprintf("%s epoch %d: %s", role, epoch, e.reason)}
 	}
-	return ErrFenced.Wrap(nil, "%s epoch %d: %s", role, epoch, c)
+	return ErrFenced.Because("%s epoch %d: %s", role, epoch, c)
 }

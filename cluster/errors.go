@@ -82,7 +82,17 @@ func OutcomeUnknown(err error) bool {
 	return errors.As(err, &e) && e.OutcomeUnknown
 }
 
-// Wrap returns a copy of e with a cause and a specific message.
+// Because returns a copy of e with a specific message.
+func (e *Error) Because(format string, args ...any) *Error { return e.Wrap(nil, format, args...) }
+
+// Hinted returns a copy of e that says what to do now.
+func (e *Error) Hinted(format string, args ...any) *Error {
+	c := *e
+	c.Hint = fmt.Sprintf(format, args...)
+	return &c
+}
+
+// Wrap is Because with a cause.
 func (e *Error) Wrap(err error, format string, args ...any) *Error {
 	c := *e
 	c.Err = err

@@ -153,7 +153,7 @@ func (g RoleGuard) CheckActive() error { return g.check(GuardActive) }
 func (g RoleGuard) check(least GuardState) error {
 	c := g.cell
 	if c == nil {
-		return ErrFenced.Wrap(nil, "the zero guard may not write")
+		return ErrFenced.Because("the zero guard may not write")
 	}
 	err := c.check(least)
 	if err == nil {
@@ -174,7 +174,7 @@ func (c *guardCell) check(least GuardState) *Error {
 		return ErrFenced.Wrap(context.Cause(c.ctx), "%s epoch %d is %s", c.role, c.epoch, st)
 	}
 	if age := c.now().Sub(c.confirmed()); age > ConfirmationBound {
-		return ErrUnconfirmed.Wrap(nil, "%s epoch %d: the view was last confirmed %s ago", c.role, c.epoch, age)
+		return ErrUnconfirmed.Because("%s epoch %d: the view was last confirmed %s ago", c.role, c.epoch, age)
 	}
 	return nil
 }

@@ -73,7 +73,7 @@ func (g MaintenanceGuard) Epoch() fsm.Epoch { return g.basis }
 // FENCED when it ended, also when an equal one began since.
 func (g MaintenanceGuard) Check() error {
 	if g.service == nil {
-		return ErrFenced.Wrap(nil, "the zero guard permits nothing")
+		return ErrFenced.Because("the zero guard permits nothing")
 	}
 	basis, err := g.service.permits(g.act, g.node)
 	switch {
@@ -89,34 +89,34 @@ func (g MaintenanceGuard) Check() error {
 func (s *Service) permits(act Destructive, node fsm.NodeID) (fsm.Epoch, error) {
 	v, now := s.backend.View(), s.now()
 	if v.Stale(now) {
-		return 0, ErrUnconfirmed.Wrap(nil, "%s: the view was last confirmed %s ago", act, v.Age(now))
+		return 0, ErrUnconfirmed.Because("%s: the view was last confirmed %s ago", act, v.Age(now))
 	}
 	switch act {
 	case RemoveVoter:
 		m, known := v.Member(node)
 		switch {
 		case !known:
-			return 0, ErrNotInMaintenance.Wrap(nil, "node %s is not a member", node)
+			return 0, ErrNotInMaintenance.Because("node %s is not a member", node)
 		case v.Maintenance == fsm.FullMaintenance:
 			return v.MaintenanceEpoch, nil
 		case m.State == fsm.Leaving:
 			return 0, nil
 		}
-		return 0, ErrNotInMaintenance.Wrap(nil, "node %s is %s and the cluster is in %s; a voter is removed once it is Leaving, or under FullMaintenance",
+		return 0, ErrNotInMaintenance.Because("node %s is %s and the cluster is in %s; a voter is removed once it is Leaving, or under FullMaintenance",
 			m.Node, m.State, v.Maintenance)
 	case MigrateCluster:
 		return s.holds(v, act, fsm.ClusterMigration)
 	case RotateTrust:
 		return s.holds(v, act, fsm.TrustRootRotation)
 	}
-	return 0, ErrNotInMaintenance.Wrap(nil, "%s is no destructive act", act)
+	return 0, ErrNotInMaintenance.Because("%s is no destructive act", act)
 }
 
 // holds returns the epoch of the exclusive operation that this process holds.
 func (s *Service) holds(v View, act Destructive, scope fsm.Scope) (fsm.Epoch, error) {
 	x, held := v.Held(scope)
 	if !held || v.Abandoned(x) || x.Owner != s.self.Node || x.Incarnation != s.self.Incarnation {
-		return 0, ErrNotInMaintenance.Wrap(nil, "%s needs the %s scope, which this process does not hold", act, scope)
+		return 0, ErrNotInMaintenance.Because("%s needs the %s scope, which this process does not hold", act, scope)
 	}
 	return x.Epoch, nil
 }

@@ -198,7 +198,7 @@ func (s *roleState) acquire() (RoleGuard, error) {
 	live, g := s.state.live(), RoleGuard{s.cell}
 	s.mu.Unlock()
 	if !live {
-		return RoleGuard{}, ErrNotOwner.Wrap(nil, "the committed view does not give %s to this process, or its epoch is spent", s.role)
+		return RoleGuard{}, ErrNotOwner.Because("the committed view does not give %s to this process, or its epoch is spent", s.role)
 	}
 	if err := g.CheckGranted(); err != nil {
 		return RoleGuard{}, err

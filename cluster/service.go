@@ -249,7 +249,7 @@ func (s *Service) AcquireRole(ctx context.Context, role fsm.Role) (RoleGuard, er
 	}
 	rs := s.roleState(role)
 	if rs == nil {
-		return RoleGuard{}, ErrNotOwner.Wrap(nil, "%s is no role", role)
+		return RoleGuard{}, ErrNotOwner.Because("%s is no role", role)
 	}
 	return rs.acquire()
 }

@@ -101,7 +101,7 @@ func (e *Endpoint) openOn(ctx context.Context, c *conn, fam Family) (*Stream, er
 // encodeOpening is the first frame of a stream or call.
 func (e *Endpoint) encodeOpening(c *conn, fam Family, o opening) ([]byte, error) {
 	if !fam.open(e.cfg.Identity.Subject().Kind, c.peer.Subject.Kind) {
-		return nil, Refuse(CodeWrongFamily, "family %s with a peer of kind %s", fam, c.peer.Subject.Kind)
+		return nil, CodeWrongFamily.Because("family %s with a peer of kind %s", fam, c.peer.Subject.Kind)
 	}
 	b, err := e.codec.encode(o)
 	if err != nil {
@@ -168,7 +168,7 @@ func (e *Endpoint) exchange(ctx context.Context, s *Stream, request []byte) (ans
 func (e *Endpoint) readAnswer(ctx context.Context, s *Stream) (answer []byte, again bool, err error) {
 	b, err := s.ReadFrame(ctx)
 	if err == io.EOF || err == nil && len(b) == 0 { //nolint:errorlint // the bare end of the stream
-		return nil, false, Refuse(CodeMalformed, "no answer")
+		return nil, false, CodeMalformed.Because("no answer")
 	}
 	if err != nil {
 		return nil, false, err
@@ -190,7 +190,7 @@ func (e *Endpoint) readAnswer(ctx context.Context, s *Stream) (answer []byte, ag
 		}
 		return nil, false, &Error{Code: r.Code, Message: r.Message, Remote: true}
 	}
-	return nil, false, Refuse(CodeMalformed, "answer status %d", b[0])
+	return nil, false, CodeMalformed.Because("answer status %d", b[0])
 }
 
 // definite reports whether an error proves that the outcome is known: the

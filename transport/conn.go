@@ -206,7 +206,7 @@ func (e *Endpoint) live(c *conn) {
 	e.log.Debug("connected", "peer", c.peer.Subject, "remote", c.peer.Remote, "incarnation", c.peer.Hello.Incarnation)
 	select {
 	case <-expiry.C:
-		err := Refuse(CodeExpired, "the certificate of %s ended at %s", c.peer.Subject.ID, c.notAfter.UTC().Format(time.RFC3339))
+		err := CodeExpired.Because("the certificate of %s ended at %s", c.peer.Subject.ID, c.notAfter.UTC().Format(time.RFC3339))
 		e.reject(c.qc, c.peer.Subject, err)
 	case <-e.ctx.Done():
 		c.close(&Error{Code: CodeShutdown})

@@ -34,7 +34,7 @@ func (e *Endpoint) checkDuplicate(ctx context.Context, c *conn) *Error {
 	var told *Error
 	err := e.call(ctx, earlier, FamilyControl, methodAlive, nil, nil)
 	if errors.As(err, &told) && told.Remote && told.Code == CodeNoHandler {
-		return Refuse(CodeDuplicate, "node %s already runs at %s", node, earlier.peer.Remote)
+		return CodeDuplicate.Because("node %s already runs at %s", node, earlier.peer.Remote)
 	}
 	return nil
 }

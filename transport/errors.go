@@ -26,10 +26,15 @@ type Error struct {
 	Err            error // local cause
 }
 
-// Refuse makes the error with which an admission policy or a handler refuses.
-func Refuse(c Code, format string, args ...any) *Error {
+// Because makes the error with which an admission policy or a handler refuses.
+func (c Code) Because(format string, args ...any) *Error {
 	return &Error{Code: c, Message: fmt.Sprintf(format, args...)}
 }
+
+// Refuse is c.Because.
+//
+// Deprecated: use [Code.Because].
+func Refuse(c Code, format string, args ...any) *Error { return c.Because(format, args...) }
 
 func (e *Error) Error() string {
 	f := e.Code.fact()

@@ -17,7 +17,7 @@ const growStep = 64 << 10
 // appendFrame appends a frame to dst.
 func appendFrame(dst []byte, fam Family, payload []byte) ([]byte, error) {
 	if len(payload) > fam.MaxFrame() {
-		return dst, Refuse(CodeTooLarge, "%d bytes on family %s, at most %d", len(payload), fam, fam.MaxFrame())
+		return dst, CodeTooLarge.Because("%d bytes on family %s, at most %d", len(payload), fam, fam.MaxFrame())
 	}
 	dst = append(dst, byte(fam), familyVersion)
 	dst = binary.BigEndian.AppendUint32(dst, uint32(len(payload)))
@@ -30,21 +30,21 @@ func readHeader(r io.Reader) (Family, int, error) {
 	var h [headerSize]byte
 	if _, err := io.ReadFull(r, h[:]); err != nil {
 		if errors.Is(err, io.ErrUnexpectedEOF) {
-			return 0, 0, Refuse(CodeMalformed, "the stream ended inside a frame header")
+			return 0, 0, CodeMalformed.Because("the stream ended inside a frame header")
 		}
 		return 0, 0, err
 	}
 	fam := Family(h[0])
 	rule, ok := fam.rule()
 	if !ok {
-		return fam, 0, Refuse(CodeUnknownFamily, "family %d", h[0])
+		return fam, 0, CodeUnknownFamily.Because("family %d", h[0])
 	}
 	if h[1] != familyVersion {
-		return fam, 0, Refuse(CodeVersion, "family %s version %d; this build speaks version %d", fam, h[1], familyVersion)
+		return fam, 0, CodeVersion.Because("family %s version %d; this build speaks version %d", fam, h[1], familyVersion)
 	}
 	n := binary.BigEndian.Uint32(h[2:])
 	if uint64(n) > uint64(rule.maxFrame) {
-		return fam, 0, Refuse(CodeTooLarge, "%d bytes on family %s, at most %d", n, fam, rule.maxFrame)
+		return fam, 0, CodeTooLarge.Because("%d bytes on family %s, at most %d", n, fam, rule.maxFrame)
 	}
 	return fam, int(n), nil
 }
@@ -56,10 +56,10 @@ func readFrame(r io.Reader, want Family, most int) ([]byte, error) {
 		return nil, err
 	}
 	if fam != want {
-		return nil, Refuse(CodeWrongFamily, "a frame of family %s on a stream of family %s", fam, want)
+		return nil, CodeWrongFamily.Because("a frame of family %s on a stream of family %s", fam, want)
 	}
 	if n > most {
-		return nil, Refuse(CodeTooLarge, "%d bytes, at most %d here", n, most)
+		return nil, CodeTooLarge.Because("%d bytes, at most %d here", n, most)
 	}
 	return readPayload(r, n)
 }
@@ -77,7 +77,7 @@ func readPayload(r io.Reader, n int) ([]byte, error) {
 		part := buf[len(buf):cap(buf)]
 		if _, err := io.ReadFull(r, part); err != nil {
 			if errors.Is(err, io.EOF) || errors.Is(err, io.ErrUnexpectedEOF) {
-				return nil, Refuse(CodeMalformed, "the stream ended after %d of %d bytes of a frame", len(buf), n)
+				return nil, CodeMalformed.Because("the stream ended after %d of %d bytes of a frame", len(buf), n)
 			}
 			return nil, err
 		}

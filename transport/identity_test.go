@@ -217,13 +217,13 @@ func TestAdmission(t *testing.T) {
 		admit: func(_ transport.Peer, fam transport.Family, method string) error {
 			select {
 			case <-removed:
-				return transport.Refuse(transport.CodeRemoved, "removed by the test")
+				return transport.CodeRemoved.Because("removed by the test")
 			default:
 			}
 			if fam == transport.FamilyControl && method == "join" {
 				return nil
 			}
-			return transport.Refuse(transport.CodeNotMember, "only join is open")
+			return transport.CodeNotMember.Because("only join is open")
 		},
 	})
 	server.Handle(transport.FamilyControl, "join", echo)

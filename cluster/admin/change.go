@@ -76,7 +76,7 @@ func (o *Operator) newChange(v fsm.View, up membership.Reachable, m fsm.Member, 
 // check refuses a change that has not begun yet, when the verdict forbids it or the membership moved.
 func (r Request) check(c Change) error {
 	if c.Verdict.Allowed && r.ExpectedConfig != 0 && r.ExpectedConfig != c.Config {
-		return ErrConflict.Wrap(nil, "the fleet changed after this command checked it")
+		return ErrConflict.Because("the fleet changed after this command checked it")
 	}
 	return c.Verdict.Err()
 }
@@ -187,7 +187,7 @@ func (o *Operator) serveSettle(ctx context.Context, req settleRequest) (Placemen
 		case <-tick.C:
 		case <-ctx.Done():
 			if !vacated {
-				return p, ErrUnfinished.Wrap(nil, "%s still leads or owns a role: no other node can take it over", nameOf(v, req.Vacate))
+				return p, ErrUnfinished.Because("%s still leads or owns a role: no other node can take it over", nameOf(v, req.Vacate))
 			}
 			return p, nil
 		}

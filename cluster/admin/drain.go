@@ -108,7 +108,7 @@ func (o *Operator) serveUndrain(ctx context.Context, v fsm.View, req Request) (C
 		return Change{}, err
 	}
 	if m.State != fsm.Draining && m.State != fsm.Active {
-		return Change{}, ErrState.Wrap(nil, "%s is %s; only a drained member can be undrained", membership.Name(m), m.State)
+		return Change{}, ErrState.Because("%s is %s; only a drained member can be undrained", membership.Name(m), m.State)
 	}
 	up, after := o.reachable(ctx, v), v
 	after.Members = slices.Clone(v.Members)

@@ -144,7 +144,7 @@ func (o *Operator) serveMaintenance(ctx context.Context, v fsm.View, order maint
 	err := o.proposeAs(ctx, order.ID, command)
 	v = o.cfg.Backend.View().View
 	if cluster.KindOf(err) == cluster.Fenced {
-		err = ErrConflict.Wrap(nil, "somebody else changed the maintenance state first; it is %s now", v.Maintenance)
+		err = ErrConflict.Because("somebody else changed the maintenance state first; it is %s now", v.Maintenance)
 	}
 	c.After = describeMaintenance(v.Maintenance, v.MaintenanceEpoch, v.MaintenanceNote)
 	return c, err

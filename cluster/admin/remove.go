@@ -43,7 +43,7 @@ func (o *Operator) serveRemove(ctx context.Context, v fsm.View, req Request) (Ch
 		return c, err
 	}
 	if req.Confirm != c.Name && !strings.EqualFold(req.Confirm, m.Node.String()) {
-		return c, ErrUnconfirmed.Wrap(nil, "the confirmation %q does not name %s", fsm.Clip(req.Confirm, fsm.MaxName), c.Name)
+		return c, ErrUnconfirmed.Because("the confirmation %q does not name %s", fsm.Clip(req.Confirm, fsm.MaxName), c.Name)
 	}
 	if m.State == fsm.Leaving {
 		return c, o.expel(ctx, m)
@@ -90,9 +90,8 @@ func (o *Operator) expel(ctx context.Context, m fsm.Member) error {
 	defer cancel()
 	err := o.cfg.Raft.RemoveServer(step, m.Node)
 	if errors.Is(err, raftnode.ErrConfigurationMoved) {
-		e := ErrUnfinished.Wrap(nil, "%s is leaving, but is still in Raft's configuration: %s", membership.Name(m), err)
-		e.Hint = "bring that voter back, or remove it too with --force; the leader then finishes both"
-		return e
+		return ErrUnfinished.Because("%s is leaving, but is still in Raft's configuration: %s", membership.Name(m), err).
+			Hinted("bring that voter back, or remove it too with --force; the leader then finishes both")
 	}
 	if err != nil {
 		return err

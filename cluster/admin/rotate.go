@@ -100,10 +100,10 @@ func readyToRotate(fleet Certificates, req RotateRequest) error {
 	if blockers = slices.Compact(blockers); len(blockers) > most {
 		blockers = append(blockers[:most], "and more")
 	}
-	e := ErrRotation.Wrap(nil, "the fleet is not ready: %s", strings.Join(blockers, "; "))
-	e.Hint = "copy the authority directory's ca.crt to every node, agent and admin; see the state with: forgeyard pki status"
+	e := ErrRotation.Because("the fleet is not ready: %s", strings.Join(blockers, "; "))
+	e = e.Hinted("copy the authority directory's ca.crt to every node, agent and admin; see the state with: forgeyard pki status")
 	if req.Retire != 0 {
-		e.Hint = "renew these certificates with forgeyard pki renew; see the state with: forgeyard pki status"
+		e = e.Hinted("renew these certificates with forgeyard pki renew; see the state with: forgeyard pki status")
 	}
 	return e
 }

@@ -25,14 +25,14 @@ func (o *Operator) TransferLeader(ctx context.Context, req Request) (Change, err
 			led = c.Already
 			return c, nil
 		case led:
-			return c, ErrTarget.Wrap(nil, "%s is the leader already", c.Name)
+			return c, ErrTarget.Because("%s is the leader already", c.Name)
 		case c.Already:
 			return c, nil
 		}
 		// The library only knows that the old leader stepped down. Ask the new one who it is.
 		req.DryRun = true
 		if c, err = o.transfer.Do(ctx, req); err == nil && !c.Already {
-			err = ErrTransfer.Wrap(nil, "%s won the election instead of %s", c.Before.Leader, c.Name)
+			err = ErrTransfer.Because("%s won the election instead of %s", c.Before.Leader, c.Name)
 		}
 		return c, err
 	})
@@ -44,7 +44,7 @@ func (o *Operator) serveTransfer(ctx context.Context, v fsm.View, req Request) (
 	if req.Node != "" {
 		if target, err = membership.Resolve(v, req.Node); err == nil && target.Node != o.self() {
 			if why := o.ineligible(target, up); why != "" {
-				err = ErrTarget.Wrap(nil, "%s cannot lead: %s", membership.Name(target), why)
+				err = ErrTarget.Because("%s cannot lead: %s", membership.Name(target), why)
 			}
 		}
 	}
@@ -112,9 +112,9 @@ func (o *Operator) pickTarget(v fsm.View, up membership.Reachable) (fsm.Member, 
 	case !best.Node.IsZero():
 		return best, nil
 	case reasons == nil:
-		return best, ErrTarget.Wrap(nil, "there is no other voter")
+		return best, ErrTarget.Because("there is no other voter")
 	}
-	return best, ErrTarget.Wrap(nil, "no other voter can lead (%s)", strings.Join(reasons, "; "))
+	return best, ErrTarget.Because("no other voter can lead (%s)", strings.Join(reasons, "; "))
 }
 
 func (o *Operator) transferTo(ctx context.Context, target fsm.Member) error {

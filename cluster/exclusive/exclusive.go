@@ -85,7 +85,7 @@ func (o *Operations) Begin(ctx context.Context, r Request) (*Operation, error) {
 		return nil, ErrHeld.Wrap(ctx.Err(), "%s is being begun by this process", r.Scope)
 	}
 	if op, held := o.Current(r.Scope); held {
-		return nil, ErrHeld.Wrap(nil, "%s is held by this process under epoch %d", r.Scope, op.epoch)
+		return nil, ErrHeld.Because("%s is held by this process under epoch %d", r.Scope, op.epoch)
 	}
 	epoch, predecessor, err := o.take(ctx, s, r)
 	if err != nil {
@@ -117,11 +117,11 @@ func (r Request) check() error {
 	role, coordinated := r.Scope.Coordinator()
 	switch {
 	case !r.Scope.Valid():
-		return ErrNeedsRole.Wrap(nil, "there is no exclusive scope %s", r.Scope)
+		return ErrNeedsRole.Because("there is no exclusive scope %s", r.Scope)
 	case !coordinated:
 		return nil
 	case r.Guard.Role() != role:
-		return ErrNeedsRole.Wrap(nil, "%s is held through %s", r.Scope, role)
+		return ErrNeedsRole.Because("%s is held through %s", r.Scope, role)
 	}
 	return r.Guard.Check()
 }

@@ -70,7 +70,7 @@ func (op *Operation) Check() error {
 		return err
 	}
 	if !op.inspected.Load() {
-		return ErrUninspected.Wrap(nil, "%s epoch %d took over epoch %d", op.scope, op.epoch, op.predecessor)
+		return ErrUninspected.Because("%s epoch %d took over epoch %d", op.scope, op.epoch, op.predecessor)
 	}
 	return nil
 }
@@ -85,12 +85,12 @@ func (op *Operation) authority() error {
 	v := op.operations.backend.View()
 	switch {
 	case !op.heldIn(v):
-		return cluster.ErrFenced.Wrap(nil, "%s epoch %d is over", op.scope, op.epoch)
+		return cluster.ErrFenced.Because("%s epoch %d is over", op.scope, op.epoch)
 	case v.Epoch < op.epoch:
-		return cluster.ErrUnconfirmed.Wrap(nil, "%s epoch %d: this node has not seen it committed yet", op.scope, op.epoch)
+		return cluster.ErrUnconfirmed.Because("%s epoch %d: this node has not seen it committed yet", op.scope, op.epoch)
 	}
 	if now := op.operations.now(); v.Stale(now) {
-		return cluster.ErrUnconfirmed.Wrap(nil, "%s epoch %d: the view was last confirmed %s ago", op.scope, op.epoch, v.Age(now))
+		return cluster.ErrUnconfirmed.Because("%s epoch %d: the view was last confirmed %s ago", op.scope, op.epoch, v.Age(now))
 	}
 	return nil
 }
@@ -135,7 +135,7 @@ func (op *Operation) Complete(ctx context.Context) error {
 	case op.completed.Load():
 		return nil
 	case !op.inspected.Load():
-		return ErrUninspected.Wrap(nil, "%s epoch %d took over epoch %d", op.scope, op.epoch, op.predecessor)
+		return ErrUninspected.Because("%s epoch %d took over epoch %d", op.scope, op.epoch, op.predecessor)
 	}
 	self := op.operations.backend.Self()
 	_, err := op.operations.backend.Propose(ctx, fsm.Proposal{Request: op.request, Command: fsm.CompleteExclusiveOperation{

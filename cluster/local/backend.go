@@ -147,7 +147,7 @@ func (b *Backend) recognise(v fsm.View) (fsm.Member, error) {
 	}
 	member, known := v.Member(b.self.Node)
 	if v.ClusterID != b.self.Cluster || !known {
-		return member, cluster.ErrStoreForeign.Wrap(nil, "the data directory belongs to cluster %s, not to node %s of cluster %s",
+		return member, cluster.ErrStoreForeign.Because("the data directory belongs to cluster %s, not to node %s of cluster %s",
 			v.ClusterID, b.self.Node, b.self.Cluster)
 	}
 	return member, nil

@@ -54,7 +54,7 @@ func (s *store) acquire() error {
 	if err := syscall.Flock(int(f.Fd()), syscall.LOCK_EX|syscall.LOCK_NB); err != nil {
 		f.Close()
 		if errors.Is(err, syscall.EWOULDBLOCK) {
-			return cluster.ErrStoreInUse.Wrap(nil, "the data directory %s is in use", s.dir)
+			return cluster.ErrStoreInUse.Because("the data directory %s is in use", s.dir)
 		}
 		return cluster.ErrStoreFailed.Wrap(err, "")
 	}
@@ -72,7 +72,7 @@ func (s *store) load() (*fsm.State, error) {
 	data, err := os.ReadFile(path)
 	switch {
 	case errors.Is(err, fs.ErrNotExist) && s.marked:
-		return nil, cluster.ErrStoreEmptied.Wrap(nil, "%s is missing, though this directory has held a state", path)
+		return nil, cluster.ErrStoreEmptied.Because("%s is missing, though this directory has held a state", path)
 	case errors.Is(err, fs.ErrNotExist):
 		return fsm.NewState(), nil
 	case err != nil:

@@ -91,21 +91,21 @@ func (a *Admission) Close() { a.vouched.close() }
 func (a *Admission) Admit(p transport.Peer, family transport.Family, method string) error {
 	node := p.Node()
 	if node.IsZero() {
-		return transport.Refuse(transport.CodeWrongKind, "%s is not a node", p.Subject)
+		return transport.CodeWrongKind.Because("%s is not a node", p.Subject)
 	}
 	e := a.engine.Load()
 	if e == nil {
-		return transport.Refuse(transport.CodeStarting, "node %s has no engine yet", a.self.Node)
+		return transport.CodeStarting.Because("node %s has no engine yet", a.self.Node)
 	}
 	joins := family == transport.FamilyControl && method == methodJoin
 	v := e.knowledge.View()
 	if v.Tombstoned(node) {
-		return transport.Refuse(transport.CodeRemoved, "node %s was removed from the cluster", node)
+		return transport.CodeRemoved.Because("node %s was removed from the cluster", node)
 	}
 	m, member := v.Member(node)
 	switch {
 	case member && m.Role == fsm.Observer && family == transport.FamilyRaft:
-		return transport.Refuse(transport.CodeNotMember, "node %s is an observer", node)
+		return transport.CodeNotMember.Because("node %s is an observer", node)
 	case member, joins:
 		return nil
 	case e.knowledge.Suffrage().Contains(node):
@@ -115,7 +115,7 @@ func (a *Admission) Admit(p transport.Peer, family transport.Family, method stri
 	case family == transport.FamilyRaft && (a.trustedByOperator(node) || a.vouchedFor(e, node)):
 		return nil
 	}
-	return transport.Refuse(transport.CodeNotMember, "node %s is not a member", node)
+	return transport.CodeNotMember.Because("node %s is not a member", node)
 }
 
 // RefusedAsRemoved reports whether a call failed because the peer knows this node as removed.

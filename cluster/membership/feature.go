@@ -25,9 +25,8 @@ func RequireFeature(v fsm.View, f fsm.FeatureVersion, what string) error {
 		old = append(old, fmt.Sprintf("%s (build %s)", Name(m), m.Build))
 	}
 	if old != nil {
-		return ErrFeature.Wrap(nil, "%s needs feature version %d, which is held back by %s", what, f, strings.Join(old, ", "))
+		return ErrFeature.Because("%s needs feature version %d, which is held back by %s", what, f, strings.Join(old, ", "))
 	}
-	e := ErrFeature.Wrap(nil, "%s needs feature version %d, and %d is active", what, f, v.Feature)
-	e.Hint = "every member supports it; once you no longer need to downgrade, run: forgeyard cluster activate"
-	return e
+	return ErrFeature.Because("%s needs feature version %d, and %d is active", what, f, v.Feature).
+		Hinted("every member supports it; once you no longer need to downgrade, run: forgeyard cluster activate")
 }

@@ -53,7 +53,7 @@ type hereReply struct {
 func (r *Registrar) handleJoin(ctx context.Context, from transport.Peer, body []byte) (any, error) {
 	node := from.Node()
 	if node.IsZero() {
-		return nil, ErrNotMember.Wrap(nil, "%s is not a node", from.Subject)
+		return nil, ErrNotMember.Because("%s is not a node", from.Subject)
 	}
 	var req joinRequest
 	if err := raftnode.DecodeRequest(body, &req); err != nil {
@@ -66,7 +66,7 @@ func (r *Registrar) handleJoin(ctx context.Context, from transport.Peer, body []
 	if _, leads := r.cfg.Engine.Leadership(); !leads {
 		leader, known := v.Member(v.KnownLeader)
 		if !known || leader.Node == r.cfg.Engine.Self().Node {
-			return nil, cluster.ErrNoQuorum.Wrap(nil, "no leader is known to this node")
+			return nil, cluster.ErrNoQuorum.Because("no leader is known to this node")
 		}
 		return joinReply{Leader: leader.Node, Endpoint: leader.Endpoint}, nil
 	}
@@ -76,14 +76,14 @@ func (r *Registrar) handleJoin(ctx context.Context, from transport.Peer, body []
 	case stepListen:
 		return r.listens(v, node)
 	}
-	return nil, raftnode.ErrMalformed.Wrap(nil, "unknown join step %d", req.Step)
+	return nil, raftnode.ErrMalformed.Because("unknown join step %d", req.Step)
 }
 
 // redeem admits the node as a Joining learner. Repeating it with the same
 // certificate is harmless until the node is Active.
 func (r *Registrar) redeem(ctx context.Context, from transport.Peer, node fsm.NodeID, req joinRequest) (any, error) {
 	if !r.joins.allow(source(from)) {
-		return nil, ErrTooManyJoins.Wrap(nil, "more than %d attempts a minute from node %s, or %d in all", joinsPerSource, node, joinsInAll)
+		return nil, ErrTooManyJoins.Because("more than %d attempts a minute from node %s, or %d in all", joinsPerSource, node, joinsInAll)
 	}
 	reply, err := r.admit(ctx, from, node, req)
 	r.audit(ctx, "node "+node.String(), "cluster.join", node.String(), req.Member.Name, err)
@@ -153,9 +153,9 @@ func (r *Registrar) listens(v cluster.View, node fsm.NodeID) (any, error) {
 	m, known := v.Member(node)
 	switch {
 	case !known:
-		return nil, ErrNotMember.Wrap(nil, "node %s has not joined", node)
+		return nil, ErrNotMember.Because("node %s has not joined", node)
 	case m.State != fsm.Joining && m.Role != fsm.Observer: // an observer never holds data
-		return nil, ErrAlreadyMember.Wrap(nil, "node %s is a member already (%s %s), but holds no data", label(m), m.State, m.Role)
+		return nil, ErrAlreadyMember.Because("node %s is a member already (%s %s), but holds no data", label(m), m.State, m.Role)
 	}
 	select {
 	case r.poke <- struct{}{}:

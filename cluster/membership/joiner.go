@@ -92,7 +92,7 @@ func (j *Joiner) look(ctx context.Context, seed string) error {
 		case peer.Node() == j.Member.Node:
 			return nil
 		case err == nil && reply.View.Initialised():
-			return ErrClusterExists.Wrap(nil, "seed %s (node %s) belongs to cluster %s", seed, peer.Node(), reply.View.ClusterID)
+			return ErrClusterExists.Because("seed %s (node %s) belongs to cluster %s", seed, peer.Node(), reply.View.ClusterID)
 		case !errors.Is(err, &transport.Error{Code: transport.CodeStarting}):
 			return nil
 		}
@@ -151,7 +151,7 @@ func verdict(err error) bool {
 // those that answered, but for this node itself, may yet admit it.
 func (j *Joiner) askAny(ctx context.Context, req joinRequest) (fsm.View, error) {
 	var refused, hope error
-	last := error(ErrNoSeed.Wrap(nil, "no seed is configured"))
+	last := error(ErrNoSeed.Because("no seed is configured"))
 	for _, seed := range j.Seeds {
 		v, answered, err := j.ask(ctx, seed, req)
 		switch {
@@ -191,5 +191,5 @@ func (j *Joiner) ask(ctx context.Context, addr string, req joinRequest) (_ fsm.V
 		}
 		addr = string(reply.Endpoint)
 	}
-	return fsm.View{}, answered, cluster.ErrNotLeader.Wrap(nil, "the members do not agree on a leader yet")
+	return fsm.View{}, answered, cluster.ErrNotLeader.Because("the members do not agree on a leader yet")
 }

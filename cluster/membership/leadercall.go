@@ -83,7 +83,7 @@ func (c *LeaderCall[Req, Resp]) attempt(ctx context.Context, req Req) (resp Resp
 	leader := c.engine.View().KnownLeader
 	switch {
 	case leader.IsZero() || c.control == nil:
-		return resp, cluster.ErrNoQuorum.Wrap(nil, "no leader is known to this node")
+		return resp, cluster.ErrNoQuorum.Because("no leader is known to this node")
 	case leader == c.engine.Self().Node:
 		return resp, cluster.ErrNotLeader // its barrier has not passed yet
 	}
@@ -121,7 +121,7 @@ func (c *LeaderCall[Req, Resp]) awaitOtherLeader(ctx context.Context, leader fsm
 
 func (c *LeaderCall[Req, Resp]) handle(ctx context.Context, from transport.Peer, body []byte) (any, error) {
 	if _, member := c.engine.View().Member(from.Node()); !member {
-		return nil, ErrNotMember.Wrap(nil, "%s is not a member", from.Subject)
+		return nil, ErrNotMember.Because("%s is not a member", from.Subject)
 	}
 	var req Req
 	if err := raftnode.DecodeRequest(body, &req); err != nil {

@@ -47,7 +47,7 @@ func (r *Registrar) handleObserve(ctx context.Context, from transport.Peer, body
 	}
 	old, member := v.Member(from.Node())
 	if !member || old.Role != fsm.Observer {
-		return nil, ErrNotMember.Wrap(nil, "%s is not an observer", from.Subject)
+		return nil, ErrNotMember.Because("%s is not an observer", from.Subject)
 	}
 	if req.Announced && old.Incarnation != from.Hello.Incarnation {
 		return nil, raftnode.ErrSuperseded

@@ -53,7 +53,7 @@ func CaughtUp(p Progress) error {
 	if why == nil {
 		return nil
 	}
-	return ErrNotReady.Wrap(nil, "node %s is not ready: %s", label(p.Member), strings.Join(why, "; "))
+	return ErrNotReady.Because("node %s is not ready: %s", label(p.Member), strings.Join(why, "; "))
 }
 
 // CanPromote returns nil when the member may become a voter now.
@@ -61,11 +61,11 @@ func CanPromote(p Progress, protocol fsm.VersionRange) error {
 	m := p.Member
 	switch {
 	case m.Role != fsm.Learner:
-		return ErrNotReady.Wrap(nil, "node %s is a %s; only a Learner is promoted", label(m), m.Role)
+		return ErrNotReady.Because("node %s is a %s; only a Learner is promoted", label(m), m.Role)
 	case m.State != fsm.Active:
-		return ErrNotReady.Wrap(nil, "node %s is %s; only an Active learner is promoted", label(m), m.State)
+		return ErrNotReady.Because("node %s is %s; only an Active learner is promoted", label(m), m.State)
 	case m.Protocol.Max < protocol.Min || m.Protocol.Min > protocol.Max:
-		return ErrNotReady.Wrap(nil, "node %s speaks protocol %d to %d, this node %d to %d", label(m), m.Protocol.Min, m.Protocol.Max, protocol.Min, protocol.Max)
+		return ErrNotReady.Because("node %s speaks protocol %d to %d, this node %d to %d", label(m), m.Protocol.Min, m.Protocol.Max, protocol.Min, protocol.Max)
 	}
 	return CaughtUp(p)
 }

@@ -134,7 +134,7 @@ func (r *Registrar) add(ctx context.Context, req AddRequest, actor string) (Adde
 	case len(req.Name) > fsm.MaxName:
 		return Added{}, access.ErrBadRequest.Because("name: %d bytes, at most %d", len(req.Name), fsm.MaxName)
 	case req.Node.IsZero():
-		return Added{}, ErrNoMember.Wrap(nil, "the node id is missing: `forgeyard pki issue node` prints it")
+		return Added{}, ErrNoMember.Because("the node id is missing: `forgeyard pki issue node` prints it")
 	}
 	if err := admissible(v.View, req.Node); err != nil {
 		return Added{}, err
@@ -162,10 +162,10 @@ func (r *Registrar) add(ctx context.Context, req AddRequest, actor string) (Adde
 // admissible refuses ids that may not join: removed ones for ever, members that finished joining.
 func admissible(v fsm.View, node fsm.NodeID) error {
 	if v.Tombstoned(node) {
-		return ErrRemoved.Wrap(nil, "node %s was removed from the cluster and may never return", node)
+		return ErrRemoved.Because("node %s was removed from the cluster and may never return", node)
 	}
 	if m, known := v.Member(node); known && m.State != fsm.Joining {
-		return ErrAlreadyMember.Wrap(nil, "node %s is a member already (%s %s)", label(m), m.State, m.Role)
+		return ErrAlreadyMember.Because("node %s is a member already (%s %s)", label(m), m.State, m.Role)
 	}
 	return nil
 }

@@ -12,7 +12,7 @@ import (
 // only member whose id or name begins with it. ErrNoMember otherwise.
 func Resolve(v fsm.View, ref string) (fsm.Member, error) {
 	if ref == "" {
-		return fsm.Member{}, ErrNoMember.Wrap(nil, "no member was named")
+		return fsm.Member{}, ErrNoMember.Because("no member was named")
 	}
 	exact := func(m fsm.Member) bool { return m.Name == ref || strings.EqualFold(m.Node.String(), ref) }
 	prefix := func(m fsm.Member) bool {
@@ -31,7 +31,7 @@ func Resolve(v fsm.View, ref string) (fsm.Member, error) {
 		case 1:
 			return found[0], nil
 		}
-		return fsm.Member{}, ErrNoMember.Wrap(nil, "%q means %d members, among them %s and %s", ref, len(found), found[0].Node, found[1].Node)
+		return fsm.Member{}, ErrNoMember.Because("%q means %d members, among them %s and %s", ref, len(found), found[0].Node, found[1].Node)
 	}
-	return fsm.Member{}, ErrNoMember.Wrap(nil, "%q names no member", ref)
+	return fsm.Member{}, ErrNoMember.Because("%q names no member", ref)
 }

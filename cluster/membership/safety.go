@@ -55,9 +55,9 @@ func (v Verdict) Err() error {
 	if v.Allowed {
 		return nil
 	}
-	e := ErrUnsafe.Wrap(nil, "%s", v.Reason)
+	e := ErrUnsafe.Because("%s", v.Reason)
 	if v.Hint != "" {
-		e.Hint = v.Hint
+		return e.Hinted("%s", v.Hint)
 	}
 	return e
 }

@@ -53,7 +53,7 @@ func (t Token) hash() ([sha256.Size]byte, error) {
 	text = strings.TrimSuffix(text, observerSuffix)
 	secret, err := base64.RawURLEncoding.Strict().DecodeString(text)
 	if !ok || err != nil || len(secret) != 32 || len(text) != base64.RawURLEncoding.EncodedLen(32) { // it passes over line ends
-		return [sha256.Size]byte{}, ErrToken.Wrap(nil, "the text is not a join token")
+		return [sha256.Size]byte{}, ErrToken.Because("the text is not a join token")
 	}
 	if t.observer() {
 		secret = append(secret, observerSuffix...)

@@ -37,7 +37,7 @@ func (a *Admission) TrustPeer(node fsm.NodeID) (Trusted, error) {
 	if e := a.engine.Load(); e != nil {
 		v := e.knowledge.View()
 		if v.Tombstoned(node) {
-			return out, ErrRemoved.Wrap(nil, "node %s was removed from the cluster and may never return", node)
+			return out, ErrRemoved.Because("node %s was removed from the cluster and may never return", node)
 		}
 		if _, out.Already = v.Member(node); out.Already {
 			return out, nil

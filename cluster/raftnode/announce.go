@@ -25,7 +25,7 @@ func (n *Node) announceLoop() {
 		m, member := v.Member(n.cfg.Self.Node)
 		current := member && m.Incarnation == n.cfg.Self.Incarnation
 		if announced && member && !current {
-			e := ErrSuperseded.Wrap(nil, "incarnation %s took over from %s", m.Incarnation, n.cfg.Self.Incarnation)
+			e := ErrSuperseded.Because("incarnation %s took over from %s", m.Incarnation, n.cfg.Self.Incarnation)
 			n.fail(e)
 			n.cfg.Exit(ExitSuperseded, e.Error())
 			return

@@ -100,7 +100,7 @@ func (n *Node) handleTestify(_ context.Context, from transport.Peer, body []byte
 		return nil, err
 	}
 	if !slices.Contains(n.Suffrage().Voters, voter) {
-		return nil, ErrNotPermitted.Wrap(nil, "node %s has no vote", voter)
+		return nil, ErrNotPermitted.Because("node %s has no vote", voter)
 	}
 	return n.early.Testify(), nil
 }

@@ -86,7 +86,7 @@ func (n *Node) handlePropose(ctx context.Context, from transport.Peer, body []by
 		return nil, ErrNotPermitted.Wrap(err, "node %s sent a proposal this build cannot read", member)
 	}
 	if !forwardable(p.Command, cluster.Identity{Node: member, Incarnation: from.Hello.Incarnation}) {
-		return nil, ErrNotPermitted.Wrap(nil, "node %s may not propose %T here", member, p.Command)
+		return nil, ErrNotPermitted.Because("node %s may not propose %T here", member, p.Command)
 	}
 	if err := n.usable(); err != nil {
 		return nil, err
@@ -131,7 +131,7 @@ func forwardable(c fsm.Command, who cluster.Identity) bool {
 // committed view or the library's configuration says whether it belongs.
 func (n *Node) sender(from transport.Peer) (fsm.NodeID, error) {
 	if from.Subject.Kind != pki.KindNode || from.Subject.Cluster != n.cfg.Self.Cluster {
-		return fsm.NodeID{}, ErrNotPermitted.Wrap(nil, "%s is not a node of this cluster", from.Subject)
+		return fsm.NodeID{}, ErrNotPermitted.Because("%s is not a node of this cluster", from.Subject)
 	}
 	id, err := fsm.ParseNodeID(from.Subject.ID)
 	if err != nil {
@@ -141,11 +141,11 @@ func (n *Node) sender(from transport.Peer) (fsm.NodeID, error) {
 	m, member := v.Member(id)
 	switch {
 	case v.Tombstoned(id):
-		return fsm.NodeID{}, ErrNotPermitted.Wrap(nil, "node %s was removed", id)
+		return fsm.NodeID{}, ErrNotPermitted.Because("node %s was removed", id)
 	case member && m.Role == fsm.Observer:
-		return fsm.NodeID{}, ErrNotPermitted.Wrap(nil, "node %s is an observer", id)
+		return fsm.NodeID{}, ErrNotPermitted.Because("node %s is an observer", id)
 	case !member && !n.Suffrage().Contains(id):
-		return fsm.NodeID{}, ErrNotPermitted.Wrap(nil, "node %s is not a member", id)
+		return fsm.NodeID{}, ErrNotPermitted.Because("node %s is not a member", id)
 	}
 	return id, nil
 }

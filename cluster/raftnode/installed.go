@@ -79,7 +79,7 @@ func (*installedLog) IsMonotonic() bool { return true }
 // not there: one answer that is lost, and the follower would be sent the snapshot again.
 func (l *installedLog) GetLog(index uint64, entry *raft.Log) error {
 	if l.kept.Swap(false) {
-		l.stuck(cluster.ErrStoreFailed.Wrap(nil, "a snapshot was installed of what the log has; a new start reads anew who votes by that log"))
+		l.stuck(cluster.ErrStoreFailed.Because("a snapshot was installed of what the log has; a new start reads anew who votes by that log"))
 	}
 	if left := l.left.Load(); left != nil && index <= left.high {
 		return raft.ErrLogNotFound

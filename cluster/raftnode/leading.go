@@ -171,7 +171,7 @@ func (n *Node) StepDown(ctx context.Context, reason string) error {
 // TransferTo hands leadership to one voter. Leader only.
 func (n *Node) TransferTo(ctx context.Context, to fsm.NodeID) error {
 	if !slices.Contains(n.Suffrage().Voters, to) { // the library does not check this
-		return ErrConfigurationMoved.Wrap(nil, "node %s has no vote", to)
+		return ErrConfigurationMoved.Because("node %s has no vote", to)
 	}
 	ctx, cancel := bounded(ctx)
 	defer cancel()
@@ -187,7 +187,7 @@ func (n *Node) heir() bool { return len(n.Suffrage().Voters) > 1 }
 func (n *Node) transfer(ctx context.Context, request func() raft.Future) error {
 	now := n.cfg.Now()
 	if max(n.log.logWrite.lasts(now), n.log.stableWrite.lasts(now)) > n.cfg.Timers.HeartbeatTimeout {
-		return ErrStoreStalled.Wrap(nil, "leadership cannot be handed over")
+		return ErrStoreStalled.Because("leadership cannot be handed over")
 	}
 	err := n.await(ctx, func() error { return n.answer(request()) })
 	switch {

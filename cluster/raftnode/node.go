@@ -254,7 +254,7 @@ func (n *Node) shutdown() error {
 		return err
 	case <-time.After(closeBound):
 		close(late)
-		return ErrStoreStalled.Wrap(nil, "the engine did not stop within %s", closeBound)
+		return ErrStoreStalled.Because("the engine did not stop within %s", closeBound)
 	}
 }
 

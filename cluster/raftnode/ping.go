@@ -159,7 +159,7 @@ func (n *Node) handlePing(_ context.Context, from transport.Peer, body []byte) (
 		return nil, err
 	}
 	if req.Report.Node != member || req.Report.Incarnation != from.Hello.Incarnation {
-		return nil, ErrNotPermitted.Wrap(nil, "node %s reported the health of node %s", member, req.Report.Node)
+		return nil, ErrNotPermitted.Because("node %s reported the health of node %s", member, req.Report.Node)
 	}
 	if _, leads := n.Leadership(); !leads {
 		return nil, cluster.ErrNotLeader

@@ -95,7 +95,7 @@ func (n *Node) attempt(ctx context.Context, c fsm.Command, data []byte) (cluster
 	case !forwardable(c, n.cfg.Self):
 		return cluster.Commit{}, cluster.ErrNotLeader
 	case !known:
-		return cluster.Commit{}, cluster.ErrNoQuorum.Wrap(nil, "no leader is known to this node")
+		return cluster.Commit{}, cluster.ErrNoQuorum.Because("no leader is known to this node")
 	case leader == n.cfg.Self.Node:
 		return cluster.Commit{}, cluster.ErrNotLeader
 	}
@@ -150,7 +150,7 @@ func (n *Node) LinearizableView(ctx context.Context) (cluster.View, error) {
 	}
 	if _, leads := n.Leadership(); !leads {
 		if _, known := n.leader(); !known {
-			return cluster.View{}, cluster.ErrNoQuorum.Wrap(nil, "no leader is known to this node")
+			return cluster.View{}, cluster.ErrNoQuorum.Because("no leader is known to this node")
 		}
 		return cluster.View{}, cluster.ErrNotLeader
 	}
@@ -177,7 +177,7 @@ func (n *Node) usable() error {
 		return e
 	}
 	if n.observed.Load() != nil {
-		return ErrNotPermitted.Wrap(nil, "this node is an observer; ask a voter")
+		return ErrNotPermitted.Because("this node is an observer; ask a voter")
 	}
 	return nil
 }

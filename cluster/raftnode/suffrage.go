@@ -63,7 +63,7 @@ func (n *Node) LastIndex() uint64 { return n.raft.LastIndex() }
 func (n *Node) AddNonvoter(ctx context.Context, node fsm.NodeID) error {
 	m, member := n.machine.current().Member(node)
 	if !member || m.Role == fsm.Observer {
-		return ErrConfigurationMoved.Wrap(nil, "node %s is not admitted to consensus", node)
+		return ErrConfigurationMoved.Because("node %s is not admitted to consensus", node)
 	}
 	if n.Suffrage().Contains(node) {
 		return n.underWay(ctx, func(s Suffrage) bool { return s.Contains(node) })
@@ -78,14 +78,14 @@ func (n *Node) AddNonvoter(ctx context.Context, node fsm.NodeID) error {
 func (n *Node) AddVoter(ctx context.Context, node fsm.NodeID) error {
 	m, member := n.machine.current().Member(node)
 	if !member || m.Role != fsm.Voter {
-		return ErrConfigurationMoved.Wrap(nil, "node %s is not promoted", node)
+		return ErrConfigurationMoved.Because("node %s is not promoted", node)
 	}
 	s := n.Suffrage()
 	switch {
 	case slices.Contains(s.Voters, node):
 		return n.underWay(ctx, func(s Suffrage) bool { return slices.Contains(s.Voters, node) })
 	case !slices.Contains(s.Nonvoters, node):
-		return ErrConfigurationMoved.Wrap(nil, "node %s does not receive the log", node)
+		return ErrConfigurationMoved.Because("node %s does not receive the log", node)
 	}
 	return n.change(ctx, fsm.NodeID{}, func(prev uint64, wait time.Duration) raft.IndexFuture {
 		return n.raft.AddVoter(serverID(node), serverAddress(node), prev, wait)
@@ -99,7 +99,7 @@ func (n *Node) AddVoter(ctx context.Context, node fsm.NodeID) error {
 // MembershipConflict when a voter that stays has not stored the previous change.
 func (n *Node) RemoveServer(ctx context.Context, node fsm.NodeID) error {
 	if node == n.cfg.Self.Node {
-		return ErrConfigurationMoved.Wrap(nil, "node %s leads; another one has to remove it", node)
+		return ErrConfigurationMoved.Because("node %s leads; another one has to remove it", node)
 	}
 	if !n.Suffrage().Contains(node) {
 		return n.underWay(ctx, func(s Suffrage) bool { return !s.Contains(node) })
@@ -201,7 +201,7 @@ func (n *Node) settled(leaving fsm.NodeID) error {
 	prev := n.machine.configuredAt()
 	if prev == 0 {
 		// The library takes 0 for "do not check".
-		return ErrConfigurationMoved.Wrap(nil, "the committed configuration is not known here yet")
+		return ErrConfigurationMoved.Because("the committed configuration is not known here yet")
 	}
 	match := map[fsm.NodeID]uint64{n.cfg.Self.Node: n.raft.LastIndex()}
 	for _, p := range n.cfg.Transport.Peers() {
@@ -210,7 +210,7 @@ func (n *Node) settled(leaving fsm.NodeID) error {
 	view := n.machine.current()
 	for _, v := range n.Suffrage().Voters {
 		if m, _ := view.Member(v); v != leaving && (leaving.IsZero() || m.State != fsm.Leaving) && match[v] < prev {
-			return ErrConfigurationMoved.Wrap(nil, "voter %s is not known to have stored the previous change (entry %d, it has %d)", v, prev, match[v])
+			return ErrConfigurationMoved.Because("voter %s is not known to have stored the previous change (entry %d, it has %d)", v, prev, match[v])
 		}
 	}
 	return nil

@@ -82,19 +82,19 @@ func (t Timers) validate() error {
 		{"heartbeat timeout", t.HeartbeatTimeout}, {"election timeout", t.ElectionTimeout}, {"leader lease timeout", t.LeaderLeaseTimeout},
 	} {
 		if x.value < minTimer || x.value > maxTimer {
-			return ErrTimers.Wrap(nil, "%s is %s, outside %s to %s", x.name, x.value, minTimer, maxTimer)
+			return ErrTimers.Because("%s is %s, outside %s to %s", x.name, x.value, minTimer, maxTimer)
 		}
 	}
 	switch {
 	case t.CommitTimeout < time.Millisecond || t.CommitTimeout > t.HeartbeatTimeout:
-		return ErrTimers.Wrap(nil, "commit timeout %s is outside 1ms to the heartbeat timeout %s", t.CommitTimeout, t.HeartbeatTimeout)
+		return ErrTimers.Because("commit timeout %s is outside 1ms to the heartbeat timeout %s", t.CommitTimeout, t.HeartbeatTimeout)
 	case t.ElectionTimeout < t.HeartbeatTimeout:
-		return ErrTimers.Wrap(nil, "election timeout %s is below heartbeat timeout %s", t.ElectionTimeout, t.HeartbeatTimeout)
+		return ErrTimers.Because("election timeout %s is below heartbeat timeout %s", t.ElectionTimeout, t.HeartbeatTimeout)
 	case t.LeaderLeaseTimeout > t.HeartbeatTimeout:
-		return ErrTimers.Wrap(nil, "leader lease timeout %s is above heartbeat timeout %s", t.LeaderLeaseTimeout, t.HeartbeatTimeout)
+		return ErrTimers.Because("leader lease timeout %s is above heartbeat timeout %s", t.LeaderLeaseTimeout, t.HeartbeatTimeout)
 	case t.LeaderLeaseTimeout < t.HeartbeatTimeout/4:
 		// Heartbeats leave every HeartbeatTimeout/10 at best; below a quarter two lost ones depose the leader.
-		return ErrTimers.Wrap(nil, "leader lease timeout %s is below a quarter of heartbeat timeout %s", t.LeaderLeaseTimeout, t.HeartbeatTimeout)
+		return ErrTimers.Because("leader lease timeout %s is below a quarter of heartbeat timeout %s", t.LeaderLeaseTimeout, t.HeartbeatTimeout)
 	}
 	return nil
 }

@@ -39,18 +39,18 @@ func (n *Node) watch() {
 		}
 		now := n.cfg.Now()
 		if d := max(entry.look(now, 2*interval), vote.look(now, 2*interval), other.look(now, 2*interval)); d > n.cfg.StallLimit {
-			n.end(ExitStorage, ErrStoreStalled.Wrap(nil, "a write has been outstanding for %s", d.Round(time.Millisecond)))
+			n.end(ExitStorage, ErrStoreStalled.Because("a write has been outstanding for %s", d.Round(time.Millisecond)))
 			return
 		}
 		if d := n.handoverStuck(&handover, now, 2*interval); d > n.handoverLimit() {
-			n.end(ExitHung, ErrHandoverStuck.Wrap(nil, "proposals have been refused for %s", d.Round(time.Millisecond)))
+			n.end(ExitHung, ErrHandoverStuck.Because("proposals have been refused for %s", d.Round(time.Millisecond)))
 			return
 		}
 		d := apply.look(now, 2*interval)
 		if d <= n.cfg.StallLimit {
 			continue
 		}
-		e := ErrApplyStalled.Wrap(nil, "the state machine has not answered for %s", d.Round(time.Millisecond))
+		e := ErrApplyStalled.Because("the state machine has not answered for %s", d.Round(time.Millisecond))
 		n.fail(e)
 		switch {
 		case n.raft.State() != raft.Leader:

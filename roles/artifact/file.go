@@ -204,7 +204,7 @@ func (s *fileStore) find(ctx context.Context, d Digest) (*os.File, Blob, error) 
 		if gone := s.mounted(); gone != nil {
 			return nil, Blob{}, gone
 		}
-		return nil, Blob{}, ErrMissing.Wrap(nil, "the artifact store has no blob %s", d)
+		return nil, Blob{}, ErrMissing.Because("the artifact store has no blob %s", d)
 	}
 	if err != nil {
 		return nil, Blob{}, explainFile(err)

@@ -22,7 +22,7 @@ func (s *fileStore) claim(ctx context.Context) error {
 		return err
 	}
 	if _, err := os.Stat(filepath.Join(s.dir, "blobs")); err == nil {
-		return ErrOtherCluster.Wrap(nil, "%s holds blobs but no marker of the cluster that owns them", s.dir)
+		return ErrOtherCluster.Because("%s holds blobs but no marker of the cluster that owns them", s.dir)
 	}
 	if err := mayClaim(ctx, s.site); err != nil {
 		return err
@@ -48,7 +48,7 @@ func (s *fileStore) checkMarker() error {
 		return explainFile(err)
 	}
 	if other := strings.TrimSpace(string(b)); other != s.owner.String() {
-		return ErrOtherCluster.Wrap(nil, "the artifact store %s belongs to cluster %.40q", s.dir, other)
+		return ErrOtherCluster.Because("the artifact store %s belongs to cluster %.40q", s.dir, other)
 	}
 	for _, dir := range []string{s.tmp(), s.trash(), s.blobs()} {
 		if err := os.MkdirAll(dir, 0o700); err != nil {

@@ -89,7 +89,7 @@ func (l *Logs) chunk(ctx context.Context, c chunk) ([]byte, error) {
 		return nil, ErrCorrupt.Wrap(err, "the log chunk %s cannot be decompressed", d)
 	}
 	if len(raw) != c.length {
-		return nil, ErrCorrupt.Wrap(nil, "the log chunk %s has %d bytes, not the recorded %d", d, len(raw), c.length)
+		return nil, ErrCorrupt.Because("the log chunk %s has %d bytes, not the recorded %d", d, len(raw), c.length)
 	}
 	return raw, nil
 }

@@ -98,7 +98,7 @@ func (l *Logs) Append(ctx context.Context, at Place, raw []byte) (end int64, err
 		}
 		start, part = s.end, raw[skip:]
 	}
-	return 0, ErrUnavailable.Wrap(nil, "the log of lease %s is being appended to by others", at.Lease)
+	return 0, ErrUnavailable.Because("the log of lease %s is being appended to by others", at.Lease)
 }
 
 // append puts the bytes into the store first: a row never names a blob that is not there.

@@ -73,15 +73,15 @@ func Open(ctx context.Context, rawURL string, cluster fsm.ClusterID, opts Option
 func open(rawURL string, cluster fsm.ClusterID, opts Options) (Store, error) {
 	u, err := url.Parse(rawURL)
 	if err != nil {
-		return nil, ErrURL.Wrap(nil, "the artifact store's URL is malformed") // its text may hold a secret
+		return nil, ErrURL.Because("the artifact store's URL is malformed") // its text may hold a secret
 	}
 	if u.User != nil {
-		return nil, ErrURL.Wrap(nil, "the artifact store's URL must not hold credentials")
+		return nil, ErrURL.Because("the artifact store's URL must not hold credentials")
 	}
 	switch u.Scheme {
 	case "file":
 		if u.Host != "" || !filepath.IsAbs(u.Path) || u.RawQuery != "" {
-			return nil, ErrURL.Wrap(nil, "a file store's URL is file:// and an absolute directory, nothing else")
+			return nil, ErrURL.Because("a file store's URL is file:// and an absolute directory, nothing else")
 		}
 		s := openFile(filepath.Clean(u.Path), cluster)
 		s.site = opts.Site
@@ -89,7 +89,7 @@ func open(rawURL string, cluster fsm.ClusterID, opts Options) (Store, error) {
 	case "s3":
 		return openS3(u, cluster, opts)
 	}
-	return nil, ErrURL.Wrap(nil, "the artifact store's URL is of neither kind: file:///directory or s3://bucket")
+	return nil, ErrURL.Because("the artifact store's URL is of neither kind: file:///directory or s3://bucket")
 }
 
 // admission lets calls through once the store was seen to belong to this

@@ -115,7 +115,7 @@ func (s *s3Store) Put(ctx context.Context, r io.Reader, want Want) (Blob, error)
 		return Blob{}, explainS3(err)
 	}
 	if info.Size != in.size {
-		return Blob{}, errors.Join(ErrUnavailable.Wrap(nil, "the artifact store kept %d of %d bytes", info.Size, in.size), s.remove(ctx, key))
+		return Blob{}, errors.Join(ErrUnavailable.Because("the artifact store kept %d of %d bytes", info.Size, in.size), s.remove(ctx, key))
 	}
 	return Blob{Digest: d, Size: in.size, Modified: info.LastModified}, nil
 }
@@ -185,14 +185,14 @@ func (s *s3Store) Get(ctx context.Context, d Digest) (io.ReadCloser, int64, erro
 		}
 		return verify(body, Blob{Digest: d, Size: info.Size}, explainS3), info.Size, nil
 	}
-	return nil, 0, ErrMissing.Wrap(nil, "the artifact store has no blob %s", d)
+	return nil, 0, ErrMissing.Because("the artifact store has no blob %s", d)
 }
 
 // Stat: see Store.
 func (s *s3Store) Stat(ctx context.Context, d Digest) (Blob, error) {
 	c, found, err := s.newest(ctx, d)
 	if err == nil && !found {
-		err = ErrMissing.Wrap(nil, "the artifact store has no blob %s", d)
+		err = ErrMissing.Because("the artifact store has no blob %s", d)
 	}
 	return c.Blob, err
 }

@@ -37,12 +37,12 @@ func openS3(u *url.URL, owner fsm.ClusterID, opts Options) (*s3Store, error) {
 		switch k {
 		case "endpoint", "region", "insecure":
 		default:
-			return nil, ErrURL.Wrap(nil, "an s3 store's URL has the parameters endpoint, region and insecure, no others")
+			return nil, ErrURL.Because("an s3 store's URL has the parameters endpoint, region and insecure, no others")
 		}
 	}
 	insecure := q.Get("insecure")
 	if u.Host == "" || insecure != "" && insecure != "true" && insecure != "false" {
-		return nil, ErrURL.Wrap(nil, "an s3 store's URL is s3://bucket/prefix?endpoint=host:port&region=name&insecure=true|false")
+		return nil, ErrURL.Because("an s3 store's URL is s3://bucket/prefix?endpoint=host:port&region=name&insecure=true|false")
 	}
 	endpoint := q.Get("endpoint")
 	if endpoint == "" {
@@ -55,7 +55,7 @@ func openS3(u *url.URL, owner fsm.ClusterID, opts Options) (*s3Store, error) {
 		MaxRetries: s3Retries, BucketLookup: minio.BucketLookupAuto,
 	})
 	if err != nil {
-		return nil, ErrURL.Wrap(nil, "the endpoint of the s3 store's URL is no host:port") // the library repeats it
+		return nil, ErrURL.Because("the endpoint of the s3 store's URL is no host:port") // the library repeats it
 	}
 	prefix := strings.Trim(u.Path, "/")
 	if prefix != "" {
@@ -144,7 +144,7 @@ func (s *s3Store) claim(ctx context.Context) error {
 		if o.Err != nil {
 			return explainS3(o.Err)
 		}
-		return ErrOtherCluster.Wrap(nil, "bucket %s holds blobs under %q but no marker of the cluster that owns them", s.bucket, s.prefix)
+		return ErrOtherCluster.Because("bucket %s holds blobs under %q but no marker of the cluster that owns them", s.bucket, s.prefix)
 	}
 	if err := mayClaim(ctx, s.site); err != nil {
 		return err
@@ -179,7 +179,7 @@ func (s *s3Store) checkMarker(ctx context.Context) error {
 		return explainS3(err)
 	}
 	if other := strings.TrimSpace(string(b)); other != s.owner.String() {
-		return ErrOtherCluster.Wrap(nil, "bucket %s belongs under %q to cluster %.40q", s.bucket, s.prefix, other)
+		return ErrOtherCluster.Because("bucket %s belongs under %q to cluster %.40q", s.bucket, s.prefix, other)
 	}
 	return nil
 }

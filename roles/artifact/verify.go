@@ -85,7 +85,7 @@ func (v *verifier) Read(p []byte) (int, error) {
 	switch {
 	case errors.Is(err, io.EOF):
 		if Digest(v.hash.Sum(nil)) != v.digest {
-			return n, ErrCorrupt.Wrap(nil, "blob %s is damaged: its %d bytes have another digest", v.digest, v.read)
+			return n, ErrCorrupt.Because("blob %s is damaged: its %d bytes have another digest", v.digest, v.read)
 		}
 	case err != nil:
 		return n, v.explain(err)
@@ -106,7 +106,7 @@ func ReadAll(ctx context.Context, s Store, d Digest, limit int64) ([]byte, error
 	b := make([]byte, 0, size+1) // one more, so that the last Read finds the end without growing
 	for {
 		if len(b) == cap(b) {
-			return nil, ErrCorrupt.Wrap(nil, "blob %s is damaged: it has more than its %d bytes", d, size)
+			return nil, ErrCorrupt.Because("blob %s is damaged: it has more than its %d bytes", d, size)
 		}
 		n, err := r.Read(b[len(b):cap(b)])
 		b = b[:len(b)+n]

@@ -196,15 +196,15 @@ func (s *Store) checkDatabase(ctx context.Context, c *pgx.Conn) (pid uint32, err
 		err = ErrDSN.Wrap(err, "the user %q may not use the database %q", c.Config().User, database)
 	case err != nil:
 	case mighty:
-		err = ErrAppPrivileges.Wrap(nil, "the user %q may change the schema", user)
+		err = ErrAppPrivileges.Because("the user %q may change the schema", user)
 	case owner == nil:
-		err = ErrNotMigrated.Wrap(nil, "the database %q was migrated but belongs to no cluster yet", database)
+		err = ErrNotMigrated.Because("the database %q was migrated but belongs to no cluster yet", database)
 	case *owner != s.cfg.Cluster.String():
-		err = ErrOtherCluster.Wrap(nil, "the database %q belongs to cluster %s, this node to %s", database, *owner, s.cfg.Cluster)
+		err = ErrOtherCluster.Because("the database %q belongs to cluster %s, this node to %s", database, *owner, s.cfg.Cluster)
 	case !witnessed && s.cfg.Witness != nil:
-		err = ErrNotMigrated.Wrap(nil, "the database %q lacks the migrations of this build", database)
+		err = ErrNotMigrated.Because("the database %q lacks the migrations of this build", database)
 	case !endable:
-		err = ErrOwnerPrivileges.Wrap(nil, "a takeover could not end the sessions of an old owner; as an administrator run: GRANT %s TO %s",
+		err = ErrOwnerPrivileges.Because("a takeover could not end the sessions of an old owner; as an administrator run: GRANT %s TO %s",
 			pgx.Identifier{user}.Sanitize(), schemaOwner)
 	}
 	return pid, err
@@ -237,7 +237,7 @@ func (s *Store) rejectPooler(ctx context.Context, c *pgx.Conn) error {
 		return err
 	}
 	if before != after {
-		return ErrPooler.Wrap(nil, "the backend changed from %d to %d between two transactions of one session", before, after)
+		return ErrPooler.Because("the backend changed from %d to %d between two transactions of one session", before, after)
 	}
 	return nil
 }
@@ -295,7 +295,7 @@ func (s *Store) claimed(ctx context.Context, claim bool) error {
 		return explain(fmt.Errorf("read whose database this is: %w", err))
 	}
 	if owner != s.cfg.Cluster.String() {
-		return ErrOtherCluster.Wrap(nil, "the database %q belongs to cluster %s, this node to %s", conn.Config().Database, owner, s.cfg.Cluster)
+		return ErrOtherCluster.Because("the database %q belongs to cluster %s, this node to %s", conn.Config().Database, owner, s.cfg.Cluster)
 	}
 	return nil
 }

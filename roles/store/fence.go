@@ -155,7 +155,7 @@ func (s *Store) RaiseFence(ctx context.Context, g cluster.RoleGuard) (err error)
 			return ErrRaiseBlocked.Wrap(err, "")
 		case s.Refusal() != nil:
 			// Not as ErrDatabaseHistory, which would keep the role unassigned even after the right server is back.
-			return ErrUnavailable.Wrap(nil, "%v", s.Refusal())
+			return ErrUnavailable.Because("%v", s.Refusal())
 		case code == "FY004", Classify(err) == NotApplied && !Retryable(err):
 			return err
 		}

@@ -49,18 +49,18 @@ type server struct {
 func (sv server) judge(known Witnessed) error {
 	switch {
 	case sv.System != sv.ClaimedSystem:
-		return ErrDatabaseHistory.Wrap(nil, "this is another PostgreSQL system (%d) than the one that held the cluster's data (%d)", sv.System, sv.ClaimedSystem)
+		return ErrDatabaseHistory.Because("this is another PostgreSQL system (%d) than the one that held the cluster's data (%d)", sv.System, sv.ClaimedSystem)
 	case known.Generation != 0 && sv.Generation > known.Generation:
-		return ErrDatabaseHistory.Wrap(nil, "the database was recovered into generation %d, and this node knows only generation %d", sv.Generation, known.Generation)
+		return ErrDatabaseHistory.Because("the database was recovered into generation %d, and this node knows only generation %d", sv.Generation, known.Generation)
 	case sv.Generation < known.Generation:
-		return ErrCommitsLost.Wrap(nil, "the database is from generation %d, before the recovery into generation %d", sv.Generation, known.Generation)
+		return ErrCommitsLost.Because("the database is from generation %d, before the recovery into generation %d", sv.Generation, known.Generation)
 	case sv.Timeline != sv.ClaimedTimeline && len(known.Values) == 0:
-		return ErrDatabaseHistory.Wrap(nil, "PostgreSQL moved from timeline %d to %d, and this node has no witness to check it by", sv.ClaimedTimeline, sv.Timeline)
+		return ErrDatabaseHistory.Because("PostgreSQL moved from timeline %d to %d, and this node has no witness to check it by", sv.ClaimedTimeline, sv.Timeline)
 	}
 	if has, had, lost := sv.loss(known); lost && has.IsZero() {
-		return ErrCommitsLost.Wrap(nil, "the database lacks acknowledged commits up to %s", had.UTC().Format(time.RFC3339))
+		return ErrCommitsLost.Because("the database lacks acknowledged commits up to %s", had.UTC().Format(time.RFC3339))
 	} else if lost {
-		return ErrCommitsLost.Wrap(nil, "the database lacks about %s of acknowledged commits: it ends at %s, and the fleet saw %s",
+		return ErrCommitsLost.Because("the database lacks about %s of acknowledged commits: it ends at %s, and the fleet saw %s",
 			max(had.Sub(has), 0).Round(100*time.Millisecond), has.UTC().Format(time.RFC3339), had.UTC().Format(time.RFC3339))
 	}
 	return nil
@@ -211,7 +211,7 @@ func (s *Store) committed() {
 // may rest on a commit that was never acknowledged, so it reconciles under a new epoch.
 func (s *Store) failedOver(role fsm.Role) error {
 	if on, ok := s.history.raisedOn.Load(role); ok && on != s.history.timeline.Load() {
-		return cluster.ErrFenced.Wrap(nil, "PostgreSQL has failed over since the fence was raised")
+		return cluster.ErrFenced.Because("PostgreSQL has failed over since the fence was raised")
 	}
 	return nil
 }

@@ -39,7 +39,7 @@ type Authorities struct {
 func ParseAuthorities(caPEM []byte) (*Authorities, error) {
 	certs, err := decodeCerts(caPEM)
 	if err != nil {
-		return nil, ErrFiles.with(err, "the authorities")
+		return nil, ErrFiles.Wrap(err, "the authorities")
 	}
 	a := &Authorities{roots: x509.NewCertPool()}
 	for _, c := range certs {
@@ -48,7 +48,7 @@ func ParseAuthorities(caPEM []byte) (*Authorities, error) {
 			return nil, err
 		}
 		if !a.cluster.IsZero() && id != a.cluster {
-			return nil, ErrCluster.with(nil, "the authorities are of clusters %s and %s", a.cluster, id)
+			return nil, ErrCluster.Because("the authorities are of clusters %s and %s", a.cluster, id)
 		}
 		a.cluster = id
 		a.roots.AddCert(c)
@@ -59,11 +59,11 @@ func ParseAuthorities(caPEM []byte) (*Authorities, error) {
 // clusterOf reads whose authority a certificate is.
 func clusterOf(c *x509.Certificate) (fsm.ClusterID, error) {
 	if !c.IsCA || len(c.URIs) != 1 || c.URIs[0].Scheme != uriScheme {
-		return fsm.ClusterID{}, ErrFiles.with(nil, "the certificate is not the authority of a cluster")
+		return fsm.ClusterID{}, ErrFiles.Because("the certificate is not the authority of a cluster")
 	}
 	id, err := fsm.ParseClusterID(c.URIs[0].Host)
 	if err != nil {
-		return fsm.ClusterID{}, ErrFiles.with(err, "the authority names no cluster")
+		return fsm.ClusterID{}, ErrFiles.Wrap(err, "the authority names no cluster")
 	}
 	return id, nil
 }

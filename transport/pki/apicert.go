@@ -73,7 +73,7 @@ func (a *apiCertificate) reload() error {
 	for n, file := range []string{a.certFile, a.keyFile} {
 		st, err := os.Stat(file)
 		if err != nil {
-			return ErrFiles.with(err, "the API certificate cannot be read")
+			return ErrFiles.Wrap(err, "the API certificate cannot be read")
 		}
 		stamp[n] = fileStamp{mod: st.ModTime(), size: st.Size()}
 	}
@@ -82,7 +82,7 @@ func (a *apiCertificate) reload() error {
 	}
 	pair, err := tls.LoadX509KeyPair(a.certFile, a.keyFile)
 	if err != nil {
-		return ErrFiles.with(err, "the API certificate %s and its key cannot be used", a.certFile)
+		return ErrFiles.Wrap(err, "the API certificate %s and its key cannot be used", a.certFile)
 	}
 	a.cert, a.stamp = &pair, stamp
 	return nil
@@ -146,7 +146,7 @@ func apiAuthority(dir string) (tls.Certificate, error) {
 	}
 	ca, err := tls.LoadX509KeyPair(certFile, keyFile)
 	if err != nil {
-		return ca, ErrFiles.with(err, "the API authority in %s cannot be used", dir)
+		return ca, ErrFiles.Wrap(err, "the API authority in %s cannot be used", dir)
 	}
 	return ca, nil
 }

@@ -108,23 +108,23 @@ func NewAuthority(dir string, o AuthorityOptions) (*Authority, error) {
 func LoadAuthority(dir string) (*Authority, error) {
 	certPEM, err := os.ReadFile(filepath.Join(dir, CAFile))
 	if err != nil {
-		return nil, ErrFiles.with(err, "the authority's certificate cannot be read")
+		return nil, ErrFiles.Wrap(err, "the authority's certificate cannot be read")
 	}
 	keyPEM, err := os.ReadFile(filepath.Join(dir, CAKeyFile))
 	if err != nil {
-		return nil, ErrFiles.with(err, "the authority's key cannot be read")
+		return nil, ErrFiles.Wrap(err, "the authority's key cannot be read")
 	}
 	certs, err := decodeCerts(certPEM)
 	if err != nil {
-		return nil, ErrFiles.with(err, "%s", CAFile)
+		return nil, ErrFiles.Wrap(err, "%s", CAFile)
 	}
 	key, err := decodeKey(keyPEM)
 	if err != nil {
-		return nil, ErrFiles.with(err, "%s", CAKeyFile)
+		return nil, ErrFiles.Wrap(err, "%s", CAKeyFile)
 	}
 	signer := slices.IndexFunc(certs, func(c *x509.Certificate) bool { return key.Public().(ed25519.PublicKey).Equal(c.PublicKey) })
 	if signer < 0 {
-		return nil, ErrFiles.with(nil, "%s and %s in %s do not belong together", CAFile, CAKeyFile, dir)
+		return nil, ErrFiles.Because("%s and %s in %s do not belong together", CAFile, CAKeyFile, dir)
 	}
 	c, err := clusterOf(certs[signer])
 	if err != nil {
@@ -154,7 +154,7 @@ func (a *Authority) Issue(s Subject, v Validity) (*Issued, error) {
 		s.Cluster = a.cluster
 	}
 	if s.Cluster != a.cluster {
-		return nil, ErrCluster.with(nil, "this is the authority of cluster %s; it signs nothing for %s", a.cluster, s.Cluster)
+		return nil, ErrCluster.Because("this is the authority of cluster %s; it signs nothing for %s", a.cluster, s.Cluster)
 	}
 	if err := s.Validate(); err != nil {
 		return nil, err

@@ -29,7 +29,18 @@ func (e *Error) Is(target error) bool {
 	return ok && t.Code == e.Code
 }
 
-func (e *Error) with(err error, format string, args ...any) *Error {
+// Because returns a copy of e with a specific message.
+func (e *Error) Because(format string, args ...any) *Error { return e.Wrap(nil, format, args...) }
+
+// Hinted returns a copy of e that says what to do now.
+func (e *Error) Hinted(format string, args ...any) *Error {
+	c := *e
+	c.Hint = fmt.Sprintf(format, args...)
+	return &c
+}
+
+// Wrap is Because with a cause.
+func (e *Error) Wrap(err error, format string, args ...any) *Error {
 	c := *e
 	c.Message, c.Err = fmt.Sprintf(format, args...), err
 	return &c

@@ -164,12 +164,12 @@ func (i *Identity) readFiles() (*material, [3]fileStamp, *Error) {
 	// Stamps are taken before the bytes: a change in between is seen next time.
 	stamp, err := i.stamps()
 	if err != nil {
-		return nil, stamp, ErrFiles.with(err, "a file cannot be read")
+		return nil, stamp, ErrFiles.Wrap(err, "a file cannot be read")
 	}
 	var data [3][]byte
 	for n, f := range []string{i.certFile, i.keyFile, i.caFile} {
 		if data[n], err = os.ReadFile(f); err != nil {
-			return nil, stamp, ErrFiles.with(err, "a file cannot be read")
+			return nil, stamp, ErrFiles.Wrap(err, "a file cannot be read")
 		}
 	}
 	m, perr := parse(textfile.Decode(data[0]), textfile.Decode(data[1]), textfile.Decode(data[2]))
@@ -177,7 +177,7 @@ func (i *Identity) readFiles() (*material, [3]fileStamp, *Error) {
 		return nil, stamp, perr
 	}
 	if old := i.cur.Load(); old != nil && old.subject != m.subject {
-		return nil, stamp, ErrID.with(nil, "%s now names %s; this process is %s", i.certFile, m.subject, old.subject)
+		return nil, stamp, ErrID.Because("%s now names %s; this process is %s", i.certFile, m.subject, old.subject)
 	}
 	return m, stamp, nil
 }
@@ -185,18 +185,18 @@ func (i *Identity) readFiles() (*material, [3]fileStamp, *Error) {
 func parse(certPEM, keyPEM, caPEM []byte) (*material, *Error) {
 	pair, err := tls.X509KeyPair(certPEM, keyPEM)
 	if err != nil {
-		return nil, ErrFiles.with(err, "certificate and key")
+		return nil, ErrFiles.Wrap(err, "certificate and key")
 	}
 	if _, ok := pair.PrivateKey.(ed25519.PrivateKey); !ok {
-		return nil, ErrFiles.with(nil, "the key is of type %T; Ed25519 is expected", pair.PrivateKey)
+		return nil, ErrFiles.Because("the key is of type %T; Ed25519 is expected", pair.PrivateKey)
 	}
 	s, err := SubjectOf(pair.Leaf)
 	if err != nil {
-		return nil, ErrSAN.with(err, "own certificate")
+		return nil, ErrSAN.Wrap(err, "own certificate")
 	}
 	cas, err := decodeCerts(caPEM)
 	if err != nil {
-		return nil, ErrFiles.with(err, "the authorities")
+		return nil, ErrFiles.Wrap(err, "the authorities")
 	}
 	roots := x509.NewCertPool()
 	for _, c := range cas {

@@ -30,11 +30,11 @@ func ReadCertificate(file string) (*x509.Certificate, error) {
 func readCerts(file string) ([]*x509.Certificate, error) {
 	text, err := os.ReadFile(file)
 	if err != nil {
-		return nil, ErrFiles.with(err, "%s cannot be read", file)
+		return nil, ErrFiles.Wrap(err, "%s cannot be read", file)
 	}
 	certs, err := decodeCerts(text)
 	if err != nil {
-		return nil, ErrFiles.with(err, "%s is not a certificate", file)
+		return nil, ErrFiles.Wrap(err, "%s is not a certificate", file)
 	}
 	return certs, nil
 }
@@ -42,7 +42,7 @@ func readCerts(file string) ([]*x509.Certificate, error) {
 // Record keeps a copy of the certificate, without its key, in the authority's directory.
 func (i *Issued) Record(dir string) error {
 	if err := os.MkdirAll(filepath.Join(dir, issuedDir), 0o700); err != nil {
-		return ErrFiles.with(err, "the issued certificate cannot be recorded")
+		return ErrFiles.Wrap(err, "the issued certificate cannot be recorded")
 	}
 	return writeNew(filepath.Join(dir, issuedDir, SerialOf(i.Certificate).String()+".crt"), i.CertPEM)
 }
@@ -77,7 +77,7 @@ func Renew(dir, certFile string, v Validity) (*Issued, error) {
 		return nil, err
 	}
 	if old.IsCA {
-		return nil, ErrFiles.with(nil, "%s is an authority; replace it with forgeyard pki rotate", certFile)
+		return nil, ErrFiles.Because("%s is an authority; replace it with forgeyard pki rotate", certFile)
 	}
 	var issued *Issued
 	var files []replacement
@@ -105,7 +105,7 @@ func reissue(dir string, old *x509.Certificate, v Validity) (*Issued, []byte, er
 		return nil, nil, err
 	}
 	if !slices.ContainsFunc(ca.bundle, func(c *x509.Certificate) bool { return old.CheckSignatureFrom(c) == nil }) {
-		return nil, nil, ErrAuthority.with(nil, "no authority in %s signed this certificate; issue a new one instead", dir)
+		return nil, nil, ErrAuthority.Because("no authority in %s signed this certificate; issue a new one instead", dir)
 	}
 	subject, err := SubjectOf(old)
 	if err != nil {
@@ -131,11 +131,11 @@ func replaceFiles(files ...replacement) error {
 	}
 	for _, f := range files {
 		if err := os.Rename(f.path+".new", f.path); err != nil {
-			return ErrFiles.with(err, "%s cannot be replaced", f.path)
+			return ErrFiles.Wrap(err, "%s cannot be replaced", f.path)
 		}
 	}
 	if err := atomicfile.SyncDir(filepath.Dir(files[0].path)); err != nil {
-		return ErrFiles.with(err, "the directory cannot be synced")
+		return ErrFiles.Wrap(err, "the directory cannot be synced")
 	}
 	return nil
 }
@@ -159,7 +159,7 @@ func (f replacement) stage() error {
 		err = os.Chown(staged, int(owner.Uid), int(owner.Gid))
 	}
 	if err != nil {
-		return ErrFiles.with(err, "the mode and owner of %s cannot be kept", f.path)
+		return ErrFiles.Wrap(err, "the mode and owner of %s cannot be kept", f.path)
 	}
 	return nil
 }

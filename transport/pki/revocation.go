@@ -61,7 +61,7 @@ func (i *Identity) check(chain []*x509.Certificate, want Expect) (Subject, error
 		return s, err
 	}
 	if serial := SerialOf(chain[0]); revoked[serial] {
-		return s, ErrRevoked.with(nil, "certificate %s of %s %s was revoked", serial, s.Kind, s.ID)
+		return s, ErrRevoked.Because("certificate %s of %s %s was revoked", serial, s.Kind, s.ID)
 	}
 	current, retired := x509.NewCertPool(), false
 	for _, ca := range m.authorities {
@@ -72,7 +72,7 @@ func (i *Identity) check(chain []*x509.Certificate, want Expect) (Subject, error
 		current.AddCert(ca)
 	}
 	if retired && verifyChain(current, chain, want) != nil {
-		return s, ErrRevoked.with(nil, "the certificate of %s %s is signed by a retired authority", s.Kind, s.ID)
+		return s, ErrRevoked.Because("the certificate of %s %s is signed by a retired authority", s.Kind, s.ID)
 	}
 	return s, nil
 }

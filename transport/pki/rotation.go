@@ -56,11 +56,11 @@ func LoadRotation(dir string) (*Rotation, error) {
 		return nil, err
 	}
 	if len(ca.bundle) != 2 {
-		return nil, ErrNoRotation.with(nil, "no rotation is in progress in %s: %s must hold the old and the new authority", dir, CAFile)
+		return nil, ErrNoRotation.Because("no rotation is in progress in %s: %s must hold the old and the new authority", dir, CAFile)
 	}
 	r := &Rotation{From: ca.bundle[0], To: ca.bundle[1], Switched: ca.cert == ca.bundle[1], dir: dir}
 	if _, err := os.Stat(filepath.Join(dir, nextKeyFile)); err != nil && !r.Switched {
-		return nil, ErrFiles.with(err, "%s holds a second authority, but its key is missing", CAFile)
+		return nil, ErrFiles.Wrap(err, "%s holds a second authority, but its key is missing", CAFile)
 	}
 	return r, nil
 }
@@ -71,7 +71,7 @@ func (r *Rotation) Switch() error {
 		return nil
 	}
 	if err := atomicfile.Rename(filepath.Join(r.dir, nextKeyFile), filepath.Join(r.dir, CAKeyFile)); err != nil {
-		return ErrFiles.with(err, "%s cannot be replaced", CAKeyFile)
+		return ErrFiles.Wrap(err, "%s cannot be replaced", CAKeyFile)
 	}
 	r.Switched = true
 	return nil
@@ -80,7 +80,7 @@ func (r *Rotation) Switch() error {
 // Finish takes the old authority out of ca.crt.
 func (r *Rotation) Finish() error {
 	if !r.Switched {
-		return ErrNoRotation.with(nil, "the new authority does not sign yet")
+		return ErrNoRotation.Because("the new authority does not sign yet")
 	}
 	return replaceFiles(replacement{filepath.Join(r.dir, CAFile), encodeCert(r.To)})
 }

@@ -106,15 +106,15 @@ func ParseSubject(uri string) (Subject, error) {
 // SubjectOf reads the subject of a certificate: it must carry exactly one URI SAN and no other name.
 func SubjectOf(c *x509.Certificate) (Subject, error) {
 	if len(c.URIs) != 1 || len(c.DNSNames)+len(c.IPAddresses)+len(c.EmailAddresses) != 0 {
-		return Subject{}, ErrSAN.with(nil, "the certificate carries %d URI names and %d others; it must carry exactly one URI name",
+		return Subject{}, ErrSAN.Because("the certificate carries %d URI names and %d others; it must carry exactly one URI name",
 			len(c.URIs), len(c.DNSNames)+len(c.IPAddresses)+len(c.EmailAddresses))
 	}
 	s, err := ParseSubject(c.URIs[0].String())
 	if err != nil {
-		return Subject{}, ErrSAN.with(err, "the certificate's name cannot be read")
+		return Subject{}, ErrSAN.Wrap(err, "the certificate's name cannot be read")
 	}
 	if !carries(c, s) {
-		return Subject{}, ErrSAN.with(nil, "the certificate carries another spelling of %s, or another name beside it", s)
+		return Subject{}, ErrSAN.Because("the certificate carries another spelling of %s, or another name beside it", s)
 	}
 	return s, nil
 }

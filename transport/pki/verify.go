@@ -34,7 +34,7 @@ type Expect struct {
 func (i *Identity) Verify(chain []*x509.Certificate, want Expect) (Subject, error) {
 	s, err := i.check(chain, want)
 	if err == nil && want.Kind == "" {
-		return s, ErrKind.with(nil, "no kind of certificate is expected here")
+		return s, ErrKind.Because("no kind of certificate is expected here")
 	}
 	return s, err
 }
@@ -49,16 +49,16 @@ func judge(cluster fsm.ClusterID, roots *x509.CertPool, chain []*x509.Certificat
 		return Subject{}, err
 	}
 	if s.Cluster != cluster {
-		return s, ErrCluster.with(nil, "the certificate is of cluster %s, this is cluster %s", s.Cluster, cluster)
+		return s, ErrCluster.Because("the certificate is of cluster %s, this is cluster %s", s.Cluster, cluster)
 	}
 	if err := verifyChain(roots, chain, want); err != nil {
 		return s, err
 	}
 	if want.Kind != "" && s.Kind != want.Kind {
-		return s, ErrKind.with(nil, "a certificate of kind %s cannot be used where one of kind %s is expected", s.Kind, want.Kind)
+		return s, ErrKind.Because("a certificate of kind %s cannot be used where one of kind %s is expected", s.Kind, want.Kind)
 	}
 	if want.ID != "" && s.ID != want.ID {
-		return s, ErrID.with(nil, "expected %s, the certificate is of %s", want.ID, s.ID)
+		return s, ErrID.Because("expected %s, the certificate is of %s", want.ID, s.ID)
 	}
 	return s, nil
 }
@@ -74,7 +74,7 @@ func (i *Identity) Usable(kind Kind, now time.Time) error {
 func verifyChain(roots *x509.CertPool, chain []*x509.Certificate, want Expect) error {
 	leaf := chain[0]
 	if want.Now.Before(leaf.NotBefore) || want.Now.After(leaf.NotAfter) {
-		return ErrExpired.with(nil, "the certificate is valid from %s to %s; it is now %s",
+		return ErrExpired.Because("the certificate is valid from %s to %s; it is now %s",
 			leaf.NotBefore.UTC().Format(time.RFC3339), leaf.NotAfter.UTC().Format(time.RFC3339), want.Now.UTC().Format(time.RFC3339))
 	}
 	usage := x509.ExtKeyUsageClientAuth
@@ -95,10 +95,10 @@ func verifyChain(roots *x509.CertPool, chain []*x509.Certificate, want Expect) e
 	if errors.As(err, &inv) {
 		switch inv.Reason {
 		case x509.Expired:
-			return ErrExpired.with(err, "the certificate's authority is not valid at this time")
+			return ErrExpired.Wrap(err, "the certificate's authority is not valid at this time")
 		case x509.IncompatibleUsage:
-			return ErrPurpose.with(err, "the certificate does not allow this use")
+			return ErrPurpose.Wrap(err, "the certificate does not allow this use")
 		}
 	}
-	return ErrAuthority.with(err, "the certificate is not signed by an authority of this cluster")
+	return ErrAuthority.Wrap(err, "the certificate is not signed by an authority of this cluster")
 }

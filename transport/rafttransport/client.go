@@ -151,7 +151,7 @@ func checkHeader(h raft.RPCHeader, p transport.Peer) error {
 	}
 	for _, id := range [][]byte{h.ID, h.Addr} {
 		if string(id) != p.Subject.ID {
-			return transport.Refuse(transport.CodeIDMismatch, "a raft header of %q on a connection of %q", id, p.Subject.ID)
+			return transport.CodeIDMismatch.Because("a raft header of %q on a connection of %q", id, p.Subject.ID)
 		}
 	}
 	return nil

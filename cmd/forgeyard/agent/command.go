@@ -131,10 +131,8 @@ func guided(err error) error {
 	if !errors.As(err, &unread) || !errors.Is(err, fs.ErrNotExist) {
 		return err
 	}
-	e := *unread
-	e.Message = "an agent needs a certificate, its key and the authority's certificate"
-	e.Hint = "write them where ca.key is: forgeyard pki issue agent NAME; then name them here with --cert, --key and --ca, and daemons with --endpoints"
-	return &e
+	return unread.Wrap(unread.Err, "an agent needs a certificate, its key and the authority's certificate").
+		Hinted("write them where ca.key is: forgeyard pki issue agent NAME; then name them here with --cert, --key and --ca, and daemons with --endpoints")
 }
 
 // How soon an agent leaves a silent daemon. When every agent hangs on a daemon

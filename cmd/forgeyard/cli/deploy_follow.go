@@ -115,7 +115,7 @@ func (a *app) concludeDeployment(c *cobra.Command, d deploy.TargetDocument, deta
 		}
 		return errDeployFailed.Because("deployment %s %s: %s", d.ID, d.State, d.Cause)
 	}
-	return errDeployRefused.Wrap(nil, "deployment %s ended as %s: %s", d.ID, d.State, d.Cause)
+	return errDeployRefused.Because("deployment %s ended as %s: %s", d.ID, d.State, d.Cause)
 }
 
 // followDeployment reports each phase as it is stored. It outlasts a failover, and the loss of the daemon that it asks.
@@ -152,7 +152,7 @@ func (a *app) followDeployment(c *cobra.Command, d deploy.TargetDocument) (deplo
 			if err := c.Context().Err(); err != nil {
 				return d, err
 			}
-			return d, errDeployPending.Wrap(nil, "deployment %s is still %s after %s", d.ID, d.State, wait)
+			return d, errDeployPending.Because("deployment %s is still %s after %s", d.ID, d.State, wait)
 		}
 		select {
 		case <-ctx.Done():

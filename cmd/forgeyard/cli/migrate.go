@@ -126,7 +126,7 @@ func (a *app) followMigrations(c *cobra.Command) (migration.Status, error) {
 			}
 		}
 		if time.Since(began) > wait {
-			return s, errMigrationPending.Wrap(nil, "the steps have not finished after %s", wait)
+			return s, errMigrationPending.Because("the steps have not finished after %s", wait)
 		}
 		select {
 		case <-c.Context().Done():

@@ -118,7 +118,7 @@ func (d *Daemon) hasDatabase(context.Context) error {
 	}
 	ok, since := d.store.Writable()
 	if ok && d.migrating.Load() {
-		return store.ErrNotMigrated.Wrap(nil, "this build's migrations have not finished")
+		return store.ErrNotMigrated.Because("this build's migrations have not finished")
 	}
 	if ok {
 		d.reached.Store(true)

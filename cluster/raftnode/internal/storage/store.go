@@ -94,7 +94,7 @@ func Open(cfg Options) (*Store, error) {
 		return nil, Classify(cluster.ErrStoreCorrupt, err, "the identity marker in %s cannot be read", cfg.IdentityDir)
 	}
 	if marked && (m.Node != cfg.Self.Node || m.Cluster != cfg.Self.Cluster) {
-		return nil, cluster.ErrStoreForeign.Wrap(nil, "%s belongs to node %s of cluster %s, this is node %s of cluster %s",
+		return nil, cluster.ErrStoreForeign.Because("%s belongs to node %s of cluster %s, this is node %s of cluster %s",
 			cfg.Dir, m.Node, m.Cluster, cfg.Self.Node, cfg.Self.Cluster)
 	}
 	high, err := openHighWater(cfg.IdentityDir)
@@ -117,7 +117,7 @@ func Open(cfg Options) (*Store, error) {
 		return nil, cluster.ErrStoreFailed.Wrap(err, "look at %s", path)
 	}
 	if marked && !exists {
-		return nil, cluster.ErrStoreEmptied.Wrap(nil, "%s is missing or empty, though this node has run here since %s", path, m.Created.Format(time.RFC3339))
+		return nil, cluster.ErrStoreEmptied.Because("%s is missing or empty, though this node has run here since %s", path, m.Created.Format(time.RFC3339))
 	}
 	snapshots, err := OpenSnapshots(cfg.Dir, cfg.Logger)
 	if err != nil {
@@ -129,11 +129,11 @@ func Open(cfg Options) (*Store, error) {
 	}
 	switch {
 	case !marked && !found.empty():
-		return nil, ErrStoreUnmarked.Wrap(nil, "%s holds state, but %s has no marker", path, cfg.IdentityDir)
+		return nil, ErrStoreUnmarked.Because("%s holds state, but %s has no marker", path, cfg.IdentityDir)
 	case cfg.Bootstrap && !found.empty():
-		return nil, ErrBootstrapTwice.Wrap(nil, "%s holds state of term %d", cfg.Dir, found.Term)
+		return nil, ErrBootstrapTwice.Because("%s holds state of term %d", cfg.Dir, found.Term)
 	case found.Held() < tail: // after an installed snapshot the log may be empty
-		return nil, ErrStoreBackwards.Wrap(nil, "%s ends at entry %d; it had reached entry %d", path, found.Last, tail)
+		return nil, ErrStoreBackwards.Because("%s ends at entry %d; it had reached entry %d", path, found.Last, tail)
 	}
 	if !exists {
 		if err := createBolt(path); err != nil {
@@ -255,9 +255,9 @@ func inspect(path string, exists bool, snapshots *Snapshots, high Mark, self clu
 	}
 	switch {
 	case c.empty() && high != (Mark{}):
-		return c, cluster.ErrStoreEmptied.Wrap(nil, "%s holds nothing, though this node had reached term %d and entry %d", path, high.Term, high.Applied)
+		return c, cluster.ErrStoreEmptied.Because("%s holds nothing, though this node had reached term %d and entry %d", path, high.Term, high.Applied)
 	case c.Term < high.Term || held < high.Applied:
-		return c, ErrStoreBackwards.Wrap(nil, "%s is at term %d, entry %d; this node had reached term %d, entry %d", path, c.Term, held, high.Term, high.Applied)
+		return c, ErrStoreBackwards.Because("%s is at term %d, entry %d; this node had reached term %d, entry %d", path, c.Term, held, high.Term, high.Applied)
 	}
 	c.State = state
 	return c, nil
@@ -303,7 +303,7 @@ func readLog(bolt *raftboltdb.BoltStore, state *fsm.State, applied uint64, self 
 		return err
 	}
 	if owner := stable.owner(); owner != "" && owner != ownerOf(self) {
-		return cluster.ErrStoreForeign.Wrap(nil, "the log store was written by %s, this is %s", owner, ownerOf(self))
+		return cluster.ErrStoreForeign.Because("the log store was written by %s, this is %s", owner, ownerOf(self))
 	}
 	if c.Term, err = stable.GetUint64([]byte(KeyCurrentTerm)); err != nil && !errors.Is(err, raftboltdb.ErrKeyNotFound) {
 		return err
@@ -378,7 +378,7 @@ func Guarded(path string, f func() error) (err error) {
 	case err == nil:
 		return nil
 	case errors.Is(err, bolterrors.ErrTimeout):
-		return cluster.ErrStoreInUse.Wrap(nil, "%s is in use by another process", filepath.Dir(path))
+		return cluster.ErrStoreInUse.Because("%s is in use by another process", filepath.Dir(path))
 	case strings.HasPrefix(err.Error(), "file sync error: "), strings.HasPrefix(err.Error(), "file resize error: "):
 		return cluster.ErrStoreFailed.Wrap(err, "%s", path) // of a file that grows bolt gives the kernel's refusal as text alone
 	}

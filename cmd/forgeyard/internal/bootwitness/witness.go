@@ -78,7 +78,7 @@ func Open(cfg Config) (*Witness, error) {
 }
 
 func outdated(evidence string) error {
-	return errOutdated.Wrap(nil, "the data directory was restored from a backup, or is a copy of a node that still runs: %s", evidence)
+	return errOutdated.Because("the data directory was restored from a backup, or is a copy of a node that still runs: %s", evidence)
 }
 
 // Bind gives the witness the engine. It must come before any peer is admitted.
@@ -103,7 +103,7 @@ func (w *Witness) judge(witness string, known store.NodeProgress) {
 	switch {
 	case w.start.Founded == 0: // the leader judges a member that comes without any state
 	case known.Founded > w.start.Founded:
-		w.stop(errRefounded.Wrap(nil, "the quorum was recovered in generation %d, and this node is from before that", known.Founded))
+		w.stop(errRefounded.Because("the quorum was recovered in generation %d, and this node is from before that", known.Founded))
 	case behind(w.start, known):
 		evidence := fmt.Sprintf("it holds start %d, term %d, entry %d, and %s has seen start %d, term %d, entry %d",
 			w.start.Boots, w.start.Term, w.start.Index, witness, known.Boots, known.Term, known.Index)
@@ -137,7 +137,7 @@ func (w *Witness) Admit(ctx context.Context, peer fsm.NodeID) error {
 		w.compared.Store(peer, true)
 	}
 	if w.stopped.Load() {
-		return transport.Refuse(transport.CodeShutdown, "this node's data directory is outdated")
+		return transport.CodeShutdown.Because("this node's data directory is outdated")
 	}
 	return nil
 }
@@ -152,6 +152,6 @@ func (w *Witness) Refused(err *transport.Error) {
 	}
 	w.lastRefusal = now
 	if now.Sub(w.firstRefusal) >= duplicatePatience {
-		w.stop(raftnode.ErrSuperseded.Wrap(nil, "this is a copy of a node that still runs: %s", err.Message))
+		w.stop(raftnode.ErrSuperseded.Because("this is a copy of a node that still runs: %s", err.Message))
 	}
 }

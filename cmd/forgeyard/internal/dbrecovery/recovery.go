@@ -120,7 +120,7 @@ func (r Recovery) Run(ctx context.Context) (Plan, error) {
 		return Plan{}, err
 	}
 	if v.Stale(time.Now()) {
-		return Plan{}, cluster.ErrNoQuorum.Wrap(nil, "recovering the database needs a quorum; nothing was changed")
+		return Plan{}, cluster.ErrNoQuorum.Because("recovering the database needs a quorum; nothing was changed")
 	}
 	if err := r.Migrate(ctx); err != nil {
 		return Plan{}, err

@@ -46,7 +46,7 @@ type Stopped struct {
 // Open locks a node's data directory by taking its administration socket, as a daemon does.
 func Open(cfg config.Config) (*Stopped, error) {
 	if cfg.Cluster.Mode != config.Distributed {
-		return nil, errStandalone.Wrap(nil, "this configuration is of a standalone daemon, which has no Raft state; name the node's with --config")
+		return nil, errStandalone.Because("this configuration is of a standalone daemon, which has no Raft state; name the node's with --config")
 	}
 	tls := cfg.Cluster.TLS
 	identity, err := pki.Load(tls.Cert.Name, tls.Key.Name, tls.CA.Name)
@@ -65,12 +65,12 @@ func Open(cfg config.Config) (*Stopped, error) {
 		return nil, errDirectory.Wrap(err, "")
 	}
 	if stat, ok := info.Sys().(*syscall.Stat_t); ok && int(stat.Uid) != os.Geteuid() {
-		return nil, errDirectory.Wrap(nil, "%s belongs to user %d, whose daemon could not open files of user %d", cfg.DataDir, stat.Uid, os.Geteuid())
+		return nil, errDirectory.Because("%s belongs to user %d, whose daemon could not open files of user %d", cfg.DataDir, stat.Uid, os.Geteuid())
 	}
 	self := cluster.Identity{Cluster: identity.Subject().Cluster, Node: node, Incarnation: cluster.NewIncarnationID()}
 	s := &Stopped{cfg: cfg, identity: identity, files: FilesOf(cfg, self)}
 	if s.lock, err = server.ListenAdmin(cfg.Admin.Socket); errors.Is(err, server.ErrAdminInUse) {
-		return nil, errDirectory.Wrap(nil, "the daemon of %s is running", cfg.DataDir)
+		return nil, errDirectory.Because("the daemon of %s is running", cfg.DataDir)
 	} else if err != nil {
 		return nil, errDirectory.Wrap(err, "admin.socket %s could not be opened", cfg.Admin.Socket)
 	}

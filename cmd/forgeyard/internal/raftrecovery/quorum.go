@@ -73,7 +73,7 @@ func (p Plan) Alive() error {
 	if alive == nil {
 		return nil
 	}
-	return errAlive.Wrap(nil, "%s; nothing was changed", strings.Join(alive, ", "))
+	return errAlive.Because("%s; nothing was changed", strings.Join(alive, ", "))
 }
 
 // Plan takes the inventory. It leaves the node's state and every business row as they are.
@@ -140,7 +140,7 @@ func (s *Stopped) readSource(from Source, p *Plan) (own fsm.View, err error) {
 		}
 		v := p.old.View()
 		if v.ClusterID != p.ClusterID {
-			return own, errSnapshot.Wrap(nil, "%s is of cluster %s, and this node's certificate of cluster %s", from.Snapshot, v.ClusterID, p.ClusterID)
+			return own, errSnapshot.Because("%s is of cluster %s, and this node's certificate of cluster %s", from.Snapshot, v.ClusterID, p.ClusterID)
 		}
 		p.Source, p.Position = "snapshot "+from.Snapshot, raftnode.Position{Term: v.Term, Index: v.Index}
 	case unreadable != nil || !own.Initialised():
@@ -154,7 +154,7 @@ func (s *Stopped) readSource(from Source, p *Plan) (own fsm.View, err error) {
 // Recover takes a fresh inventory and recovers. confirm must be the cluster's id.
 func (s *Stopped) Recover(ctx context.Context, from Source, confirm string) (Plan, error) {
 	if id := s.files.Self.Cluster; !strings.EqualFold(strings.TrimSpace(confirm), id.String()) {
-		return Plan{}, s.refuse(ctx, actionRecover, errUnconfirmed.Wrap(nil, "%q is not the id of this node's cluster; nothing was changed", confirm))
+		return Plan{}, s.refuse(ctx, actionRecover, errUnconfirmed.Because("%q is not the id of this node's cluster; nothing was changed", confirm))
 	}
 	p, err := s.Plan(ctx, from)
 	if err == nil {

@@ -30,7 +30,7 @@ func (s *Stopped) PlanReset() Reset {
 func (s *Stopped) Reset(ctx context.Context, confirm string) (r Reset, err error) {
 	r = s.PlanReset()
 	if confirm != r.Node {
-		return r, s.refuse(ctx, actionReset, errUnconfirmed.Wrap(nil, "this node is %s, not %q; nothing was changed", r.Node, confirm))
+		return r, s.refuse(ctx, actionReset, errUnconfirmed.Because("this node is %s, not %q; nothing was changed", r.Node, confirm))
 	}
 	if r.SetAside, err = s.newAside(); err != nil {
 		return r, err

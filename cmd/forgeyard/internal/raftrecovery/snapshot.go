@@ -53,7 +53,7 @@ func List(files raftnode.Files) (SnapshotList, error) {
 func export(state *fsm.State) (Export, error) {
 	v := state.View()
 	if !v.Initialised() {
-		return Export{}, errNoState.Wrap(nil, "this node holds no Raft state; ask a voter")
+		return Export{}, errNoState.Because("this node holds no Raft state; ask a voter")
 	}
 	content, err := state.EncodeSnapshot()
 	return Export{
@@ -83,10 +83,10 @@ func readExport(path, want string) (*fsm.State, error) {
 		return nil, errSnapshot.Wrap(err, "%s is damaged, or is no snapshot that this build reads", path)
 	}
 	if got := digest(content); !strings.EqualFold(got, strings.TrimSpace(want)) {
-		return nil, errSnapshot.Wrap(nil, "%s has the SHA-256 %s, not %s", path, got, want)
+		return nil, errSnapshot.Because("%s has the SHA-256 %s, not %s", path, got, want)
 	}
 	if !state.View().Initialised() {
-		return nil, errSnapshot.Wrap(nil, "%s holds no cluster", path)
+		return nil, errSnapshot.Because("%s holds no cluster", path)
 	}
 	return state, nil
 }

@@ -136,7 +136,7 @@ func authority(ctx context.Context, dir string, db *database, adopt bool) (*pki.
 		return pki.LoadAuthority(pkiDir(dir))
 	}
 	if !claimed.IsZero() && !adopt {
-		return nil, errInUse.Wrap(nil, "the database belongs to cluster %s, whose authority is not in %s", claimed, pkiDir(dir))
+		return nil, errInUse.Because("the database belongs to cluster %s, whose authority is not in %s", claimed, pkiDir(dir))
 	}
 	return pki.NewAuthority(pkiDir(dir), pki.AuthorityOptions{Cluster: claimed})
 }

@@ -21,7 +21,7 @@ type Standalone struct {
 func WriteStandalone(ctx context.Context, dir string, d Database) (Standalone, error) {
 	s := Standalone{Config: filepath.Join(dir, "standalone.ron"), AgentDir: filepath.Join(dir, "agent")}
 	if exists(filepath.Join(dir, "founder.json")) {
-		return s, errInUse.Wrap(nil, "%s is the directory of a cluster now", dir)
+		return s, errInUse.Because("%s is the directory of a cluster now", dir)
 	}
 	if exists(s.Config) && d.Owner == "" {
 		return s, nil // a daemon starts while PostgreSQL is down, and so does this

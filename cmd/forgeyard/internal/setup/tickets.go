@@ -51,10 +51,10 @@ func (f Fleet) founder(ctx context.Context, db *database) (first founder, err er
 			return first, fmt.Errorf("%s: %w", file, err)
 		}
 	} else if first.Adopt && !f.Adopt {
-		return first, errInUse.Wrap(nil, "a daemon has worked on this database")
+		return first, errInUse.Because("a daemon has worked on this database")
 	}
 	if first.Adopt && first.pending(generation, epoch) && daemons > 0 {
-		return first, errInUse.Wrap(nil, "a daemon is still connected to the database")
+		return first, errInUse.Because("a daemon is still connected to the database")
 	}
 	text, err := json.Marshal(first)
 	if err != nil {

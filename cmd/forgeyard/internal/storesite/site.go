@@ -108,9 +108,8 @@ func (k *Keeper) MayClaim(ctx context.Context) error {
 	if first.RowsAffected() > 0 {
 		return nil
 	}
-	missing := artifact.ErrUnavailable.Wrap(nil, "the content store has no marker, and this cluster has had a store: is it mounted?")
-	missing.Hint = "mount it, or correct cas.url; if it is lost for good, begin an empty one: forgeyard cluster recover store"
-	return missing
+	return artifact.ErrUnavailable.Because("the content store has no marker, and this cluster has had a store: is it mounted?").
+		Hinted("mount it, or correct cas.url; if it is lost for good, begin an empty one: forgeyard cluster recover store")
 }
 
 // row is what the database knows of itself and its store.
@@ -145,9 +144,9 @@ func (k *Keeper) Owns(ctx context.Context) error {
 	case own.mayClaim && found.Highest < own.Generation:
 		return k.name(ctx, k.notes, own.Site, found)
 	case found.Generation == 0:
-		return ErrOtherSite.Wrap(nil, "the content store names no site, and this site is %s; nothing is deleted in it", own.Site)
+		return ErrOtherSite.Because("the content store names no site, and this site is %s; nothing is deleted in it", own.Site)
 	}
-	return ErrOtherSite.Wrap(nil, "the content store names %s, and this site is %s; nothing is deleted in it", found.Site, own.Site)
+	return ErrOtherSite.Because("the content store names %s, and this site is %s; nothing is deleted in it", found.Site, own.Site)
 }
 
 func (k *Keeper) name(ctx context.Context, notes artifact.Notes, own Site, found record) error {
@@ -177,7 +176,7 @@ func (k *Keeper) MayDelete(ctx context.Context) error {
 		return err
 	}
 	if user != "" {
-		return ErrOtherSite.Wrap(nil, "%s of another site uses the content store too; nothing is deleted in it", user)
+		return ErrOtherSite.Because("%s of another site uses the content store too; nothing is deleted in it", user)
 	}
 	now := time.Now()
 	k.alone.Store(&now)

@@ -30,8 +30,8 @@ var (
 		Kind: cluster.MembershipConflict, Code: "FY-RECOVER-009", Message: "the generation cannot be used; nothing was changed",
 		Hint: "name a higher one, or leave --generation out",
 	}
-	errAskedTwice = errInUse.Wrap(nil, "somebody else asked at the same time whether the content store is in use; nothing was changed, so try again")
-	errEmpty      = artifact.ErrUnavailable.Wrap(nil, "the content store has no marker: is it mounted?")
+	errAskedTwice = errInUse.Because("somebody else asked at the same time whether the content store is in use; nothing was changed, so try again")
+	errEmpty      = artifact.ErrUnavailable.Because("the content store has no marker: is it mounted?")
 )
 
 // Choices are the operator's word in a recovery.
@@ -134,7 +134,7 @@ func (s Survey) Refusal(c Choices) error {
 	case c.TakeStore:
 		return nil
 	case s.InUseBy != "":
-		return errInUse.Wrap(nil, "the content store is in use: %s of another site answered through it; nothing was changed", s.InUseBy)
+		return errInUse.Because("the content store is in use: %s of another site answered through it; nothing was changed", s.InUseBy)
 	case s.asked != nil && !errors.Is(s.asked, errInUse):
 		return errInUse.Wrap(s.asked, "whether another site uses the content store could not be asked; nothing was changed")
 	}
@@ -155,11 +155,10 @@ func (s Survey) Next(known fsm.Generation, c Choices) (fsm.Generation, error) {
 	next := cmp.Or(c.Generation, used+1)
 	switch {
 	case next <= used:
-		return 0, errGeneration.Wrap(nil, "generation %d is not above %d, which was used before; nothing was changed", next, used)
+		return 0, errGeneration.Because("generation %d is not above %d, which was used before; nothing was changed", next, used)
 	case next > maxGeneration:
-		tooHigh := errGeneration.Wrap(nil, "generation %d is above the limit of %d; nothing was changed", next, uint64(maxGeneration))
-		tooHigh.Hint = "name a lower one with --generation"
-		return 0, tooHigh
+		return 0, errGeneration.Because("generation %d is above the limit of %d; nothing was changed", next, uint64(maxGeneration)).
+			Hinted("name a lower one with --generation")
 	}
 	return next, nil
 }

@@ -14,26 +14,22 @@ import (
 // The reasons to refuse an archive; the message names the entry.
 var (
 	// ErrEscape (FY-TAR-001): a path is absolute, climbs with "..", or passes through a link.
-	ErrEscape = refusal("FY-TAR-001", "an entry's path leaves the archive's tree")
+	ErrEscape = &access.Fault{Status: http.StatusUnprocessableEntity, Code: "FY-TAR-001", Message: "an entry's path leaves the archive's tree"}
 	// ErrLink (FY-TAR-002): a link leads, or may lead, out of the tree.
-	ErrLink = refusal("FY-TAR-002", "a link leads out of the archive's tree")
+	ErrLink = &access.Fault{Status: http.StatusUnprocessableEntity, Code: "FY-TAR-002", Message: "a link leads out of the archive's tree"}
 	// ErrSpecial (FY-TAR-003): a device, a pipe, a socket, a sparse or an unknown kind of entry.
-	ErrSpecial = refusal("FY-TAR-003", "an entry is neither file, directory nor link")
+	ErrSpecial = &access.Fault{Status: http.StatusUnprocessableEntity, Code: "FY-TAR-003", Message: "an entry is neither file, directory nor link"}
 	// ErrPrivileged (FY-TAR-004): an entry carries setuid, setgid or sticky bits.
-	ErrPrivileged = refusal("FY-TAR-004", "an entry carries privileged mode bits")
+	ErrPrivileged = &access.Fault{Status: http.StatusUnprocessableEntity, Code: "FY-TAR-004", Message: "an entry carries privileged mode bits"}
 	// ErrTypeSwitch (FY-TAR-005): a path appears twice as different kinds of entry.
-	ErrTypeSwitch = refusal("FY-TAR-005", "a path appears as two kinds of entry")
+	ErrTypeSwitch = &access.Fault{Status: http.StatusUnprocessableEntity, Code: "FY-TAR-005", Message: "a path appears as two kinds of entry"}
 	// ErrLimit (FY-TAR-006): the archive is larger than allowed, by one of the Limits.
 	ErrLimit = &access.Fault{Status: http.StatusRequestEntityTooLarge, Code: "FY-TAR-006", Message: "the archive is larger than allowed"}
 	// ErrArchive (FY-TAR-007): not an archive, or a damaged one.
-	ErrArchive = refusal("FY-TAR-007", "the archive cannot be read")
+	ErrArchive = &access.Fault{Status: http.StatusUnprocessableEntity, Code: "FY-TAR-007", Message: "the archive cannot be read"}
 	// ErrDestination (FY-TAR-008): the directory to unpack into holds something already.
 	ErrDestination = &access.Fault{Status: http.StatusConflict, Code: "FY-TAR-008", Message: "the directory to unpack into is not empty"}
 )
-
-func refusal(code, message string) *access.Fault {
-	return &access.Fault{Status: http.StatusUnprocessableEntity, Code: code, Message: message}
-}
 
 // isOwn reports whether an error has its place in the error model already.
 func isOwn(err error) bool {

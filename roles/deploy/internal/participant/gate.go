@@ -121,7 +121,7 @@ func (n *Node) Acquire(ctx context.Context, prefix string) (g *Generation, held 
 		select {
 		case <-changed:
 		case <-limit:
-			return nil, true, ErrHeld.Wrap(nil, "this daemon cannot run modules now: %s", reason)
+			return nil, true, ErrHeld.Because("this daemon cannot run modules now: %s", reason)
 		case <-ctx.Done():
 			return nil, true, ErrHeld.Wrap(ctx.Err(), "")
 		}

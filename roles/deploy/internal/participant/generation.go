@@ -67,7 +67,7 @@ type staging struct {
 func (n *Node) stageCandidate(ctx context.Context, want bundle.Identity) error {
 	g, err := n.stage(ctx, want)
 	if err != nil {
-		return refuse("%v", err)
+		return ErrRefused.Because("%v", err)
 	}
 	defer g.Release()
 	if want.Revision == "" {
@@ -76,11 +76,11 @@ func (n *Node) stageCandidate(ctx context.Context, want bundle.Identity) error {
 	current := n.Serving()
 	defer current.Release()
 	if err := bundle.CheckDirect(current.Manifest, g.Manifest, n.cfg.Loader.ABI()); err != nil {
-		return refuse("%v", err)
+		return ErrRefused.Because("%v", err)
 	}
 	// The candidate may be compiled already while its cache entry is gone.
 	if _, err := n.fetch(ctx, want); err != nil {
-		return refuse("%v", err)
+		return ErrRefused.Because("%v", err)
 	}
 	return nil
 }

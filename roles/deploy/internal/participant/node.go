@@ -205,7 +205,7 @@ func (n *Node) awaitEpoch(ctx context.Context, r Request) error {
 		}
 		select {
 		case <-ctx.Done():
-			return refuse("this node has not seen epoch %d", r.Epoch)
+			return ErrRefused.Because("this node has not seen epoch %d", r.Epoch)
 		case <-hint:
 		}
 	}
@@ -216,7 +216,7 @@ func (n *Node) authorize(from Caller, r Request) error {
 	v := n.cfg.Views.View()
 	grant := v.Role(fsm.DeploymentCoordinator)
 	if v.Generation != r.Generation || grant.Epoch != r.Epoch || !grant.HeldBy(from.Node, from.Incarnation) {
-		return cluster.ErrFenced.Wrap(nil, "node %s does not own %s at epoch %d; the role is at epoch %d", from.Node, grant.Role, r.Epoch, grant.Epoch)
+		return cluster.ErrFenced.Because("node %s does not own %s at epoch %d; the role is at epoch %d", from.Node, grant.Role, r.Epoch, grant.Epoch)
 	}
 	return nil
 }

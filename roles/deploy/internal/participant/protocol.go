@@ -32,8 +32,6 @@ func Methods() []Method {
 // ErrRefused (FY-DEPLOY-009): a participant refused a call.
 var ErrRefused = &cluster.Error{Kind: cluster.MembershipConflict, Code: "FY-DEPLOY-009", Message: "a participant refused the call"}
 
-func refuse(format string, args ...any) error { return ErrRefused.Wrap(nil, format, args...) }
-
 // Binding is everything that a token stands for. Every call of a transaction repeats it.
 type Binding struct {
 	Deployment string

@@ -64,7 +64,7 @@ func (n *Node) step(ctx context.Context, m Method, r Request) (reply Reply, err 
 	case settled && m == Rollback, settled && m == Finalize && outcome == record.Committed:
 		return Reply{Outcome: outcome}, nil
 	case settled:
-		return reply, refuse("deployment %s has ended on this node: %s", id, outcome)
+		return reply, ErrRefused.Because("deployment %s has ended on this node: %s", id, outcome)
 	case m == Prepare:
 		reply.Token, err = n.prepare(r.Binding)
 		return reply, err
@@ -73,7 +73,7 @@ func (n *Node) step(ctx context.Context, m Method, r Request) (reply Reply, err 
 		n.update(func() { n.remember(id, record.Untouched) })
 		return Reply{Outcome: record.Untouched}, nil
 	case t == nil:
-		return reply, refuse("deployment %s is not prepared on this node", id)
+		return reply, ErrRefused.Because("deployment %s is not prepared on this node", id)
 	}
 	if err := t.check(m, r); err != nil {
 		return reply, err
@@ -84,7 +84,7 @@ func (n *Node) step(ctx context.Context, m Method, r Request) (reply Reply, err 
 	case m == Finalize && t.committed():
 		n.finalize(t)
 	case n.expired(t):
-		return reply, refuse("the token of deployment %s has expired", id)
+		return reply, ErrRefused.Because("the token of deployment %s has expired", id)
 	case m == Apply && t.state == Prepared:
 		err = n.apply(ctx, t)
 	case m == Verify && (t.state == Verifying || t.state == Verified):
@@ -93,7 +93,7 @@ func (n *Node) step(ctx context.Context, m Method, r Request) (reply Reply, err 
 		n.setState(t, Committed)
 	case m == Apply && t.state == Verifying, m == Commit && t.state == Committed: // a repeated call
 	default:
-		err = refuse("%s is not allowed while deployment %s is %s", m, id, t.state)
+		err = ErrRefused.Because("%s is not allowed while deployment %s is %s", m, id, t.state)
 	}
 	return reply, err
 }
@@ -105,7 +105,7 @@ func (t *transaction) check(m Method, r Request) error {
 	}
 	hash := sha256.Sum256(r.Token)
 	if subtle.ConstantTimeCompare(hash[:], t.token[:]) != 1 || !reflect.DeepEqual(r.Binding, t.binding) {
-		return refuse("the token was not issued for this deployment, target, artifact, prior revision and member set")
+		return ErrRefused.Because("the token was not issued for this deployment, target, artifact, prior revision and member set")
 	}
 	return nil
 }
@@ -123,7 +123,7 @@ func (n *Node) prepare(b Binding) (token []byte, err error) {
 		if t == nil {
 			t, err = n.begin(b)
 		} else if t.applied() || !reflect.DeepEqual(b, t.binding) {
-			err = refuse("deployment %s is %s already", b.Deployment, t.state)
+			err = ErrRefused.Because("deployment %s is %s already", b.Deployment, t.state)
 		}
 		if err == nil {
 			t.token = sha256.Sum256(token)
@@ -134,7 +134,7 @@ func (n *Node) prepare(b Binding) (token []byte, err error) {
 	}
 	n.Wake()
 	if err := n.writeFence(); err != nil {
-		return nil, refuse("the fence cannot be written: %v", err)
+		return nil, ErrRefused.Because("the fence cannot be written: %v", err)
 	}
 	return token, nil
 }
@@ -145,20 +145,20 @@ func (n *Node) begin(b Binding) (*transaction, error) {
 	candidate := n.loaded(b.Candidate.Revision)
 	switch {
 	case n.unverified:
-		return nil, refuse("an earlier rollback is unverified")
+		return nil, ErrRefused.Because("an earlier rollback is unverified")
 	case n.current.Identity.Revision != b.Prior:
-		return nil, refuse("this node runs revision %s, not %s", n.current.Identity.Revision.Short(), b.Prior.Short())
+		return nil, ErrRefused.Because("this node runs revision %s, not %s", n.current.Identity.Revision.Short(), b.Prior.Short())
 	case !slices.ContainsFunc(b.Members, func(m record.Member) bool { return m.Node == self.Node && m.Incarnation == self.Incarnation }):
-		return nil, refuse("this process is not in the expected member set")
+		return nil, ErrRefused.Because("this process is not in the expected member set")
 	case len(n.open) >= maxPrepared:
-		return nil, refuse("%d transactions are prepared already", maxPrepared)
+		return nil, ErrRefused.Because("%d transactions are prepared already", maxPrepared)
 	case n.appliedTransaction() != nil:
-		return nil, refuse("another deployment is applied")
+		return nil, ErrRefused.Because("another deployment is applied")
 	case candidate == nil:
-		return nil, refuse("revision %s is not staged", b.Candidate.Revision.Short())
+		return nil, ErrRefused.Because("revision %s is not staged", b.Candidate.Revision.Short())
 	}
 	if err := candidate.Identity.Expect(b.Candidate); err != nil {
-		return nil, refuse("%v", err)
+		return nil, ErrRefused.Because("%v", err)
 	}
 	t := &transaction{binding: b, generation: n.cfg.Views.View().Generation, state: Prepared, candidate: candidate.retain(), prior: n.current.retain(), began: n.cfg.Now()}
 	n.open[b.Deployment] = t
@@ -178,7 +178,7 @@ func (n *Node) appliedTransaction() *transaction {
 func (n *Node) apply(ctx context.Context, t *transaction) (err error) {
 	n.update(func() {
 		if n.appliedTransaction() != nil || n.current != t.prior {
-			err = refuse("another deployment was applied after this one was prepared")
+			err = ErrRefused.Because("another deployment was applied after this one was prepared")
 			return
 		}
 		t.state = Applying
@@ -187,7 +187,7 @@ func (n *Node) apply(ctx context.Context, t *transaction) (err error) {
 		return err
 	}
 	if err := n.activate(ctx, t.candidate); err != nil {
-		return refuse("the candidate cannot be activated: %v", err)
+		return ErrRefused.Because("the candidate cannot be activated: %v", err)
 	}
 	n.setState(t, Verifying)
 	return nil
@@ -195,7 +195,7 @@ func (n *Node) apply(ctx context.Context, t *transaction) (err error) {
 
 func (n *Node) verify(ctx context.Context, t *transaction) error {
 	if err := t.candidate.verify(ctx); err != nil {
-		return refuse("%v", err)
+		return ErrRefused.Because("%v", err)
 	}
 	n.setState(t, Verified)
 	return nil

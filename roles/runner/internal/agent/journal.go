@@ -257,7 +257,7 @@ func (j *journal) readStarts() error {
 			return nil
 		}
 		if errors.Is(err, bufio.ErrBufferFull) {
-			return ErrDirDamaged.Wrap(nil, "the agent's journal %s holds something else from byte %d on: no entry is longer than %d bytes", f.Name(), whole, maxEntry)
+			return ErrDirDamaged.Because("the agent's journal %s holds something else from byte %d on: no entry is longer than %d bytes", f.Name(), whole, maxEntry)
 		}
 		if err != nil {
 			return fmt.Errorf("agent journal: %w", err)
