@@ -92,7 +92,7 @@ func NewService(cfg ServiceConfig) *Service {
 		s.stopTimeout = defaultStopTimeout
 	}
 	s.ctx, s.cancel = context.WithCancel(context.Background())
-	for _, role := range fsm.Roles() {
+	for _, role := range fsm.BuiltinRoles() {
 		s.roles = append(s.roles, newRoleState(s, role, cfg.Roles))
 	}
 	for _, role := range slices.Compact(slices.Sorted(slices.Values(cfg.Roles))) {

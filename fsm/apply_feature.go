@@ -117,8 +117,7 @@ func (c RaiseGeneration) apply(b *body, _ entry) (Result, *Rejection) {
 // checkFeature2 holds the invariants of the facts of feature version 2.
 func (b *body) checkFeature2() error {
 	if b.Feature < Feature2 {
-		custom := slices.ContainsFunc(b.Roles, func(g RoleGrant) bool { return g.Role.Custom() })
-		if custom || b.MaintenanceNote != (MaintenanceNote{}) || len(b.Revoked) > 0 || b.Rotation != (Rotation{}) || b.Founded != 0 {
+		if b.MaintenanceNote != (MaintenanceNote{}) || len(b.Revoked) > 0 || b.Rotation != (Rotation{}) || b.Founded != 0 {
 			return errors.New("facts of a feature version that is not active")
 		}
 		return nil

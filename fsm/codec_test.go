@@ -131,7 +131,7 @@ func TestEnumClosed(t *testing.T) {
 				kind, body := e.encode(uint8(v))
 				_, err := DecodeProposal(envelopeOf(t, kind, body))
 				textErr := e.text(e.name(uint8(v)))
-				if v > e.max && !(name == "CoordinatedRole" && Role(v).Custom()) {
+				if v > e.max && !(name == "CoordinatedRole" && Role(v).Feature() > 0) {
 					require.ErrorIs(t, err, ErrMalformed, "value %d", v)
 					require.Error(t, textErr, "value %d", v)
 					continue

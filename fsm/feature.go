@@ -1,4 +1,4 @@
-// Feature version 2: its commands and facts, and the rule that keeps them out of the log until it is active.
+// Feature versions: their commands and facts, and the rule that keeps them out of the log until they are active.
 
 package fsm
 
@@ -7,8 +7,11 @@ package fsm
 // up to its Protocol.Max.
 const Feature2 FeatureVersion = 2
 
+// Feature3 adds the SourceCoordinator, and what older daemons would ignore in the database, such as pools of agents.
+const Feature3 FeatureVersion = 3
+
 // LatestFeature returns the highest feature version that this build supports.
-func LatestFeature() FeatureVersion { return Feature2 }
+func LatestFeature() FeatureVersion { return Feature3 }
 
 // The commands of feature version 2.
 const (
@@ -42,10 +45,7 @@ func RequiredFeature(c Command) FeatureVersion {
 	case ReleaseRole:
 		role = c.Role
 	}
-	if role.Custom() {
-		return Feature2
-	}
-	return 0
+	return role.Feature()
 }
 
 // Admits returns nil when the active feature version allows c, else a *Rejection.

@@ -81,7 +81,7 @@ func (b *body) checkRoles() error {
 		return errors.New("roles out of order")
 	}
 	for _, g := range b.Roles {
-		if !g.Role.Valid() || g.Epoch == 0 || g.Epoch > b.Epoch || g.Vacant() != g.Incarnation.IsZero() {
+		if !g.Role.Valid() || g.Role.Feature() > b.Feature || g.Epoch == 0 || g.Epoch > b.Epoch || g.Vacant() != g.Incarnation.IsZero() {
 			return fmt.Errorf("grant of %s out of bounds", g.Role)
 		}
 		if err := b.checkOwner(g.Owner, g.Incarnation); err != nil && !g.Vacant() {

@@ -141,9 +141,9 @@ func (v View) Role(r Role) RoleGrant {
 	return RoleGrant{Role: r}
 }
 
-// KnownRoles returns the built-in roles and the custom ones that were ever granted, in number order.
+// KnownRoles returns the built-in roles of the active feature version and the custom ones that were ever granted, in number order.
 func (v View) KnownRoles() []Role {
-	roles := Roles()
+	roles := slices.DeleteFunc(BuiltinRoles(), func(r Role) bool { return r.Feature() > v.Feature })
 	for _, g := range v.Roles {
 		if g.Role.Custom() {
 			roles = append(roles, g.Role)

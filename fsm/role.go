@@ -11,12 +11,13 @@ import (
 // Role is a coordinated responsibility. The zero value is no role.
 type Role uint8
 
-// The four coordinated roles. The numbers are wire and lock numbers: never reuse one.
+// The built-in roles. The numbers are wire and lock numbers: never reuse one.
 const (
 	SchedulerLeader       Role = 1
 	ReleaseCoordinator    Role = 2
 	DeploymentCoordinator Role = 3
 	MigrationCoordinator  Role = 4
+	SourceCoordinator     Role = 5 // needs Feature3
 )
 
 // FirstCustomRole is the lowest of the role numbers 128 to 255, which are
@@ -26,7 +27,21 @@ const FirstCustomRole Role = 128
 // Custom reports whether the role is an embedder's own. Its name is "Role(N)".
 func (r Role) Custom() bool { return r >= FirstCustomRole }
 
-// Roles returns every built-in role in number order.
+// Feature returns the feature version that must be active before the role is granted, or named to another member.
+func (r Role) Feature() FeatureVersion {
+	switch {
+	case r.Custom():
+		return Feature2
+	case r == SourceCoordinator:
+		return Feature3
+	}
+	return 0
+}
+
+// BuiltinRoles returns every built-in role in number order.
+func BuiltinRoles() []Role { return append(Roles(), SourceCoordinator) }
+
+// Roles returns the built-in roles that every feature version has, in number order.
 func Roles() []Role {
 	return []Role{SchedulerLeader, ReleaseCoordinator, DeploymentCoordinator, MigrationCoordinator}
 }
@@ -34,6 +49,7 @@ func Roles() []Role {
 var roleNames = map[Role]string{
 	SchedulerLeader: "SchedulerLeader", ReleaseCoordinator: "ReleaseCoordinator",
 	DeploymentCoordinator: "DeploymentCoordinator", MigrationCoordinator: "MigrationCoordinator",
+	SourceCoordinator: "SourceCoordinator",
 }
 
 // Scope is a cluster-wide exclusive operation; it takes no parameter.

@@ -90,9 +90,9 @@ func unseal(data []byte) ([]byte, error) {
 	}
 	format := versions[len(snapshotMagic)]
 	schema := binary.BigEndian.Uint32(versions[len(snapshotMagic)+1:])
-	if format != snapshotFormat || schema < SchemaVersion || schema > schemaFeature2 {
+	if format != snapshotFormat || schema < SchemaVersion || schema > schemaFeature3 {
 		return nil, fmt.Errorf("snapshot format %d, schema %d, this build knows format %d, schemas up to %d: %w",
-			format, schema, snapshotFormat, schemaFeature2, ErrIncompatible)
+			format, schema, snapshotFormat, schemaFeature3, ErrIncompatible)
 	}
 	return payload, nil
 }

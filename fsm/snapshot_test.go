@@ -90,7 +90,7 @@ func TestSnapshotVersioned(t *testing.T) {
 
 	for name, change := range map[string]func(v []byte){
 		"format": func(v []byte) { v[4]++ },
-		"schema": func(v []byte) { binary.BigEndian.PutUint32(v[5:], schemaFeature2+1) },
+		"schema": func(v []byte) { binary.BigEndian.PutUint32(v[5:], schemaFeature3+1) },
 	} {
 		t.Run(name, func(t *testing.T) {
 			other := bytes.Clone(snap)
@@ -106,7 +106,7 @@ func TestSnapshotVersioned(t *testing.T) {
 func TestSchemaVersionStored(t *testing.T) {
 	s := fleet(t).s
 	require.Equal(t, SchemaVersion, s.body.Schema)
-	s.body.Schema = schemaFeature2 + 1
+	s.body.Schema = schemaFeature3 + 1
 	snap, err := s.EncodeSnapshot()
 	require.NoError(t, err)
 	_, err = DecodeSnapshot(snap)

@@ -10,11 +10,17 @@ import (
 // SchemaVersion is the version of the state's encoding until Feature2 is active.
 const SchemaVersion uint32 = 1
 
-// schemaFeature2 makes an older build report a snapshot as incompatible instead of damaged.
-const schemaFeature2 uint32 = 2
+// The schemas of later feature versions make an older build report a snapshot as incompatible instead of damaged.
+const (
+	schemaFeature2 uint32 = 2
+	schemaFeature3 uint32 = 3
+)
 
 func schemaOf(f FeatureVersion) uint32 {
-	if f >= Feature2 {
+	switch {
+	case f >= Feature3:
+		return schemaFeature3
+	case f == Feature2:
 		return schemaFeature2
 	}
 	return SchemaVersion

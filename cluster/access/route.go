@@ -41,10 +41,20 @@ const (
 	HookCall    Permission = "hook.call"
 )
 
+// The permissions of repositories and builds.
+const (
+	BuildRead    Permission = "build.read"  // also repositories
+	BuildStart   Permission = "build.start" // also rerun
+	BuildCancel  Permission = "build.cancel"
+	BuildApprove Permission = "build.approve" // a fork's commit
+	RepoManage   Permission = "repo.manage"
+)
+
 // Permissions lists every permission that a caller can hold.
 func Permissions() []Permission {
 	return []Permission{RunSubmit, RunRead, RunCancel, ClusterRead, ClusterManage, ClusterMaintenance, ClusterRecover,
-		ReleaseRead, ReleaseCreate, ReleasePromote, ReleaseApprove, ReleaseManage, DeployRead, DeployApply, HookCall}
+		ReleaseRead, ReleaseCreate, ReleasePromote, ReleaseApprove, ReleaseManage, DeployRead, DeployApply, HookCall,
+		BuildRead, BuildStart, BuildCancel, BuildApprove, RepoManage}
 }
 
 // Known reports whether p is one that a caller can hold.

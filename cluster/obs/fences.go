@@ -55,7 +55,7 @@ func NewFences(spans Spans, log *slog.Logger) *Fences {
 			Help: "Operations that were refused because their epoch may not write, by the guard or by the database.",
 		}, []string{"role"}),
 	}
-	for _, r := range fsm.Roles() { // a counter that appears with its first event hides that event from increase()
+	for _, r := range fsm.BuiltinRoles() { // a counter that appears with its first event hides that event from increase()
 		f.rejected.WithLabelValues(r.String())
 		for _, operation := range []string{"write", "raise"} {
 			for _, outcome := range []string{"Applied", "NotApplied", "Lost", "Unknown"} {

@@ -39,7 +39,7 @@ func NewGuards(next trace.Tracer) *Guards {
 		}, []string{"role"}),
 		granted: map[fsm.Role]trace.Event{},
 	}
-	for _, r := range fsm.Roles() {
+	for _, r := range fsm.BuiltinRoles() {
 		for _, cause := range []string{"moved", "regenerated", "unconfirmed", "fenced", "unknown", "gave_up", "died", "declined"} {
 			g.revoked.WithLabelValues(r.String(), cause)
 		}

@@ -182,9 +182,10 @@ func (n *Node) report() cluster.HealthReport {
 	r.Node, r.Incarnation = n.cfg.Self.Node, n.cfg.Self.Incarnation
 	v := n.machine.current()
 	r.AppliedIndex = v.Index
-	if v.Feature < fsm.Feature2 { // an older build cannot read custom roles
-		r.RunnableRoles = slices.DeleteFunc(slices.Clone(r.RunnableRoles), fsm.Role.Custom)
-		r.Roles = slices.DeleteFunc(slices.Clone(r.Roles), func(s cluster.RoleStatus) bool { return s.Role.Custom() })
+	if v.Feature < fsm.LatestFeature() { // an older build cannot read the roles of later feature versions
+		inactive := func(role fsm.Role) bool { return role.Feature() > v.Feature }
+		r.RunnableRoles = slices.DeleteFunc(slices.Clone(r.RunnableRoles), inactive)
+		r.Roles = slices.DeleteFunc(slices.Clone(r.Roles), func(s cluster.RoleStatus) bool { return inactive(s.Role) })
 	}
 	return r
 }

@@ -235,6 +235,7 @@ func (n *Node) Ask(ctx context.Context, method, path string, header http.Header,
 		r.Header[name] = values
 	}
 	r.Header.Set("Content-Type", "application/json")
+	r.Header.Set("User-Agent", "forgeyard-testkit")
 	answer, err := n.api.Load().client().Do(r)
 	if err != nil {
 		return 0, err

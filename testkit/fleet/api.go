@@ -52,6 +52,7 @@ func (n *Node) send(ctx context.Context, method, path string, header http.Header
 		r.Header[name] = values
 	}
 	r.Header.Set("Content-Type", "application/json")
+	r.Header.Set("User-Agent", "forgeyard-testkit")
 	answer, err := http.DefaultClient.Do(r)
 	if err != nil {
 		return fmt.Errorf("%s: %w", n.Name, err)

@@ -156,7 +156,7 @@ func trial(b *testing.B, f *fleet.Fleet, i int, k kind, fault func(*fleet.Fleet,
 	owner, before, err := f.RoleOwner(ctx, fsm.SchedulerLeader, 0)
 	require.NoError(b, err)
 	held := map[fsm.Role]fsm.Epoch{}
-	for _, role := range fsm.Roles() {
+	for _, role := range fsm.BuiltinRoles() {
 		n, epoch, err := f.RoleOwner(ctx, role, 0)
 		require.NoError(b, err)
 		if n == owner {

@@ -103,10 +103,10 @@ func TestGrants(t *testing.T) {
 func TestRemovalIsOfTheWholeNode(t *testing.T) {
 	n := cluster.NewNodeID()
 	ops := operations(fsm.RemoveMember{Node: n}, 1)
-	require.Len(t, ops, len(fsm.Roles()))
+	require.Len(t, ops, len(fsm.BuiltinRoles()))
 	for i, op := range ops {
 		require.Equal(t, Remove, op.Kind)
-		require.Equal(t, fsm.Roles()[i], op.Role)
+		require.Equal(t, fsm.BuiltinRoles()[i], op.Role)
 		after, _ := held{epoch: 3, owner: Process(n, cluster.NewIncarnationID())}.after(op)
 		require.Empty(t, after.owner)
 		require.True(t, after.gone(Process(n, cluster.NewIncarnationID())))

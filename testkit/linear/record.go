@@ -61,7 +61,7 @@ func (r *Recorder) Watch(b cluster.Backend) cluster.Backend {
 
 // vacate is what the end of a process does to its grants.
 func vacate(n fsm.NodeID, inc fsm.IncarnationID, g fsm.Generation) (ops []Grant) {
-	for _, role := range fsm.Roles() {
+	for _, role := range fsm.BuiltinRoles() {
 		ops = append(ops, Grant{Kind: Vacate, Role: role, Generation: g, Owner: Process(n, inc)})
 	}
 	return ops
@@ -100,7 +100,7 @@ func (w watched) LinearizableView(ctx context.Context) (cluster.View, error) {
 	done := Interval{call, now()}
 	w.to.mu.Lock()
 	defer w.to.mu.Unlock()
-	for _, role := range fsm.Roles() {
+	for _, role := range fsm.BuiltinRoles() {
 		g := v.Role(role)
 		w.to.ops = append(w.to.ops, Grant{
 			Interval: done, Kind: Observe, Role: role, Generation: v.Generation, Epoch: g.Epoch, Owner: Process(g.Owner, g.Incarnation),
@@ -176,7 +176,7 @@ func operations(c fsm.Command, g fsm.Generation) (ops []Grant) {
 			ops = vacate(c.Node, c.ExpectedIncarnation, g)
 		}
 	case fsm.RemoveMember:
-		for _, role := range fsm.Roles() {
+		for _, role := range fsm.BuiltinRoles() {
 			ops = append(ops, Grant{Kind: Remove, Role: role, Generation: g, Owner: c.Node.String()})
 		}
 	}

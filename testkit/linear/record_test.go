@@ -30,7 +30,7 @@ func TestNewIncarnationMayVacate(t *testing.T) {
 		rec.Watch(process{self: cluster.Identity{Node: node, Incarnation: inc}})
 	}
 	ops := rec.Grants()
-	require.Len(t, ops, len(fsm.Roles()))
+	require.Len(t, ops, len(fsm.BuiltinRoles()))
 	for _, op := range ops {
 		require.Equal(t, linear.Vacate, op.Kind)
 		require.Equal(t, linear.Unknown, op.Outcome)

@@ -15,7 +15,7 @@ import (
 // loops of two epochs never overlap, and every epoch ended in the right order.
 func Require(t testing.TB, events []trace.Event) {
 	t.Helper()
-	for _, role := range fsm.Roles() {
+	for _, role := range fsm.BuiltinRoles() {
 		last, open := fsm.Epoch(0), map[fsm.Epoch]int{}
 		granted := []fsm.Epoch{}
 		for _, e := range events {

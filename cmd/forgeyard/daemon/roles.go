@@ -74,7 +74,7 @@ func (d *Daemon) stopRoles(ctx context.Context) error {
 func (d *Daemon) runnable() []actors.RoleSpec {
 	var specs []actors.RoleSpec
 	for _, m := range d.modules {
-		if m.Role != nil && (slices.Contains(d.cfg.Roles, m.Role.Role) || m.Role.Role > fsm.MigrationCoordinator) {
+		if m.Role != nil && (slices.Contains(d.cfg.Roles, m.Role.Role) || m.Role.Role.Custom()) {
 			specs = append(specs, *m.Role)
 		}
 	}

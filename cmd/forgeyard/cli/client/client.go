@@ -192,6 +192,9 @@ func (c *Client) Post(ctx context.Context, path, key string, in, out any) error 
 // IdempotencyHeader carries the key under which a repeated request is recognised.
 const IdempotencyHeader = "Idempotency-Key"
 
+// userAgent tells a daemon that this client can read the names of all roles.
+const userAgent = "forgeyard"
+
 type request struct {
 	method, path, key string
 	body              []byte
@@ -257,6 +260,7 @@ func (e *endpoint) call(ctx context.Context, r request, out any) error {
 	if err != nil {
 		return fmt.Errorf("request: %w", err)
 	}
+	req.Header.Set("User-Agent", userAgent)
 	for name, values := range r.header {
 		req.Header[name] = values
 	}

@@ -1,0 +1,76 @@
+// Answers for the Go clients of released builds, which fail on the name of a role that they do not know.
+
+package server
+
+import (
+	"bytes"
+	"encoding/json"
+	"net/http"
+	"slices"
+	"strings"
+
+	"github.com/forgeyard/forgeyard/cluster/access"
+	"github.com/forgeyard/forgeyard/fsm"
+)
+
+// releasedClient is how the User-Agent of those clients begins. They leave it at Go's default; later ones set their own.
+const releasedClient = "Go-http-client/"
+
+// hideNewRoles leaves the roles of feature version 3 and later out of the lists in an answer to such a client.
+func hideNewRoles(route access.Route, next http.Handler) http.Handler {
+	if !strings.HasPrefix(route.Pattern, "/v1/cluster/") || route.Stream {
+		return next
+	}
+	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if !strings.HasPrefix(r.UserAgent(), releasedClient) {
+			next.ServeHTTP(w, r)
+			return
+		}
+		next.ServeHTTP(roleFilter{w}, r)
+	})
+}
+
+// roleFilter relies on access.WriteJSON, which writes a document in one call.
+type roleFilter struct{ http.ResponseWriter }
+
+func (f roleFilter) Unwrap() http.ResponseWriter { return f.ResponseWriter }
+
+func (f roleFilter) Write(text []byte) (int, error) {
+	if !strings.HasPrefix(f.Header().Get("Content-Type"), "application/json") {
+		return f.ResponseWriter.Write(text)
+	}
+	var doc any
+	d := json.NewDecoder(bytes.NewReader(text))
+	if d.UseNumber(); d.Decode(&doc) != nil {
+		return f.ResponseWriter.Write(text)
+	}
+	e := json.NewEncoder(f.ResponseWriter)
+	e.SetEscapeHTML(false)
+	return len(text), e.Encode(withoutNewRoles(doc))
+}
+
+func withoutNewRoles(v any) any {
+	switch v := v.(type) {
+	case map[string]any:
+		for name, field := range v {
+			v[name] = withoutNewRoles(field)
+		}
+	case []any:
+		v = slices.DeleteFunc(v, isNewRole)
+		for i := range v {
+			v[i] = withoutNewRoles(v[i])
+		}
+		return v
+	}
+	return v
+}
+
+// isNewRole reports whether a list's element is the name of such a role, or an object about one.
+func isNewRole(v any) bool {
+	if object, ok := v.(map[string]any); ok {
+		v = object["role"]
+	}
+	name, _ := v.(string)
+	role, err := fsm.ParseRole(name)
+	return err == nil && role.Feature() > fsm.Feature2
+}
