@@ -27,9 +27,10 @@ type Config struct {
 	Postgres  Postgres   `ron:"postgres"`
 	CAS       CAS        `ron:"cas"`
 	Retention Retention  `ron:"retention"`
+	Source    Sources    `ron:"source"`
 	Release   Release    `ron:"release"`
 	Deploy    Deploy     `ron:"deploy"`
-	Roles     []fsm.Role `ron:"roles" choices:"SchedulerLeader,ReleaseCoordinator,DeploymentCoordinator,MigrationCoordinator" doc:"coordinated roles that this daemon can run"`
+	Roles     []fsm.Role `ron:"roles" choices:"SchedulerLeader,ReleaseCoordinator,DeploymentCoordinator,MigrationCoordinator,SourceCoordinator" doc:"coordinated roles that this daemon can run"`
 	DataDir   string     `ron:"data_dir" doc:"directory of identity/ and raft/"`
 	Log       Log        `ron:"log"`
 }
@@ -109,6 +110,8 @@ type API struct {
 	Tokens  Tokens    `ron:"tokens"`
 	Hosts   []string  `ron:"hosts" doc:"names by which the API is reached, besides its addresses"`
 	Metrics Audience  `ron:"metrics" choices:"Permission,Public" doc:"who reads /metrics: Permission (cluster.read) or Public"`
+
+	PublicURL string `ron:"public_url" doc:"where forges and browsers reach the fleet, for webhooks and the links of commit statuses"`
 }
 
 // Tokens says whose signatures make a token good. Daemons hold public keys only.
@@ -179,7 +182,7 @@ func Default() Config {
 		HTTP:      HTTP{Listen: "127.0.0.1:7480"},
 		Postgres:  Postgres{OnLoss: "Refuse"},
 		API:       API{Metrics: "Permission"},
-		Roles:     []fsm.Role{fsm.SchedulerLeader, fsm.ReleaseCoordinator, fsm.DeploymentCoordinator, fsm.MigrationCoordinator},
+		Roles:     fsm.BuiltinRoles(),
 		CAS:       CAS{Grace: 24 * time.Hour, Every: 6 * time.Hour},
 		Retention: Retention{Runs: 30 * 24 * time.Hour, Events: 3 * 24 * time.Hour},
 		Deploy:    defaultDeploy(),

@@ -271,7 +271,7 @@ func TestNoSharedSecretKey(t *testing.T) {
 
 func TestRoleChoicesAreTheRoles(t *testing.T) {
 	var names []string
-	for _, r := range fsm.Roles() {
+	for _, r := range fsm.BuiltinRoles() {
 		names = append(names, r.String())
 	}
 	for _, s := range Settings() {

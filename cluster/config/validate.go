@@ -48,6 +48,7 @@ func (l *Loaded) validate() Errors {
 	c.bytes()
 	c.deploy()
 	c.publishers()
+	c.forges()
 	l.Warnings = c.warnings()
 	return c.faults
 }

@@ -65,6 +65,11 @@ func startFaults(cfg config.Config, now time.Time) (faults config.Errors) {
 		_, err := checkWebhookSecret(p)
 		check("release.publishers", err)
 	}
+	for _, f := range cfg.Source.Forges {
+		for _, ref := range []config.SecretRef{f.Token, f.AppKey, f.Secret} {
+			secret("source.forges", ref)
+		}
+	}
 	for _, name := range slices.Sorted(maps.Keys(cfg.Deploy.HookKeys)) {
 		secret("deploy.hook_keys", cfg.Deploy.HookKeys[name])
 	}

@@ -82,7 +82,7 @@ func (d *Daemon) routes() (shared, private []access.Route) {
 // callers says how callers of the API prove who they are.
 func (d *Daemon) callers() (a server.Access, err error) {
 	api := d.cfg.API
-	a = server.Access{Hosts: api.Hosts, PublicMetrics: api.Metrics == config.Everyone}
+	a = server.Access{Hosts: api.HostNames(), PublicMetrics: api.Metrics == config.Everyone}
 	if api.TLS {
 		if a.Identity = d.out.Identity; a.Identity == nil {
 			return a, pki.ErrFiles
