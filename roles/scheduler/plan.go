@@ -7,6 +7,8 @@ import (
 	"container/heap"
 	"slices"
 	"strings"
+
+	"github.com/forgeyard/forgeyard/roles/runner/model"
 )
 
 // job is a queued job, as far as placing it needs.
@@ -210,7 +212,7 @@ const aLot = 1 << 20
 func (p *pool) options(labels []string) []option {
 	var out []option
 	for _, k := range p.kinds {
-		if !carries(k.labels, labels) {
+		if !carries(k.labels, labels) || model.PoolOf(k.labels) != model.PoolOf(labels) {
 			continue
 		}
 		o := option{kind: k}

@@ -69,7 +69,7 @@ WITH free AS MATERIALIZED (
   SELECT 'labels', '', min(labels), sum(n), min(since), count(*), least(nth, $2::bigint + 1) FROM sets GROUP BY least(nth, $2::bigint + 1))
 SELECT f.what, f.queue, f.labels, f.n::bigint, greatest(0, extract(epoch FROM coordination.clock() - f.since))::float8, f.counted, f.nth > $2::bigint, coalesce(fit.agents, 0), coalesce(fit.free, 0)
   FROM found f LEFT JOIN LATERAL (
-    SELECT count(*) AS agents, sum(free.free) AS free FROM free WHERE f.labels <@ free.labels) fit ON f.what = 'labels' AND f.nth <= $2::bigint
+    SELECT count(*) AS agents, sum(free.free) AS free FROM free WHERE forge.fits(f.labels, free.labels)) fit ON f.what = 'labels' AND f.nth <= $2::bigint
  ORDER BY f.what, f.nth`
 
 const activeSQL = `SELECT count(*) FROM forge.leases WHERE state = 'active'`

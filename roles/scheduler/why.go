@@ -8,6 +8,8 @@ import (
 	"slices"
 	"strings"
 	"time"
+
+	"github.com/forgeyard/forgeyard/roles/runner/model"
 )
 
 // RoleState is whether somebody schedules now, as the daemon that is asked knows it.
@@ -193,9 +195,11 @@ func (s situation) needsMessage(j waiting) string {
 // placement looks for an agent: none carries the labels, or none of those has room.
 func (s situation) placement(j waiting) (Reason, bool) {
 	var fitting, others []AgentFit
+	pool := model.PoolOf(j.labels)
 	for _, h := range s.hosts {
 		f := h.fit(j.labels)
 		switch {
+		case model.PoolOf(h.labels) != pool:
 		case len(f.Missing) > 0:
 			others = append(others, f)
 		case f.State == hostFree:
@@ -226,13 +230,37 @@ func (s situation) placement(j waiting) (Reason, bool) {
 		r.Code, r.Message = WaitsForCapacity, "the fleet has no agents"
 		return r, true
 	}
+	if others == nil {
+		if r.Message = "every agent is in a pool, and the job is in none"; pool != "" {
+			r.Message = "no agent is in the pool " + pool
+		}
+		return r, true
+	}
 	slices.SortStableFunc(others, func(a, b AgentFit) int {
 		return cmp.Or(cmp.Compare(len(a.Missing), len(b.Missing)), cmp.Compare(hostRank(a.State), hostRank(b.State)))
 	})
 	r.Agents = others[:min(len(others), agentsShown)]
 	r.Message = fmt.Sprintf("no agent carries %s; the closest, %s, lacks %s",
 		strings.Join(j.labels, ", "), others[0].Agent, strings.Join(others[0].Missing, ", "))
+	if slices.Equal(others[0].Missing, []string{model.NoSecretsLabel}) {
+		r.Message = "its build has no right to secrets, and every agent that fits holds some"
+	}
 	return r, true
+}
+
+// Summary returns the reason to look at first; "" if no job waits. noAgent tells that no agent can take that job now.
+func (d WhyDocument) Summary() (reason string, noAgent bool) {
+	for _, j := range d.Jobs {
+		for _, r := range j.Reasons {
+			text := fmt.Sprintf("job %s: %s", j.Job, r.Message)
+			if r.Code == WaitsForLabels || r.Code == WaitsForCapacity && j.State == "queued" {
+				return text, true
+			} else if r.Code != WaitsForNeeds && r.Code != WaitsForCapacity {
+				reason = cmp.Or(reason, text)
+			}
+		}
+	}
+	return reason, false
 }
 
 // The states of an agent, the most hopeful first.

@@ -21,8 +21,8 @@ const takesSQL = `a.link IS NOT NULL AND a.last_seen > (SELECT coordination.cloc
 // The range and the order leave the planner only the index by agent. With "=" it may take the
 // other index of active leases, and then reads all of them once for each agent.
 const freeSQL = `
-SELECT a.id, a.labels, CASE WHEN a.unaccepted > 0 THEN 1 ELSE a.slots END - held.n AS free, a.unaccepted > 0 AS doubted
-  FROM forge.agents a
+SELECT a.id, forge.placement_labels(a.labels, pool.pool) AS labels, CASE WHEN a.unaccepted > 0 THEN 1 ELSE a.slots END - held.n AS free, a.unaccepted > 0 AS doubted
+  FROM forge.agents a LEFT JOIN forge.agent_pools pool ON pool.agent_id = a.id
  CROSS JOIN LATERAL (SELECT count(*)::int AS n FROM (
    SELECT FROM forge.leases l WHERE l.agent_id BETWEEN a.id AND a.id AND l.state = 'active' ORDER BY l.agent_id, l.id) own) held
  WHERE ` + takesSQL + ` AND a.slots > held.n`
@@ -47,7 +47,7 @@ WITH RECURSIVE free AS MATERIALIZED (` + freeSQL + `), shape AS MATERIALIZED (
   UNION ALL
 ` + leapSQL + `), seen AS MATERIALIZED (
   SELECT queue, labels FROM kind LIMIT $5::bigint), able AS MATERIALIZED (
-  SELECT k.queue, k.labels, sum(shape.free) AS room FROM seen k JOIN shape ON k.labels <@ shape.labels GROUP BY k.queue, k.labels), depth AS (
+  SELECT k.queue, k.labels, sum(shape.free) AS room FROM seen k JOIN shape ON forge.fits(k.labels, shape.labels) GROUP BY k.queue, k.labels), depth AS (
   SELECT greatest($6::bigint, least($2::bigint, 4 * $2::bigint / greatest(1, count(*)))) AS n FROM able), head AS (
   SELECT h.id, a.queue, a.labels, h.priority, h.seq, row_number() OVER (PARTITION BY a.queue ORDER BY h.priority DESC, h.seq) AS nth
     FROM able a CROSS JOIN LATERAL (

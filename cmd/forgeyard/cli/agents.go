@@ -6,6 +6,7 @@ import (
 	"context"
 	"fmt"
 	"net/url"
+	"slices"
 	"strings"
 
 	"github.com/oklog/ulid/v2"
@@ -18,7 +19,7 @@ import (
 
 func (a *app) agentsCommand() *cobra.Command {
 	c := group(&cobra.Command{Use: "agents", Short: "List, drain and quarantine agents"})
-	c.AddCommand(a.agentsListCommand(), a.agentShowCommand(),
+	c.AddCommand(a.agentsListCommand(), a.agentShowCommand(), a.agentPoolCommand(),
 		a.agentActCommand("drain", "Let an agent finish what it runs and give it nothing new", false),
 		a.agentActCommand("undrain", "Let a drained agent take work again", false),
 		a.agentActCommand("quarantine", "Give an agent no jobs until it is released", true),
@@ -76,8 +77,15 @@ func (p *painter) agents(agents []runner.AgentInfo, nodes map[string]string) {
 		{head: "REASON", drop: 1}, {head: "BUILD", wide: true}, {head: "UNACCEPTED", wide: true}, {head: "FIRST SEEN", wide: true}, {head: "SESSION", wide: true},
 	}
 	var rows [][]cell
+	pools := slices.ContainsFunc(agents, func(x runner.AgentInfo) bool { return x.Pool != "" })
+	if pools {
+		cols = slices.Insert(cols, 2, column{head: "POOL"})
+	}
 	for _, x := range agents {
 		row := append(cells(x.ID), p.agentState(x.State))
+		if pools {
+			row = append(row, plain(x.Pool))
+		}
 		rows = append(rows, append(row, cells(fmt.Sprintf("%d/%d", x.Held, x.Slots), named(nodes, x.Node), strings.Join(x.Labels, ", "), stamp(x.LastSeen),
 			x.QuarantineReason, x.Build, fmt.Sprint(x.Unaccepted), stamp(x.FirstSeen), x.Session)...))
 	}
@@ -114,17 +122,13 @@ func (a *app) agentShowCommand() *cobra.Command {
 func (p *painter) agent(x runner.AgentInfo, node string) {
 	p.line("%s  %s  %d of %d slots in use", p.agentState(x.State), x.ID, x.Held, x.Slots)
 	facts := [][2]string{
-		{"node", node}, {"labels", strings.Join(x.Labels, ", ")}, {"build", x.Build}, {"seen", stamp(x.LastSeen) + ", first " + stamp(x.FirstSeen)},
+		{"node", node}, {"pool", x.Pool}, {"labels", strings.Join(x.Labels, ", ")}, {"build", x.Build}, {"seen", stamp(x.LastSeen) + ", first " + stamp(x.FirstSeen)},
 		{"drain", stampOr(x.DrainRequestedAt, "")}, {"quarantine", strings.TrimSpace(stampOr(x.QuarantinedAt, "") + "  " + x.QuarantineReason)},
 	}
 	if x.Unaccepted > 0 {
 		facts = append(facts, [2]string{"unaccepted", fmt.Sprintf("%d %s in a row that it did not accept", x.Unaccepted, plural(x.Unaccepted, "lease"))})
 	}
-	for _, f := range facts {
-		if f[1] != "" {
-			p.hanging(14, "  %-11s %s", f[0], f[1])
-		}
-	}
+	p.labelled(facts)
 	if len(x.Leases) == 0 {
 		return
 	}

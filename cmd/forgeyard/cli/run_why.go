@@ -206,6 +206,12 @@ func fixes(j scheduler.JobWhy) []string {
 			if len(own) > 0 {
 				add("start an agent with the labels %s, or change the job's", strings.Join(own, ", "))
 			}
+			if pool := model.PoolOf(features); pool != "" {
+				add("it runs only in a pool: forgeyard agents pool AGENT %s", pool)
+			}
+			if slices.Contains(features, model.NoSecretsLabel) {
+				add("its build has no right to secrets: it needs an agent without --secrets-dir")
+			}
 			if slices.Contains(features, model.FeatureSecrets) {
 				add("the job names secrets: start an agent with --secrets-dir")
 			}

@@ -8,7 +8,9 @@ import (
 	"time"
 
 	"github.com/forgeyard/forgeyard/cluster/exclusive"
+	"github.com/forgeyard/forgeyard/cluster/membership"
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/storesite"
+	"github.com/forgeyard/forgeyard/fsm"
 	"github.com/forgeyard/forgeyard/roles/artifact"
 	"github.com/forgeyard/forgeyard/roles/events"
 	"github.com/forgeyard/forgeyard/roles/runner"
@@ -90,7 +92,8 @@ func (d *Daemon) besideStore(name string, loop func(context.Context)) {
 func (d *Daemon) runsAPI() runner.APIConfig {
 	cfg := runner.APIConfig{
 		Store: d.store, Notify: d.bus.Notify, Subscribe: d.bus.Subscribe, Audit: d.audit, Whose: d.signs, Logger: d.log,
-		Admit: d.admitRun,
+		Admit:       d.admitRun,
+		PoolsActive: func() error { return membership.RequireFeature(d.backend.View().View, fsm.Feature3, "a pool") },
 	}
 	if c := d.content; c != nil {
 		cfg.Blobs, cfg.Sources, cfg.Logs = c.store, artifact.Sources{Store: c.store}, c.logs

@@ -92,6 +92,7 @@ type Job struct {
 	Name         string     `json:"name"`
 	Steps        []Step     `json:"steps"`
 	Labels       []string   `json:"labels,omitempty"`
+	Pool         string     `json:"pool,omitempty"`    // of the agents that may run it
 	Secrets      []string   `json:"secrets,omitempty"` // names only
 	Needs        []string   `json:"needs,omitempty"`
 	Outputs      []Output   `json:"outputs,omitempty"`

@@ -70,11 +70,11 @@ func SplitExtras(env map[string]string) (own map[string]string, x Extras) {
 	return own, x
 }
 
-// SplitFeatures separates stored labels into those that a user gave and those of features.
+// SplitFeatures separates stored labels into those that a user gave and those of features and confinements.
 func SplitFeatures(labels []string) (own, features []string) {
 	own = labels[:0:0]
 	for _, l := range labels {
-		if l == FeatureOutputs || l == FeatureSecrets {
+		if l == FeatureOutputs || l == FeatureSecrets || strings.HasPrefix(l, "@") {
 			features = append(features, l)
 		} else {
 			own = append(own, l)

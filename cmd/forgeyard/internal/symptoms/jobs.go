@@ -22,13 +22,14 @@ WITH RECURSIVE kind AS (
     SELECT j.queue, j.labels FROM forge.jobs j WHERE j.state = 'queued' AND (j.queue, j.labels) > (k.queue, k.labels) ORDER BY j.queue, j.labels LIMIT 1) n),
 moment AS MATERIALIZED (SELECT coordination.clock() AS now),
 alive AS MATERIALIZED (
-  SELECT a.labels, a.drain_requested_at IS NULL AND NOT a.closing AND a.quarantined_at IS NULL AS works FROM forge.agents a, moment
+  SELECT forge.placement_labels(a.labels, p.pool) AS labels, a.drain_requested_at IS NULL AND NOT a.closing AND a.quarantined_at IS NULL AS works
+    FROM forge.agents a LEFT JOIN forge.agent_pools p ON p.agent_id = a.id, moment
    WHERE a.last_seen > moment.now - CASE WHEN a.link IS NULL THEN interval '5 s' ELSE interval '30 s' END)
 SELECT j.run_id, j.name, k.labels, extract(epoch FROM moment.now - j.queued_at)::float8,
-       (SELECT count(*) FROM alive), (SELECT count(*) FROM alive a WHERE a.labels @> k.labels)
+       (SELECT count(*) FROM alive), (SELECT count(*) FROM alive a WHERE forge.fits(k.labels, a.labels))
   FROM moment, (SELECT * FROM kind LIMIT 1000) k CROSS JOIN LATERAL (
     SELECT run_id, name, queued_at FROM forge.jobs WHERE state = 'queued' AND queue = k.queue AND labels = k.labels ORDER BY priority DESC, seq LIMIT 1) j
- WHERE NOT EXISTS (SELECT FROM alive a WHERE a.works AND a.labels @> k.labels)
+ WHERE NOT EXISTS (SELECT FROM alive a WHERE a.works AND forge.fits(k.labels, a.labels))
  ORDER BY j.queued_at LIMIT 1`
 
 // A later epoch clears a refusal only if the agent has accepted a lease since: once quarantined it is offered nothing.
@@ -58,6 +59,8 @@ func unserved(ctx context.Context, db *store.Store) []health.Finding {
 	case alive == 0:
 		f.Code, f.Severity, f.Summary = health.CodeNoAgent, health.SeverityFailure, "jobs wait and no agent is alive"
 		f.Fix = "start an agent; see when each was last heard of: forgeyard agents"
+	case fitting == 0 && len(labels) == 0:
+		f.Evidence += "; every living agent is in a pool"
 	case fitting == 0:
 		f.Evidence += "; no living agent carries " + strings.Join(labels, ", ")
 	default:

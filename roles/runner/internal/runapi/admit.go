@@ -25,22 +25,32 @@ func (a *API) Submit(ctx context.Context, spec model.RunSpec, key string) (id st
 		return "", false, ErrSpec.Because("%v", err)
 	}
 	spec = spec.Normalized()
-	id, created, err = a.submitOnce(ctx, spec, key)
+	id, created, err = a.submitOnce(ctx, spec, key, model.Confinement{})
 	if errors.Is(err, ErrKeyReused) && spec.Source != "" && a.cfg.Blobs != nil {
 		id, err = a.replayedFromOtherCheckout(ctx, spec, key)
 	}
 	return id, created, err
 }
 
+// SubmitConfined submits a run that only some agents may take. The confinement is applied after admission, so no
+// policy module can lift it.
+func (a *API) SubmitConfined(ctx context.Context, spec model.RunSpec, key string, c model.Confinement) (id string, err error) {
+	if err := spec.Validate(); err != nil {
+		return "", ErrSpec.Because("%v", err)
+	}
+	id, _, err = a.submitOnce(ctx, spec.Normalized(), key, c)
+	return id, err
+}
+
 // submitOnce stores a normalized run, unless exactly this one was submitted under the key before.
-func (a *API) submitOnce(ctx context.Context, spec model.RunSpec, key string) (id string, created bool, err error) {
+func (a *API) submitOnce(ctx context.Context, spec model.RunSpec, key string, c model.Confinement) (id string, created bool, err error) {
 	var attempted bool // the last error is that of the insert, which recognises a repetition itself
 	err = a.cfg.Admit(ctx, spec, func(admitted model.RunSpec, revision string) (err error) {
 		attempted = false
 		if err := a.admit(ctx, admitted); err != nil {
 			return err
 		}
-		id, created, err = insertRun(ctx, a.cfg.Store, spec, admitted.Normalized(), revision, key)
+		id, created, err = insertRun(ctx, a.cfg.Store, spec, c.Apply(admitted).Normalized(), revision, key)
 		if attempted = true; created {
 			a.quota.took(admitted.Queue, len(admitted.Jobs))
 			a.cfg.Notify(events.Work)

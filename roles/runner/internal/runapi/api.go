@@ -50,6 +50,8 @@ type APIConfig struct {
 	Audit cluster.Audit                             // of what is done to agents
 	Whose func() (node fsm.NodeID, epoch fsm.Epoch) // what audit records name
 
+	PoolsActive func() error // refuses pools while a scheduler of an older build may run; nil allows them
+
 	Admit  Admit // nil admits every run unchanged
 	Limits QueueLimits
 	Logger *slog.Logger
@@ -101,6 +103,7 @@ func (a *API) Routes() []access.Route {
 		{Method: post, Pattern: "/v1/agents/{id}/undrain", Permission: access.ClusterManage, Handler: handler(a.change(undrainAgent))},
 		{Method: post, Pattern: "/v1/agents/{id}/quarantine", Permission: access.ClusterManage, Handler: handler(a.change(quarantineAgent))},
 		{Method: post, Pattern: "/v1/agents/{id}/release", Permission: access.ClusterManage, Handler: handler(a.change(releaseAgent))},
+		a.poolRoute(),
 	}
 }
 

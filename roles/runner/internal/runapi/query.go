@@ -186,6 +186,7 @@ func scanJob(row pgx.CollectableRow) (model.Job, error) {
 	var timeout int64
 	err := row.Scan(&j.ID, &j.Name, &j.Steps, &j.Labels, &j.Needs, &j.Outputs, &j.Priority, &timeout, &j.State, &j.Reason, &j.Attempt,
 		&j.AttemptLimit, &j.Retries, &j.Failures, &j.NotBefore, &j.CancelledAt, &j.FinishedAt, &j.Secrets)
+	j.Pool = model.PoolOf(j.Labels)
 	j.Labels, _ = model.SplitFeatures(j.Labels)
 	j.Timeout = milliseconds(timeout)
 	return j, err

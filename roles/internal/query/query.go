@@ -1,0 +1,52 @@
+// Package query queues statements in a batch, each with the place for its result. The results count only once the
+// batch has committed.
+package query
+
+import (
+	"errors"
+
+	"github.com/jackc/pgx/v5"
+	"github.com/jackc/pgx/v5/pgconn"
+)
+
+// Rows queues a query whose rows scan turns into the list.
+func Rows[T any](b *pgx.Batch, list *[]T, scan pgx.RowToFunc[T], sql string, args ...any) {
+	b.Queue(sql, args...).Query(func(rows pgx.Rows) (err error) {
+		*list, err = pgx.CollectRows(rows, scan)
+		return err
+	})
+}
+
+// Structs queues a query whose columns are the fields of T, in order.
+func Structs[T any](b *pgx.Batch, list *[]T, sql string, args ...any) {
+	Rows(b, list, pgx.RowToStructByPos[T], sql, args...)
+}
+
+// Column queues a query of one column.
+func Column[T any](b *pgx.Batch, list *[]T, sql string, args ...any) {
+	Rows(b, list, pgx.RowTo[T], sql, args...)
+}
+
+// Row queues a query that always returns one row of one column.
+func Row[T any](b *pgx.Batch, value *T, sql string, args ...any) {
+	b.Queue(sql, args...).QueryRow(func(row pgx.Row) error { return row.Scan(value) })
+}
+
+// Affected queues a statement and notes how many rows it changes.
+func Affected(b *pgx.Batch, n *int64, sql string, args ...any) {
+	b.Queue(sql, args...).Exec(func(tag pgconn.CommandTag) error {
+		*n = tag.RowsAffected()
+		return nil
+	})
+}
+
+// UniqueViolation is the SQLSTATE of a duplicate key.
+const UniqueViolation = "23505"
+
+// State returns the SQLSTATE of an error; "" if it is not the server's.
+func State(err error) string {
+	if pg := (*pgconn.PgError)(nil); errors.As(err, &pg) {
+		return pg.Code
+	}
+	return ""
+}

@@ -1,0 +1,75 @@
+// Which agents may run a job, beyond its labels: pools, and agents that hold no secrets.
+
+package model
+
+import (
+	"regexp"
+	"slices"
+	"strings"
+)
+
+// The labels under which a confinement is stored. No user, agent or policy module can write a label with "@".
+const (
+	poolLabelPrefix = "@pool="
+	NoSecretsLabel  = "@no-secrets"
+)
+
+// PoolNameRule describes the names that ValidPool takes.
+const PoolNameRule = "use 1 to 48 lower-case letters, digits, '.', '_' and '-', starting with a letter or digit"
+
+var poolName = regexp.MustCompile(`^[a-z0-9][a-z0-9._-]{0,47}$`)
+
+// ValidPool reports whether s may name a pool.
+func ValidPool(s string) bool { return poolName.MatchString(s) }
+
+// Confinement keeps a run's jobs to some agents. The zero value allows every agent that is in no pool.
+type Confinement struct {
+	Pool      string `json:"pool,omitempty"`       // only agents of this pool
+	NoSecrets bool   `json:"no_secrets,omitempty"` // only agents that hold no secrets
+}
+
+// Apply returns the run with the confinement in its jobs' labels. The result is for storing; it is no valid request.
+func (c Confinement) Apply(s RunSpec) RunSpec {
+	var labels []string
+	if c.Pool != "" {
+		labels = append(labels, PoolLabel(c.Pool))
+	}
+	if c.NoSecrets {
+		labels = append(labels, NoSecretsLabel)
+	}
+	if labels == nil {
+		return s
+	}
+	s.Jobs = slices.Clone(s.Jobs)
+	for i := range s.Jobs {
+		s.Jobs[i].Labels = slices.Concat(s.Jobs[i].Labels, labels)
+	}
+	return s
+}
+
+// PoolLabel is the stored label of a pool.
+func PoolLabel(pool string) string { return poolLabelPrefix + pool }
+
+// PoolOf returns the pool among stored labels; "" if there is none.
+func PoolOf(labels []string) string {
+	for _, l := range labels {
+		if pool, ok := strings.CutPrefix(l, poolLabelPrefix); ok {
+			return pool
+		}
+	}
+	return ""
+}
+
+// PoolRequest is the body of POST /v1/agents/{id}/pool.
+type PoolRequest struct {
+	Pool string `json:"pool"` // "": none
+}
+
+// PoolDocument is its answer.
+type PoolDocument struct {
+	APIVersion string `json:"apiVersion"`
+	Kind       string `json:"kind"`
+	Agent      string `json:"agent"`
+	Pool       string `json:"pool"`
+	Known      bool   `json:"known"` // the agent has connected before
+}
