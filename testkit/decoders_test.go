@@ -71,6 +71,11 @@ var decoders = map[string]string{
 	"roles/deploy/internal/wasmhost ask": "none: this executable's own worker, read by encoding/gob alone", "roles/deploy/internal/wasmhost serve": "none: the parent's request, read by encoding/gob alone",
 	"roles/deploy/internal/bundle ReadImageFile": "roles/deploy/internal/bundle FuzzReadImageFile",
 	"roles/deploy/provider call":                 "none: the supervisor's answer, read by encoding/json alone", "roles/deploy/provider Handler": "none: a private socket, read by encoding/json alone",
+	"roles/source/internal/git readAdvertisement": "roles/source/internal/git FuzzAdvertisement", "roles/source/internal/api add": "cmd/forgeyard/daemon FuzzBodies",
+	"roles/source/internal/api set": "cmd/forgeyard/daemon FuzzBodies", "roles/source/internal/api remove": "cmd/forgeyard/daemon FuzzBodies",
+	"roles/source/internal/api start": "cmd/forgeyard/daemon FuzzBodies", "roles/runner/internal/runapi setPool": "cmd/forgeyard/daemon FuzzBodies",
+	"roles/source/internal/api copyUnescaped": "none: two hex digits", "cmd/forgeyard/server Write": "none: this daemon's own answer",
+
 	"cmd/forgeyard/examples/modules/push respond": "none: runs inside the module's sandbox",
 
 	"cmd/forgeyard/daemon ask": ownDocument, "cmd/forgeyard/daemon observe": ownDocument, "cmd/forgeyard/daemon learnWitness": ownDocument,
@@ -94,7 +99,7 @@ var decoders = map[string]string{
 	"cmd/forgeyard/internal/runfile decode": "cmd/forgeyard/internal/runfile FuzzRead", "cmd/forgeyard/internal/runfile parseYAML": "cmd/forgeyard/internal/runfile FuzzRead",
 	"cmd/forgeyard/cli nodeID":    "transport/pki FuzzCertificateName",
 	"cmd/forgeyard/dev forgeyard": "none: the output of this same binary", "cmd/forgeyard/dev push": "none: the answer of the fleet that this process started",
-	"cmd/forgeyard/dev exampleSpec": "none: a file inside the binary", "cmd/forgeyard/dev status": "none: the harness's own socket",
+	"cmd/forgeyard/dev status": "none: the harness's own socket",
 }
 
 const ownDocument = "none: written by this fleet, and read by a library alone"

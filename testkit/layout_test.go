@@ -53,7 +53,7 @@ var floors = []string{
 	"migrations", "fsm", "transport/atomicfile", "transport/textfile", "transport/pki", "transport", "transport/rafttransport",
 	"cluster/trace", "cluster/access", "cluster", "cluster/", // contract, then its rooms
 	"actors",
-	"roles/store", "roles/internal", "roles/events", "roles/artifact", "roles/module", "roles/runner", "roles/scheduler", "roles/release", "roles/deploy", "roles/migration",
+	"roles/store", "roles/internal", "roles/events", "roles/artifact", "roles/module", "roles/runner", "roles/scheduler", "roles/release", "roles/deploy", "roles/migration", "roles/source", "roles/service",
 	"cmd/forgeyard/",
 	"cmd/forgeyard",
 }

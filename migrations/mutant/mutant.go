@@ -30,6 +30,8 @@ const (
 	ContractUngated  Name = "contract-ungated"   // a requested contract step runs although something holds it back
 
 	GenerationReused Name = "generation-reused" // a recovery overlooks the generation that the content store names
+
+	BuildSubmittedTwice Name = "build-submitted-twice" // a successor submits a build's run anew instead of finding it by its key
 )
 
 // Names lists all faults.
@@ -39,6 +41,7 @@ func Names() []Name {
 		PlainReadFence, KeyShareFence, FenceInsideStatement, NoBarrier, GuardOutlivesLease,
 		LoopNotJoined, AgentIgnoresEpochs, AckBeforeCommit, HeaderUnchecked, CursorBySeq,
 		PointerNotFenced, ContractUngated,
+		BuildSubmittedTwice,
 		GenerationReused,
 	}
 }

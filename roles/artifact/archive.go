@@ -68,3 +68,6 @@ func InspectZstd(ctx context.Context, r io.Reader, limits Limits) (Contents, err
 func TreeDigest(ctx context.Context, r io.Reader) (Digest, error) {
 	return tarball.TreeDigest(ctx, r)
 }
+
+// LinkStaysInside reports whether an archive may hold a symbolic link to target at a path.
+func LinkStaysInside(at, target string) bool { return tarball.Inside(at, target) }

@@ -14,10 +14,12 @@ const (
 	Promotions = "promotions" // a promotion was requested, approved or given up: the release coordinator
 	Deploys    = "deploys"    // a deployment target was promoted or moved: the deployment coordinator and every participant
 	Migrations = "migrations" // migration steps were requested: the migration coordinator
+	Sources    = "sources"    // a repository was changed, or its forge sent a webhook: the source coordinator
+	Builds     = "builds"     // a build was requested, approved or cancelled: the source coordinator
 	Happens    = "events"     // the outbox grew; every topic but Logs says so too
 )
 
 // Topics lists every topic.
 func Topics() []string {
-	return []string{Work, Orders, Cancels, Logs, Happens, Promotions, Deploys, Migrations}
+	return []string{Work, Orders, Cancels, Logs, Happens, Promotions, Deploys, Migrations, Sources, Builds}
 }

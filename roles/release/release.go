@@ -50,7 +50,11 @@ type Parts struct {
 	Role       actors.RoleSpec
 	Routes     []access.Route
 	Collectors []prometheus.Collector
+	Automation Automation
 }
+
+// Automation creates releases and promotions for another subsystem of the daemon.
+type Automation = api.Automation
 
 // New makes the role and its routes. It starts nothing.
 func New(cfg Config) (Parts, error) {
@@ -73,10 +77,11 @@ func New(cfg Config) (Parts, error) {
 		Changed: func() { cfg.Bus.Notify(events.Happens) }, Logger: cfg.Logger, Now: cfg.Now,
 	})
 	cfg.Bus.Subscribe(events.Promotions, c.Wake)
-	return Parts{Role: c.Spec(), Collectors: c.Collectors(), Routes: api.Routes(api.Config{
+	served := api.Config{
 		DB: cfg.Store, Blobs: cfg.Blobs, Files: files, Publishers: names, View: cfg.Cluster.View, Runnable: cfg.Runnable,
 		Admit: cfg.Admit, Changed: func() { cfg.Bus.Notify(events.Promotions) }, Logger: cfg.Logger,
-	})}, nil
+	}
+	return Parts{Role: c.Spec(), Collectors: c.Collectors(), Routes: api.Routes(served), Automation: api.NewAutomation(served)}, nil
 }
 
 // Directory returns the publisher of a directory that every daemon reaches under this absolute path.

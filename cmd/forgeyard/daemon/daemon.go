@@ -31,6 +31,7 @@ import (
 	"github.com/forgeyard/forgeyard/roles/release"
 	"github.com/forgeyard/forgeyard/roles/runner"
 	"github.com/forgeyard/forgeyard/roles/scheduler"
+	"github.com/forgeyard/forgeyard/roles/source"
 	"github.com/forgeyard/forgeyard/roles/store"
 	"github.com/forgeyard/forgeyard/transport"
 	"github.com/forgeyard/forgeyard/transport/echo"
@@ -70,6 +71,7 @@ type Outside struct {
 	Watch     func(cluster.Backend) cluster.Backend // between the engine and who uses it; nil in production
 	Scheduler scheduler.Config                      // durations; Store, Dispatched and Logger are filled in
 	Deploy    deploy.Options                        // an embedder's Loader, and a harness's faults; empty in production
+	Source    source.Options                        // a harness's forges and faults; empty in production
 	Actors    actors.Config                         // budget, back-off and AllowCrash; the rest is filled in
 	Polling   bool                                  // hear other daemons by polling alone: a session that listens would stop virtual time
 }
@@ -122,6 +124,7 @@ type Daemon struct {
 	sessions   *runner.Sessions
 	runs       *runner.API
 	deploys    *deploy.System
+	releases   release.Automation
 	system     *actors.System
 	leaving    atomic.Bool // roles are being given up for good
 	checks     *server.Checks

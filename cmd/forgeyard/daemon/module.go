@@ -32,6 +32,7 @@ func (d *Daemon) builtinModules() []func(context.Context) (Module, error) {
 		d.raftStateModule,
 		d.releaseModule,
 		d.deployModule,
+		d.sourceModule,
 		d.migrationModule,
 		d.operationsModule,
 	}

@@ -29,6 +29,7 @@ func (d *Daemon) releaseModule(context.Context) (Module, error) {
 		Destinations: destinations, Store: h.Store, Cluster: h.Coordination, Blobs: h.Blobs, Bus: h.Bus, Logger: h.Logger, Now: h.Now,
 		Runnable: slices.Contains(d.cfg.Roles, fsm.ReleaseCoordinator), Admit: d.admitPromotion,
 	})
+	d.releases = parts.Automation
 	return Module{Name: "release", Role: &parts.Role, Routes: parts.Routes, Collectors: parts.Collectors}, err
 }
 

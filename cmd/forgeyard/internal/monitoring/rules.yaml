@@ -127,6 +127,27 @@ groups:
         annotations:
           summary: "A daemon cannot use the content store."
           runbook: forgeyard explain FY-CHECK-030
+      - alert: ForgeyardRepositoryUnreadable
+        expr: max by (job) (forgeyard_source_problems{code="FY-SRC-020"}) > 0
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "A repository cannot be read, so its pushes are not built."
+          runbook: forgeyard explain FY-SRC-020
+      - alert: ForgeyardStatusesUndelivered
+        expr: max by (job) (forgeyard_source_problems{code="FY-SRC-021"}) > 0
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "Commit statuses do not reach their forge."
+          runbook: forgeyard explain FY-SRC-021
+      - alert: ForgeyardBuildsCannotStart
+        expr: max by (job) (forgeyard_source_problems{code="FY-SRC-024"}) > 0
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "Builds cannot start."
+          runbook: forgeyard explain FY-SRC-024
       - alert: ForgeyardNodeUnready
         expr: max by (job, instance) (forgeyard_finding_active{code="FY-CHECK-032"}) == 1
         for: 5m

@@ -235,3 +235,33 @@ tests:
         exp_alerts:
           - exp_labels: {job: f, severity: warning, instance: a}
             exp_annotations: {summary: "A daemon is not ready.", runbook: forgeyard explain FY-CHECK-032}
+  - interval: 1m
+    input_series:
+      - {series: 'forgeyard_source_problems{job="f",instance="a",code="FY-SRC-020"}', values: '0x5 2x60'}
+    alert_rule_test:
+      - {alertname: ForgeyardRepositoryUnreadable, eval_time: 10m}
+      - alertname: ForgeyardRepositoryUnreadable
+        eval_time: 30m
+        exp_alerts:
+          - exp_labels: {job: f, severity: warning}
+            exp_annotations: {summary: "A repository cannot be read, so its pushes are not built.", runbook: forgeyard explain FY-SRC-020}
+  - interval: 1m
+    input_series:
+      - {series: 'forgeyard_source_problems{job="f",instance="a",code="FY-SRC-021"}', values: '0x5 2x60'}
+    alert_rule_test:
+      - {alertname: ForgeyardStatusesUndelivered, eval_time: 10m}
+      - alertname: ForgeyardStatusesUndelivered
+        eval_time: 30m
+        exp_alerts:
+          - exp_labels: {job: f, severity: warning}
+            exp_annotations: {summary: "Commit statuses do not reach their forge.", runbook: forgeyard explain FY-SRC-021}
+  - interval: 1m
+    input_series:
+      - {series: 'forgeyard_source_problems{job="f",instance="a",code="FY-SRC-024"}', values: '0x5 2x60'}
+    alert_rule_test:
+      - {alertname: ForgeyardBuildsCannotStart, eval_time: 10m}
+      - alertname: ForgeyardBuildsCannotStart
+        eval_time: 30m
+        exp_alerts:
+          - exp_labels: {job: f, severity: warning}
+            exp_annotations: {summary: "Builds cannot start.", runbook: forgeyard explain FY-SRC-024}

@@ -14,6 +14,7 @@ import (
 	"github.com/forgeyard/forgeyard/cluster/config/ron"
 	"github.com/forgeyard/forgeyard/cluster/config/userinput"
 	"github.com/forgeyard/forgeyard/roles/runner"
+	"github.com/forgeyard/forgeyard/roles/source/model"
 )
 
 // MaxSize bounds a run file, in bytes.
@@ -22,6 +23,7 @@ const MaxSize = ron.MaxSize
 // File is a valid run, and what its author should be told about it.
 type File struct {
 	Spec  runner.RunSpec
+	Build model.File // the run with the fields that only builds use
 	Notes []string
 }
 
@@ -69,6 +71,7 @@ func decode(path string, v ron.Value) (f File, err error) {
 	if err := loosen(&v); err != nil {
 		return f, err
 	}
+	build := takeBuildFields(&v)
 	places, err := ron.Decode(v, &f.Spec)
 	if err != nil {
 		return f, err
@@ -84,7 +87,7 @@ func decode(path string, v ron.Value) (f File, err error) {
 			f.Notes = append(f.Notes, ZeroTimeout("job "+j.Name))
 		}
 	}
-	return f, nil
+	return f, build.decode(path, &f)
 }
 
 // ZeroTimeout tells somebody who set a timeout of 0 what that means.

@@ -19,7 +19,8 @@ type Limits struct {
 	PathLen int   // bytes of a path; 0 = 1024
 }
 
-func (l Limits) withDefaults() Limits {
+// WithDefaults returns the limits with each zero field set to its default.
+func (l Limits) WithDefaults() Limits {
 	if l.Entries <= 0 {
 		l.Entries = 100_000
 	}
@@ -79,7 +80,7 @@ type rules struct {
 }
 
 func newRules(l Limits) *rules {
-	return &rules{limits: l.withDefaults(), seen: map[string]kind{}}
+	return &rules{limits: l.WithDefaults(), seen: map[string]kind{}}
 }
 
 // entry is a tar header that passed.

@@ -180,24 +180,14 @@ func (a api) insert(ctx context.Context, o origin, in intent) (string, error) {
 	if err != nil {
 		return "", err
 	}
-	release, err := a.release(ctx, c.Project, version)
+	id, insert, err := a.admit(ctx, o, in, c, version)
 	if err != nil {
 		return "", err
 	}
-	var revision string
-	if a.Admit != nil {
-		revision, err = a.Admit(ctx, model.Intent{
-			Project: c.Project, Channel: c.Name, Version: version, Previous: c.Version, Action: in.action,
-			Global: c.Global, Run: release.Run, Files: release.Files, RequestedBy: o.caller,
-		})
-		if err != nil {
-			return "", err
-		}
-	}
-	id, stored := ulid.Make().String(), false
+	var stored bool
 	err = a.write(ctx, func(b *pgx.Batch) {
 		b.Queue(lockChannelSQL, c.Project, c.Name)
-		affected(b, &stored, insertSQL, c.Project, c.Name, id, version, in.action, in.overwrite, o.caller, o.key, o.digest[:], revision, c.Seq)
+		insert(b, &stored)
 	})
 	if sqlState(err) == releaseDeleted {
 		return "", noRelease(c.Project, version)
@@ -206,4 +196,26 @@ func (a api) insert(ctx context.Context, o origin, in intent) (string, error) {
 		return "", model.ErrInFlight.Because("another promotion of channel %s came first", in.channel).Hinted("see: forgeyard release history %s", in.channel)
 	}
 	return id, err
+}
+
+// admit asks admission about a promotion of the channel as it was read. It returns the promotion's id and its INSERT.
+func (a api) admit(ctx context.Context, o origin, in intent, c model.Channel, version string) (id string, insert func(b *pgx.Batch, stored *bool), err error) {
+	release, err := a.release(ctx, c.Project, version)
+	if err != nil {
+		return "", nil, err
+	}
+	var revision string
+	if a.Admit != nil {
+		revision, err = a.Admit(ctx, model.Intent{
+			Project: c.Project, Channel: c.Name, Version: version, Previous: c.Version, Action: in.action,
+			Global: c.Global, Run: release.Run, Files: release.Files, RequestedBy: o.caller,
+		})
+		if err != nil {
+			return "", nil, err
+		}
+	}
+	id = ulid.Make().String()
+	return id, func(b *pgx.Batch, stored *bool) {
+		affected(b, stored, insertSQL, c.Project, c.Name, id, version, in.action, in.overwrite, o.caller, o.key, o.digest[:], revision, c.Seq)
+	}, nil
 }

@@ -38,7 +38,12 @@ func (a api) create(w http.ResponseWriter, r *http.Request) (int, any, error) {
 	if err := access.ReadJSON(w, r, &in); err != nil {
 		return 0, nil, err
 	}
-	ctx, target := r.Context(), "release/"+in.Project+"/"+in.Version
+	return a.store(r.Context(), in)
+}
+
+// store creates the release, or returns the one that has the same files.
+func (a api) store(ctx context.Context, in model.CreateRequest) (int, any, error) {
+	target := "release/" + in.Project + "/" + in.Version
 	access.Describe(ctx, target, "")
 	if err := cmp.Or(model.CheckName("project", in.Project), model.CheckVersion(in.Version)); err != nil {
 		return 0, nil, err
@@ -54,7 +59,7 @@ func (a api) create(w http.ResponseWriter, r *http.Request) (int, any, error) {
 	var created bool
 	err = a.write(ctx, func(b *pgx.Batch) {
 		affected(b, &created, `INSERT INTO forge.releases (project, version, files, run_id, created_by)
-			VALUES ($1, $2, $3, nullif($4, ''), $5) ON CONFLICT DO NOTHING`, in.Project, in.Version, files, in.Run, caller(r))
+			VALUES ($1, $2, $3, nullif($4, ''), $5) ON CONFLICT DO NOTHING`, in.Project, in.Version, files, in.Run, access.CallerOf(ctx).String())
 	})
 	if err != nil {
 		return 0, nil, err

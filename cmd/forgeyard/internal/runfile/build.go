@@ -1,0 +1,119 @@
+// The fields that a build file adds to a run file: on, release, git, and a job's only.
+
+package runfile
+
+import (
+	"fmt"
+	"io"
+	"maps"
+	"slices"
+
+	"github.com/forgeyard/forgeyard/cluster/config/ron"
+	"github.com/forgeyard/forgeyard/roles/source/model"
+)
+
+// ReadBuild reads a build file. Errors name the file and, where there is one, the line.
+func ReadBuild(path string, r io.Reader) (model.File, error) {
+	f, err := Read(path, r)
+	return f.Build, err
+}
+
+// buildFields are those fields, taken out of the document so that the rest decodes as a run.
+type buildFields struct {
+	top  ron.Value
+	only map[int]ron.Value // by the job's index
+}
+
+// takeBuildFields works on a document that loosen has made jobs a list in.
+func takeBuildFields(run *ron.Value) buildFields {
+	b := buildFields{top: *run, only: map[int]ron.Value{}}
+	b.top.Fields = take(run, "on", "release", "git")
+	for _, f := range run.Fields {
+		for i := range f.Value.Items {
+			if key(f) != "jobs" {
+				break
+			}
+			for _, only := range take(&f.Value.Items[i], "only") {
+				b.only[i] = only.Value
+			}
+		}
+	}
+	return b
+}
+
+// take removes the named fields from v and returns them.
+func take(v *ron.Value, names ...string) (taken []ron.Field) {
+	v.Fields = slices.DeleteFunc(slices.Clone(v.Fields), func(f ron.Field) bool {
+		if slices.Contains(names, key(f)) {
+			taken = append(taken, f)
+		}
+		return slices.Contains(names, key(f))
+	})
+	return taken
+}
+
+// decode fills f.Build from the fields and the valid f.Spec.
+func (b buildFields) decode(path string, f *File) error {
+	loosenBuild("", &b.top)
+	f.Build = model.File{Run: f.Spec, Only: map[string]model.Filter{}}
+	places, err := ron.Decode(b.top, &f.Build)
+	if err != nil {
+		return err
+	}
+	for _, i := range slices.Sorted(maps.Keys(b.only)) {
+		v, only := b.only[i], model.Filter{}
+		loosenBuild("only", &v)
+		if v.Kind == ron.String || v.Kind == ron.List {
+			return v.Errorf("only: say what these are, like only: {branches: [main]}; the others are events, tags and paths")
+		}
+		own, err := ron.Decode(v, &only)
+		if err != nil {
+			return err
+		}
+		for field, at := range own {
+			places[fmt.Sprintf("jobs[%d].only.%s", i, field)] = at
+		}
+		f.Build.Only[f.Spec.Jobs[i].Name] = only
+	}
+	if err := f.Build.Validate(); err != nil {
+		return locate(err, path, places)
+	}
+	return nil
+}
+
+// loosenBuild rewrites, in place, the spellings of the field name that have only one possible meaning.
+func loosenBuild(name string, v *ron.Value) {
+	null, single := v.Kind == ron.Variant && v.Name == "null", *v
+	switch {
+	case name == "on" && v.Kind == ron.String: // on: push
+		v.Kind, v.Items = ron.List, []ron.Value{single}
+		loosenBuild(name, v)
+	case name == "on" && v.Kind == ron.List: // on: [push, pull_request]
+		for _, event := range v.Items {
+			all := event
+			all.Kind, all.Text = ron.Map, ""
+			v.Fields = append(v.Fields, ron.Field{Key: event, Value: all})
+		}
+		v.Kind, v.Items = ron.Map, nil
+	case null && (name == "push" || name == "pull_request"):
+		v.Kind, v.Name = ron.Map, ""
+	case name == "git" && v.Kind == ron.String:
+		if value, known := map[string]string{"true": "true", "True": "true", "yes": "true", "false": "false", "False": "false", "no": "false"}[v.Text]; known {
+			v.Kind, v.Text = ron.Bool, value
+		}
+	case v.Kind == ron.String && slices.Contains([]string{"branches", "tags", "paths", "events", "files"}, name),
+		v.Kind == ron.Map && (name == "release" || name == "schedule"):
+		v.Kind, v.Fields, v.Items = ron.List, nil, []ron.Value{single}
+	}
+	for i := range v.Items {
+		if item := &v.Items[i]; name == "schedule" && item.Kind == ron.Map && !slices.ContainsFunc(item.Fields, func(f ron.Field) bool { return key(f) == "name" }) {
+			unnamed := *item
+			unnamed.Kind, unnamed.Fields, unnamed.Text = ron.String, nil, fmt.Sprintf("schedule-%d", i+1)
+			item.Fields = append(item.Fields, field("name", unnamed))
+		}
+		loosenBuild("", &v.Items[i])
+	}
+	for i, f := range v.Fields {
+		loosenBuild(key(f), &v.Fields[i].Value)
+	}
+}

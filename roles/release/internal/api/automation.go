@@ -1,0 +1,72 @@
+// Releases and promotions that another subsystem makes, in the name of the context's caller.
+
+package api
+
+import (
+	"context"
+	"crypto/sha256"
+	"errors"
+	"slices"
+	"strings"
+
+	"github.com/jackc/pgx/v5"
+
+	"github.com/forgeyard/forgeyard/cluster/access"
+	"github.com/forgeyard/forgeyard/roles/release/model"
+)
+
+// Automation does what the routes do, for a caller inside the daemon.
+type Automation struct{ api api }
+
+// NewAutomation makes an Automation.
+func NewAutomation(cfg Config) Automation { return Automation{api{cfg}} }
+
+// Create makes a release of a run's outputs, each named JOB/NAME. It does nothing if that run has made it already.
+func (x Automation) Create(ctx context.Context, project, version, run string, outputs []string) error {
+	existing, err := x.api.release(ctx, project, version)
+	if err == nil && existing.Run == run || err != nil && !errors.Is(err, access.ErrNotFound) {
+		return err
+	}
+	in := model.CreateRequest{Project: project, Version: version, Run: run}
+	for _, output := range outputs {
+		i := strings.LastIndexByte(output, '/')
+		in.Artifacts = append(in.Artifacts, model.Selection{Job: output[:max(i, 0)], Name: output[i+1:]})
+	}
+	_, _, err = x.api.store(ctx, in)
+	return err
+}
+
+// Prepare admits a promotion and returns its id, and the statements that store it, for the caller's own transaction.
+// They store nothing if the channel has advanced meanwhile. They first cancel the channel's promotion if that is among
+// replaces and waits for approval. queue is nil while any other one is in flight.
+func (x Automation) Prepare(ctx context.Context, project, channel, version, key string, replaces []string) (id string, queue func(*pgx.Batch), err error) {
+	c, err := x.api.channel(ctx, channelName{project, channel})
+	if err != nil {
+		return "", nil, err
+	}
+	if c.InFlight != "" {
+		if !slices.Contains(replaces, c.InFlight) {
+			return "", nil, nil
+		}
+		if p, err := x.api.promotion(ctx, c.InFlight); err != nil || p.State != model.Pending {
+			return "", nil, err
+		}
+	}
+	o := origin{caller: access.CallerOf(ctx).String(), key: key, digest: sha256.Sum256([]byte(key))}
+	id, insert, err := x.api.admit(ctx, o, intent{action: model.Promote}, c, version)
+	if err != nil {
+		return "", nil, err
+	}
+	return id, func(b *pgx.Batch) {
+		b.Queue(lockChannelSQL, project, channel)
+		b.Queue(`UPDATE forge.promotions SET state = 'Cancelled', cancelled_by = $2 WHERE id = $1 AND state = 'Pending'`, c.InFlight, o.caller)
+		insert(b, new(bool))
+	}, nil
+}
+
+// EnsureChannel creates a channel without publishers and approvals, unless it exists.
+func (x Automation) EnsureChannel(ctx context.Context, project, channel string) error {
+	return x.api.write(ctx, func(b *pgx.Batch) {
+		b.Queue(`INSERT INTO forge.channels (project, name) VALUES ($1, $2) ON CONFLICT DO NOTHING`, project, channel)
+	})
+}

@@ -1,0 +1,113 @@
+// Reading builds.
+
+package api
+
+import (
+	"cmp"
+	"context"
+	"net/http"
+	"slices"
+	"strconv"
+	"strings"
+
+	"github.com/jackc/pgx/v5"
+	"github.com/oklog/ulid/v2"
+
+	"github.com/forgeyard/forgeyard/cluster/access"
+	"github.com/forgeyard/forgeyard/roles/internal/query"
+	"github.com/forgeyard/forgeyard/roles/source/model"
+	"github.com/forgeyard/forgeyard/roles/store"
+)
+
+// Sizes of a page.
+const (
+	defaultLimit = 50
+	maxLimit     = 500
+)
+
+const buildsSQL = `
+SELECT b.ordinal, b.id, r.name, b.number, b.event, b.ref, b.commit, b.title, b.author, b.pull, coalesce(b.schedule, ''), b.due_at, coalesce(b.rerun_of, ''),
+       coalesce(b.requested_by, ''), coalesce(b.approved_by, ''), coalesce(b.cancelled_by, ''), b.state, b.reason, b.warnings, coalesce(b.run_id, ''),
+       b.releases, b.created_at, b.finished_at
+  FROM forge.builds b JOIN forge.repositories r ON r.id = b.repository_id `
+
+// listed is a build with its place in lists.
+type listed struct {
+	ordinal int64
+	model.Build
+}
+
+func scanBuild(row pgx.CollectableRow) (b listed, err error) {
+	err = row.Scan(&b.ordinal, &b.ID, &b.Repository, &b.Number, &b.Event, &b.Ref, &b.Commit, &b.Title, &b.Author, &b.PullRequest, &b.Schedule, &b.DueAt, &b.RerunOf,
+		&b.RequestedBy, &b.ApprovedBy, &b.CancelledBy, &b.State, &b.Reason, &b.Warnings, &b.Run, &b.Releases, &b.CreatedAt, &b.FinishedAt)
+	return b, err
+}
+
+const statusesSQL = `
+SELECT s.context, s.state, s.description, s.sent = s.version, s.error
+  FROM forge.builds b JOIN forge.statuses s ON (s.repository_id, s.commit, s.build) = (b.repository_id, b.commit, b.number) WHERE b.id = $1 ORDER BY s.context`
+
+func (a API) build(ctx context.Context, id string) (model.Build, error) {
+	missing := model.ErrNoBuild.Because("no build %.64q", id)
+	if _, err := ulid.ParseStrict(id); err != nil {
+		return model.Build{}, missing
+	}
+	var found []listed
+	var statuses []model.Status
+	err := a.Store.Batch(ctx, func(b *pgx.Batch) {
+		query.Rows(b, &found, scanBuild, buildsSQL+`WHERE b.id = $1`, strings.ToUpper(id))
+		query.Structs(b, &statuses, statusesSQL, strings.ToUpper(id))
+	})
+	if err != nil || len(found) == 0 {
+		return model.Build{}, cmp.Or[error](err, missing)
+	}
+	b := found[0].Build
+	b.Meta, b.Statuses = meta("Build"), statuses
+	return b, nil
+}
+
+func (a API) showBuild(_ http.ResponseWriter, r *http.Request) (int, model.Build, error) {
+	b, err := a.build(r.Context(), r.PathValue("id"))
+	return http.StatusOK, b, err
+}
+
+// refsNamed returns the refs that a parameter may mean; nil if it is empty.
+func refsNamed(name string) []model.Ref {
+	if name == "" {
+		return nil
+	}
+	return model.RefsNamed(store.Text(name, 1024))
+}
+
+// maxNumber bounds the numbers of a query.
+const maxNumber = 1<<31 - 1
+
+func (a API) listBuilds(_ http.ResponseWriter, r *http.Request) (_ int, list model.BuildList, err error) {
+	ctx, q := r.Context(), r.URL.Query()
+	limit, badLimit := access.QueryInt(q, "limit", defaultLimit, maxLimit)
+	number, badNumber := access.QueryInt(q, "number", 0, maxNumber)
+	after, badAfter := access.QueryInt(q, "after", 0, maxNumber)
+	name, state := q.Get("repository"), model.State(q.Get("state"))
+	if err = cmp.Or(badLimit, badNumber, badAfter); err == nil && state != "" && !slices.Contains(model.States(), state) {
+		err = access.ErrBadRequest.Because("state: %.20q is none of %v", string(state), model.States())
+	}
+	if err == nil && name != "" {
+		_, err = a.repository(ctx, name)
+	}
+	if err != nil {
+		return 0, list, err
+	}
+	var rows []listed
+	err = a.Store.Batch(ctx, func(b *pgx.Batch) {
+		query.Rows(b, &rows, scanBuild, buildsSQL+`WHERE r.removed_at IS NULL AND $1 IN ('', r.name) AND ($2::text[] IS NULL OR b.ref = ANY ($2)) AND $3 IN ('', b.state)
+			AND $4::bigint IN (0, b.number) AND ($5::bigint = 0 OR b.ordinal < $5) ORDER BY b.ordinal DESC LIMIT $6`, name, refsNamed(q.Get("ref")), state, number, after, limit+1)
+	})
+	list = model.BuildList{Meta: meta("BuildList"), Builds: []model.Build{}}
+	if len(rows) > limit {
+		rows, list.Next = rows[:limit], strconv.FormatInt(rows[limit-1].ordinal, 10)
+	}
+	for _, row := range rows {
+		list.Builds = append(list.Builds, row.Build)
+	}
+	return http.StatusOK, list, err
+}

@@ -1,0 +1,121 @@
+// What doctor and the alerts learn about repositories. Any daemon reads it from PostgreSQL.
+
+package api
+
+import (
+	"context"
+	"fmt"
+	"time"
+
+	"github.com/jackc/pgx/v5"
+	"github.com/prometheus/client_golang/prometheus"
+
+	"github.com/forgeyard/forgeyard/cluster/health"
+	"github.com/forgeyard/forgeyard/fsm"
+	"github.com/forgeyard/forgeyard/roles/internal/query"
+	"github.com/forgeyard/forgeyard/roles/source/internal/git"
+)
+
+// The codes of the findings.
+const (
+	CodeUnreadable  = "FY-SRC-020"
+	CodeUndelivered = "FY-SRC-021"
+	CodeNoOwner     = "FY-SRC-022"
+	CodeNoGit       = "FY-SRC-023"
+	CodeStuck       = "FY-SRC-024"
+)
+
+// problem is one kind of trouble: how often it occurs, and its oldest case.
+type problem struct {
+	Code, Repository, Detail string
+	Count                    int
+}
+
+// One failed poll or request is routine, so each kind counts only once it has lasted.
+const problemsSQL = `
+SELECT DISTINCT ON (code) code, name, detail, count(*) OVER (PARTITION BY code) FROM (
+  SELECT '` + CodeUnreadable + `' AS code, name, error AS detail, failing_since AS since FROM forge.repositories
+   WHERE removed_at IS NULL AND failing_since < coordination.clock() - interval '90 s'
+  UNION ALL
+  SELECT '` + CodeUndelivered + `', r.name, s.error, s.changed_at FROM forge.statuses s JOIN forge.repositories r ON r.id = s.repository_id
+   WHERE r.removed_at IS NULL AND s.due_at IS NOT NULL AND s.sent <> s.version AND s.error <> '' AND s.changed_at < coordination.clock() - interval '90 s'
+  UNION ALL
+  SELECT '` + CodeStuck + `', r.name, 'build ' || b.number || ': ' || b.reason, b.created_at FROM forge.builds b JOIN forge.repositories r ON r.id = b.repository_id
+   WHERE b.finished_at IS NULL AND b.state = 'pending' AND b.reason <> '' AND b.created_at < coordination.clock() - interval '5 min') p
+ ORDER BY code, since`
+
+func (a API) problems(ctx context.Context) (problems []problem, repositories int, err error) {
+	if ok, _ := a.Store.Writable(); !ok || a.View().Feature < fsm.Feature3 { // the first has a finding of its own
+		return nil, 0, nil
+	}
+	err = a.Store.Batch(ctx, func(b *pgx.Batch) {
+		query.Structs(b, &problems, problemsSQL)
+		query.Row(b, &repositories, `SELECT count(*) FROM forge.repositories WHERE removed_at IS NULL`)
+	})
+	return problems, repositories, err
+}
+
+// Findings lists what keeps pushes from becoming builds and statuses.
+func (a API) Findings(ctx context.Context) (found []health.Finding) {
+	if len(a.Forges) > 0 && git.Installed() != nil {
+		found = append(found, health.Finding{Code: CodeNoGit, Severity: health.SeverityFailure, Summary: "a daemon has forges and no git program", Fix: "install git 2.31 or later"})
+	}
+	problems, repositories, _ := a.problems(ctx) // a database that does not answer has a finding of its own
+	if repositories > 0 && !a.Runnable && a.View().Role(fsm.SourceCoordinator).Vacant() {
+		found = append(found, health.Finding{
+			Code: CodeNoOwner, Severity: health.SeverityFailure, Summary: "there are repositories, and no daemon runs the SourceCoordinator", Fix: "add it to the setting roles",
+		})
+	}
+	for _, p := range problems {
+		f := health.Finding{Code: p.Code, Severity: health.SeverityFailure, Evidence: fmt.Sprintf("%s: %.300s", p.Repository, p.Detail), Fix: "forgeyard build why " + p.Repository}
+		switch p.Code {
+		case CodeUnreadable:
+			f.Summary = fmt.Sprintf("repositories that cannot be read: %d", p.Count)
+		case CodeStuck:
+			f.Summary = fmt.Sprintf("builds that cannot start: %d", p.Count)
+		default:
+			f.Summary, f.Fix = fmt.Sprintf("commit statuses that do not reach their forge: %d", p.Count), "check the forge, and that its token may write statuses"
+		}
+		found = append(found, f)
+	}
+	return found
+}
+
+var (
+	repositoriesMetric = prometheus.NewDesc("forgeyard_source_repositories", "Repositories that the fleet builds; only on the coordinator.", nil, nil)
+	problemsMetric     = prometheus.NewDesc("forgeyard_source_problems",
+		"Repositories that cannot be read, statuses that are not delivered and builds that cannot start, by the code of their finding; only on the coordinator.", []string{"code"}, nil)
+)
+
+// Gauges reads the metrics from PostgreSQL at a scrape of the daemon self, if that owns the role.
+type Gauges struct {
+	API
+	Self fsm.NodeID
+}
+
+// Describe implements prometheus.Collector.
+func (Gauges) Describe(out chan<- *prometheus.Desc) {
+	out <- repositoriesMetric
+	out <- problemsMetric
+}
+
+// Collect implements prometheus.Collector.
+func (g Gauges) Collect(out chan<- prometheus.Metric) {
+	if g.View().Role(fsm.SourceCoordinator).Owner != g.Self {
+		return
+	}
+	ctx, cancel := context.WithTimeout(context.Background(), 500*time.Millisecond)
+	defer cancel()
+	problems, repositories, err := g.problems(ctx)
+	if err != nil {
+		return
+	}
+	counts := map[string]int{CodeUnreadable: 0, CodeUndelivered: 0, CodeStuck: 0}
+	for _, p := range problems {
+		counts[p.Code] = p.Count
+	}
+	for code, n := range counts {
+		out <- prometheus.MustNewConstMetric(problemsMetric, prometheus.GaugeValue, float64(n), code)
+	}
+	out <- prometheus.MustNewConstMetric(repositoriesMetric, prometheus.GaugeValue, float64(repositories))
+}

@@ -1,0 +1,227 @@
+// Repositories: adding, changing, removing and reading them.
+
+package api
+
+import (
+	"cmp"
+	"context"
+	"encoding/json"
+	"fmt"
+	"maps"
+	"net/http"
+	"slices"
+	"strings"
+
+	"github.com/jackc/pgx/v5"
+
+	"github.com/forgeyard/forgeyard/cluster/access"
+	"github.com/forgeyard/forgeyard/roles/events"
+	"github.com/forgeyard/forgeyard/roles/internal/query"
+	"github.com/forgeyard/forgeyard/roles/source/internal/forge"
+	"github.com/forgeyard/forgeyard/roles/source/internal/git"
+	"github.com/forgeyard/forgeyard/roles/source/model"
+	"github.com/forgeyard/forgeyard/roles/store"
+)
+
+const repositoriesSQL = `
+SELECT name, forge, rights, default_branch, added_by, added_at, webhook, hinted_at, polled_at, error, failing_since, last_build,
+       (SELECT jsonb_agg(jsonb_build_object('name', s.name, 'cron', s.cron, 'zone', s.zone, 'next_at', s.next_at) ORDER BY s.name)
+          FROM forge.schedules s WHERE s.repository_id = r.id)
+  FROM forge.repositories r WHERE removed_at IS NULL AND $1 IN ('', name) ORDER BY name`
+
+func (a API) repositories(ctx context.Context, name string) (all []model.Repository, err error) {
+	err = a.Store.Batch(ctx, func(b *pgx.Batch) {
+		query.Rows(b, &all, func(row pgx.CollectableRow) (r model.Repository, err error) {
+			err = row.Scan(&r.Name, &r.Forge, &r.Rights, &r.DefaultBranch, &r.AddedBy, &r.AddedAt, &r.NoWebhook, &r.HookedAt, &r.PolledAt,
+				&r.Error, &r.FailingSince, &r.LastBuild, &r.Schedules)
+			if f := a.Forges[r.Forge]; f != nil {
+				r.URL = f.URL(r.Name)
+			}
+			return r, err
+		}, repositoriesSQL, name)
+	})
+	return all, err
+}
+
+func (a API) repository(ctx context.Context, name string) (model.Repository, error) {
+	if err := model.CheckRepositoryName(name); err != nil {
+		return model.Repository{}, err
+	}
+	found, err := a.repositories(ctx, name)
+	if err != nil || len(found) == 0 {
+		return model.Repository{}, cmp.Or[error](err, model.ErrNoRepository.Because("no repository %s", name))
+	}
+	found[0].Meta = meta("Repository")
+	return found[0], nil
+}
+
+func (a API) forgeNames() []string {
+	names := slices.AppendSeq([]string{}, maps.Keys(a.Forges))
+	slices.Sort(names)
+	return names
+}
+
+func (a API) listRepositories(_ http.ResponseWriter, r *http.Request) (int, model.RepositoryList, error) {
+	all, err := a.repositories(r.Context(), "")
+	return http.StatusOK, model.RepositoryList{Meta: meta("RepositoryList"), Repositories: all, Forges: a.forgeNames()}, err
+}
+
+func (a API) showRepository(_ http.ResponseWriter, r *http.Request) (int, model.Repository, error) {
+	repo, err := a.repository(r.Context(), r.PathValue("name"))
+	return http.StatusOK, repo, err
+}
+
+// A repository that is added again goes on counting its builds, so it releases no version twice.
+const addSQL = `
+INSERT INTO forge.repositories (name, forge, rights, added_by, webhook, last_build)
+VALUES ($1, $2, $3::jsonb || $4::jsonb, $5, 'it is being installed', (SELECT coalesce(max(last_build), 0) FROM forge.repositories WHERE name = $1))
+ON CONFLICT DO NOTHING`
+
+// add may be repeated: it then sets the given rights and installs the webhook again.
+func (a API) add(w http.ResponseWriter, r *http.Request) (status int, repo model.Repository, err error) {
+	var in model.AddRequest
+	if err := access.ReadJSON(w, r, &in); err != nil {
+		return 0, repo, err
+	}
+	ctx, f := r.Context(), a.Forges[in.Forge]
+	describe(ctx, in.Name, in)
+	if err := cmp.Or(model.CheckRepositoryName(in.Name), mayGrant(ctx, in.Rights), a.available()); err != nil {
+		return 0, repo, err
+	}
+	if f == nil {
+		return 0, repo, model.ErrNoForge.Because("this daemon has no forge %.64q; it has: %s", in.Forge, cmp.Or(strings.Join(a.forgeNames(), ", "), "none"))
+	}
+	if f.API != nil && strings.Count(in.Name, "/") != 1 {
+		return 0, repo, model.ErrInvalid.Because("%s is not OWNER/NAME", in.Name).Hinted("write it as the forge does, like acme/shop")
+	}
+	if _, err := a.listRefs(ctx, f, in.Name); err != nil {
+		return 0, repo, model.ErrUnreadable.Because("%s cannot be read: %.600v", f.URL(in.Name), err)
+	}
+	var added int64
+	err = a.Store.Batch(ctx, func(b *pgx.Batch) {
+		query.Affected(b, &added, addSQL, in.Name, in.Forge, model.DefaultRights(), in.Rights, caller(r))
+	})
+	if err == nil {
+		repo, err = a.repository(ctx, in.Name)
+	}
+	switch {
+	case err != nil:
+		return 0, repo, err
+	case repo.Forge != in.Forge:
+		return 0, repo, model.ErrExists.Because("the fleet builds a %s of the forge %s already", in.Name, repo.Forge).Hinted("remove that one first: forgeyard repo remove %s", in.Name)
+	}
+	if _, err := a.Store.Exec(ctx, `UPDATE forge.repositories SET webhook = $2 WHERE name = $1 AND removed_at IS NULL`, in.Name, a.installHook(ctx, f, in.Name)); err != nil {
+		return 0, repo, err
+	}
+	if status = http.StatusOK; added > 0 {
+		status = http.StatusCreated
+	}
+	repo, err = a.grant(ctx, in.Name, in.Rights)
+	return status, repo, err
+}
+
+func (a API) listRefs(ctx context.Context, f *forge.Forge, name string) (git.Refs, error) {
+	ctx, cancel := context.WithTimeoutCause(ctx, forgeTimeout, fmt.Errorf("no answer within %s", forgeTimeout))
+	defer cancel()
+	remote, err := f.Remote(ctx, name)
+	if err != nil {
+		return git.Refs{}, err
+	}
+	return a.Git.List(ctx, remote, git.Fingerprint{})
+}
+
+// installHook returns why there is no webhook; "" if there is one. Polling works without it.
+func (a API) installHook(ctx context.Context, f *forge.Forge, name string) string {
+	secret, err := f.HookSecret()
+	switch {
+	case f.API == nil:
+		return "plain Git has none to install"
+	case err != nil:
+	case secret == "":
+		return "the forge has no secret in the configuration"
+	case a.PublicURL == "":
+		return "api.public_url is not set"
+	default:
+		ctx, cancel := context.WithTimeout(ctx, forgeTimeout)
+		defer cancel()
+		if err = f.API.SetHook(ctx, name, a.PublicURL+hookPath+name, secret); err == nil {
+			return ""
+		}
+	}
+	return store.Text("installing it failed: "+err.Error(), 500)
+}
+
+// mayGrant keeps whoever manages repositories from giving builds a right that they lack themselves.
+func mayGrant(ctx context.Context, in model.RightsRequest) error {
+	who := access.CallerOf(ctx)
+	if in.Releases != nil && len(*in.Releases) > 0 && (!who.May(access.ReleaseCreate) || !who.May(access.ReleasePromote)) {
+		return model.ErrRight.Because("granting releases also needs the permissions %s and %s", access.ReleaseCreate, access.ReleasePromote).Hinted("use a token that has them")
+	}
+	return in.Check()
+}
+
+// describe puts a request into the audit record. It holds names, and no secret's value.
+func describe[T any](ctx context.Context, repository string, request T) {
+	detail, _ := json.Marshal(request) // it was decoded from JSON
+	access.Describe(ctx, "repository/"+repository, string(detail))
+}
+
+func (a API) set(w http.ResponseWriter, r *http.Request) (_ int, repo model.Repository, err error) {
+	var in model.RightsRequest
+	ctx, name := r.Context(), r.PathValue("name")
+	if err := access.ReadJSON(w, r, &in); err != nil {
+		return 0, repo, err
+	}
+	describe(ctx, name, in)
+	if err = mayGrant(ctx, in); err == nil {
+		_, err = a.repository(ctx, name)
+	}
+	if err == nil {
+		repo, err = a.grant(ctx, name, in)
+	}
+	return http.StatusOK, repo, err
+}
+
+// grant changes the given rights. It creates the channels that they name, if the caller could do that anyway.
+func (a API) grant(ctx context.Context, name string, in model.RightsRequest) (model.Repository, error) {
+	if in.Releases != nil && access.CallerOf(ctx).May(access.ReleaseManage) {
+		for _, right := range *in.Releases {
+			if right.Channel == "" {
+				continue
+			}
+			if err := a.EnsureChannel(ctx, right.Project, right.Channel); err != nil {
+				return model.Repository{}, err
+			}
+		}
+	}
+	if _, err := a.Store.Exec(ctx, `UPDATE forge.repositories SET rights = rights || $2 WHERE name = $1 AND removed_at IS NULL`, name, in); err != nil {
+		return model.Repository{}, err
+	}
+	a.Bus.Notify(events.Sources)
+	return a.repository(ctx, name)
+}
+
+func (a API) remove(w http.ResponseWriter, r *http.Request) (_ int, repo model.Repository, err error) {
+	var in model.RemoveRequest
+	if err := access.ReadJSON(w, r, &in); err != nil {
+		return 0, repo, err
+	}
+	ctx := r.Context()
+	access.Describe(ctx, "repository/"+in.Name, "")
+	if repo, err = a.repository(ctx, in.Name); err != nil {
+		return 0, repo, err
+	}
+	if _, err := a.Store.Exec(ctx, `UPDATE forge.repositories SET removed_at = coordination.clock() WHERE name = $1 AND removed_at IS NULL`, in.Name); err != nil {
+		return 0, repo, err
+	}
+	a.Bus.Notify(events.Sources)
+	a.Bus.Notify(events.Builds)
+	if f := a.Forges[repo.Forge]; f != nil && f.API != nil && repo.NoWebhook == "" {
+		ctx, cancel := context.WithTimeout(ctx, forgeTimeout)
+		defer cancel()
+		if err := f.API.SetHook(ctx, repo.Name, a.PublicURL+hookPath+repo.Name, ""); err != nil {
+			repo.Error = store.Text("its webhook could not be removed: "+err.Error(), 500)
+		}
+	}
+	return http.StatusOK, repo, nil
+}

@@ -1,0 +1,142 @@
+// What people ask of builds: start, rerun, approve and cancel.
+
+package api
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"net/http"
+	"slices"
+
+	"github.com/jackc/pgx/v5"
+	"github.com/oklog/ulid/v2"
+
+	"github.com/forgeyard/forgeyard/cluster/access"
+	"github.com/forgeyard/forgeyard/roles/events"
+	"github.com/forgeyard/forgeyard/roles/internal/query"
+	"github.com/forgeyard/forgeyard/roles/source/model"
+)
+
+// Both statements take the new id, the caller and the idempotency key first.
+const (
+	startSQL = `
+INSERT INTO forge.builds (id, requested_by, idempotency_key, repository_id, cause, event, ref, commit, seq, pull, state)
+SELECT $1, $2, nullif($3, ''), r.id, 'start', CASE WHEN f.pull IS NULL THEN 'manual' ELSE 'pull_request' END, f.ref, f.commit, f.seq, f.pull,
+       CASE WHEN f.pull @> '{"fork": true}' THEN 'waiting' ELSE 'pending' END
+  FROM forge.repositories r JOIN forge.refs f ON f.repository_id = r.id
+ WHERE r.name = $4 AND r.removed_at IS NULL AND f.ref = ANY ($5::text[]) ORDER BY array_position($5::text[], f.ref::text) LIMIT 1
+ON CONFLICT (requested_by, idempotency_key) DO NOTHING`
+
+	// A rerun keeps the place of its commit among the ref's moves, and the approval of that commit.
+	rerunSQL = `
+INSERT INTO forge.builds (id, requested_by, idempotency_key, repository_id, cause, event, ref, commit, seq, since, pull, schedule, rerun_of, approved_by, state)
+SELECT $1, $2, nullif($3, ''), b.repository_id, 'rerun', b.event, b.ref, b.commit, b.seq, b.since, b.pull, b.schedule, b.id, b.approved_by,
+       CASE WHEN b.pull @> '{"fork": true}' AND b.approved_by IS NULL THEN 'waiting' ELSE 'pending' END
+  FROM forge.builds b JOIN forge.repositories r ON r.id = b.repository_id WHERE b.id = $4 AND r.removed_at IS NULL
+ON CONFLICT (requested_by, idempotency_key) DO NOTHING`
+)
+
+// insert stores a requested build, or returns the one that the caller's key has made. It returns none if the
+// statement finds nothing to build. same tells whether an earlier build answers the same request.
+func (a API) insert(r *http.Request, none error, same func(model.Build) bool, sql string, args ...any) (int, model.Build, error) {
+	ctx, id := r.Context(), ulid.Make().String()
+	key, err := access.IdempotencyKey(r)
+	if err = cmp.Or(err, a.available()); err != nil {
+		return 0, model.Build{}, err
+	}
+	var found []string
+	err = a.Store.Batch(ctx, func(b *pgx.Batch) {
+		// The lookup comes first as well, or a repetition would use up a build number.
+		query.Column(b, &found, `SELECT id FROM forge.builds WHERE requested_by = $1 AND idempotency_key = $2`, caller(r), key)
+	})
+	if err == nil && len(found) == 0 {
+		err = a.Store.Batch(ctx, func(b *pgx.Batch) {
+			b.Queue(sql, append([]any{id, caller(r), key}, args...)...)
+			query.Column(b, &found, `SELECT id FROM forge.builds WHERE id = $1 OR requested_by = $2 AND idempotency_key = $3`, id, caller(r), key)
+		})
+		a.Bus.Notify(events.Builds)
+	}
+	if err != nil || len(found) == 0 {
+		return 0, model.Build{}, cmp.Or(err, none)
+	}
+	b, err := a.build(ctx, found[0])
+	switch {
+	case err != nil:
+		return 0, b, err
+	case b.ID == id:
+		describeBuild(ctx, b)
+		return http.StatusCreated, b, nil
+	case !same(b):
+		return 0, b, model.ErrKeyReused.Because("idempotency key %q made build %s#%d, which was another request", key, b.Repository, b.Number)
+	}
+	return http.StatusOK, b, nil
+}
+
+func describeBuild(ctx context.Context, b model.Build) {
+	access.Describe(ctx, "repository/"+b.Repository, fmt.Sprintf("build %d: %s at %s", b.Number, b.Ref, b.Commit))
+}
+
+func (a API) start(w http.ResponseWriter, r *http.Request) (int, model.Build, error) {
+	var in model.StartRequest
+	if err := access.ReadJSON(w, r, &in); err != nil {
+		return 0, model.Build{}, err
+	}
+	repo, err := a.repository(r.Context(), in.Repository)
+	if err != nil {
+		return 0, model.Build{}, err
+	}
+	name := cmp.Or(in.Ref, string(model.BranchRef(repo.DefaultBranch)))
+	none := access.ErrNotFound.Because("the fleet has not seen the ref %.200q of %s", name, repo.Name).Hinted("see: forgeyard build why %s", repo.Name)
+	same := func(b model.Build) bool {
+		return b.RerunOf == "" && b.Repository == repo.Name && slices.Contains(refsNamed(name), b.Ref)
+	}
+	return a.insert(r, none, same, startSQL, repo.Name, refsNamed(name))
+}
+
+func (a API) rerun(_ http.ResponseWriter, r *http.Request) (int, model.Build, error) {
+	old, err := a.build(r.Context(), r.PathValue("id"))
+	if err != nil {
+		return 0, old, err
+	}
+	if !old.State.Final() {
+		return 0, old, wrongState(old, "only a finished build is run again").Hinted("wait for it, or cancel it first")
+	}
+	none := model.ErrNoRepository.Because("the build's repository %s was removed", old.Repository)
+	return a.insert(r, none, func(b model.Build) bool { return b.RerunOf == old.ID }, rerunSQL, old.ID)
+}
+
+func wrongState(b model.Build, rule string) *access.Fault {
+	return model.ErrState.Because("build %s#%d is %s; %s", b.Repository, b.Number, b.State, rule).Hinted("see: forgeyard build list %s", b.Repository)
+}
+
+// mark runs an UPDATE of the build $1 in the name of the caller $2, and returns the build as it is afterwards.
+func (a API) mark(r *http.Request, sql string) (model.Build, error) {
+	ctx := r.Context()
+	b, err := a.build(ctx, r.PathValue("id"))
+	if err != nil {
+		return b, err
+	}
+	describeBuild(ctx, b)
+	if _, err := a.Store.Exec(ctx, sql, b.ID, caller(r)); err != nil {
+		return b, err
+	}
+	a.Bus.Notify(events.Builds)
+	return a.build(ctx, b.ID)
+}
+
+func (a API) approve(_ http.ResponseWriter, r *http.Request) (int, model.Build, error) {
+	b, err := a.mark(r, `UPDATE forge.builds SET approved_by = $2 WHERE id = $1 AND state = 'waiting' AND approved_by IS NULL AND cancelled_by IS NULL AND superseded = ''`)
+	if err == nil && b.ApprovedBy == "" {
+		err = wrongState(b, "only the build of a fork's newest commit waits for approval")
+	}
+	return http.StatusOK, b, err
+}
+
+func (a API) cancel(_ http.ResponseWriter, r *http.Request) (int, model.Build, error) {
+	b, err := a.mark(r, `UPDATE forge.builds SET cancelled_by = $2 WHERE id = $1 AND finished_at IS NULL AND cancelled_by IS NULL`)
+	if err == nil && b.CancelledBy == "" {
+		err = wrongState(b, "it has finished already")
+	}
+	return http.StatusOK, b, err
+}

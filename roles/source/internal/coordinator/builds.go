@@ -1,0 +1,213 @@
+// The build loop: it finds the builds that can advance, and moves each one step in a lane of its own.
+
+package coordinator
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"time"
+
+	"github.com/jackc/pgx/v5"
+
+	"github.com/forgeyard/forgeyard/cluster"
+	"github.com/forgeyard/forgeyard/cluster/access"
+	"github.com/forgeyard/forgeyard/roles/internal/loop"
+	"github.com/forgeyard/forgeyard/roles/internal/query"
+	"github.com/forgeyard/forgeyard/roles/source/model"
+	"github.com/forgeyard/forgeyard/roles/store"
+)
+
+// build is an open build with its repository, as one scan has read it.
+type build struct {
+	ID            string
+	Number, Seq   int64
+	Event         model.Event
+	Ref           model.Ref
+	Commit, Since string
+	Pull          *model.PullRequest
+	State         model.State
+	Reason        string
+	Approved      bool
+	CancelledBy   string
+	Superseded    string
+	Run           string
+	HasPlan       bool
+	Age           time.Duration
+
+	RepositoryID  int64
+	Name, Forge   string
+	DefaultBranch string
+	Rights        model.Rights
+	Removed       bool
+}
+
+func (b build) repository() repository {
+	return repository{ID: b.RepositoryID, Name: b.Name, Forge: b.Forge}
+}
+
+// key is the idempotency key of the build's run.
+func (b build) key() string { return "build:" + b.ID }
+
+// stop returns how the build must end early; nil if nobody has asked for that.
+func (b build) stop() *ending {
+	switch {
+	case b.CancelledBy != "" && b.State == model.Waiting:
+		return &ending{model.Declined, "declined by " + b.CancelledBy}
+	case b.CancelledBy != "":
+		return &ending{model.Cancelled, "cancelled by " + b.CancelledBy}
+	case b.Removed:
+		return &ending{model.Cancelled, "the repository was removed"}
+	case b.Superseded != "":
+		return &ending{model.Superseded, b.Superseded}
+	}
+	return nil
+}
+
+// ending is the error of a step after which the build cannot go on.
+type ending struct {
+	state  model.State
+	reason string
+}
+
+func (e *ending) Error() string { return e.reason }
+
+// movableSQL leaves out the builds that wait for a person or for a job. Of a repository's pending builds it takes a
+// few, so that a push of many tags does not fill git's slots; those that have failed before come last.
+const movableSQL = `
+SELECT b.id, b.number, b.seq, b.event, b.ref, b.commit, b.since, b.pull, b.state, b.reason, b.approved_by IS NOT NULL, coalesce(b.cancelled_by, ''),
+       b.superseded, coalesce(b.run_id, ''), b.has_plan, coordination.clock() - b.created_at,
+       r.id, r.name, r.forge, r.default_branch, r.rights, r.removed_at IS NOT NULL
+  FROM (SELECT id, ordinal, repository_id, number, seq, event, ref, commit, since, pull, state, reason, approved_by, cancelled_by, superseded, run_id,
+               plan IS NOT NULL AS has_plan, created_at, jobs_reported,
+               row_number() OVER (PARTITION BY repository_id, state ORDER BY reason <> '', ordinal) AS nth
+          FROM forge.builds WHERE finished_at IS NULL) b
+  JOIN forge.repositories r ON r.id = b.repository_id
+ WHERE b.cancelled_by IS NOT NULL OR b.superseded <> '' OR r.removed_at IS NOT NULL OR CASE b.state
+       WHEN 'waiting' THEN b.approved_by IS NOT NULL OR b.reason = '' OR coalesce(r.rights->>'fork_pool', '') = ''
+       WHEN 'pending' THEN b.nth <= 4
+       WHEN 'running' THEN (SELECT count(j.finished_at) <> b.jobs_reported OR count(j.finished_at) = count(*) FROM forge.jobs j WHERE j.run_id = b.run_id)
+       ELSE true END
+ ORDER BY b.ordinal`
+
+// lane is a key of the build loop. Stopping has a lane of its own, so it does not wait out the backoff of a failing step.
+type lane struct {
+	build    string
+	stopping bool
+}
+
+func (c *Coordinator) newBuilder(lanes *loop.Lanes[lane]) loop.Step {
+	return func(ctx context.Context, g cluster.RoleGuard) (time.Duration, error) {
+		var movable []build
+		var awaits bool
+		c.awaitsOthers.Store(true) // a run that ends during the scan must wake the loop
+		err := c.fenced(ctx, g, func(b *pgx.Batch) {
+			query.Structs(b, &movable, movableSQL)
+			query.Row(b, &awaits, `SELECT EXISTS (SELECT FROM forge.builds WHERE finished_at IS NULL AND state IN ('running', 'releasing'))`)
+		})
+		if err != nil {
+			return 0, err
+		}
+		c.awaitsOthers.Store(awaits)
+		for _, b := range movable {
+			key := lane{build: b.ID}
+			if b.stop() != nil {
+				lanes.Interrupt(key)
+				key.stopping = !lanes.Busy(key)
+			} else if c.held(b) {
+				continue
+			}
+			lanes.Start(ctx, key, func(ctx, calls context.Context) error { return c.advance(ctx, calls, g, b) })
+		}
+		return c.pause(), nil
+	}
+}
+
+// held reports whether maintenance forbids the build's next step.
+func (c *Coordinator) held(b build) bool {
+	return b.State == model.Pending && c.readOnly() || b.State == model.Releasing && access.Promotion.BlockedBy(c.View().Maintenance)
+}
+
+// advance takes the build's next step. An error that is no ending is stored as the reason, and the step is retried.
+func (c *Coordinator) advance(ctx, calls context.Context, g cluster.RoleGuard, b build) error {
+	var err error
+	switch stop := b.stop(); {
+	case stop != nil:
+		err = stop
+	case b.State == model.Waiting:
+		err = c.awaitApproval(ctx, g, b)
+	case b.State == model.Pending:
+		err = c.start(ctx, calls, g, b)
+	case b.State == model.Running:
+		err = c.follow(ctx, g, b)
+	default:
+		err = c.release(ctx, calls, g, b)
+	}
+	if end := (*ending)(nil); errors.As(err, &end) {
+		err = c.end(ctx, g, b, *end)
+	}
+	if err == nil || calls.Err() != nil || g.Check() != nil {
+		return err
+	}
+	if reason := store.Text(err.Error(), maxReason); reason != b.Reason && b.State != model.Waiting {
+		c.Logger.Info("a build waits and will be retried", "repository", b.Name, "build", b.Number, "err", err)
+		err = errors.Join(err, c.fenced(ctx, g, func(q *pgx.Batch) {
+			q.Queue(`UPDATE forge.builds SET reason = $2 WHERE id = $1 AND finished_at IS NULL`, b.ID, reason)
+		}))
+	}
+	return err
+}
+
+// noForkPool ends the build of a fork that no agent may run.
+var noForkPool = &ending{model.Declined, "forks are not built: the repository has no pool for them (forgeyard repo set --fork-pool)"}
+
+func (c *Coordinator) awaitApproval(ctx context.Context, g cluster.RoleGuard, b build) error {
+	if b.Rights.ForkPool == "" {
+		return noForkPool
+	}
+	return c.write(ctx, g, func(q *pgx.Batch) {
+		if b.Approved {
+			queueState(q, b, model.Pending, "")
+			return
+		}
+		queueState(q, b, model.Waiting, "a fork's commit needs approval")
+		c.queueStatuses(q, b, b.summary(model.StatusPending, fmt.Sprintf("waits for approval: forgeyard build approve %s#%d", b.Name, b.Number)))
+	})
+}
+
+func queueState(q *pgx.Batch, b build, state model.State, reason string) {
+	q.Queue(`UPDATE forge.builds SET state = $2, reason = $3 WHERE id = $1 AND finished_at IS NULL`, b.ID, state, store.Text(reason, maxReason))
+}
+
+// end finishes a build that has no result of its jobs to report, or has reported it already. It cancels the run first.
+func (c *Coordinator) end(ctx context.Context, g cluster.RoleGuard, b build, e ending) (err error) {
+	if b.Run == "" && b.HasPlan {
+		if b.Run, err = c.findRun(ctx, b); err != nil {
+			return err
+		}
+	}
+	if b.Run != "" && b.State != model.Releasing {
+		if err := c.cancelRun(ctx, b.repository(), b.Run, e.reason); err != nil {
+			return err
+		}
+	}
+	return c.finish(ctx, g, b, e, nil)
+}
+
+// finish stores a build's final state. No status of the build is pending afterwards.
+func (c *Coordinator) finish(ctx context.Context, g cluster.RoleGuard, b build, e ending, jobs []status) error {
+	err := c.write(ctx, g, func(q *pgx.Batch) {
+		if b.Run != "" {
+			q.Queue(`UPDATE forge.builds SET run_id = $2 WHERE id = $1 AND run_id IS NULL`, b.ID, b.Run)
+		}
+		queueState(q, b, e.state, e.reason)
+		c.queueFinalStatuses(q, b, e, jobs)
+		if e.state == model.Succeeded && (b.Event == model.PushEvent || b.Event == model.ManualEvent) {
+			q.Queue(`UPDATE forge.refs SET passed = $3, passed_seq = $4 WHERE repository_id = $1 AND ref = $2 AND passed_seq <= $4`, b.RepositoryID, b.Ref, b.Commit, b.Seq)
+		}
+	})
+	if err == nil {
+		c.metrics.builds.WithLabelValues(string(e.state)).Inc()
+	}
+	return err
+}

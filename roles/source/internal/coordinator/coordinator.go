@@ -1,0 +1,201 @@
+// Package coordinator is the SourceCoordinator role: it keeps builds in step with refs, and commit statuses in step
+// with builds. roles/source/DESIGN.md describes the flow.
+//
+// This file: the role and its loops.
+package coordinator
+
+import (
+	"context"
+	"fmt"
+	"io"
+	"log/slog"
+	"sync/atomic"
+	"time"
+
+	"github.com/jackc/pgx/v5"
+
+	"github.com/forgeyard/forgeyard/actors"
+	"github.com/forgeyard/forgeyard/cluster"
+	"github.com/forgeyard/forgeyard/cluster/access"
+	"github.com/forgeyard/forgeyard/fsm"
+	"github.com/forgeyard/forgeyard/roles/artifact"
+	"github.com/forgeyard/forgeyard/roles/events"
+	"github.com/forgeyard/forgeyard/roles/internal/loop"
+	"github.com/forgeyard/forgeyard/roles/runner"
+	"github.com/forgeyard/forgeyard/roles/source/internal/forge"
+	"github.com/forgeyard/forgeyard/roles/source/internal/git"
+	"github.com/forgeyard/forgeyard/roles/source/model"
+	"github.com/forgeyard/forgeyard/roles/store"
+)
+
+// How often the loops look for work without a wake-up. The scans also assert the fence.
+const (
+	poll     = time.Second
+	idlePoll = 5 * time.Second // while there is no repository
+)
+
+// callTimeout bounds one call to a forge's API.
+const callTimeout = 30 * time.Second
+
+// Releases is the release subsystem as builds use it. Its methods act in the name of the context's caller.
+type Releases interface {
+	// Create makes a release of a run's outputs (JOB/NAME). It does nothing if that run has made it already.
+	Create(ctx context.Context, project, version, run string, outputs []string) error
+	// Prepare admits a promotion and returns its id, and the statements that store it. They first cancel the channel's
+	// promotion if that is among replaces and waits for approval. queue is nil while any other one is in flight.
+	Prepare(ctx context.Context, project, channel, version, key string, replaces []string) (id string, queue func(*pgx.Batch), err error)
+	// EnsureChannel creates a channel without publishers and approvals, unless it exists.
+	EnsureChannel(ctx context.Context, project, channel string) error
+}
+
+// Step names a point of the flow, for harnesses.
+type Step string
+
+// The steps. Each is reached when the work that it names is done and not yet recorded.
+const (
+	Fetched   Step = "fetched"
+	Resolved  Step = "resolved"
+	Packed    Step = "packed"
+	Submitted Step = "submitted"
+	RunEnded  Step = "run ended"
+	Released  Step = "released"
+	Admitted  Step = "admitted" // its promotion
+	Due       Step = "due"
+	Sending   Step = "sending" // a status, which has not been sent yet
+	Sent      Step = "sent"
+)
+
+// Steps lists the steps in the order of the flow.
+func Steps() []Step {
+	return []Step{Fetched, Due, Resolved, Packed, Submitted, RunEnded, Released, Admitted, Sending, Sent}
+}
+
+// Config is what the coordinator uses.
+type Config struct {
+	Store     *store.Store
+	View      func() cluster.View
+	Bus       *events.Bus
+	Forges    map[string]*forge.Forge
+	Git       *git.Git
+	Sources   artifact.Sources
+	Runs      *runner.API
+	Releases  Releases
+	ReadFile  func(name string, r io.Reader) (model.File, error)
+	PublicURL string
+	Retention time.Duration
+	At        func(Step)
+	Logger    *slog.Logger
+	Now       func() time.Time
+}
+
+// Coordinator keeps no state that PostgreSQL and the forges do not hold.
+type Coordinator struct {
+	Config
+	observe, build, report *loop.Wake
+	turn                   chan struct{} // held during a fenced transaction
+	hasRepositories        atomic.Bool
+	awaitsOthers           atomic.Bool // a build waits for its run or for a channel
+	metrics                metrics
+}
+
+// New makes a coordinator. It works only under a guard.
+func New(cfg Config) *Coordinator {
+	c := &Coordinator{Config: cfg, observe: loop.NewWake(), build: loop.NewWake(), report: loop.NewWake(), turn: make(chan struct{}, 1), metrics: newMetrics()}
+	cfg.Bus.Subscribe(events.Sources, c.observe.Notify)
+	cfg.Bus.Subscribe(events.Builds, c.build.Notify)
+	cfg.Bus.Subscribe(events.Happens, func() {
+		if c.awaitsOthers.Load() {
+			c.build.Notify()
+		}
+	})
+	return c
+}
+
+// Spec describes the role to the actor system.
+func (c *Coordinator) Spec() actors.RoleSpec {
+	config := func(name string, wake *loop.Wake, rest time.Duration) loop.Config {
+		return loop.Config{Name: name, Wake: wake, Rest: rest, Retry: poll, Writable: c.Store.Writable, Logger: c.Logger}
+	}
+	housekeeping := config("housekeeping", nil, 0)
+	housekeeping.Step = c.newHousekeeping()
+	return actors.RoleSpec{
+		Role: fsm.SourceCoordinator, Raise: c.Store.RaiseFence, Reconcile: c.reconcile,
+		Loops: []actors.Loop{
+			{Name: "observe", Run: loop.WithLanes(config("observe", c.observe, 10*time.Millisecond), c.newObserver)},
+			{Name: "build", Run: loop.WithLanes(config("build", c.build, 10*time.Millisecond), c.newBuilder)},
+			{Name: "report", Run: loop.WithLanes(config("report", c.report, 0), c.newReporter)},
+			housekeeping.Loop(),
+		},
+	}
+}
+
+// reconcile marks the statuses that the predecessor may be sending still. Everything else resumes from its row.
+func (c *Coordinator) reconcile(ctx context.Context, g cluster.RoleGuard) (string, error) {
+	var repositories, builds, statuses int
+	err := c.fenced(ctx, g, func(b *pgx.Batch) {
+		b.Queue(`WITH doubted AS (UPDATE forge.statuses SET checks = 0 WHERE due_at IS NOT NULL AND sent <> version RETURNING 1)
+			SELECT (SELECT count(*) FROM forge.repositories WHERE removed_at IS NULL), (SELECT count(*) FROM forge.builds WHERE finished_at IS NULL), count(*) FROM doubted`).
+			QueryRow(func(row pgx.Row) error { return row.Scan(&repositories, &builds, &statuses) })
+	})
+	if err != nil {
+		return "", fmt.Errorf("scan builds: %w", err)
+	}
+	c.hasRepositories.Store(repositories+builds+statuses > 0)
+	return fmt.Sprintf("repositories: %d; open builds: %d; statuses to send and read back: %d", repositories, builds, statuses), nil
+}
+
+// fenced runs one transaction at a time. So the lanes cannot deadlock with each other, nor take the connections
+// that the scheduler needs.
+func (c *Coordinator) fenced(ctx context.Context, g cluster.RoleGuard, fill func(*pgx.Batch)) error {
+	select {
+	case c.turn <- struct{}{}:
+		defer func() { <-c.turn }()
+	case <-ctx.Done():
+		return ctx.Err()
+	}
+	return c.Store.Fenced(ctx, g, fill)
+}
+
+// write runs a fenced transaction that may make builds, statuses and events.
+func (c *Coordinator) write(ctx context.Context, g cluster.RoleGuard, fill func(*pgx.Batch)) error {
+	err := c.fenced(ctx, g, fill)
+	if err == nil {
+		c.report.Notify()
+		c.build.Notify()
+		c.Bus.Notify(events.Happens)
+	}
+	return err
+}
+
+// pause is how long a loop other than the observer waits without a wake-up.
+func (c *Coordinator) pause() time.Duration {
+	if c.hasRepositories.Load() {
+		return poll
+	}
+	return time.Minute
+}
+
+func (c *Coordinator) readOnly() bool { return access.Write.BlockedBy(c.View().Maintenance) }
+
+// repository names a repository at its forge.
+type repository struct {
+	ID          int64
+	Name, Forge string
+}
+
+func (c *Coordinator) forgeOf(r repository) (*forge.Forge, error) {
+	if f := c.Forges[r.Forge]; f != nil {
+		return f, nil
+	}
+	return nil, fmt.Errorf("the daemon that owns the SourceCoordinator has no forge %q in source.forges", r.Forge)
+}
+
+// as returns a context whose caller is the repository. Runs, releases and promotions bear that name.
+func (r repository) as(ctx context.Context) context.Context {
+	return access.WithCaller(ctx, access.NewCaller(callerMeans, r.Name, "", access.RunRead))
+}
+
+const callerMeans = "repository"
+
+// maxReason is the length of the reasons and errors that are stored, in bytes.
+const maxReason = 2000

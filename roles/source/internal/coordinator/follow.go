@@ -1,0 +1,95 @@
+// Following a build's run: the statuses of its jobs, and its end.
+
+package coordinator
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"strings"
+
+	"github.com/jackc/pgx/v5"
+
+	"github.com/forgeyard/forgeyard/cluster"
+	"github.com/forgeyard/forgeyard/cluster/access"
+	"github.com/forgeyard/forgeyard/roles/events"
+	"github.com/forgeyard/forgeyard/roles/internal/query"
+	"github.com/forgeyard/forgeyard/roles/runner"
+	"github.com/forgeyard/forgeyard/roles/source/model"
+	"github.com/forgeyard/forgeyard/roles/store"
+)
+
+type job struct {
+	Name   string
+	State  runner.JobState
+	Reason string
+}
+
+func (c *Coordinator) follow(ctx context.Context, g cluster.RoleGuard, b build) error {
+	var jobs []job
+	var releases bool
+	err := c.fenced(ctx, g, func(q *pgx.Batch) {
+		query.Structs(q, &jobs, `SELECT name, state, reason FROM forge.jobs WHERE run_id = $1 ORDER BY seq`, b.Run)
+		query.Row(q, &releases, `SELECT plan ? 'releases' FROM forge.builds WHERE id = $1`, b.ID)
+	})
+	if err != nil {
+		return err
+	}
+	var statuses []status
+	for _, j := range jobs {
+		if j.State.Ended() {
+			statuses = append(statuses, b.endedJobStatus(j))
+		}
+	}
+	if len(statuses) < len(jobs) {
+		return c.write(ctx, g, func(q *pgx.Batch) {
+			q.Queue(`UPDATE forge.builds SET jobs_reported = $2, reason = '' WHERE id = $1`, b.ID, len(statuses))
+			c.queueStatuses(q, b, statuses...)
+		})
+	}
+	c.At(RunEnded)
+	result := resultOf(jobs)
+	if result.state != model.Succeeded || !releases {
+		return c.finish(ctx, g, b, result, statuses)
+	}
+	// The summary does not wait for the release: a channel can be busy for days.
+	return c.write(ctx, g, func(q *pgx.Batch) {
+		queueState(q, b, model.Releasing, "")
+		c.queueFinalStatuses(q, b, result, statuses)
+	})
+}
+
+// resultOf sums up the jobs of a run that has ended.
+func resultOf(jobs []job) ending {
+	var failed []string
+	result := ending{state: model.Succeeded}
+	for _, j := range jobs {
+		switch j.State {
+		case runner.JobFailed:
+			failed = append(failed, j.Name)
+		case runner.JobCancelled:
+			result = ending{model.Cancelled, fmt.Sprintf("job %s: %s", j.Name, j.Reason)}
+		}
+	}
+	switch {
+	case len(jobs) == 0:
+		return ending{model.Failed, "its run is gone"}
+	case failed != nil:
+		return ending{model.Failed, "failed: " + strings.Join(failed, ", ")}
+	}
+	return result
+}
+
+// maxCancelReason is below what a run's cancellation takes, in bytes.
+const maxCancelReason = 200
+
+func (c *Coordinator) cancelRun(ctx context.Context, r repository, run, reason string) error {
+	marked, err := runner.CancelRun(r.as(ctx), c.Store, run, "", store.Text(reason, maxCancelReason))
+	if marked > 0 {
+		c.Bus.Notify(events.Cancels)
+	}
+	if errors.Is(err, access.ErrNotFound) {
+		return nil
+	}
+	return err
+}

@@ -1,0 +1,88 @@
+// Housekeeping: runs that a former owner has submitted too late, retention, and mirrors that no repository needs.
+
+package coordinator
+
+import (
+	"context"
+	"slices"
+	"time"
+
+	"github.com/jackc/pgx/v5"
+
+	"github.com/forgeyard/forgeyard/cluster"
+	"github.com/forgeyard/forgeyard/roles/internal/loop"
+	"github.com/forgeyard/forgeyard/roles/internal/query"
+)
+
+const (
+	housekeepingEvery = 5 * time.Second
+	pruneEvery        = 10 * time.Minute
+	pruneBatch        = 1000 // rows of a table in one transaction
+)
+
+// A submission is not fenced, so a paused former owner can make one for a build that has ended since.
+const lateRunsSQL = `
+SELECT b.id, u.id, r.name, b.reason FROM forge.builds b JOIN forge.repositories r ON r.id = b.repository_id
+  JOIN forge.runs u ON (u.submitted_by, u.idempotency_key) = ('` + callerMeans + `:' || r.name, 'build:' || b.id)
+ WHERE b.finished_at > (SELECT coordination.clock()) - interval '1 day' AND b.plan IS NOT NULL AND b.run_id IS NULL`
+
+func (c *Coordinator) newHousekeeping() loop.Step {
+	var prunedAt time.Time
+	return func(ctx context.Context, g cluster.RoleGuard) (time.Duration, error) {
+		if c.hasRepositories.Load() {
+			if err := c.cancelLateRuns(ctx, g); err != nil {
+				return 0, err
+			}
+		}
+		if c.Now().Sub(prunedAt) < pruneEvery || c.readOnly() {
+			return housekeepingEvery, nil
+		}
+		more, err := c.prune(ctx, g)
+		if err == nil && !more {
+			prunedAt = c.Now()
+		}
+		return poll, err
+	}
+}
+
+func (c *Coordinator) cancelLateRuns(ctx context.Context, g cluster.RoleGuard) error {
+	var late []struct{ Build, Run, Repository, Reason string }
+	if err := c.fenced(ctx, g, func(b *pgx.Batch) { query.Structs(b, &late, lateRunsSQL) }); err != nil {
+		return err
+	}
+	for _, l := range late {
+		if err := c.cancelRun(ctx, repository{Name: l.Repository}, l.Run, l.Reason); err != nil {
+			return err
+		}
+		if err := c.fenced(ctx, g, func(b *pgx.Batch) { b.Queue(`UPDATE forge.builds SET run_id = $2 WHERE id = $1`, l.Build, l.Run) }); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// prune deletes one batch of old rows, and reports whether there may be more.
+func (c *Coordinator) prune(ctx context.Context, g cluster.RoleGuard) (more bool, err error) {
+	var builds, statuses int64
+	var present []int64
+	err = c.fenced(ctx, g, func(b *pgx.Batch) {
+		if c.Retention > 0 {
+			query.Affected(b, &builds, `DELETE FROM forge.builds WHERE id IN (
+				SELECT id FROM forge.builds WHERE finished_at < (SELECT coordination.clock()) - $1::interval LIMIT $2)`, c.Retention, pruneBatch)
+			query.Affected(b, &statuses, `DELETE FROM forge.statuses WHERE ctid IN (
+				SELECT ctid FROM forge.statuses WHERE changed_at < (SELECT coordination.clock()) - $1::interval LIMIT $2)`, c.Retention, pruneBatch)
+		}
+		// The statuses of a removed repository get an hour to reach its forge.
+		const removed = `SELECT id FROM forge.repositories WHERE removed_at < coordination.clock() - interval '1 hour'`
+		b.Queue(`UPDATE forge.statuses SET due_at = NULL WHERE due_at IS NOT NULL AND repository_id IN (` + removed + `)`)
+		b.Queue(`DELETE FROM forge.repositories r WHERE id IN (` + removed + `) AND NOT EXISTS (SELECT FROM forge.builds b WHERE b.repository_id = r.id)`)
+		query.Column(b, &present, `SELECT id FROM forge.repositories WHERE removed_at IS NULL`)
+	})
+	if err != nil {
+		return false, err
+	}
+	if err := c.Git.Prune(func(id int64) bool { return slices.Contains(present, id) }); err != nil {
+		c.Logger.Warn("the mirror of a removed repository was not deleted", "err", err)
+	}
+	return max(builds, statuses) == pruneBatch, nil
+}

@@ -1,0 +1,231 @@
+// One poll of a repository: each ref that differs from the stored one advances, and makes one build.
+
+package coordinator
+
+import (
+	"context"
+	"fmt"
+	"maps"
+	"slices"
+
+	"github.com/jackc/pgx/v5"
+	"github.com/oklog/ulid/v2"
+
+	"github.com/forgeyard/forgeyard/cluster"
+	"github.com/forgeyard/forgeyard/roles/internal/query"
+	"github.com/forgeyard/forgeyard/roles/source/internal/forge"
+	"github.com/forgeyard/forgeyard/roles/source/internal/git"
+	"github.com/forgeyard/forgeyard/roles/source/model"
+	"github.com/forgeyard/forgeyard/roles/store"
+)
+
+// head is where a ref points.
+type head struct {
+	Ref    model.Ref          `json:"ref"`
+	Commit string             `json:"commit"`
+	Pull   *model.PullRequest `json:"pull"`
+}
+
+type heads map[model.Ref]head
+
+// moved returns the heads that differ from the stored ones, branches first.
+func (h heads) moved(stored heads) (moved []head) {
+	for _, ref := range slices.Sorted(maps.Keys(h)) {
+		if stored[ref].Commit != h[ref].Commit {
+			moved = append(moved, h[ref])
+		}
+	}
+	return moved
+}
+
+// comparison compares the refs of one poll with the stored ones.
+type comparison struct {
+	*Coordinator
+	observed
+	guard  cluster.RoleGuard
+	forge  *forge.Forge
+	remote git.Remote
+	stored heads
+}
+
+func (o *observer) poll(ctx, calls context.Context, g cluster.RoleGuard, r observed, p *pollState, hinted bool) (err error) {
+	s := comparison{Coordinator: o.Coordinator, observed: r, guard: g}
+	if s.forge, err = o.forgeOf(r.repository); err != nil {
+		return err
+	}
+	if s.remote, err = s.remoteOf(calls, s.forge, r.Name); err != nil {
+		return err
+	}
+	known, now := p.fingerprint, o.Now()
+	if hinted || p.again || now.Sub(p.fullAt) >= fullPollEvery {
+		known = git.Fingerprint{}
+	}
+	refs, err := o.Git.List(calls, s.remote, known)
+	if err == nil && refs.Commits != nil {
+		if err = s.apply(ctx, calls, refs); err == nil {
+			p.again = s.forge.API != nil && refs.Fingerprint != p.fingerprint && p.fingerprint != git.Fingerprint{}
+			p.fingerprint, p.fullAt = refs.Fingerprint, now
+		}
+	}
+	if err != nil {
+		p.again = true
+	}
+	return err
+}
+
+func (c *Coordinator) remoteOf(ctx context.Context, f *forge.Forge, name string) (git.Remote, error) {
+	ctx, cancel := context.WithTimeout(ctx, callTimeout)
+	defer cancel()
+	return f.Remote(ctx, name)
+}
+
+// apply stores what has changed. Pushes come before pull requests, so a forge whose API is away still builds them.
+func (s *comparison) apply(ctx, calls context.Context, refs git.Refs) error {
+	var rows []head
+	err := s.fenced(ctx, s.guard, func(b *pgx.Batch) {
+		if refs.DefaultBranch != "" && refs.DefaultBranch != s.DefaultBranch {
+			b.Queue(`UPDATE forge.repositories SET default_branch = $2 WHERE id = $1`, s.ID, refs.DefaultBranch)
+			s.DefaultBranch = refs.DefaultBranch
+		}
+		query.Structs(b, &rows, `SELECT ref, commit, pull FROM forge.refs WHERE repository_id = $1`, s.ID)
+	})
+	if err != nil {
+		return err
+	}
+	pushed := heads{}
+	for ref, commit := range refs.Commits {
+		pushed[ref] = head{Ref: ref, Commit: commit}
+	}
+	s.stored = heads{}
+	for _, h := range rows {
+		s.stored[h.Ref] = h
+	}
+	if len(pushed.moved(s.stored)) > 0 {
+		if err := s.Git.Mirror(s.ID, "").Fetch(calls, s.remote); err != nil {
+			return err
+		}
+		s.At(Fetched)
+	}
+	if s.New {
+		err = s.first(ctx, calls, pushed)
+	} else if err = s.advance(ctx, pushed, func(ref model.Ref) bool { return ref.Pull() == 0 }); err == nil {
+		err = s.advancePulls(ctx, calls)
+	}
+	if err != nil {
+		return err
+	}
+	return s.syncSchedules(ctx, calls, pushed[model.BranchRef(s.DefaultBranch)].Commit)
+}
+
+// first stores a new repository's refs in one transaction, and builds only its default branch.
+func (s *comparison) first(ctx, calls context.Context, pushed heads) error {
+	all, err := s.pulls(calls)
+	if err != nil {
+		return err
+	}
+	maps.Copy(all, pushed)
+	main, hasMain := all[model.BranchRef(s.DefaultBranch)]
+	delete(all, main.Ref)
+	return s.write(ctx, s.guard, func(b *pgx.Batch) {
+		b.Queue(`INSERT INTO forge.refs (repository_id, ref, commit, pull)
+			SELECT $1, h.ref, h.commit, h.pull FROM jsonb_to_recordset($2) AS h(ref text, commit text, pull jsonb) ON CONFLICT DO NOTHING`,
+			s.ID, slices.AppendSeq([]head{}, maps.Values(all)))
+		if hasMain {
+			s.queueMove(b, main)
+		}
+		b.Queue(`UPDATE forge.repositories SET polled_at = coordination.clock() WHERE id = $1`, s.ID)
+	})
+}
+
+// advance stores the moves and deletions among the refs of one kind.
+func (s *comparison) advance(ctx context.Context, now heads, ofKind func(model.Ref) bool) error {
+	for _, h := range now.moved(s.stored) {
+		if err := s.write(ctx, s.guard, func(b *pgx.Batch) { s.queueMove(b, h) }); err != nil {
+			return err
+		}
+	}
+	var gone []model.Ref
+	for ref := range s.stored {
+		if _, still := now[ref]; !still && ofKind(ref) {
+			gone = append(gone, ref)
+		}
+	}
+	if gone == nil {
+		return nil
+	}
+	return s.write(ctx, s.guard, func(b *pgx.Batch) {
+		b.Queue(`DELETE FROM forge.refs WHERE repository_id = $1 AND ref = ANY ($2)`, s.ID, gone)
+		b.Queue(`UPDATE forge.builds SET superseded = CASE WHEN pull IS NULL THEN 'its ref was deleted' ELSE 'its pull request was closed' END
+			WHERE repository_id = $1 AND ref = ANY ($2) AND state IN ('waiting', 'pending', 'running')`, s.ID, gone)
+	})
+}
+
+// moveSQL inserts a build only if the stored ref has changed, so a repeated observation costs nothing.
+const moveSQL = `
+WITH moved AS (
+  INSERT INTO forge.refs AS f (repository_id, ref, commit, pull) VALUES ($1, $2, $3, $4)
+  ON CONFLICT (repository_id, ref) DO UPDATE SET commit = excluded.commit, pull = excluded.pull, seq = excluded.seq WHERE f.commit <> excluded.commit
+  RETURNING seq, passed)
+INSERT INTO forge.builds (id, repository_id, cause, event, ref, commit, pull, seq, since, state)
+SELECT $5, $1, 'move', $6, $2, $3, $4, seq, passed, $7 FROM moved`
+
+const supersedeSQL = `
+UPDATE forge.builds b SET superseded = 'superseded by ' || left(f.commit, 7) FROM forge.refs f
+ WHERE (f.repository_id, f.ref) = ($1, $2) AND (b.repository_id, b.ref) = ($1, $2) AND b.seq < f.seq AND b.state IN ('waiting', 'pending', 'running')`
+
+func (s *comparison) queueMove(b *pgx.Batch, h head) {
+	state := model.Pending
+	if h.Pull != nil && h.Pull.Fork {
+		state = model.Waiting
+	}
+	b.Queue(moveSQL, s.ID, h.Ref, h.Commit, h.Pull, ulid.Make().String(), h.Ref.Event(), state)
+	if h.Ref != model.BranchRef(s.DefaultBranch) {
+		b.Queue(supersedeSQL, s.ID, h.Ref)
+	}
+}
+
+// maxTitle bounds the texts that a pull request's author chooses, in bytes.
+const maxTitle = 256
+
+func (s *comparison) pulls(ctx context.Context) (heads, error) {
+	open := heads{}
+	if s.forge.API == nil {
+		return open, nil
+	}
+	ctx, cancel := context.WithTimeout(ctx, 10*callTimeout) // all pages
+	defer cancel()
+	list, err := s.forge.API.Pulls(ctx, s.Name)
+	if err != nil {
+		return nil, fmt.Errorf("list pull requests: %w", err)
+	}
+	for _, p := range list {
+		for _, text := range []*string{&p.Title, &p.Author, &p.Branch, &p.Target} {
+			*text = store.Text(*text, maxTitle)
+		}
+		if ref := model.PullRef(p.Number); p.Number > 0 && git.IsCommitID(p.Commit) {
+			open[ref] = head{Ref: ref, Commit: p.Commit, Pull: &p.PullRequest}
+		}
+	}
+	// A list that shifts between two pages skips an entry. Taken for closed, it would be built again at the next poll.
+	for ref, h := range s.stored {
+		if _, listed := open[ref]; listed || h.Pull == nil {
+			continue
+		}
+		still, err := s.forge.API.IsOpen(ctx, s.Name, h.Pull.Number)
+		if err != nil {
+			return nil, fmt.Errorf("read pull request %d: %w", h.Pull.Number, err)
+		}
+		if still {
+			open[ref] = h
+		}
+	}
+	return open, nil
+}
+
+func (s *comparison) advancePulls(ctx, calls context.Context) error {
+	open, err := s.pulls(calls)
+	if err != nil {
+		return err
+	}
+	return s.advance(ctx, open, func(ref model.Ref) bool { return ref.Pull() != 0 })
+}

@@ -1,0 +1,175 @@
+// Observing: which repositories are due for a look at their refs, and what is stored when a look fails.
+
+package coordinator
+
+import (
+	"context"
+	"maps"
+	"math/rand/v2"
+	"time"
+
+	"github.com/jackc/pgx/v5"
+
+	"github.com/forgeyard/forgeyard/cluster"
+	"github.com/forgeyard/forgeyard/roles/internal/loop"
+	"github.com/forgeyard/forgeyard/roles/internal/query"
+	"github.com/forgeyard/forgeyard/roles/source/internal/git"
+	"github.com/forgeyard/forgeyard/roles/store"
+)
+
+const (
+	// fullPollEvery is how often pull requests are listed although no ref has moved and no webhook has come. Closing
+	// one moves no ref. Listing them at every poll would use up GitHub's rate limit with a hundred repositories.
+	fullPollEvery = 10 * time.Minute
+	// stampEvery is how often the times of uneventful polls are stored.
+	stampEvery = 5 * time.Second
+)
+
+// observed is a repository's row, as far as observing needs it.
+type observed struct {
+	repository
+	Hints           int64
+	DefaultBranch   string
+	New             bool // its refs have never been read
+	Error           string
+	SchedulesCommit string
+}
+
+// pollState is what one run of the loop remembers of a repository. Its lane owns it while the lane is busy.
+type pollState struct {
+	hints       int64 // served by the last poll
+	due         time.Time
+	fullAt      time.Time
+	fingerprint git.Fingerprint // of the refs whose moves are all stored
+	again       bool            // a pull request's ref can move before the forge's list shows it
+	unstamped   bool
+}
+
+type observer struct {
+	*Coordinator
+	lanes     *loop.Lanes[int64]
+	polls     map[int64]*pollState
+	stampedAt time.Time
+}
+
+func (c *Coordinator) newObserver(lanes *loop.Lanes[int64]) loop.Step {
+	return (&observer{Coordinator: c, lanes: lanes, polls: map[int64]*pollState{}}).step
+}
+
+const observedSQL = `
+SELECT id, name, forge, hints, default_branch, polled_at IS NULL, error, schedules_commit
+  FROM forge.repositories WHERE removed_at IS NULL ORDER BY hinted_at DESC NULLS LAST`
+
+func (o *observer) step(ctx context.Context, g cluster.RoleGuard) (time.Duration, error) {
+	var all []observed
+	var due []dueSchedule
+	err := o.fenced(ctx, g, func(b *pgx.Batch) {
+		if polled := o.unstamped(); polled != nil {
+			b.Queue(`UPDATE forge.repositories SET polled_at = coordination.clock() WHERE id = ANY ($1)`, polled)
+		}
+		query.Structs(b, &all, observedSQL)
+		if o.hasRepositories.Load() {
+			query.Structs(b, &due, dueSchedulesSQL)
+		}
+	})
+	if err != nil {
+		return 0, err
+	}
+	if len(all) == 0 && len(o.polls) == 0 {
+		return idlePoll, nil
+	}
+	if !o.hasRepositories.Swap(true) {
+		o.build.Notify()
+		o.report.Notify()
+	}
+	if o.readOnly() {
+		return poll, nil
+	}
+	next, listed := poll, map[int64]bool{}
+	for _, r := range all {
+		listed[r.ID] = true
+		next = min(next, o.start(ctx, g, r))
+	}
+	maps.DeleteFunc(o.polls, func(id int64, _ *pollState) bool {
+		if !listed[id] {
+			o.lanes.Interrupt(id)
+		}
+		return !listed[id]
+	})
+	for _, s := range due {
+		if next = 0; err == nil {
+			err = o.fire(ctx, g, s)
+		}
+	}
+	return next, err
+}
+
+// unstamped returns the repositories that were polled since their times were last stored, if it is time to store them.
+func (o *observer) unstamped() (ids []int64) {
+	if o.Now().Sub(o.stampedAt) < stampEvery {
+		return nil
+	}
+	o.stampedAt = o.Now()
+	for id, p := range o.polls {
+		if !o.lanes.Busy(id) && p.unstamped {
+			ids, p.unstamped = append(ids, id), false
+		}
+	}
+	return ids
+}
+
+// start polls a repository if its time or a webhook has come, and returns its forge's interval.
+func (o *observer) start(ctx context.Context, g cluster.RoleGuard, r observed) time.Duration {
+	every := time.Minute
+	if f := o.Forges[r.Forge]; f != nil {
+		every = f.Poll
+	}
+	p, now := o.polls[r.ID], o.Now()
+	if p == nil {
+		p = &pollState{}
+		o.polls[r.ID] = p
+	}
+	hinted := p.hints != r.Hints
+	if !hinted && now.Before(p.due) {
+		return every
+	}
+	started := o.lanes.Start(ctx, r.ID, func(ctx, calls context.Context) error {
+		err := o.poll(ctx, calls, g, r, p, hinted)
+		if p.unstamped = err == nil; calls.Err() == nil {
+			o.noteOutcome(ctx, g, r, err)
+		}
+		return nil // the interval is the pause after a failure
+	})
+	if started {
+		wait := every
+		if p.due.IsZero() { // after a takeover all repositories are polled at once, and should not stay in step
+			wait = every/2 + rand.N(every/2)
+		}
+		p.hints, p.due = r.Hints, now.Add(wait)
+	}
+	return every
+}
+
+// noteOutcome stores why a repository cannot be read, or that it can again.
+func (o *observer) noteOutcome(ctx context.Context, g cluster.RoleGuard, r observed, failure error) {
+	text := ""
+	if failure != nil {
+		if g.Check() != nil {
+			return
+		}
+		text = store.Text(failure.Error(), maxReason)
+		o.metrics.pollFailures.Inc()
+	}
+	if text == r.Error {
+		return
+	}
+	if r.Error == "" {
+		o.Logger.Warn("a repository cannot be read; polling goes on", "repository", r.Name, "err", failure)
+	}
+	err := o.write(ctx, g, func(b *pgx.Batch) {
+		b.Queue(`UPDATE forge.repositories SET error = $2, failing_since = CASE WHEN $2 <> '' THEN coalesce(failing_since, coordination.clock()) END WHERE id = $1`, r.ID, text)
+	})
+	if err != nil && ctx.Err() == nil {
+		o.Logger.Warn("a repository's state was not stored", "repository", r.Name, "err", err)
+	}
+}

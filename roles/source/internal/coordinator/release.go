@@ -1,0 +1,107 @@
+// Releasing: a successful build creates its releases and requests their promotions, in the order of its ref's moves.
+
+package coordinator
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+
+	"github.com/jackc/pgx/v5"
+
+	"github.com/forgeyard/forgeyard/cluster"
+	"github.com/forgeyard/forgeyard/roles/events"
+	"github.com/forgeyard/forgeyard/roles/internal/query"
+	"github.com/forgeyard/forgeyard/roles/source/model"
+)
+
+var errChannelBusy = errors.New("another promotion of the channel is in flight")
+
+// release goes on with the first entry of the plan that the build's row does not have yet.
+func (c *Coordinator) release(ctx, calls context.Context, g cluster.RoleGuard, b build) error {
+	plan, made, err := c.storedPlan(ctx, g, b)
+	if err != nil {
+		return err
+	}
+	for i := len(made); i < len(plan.Releases); i++ {
+		err := c.releaseOne(ctx, calls, g, b, plan.Releases[i], fmt.Sprintf("%s:%d", b.key(), i))
+		if errors.Is(err, errChannelBusy) {
+			return c.awaitChannel(ctx, g, b, plan.Releases[i])
+		} else if err != nil {
+			return unlessLasting(err, model.Failed, "the release of "+plan.Releases[i].Project+" failed")
+		}
+	}
+	return c.finish(ctx, g, b, ending{state: model.Succeeded}, nil)
+}
+
+// awaitChannel returns no error, so there is no backoff, and the build goes on as soon as the channel is free.
+func (c *Coordinator) awaitChannel(ctx context.Context, g cluster.RoleGuard, b build, spec model.ReleaseSpec) error {
+	reason := fmt.Sprintf("another promotion of %s/%s is in flight", spec.Project, spec.Promote)
+	if b.Reason == reason {
+		return nil
+	}
+	return c.fenced(ctx, g, func(q *pgx.Batch) { queueState(q, b, model.Releasing, reason) })
+}
+
+// replaceableSQL lists the promotions that the repository's older builds have requested for the channel.
+const replaceableSQL = `
+SELECT promotion_id FROM forge.promoted_refs
+ WHERE (project, channel, repository) = ($1, $2, $3) AND (ref = $4 OR tag_rank <= nullif($5, '') OR build < $6) ORDER BY build DESC LIMIT 16`
+
+// markSQL fails, and so undoes the promotion of its transaction, if the order of the moves forbids it.
+const markSQL = `
+INSERT INTO forge.promoted_refs (project, channel, repository, ref, seq, tag_rank, build, promotion_id) VALUES ($1, $2, $3, $4, $5, nullif($6, ''), $7, $8)
+ON CONFLICT (project, channel, repository, ref) DO UPDATE SET seq = excluded.seq, build = excluded.build, promotion_id = excluded.promotion_id`
+
+func (c *Coordinator) releaseOne(ctx, calls context.Context, g cluster.RoleGuard, b build, spec model.ReleaseSpec, key string) error {
+	made := model.Release{Project: spec.Project, Version: b.Ref.Version(b.Number, b.Commit), Channel: spec.Promote}
+	record := func(q *pgx.Batch) {
+		q.Queue(`UPDATE forge.builds SET releases = releases || $2, reason = '' WHERE id = $1`, b.ID, []model.Release{made})
+	}
+	if !b.Rights.MayRelease(b.Ref, b.DefaultBranch, spec.Project, spec.Promote) { // the right was taken away meanwhile
+		made.Version, made.Note = "", spec.NoRight(b.Ref)
+		return c.write(ctx, g, record)
+	}
+	calls = b.repository().as(calls)
+	if err := c.Releases.Create(calls, spec.Project, made.Version, b.Run, spec.Files); err != nil {
+		return err
+	}
+	c.At(Released)
+	if spec.Promote == "" {
+		return c.write(ctx, g, record)
+	}
+	var overtaking *int64
+	var replaces []string
+	rank := b.Ref.TagRank()
+	err := c.fenced(ctx, g, func(q *pgx.Batch) {
+		query.Row(q, &overtaking, `SELECT forge.overtaking_build($1, $2, $3, $4, $5, nullif($6, ''))`, spec.Project, spec.Promote, b.Name, b.Ref, b.Seq, rank)
+		query.Column(q, &replaces, replaceableSQL, spec.Project, spec.Promote, b.Name, b.Ref, rank, b.Number)
+	})
+	if err != nil {
+		return err
+	}
+	if overtaking != nil {
+		made.Note = fmt.Sprintf("not promoted: build %d, of a later push or a higher tag, came first", *overtaking)
+		return c.write(ctx, g, record)
+	}
+	id, queuePromotion, err := c.Releases.Prepare(calls, spec.Project, spec.Promote, made.Version, key, replaces)
+	if err != nil || queuePromotion == nil {
+		return cmp.Or(err, errChannelBusy)
+	}
+	c.At(Admitted)
+	made.Promotion = id
+	err = c.write(ctx, g, func(q *pgx.Batch) {
+		queuePromotion(q)
+		q.Queue(markSQL, spec.Project, spec.Promote, b.Name, b.Ref, b.Seq, rank, b.Number, id)
+		record(q)
+	})
+	switch query.State(err) {
+	case "FY501", "FY502", query.UniqueViolation: // another promotion came between; the next attempt sees it
+		return errChannelBusy
+	}
+	if err == nil {
+		c.Bus.Notify(events.Promotions)
+	}
+	return err
+}

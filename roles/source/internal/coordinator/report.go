@@ -1,0 +1,131 @@
+// Reporting: the newest value of each status is sent until the forge has it. Forges have no conditional write, so a
+// request of unknown outcome can arrive late and replace a newer value. Such statuses are read back and repaired.
+
+package coordinator
+
+import (
+	"context"
+	"errors"
+	"time"
+
+	"github.com/jackc/pgx/v5"
+
+	"github.com/forgeyard/forgeyard/cluster"
+	"github.com/forgeyard/forgeyard/roles/internal/loop"
+	"github.com/forgeyard/forgeyard/roles/internal/query"
+	"github.com/forgeyard/forgeyard/roles/source/internal/forge"
+	"github.com/forgeyard/forgeyard/roles/source/model"
+	"github.com/forgeyard/forgeyard/roles/store"
+)
+
+const reportableSQL = `
+SELECT id, name, forge FROM forge.repositories
+ WHERE id IN (SELECT repository_id FROM forge.statuses WHERE due_at <= (SELECT coordination.clock()))`
+
+func (c *Coordinator) newReporter(lanes *loop.Lanes[int64]) loop.Step {
+	return func(ctx context.Context, g cluster.RoleGuard) (time.Duration, error) {
+		var all []repository
+		err := c.fenced(ctx, g, func(b *pgx.Batch) { query.Structs(b, &all, reportableSQL) })
+		if err != nil {
+			return 0, err
+		}
+		for _, r := range all {
+			lanes.Start(ctx, r.ID, func(ctx, _ context.Context) error { return c.reportAll(ctx, g, r) })
+		}
+		return c.pause(), nil
+	}
+}
+
+// dueStatus is a status to send or, if it has been sent, to read back.
+type dueStatus struct {
+	Commit, Context   string
+	State             model.StatusState
+	Description, Link string
+	Version           int64
+	Sent              bool
+	Failures          int
+}
+
+// Results come before pending values, and a summary before its jobs.
+const nextStatusSQL = `
+SELECT commit, context, state, description, link, version, sent = version, failures FROM forge.statuses
+ WHERE repository_id = $1 AND due_at <= (SELECT coordination.clock())
+ ORDER BY sent = version, failures, state = 'pending', due_at, context LIMIT 1`
+
+// nextCheckSQL is the time of a final status's next read-back: NULL if it needs none, or has had them all.
+const nextCheckSQL = `CASE WHEN state <> 'pending' THEN coordination.clock() + ('{2s, 10s, 1min, 5min, 30min, 2h, 24h}'::interval[])[checks + 1] END`
+
+const thisVersionSQL = ` WHERE (repository_id, commit, context, version) = ($1, $2, $3, $4)`
+
+// reportAll works through a repository's due statuses, one request at a time, so that they arrive in order. It ends
+// at the first failure; each status has its own backoff, so one that the forge never takes holds up no other.
+func (c *Coordinator) reportAll(ctx context.Context, g cluster.RoleGuard, r repository) error {
+	record, failed := func(*pgx.Batch) {}, false
+	for {
+		var next []dueStatus
+		err := c.fenced(ctx, g, func(b *pgx.Batch) {
+			record(b)
+			query.Structs(b, &next, nextStatusSQL, r.ID)
+		})
+		if err != nil || len(next) == 0 || failed {
+			return err
+		}
+		s := next[0]
+		outcome, err := c.deliver(ctx, g, r, s)
+		if record, failed = func(b *pgx.Batch) { b.Queue(outcome+thisVersionSQL, r.ID, s.Commit, s.Context, s.Version) }, err != nil; failed {
+			c.metrics.statusFailures.Inc()
+			record = func(b *pgx.Batch) { queueFailure(b, r, s, err) }
+		}
+	}
+}
+
+// deliver sends a status or reads it back, and returns the UPDATE that records the result.
+func (c *Coordinator) deliver(ctx context.Context, g cluster.RoleGuard, r repository, s dueStatus) (update string, err error) {
+	f, err := c.forgeOf(r)
+	switch {
+	case err != nil:
+		return "", err
+	case f.API == nil: // the forge has become plain Git
+		return `UPDATE forge.statuses SET due_at = NULL`, nil
+	}
+	ctx, cancel := context.WithTimeout(ctx, callTimeout)
+	defer cancel()
+	if s.Sent {
+		shown, err := f.API.Statuses(ctx, r.Name, s.Commit)
+		if got := shown[s.Context]; got.State != s.State || got.Description != s.Description {
+			return `UPDATE forge.statuses SET sent = 0, checks = checks + 1`, err
+		}
+		return `UPDATE forge.statuses SET failures = 0, error = '', checks = checks + 1, due_at = ` + nextCheckSQL, err
+	}
+	want := forge.Status{Context: s.Context, State: s.State, Description: s.Description}
+	if c.PublicURL != "" {
+		want.URL = c.PublicURL + s.Link
+	}
+	if err := g.Check(); err != nil {
+		return "", err
+	}
+	c.At(Sending)
+	if err := f.API.SetStatus(ctx, r.Name, s.Commit, want); err != nil {
+		return "", err
+	}
+	c.At(Sent)
+	return `UPDATE forge.statuses SET sent = version, failures = 0, error = '', due_at = ` + nextCheckSQL, nil
+}
+
+func queueFailure(b *pgx.Batch, r repository, s dueStatus, failure error) {
+	if !s.Sent && forge.OutcomeUnknown(failure) { // whichever version the row has by now
+		b.Queue(`UPDATE forge.statuses SET checks = 0 WHERE (repository_id, commit, context) = ($1, $2, $3)`, r.ID, s.Commit, s.Context)
+	}
+	pause := new(min(time.Second<<min(s.Failures, 6), time.Minute))
+	var limited *forge.RateLimited
+	switch {
+	case forge.Permanent(failure):
+		pause = nil
+	case errors.As(failure, &limited):
+		pause = &limited.For
+	case s.Failures > 60: // for an hour
+		pause = new(15 * time.Minute)
+	}
+	b.Queue(`UPDATE forge.statuses SET failures = failures + 1, error = $5, due_at = coordination.clock() + $6::interval`+thisVersionSQL,
+		r.ID, s.Commit, s.Context, s.Version, store.Text(failure.Error(), maxReason), pause)
+}

@@ -1,0 +1,102 @@
+// Schedules: they come from the default branch's file, and each due time makes one build.
+
+package coordinator
+
+import (
+	"context"
+	"errors"
+	"time"
+
+	"github.com/jackc/pgx/v5"
+	"github.com/oklog/ulid/v2"
+
+	"github.com/forgeyard/forgeyard/cluster"
+	"github.com/forgeyard/forgeyard/roles/source/model"
+)
+
+const (
+	maxLateness = 10 * time.Minute // a firing that is later is recorded as missed
+	maxCatchUp  = 24 * time.Hour   // after a longer outage, the due times before this are recorded as one
+)
+
+// A schedule whose times are unchanged keeps its next due time, so a push just after it loses no firing.
+const setScheduleSQL = `
+INSERT INTO forge.schedules AS s (repository_id, name, cron, zone, next_at) VALUES ($1, $2, $3, $4, $5)
+ON CONFLICT (repository_id, name) DO UPDATE SET cron = excluded.cron, zone = excluded.zone, next_at = excluded.next_at
+ WHERE (s.cron, s.zone) <> (excluded.cron, excluded.zone)`
+
+// syncSchedules stores the schedules of the default branch's commit. An invalid file leaves them as they are.
+func (s *comparison) syncSchedules(ctx, calls context.Context, commit string) error {
+	if commit == "" || commit == s.SchedulesCommit {
+		return nil
+	}
+	c, err := s.Git.Mirror(s.ID, "").Commit(calls, s.remote, commit, 0)
+	if err != nil {
+		return err
+	}
+	file, err := s.readFile(calls, c)
+	var end *ending
+	if err != nil && !errors.As(err, &end) {
+		return err
+	}
+	var schedules []model.Schedule
+	var now time.Time
+	if file.On != nil && len(file.On.Schedule) > 0 {
+		schedules = file.On.Schedule
+		if err := s.Store.QueryRow(ctx, `SELECT coordination.clock()`).Scan(&now); err != nil {
+			return err
+		}
+	}
+	return s.fenced(ctx, s.guard, func(b *pgx.Batch) {
+		b.Queue(`UPDATE forge.repositories SET schedules_commit = $2 WHERE id = $1`, s.ID, commit)
+		if end != nil && end.state == model.Invalid {
+			return
+		}
+		names := []string{}
+		for _, x := range schedules {
+			if next, err := x.Next(now); err == nil { // else it is never due again
+				names = append(names, x.Name)
+				b.Queue(setScheduleSQL, s.ID, x.Name, x.Cron, x.Zone, next)
+			}
+		}
+		b.Queue(`DELETE FROM forge.schedules WHERE repository_id = $1 AND name <> ALL ($2)`, s.ID, names)
+	})
+}
+
+type dueSchedule struct {
+	Repository       int64
+	Name, Cron, Zone string
+	Due, Now         time.Time // by the database's clock
+}
+
+const dueSchedulesSQL = `
+SELECT s.repository_id, s.name, s.cron, s.zone, s.next_at, coordination.clock()
+  FROM forge.schedules s JOIN forge.repositories r ON r.id = s.repository_id
+ WHERE s.next_at <= (SELECT coordination.clock()) AND r.removed_at IS NULL ORDER BY s.next_at LIMIT 100`
+
+const fireSQL = `
+WITH moved AS (
+  UPDATE forge.schedules SET next_at = $4 WHERE repository_id = $1 AND name = $2 AND next_at = $3
+  RETURNING coordination.clock() - $3 > $6::interval AS late)
+INSERT INTO forge.builds (id, repository_id, cause, event, ref, commit, seq, schedule, due_at, state, reason)
+SELECT $5, r.id, 'schedule', 'schedule', f.ref, f.commit, f.seq, $2, $3, CASE WHEN late THEN 'missed' ELSE 'pending' END,
+       CASE WHEN late THEN 'no coordinator could start it within 10 minutes of its due time' ELSE '' END
+  FROM moved, forge.repositories r JOIN forge.refs f ON (f.repository_id, f.ref) = (r.id, 'refs/heads/' || r.default_branch)
+ WHERE r.id = $1
+ON CONFLICT DO NOTHING`
+
+// fire moves a schedule's next time and inserts the build of the due one, in one transaction.
+func (c *Coordinator) fire(ctx context.Context, g cluster.RoleGuard, s dueSchedule) error {
+	after := s.Due
+	if oldest := s.Now.Add(-maxCatchUp); after.Before(oldest) {
+		after = oldest
+	}
+	next, err := model.Schedule{Cron: s.Cron, Zone: s.Zone}.Next(after)
+	if err != nil { // it is never due again; a changed file replaces it
+		next = s.Now.AddDate(100, 0, 0)
+	}
+	c.At(Due)
+	return c.write(ctx, g, func(b *pgx.Batch) {
+		b.Queue(fireSQL, s.Repository, s.Name, s.Due, next, ulid.Make().String(), maxLateness)
+	})
+}

@@ -1,0 +1,265 @@
+// Starting a build: resolve its file into a plan, pack its tree, and submit its run.
+
+package coordinator
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"net/http"
+	"slices"
+	"time"
+
+	"github.com/jackc/pgx/v5"
+
+	"github.com/forgeyard/forgeyard/cluster"
+	"github.com/forgeyard/forgeyard/cluster/access"
+	"github.com/forgeyard/forgeyard/cluster/config/ron"
+	"github.com/forgeyard/forgeyard/migrations/mutant"
+	"github.com/forgeyard/forgeyard/roles/artifact"
+	"github.com/forgeyard/forgeyard/roles/internal/query"
+	"github.com/forgeyard/forgeyard/roles/runner"
+	"github.com/forgeyard/forgeyard/roles/source/internal/forge"
+	"github.com/forgeyard/forgeyard/roles/source/internal/git"
+	"github.com/forgeyard/forgeyard/roles/source/model"
+	"github.com/forgeyard/forgeyard/roles/store"
+)
+
+// commitPatience is how long a forge that answers may lack a build's commit. A pull request's ref lags its API.
+const commitPatience = time.Minute
+
+func (c *Coordinator) start(ctx, calls context.Context, g cluster.RoleGuard, b build) (err error) {
+	if b.HasPlan && !mutant.Planted(mutant.BuildSubmittedTwice) { // an earlier attempt may have submitted it
+		if b.Run, err = c.findRun(ctx, b); err != nil {
+			return err
+		}
+	}
+	var warnings []string
+	if b.Run == "" {
+		b.Run, warnings, err = c.submit(ctx, calls, g, b)
+		if errors.Is(err, git.ErrNoCommit) && b.Age > commitPatience {
+			return &ending{model.Failed, err.Error()}
+		} else if err != nil {
+			return err
+		}
+		c.At(Submitted)
+	}
+	return c.write(ctx, g, func(q *pgx.Batch) {
+		q.Queue(`UPDATE forge.builds SET run_id = $2, warnings = warnings || $3::text[] WHERE id = $1`, b.ID, b.Run, storable(warnings))
+		queueState(q, b, model.Running, "")
+	})
+}
+
+// storable makes texts that quote a repository fit for PostgreSQL.
+func storable(texts []string) []string {
+	out := make([]string, len(texts))
+	for i, t := range texts {
+		out[i] = store.Text(t, maxReason)
+	}
+	return out
+}
+
+// findRun returns the run that was submitted for the build; "" if there is none.
+func (c *Coordinator) findRun(ctx context.Context, b build) (run string, err error) {
+	err = c.Store.Batch(ctx, func(q *pgx.Batch) {
+		query.Row(q, &run, `SELECT coalesce((SELECT id FROM forge.runs WHERE submitted_by = $1 AND idempotency_key = $2), '')`, callerMeans+":"+b.Name, b.key())
+	})
+	return run, err
+}
+
+func (c *Coordinator) submit(ctx, calls context.Context, g cluster.RoleGuard, b build) (run string, warnings []string, err error) {
+	if c.Sources.Store == nil {
+		return "", nil, runner.ErrNoArtifactStore
+	}
+	f, err := c.forgeOf(b.repository())
+	if err != nil {
+		return "", nil, err
+	}
+	remote, err := c.remoteOf(calls, f, b.Name)
+	if err != nil {
+		return "", nil, err
+	}
+	commit, err := c.Git.Mirror(b.RepositoryID, "").Commit(calls, remote, b.Commit, b.Ref.Pull())
+	if err != nil {
+		return "", nil, err
+	}
+	var plan model.Plan
+	if b.HasPlan {
+		plan, _, err = c.storedPlan(ctx, g, b)
+	} else {
+		plan, err = c.resolve(ctx, calls, g, b, commit)
+	}
+	if err != nil {
+		return "", nil, err
+	}
+	source, warnings, err := c.pack(calls, b, f, commit, plan)
+	if err != nil {
+		return "", nil, unlessLasting(err, model.Failed, "the commit cannot be a job's source")
+	}
+	c.At(Packed)
+	if err := errors.Join(g.Check(), calls.Err()); err != nil { // the submission itself is not fenced
+		return "", nil, err
+	}
+	plan.Run.Source = source.String()
+	key := b.key()
+	if b.HasPlan && mutant.Planted(mutant.BuildSubmittedTwice) {
+		key += fmt.Sprint(":", g.Epoch())
+	}
+	run, err = c.Runs.SubmitConfined(b.repository().as(ctx), plan.Run, key, plan.Confinement)
+	switch {
+	case errors.Is(err, runner.ErrKeyReused): // a predecessor has submitted it, packed by another build of the daemon
+		run, err = c.findRun(ctx, b)
+	case errors.Is(err, runner.ErrSourceMissing):
+	default:
+		err = unlessLasting(err, model.Declined, "its run was refused")
+	}
+	return run, warnings, err
+}
+
+// unlessLasting turns a refusal that no retry can change into the build's ending. It returns other errors as they are.
+func unlessLasting(err error, state model.State, what string) error {
+	var fault *access.Fault
+	if !errors.As(err, &fault) || fault.Status >= http.StatusInternalServerError || fault.Status == http.StatusTooManyRequests || errors.Is(err, access.ErrMaintenance) {
+		return err
+	}
+	reason := fmt.Sprintf("%s: %s (%s)", what, fault.Message, fault.Code)
+	if fault.Hint != "" {
+		reason += "; " + fault.Hint
+	}
+	return &ending{state, reason}
+}
+
+func (c *Coordinator) storedPlan(ctx context.Context, g cluster.RoleGuard, b build) (plan model.Plan, made []model.Release, err error) {
+	err = c.fenced(ctx, g, func(q *pgx.Batch) {
+		q.Queue(`SELECT plan, releases FROM forge.builds WHERE id = $1`, b.ID).QueryRow(func(row pgx.Row) error { return row.Scan(&plan, &made) })
+	})
+	return plan, made, err
+}
+
+// readFile reads a commit's build file. A missing or invalid one is an ending.
+func (c *Coordinator) readFile(ctx context.Context, commit git.Commit) (model.File, error) {
+	name, text, err := commit.ReadFile(ctx, model.FileNames(), ron.MaxSize)
+	switch {
+	case err != nil:
+		return model.File{}, err
+	case name == "":
+		return model.File{}, &ending{model.NoFile, "the commit has no " + model.FileNames()[0]}
+	}
+	file, err := c.ReadFile(name, bytes.NewReader(text))
+	if err != nil {
+		return model.File{}, &ending{model.Invalid, err.Error()}
+	}
+	return file, nil
+}
+
+// resolve makes the build's plan and stores it with the pending statuses. Every later attempt uses the stored plan.
+func (c *Coordinator) resolve(ctx, calls context.Context, g cluster.RoleGuard, b build, commit git.Commit) (model.Plan, error) {
+	plan, warnings, err := c.plan(calls, b, commit)
+	if end := (*ending)(nil); err != nil && !errors.As(err, &end) {
+		return plan, err
+	}
+	c.At(Resolved)
+	stored := c.write(ctx, g, func(q *pgx.Batch) {
+		q.Queue(`UPDATE forge.builds SET title = $2, author = $3 WHERE id = $1`, b.ID, store.Text(commit.Subject, maxTitle), store.Text(commit.Author, maxTitle))
+		if err != nil {
+			return
+		}
+		q.Queue(`UPDATE forge.builds SET plan = $2, warnings = $3 WHERE id = $1`, b.ID, plan, storable(warnings))
+		statuses := []status{b.summary(model.StatusPending, "running")}
+		for _, j := range plan.Run.Jobs {
+			statuses = append(statuses, b.jobStatus(j.Name, model.StatusPending, "waiting or running"))
+		}
+		c.queueStatuses(q, b, statuses...)
+	})
+	if stored != nil {
+		return plan, stored
+	}
+	return plan, err
+}
+
+func (c *Coordinator) plan(ctx context.Context, b build, commit git.Commit) (plan model.Plan, warnings []string, err error) {
+	if b.Pull != nil && b.Pull.Fork && b.Rights.ForkPool == "" {
+		return plan, nil, noForkPool
+	}
+	file, err := c.readFile(ctx, commit)
+	if err != nil {
+		return plan, nil, err
+	}
+	change := model.Change{Event: b.Event, Ref: b.Ref}
+	if b.Pull != nil {
+		change.Target = b.Pull.Target
+	}
+	if file.UsesPaths() {
+		if change.Paths, err = changedPaths(ctx, b, commit); err != nil {
+			return plan, nil, err
+		}
+	}
+	selection := file.Select(change)
+	if selection.Filtered != "" {
+		return plan, nil, &ending{model.Filtered, selection.Filtered}
+	}
+	describe, err := commit.Describe(ctx)
+	if err != nil {
+		return plan, nil, err
+	}
+	facts := model.Build{Repository: b.Name, Number: b.Number, Event: b.Event, Ref: b.Ref, Commit: b.Commit, PullRequest: b.Pull}
+	plan, warnings = model.NewPlan(facts, store.Text(describe, maxTitle), file, selection, b.Rights, b.DefaultBranch)
+	if err := plan.Run.Validate(); err != nil {
+		return plan, nil, &ending{model.Invalid, "with the build's variables and the repository's labels: " + err.Error()}
+	}
+	return plan, warnings, nil
+}
+
+// changedPaths returns nil, which matches every filter, where there is nothing to compare with.
+func changedPaths(ctx context.Context, b build, commit git.Commit) (_ *[]string, err error) {
+	base := b.Since
+	switch {
+	case b.Pull != nil:
+		base, err = commit.MergeBase(ctx, b.Pull.Target)
+	case b.Event != model.PushEvent:
+		return nil, nil
+	case base == "" && b.Ref.Branch() != b.DefaultBranch:
+		base, err = commit.MergeBase(ctx, b.DefaultBranch)
+	}
+	if err != nil {
+		return nil, err
+	}
+	return commit.ChangedSince(ctx, base)
+}
+
+// pack stores the commit's tree in the artifact store.
+func (c *Coordinator) pack(ctx context.Context, b build, f *forge.Forge, commit git.Commit, plan model.Plan) (artifact.Digest, []string, error) {
+	options := git.PackOptions{Repository: b.Name, Limits: c.Sources.Limits, History: plan.Git}
+	options.Submodule = func(ctx context.Context, parent, url, id string) (string, git.Commit, error) {
+		name := f.SubmoduleName(parent, url)
+		if !slices.Contains(plan.Submodules, name) {
+			return "", git.Commit{}, nil
+		}
+		remote, err := c.remoteOf(ctx, f, name)
+		if err != nil {
+			return "", git.Commit{}, err
+		}
+		sub, err := c.Git.Mirror(b.RepositoryID, name).Commit(ctx, remote, id, 0)
+		return name, sub, err
+	}
+	type result struct {
+		warnings []string
+		err      error
+	}
+	r, w := io.Pipe()
+	packed := make(chan result, 1)
+	go func() { // ends when the pipe is closed; awaited below
+		warnings, err := commit.Pack(ctx, options, w)
+		w.CloseWithError(err)
+		packed <- result{warnings, err}
+	}()
+	source, err := c.Sources.Put(ctx, r, artifact.Digest{})
+	r.Close()
+	p := <-packed
+	if p.err != nil && !errors.Is(p.err, io.ErrClosedPipe) { // the store has then seen only an archive that breaks off
+		err = p.err
+	}
+	return source.Digest, p.warnings, err
+}

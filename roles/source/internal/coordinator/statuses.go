@@ -1,0 +1,110 @@
+// The commit statuses that a build wants. They are stored with the change of state that they speak of.
+
+package coordinator
+
+import (
+	"cmp"
+	"fmt"
+	"net/url"
+	"strings"
+
+	"github.com/jackc/pgx/v5"
+
+	"github.com/forgeyard/forgeyard/roles/runner"
+	"github.com/forgeyard/forgeyard/roles/source/model"
+	"github.com/forgeyard/forgeyard/roles/store"
+)
+
+type status struct {
+	Context     string            `json:"context"`
+	State       model.StatusState `json:"state"`
+	Description string            `json:"description"`
+	Link        string            `json:"link"`
+	Verdict     bool              `json:"verdict"` // it judges the commit, or will
+}
+
+// summaryContext is apart for each event, so that a push cannot satisfy the check that a pull request needs.
+func (b build) summaryContext() string {
+	event := b.Event
+	if event == model.ManualEvent {
+		event = b.Ref.Event()
+	}
+	return "forgeyard/" + string(event)
+}
+
+func (b build) summary(state model.StatusState, text string) status {
+	return status{Context: b.summaryContext(), State: state, Description: b.describe(text), Link: "/console/builds/" + b.ID, Verdict: true}
+}
+
+func (b build) jobStatus(name string, state model.StatusState, text string) status {
+	s := b.summary(state, text)
+	s.Context, s.Link = s.Context+"/"+name, s.Link+"?job="+url.QueryEscape(name)
+	return s
+}
+
+func (b build) endedJobStatus(j job) status {
+	switch j.State {
+	case runner.JobSucceeded:
+		return b.jobStatus(j.Name, model.StatusSuccess, "succeeded")
+	case runner.JobFailed:
+		return b.jobStatus(j.Name, model.StatusFailure, cmp.Or(j.Reason, "failed"))
+	}
+	return b.jobStatus(j.Name, model.StatusError, cmp.Or(j.Reason, string(j.State)))
+}
+
+// maxDescription is GitHub's limit, in characters. GitHub also refuses those beyond the Basic Multilingual Plane.
+const maxDescription = 140
+
+func (b build) describe(text string) string {
+	text = strings.Join(strings.Fields(store.Text(fmt.Sprintf("#%d %s", b.Number, text), maxReason)), " ")
+	chars := []rune(strings.Map(func(r rune) rune {
+		if r > 0xffff {
+			return '?'
+		}
+		return r
+	}, text))
+	if len(chars) > maxDescription {
+		chars = append(chars[:maxDescription-1], '…')
+	}
+	return string(chars)
+}
+
+// Several builds can have one commit. The newest verdict wins, and a build without one never replaces another's.
+const wantSQL = `
+INSERT INTO forge.statuses AS s (repository_id, commit, build, context, state, description, link, verdict)
+SELECT $1, $2, $3, n.context, n.state, n.description, n.link, n.verdict
+  FROM jsonb_to_recordset($4) AS n(context text, state text, description text, link text, verdict boolean)
+ON CONFLICT (repository_id, commit, context) DO UPDATE
+   SET build = excluded.build, state = excluded.state, description = excluded.description, link = excluded.link, verdict = excluded.verdict, ` + resendSQL + `
+ WHERE (s.build = excluded.build OR (excluded.verdict, excluded.build) > (s.verdict, s.build))
+   AND (s.build, s.state, s.description) <> (excluded.build, excluded.state, excluded.description)`
+
+const resendSQL = `version = s.version + 1, changed_at = coordination.clock(), due_at = coordination.clock(), failures = 0, checks = s.checks * 0`
+
+// queueStatuses stores statuses, unless the forge is plain Git and has none.
+func (c *Coordinator) queueStatuses(q *pgx.Batch, b build, statuses ...status) {
+	if f := c.Forges[b.Forge]; len(statuses) > 0 && (f == nil || f.API != nil) {
+		q.Queue(wantSQL, b.RepositoryID, b.Commit, b.Number, statuses)
+	}
+}
+
+// queueFinalStatuses stores the summary and the given jobs' statuses, and ends those of the build that are still pending.
+func (c *Coordinator) queueFinalStatuses(q *pgx.Batch, b build, e ending, jobs []status) {
+	summary := b.summary(model.StatusError, e.reason)
+	switch e.state {
+	case model.Succeeded:
+		summary = b.summary(model.StatusSuccess, "succeeded")
+	case model.Failed, model.Invalid:
+		summary.State = model.StatusFailure
+	case model.Filtered: // a required check must not block a change that needs no job
+		summary = b.summary(model.StatusSuccess, "no job to run: "+e.reason)
+		summary.Verdict = false
+	default:
+		summary.Verdict = false
+	}
+	if b.State != model.Releasing || e.state == model.Failed { // else the jobs' verdict stands
+		c.queueStatuses(q, b, append(jobs, summary)...)
+	}
+	q.Queue(`UPDATE forge.statuses s SET state = 'error', description = $4, verdict = false, `+resendSQL+`
+		WHERE repository_id = $1 AND commit = $2 AND build = $3 AND state = 'pending'`, b.RepositoryID, b.Commit, b.Number, b.describe(e.reason))
+}

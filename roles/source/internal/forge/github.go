@@ -1,0 +1,198 @@
+// The API of GitHub and GitHub Enterprise, with a token or as an App.
+
+package forge
+
+import (
+	"context"
+	"fmt"
+	"net/http"
+	"strings"
+	"sync"
+
+	"github.com/bradleyfalzon/ghinstallation/v2"
+	sdk "github.com/google/go-github/v88/github"
+
+	"github.com/forgeyard/forgeyard/cluster/config"
+	"github.com/forgeyard/forgeyard/roles/source/model"
+)
+
+type gitHub struct {
+	url       string // of the API, with a slash at its end
+	transport http.RoundTripper
+	token     func(context.Context, string) (string, error)
+
+	app           *ghinstallation.AppsTransport // nil with a token
+	mu            sync.Mutex
+	installations map[string]*ghinstallation.Transport // by the repositories' owner
+}
+
+func newGitHub(cfg config.Forge, transport http.RoundTripper, token func(context.Context, string) (string, error)) (*gitHub, error) {
+	g := &gitHub{url: cfg.APIURL, transport: transport, token: token, installations: map[string]*ghinstallation.Transport{}}
+	switch web := strings.TrimSuffix(cfg.URL, "/"); {
+	case g.url != "":
+	case web == "" || web == "https://github.com":
+		g.url = "https://api.github.com"
+	default:
+		g.url = web + "/api/v3"
+	}
+	g.url = strings.TrimSuffix(g.url, "/") + "/"
+	if cfg.AppKey.IsZero() {
+		return g, nil
+	}
+	key, err := readSecret(cfg.AppKey)
+	if err != nil {
+		return nil, err
+	}
+	if g.app, err = ghinstallation.NewAppsTransport(transport, cfg.AppID, []byte(key)); err != nil {
+		return nil, fmt.Errorf("app_key: %w", err)
+	}
+	g.app.BaseURL, g.token = strings.TrimSuffix(g.url, "/"), g.installationToken
+	return g, nil
+}
+
+func (g *gitHub) client(options ...sdk.ClientOptionsFunc) (*sdk.Client, error) {
+	return sdk.NewClient(append(options, sdk.WithURLs(&g.url, &g.url), sdk.WithDisableRateLimitCheck())...)
+}
+
+// installationToken returns the App's short-lived token for a repository.
+func (g *gitHub) installationToken(ctx context.Context, repo string) (string, error) {
+	owner, name := ownerAndName(repo)
+	g.mu.Lock()
+	installation := g.installations[owner]
+	g.mu.Unlock()
+	if installation == nil {
+		c, err := g.client(sdk.WithTransport(g.app))
+		if err != nil {
+			return "", err
+		}
+		found, answer, err := c.Apps.GetRepositoryInstallation(ctx, owner, name)
+		if err != nil {
+			return "", fmt.Errorf("find the App's installation for %s: %w", repo, gitHubError(answer, err))
+		}
+		app := *g.app // each installation writes to the transport that it is given
+		installation = ghinstallation.NewFromAppsTransport(&app, found.GetID())
+	}
+	token, err := installation.Token(ctx)
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	if g.installations[owner] = installation; err != nil {
+		delete(g.installations, owner) // the App may have been installed anew
+	}
+	return token, err
+}
+
+type gitHubRepository struct {
+	*sdk.Client
+	owner, name string
+}
+
+func (g *gitHub) open(ctx context.Context, repo string) (r gitHubRepository, err error) {
+	token, err := g.token(ctx, repo)
+	if err != nil {
+		return r, err
+	}
+	r.owner, r.name = ownerAndName(repo)
+	r.Client, err = g.client(sdk.WithTransport(g.transport), sdk.WithAuthToken(token))
+	return r, err
+}
+
+func gitHubError(answer *sdk.Response, err error) error {
+	if answer == nil {
+		return err
+	}
+	return refusal(answer.Response, err)
+}
+
+func gitHubPages[T any](read func(sdk.ListOptions) ([]T, *sdk.Response, error)) ([]T, error) {
+	return allPages(func(page int) ([]T, int, error) {
+		items, answer, err := read(sdk.ListOptions{Page: page, PerPage: pageSize})
+		if err != nil {
+			return nil, 0, gitHubError(answer, err)
+		}
+		return items, answer.NextPage, nil
+	})
+}
+
+func (g *gitHub) Pulls(ctx context.Context, repo string) (pulls []Pull, err error) {
+	r, err := g.open(ctx, repo)
+	if err != nil {
+		return nil, err
+	}
+	all, err := gitHubPages(func(page sdk.ListOptions) ([]*sdk.PullRequest, *sdk.Response, error) {
+		return r.PullRequests.List(ctx, r.owner, r.name, &sdk.PullRequestListOptions{State: "open", Sort: "created", Direction: "asc", ListOptions: page})
+	})
+	for _, p := range all {
+		head, base := p.GetHead(), p.GetBase()
+		pulls = append(pulls, Pull{Commit: head.GetSHA(), PullRequest: model.PullRequest{
+			Number: int64(p.GetNumber()), Title: p.GetTitle(), Author: p.GetUser().GetLogin(), Branch: head.GetRef(), Target: base.GetRef(),
+			Fork: head.GetRepo() == nil || head.GetRepo().GetID() != base.GetRepo().GetID(), // a deleted fork has no repository
+		}})
+	}
+	return pulls, err
+}
+
+func (g *gitHub) IsOpen(ctx context.Context, repo string, number int64) (bool, error) {
+	r, err := g.open(ctx, repo)
+	if err != nil {
+		return false, err
+	}
+	p, answer, err := r.PullRequests.Get(ctx, r.owner, r.name, int(number))
+	if err = gitHubError(answer, err); statusOf(err) == http.StatusNotFound {
+		return false, nil
+	}
+	return p.GetState() == "open", err
+}
+
+func (g *gitHub) SetStatus(ctx context.Context, repo, commit string, s Status) error {
+	r, err := g.open(ctx, repo)
+	if err != nil {
+		return err
+	}
+	status := sdk.RepoStatus{State: new(string(s.State)), Description: &s.Description, Context: &s.Context}
+	if s.URL != "" {
+		status.TargetURL = &s.URL
+	}
+	_, answer, err := r.Repositories.CreateStatus(ctx, r.owner, r.name, commit, status)
+	return gitHubError(answer, err)
+}
+
+func (g *gitHub) Statuses(ctx context.Context, repo, commit string) (map[string]Status, error) {
+	r, err := g.open(ctx, repo)
+	if err != nil {
+		return nil, err
+	}
+	all, err := gitHubPages(func(page sdk.ListOptions) ([]*sdk.RepoStatus, *sdk.Response, error) {
+		combined, answer, err := r.Repositories.GetCombinedStatus(ctx, r.owner, r.name, commit, &page)
+		if err != nil {
+			return nil, answer, err
+		}
+		return combined.Statuses, answer, nil
+	})
+	newest := map[string]Status{}
+	for _, s := range all {
+		newest[s.GetContext()] = Status{Context: s.GetContext(), State: model.StatusState(s.GetState()), Description: s.GetDescription(), URL: s.GetTargetURL()}
+	}
+	return newest, err
+}
+
+func (g *gitHub) SetHook(ctx context.Context, repo, url, secret string) error {
+	r, err := g.open(ctx, repo)
+	if err != nil {
+		return err
+	}
+	hooks, err := gitHubPages(func(page sdk.ListOptions) ([]*sdk.Hook, *sdk.Response, error) {
+		return r.Repositories.ListHooks(ctx, r.owner, r.name, &page)
+	})
+	for _, h := range hooks {
+		if err == nil && h.GetConfig().GetURL() == url {
+			err = gitHubError(r.Repositories.DeleteHook(ctx, r.owner, r.name, h.GetID()))
+		}
+	}
+	if err != nil || secret == "" {
+		return err
+	}
+	_, answer, err := r.Repositories.CreateHook(ctx, r.owner, r.name, &sdk.Hook{
+		Active: new(true), Events: []string{"push", "pull_request"}, Config: &sdk.HookConfig{URL: &url, ContentType: new("json"), Secret: &secret},
+	})
+	return gitHubError(answer, err)
+}

@@ -1,0 +1,196 @@
+// Package git reads repositories with the git program: it lists refs, keeps bare mirrors, and packs a commit's tree.
+// Only commit ids, and URLs of the configuration, become arguments. A credential travels in the environment.
+//
+// This file: running git.
+package git
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"net/http"
+	"os"
+	"os/exec"
+	"slices"
+	"strings"
+	"sync"
+	"syscall"
+	"time"
+
+	"github.com/forgeyard/forgeyard/cluster/config/userinput"
+)
+
+// Remote is a repository at its forge.
+type Remote struct {
+	URL           string
+	Authorization string // the header's value; "" for none
+}
+
+// Limits of git's processes.
+const (
+	quickSlots = 4               // operations at a time
+	slowAfter  = 2 * time.Second // an operation that takes longer gives its quick slot to the next
+	allSlots   = 64              // operations at a time, the slow ones included
+	niceness   = 10              // the role usually shares its daemon with the Raft leader
+	maxOutput  = 64 << 20
+	maxStderr  = 4 << 10
+)
+
+// Git runs the git program with bounded parallelism, and keeps mirrors below one folder.
+type Git struct {
+	dir        string
+	http       *http.Client
+	quick, all chan struct{}
+
+	mu      sync.Mutex
+	mirrors map[string]*Mirror
+}
+
+// New returns a Git whose mirrors are in dir. It starts nothing.
+func New(dir string, transport http.RoundTripper) *Git {
+	noRedirect := func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse }
+	return &Git{
+		dir: dir, http: &http.Client{Transport: transport, CheckRedirect: noRedirect},
+		quick: make(chan struct{}, quickSlots), all: make(chan struct{}, allSlots), mirrors: map[string]*Mirror{},
+	}
+}
+
+// Installed returns an error if the git program is missing.
+func Installed() error {
+	_, err := exec.LookPath("git")
+	return err
+}
+
+// slot waits for the right to run one operation. Slow operations step aside, so a few hanging repositories hold up no other.
+func (g *Git) slot(ctx context.Context) (release func(), err error) {
+	select {
+	case g.all <- struct{}{}:
+	case <-ctx.Done():
+		return nil, ctx.Err()
+	}
+	select {
+	case g.quick <- struct{}{}:
+	case <-ctx.Done():
+		<-g.all
+		return nil, ctx.Err()
+	}
+	leave := sync.OnceFunc(func() { <-g.quick })
+	timer := time.AfterFunc(slowAfter, leave)
+	return func() {
+		timer.Stop()
+		leave()
+		<-g.all
+	}, nil
+}
+
+// command is one call of git.
+type command struct {
+	dir    string // the repository; "" for none
+	args   []string
+	remote Remote // whose credential it needs
+	env    []string
+	stdin  io.Reader
+}
+
+// exitError is the failure of a call, in git's words.
+type exitError struct {
+	verb, stderr string
+	cause        error
+}
+
+func (e *exitError) Error() string {
+	if e.stderr == "" {
+		return fmt.Sprintf("git %s: %v", e.verb, e.cause)
+	}
+	return fmt.Sprintf("git %s: %s", e.verb, e.stderr)
+}
+
+func (e *exitError) Unwrap() error { return e.cause }
+
+// exitStatus returns git's exit status; -1 if it was not started or was killed.
+func exitStatus(err error) int {
+	if exit := (*exec.ExitError)(nil); errors.As(err, &exit) {
+		return exit.ExitCode()
+	}
+	return -1
+}
+
+// inherited are the variables of git that say how to reach a server. The others could point it at another repository.
+var inherited = []string{"GIT_SSH", "GIT_SSL_", "GIT_PROXY_", "GIT_CONFIG_GLOBAL=", "GIT_CONFIG_SYSTEM=", "GIT_CONFIG_NOSYSTEM=", "GIT_EXEC_PATH="}
+
+func (c command) environment() []string {
+	env := slices.DeleteFunc(os.Environ(), func(v string) bool {
+		return strings.HasPrefix(v, "GIT_") && !slices.ContainsFunc(inherited, func(prefix string) bool { return strings.HasPrefix(v, prefix) })
+	})
+	env = append(env, "LC_ALL=C", "GIT_TERMINAL_PROMPT=0", "SSH_ASKPASS=false", "SSH_ASKPASS_REQUIRE=force", "GIT_NO_REPLACE_OBJECTS=1")
+	if c.dir != "" {
+		env = append(env, "GIT_DIR="+c.dir)
+	}
+	settings := [][2]string{
+		{"core.hooksPath", os.DevNull}, {"maintenance.auto", "false"}, {"gc.autoDetach", "false"}, {"pack.threads", "1"},
+		{"http.lowSpeedLimit", "100"}, {"http.lowSpeedTime", "120"}, {"log.showSignature", "false"},
+	}
+	if c.remote.Authorization != "" { // git would send the header to wherever a redirect leads
+		settings = append(settings, [2]string{"http.extraHeader", "Authorization: " + c.remote.Authorization}, [2]string{"http.followRedirects", "false"})
+	}
+	for i, s := range settings {
+		env = append(env, fmt.Sprintf("GIT_CONFIG_KEY_%d=%s", i, s[0]), fmt.Sprintf("GIT_CONFIG_VALUE_%d=%s", i, s[1]))
+	}
+	return append(append(env, fmt.Sprintf("GIT_CONFIG_COUNT=%d", len(settings))), c.env...)
+}
+
+// stream runs the command and lets read consume its output. If read fails, git is killed.
+func (c command) stream(ctx context.Context, read func(io.Reader) error) error {
+	running, kill := context.WithCancel(ctx)
+	defer kill()
+	cmd := exec.CommandContext(running, "git", c.args...)
+	stderr := &head{}
+	cmd.Dir, cmd.Env, cmd.Stdin, cmd.Stderr = "/", c.environment(), c.stdin, stderr
+	cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true}
+	cmd.Cancel = func() error { return syscall.Kill(-cmd.Process.Pid, syscall.SIGKILL) } // with its helpers
+	out, err := cmd.StdoutPipe()
+	if err == nil {
+		err = cmd.Start()
+	}
+	if err != nil {
+		return &exitError{verb: c.args[0], cause: err}
+	}
+	_ = syscall.Setpriority(syscall.PRIO_PGRP, cmd.Process.Pid, niceness) // it may have ended already
+	readErr := read(out)
+	if readErr != nil {
+		kill()
+	}
+	err = cmd.Wait()
+	switch {
+	case ctx.Err() != nil && (err != nil || readErr != nil):
+		return &exitError{verb: c.args[0], cause: context.Cause(ctx)}
+	case err != nil && (readErr == nil || exitStatus(err) > 0):
+		return &exitError{verb: c.args[0], stderr: userinput.HidePasswords(strings.Join(strings.Fields(stderr.String()), " ")), cause: err}
+	}
+	return readErr
+}
+
+var errTooMuch = errors.New("git's output is too large")
+
+// output runs the command and returns what it printed.
+func (c command) output(ctx context.Context) (text []byte, err error) {
+	err = c.stream(ctx, func(r io.Reader) (err error) {
+		if text, err = io.ReadAll(io.LimitReader(r, maxOutput+1)); len(text) > maxOutput {
+			return errTooMuch
+		}
+		return err
+	})
+	return text, err
+}
+
+// head keeps the beginning of what is written to it.
+type head struct{ text bytes.Buffer }
+
+func (h *head) Write(p []byte) (int, error) {
+	h.text.Write(p[:min(len(p), maxStderr-h.text.Len())])
+	return len(p), nil
+}
+
+func (h *head) String() string { return h.text.String() }

@@ -1,0 +1,217 @@
+// Bare mirrors: a cache of each repository's objects, which any daemon can fetch anew.
+
+package git
+
+import (
+	"context"
+	"crypto/sha256"
+	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
+	"regexp"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/forgeyard/forgeyard/roles/source/model"
+)
+
+const (
+	fetchTimeout = 30 * time.Minute
+	gcEvery      = 100 // fetches
+)
+
+// Mirror is the local copy of one repository.
+type Mirror struct {
+	git     *Git
+	dir     string
+	writing chan struct{} // held while the mirror is changed
+	fetches int           // guarded by writing
+}
+
+// Mirror returns the mirror of a repository, or of one of its submodules. No two repositories share one, so a build
+// can reach only objects of its own.
+func (g *Git) Mirror(repository int64, submodule string) *Mirror {
+	name := "main.git"
+	if submodule != "" {
+		name = fmt.Sprintf("%x.git", sha256.Sum256([]byte(submodule)))
+	}
+	dir := filepath.Join(g.dir, strconv.FormatInt(repository, 10), name)
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	if g.mirrors[dir] == nil {
+		g.mirrors[dir] = &Mirror{git: g, dir: dir, writing: make(chan struct{}, 1)}
+	}
+	return g.mirrors[dir]
+}
+
+// Prune deletes the mirrors of the repositories that keep does not want.
+func (g *Git) Prune(keep func(repository int64) bool) (err error) {
+	entries, _ := os.ReadDir(g.dir) // there is no folder before the first fetch
+	for _, e := range entries {
+		if id, notOurs := strconv.ParseInt(e.Name(), 10, 64); notOurs == nil && !keep(id) {
+			err = errors.Join(err, os.RemoveAll(filepath.Join(g.dir, e.Name())))
+		}
+	}
+	return err
+}
+
+func (m *Mirror) command(args ...string) command { return command{dir: m.dir, args: args} }
+
+// run runs one command in the mirror.
+func (m *Mirror) run(ctx context.Context, c command) ([]byte, error) {
+	release, err := m.git.slot(ctx)
+	if err != nil {
+		return nil, err
+	}
+	defer release()
+	return c.output(ctx)
+}
+
+// Fetch brings all branches and tags up to date.
+func (m *Mirror) Fetch(ctx context.Context, r Remote) error {
+	return m.fetch(ctx, r, "+refs/heads/*:refs/heads/*", "+refs/tags/*:refs/tags/*")
+}
+
+// damage is how git speaks of a mirror that a killed process or a bad disk has left unusable.
+var damage = regexp.MustCompile(`\.lock|cannot lock ref|not a git repository: '|bad object|bad config|is corrupt|is empty|did not send all necessary objects|unable to (read|unpack)`)
+
+func (m *Mirror) fetch(ctx context.Context, r Remote, refspecs ...string) error {
+	select {
+	case m.writing <- struct{}{}:
+		defer func() { <-m.writing }()
+	case <-ctx.Done():
+		return ctx.Err()
+	}
+	ctx, cancel := context.WithTimeoutCause(ctx, fetchTimeout, fmt.Errorf("not finished within %s", fetchTimeout))
+	defer cancel()
+	c := m.command(append([]string{"fetch", "--quiet", "--prune", "--no-tags", "--no-write-fetch-head", "--no-recurse-submodules", "--", r.URL}, refspecs...)...)
+	c.remote = r
+	attempt := func() error {
+		if err := m.create(); err != nil {
+			return err
+		}
+		_, err := m.run(ctx, c)
+		return err
+	}
+	err := attempt()
+	if err != nil && damage.MatchString(err.Error()) && os.RemoveAll(m.dir) == nil {
+		err = attempt()
+	}
+	if m.fetches++; err == nil && m.fetches%gcEvery == 0 {
+		_, _ = m.run(ctx, m.command("gc", "--auto", "--quiet")) // a mirror that is not packed still works
+	}
+	return err
+}
+
+// create makes an empty bare repository unless there is one. HEAD, which makes it one, comes last.
+func (m *Mirror) create() error {
+	if _, err := os.Stat(filepath.Join(m.dir, "HEAD")); err == nil {
+		return nil
+	}
+	return errors.Join(
+		os.MkdirAll(filepath.Join(m.dir, "objects"), 0o700), os.MkdirAll(filepath.Join(m.dir, "refs"), 0o700),
+		os.WriteFile(filepath.Join(m.dir, "config"), []byte("[core]\n\trepositoryformatversion = 0\n\tbare = true\n"), 0o600),
+		os.WriteFile(filepath.Join(m.dir, "HEAD"), []byte("ref: refs/heads/main\n"), 0o600),
+	)
+}
+
+// ErrNoCommit says that the forge answers, but does not have the commit.
+var ErrNoCommit = errors.New("the forge does not have the commit")
+
+// Commit is a commit that a mirror has.
+type Commit struct {
+	ID, Subject, Author string
+	Time                time.Time
+	mirror              *Mirror
+}
+
+// Commit returns a commit, and fetches it if the mirror lacks it. pull is its pull request's number, or 0.
+func (m *Mirror) Commit(ctx context.Context, r Remote, id string, pull int64) (Commit, error) {
+	if !objectID.MatchString(id) {
+		return Commit{}, fmt.Errorf("%w %.64q", ErrNoCommit, id)
+	}
+	if c, err := m.local(ctx, id); err == nil {
+		return c, nil
+	}
+	if err := m.Fetch(ctx, r); err != nil {
+		return Commit{}, err
+	}
+	// A commit that no branch or tag has can still be had by its pull request's ref and, from most servers, by its id.
+	others := []string{id}
+	if pull != 0 {
+		others = []string{fmt.Sprintf("+%s:%[1]s", model.PullRef(pull)), id}
+	}
+	c, err := m.local(ctx, id)
+	for _, refspec := range others {
+		if err != nil && m.fetch(ctx, r, refspec) == nil {
+			c, err = m.local(ctx, id)
+		}
+	}
+	if err != nil && ctx.Err() == nil {
+		err = fmt.Errorf("%w %s", ErrNoCommit, model.ShortCommit(id))
+	}
+	return c, err
+}
+
+func (m *Mirror) local(ctx context.Context, id string) (Commit, error) {
+	// A fetch that was cut short can leave a commit without its files, so everything that no ref vouches for is checked.
+	out, err := m.run(ctx, m.command("log", "-1", "--format=%ct%x00%<(100,trunc)%an%x00%<(200,trunc)%s", id+"^{commit}", "--"))
+	if err == nil {
+		_, err = m.run(ctx, m.command("rev-list", "--objects", "--quiet", id, "--not", "--all"))
+	}
+	fields := strings.SplitN(string(out), "\x00", 3)
+	if err != nil || len(fields) < 3 {
+		return Commit{}, errors.Join(err, ErrNoCommit)
+	}
+	seconds, _ := strconv.ParseInt(fields[0], 10, 64) // a commit without a date gets 1970
+	return Commit{ID: id, Time: time.Unix(seconds, 0), Author: strings.TrimSpace(fields[1]), Subject: strings.TrimSpace(fields[2]), mirror: m}, nil
+}
+
+// Describe returns what `git describe --tags --always` says of the commit.
+func (c Commit) Describe(ctx context.Context) (string, error) {
+	out, err := c.mirror.run(ctx, c.mirror.command("describe", "--tags", "--always", c.ID))
+	return strings.TrimSpace(string(out)), err
+}
+
+// ChangedSince returns the paths that differ from an earlier commit's, or that a commit between them has touched.
+// It returns nil if the mirror lacks that commit, or there are too many.
+func (c Commit) ChangedSince(ctx context.Context, earlier string) (*[]string, error) {
+	if !objectID.MatchString(earlier) {
+		return nil, nil
+	}
+	paths := []string{}
+	for _, args := range [][]string{
+		{"diff-tree", "-r", "-z", "--name-only", "--no-renames", earlier, c.ID, "--"},
+		{"log", "-z", "--name-only", "--no-renames", "--format=", earlier + ".." + c.ID, "--"},
+	} {
+		out, err := c.mirror.run(ctx, c.mirror.command(args...))
+		if err != nil {
+			return nil, unlessRefused(err)
+		}
+		paths = append(paths, strings.FieldsFunc(string(out), func(r rune) bool { return r == 0 })...)
+	}
+	return &paths, nil
+}
+
+// MergeBase returns the last commit that this one shares with a branch; "" if there is none.
+func (c Commit) MergeBase(ctx context.Context, branch string) (string, error) {
+	lookup := c.mirror.command("cat-file", "--batch-check=%(objectname)")
+	lookup.stdin = strings.NewReader(string(model.BranchRef(branch)) + "\n")
+	out, err := c.mirror.run(ctx, lookup)
+	tip := strings.TrimSpace(string(out))
+	if err != nil || !objectID.MatchString(tip) {
+		return "", err
+	}
+	out, err = c.mirror.run(ctx, c.mirror.command("merge-base", tip, c.ID))
+	return strings.TrimSpace(string(out)), unlessRefused(err)
+}
+
+// unlessRefused drops the error of a git that ran and had no usable answer.
+func unlessRefused(err error) error {
+	if exitStatus(err) > 0 || errors.Is(err, errTooMuch) {
+		return nil
+	}
+	return err
+}

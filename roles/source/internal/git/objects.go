@@ -1,0 +1,115 @@
+// Reading the files of a commit.
+
+package git
+
+import (
+	"bufio"
+	"bytes"
+	"context"
+	"fmt"
+	"io"
+	"strconv"
+	"strings"
+)
+
+// objects reads the answers of `git cat-file --batch`.
+type objects struct{ *bufio.Reader }
+
+// next returns the type and size of the next object, whose content and a newline follow. A missing one has neither.
+func (o objects) next() (kind string, size int64, err error) {
+	line, err := o.ReadString('\n')
+	fields := strings.Fields(line)
+	if err != nil || len(fields) != 3 {
+		return "", 0, err
+	}
+	size, err = strconv.ParseInt(fields[2], 10, 64)
+	return fields[1], size, err
+}
+
+// ReadFile returns the first of some files that the commit has at its root; name is "" if it has none. It returns at
+// most limit+1 bytes, so the caller can tell a file that is too large. The names must be constants.
+func (c Commit) ReadFile(ctx context.Context, names []string, limit int64) (name string, text []byte, err error) {
+	release, err := c.mirror.git.slot(ctx)
+	if err != nil {
+		return "", nil, err
+	}
+	defer release()
+	var asked bytes.Buffer
+	for _, n := range names {
+		fmt.Fprintf(&asked, "%s:%s\n", c.ID, n)
+	}
+	cat := c.mirror.command("cat-file", "--batch")
+	cat.stdin = &asked
+	err = cat.stream(ctx, func(r io.Reader) error {
+		o := objects{bufio.NewReader(r)}
+		for _, n := range names {
+			kind, size, err := o.next()
+			if err == nil && kind == "blob" && name == "" {
+				name, text = n, make([]byte, min(size, limit+1))
+				_, err = io.ReadFull(o, text)
+				size -= int64(len(text))
+			}
+			if err == nil && kind != "" {
+				_, err = io.CopyN(io.Discard, o, size+1)
+			}
+			if err != nil {
+				return err
+			}
+		}
+		return nil
+	})
+	return name, text, err
+}
+
+// The modes of a tree's entries, besides those of ordinary files.
+const (
+	modeExecutable = "100755"
+	modeLink       = "120000"
+	modeSubmodule  = "160000"
+)
+
+// entry is a file, link or submodule of a commit.
+type entry struct {
+	mode, id, path string
+	size           int64
+}
+
+// entries lists the commit's tree, and lets admit end the listing: a few objects can make a tree of billions of files.
+func (c Commit) entries(ctx context.Context, admit func(entry) error) (list []entry, err error) {
+	err = c.mirror.command("ls-tree", "-r", "-z", "--long", "--full-tree", c.ID).stream(ctx, func(out io.Reader) error {
+		for r := bufio.NewReader(out); ; {
+			line, err := r.ReadString(0)
+			if err == io.EOF {
+				return nil
+			}
+			facts, path, _ := strings.Cut(strings.TrimSuffix(line, "\x00"), "\t")
+			fields := strings.Fields(facts)
+			if err != nil || len(fields) != 4 {
+				return fmt.Errorf("git ls-tree printed %.80q: %w", line, io.ErrUnexpectedEOF)
+			}
+			e := entry{mode: fields[0], id: fields[2], path: path}
+			e.size, _ = strconv.ParseInt(fields[3], 10, 64) // a submodule has none
+			if err := admit(e); err != nil {
+				return err
+			}
+			list = append(list, e)
+		}
+	})
+	return list, err
+}
+
+// submoduleURLs returns the URLs of .gitmodules by path.
+func (c Commit) submoduleURLs(ctx context.Context) (map[string]string, error) {
+	out, err := c.mirror.command("config", "--no-includes", "-z", "--blob", c.ID+":.gitmodules", "--list").output(ctx)
+	settings, urls := map[string]string{}, map[string]string{}
+	for setting := range strings.SplitSeq(string(out), "\x00") {
+		key, value, _ := strings.Cut(setting, "\n")
+		settings[key] = value
+	}
+	for key, path := range settings {
+		if name, ok := strings.CutSuffix(key, ".path"); ok {
+			urls[path] = settings[name+".url"]
+		}
+	}
+	return urls, unlessRefused(err)
+}

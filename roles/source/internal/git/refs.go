@@ -1,0 +1,186 @@
+// Listing a remote's refs. Hundreds of idle repositories are polled, so the usual cases start no process.
+
+package git
+
+import (
+	"bufio"
+	"context"
+	"crypto/sha256"
+	"errors"
+	"fmt"
+	"io"
+	"io/fs"
+	"net/http"
+	"os"
+	"path/filepath"
+	"regexp"
+	"strconv"
+	"strings"
+	"time"
+	"unicode/utf8"
+
+	"github.com/forgeyard/forgeyard/roles/source/model"
+)
+
+// Refs is what a remote has at one moment.
+type Refs struct {
+	Commits       map[model.Ref]string // branches and tags; nil if the fingerprint is the known one
+	DefaultBranch string
+	Fingerprint   Fingerprint
+}
+
+// Fingerprint changes whenever any ref does, those of pull requests included. The zero value matches nothing.
+type Fingerprint [sha256.Size]byte
+
+const (
+	listTimeout = time.Minute
+	maxRefName  = 1024 // bytes; a longer name does not fit into an index, and is not built
+)
+
+var objectID = regexp.MustCompile(`^[0-9a-f]{40}$`)
+
+// IsCommitID reports whether text has the form of a commit's id.
+func IsCommitID(text string) bool { return objectID.MatchString(text) }
+
+// List reads the remote's refs. It returns an error unless it has read all of them.
+func (g *Git) List(ctx context.Context, r Remote, known Fingerprint) (Refs, error) {
+	var folder Fingerprint
+	if path := strings.TrimPrefix(r.URL, "file://"); filepath.IsAbs(path) {
+		if folder = folderFingerprint(path); folder == known && known != (Fingerprint{}) {
+			return Refs{Fingerprint: known}, nil
+		}
+	}
+	release, err := g.slot(ctx)
+	if err != nil {
+		return Refs{}, err
+	}
+	defer release()
+	ctx, cancel := context.WithTimeoutCause(ctx, listTimeout, fmt.Errorf("no answer within %s", listTimeout))
+	defer cancel()
+	listing, err := g.advertisement(ctx, r)
+	if err != nil { // git knows more ways to a server, and its error is the one that people can search for
+		if listing, err = (command{args: []string{"ls-remote", "--symref", "--", r.URL}, remote: r}).output(ctx); err != nil {
+			return Refs{}, err
+		}
+	}
+	refs := Refs{Fingerprint: folder}
+	if folder == (Fingerprint{}) {
+		if refs.Fingerprint = sha256.Sum256(listing); refs.Fingerprint == known {
+			return refs, nil
+		}
+	}
+	return refs, refs.parse(string(listing))
+}
+
+// parse reads the output of `git ls-remote --symref`.
+func (r *Refs) parse(listing string) error {
+	r.Commits = map[model.Ref]string{}
+	for line := range strings.Lines(listing) {
+		id, name, _ := strings.Cut(strings.TrimSuffix(line, "\n"), "\t")
+		ref := model.Ref(strings.TrimSuffix(name, "^{}")) // what an annotated tag points to follows the tag
+		target, symbolic := strings.CutPrefix(id, "ref: ")
+		switch {
+		case !utf8.ValidString(line) || len(name) > maxRefName || strings.ContainsRune(line, 0):
+		case symbolic && name == "HEAD":
+			r.DefaultBranch = model.Ref(target).Branch()
+		case symbolic || ref.Branch() == "" && ref.Tag() == "":
+		case !objectID.MatchString(id):
+			return fmt.Errorf("%.70q is no SHA-1 id of a commit; repositories in other object formats are not supported", id)
+		default:
+			r.Commits[ref] = id
+		}
+	}
+	return nil
+}
+
+var errNotSmart = errors.New("not an answer of Git's smart HTTP protocol")
+
+// advertisement asks an HTTP server for its refs, and returns them as ls-remote prints them.
+func (g *Git) advertisement(ctx context.Context, r Remote) ([]byte, error) {
+	if !strings.HasPrefix(r.URL, "http://") && !strings.HasPrefix(r.URL, "https://") {
+		return nil, errNotSmart
+	}
+	req, err := http.NewRequestWithContext(ctx, http.MethodGet, r.URL+"/info/refs?service=git-upload-pack", nil)
+	if err != nil {
+		return nil, err
+	}
+	req.Header.Set("User-Agent", "git/forgeyard") // some servers route by this prefix
+	req.Header.Set("Cache-Control", "no-cache")
+	if r.Authorization != "" {
+		req.Header.Set("Authorization", r.Authorization)
+	}
+	answer, err := g.http.Do(req)
+	if err != nil {
+		return nil, err
+	}
+	defer answer.Body.Close()
+	if answer.StatusCode != http.StatusOK || answer.Header.Get("Content-Type") != "application/x-git-upload-pack-advertisement" {
+		return nil, errNotSmart
+	}
+	return readAdvertisement(io.LimitReader(answer.Body, maxOutput))
+}
+
+// readAdvertisement reads pkt-lines: the service's name, a flush, the refs, a flush. Without the last flush the list
+// may have been cut short, and the missing refs would read as deleted.
+func readAdvertisement(body io.Reader) (listing []byte, err error) {
+	r := bufio.NewReader(body)
+	for flushes := 0; flushes < 2; {
+		var size [4]byte
+		if _, err := io.ReadFull(r, size[:]); err != nil {
+			return nil, err
+		}
+		n, err := strconv.ParseUint(string(size[:]), 16, 16)
+		switch {
+		case err != nil || n > 0 && n <= 4:
+			return nil, errNotSmart
+		case n == 0:
+			flushes++
+			continue
+		}
+		packet := make([]byte, n-4)
+		if _, err := io.ReadFull(r, packet); err != nil {
+			return nil, err
+		}
+		line, capabilities, _ := strings.Cut(strings.TrimSuffix(string(packet), "\n"), "\x00")
+		id, name, _ := strings.Cut(line, " ")
+		switch {
+		case flushes == 0 && id == "#":
+			continue
+		case flushes == 0 || !objectID.MatchString(id) || strings.Contains(name, "\n"):
+			return nil, errNotSmart
+		}
+		for c := range strings.FieldsSeq(capabilities) {
+			if target, ok := strings.CutPrefix(c, "symref=HEAD:"); ok {
+				listing = fmt.Appendf(listing, "ref: %s\tHEAD\n", target)
+			}
+		}
+		listing = fmt.Appendf(listing, "%s\t%s\n", id, name)
+	}
+	_, _ = io.CopyN(io.Discard, r, 1) // reaching the end lets the connection be used again
+	return listing, nil
+}
+
+// folderFingerprint covers the files in which a bare repository keeps its refs. It is zero if one cannot be read.
+func folderFingerprint(dir string) Fingerprint {
+	h := sha256.New()
+	add := func(path string) error {
+		text, err := os.ReadFile(path)
+		fmt.Fprintf(h, "%s %d %s", path, len(text), text)
+		return err
+	}
+	err := errors.Join(add(filepath.Join(dir, "HEAD")), filepath.WalkDir(filepath.Join(dir, "refs"), func(path string, e fs.DirEntry, err error) error {
+		if err != nil || e.IsDir() {
+			return err
+		}
+		return add(path)
+	}))
+	for _, name := range []string{"packed-refs", "reftable/tables.list"} {
+		if failed := add(filepath.Join(dir, name)); !errors.Is(failed, fs.ErrNotExist) {
+			err = errors.Join(err, failed)
+		}
+	}
+	if err != nil {
+		return Fingerprint{}
+	}
+	return Fingerprint(h.Sum(nil))
+}

@@ -1,0 +1,201 @@
+// Package model has the documents of repositories and builds, and the rules of the build file. It does no I/O.
+//
+// This file: what the API takes and answers.
+package model
+
+import "time"
+
+// Meta begins every top-level document.
+type Meta struct {
+	APIVersion string `json:"apiVersion,omitempty"`
+	Kind       string `json:"kind,omitempty"`
+}
+
+// Repository is a Git repository that the fleet builds.
+type Repository struct {
+	Meta
+	Name          string     `json:"name"`
+	Forge         string     `json:"forge"`
+	URL           string     `json:"url,omitempty"` // absent if the answering daemon lacks the forge
+	Rights        Rights     `json:"rights"`
+	DefaultBranch string     `json:"default_branch,omitempty"`
+	AddedBy       string     `json:"added_by"`
+	AddedAt       time.Time  `json:"added_at"`
+	NoWebhook     string     `json:"no_webhook,omitempty"` // why none is installed
+	HookedAt      *time.Time `json:"hooked_at,omitempty"`  // when the last webhook came
+	PolledAt      *time.Time `json:"polled_at,omitempty"`  // when its refs were last read
+	Error         string     `json:"error,omitempty"`      // why they cannot be read now
+	FailingSince  *time.Time `json:"failing_since,omitempty"`
+	LastBuild     int64      `json:"last_build"` // its number; 0: none
+	Schedules     []Schedule `json:"schedules,omitempty"`
+}
+
+// RepositoryList is the answer of GET /v1/repositories.
+type RepositoryList struct {
+	Meta
+	Repositories []Repository `json:"repositories"`
+	Forges       []string     `json:"forges"` // of the answering daemon's configuration
+}
+
+// AddRequest is the body of POST /v1/repositories.
+type AddRequest struct {
+	Forge  string        `json:"forge"`
+	Name   string        `json:"name"`
+	Rights RightsRequest `json:"rights,omitzero"`
+}
+
+// RemoveRequest is the body of POST /v1/repository-removals.
+type RemoveRequest struct {
+	Name string `json:"name"`
+}
+
+// State is where a build stands.
+type State string
+
+// The states of a build. The first four are open, the others final.
+const (
+	Waiting    State = "waiting" // for the approval of a fork's commit
+	Pending    State = "pending" // its run is being prepared
+	Running    State = "running"
+	Releasing  State = "releasing"
+	Succeeded  State = "succeeded"
+	Failed     State = "failed"
+	Invalid    State = "invalid"  // the build file is
+	NoFile     State = "no_file"  // the commit has no build file
+	Filtered   State = "filtered" // the file has no job for it
+	Declined   State = "declined" // by a person, by admission, or for lack of a pool
+	Cancelled  State = "cancelled"
+	Superseded State = "superseded" // its ref moved on, or is gone
+	Missed     State = "missed"     // a schedule's due time passed while no coordinator worked
+)
+
+// States lists every state.
+func States() []State {
+	return []State{Waiting, Pending, Running, Releasing, Succeeded, Failed, Invalid, NoFile, Filtered, Declined, Cancelled, Superseded, Missed}
+}
+
+// Final reports whether a build stays in this state.
+func (s State) Final() bool { return s != Waiting && s != Pending && s != Running && s != Releasing }
+
+// Event is what a build reacts to.
+type Event string
+
+// The events.
+const (
+	PushEvent     Event = "push" // to a branch
+	TagEvent      Event = "tag"
+	PullEvent     Event = "pull_request"
+	ScheduleEvent Event = "schedule"
+	ManualEvent   Event = "manual" // `build start` of a branch or tag
+)
+
+// Events lists every event.
+func Events() []Event { return []Event{PushEvent, TagEvent, PullEvent, ScheduleEvent, ManualEvent} }
+
+// PullRequest is what a build knows of its pull request. Its texts are untrusted.
+type PullRequest struct {
+	Number int64  `json:"number"`
+	Title  string `json:"title"`
+	Author string `json:"author"`
+	Branch string `json:"branch"`
+	Target string `json:"target"` // the branch that it is to be merged into
+	Fork   bool   `json:"fork"`   // its author needed no right to push
+}
+
+// Build is one commit of one ref, from its build file to its release.
+type Build struct {
+	Meta
+	ID          string       `json:"id"` // ULID
+	Repository  string       `json:"repository"`
+	Number      int64        `json:"number"`
+	Event       Event        `json:"event"`
+	Ref         Ref          `json:"ref"`
+	Commit      string       `json:"commit"`
+	Title       string       `json:"title,omitempty"` // the commit's subject
+	Author      string       `json:"author,omitempty"`
+	PullRequest *PullRequest `json:"pull_request,omitempty"`
+	Schedule    string       `json:"schedule,omitempty"`
+	DueAt       *time.Time   `json:"due_at,omitempty"`
+	RerunOf     string       `json:"rerun_of,omitempty"`
+	RequestedBy string       `json:"requested_by,omitempty"`
+	ApprovedBy  string       `json:"approved_by,omitempty"`
+	CancelledBy string       `json:"cancelled_by,omitempty"`
+	State       State        `json:"state"`
+	Reason      string       `json:"reason,omitempty"` // why it ended so, or what an open build waits for
+	Warnings    []string     `json:"warnings,omitempty"`
+	Run         string       `json:"run,omitempty"`
+	Releases    []Release    `json:"releases,omitempty"`
+	CreatedAt   time.Time    `json:"created_at"`
+	FinishedAt  *time.Time   `json:"finished_at,omitempty"`
+	Statuses    []Status     `json:"statuses,omitempty"` // only for one build
+}
+
+// Release is what a build has made of one entry of its file's `release`.
+type Release struct {
+	Project   string `json:"project"`
+	Version   string `json:"version"`
+	Channel   string `json:"channel,omitempty"`
+	Promotion string `json:"promotion,omitempty"`
+	Note      string `json:"note,omitempty"` // why it was not promoted
+}
+
+// StatusState is the state of a commit status.
+type StatusState string
+
+// The states that GitHub and Gitea share.
+const (
+	StatusPending StatusState = "pending"
+	StatusSuccess StatusState = "success"
+	StatusFailure StatusState = "failure"
+	StatusError   StatusState = "error"
+)
+
+// Status is a commit status that a build wants its forge to show.
+type Status struct {
+	Context     string      `json:"context"`
+	State       StatusState `json:"state"`
+	Description string      `json:"description"`
+	Delivered   bool        `json:"delivered"`
+	Error       string      `json:"error,omitempty"` // of the last attempt
+}
+
+// BuildList is the answer of GET /v1/builds, newest first.
+type BuildList struct {
+	Meta
+	Builds []Build `json:"builds"`
+	Next   string  `json:"next,omitempty"` // give it as "after" for the next page
+}
+
+// StartRequest is the body of POST /v1/builds.
+type StartRequest struct {
+	Repository string `json:"repository"`
+	Ref        string `json:"ref,omitempty"` // a branch, a tag or a full ref; "": the default branch
+}
+
+// Cause names why a push has no result yet, or the result that it has.
+type Cause string
+
+// The causes. A build that has ended has its state as the cause.
+const (
+	CauseNoRef       Cause = "no_ref"      // the forge does not have the ref
+	CauseNotPushed   Cause = "not_pushed"  // the forge has it at another commit
+	CauseNotSeen     Cause = "not_seen"    // the coordinator has not read the refs since the push
+	CauseFetchFails  Cause = "fetch_fails" // the refs cannot be read
+	CauseFirstScan   Cause = "first_scan"  // the commit was there before the repository was added
+	CauseNoOwner     Cause = "no_owner"    // no daemon runs the SourceCoordinator
+	CauseMaintenance Cause = "maintenance"
+	CauseApproval    Cause = "approval"
+	CauseNoAgent     Cause = "no_agent"
+	CauseInProgress  Cause = "in_progress"
+)
+
+// Explanation answers "I pushed and nothing happened".
+type Explanation struct {
+	Meta
+	Repository string `json:"repository"`
+	Ref        Ref    `json:"ref,omitempty"`
+	Cause      Cause  `json:"cause"`
+	Message    string `json:"message"`
+	Hint       string `json:"hint,omitempty"`
+	Build      *Build `json:"build,omitempty"`
+}

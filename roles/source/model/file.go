@@ -1,0 +1,279 @@
+// The build file, and which of its jobs and releases a commit gets.
+
+package model
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/bmatcuk/doublestar/v4"
+
+	runs "github.com/forgeyard/forgeyard/roles/runner/model"
+)
+
+// FileNames are the names of the build file at a repository's root, in the order in which they are tried.
+func FileNames() []string { return []string{".forgeyard.yaml", ".forgeyard.yml"} }
+
+// File is a build file: a run, and when and how it is built.
+type File struct {
+	Run     runs.RunSpec      `json:"-"`
+	Only    map[string]Filter `json:"-"`  // by job
+	On      *Triggers         `json:"on"` // nil: every branch, tag and pull request
+	Release []ReleaseSpec     `json:"release"`
+	Git     bool              `json:"git"` // jobs get a .git with history and tags
+}
+
+// Triggers say which events are built. `build start` always is.
+type Triggers struct {
+	Push        *PushTrigger `json:"push"`
+	PullRequest *PullTrigger `json:"pull_request"`
+	Schedule    []Schedule   `json:"schedule"`
+}
+
+// PushTrigger selects pushes. Without branches and tags it selects all; with one of the two, none of the other kind.
+type PushTrigger struct {
+	Branches Patterns `json:"branches"`
+	Tags     Patterns `json:"tags"`
+	Paths    Patterns `json:"paths"`
+}
+
+// PullTrigger selects pull requests.
+type PullTrigger struct {
+	Branches Patterns `json:"branches"` // their targets
+	Paths    Patterns `json:"paths"`
+}
+
+// Filter limits a job or a release. Each field that is given must match; of branches and tags, either.
+type Filter struct {
+	Events   []Event  `json:"events"`
+	Branches Patterns `json:"branches"` // never a pull request's, whose author chooses it
+	Tags     Patterns `json:"tags"`
+	Paths    Patterns `json:"paths"`
+}
+
+// ReleaseSpec is one release that a successful build creates.
+type ReleaseSpec struct {
+	Project string   `json:"project"`
+	Files   []string `json:"files"` // outputs, as JOB/NAME
+	Only    Filter   `json:"only,omitzero"`
+	Promote string   `json:"promote,omitempty"` // a channel of the project
+}
+
+// Patterns are glob patterns. One that begins with "!" excludes, and the last one that matches decides.
+type Patterns []string
+
+// Match reports whether the patterns select a name. A list that begins with an exclusion starts from everything.
+func (p Patterns) Match(name string) bool {
+	selected := len(p) > 0 && name != "" && strings.HasPrefix(p[0], "!")
+	for _, pattern := range p {
+		if pattern, excludes := strings.CutPrefix(pattern, "!"); matches(pattern, name) {
+			selected = !excludes
+		}
+	}
+	return selected
+}
+
+// matchPath is Match for a file, which a pattern also selects by naming a folder above it.
+func (p Patterns) matchPath(name string) bool {
+	var both Patterns
+	for _, pattern := range p {
+		mark := pattern[:len(pattern)-len(strings.TrimPrefix(pattern, "!"))]
+		pattern = mark + strings.Trim(strings.TrimPrefix(pattern[len(mark):], "./"), "/")
+		if both = append(both, pattern); !strings.ContainsAny(pattern, "*?[{") {
+			both = append(both, pattern+"/**")
+		}
+	}
+	return both.Match(name)
+}
+
+// Change is what a build file is applied to.
+type Change struct {
+	Event  Event
+	Ref    Ref
+	Target string    // of a pull request
+	Paths  *[]string // that have changed; nil: unknown, so every filter of paths matches
+}
+
+func (f Filter) allows(c Change) bool {
+	switch {
+	case len(f.Events) > 0 && !slices.Contains(f.Events, c.Event):
+		return false
+	case len(f.Branches)+len(f.Tags) > 0 && !f.Branches.Match(c.Ref.Branch()) && !f.Tags.Match(c.Ref.Tag()):
+		return false
+	}
+	return len(f.Paths) == 0 || c.Paths == nil || slices.ContainsFunc(*c.Paths, f.Paths.matchPath)
+}
+
+// refusal says why the triggers do not select the change; "" if they do.
+func (t *Triggers) refusal(c Change) string {
+	switch {
+	case t == nil || c.Event == ManualEvent || c.Event == ScheduleEvent:
+	case c.Event == PullEvent && t.PullRequest == nil:
+		return "`on` has no pull_request"
+	case c.Event == PullEvent && len(t.PullRequest.Branches) > 0 && !t.PullRequest.Branches.Match(c.Target):
+		return "`on.pull_request.branches` does not have the target " + c.Target
+	case c.Event == PullEvent && !(Filter{Paths: t.PullRequest.Paths}).allows(c):
+		return "no path of `on.pull_request.paths` has changed"
+	case c.Event == PullEvent:
+	case t.Push == nil:
+		return "`on` has no push"
+	case !(Filter{Branches: t.Push.Branches, Tags: t.Push.Tags}).allows(c):
+		return "`on.push` does not have " + c.Ref.Short()
+	case !(Filter{Paths: t.Push.Paths}).allows(c):
+		return "no path of `on.push.paths` has changed"
+	}
+	return ""
+}
+
+// Selection is what a change gets of a build file.
+type Selection struct {
+	Jobs     []runs.JobSpec
+	Left     []string // names of the jobs that are filtered out
+	Releases []ReleaseSpec
+	Filtered string // why there is no job; "" if there is one
+}
+
+// Select applies the file's triggers and filters. A job whose need is filtered out runs without it. A release whose
+// job is filtered out is left out, and a pull request has none.
+func (f File) Select(c Change) Selection {
+	if why := f.On.refusal(c); why != "" {
+		return Selection{Filtered: why}
+	}
+	var s Selection
+	left := map[string]bool{}
+	for _, j := range f.Run.Jobs {
+		if !f.Only[j.Name].allows(c) {
+			s.Left, left[j.Name] = append(s.Left, j.Name), true
+		}
+	}
+	for _, j := range f.Run.Jobs {
+		if !left[j.Name] {
+			j.Needs = slices.DeleteFunc(slices.Clone(j.Needs), func(need string) bool { return left[need] })
+			s.Jobs = append(s.Jobs, j)
+		}
+	}
+	if len(s.Jobs) == 0 {
+		s.Filtered = "`only` excludes every job"
+		return s
+	}
+	for _, r := range f.Release {
+		incomplete := slices.ContainsFunc(r.Files, func(file string) bool { job, _ := SplitOutput(file); return left[job] })
+		if c.Event != PullEvent && r.Only.allows(c) && !incomplete {
+			s.Releases = append(s.Releases, r)
+		}
+	}
+	return s
+}
+
+// SplitOutput splits JOB/NAME. A job's name may have slashes, an output's may not.
+func SplitOutput(file string) (job, name string) {
+	i := strings.LastIndexByte(file, '/')
+	return file[:max(i, 0)], file[i+1:]
+}
+
+// UsesPaths reports whether Select needs the changed paths.
+func (f File) UsesPaths() bool {
+	uses := f.On != nil && (f.On.Push != nil && len(f.On.Push.Paths) > 0 || f.On.PullRequest != nil && len(f.On.PullRequest.Paths) > 0)
+	for _, only := range f.Only {
+		uses = uses || len(only.Paths) > 0
+	}
+	return uses || slices.ContainsFunc(f.Release, func(r ReleaseSpec) bool { return len(r.Only.Paths) > 0 })
+}
+
+// Limits of a build file.
+const (
+	MaxReleases  = 16
+	MaxSchedules = 16
+)
+
+// Validate says what is wrong with the fields that a run file lacks. The error begins with the field's path.
+func (f File) Validate() error {
+	for i, j := range f.Run.Jobs {
+		if err := f.Only[j.Name].validate(); err != nil {
+			return fmt.Errorf("jobs[%d].only.%w", i, err)
+		}
+	}
+	if err := f.On.validate(); err != nil {
+		return fmt.Errorf("on.%w", err)
+	}
+	if len(f.Release) > MaxReleases {
+		return fmt.Errorf("release: %d entries are more than %d", len(f.Release), MaxReleases)
+	}
+	for i, r := range f.Release {
+		if err := r.validate(f.Run); err != nil {
+			return fmt.Errorf("release[%d].%w", i, err)
+		}
+	}
+	return nil
+}
+
+func (t *Triggers) validate() error {
+	if t == nil {
+		return nil
+	}
+	if p := t.Push; p != nil {
+		if err := (Filter{Branches: p.Branches, Tags: p.Tags, Paths: p.Paths}).validate(); err != nil {
+			return fmt.Errorf("push.%w", err)
+		}
+	}
+	if p := t.PullRequest; p != nil {
+		if err := (Filter{Branches: p.Branches, Paths: p.Paths}).validate(); err != nil {
+			return fmt.Errorf("pull_request.%w", err)
+		}
+	}
+	if len(t.Schedule) > MaxSchedules {
+		return fmt.Errorf("schedule: %d entries are more than %d", len(t.Schedule), MaxSchedules)
+	}
+	for i, s := range t.Schedule {
+		if err := s.validate(); err != nil {
+			return fmt.Errorf("schedule[%d].%w", i, err)
+		}
+		if slices.ContainsFunc(t.Schedule[:i], func(other Schedule) bool { return other.Name == s.Name }) {
+			return fmt.Errorf("schedule[%d].name: two schedules are named %q; give each its own name", i, s.Name)
+		}
+	}
+	return nil
+}
+
+func (f Filter) validate() error {
+	for i, e := range f.Events {
+		if !slices.Contains(Events(), e) {
+			return fmt.Errorf("events[%d]: %.40q is none of push, tag, pull_request, schedule and manual", i, string(e))
+		}
+	}
+	for field, patterns := range map[string]Patterns{"branches": f.Branches, "tags": f.Tags, "paths": f.Paths} {
+		for i, p := range patterns {
+			if p = strings.TrimPrefix(p, "!"); p == "" || len(p) > runs.MaxOutputPath || !doublestar.ValidatePattern(p) {
+				return fmt.Errorf("%s[%d]: %.80q is no pattern; write it like main, release/* or docs/**", field, i, p)
+			}
+		}
+	}
+	return nil
+}
+
+func (r ReleaseSpec) validate(run runs.RunSpec) error {
+	switch {
+	case !channelName.MatchString(r.Project):
+		return fmt.Errorf("project: %.80q is not 1 to 64 lower-case letters, digits or any of . _ -", r.Project)
+	case r.Promote != "" && !channelName.MatchString(r.Promote):
+		return fmt.Errorf("promote: %.80q is no channel's name; write it without the project, like staging", r.Promote)
+	case len(r.Files) == 0:
+		return fmt.Errorf("files: name the outputs to release, like build/app")
+	}
+	var outputs []string
+	for _, j := range run.Jobs {
+		for _, o := range j.Outputs {
+			outputs = append(outputs, j.Name+"/"+o.Name)
+		}
+	}
+	for i, file := range r.Files {
+		if !slices.Contains(outputs, file) {
+			return fmt.Errorf("files[%d]: no job has the output %.140q; write JOB/NAME, one of [%.300s]", i, file, strings.Join(outputs, ", "))
+		}
+	}
+	if err := r.Only.validate(); err != nil {
+		return fmt.Errorf("only.%w", err)
+	}
+	return nil
+}

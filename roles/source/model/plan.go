@@ -1,0 +1,84 @@
+// What a build resolves to, and the variables of its jobs.
+
+package model
+
+import (
+	"cmp"
+	"fmt"
+	"maps"
+	"slices"
+	"strconv"
+	"strings"
+
+	runs "github.com/forgeyard/forgeyard/roles/runner/model"
+)
+
+// Plan is a build's run and releases, as its file and its repository's rights make them.
+type Plan struct {
+	Run         runs.RunSpec     `json:"run"` // without its source
+	Confinement runs.Confinement `json:"confinement"`
+	Git         bool             `json:"git,omitempty"`
+	Submodules  []string         `json:"submodules,omitempty"`
+	Releases    []ReleaseSpec    `json:"releases,omitempty"`
+}
+
+// NewPlan applies a repository's rights to what a build gets of its file. The warnings say what the file asked for in
+// vain. describe is what `git describe` says of the commit.
+func NewPlan(b Build, describe string, f File, s Selection, rights Rights, defaultBranch string) (p Plan, warnings []string) {
+	someSecrets, maySecret := rights.SecretsOf(b.Ref, defaultBranch)
+	p = Plan{
+		Run:         runs.RunSpec{Name: fmt.Sprintf("%s#%d", b.Repository, b.Number), Queue: rights.Queue},
+		Confinement: runs.Confinement{Pool: rights.Pool, NoSecrets: !someSecrets},
+		Git:         f.Git, Submodules: rights.Submodules,
+	}
+	if b.PullRequest != nil && b.PullRequest.Fork {
+		p.Confinement.Pool = rights.ForkPool
+	}
+	if f.Run.Queue != "" && f.Run.Queue != cmp.Or(rights.Queue, runs.DefaultQueue) {
+		warnings = append(warnings, "the file's queue is ignored; set it with: forgeyard repo set --queue")
+	}
+	variables, withheld := b.variables(describe), map[string]bool{}
+	for _, j := range s.Jobs {
+		own := j.Env
+		j.Env = map[string]string{"CI": "true"}
+		maps.Copy(j.Env, own)
+		maps.Copy(j.Env, variables)
+		j.Labels = slices.Concat(j.Labels, rights.Labels)
+		j.Secrets = slices.DeleteFunc(slices.Clone(j.Secrets), func(name string) bool {
+			if !maySecret(name) {
+				withheld[name] = true
+			}
+			return withheld[name]
+		})
+		p.Run.Jobs = append(p.Run.Jobs, j)
+	}
+	if len(withheld) > 0 {
+		warnings = append(warnings, fmt.Sprintf("%s has no right to the secrets %.300s; its jobs run without them", b.Ref.Short(), strings.Join(slices.Sorted(maps.Keys(withheld)), ", ")))
+	}
+	for _, r := range s.Releases {
+		if rights.MayRelease(b.Ref, defaultBranch, r.Project, r.Promote) {
+			p.Releases = append(p.Releases, r)
+		} else {
+			warnings = append(warnings, r.NoRight(b.Ref))
+		}
+	}
+	return p, warnings
+}
+
+// NoRight says that builds of the ref may not make the release.
+func (r ReleaseSpec) NoRight(ref Ref) string {
+	return fmt.Sprintf("%s has no right to release to %s; grant it with: forgeyard repo set --release", ref.Short(), strings.TrimSuffix(r.Project+"/"+r.Promote, "/"))
+}
+
+// variables are the only way in which a ref's name reaches a job.
+func (b Build) variables(describe string) map[string]string {
+	branch, pull := b.Ref.Branch(), ""
+	if b.PullRequest != nil {
+		branch, pull = b.PullRequest.Branch, strconv.FormatInt(b.PullRequest.Number, 10)
+	}
+	return map[string]string{
+		"FORGEYARD_REPO": b.Repository, "FORGEYARD_COMMIT": b.Commit, "FORGEYARD_REF": string(b.Ref), "FORGEYARD_BRANCH": branch,
+		"FORGEYARD_TAG": b.Ref.Tag(), "FORGEYARD_EVENT": string(b.Event), "FORGEYARD_PULL_REQUEST": pull,
+		"FORGEYARD_BUILD": strconv.FormatInt(b.Number, 10), "FORGEYARD_DESCRIBE": describe, "FORGEYARD_VERSION": b.Ref.Version(b.Number, b.Commit),
+	}
+}

@@ -1,0 +1,124 @@
+// Refs, and the versions that builds of them release.
+
+package model
+
+import (
+	"cmp"
+	"fmt"
+	"regexp"
+	"strconv"
+	"strings"
+)
+
+// Ref is the full name of a branch, a tag or a pull request's head. It is untrusted text.
+type Ref string
+
+const (
+	branchPrefix = "refs/heads/"
+	tagPrefix    = "refs/tags/"
+	pullPrefix   = "refs/pull/"
+)
+
+// BranchRef returns the ref of a branch.
+func BranchRef(name string) Ref { return Ref(branchPrefix + name) }
+
+// TagRef returns the ref of a tag.
+func TagRef(name string) Ref { return Ref(tagPrefix + name) }
+
+// PullRef returns the ref of a pull request's head.
+func PullRef(number int64) Ref { return Ref(fmt.Sprintf("%s%d/head", pullPrefix, number)) }
+
+// Branch returns the branch's name; "" if the ref is no branch.
+func (r Ref) Branch() string { return r.below(branchPrefix) }
+
+// Tag returns the tag's name; "" if the ref is no tag.
+func (r Ref) Tag() string { return r.below(tagPrefix) }
+
+// Pull returns the pull request's number; 0 if the ref is no pull request.
+func (r Ref) Pull() int64 {
+	n, _ := strconv.ParseInt(strings.TrimSuffix(r.below(pullPrefix), "/head"), 10, 64)
+	return n
+}
+
+func (r Ref) below(prefix string) string {
+	if name, ok := strings.CutPrefix(string(r), prefix); ok {
+		return name
+	}
+	return ""
+}
+
+// Short is the ref as people write it: main, v1.4.0 or pull/7.
+func (r Ref) Short() string {
+	if n := r.Pull(); n != 0 {
+		return fmt.Sprintf("pull/%d", n)
+	}
+	return cmp.Or(r.Branch(), r.Tag(), string(r))
+}
+
+// Event returns the event of a move of the ref.
+func (r Ref) Event() Event {
+	switch {
+	case r.Pull() != 0:
+		return PullEvent
+	case r.Tag() != "":
+		return TagEvent
+	}
+	return PushEvent
+}
+
+// RefsNamed returns the refs that a person may mean by name, the likeliest first.
+func RefsNamed(name string) []Ref {
+	if strings.HasPrefix(name, "refs/") {
+		return []Ref{Ref(name)}
+	}
+	refs := []Ref{BranchRef(name), TagRef(name)}
+	if n, err := strconv.ParseInt(strings.TrimPrefix(name, "pull/"), 10, 64); err == nil && strings.HasPrefix(name, "pull/") {
+		refs = append(refs, PullRef(n))
+	}
+	return refs
+}
+
+// ShortCommit abbreviates a commit's id.
+func ShortCommit(commit string) string { return commit[:min(7, len(commit))] }
+
+var (
+	notInSlug    = regexp.MustCompile(`[^a-z0-9]+`)
+	notInVersion = regexp.MustCompile(`[^A-Za-z0-9._+-]+`)
+	leadingV     = regexp.MustCompile(`^[vV]([0-9])`)
+	digits       = regexp.MustCompile(`[0-9]+`)
+)
+
+// Version is the version that build number n of a commit releases: the tag without its v, else SLUG.N-SHORTSHA.
+func (r Ref) Version(n int64, commit string) string {
+	if tag := strings.TrimLeft(notInVersion.ReplaceAllString(leadingV.ReplaceAllString(r.Tag(), "$1"), "-"), "._+-"); tag != "" {
+		return tag[:min(len(tag), 128)]
+	}
+	slug := notInSlug.ReplaceAllString(strings.ToLower(r.Short()), "-")
+	slug = strings.Trim(slug[:min(len(slug), 63)], "-")
+	return fmt.Sprintf("%s.%d-%s", cmp.Or(slug, "build"), n, ShortCommit(commit))
+}
+
+// TagRank returns a text whose byte order is the order of versions: 1.9 is below 1.10, and 1.0-rc.1 below 1.0.
+// It is "" for a ref that is no tag, and for a tag without a number.
+func (r Ref) TagRank() string {
+	start := digits.FindStringIndex(r.Tag())
+	if start == nil {
+		return ""
+	}
+	version, _, _ := strings.Cut(r.Tag()[start[0]:], "+")
+	end := strings.IndexFunc(version+"-", func(c rune) bool { return c != '.' && (c < '0' || c > '9') })
+	core, suffix := strings.TrimRight(version[:end], "."), version[end:]
+	for strings.HasSuffix(core, ".0") { // 1.4 is 1.4.0
+		core = strings.TrimSuffix(core, ".0")
+	}
+	// Both separators sort below ".", and a pre-release's below that of the release.
+	if suffix == "" {
+		suffix = ","
+	} else {
+		suffix = "!" + strings.TrimPrefix(suffix, "-")
+	}
+	return digits.ReplaceAllStringFunc(core+suffix, func(n string) string {
+		n = strings.TrimLeft(n, "0")
+		return fmt.Sprintf("%03d%s", len(n), n)
+	})
+}

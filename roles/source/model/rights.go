@@ -1,0 +1,185 @@
+// What the builds of a repository may do. An operator sets it; the build file cannot.
+
+package model
+
+import (
+	"regexp"
+	"slices"
+	"strings"
+
+	"github.com/bmatcuk/doublestar/v4"
+
+	runs "github.com/forgeyard/forgeyard/roles/runner/model"
+)
+
+// Rights are the rights of a repository's builds.
+type Rights struct {
+	Labels     []string       `json:"labels"`              // added to every job
+	Queue      string         `json:"queue,omitempty"`     // "": the default queue
+	Pool       string         `json:"pool,omitempty"`      // of agents; "": those without a pool
+	ForkPool   string         `json:"fork_pool,omitempty"` // for the pull requests of forks; "": they are not built
+	Secrets    []SecretRight  `json:"secrets"`
+	Submodules []string       `json:"submodules"` // repositories of the same forge
+	Releases   []ReleaseRight `json:"releases"`
+}
+
+// SecretRight lets the builds of some refs name secrets.
+type SecretRight struct {
+	Refs  RefPattern `json:"refs"`
+	Names []string   `json:"names,omitempty"` // none: every secret
+}
+
+// ReleaseRight lets the builds of some refs create releases of a project, and promote them to a channel.
+type ReleaseRight struct {
+	Refs    RefPattern `json:"refs"`
+	Project string     `json:"project"`
+	Channel string     `json:"channel,omitempty"` // "": they may not promote
+}
+
+// DefaultRights are those of a new repository: no ref releases, and only the default branch gets secrets.
+func DefaultRights() Rights {
+	return Rights{Labels: []string{}, Secrets: []SecretRight{{Refs: DefaultBranch}}, Submodules: []string{}, Releases: []ReleaseRight{}}
+}
+
+// RightsRequest changes rights. A field that is left out keeps its value.
+type RightsRequest struct {
+	Labels     *[]string       `json:"labels,omitempty"`
+	Queue      *string         `json:"queue,omitempty"`
+	Pool       *string         `json:"pool,omitempty"`
+	ForkPool   *string         `json:"fork_pool,omitempty"`
+	Secrets    *[]SecretRight  `json:"secrets,omitempty"`
+	Submodules *[]string       `json:"submodules,omitempty"`
+	Releases   *[]ReleaseRight `json:"releases,omitempty"`
+}
+
+// RefPattern selects branches ("branch:release/*"), tags ("tag:v*"), or the default branch. One pattern never matches
+// both kinds, or whoever may push a branch could name it like a protected tag. No pattern matches a pull request.
+type RefPattern string
+
+// DefaultBranch selects the branch that the forge calls the default.
+const DefaultBranch RefPattern = "default-branch"
+
+var looksLikeTag = regexp.MustCompile(`^([vV][0-9*?\[]|[0-9])`)
+
+// ParseRefPattern reads a pattern as people write it. Without "branch:" or "tag:" it means tags if it begins like a
+// version (v*, v1.*, 2.*), and branches otherwise.
+func ParseRefPattern(text string) RefPattern {
+	switch ref := Ref(text); {
+	case RefPattern(text) == DefaultBranch, strings.HasPrefix(text, "branch:"), strings.HasPrefix(text, "tag:"):
+		return RefPattern(text)
+	case ref.Branch() != "":
+		return RefPattern("branch:" + ref.Branch())
+	case ref.Tag() != "":
+		return RefPattern("tag:" + ref.Tag())
+	case looksLikeTag.MatchString(text):
+		return RefPattern("tag:" + text)
+	}
+	return RefPattern("branch:" + text)
+}
+
+// Matches reports whether the pattern selects the ref of a repository with this default branch.
+func (p RefPattern) Matches(ref Ref, defaultBranch string) bool {
+	switch kind, pattern, _ := strings.Cut(string(p), ":"); kind {
+	case "branch":
+		return matches(pattern, ref.Branch())
+	case "tag":
+		return matches(pattern, ref.Tag())
+	}
+	return p == DefaultBranch && defaultBranch != "" && ref.Branch() == defaultBranch
+}
+
+// matches reports whether a name exists and fits a glob pattern, in which only ** crosses a slash.
+func matches(pattern, name string) bool {
+	return name != "" && doublestar.MatchUnvalidated(pattern, name)
+}
+
+func (p RefPattern) check() error {
+	kind, pattern, _ := strings.Cut(string(p), ":")
+	printable := runs.ValidateName("pattern", pattern) == nil
+	if p == DefaultBranch || (kind == "branch" || kind == "tag") && printable && doublestar.ValidatePattern(pattern) {
+		return nil
+	}
+	return ErrInvalid.Because("%.80q is no pattern of refs", string(p)).Hinted("write branch:main, branch:release/*, tag:v* or %s", DefaultBranch)
+}
+
+// SecretsOf returns whether builds of the ref have a right to secrets, and a test of which they may name.
+func (r Rights) SecretsOf(ref Ref, defaultBranch string) (some bool, may func(name string) bool) {
+	held := slices.DeleteFunc(slices.Clone(r.Secrets), func(s SecretRight) bool { return !s.Refs.Matches(ref, defaultBranch) })
+	return len(held) > 0, func(name string) bool {
+		return slices.ContainsFunc(held, func(s SecretRight) bool { return len(s.Names) == 0 || slices.Contains(s.Names, name) })
+	}
+}
+
+// MayRelease reports whether builds of the ref may release the project and, unless channel is "", promote to it.
+func (r Rights) MayRelease(ref Ref, defaultBranch, project, channel string) bool {
+	return slices.ContainsFunc(r.Releases, func(x ReleaseRight) bool {
+		return x.Project == project && (channel == "" || x.Channel == channel) && x.Refs.Matches(ref, defaultBranch)
+	})
+}
+
+var (
+	repositoryName = regexp.MustCompile(`^[A-Za-z0-9_][A-Za-z0-9._-]*(/[A-Za-z0-9_.][A-Za-z0-9._-]*)*$`)
+	channelName    = regexp.MustCompile(`^[a-z0-9][a-z0-9._-]{0,63}$`) // and a project's
+)
+
+// CheckRepositoryName checks a name that becomes part of a URL or a path at the forge.
+func CheckRepositoryName(name string) error {
+	dots := slices.ContainsFunc(strings.Split(name, "/"), func(part string) bool { return part == "." || part == ".." })
+	if len(name) > 100 || !repositoryName.MatchString(name) || dots || strings.HasSuffix(name, ".git") {
+		return ErrInvalid.Because("%.120q is not a repository's name", name).Hinted("write it as the forge does, like acme/shop, without a URL and without .git")
+	}
+	return nil
+}
+
+// maxRights bounds each list of rights.
+const maxRights = 64
+
+// Check says what is wrong with the request; nil if nothing is.
+func (r RightsRequest) Check() error {
+	if r.Labels != nil {
+		if err := runs.ValidateLabels(*r.Labels); err != nil {
+			return ErrInvalid.Because("%v", err).Hinted("write labels like os=linux")
+		}
+	}
+	if r.Queue != nil && *r.Queue != "" && !runs.IsPlain(*r.Queue, runs.MaxQueue) {
+		return ErrInvalid.Because("%.80q is not a queue's name", *r.Queue).Hinted("use letters, digits and any of . _ - / : =")
+	}
+	for _, pool := range []*string{r.Pool, r.ForkPool} {
+		if pool != nil && *pool != "" && !runs.ValidPool(*pool) {
+			return ErrInvalid.Because("%.80q is not a pool's name", *pool).Hinted("%s", runs.PoolNameRule)
+		}
+	}
+	secrets, releases, submodules := listOf(r.Secrets), listOf(r.Releases), listOf(r.Submodules)
+	if max(len(secrets), len(releases), len(submodules)) > maxRights {
+		return ErrInvalid.Because("a list of rights has at most %d entries", maxRights).Hinted("use patterns such as branch:release/*")
+	}
+	for _, s := range secrets {
+		if err := s.Refs.check(); err != nil {
+			return err
+		}
+		if slices.ContainsFunc(s.Names, func(name string) bool { return !runs.ValidSecretName(name) }) {
+			return ErrInvalid.Because("a secret of %s has no valid name", s.Refs).Hinted("give only names, such as NPM_TOKEN; the values belong in the agent's --secrets-dir")
+		}
+	}
+	for _, x := range releases {
+		if err := x.Refs.check(); err != nil {
+			return err
+		}
+		if !channelName.MatchString(x.Project) || x.Channel != "" && !channelName.MatchString(x.Channel) {
+			return ErrInvalid.Because("%.140q is not a project or a channel", x.Project+"/"+x.Channel).Hinted("write it in lower case, like shop/staging")
+		}
+	}
+	for _, name := range submodules {
+		if err := CheckRepositoryName(name); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+func listOf[T any](list *[]T) []T {
+	if list == nil {
+		return nil
+	}
+	return *list
+}

@@ -1,0 +1,93 @@
+// Package source is the SourceCoordinator: a Git push becomes a build, commit statuses and a release, exactly once.
+// Package model has its documents and the build file's rules; DESIGN.md describes the flow.
+package source
+
+import (
+	"context"
+	"fmt"
+	"io"
+	"net/http"
+	"path/filepath"
+	"strings"
+	"time"
+
+	"github.com/forgeyard/forgeyard/cluster/config"
+	"github.com/forgeyard/forgeyard/roles/artifact"
+	"github.com/forgeyard/forgeyard/roles/module"
+	"github.com/forgeyard/forgeyard/roles/runner"
+	"github.com/forgeyard/forgeyard/roles/source/internal/api"
+	"github.com/forgeyard/forgeyard/roles/source/internal/coordinator"
+	"github.com/forgeyard/forgeyard/roles/source/internal/forge"
+	"github.com/forgeyard/forgeyard/roles/source/internal/git"
+	"github.com/forgeyard/forgeyard/roles/source/model"
+)
+
+type (
+	// Releases is the release subsystem as builds use it.
+	Releases = coordinator.Releases
+	// Step names a point of the flow.
+	Step = coordinator.Step
+)
+
+// Steps lists the points at which Options.At is called, in the order of the flow.
+func Steps() []Step { return coordinator.Steps() }
+
+// Options are for harnesses; the zero value is for production.
+type Options struct {
+	Transport http.RoundTripper // reaches the forges' APIs
+	At        func(Step)        // may block, as a stopped process does
+	Limits    artifact.Limits   // of a commit's tree
+}
+
+// Config is what the subsystem uses besides its host.
+type Config struct {
+	Options
+	Forges    []config.Forge
+	PublicURL string
+	Retention time.Duration // of finished builds
+	Runnable  bool          // this daemon's configuration has the role
+	Runs      *runner.API
+	Releases  Releases
+	// ReadFile reads a build file. Its error names the line.
+	ReadFile func(name string, r io.Reader) (model.File, error)
+	// WhyWaiting says why a run's jobs wait; "" if none does. noAgent: no agent can take one of them now.
+	WhyWaiting func(ctx context.Context, run string) (reason string, noAgent bool, err error)
+}
+
+// Module makes the role, its routes and its findings. It starts nothing.
+func Module(host module.Host, cfg Config) (module.Module, error) {
+	own := &http.Transport{Proxy: http.ProxyFromEnvironment, ForceAttemptHTTP2: true, MaxIdleConnsPerHost: 8, IdleConnTimeout: 90 * time.Second}
+	if cfg.Transport == nil {
+		cfg.Transport = own
+	}
+	if cfg.At == nil {
+		cfg.At = func(Step) {}
+	}
+	forges := map[string]*forge.Forge{}
+	for _, f := range cfg.Forges {
+		var err error
+		if forges[f.Name], err = forge.New(f, cfg.Transport, host.Now); err != nil {
+			return module.Module{}, &config.Error{
+				Code: config.CodeInvalid, Path: "source.forges", Err: fmt.Errorf("source.forges: %s: %w", f.Name, err), Hint: "correct that forge, or provide its secret",
+			}
+		}
+	}
+	dir, err := filepath.Abs(filepath.Join(host.DataDir, "mirrors"))
+	if err != nil {
+		return module.Module{}, err
+	}
+	mirrors, public := git.New(dir, cfg.Transport), strings.TrimSuffix(cfg.PublicURL, "/")
+	c := coordinator.New(coordinator.Config{
+		Store: host.Store, View: host.Coordination.View, Bus: host.Bus, Forges: forges, Git: mirrors, Sources: artifact.Sources{Store: host.Blobs, Limits: cfg.Limits},
+		Runs: cfg.Runs, Releases: cfg.Releases, ReadFile: cfg.ReadFile, PublicURL: public, Retention: cfg.Retention, At: cfg.At, Logger: host.Logger, Now: host.Now,
+	})
+	routes := api.API{Config: api.Config{
+		Store: host.Store, View: host.Coordination.View, Bus: host.Bus, Forges: forges, Git: mirrors, PublicURL: public, HasBlobs: host.Blobs != nil,
+		Runnable: cfg.Runnable, EnsureChannel: cfg.Releases.EnsureChannel, WhyWaiting: cfg.WhyWaiting, Logger: host.Logger,
+	}}
+	return module.Module{
+		Name: "source", Role: new(c.Spec()), Routes: routes.Routes(), Findings: routes.Findings,
+		Collectors: append(c.Collectors(), api.Gauges{API: routes, Self: host.Self.Node}),
+		Close:      func(context.Context) error { own.CloseIdleConnections(); return nil },
+	}, nil
+}
