@@ -70,6 +70,7 @@ func sections() []section {
 		{"Fleet", "Quorum", "/console/quorum", "q", "quorum", (*visit).quorum},
 		{"Fleet", "Replication lag", "/console/lag", "p", "lag", (*visit).lag},
 		{"Fleet", "Actors", "/console/actors", "t", "actors", (*visit).actors},
+		{"Work", "Builds", "/console/builds", "b", "builds", (*visit).builds},
 		{"Work", "Runs", "/console/runs", "u", "runs", (*visit).runs},
 		{"Work", "Releases", "/console/releases", "e", "releases", (*visit).releases},
 		{"Work", "Deployments", "/console/deployments", "d", "deployments", (*visit).deployments},
@@ -91,6 +92,7 @@ func (c *Console) Routes() []access.Route {
 	live.Stream = true
 	routes := []access.Route{
 		live,
+		get("/console/builds/{id}", c.page(section{Title: "Build", Path: "/console/builds", template: "build", load: (*visit).build})),
 		get("/console/runs/{id}", c.page(section{Title: "Run", Path: "/console/runs", template: "run", load: (*visit).run})),
 		get("/console/deployments/{id}", c.page(section{Title: "Deployment", Path: "/console/deployments", template: "deployment", load: (*visit).deployment})),
 		// The API behind each action demands that action's own permission.

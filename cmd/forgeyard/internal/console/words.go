@@ -34,9 +34,9 @@ func functions() template.FuncMap {
 func tone(state string) string {
 	for class, states := range map[string][]string{
 		"good": {"healthy", "yes", "ok", "succeeded", "published", "live", "accepted", "done", "committed", "active", "normal"},
-		"bad":  {"no quorum", "lost", "unreachable", "no", "failure", "broken", "failed", "refused", "rollback_unverified", "revoked"},
-		"busy": {"running", "leased", "promoting", "publishing", "deploying", "rolling", "approved"},
-		"idle": {"note", "queued", "blocked", "skipped", "cancelled", "superseded", "waiting", "untouched", "built", ""},
+		"bad":  {"no quorum", "lost", "unreachable", "no", "failure", "broken", "failed", "refused", "rollback_unverified", "revoked", "invalid"},
+		"busy": {"running", "leased", "promoting", "publishing", "deploying", "rolling", "approved", "releasing"},
+		"idle": {"note", "queued", "blocked", "skipped", "cancelled", "superseded", "waiting", "untouched", "built", "filtered", ""},
 	} {
 		if slices.Contains(states, strings.ToLower(state)) {
 			return class

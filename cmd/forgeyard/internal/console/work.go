@@ -36,8 +36,10 @@ type runPage struct {
 	Cut   bool // the log's beginning is left out
 }
 
-func (v *visit) run() any {
-	path := "/v1/runs/" + url.PathEscape(v.request.PathValue("id"))
+func (v *visit) run() any { return v.runOf(v.request.PathValue("id")) }
+
+func (v *visit) runOf(id string) runPage {
+	path := "/v1/runs/" + url.PathEscape(id)
 	page := runPage{Run: read[runner.RunDocument](v, path).Run}
 	jobs := page.Run.Jobs
 	if len(jobs) == 0 {

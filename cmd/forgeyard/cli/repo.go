@@ -1,0 +1,221 @@
+// forgeyard repo: the repositories that the fleet builds.
+
+package cli
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"strings"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"github.com/forgeyard/forgeyard/roles/source/model"
+)
+
+func (a *app) repoCommand() *cobra.Command {
+	c := group(&cobra.Command{
+		Use: "repo", Short: "Add Git repositories to build, and set their rights",
+		Long: "A repository belongs to a forge of the daemons' configuration. Each push to it becomes a build of its .forgeyard.yaml.",
+	})
+	c.AddCommand(a.repoAddCommand(), a.repoListCommand(), a.repoShowCommand(), a.repoSetCommand(), a.repoRemoveCommand())
+	return c
+}
+
+// repositoryName checks a name, which may be written as -o name prints it.
+func repositoryName(given string) (string, error) {
+	name := strings.TrimSuffix(strings.TrimPrefix(given, "repository/"), ".git")
+	return name, model.CheckRepositoryName(name)
+}
+
+func (a *app) repository(ctx context.Context, given string) (r model.Repository, err error) {
+	name, err := repositoryName(given)
+	if err == nil {
+		err = a.get(ctx, "/v1/repositories/"+name, &r)
+	}
+	return r, err
+}
+
+func (a *app) repoAddCommand() *cobra.Command {
+	var rights rightsFlags
+	c := &cobra.Command{
+		Use: "add FORGE NAME", Short: "Build a repository from now on, and install its webhook", Args: args(2, 2, "FORGE NAME"),
+		Long:    "Build a repository from now on, beginning with its default branch. Repeating the command installs the webhook again.\n\n" + rightsHelp,
+		Example: "  forgeyard repo add work acme/shop\n  forgeyard repo add work acme/shop --release main=shop/staging",
+		RunE: func(c *cobra.Command, given []string) error {
+			name, badName := repositoryName(given[1])
+			request, badRights := rights.request(c)
+			if err := cmp.Or(badName, badRights); err != nil {
+				return err
+			}
+			var r model.Repository
+			if err := a.postRepeatable(c.Context(), "/v1/repositories", "", model.AddRequest{Forge: given[0], Name: name, Rights: request}, &r); err != nil {
+				return err
+			}
+			return a.print(repositoryResult(a.awaitFirstPoll(c.Context(), r), "next: git push, then: forgeyard build list "+name))
+		},
+	}
+	rights.add(c)
+	return c
+}
+
+// awaitFirstPoll waits up to --timeout for the refs to be read. A branch pushed before that would count as an old one.
+func (a *app) awaitFirstPoll(ctx context.Context, r model.Repository) model.Repository {
+	ctx, cancel := context.WithTimeout(ctx, a.timeout)
+	defer cancel()
+	for pause := 20 * time.Millisecond; r.PolledAt == nil && r.Error == ""; pause = min(2*pause, 250*time.Millisecond) {
+		select {
+		case <-ctx.Done():
+			return r
+		case <-time.After(pause):
+		}
+		if now, err := a.repository(ctx, r.Name); err == nil {
+			r = now
+		}
+	}
+	return r
+}
+
+func (a *app) repoListCommand() *cobra.Command {
+	return &cobra.Command{
+		Use: "list", Short: "List repositories, and the forges that they may come from", Args: noArguments,
+		RunE: func(c *cobra.Command, _ []string) error {
+			var l model.RepositoryList
+			if err := a.get(c.Context(), "/v1/repositories", &l); err != nil {
+				return err
+			}
+			var names []string
+			for _, r := range l.Repositories {
+				names = append(names, "repository/"+r.Name)
+			}
+			return a.print(result{doc: l, names: names, draw: func(p *painter) { p.repositories(l) }})
+		},
+	}
+}
+
+func (p *painter) repositories(l model.RepositoryList) {
+	var rows [][]cell
+	for _, r := range l.Repositories {
+		rows = append(rows, append(cells(r.Name, r.Forge, r.DefaultBranch, amount(r.LastBuild), sinceOr(r.PolledAt, "never"), sinceOr(r.HookedAt, "never")), p.repositoryState(r), plain(r.URL)))
+	}
+	if len(rows) == 0 {
+		p.line("no repositories; add one with: forgeyard repo add FORGE NAME")
+	} else {
+		p.table([]column{{head: "REPOSITORY"}, {head: "FORGE", drop: 2}, {head: "DEFAULT", drop: 4}, {head: "BUILDS", drop: 1}, {head: "POLLED", drop: 3},
+			{head: "LAST WEBHOOK", drop: 5}, {head: "STATE"}, {head: "URL", wide: true}}, rows)
+	}
+	p.line("")
+	p.line("configured forges: %s", cmp.Or(strings.Join(l.Forges, ", "), "none; see source.forges in: forgeyard config example"))
+}
+
+func (p *painter) repositoryState(r model.Repository) cell {
+	switch {
+	case r.Error != "":
+		return p.bad("failing")
+	case r.PolledAt == nil:
+		return p.warn("not read yet")
+	}
+	return p.good("ok")
+}
+
+func sinceOr(t *time.Time, otherwise string) string {
+	if t == nil {
+		return otherwise
+	}
+	return since(*t)
+}
+
+func (a *app) repoShowCommand() *cobra.Command {
+	return &cobra.Command{
+		Use: "show NAME", Short: "Show a repository with its rights and schedules", Args: args(1, 1, "NAME"),
+		RunE: func(c *cobra.Command, given []string) error {
+			r, err := a.repository(c.Context(), given[0])
+			if err != nil {
+				return err
+			}
+			return a.print(repositoryResult(r, ""))
+		},
+	}
+}
+
+func repositoryResult(r model.Repository, footer string) result {
+	return result{doc: r, names: []string{"repository/" + r.Name}, draw: func(p *painter) {
+		p.line("%s  %s  on %s", p.repositoryState(r), r.Name, r.Forge)
+		webhook := "installed; the last one came " + sinceOr(r.HookedAt, "never")
+		if r.NoWebhook != "" {
+			webhook = "none, so pushes are seen by polling: " + r.NoWebhook
+		} else if r.HookedAt == nil {
+			webhook = "installed; none has come yet"
+		}
+		facts := [][2]string{{"error", r.Error}, {"url", r.URL}, {"default", r.DefaultBranch}, {"polled", sinceOr(r.PolledAt, "")}, {"webhook", webhook}}
+		facts = append(facts, rightsFacts(r.Rights)...)
+		for _, s := range r.Schedules {
+			facts = append(facts, [2]string{"schedule", fmt.Sprintf("%s: %s %s, next %s", s.Name, s.Cron, cmp.Or(s.Zone, "UTC"), stampOr(s.NextAt, ""))})
+		}
+		p.labelled(facts)
+		if footer != "" {
+			p.line("%s", footer)
+		}
+	}}
+}
+
+// labelled draws the facts that have a value, each behind its label.
+func (p *painter) labelled(facts [][2]string) {
+	for _, f := range facts {
+		if f[1] != "" {
+			p.hanging(14, "  %-11s %s", f[0], f[1])
+		}
+	}
+}
+
+func (a *app) repoSetCommand() *cobra.Command {
+	var rights rightsFlags
+	c := &cobra.Command{
+		Use: "set NAME", Short: "Change what a repository's builds may do", Args: args(1, 1, "NAME"),
+		Long:    "Change what a repository's builds may do. A flag replaces its whole list, \"\" empties it, and one that is left out keeps its value.\n\n" + rightsHelp,
+		Example: "  forgeyard repo set acme/shop --release main=shop/staging --release 'v*=shop/stable' --secrets main\n  forgeyard repo set acme/shop --fork-pool forks",
+		RunE: func(c *cobra.Command, given []string) error {
+			name, badName := repositoryName(given[0])
+			request, badRights := rights.request(c)
+			if err := cmp.Or(badName, badRights); err != nil {
+				return err
+			}
+			if request == (model.RightsRequest{}) {
+				return usagef("see the flags: forgeyard repo set --help", "nothing to set")
+			}
+			var r model.Repository
+			if err := a.postRepeatable(c.Context(), "/v1/repositories/"+name, "", request, &r); err != nil {
+				return err
+			}
+			return a.print(repositoryResult(r, ""))
+		},
+	}
+	rights.add(c)
+	return c
+}
+
+func (a *app) repoRemoveCommand() *cobra.Command {
+	var yes bool
+	c := &cobra.Command{
+		Use: "remove NAME", Short: "Stop building a repository, and remove its webhook", Args: args(1, 1, "NAME"),
+		RunE: func(c *cobra.Command, given []string) error {
+			r, err := a.repository(c.Context(), given[0])
+			if err == nil {
+				err = a.confirm(c.Context(), yes, "removing "+r.Name+" cancels its open builds and forgets its rights; its runs and releases stay", "Remove it?")
+			}
+			if err == nil {
+				err = a.post(c.Context(), "/v1/repository-removals", model.RemoveRequest{Name: r.Name}, &r)
+			}
+			if err != nil {
+				return err
+			}
+			return a.print(result{doc: r, names: []string{"repository/" + r.Name}, draw: func(p *painter) {
+				p.line("removed %s", r.Name)
+				p.labelled([][2]string{{"note", r.Error}})
+			}})
+		},
+	}
+	c.Flags().BoolVarP(&yes, "yes", "y", false, "do not ask")
+	return c
+}
