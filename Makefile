@@ -12,15 +12,15 @@ CHAOS_TAGGED := ./testkit/chaos/... ./testkit/elections ./testkit/seeds ./testki
 MUTANTS_TAGGED := ./migrations/mutant ./roles/store ./cluster
 
 .DEFAULT_GOAL := help
-.PHONY: help run demo dogfood test check lint bench fuzz chaos soak mutants precommit build dist postgres programs
+.PHONY: help run demo dogfood test check lint bench fuzz chaos soak mutants precommit build dist postgres git programs
 
 help: ## list the targets
 	@grep -hE '^[a-z]+:.*##' $(MAKEFILE_LIST) | awk -F':.*## ' '{printf "  make %-10s %s\n", $$1, $$2}'
 
-run: build postgres ## start a three-daemon fleet that builds, releases and deploys an example (Ctrl-C stops it)
+run: build postgres git ## start a three-daemon fleet, push an example service to it and follow its build (Ctrl-C stops it)
 	@exec $(BIN) dev --example
 
-demo: build postgres ## kill -9 each coordinator in the middle of its work; the exit code is the verdict
+demo: build postgres git ## kill -9 each coordinator in the middle of its work; the exit code is the verdict
 	@$(BIN) demo
 
 dogfood: build postgres ## a fleet builds this module, releases and promotes the binary, and upgrades itself to it under load
@@ -35,7 +35,10 @@ dist: ## static archives for Linux and the CLI for macOS, with checksums, in bin
 postgres:
 	@.ci/ensure-postgres
 
-programs:
+git:
+	@.ci/ensure-program git git
+
+programs: git
 	@.ci/ensure-program pgbouncer pgbouncer
 	@.ci/ensure-program chromium chromium fonts-dejavu-core
 	@.ci/ensure-program nginx nginx-light
@@ -43,6 +46,7 @@ programs:
 	@.ci/ensure-program curl curl
 	@.ci/ensure-promtool
 	@.ci/ensure-conda minio minio-server
+	@.ci/ensure-conda gitea gitea
 
 test: build postgres programs lint ## everything that a change must pass
 	FORGEYARD_BIN=$(CURDIR)/$(BIN) go run ./testkit/withpg -- go test -race -timeout 900s ./...
@@ -61,7 +65,7 @@ lint: ## gofmt, vet, staticcheck, and the exported API against the released comm
 	go tool staticcheck -tags=mutants $(MUTANTS_TAGGED)
 	.ci/apidiff
 
-bench: build postgres ## the benchmarks, ending in one table of figures and goals (never asserted)
+bench: build postgres programs ## the benchmarks, ending in one table of figures and goals (never asserted)
 	FORGEYARD_BIN=$(CURDIR)/$(BIN) go run ./testkit/withpg -- .ci/bench
 
 fuzz: ## every fuzz target for FUZZ_TIME each

@@ -36,6 +36,9 @@ type Options struct {
 	Downloads bool // give the daemons a directory publisher named downloads
 	Modules   bool // allow admission.* and hook.* modules, and give the hook push a secret
 	Rolling   bool // be the daemons' rolling provider
+	Git       bool // give the daemons a forge named local, of kind Git, in the folder GitDir
+
+	Forges []string // more entries of source.forges, as config text
 
 	// Namespaces gives each daemon a network of its own, where this process is privileged.
 	Namespaces bool
@@ -98,7 +101,7 @@ func Start(ctx context.Context, opts Options) (f *Fleet, err error) {
 		return f, err
 	}
 	for _, step := range []func(context.Context) error{
-		f.startPostgres, f.issueCertificates, f.writeHookSecret, f.startSupervisor, f.startFirstNode, f.startOtherNodes, f.startAgents, f.waitRoles,
+		f.startPostgres, f.issueCertificates, f.writeHookSecret, f.makeGitDir, f.startSupervisor, f.startFirstNode, f.startOtherNodes, f.startAgents, f.waitRoles,
 	} {
 		if err := step(ctx); err != nil {
 			return f, err

@@ -164,7 +164,13 @@ var configText = template.Must(template.New("config").Parse(`// Written by the f
     ),
     cas: (
         url: "{{.CAS}}",
-    ),{{with .Downloads}}
+    ),{{with .Forges}}
+    api: (
+        public_url: "http://{{$.HTTP}}",
+    ),
+    source: (
+        forges: [{{range .}}{{.}}, {{end}}],
+    ),{{end}}{{with .Downloads}}
     release: (
         publishers: [Directory(name: "downloads", path: "{{.}}")],
     ),{{end}}{{if or .HookSecret .Provider}}
@@ -185,7 +191,7 @@ func (f *Fleet) writeConfig(n *Node) error {
 	return configText.Execute(out, map[string]any{
 		"Name": n.Name, "Dir": n.dir, "OwnCluster": n.ownCluster, "Cluster": n.clusterAddr, "OwnAgents": n.ownAgents,
 		"Agents": n.agentAddr, "HTTP": n.http, "CAS": f.casURL(), "Downloads": f.Downloads(), "HookSecret": f.HookSecretFile(), "Provider": f.providerSetting(), "Seeds": f.seeds(), "Timers": f.opts.Timers,
-		"Owner": n.DSN("forgeyard_owner"), "App": n.DSN("forgeyard_app"), "Direct": n.DSN("forgeyard_app"),
+		"Forges": f.forges(), "Owner": n.DSN("forgeyard_owner"), "App": n.DSN("forgeyard_app"), "Direct": n.DSN("forgeyard_app"),
 	})
 }
 

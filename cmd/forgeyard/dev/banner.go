@@ -30,6 +30,7 @@ var tryNext = []suggestion{
 	{"forgeyard cluster status --watch", "see it live (Ctrl-C ends it)"},
 	{"forgeyard cluster roles", "who owns what, under which epoch"},
 	{"forgeyard run exec -- echo hello", "run a job and see its log live"},
+	{"forgeyard build list", "what each push has become"},
 	{"forgeyard release channel list", "where each release channel points"},
 	{"forgeyard deploy status", "the modules that each daemon runs"},
 	{"forgeyard queues", "what waits, and for how long"},
@@ -58,6 +59,7 @@ func printPlaces(out io.Writer, f *fleet.Fleet, exe string) {
 	fmt.Fprintf(out, "Console     %s/console/\n", f.Nodes()[0].Endpoint())
 	fmt.Fprintf(out, "API         %s\n", f.Nodes()[0].Endpoint())
 	fmt.Fprintln(out, logsLine(f.Dir()))
+	fmt.Fprintf(out, "Git forge   %s/NAME.git is added with: forgeyard repo add local NAME\n", f.GitDir())
 	fmt.Fprintf(out, "Downloads   %s\n", f.Downloads())
 	fmt.Fprintf(out, "Hook secret %s\n", f.HookSecretFile())
 	fmt.Fprintf(out, "2nd shell   eval \"$(%s dev env)\"\n", exe)

@@ -54,7 +54,7 @@ func Command() *cobra.Command {
 		},
 	}
 	cmd.Flags().StringVar(&opts.keep, "keep", "", "keep everything in this new directory")
-	cmd.Flags().BoolVar(&opts.example, "example", false, "build, release and deploy the examples once the fleet is ready (run it in the repository's root)")
+	cmd.Flags().BoolVar(&opts.example, "example", false, "push an example service once the fleet is ready, and follow its build and release (needs git and go)")
 	opts.agents = 2
 	cmd.Flags().Var(&opts.agents, "agents", "number of agents")
 	cmd.Flags().IntVar(&opts.port, "port", fleet.DevPorts().Cluster, "the first node's port; the others follow from it, and taken ones are passed over; 0 picks any free ports")
@@ -208,7 +208,7 @@ func run(ctx context.Context, out io.Writer, o runOptions) (err error) {
 		fmt.Fprintf(out, "  - removed %s, which a killed fleet had left\n", left)
 	}
 	f, err := fleet.Start(ctx, fleet.Options{
-		Dir: dir, Binary: exe, Agents: int(o.agents), Ports: ports(o.port), Progress: progressPrinter(out), Downloads: true, Modules: true, Rolling: true,
+		Dir: dir, Binary: exe, Agents: int(o.agents), Ports: ports(o.port), Progress: progressPrinter(out), Downloads: true, Modules: true, Rolling: true, Git: true,
 	})
 	switch {
 	case err != nil && ctx.Err() != nil && temporary: // Ctrl-C while it started
@@ -228,7 +228,7 @@ func run(ctx context.Context, out io.Writer, o runOptions) (err error) {
 	defer func() { err = errors.Join(err, unpoint(dir)) }()
 	printPlaces(out, f, exe)
 	if o.example {
-		if err := runTour(ctx, out, f); err != nil && ctx.Err() == nil {
+		if err := runExample(ctx, out, f); err != nil && ctx.Err() == nil {
 			fmt.Fprintf(out, "  ! example: %v\n", err)
 		}
 	}

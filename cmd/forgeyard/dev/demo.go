@@ -1,4 +1,4 @@
-// `forgeyard demo`: kills the leader amid jobs, a promotion and a deployment, and gives its verdict as the exit code.
+// `forgeyard demo`: kills the leader amid jobs, pushes, a promotion and a deployment, and gives its verdict as the exit code.
 
 package dev
 
@@ -30,10 +30,11 @@ var errMissed = errors.New("the kill did not interrupt the work")
 func DemoCommand() *cobra.Command {
 	return &cobra.Command{
 		Use:   "demo",
-		Short: "Kill the leader amid jobs, a promotion and a deployment, and check the results",
-		Long: `Starts a temporary fleet and kills its leader three times: amid 200 jobs, amid a release
-promotion and amid a deployment. Exits with 0 only if every job ran once, the channel has one
-chain of promotions that agrees with its publisher, and all daemons run the receipt's revision.`,
+		Short: "Kill the leader amid jobs, pushes, a promotion and a deployment, and check the results",
+		Long: `Starts a temporary fleet and kills its leader amid 200 jobs, amid pushes, amid a release promotion
+and amid a deployment. Exits with 0 only if every job ran once, every push has one build, the
+channel has one chain of promotions that agrees with its publisher, and all daemons run
+the receipt's revision.`,
 		Args: cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			ctx, stop := signal.NotifyContext(cmd.Context(), os.Interrupt, syscall.SIGTERM, syscall.SIGHUP)
@@ -52,8 +53,8 @@ func demo(ctx context.Context, out io.Writer) (err error) {
 	if err != nil {
 		return err
 	}
-	fmt.Fprintln(out, "forgeyard demo: three daemons; the leader is killed amid jobs, a promotion and a deployment")
-	f, err := fleet.Start(ctx, fleet.Options{Dir: dir, Binary: exe, Trace: true, Downloads: true, Modules: true, Progress: progressPrinter(out)})
+	fmt.Fprintln(out, "forgeyard demo: three daemons; the leader is killed amid jobs, pushes, a promotion and a deployment")
+	f, err := fleet.Start(ctx, fleet.Options{Dir: dir, Binary: exe, Trace: true, Downloads: true, Modules: true, Git: true, Progress: progressPrinter(out)})
 	if err != nil {
 		return errors.Join(err, fmt.Errorf("the logs are kept in %s", dir))
 	}
@@ -83,6 +84,9 @@ type demoRun struct {
 	fleet *fleet.Fleet
 	out   io.Writer
 	exe   string // the file that is released: it is large, so publishing it takes long enough to interrupt
+
+	checkout checkout
+	pushed   int
 }
 
 // victim is the daemon that an attempt kills, and the epoch under which it owns the stage's role.
@@ -100,10 +104,11 @@ type stage struct {
 	check   func(ctx context.Context) error
 }
 
-// stages runs all three, then checks all three, so that a later kill cannot damage an earlier result unnoticed.
+// stages runs them all, then checks them all, so that a later kill cannot damage an earlier result unnoticed.
 func (d *demoRun) stages(ctx context.Context) error {
 	all := []stage{
 		{"jobs", fsm.SchedulerLeader, d.killAmidJobs, d.checkJobs},
+		{"pushes", fsm.SourceCoordinator, d.killAmidPushes, d.checkBuilds},
 		{"promotion", fsm.ReleaseCoordinator, d.killAmidPromotion, d.checkChannel},
 		{"deployment", fsm.DeploymentCoordinator, d.killAmidDeployment, d.checkRevision},
 	}

@@ -1,84 +1,139 @@
-// The example pipeline of `forgeyard dev --example`: this very module, vetted and built by the fleet.
+// The example of `forgeyard dev --example`: a small web service is pushed, built, released and promoted.
 
 package dev
 
 import (
+	"bytes"
 	"context"
 	"fmt"
 	"io"
-	"maps"
-	"os"
+	"io/fs"
+	"net/http"
+	"os/exec"
 	"path/filepath"
+	"strconv"
 	"strings"
 	"time"
 
-	"github.com/forgeyard/forgeyard/cluster/config/ron"
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/examples"
+	release "github.com/forgeyard/forgeyard/roles/release/model"
 	"github.com/forgeyard/forgeyard/roles/runner"
+	"github.com/forgeyard/forgeyard/roles/source/model"
 	"github.com/forgeyard/forgeyard/testkit/fleet"
 )
 
-// runPipeline submits the example pipeline, waits for it and prints each job's result. It returns the run's id.
-func runPipeline(ctx context.Context, out io.Writer, f *fleet.Fleet) (string, error) {
-	spec, tree, err := exampleSpec()
-	if err != nil {
-		return "", err
-	}
-	if spec.Source, err = f.Upload(ctx, tree); err != nil {
-		return "", err
-	}
-	run, err := f.Submit(ctx, 1, spec)
-	if err != nil {
-		return "", err
-	}
-	fmt.Fprintf(out, "  > pipeline   run %s: %d jobs that check this module; follow it with: forgeyard run logs -f %s\n", run.ID, len(spec.Jobs), run.ID)
-	if run, err = f.WaitRun(ctx, run.ID); err != nil {
-		return "", err
-	}
-	for _, j := range run.Jobs {
-		fmt.Fprintf(out, "  %s %-10s %-9s %5.1fs   %s\n", mark(j.State), j.Name, j.State, took(j).Seconds(), lastWords(j))
-	}
-	if run.State != runner.RunSucceeded {
-		return "", fmt.Errorf("run %s %s; see it with: forgeyard run show %s", run.ID, run.State, run.ID)
-	}
-	return run.ID, nil
+const (
+	exampleName    = "hello" // of the repository and the project
+	exampleChannel = exampleName + "/stable"
+)
+
+type example struct {
+	fleet    *fleet.Fleet
+	out      io.Writer
+	checkout checkout
+	commit   string
+	build    model.Build
 }
 
-// exampleSpec is the example with the working directory as its source, and with
-// what the Go command needs: agents pass nothing of their own environment on.
-func exampleSpec() (spec runner.RunSpec, tree string, err error) {
-	if tree, err = os.Getwd(); err != nil {
-		return spec, "", err
+// runExample takes the steps in order, with a line for each, and stops at the first that fails.
+func runExample(ctx context.Context, out io.Writer, f *fleet.Fleet) error {
+	e := &example{fleet: f, out: out}
+	for _, step := range []struct {
+		subject, state string
+		do             func(context.Context) (detail string, err error)
+	}{
+		{"repository", "added", e.add},
+		{"git push", "done", e.push},
+		{"build", "succeeded", e.awaitBuild},
+		{"promotion", "published", e.awaitPromotion},
+	} {
+		began := time.Now()
+		detail, err := step.do(ctx)
+		if err != nil {
+			return fmt.Errorf("%s: %w", step.subject, err)
+		}
+		fmt.Fprintf(out, "  + %-10s %-9s %4.1fs   %s\n", step.subject, step.state, time.Since(began).Seconds(), detail)
 	}
-	if _, err := os.Stat(filepath.Join(tree, "go.mod")); err != nil {
-		return spec, "", fmt.Errorf("the example checks the module in the working directory, and there is none in %s", tree)
+	fmt.Fprintf(out, "Push a change, in the 2nd shell:\n  cd %s\n  sed -i s/Hello/Hi/ main.go && git commit -qam 'Say hi' && git push -q\n  forgeyard build list\n", e.checkout.dir)
+	return nil
+}
+
+func (e *example) add(ctx context.Context) (detail string, err error) {
+	if e.checkout, err = newCheckout(ctx, e.fleet, exampleName); err != nil {
+		return "", err
 	}
-	v, err := ron.Parse("pipeline.ron", examples.Pipeline)
+	if err := forgeyard(ctx, e.fleet, nil, "release", "channel", "set", exampleChannel, "--publish", "downloads"); err != nil {
+		return "", err
+	}
+	add := []string{"repo", "add", "local", exampleName, "--release", "main=" + exampleChannel}
+	return "forgeyard " + strings.Join(add, " "), forgeyard(ctx, e.fleet, nil, add...)
+}
+
+func (e *example) push(ctx context.Context) (string, error) {
+	cache, err := exec.CommandContext(ctx, "go", "env", "GOCACHE").Output()
 	if err != nil {
-		return spec, "", err
+		return "", fmt.Errorf("the example is written in Go, and go env fails: %w", err)
 	}
-	if _, err := ron.Decode(v, &spec); err != nil {
-		return spec, "", err
-	}
-	env := map[string]string{"HOME": os.Getenv("HOME")}
-	for _, kv := range os.Environ() {
-		if name, value, _ := strings.Cut(kv, "="); strings.HasPrefix(name, "GO") {
-			env[name] = value
+	files := map[string][]byte{"go.mod": []byte("module hello\n\ngo 1.22\n")} // in the repository it would end the module that embeds it
+	entries, err := fs.ReadDir(examples.Hello, "hello")
+	for _, entry := range entries {
+		if err == nil {
+			files[entry.Name()], err = fs.ReadFile(examples.Hello, "hello/"+entry.Name())
 		}
 	}
-	for i := range spec.Jobs {
-		own := spec.Jobs[i].Env
-		spec.Jobs[i].Env = maps.Clone(env)
-		maps.Copy(spec.Jobs[i].Env, own)
+	if err != nil {
+		return "", err
 	}
-	return spec, tree, nil
+	// The user's own cache has the standard library compiled already.
+	const file = ".forgeyard.yaml"
+	files[file] = bytes.Replace(files[file], []byte("/tmp/hello-go-cache"), []byte(strconv.Quote(strings.TrimSpace(string(cache)))), 1)
+	e.commit, err = e.checkout.push(ctx, "Say hello", files)
+	return fmt.Sprintf("main at %s, from %s", model.ShortCommit(e.commit), e.checkout.dir), err
 }
 
-func mark(s runner.JobState) string {
-	if s == runner.JobSucceeded {
-		return "+"
+func (e *example) get(ctx context.Context, path string, answer any) error {
+	return e.fleet.Nodes()[0].Call(ctx, http.MethodGet, path, nil, answer)
+}
+
+func (e *example) awaitBuild(ctx context.Context) (string, error) {
+	told := map[string]bool{}
+	err := until(ctx, func() (bool, error) {
+		var list model.BuildList
+		if err := e.get(ctx, "/v1/builds?repository="+exampleName, &list); err != nil || len(list.Builds) == 0 {
+			return false, err
+		}
+		if e.build = list.Builds[0]; e.build.Run == "" {
+			return e.build.State.Final(), nil
+		}
+		var run runner.Run
+		err := e.get(ctx, "/v1/runs/"+e.build.Run, &run)
+		for _, j := range run.Jobs {
+			if j.State.Ended() && !told[j.Name] {
+				told[j.Name] = true
+				fmt.Fprintf(e.out, "    %-10s %-9s %4.1fs   %s\n", "job "+j.Name, j.State, took(j).Seconds(), lastWords(j))
+			}
+		}
+		return e.build.State.Final(), err
+	})
+	if err == nil && (e.build.State != model.Succeeded || len(e.build.Releases) == 0) {
+		err = fmt.Errorf("it is %s: %s; see: forgeyard build why %s", e.build.State, e.build.Reason, exampleName)
 	}
-	return "!"
+	if err != nil {
+		return "", err
+	}
+	return fmt.Sprintf("%s#%d made the release %s", exampleName, e.build.Number, e.build.Releases[0].Version), nil
+}
+
+func (e *example) awaitPromotion(ctx context.Context) (string, error) {
+	var p release.Promotion
+	err := until(ctx, func() (bool, error) {
+		err := e.get(ctx, "/v1/promotions/"+e.build.Releases[0].Promotion, &p)
+		return p.State.Final(), err
+	})
+	if err == nil && p.State != release.Published {
+		err = fmt.Errorf("it is %s: %s", p.State, p.Reason)
+	}
+	return fmt.Sprintf("%s -> %s in %s", exampleChannel, p.Version, filepath.Join(e.fleet.Downloads(), exampleName)), err
 }
 
 // took is how long the job's last attempt ran.

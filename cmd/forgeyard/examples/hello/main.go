@@ -1,0 +1,29 @@
+// Command hello is the example web service. `make run` pushes this folder to the fleet's Git forge.
+package main
+
+import (
+	"cmp"
+	"fmt"
+	"log"
+	"net/http"
+	"os"
+)
+
+// Change this line, commit and push.
+const greeting = "Hello from Forgeyard"
+
+// version is set by the build.
+var version = "dev"
+
+func handler() http.Handler {
+	mux := http.NewServeMux()
+	mux.HandleFunc("GET /up", func(http.ResponseWriter, *http.Request) {})
+	mux.HandleFunc("GET /{$}", func(w http.ResponseWriter, _ *http.Request) { fmt.Fprintf(w, "%s (version %s)\n", greeting, version) })
+	return mux
+}
+
+func main() {
+	address := "127.0.0.1:" + cmp.Or(os.Getenv("PORT"), "8080")
+	log.Printf("version %s listens on %s", version, address)
+	log.Fatal(http.ListenAndServe(address, handler()))
+}

@@ -1,0 +1,33 @@
+// The forges of a fleet's daemons.
+
+package fleet
+
+import (
+	"context"
+	"fmt"
+	"os"
+	"slices"
+)
+
+// GitDir is the folder of the forge named local, in which NAME.git is the repository NAME; "" without Options.Git.
+func (f *Fleet) GitDir() string {
+	if !f.opts.Git {
+		return ""
+	}
+	return f.path("git")
+}
+
+// forges are the entries of source.forges. Polling a folder starts no process, so it can stand in for a webhook.
+func (f *Fleet) forges() []string {
+	if !f.opts.Git {
+		return f.opts.Forges
+	}
+	return append(slices.Clone(f.opts.Forges), fmt.Sprintf(`Git(name: "local", url: %q, poll: "200ms")`, f.GitDir()))
+}
+
+func (f *Fleet) makeGitDir(context.Context) error {
+	if !f.opts.Git {
+		return nil
+	}
+	return os.MkdirAll(f.GitDir(), 0o700)
+}
