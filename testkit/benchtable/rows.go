@@ -70,5 +70,10 @@ var rows = []row{
 	{"the example hook on 1 MB, p50", metric{"Modules/Hook", "p50-ms"}, " ms", goal{most: 300}},
 	{"admission of a submission, mean", metric{"Modules/Admission", "mean-ms"}, " ms", goal{most: 1}},
 	{"elections while modules compile under load", metric{"Modules/Compile", "elections"}, "", goal{none: true}},
+	{"git push to the first job, p50", metric{"PushToJob/small", "started-p50-ms"}, " ms", goal{most: 300}},
+	{"  with this module's repository", metric{"PushToJob/module", "started-p50-ms"}, " ms", goal{}},
+	{"last job to the status at Gitea, p50", metric{"PushToJob/small", "status-p50-ms"}, " ms", goal{most: 100}},
+	{"  with this module's repository", metric{"PushToJob/module", "status-p50-ms"}, " ms", goal{}},
+	{"daemon with 500 idle repositories", metric{"IdleRepositories", "cpu-%"}, " %", goal{most: 5}},
 	{"daemon with 1,000 agents", metric{"ManyAgents", "MiB"}, " MiB", goal{most: 250}},
 }

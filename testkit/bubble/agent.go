@@ -28,15 +28,22 @@ type Agent struct {
 	identity *pki.Identity
 	slots    int
 	execute  runner.Executor
+	change   func(*runner.AgentConfig)
 	stop     func()
 }
 
 // StartAgent runs an agent that executes jobs in process and knows all daemons.
 func (f *Fleet) StartAgent(name string, slots int, execute runner.Executor) *Agent {
 	f.t.Helper()
+	return f.StartAgentWith(name, slots, execute, nil)
+}
+
+// StartAgentWith is StartAgent with a function that changes the agent's configuration at each start; it may be nil.
+func (f *Fleet) StartAgentWith(name string, slots int, execute runner.Executor, change func(*runner.AgentConfig)) *Agent {
+	f.t.Helper()
 	a := &Agent{
 		fleet: f, Name: name, Dir: filepath.Join(f.dir, name), address: fmt.Sprintf("10.0.1.%d:7444", len(f.Agents)+1),
-		identity: f.identity(pki.KindAgent, name), slots: slots, execute: execute,
+		identity: f.identity(pki.KindAgent, name), slots: slots, execute: execute, change: change,
 	}
 	f.Agents = append(f.Agents, a)
 	a.Start()
@@ -62,6 +69,9 @@ func (a *Agent) Start() {
 	}
 	for _, n := range f.Nodes {
 		cfg.Endpoints = append(cfg.Endpoints, n.agents.String())
+	}
+	if a.change != nil {
+		a.change(&cfg)
 	}
 	running, err := runner.NewAgent(cfg)
 	require.NoError(f.t, err)

@@ -51,7 +51,9 @@ func New(t testing.TB, modify func(*http.Response) error) Bucket {
 	transport := &http.Transport{DisableKeepAlives: true} // MinIO may close a connection after it has refused a put
 	proxy := httputil.NewSingleHostReverseProxy(&url.URL{Scheme: "http", Host: start(t)})
 	proxy.Transport, proxy.ModifyResponse = transport, modify
-	proxy.ErrorHandler = func(w http.ResponseWriter, _ *http.Request, err error) { http.Error(w, err.Error(), http.StatusBadGateway) }
+	proxy.ErrorHandler = func(w http.ResponseWriter, _ *http.Request, err error) {
+		http.Error(w, err.Error(), http.StatusBadGateway)
+	}
 	front := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if r.Method == http.MethodPut && strings.Contains(strings.Trim(r.URL.Path, "/"), "/") && r.Header.Get("Content-MD5") == "" {
 			http.Error(w, "<Error><Code>InvalidRequest</Code><Message>Object Lock needs Content-MD5</Message></Error>", http.StatusBadRequest)

@@ -59,6 +59,10 @@ func Catalog() []Case {
 			Test{"roles/runner", "^TestFencingClockHighWaterMark$"},
 		},
 		{
+			mutant.BuildSubmittedTwice, "one push runs its jobs twice",
+			Test{"testkit/buildtest", "^TestOwnerLostAtEachStep$/^killed$"},
+		},
+		{
 			mutant.HeaderUnchecked, "a node votes and appends in the name of another",
 			Test{"transport/rafttransport", "^TestSenderImpersonation$/^vote_id$"},
 		},

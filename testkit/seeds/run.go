@@ -29,6 +29,8 @@ import (
 	"github.com/forgeyard/forgeyard/testkit/bubble"
 	"github.com/forgeyard/forgeyard/testkit/channels"
 	"github.com/forgeyard/forgeyard/testkit/history"
+	"github.com/forgeyard/forgeyard/testkit/internal/dbclock"
+	"github.com/forgeyard/forgeyard/testkit/internal/pushes"
 	"github.com/forgeyard/forgeyard/testkit/linear"
 	"github.com/forgeyard/forgeyard/testkit/netsim"
 	"github.com/forgeyard/forgeyard/testkit/pgtest"
@@ -42,8 +44,9 @@ const (
 	slots    = 4
 	leaseTTL = 15 * time.Second // so that an agent that is cut off loses what it had
 
-	promoteEvery = time.Second // pause of each release client
-	deployEvery  = time.Second // between two deployments
+	promoteEvery = time.Second     // pause of each release client
+	deployEvery  = time.Second     // between two deployments
+	pushEvery    = 8 * time.Second // between two pushes; each costs real time, in git
 
 	// Log entries from one snapshot to the next, and those that stay behind it:
 	// who was away for some seconds, or is new, is sent a snapshot.
@@ -69,6 +72,7 @@ type world struct {
 	traffic  *traffic
 	releases *channels.Traffic
 	deploys  *targets.Traffic
+	pushes   *pushes.Traffic
 	locks    *locks
 	replicas *replicas
 	grants   linear.Recorder
@@ -129,7 +133,7 @@ func open(t testing.TB, s Schedule, dir string) *world {
 	w := &world{
 		t: t, ctx: ctx, schedule: s, dir: dir, file: file, tokens: map[*bubble.Node]membership.Token{}, tally: NewTally(),
 		work: &work{starts: map[string]int{}}, replicas: newReplicas(), starts: map[string]int{},
-		releases: channels.NewTraffic(filepath.Join(dir, "releases")),
+		releases: channels.NewTraffic(filepath.Join(dir, "releases")), pushes: pushes.NewTraffic(t, filepath.Join(dir, "git"), "[build, 300]"),
 	}
 	w.nemesis = &nemesis{w: w, cuts: map[*cut]bool{}, asked: make(chan func(), 1)}
 	w.log = slog.New(slog.NewTextHandler(file, nil)).With("on", "nemesis")
@@ -148,15 +152,16 @@ func open(t testing.TB, s Schedule, dir string) *world {
 		}
 		w.side.Wait()
 		w.releases.Wait()
+		w.pushes.Wait()
 	})
 	return w
 }
 
 // begin starts clock, fleet and traffic.
 func (w *world) begin(db *pgtest.Database) {
-	clock, err := startClock(context.Background(), db.Super)
+	clock, err := dbclock.Start(context.Background(), db.Super)
 	require.NoError(w.t, err)
-	w.t.Cleanup(func() { require.NoError(w.t, clock.close()) })
+	w.t.Cleanup(func() { require.NoError(w.t, clock.Close()) })
 	w.super, err = pgx.Connect(context.Background(), db.Super)
 	require.NoError(w.t, err)
 	w.t.Cleanup(func() { require.NoError(w.t, w.super.Close(context.Background())) })
@@ -173,17 +178,20 @@ func (w *world) begin(db *pgtest.Database) {
 	w.firstTerm = w.fleet.Nodes[0].Coordination().View().LeaderEpoch.Term
 	w.traffic = startTraffic(w.ctx, w.schedule.Seed, w.node, w.log)
 	w.locks = startLocks(w.ctx, w.node)
-	w.releases.Start(w.ctx, func(ctx context.Context, n int, method, path string, header http.Header, req, resp any) (int, error) {
+	ask := func(ctx context.Context, n int, method, path string, header http.Header, req, resp any) (int, error) {
 		return w.node(n).Ask(ctx, method, path, header, req, resp)
-	}, promoteEvery)
+	}
+	w.releases.Start(w.ctx, ask, promoteEvery)
+	w.pushes.Start(w.ctx, ask, pushEvery)
 	w.deploys = targets.Start(w.ctx, func(n int) *http.Client { return w.node(n).Client() }, deployEvery)
 }
 
-// configure makes snapshots as often as some seconds of traffic allow, and prepares releases and deployments.
+// configure makes snapshots as often as some seconds of traffic allow, and prepares releases, deployments and builds.
 func (w *world) configure(cfg *config.Config) {
 	cfg.Cluster.Snapshots.Entries = compactAfter
 	w.releases.Configure(cfg)
 	targets.Configure(cfg)
+	w.pushes.Configure(cfg)
 }
 
 // outside puts the harness between a new incarnation and the world.

@@ -55,6 +55,7 @@ func (w *world) recover() {
 		w.removeStrangers()
 		return w.deploys.Stop(daemons)
 	})
+	w.await("the last push is built", workBound, func() bool { return w.pushes.Stop(w.ctx, w.super) })
 	answered := make(chan struct{})
 	go func() { // ends with answered; a client asks until w.ctx ends
 		for i := range daemons {
@@ -145,7 +146,9 @@ func (w *world) judge() {
 		require.GreaterOrEqual(w.t, published, leastPromotions*tens, "too few promotions were published")
 		deployed, err := w.deploys.Verdict(ctx, c)
 		require.NoError(w.t, err, "deployment targets")
-		w.t.Logf("seed %d: %d promotions, targets %v", w.schedule.Seed, published, deployed)
+		builds, err := w.pushes.Verdict(ctx, c)
+		require.NoError(w.t, err, "builds")
+		w.t.Logf("seed %d: %d promotions, targets %v, %d builds", w.schedule.Seed, published, deployed, builds)
 	})
 
 	compared, differ := w.replicas.verdict()

@@ -1,6 +1,5 @@
-// The database's clock, tied to virtual time: leases then expire as they do in a fleet.
-
-package seeds
+// Package dbclock ties the database's clock to virtual time, so that leases and schedules fall due as they do in a fleet.
+package dbclock
 
 import (
 	"context"
@@ -22,16 +21,16 @@ GRANT SELECT ON public.harness_clock TO forgeyard_app, forgeyard_owner;
 CREATE OR REPLACE FUNCTION coordination.clock() RETURNS timestamptz LANGUAGE sql VOLATILE PARALLEL SAFE
 AS 'SELECT pg_catalog.timestamptz ''2026-01-01 00:00:00+00'' + last_value * interval ''1 microsecond'' FROM public.harness_clock'`
 
-// clock keeps the database's clock.
-type clock struct {
+// Clock keeps the database's clock.
+type Clock struct {
 	begun time.Time
 	conn  *pgx.Conn
 	stop  context.CancelFunc
 	done  chan error
 }
 
-// startClock takes over the clock of a database. Call it inside the bubble.
-func startClock(ctx context.Context, dsn string) (*clock, error) {
+// Start takes over the clock of a database. Call it inside the bubble.
+func Start(ctx context.Context, dsn string) (*Clock, error) {
 	conn, err := pgx.Connect(ctx, dsn)
 	if err != nil {
 		return nil, err
@@ -40,12 +39,12 @@ func startClock(ctx context.Context, dsn string) (*clock, error) {
 		return nil, fmt.Errorf("take over the clock: %w", err)
 	}
 	ctx, cancel := context.WithCancel(ctx)
-	c := &clock{begun: time.Now(), conn: conn, stop: cancel, done: make(chan error, 1)}
-	go func() { c.done <- c.run(ctx) }() // ends with close
+	c := &Clock{begun: time.Now(), conn: conn, stop: cancel, done: make(chan error, 1)}
+	go func() { c.done <- c.run(ctx) }() // ends with Close
 	return c, nil
 }
 
-func (c *clock) run(ctx context.Context) error {
+func (c *Clock) run(ctx context.Context) error {
 	step := time.NewTicker(clockStep)
 	defer step.Stop()
 	for {
@@ -61,8 +60,8 @@ func (c *clock) run(ctx context.Context) error {
 	}
 }
 
-// close stops the clock where it is.
-func (c *clock) close() error {
+// Close stops the clock where it is.
+func (c *Clock) Close() error {
 	c.stop()
 	err := <-c.done
 	if closed := c.conn.Close(context.Background()); err == nil {

@@ -1,0 +1,88 @@
+// A stream of pushes to one repository of a fleet, and what must hold of its builds afterwards.
+
+package pushes
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net/http"
+	"path/filepath"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/jackc/pgx/v5"
+
+	"github.com/forgeyard/forgeyard/cluster/config"
+	"github.com/forgeyard/forgeyard/roles/source/model"
+)
+
+// Traffic pushes to the default branch of a repository on a forge of kind Git.
+type Traffic struct {
+	repo     *Repo
+	file     string
+	last     string // commit; valid once done
+	err      error  // valid once done
+	stopping atomic.Bool
+	done     atomic.Bool
+	work     sync.WaitGroup
+}
+
+// NewTraffic makes the repository below dir. Each commit has a build file of one job with these arguments.
+func NewTraffic(t testing.TB, dir, argv string) *Traffic {
+	return &Traffic{repo: NewRepo(t, filepath.Join(dir, "app.git")), file: "jobs: {test: {argv: " + argv + "}}"}
+}
+
+// Configure gives a daemon the forge.
+func (t *Traffic) Configure(cfg *config.Config) {
+	cfg.Source.Forges = []config.Forge{{Kind: config.GitForge, Name: "local", URL: filepath.Dir(t.repo.Dir), Poll: time.Second}}
+}
+
+// Ask sends a request to the daemon n, modulo their number.
+type Ask func(ctx context.Context, n int, method, path string, header http.Header, req, resp any) (int, error)
+
+// Start adds the repository, and then pushes at a fixed pace until Stop.
+func (t *Traffic) Start(ctx context.Context, ask Ask, every time.Duration) {
+	t.work.Go(func() {
+		defer t.done.Store(true)
+		for n, added := 0, false; ctx.Err() == nil && t.err == nil && !(added && t.stopping.Load()); n++ {
+			t.last, t.err = t.repo.commit("refs/heads/main", t.last, Files{".forgeyard.yaml": t.file, "n": fmt.Sprint(n)})
+			if !added {
+				_, err := ask(ctx, n, http.MethodPost, "/v1/repositories", nil, model.AddRequest{Forge: "local", Name: "app"}, nil)
+				added = err == nil
+			}
+			select {
+			case <-ctx.Done():
+			case <-time.After(every):
+			}
+		}
+	})
+}
+
+// Stop ends the pushes. It reports whether the last one has been built, and no build is open.
+func (t *Traffic) Stop(ctx context.Context, c *pgx.Conn) (settled bool) {
+	if t.stopping.Store(true); !t.done.Load() {
+		return false
+	}
+	err := c.QueryRow(ctx, `SELECT bool_or(commit = $1) AND bool_and(finished_at IS NOT NULL) IS TRUE FROM forge.builds`, t.last).Scan(&settled)
+	return t.err != nil || err == nil && settled
+}
+
+// Wait returns when the pushes have ended.
+func (t *Traffic) Wait() { t.work.Wait() }
+
+// Verdict checks that each observed commit has one build, that each build has one run, and that they agree. It
+// returns the number of builds.
+func (t *Traffic) Verdict(ctx context.Context, c *pgx.Conn) (builds int, err error) {
+	var commits, runs, agreeing int
+	err = c.QueryRow(ctx, `
+		SELECT count(*), count(DISTINCT b.commit), (SELECT count(*) FROM forge.runs WHERE submitted_by = 'repository:app'),
+		       count(*) FILTER (WHERE b.state = (SELECT j.state FROM forge.jobs j WHERE j.run_id = b.run_id))
+		  FROM forge.builds b`).Scan(&builds, &commits, &runs, &agreeing)
+	if err == nil && (commits != builds || runs != builds || agreeing != builds) {
+		err = fmt.Errorf("%d builds of %d commits have %d runs, and %d have their job's result", builds, commits, runs, agreeing)
+	}
+	return builds, errors.Join(t.err, err)
+}
