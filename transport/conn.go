@@ -65,7 +65,7 @@ func (e *Endpoint) answerHello(qc *quic.Conn) (*conn, *Error) {
 	ctx, cancel := context.WithTimeout(e.ctx, e.limits.Handshake)
 	defer cancel()
 	revision := e.cfg.Identity.Revision()
-	peer, until, refused := e.judge(qc, pki.Expect{Purpose: pki.AsClient, Kind: e.cfg.Accept})
+	peer, until, refused := e.judge(qc, pki.Expect{Purpose: pki.AsClient, Kind: e.acceptedKind(qc)})
 	c := &conn{e: e, qc: qc, peer: peer, notAfter: until, verified: revision}
 	if refused != nil {
 		return c, refused

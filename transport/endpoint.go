@@ -40,6 +40,8 @@ type Config struct {
 	// Accept is the only kind of peer that may connect to this socket; empty for
 	// a socket that only dials.
 	Accept pki.Kind
+	// AcceptHosts lets hosts connect as well. Each kind can still use only its own family.
+	AcceptHosts bool
 	// Hello is what this side says of itself now.
 	Hello func() Hello
 	// Admit decides whether a peer may use a family, on every incoming call and
@@ -227,6 +229,16 @@ func (e *Endpoint) clientTLS() *tls.Config {
 	c.GetClientCertificate = e.cfg.Identity.GetClientCertificate
 	c.InsecureSkipVerify = true
 	return c
+}
+
+// acceptedKind returns the kind that a connecting peer's certificate must prove.
+func (e *Endpoint) acceptedKind(qc *quic.Conn) pki.Kind {
+	if chain := qc.ConnectionState().TLS.PeerCertificates; e.cfg.AcceptHosts && len(chain) > 0 {
+		if claimed, err := pki.SubjectOf(chain[0]); err == nil && claimed.Kind == pki.KindHost {
+			return pki.KindHost
+		}
+	}
+	return e.cfg.Accept
 }
 
 // judge decides who the peer is from its certificate alone.

@@ -18,6 +18,7 @@ const (
 	FamilyControl Family = 2    // node to node
 	FamilyDeploy  Family = 3    // node to node
 	FamilyAgent   Family = 4    // agent and node
+	FamilyHost    Family = 5    // host and node
 )
 
 // familyVersion is the version of every family's framing that this build speaks.
@@ -42,6 +43,9 @@ func (f Family) rule() (familyRule, bool) {
 		return familyRule{"deploy", 1 << 20}, true
 	case FamilyAgent:
 		return familyRule{"agent", 1 << 20}, true
+	case FamilyHost:
+		// An order has two revisions of up to 1,000 files each.
+		return familyRule{"host", 4 << 20}, true
 	}
 	return familyRule{}, false
 }
@@ -60,13 +64,15 @@ func (f Family) MaxFrame() int {
 }
 
 // open reports whether holders of these two kinds may use the family between
-// them: nodes the node families, an agent and a node the agent family, nobody else anything.
+// them: nodes the node families, an agent and a node the agent family, a host and a node the host family.
 func (f Family) open(a, b pki.Kind) bool {
 	switch f {
 	case FamilyRaft, FamilyControl, FamilyDeploy:
 		return a == pki.KindNode && b == pki.KindNode
 	case FamilyAgent:
 		return a == pki.KindNode && b == pki.KindAgent || a == pki.KindAgent && b == pki.KindNode
+	case FamilyHost:
+		return a == pki.KindNode && b == pki.KindHost || a == pki.KindHost && b == pki.KindNode
 	}
 	return false
 }

@@ -52,4 +52,6 @@ func def[T int | int64 | time.Duration](v *T, d T) {
 }
 
 // withAgents reports whether an endpoint talks to agents rather than between nodes.
-func withAgents(accept, own pki.Kind) bool { return accept == pki.KindAgent || own == pki.KindAgent }
+func withAgents(accept, own pki.Kind) bool {
+	return accept == pki.KindAgent || own == pki.KindAgent || own == pki.KindHost
+}

@@ -23,6 +23,7 @@ type Kind string
 const (
 	KindNode  Kind = "node"  // a daemon; client and server authentication
 	KindAgent Kind = "agent" // a runner; client authentication only
+	KindHost  Kind = "host"  // a machine that runs services; client authentication only
 	KindAdmin Kind = "admin" // an operator; client authentication only
 )
 
@@ -68,7 +69,7 @@ func (s Subject) Validate() error {
 			err = fmt.Errorf("node id %q is not the canonical form %q", s.ID, id)
 		}
 		return err
-	case s.Kind != KindAgent && s.Kind != KindAdmin:
+	case s.Kind != KindAgent && s.Kind != KindHost && s.Kind != KindAdmin:
 		return fmt.Errorf("subject %s: unknown kind %q", s, s.Kind)
 	case len(s.ID) == 0 || len(s.ID) > maxID:
 		return fmt.Errorf("subject %s: the id must have 1 to %d characters", s, maxID)

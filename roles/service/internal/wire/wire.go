@@ -1,0 +1,170 @@
+// Package wire is the protocol between a host and a daemon: JSON frames on streams of transport.FamilyHost, which the
+// host opens. A reader ignores fields that it does not know, so builds N and N-1 work together.
+//
+// The protocol is declarative. An Order is the whole wanted state of one environment on one host, and a Report is the
+// whole actual state. Either may be lost or repeated, and both are sent again after each reconnect.
+package wire
+
+import (
+	"cmp"
+	"time"
+
+	"github.com/forgeyard/forgeyard/roles/service/model"
+)
+
+// Opening is the first frame of a stream. Exactly one field is set.
+type Opening struct {
+	// Link: then the host sends FromHost frames and the daemon ToHost frames. The daemon's first frame has Complete.
+	Link *Hello `json:"link,omitempty"`
+	// Fetch: the daemon answers with a FetchAnswer, then with raw frames of the file's bytes, and closes the stream.
+	Fetch *Fetch `json:"fetch,omitempty"`
+}
+
+// Hello opens a link. The host's name is the id in its certificate.
+type Hello struct {
+	Build string `json:"build"`
+}
+
+// Fetch asks for a file of a revision that an order for this host names.
+type Fetch struct {
+	Environment string `json:"environment"`
+	Digest      string `json:"digest"`
+	Offset      int64  `json:"offset,omitempty"`
+}
+
+// FetchAnswer precedes a file's bytes.
+type FetchAnswer struct {
+	Error string `json:"error,omitempty"` // no bytes follow
+	Retry bool   `json:"retry,omitempty"` // the error may pass, as when PostgreSQL is away
+}
+
+// ToHost is a frame of a link.
+type ToHost struct {
+	Order *Order `json:"order,omitempty"`
+	// Complete follows the orders that the daemon has at the start of the link. An environment without an order goes on as it is.
+	Complete bool        `json:"complete,omitempty"`
+	Logs     *LogRequest `json:"logs,omitempty"`
+}
+
+// FromHost is a frame of a link.
+type FromHost struct {
+	Report *Report    `json:"report,omitempty"`
+	Logs   *LogAnswer `json:"logs,omitempty"`
+	// KeeperError says that the keeper cannot be reached; a pointer to "" that it can again. The host counts as absent meanwhile.
+	KeeperError *string `json:"keeper_error,omitempty"`
+}
+
+// LogRequest asks for the last lines of an environment's output, at most MaxLogBytes of them.
+type LogRequest struct {
+	ID          uint64 `json:"id"`
+	Environment string `json:"environment"`
+	Lines       int    `json:"lines"`
+}
+
+// MaxLogBytes bounds the text of a LogAnswer.
+const MaxLogBytes = 128 << 10
+
+// LogAnswer answers a LogRequest. Secrets are masked in the text.
+type LogAnswer struct {
+	ID    uint64 `json:"id"`
+	Text  string `json:"text"`
+	Error string `json:"error,omitempty"`
+}
+
+// Stamp orders the orders of one environment. A host syncs the highest that it has accepted, and refuses lower ones.
+type Stamp struct {
+	Generation uint64 `json:"generation"`
+	Epoch      uint64 `json:"epoch"`
+	Seq        uint64 `json:"seq"`
+}
+
+// Compare returns -1, 0 or 1.
+func (s Stamp) Compare(other Stamp) int {
+	return cmp.Or(cmp.Compare(s.Generation, other.Generation), cmp.Compare(s.Epoch, other.Epoch), cmp.Compare(s.Seq, other.Seq))
+}
+
+// Instance is a revision as one rollout has started it. A restart has the same revision under a new ID. A rollback has
+// the earlier instance's ID, so a host that still runs that process uses it.
+type Instance struct {
+	ID       string         `json:"id"`
+	Revision model.Revision `json:"revision"`
+}
+
+// Order is what a host is to do about one environment.
+type Order struct {
+	Environment string   `json:"environment"` // PROJECT/NAME; each part matches [a-z0-9][a-z0-9._-]{0,63}
+	Stamp       Stamp    `json:"stamp"`
+	Live        Decision `json:"live"`
+	// Rollout is in flight on this host. If it is nil, or another one than before, the earlier one has ended: with its
+	// candidate as Live.Instance the host finalizes, and otherwise it reverts at once, even if it had committed.
+	Rollout *Rollout `json:"rollout,omitempty"`
+	// Leave: the host stops the service and deletes the environment's revisions and output, unless it holds.
+	Leave bool `json:"leave,omitempty"`
+}
+
+// Decision is what PostgreSQL has stored as live.
+//
+// A host adopts a decision whose Number is above that of its own. Given a lower Number, or the same under another ID,
+// the database has lost what the host runs: the host HOLDS. It keeps its own decision, also as the prior instance of a
+// rollout, and goes on taking part in rollouts.
+//
+// To adopt a decision whose instance is neither its candidate nor running, a host converges: it stages, starts, probes
+// and switches, without `before`, and retries with backoff while the old instance goes on serving.
+type Decision struct {
+	ID       string    `json:"id,omitempty"` // of the rollout that made it; "" with Number 0: nothing was ever live
+	Number   uint64    `json:"number"`
+	Instance *Instance `json:"instance,omitempty"` // nil: the service is stopped
+	// Watch is how long a host that finalizes keeps the old HTTP process, and judges the new instance of any kind.
+	// If that dies or exceeds MaxErrors meanwhile, the host switches back and reports Rejected. It does not adopt the
+	// decision again. There is no watch without a prior instance. A new rollout ends it, but keeps the old process if
+	// that is its candidate.
+	Watch     time.Duration `json:"watch,omitempty"`
+	MaxErrors float64       `json:"max_errors,omitempty"` // share of 5xx, from 0 to 1, among at least MinRequests
+}
+
+// MinRequests is the number of requests below which a share of errors means nothing.
+const MinRequests = 20
+
+// Rollout is a host's part in a rollout. A host that has failed a step, or whose token has expired, reverts, reports
+// the failure, and never goes forward in that rollout again. So does one that has rebooted after Prepared and before
+// Committed. One that has rebooted after Committed serves the prior instance until it learns the decision.
+type Rollout struct {
+	ID        string     `json:"id"`
+	Candidate Instance   `json:"candidate"` // may be an instance that the host runs, or serves, already
+	Step      model.Step `json:"step"`      // go this far, and no further
+	Before    bool       `json:"before,omitempty"`
+	// Traffic: an HTTP candidate gets the requests as soon as it is Applied, and fails if it exceeds MaxErrors. Without
+	// it, it gets none before the host finalizes. Workers and files always switch in the step Applied.
+	Traffic   bool    `json:"traffic,omitempty"`
+	MaxErrors float64 `json:"max_errors,omitempty"`
+	// TokenTTL runs on the host's monotonic clock from Prepared until Committed. Each order with a higher Stamp starts
+	// it again; a repeated order does not.
+	TokenTTL time.Duration `json:"token_ttl"`
+}
+
+// Report is the state of one environment on a host. The host sends it whenever it differs from the last one.
+type Report struct {
+	Environment string `json:"environment"`
+	Stamp       Stamp  `json:"stamp"` // the highest accepted; the rest of the report has taken that order into account
+
+	Decision string `json:"decision,omitempty"` // the ID of the last one adopted
+	Number   uint64 `json:"number,omitempty"`   // and its Number
+	Holds    bool   `json:"holds,omitempty"`
+	// Serving is the instance that gets the requests, or runs as the worker, or is `current`; "" if there is none.
+	Serving  string `json:"serving,omitempty"`
+	Revision string `json:"revision,omitempty"` // of Serving
+	Version  string `json:"version,omitempty"`  // of Serving
+	Healthy  bool   `json:"healthy,omitempty"`  // Serving is
+	Restarts int    `json:"restarts,omitempty"` // of Serving after a crash, within the last ten minutes
+	Problem  string `json:"problem,omitempty"`  // why Serving is not healthy, or why the host has not converged or reverted
+	Watching bool   `json:"watching,omitempty"`
+	Rejected string `json:"rejected,omitempty"` // why the host has switched back from Decision during the watch
+	Left     bool   `json:"left,omitempty"`     // Leave is done
+
+	// The last rollout that the host has heard of. These fields stay after it has ended.
+	Rollout string     `json:"rollout,omitempty"`
+	Step    model.Step `json:"step,omitempty"`    // reached; NoStep once the host has reverted and the prior instance serves again
+	Failure string     `json:"failure,omitempty"` // why the host has failed in it, also after it had reached the step
+	Files   string     `json:"files,omitempty"`   // model.FilesDigest of the candidate, from Verified on
+	Log     []string   `json:"log,omitempty"`     // with Failure or Rejected: the candidate's last 20 lines, masked
+}

@@ -1,0 +1,118 @@
+// Package model has the documents of environments, hosts and rollouts, and the two files that describe a service.
+// It does no I/O.
+//
+// This file: a revision, which is all that a host needs to run one version of a service.
+package model
+
+import (
+	"crypto/sha256"
+	"encoding/json"
+	"fmt"
+
+	runs "github.com/forgeyard/forgeyard/roles/runner/model"
+)
+
+// Duration reads and writes as text, such as "90s".
+type Duration = runs.Duration
+
+// Kind says how a host switches from one revision to the next.
+type Kind string
+
+// The kinds of service.
+const (
+	HTTP   Kind = "http"   // the candidate starts beside the old process, and a proxy switches
+	Worker Kind = "worker" // the old process stops, then the new one starts
+	Files  Kind = "files"  // the link `current` moves, then activate runs
+)
+
+// Service is service.yaml, a file of the release. Commands run in the revision's folder.
+type Service struct {
+	Run      []string `json:"run,omitempty"`      // listens on $PORT if the environment has listen
+	Unpack   string   `json:"unpack,omitempty"`   // a file of the release: .tar, .tar.gz, .tgz or .tar.zst
+	Before   []string `json:"before,omitempty"`   // on one host, before any candidate starts
+	Activate []string `json:"activate,omitempty"` // of the kind Files
+	Check    []string `json:"check,omitempty"`    // of the kind Files: its health
+	Health   Health   `json:"health,omitzero"`
+	Timeout  Duration `json:"timeout,omitempty"` // of before, and of activate
+	Drain    Duration `json:"drain,omitempty"`   // for open requests, and again from SIGTERM to SIGKILL
+	Secrets  []string `json:"secrets,omitempty"` // variables whose values are files on the host
+}
+
+// Health says when a candidate counts as healthy.
+type Health struct {
+	HTTP   string    `json:"http,omitempty"`   // a path that answers 2xx or 3xx; "": an HTTP service must accept connections
+	Within Duration  `json:"within,omitempty"` // from its start to its first health
+	Steady *Duration `json:"steady,omitempty"` // how long it must then stay healthy; never nil in a revision
+}
+
+// File is one file of a release.
+type File struct {
+	Name       string `json:"name"`
+	Size       int64  `json:"size"`
+	Digest     string `json:"digest"` // "sha256:" and 64 hex digits
+	Executable bool   `json:"executable,omitempty"`
+}
+
+// Revision is a release with its resolved settings. Every default is filled in.
+type Revision struct {
+	ID      string            `json:"id"` // see Seal
+	Project string            `json:"project"`
+	Version string            `json:"version"`
+	Files   []File            `json:"files"` // sorted by name
+	Service Service           `json:"service"`
+	Listen  string            `json:"listen,omitempty"` // the public address, such as ":8080"
+	Env     map[string]string `json:"env,omitempty"`
+}
+
+// Kind returns the kind of the service.
+func (r Revision) Kind() Kind {
+	switch {
+	case len(r.Service.Run) == 0:
+		return Files
+	case r.Listen == "":
+		return Worker
+	}
+	return HTTP
+}
+
+// Seal returns the revision with its ID: the hash of the release's digests and the settings.
+func (r Revision) Seal() Revision {
+	r.ID = ""
+	r.ID = hashOf(r)
+	return r
+}
+
+// FilesDigest is the hash of a list of files. A host computes it from what it finds on its disk.
+func FilesDigest(files []File) string { return hashOf(files) }
+
+func hashOf[T any](v T) string {
+	text, _ := json.Marshal(v) // strings, numbers and maps, whose keys it sorts
+	return fmt.Sprintf("%x", sha256.Sum256(text))
+}
+
+// Step is how far a host has come in a rollout, or is to come. Each step includes those before it.
+type Step string
+
+// The steps, in order.
+const (
+	NoStep    Step = ""
+	Staged    Step = "staged"    // the files are downloaded, verified and unpacked; secrets and disk are checked
+	Prepared  Step = "prepared"  // the rollout, its candidate and the prior instance are synced to disk, and the token runs
+	Ready     Step = "ready"     // `before` has succeeded, if this host was to run it
+	Applied   Step = "applied"   // the candidate has started, and has been healthy for `steady`
+	Verified  Step = "verified"  // its files are hashed again, and it is still healthy
+	Committed Step = "committed" // the host has synced that it will not revert by itself
+)
+
+// Steps lists the steps in order.
+func Steps() []Step { return []Step{NoStep, Staged, Prepared, Ready, Applied, Verified, Committed} }
+
+// Reaches reports whether s is other or a later step.
+func (s Step) Reaches(other Step) bool {
+	for _, step := range Steps() {
+		if step == other || step == s {
+			return step == other
+		}
+	}
+	return false
+}
