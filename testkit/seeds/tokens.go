@@ -15,6 +15,7 @@ import (
 	"github.com/forgeyard/forgeyard/cluster/membership"
 	"github.com/forgeyard/forgeyard/roles/store"
 	"github.com/forgeyard/forgeyard/testkit/bubble"
+	"github.com/forgeyard/forgeyard/testkit/internal/dbclock"
 )
 
 // joinPatience bounds one attempt to join, askPatience the asking for a token.
@@ -75,7 +76,7 @@ func (w *world) comeTooLate(ctx context.Context, late *bubble.Stranger) {
 	if token == "" {
 		return
 	}
-	pass(ctx, life+3*clockStep)
+	pass(ctx, life+3*dbclock.Step)
 	ctx, cancel := context.WithTimeout(ctx, joinPatience)
 	defer cancel()
 	err := late.Redeem(ctx, token)

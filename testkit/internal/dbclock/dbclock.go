@@ -9,9 +9,9 @@ import (
 	"github.com/jackc/pgx/v5"
 )
 
-// clockStep is how far the database's clock lags behind at most; never ahead, so
+// Step is how far the database's clock lags behind at most; never ahead, so
 // that no lease ends in the database before it ends for its agent.
-const clockStep = 500 * time.Millisecond
+const Step = 500 * time.Millisecond
 
 // clockSQL makes coordination.clock() read a sequence, which every session and
 // every snapshot sees at once.
@@ -45,7 +45,7 @@ func Start(ctx context.Context, dsn string) (*Clock, error) {
 }
 
 func (c *Clock) run(ctx context.Context) error {
-	step := time.NewTicker(clockStep)
+	step := time.NewTicker(Step)
 	defer step.Stop()
 	for {
 		select {
