@@ -74,9 +74,9 @@ func BenchmarkModules(b *testing.B) {
 	})
 }
 
-// keepBusy starts processes that spin until stop.
+// keepBusy starts processes that spin until stop, and for at most a minute.
 func keepBusy(b *testing.B, count int) (stop func()) {
-	ctx, cancel := context.WithTimeout(b.Context(), 90*time.Second)
+	ctx, cancel := context.WithTimeout(b.Context(), time.Minute)
 	for range count {
 		cmd := exec.CommandContext(ctx, "sh", "-c", "while kill -0 $PPID; do :; done")
 		require.NoError(b, cmd.Start())

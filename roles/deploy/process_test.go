@@ -116,9 +116,8 @@ func (f *processFleet) conclude(n *processes.Node, t deploy.Target, want deploy.
 	return t
 }
 
-// TestProcesses mostly waits for timers, so it runs beside the other tests.
+// The tests of real fleets run alone, because an election that a starved leader causes would fail them.
 func TestProcesses(t *testing.T) {
-	t.Parallel()
 	f := startFaultyProcesses(t)
 	clusterProofs(t, f)
 	t.Run("boot", func(t *testing.T) { bootSuite(t, f) })

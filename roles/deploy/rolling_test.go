@@ -203,7 +203,6 @@ func (s *systemd) update(change func()) {
 	change()
 }
 
-// The rolling tests run alone, because an election that a starved leader causes would fail them.
 func TestRollingResumesAfterAKillInEachStep(t *testing.T) {
 	units := &systemd{dir: t.TempDir(), restarts: map[string]int{}}
 	script, err := filepath.Abs("testdata/systemd/provider")
