@@ -35,8 +35,8 @@ func BenchmarkModules(b *testing.B) {
 			if f.t = b; needsModules && !deployed {
 				f.api(owner).deploy(examples)
 			}
-			deployed = true
 			measure(b)
+			deployed = true
 		})
 	}
 	run("Compile", false, func(b *testing.B) {

@@ -5,6 +5,7 @@ package deploy
 import (
 	"context"
 	"errors"
+	"time"
 
 	"github.com/fxamacker/cbor/v2"
 
@@ -51,7 +52,12 @@ func (s *System) call(ctx context.Context, to fsm.NodeID, m Method, r participan
 	if s.cfg.Endpoint == nil {
 		return reply, errors.New("a standalone daemon has no peers")
 	}
-	err = s.cfg.Endpoint.Call(ctx, to, transport.FamilyDeploy, string(m), r, &reply)
+	for again := true; again; {
+		began := time.Now()
+		err = s.cfg.Endpoint.Call(ctx, to, transport.FamilyDeploy, string(m), r, &reply)
+		// The transport ends a call long before deploy.stage_timeout. The node goes on compiling, and the next call joins that.
+		again = err != nil && m == participant.Stage && ctx.Err() == nil && time.Since(began) > transport.MaxCallTimeout-time.Second
+	}
 	var answered *transport.WireError
 	var failed *transport.Error
 	switch {

@@ -101,7 +101,8 @@ func TestCoordinatorLostInEachPhase(t *testing.T) {
 
 // These cases share a fleet. Virtual time allows no subtests, so a failure's trace names the case.
 func TestFaultsOnOneFleet(t *testing.T) {
-	inFleet(t, func(t *testing.T, f *fleet) {
+	inFleetStaging(t, 2*time.Minute, func(t *testing.T, f *fleet) {
+		stageOutlastsACall(t, f)
 		recoveredDatabaseEndsALostTransaction(t, f)
 		faultsOfClaimAndDecision(t, f)
 		killedParticipantActorKeepsItsRollbackData(t, f)
@@ -109,6 +110,14 @@ func TestFaultsOnOneFleet(t *testing.T) {
 		quorumLossEndsInAReceipt(t, f)
 		onlyTheNewestTargetIsClaimedAndNotInMaintenance(t, f) // last: it leaves the fleet in maintenance
 	})
+}
+
+func stageOutlastsACall(t *testing.T, f *fleet) {
+	owner, _, others := f.settled()
+	f.faults(others[0]).arm(t, "slow load")
+	target := f.conclude(owner, f.start(owner))
+	require.Equal(t, deploy.Live, target.State, target.Cause)
+	f.faults(others[0]).disarm(t, "slow load")
 }
 
 // requireRecovered checks the receipt of a deployment whose coordinator was lost in a phase, and did not return in time.

@@ -42,7 +42,9 @@ type fleet struct {
 }
 
 // inFleet starts a fleet on which version 1 is live.
-func inFleet(t *testing.T, test func(*testing.T, *fleet)) {
+func inFleet(t *testing.T, test func(*testing.T, *fleet)) { inFleetStaging(t, time.Second, test) }
+
+func inFleetStaging(t *testing.T, stageTimeout time.Duration, test func(*testing.T, *fleet)) {
 	t.Parallel()
 	db, dir := pgtest.New(t), t.TempDir()
 	synctest.Test(t, func(t *testing.T) {
@@ -52,7 +54,7 @@ func inFleet(t *testing.T, test func(*testing.T, *fleet)) {
 			Config: func(cfg *config.Config) {
 				cfg.CAS.URL, cfg.Roles = "file://"+filepath.Join(dir, "cas"), []fsm.Role{role}
 				d := &cfg.Deploy
-				d.Allow, d.Timeout, d.StageTimeout, d.TokenTTL = deploytest.Allow(), time.Second, time.Second, tokenTTL
+				d.Allow, d.Timeout, d.StageTimeout, d.TokenTTL = deploytest.Allow(), time.Second, stageTimeout, tokenTTL
 				d.ExpectedFleetSize = 3
 			},
 			Outside: func(n *bubble.Node, out *daemon.Outside) {

@@ -22,6 +22,7 @@ import (
 	"github.com/forgeyard/forgeyard/roles/deploy/deploytest"
 	"github.com/forgeyard/forgeyard/roles/deploy/internal/wasmhost"
 	"github.com/forgeyard/forgeyard/roles/deploy/loader"
+	"github.com/forgeyard/forgeyard/transport"
 )
 
 const role = fsm.DeploymentCoordinator
@@ -196,6 +197,9 @@ type faultyLoader struct {
 }
 
 func (l faultyLoader) Load(ctx context.Context, modules []loader.Module) (loader.Generation, error) {
+	if l.once("slow load") {
+		<-time.After(transport.MaxCallTimeout + 2*time.Second)
+	}
 	g, err := l.Loader.Load(ctx, modules)
 	return faultyGeneration{g, l.faults}, err
 }
