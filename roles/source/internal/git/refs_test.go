@@ -10,6 +10,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/forgeyard/forgeyard/roles/source/model"
+	"github.com/forgeyard/forgeyard/testkit/corpus"
 )
 
 func advertised() string {
@@ -34,7 +35,11 @@ func TestListThatIsCutShortIsAnError(t *testing.T) {
 }
 
 func FuzzAdvertisement(f *testing.F) {
-	f.Add(advertised())
+	for name, text := range map[string]string{
+		"whole": advertised(), "cut": advertised()[:100], "no refs": "001e# service=git-upload-pack\n00000000", "a web page": "<html>", "short packet": "0003", "empty": "",
+	} {
+		corpus.Add(f, name, text)
+	}
 	f.Fuzz(func(t *testing.T, text string) {
 		var refs Refs
 		if listing, err := readAdvertisement(strings.NewReader(text)); err == nil && refs.parse(string(listing)) == nil {
