@@ -117,13 +117,8 @@ func (f *processFleet) conclude(n *processes.Node, t deploy.Target, want deploy.
 }
 
 // The tests of real fleets run alone, because an election that a starved leader causes would fail them.
-func TestProcesses(t *testing.T) {
+func TestProcessesClusterProofs(t *testing.T) {
 	f := startFaultyProcesses(t)
-	clusterProofs(t, f)
-	t.Run("boot", func(t *testing.T) { bootSuite(t, f) })
-}
-
-func clusterProofs(t *testing.T, f *processFleet) {
 	prove := func(name string, proof func(t *testing.T, owner, odd, third *processes.Node)) {
 		require.True(t, t.Run(name, func(t *testing.T) {
 			f.t = t
@@ -203,8 +198,9 @@ func clusterProofs(t *testing.T, f *processFleet) {
 	}
 }
 
-func bootSuite(t *testing.T, f *processFleet) {
-	f.t, f.versions = t, 0 // versions 1 to 3 are deployed again
+// It needs a fresh fleet, because it requires the exact content of the cache.
+func TestProcessesBootSuite(t *testing.T) {
+	f := startFaultyProcesses(t)
 	owner, _, others := f.settled()
 	n := others[0]
 	cache := filepath.Join(n.DataDir(), "cache", "deploy")
