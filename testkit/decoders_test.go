@@ -79,16 +79,16 @@ var decoders = map[string]string{
 	"cmd/forgeyard/examples/modules/push respond": "none: runs inside the module's sandbox",
 
 	"cmd/forgeyard/daemon ask": ownDocument, "cmd/forgeyard/daemon observe": ownDocument, "cmd/forgeyard/daemon learnWitness": ownDocument,
-	"cmd/forgeyard/internal/audit pending": ownDocument, "cmd/forgeyard/internal/dbrecovery Load": ownDocument, "cmd/forgeyard/server audited": ownDocument,
+	"cmd/forgeyard/internal/audit pending": ownDocument, "cmd/forgeyard/internal/recovery/commitwitness Load": ownDocument, "cmd/forgeyard/server audited": ownDocument,
 	"cmd/forgeyard/internal/console post": ownDocument, "cmd/forgeyard/internal/console call": ownDocument, "cmd/forgeyard/internal/console read": ownDocument,
 	"cmd/forgeyard/internal/console report": ownDocument, "cmd/forgeyard/internal/doctor readEvents": ownDocument, "roles/events about": ownDocument,
 	"cmd/forgeyard/internal/doctor authorityExpiry": ownDocument, "cmd/forgeyard/internal/doctor verifySnapshot": ownDocument, "roles/store readServer": ownDocument,
-	"cmd/forgeyard/internal/console serveLink": "none: one boolean, read by access.ReadJSON", "cmd/forgeyard/internal/dbrecovery serve": "none: one string, read by access.ReadJSON",
+	"cmd/forgeyard/internal/console serveLink": "none: one boolean, read by access.ReadJSON", "cmd/forgeyard/internal/recovery/dbrecovery serve": "none: one string, read by access.ReadJSON",
 
 	"cmd/forgeyard/daemon askSymptoms":          ownDocument,
 	"cmd/forgeyard/internal/storesite readNote": ownDocument, "cmd/forgeyard/internal/storesite serve": "none: a string and a boolean, read by access.ReadJSON",
 
-	"cmd/forgeyard/internal/bootwitness handle": "none: a member's request of numbers, read by the CBOR library alone",
+	"cmd/forgeyard/internal/recovery/bootwitness handle": "none: a member's request of numbers, read by the CBOR library alone",
 
 	"cmd/forgeyard/server ownName": "cmd/forgeyard/server FuzzHost", "cmd/forgeyard/server admissible": "cmd/forgeyard/server FuzzCrossSite",
 	"cmd/forgeyard/daemon askFacts":    "none: the leader's own view, read by encoding/json alone",

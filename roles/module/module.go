@@ -23,11 +23,14 @@ import (
 
 // Module is one subsystem of the daemon. Only Name is required.
 type Module struct {
-	Name          string           // lower-case letters, digits and underscores
-	Role          *actors.RoleSpec // runs on the one node that owns the role
-	Services      []actors.Service // run on every node
-	Routes        []access.Route   // on the API's listener and the administration socket
-	PrivateRoutes []access.Route   // on the administration socket alone
+	Name     string           // lower-case letters, digits and underscores
+	Role     *actors.RoleSpec // runs on the one node that owns the role
+	Services []actors.Service // run on every node
+	// Background is work that starts as soon as the module is made and runs until the daemon stops. Unlike a service it
+	// is not restarted: its error ends the daemon.
+	Background    []actors.Service
+	Routes        []access.Route // on the API's listener and the administration socket
+	PrivateRoutes []access.Route // on the administration socket alone
 	Collectors    []prometheus.Collector
 	Checks        []Check // readiness
 	// Migrations are goose files that only expand the schema. The role starts once they are applied. Forgeyard's own
@@ -35,6 +38,9 @@ type Module struct {
 	Migrations fs.FS
 	// Findings is what the module adds to doctor. It must return by the context's deadline.
 	Findings func(context.Context) []health.Finding
+	// ServeAgents registers handlers on the agents' endpoint as soon as that opens, which is after the roles have
+	// started. It is never called on a daemon without a certificate.
+	ServeAgents func(*transport.Endpoint)
 	// Close frees what the module holds. The daemon calls it once when it stops, after the roles and the API have ended.
 	Close func(context.Context) error
 }
@@ -43,6 +49,8 @@ type Module struct {
 type Check struct {
 	Name string
 	Ask  func(ctx context.Context) error
+	// Uncached has every probe ask again. Otherwise an answer serves for a second.
+	Uncached bool
 }
 
 // Host is what a daemon offers to a module.

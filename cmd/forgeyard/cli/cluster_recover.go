@@ -12,7 +12,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/cli/client"
-	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/dbrecovery"
+	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/recovery/dbrecovery"
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/storesite"
 )
 

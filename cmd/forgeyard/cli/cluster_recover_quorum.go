@@ -9,7 +9,7 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/raftrecovery"
+	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/recovery/raftrecovery"
 )
 
 // offlineFlags are the flags of a command that changes a stopped node.

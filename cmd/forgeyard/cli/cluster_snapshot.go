@@ -11,7 +11,7 @@ import (
 
 	"github.com/forgeyard/forgeyard/cluster"
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/cli/client"
-	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/raftrecovery"
+	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/recovery/raftrecovery"
 )
 
 func (a *app) snapshotCommand() *cobra.Command {

@@ -5,7 +5,7 @@ package cli
 import (
 	"github.com/spf13/cobra"
 
-	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/raftrecovery"
+	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/recovery/raftrecovery"
 )
 
 func (a *app) nodeCommand() *cobra.Command {

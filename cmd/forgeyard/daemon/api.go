@@ -13,11 +13,9 @@ import (
 	"github.com/forgeyard/forgeyard/cluster/access"
 	"github.com/forgeyard/forgeyard/cluster/access/token"
 	"github.com/forgeyard/forgeyard/cluster/config"
-	"github.com/forgeyard/forgeyard/cluster/health"
 	"github.com/forgeyard/forgeyard/cluster/membership"
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/server"
 	"github.com/forgeyard/forgeyard/fsm"
-	"github.com/forgeyard/forgeyard/roles/events"
 	"github.com/forgeyard/forgeyard/roles/store"
 	"github.com/forgeyard/forgeyard/transport/pki"
 )
@@ -30,9 +28,8 @@ func (d *Daemon) serveAPI(context.Context) (err error) {
 	if err != nil {
 		return err
 	}
-	checks := []server.Check{{Name: "view", Ask: d.hasView}, {Name: "postgresql", Ask: d.hasDatabase}}
-	d.checks = server.NewChecks(d.out.Now, append(checks, fromModules(d, func(m Module) []server.Check { return m.Checks })...)...)
-	d.checks.Uncache(deploymentCheck)
+	checks := append([]server.Check{{Name: "view", Ask: d.hasView}, {Name: "postgresql", Ask: d.hasDatabase}}, fromModules(d, func(m Module) []server.Check { return m.Checks })...)
+	d.checks = server.NewChecks(d.out.Now, checks...)
 	shared, private := d.routes()
 	d.api, err = server.New(server.Config{
 		Listen: d.out.API, Admin: d.out.Admin, Access: callers, Routes: shared, Private: private,
@@ -42,7 +39,8 @@ func (d *Daemon) serveAPI(context.Context) (err error) {
 	if err != nil {
 		return err
 	}
-	d.operations.api.Store(d.api)
+	d.serving.Store(d.api)
+	d.bindExaminer()
 	d.api.Start()
 	d.onStop("the API", d.api.Close)
 	d.background("API", func(ctx context.Context) error {
@@ -60,14 +58,8 @@ func (d *Daemon) serveAPI(context.Context) (err error) {
 // the shared ones on both listeners, the private ones on the administration
 // socket alone. The authorisation table is tested against this list.
 func (d *Daemon) routes() (shared, private []access.Route) {
-	shared = append(shared, d.runs.Routes()...)
-	shared = append(shared, fromModules(d, func(m Module) []access.Route { return m.Routes })...)
-	shared = append(shared, events.Routes(d.hub)...)
-	shared = append(shared, health.Routes(d.examiner)...)
+	shared = fromModules(d, func(m Module) []access.Route { return m.Routes })
 	shared = append(shared, actors.Routes(d.system)...)
-	if d.content != nil {
-		shared = append(shared, d.content.collector.Routes()...)
-	}
 	if d.distributed() {
 		shared = append(shared, membership.Routes(d.members)...)
 	}
@@ -126,6 +118,37 @@ func (d *Daemon) hasDatabase(context.Context) error {
 	}
 	if since > readyGrace || !d.reached.Load() {
 		return store.ErrUnavailable
+	}
+	return nil
+}
+
+// loadAPICertificate also lets the API answer to the certificate's host names.
+func (d *Daemon) loadAPICertificate() error {
+	api := &d.cfg.API
+	if api.Cert.IsZero() || d.out.Identity == nil {
+		return nil
+	}
+	names, err := d.out.Identity.ServeAPICertificate(api.Cert.Name, api.Key.Name)
+	api.Hosts = slices.Concat(api.Hosts, names)
+	return err
+}
+
+func (d *Daemon) awaitRequests(ctx context.Context) (unfinished int) {
+	if api := d.serving.Load(); api != nil {
+		return api.AwaitRequests(ctx)
+	}
+	return 0
+}
+
+// servingButForDrain runs the readiness checks, except the one that a drained node fails.
+func (d *Daemon) servingButForDrain(ctx context.Context) error {
+	if d.serving.Load() == nil {
+		return errors.New("it is still starting")
+	}
+	for _, r := range d.checks.Run(ctx) {
+		if r.Err != nil && r.Name != "membership" {
+			return fmt.Errorf("%s: %w", r.Name, r.Err)
+		}
 	}
 	return nil
 }

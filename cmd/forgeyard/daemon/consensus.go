@@ -13,6 +13,9 @@ import (
 	"github.com/forgeyard/forgeyard/cluster/membership"
 	"github.com/forgeyard/forgeyard/cluster/raftnode"
 	"github.com/forgeyard/forgeyard/cluster/raftnode/early"
+	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/recovery/bootwitness"
+	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/recovery/raftrecovery"
+	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/storesite"
 	"github.com/forgeyard/forgeyard/fsm"
 	"github.com/forgeyard/forgeyard/transport/echo"
 	"github.com/forgeyard/forgeyard/transport/pki"
@@ -44,11 +47,12 @@ func (d *Daemon) identify(context.Context) error {
 
 // use makes the engine known to the parts that were made before it.
 func (d *Daemon) use(b cluster.Backend) {
-	d.engine, d.backend = b, d.figures.proposals.Wrap(b)
+	d.engine, d.backend = b, d.meters.proposals.Wrap(b)
 	if d.out.Watch != nil {
 		d.backend = d.out.Watch(d.backend)
 	}
 	d.known.Store(&d.backend)
+	d.site = &storesite.Keeper{DB: d.store, Self: d.self, View: d.backend.View, URL: d.cfg.CAS.URL}
 }
 
 func (d *Daemon) distributed() bool { return d.cfg.Cluster.Mode == config.Distributed }
@@ -148,7 +152,7 @@ func (d *Daemon) early() *early.Outside {
 func (d *Daemon) join(joiner *membership.Joiner, node *raftnode.Node) {
 	admitted := func(v fsm.View) {
 		d.trust(v)
-		if m, _ := v.Member(d.self.Node); m.Role == fsm.Observer && !d.operations.observing.Swap(true) {
+		if m, _ := v.Member(d.self.Node); m.Role == fsm.Observer && !d.observing.Swap(true) {
 			d.background("observer", func(ctx context.Context) error { return joiner.Observe(ctx, v, d.out.Now, node.Observe) })
 		}
 	}
@@ -176,4 +180,20 @@ func (d *Daemon) member() fsm.Member {
 		Node: d.self.Node, Incarnation: d.self.Incarnation, Name: d.self.Name, Endpoint: fsm.Endpoint(d.cfg.Cluster.Advertise),
 		Agents: fsm.Endpoint(d.cfg.Agents.Advertise), Protocol: protocol, Build: d.out.Version.Version,
 	}
+}
+
+func (d *Daemon) openBootWitness() error {
+	w, err := bootwitness.Open(bootwitness.Config{
+		Files: raftrecovery.FilesOf(d.cfg, d.self), Store: d.store, Endpoint: d.endpoint, Logger: d.log, Stop: d.fail,
+	})
+	d.boots.Store(w)
+	return err
+}
+
+// watchBoots starts at once and not as a service, because the first Raft message waits for it.
+func (d *Daemon) watchBoots(node *raftnode.Node) {
+	d.raft = node
+	w := d.boots.Load()
+	w.Bind(node)
+	d.background("boot witness", w.Run)
 }

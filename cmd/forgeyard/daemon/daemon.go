@@ -16,6 +16,7 @@ import (
 	"github.com/forgeyard/forgeyard/actors"
 	"github.com/forgeyard/forgeyard/cluster"
 	"github.com/forgeyard/forgeyard/cluster/access/token"
+	"github.com/forgeyard/forgeyard/cluster/admin"
 	"github.com/forgeyard/forgeyard/cluster/config"
 	"github.com/forgeyard/forgeyard/cluster/health"
 	"github.com/forgeyard/forgeyard/cluster/membership"
@@ -23,13 +24,18 @@ import (
 	"github.com/forgeyard/forgeyard/cluster/reconcile"
 	"github.com/forgeyard/forgeyard/cluster/trace"
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/audit"
+	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/doctor"
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/firststart"
+	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/operations"
+	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/recovery/bootwitness"
+	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/recovery/commitwitness"
+	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/storesite"
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/server"
+	"github.com/forgeyard/forgeyard/roles/artifact"
 	"github.com/forgeyard/forgeyard/roles/deploy"
 	"github.com/forgeyard/forgeyard/roles/events"
 	"github.com/forgeyard/forgeyard/roles/migration"
 	"github.com/forgeyard/forgeyard/roles/release"
-	"github.com/forgeyard/forgeyard/roles/runner"
 	"github.com/forgeyard/forgeyard/roles/scheduler"
 	"github.com/forgeyard/forgeyard/roles/source"
 	"github.com/forgeyard/forgeyard/roles/store"
@@ -98,41 +104,40 @@ type Daemon struct {
 	self  cluster.Identity
 
 	ticket     firststart.Ticket
-	witness    witness
-	raftState  raftState
+	witness    *commitwitness.Witness
+	boots      atomic.Pointer[bootwitness.Witness] // nil in standalone mode
+	raft       *raftnode.Node                      // nil in standalone mode
 	modules    []Module
 	store      *store.Store
 	audit      *audit.Log
-	examiner   *examiner
-	findings   []func(context.Context) []health.Finding // what modules add to doctor; each returns by its deadline
-	bus        *events.Bus                              // wake-ups, from here and from other daemons
-	hub        *events.Hub                              // who follows the outbox here
-	endpoint   *transport.Endpoint                      // between nodes; nil in standalone mode
-	agents     *transport.Endpoint                      // for agents; nil in standalone mode
-	engine     cluster.Backend                          // as it was opened
-	backend    cluster.Backend                          // the engine, measured: what everybody uses
-	known      atomic.Pointer[cluster.Backend]          // backend, for handshakes that may come before it is open
-	members    *membership.Registrar                    // nil in standalone mode
-	operations operations
+	examiner   *doctor.Examiner
+	bus        *events.Bus                     // wake-ups, from here and from other daemons
+	endpoint   *transport.Endpoint             // between nodes; nil in standalone mode
+	agents     *transport.Endpoint             // for agents; nil in standalone mode
+	engine     cluster.Backend                 // as it was opened
+	backend    cluster.Backend                 // the engine, measured: what everybody uses
+	known      atomic.Pointer[cluster.Backend] // backend, for handshakes that may come before it is open
+	members    *membership.Registrar           // nil in standalone mode
+	operations *operations.Node
+	removal    operations.Removal
+	observing  atomic.Bool // this observer follows the view
 	admission  *membership.Admission
 	directory  *membership.Directory
 	service    *cluster.Service
 	planner    *actors.Placement
 	observer   *health.Observer
 	reconciler *reconcile.Reconciler
-	scheduler  *scheduler.Scheduler
-	sessions   *runner.Sessions
-	runs       *runner.API
 	deploys    *deploy.System
-	releases   release.Automation
 	system     *actors.System
 	leaving    atomic.Bool // roles are being given up for good
 	checks     *server.Checks
 	reached    atomic.Bool // a readiness check has seen PostgreSQL writable
 	migrating  atomic.Bool // the schema may lack migrations of this build
 	api        *server.Server
-	content    *content // nil without a content store
-	figures    figures
+	serving    atomic.Pointer[server.Server] // api, for who may ask before it is made
+	blobs      artifact.Store                // nil without an artifact store
+	site       *storesite.Keeper             // this daemon's say in claiming the artifact store and deleting in it
+	meters     meters
 	tokenKeys  *token.Keys // whose signatures make a token good; nil when none is accepted
 
 	ctx    context.Context // of background work; ends first in Stop
@@ -147,7 +152,8 @@ func New(cfg config.Config, start Start, out Outside) *Daemon {
 	if out.Phase == nil {
 		out.Phase = func(string) {}
 	}
-	d := &Daemon{cfg: cfg, start: start, out: out, log: out.Logger, failed: make(chan error, 4), bus: events.NewBus(), figures: newFigures(out)}
+	d := &Daemon{cfg: cfg, start: start, out: out, log: out.Logger, failed: make(chan error, 4), bus: events.NewBus(), meters: newMeters(out)}
+	d.removal.End = d.fail
 	d.ctx, d.cancel = context.WithCancel(context.Background())
 	return d
 }
@@ -160,6 +166,17 @@ func (d *Daemon) Coordination() cluster.Backend { return d.engine }
 
 // Actors is the actor system, for harnesses that crash parts of it.
 func (d *Daemon) Actors() *actors.System { return d.system }
+
+// Operator carries out changes to the fleet, such as drain and undrain. It exists once Start has succeeded.
+func (d *Daemon) Operator() *admin.Operator {
+	if d.operations == nil {
+		return nil
+	}
+	return d.operations.Operator
+}
+
+// Deployments is the deployment subsystem, through which an embedder calls its own modules. It is nil before Start.
+func (d *Daemon) Deployments() *deploy.System { return d.deploys }
 
 // Failed receives the errors that end a running daemon.
 func (d *Daemon) Failed() <-chan error { return d.failed }
@@ -177,7 +194,7 @@ func (d *Daemon) Start(ctx context.Context) error {
 		{"first-start ticket", d.readTicket},
 		{"consensus", d.openConsensus},
 		{"membership", d.useTicket},
-		{"content store", d.openContent},
+		{"artifact store", d.openArtifactStore},
 		{"modules", d.makeModules},
 		{"roles", d.startRoles},
 		{"agents", d.serveAgents},
@@ -188,7 +205,6 @@ func (d *Daemon) Start(ctx context.Context) error {
 			return fmt.Errorf("start %s: %w", part.name, err)
 		}
 	}
-	d.examiner.started.Store(true)
 	d.log.Info("daemon started", "node", d.self.Node, "name", d.self.Name, "incarnation", d.self.Incarnation, "mode", d.cfg.Cluster.Mode)
 	return nil
 }

@@ -8,6 +8,11 @@ import (
 	"time"
 
 	"github.com/forgeyard/forgeyard/cluster"
+	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/audit"
+	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/pointers"
+	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/recovery/commitwitness"
+	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/recovery/dbrecovery"
+	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/storesite"
 	"github.com/forgeyard/forgeyard/roles/scheduler"
 	"github.com/forgeyard/forgeyard/roles/store"
 )
@@ -36,11 +41,12 @@ func (d *Daemon) openDatabase(ctx context.Context) error {
 			return store.ErrDSN.Wrap(err, "postgres.owner cannot be read")
 		}
 	}
+	d.witness = commitwitness.Open(d.cfg.DataDir, d.self.Node, d.log)
 	var err error
 	d.store, err = store.Open(ctx, store.Config{
 		Owner: dsn[0], App: dsn[1], Direct: dsn[2],
-		Cluster: d.self.Cluster, Name: d.self.Name, Logger: d.log, Now: d.out.Now, Observe: d.figures.fenced,
-		Warm: scheduler.Statements(), Dial: d.out.Postgres, Witness: d.openWitness(),
+		Cluster: d.self.Cluster, Name: d.self.Name, Logger: d.log, Now: d.out.Now, Observe: d.meters.fenced,
+		Warm: scheduler.Statements(), Dial: d.out.Postgres, Witness: d.witness.Witness,
 	})
 	if err != nil {
 		return err
@@ -96,4 +102,22 @@ func final(err error) bool {
 		}
 	}
 	return false
+}
+
+func (d *Daemon) openAudit() {
+	d.audit = audit.New(audit.Config{Store: d.store, Dir: d.cfg.DataDir, Signer: d.signs, Now: d.out.Now, Logger: d.log})
+	d.background("audit", d.audit.Run)
+}
+
+// recovery is the recovery of the database. A reason makes it needed whatever the database looks like.
+func (d *Daemon) recovery(reason string) dbrecovery.Recovery {
+	return dbrecovery.Recovery{Store: d.store, Backend: d.backend, Migrate: d.migrate, Reason: reason, Surveyor: storesite.Surveyor{
+		Cluster: d.self.Cluster, URL: d.cfg.CAS.URL, Publishers: d.publishers(), Processes: d.site.Processes,
+	}}
+}
+
+// publishers are for reading pointers. One that is configured wrongly ends the start in the release module.
+func (d *Daemon) publishers() pointers.Publishers {
+	all, _ := pointers.Open(d.cfg.Release.Publishers, d.out.Release.Publishers)
+	return all
 }

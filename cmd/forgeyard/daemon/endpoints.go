@@ -7,7 +7,7 @@ import (
 	"fmt"
 	"net"
 
-	"github.com/forgeyard/forgeyard/roles/runner"
+	"github.com/forgeyard/forgeyard/fsm"
 	"github.com/forgeyard/forgeyard/transport"
 	"github.com/forgeyard/forgeyard/transport/pki"
 )
@@ -46,9 +46,38 @@ func (d *Daemon) serveAgents(context.Context) (err error) {
 	if d.agents, err = d.listen(d.out.Agents, pki.KindAgent, d.cfg.Cluster.Limits.Agents, anyAgent); err != nil {
 		return err
 	}
-	d.operations.agents.Store(d.agents)
-	runner.Attach(d.agents, d.sessions)
+	for _, m := range d.modules {
+		if m.ServeAgents != nil {
+			m.ServeAgents(d.agents)
+		}
+	}
 	d.onStop("the agents' endpoint", func(context.Context) error { return d.agents.Close() })
-	d.background("agent sessions", d.sessions.Run)
 	return nil
+}
+
+// admitNode is the admission policy of the nodes' socket.
+func (d *Daemon) admitNode(p transport.Peer, family transport.Family, method string) error {
+	if err := d.admission.Admit(p, family, method); err != nil || family != transport.FamilyRaft {
+		return err
+	}
+	return d.boots.Load().Admit(d.ctx, p.Node())
+}
+
+// incumbent is the committed process of a node.
+func (d *Daemon) incumbent(node fsm.NodeID) (committed fsm.IncarnationID) {
+	if b := d.known.Load(); b != nil {
+		m, _ := (*b).View().Member(node)
+		committed = m.Incarnation
+	}
+	return committed
+}
+
+// heardRefusal is how a node learns that it is a duplicate or was removed.
+func (d *Daemon) heardRefusal(_ net.Addr, peer pki.Subject, err *transport.Error) {
+	if w := d.boots.Load(); w != nil && err.Remote && err.Code == transport.CodeDuplicate {
+		w.Refused(err)
+	}
+	if b := d.known.Load(); b != nil {
+		d.removal.Refused(*b, peer, err)
+	}
 }

@@ -10,8 +10,8 @@ import (
 	"github.com/forgeyard/forgeyard/cluster"
 	"github.com/forgeyard/forgeyard/cluster/membership"
 	"github.com/forgeyard/forgeyard/cluster/raftnode"
-	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/dbrecovery"
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/firststart"
+	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/recovery/dbrecovery"
 	"github.com/forgeyard/forgeyard/fsm"
 )
 

@@ -13,9 +13,6 @@ import (
 // it is no setting of the configuration.
 const leaseEnv = "FORGEYARD_LEASE_TTL"
 
-// beatsPerLease is how many heartbeats fit into a lease, as by default.
-const beatsPerLease = 6
-
 // shortestLease leaves an agent some time beside its margin of 5 s.
 const shortestLease = 10 * time.Second
 

@@ -6,6 +6,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"time"
 
 	"github.com/forgeyard/forgeyard/cluster"
@@ -22,61 +23,54 @@ type (
 	NewModule = module.New
 )
 
-// builtinModules lists Forgeyard's own modules in the order in which they are made.
-func (d *Daemon) builtinModules() []func(context.Context) (Module, error) {
-	return []func(context.Context) (Module, error){
-		d.schedulerModule,
-		d.doctorModule,
-		d.consoleModule,
-		d.witnessModule,
-		d.raftStateModule,
-		d.releaseModule,
-		d.deployModule,
-		d.sourceModule,
-		d.migrationModule,
-		d.operationsModule,
-	}
-}
-
-// makeModules runs once the database, consensus and the content store are open, and before any actor starts.
+// makeModules runs once the database, consensus and the artifact store are open, and before any actor starts.
 func (d *Daemon) makeModules(ctx context.Context) error {
-	makers := d.builtinModules()
-	for _, newModule := range d.out.Modules {
-		makers = append(makers, func(context.Context) (Module, error) { return newModule(d.host()) })
+	if err := d.addBuiltinModules(ctx); err != nil {
+		return err
 	}
-	seen := map[string]bool{}
-	for _, newModule := range makers {
-		m, err := newModule(ctx)
+	if err := d.loadAPICertificate(); err != nil {
+		return err
+	}
+	for _, newModule := range d.out.Modules {
+		m, err := newModule(d.host())
 		if err != nil {
 			return err
 		}
-		if m.Name == "" || seen[m.Name] {
-			return fmt.Errorf("module %q needs a name of its own", m.Name)
+		if err := d.checkModule(m); err != nil {
+			return err
 		}
-		seen[m.Name] = true
-		if m.Migrations != nil && !d.cfg.Postgres.Owner.IsZero() {
-			m = d.withMigrations(m)
-		}
-		if m.Findings != nil {
-			d.findings = append(d.findings, m.Findings)
-		}
-		if m.Close != nil {
-			d.onStop("module "+m.Name, m.Close)
-		}
-		d.modules = append(d.modules, m)
+		d.add(m)
 	}
 	return nil
 }
 
+// checkModule refuses an embedder's module that cannot be told from those before it.
+func (d *Daemon) checkModule(m Module) error {
+	if m.Name == "" || slices.ContainsFunc(d.modules, func(other Module) bool { return other.Name == m.Name }) {
+		return fmt.Errorf("module %q needs a name of its own", m.Name)
+	}
+	return nil
+}
+
+// add makes a module part of the daemon and starts its background work.
+func (d *Daemon) add(m Module) {
+	if m.Migrations != nil && !d.cfg.Postgres.Owner.IsZero() {
+		m = d.withMigrations(m)
+	}
+	if m.Close != nil {
+		d.onStop("module "+m.Name, m.Close)
+	}
+	for _, work := range m.Background {
+		d.background(work.Name, work.Run)
+	}
+	d.modules = append(d.modules, m)
+}
+
 func (d *Daemon) host() Host {
-	h := Host{
-		Self: d.self, Store: d.store, Coordination: d.backend, Bus: d.bus, DataDir: d.cfg.DataDir, Logger: d.log, Now: d.out.Now,
+	return Host{
+		Self: d.self, Store: d.store, Coordination: d.backend, Blobs: d.blobs, Bus: d.bus, DataDir: d.cfg.DataDir, Logger: d.log, Now: d.out.Now,
 		Endpoint: d.endpoint, Scopes: exclusive.New(d.backend, d.out.Now), Audit: d.audit,
 	}
-	if d.content != nil {
-		h.Blobs = d.content.store
-	}
-	return h
 }
 
 var errNotMigrated = errors.New("the module's migrations have not been applied yet")

@@ -22,7 +22,7 @@ func (d *Daemon) startRoles(context.Context) error {
 		roles[i] = s.Role
 	}
 	d.service = cluster.NewService(cluster.ServiceConfig{
-		Backend: d.backend, Tracer: d.figures.guards, Logger: d.log, Now: d.out.Now, Exit: d.out.Exit, Roles: roles,
+		Backend: d.backend, Tracer: d.meters.guards, Logger: d.log, Now: d.out.Now, Exit: d.out.Exit, Roles: roles,
 	})
 	report := func() cluster.HealthReport { return d.report(roles) }
 	d.backend.SetReporter(report)
@@ -33,7 +33,7 @@ func (d *Daemon) startRoles(context.Context) error {
 	cfg.Trees, cfg.Backend, cfg.Roles, cfg.NewPlanner = d.service, d.backend, specs, d.planner.Begin
 	cfg.Reconciler = d.reconciler
 	cfg.Services = fromModules(d, func(m Module) []actors.Service { return m.Services })
-	cfg.Tracer, cfg.Logger, cfg.Now, cfg.Exit = d.figures.guards, d.log, d.out.Now, d.out.Exit
+	cfg.Tracer, cfg.Logger, cfg.Now, cfg.Exit = d.meters.guards, d.log, d.out.Now, d.out.Exit
 	system, err := actors.Start(cfg)
 	if err != nil {
 		return err
@@ -90,6 +90,6 @@ func (d *Daemon) report(roles []fsm.Role) cluster.HealthReport {
 	}
 	return cluster.HealthReport{
 		Node: d.self.Node, Incarnation: d.self.Incarnation, PGWritable: writable, PGWritableFor: since,
-		RunnableRoles: roles, AppliedIndex: d.backend.View().Index, Roles: d.service.Status(), Unfit: d.unfit(),
+		RunnableRoles: roles, AppliedIndex: d.backend.View().Index, Roles: d.service.Status(), Unfit: d.operations.Unfit(),
 	}
 }

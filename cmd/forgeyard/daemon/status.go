@@ -11,6 +11,7 @@ import (
 
 	"github.com/forgeyard/forgeyard/cluster"
 	"github.com/forgeyard/forgeyard/cluster/health"
+	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/doctor"
 	"github.com/forgeyard/forgeyard/fsm"
 	"github.com/forgeyard/forgeyard/roles/scheduler"
 	"github.com/forgeyard/forgeyard/transport"
@@ -38,7 +39,7 @@ func (d *Daemon) observe(report func() cluster.HealthReport) {
 		d.endpoint.Handle(transport.FamilyControl, methodEcho, func(_ context.Context, _ transport.Peer, body []byte) (any, error) {
 			var witness []byte
 			if cbor.Unmarshal(body, &witness) == nil { // the first release sends "true"
-				d.learnWitness(witness)
+				d.witness.Learn(witness)
 			}
 			return true, nil
 		})
@@ -85,4 +86,23 @@ func (d *Daemon) echo(ctx context.Context, n fsm.NodeID) error {
 	}
 	var yes bool
 	return d.endpoint.Call(ctx, n, transport.FamilyControl, methodEcho, witness, &yes)
+}
+
+// bindExaminer gives doctor the parts that were made after it.
+func (d *Daemon) bindExaminer() {
+	parts := doctor.Parts{Observer: d.observer, Actors: d.system, ConfigWarnings: d.out.ConfigWarnings}
+	for _, m := range d.modules {
+		if m.Findings != nil {
+			parts.Findings = append(parts.Findings, m.Findings)
+		}
+	}
+	parts.Unready = func(ctx context.Context) (failed []doctor.Unready) {
+		for _, r := range d.checks.Run(ctx) {
+			if r.Err != nil {
+				failed = append(failed, doctor.Unready{Check: r.Name, Reason: r.Err.Error()})
+			}
+		}
+		return failed
+	}
+	d.examiner.Bind(parts)
 }

@@ -60,7 +60,7 @@ func checks() []check {
 		{id: "maintenance", category: Roles, find: fromStatus(health.CodeMaintenanceOn)},
 		{id: "jobs", category: Roles, skip: noDatabaseOrQuorum, find: fromStatus(health.CodeNoAgent, health.CodeNoAgentFits, health.CodeSchedulerRefused)},
 		{id: "channels", category: Roles, skip: noDatabaseOrQuorum, find: fromStatus(health.CodeChannel)},
-		{id: "actors", category: Roles, find: eachNode(actors)},
+		{id: "actors", category: Roles, find: eachNode(troubledActors)},
 
 		{id: "postgres-writable", category: Postgres, find: postgresWritable},
 		{id: "postgres-version", category: Postgres, skip: noDatabase, find: postgresVersion},

@@ -143,7 +143,7 @@ func contentStore(n NodeFacts, _ time.Time) []health.Finding {
 	}}
 }
 
-func actors(n NodeFacts, _ time.Time) (found []health.Finding) {
+func troubledActors(n NodeFacts, _ time.Time) (found []health.Finding) {
 	for _, a := range n.Actors {
 		f := health.Finding{Code: codeActor, Severity: warning, Evidence: a.LastFailure, Fix: "ask " + n.Name + ": forgeyard actors"}
 		switch {

@@ -12,8 +12,8 @@ import (
 	"time"
 
 	"github.com/forgeyard/forgeyard/cluster/membership"
-	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/dbrecovery"
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/pointers"
+	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/recovery/commitwitness"
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/storesite"
 	"github.com/forgeyard/forgeyard/fsm"
 	"github.com/forgeyard/forgeyard/roles/store"
@@ -79,7 +79,7 @@ func (s *Stopped) inventory(ctx context.Context, p *Plan, members []fsm.Member) 
 		return 0, err
 	}
 	// Only a store with the node's witness tells whether commits are missing. It writes under this node's id.
-	if known, err := dbrecovery.Load(s.cfg.DataDir); err == nil && known.Generation != 0 && p.Alive() == nil {
+	if known, err := commitwitness.Load(s.cfg.DataDir); err == nil && known.Generation != 0 && p.Alive() == nil {
 		if db, err = s.openStore(ctx, store.NewWitness(s.files.Self.Node, known, func(context.Context) {})); err != nil {
 			return 0, err
 		}

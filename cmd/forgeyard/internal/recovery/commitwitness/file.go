@@ -1,6 +1,6 @@
 // The witness on a node's disk.
 
-package dbrecovery
+package commitwitness
 
 import (
 	"encoding/json"
@@ -32,8 +32,8 @@ func Load(dataDir string) (known store.Witnessed, err error) {
 	return known, nil
 }
 
-// Save replaces the file.
-func Save(dataDir string, known store.Witnessed) error {
+// save replaces the file.
+func save(dataDir string, known store.Witnessed) error {
 	text, err := json.Marshal(known)
 	if err != nil {
 		return err

@@ -1,4 +1,4 @@
-// Figures: what /metrics shows of coordination and of the job plane, and where it is counted.
+// What /metrics shows of coordination and of the job plane, and where it is counted.
 
 package daemon
 
@@ -13,21 +13,21 @@ import (
 	"github.com/forgeyard/forgeyard/roles/store"
 )
 
-// figures are counted where things pass; the rest is read at each scrape.
-type figures struct {
+// meters are counted where things pass; the rest is read at each scrape.
+type meters struct {
 	fences    *obs.Fences
 	guards    *obs.Guards
 	proposals *obs.Proposals
 }
 
-func newFigures(out Outside) figures {
-	return figures{
+func newMeters(out Outside) meters {
+	return meters{
 		fences: obs.NewFences(obs.NoSpans, out.Logger), guards: obs.NewGuards(out.Tracer), proposals: obs.NewProposals(obs.NoSpans, out.Now),
 	}
 }
 
 // fenced counts one fenced operation of the store.
-func (f figures) fenced(ctx context.Context, op store.Operation) {
+func (f meters) fenced(ctx context.Context, op store.Operation) {
 	traceFence(ctx, op)
 	f.fences.Observe(ctx, obs.FencedOperation{
 		Kind: string(op.Kind), Role: op.Role, Generation: op.Generation, Epoch: op.Epoch,
@@ -35,18 +35,15 @@ func (f figures) fenced(ctx context.Context, op store.Operation) {
 	})
 }
 
-// collectors are all figures but those of the process and of the API.
+// collectors are all metrics but those of the process and of the API.
 func (d *Daemon) collectors() []prometheus.Collector {
 	all := []prometheus.Collector{
-		d.figures.fences, d.figures.guards, d.figures.proposals,
+		d.meters.fences, d.meters.guards, d.meters.proposals,
 		obs.NewRaft(d.engine, d.out.Now), obs.NewRoles(d.backend, func() []cluster.RoleStatus { return d.service.Status() }),
 		obs.NewHealth(d.observer), obs.NewFindings(d.reconciler.Last), d.system.Collector(),
 	}
 	all = append(all, d.alertMetrics()...)
 	all = append(all, fromModules(d, func(m Module) []prometheus.Collector { return m.Collectors })...)
-	if d.content != nil {
-		all = append(all, d.content.transfers.Collectors()...)
-	}
 	return all
 }
 

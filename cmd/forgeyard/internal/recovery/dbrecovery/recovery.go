@@ -1,5 +1,5 @@
 // Package dbrecovery is `cluster recover database`: it accepts a PostgreSQL server that lacks commits, or is another
-// system, under a new generation in PostgreSQL and in Raft. It also keeps a node's witness on disk.
+// system, under a new generation in PostgreSQL and in Raft.
 //
 // This file: plan, recovery and routes.
 package dbrecovery

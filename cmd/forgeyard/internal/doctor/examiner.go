@@ -1,0 +1,198 @@
+// Gathers the facts of this node, of the others and of PostgreSQL, each within a deadline.
+
+package doctor
+
+import (
+	"context"
+	"encoding/json"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/forgeyard/forgeyard/cluster/health"
+	"github.com/forgeyard/forgeyard/cluster/membership"
+	"github.com/forgeyard/forgeyard/cluster/reconcile"
+	"github.com/forgeyard/forgeyard/fsm"
+	"github.com/forgeyard/forgeyard/transport"
+)
+
+// methodDescribe asks a node for its NodeFacts.
+const methodDescribe = "describe"
+
+// describeTimeout is how long a node looks at itself; it leaves the asker time for the round trip.
+const describeTimeout = AskTimeout * 7 / 10
+
+type inspection struct {
+	done  chan struct{}
+	facts MachineFacts
+}
+
+// Status is the status and the view that it was built from.
+func (e *Examiner) Status(ctx context.Context) (health.ClusterStatus, fsm.View) {
+	in := e.parts().Observer.Observe(ctx)
+	return health.Build(in), in.View.View
+}
+
+// Probe returns the members that answer now.
+func (e *Examiner) Probe(ctx context.Context) membership.Reachable {
+	var control membership.Control
+	if e.host.Endpoint != nil {
+		control = e.host.Endpoint
+	}
+	return membership.Probe(ctx, control, e.host.Coordination.View().View, e.host.Self.Node)
+}
+
+// History reads the history, or what the view shows of it while PostgreSQL is away.
+func (e *Examiner) History(ctx context.Context) History {
+	status, _ := e.Status(ctx)
+	ctx, cancel := context.WithTimeout(ctx, AskTimeout)
+	defer cancel()
+	return ReadHistory(ctx, e.host.Store, status)
+}
+
+// Gather asks everybody at once, so that no dead node delays the answer beyond AskTimeout.
+func (e *Examiner) Gather(ctx context.Context) Input {
+	ask, cancel := context.WithTimeout(ctx, AskTimeout)
+	defer cancel()
+	in := Input{Silent: map[string]string{}}
+	var wg sync.WaitGroup
+	var mu sync.Mutex
+	note := func(name string, facts NodeFacts, err error) {
+		mu.Lock()
+		defer mu.Unlock()
+		if err != nil {
+			in.Silent[name] = err.Error()
+			return
+		}
+		in.Nodes = append(in.Nodes, facts)
+	}
+	wg.Go(func() { note(e.host.Self.Name, e.describe(ask), nil) })
+	for _, m := range e.host.Coordination.View().Members {
+		if m.Node != e.host.Self.Node && e.host.Endpoint != nil {
+			wg.Go(func() {
+				facts, err := e.ask(ask, m.Node)
+				note(membership.Name(m), facts, err)
+			})
+		}
+	}
+	var found []health.Finding
+	wg.Go(func() { found = e.symptoms(describeTimeout) })
+	var stored *reconcile.Facts
+	wg.Go(func() {
+		database, facts := ReadDatabase(ask, e.host.Store, e.host.Now)
+		if in.Database = database; database.Error == "" {
+			stored = &facts
+		}
+	})
+	wg.Wait()
+	// The view is read after the database, or a fence that was raised meanwhile would seem to be ahead of it.
+	observed := e.parts().Observer.Observe(ctx)
+	observed.Found = found
+	in.Status, in.View = health.Build(observed), observed.View.View
+	in.Disputes, in.Now = reconcile.Compare(in.View, stored), e.host.Now()
+	slices.SortFunc(in.Nodes, func(a, b NodeFacts) int { return strings.Compare(a.Name, b.Name) })
+	return in
+}
+
+func (e *Examiner) ask(ctx context.Context, node fsm.NodeID) (facts NodeFacts, err error) {
+	var text []byte
+	sent := e.host.Now()
+	if err := e.host.Endpoint.Call(ctx, node, transport.FamilyControl, methodDescribe, true, &text); err != nil {
+		return facts, err
+	}
+	err = json.Unmarshal(text, &facts)
+	facts.Skew = Skew(sent, facts.Clock, e.host.Now())
+	return facts, err
+}
+
+// describe returns this node's facts within describeTimeout.
+func (e *Examiner) describe(ctx context.Context) NodeFacts {
+	ctx, cancel := context.WithTimeout(ctx, describeTimeout)
+	defer cancel()
+	n := e.viewFacts()
+	var wg sync.WaitGroup
+	wg.Go(func() { n.Machine = e.machine(ctx) })
+	wg.Go(func() {
+		n.Unready = e.parts().Unready(ctx)
+	})
+	wg.Go(func() {
+		if ok, _ := e.host.Store.Writable(); !ok {
+			n.PostgresError = "the last write probe failed"
+			if _, err := e.host.Store.Exec(ctx, "SELECT"); err != nil {
+				n.PostgresError = err.Error()
+			}
+		}
+	})
+	wg.Go(func() {
+		for _, find := range e.parts().Findings {
+			n.Findings = append(n.Findings, find(ctx)...)
+		}
+	})
+	if e.host.Blobs != nil {
+		answer := make(chan error, 1)
+		e.cfg.Go(func() { answer <- e.host.Blobs.Health(ctx) }) // a file system that hangs heeds no deadline
+		select {
+		case err := <-answer:
+			if err != nil {
+				n.ContentError = err.Error()
+			}
+		case <-ctx.Done():
+			n.ContentError = "no answer within " + describeTimeout.String()
+		}
+	}
+	wg.Wait()
+	return n
+}
+
+// viewFacts is what this node knows without waiting for anything.
+func (e *Examiner) viewFacts() NodeFacts {
+	local := e.parts().Observer.Local()
+	name := func(id fsm.NodeID) string {
+		if m, ok := local.View.Member(id); ok {
+			return membership.Name(m)
+		}
+		return ""
+	}
+	n := NodeFacts{
+		Node: e.host.Self.Node, Name: e.host.Self.Name, Clock: e.host.Now().Round(0), Leader: name(local.View.KnownLeader), Term: local.View.RaftTerm,
+		Index: local.View.Index, SnapshotEvery: e.cfg.SnapshotEvery, CannotReach: map[string]string{}, ConfigWarnings: e.parts().ConfigWarnings,
+	}
+	if own := name(e.host.Self.Node); own != "" {
+		n.Name = own
+	}
+	for _, p := range local.Probes {
+		if p.Err != "" {
+			n.CannotReach[name(p.Node)] = p.Err
+		}
+	}
+	for _, a := range e.parts().Actors.Tree() {
+		if a.Restarts > 0 || a.OldestMessageAge >= StuckActor {
+			n.Actors = append(n.Actors, ActorFact{Path: a.Path, Waiting: a.OldestMessageAge, Restarts: a.Restarts, LastFailure: a.LastFailure})
+		}
+	}
+	return n
+}
+
+func (e *Examiner) machine(ctx context.Context) MachineFacts {
+	e.mu.Lock()
+	if e.inspection == nil {
+		i := &inspection{done: make(chan struct{})}
+		e.inspection = i
+		e.cfg.Go(func() {
+			i.facts = Inspect(e.host.DataDir, e.cfg.Identity, e.cfg.AuthorityFile)
+			e.mu.Lock()
+			defer e.mu.Unlock()
+			e.inspection = nil
+			close(i.done)
+		})
+	}
+	current := e.inspection
+	e.mu.Unlock()
+	select {
+	case <-current.done:
+		return current.facts
+	case <-ctx.Done():
+		return MachineFacts{DataDir: e.host.DataDir, DiskError: "the disk did not answer within " + describeTimeout.Round(time.Millisecond).String()}
+	}
+}

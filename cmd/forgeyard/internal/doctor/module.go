@@ -1,0 +1,77 @@
+// The daemon module of doctor.
+
+package doctor
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"sync"
+	"sync/atomic"
+
+	"github.com/prometheus/client_golang/prometheus"
+
+	"github.com/forgeyard/forgeyard/actors"
+	"github.com/forgeyard/forgeyard/cluster/health"
+	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/pointers"
+	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/storesite"
+	"github.com/forgeyard/forgeyard/roles/module"
+	"github.com/forgeyard/forgeyard/transport"
+	"github.com/forgeyard/forgeyard/transport/pki"
+)
+
+// Config is what the module uses besides its host.
+type Config struct {
+	Identity      *pki.Identity // nil without a certificate
+	AuthorityFile string
+	SnapshotEvery uint64 // log entries; 0 in standalone mode
+	Site          *storesite.Keeper
+	Publishers    pointers.Publishers
+
+	Running context.Context // ends when the daemon stops
+	Go      func(func())    // runs work that the daemon waits for when it stops
+}
+
+// Parts are the parts of a daemon that are made after its modules.
+type Parts struct {
+	Observer       *health.Observer
+	Actors         *actors.System
+	Unready        func(context.Context) []Unready          // the readiness checks that fail
+	Findings       []func(context.Context) []health.Finding // of the modules; each returns by its deadline
+	ConfigWarnings []string
+}
+
+// Examiner is the Source of a daemon.
+type Examiner struct {
+	host    module.Host
+	cfg     Config
+	bound   atomic.Pointer[Parts]
+	sources sources
+
+	mu         sync.Mutex
+	inspection *inspection // under way; at most one, for a disk that hangs would collect a goroutine for each question
+}
+
+var errStarting = errors.New("no committed view has arrived yet")
+
+// Module makes doctor's routes and metrics. Call Bind on the examiner before they are served.
+func Module(host module.Host, cfg Config) (module.Module, *Examiner) {
+	e := &Examiner{host: host, cfg: cfg}
+	e.watchSymptoms()
+	if host.Endpoint != nil {
+		host.Endpoint.Handle(transport.FamilyControl, methodDescribe, func(ctx context.Context, _ transport.Peer, _ []byte) (any, error) {
+			if !e.started() {
+				return nil, errStarting
+			}
+			return json.Marshal(e.describe(ctx))
+		})
+	}
+	return module.Module{Name: "doctor", Routes: append(Routes(e), health.Routes(e)...), Collectors: []prometheus.Collector{e}}, e
+}
+
+// Bind completes the examiner. Until then it refuses the questions of other nodes.
+func (e *Examiner) Bind(p Parts) { e.bound.Store(&p) }
+
+func (e *Examiner) parts() *Parts { return e.bound.Load() }
+
+func (e *Examiner) started() bool { return e.parts() != nil }

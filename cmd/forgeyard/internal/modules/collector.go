@@ -1,0 +1,39 @@
+// The collector of the artifact store.
+
+package modules
+
+import (
+	"context"
+	"time"
+
+	"github.com/forgeyard/forgeyard/actors"
+	"github.com/forgeyard/forgeyard/roles/artifact"
+	"github.com/forgeyard/forgeyard/roles/module"
+)
+
+// CollectorConfig is what the collector uses besides its host.
+type CollectorConfig struct {
+	Grace, Every time.Duration
+	SpareKept    bool // an embedder may keep blobs of its own in the kept area
+}
+
+// Collector deletes the blobs that nothing needs. Without an artifact store it does nothing.
+func Collector(host module.Host, cfg CollectorConfig) (module.Module, error) {
+	m := module.Module{Name: "artifact-collector"}
+	if host.Blobs == nil {
+		return m, nil
+	}
+	c, err := artifact.NewCollector(artifact.CollectorConfig{
+		Store: host.Blobs, DB: host.Store, Node: host.Self.Name, Grace: cfg.Grace, Every: cfg.Every, SpareKept: cfg.SpareKept,
+		Begin: artifact.Exclusively(host.Scopes, host.Coordination.View), Logger: host.Logger,
+	})
+	if err != nil {
+		return m, err
+	}
+	m.Routes = c.Routes()
+	m.Background = []actors.Service{{Name: "collection", Run: func(ctx context.Context) error {
+		c.Loop(ctx)
+		return nil
+	}}}
+	return m, nil
+}

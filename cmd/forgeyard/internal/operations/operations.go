@@ -1,0 +1,140 @@
+// Package operations is the daemon module for administrative commands, this node's fitness to lead, and what follows
+// a removal or a revocation.
+package operations
+
+import (
+	"context"
+	"crypto/x509"
+	"errors"
+	"fmt"
+	"strings"
+	"sync/atomic"
+	"time"
+
+	"github.com/forgeyard/forgeyard/actors"
+	"github.com/forgeyard/forgeyard/cluster/admin"
+	"github.com/forgeyard/forgeyard/cluster/membership"
+	"github.com/forgeyard/forgeyard/fsm"
+	"github.com/forgeyard/forgeyard/roles/module"
+	"github.com/forgeyard/forgeyard/transport"
+	"github.com/forgeyard/forgeyard/transport/pki"
+	"github.com/forgeyard/forgeyard/transport/tasks"
+)
+
+// Config is what the module uses besides its host.
+type Config struct {
+	Identity      *pki.Identity         // nil without a certificate
+	Raft          admin.Raft            // nil in standalone mode
+	Admission     *membership.Admission // nil in standalone mode
+	Removal       *Removal
+	AwaitRequests func(context.Context) (unfinished int)
+}
+
+// Node is this daemon as the operations see it.
+type Node struct {
+	Operator *admin.Operator
+
+	host     module.Host
+	cfg      Config
+	agents   atomic.Pointer[transport.Endpoint] // opened after the module is made
+	distrust atomic.Pointer[string]             // why peers would refuse this node's certificate; nil when they would not
+}
+
+// Module makes the operator with its routes, and the services that follow the cluster's trust.
+func Module(host module.Host, cfg Config) (module.Module, *Node) {
+	n := &Node{host: host, cfg: cfg}
+	operator := admin.Config{
+		Backend: host.Coordination, Identity: cfg.Identity, Agents: n.agentCertificates, AwaitRequests: cfg.AwaitRequests,
+		Audit: host.Audit, Logger: host.Logger, Now: host.Now,
+	}
+	if cfg.Raft != nil {
+		operator.Raft, operator.Control = cfg.Raft, host.Endpoint
+	}
+	n.Operator = admin.New(operator)
+	m := module.Module{
+		Name: "operations", Routes: n.Operator.Routes(), ServeAgents: n.agents.Store,
+		Services: []actors.Service{{Name: "operator", Run: n.Operator.Run}},
+	}
+	if cfg.Admission != nil {
+		m.PrivateRoutes = membership.TrustRoutes(cfg.Admission)
+		m.Checks = []module.Check{{Name: "membership", Ask: n.isServingMember}}
+	}
+	if id := cfg.Identity; id != nil {
+		id.SetRevoked(host.Coordination.View().Revoked) // before the agents' port and the API open
+		m.Services = append(m.Services, actors.Service{Name: "trust", Run: n.followTrust}, actors.Service{Name: "expiry", Run: func(ctx context.Context) error {
+			id.WarnOfExpiry(ctx, host.Logger, host.Now)
+			return nil
+		}})
+	}
+	return m, n
+}
+
+func (n *Node) agentCertificates() []*x509.Certificate {
+	if agents := n.agents.Load(); agents != nil {
+		return agents.PeerCertificates()
+	}
+	return nil
+}
+
+// followTrust applies committed revocations and removals, and checks this node's own certificate.
+func (n *Node) followTrust(ctx context.Context) error {
+	changed, stop := n.host.Coordination.Changes()
+	defer stop()
+	tick := tasks.NewTicker(time.Second)
+	defer tick.Stop()
+	for removed := 0; ; {
+		v := n.host.Coordination.View()
+		n.cfg.Identity.SetRevoked(v.Revoked)
+		if len(v.RemovedIDs) != removed && n.host.Endpoint != nil {
+			removed = len(v.RemovedIDs)
+			for _, id := range v.RemovedIDs {
+				n.host.Endpoint.BanNode(id, "the node was removed from the cluster")
+			}
+		}
+		if v.Tombstoned(n.host.Self.Node) {
+			n.cfg.Removal.stop()
+		}
+		select {
+		case <-ctx.Done():
+			return nil
+		case <-changed:
+		case <-tick.C:
+			n.checkOwnCertificate()
+		}
+	}
+}
+
+func (n *Node) checkOwnCertificate() {
+	var refused *pki.Error
+	if !errors.As(n.cfg.Identity.Usable(pki.KindNode, n.host.Now()), &refused) {
+		n.distrust.Store(nil)
+	} else if n.distrust.Swap(&refused.Code) == nil {
+		n.host.Logger.Error("this node's certificate is not valid; it gives up leadership and roles", "error", refused, "hint", refused.Hint)
+	}
+}
+
+// Unfit says why this node may neither lead nor own a role; "" when it may. A
+// failed log store and an unreadable log entry are the engine's to handle: it hands over by itself.
+func (n *Node) Unfit() string {
+	if code := n.distrust.Load(); code != nil && n.cfg.Admission != nil {
+		return "its certificate is not valid (" + *code + ")"
+	}
+	if feature := n.host.Coordination.View().Feature; feature > fsm.LatestFeature() {
+		return fmt.Sprintf("its build does not support feature version %d", feature)
+	}
+	if n.host.Store.SchemaTooNew() {
+		return "its build is too old for the database schema"
+	}
+	return ""
+}
+
+// isServingMember takes a drained or removed node out of load balancers. It still answers requests.
+func (n *Node) isServingMember(context.Context) error {
+	if n.cfg.Removal.removed.Load() {
+		return membership.ErrRemoved
+	}
+	if m, _ := n.host.Coordination.View().Member(n.host.Self.Node); m.State == fsm.Draining || m.State == fsm.Leaving {
+		return errors.New("this node is " + strings.ToLower(m.State.String()))
+	}
+	return nil
+}

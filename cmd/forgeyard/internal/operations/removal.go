@@ -1,0 +1,37 @@
+// How a node learns that it was removed from the cluster.
+
+package operations
+
+import (
+	"sync/atomic"
+
+	"github.com/forgeyard/forgeyard/cluster"
+	"github.com/forgeyard/forgeyard/cluster/membership"
+	"github.com/forgeyard/forgeyard/transport"
+	"github.com/forgeyard/forgeyard/transport/pki"
+)
+
+// Removal ends a removed daemon, which could otherwise go on serving agents and a view that never changes.
+// It exists before the module, because the first handshake may bring the news.
+type Removal struct {
+	End     func(error) // ends the daemon
+	removed atomic.Bool
+}
+
+// Refused hears a peer's refusal: a removed node no longer receives the log. Only a member is believed, or a removed
+// node could stop the others.
+func (r *Removal) Refused(backend cluster.Backend, peer pki.Subject, err *transport.Error) {
+	node, isNode := peer.NodeID()
+	if !err.Remote || err.Code != transport.CodeRemoved || !isNode {
+		return
+	}
+	if _, member := backend.View().Member(node); member {
+		r.stop()
+	}
+}
+
+func (r *Removal) stop() {
+	if !r.removed.Swap(true) {
+		r.End(membership.ErrRemoved)
+	}
+}

@@ -1,0 +1,117 @@
+// Package commitwitness shares and saves what PostgreSQL has acknowledged, so that a server which lacks commits is refused.
+//
+// This file: one node's copy.
+package commitwitness
+
+import (
+	"context"
+	"encoding/json"
+	"log/slog"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/forgeyard/forgeyard/fsm"
+	"github.com/forgeyard/forgeyard/roles/module"
+	"github.com/forgeyard/forgeyard/roles/store"
+	"github.com/forgeyard/forgeyard/transport"
+)
+
+// methodWitness asks a node for its store.Witnessed. Every echo also carries the sender's.
+const methodWitness = "witness"
+
+const (
+	askPeersTimeout = 300 * time.Millisecond
+	saveEvery       = 900 * time.Millisecond // at most; below the roles' second, so that an idle daemon needs no timer for it
+)
+
+// Witness is this node's copy of what PostgreSQL has acknowledged.
+type Witness struct {
+	*store.Witness
+	host atomic.Pointer[module.Host] // nil until the module is made
+}
+
+// Open reads the node's file. It comes before the store, whose first connection is checked against it.
+func Open(dataDir string, self fsm.NodeID, log *slog.Logger) *Witness {
+	known, err := Load(dataDir)
+	if err != nil {
+		log.Warn("the commit witness is unreadable; the other nodes' copies take its place", "error", err)
+	}
+	w := &Witness{}
+	w.Witness = store.NewWitness(self, known, w.askPeers)
+	return w
+}
+
+// askPeers learns what the other members know. One that does not answer in time is left out.
+func (w *Witness) askPeers(ctx context.Context) {
+	host := w.host.Load()
+	if host == nil || host.Endpoint == nil {
+		return
+	}
+	ctx, cancel := context.WithTimeout(ctx, askPeersTimeout)
+	defer cancel()
+	var wg sync.WaitGroup
+	for _, m := range host.Coordination.View().Members {
+		if m.Node != host.Self.Node {
+			wg.Go(func() {
+				var text []byte
+				if host.Endpoint.Call(ctx, m.Node, transport.FamilyControl, methodWitness, true, &text) == nil {
+					w.Learn(text)
+				}
+			})
+		}
+	}
+	wg.Wait()
+}
+
+// Learn merges another node's copy, as JSON.
+func (w *Witness) Learn(text []byte) {
+	var known store.Witnessed
+	if json.Unmarshal(text, &known) == nil {
+		w.Merge(known)
+	}
+}
+
+// followGeneration voids the witness when a recovery has committed a new generation.
+func (w *Witness) followGeneration(ctx context.Context) error {
+	host := w.host.Load()
+	changed, stop := host.Coordination.Changes()
+	defer stop()
+	w.askPeers(ctx) // the fleet went on while this node was down
+	for {
+		w.Merge(store.Witnessed{Generation: host.Coordination.View().Generation})
+		select {
+		case <-ctx.Done():
+			return nil
+		case _, open := <-changed:
+			if !open {
+				changed = nil
+			}
+		}
+	}
+}
+
+// saveLoop has a service of its own, so that a disk that hangs holds up nothing else.
+func (w *Witness) saveLoop(ctx context.Context) error {
+	host := w.host.Load()
+	var saved time.Time
+	for failing := false; ctx.Err() == nil; {
+		select {
+		case <-ctx.Done():
+		case <-w.Committed():
+		}
+		if rest := saveEvery - time.Since(saved); rest > 0 {
+			select {
+			case <-ctx.Done():
+			case <-time.After(rest):
+			}
+		}
+		saved = time.Now()
+		err := save(host.DataDir, w.Known())
+		if err != nil && !failing {
+			host.Logger.Warn("the commit witness could not be saved", "error", err)
+		}
+		failing = err != nil
+	}
+	return nil
+}

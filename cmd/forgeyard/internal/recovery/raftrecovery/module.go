@@ -1,0 +1,25 @@
+// The daemon module that compares the members' states and exports snapshots.
+
+package raftrecovery
+
+import (
+	"github.com/forgeyard/forgeyard/cluster/raftnode"
+	"github.com/forgeyard/forgeyard/roles/module"
+)
+
+// Config is what the module uses besides its host.
+type Config struct {
+	Files raftnode.Files
+	Node  *raftnode.Node // nil in standalone mode
+}
+
+// Module serves the snapshot routes, and reports replicas that differ as a finding.
+func Module(host module.Host, cfg Config) module.Module {
+	m := module.Module{Name: "raft_state", Routes: Routes(cfg.Files, cfg.Node)}
+	if cfg.Node != nil {
+		replicas := Replicas{Self: host.Self.Node, State: cfg.Node.State, Control: host.Endpoint}
+		replicas.Serve()
+		m.Findings = replicas.Findings
+	}
+	return m
+}

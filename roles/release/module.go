@@ -1,0 +1,81 @@
+// The daemon module: the ReleaseCoordinator, its routes, and the publishers of the configuration.
+
+package release
+
+import (
+	"context"
+	"fmt"
+	"maps"
+	"net/http"
+	"strings"
+	"time"
+
+	"github.com/forgeyard/forgeyard/cluster/config"
+	"github.com/forgeyard/forgeyard/cluster/config/userinput"
+	"github.com/forgeyard/forgeyard/roles/artifact"
+	"github.com/forgeyard/forgeyard/roles/module"
+	"github.com/forgeyard/forgeyard/roles/release/model"
+)
+
+// ModuleConfig is what the module uses besides its host.
+type ModuleConfig struct {
+	Configured []config.Publisher
+	Own        Destinations                                                     // an embedder's
+	Runnable   bool                                                             // this daemon's configuration has the role
+	Admit      func(context.Context, model.Intent) (revision string, err error) // as Config.Admit
+	Warn       func(string)                                                     // hears what is unwise in the configuration
+}
+
+// Module opens the publishers, and makes the role and its routes.
+func Module(host module.Host, cfg ModuleConfig) (module.Module, Automation, error) {
+	all := Destinations{Publishers: map[string]model.Publisher{}, Notifiers: map[string]model.Notifier{}}
+	maps.Copy(all.Publishers, cfg.Own.Publishers)
+	maps.Copy(all.Notifiers, cfg.Own.Notifiers)
+	transport := &http.Transport{Proxy: http.ProxyFromEnvironment, IdleConnTimeout: 30 * time.Second, DisableCompression: true}
+	for _, p := range cfg.Configured {
+		if err := all.add(p, transport, cfg.Warn); err != nil {
+			return module.Module{}, Automation{}, &config.Error{
+				Code: config.CodeInvalid, Path: "release.publishers", Err: fmt.Errorf("release.publishers: %s: %w", p.Name, err),
+				Hint: "correct that publisher, or provide its secret",
+			}
+		}
+	}
+	parts, err := New(Config{
+		Destinations: all, Store: host.Store, Cluster: host.Coordination, Blobs: host.Blobs, Bus: host.Bus, Logger: host.Logger, Now: host.Now,
+		Runnable: cfg.Runnable, Admit: cfg.Admit,
+	})
+	return module.Module{
+		Name: "release", Role: &parts.Role, Routes: parts.Routes, Collectors: parts.Collectors,
+		Close: func(context.Context) error { transport.CloseIdleConnections(); return nil },
+	}, parts.Automation, err
+}
+
+func (all Destinations) add(p config.Publisher, transport http.RoundTripper, warn func(string)) (err error) {
+	if all.Publishers[p.Name] != nil || all.Notifiers[p.Name] != nil {
+		return fmt.Errorf("the program has a publisher of this name already")
+	}
+	var keys artifact.Credentials
+	var secret string
+	for value, ref := range map[*string]config.SecretRef{&keys.AccessKey: p.AccessKey, &keys.SecretKey: p.SecretKey, &secret: p.Secret} {
+		if ref.IsZero() {
+			continue
+		}
+		text, err := ref.Read()
+		if err != nil {
+			return err
+		}
+		*value = strings.TrimSpace(string(userinput.Text(text)))
+	}
+	switch p.Kind {
+	case config.DirectoryPublisher:
+		all.Publishers[p.Name] = Directory(p.Path)
+	case config.S3Publisher:
+		all.Publishers[p.Name], err = S3(p.URL, keys, transport)
+	case config.WebhookPublisher:
+		all.Notifiers[p.Name], err = Webhook(p.URL, p.StatusURL, secret, transport)
+		if warning, _ := model.CheckWebhookSecret(secret); warning != "" { // Webhook has returned its error
+			warn("webhook " + p.Name + ": " + warning)
+		}
+	}
+	return err
+}

@@ -1,0 +1,71 @@
+// The daemon module: the routes of runs and agents, and the agents' sessions.
+
+package runner
+
+import (
+	"context"
+	"time"
+
+	"github.com/prometheus/client_golang/prometheus"
+
+	"github.com/forgeyard/forgeyard/actors"
+	"github.com/forgeyard/forgeyard/cluster/membership"
+	"github.com/forgeyard/forgeyard/fsm"
+	"github.com/forgeyard/forgeyard/roles/artifact"
+	"github.com/forgeyard/forgeyard/roles/events"
+	"github.com/forgeyard/forgeyard/roles/module"
+	"github.com/forgeyard/forgeyard/transport"
+)
+
+// beatsPerLease is how many heartbeats fit into a lease, as by default.
+const beatsPerLease = 6
+
+// ModuleConfig is what the module uses besides its host.
+type ModuleConfig struct {
+	Admit    Admit         // nil admits every run
+	LeaseTTL time.Duration // the scheduler's; 0 is the default
+}
+
+// Module serves runs and agents. Other modules submit runs through the API that it returns.
+// Without an artifact store jobs still run, and only the tail of their output is kept.
+func Module(host module.Host, cfg ModuleConfig) (module.Module, *API, error) {
+	bus, view := host.Bus, host.Coordination.View
+	links := SessionsConfig{Store: host.Store.LeaseWork(), Node: host.Self.Node.String(), Wake: func() { bus.Notify(events.Work) }, Logger: host.Logger}
+	if cfg.LeaseTTL > 0 {
+		links.Timing = Timing{LeaseTTL: cfg.LeaseTTL, Heartbeat: cfg.LeaseTTL / beatsPerLease}
+	}
+	served := APIConfig{
+		Store: host.Store, Notify: bus.Notify, Subscribe: bus.Subscribe, Audit: host.Audit, Logger: host.Logger, Admit: cfg.Admit,
+		Whose:       func() (fsm.NodeID, fsm.Epoch) { return host.Self.Node, view().Epoch },
+		PoolsActive: func() error { return membership.RequireFeature(view().View, fsm.Feature3, "a pool") },
+	}
+	var collectors []prometheus.Collector
+	if host.Blobs != nil {
+		logs, err := artifact.NewLogs(host.Blobs, host.Store)
+		if err != nil {
+			return module.Module{}, nil, err
+		}
+		transfers := NewTransfers(TransfersConfig{Store: host.Store, Blobs: host.Blobs, Logs: logs, Logged: func() { bus.Notify(events.Logs) }, Logger: host.Logger})
+		links.Transfers, collectors = transfers, transfers.Collectors()
+		served.Blobs, served.Sources, served.Logs = host.Blobs, artifact.Sources{Store: host.Blobs}, logs
+	}
+	sessions, api := NewSessions(links), NewAPI(served)
+	bus.Subscribe(events.Orders, sessions.Wake)
+	bus.Subscribe(events.Cancels, sessions.Wake)
+	attached := make(chan struct{})
+	return module.Module{
+		Name: "job-runner", Routes: api.Routes(), Collectors: append(collectors, sessions.Collectors()...),
+		ServeAgents: func(agents *transport.Endpoint) {
+			Attach(agents, sessions)
+			close(attached)
+		},
+		Background: []actors.Service{{Name: "agent sessions", Run: func(ctx context.Context) error {
+			select {
+			case <-attached:
+				return sessions.Run(ctx)
+			case <-ctx.Done():
+				return nil
+			}
+		}}},
+	}, api, nil
+}

@@ -1,0 +1,37 @@
+// The daemon module: the SchedulerLeader and its routes.
+
+package scheduler
+
+import (
+	"github.com/forgeyard/forgeyard/cluster/config"
+	"github.com/forgeyard/forgeyard/fsm"
+	"github.com/forgeyard/forgeyard/roles/events"
+	"github.com/forgeyard/forgeyard/roles/module"
+)
+
+// ModuleConfig is what the module uses besides its host.
+type ModuleConfig struct {
+	Tuning    Config // durations and limits; Store, Logger, Dispatched and Hold are filled in
+	Retention config.Retention
+	Authority Authority
+}
+
+// Module makes the role and connects its wake-ups.
+func Module(host module.Host, cfg ModuleConfig) module.Module {
+	c := cfg.Tuning
+	c.Store, c.Logger = host.Store, host.Logger
+	c.Retention.Runs, c.Retention.Outbox = cfg.Retention.Runs, cfg.Retention.Events
+	c.Dispatched = func() { host.Bus.Notify(events.Orders) }
+	c.Hold = func() string {
+		switch m := host.Coordination.View().Maintenance; m {
+		case fsm.ReadOnly, fsm.NoScheduling, fsm.FullMaintenance:
+			return "the cluster is in maintenance: " + m.String()
+		}
+		return ""
+	}
+	s := New(c)
+	host.Bus.Subscribe(events.Work, s.Wake)
+	host.Bus.Subscribe(events.Cancels, s.Wake)
+	role := s.Spec()
+	return module.Module{Name: "scheduler", Role: &role, Routes: Routes(host.Store, cfg.Authority), Collectors: s.Collectors()}
+}
