@@ -34,8 +34,10 @@ func NewCaller(m Means, name, id string, permissions ...Permission) Caller {
 	return Caller{Means: m, Name: name, ID: id, permissions: slices.Clone(permissions)}
 }
 
-// May reports whether the caller holds a permission. Nobody holds one that is not Known.
-func (c Caller) May(p Permission) bool { return p.Known() && slices.Contains(c.permissions, p) }
+// May reports whether the caller holds a permission. Nobody holds one that is neither Known nor Custom.
+func (c Caller) May(p Permission) bool {
+	return slices.Contains(c.permissions, p) && (p.Known() || p.Custom())
+}
 
 // String names the caller in logs and audit records.
 func (c Caller) String() string {

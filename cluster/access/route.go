@@ -6,6 +6,7 @@ package access
 
 import (
 	"net/http"
+	"regexp"
 	"slices"
 	"strings"
 )
@@ -50,15 +51,24 @@ const (
 	RepoManage   Permission = "repo.manage"
 )
 
-// Permissions lists every permission that a caller can hold.
+// Permissions lists Forgeyard's own permissions.
 func Permissions() []Permission {
 	return []Permission{RunSubmit, RunRead, RunCancel, ClusterRead, ClusterManage, ClusterMaintenance, ClusterRecover,
 		ReleaseRead, ReleaseCreate, ReleasePromote, ReleaseApprove, ReleaseManage, DeployRead, DeployApply, HookCall,
 		BuildRead, BuildStart, BuildCancel, BuildApprove, RepoManage}
 }
 
-// Known reports whether p is one that a caller can hold.
+// Known reports whether p is one of Forgeyard's own.
 func (p Permission) Known() bool { return slices.Contains(Permissions(), p) }
+
+var customPermission = regexp.MustCompile(`^[a-z][a-z0-9_]{0,31}\.[a-z][a-z0-9_]{0,31}$`)
+
+// Custom reports whether p has the form of an embedder's permission: AREA.VERB, in an area that is not Forgeyard's.
+func (p Permission) Custom() bool {
+	area, _, _ := strings.Cut(string(p), ".")
+	inArea := func(own Permission) bool { return strings.HasPrefix(string(own), area+".") }
+	return customPermission.MatchString(string(p)) && !slices.ContainsFunc(Permissions(), inArea)
+}
 
 // PermissionNames is the list of permissions for people.
 func PermissionNames() string {

@@ -180,7 +180,7 @@ func (s *ClusterStatus) shortcomings() []string {
 	}
 	for _, r := range s.RoleRows {
 		if !r.Unregistered && r.Active != Yes {
-			out = append(out, fmt.Sprintf("%s is not known to be active: %s", r.Role, r.Why))
+			out = append(out, fmt.Sprintf("%s is not known to be active: %s", r.Name(), r.Why))
 		}
 	}
 	for _, m := range s.Members {

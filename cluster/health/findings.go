@@ -175,8 +175,8 @@ func (s ClusterStatus) roleFindings() (found []Finding) {
 	for _, r := range s.RoleRows {
 		if !r.Unregistered && r.Active != Yes {
 			found = append(found, Finding{
-				Code: CodeRoleInactive, Severity: SeverityFailure, Subject: r.Role.String(), Summary: r.Role.String() + " is not active",
-				Evidence: r.Why, Fix: "forgeyard cluster why role/" + r.Role.String(),
+				Code: CodeRoleInactive, Severity: SeverityFailure, Subject: r.Role.String(), Summary: r.Name() + " is not active",
+				Evidence: r.Why, Fix: "forgeyard cluster why role/" + r.Name(),
 			})
 		}
 	}

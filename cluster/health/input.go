@@ -34,6 +34,8 @@ type Input struct {
 	Elections   int // that this node has seen in the last five minutes
 	// Found is what a view cannot show, such as jobs that no agent takes. A warning or failure ends HEALTHY.
 	Found []Finding
+	// RoleNames are the names of embedders' roles.
+	RoleNames map[fsm.Role]string
 }
 
 // Facts are what only the leader knows, in a form that travels: ages, not times.

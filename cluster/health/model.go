@@ -3,6 +3,7 @@
 package health
 
 import (
+	"cmp"
 	"time"
 
 	"github.com/forgeyard/forgeyard/fsm"
@@ -163,7 +164,8 @@ const (
 // RoleRow is one role: owned, fenced and active are three facts, not one state.
 type RoleRow struct {
 	Role        fsm.Role          `json:"role"`
-	Owner       fsm.NodeID        `json:"owner"` // zero when vacant
+	RoleName    string            `json:"role_name,omitempty"` // of an embedder's role, if the daemon that answers has its module
+	Owner       fsm.NodeID        `json:"owner"`               // zero when vacant
 	OwnerName   string            `json:"owner_name"`
 	Incarnation fsm.IncarnationID `json:"incarnation"`
 	Epoch       fsm.Epoch         `json:"epoch"`
@@ -176,6 +178,9 @@ type RoleRow struct {
 	// Unregistered: no node that reports can run it, and it was never granted.
 	Unregistered bool `json:"unregistered"`
 }
+
+// Name is the role's name for people.
+func (r RoleRow) Name() string { return cmp.Or(r.RoleName, r.Role.String()) }
 
 // BackoffRow is a node that does not get the role for a while.
 type BackoffRow struct {

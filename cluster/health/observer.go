@@ -42,10 +42,11 @@ type Config struct {
 	// Ask gets the facts of the leader, another node; nil when there is no other node.
 	Ask func(ctx context.Context, leader fsm.NodeID) (Facts, error)
 	// Probe tries to reach a member; nil when there is no other node.
-	Probe    func(ctx context.Context, n fsm.NodeID) error
-	Election time.Duration // election timeout; 0 means DefaultElection
-	Now      func() time.Time
-	Logger   *slog.Logger // hears of a lost quorum; may be nil
+	Probe     func(ctx context.Context, n fsm.NodeID) error
+	Election  time.Duration // election timeout; 0 means DefaultElection
+	Now       func() time.Time
+	Logger    *slog.Logger        // hears of a lost quorum; may be nil
+	RoleNames map[fsm.Role]string // of embedders' roles
 }
 
 // Observer is safe for concurrent use.
@@ -196,6 +197,7 @@ func (o *Observer) Local() Input {
 	v := o.look()
 	in := Input{
 		Self: o.cfg.Coordination.Self(), View: v, Own: o.cfg.Own(), Facts: o.Facts(), Election: o.cfg.Election, Now: o.cfg.Now(),
+		RoleNames: o.cfg.RoleNames,
 	}
 	o.mu.Lock()
 	defer o.mu.Unlock()

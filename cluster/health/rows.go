@@ -120,7 +120,7 @@ func roleRows(in Input) []RoleRow {
 func roleRow(in Input, role fsm.Role) RoleRow {
 	g := in.View.Role(role)
 	row := RoleRow{
-		Role: role, Owner: g.Owner, OwnerName: in.name(g.Owner), Incarnation: g.Incarnation, Epoch: g.Epoch,
+		Role: role, RoleName: in.RoleNames[role], Owner: g.Owner, OwnerName: in.name(g.Owner), Incarnation: g.Incarnation, Epoch: g.Epoch,
 		Owned: fact(!g.Vacant()), Fenced: No, Active: No, Backoff: []BackoffRow{},
 	}
 	if x, ok := in.View.Release(role); ok {

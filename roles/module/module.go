@@ -25,6 +25,7 @@ import (
 type Module struct {
 	Name     string           // lower-case letters, digits and underscores
 	Role     *actors.RoleSpec // runs on the one node that owns the role
+	RoleName string           // what tables and role_name call an embedder's role, such as "Counter"
 	Services []actors.Service // run on every node
 	// Background is work that starts as soon as the module is made and runs until the daemon stops. Unlike a service it
 	// is not restarted: its error ends the daemon.
@@ -33,6 +34,8 @@ type Module struct {
 	PrivateRoutes []access.Route // on the administration socket alone
 	Collectors    []prometheus.Collector
 	Checks        []Check // readiness
+	// Permissions are the module's own, such as "counter.read". Its routes can demand them, and tokens can hold them.
+	Permissions []access.Permission
 	// Migrations are goose files that only expand the schema. The role starts once they are applied. Forgeyard's own
 	// modules leave this nil: theirs are in package migrations and are applied before Raft starts.
 	Migrations fs.FS

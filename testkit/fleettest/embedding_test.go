@@ -9,11 +9,13 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"slices"
 	"testing"
 	"time"
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/forgeyard/forgeyard/cluster/health"
 	"github.com/forgeyard/forgeyard/fsm"
 	"github.com/forgeyard/forgeyard/testkit/fleet"
 )
@@ -68,6 +70,18 @@ func TestEmbeddedRoleFailsOver(t *testing.T) {
 	var counted struct{ Total int64 }
 	require.NoError(t, second.Call(ctx, http.MethodGet, "/v1/counter", nil, &counted))
 	require.GreaterOrEqual(t, counted.Total, int64(2), "both owners have counted")
+
+	var status health.ClusterStatus
+	require.NoError(t, second.Call(ctx, http.MethodGet, "/v1/cluster/status", nil, &status))
+	require.True(t, slices.ContainsFunc(status.RoleRows, func(r health.RoleRow) bool { return r.Role == fsm.FirstCustomRole && r.RoleName == "Counter" }))
+	cli := func(args ...string) string {
+		out, _ := exec.CommandContext(ctx, binary, append(args, "--endpoint", "unix://"+filepath.Join(second.DataDir(), "admin.sock"))...).CombinedOutput() // a degraded fleet is no exit 0
+		return string(out)
+	}
+	require.Regexp(t, `(?m)^Counter +`+second.Name, cli("cluster", "roles"))
+	require.Regexp(t, `"role": *"Role\(128\)",\s*"role_name": *"Counter"`, cli("cluster", "roles", "-o", "json"))
+	require.Contains(t, cli("cluster", "why", "role/counter"), "role/Role(128) is")
+	require.Contains(t, cli("doctor", "-o", "json"), "2 daemons have counted")
 
 	stale := fmt.Sprintf(`SELECT coordination.fence(128::smallint, (SELECT generation FROM coordination.fence WHERE role = 128), %d)`, before)
 	require.ErrorContains(t, f.Query(ctx, stale, nil, nil), "FY001", "the old epoch is fenced")

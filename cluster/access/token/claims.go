@@ -56,18 +56,25 @@ var ErrUnknownSigner = &access.Fault{
 }
 
 // Check reports what is wrong with a request.
-func (r Request) Check() error {
+func (r Request) Check() error { return r.CheckWith(nil) }
+
+// CheckWith is Check for a daemon whose modules have these permissions of their own.
+func (r Request) CheckWith(custom []access.Permission) error {
+	choices := access.PermissionNames()
+	for _, p := range custom {
+		choices += ", " + string(p)
+	}
 	switch {
 	case !validSubject(r.Subject):
 		return access.ErrBadRequest.Because("the subject must have 1 to %d of letters, digits, '.', '_', '-', '@'", MaxSubject)
 	case len(r.Permissions) == 0:
-		return access.ErrBadRequest.Because("a token without a permission opens nothing; choose from %s", access.PermissionNames())
+		return access.ErrBadRequest.Because("a token without a permission opens nothing; choose from %s", choices)
 	case r.TTLSeconds > int64(MaxLifetime/time.Second) || r.TTLSeconds < int64(MinLifetime/time.Second): // as a duration it may overflow
 		return access.ErrBadRequest.Because("the lifetime must be between %s and %s", MinLifetime, MaxLifetime)
 	}
 	for i, p := range r.Permissions {
-		if !p.Known() {
-			return access.ErrBadRequest.Because("unknown permission %q; choose from %s", p, access.PermissionNames())
+		if !p.Known() && !slices.Contains(custom, p) {
+			return access.ErrBadRequest.Because("unknown permission %q; choose from %s", p, choices)
 		}
 		if slices.Contains(r.Permissions[:i], p) {
 			return access.ErrBadRequest.Because("permission %s is listed twice", p)

@@ -25,6 +25,7 @@ type Granter struct {
 	Keys    *Keys // nil when api.tokens.keys is not configured
 	Audit   cluster.Audit
 	Now     func() time.Time
+	Custom  []access.Permission // of the daemon's modules
 }
 
 // Routes is POST /v1/tokens/grants. It belongs on the administration socket alone.
@@ -52,7 +53,7 @@ func (g Granter) serve(w http.ResponseWriter, r *http.Request) {
 // There is no token without its record: while PostgreSQL is down the socket
 // itself is the way to administer the fleet.
 func (g Granter) Grant(ctx context.Context, in Request) (Grant, error) {
-	if err := in.Check(); err != nil {
+	if err := in.CheckWith(g.Custom); err != nil {
 		return Grant{}, err
 	}
 	if g.Keys == nil {

@@ -286,6 +286,19 @@ func (l *ledger) Record(_ context.Context, r cluster.AuditRecord) error {
 	return l.err
 }
 
+func TestGrantOfCustomPermissions(t *testing.T) {
+	r := newRig(t)
+	g := Granter{Cluster: r.cluster, Epoch: func() fsm.Epoch { return 7 }, Keys: r.keys, Audit: &ledger{}, Now: r.now, Custom: []access.Permission{"counter.read"}}
+	in := Request{KeyID: r.signer.KeyID(), Subject: "ci", Permissions: g.Custom, TTLSeconds: 3600}
+	granted, err := g.Grant(t.Context(), in)
+	require.NoError(t, err)
+	require.Equal(t, g.Custom, granted.Claims.Permissions)
+	in.Permissions = []access.Permission{"counter.raed"}
+	_, err = g.Grant(t.Context(), in)
+	require.ErrorContains(t, err, `unknown permission "counter.raed"`)
+	require.ErrorContains(t, err, ", counter.read")
+}
+
 func TestGrant(t *testing.T) {
 	r := newRig(t)
 	audit := &ledger{}

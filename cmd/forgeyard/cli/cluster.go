@@ -335,7 +335,7 @@ func offer(rows []health.RoleRow) (offered []health.RoleRow, others []string) {
 		if !r.Unregistered {
 			offered = append(offered, r)
 		} else {
-			others = append(others, r.Role.String())
+			others = append(others, r.Name())
 		}
 	}
 	return offered, others
@@ -348,7 +348,7 @@ func (p *painter) roles(rows []health.RoleRow) {
 	}
 	var out [][]cell
 	for _, r := range rows {
-		row := cells(r.Role.String(), r.OwnerName, fmt.Sprint(uint64(r.Epoch)))
+		row := cells(r.Name(), r.OwnerName, fmt.Sprint(uint64(r.Epoch)))
 		row = append(row, p.fact(r.Owned), p.fence(r.Fenced), p.fact(r.Active))
 		row = append(row, cells(r.Why, releaseText(r.LastRelease), backoffText(r.Backoff), incarnation(r.Incarnation))...)
 		out = append(out, row)
@@ -358,7 +358,7 @@ func (p *painter) roles(rows []health.RoleRow) {
 	}
 	for _, r := range rows { // a narrow terminal must not hide why a role does nothing
 		if r.Active != health.Yes && r.Why != "" {
-			p.hanging(2, "%s: %s", r.Role.String(), r.Why)
+			p.hanging(2, "%s: %s", r.Name(), r.Why)
 		}
 	}
 }

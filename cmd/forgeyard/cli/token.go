@@ -151,7 +151,9 @@ func (a *app) tokenRequest(f issueFlags) (s token.Signer, req token.Request, err
 		req.Permissions = append(req.Permissions, access.Permission(strings.TrimSpace(p)))
 	}
 	var fault *access.Fault
-	if err := req.Check(); errors.As(err, &fault) {
+	// Only the daemon knows which permissions its modules have.
+	custom := slices.DeleteFunc(slices.Clone(req.Permissions), func(p access.Permission) bool { return !p.Custom() })
+	if err := req.CheckWith(custom); errors.As(err, &fault) {
 		return s, req, usagef("see: forgeyard token issue --help", "%s", fault.Message)
 	}
 	return s, req, nil

@@ -34,7 +34,7 @@ func (d *Daemon) serveAPI(context.Context) (err error) {
 	d.api, err = server.New(server.Config{
 		Listen: d.out.API, Admin: d.out.Admin, Access: callers, Routes: shared, Private: private,
 		Ready: d.checks, Version: d.out.Version, Collectors: d.collectors(), MaxBody: int64(d.cfg.Cluster.Limits.Body), Logger: d.log, Now: d.out.Now,
-		Maintenance: func() fsm.Maintenance { return d.backend.View().Maintenance }, Audit: d.audit,
+		Maintenance: func() fsm.Maintenance { return d.backend.View().Maintenance }, Audit: d.audit, Custom: d.customPermissions(),
 	})
 	if err != nil {
 		return err
@@ -65,7 +65,7 @@ func (d *Daemon) routes() (shared, private []access.Route) {
 	}
 	tokens := token.Granter{
 		Cluster: d.self.Cluster, Node: d.self.Node, Epoch: func() fsm.Epoch { return d.backend.View().Epoch },
-		Keys: d.tokenKeys, Audit: d.audit, Now: d.out.Now,
+		Keys: d.tokenKeys, Custom: d.customPermissions(), Audit: d.audit, Now: d.out.Now,
 	}
 	private = fromModules(d, func(m Module) []access.Route { return m.PrivateRoutes })
 	return shared, slices.Concat(private, tokens.Routes(), d.crashRoutes())

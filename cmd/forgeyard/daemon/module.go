@@ -6,12 +6,16 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"regexp"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/forgeyard/forgeyard/cluster"
+	"github.com/forgeyard/forgeyard/cluster/access"
 	"github.com/forgeyard/forgeyard/cluster/exclusive"
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/server"
+	"github.com/forgeyard/forgeyard/fsm"
 	"github.com/forgeyard/forgeyard/migrations"
 	"github.com/forgeyard/forgeyard/roles/module"
 )
@@ -44,10 +48,32 @@ func (d *Daemon) makeModules(ctx context.Context) error {
 	return nil
 }
 
-// checkModule refuses an embedder's module that cannot be told from those before it.
+var roleName = regexp.MustCompile(`^[A-Za-z][A-Za-z0-9]{0,31}$`)
+
+// checkModule refuses an embedder's module whose names are malformed or taken.
 func (d *Daemon) checkModule(m Module) error {
 	if m.Name == "" || slices.ContainsFunc(d.modules, func(other Module) bool { return other.Name == m.Name }) {
 		return fmt.Errorf("module %q needs a name of its own", m.Name)
+	}
+	for _, p := range m.Permissions {
+		if !p.Custom() {
+			return fmt.Errorf("module %s: the permission %q must be AREA.VERB in lower case, in an area that Forgeyard does not use", m.Name, p)
+		}
+	}
+	if m.RoleName == "" {
+		return nil
+	}
+	if m.Role == nil || !m.Role.Role.Custom() || !roleName.MatchString(m.RoleName) {
+		return fmt.Errorf("module %s: the role name %q needs a role from %d up, and must match %s", m.Name, m.RoleName, fsm.FirstCustomRole, roleName)
+	}
+	names := d.roleNames()
+	for r := range fsm.FirstCustomRole {
+		names[r] = r.String()
+	}
+	for _, name := range names {
+		if strings.EqualFold(name, m.RoleName) {
+			return fmt.Errorf("module %s: another role is named %s", m.Name, name)
+		}
 	}
 	return nil
 }
@@ -127,4 +153,20 @@ func fromModules[T any](d *Daemon, list func(Module) []T) []T {
 		all = append(all, list(m)...)
 	}
 	return all
+}
+
+// roleNames are the names that embedders gave their roles.
+func (d *Daemon) roleNames() map[fsm.Role]string {
+	names := map[fsm.Role]string{}
+	for _, m := range d.modules {
+		if m.RoleName != "" {
+			names[m.Role.Role] = m.RoleName
+		}
+	}
+	return names
+}
+
+// customPermissions are those that modules have added.
+func (d *Daemon) customPermissions() []access.Permission {
+	return fromModules(d, func(m Module) []access.Permission { return m.Permissions })
 }

@@ -27,7 +27,10 @@ const (
 // observe starts to watch leader and members.
 func (d *Daemon) observe(report func() cluster.HealthReport) {
 	_, election, _ := d.cfg.Cluster.Timers.Scaled()
-	cfg := health.Config{Coordination: d.backend, Own: report, Backoff: d.planner.Delays, Election: election, Now: d.out.Now, Logger: d.log}
+	cfg := health.Config{
+		Coordination: d.backend, Own: report, Backoff: d.planner.Delays, Election: election, Now: d.out.Now, Logger: d.log,
+		RoleNames: d.roleNames(),
+	}
 	if d.endpoint != nil {
 		cfg.Ask, cfg.Probe = d.askFacts, d.echo
 	}

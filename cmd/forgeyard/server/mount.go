@@ -52,7 +52,7 @@ func (s *Server) mountable(r access.Route) error {
 	switch {
 	case r.Method == "" || r.Handler == nil:
 		return errors.New("a route has a method and a handler")
-	case r.Permission.Known():
+	case r.Permission.Known(), slices.Contains(s.cfg.Custom, r.Permission):
 		return nil
 	case r.Permission != access.Public:
 		return fmt.Errorf("unknown permission %q", r.Permission)
@@ -107,9 +107,18 @@ func (s *Server) callerOf(r *http.Request, route access.Route, web bool) (access
 		}
 	}
 	if !web {
-		return access.NewCaller(access.BySocket, "", "", access.Permissions()...), nil // whoever could open it
+		return access.NewCaller(access.BySocket, "", "", s.permissions()...), nil // whoever could open it
 	}
-	return s.cfg.Access.identify(r, s.cfg.Now())
+	c, err := s.cfg.Access.identify(r, s.cfg.Now())
+	if err == nil && (c.Means == access.ByLoopback || c.Means == access.ByCertificate) {
+		c = access.NewCaller(c.Means, c.Name, c.ID, s.permissions()...)
+	}
+	return c, err
+}
+
+// permissions are those of an administrator: Forgeyard's and the modules'.
+func (s *Server) permissions() []access.Permission {
+	return append(access.Permissions(), s.cfg.Custom...)
 }
 
 // deny answers a refusal. The log line has the reason, never a credential.

@@ -50,6 +50,7 @@ type Config struct {
 	Admin      net.Listener // the administration socket, see ListenAdmin
 	Access     Access       // how callers on Listen prove who they are
 	Routes     []access.Route
+	Custom     []access.Permission    // further permissions that routes may name
 	Private    []access.Route         // further routes, on the administration socket alone
 	Ready      *Checks                // what /readyz asks; nil is always ready
 	Collectors []prometheus.Collector // further figures for /metrics, each given CollectTimeout

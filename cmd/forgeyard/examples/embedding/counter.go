@@ -1,4 +1,4 @@
-// The module: a table, a role that writes it under its fence, and a route that reads it on any daemon.
+// The module: a table, a role that writes it under its fence, a route that reads it on any daemon, and a finding.
 
 package main
 
@@ -14,27 +14,37 @@ import (
 	"github.com/forgeyard/forgeyard/actors"
 	"github.com/forgeyard/forgeyard/cluster"
 	"github.com/forgeyard/forgeyard/cluster/access"
+	"github.com/forgeyard/forgeyard/cluster/health"
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/daemon"
 	"github.com/forgeyard/forgeyard/fsm"
+	"github.com/forgeyard/forgeyard/roles/events"
+	"github.com/forgeyard/forgeyard/roles/module"
 )
 
 //go:embed *.sql
 var schema embed.FS
 
+// counterRead is the module's own permission: forgeyard token issue --permission counter.read.
+const counterRead access.Permission = "counter.read"
+
 type counter struct{ daemon.Host }
 
 func counterModule(h daemon.Host) (daemon.Module, error) {
-	c := counter{h}
+	c, wake := counter{h}, module.NewWake()
+	h.Bus.Subscribe(events.Work, wake.Notify) // also count as soon as there is work for the scheduler
 	return daemon.Module{
 		Name:       "counter",
 		Migrations: schema,
+		RoleName:   "Counter",
 		Role: &actors.RoleSpec{
 			Role:      fsm.FirstCustomRole,
 			Raise:     h.Store.RaiseFence,
 			Reconcile: c.reconcile,
-			Loops:     []actors.Loop{{Name: "count", Run: c.count}},
+			Loops:     []actors.Loop{h.Loop("count", wake, c.count)},
 		},
-		Routes: []access.Route{{Method: http.MethodGet, Pattern: "/v1/counter", Permission: access.ClusterRead, Handler: http.HandlerFunc(c.serve)}},
+		Findings:    c.findings,
+		Permissions: []access.Permission{counterRead},
+		Routes:      []access.Route{{Method: http.MethodGet, Pattern: "/v1/counter", Permission: counterRead, Handler: http.HandlerFunc(c.serve)}},
 	}, nil
 }
 
@@ -49,23 +59,20 @@ func (c counter) reconcile(ctx context.Context, g cluster.RoleGuard) (string, er
 	return fmt.Sprintf("continuing from %d", total), err
 }
 
-// count runs on the role's owner until its guard is revoked, which cancels ctx.
-func (c counter) count(ctx context.Context, g cluster.RoleGuard) error {
-	tick := time.NewTicker(200 * time.Millisecond)
-	defer tick.Stop()
-	for {
-		err := c.Store.Fenced(ctx, g, func(b *pgx.Batch) {
-			b.Queue(`INSERT INTO counter.ticks AS t (node) VALUES ($1) ON CONFLICT (epoch) DO UPDATE SET count = t.count + 1`, g.Owner().String())
-		})
-		if err != nil {
-			return err
-		}
-		select {
-		case <-ctx.Done():
-			return nil
-		case <-tick.C:
-		}
+// count is one step on the role's owner. It returns when the next one is due.
+func (c counter) count(ctx context.Context, g cluster.RoleGuard) (time.Duration, error) {
+	return 200 * time.Millisecond, c.Store.Fenced(ctx, g, func(b *pgx.Batch) {
+		b.Queue(`INSERT INTO counter.ticks AS t (node) VALUES ($1) ON CONFLICT (epoch) DO UPDATE SET count = t.count + 1`, g.Owner().String())
+	})
+}
+
+// findings is what forgeyard doctor shows for this module.
+func (c counter) findings(ctx context.Context) []health.Finding {
+	var owners int
+	if err := c.Store.QueryRow(ctx, `SELECT count(DISTINCT node) FROM counter.ticks`).Scan(&owners); err != nil || owners < 2 {
+		return nil // doctor reports a database that is away by itself
 	}
+	return []health.Finding{{Code: "COUNTER-001", Severity: health.SeverityNote, Summary: fmt.Sprintf("%d daemons have counted", owners)}}
 }
 
 func (c counter) serve(w http.ResponseWriter, r *http.Request) {

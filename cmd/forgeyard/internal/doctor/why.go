@@ -44,11 +44,12 @@ func FindRole(s health.ClusterStatus, ref string) (health.RoleRow, error) {
 	var names []string
 	var found []health.RoleRow
 	for _, r := range s.RoleRows {
-		name := r.Role.String()
-		if strings.EqualFold(name, want) {
+		name := r.Name()
+		if strings.EqualFold(name, want) || strings.EqualFold(r.Role.String(), want) {
 			return r, nil
 		}
-		if names = append(names, name); want != "" && strings.HasPrefix(strings.ToLower(name), want) {
+		begins := func(s string) bool { return want != "" && strings.HasPrefix(strings.ToLower(s), want) }
+		if names = append(names, name); begins(name) || begins(r.Role.String()) {
 			found = append(found, r)
 		}
 	}

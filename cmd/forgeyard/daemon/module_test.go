@@ -1,0 +1,43 @@
+// What the daemon refuses of an embedder's module.
+
+package daemon
+
+import (
+	"context"
+	"errors"
+	"log/slog"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/forgeyard/forgeyard/actors"
+	"github.com/forgeyard/forgeyard/cluster/access"
+	"github.com/forgeyard/forgeyard/cluster/config"
+	"github.com/forgeyard/forgeyard/fsm"
+)
+
+func TestModulesWithBadNamesAreRefused(t *testing.T) {
+	role := func(r fsm.Role) *actors.RoleSpec { return &actors.RoleSpec{Role: r} }
+	d := &Daemon{modules: []Module{{Name: "first", Role: role(128), RoleName: "First"}}}
+	require.NoError(t, d.checkModule(Module{Name: "m", Role: role(129), RoleName: "Second", Permissions: []access.Permission{"m.read"}}))
+	for want, m := range map[string]Module{
+		"needs a name of its own":               {Name: "first"},
+		`"run.everything" must be AREA.VERB`:    {Name: "m", Permissions: []access.Permission{"run.everything"}},
+		`"root" must be AREA.VERB`:              {Name: "m", Permissions: []access.Permission{"root"}},
+		`"Lonely" needs a role`:                 {Name: "m", RoleName: "Lonely"},
+		`"two words" needs a role`:              {Name: "m", Role: role(129), RoleName: "two words"},
+		"another role is named First":           {Name: "m", Role: role(129), RoleName: "first"},
+		"another role is named SchedulerLeader": {Name: "m", Role: role(129), RoleName: "SchedulerLeader"},
+	} {
+		require.ErrorContains(t, d.checkModule(m), want)
+	}
+}
+
+func TestFailedBackgroundWorkEndsTheDaemon(t *testing.T) {
+	d := New(config.Config{}, Start{}, Outside{Logger: slog.New(slog.DiscardHandler), Now: time.Now})
+	broken := errors.New("broken")
+	d.add(Module{Name: "m", Background: []actors.Service{{Name: "work", Run: func(context.Context) error { return broken }}}})
+	require.ErrorIs(t, <-d.Failed(), broken)
+	require.NoError(t, d.Stop(t.Context()))
+}
