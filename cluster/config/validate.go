@@ -266,7 +266,7 @@ func (c *checker) bytes() {
 		u, err := url.Parse(cas)
 		switch {
 		case err != nil || u.Scheme != "file" && u.Scheme != "s3":
-			c.invalid("cas.url", "write file:///directory or s3://bucket/prefix?endpoint=host:port", "%q is no URL of a content store", cas)
+			c.invalid("cas.url", "write file:///directory or s3://bucket/prefix?endpoint=host:port", "%q is no URL of an artifact store", cas)
 		case u.User != nil:
 			c.invalid("cas.url", "credentials come from AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY", "holds credentials")
 		case u.Scheme == "file" && (u.Host != "" || !filepath.IsAbs(u.Path)):

@@ -29,7 +29,7 @@ const (
 	PointerNotFenced Name = "pointer-not-fenced" // a successor reads a channel's pointer without raising its epoch
 	ContractUngated  Name = "contract-ungated"   // a requested contract step runs although something holds it back
 
-	GenerationReused Name = "generation-reused" // a recovery overlooks the generation that the content store names
+	GenerationReused Name = "generation-reused" // a recovery overlooks the generation that the artifact store names
 
 	BuildSubmittedTwice Name = "build-submitted-twice" // a successor submits a build's run anew instead of finding it by its key
 )

@@ -65,7 +65,7 @@ type Config struct {
 	DataDir     string
 
 	Store        *store.Store
-	Blobs        artifact.Kept // nil without a content store
+	Blobs        artifact.Kept // nil without an artifact store
 	Coordination cluster.Backend
 	Scopes       *exclusive.Operations
 	Endpoint     *transport.Endpoint // nil in standalone mode

@@ -1,4 +1,4 @@
-// What clients of the API need: its documents, and building and reading an artifact.
+// What clients of the API need: its documents, and building and reading a bundle.
 
 package deploy
 
@@ -57,23 +57,23 @@ const (
 // Method names a call from the coordinator to a participant.
 type Method = participant.Method
 
-// MaxArtifact is the largest artifact, in bytes.
+// MaxArtifact is the largest bundle, in bytes.
 const MaxArtifact = bundle.MaxArtifact
 
 // BuildOptions say what Build builds.
 type BuildOptions = build.Options
 
-// Artifact is a parsed artifact whose modules match its manifest.
+// Artifact is a parsed bundle whose modules match its manifest.
 type Artifact = bundle.Artifact
 
-// Build compiles the modules that a directory's modules.ron lists, runs their test vectors, and returns the artifact.
+// Build compiles the modules that a directory's modules.ron lists, runs their test vectors, and returns the bundle.
 func Build(ctx context.Context, o BuildOptions) ([]byte, *Artifact, error) { return build.Run(ctx, o) }
 
-// ReadArtifact parses an artifact and checks it against its manifest. Its error is FY-DEPLOY-001.
+// ReadArtifact parses a bundle and checks it against its manifest. Its error is FY-DEPLOY-001.
 func ReadArtifact(data []byte) (*Artifact, error) {
 	a, err := bundle.Read(data)
 	if err != nil {
-		return nil, api.ErrArtifact.Because("the artifact is invalid: %v", err)
+		return nil, api.ErrArtifact.Because("the bundle is invalid: %v", err)
 	}
 	return a, nil
 }

@@ -1,4 +1,4 @@
-// The rolling lane as clients and the daemon see it: image artifacts, and what a node reports of its image.
+// The rolling lane as clients and the daemon see it: image bundles, and what a node reports of its image.
 
 package deploy
 
@@ -23,7 +23,7 @@ type (
 // StepDone is the action of the last step of a node.
 const StepDone = record.Done
 
-// BuildImage writes the artifact file of the daemon binary at path. sourceSHA may be empty.
+// BuildImage writes the bundle file of the daemon binary at path. sourceSHA may be empty.
 func BuildImage(out io.Writer, path, sourceSHA string) (*Artifact, error) {
 	return build.Image(out, path, sourceSHA)
 }
@@ -32,12 +32,12 @@ func BuildImage(out io.Writer, path, sourceSHA string) (*Artifact, error) {
 // Both are nil for any other file. Its error is FY-DEPLOY-001.
 func ReadImage(file io.ReaderAt) (artifact []byte, image *io.SectionReader, err error) {
 	if artifact, image, err = bundle.ReadImageFile(file); err != nil {
-		return nil, nil, api.ErrArtifact.Because("the artifact is invalid: %v", err).Hinted("build it again: forgeyard deploy build --image FILE")
+		return nil, nil, api.ErrArtifact.Because("the bundle is invalid: %v", err).Hinted("build it again: forgeyard deploy build --image FILE")
 	}
 	return artifact, image, nil
 }
 
-// StoredImage returns the artifact of an image that the fleet has already, such as a release's file.
+// StoredImage returns the bundle of an image that the fleet has already, such as a release's file.
 func StoredImage(digest, origin string) ([]byte, error) {
 	image := bundle.Digest(digest)
 	return bundle.ForImage(image, origin, image.Hex(), "prebuilt")

@@ -251,8 +251,8 @@ func TestProcessesBootSuite(t *testing.T) {
 		require.NoError(t, os.RemoveAll(cache))
 		require.NoError(t, os.Rename(kept, kept+".away"))
 	})
-	refuses("fetch artifact")
-	f.api(owner).runs("3") // a converged node needs no content store
+	refuses("fetch bundle")
+	f.api(owner).runs("3") // a converged node needs no artifact store
 	require.NoError(t, os.RemoveAll(kept))
 	require.NoError(t, os.Rename(kept+".away", kept))
 	f.api(n).runs("3")
@@ -280,5 +280,5 @@ func TestProcessesBootSuite(t *testing.T) {
 	_, err = sql.Exec(t.Context(), `INSERT INTO forge.deploy_targets (id, revision, manifest_sha256, repository, source_sha, build_id, modules, forced, requested_by)
 		VALUES (repeat('0', 26), '', '', '', '', '', '{hook.version}', true, 'test')`)
 	require.NoError(t, err)
-	refuses("names modules but no artifact")
+	refuses("names modules but no bundle")
 }

@@ -162,7 +162,7 @@ func (s *Store) Recover(ctx context.Context, expected, to fsm.Generation) error 
 	})
 }
 
-// AllowStoreClaim lets the daemons of a generation write this database's name into the content store; 0 lets none.
+// AllowStoreClaim lets the daemons of a generation write this database's name into the artifact store; 0 lets none.
 // Like Recover it works on a database that the store refuses.
 func (s *Store) AllowStoreClaim(ctx context.Context, generation fsm.Generation) error {
 	return s.unchecked(ctx, s.furthest(ctx), func(c *pgx.Conn) error {

@@ -1,3 +1,3 @@
-// Package recoverytest destroys voters, data directories, the database and the content store of real fleets, and
+// Package recoverytest destroys voters, data directories, the database and the artifact store of real fleets, and
 // recovers them with the commands of docs/recovery.md.
 package recoverytest

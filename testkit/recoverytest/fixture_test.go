@@ -193,11 +193,11 @@ func (s *site) connect() *pgx.Conn {
 	return c
 }
 
-// business is a checksum of each business table, and of the content store. A recovery adds one event to the outbox.
+// business is a checksum of each business table, and of the artifact store. A recovery adds one event to the outbox.
 func (s *site) business() map[string]string {
 	var tables []string
 	require.NoError(s.t, s.Query(s.ctx(), "SELECT array_agg(tablename::text) FROM pg_tables WHERE schemaname = 'forge' AND tablename <> 'outbox'", nil, &tables))
-	sums, c := map[string]string{"content store": s.checksum(filepath.Join(s.Dir(), "cas"))}, s.connect()
+	sums, c := map[string]string{"artifact store": s.checksum(filepath.Join(s.Dir(), "cas"))}, s.connect()
 	for _, table := range tables {
 		var sum string
 		require.NoError(s.t, c.QueryRow(s.ctx(), "SELECT coalesce(md5(string_agg(t::text, '' ORDER BY t::text)), '') FROM forge."+table+" t").Scan(&sum))

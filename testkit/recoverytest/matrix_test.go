@@ -1,4 +1,4 @@
-// Raft, PostgreSQL and the content store are lost in turn, under all three coordinators.
+// Raft, PostgreSQL and the artifact store are lost in turn, under all three coordinators.
 
 package recoverytest
 

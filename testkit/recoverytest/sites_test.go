@@ -130,7 +130,7 @@ func TestOneNodeInTrouble(t *testing.T) {
 
 	t.Log("the store is lost for good")
 	require.NoError(t, os.RemoveAll(cas))
-	require.Contains(t, s.follow("Replace or take over the content store"), "Is it mounted?")
+	require.Contains(t, s.follow("Replace or take over the artifact store"), "Is it mounted?")
 	healthy()
 	s.works("0")
 }

@@ -1,4 +1,4 @@
-// forgeyard cluster recover store, and what all recoveries say of the content store.
+// forgeyard cluster recover store, and what all recoveries say of the artifact store.
 
 package cli
 
@@ -12,7 +12,7 @@ import (
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/storesite"
 )
 
-const takeStoreUsage = "take the content store although another site may use it; that site's blobs are then deleted as garbage"
+const takeStoreUsage = "take the artifact store although another site may use it; that site's blobs are then deleted as garbage"
 
 func registerChoices(c *cobra.Command, choices *storesite.Choices) {
 	c.Flags().Uint64Var((*uint64)(&choices.Generation), "generation", 0, "the new generation's `number` (default: above those in the database, the store and the publishers)")
@@ -23,8 +23,8 @@ func (a *app) recoverStoreCommand() *cobra.Command {
 	var req storesite.Request
 	var dryRun bool
 	c := &cobra.Command{
-		Use: "store", Short: "Make the content store this site's, or begin an empty one", Args: noArguments, PreRun: a.stepUp,
-		Long: "Write this site's database and generation into the content store, which lets it collect garbage there.\n" +
+		Use: "store", Short: "Make the artifact store this site's, or begin an empty one", Args: noArguments, PreRun: a.stepUp,
+		Long: "Write this site's database and generation into the artifact store, which lets it collect garbage there.\n" +
 			"A place without a marker becomes a new, empty store: first make sure that the real one is not just unmounted.\n" +
 			"This needs the administration socket or an admin certificate, and the cluster's id typed. Running jobs go on.",
 		Example: "  forgeyard cluster recover store --dry-run\n  forgeyard cluster recover store --confirm 01JDVW5Z3M8Q4T6XKB2N7R9CFH",
@@ -65,11 +65,11 @@ func storeRecoveryResult(plan storesite.Plan) result {
 	return result{doc: plan, names: []string{"cluster/" + plan.ClusterID.String()}, draw: func(p *painter) {
 		switch {
 		case plan.Done:
-			p.line("%s: the content store is this site's", p.good("recovered"))
+			p.line("%s: the artifact store is this site's", p.good("recovered"))
 		case plan.Needed:
-			p.line("%s: the content store becomes this site's", p.warn("plan"))
+			p.line("%s: the artifact store becomes this site's", p.warn("plan"))
 		default:
-			p.line("%s", p.good("the content store is this site's already"))
+			p.line("%s", p.good("the artifact store is this site's already"))
 		}
 		p.planRow("cluster", plan.ClusterID.String())
 		p.planRow("this site", plan.Site.String())

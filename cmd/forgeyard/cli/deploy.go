@@ -1,4 +1,4 @@
-// forgeyard deploy: the command group, and the commands that work on an artifact file.
+// forgeyard deploy: the command group, and the commands that work on a bundle file.
 
 package cli
 
@@ -29,7 +29,7 @@ const deploymentsPath = "/v1/deployments"
 // liveLookup bounds how long a build waits for the live manifest: a build needs no fleet.
 const liveLookup = 2 * time.Second
 
-var errBuild = &access.Fault{Code: "FY-DEPLOY-012", Message: "the modules cannot be built", Hint: "no artifact was written; see: forgeyard deploy build --help"}
+var errBuild = &access.Fault{Code: "FY-DEPLOY-012", Message: "the modules cannot be built", Hint: "no bundle was written; see: forgeyard deploy build --help"}
 
 func (a *app) deployCommand() *cobra.Command {
 	c := group(&cobra.Command{
@@ -57,8 +57,8 @@ func (a *app) deployBuildCommand() *cobra.Command {
 	var offline bool
 	options := deploy.BuildOptions{}
 	c := &cobra.Command{
-		Use: "build DIR | build --image FILE", Short: "Write the artifact of modules, or of a daemon binary", Args: args(0, 1, "DIR"),
-		Long: "Compile the modules that DIR/modules.ron lists, run their test vectors, classify the result against what is live, and write one artifact. " +
+		Use: "build DIR | build --image FILE", Short: "Write the bundle of modules, or of a daemon binary", Args: args(0, 1, "DIR"),
+		Long: "Compile the modules that DIR/modules.ron lists, run their test vectors, classify the result against what is live, and write one bundle. " +
 			"The same source and toolchain give the same bytes. A module's source is a Go main package or a compiled .wasm file.",
 		Example: `  # DIR/modules.ron:
   #   (repository: "example.com/ci", modules: [
@@ -68,7 +68,7 @@ func (a *app) deployBuildCommand() *cobra.Command {
   forgeyard deploy build --image bin/forgeyard --out image.tar`,
 		RunE: func(c *cobra.Command, given []string) error {
 			if (len(given) == 0) == (image == "") {
-				return usagef("modules and daemon images are separate artifacts", "name one DIR or one --image FILE")
+				return usagef("modules and daemon images are separate bundles", "name one DIR or one --image FILE")
 			}
 			if image != "" {
 				return a.buildImage(image, cmp.Or(out, "image.tar"), options.SourceSHA)
@@ -147,7 +147,7 @@ func sendArtifact[Answer any](ctx context.Context, a *app, data []byte, path, ke
 func (a *app) deployPlanCommand() *cobra.Command {
 	var release string
 	c := &cobra.Command{
-		Use: "plan ARTIFACT", Short: "Show what an artifact would change, and what blocks it", Args: args(0, 1, "ARTIFACT"),
+		Use: "plan BUNDLE", Short: "Show what a bundle would change, and what blocks it", Args: args(0, 1, "BUNDLE"),
 		Long: "Check every precondition of a deployment and change nothing. The exit code is 5 when one fails.",
 		RunE: func(c *cobra.Command, given []string) error {
 			data, err := a.loadArtifact(c.Context(), given, release, false)
@@ -193,8 +193,8 @@ func (a *app) deployApplyCommand() *cobra.Command {
 	var key, release string
 	var detach bool
 	c := &cobra.Command{
-		Use: "apply ARTIFACT", Short: "Make an artifact live on every daemon", Args: args(0, 1, "ARTIFACT"),
-		Long: "Upload an artifact, follow its deployment, and print the receipt. The exit code is 0 when it went live, 5 when it was refused " +
+		Use: "apply BUNDLE", Short: "Make a bundle live on every daemon", Args: args(0, 1, "BUNDLE"),
+		Long: "Upload a bundle, follow its deployment, and print the receipt. The exit code is 0 when it went live, 5 when it was refused " +
 			"before any change, and 1 when it was rolled back. Ctrl-C stops following; the deployment goes on.",
 		RunE: func(c *cobra.Command, given []string) error {
 			data, err := a.loadArtifact(c.Context(), given, release, true)

@@ -1,4 +1,4 @@
-// The rolling lane in forgeyard deploy: image artifacts, pause and resume, progress and receipts.
+// The rolling lane in forgeyard deploy: image bundles, pause and resume, progress and receipts.
 
 package cli
 
@@ -43,10 +43,10 @@ func releaseFlag(c *cobra.Command, release *string) {
 	c.Flags().StringVar(release, "release", "", "take a release's file as the daemon image: PROJECT/VERSION[/FILE]")
 }
 
-// loadArtifact returns the artifact of a file or of a release. With upload, a file's image is stored first.
+// loadArtifact returns the bundle of a file or of a release. With upload, a file's image is stored first.
 func (a *app) loadArtifact(ctx context.Context, files []string, release string, upload bool) ([]byte, error) {
 	if (len(files) == 0) == (release == "") {
-		return nil, usagef("give the file that forgeyard deploy build wrote, or --release PROJECT/VERSION", "name one ARTIFACT or one release")
+		return nil, usagef("give the file that forgeyard deploy build wrote, or --release PROJECT/VERSION", "name one BUNDLE or one release")
 	}
 	if release != "" {
 		return a.releasedImage(ctx, release)

@@ -129,7 +129,7 @@ func (a *app) deployListCommand() *cobra.Command {
 
 func drawDeployments(p *painter, d deploy.ListDocument) {
 	if len(d.Targets) == 0 {
-		p.line("no deployments; start one with: forgeyard deploy apply ARTIFACT")
+		p.line("no deployments; start one with: forgeyard deploy apply BUNDLE")
 		return
 	}
 	var rows [][]cell
@@ -175,7 +175,7 @@ func (a *app) deployReceiptCommand() *cobra.Command {
 					return err
 				}
 				if len(newest.Targets) == 0 {
-					return access.ErrNotFound.Because("nothing was deployed yet").Hinted("start with: forgeyard deploy apply ARTIFACT")
+					return access.ErrNotFound.Because("nothing was deployed yet").Hinted("start with: forgeyard deploy apply BUNDLE")
 				}
 				given = []string{newest.Targets[0].ID}
 			}

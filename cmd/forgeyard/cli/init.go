@@ -88,7 +88,7 @@ func (a *app) initCommand() *cobra.Command {
 	flags.StringSliceVar(&f.Hosts, "host", nil, "`address` or name of a daemon's machine, without a port; repeat it or use commas")
 	flags.StringSliceVar(&f.Agents, "agent", nil, "`address` or name of an agent's machine")
 	databaseFlags(flags, &f.Database)
-	flags.StringVar(&f.CAS, "cas", "", "`URL` of the content store that all daemons share: s3://bucket/dir or file:///directory")
+	flags.StringVar(&f.CAS, "cas", "", "`URL` of the artifact store that all daemons share: s3://bucket/dir or file:///directory")
 	flags.StringVar(&f.Dir, "out", "fleet", "`directory` to write")
 	flags.StringVar(&f.Name, "name", "forgeyard", "name of the cluster")
 	flags.StringVar(&f.Binary, "binary", "", "`file` with the hosts' Linux binary (default: this one)")

@@ -24,7 +24,7 @@ import (
 	"github.com/forgeyard/forgeyard/roles/runner"
 )
 
-// Fetched is an artifact that was downloaded, and where it went.
+// Fetched is an output that was downloaded, and where it went.
 type Fetched struct {
 	runner.Artifact
 	To string `json:"to"`
@@ -47,7 +47,7 @@ func (a *app) artifactsCommand() *cobra.Command {
 	var out, file string
 	c := &cobra.Command{
 		Use: "artifacts RUN [JOB [NAME]]", Short: "List or fetch what the jobs of a run left behind", Args: args(1, 3, "RUN [JOB [NAME]]"),
-		Long: "List what the jobs of a run left behind. With --out they are fetched, verified and unpacked: one artifact into the\n" +
+		Long: "List what the jobs of a run left behind. With --out they are fetched, verified and unpacked: one output into the\n" +
 			"directory, those of a job into DIR/NAME, those of a run into DIR/JOB/NAME. --file keeps one as it is stored, a tar in zstd.",
 		Example:           "  forgeyard run artifacts 01JDVW\n  forgeyard run artifacts 01JDVW build binary --out bin",
 		ValidArgsFunction: a.completeRunJob,
@@ -56,7 +56,7 @@ func (a *app) artifactsCommand() *cobra.Command {
 			case out != "" && file != "":
 				return usagef("leave one out", "--out and --file exclude each other")
 			case file != "" && len(given) != 3:
-				return usagef("usage: forgeyard run artifacts RUN JOB NAME --file FILE", "--file takes one artifact")
+				return usagef("usage: forgeyard run artifacts RUN JOB NAME --file FILE", "--file takes one output")
 			}
 			id, err := a.runID(c.Context(), given[0])
 			if err != nil {
@@ -82,11 +82,11 @@ func (a *app) artifactsCommand() *cobra.Command {
 		},
 	}
 	c.Flags().StringVar(&out, "out", "", "fetch and unpack into this `directory`")
-	c.Flags().StringVar(&file, "file", "", "fetch one artifact into this new `file`, - for standard output")
+	c.Flags().StringVar(&file, "file", "", "fetch one output into this new `file`, - for standard output")
 	return c
 }
 
-// subdirectory is where an artifact goes below --out: the less was named, the deeper.
+// subdirectory is where an output goes below --out: the less was named, the deeper.
 func subdirectory(x runner.Artifact, named int) string {
 	parts := []string{plainName(x.Job), plainName(x.Name)}
 	return filepath.Join(parts[min(named, 3)-1:]...)
@@ -101,7 +101,7 @@ func plainName(name string) string {
 	return s
 }
 
-// artifactsOf lists the artifacts of a run, of a job, or the one that is named.
+// artifactsOf lists the outputs of a run, of a job, or the one that is named.
 func (a *app) artifactsOf(ctx context.Context, run string, named []string) (l runner.ArtifactListDocument, err error) {
 	if err := a.get(ctx, runPath(run)+"/artifacts", &l); err != nil || len(named) == 0 {
 		return l, err
@@ -113,7 +113,7 @@ func (a *app) artifactsOf(ctx context.Context, run string, named []string) (l ru
 		return x.Job != named[0] || x.Name != named[1]
 	})
 	if len(l.Artifacts) == 0 {
-		return l, usagef("list what it has: forgeyard run artifacts "+run, "run %s has no artifact %s", run, strings.Join(named, "/"))
+		return l, usagef("list what it has: forgeyard run artifacts "+run, "run %s has no output %s", run, strings.Join(named, "/"))
 	}
 	return l, nil
 }
@@ -147,7 +147,7 @@ func fetchedResult(d FetchedDocument) result {
 	}}
 }
 
-// fetch downloads artifacts, each verified before anything of it is put in place.
+// fetch downloads outputs, each verified before anything of it is put in place.
 func (a *app) fetch(ctx context.Context, run string, l runner.ArtifactListDocument, dir func(runner.Artifact) string, file string) (FetchedDocument, error) {
 	doc := FetchedDocument{APIVersion: apiVersion, Kind: "ArtifactDownload", Run: run, Artifacts: []Fetched{}}
 	c, err := a.client(ctx)
@@ -201,7 +201,7 @@ func (a *app) fetchOne(ctx context.Context, c *client.Client, run string, x runn
 	return os.Chmod(to, 0o644)
 }
 
-// download reads an artifact into f, from the beginning at the next daemon when
+// download reads an output into f, from the beginning at the next daemon when
 // one is lost, and checks that it is the one that was listed.
 func download(ctx context.Context, c *client.Client, run string, x runner.Artifact, f *os.File) error {
 	path := fmt.Sprintf("%s/jobs/%s/artifacts/%s", runPath(run), url.PathEscape(x.Job), url.PathEscape(x.Name))

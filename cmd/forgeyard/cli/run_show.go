@@ -15,7 +15,7 @@ import (
 
 func (a *app) runShowCommand() *cobra.Command {
 	return &cobra.Command{
-		Use: "show RUN", Short: "Show a run, its jobs, their attempts and artifacts", Args: args(1, 1, "RUN"),
+		Use: "show RUN", Short: "Show a run, its jobs, their attempts and outputs", Args: args(1, 1, "RUN"),
 		ValidArgsFunction: a.completeRun,
 		RunE: func(c *cobra.Command, given []string) error {
 			id, err := a.runID(c.Context(), given[0])
@@ -165,7 +165,7 @@ func (p *painter) attempts(jobs []runner.Job) {
 	}
 }
 
-// left lists the artifacts of attempts that succeeded.
+// left lists the outputs of attempts that succeeded.
 func (p *painter) left(jobs []runner.Job) {
 	var rows [][]cell
 	for _, j := range jobs {

@@ -32,12 +32,12 @@ func TestProcessEndsInTime(t *testing.T) {
 					ends++
 					require.Equal(t, ExitStuck, code)
 					require.Contains(t, reason, ErrStuck.Code)
-					require.Contains(t, reason, "end of the content store")
+					require.Contains(t, reason, "end of the artifact store")
 					require.Equal(t, c.runs+bound, time.Since(began))
 				})
 				w.Enter("start of roles")
 				<-time.After(c.runs)
-				w.Enter("end of the content store")
+				w.Enter("end of the artifact store")
 				if c.takes >= 0 {
 					tell()
 					<-time.After(c.takes)

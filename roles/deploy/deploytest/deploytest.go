@@ -1,4 +1,4 @@
-// Package deploytest makes tiny modules and artifacts for tests. They load in about a millisecond, where a Go module takes seconds.
+// Package deploytest makes tiny modules and bundles for tests. They load in about a millisecond, where a Go module takes seconds.
 package deploytest
 
 import (
@@ -26,10 +26,10 @@ func Artifact(version string) []byte {
 	})
 }
 
-// Revision is the revision that the fleet reports once the artifact is live.
+// Revision is the revision that the fleet reports once the bundle is live.
 func Revision(artifact []byte) string { return string(bundle.DigestOf(artifact)) }
 
-// Pack makes an artifact of modules by name, without test vectors. It panics on a bad name or size.
+// Pack makes a bundle of modules by name, without test vectors. It panics on a bad name or size.
 func Pack(modules map[string][]byte) []byte {
 	m := bundle.Manifest{
 		Repository: "example.com/modules", SourceSHA: strings.Repeat("a1", 20), Toolchain: "prebuilt", ABI: wasmhost.ABI,

@@ -9,7 +9,7 @@ import (
 	"time"
 )
 
-// Module is one named unit of code from a verified artifact.
+// Module is one named unit of code from a verified bundle.
 type Module struct {
 	Name     string
 	Code     []byte        // must not be changed
@@ -17,9 +17,9 @@ type Module struct {
 	Deadline time.Duration // of one call
 }
 
-// Loader turns the modules of an artifact into a Generation. It must be safe for concurrent use.
+// Loader turns the modules of a bundle into a Generation. It must be safe for concurrent use.
 type Loader interface {
-	// ABI names the calling convention. An artifact for another ABI is never loaded.
+	// ABI names the calling convention. A bundle for another ABI is never loaded.
 	ABI() string
 	// Load does all slow work and has no visible effect. An empty list is the set that a daemon starts with.
 	Load(ctx context.Context, modules []Module) (Generation, error)

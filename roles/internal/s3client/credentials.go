@@ -1,4 +1,4 @@
-// Package s3client is what the content store and the release publisher share of reaching S3.
+// Package s3client is what the artifact store and the release publisher share of reaching S3.
 //
 // This file: region and credentials, found as the AWS tools find them.
 package s3client

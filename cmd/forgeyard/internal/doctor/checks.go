@@ -70,7 +70,7 @@ func checks() []check {
 
 		{id: "disk", category: Storage, local: true, find: eachNode(disk)},
 		{id: "snapshots", category: Storage, local: true, find: eachNode(snapshots)},
-		{id: "content-store", category: Storage, find: eachNode(contentStore)},
+		{id: "content-store", category: Storage, find: eachNode(artifactStore)},
 		{id: "store-site", category: Storage, skip: noDatabaseOrQuorum, find: fromStatus(health.CodeStoreSite)},
 
 		{id: "certificates", category: Certificates, local: true, find: eachNode(certificates)},

@@ -87,7 +87,7 @@ func TestEachCheckFiresOnItsFault(t *testing.T) {
 		"snapshots":         func(w *world) { w.Nodes[1].Index = 9000 },
 		"content-store":     func(w *world) { w.Nodes[1].ContentError = "no such bucket" },
 		"certificates":      func(w *world) { w.Nodes[2].Machine.CertExpires = w.Now.AddDate(0, 0, 6) },
-		"configuration":     func(w *world) { w.Nodes[0].ConfigWarnings = []string{"no content store"} },
+		"configuration":     func(w *world) { w.Nodes[0].ConfigWarnings = []string{"no artifact store"} },
 		"answers":           func(w *world) { w.Nodes, w.Silent["c"] = w.Nodes[:2], "unknown method" },
 		"readiness":         func(w *world) { w.Nodes[0].Unready = []Unready{{Check: "deployment", Reason: "not converged"}} },
 		"elections":         func(w *world) { w.health.Elections = 18 },

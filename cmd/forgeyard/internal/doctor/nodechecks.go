@@ -38,10 +38,10 @@ func eachNode(find func(NodeFacts, time.Time) []health.Finding) func(Input) []he
 	}
 }
 
-// Symptoms are the findings of a node's readiness and content store, which a status shows too.
+// Symptoms are the findings of a node's readiness and artifact store, which a status shows too.
 func Symptoms(n NodeFacts) []health.Finding {
 	in := Input{Nodes: []NodeFacts{n}}
-	return append(eachNode(contentStore)(in), eachNode(readiness)(in)...)
+	return append(eachNode(artifactStore)(in), eachNode(readiness)(in)...)
 }
 
 func clockSkew(n NodeFacts, _ time.Time) []health.Finding {
@@ -133,12 +133,12 @@ func snapshots(n NodeFacts, _ time.Time) []health.Finding {
 	return nil
 }
 
-func contentStore(n NodeFacts, _ time.Time) []health.Finding {
+func artifactStore(n NodeFacts, _ time.Time) []health.Finding {
 	if n.ContentError == "" {
 		return nil
 	}
 	return []health.Finding{{
-		Code: CodeContentStore, Severity: failure, Summary: "the content store cannot be used", Evidence: n.ContentError,
+		Code: CodeContentStore, Severity: failure, Summary: "the artifact store cannot be used", Evidence: n.ContentError,
 		Fix: "check that the store is mounted or reachable, and the setting cas.url: forgeyard config show",
 	}}
 }

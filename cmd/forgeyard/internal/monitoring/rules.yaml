@@ -118,14 +118,14 @@ groups:
         for: 1m
         labels: {severity: critical}
         annotations:
-          summary: "The content store names another site."
+          summary: "The artifact store names another site."
           runbook: forgeyard explain FY-CHECK-016
       - alert: ForgeyardContentStoreUnusable
         expr: max by (job, instance) (forgeyard_finding_active{code="FY-CHECK-030"}) == 1
         for: 2m
         labels: {severity: critical}
         annotations:
-          summary: "A daemon cannot use the content store."
+          summary: "A daemon cannot use the artifact store."
           runbook: forgeyard explain FY-CHECK-030
       - alert: ForgeyardRepositoryUnreadable
         expr: max by (job) (forgeyard_source_problems{code="FY-SRC-020"}) > 0

@@ -214,7 +214,7 @@ tests:
         eval_time: 30m
         exp_alerts:
           - exp_labels: {job: f, severity: critical}
-            exp_annotations: {summary: "The content store names another site.", runbook: forgeyard explain FY-CHECK-016}
+            exp_annotations: {summary: "The artifact store names another site.", runbook: forgeyard explain FY-CHECK-016}
   - interval: 1m
     input_series:
       - {series: 'forgeyard_finding_active{job="f",instance="a",code="FY-CHECK-030"}', values: '0x5 1x60'}
@@ -224,7 +224,7 @@ tests:
         eval_time: 30m
         exp_alerts:
           - exp_labels: {job: f, severity: critical, instance: a}
-            exp_annotations: {summary: "A daemon cannot use the content store.", runbook: forgeyard explain FY-CHECK-030}
+            exp_annotations: {summary: "A daemon cannot use the artifact store.", runbook: forgeyard explain FY-CHECK-030}
   - interval: 1m
     input_series:
       - {series: 'forgeyard_finding_active{job="f",instance="a",code="FY-CHECK-032"}', values: '0x5 1x60'}

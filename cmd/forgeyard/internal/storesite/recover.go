@@ -25,7 +25,7 @@ var (
 		Hint: "forgeyard cluster status shows the id",
 	}
 	errNoStore = &cluster.Error{
-		Kind: cluster.MembershipConflict, Code: "FY-RECOVER-010", Message: "this daemon has no content store", Hint: "set cas.url and restart it",
+		Kind: cluster.MembershipConflict, Code: "FY-RECOVER-010", Message: "this daemon has no artifact store", Hint: "set cas.url and restart it",
 	}
 )
 
@@ -122,7 +122,7 @@ func (k *Keeper) serve(w http.ResponseWriter, r *http.Request) {
 		was = p.Store.Site.String()
 	}
 	if p.Done {
-		access.Describe(r.Context(), "content store", was+" -> "+p.Site.String())
+		access.Describe(r.Context(), "artifact store", was+" -> "+p.Site.String())
 	}
 	reply(w, p, err)
 }

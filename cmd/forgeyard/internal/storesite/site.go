@@ -1,4 +1,4 @@
-// Package storesite keeps two sites of one cluster, such as the living one and a restored dump, from sharing a content
+// Package storesite keeps two sites of one cluster, such as the living one and a restored dump, from sharing an artifact
 // store. The store's note "site" names the one database and generation that may delete in it, and running daemons
 // answer whoever asks through the store whether it is in use.
 //
@@ -30,7 +30,7 @@ const (
 
 // ErrOtherSite means that this site must delete nothing in its store.
 var ErrOtherSite = &cluster.Error{
-	Kind: cluster.MembershipConflict, Code: "FY-CAS-020", Message: "the content store is not this site's alone, so nothing is deleted in it",
+	Kind: cluster.MembershipConflict, Code: "FY-CAS-020", Message: "the artifact store is not this site's alone, so nothing is deleted in it",
 	Hint: "if this is a copy of a site, stop it and give it a store of its own; if it is the only site: forgeyard cluster recover store",
 }
 
@@ -103,12 +103,12 @@ func (k *Keeper) MayClaim(ctx context.Context) error {
 	defer cancel()
 	first, err := k.DB.Exec(ctx, claimSQL)
 	if err != nil {
-		return artifact.ErrUnavailable.Wrap(err, "the content store has no marker: is it mounted? PostgreSQL cannot say whether this cluster has had a store")
+		return artifact.ErrUnavailable.Wrap(err, "the artifact store has no marker: is it mounted? PostgreSQL cannot say whether this cluster has had a store")
 	}
 	if first.RowsAffected() > 0 {
 		return nil
 	}
-	return artifact.ErrUnavailable.Because("the content store has no marker, and this cluster has had a store: is it mounted?").
+	return artifact.ErrUnavailable.Because("the artifact store has no marker, and this cluster has had a store: is it mounted?").
 		Hinted("mount it, or correct cas.url; if it is lost for good, begin an empty one: forgeyard cluster recover store")
 }
 
@@ -144,9 +144,9 @@ func (k *Keeper) Owns(ctx context.Context) error {
 	case own.mayClaim && found.Highest < own.Generation:
 		return k.name(ctx, k.notes, own.Site, found)
 	case found.Generation == 0:
-		return ErrOtherSite.Because("the content store names no site, and this site is %s; nothing is deleted in it", own.Site)
+		return ErrOtherSite.Because("the artifact store names no site, and this site is %s; nothing is deleted in it", own.Site)
 	}
-	return ErrOtherSite.Because("the content store names %s, and this site is %s; nothing is deleted in it", found.Site, own.Site)
+	return ErrOtherSite.Because("the artifact store names %s, and this site is %s; nothing is deleted in it", found.Site, own.Site)
 }
 
 func (k *Keeper) name(ctx context.Context, notes artifact.Notes, own Site, found record) error {
@@ -176,7 +176,7 @@ func (k *Keeper) MayDelete(ctx context.Context) error {
 		return err
 	}
 	if user != "" {
-		return ErrOtherSite.Because("%s of another site uses the content store too; nothing is deleted in it", user)
+		return ErrOtherSite.Because("%s of another site uses the artifact store too; nothing is deleted in it", user)
 	}
 	now := time.Now()
 	k.alone.Store(&now)

@@ -23,15 +23,15 @@ const maxGeneration = 1 << 53
 
 var (
 	errInUse = &cluster.Error{
-		Kind: cluster.MembershipConflict, Code: "FY-RECOVER-008", Message: "another site uses the content store; nothing was changed",
+		Kind: cluster.MembershipConflict, Code: "FY-RECOVER-008", Message: "another site uses the artifact store; nothing was changed",
 		Hint: "for a drill, give this site its own cas.url and publishers; to replace the other site, stop it, or add --take-store",
 	}
 	errGeneration = &cluster.Error{
 		Kind: cluster.MembershipConflict, Code: "FY-RECOVER-009", Message: "the generation cannot be used; nothing was changed",
 		Hint: "name a higher one, or leave --generation out",
 	}
-	errAskedTwice = errInUse.Because("somebody else asked at the same time whether the content store is in use; nothing was changed, so try again")
-	errEmpty      = artifact.ErrUnavailable.Because("the content store has no marker: is it mounted?")
+	errAskedTwice = errInUse.Because("somebody else asked at the same time whether the artifact store is in use; nothing was changed, so try again")
+	errEmpty      = artifact.ErrUnavailable.Because("the artifact store has no marker: is it mounted?")
 )
 
 // Choices are the operator's word in a recovery.
@@ -80,9 +80,9 @@ func (s Surveyor) Survey(ctx context.Context, db store.Inspection, patience time
 	wg.Wait()
 	switch {
 	case err != nil:
-		out.Notes = append(out.Notes, fmt.Sprintf("the content store cannot be read (%v). Once it can, or to begin an empty one: forgeyard cluster recover store", err))
+		out.Notes = append(out.Notes, fmt.Sprintf("the artifact store cannot be read (%v). Once it can, or to begin an empty one: forgeyard cluster recover store", err))
 	case out.readable && out.Site.Generation == 0:
-		out.Notes = append(out.Notes, "the content store names no site, so a site of an earlier release may use it. If none does, afterwards: forgeyard cluster recover store")
+		out.Notes = append(out.Notes, "the artifact store names no site, so a site of an earlier release may use it. If none does, afterwards: forgeyard cluster recover store")
 	}
 	silent := map[string]bool{}
 	for _, p := range found {
@@ -134,9 +134,9 @@ func (s Survey) Refusal(c Choices) error {
 	case c.TakeStore:
 		return nil
 	case s.InUseBy != "":
-		return errInUse.Because("the content store is in use: %s of another site answered through it; nothing was changed", s.InUseBy)
+		return errInUse.Because("the artifact store is in use: %s of another site answered through it; nothing was changed", s.InUseBy)
 	case s.asked != nil && !errors.Is(s.asked, errInUse):
-		return errInUse.Wrap(s.asked, "whether another site uses the content store could not be asked; nothing was changed")
+		return errInUse.Wrap(s.asked, "whether another site uses the artifact store could not be asked; nothing was changed")
 	}
 	return s.asked
 }
@@ -146,7 +146,7 @@ func (s Survey) Detail() string {
 	if s.InUseBy == "" {
 		return ""
 	}
-	return "; the content store was taken from " + s.InUseBy + " of another site"
+	return "; the artifact store was taken from " + s.InUseBy + " of another site"
 }
 
 // Next chooses the new generation. known is the highest one in Raft and the database.

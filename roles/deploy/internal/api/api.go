@@ -32,7 +32,7 @@ const (
 // Config is everything that the routes use.
 type Config struct {
 	DB      record.DB
-	Blobs   artifact.Kept // nil without a content store
+	Blobs   artifact.Kept // nil without an artifact store
 	Node    *participant.Node
 	Fleet   coordinator.Fleet
 	Loader  loader.Loader

@@ -23,7 +23,7 @@ import (
 // The faults of the deployment routes.
 var (
 	ErrArtifact = &access.Fault{
-		Status: http.StatusUnprocessableEntity, Code: "FY-DEPLOY-001", Message: "the artifact is invalid",
+		Status: http.StatusUnprocessableEntity, Code: "FY-DEPLOY-001", Message: "the bundle is invalid",
 		Hint: "nothing was changed; build it again: forgeyard deploy build DIR --out FILE",
 	}
 	ErrUnavailable = &access.Fault{Status: http.StatusConflict, Code: "FY-DEPLOY-006", Message: "this fleet is not set up to deploy"}
@@ -50,7 +50,7 @@ func (a *API) unavailable(nodes func() []coordinator.NodeStatus) *access.Fault {
 		return ErrUnavailable.Because("no daemon runs the DeploymentCoordinator role").
 			Hinted("add DeploymentCoordinator to roles in the daemons' configuration, or remove that setting, and restart them")
 	case a.cfg.Blobs == nil:
-		return ErrUnavailable.Because("this daemon has no content store for artifacts").Hinted("set cas.url on every daemon")
+		return ErrUnavailable.Because("this daemon has no artifact store for bundles").Hinted("set cas.url on every daemon")
 	}
 	return nil
 }
@@ -69,12 +69,12 @@ func readArtifact(r *http.Request) ([]byte, *bundle.Artifact, error) {
 	}
 	parsed, err := bundle.Read(data)
 	if err != nil {
-		return nil, nil, ErrArtifact.Because("the artifact is invalid: %v", err)
+		return nil, nil, ErrArtifact.Because("the bundle is invalid: %v", err)
 	}
 	return data, parsed, nil
 }
 
-// PlanDocument says what deploying an artifact would change, and everything that would refuse it.
+// PlanDocument says what deploying a bundle would change, and everything that would refuse it.
 type PlanDocument struct {
 	Header
 	bundle.Identity

@@ -55,7 +55,7 @@ func (a *API) checkImage(ctx context.Context, image bundle.Digest) error {
 	}
 	digest, err := artifact.ParseDigest(string(image))
 	if err != nil {
-		return ErrArtifact.Because("the artifact is invalid: %v", err)
+		return ErrArtifact.Because("the bundle is invalid: %v", err)
 	}
 	blob, err := a.cfg.Blobs.Stat(ctx, digest)
 	switch {

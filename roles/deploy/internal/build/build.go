@@ -1,4 +1,4 @@
-// Package build makes a deployment artifact from a directory with a modules.ron.
+// Package build makes a deployment bundle from a directory with a modules.ron.
 //
 // This file: the steps of a build.
 package build

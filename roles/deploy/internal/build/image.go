@@ -1,4 +1,4 @@
-// Building the artifact of a daemon binary.
+// Building the bundle of a daemon binary.
 
 package build
 
@@ -11,7 +11,7 @@ import (
 	"github.com/forgeyard/forgeyard/roles/deploy/internal/bundle"
 )
 
-// Image writes the artifact file of a daemon binary. It does not run the binary, which may be for another machine.
+// Image writes the bundle file of a daemon binary. It does not run the binary, which may be for another machine.
 // Without sourceSHA it records the commit that the binary names, or else the binary's hash.
 func Image(out io.Writer, path, sourceSHA string) (*bundle.Artifact, error) {
 	f, err := openRegular(path)

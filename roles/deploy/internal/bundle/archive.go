@@ -1,4 +1,4 @@
-// Writing and reading the artifact's tar archive.
+// Writing and reading the bundle's tar archive.
 
 package bundle
 
@@ -17,24 +17,24 @@ const (
 	modulesEntry  = "modules/"
 )
 
-// Artifact is a parsed artifact whose modules match its manifest.
+// Artifact is a parsed bundle whose modules match its manifest.
 type Artifact struct {
 	Manifest Manifest
 	Identity Identity
 	Code     map[string][]byte // by module name
 }
 
-// Identity is what a target records of its artifact, and what every node compares with the bytes that
-// it fetched. The zero Identity is the empty module set, which has no artifact.
+// Identity is what a target records of its bundle, and what every node compares with the bytes that
+// it fetched. The zero Identity is the empty module set, which has no bundle.
 type Identity struct {
-	Revision   Digest `json:"revision"` // of the whole artifact
+	Revision   Digest `json:"revision"` // of the whole bundle
 	Manifest   Digest `json:"manifest_sha256"`
 	Repository string `json:"repository"`
 	SourceSHA  string `json:"source_sha"`
 	BuildID    string `json:"build_id"`
 }
 
-// Write completes the manifest with format, digests, sizes and build id, and returns the artifact.
+// Write completes the manifest with format, digests, sizes and build id, and returns the bundle.
 // The same input always gives the same bytes.
 func Write(m Manifest, code map[string][]byte) ([]byte, error) {
 	m.Format = Format
@@ -70,10 +70,10 @@ func pack(m Manifest, code map[string][]byte) ([]byte, error) {
 	return out.Bytes(), nil
 }
 
-// Read parses an artifact and checks it against its own manifest. It compiles nothing.
+// Read parses a bundle and checks it against its own manifest. It compiles nothing.
 func Read(data []byte) (*Artifact, error) {
 	if len(data) > MaxArtifact {
-		return nil, fmt.Errorf("the artifact is larger than %d bytes", MaxArtifact)
+		return nil, fmt.Errorf("the bundle is larger than %d bytes", MaxArtifact)
 	}
 	r := tar.NewReader(bytes.NewReader(data))
 	text, err := readEntry(r, manifestEntry, MaxManifest)
@@ -100,7 +100,7 @@ func Read(data []byte) (*Artifact, error) {
 		a.Code[module.Name] = code
 	}
 	if extra, err := r.Next(); err == nil {
-		return nil, fmt.Errorf("the artifact holds %.80q, which its manifest does not name", extra.Name)
+		return nil, fmt.Errorf("the bundle holds %.80q, which its manifest does not name", extra.Name)
 	}
 	if m.BuildID != m.buildID() {
 		return nil, fmt.Errorf("%s was changed after the build: its fields do not match its build_id", manifestEntry)
@@ -115,15 +115,15 @@ func readEntry(r *tar.Reader, name string, limit int64) ([]byte, error) {
 	h, err := r.Next()
 	switch {
 	case err != nil:
-		return nil, fmt.Errorf("it is not a complete deployment artifact: looking for %s: %w", name, err)
+		return nil, fmt.Errorf("it is not a complete deployment bundle: looking for %s: %w", name, err)
 	case h.Name != name || h.Typeflag != tar.TypeReg:
-		return nil, fmt.Errorf("the artifact holds %.80q where the file %s belongs", h.Name, name)
+		return nil, fmt.Errorf("the bundle holds %.80q where the file %s belongs", h.Name, name)
 	case h.Size > limit:
 		return nil, fmt.Errorf("%s has %d bytes; the limit is %d", name, h.Size, limit)
 	}
 	content := make([]byte, h.Size)
 	if _, err := io.ReadFull(r, content); err != nil {
-		return nil, fmt.Errorf("the artifact is cut short in %s: %w", name, err)
+		return nil, fmt.Errorf("the bundle is cut short in %s: %w", name, err)
 	}
 	return content, nil
 }
@@ -131,7 +131,7 @@ func readEntry(r *tar.Reader, name string, limit int64) ([]byte, error) {
 // Expect names the first field in which the identity differs from want.
 func (id Identity) Expect(want Identity) error {
 	for _, f := range [][3]string{
-		{"artifact digest", string(id.Revision), string(want.Revision)},
+		{"bundle digest", string(id.Revision), string(want.Revision)},
 		{"manifest digest", string(id.Manifest), string(want.Manifest)},
 		{"repository", id.Repository, want.Repository},
 		{"source SHA", id.SourceSHA, want.SourceSHA},

@@ -1,4 +1,4 @@
-// The artifact: determinism, tampering, limits, and the classifier.
+// The bundle: determinism, tampering, limits, and the classifier.
 
 package bundle
 
@@ -106,7 +106,7 @@ func TestBadArchiveIsRefused(t *testing.T) {
 		"cut short or was packed again":   data[:len(data)-512],
 		"manifest.json has 1048577 bytes": archive(t, manifestEntry, strings.Repeat(" ", MaxManifest+1)),
 		"admission.a has 8388609 bytes":   archive(t, manifestEntry, m, "modules/admission.a", strings.Repeat(" ", MaxModule+1)),
-		"artifact is larger than":         make([]byte, MaxArtifact+1),
+		"bundle is larger than":           make([]byte, MaxArtifact+1),
 	} {
 		_, err := Read(bad)
 		require.ErrorContains(t, err, cause)
@@ -148,7 +148,7 @@ func TestChangedListsAddedChangedAndRemoved(t *testing.T) {
 	require.Equal(t, []string{"a.code", "a.gone", "a.limit", "a.new"}, Changed(base, next))
 }
 
-// FuzzRead checks that every accepted artifact is the one that Write makes of its content.
+// FuzzRead checks that every accepted bundle is the one that Write makes of its content.
 func FuzzRead(f *testing.F) {
 	data, a := written(f)
 	corpus.Add(f, "two modules", data)

@@ -1,4 +1,4 @@
-// Image artifacts: a manifest that names a daemon binary, and the file that carries both.
+// Image bundles: a manifest that names a daemon binary, and the file that carries both.
 
 package bundle
 
@@ -21,7 +21,7 @@ const (
 // IsImage reports whether the manifest is for the rolling lane.
 func (m Manifest) IsImage() bool { return m.ABI == imageABI && m.Image != "" && len(m.Modules) == 0 }
 
-// ForImage returns the artifact that names an image. The image itself is a blob of its own.
+// ForImage returns the bundle that names an image. The image itself is a blob of its own.
 func ForImage(image Digest, repository, sourceSHA, toolchain string) ([]byte, error) {
 	return Write(Manifest{
 		Repository: repository, SourceSHA: sourceSHA, Toolchain: toolchain, ABI: imageABI, Image: image,
@@ -52,7 +52,7 @@ func WriteImageFile(out io.Writer, m Manifest, image io.Reader, size int64) erro
 	return errors.Join(err, w.Close())
 }
 
-// ReadImageFile checks what WriteImageFile wrote, and returns the artifact and the image's place in the file.
+// ReadImageFile checks what WriteImageFile wrote, and returns the bundle and the image's place in the file.
 // Both are nil when the file does not begin with the manifest of an image.
 func ReadImageFile(file io.ReaderAt) (artifact []byte, image *io.SectionReader, err error) {
 	in := io.NewSectionReader(file, 0, 2*MaxImage)

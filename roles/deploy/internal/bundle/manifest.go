@@ -1,4 +1,4 @@
-// Package bundle is the deployment artifact: a deterministic tar of a canonical manifest and the modules that it names.
+// Package bundle is the deployment bundle: a deterministic tar of a canonical manifest and the modules that it names.
 //
 // This file: the manifest and its rules.
 package bundle
@@ -15,7 +15,7 @@ import (
 	"time"
 )
 
-// Limits of an artifact. Sizes are in bytes.
+// Limits of a bundle. Sizes are in bytes.
 const (
 	MaxArtifact = 32 << 20
 	MaxModule   = 8 << 20
@@ -63,7 +63,7 @@ func (d Digest) Short() string {
 	return fmt.Sprintf("%.12s", d.Hex())
 }
 
-// Manifest describes the full module set of an artifact.
+// Manifest describes the full module set of a bundle.
 type Manifest struct {
 	Format         int            `json:"format"`
 	Repository     string         `json:"repository"`
@@ -77,7 +77,7 @@ type Manifest struct {
 	Modules        []Module       `json:"modules,omitempty"` // sorted by name
 }
 
-// File is a file under priv/. The artifact holds only its digest: direct loading cannot install it.
+// File is a file under priv/. The bundle holds only its digest: direct loading cannot install it.
 type File struct {
 	Path   string `json:"path"`
 	SHA256 Digest `json:"sha256"`

@@ -1,4 +1,4 @@
-// Loading an artifact's modules and verifying what was loaded. Build, plan, stage, rollback and boot all use this code.
+// Loading a bundle's modules and verifying what was loaded. Build, plan, stage, rollback and boot all use this code.
 
 package bundle
 
@@ -12,7 +12,7 @@ import (
 	"github.com/forgeyard/forgeyard/roles/deploy/loader"
 )
 
-// Load hands the artifact's code to a loader and verifies the result.
+// Load hands the bundle's code to a loader and verifies the result.
 func (a *Artifact) Load(ctx context.Context, l loader.Loader) (loader.Generation, error) {
 	var modules []loader.Module
 	for _, m := range a.Manifest.Modules {
@@ -33,7 +33,7 @@ func (a *Artifact) Load(ctx context.Context, l loader.Loader) (loader.Generation
 	return g, nil
 }
 
-// Docs returns the pages of the docs catalog by path; nil when the artifact has none.
+// Docs returns the pages of the docs catalog by path; nil when the bundle has none.
 func (a *Artifact) Docs() (pages map[string]string, err error) {
 	if data, ok := a.Code[DocsCatalog]; ok {
 		if err := json.Unmarshal(data, &pages); err != nil {

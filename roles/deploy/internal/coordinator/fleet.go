@@ -188,7 +188,7 @@ func (f Fleet) Preconditions(nodes []NodeStatus, live bundle.Digest, candidate b
 			p.add(n.Name, "%v", err)
 		}
 		if candidate.ABI != "" && candidate.ABI != r.ABI {
-			p.add(n.Name, "it loads ABI %q, and the artifact is for %q", r.ABI, candidate.ABI)
+			p.add(n.Name, "it loads ABI %q, and the bundle is for %q", r.ABI, candidate.ABI)
 		}
 	}
 	return p.list()

@@ -168,7 +168,7 @@ func (n *Node) install(ctx context.Context, live record.Target, run executor) er
 	case !n.cfg.Converge:
 		return errors.New("deploy.boot_convergence is off")
 	case live.Revision == "" && len(live.Modules) > 0:
-		return fmt.Errorf("the live target %s names modules but no artifact", live.ID)
+		return fmt.Errorf("the live target %s names modules but no bundle", live.ID)
 	}
 	g, err := n.stage(ctx, live.Identity)
 	if err != nil {
@@ -211,7 +211,7 @@ type cacheState struct {
 	downloads int64
 }
 
-// tidy keeps the live artifact and its predecessor in the cache, and removes the others. It reports whether it is done.
+// tidy keeps the live bundle and its predecessor in the cache, and removes the others. It reports whether it is done.
 func (n *Node) tidy(ctx context.Context, live record.Target) bool {
 	before, err := n.cfg.DB.Predecessor(ctx, live)
 	if err != nil {
@@ -225,7 +225,7 @@ func (n *Node) tidy(ctx context.Context, live record.Target) bool {
 	}
 	pruned, pruneErr := n.prune(live.Revision, before.Revision)
 	if err := errors.Join(err, pruneErr); err != nil && ctx.Err() == nil {
-		n.cfg.Logger.Warn("the artifact cache could not be tidied; the live revision is not affected", "error", err)
+		n.cfg.Logger.Warn("the bundle cache could not be tidied; the live revision is not affected", "error", err)
 	}
 	return pruned
 }

@@ -1,4 +1,4 @@
-// The participant's files: the digest-addressed artifact cache, and the fence.
+// The participant's files: the digest-addressed bundle cache, and the fence.
 
 package participant
 
@@ -29,7 +29,7 @@ const (
 
 func cacheName(revision bundle.Digest) string { return revision.Hex() + cacheSuffix }
 
-// fetch returns the verified artifact, from the cache or else from the content store.
+// fetch returns the verified bundle, from the cache or else from the artifact store.
 func (n *Node) fetch(ctx context.Context, want bundle.Identity) (*bundle.Artifact, error) {
 	digest, err := artifact.ParseDigest(string(want.Revision))
 	if err != nil {
@@ -38,15 +38,15 @@ func (n *Node) fetch(ctx context.Context, want bundle.Identity) (*bundle.Artifac
 	path := filepath.Join(n.cacheDir(), cacheName(want.Revision))
 	data, err := os.ReadFile(path)
 	if err == nil && bundle.DigestOf(data) != want.Revision {
-		n.cfg.Logger.Warn("a cached artifact is damaged; it is set aside and fetched again", "file", path)
+		n.cfg.Logger.Warn("a cached bundle is damaged; it is set aside and fetched again", "file", path)
 		err = errors.Join(fs.ErrInvalid, os.Rename(path, filepath.Join(n.cacheDir(), damagedName)))
 	}
 	if err != nil {
 		if data, err = n.download(ctx, digest); err != nil {
-			return nil, fmt.Errorf("fetch artifact %s: %w", want.Revision.Short(), err)
+			return nil, fmt.Errorf("fetch bundle %s: %w", want.Revision.Short(), err)
 		}
 		if err := writeDurably(path, data); err != nil {
-			return nil, fmt.Errorf("cache artifact %s: %w", want.Revision.Short(), err)
+			return nil, fmt.Errorf("cache bundle %s: %w", want.Revision.Short(), err)
 		}
 		n.downloads.Add(1)
 	}
@@ -59,7 +59,7 @@ func (n *Node) fetch(ctx context.Context, want bundle.Identity) (*bundle.Artifac
 
 func (n *Node) download(ctx context.Context, digest artifact.Digest) ([]byte, error) {
 	if n.cfg.Blobs == nil {
-		return nil, errors.New("this daemon has no content store (cas.url)")
+		return nil, errors.New("this daemon has no artifact store (cas.url)")
 	}
 	r, _, err := n.cfg.Blobs.Get(ctx, digest)
 	if err != nil {
@@ -72,7 +72,7 @@ func (n *Node) download(ctx context.Context, digest artifact.Digest) ([]byte, er
 // damagedName holds the last damaged cache entry, for an operator to look at.
 const damagedName = "damaged"
 
-// prune removes the cached artifacts that are neither in keep nor staged. It does nothing while a load may be writing to the cache.
+// prune removes the cached bundles that are neither in keep nor staged. It does nothing while a load may be writing to the cache.
 func (n *Node) prune(keep ...bundle.Digest) (done bool, err error) {
 	entries, err := os.ReadDir(n.cacheDir())
 	if errors.Is(err, fs.ErrNotExist) {

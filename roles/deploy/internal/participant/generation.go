@@ -1,4 +1,4 @@
-// Generations, and staging: fetching, verifying and compiling an artifact without any visible effect.
+// Generations, and staging: fetching, verifying and compiling a bundle without any visible effect.
 
 package participant
 
@@ -15,7 +15,7 @@ import (
 // maxStaged bounds the candidates that stay compiled without a transaction.
 const maxStaged = 2
 
-// Generation is a loaded artifact. It is closed when its last holder releases it.
+// Generation is a loaded bundle. It is closed when its last holder releases it.
 type Generation struct {
 	Identity bundle.Identity
 	Manifest bundle.Manifest
@@ -55,7 +55,7 @@ func replace(field **Generation, g *Generation) {
 	old.Release()
 }
 
-// staging is one load of an artifact. Its result is set, under the node's lock, before done is closed.
+// staging is one load of a bundle. Its result is set, under the node's lock, before done is closed.
 type staging struct {
 	identity   bundle.Identity
 	done       chan struct{}
@@ -85,7 +85,7 @@ func (n *Node) stageCandidate(ctx context.Context, want bundle.Identity) error {
 	return nil
 }
 
-// stage returns the loaded artifact, which the caller must release. If ctx ends first the load goes on, and a later call finds it.
+// stage returns the loaded bundle, which the caller must release. If ctx ends first the load goes on, and a later call finds it.
 func (n *Node) stage(ctx context.Context, want bundle.Identity) (*Generation, error) {
 	for {
 		n.mu.Lock()

@@ -32,7 +32,7 @@ type Views interface {
 // Config is everything that a participant uses.
 type Config struct {
 	DB          record.DB
-	Blobs       artifact.Kept // nil without a content store
+	Blobs       artifact.Kept // nil without an artifact store
 	Views       Views
 	Loader      loader.Loader
 	Allow       bundle.Allowlist
@@ -61,7 +61,7 @@ type Node struct {
 	cancel context.CancelFunc
 	work   sync.WaitGroup
 
-	downloads atomic.Int64 // artifacts written to the cache
+	downloads atomic.Int64 // bundles written to the cache
 
 	mu      sync.Mutex
 	changed chan struct{} // closed and replaced on every change that requests may wait for

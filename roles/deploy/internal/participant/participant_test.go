@@ -123,7 +123,7 @@ func TestStageComparesEveryIdentity(t *testing.T) {
 	r := newRig(t)
 	for range 2 { // fetched, and then compiled already
 		for cause, change := range map[string]func(*bundle.Identity){
-			"fetch artifact":  func(i *bundle.Identity) { i.Revision = bundle.DigestOf(nil) },
+			"fetch bundle":    func(i *bundle.Identity) { i.Revision = bundle.DigestOf(nil) },
 			"manifest digest": func(i *bundle.Identity) { i.Manifest = bundle.DigestOf(nil) },
 			"repository":      func(i *bundle.Identity) { i.Repository = "x" },
 			"source SHA":      func(i *bundle.Identity) { i.SourceSHA = "x" },
@@ -143,13 +143,13 @@ func TestTokenBindsTheWholeDeployment(t *testing.T) {
 	request, other := r.prepared("d"), r.prepared("other")
 	require.Len(t, request.Token, 32)
 	for name, change := range map[string]func(*Request){
-		"no token":          func(q *Request) { q.Token = nil },
-		"another's token":   func(q *Request) { q.Token = other.Token },
-		"deployment":        func(q *Request) { q.Binding.Deployment = "other" },
-		"target":            func(q *Request) { q.Binding.Target = "x" },
-		"artifact identity": func(q *Request) { q.Binding.Candidate.BuildID = "x" },
-		"prior revision":    func(q *Request) { q.Binding.Prior = "x" },
-		"members":           func(q *Request) { q.Binding.Members = nil },
+		"no token":        func(q *Request) { q.Token = nil },
+		"another's token": func(q *Request) { q.Token = other.Token },
+		"deployment":      func(q *Request) { q.Binding.Deployment = "other" },
+		"target":          func(q *Request) { q.Binding.Target = "x" },
+		"bundle identity": func(q *Request) { q.Binding.Candidate.BuildID = "x" },
+		"prior revision":  func(q *Request) { q.Binding.Prior = "x" },
+		"members":         func(q *Request) { q.Binding.Members = nil },
 	} {
 		changed := request
 		change(&changed)

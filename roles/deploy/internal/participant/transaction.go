@@ -105,7 +105,7 @@ func (t *transaction) check(m Method, r Request) error {
 	}
 	hash := sha256.Sum256(r.Token)
 	if subtle.ConstantTimeCompare(hash[:], t.token[:]) != 1 || !reflect.DeepEqual(r.Binding, t.binding) {
-		return ErrRefused.Because("the token was not issued for this deployment, target, artifact, prior revision and member set")
+		return ErrRefused.Because("the token was not issued for this deployment, target, bundle, prior revision and member set")
 	}
 	return nil
 }

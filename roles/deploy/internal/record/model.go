@@ -100,7 +100,7 @@ type Member struct {
 	Name        string            `json:"name"`
 }
 
-// Target is a request to make an artifact live, and what came of it.
+// Target is a request to make a bundle live, and what came of it.
 type Target struct {
 	ID  string `json:"id"`
 	Seq int64  `json:"seq"`

@@ -71,7 +71,7 @@ type Recovery struct {
 	Migrate func(context.Context) error
 	// Reason, when set, makes a recovery needed whatever the database looks like.
 	Reason string
-	// Surveyor looks at the content store and the publishers.
+	// Surveyor looks at the artifact store and the publishers.
 	Surveyor storesite.Surveyor
 	Choices  storesite.Choices
 }

@@ -1,4 +1,4 @@
-// The inventory before a recovery: who still runs, and what PostgreSQL, the content store and the publishers have seen.
+// The inventory before a recovery: who still runs, and what PostgreSQL, the artifact store and the publishers have seen.
 
 package raftrecovery
 
@@ -50,7 +50,7 @@ func (s *Stopped) openStore(ctx context.Context, witness *store.Witness) (*store
 	return store.Open(ctx, store.Config{Owner: owner, App: app, Direct: direct, Cluster: s.files.Self.Cluster, Name: "recovery", Witness: witness})
 }
 
-// inventory fills in peers, database and content store, and returns the highest epoch that PostgreSQL has seen.
+// inventory fills in peers, database and artifact store, and returns the highest epoch that PostgreSQL has seen.
 func (s *Stopped) inventory(ctx context.Context, p *Plan, members []fsm.Member) (highest fsm.Epoch, err error) {
 	db, err := s.openStore(ctx, nil)
 	if err != nil {

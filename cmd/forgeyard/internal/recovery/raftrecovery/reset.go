@@ -18,7 +18,7 @@ type Reset struct {
 	SetAside   string   `json:"set_aside,omitempty"` // where they are once it is done
 }
 
-// PlanReset changes nothing. Certificates, the artifact cache and waiting audit records stay.
+// PlanReset changes nothing. Certificates, the bundle cache and waiting audit records stay.
 func (s *Stopped) PlanReset() Reset {
 	return Reset{
 		APIVersion: apiVersion, Kind: "NodeReset", Node: s.files.Self.Name,
