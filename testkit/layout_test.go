@@ -1,4 +1,4 @@
-// The house rules as tests: folders, import floors, and who may see which engine.
+// The house rules as tests: folders, layers, and who may see which engine.
 
 package testkit
 
@@ -6,6 +6,7 @@ import (
 	"bytes"
 	"encoding/json"
 	"errors"
+	"fmt"
 	"io"
 	"os"
 	"os/exec"
@@ -14,6 +15,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 )
 
@@ -48,57 +50,74 @@ func productPackages(t *testing.T) []pkg {
 	return pkgs
 }
 
-// floors orders the house from bottom to top: a package may import only lower floors.
-var floors = []string{
-	"migrations", "fsm", "transport/atomicfile", "transport/textfile", "transport/pki", "transport", "transport/rafttransport",
-	"cluster/trace", "cluster/access", "cluster", "cluster/", // contract, then its rooms
+// coordinators are the subsystems that own a role. They meet only in the daemon.
+var coordinators = []string{"roles/scheduler", "roles/release", "roles/deploy", "roles/migration", "roles/source"}
+
+// layers go from bottom to top. A package belongs to the longest entry that is its path or a folder above it; an entry
+// that ends in a slash has only what is below that folder. It may import its own layer and lower ones.
+var layers = slices.Concat([]string{
+	"migrations/mutant", // every layer may have the site of a planted fault
+	"migrations", "fsm",
+	"transport/", "transport", "transport/rafttransport",
+	"cluster/trace", "cluster", "cluster/",
 	"actors",
-	"roles/store", "roles/internal", "roles/events", "roles/artifact", "roles/module", "roles/runner", "roles/scheduler", "roles/release", "roles/deploy", "roles/migration", "roles/source", "roles/service",
-	"cmd/forgeyard/",
-	"cmd/forgeyard",
+	"roles/store", "roles/internal", "roles/events", "roles/artifact", "roles/module", "roles/runner", "roles/service",
+}, coordinators, []string{
+	"cmd/forgeyard/", "testkit", "cmd/forgeyard/dev", "cmd/forgeyard",
+})
+
+func within(path, folder string) bool {
+	return path == folder || strings.HasPrefix(path, strings.TrimSuffix(folder, "/")+"/")
 }
 
-// floorOf returns the position of the longest floor that names the package; -1 for testkit.
-func floorOf(t *testing.T, path string) int {
-	rel := strings.TrimPrefix(path, module+"/")
-	if strings.HasPrefix(rel, "testkit") {
-		return -1
-	}
+// layerOf returns the position of a package's layer; -1 when it has none.
+func layerOf(path string) int {
 	best := -1
-	for i, f := range floors {
-		match := rel == f || (strings.HasSuffix(f, "/") && strings.HasPrefix(rel, f)) || strings.HasPrefix(rel, f+"/")
-		if match && (best < 0 || len(f) > len(floors[best])) {
+	for i, layer := range layers {
+		if within(path, layer) && (best < 0 || len(layer) > len(layers[best])) {
 			best = i
 		}
 	}
-	require.GreaterOrEqual(t, best, 0, "package %s has no floor: the top-level folders are fixed", path)
 	return best
 }
 
+// checkImport says why one package may not import another. Both paths are relative to the module.
+func checkImport(importer, imported string) error {
+	from, to := layerOf(importer), layerOf(imported)
+	switch {
+	case from < 0 || to < 0:
+		return fmt.Errorf("%s or %s is in no layer", importer, imported)
+	case from != to && slices.Contains(coordinators, layers[from]) && slices.Contains(coordinators, layers[to]):
+		return fmt.Errorf("%s must not import %s: coordinators meet only in the daemon", importer, imported)
+	case to > from:
+		return fmt.Errorf("%s must not import %s: imports only go down", importer, imported)
+	}
+	return nil
+}
+
 func TestImportsOnlyGoDown(t *testing.T) {
-	mayUseTestkit := module + "/cmd/forgeyard/dev"
-	lowest := module + "/migrations/mutant" // every layer may have the site of a planted fault
-	require.Zero(t, floorOf(t, lowest))
 	for _, p := range productPackages(t) {
-		from := floorOf(t, p.ImportPath)
-		if from < 0 {
-			continue
-		}
+		importer := strings.TrimPrefix(p.ImportPath, module+"/")
+		assert.GreaterOrEqual(t, layerOf(importer), 0, "%s is in no layer", importer)
 		for _, imp := range p.Imports {
-			if !strings.HasPrefix(imp, module+"/") {
-				continue
+			if imported, ours := strings.CutPrefix(imp, module+"/"); ours {
+				assert.NoError(t, checkImport(importer, imported))
 			}
-			require.NotEqual(t, lowest, p.ImportPath, "it imports %s, which could then have no planted fault", imp)
-			to := floorOf(t, imp)
-			if to < 0 {
-				require.Equal(t, mayUseTestkit, p.ImportPath, "%s imports the harness %s", p.ImportPath, imp)
-				continue
-			}
-			sameRoom := floors[from] == floors[to] && strings.HasPrefix(floors[from], "c")                                                                              // rooms of cluster and of cmd
-			sameRoom = sameRoom || from == to && floors[from] != "migrations" && (strings.Contains(p.ImportPath+imp, "/internal/") || strings.HasSuffix(imp, "/model")) // the compiler refuses cycles among these
-			nested := strings.HasPrefix(imp, p.ImportPath+"/") || strings.HasPrefix(p.ImportPath, imp+"/")
-			require.True(t, to < from || sameRoom || nested, "%s must not import %s: imports only go down", p.ImportPath, imp)
 		}
+	}
+}
+
+func TestWrongImportsAreRefused(t *testing.T) {
+	for _, c := range []struct{ importer, imported, want string }{
+		{"roles/deploy/internal/api", "roles/release/model", "coordinators meet only in the daemon"},
+		{"roles/release", "roles/deploy", "coordinators meet only in the daemon"},
+		{"transport/pki", "cluster/config/userinput", "imports only go down"},
+		{"transport/pki", "transport", "imports only go down"},
+		{"cluster", "cluster/health", "imports only go down"},
+		{"cmd/forgeyard/daemon", "testkit/fleet", "imports only go down"},
+		{"roles/unlisted", "fsm", "is in no layer"},
+	} {
+		assert.ErrorContains(t, checkImport(c.importer, c.imported), c.want)
 	}
 }
 
