@@ -28,7 +28,7 @@ var decoders = map[string]string{
 	"transport/rafttransport decodeRequest": "transport/rafttransport FuzzDecodeRequest", "transport/rafttransport decodeAppendResponse": "transport/rafttransport FuzzDecodeAnswer",
 
 	"cluster/trace read": "cluster/trace FuzzRead", "cluster/config/ron Parse": "cluster/config/ron FuzzRON", "cluster/config readFile": "cluster/config FuzzLoad",
-	"cluster/config/userinput fromUTF16": "cluster/config/ron FuzzRON", "cmd/forgeyard/internal/firststart Read": "none: written by forgeyard init, read by encoding/json alone",
+	"transport/textfile fromUTF16": "cluster/config/ron FuzzRON", "cmd/forgeyard/internal/firststart Read": "none: written by forgeyard init, read by encoding/json alone",
 	"cmd/forgeyard/internal/setup founder": "none: written by forgeyard init, read by encoding/json alone",
 	"cluster/config readNodeState":         "cluster/config FuzzNodeState", "cluster/config InlineDSN": "cluster/config FuzzShownDSN",
 	"cluster/membership handleJoin": "cluster/membership FuzzJoinMessages", "cluster/membership handleVouch": "cluster/membership FuzzJoinMessages",
@@ -40,7 +40,7 @@ var decoders = map[string]string{
 	"cluster/raftnode DecodeRequest": "cluster/raftnode FuzzControlRequest", "cluster/raftnode handlePing": "cluster/raftnode FuzzControlRequest",
 	"cluster/raftnode handlePropose": "cluster/raftnode FuzzControlRequest", "cluster/raftnode handleTestify": "none: the request has no fields",
 	"cluster/raftnode proof": "cluster/raftnode FuzzControlReply", "cluster/raftnode commit": "cluster/raftnode FuzzControlReply",
-	"cluster/raftnode/internal/storage ReadJSON": "cluster/raftnode/internal/storage FuzzGuardFiles", "cluster/raftnode/internal/storage readTail": "cluster/raftnode/internal/storage FuzzGuardFiles", "cluster/raftnode/internal/storage unsealEntry": "cluster/raftnode/internal/storage FuzzUnsealEntry",
+	"cluster/raftnode/internal/storage ReadSealed": "cluster/raftnode/internal/storage FuzzGuardFiles", "cluster/raftnode/internal/storage readTail": "cluster/raftnode/internal/storage FuzzGuardFiles", "cluster/raftnode/internal/storage unsealEntry": "cluster/raftnode/internal/storage FuzzUnsealEntry",
 	"cluster/raftnode/internal/storage unsealStable": "cluster/raftnode/internal/storage FuzzSealedStable", "cluster/raftnode/internal/storage look": "cluster/raftnode/internal/storage FuzzSnapshotMeta", "cluster/raftnode/internal/storage checkBoltFile": "cluster/raftnode/internal/storage FuzzBoltFile",
 
 	"cluster/access ReadJSON": "cmd/forgeyard/daemon FuzzBodies", "cluster/access/token serve": "cmd/forgeyard/daemon FuzzBodies", "cluster/membership serveAdd": "cmd/forgeyard/daemon FuzzBodies",
@@ -78,14 +78,14 @@ var decoders = map[string]string{
 
 	"cmd/forgeyard/examples/modules/push respond": "none: runs inside the module's sandbox",
 
-	"cmd/forgeyard/daemon ask": ownDocument, "cmd/forgeyard/daemon observe": ownDocument, "cmd/forgeyard/daemon learnWitness": ownDocument,
+	"cmd/forgeyard/internal/doctor ask": ownDocument, "cmd/forgeyard/daemon observe": ownDocument, "cmd/forgeyard/internal/recovery/commitwitness Learn": ownDocument,
 	"cmd/forgeyard/internal/audit pending": ownDocument, "cmd/forgeyard/internal/recovery/commitwitness Load": ownDocument, "cmd/forgeyard/server audited": ownDocument,
 	"cmd/forgeyard/internal/console post": ownDocument, "cmd/forgeyard/internal/console call": ownDocument, "cmd/forgeyard/internal/console read": ownDocument,
 	"cmd/forgeyard/internal/console report": ownDocument, "cmd/forgeyard/internal/doctor readEvents": ownDocument, "roles/events about": ownDocument,
 	"cmd/forgeyard/internal/doctor authorityExpiry": ownDocument, "cmd/forgeyard/internal/doctor verifySnapshot": ownDocument, "roles/store readServer": ownDocument,
 	"cmd/forgeyard/internal/console serveLink": "none: one boolean, read by access.ReadJSON", "cmd/forgeyard/internal/recovery/dbrecovery serve": "none: one string, read by access.ReadJSON",
 
-	"cmd/forgeyard/daemon askSymptoms":          ownDocument,
+	"cmd/forgeyard/internal/doctor askSymptoms":          ownDocument,
 	"cmd/forgeyard/internal/storesite readNote": ownDocument, "cmd/forgeyard/internal/storesite serve": "none: a string and a boolean, read by access.ReadJSON",
 
 	"cmd/forgeyard/internal/recovery/bootwitness handle": "none: a member's request of numbers, read by the CBOR library alone",

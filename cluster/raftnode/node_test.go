@@ -181,7 +181,7 @@ func TestViewSurvivesACrash(t *testing.T) {
 		m := f.others(f.leader())[0]
 		var high storage.Mark
 		f.eventually(func() bool {
-			_, err := storage.ReadJSON(filepath.Join(m.cfg.IdentityDir, storage.MarkFile), &high)
+			_, err := storage.ReadSealed(filepath.Join(m.cfg.IdentityDir, storage.MarkFile), &high)
 			// The mark also counts configuration entries, of which a view knows nothing.
 			return err == nil && high.Applied >= m.node.View().Index
 		})

@@ -33,11 +33,11 @@ type Boots struct {
 
 // Boots reads the count, which is zero in a directory that has none yet.
 func (f Files) Boots() (b Boots, err error) {
-	_, err = storage.ReadJSON(filepath.Join(f.IdentityDir, bootsFile), &b)
+	_, err = storage.ReadSealed(filepath.Join(f.IdentityDir, bootsFile), &b)
 	return b, err
 }
 
 // SetBoots replaces the count durably.
 func (f Files) SetBoots(b Boots) error {
-	return storage.WriteJSON(filepath.Join(f.IdentityDir, bootsFile), b)
+	return storage.WriteSealed(filepath.Join(f.IdentityDir, bootsFile), b)
 }

@@ -104,10 +104,10 @@ func TestStorageFilesInDoubtAreRefusedUntouched(t *testing.T) {
 			edit(t, db(m), 8192, noise)
 		}, cluster.ErrStoreCorrupt},
 		"older than the high-water mark": {func(t *testing.T, m *member) {
-			require.NoError(t, storage.WriteJSON(filepath.Join(m.dir, "identity", storage.MarkFile), storage.Mark{Term: 2, Applied: 100_000}))
+			require.NoError(t, storage.WriteSealed(filepath.Join(m.dir, "identity", storage.MarkFile), storage.Mark{Term: 2, Applied: 100_000}))
 		}, ErrStoreBackwards},
 		"older term than the high-water mark": {func(t *testing.T, m *member) {
-			require.NoError(t, storage.WriteJSON(filepath.Join(m.dir, "identity", storage.MarkFile), storage.Mark{Term: 99}))
+			require.NoError(t, storage.WriteSealed(filepath.Join(m.dir, "identity", storage.MarkFile), storage.Mark{Term: 99}))
 		}, ErrStoreBackwards},
 		"marker lost": {func(t *testing.T, m *member) {
 			require.NoError(t, os.Remove(filepath.Join(m.dir, "identity", storage.MarkerFile)))

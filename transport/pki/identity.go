@@ -172,7 +172,7 @@ func (i *Identity) readFiles() (*material, [3]fileStamp, *Error) {
 			return nil, stamp, ErrFiles.Wrap(err, "a file cannot be read")
 		}
 	}
-	m, perr := parse(textfile.Decode(data[0]), textfile.Decode(data[1]), textfile.Decode(data[2]))
+	m, perr := parse(textfile.Normalize(data[0]), textfile.Normalize(data[1]), textfile.Normalize(data[2]))
 	if perr != nil {
 		return nil, stamp, perr
 	}

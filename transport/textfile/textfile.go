@@ -7,9 +7,9 @@ import (
 	"unicode/utf16"
 )
 
-// Decode returns a text file as UTF-8 with LF line ends and no byte order mark.
+// Normalize returns a text file as UTF-8 with LF line ends and no byte order mark.
 // It decodes UTF-16, which is what PowerShell's > writes. Other bytes stay as they are.
-func Decode(file []byte) []byte {
+func Normalize(file []byte) []byte {
 	switch {
 	case len(file) < 2 || len(file)%2 != 0:
 	case file[0] == 0xff && file[1] == 0xfe, file[0] != 0 && file[1] == 0:

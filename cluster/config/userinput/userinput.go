@@ -15,7 +15,7 @@ import (
 )
 
 // Text returns a text file as UTF-8 with LF line ends and no byte order mark.
-func Text(file []byte) []byte { return textfile.Decode(file) }
+func Text(file []byte) []byte { return textfile.Normalize(file) }
 
 // Token returns the token in a file or variable, without the space or quotes around it.
 func Token(file []byte) string {

@@ -43,7 +43,7 @@ func FuzzGuardFiles(f *testing.F) {
 		require.NoError(t, os.WriteFile(filepath.Join(dir, MarkFile), content, 0o600))
 		h, err := openHighWater(dir)
 		if err == nil {
-			require.NoError(t, WriteJSON(h.path, h.Load()))
+			require.NoError(t, WriteSealed(h.path, h.Load()))
 			again, err := openHighWater(dir)
 			require.NoError(t, err)
 			require.Equal(t, h.Load(), again.Load())

@@ -40,12 +40,12 @@ type Mark struct {
 // readMarker returns false when this node has no marker yet.
 func readMarker(dir string) (marker, bool, error) {
 	var m marker
-	ok, err := ReadJSON(filepath.Join(dir, MarkerFile), &m)
+	ok, err := ReadSealed(filepath.Join(dir, MarkerFile), &m)
 	return m, ok, err
 }
 
 func writeMarker(dir string, self cluster.Identity, now time.Time) error {
-	return WriteJSON(filepath.Join(dir, MarkerFile), marker{Cluster: self.Cluster, Node: self.Node, Created: now.UTC()})
+	return WriteSealed(filepath.Join(dir, MarkerFile), marker{Cluster: self.Cluster, Node: self.Node, Created: now.UTC()})
 }
 
 // HighWater keeps the mark on disk. Raising the term is durable at once (it
@@ -70,13 +70,13 @@ func createHighWater(dir string) error {
 	if _, err := os.Stat(path); !errors.Is(err, fs.ErrNotExist) {
 		return err
 	}
-	return WriteJSON(path, Mark{})
+	return WriteSealed(path, Mark{})
 }
 
 func openHighWater(dir string) (*HighWater, error) {
 	h := &HighWater{path: filepath.Join(dir, MarkFile), turn: make(chan struct{}, 1), Writing: func() {}}
 	var err error
-	if h.there, err = ReadJSON(h.path, &h.written); err != nil {
+	if h.there, err = ReadSealed(h.path, &h.written); err != nil {
 		return nil, err
 	}
 	h.current = h.written
@@ -117,7 +117,7 @@ func (h *HighWater) Flush() error {
 		return nil
 	}
 	h.Writing()
-	if err := WriteJSON(h.path, next); err != nil {
+	if err := WriteSealed(h.path, next); err != nil {
 		return fmt.Errorf("high-water mark: %w", err)
 	}
 	h.mu.Lock()
@@ -126,8 +126,8 @@ func (h *HighWater) Flush() error {
 	return nil
 }
 
-// ReadJSON returns false when the file does not exist. Its second line is the checksum of the first.
-func ReadJSON(path string, into any) (bool, error) {
+// ReadSealed returns false when the file does not exist. Its second line is the checksum of the first.
+func ReadSealed(path string, into any) (bool, error) {
 	b, err := os.ReadFile(path)
 	if errors.Is(err, fs.ErrNotExist) {
 		return false, nil
@@ -145,7 +145,7 @@ func ReadJSON(path string, into any) (bool, error) {
 	return true, nil
 }
 
-func WriteJSON(path string, value any) error {
+func WriteSealed(path string, value any) error {
 	text, err := json.Marshal(value)
 	if err != nil {
 		return err
