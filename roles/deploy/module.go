@@ -26,7 +26,7 @@ func Module(ctx context.Context, host module.Host, cfg Config) (_ module.Module,
 	role := s.Role()
 	return module.Module{
 		Name: "deploy", Role: &role, Services: s.Services(), Routes: s.Routes(), Collectors: s.Collectors(),
-		Checks: []module.Check{{Name: "deployment", Ask: s.Ready, Uncached: true}}, // a deployment takes far less than a second
-		Close:  func(context.Context) error { s.Close(); return nil },
+		UncachedChecks: []module.Check{{Name: "deployment", Ask: s.Ready}}, // a deployment takes far less than a second
+		Close:          func(context.Context) error { s.Close(); return nil },
 	}, s, nil
 }

@@ -29,11 +29,12 @@ type Module struct {
 	Services []actors.Service // run on every node
 	// Background is work that starts as soon as the module is made and runs until the daemon stops. Unlike a service it
 	// is not restarted: its error ends the daemon.
-	Background    []actors.Service
-	Routes        []access.Route // on the API's listener and the administration socket
-	PrivateRoutes []access.Route // on the administration socket alone
-	Collectors    []prometheus.Collector
-	Checks        []Check // readiness
+	Background     []actors.Service
+	Routes         []access.Route // on the API's listener and the administration socket
+	PrivateRoutes  []access.Route // on the administration socket alone
+	Collectors     []prometheus.Collector
+	Checks         []Check // readiness; an answer serves for a second
+	UncachedChecks []Check // readiness, asked at every probe
 	// Permissions are the module's own, such as "counter.read". Its routes can demand them, and tokens can hold them.
 	Permissions []access.Permission
 	// Migrations are goose files that only expand the schema. The role starts once they are applied. Forgeyard's own
@@ -52,8 +53,6 @@ type Module struct {
 type Check struct {
 	Name string
 	Ask  func(ctx context.Context) error
-	// Uncached has every probe ask again. Otherwise an answer serves for a second.
-	Uncached bool
 }
 
 // Host is what a daemon offers to a module.

@@ -28,8 +28,11 @@ func (d *Daemon) serveAPI(context.Context) (err error) {
 	if err != nil {
 		return err
 	}
-	checks := append([]server.Check{{Name: "view", Ask: d.hasView}, {Name: "postgresql", Ask: d.hasDatabase}}, fromModules(d, func(m Module) []server.Check { return m.Checks })...)
+	checks := append([]server.Check{{Name: "view", Ask: d.hasView}, {Name: "postgresql", Ask: d.hasDatabase}}, fromModules(d, func(m Module) []server.Check { return slices.Concat(m.Checks, m.UncachedChecks) })...)
 	d.checks = server.NewChecks(d.out.Now, checks...)
+	for _, c := range fromModules(d, func(m Module) []server.Check { return m.UncachedChecks }) {
+		d.checks.Uncache(c.Name)
+	}
 	shared, private := d.routes()
 	d.api, err = server.New(server.Config{
 		Listen: d.out.API, Admin: d.out.Admin, Access: callers, Routes: shared, Private: private,

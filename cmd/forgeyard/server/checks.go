@@ -50,13 +50,7 @@ type Checks struct {
 
 // NewChecks makes a set of checks, asked in the order given.
 func NewChecks(now func() time.Time, checks ...Check) *Checks {
-	c := &Checks{now: now, checks: checks, cached: make([]Result, len(checks)), asking: make([]chan struct{}, len(checks))}
-	for _, check := range checks {
-		if check.Uncached {
-			c.Uncache(check.Name)
-		}
-	}
-	return c
+	return &Checks{now: now, checks: checks, cached: make([]Result, len(checks)), asking: make([]chan struct{}, len(checks))}
 }
 
 // Uncache has every probe ask the named check, whose answer must not be a second old. Probes at the same time still share one answer.
