@@ -19,7 +19,7 @@ func TestCustomPermissionOpensItsRoute(t *testing.T) {
 	const read access.Permission = "counter.read"
 	c, custom := servertest.New(t), []access.Permission{read}
 	routes := []access.Route{{Method: http.MethodGet, Pattern: "/v1/counter", Permission: read, Handler: http.HandlerFunc(func(http.ResponseWriter, *http.Request) {})}}
-	_, err := New(Config{Routes: routes})
+	err := (&Server{}).mountable(routes[0])
 	require.ErrorContains(t, err, `unknown permission "counter.read"`)
 
 	_, base, socket := serve(t, Config{Routes: routes, Custom: custom, Access: Access{Identity: c.Identity, Tokens: c.Tokens}})
