@@ -54,7 +54,7 @@ var decoders = map[string]string{
 	"roles/runner/internal/gateway parseLease": "roles/runner/internal/gateway FuzzDecodeMessage",
 	"roles/runner/internal/wire DecodeMessage": "roles/runner/internal/gateway FuzzDecodeMessage", "roles/runner/internal/wire DecodeFrame": "roles/runner/internal/gateway FuzzDecodeFrame", "roles/runner/internal/runapi filterOf": "roles/runner/internal/runapi FuzzFilter",
 	"roles/runner/internal/runapi contentDigest": "roles/runner/internal/runapi FuzzContentDigest", "roles/runner/internal/agent readHigh": "roles/runner/internal/agent FuzzJournal", "roles/runner/internal/agent readStarts": "roles/runner/internal/agent FuzzJournal", "roles/runner/internal/agent decodeLine": "roles/runner/internal/agent FuzzJournal",
-	"roles/runner/internal/supervisor readOrders": "roles/runner/internal/supervisor FuzzSupervisorLines", "roles/runner/internal/supervisor Supervise": "roles/runner/internal/supervisor FuzzSupervisorLines", "roles/runner/internal/executor listen": "none: a pipe from a process of the same binary",
+	"roles/internal/supervisor readOrders": "roles/runner/internal/supervisor FuzzSupervisorLines", "roles/runner/internal/supervisor Supervise": "roles/runner/internal/supervisor FuzzSupervisorLines", "roles/runner/internal/executor listen": "none: a pipe from a process of the same binary",
 
 	"cluster/config UnmarshalRON": "cluster/config FuzzLoad", "roles/release/internal/api create": "cmd/forgeyard/daemon FuzzBodies",
 	"roles/release/internal/api setChannel": "cmd/forgeyard/daemon FuzzBodies", "roles/release/internal/api promote": "cmd/forgeyard/daemon FuzzBodies",

@@ -16,13 +16,12 @@ import (
 func TestRunnerImportDirections(t *testing.T) {
 	const runner = module + "/roles/runner/"
 	allowed := map[string][]string{
-		"model":               {},
-		"internal/wire":       {"model"},
-		"internal/supervisor": {},
-		"internal/executor":   {"model", "internal/wire", "internal/supervisor"},
-		"internal/agent":      {"model", "internal/wire", "internal/executor", "internal/supervisor"},
-		"internal/gateway":    {"model", "internal/wire"},
-		"internal/runapi":     {"model", "internal/wire", "internal/gateway"},
+		"model":             {},
+		"internal/wire":     {"model"},
+		"internal/executor": {"model", "internal/wire"},
+		"internal/agent":    {"model", "internal/wire", "internal/executor"},
+		"internal/gateway":  {"model", "internal/wire"},
+		"internal/runapi":   {"model", "internal/wire", "internal/gateway"},
 	}
 	checked := 0
 	for _, p := range productPackages(t) {

@@ -5,8 +5,8 @@ package runner
 import (
 	"time"
 
+	"github.com/forgeyard/forgeyard/roles/internal/supervisor"
 	"github.com/forgeyard/forgeyard/roles/runner/internal/executor"
-	"github.com/forgeyard/forgeyard/roles/runner/internal/supervisor"
 )
 
 // Types that package executor defines and documents.

@@ -6,43 +6,16 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"math/rand/v2"
 	"sync"
 	"time"
 
+	"github.com/forgeyard/forgeyard/roles/internal/redial"
 	"github.com/forgeyard/forgeyard/roles/runner/internal/wire"
-)
-
-// Back-off between rounds over all endpoints; within a round the next one is tried at once.
-const (
-	backoffFirst = 100 * time.Millisecond
-	backoffMax   = 5 * time.Second
 )
 
 // keepLinked holds a link to some daemon while ctx lives.
 func (a *Agent) keepLinked(ctx context.Context) {
-	wait := backoffFirst
-	for ctx.Err() == nil {
-		for _, endpoint := range expand(ctx, a.cfg.Endpoints, a.cfg.Resolve) {
-			if ctx.Err() != nil {
-				return
-			}
-			served, err := a.connect(ctx, endpoint)
-			if err != nil && ctx.Err() == nil {
-				a.log.Info("no link to a daemon", "endpoint", endpoint, "was_up", served, "err", err)
-			}
-			if served {
-				wait = backoffFirst
-			}
-		}
-		t := time.NewTimer(wait/2 + rand.N(wait/2+1))
-		select {
-		case <-ctx.Done():
-		case <-t.C:
-		}
-		t.Stop()
-		wait = min(2*wait, backoffMax)
-	}
+	redial.Keep(ctx, a.cfg.Endpoints, a.cfg.Resolve, a.log, a.connect)
 }
 
 // connect dials one endpoint and serves the link until it breaks. served reports whether the daemon

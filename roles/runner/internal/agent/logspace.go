@@ -9,7 +9,7 @@ import (
 	"math"
 	"sync"
 
-	"github.com/forgeyard/forgeyard/roles/runner/internal/supervisor"
+	"github.com/forgeyard/forgeyard/roles/internal/supervisor"
 )
 
 // spareLogs is how many full logs may wait for a daemon beside those of attempts that run.

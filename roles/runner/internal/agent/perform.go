@@ -11,6 +11,7 @@ import (
 	"path/filepath"
 	"time"
 
+	"github.com/forgeyard/forgeyard/roles/internal/secrets"
 	"github.com/forgeyard/forgeyard/roles/runner/internal/executor"
 	"github.com/forgeyard/forgeyard/roles/runner/internal/wire"
 	"github.com/forgeyard/forgeyard/roles/runner/model"
@@ -55,17 +56,17 @@ func (a *Agent) perform(ctx context.Context, at *attempt) (res result) {
 // steps; transfers, including waits for a daemon or the artifact store, have their own.
 func (a *Agent) work(ctx context.Context, at *attempt, w workspace, out io.Writer) (res result) {
 	env, extras := model.SplitExtras(at.offer.Env)
-	secrets, err := readSecrets(a.cfg.SecretsDir, extras.Secrets)
+	values, err := readSecrets(a.cfg.SecretsDir, extras.Secrets)
 	if err != nil {
 		_, _ = fmt.Fprintf(out, "== %s\n", err)
 		return withCause(ctx, result{Exit: executor.Exit{Err: err}})
 	}
-	maps.Copy(env, secrets)
-	masked := newMasker(out, secrets)
+	maps.Copy(env, values)
+	masked := secrets.NewMasker(out, values)
 	out = masked
 	defer func() {
-		masked.flush()
-		res.unkept = masked.hide(res.unkept) // it may quote a file name that the job chose
+		masked.Flush()
+		res.unkept = masked.Hide(res.unkept) // it may quote a file name that the job chose
 	}()
 	if err := a.withTransferTimeout(ctx, func(ctx context.Context) error { return a.fetchAll(ctx, at, w) }); err != nil {
 		_, _ = fmt.Fprintf(out, "== %s\n", err)

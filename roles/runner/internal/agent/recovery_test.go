@@ -1,33 +1,14 @@
-// Endpoint discovery, and the journal after a crash or a failed write.
+// The journal after a crash or a failed write.
 
 package agent
 
 import (
-	"context"
-	"errors"
 	"os"
 	"path/filepath"
 	"testing"
 
 	"github.com/stretchr/testify/require"
 )
-
-// TestEndpointDiscovery: addresses stay, names give all their addresses, what
-// does not resolve stays for the dial to name it, nothing is tried twice.
-func TestEndpointDiscovery(t *testing.T) {
-	resolve := func(_ context.Context, host string) ([]string, error) {
-		switch host {
-		case "fleet.example":
-			return []string{"10.0.0.1", "10.0.0.2", "fd00::1"}, nil
-		case "lb.example":
-			return []string{"10.0.0.2"}, nil
-		}
-		return nil, errors.New("no such host")
-	}
-	require.Equal(t,
-		[]string{"127.0.0.1:7444", "10.0.0.1:7444", "10.0.0.2:7444", "[fd00::1]:7444", "10.0.0.2:9", "gone.example:7444"},
-		expand(t.Context(), []string{"127.0.0.1:7444", "fleet.example:7444", "lb.example:7444", "lb.example:9", "gone.example:7444", "127.0.0.1:7444"}, resolve))
-}
 
 // TestJournalSurvivesACut: a line that a crash cut short is dropped, every whole one counts, and the next line is whole.
 func TestJournalSurvivesACut(t *testing.T) {

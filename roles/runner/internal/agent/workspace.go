@@ -13,8 +13,8 @@ import (
 	"syscall"
 	"time"
 
+	"github.com/forgeyard/forgeyard/roles/internal/supervisor"
 	"github.com/forgeyard/forgeyard/roles/runner/internal/executor"
-	"github.com/forgeyard/forgeyard/roles/runner/internal/supervisor"
 )
 
 const (

@@ -8,7 +8,7 @@ import (
 
 	"go.uber.org/goleak"
 
-	"github.com/forgeyard/forgeyard/roles/runner/internal/supervisor"
+	"github.com/forgeyard/forgeyard/roles/internal/supervisor"
 )
 
 func TestMain(m *testing.M) {

@@ -14,7 +14,7 @@ import (
 	"syscall"
 	"time"
 
-	"github.com/forgeyard/forgeyard/roles/runner/internal/supervisor"
+	"github.com/forgeyard/forgeyard/roles/internal/supervisor"
 )
 
 // Process runs tasks as processes of this machine, each task below a supervisor

@@ -11,7 +11,7 @@ import (
 	"time"
 )
 
-// Limits has the fields of executor.Limits, with the defaults filled in.
+// Limits has the fields of executor.Limits, with the defaults filled in. The zero value limits nothing.
 type Limits struct {
 	Processes int   `json:"processes"`
 	Disk      int64 `json:"disk"`
@@ -47,6 +47,11 @@ func newWatch(root string, l Limits) *watch {
 	w := &watch{
 		root: root, limits: l, count: time.NewTimer(countEvery),
 		disk: make(chan string, 1), quit: make(chan struct{}), ended: make(chan struct{}),
+	}
+	if l == (Limits{}) {
+		w.count.Stop()
+		close(w.ended)
+		return w
 	}
 	free, _ := DiskFree(root) // before the first step writes; a failure shows again at the next look
 	go w.watchDisk(free)

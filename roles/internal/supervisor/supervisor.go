@@ -45,6 +45,8 @@ type Task struct {
 	Guard    string   `json:"guard"` // file to hold a shared lock on; "" = none
 	Deadline int64    `json:"deadline"`
 	Limits   Limits   `json:"limits"`
+	// User runs the steps; nil: the supervisor's own.
+	User *syscall.Credential `json:"user,omitempty"`
 }
 
 // Step is one command of a Task.
@@ -255,7 +257,7 @@ func (s *supervisor) begin() {
 		return
 	}
 	var err error
-	if s.pid, err = startStep(s.task.Steps[s.next-1].Argv, s.task.Env); err != nil {
+	if s.pid, err = startStep(s.task.Steps[s.next-1].Argv, s.task.Env, s.task.User); err != nil {
 		s.pid, s.end.Err, s.end.Code = 0, err.Error(), startStatus(err)
 		s.kill("")
 	} else if s.next == 1 {
@@ -263,7 +265,7 @@ func (s *supervisor) begin() {
 	}
 }
 
-func startStep(argv, env []string) (int, error) {
+func startStep(argv, env []string, user *syscall.Credential) (int, error) {
 	path, err := exec.LookPath(argv[0])
 	if err != nil && !errors.Is(err, exec.ErrDot) { // a shell honours relative entries of PATH
 		return 0, fmt.Errorf("start: %w", err)
@@ -274,6 +276,7 @@ func startStep(argv, env []string) (int, error) {
 	}
 	defer null.Close()
 	attr := &syscall.ProcAttr{Env: env, Files: []uintptr{null.Fd(), os.Stdout.Fd(), os.Stdout.Fd()}, Sys: stepAttributes()}
+	attr.Sys.Credential = user
 	pid, err := fork(func() (int, error) {
 		pid, err := syscall.ForkExec(path, argv, attr)
 		if errors.Is(err, syscall.ENOEXEC) { // a script without #!, which a shell runs itself

@@ -193,9 +193,18 @@ const (
 // then nothing else tells where its processes belong. It repeats until it finds
 // none, at most for bound.
 func KillByLease(leases []string, bound time.Duration) error {
+	marks := make([]string, len(leases))
+	for i, lease := range leases {
+		marks[i] = "FORGEYARD_LEASE=" + lease
+	}
+	return KillMarked(marks, bound)
+}
+
+// KillMarked is KillByLease for any variables, each given as NAME=VALUE.
+func KillMarked(marks []string, bound time.Duration) error {
 	quiet := 0
 	for began := time.Now(); time.Since(began) < bound; {
-		found, unclear, err := killOnce(leases, bound)
+		found, unclear, err := killOnce(marks, bound)
 		switch {
 		case err != nil:
 			return err
@@ -212,11 +221,11 @@ func KillByLease(leases []string, bound time.Duration) error {
 		}
 		time.Sleep(lookAgain)
 	}
-	return errors.New("processes of the attempt could not be killed")
+	return errors.New("leftover processes could not be killed")
 }
 
 // killOnce scans every process once. unclear reports that one of them could not be classified yet.
-func killOnce(leases []string, bound time.Duration) (found, unclear bool, err error) {
+func killOnce(marks []string, bound time.Duration) (found, unclear bool, err error) {
 	procs, err := os.ReadDir("/proc")
 	if err != nil {
 		return false, false, err
@@ -227,7 +236,7 @@ func killOnce(leases []string, bound time.Duration) (found, unclear bool, err er
 		if err != nil || pid == os.Getpid() {
 			continue
 		}
-		switch has, starting := hasLease(pid, leases); {
+		switch has, starting := hasMark(pid, marks); {
 		case starting:
 			unclear = true
 			continue
@@ -238,7 +247,7 @@ func killOnce(leases []string, bound time.Duration) (found, unclear bool, err er
 		if err != nil {
 			continue
 		}
-		if has, _ := hasLease(pid, leases); !has { // the id may be another process's by now
+		if has, _ := hasMark(pid, marks); !has { // the id may be another process's by now
 			unclear = true
 			_ = unix.Close(fd)
 			continue
@@ -270,9 +279,9 @@ func awaitEnd(fd int, bound time.Duration) {
 	}
 }
 
-// hasLease reports whether a process's environment names one of the leases. starting reports an empty
+// hasMark reports whether a process's environment has one of the marks. starting reports an empty
 // environment, as in the middle of execve, so the process must be checked again.
-func hasLease(pid int, leases []string) (has, starting bool) {
+func hasMark(pid int, marks []string) (has, starting bool) {
 	dir := "/proc/" + strconv.Itoa(pid)
 	b, err := os.ReadFile(dir + "/environ")
 	if err != nil {
@@ -283,7 +292,7 @@ func hasLease(pid int, leases []string) (has, starting bool) {
 		return false, err == nil
 	}
 	for variable := range strings.SplitSeq(string(b), "\x00") {
-		if lease, ok := strings.CutPrefix(variable, "FORGEYARD_LEASE="); ok && slices.Contains(leases, lease) {
+		if slices.Contains(marks, variable) {
 			return true, false
 		}
 	}

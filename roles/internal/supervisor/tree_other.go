@@ -27,6 +27,8 @@ func descendants(int, int) map[int]bool { return nil }
 
 func KillByLease([]string, time.Duration) error { return nil }
 
+func KillMarked([]string, time.Duration) error { return nil }
+
 func diskUse(info os.FileInfo) (bytes int64, inode uint64, shared bool) { return info.Size(), 0, false }
 
 func DiskFree(dir string) (int64, error) {

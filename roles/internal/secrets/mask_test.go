@@ -1,6 +1,6 @@
 // Masking, however a job's output is split into writes.
 
-package agent
+package secrets
 
 import (
 	"slices"
@@ -20,16 +20,16 @@ func TestMaskingAcrossWrites(t *testing.T) {
 	} {
 		for size := 1; size <= len(text); size++ {
 			var out strings.Builder
-			m := newMasker(&out, secrets)
+			m := NewMasker(&out, secrets)
 			for part := range slices.Chunk([]byte(text), size) {
 				_, err := m.Write(part)
 				require.NoError(t, err)
 			}
-			m.flush()
+			m.Flush()
 			require.Equal(t, want, out.String(), "in writes of %d bytes", size)
 		}
 	}
 	var out strings.Builder
-	_, _ = newMasker(&out, secrets).Write([]byte("progress: 5%"))
+	_, _ = NewMasker(&out, secrets).Write([]byte("progress: 5%"))
 	require.Equal(t, "progress: 5%", out.String(), "other output stays live")
 }

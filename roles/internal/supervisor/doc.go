@@ -1,5 +1,6 @@
 // Package supervisor is the process between an agent and the steps of one attempt: it starts
-// them, enforces their limits and kills their whole process tree.
+// them, enforces their limits and kills their whole process tree. A host's keeper runs services
+// below it too, and then takes the agent's part.
 //
 // It imports only the standard library and x/sys, so that Go initializes it before most of
 // the program; see [AtInit].

@@ -1,0 +1,112 @@
+// Masking secrets in a stream of output.
+
+package secrets
+
+import (
+	"bytes"
+	"io"
+	"strings"
+	"sync"
+)
+
+const (
+	mask = "***"
+	// minMaskedLine is the shortest line of a multi-line secret that is masked by itself. Shorter ones,
+	// such as the braces of a JSON key file, would blot out much of the log.
+	minMaskedLine = 8
+)
+
+// Masker replaces secrets in a stream, also where they overlap or span writes. It holds back only
+// bytes that may be the start of one.
+type Masker struct {
+	w       io.Writer
+	secrets [][]byte
+
+	mu      sync.Mutex
+	held    []byte
+	covered int  // leading bytes of held that belong to a secret which began earlier
+	masking bool // the last byte that was passed on belonged to a secret
+}
+
+// NewMasker returns a writer that passes output on to w with the values masked.
+func NewMasker(w io.Writer, values map[string]string) *Masker {
+	m := &Masker{w: w}
+	for _, value := range values {
+		m.secrets = append(m.secrets, []byte(value))
+		for line := range strings.Lines(value) {
+			if line = strings.TrimSpace(line); line != value && len(line) >= minMaskedLine {
+				m.secrets = append(m.secrets, []byte(line))
+			}
+		}
+	}
+	return m
+}
+
+func (m *Masker) Write(p []byte) (int, error) {
+	if len(m.secrets) == 0 {
+		return m.w.Write(p)
+	}
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	m.held = append(m.held, p...)
+	return len(p), m.pass(m.decided())
+}
+
+// Flush passes on what is held back, once no more will be written.
+func (m *Masker) Flush() {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	_ = m.pass(len(m.held)) // a log never fails a write; it drops output and says so
+}
+
+// Hide masks a complete text.
+func (m *Masker) Hide(text string) string {
+	var out strings.Builder
+	once := Masker{w: &out, secrets: m.secrets, held: []byte(text)}
+	once.Flush()
+	return out.String()
+}
+
+// decided is the number of held bytes before the first that may begin an incomplete secret.
+func (m *Masker) decided() int {
+	n := len(m.held)
+	for _, s := range m.secrets {
+		for i := max(0, len(m.held)-len(s)+1); i < n; i++ {
+			if bytes.HasPrefix(s, m.held[i:]) {
+				n = i
+			}
+		}
+	}
+	return n
+}
+
+// pass writes the first n held bytes, with one mask for each run of secret bytes.
+func (m *Masker) pass(n int) error {
+	if n == 0 {
+		return nil
+	}
+	ends := make([]int32, n) // of the longest secret that starts at each byte
+	for _, s := range m.secrets {
+		for from := 0; from < n; from++ {
+			i := bytes.Index(m.held[from:], s)
+			if from += i; i < 0 || from >= n {
+				break
+			}
+			ends[from] = max(ends[from], int32(from+len(s)))
+		}
+	}
+	out := make([]byte, 0, n)
+	for i, b := range m.held[:n] {
+		m.covered = max(m.covered, int(ends[i]))
+		switch {
+		case i >= m.covered:
+			out = append(out, b)
+		case !m.masking:
+			out = append(out, mask...)
+		}
+		m.masking = i < m.covered
+	}
+	m.held, m.covered = append(m.held[:0], m.held[n:]...), max(0, m.covered-n)
+	_, err := m.w.Write(out)
+	return err
+}

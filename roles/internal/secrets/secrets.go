@@ -1,0 +1,35 @@
+// Package secrets reads the secrets of jobs and services from files, and masks them in output.
+package secrets
+
+import (
+	"errors"
+	"fmt"
+	"os"
+	"strings"
+	"unicode/utf8"
+
+	"github.com/forgeyard/forgeyard/cluster/config/userinput"
+)
+
+// maxSize bounds a secret's file, in bytes. Linux takes at most 128 KiB in one variable.
+const maxSize = 64 << 10
+
+// Read returns the value in a secret's file, without its final line breaks.
+func Read(file string) (string, error) {
+	info, err := os.Stat(file)
+	if err != nil {
+		return "", err
+	}
+	if !info.Mode().IsRegular() || info.Size() > maxSize {
+		return "", fmt.Errorf("it is not a file of at most %d bytes", maxSize)
+	}
+	raw, err := os.ReadFile(file)
+	if err != nil {
+		return "", err
+	}
+	value := strings.TrimRight(string(userinput.Text(raw)), "\n")
+	if value == "" || !utf8.ValidString(value) || strings.ContainsRune(value, 0) {
+		return "", errors.New("it is empty or not text; store binary data in base64")
+	}
+	return value, nil
+}
