@@ -1,0 +1,139 @@
+// Package host is the two processes of a machine that runs services: the keeper and the link. See docs/hosts.md.
+package host
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"io/fs"
+	"log/slog"
+	"net"
+	"net/netip"
+	"os"
+	"os/user"
+	"path/filepath"
+	"strconv"
+
+	"github.com/forgeyard/forgeyard/cluster"
+	"github.com/forgeyard/forgeyard/roles/service/internal/keeper"
+	"github.com/forgeyard/forgeyard/roles/service/internal/link"
+	"github.com/forgeyard/forgeyard/roles/service/internal/machine"
+	"github.com/forgeyard/forgeyard/transport"
+)
+
+var (
+	errInUse = &cluster.Error{Kind: cluster.StorageFailure, Code: "FY-KEEPER-001", Message: "another keeper uses this folder", Hint: "stop it first, or choose another --dir"}
+	errSetup = &cluster.Error{Kind: cluster.StorageFailure, Code: "FY-KEEPER-002", Message: "the keeper cannot start"}
+)
+
+// KeeperConfig configures Keep. Name, Dir and Logger are required.
+type KeeperConfig struct {
+	Name     string // services get it as FORGEYARD_HOST
+	Dir      string
+	Secrets  string // holds PROJECT/NAME/SECRET; default: Dir/secrets
+	Bind     string // the IP address of public ports whose `listen` names none; default: all
+	Users    bool   // run each environment as a user of its own; needs root
+	LinkUser string // the account of the link, if it is not the keeper's
+	Logger   *slog.Logger
+}
+
+// Keep runs the keeper. When ctx ends it drains and stops the services.
+func Keep(ctx context.Context, cfg KeeperConfig) error {
+	if _, err := netip.ParseAddr(cfg.Bind); cfg.Bind != "" && err != nil {
+		return errSetup.Because("--bind: %q is not an IP address", cfg.Bind).Hinted("give one without a port, such as 10.0.0.31")
+	}
+	if cfg.Users && os.Geteuid() != 0 {
+		return errSetup.Because("only root can give each environment a user of its own").Hinted("start the keeper as root, or leave out --users")
+	}
+	dir, err := filepath.Abs(cfg.Dir)
+	secrets := cmp.Or(cfg.Secrets, filepath.Join(dir, "secrets"))
+	if err == nil {
+		err = errors.Join(os.MkdirAll(dir, 0o755), os.MkdirAll(secrets, 0o700))
+	}
+	if err == nil && cfg.Users {
+		err = errors.Join(os.Chmod(dir, 0o755), os.Chmod(secrets, 0o700))
+	}
+	if err != nil {
+		return errSetup.Wrap(err, "the keeper cannot create its folders").Hinted("choose a --dir that this user can write to")
+	}
+	m, err := machine.Open(dir, cfg.Users, cfg.Logger)
+	if errors.Is(err, machine.ErrInUse) {
+		return errInUse.Because("another keeper uses %s", dir)
+	} else if err != nil {
+		return errSetup.Wrap(err, "the keeper cannot take over its folder")
+	}
+	defer m.Close()
+	listener, err := listen(dir, cfg.LinkUser)
+	if err != nil {
+		return errSetup.Wrap(err, "the keeper cannot open its socket")
+	}
+	cfg.Logger.Info("keeper started", "host", cfg.Name, "dir", dir)
+	return keeper.Keep(ctx, keeper.Config{Host: cfg.Name, Dir: dir, Secrets: secrets, Bind: cfg.Bind, Machine: m, Logger: cfg.Logger}, listener)
+}
+
+// socketFolder decides by its permissions who may give orders to the keeper.
+func socketFolder(dir string) string { return filepath.Join(dir, "link") }
+
+// atSocket calls use with a path of the keeper's socket. It goes through /proc, because the path of a socket has at
+// most 107 bytes.
+func atSocket(dir string, use func(path string) error) error {
+	folder, err := os.Open(socketFolder(dir))
+	if err != nil {
+		return err
+	}
+	defer folder.Close()
+	err = use("/proc/self/fd/" + strconv.Itoa(int(folder.Fd())) + "/keeper.sock")
+	if op := (*net.OpError)(nil); errors.As(err, &op) {
+		op.Addr = &net.UnixAddr{Net: "unix", Name: filepath.Join(folder.Name(), "keeper.sock")}
+	}
+	return err
+}
+
+func listen(dir, linkUser string) (listener *net.UnixListener, err error) {
+	folder, mode, group := socketFolder(dir), fs.FileMode(0o700), -1
+	if linkUser != "" {
+		account, err := user.Lookup(linkUser)
+		if err != nil {
+			return nil, err
+		}
+		if group, err = strconv.Atoi(account.Gid); err != nil {
+			return nil, err
+		}
+		mode = 0o750
+	}
+	if err := errors.Join(os.MkdirAll(folder, 0o700), os.Chown(folder, -1, group), os.Chmod(folder, mode)); err != nil {
+		return nil, err
+	}
+	err = atSocket(dir, func(path string) error {
+		_ = os.Remove(path) // of the last keeper
+		if listener, err = net.ListenUnix("unix", &net.UnixAddr{Net: "unix", Name: path}); err != nil {
+			return err
+		}
+		listener.SetUnlinkOnClose(false) // by then the path means something else
+		return os.Chmod(path, 0o666)
+	})
+	return listener, err
+}
+
+// LinkConfig configures Link. All fields are required.
+type LinkConfig struct {
+	Endpoint *transport.Endpoint // with the host's certificate
+	Daemons  []string            // their addresses for agents
+	Dir      string              // the keeper's
+	Build    string
+	Logger   *slog.Logger
+}
+
+// Link connects the keeper to a daemon until ctx ends. Its end never affects a service.
+func Link(ctx context.Context, cfg LinkConfig) {
+	link.Run(ctx, link.Config{
+		Endpoint: cfg.Endpoint, Daemons: cfg.Daemons, Build: cfg.Build, Logger: cfg.Logger,
+		DialKeeper: func(ctx context.Context) (conn net.Conn, err error) {
+			err = atSocket(cfg.Dir, func(path string) error {
+				conn, err = new(net.Dialer).DialContext(ctx, "unix", path)
+				return err
+			})
+			return conn, err
+		},
+	})
+}

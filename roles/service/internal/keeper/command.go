@@ -1,0 +1,71 @@
+// Running a command of a revision with its variables and secrets.
+
+package keeper
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io/fs"
+	"maps"
+	"path/filepath"
+	"time"
+
+	"github.com/forgeyard/forgeyard/roles/internal/secrets"
+	runs "github.com/forgeyard/forgeyard/roles/runner/model"
+	"github.com/forgeyard/forgeyard/roles/service/model"
+)
+
+func (e *environment) readSecrets(names []string) (map[string]string, error) {
+	values := map[string]string{}
+	for _, name := range names {
+		if !runs.ValidSecretName(name) {
+			return nil, fmt.Errorf("%q is not a valid name for a secret", name)
+		}
+		file := filepath.Join(e.Secrets, e.name, name)
+		value, err := secrets.Read(file)
+		switch {
+		case errors.Is(err, fs.ErrNotExist):
+			return nil, fmt.Errorf("this host has no secret %s: write it to %s", name, file)
+		case err != nil:
+			return nil, fmt.Errorf("the secret %s cannot be used: %w", name, err)
+		}
+		values[name] = value
+	}
+	return values, nil
+}
+
+// runCommand completes c and runs it. Its output goes, masked, to the environment's log and to last.
+func (e *environment) runCommand(ctx context.Context, rev model.Revision, c Command, last *tail) error {
+	values, err := e.readSecrets(rev.Service.Secrets)
+	if err != nil {
+		return err
+	}
+	env := map[string]string{}
+	for _, part := range []map[string]string{rev.Env, values, c.Env, {
+		"FORGEYARD_ENVIRONMENT": e.name, "FORGEYARD_VERSION": rev.Version, "FORGEYARD_REVISION": rev.ID,
+		"FORGEYARD_HOST": e.Host, "FORGEYARD_DATA": e.folder.data(),
+	}} {
+		maps.Copy(env, part)
+	}
+	lines := &lineWriter{output: e.output, version: rev.Version, tail: last}
+	masker := secrets.NewMasker(lines, values)
+	defer lines.flush()
+	defer masker.Flush()
+	c.Env, c.Dir, c.Data, c.Output, c.Grace = env, e.folder.revision(rev.ID), e.folder.data(), masker, time.Duration(rev.Service.Drain)
+	return e.Machine.Run(ctx, c)
+}
+
+// runOnce runs a command that is expected to end.
+func (e *environment) runOnce(ctx context.Context, rev model.Revision, purpose Purpose, argv []string, timeout time.Duration, last *tail) error {
+	ctx, cancel := context.WithTimeoutCause(ctx, timeout, fmt.Errorf("it did not end within %s", timeout))
+	defer cancel()
+	err := e.runCommand(ctx, rev, Command{Purpose: purpose, Argv: argv, Started: func() {}}, last)
+	if ctx.Err() != nil {
+		err = context.Cause(ctx)
+	}
+	if err != nil {
+		return fmt.Errorf("%s: %w", purpose, err)
+	}
+	return nil
+}

@@ -1,0 +1,131 @@
+// Package keeper runs the services of one host as orders tell it to, and keeps them running without a control plane.
+// DESIGN.md explains how.
+//
+// This file: the keeper's life, and its environments.
+package keeper
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io/fs"
+	"log/slog"
+	"net"
+	"os"
+	"path"
+	"path/filepath"
+	"regexp"
+	"sync"
+	"time"
+)
+
+// Config is what a keeper needs. All fields but Bind are required.
+type Config struct {
+	Host    string // its name
+	Dir     string // absolute
+	Secrets string // holds PROJECT/NAME/SECRET
+	Bind    string // the IP address of public ports whose `listen` names none
+	Machine Machine
+	Logger  *slog.Logger
+}
+
+// askAtBoot is how long a keeper waits for orders before it starts the last finalized revisions.
+const askAtBoot = 5 * time.Second
+
+var environmentName = regexp.MustCompile(`^[a-z0-9][a-z0-9._-]{0,63}/[a-z0-9][a-z0-9._-]{0,63}$`)
+
+type keeper struct {
+	Config
+	link  *linkSide
+	tasks sync.WaitGroup
+
+	mu           sync.Mutex
+	environments map[string]*environment
+}
+
+// Keep runs a keeper, which the link reaches through listener. When ctx ends it drains and stops the services, and
+// closes listener. No other keeper may use the folder, and no process of an earlier one may be left.
+func Keep(ctx context.Context, cfg Config, listener net.Listener) error {
+	k := &keeper{Config: cfg, link: newLinkSide(), environments: map[string]*environment{}}
+	ctx, cancel := context.WithCancel(ctx)
+	defer k.tasks.Wait()
+	defer cancel()
+	k.tasks.Go(func() { <-ctx.Done(); _ = listener.Close() })
+
+	states, err := fs.Glob(os.DirFS(k.environmentsDir()), "*/*/"+stateFile)
+	if err != nil {
+		return err
+	}
+	for _, file := range states {
+		if name := path.Dir(file); environmentName.MatchString(name) {
+			k.environment(ctx, name)
+		}
+	}
+	for {
+		conn, err := listener.Accept()
+		switch {
+		case err == nil:
+			k.tasks.Go(func() { k.serve(ctx, conn) })
+		case ctx.Err() != nil:
+			return nil
+		case errors.Is(err, net.ErrClosed):
+			return fmt.Errorf("the keeper's socket: %w", err)
+		default: // out of file descriptors, for example, which must not end the services
+			k.Logger.Warn("cannot accept the link's connection", "err", err)
+			sleep(ctx, time.Second)
+		}
+	}
+}
+
+func (k *keeper) environmentsDir() string { return filepath.Join(k.Dir, "environments") }
+
+func (k *keeper) folder(name string) folder { return folder(filepath.Join(k.environmentsDir(), name)) }
+
+// environment returns the environment of a valid name, and starts its loop if it is new.
+func (k *keeper) environment(ctx context.Context, name string) *environment {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	e := k.environments[name]
+	if e == nil {
+		e = newEnvironment(ctx, k, name)
+		k.environments[name] = e
+		k.tasks.Go(e.run)
+	}
+	return e
+}
+
+// stopAsking tells each environment that the daemon has sent all its orders.
+func (k *keeper) stopAsking() {
+	k.mu.Lock()
+	all := make([]*environment, 0, len(k.environments))
+	for _, e := range k.environments {
+		all = append(all, e)
+	}
+	k.mu.Unlock()
+	for _, e := range all {
+		e.post(func() { e.heard = true })
+	}
+}
+
+// sleep reports whether d passed before ctx ended.
+func sleep(ctx context.Context, d time.Duration) bool {
+	select {
+	case <-time.After(d):
+		return true
+	case <-ctx.Done():
+		return false
+	}
+}
+
+// backoff doubles from first with each failure, up to most.
+func backoff(failures int, first, most time.Duration) time.Duration {
+	return min(first<<min(failures, 20), most)
+}
+
+// signal wakes the reader of a channel that has room for one value.
+func signal(wake chan<- struct{}) {
+	select {
+	case wake <- struct{}{}:
+	default:
+	}
+}

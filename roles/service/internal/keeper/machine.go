@@ -1,0 +1,58 @@
+// What the keeper needs of its machine, apart from files. Package machine is the real one; hosttest simulates one.
+
+package keeper
+
+import (
+	"context"
+	"io"
+	"net/http"
+	"time"
+)
+
+// Machine runs processes and opens ports. Its methods are called concurrently.
+type Machine interface {
+	// Run returns when the command and all its descendants have ended; nil means exit status 0. When ctx ends they
+	// get SIGTERM, and SIGKILL after the command's Grace.
+	Run(ctx context.Context, c Command) error
+	// Listen opens a public port of an environment.
+	Listen(environment, address string, h http.Handler) (Port, error)
+	// ReservePort returns a free port on 127.0.0.1 for a process to listen on.
+	ReservePort() (port int, release func(), err error)
+	// Transport returns a new transport to such ports.
+	Transport() http.RoundTripper
+	// Connect checks that something listens at an address.
+	Connect(ctx context.Context, address string) error
+	// DiskFree returns the free bytes of the file system that holds dir.
+	DiskFree(dir string) (int64, error)
+}
+
+// Port is an open public port.
+type Port interface {
+	// Close frees the address. Open connections go on.
+	Close()
+	// Drain ends the connections once they are idle, and all of them when ctx ends.
+	Drain(ctx context.Context)
+}
+
+// Purpose is the key of service.yaml that a command comes from.
+type Purpose string
+
+// The purposes.
+const (
+	Run      Purpose = "run"
+	Before   Purpose = "before"
+	Activate Purpose = "activate"
+	Check    Purpose = "check"
+)
+
+// Command is a process to run.
+type Command struct {
+	Purpose Purpose
+	Argv    []string
+	Env     map[string]string
+	Dir     string // the revision's folder
+	Data    string // the environment's data folder, which the machine creates
+	Output  io.Writer
+	Grace   time.Duration
+	Started func() // called once the process exists
+}

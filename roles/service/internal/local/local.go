@@ -1,0 +1,91 @@
+// Package local is the protocol between a host's link and its keeper: lines of JSON on connections that the link opens.
+//
+// An upgrade replaces the link while the keeper goes on, so both ignore fields and frames that they do not know. The
+// link passes orders and reports on as raw JSON, so it drops no field either.
+package local
+
+import (
+	"bufio"
+	"encoding/json"
+	"errors"
+	"io"
+	"net"
+	"time"
+
+	"github.com/forgeyard/forgeyard/roles/service/internal/wire"
+)
+
+// Opening is the first line of a connection. Exactly one field is set.
+type Opening struct {
+	// Session: the link has a daemon. It sends wire.ToHost lines, and the keeper sends FromKeeper lines, beginning with
+	// all its reports. A new session ends the one before.
+	Session bool `json:"session,omitempty"`
+	// Download answers a Need. The file's bytes follow until the connection ends.
+	Download *Download `json:"download,omitempty"`
+}
+
+// Download precedes the bytes of a file.
+type Download struct {
+	ID uint64 `json:"id"`
+	wire.FetchAnswer
+}
+
+// FromKeeper is a line of a session.
+type FromKeeper struct {
+	Daemon json.RawMessage `json:"daemon,omitempty"` // a wire.FromHost
+	Need   *Need           `json:"need,omitempty"`
+}
+
+// Need asks the link to download a file.
+type Need struct {
+	ID    uint64     `json:"id"`
+	Fetch wire.Fetch `json:"fetch"`
+}
+
+const (
+	maxLine = 4 << 20
+	// writeTimeout ends a connection whose other side is stopped.
+	writeTimeout = 10 * time.Second
+)
+
+// Conn is one connection. One reader and one writer may use it at the same time.
+type Conn struct {
+	net.Conn
+	in *bufio.Reader
+}
+
+// NewConn wraps a connection.
+func NewConn(c net.Conn) *Conn { return &Conn{Conn: c, in: bufio.NewReader(c)} }
+
+// Read reads the bytes that follow the last line.
+func (c *Conn) Read(p []byte) (int, error) { return c.in.Read(p) }
+
+// Send writes one line.
+func Send[T any](c *Conn, v T) error {
+	line, err := json.Marshal(v)
+	if err != nil {
+		return err
+	}
+	if err := c.SetWriteDeadline(time.Now().Add(writeTimeout)); err != nil {
+		return err
+	}
+	_, err = c.Write(append(line, '\n'))
+	return err
+}
+
+// Receive reads one line.
+func Receive[T any](c *Conn) (v T, err error) {
+	var line []byte
+	for len(line) <= maxLine {
+		part, err := c.in.ReadSlice('\n')
+		line = append(line, part...)
+		if err == nil {
+			err = json.Unmarshal(line, &v)
+			return v, err
+		}
+		if !errors.Is(err, bufio.ErrBufferFull) {
+			return v, err
+		}
+	}
+	return v, io.ErrShortBuffer
+}

@@ -1,0 +1,158 @@
+// Package machine is the real machine of a keeper: processes below supervisors, ports, and users.
+//
+// This file: taking over the keeper's folder, and ports.
+package machine
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"math/rand/v2"
+	"net"
+	"net/http"
+	"os"
+	"path/filepath"
+	"strconv"
+	"sync"
+	"syscall"
+	"time"
+
+	"github.com/forgeyard/forgeyard/roles/internal/supervisor"
+	"github.com/forgeyard/forgeyard/roles/service/internal/keeper"
+	"github.com/forgeyard/forgeyard/roles/service/internal/proxy"
+)
+
+// ErrInUse says that another keeper has the folder.
+var ErrInUse = errors.New("another keeper uses the folder")
+
+// killTimeout is how long killed processes may take to end.
+const killTimeout = 10 * time.Second
+
+// Machine implements keeper.Machine.
+type Machine struct {
+	dir   string
+	users bool
+	log   *slog.Logger
+	lock  *os.File
+
+	assigning sync.Mutex // of users
+}
+
+// Open locks a keeper's folder, and returns once no process of an earlier keeper is left. With users, each environment
+// runs as a user of its own.
+func Open(dir string, users bool, log *slog.Logger) (*Machine, error) {
+	lock, err := os.OpenFile(filepath.Join(dir, "keeper.lock"), os.O_CREATE|os.O_RDONLY, 0o600)
+	if err != nil {
+		return nil, err
+	}
+	m := &Machine{dir: dir, users: users, log: log, lock: lock}
+	if err = syscall.Flock(int(lock.Fd()), syscall.LOCK_EX|syscall.LOCK_NB); errors.Is(err, syscall.EWOULDBLOCK) {
+		err = ErrInUse
+	} else if err == nil {
+		err = m.endLeftovers()
+	}
+	if err != nil {
+		return nil, errors.Join(err, lock.Close())
+	}
+	return m, nil
+}
+
+// Close unlocks the folder.
+func (m *Machine) Close() error { return m.lock.Close() }
+
+// guard is the file on which each supervisor holds a shared lock until its processes have ended.
+func (m *Machine) guard() string { return filepath.Join(m.dir, "processes.lock") }
+
+// mark is in the environment of all processes, so that they are found even if their supervisor was killed too.
+func (m *Machine) mark() string { return "FORGEYARD_KEEPER=" + m.dir }
+
+func (m *Machine) endLeftovers() error {
+	guard, err := os.OpenFile(m.guard(), os.O_RDONLY, 0)
+	if errors.Is(err, os.ErrNotExist) {
+		return nil // nothing has ever run here
+	} else if err != nil {
+		return err
+	}
+	defer guard.Close()
+	for began := time.Now(); syscall.Flock(int(guard.Fd()), syscall.LOCK_EX|syscall.LOCK_NB) != nil; <-time.After(5 * time.Millisecond) {
+		if time.Since(began) > killTimeout {
+			return fmt.Errorf("processes of the last keeper are still running: they hold %s", m.guard())
+		}
+	}
+	return supervisor.KillMarked([]string{m.mark()}, killTimeout)
+}
+
+// Listen opens a public port.
+func (m *Machine) Listen(_, address string, h http.Handler) (keeper.Port, error) {
+	listener, err := net.Listen("tcp", address)
+	if err != nil {
+		return nil, err
+	}
+	p := &port{listener: listener, closed: make(chan struct{}), server: &http.Server{
+		Handler: h, ReadHeaderTimeout: time.Minute, ErrorLog: slog.NewLogLogger(m.log.Handler(), slog.LevelDebug),
+		IdleTimeout: 15 * time.Minute, // longer than balancers keep theirs, so that they are the ones who close
+	}}
+	go func() {
+		defer close(p.closed)
+		_ = p.server.Serve(listener) // returns when it is closed
+	}()
+	return p, nil
+}
+
+type port struct {
+	listener net.Listener
+	server   *http.Server
+	closed   chan struct{}
+}
+
+func (p *port) Close() {
+	_ = p.listener.Close()
+	<-p.closed
+}
+
+func (p *port) Drain(ctx context.Context) {
+	if p.server.Shutdown(ctx) != nil {
+		_ = p.server.Close()
+	}
+}
+
+// Private ports lie above those that Linux hands out by itself, so no connection takes one before the service listens.
+const firstPort, lastPort = 61000, 65535
+
+// ReservePort returns a free private port.
+func (m *Machine) ReservePort() (_ int, _ func(), err error) {
+	for range 100 {
+		number := firstPort + rand.IntN(lastPort-firstPort+1)
+		// An abstract socket's name reserves the number against all keepers of this machine, and ends with its process.
+		var claim, trial net.Listener
+		if claim, err = net.Listen("unix", "@forgeyard-port-"+strconv.Itoa(number)); err != nil {
+			continue
+		}
+		if trial, err = net.Listen("tcp", "127.0.0.1:"+strconv.Itoa(number)); err == nil {
+			// Stop listening explicitly: a child that is being forked right now holds a copy of the socket.
+			if raw, err := trial.(*net.TCPListener).SyscallConn(); err == nil {
+				_ = raw.Control(func(fd uintptr) { _ = syscall.Shutdown(int(fd), syscall.SHUT_RDWR) })
+			}
+			_ = trial.Close()
+			return number, func() { _ = claim.Close() }, nil
+		}
+		_ = claim.Close()
+	}
+	return 0, nil, fmt.Errorf("no free port from %d to %d: %w", firstPort, lastPort, err)
+}
+
+// Transport returns a new transport to private ports.
+func (m *Machine) Transport() http.RoundTripper { return proxy.NewTransport() }
+
+// Connect checks that something listens at an address.
+func (m *Machine) Connect(ctx context.Context, address string) error {
+	conn, err := new(net.Dialer).DialContext(ctx, "tcp", address)
+	if err != nil {
+		return err
+	}
+	return conn.Close()
+}
+
+// DiskFree returns the free bytes of the file system that holds dir.
+func (m *Machine) DiskFree(dir string) (int64, error) { return supervisor.DiskFree(dir) }

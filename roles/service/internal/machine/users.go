@@ -1,0 +1,107 @@
+// The user of an environment is the owner of its data folder.
+
+package machine
+
+import (
+	"errors"
+	"io/fs"
+	"os"
+	"os/user"
+	"path/filepath"
+	"strconv"
+	"syscall"
+
+	"github.com/forgeyard/forgeyard/transport/atomicfile"
+)
+
+// The ids that the keeper hands out. Neither useradd nor systemd uses this range (see systemd's UIDS-GIDS.md).
+const firstUser, lastUser = 60706, 61183
+
+type account struct {
+	name       string
+	credential *syscall.Credential // nil: the keeper's own
+}
+
+// prepareData creates a data folder, and returns who runs the environment's processes.
+func (m *Machine) prepareData(data string) (account, error) {
+	m.assigning.Lock()
+	defer m.assigning.Unlock()
+	if err := os.MkdirAll(data, 0o700); err != nil || !m.users {
+		return account{name: os.Getenv("USER")}, err
+	}
+	uid, gid, err := ownerOf(data)
+	if err == nil && uid == 0 {
+		uid, err = m.assignUser(data)
+		gid = uid
+	}
+	if err != nil {
+		return account{}, err
+	}
+	a := account{name: strconv.Itoa(int(uid)), credential: &syscall.Credential{Uid: uid, Gid: gid}}
+	if gid == 0 {
+		a.credential.Gid = uid // `chown USER data` leaves the group root
+	}
+	// An operator may have given the folder to a real account, for its groups or its sudo rules.
+	if known, err := user.LookupId(a.name); err == nil {
+		a.name = known.Username
+		groups, _ := known.GroupIds() // without them the service only has fewer rights
+		for _, group := range groups {
+			if id, err := strconv.ParseUint(group, 10, 32); err == nil {
+				a.credential.Groups = append(a.credential.Groups, uint32(id))
+				if group == known.Gid {
+					a.credential.Gid = uint32(id)
+				}
+			}
+		}
+	}
+	return a, nil
+}
+
+// assignUser gives a data folder to an id that no account and no other environment has.
+func (m *Machine) assignUser(data string) (uint32, error) {
+	environments := filepath.Dir(filepath.Dir(filepath.Dir(data)))
+	others, err := fs.Glob(os.DirFS(environments), "*/*/"+filepath.Base(data))
+	if err != nil {
+		return 0, err
+	}
+	taken := map[uint32]bool{}
+	for _, other := range others {
+		uid, _, err := ownerOf(filepath.Join(environments, other))
+		if err != nil {
+			return 0, err
+		}
+		taken[uid] = true
+	}
+	for id := firstUser; id <= lastUser; id++ {
+		if taken[uint32(id)] || isKnown(strconv.Itoa(id)) {
+			continue
+		}
+		err := filepath.WalkDir(data, func(path string, _ fs.DirEntry, err error) error {
+			if path == data || err != nil {
+				return err
+			}
+			return os.Lchown(path, id, id)
+		})
+		if err != nil {
+			return 0, err
+		}
+		// The folder itself comes last, because its owner says that the work is done.
+		return uint32(id), errors.Join(os.Chown(data, id, id), os.Chmod(data, 0o700), atomicfile.SyncDir(data))
+	}
+	return 0, errors.New("all user ids for environments are taken; delete the data folders of environments that are gone")
+}
+
+func isKnown(id string) bool {
+	_, noUser := user.LookupId(id)
+	_, noGroup := user.LookupGroupId(id)
+	return noUser == nil || noGroup == nil
+}
+
+func ownerOf(path string) (uid, gid uint32, err error) {
+	info, err := os.Stat(path)
+	if err != nil {
+		return 0, 0, err
+	}
+	stat := info.Sys().(*syscall.Stat_t)
+	return stat.Uid, stat.Gid, nil
+}

@@ -1,0 +1,191 @@
+// One process behind the proxy: forwarding to it, counting its errors, and draining it.
+
+package proxy
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"log"
+	"net"
+	"net/http"
+	"net/http/httputil"
+	"net/netip"
+	"sync"
+	"sync/atomic"
+	"time"
+)
+
+// Backend is one process of a service.
+type Backend struct {
+	transport http.RoundTripper
+	proxy     httputil.ReverseProxy
+	tally     atomic.Pointer[Tally]
+
+	open     atomic.Int64 // requests, WebSockets among them
+	draining atomic.Bool
+	idle     chan struct{}
+}
+
+// NewTransport returns a transport for one backend.
+func NewTransport() *http.Transport {
+	return &http.Transport{
+		DialContext:         (&net.Dialer{Timeout: 5 * time.Second}).DialContext,
+		DisableCompression:  true,
+		MaxIdleConnsPerHost: 1024,
+		// Below the keep-alive of common servers (gunicorn: 2 s). A POST that is sent just as the server closes the
+		// connection cannot be repeated.
+		IdleConnTimeout:       1500 * time.Millisecond,
+		ExpectContinueTimeout: time.Second,
+	}
+}
+
+// NewBackend returns the backend of the process that listens at address.
+func NewBackend(address string, transport http.RoundTripper) *Backend {
+	b := &Backend{transport: transport, idle: make(chan struct{}, 1)}
+	b.proxy = httputil.ReverseProxy{
+		Rewrite:      func(r *httputil.ProxyRequest) { rewrite(r, address) },
+		Transport:    counting{b},
+		BufferPool:   buffers{},
+		ErrorLog:     log.New(io.Discard, "", 0), // clients that go away
+		ErrorHandler: func(w http.ResponseWriter, _ *http.Request, err error) { w.(*attempt).fail(err) },
+	}
+	return b
+}
+
+func rewrite(r *httputil.ProxyRequest, address string) {
+	r.Out.URL.Scheme, r.Out.URL.Host = "http", address
+	r.Out.URL.RawQuery = r.In.URL.RawQuery // httputil drops parameters that Go cannot parse
+	// The team's balancer ends TLS, so only its headers know the client. From a public address they could be forged.
+	peer, _ := netip.ParseAddrPort(r.In.RemoteAddr)
+	if ip := peer.Addr().Unmap(); !ip.IsPrivate() && !ip.IsLoopback() {
+		r.SetXForwarded()
+		return
+	}
+	keep := func(name string) {
+		if values := r.In.Header[name]; values != nil {
+			r.Out.Header[name] = values
+		}
+	}
+	keep("X-Forwarded-For")
+	r.SetXForwarded()
+	keep("X-Forwarded-Host")
+	keep("X-Forwarded-Proto")
+	keep("Forwarded")
+}
+
+// serve forwards a request that is counted in open. After an error nothing has been written to w.
+func (b *Backend) serve(w http.ResponseWriter, req *http.Request) error {
+	defer b.leave()
+	a := &attempt{ResponseWriter: w}
+	b.proxy.ServeHTTP(a, req)
+	return a.err
+}
+
+func (b *Backend) leave() {
+	if b.open.Add(-1) == 0 && b.draining.Load() {
+		select {
+		case b.idle <- struct{}{}:
+		default:
+		}
+	}
+}
+
+// Drain waits until the backend has no open request or ctx ends, and closes its idle connections. The router must
+// already route elsewhere.
+func (b *Backend) Drain(ctx context.Context) {
+	b.draining.Store(true)
+	for b.open.Load() > 0 && ctx.Err() == nil {
+		select {
+		case <-b.idle:
+		case <-ctx.Done():
+		}
+	}
+	(&http.Client{Transport: b.transport}).CloseIdleConnections()
+}
+
+// attempt carries the error of one forwarding back to the router.
+type attempt struct {
+	http.ResponseWriter
+	err error
+}
+
+// Unwrap lets httputil flush and hijack.
+func (a *attempt) Unwrap() http.ResponseWriter { return a.ResponseWriter }
+
+func (a *attempt) fail(err error) {
+	if errors.As(err, new(unanswered)) {
+		a.err = err
+		return
+	}
+	a.WriteHeader(http.StatusBadGateway)
+}
+
+// unanswered is an error before the response's header.
+type unanswered struct{ error }
+
+func (u unanswered) Unwrap() error { return u.error }
+
+type counting struct{ *Backend }
+
+func (c counting) RoundTrip(req *http.Request) (*http.Response, error) {
+	res, err := c.transport.RoundTrip(req)
+	if t := c.tally.Load(); t != nil && req.Context().Err() == nil { // a client that gives up is no error of the service
+		t.add(err != nil || res.StatusCode >= 500)
+	}
+	if err != nil {
+		return nil, unanswered{err}
+	}
+	return res, nil
+}
+
+// Tally counts a backend's requests, and those of them that got a 5xx or no answer.
+type Tally struct {
+	least    int64
+	share    float64
+	notify   func()
+	requests atomic.Int64
+	errors   atomic.Int64
+	verdict  atomic.Pointer[string]
+}
+
+// Count starts a new tally. notify is called once, and must not block, when more than share (0 to 1) of at least
+// least requests have failed.
+func (b *Backend) Count(share float64, least int, notify func()) *Tally {
+	t := &Tally{least: int64(least), share: share, notify: notify}
+	b.tally.Store(t)
+	return t
+}
+
+func (t *Tally) add(failed bool) {
+	requests, errs := t.requests.Add(1), t.errors.Load()
+	if failed {
+		errs = t.errors.Add(1)
+	}
+	if requests < t.least || float64(errs) <= t.share*float64(requests) || t.verdict.Load() != nil {
+		return
+	}
+	verdict := fmt.Sprintf("%d of %d requests got a 5xx answer, and max_errors is %.4g%%", errs, requests, 100*t.share)
+	if t.verdict.CompareAndSwap(nil, &verdict) {
+		t.notify()
+	}
+}
+
+// Exceeded says how the share was exceeded; "" if it never was.
+func (t *Tally) Exceeded() string {
+	if verdict := t.verdict.Load(); verdict != nil {
+		return *verdict
+	}
+	return ""
+}
+
+const bufferSize = 32 << 10
+
+var bufferPool = sync.Pool{New: func() any { return new([bufferSize]byte) }}
+
+// buffers saves httputil an allocation of bufferSize for each request.
+type buffers struct{}
+
+func (buffers) Get() []byte  { return bufferPool.Get().(*[bufferSize]byte)[:] }
+func (buffers) Put(b []byte) { bufferPool.Put((*[bufferSize]byte)(b)) }

@@ -1,0 +1,100 @@
+// Package proxy sends the requests of a service's public port to one of its processes, and switches between processes
+// without losing a request.
+//
+// This file: routing.
+package proxy
+
+import (
+	"errors"
+	"io"
+	"net"
+	"net/http"
+	"sync/atomic"
+	"time"
+)
+
+// holdLimit is how long a request waits for a process that is being restarted or replaced.
+const holdLimit = 2 * time.Second
+
+// Router is the handler of a public port. One goroutine changes its route.
+type Router struct {
+	route atomic.Pointer[route]
+}
+
+type route struct {
+	backend  *Backend
+	hold     bool
+	replaced chan struct{}
+}
+
+// NewRouter returns a router that answers 503.
+func NewRouter() *Router {
+	r := &Router{}
+	r.route.Store(&route{replaced: make(chan struct{})})
+	return r
+}
+
+// Route sends new requests to b. With nil they are answered with 503.
+func (r *Router) Route(b *Backend) { r.set(b, false) }
+
+// Hold makes new requests wait briefly for the next Route.
+func (r *Router) Hold() { r.set(nil, true) }
+
+func (r *Router) set(b *Backend, hold bool) {
+	if old := r.route.Load(); old.backend != b || old.hold != hold {
+		r.route.Store(&route{backend: b, hold: hold, replaced: make(chan struct{})})
+		close(old.replaced)
+	}
+}
+
+func (r *Router) ServeHTTP(w http.ResponseWriter, req *http.Request) {
+	if req.ContentLength != 0 {
+		// The transport closes the body even if it could not connect, and the next process still needs it.
+		req = req.WithContext(req.Context())
+		req.Body = io.NopCloser(req.Body)
+	}
+	var limit <-chan time.Time
+	for repeated := false; ; {
+		now, status := r.route.Load(), http.StatusServiceUnavailable
+		again := now.hold
+		if b := now.backend; b != nil {
+			// Count first and look again, or a drain could miss a request that has already chosen this backend.
+			b.open.Add(1)
+			if r.route.Load() != now {
+				b.leave()
+				continue
+			}
+			err := b.serve(w, req)
+			if err == nil {
+				return
+			}
+			status, again = http.StatusBadGateway, neverSent(err)
+			if !again && !repeated && isSafe(req) {
+				again, repeated = true, true // only once: this request may be what kills the process
+			}
+		}
+		if again {
+			if limit == nil {
+				limit = time.After(holdLimit)
+			}
+			select {
+			case <-now.replaced:
+				continue
+			case <-limit:
+			case <-req.Context().Done():
+			}
+		}
+		http.Error(w, http.StatusText(status), status)
+		return
+	}
+}
+
+func neverSent(err error) bool {
+	var op *net.OpError
+	return errors.As(err, &op) && op.Op == "dial"
+}
+
+// isSafe reports whether a request may reach the service twice.
+func isSafe(req *http.Request) bool {
+	return req.ContentLength == 0 && (req.Method == http.MethodGet || req.Method == http.MethodHead || req.Method == http.MethodOptions)
+}
