@@ -54,7 +54,7 @@ var decoders = map[string]string{
 	"roles/runner/internal/gateway parseLease": "roles/runner/internal/gateway FuzzDecodeMessage",
 	"roles/runner/internal/wire DecodeMessage": "roles/runner/internal/gateway FuzzDecodeMessage", "roles/runner/internal/wire DecodeFrame": "roles/runner/internal/gateway FuzzDecodeFrame", "roles/runner/internal/runapi filterOf": "roles/runner/internal/runapi FuzzFilter",
 	"roles/runner/internal/runapi contentDigest": "roles/runner/internal/runapi FuzzContentDigest", "roles/runner/internal/agent readHigh": "roles/runner/internal/agent FuzzJournal", "roles/runner/internal/agent readStarts": "roles/runner/internal/agent FuzzJournal", "roles/runner/internal/agent decodeLine": "roles/runner/internal/agent FuzzJournal",
-	"roles/internal/supervisor readOrders": "roles/runner/internal/supervisor FuzzSupervisorLines", "roles/runner/internal/supervisor Supervise": "roles/runner/internal/supervisor FuzzSupervisorLines", "roles/runner/internal/executor listen": "none: a pipe from a process of the same binary",
+	"roles/internal/supervisor readOrders": "roles/internal/supervisor FuzzSupervisorLines", "roles/internal/supervisor Supervise": "roles/internal/supervisor FuzzSupervisorLines", "roles/runner/internal/executor listen": "none: a pipe from a process of the same binary",
 
 	"cluster/config UnmarshalRON": "cluster/config FuzzLoad", "roles/release/internal/api create": "cmd/forgeyard/daemon FuzzBodies",
 	"roles/release/internal/api setChannel": "cmd/forgeyard/daemon FuzzBodies", "roles/release/internal/api promote": "cmd/forgeyard/daemon FuzzBodies",
@@ -76,6 +76,10 @@ var decoders = map[string]string{
 	"roles/source/internal/api start": "cmd/forgeyard/daemon FuzzBodies", "roles/runner/internal/runapi setPool": "cmd/forgeyard/daemon FuzzBodies",
 	"roles/source/internal/api copyUnescaped": "none: two hex digits", "cmd/forgeyard/server Write": "none: this daemon's own answer",
 
+	"roles/service/internal/local Receive": "none: a private socket, read by encoding/json alone", "roles/service/internal/keeper load": ownDocument,
+	"roles/service/internal/link handleDaemon": ownDocument, "roles/service/internal/link download": ownDocument,
+	"roles/service/internal/machine readReports": "none: a pipe from a process of the same binary",
+
 	"cmd/forgeyard/examples/modules/push respond": "none: runs inside the module's sandbox",
 
 	"cmd/forgeyard/internal/doctor ask": ownDocument, "cmd/forgeyard/daemon observe": ownDocument, "cmd/forgeyard/internal/recovery/commitwitness Learn": ownDocument,
@@ -85,7 +89,7 @@ var decoders = map[string]string{
 	"cmd/forgeyard/internal/doctor authorityExpiry": ownDocument, "cmd/forgeyard/internal/doctor verifySnapshot": ownDocument, "roles/store readServer": ownDocument,
 	"cmd/forgeyard/internal/console serveLink": "none: one boolean, read by access.ReadJSON", "cmd/forgeyard/internal/recovery/dbrecovery serve": "none: one string, read by access.ReadJSON",
 
-	"cmd/forgeyard/internal/doctor askSymptoms":          ownDocument,
+	"cmd/forgeyard/internal/doctor askSymptoms": ownDocument,
 	"cmd/forgeyard/internal/storesite readNote": ownDocument, "cmd/forgeyard/internal/storesite serve": "none: a string and a boolean, read by access.ReadJSON",
 
 	"cmd/forgeyard/internal/recovery/bootwitness handle": "none: a member's request of numbers, read by the CBOR library alone",

@@ -10,6 +10,7 @@ import (
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/agent"
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/cli"
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/daemon"
+	"github.com/forgeyard/forgeyard/cmd/forgeyard/host"
 )
 
 // version is set by the linker: -ldflags "-X main.version=…".
@@ -25,5 +26,6 @@ func run() int {
 	dev, demo := devCommands()
 	return cli.Run(ctx, cli.System(), cli.Deps{
 		Daemon: daemon.Command(build), Agent: agent.Command(build.Version), Dev: dev, Demo: demo, Version: version,
+		HostKeep: host.KeepCommand(), HostRun: host.RunCommand(build.Version),
 	}, os.Args[1:])
 }

@@ -7,7 +7,6 @@ import (
 	"io/fs"
 	"log/slog"
 	"math/rand/v2"
-	"net"
 	"os"
 	"sync"
 	"syscall"
@@ -17,14 +16,11 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/asynclog"
+	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/dialing"
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/watchdog"
 	"github.com/forgeyard/forgeyard/roles/runner"
-	"github.com/forgeyard/forgeyard/transport"
 	"github.com/forgeyard/forgeyard/transport/pki"
 )
-
-// protocolMin and protocolMax are what this build speaks with daemons.
-const protocolMin, protocolMax = 1, 1
 
 // stopBound is what an agent has to end beyond its jobs' grace before its process ends
 // without it: its jobs' supervisors end with it.
@@ -66,7 +62,7 @@ func Command(build string) *cobra.Command {
 				return err
 			}
 			watch.Enter("opening sockets and files")
-			endpoint, err := dialer(identity, cfg.Logger)
+			endpoint, err := dialing.Open(identity, idle, cfg.Logger)
 			if err != nil {
 				return err
 			}
@@ -137,26 +133,8 @@ func guided(err error) error {
 
 // How soon an agent leaves a silent daemon. When every agent hangs on a daemon
 // that died, nobody takes work until they have left: a crash may cost 3 s in all,
-// and idle, counted from the first probe that stays unanswered, and keepAlive come
+// and idle, counted from the first probe that stays unanswered, and the keep-alive come
 // before the new link. One lost probe costs nothing, as QUIC repeats it within
 // milliseconds; an agent's machine that is too busy for 1.5 s costs a handshake and
 // a resync, while its jobs run on, for leases belong to the agent and not to the link.
-const (
-	idle      = 1500 * time.Millisecond
-	keepAlive = idle / 3
-)
-
-// dialer opens a socket that only dials.
-func dialer(identity *pki.Identity, logger *slog.Logger) (*transport.Endpoint, error) {
-	conn, err := net.ListenUDP("udp", nil)
-	if err != nil {
-		return nil, err
-	}
-	subject := identity.Subject()
-	return transport.Listen(transport.Config{
-		Conn: conn, Identity: identity, Limits: transport.Limits{Idle: idle, KeepAlive: keepAlive}, Logger: logger, Now: time.Now,
-		Hello: func() transport.Hello {
-			return transport.Hello{Cluster: subject.Cluster, ID: subject.ID, ProtocolMin: protocolMin, ProtocolMax: protocolMax}
-		},
-	})
-}
+const idle = 1500 * time.Millisecond

@@ -23,6 +23,8 @@ type Deps struct {
 	Agent  *cobra.Command
 	Dev    *cobra.Command
 	Demo   *cobra.Command
+	// HostKeep and HostRun are the two processes of a host.
+	HostKeep, HostRun *cobra.Command
 	// Version is the build's version, "dev" when empty.
 	Version string
 }
@@ -79,7 +81,7 @@ func (a *app) tree(deps Deps) *cobra.Command {
 	a.globals(root)
 	add(root, "Processes:", deps.Dev, deps.Demo, a.standaloneCommand(deps.Daemon, deps.Agent), deps.Daemon, deps.Agent)
 	add(root, "Use the fleet:", a.repoCommand(), a.buildCommand(), a.runCommand(), a.releaseCommand(), a.deployCommand(), a.queuesCommand(), a.eventsCommand())
-	add(root, "Operate the fleet:", a.clusterCommand(), a.nodeCommand(), a.agentsCommand(), a.actorsCommand(), a.auditCommand(), a.consoleCommand(), a.gcCommand(), a.migrateCommand())
+	add(root, "Operate the fleet:", a.clusterCommand(), a.nodeCommand(), a.agentsCommand(), a.hostCommand(deps), a.actorsCommand(), a.auditCommand(), a.consoleCommand(), a.gcCommand(), a.migrateCommand())
 	add(root, "Set up:", a.initCommand(), a.pkiCommand(), a.tokenCommand(), a.configCommand(), a.monitoringCommand())
 	add(root, "", a.explainCommand(), a.versionCommand(deps.Version))
 	acceptUsualForms(root)

@@ -76,17 +76,17 @@ func (a *app) pkiIssueCommand() *cobra.Command {
 	var days int
 	var hosts []string
 	c := &cobra.Command{
-		Use: "issue node|agent|admin NAME", Short: "Issue a certificate for a node, an agent, an admin or the API",
+		Use: "issue node|agent|host|admin NAME", Short: "Issue a certificate for a node, agent, host or admin, or for the API",
 		Args: func(c *cobra.Command, given []string) error {
 			if len(given) == 1 && given[0] == "api" {
 				return nil
 			}
-			return args(2, 2, "node|agent|admin NAME")(c, given)
+			return args(2, 2, "node|agent|host|admin NAME")(c, given)
 		},
 		Long: "Issue a certificate. For a node the permanent node id is minted here and NAME only names the files,\n" +
-			"unless --id gives the id of a node that gets a new certificate. For an agent or admin NAME is the id.\n" +
+			"unless --id gives the id of a node that gets a new certificate. For the others NAME is the id.\n" +
 			"issue api --host NAME makes a server certificate that curl, Prometheus and browsers can verify.",
-		Example: "  forgeyard pki issue node node-a --out /var/lib/forgeyard/identity\n  forgeyard pki issue agent agent-1\n  forgeyard pki issue api --host ci.example.org --host 10.0.0.11",
+		Example: "  forgeyard pki issue node node-a --out /var/lib/forgeyard/identity\n  forgeyard pki issue agent agent-1\n  forgeyard pki issue host web-1\n  forgeyard pki issue api --host ci.example.org --host 10.0.0.11",
 		RunE: func(c *cobra.Command, names []string) error {
 			validity, err := validFor(days)
 			if err != nil {
@@ -129,12 +129,12 @@ func (a *app) issue(ctx context.Context, dir, out, kind, name, id string, validi
 		if id == "" {
 			subject.ID = ulid.Make().String()
 		}
-	case pki.KindAgent, pki.KindAdmin:
+	case pki.KindAgent, pki.KindHost, pki.KindAdmin:
 		if id != "" {
-			return Issued{}, usagef("leave it out", "--id is for nodes; the id of an %s is its name", kind)
+			return Issued{}, usagef("leave it out", "--id is for nodes; the id of this %s is its name", kind)
 		}
 	default:
-		return Issued{}, usagef("usage: forgeyard pki issue node|agent|admin NAME", "unknown kind of certificate %q", kind)
+		return Issued{}, usagef("usage: forgeyard pki issue node|agent|host|admin NAME", "unknown kind of certificate %q", kind)
 	}
 	if err := subject.Validate(); err != nil {
 		return Issued{}, usagef("", "%s", err.Error())

@@ -1,0 +1,119 @@
+// Package host is `forgeyard host keep` and `forgeyard host run`: the two processes of a machine that runs services.
+package host
+
+import (
+	"context"
+	"errors"
+	"io/fs"
+	"log/slog"
+	"math/rand/v2"
+	"os"
+	"slices"
+	"sync"
+	"syscall"
+	"time"
+
+	charm "github.com/charmbracelet/log"
+	"github.com/spf13/cobra"
+
+	"github.com/forgeyard/forgeyard/cmd/forgeyard/asynclog"
+	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/dialing"
+	"github.com/forgeyard/forgeyard/roles/service/host"
+	"github.com/forgeyard/forgeyard/transport/pki"
+)
+
+const defaultDir = "/var/lib/forgeyard-host"
+
+// newLogger returns a log that drops lines rather than block a process whose standard error is not read.
+func newLogger(cmd *cobra.Command) (logger *slog.Logger, flush func()) {
+	lines := asynclog.New(cmd.ErrOrStderr(), func(lost uint64) { logger.Warn("log lines dropped: output is blocked", "lines", lost) })
+	logger = slog.New(charm.NewWithOptions(lines, charm.Options{ReportTimestamp: true, TimeFormat: time.RFC3339Nano}))
+	return logger, func() { lines.Close(time.Second) }
+}
+
+// KeepCommand returns `forgeyard host keep`.
+func KeepCommand() *cobra.Command {
+	var cfg host.KeeperConfig
+	cmd := &cobra.Command{
+		Use: "keep", Short: "Run this machine's services and their public ports", Args: cobra.NoArgs,
+		Long: "Starts, probes and restarts the services that are deployed to this machine, and owns their public ports. " +
+			"It needs no daemon; `forgeyard host run` brings it new orders. On SIGINT or SIGTERM it drains and stops the services.",
+		Example: "  forgeyard host keep --dir ~/host --bind 10.0.0.31",
+		RunE: func(cmd *cobra.Command, _ []string) (err error) {
+			syscall.Umask(0o022) // services of other users must reach their revisions; private files are created private
+			var flush func()
+			cfg.Logger, flush = newLogger(cmd)
+			defer flush()
+			if cfg.Name == "" {
+				if cfg.Name, err = os.Hostname(); err != nil {
+					return err
+				}
+			}
+			return host.Keep(cmd.Context(), cfg)
+		},
+	}
+	f := cmd.Flags()
+	f.StringVar(&cfg.Dir, "dir", defaultDir, "`directory` for revisions, data, output and state")
+	f.StringVar(&cfg.Secrets, "secrets-dir", "", "`directory` with the files PROJECT/NAME/SECRET (default DIR/secrets)")
+	f.StringVar(&cfg.Bind, "bind", "", "IP `address` for public ports whose listen names none (default: all)")
+	f.StringVar(&cfg.Name, "name", "", "what services get as FORGEYARD_HOST (default: the machine's name)")
+	f.BoolVar(&cfg.Users, "users", false, "run each environment as a user of its own; needs root")
+	f.StringVar(&cfg.LinkUser, "link-user", "", "`account` of forgeyard host run, if it is not this one")
+	return cmd
+}
+
+// idle is how long a daemon may be silent before the link tries another one. It is twice an agent's, because a host
+// that changes its daemon is absent for a moment.
+const idle = 3 * time.Second
+
+// RunCommand returns `forgeyard host run`.
+func RunCommand(build string) *cobra.Command {
+	var daemons []string
+	var dir, cert, key, ca string
+	cmd := &cobra.Command{
+		Use: "run", Short: "Connect this machine's keeper to the fleet", Args: cobra.NoArgs,
+		Long: "Passes orders and downloads from a daemon to `forgeyard host keep`, and its reports back. It stores nothing, " +
+			"and stopping it never affects a service. It needs a certificate from `forgeyard pki issue host`.",
+		Example: "  forgeyard host run --dir ~/host --endpoints 10.0.0.11:7444,10.0.0.12:7444",
+		RunE: func(cmd *cobra.Command, _ []string) error {
+			logger, flush := newLogger(cmd)
+			defer flush()
+			identity, err := loadIdentity(cert, key, ca)
+			if err != nil {
+				return err
+			}
+			endpoint, err := dialing.Open(identity, idle, logger)
+			if err != nil {
+				return err
+			}
+			ctx, stop := context.WithCancel(cmd.Context())
+			var warnings sync.WaitGroup
+			defer warnings.Wait()
+			defer stop()
+			warnings.Go(func() { identity.WarnOfExpiry(ctx, logger, time.Now) })
+			order := slices.Clone(daemons)
+			rand.Shuffle(len(order), func(i, j int) { order[i], order[j] = order[j], order[i] }) // spreads hosts over daemons
+			logger.Info("link started", "host", identity.Subject().ID)
+			host.Link(ctx, host.LinkConfig{Endpoint: endpoint, Daemons: order, Dir: dir, Build: build, Logger: logger})
+			return endpoint.Close()
+		},
+	}
+	f := cmd.Flags()
+	f.StringSliceVar(&daemons, "endpoints", []string{"127.0.0.1:7444"}, "agents' addresses of daemons, tried in random order")
+	f.StringVar(&dir, "dir", defaultDir, "the keeper's `directory`")
+	f.StringVar(&cert, "cert", "host.crt", "the host's certificate")
+	f.StringVar(&key, "key", "host.key", "the host's private key")
+	f.StringVar(&ca, "ca", "ca.crt", "certificate of the cluster's authority")
+	return cmd
+}
+
+func loadIdentity(cert, key, ca string) (*pki.Identity, error) {
+	identity, err := pki.Load(cert, key, ca)
+	if unread := (*pki.Error)(nil); errors.As(err, &unread) && errors.Is(err, fs.ErrNotExist) {
+		return nil, unread.Wrap(unread.Err, "a host needs a certificate, its key and the authority's certificate").
+			Hinted("write them where ca.key is: forgeyard pki issue host NAME; then name them here with --cert, --key and --ca, and daemons with --endpoints")
+	} else if err != nil {
+		return nil, err
+	}
+	return identity, identity.Usable(pki.KindHost, time.Now())
+}
