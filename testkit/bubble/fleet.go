@@ -24,6 +24,7 @@ import (
 	"github.com/forgeyard/forgeyard/cluster/membership"
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/daemon"
 	"github.com/forgeyard/forgeyard/fsm"
+	"github.com/forgeyard/forgeyard/roles/service/hosttest"
 	"github.com/forgeyard/forgeyard/testkit/netsim"
 	"github.com/forgeyard/forgeyard/testkit/pgtest"
 	"github.com/forgeyard/forgeyard/transport/pki"
@@ -57,6 +58,7 @@ type Fleet struct {
 	Nodes     []*Node
 	lost      []*Node // replaced after they lost their disks
 	Agents    []*Agent
+	Hosts     []*hosttest.Host
 }
 
 // New starts a fleet of size daemons: the first bootstraps, the others join and
@@ -170,9 +172,12 @@ func (f *Fleet) Starve(n *Node, by time.Duration) { f.Net.Lag(n.cluster.String()
 // Heal restores every link.
 func (f *Fleet) Heal() { f.Net.HealAll() }
 
-// Stop ends agents and daemons; the fleet's test does it by itself at its end.
+// Stop ends hosts, agents and daemons; the fleet's test does it by itself at its end.
 func (f *Fleet) Stop() {
 	f.t.Helper()
+	for _, h := range f.Hosts {
+		h.Stop()
+	}
 	for _, a := range f.Agents {
 		a.Stop()
 	}

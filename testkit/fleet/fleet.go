@@ -25,6 +25,7 @@ type Options struct {
 	Binary string   // the forgeyard executable
 	Nodes  int      // daemons; default 3
 	Agents int      // default 2
+	Hosts  int      // machines for services, at 127.0.0.11 and up; default 0
 	Slots  int      // jobs an agent runs at a time; default 4
 	Ports  Ports    // zero: free ports
 	Fsync  bool     // PostgreSQL with fsync; tests and dev do without
@@ -78,6 +79,7 @@ type Fleet struct {
 	pgDir   string // of pg; "": the first server's
 	nodes   []*Node
 	agents  []*Agent
+	hosts   []*Host
 }
 
 // Start brings up PostgreSQL, the daemons (the first bootstraps, the others
@@ -101,7 +103,7 @@ func Start(ctx context.Context, opts Options) (f *Fleet, err error) {
 		return f, err
 	}
 	for _, step := range []func(context.Context) error{
-		f.startPostgres, f.issueCertificates, f.writeHookSecret, f.makeGitDir, f.startSupervisor, f.startFirstNode, f.startOtherNodes, f.startAgents, f.waitRoles,
+		f.startPostgres, f.issueCertificates, f.writeHookSecret, f.makeGitDir, f.startSupervisor, f.startFirstNode, f.startOtherNodes, f.startAgents, f.startHosts, f.waitRoles,
 	} {
 		if err := step(ctx); err != nil {
 			return f, err
@@ -216,7 +218,7 @@ func (f *Fleet) Node(name string) (*Node, error) {
 	return nil, fmt.Errorf("no daemon %q in this fleet; there are %s", name, strings.Join(known, ", "))
 }
 
-// Stop ends agents, daemons, relays and PostgreSQL, in this order, and waits for each.
+// Stop ends agents and hosts, daemons, relays and PostgreSQL, in this order, and waits for each.
 func (f *Fleet) Stop(ctx context.Context) error {
 	errs := []error{f.supervisor.close()}
 	var wg sync.WaitGroup
@@ -235,6 +237,10 @@ func (f *Fleet) Stop(ctx context.Context) error {
 	}
 	for _, a := range f.Agents() {
 		stop(a.process())
+	}
+	for _, h := range f.Hosts() {
+		stop(h.Link.process())
+		stop(h.Keeper.process())
 	}
 	wg.Wait()
 	for _, n := range f.Nodes() {

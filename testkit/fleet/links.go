@@ -47,7 +47,7 @@ func (f *Fleet) Dropped() (uint64, error) {
 	return n + f.relay.Dropped(), err
 }
 
-// Partition cuts a daemon off from all other daemons; with agents, from the agents too.
+// Partition cuts a daemon off from all other daemons; with agents, from the agents and hosts too.
 func (f *Fleet) Partition(name string, withAgents bool) error {
 	return f.eachLink(name, withAgents, true)
 }
@@ -76,6 +76,9 @@ func (f *Fleet) eachLink(name string, withAgents, cut bool) error {
 	do(name, agentParty)
 	for _, a := range f.Agents() {
 		do(name, a.Name)
+	}
+	for _, h := range f.Hosts() {
+		do(name, h.Name)
 	}
 	return err
 }

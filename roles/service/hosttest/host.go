@@ -1,0 +1,237 @@
+// Package hosttest runs a real keeper and a real link in a testing/synctest bubble, on a real folder, with simulated
+// processes and ports.
+//
+// A simulated program's behaviour comes from its argv. The first word is one of
+//
+//	serve   runs until it is stopped; answers 200, with its version as the body
+//	true    exits with 0
+//	false   exits with 1
+//
+// and these may follow:
+//
+//	exit-at-start    exits with 1 before it listens
+//	never-healthy    answers 503 to health probes
+//	answer-500       answers 500 to all other requests
+//	die-after=2s     exits with 1 after that time
+//	take=2s          needs that time before it listens or exits
+//	ignore-sigterm   ends only by SIGKILL
+//	only-on=HOST     on other hosts the words above have no effect, and false exits with 0
+//
+// Other words are ignored.
+package hosttest
+
+import (
+	"context"
+	"log/slog"
+	"net"
+	"net/http"
+	"net/http/httptest"
+	"os"
+	"path/filepath"
+	"slices"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/forgeyard/forgeyard/roles/service/internal/keeper"
+	"github.com/forgeyard/forgeyard/roles/service/internal/link"
+	"github.com/forgeyard/forgeyard/transport"
+	"github.com/forgeyard/forgeyard/transport/pki"
+)
+
+// Network is the part of netsim.Network that a host uses.
+type Network interface {
+	Listen(address string) net.PacketConn
+	Plug(address string)
+	Unplug(address string)
+}
+
+// Config says where a host lives. All fields are required.
+type Config struct {
+	Dir      string
+	Identity *pki.Identity // of the kind host; its id is the host's name
+	Network  Network
+	Address  string
+	Daemons  []string // their addresses for agents
+	Logger   *slog.Logger
+}
+
+// Host is one simulated host. Call the methods that start and stop it from one goroutine; the others from any.
+type Host struct {
+	Name string
+
+	t          testing.TB
+	cfg        Config
+	stopLink   func()
+	stopKeeper func()
+
+	mu       sync.Mutex
+	machine  *machine // of the present boot
+	ran      []string
+	diskFull bool
+}
+
+// Start starts a host's keeper and link. The caller must Stop it before the bubble ends.
+func Start(t testing.TB, cfg Config) *Host {
+	h := &Host{Name: cfg.Identity.Subject().ID, t: t, cfg: cfg}
+	h.StartKeeper()
+	h.StartLink()
+	return h
+}
+
+// Address is the link's socket, for cuts of the network.
+func (h *Host) Address() string { return h.cfg.Address }
+
+// Dir is the keeper's folder.
+func (h *Host) Dir() string { return h.cfg.Dir }
+
+// SetSecret writes a secret of an environment.
+func (h *Host) SetSecret(environment, name, value string) {
+	dir := filepath.Join(h.cfg.Dir, "secrets", environment)
+	require.NoError(h.t, os.MkdirAll(dir, 0o700))
+	require.NoError(h.t, os.WriteFile(filepath.Join(dir, name), []byte(value), 0o600))
+}
+
+// FillDisk makes the disk look full to staging, or not.
+func (h *Host) FillDisk(full bool) {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	h.diskFull = full
+}
+
+// StartKeeper starts the keeper, unless it runs.
+func (h *Host) StartKeeper() {
+	if h.stopKeeper != nil {
+		return
+	}
+	m := newMachine(h)
+	h.mu.Lock()
+	h.machine = m
+	h.mu.Unlock()
+	ctx, cancel := context.WithCancel(context.Background())
+	done := make(chan error, 1)
+	go func() {
+		done <- keeper.Keep(ctx, keeper.Config{
+			Host: h.Name, Dir: h.cfg.Dir, Secrets: filepath.Join(h.cfg.Dir, "secrets"), Machine: m, Logger: h.cfg.Logger,
+		}, m.socket)
+	}()
+	h.stopKeeper = func() {
+		cancel() // first, so that the keeper does not react to the deaths
+		close(m.off)
+		require.NoError(h.t, <-done)
+	}
+}
+
+// KillKeeper ends the keeper and all its processes at once.
+func (h *Host) KillKeeper() {
+	if h.stopKeeper != nil {
+		h.stopKeeper()
+		h.stopKeeper = nil
+	}
+}
+
+// StartLink starts the link, unless it runs.
+func (h *Host) StartLink() {
+	if h.stopLink != nil {
+		return
+	}
+	h.cfg.Network.Plug(h.cfg.Address)
+	subject := h.cfg.Identity.Subject()
+	endpoint, err := transport.Listen(transport.Config{
+		Conn: h.cfg.Network.Listen(h.cfg.Address), Identity: h.cfg.Identity, Now: time.Now,
+		Hello: func() transport.Hello {
+			return transport.Hello{Cluster: subject.Cluster, ID: subject.ID, ProtocolMin: 1, ProtocolMax: 1}
+		},
+	})
+	require.NoError(h.t, err)
+	ctx, cancel := context.WithCancel(context.Background())
+	var running sync.WaitGroup
+	running.Go(func() {
+		link.Run(ctx, link.Config{
+			Endpoint: endpoint, Daemons: h.cfg.Daemons, Build: "hosttest", Logger: h.cfg.Logger,
+			DialKeeper: func(ctx context.Context) (net.Conn, error) { return h.booted().socket.dial(ctx) },
+		})
+	})
+	h.stopLink = func() {
+		cancel()
+		running.Wait()
+		require.NoError(h.t, endpoint.Close())
+	}
+}
+
+// KillLink ends the link without a word to its daemon.
+func (h *Host) KillLink() {
+	h.cfg.Network.Unplug(h.cfg.Address)
+	h.endLink()
+}
+
+func (h *Host) endLink() {
+	if h.stopLink != nil {
+		h.stopLink()
+		h.stopLink = nil
+	}
+}
+
+// Reboot cuts the power, unless the host is stopped, and starts it again. Cuts of the network stay.
+func (h *Host) Reboot() {
+	h.KillLink()
+	h.KillKeeper()
+	h.StartKeeper()
+	h.StartLink()
+}
+
+// Stop ends the link, which tells its daemon, and then the keeper and its processes. Reboot starts the host again.
+func (h *Host) Stop() {
+	h.endLink()
+	h.KillKeeper()
+}
+
+func (h *Host) booted() *machine {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	return h.machine
+}
+
+// Request sends a GET to an environment's public port. It returns status 0 if the port is closed, and no version if
+// no process answered. Like a real request, it may wait up to 2 s for a process that is being restarted.
+func (h *Host) Request(environment string) (status int, version string) {
+	handler := h.booted().handler(environment)
+	if handler == nil {
+		return 0, ""
+	}
+	w := httptest.NewRecorder()
+	handler.ServeHTTP(w, httptest.NewRequest(http.MethodGet, "/", nil))
+	return w.Code, w.Header().Get(versionHeader)
+}
+
+// Running returns the sorted versions of an environment's live `run` processes.
+func (h *Host) Running(environment string) []string {
+	var versions []string
+	for _, p := range h.booted().processesOf(environment) {
+		versions = append(versions, p.version)
+	}
+	slices.Sort(versions)
+	return versions
+}
+
+// KillProcess kills the `run` processes of a version, and reports whether there was one.
+func (h *Host) KillProcess(environment, version string) (found bool) {
+	for _, p := range h.booted().processesOf(environment) {
+		if p.version == version {
+			p.kill()
+			<-p.gone
+			found = true
+		}
+	}
+	return found
+}
+
+// Ran returns the one-shot commands that were started, over all boots, such as "before shop/production 1.4.0".
+// The first word is before, activate or check.
+func (h *Host) Ran() []string {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	return slices.Clone(h.ran)
+}

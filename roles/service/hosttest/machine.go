@@ -1,0 +1,270 @@
+// The simulated machine of one boot: its processes, its ports and the keeper's socket.
+
+package hosttest
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net"
+	"net/http"
+	"net/http/httptest"
+	"slices"
+	"strings"
+	"sync"
+	"syscall"
+	"time"
+
+	"github.com/forgeyard/forgeyard/roles/service/internal/keeper"
+)
+
+const versionHeader = "Version"
+
+type machine struct {
+	host   *Host
+	socket *socket
+	off    chan struct{} // closed when the power is cut
+
+	mu        sync.Mutex
+	lastPort  int
+	processes map[string]*process // by private address
+	ports     []*port
+}
+
+func newMachine(h *Host) *machine {
+	return &machine{
+		host: h, off: make(chan struct{}), processes: map[string]*process{},
+		socket: &socket{conns: make(chan net.Conn), closed: make(chan struct{})},
+	}
+}
+
+// program is an argv: each word, with the value after its "=".
+type program map[string]string
+
+func parse(argv []string, host string) program {
+	p := program{}
+	for _, word := range argv {
+		name, value, _ := strings.Cut(word, "=")
+		p[name] = value
+	}
+	if only, limited := p["only-on"]; limited && only != host {
+		if p.has("serve") {
+			return program{"serve": ""}
+		}
+		return program{"true": ""}
+	}
+	return p
+}
+
+func (p program) has(word string) bool { _, ok := p[word]; return ok }
+
+// after fires when a word's duration has passed, and never without the word.
+func (p program) after(word string) <-chan time.Time {
+	if d, err := time.ParseDuration(p[word]); err == nil {
+		return time.After(d)
+	}
+	return nil
+}
+
+type process struct {
+	program
+	environment, version string
+	listensAt            time.Time
+	kill                 func()
+	gone                 chan struct{}
+}
+
+var errExit1, errKilled = errors.New("exit status 1"), errors.New("ended by a signal (killed)")
+
+func (m *machine) Run(ctx context.Context, c keeper.Command) error {
+	if !slices.Contains([]string{"serve", "true", "false"}, c.Argv[0]) {
+		return fmt.Errorf("start: %q: executable file not found", c.Argv[0])
+	}
+	killed, kill := context.WithCancel(context.Background())
+	defer kill()
+	p := &process{
+		program: parse(c.Argv, m.host.Name), environment: c.Env["FORGEYARD_ENVIRONMENT"], version: c.Env["FORGEYARD_VERSION"],
+		kill: kill, gone: make(chan struct{}),
+	}
+	defer close(p.gone)
+	take, _ := time.ParseDuration(p.program["take"])
+	p.listensAt = time.Now().Add(take)
+	_, _ = fmt.Fprintf(c.Output, "%s: started %s\n", strings.Join(c.Argv, " "), p.version)
+	if p.has("exit-at-start") {
+		return errExit1
+	}
+	if c.Purpose == keeper.Run {
+		defer m.add("127.0.0.1:"+c.Env["PORT"], p)()
+	} else {
+		m.host.mu.Lock()
+		m.host.ran = append(m.host.ran, fmt.Sprintf("%s %s %s", c.Purpose, p.environment, p.version))
+		m.host.mu.Unlock()
+	}
+	c.Started()
+
+	var finished, grace <-chan time.Time
+	if !p.has("serve") {
+		finished = time.After(take)
+	}
+	for sigterm, dies := ctx.Done(), p.after("die-after"); ; {
+		select {
+		case <-sigterm:
+			if !p.has("ignore-sigterm") {
+				return errors.New("ended by a signal (terminated)")
+			}
+			sigterm, grace = nil, time.After(c.Grace)
+			continue
+		case <-finished:
+			if p.has("false") {
+				return errExit1
+			}
+			return nil
+		case <-dies:
+			return errExit1
+		case <-grace:
+		case <-killed.Done():
+		case <-m.off:
+		}
+		return errKilled
+	}
+}
+
+func (m *machine) add(address string, p *process) (remove func()) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	m.processes[address] = p
+	return func() {
+		m.mu.Lock()
+		defer m.mu.Unlock()
+		delete(m.processes, address)
+	}
+}
+
+func (m *machine) processesOf(environment string) (found []*process) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	for _, p := range m.processes {
+		if p.environment == environment {
+			found = append(found, p)
+		}
+	}
+	return found
+}
+
+func (m *machine) listener(address string) (*process, error) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	if p := m.processes[address]; p != nil && p.has("serve") && !time.Now().Before(p.listensAt) {
+		return p, nil
+	}
+	return nil, &net.OpError{Op: "dial", Net: "tcp", Err: syscall.ECONNREFUSED}
+}
+
+func (m *machine) Connect(_ context.Context, address string) error {
+	p, err := m.listener(address)
+	if err == nil && p.has("never-healthy") {
+		return syscall.ECONNREFUSED
+	}
+	return err
+}
+
+func (m *machine) Transport() http.RoundTripper { return m }
+
+func (m *machine) RoundTrip(req *http.Request) (*http.Response, error) {
+	p, err := m.listener(req.URL.Host)
+	if err != nil {
+		return nil, err
+	}
+	w := httptest.NewRecorder()
+	w.Header().Set(versionHeader, p.version)
+	switch isProbe := req.UserAgent() == "forgeyard-health"; {
+	case isProbe && p.has("never-healthy"):
+		w.WriteHeader(http.StatusServiceUnavailable)
+	case !isProbe && p.has("answer-500"):
+		w.WriteHeader(http.StatusInternalServerError)
+	}
+	_, _ = w.WriteString(p.version)
+	return w.Result(), nil
+}
+
+func (m *machine) ReservePort() (int, func(), error) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	m.lastPort++
+	return m.lastPort, func() {}, nil
+}
+
+func (m *machine) DiskFree(string) (int64, error) {
+	m.host.mu.Lock()
+	defer m.host.mu.Unlock()
+	if m.host.diskFull {
+		return 0, nil
+	}
+	return 100 << 30, nil
+}
+
+type port struct {
+	machine              *machine
+	environment, address string
+	handler              http.Handler
+}
+
+func (m *machine) Listen(environment, address string, h http.Handler) (keeper.Port, error) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	if slices.ContainsFunc(m.ports, func(p *port) bool { return p.address == address }) {
+		return nil, fmt.Errorf("listen tcp %s: %w", address, syscall.EADDRINUSE)
+	}
+	p := &port{machine: m, environment: environment, address: address, handler: h}
+	m.ports = append(m.ports, p)
+	return p, nil
+}
+
+func (m *machine) handler(environment string) http.Handler {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	for _, p := range m.ports {
+		if p.environment == environment {
+			return p.handler
+		}
+	}
+	return nil
+}
+
+func (p *port) Close() {
+	p.machine.mu.Lock()
+	defer p.machine.mu.Unlock()
+	p.machine.ports = slices.DeleteFunc(p.machine.ports, func(other *port) bool { return other == p })
+}
+
+func (p *port) Drain(context.Context) {}
+
+// socket is the keeper's listener, in memory.
+type socket struct {
+	conns  chan net.Conn
+	closed chan struct{}
+}
+
+func (s *socket) dial(ctx context.Context) (net.Conn, error) {
+	ours, theirs := net.Pipe()
+	select {
+	case s.conns <- theirs:
+		return ours, nil
+	case <-s.closed:
+		return nil, syscall.ECONNREFUSED
+	case <-ctx.Done():
+		return nil, ctx.Err()
+	}
+}
+
+func (s *socket) Accept() (net.Conn, error) {
+	select {
+	case conn := <-s.conns:
+		return conn, nil
+	case <-s.closed:
+		return nil, net.ErrClosed
+	}
+}
+
+func (s *socket) Close() error   { close(s.closed); return nil }
+func (s *socket) Addr() net.Addr { return &net.UnixAddr{Net: "unix", Name: "keeper"} }

@@ -1,0 +1,30 @@
+// Hosts of the fleet, whose services are simulated.
+
+package bubble
+
+import (
+	"fmt"
+	"log/slog"
+	"path/filepath"
+
+	"github.com/forgeyard/forgeyard/roles/service/hosttest"
+	"github.com/forgeyard/forgeyard/transport/pki"
+)
+
+// StartHost runs a keeper and a link that knows all daemons. The n-th host tries the n-th daemon first, counting
+// round. It does not wait for a daemon to know the host.
+func (f *Fleet) StartHost(name string) *hosttest.Host {
+	f.t.Helper()
+	n := len(f.Hosts)
+	cfg := hosttest.Config{
+		Dir: filepath.Join(f.dir, name), Identity: f.identity(pki.KindHost, name),
+		Network: f.Net, Address: fmt.Sprintf("10.1.%d.%d:7444", n/250, n%250+1),
+		Logger: slog.New(slog.NewTextHandler(f.opts.Log, nil)).With("on", name),
+	}
+	for i := range f.Nodes {
+		cfg.Daemons = append(cfg.Daemons, f.Nodes[(n+i)%len(f.Nodes)].agents.String())
+	}
+	h := hosttest.Start(f.t, cfg)
+	f.Hosts = append(f.Hosts, h)
+	return h
+}
