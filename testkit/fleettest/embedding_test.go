@@ -81,7 +81,7 @@ func TestEmbeddedRoleFailsOver(t *testing.T) {
 	require.Regexp(t, `(?m)^Counter +`+second.Name, cli("cluster", "roles"))
 	require.Regexp(t, `"role": *"Role\(128\)",\s*"role_name": *"Counter"`, cli("cluster", "roles", "-o", "json"))
 	require.Contains(t, cli("cluster", "why", "role/counter"), "role/Role(128) is")
-	require.Contains(t, cli("doctor", "-o", "json"), "2 daemons have counted")
+	require.Contains(t, cli("cluster", "doctor", "-o", "json"), "2 daemons have counted")
 
 	stale := fmt.Sprintf(`SELECT coordination.fence(128::smallint, (SELECT generation FROM coordination.fence WHERE role = 128), %d)`, before)
 	require.ErrorContains(t, f.Query(ctx, stale, nil, nil), "FY001", "the old epoch is fenced")

@@ -66,7 +66,7 @@ func (c counter) count(ctx context.Context, g cluster.RoleGuard) (time.Duration,
 	})
 }
 
-// findings is what forgeyard doctor shows for this module.
+// findings is what forgeyard cluster doctor shows for this module.
 func (c counter) findings(ctx context.Context) []health.Finding {
 	var owners int
 	if err := c.Store.QueryRow(ctx, `SELECT count(DISTINCT node) FROM counter.ticks`).Scan(&owners); err != nil || owners < 2 {
