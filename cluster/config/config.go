@@ -154,7 +154,7 @@ type CAS struct {
 
 // Retention is how long rows stay after they are of no use to the fleet any more.
 type Retention struct {
-	Runs   time.Duration `ron:"runs" doc:"how long a finished run is kept, with its logs and artifacts"`
+	Runs   time.Duration `ron:"runs" doc:"how long a finished run is kept, with its logs and outputs"`
 	Events time.Duration `ron:"events" doc:"how long events can be read again"`
 }
 

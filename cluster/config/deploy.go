@@ -21,7 +21,7 @@ type Deploy struct {
 	ExpectedFleetSize int           `ron:"expected_fleet_size" doc:"exact number of members that a deployment needs; 0 takes the committed membership"`
 	Timeout           time.Duration `ron:"timeout" doc:"deadline of one phase of a deployment"`
 	TokenTTL          time.Duration `ron:"transaction_ttl" doc:"lifetime of a deployment and its tokens; at least eight times timeout"`
-	StageTimeout      time.Duration `ron:"stage_timeout" doc:"how long the nodes may take to fetch and compile an artifact"`
+	StageTimeout      time.Duration `ron:"stage_timeout" doc:"how long the nodes may take to fetch and compile a bundle"`
 	BootRetryMin      time.Duration `ron:"boot_retry_min" doc:"first pause between two tries to load the live modules"`
 	BootRetryMax      time.Duration `ron:"boot_retry_max" doc:"longest pause between them"`
 	Provider          string        `ron:"provider" doc:"what replaces daemons in a rolling deployment: an executable's absolute path, or unix:// and a supervisor's socket"`

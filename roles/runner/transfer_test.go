@@ -59,7 +59,7 @@ func TestWhatCannotBeGivenOrKept(t *testing.T) {
 		{func(o *runner.Offer) { o.Outputs = []runner.Output{{Name: "report", Path: "report.xml"}} }, runner.Failed, `the declared output report is missing: nothing is at "report.xml"`},
 		{func(o *runner.Offer) { o.Outputs = []runner.Output{{Name: "shadow", Path: "../../../../etc/passwd"}} }, runner.Failed, "the declared output shadow cannot be kept"},
 		{func(o *runner.Offer) { o.Source = garbage }, runner.Errored, "its source cannot be unpacked"},
-		{func(o *runner.Offer) { o.Inputs = []runner.Input{{Job: "a", Name: "b", Digest: absent}} }, runner.Errored, "the artifact b of a cannot be fetched: FY-CAS-003"},
+		{func(o *runner.Offer) { o.Inputs = []runner.Input{{Job: "a", Name: "b", Digest: absent}} }, runner.Errored, "the output b of a cannot be fetched: FY-CAS-003"},
 		{func(o *runner.Offer) {
 			o.Source = w.keep(t, map[string]string{"x": ""})
 			o.Inputs = []runner.Input{{Job: "a", Name: "b", Digest: w.keep(t, map[string]string{"x/y": ""})}}
@@ -67,7 +67,7 @@ func TestWhatCannotBeGivenOrKept(t *testing.T) {
 		{func(o *runner.Offer) { // each fits on the agent's disk, and is stored in a few kB
 			o.Source = w.keep(t, map[string]string{"x": strings.Repeat("\x00", 40<<20)})
 			o.Inputs = []runner.Input{{Job: "a", Name: "b", Digest: w.keep(t, map[string]string{"y": strings.Repeat("\x00", 40<<20)})}}
-		}, runner.Errored, "the artifact b of a cannot be unpacked: FY-TAR-006"},
+		}, runner.Errored, "the output b of a cannot be unpacked: FY-TAR-006"},
 	} {
 		o := shell(fmt.Sprintf("l%d", i), "true")
 		k.change(o)

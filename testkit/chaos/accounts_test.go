@@ -1,6 +1,6 @@
 //go:build chaos
 
-// The verdict of a chaos run: tables, agents' journals, clients, logs and artifacts must tell one story.
+// The verdict of a chaos run: tables, agents' journals, clients, logs and outputs must tell one story.
 
 package chaos
 

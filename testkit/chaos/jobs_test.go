@@ -32,7 +32,7 @@ const drained = 25 * time.Minute
 // TestChaosJobs submits FORGEYARD_CHAOS_JOBS jobs (10,000) to a fleet with a durable
 // PostgreSQL while faults go on for FORGEYARD_CHAOS_JOBS_MINUTES (10): daemons,
 // agents and PostgreSQL, each broken every few seconds. Then it holds the tables,
-// the agents' own journals, what clients were told, logs and artifacts against
+// the agents' own journals, what clients were told, logs and outputs against
 // each other. It fails too when a kind of fault did not happen often enough.
 func TestChaosJobs(t *testing.T) {
 	counts := record.Begin(t, "jobs")

@@ -77,7 +77,7 @@ func storeRecoveryResult(plan storesite.Plan) result {
 			return
 		}
 		if plan.Empty {
-			p.planRow("store", plan.Node+" finds no marker there. Is it mounted? An empty store lacks all earlier logs, artifacts, releases and bundles")
+			p.planRow("store", plan.Node+" finds no marker there. Is it mounted? An empty store lacks all earlier logs, outputs, releases and bundles")
 		}
 		p.survey(plan.Store)
 	}}

@@ -25,7 +25,7 @@ const gcTimeout = 10 * time.Minute
 func (a *app) gcCommand() *cobra.Command {
 	c := group(&cobra.Command{
 		Use: "gc", Short: "Show or start garbage collection of the artifact store",
-		Long: "Logs, sources and artifacts that no run refers to, and files that no release or deployment needs, are deleted after\n" +
+		Long: "Logs, sources and outputs that no run refers to, and files that no release or deployment needs, are deleted after\n" +
 			"a grace period. One collection runs in the whole fleet at a time.",
 	})
 	c.AddCommand(a.gcStatusCommand(), a.gcRunCommand())

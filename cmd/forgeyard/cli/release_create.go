@@ -1,4 +1,4 @@
-// forgeyard release create: from local files, from the artifacts of a run, or both.
+// forgeyard release create: from local files, from the outputs of a run, or both.
 
 package cli
 
@@ -30,7 +30,7 @@ func (a *app) releaseCreateCommand() *cobra.Command {
 	var run string
 	var paths, artifacts []string
 	c := &cobra.Command{
-		Use: "create PROJECT VERSION", Short: "Create a release from files or from the artifacts of a run", Args: args(2, -1, "PROJECT VERSION"),
+		Use: "create PROJECT VERSION", Short: "Create a release from files or from the outputs of a run", Args: args(2, -1, "PROJECT VERSION"),
 		Long: "Create a release. A file keeps its base name, and a directory gives its contents without .git, .hg and .svn.\n" +
 			"A release never changes: creating it again with the same files succeeds, and with other files fails.",
 		Example: "  forgeyard release create app 1.4.0 --from-run RUN\n" +
@@ -44,7 +44,7 @@ func (a *app) releaseCreateCommand() *cobra.Command {
 			case run == "" && len(paths) == 0:
 				return usagef("add --from-run RUN or --file PATH", "a release needs files")
 			case run == "" && len(artifacts) > 0:
-				return usagef("add --from-run RUN", "--artifact picks artifacts of a run")
+				return usagef("add --from-run RUN", "--artifact picks outputs of a run")
 			}
 			if err := cmp.Or(model.CheckName("project", in.Project), model.CheckVersion(in.Version)); err != nil {
 				return err
@@ -67,8 +67,8 @@ func (a *app) releaseCreateCommand() *cobra.Command {
 			return a.print(releaseResult(r))
 		},
 	}
-	c.Flags().StringVar(&run, "from-run", "", "take the artifacts of this run, which must have succeeded")
-	c.Flags().StringArrayVar(&artifacts, "artifact", nil, "take only this artifact: [JOB/]NAME[=FOLDER]; repeat it for more")
+	c.Flags().StringVar(&run, "from-run", "", "take the outputs of this run, which must have succeeded")
+	c.Flags().StringArrayVar(&artifacts, "artifact", nil, "take only this output: [JOB/]NAME[=FOLDER]; repeat it for more")
 	c.Flags().StringArrayVar(&paths, "file", nil, "add a file or a directory's contents: PATH[=NAME]; repeat it for more")
 	return c
 }

@@ -33,7 +33,7 @@ const (
 	IdleTimeout   = 2 * time.Minute        // between requests of a connection
 	MaxHeader     = 32 << 10               // bytes
 	MaxUploads    = 16                     // at a time: the check of one may need a hundred MiB
-	MaxStreams    = 2048                   // at a time, of events, logs and artifacts together
+	MaxStreams    = 2048                   // at a time, of events, logs and outputs together
 	StopTimeout   = 5 * time.Second        // for running requests once stopping began
 	LastBytes     = 200 * time.Millisecond // for clients to take the last answers
 )

@@ -175,7 +175,7 @@ type CreateRequest struct {
 	Artifacts []Selection `json:"artifacts,omitempty"` // of the run; none means all
 }
 
-// Selection picks artifacts of a run.
+// Selection picks outputs of a run.
 type Selection struct {
 	Job  string `json:"job,omitempty"` // empty: of any job
 	Name string `json:"name"`

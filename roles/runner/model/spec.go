@@ -187,7 +187,7 @@ func (j JobSpec) validate() error {
 		return err
 	}
 	if j.Name == "." || j.Name == ".." || j.Name == "/" {
-		return fmt.Errorf("name: %q cannot be part of a URL, by which its logs and artifacts are read", j.Name)
+		return fmt.Errorf("name: %q cannot be part of a URL, by which its logs and outputs are read", j.Name)
 	}
 	if err := j.validateScripts(); err != nil {
 		return err

@@ -92,8 +92,8 @@ func operations() map[string]entry {
 		"POST /v1/promotions/{id}/abandon": {"Fail a promotion that is stuck", "", none, promotion},
 		"POST /v1/promotions/{id}/retry":   {"Repeat a failed promotion", key, none, promotion},
 
-		"POST /v1/deploy/plan":             {"Check an artifact against the fleet", "", bytes, is[deploy.PlanDocument]()},
-		"POST /v1/deployments":             {"Deploy an artifact", key, bytes, target},
+		"POST /v1/deploy/plan":             {"Check a bundle against the fleet", "", bytes, is[deploy.PlanDocument]()},
+		"POST /v1/deployments":             {"Deploy a bundle", key, bytes, target},
 		"GET /v1/deployments":              {"List deployments, newest first", "limit after", none, is[deploy.ListDocument]()},
 		"GET /v1/deployments/{id}":         {"A deployment with its receipt", "", none, target},
 		"POST /v1/deployments/{id}/abort":  {"Abort a deployment", "", none, target},

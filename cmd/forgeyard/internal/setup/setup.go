@@ -116,7 +116,7 @@ func (f Fleet) warnings(db *database) []string {
 		w = append(w, "with fewer than three hosts the fleet does not survive the loss of one")
 	}
 	if f.CAS == "" {
-		w = append(w, "without --cas, sources and artifacts are refused and only the tail of a log is kept")
+		w = append(w, "without --cas, sources and outputs are refused and only the tail of a log is kept")
 	}
 	if isLocal(db.conn.Config().Host) && !isLocal(f.Hosts[0]) {
 		w = append(w, "the database URL names this machine; correct it in each host's postgres-owner.url and postgres-app.url")

@@ -44,7 +44,7 @@ func (a api) copyRun(ctx context.Context, run string, picks []model.Selection) (
 	}
 	for _, o := range outputs {
 		if files, err = a.copyOutput(ctx, o, files); err != nil {
-			return nil, fmt.Errorf("artifact %s: %w", o, err)
+			return nil, fmt.Errorf("output %s: %w", o, err)
 		}
 	}
 	return files, nil
@@ -71,7 +71,7 @@ func (a api) outputsOf(ctx context.Context, run string) (outputs []output, err e
 	case jobs[0].State != "succeeded":
 		return nil, model.ErrRun.Because("run %s has not succeeded: job %s is %s", run, jobs[0].Name, jobs[0].State).Hinted("see: forgeyard run show %s", run)
 	case len(outputs) == 0:
-		return nil, model.ErrRun.Because("run %s has no artifacts", run).Hinted("declare outputs in its jobs")
+		return nil, model.ErrRun.Because("run %s has no outputs", run).Hinted("declare outputs in its jobs")
 	}
 	return outputs, nil
 }
@@ -93,7 +93,7 @@ func pick(outputs []output, picks []model.Selection) (picked []output, err error
 			}
 		}
 		if len(picked) == before {
-			return nil, model.ErrRun.Because("the run has no artifact %.200q", path.Join(s.Job, s.Name)).Hinted("it has: %.500s", strings.Join(all, ", "))
+			return nil, model.ErrRun.Because("the run has no output %.200q", path.Join(s.Job, s.Name)).Hinted("it has: %.500s", strings.Join(all, ", "))
 		}
 	}
 	return picked, nil
@@ -126,7 +126,7 @@ func (a api) copyOutput(ctx context.Context, o output, files []model.File) ([]mo
 		case h.Typeflag == tar.TypeDir, h.Name != root && model.IsRepositoryData(strings.TrimPrefix(h.Name, root+"/")):
 			continue
 		case h.Typeflag != tar.TypeReg:
-			return nil, model.ErrFiles.Because("%.200q in artifact %s is a link; a release holds only regular files", h.Name, o).Hinted("pack the directory into an archive in the job")
+			return nil, model.ErrFiles.Because("%.200q in output %s is a link; a release holds only regular files", h.Name, o).Hinted("pack the directory into an archive in the job")
 		case len(files) == model.MaxFiles:
 			return nil, model.ErrFiles.Because("the run has more than %d files", model.MaxFiles).Hinted("pack them into an archive in the job, or pick some with --artifact")
 		}

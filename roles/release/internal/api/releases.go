@@ -92,7 +92,7 @@ func (a api) filesOf(ctx context.Context, in model.CreateRequest) ([]model.File,
 		}
 		files = append(files, more...)
 	case len(in.Artifacts) > 0:
-		return nil, access.ErrBadRequest.Because("artifacts are named without a run")
+		return nil, access.ErrBadRequest.Because("outputs are named without a run")
 	}
 	if err := model.CheckFiles(files); err != nil {
 		return nil, err

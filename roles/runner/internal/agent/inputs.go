@@ -32,7 +32,7 @@ func inputsOf(o wire.Offer) []inputArchive {
 		all = append(all, inputArchive{"its source", o.Source})
 	}
 	for _, in := range o.Inputs {
-		all = append(all, inputArchive{fmt.Sprintf("the artifact %s of %s", in.Name, in.Job), in.Digest})
+		all = append(all, inputArchive{fmt.Sprintf("the output %s of %s", in.Name, in.Job), in.Digest})
 	}
 	return all
 }

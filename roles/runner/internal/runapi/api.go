@@ -40,7 +40,7 @@ type SourceStore interface {
 // APIConfig holds the dependencies of the routes. All but Store may be zero.
 type APIConfig struct {
 	Store   gateway.Database
-	Blobs   gateway.Blobs    // nil: sources and artifacts are refused with ErrNoArtifactStore
+	Blobs   gateway.Blobs    // nil: sources and outputs are refused with ErrNoArtifactStore
 	Sources SourceStore      // as Blobs
 	Logs    gateway.LogStore // as Blobs
 

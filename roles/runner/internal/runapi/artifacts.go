@@ -23,7 +23,7 @@ import (
 // MaxSource bounds an uploaded source, in bytes of its stored form.
 const MaxSource = 1 << 30
 
-// archiveType is what sources and artifacts are: a tar in one zstd frame.
+// archiveType is what sources and outputs are: a tar in one zstd frame.
 const archiveType = "application/x-tar+zstd"
 
 // SourceDocument is the answer of POST /v1/sources.
@@ -106,7 +106,7 @@ func (a *API) artifacts(w http.ResponseWriter, r *http.Request) error {
 	})
 	switch {
 	case err != nil:
-		return fmt.Errorf("list artifacts of run %s: %w", id, err)
+		return fmt.Errorf("list outputs of run %s: %w", id, err)
 	case !known:
 		return access.ErrNoRun.Because("no run %q", id)
 	}
@@ -145,11 +145,11 @@ func (a *API) download(w http.ResponseWriter, r *http.Request) error {
 		return noArtifact(id, job, what)
 	}
 	if err != nil {
-		return fmt.Errorf("read an artifact of run %s: %w", id, err)
+		return fmt.Errorf("read an output of run %s: %w", id, err)
 	}
 	d, err := artifact.DigestFromBytes(raw)
 	if err != nil {
-		return fmt.Errorf("read an artifact of run %s: %w", id, err)
+		return fmt.Errorf("read an output of run %s: %w", id, err)
 	}
 	blob, size, err := a.cfg.Blobs.Get(r.Context(), d)
 	if err != nil {
