@@ -49,7 +49,7 @@ func TestPublicEndpointSet(t *testing.T) {
 
 func TestProbes(t *testing.T) {
 	var broken atomic.Bool
-	ready := NewChecks(time.Now, Check{"raft", func(context.Context) error { return nil }}, Check{"postgres", func(context.Context) error {
+	ready := NewChecks(time.Now, Check{Name: "raft", Ask: func(context.Context) error { return nil }}, Check{Name: "postgres", Ask: func(context.Context) error {
 		if broken.Load() {
 			return errors.New("dial 10.0.0.20:5432")
 		}
@@ -93,9 +93,9 @@ func TestChecksAreCachedAndBounded(t *testing.T) {
 		var asked int
 		release := make(chan struct{})
 		c := NewChecks(time.Now,
-			Check{"counted", func(context.Context) error { asked++; return nil }},
-			Check{"hung", func(context.Context) error { <-release; return nil }}, // ignores its context
-			Check{"panics", func(context.Context) error { panic("x") }})
+			Check{Name: "counted", Ask: func(context.Context) error { asked++; return nil }},
+			Check{Name: "hung", Ask: func(context.Context) error { <-release; return nil }}, // ignores its context
+			Check{Name: "panics", Ask: func(context.Context) error { panic("x") }})
 		start := time.Now()
 		results := c.Run(t.Context())
 		require.Equal(t, CheckTimeout, time.Since(start))
