@@ -86,7 +86,7 @@ func Module(host module.Host, cfg Config) (module.Module, error) {
 		Runnable: cfg.Runnable, EnsureChannel: cfg.Releases.EnsureChannel, WhyWaiting: cfg.WhyWaiting, Logger: host.Logger,
 	}}
 	return module.Module{
-		Name: "source", Role: new(c.Spec()), Routes: routes.Routes(), Findings: routes.Findings,
+		Name: "source-coordinator", Role: new(c.Spec()), Routes: routes.Routes(), Findings: routes.Findings,
 		Collectors: append(c.Collectors(), api.Gauges{API: routes, Self: host.Self.Node}),
 		Close:      func(context.Context) error { own.CloseIdleConnections(); return nil },
 	}, nil
