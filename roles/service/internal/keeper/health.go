@@ -124,6 +124,7 @@ func (p probe) holdHealth(ctx context.Context, steady time.Duration) error {
 func (p probe) awaitFailure(ctx context.Context) error {
 	if p.run == nil {
 		<-ctx.Done()
+		return ctx.Err()
 	}
 	for misses := 0; sleep(ctx, p.every>>misses); {
 		err := p.run(ctx)
