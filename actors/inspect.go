@@ -12,50 +12,9 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
-	"github.com/forgeyard/forgeyard/cluster"
 	"github.com/forgeyard/forgeyard/cluster/access"
 	"github.com/forgeyard/forgeyard/cluster/obs"
-	"github.com/forgeyard/forgeyard/fsm"
 )
-
-// ActorInfo describes one living actor or loop. It names a guard's state, never the guard.
-type ActorInfo struct {
-	Path       string             `json:"path"`
-	Parent     string             `json:"parent,omitempty"`
-	Kind       Kind               `json:"kind"`
-	State      string             `json:"state"` // running or stopping
-	Role       fsm.Role           `json:"role,omitzero"`
-	Epoch      fsm.Epoch          `json:"epoch,omitzero"` // of a role; the term of a coordination leader is in its path
-	GuardState cluster.GuardState `json:"guard_state,omitzero"`
-	// MailboxDepth counts queued messages, without the one being handled.
-	MailboxDepth int64 `json:"mailbox_depth"`
-	// OldestMessageAge is the age of the oldest message queued or being handled, in nanoseconds.
-	OldestMessageAge time.Duration `json:"oldest_message_age_ns"`
-	Messages         uint64        `json:"messages"`
-	Restarts         int           `json:"restarts"` // of the entry, or for a role supervisor of its trees
-	LastFailure      string        `json:"last_failure,omitempty"`
-	StartedAt        time.Time     `json:"started_at"`
-	LastScan         Scan          `json:"last_scan,omitzero"`
-}
-
-// Scan is what a role's reconciliation found.
-type Scan struct {
-	At     time.Time `json:"at"`
-	Result string    `json:"result"`
-}
-
-// Forest is the answer of GET /v1/cluster/actors.
-type Forest struct {
-	APIVersion  string            `json:"apiVersion"`
-	Kind        string            `json:"kind"`
-	ObservedAt  time.Time         `json:"observed_at"`
-	Node        fsm.NodeID        `json:"node"`
-	NodeName    string            `json:"node_name"` // its id when it has none
-	Incarnation fsm.IncarnationID `json:"incarnation"`
-	Actors      []ActorInfo       `json:"actors"` // the root first, parents before children
-	DeadLetters uint64            `json:"dead_letters"`
-	Unhandled   uint64            `json:"unhandled"`
-}
 
 // Tree returns every living actor and loop, the root first and parents before
 // their children. It reads counters only and never asks an actor, so a stuck
@@ -64,7 +23,7 @@ func (s *System) Tree() []ActorInfo {
 	now := s.cfg.Now()
 	records := s.registry.all()
 	slices.SortFunc(records, func(a, b *record) int {
-		return cmp.Or(cmp.Compare(a.kind.rank(), b.kind.rank()), cmp.Compare(a.path, b.path))
+		return cmp.Or(cmp.Compare(kindRank(a.kind), kindRank(b.kind)), cmp.Compare(a.path, b.path))
 	})
 	infos := make([]ActorInfo, len(records))
 	for i, r := range records {
@@ -73,9 +32,9 @@ func (s *System) Tree() []ActorInfo {
 	return infos
 }
 
-// rank sorts the root and the coordination supervisor first, since their names are not part of their
+// kindRank sorts the root and the coordination supervisor first, since their names are not part of their
 // children's paths.
-func (k Kind) rank() int {
+func kindRank(k Kind) int {
 	switch k {
 	case KindRoot:
 		return 0
@@ -105,8 +64,8 @@ func (r *record) info(now time.Time) ActorInfo {
 	return info
 }
 
-// depth is the distance from the root, for ?depth=.
-func (i ActorInfo) depth() int {
+// depthOf is the distance from the root, for ?depth=.
+func depthOf(i ActorInfo) int {
 	switch i.Kind {
 	case KindRoot:
 		return 0
@@ -142,7 +101,7 @@ func (s *System) serveActors(w http.ResponseWriter, r *http.Request) {
 	under := r.URL.Query().Get("path")
 	infos := slices.DeleteFunc(s.Tree(), func(i ActorInfo) bool {
 		outside := under != "" && i.Path != under && !strings.HasPrefix(i.Path, under+"/")
-		return outside || (deepest >= 0 && i.depth() > deepest)
+		return outside || (deepest >= 0 && depthOf(i) > deepest)
 	})
 	access.WriteJSON(w, http.StatusOK, Forest{
 		APIVersion: "forgeyard.dev/v1", Kind: "ActorTree", ObservedAt: s.cfg.Now(),

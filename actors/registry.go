@@ -14,22 +14,6 @@ import (
 	"github.com/forgeyard/forgeyard/fsm"
 )
 
-// Kind says what an entry of the tree is.
-type Kind string
-
-// The kinds of entries.
-const (
-	KindRoot             Kind = "root"
-	KindCoordination     Kind = "coordination-supervisor"
-	KindWatcher          Kind = "leadership-watcher"
-	KindLeaderSupervisor Kind = "leader-supervisor"
-	KindLeader           Kind = "coordination-leader"
-	KindReconciler       Kind = "cluster-reconciler"
-	KindRoleSupervisor   Kind = "role-supervisor"
-	KindRole             Kind = "role"
-	KindLoop             Kind = "loop"
-)
-
 // Paths are stable names. Everything under the coordination supervisor is named
 // without it, so the tree of a role reads roles/SchedulerLeader/17.
 const (

@@ -22,9 +22,6 @@ type Service struct {
 	Run  func(ctx context.Context) error
 }
 
-// KindService is the kind of a Service's actor.
-const KindService Kind = "service"
-
 func servicePath(name string) string { return "services/" + name }
 
 // serviceState outlives the actors of a service.

@@ -48,7 +48,7 @@ var decoders = map[string]string{
 	"roles/runner/internal/runapi cancel": "cmd/forgeyard/daemon FuzzBodies", "roles/runner/internal/runapi change": "cmd/forgeyard/daemon FuzzBodies", "roles/runner/internal/runapi submit": "roles/runner/model FuzzRunSpec",
 
 	"roles/events ParseCursor": "roles/events FuzzParseCursor", "roles/events resume": "roles/events FuzzResume", "roles/events parse": "roles/events FuzzNotification",
-	"roles/artifact ParseDigest": "roles/artifact FuzzParseDigest", "roles/artifact parseHex": "roles/artifact FuzzParseDigest", "roles/artifact open": "roles/artifact FuzzOpenURL",
+	"roles/artifact/model ParseDigest": "roles/artifact FuzzParseDigest", "roles/artifact/model ParseHex": "roles/artifact FuzzParseDigest", "roles/artifact open": "roles/artifact FuzzOpenURL",
 	"roles/artifact NewLogs": "roles/artifact FuzzLogChunk", "roles/artifact Unpack": "roles/artifact FuzzUnpack", "roles/artifact UnpackZstd": "roles/artifact FuzzUnpackZstd",
 	"roles/artifact Last":                      "none: this fleet's own rows",
 	"roles/runner/internal/gateway parseLease": "roles/runner/internal/gateway FuzzDecodeMessage",
@@ -96,8 +96,8 @@ var decoders = map[string]string{
 
 	"cmd/forgeyard/server ownName": "cmd/forgeyard/server FuzzHost", "cmd/forgeyard/server admissible": "cmd/forgeyard/server FuzzCrossSite",
 	"cmd/forgeyard/daemon askFacts":    "none: the leader's own view, read by encoding/json alone",
-	"cmd/forgeyard/cli/client refused": "cmd/forgeyard/cli/client FuzzRefusal", "cmd/forgeyard/cli/client read": "cmd/forgeyard/cli/client FuzzEventStream",
-	"cmd/forgeyard/cli/client call": "none: the daemon's answer, read by encoding/json alone", "cmd/forgeyard/cli/internal/render Clean": "cmd/forgeyard/cli FuzzClean",
+	"roles/client refused": "roles/client FuzzRefusal", "roles/client read": "roles/client FuzzEventStream",
+	"roles/client call": "none: the daemon's answer, read by encoding/json alone", "cmd/forgeyard/cli/internal/render Clean": "cmd/forgeyard/cli FuzzClean",
 	"cmd/forgeyard/cli event": "none: the daemon's answer, read by encoding/json alone", "cmd/forgeyard/cli facts": "none: the daemon's answer, read by encoding/json alone",
 	"cmd/forgeyard/cli timeless": "none: what this command wrote itself", "cmd/forgeyard/cli/internal/render YAML": "none: what this command wrote itself",
 	"cmd/forgeyard/internal/runfile decode": "cmd/forgeyard/internal/runfile FuzzRead", "cmd/forgeyard/internal/runfile parseYAML": "cmd/forgeyard/internal/runfile FuzzRead",

@@ -9,28 +9,6 @@ import (
 	"github.com/forgeyard/forgeyard/fsm"
 )
 
-// ActivateRequest asks for the latest feature version of the leader's build.
-type ActivateRequest struct {
-	DryRun bool `json:"dry_run,omitempty"`
-}
-
-// Activation is the answer to an ActivateRequest.
-type Activation struct {
-	APIVersion string             `json:"apiVersion"`
-	Kind       string             `json:"kind"`
-	DryRun     bool               `json:"dry_run"`
-	Before     fsm.FeatureVersion `json:"before"`
-	After      fsm.FeatureVersion `json:"after"`
-	Members    []Support          `json:"members"`
-}
-
-// Support is the highest feature version of one member's build.
-type Support struct {
-	Name     string             `json:"name"`
-	Build    string             `json:"build"`
-	Supports fsm.FeatureVersion `json:"supports"`
-}
-
 // Activate raises the feature version to the latest. Older builds cannot run in
 // the cluster afterwards. membership.ErrFeature names the members that hold it back.
 func (o *Operator) Activate(ctx context.Context, req ActivateRequest) (Activation, error) {

@@ -21,35 +21,6 @@ const (
 	maxRevokedAtOnce = 200
 )
 
-// Certificates is the state of trust in the fleet.
-type Certificates struct {
-	APIVersion string            `json:"apiVersion"`
-	Kind       string            `json:"kind"`
-	Nodes      []NodeCertificate `json:"nodes"`
-	Rotation   fsm.Rotation      `json:"rotation,omitzero"`
-	Revoked    []fsm.Revocation  `json:"revoked"`
-}
-
-// NodeCertificate is what one member shows and trusts.
-type NodeCertificate struct {
-	Node    fsm.NodeID          `json:"node"`
-	Name    string              `json:"name"`
-	Error   string              `json:"error,omitempty"` // why the rest is unknown
-	Serial  fsm.CertificateID   `json:"serial,omitzero"`
-	Expires fsm.UnixMilli       `json:"expires_ms,omitempty"`
-	Issuer  fsm.CertificateID   `json:"issuer,omitzero"`
-	Trusts  []fsm.CertificateID `json:"trusts,omitempty"`
-	Agents  []AgentCertificate  `json:"agents,omitempty"` // connected to this member
-}
-
-// AgentCertificate is the certificate of a connected agent.
-type AgentCertificate struct {
-	Name    string            `json:"name"`
-	Serial  fsm.CertificateID `json:"serial"`
-	Expires fsm.UnixMilli     `json:"expires_ms"`
-	Issuer  fsm.CertificateID `json:"issuer"`
-}
-
 // Certificates asks every member. One that does not answer within two seconds has an Error.
 func (o *Operator) Certificates(ctx context.Context) Certificates {
 	v := o.cfg.Backend.View()
@@ -102,24 +73,6 @@ func (o *Operator) ownCertificates() (n NodeCertificate) {
 		})
 	}
 	return n
-}
-
-// RevokeRequest names the certificates to revoke.
-type RevokeRequest struct {
-	Certificates []fsm.Revocation `json:"certificates"`
-	Holder       string           `json:"holder,omitempty"` // for the audit record
-	Reason       string           `json:"reason,omitempty"` // for the audit record
-	DryRun       bool             `json:"dry_run,omitempty"`
-}
-
-// Revoked is the answer to a RevokeRequest.
-type Revoked struct {
-	APIVersion string              `json:"apiVersion"`
-	Kind       string              `json:"kind"`
-	DryRun     bool                `json:"dry_run"`
-	Revoked    []fsm.CertificateID `json:"revoked"`
-	Already    []fsm.CertificateID `json:"already,omitempty"`
-	InUseBy    []string            `json:"in_use_by,omitempty"` // members and connected agents that are cut off
 }
 
 // Revoke makes every member refuse the certificates and close their connections.

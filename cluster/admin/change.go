@@ -15,48 +15,6 @@ import (
 	"github.com/forgeyard/forgeyard/transport"
 )
 
-// Request names the member of a change.
-type Request struct {
-	Node   string `json:"node"` // a name, an id or a unique prefix; a transfer may leave it empty
-	DryRun bool   `json:"dry_run,omitempty"`
-	// ExpectedConfig makes the change fail with ErrConflict when the membership
-	// is no longer the one of a dry run; 0 expects nothing.
-	ExpectedConfig fsm.ConfigVersion `json:"expected_config,omitempty"`
-	Reason         string            `json:"reason,omitempty"`  // for the audit record
-	Force          bool              `json:"force,omitempty"`   // remove: the voter is lost and cannot be drained
-	Confirm        string            `json:"confirm,omitempty"` // remove: the member's name or id, typed again
-}
-
-// Change says what a command did, or would do. A dry run reports a refusal in Verdict instead of as an error.
-type Change struct {
-	APIVersion string             `json:"apiVersion"`
-	Kind       string             `json:"kind"` // Drain, Undrain, Removal or LeaderTransfer
-	Node       fsm.NodeID         `json:"node"`
-	Name       string             `json:"name"`
-	Reachable  bool               `json:"reachable"`
-	DryRun     bool               `json:"dry_run"`
-	Already    bool               `json:"already"`        // it had been done before
-	Config     fsm.ConfigVersion  `json:"config_version"` // of the membership that was checked
-	Verdict    membership.Verdict `json:"verdict"`
-	Before     Placement          `json:"before"`
-	After      Placement          `json:"after,omitzero"` // empty in a dry run
-	TookMS     int64              `json:"took_ms"`
-}
-
-// Placement is who leads and who owns the roles.
-type Placement struct {
-	Leader string  `json:"leader"`
-	Roles  []Owner `json:"roles"`
-}
-
-// Owner is the grant of one role.
-type Owner struct {
-	Role   fsm.Role  `json:"role"`
-	Node   string    `json:"node"` // empty when the role is vacant
-	Epoch  fsm.Epoch `json:"epoch"`
-	Active bool      `json:"active"`
-}
-
 // placement is read on the leader, which has the owners' reports.
 func (o *Operator) placement(v fsm.View) Placement {
 	p, reports := Placement{Leader: nameOf(v, o.self()), Roles: []Owner{}}, o.cfg.Backend.Reports()
@@ -73,8 +31,8 @@ func (o *Operator) newChange(v fsm.View, up membership.Reachable, m fsm.Member, 
 	return Change{Node: m.Node, Name: membership.Name(m), Reachable: up[m.Node], Config: v.Config, Verdict: verdict, Before: o.placement(v)}
 }
 
-// check refuses a change that has not begun yet, when the verdict forbids it or the membership moved.
-func (r Request) check(c Change) error {
+// checkRequest refuses a change that has not begun yet, when the verdict forbids it or the membership moved.
+func checkRequest(r Request, c Change) error {
 	if c.Verdict.Allowed && r.ExpectedConfig != 0 && r.ExpectedConfig != c.Config {
 		return ErrConflict.Because("the fleet changed after this command checked it")
 	}
@@ -120,7 +78,7 @@ func (o *Operator) run(ctx context.Context, kind string, req Request, vacates bo
 	if err != nil {
 		return c, err
 	}
-	for _, role := range c.After.inactive(wait.Roles) {
+	for _, role := range inactive(c.After, wait.Roles) {
 		c.Verdict.Warnings = append(c.Verdict.Warnings, fmt.Sprintf("%s is not active again yet; see forgeyard cluster roles", role))
 	}
 	return c, nil
@@ -146,7 +104,7 @@ func (o *Operator) doneUnderOlderLeader(c Change) Change {
 	return c
 }
 
-func (p Placement) inactive(roles []fsm.Role) []fsm.Role {
+func inactive(p Placement, roles []fsm.Role) []fsm.Role {
 	return slices.DeleteFunc(slices.Clone(roles), func(r fsm.Role) bool {
 		return slices.ContainsFunc(p.Roles, func(o Owner) bool { return o.Role == r && o.Active })
 	})
@@ -180,7 +138,7 @@ func (o *Operator) serveSettle(ctx context.Context, req settleRequest) (Placemen
 			return !g.Vacant() && g.Epoch < v.LeaderEpoch.Epoch
 		})
 		p, vacated := o.placement(v), req.Vacate.IsZero() || o.vacated(v, req.Vacate, o.cfg.Now().Sub(begun))
-		if current && vacated && len(p.inactive(req.Roles)) == 0 {
+		if current && vacated && len(inactive(p, req.Roles)) == 0 {
 			return p, nil
 		}
 		select {

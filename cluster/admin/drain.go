@@ -70,7 +70,7 @@ func (o *Operator) serveDrain(ctx context.Context, v fsm.View, req Request) (Cha
 		return c, nil
 	}
 	if !c.Already {
-		if err := req.check(c); err != nil {
+		if err := checkRequest(req, c); err != nil {
 			return c, err
 		}
 	}
@@ -120,7 +120,7 @@ func (o *Operator) serveUndrain(ctx context.Context, v fsm.View, req Request) (C
 	if c.Already = m.State == fsm.Active; c.Already || req.DryRun {
 		return c, nil
 	}
-	if err := req.check(c); err != nil {
+	if err := checkRequest(req, c); err != nil {
 		return c, err
 	}
 	return c, o.setState(ctx, m, fsm.Active)

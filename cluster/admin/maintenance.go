@@ -17,37 +17,6 @@ import (
 // maxMaintenance bounds the duration of a state that expires.
 const maxMaintenance = 366 * 24 * time.Hour
 
-// Maintenance is the current state with its note. Before feature version 2 there is no note.
-type Maintenance struct {
-	APIVersion string          `json:"apiVersion,omitempty"`
-	Kind       string          `json:"kind,omitempty"`
-	State      fsm.Maintenance `json:"state"`
-	Epoch      fsm.Epoch       `json:"epoch"`
-	Reason     string          `json:"reason,omitempty"`
-	By         string          `json:"by,omitempty"`
-	Since      time.Time       `json:"since,omitzero"`
-	Until      time.Time       `json:"until,omitzero"`
-}
-
-// MaintenanceRequest asks for a state.
-type MaintenanceRequest struct {
-	State  fsm.Maintenance `json:"state"`
-	Reason string          `json:"reason,omitempty"` // required for every state but Normal
-	For    string          `json:"for,omitempty"`    // a Go duration; empty: until somebody ends it
-	DryRun bool            `json:"dry_run,omitempty"`
-	// ExpectedEpoch makes the change fail with ErrConflict when somebody else changed the state first.
-	ExpectedEpoch *fsm.Epoch `json:"expected_epoch,omitempty"`
-}
-
-// MaintenanceChange is the answer to a MaintenanceRequest.
-type MaintenanceChange struct {
-	APIVersion string      `json:"apiVersion"`
-	Kind       string      `json:"kind"`
-	DryRun     bool        `json:"dry_run"`
-	Before     Maintenance `json:"before"`
-	After      Maintenance `json:"after"`
-}
-
 // maintenanceOrder is a checked request on its way to the leader.
 type maintenanceOrder struct {
 	ID       fsm.RequestID // makes a retry on the next leader harmless
@@ -81,7 +50,7 @@ func timeOf(t fsm.UnixMilli) time.Time {
 // SetMaintenance changes the state; by names the operator. It returns once this
 // node has applied the change, so its caller's next request meets the new state.
 func (o *Operator) SetMaintenance(ctx context.Context, req MaintenanceRequest, by string) (MaintenanceChange, error) {
-	order, err := req.order(by)
+	order, err := orderOf(req, by)
 	if err != nil {
 		return MaintenanceChange{}, err
 	}
@@ -98,7 +67,7 @@ func (o *Operator) SetMaintenance(ctx context.Context, req MaintenanceRequest, b
 	return c, err
 }
 
-func (r MaintenanceRequest) order(by string) (o maintenanceOrder, err error) {
+func orderOf(r MaintenanceRequest, by string) (o maintenanceOrder, err error) {
 	o = maintenanceOrder{
 		ID: cluster.NewRequestID(), State: r.State, By: fsm.Clip(by, fsm.MaxBy), DryRun: r.DryRun, Expected: r.ExpectedEpoch,
 		Reason: strings.TrimSpace(fsm.Clip(r.Reason, fsm.MaxReason)),

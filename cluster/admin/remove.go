@@ -51,7 +51,7 @@ func (o *Operator) serveRemove(ctx context.Context, v fsm.View, req Request) (Ch
 	if m.State == fsm.Draining && req.ExpectedConfig+1 == v.Config {
 		req.ExpectedConfig = 0 // the one change since the plan is this command's own drain, on the previous leader
 	}
-	if err := req.check(c); err != nil {
+	if err := checkRequest(req, c); err != nil {
 		return c, err
 	}
 	if m.State != fsm.Joining {

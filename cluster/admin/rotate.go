@@ -15,24 +15,6 @@ import (
 	"github.com/forgeyard/forgeyard/fsm"
 )
 
-// RotateRequest asks for one step. Without Retire the fleet confirms that every member
-// trusts the new authority. With it, the old authority is refused from then on.
-type RotateRequest struct {
-	Rotation fsm.Rotation  `json:"rotation"`
-	Retire   fsm.UnixMilli `json:"retire_ms,omitempty"` // when the old authority expires
-	Force    bool          `json:"force,omitempty"`     // retire although connected agents still use the old authority
-	DryRun   bool          `json:"dry_run,omitempty"`
-}
-
-// Rotated is the answer to a RotateRequest.
-type Rotated struct {
-	APIVersion string       `json:"apiVersion"`
-	Kind       string       `json:"kind"`
-	DryRun     bool         `json:"dry_run"`
-	Rotation   fsm.Rotation `json:"rotation"`
-	Retired    bool         `json:"retired"`
-}
-
 // Rotate checks and commits one step. ErrRotation names who is not ready.
 func (o *Operator) Rotate(ctx context.Context, req RotateRequest) (Rotated, error) {
 	if r := req.Rotation; r.From.IsZero() || r.To.IsZero() || r.From == r.To {

@@ -65,7 +65,7 @@ func (o *Operator) serveTransfer(ctx context.Context, v fsm.View, req Request) (
 	if req.DryRun {
 		return c, nil
 	}
-	if err := req.check(c); err != nil {
+	if err := checkRequest(req, c); err != nil {
 		return c, err
 	}
 	return c, o.transferTo(context.WithoutCancel(ctx), target)

@@ -16,23 +16,6 @@ import (
 // PreviousRelease is the build N-1.
 const PreviousRelease = "aa5b62f"
 
-// Support says until when a pair of versions works together.
-type Support string
-
-// The extents of support.
-const (
-	Always          Support = "supported"
-	UntilActivation Support = "until activation"
-	UntilContract   Support = "until a contract step"
-)
-
-// Pair is one cell of the matrix.
-type Pair struct {
-	Part    string  `json:"part"`
-	With    string  `json:"with"`
-	Support Support `json:"support"`
-}
-
 // Matrix lists the supported mixes of this build (N) and PreviousRelease (N-1). No other mix is supported.
 func Matrix() []Pair {
 	return []Pair{
@@ -44,26 +27,6 @@ func Matrix() []Pair {
 		{"CLI N-1", "daemon N", Always},
 		{"CLI N", "daemon N-1", "the commands of N-1"},
 	}
-}
-
-// Member is the version of one member.
-type Member struct {
-	Name      string             `json:"name"`
-	Build     string             `json:"build"`
-	Supports  fsm.FeatureVersion `json:"supports"`
-	HoldsBack bool               `json:"holds_back"` // it keeps the latest feature version from being activated
-}
-
-// Report is the answer of GET /v1/cluster/versions.
-type Report struct {
-	APIVersion string             `json:"apiVersion"`
-	Kind       string             `json:"kind"`
-	Active     fsm.FeatureVersion `json:"active_feature"`
-	Latest     fsm.FeatureVersion `json:"latest_feature"` // of the answering daemon's build
-	Members    []Member           `json:"members"`
-	Previous   string             `json:"previous_release"`
-	Matrix     []Pair             `json:"matrix"`
-	Findings   []health.Finding   `json:"findings"`
 }
 
 // The codes of the findings.

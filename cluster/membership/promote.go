@@ -12,22 +12,6 @@ import (
 
 const methodPromote = "promote"
 
-// PromoteRequest asks to make a learner a voter (POST /v1/cluster/promote).
-type PromoteRequest struct {
-	Node string `json:"node" cbor:"1,keyasint"` // name, id or unique prefix
-}
-
-// Promoted tells the configuration afterwards.
-type Promoted struct {
-	APIVersion string            `json:"apiVersion" cbor:"-"`
-	Kind       string            `json:"kind" cbor:"-"`
-	Node       fsm.NodeID        `json:"node" cbor:"1,keyasint"`
-	Name       string            `json:"name" cbor:"2,keyasint"`
-	Config     fsm.ConfigVersion `json:"config_version" cbor:"3,keyasint"`
-	Voters     int               `json:"voters" cbor:"4,keyasint"`
-	Already    bool              `json:"already" cbor:"5,keyasint"` // it was a voter before
-}
-
 // Promote makes a learner a voter, through the leader where this node does not
 // lead. A node that is one already is left alone. ErrNotReady states the numbers.
 func (r *Registrar) Promote(ctx context.Context, req PromoteRequest, actor string) (Promoted, error) {

@@ -89,27 +89,6 @@ func (r *Registrar) Close() {
 	r.done.Wait()
 }
 
-// AddRequest asks for a join token (POST /v1/cluster/add).
-type AddRequest struct {
-	Node fsm.NodeID `json:"node"`           // the id that `forgeyard pki issue node` printed
-	Name string     `json:"name,omitempty"` // a label for the answer
-	TTL  string     `json:"ttl,omitempty"`  // a Go duration; empty: DefaultTokenTTL
-	// Observer admits the node without a log or a vote.
-	Observer bool `json:"observer,omitempty"`
-}
-
-// Added is the only place where a token is ever shown.
-type Added struct {
-	APIVersion string        `json:"apiVersion"`
-	Kind       string        `json:"kind"`
-	ClusterID  fsm.ClusterID `json:"cluster_id"`
-	Node       fsm.NodeID    `json:"node"`
-	Name       string        `json:"name,omitempty"`
-	Token      string        `json:"token"`
-	TTLSeconds int64         `json:"ttl_seconds"`
-	Observer   bool          `json:"observer,omitempty"`
-}
-
 // Add makes a single-use token for one node id. It needs PostgreSQL but
 // not the leader: the token is checked against the committed members again when
 // it is redeemed.

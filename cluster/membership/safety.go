@@ -7,60 +7,11 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/forgeyard/forgeyard/cluster"
 	"github.com/forgeyard/forgeyard/fsm"
 )
 
-// ErrUnsafe is the error of a change that a safety check refused. Its message has the arithmetic.
-var ErrUnsafe = &cluster.Error{Kind: cluster.MembershipConflict, Code: "FY-QUORUM-002", Message: "the change is not safe",
-	Hint: "bring the missing voters back, undrain drained ones, or remove lost ones with: forgeyard cluster remove --force"}
-
 // Reachable is the set of members that answer and keep up with the log.
 type Reachable map[fsm.NodeID]bool
-
-// Quorum is the arithmetic of one set of voters.
-type Quorum struct {
-	Voters int `json:"voters"`
-	Needed int `json:"needed"`
-	// Reachable voters decide whether Raft commits now.
-	Reachable int `json:"reachable"`
-	// Available voters are reachable and neither draining nor leaving. Safety
-	// checks count these, because a drained node may be stopped at any moment.
-	Available int `json:"available"`
-	// CanLose is how many more available voters may fail; never negative.
-	CanLose int `json:"can_lose"`
-}
-
-// Holds reports whether Raft can commit with the reachable voters.
-func (q Quorum) Holds() bool { return q.Reachable >= q.Needed }
-
-// Safe reports whether the quorum holds even if every drained voter stops.
-func (q Quorum) Safe() bool { return q.Available >= q.Needed }
-
-// Verdict is the answer of a safety check.
-type Verdict struct {
-	Allowed  bool     `json:"allowed"`
-	Reason   string   `json:"reason,omitempty"` // why not
-	Hint     string   `json:"hint,omitempty"`   // what to do instead
-	Before   Quorum   `json:"before"`
-	After    Quorum   `json:"after"`
-	Warnings []string `json:"warnings,omitempty"`
-	// LeaderMoves and RolesMove say what the members in question hold now.
-	LeaderMoves bool       `json:"leader_moves"`
-	RolesMove   []fsm.Role `json:"roles_move,omitempty"`
-}
-
-// Err is nil for an allowed change, and ErrUnsafe with the reason otherwise.
-func (v Verdict) Err() error {
-	if v.Allowed {
-		return nil
-	}
-	e := ErrUnsafe.Because("%s", v.Reason)
-	if v.Hint != "" {
-		return e.Hinted("%s", v.Hint)
-	}
-	return e
-}
 
 // QuorumOf counts the voters of a view.
 func QuorumOf(v fsm.View, up Reachable) Quorum { return count(v.Members, up) }
@@ -95,7 +46,7 @@ func CanStop(v fsm.View, up Reachable, nodes ...fsm.NodeID) Verdict {
 	}
 	out := newVerdict(v, up, count(v.Members, left), nodes...)
 	if out.Allowed && costsVote && !out.After.Safe() {
-		return out.costsQuorum("stopping", v, up, nodes...)
+		return costsQuorum(out, "stopping", v, up, nodes...)
 	}
 	return out
 }
@@ -109,11 +60,11 @@ func CanDrain(v fsm.View, up Reachable, node fsm.NodeID) Verdict {
 	switch {
 	case !out.Allowed:
 	case !out.Before.Holds():
-		return out.noQuorum(v, up)
+		return noQuorum(out, v, up)
 	case m.State == fsm.Joining:
-		return out.refuse("wait until it is active, or remove it", "%s is still joining", Name(m))
+		return refuse(out, "wait until it is active, or remove it", "%s is still joining", Name(m))
 	case m.Role == fsm.Voter && m.State == fsm.Active && up[node] && !out.After.Safe():
-		return out.costsQuorum("draining", v, up, node)
+		return costsQuorum(out, "draining", v, up, node)
 	}
 	return out
 }
@@ -127,16 +78,16 @@ func CanRemove(v fsm.View, up Reachable, node fsm.NodeID, force bool) Verdict {
 	switch {
 	case !out.Allowed:
 	case !out.Before.Holds():
-		return out.noQuorum(v, up)
+		return noQuorum(out, v, up)
 	case m.Role != fsm.Voter:
 	case out.After.Voters == 0:
-		return out.refuse("add and promote another node first", "%s is the only voter", Name(m))
+		return refuse(out, "add and promote another node first", "%s is the only voter", Name(m))
 	case !up[node] && !force && m.State != fsm.Leaving:
-		return out.refuse("if it is lost for good: forgeyard cluster remove --force "+Name(m), "%s is unreachable and cannot be drained", Name(m))
+		return refuse(out, "if it is lost for good: forgeyard cluster remove --force "+Name(m), "%s is unreachable and cannot be drained", Name(m))
 	case up[node] && !out.After.Safe():
-		return out.costsQuorum("removing", v, up, node)
+		return costsQuorum(out, "removing", v, up, node)
 	default:
-		out.warnOfEvenCount()
+		warnOfEvenCount(&out)
 	}
 	return out
 }
@@ -151,13 +102,13 @@ func CanPromoteLearner(v fsm.View, up Reachable, node fsm.NodeID) Verdict {
 	switch {
 	case !out.Allowed, m.Role == fsm.Voter:
 	case !out.Before.Holds():
-		return out.noQuorum(v, up)
+		return noQuorum(out, v, up)
 	case m.Role != fsm.Learner || m.State != fsm.Active || !up[node]:
-		return out.refuse(ErrNotReady.Hint, "only an active, reachable learner is promoted; %s is %s", Name(m), describe(m, up))
+		return refuse(out, ErrNotReady.Hint, "only an active, reachable learner is promoted; %s is %s", Name(m), describe(m, up))
 	case !out.After.Safe():
-		return out.costsQuorum("promoting", v, up, node)
+		return costsQuorum(out, "promoting", v, up, node)
 	default:
-		out.warnOfEvenCount()
+		warnOfEvenCount(&out)
 	}
 	return out
 }
@@ -180,7 +131,7 @@ func newVerdict(v fsm.View, up Reachable, after Quorum, nodes ...fsm.NodeID) Ver
 	out := Verdict{Allowed: true, Before: QuorumOf(v, up), After: after, LeaderMoves: slices.Contains(nodes, v.Leader)}
 	for _, n := range nodes {
 		if _, known := v.Member(n); !known {
-			return out.refuse(ErrNoMember.Hint, "node %s is not a member", n)
+			return refuse(out, ErrNoMember.Hint, "node %s is not a member", n)
 		}
 	}
 	for _, g := range v.Roles {
@@ -191,17 +142,17 @@ func newVerdict(v fsm.View, up Reachable, after Quorum, nodes ...fsm.NodeID) Ver
 	return out
 }
 
-func (v Verdict) refuse(hint, format string, args ...any) Verdict {
+func refuse(v Verdict, hint, format string, args ...any) Verdict {
 	v.Allowed, v.Reason, v.Hint = false, fmt.Sprintf(format, args...), hint
 	return v
 }
 
-func (v Verdict) noQuorum(view fsm.View, up Reachable) Verdict {
-	return v.refuse("bring voters back; if they are lost for good, the cluster must be recovered",
+func noQuorum(v Verdict, view fsm.View, up Reachable) Verdict {
+	return refuse(v, "bring voters back; if they are lost for good, the cluster must be recovered",
 		"there is no quorum: %d of %d voters are reachable and %d are needed%s", v.Before.Reachable, v.Before.Voters, v.Before.Needed, missing(view, up))
 }
 
-func (v Verdict) costsQuorum(verb string, view fsm.View, up Reachable, nodes ...fsm.NodeID) Verdict {
+func costsQuorum(v Verdict, verb string, view fsm.View, up Reachable, nodes ...fsm.NodeID) Verdict {
 	var names []string
 	for _, n := range nodes {
 		m, _ := view.Member(n)
@@ -211,11 +162,11 @@ func (v Verdict) costsQuorum(verb string, view fsm.View, up Reachable, nodes ...
 	if others == "" {
 		hint = "a fleet needs three voters to lose one, and five to lose two: add and promote more nodes first"
 	}
-	return v.refuse(hint, "%s %s would leave %d of %d voters available, and the quorum needs %d%s",
+	return refuse(v, hint, "%s %s would leave %d of %d voters available, and the quorum needs %d%s",
 		verb, strings.Join(names, " and "), v.After.Available, v.After.Voters, v.After.Needed, others)
 }
 
-func (v *Verdict) warnOfEvenCount() {
+func warnOfEvenCount(v *Verdict) {
 	switch n := v.After.Voters; {
 	case n <= 2:
 		v.Warnings = append(v.Warnings, fmt.Sprintf("with a voter count of %d, losing any voter stops the cluster", n))

@@ -13,20 +13,6 @@ import (
 // trustLasts is ample time for the peer's log to arrive, which makes it a known member.
 const trustLasts = 10 * time.Minute
 
-// TrustRequest names the peer (POST /v1/cluster/trust, on the administration socket).
-type TrustRequest struct {
-	Node fsm.NodeID `json:"node"`
-}
-
-// Trusted is the answer to a TrustRequest.
-type Trusted struct {
-	APIVersion string     `json:"apiVersion"`
-	Kind       string     `json:"kind"`
-	Node       fsm.NodeID `json:"node"`
-	Already    bool       `json:"already"` // this node knows the peer as a member
-	Seconds    int64      `json:"seconds"` // how long the peer is admitted
-}
-
 // TrustPeer admits one unknown node on the Raft family of this process, for a
 // limited time. Its certificate is still verified, and a removed id is refused.
 func (a *Admission) TrustPeer(node fsm.NodeID) (Trusted, error) {

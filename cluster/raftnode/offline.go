@@ -7,7 +7,6 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
-	"time"
 
 	"github.com/hashicorp/raft"
 
@@ -20,12 +19,6 @@ import (
 type Files struct {
 	Self             cluster.Identity
 	Dir, IdentityDir string
-}
-
-// Position is how far a node's store has come.
-type Position struct {
-	Term  uint64 `json:"term" cbor:"1,keyasint"`
-	Index uint64 `json:"index" cbor:"2,keyasint"`
 }
 
 // Paths lists every file and directory of the store, whether it exists or not.
@@ -70,15 +63,6 @@ func (f Files) Found(state *fsm.State) (err error) {
 		return err
 	}
 	return encoded{bytes: content, hash: state.Hash()}.Persist(sink)
-}
-
-// StoredSnapshot is a snapshot in a node's store.
-type StoredSnapshot struct {
-	ID string `json:"id"`
-	Position
-	Bytes   int64     `json:"bytes"`
-	Written time.Time `json:"written"`
-	Problem string    `json:"problem,omitempty"` // why it cannot be used
 }
 
 // Snapshots lists the snapshots, newest first. The node may be running.

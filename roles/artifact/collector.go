@@ -33,18 +33,6 @@ type CollectorConfig struct {
 	Logger *slog.Logger // nil = discard
 }
 
-// Report is what one collection found and did.
-type Report struct {
-	DryRun    bool      `json:"dry_run"`
-	At        time.Time `json:"at"`        // when it began, by the store's clock
-	Blobs     int64     `json:"blobs"`     // stored
-	Bytes     int64     `json:"bytes"`     // stored
-	Garbage   int64     `json:"garbage"`   // blobs that no row names and that are older than the grace period
-	Deleted   int64     `json:"deleted"`   // of these
-	Reclaimed int64     `json:"reclaimed"` // bytes of the deleted; of the garbage in a dry run
-	Leftovers int       `json:"leftovers"` // of interrupted calls, cleared away
-}
-
 // Collector collects garbage. It is safe for concurrent use; its runs exclude
 // each other in the whole fleet, and each is written down for every daemon to show.
 type Collector struct {

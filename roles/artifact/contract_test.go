@@ -310,7 +310,7 @@ func TestDigestText(t *testing.T) {
 	require.NoError(t, err)
 	require.Equal(t, d, fromBytes)
 	require.True(t, Digest{}.IsZero())
-	for _, bad := range []string{"", "sha256:", d.hex(), "sha256:" + d.hex()[1:], "sha256:" + d.hex() + "0", "sha256:" + string(bytes.ToUpper([]byte(d.hex()))), "md5:" + d.hex()} {
+	for _, bad := range []string{"", "sha256:", d.Hex(), "sha256:" + d.Hex()[1:], "sha256:" + d.Hex() + "0", "sha256:" + string(bytes.ToUpper([]byte(d.Hex()))), "md5:" + d.Hex()} {
 		_, err := ParseDigest(bad)
 		require.Error(t, err, bad)
 	}

@@ -16,8 +16,8 @@ import (
 func FuzzParseDigest(f *testing.F) {
 	good := DigestOf([]byte("x")).String()
 	for name, s := range map[string]string{
-		"digest": good, "capitals": strings.ToUpper(good), "no prefix": good[len(digestPrefix):], "short": good[:len(good)-1], "long": good + "0",
-		"another algorithm": "sha512:" + good[len(digestPrefix):], "no digit": good[:len(good)-1] + "g", "nothing": "", "a letter that lowers to ASCII": good[:len(good)-3] + "\u212a",
+		"digest": good, "capitals": strings.ToUpper(good), "no prefix": good[len("sha256:"):], "short": good[:len(good)-1], "long": good + "0",
+		"another algorithm": "sha512:" + good[len("sha256:"):], "no digit": good[:len(good)-1] + "g", "nothing": "", "a letter that lowers to ASCII": good[:len(good)-3] + "\u212a",
 	} {
 		corpus.Add(f, name, s)
 	}

@@ -28,6 +28,7 @@ import (
 
 	"github.com/forgeyard/forgeyard/cluster"
 	"github.com/forgeyard/forgeyard/fsm"
+	"github.com/forgeyard/forgeyard/roles/artifact/model"
 )
 
 type fileStore struct {
@@ -60,7 +61,7 @@ func (s *fileStore) blobs() string             { return filepath.Join(s.dir, str
 func (s *fileStore) shard(shard string) string { return filepath.Join(s.blobs(), shard) }
 
 func (s *fileStore) path(d Digest) string {
-	h := d.hex()
+	h := d.Hex()
 	return filepath.Join(s.shard(h[:2]), h[2:])
 }
 
@@ -222,7 +223,7 @@ func (s *fileStore) openTrashed(d Digest) (*os.File, error) {
 		return nil, err
 	}
 	for _, n := range names {
-		if strings.HasPrefix(n.Name(), d.hex()+".") {
+		if strings.HasPrefix(n.Name(), d.Hex()+".") {
 			return os.Open(filepath.Join(s.trash(), n.Name()))
 		}
 	}
@@ -238,7 +239,7 @@ func (s *fileStore) List(ctx context.Context, after Digest, fn func(Blob) error)
 	if err != nil {
 		return explainFile(err)
 	}
-	first := after.hex()[:2]
+	first := after.Hex()[:2]
 	for _, e := range shards {
 		if len(e.Name()) != 2 || e.Name() < first {
 			continue
@@ -257,7 +258,7 @@ func (s *fileStore) listShard(ctx context.Context, shard string, after Digest, f
 	}
 	slices.SortFunc(entries, func(a, b fs.DirEntry) int { return strings.Compare(a.Name(), b.Name()) })
 	for _, e := range entries {
-		d, err := parseHex(shard + e.Name())
+		d, err := model.ParseHex(shard + e.Name())
 		if err != nil || d.Compare(after) <= 0 {
 			continue // not a blob, or not asked for
 		}

@@ -25,7 +25,7 @@ func files(r *rig) *fileStore { return r.Store.(*fileStore) }
 func TestBlobsAreFilesNamedByDigest(t *testing.T) {
 	r := newFileRig(t)
 	d := put(t, r, []byte("content"))
-	h := d.hex()
+	h := d.Hex()
 	path := filepath.Join(files(r).dir, "blobs", "sha256", h[:2], h[2:])
 	b, err := os.ReadFile(path)
 	require.NoError(t, err)
@@ -98,7 +98,7 @@ func TestCrashedDeleteLosesNothing(t *testing.T) {
 	r := newFileRig(t)
 	b := []byte("content")
 	d := put(t, r, b)
-	require.NoError(t, os.Rename(files(r).path(d), filepath.Join(files(r).trash(), d.hex()+".NONCE")))
+	require.NoError(t, os.Rename(files(r).path(d), filepath.Join(files(r).trash(), d.Hex()+".NONCE")))
 	holds(t, r, b)
 	require.Empty(t, all(t, r))
 	n, err := r.Tidy(t.Context(), cutoff(t, r, MinGrace))

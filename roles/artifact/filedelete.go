@@ -4,6 +4,8 @@
 package artifact
 
 import (
+	"github.com/forgeyard/forgeyard/roles/artifact/model"
+
 	"context"
 	"crypto/rand"
 	"errors"
@@ -34,7 +36,7 @@ func (s *fileStore) Delete(ctx context.Context, d Digest, notAfter time.Time) (b
 
 // discard deletes a copy that looked old enough: it may be another one by now.
 func (s *fileStore) discard(d Digest, notAfter time.Time) (bool, error) {
-	trashed := filepath.Join(s.trash(), d.hex()+"."+rand.Text())
+	trashed := filepath.Join(s.trash(), d.Hex()+"."+rand.Text())
 	if err := os.Rename(s.path(d), trashed); errors.Is(err, fs.ErrNotExist) {
 		return true, nil
 	} else if err != nil {
@@ -73,7 +75,7 @@ func (s *fileStore) Tidy(ctx context.Context, notAfter time.Time) (int, error) {
 	removed := 0
 	for _, e := range trashed {
 		name, _, _ := strings.Cut(e.Name(), ".")
-		d, err := parseHex(name)
+		d, err := model.ParseHex(name)
 		if err != nil {
 			continue
 		}

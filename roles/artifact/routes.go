@@ -8,35 +8,11 @@ import (
 	"errors"
 	"fmt"
 	"net/http"
-	"time"
 
 	"github.com/jackc/pgx/v5"
 
 	"github.com/forgeyard/forgeyard/cluster/access"
 )
-
-// Collection is the answer of GET and POST /v1/gc.
-type Collection struct {
-	APIVersion string    `json:"apiVersion"`
-	Kind       string    `json:"kind"`
-	Node       string    `json:"node,omitempty"`    // which made it
-	Finished   time.Time `json:"finished,omitzero"` // by the database's clock; zero for a dry run
-	Last       *Report   `json:"last,omitempty"`    // the last one of the fleet that ended; absent when there was none
-
-	Retention *Retention `json:"retention,omitempty"` // only GET tells it
-}
-
-// Retention is what left the database because it ended long ago. Blobs that
-// these rows named are garbage then.
-type Retention struct {
-	Removed map[string]int64 `json:"removed"`             // rows so far, by table
-	Passed  *time.Time       `json:"passed_at,omitempty"` // when nothing more was left to remove, by the database's clock
-}
-
-// CollectRequest is the body of POST /v1/gc.
-type CollectRequest struct {
-	DryRun bool `json:"dry_run"`
-}
 
 // Routes are GET /v1/gc, which any daemon answers for the fleet, and POST
 // /v1/gc, which collects on this daemon and answers when it is done.

@@ -25,6 +25,7 @@ import (
 	"github.com/minio/minio-go/v7"
 
 	"github.com/forgeyard/forgeyard/fsm"
+	"github.com/forgeyard/forgeyard/roles/artifact/model"
 	"github.com/forgeyard/forgeyard/roles/internal/s3client"
 )
 
@@ -55,7 +56,7 @@ type copyOf struct {
 func (s *s3Store) blobs() string { return s.prefix + string(s.area) + "/sha256/" }
 
 func (s *s3Store) folder(d Digest) string {
-	h := d.hex()
+	h := d.Hex()
 	return s.blobs() + h[:2] + "/" + h[2:] + "/"
 }
 
@@ -65,7 +66,7 @@ func (s *s3Store) parseKey(key string) (Digest, bool) {
 	if len(parts) != 3 || len(parts[0]) != 2 {
 		return Digest{}, false
 	}
-	d, err := parseHex(parts[0] + parts[1])
+	d, err := model.ParseHex(parts[0] + parts[1])
 	return d, err == nil
 }
 
@@ -103,7 +104,7 @@ func (s *s3Store) Put(ctx context.Context, r io.Reader, want Want) (Blob, error)
 		if md5, err = s3client.ContentMD5(io.NewSectionReader(body, 0, in.size)); err != nil {
 			return Blob{}, explainFile(err)
 		}
-		_, err = s.client.PutObject(ctx, s.bucket, key, body, in.size, md5, d.hex(), putOptions())
+		_, err = s.client.PutObject(ctx, s.bucket, key, body, in.size, md5, d.Hex(), putOptions())
 	} else {
 		_, err = s.client.Client.PutObject(ctx, s.bucket, key, body, in.size, putOptions())
 	}

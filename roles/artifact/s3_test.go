@@ -157,7 +157,7 @@ func TestTransferThatBreaksOff(t *testing.T) {
 	b := content(1, 100_000)
 	d := put(t, r, b)
 	r.intercept(func(w http.ResponseWriter, req *http.Request) bool {
-		if req.Method != http.MethodGet || !strings.Contains(req.URL.Path, d.hex()[2:]) {
+		if req.Method != http.MethodGet || !strings.Contains(req.URL.Path, d.Hex()[2:]) {
 			return false
 		}
 		w.Header().Set("Content-Length", "100000")

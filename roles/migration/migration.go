@@ -21,17 +21,6 @@ import (
 	"github.com/forgeyard/forgeyard/transport"
 )
 
-// Kind is what a step does.
-type Kind string
-
-// The kinds of step.
-const (
-	// Backfill changes rows. It starts by itself once every member's build has the step.
-	Backfill Kind = "backfill"
-	// Contract removes what older builds need. It also waits for `forgeyard migrate up`.
-	Contract Kind = "contract"
-)
-
 // Step is one backfill or contract. Steps run in order, each once. A build must keep listing the steps that it has shipped.
 type Step struct {
 	Name    string // lower-case letters, digits, dots, - and _; it never changes

@@ -7,7 +7,6 @@ import (
 	"fmt"
 	"net/http"
 	"strings"
-	"time"
 
 	"github.com/forgeyard/forgeyard/cluster/access"
 	"github.com/forgeyard/forgeyard/cluster/health"
@@ -16,56 +15,6 @@ import (
 	"github.com/forgeyard/forgeyard/roles/events"
 	"github.com/forgeyard/forgeyard/roles/store"
 )
-
-// State is where a step stands.
-type State string
-
-// The states of a step.
-const (
-	Done    State = "done"
-	Running State = "running" // nothing holds it back
-	Queued  State = "queued"  // behind an earlier step
-	Ready   State = "ready"   // a contract that waits only for `migrate up`
-	Blocked State = "blocked"
-	Failing State = "failing" // its last try failed; it is retried
-)
-
-// Progress is a step's row in PostgreSQL.
-type Progress struct {
-	RequestedBy string     `json:"requested_by,omitempty"`
-	LastKey     string     `json:"last_key,omitempty"`
-	Batches     int64      `json:"batches"`
-	Rows        int64      `json:"rows_done"`
-	Error       string     `json:"error,omitempty"`
-	FinishedAt  *time.Time `json:"finished_at,omitempty"`
-}
-
-// StepStatus is one step of the answering daemon's build.
-type StepStatus struct {
-	Name      string   `json:"name"`
-	Kind      Kind     `json:"kind"`
-	Summary   string   `json:"summary"`
-	SQL       string   `json:"sql"`
-	State     State    `json:"state"`
-	BlockedBy []string `json:"blocked_by,omitempty"`
-	Progress
-}
-
-// Schema is the version of one module's expand migrations.
-type Schema struct {
-	Module      string `json:"module"`
-	Database    int64  `json:"database"`
-	Build       int64  `json:"build"`                  // what the answering daemon has
-	OldestBuild string `json:"oldest_build,omitempty"` // set once a contract has raised the floor
-}
-
-// Status is the answer of GET /v1/migrations and POST /v1/migrations/up.
-type Status struct {
-	APIVersion string       `json:"apiVersion"`
-	Kind       string       `json:"kind"`
-	Schemas    []Schema     `json:"schemas"`
-	Steps      []StepStatus `json:"steps"`
-}
 
 // ErrBlocked (FY-MIGRATE-001): a step may not run yet, so nothing was requested.
 var ErrBlocked = &access.Fault{Status: http.StatusConflict, Code: "FY-MIGRATE-001", Message: "a migration step is blocked", Hint: "see: forgeyard migrate plan"}

@@ -20,24 +20,6 @@ type Database interface {
 
 const apiVersion = "forgeyard.dev/v1"
 
-// WhyDocument is the answer of GET /v1/runs/{id}/why.
-type WhyDocument struct {
-	APIVersion string    `json:"apiVersion"`
-	Kind       string    `json:"kind"`
-	Run        string    `json:"run"`
-	At         time.Time `json:"at"` // database time
-	Scheduler  RoleState `json:"scheduler"`
-	Jobs       []JobWhy  `json:"jobs"` // those that have not ended, in the run's order; none: the run has ended
-	More       int       `json:"more"` // jobs that have not ended beyond those listed
-}
-
-// QueuesDocument is the answer of GET /v1/queues.
-type QueuesDocument struct {
-	APIVersion string `json:"apiVersion"`
-	Kind       string `json:"kind"`
-	Survey
-}
-
 // Routes returns the read-only routes of the scheduler. authority may be nil
 // in a process that knows nothing of roles.
 func Routes(db Database, authority Authority) []access.Route {

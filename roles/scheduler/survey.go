@@ -12,45 +12,10 @@ import (
 	"github.com/forgeyard/forgeyard/roles/runner"
 )
 
-// Survey is what waits for an agent, and how many leases are active. The
-// signals for an autoscaler are Labels: jobs that any agent with those labels could take.
-type Survey struct {
-	Depth      int             `json:"depth"`       // jobs that wait
-	OldestWait runner.Duration `json:"oldest_wait"` // of the job that has waited longest; by the database's clock
-	Active     int             `json:"active_leases"`
-	Queues     []QueueDepth    `json:"queues"`                // the deepest first, at most Listed
-	MoreQueues *Rest           `json:"more_queues,omitempty"` // those beyond
-	Labels     []LabelDepth    `json:"labels"`                // the deepest first, at most Listed
-	MoreLabels *Rest           `json:"more_labels,omitempty"` // the sets of labels beyond
-}
-
 // Listed bounds the queues, and the sets of labels, that a survey tells apart:
 // clients name both as they like, and the answer, the metrics and the memory of
 // the leader must not grow with it.
 const Listed = 200
-
-// Rest is what a list leaves out.
-type Rest struct {
-	Count      int             `json:"count"` // queues, or sets of labels
-	Depth      int             `json:"depth"` // jobs that wait in them
-	OldestWait runner.Duration `json:"oldest_wait"`
-}
-
-// QueueDepth is what waits in one queue.
-type QueueDepth struct {
-	Queue      string          `json:"queue"`
-	Depth      int             `json:"depth"`
-	OldestWait runner.Duration `json:"oldest_wait"`
-}
-
-// LabelDepth is what waits, over all queues, for an agent that carries exactly these labels or more.
-type LabelDepth struct {
-	Labels     []string        `json:"labels"`
-	Depth      int             `json:"depth"`
-	OldestWait runner.Duration `json:"oldest_wait"`
-	Agents     int             `json:"agents"` // linked agents that carry them and take work
-	Free       int             `json:"free"`   // their free slots
-}
 
 // One row for each queue and each set of labels that is listed, and one for the others. Only
 // what is listed is compared with the agents.

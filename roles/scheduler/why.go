@@ -12,67 +12,9 @@ import (
 	"github.com/forgeyard/forgeyard/roles/runner/model"
 )
 
-// RoleState is whether somebody schedules now, as the daemon that is asked knows it.
-type RoleState struct {
-	Active bool   `json:"active"`
-	Owner  string `json:"owner,omitempty"`  // node name or id; "" when nobody is assigned
-	Reason string `json:"reason,omitempty"` // why it is not active: no quorum, no PostgreSQL, maintenance, given up
-}
-
 // Authority tells whether SchedulerLeader is at work, and if not, why.
 type Authority interface {
 	Scheduler() RoleState
-}
-
-// ReasonCode names a reason to wait. The set is closed.
-type ReasonCode string
-
-// The reasons.
-const (
-	WaitsForScheduler ReasonCode = "scheduler" // nobody leases; Scheduler of the answer tells why
-	WaitsForCancel    ReasonCode = "cancel"    // its end was asked for and is not complete
-	WaitsForNeeds     ReasonCode = "needs"     // jobs that it needs have not succeeded: Needs
-	WaitsForBackoff   ReasonCode = "backoff"   // its last attempt failed; it is repeated at Until
-	WaitsForLabels    ReasonCode = "labels"    // no agent carries its labels: Agents are the closest, with what each lacks
-	WaitsForCapacity  ReasonCode = "capacity"  // the agents that carry its labels take nothing now: Agents, with why
-	WaitsForTurn      ReasonCode = "turn"      // an agent is free; Ahead jobs of its queue come first, Queues others take turns
-	WaitsForAgent     ReasonCode = "agent"     // leased to Agents[0], which has not accepted it yet
-)
-
-// Reason is one cause of waiting, with what a person would ask next.
-type Reason struct {
-	Code    ReasonCode  `json:"code"`
-	Message string      `json:"message"`
-	Needs   []NeedState `json:"needs,omitempty"`
-	Agents  []AgentFit  `json:"agents,omitempty"`
-	Until   *time.Time  `json:"until,omitempty"`  // database time
-	Ahead   int         `json:"ahead,omitempty"`  // jobs of the same queue that come first, at most AheadShown
-	More    bool        `json:"more,omitempty"`   // there may be more than Ahead
-	Queues  int         `json:"queues,omitempty"` // other queues with waiting jobs
-}
-
-// NeedState is a needed job that has not succeeded.
-type NeedState struct {
-	Job   string `json:"job"`
-	State string `json:"state"`
-}
-
-// AgentFit says how far an agent is from taking a job.
-type AgentFit struct {
-	Agent   string   `json:"agent"`
-	State   string   `json:"state"`             // free, busy, draining, quarantined, away
-	Detail  string   `json:"detail,omitempty"`  // e.g. the reason of the quarantine
-	Missing []string `json:"missing,omitempty"` // labels that it does not carry
-	Slots   int      `json:"slots"`
-	Held    int      `json:"held"` // active leases
-}
-
-// JobWhy is one job of a run that has not ended, and why it does not run.
-type JobWhy struct {
-	Job     string   `json:"job"`
-	State   string   `json:"state"`
-	Labels  []string `json:"labels,omitempty"`
-	Reasons []Reason `json:"reasons"` // the first is what to look at first; none: it runs
 }
 
 // Bounds of an answer.
@@ -246,21 +188,6 @@ func (s situation) placement(j waiting) (Reason, bool) {
 		r.Message = "its build has no right to secrets, and every agent that fits holds some"
 	}
 	return r, true
-}
-
-// Summary returns the reason to look at first; "" if no job waits. noAgent tells that no agent can take that job now.
-func (d WhyDocument) Summary() (reason string, noAgent bool) {
-	for _, j := range d.Jobs {
-		for _, r := range j.Reasons {
-			text := fmt.Sprintf("job %s: %s", j.Job, r.Message)
-			if r.Code == WaitsForLabels || r.Code == WaitsForCapacity && j.State == "queued" {
-				return text, true
-			} else if r.Code != WaitsForNeeds && r.Code != WaitsForCapacity {
-				reason = cmp.Or(reason, text)
-			}
-		}
-	}
-	return reason, false
 }
 
 // The states of an agent, the most hopeful first.

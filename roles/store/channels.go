@@ -8,17 +8,6 @@ import (
 	"github.com/jackc/pgx/v5"
 )
 
-// Channel is what the database expects a channel's pointers to say.
-type Channel struct {
-	Project, Name string
-	Publishers    []string
-	Version       string   // "" before the first promotion
-	Promotion     string   // that published Version
-	PublishedTo   []string // the publishers of that promotion; one that was added since has no pointer yet
-	Latest        string   // the newest promotion that has reached the publishers, whatever became of it
-	Moving        bool     // a promotion may be moving the pointers now
-}
-
 const channelsSQL = `
 SELECT c.project, c.name, c.publishers, coalesce(c.version, ''), coalesce(p.id, ''),
        ARRAY(SELECT x.publisher::text FROM forge.publications x WHERE x.promotion_id = p.id AND x.state = 'Published'),

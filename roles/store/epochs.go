@@ -11,17 +11,6 @@ import (
 	"github.com/forgeyard/forgeyard/fsm"
 )
 
-// Stamp is the (generation, epoch) of a fence or of a row; the generation is compared first.
-type Stamp struct {
-	Generation fsm.Generation
-	Epoch      fsm.Epoch
-}
-
-// Above reports whether s is later than o.
-func (s Stamp) Above(o Stamp) bool {
-	return s.Generation > o.Generation || s.Generation == o.Generation && s.Epoch > o.Epoch
-}
-
 // Stored is what the database holds of one role; the zero Stamp means nothing.
 type Stored struct {
 	Fence Stamp // where the role's fence stands

@@ -15,24 +15,6 @@ import (
 	"github.com/forgeyard/forgeyard/fsm"
 )
 
-// Inspection describes the database for an operator who decides about a recovery.
-type Inspection struct {
-	Server           string         `json:"server"` // the address that answered
-	SystemIdentifier int64          `json:"system_identifier,string"`
-	Timeline         int32          `json:"timeline"`
-	Generation       fsm.Generation `json:"generation"`
-	HighestFence     Stamp          `json:"-"`
-	HighestEpoch     fsm.Epoch      `json:"highest_epoch"`
-	// Problem says why the witness refuses the database, or why its events cannot be read; "" when neither holds.
-	Problem string `json:"problem,omitempty"`
-	// UnfinishedJobs are unfinished in this database. Those that finished in the lost time would run again.
-	UnfinishedJobs int      `json:"unfinished_jobs"`
-	SomeJobs       []string `json:"some_jobs"` // the first 20, as RUN/JOB
-
-	Name     string    `json:"name"` // of the database on its server
-	Channels []Channel `json:"-"`
-}
-
 const inspectSQL = `
 SELECT current_database()::text, (SELECT count(*) FROM forge.jobs WHERE finished_at IS NULL),
        ARRAY(SELECT run_id || '/' || name FROM forge.jobs WHERE finished_at IS NULL ORDER BY seq LIMIT 20),

@@ -12,8 +12,8 @@ import (
 	"io"
 	"os"
 
-	"github.com/forgeyard/forgeyard/cmd/forgeyard/cli/client"
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/doctor"
+	"github.com/forgeyard/forgeyard/roles/client"
 )
 
 // writeBundle writes the report and, with a daemon, what else a bug report needs. A part that cannot be had is named

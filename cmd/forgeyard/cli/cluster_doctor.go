@@ -19,8 +19,8 @@ import (
 
 	"github.com/forgeyard/forgeyard/cluster/config"
 	"github.com/forgeyard/forgeyard/cluster/health"
-	"github.com/forgeyard/forgeyard/cmd/forgeyard/cli/client"
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/doctor"
+	"github.com/forgeyard/forgeyard/roles/client"
 	"github.com/forgeyard/forgeyard/transport/pki"
 )
 
@@ -102,7 +102,7 @@ func (a *app) examineLocal(ctx context.Context, file string) (doctor.Report, err
 	if certErr != nil && (l.Cluster.Mode == config.Distributed || l.API.TLS) {
 		n.Machine.CertError = certErr.Error()
 	}
-	return doctor.ExamineLocal(n, time.Now()).WithDaemon(askLocalDaemon(ctx, l.Config)), nil
+	return doctor.WithDaemon(doctor.ExamineLocal(n, time.Now()), askLocalDaemon(ctx, l.Config)), nil
 }
 
 func askLocalDaemon(ctx context.Context, cfg config.Config) (d doctor.LocalDaemon) {

@@ -14,7 +14,7 @@ import (
 	"github.com/forgeyard/forgeyard/cluster/admin"
 	"github.com/forgeyard/forgeyard/cluster/health"
 	"github.com/forgeyard/forgeyard/cluster/membership"
-	"github.com/forgeyard/forgeyard/cmd/forgeyard/cli/client"
+	"github.com/forgeyard/forgeyard/roles/client"
 )
 
 // operationCommands are the subcommands of cluster that change the fleet.

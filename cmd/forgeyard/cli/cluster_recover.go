@@ -11,9 +11,9 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/forgeyard/forgeyard/cmd/forgeyard/cli/client"
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/recovery/dbrecovery"
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/storesite"
+	"github.com/forgeyard/forgeyard/roles/client"
 )
 
 func (a *app) recoverCommand() *cobra.Command {
@@ -49,7 +49,7 @@ func (a *app) recoverDatabaseCommand() *cobra.Command {
 				if err := a.print(databaseRecoveryResult(plan)); err != nil || !plan.Needed {
 					return err
 				}
-				if err := plan.Store.Refusal(choices); err != nil || dryRun {
+				if err := storesite.Refusal(plan.Store, choices); err != nil || dryRun {
 					return err
 				}
 				if confirm, err = a.askForName(ctx, "a recovery cannot be undone", plan.ClusterID.String()); err != nil {
@@ -57,7 +57,7 @@ func (a *app) recoverDatabaseCommand() *cobra.Command {
 				}
 			}
 			err = a.call(ctx, func(ctx context.Context, c *client.Client) error {
-				return c.Post(ctx, dbrecovery.Path, "", dbrecovery.Request{Confirm: confirm, Choices: choices}, &plan)
+				return c.Post(ctx, dbrecovery.Path, "", dbrecovery.Request{Confirm: confirm, StoreChoices: choices}, &plan)
 			})
 			if err != nil {
 				return err

@@ -10,6 +10,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/recovery/raftrecovery"
+	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/storesite"
 )
 
 // offlineFlags are the flags of a command that changes a stopped node.
@@ -69,7 +70,7 @@ func (a *app) recoverQuorum(ctx context.Context, flags offlineFlags, from raftre
 			if err != nil {
 				return err
 			}
-			if err := errors.Join(a.print(quorumRecoveryResult(plan)), plan.Alive(), plan.Store.Refusal(from.Choices)); err != nil || flags.dryRun {
+			if err := errors.Join(a.print(quorumRecoveryResult(plan)), plan.Alive(), storesite.Refusal(plan.Store, from.Choices)); err != nil || flags.dryRun {
 				return err
 			}
 			if flags.confirm, err = a.askForName(ctx, "a recovery cannot be undone, and the old voters must stay stopped", plan.ClusterID.String()); err != nil {

@@ -8,8 +8,8 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/forgeyard/forgeyard/cmd/forgeyard/cli/client"
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/storesite"
+	"github.com/forgeyard/forgeyard/roles/client"
 )
 
 const takeStoreUsage = "take the artifact store although another site may use it; that site's blobs are then deleted as garbage"
@@ -41,7 +41,7 @@ func (a *app) recoverStoreCommand() *cobra.Command {
 				if err := a.print(storeRecoveryResult(plan)); err != nil || !plan.Needed {
 					return err
 				}
-				if err := plan.Store.Refusal(storesite.Choices{TakeStore: req.TakeStore}); err != nil || dryRun {
+				if err := storesite.Refusal(plan.Store, storesite.Choices{TakeStore: req.TakeStore}); err != nil || dryRun {
 					return err
 				}
 				if req.Confirm, err = a.askForName(ctx, "blobs that this site's database does not name will be deleted", plan.ClusterID.String()); err != nil {

@@ -7,7 +7,7 @@ import (
 	"sync"
 
 	"github.com/forgeyard/forgeyard/cluster/health"
-	"github.com/forgeyard/forgeyard/cmd/forgeyard/cli/client"
+	"github.com/forgeyard/forgeyard/roles/client"
 )
 
 const statusPath = "/v1/cluster/status"

@@ -8,8 +8,8 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/forgeyard/forgeyard/cmd/forgeyard/cli/client"
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/console"
+	"github.com/forgeyard/forgeyard/roles/client"
 )
 
 func (a *app) consoleCommand() *cobra.Command {

@@ -14,7 +14,7 @@ import (
 
 	"github.com/forgeyard/forgeyard/cluster/access/token"
 	"github.com/forgeyard/forgeyard/cluster/config/userinput"
-	"github.com/forgeyard/forgeyard/cmd/forgeyard/cli/client"
+	"github.com/forgeyard/forgeyard/roles/client"
 	"github.com/forgeyard/forgeyard/transport/pki"
 )
 

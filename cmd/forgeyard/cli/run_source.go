@@ -13,9 +13,9 @@ import (
 	"os"
 	"strings"
 
-	"github.com/forgeyard/forgeyard/cmd/forgeyard/cli/client"
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/sourcefilter"
 	"github.com/forgeyard/forgeyard/roles/artifact"
+	"github.com/forgeyard/forgeyard/roles/client"
 	"github.com/forgeyard/forgeyard/roles/runner"
 )
 

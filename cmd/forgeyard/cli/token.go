@@ -16,7 +16,7 @@ import (
 
 	"github.com/forgeyard/forgeyard/cluster/access"
 	"github.com/forgeyard/forgeyard/cluster/access/token"
-	"github.com/forgeyard/forgeyard/cmd/forgeyard/cli/client"
+	"github.com/forgeyard/forgeyard/roles/client"
 )
 
 func (a *app) tokenCommand() *cobra.Command {

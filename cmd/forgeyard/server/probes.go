@@ -12,15 +12,6 @@ import (
 	"github.com/forgeyard/forgeyard/cluster/access"
 )
 
-// Version is what GET /v1/version answers.
-type Version struct {
-	APIVersion string `json:"apiVersion"`
-	Kind       string `json:"kind"`
-	Version    string `json:"version"`
-	Commit     string `json:"commit"`
-	Go         string `json:"go"`
-}
-
 // own lists the server's routes.
 func (s *Server) own() []access.Route {
 	figures := access.ClusterRead

@@ -7,7 +7,7 @@ package model
 import (
 	"time"
 
-	"github.com/forgeyard/forgeyard/roles/artifact"
+	artifact "github.com/forgeyard/forgeyard/roles/artifact/model"
 )
 
 // Meta starts every document that the API returns.

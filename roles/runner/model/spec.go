@@ -14,7 +14,7 @@ import (
 	"github.com/bmatcuk/doublestar/v4"
 
 	"github.com/forgeyard/forgeyard/cluster/config/userinput"
-	"github.com/forgeyard/forgeyard/roles/artifact"
+	artifact "github.com/forgeyard/forgeyard/roles/artifact/model"
 )
 
 // Bounds of a run specification. All sizes are in bytes.

@@ -21,16 +21,6 @@ type Query struct {
 	Limit                 int
 }
 
-// List is GET /v1/cluster/audit, newest entry first.
-type List struct {
-	APIVersion string  `json:"apiVersion"`
-	Kind       string  `json:"kind"`
-	Entries    []Entry `json:"entries"`
-	Next       int64   `json:"next,omitzero"` // give it as "before" for the next page
-	// Incomplete says why only the entries that wait on this node are shown.
-	Incomplete string `json:"incomplete,omitempty"`
-}
-
 const listSQL = `
 SELECT seq, at, actor, action, target, outcome, detail, node, epoch FROM coordination.audit
  WHERE seq < $1 AND at >= $2 AND strpos(actor, $3) > 0 AND strpos(action, $4) > 0 AND strpos(target, $5) > 0

@@ -29,19 +29,6 @@ const (
 	maxPending   = 64 << 20 // bytes of the local file
 )
 
-// Entry is one administrative act.
-type Entry struct {
-	Seq     int64     `json:"seq,omitzero"` // 0 while it waits in a node's local file
-	At      time.Time `json:"at"`
-	Actor   string    `json:"actor"`
-	Action  string    `json:"action"`
-	Target  string    `json:"target"`
-	Outcome string    `json:"outcome"` // accepted, refused or unknown
-	Detail  string    `json:"detail,omitempty"`
-	Node    string    `json:"node"`
-	Epoch   fsm.Epoch `json:"epoch"`
-}
-
 // Config is what a Log is made of.
 type Config struct {
 	Store  *store.Store                   // nil in an offline command, whose records wait for the daemon's next start

@@ -41,21 +41,6 @@ var errSession = &access.Fault{
 	Hint: "get a new link: forgeyard console",
 }
 
-// LinkRequest asks for a sign-in link.
-type LinkRequest struct {
-	ReadOnly bool `json:"read_only,omitempty"`
-}
-
-// Link is the answer: URL signs in whoever opens it, on any daemon, until Expires.
-type Link struct {
-	APIVersion  string              `json:"apiVersion"`
-	Kind        string              `json:"kind"`
-	URL         string              `json:"url"`
-	Expires     time.Time           `json:"expires_at"`
-	SessionEnds time.Time           `json:"session_ends_at"`
-	Permissions []access.Permission `json:"permissions"`
-}
-
 type claims struct {
 	jwt.RegisteredClaims
 	Permissions []access.Permission `json:"perm"`

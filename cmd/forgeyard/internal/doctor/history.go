@@ -7,7 +7,6 @@ import (
 	"context"
 	"encoding/json"
 	"fmt"
-	"slices"
 	"strings"
 	"time"
 
@@ -16,28 +15,8 @@ import (
 	"github.com/forgeyard/forgeyard/roles/store"
 )
 
-// Change is one line of the history.
-type Change struct {
-	At         time.Time `json:"at"`
-	Epoch      fsm.Epoch `json:"epoch,omitzero"`
-	Subject    string    `json:"subject"` // leader, maintenance, role/NAME, member/NAME, operation/SCOPE or operator
-	From       string    `json:"from,omitempty"`
-	To         string    `json:"to"`
-	DurationMS int64     `json:"duration_ms"` // until the subject's next change; -1 when there is none
-	Reason     string    `json:"reason,omitempty"`
-	Actor      string    `json:"actor,omitempty"`
-}
-
 // Vacant is the owner of a role that nobody has.
 const Vacant = "vacant"
-
-// History is GET /v1/cluster/history, oldest change first.
-type History struct {
-	health.Header
-	Changes []Change `json:"changes"`
-	// Incomplete says why only the present owners are shown.
-	Incomplete string `json:"incomplete,omitempty"`
-}
 
 // historyRows bounds how far back a history reads.
 const historyRows = 5000
@@ -174,11 +153,4 @@ func (e event) reasonAfter(before, now Change, leaderEpoch fsm.Epoch) string {
 		return "the owner renewed its epoch"
 	}
 	return "assigned by the leader"
-}
-
-// Filter keeps the newest changes since a time whose subject begins with a prefix.
-func (h History) Filter(subject string, since time.Time, limit int) History {
-	h.Changes = slices.DeleteFunc(slices.Clone(h.Changes), func(c Change) bool { return !strings.HasPrefix(c.Subject, subject) || c.At.Before(since) })
-	h.Changes = h.Changes[max(0, len(h.Changes)-limit):]
-	return h
 }

@@ -22,11 +22,11 @@ type LocalDaemon struct {
 }
 
 // WithDaemon adds the checks of the machine's daemon to the report of ExamineLocal.
-func (r Report) WithDaemon(d LocalDaemon) Report {
+func WithDaemon(r Report, d LocalDaemon) Report {
 	for _, c := range d.checks(r.ObservedName) {
 		r.Checks = append(r.Checks, c.run(Input{}))
 	}
-	r.causeFirst(Storage, Certificates, Network, Nodes)
+	causeFirst(r, Storage, Certificates, Network, Nodes)
 	return r
 }
 

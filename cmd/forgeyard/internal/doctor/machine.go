@@ -20,29 +20,6 @@ import (
 	"github.com/forgeyard/forgeyard/transport/pki"
 )
 
-// MachineFacts is what Inspect found.
-type MachineFacts struct {
-	CertExpires      time.Time `json:"cert_expires,omitzero"` // zero without a certificate
-	AuthorityExpires time.Time `json:"authority_expires,omitzero"`
-	CertError        string    `json:"cert_error,omitempty"`
-
-	DataDir   string        `json:"data_dir"`
-	DiskFree  uint64        `json:"disk_free"` // bytes
-	Fsync     time.Duration `json:"fsync_ns"`
-	DiskError string        `json:"disk_error,omitempty"`
-
-	Snapshot  Snapshot `json:"snapshot,omitzero"` // the newest
-	UDPBuffer int      `json:"udp_buffer"`        // net.core.rmem_max; 0 when unknown
-}
-
-// Snapshot describes a Raft snapshot on disk.
-type Snapshot struct {
-	Index  uint64    `json:"index"`
-	Size   int64     `json:"size"`
-	Taken  time.Time `json:"taken"`
-	Damage string    `json:"damage,omitempty"`
-}
-
 // Inspect looks at this machine. id is nil without a certificate; caFile may be empty. It blocks while the disk does.
 func Inspect(dataDir string, id *pki.Identity, caFile string) MachineFacts {
 	m := MachineFacts{DataDir: dataDir, Snapshot: newestSnapshot(filepath.Join(dataDir, "raft"))}
@@ -52,7 +29,7 @@ func Inspect(dataDir string, id *pki.Identity, caFile string) MachineFacts {
 			m.CertError = err.Error()
 		}
 	}
-	if err := m.measureDisk(); err != nil {
+	if err := measureDisk(&m); err != nil {
 		m.DiskError = err.Error()
 	}
 	if text, err := os.ReadFile("/proc/sys/net/core/rmem_max"); err == nil {
@@ -72,7 +49,7 @@ func authorityExpiry(file string) (last time.Time) {
 	return last
 }
 
-func (m *MachineFacts) measureDisk() error {
+func measureDisk(m *MachineFacts) error {
 	var fs syscall.Statfs_t
 	if err := syscall.Statfs(m.DataDir, &fs); err != nil {
 		return fmt.Errorf("%s: %w", m.DataDir, err)

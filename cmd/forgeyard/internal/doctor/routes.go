@@ -27,13 +27,6 @@ type Source interface {
 	History(ctx context.Context) History
 }
 
-// Goroutines is GET /v1/cluster/goroutines.
-type Goroutines struct {
-	APIVersion string `json:"apiVersion"`
-	Kind       string `json:"kind"`
-	Text       string `json:"text"`
-}
-
 // Routes returns the routes.
 func Routes(src Source) []access.Route {
 	return []access.Route{

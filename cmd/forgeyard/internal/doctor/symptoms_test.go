@@ -166,7 +166,7 @@ func TestASchedulerThatAgentsRefuse(t *testing.T) {
 		require.Contains(t, w.shows(health.CodeSchedulerRefused).Evidence, agent.Name)
 
 		var plan dbrecovery.Plan
-		w.Nodes[1].Call(http.MethodPost, dbrecovery.Path, dbrecovery.Request{Confirm: w.Nodes[1].Status().ClusterID.String(), Choices: storesite.Choices{Generation: 6}}, &plan)
+		w.Nodes[1].Call(http.MethodPost, dbrecovery.Path, dbrecovery.Request{Confirm: w.Nodes[1].Status().ClusterID.String(), StoreChoices: storesite.Choices{Generation: 6}}, &plan)
 		require.EqualValues(t, 6, plan.To)
 		succeeded("2")
 		w.healthy()

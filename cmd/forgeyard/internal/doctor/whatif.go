@@ -12,15 +12,6 @@ import (
 	"github.com/forgeyard/forgeyard/fsm"
 )
 
-// WhatIf is GET /v1/cluster/whatif.
-type WhatIf struct {
-	health.Header
-	Lose []string `json:"lose"`
-	// QuorumHolds is what Raft would do. Allowed is stricter: it also counts drained voters as gone.
-	QuorumHolds bool `json:"quorum_holds"`
-	membership.Verdict
-}
-
 // Lose says what would happen if the named members stopped now.
 func Lose(s health.ClusterStatus, v fsm.View, refs []string) (WhatIf, error) {
 	w := WhatIf{Header: s.Header, Lose: []string{}}
@@ -50,27 +41,4 @@ func Lose(s health.ClusterStatus, v fsm.View, refs []string) (WhatIf, error) {
 		w.Reason = "no quorum has confirmed what " + s.ObservedName + " knows, so a stop cannot be called safe"
 	}
 	return w, nil
-}
-
-// Sentences puts the result in words, the verdict first.
-func (w WhatIf) Sentences() []string {
-	count := fmt.Sprintf("%d of %d voters remain and the quorum needs %d", w.After.Reachable, w.After.Voters, w.After.Needed)
-	if !w.QuorumHolds {
-		return []string{"NO QUORUM: " + count + ".", "No job would start and nothing would be promoted or deployed. Running jobs would go on."}
-	}
-	out := []string{fmt.Sprintf("The cluster keeps working: %s. It could lose %d more.", count, w.After.CanLose)}
-	if w.LeaderMoves {
-		out = append(out, "Another leader is elected.")
-	}
-	var roles []string
-	for _, r := range w.RolesMove {
-		roles = append(roles, r.String())
-	}
-	if roles != nil {
-		out = append(out, "These roles move to the leader under new epochs: "+strings.Join(roles, ", ")+".")
-	}
-	if !w.Allowed {
-		out = append(out, "It is not safe all the same: "+w.Reason+".")
-	}
-	return out
 }

@@ -11,33 +11,6 @@ import (
 	"github.com/forgeyard/forgeyard/fsm"
 )
 
-// LinkState is the state of one link of the chain.
-type LinkState string
-
-// The states of a link.
-const (
-	LinkOK      LinkState = "ok"
-	LinkBroken  LinkState = "broken"
-	LinkUnknown LinkState = "unknown" // it could not be read; the links after it still count
-	LinkWaiting LinkState = "waiting" // an earlier link is broken
-)
-
-// Link is one condition for a role to work.
-type Link struct {
-	Name   string    `json:"name"`
-	State  LinkState `json:"state"`
-	Detail string    `json:"detail"`
-}
-
-// Why is GET /v1/cluster/why.
-type Why struct {
-	health.Header
-	Role     fsm.Role         `json:"role"`
-	Active   bool             `json:"active"`
-	Chain    []Link           `json:"chain"`
-	Findings []health.Finding `json:"findings"` // the causes of the broken link
-}
-
 // FindRole finds the role that ref names: "role/" is optional, case does not matter, and a prefix such as "scheduler" suffices.
 func FindRole(s health.ClusterStatus, ref string) (health.RoleRow, error) {
 	want := strings.ToLower(strings.TrimPrefix(ref, "role/"))
@@ -84,28 +57,28 @@ func Explain(in Input, row health.RoleRow) Why {
 
 func quorumLink(in Input) Link {
 	if s := in.Status; s.Headline == health.NoQuorum || s.Headline == health.Unknown {
-		return Link{"quorum", LinkBroken, s.Reasons[0]}
+		return Link{Name: "quorum", State: LinkBroken, Detail: s.Reasons[0]}
 	}
-	return Link{"quorum", LinkOK, fmt.Sprintf("%s leads in term %d", in.Status.Leader.Name, in.Status.Term)}
+	return Link{Name: "quorum", State: LinkOK, Detail: fmt.Sprintf("%s leads in term %d", in.Status.Leader.Name, in.Status.Term)}
 }
 
 func grantLink(in Input, row health.RoleRow) Link {
 	switch {
 	case row.Owned == health.Yes:
-		return Link{"grant", LinkOK, "granted to " + row.OwnerName}
+		return Link{Name: "grant", State: LinkOK, Detail: "granted to " + row.OwnerName}
 	case in.Status.Maintenance.State == fsm.FullMaintenance:
-		return Link{"grant", LinkBroken, "no role is granted during FullMaintenance"}
+		return Link{Name: "grant", State: LinkBroken, Detail: "no role is granted during FullMaintenance"}
 	case row.Unregistered:
-		return Link{"grant", LinkBroken, fmt.Sprintf("no reachable node offers it: add %s to the setting roles", row.Role)}
+		return Link{Name: "grant", State: LinkBroken, Detail: fmt.Sprintf("no reachable node offers it: add %s to the setting roles", row.Role)}
 	}
-	return Link{"grant", LinkBroken, "vacant: " + row.Why}
+	return Link{Name: "grant", State: LinkBroken, Detail: "vacant: " + row.Why}
 }
 
 func epochLink(in Input, row health.RoleRow) Link {
 	if row.Epoch < in.View.LeaderEpoch.Epoch {
-		return Link{"epoch", LinkBroken, fmt.Sprintf("epoch %d is from an earlier leader; the new one has not granted it again yet", row.Epoch)}
+		return Link{Name: "epoch", State: LinkBroken, Detail: fmt.Sprintf("epoch %d is from an earlier leader; the new one has not granted it again yet", row.Epoch)}
 	}
-	return Link{"epoch", LinkOK, fmt.Sprintf("epoch %d of generation %d is committed", row.Epoch, in.View.Generation)}
+	return Link{Name: "epoch", State: LinkOK, Detail: fmt.Sprintf("epoch %d of generation %d is committed", row.Epoch, in.View.Generation)}
 }
 
 func fenceLink(in Input, row health.RoleRow) Link {
@@ -113,20 +86,20 @@ func fenceLink(in Input, row health.RoleRow) Link {
 	granted, stored := health.Stamp{Generation: in.View.Generation, Epoch: row.Epoch}, in.Database.Epochs[row.Role].Fence
 	switch {
 	case in.Database.Error != "" && row.Fenced == health.No:
-		return Link{name, LinkBroken, row.Why}
+		return Link{Name: name, State: LinkBroken, Detail: row.Why}
 	case in.Database.Error != "":
-		return Link{name, LinkUnknown, "PostgreSQL did not answer: " + in.Database.Error}
+		return Link{Name: name, State: LinkUnknown, Detail: "PostgreSQL did not answer: " + in.Database.Error}
 	case stored == granted:
-		return Link{name, LinkOK, "PostgreSQL has " + stored.String()}
+		return Link{Name: name, State: LinkOK, Detail: "PostgreSQL has " + stored.String()}
 	case stored == health.Stamp{}:
-		return Link{name, LinkBroken, "PostgreSQL has no fence for the role yet: " + row.Why}
+		return Link{Name: name, State: LinkBroken, Detail: "PostgreSQL has no fence for the role yet: " + row.Why}
 	}
-	return Link{name, LinkBroken, fmt.Sprintf("PostgreSQL has %s, not %s", stored, granted)}
+	return Link{Name: name, State: LinkBroken, Detail: fmt.Sprintf("PostgreSQL has %s, not %s", stored, granted)}
 }
 
 func actorLink(row health.RoleRow) Link {
 	if row.Active != health.Yes {
-		return Link{"actor", LinkBroken, row.Why}
+		return Link{Name: "actor", State: LinkBroken, Detail: row.Why}
 	}
-	return Link{"actor", LinkOK, fmt.Sprintf("roles/%s/%d runs on %s", row.Role, row.Epoch, row.OwnerName)}
+	return Link{Name: "actor", State: LinkOK, Detail: fmt.Sprintf("roles/%s/%d runs on %s", row.Role, row.Epoch, row.OwnerName)}
 }

@@ -11,7 +11,6 @@ import (
 
 	"github.com/forgeyard/forgeyard/cluster"
 	"github.com/forgeyard/forgeyard/cluster/access"
-	"github.com/forgeyard/forgeyard/fsm"
 	"github.com/forgeyard/forgeyard/roles/artifact"
 	"github.com/forgeyard/forgeyard/roles/store"
 )
@@ -28,25 +27,6 @@ var (
 		Kind: cluster.MembershipConflict, Code: "FY-RECOVER-010", Message: "this daemon has no artifact store", Hint: "set cas.url and restart it",
 	}
 )
-
-// Plan says whose the store is, and whether it has become this site's.
-type Plan struct {
-	APIVersion string        `json:"apiVersion"`
-	Kind       string        `json:"kind"`
-	ClusterID  fsm.ClusterID `json:"cluster_id"`
-	Node       string        `json:"node"` // that looked at the store
-	Site       Site          `json:"site"` // this one
-	Store      Survey        `json:"store"`
-	Empty      bool          `json:"empty"` // the place has no marker
-	Needed     bool          `json:"needed"`
-	Done       bool          `json:"done"`
-}
-
-// Request is the body of a recovery.
-type Request struct {
-	Confirm   string `json:"confirm"`              // the cluster's id
-	TakeStore bool   `json:"take_store,omitempty"` // although another site uses it
-}
 
 func (k *Keeper) plan(ctx context.Context, patience time.Duration) (p Plan, err error) {
 	if k.URL == "" {
@@ -76,7 +56,7 @@ func (k *Keeper) Recover(ctx context.Context, req Request) (Plan, error) {
 	if err != nil || !p.Needed {
 		return p, err
 	}
-	if err := p.Store.Refusal(Choices{TakeStore: req.TakeStore}); err != nil {
+	if err := Refusal(p.Store, Choices{TakeStore: req.TakeStore}); err != nil {
 		return p, err
 	}
 	blobs, err := artifact.Open(ctx, k.URL, k.Self.Cluster, artifact.Options{}) // without a Site, so it claims

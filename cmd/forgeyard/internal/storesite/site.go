@@ -9,7 +9,6 @@ import (
 	"context"
 	"encoding/json"
 	"errors"
-	"fmt"
 	"sync/atomic"
 	"time"
 
@@ -32,17 +31,6 @@ const (
 var ErrOtherSite = &cluster.Error{
 	Kind: cluster.MembershipConflict, Code: "FY-CAS-020", Message: "the artifact store is not this site's alone, so nothing is deleted in it",
 	Hint: "if this is a copy of a site, stop it and give it a store of its own; if it is the only site: forgeyard cluster recover store",
-}
-
-// Site is a database in one generation.
-type Site struct {
-	System     int64          `json:"system_identifier,string"`
-	Database   string         `json:"database"`
-	Generation fsm.Generation `json:"generation"`
-}
-
-func (s Site) String() string {
-	return fmt.Sprintf("database %.64q of PostgreSQL system %d in generation %d", s.Database, s.System, s.Generation)
 }
 
 // record is the note "site". Its zero value stands for a store without the note.

@@ -89,11 +89,11 @@ func (s *site) recoverDatabase(publishers pointers.Publishers, patience time.Dur
 	db, err := s.DB.Inspect(s.t.Context())
 	require.NoError(s.t, err)
 	survey := Surveyor{Cluster: s.Self.Cluster, URL: s.URL, Publishers: publishers, Processes: s.Processes}.Survey(s.t.Context(), db, patience)
-	next, err := survey.Next(db.Generation, c)
+	next, err := NextGeneration(survey, db.Generation, c)
 	if err != nil {
 		return 0, err
 	}
-	return next, survey.Recover(s.t.Context(), s.DB, db.Generation, next, c)
+	return next, RecoverDatabase(s.t.Context(), survey, s.DB, db.Generation, next, c)
 }
 
 func TestASecondSiteNeitherRecoversNorDeletes(t *testing.T) {

@@ -34,29 +34,12 @@ var (
 	errEmpty      = artifact.ErrUnavailable.Because("the artifact store has no marker: is it mounted?")
 )
 
-// Choices are the operator's word in a recovery.
-type Choices struct {
-	Generation fsm.Generation `json:"generation,omitempty"` // 0: the next free one
-	TakeStore  bool           `json:"take_store,omitempty"` // although another site may use it
-}
-
 // Surveyor looks at the places that a site shares with its earlier and other selves.
 type Surveyor struct {
 	Cluster    fsm.ClusterID
 	URL        string // cas.url; "" when there is no store
 	Publishers pointers.Publishers
 	Processes  func() []fsm.IncarnationID // of this site; nil when none runs
-}
-
-// Survey is what a Surveyor found.
-type Survey struct {
-	Site    Site           `json:"site,omitzero"`       // that the store names
-	InUseBy string         `json:"in_use_by,omitempty"` // a daemon of another site
-	Highest fsm.Generation `json:"highest_generation"`  // in the store and the publishers
-	Notes   []string       `json:"notes,omitempty"`
-
-	readable bool
-	asked    error // why the answer to "in use?" is not known although the store is readable
 }
 
 // onlyLooking is the artifact.Site of a look at a store.
@@ -81,7 +64,7 @@ func (s Surveyor) Survey(ctx context.Context, db store.Inspection, patience time
 	switch {
 	case err != nil:
 		out.Notes = append(out.Notes, fmt.Sprintf("the artifact store cannot be read (%v). Once it can, or to begin an empty one: forgeyard cluster recover store", err))
-	case out.readable && out.Site.Generation == 0:
+	case s.URL != "" && out.Site.Generation == 0:
 		out.Notes = append(out.Notes, "the artifact store names no site, so a site of an earlier release may use it. If none does, afterwards: forgeyard cluster recover store")
 	}
 	silent := map[string]bool{}
@@ -113,7 +96,7 @@ func (s Surveyor) lookAtStore(ctx context.Context, db store.Inspection, patience
 	if err := readNote(ctx, notes, siteNote, &found); err != nil {
 		return out, err
 	}
-	out = Survey{Site: found.Site, Highest: found.Highest, readable: true}
+	out = Survey{Site: found.Site, Highest: found.Highest}
 	if mutant.Planted(mutant.GenerationReused) {
 		out.Highest = 0
 	}
@@ -124,33 +107,25 @@ func (s Surveyor) lookAtStore(ctx context.Context, db store.Inspection, patience
 	if own == nil {
 		own = func() []fsm.IncarnationID { return nil }
 	}
-	out.InUseBy, out.asked = ask(ctx, notes, own, patience)
+	out.InUseBy, out.Unanswered = ask(ctx, notes, own, patience)
 	return out, nil
 }
 
 // Refusal is why the store may not be taken; nil when it may.
-func (s Survey) Refusal(c Choices) error {
+func Refusal(s Survey, c Choices) error {
 	switch {
 	case c.TakeStore:
 		return nil
 	case s.InUseBy != "":
 		return errInUse.Because("the artifact store is in use: %s of another site answered through it; nothing was changed", s.InUseBy)
-	case s.asked != nil && !errors.Is(s.asked, errInUse):
-		return errInUse.Wrap(s.asked, "whether another site uses the artifact store could not be asked; nothing was changed")
+	case s.Unanswered != nil && !errors.Is(s.Unanswered, errInUse):
+		return errInUse.Wrap(s.Unanswered, "whether another site uses the artifact store could not be asked; nothing was changed")
 	}
-	return s.asked
+	return s.Unanswered
 }
 
-// Detail ends the audit record of a recovery that took a store in use.
-func (s Survey) Detail() string {
-	if s.InUseBy == "" {
-		return ""
-	}
-	return "; the artifact store was taken from " + s.InUseBy + " of another site"
-}
-
-// Next chooses the new generation. known is the highest one in Raft and the database.
-func (s Survey) Next(known fsm.Generation, c Choices) (fsm.Generation, error) {
+// NextGeneration chooses the new generation. known is the highest one in Raft and the database.
+func NextGeneration(s Survey, known fsm.Generation, c Choices) (fsm.Generation, error) {
 	used := max(known, s.Highest)
 	next := cmp.Or(c.Generation, used+1)
 	switch {
@@ -163,10 +138,10 @@ func (s Survey) Next(known fsm.Generation, c Choices) (fsm.Generation, error) {
 	return next, nil
 }
 
-// Recover makes db the database of the new generation. If the store was found free, or the operator takes it, the
+// RecoverDatabase makes db the database of the new generation. If the store was found free, or the operator takes it, the
 // first daemon of that generation writes its name there.
-func (s Survey) Recover(ctx context.Context, db *store.Store, from, to fsm.Generation, c Choices) error {
-	if err := s.Refusal(c); err != nil {
+func RecoverDatabase(ctx context.Context, s Survey, db *store.Store, from, to fsm.Generation, c Choices) error {
+	if err := Refusal(s, c); err != nil {
 		return err
 	}
 	var claim fsm.Generation

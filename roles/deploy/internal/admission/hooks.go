@@ -23,13 +23,6 @@ var ErrHookFailed = &access.Fault{
 	Hint: "no run was started; deploy a corrected module, then send the delivery again",
 }
 
-// HookResult is the answer of a hook.
-type HookResult struct {
-	Message  string        `json:"message,omitempty"`
-	Run      string        `json:"run,omitempty"` // id of the run that the delivery started
-	Revision bundle.Digest `json:"revision"`      // of the module that answered
-}
-
 // Hooks serves the hook route.
 type Hooks struct {
 	Modules

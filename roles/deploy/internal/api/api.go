@@ -93,39 +93,10 @@ func serve[Document any](h func(http.ResponseWriter, *http.Request) (Document, e
 	})
 }
 
-// Header begins every document.
-type Header struct {
-	APIVersion string `json:"apiVersion"`
-	Kind       string `json:"kind"`
-}
+func header(kind string) Header { return Header{APIVersion: "forgeyard.dev/v1", Kind: kind} }
 
-func header(kind string) Header { return Header{"forgeyard.dev/v1", kind} }
-
-// TargetDocument is one target with its deployment and receipt.
-type TargetDocument struct {
-	Header
-	record.Target
-}
-
-func document(t *record.Target) TargetDocument { return TargetDocument{header("Deployment"), *t} }
-
-// ListDocument is a page of targets, newest first.
-type ListDocument struct {
-	Header
-	Targets []record.Target `json:"deployments"`
-	Next    string          `json:"next,omitempty"` // give it as "after" for the next page
-}
-
-// StatusDocument is what is live, what is on its way, and where each node stands.
-type StatusDocument struct {
-	Header
-	Live        *record.Target           `json:"live,omitempty"`
-	Image       *record.Target           `json:"image,omitempty"` // the newest rolling deployment that went live
-	Pending     *record.Target           `json:"pending,omitempty"`
-	Coordinator string                   `json:"coordinator,omitempty"` // name of the role's owner
-	Epoch       fsm.Epoch                `json:"epoch,omitempty"`
-	Warning     string                   `json:"warning,omitempty"` // why nothing can be deployed
-	Nodes       []coordinator.NodeStatus `json:"nodes"`
+func document(t *record.Target) TargetDocument {
+	return TargetDocument{Header: header("Deployment"), Target: *t}
 }
 
 func (a *API) status(_ http.ResponseWriter, r *http.Request) (d StatusDocument, err error) {

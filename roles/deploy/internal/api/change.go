@@ -74,17 +74,6 @@ func readArtifact(r *http.Request) ([]byte, *bundle.Artifact, error) {
 	return data, parsed, nil
 }
 
-// PlanDocument says what deploying a bundle would change, and everything that would refuse it.
-type PlanDocument struct {
-	Header
-	bundle.Identity
-	Live     bundle.Digest `json:"live_revision"`
-	Image    bundle.Digest `json:"image,omitempty"` // set for the rolling lane only
-	Changed  []string      `json:"changed_modules"`
-	Nodes    int           `json:"nodes"`
-	Problems []string      `json:"problems"`
-}
-
 func (a *API) plan(_ http.ResponseWriter, r *http.Request) (d PlanDocument, err error) {
 	ctx := r.Context()
 	_, candidate, err := readArtifact(r)
@@ -192,11 +181,6 @@ func (a *API) promote(w http.ResponseWriter, r *http.Request, request record.Req
 	}
 	access.Describe(r.Context(), "deploy/"+t.ID, detail)
 	return document(t), nil
-}
-
-// RollbackRequest is the body of the rollback routes.
-type RollbackRequest struct {
-	Empty bool `json:"empty,omitempty"` // go to the empty set instead of the predecessor
 }
 
 func (a *API) rollback(forced bool) func(http.ResponseWriter, *http.Request) (TargetDocument, error) {

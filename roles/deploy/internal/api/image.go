@@ -12,13 +12,6 @@ import (
 	"github.com/forgeyard/forgeyard/roles/deploy/internal/bundle"
 )
 
-// ImageDocument names an uploaded image.
-type ImageDocument struct {
-	Header
-	Image bundle.Digest `json:"image"`
-	Size  int64         `json:"size"`
-}
-
 var errMayNotReplace = &access.Fault{
 	Status: http.StatusForbidden, Code: "FY-DEPLOY-016", Message: "deploying a daemon image needs the permission cluster.manage as well",
 	Hint: "use a token that has both deploy.apply and cluster.manage",
@@ -45,7 +38,7 @@ func (a *API) uploadImage(_ http.ResponseWriter, r *http.Request) (d ImageDocume
 		return d, err
 	}
 	access.Describe(ctx, "image/"+blob.Digest.String(), "")
-	return ImageDocument{header("Image"), bundle.Digest(blob.Digest.String()), blob.Size}, nil
+	return ImageDocument{Header: header("Image"), Image: bundle.Digest(blob.Digest.String()), Size: blob.Size}, nil
 }
 
 // checkImage refuses an image that the caller may not deploy, or that the store lacks.

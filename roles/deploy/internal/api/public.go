@@ -11,6 +11,7 @@ import (
 	"github.com/forgeyard/forgeyard/cluster/access"
 	"github.com/forgeyard/forgeyard/roles/deploy/internal/participant"
 	"github.com/forgeyard/forgeyard/roles/deploy/internal/record"
+	"github.com/forgeyard/forgeyard/roles/deploy/model"
 )
 
 const (
@@ -25,31 +26,6 @@ const (
 	stateDeploying = "deploying"
 	stateDegraded  = "degraded"
 )
-
-type publicStatus struct {
-	State       string                  `json:"state"`
-	Stage       record.Phase            `json:"stage,omitempty"`
-	Convergence participant.Convergence `json:"boot_convergence,omitempty"`
-	SHA         string                  `json:"sha,omitempty"`
-	Modules     *int                    `json:"modules,omitempty"`
-	CheckedMS   *int64                  `json:"target_checked_ms_ago,omitempty"` // freshness of this node's copy of the live target
-	Receipts    []publicReceipt         `json:"receipts,omitempty"`
-}
-
-type publicReceipt struct {
-	SHA          string       `json:"sha"`
-	State        record.State `json:"state"`
-	Modules      int          `json:"modules"`
-	Nodes        []publicNode `json:"nodes"`
-	DurationMS   int64        `json:"duration_ms"`
-	PushToLiveMS *int64       `json:"push_to_live_ms,omitempty"`
-	CompletedAt  time.Time    `json:"completed_at"`
-}
-
-type publicNode struct {
-	Position int                `json:"position"` // 1 is the canary
-	State    record.NodeOutcome `json:"state,omitempty"`
-}
 
 type publicCache struct {
 	turn    chan struct{} // held while the fields are used
@@ -82,12 +58,12 @@ func shortSHA(sha string) string { return fmt.Sprintf("%.7s", sha) }
 func (a *API) publicStatus(w http.ResponseWriter, r *http.Request) {
 	report := a.cfg.Node.Report()
 	if report.Convergence == participant.Degraded || report.Convergence == participant.Converging {
-		access.WriteJSON(w, http.StatusOK, publicStatus{State: stateDegraded, Convergence: report.Convergence})
+		access.WriteJSON(w, http.StatusOK, model.PublicStatus{State: stateDegraded, Convergence: report.Convergence})
 		return
 	}
 	g := a.cfg.Node.Serving()
 	defer g.Release()
-	s := publicStatus{State: stateServing, Convergence: report.Convergence, SHA: shortSHA(g.Identity.SourceSHA), Modules: new(len(g.Manifest.Modules))}
+	s := model.PublicStatus{State: stateServing, Convergence: report.Convergence, SHA: shortSHA(g.Identity.SourceSHA), Modules: new(len(g.Manifest.Modules))}
 	if !report.Ready {
 		s.State = stateDeploying
 	}
@@ -105,14 +81,14 @@ func (a *API) publicStatus(w http.ResponseWriter, r *http.Request) {
 	access.WriteJSON(w, http.StatusOK, s)
 }
 
-func anonymous(t record.Target) publicReceipt {
+func anonymous(t record.Target) model.PublicReceipt {
 	r := t.Receipt
-	p := publicReceipt{
+	p := model.PublicReceipt{
 		SHA: shortSHA(r.SourceSHA), State: r.Outcome, Modules: len(t.Modules),
 		DurationMS: r.CompletedAt.Sub(r.StartedAt).Milliseconds(), PushToLiveMS: r.PushToLiveMS, CompletedAt: r.CompletedAt,
 	}
 	for i, m := range r.ExpectedNodes {
-		p.Nodes = append(p.Nodes, publicNode{Position: i + 1, State: r.NodeOutcomes[m.Node]})
+		p.Nodes = append(p.Nodes, model.PublicNode{Position: i + 1, State: r.NodeOutcomes[m.Node]})
 	}
 	return p
 }

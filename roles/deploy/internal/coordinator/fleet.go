@@ -135,13 +135,6 @@ func failures(answers []answer) string {
 	return strings.Join(p.list(), "; ")
 }
 
-// NodeStatus is a member with its report, or with the reason why there is none.
-type NodeStatus struct {
-	record.Member
-	Report *participant.Report `json:"report,omitempty"`
-	Error  string              `json:"error,omitempty"`
-}
-
 // Inspect asks every member for its report.
 func (f Fleet) Inspect(ctx context.Context) []NodeStatus {
 	return f.inspect(ctx, f.Timeout, f.Members())

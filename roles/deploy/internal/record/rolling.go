@@ -4,52 +4,12 @@ package record
 
 import (
 	"context"
-	"time"
 
 	"github.com/jackc/pgx/v5"
 
 	"github.com/forgeyard/forgeyard/cluster"
-	"github.com/forgeyard/forgeyard/fsm"
-	"github.com/forgeyard/forgeyard/roles/deploy/internal/bundle"
 	"github.com/forgeyard/forgeyard/roles/store"
 )
-
-// Action is what a step does to its node.
-type Action string
-
-// The actions. Package rolling has their order.
-const (
-	Stage         Action = "stage"
-	Drain         Action = "drain"
-	Replace       Action = "replace"
-	Verify        Action = "verify"
-	Restore       Action = "restore"
-	VerifyRestore Action = "verify-restore"
-	Undrain       Action = "undrain"
-	Done          Action = "done"
-)
-
-// The outcomes of a node that only a rolling deployment has.
-const (
-	Replaced  NodeOutcome = "replaced"
-	Unchanged NodeOutcome = "unchanged" // it ran the image already
-	Removed   NodeOutcome = "removed"   // it left the cluster during its turn
-)
-
-// RollingStep is the stored intent of one action on one node. It repeats all that is known of the node's turn.
-type RollingStep struct {
-	Seq        int           `json:"seq"`
-	Node       fsm.NodeID    `json:"node"`
-	Name       string        `json:"name"`
-	Action     Action        `json:"action"`
-	Previous   bundle.Digest `json:"previous"`
-	WasDrained bool          `json:"was_drained,omitempty"`
-	Outcome    NodeOutcome   `json:"outcome,omitempty"`
-	Code       Code          `json:"code,omitempty"`
-	Cause      string        `json:"cause,omitempty"`
-	Epoch      fsm.Epoch     `json:"epoch"`
-	At         time.Time     `json:"at"`
-}
 
 // LiveImage returns the newest image target that went live; nil when there is none.
 func (db DB) LiveImage(ctx context.Context) (*Target, error) {

@@ -19,67 +19,8 @@ import (
 	"github.com/forgeyard/forgeyard/roles/runner/model"
 )
 
-// AgentState sums up whether an agent takes work.
-type AgentState string
-
-// The states of an agent, the first that applies.
-const (
-	AgentQuarantined AgentState = "quarantined" // gets nothing until an operator releases it
-	AgentAway        AgentState = "away"        // no daemon holds its link, or it was not heard of for AgentSilence
-	AgentClosing     AgentState = "closing"     // its process is stopping
-	AgentDraining    AgentState = "draining"    // finishes what it runs and gets nothing new
-	AgentReady       AgentState = "ready"
-)
-
 // AgentSilence is how long an agent may be silent before it counts as away.
 const AgentSilence = 30 * time.Second
-
-// AgentInfo is an agent as the daemons know it.
-type AgentInfo struct {
-	ID               string       `json:"id"` // of its certificate
-	State            AgentState   `json:"state"`
-	Node             string       `json:"node,omitempty"` // the daemon that holds its link
-	Slots            int          `json:"slots"`
-	Held             int          `json:"held"` // active leases
-	Labels           []string     `json:"labels"`
-	Features         []string     `json:"features,omitempty"` // labels that the agent adds by itself
-	Pool             string       `json:"pool,omitempty"`     // it takes only this pool's jobs
-	Build            string       `json:"build,omitempty"`
-	Session          string       `json:"session"` // its process
-	Unaccepted       int          `json:"unaccepted"`
-	FirstSeen        time.Time    `json:"first_seen"`
-	LastSeen         time.Time    `json:"last_seen"`
-	DrainRequestedAt *time.Time   `json:"drain_requested_at,omitempty"`
-	QuarantinedAt    *time.Time   `json:"quarantined_at,omitempty"`
-	QuarantineReason string       `json:"quarantine_reason,omitempty"`
-	Leases           []AgentLease `json:"leases,omitempty"` // active ones; only GET /v1/agents/{id} fills it
-}
-
-// AgentLease is a lease that an agent holds.
-type AgentLease struct {
-	ID         string     `json:"id"`
-	Run        string     `json:"run"`
-	Job        string     `json:"job"` // its name
-	Attempt    int        `json:"attempt"`
-	LeasedAt   time.Time  `json:"leased_at"`
-	AcceptedAt *time.Time `json:"accepted_at,omitempty"`
-	ExpiresAt  time.Time  `json:"expires_at"`
-	Note       string     `json:"note,omitempty"`
-}
-
-// AgentDocument is the answer of GET /v1/agents/{id} and of what is done to an agent.
-type AgentDocument struct {
-	APIVersion string `json:"apiVersion"`
-	Kind       string `json:"kind"`
-	AgentInfo
-}
-
-// AgentListDocument is the answer of GET /v1/agents, by id.
-type AgentListDocument struct {
-	APIVersion string      `json:"apiVersion"`
-	Kind       string      `json:"kind"`
-	Agents     []AgentInfo `json:"agents"`
-}
 
 const agentsSQL = `
 SELECT a.id, CASE WHEN a.quarantined_at IS NOT NULL THEN 'quarantined'
@@ -180,11 +121,6 @@ UPDATE forge.agents SET quarantined_at = coalesce(quarantined_at, coordination.c
 	releaseAgent = agentAction{"agent.release", `
 UPDATE forge.agents SET quarantined_at = NULL, quarantine_reason = '', unaccepted = 0 WHERE id = $1 AND $2::text IS NOT NULL`}
 )
-
-// AgentRequest is the optional body of what is done to an agent.
-type AgentRequest struct {
-	Reason string `json:"reason,omitempty"`
-}
 
 // change applies an action, audits it and responds with the agent.
 func (a *API) change(act agentAction) func(http.ResponseWriter, *http.Request) error {

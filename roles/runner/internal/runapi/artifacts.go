@@ -26,23 +26,6 @@ const MaxSource = 1 << 30
 // archiveType is what sources and outputs are: a tar in one zstd frame.
 const archiveType = "application/x-tar+zstd"
 
-// SourceDocument is the answer of POST /v1/sources.
-type SourceDocument struct {
-	APIVersion string `json:"apiVersion"`
-	Kind       string `json:"kind"`
-	Digest     string `json:"digest"`  // give it as a run's source
-	Size       int64  `json:"size"`    // bytes of the stored form
-	Entries    int    `json:"entries"` // files, directories and links
-	Bytes      int64  `json:"bytes"`   // of all files, unpacked
-}
-
-// ArtifactListDocument is the answer of GET /v1/runs/{id}/artifacts, in the order of the jobs.
-type ArtifactListDocument struct {
-	APIVersion string           `json:"apiVersion"`
-	Kind       string           `json:"kind"`
-	Artifacts  []model.Artifact `json:"artifacts"`
-}
-
 // upload stores a source tree and checks its Content-Digest, if given. Sources are content-addressed,
 // so a repeated upload gets the same answer and no idempotency key is needed.
 func (a *API) upload(w http.ResponseWriter, r *http.Request) error {

@@ -19,13 +19,6 @@ import (
 	"github.com/forgeyard/forgeyard/roles/runner/model"
 )
 
-// Headers of a log's answer.
-const (
-	LogOffsetHeader  = "Forgeyard-Log-Offset"  // of the first byte that follows, in the attempt's log
-	LogAttemptHeader = "Forgeyard-Log-Attempt" // whose log it is
-	LogShortTrailer  = "Forgeyard-Log-Short"   // behind the bytes: the attempt is over, and more of its log may come
-)
-
 const (
 	logPoll  = time.Second            // a followed log is looked at so often without being woken,
 	logPace  = 100 * time.Millisecond // and no more often than this when it is

@@ -24,21 +24,6 @@ var ErrSourceMissing = &access.Fault{
 	Hint: "upload it with POST /v1/sources and submit again",
 }
 
-// RunDocument is the answer of POST /v1/runs, GET /v1/runs/{id} and POST /v1/runs/{id}/cancel.
-type RunDocument struct {
-	APIVersion string `json:"apiVersion"`
-	Kind       string `json:"kind"`
-	model.Run
-}
-
-// RunListDocument is the answer of GET /v1/runs, newest run first.
-type RunListDocument struct {
-	APIVersion string      `json:"apiVersion"`
-	Kind       string      `json:"kind"`
-	Runs       []model.Run `json:"runs"`
-	Next       string      `json:"next,omitempty"` // give it as "after" for the next page
-}
-
 func (a *API) submit(w http.ResponseWriter, r *http.Request) error {
 	var spec model.RunSpec
 	if err := access.ReadJSON(w, r, &spec); err != nil {
@@ -143,12 +128,6 @@ func (a *API) show(w http.ResponseWriter, r *http.Request) error {
 		return err
 	}
 	return writeRun(w, http.StatusOK, run)
-}
-
-// CancelRequest is the optional body of POST /v1/runs/{id}/cancel.
-type CancelRequest struct {
-	Job    string `json:"job,omitempty"` // name of the one job to cancel; "" means the whole run
-	Reason string `json:"reason,omitempty"`
 }
 
 func (a *API) cancel(w http.ResponseWriter, r *http.Request) error {

@@ -43,26 +43,6 @@ var (
 	}
 )
 
-// Plan says what differs and what a recovery does, or has done.
-type Plan struct {
-	APIVersion string           `json:"apiVersion"`
-	Kind       string           `json:"kind"`
-	ClusterID  fsm.ClusterID    `json:"cluster_id"`
-	Needed     bool             `json:"needed"`
-	Reason     string           `json:"reason,omitempty"`
-	Database   store.Inspection `json:"database"`
-	Store      storesite.Survey `json:"store"` // taken only when a recovery is needed
-	From       fsm.Generation   `json:"from_generation"`
-	To         fsm.Generation   `json:"to_generation"`
-	Done       bool             `json:"done"`
-}
-
-// Request is the body of a recovery.
-type Request struct {
-	Confirm string `json:"confirm"` // the cluster's id
-	storesite.Choices
-}
-
 // Recovery works on one daemon's store and coordination engine.
 type Recovery struct {
 	Store   *store.Store
@@ -108,7 +88,7 @@ func (r Recovery) plan(ctx context.Context, patience time.Duration) (Plan, error
 		return p, nil
 	}
 	p.Store = r.Surveyor.Survey(ctx, db, patience)
-	p.To, err = p.Store.Next(p.To-1, r.Choices)
+	p.To, err = storesite.NextGeneration(p.Store, p.To-1, r.Choices)
 	return p, err
 }
 
@@ -132,18 +112,13 @@ func (r Recovery) Run(ctx context.Context) (Plan, error) {
 	if !p.Needed {
 		return p, errNotNeeded
 	}
-	if err := p.Store.Recover(ctx, r.Store, p.Database.Generation, p.To, r.Choices); err != nil {
+	if err := storesite.RecoverDatabase(ctx, p.Store, r.Store, p.Database.Generation, p.To, r.Choices); err != nil {
 		return p, err
 	}
 	raise := fsm.RaiseGeneration{Expected: p.From, To: p.To, MinEpoch: p.Database.HighestEpoch}
 	_, err = r.Backend.Propose(context.WithoutCancel(ctx), fsm.Proposal{Request: cluster.NewRequestID(), Command: raise})
 	p.Done = err == nil
 	return p, err
-}
-
-// Detail is the plan for the audit log.
-func (p Plan) Detail() string {
-	return fmt.Sprintf("generation %d -> %d; %d unfinished jobs; %s%s", p.From, p.To, p.Database.UnfinishedJobs, p.Reason, p.Store.Detail())
 }
 
 // leaderCall passes a recovery to the leader, which answers with its Plan as JSON. Without choices the request is
@@ -191,7 +166,7 @@ func (r Recovery) serve(w http.ResponseWriter, req *http.Request, leader *leader
 	access.Describe(req.Context(), "postgresql", "")
 	ctx, cancel := context.WithTimeout(req.Context(), recoveryTimeout)
 	defer cancel()
-	text, err := leader.Do(ctx, body.Choices)
+	text, err := leader.Do(ctx, body.StoreChoices)
 	if err != nil {
 		return Plan{}, err
 	}

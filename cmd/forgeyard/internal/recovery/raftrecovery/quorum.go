@@ -97,7 +97,7 @@ func (s *Stopped) Plan(ctx context.Context, from Source) (p Plan, err error) {
 	}
 	p.From = max(v.Generation, own.Generation, p.Database.Generation, p.Database.HighestFence.Generation)
 	p.Epoch = max(v.Epoch, own.Epoch, highest) + epochMargin
-	if p.To, err = p.Store.Next(p.From, from.Choices); err != nil {
+	if p.To, err = storesite.NextGeneration(p.Store, p.From, from.Choices); err != nil {
 		return p, err
 	}
 	p.next, err = p.old.Refound(fsm.Refounding{
@@ -158,7 +158,7 @@ func (s *Stopped) Recover(ctx context.Context, from Source, confirm string) (Pla
 	}
 	p, err := s.Plan(ctx, from)
 	if err == nil {
-		err = cmp.Or(p.Alive(), p.Store.Refusal(from.Choices))
+		err = cmp.Or(p.Alive(), storesite.Refusal(p.Store, from.Choices))
 	}
 	if err != nil {
 		return p, s.refuse(ctx, actionRecover, err)
@@ -189,7 +189,7 @@ func (s *Stopped) refound(ctx context.Context, p *Plan, choices storesite.Choice
 			return err
 		}
 	}
-	if err := p.Store.Recover(ctx, db, p.Database.Generation, p.To, choices); err != nil {
+	if err := storesite.RecoverDatabase(ctx, p.Store, db, p.Database.Generation, p.To, choices); err != nil {
 		return err
 	}
 	if err := s.setAside(p.SetAside, p.Files); err != nil {

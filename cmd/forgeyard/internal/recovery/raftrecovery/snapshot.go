@@ -23,27 +23,6 @@ const (
 
 const actionExport = "cluster.snapshot_export"
 
-// SnapshotList is the snapshots in one node's store.
-type SnapshotList struct {
-	APIVersion string                    `json:"apiVersion"`
-	Kind       string                    `json:"kind"`
-	Node       string                    `json:"node"`
-	Items      []raftnode.StoredSnapshot `json:"items"`
-}
-
-// Export is a coordination state. An exported file holds Content and nothing else.
-type Export struct {
-	APIVersion string             `json:"apiVersion"`
-	Kind       string             `json:"kind"`
-	ClusterID  fsm.ClusterID      `json:"cluster_id"`
-	Generation fsm.Generation     `json:"generation"`
-	Epoch      fsm.Epoch          `json:"epoch"`
-	Feature    fsm.FeatureVersion `json:"feature_version"`
-	raftnode.Position
-	SHA256  string `json:"sha256"`
-	Content []byte `json:"content,omitempty"`
-}
-
 // List lists the snapshots of a node, whether it runs or not.
 func List(files raftnode.Files) (SnapshotList, error) {
 	items, err := files.Snapshots()

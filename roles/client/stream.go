@@ -12,7 +12,6 @@ import (
 	"time"
 
 	"github.com/forgeyard/forgeyard/cluster/access"
-	"github.com/forgeyard/forgeyard/roles/artifact"
 )
 
 // Bounds of the pauses between attempts to go on with a stream, once every endpoint was tried in vain.
@@ -20,6 +19,9 @@ const (
 	minPause = 50 * time.Millisecond
 	maxPause = 2 * time.Second
 )
+
+// codeCorrupt is the code of artifact.ErrCorrupt, whose package needs PostgreSQL's driver.
+const codeCorrupt = "FY-CAS-002"
 
 // maxRestarts is more than a restart of every daemon costs a download.
 const maxRestarts = 10
@@ -113,7 +115,7 @@ func passing(err error) bool {
 	if !errors.As(err, &failed) || failed.Status == 0 || failed.Status == http.StatusTooManyRequests {
 		return true
 	}
-	return failed.Problem.Kind != "Request" && failed.Problem.Code != artifact.ErrCorrupt.Code
+	return failed.Problem.Kind != "Request" && failed.Problem.Code != codeCorrupt
 }
 
 // abandoned is the error of a stream that nobody goes on with.
@@ -134,7 +136,7 @@ func neverWhole(err error) error {
 	return &Error{Err: err, Problem: access.Problem{
 		Code: CodeUnreachable, Kind: "TransportFailure",
 		Message: fmt.Sprintf("the download broke off %d times: %s", maxRestarts, reason(err)),
-		Hint:    "a daemon breaks off what turns out damaged: look for " + artifact.ErrCorrupt.Code + " in the daemons' logs",
+		Hint:    "a daemon breaks off what turns out damaged: look for " + codeCorrupt + " in the daemons' logs",
 	}}
 }
 
@@ -158,6 +160,7 @@ func (s Stream) once(ctx context.Context, e *endpoint) (progress bool, err error
 	if err != nil {
 		return false, fmt.Errorf("request: %w", err)
 	}
+	req.Header.Set("User-Agent", userAgent)
 	for name, values := range header {
 		req.Header[name] = values
 	}

@@ -29,6 +29,7 @@ type Event struct {
 // Events are followed from a cursor.
 type Events struct {
 	Path     string
+	Subject  string // only events about it or something below it; "" for all
 	After    string // cursor; "" leaves the beginning to the daemon. It moves on with what was read
 	Patience time.Duration
 	Past     bool              // only what has happened: the daemon says when that was all
@@ -50,10 +51,11 @@ func (s *Events) request() (string, url.Values, http.Header) {
 	if s.After != "" {
 		h.Set("Last-Event-Id", s.After)
 	}
+	q := query("subject", s.Subject)
 	if s.Past {
-		return s.Path, url.Values{"follow": {"false"}}, h
+		q.Set("follow", "false")
 	}
-	return s.Path, nil, h
+	return s.Path, q, h
 }
 
 // read takes events apart as the HTML standard says. An event that was cut in

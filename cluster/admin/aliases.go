@@ -1,0 +1,26 @@
+// The names of this package's documents, which cluster/model declares so that a client can use them alone.
+
+package admin
+
+import "github.com/forgeyard/forgeyard/cluster/model"
+
+// Types that package model defines and documents.
+type (
+	ActivateRequest    = model.ActivateRequest
+	Activation         = model.Activation
+	Support            = model.Support
+	Certificates       = model.Certificates
+	NodeCertificate    = model.NodeCertificate
+	AgentCertificate   = model.AgentCertificate
+	RevokeRequest      = model.RevokeRequest
+	Revoked            = model.Revoked
+	Request            = model.MemberRequest
+	Change             = model.Change
+	Placement          = model.Placement
+	Owner              = model.Owner
+	Maintenance        = model.Maintenance
+	MaintenanceRequest = model.MaintenanceRequest
+	MaintenanceChange  = model.MaintenanceChange
+	RotateRequest      = model.RotateRequest
+	Rotated            = model.Rotated
+)

@@ -1,0 +1,245 @@
+// Package diagnosis has the documents that explain a cluster's state: doctor's report, why, what-if and history.
+
+package diagnosis
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/forgeyard/forgeyard/cluster/health"
+	clustermodel "github.com/forgeyard/forgeyard/cluster/model"
+	"github.com/forgeyard/forgeyard/fsm"
+)
+
+// NodeFacts is what one node says of itself. It travels between daemons as JSON.
+type NodeFacts struct {
+	Node fsm.NodeID `json:"node"`
+	Name string     `json:"name"`
+
+	Clock  time.Time     `json:"clock"`
+	Skew   time.Duration `json:"skew_ns"` // least difference from the asking node's clock that the round trip allows
+	Leader string        `json:"leader"`  // whom it takes for the leader; "" when nobody
+	Term   uint64        `json:"term"`
+	Index  uint64        `json:"applied_index"`
+	// CannotReach has the last error for each member that this node's own probes do not reach.
+	CannotReach map[string]string `json:"cannot_reach,omitempty"`
+
+	Machine        MachineFacts `json:"machine"`
+	SnapshotEvery  uint64       `json:"snapshot_every"` // log entries
+	ConfigWarnings []string     `json:"config_warnings,omitempty"`
+	Unready        []Unready    `json:"unready,omitempty"`
+	Actors         []ActorFact  `json:"actors,omitempty"` // only those that are stuck or have failed
+	ContentError   string       `json:"content_error,omitempty"`
+	PostgresError  string       `json:"postgres_error,omitempty"`
+	// Findings are those of the node's modules, such as a deployment that could not be rolled back.
+	Findings []health.Finding `json:"findings,omitempty"`
+}
+
+// Unready is a readiness check that fails.
+type Unready struct {
+	Check  string `json:"check"`
+	Reason string `json:"reason"`
+}
+
+// ActorFact describes one actor.
+type ActorFact struct {
+	Path        string        `json:"path"`
+	Waiting     time.Duration `json:"waiting_ns"` // age of its oldest message
+	Restarts    int           `json:"restarts"`
+	LastFailure string        `json:"last_failure,omitempty"`
+}
+
+// Change is one line of the history.
+type Change struct {
+	At         time.Time `json:"at"`
+	Epoch      fsm.Epoch `json:"epoch,omitzero"`
+	Subject    string    `json:"subject"` // leader, maintenance, role/NAME, member/NAME, operation/SCOPE or operator
+	From       string    `json:"from,omitempty"`
+	To         string    `json:"to"`
+	DurationMS int64     `json:"duration_ms"` // until the subject's next change; -1 when there is none
+	Reason     string    `json:"reason,omitempty"`
+	Actor      string    `json:"actor,omitempty"`
+}
+
+// History is GET /v1/cluster/history, oldest change first.
+type History struct {
+	health.Header
+	Changes []Change `json:"changes"`
+	// Incomplete says why only the present owners are shown.
+	Incomplete string `json:"incomplete,omitempty"`
+}
+
+// Filter keeps the newest changes since a time whose subject begins with a prefix.
+func (h History) Filter(subject string, since time.Time, limit int) History {
+	h.Changes = slices.DeleteFunc(slices.Clone(h.Changes), func(c Change) bool { return !strings.HasPrefix(c.Subject, subject) || c.At.Before(since) })
+	h.Changes = h.Changes[max(0, len(h.Changes)-limit):]
+	return h
+}
+
+// MachineFacts is what Inspect found.
+type MachineFacts struct {
+	CertExpires      time.Time `json:"cert_expires,omitzero"` // zero without a certificate
+	AuthorityExpires time.Time `json:"authority_expires,omitzero"`
+	CertError        string    `json:"cert_error,omitempty"`
+
+	DataDir   string        `json:"data_dir"`
+	DiskFree  uint64        `json:"disk_free"` // bytes
+	Fsync     time.Duration `json:"fsync_ns"`
+	DiskError string        `json:"disk_error,omitempty"`
+
+	Snapshot  Snapshot `json:"snapshot,omitzero"` // the newest
+	UDPBuffer int      `json:"udp_buffer"`        // net.core.rmem_max; 0 when unknown
+}
+
+// Snapshot describes a Raft snapshot on disk.
+type Snapshot struct {
+	Index  uint64    `json:"index"`
+	Size   int64     `json:"size"`
+	Taken  time.Time `json:"taken"`
+	Damage string    `json:"damage,omitempty"`
+}
+
+// Category groups checks; --category chooses among them.
+type Category string
+
+// The categories.
+const (
+	Quorum       Category = "quorum"
+	Network      Category = "network"
+	Roles        Category = "roles"
+	Postgres     Category = "postgres"
+	Storage      Category = "storage"
+	Certificates Category = "certificates"
+	Nodes        Category = "nodes"
+)
+
+// Result is the outcome of a check: OK, Skipped, or the severity of its worst finding.
+type Result string
+
+// The results that are no severity.
+const (
+	OK      Result = "ok"
+	Skipped Result = "skipped"
+)
+
+// Check is one check and what it found.
+type Check struct {
+	ID       string           `json:"id"`
+	Category Category         `json:"category"`
+	Result   Result           `json:"result"`
+	Skipped  string           `json:"skipped,omitempty"` // why
+	Findings []health.Finding `json:"findings,omitempty"`
+}
+
+// Report is GET /v1/cluster/doctor.
+type Report struct {
+	health.Header
+	Checks []Check     `json:"checks"`
+	Nodes  []NodeFacts `json:"nodes"`
+}
+
+// Categories lists the categories in the order of the report's checks.
+func (r Report) Categories() (list []Category) {
+	for _, c := range r.Checks {
+		if !slices.Contains(list, c.Category) {
+			list = append(list, c.Category)
+		}
+	}
+	return list
+}
+
+// Only keeps the checks of some categories; none keeps all.
+func (r Report) Only(categories []Category) Report {
+	if len(categories) > 0 {
+		r.Checks = slices.DeleteFunc(slices.Clone(r.Checks), func(c Check) bool { return !slices.Contains(categories, c.Category) })
+	}
+	return r
+}
+
+// Findings lists all findings, the most urgent first.
+func (r Report) Findings() []health.Finding {
+	var all []health.Finding
+	for _, c := range r.Checks {
+		all = append(all, c.Findings...)
+	}
+	health.SortFindings(all)
+	return all
+}
+
+// Count is the number of checks with a result.
+func (r Report) Count(result Result) (n int) {
+	for _, c := range r.Checks {
+		if c.Result == result {
+			n++
+		}
+	}
+	return n
+}
+
+// Goroutines is GET /v1/cluster/goroutines.
+type Goroutines struct {
+	APIVersion string `json:"apiVersion"`
+	Kind       string `json:"kind"`
+	Text       string `json:"text"`
+}
+
+// WhatIf is GET /v1/cluster/whatif.
+type WhatIf struct {
+	health.Header
+	Lose []string `json:"lose"`
+	// QuorumHolds is what Raft would do. Allowed is stricter: it also counts drained voters as gone.
+	QuorumHolds bool `json:"quorum_holds"`
+	clustermodel.Verdict
+}
+
+// Sentences puts the result in words, the verdict first.
+func (w WhatIf) Sentences() []string {
+	count := fmt.Sprintf("%d of %d voters remain and the quorum needs %d", w.After.Reachable, w.After.Voters, w.After.Needed)
+	if !w.QuorumHolds {
+		return []string{"NO QUORUM: " + count + ".", "No job would start and nothing would be promoted or deployed. Running jobs would go on."}
+	}
+	out := []string{fmt.Sprintf("The cluster keeps working: %s. It could lose %d more.", count, w.After.CanLose)}
+	if w.LeaderMoves {
+		out = append(out, "Another leader is elected.")
+	}
+	var roles []string
+	for _, r := range w.RolesMove {
+		roles = append(roles, r.String())
+	}
+	if roles != nil {
+		out = append(out, "These roles move to the leader under new epochs: "+strings.Join(roles, ", ")+".")
+	}
+	if !w.Allowed {
+		out = append(out, "It is not safe all the same: "+w.Reason+".")
+	}
+	return out
+}
+
+// LinkState is the state of one link of the chain.
+type LinkState string
+
+// The states of a link.
+const (
+	LinkOK      LinkState = "ok"
+	LinkBroken  LinkState = "broken"
+	LinkUnknown LinkState = "unknown" // it could not be read; the links after it still count
+	LinkWaiting LinkState = "waiting" // an earlier link is broken
+)
+
+// Link is one condition for a role to work.
+type Link struct {
+	Name   string    `json:"name"`
+	State  LinkState `json:"state"`
+	Detail string    `json:"detail"`
+}
+
+// Why is GET /v1/cluster/why.
+type Why struct {
+	health.Header
+	Role     fsm.Role         `json:"role"`
+	Active   bool             `json:"active"`
+	Chain    []Link           `json:"chain"`
+	Findings []health.Finding `json:"findings"` // the causes of the broken link
+}

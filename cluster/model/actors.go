@@ -1,0 +1,68 @@
+// A daemon's tree of actors.
+
+package model
+
+import (
+	"time"
+
+	"github.com/forgeyard/forgeyard/cluster"
+	"github.com/forgeyard/forgeyard/fsm"
+)
+
+// ActorInfo describes one living actor or loop. It names a guard's state, never the guard.
+type ActorInfo struct {
+	Path       string             `json:"path"`
+	Parent     string             `json:"parent,omitempty"`
+	Kind       ActorKind          `json:"kind"`
+	State      string             `json:"state"` // running or stopping
+	Role       fsm.Role           `json:"role,omitzero"`
+	Epoch      fsm.Epoch          `json:"epoch,omitzero"` // of a role; the term of a coordination leader is in its path
+	GuardState cluster.GuardState `json:"guard_state,omitzero"`
+	// MailboxDepth counts queued messages, without the one being handled.
+	MailboxDepth int64 `json:"mailbox_depth"`
+	// OldestMessageAge is the age of the oldest message queued or being handled, in nanoseconds.
+	OldestMessageAge time.Duration `json:"oldest_message_age_ns"`
+	Messages         uint64        `json:"messages"`
+	Restarts         int           `json:"restarts"` // of the entry, or for a role supervisor of its trees
+	LastFailure      string        `json:"last_failure,omitempty"`
+	StartedAt        time.Time     `json:"started_at"`
+	LastScan         ActorScan     `json:"last_scan,omitzero"`
+}
+
+// ActorScan is what a role's reconciliation found.
+type ActorScan struct {
+	At     time.Time `json:"at"`
+	Result string    `json:"result"`
+}
+
+// Forest is the answer of GET /v1/cluster/actors.
+type Forest struct {
+	APIVersion  string            `json:"apiVersion"`
+	Kind        string            `json:"kind"`
+	ObservedAt  time.Time         `json:"observed_at"`
+	Node        fsm.NodeID        `json:"node"`
+	NodeName    string            `json:"node_name"` // its id when it has none
+	Incarnation fsm.IncarnationID `json:"incarnation"`
+	Actors      []ActorInfo       `json:"actors"` // the root first, parents before children
+	DeadLetters uint64            `json:"dead_letters"`
+	Unhandled   uint64            `json:"unhandled"`
+}
+
+// ActorKind says what an entry of the tree is.
+type ActorKind string
+
+// The kinds of entries.
+const (
+	KindRoot             ActorKind = "root"
+	KindCoordination     ActorKind = "coordination-supervisor"
+	KindWatcher          ActorKind = "leadership-watcher"
+	KindLeaderSupervisor ActorKind = "leader-supervisor"
+	KindLeader           ActorKind = "coordination-leader"
+	KindReconciler       ActorKind = "cluster-reconciler"
+	KindRoleSupervisor   ActorKind = "role-supervisor"
+	KindRole             ActorKind = "role"
+	KindLoop             ActorKind = "loop"
+)
+
+// KindService is the kind of a Service's actor.
+const KindService ActorKind = "service"

@@ -1,0 +1,171 @@
+// Package model has the documents of the routes that administer a cluster.
+//
+// This file: changes of members, maintenance and certificates.
+
+package model
+
+import (
+	"time"
+
+	"github.com/forgeyard/forgeyard/fsm"
+)
+
+// ActivateRequest asks for the latest feature version of the leader's build.
+type ActivateRequest struct {
+	DryRun bool `json:"dry_run,omitempty"`
+}
+
+// Activation is the answer to an ActivateRequest.
+type Activation struct {
+	APIVersion string             `json:"apiVersion"`
+	Kind       string             `json:"kind"`
+	DryRun     bool               `json:"dry_run"`
+	Before     fsm.FeatureVersion `json:"before"`
+	After      fsm.FeatureVersion `json:"after"`
+	Members    []Support          `json:"members"`
+}
+
+// Support is the highest feature version of one member's build.
+type Support struct {
+	Name     string             `json:"name"`
+	Build    string             `json:"build"`
+	Supports fsm.FeatureVersion `json:"supports"`
+}
+
+// Certificates is the state of trust in the fleet.
+type Certificates struct {
+	APIVersion string            `json:"apiVersion"`
+	Kind       string            `json:"kind"`
+	Nodes      []NodeCertificate `json:"nodes"`
+	Rotation   fsm.Rotation      `json:"rotation,omitzero"`
+	Revoked    []fsm.Revocation  `json:"revoked"`
+}
+
+// NodeCertificate is what one member shows and trusts.
+type NodeCertificate struct {
+	Node    fsm.NodeID          `json:"node"`
+	Name    string              `json:"name"`
+	Error   string              `json:"error,omitempty"` // why the rest is unknown
+	Serial  fsm.CertificateID   `json:"serial,omitzero"`
+	Expires fsm.UnixMilli       `json:"expires_ms,omitempty"`
+	Issuer  fsm.CertificateID   `json:"issuer,omitzero"`
+	Trusts  []fsm.CertificateID `json:"trusts,omitempty"`
+	Agents  []AgentCertificate  `json:"agents,omitempty"` // connected to this member
+}
+
+// AgentCertificate is the certificate of a connected agent.
+type AgentCertificate struct {
+	Name    string            `json:"name"`
+	Serial  fsm.CertificateID `json:"serial"`
+	Expires fsm.UnixMilli     `json:"expires_ms"`
+	Issuer  fsm.CertificateID `json:"issuer"`
+}
+
+// RevokeRequest names the certificates to revoke.
+type RevokeRequest struct {
+	Certificates []fsm.Revocation `json:"certificates"`
+	Holder       string           `json:"holder,omitempty"` // for the audit record
+	Reason       string           `json:"reason,omitempty"` // for the audit record
+	DryRun       bool             `json:"dry_run,omitempty"`
+}
+
+// Revoked is the answer to a RevokeRequest.
+type Revoked struct {
+	APIVersion string              `json:"apiVersion"`
+	Kind       string              `json:"kind"`
+	DryRun     bool                `json:"dry_run"`
+	Revoked    []fsm.CertificateID `json:"revoked"`
+	Already    []fsm.CertificateID `json:"already,omitempty"`
+	InUseBy    []string            `json:"in_use_by,omitempty"` // members and connected agents that are cut off
+}
+
+// MemberRequest names the member of a change.
+type MemberRequest struct {
+	Node   string `json:"node"` // a name, an id or a unique prefix; a transfer may leave it empty
+	DryRun bool   `json:"dry_run,omitempty"`
+	// ExpectedConfig makes the change fail with ErrConflict when the membership
+	// is no longer the one of a dry run; 0 expects nothing.
+	ExpectedConfig fsm.ConfigVersion `json:"expected_config,omitempty"`
+	Reason         string            `json:"reason,omitempty"`  // for the audit record
+	Force          bool              `json:"force,omitempty"`   // remove: the voter is lost and cannot be drained
+	Confirm        string            `json:"confirm,omitempty"` // remove: the member's name or id, typed again
+}
+
+// Change says what a command did, or would do. A dry run reports a refusal in Verdict instead of as an error.
+type Change struct {
+	APIVersion string            `json:"apiVersion"`
+	Kind       string            `json:"kind"` // Drain, Undrain, Removal or LeaderTransfer
+	Node       fsm.NodeID        `json:"node"`
+	Name       string            `json:"name"`
+	Reachable  bool              `json:"reachable"`
+	DryRun     bool              `json:"dry_run"`
+	Already    bool              `json:"already"`        // it had been done before
+	Config     fsm.ConfigVersion `json:"config_version"` // of the membership that was checked
+	Verdict    Verdict           `json:"verdict"`
+	Before     Placement         `json:"before"`
+	After      Placement         `json:"after,omitzero"` // empty in a dry run
+	TookMS     int64             `json:"took_ms"`
+}
+
+// Placement is who leads and who owns the roles.
+type Placement struct {
+	Leader string  `json:"leader"`
+	Roles  []Owner `json:"roles"`
+}
+
+// Owner is the grant of one role.
+type Owner struct {
+	Role   fsm.Role  `json:"role"`
+	Node   string    `json:"node"` // empty when the role is vacant
+	Epoch  fsm.Epoch `json:"epoch"`
+	Active bool      `json:"active"`
+}
+
+// Maintenance is the current state with its note. Before feature version 2 there is no note.
+type Maintenance struct {
+	APIVersion string          `json:"apiVersion,omitempty"`
+	Kind       string          `json:"kind,omitempty"`
+	State      fsm.Maintenance `json:"state"`
+	Epoch      fsm.Epoch       `json:"epoch"`
+	Reason     string          `json:"reason,omitempty"`
+	By         string          `json:"by,omitempty"`
+	Since      time.Time       `json:"since,omitzero"`
+	Until      time.Time       `json:"until,omitzero"`
+}
+
+// MaintenanceRequest asks for a state.
+type MaintenanceRequest struct {
+	State  fsm.Maintenance `json:"state"`
+	Reason string          `json:"reason,omitempty"` // required for every state but Normal
+	For    string          `json:"for,omitempty"`    // a Go duration; empty: until somebody ends it
+	DryRun bool            `json:"dry_run,omitempty"`
+	// ExpectedEpoch makes the change fail with ErrConflict when somebody else changed the state first.
+	ExpectedEpoch *fsm.Epoch `json:"expected_epoch,omitempty"`
+}
+
+// MaintenanceChange is the answer to a MaintenanceRequest.
+type MaintenanceChange struct {
+	APIVersion string      `json:"apiVersion"`
+	Kind       string      `json:"kind"`
+	DryRun     bool        `json:"dry_run"`
+	Before     Maintenance `json:"before"`
+	After      Maintenance `json:"after"`
+}
+
+// RotateRequest asks for one step. Without Retire the fleet confirms that every member
+// trusts the new authority. With it, the old authority is refused from then on.
+type RotateRequest struct {
+	Rotation fsm.Rotation  `json:"rotation"`
+	Retire   fsm.UnixMilli `json:"retire_ms,omitempty"` // when the old authority expires
+	Force    bool          `json:"force,omitempty"`     // retire although connected agents still use the old authority
+	DryRun   bool          `json:"dry_run,omitempty"`
+}
+
+// Rotated is the answer to a RotateRequest.
+type Rotated struct {
+	APIVersion string       `json:"apiVersion"`
+	Kind       string       `json:"kind"`
+	DryRun     bool         `json:"dry_run"`
+	Rotation   fsm.Rotation `json:"rotation"`
+	Retired    bool         `json:"retired"`
+}

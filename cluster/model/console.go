@@ -1,0 +1,24 @@
+// Sign-in links of the console.
+
+package model
+
+import (
+	"time"
+
+	"github.com/forgeyard/forgeyard/cluster/access"
+)
+
+// ConsoleLinkRequest asks for a sign-in link.
+type ConsoleLinkRequest struct {
+	ReadOnly bool `json:"read_only,omitempty"`
+}
+
+// ConsoleLink is the answer: URL signs in whoever opens it, on any daemon, until Expires.
+type ConsoleLink struct {
+	APIVersion  string              `json:"apiVersion"`
+	Kind        string              `json:"kind"`
+	URL         string              `json:"url"`
+	Expires     time.Time           `json:"expires_at"`
+	SessionEnds time.Time           `json:"session_ends_at"`
+	Permissions []access.Permission `json:"permissions"`
+}

@@ -1,0 +1,47 @@
+// What a daemon finds in the database.
+
+package model
+
+import (
+	"github.com/forgeyard/forgeyard/fsm"
+)
+
+// ChannelPointer is what the database expects a channel's pointers to say.
+type ChannelPointer struct {
+	Project, Name string
+	Publishers    []string
+	Version       string   // "" before the first promotion
+	Promotion     string   // that published Version
+	PublishedTo   []string // the publishers of that promotion; one that was added since has no pointer yet
+	Latest        string   // the newest promotion that has reached the publishers, whatever became of it
+	Moving        bool     // a promotion may be moving the pointers now
+}
+
+// CommitStamp is the (generation, epoch) of a fence or of a row; the generation is compared first.
+type CommitStamp struct {
+	Generation fsm.Generation
+	Epoch      fsm.Epoch
+}
+
+// Above reports whether s is later than o.
+func (s CommitStamp) Above(o CommitStamp) bool {
+	return s.Generation > o.Generation || s.Generation == o.Generation && s.Epoch > o.Epoch
+}
+
+// DatabaseInspection describes the database for an operator who decides about a recovery.
+type DatabaseInspection struct {
+	Server           string         `json:"server"` // the address that answered
+	SystemIdentifier int64          `json:"system_identifier,string"`
+	Timeline         int32          `json:"timeline"`
+	Generation       fsm.Generation `json:"generation"`
+	HighestFence     CommitStamp    `json:"-"`
+	HighestEpoch     fsm.Epoch      `json:"highest_epoch"`
+	// Problem says why the witness refuses the database, or why its events cannot be read; "" when neither holds.
+	Problem string `json:"problem,omitempty"`
+	// UnfinishedJobs are unfinished in this database. Those that finished in the lost time would run again.
+	UnfinishedJobs int      `json:"unfinished_jobs"`
+	SomeJobs       []string `json:"some_jobs"` // the first 20, as RUN/JOB
+
+	Name     string           `json:"name"` // of the database on its server
+	Channels []ChannelPointer `json:"-"`
+}

@@ -1,0 +1,28 @@
+// Lists and exports of coordination state.
+
+package model
+
+import (
+	"github.com/forgeyard/forgeyard/fsm"
+)
+
+// SnapshotList is the snapshots in one node's store.
+type SnapshotList struct {
+	APIVersion string           `json:"apiVersion"`
+	Kind       string           `json:"kind"`
+	Node       string           `json:"node"`
+	Items      []StoredSnapshot `json:"items"`
+}
+
+// SnapshotExport is a coordination state. An exported file holds Content and nothing else.
+type SnapshotExport struct {
+	APIVersion string             `json:"apiVersion"`
+	Kind       string             `json:"kind"`
+	ClusterID  fsm.ClusterID      `json:"cluster_id"`
+	Generation fsm.Generation     `json:"generation"`
+	Epoch      fsm.Epoch          `json:"epoch"`
+	Feature    fsm.FeatureVersion `json:"feature_version"`
+	Position
+	SHA256  string `json:"sha256"`
+	Content []byte `json:"content,omitempty"`
+}

@@ -1,0 +1,22 @@
+// A node's Raft snapshots.
+
+package model
+
+import (
+	"time"
+)
+
+// Position is how far a node's store has come.
+type Position struct {
+	Term  uint64 `json:"term" cbor:"1,keyasint"`
+	Index uint64 `json:"index" cbor:"2,keyasint"`
+}
+
+// StoredSnapshot is a snapshot in a node's store.
+type StoredSnapshot struct {
+	ID string `json:"id"`
+	Position
+	Bytes   int64     `json:"bytes"`
+	Written time.Time `json:"written"`
+	Problem string    `json:"problem,omitempty"` // why it cannot be used
+}

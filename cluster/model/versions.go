@@ -1,0 +1,45 @@
+// The members' builds, and which of them may run together.
+
+package model
+
+import (
+	"github.com/forgeyard/forgeyard/cluster/health"
+	"github.com/forgeyard/forgeyard/fsm"
+)
+
+// PairSupport says until when a pair of versions works together.
+type PairSupport string
+
+// The extents of support.
+const (
+	Always          PairSupport = "supported"
+	UntilActivation PairSupport = "until activation"
+	UntilContract   PairSupport = "until a contract step"
+)
+
+// VersionPair is one cell of the matrix.
+type VersionPair struct {
+	Part    string      `json:"part"`
+	With    string      `json:"with"`
+	Support PairSupport `json:"support"`
+}
+
+// MemberVersion is the version of one member.
+type MemberVersion struct {
+	Name      string             `json:"name"`
+	Build     string             `json:"build"`
+	Supports  fsm.FeatureVersion `json:"supports"`
+	HoldsBack bool               `json:"holds_back"` // it keeps the latest feature version from being activated
+}
+
+// Versions is the answer of GET /v1/cluster/versions.
+type Versions struct {
+	APIVersion string             `json:"apiVersion"`
+	Kind       string             `json:"kind"`
+	Active     fsm.FeatureVersion `json:"active_feature"`
+	Latest     fsm.FeatureVersion `json:"latest_feature"` // of the answering daemon's build
+	Members    []MemberVersion    `json:"members"`
+	Previous   string             `json:"previous_release"`
+	Matrix     []VersionPair      `json:"matrix"`
+	Findings   []health.Finding   `json:"findings"`
+}

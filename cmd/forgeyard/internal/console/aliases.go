@@ -1,0 +1,11 @@
+// The names of this package's documents, which cluster/model declares so that a client can use them alone.
+
+package console
+
+import "github.com/forgeyard/forgeyard/cluster/model"
+
+// Types that package model defines and documents.
+type (
+	LinkRequest = model.ConsoleLinkRequest
+	Link        = model.ConsoleLink
+)

@@ -1,0 +1,23 @@
+// The names of this package's documents, which roles/artifact/model declares so that a client can use them alone.
+
+package artifact
+
+import "github.com/forgeyard/forgeyard/roles/artifact/model"
+
+// Types that package model defines and documents.
+type (
+	Report         = model.Report
+	Digest         = model.Digest
+	Collection     = model.Collection
+	Retention      = model.Retention
+	CollectRequest = model.CollectRequest
+)
+
+// DigestOf forwards to [model.DigestOf].
+func DigestOf(b []byte) Digest { return model.DigestOf(b) }
+
+// ParseDigest forwards to [model.ParseDigest].
+func ParseDigest(s string) (Digest, error) { return model.ParseDigest(s) }
+
+// DigestFromBytes forwards to [model.DigestFromBytes].
+func DigestFromBytes(b []byte) (Digest, error) { return model.DigestFromBytes(b) }

@@ -1,0 +1,88 @@
+// The routes of repositories and builds.
+
+package client
+
+import (
+	"context"
+
+	source "github.com/forgeyard/forgeyard/roles/source/model"
+)
+
+// Repositories lists repositories and forges.
+func (c *Client) Repositories(ctx context.Context) (source.RepositoryList, error) {
+	return get[source.RepositoryList](ctx, c, v1("repositories"), nil)
+}
+
+// Repository returns a repository with its rights and schedules.
+func (c *Client) Repository(ctx context.Context, name string) (source.Repository, error) {
+	return get[source.Repository](ctx, c, below("repositories", name), nil)
+}
+
+// AddRepository adds a repository and installs its webhook.
+func (c *Client) AddRepository(ctx context.Context, in source.AddRequest) (source.Repository, error) {
+	return post[source.Repository](ctx, c, v1("repositories"), "", in)
+}
+
+// SetRepositoryRights changes a repository's rights.
+func (c *Client) SetRepositoryRights(ctx context.Context, name string, in source.RightsRequest) (source.Repository, error) {
+	return post[source.Repository](ctx, c, below("repositories", name), "", in)
+}
+
+// RemoveRepository removes a repository and its webhook, and cancels its builds.
+func (c *Client) RemoveRepository(ctx context.Context, name string) (source.Repository, error) {
+	return postOnce[source.Repository](ctx, c, v1("repository-removals"), source.RemoveRequest{Name: name})
+}
+
+// NotifyRepository says that a repository has changed, as its forge's webhook does.
+func (c *Client) NotifyRepository(ctx context.Context, name string) (source.Meta, error) {
+	return post[source.Meta](ctx, c, below("repository-hooks", name), "", noFields{})
+}
+
+// BuildFilter selects builds. Its zero fields select all.
+type BuildFilter struct {
+	Repository string
+	Ref        string // a branch, a tag, pull/N or a full ref
+	State      source.State
+	Number     int64
+	Page
+}
+
+// Builds lists builds, newest first.
+func (c *Client) Builds(ctx context.Context, f BuildFilter) (source.BuildList, error) {
+	return get[source.BuildList](ctx, c, v1("builds"), f.query("repository", f.Repository, "ref", f.Ref, "state", string(f.State), "number", number(f.Number)))
+}
+
+// Build returns a build with its commit statuses.
+func (c *Client) Build(ctx context.Context, id string) (source.Build, error) {
+	return get[source.Build](ctx, c, v1("builds", id), nil)
+}
+
+// WhyBuild says what a build waits for, or why it ended.
+func (c *Client) WhyBuild(ctx context.Context, id string) (source.Explanation, error) {
+	return get[source.Explanation](ctx, c, v1("builds", id, "why"), nil)
+}
+
+// WhyRef says what has become of the last push to a ref. A commit other than "" is the one that the ref should have.
+func (c *Client) WhyRef(ctx context.Context, repository, ref, commit string) (source.Explanation, error) {
+	return get[source.Explanation](ctx, c, v1("refs", "why"), query("repository", repository, "ref", ref, "commit", commit))
+}
+
+// StartBuild builds the current commit of a ref.
+func (c *Client) StartBuild(ctx context.Context, key string, in source.StartRequest) (source.Build, error) {
+	return post[source.Build](ctx, c, v1("builds"), key, in)
+}
+
+// RerunBuild builds a finished build's commit again.
+func (c *Client) RerunBuild(ctx context.Context, key, id string) (source.Build, error) {
+	return post[source.Build](ctx, c, v1("builds", id, "rerun"), key, noFields{})
+}
+
+// ApproveBuild lets the commit of a fork be built.
+func (c *Client) ApproveBuild(ctx context.Context, id string) (source.Build, error) {
+	return post[source.Build](ctx, c, v1("builds", id, "approve"), "", noFields{})
+}
+
+// CancelBuild cancels a build, or declines a fork's.
+func (c *Client) CancelBuild(ctx context.Context, id string) (source.Build, error) {
+	return post[source.Build](ctx, c, v1("builds", id, "cancel"), "", noFields{})
+}

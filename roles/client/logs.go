@@ -1,0 +1,105 @@
+// A run's streams: logs, outputs and events.
+
+package client
+
+import (
+	"context"
+	"encoding/json"
+	"fmt"
+	"io"
+	"net/http"
+	"net/url"
+	"strconv"
+	"strings"
+	"time"
+
+	runner "github.com/forgeyard/forgeyard/roles/runner/model"
+)
+
+const (
+	// DefaultPatience is how long no daemon may serve a log or an output before the call fails.
+	DefaultPatience = time.Minute
+
+	logQuiet      = 10 * time.Second // a followed log that is silent so long is asked for at the next daemon
+	downloadQuiet = 30 * time.Second
+)
+
+// Log names the log of one attempt, and records how far it was read.
+type Log struct {
+	Run, Job string
+	Attempt  int   // 0: the newest, whose number CopyLog then sets
+	Offset   int64 // where to begin; it moves on with what was read
+	Follow   bool  // wait for the attempt to begin and to end
+	// Short is set by CopyLog when the attempt is over but its agent has not delivered all of the log.
+	Short bool
+}
+
+// CopyLog writes a log to w. When a daemon is lost it goes on at the next one: no byte is lost and none comes twice.
+func (c *Client) CopyLog(ctx context.Context, w io.Writer, l *Log) error {
+	read := func(resp *http.Response, r io.Reader) error { return l.read(w, resp, r) }
+	return c.Follow(ctx, Stream{Request: l.request, Read: read, Quiet: logQuiet, Patience: DefaultPatience})
+}
+
+func (l *Log) request() (string, url.Values, http.Header) {
+	q := query("attempt", number(l.Attempt), "offset", strconv.FormatInt(l.Offset, 10))
+	if l.Follow {
+		q.Set("follow", "true")
+	}
+	return v1("runs", l.Run, "jobs", l.Job, "logs"), q, nil
+}
+
+func (l *Log) read(w io.Writer, resp *http.Response, r io.Reader) error {
+	at := resp.Header.Get(runner.LogOffsetHeader)
+	switch {
+	case at == "": // a daemon that is stopping answers with nothing
+		return Broken("the answer has no log")
+	case at != strconv.FormatInt(l.Offset, 10):
+		return fmt.Errorf("the log of %s was asked for from byte %d and came from byte %.20s", l.Job, l.Offset, strings.Trim(strconv.Quote(at), `"`))
+	}
+	if l.Attempt == 0 { // the next daemon must go on with the same attempt, also when there is a newer one by then
+		l.Attempt, _ = strconv.Atoi(resp.Header.Get(runner.LogAttemptHeader))
+	}
+	n, err := io.Copy(w, r)
+	l.Offset += n
+	l.Short = resp.Trailer.Get(runner.LogShortTrailer) != ""
+	return err
+}
+
+// ReadOutput gives read an output of a job, a tar in zstd. When a daemon is lost on the way, read gets an error, which
+// it must return, and is called again with the output from its beginning. Outputs lists the digests to check.
+func (c *Client) ReadOutput(ctx context.Context, run, job, name string, read func(io.Reader) error) error {
+	return c.Follow(ctx, Stream{
+		Quiet: downloadQuiet, Patience: DefaultPatience, Restarts: true,
+		Request: func() (string, url.Values, http.Header) {
+			return v1("runs", run, "jobs", job, "artifacts", name), nil, nil
+		},
+		Read: func(_ *http.Response, r io.Reader) error { return read(r) },
+	})
+}
+
+// FleetEvents returns the stream of all events from now on, for [Client.Events]. A subject other than "" keeps only the
+// events about it or about something below it.
+func FleetEvents(subject string, each func(Event) error) *Events {
+	return &Events{Path: v1("events"), Subject: subject, Patience: DefaultPatience, Each: each}
+}
+
+// RunEvents returns the stream of a run's events from its beginning, for [Client.Events].
+func RunEvents(run string, each func(Event) error) *Events {
+	return &Events{Path: v1("runs", run, "events"), Patience: DefaultPatience, Each: each}
+}
+
+// EventData is the data of an event.
+type EventData struct {
+	At     time.Time       `json:"at,omitzero"`
+	Kind   string          `json:"kind,omitempty"`
+	Run    string          `json:"run,omitempty"`
+	Job    string          `json:"job,omitempty"`    // its id
+	Data   json.RawMessage `json:"data,omitempty"`   // depends on the kind
+	Reason string          `json:"reason,omitempty"` // of a resync: why events are missing
+}
+
+// Decode reads the event's data.
+func (e Event) Decode() (d EventData, err error) {
+	err = json.Unmarshal(e.Data, &d)
+	return d, err
+}

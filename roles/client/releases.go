@@ -1,0 +1,92 @@
+// The routes of releases, channels and promotions.
+
+package client
+
+import (
+	"context"
+	"net/http"
+
+	artifact "github.com/forgeyard/forgeyard/roles/artifact/model"
+	release "github.com/forgeyard/forgeyard/roles/release/model"
+)
+
+// UploadReleaseFile stores a file with this digest for CreateRelease.
+func (c *Client) UploadReleaseFile(ctx context.Context, digest artifact.Digest, file Content) (release.Upload, error) {
+	header := http.Header{"Content-Type": {octetStream}, "Expect": {"100-continue"}}
+	return upload[release.Upload](ctx, c, v1("release-files")+"?digest="+digest.String(), header, file)
+}
+
+// CreateRelease creates a release.
+func (c *Client) CreateRelease(ctx context.Context, in release.CreateRequest) (release.Release, error) {
+	return postOnce[release.Release](ctx, c, v1("releases"), in)
+}
+
+// Releases lists the releases of a project, or of all for "".
+func (c *Client) Releases(ctx context.Context, project string, p Page) (release.ReleaseList, error) {
+	return get[release.ReleaseList](ctx, c, v1("releases"), p.query("project", project))
+}
+
+// Release returns a release with its files.
+func (c *Client) Release(ctx context.Context, project, version string) (release.Release, error) {
+	return get[release.Release](ctx, c, v1("releases", project, version), nil)
+}
+
+// DeleteRelease deletes a release that no channel needs.
+func (c *Client) DeleteRelease(ctx context.Context, project, version string, in release.DeleteRequest) (release.Deletion, error) {
+	return postOnce[release.Deletion](ctx, c, v1("releases", project, version, "delete"), in)
+}
+
+// PruneReleases deletes old releases that no channel needs.
+func (c *Client) PruneReleases(ctx context.Context, in release.PruneRequest) (release.Deletion, error) {
+	return postOnce[release.Deletion](ctx, c, v1("releases", "prune"), in)
+}
+
+// Channels lists the publishers, and the channels of a project, or of all for "".
+func (c *Client) Channels(ctx context.Context, project string) (release.ChannelList, error) {
+	return get[release.ChannelList](ctx, c, v1("channels"), query("project", project))
+}
+
+// Channel returns a channel with its history.
+func (c *Client) Channel(ctx context.Context, project, channel string, p Page) (release.History, error) {
+	return get[release.History](ctx, c, v1("channels", project, channel), p.query())
+}
+
+// SetChannel creates or changes a channel.
+func (c *Client) SetChannel(ctx context.Context, project, channel string, in release.ChannelRequest) (release.Channel, error) {
+	return post[release.Channel](ctx, c, v1("channels", project, channel), "", in)
+}
+
+// Promote promotes a release to a channel.
+func (c *Client) Promote(ctx context.Context, key, project, channel string, in release.PromoteRequest) (release.Promotion, error) {
+	return post[release.Promotion](ctx, c, v1("channels", project, channel, "promote"), key, in)
+}
+
+// RollBackChannel promotes the channel's previous release.
+func (c *Client) RollBackChannel(ctx context.Context, key, project, channel string) (release.Promotion, error) {
+	return post[release.Promotion](ctx, c, v1("channels", project, channel, "rollback"), key, noFields{})
+}
+
+// Promotion returns a promotion.
+func (c *Client) Promotion(ctx context.Context, id string) (release.Promotion, error) {
+	return get[release.Promotion](ctx, c, v1("promotions", id), nil)
+}
+
+// ApprovePromotion approves somebody else's promotion.
+func (c *Client) ApprovePromotion(ctx context.Context, id string) (release.Promotion, error) {
+	return post[release.Promotion](ctx, c, v1("promotions", id, "approve"), "", noFields{})
+}
+
+// CancelPromotion cancels a promotion that has not begun.
+func (c *Client) CancelPromotion(ctx context.Context, id string) (release.Promotion, error) {
+	return post[release.Promotion](ctx, c, v1("promotions", id, "cancel"), "", noFields{})
+}
+
+// AbandonPromotion fails a promotion that is stuck.
+func (c *Client) AbandonPromotion(ctx context.Context, id string) (release.Promotion, error) {
+	return post[release.Promotion](ctx, c, v1("promotions", id, "abandon"), "", noFields{})
+}
+
+// RetryPromotion repeats a failed promotion.
+func (c *Client) RetryPromotion(ctx context.Context, key, id string) (release.Promotion, error) {
+	return post[release.Promotion](ctx, c, v1("promotions", id, "retry"), key, noFields{})
+}

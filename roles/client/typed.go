@@ -1,0 +1,103 @@
+// What the typed methods share: paths, queries and the kinds of call.
+
+package client
+
+import (
+	"cmp"
+	"context"
+	"crypto/rand"
+	"fmt"
+	"io"
+	"net/http"
+	"net/url"
+	"strings"
+	"time"
+)
+
+// Page selects a part of a list.
+type Page struct {
+	Limit int    // most rows; 0 is the daemon's default
+	After string // the Next of the page before; "" for the first
+}
+
+// query takes names and values in turn, as the function query does.
+func (p Page) query(pairs ...string) url.Values {
+	return query(append(pairs, "limit", number(p.Limit), "after", p.After)...)
+}
+
+// query takes names and values in turn, and leaves out the empty values.
+func query(pairs ...string) url.Values {
+	q := url.Values{}
+	for i := 0; i < len(pairs); i += 2 {
+		if pairs[i+1] != "" {
+			q.Set(pairs[i], pairs[i+1])
+		}
+	}
+	return q
+}
+
+// number is "" for 0.
+func number[N ~int | ~int64 | ~uint64](n N) string {
+	if n == 0 {
+		return ""
+	}
+	return fmt.Sprint(n)
+}
+
+// instant is "" for the zero time.
+func instant(t time.Time) string {
+	if t.IsZero() {
+		return ""
+	}
+	return t.UTC().Format(time.RFC3339)
+}
+
+// v1 is the path of these segments, each of them escaped.
+func v1(segments ...string) string {
+	path := "/v1"
+	for _, s := range segments {
+		path += "/" + url.PathEscape(s)
+	}
+	return path
+}
+
+// below is the path of a name that may have slashes.
+func below(collection, name string) string {
+	return v1(append([]string{collection}, strings.Split(name, "/")...)...)
+}
+
+// noFields is the body of a request that has none.
+type noFields struct{}
+
+func get[T any](ctx context.Context, c *Client, path string, q url.Values) (doc T, err error) {
+	err = c.Get(ctx, path, q, &doc)
+	return doc, err
+}
+
+// postOnce is for a change that must not be sent twice.
+func postOnce[T, In any](ctx context.Context, c *Client, path string, in In) (doc T, err error) {
+	err = c.Post(ctx, path, "", in, &doc)
+	return doc, err
+}
+
+// post is for a change that may be repeated at another daemon.
+func post[T, In any](ctx context.Context, c *Client, path, key string, in In) (doc T, err error) {
+	err = c.Post(ctx, path, cmp.Or(key, rand.Text()), in, &doc)
+	return doc, err
+}
+
+// Content is the bytes of an upload. An *io.SectionReader, a *bytes.Reader and a *strings.Reader are one.
+type Content interface {
+	io.ReaderAt
+	Size() int64
+}
+
+const octetStream = "application/octet-stream"
+
+func upload[T any](ctx context.Context, c *Client, path string, header http.Header, content Content) (doc T, err error) {
+	open := func() (io.ReadCloser, error) {
+		return io.NopCloser(io.NewSectionReader(content, 0, content.Size())), nil
+	}
+	err = c.Upload(ctx, Upload{Path: path, Header: header, Size: content.Size(), Open: open}, &doc)
+	return doc, err
+}

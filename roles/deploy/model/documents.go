@@ -1,0 +1,64 @@
+// Package model has the documents of the routes of deployments.
+//
+// This file: requests and answers.
+
+package model
+
+import (
+	"github.com/forgeyard/forgeyard/fsm"
+	"github.com/forgeyard/forgeyard/roles/deploy/internal/bundle"
+)
+
+// Header begins every document.
+type Header struct {
+	APIVersion string `json:"apiVersion"`
+	Kind       string `json:"kind"`
+}
+
+// TargetDocument is one target with its deployment and receipt.
+type TargetDocument struct {
+	Header
+	Target
+}
+
+// ListDocument is a page of targets, newest first.
+type ListDocument struct {
+	Header
+	Targets []Target `json:"deployments"`
+	Next    string   `json:"next,omitempty"` // give it as "after" for the next page
+}
+
+// StatusDocument is what is live, what is on its way, and where each node stands.
+type StatusDocument struct {
+	Header
+	Live        *Target      `json:"live,omitempty"`
+	Image       *Target      `json:"image,omitempty"` // the newest rolling deployment that went live
+	Pending     *Target      `json:"pending,omitempty"`
+	Coordinator string       `json:"coordinator,omitempty"` // name of the role's owner
+	Epoch       fsm.Epoch    `json:"epoch,omitempty"`
+	Warning     string       `json:"warning,omitempty"` // why nothing can be deployed
+	Nodes       []NodeStatus `json:"nodes"`
+}
+
+// PlanDocument says what deploying a bundle would change, and everything that would refuse it.
+type PlanDocument struct {
+	Header
+	bundle.Identity
+	Live     bundle.Digest `json:"live_revision"`
+	Image    bundle.Digest `json:"image,omitempty"` // set for the rolling lane only
+	Changed  []string      `json:"changed_modules"`
+	Nodes    int           `json:"nodes"`
+	Problems []string      `json:"problems"`
+}
+
+// RollbackRequest is the body of the rollback routes.
+type RollbackRequest struct {
+	Empty bool `json:"empty,omitempty"` // go to the empty set instead of the predecessor
+}
+
+// ImageDocument names an uploaded image.
+type ImageDocument struct {
+	Header
+	Image bundle.Digest `json:"image"`
+	Size  int64         `json:"size"`
+}

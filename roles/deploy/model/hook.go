@@ -1,0 +1,14 @@
+// The answer of a hook module.
+
+package model
+
+import (
+	"github.com/forgeyard/forgeyard/roles/deploy/internal/bundle"
+)
+
+// HookResult is the answer of a hook.
+type HookResult struct {
+	Message  string        `json:"message,omitempty"`
+	Run      string        `json:"run,omitempty"` // id of the run that the delivery started
+	Revision bundle.Digest `json:"revision"`      // of the module that answered
+}

@@ -1,0 +1,33 @@
+// The answer of GET /status.
+
+package model
+
+import "time"
+
+// PublicStatus is the state of deployments without names, for anybody to read.
+type PublicStatus struct {
+	State       string          `json:"state"`
+	Stage       Phase           `json:"stage,omitempty"`
+	Convergence Convergence     `json:"boot_convergence,omitempty"`
+	SHA         string          `json:"sha,omitempty"`
+	Modules     *int            `json:"modules,omitempty"`
+	CheckedMS   *int64          `json:"target_checked_ms_ago,omitempty"` // freshness of this node's copy of the live target
+	Receipts    []PublicReceipt `json:"receipts,omitempty"`
+}
+
+// PublicReceipt is a finished deployment.
+type PublicReceipt struct {
+	SHA          string       `json:"sha"`
+	State        State        `json:"state"`
+	Modules      int          `json:"modules"`
+	Nodes        []PublicNode `json:"nodes"`
+	DurationMS   int64        `json:"duration_ms"`
+	PushToLiveMS *int64       `json:"push_to_live_ms,omitempty"`
+	CompletedAt  time.Time    `json:"completed_at"`
+}
+
+// PublicNode is a node's part in a deployment.
+type PublicNode struct {
+	Position int         `json:"position"` // 1 is the canary
+	State    NodeOutcome `json:"state,omitempty"`
+}

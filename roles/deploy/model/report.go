@@ -1,0 +1,52 @@
+// What a participant reports about itself.
+
+package model
+
+import (
+	"github.com/forgeyard/forgeyard/fsm"
+	"github.com/forgeyard/forgeyard/roles/deploy/internal/bundle"
+)
+
+// Convergence says whether a node runs the live target.
+type Convergence string
+
+// The states of convergence.
+const (
+	ImageOnly  Convergence = "image_only" // nothing was ever deployed
+	Converging Convergence = "converging"
+	Converged  Convergence = "converged"
+	Degraded   Convergence = "degraded" // the last try failed; it is retried for ever
+)
+
+// TransactionState is a node's part in the deployment in flight.
+type TransactionState string
+
+// The states of a transaction.
+const (
+	Prepared             TransactionState = "prepared"
+	Applying             TransactionState = "applying"
+	Verifying            TransactionState = "verifying" // applied, and not yet verified
+	Verified             TransactionState = "verified"
+	TransactionCommitted TransactionState = "committed"
+	Unknown              TransactionState = "unknown" // committed and expired: only PostgreSQL can tell the outcome
+	RollingBack          TransactionState = "rolling_back"
+)
+
+// Report is what a node says of itself.
+type Report struct {
+	Incarnation fsm.IncarnationID `json:"incarnation"`
+	Build       string            `json:"build"`
+	ABI         string            `json:"abi"`
+	Allow       bundle.Allowlist  `json:"allow"`
+	Coordinates bool              `json:"coordinates"` // its configuration lets it run the role
+	Revision    bundle.Digest     `json:"revision"`
+	Convergence Convergence       `json:"convergence"`
+	Transaction TransactionState  `json:"transaction,omitempty"`
+	Ready       bool              `json:"ready"`
+	Reason      string            `json:"reason,omitempty"` // why it is not ready
+
+	// Only a daemon with a rolling provider reports these.
+	Image      bundle.Digest `json:"image,omitempty"`       // of its executable
+	NotServing string        `json:"not_serving,omitempty"` // the readiness checks that fail, apart from being drained
+	Applied    uint64        `json:"applied_index,omitempty"`
+}

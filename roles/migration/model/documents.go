@@ -1,0 +1,68 @@
+// Package model has the documents of the routes of migrations.
+
+package model
+
+import (
+	"time"
+)
+
+// Kind is what a step does.
+type Kind string
+
+// The kinds of step.
+const (
+	// Backfill changes rows. It starts by itself once every member's build has the step.
+	Backfill Kind = "backfill"
+	// Contract removes what older builds need. It also waits for `forgeyard migrate up`.
+	Contract Kind = "contract"
+)
+
+// State is where a step stands.
+type State string
+
+// The states of a step.
+const (
+	Done    State = "done"
+	Running State = "running" // nothing holds it back
+	Queued  State = "queued"  // behind an earlier step
+	Ready   State = "ready"   // a contract that waits only for `migrate up`
+	Blocked State = "blocked"
+	Failing State = "failing" // its last try failed; it is retried
+)
+
+// Progress is a step's row in PostgreSQL.
+type Progress struct {
+	RequestedBy string     `json:"requested_by,omitempty"`
+	LastKey     string     `json:"last_key,omitempty"`
+	Batches     int64      `json:"batches"`
+	Rows        int64      `json:"rows_done"`
+	Error       string     `json:"error,omitempty"`
+	FinishedAt  *time.Time `json:"finished_at,omitempty"`
+}
+
+// StepStatus is one step of the answering daemon's build.
+type StepStatus struct {
+	Name      string   `json:"name"`
+	Kind      Kind     `json:"kind"`
+	Summary   string   `json:"summary"`
+	SQL       string   `json:"sql"`
+	State     State    `json:"state"`
+	BlockedBy []string `json:"blocked_by,omitempty"`
+	Progress
+}
+
+// Schema is the version of one module's expand migrations.
+type Schema struct {
+	Module      string `json:"module"`
+	Database    int64  `json:"database"`
+	Build       int64  `json:"build"`                  // what the answering daemon has
+	OldestBuild string `json:"oldest_build,omitempty"` // set once a contract has raised the floor
+}
+
+// Status is the answer of GET /v1/migrations and POST /v1/migrations/up.
+type Status struct {
+	APIVersion string       `json:"apiVersion"`
+	Kind       string       `json:"kind"`
+	Schemas    []Schema     `json:"schemas"`
+	Steps      []StepStatus `json:"steps"`
+}

@@ -1,0 +1,116 @@
+// The requests and answers of the routes of runs and agents.
+
+package model
+
+import (
+	"time"
+)
+
+// AgentState sums up whether an agent takes work.
+type AgentState string
+
+// The states of an agent, the first that applies.
+const (
+	AgentQuarantined AgentState = "quarantined" // gets nothing until an operator releases it
+	AgentAway        AgentState = "away"        // no daemon holds its link, or it was not heard of for AgentSilence
+	AgentClosing     AgentState = "closing"     // its process is stopping
+	AgentDraining    AgentState = "draining"    // finishes what it runs and gets nothing new
+	AgentReady       AgentState = "ready"
+)
+
+// AgentInfo is an agent as the daemons know it.
+type AgentInfo struct {
+	ID               string       `json:"id"` // of its certificate
+	State            AgentState   `json:"state"`
+	Node             string       `json:"node,omitempty"` // the daemon that holds its link
+	Slots            int          `json:"slots"`
+	Held             int          `json:"held"` // active leases
+	Labels           []string     `json:"labels"`
+	Features         []string     `json:"features,omitempty"` // labels that the agent adds by itself
+	Pool             string       `json:"pool,omitempty"`     // it takes only this pool's jobs
+	Build            string       `json:"build,omitempty"`
+	Session          string       `json:"session"` // its process
+	Unaccepted       int          `json:"unaccepted"`
+	FirstSeen        time.Time    `json:"first_seen"`
+	LastSeen         time.Time    `json:"last_seen"`
+	DrainRequestedAt *time.Time   `json:"drain_requested_at,omitempty"`
+	QuarantinedAt    *time.Time   `json:"quarantined_at,omitempty"`
+	QuarantineReason string       `json:"quarantine_reason,omitempty"`
+	Leases           []AgentLease `json:"leases,omitempty"` // active ones; only GET /v1/agents/{id} fills it
+}
+
+// AgentLease is a lease that an agent holds.
+type AgentLease struct {
+	ID         string     `json:"id"`
+	Run        string     `json:"run"`
+	Job        string     `json:"job"` // its name
+	Attempt    int        `json:"attempt"`
+	LeasedAt   time.Time  `json:"leased_at"`
+	AcceptedAt *time.Time `json:"accepted_at,omitempty"`
+	ExpiresAt  time.Time  `json:"expires_at"`
+	Note       string     `json:"note,omitempty"`
+}
+
+// AgentDocument is the answer of GET /v1/agents/{id} and of what is done to an agent.
+type AgentDocument struct {
+	APIVersion string `json:"apiVersion"`
+	Kind       string `json:"kind"`
+	AgentInfo
+}
+
+// AgentListDocument is the answer of GET /v1/agents, by id.
+type AgentListDocument struct {
+	APIVersion string      `json:"apiVersion"`
+	Kind       string      `json:"kind"`
+	Agents     []AgentInfo `json:"agents"`
+}
+
+// AgentRequest is the optional body of what is done to an agent.
+type AgentRequest struct {
+	Reason string `json:"reason,omitempty"`
+}
+
+// SourceDocument is the answer of POST /v1/sources.
+type SourceDocument struct {
+	APIVersion string `json:"apiVersion"`
+	Kind       string `json:"kind"`
+	Digest     string `json:"digest"`  // give it as a run's source
+	Size       int64  `json:"size"`    // bytes of the stored form
+	Entries    int    `json:"entries"` // files, directories and links
+	Bytes      int64  `json:"bytes"`   // of all files, unpacked
+}
+
+// ArtifactListDocument is the answer of GET /v1/runs/{id}/artifacts, in the order of the jobs.
+type ArtifactListDocument struct {
+	APIVersion string     `json:"apiVersion"`
+	Kind       string     `json:"kind"`
+	Artifacts  []Artifact `json:"artifacts"`
+}
+
+// Headers of a log's answer.
+const (
+	LogOffsetHeader  = "Forgeyard-Log-Offset"  // of the first byte that follows, in the attempt's log
+	LogAttemptHeader = "Forgeyard-Log-Attempt" // whose log it is
+	LogShortTrailer  = "Forgeyard-Log-Short"   // behind the bytes: the attempt is over, and more of its log may come
+)
+
+// RunDocument is the answer of POST /v1/runs, GET /v1/runs/{id} and POST /v1/runs/{id}/cancel.
+type RunDocument struct {
+	APIVersion string `json:"apiVersion"`
+	Kind       string `json:"kind"`
+	Run
+}
+
+// RunListDocument is the answer of GET /v1/runs, newest run first.
+type RunListDocument struct {
+	APIVersion string `json:"apiVersion"`
+	Kind       string `json:"kind"`
+	Runs       []Run  `json:"runs"`
+	Next       string `json:"next,omitempty"` // give it as "after" for the next page
+}
+
+// CancelRequest is the optional body of POST /v1/runs/{id}/cancel.
+type CancelRequest struct {
+	Job    string `json:"job,omitempty"` // name of the one job to cancel; "" means the whole run
+	Reason string `json:"reason,omitempty"`
+}
