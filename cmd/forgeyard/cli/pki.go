@@ -76,7 +76,7 @@ func (a *app) pkiIssueCommand() *cobra.Command {
 	var days int
 	var hosts []string
 	c := &cobra.Command{
-		Use: "issue node|agent|host|admin NAME", Short: "Issue a certificate for a node, agent, host or admin, or for the API",
+		Use: "issue node|agent|host|admin NAME", Short: "Issue a certificate for a node, agent, host, admin or the API",
 		Args: func(c *cobra.Command, given []string) error {
 			if len(given) == 1 && given[0] == "api" {
 				return nil
