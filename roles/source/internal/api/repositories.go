@@ -94,6 +94,9 @@ func (a API) add(w http.ResponseWriter, r *http.Request) (status int, repo model
 	if f.API != nil && strings.Count(in.Name, "/") != 1 {
 		return 0, repo, model.ErrInvalid.Because("%s is not OWNER/NAME", in.Name).Hinted("write it as the forge does, like acme/shop")
 	}
+	if err := a.refuseOtherSpelling(ctx, f, in.Name); err != nil {
+		return 0, repo, err
+	}
 	if _, err := a.listRefs(ctx, f, in.Name); err != nil {
 		return 0, repo, model.ErrUnreadable.Because("%s cannot be read: %.600v", f.URL(in.Name), err)
 	}
@@ -118,6 +121,20 @@ func (a API) add(w http.ResponseWriter, r *http.Request) (status int, repo model
 	}
 	repo, err = a.grant(ctx, in.Name, in.Rights)
 	return status, repo, err
+}
+
+// refuseOtherSpelling keeps a repository from being built twice: GitHub and Gitea ignore the case of a name.
+func (a API) refuseOtherSpelling(ctx context.Context, f *forge.Forge, name string) error {
+	if f.API == nil {
+		return nil
+	}
+	all, err := a.repositories(ctx, "")
+	for _, r := range all {
+		if r.Forge == f.Name && r.Name != name && strings.EqualFold(r.Name, name) {
+			return model.ErrExists.Because("the fleet builds %s already, as %s", name, r.Name).Hinted("write its name as %s", r.Name)
+		}
+	}
+	return err
 }
 
 func (a API) listRefs(ctx context.Context, f *forge.Forge, name string) (git.Refs, error) {
