@@ -141,6 +141,8 @@ func TestTeamWorksWithGitea(t *testing.T) {
 	require.Contains(t, out, "FY-SRC-003")
 	require.Contains(t, m.run("repo", "add", "work", shop, "--submodule", "acme/lib", "--release", "v*=shop/stable"), "tag:v*=shop/stable")
 	m.run("repo", "add", "work", shop)
+	_, out = m.try("repo", "add", "work", "Acme/Shop")
+	require.Contains(t, out, "FY-SRC-004", "Gitea takes it for the same repository")
 	var hooks []struct{ ID int }
 	m.gitea.Call(owner, http.MethodGet, "/repos/acme/shop/hooks", nil, &hooks)
 	require.Len(t, hooks, 1)
@@ -216,6 +218,15 @@ func TestTeamWorksWithGitea(t *testing.T) {
 	m.sees(b, append(tree, file("fixed", "644", "1"), file("idea", "644", "1"), "ref refs/pull/2/head", fmt.Sprintf("version pull-2.%d-%.7s", b.Number, forked), "ci true pull_request 2")...)
 	require.Contains(t, m.run("run", "show", b.Run), "agent-2")
 	m.shows(forked, "forgeyard/pull_request", "success")
+
+	t.Log("a pull request that was filtered out gets a protected target")
+	stacked := repo.Commit("refs/heads/stacked", fixed, pushes.Files{buildFile: inventory + "on: {pull_request: {branches: [main]}}", "broken": ""})
+	repo.Git("push", "origin", "stacked")
+	m.gitea.Call(owner, http.MethodPost, "/repos/acme/shop/pulls", giteatest.Object{"title": "Stacked", "head": "stacked", "base": "old"}, nil)
+	m.reaches("pull/5", stacked, model.Filtered)
+	m.shows(stacked, "forgeyard/pull_request", "success")
+	m.gitea.Call(owner, http.MethodPatch, "/repos/acme/shop/pulls/5", giteatest.Object{"base": "main"}, nil)
+	m.shows(stacked, "forgeyard/pull_request", "failure")
 
 	require.Contains(t, m.run("build", "start", shop, "old", "--wait"), "manual")
 	m.run("repo", "remove", shop, "--yes")

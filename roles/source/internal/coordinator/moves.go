@@ -26,12 +26,21 @@ type head struct {
 	Pull   *model.PullRequest `json:"pull"`
 }
 
+// target is the branch that a pull request is for; "" for another ref.
+func (h head) target() string {
+	if h.Pull == nil {
+		return ""
+	}
+	return h.Pull.Target
+}
+
 type heads map[model.Ref]head
 
-// moved returns the heads that differ from the stored ones, branches first.
+// moved returns the heads that differ from the stored ones, branches first. A pull request with a new target has
+// moved too: the target selects its jobs, so a success for the old one must not pass the new one's branch protection.
 func (h heads) moved(stored heads) (moved []head) {
 	for _, ref := range slices.Sorted(maps.Keys(h)) {
-		if stored[ref].Commit != h[ref].Commit {
+		if stored[ref].Commit != h[ref].Commit || stored[ref].target() != h[ref].target() {
 			moved = append(moved, h[ref])
 		}
 	}
@@ -164,7 +173,8 @@ func (s *comparison) advance(ctx context.Context, now heads, ofKind func(model.R
 const moveSQL = `
 WITH moved AS (
   INSERT INTO forge.refs AS f (repository_id, ref, commit, pull) VALUES ($1, $2, $3, $4)
-  ON CONFLICT (repository_id, ref) DO UPDATE SET commit = excluded.commit, pull = excluded.pull, seq = excluded.seq WHERE f.commit <> excluded.commit
+  ON CONFLICT (repository_id, ref) DO UPDATE SET commit = excluded.commit, pull = excluded.pull, seq = excluded.seq
+   WHERE f.commit <> excluded.commit OR f.pull->>'target' <> excluded.pull->>'target'
   RETURNING seq, passed)
 INSERT INTO forge.builds (id, repository_id, cause, event, ref, commit, pull, seq, since, state)
 SELECT $5, $1, 'move', $6, $2, $3, $4, seq, passed, $7 FROM moved`
