@@ -174,7 +174,7 @@ func (a *app) repoSetCommand() *cobra.Command {
 	c := &cobra.Command{
 		Use: "set NAME", Short: "Change what a repository's builds may do", Args: args(1, 1, "NAME"),
 		Long:    "Change what a repository's builds may do. A flag replaces its whole list, \"\" empties it, and one that is left out keeps its value.\n\n" + rightsHelp,
-		Example: "  forgeyard repo set acme/shop --release main=shop/staging --release 'v*=shop/stable'\n  forgeyard repo set acme/shop --secrets main\n  forgeyard repo set acme/shop --fork-pool forks",
+		Example: "  forgeyard repo set acme/shop --release 'v*=shop/stable' --secrets main\n  forgeyard repo set acme/shop --fork-pool forks",
 		RunE: func(c *cobra.Command, given []string) error {
 			name, badName := repositoryName(given[0])
 			request, badRights := rights.request(c)
