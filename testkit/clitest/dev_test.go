@@ -143,6 +143,15 @@ func TestDev(t *testing.T) {
 		t.Logf("%-45s %s", line, time.Since(began).Round(10*time.Millisecond))
 	}
 
+	for _, step := range [][2]string{
+		{"pause", `paused +\d+ +ok`}, {"resume", `running +\d+ +ok`}, {"partition", `running +\d+ +cut`},
+		{"kill", `dead +- +cut`}, {"heal", `dead +- +ok`}, {"resume", `running +\d+ +ok`},
+	} {
+		d.try("forgeyard dev " + step[0] + " host-2")
+		status := command(t, exe, environment("TMPDIR="+temp), "dev", "status")
+		require.Regexp(t, `\nhost-2 +`+step[1]+` +127.0.0.12\n`, status.stdout, step[0])
+	}
+
 	began := time.Now()
 	require.NoError(t, d.Signal(syscall.SIGINT))
 	require.Zero(t, d.ExitCode(), d.output())

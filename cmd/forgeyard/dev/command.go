@@ -10,6 +10,7 @@ import (
 	"os"
 	"os/signal"
 	"path/filepath"
+	"slices"
 	"strconv"
 	"strings"
 	"syscall"
@@ -44,7 +45,7 @@ func Command() *cobra.Command {
 	var opts runOptions
 	cmd := &cobra.Command{
 		Use:   "dev",
-		Short: "Run three daemons, two agents and a PostgreSQL on this machine",
+		Short: "Run three daemons, two agents, three hosts and a PostgreSQL here",
 		Long:  "Runs a real fleet of processes on this machine until Ctrl-C. Everything is temporary unless --keep names a directory.",
 		Args:  cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
@@ -62,14 +63,14 @@ func Command() *cobra.Command {
 		use, short, done string
 		meant            []string
 	}{
-		{"kill", "Kill a daemon (SIGKILL)", "killed", []string{"stop"}},
-		{"pause", "Stop a daemon's process (SIGSTOP), as a long pause would", "paused", nil},
-		{"resume", "Wake a paused daemon, or start a killed one again", "resumed", []string{"start", "restart", "continue"}},
-		{"partition", "Cut a daemon off from all other daemons and the agents", "cut off", []string{"cut", "isolate"}},
-		{"heal", "Restore a daemon's links", "healed", nil},
+		{"kill", "Kill a daemon, or a host with its services (SIGKILL)", "killed", []string{"stop"}},
+		{"pause", "Stop a daemon or a host (SIGSTOP), as a long pause would", "paused", nil},
+		{"resume", "Wake a paused daemon or host, or start a killed one again", "resumed", []string{"start", "restart", "continue"}},
+		{"partition", "Cut a daemon or a host off from the rest of the fleet", "cut off", []string{"cut", "isolate"}},
+		{"heal", "Restore the links of a daemon or a host", "healed", nil},
 	} {
 		cmd.AddCommand(&cobra.Command{
-			Use: verb.use + " NODE", Short: verb.short, Args: cobra.ExactArgs(1), SuggestFor: verb.meant,
+			Use: verb.use + " NODE|HOST", Short: verb.short, Args: cobra.ExactArgs(1), SuggestFor: verb.meant,
 			RunE: func(cmd *cobra.Command, args []string) error {
 				c, err := connect()
 				if err != nil {
@@ -78,7 +79,11 @@ func Command() *cobra.Command {
 				if err := c.act(verb.use, args[0]); err != nil {
 					return err
 				}
-				fmt.Fprintf(cmd.OutOrStdout(), "%s %s. See it: forgeyard cluster status\n", args[0], verb.done)
+				view := "cluster status"
+				if strings.HasPrefix(args[0], hostPrefix) {
+					view = "host list"
+				}
+				fmt.Fprintf(cmd.OutOrStdout(), "%s %s. See it: forgeyard %s\n", args[0], verb.done, view)
 				return nil
 			},
 		})
@@ -121,7 +126,7 @@ func outputFormat(cmd *cobra.Command) string {
 }
 
 // printStatus prints the table for people, JSON also where YAML is asked for
-// (it is YAML), or the daemons' names.
+// (it is YAML), or the names.
 func printStatus(w io.Writer, s Status, format string) error {
 	switch format {
 	case "json", "yaml":
@@ -132,11 +137,14 @@ func printStatus(w io.Writer, s Status, format string) error {
 		for _, n := range s.Nodes {
 			fmt.Fprintf(w, "node/%s\n", n.Name)
 		}
+		for _, h := range s.Hosts {
+			fmt.Fprintf(w, "host/%s\n", h.Name)
+		}
 		return nil
 	}
 	t := tabwriter.NewWriter(w, 0, 4, 2, ' ', 0)
 	fmt.Fprintln(t, "NAME\tSTATE\tPID\tLINKS\tENDPOINT")
-	for _, n := range s.Nodes {
+	for _, n := range slices.Concat(s.Nodes, s.Hosts) {
 		links := "ok"
 		if n.Cut {
 			links = "cut"
@@ -203,12 +211,12 @@ func run(ctx context.Context, out io.Writer, o runOptions) (err error) {
 	if err != nil {
 		return err
 	}
-	fmt.Fprintf(out, "forgeyard dev: 3 daemons, %d agents and a PostgreSQL on this machine\n%s\n", o.agents, keepText(temporary, dir))
+	fmt.Fprintf(out, "forgeyard dev: 3 daemons, %d agents, 3 hosts and a PostgreSQL on this machine\n%s\n", o.agents, keepText(temporary, dir))
 	if left != "" {
 		fmt.Fprintf(out, "  - removed %s, which a killed fleet had left\n", left)
 	}
 	f, err := fleet.Start(ctx, fleet.Options{
-		Dir: dir, Binary: exe, Agents: int(o.agents), Ports: ports(o.port), Progress: progressPrinter(out), Downloads: true, Modules: true, Rolling: true, Git: true,
+		Dir: dir, Binary: exe, Agents: int(o.agents), Hosts: 3, Ports: ports(o.port), Progress: progressPrinter(out), Downloads: true, Modules: true, Rolling: true, Git: true,
 	})
 	switch {
 	case err != nil && ctx.Err() != nil && temporary: // Ctrl-C while it started
@@ -236,7 +244,7 @@ func run(ctx context.Context, out io.Writer, o runOptions) (err error) {
 		printBanner(ctx, out, f)
 	}
 	<-ctx.Done()
-	fmt.Fprintln(out, "\nstopping agents, daemons and PostgreSQL")
+	fmt.Fprintln(out, "\nstopping agents, hosts, daemons and PostgreSQL")
 	return nil
 }
 

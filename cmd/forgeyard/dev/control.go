@@ -38,6 +38,8 @@ type Status struct {
 	Dir        string       `json:"dir"`
 	Nodes      []NodeStatus `json:"nodes"`
 	Endpoints  []string     `json:"endpoints"`
+	// Hosts have the state and pid of their keeper, and the address of their public ports as the endpoint.
+	Hosts []NodeStatus `json:"hosts,omitempty"`
 }
 
 // control serves the sub-commands while the fleet runs.
@@ -77,8 +79,11 @@ func (c *control) close() error {
 	return err
 }
 
-// act does one thing to one daemon.
+// act does one thing to one daemon or host.
 func act(ctx context.Context, f *fleet.Fleet, what, name string) error {
+	if strings.HasPrefix(name, hostPrefix) {
+		return actOnHost(ctx, f, what, name)
+	}
 	n, err := f.Node(name)
 	if err != nil {
 		return err
@@ -98,6 +103,33 @@ func act(ctx context.Context, f *fleet.Fleet, what, name string) error {
 	return fmt.Errorf("unknown act %q", what)
 }
 
+const hostPrefix = "host-"
+
+func actOnHost(ctx context.Context, f *fleet.Fleet, what, name string) error {
+	var known []string
+	for _, h := range f.Hosts() {
+		if known = append(known, h.Name); h.Name != name {
+			continue
+		}
+		switch what {
+		case "kill":
+			return h.Kill()
+		case "pause":
+			return h.Pause(ctx)
+		case "resume":
+			return h.Resume()
+		case "partition":
+			h.Partition()
+		case "heal":
+			h.Heal()
+		default:
+			return fmt.Errorf("unknown act %q", what)
+		}
+		return nil
+	}
+	return fmt.Errorf("no host %q in this fleet; there are %s", name, strings.Join(known, ", "))
+}
+
 func statusOf(f *fleet.Fleet) Status {
 	s := Status{APIVersion: "forgeyard.dev/v1", Kind: "DevStatus", Dir: f.Dir()}
 	for _, n := range f.Nodes() {
@@ -105,6 +137,11 @@ func statusOf(f *fleet.Fleet) Status {
 			Name: n.Name, State: n.State(), PID: n.PID(), Cut: f.IsCut(n.Name), Endpoint: n.Endpoint(), Log: n.LogFile(),
 		})
 		s.Endpoints = append(s.Endpoints, n.Endpoint())
+	}
+	for _, h := range f.Hosts() {
+		s.Hosts = append(s.Hosts, NodeStatus{
+			Name: h.Name, State: h.Keeper.State(), PID: h.Keeper.PID(), Cut: h.IsCut(), Endpoint: h.Address.String(), Log: h.Keeper.LogFile(),
+		})
 	}
 	return s
 }
