@@ -87,6 +87,7 @@ func (a *app) initCommand() *cobra.Command {
 	flags := c.Flags()
 	flags.StringSliceVar(&f.Hosts, "host", nil, "`address` or name of a daemon's machine, without a port; repeat it or use commas")
 	flags.StringSliceVar(&f.Agents, "agent", nil, "`address` or name of an agent's machine")
+	flags.StringSliceVar(&f.DeployHosts, "deploy-host", nil, "`address` or name of a machine that runs your services")
 	databaseFlags(flags, &f.Database)
 	flags.StringVar(&f.CAS, "cas", "", "`URL` of the artifact store that all daemons share: s3://bucket/dir or file:///directory")
 	flags.StringVar(&f.Dir, "out", "fleet", "`directory` to write")
@@ -102,7 +103,7 @@ func (a *app) checkInit(f *setup.Fleet) (err error) {
 	if err := a.checkDatabaseFlags(&f.Database); err != nil {
 		return err
 	}
-	for _, hosts := range [][]string{f.Hosts, f.Agents} {
+	for _, hosts := range [][]string{f.Hosts, f.Agents, f.DeployHosts} {
 		for i := range hosts {
 			hosts[i] = strings.Trim(hosts[i], " []")
 			if err := pki.CheckHost(hosts[i]); err != nil || strings.HasPrefix(hosts[i], "*") || net.ParseIP(hosts[i]).IsUnspecified() {
@@ -147,4 +148,7 @@ func drawInit(p *painter, r setup.Result, dir string) {
 	p.line("  %s/install.sh", dir)
 	p.line("  . %s/env", dir)
 	p.line("  forgeyard run exec -- uname -a")
+	if len(r.DeployHosts) > 0 {
+		p.line("  forgeyard host list")
+	}
 }

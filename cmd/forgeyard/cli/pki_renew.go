@@ -145,7 +145,7 @@ func (a *app) pkiRevokeCommand() *cobra.Command {
 	var dir, serial string
 	var yes bool
 	c := &cobra.Command{
-		Use: "revoke CERT | node|agent|admin ID", Short: "Make the fleet refuse a certificate", Args: args(0, 2, "CERT | node|agent|admin ID"),
+		Use: "revoke CERT | node|agent|host|admin ID", Short: "Make the fleet refuse a certificate", Args: args(0, 2, "CERT | node|agent|host|admin ID"),
 		Long: "Make every daemon refuse a certificate and close its connections. Name the certificate's file, its serial, or its\n" +
 			"holder: that revokes every certificate of the holder of which --dir has a copy. This cannot be undone, and\n" +
 			"needs the administration socket or an admin certificate.",
@@ -238,7 +238,7 @@ func toRevoke(dir, serial string, given []string) (req admin.RevokeRequest, err 
 			return req, err
 		}
 		if _, err := pki.SubjectOf(cert); err != nil {
-			return req, usagef("an authority is replaced with forgeyard pki rotate", "%s is not the certificate of a node, an agent or an admin", given[0])
+			return req, usagef("an authority is replaced with forgeyard pki rotate", "%s is not the certificate of a node, an agent, a host or an admin", given[0])
 		}
 		certs = append(certs, cert)
 	}

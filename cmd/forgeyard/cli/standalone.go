@@ -18,13 +18,15 @@ import (
 )
 
 // standaloneCommand is nil for a program that lacks the daemon or the agent.
-func (a *app) standaloneCommand(daemon, agent *cobra.Command) *cobra.Command {
+func (a *app) standaloneCommand(deps Deps) *cobra.Command {
+	daemon, agent := deps.Daemon, deps.Agent
 	if daemon == nil || agent == nil {
 		return nil
 	}
 	var db setup.Database
 	var dir string
 	var slots int
+	var asHost bool
 	c := &cobra.Command{
 		Use: "standalone", Short: "Set up and run a daemon and an agent on this machine", Args: noArguments,
 		Long: "Prepares the database and --dir the first time, then runs a daemon and an agent until SIGINT or SIGTERM. " +
@@ -54,30 +56,59 @@ func (a *app) standaloneCommand(daemon, agent *cobra.Command) *cobra.Command {
 			if err != nil {
 				return err
 			}
+			others := []*cobra.Command{agent}
+			if asHost {
+				if err := prepareHost(deps, dir, cfg.Agents.Advertise); err != nil {
+					return err
+				}
+				others = append(others, deps.HostKeep, deps.HostRun)
+			}
 			_, _ = fmt.Fprintf(a.io.Err, "settings: %s\nin another terminal: forgeyard run exec -- uname -a\n", clean(files.Config)) // a hint only
-			return runTogether(c.Context(), daemon, agent)
+			return runTogether(c.Context(), daemon, others)
 		},
 	}
 	databaseFlags(c.Flags(), &db)
 	c.Flags().StringVar(&dir, "dir", "~/.local/share/forgeyard", "`directory` for keys, settings and data")
 	c.Flags().IntVar(&slots, "slots", min(runtime.NumCPU(), 4), "jobs that run at a time")
+	if deps.HostKeep != nil && deps.HostRun != nil {
+		c.Flags().BoolVar(&asHost, "host", false, "also run services here, as the host named local; jobs can then read their secrets")
+	}
 	return c
 }
 
-// runTogether ends both when either ends. The daemon outlives the agent, so that jobs can report their results.
-func runTogether(ctx context.Context, daemon, agent *cobra.Command) error {
-	agentCtx, stopAgent := context.WithCancel(ctx)
-	defer stopAgent()
+func prepareHost(deps Deps, dir, endpoint string) error {
+	dir, err := setup.WriteStandaloneHost(dir)
+	if err != nil {
+		return err
+	}
+	in := func(name string) string { return filepath.Join(dir, name) }
+	return errors.Join(deps.HostKeep.ParseFlags([]string{"--dir", dir, "--name", "local"}), deps.HostRun.ParseFlags([]string{
+		"--dir", dir, "--endpoints", endpoint, "--cert", in("host.crt"), "--key", in("host.key"), "--ca", in("ca.crt"),
+	}))
+}
+
+// runTogether ends all when one ends. The daemon outlives the others, so that jobs can report their results.
+func runTogether(ctx context.Context, daemon *cobra.Command, others []*cobra.Command) error {
+	othersCtx, stopOthers := context.WithCancel(ctx)
+	defer stopOthers()
 	daemonCtx, stopDaemon := context.WithCancel(context.WithoutCancel(ctx))
 	defer stopDaemon()
-	agent.SetContext(agentCtx)
-	daemon.SetContext(daemonCtx)
-	ended := make(chan error, 1)
-	go func() {
-		defer stopAgent()
-		ended <- daemon.RunE(daemon, nil)
-	}()
-	err := agent.RunE(agent, nil)
+	start := func(ctx context.Context, c *cobra.Command, ended chan<- error) {
+		c.SetContext(ctx)
+		go func() {
+			defer stopOthers()
+			ended <- c.RunE(c, nil)
+		}()
+	}
+	daemonEnded, otherEnded := make(chan error, 1), make(chan error, len(others))
+	start(daemonCtx, daemon, daemonEnded)
+	for _, c := range others {
+		start(othersCtx, c, otherEnded)
+	}
+	var err error
+	for range others {
+		err = errors.Join(err, <-otherEnded)
+	}
 	stopDaemon()
-	return errors.Join(<-ended, err)
+	return errors.Join(<-daemonEnded, err)
 }

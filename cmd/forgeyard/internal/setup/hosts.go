@@ -38,12 +38,13 @@ type page struct {
 	Host, Label   string
 	Listen        string // the host's address; all addresses when the host is a name
 	Daemon, Agent bool
+	DeployHost    bool
 }
 
 func (f Fleet) page(host string) page {
 	p := page{
 		Fleet: f, Machines: f.machines(), Voters: f.voters(), Host: host, Label: label(host), Listen: "0.0.0.0",
-		Daemon: slices.Contains(f.Hosts, host), Agent: slices.Contains(f.Agents, host),
+		Daemon: slices.Contains(f.Hosts, host), Agent: slices.Contains(f.Agents, host), DeployHost: slices.Contains(f.DeployHosts, host),
 	}
 	if net.ParseIP(host) != nil {
 		p.Listen = host
@@ -70,7 +71,7 @@ func isLocal(host string) bool {
 
 func (f Fleet) hostDir(host string) string { return filepath.Join(f.Dir, "hosts", host) }
 
-// writeHost returns the id of the host's daemon; zero when it only runs an agent.
+// writeHost returns the id of the host's daemon; zero when it runs none.
 func (f Fleet) writeHost(ca *pki.Authority, db *database, host string) (node fsm.NodeID, err error) {
 	dir, p := f.hostDir(host), f.page(host)
 	if err := errors.Join(replace(filepath.Join(dir, "install.sh"), render("install.sh", p), 0o700), f.placeBinary(dir)); err != nil {
@@ -82,6 +83,16 @@ func (f Fleet) writeHost(ca *pki.Authority, db *database, host string) (node fsm
 		}
 		if err := create(filepath.Join(dir, "forgeyard-agent.service"), render("forgeyard-agent.service", p)); err != nil {
 			return node, err
+		}
+	}
+	if p.DeployHost {
+		if _, err := certificate(ca, f.Dir, filepath.Join(dir, "host"), pki.Subject{Cluster: ca.Cluster(), Kind: pki.KindHost, ID: p.Label}); err != nil {
+			return node, err
+		}
+		for _, unit := range []string{"forgeyard-keeper.service", "forgeyard-host.service"} {
+			if err := create(filepath.Join(dir, unit), render(unit, p)); err != nil {
+				return node, err
+			}
 		}
 	}
 	if !p.Daemon {

@@ -36,23 +36,25 @@ var (
 
 // Fleet is what forgeyard init is asked for.
 type Fleet struct {
-	Dir      string
-	Name     string
-	Hosts    []string // of daemons; the first creates the cluster
-	Agents   []string
-	Database Database
-	CAS      string
-	Binary   string // the Linux binary for the hosts
-	Adopt    bool   // take over the database of a standalone daemon
+	Dir         string
+	Name        string
+	Hosts       []string // of daemons; the first creates the cluster
+	Agents      []string
+	DeployHosts []string // machines that run services
+	Database    Database
+	CAS         string
+	Binary      string // the Linux binary for the hosts
+	Adopt       bool   // take over the database of a standalone daemon
 }
 
 // Result says what was written.
 type Result struct {
-	Cluster fsm.ClusterID `json:"cluster_id"`
-	Dir     string        `json:"dir"`
-	Hosts   []string      `json:"hosts"`
-	Agents  []string      `json:"agents"`
-	Voters  int           `json:"voters"`
+	Cluster     fsm.ClusterID `json:"cluster_id"`
+	Dir         string        `json:"dir"`
+	Hosts       []string      `json:"hosts"`
+	Agents      []string      `json:"agents"`
+	DeployHosts []string      `json:"deploy_hosts,omitempty"`
+	Voters      int           `json:"voters"`
 	// Waiting are the hosts that have not become members yet. They have a day to do so.
 	Waiting  []string `json:"waiting"`
 	Warnings []string `json:"warnings"`
@@ -85,7 +87,7 @@ func (f Fleet) Write(ctx context.Context) (Result, error) {
 	if err := f.writeOperator(ca); err != nil {
 		return Result{}, err
 	}
-	r := Result{Cluster: ca.Cluster(), Dir: f.Dir, Hosts: f.Hosts, Agents: append([]string{}, f.Agents...), Voters: f.voters(), Waiting: []string{}, Warnings: f.warnings(db)}
+	r := Result{Cluster: ca.Cluster(), Dir: f.Dir, Hosts: f.Hosts, Agents: append([]string{}, f.Agents...), DeployHosts: f.DeployHosts, Voters: f.voters(), Waiting: []string{}, Warnings: f.warnings(db)}
 	for _, host := range f.machines() {
 		node, err := f.writeHost(ca, db, host)
 		if err != nil {
@@ -105,9 +107,14 @@ func (f Fleet) Write(ctx context.Context) (Result, error) {
 	return r, nil
 }
 
-// machines are the daemons' and agents' hosts, each once.
-func (f Fleet) machines() []string {
-	return append(slices.Clone(f.Hosts), slices.DeleteFunc(slices.Clone(f.Agents), func(h string) bool { return slices.Contains(f.Hosts, h) })...)
+// machines are those of daemons, agents and services, each once.
+func (f Fleet) machines() (all []string) {
+	for _, host := range slices.Concat(f.Hosts, f.Agents, f.DeployHosts) {
+		if !slices.Contains(all, host) {
+			all = append(all, host)
+		}
+	}
+	return all
 }
 
 func (f Fleet) warnings(db *database) []string {

@@ -46,4 +46,18 @@ func WriteStandalone(ctx context.Context, dir string, d Database) (Standalone, e
 	return s, create(s.Config, render("standalone.ron", page{Fleet: Fleet{Dir: dir, CAS: fileURL(filepath.Join(dir, "cas"))}}))
 }
 
+// WriteStandaloneHost makes a prepared machine a host for services too. It returns the folder with host.crt, host.key
+// and ca.crt.
+func WriteStandaloneHost(dir string) (string, error) {
+	out := filepath.Join(dir, "host")
+	if exists(filepath.Join(out, "host.crt")) && exists(filepath.Join(out, pki.CAFile)) {
+		return out, nil // the authority's key may have been moved to a safe place
+	}
+	ca, err := pki.LoadAuthority(pkiDir(dir))
+	if err == nil {
+		_, err = certificate(ca, dir, out, pki.Subject{Cluster: ca.Cluster(), Kind: pki.KindHost, ID: "local"})
+	}
+	return out, err
+}
+
 func fileURL(path string) string { return (&url.URL{Scheme: "file", Path: path}).String() }

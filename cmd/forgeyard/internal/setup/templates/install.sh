@@ -50,6 +50,13 @@ directory forgeyard-agent /etc/forgeyard-agent /var/lib/forgeyard-agent
 put forgeyard-agent 600 /etc/forgeyard-agent agent/agent.crt agent/agent.key agent/ca.crt
 put root 644 /etc/systemd/system forgeyard-agent.service
 {{- end}}
+{{- if .DeployHost}}
+
+account forgeyard-host
+directory forgeyard-host /etc/forgeyard-host
+put forgeyard-host 600 /etc/forgeyard-host host/host.crt host/host.key host/ca.crt
+put root 644 /etc/systemd/system forgeyard-keeper.service forgeyard-host.service
+{{- end}}
 
 systemctl daemon-reload
-systemctl enable --now{{if .Daemon}} forgeyard.service{{end}}{{if .Agent}} forgeyard-agent.service{{end}}
+systemctl enable --now{{if .Daemon}} forgeyard.service{{end}}{{if .Agent}} forgeyard-agent.service{{end}}{{if .DeployHost}} forgeyard-keeper.service forgeyard-host.service{{end}}
