@@ -66,6 +66,7 @@ lint: ## gofmt, vet, staticcheck, and the exported API against the released comm
 	.ci/apidiff
 
 bench: build postgres programs ## the benchmarks, ending in one table of figures and goals (never asserted)
+	@.ci/ensure-conda caddy caddy
 	FORGEYARD_BIN=$(CURDIR)/$(BIN) go run ./testkit/withpg -- .ci/bench
 
 fuzz: ## every fuzz target for FUZZ_TIME each

@@ -75,5 +75,8 @@ var rows = []row{
 	{"last job to the status at Gitea, p50", metric{"PushToJob/small", "status-p50-ms"}, " ms", goal{most: 100}},
 	{"  with this module's repository", metric{"PushToJob/module", "status-p50-ms"}, " ms", goal{}},
 	{"daemon with 500 idle repositories", metric{"IdleRepositories", "cpu-%"}, " %", goal{most: 5}},
+	{"requests through a host's proxy", metric{"ProxyBesideCaddy", "req/s"}, " req/s", goal{}},
+	{"  Caddy", metric{"ProxyBesideCaddy", "caddy-req/s"}, " req/s", goal{}},
+	{"  ratio", metric{"ProxyBesideCaddy", "x-caddy"}, "x", goal{least: 1}},
 	{"daemon with 1,000 agents", metric{"ManyAgents", "MiB"}, " MiB", goal{most: 250}},
 }

@@ -56,6 +56,7 @@ func service(faults []string) error {
 		fmt.Fprint(w, version, string(body))
 	})
 	http.HandleFunc("/pid", func(w http.ResponseWriter, _ *http.Request) { fmt.Fprint(w, os.Getpid()) })
+	http.HandleFunc("/port", func(w http.ResponseWriter, _ *http.Request) { fmt.Fprint(w, os.Getenv("PORT")) })
 	http.HandleFunc("/headers", func(w http.ResponseWriter, r *http.Request) {
 		fmt.Fprintln(w, r.Host, r.URL.RawQuery, r.Header.Get("X-Forwarded-For"), r.Header.Get("X-Forwarded-Proto"), r.Header.Get("X-Forwarded-Host"))
 	})
