@@ -19,6 +19,7 @@ import (
 	"github.com/forgeyard/forgeyard/cluster/config"
 	"github.com/forgeyard/forgeyard/cluster/membership"
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/cli/codes"
+	"github.com/forgeyard/forgeyard/cmd/forgeyard/host"
 	"github.com/forgeyard/forgeyard/fsm"
 	"github.com/forgeyard/forgeyard/transport/pki"
 )
@@ -179,7 +180,7 @@ func stubs() Deps {
 	stub := func(use string) *cobra.Command {
 		return &cobra.Command{Use: use, Short: use, RunE: func(*cobra.Command, []string) error { return nil }}
 	}
-	return Deps{Daemon: stub("daemon"), Agent: stub("agent"), Dev: stub("dev"), Demo: stub("demo")}
+	return Deps{Daemon: stub("daemon"), Agent: stub("agent"), Dev: stub("dev"), Demo: stub("demo"), HostKeep: host.KeepCommand(), HostRun: host.RunCommand("")}
 }
 
 // Whatever a help text, a hint, a message or the catalogue tells people to type must exist.
