@@ -77,7 +77,11 @@ var decoders = map[string]string{
 	"roles/source/internal/api copyUnescaped": "none: two hex digits", "cmd/forgeyard/server Write": "none: this daemon's own answer",
 
 	"roles/service/internal/local Receive": "none: a private socket, read by encoding/json alone", "roles/service/internal/keeper load": ownDocument,
-	"roles/service/internal/link handleDaemon": ownDocument, "roles/service/internal/link download": ownDocument,
+	"roles/service/internal/api set": "cmd/forgeyard/daemon FuzzBodies", "roles/service/internal/api label": "cmd/forgeyard/daemon FuzzBodies",
+	"roles/service/internal/api request": "cmd/forgeyard/daemon FuzzBodies", "roles/service/internal/gateway serveLogs": ownDocument,
+	"roles/service/internal/gateway read":         "none: frames of a host with a certificate, read by encoding/json alone",
+	"cmd/forgeyard/internal/runfile readDocument": "cmd/forgeyard/internal/runfile FuzzServiceFiles",
+	"roles/service/internal/link handleDaemon":    ownDocument, "roles/service/internal/link download": ownDocument,
 	"roles/service/internal/machine readReports": "none: a pipe from a process of the same binary",
 
 	"cmd/forgeyard/examples/modules/push respond": "none: runs inside the module's sandbox",
@@ -95,8 +99,8 @@ var decoders = map[string]string{
 	"cmd/forgeyard/internal/recovery/bootwitness handle": "none: a member's request of numbers, read by the CBOR library alone",
 
 	"cmd/forgeyard/server ownName": "cmd/forgeyard/server FuzzHost", "cmd/forgeyard/server admissible": "cmd/forgeyard/server FuzzCrossSite",
-	"cmd/forgeyard/daemon askFacts":    "none: the leader's own view, read by encoding/json alone",
-	"roles/client refused": "roles/client FuzzRefusal", "roles/client read": "roles/client FuzzEventStream",
+	"cmd/forgeyard/daemon askFacts": "none: the leader's own view, read by encoding/json alone",
+	"roles/client refused":          "roles/client FuzzRefusal", "roles/client read": "roles/client FuzzEventStream",
 	"roles/client call": "none: the daemon's answer, read by encoding/json alone", "cmd/forgeyard/cli/internal/render Clean": "cmd/forgeyard/cli FuzzClean",
 	"cmd/forgeyard/cli event": "none: the daemon's answer, read by encoding/json alone", "cmd/forgeyard/cli facts": "none: the daemon's answer, read by encoding/json alone",
 	"cmd/forgeyard/cli timeless": "none: what this command wrote itself", "cmd/forgeyard/cli/internal/render YAML": "none: what this command wrote itself",

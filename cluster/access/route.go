@@ -51,11 +51,18 @@ const (
 	RepoManage   Permission = "repo.manage"
 )
 
+// The permissions of a team's services.
+const (
+	EnvRead   Permission = "env.read"   // also rollouts, hosts and the services' output
+	EnvDeploy Permission = "env.deploy" // also abort, roll back, restart and stop
+	EnvManage Permission = "env.manage" // set and delete environments, label and remove hosts
+)
+
 // Permissions lists Forgeyard's own permissions.
 func Permissions() []Permission {
 	return []Permission{RunSubmit, RunRead, RunCancel, ClusterRead, ClusterManage, ClusterMaintenance, ClusterRecover,
 		ReleaseRead, ReleaseCreate, ReleasePromote, ReleaseApprove, ReleaseManage, DeployRead, DeployApply, HookCall,
-		BuildRead, BuildStart, BuildCancel, BuildApprove, RepoManage}
+		BuildRead, BuildStart, BuildCancel, BuildApprove, RepoManage, EnvRead, EnvDeploy, EnvManage}
 }
 
 // Known reports whether p is one of Forgeyard's own.

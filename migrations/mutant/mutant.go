@@ -32,6 +32,8 @@ const (
 	GenerationReused Name = "generation-reused" // a recovery overlooks the generation that the artifact store names
 
 	BuildSubmittedTwice Name = "build-submitted-twice" // a successor submits a build's run anew instead of finding it by its key
+
+	LiveBeforeEveryCommit Name = "live-before-every-commit" // a rollout goes live although a host may still revert
 )
 
 // Names lists all faults.
@@ -41,7 +43,7 @@ func Names() []Name {
 		PlainReadFence, KeyShareFence, FenceInsideStatement, NoBarrier, GuardOutlivesLease,
 		LoopNotJoined, AgentIgnoresEpochs, AckBeforeCommit, HeaderUnchecked, CursorBySeq,
 		PointerNotFenced, ContractUngated,
-		BuildSubmittedTwice,
+		BuildSubmittedTwice, LiveBeforeEveryCommit,
 		GenerationReused,
 	}
 }

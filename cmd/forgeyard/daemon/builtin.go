@@ -26,6 +26,7 @@ import (
 	"github.com/forgeyard/forgeyard/roles/release/model"
 	"github.com/forgeyard/forgeyard/roles/runner"
 	"github.com/forgeyard/forgeyard/roles/scheduler"
+	"github.com/forgeyard/forgeyard/roles/service"
 	"github.com/forgeyard/forgeyard/roles/source"
 )
 
@@ -85,6 +86,12 @@ func (d *Daemon) addRoles(ctx context.Context, host Host) error {
 	}
 	d.add(m)
 
+	m, rollouts, err := service.Module(host, service.ModuleConfig{Options: d.out.Service, Runnable: runnable(fsm.DeploymentCoordinator), ReadService: runfile.ReadService})
+	if err != nil {
+		return err
+	}
+	d.add(m)
+
 	m, d.deploys, err = deploy.Module(ctx, host, deploy.Config{
 		Options: d.out.Deploy, Settings: d.cfg.Deploy, Coordinates: runnable(fsm.DeploymentCoordinator), Build: d.out.Version.Version,
 		Submit: runs.Submit, Operator: d.Operator, Serving: d.servingButForDrain,
@@ -92,6 +99,7 @@ func (d *Daemon) addRoles(ctx context.Context, host Host) error {
 	if err != nil {
 		return err
 	}
+	m.Role.Loops = append(m.Role.Loops, rollouts)
 	d.add(m)
 
 	m, err = source.Module(host, source.Config{

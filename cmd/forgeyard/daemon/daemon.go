@@ -37,6 +37,7 @@ import (
 	"github.com/forgeyard/forgeyard/roles/migration"
 	"github.com/forgeyard/forgeyard/roles/release"
 	"github.com/forgeyard/forgeyard/roles/scheduler"
+	"github.com/forgeyard/forgeyard/roles/service"
 	"github.com/forgeyard/forgeyard/roles/source"
 	"github.com/forgeyard/forgeyard/roles/store"
 	"github.com/forgeyard/forgeyard/transport"
@@ -78,6 +79,7 @@ type Outside struct {
 	Scheduler scheduler.Config                      // durations; Store, Dispatched and Logger are filled in
 	Deploy    deploy.Options                        // an embedder's Loader, and a harness's faults; empty in production
 	Source    source.Options                        // a harness's forges and faults; empty in production
+	Service   service.Options                       // a harness's faults; empty in production
 	Actors    actors.Config                         // budget, back-off and AllowCrash; the rest is filled in
 	Polling   bool                                  // hear other daemons by polling alone: a session that listens would stop virtual time
 }

@@ -44,7 +44,7 @@ func Read(path string, r io.Reader) (File, error) {
 		}
 		return decode(path, v)
 	}
-	v, err := parseYAML(path, text)
+	v, err := parseYAML(path, text, document{"run", "a run needs jobs"})
 	if err != nil {
 		return File{}, err
 	}

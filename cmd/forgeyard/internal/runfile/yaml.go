@@ -19,7 +19,10 @@ import (
 // maxValues bounds a document with its aliases expanded.
 const maxValues = 250_000
 
-func parseYAML(path string, text []byte) (ron.Value, error) {
+// document says, for messages, what a file holds and what it cannot do without.
+type document struct{ noun, needs string }
+
+func parseYAML(path string, text []byte, kind document) (ron.Value, error) {
 	var root *yaml.Node
 	for documents := yaml.NewDecoder(bytes.NewReader(text)); ; {
 		var doc yaml.Node
@@ -32,13 +35,13 @@ func parseYAML(path string, text []byte) (ron.Value, error) {
 			return ron.Value{}, syntaxError(path, text, err)
 		case len(doc.Content) == 0 || doc.Content[0].Tag == "!!null":
 		case root != nil:
-			return ron.Value{}, fmt.Errorf("%s:%d: a second document begins; a file holds one run", path, doc.Line)
+			return ron.Value{}, fmt.Errorf("%s:%d: a second document begins; a file holds one %s", path, doc.Line, kind.noun)
 		default:
 			root = doc.Content[0]
 		}
 	}
 	if root == nil {
-		return ron.Value{}, fmt.Errorf("%s: it is empty; a run needs jobs", path)
+		return ron.Value{}, fmt.Errorf("%s: it is empty; %s", path, kind.needs)
 	}
 	// Only a parsed value knows its file, so every value starts as a copy of this one.
 	blank, err := ron.Parse(path, []byte("0"))

@@ -1,0 +1,125 @@
+// Package api serves the routes of environments, rollouts and hosts. Any daemon answers them: they write settings and
+// requests, and the coordinator acts on those.
+//
+// This file: the routes.
+package api
+
+import (
+	"context"
+	"net/http"
+
+	"github.com/jackc/pgx/v5"
+
+	"github.com/forgeyard/forgeyard/cluster"
+	"github.com/forgeyard/forgeyard/cluster/access"
+	"github.com/forgeyard/forgeyard/cluster/membership"
+	"github.com/forgeyard/forgeyard/fsm"
+	"github.com/forgeyard/forgeyard/roles/events"
+	"github.com/forgeyard/forgeyard/roles/service/internal/record"
+	"github.com/forgeyard/forgeyard/roles/service/model"
+	"github.com/forgeyard/forgeyard/roles/store"
+)
+
+// API serves the routes.
+type API struct {
+	Store    *store.Store
+	View     func() cluster.View
+	Bus      *events.Bus
+	Releases record.Releases
+	Runnable bool // this daemon's configuration has the DeploymentCoordinator
+	ReadLog  func(ctx context.Context, host model.Host, environment string, lines int) model.HostLog
+}
+
+// Routes returns the routes of environments, rollouts and hosts.
+func (a API) Routes() []access.Route {
+	const environment, rollout, host = "/v1/environments/{project}/{name}", "/v1/rollouts/{id}", "/v1/hosts/{name}"
+	environmentDoc, rolloutDoc, hostDoc := access.JSONOf[model.Environment](), access.JSONOf[model.Rollout](), access.JSONOf[model.Host]()
+	get := func(pattern string, h http.Handler, doc access.Doc) access.Route {
+		return access.Route{Method: http.MethodGet, Pattern: pattern, Permission: access.EnvRead, Handler: h, Doc: &doc}
+	}
+	manage := func(pattern, audit string, h http.Handler, doc access.Doc) access.Route {
+		return access.Route{Method: http.MethodPost, Pattern: pattern, Permission: access.EnvManage, Activity: access.Write, Audit: audit, Handler: h, Doc: &doc}
+	}
+	request := func(action model.Action, summary string, build builder) access.Route {
+		return access.Route{
+			Method: http.MethodPost, Pattern: environment + "/" + string(action), Permission: access.EnvDeploy, Activity: access.Deployment, Audit: "env." + string(action),
+			Handler: a.request(action, build), Doc: &access.Doc{
+				Summary: summary, Request: access.JSONOf[model.RolloutRequest](), Response: rolloutDoc,
+				Parameters: []access.Parameter{access.Header(access.IdempotencyHeader, "A repeated request with this key returns the first rollout.")},
+			},
+		}
+	}
+	return []access.Route{
+		get("/v1/environments", access.JSON(a.listEnvironments), access.Doc{Summary: "List environments", Response: access.JSONOf[model.EnvironmentList]()}),
+		get(environment, access.JSON(a.showEnvironment), access.Doc{Summary: "An environment, with what each host reports", Response: environmentDoc}),
+		manage("/v1/environments", "env.set", access.JSON(a.set),
+			access.Doc{Summary: "Store an environment's settings", Request: access.JSONOf[model.Settings](), Response: environmentDoc}),
+		manage(environment+"/delete", "env.delete", access.JSON(a.delete), access.Doc{Summary: "Delete a stopped environment", Response: environmentDoc}),
+		get(environment+"/plan", access.JSON(a.plan), access.Doc{Summary: "What a deployment would do now", Response: access.JSONOf[model.Plan](), Parameters: []access.Parameter{
+			access.Query[string]("version", "The release; by default the live one."), access.Query[int]("absent", "So many hosts may be left out."),
+		}}),
+		get(environment+"/logs", access.JSON(a.logs), access.Doc{Summary: "The last lines of a service's output", Response: access.JSONOf[model.Logs](), Parameters: []access.Parameter{
+			access.Query[string]("host", "Only this host."), access.Query[int]("lines", "So many lines of each host, up to 2000."),
+		}}),
+		get(environment+"/rollouts", access.JSON(a.history), access.Doc{Summary: "List rollouts, newest first", Response: access.JSONOf[model.RolloutList](), Parameters: []access.Parameter{
+			access.Query[int]("limit", "The size of a page, up to 500."), access.Query[string]("after", "The next of an earlier page."),
+		}}),
+		request(model.Deploy, "Deploy a release", a.deploy),
+		request(model.Rollback, "Go back to an earlier revision", a.rollback),
+		request(model.Restart, "Replace the live processes by new ones", a.restart),
+		request(model.Stop, "Stop the service on all its hosts", a.stop),
+		get(rollout, access.JSON(a.showRollout), access.Doc{Summary: "A rollout with its hosts and its receipt", Response: rolloutDoc}),
+		{ // maintenance does not forbid stopping work
+			Method: http.MethodPost, Pattern: rollout + "/abort", Permission: access.EnvDeploy, Audit: "env.abort", Handler: access.JSON(a.abort),
+			Doc: &access.Doc{Summary: "Abort a rollout, so that all its hosts switch back", Response: rolloutDoc},
+		},
+		get("/v1/hosts", access.JSON(a.listHosts), access.Doc{Summary: "List the hosts of services", Response: access.JSONOf[model.HostList]()}),
+		manage(host+"/labels", "host.label", access.JSON(a.label), access.Doc{Summary: "Change a host's labels", Request: access.JSONOf[model.LabelRequest](), Response: hostDoc}),
+		manage(host+"/remove", "host.remove", access.JSON(a.remove), access.Doc{Summary: "Forget a host that is gone", Response: hostDoc}),
+	}
+}
+
+func meta(kind string) model.Meta { return model.Meta{APIVersion: "forgeyard.dev/v1", Kind: kind} }
+
+func caller(r *http.Request) string { return store.Text(access.CallerOf(r.Context()).String(), 256) }
+
+// available refuses a request that no coordinator would ever act on.
+func (a API) available() error {
+	view := a.View()
+	switch err := membership.RequireFeature(view.View, fsm.Feature3, "deploying services"); {
+	case err != nil:
+		return err
+	case !a.Runnable && view.Role(fsm.DeploymentCoordinator).Vacant():
+		return model.ErrNotAvailable.Because("no daemon runs the DeploymentCoordinator").Hinted("add it to the setting roles, or leave that setting out")
+	case a.Releases.Files == nil:
+		return record.ErrNoStore
+	}
+	return nil
+}
+
+// read reads one environment, or all if name is "".
+func (a API) read(ctx context.Context, name string) (record.Snapshot, error) {
+	return record.Read(func(fill func(*pgx.Batch)) error { return a.Store.Batch(ctx, fill) }, name)
+}
+
+// place is an environment with the hosts of the fleet.
+type place struct {
+	*record.Environment
+	record.Snapshot
+}
+
+func (a API) find(ctx context.Context, name string) (place, error) {
+	if err := model.CheckName(name); err != nil {
+		return place{}, err
+	}
+	s, err := a.read(ctx, name)
+	if err != nil {
+		return place{}, err
+	}
+	if len(s.Environments) == 0 || s.Environments[0].Deleted {
+		return place{}, model.ErrNoEnvironment.Because("no environment %s", name)
+	}
+	return place{s.Environments[0], s}, nil
+}
+
+func nameOf(r *http.Request) string { return r.PathValue("project") + "/" + r.PathValue("name") }

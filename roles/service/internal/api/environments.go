@@ -1,0 +1,178 @@
+// Environments: their settings, their state and their output.
+
+package api
+
+import (
+	"context"
+	"maps"
+	"net/http"
+	"slices"
+	"strconv"
+	"sync"
+	"time"
+
+	"github.com/forgeyard/forgeyard/cluster/access"
+	"github.com/forgeyard/forgeyard/roles/events"
+	"github.com/forgeyard/forgeyard/roles/service/internal/record"
+	"github.com/forgeyard/forgeyard/roles/service/model"
+)
+
+// serves reports whether a rollout has left a service running.
+func serves(live *record.Rollout) bool { return live != nil && live.Action != model.Stop }
+
+// hostStatuses lists the hosts that the environment selects, and those that still run something of it. Their steps
+// are those in the given rollout, which may be nil.
+func (p place) hostStatuses(in *record.Rollout) []model.HostStatus {
+	statuses := []model.HostStatus{}
+	for _, h := range p.Hosts {
+		r, reported := p.Reports[h.Name]
+		member := p.Live != nil && h.Carries(p.Live.Selector)
+		if !member && !h.Carries(p.Settings.Hosts) && (!reported || r.Left) {
+			continue
+		}
+		s := model.HostStatus{
+			Name: h.Name, Present: h.Present, Version: r.Version, Revision: r.Revision, Healthy: r.Healthy, Restarts: r.Restarts, Watching: r.Watching,
+			Holds: p.Holds(r), Rejected: r.Rejected, Problem: r.Problem, Current: member && r.Decision == p.Live.ID && r.Serving == p.Live.Instance,
+		}
+		if in != nil && r.Rollout == in.ID {
+			s.Step, s.Failure = r.Step, r.Failure
+		}
+		statuses = append(statuses, s)
+	}
+	return statuses
+}
+
+func (p place) document() model.Environment {
+	latest := p.Running
+	if latest == nil {
+		latest = p.Newest
+	}
+	doc := model.Environment{Name: p.Name, Settings: p.Settings, SetBy: p.SetBy, SetAt: p.SetAt, Hosts: p.hostStatuses(latest)}
+	if live := p.Live; live != nil {
+		doc.Live = new(live.Document())
+		doc.Changed = serves(live) && (live.Revision.Listen != p.Settings.Listen || !maps.Equal(live.Revision.Env, p.Settings.Env) || !sameLabels(live.Selector, p.Settings.Hosts))
+	}
+	if latest != nil && latest != p.Live {
+		doc.Latest = new(latest.Document())
+	}
+	return doc
+}
+
+func sameLabels(a, b []string) bool {
+	return slices.Equal(slices.Sorted(slices.Values(a)), slices.Sorted(slices.Values(b)))
+}
+
+func (a API) listEnvironments(_ http.ResponseWriter, r *http.Request) (int, model.EnvironmentList, error) {
+	list := model.EnvironmentList{Meta: meta("EnvironmentList"), Environments: []model.Environment{}}
+	s, err := a.read(r.Context(), "")
+	for _, e := range s.Environments {
+		if !e.Deleted {
+			list.Environments = append(list.Environments, place{e, s}.document())
+		}
+	}
+	return http.StatusOK, list, err
+}
+
+func (a API) environment(ctx context.Context, name string) (int, model.Environment, error) {
+	p, err := a.find(ctx, name)
+	if err != nil {
+		return 0, model.Environment{}, err
+	}
+	doc := p.document()
+	doc.Meta = meta("Environment")
+	return http.StatusOK, doc, nil
+}
+
+func (a API) showEnvironment(_ http.ResponseWriter, r *http.Request) (int, model.Environment, error) {
+	return a.environment(r.Context(), nameOf(r))
+}
+
+const setSQL = `
+INSERT INTO forge.environments AS e (name, settings, set_by) VALUES ($1, $2, $3)
+ON CONFLICT (name) DO UPDATE SET settings = $2, set_by = $3, set_at = coordination.clock(), deleted = false WHERE e.deleted OR e.settings <> $2`
+
+func (a API) set(w http.ResponseWriter, r *http.Request) (int, model.Environment, error) {
+	var settings model.Settings
+	if err := access.ReadJSON(w, r, &settings); err != nil {
+		return 0, model.Environment{}, err
+	}
+	if err := settings.Validate(); err != nil {
+		return 0, model.Environment{}, model.ErrInvalid.Because("%v", err)
+	}
+	if err := a.available(); err != nil {
+		return 0, model.Environment{}, err
+	}
+	access.Describe(r.Context(), "environment/"+settings.Name, "")
+	if _, err := a.Store.Exec(r.Context(), setSQL, settings.Name, settings, caller(r)); err != nil {
+		return 0, model.Environment{}, err
+	}
+	a.Bus.Notify(events.Rollouts)
+	return a.environment(r.Context(), settings.Name)
+}
+
+// A request that commits just after this is refused by the coordinator.
+const deleteSQL = `
+UPDATE forge.environments e SET deleted = true WHERE name = $1 AND NOT EXISTS (
+  SELECT FROM forge.rollouts r WHERE r.environment = e.name AND (r.finished_at IS NULL OR r.id = e.live AND r.action <> 'stop'))`
+
+func (a API) delete(_ http.ResponseWriter, r *http.Request) (int, model.Environment, error) {
+	_, doc, err := a.environment(r.Context(), nameOf(r))
+	if err != nil {
+		return 0, doc, err
+	}
+	access.Describe(r.Context(), "environment/"+doc.Name, "")
+	tag, err := a.Store.Exec(r.Context(), deleteSQL, doc.Name)
+	if err == nil && tag.RowsAffected() == 0 {
+		err = model.ErrState.Because("%s runs a service, or has a rollout in flight", doc.Name).Hinted("stop it first: forgeyard env stop %s --wait", doc.Name)
+	}
+	a.Bus.Notify(events.Rollouts)
+	return http.StatusOK, doc, err
+}
+
+// number reads a query parameter between 0 and most.
+func number(r *http.Request, name string, usual, most int) (int, error) {
+	text := r.URL.Query().Get(name)
+	if text == "" {
+		return usual, nil
+	}
+	n, err := strconv.Atoi(text)
+	if err != nil || n < 0 || n > most {
+		return 0, model.ErrInvalid.Because("%s: %.20q is not a number from 0 to %d", name, text, most)
+	}
+	return n, nil
+}
+
+// Bounds of one request for logs.
+const (
+	maxLogHosts = 10
+	logTimeout  = 4 * time.Second
+)
+
+func (a API) logs(_ http.ResponseWriter, r *http.Request) (int, model.Logs, error) {
+	logs, only := model.Logs{Meta: meta("Logs")}, r.URL.Query().Get("host")
+	lines, err := number(r, "lines", 100, 2000)
+	if err != nil {
+		return 0, logs, err
+	}
+	p, err := a.find(r.Context(), nameOf(r))
+	if err != nil {
+		return 0, logs, err
+	}
+	hosts := slices.DeleteFunc(p.Hosts, func(h model.Host) bool {
+		report, reported := p.Reports[h.Name]
+		return !reported || report.Left || only != "" && h.Name != only
+	})
+	if only != "" && len(hosts) == 0 {
+		return 0, logs, model.ErrNoHost.Because("no host %.80s has run %s", only, p.Name)
+	}
+	logs.Omitted = max(0, len(hosts)-maxLogHosts)
+	logs.Hosts = make([]model.HostLog, len(hosts)-logs.Omitted)
+	ctx, cancel := context.WithTimeout(r.Context(), logTimeout)
+	defer cancel()
+	var asking sync.WaitGroup
+	for i := range logs.Hosts {
+		asking.Go(func() { logs.Hosts[i] = a.ReadLog(ctx, hosts[i], p.Name, lines) })
+	}
+	asking.Wait()
+	return http.StatusOK, logs, nil
+}

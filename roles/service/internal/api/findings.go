@@ -1,0 +1,144 @@
+// What doctor and the alerts learn about services. Any daemon reads it from PostgreSQL.
+
+package api
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"time"
+
+	"github.com/prometheus/client_golang/prometheus"
+
+	"github.com/forgeyard/forgeyard/cluster/health"
+	"github.com/forgeyard/forgeyard/fsm"
+	"github.com/forgeyard/forgeyard/roles/service/internal/record"
+)
+
+// The codes of the findings.
+const (
+	CodeCrashing    = "FY-SVC-020"
+	CodeNotSwitched = "FY-SVC-021"
+	CodeHolds       = "FY-SVC-022"
+	CodeAbsent      = "FY-SVC-023"
+	CodeWaiting     = "FY-SVC-024"
+)
+
+// patience is how long a host may be away or behind, and a rollout wait, before that is a finding.
+const patience = 30 * time.Second
+
+var kinds = []health.Finding{
+	{Code: CodeCrashing, Severity: health.SeverityFailure, Summary: "services that crash or are unhealthy", Fix: "forgeyard env logs"},
+	{Code: CodeNotSwitched, Severity: health.SeverityFailure, Summary: "hosts that do not serve what is live", Fix: "forgeyard env status"},
+	{Code: CodeHolds, Severity: health.SeverityFailure, Summary: "hosts that run a revision which the database lacks", Fix: "choose what is to run: forgeyard env deploy"},
+	{Code: CodeAbsent, Severity: health.SeverityWarning, Summary: "absent hosts of a service", Fix: "forgeyard env status"},
+	{Code: CodeWaiting, Severity: health.SeverityWarning, Summary: "rollouts that cannot begin", Fix: "forgeyard env status"},
+}
+
+// problem is one case of a finding.
+type problem struct{ environment, detail string }
+
+// problems returns the cases by the code of their finding.
+func problems(s record.Snapshot) map[string][]problem {
+	found := map[string][]problem{}
+	add := func(code, environment, format string, args ...any) {
+		found[code] = append(found[code], problem{environment, fmt.Sprintf(format, args...)})
+	}
+	for _, stray := range s.Strays {
+		if r := stray.Report; r.Serving != "" {
+			add(CodeHolds, r.Environment, "%s runs %s, and the database does not have the environment", stray.Host, r.Version)
+		}
+	}
+	for _, e := range s.Environments {
+		for _, r := range e.Waiting {
+			if r.Progress.Reason != "" && s.Now.Sub(r.RequestedAt) > patience {
+				add(CodeWaiting, e.Name, "%s", r.Progress.Reason)
+			}
+		}
+		settled := e.Live != nil && e.Running == nil && s.Now.Sub(*e.Live.FinishedAt) > patience
+		for _, h := range s.Hosts {
+			r, member := e.Reports[h.Name], !e.Deleted && e.Live != nil && h.Carries(e.Live.Selector)
+			switch {
+			case e.Holds(r):
+				add(CodeHolds, e.Name, "%s runs %s", h.Name, cmp.Or(r.Version, "nothing"))
+			case !member:
+			case !h.Present:
+				if serves(e.Live) && (h.LastSeen == nil || s.Now.Sub(*h.LastSeen) > patience) {
+					add(CodeAbsent, e.Name, "%s: %s", h.Name, cmp.Or(h.KeeperError, "not connected"))
+				}
+			case r.Serving != e.Live.Instance && settled:
+				add(CodeNotSwitched, e.Name, "%s serves %s: %s", h.Name, cmp.Or(r.Version, "nothing"), cmp.Or(r.Rejected, r.Problem, "it is converging"))
+			case r.Serving != "" && (r.Restarts > 0 || !r.Healthy && r.Problem != ""):
+				add(CodeCrashing, e.Name, "%s: restarts within ten minutes: %d; %s", h.Name, r.Restarts, cmp.Or(r.Problem, "it is healthy now"))
+			}
+		}
+	}
+	return found
+}
+
+// state reads all environments. A database that does not answer has a finding of its own.
+func (a API) state(ctx context.Context) (s record.Snapshot, ok bool) {
+	if writable, _ := a.Store.Writable(); !writable || a.View().Feature < fsm.Feature3 {
+		return s, false
+	}
+	s, err := a.read(ctx, "")
+	return s, err == nil
+}
+
+// Findings lists what keeps hosts from serving what is live.
+func (a API) Findings(ctx context.Context) (found []health.Finding) {
+	s, ok := a.state(ctx)
+	if !ok {
+		return nil
+	}
+	all := problems(s)
+	for _, f := range kinds {
+		if cases := all[f.Code]; cases != nil {
+			first := cases[0]
+			f.Summary, f.Evidence, f.Fix = fmt.Sprintf("%s: %d", f.Summary, len(cases)), fmt.Sprintf("%s: %.300s", first.environment, first.detail), f.Fix+" "+first.environment
+			found = append(found, f)
+		}
+	}
+	return found
+}
+
+var (
+	hostsMetric    = prometheus.NewDesc("forgeyard_service_hosts", "Hosts of services, by whether they are present; only on the coordinator.", []string{"present"}, nil)
+	problemsMetric = prometheus.NewDesc("forgeyard_service_problems", "Cases of each finding about services, by its code; only on the coordinator.", []string{"code"}, nil)
+)
+
+// Gauges reads the metrics from PostgreSQL at a scrape of the daemon self, if that owns the role.
+type Gauges struct {
+	API
+	Self fsm.NodeID
+}
+
+// Describe implements prometheus.Collector.
+func (Gauges) Describe(out chan<- *prometheus.Desc) {
+	out <- hostsMetric
+	out <- problemsMetric
+}
+
+// Collect implements prometheus.Collector.
+func (g Gauges) Collect(out chan<- prometheus.Metric) {
+	if g.View().Role(fsm.DeploymentCoordinator).Owner != g.Self {
+		return
+	}
+	ctx, cancel := context.WithTimeout(context.Background(), 500*time.Millisecond)
+	defer cancel()
+	s, ok := g.state(ctx)
+	if !ok {
+		return
+	}
+	all, present := problems(s), 0
+	for _, f := range kinds {
+		out <- prometheus.MustNewConstMetric(problemsMetric, prometheus.GaugeValue, float64(len(all[f.Code])), f.Code)
+	}
+	for _, h := range s.Hosts {
+		if h.Present {
+			present++
+		}
+	}
+	out <- prometheus.MustNewConstMetric(hostsMetric, prometheus.GaugeValue, float64(present), "true")
+	out <- prometheus.MustNewConstMetric(hostsMetric, prometheus.GaugeValue, float64(len(s.Hosts)-present), "false")
+}

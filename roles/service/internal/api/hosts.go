@@ -1,0 +1,96 @@
+// Hosts: listing, labelling and forgetting them.
+
+package api
+
+import (
+	"cmp"
+	"context"
+	"net/http"
+	"slices"
+	"strings"
+
+	"github.com/jackc/pgx/v5"
+
+	"github.com/forgeyard/forgeyard/cluster/access"
+	"github.com/forgeyard/forgeyard/roles/events"
+	runs "github.com/forgeyard/forgeyard/roles/runner/model"
+	"github.com/forgeyard/forgeyard/roles/service/model"
+)
+
+func (a API) hosts(ctx context.Context) ([]model.Host, error) {
+	s, err := a.read(ctx, "")
+	for i, h := range s.Hosts {
+		h.Environments = []string{}
+		for _, e := range s.Environments {
+			if e.Reports[h.Name].Serving != "" {
+				h.Environments = append(h.Environments, e.Name)
+			}
+		}
+		s.Hosts[i] = h
+	}
+	return append([]model.Host{}, s.Hosts...), err
+}
+
+func (a API) host(ctx context.Context, name string) (model.Host, error) {
+	hosts, err := a.hosts(ctx)
+	i := slices.IndexFunc(hosts, func(h model.Host) bool { return h.Name == name })
+	if err != nil || i < 0 {
+		return model.Host{}, cmp.Or[error](err, model.ErrNoHost.Because("no host %.80s", name))
+	}
+	hosts[i].Meta = meta("Host")
+	return hosts[i], nil
+}
+
+func (a API) listHosts(_ http.ResponseWriter, r *http.Request) (int, model.HostList, error) {
+	hosts, err := a.hosts(r.Context())
+	return http.StatusOK, model.HostList{Meta: meta("HostList"), Hosts: hosts}, err
+}
+
+// $3 has the labels and the keys to drop.
+const labelSQL = `
+INSERT INTO forge.hosts AS h (name, labels) VALUES ($1, $2)
+ON CONFLICT (name) DO UPDATE SET labels = ARRAY(
+  SELECT l FROM unnest(h.labels) l WHERE l <> ALL ($3::text[]) AND split_part(l, '=', 1) <> ALL ($3::text[]) UNION SELECT unnest($2::text[]) ORDER BY 1)`
+
+func (a API) label(w http.ResponseWriter, r *http.Request) (int, model.Host, error) {
+	var in model.LabelRequest
+	ctx, name := r.Context(), r.PathValue("name")
+	if err := cmp.Or(access.ReadJSON(w, r, &in), model.CheckHostName(name), a.available()); err != nil {
+		return 0, model.Host{}, err
+	}
+	add, drop := append([]string{}, slices.Compact(slices.Sorted(slices.Values(in.Add)))...), append([]string{}, in.Remove...)
+	if err := cmp.Or(runs.ValidateLabels(add), runs.ValidateLabels(drop)); err != nil {
+		return 0, model.Host{}, model.ErrInvalid.Because("%v", err).Hinted("write labels like env=production")
+	}
+	for _, label := range add {
+		key, _, _ := strings.Cut(label, "=")
+		drop = append(drop, key)
+	}
+	if len(add) == 0 { // only a label makes a host known
+		if _, err := a.host(ctx, name); err != nil {
+			return 0, model.Host{}, err
+		}
+	}
+	access.Describe(ctx, "host/"+name, "add ["+strings.Join(add, " ")+"], remove ["+strings.Join(in.Remove, " ")+"]")
+	if err := a.Store.Batch(ctx, func(b *pgx.Batch) { b.Queue(labelSQL, name, add, drop) }); err != nil {
+		return 0, model.Host{}, err
+	}
+	a.Bus.Notify(events.Rollouts)
+	h, err := a.host(ctx, name)
+	return http.StatusOK, h, err
+}
+
+func (a API) remove(_ http.ResponseWriter, r *http.Request) (int, model.Host, error) {
+	h, err := a.host(r.Context(), r.PathValue("name"))
+	if err != nil {
+		return 0, h, err
+	}
+	access.Describe(r.Context(), "host/"+h.Name, "")
+	tag, err := a.Store.Exec(r.Context(), `DELETE FROM forge.hosts h WHERE name = $1 AND NOT forge.host_present(h)`, h.Name)
+	if err == nil && tag.RowsAffected() == 0 {
+		err = model.ErrHostInUse.Because("host %s is connected, and would come back at once", h.Name).
+			Hinted("remove its labels so that it stops its services, then end `forgeyard host run` on it")
+	}
+	a.Bus.Notify(events.Rollouts)
+	return http.StatusOK, h, err
+}

@@ -1,0 +1,82 @@
+// What a deployment would do now. Planning stores nothing and asks no host.
+
+package api
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"maps"
+	"math"
+	"net/http"
+	"reflect"
+	"slices"
+	"strings"
+
+	"github.com/forgeyard/forgeyard/cluster/access"
+	"github.com/forgeyard/forgeyard/roles/service/internal/record"
+	"github.com/forgeyard/forgeyard/roles/service/model"
+)
+
+func (a API) plan(_ http.ResponseWriter, r *http.Request) (int, model.Plan, error) {
+	p, err := a.find(r.Context(), nameOf(r))
+	if err != nil {
+		return 0, model.Plan{}, err
+	}
+	plan := model.Plan{Meta: meta("Plan"), Environment: p.Name, Policy: p.Settings.Rollout, Changes: []string{}, Problems: []string{}}
+	var badVersion error
+	plan.Version, badVersion = p.version(r.URL.Query().Get("version"))
+	if plan.Policy.Absent, err = number(r, "absent", plan.Policy.Absent, math.MaxInt32); cmp.Or(err, badVersion) != nil {
+		return 0, plan, cmp.Or(err, badVersion)
+	}
+	present, absent := p.Select(p.Settings.Hosts)
+	plan.Hosts, plan.Absent = append([]string{}, present...), absent
+	if obstacle := record.Obstacle(p.Settings.Hosts, present, absent, plan.Policy.Absent); obstacle != "" {
+		plan.Problems = append(plan.Problems, obstacle)
+	}
+	if access.Deployment.BlockedBy(a.View().Maintenance) {
+		plan.Problems = append(plan.Problems, "the cluster is in maintenance")
+	}
+	revision, err := a.Releases.Revision(r.Context(), p.Settings, plan.Version)
+	if fault := (*access.Fault)(nil); errors.As(err, &fault) && fault.Code == model.ErrServiceFile.Code {
+		plan.Problems = append(plan.Problems, fault.Message)
+		return http.StatusOK, plan, nil
+	}
+	plan.Revision, plan.Service = revision.ID, revision.Kind()
+	if !serves(p.Live) {
+		plan.Changes = append(plan.Changes, "the service starts")
+		return http.StatusOK, plan, err
+	}
+	plan.LiveVersion, plan.Changes = p.Live.Revision.Version, changes(p.Live.Revision, revision)
+	if !sameLabels(p.Live.Selector, p.Settings.Hosts) {
+		plan.Changes = append(plan.Changes, fmt.Sprintf("hosts: %s becomes %s", strings.Join(p.Live.Selector, ", "), strings.Join(p.Settings.Hosts, ", ")))
+	}
+	return http.StatusOK, plan, err
+}
+
+func changes(from, to model.Revision) []string {
+	list := []string{}
+	for _, field := range [][3]string{{"version", from.Version, to.Version}, {"listen", from.Listen, to.Listen}, {"kind", string(from.Kind()), string(to.Kind())}} {
+		if field[1] != field[2] {
+			list = append(list, fmt.Sprintf("%s: %s becomes %s", field[0], cmp.Or(field[1], "none"), cmp.Or(field[2], "none")))
+		}
+	}
+	if !reflect.DeepEqual(from.Service, to.Service) {
+		list = append(list, "the service's file differs")
+	}
+	all := map[string]string{}
+	maps.Copy(all, from.Env)
+	maps.Copy(all, to.Env)
+	for _, name := range slices.Sorted(maps.Keys(all)) {
+		old, had := from.Env[name]
+		switch value, has := to.Env[name]; {
+		case !had:
+			list = append(list, "env: "+name+" is added")
+		case !has:
+			list = append(list, "env: "+name+" is removed")
+		case old != value:
+			list = append(list, "env: "+name+" changes")
+		}
+	}
+	return list
+}

@@ -1,0 +1,236 @@
+// Rollouts: requesting, aborting and reading them.
+
+package api
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"math"
+	"net/http"
+	"slices"
+	"strconv"
+
+	"github.com/jackc/pgx/v5"
+	"github.com/oklog/ulid/v2"
+
+	"github.com/forgeyard/forgeyard/cluster/access"
+	"github.com/forgeyard/forgeyard/roles/events"
+	"github.com/forgeyard/forgeyard/roles/internal/query"
+	"github.com/forgeyard/forgeyard/roles/service/internal/record"
+	"github.com/forgeyard/forgeyard/roles/service/model"
+	"github.com/forgeyard/forgeyard/roles/store"
+)
+
+// A builder makes the request of one action. version is "" if the caller has named none.
+type builder func(ctx context.Context, p place, version string) (record.Request, error)
+
+// request returns the handler that stores what build makes, or answers with the rollout that the caller's key has made.
+func (a API) request(action model.Action, build builder) http.Handler {
+	return access.JSON(func(w http.ResponseWriter, r *http.Request) (int, model.Rollout, error) {
+		var in model.RolloutRequest
+		key, err := access.IdempotencyKey(r)
+		if err = cmp.Or(err, access.ReadJSON(w, r, &in), a.available()); err != nil {
+			return 0, model.Rollout{}, err
+		}
+		if in.Absent != nil && *in.Absent < 0 {
+			return 0, model.Rollout{}, model.ErrInvalid.Because("absent: it is a number of hosts, and not negative")
+		}
+		ctx, summary := r.Context(), store.Text(fmt.Sprintf("%s %s %s", action, nameOf(r), in.Version), 500)
+		// The lookup comes first: after a rollback, the same request would go back one revision further.
+		if doc, found, err := a.repeated(ctx, caller(r), key, summary); found || err != nil {
+			return http.StatusOK, doc, err
+		}
+		id, err := a.store(r, build, in, key, summary)
+		if err != nil { // a repetition may have overtaken this request
+			if doc, found, again := a.repeated(ctx, caller(r), key, summary); found {
+				return http.StatusOK, doc, again
+			}
+			return 0, model.Rollout{}, err
+		}
+		doc, err := a.rollout(ctx, id)
+		access.Describe(ctx, "environment/"+nameOf(r), fmt.Sprintf("rollout %s %s", id, doc.Version))
+		return http.StatusCreated, doc, err
+	})
+}
+
+func (a API) store(r *http.Request, build builder, in model.RolloutRequest, key, summary string) (id string, err error) {
+	p, err := a.find(r.Context(), nameOf(r))
+	if err != nil {
+		return "", err
+	}
+	request, err := build(r.Context(), p, in.Version)
+	if err != nil {
+		return "", err
+	}
+	request.ID, request.By, request.Key, request.Summary = ulid.Make().String(), caller(r), key, summary
+	request.Policy.Absent = *cmp.Or(in.Absent, &request.Policy.Absent)
+	err = a.Store.Batch(r.Context(), request.Queue)
+	if query.State(err) == record.ReleaseDeleted {
+		err = model.ErrState.Because("the release of that revision has been deleted").Hinted("deploy another one; see: forgeyard release list %s", p.Settings.Project())
+	}
+	a.Bus.Notify(events.Rollouts)
+	return request.ID, err
+}
+
+func (a API) repeated(ctx context.Context, by, key, summary string) (doc model.Rollout, found bool, err error) {
+	var earlier []struct{ ID, Summary string }
+	if key != "" {
+		err = a.Store.Batch(ctx, func(b *pgx.Batch) {
+			query.Structs(b, &earlier, `SELECT id, request FROM forge.rollouts WHERE requested_by = $1 AND idempotency_key = $2`, by, key)
+		})
+	}
+	switch {
+	case err != nil || len(earlier) == 0:
+		return doc, false, err
+	case earlier[0].Summary != summary:
+		return doc, true, model.ErrKeyReused.Because("idempotency key %q made rollout %s, which was another request", key, earlier[0].ID)
+	}
+	doc, err = a.rollout(ctx, earlier[0].ID)
+	return doc, true, err
+}
+
+// version returns the release that a deployment is for.
+func (p place) version(given string) (string, error) {
+	if given == "" && serves(p.Live) {
+		return p.Live.Revision.Version, nil
+	}
+	if version := cmp.Or(given, p.Published); version != "" {
+		return version, nil
+	}
+	return "", model.ErrState.Because("%s runs nothing, so a version must be named", p.Name).Hinted("see: forgeyard release list %s", p.Settings.Project())
+}
+
+func (a API) deploy(ctx context.Context, p place, version string) (record.Request, error) {
+	version, err := p.version(version)
+	if err != nil {
+		return record.Request{}, err
+	}
+	revision, err := a.Releases.Revision(ctx, p.Settings, version)
+	if present, absent := p.Select(p.Settings.Hosts); err == nil && present == nil && absent == nil {
+		err = model.ErrState.Because("%s", record.Obstacle(p.Settings.Hosts, nil, nil, 0)).Hinted("see: forgeyard host list")
+	}
+	return p.DeployRequest(revision), err
+}
+
+const (
+	priorSQL   = record.RolloutsSQL + `WHERE r.id = forge.rollback_target($1) AND $2 = ''`
+	versionSQL = record.RolloutsSQL + `WHERE r.environment = $1 AND r.version = $2 AND r.state = 'live' ORDER BY r.number DESC LIMIT 1`
+)
+
+func (a API) rollback(ctx context.Context, p place, version string) (record.Request, error) {
+	if p.Running != nil || p.Waiting != nil { // "the one before" would mean another revision once that has ended
+		return record.Request{}, model.ErrState.Because("%s has a rollout in flight", p.Name).Hinted("wait for it, or take it back with: forgeyard env abort %s", p.Name)
+	}
+	sql, missing := priorSQL, fmt.Sprintf("%s has no earlier revision to go back to", p.Name)
+	if version != "" {
+		sql, missing = versionSQL, fmt.Sprintf("%.140s has never been live in %s", version, p.Name)
+	}
+	var to []record.Rollout
+	switch err := a.Store.Batch(ctx, func(b *pgx.Batch) { query.Structs(b, &to, sql, p.Name, store.Text(version, 256)) }); {
+	case err != nil:
+		return record.Request{}, err
+	case len(to) == 0 || p.Live == nil:
+		return record.Request{}, model.ErrState.Because("%s", missing).Hinted("see: forgeyard env history %s", p.Name)
+	case to[0].Revision.ID == p.Live.Revision.ID:
+		return record.Request{}, model.ErrState.Because("%s is live in %s already", version, p.Name).Hinted("see: forgeyard env history %s", p.Name)
+	}
+	return p.RollbackRequest(to[0]), nil
+}
+
+var errNoVersion = model.ErrInvalid.Because("version: only deploy and rollback take one")
+
+func (a API) restart(_ context.Context, p place, version string) (record.Request, error) {
+	switch {
+	case version != "":
+		return record.Request{}, errNoVersion
+	case !serves(p.Live):
+		return record.Request{}, model.ErrState.Because("%s runs nothing", p.Name).Hinted("start it with: forgeyard env deploy %s VERSION", p.Name)
+	}
+	return record.Request{Environment: p.Name, Action: model.Restart, From: p.Live.ID, Selector: p.Live.Selector, Policy: p.Settings.Rollout}, nil
+}
+
+func (a API) stop(_ context.Context, p place, version string) (record.Request, error) {
+	if version != "" {
+		return record.Request{}, errNoVersion
+	}
+	request := record.Request{Environment: p.Name, Action: model.Stop, Selector: p.Settings.Hosts}
+	if p.Live != nil {
+		request.Selector = p.Live.Selector
+	}
+	return request, nil
+}
+
+func (a API) rollout(ctx context.Context, id string) (model.Rollout, error) {
+	var rows []record.Rollout
+	var receipts []model.Receipt
+	id = store.Text(id, 64)
+	err := a.Store.Batch(ctx, func(b *pgx.Batch) { // in this order, a rollout that has ended has its receipt
+		query.Structs(b, &rows, record.RolloutsSQL+`WHERE r.id = $1`, id)
+		query.Column(b, &receipts, `SELECT receipt FROM forge.rollout_receipts WHERE rollout_id = $1`, id)
+	})
+	if err != nil || len(rows) == 0 {
+		return model.Rollout{}, cmp.Or[error](err, access.ErrNotFound.Because("no rollout %s", id).Hinted("list them with: forgeyard env history NAME"))
+	}
+	r, doc := rows[0], rows[0].Document()
+	if doc.Meta = meta("Rollout"); r.State.Final() && len(receipts) > 0 {
+		doc.Receipt = &receipts[0]
+	}
+	s, err := a.read(ctx, r.Environment)
+	if err != nil || len(s.Environments) == 0 {
+		return doc, err
+	}
+	p := place{s.Environments[0], s}
+	if slices.ContainsFunc([]*record.Rollout{p.Running, p.Live, p.Newest}, func(x *record.Rollout) bool { return x != nil && x.ID == id }) {
+		doc.Hosts = slices.DeleteFunc(p.hostStatuses(&r), func(h model.HostStatus) bool { return !slices.Contains(r.Progress.Hosts, h.Name) })
+	}
+	return doc, nil
+}
+
+func (a API) showRollout(_ http.ResponseWriter, r *http.Request) (int, model.Rollout, error) {
+	doc, err := a.rollout(r.Context(), r.PathValue("id"))
+	return http.StatusOK, doc, err
+}
+
+func (a API) abort(_ http.ResponseWriter, r *http.Request) (int, model.Rollout, error) {
+	ctx, id := r.Context(), store.Text(r.PathValue("id"), 64)
+	if _, err := a.Store.Exec(ctx, `UPDATE forge.rollouts SET aborted_by = $2 WHERE id = $1 AND finished_at IS NULL AND aborted_by IS NULL`, id, caller(r)); err != nil {
+		return 0, model.Rollout{}, err
+	}
+	a.Bus.Notify(events.Rollouts)
+	doc, err := a.rollout(ctx, id)
+	if err != nil {
+		return 0, doc, err
+	}
+	access.Describe(ctx, "environment/"+doc.Environment, "rollout "+id)
+	if doc.AbortedBy == "" {
+		err = model.ErrState.Because("rollout %s has already ended as %s", id, doc.State).Hinted("to go back from what is live: forgeyard env rollback %s", doc.Environment)
+	}
+	return http.StatusOK, doc, err
+}
+
+func (a API) history(_ http.ResponseWriter, r *http.Request) (int, model.RolloutList, error) {
+	list, name := model.RolloutList{Meta: meta("RolloutList"), Rollouts: []model.Rollout{}}, nameOf(r)
+	limit, badLimit := number(r, "limit", 0, 500)
+	before, badAfter := number(r, "after", math.MaxInt, math.MaxInt)
+	if err := cmp.Or(badLimit, badAfter, model.CheckName(name)); err != nil {
+		return 0, list, err
+	}
+	limit = cmp.Or(limit, 50)
+	var rows []record.Rollout
+	var known bool // a deleted environment keeps its history
+	err := a.Store.Batch(r.Context(), func(b *pgx.Batch) {
+		query.Row(b, &known, `SELECT EXISTS (SELECT FROM forge.environments WHERE name = $1)`, name)
+		query.Structs(b, &rows, record.RolloutsSQL+`WHERE r.environment = $1 AND r.ordinal < $2 ORDER BY r.ordinal DESC LIMIT $3`, name, before, limit+1)
+	})
+	if err == nil && !known {
+		err = model.ErrNoEnvironment.Because("no environment %s", name)
+	}
+	if len(rows) > limit {
+		rows, list.Next = rows[:limit], strconv.FormatInt(rows[limit-1].Ordinal, 10)
+	}
+	for _, row := range rows {
+		list.Rollouts = append(list.Rollouts, row.Document())
+	}
+	return http.StatusOK, list, err
+}

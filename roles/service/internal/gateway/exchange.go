@@ -1,0 +1,259 @@
+// One transaction for all hosts of this daemon: it stores their links and reports, and reads their orders.
+
+package gateway
+
+import (
+	"cmp"
+	"context"
+	"maps"
+	"slices"
+	"time"
+
+	"github.com/jackc/pgx/v5"
+
+	"github.com/forgeyard/forgeyard/roles/events"
+	"github.com/forgeyard/forgeyard/roles/internal/query"
+	"github.com/forgeyard/forgeyard/roles/service/internal/record"
+	"github.com/forgeyard/forgeyard/roles/service/internal/wire"
+	"github.com/forgeyard/forgeyard/roles/service/model"
+)
+
+const (
+	poll      = time.Second
+	seenEvery = 3 * time.Second // well within the 10 s for which forge.host_present believes a link
+	// outage is how long hosts stay with a daemon that cannot reach PostgreSQL. Another one may.
+	outage = 5 * time.Second
+)
+
+// exchanger is the state of one Run.
+type exchanger struct {
+	*Gateway
+	seenAt   time.Time
+	rollouts map[string]rollout // that the last orders named
+}
+
+// rollout is the part of a rollout's row that never changes.
+type rollout struct {
+	ID       string
+	Instance string
+	Revision *model.Revision
+	Policy   model.Policy
+}
+
+// Run keeps PostgreSQL and the links in step until ctx ends. Without a host it does nothing.
+func (g *Gateway) Run(ctx context.Context) error {
+	x := &exchanger{Gateway: g}
+	timer := time.NewTimer(poll)
+	defer timer.Stop()
+	for {
+		wake := g.wake.C()
+		busy, err := x.exchange(ctx)
+		if err != nil && ctx.Err() == nil {
+			g.Logger.Debug("hosts' reports and orders were not exchanged", "err", err)
+			x.dropLinksInOutage()
+			wake = nil // wait for the timer
+		}
+		if timer.Stop(); busy {
+			timer.Reset(poll)
+		}
+		select {
+		case <-ctx.Done():
+			return nil
+		case <-wake:
+		case <-timer.C:
+		}
+	}
+}
+
+func (x *exchanger) dropLinksInOutage() {
+	if ok, since := x.Store.Writable(); ok || since < outage {
+		return
+	}
+	x.mu.Lock()
+	defer x.mu.Unlock()
+	for _, l := range x.links {
+		l.end()
+	}
+}
+
+type hostRow struct {
+	Name        string `json:"name"`
+	Link        string `json:"link"`
+	Build       string `json:"build"`
+	KeeperError string `json:"keeper_error"`
+	New         bool   `json:"new"`
+}
+
+type reportRow struct {
+	Host   string      `json:"host"`
+	Link   string      `json:"link"`
+	Report wire.Report `json:"report"`
+}
+
+// A new link takes the row over. An older one, which a paused daemon may still hold, changes nothing.
+const hostsSQL = `
+WITH given AS (SELECT * FROM jsonb_to_recordset($1) AS g(name text, link text, build text, keeper_error text, new boolean))
+INSERT INTO forge.hosts AS h (name, link, node, build, keeper_error, last_seen)
+SELECT g.name, g.link, $2, g.build, g.keeper_error, coordination.clock() FROM given g ORDER BY g.name
+ON CONFLICT (name) DO UPDATE SET link = excluded.link, node = excluded.node, build = excluded.build, keeper_error = excluded.keeper_error,
+   last_seen = CASE WHEN excluded.keeper_error = '' OR h.last_seen IS NULL THEN excluded.last_seen ELSE h.last_seen END
+ WHERE h.link = excluded.link OR (SELECT g.new FROM given g WHERE g.name = h.name)`
+
+const reportsSQL = `
+INSERT INTO forge.host_reports (environment, host, report)
+SELECT r.report->>'environment', r.host, r.report FROM jsonb_to_recordset($1) AS r(host text, link text, report jsonb)
+  JOIN forge.hosts h ON (h.name, h.link) = (r.host, r.link) ORDER BY 2, 1
+ON CONFLICT (host, environment) DO UPDATE SET report = excluded.report, reported_at = excluded.reported_at`
+
+// batch is what one exchange has taken from the links.
+type batch struct {
+	links   map[string]*link
+	hosts   []hostRow
+	reports []reportRow
+	ended   []string
+	news    bool // for the coordinator
+}
+
+func (x *exchanger) take() batch {
+	x.mu.Lock()
+	defer x.mu.Unlock()
+	b := batch{links: maps.Clone(x.links), ended: x.ended, news: x.ended != nil}
+	x.ended = nil
+	renew := time.Since(x.seenAt) >= seenEvery
+	if renew {
+		x.seenAt = time.Now()
+	}
+	for _, l := range b.links {
+		changed := !l.registered || l.keeperNews
+		if changed || renew {
+			b.hosts = append(b.hosts, hostRow{l.host, l.id, l.build, l.keeperError, !l.registered})
+		}
+		for _, r := range l.unsaved {
+			b.reports = append(b.reports, reportRow{l.host, l.id, r})
+		}
+		b.news, l.keeperNews = b.news || changed || len(l.unsaved) > 0, false
+		clear(l.unsaved)
+	}
+	return b
+}
+
+// giveBack returns what was not stored, unless something newer has come.
+func (x *exchanger) giveBack(b batch) {
+	x.mu.Lock()
+	defer x.mu.Unlock()
+	x.ended, x.seenAt = append(x.ended, b.ended...), time.Time{}
+	x.ended = x.ended[max(0, len(x.ended)-4096):] // the others expire by themselves
+	for _, r := range b.reports {
+		if _, newer := b.links[r.Host].unsaved[r.Report.Environment]; !newer {
+			b.links[r.Host].unsaved[r.Report.Environment] = r.Report
+		}
+	}
+}
+
+// exchange reports whether there is anything to come back for.
+func (x *exchanger) exchange(ctx context.Context) (busy bool, err error) {
+	b := x.take()
+	if len(b.links) == 0 && b.ended == nil {
+		return false, nil
+	}
+	names := slices.Collect(maps.Keys(b.links))
+	var orders []record.Order
+	var holders []struct{ Host, Link string }
+	err = x.Store.Batch(ctx, func(q *pgx.Batch) {
+		if b.hosts != nil {
+			q.Queue(hostsSQL, b.hosts, x.Node.String())
+		}
+		if b.ended != nil {
+			q.Queue(`UPDATE forge.hosts SET link = NULL WHERE name IN (SELECT name FROM forge.hosts WHERE link = ANY ($1) FOR NO KEY UPDATE SKIP LOCKED)`, b.ended)
+		}
+		if b.reports != nil {
+			q.Queue(reportsSQL, b.reports)
+		}
+		query.Structs(q, &holders, `SELECT name, coalesce(link, '') FROM forge.hosts WHERE name = ANY ($1)`, names)
+		query.Structs(q, &orders, record.OrdersSQL+`WHERE host = ANY ($1)`, names)
+	})
+	if err != nil {
+		x.giveBack(b)
+		return true, err
+	}
+	if b.news {
+		x.Bus.Notify(events.Rollouts)
+	}
+	err = x.readRollouts(ctx, orders)
+	x.mu.Lock()
+	defer x.mu.Unlock()
+	holder := map[string]string{}
+	for _, h := range holders {
+		holder[h.Host] = h.Link
+	}
+	for _, l := range b.links {
+		// The host has a newer link, or the database is another one. On a new link the host reports everything again.
+		if l.registered = true; holder[l.host] != l.id {
+			l.end()
+		}
+	}
+	if err == nil {
+		x.deliver(b.links, orders)
+	}
+	return true, err
+}
+
+// readRollouts reads the rollouts that the orders name and that are not in memory, and forgets the others.
+func (x *exchanger) readRollouts(ctx context.Context, orders []record.Order) error {
+	needed, missing := map[string]rollout{}, []string(nil)
+	for _, o := range orders {
+		for _, id := range []string{o.Wanted.Live, o.Wanted.Rollout} {
+			if _, seen := needed[id]; id != "" && !seen {
+				if needed[id] = x.rollouts[id]; needed[id].ID == "" {
+					missing = append(missing, id)
+				}
+			}
+		}
+	}
+	var found []rollout
+	if missing != nil {
+		err := x.Store.Batch(ctx, func(b *pgx.Batch) {
+			query.Structs(b, &found, `SELECT id, coalesce(instance, ''), revision, policy FROM forge.rollouts WHERE id = ANY ($1)`, missing)
+		})
+		if err != nil || len(found) != len(missing) {
+			return cmp.Or(err, pgx.ErrNoRows)
+		}
+	}
+	for _, r := range found {
+		needed[r.ID] = r
+	}
+	x.rollouts = needed
+	return nil
+}
+
+// deliver queues the orders that their hosts have not been sent. The caller holds the mutex.
+func (x *exchanger) deliver(links map[string]*link, orders []record.Order) {
+	for _, o := range orders {
+		if l := links[o.Host]; l.stamps[o.Environment] != o.Stamp {
+			l.stamps[o.Environment] = o.Stamp
+			l.send(wire.ToHost{Order: x.order(o)})
+		}
+	}
+	for _, l := range links {
+		if !l.complete {
+			l.complete = true
+			l.send(wire.ToHost{Complete: true})
+		}
+	}
+}
+
+func (x *exchanger) order(o record.Order) *wire.Order {
+	w := o.Wanted
+	order := &wire.Order{Environment: o.Environment, Stamp: o.Stamp, Leave: w.Leave, Live: wire.Decision{ID: w.Live, Number: w.Number}}
+	if live := x.rollouts[w.Live]; w.Runs && live.Revision != nil {
+		order.Live.Instance = &wire.Instance{ID: live.Instance, Revision: *live.Revision}
+		order.Live.Watch, order.Live.MaxErrors = live.Policy.WatchTime(), live.Policy.ErrorShare()
+	}
+	if r := x.rollouts[w.Rollout]; r.Revision != nil {
+		order.Rollout = &wire.Rollout{
+			ID: r.ID, Candidate: wire.Instance{ID: r.Instance, Revision: *r.Revision}, Step: w.Step, Before: w.Before, Traffic: w.Traffic,
+			MaxErrors: r.Policy.ErrorShare(), TokenTTL: record.TokenTTL,
+		}
+	}
+	return order
+}

@@ -1,0 +1,72 @@
+// Downloads. A host gets only the files of the revisions that its own orders name.
+
+package gateway
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"io"
+
+	"github.com/forgeyard/forgeyard/roles/artifact"
+	"github.com/forgeyard/forgeyard/roles/service/internal/record"
+	"github.com/forgeyard/forgeyard/roles/service/internal/wire"
+	"github.com/forgeyard/forgeyard/roles/service/model"
+	"github.com/forgeyard/forgeyard/transport"
+)
+
+const chunkSize = 256 << 10
+
+const assignedSQL = `
+SELECT EXISTS (
+  SELECT FROM forge.host_orders o JOIN forge.rollouts r ON r.id = o.wanted->>'rollout' OR r.id = o.wanted->>'live' AND o.wanted ? 'runs'
+   WHERE (o.host, o.environment) = ($1, $2) AND r.revision->'files' @> jsonb_build_array(jsonb_build_object('digest', $3::text)))`
+
+var errNotAssigned = errors.New("no order of this host names that file")
+
+func (g *Gateway) serveFetch(ctx context.Context, host string, f wire.Fetch, s *transport.Stream) error {
+	body, err := g.open(ctx, host, f)
+	if err != nil {
+		lasting := errors.Is(err, errNotAssigned) || errors.Is(err, artifact.ErrMissing) || errors.Is(err, io.EOF)
+		return cmp.Or(write(ctx, s, wire.FetchAnswer{Error: err.Error(), Retry: !lasting}), err)
+	}
+	defer body.Close()
+	err = write(ctx, s, wire.FetchAnswer{})
+	for chunk := make([]byte, chunkSize); err == nil; {
+		n, readErr := io.ReadFull(body, chunk)
+		if n > 0 {
+			sending, cancel := context.WithTimeout(ctx, 6*frameTimeout)
+			err = s.WriteFrame(sending, chunk[:n])
+			cancel()
+		}
+		if err == nil && (errors.Is(readErr, io.EOF) || errors.Is(readErr, io.ErrUnexpectedEOF)) {
+			return nil
+		}
+		err = cmp.Or(err, readErr)
+	}
+	return err
+}
+
+func (g *Gateway) open(ctx context.Context, host string, f wire.Fetch) (io.ReadCloser, error) {
+	digest, err := artifact.ParseDigest(f.Digest)
+	if err != nil || model.CheckName(f.Environment) != nil || f.Offset < 0 {
+		return nil, errNotAssigned
+	}
+	var assigned bool
+	switch err := g.Store.QueryRow(ctx, assignedSQL, host, f.Environment, digest.String()).Scan(&assigned); {
+	case err != nil:
+		return nil, err
+	case !assigned:
+		return nil, errNotAssigned
+	case g.Files == nil:
+		return nil, record.ErrNoStore
+	}
+	body, _, err := g.Files.Get(ctx, digest)
+	if err != nil {
+		return nil, err
+	}
+	if _, err := io.CopyN(io.Discard, body, f.Offset); err != nil { // the store verifies a blob only as a whole
+		return nil, errors.Join(err, body.Close())
+	}
+	return body, nil
+}

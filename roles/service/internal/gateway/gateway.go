@@ -1,0 +1,227 @@
+// Package gateway is a daemon's side of its hosts' links. It decides nothing: it sends each host the orders that
+// PostgreSQL holds, and stores what the host reports.
+//
+// This file: the links.
+package gateway
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"log/slog"
+	"sync"
+	"time"
+
+	"github.com/oklog/ulid/v2"
+
+	"github.com/forgeyard/forgeyard/cluster"
+	"github.com/forgeyard/forgeyard/fsm"
+	"github.com/forgeyard/forgeyard/roles/artifact"
+	"github.com/forgeyard/forgeyard/roles/events"
+	"github.com/forgeyard/forgeyard/roles/internal/loop"
+	"github.com/forgeyard/forgeyard/roles/service/internal/wire"
+	"github.com/forgeyard/forgeyard/roles/service/model"
+	"github.com/forgeyard/forgeyard/roles/store"
+	"github.com/forgeyard/forgeyard/transport"
+)
+
+const (
+	frameTimeout    = 10 * time.Second
+	maxEnvironments = 256 // that one host may report
+)
+
+// Config is what a gateway uses.
+type Config struct {
+	Store  *store.Store
+	Files  artifact.Kept // nil without an artifact store
+	View   func() cluster.View
+	Bus    *events.Bus
+	Node   fsm.NodeID
+	Peers  *transport.Endpoint // reaches the other daemons; nil in standalone mode
+	Logger *slog.Logger
+}
+
+// Gateway holds the links of the hosts that are connected to this daemon.
+type Gateway struct {
+	Config
+	wake *loop.Wake
+
+	mu    sync.Mutex
+	links map[string]*link // by host
+	ended []string         // ids of links that PostgreSQL still has
+}
+
+// New makes a gateway. Run must be running for its links to work.
+func New(cfg Config) *Gateway {
+	g := &Gateway{Config: cfg, wake: loop.NewWake(), links: map[string]*link{}}
+	cfg.Bus.Subscribe(events.HostOrders, g.wake.Notify)
+	if cfg.Peers != nil {
+		cfg.Peers.Handle(transport.FamilyControl, methodLogs, g.serveLogs)
+	}
+	return g
+}
+
+// link is one host's session. The gateway's mutex guards the fields below end.
+type link struct {
+	id, host, build string
+	sending         *loop.Wake
+	end             context.CancelFunc
+
+	registered  bool
+	keeperError string
+	keeperNews  bool
+	unsaved     map[string]wire.Report // by environment
+	reported    map[string]bool
+	stamps      map[string]wire.Stamp // of the orders that have been queued
+	queue       []wire.ToHost
+	complete    bool
+	asked       map[uint64]chan wire.LogAnswer
+	lastAsk     uint64
+}
+
+// send queues a frame. A newer order replaces one that still waits, so a slow host costs no memory.
+func (l *link) send(frame wire.ToHost) {
+	defer l.sending.Notify()
+	for i, waiting := range l.queue {
+		if frame.Order != nil && waiting.Order != nil && waiting.Order.Environment == frame.Order.Environment {
+			l.queue[i] = frame
+			return
+		}
+	}
+	l.queue = append(l.queue, frame)
+}
+
+// Serve handles one stream of a host until it ends.
+func (g *Gateway) Serve(ctx context.Context, from transport.Peer, s *transport.Stream) {
+	defer s.Close()
+	first, cancel := context.WithTimeout(ctx, frameTimeout)
+	opening, err := read[wire.Opening](first, s)
+	cancel()
+	switch host := from.Subject.ID; {
+	case err != nil:
+	case g.View().Feature < fsm.Feature3:
+		err = errors.New("hosts need feature version 3")
+	case opening.Fetch != nil:
+		err = g.serveFetch(ctx, host, *opening.Fetch, s)
+	case opening.Link != nil:
+		err = g.serveLink(ctx, host, *opening.Link, s)
+	}
+	g.Logger.Debug("a host's stream has ended", "host", from.Subject.ID, "err", err)
+}
+
+func read[T any](ctx context.Context, s *transport.Stream) (frame T, err error) {
+	text, err := s.ReadFrame(ctx)
+	if err == nil {
+		err = json.Unmarshal(text, &frame)
+	}
+	return frame, err
+}
+
+func write[T any](ctx context.Context, s *transport.Stream, frame T) error {
+	text, err := json.Marshal(frame)
+	if err != nil {
+		return err
+	}
+	ctx, cancel := context.WithTimeout(ctx, frameTimeout)
+	defer cancel()
+	return s.WriteFrame(ctx, text)
+}
+
+func (g *Gateway) serveLink(ctx context.Context, host string, hello wire.Hello, s *transport.Stream) error {
+	ctx, end := context.WithCancel(ctx)
+	l := &link{
+		id: ulid.Make().String(), host: host, build: store.Text(hello.Build, 128), sending: loop.NewWake(), end: end,
+		unsaved: map[string]wire.Report{}, reported: map[string]bool{}, stamps: map[string]wire.Stamp{}, asked: map[uint64]chan wire.LogAnswer{},
+	}
+	g.update(func() {
+		if old := g.links[host]; old != nil {
+			old.end()
+		}
+		g.links[host] = l
+	})
+	var sender sync.WaitGroup
+	sender.Go(func() { defer end(); g.sendQueue(ctx, l, s) })
+	defer func() {
+		end()
+		sender.Wait()
+		g.update(func() {
+			if g.ended = append(g.ended, l.id); g.links[host] == l {
+				delete(g.links, host)
+			}
+		})
+	}()
+	for {
+		frame, err := read[wire.FromHost](ctx, s)
+		if err == nil {
+			g.update(func() { err = l.receive(frame) })
+		}
+		if err != nil {
+			return err
+		}
+	}
+}
+
+// update changes the links, and has Run bring PostgreSQL up to date.
+func (g *Gateway) update(change func()) {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	change()
+	g.wake.Notify()
+}
+
+func (l *link) receive(frame wire.FromHost) error {
+	if frame.KeeperError != nil {
+		l.keeperError, l.keeperNews = store.Text(*frame.KeeperError, maxText), true
+	}
+	if answer := frame.Logs; answer != nil && l.asked[answer.ID] != nil {
+		l.asked[answer.ID] <- *answer // it has room for one
+		delete(l.asked, answer.ID)
+	}
+	if r := frame.Report; r != nil {
+		if l.reported[r.Environment] = true; model.CheckName(r.Environment) != nil || len(l.reported) > maxEnvironments {
+			return fmt.Errorf("a report names no environment, or is one of more than %d", maxEnvironments)
+		}
+		l.unsaved[r.Environment] = storable(*r)
+	}
+	return nil
+}
+
+// Bounds of what a host may have stored.
+const (
+	maxText     = 1000 // bytes
+	maxLogLines = 20
+)
+
+// storable bounds a report's texts and makes them fit for PostgreSQL. They quote a service's own output.
+func storable(r wire.Report) wire.Report {
+	r.Log = r.Log[max(0, len(r.Log)-maxLogLines):]
+	texts := []*string{&r.Decision, &r.Serving, &r.Revision, &r.Version, &r.Problem, &r.Rejected, &r.Rollout, (*string)(&r.Step), &r.Failure, &r.Files}
+	for i := range r.Log {
+		texts = append(texts, &r.Log[i])
+	}
+	for _, text := range texts {
+		*text = store.Text(*text, maxText)
+	}
+	r.Number = min(r.Number, 1<<53) // the next decision's must fit a column
+	return r
+}
+
+func (g *Gateway) sendQueue(ctx context.Context, l *link, s *transport.Stream) {
+	for {
+		select {
+		case <-ctx.Done():
+			return
+		case <-l.sending.C():
+		}
+		g.mu.Lock()
+		frames := l.queue
+		l.queue = nil
+		g.mu.Unlock()
+		for _, frame := range frames {
+			if write(ctx, s, frame) != nil {
+				return
+			}
+		}
+	}
+}

@@ -1,0 +1,77 @@
+// Reading a service's output from its host, through whichever daemon holds that host's link.
+
+package gateway
+
+import (
+	"context"
+	"errors"
+
+	"github.com/fxamacker/cbor/v2"
+
+	"github.com/forgeyard/forgeyard/fsm"
+	"github.com/forgeyard/forgeyard/roles/service/internal/wire"
+	"github.com/forgeyard/forgeyard/roles/service/model"
+	"github.com/forgeyard/forgeyard/roles/store"
+	"github.com/forgeyard/forgeyard/transport"
+)
+
+const methodLogs = "service.logs"
+
+type logQuestion struct {
+	Host, Environment string
+	Lines             int
+}
+
+var errNotConnected = errors.New("the host is not connected")
+
+// Logs returns the last lines of an environment's output on a host.
+func (g *Gateway) Logs(ctx context.Context, host model.Host, environment string, lines int) model.HostLog {
+	question, log := logQuestion{host.Name, environment, lines}, model.HostLog{Host: host.Name}
+	node, err := fsm.ParseNodeID(host.Node)
+	switch {
+	case err != nil:
+		err = errNotConnected
+	case node == g.Node || g.Peers == nil:
+		return g.ask(ctx, question)
+	default:
+		err = g.Peers.Call(ctx, node, transport.FamilyControl, methodLogs, question, &log)
+	}
+	if err != nil {
+		log.Error = err.Error()
+	}
+	return log
+}
+
+func (g *Gateway) serveLogs(ctx context.Context, _ transport.Peer, body []byte) (any, error) {
+	var question logQuestion
+	if err := cbor.Unmarshal(body, &question); err != nil {
+		return nil, err
+	}
+	ctx, cancel := context.WithTimeout(ctx, frameTimeout)
+	defer cancel()
+	return g.ask(ctx, question), nil
+}
+
+func (g *Gateway) ask(ctx context.Context, q logQuestion) model.HostLog {
+	answers := make(chan wire.LogAnswer, 1)
+	g.mu.Lock()
+	l := g.links[q.Host]
+	if l == nil {
+		g.mu.Unlock()
+		return model.HostLog{Host: q.Host, Error: errNotConnected.Error()}
+	}
+	l.lastAsk++
+	id := l.lastAsk
+	l.asked[id] = answers
+	l.send(wire.ToHost{Logs: &wire.LogRequest{ID: id, Environment: q.Environment, Lines: q.Lines}})
+	g.mu.Unlock()
+	select {
+	case answer := <-answers:
+		return model.HostLog{Host: q.Host, Text: store.Text(answer.Text, wire.MaxLogBytes), Error: store.Text(answer.Error, maxText)}
+	case <-ctx.Done():
+		g.mu.Lock()
+		defer g.mu.Unlock()
+		delete(l.asked, id)
+		return model.HostLog{Host: q.Host, Error: "the host did not answer in time"}
+	}
+}

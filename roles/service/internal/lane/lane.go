@@ -1,0 +1,252 @@
+// Package lane is the DeploymentCoordinator's loop for services. It keeps nothing in memory: each step reads the rows,
+// plans (plan.go), and stores the result in one fenced transaction for each environment. roles/service/DESIGN.md has the flow.
+//
+// This file: the loop.
+package lane
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"net/http"
+	"time"
+
+	"github.com/jackc/pgx/v5"
+	"github.com/oklog/ulid/v2"
+	"github.com/prometheus/client_golang/prometheus"
+
+	"github.com/forgeyard/forgeyard/actors"
+	"github.com/forgeyard/forgeyard/cluster"
+	"github.com/forgeyard/forgeyard/cluster/access"
+	"github.com/forgeyard/forgeyard/fsm"
+	"github.com/forgeyard/forgeyard/roles/events"
+	"github.com/forgeyard/forgeyard/roles/internal/loop"
+	"github.com/forgeyard/forgeyard/roles/internal/query"
+	"github.com/forgeyard/forgeyard/roles/service/internal/record"
+	"github.com/forgeyard/forgeyard/roles/service/model"
+	"github.com/forgeyard/forgeyard/roles/store"
+)
+
+// How often the loop reads the rows without a wake-up.
+const (
+	busyPoll = 250 * time.Millisecond // while a rollout is open
+	poll     = time.Second
+	idlePoll = 5 * time.Second // while there is no environment
+)
+
+// Config is what the lane uses.
+type Config struct {
+	Store    *store.Store
+	View     func() cluster.View
+	Bus      *events.Bus
+	Releases record.Releases
+	Before   func(environment string, phase model.Phase) // may block: the phase is about to be stored; "" for a receipt
+	Logger   *slog.Logger
+}
+
+// Lane drives the rollouts of all environments.
+type Lane struct {
+	Config
+	wake     *loop.Wake
+	rollouts *prometheus.CounterVec
+}
+
+// New makes the lane. It works only under a guard.
+func New(cfg Config) *Lane {
+	l := &Lane{Config: cfg, wake: loop.NewWake(), rollouts: prometheus.NewCounterVec(prometheus.CounterOpts{
+		Name: "forgeyard_service_rollouts_total", Help: "Rollouts of services that this daemon ended, by final state.",
+	}, []string{"state"})}
+	for _, state := range []model.State{model.Live, model.Reverted, model.Failed, model.Refused} {
+		l.rollouts.WithLabelValues(string(state))
+	}
+	cfg.Bus.Subscribe(events.Rollouts, l.wake.Notify)
+	return l
+}
+
+// Collector returns the lane's metric.
+func (l *Lane) Collector() prometheus.Collector { return l.rollouts }
+
+// Loop returns the loop for the DeploymentCoordinator's role.
+func (l *Lane) Loop() actors.Loop {
+	config := loop.Config{Name: "services", Wake: l.wake, Rest: 2 * time.Millisecond, Retry: poll, Writable: l.Store.Writable, Logger: l.Logger}
+	return actors.Loop{Name: config.Name, Run: loop.WithLanes(config, func(follows *loop.Lanes[string]) loop.Step {
+		return (&run{Lane: l, follows: follows}).step
+	})}
+}
+
+// run is one run of the loop.
+type run struct {
+	*Lane
+	follows *loop.Lanes[string] // reading a release can be slow
+	since   time.Time
+	used    bool // there has been an environment
+}
+
+func (r *run) step(ctx context.Context, g cluster.RoleGuard) (next time.Duration, err error) {
+	view := r.View()
+	if view.Feature < fsm.Feature3 {
+		return idlePoll, nil
+	}
+	fenced := func(fill func(*pgx.Batch)) error { return r.Store.Fenced(ctx, g, fill) }
+	if !r.used {
+		if err := fenced(func(b *pgx.Batch) { query.Row(b, &r.used, `SELECT EXISTS (SELECT FROM forge.environments)`) }); err != nil || !r.used {
+			return idlePoll, err
+		}
+	}
+	s, err := record.Read(fenced, "")
+	if err != nil {
+		return 0, err
+	}
+	if r.since.IsZero() {
+		r.since = s.Now
+	}
+	hosts := map[string]model.Host{}
+	for _, h := range s.Hosts {
+		hosts[h.Name] = h
+	}
+	next = poll
+	for _, e := range s.Environments {
+		p := &planner{
+			Environment: e, snapshot: s, hosts: hosts, generation: uint64(g.Generation()), epoch: uint64(g.Epoch()), epochSince: r.since,
+			gated: access.Deployment.BlockedBy(view.Maintenance),
+		}
+		if e.Running != nil || e.Waiting != nil {
+			next = min(next, busyPoll)
+		}
+		stored, err := r.advance(ctx, g, p)
+		switch {
+		case g.Check() != nil:
+			return 0, errors.Join(err, g.Check())
+		case err != nil: // one environment's trouble stops no other
+			r.Logger.Warn("a step of a rollout was not stored, and will be retried", "environment", e.Name, "err", err)
+		case stored:
+			next = 0
+		}
+	}
+	return next, nil
+}
+
+const stampSQL = `
+INSERT INTO forge.host_orders (environment, host, wanted) SELECT $1, o.host, o.wanted FROM jsonb_to_recordset($2) AS o(host text, wanted jsonb)
+ON CONFLICT (host, environment) DO UPDATE
+   SET (wanted, generation, epoch, seq, stamped_at) = (excluded.wanted, excluded.generation, excluded.epoch, excluded.seq, excluded.stamped_at)`
+
+// advance stores an environment's next step with the orders that follow from it, and reports whether a rollout changed.
+func (r *run) advance(ctx context.Context, g cluster.RoleGuard, p *planner) (bool, error) {
+	if idle := p.Running == nil && p.Waiting == nil; idle && !p.gated && !p.Deleted {
+		if reason, _ := p.rejection(); reason != "" && !p.Live.Undone && p.Live.Progress.Prior != "" {
+			return true, r.rollBack(ctx, g, p.Environment)
+		}
+	}
+	if e := *p.Environment; !p.gated && wantsFollow(&e) {
+		r.follows.Start(ctx, e.Name, func(ctx, _ context.Context) error { return r.follow(ctx, g, e) })
+	}
+	p.advance()
+	orders, done := p.orders()
+	if p.changed == nil && orders == nil && done == nil {
+		return false, nil
+	}
+	if p.receipt != nil {
+		r.Before(p.Name, "")
+	} else if p.changed != nil && p.Running != nil {
+		r.Before(p.Name, p.Running.Progress.Phase)
+	}
+	err := r.Store.Fenced(ctx, g, func(b *pgx.Batch) {
+		if p.receipt != nil && p.receipt.Outcome == model.Live { // first, as a request locks it before it touches a rollout
+			b.Queue(`UPDATE forge.environments SET live = $2 WHERE name = $1`, p.Name, p.LiveID)
+		}
+		for _, x := range p.changed {
+			b.Queue(`UPDATE forge.rollouts SET state = $2, progress = $3, number = nullif($4::bigint, 0) WHERE id = $1`, x.ID, x.State, x.Progress, x.Number)
+		}
+		if p.receipt != nil {
+			b.Queue(`INSERT INTO forge.rollout_receipts VALUES ($1, $2)`, p.receipt.Rollout, p.receipt)
+		}
+		if orders != nil {
+			b.Queue(stampSQL, p.Name, orders)
+		}
+		if done != nil {
+			b.Queue(`DELETE FROM forge.host_orders WHERE environment = $1 AND host = ANY ($2)`, p.Name, done)
+		}
+	})
+	if err != nil {
+		return false, err
+	}
+	r.Bus.Notify(events.HostOrders)
+	for _, x := range p.changed {
+		if x.State.Final() {
+			r.rollouts.WithLabelValues(string(x.State)).Inc()
+			r.Logger.Info("a rollout has ended", "environment", p.Name, "rollout", x.ID, "version", x.Revision.Version, "state", x.State, "reason", x.Progress.Reason)
+		}
+	}
+	return p.changed != nil, nil
+}
+
+// rollBack requests the rollback of all hosts, after one has switched back by itself.
+func (r *run) rollBack(ctx context.Context, g cluster.RoleGuard, e *record.Environment) error {
+	var prior []record.Rollout
+	err := r.Store.Fenced(ctx, g, func(b *pgx.Batch) {
+		query.Structs(b, &prior, record.RolloutsSQL+`WHERE r.id = $1`, e.Live.Progress.Prior)
+	})
+	if err != nil || len(prior) == 0 {
+		return errors.Join(err, errors.New("the prior rollout cannot be read"))
+	}
+	request := e.RollbackRequest(prior[0])
+	request.ID, request.By = ulid.Make().String(), byWatch
+	if prior[0].Action == model.Stop {
+		request.Action = model.Stop
+	}
+	if err = r.Store.Fenced(ctx, g, request.Queue); query.State(err) == record.ReleaseDeleted {
+		request.Refusal = "the release " + prior[0].Revision.Version + " has been deleted"
+		err = r.Store.Fenced(ctx, g, request.Queue)
+	}
+	return err
+}
+
+// wantsFollow reports whether the followed channel has moved. An environment that is stopped stays so, and one whose
+// hosts hold is left to the operator.
+func wantsFollow(e *record.Environment) bool {
+	if e.Deleted || e.Published == "" || e.Channel == e.Followed || e.Live != nil && e.Live.Action == model.Stop {
+		return false
+	}
+	for _, report := range e.Reports {
+		if e.Holds(report) {
+			return false
+		}
+	}
+	return true
+}
+
+// badVersionSQL finds a rollout of a version that was reverted or rolled back, unless the version has gone live since.
+const badVersionSQL = `
+SELECT coalesce((SELECT r.state <> 'live' OR EXISTS (SELECT FROM forge.rollouts u WHERE u.undoes = r.id AND u.state = 'live') FROM forge.rollouts r
+                  WHERE r.environment = $1 AND r.version = $2 AND r.state IN ('live', 'reverted', 'failed') ORDER BY r.ordinal DESC LIMIT 1), false)`
+
+// follow requests the rollout of the channel's release, in the transaction that notes the promotion as dealt with.
+func (r *run) follow(ctx context.Context, g cluster.RoleGuard, e record.Environment) error {
+	var bad bool
+	if err := r.Store.Fenced(ctx, g, func(b *pgx.Batch) { query.Row(b, &bad, badVersionSQL, e.Name, e.Published) }); err != nil {
+		return err
+	}
+	revision, err := r.Releases.Revision(ctx, e.Settings, e.Published)
+	request := e.DeployRequest(revision)
+	request.ID, request.By = ulid.Make().String(), byFollow
+	var fault *access.Fault
+	switch {
+	case errors.As(err, &fault) && fault.Status < http.StatusInternalServerError:
+		request.Revision, request.Version, request.Refusal = nil, e.Published, fault.Message
+	case err != nil:
+		r.Logger.Warn("a followed release cannot be read, and will be tried again", "environment", e.Name, "err", err)
+		return err
+	case bad:
+		request.Refusal = fmt.Sprintf("%s was reverted or rolled back before; to try it again: forgeyard env deploy %s %[1]s", e.Published, e.Name)
+	}
+	err = r.Store.Fenced(ctx, g, func(b *pgx.Batch) {
+		b.Queue(`UPDATE forge.environments SET followed = $2 WHERE name = $1`, e.Name, e.Channel)
+		if alreadyLive := request.Instance != "" && e.Running == nil && e.Waiting == nil; !alreadyLive {
+			request.Queue(b)
+		}
+	})
+	r.Bus.Notify(events.Rollouts)
+	return err
+}

@@ -1,0 +1,63 @@
+// What each host is to do about an environment. It follows from the environment's rows alone.
+
+package lane
+
+import (
+	"slices"
+
+	"github.com/forgeyard/forgeyard/roles/service/internal/record"
+	"github.com/forgeyard/forgeyard/roles/service/model"
+)
+
+// renewEvery leaves a token most of its life for a failover.
+const renewEvery = record.TokenTTL / 6
+
+type newOrder struct {
+	Host   string        `json:"host"`
+	Wanted record.Wanted `json:"wanted"`
+}
+
+// orders returns the orders that need a new stamp, and the hosts whose order has served its purpose.
+func (p *planner) orders() (stamp []newOrder, done []string) {
+	for _, h := range p.snapshot.Hosts {
+		wanted, member := p.wanted(h)
+		old, ordered := p.Orders[h.Name]
+		report := p.Reports[h.Name]
+		current := old.Wanted == wanted && old.Generation == p.generation && old.Epoch == p.epoch
+		switch {
+		case !member && !ordered:
+		case !member && current && report.Left && report.Stamp.Compare(old.Stamp) >= 0:
+			done = append(done, h.Name)
+		case !current, wanted.Rollout != "" && p.now().Sub(old.StampedAt) >= renewEvery:
+			stamp = append(stamp, newOrder{h.Name, wanted})
+		}
+	}
+	for name := range p.Orders {
+		if _, known := p.hosts[name]; !known {
+			done = append(done, name)
+		}
+	}
+	return stamp, done
+}
+
+// wanted returns a host's order, and whether the host belongs to the environment or its rollout.
+func (p *planner) wanted(h model.Host) (w record.Wanted, member bool) {
+	if p.Live != nil {
+		w.Live, w.Number = p.Live.ID, p.Live.Number
+		member = !p.Deleted && h.Carries(p.Live.Selector)
+		w.Runs = member
+	}
+	if r := p.Running; r != nil {
+		if i := slices.Index(r.Progress.Hosts, h.Name); i >= 0 {
+			if member = true; r.Progress.Phase != model.Revert {
+				w.Rollout, w.Step, w.Before, w.Traffic = r.ID, p.stepOf(r, i), i == 0 && runsBefore(r), r.Policy.Canary > 0
+			}
+		}
+	}
+	if w.Leave = !member; member && !w.Runs {
+		// The host is new to the environment. With the live decision and no instance it would adopt "stopped" under
+		// that decision's number, and could not converge to it if it were labelled afterwards.
+		w.Live, w.Number = "", 0
+	}
+	return w, member
+}

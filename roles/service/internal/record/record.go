@@ -1,0 +1,216 @@
+// Package record is the rows of services as the lane, the gateway and the routes share them.
+//
+// This file: the rows, and reading them in one transaction.
+package record
+
+import (
+	"time"
+
+	"github.com/jackc/pgx/v5"
+
+	"github.com/forgeyard/forgeyard/roles/internal/query"
+	"github.com/forgeyard/forgeyard/roles/service/internal/wire"
+	"github.com/forgeyard/forgeyard/roles/service/model"
+)
+
+// TokenTTL is how long a host stays in a rollout without a newer order. It outlasts a failover.
+const TokenTTL = 30 * time.Second
+
+// Rollout is a row of forge.rollouts. Its revision has no files.
+type Rollout struct {
+	ID          string
+	Ordinal     int64
+	Environment string
+	Action      model.Action
+	Instance    string
+	Revision    model.Revision
+	FilesDigest string
+	Selector    []string
+	Policy      model.Policy
+	RequestedBy string
+	RequestedAt time.Time
+	AbortedBy   string
+	State       model.State
+	Progress    Progress
+	Number      uint64
+	FinishedAt  *time.Time
+	Undone      bool // a rollback of it has been requested, and has not been superseded
+}
+
+// Progress is what the coordinator stores of a rollout as it goes.
+type Progress struct {
+	Phase      model.Phase        `json:"phase,omitempty"`
+	Phases     []model.PhaseStart `json:"phases,omitempty"`
+	Since      time.Time          `json:"since,omitzero"` // of the current wait
+	Generation uint64             `json:"generation,omitempty"`
+	Epoch      uint64             `json:"epoch,omitempty"`
+	Prior      string             `json:"prior,omitempty"`    // the rollout that was live at the claim
+	Hosts      []string           `json:"hosts,omitempty"`    // fixed at the claim, the canaries first
+	Absent     []string           `json:"absent,omitempty"`   // left out
+	Applying   int                `json:"applying,omitempty"` // so many of Hosts are to start the candidate
+	Reason     string             `json:"reason,omitempty"`
+	Log        []string           `json:"log,omitempty"`
+}
+
+// RolloutsSQL selects the columns of Rollout from forge.rollouts r.
+const RolloutsSQL = `
+SELECT r.id, r.ordinal, r.environment, r.action, coalesce(r.instance, ''), coalesce(r.revision - 'files', '{}'), coalesce(r.revision->>'files_digest', ''),
+       r.selector, r.policy, r.requested_by, r.requested_at, coalesce(r.aborted_by, ''), r.state, r.progress, coalesce(r.number, 0), r.finished_at,
+       EXISTS (SELECT FROM forge.rollouts u WHERE u.undoes = r.id AND u.state <> 'superseded')
+  FROM forge.rollouts r `
+
+// Document returns the rollout as the API lists it.
+func (r Rollout) Document() model.Rollout {
+	doc := model.Rollout{
+		ID: r.ID, Environment: r.Environment, Action: r.Action, Version: r.Revision.Version, Revision: r.Revision.ID, State: r.State, Phases: r.Progress.Phases,
+		Reason: r.Progress.Reason, Absent: r.Progress.Absent, RequestedBy: r.RequestedBy, RequestedAt: r.RequestedAt, AbortedBy: r.AbortedBy, FinishedAt: r.FinishedAt, Undone: r.Undone,
+	}
+	if r.State == model.Running {
+		doc.Phase = r.Progress.Phase
+	}
+	return doc
+}
+
+// Wanted is a host's order with rollouts in place of their revisions.
+type Wanted struct {
+	Live    string     `json:"live,omitempty"` // the decided rollout
+	Number  uint64     `json:"number,omitempty"`
+	Runs    bool       `json:"runs,omitempty"` // the host is to run that decision's instance
+	Leave   bool       `json:"leave,omitempty"`
+	Rollout string     `json:"rollout,omitempty"` // in flight
+	Step    model.Step `json:"step,omitempty"`
+	Before  bool       `json:"before,omitempty"`
+	Traffic bool       `json:"traffic,omitempty"`
+}
+
+// Order is a row of forge.host_orders.
+type Order struct {
+	Environment, Host string
+	Wanted            Wanted
+	wire.Stamp
+	StampedAt time.Time
+}
+
+// OrdersSQL selects the columns of Order.
+const OrdersSQL = `SELECT environment, host, wanted, generation, epoch, seq, stamped_at FROM forge.host_orders `
+
+// Environment is one environment with everything that concerns it.
+type Environment struct {
+	Name     string
+	Settings model.Settings
+	SetBy    string
+	SetAt    time.Time
+	Deleted  bool
+	LiveID   string
+	Followed string
+	// Channel is the followed channel's name and seq, and Published its release; "" if it has none.
+	Channel, Published string
+
+	Live    *Rollout               `db:"-"`
+	Running *Rollout               `db:"-"`
+	Waiting []Rollout              `db:"-"` // oldest first
+	Newest  *Rollout               `db:"-"`
+	Orders  map[string]Order       `db:"-"` // by host
+	Reports map[string]wire.Report `db:"-"`
+}
+
+// Holds reports whether a host runs a decision that the database does not have.
+func (e *Environment) Holds(r wire.Report) bool {
+	return r.Holds || !r.Left && (e.Live == nil && r.Number > 0 || e.Live != nil && r.Number > e.Live.Number)
+}
+
+// Report is a row of forge.host_reports.
+type Report struct {
+	Host   string
+	Report wire.Report
+}
+
+// Snapshot is the state of services at one moment.
+type Snapshot struct {
+	Now          time.Time // by the database's clock
+	Hosts        []model.Host
+	Environments []*Environment // by name, the deleted ones included
+	Strays       []Report       // about environments that the database does not have
+}
+
+const hostsSQL = `
+SELECT name, labels, forge.host_present(h), keeper_error, CASE WHEN link IS NULL THEN '' ELSE node END, build, last_seen FROM forge.hosts h ORDER BY name`
+
+const environmentsSQL = `
+SELECT e.name, e.settings, e.set_by, e.set_at, e.deleted, coalesce(e.live, ''), e.followed, coalesce(c.name || ':' || c.seq, ''), coalesce(c.version, '')
+  FROM forge.environments e
+  LEFT JOIN forge.channels c ON (c.project, c.name) = (split_part(e.settings->>'follow', '/', 1), split_part(e.settings->>'follow', '/', 2))
+ WHERE $1 IN ('', e.name) ORDER BY e.name`
+
+const currentRolloutsSQL = RolloutsSQL + `WHERE r.id IN (
+  SELECT id FROM forge.rollouts WHERE finished_at IS NULL AND $1 IN ('', environment)
+  UNION ALL
+  SELECT unnest(ARRAY[e.live, (SELECT id FROM forge.rollouts WHERE environment = e.name ORDER BY ordinal DESC LIMIT 1)]) FROM forge.environments e WHERE $1 IN ('', e.name))
+ ORDER BY r.ordinal`
+
+// Read reads one environment, or all if name is "", in the transaction that batch runs. Each statement has its own
+// snapshot, so only the coordinator, which writes the rollouts and orders itself, sees them all at one moment.
+func Read(batch func(func(*pgx.Batch)) error, name string) (s Snapshot, err error) {
+	var rollouts []Rollout
+	var orders []Order
+	var reports []Report
+	err = batch(func(b *pgx.Batch) {
+		// Reports come first: one that is newer than its environment's row would look like a hold.
+		query.Structs(b, &reports, `SELECT host, report FROM forge.host_reports WHERE $1 IN ('', environment)`, name)
+		query.Rows(b, &s.Environments, pgx.RowToAddrOfStructByPos[Environment], environmentsSQL, name)
+		query.Structs(b, &rollouts, currentRolloutsSQL, name)
+		query.Structs(b, &orders, OrdersSQL+`WHERE $1 IN ('', environment)`, name)
+		query.Rows(b, &s.Hosts, func(row pgx.CollectableRow) (h model.Host, err error) {
+			err = row.Scan(&h.Name, &h.Labels, &h.Present, &h.KeeperError, &h.Node, &h.Build, &h.LastSeen)
+			return h, err
+		}, hostsSQL)
+		query.Row(b, &s.Now, `SELECT coordination.clock()`)
+	})
+	byName := map[string]*Environment{}
+	for _, e := range s.Environments {
+		byName[e.Name], e.Orders, e.Reports = e, map[string]Order{}, map[string]wire.Report{}
+	}
+	for _, r := range rollouts {
+		if e := byName[r.Environment]; e != nil {
+			e.add(r)
+		}
+	}
+	for _, o := range orders {
+		if e := byName[o.Environment]; e != nil {
+			e.Orders[o.Host] = o
+		}
+	}
+	for _, r := range reports {
+		if e := byName[r.Report.Environment]; e != nil {
+			e.Reports[r.Host] = r.Report
+		} else {
+			s.Strays = append(s.Strays, r)
+		}
+	}
+	return s, err
+}
+
+func (e *Environment) add(r Rollout) {
+	switch e.Newest = &r; r.State {
+	case model.Live:
+		e.Live = &r // the last one in the order of requests was also decided last
+	case model.Running:
+		e.Running = &r
+	case model.Waiting:
+		e.Waiting = append(e.Waiting, r)
+	}
+}
+
+// Select splits the hosts that carry the labels into those that are present and those that are not.
+func (s Snapshot) Select(labels []string) (present, absent []string) {
+	for _, h := range s.Hosts {
+		switch {
+		case !h.Carries(labels):
+		case h.Present:
+			present = append(present, h.Name)
+		default:
+			absent = append(absent, h.Name)
+		}
+	}
+	return present, absent
+}

@@ -1,0 +1,169 @@
+// A request for a rollout: making its revision from a release, and storing it.
+
+package record
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"fmt"
+	"io"
+	"slices"
+	"strings"
+
+	"github.com/jackc/pgx/v5"
+
+	"github.com/forgeyard/forgeyard/cluster/access"
+	"github.com/forgeyard/forgeyard/cluster/config/ron"
+	"github.com/forgeyard/forgeyard/roles/artifact"
+	"github.com/forgeyard/forgeyard/roles/internal/query"
+	"github.com/forgeyard/forgeyard/roles/service/model"
+	"github.com/forgeyard/forgeyard/roles/store"
+)
+
+// ReadService reads a service.yaml and lets check judge it. Its errors name the line.
+type ReadService func(name string, r io.Reader, check func(model.Service) error) (model.Service, error)
+
+// Releases makes revisions.
+type Releases struct {
+	Store *store.Store
+	Files artifact.Kept // nil without an artifact store
+	Read  ReadService
+}
+
+// ErrNoStore refuses services on a daemon that has no artifact store.
+var ErrNoStore = model.ErrNotAvailable.Because("services need an artifact store").Hinted("set cas.url in the configuration of every daemon")
+
+const filesSQL = `
+SELECT f->>'name', (f->>'size')::bigint, f->>'digest', f->>'mode' = '0755' FROM forge.releases r, jsonb_array_elements(r.files) WITH ORDINALITY AS x(f, n)
+ WHERE (r.project, r.version) = ($1, $2) AND r.deleted_at IS NULL ORDER BY n`
+
+// Revision joins a release with an environment's settings.
+func (r Releases) Revision(ctx context.Context, settings model.Settings, version string) (model.Revision, error) {
+	var files []model.File
+	project, name := settings.Project(), cmp.Or(settings.Service, model.DefaultServiceFile)
+	if err := r.Store.Batch(ctx, func(b *pgx.Batch) { query.Structs(b, &files, filesSQL, project, store.Text(version, 256)) }); err != nil {
+		return model.Revision{}, err
+	}
+	i := slices.IndexFunc(files, func(f model.File) bool { return f.Name == name })
+	switch {
+	case r.Files == nil:
+		return model.Revision{}, ErrNoStore
+	case len(files) == 0:
+		return model.Revision{}, NoRelease(project, version)
+	case i < 0:
+		return model.Revision{}, model.ErrServiceFile.Because("release %s %s has no file %s; it has %s", project, version, name, model.FileNames(files))
+	}
+	text, err := r.read(ctx, files[i])
+	if err != nil {
+		return model.Revision{}, fmt.Errorf("read %s of release %s %s: %w", name, project, version, err)
+	}
+	service, err := r.Read(name, bytes.NewReader(text), func(s model.Service) error { return s.Validate(files, settings) })
+	if err != nil {
+		return model.Revision{}, model.ErrServiceFile.Because("release %s %s: %v", project, version, err)
+	}
+	return model.NewRevision(version, files, service, settings), nil
+}
+
+// NoRelease says that a release does not exist.
+func NoRelease(project, version string) error {
+	return access.ErrNotFound.Because("no release %s %.140s", project, version).Hinted("list them with: forgeyard release list %s", project)
+}
+
+// ReleaseDeleted is the SQLSTATE of a request whose release has been deleted.
+const ReleaseDeleted = "FY303"
+
+func (r Releases) read(ctx context.Context, f model.File) ([]byte, error) {
+	digest, err := artifact.ParseDigest(f.Digest)
+	if err != nil {
+		return nil, err
+	}
+	body, _, err := r.Files.Get(ctx, digest)
+	if err != nil {
+		return nil, err
+	}
+	defer body.Close()
+	return io.ReadAll(io.LimitReader(body, ron.MaxSize+1))
+}
+
+// Request is a rollout to be stored. Its revision is its own, or that of the rollout From; a stop has none.
+type Request struct {
+	ID, Environment  string
+	Action           model.Action
+	Revision         *model.Revision
+	From             string
+	Instance         string // "": a new one
+	Selector         []string
+	Policy           model.Policy
+	Undoes           string
+	By, Key, Summary string
+	Refusal          string // why it is stored as refused; only the coordinator may set it
+	Version          string // of a refused request without a revision
+}
+
+// storedRevision has the digest of its files beside them, so that the coordinator need not read those.
+type storedRevision struct {
+	model.Revision
+	FilesDigest string `json:"files_digest"`
+}
+
+const insertSQL = `
+INSERT INTO forge.rollouts (id, environment, action, project, version, instance, revision, selector, policy, undoes, requested_by, idempotency_key, request, state, progress)
+SELECT $1, e.name, $3, split_part(e.name, '/', 1), x.revision->>'version', CASE WHEN x.revision IS NOT NULL THEN $6 END, x.revision, $7, $8, nullif($9, ''), $10, nullif($11, ''), $12,
+       CASE WHEN $13 = '' THEN 'waiting' ELSE 'refused' END, jsonb_strip_nulls(jsonb_build_object('reason', nullif($13, '')))
+  FROM forge.environments e, (SELECT coalesce($4, (SELECT revision FROM forge.rollouts WHERE id = $5)) AS revision) x
+ WHERE e.name = $2 AND NOT e.deleted FOR NO KEY UPDATE OF e`
+
+// Queue inserts the request, unless its environment is deleted. Requests of one environment commit in the order of
+// their ordinals, because each locks its row.
+func (r Request) Queue(b *pgx.Batch) {
+	var revision *storedRevision
+	if r.Revision != nil {
+		revision = &storedRevision{*r.Revision, model.FilesDigest(r.Revision.Files)}
+	} else if r.Version != "" {
+		revision = &storedRevision{Revision: model.Revision{Version: r.Version}}
+	}
+	b.Queue(insertSQL, r.ID, r.Environment, r.Action, revision, r.From, cmp.Or(r.Instance, r.ID), r.Selector, r.Policy, r.Undoes, r.By, r.Key, r.Summary, store.Text(r.Refusal, 2000))
+}
+
+// DeployRequest returns the request that deploys a revision with the environment's settings. If that revision is live
+// already, its processes stay.
+func (e *Environment) DeployRequest(revision model.Revision) Request {
+	r := Request{Environment: e.Name, Action: model.Deploy, Revision: &revision, Selector: e.Settings.Hosts, Policy: e.Settings.Rollout}
+	if e.Live != nil && e.Live.Revision.ID == revision.ID {
+		r.Instance = e.Live.Instance
+	}
+	return r
+}
+
+// RollbackRequest returns the request that goes back to an earlier rollout: all at once, on the hosts that serve now,
+// and without a watch that could undo it again.
+func (e *Environment) RollbackRequest(to Rollout) Request {
+	r := Request{Environment: e.Name, Action: model.Rollback, From: to.ID, Instance: to.Instance, Selector: e.Live.Selector, Policy: model.Policy{Watch: new(model.Duration)}}
+	if e.Live.Action != model.Stop {
+		r.Undoes = e.Live.ID
+	}
+	return r
+}
+
+// Obstacle says why a rollout with these hosts cannot begin; "" if it can.
+func Obstacle(selector, present, absent []string, allowed int) string {
+	switch {
+	case len(present)+len(absent) == 0:
+		return fmt.Sprintf("no host has the labels %s; give them with: forgeyard host label", strings.Join(selector, ", "))
+	case len(present) == 0:
+		return "all its hosts are absent: " + Names(absent)
+	case len(absent) > allowed:
+		return fmt.Sprintf("absent hosts: %s; %d may be left out, so bring them back or add --absent %d", Names(absent), allowed, len(absent))
+	}
+	return ""
+}
+
+// Names lists the first few hosts.
+func Names(hosts []string) string {
+	const shown = 10
+	if len(hosts) <= shown {
+		return strings.Join(hosts, ", ")
+	}
+	return fmt.Sprintf("%s and %d more", strings.Join(hosts[:shown], ", "), len(hosts)-shown)
+}

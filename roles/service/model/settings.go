@@ -1,0 +1,180 @@
+// An environment's settings, as an operator stores them.
+
+package model
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"math"
+	"net"
+	"regexp"
+	"strconv"
+	"strings"
+	"time"
+	"unicode/utf8"
+
+	runs "github.com/forgeyard/forgeyard/roles/runner/model"
+)
+
+// Settings say where and how a project's service runs. A change takes effect with the next rollout.
+type Settings struct {
+	Name    string            `json:"name"`             // PROJECT/NAME
+	Hosts   []string          `json:"hosts"`            // a host must carry all these labels
+	Listen  string            `json:"listen,omitempty"` // the public address of an HTTP service
+	Env     map[string]string `json:"env,omitempty"`
+	Follow  string            `json:"follow,omitempty"`  // a channel of the project, as PROJECT/CHANNEL
+	Service string            `json:"service,omitempty"` // the release's file that describes the service; "": DefaultServiceFile
+	Rollout Policy            `json:"rollout,omitzero"`
+}
+
+// DefaultServiceFile describes the service of a release.
+const DefaultServiceFile = "service.yaml"
+
+// Policy says how a rollout proceeds. The zero value is all at once, with no host absent.
+type Policy struct {
+	Canary    int       `json:"canary,omitempty"` // hosts that get traffic first
+	Soak      Duration  `json:"soak,omitempty"`   // how long they do, before the others
+	MaxErrors Amount    `json:"max_errors,omitempty"`
+	Batch     Amount    `json:"batch,omitempty"`  // hosts that are applied at a time; "": all
+	Absent    int       `json:"absent,omitempty"` // hosts that may be left out
+	Watch     *Duration `json:"watch,omitempty"`  // how long a live revision is rolled back by itself; nil: DefaultWatch
+}
+
+// The defaults of a policy.
+const (
+	DefaultWatch            = 30 * time.Second
+	DefaultMaxErrors Amount = "10%"
+)
+
+// WatchTime is Watch or its default.
+func (p Policy) WatchTime() time.Duration {
+	if p.Watch == nil {
+		return DefaultWatch
+	}
+	return time.Duration(*p.Watch)
+}
+
+// ErrorShare is MaxErrors or its default, from 0 to 1.
+func (p Policy) ErrorShare() float64 {
+	n, _, _ := cmp.Or(p.MaxErrors, DefaultMaxErrors).parse()
+	return n / 100
+}
+
+// BatchSize is how many of so many hosts are applied at a time; at least one.
+func (p Policy) BatchSize(hosts int) int {
+	n, percent, _ := cmp.Or(p.Batch, "100%").parse()
+	if percent {
+		n = math.Ceil(n * float64(hosts) / 100)
+	}
+	return max(1, int(n))
+}
+
+// Amount is a number, or a percentage such as "25%".
+type Amount string
+
+var amountPattern = regexp.MustCompile(`^([0-9]{1,6}(?:\.[0-9]+)?) ?(%?)$`)
+
+func (a Amount) parse() (n float64, percent, ok bool) {
+	m := amountPattern.FindStringSubmatch(string(a))
+	if m == nil {
+		return 0, false, false
+	}
+	n, _ = strconv.ParseFloat(m[1], 64) // the pattern admits only numbers
+	return n, m[2] != "", m[2] == "" || n <= 100
+}
+
+var (
+	environmentName = regexp.MustCompile(`^[a-z0-9][a-z0-9._-]{0,63}/[a-z0-9][a-z0-9._-]{0,63}$`)
+	hostName        = regexp.MustCompile(`^[A-Za-z0-9._-]{1,64}$`)
+)
+
+// CheckName checks an environment's name.
+func CheckName(name string) error {
+	if !environmentName.MatchString(name) {
+		return ErrInvalid.Because("%.140q is not an environment's name", name).Hinted("write PROJECT/NAME in lower case, like shop/production")
+	}
+	return nil
+}
+
+// CheckHostName checks the id of a host's certificate.
+func CheckHostName(name string) error {
+	if !hostName.MatchString(name) || strings.Trim(name, ".") == "" {
+		return ErrInvalid.Because("%.80q is not a host's name", name).Hinted("it is the name that was given to: forgeyard pki issue host")
+	}
+	return nil
+}
+
+// Project is the project whose releases the environment runs.
+func (s Settings) Project() string {
+	project, _, _ := strings.Cut(s.Name, "/")
+	return project
+}
+
+// maxVariableBytes bounds all names and values of an environment together.
+const maxVariableBytes = 32 << 10
+
+// Validate says what is wrong with the settings. The error begins with the field's path.
+func (s Settings) Validate() error {
+	switch {
+	case !environmentName.MatchString(s.Name):
+		return fmt.Errorf("name: %.140q is not PROJECT/NAME in lower case, like shop/production", s.Name)
+	case len(s.Hosts) == 0:
+		return errors.New("hosts: give the labels of its hosts, like [env=production]")
+	case s.Follow != "" && (!environmentName.MatchString(s.Follow) || !strings.HasPrefix(s.Follow, s.Project()+"/")):
+		return fmt.Errorf("follow: %.140q is not a channel of the project; write it like %s/stable", s.Follow, s.Project())
+	case s.Service != "" && runs.ValidateName("service", s.Service) != nil:
+		return fmt.Errorf("service: %.140q is not the name of a release's file", s.Service)
+	}
+	if err := runs.ValidateLabels(s.Hosts); err != nil {
+		return fmt.Errorf("hosts: %s", strings.TrimPrefix(err.Error(), "labels: "))
+	}
+	if s.Listen != "" {
+		host, port, err := net.SplitHostPort(s.Listen)
+		if n, _ := strconv.ParseUint(port, 10, 16); err != nil || n == 0 || port != strconv.FormatUint(n, 10) || host != "" && net.ParseIP(host) == nil {
+			return fmt.Errorf("listen: %.80q is not a port or an address with a port, like \":8080\" or \"127.0.0.1:8080\"", s.Listen)
+		}
+	}
+	size := 0
+	for name, value := range s.Env {
+		switch size += len(name) + len(value); {
+		case !runs.ValidSecretName(name):
+			return fmt.Errorf("env: %.80q is no variable's name", name)
+		case name == "PORT" && s.Listen != "" || strings.HasPrefix(name, "FORGEYARD_"):
+			return fmt.Errorf("env: %s is set by the host; leave it out", name)
+		case !utf8.ValidString(value) || strings.ContainsRune(value, 0):
+			return fmt.Errorf("env: the value of %s is not UTF-8, or has a NUL", name)
+		case size > maxVariableBytes:
+			return fmt.Errorf("env: names and values have more than %d bytes", maxVariableBytes)
+		}
+	}
+	if err := s.Rollout.validate(); err != nil {
+		return fmt.Errorf("rollout.%w", err)
+	}
+	return nil
+}
+
+func (p Policy) validate() error {
+	_, percent, ok := p.MaxErrors.parse()
+	batch, batchPercent, batchOK := p.Batch.parse()
+	switch {
+	case p.Canary < 0:
+		return errors.New("canary: it is a number of hosts, and not negative")
+	case p.Absent < 0:
+		return errors.New("absent: it is a number of hosts, and not negative")
+	case p.Soak != 0 && p.Canary == 0:
+		return errors.New("soak: only a canary soaks; add canary: 1")
+	case p.MaxErrors != "" && (!ok || !percent):
+		return fmt.Errorf("max_errors: %.20q is no percentage; write it like 1%%", string(p.MaxErrors))
+	case p.Batch != "" && (!batchOK || batch == 0 || !batchPercent && batch != math.Trunc(batch)):
+		return fmt.Errorf("batch: %.20q is neither a number of hosts nor a percentage, like 25%%", string(p.Batch))
+	}
+	return cmp.Or(within("soak", p.Soak, 24*time.Hour), within("watch", Duration(p.WatchTime()), 24*time.Hour))
+}
+
+func within(field string, d Duration, most time.Duration) error {
+	if d < 0 || time.Duration(d) > most {
+		return fmt.Errorf("%s: %s is not between 0 and %s", field, time.Duration(d), most)
+	}
+	return nil
+}
