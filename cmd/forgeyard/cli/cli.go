@@ -80,7 +80,7 @@ func (a *app) tree(deps Deps) *cobra.Command {
 	root.SetFlagErrorFunc(flagError)
 	a.globals(root)
 	add(root, "Processes:", deps.Dev, deps.Demo, a.standaloneCommand(deps), deps.Daemon, deps.Agent)
-	add(root, "Use the fleet:", a.repoCommand(), a.buildCommand(), a.runCommand(), a.releaseCommand(), a.deployCommand(), a.queuesCommand(), a.eventsCommand())
+	add(root, "Use the fleet:", a.repoCommand(), a.buildCommand(), a.runCommand(), a.releaseCommand(), a.envCommand(), a.deployCommand(), a.queuesCommand(), a.eventsCommand())
 	add(root, "Operate the fleet:", a.clusterCommand(), a.nodeCommand(), a.agentsCommand(), a.hostCommand(deps), a.actorsCommand(), a.auditCommand(), a.consoleCommand(), a.gcCommand(), a.migrateCommand())
 	add(root, "Set up:", a.initCommand(), a.pkiCommand(), a.tokenCommand(), a.configCommand(), a.monitoringCommand())
 	add(root, "", a.explainCommand(), a.versionCommand(deps.Version))

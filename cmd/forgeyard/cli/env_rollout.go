@@ -1,0 +1,255 @@
+// forgeyard env deploy, rollback, restart, stop and abort, and following a rollout to its end.
+
+package cli
+
+import (
+	"context"
+	"fmt"
+	"io"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"github.com/forgeyard/forgeyard/cluster/access"
+	"github.com/forgeyard/forgeyard/cmd/forgeyard/cli/client"
+	"github.com/forgeyard/forgeyard/roles/service/model"
+)
+
+var (
+	errNotLive     = &access.Fault{Code: "FY-SVC-010", Message: "the rollout did not go live"}
+	errNotSwitched = &access.Fault{Code: "FY-SVC-011", Message: "the rollout is live, and some host has not switched"}
+)
+
+// switchPatience is how long --wait gives the hosts to switch once the rollout is live.
+const switchPatience = time.Minute
+
+// rolloutCommand returns a command that requests a rollout. in may have been filled by flags.
+func (a *app) rolloutCommand(action model.Action, c *cobra.Command, in *model.RolloutRequest) *cobra.Command {
+	var wait bool
+	var key string
+	var absent int
+	c.RunE = withEnv(func(c *cobra.Command, path string, version []string) error {
+		if len(version) > 0 {
+			in.Version = version[0]
+		}
+		if c.Flags().Changed("absent") {
+			in.Absent = &absent
+		}
+		var r model.Rollout
+		if err := a.postRepeatable(c.Context(), path+"/"+string(action), key, in, &r); err != nil {
+			return err
+		}
+		return a.printRollout(c, r, wait, model.Live)
+	})
+	c.Flags().BoolVar(&wait, "wait", false, "wait until every host has switched, and exit with 1 if not; --timeout limits the wait")
+	c.Flags().StringVar(&key, "idempotency-key", "", "repeating the command with this key returns the same rollout")
+	if action == model.Deploy || action == model.Restart {
+		c.Flags().IntVar(&absent, "absent", 0, "so many absent hosts may be left out; they catch up when they return")
+	}
+	return c
+}
+
+func (a *app) envDeployCommand() *cobra.Command {
+	return a.rolloutCommand(model.Deploy, &cobra.Command{
+		Use: "deploy ENV [VERSION]", Short: "Deploy a release to every host, or to none", Args: args(1, 2, "ENV [VERSION]"),
+		Long:    "Deploy a release of the environment's project. Without VERSION, deploy the live one with the current settings.",
+		Example: "  forgeyard env deploy shop/production 1.4.0 --wait",
+	}, &model.RolloutRequest{})
+}
+
+func (a *app) envRollbackCommand() *cobra.Command {
+	var in model.RolloutRequest
+	c := a.rolloutCommand(model.Rollback, &cobra.Command{
+		Use: "rollback ENV", Short: "Go back to the revision before, with its variables", Args: args(1, 1, "ENV"),
+	}, &in)
+	c.Flags().StringVar(&in.Version, "to", "", "go back to this version, which has been live before")
+	return c
+}
+
+func (a *app) envRestartCommand() *cobra.Command {
+	return a.rolloutCommand(model.Restart, &cobra.Command{
+		Use: "restart ENV", Short: "Start the live revision anew, as after a changed secret", Args: args(1, 1, "ENV"),
+	}, &model.RolloutRequest{})
+}
+
+func (a *app) envStopCommand() *cobra.Command {
+	var yes bool
+	c := a.rolloutCommand(model.Stop, &cobra.Command{Use: "stop ENV", Short: "Stop the service on all its hosts", Args: args(1, 1, "ENV")}, &model.RolloutRequest{})
+	request := c.RunE
+	c.RunE = func(c *cobra.Command, given []string) error {
+		if err := a.confirm(c.Context(), yes, "the service stops on every host", "Stop "+given[0]+"?"); err != nil {
+			return err
+		}
+		return request(c, given)
+	}
+	c.Flags().BoolVarP(&yes, "yes", "y", false, "do not ask")
+	return c
+}
+
+func (a *app) envAbortCommand() *cobra.Command {
+	var wait bool
+	c := &cobra.Command{
+		Use: "abort ENV", Short: "Take back the rollouts in flight; all hosts switch back", Args: args(1, 1, "ENV"),
+		RunE: withEnv(func(c *cobra.Command, path string, _ []string) error {
+			var l model.RolloutList
+			if err := a.get(c.Context(), path+"/rollouts", &l); err != nil {
+				return err
+			}
+			var oldest model.Rollout
+			for _, r := range l.Rollouts { // the newest first, so that none begins when the running one ends
+				if r.State.Final() {
+					continue
+				}
+				oldest = model.Rollout{}
+				if err := a.postRepeatable(c.Context(), "/v1/rollouts/"+r.ID+"/abort", "", struct{}{}, &oldest); err != nil {
+					return err
+				}
+			}
+			if name := c.Flags().Arg(0); oldest.ID == "" {
+				return model.ErrState.Because("%s has no rollout in flight", name).Hinted("to go back from what is live: forgeyard env rollback %s", name)
+			}
+			return a.printRollout(c, oldest, wait, model.Reverted, model.Aborted)
+		}),
+	}
+	c.Flags().BoolVar(&wait, "wait", false, "wait until every host has confirmed, and exit with 1 if not")
+	return c
+}
+
+// printRollout prints a rollout; with wait, once it has ended, and then any other state than a wanted one is an error.
+func (a *app) printRollout(c *cobra.Command, r model.Rollout, wait bool, wanted ...model.State) (err error) {
+	if wait {
+		r, err = a.awaitRollout(c, r)
+	}
+	if err == nil {
+		err = a.print(rolloutResult(r))
+	}
+	switch behind := hostsBehind(r); {
+	case err != nil || !wait:
+		return err
+	case !slices.Contains(wanted, r.State):
+		return errNotLive.Because("the rollout has ended as %s: %s", r.State, r.Reason).Hinted("see: forgeyard env status %s", r.Environment)
+	case r.Undone:
+		return errNotLive.Because("the rollout went live, and is being rolled back").Hinted("see: forgeyard env receipt %s", r.Environment)
+	case behind != nil:
+		return errNotSwitched.Because("the rollout is live, and these hosts have not switched: %s", strings.Join(behind, ", ")).Hinted("see: forgeyard env status %s", r.Environment)
+	}
+	return nil
+}
+
+// hostsBehind names the hosts of a live rollout that do not serve it yet.
+func hostsBehind(r model.Rollout) (names []string) {
+	for _, h := range r.Hosts {
+		if r.State == model.Live && !h.Current {
+			names = append(names, h.Name)
+		}
+	}
+	return names
+}
+
+// awaitRollout polls until the rollout has ended and its hosts have switched. It outlasts a failover; only an
+// explicit --timeout ends it early.
+func (a *app) awaitRollout(c *cobra.Command, r model.Rollout) (model.Rollout, error) {
+	ctx := c.Context()
+	if c.Flags().Changed("timeout") {
+		var cancel context.CancelFunc
+		ctx, cancel = context.WithTimeout(ctx, a.timeout)
+		defer cancel()
+	}
+	view := rolloutView{app: a}
+	defer view.erase()
+	undecided := time.Now()
+	for pace := newPace(); ; {
+		if !r.State.Final() {
+			undecided = time.Now()
+		} else if hostsBehind(r) == nil || r.Undone || time.Since(undecided) > switchPatience {
+			return r, nil
+		}
+		view.show(r)
+		select {
+		case <-time.After(pace.next):
+		case <-ctx.Done():
+		}
+		var now model.Rollout
+		switch ok, err := pace.look(ctx, func() error { return a.get(ctx, "/v1/rollouts/"+r.ID, &now) }); {
+		case ok:
+			r = now
+		case ctx.Err() != nil && c.Context().Err() == nil:
+			return r, &client.Error{Problem: access.Problem{
+				Code: client.CodeLost, Kind: "TransportFailure", OutcomeUnknown: true,
+				Message: fmt.Sprintf("rollout %s is still %s after %s", r.ID, r.State, a.timeout), Hint: "it goes on; see: forgeyard env status " + r.Environment,
+			}}
+		case c.Context().Err() != nil:
+			view.erase()
+			a.note("the rollout goes on; to take it back: forgeyard env abort %s", r.Environment)
+			return r, err
+		case err != nil:
+			return r, err
+		}
+	}
+}
+
+// rolloutView shows progress: on a terminal a grid of hosts by steps that is redrawn in place, else a line for each change.
+type rolloutView struct {
+	*app
+	said  string
+	drawn int // lines on the terminal
+}
+
+// maxGridHosts keeps the grid within a terminal's height.
+const maxGridHosts = 15
+
+func (v *rolloutView) show(r model.Rollout) {
+	headline := rolloutSummary(r)
+	if r.State == model.Live {
+		headline += ", hosts are switching"
+	}
+	switch {
+	case v.structured() || v.format == formatName:
+	case v.io.OutTTY && v.io.getenv("TERM") != "dumb" && r.State != model.Waiting && len(r.Hosts) <= maxGridHosts:
+		p := v.painter()
+		p.line("%s", string(r.Action)+": "+string(r.Phase))
+		p.stepGrid(r)
+		if text := p.String(); text != v.said {
+			v.erase()
+			_, _ = io.WriteString(v.io.Out, text) // the result's own write reports a broken terminal
+			v.said, v.drawn = text, strings.Count(text, "\n")
+		}
+	case headline+r.Reason != v.said:
+		v.erase()
+		v.said = headline + r.Reason
+		v.note("%s  %s", headline, r.Reason)
+	}
+}
+
+func (v *rolloutView) erase() {
+	if v.drawn > 0 {
+		_, _ = fmt.Fprintf(v.io.Out, "\x1b[%dA%s", v.drawn, eraseBelow)
+	}
+	v.drawn = 0
+}
+
+func (p *painter) stepGrid(r model.Rollout) {
+	steps := []model.Step{model.Staged, model.Prepared, model.Applied, model.Verified, model.Committed}
+	columns := []column{{head: "HOST"}}
+	for _, step := range steps {
+		columns = append(columns, column{head: strings.ToUpper(string(step))})
+	}
+	var rows [][]cell
+	for _, h := range r.Hosts {
+		row, failed := []cell{plain(h.Name)}, h.Failure != ""
+		for _, step := range steps {
+			switch {
+			case h.Step.Reaches(step):
+				row = append(row, p.good("yes"))
+			case failed:
+				row, failed = append(row, p.bad("failed")), false
+			default:
+				row = append(row, plain("."))
+			}
+		}
+		rows = append(rows, append(row, plain(h.Version)))
+	}
+	p.table(append(columns, column{head: "SERVES", drop: 1}), rows)
+}
