@@ -148,6 +148,41 @@ groups:
         annotations:
           summary: "Builds cannot start."
           runbook: forgeyard explain FY-SRC-024
+      - alert: ForgeyardServiceCrashing
+        expr: max by (job) (forgeyard_service_problems{code="FY-SVC-020"}) > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "A service crashes or is unhealthy."
+          runbook: forgeyard explain FY-SVC-020
+      - alert: ForgeyardHostNotSwitched
+        expr: max by (job) (forgeyard_service_problems{code="FY-SVC-021"}) > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "A host does not serve what is live."
+          runbook: forgeyard explain FY-SVC-021
+      - alert: ForgeyardHostsHold
+        expr: max by (job) (forgeyard_service_problems{code="FY-SVC-022"}) > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "Hosts run a revision that the database lacks."
+          runbook: forgeyard explain FY-SVC-022
+      - alert: ForgeyardHostAbsent
+        expr: max by (job) (forgeyard_service_problems{code="FY-SVC-023"}) > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "A host of a service is absent."
+          runbook: forgeyard explain FY-SVC-023
+      - alert: ForgeyardRolloutWaiting
+        expr: max by (job) (forgeyard_service_problems{code="FY-SVC-024"}) > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "A rollout cannot begin."
+          runbook: forgeyard explain FY-SVC-024
       - alert: ForgeyardNodeUnready
         expr: max by (job, instance) (forgeyard_finding_active{code="FY-CHECK-032"}) == 1
         for: 5m

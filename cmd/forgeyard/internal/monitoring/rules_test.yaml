@@ -265,3 +265,53 @@ tests:
         exp_alerts:
           - exp_labels: {job: f, severity: warning}
             exp_annotations: {summary: "Builds cannot start.", runbook: forgeyard explain FY-SRC-024}
+  - interval: 1m
+    input_series:
+      - {series: 'forgeyard_service_problems{job="f",instance="a",code="FY-SVC-020"}', values: '0x5 1x60'}
+    alert_rule_test:
+      - {alertname: ForgeyardServiceCrashing, eval_time: 8m}
+      - alertname: ForgeyardServiceCrashing
+        eval_time: 30m
+        exp_alerts:
+          - exp_labels: {job: f, severity: warning}
+            exp_annotations: {summary: "A service crashes or is unhealthy.", runbook: forgeyard explain FY-SVC-020}
+  - interval: 1m
+    input_series:
+      - {series: 'forgeyard_service_problems{job="f",instance="a",code="FY-SVC-021"}', values: '0x5 1x60'}
+    alert_rule_test:
+      - {alertname: ForgeyardHostNotSwitched, eval_time: 8m}
+      - alertname: ForgeyardHostNotSwitched
+        eval_time: 30m
+        exp_alerts:
+          - exp_labels: {job: f, severity: warning}
+            exp_annotations: {summary: "A host does not serve what is live.", runbook: forgeyard explain FY-SVC-021}
+  - interval: 1m
+    input_series:
+      - {series: 'forgeyard_service_problems{job="f",instance="a",code="FY-SVC-022"}', values: '0x5 1x60'}
+    alert_rule_test:
+      - {alertname: ForgeyardHostsHold, eval_time: 8m}
+      - alertname: ForgeyardHostsHold
+        eval_time: 30m
+        exp_alerts:
+          - exp_labels: {job: f, severity: warning}
+            exp_annotations: {summary: "Hosts run a revision that the database lacks.", runbook: forgeyard explain FY-SVC-022}
+  - interval: 1m
+    input_series:
+      - {series: 'forgeyard_service_problems{job="f",instance="a",code="FY-SVC-023"}', values: '0x5 1x60'}
+    alert_rule_test:
+      - {alertname: ForgeyardHostAbsent, eval_time: 8m}
+      - alertname: ForgeyardHostAbsent
+        eval_time: 30m
+        exp_alerts:
+          - exp_labels: {job: f, severity: warning}
+            exp_annotations: {summary: "A host of a service is absent.", runbook: forgeyard explain FY-SVC-023}
+  - interval: 1m
+    input_series:
+      - {series: 'forgeyard_service_problems{job="f",instance="a",code="FY-SVC-024"}', values: '0x5 1x60'}
+    alert_rule_test:
+      - {alertname: ForgeyardRolloutWaiting, eval_time: 8m}
+      - alertname: ForgeyardRolloutWaiting
+        eval_time: 30m
+        exp_alerts:
+          - exp_labels: {job: f, severity: warning}
+            exp_annotations: {summary: "A rollout cannot begin.", runbook: forgeyard explain FY-SVC-024}
