@@ -17,7 +17,7 @@ MUTANTS_TAGGED := ./migrations/mutant ./roles/store ./cluster
 help: ## list the targets
 	@grep -hE '^[a-z]+:.*##' $(MAKEFILE_LIST) | awk -F':.*## ' '{printf "  make %-10s %s\n", $$1, $$2}'
 
-run: build postgres git ## start a three-daemon fleet, push an example service to it and follow its build (Ctrl-C stops it)
+run: build postgres git ## start a three-daemon fleet, push an example service to it and follow it until it is live (Ctrl-C stops it)
 	@exec $(BIN) dev --example
 
 demo: build postgres git ## kill -9 each coordinator in the middle of its work; the exit code is the verdict

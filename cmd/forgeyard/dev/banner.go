@@ -31,6 +31,7 @@ var tryNext = []suggestion{
 	{"forgeyard cluster roles", "who owns what, under which epoch"},
 	{"forgeyard run exec -- echo hello", "run a job and see its log live"},
 	{"forgeyard build list", "what each push has become"},
+	{"forgeyard env list", "what runs on the hosts"},
 	{"forgeyard release channel list", "where each release channel points"},
 	{"forgeyard deploy status", "the modules that each daemon runs"},
 	{"forgeyard queues", "what waits, and for how long"},

@@ -230,6 +230,9 @@ func run(ctx context.Context, out io.Writer, o runOptions) (err error) {
 		return err
 	}
 	defer func() { err = errors.Join(err, control.close()) }()
+	if err := labelHosts(ctx, f); err != nil && ctx.Err() == nil {
+		return err
+	}
 	if err := point(dir); err != nil {
 		return err
 	}

@@ -1,4 +1,4 @@
-// `forgeyard demo`: kills the leader amid jobs, pushes, a promotion and a deployment, and gives its verdict as the exit code.
+// `forgeyard demo`: kills the leader amid jobs, pushes, a promotion, a deployment and a rollout, and gives its verdict as the exit code.
 
 package dev
 
@@ -15,6 +15,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/forgeyard/forgeyard/fsm"
+	"github.com/forgeyard/forgeyard/roles/service/model"
 	"github.com/forgeyard/forgeyard/testkit/fleet"
 )
 
@@ -28,13 +29,13 @@ var errMissed = errors.New("the kill did not interrupt the work")
 
 // DemoCommand returns `forgeyard demo`.
 func DemoCommand() *cobra.Command {
-	return &cobra.Command{
+	cmd := &cobra.Command{
 		Use:   "demo",
-		Short: "Kill the leader amid jobs, pushes, a promotion and a deployment, and check the results",
-		Long: `Starts a temporary fleet and kills its leader amid 200 jobs, amid pushes, amid a release promotion
-and amid a deployment. Exits with 0 only if every job ran once, every push has one build, the
-channel has one chain of promotions that agrees with its publisher, and all daemons run
-the receipt's revision.`,
+		Short: "Kill the leader amid each kind of work, and check the results",
+		Long: `Starts a temporary fleet and kills its leader amid 200 jobs, pushes, a release promotion, a
+deployment of modules and a rollout of a service. Exits with 0 only if every job ran once, every
+push has one build, the channel has one chain of promotions that agrees with its publisher, all
+daemons and hosts run their receipt's revision, and no request to the service failed.`,
 		Args: cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			ctx, stop := signal.NotifyContext(cmd.Context(), os.Interrupt, syscall.SIGTERM, syscall.SIGHUP)
@@ -42,6 +43,8 @@ the receipt's revision.`,
 			return demo(ctx, cmd.OutOrStdout())
 		},
 	}
+	cmd.AddCommand(demoServiceCommand())
+	return cmd
 }
 
 func demo(ctx context.Context, out io.Writer) (err error) {
@@ -53,8 +56,8 @@ func demo(ctx context.Context, out io.Writer) (err error) {
 	if err != nil {
 		return err
 	}
-	fmt.Fprintln(out, "forgeyard demo: three daemons; the leader is killed amid jobs, pushes, a promotion and a deployment")
-	f, err := fleet.Start(ctx, fleet.Options{Dir: dir, Binary: exe, Trace: true, Downloads: true, Modules: true, Git: true, Progress: progressPrinter(out)})
+	fmt.Fprintln(out, "forgeyard demo: three daemons; the leader is killed amid each kind of work")
+	f, err := fleet.Start(ctx, fleet.Options{Dir: dir, Binary: exe, Trace: true, Downloads: true, Modules: true, Git: true, Hosts: 3, Progress: progressPrinter(out)})
 	if err != nil {
 		return errors.Join(err, fmt.Errorf("the logs are kept in %s", dir))
 	}
@@ -87,6 +90,8 @@ type demoRun struct {
 
 	checkout checkout
 	pushed   int
+	site     site
+	rollout  model.Rollout // the last one
 }
 
 // victim is the daemon that an attempt kills, and the epoch under which it owns the stage's role.
@@ -111,6 +116,7 @@ func (d *demoRun) stages(ctx context.Context) error {
 		{"pushes", fsm.SourceCoordinator, d.killAmidPushes, d.checkBuilds},
 		{"promotion", fsm.ReleaseCoordinator, d.killAmidPromotion, d.checkChannel},
 		{"deployment", fsm.DeploymentCoordinator, d.killAmidDeployment, d.checkRevision},
+		{"rollout", fsm.DeploymentCoordinator, d.killAmidRollout, d.checkHosts},
 	}
 	for _, s := range all {
 		fmt.Fprintln(d.out, s.name)

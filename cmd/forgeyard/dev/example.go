@@ -1,4 +1,4 @@
-// The example of `forgeyard dev --example`: a small web service is pushed, built, released and promoted.
+// The example of `forgeyard dev --example`: a small web service is pushed, built, released and deployed.
 
 package dev
 
@@ -11,6 +11,7 @@ import (
 	"net/http"
 	"os/exec"
 	"path/filepath"
+	"slices"
 	"strconv"
 	"strings"
 	"time"
@@ -18,6 +19,7 @@ import (
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/examples"
 	release "github.com/forgeyard/forgeyard/roles/release/model"
 	"github.com/forgeyard/forgeyard/roles/runner"
+	service "github.com/forgeyard/forgeyard/roles/service/model"
 	"github.com/forgeyard/forgeyard/roles/source/model"
 	"github.com/forgeyard/forgeyard/testkit/fleet"
 )
@@ -33,6 +35,7 @@ type example struct {
 	checkout checkout
 	commit   string
 	build    model.Build
+	site     site
 }
 
 // runExample takes the steps in order, with a line for each, and stops at the first that fails.
@@ -43,18 +46,28 @@ func runExample(ctx context.Context, out io.Writer, f *fleet.Fleet) error {
 		do             func(context.Context) (detail string, err error)
 	}{
 		{"repository", "added", e.add},
+		{"environment", "set", e.setEnvironment},
 		{"git push", "done", e.push},
 		{"build", "succeeded", e.awaitBuild},
 		{"promotion", "published", e.awaitPromotion},
+		{"rollout", "live", e.awaitRollout},
 	} {
 		began := time.Now()
 		detail, err := step.do(ctx)
 		if err != nil {
 			return fmt.Errorf("%s: %w", step.subject, err)
 		}
-		fmt.Fprintf(out, "  + %-10s %-9s %4.1fs   %s\n", step.subject, step.state, time.Since(began).Seconds(), detail)
+		fmt.Fprintf(out, "  + %-11s %-9s %4.1fs   %s\n", step.subject, step.state, time.Since(began).Seconds(), detail)
 	}
-	fmt.Fprintf(out, "Push a change, in the 2nd shell:\n  cd %s\n  sed -i s/Hello/Hi/ main.go && git commit -qam 'Say hi' && git push -q\n  forgeyard build list\n", e.checkout.dir)
+	for _, url := range e.site.urls {
+		text, err := visit(ctx, url)
+		if err != nil {
+			return err
+		}
+		fmt.Fprintf(out, "    %s   %s\n", url, text)
+	}
+	fmt.Fprintf(out, "Push a change and watch it arrive, in the 2nd shell:\n  cd %s\n  sed -i s/Hello/Hi/ main.go && git commit -qam 'Say hi' && git push -q\n  forgeyard env status %s --watch\n  curl %s\n",
+		e.checkout.dir, e.site.name, e.site.urls[0])
 	return nil
 }
 
@@ -67,6 +80,11 @@ func (e *example) add(ctx context.Context) (detail string, err error) {
 	}
 	add := []string{"repo", "add", "local", exampleName, "--release", "main=" + exampleChannel}
 	return "forgeyard " + strings.Join(add, " "), forgeyard(ctx, e.fleet, nil, add...)
+}
+
+func (e *example) setEnvironment(ctx context.Context) (detail string, err error) {
+	e.site, err = newSite(ctx, e.fleet, exampleName+"/dev", 8080, "follow: "+exampleChannel+"\n")
+	return "forgeyard env set " + e.site.file, err
 }
 
 func (e *example) push(ctx context.Context) (string, error) {
@@ -110,7 +128,7 @@ func (e *example) awaitBuild(ctx context.Context) (string, error) {
 		for _, j := range run.Jobs {
 			if j.State.Ended() && !told[j.Name] {
 				told[j.Name] = true
-				fmt.Fprintf(e.out, "    %-10s %-9s %4.1fs   %s\n", "job "+j.Name, j.State, took(j).Seconds(), lastWords(j))
+				fmt.Fprintf(e.out, "    %-11s %-9s %4.1fs   %s\n", "job "+j.Name, j.State, took(j).Seconds(), lastWords(j))
 			}
 		}
 		return e.build.State.Final(), err
@@ -134,6 +152,21 @@ func (e *example) awaitPromotion(ctx context.Context) (string, error) {
 		err = fmt.Errorf("it is %s: %s", p.State, p.Reason)
 	}
 	return fmt.Sprintf("%s -> %s in %s", exampleChannel, p.Version, filepath.Join(e.fleet.Downloads(), exampleName)), err
+}
+
+func (e *example) awaitRollout(ctx context.Context) (string, error) {
+	var env service.Environment
+	err := until(ctx, func() (bool, error) {
+		env = service.Environment{}
+		if err := e.get(ctx, "/v1/environments/"+e.site.name, &env); err != nil {
+			return false, err
+		}
+		if r := env.Latest; r != nil && r.State.Final() {
+			return false, fmt.Errorf("it is %s: %s; see: forgeyard env receipt %s", r.State, r.Reason, e.site.name)
+		}
+		return env.Live != nil && !slices.ContainsFunc(env.Hosts, func(h service.HostStatus) bool { return !h.Current }), nil
+	})
+	return fmt.Sprintf("%s follows %s, on %d hosts", e.site.name, exampleChannel, len(env.Hosts)), err
 }
 
 // took is how long the job's last attempt ran.

@@ -9,7 +9,7 @@ jobs:
   build:
     needs: [test]
     env: *go
-    run: go build -trimpath -ldflags "-X main.version=$FORGEYARD_VERSION" -o dist/hello .
+    run: go build -trimpath -ldflags "-X main.version=$FORGEYARD_VERSION" -o dist/hello . && cp service.yaml dist/
     outputs: [{name: app, path: dist}]
 
 release:

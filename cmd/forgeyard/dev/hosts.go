@@ -1,0 +1,80 @@
+// The fleet's hosts as the example and the demo use them: their label, an environment on them, and their answers.
+
+package dev
+
+import (
+	"context"
+	"fmt"
+	"io"
+	"net"
+	"net/http"
+	"net/netip"
+	"os"
+	"path/filepath"
+	"strings"
+
+	"github.com/forgeyard/forgeyard/roles/service/model"
+	"github.com/forgeyard/forgeyard/testkit/fleet"
+)
+
+const hostLabel = "env=dev"
+
+func labelHosts(ctx context.Context, f *fleet.Fleet) error {
+	for _, h := range f.Hosts() {
+		if err := f.Nodes()[0].Call(ctx, http.MethodPost, "/v1/hosts/"+h.Name+"/labels", model.LabelRequest{Add: []string{hostLabel}}, nil); err != nil {
+			return fmt.Errorf("label %s: %w", h.Name, err)
+		}
+	}
+	return nil
+}
+
+// site is an environment of an HTTP service on all hosts.
+type site struct {
+	name, file string
+	urls       []string // one for each host
+}
+
+// newSite writes the environment's file, with more lines if given, and sets it. It listens on port, or if that is 0
+// or taken, on a free one.
+func newSite(ctx context.Context, f *fleet.Fleet, name string, port uint16, more string) (site, error) {
+	s := site{name: name, file: filepath.Join(f.Dir(), strings.ReplaceAll(name, "/", "-")+".yaml")}
+	first := f.Hosts()[0].Address
+	l, err := net.ListenTCP("tcp", net.TCPAddrFromAddrPort(netip.AddrPortFrom(first, port)))
+	if err != nil {
+		if l, err = net.ListenTCP("tcp", net.TCPAddrFromAddrPort(netip.AddrPortFrom(first, 0))); err != nil {
+			return s, err
+		}
+	}
+	port = l.Addr().(*net.TCPAddr).AddrPort().Port()
+	if err := l.Close(); err != nil {
+		return s, err
+	}
+	for _, h := range f.Hosts() {
+		s.urls = append(s.urls, "http://"+netip.AddrPortFrom(h.Address, port).String())
+	}
+	if err := os.WriteFile(s.file, fmt.Appendf(nil, "name: %s\nhosts: [%s]\nlisten: \":%d\"\n%s", name, hostLabel, port, more), 0o644); err != nil {
+		return s, err
+	}
+	return s, forgeyard(ctx, f, nil, "env", "set", s.file)
+}
+
+// visitor uses no proxy, whatever the user's shell says.
+var visitor = &http.Client{Transport: &http.Transport{}}
+
+// visit returns the text of a page that answers 200.
+func visit(ctx context.Context, url string) (string, error) {
+	r, err := http.NewRequestWithContext(ctx, http.MethodGet, url, nil)
+	if err != nil {
+		return "", err
+	}
+	answer, err := visitor.Do(r)
+	if err != nil {
+		return "", err
+	}
+	defer answer.Body.Close()
+	text, err := io.ReadAll(answer.Body)
+	if err == nil && answer.StatusCode != http.StatusOK {
+		err = fmt.Errorf("%s answers %s", url, answer.Status)
+	}
+	return strings.TrimSpace(string(text)), err
+}

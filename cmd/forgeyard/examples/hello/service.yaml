@@ -1,0 +1,3 @@
+# How a host runs the release. The build puts this file beside the program.
+run: [./hello]
+health: {http: /up, steady: 200ms}
