@@ -4,7 +4,6 @@ package buildtest
 
 import (
 	"fmt"
-	"net/http"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -74,12 +73,15 @@ func BenchmarkIdleRepositories(b *testing.B) {
 	repo.Git("push", "origin", "other")
 	daemon := m.fleet.Nodes()[0]
 	before := cpuDuring(b, daemon.PID(), 10*time.Second)
-	for i := range count {
+	m.run("repo", "add", "work", owner+"/"+name)
+	for i := 1; i < count; i++ {
 		spelling := []byte(name)
 		for bit := range spelling {
 			spelling[bit] ^= byte(i>>bit&1) << 5
 		}
-		require.NoError(b, daemon.Call(b.Context(), http.MethodPost, "/v1/repositories", model.AddRequest{Forge: "work", Name: owner + "/" + string(spelling)}, nil))
+		var id int64 // the API refuses a second spelling
+		require.NoError(b, m.fleet.Query(b.Context(), `INSERT INTO forge.repositories (name, forge, rights, added_by) SELECT $1, forge, rights, added_by FROM forge.repositories LIMIT 1 RETURNING id`,
+			[]any{owner + "/" + string(spelling)}, &id))
 	}
 	m.await("all are read", func() (ok bool) {
 		require.NoError(b, m.fleet.Query(b.Context(), `SELECT (SELECT bool_and(polled_at IS NOT NULL AND error = '') FROM forge.repositories)
