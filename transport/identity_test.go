@@ -169,7 +169,7 @@ func TestFamilySeparation(t *testing.T) {
 	f := newForger(t)
 	subject := pki.Subject{Cluster: f.Cluster(), Kind: pki.KindAgent, ID: "agent-1"}
 	cert := f.honest(t, subject)
-	for _, fam := range []transport.Family{transport.FamilyRaft, transport.FamilyControl, transport.FamilyDeploy} {
+	for _, fam := range []transport.Family{transport.FamilyRaft, transport.FamilyControl, transport.FamilyDeploy, transport.FamilyHost} {
 		t.Run("agent on "+fam.String(), func(t *testing.T) {
 			server := listen(t, options{identity: identity(t, f.Authority, pki.Node(f.Cluster(), nodeID())), accept: pki.KindAgent})
 			raw, err := dialRaw(t, server.Addr(), cert)

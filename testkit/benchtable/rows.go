@@ -78,5 +78,10 @@ var rows = []row{
 	{"requests through a host's proxy", metric{"ProxyBesideCaddy", "req/s"}, " req/s", goal{}},
 	{"  Caddy", metric{"ProxyBesideCaddy", "caddy-req/s"}, " req/s", goal{}},
 	{"  ratio", metric{"ProxyBesideCaddy", "x-caddy"}, "x", goal{least: 1}},
+	{"env deploy to live on three hosts, p50", metric{"Rollout", "live-p50-ms"}, " ms", goal{most: 500}},
+	{"  first to last host switched", metric{"Rollout", "spread-p50-ms"}, " ms", goal{most: 50}},
+	{"  abort to all hosts back", metric{"Rollout", "abort-p50-ms"}, " ms", goal{most: 200}},
+	{"  300 simulated hosts", metric{"ManyHosts", "p50-ms"}, " ms", goal{most: 5000}},
+	{"git push to live, beyond its commands, p50", metric{"PushToLive", "p50-ms"}, " ms", goal{most: 2000}},
 	{"daemon with 1,000 agents", metric{"ManyAgents", "MiB"}, " MiB", goal{most: 250}},
 }

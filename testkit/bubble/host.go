@@ -28,3 +28,6 @@ func (f *Fleet) StartHost(name string) *hosttest.Host {
 	f.Hosts = append(f.Hosts, h)
 	return h
 }
+
+// Identity issues a certificate of the fleet, for a test that speaks the protocol itself.
+func (f *Fleet) Identity(kind pki.Kind, id string) *pki.Identity { return f.identity(kind, id) }

@@ -224,6 +224,9 @@ func (n *Node) DataDir() string { return filepath.Join(n.dir, "data") }
 // Endpoint is the base URL of the daemon's API.
 func (n *Node) Endpoint() string { return "http://" + n.http.String() }
 
+// AgentAddress is where agents and hosts reach the daemon, past the relay.
+func (n *Node) AgentAddress() string { return n.ownAgents.String() }
+
 // Proxy is the daemon's way to PostgreSQL.
 func (n *Node) Proxy() *Proxy { return n.proxy }
 

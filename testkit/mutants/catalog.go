@@ -63,6 +63,10 @@ func Catalog() []Case {
 			Test{"testkit/buildtest", "^TestOwnerLostAtEachStep$/^killed$"},
 		},
 		{
+			mutant.LiveBeforeEveryCommit, "a receipt says live while a host has gone back to the old revision",
+			Test{"testkit/servicetest", "^TestHostCutOffBeforeItsCommit$"},
+		},
+		{
 			mutant.HeaderUnchecked, "a node votes and appends in the name of another",
 			Test{"transport/rafttransport", "^TestSenderImpersonation$/^vote_id$"},
 		},

@@ -26,11 +26,13 @@ import (
 	"github.com/forgeyard/forgeyard/cluster/raftnode"
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/daemon"
 	"github.com/forgeyard/forgeyard/fsm"
+	"github.com/forgeyard/forgeyard/roles/service/hosttest"
 	"github.com/forgeyard/forgeyard/testkit/bubble"
 	"github.com/forgeyard/forgeyard/testkit/channels"
 	"github.com/forgeyard/forgeyard/testkit/history"
 	"github.com/forgeyard/forgeyard/testkit/internal/dbclock"
 	"github.com/forgeyard/forgeyard/testkit/internal/pushes"
+	"github.com/forgeyard/forgeyard/testkit/internal/rollouts"
 	"github.com/forgeyard/forgeyard/testkit/linear"
 	"github.com/forgeyard/forgeyard/testkit/netsim"
 	"github.com/forgeyard/forgeyard/testkit/pgtest"
@@ -47,6 +49,7 @@ const (
 	promoteEvery = time.Second     // pause of each release client
 	deployEvery  = time.Second     // between two deployments
 	pushEvery    = 8 * time.Second // between two pushes; each costs real time, in git
+	rolloutEvery = 8 * time.Second
 
 	// Log entries from one snapshot to the next, and those that stay behind it:
 	// who was away for some seconds, or is new, is sent a snapshot.
@@ -73,6 +76,7 @@ type world struct {
 	releases *channels.Traffic
 	deploys  *targets.Traffic
 	pushes   *pushes.Traffic
+	rollouts *rollouts.Traffic
 	locks    *locks
 	replicas *replicas
 	grants   linear.Recorder
@@ -149,6 +153,7 @@ func open(t testing.TB, s Schedule, dir string) *world {
 			w.traffic.halt()
 			w.locks.halt()
 			w.deploys.Wait()
+			w.rollouts.Wait()
 		}
 		w.side.Wait()
 		w.releases.Wait()
@@ -184,6 +189,8 @@ func (w *world) begin(db *pgtest.Database) {
 	w.releases.Start(w.ctx, ask, promoteEvery)
 	w.pushes.Start(w.ctx, ask, pushEvery)
 	w.deploys = targets.Start(w.ctx, func(n int) *http.Client { return w.node(n).Client() }, deployEvery)
+	hosts := []*hosttest.Host{w.fleet.StartHost("web1"), w.fleet.StartHost("web2")}
+	w.rollouts = rollouts.Start(w.ctx, func(n int) *http.Client { return w.node(n).Client() }, hosts, rolloutEvery)
 }
 
 // configure makes snapshots as often as some seconds of traffic allow, and prepares releases, deployments and builds.

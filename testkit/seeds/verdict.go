@@ -16,6 +16,7 @@ import (
 	"github.com/forgeyard/forgeyard/fsm"
 	"github.com/forgeyard/forgeyard/roles/runner"
 	"github.com/forgeyard/forgeyard/testkit/history"
+	"github.com/forgeyard/forgeyard/testkit/internal/rollouts"
 	"github.com/forgeyard/forgeyard/testkit/journal"
 	"github.com/forgeyard/forgeyard/testkit/linear"
 )
@@ -56,6 +57,7 @@ func (w *world) recover() {
 		return w.deploys.Stop(daemons)
 	})
 	w.await("the last push is built", workBound, func() bool { return w.pushes.Stop(w.ctx, w.super) })
+	w.await("all hosts serve what is live", workBound, func() bool { return w.rollouts.Stop(w.ctx, w.super) })
 	answered := make(chan struct{})
 	go func() { // ends with answered; a client asks until w.ctx ends
 		for i := range daemons {
@@ -148,7 +150,9 @@ func (w *world) judge() {
 		require.NoError(w.t, err, "deployment targets")
 		builds, err := w.pushes.Verdict(ctx, c)
 		require.NoError(w.t, err, "builds")
-		w.t.Logf("seed %d: %d promotions, targets %v, %d builds", w.schedule.Seed, published, deployed, builds)
+		live, err := rollouts.Verdict(ctx, c)
+		require.NoError(w.t, err, "rollouts")
+		w.t.Logf("seed %d: %d promotions, targets %v, %d builds, %d live rollouts", w.schedule.Seed, published, deployed, builds, live)
 	})
 
 	compared, differ := w.replicas.verdict()
