@@ -148,7 +148,4 @@ func drawInit(p *painter, r setup.Result, dir string) {
 	p.line("  %s/install.sh", dir)
 	p.line("  . %s/env", dir)
 	p.line("  forgeyard run exec -- uname -a")
-	if len(r.DeployHosts) > 0 {
-		p.line("  forgeyard host list")
-	}
 }
