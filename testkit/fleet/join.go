@@ -82,7 +82,12 @@ func (f *Fleet) promote(ctx context.Context, n *Node) error {
 	if !n.process().Running() {
 		return n.ended()
 	}
-	return f.nodes[0].insist(ctx, "/v1/cluster/promote", membership.PromoteRequest{Node: n.Name}, nil)
+	for { // promoting a voter changes nothing, so an unknown outcome can be repeated too
+		err := f.nodes[0].insist(ctx, "/v1/cluster/promote", membership.PromoteRequest{Node: n.Name}, nil)
+		if err == nil || ctx.Err() != nil || !strings.Contains(err.Error(), `"retryable":true,"outcome_unknown":true`) {
+			return err
+		}
+	}
 }
 
 // insist posts again while the daemon says that nothing happened and that it may
