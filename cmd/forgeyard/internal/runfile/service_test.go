@@ -25,13 +25,14 @@ func TestEnvironmentAsPeopleWriteIt(t *testing.T) {
 
 func TestBadEnvironmentNamesFileLineAndCause(t *testing.T) {
 	for text, want := range map[string]string{
-		"":                                       `^p.yaml: it is empty`,
-		"name: production\nhosts: [a]":           `^p.yaml:1:\d+: name: .*PROJECT/NAME`,
-		environment + "listen: http":             `^p.yaml:3:\d+: listen: `,
-		environment + "folow: shop/stable":       `^p.yaml:3:\d+: .*folow`,
-		environment + "follow: other/stable":     `^p.yaml:3:\d+: follow: .*shop/stable`,
-		environment + "rollout:\n  watch: 30":    `^p.yaml:4:\d+: watch: .*unit`,
-		environment + "rollout: {max_errors: 1}": `^p.yaml:3:\d+: .*no percentage`,
+		"":                             `^p.yaml: it is empty`,
+		"name: production\nhosts: [a]": `^p.yaml:1:\d+: name: .*PROJECT/NAME`,
+		environment + "rollout:\n    canary: 1\n    soak: 1m\n  batch: 1\n": `^p.yaml:6: .*indentation`,
+		environment + "listen: http":                                        `^p.yaml:3:\d+: listen: `,
+		environment + "folow: shop/stable":                                  `^p.yaml:3:\d+: .*folow`,
+		environment + "follow: other/stable":                                `^p.yaml:3:\d+: follow: .*shop/stable`,
+		environment + "rollout:\n  watch: 30":                               `^p.yaml:4:\d+: watch: .*unit`,
+		environment + "rollout: {max_errors: 1}":                            `^p.yaml:3:\d+: .*no percentage`,
 	} {
 		_, err := ReadEnvironment("p.yaml", strings.NewReader(text))
 		require.Regexp(t, want, err)

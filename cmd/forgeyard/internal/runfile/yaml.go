@@ -9,6 +9,8 @@ import (
 	"io"
 	"regexp"
 	"slices"
+	"sort"
+	"strconv"
 	"strings"
 
 	"gopkg.in/yaml.v3"
@@ -59,7 +61,11 @@ var errorLine = regexp.MustCompile(`^yaml: line (\d+): `)
 func syntaxError(path string, text []byte, err error) error {
 	message := err.Error()
 	if m := errorLine.FindStringSubmatch(message); m != nil {
-		path, message = path+":"+m[1], message[len(m[0]):]
+		line := m[1]
+		if message = message[len(m[0]):]; message == "did not find expected key" || message == "did not find expected '-' indicator" {
+			line, message = strconv.Itoa(firstBadLine(text, message)), message+"; check the indentation"
+		}
+		path += ":" + line
 	}
 	switch {
 	case bytes.Contains(text, []byte("\n\t")):
@@ -74,6 +80,15 @@ func syntaxError(path string, text []byte, err error) error {
 		message += "; quote a value that starts with * or &"
 	}
 	return fmt.Errorf("%s: %s", path, message)
+}
+
+// firstBadLine finds the line that causes a message. For a bad indentation the library names the start of the block.
+func firstBadLine(text []byte, message string) int {
+	lines := bytes.SplitAfter(text, []byte("\n"))
+	return 1 + sort.Search(len(lines)-1, func(i int) bool {
+		err := yaml.NewDecoder(bytes.NewReader(bytes.Join(lines[:i+1], nil))).Decode(&yaml.Node{})
+		return err != nil && strings.HasSuffix(err.Error(), message)
+	})
 }
 
 type converter struct {
