@@ -40,6 +40,13 @@ func (c *Client) CopyLog(ctx context.Context, w io.Writer, l *Log) error {
 	return c.Follow(ctx, Stream{Request: l.request, Read: read, Quiet: logQuiet, Patience: DefaultPatience})
 }
 
+// ReadLog returns up to 16 MiB of what a log has now, in one request. It ignores l.Follow.
+func (c *Client) ReadLog(ctx context.Context, l Log) (Text, error) {
+	l.Follow = false
+	path, q, _ := l.request()
+	return get[Text](ctx, c, path, q)
+}
+
 func (l *Log) request() (string, url.Values, http.Header) {
 	q := query("attempt", number(l.Attempt), "offset", strconv.FormatInt(l.Offset, 10))
 	if l.Follow {

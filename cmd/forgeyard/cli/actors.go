@@ -5,9 +5,7 @@ package cli
 import (
 	"context"
 	"fmt"
-	"net/url"
 	"slices"
-	"strconv"
 	"strings"
 
 	"github.com/spf13/cobra"
@@ -26,15 +24,7 @@ func (a *app) actorsCommand() *cobra.Command {
 		Long:    "Show the actors and loops of the daemon that answers: what runs under which role and epoch, its mailbox and its restarts.",
 		Example: "  forgeyard actors\n  forgeyard actors --path roles/SchedulerLeader -o wide",
 		RunE: func(c *cobra.Command, _ []string) error {
-			q := url.Values{}
-			if depth >= 0 {
-				q.Set("depth", strconv.Itoa(depth))
-			}
-			if path != "" {
-				q.Set("path", path)
-			}
-			var f actors.Forest
-			err := a.call(c.Context(), func(ctx context.Context, c *client.Client) error { return c.Get(ctx, "/v1/cluster/actors", q, &f) })
+			f, err := call2(c.Context(), a, (*client.Client).Actors, path, depth)
 			if err != nil {
 				return err
 			}

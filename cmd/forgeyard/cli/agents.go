@@ -5,14 +5,11 @@ package cli
 import (
 	"context"
 	"fmt"
-	"net/url"
 	"slices"
 	"strings"
 
-	"github.com/oklog/ulid/v2"
 	"github.com/spf13/cobra"
 
-	"github.com/forgeyard/forgeyard/cluster/health"
 	"github.com/forgeyard/forgeyard/roles/client"
 	"github.com/forgeyard/forgeyard/roles/runner"
 )
@@ -20,10 +17,10 @@ import (
 func (a *app) agentsCommand() *cobra.Command {
 	c := group(&cobra.Command{Use: "agents", Short: "List, drain and quarantine agents"})
 	c.AddCommand(a.agentsListCommand(), a.agentShowCommand(), a.agentPoolCommand(),
-		a.agentActCommand("drain", "Let an agent finish what it runs and give it nothing new", false),
-		a.agentActCommand("undrain", "Let a drained agent take work again", false),
-		a.agentActCommand("quarantine", "Give an agent no jobs until it is released", true),
-		a.agentActCommand("release", "Let an agent out of quarantine", false))
+		a.agentActCommand("drain", "Let an agent finish what it runs and give it nothing new", false, (*client.Client).DrainAgent),
+		a.agentActCommand("undrain", "Let a drained agent take work again", false, (*client.Client).UndrainAgent),
+		a.agentActCommand("quarantine", "Give an agent no jobs until it is released", true, (*client.Client).QuarantineAgent),
+		a.agentActCommand("release", "Let an agent out of quarantine", false, (*client.Client).ReleaseAgent))
 	return c
 }
 
@@ -31,8 +28,8 @@ func (a *app) agentsListCommand() *cobra.Command {
 	return &cobra.Command{
 		Use: "list", Short: "List every agent that was ever seen", Args: noArguments,
 		RunE: func(c *cobra.Command, _ []string) error {
-			var l runner.AgentListDocument
-			if err := a.get(c.Context(), "/v1/agents", &l); err != nil {
+			l, err := call(c.Context(), a, (*client.Client).Agents)
+			if err != nil {
 				return err
 			}
 			var names []string
@@ -47,8 +44,7 @@ func (a *app) agentsListCommand() *cobra.Command {
 // nodeNames are the names of the fleet's nodes by id; none when they cannot be read now.
 func (a *app) nodeNames(ctx context.Context) map[string]string {
 	names := map[string]string{}
-	var l health.MemberList
-	if a.get(ctx, "/v1/cluster/members", &l) == nil {
+	if l, err := call(ctx, a, (*client.Client).Members); err == nil {
 		for _, m := range l.Members {
 			names[m.Node.String()] = m.Name
 		}
@@ -102,16 +98,14 @@ func (p *painter) agentState(s runner.AgentState) cell {
 	return p.warn(string(s))
 }
 
-func agentPath(id string) string {
-	return "/v1/agents/" + url.PathEscape(strings.TrimPrefix(id, "agent/"))
-}
+func agentID(given string) string { return strings.TrimPrefix(given, "agent/") }
 
 func (a *app) agentShowCommand() *cobra.Command {
 	return &cobra.Command{
 		Use: "show AGENT", Short: "Show an agent and what it runs", Args: args(1, 1, "AGENT"), ValidArgsFunction: a.completeAgent,
 		RunE: func(c *cobra.Command, given []string) error {
-			var d runner.AgentDocument
-			if err := a.get(c.Context(), agentPath(given[0]), &d); err != nil {
+			d, err := call1(c.Context(), a, (*client.Client).Agent, agentID(given[0]))
+			if err != nil {
 				return err
 			}
 			return a.print(result{doc: d, names: []string{"agent/" + d.ID}, draw: func(p *painter) { p.agent(d.AgentInfo, a.nodeName(c.Context(), d.Node)) }})
@@ -143,7 +137,7 @@ func (p *painter) agent(x runner.AgentInfo, node string) {
 }
 
 // agentActCommand makes a command that changes an agent. Each may be repeated without harm.
-func (a *app) agentActCommand(act, short string, needsReason bool) *cobra.Command {
+func (a *app) agentActCommand(act, short string, needsReason bool, send method2[string, runner.AgentRequest, runner.AgentDocument]) *cobra.Command {
 	var reason string
 	use := "AGENT"
 	if needsReason {
@@ -155,10 +149,7 @@ func (a *app) agentActCommand(act, short string, needsReason bool) *cobra.Comman
 			if needsReason && reason == "" {
 				return usagef("add --reason TEXT: who finds the agent idle will ask", "%s needs a reason", act)
 			}
-			var d runner.AgentDocument
-			err := a.call(c.Context(), func(ctx context.Context, c *client.Client) error {
-				return c.Post(ctx, agentPath(given[0])+"/"+act, ulid.Make().String(), runner.AgentRequest{Reason: reason}, &d)
-			})
+			d, err := call2(c.Context(), a, send, agentID(given[0]), runner.AgentRequest{Reason: reason})
 			if err != nil {
 				return err
 			}

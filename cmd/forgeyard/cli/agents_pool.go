@@ -5,6 +5,7 @@ package cli
 import (
 	"github.com/spf13/cobra"
 
+	"github.com/forgeyard/forgeyard/roles/client"
 	"github.com/forgeyard/forgeyard/roles/runner/model"
 )
 
@@ -15,8 +16,8 @@ func (a *app) agentPoolCommand() *cobra.Command {
 			"AGENT is the id in its certificate. Set the pool before the agent first connects, and it never runs another job.",
 		Example: "  forgeyard agents pool sandbox-1 forks\n  forgeyard repo set acme/shop --fork-pool forks",
 		RunE: func(c *cobra.Command, given []string) error {
-			var d model.PoolDocument
-			if err := a.postRepeatable(c.Context(), agentPath(given[0])+"/pool", "", model.PoolRequest{Pool: given[1]}, &d); err != nil {
+			d, err := call2(c.Context(), a, (*client.Client).SetAgentPool, agentID(given[0]), model.PoolRequest{Pool: given[1]})
+			if err != nil {
 				return err
 			}
 			return a.print(result{doc: d, names: []string{"agent/" + d.Agent}, draw: func(p *painter) {

@@ -4,12 +4,12 @@ package cli
 
 import (
 	"fmt"
-	"net/url"
 	"time"
 
 	"github.com/spf13/cobra"
 
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/audit"
+	"github.com/forgeyard/forgeyard/roles/client"
 )
 
 func (a *app) auditCommand() *cobra.Command {
@@ -21,14 +21,11 @@ func (a *app) auditCommand() *cobra.Command {
 		Use: "list", Short: "List administrative actions, newest first, including refused ones", Args: noArguments,
 		Example: "  forgeyard audit list --since 24h\n  forgeyard audit list --action cluster.remove -o json",
 		RunE: func(c *cobra.Command, _ []string) error {
-			query, err := sinceQuery(url.Values{"actor": {actor}, "action": {action}, "target": {target}}, since, limit)
+			from, err := sinceTime(since, limit)
 			if err != nil {
 				return err
 			}
-			if before != 0 {
-				query.Set("before", fmt.Sprint(before))
-			}
-			l, err := getWith[audit.List](c.Context(), a, "/v1/cluster/audit", query)
+			l, err := call1(c.Context(), a, (*client.Client).Audit, client.AuditFilter{Actor: actor, Action: action, Target: target, Since: from, Before: before, Limit: limit})
 			if err != nil {
 				return err
 			}

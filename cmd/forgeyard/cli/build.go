@@ -6,8 +6,8 @@ import (
 	"cmp"
 	"context"
 	"fmt"
-	"net/url"
 	"regexp"
+	"strconv"
 	"strings"
 
 	"github.com/spf13/cobra"
@@ -30,35 +30,33 @@ var buildID = regexp.MustCompile(`^(build/)?([0-7][0-9A-HJKMNP-TV-Z]{25})$`)
 
 func isBuild(given string) bool { return buildID.MatchString(given) || strings.Contains(given, "#") }
 
-// buildPath returns the path of a build in the API.
-func (a *app) buildPath(ctx context.Context, given string) (string, error) {
+// findBuild returns the path of a build in the API.
+func (a *app) findBuild(ctx context.Context, given string) (string, error) {
 	if m := buildID.FindStringSubmatch(given); m != nil {
-		return "/v1/builds/" + m[2], nil
+		return m[2], nil
 	}
-	repository, number, _ := strings.Cut(given, "#")
-	if repository == "" || number == "" {
+	repository, digits, _ := strings.Cut(given, "#")
+	number, err := strconv.ParseInt(digits, 10, 64)
+	if repository == "" || err != nil || number < 1 {
 		return "", usagef("for example acme/shop#12; see: forgeyard build list", "%q is not REPOSITORY#NUMBER or a build's id", given)
 	}
-	var l model.BuildList
-	err := a.call(ctx, func(ctx context.Context, c *client.Client) error {
-		return c.Get(ctx, "/v1/builds", url.Values{"repository": {repository}, "number": {number}}, &l)
-	})
+	l, err := call1(ctx, a, (*client.Client).Builds, client.BuildFilter{Repository: repository, Number: number})
 	if err != nil || len(l.Builds) == 0 {
 		return "", cmp.Or[error](err, model.ErrNoBuild.Because("no build %s", given))
 	}
-	return "/v1/builds/" + l.Builds[0].ID, nil
+	return l.Builds[0].ID, nil
 }
 
 func buildName(b model.Build) string { return fmt.Sprintf("%s#%d", b.Repository, b.Number) }
 
 func (a *app) buildListCommand() *cobra.Command {
-	var page releasePage
+	var list pageFlags
 	var ref, state string
 	c := &cobra.Command{
 		Use: "list [REPOSITORY]", Short: "List builds, newest first", Args: args(0, 1, "[REPOSITORY]"),
 		RunE: func(c *cobra.Command, given []string) error {
-			var l model.BuildList
-			if err := page.get(c.Context(), a, "/v1/builds", url.Values{"repository": given, "ref": {ref}, "state": {state}}, &l); err != nil {
+			l, err := call1(c.Context(), a, (*client.Client).Builds, client.BuildFilter{Repository: first(given), Ref: ref, State: model.State(state), Page: list.page()})
+			if err != nil {
 				return err
 			}
 			var names []string
@@ -68,7 +66,7 @@ func (a *app) buildListCommand() *cobra.Command {
 			return a.print(result{doc: l, names: names, draw: func(p *painter) { p.builds(l) }})
 		},
 	}
-	page.flags(c)
+	list.flags(c)
 	c.Flags().StringVar(&ref, "ref", "", "only this branch, tag or pull/N")
 	c.Flags().StringVar(&state, "state", "", "only builds in this state, such as running, failed or waiting")
 	return c
@@ -125,9 +123,9 @@ func (a *app) buildShowCommand() *cobra.Command {
 		Use: "show BUILD", Short: "Show a build with its statuses and releases", Args: args(1, 1, "BUILD"),
 		RunE: func(c *cobra.Command, given []string) error {
 			var b model.Build
-			path, err := a.buildPath(c.Context(), given[0])
+			id, err := a.findBuild(c.Context(), given[0])
 			if err == nil {
-				err = a.get(c.Context(), path, &b)
+				b, err = call1(c.Context(), a, (*client.Client).Build, id)
 			}
 			if err != nil {
 				return err
@@ -181,21 +179,8 @@ func (a *app) buildWhyCommand() *cobra.Command {
 		Use: "why [REPOSITORY [REF] | BUILD]", Short: "Say what has become of a push, or what a build waits for", Args: args(0, 2, "[REPOSITORY [REF] | BUILD]"),
 		Long:    "Say what has become of the last push to a ref: by default the default branch, or without arguments the branch and commit of this checkout.",
 		Example: "  forgeyard build why\n  forgeyard build why acme/shop fix/cart\n  forgeyard build why acme/shop#12",
-		RunE: func(c *cobra.Command, given []string) (err error) {
-			ctx, path, query := c.Context(), "/v1/refs/why", url.Values{"commit": {commit}}
-			switch {
-			case len(given) == 0:
-				query, err = a.checkoutQuery(ctx)
-			case len(given) == 1 && isBuild(given[0]):
-				path, err = a.buildPath(ctx, given[0])
-				path += "/why"
-			default:
-				query["repository"], query["ref"] = given[:1], given[1:]
-			}
-			var e model.Explanation
-			if err == nil {
-				err = a.call(ctx, func(ctx context.Context, c *client.Client) error { return c.Get(ctx, path, query, &e) })
-			}
+		RunE: func(c *cobra.Command, given []string) error {
+			e, err := a.explainBuild(c.Context(), given, commit)
 			if err != nil {
 				return err
 			}
@@ -225,4 +210,23 @@ func (p *painter) explanation(e model.Explanation) {
 		}
 	}
 	p.labelled(append(facts, [2]string{"now", e.Hint}))
+}
+
+// explainBuild asks about the checkout, a build, or a repository's ref.
+func (a *app) explainBuild(ctx context.Context, given []string, commit string) (e model.Explanation, err error) {
+	switch {
+	case len(given) == 0:
+		repository, err := a.checkoutRepository(ctx)
+		if err != nil {
+			return e, err
+		}
+		return call3(ctx, a, (*client.Client).WhyRef, repository, string(checkoutRef(ctx, "")), gitSays(ctx, "", "rev-parse", "HEAD"))
+	case len(given) == 1 && isBuild(given[0]):
+		id, err := a.findBuild(ctx, given[0])
+		if err != nil {
+			return e, err
+		}
+		return call1(ctx, a, (*client.Client).WhyBuild, id)
+	}
+	return call3(ctx, a, (*client.Client).WhyRef, given[0], first(given[1:]), commit)
 }

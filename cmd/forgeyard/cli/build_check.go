@@ -7,7 +7,6 @@ import (
 	"context"
 	"errors"
 	"io/fs"
-	"net/url"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -18,6 +17,7 @@ import (
 
 	"github.com/forgeyard/forgeyard/cluster/access"
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/runfile"
+	"github.com/forgeyard/forgeyard/roles/client"
 	"github.com/forgeyard/forgeyard/roles/source/model"
 )
 
@@ -45,11 +45,11 @@ func checkoutRef(ctx context.Context, dir string) model.Ref {
 	return ""
 }
 
-// checkoutQuery finds the repository that a remote of the working directory names, and asks about HEAD.
-func (a *app) checkoutQuery(ctx context.Context) (url.Values, error) {
-	var l model.RepositoryList
-	if err := a.get(ctx, "/v1/repositories", &l); err != nil {
-		return nil, err
+// checkoutRepository finds the repository that a remote of the working directory names.
+func (a *app) checkoutRepository(ctx context.Context) (string, error) {
+	l, err := call(ctx, a, (*client.Client).Repositories)
+	if err != nil {
+		return "", err
 	}
 	slices.SortFunc(l.Repositories, func(x, y model.Repository) int { return len(y.Name) - len(x.Name) })
 	for line := range strings.Lines(gitSays(ctx, "", "remote", "--verbose")) {
@@ -57,11 +57,11 @@ func (a *app) checkoutQuery(ctx context.Context) (url.Values, error) {
 		location = strings.ReplaceAll(strings.TrimSuffix(strings.TrimSuffix(location, "/"), ".git"), ":", "/")
 		for _, r := range l.Repositories {
 			if strings.HasSuffix(location, "/"+r.Name) {
-				return url.Values{"repository": {r.Name}, "ref": {string(checkoutRef(ctx, ""))}, "commit": {gitSays(ctx, "", "rev-parse", "HEAD")}}, nil
+				return r.Name, nil
 			}
 		}
 	}
-	return nil, usagef("name one of `forgeyard repo list`, or add this one: forgeyard repo add FORGE NAME", "no remote of the working directory is a repository of the fleet")
+	return "", usagef("name one of `forgeyard repo list`, or add this one: forgeyard repo add FORGE NAME", "no remote of the working directory is a repository of the fleet")
 }
 
 // buildCheck is the document of `build check`.

@@ -54,7 +54,7 @@ func (a *app) awaitBuild(c *cobra.Command, b model.Build) (model.Build, error) {
 		case <-ctx.Done():
 		}
 		var now model.Build
-		ok, err := pace.look(ctx, func() error { return a.get(ctx, "/v1/builds/"+b.ID, &now) })
+		ok, err := pace.look(ctx, func() (err error) { now, err = call1(ctx, a, (*client.Client).Build, b.ID); return err })
 		switch {
 		case ok:
 			b = now
@@ -77,8 +77,8 @@ func (a *app) buildStartCommand() *cobra.Command {
 		Use: "start REPOSITORY [REF]", Short: "Build the current commit of a branch, a tag or pull/N", Args: args(1, 2, "REPOSITORY [REF]"),
 		Long: "Build the current commit of a ref, by default of the default branch. The file's `on` and its filters of paths do not apply to a branch or a tag.",
 		RunE: func(c *cobra.Command, given []string) error {
-			var b model.Build
-			if err := a.postRepeatable(c.Context(), "/v1/builds", key, model.StartRequest{Repository: given[0], Ref: append(given, "")[1]}, &b); err != nil {
+			b, err := call2(c.Context(), a, (*client.Client).StartBuild, key, model.StartRequest{Repository: given[0], Ref: append(given, "")[1]})
+			if err != nil {
 				return err
 			}
 			return a.printBuild(c, b, wait)
@@ -89,14 +89,14 @@ func (a *app) buildStartCommand() *cobra.Command {
 }
 
 // buildVerb returns a command that posts to a build. Each may be repeated at another daemon.
-func (a *app) buildVerb(verb, short string, key *string, wait *bool) *cobra.Command {
+func (a *app) buildVerb(verb, short string, wait *bool, send method1[string, model.Build]) *cobra.Command {
 	return &cobra.Command{
 		Use: verb + " BUILD", Short: short, Args: args(1, 1, "BUILD"),
 		RunE: func(c *cobra.Command, given []string) error {
 			var b model.Build
-			path, err := a.buildPath(c.Context(), given[0])
+			id, err := a.findBuild(c.Context(), given[0])
 			if err == nil {
-				err = a.postRepeatable(c.Context(), path+"/"+verb, *key, struct{}{}, &b)
+				b, err = call1(c.Context(), a, send, id)
 			}
 			if err != nil {
 				return err
@@ -112,16 +112,18 @@ func (a *app) buildVerb(verb, short string, key *string, wait *bool) *cobra.Comm
 func (a *app) buildRerunCommand() *cobra.Command {
 	var wait bool
 	var key string
-	c := a.buildVerb("rerun", "Build a finished build's commit again", &key, &wait)
+	c := a.buildVerb("rerun", "Build a finished build's commit again", &wait, func(c *client.Client, ctx context.Context, id string) (model.Build, error) {
+		return c.RerunBuild(ctx, key, id)
+	})
 	c.Flags().StringVar(&key, "idempotency-key", "", "repeating the command with this key returns the same build")
 	return waitForBuildFlag(c, &wait)
 }
 
 func (a *app) buildApproveCommand() *cobra.Command {
 	var wait bool
-	return waitForBuildFlag(a.buildVerb("approve", "Let exactly this commit of a fork be built", new(""), &wait), &wait)
+	return waitForBuildFlag(a.buildVerb("approve", "Let exactly this commit of a fork be built", &wait, (*client.Client).ApproveBuild), &wait)
 }
 
 func (a *app) buildCancelCommand() *cobra.Command {
-	return a.buildVerb("cancel", "Cancel a build, or decline one that waits for approval", new(""), new(false))
+	return a.buildVerb("cancel", "Cancel a build, or decline one that waits for approval", new(false), (*client.Client).CancelBuild)
 }

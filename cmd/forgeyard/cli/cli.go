@@ -165,17 +165,6 @@ func (a *app) endpointNames() []string {
 	return list
 }
 
-// call runs one request within --timeout.
-func (a *app) call(ctx context.Context, do func(context.Context, *client.Client) error) error {
-	c, err := a.client(ctx)
-	if err != nil {
-		return err
-	}
-	ctx, cancel := context.WithTimeout(ctx, a.timeout)
-	defer cancel()
-	return do(ctx, c)
-}
-
 // add puts commands under a heading of the help; an empty heading is cobra's own.
 func add(parent *cobra.Command, heading string, children ...*cobra.Command) {
 	for _, c := range children {

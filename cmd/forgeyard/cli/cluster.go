@@ -63,8 +63,7 @@ func statusVerdict(s health.ClusterStatus, strict bool) error {
 }
 
 func (a *app) status(ctx context.Context) (s health.ClusterStatus, err error) {
-	err = a.get(ctx, statusPath, &s)
-	return s, err
+	return call(ctx, a, (*client.Client).ClusterStatus)
 }
 
 func (a *app) fetchStatus(ctx context.Context) (any, func(*painter), error) {
@@ -76,10 +75,6 @@ func fleetStatusResult(s fleetStatus) result {
 	r := statusResult(s.ClusterStatus).with(s)
 	r.doc = s
 	return r
-}
-
-func (a *app) get(ctx context.Context, path string, out any) error {
-	return a.call(ctx, func(ctx context.Context, c *client.Client) error { return c.Get(ctx, path, nil, out) })
 }
 
 func statusResult(s health.ClusterStatus) result {
@@ -230,8 +225,7 @@ func (a *app) membersCommand() *cobra.Command {
 	return &cobra.Command{
 		Use: "members", Short: "List every member, reachable or not", Args: noArguments,
 		RunE: func(c *cobra.Command, _ []string) error {
-			var l health.MemberList
-			views, err := a.getBest(c.Context(), "/v1/cluster/members", &l)
+			l, views, err := callBest(c.Context(), a, (*client.Client).Members)
 			if err != nil {
 				return err
 			}
@@ -306,8 +300,7 @@ func (a *app) rolesCommand() *cobra.Command {
 	return &cobra.Command{
 		Use: "roles", Short: "List the coordinated roles, their owners, and why", Args: noArguments,
 		RunE: func(c *cobra.Command, _ []string) error {
-			var l health.RoleList
-			views, err := a.getBest(c.Context(), "/v1/cluster/roles", &l)
+			l, views, err := callBest(c.Context(), a, (*client.Client).Roles)
 			if err != nil {
 				return err
 			}

@@ -15,6 +15,7 @@ import (
 	"github.com/forgeyard/forgeyard/cluster/health"
 	"github.com/forgeyard/forgeyard/cluster/membership"
 	"github.com/forgeyard/forgeyard/fsm"
+	"github.com/forgeyard/forgeyard/roles/client"
 	"github.com/forgeyard/forgeyard/transport/pki"
 )
 
@@ -38,8 +39,8 @@ func (a *app) addCommand() *cobra.Command {
 					"%s exists; on cluster add, --token-file names the file to write the join token to", file)
 			}
 			req := membership.AddRequest{Node: node, Name: name, TTL: ttl.String(), Observer: observer}
-			var added membership.Added
-			if err := a.post(c.Context(), "/v1/cluster/add", req, &added); err != nil {
+			added, err := call1(c.Context(), a, (*client.Client).AddMember, req)
+			if err != nil {
 				return err
 			}
 			return a.showToken(added, file)
@@ -134,8 +135,8 @@ func (a *app) promoteCommand() *cobra.Command {
 					return err
 				}
 			}
-			var p membership.Promoted
-			if err := a.post(c.Context(), "/v1/cluster/promote", membership.PromoteRequest{Node: given[0]}, &p); err != nil {
+			p, err := call1(c.Context(), a, (*client.Client).PromoteMember, membership.PromoteRequest{Node: given[0]})
+			if err != nil {
 				return err
 			}
 			return a.print(promoted(p, before))

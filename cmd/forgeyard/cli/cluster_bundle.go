@@ -65,34 +65,32 @@ func (a *app) writeBundle(ctx context.Context, path string, r doctor.Report, con
 }
 
 func (a *app) addDaemonParts(ctx context.Context, add func(string, func(io.Writer) error)) {
+	// These are read untyped, so that the bundle keeps the fields of a daemon that is newer than this command.
 	for _, part := range []struct{ name, path string }{
 		{"version.json", "/v1/version"}, {"status.json", "/v1/cluster/status"}, {"actors.json", "/v1/cluster/actors"},
 		{"history.json", "/v1/cluster/history"}, {"audit.json", "/v1/cluster/audit"},
 	} {
 		add(part.name, func(w io.Writer) error {
 			var doc json.RawMessage
-			if err := a.get(ctx, part.path, &doc); err != nil {
+			if err := a.call(ctx, func(ctx context.Context, c *client.Client) error { return c.Get(ctx, part.path, nil, &doc) }); err != nil {
 				return err
 			}
 			return writeJSON(w, doc, "  ")
 		})
 	}
 	add("goroutines.txt", func(w io.Writer) error {
-		var doc doctor.Goroutines
-		if err := a.get(ctx, "/v1/cluster/goroutines", &doc); err != nil {
+		doc, err := call(ctx, a, (*client.Client).Goroutines)
+		if err != nil {
 			return err
 		}
-		_, err := io.WriteString(w, doc.Text)
+		_, err = io.WriteString(w, doc.Text)
 		return err
 	})
 	add("metrics.txt", func(w io.Writer) error {
-		return a.call(ctx, func(ctx context.Context, c *client.Client) error {
-			var text client.Text
-			if err := c.Get(ctx, "/metrics", nil, &text); err != nil {
-				return err
-			}
-			_, err := w.Write(text)
-			return err
-		})
+		text, err := call(ctx, a, (*client.Client).Metrics)
+		if err == nil {
+			_, err = w.Write(text)
+		}
+		return err
 	})
 }

@@ -50,7 +50,7 @@ func (a *app) doctorCommand() *cobra.Command {
 			if local {
 				r, err = a.examineLocal(c.Context(), file)
 			} else {
-				views, err = a.getBest(c.Context(), "/v1/cluster/doctor", &r)
+				r, views, err = callBest(c.Context(), a, (*client.Client).Doctor)
 			}
 			if err != nil {
 				return err
@@ -118,7 +118,7 @@ func askLocalDaemon(ctx context.Context, cfg config.Config) (d doctor.LocalDaemo
 	}
 	if err == nil {
 		defer c.Close()
-		err = c.Get(ctx, statusPath, nil, &d.Status)
+		d.Status, err = c.ClusterStatus(ctx)
 	}
 	if err != nil {
 		d.Error = err.Error()

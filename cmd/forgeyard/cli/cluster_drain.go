@@ -12,7 +12,6 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/forgeyard/forgeyard/cluster/admin"
-	"github.com/forgeyard/forgeyard/cluster/health"
 	"github.com/forgeyard/forgeyard/cluster/membership"
 	"github.com/forgeyard/forgeyard/roles/client"
 )
@@ -27,8 +26,9 @@ func (a *app) operationCommands() []*cobra.Command {
 
 // fleetChange is one command that changes a member. The texts take the member's name.
 type fleetChange struct {
-	verb, would, doing, done, already string
-	next                              string // what to do afterwards; may be empty
+	send                        method1[admin.Request, admin.Change]
+	would, doing, done, already string
+	next                        string // what to do afterwards; may be empty
 	// confirm asks before the change, and may add to the request; nil asks nothing.
 	confirm func(context.Context, admin.Change, *admin.Request) error
 	req     admin.Request
@@ -47,15 +47,11 @@ func (a *app) changeCommand(c *cobra.Command, f *fleetChange) *cobra.Command {
 	return c
 }
 
-func (a *app) post(ctx context.Context, path string, in, out any) error {
-	return a.call(ctx, func(ctx context.Context, c *client.Client) error { return c.Post(ctx, path, "", in, out) })
-}
-
 func (a *app) change(ctx context.Context, f *fleetChange) error {
-	path, req := "/v1/cluster/"+f.verb, f.req
+	req := f.req
 	req.DryRun = true
-	var plan, done admin.Change
-	if err := a.post(ctx, path, req, &plan); err != nil {
+	plan, err := call1(ctx, a, f.send, req)
+	if err != nil {
 		return err
 	}
 	if f.req.DryRun {
@@ -77,7 +73,8 @@ func (a *app) change(ctx context.Context, f *fleetChange) error {
 			fmt.Fprintf(a.io.Err, f.doing+" ...\n", clean(plan.Name))
 		}
 	}
-	if err := a.post(ctx, path, req, &done); err != nil {
+	done, err := call1(ctx, a, f.send, req)
+	if err != nil {
 		return err
 	}
 	return a.print(f.result(done))
@@ -179,7 +176,7 @@ func (a *app) drainCommand() *cobra.Command {
 			"reports unready. It stays drained through restarts until undrain. Exits 5 if the quorum cannot spare it.",
 		Example: "  forgeyard cluster drain node-b --dry-run\n  forgeyard cluster drain node-b --yes --reason \"kernel update\"",
 	}, &fleetChange{
-		verb: "drain", would: "drain %s", doing: "draining %s", done: "drained %s", already: "%s is drained already",
+		send: (*client.Client).DrainMember, would: "drain %s", doing: "draining %s", done: "drained %s", already: "%s is drained already",
 		next: "stop it; when it is back: forgeyard cluster undrain %s",
 	})
 }
@@ -190,7 +187,7 @@ func (a *app) undrainCommand() *cobra.Command {
 		Long: "Let a drained node lead and own roles again. Nothing moves back by itself.",
 	}
 	c.Flags().Bool("yes", false, "accepted for symmetry with drain; undrain never asks")
-	return a.changeCommand(c, &fleetChange{verb: "undrain", would: "undrain %s", done: "undrained %s", already: "%s is not drained"})
+	return a.changeCommand(c, &fleetChange{send: (*client.Client).UndrainMember, would: "undrain %s", done: "undrained %s", already: "%s is not drained"})
 }
 
 func (a *app) transferCommand() *cobra.Command {
@@ -199,14 +196,14 @@ func (a *app) transferCommand() *cobra.Command {
 		Long:    "Hand leadership, and with it the roles, to NODE or to the most advanced healthy voter.",
 		Example: "  forgeyard cluster transfer-leader --yes\n  forgeyard cluster transfer-leader node-c",
 	}, &fleetChange{
-		verb: "transfer-leader", would: "transfer leadership to %s", doing: "transferring leadership to %s",
+		send: (*client.Client).TransferLeader, would: "transfer leadership to %s", doing: "transferring leadership to %s",
 		done: "transferred leadership to %s", already: "%s is the leader already",
 	})
 }
 
 func (a *app) removeCommand() *cobra.Command {
 	f := &fleetChange{
-		verb: "remove", would: "remove %s", doing: "removing %s", done: "removed %s", already: "%s was removed before",
+		send: (*client.Client).RemoveMember, would: "remove %s", doing: "removing %s", done: "removed %s", already: "%s was removed before",
 		next: "disable the service of %s; its daemon exits, and its id can never return",
 	}
 	f.confirm = func(ctx context.Context, plan admin.Change, req *admin.Request) (err error) {
@@ -254,9 +251,9 @@ func (a *app) askForName(ctx context.Context, danger, name string) (string, erro
 }
 
 func (a *app) completeMember(c *cobra.Command, given []string, _ string) ([]cobra.Completion, cobra.ShellCompDirective) {
-	var s health.ClusterStatus
 	var out []cobra.Completion
-	if len(given) == 0 && a.ask(c, "/v1/cluster/status", nil, &s) {
+	if len(given) == 0 {
+		s := suggest(c, a, (*client.Client).ClusterStatus)
 		for _, m := range s.Members {
 			out = append(out, cobra.CompletionWithDesc(clean(m.Name), m.State.String()+" "+m.Role.String()))
 		}

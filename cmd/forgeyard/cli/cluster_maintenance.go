@@ -17,8 +17,6 @@ import (
 	"github.com/forgeyard/forgeyard/roles/client"
 )
 
-const maintenancePath = "/v1/cluster/maintenance"
-
 // maintenanceState is a state, its word on the command line, and its effect.
 type maintenanceState struct {
 	state        fsm.Maintenance
@@ -92,18 +90,18 @@ func (a *app) maintenanceCommand() *cobra.Command {
 }
 
 func (a *app) showMaintenance(ctx context.Context) error {
-	var m admin.Maintenance
-	if err := a.call(ctx, func(ctx context.Context, c *client.Client) error { return c.Get(ctx, maintenancePath, nil, &m) }); err != nil {
+	m, err := call(ctx, a, (*client.Client).Maintenance)
+	if err != nil {
 		return err
 	}
 	return a.print(result{doc: m, names: []string{"maintenance/" + m.State.String()}, draw: func(p *painter) { drawMaintenance(p, m) }})
 }
 
 func (a *app) setMaintenance(ctx context.Context, req admin.MaintenanceRequest, want maintenanceState, yes bool) error {
-	var change admin.MaintenanceChange
 	plan := req
 	plan.DryRun = true
-	if err := a.post(ctx, maintenancePath, plan, &change); err != nil {
+	change, err := call1(ctx, a, (*client.Client).SetMaintenance, plan)
+	if err != nil {
 		return err
 	}
 	if !req.DryRun {
@@ -112,8 +110,8 @@ func (a *app) setMaintenance(ctx context.Context, req admin.MaintenanceRequest, 
 			return err
 		}
 		epoch := change.Before.Epoch
-		req.ExpectedEpoch, change = &epoch, admin.MaintenanceChange{}
-		if err := a.post(ctx, maintenancePath, req, &change); err != nil {
+		req.ExpectedEpoch = &epoch
+		if change, err = call1(ctx, a, (*client.Client).SetMaintenance, req); err != nil {
 			return err
 		}
 	}
@@ -153,9 +151,8 @@ func (a *app) activateCommand() *cobra.Command {
 		Long: "Activate the latest feature version once every member supports it. Older builds cannot run in the cluster\n" +
 			"afterwards. A new cluster starts with the latest version; an upgraded one never activates by itself.",
 		RunE: func(c *cobra.Command, _ []string) error {
-			const path = "/v1/cluster/activate"
-			var doc admin.Activation
-			if err := a.post(c.Context(), path, admin.ActivateRequest{DryRun: true}, &doc); err != nil {
+			doc, err := call1(c.Context(), a, (*client.Client).Activate, admin.ActivateRequest{DryRun: true})
+			if err != nil {
 				return err
 			}
 			if !dry && doc.Before != doc.After {
@@ -163,7 +160,7 @@ func (a *app) activateCommand() *cobra.Command {
 				if err := a.confirm(c.Context(), yes, danger, "Activate it?"); err != nil {
 					return err
 				}
-				if err := a.post(c.Context(), path, admin.ActivateRequest{}, &doc); err != nil {
+				if doc, err = call1(c.Context(), a, (*client.Client).Activate, admin.ActivateRequest{}); err != nil {
 					return err
 				}
 			}
@@ -204,8 +201,8 @@ func (a *app) trustCommand() *cobra.Command {
 			if names := a.endpointNames(); len(names) != 1 || !strings.HasPrefix(names[0], "unix://") {
 				return usagef("add --endpoint unix://PATH with the admin.socket of the node that logs FY-MEMBER-004", "cluster trust acts on one node, through its administration socket")
 			}
-			var doc membership.Trusted
-			if err := a.post(c.Context(), "/v1/cluster/trust", membership.TrustRequest{Node: node}, &doc); err != nil {
+			doc, err := call1(c.Context(), a, (*client.Client).Trust, membership.TrustRequest{Node: node})
+			if err != nil {
 				return err
 			}
 			return a.print(result{doc: doc, names: []string{"node/" + node.String()}, draw: func(p *painter) {

@@ -3,9 +3,7 @@
 package cli
 
 import (
-	"context"
 	"fmt"
-	"net/url"
 	"strings"
 	"time"
 
@@ -39,11 +37,7 @@ func (a *app) recoverDatabaseCommand() *cobra.Command {
 			ctx := c.Context()
 			var plan dbrecovery.Plan
 			if confirm == "" || dryRun {
-				query := url.Values{}
-				if choices.Generation != 0 {
-					query.Set("generation", fmt.Sprint(uint64(choices.Generation)))
-				}
-				if plan, err = getWith[dbrecovery.Plan](ctx, a, dbrecovery.Path, query); err != nil {
+				if plan, err = call1(ctx, a, (*client.Client).PlanDatabaseRecovery, choices.Generation); err != nil {
 					return err
 				}
 				if err := a.print(databaseRecoveryResult(plan)); err != nil || !plan.Needed {
@@ -56,9 +50,7 @@ func (a *app) recoverDatabaseCommand() *cobra.Command {
 					return err
 				}
 			}
-			err = a.call(ctx, func(ctx context.Context, c *client.Client) error {
-				return c.Post(ctx, dbrecovery.Path, "", dbrecovery.Request{Confirm: confirm, StoreChoices: choices}, &plan)
-			})
+			plan, err = call1(ctx, a, (*client.Client).RecoverDatabase, dbrecovery.Request{Confirm: confirm, StoreChoices: choices})
 			if err != nil {
 				return err
 			}
@@ -74,7 +66,6 @@ func (a *app) recoverDatabaseCommand() *cobra.Command {
 func databaseRecoveryResult(plan dbrecovery.Plan) result {
 	return result{doc: plan, names: []string{"cluster/" + plan.ClusterID.String()}, draw: func(p *painter) {
 		db := plan.Database
-		row := p.planRow
 		switch {
 		case plan.Done:
 			p.line("%s: the fleet continues in generation %d", p.good("recovered"), plan.To)
@@ -83,21 +74,21 @@ func databaseRecoveryResult(plan dbrecovery.Plan) result {
 		default:
 			p.line("%s", p.good("the database needs no recovery"))
 		}
-		row("cluster", plan.ClusterID.String())
-		row("server", fmt.Sprintf("%s, system %d, timeline %d", db.Server, db.SystemIdentifier, db.Timeline))
+		p.planRow("cluster", plan.ClusterID.String())
+		p.planRow("server", fmt.Sprintf("%s, system %d, timeline %d", db.Server, db.SystemIdentifier, db.Timeline))
 		if !plan.Needed {
 			return
 		}
-		row("problem", plan.Reason)
-		row("generation", fmt.Sprintf("%d -> %d; every role takes an epoch above %d and reconciles", plan.From, plan.To, db.HighestEpoch))
-		row("jobs", fmt.Sprintf("%d unfinished in this database; any of them that ran in the lost time runs again", db.UnfinishedJobs))
+		p.planRow("problem", plan.Reason)
+		p.planRow("generation", fmt.Sprintf("%d -> %d; every role takes an epoch above %d and reconciles", plan.From, plan.To, db.HighestEpoch))
+		p.planRow("jobs", fmt.Sprintf("%d unfinished in this database; any of them that ran in the lost time runs again", db.UnfinishedJobs))
 		if more := db.UnfinishedJobs - len(db.SomeJobs); more > 0 {
 			db.SomeJobs = append(db.SomeJobs, fmt.Sprintf("and %d more", more))
 		}
 		if len(db.SomeJobs) > 0 {
-			row("", strings.Join(db.SomeJobs, " "))
+			p.planRow("", strings.Join(db.SomeJobs, " "))
 		}
-		row("runs", "those that were submitted in the lost time are gone; submit them again")
+		p.planRow("runs", "those that were submitted in the lost time are gone; submit them again")
 		p.survey(plan.Store)
 	}}
 }

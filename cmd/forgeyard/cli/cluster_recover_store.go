@@ -3,7 +3,6 @@
 package cli
 
 import (
-	"context"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -35,7 +34,7 @@ func (a *app) recoverStoreCommand() *cobra.Command {
 			ctx := c.Context()
 			var plan storesite.Plan
 			if req.Confirm == "" || dryRun {
-				if err := a.get(ctx, storesite.Path, &plan); err != nil {
+				if plan, err = call(ctx, a, (*client.Client).PlanStoreRecovery); err != nil {
 					return err
 				}
 				if err := a.print(storeRecoveryResult(plan)); err != nil || !plan.Needed {
@@ -48,8 +47,7 @@ func (a *app) recoverStoreCommand() *cobra.Command {
 					return err
 				}
 			}
-			plan = storesite.Plan{}
-			if err := a.call(ctx, func(ctx context.Context, c *client.Client) error { return c.Post(ctx, storesite.Path, "", req, &plan) }); err != nil {
+			if plan, err = call1(ctx, a, (*client.Client).RecoverStore, req); err != nil {
 				return err
 			}
 			return a.print(storeRecoveryResult(plan))

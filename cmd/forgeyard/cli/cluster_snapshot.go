@@ -52,7 +52,7 @@ func (a *app) snapshotListCommand() *cobra.Command {
 
 func (a *app) listSnapshots(ctx context.Context, file string) (list raftrecovery.SnapshotList, err error) {
 	if file == "" {
-		err = a.get(ctx, raftrecovery.ListPath, &list)
+		list, err = call(ctx, a, (*client.Client).Snapshots)
 		return list, err
 	}
 	l, err := a.load(ctx, file)
@@ -76,9 +76,7 @@ func (a *app) snapshotExportCommand() *cobra.Command {
 					return err
 				})
 			} else {
-				err = a.call(c.Context(), func(ctx context.Context, c *client.Client) error {
-					return c.Post(ctx, raftrecovery.ExportPath, "", struct{}{}, &e)
-				})
+				e, err = call(c.Context(), a, (*client.Client).ExportSnapshot)
 			}
 			if err != nil {
 				return err

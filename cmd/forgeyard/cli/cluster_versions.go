@@ -9,16 +9,15 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/forgeyard/forgeyard/cluster/features"
+	"github.com/forgeyard/forgeyard/roles/client"
 )
-
-const versionsPath = "/v1/cluster/versions"
 
 func (a *app) versionsCommand() *cobra.Command {
 	return &cobra.Command{
 		Use: "versions", Short: "Show each member's build, and which versions work together", Args: noArguments,
 		RunE: func(c *cobra.Command, _ []string) error {
-			var r features.Report
-			if err := a.get(c.Context(), versionsPath, &r); err != nil {
+			r, err := call(c.Context(), a, (*client.Client).Versions)
+			if err != nil {
 				return err
 			}
 			var names []string
@@ -45,8 +44,8 @@ func (a *app) versionsCommand() *cobra.Command {
 
 // skew is empty when the daemon is too old to report it.
 func (a *app) skew(ctx context.Context) (r features.Report) {
-	if a.structured() || a.get(ctx, versionsPath, &r) != nil {
-		return features.Report{}
+	if !a.structured() {
+		r, _ = call(ctx, a, (*client.Client).Versions)
 	}
 	return r
 }

@@ -10,8 +10,6 @@ import (
 	"github.com/forgeyard/forgeyard/roles/client"
 )
 
-const statusPath = "/v1/cluster/status"
-
 // fleetStatus is a status, and what other endpoints said instead.
 type fleetStatus struct {
 	health.ClusterStatus
@@ -31,14 +29,14 @@ func hasQuorum(s health.ClusterStatus) bool {
 // bestStatus returns the status of an endpoint that has a quorum, if there is one. Later calls begin at that endpoint.
 func (a *app) bestStatus(ctx context.Context) (best fleetStatus, err error) {
 	err = a.call(ctx, func(ctx context.Context, c *client.Client) error {
-		if err := c.Get(ctx, statusPath, nil, &best.ClusterStatus); err != nil || hasQuorum(best.ClusterStatus) {
+		if best.ClusterStatus, err = c.ClusterStatus(ctx); err != nil || hasQuorum(best.ClusterStatus) {
 			return err
 		}
 		others := c.Others()
 		answers := make([]health.ClusterStatus, len(others))
 		var wg sync.WaitGroup
 		for i, other := range others {
-			wg.Go(func() { _ = other.Get(ctx, statusPath, nil, &answers[i]) }) // one that is silent has no view to show
+			wg.Go(func() { answers[i], _ = other.ClusterStatus(ctx) }) // one that is silent has no view to show
 		}
 		wg.Wait()
 		first := best.ClusterStatus
@@ -57,14 +55,6 @@ func (a *app) bestStatus(ctx context.Context) (best fleetStatus, err error) {
 		return nil
 	})
 	return best, err
-}
-
-// getBest is get from an endpoint that has a quorum, if there is one. The result names those that have none.
-func (a *app) getBest(ctx context.Context, path string, out any) (s fleetStatus, err error) {
-	if len(a.endpointNames()) > 1 {
-		s, _ = a.bestStatus(ctx) // the request itself reports what is wrong
-	}
-	return s, a.get(ctx, path, out)
 }
 
 func (p *painter) otherViews(s fleetStatus) {
@@ -89,4 +79,13 @@ func (r result) with(s fleetStatus) result {
 		p.otherViews(s)
 	}
 	return r
+}
+
+// callBest calls an endpoint that has a quorum, if there is one, and also returns what the others see.
+func callBest[T any](ctx context.Context, a *app, m method[T]) (doc T, s fleetStatus, err error) {
+	if len(a.endpointNames()) > 1 {
+		s, _ = a.bestStatus(ctx) // the request itself reports what is wrong
+	}
+	doc, err = call(ctx, a, m)
+	return doc, s, err
 }

@@ -3,10 +3,7 @@
 package cli
 
 import (
-	"context"
 	"fmt"
-	"net/url"
-	"strconv"
 	"strings"
 	"time"
 
@@ -16,12 +13,6 @@ import (
 	"github.com/forgeyard/forgeyard/roles/client"
 )
 
-// getWith is get with a query.
-func getWith[T any](ctx context.Context, a *app, path string, query url.Values) (doc T, err error) {
-	err = a.call(ctx, func(ctx context.Context, c *client.Client) error { return c.Get(ctx, path, query, &doc) })
-	return doc, err
-}
-
 func (a *app) clusterWhyCommand() *cobra.Command {
 	return &cobra.Command{
 		Use: "why role/ROLE", Short: "Explain why a role is active where it is, or why it is not", Args: args(1, 1, "role/ROLE"),
@@ -29,7 +20,7 @@ func (a *app) clusterWhyCommand() *cobra.Command {
 		Example:   "  forgeyard cluster why role/scheduler\n  forgeyard cluster why role/ReleaseCoordinator -o json",
 		ValidArgs: []string{"role/scheduler", "role/release", "role/deployment", "role/migration"},
 		RunE: func(c *cobra.Command, given []string) error {
-			w, err := getWith[doctor.Why](c.Context(), a, "/v1/cluster/why", url.Values{"role": {given[0]}})
+			w, err := call1(c.Context(), a, (*client.Client).WhyRole, given[0])
 			if err != nil {
 				return err
 			}
@@ -67,7 +58,7 @@ func (a *app) whatIfCommand() *cobra.Command {
 			if len(lose) == 0 {
 				return usagef("for example: forgeyard cluster whatif --lose node-b", "name the nodes with --lose")
 			}
-			w, err := getWith[doctor.WhatIf](c.Context(), a, "/v1/cluster/whatif", url.Values{"lose": append(lose, more...)})
+			w, err := call1(c.Context(), a, (*client.Client).WhatIf, append(lose, more...))
 			if err != nil {
 				return err
 			}
@@ -97,7 +88,7 @@ func (a *app) canStopCommand() *cobra.Command {
 		Long:    "Exit 0 if the quorum holds without the nodes, else 5. Drained voters count as stopped already. Use it to gate a rolling restart.",
 		Example: "  forgeyard cluster can-stop node-b && systemctl restart forgeyard",
 		RunE: func(c *cobra.Command, nodes []string) error {
-			w, err := getWith[doctor.WhatIf](c.Context(), a, "/v1/cluster/whatif", url.Values{"lose": nodes})
+			w, err := call1(c.Context(), a, (*client.Client).WhatIf, nodes)
 			if err != nil {
 				return err
 			}
@@ -118,18 +109,6 @@ func (a *app) canStopCommand() *cobra.Command {
 	}
 }
 
-// sinceQuery adds --since and --limit to a query.
-func sinceQuery(query url.Values, since time.Duration, limit int) (url.Values, error) {
-	if since < 0 || limit < 1 {
-		return nil, usagef("for example --since 2h --limit 100", "--since and --limit must be above 0")
-	}
-	if since > 0 {
-		query.Set("since", time.Now().Add(-since).UTC().Format(time.RFC3339))
-	}
-	query.Set("limit", strconv.Itoa(limit))
-	return query, nil
-}
-
 func (a *app) clusterHistoryCommand() *cobra.Command {
 	var role, subject string
 	var since time.Duration
@@ -138,11 +117,11 @@ func (a *app) clusterHistoryCommand() *cobra.Command {
 		Use: "history", Short: "Show who led and who owned each role, with reasons", Args: noArguments,
 		Example: "  forgeyard cluster history --since 1h\n  forgeyard cluster history --role scheduler\n  forgeyard cluster history --subject leader",
 		RunE: func(c *cobra.Command, _ []string) error {
-			query, err := sinceQuery(url.Values{"role": {role}, "subject": {subject}}, since, limit)
+			from, err := sinceTime(since, limit)
 			if err != nil {
 				return err
 			}
-			h, err := getWith[doctor.History](c.Context(), a, "/v1/cluster/history", query)
+			h, err := call1(c.Context(), a, (*client.Client).History, client.HistoryFilter{Subject: subject, Role: role, Since: from, Limit: limit})
 			if err != nil {
 				return err
 			}

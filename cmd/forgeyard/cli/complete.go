@@ -4,35 +4,25 @@ package cli
 
 import (
 	"context"
-	"net/url"
 	"time"
 
 	"github.com/spf13/cobra"
 
+	"github.com/forgeyard/forgeyard/roles/client"
 	"github.com/forgeyard/forgeyard/roles/runner"
 )
 
 // completionTime is how long a person who pressed Tab waits at most.
 const completionTime = 300 * time.Millisecond
 
-// ask reads for a completion. Whatever fails, nothing is offered and nothing said.
-func (a *app) ask(c *cobra.Command, path string, query url.Values, out any) bool {
-	ctx := c.Context()
-	if ctx == nil {
-		ctx = context.Background()
-	}
-	ctx, cancel := context.WithTimeout(ctx, completionTime)
-	defer cancel()
-	api, err := a.client(ctx)
-	if err != nil {
-		return false
-	}
-	return api.Get(ctx, path, query, out) == nil
-}
-
 func (a *app) completeRun(c *cobra.Command, given []string, _ string) ([]cobra.Completion, cobra.ShellCompDirective) {
-	var l runner.RunListDocument
-	if len(given) > 0 || !a.ask(c, "/v1/runs", url.Values{"limit": {"50"}}, &l) {
+	if len(given) > 0 {
+		return nil, cobra.ShellCompDirectiveNoFileComp
+	}
+	l := suggest(c, a, func(c *client.Client, ctx context.Context) (runner.RunListDocument, error) {
+		return c.Runs(ctx, client.RunFilter{Page: client.Page{Limit: 50}})
+	})
+	if len(l.Runs) == 0 {
 		return nil, cobra.ShellCompDirectiveNoFileComp
 	}
 	var out []cobra.Completion
@@ -47,10 +37,10 @@ func (a *app) completeRunJob(c *cobra.Command, given []string, typed string) ([]
 	if len(given) == 0 {
 		return a.completeRun(c, given, typed)
 	}
-	var d runner.RunDocument
-	if len(given) > 1 || !a.ask(c, runPath(given[0]), nil, &d) {
+	if len(given) > 1 {
 		return nil, cobra.ShellCompDirectiveNoFileComp
 	}
+	d := suggest(c, a, func(c *client.Client, ctx context.Context) (runner.RunDocument, error) { return c.Run(ctx, given[0]) })
 	var out []cobra.Completion
 	for _, j := range d.Jobs {
 		out = append(out, cobra.CompletionWithDesc(clean(j.Name), string(j.State)))
@@ -59,10 +49,10 @@ func (a *app) completeRunJob(c *cobra.Command, given []string, typed string) ([]
 }
 
 func (a *app) completeAgent(c *cobra.Command, given []string, _ string) ([]cobra.Completion, cobra.ShellCompDirective) {
-	var l runner.AgentListDocument
-	if len(given) > 0 || !a.ask(c, "/v1/agents", nil, &l) {
+	if len(given) > 0 {
 		return nil, cobra.ShellCompDirectiveNoFileComp
 	}
+	l := suggest(c, a, (*client.Client).Agents)
 	var out []cobra.Completion
 	for _, x := range l.Agents {
 		out = append(out, cobra.CompletionWithDesc(x.ID, string(x.State)))
@@ -73,4 +63,16 @@ func (a *app) completeAgent(c *cobra.Command, given []string, _ string) ([]cobra
 // completeFlag offers fixed values of a flag.
 func completeFlag(c *cobra.Command, name string, values []string) {
 	_ = c.RegisterFlagCompletionFunc(name, cobra.FixedCompletions(values, cobra.ShellCompDirectiveNoFileComp)) // fails only for a flag that does not exist
+}
+
+// suggest reads a document for a completion. It is the zero one if no daemon answers at once.
+func suggest[T any](c *cobra.Command, a *app, m method[T]) T {
+	ctx := c.Context()
+	if ctx == nil {
+		ctx = context.Background()
+	}
+	ctx, cancel := context.WithTimeout(ctx, completionTime)
+	defer cancel()
+	doc, _ := call(ctx, a, m)
+	return doc
 }

@@ -3,7 +3,6 @@
 package cli
 
 import (
-	"context"
 	"strings"
 
 	"github.com/spf13/cobra"
@@ -21,10 +20,7 @@ func (a *app) consoleCommand() *cobra.Command {
 			"until your token or certificate expires.",
 		Example: "  forgeyard console\n  forgeyard console --read-only --address https://forge.example.com",
 		RunE: func(c *cobra.Command, _ []string) error {
-			var link console.Link
-			err := a.call(c.Context(), func(ctx context.Context, c *client.Client) error {
-				return c.Post(ctx, console.LinksPath, "", req, &link)
-			})
+			link, err := call1(c.Context(), a, (*client.Client).ConsoleLink, req)
 			if err != nil {
 				return err
 			}

@@ -3,28 +3,22 @@
 package cli
 
 import (
-	"bytes"
 	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"io"
-	"net/http"
 	"os"
 	"strings"
 	"time"
 
-	"github.com/oklog/ulid/v2"
 	"github.com/spf13/cobra"
 
 	"github.com/forgeyard/forgeyard/cluster/access"
 	"github.com/forgeyard/forgeyard/roles/client"
 	"github.com/forgeyard/forgeyard/roles/deploy"
-	"github.com/forgeyard/forgeyard/roles/runner"
 	"github.com/forgeyard/forgeyard/transport/atomicfile"
 )
-
-const deploymentsPath = "/v1/deployments"
 
 // liveLookup bounds how long a build waits for the live manifest: a build needs no fleet.
 const liveLookup = 2 * time.Second
@@ -77,7 +71,8 @@ func (a *app) deployBuildCommand() *cobra.Command {
 			options.Dir, options.Environ = given[0], a.io.Environ
 			if !offline {
 				ctx, cancel := context.WithTimeout(c.Context(), liveLookup)
-				if a.get(ctx, "/v1/deploy/manifest", &options.Live) != nil {
+				var err error
+				if options.Live, err = call(ctx, a, (*client.Client).LiveManifest); err != nil {
 					a.note("the live revision could not be read; classifying against the empty set")
 				}
 				cancel()
@@ -131,19 +126,6 @@ func builtResult(file string, built *deploy.Artifact) result {
 	}}
 }
 
-func sendArtifact[Answer any](ctx context.Context, a *app, data []byte, path, key string) (answer Answer, err error) {
-	c, err := a.client(ctx)
-	if err != nil {
-		return answer, err
-	}
-	header := http.Header{"Content-Type": {"application/octet-stream"}, runner.IdempotencyHeader: {cmp.Or(key, ulid.Make().String())}}
-	err = c.Upload(ctx, client.Upload{
-		Path: path, Header: header, Size: int64(len(data)),
-		Open: func() (io.ReadCloser, error) { return io.NopCloser(bytes.NewReader(data)), nil },
-	}, &answer)
-	return answer, err
-}
-
 func (a *app) deployPlanCommand() *cobra.Command {
 	var release string
 	c := &cobra.Command{
@@ -154,7 +136,9 @@ func (a *app) deployPlanCommand() *cobra.Command {
 			if err != nil {
 				return err
 			}
-			d, err := sendArtifact[deploy.PlanDocument](c.Context(), a, data, "/v1/deploy/plan", "")
+			d, err := upload(c.Context(), a, func(c *client.Client, ctx context.Context) (deploy.PlanDocument, error) {
+				return c.PlanDeployment(ctx, data)
+			})
 			if err != nil {
 				return err
 			}
@@ -201,7 +185,9 @@ func (a *app) deployApplyCommand() *cobra.Command {
 			if err != nil {
 				return err
 			}
-			d, err := sendArtifact[deploy.TargetDocument](c.Context(), a, data, deploymentsPath, key)
+			d, err := upload(c.Context(), a, func(c *client.Client, ctx context.Context) (deploy.TargetDocument, error) {
+				return c.Deploy(ctx, key, data)
+			})
 			if err != nil {
 				return err
 			}

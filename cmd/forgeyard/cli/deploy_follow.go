@@ -5,11 +5,9 @@ package cli
 import (
 	"context"
 	"errors"
-	"net/url"
 	"strings"
 	"time"
 
-	"github.com/oklog/ulid/v2"
 	"github.com/spf13/cobra"
 
 	"github.com/forgeyard/forgeyard/cluster"
@@ -34,8 +32,6 @@ var (
 	errDeployPending = &cluster.Error{Kind: cluster.TransportFailure, Code: "FY-DEPLOY-014", Hint: "it goes on; see: forgeyard deploy status", OutcomeUnknown: true}
 )
 
-func deploymentPath(id string) string { return deploymentsPath + "/" + url.PathEscape(id) }
-
 func (a *app) deployRollbackCommand() *cobra.Command {
 	var request deploy.RollbackRequest
 	var force, yes, detach bool
@@ -45,16 +41,16 @@ func (a *app) deployRollbackCommand() *cobra.Command {
 			"With --force the fleet's preconditions are skipped: the revision goes live in PostgreSQL at once, and each daemon loads it when it can. " +
 			"That needs the administration socket or an admin certificate.",
 		RunE: func(c *cobra.Command, _ []string) error {
-			path := "/v1/deploy/rollback"
+			send := (*client.Client).RollBackDeployment
 			if force {
 				a.stepUp(c, nil)
-				path = "/v1/deploy/force-rollback"
+				send = (*client.Client).ForceRollback
 				if err := a.confirm(c.Context(), yes, "a forced rollback asks no node, and one that cannot load the revision stays unready", "Force it?"); err != nil {
 					return err
 				}
 			}
-			var d deploy.TargetDocument
-			if err := a.postRepeatable(c.Context(), path, ulid.Make().String(), request, &d); err != nil {
+			d, err := call2(c.Context(), a, send, "", request)
+			if err != nil {
 				return err
 			}
 			return a.concludeDeployment(c, d, detach)
@@ -73,7 +69,7 @@ func (a *app) deployAbortCommand() *cobra.Command {
 		Long: "Stop a deployment, by default the one in flight. Nodes that applied its modules are rolled back. " +
 			"A rolling deployment restores the node that is being replaced; those before it keep the new image.",
 		RunE: func(c *cobra.Command, given []string) error {
-			d, err := a.changeDeployment(c.Context(), given, "abort")
+			d, err := a.changeDeployment(c.Context(), given, (*client.Client).AbortDeployment)
 			if err == nil {
 				d, err = a.followDeployment(c, d)
 			}
@@ -159,9 +155,8 @@ func (a *app) followDeployment(c *cobra.Command, d deploy.TargetDocument) (deplo
 			continue
 		case <-time.After(poll):
 		}
-		var next deploy.TargetDocument
 		var refused *client.Error
-		switch err := a.get(ctx, deploymentPath(d.ID), &next); {
+		switch next, err := call1(ctx, a, (*client.Client).Deployment, d.ID); {
 		case err == nil:
 			d = next
 		case errors.As(err, &refused) && refused.Status/100 == 4:

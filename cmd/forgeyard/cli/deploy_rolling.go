@@ -7,8 +7,6 @@ import (
 	"context"
 	"fmt"
 	"io"
-	"net/http"
-	"net/url"
 	"os"
 	"slices"
 	"strings"
@@ -17,7 +15,6 @@ import (
 
 	"github.com/forgeyard/forgeyard/roles/client"
 	"github.com/forgeyard/forgeyard/roles/deploy"
-	"github.com/forgeyard/forgeyard/roles/release/model"
 )
 
 func (a *app) buildImage(binary, out, sourceSHA string) error {
@@ -77,10 +74,8 @@ func (a *app) loadArtifact(ctx context.Context, files []string, release string, 
 		return nil, err
 	}
 	a.note("uploading the image, %s", bytesText(image.Size()))
-	return data, c.Upload(ctx, client.Upload{
-		Path: "/v1/deploy/images", Header: http.Header{"Content-Type": {"application/octet-stream"}}, Size: image.Size(),
-		Open: func() (io.ReadCloser, error) { return io.NopCloser(io.NewSectionReader(image, 0, image.Size())), nil },
-	}, &deploy.ImageDocument{})
+	_, err = c.UploadImage(ctx, image)
+	return data, err
 }
 
 // releasedImage needs no upload: a release's files are in the same store as images.
@@ -90,8 +85,8 @@ func (a *app) releasedImage(ctx context.Context, name string) ([]byte, error) {
 	if project == "" || version == "" {
 		return nil, usagef("for example: --release forgeyard/1.4.0", "--release %q is not PROJECT/VERSION[/FILE]", name)
 	}
-	var r model.Release
-	if err := a.get(ctx, "/v1/releases/"+url.PathEscape(project)+"/"+url.PathEscape(version), &r); err != nil {
+	r, err := call2(ctx, a, (*client.Client).Release, project, version)
+	if err != nil {
 		return nil, err
 	}
 	var names []string
@@ -109,8 +104,8 @@ func (a *app) inFlight(ctx context.Context, given []string) (string, error) {
 	if len(given) > 0 {
 		return given[0], nil
 	}
-	var s deploy.StatusDocument
-	if err := a.get(ctx, deployStatusPath, &s); err != nil {
+	s, err := call(ctx, a, (*client.Client).DeployStatus)
+	if err != nil {
 		return "", err
 	}
 	if s.Pending == nil {
@@ -119,10 +114,10 @@ func (a *app) inFlight(ctx context.Context, given []string) (string, error) {
 	return s.Pending.ID, nil
 }
 
-func (a *app) changeDeployment(ctx context.Context, given []string, verb string) (d deploy.TargetDocument, err error) {
+func (a *app) changeDeployment(ctx context.Context, given []string, send method1[string, deploy.TargetDocument]) (d deploy.TargetDocument, err error) {
 	id, err := a.inFlight(ctx, given)
 	if err == nil {
-		err = a.postRepeatable(ctx, deploymentPath(id)+"/"+verb, "", struct{}{}, &d)
+		d, err = call1(ctx, a, send, id)
 	}
 	return d, err
 }
@@ -132,7 +127,7 @@ func (a *app) deployPauseCommand() *cobra.Command {
 		Use: "pause [DEPLOYMENT]", Short: "Hold a rolling deployment before its next node", Args: args(0, 1, "[DEPLOYMENT]"),
 		Long: "Hold a rolling deployment, by default the one in flight. The node that is being replaced is finished first.",
 		RunE: func(c *cobra.Command, given []string) error {
-			d, err := a.changeDeployment(c.Context(), given, "pause")
+			d, err := a.changeDeployment(c.Context(), given, (*client.Client).PauseDeployment)
 			if err != nil {
 				return err
 			}
@@ -146,7 +141,7 @@ func (a *app) deployResumeCommand() *cobra.Command {
 	c := &cobra.Command{
 		Use: "resume [DEPLOYMENT]", Short: "Continue a paused rolling deployment, and follow it", Args: args(0, 1, "[DEPLOYMENT]"),
 		RunE: func(c *cobra.Command, given []string) error {
-			d, err := a.changeDeployment(c.Context(), given, "resume")
+			d, err := a.changeDeployment(c.Context(), given, (*client.Client).ResumeDeployment)
 			if err != nil {
 				return err
 			}

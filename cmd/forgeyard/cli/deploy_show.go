@@ -6,8 +6,6 @@ import (
 	"cmp"
 	"context"
 	"fmt"
-	"net/url"
-	"strconv"
 	"strings"
 
 	"github.com/spf13/cobra"
@@ -17,14 +15,11 @@ import (
 	"github.com/forgeyard/forgeyard/roles/deploy"
 )
 
-const deployStatusPath = "/v1/deploy/status"
-
 func (a *app) deployStatusCommand() *cobra.Command {
 	return &cobra.Command{
 		Use: "status", Short: "Show the live revision, and what each daemon runs", Args: noArguments,
 		RunE: func(c *cobra.Command, _ []string) error {
-			var d deploy.StatusDocument
-			views, err := a.getBest(c.Context(), deployStatusPath, &d)
+			d, views, err := callBest(c.Context(), a, (*client.Client).DeployStatus)
 			if err != nil {
 				return err
 			}
@@ -100,9 +95,7 @@ func drawDeployStatus(p *painter, d deploy.StatusDocument) {
 }
 
 func (a *app) listDeployments(ctx context.Context, limit int, after string) (d deploy.ListDocument, err error) {
-	query := url.Values{"limit": {strconv.Itoa(limit)}, "after": {after}}
-	err = a.call(ctx, func(ctx context.Context, c *client.Client) error { return c.Get(ctx, deploymentsPath, query, &d) })
-	return d, err
+	return call1(ctx, a, (*client.Client).Deployments, page(limit, after))
 }
 
 func (a *app) deployListCommand() *cobra.Command {
@@ -179,8 +172,8 @@ func (a *app) deployReceiptCommand() *cobra.Command {
 				}
 				given = []string{newest.Targets[0].ID}
 			}
-			var d deploy.TargetDocument
-			if err := a.get(c.Context(), deploymentPath(given[0]), &d); err != nil {
+			d, err := call1(c.Context(), a, (*client.Client).Deployment, given[0])
+			if err != nil {
 				return err
 			}
 			return a.print(targetResult(d))

@@ -6,7 +6,6 @@ import (
 	"cmp"
 	"context"
 	"fmt"
-	"net/url"
 	"os"
 	"strconv"
 	"strings"
@@ -14,8 +13,8 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/forgeyard/forgeyard/cluster/config/userinput"
-	"github.com/forgeyard/forgeyard/cmd/forgeyard/cli/client"
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/runfile"
+	"github.com/forgeyard/forgeyard/roles/client"
 	"github.com/forgeyard/forgeyard/roles/service/model"
 )
 
@@ -30,8 +29,8 @@ func (a *app) envCommand() *cobra.Command {
 	return c
 }
 
-// withEnv makes a command's function of one that takes the environment's path in the API and the other arguments.
-func withEnv(run func(c *cobra.Command, path string, rest []string) error) func(*cobra.Command, []string) error {
+// withEnv makes a command's function of one that takes the environment's name and the other arguments.
+func withEnv(run func(c *cobra.Command, name string, rest []string) error) func(*cobra.Command, []string) error {
 	return func(c *cobra.Command, given []string) error {
 		name := given[0]
 		if strings.Count(name, "/") == 2 { // as -o name prints it
@@ -40,12 +39,8 @@ func withEnv(run func(c *cobra.Command, path string, rest []string) error) func(
 		if model.CheckName(name) != nil {
 			return usagef("for example shop/production; see: forgeyard env list", "%.140q is not PROJECT/NAME in lower case", name)
 		}
-		return run(c, "/v1/environments/"+name, given[1:])
+		return run(c, name, given[1:])
 	}
-}
-
-func (a *app) envQuery(ctx context.Context, path string, query url.Values, out any) error {
-	return a.call(ctx, func(ctx context.Context, c *client.Client) error { return c.Get(ctx, path, query, out) })
 }
 
 const environmentExample = `  name: shop/production
@@ -73,8 +68,8 @@ func (a *app) envSetCommand() *cobra.Command {
 			if err != nil {
 				return usagef("nothing was changed; what a file holds: forgeyard env set --help", "%s", err.Error())
 			}
-			var e model.Environment
-			if err := a.postRepeatable(c.Context(), "/v1/environments", "", settings, &e); err != nil {
+			e, err := call1(c.Context(), a, (*client.Client).SetEnvironment, settings)
+			if err != nil {
 				return err
 			}
 			return a.print(environmentResult(e))
@@ -86,15 +81,15 @@ func (a *app) envDeleteCommand() *cobra.Command {
 	var yes bool
 	c := &cobra.Command{
 		Use: "delete ENV", Short: "Delete a stopped environment, and its files on the hosts", Args: args(1, 1, "ENV"),
-		RunE: withEnv(func(c *cobra.Command, path string, _ []string) error {
-			var e model.Environment
-			if err := a.get(c.Context(), path, &e); err != nil {
+		RunE: withEnv(func(c *cobra.Command, name string, _ []string) error {
+			e, err := call1(c.Context(), a, (*client.Client).Environment, name)
+			if err != nil {
 				return err
 			}
 			if err := a.confirm(c.Context(), yes, "the hosts delete its revisions and its output", "Delete "+e.Name+"?"); err != nil {
 				return err
 			}
-			if err := a.post(c.Context(), path+"/delete", struct{}{}, &e); err != nil {
+			if e, err = call1(c.Context(), a, (*client.Client).DeleteEnvironment, name); err != nil {
 				return err
 			}
 			return a.print(result{doc: e, names: []string{"environment/" + e.Name}, draw: func(p *painter) { p.line("%s is deleted; its history stays", e.Name) }})
@@ -108,8 +103,8 @@ func (a *app) envListCommand() *cobra.Command {
 	return &cobra.Command{
 		Use: "list", Short: "List environments", Args: noArguments,
 		RunE: func(c *cobra.Command, _ []string) error {
-			var l model.EnvironmentList
-			if err := a.get(c.Context(), "/v1/environments", &l); err != nil {
+			l, err := call(c.Context(), a, (*client.Client).Environments)
+			if err != nil {
 				return err
 			}
 			var names []string
@@ -222,16 +217,15 @@ func (a *app) envStatusCommand() *cobra.Command {
 	var watch bool
 	c := &cobra.Command{
 		Use: "status ENV", Short: "Show what is live, and what each host serves", Args: args(1, 1, "ENV"),
-		RunE: withEnv(func(c *cobra.Command, path string, _ []string) error {
-			var e model.Environment
+		RunE: withEnv(func(c *cobra.Command, name string, _ []string) error {
 			if watch {
 				return a.watch(c.Context(), func(ctx context.Context) (any, func(*painter), error) {
-					var e model.Environment
-					err := a.get(ctx, path, &e)
+					e, err := call1(ctx, a, (*client.Client).Environment, name)
 					return e, environmentResult(e).draw, err
 				})
 			}
-			if err := a.get(c.Context(), path, &e); err != nil {
+			e, err := call1(c.Context(), a, (*client.Client).Environment, name)
+			if err != nil {
 				return err
 			}
 			return a.print(environmentResult(e))
@@ -245,9 +239,9 @@ func (a *app) envLogsCommand() *cobra.Command {
 	var lines int
 	c := &cobra.Command{
 		Use: "logs ENV [HOST]", Short: "Show the last lines of a service's output", Args: args(1, 2, "ENV [HOST]"),
-		RunE: withEnv(func(c *cobra.Command, path string, host []string) error {
-			var logs model.Logs
-			if err := a.envQuery(c.Context(), path+"/logs", url.Values{"host": host, "lines": {strconv.Itoa(lines)}}, &logs); err != nil {
+		RunE: withEnv(func(c *cobra.Command, name string, host []string) error {
+			logs, err := call3(c.Context(), a, (*client.Client).ServiceLogs, name, first(host), cmp.Or(lines, -1)) // the daemon must refuse --lines 0
+			if err != nil {
 				return err
 			}
 			return a.print(result{doc: logs, draw: func(p *painter) {

@@ -5,13 +5,13 @@ package cli
 import (
 	"cmp"
 	"fmt"
-	"net/url"
 	"slices"
 	"strconv"
 	"strings"
 
 	"github.com/spf13/cobra"
 
+	"github.com/forgeyard/forgeyard/roles/client"
 	"github.com/forgeyard/forgeyard/roles/service/model"
 )
 
@@ -19,16 +19,16 @@ func (a *app) envPlanCommand() *cobra.Command {
 	var absent int
 	c := &cobra.Command{
 		Use: "plan ENV [VERSION]", Short: "Say what a deployment would change, and what would refuse it", Args: args(1, 2, "ENV [VERSION]"),
-		RunE: withEnv(func(c *cobra.Command, path string, version []string) error {
-			var plan model.Plan
-			query := url.Values{"version": version}
+		RunE: withEnv(func(c *cobra.Command, name string, version []string) error {
+			var leftOut *int
 			if c.Flags().Changed("absent") {
-				query.Set("absent", strconv.Itoa(absent))
+				leftOut = &absent
 			}
-			if err := a.envQuery(c.Context(), path+"/plan", query, &plan); err != nil {
+			plan, err := call3(c.Context(), a, (*client.Client).PlanRollout, name, first(version), leftOut)
+			if err != nil {
 				return err
 			}
-			err := a.print(result{doc: plan, names: []string{"environment/" + plan.Environment}, draw: func(p *painter) { p.rolloutPlan(plan) }})
+			err = a.print(result{doc: plan, names: []string{"environment/" + plan.Environment}, draw: func(p *painter) { p.rolloutPlan(plan) }})
 			if err == nil && len(plan.Problems) > 0 {
 				err = errNotLive.Because("the deployment would not begin: %s", plan.Problems[0]).Hinted("nothing was changed")
 			}
@@ -86,12 +86,12 @@ func rolloutTook(r model.Rollout) string {
 }
 
 func (a *app) envHistoryCommand() *cobra.Command {
-	var page releasePage
+	var list pageFlags
 	c := &cobra.Command{
 		Use: "history ENV", Short: "List an environment's rollouts, newest first", Args: args(1, 1, "ENV"),
-		RunE: withEnv(func(c *cobra.Command, path string, _ []string) error {
-			var l model.RolloutList
-			if err := page.get(c.Context(), a, path+"/rollouts", url.Values{}, &l); err != nil {
+		RunE: withEnv(func(c *cobra.Command, name string, _ []string) error {
+			l, err := call2(c.Context(), a, (*client.Client).Rollouts, name, list.page())
+			if err != nil {
 				return err
 			}
 			var names []string
@@ -113,17 +113,17 @@ func (a *app) envHistoryCommand() *cobra.Command {
 			}})
 		}),
 	}
-	page.flags(c)
+	list.flags(c)
 	return c
 }
 
 func (a *app) envReceiptCommand() *cobra.Command {
 	return &cobra.Command{
 		Use: "receipt ENV [ROLLOUT]", Short: "Show how a rollout ended; by default the last one", Args: args(1, 2, "ENV [ROLLOUT]"),
-		RunE: withEnv(func(c *cobra.Command, path string, given []string) error {
+		RunE: withEnv(func(c *cobra.Command, name string, given []string) error {
 			if len(given) == 0 {
-				var l model.RolloutList
-				if err := a.get(c.Context(), path+"/rollouts", &l); err != nil {
+				l, err := call2(c.Context(), a, (*client.Client).Rollouts, name, client.Page{})
+				if err != nil {
 					return err
 				}
 				i := slices.IndexFunc(l.Rollouts, func(r model.Rollout) bool { return r.State.Final() && r.State != model.Superseded })
@@ -132,8 +132,8 @@ func (a *app) envReceiptCommand() *cobra.Command {
 				}
 				given = []string{l.Rollouts[i].ID}
 			}
-			var r model.Rollout
-			if err := a.get(c.Context(), "/v1/rollouts/"+url.PathEscape(strings.TrimPrefix(given[0], "rollout/")), &r); err != nil {
+			r, err := call1(c.Context(), a, (*client.Client).Rollout, strings.TrimPrefix(given[0], "rollout/"))
+			if err != nil {
 				return err
 			}
 			return a.print(rolloutResult(r))

@@ -13,7 +13,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/forgeyard/forgeyard/cluster/access"
-	"github.com/forgeyard/forgeyard/cmd/forgeyard/cli/client"
+	"github.com/forgeyard/forgeyard/roles/client"
 	"github.com/forgeyard/forgeyard/roles/service/model"
 )
 
@@ -30,15 +30,17 @@ func (a *app) rolloutCommand(action model.Action, c *cobra.Command, in *model.Ro
 	var wait bool
 	var key string
 	var absent int
-	c.RunE = withEnv(func(c *cobra.Command, path string, version []string) error {
+	c.RunE = withEnv(func(c *cobra.Command, name string, version []string) error {
 		if len(version) > 0 {
 			in.Version = version[0]
 		}
 		if c.Flags().Changed("absent") {
 			in.Absent = &absent
 		}
-		var r model.Rollout
-		if err := a.postRepeatable(c.Context(), path+"/"+string(action), key, in, &r); err != nil {
+		r, err := call(c.Context(), a, func(c *client.Client, ctx context.Context) (model.Rollout, error) {
+			return c.RequestRollout(ctx, key, name, action, *in)
+		})
+		if err != nil {
 			return err
 		}
 		return a.printRollout(c, r, wait, model.Live)
@@ -92,9 +94,9 @@ func (a *app) envAbortCommand() *cobra.Command {
 	var wait bool
 	c := &cobra.Command{
 		Use: "abort ENV", Short: "Take back the rollouts in flight; all hosts switch back", Args: args(1, 1, "ENV"),
-		RunE: withEnv(func(c *cobra.Command, path string, _ []string) error {
-			var l model.RolloutList
-			if err := a.get(c.Context(), path+"/rollouts", &l); err != nil {
+		RunE: withEnv(func(c *cobra.Command, name string, _ []string) error {
+			l, err := call2(c.Context(), a, (*client.Client).Rollouts, name, client.Page{})
+			if err != nil {
 				return err
 			}
 			var oldest model.Rollout
@@ -102,8 +104,7 @@ func (a *app) envAbortCommand() *cobra.Command {
 				if r.State.Final() {
 					continue
 				}
-				oldest = model.Rollout{}
-				if err := a.postRepeatable(c.Context(), "/v1/rollouts/"+r.ID+"/abort", "", struct{}{}, &oldest); err != nil {
+				if oldest, err = call1(c.Context(), a, (*client.Client).AbortRollout, r.ID); err != nil {
 					return err
 				}
 			}
@@ -172,7 +173,7 @@ func (a *app) awaitRollout(c *cobra.Command, r model.Rollout) (model.Rollout, er
 		case <-ctx.Done():
 		}
 		var now model.Rollout
-		switch ok, err := pace.look(ctx, func() error { return a.get(ctx, "/v1/rollouts/"+r.ID, &now) }); {
+		switch ok, err := pace.look(ctx, func() (err error) { now, err = call1(ctx, a, (*client.Client).Rollout, r.ID); return err }); {
 		case ok:
 			r = now
 		case ctx.Err() != nil && c.Context().Err() == nil:

@@ -54,15 +54,15 @@ func (a *app) eventsCommand() *cobra.Command {
 			if !follow && run == "" && after == "" {
 				return usagef("add -f to follow what happens from now on, or --run RUN", "events of the past are kept by run")
 			}
-			path := "/v1/events"
+			stream := client.FleetEvents("", nil)
 			if run != "" {
 				id, err := a.runID(c.Context(), run)
 				if err != nil {
 					return err
 				}
-				run, path = id, runPath(id)+"/events"
+				run, stream = id, client.RunEvents(id, nil)
 			}
-			return a.events(c.Context(), path, after, run, follow)
+			return a.events(c.Context(), stream.Path, after, run, follow)
 		},
 	}
 	f := c.Flags()
@@ -148,14 +148,8 @@ func (a *app) hasEnded(ctx context.Context, run string) bool {
 // event prints one event.
 func (a *app) event(e client.Event) error {
 	doc := Event{APIVersion: apiVersion, Kind: "Event", ID: e.ID, Event: e.Kind}
-	var m struct {
-		At     time.Time       `json:"at"`
-		Run    string          `json:"run"`
-		Job    string          `json:"job"`
-		Data   json.RawMessage `json:"data"`
-		Reason string          `json:"reason"` // of a resync
-	}
-	if err := json.Unmarshal(e.Data, &m); err != nil {
+	m, err := e.Decode()
+	if err != nil {
 		return fmt.Errorf("the event %s cannot be understood: %w", clean(e.ID), err)
 	}
 	doc.At, doc.Run, doc.Job, doc.Data = m.At, m.Run, m.Job, m.Data
@@ -173,7 +167,7 @@ func (a *app) event(e client.Event) error {
 	p := a.painter()
 	kind := p.eventKind(e.Kind)
 	p.hanging(22, "%s  %s%s  %s", stamp(m.At), kind, strings.Repeat(" ", max(0, 20-len(kind.text))), strings.TrimSpace(m.Run+"  "+facts(m.Data)))
-	_, err := io.WriteString(a.io.Out, p.String())
+	_, err = io.WriteString(a.io.Out, p.String())
 	return err
 }
 

@@ -4,7 +4,6 @@ package cli
 
 import (
 	"cmp"
-	"context"
 	"fmt"
 	"maps"
 	"slices"
@@ -16,8 +15,6 @@ import (
 	"github.com/forgeyard/forgeyard/roles/artifact"
 	"github.com/forgeyard/forgeyard/roles/client"
 )
-
-const gcPath = "/v1/gc"
 
 // gcTimeout bounds a collection that is waited for; --timeout does when it is given.
 const gcTimeout = 10 * time.Minute
@@ -36,8 +33,8 @@ func (a *app) gcStatusCommand() *cobra.Command {
 	return &cobra.Command{
 		Use: "status", Short: "Show the fleet's last collection, and what retention removed", Args: noArguments,
 		RunE: func(c *cobra.Command, _ []string) error {
-			var d artifact.Collection
-			if err := a.get(c.Context(), gcPath, &d); err != nil {
+			d, err := call(c.Context(), a, (*client.Client).LastCollection)
+			if err != nil {
 				return err
 			}
 			return a.print(gcResult(d, a.nodeName(c.Context(), d.Node)))
@@ -54,10 +51,7 @@ func (a *app) gcRunCommand() *cobra.Command {
 			if !c.Flags().Changed("timeout") {
 				a.timeout = gcTimeout
 			}
-			var d artifact.Collection
-			err := a.call(c.Context(), func(ctx context.Context, c *client.Client) error {
-				return c.Post(ctx, gcPath, "", artifact.CollectRequest{DryRun: dry}, &d)
-			})
+			d, err := call1(c.Context(), a, (*client.Client).Collect, artifact.CollectRequest{DryRun: dry})
 			if err != nil {
 				return err
 			}

@@ -4,17 +4,15 @@ package cli
 
 import (
 	"cmp"
-	"net/url"
 	"strings"
 
 	"github.com/spf13/cobra"
 
+	"github.com/forgeyard/forgeyard/roles/client"
 	"github.com/forgeyard/forgeyard/roles/service/model"
 )
 
-func hostPath(name string) string {
-	return "/v1/hosts/" + url.PathEscape(strings.TrimPrefix(name, "host/"))
-}
+func hostName(given string) string { return strings.TrimPrefix(given, "host/") }
 
 func hostsResult(doc any, hosts ...model.Host) result {
 	var names []string
@@ -44,8 +42,8 @@ func (a *app) hostListCommand() *cobra.Command {
 	return &cobra.Command{
 		Use: "list", Short: "List hosts with their labels", Args: noArguments,
 		RunE: func(c *cobra.Command, _ []string) error {
-			var l model.HostList
-			if err := a.get(c.Context(), "/v1/hosts", &l); err != nil {
+			l, err := call(c.Context(), a, (*client.Client).Hosts)
+			if err != nil {
 				return err
 			}
 			return a.print(hostsResult(l, l.Hosts...))
@@ -67,8 +65,8 @@ func (a *app) hostLabelCommand() *cobra.Command {
 					in.Add = append(in.Add, label)
 				}
 			}
-			var h model.Host
-			if err := a.postRepeatable(c.Context(), hostPath(given[0])+"/labels", "", in, &h); err != nil {
+			h, err := call2(c.Context(), a, (*client.Client).LabelHost, hostName(given[0]), in)
+			if err != nil {
 				return err
 			}
 			return a.print(hostsResult(h, h))
@@ -80,8 +78,8 @@ func (a *app) hostRemoveCommand() *cobra.Command {
 	return &cobra.Command{
 		Use: "remove HOST", Short: "Forget a host that is gone, so that no rollout waits for it", Args: args(1, 1, "HOST"),
 		RunE: func(c *cobra.Command, given []string) error {
-			var h model.Host
-			if err := a.post(c.Context(), hostPath(given[0])+"/remove", struct{}{}, &h); err != nil {
+			h, err := call1(c.Context(), a, (*client.Client).RemoveHost, hostName(given[0]))
+			if err != nil {
 				return err
 			}
 			return a.print(result{doc: h, names: []string{"host/" + h.Name}, draw: func(p *painter) {

@@ -13,13 +13,13 @@ import (
 
 	"github.com/forgeyard/forgeyard/cluster"
 	"github.com/forgeyard/forgeyard/cluster/access"
+	"github.com/forgeyard/forgeyard/roles/client"
 	"github.com/forgeyard/forgeyard/roles/migration"
 )
 
 const (
-	migrationsPath = "/v1/migrations"
-	migrationPoll  = 250 * time.Millisecond
-	migrationWait  = time.Hour // unless --timeout is given
+	migrationPoll = 250 * time.Millisecond
+	migrationWait = time.Hour // unless --timeout is given
 	// migrationRetry is how long an earlier error is taken to be that of the try before this request.
 	migrationRetry = 3 * time.Second
 )
@@ -39,8 +39,8 @@ func (a *app) migrateCommand() *cobra.Command {
 	c.AddCommand(&cobra.Command{
 		Use: "status", Short: "Show the schema's versions and each step's progress", Args: noArguments,
 		RunE: func(c *cobra.Command, _ []string) error {
-			var s migration.Status
-			if err := a.get(c.Context(), migrationsPath, &s); err != nil {
+			s, err := call(c.Context(), a, (*client.Client).Migrations)
+			if err != nil {
 				return err
 			}
 			return a.print(migrationResult(s, drawMigrations))
@@ -65,7 +65,7 @@ func (a *app) migrateCommand() *cobra.Command {
 func isBlocked(s migration.StepStatus) bool { return s.State == migration.Blocked }
 
 func (a *app) pendingMigrations(ctx context.Context) (s migration.Status, err error) {
-	err = a.get(ctx, migrationsPath, &s)
+	s, err = call(ctx, a, (*client.Client).Migrations)
 	s.Steps = slices.DeleteFunc(s.Steps, func(step migration.StepStatus) bool { return step.State == migration.Done })
 	return s, err
 }
@@ -89,7 +89,7 @@ func (a *app) migrateUpCommand() *cobra.Command {
 					return err
 				}
 			}
-			if err = a.postRepeatable(c.Context(), migrationsPath+"/up", "", struct{}{}, &s); err == nil && !detach {
+			if s, err = call(c.Context(), a, (*client.Client).MigrateUp); err == nil && !detach {
 				s, err = a.followMigrations(c)
 			}
 			if err != nil {
@@ -110,8 +110,8 @@ func (a *app) followMigrations(c *cobra.Command) (migration.Status, error) {
 		wait = a.timeout
 	}
 	for {
-		var s migration.Status
-		if err := a.get(c.Context(), migrationsPath, &s); err == nil {
+		s, err := call(c.Context(), a, (*client.Client).Migrations)
+		if err == nil {
 			i := slices.IndexFunc(s.Steps, func(step migration.StepStatus) bool { return step.State != migration.Done })
 			if i < 0 {
 				return s, nil

@@ -15,6 +15,7 @@ import (
 
 	"github.com/forgeyard/forgeyard/cluster/admin"
 	"github.com/forgeyard/forgeyard/fsm"
+	"github.com/forgeyard/forgeyard/roles/client"
 	"github.com/forgeyard/forgeyard/transport/pki"
 )
 
@@ -152,7 +153,6 @@ func (a *app) pkiRevokeCommand() *cobra.Command {
 		Example: "  forgeyard pki revoke pki/agent-7/agent.crt --yes\n  forgeyard pki revoke admin oncall --reason \"laptop lost\"",
 		PreRun:  a.stepUp,
 		RunE: func(c *cobra.Command, given []string) (err error) {
-			const path = "/v1/cluster/revoke"
 			named, err := untilInterrupted(c.Context(), func() (admin.RevokeRequest, error) { return toRevoke(dir, serial, given) })
 			if err != nil {
 				return err
@@ -161,7 +161,7 @@ func (a *app) pkiRevokeCommand() *cobra.Command {
 			var doc admin.Revoked
 			plan := req
 			plan.DryRun = true
-			if err := a.post(c.Context(), path, plan, &doc); err != nil {
+			if doc, err = call1(c.Context(), a, (*client.Client).Revoke, plan); err != nil {
 				return err
 			}
 			if !req.DryRun && len(doc.Revoked) > 0 {
@@ -169,7 +169,7 @@ func (a *app) pkiRevokeCommand() *cobra.Command {
 				if err := a.confirm(c.Context(), yes, danger, "Go on?"); err != nil {
 					return err
 				}
-				if err := a.post(c.Context(), path, req, &doc); err != nil {
+				if doc, err = call1(c.Context(), a, (*client.Client).Revoke, req); err != nil {
 					return err
 				}
 			}

@@ -20,10 +20,7 @@ func (a *app) pkiStatusCommand() *cobra.Command {
 	return &cobra.Command{
 		Use: "status", Short: "Show the certificates of the members and the connected agents", Args: noArguments,
 		RunE: func(c *cobra.Command, _ []string) error {
-			var doc admin.Certificates
-			err := a.call(c.Context(), func(ctx context.Context, c *client.Client) error {
-				return c.Get(ctx, "/v1/cluster/certificates", nil, &doc)
-			})
+			doc, err := call(c.Context(), a, (*client.Client).Certificates)
 			if err != nil {
 				return err
 			}
@@ -129,8 +126,6 @@ func (a *app) pkiRotateCommand() *cobra.Command {
 	return c
 }
 
-const rotatePath = "/v1/cluster/rotate"
-
 func rotationOf(r *pki.Rotation) fsm.Rotation {
 	return fsm.Rotation{From: pki.AuthorityID(r.From), To: pki.AuthorityID(r.To)}
 }
@@ -140,8 +135,8 @@ func (a *app) switchAuthority(ctx context.Context, dir string, dry bool) error {
 	if err != nil {
 		return err
 	}
-	var doc admin.Rotated
-	if err := a.post(ctx, rotatePath, admin.RotateRequest{Rotation: rotationOf(r), DryRun: dry}, &doc); err != nil {
+	doc, err := call1(ctx, a, (*client.Client).Rotate, admin.RotateRequest{Rotation: rotationOf(r), DryRun: dry})
+	if err != nil {
 		return err
 	}
 	if !dry {
@@ -162,8 +157,8 @@ func (a *app) finishRotation(ctx context.Context, dir string, dry, force, yes bo
 		return &refusal{message: "the new authority does not sign yet", hint: "first run: forgeyard pki rotate switch"}
 	}
 	req := admin.RotateRequest{Rotation: rotationOf(r), Retire: fsm.UnixMilli(r.From.NotAfter.UnixMilli()), Force: force, DryRun: true}
-	var doc admin.Rotated
-	if err := a.post(ctx, rotatePath, req, &doc); err != nil {
+	doc, err := call1(ctx, a, (*client.Client).Rotate, req)
+	if err != nil {
 		return err
 	}
 	if req.DryRun = dry; !dry {
@@ -171,7 +166,7 @@ func (a *app) finishRotation(ctx context.Context, dir string, dry, force, yes bo
 		if err := a.confirm(ctx, yes, danger, "Go on?"); err != nil {
 			return err
 		}
-		if err := a.post(ctx, rotatePath, req, &doc); err != nil {
+		if doc, err = call1(ctx, a, (*client.Client).Rotate, req); err != nil {
 			return err
 		}
 		if err := r.Finish(); err != nil {

@@ -9,6 +9,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/forgeyard/forgeyard/roles/client"
 	"github.com/forgeyard/forgeyard/roles/runner"
 	"github.com/forgeyard/forgeyard/roles/scheduler"
 )
@@ -18,8 +19,8 @@ func (a *app) queuesCommand() *cobra.Command {
 		Use: "queues", Short: "Show waiting jobs by queue and by required labels", Args: noArguments,
 		Long: "Show how many jobs are waiting, for how long, and which labels they need. Use it to autoscale agents.",
 		RunE: func(c *cobra.Command, _ []string) error {
-			var d scheduler.QueuesDocument
-			if err := a.get(c.Context(), "/v1/queues", &d); err != nil {
+			d, err := call(c.Context(), a, (*client.Client).Queues)
+			if err != nil {
 				return err
 			}
 			return a.print(queuesResult(d))

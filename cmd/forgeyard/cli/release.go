@@ -4,10 +4,7 @@ package cli
 
 import (
 	"cmp"
-	"context"
 	"fmt"
-	"net/url"
-	"strconv"
 	"strings"
 	"time"
 
@@ -29,42 +26,25 @@ func (a *app) releaseCommand() *cobra.Command {
 	return c
 }
 
-// channelPath checks PROJECT/CHANNEL and returns its path in the API.
-func channelPath(given string) (string, error) {
+// channelName reads PROJECT/CHANNEL.
+func channelName(given string) (project, name string, err error) {
 	if strings.Count(given, "/") == 2 {
 		given = strings.TrimPrefix(given, "channel/")
 	}
 	project, name, ok := strings.Cut(given, "/")
 	if !ok {
-		return "", usagef("for example app/stable", "%q is not PROJECT/CHANNEL", given)
+		return "", "", usagef("for example app/stable", "%q is not PROJECT/CHANNEL", given)
 	}
-	return "/v1/channels/" + given, cmp.Or(model.CheckName("project", project), model.CheckName("channel", name))
+	return project, name, cmp.Or(model.CheckName("project", project), model.CheckName("channel", name))
 }
 
-// promotionPath returns the path of a promotion in the API.
-func promotionPath(given string) (string, error) {
+// promotionID reads the id of a promotion.
+func promotionID(given string) (string, error) {
 	id := strings.TrimPrefix(given, "promotion/")
 	if id == "" || strings.ContainsAny(id, "./") {
 		return "", usagef("list the ids with: forgeyard release history PROJECT/CHANNEL", "%q is not the id of a promotion", given)
 	}
-	return "/v1/promotions/" + url.PathEscape(id), nil
-}
-
-// releasePage holds the flags of a paged list.
-type releasePage struct {
-	limit int
-	after string
-}
-
-func (p *releasePage) flags(c *cobra.Command) {
-	c.Flags().IntVar(&p.limit, "limit", 20, "most rows to show, up to 500")
-	c.Flags().StringVar(&p.after, "after", "", "continue after an earlier page")
-}
-
-func (p releasePage) get(ctx context.Context, a *app, path string, q url.Values, out any) error {
-	q.Set("limit", strconv.Itoa(p.limit))
-	q.Set("after", p.after)
-	return a.call(ctx, func(ctx context.Context, c *client.Client) error { return c.Get(ctx, path, q, out) })
+	return id, nil
 }
 
 func (p *painter) nextPage(next string) {
@@ -76,12 +56,12 @@ func (p *painter) nextPage(next string) {
 func since(t time.Time) string { return ago(max(0, time.Since(t).Milliseconds())) }
 
 func (a *app) releaseListCommand() *cobra.Command {
-	var page releasePage
+	var list pageFlags
 	c := &cobra.Command{
 		Use: "list [PROJECT]", Short: "List releases, newest first", Args: args(0, 1, "[PROJECT]"),
 		RunE: func(c *cobra.Command, given []string) error {
-			var l model.ReleaseList
-			if err := page.get(c.Context(), a, "/v1/releases", url.Values{"project": given}, &l); err != nil {
+			l, err := call2(c.Context(), a, (*client.Client).Releases, first(given), list.page())
+			if err != nil {
 				return err
 			}
 			var names []string
@@ -102,7 +82,7 @@ func (a *app) releaseListCommand() *cobra.Command {
 			}})
 		},
 	}
-	page.flags(c)
+	list.flags(c)
 	return c
 }
 
@@ -117,9 +97,9 @@ func (a *app) releaseShowCommand() *cobra.Command {
 			}
 			if len(given) == 1 {
 				var p model.Promotion
-				path, err := promotionPath(given[0])
+				id, err := promotionID(given[0])
 				if err == nil {
-					err = a.get(c.Context(), path, &p)
+					p, err = call1(c.Context(), a, (*client.Client).Promotion, id)
 				}
 				if err != nil {
 					return err
@@ -129,8 +109,8 @@ func (a *app) releaseShowCommand() *cobra.Command {
 			if err := cmp.Or(model.CheckName("project", given[0]), model.CheckVersion(given[1])); err != nil {
 				return err
 			}
-			var r model.Release
-			if err := a.get(c.Context(), "/v1/releases/"+given[0]+"/"+given[1], &r); err != nil {
+			r, err := call2(c.Context(), a, (*client.Client).Release, given[0], given[1])
+			if err != nil {
 				return err
 			}
 			return a.print(releaseResult(r))
@@ -168,14 +148,14 @@ func releaseResult(r model.Release) result {
 }
 
 func (a *app) releaseHistoryCommand() *cobra.Command {
-	var page releasePage
+	var list pageFlags
 	c := &cobra.Command{
 		Use: "history PROJECT/CHANNEL", Short: "List the promotions of a channel, newest first", Args: args(1, 1, "PROJECT/CHANNEL"),
 		RunE: func(c *cobra.Command, given []string) error {
 			var h model.History
-			path, err := channelPath(given[0])
+			project, name, err := channelName(given[0])
 			if err == nil {
-				err = page.get(c.Context(), a, path, url.Values{}, &h)
+				h, err = call3(c.Context(), a, (*client.Client).Channel, project, name, list.page())
 			}
 			if err != nil {
 				return err
@@ -187,7 +167,7 @@ func (a *app) releaseHistoryCommand() *cobra.Command {
 			return a.print(result{doc: h, names: names, draw: func(p *painter) { p.channelHistory(h) }})
 		},
 	}
-	page.flags(c)
+	list.flags(c)
 	return c
 }
 

@@ -4,9 +4,6 @@ package cli
 
 import (
 	"cmp"
-	"context"
-	"crypto/rand"
-	"net/url"
 	"slices"
 	"strings"
 
@@ -21,10 +18,7 @@ func (a *app) releaseChannelCommand() *cobra.Command {
 	c.AddCommand(a.channelSetCommand(), &cobra.Command{
 		Use: "list [PROJECT]", Short: "List channels, and the publishers that they may use", Args: args(0, 1, "[PROJECT]"),
 		RunE: func(c *cobra.Command, given []string) error {
-			var l model.ChannelList
-			err := a.call(c.Context(), func(ctx context.Context, c *client.Client) error {
-				return c.Get(ctx, "/v1/channels", url.Values{"project": given}, &l)
-			})
+			l, err := call1(c.Context(), a, (*client.Client).Channels, first(given))
 			if err != nil {
 				return err
 			}
@@ -43,7 +37,7 @@ func (a *app) channelSetCommand() *cobra.Command {
 		Long:    "Create a channel or change its settings. A setting whose flag is left out keeps its value.",
 		Example: "  forgeyard release channel set app/stable --publish downloads --approvals 1",
 		RunE: func(c *cobra.Command, given []string) error {
-			path, err := channelPath(given[0])
+			project, name, err := channelName(given[0])
 			if err != nil {
 				return err
 			}
@@ -58,8 +52,8 @@ func (a *app) channelSetCommand() *cobra.Command {
 			if c.Flags().Changed("global") {
 				in.Global = &global
 			}
-			var ch model.Channel
-			if err := a.postRepeatable(c.Context(), path, "", in, &ch); err != nil {
+			ch, err := call3(c.Context(), a, (*client.Client).SetChannel, project, name, in)
+			if err != nil {
 				return err
 			}
 			return a.print(channelsResult(ch, []model.Channel{ch}, "next: forgeyard release promote "+ch.Project+" VERSION --to "+ch.Name))
@@ -69,13 +63,6 @@ func (a *app) channelSetCommand() *cobra.Command {
 	c.Flags().IntVar(&approvals, "approvals", 0, "how many other people must approve each promotion")
 	c.Flags().BoolVar(&global, "global", false, "promote only while no other global channel does")
 	return c
-}
-
-// postRepeatable sends a request that may be repeated at another daemon. Without a key it draws one.
-func (a *app) postRepeatable(ctx context.Context, path, key string, in, out any) error {
-	return a.call(ctx, func(ctx context.Context, c *client.Client) error {
-		return c.Post(ctx, path, cmp.Or(key, rand.Text()), in, out)
-	})
 }
 
 func channelsResult(doc any, channels []model.Channel, footer string) result {

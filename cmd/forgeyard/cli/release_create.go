@@ -9,7 +9,6 @@ import (
 	"fmt"
 	"io"
 	"io/fs"
-	"net/http"
 	"os"
 	"path"
 	"path/filepath"
@@ -60,8 +59,8 @@ func (a *app) releaseCreateCommand() *cobra.Command {
 			if !c.Flags().Changed("timeout") {
 				a.timeout = createTimeout
 			}
-			var r model.Release
-			if err := a.call(c.Context(), func(ctx context.Context, c *client.Client) error { return c.Post(ctx, "/v1/releases", "", in, &r) }); err != nil {
+			r, err := call1(c.Context(), a, (*client.Client).CreateRelease, in)
+			if err != nil {
 				return err
 			}
 			return a.print(releaseResult(r))
@@ -120,12 +119,7 @@ func (a *app) uploadReleaseFiles(ctx context.Context, flags []string) ([]model.F
 		if files[i].Digest, err = fileDigest(f.path); err != nil {
 			return nil, usagef("check the file's permissions", "%v", err)
 		}
-		err := c.Upload(ctx, client.Upload{
-			Path: "/v1/release-files?digest=" + files[i].Digest.String(), Size: f.Size,
-			Header: http.Header{"Content-Type": {"application/octet-stream"}, "Expect": {"100-continue"}},
-			Open:   func() (io.ReadCloser, error) { return os.Open(f.path) },
-		}, &model.Upload{})
-		if err != nil {
+		if err := uploadReleaseFile(ctx, c, files[i].Digest, f.path, f.Size); err != nil {
 			return nil, err
 		}
 	}
@@ -184,4 +178,14 @@ func fileDigest(path string) (artifact.Digest, error) {
 	sum := sha256.New()
 	_, err = io.Copy(sum, f)
 	return artifact.Digest(sum.Sum(nil)), err
+}
+
+func uploadReleaseFile(ctx context.Context, c *client.Client, digest artifact.Digest, path string, size int64) error {
+	f, err := os.Open(path)
+	if err != nil {
+		return err
+	}
+	defer f.Close()
+	_, err = c.UploadReleaseFile(ctx, digest, io.NewSectionReader(f, 0, size))
+	return err
 }

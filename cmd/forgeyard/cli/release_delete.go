@@ -4,7 +4,6 @@ package cli
 
 import (
 	"cmp"
-	"context"
 	"fmt"
 	"strconv"
 	"strings"
@@ -33,10 +32,7 @@ func (a *app) releaseDeleteCommand() *cobra.Command {
 			if err := a.confirm(c.Context(), yes, fmt.Sprintf("this deletes release %s %s and its published files for good", project, version), "Delete it?"); err != nil {
 				return err
 			}
-			var d model.Deletion
-			err := a.call(c.Context(), func(ctx context.Context, c *client.Client) error {
-				return c.Post(ctx, "/v1/releases/"+project+"/"+version+"/delete", "", in, &d)
-			})
+			d, err := call3(c.Context(), a, (*client.Client).DeleteRelease, project, version, in)
 			if err != nil {
 				return err
 			}
@@ -64,11 +60,12 @@ func (a *app) releasePruneCommand() *cobra.Command {
 				return usagef("for example --keep 10", "--keep or --older-than must say what stays")
 			}
 			var d model.Deletion
-			prune := func(ctx context.Context, c *client.Client) error {
-				return c.Post(ctx, "/v1/releases/prune", "", in, &d)
+			prune := func() (err error) {
+				d, err = call1(c.Context(), a, (*client.Client).PruneReleases, in)
+				return err
 			}
 			in.DryRun = dryRun || !yes
-			if err := a.call(c.Context(), prune); err != nil {
+			if err := prune(); err != nil {
 				return err
 			}
 			if !dryRun && !yes && len(d.Deleted) > 0 {
@@ -77,7 +74,7 @@ func (a *app) releasePruneCommand() *cobra.Command {
 					return err
 				}
 				in.DryRun, in.Versions, d = false, d.Deleted, model.Deletion{}
-				if err := a.call(c.Context(), prune); err != nil {
+				if err := prune(); err != nil {
 					return err
 				}
 			}

@@ -38,15 +38,15 @@ func (f *promotionFlags) add(c *cobra.Command) *cobra.Command {
 }
 
 // sendPromotion posts a request whose answer is a promotion, waits if asked to, and prints it.
-func (a *app) sendPromotion(c *cobra.Command, f promotionFlags, path string, in any) error {
-	var p model.Promotion
-	if err := a.postRepeatable(c.Context(), path, f.key, in, &p); err != nil {
+func (a *app) sendPromotion(c *cobra.Command, f promotionFlags, send method[model.Promotion]) error {
+	p, err := call(c.Context(), a, send)
+	if err != nil {
 		return err
 	}
 	if !f.wait {
 		return a.print(promotionResult(p))
 	}
-	p, err := a.followPromotion(c, p, func(p model.Promotion) bool { return p.State.Final() })
+	p, err = a.followPromotion(c, p, func(p model.Promotion) bool { return p.State.Final() })
 	if err == nil {
 		err = a.print(promotionResult(p))
 	}
@@ -77,10 +77,9 @@ func (a *app) followPromotion(c *cobra.Command, p model.Promotion, done func(mod
 				Message: fmt.Sprintf("promotion %s is still %s after %s", p.ID, p.State, a.timeout), Hint: "it goes on; see: forgeyard release show " + p.ID,
 			}}
 		}
-		var now model.Promotion
 		var failed *client.Error
 		status := ""
-		switch err := a.get(ctx, "/v1/promotions/"+p.ID, &now); {
+		switch now, err := call1(ctx, a, (*client.Client).Promotion, p.ID); {
 		case err == nil:
 			if p = now; p.Waiting != "" {
 				status = "waits for " + p.Waiting
@@ -109,7 +108,7 @@ func (a *app) releasePromoteCommand() *cobra.Command {
 			if channel == "" {
 				return usagef("for example --to stable", "--to is missing")
 			}
-			path, err := channelPath(given[0] + "/" + strings.TrimPrefix(channel, given[0]+"/"))
+			project, name, err := channelName(given[0] + "/" + strings.TrimPrefix(channel, given[0]+"/"))
 			if err != nil {
 				return err
 			}
@@ -117,7 +116,9 @@ func (a *app) releasePromoteCommand() *cobra.Command {
 			if c.Flags().Changed("expect") {
 				in.Expect = &expect
 			}
-			return a.sendPromotion(c, f, path+"/promote", in)
+			return a.sendPromotion(c, f, func(c *client.Client, ctx context.Context) (model.Promotion, error) {
+				return c.Promote(ctx, f.key, project, name, in)
+			})
 		},
 	})
 	c.Flags().StringVar(&channel, "to", "", "the channel")
@@ -126,35 +127,53 @@ func (a *app) releasePromoteCommand() *cobra.Command {
 	return c
 }
 
-// promotionVerb returns a command that posts to the path of its one argument.
-func (a *app) promotionVerb(f *promotionFlags, verb, takes string, pathOf func(string) (string, error), short, long string) *cobra.Command {
+// promotionVerb returns a command that sends the request that its one argument gives.
+func (a *app) promotionVerb(f *promotionFlags, verb, takes string, request func(string) (method[model.Promotion], error), short, long string) *cobra.Command {
 	return &cobra.Command{
 		Use: verb + " " + takes, Short: short, Long: long, Args: args(1, 1, takes),
 		RunE: func(c *cobra.Command, given []string) error {
-			path, err := pathOf(given[0])
+			send, err := request(given[0])
 			if err != nil {
 				return err
 			}
-			return a.sendPromotion(c, *f, path+"/"+verb, struct{}{})
+			return a.sendPromotion(c, *f, send)
 		},
 	}
 }
 
 func (a *app) releaseApproveCommand() *cobra.Command {
 	f := &promotionFlags{}
-	return f.addWait(a.promotionVerb(f, "approve", "PROMOTION", promotionPath, "Approve somebody else's promotion",
+	request := func(given string) (method[model.Promotion], error) {
+		id, err := promotionID(given)
+		return func(c *client.Client, ctx context.Context) (model.Promotion, error) {
+			return c.ApprovePromotion(ctx, id)
+		}, err
+	}
+	return f.addWait(a.promotionVerb(f, "approve", "PROMOTION", request, "Approve somebody else's promotion",
 		"Approve somebody else's promotion. It starts when it has as many approvals as its channel needs."))
 }
 
 func (a *app) releaseRetryCommand() *cobra.Command {
 	f := &promotionFlags{}
-	return f.add(a.promotionVerb(f, "retry", "PROMOTION", promotionPath, "Finish a failed promotion with a new one",
+	request := func(given string) (method[model.Promotion], error) {
+		id, err := promotionID(given)
+		return func(c *client.Client, ctx context.Context) (model.Promotion, error) {
+			return c.RetryPromotion(ctx, f.key, id)
+		}, err
+	}
+	return f.add(a.promotionVerb(f, "retry", "PROMOTION", request, "Finish a failed promotion with a new one",
 		"Finish a failed promotion with a new one of the same release. It is refused if the channel has moved on."))
 }
 
 func (a *app) releaseRollbackCommand() *cobra.Command {
 	f := &promotionFlags{}
-	return f.add(a.promotionVerb(f, "rollback", "PROJECT/CHANNEL", channelPath, "Promote the channel's previous release",
+	request := func(given string) (method[model.Promotion], error) {
+		project, name, err := channelName(given)
+		return func(c *client.Client, ctx context.Context) (model.Promotion, error) {
+			return c.RollBackChannel(ctx, f.key, project, name)
+		}, err
+	}
+	return f.add(a.promotionVerb(f, "rollback", "PROJECT/CHANNEL", request, "Promote the channel's previous release",
 		"Promote the channel's previous release. After a promotion that failed with some pointers moved, it publishes the\nchannel's current release again. It needs the channel's approvals like any promotion."))
 }
 
@@ -163,15 +182,17 @@ func (a *app) releaseCancelCommand() *cobra.Command {
 	c := &cobra.Command{
 		Use: "cancel PROMOTION", Short: "Cancel a promotion that has not begun, or give up a stuck one", Args: args(1, 1, "PROMOTION"),
 		RunE: func(c *cobra.Command, given []string) error {
-			path, err := promotionPath(given[0])
+			id, err := promotionID(given[0])
 			switch {
 			case err != nil:
 				return err
 			case !force:
-				return a.sendPromotion(c, promotionFlags{}, path+"/cancel", struct{}{})
+				return a.sendPromotion(c, promotionFlags{}, func(c *client.Client, ctx context.Context) (model.Promotion, error) {
+					return c.CancelPromotion(ctx, id)
+				})
 			}
-			var p model.Promotion
-			if err := a.postRepeatable(c.Context(), path+"/abandon", "", struct{}{}, &p); err != nil {
+			p, err := call1(c.Context(), a, (*client.Client).AbandonPromotion, id)
+			if err != nil {
 				return err
 			}
 			p, err = a.followPromotion(c, p, func(p model.Promotion) bool {

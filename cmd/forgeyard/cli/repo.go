@@ -11,6 +11,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/forgeyard/forgeyard/roles/client"
 	"github.com/forgeyard/forgeyard/roles/source/model"
 )
 
@@ -32,7 +33,7 @@ func repositoryName(given string) (string, error) {
 func (a *app) repository(ctx context.Context, given string) (r model.Repository, err error) {
 	name, err := repositoryName(given)
 	if err == nil {
-		err = a.get(ctx, "/v1/repositories/"+name, &r)
+		r, err = call1(ctx, a, (*client.Client).Repository, name)
 	}
 	return r, err
 }
@@ -49,8 +50,8 @@ func (a *app) repoAddCommand() *cobra.Command {
 			if err := cmp.Or(badName, badRights); err != nil {
 				return err
 			}
-			var r model.Repository
-			if err := a.postRepeatable(c.Context(), "/v1/repositories", "", model.AddRequest{Forge: given[0], Name: name, Rights: request}, &r); err != nil {
+			r, err := call1(c.Context(), a, (*client.Client).AddRepository, model.AddRequest{Forge: given[0], Name: name, Rights: request})
+			if err != nil {
 				return err
 			}
 			return a.print(repositoryResult(a.awaitFirstPoll(c.Context(), r), "next: git push, then: forgeyard build list "+name))
@@ -81,8 +82,8 @@ func (a *app) repoListCommand() *cobra.Command {
 	return &cobra.Command{
 		Use: "list", Short: "List repositories, and the forges that they may come from", Args: noArguments,
 		RunE: func(c *cobra.Command, _ []string) error {
-			var l model.RepositoryList
-			if err := a.get(c.Context(), "/v1/repositories", &l); err != nil {
+			l, err := call(c.Context(), a, (*client.Client).Repositories)
+			if err != nil {
 				return err
 			}
 			var names []string
@@ -184,8 +185,8 @@ func (a *app) repoSetCommand() *cobra.Command {
 			if request == (model.RightsRequest{}) {
 				return usagef("see the flags: forgeyard repo set --help", "nothing to set")
 			}
-			var r model.Repository
-			if err := a.postRepeatable(c.Context(), "/v1/repositories/"+name, "", request, &r); err != nil {
+			r, err := call2(c.Context(), a, (*client.Client).SetRepositoryRights, name, request)
+			if err != nil {
 				return err
 			}
 			return a.print(repositoryResult(r, ""))
@@ -205,7 +206,7 @@ func (a *app) repoRemoveCommand() *cobra.Command {
 				err = a.confirm(c.Context(), yes, "removing "+r.Name+" cancels its open builds and forgets its rights; its runs and releases stay", "Remove it?")
 			}
 			if err == nil {
-				err = a.post(c.Context(), "/v1/repository-removals", model.RemoveRequest{Name: r.Name}, &r)
+				r, err = call1(c.Context(), a, (*client.Client).RemoveRepository, r.Name)
 			}
 			if err != nil {
 				return err

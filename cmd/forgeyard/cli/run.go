@@ -5,9 +5,7 @@ package cli
 import (
 	"context"
 	"fmt"
-	"net/url"
 	"slices"
-	"strconv"
 	"strings"
 	"time"
 
@@ -30,16 +28,13 @@ func (a *app) runCommand() *cobra.Command {
 // runIDLength is the length of a run's id, a ULID.
 const runIDLength = 26
 
-func runPath(id string) string { return "/v1/runs/" + url.PathEscape(id) }
-func whyPath(id string) string { return runPath(id) + "/why" }
-
 // runID finds a run by its id, a unique beginning of it, or its name among the newest runs.
 func (a *app) runID(ctx context.Context, given string) (string, error) {
 	given = strings.TrimPrefix(given, "run/")
 	if len(given) == runIDLength {
 		return strings.ToUpper(given), nil
 	}
-	l, err := a.runs(ctx, url.Values{"limit": {strconv.Itoa(runner.MaxList)}})
+	l, err := call1(ctx, a, (*client.Client).Runs, client.RunFilter{Page: client.Page{Limit: runner.MaxList}})
 	if err != nil {
 		return "", err
 	}
@@ -60,8 +55,7 @@ func (a *app) runID(ctx context.Context, given string) (string, error) {
 
 // run reads a run by its whole id.
 func (a *app) run(ctx context.Context, id string) (d runner.RunDocument, err error) {
-	err = a.get(ctx, runPath(id), &d)
-	return d, err
+	return call1(ctx, a, (*client.Client).Run, id)
 }
 
 // jobOf finds a job of a run by its name or id.
@@ -75,11 +69,6 @@ func jobOf(d runner.RunDocument, given string) (runner.Job, error) {
 		all = append(all, j.Name)
 	}
 	return runner.Job{}, usagef("its jobs: "+strings.Join(all[:min(len(all), 20)], ", ")+more(len(all)-20), "run %s has no job %q", d.ID, given)
-}
-
-func (a *app) runs(ctx context.Context, q url.Values) (l runner.RunListDocument, err error) {
-	err = a.call(ctx, func(ctx context.Context, c *client.Client) error { return c.Get(ctx, "/v1/runs", q, &l) })
-	return l, err
 }
 
 func runStates() []string {
@@ -99,13 +88,8 @@ func (a *app) runListCommand() *cobra.Command {
 			if state != "" && !slices.Contains(runStates(), state) {
 				return usagef("choose one of "+strings.Join(runStates(), ", "), "unknown state %q", state)
 			}
-			q := url.Values{"limit": {strconv.Itoa(limit)}}
-			for name, value := range map[string]string{"after": strings.TrimPrefix(after, "run/"), "state": state, "queue": queue} {
-				if value != "" {
-					q.Set(name, value)
-				}
-			}
-			l, err := a.runs(c.Context(), q)
+			filter := client.RunFilter{State: runner.RunState(state), Queue: queue, Page: page(limit, strings.TrimPrefix(after, "run/"))}
+			l, err := call1(c.Context(), a, (*client.Client).Runs, filter)
 			if err != nil {
 				return err
 			}
@@ -141,23 +125,6 @@ func commandLine(c *cobra.Command) string {
 	return line
 }
 
-func (p *painter) runs(runs []runner.Run) {
-	cols := []column{
-		{head: "ID"}, {head: "NAME"}, {head: "STATE"}, {head: "DONE"}, {head: "FAILED", drop: 2}, {head: "QUEUE", drop: 3}, {head: "SUBMITTED", drop: 1},
-		{head: "WAITING", wide: true}, {head: "LEASED", wide: true}, {head: "CANCELLED", wide: true}, {head: "SKIPPED", wide: true},
-		{head: "BY", wide: true}, {head: "SOURCE", wide: true},
-	}
-	var rows [][]cell
-	for _, r := range runs {
-		c := r.Counts
-		row := append(cells(r.ID, r.Name), p.runState(shownState(r)))
-		row = append(row, cells(fmt.Sprintf("%d/%d", c.Total()-c.Open(), c.Total()), fmt.Sprint(c.Failed), r.Queue, stamp(r.SubmittedAt),
-			fmt.Sprint(c.Blocked+c.Queued+c.Backoff), fmt.Sprint(c.Leased), fmt.Sprint(c.Cancelled), fmt.Sprint(c.Skipped), r.SubmittedBy, r.Source)...)
-		rows = append(rows, row)
-	}
-	p.table(cols, rows)
-}
-
 // shownState is a run's state for people: a run of which no job has started is waiting, not running.
 func shownState(r runner.Run) string {
 	if c := r.Counts; r.State == runner.RunRunning && c.Queued+c.Blocked == c.Total() {
@@ -186,4 +153,21 @@ func (p *painter) runState(s string) cell {
 		return p.warn(s)
 	}
 	return plain(s)
+}
+
+func (p *painter) runs(runs []runner.Run) {
+	cols := []column{
+		{head: "ID"}, {head: "NAME"}, {head: "STATE"}, {head: "DONE"}, {head: "FAILED", drop: 2}, {head: "QUEUE", drop: 3}, {head: "SUBMITTED", drop: 1},
+		{head: "WAITING", wide: true}, {head: "LEASED", wide: true}, {head: "CANCELLED", wide: true}, {head: "SKIPPED", wide: true},
+		{head: "BY", wide: true}, {head: "SOURCE", wide: true},
+	}
+	var rows [][]cell
+	for _, r := range runs {
+		c := r.Counts
+		row := append(cells(r.ID, r.Name), p.runState(shownState(r)))
+		row = append(row, cells(fmt.Sprintf("%d/%d", c.Total()-c.Open(), c.Total()), fmt.Sprint(c.Failed), r.Queue, stamp(r.SubmittedAt),
+			fmt.Sprint(c.Blocked+c.Queued+c.Backoff), fmt.Sprint(c.Leased), fmt.Sprint(c.Cancelled), fmt.Sprint(c.Skipped), r.SubmittedBy, r.Source)...)
+		rows = append(rows, row)
+	}
+	p.table(cols, rows)
 }

@@ -9,13 +9,11 @@ import (
 	"fmt"
 	"io"
 	"io/fs"
-	"net/http"
 	"net/url"
 	"os"
 	"path/filepath"
 	"slices"
 	"strings"
-	"time"
 
 	"github.com/spf13/cobra"
 
@@ -38,10 +36,7 @@ type FetchedDocument struct {
 	Artifacts  []Fetched `json:"artifacts"`
 }
 
-const (
-	downloadQuiet = 30 * time.Second
-	stdoutName    = "-"
-)
+const stdoutName = "-"
 
 func (a *app) artifactsCommand() *cobra.Command {
 	var out, file string
@@ -103,7 +98,7 @@ func plainName(name string) string {
 
 // artifactsOf lists the outputs of a run, of a job, or the one that is named.
 func (a *app) artifactsOf(ctx context.Context, run string, named []string) (l runner.ArtifactListDocument, err error) {
-	if err := a.get(ctx, runPath(run)+"/artifacts", &l); err != nil || len(named) == 0 {
+	if l, err = call1(ctx, a, (*client.Client).Outputs, run); err != nil || len(named) == 0 {
 		return l, err
 	}
 	l.Artifacts = slices.DeleteFunc(l.Artifacts, func(x runner.Artifact) bool {
@@ -204,26 +199,21 @@ func (a *app) fetchOne(ctx context.Context, c *client.Client, run string, x runn
 // download reads an output into f, from the beginning at the next daemon when
 // one is lost, and checks that it is the one that was listed.
 func download(ctx context.Context, c *client.Client, run string, x runner.Artifact, f *os.File) error {
-	path := fmt.Sprintf("%s/jobs/%s/artifacts/%s", runPath(run), url.PathEscape(x.Job), url.PathEscape(x.Name))
-	return c.Follow(ctx, client.Stream{
-		Quiet: downloadQuiet, Patience: pollPatience, Restarts: true,
-		Request: func() (string, url.Values, http.Header) { return path, nil, nil },
-		Read: func(_ *http.Response, r io.Reader) error {
-			if _, err := f.Seek(0, io.SeekStart); err != nil {
-				return err
-			}
-			if err := f.Truncate(0); err != nil {
-				return err
-			}
-			hash := sha256.New()
-			n, err := io.Copy(io.MultiWriter(f, hash), io.LimitReader(r, x.Size+1))
-			if err != nil {
-				return err
-			}
-			if got := artifact.Digest(hash.Sum(nil)).String(); got != x.Digest {
-				return artifact.ErrMismatch.Because("what came, %s, has the digest %s and not %s", bytesText(n), got, x.Digest)
-			}
-			return nil
-		},
+	return c.ReadOutput(ctx, run, x.Job, x.Name, func(r io.Reader) error {
+		if _, err := f.Seek(0, io.SeekStart); err != nil {
+			return err
+		}
+		if err := f.Truncate(0); err != nil {
+			return err
+		}
+		hash := sha256.New()
+		n, err := io.Copy(io.MultiWriter(f, hash), io.LimitReader(r, x.Size+1))
+		if err != nil {
+			return err
+		}
+		if got := artifact.Digest(hash.Sum(nil)).String(); got != x.Digest {
+			return artifact.ErrMismatch.Because("what came, %s, has the digest %s and not %s", bytesText(n), got, x.Digest)
+		}
+		return nil
 	})
 }

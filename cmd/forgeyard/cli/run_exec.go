@@ -9,7 +9,6 @@ import (
 	"strings"
 	"sync"
 
-	"github.com/oklog/ulid/v2"
 	"github.com/spf13/cobra"
 
 	"github.com/forgeyard/forgeyard/roles/client"
@@ -193,8 +192,5 @@ func (a *app) onPress(work context.Context, presses <-chan os.Signal, early bool
 
 // cancelRun asks for the end of a run, or of one of its jobs. Asking twice does no harm.
 func (a *app) cancelRun(ctx context.Context, run, job, reason string) (d runner.RunDocument, err error) {
-	err = a.call(ctx, func(ctx context.Context, c *client.Client) error {
-		return c.Post(ctx, runPath(run)+"/cancel", ulid.Make().String(), runner.CancelRequest{Job: job, Reason: reason}, &d)
-	})
-	return d, err
+	return call2(ctx, a, (*client.Client).CancelRun, run, runner.CancelRequest{Job: job, Reason: reason})
 }

@@ -12,7 +12,6 @@ import (
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/cli/internal/render"
 	"github.com/forgeyard/forgeyard/roles/client"
 	"github.com/forgeyard/forgeyard/roles/runner"
-	"github.com/forgeyard/forgeyard/roles/scheduler"
 )
 
 const (
@@ -92,8 +91,8 @@ func (p *progress) tell(ctx context.Context, d runner.RunDocument) {
 
 // waitsFor is the first reason of the first job that waits; "" when it is not known.
 func (a *app) waitsFor(ctx context.Context, run string) string {
-	var w scheduler.WhyDocument
-	if err := a.get(ctx, whyPath(run), &w); err != nil {
+	w, err := call1(ctx, a, (*client.Client).WhyRun, run)
+	if err != nil {
 		return ""
 	}
 	for _, j := range w.Jobs {

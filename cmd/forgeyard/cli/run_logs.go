@@ -8,6 +8,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/forgeyard/forgeyard/roles/client"
 	"github.com/forgeyard/forgeyard/roles/runner"
 )
 
@@ -93,8 +94,8 @@ func (a *app) showLogs(ctx context.Context, run string, jobs []runner.Job, attem
 			continue
 		}
 		out := p.log(j.Name, which)
-		l := &attemptLog{run: run, job: j.Name, attempt: which, follow: follow, to: out}
-		if err := errors.Join(a.copyLog(ctx, c, l), out.Close()); err != nil {
+		l := &client.Log{Run: run, Job: j.Name, Attempt: which, Follow: follow}
+		if err := errors.Join(a.copyLog(ctx, c, out, l), out.Close()); err != nil {
 			return err
 		}
 	}

@@ -5,11 +5,9 @@ package cli
 import (
 	"context"
 	"crypto/sha256"
-	"encoding/base64"
 	"errors"
 	"fmt"
 	"io"
-	"net/http"
 	"os"
 	"strings"
 
@@ -53,20 +51,12 @@ func (a *app) uploadSource(ctx context.Context, c *client.Client, flags runFlags
 	a.noteNames("warning: the targets of these links are left out: %s", packed.Dangling)
 	a.noteNames("warning: --exclude matches nothing: %s", filter.Unused)
 	a.noteNames("warning: uploading what git ignores: %s; --gitignore leaves it out", filter.Uploaded)
-	var doc runner.SourceDocument
-	err = c.Upload(ctx, client.Upload{
-		Path: "/v1/sources", Size: size,
-		Header: http.Header{
-			"Content-Type":   {"application/x-tar+zstd"},
-			"Content-Digest": {"sha-256=:" + base64.StdEncoding.EncodeToString(hash.Sum(nil)) + ":"},
-			"Expect":         {"100-continue"}, // a daemon that refuses does so before the bytes
-		},
-		Open: func() (io.ReadCloser, error) { return io.NopCloser(io.NewSectionReader(f, 0, size)), nil },
-	}, &doc)
+	sum := artifact.Digest(hash.Sum(nil))
+	doc, err := c.UploadSource(ctx, sum, io.NewSectionReader(f, 0, size))
 	if err != nil {
 		return "", err
 	}
-	if want := artifact.Digest(hash.Sum(nil)).String(); doc.Digest != want {
+	if want := sum.String(); doc.Digest != want {
 		return "", artifact.ErrMismatch.Because("the daemon stored the source as %s, not as %s", clean(doc.Digest), want)
 	}
 	return doc.Digest, nil

@@ -124,7 +124,7 @@ func (a *app) submit(ctx context.Context, c *client.Client, spec runner.RunSpec,
 	}
 	bounded, cancel := context.WithTimeout(ctx, a.timeout)
 	defer cancel()
-	err = c.Post(bounded, "/v1/runs", key, spec, &d)
+	d, err = c.SubmitRun(bounded, key, spec)
 	again := "repeat the command with --idempotency-key " + key + ": it returns the run if it was stored, and else submits it"
 	if ctx.Err() != nil && err != nil {
 		a.note("interrupted: the run may have been submitted; %s", again)

@@ -5,12 +5,8 @@ package cli
 import (
 	"context"
 	"errors"
-	"fmt"
 	"io"
-	"net/http"
-	"net/url"
 	"slices"
-	"strconv"
 	"time"
 
 	"github.com/forgeyard/forgeyard/roles/client"
@@ -18,50 +14,16 @@ import (
 )
 
 const (
-	logQuiet = 10 * time.Second // a followed log that is silent so long is asked for at the next daemon
-	maxTails = 32               // logs that are followed at a time
+	maxTails = 32 // logs that are followed at a time
 	// lostLog is how long the log of an attempt is waited for once a later attempt exists.
 	lostLog = 3 * time.Second
 )
 
-// attemptLog reads one attempt's log from where it has come to: over daemons
-// that end, no byte is lost and none comes twice.
-type attemptLog struct {
-	run, job string
-	attempt  int
-	offset   int64
-	follow   bool
-	short    bool // the attempt is over, and more of its log may come
-	to       io.Writer
-}
-
-func (l *attemptLog) request() (string, url.Values, http.Header) {
-	q := url.Values{"attempt": {strconv.Itoa(l.attempt)}, "offset": {strconv.FormatInt(l.offset, 10)}}
-	if l.follow {
-		q.Set("follow", "true")
-	}
-	return fmt.Sprintf("/v1/runs/%s/jobs/%s/logs", url.PathEscape(l.run), url.PathEscape(l.job)), q, nil
-}
-
-func (l *attemptLog) read(resp *http.Response, r io.Reader) error {
-	at := resp.Header.Get(runner.LogOffsetHeader)
-	switch {
-	case at == "": // a daemon that is stopping answers with nothing
-		return client.Broken("the answer has no log")
-	case at != strconv.FormatInt(l.offset, 10):
-		return fmt.Errorf("the log of %s was asked for from byte %d and came from byte %s", l.job, l.offset, clean(at))
-	}
-	n, err := io.Copy(l.to, r)
-	l.offset += n
-	l.short = resp.Trailer.Get(runner.LogShortTrailer) != ""
-	return err
-}
-
 // copyLog writes one attempt's log to its end, or as far as it has come.
-func (a *app) copyLog(ctx context.Context, c *client.Client, l *attemptLog) error {
-	err := c.Follow(ctx, client.Stream{Request: l.request, Read: l.read, Quiet: logQuiet, Patience: pollPatience})
-	if err == nil && l.short {
-		a.note("the log of %s is not all here: its agent has not brought the rest; what comes later: forgeyard run logs %s %s", l.job, l.run, l.job)
+func (a *app) copyLog(ctx context.Context, c *client.Client, w io.Writer, l *client.Log) error {
+	err := c.CopyLog(ctx, w, l)
+	if err == nil && l.Short {
+		a.note("the log of %s is not all here: its agent has not brought the rest; what comes later: forgeyard run logs %s %s", l.Job, l.Run, l.Job)
 	}
 	return err
 }
@@ -228,11 +190,11 @@ func (f *follower) show(ctx, waiting context.Context, job string, attempt int) e
 		f.note("%s: attempt %d", job, attempt)
 	}
 	out := f.printer.log(job, attempt)
-	l := &attemptLog{run: f.run, job: job, attempt: attempt, follow: true, to: out}
-	err := f.app.copyLog(waiting, f.client, l)
+	l := &client.Log{Run: f.run, Job: job, Attempt: attempt, Follow: true}
+	err := f.app.copyLog(waiting, f.client, out, l)
 	if waiting.Err() != nil && ctx.Err() == nil {
-		l.follow = false
-		err = f.app.copyLog(ctx, f.client, l)
+		l.Follow = false
+		err = f.app.copyLog(ctx, f.client, out, l)
 		f.note("%s: attempt %d was lost, and the end of its log may be", job, attempt)
 	}
 	return errors.Join(err, out.Close())

@@ -9,6 +9,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/forgeyard/forgeyard/roles/client"
 	"github.com/forgeyard/forgeyard/roles/runner/model"
 	"github.com/forgeyard/forgeyard/roles/scheduler"
 )
@@ -23,8 +24,8 @@ func (a *app) whyCommand() *cobra.Command {
 			if err != nil {
 				return err
 			}
-			var d scheduler.WhyDocument
-			if err := a.get(c.Context(), whyPath(id), &d); err != nil {
+			d, err := call1(c.Context(), a, (*client.Client).WhyRun, id)
+			if err != nil {
 				return err
 			}
 			if len(given) == 2 {

@@ -106,10 +106,7 @@ func (a *app) issueToken(ctx context.Context, f issueFlags) error {
 	if err != nil {
 		return err
 	}
-	var granted token.Grant
-	err = a.call(ctx, func(ctx context.Context, c *client.Client) error {
-		return c.Post(ctx, "/v1/tokens/grants", "", req, &granted)
-	})
+	granted, err := call1(ctx, a, (*client.Client).GrantToken, req)
 	if err != nil {
 		return err
 	}

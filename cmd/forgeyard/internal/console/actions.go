@@ -3,7 +3,7 @@
 package console
 
 import (
-	"encoding/json"
+	"context"
 	"fmt"
 	"net/http"
 	"net/url"
@@ -12,7 +12,7 @@ import (
 	"github.com/forgeyard/forgeyard/cluster/access"
 	"github.com/forgeyard/forgeyard/cluster/admin"
 	"github.com/forgeyard/forgeyard/fsm"
-	"github.com/forgeyard/forgeyard/roles/release/model"
+	"github.com/forgeyard/forgeyard/roles/client"
 )
 
 var errCSRF = &access.Fault{
@@ -36,8 +36,8 @@ func (c *Console) act(w http.ResponseWriter, r *http.Request) {
 	name := r.PathValue("action")
 	q := &question{Action: name, Back: "/console/"}
 	do, known := map[string]action{
-		"drain": changeMember("Drain", "/console/members"), "undrain": changeMember("Undrain", "/console/members"),
-		"transfer-leader": changeMember("Transfer leadership to", "/console/leadership"), "maintenance": setMaintenance, "approve": approve,
+		"drain": changeMember("Drain", "/console/members", (*client.Client).DrainMember), "undrain": changeMember("Undrain", "/console/members", (*client.Client).UndrainMember),
+		"transfer-leader": changeMember("Transfer leadership to", "/console/leadership", (*client.Client).TransferLeader), "maintenance": setMaintenance, "approve": approve,
 	}[name]
 	v, confirmed := c.visit(r), r.PostFormValue("confirmed") != ""
 	q.Fields = r.PostForm
@@ -69,27 +69,13 @@ func (c *Console) act(w http.ResponseWriter, r *http.Request) {
 	}
 }
 
-func problemOf(err error) *access.Problem {
-	_, p := access.Explain(err)
-	return &p
-}
-
-func post[Answer, Request any](v *visit, path string, req Request) (doc Answer, problem *access.Problem) {
-	body, err := json.Marshal(req)
-	if err != nil {
-		return doc, problemOf(err)
-	}
-	body, problem = v.console.call(v.request.Context(), http.MethodPost, path, body)
-	_ = json.Unmarshal(body, &doc) // the daemon's own document, or nothing
-	return doc, problem
-}
-
-func changeMember(verb, back string) action {
+func changeMember(verb, back string, method func(*client.Client, context.Context, admin.Request) (admin.Change, error)) action {
 	return func(v *visit, q *question, confirmed bool) *access.Problem {
 		q.Back = back
 		expected, _ := strconv.ParseUint(q.Fields.Get("config"), 10, 64) // absent before the question was asked
 		req := admin.Request{Node: q.Fields.Get("node"), DryRun: !confirmed, ExpectedConfig: fsm.ConfigVersion(expected)}
-		plan, problem := post[admin.Change](v, "/v1/cluster/"+q.Action, req)
+		plan, err := method(v.console.api, v.request.Context(), req)
+		problem := problemOf(err)
 		if problem == nil && !confirmed && !plan.Verdict.Allowed && !plan.Already {
 			problem = problemOf(plan.Verdict.Err())
 		}
@@ -117,7 +103,7 @@ func setMaintenance(v *visit, q *question, confirmed bool) *access.Problem {
 	if epoch, err := strconv.ParseUint(q.Fields.Get("epoch"), 10, 64); err == nil {
 		req.ExpectedEpoch = new(fsm.Epoch(epoch))
 	}
-	plan, problem := post[admin.MaintenanceChange](v, "/v1/cluster/maintenance", req)
+	plan, err := v.console.api.SetMaintenance(v.request.Context(), req)
 	q.Fields.Set("epoch", fmt.Sprint(plan.Before.Epoch))
 	q.Title, q.Lines = fmt.Sprintf("Change maintenance from %s to %s?", plan.Before.State, req.State), []string{maintenanceEffect(req.State)}
 	if req.Reason != "" {
@@ -126,7 +112,7 @@ func setMaintenance(v *visit, q *question, confirmed bool) *access.Problem {
 	if req.For != "" {
 		q.Lines = append(q.Lines, "It ends by itself after "+req.For+".")
 	}
-	return problem
+	return problemOf(err)
 }
 
 func maintenanceEffect(m fsm.Maintenance) string {
@@ -141,12 +127,12 @@ func maintenanceEffect(m fsm.Maintenance) string {
 
 func approve(v *visit, q *question, confirmed bool) *access.Problem {
 	q.Back = "/console/releases"
-	path := "/v1/promotions/" + url.PathEscape(q.Fields.Get("promotion"))
+	id := q.Fields.Get("promotion")
 	if confirmed {
-		_, problem := post[model.Promotion](v, path+"/approve", struct{}{})
-		return problem
+		_, err := v.console.api.ApprovePromotion(v.request.Context(), id)
+		return problemOf(err)
 	}
-	p := read[model.Promotion](v, path)
+	p := readWith(v, v.console.api.Promotion, id)
 	if p.ID == "" {
 		return problemOf(access.ErrNotFound.Because("the promotion cannot be read"))
 	}

@@ -3,13 +3,12 @@
 package console
 
 import (
-	"net/url"
-
+	"github.com/forgeyard/forgeyard/roles/client"
 	"github.com/forgeyard/forgeyard/roles/source/model"
 )
 
 func (v *visit) builds() any {
-	return read[model.BuildList](v, "/v1/builds?"+url.Values{"limit": {"30"}, "after": {v.query("after")}}.Encode())
+	return readWith(v, v.console.api.Builds, client.BuildFilter{Page: v.page()})
 }
 
 // build is where a commit status leads: the build and, once it has one, its run.
@@ -17,7 +16,7 @@ func (v *visit) build() any {
 	page := struct {
 		Why model.Explanation
 		Run runPage
-	}{Why: read[model.Explanation](v, "/v1/builds/"+url.PathEscape(v.request.PathValue("id"))+"/why")}
+	}{Why: readWith(v, v.console.api.WhyBuild, v.request.PathValue("id"))}
 	if b := page.Why.Build; b != nil && b.Run != "" {
 		page.Run = v.runOf(b.Run)
 	}

@@ -21,6 +21,7 @@ import (
 	"github.com/forgeyard/forgeyard/cluster"
 	"github.com/forgeyard/forgeyard/cluster/access"
 	"github.com/forgeyard/forgeyard/cluster/health"
+	"github.com/forgeyard/forgeyard/roles/client"
 	"github.com/forgeyard/forgeyard/transport/pki"
 )
 
@@ -43,6 +44,7 @@ type Config struct {
 
 // Console serves the pages. It does nothing while nobody looks.
 type Console struct {
+	api      *client.Client
 	cfg      Config
 	sessions *sessions
 	report   reportCache
@@ -51,7 +53,7 @@ type Console struct {
 
 // New makes a console.
 func New(cfg Config) *Console {
-	return &Console{cfg: cfg, sessions: newSessions(cfg)}
+	return &Console{api: newClient(cfg.API), cfg: cfg, sessions: newSessions(cfg)}
 }
 
 // section is one entry of the navigation.

@@ -3,8 +3,9 @@
 package console
 
 import (
-	"net/url"
+	"context"
 	"slices"
+	"strconv"
 	"strings"
 
 	"github.com/forgeyard/forgeyard/actors"
@@ -13,6 +14,7 @@ import (
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/audit"
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/doctor"
 	"github.com/forgeyard/forgeyard/fsm"
+	"github.com/forgeyard/forgeyard/roles/client"
 )
 
 // history is a list of changes, newest first, and why it may be incomplete.
@@ -21,8 +23,8 @@ type history struct {
 	Incomplete string
 }
 
-func (v *visit) history(query string) history {
-	h := read[doctor.History](v, "/v1/cluster/history?"+query)
+func (v *visit) history(subject string, limit int) history {
+	h := readWith(v, v.console.api.History, client.HistoryFilter{Subject: subject, Limit: limit})
 	slices.Reverse(h.Changes)
 	return history{h.Changes, h.Incomplete}
 }
@@ -44,7 +46,7 @@ func (v *visit) overview() any {
 	}
 	page.Topology, page.Operations = drawTopology(v.status, report), v.console.cfg.Backend.View().Exclusive
 	if len(v.status.PostgreSQL.Writable) > 0 { // or the page that matters most would wait for the database
-		page.History = v.history("limit=8")
+		page.History = v.history("", 8)
 	}
 	return page
 }
@@ -89,7 +91,7 @@ func (v *visit) leadership() any {
 		Topology topology
 		Targets  []health.MemberRow
 		History  history
-	}{drawTopology(v.status, v.report()), targets, v.history("subject=leader&limit=30")}
+	}{drawTopology(v.status, v.report()), targets, v.history("leader", 30)}
 }
 
 func (v *visit) roles() any {
@@ -98,10 +100,10 @@ func (v *visit) roles() any {
 		History  history
 		Why      *doctor.Why
 	}
-	page.History = v.history("subject=role/&limit=48")
+	page.History = v.history("role/", 48)
 	page.Timeline = drawTimeline(v.status, page.History.Changes)
 	if role := v.query("why"); role != "" {
-		if why := read[doctor.Why](v, "/v1/cluster/why?role="+url.QueryEscape(role)); why.Chain != nil {
+		if why := readWith(v, v.console.api.WhyRole, role); why.Chain != nil {
 			page.Why = &why
 		}
 	}
@@ -146,7 +148,7 @@ type actorNode struct {
 }
 
 func (v *visit) actors() any {
-	forest := read[actors.Forest](v, "/v1/cluster/actors")
+	forest := read(v, func(ctx context.Context) (actors.Forest, error) { return v.console.api.Actors(ctx, "", -1) })
 	top := &actorNode{}
 	byPath := map[string]*actorNode{"": top}
 	for _, a := range forest.Actors { // parents come first
@@ -167,7 +169,7 @@ func (v *visit) maintenance() any {
 	return struct {
 		Now     admin.Maintenance
 		History history
-	}{read[admin.Maintenance](v, "/v1/cluster/maintenance"), v.history("subject=maintenance&limit=20")}
+	}{read(v, v.console.api.Maintenance), v.history("maintenance", 20)}
 }
 
 func (v *visit) recovery() any {
@@ -184,9 +186,10 @@ func (v *visit) recovery() any {
 }
 
 func (v *visit) audit() any {
-	query := url.Values{"actor": {v.query("actor")}, "action": {v.query("action")}, "before": {v.query("before")}}
+	before, _ := strconv.ParseInt(v.query("before"), 10, 64) // absent on the first page
+	filter := client.AuditFilter{Actor: v.query("actor"), Action: v.query("action"), Before: before}
 	return struct {
 		audit.List
 		Actor, Action string
-	}{read[audit.List](v, "/v1/cluster/audit?"+query.Encode()), v.query("actor"), v.query("action")}
+	}{readWith(v, v.console.api.Audit, filter), v.query("actor"), v.query("action")}
 }

@@ -1,11 +1,9 @@
-// A visit: one request for a page, and its calls of the daemon's API.
+// A visit: one request for a page.
 
 package console
 
 import (
-	"bytes"
 	"context"
-	"encoding/json"
 	"net/http"
 	"slices"
 	"sync"
@@ -14,10 +12,8 @@ import (
 	"github.com/forgeyard/forgeyard/cluster/access"
 	"github.com/forgeyard/forgeyard/cluster/health"
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/doctor"
+	"github.com/forgeyard/forgeyard/roles/client"
 )
-
-// readTimeout keeps a page quick while PostgreSQL or a node hangs.
-const readTimeout = 1800 * time.Millisecond
 
 // templates are parsed when the first page is asked for, so that a daemon's start does not pay for them.
 var templates = sync.OnceValue(parseTemplates)
@@ -31,7 +27,7 @@ type visit struct {
 
 func (c *Console) visit(r *http.Request) *visit {
 	v := &visit{console: c, request: r}
-	v.status = read[health.ClusterStatus](v, "/v1/cluster/status")
+	v.status = read(v, c.api.ClusterStatus)
 	c.lag.add(v.status)
 	return v
 }
@@ -45,52 +41,7 @@ func (v *visit) view(s section, data any, live bool) view {
 
 func (v *visit) query(name string) string { return v.request.URL.Query().Get(name) }
 
-// answer collects what a route of the API writes.
-type answer struct {
-	header http.Header
-	status int
-	bytes.Buffer
-}
-
-func (a *answer) Header() http.Header    { return a.header }
-func (a *answer) WriteHeader(status int) { a.status = status }
-func (a *answer) Flush()                 {}
-
-// call sends a request to the API as the caller of ctx.
-func (c *Console) call(ctx context.Context, method, path string, body []byte) ([]byte, *access.Problem) {
-	r, err := http.NewRequestWithContext(ctx, method, path, bytes.NewReader(body))
-	if err != nil {
-		_, p := access.Explain(access.ErrBadRequest)
-		return nil, &p
-	}
-	out := &answer{header: http.Header{}, status: http.StatusOK}
-	c.cfg.API.ServeHTTP(out, r)
-	if out.status < http.StatusMultipleChoices {
-		return out.Bytes(), nil
-	}
-	var refusal access.Document
-	if json.Unmarshal(out.Bytes(), &refusal) != nil {
-		_, refusal.Error = access.Explain(access.ErrNotFound)
-	}
-	return nil, &refusal.Error
-}
-
-// fetch reads a route's bytes. A failure is noted for the page, once for each cause.
-func (v *visit) fetch(path string) []byte {
-	ctx, cancel := context.WithTimeout(v.request.Context(), readTimeout)
-	defer cancel()
-	body, problem := v.console.call(ctx, http.MethodGet, path, nil)
-	if problem != nil && !slices.ContainsFunc(v.problems, func(p access.Problem) bool { return p.Code == problem.Code }) {
-		v.problems = append(v.problems, *problem)
-	}
-	return body
-}
-
-// read returns a route's document; the zero one when the read failed.
-func read[T any](v *visit, path string) (doc T) {
-	_ = json.Unmarshal(v.fetch(path), &doc) // the daemon's own document, or nothing
-	return doc
-}
+func (v *visit) page() client.Page { return client.Page{Limit: 30, After: v.query("after")} }
 
 // reportAge is how old doctor's report may be before a visit asks for a new one.
 const reportAge = 2 * time.Second
@@ -112,9 +63,7 @@ func (v *visit) report() doctor.Report {
 		done, ctx := make(chan struct{}), context.WithoutCancel(v.request.Context())
 		cache.running = done
 		c.cfg.Go(func() {
-			var report doctor.Report
-			body, _ := c.call(ctx, http.MethodGet, "/v1/cluster/doctor", nil)
-			_ = json.Unmarshal(body, &report) // without it the page has the findings of the status
+			report, _ := c.api.Doctor(ctx) // without it the page has the findings of the status
 			cache.mu.Lock()
 			defer cache.mu.Unlock()
 			cache.report, cache.made, cache.running = report, c.cfg.Now(), nil

@@ -3,23 +3,23 @@
 package console
 
 import (
-	"fmt"
-	"net/url"
+	"context"
 	"regexp"
 	"slices"
 	"strings"
 
+	"github.com/forgeyard/forgeyard/roles/client"
 	"github.com/forgeyard/forgeyard/roles/deploy"
 	"github.com/forgeyard/forgeyard/roles/release/model"
 	"github.com/forgeyard/forgeyard/roles/runner"
 )
 
 func (v *visit) runs() any {
-	query := url.Values{"limit": {"30"}, "state": {v.query("state")}, "after": {v.query("after")}}
+	filter := client.RunFilter{State: runner.RunState(v.query("state")), Page: v.page()}
 	return struct {
 		runner.RunListDocument
 		State string
-	}{read[runner.RunListDocument](v, "/v1/runs?"+query.Encode()), v.query("state")}
+	}{readWith(v, v.console.api.Runs, filter), v.query("state")}
 }
 
 // logTail is how much of a log a page shows, in bytes.
@@ -39,8 +39,7 @@ type runPage struct {
 func (v *visit) run() any { return v.runOf(v.request.PathValue("id")) }
 
 func (v *visit) runOf(id string) runPage {
-	path := "/v1/runs/" + url.PathEscape(id)
-	page := runPage{Run: read[runner.RunDocument](v, path).Run}
+	page := runPage{Run: readWith(v, v.console.api.Run, id).Run}
 	jobs := page.Run.Jobs
 	if len(jobs) == 0 {
 		return page
@@ -51,7 +50,7 @@ func (v *visit) runOf(id string) runPage {
 		attempt := page.Job.Leases[n-1]
 		log, offset := attempt.OutputTail, max(0, attempt.LogBytes-logTail)
 		if attempt.LogBytes > 0 {
-			log = string(v.fetch(fmt.Sprintf("%s/jobs/%s/logs?attempt=%d&offset=%d", path, url.PathEscape(page.Job.Name), attempt.Attempt, offset)))
+			log = string(readWith(v, v.console.api.ReadLog, client.Log{Run: id, Job: page.Job.Name, Attempt: attempt.Attempt, Offset: offset}))
 		}
 		page.Log, page.Cut = strings.ToValidUTF8(terminalCodes.ReplaceAllString(log, ""), "\uFFFD"), offset > 0
 	}
@@ -72,23 +71,27 @@ func (v *visit) releases() any {
 		InFlight []model.Promotion
 		Releases []model.Release
 		History  model.History
-	}{Channels: read[model.ChannelList](v, "/v1/channels").Channels}
+	}{Channels: readWith(v, v.console.api.Channels, "").Channels}
 	if len(v.problems) > 0 {
 		return page
 	}
-	page.Releases = read[model.ReleaseList](v, "/v1/releases?limit=20").Releases
+	page.Releases = read(v, func(ctx context.Context) (model.ReleaseList, error) {
+		return v.console.api.Releases(ctx, "", client.Page{Limit: 20})
+	}).Releases
 	for _, c := range page.Channels {
 		if c.InFlight != "" {
-			page.InFlight = append(page.InFlight, read[model.Promotion](v, "/v1/promotions/"+url.PathEscape(c.InFlight)))
+			page.InFlight = append(page.InFlight, readWith(v, v.console.api.Promotion, c.InFlight))
 		}
 		if c.Project+"/"+c.Name == v.query("channel") || len(page.Channels) == 1 {
-			page.History = read[model.History](v, "/v1/channels/"+url.PathEscape(c.Project)+"/"+url.PathEscape(c.Name))
+			page.History = read(v, func(ctx context.Context) (model.History, error) {
+				return v.console.api.Channel(ctx, c.Project, c.Name, client.Page{})
+			})
 		}
 	}
 	return page
 }
 
-func (v *visit) deployments() any { return read[deploy.ListDocument](v, "/v1/deployments") }
+func (v *visit) deployments() any { return readWith(v, v.console.api.Deployments, client.Page{}) }
 
 // progress is how far a node came in a phase.
 type progress string
@@ -116,7 +119,7 @@ type deploymentPage struct {
 // deployment lays a deployment out as nodes by phases. Phases are stored for the whole fleet; a node's own fate is its
 // outcome in the receipt.
 func (v *visit) deployment() any {
-	page := deploymentPage{Target: read[deploy.TargetDocument](v, "/v1/deployments/"+url.PathEscape(v.request.PathValue("id"))).Target}
+	page := deploymentPage{Target: readWith(v, v.console.api.Deployment, v.request.PathValue("id")).Target}
 	d := page.Deployment
 	if d == nil {
 		return page
