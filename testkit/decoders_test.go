@@ -102,11 +102,11 @@ var decoders = map[string]string{
 	"cmd/forgeyard/daemon askFacts": "none: the leader's own view, read by encoding/json alone",
 	"roles/client refused":          "roles/client FuzzRefusal", "roles/client read": "roles/client FuzzEventStream",
 	"roles/client call": "none: the daemon's answer, read by encoding/json alone", "cmd/forgeyard/cli/internal/render Clean": "cmd/forgeyard/cli FuzzClean",
-	"cmd/forgeyard/cli event": "none: the daemon's answer, read by encoding/json alone", "cmd/forgeyard/cli facts": "none: the daemon's answer, read by encoding/json alone",
-	"cmd/forgeyard/cli timeless": "none: what this command wrote itself", "cmd/forgeyard/cli/internal/render YAML": "none: what this command wrote itself",
+	"cmd/forgeyard/cli/internal/runcmd facts":   "none: the daemon's answer, read by encoding/json alone",
+	"cmd/forgeyard/cli/internal/shell timeless": "none: what this command wrote itself", "cmd/forgeyard/cli/internal/render YAML": "none: what this command wrote itself",
 	"cmd/forgeyard/internal/runfile decode": "cmd/forgeyard/internal/runfile FuzzRead", "cmd/forgeyard/internal/runfile parseYAML": "cmd/forgeyard/internal/runfile FuzzRead",
-	"cmd/forgeyard/cli nodeID":    "transport/pki FuzzCertificateName",
-	"cmd/forgeyard/dev forgeyard": "none: the output of this same binary", "cmd/forgeyard/dev push": "none: the answer of the fleet that this process started",
+	"cmd/forgeyard/cli/internal/clustercmd NodeID": "transport/pki FuzzCertificateName",
+	"cmd/forgeyard/dev forgeyard":                  "none: the output of this same binary", "cmd/forgeyard/dev push": "none: the answer of the fleet that this process started",
 	"cmd/forgeyard/dev status": "none: the harness's own socket",
 }
 

@@ -44,9 +44,6 @@ func TestRunnerImportDirections(t *testing.T) {
 const maxPackageLines = 3500
 
 func TestPackagesStaySmall(t *testing.T) {
-	exempt := map[string]bool{
-		"cmd/forgeyard/cli": true, // one independent file for each command
-	}
 	root, lines := moduleRoot(t), map[string]int{}
 	walkModule(t, root, func(path string) {
 		if !strings.HasSuffix(path, ".go") || strings.HasSuffix(path, "_test.go") || strings.HasPrefix(path, "testkit/") {
@@ -58,7 +55,7 @@ func TestPackagesStaySmall(t *testing.T) {
 	})
 	require.Greater(t, len(lines), 20, "too few packages were found to prove anything")
 	for dir, n := range lines {
-		if !exempt[dir] && n > maxPackageLines {
+		if n > maxPackageLines {
 			t.Errorf("%s has %d lines: split it", dir, n)
 		}
 	}

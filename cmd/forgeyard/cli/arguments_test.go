@@ -7,6 +7,9 @@ import (
 	"testing"
 
 	"github.com/stretchr/testify/require"
+
+	"github.com/forgeyard/forgeyard/cmd/forgeyard/cli/internal/runcmd"
+	"github.com/forgeyard/forgeyard/cmd/forgeyard/cli/internal/shell"
 )
 
 func TestWrongCommandLinesSayWhatIsExpected(t *testing.T) {
@@ -20,15 +23,15 @@ func TestWrongCommandLinesSayWhatIsExpected(t *testing.T) {
 		"cluster status --timeout soon":          "error: --timeout takes a duration such as 30s, 5m or 1h30m, not \"soon\"\n  now: see: forgeyard cluster status --help\n",
 		"cluster status --watch=maybe":           "error: --watch takes true or false, not \"maybe\"\n  now: see: forgeyard cluster status --help\n",
 		"cluster status --bogus":                 "error: unknown flag: --bogus\n  now: see: forgeyard cluster status --help\n",
-		"run submit " + dir + "/no.ron":          "error: the run's file cannot be read: open " + dir + "/no.ron: no such file or directory\n  now: " + fileHint + "\n",
-		"run submit " + dir:                      "error: the run's file cannot be read: read " + dir + ": is a directory\n  now: " + fileHint + "\n",
+		"run submit " + dir + "/no.ron":          "error: the run's file cannot be read: open " + dir + "/no.ron: no such file or directory\n  now: " + runcmd.FileHint + "\n",
+		"run submit " + dir:                      "error: the run's file cannot be read: read " + dir + ": is a directory\n  now: " + runcmd.FileHint + "\n",
 	} {
 		t.Run(args, func(t *testing.T) {
 			s := invoke(t, nil, nil, strings.Fields(args)...)
 			require.Equal(t, want, s.err.String())
-			require.Equal(t, ExitUsage, s.code)
+			require.Equal(t, shell.ExitUsage, s.code)
 			s = invoke(t, nil, nil, append(strings.Fields(args), "-o", "json")...)
-			require.Contains(t, s.err.String(), codeUsage)
+			require.Contains(t, s.err.String(), shell.CodeUsage)
 		})
 	}
 }
@@ -38,6 +41,6 @@ func TestWantedFormat(t *testing.T) {
 		"x -o json": "json", "x -oyaml": "yaml", "x -o=json": "json", "x --output yaml": "yaml", "x --output=json": "json",
 		"x json": "", "x -o": "", "x -o wide": "", "submit -- y -o json": "", "": "",
 	} {
-		require.Equal(t, want, wantedFormat(strings.Fields(args)), args)
+		require.Equal(t, want, shell.WantedFormat(strings.Fields(args)), args)
 	}
 }

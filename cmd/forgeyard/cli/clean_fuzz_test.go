@@ -10,6 +10,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/forgeyard/forgeyard/cmd/forgeyard/cli/internal/shell"
 	"github.com/forgeyard/forgeyard/testkit/corpus"
 )
 
@@ -21,13 +22,13 @@ func FuzzClean(f *testing.F) {
 		corpus.Add(f, name, s)
 	}
 	f.Fuzz(func(t *testing.T, s string) {
-		got := clean(s)
+		got := shell.Clean(s)
 		require.True(t, utf8.ValidString(got))
 		for _, r := range got {
 			require.False(t, unicode.IsControl(r) || unicode.Is(unicode.Bidi_Control, r) || unicode.Is(unicode.Zl, r) || unicode.Is(unicode.Zp, r), "%U", r)
 		}
 		require.Equal(t, utf8.RuneCountInString(s), utf8.RuneCountInString(got), "a column keeps its width")
-		require.Equal(t, got, clean(got))
-		require.Equal(t, strings.Count(s, "\t"), strings.Count(cleanKeepingTabs(s), "\t"))
+		require.Equal(t, got, shell.Clean(got))
+		require.Equal(t, strings.Count(s, "\t"), strings.Count(shell.CleanKeepingTabs(s), "\t"))
 	})
 }

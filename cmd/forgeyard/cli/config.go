@@ -3,29 +3,19 @@
 package cli
 
 import (
-	"context"
 	"strings"
 	"time"
 
 	"github.com/spf13/cobra"
 
 	"github.com/forgeyard/forgeyard/cluster/config"
+	"github.com/forgeyard/forgeyard/cmd/forgeyard/cli/internal/shell"
 )
 
-// apiVersion opens every document.
-const apiVersion = "forgeyard.dev/v1"
-
 func (a *app) configCommand() *cobra.Command {
-	c := group(&cobra.Command{Use: "config", Short: "Check, show or write a configuration"})
+	c := shell.Group(&cobra.Command{Use: "config", Short: "Check, show or write a configuration"})
 	c.AddCommand(a.configCheckCommand(), a.configExampleCommand(), a.configShowCommand())
 	return c
-}
-
-// load reads the configuration as a daemon would, with file in the place of --config.
-func (a *app) load(ctx context.Context, file string) (*config.Loaded, error) {
-	return untilInterrupted(ctx, func() (*config.Loaded, error) {
-		return config.Load(config.Options{File: file, Environ: a.io.Environ, Search: config.SearchPath()})
-	})
 }
 
 // ConfigCheck is what config check answers.
@@ -40,16 +30,16 @@ type ConfigCheck struct {
 func (a *app) configCheckCommand() *cobra.Command {
 	var syntaxOnly bool
 	c := &cobra.Command{
-		Use: "check [FILE]", Short: "Check a configuration, offline; exits 2 when it is wrong", Args: args(0, 1, "[FILE]"),
+		Use: "check [FILE]", Short: "Check a configuration, offline; exits 2 when it is wrong", Args: shell.Args(0, 1, "[FILE]"),
 		Long:    "Checks a configuration as a start would, with the certificates, keys and secrets that it names. It connects to nothing.",
 		Example: "  forgeyard config check forgeyard.ron",
 		RunE: func(c *cobra.Command, files []string) error {
-			l, err := a.load(c.Context(), strings.Join(files, ""))
+			l, err := a.Load(c.Context(), strings.Join(files, ""))
 			if err != nil {
 				return err
 			}
 			if !syntaxOnly {
-				faults, err := untilInterrupted(c.Context(), func() (config.Errors, error) { return startFaults(l.Config, time.Now()), nil })
+				faults, err := shell.UntilInterrupted(c.Context(), func() (config.Errors, error) { return startFaults(l.Config, time.Now()), nil })
 				if err != nil {
 					return err
 				}
@@ -58,16 +48,16 @@ func (a *app) configCheckCommand() *cobra.Command {
 				}
 				l.Warnings = append(l.Warnings, startWarnings(l.Config)...)
 			}
-			doc := ConfigCheck{APIVersion: apiVersion, Kind: "ConfigCheck", File: l.File, OK: true, Warnings: append([]string{}, l.Warnings...)}
-			return a.print(result{doc: doc, names: []string{"config/" + l.File}, draw: func(p *painter) {
+			doc := ConfigCheck{APIVersion: shell.APIVersion, Kind: "ConfigCheck", File: l.File, OK: true, Warnings: append([]string{}, l.Warnings...)}
+			return a.Print(shell.Result{Doc: doc, Names: []string{"config/" + l.File}, Draw: func(p *shell.Painter) {
 				for _, w := range l.Warnings {
-					p.prose("warning: %s", w)
+					p.Prose("warning: %s", w)
 				}
 				if l.File == "" {
-					p.line("ok: no file found, defaults and environment are in effect")
+					p.Line("ok: no file found, defaults and environment are in effect")
 					return
 				}
-				p.line("ok: %s", l.File)
+				p.Line("ok: %s", l.File)
 			}})
 		},
 	}
@@ -77,12 +67,12 @@ func (a *app) configCheckCommand() *cobra.Command {
 
 func (a *app) configExampleCommand() *cobra.Command {
 	return &cobra.Command{
-		Use: "example", Short: "Write a commented configuration", Args: noArguments,
+		Use: "example", Short: "Write a commented configuration", Args: shell.NoArguments,
 		Example: "  forgeyard config example > forgeyard.ron",
 		RunE: func(*cobra.Command, []string) error {
 			text := config.Example()
-			doc := map[string]string{"apiVersion": apiVersion, "kind": "ConfigExample", "text": text}
-			return a.print(result{doc: doc, names: []string{"config/example"}, draw: func(p *painter) { p.WriteString(text) }})
+			doc := map[string]string{"apiVersion": shell.APIVersion, "kind": "ConfigExample", "text": text}
+			return a.Print(shell.Result{Doc: doc, Names: []string{"config/example"}, Draw: func(p *shell.Painter) { p.WriteString(text) }})
 		},
 	}
 }
@@ -108,14 +98,14 @@ func (a *app) configShowCommand() *cobra.Command {
 	var file string
 	var origin bool
 	c := &cobra.Command{
-		Use: "show", Short: "Show the configuration in effect, with passwords hidden", Args: noArguments,
+		Use: "show", Short: "Show the configuration in effect, with passwords hidden", Args: shell.NoArguments,
 		Example: "  forgeyard config show --origin\n  forgeyard config show --config forgeyard.ron -o json",
 		RunE: func(c *cobra.Command, _ []string) error {
-			l, err := a.load(c.Context(), file)
+			l, err := a.Load(c.Context(), file)
 			if err != nil {
 				return err
 			}
-			doc := ConfigShow{APIVersion: apiVersion, Kind: "Config", File: l.File}
+			doc := ConfigShow{APIVersion: shell.APIVersion, Kind: "Config", File: l.File}
 			var names []string
 			for _, s := range config.Settings() {
 				doc.Settings = append(doc.Settings, ConfigSetting{
@@ -123,7 +113,7 @@ func (a *app) configShowCommand() *cobra.Command {
 				})
 				names = append(names, "setting/"+s.Path)
 			}
-			return a.print(result{doc: doc, names: names, draw: func(p *painter) { p.WriteString(l.Show(origin)) }})
+			return a.Print(shell.Result{Doc: doc, Names: names, Draw: func(p *shell.Painter) { p.WriteString(l.Show(origin)) }})
 		},
 	}
 	c.Flags().StringVar(&file, "config", "", "configuration file (default $FORGEYARD_CONFIG, ./forgeyard.ron, /etc/forgeyard/forgeyard.ron)")

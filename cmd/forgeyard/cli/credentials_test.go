@@ -9,13 +9,15 @@ import (
 	"testing"
 
 	"github.com/stretchr/testify/require"
+
+	"github.com/forgeyard/forgeyard/cmd/forgeyard/cli/internal/shell"
 )
 
 // Whoever may not read a file needs no other one: it would be as unreadable.
 func TestUnreadableFileNeedsNoOtherOne(t *testing.T) {
 	_, missing := os.Open(t.TempDir() + "/ca.crt")
 	require.Error(t, missing)
-	require.Equal(t, "make one", readable(missing, "make one"))
+	require.Equal(t, "make one", shell.Readable(missing, "make one"))
 	forbidden := fmt.Errorf("load: %w", &fs.PathError{Op: "open", Path: "ca.crt", Err: fs.ErrPermission})
-	require.Contains(t, readable(forbidden, "make one"), "let this user read the file")
+	require.Contains(t, shell.Readable(forbidden, "make one"), "let this user read the file")
 }

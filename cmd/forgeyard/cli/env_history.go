@@ -11,6 +11,8 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/forgeyard/forgeyard/cmd/forgeyard/cli/internal/deliverycmd"
+	"github.com/forgeyard/forgeyard/cmd/forgeyard/cli/internal/shell"
 	"github.com/forgeyard/forgeyard/roles/client"
 	"github.com/forgeyard/forgeyard/roles/service/model"
 )
@@ -18,17 +20,17 @@ import (
 func (a *app) envPlanCommand() *cobra.Command {
 	var absent int
 	c := &cobra.Command{
-		Use: "plan ENV [VERSION]", Short: "Say what a deployment would change, and what would refuse it", Args: args(1, 2, "ENV [VERSION]"),
+		Use: "plan ENV [VERSION]", Short: "Say what a deployment would change, and what would refuse it", Args: shell.Args(1, 2, "ENV [VERSION]"),
 		RunE: withEnv(func(c *cobra.Command, name string, version []string) error {
 			var leftOut *int
 			if c.Flags().Changed("absent") {
 				leftOut = &absent
 			}
-			plan, err := call3(c.Context(), a, (*client.Client).PlanRollout, name, first(version), leftOut)
+			plan, err := shell.Call3(c.Context(), a.App, (*client.Client).PlanRollout, name, shell.First(version), leftOut)
 			if err != nil {
 				return err
 			}
-			err = a.print(result{doc: plan, names: []string{"environment/" + plan.Environment}, draw: func(p *painter) { p.rolloutPlan(plan) }})
+			err = a.Print(shell.Result{Doc: plan, Names: []string{"environment/" + plan.Environment}, Draw: func(p *shell.Painter) { drawRolloutPlan(p, plan) }})
 			if err == nil && len(plan.Problems) > 0 {
 				err = errNotLive.Because("the deployment would not begin: %s", plan.Problems[0]).Hinted("nothing was changed")
 			}
@@ -39,8 +41,8 @@ func (a *app) envPlanCommand() *cobra.Command {
 	return c
 }
 
-func (p *painter) rolloutPlan(plan model.Plan) {
-	p.line("plan  %s  %s", plan.Environment, plan.Version)
+func drawRolloutPlan(p *shell.Painter, plan model.Plan) {
+	p.Line("plan  %s  %s", plan.Environment, plan.Version)
 	how := "all at once"
 	if n := plan.Policy.Canary; n > 0 {
 		how = fmt.Sprintf("a canary of %d for %s, then batches of %d", n, plan.Policy.Soak, plan.Policy.BatchSize(len(plan.Hosts)))
@@ -55,42 +57,42 @@ func (p *painter) rolloutPlan(plan model.Plan) {
 	for _, problem := range plan.Problems {
 		facts = append(facts, [2]string{"problem", problem})
 	}
-	p.labelled(facts)
+	p.Labelled(facts)
 }
 
 func rolloutSummary(r model.Rollout) string {
 	return strings.TrimSpace(string(r.Action)+" "+r.Version) + ": " + cmp.Or(string(r.Phase), string(r.State))
 }
 
-func (p *painter) rolloutState(r model.Rollout) cell {
+func rolloutStateCell(p *shell.Painter, r model.Rollout) shell.Cell {
 	switch {
 	case r.Undone:
-		return p.warn("undone")
+		return p.Warn("undone")
 	case r.State == model.Live && r.Action == model.Stop:
-		return plain("stopped")
+		return shell.Plain("stopped")
 	case r.State == model.Live:
-		return p.good(string(r.State))
+		return p.Good(string(r.State))
 	case r.State == model.Reverted, r.State == model.Failed, r.State == model.Refused:
-		return p.bad(string(r.State))
+		return p.Bad(string(r.State))
 	case r.State.Final():
-		return plain(string(r.State))
+		return shell.Plain(string(r.State))
 	}
-	return p.warn(string(r.State))
+	return p.Warn(string(r.State))
 }
 
 func rolloutTook(r model.Rollout) string {
 	if r.FinishedAt == nil {
 		return ""
 	}
-	return span(r.FinishedAt.Sub(r.RequestedAt).Milliseconds())
+	return shell.Span(r.FinishedAt.Sub(r.RequestedAt).Milliseconds())
 }
 
 func (a *app) envHistoryCommand() *cobra.Command {
-	var list pageFlags
+	var list shell.PageFlags
 	c := &cobra.Command{
-		Use: "history ENV", Short: "List an environment's rollouts, newest first", Args: args(1, 1, "ENV"),
+		Use: "history ENV", Short: "List an environment's rollouts, newest first", Args: shell.Args(1, 1, "ENV"),
 		RunE: withEnv(func(c *cobra.Command, name string, _ []string) error {
-			l, err := call2(c.Context(), a, (*client.Client).Rollouts, name, list.page())
+			l, err := shell.Call2(c.Context(), a.App, (*client.Client).Rollouts, name, list.Page())
 			if err != nil {
 				return err
 			}
@@ -98,31 +100,31 @@ func (a *app) envHistoryCommand() *cobra.Command {
 			for _, r := range l.Rollouts {
 				names = append(names, "rollout/"+r.ID)
 			}
-			return a.print(result{doc: l, names: names, draw: func(p *painter) {
-				var rows [][]cell
+			return a.Print(shell.Result{Doc: l, Names: names, Draw: func(p *shell.Painter) {
+				var rows [][]shell.Cell
 				for _, r := range l.Rollouts {
-					rows = append(rows, append([]cell{plain(r.ID), p.rolloutState(r)}, cells(string(r.Action), r.Version, since(r.RequestedAt), rolloutTook(r), r.RequestedBy, r.Reason)...))
+					rows = append(rows, append([]shell.Cell{shell.Plain(r.ID), rolloutStateCell(p, r)}, shell.Cells(string(r.Action), r.Version, deliverycmd.Since(r.RequestedAt), rolloutTook(r), r.RequestedBy, r.Reason)...))
 				}
 				if rows == nil {
-					p.line("no rollouts yet")
+					p.Line("no rollouts yet")
 					return
 				}
-				p.table([]column{{head: "ROLLOUT"}, {head: "STATE"}, {head: "ACTION"}, {head: "VERSION"}, {head: "REQUESTED", drop: 1}, {head: "TOOK", drop: 3},
-					{head: "BY", drop: 2}, {head: "REASON", wide: true}}, rows)
-				p.nextPage(l.Next)
+				p.Table([]shell.Column{{Head: "ROLLOUT"}, {Head: "STATE"}, {Head: "ACTION"}, {Head: "VERSION"}, {Head: "REQUESTED", Drop: 1}, {Head: "TOOK", Drop: 3},
+					{Head: "BY", Drop: 2}, {Head: "REASON", Wide: true}}, rows)
+				deliverycmd.DrawNextPage(p, l.Next)
 			}})
 		}),
 	}
-	list.flags(c)
+	list.Flags(c)
 	return c
 }
 
 func (a *app) envReceiptCommand() *cobra.Command {
 	return &cobra.Command{
-		Use: "receipt ENV [ROLLOUT]", Short: "Show how a rollout ended; by default the last one", Args: args(1, 2, "ENV [ROLLOUT]"),
+		Use: "receipt ENV [ROLLOUT]", Short: "Show how a rollout ended; by default the last one", Args: shell.Args(1, 2, "ENV [ROLLOUT]"),
 		RunE: withEnv(func(c *cobra.Command, name string, given []string) error {
 			if len(given) == 0 {
-				l, err := call2(c.Context(), a, (*client.Client).Rollouts, name, client.Page{})
+				l, err := shell.Call2(c.Context(), a.App, (*client.Client).Rollouts, name, client.Page{})
 				if err != nil {
 					return err
 				}
@@ -132,41 +134,41 @@ func (a *app) envReceiptCommand() *cobra.Command {
 				}
 				given = []string{l.Rollouts[i].ID}
 			}
-			r, err := call1(c.Context(), a, (*client.Client).Rollout, strings.TrimPrefix(given[0], "rollout/"))
+			r, err := shell.Call1(c.Context(), a.App, (*client.Client).Rollout, strings.TrimPrefix(given[0], "rollout/"))
 			if err != nil {
 				return err
 			}
-			return a.print(rolloutResult(r))
+			return a.Print(rolloutResult(r))
 		}),
 	}
 }
 
-func rolloutResult(r model.Rollout) result {
-	return result{doc: r, names: []string{"rollout/" + r.ID}, draw: func(p *painter) {
-		p.line("%s  %s  %s %s", p.rolloutState(r), r.Environment, string(r.Action), r.Version)
+func rolloutResult(r model.Rollout) shell.Result {
+	return shell.Result{Doc: r, Names: []string{"rollout/" + r.ID}, Draw: func(p *shell.Painter) {
+		p.Line("%s  %s  %s %s", rolloutStateCell(p, r), r.Environment, string(r.Action), r.Version)
 		facts := [][2]string{{"reason", r.Reason}, {"rollout", r.ID}, {"revision", fmt.Sprintf("%.12s", r.Revision)}, {"phase", string(r.Phase)},
-			{"requested", stamp(r.RequestedAt) + " by " + r.RequestedBy}, {"took", rolloutTook(r)}}
+			{"requested", shell.Stamp(r.RequestedAt) + " by " + r.RequestedBy}, {"took", rolloutTook(r)}}
 		receipt := r.Receipt
 		if receipt == nil {
 			if !r.State.Final() {
 				facts = append(facts, [2]string{"next", "forgeyard env status " + r.Environment + " --watch"})
 			}
-			p.labelled(facts)
+			p.Labelled(facts)
 			return
 		}
-		p.labelled(append(facts, [2]string{"prior", receipt.PriorVersion}, [2]string{"epoch", strconv.FormatUint(receipt.Epoch, 10)}))
-		var rows [][]cell
+		p.Labelled(append(facts, [2]string{"prior", receipt.PriorVersion}, [2]string{"epoch", strconv.FormatUint(receipt.Epoch, 10)}))
+		var rows [][]shell.Cell
 		for _, h := range receipt.Hosts {
-			rows = append(rows, cells(h.Name, h.Outcome, h.Detail))
+			rows = append(rows, shell.Cells(h.Name, h.Outcome, h.Detail))
 		}
-		p.line("")
-		p.table([]column{{head: "HOST"}, {head: "OUTCOME"}, {head: "DETAIL", drop: 1}}, rows)
+		p.Line("")
+		p.Table([]shell.Column{{Head: "HOST"}, {Head: "OUTCOME"}, {Head: "DETAIL", Drop: 1}}, rows)
 		if len(receipt.Log) > 0 {
-			p.line("")
-			p.line("the candidate's last lines:")
+			p.Line("")
+			p.Line("the candidate's last lines:")
 		}
 		for _, line := range receipt.Log {
-			p.line("  %s", line)
+			p.Line("  %s", line)
 		}
 	}}
 }

@@ -13,6 +13,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/forgeyard/forgeyard/cluster/access"
+	"github.com/forgeyard/forgeyard/cmd/forgeyard/cli/internal/shell"
 	"github.com/forgeyard/forgeyard/roles/client"
 	"github.com/forgeyard/forgeyard/roles/service/model"
 )
@@ -37,7 +38,7 @@ func (a *app) rolloutCommand(action model.Action, c *cobra.Command, in *model.Ro
 		if c.Flags().Changed("absent") {
 			in.Absent = &absent
 		}
-		r, err := call(c.Context(), a, func(c *client.Client, ctx context.Context) (model.Rollout, error) {
+		r, err := shell.Call(c.Context(), a.App, func(c *client.Client, ctx context.Context) (model.Rollout, error) {
 			return c.RequestRollout(ctx, key, name, action, *in)
 		})
 		if err != nil {
@@ -55,7 +56,7 @@ func (a *app) rolloutCommand(action model.Action, c *cobra.Command, in *model.Ro
 
 func (a *app) envDeployCommand() *cobra.Command {
 	return a.rolloutCommand(model.Deploy, &cobra.Command{
-		Use: "deploy ENV [VERSION]", Short: "Deploy a release to every host, or to none", Args: args(1, 2, "ENV [VERSION]"),
+		Use: "deploy ENV [VERSION]", Short: "Deploy a release to every host, or to none", Args: shell.Args(1, 2, "ENV [VERSION]"),
 		Long:    "Deploy a release of the environment's project. Without VERSION, deploy the live one with the current settings.",
 		Example: "  forgeyard env deploy shop/production 1.4.0 --wait",
 	}, &model.RolloutRequest{})
@@ -64,7 +65,7 @@ func (a *app) envDeployCommand() *cobra.Command {
 func (a *app) envRollbackCommand() *cobra.Command {
 	var in model.RolloutRequest
 	c := a.rolloutCommand(model.Rollback, &cobra.Command{
-		Use: "rollback ENV", Short: "Go back to the revision before, with its variables", Args: args(1, 1, "ENV"),
+		Use: "rollback ENV", Short: "Go back to the revision before, with its variables", Args: shell.Args(1, 1, "ENV"),
 	}, &in)
 	c.Flags().StringVar(&in.Version, "to", "", "go back to this version, which has been live before")
 	return c
@@ -72,16 +73,16 @@ func (a *app) envRollbackCommand() *cobra.Command {
 
 func (a *app) envRestartCommand() *cobra.Command {
 	return a.rolloutCommand(model.Restart, &cobra.Command{
-		Use: "restart ENV", Short: "Start the live revision anew, as after a changed secret", Args: args(1, 1, "ENV"),
+		Use: "restart ENV", Short: "Start the live revision anew, as after a changed secret", Args: shell.Args(1, 1, "ENV"),
 	}, &model.RolloutRequest{})
 }
 
 func (a *app) envStopCommand() *cobra.Command {
 	var yes bool
-	c := a.rolloutCommand(model.Stop, &cobra.Command{Use: "stop ENV", Short: "Stop the service on all its hosts", Args: args(1, 1, "ENV")}, &model.RolloutRequest{})
+	c := a.rolloutCommand(model.Stop, &cobra.Command{Use: "stop ENV", Short: "Stop the service on all its hosts", Args: shell.Args(1, 1, "ENV")}, &model.RolloutRequest{})
 	request := c.RunE
 	c.RunE = func(c *cobra.Command, given []string) error {
-		if err := a.confirm(c.Context(), yes, "the service stops on every host", "Stop "+given[0]+"?"); err != nil {
+		if err := a.Confirm(c.Context(), yes, "the service stops on every host", "Stop "+given[0]+"?"); err != nil {
 			return err
 		}
 		return request(c, given)
@@ -93,9 +94,9 @@ func (a *app) envStopCommand() *cobra.Command {
 func (a *app) envAbortCommand() *cobra.Command {
 	var wait bool
 	c := &cobra.Command{
-		Use: "abort ENV", Short: "Take back the rollouts in flight; all hosts switch back", Args: args(1, 1, "ENV"),
+		Use: "abort ENV", Short: "Take back the rollouts in flight; all hosts switch back", Args: shell.Args(1, 1, "ENV"),
 		RunE: withEnv(func(c *cobra.Command, name string, _ []string) error {
-			l, err := call2(c.Context(), a, (*client.Client).Rollouts, name, client.Page{})
+			l, err := shell.Call2(c.Context(), a.App, (*client.Client).Rollouts, name, client.Page{})
 			if err != nil {
 				return err
 			}
@@ -104,7 +105,7 @@ func (a *app) envAbortCommand() *cobra.Command {
 				if r.State.Final() {
 					continue
 				}
-				if oldest, err = call1(c.Context(), a, (*client.Client).AbortRollout, r.ID); err != nil {
+				if oldest, err = shell.Call1(c.Context(), a.App, (*client.Client).AbortRollout, r.ID); err != nil {
 					return err
 				}
 			}
@@ -124,7 +125,7 @@ func (a *app) printRollout(c *cobra.Command, r model.Rollout, wait bool, wanted 
 		r, err = a.awaitRollout(c, r)
 	}
 	if err == nil {
-		err = a.print(rolloutResult(r))
+		err = a.Print(rolloutResult(r))
 	}
 	switch behind := hostsBehind(r); {
 	case err != nil || !wait:
@@ -155,13 +156,13 @@ func (a *app) awaitRollout(c *cobra.Command, r model.Rollout) (model.Rollout, er
 	ctx := c.Context()
 	if c.Flags().Changed("timeout") {
 		var cancel context.CancelFunc
-		ctx, cancel = context.WithTimeout(ctx, a.timeout)
+		ctx, cancel = context.WithTimeout(ctx, a.Timeout)
 		defer cancel()
 	}
 	view := rolloutView{app: a}
 	defer view.erase()
 	undecided := time.Now()
-	for pace := newPace(); ; {
+	for pace := shell.NewPace(); ; {
 		if !r.State.Final() {
 			undecided = time.Now()
 		} else if hostsBehind(r) == nil || r.Undone || time.Since(undecided) > switchPatience {
@@ -169,21 +170,21 @@ func (a *app) awaitRollout(c *cobra.Command, r model.Rollout) (model.Rollout, er
 		}
 		view.show(r)
 		select {
-		case <-time.After(pace.next):
+		case <-time.After(pace.Next):
 		case <-ctx.Done():
 		}
 		var now model.Rollout
-		switch ok, err := pace.look(ctx, func() (err error) { now, err = call1(ctx, a, (*client.Client).Rollout, r.ID); return err }); {
+		switch ok, err := pace.Look(ctx, func() (err error) { now, err = shell.Call1(ctx, a.App, (*client.Client).Rollout, r.ID); return err }); {
 		case ok:
 			r = now
 		case ctx.Err() != nil && c.Context().Err() == nil:
 			return r, &client.Error{Problem: access.Problem{
 				Code: client.CodeLost, Kind: "TransportFailure", OutcomeUnknown: true,
-				Message: fmt.Sprintf("rollout %s is still %s after %s", r.ID, r.State, a.timeout), Hint: "it goes on; see: forgeyard env status " + r.Environment,
+				Message: fmt.Sprintf("rollout %s is still %s after %s", r.ID, r.State, a.Timeout), Hint: "it goes on; see: forgeyard env status " + r.Environment,
 			}}
 		case c.Context().Err() != nil:
 			view.erase()
-			a.note("the rollout goes on; to take it back: forgeyard env abort %s", r.Environment)
+			a.Note("the rollout goes on; to take it back: forgeyard env abort %s", r.Environment)
 			return r, err
 		case err != nil:
 			return r, err
@@ -207,50 +208,50 @@ func (v *rolloutView) show(r model.Rollout) {
 		headline += ", hosts are switching"
 	}
 	switch {
-	case v.structured() || v.format == formatName:
-	case v.io.OutTTY && v.io.getenv("TERM") != "dumb" && r.State != model.Waiting && len(r.Hosts) <= maxGridHosts:
-		p := v.painter()
-		p.line("%s", string(r.Action)+": "+string(r.Phase))
-		p.stepGrid(r)
+	case v.Structured() || v.Format == shell.FormatName:
+	case v.IO.OutTTY && v.IO.Getenv("TERM") != "dumb" && r.State != model.Waiting && len(r.Hosts) <= maxGridHosts:
+		p := v.Painter()
+		p.Line("%s", string(r.Action)+": "+string(r.Phase))
+		drawStepGrid(p, r)
 		if text := p.String(); text != v.said {
 			v.erase()
-			_, _ = io.WriteString(v.io.Out, text) // the result's own write reports a broken terminal
+			_, _ = io.WriteString(v.IO.Out, text) // the result's own write reports a broken terminal
 			v.said, v.drawn = text, strings.Count(text, "\n")
 		}
 	case headline+r.Reason != v.said:
 		v.erase()
 		v.said = headline + r.Reason
-		v.note("%s  %s", headline, r.Reason)
+		v.Note("%s  %s", headline, r.Reason)
 	}
 }
 
 func (v *rolloutView) erase() {
 	if v.drawn > 0 {
-		_, _ = fmt.Fprintf(v.io.Out, "\x1b[%dA%s", v.drawn, eraseBelow)
+		_, _ = fmt.Fprintf(v.IO.Out, "\x1b[%dA%s", v.drawn, shell.EraseBelow)
 	}
 	v.drawn = 0
 }
 
-func (p *painter) stepGrid(r model.Rollout) {
+func drawStepGrid(p *shell.Painter, r model.Rollout) {
 	steps := []model.Step{model.Staged, model.Prepared, model.Applied, model.Verified, model.Committed}
-	columns := []column{{head: "HOST"}}
+	columns := []shell.Column{{Head: "HOST"}}
 	for _, step := range steps {
-		columns = append(columns, column{head: strings.ToUpper(string(step))})
+		columns = append(columns, shell.Column{Head: strings.ToUpper(string(step))})
 	}
-	var rows [][]cell
+	var rows [][]shell.Cell
 	for _, h := range r.Hosts {
-		row, failed := []cell{plain(h.Name)}, h.Failure != ""
+		row, failed := []shell.Cell{shell.Plain(h.Name)}, h.Failure != ""
 		for _, step := range steps {
 			switch {
 			case h.Step.Reaches(step):
-				row = append(row, p.good("yes"))
+				row = append(row, p.Good("yes"))
 			case failed:
-				row, failed = append(row, p.bad("failed")), false
+				row, failed = append(row, p.Bad("failed")), false
 			default:
-				row = append(row, plain("."))
+				row = append(row, shell.Plain("."))
 			}
 		}
-		rows = append(rows, append(row, plain(h.Version)))
+		rows = append(rows, append(row, shell.Plain(h.Version)))
 	}
-	p.table(append(columns, column{head: "SERVES", drop: 1}), rows)
+	p.Table(append(columns, shell.Column{Head: "SERVES", Drop: 1}), rows)
 }

@@ -16,6 +16,8 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/forgeyard/forgeyard/cluster/access"
+	"github.com/forgeyard/forgeyard/cmd/forgeyard/cli/internal/runcmd"
+	"github.com/forgeyard/forgeyard/cmd/forgeyard/cli/internal/shell"
 	"github.com/forgeyard/forgeyard/roles/client"
 	"github.com/forgeyard/forgeyard/roles/runner"
 )
@@ -34,7 +36,7 @@ func TestEventsOfARun(t *testing.T) {
 			"2026-11-29T10:02:12Z  job.queued            "+waitingRun+"  test  attempt=2\n", read(t).String())
 	})
 	t.Run("documents", func(t *testing.T) {
-		var e Event
+		var e runcmd.Event
 		require.NoError(t, json.Unmarshal(read(t, "--after", "c1", "-o", "json").Bytes(), &e), "one event is left")
 		require.Equal(t, "c2 job.queued j2", e.ID+" "+e.Event+" "+e.Job)
 	})
@@ -42,7 +44,7 @@ func TestEventsOfARun(t *testing.T) {
 		require.Equal(t, "event/c1\nevent/c2\n", read(t, "-o", "name").String())
 	})
 	s := invoke(t, []string{endpoint}, nil, "events")
-	require.Equal(t, ExitUsage, s.code)
+	require.Equal(t, shell.ExitUsage, s.code)
 }
 
 func TestEventsGoOnAfterCuts(t *testing.T) {
@@ -79,7 +81,7 @@ func TestEventsGoOnAfterCuts(t *testing.T) {
 	require.Zero(t, left)
 	n := 0
 	for line := range strings.Lines(s.out.String()) {
-		var e Event
+		var e runcmd.Event
 		require.NoError(t, json.Unmarshal([]byte(line), &e))
 		n++
 		require.Equal(t, "c"+strconv.Itoa(n), e.ID, "none is missing and none comes twice")
@@ -97,7 +99,7 @@ func TestSilenceIsNotTheEndOfEvents(t *testing.T) {
 	}}
 	for endpoint, code := range map[string]string{held.serve(t): "FY-EVENT-002", "http://127.0.0.1:1": client.CodeUnreachable} {
 		s := invoke(t, []string{endpoint}, nil, "events", "--after", "c1", "--timeout", "200ms")
-		require.Equal(t, ExitFailed, s.code)
+		require.Equal(t, shell.ExitFailed, s.code)
 		require.Contains(t, s.err.String(), code)
 	}
 }
@@ -112,7 +114,7 @@ func TestCtrlCEndsEventsWell(t *testing.T) {
 		<-r.Context().Done()
 	}}
 	var out, errs bytes.Buffer
-	code := Run(ctx, IO{In: strings.NewReader(""), Out: &out, Err: &errs}, Deps{}, []string{"events", "-f", "--endpoint", f.serve(t)})
-	require.Equal(t, ExitInterrupted, code)
+	code := Run(ctx, shell.IO{In: strings.NewReader(""), Out: &out, Err: &errs}, Deps{}, []string{"events", "-f", "--endpoint", f.serve(t)})
+	require.Equal(t, shell.ExitInterrupted, code)
 	require.Empty(t, errs.String())
 }

@@ -20,6 +20,7 @@ import (
 	"github.com/forgeyard/forgeyard/cluster"
 	"github.com/forgeyard/forgeyard/cluster/access"
 	"github.com/forgeyard/forgeyard/cluster/health"
+	"github.com/forgeyard/forgeyard/cmd/forgeyard/cli/internal/shell"
 	"github.com/forgeyard/forgeyard/roles/client"
 	"github.com/forgeyard/forgeyard/roles/runner"
 )
@@ -57,36 +58,36 @@ func TestCLIExitCodes(t *testing.T) {
 		args string
 		want int
 	}{
-		{"healthy", status(healthy()), "cluster status --strict", ExitOK},
-		{"degraded", status(degraded()), "cluster status", ExitOK},
-		{"degraded, strict", status(degraded()), "cluster status --strict", ExitDegraded},
-		{"no quorum", status(noQuorum()), "cluster status", ExitUnhealthy},
-		{"no quorum, other read", fleet{"GET /v1/cluster/members": health.MemberList{Headline: health.NoQuorum}}, "cluster members", ExitOK},
-		{"unknown", status(func() health.ClusterStatus { s := noQuorum(); s.Headline = health.Unknown; return s }()), "cluster status", ExitUnhealthy},
-		{"NotLeader", promote(kind(cluster.NotLeader)), "cluster promote x", ExitFailed},
-		{"NoQuorum", promote(kind(cluster.NoQuorum)), "cluster promote x", ExitFailed},
-		{"Fenced", promote(kind(cluster.Fenced)), "cluster promote x", ExitRefused},
-		{"MembershipConflict", promote(kind(cluster.MembershipConflict)), "cluster promote x", ExitRefused},
-		{"JoinRejected", promote(kind(cluster.JoinRejected)), "cluster promote x", ExitDenied},
-		{"IncompatibleVersion", promote(kind(cluster.IncompatibleVersion)), "cluster promote x", ExitFailed},
-		{"StorageFailure", promote(kind(cluster.StorageFailure)), "cluster promote x", ExitFailed},
-		{"TransportFailure", promote(kind(cluster.TransportFailure)), "cluster promote x", ExitFailed},
-		{"Internal", promote(kind(cluster.Internal)), "cluster promote x", ExitFailed},
-		{"outcome unknown", promote(unknown), "cluster promote x", ExitUnknown},
-		{"daemon's own failure", promote(errors.New("boom")), "cluster promote x", ExitUnknown},
-		{"permission", promote(&access.Fault{Status: http.StatusForbidden, Code: "FY-TEST-001", Message: "denied"}), "cluster promote x", ExitDenied},
-		{"connection cut while changing", fleet{"GET /v1/cluster/status": degraded(), "POST /v1/cluster/promote": cut}, "cluster promote x", ExitUnknown},
-		{"connection cut while reading", fleet{"GET /v1/cluster/roles": cut}, "cluster roles", ExitFailed},
-		{"not found", fleet{}, "run show x", ExitFailed},
-		{"not a daemon", fleet{"GET /v1/runs": func(w http.ResponseWriter, _ *http.Request) { _, _ = w.Write([]byte("<html>")) }}, "run list", ExitFailed},
+		{"healthy", status(healthy()), "cluster status --strict", shell.ExitOK},
+		{"degraded", status(degraded()), "cluster status", shell.ExitOK},
+		{"degraded, strict", status(degraded()), "cluster status --strict", shell.ExitDegraded},
+		{"no quorum", status(noQuorum()), "cluster status", shell.ExitUnhealthy},
+		{"no quorum, other read", fleet{"GET /v1/cluster/members": health.MemberList{Headline: health.NoQuorum}}, "cluster members", shell.ExitOK},
+		{"unknown", status(func() health.ClusterStatus { s := noQuorum(); s.Headline = health.Unknown; return s }()), "cluster status", shell.ExitUnhealthy},
+		{"NotLeader", promote(kind(cluster.NotLeader)), "cluster promote x", shell.ExitFailed},
+		{"NoQuorum", promote(kind(cluster.NoQuorum)), "cluster promote x", shell.ExitFailed},
+		{"Fenced", promote(kind(cluster.Fenced)), "cluster promote x", shell.ExitRefused},
+		{"MembershipConflict", promote(kind(cluster.MembershipConflict)), "cluster promote x", shell.ExitRefused},
+		{"JoinRejected", promote(kind(cluster.JoinRejected)), "cluster promote x", shell.ExitDenied},
+		{"IncompatibleVersion", promote(kind(cluster.IncompatibleVersion)), "cluster promote x", shell.ExitFailed},
+		{"StorageFailure", promote(kind(cluster.StorageFailure)), "cluster promote x", shell.ExitFailed},
+		{"TransportFailure", promote(kind(cluster.TransportFailure)), "cluster promote x", shell.ExitFailed},
+		{"Internal", promote(kind(cluster.Internal)), "cluster promote x", shell.ExitFailed},
+		{"outcome unknown", promote(unknown), "cluster promote x", shell.ExitUnknown},
+		{"daemon's own failure", promote(errors.New("boom")), "cluster promote x", shell.ExitUnknown},
+		{"permission", promote(&access.Fault{Status: http.StatusForbidden, Code: "FY-TEST-001", Message: "denied"}), "cluster promote x", shell.ExitDenied},
+		{"connection cut while changing", fleet{"GET /v1/cluster/status": degraded(), "POST /v1/cluster/promote": cut}, "cluster promote x", shell.ExitUnknown},
+		{"connection cut while reading", fleet{"GET /v1/cluster/roles": cut}, "cluster roles", shell.ExitFailed},
+		{"not found", fleet{}, "run show x", shell.ExitFailed},
+		{"not a daemon", fleet{"GET /v1/runs": func(w http.ResponseWriter, _ *http.Request) { _, _ = w.Write([]byte("<html>")) }}, "run list", shell.ExitFailed},
 		{"redirect", fleet{"GET /v1/runs": func(w http.ResponseWriter, r *http.Request) {
 			http.Redirect(w, r, "http://x", http.StatusTemporaryRedirect)
-		}}, "run list", ExitFailed},
+		}}, "run list", shell.ExitFailed},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			s := invoke(t, []string{c.f.serve(t)}, nil, append(strings.Fields(c.args), "-o", "json")...)
 			require.Equal(t, c.want, s.code, s.err.String())
-			if c.want == ExitOK || strings.HasPrefix(c.args, "cluster status") {
+			if c.want == shell.ExitOK || strings.HasPrefix(c.args, "cluster status") {
 				require.Empty(t, s.err.String())
 				return
 			}
@@ -116,7 +117,7 @@ func TestUsageErrors(t *testing.T) {
 				fields = append(fields, "--dir", authority(t))
 			}
 			s := invoke(t, nil, prepare, fields...)
-			require.Equal(t, ExitUsage, s.code, "%s%s", s.out.String(), s.err.String())
+			require.Equal(t, shell.ExitUsage, s.code, "%s%s", s.out.String(), s.err.String())
 			require.Empty(t, s.out.String())
 			require.True(t, strings.HasPrefix(s.err.String(), "error: "), s.err.String())
 			require.NotContains(t, s.err.String(), "Usage:", "the message is not buried under the help")
@@ -142,7 +143,7 @@ func TestNextEndpoint(t *testing.T) {
 	require.Zero(t, s.code, "--endpoint goes before the environment")
 
 	s = invoke(t, []string{dead(t), dead(t)}, nil, "cluster", "status", "-o", "json")
-	require.Equal(t, ExitFailed, s.code)
+	require.Equal(t, shell.ExitFailed, s.code)
 	p := s.problem(t)
 	require.Equal(t, client.CodeUnreachable, p.Code)
 	require.Equal(t, 2, strings.Count(p.Message, "connection refused"), p.Message)
@@ -170,7 +171,7 @@ func TestChangesAreNotRepeated(t *testing.T) {
 	unsure := fleet{"GET /v1/cluster/status": degraded(), "POST /v1/cluster/promote": lost, "POST /v1/runs": lost}.serve(t)
 
 	s := invoke(t, []string{unsure, counting}, nil, "cluster", "promote", "x")
-	require.Equal(t, ExitUnknown, s.code)
+	require.Equal(t, shell.ExitUnknown, s.code)
 	require.Zero(t, second)
 	s = invoke(t, []string{dead(t), counting}, nil, "cluster", "promote", "x")
 	require.Zero(t, s.code, s.err.String())
@@ -197,8 +198,8 @@ func TestUnixEndpoint(t *testing.T) {
 
 func TestInterrupted(t *testing.T) {
 	var out, errs bytes.Buffer
-	code := Run(cancelled(t), IO{In: strings.NewReader(""), Out: &out, Err: &errs}, Deps{}, []string{"cluster", "status", "--endpoint", dead(t)})
-	require.Equal(t, ExitInterrupted, code, errs.String())
+	code := Run(cancelled(t), shell.IO{In: strings.NewReader(""), Out: &out, Err: &errs}, Deps{}, []string{"cluster", "status", "--endpoint", dead(t)})
+	require.Equal(t, shell.ExitInterrupted, code, errs.String())
 }
 
 // Nobody has to type before Ctrl-C is heard.
@@ -213,8 +214,8 @@ func TestInterruptedWhileReading(t *testing.T) {
 			ctx, cancel := context.WithCancel(t.Context())
 			time.AfterFunc(100*time.Millisecond, cancel)
 			var out, errs bytes.Buffer
-			screen := IO{In: silent, Out: &out, Err: &errs, InTTY: true, OutTTY: true}
-			require.Equal(t, ExitInterrupted, Run(ctx, screen, Deps{}, append(strings.Fields(args), "--endpoint", f.serve(t))), errs.String())
+			screen := shell.IO{In: silent, Out: &out, Err: &errs, InTTY: true, OutTTY: true}
+			require.Equal(t, shell.ExitInterrupted, Run(ctx, screen, Deps{}, append(strings.Fields(args), "--endpoint", f.serve(t))), errs.String())
 		})
 	}
 }

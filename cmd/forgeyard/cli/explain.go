@@ -9,6 +9,7 @@ import (
 
 	"github.com/forgeyard/forgeyard/cluster/config/ron"
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/cli/codes"
+	"github.com/forgeyard/forgeyard/cmd/forgeyard/cli/internal/shell"
 )
 
 // Explanation is what explain answers.
@@ -21,14 +22,14 @@ type Explanation struct {
 func (a *app) explainCommand() *cobra.Command {
 	var list bool
 	c := &cobra.Command{
-		Use: "explain CODE", Short: "Explain an error code, offline", Args: args(0, 1, "CODE"),
+		Use: "explain CODE", Short: "Explain an error code, offline", Args: shell.Args(0, 1, "CODE"),
 		Example: "  forgeyard explain FY-QUORUM-001\n  forgeyard explain --list",
 		RunE: func(_ *cobra.Command, given []string) error {
 			if list {
 				return a.listCodes()
 			}
 			if len(given) == 0 {
-				return usagef("list them with: forgeyard explain --list", "which code?")
+				return shell.Usagef("list them with: forgeyard explain --list", "which code?")
 			}
 			return a.explainCode(given[0])
 		},
@@ -57,14 +58,14 @@ func (a *app) explainCode(code string) error {
 		if s := ron.Suggest(strings.ToUpper(code), known); s != "" {
 			hint = "did you mean " + s + "?"
 		}
-		return usagef(hint, "unknown code %q", code)
+		return shell.Usagef(hint, "unknown code %q", code)
 	}
-	doc := Explanation{APIVersion: apiVersion, Kind: "Explanation", Entry: e}
-	return a.print(result{doc: doc, names: []string{"code/" + e.Code}, draw: func(p *painter) {
-		p.line("%s  %s", e.Code, e.Title)
-		p.line("")
+	doc := Explanation{APIVersion: shell.APIVersion, Kind: "Explanation", Entry: e}
+	return a.Print(shell.Result{Doc: doc, Names: []string{"code/" + e.Code}, Draw: func(p *shell.Painter) {
+		p.Line("%s  %s", e.Code, e.Title)
+		p.Line("")
 		for line := range strings.SplitSeq(e.Text, "\n") {
-			p.prose("%s", line)
+			p.Prose("%s", line)
 		}
 	}})
 }
@@ -81,12 +82,12 @@ func (a *app) listCodes() error {
 	for _, e := range all {
 		names = append(names, "code/"+e.Code)
 	}
-	doc := map[string]any{"apiVersion": apiVersion, "kind": "Codes", "codes": all}
-	return a.print(result{doc: doc, names: names, draw: func(p *painter) {
-		var rows [][]cell
+	doc := map[string]any{"apiVersion": shell.APIVersion, "kind": "Codes", "codes": all}
+	return a.Print(shell.Result{Doc: doc, Names: names, Draw: func(p *shell.Painter) {
+		var rows [][]shell.Cell
 		for _, e := range all {
-			rows = append(rows, cells(e.Code, e.Title))
+			rows = append(rows, shell.Cells(e.Code, e.Title))
 		}
-		p.table([]column{{head: "CODE"}, {head: "MEANING"}}, rows)
+		p.Table([]shell.Column{{Head: "CODE"}, {Head: "MEANING"}}, rows)
 	}})
 }

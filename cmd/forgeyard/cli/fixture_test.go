@@ -20,13 +20,14 @@ import (
 	"github.com/forgeyard/forgeyard/cluster"
 	"github.com/forgeyard/forgeyard/cluster/access"
 	"github.com/forgeyard/forgeyard/cluster/health"
+	"github.com/forgeyard/forgeyard/cmd/forgeyard/cli/internal/shell"
 	"github.com/forgeyard/forgeyard/fsm"
 	"github.com/forgeyard/forgeyard/roles/runner"
 )
 
 // screen is one invocation: its terminal and what it wrote.
 type screen struct {
-	IO
+	shell.IO
 	out, err bytes.Buffer
 	code     int
 }
@@ -35,7 +36,7 @@ type screen struct {
 func invoke(t *testing.T, endpoints []string, prepare func(*screen), args ...string) *screen {
 	t.Helper()
 	s := &screen{}
-	s.IO = IO{In: strings.NewReader(""), Out: &s.out, Err: &s.err, Environ: []string{"FORGEYARD_ENDPOINTS=" + strings.Join(endpoints, ",")}}
+	s.IO = shell.IO{In: strings.NewReader(""), Out: &s.out, Err: &s.err, Environ: []string{"FORGEYARD_ENDPOINTS=" + strings.Join(endpoints, ",")}}
 	if prepare != nil {
 		prepare(s)
 	}
@@ -92,7 +93,7 @@ func yes() *bool { b := true; return &b }
 func when() time.Time { return time.Date(2026, 11, 29, 10, 2, 11, 0, time.UTC) }
 
 func header(kind string) health.Header {
-	return health.Header{APIVersion: apiVersion, Kind: kind, Provenance: health.Provenance{
+	return health.Header{APIVersion: shell.APIVersion, Kind: kind, Provenance: health.Provenance{
 		ObservedBy: id(2), ObservedName: "node-b", As: "follower", ObservedAt: when(), FreshnessMS: 210, Read: health.ReadQuorum,
 	}}
 }
@@ -156,7 +157,7 @@ func noQuorum() health.ClusterStatus {
 }
 
 func forest() actors.Forest {
-	return actors.Forest{APIVersion: apiVersion, Kind: "ActorTree", ObservedAt: when(), Node: id(2), NodeName: "node-b", DeadLetters: 3, Actors: []actors.ActorInfo{
+	return actors.Forest{APIVersion: shell.APIVersion, Kind: "ActorTree", ObservedAt: when(), Node: id(2), NodeName: "node-b", DeadLetters: 3, Actors: []actors.ActorInfo{
 		{Path: "root", Kind: actors.KindRoot, State: "running", StartedAt: when()},
 		{Path: "roles/SchedulerLeader/42", Kind: actors.KindRole, State: "running", Role: fsm.SchedulerLeader, Epoch: 42, GuardState: cluster.GuardActive,
 			MailboxDepth: 2, OldestMessageAge: 35 * time.Millisecond, Messages: 991, StartedAt: when(), LastScan: actors.Scan{Result: "12 active leases"}},
@@ -167,7 +168,7 @@ func forest() actors.Forest {
 
 func run(state runner.RunState) runner.RunDocument {
 	exit, took := 2, runner.Duration(1500*time.Millisecond)
-	d := runner.RunDocument{APIVersion: apiVersion, Kind: "Run", Run: runner.Run{
+	d := runner.RunDocument{APIVersion: shell.APIVersion, Kind: "Run", Run: runner.Run{
 		ID: "01JDVW0000000000000000RUN1", Name: "build", State: state, SubmittedAt: when(), Counts: runner.Counts{Succeeded: 1, Failed: 1},
 		Jobs: []runner.Job{
 			{ID: "01JDVW0000000000000000JOB1", Name: "vet", Steps: []runner.Step{{Argv: []string{"go", "vet", "./..."}}}, State: runner.JobSucceeded, Attempt: 1, AttemptLimit: 3,

@@ -17,6 +17,7 @@ import (
 
 	"github.com/forgeyard/forgeyard/cluster"
 	"github.com/forgeyard/forgeyard/cluster/access"
+	"github.com/forgeyard/forgeyard/cmd/forgeyard/cli/internal/shell"
 	"github.com/forgeyard/forgeyard/roles/runner"
 )
 
@@ -50,7 +51,7 @@ func TestSubmitSendsTheSpecification(t *testing.T) {
 	}
 	require.NoError(t, os.WriteFile(path, []byte("(name: \"r\",\n jobs: [(name: \"j\", agrv: [])])"), 0o600))
 	s = invoke(t, []string{url}, nil, "run", "submit", path)
-	require.Equal(t, ExitUsage, s.code)
+	require.Equal(t, shell.ExitUsage, s.code)
 	require.Contains(t, s.err.String(), path+":2:21: unknown field `agrv` in jobs[0]; did you mean `argv`?")
 }
 
@@ -74,7 +75,7 @@ func answers(docs ...any) func(http.ResponseWriter, *http.Request) {
 
 func TestWait(t *testing.T) {
 	t.Parallel()
-	for end, want := range map[runner.RunState]int{runner.RunSucceeded: ExitOK, runner.RunFailed: ExitFailed} {
+	for end, want := range map[runner.RunState]int{runner.RunSucceeded: shell.ExitOK, runner.RunFailed: shell.ExitFailed} {
 		url := fleet{
 			"POST /v1/runs": run(runner.RunRunning),
 			// A failover in the middle is waited out.
@@ -93,7 +94,7 @@ func TestWait(t *testing.T) {
 func TestWaitEndsOnAnAnswerThatWillNotChange(t *testing.T) {
 	url := fleet{"POST /v1/runs": run(runner.RunRunning)}.serve(t)
 	s := invoke(t, []string{url}, nil, "run", "submit", "--wait", "--", "true")
-	require.Equal(t, ExitFailed, s.code)
+	require.Equal(t, shell.ExitFailed, s.code)
 	require.Contains(t, s.err.String(), "FY-API-002")
 }
 
@@ -104,9 +105,9 @@ func TestCtrlCLeavesTheRunRunning(t *testing.T) {
 		cancel()
 	}}.serve(t)
 	s := &screen{}
-	s.IO = IO{In: strings.NewReader(""), Out: &s.out, Err: &s.err}
+	s.IO = shell.IO{In: strings.NewReader(""), Out: &s.out, Err: &s.err}
 	code := Run(ctx, s.IO, Deps{}, []string{"run", "submit", "--wait", "--endpoint", url, "--", "true"})
-	require.Equal(t, ExitInterrupted, code)
+	require.Equal(t, shell.ExitInterrupted, code)
 	require.Contains(t, s.err.String(), "still running: forgeyard run show 01JDVW0000000000000000RUN1\n")
 }
 
@@ -130,9 +131,9 @@ func watched(t *testing.T, tty bool, writes int, docs ...any) string {
 	ctx, cancel := context.WithCancel(t.Context())
 	out := &stopAfter{left: writes, cancel: cancel}
 	var errs bytes.Buffer
-	code := Run(ctx, IO{In: strings.NewReader(""), Out: out, Err: &errs, OutTTY: tty, InTTY: tty, Width: 100, Environ: []string{"NO_COLOR=1"}}, Deps{},
+	code := Run(ctx, shell.IO{In: strings.NewReader(""), Out: out, Err: &errs, OutTTY: tty, InTTY: tty, Width: 100, Environ: []string{"NO_COLOR=1"}}, Deps{},
 		[]string{"cluster", "status", "--watch", "--endpoint", url})
-	require.Equal(t, ExitInterrupted, code, errs.String())
+	require.Equal(t, shell.ExitInterrupted, code, errs.String())
 	require.Empty(t, errs.String(), "Ctrl-C is how a watch ends well")
 	return out.text.String()
 }

@@ -7,6 +7,8 @@ import (
 	"strings"
 
 	"github.com/spf13/cobra"
+
+	"github.com/forgeyard/forgeyard/cmd/forgeyard/cli/internal/shell"
 )
 
 // helpWidth is how many columns help takes at most; a narrower terminal gets its own width.
@@ -49,7 +51,7 @@ func foldTexts(c *cobra.Command, width int) {
 func fold(text string, width int) string {
 	paragraphs := strings.Split(text, "\n\n")
 	for i, paragraph := range paragraphs {
-		paragraphs[i] = wrap(strings.Join(strings.Fields(paragraph), " "), width, 0)
+		paragraphs[i] = shell.Wrap(strings.Join(strings.Fields(paragraph), " "), width, 0)
 	}
 	return strings.Join(paragraphs, "\n\n")
 }

@@ -2,11 +2,15 @@
 
 package cli
 
-import "github.com/spf13/cobra"
+import (
+	"github.com/spf13/cobra"
+
+	"github.com/forgeyard/forgeyard/cmd/forgeyard/cli/internal/shell"
+)
 
 func (a *app) hostCommand(deps Deps) *cobra.Command {
-	c := group(&cobra.Command{Use: "host", Short: "Run and manage the machines that run services"})
-	add(c, "Manage:", a.hostListCommand(), a.hostLabelCommand(), a.hostRemoveCommand())
-	add(c, "On a host:", deps.HostKeep, deps.HostRun)
+	c := shell.Group(&cobra.Command{Use: "host", Short: "Run and manage the machines that run services"})
+	shell.Add(c, "Manage:", a.hostListCommand(), a.hostLabelCommand(), a.hostRemoveCommand())
+	shell.Add(c, "On a host:", deps.HostKeep, deps.HostRun)
 	return c
 }

@@ -16,6 +16,7 @@ import (
 	"github.com/spf13/pflag"
 
 	"github.com/forgeyard/forgeyard/cluster/config"
+	"github.com/forgeyard/forgeyard/cmd/forgeyard/cli/internal/shell"
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/setup"
 	"github.com/forgeyard/forgeyard/transport/pki"
 )
@@ -31,16 +32,16 @@ func databaseFlags(f *pflag.FlagSet, d *setup.Database) {
 }
 
 func (a *app) checkDatabaseFlags(d *setup.Database) error {
-	d.Admin = strings.TrimSpace(cmp.Or(d.Admin, a.io.getenv(adminURLVariable)))
+	d.Admin = strings.TrimSpace(cmp.Or(d.Admin, a.IO.Getenv(adminURLVariable)))
 	if (d.Owner == "") != (d.App == "") {
-		return usagef("give both", "--postgres-owner and --postgres-app belong together")
+		return shell.Usagef("give both", "--postgres-owner and --postgres-app belong together")
 	}
 	return nil
 }
 
 func setupError(err error) error {
 	if errors.Is(err, setup.ErrNoDatabase) {
-		return usagef("for example --postgres postgres://admin:PASSWORD@db.example.org/postgres", "--postgres is needed the first time")
+		return shell.Usagef("for example --postgres postgres://admin:PASSWORD@db.example.org/postgres", "--postgres is needed the first time")
 	}
 	return err
 }
@@ -55,7 +56,7 @@ func (a *app) initCommand() *cobra.Command {
 	var f setup.Fleet
 	var printSQL bool
 	c := &cobra.Command{
-		Use: "init", Short: "Prepare the database and a folder for each host of a fleet", Args: noArguments,
+		Use: "init", Short: "Prepare the database and a folder for each host of a fleet", Args: shell.NoArguments,
 		Long: "Creates the database roles and the database, the cluster's authority, and for each host a folder with certificates, " +
 			"configuration and systemd units. Running it again replaces no key, password or configuration; give more hosts to add them.",
 		Example: "  forgeyard init --host 10.0.0.11,10.0.0.12,10.0.0.13 --agent 10.0.0.21 \\\n" +
@@ -70,18 +71,18 @@ func (a *app) initCommand() *cobra.Command {
 				if err != nil {
 					return setupError(err)
 				}
-				doc := map[string]string{"apiVersion": apiVersion, "kind": "SetupSQL", "text": text}
-				return a.print(result{doc: doc, names: []string{"sql/setup"}, draw: func(p *painter) { p.WriteString(text) }})
+				doc := map[string]string{"apiVersion": shell.APIVersion, "kind": "SetupSQL", "text": text}
+				return a.Print(shell.Result{Doc: doc, Names: []string{"sql/setup"}, Draw: func(p *shell.Painter) { p.WriteString(text) }})
 			}
 			if len(f.Hosts) == 0 {
-				return usagef("for one machine alone, use: forgeyard standalone", "--host is needed: the addresses of the daemons, usually three")
+				return shell.Usagef("for one machine alone, use: forgeyard standalone", "--host is needed: the addresses of the daemons, usually three")
 			}
 			written, err := f.Write(c.Context())
 			if err != nil {
 				return setupError(err)
 			}
-			doc := initDocument{APIVersion: apiVersion, Kind: "Setup", Result: written}
-			return a.print(result{doc: doc, names: []string{"cluster/" + written.Cluster.String()}, draw: func(p *painter) { drawInit(p, written, shown) }})
+			doc := initDocument{APIVersion: shell.APIVersion, Kind: "Setup", Result: written}
+			return a.Print(shell.Result{Doc: doc, Names: []string{"cluster/" + written.Cluster.String()}, Draw: func(p *shell.Painter) { drawInit(p, written, shown) }})
 		},
 	}
 	flags := c.Flags()
@@ -107,10 +108,10 @@ func (a *app) checkInit(f *setup.Fleet) (err error) {
 		for i := range hosts {
 			hosts[i] = strings.Trim(hosts[i], " []")
 			if err := pki.CheckHost(hosts[i]); err != nil || strings.HasPrefix(hosts[i], "*") || net.ParseIP(hosts[i]).IsUnspecified() {
-				return usagef("give a name or an address alone, without user, scheme or port", "%q is not a host", hosts[i])
+				return shell.Usagef("give a name or an address alone, without user, scheme or port", "%q is not a host", hosts[i])
 			}
 			if slices.Contains(hosts[:i], hosts[i]) {
-				return usagef("name each host once", "%s is given twice", hosts[i])
+				return shell.Usagef("name each host once", "%s is given twice", hosts[i])
 			}
 		}
 	}
@@ -120,10 +121,10 @@ func (a *app) checkInit(f *setup.Fleet) (err error) {
 	switch {
 	case f.Binary != "":
 		if _, err := os.Stat(f.Binary); err != nil {
-			return usagef("give the binary from a Linux archive", "--binary: %s", err.Error())
+			return shell.Usagef("give the binary from a Linux archive", "--binary: %s", err.Error())
 		}
 	case runtime.GOOS != "linux":
-		return usagef("give the binary from a Linux archive", "--binary is needed: this program does not run on the hosts")
+		return shell.Usagef("give the binary from a Linux archive", "--binary is needed: this program does not run on the hosts")
 	default:
 		if f.Binary, err = os.Executable(); err != nil {
 			return err
@@ -133,19 +134,19 @@ func (a *app) checkInit(f *setup.Fleet) (err error) {
 	return err
 }
 
-func drawInit(p *painter, r setup.Result, dir string) {
+func drawInit(p *shell.Painter, r setup.Result, dir string) {
 	for _, w := range r.Warnings {
-		p.prose("warning: %s", w)
+		p.Prose("warning: %s", w)
 	}
-	p.line("cluster %s: the database is ready", r.Cluster.String())
-	p.line("  %s/hosts     a folder for each host, with its keys", dir)
-	p.line("  %s/pki       the authority; keep it private, and keep a backup", dir)
-	p.line("  %s/ci.token  submits and reads runs for 12 hours", dir)
+	p.Line("cluster %s: the database is ready", r.Cluster.String())
+	p.Line("  %s/hosts     a folder for each host, with its keys", dir)
+	p.Line("  %s/pki       the authority; keep it private, and keep a backup", dir)
+	p.Line("  %s/ci.token  submits and reads runs for 12 hours", dir)
 	if len(r.Waiting) > 0 {
-		p.prose("not members yet: %s; install them within 24 hours, or run init again", strings.Join(r.Waiting, ", "))
+		p.Prose("not members yet: %s; install them within 24 hours, or run init again", strings.Join(r.Waiting, ", "))
 	}
-	p.line("next:")
-	p.line("  %s/install.sh", dir)
-	p.line("  . %s/env", dir)
-	p.line("  forgeyard run exec -- uname -a")
+	p.Line("next:")
+	p.Line("  %s/install.sh", dir)
+	p.Line("  . %s/env", dir)
+	p.Line("  forgeyard run exec -- uname -a")
 }

@@ -13,6 +13,7 @@ import (
 	"gopkg.in/yaml.v3"
 
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/cli/internal/render"
+	"github.com/forgeyard/forgeyard/cmd/forgeyard/cli/internal/shell"
 )
 
 func savedAs(t *testing.T, text string) string {
@@ -65,7 +66,7 @@ func TestConfigCheckRefusesWhatAStartWould(t *testing.T) {
 		`(api:(tokens:(keys:["/no/such/key.pub"])))`:                             "api.tokens.keys",
 	} {
 		s := invoke(t, nil, nil, "config", "check", savedAs(t, file))
-		require.Equal(t, ExitUsage, s.code, file)
+		require.Equal(t, shell.ExitUsage, s.code, file)
 		require.Contains(t, s.err.String(), want)
 		require.NotContains(t, s.err.String(), "s3cret")
 	}
@@ -73,7 +74,7 @@ func TestConfigCheckRefusesWhatAStartWould(t *testing.T) {
 
 func TestTokenFileFromWindows(t *testing.T) {
 	for _, text := range []string{"\ufeffa.b\r\n", "\xff\xfea\x00.\x00b\x00\r\x00\n\x00", "Bearer a.b\n", `"a.b"`} {
-		got, err := readToken(savedAs(t, text), "")
+		got, err := shell.ReadToken(savedAs(t, text), "")
 		require.NoError(t, err)
 		require.Equal(t, "a.b", string(got))
 	}

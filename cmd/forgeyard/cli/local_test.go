@@ -19,6 +19,8 @@ import (
 	"github.com/forgeyard/forgeyard/cluster/config"
 	"github.com/forgeyard/forgeyard/cluster/membership"
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/cli/codes"
+	"github.com/forgeyard/forgeyard/cmd/forgeyard/cli/internal/clustercmd"
+	"github.com/forgeyard/forgeyard/cmd/forgeyard/cli/internal/shell"
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/host"
 	"github.com/forgeyard/forgeyard/fsm"
 	"github.com/forgeyard/forgeyard/transport/pki"
@@ -53,27 +55,27 @@ func TestPKI(t *testing.T) {
 		if kind == "node" {
 			node, err := fsm.ParseNodeID(got.ID)
 			require.NoError(t, err)
-			read, err := nodeID(got.Cert)
+			read, err := clustercmd.NodeID(got.Cert)
 			require.NoError(t, err)
 			require.Equal(t, node, read)
 		} else {
 			require.Equal(t, kind+"-1", got.ID)
 			s = invoke(t, nil, nil, "cluster", "add", got.Cert)
-			require.Equal(t, ExitUsage, s.code)
+			require.Equal(t, shell.ExitUsage, s.code)
 			require.Contains(t, s.err.String(), "not of a node")
 		}
 	}
 	s = invoke(t, nil, nil, "pki", "issue", "node", "node-1", "--dir", dir)
-	require.Equal(t, ExitFailed, s.code, "nothing is replaced")
+	require.Equal(t, shell.ExitFailed, s.code, "nothing is replaced")
 	require.Contains(t, s.err.String(), "FY-CERT-010")
 	s = invoke(t, nil, nil, "pki", "init", "--dir", dir)
-	require.Equal(t, ExitFailed, s.code)
+	require.Equal(t, shell.ExitFailed, s.code)
 
 	other := authority(t)
 	s = invoke(t, nil, nil, "pki", "issue", "agent", "a", "--dir", other, "--out", filepath.Join(dir, "node-1"))
-	require.Equal(t, ExitRefused, s.code, "two authorities do not share a directory")
+	require.Equal(t, shell.ExitRefused, s.code, "two authorities do not share a directory")
 	s = invoke(t, nil, nil, "pki", "issue", "agent", "a", "--dir", t.TempDir())
-	require.Equal(t, ExitFailed, s.code)
+	require.Equal(t, shell.ExitFailed, s.code)
 }
 
 func TestConfigCommands(t *testing.T) {
@@ -99,10 +101,10 @@ func TestConfigCommands(t *testing.T) {
 
 	require.NoError(t, os.WriteFile(path, []byte("(\n  cluster: (\n\t node_ids: \"a\",\n  ),\n)"), 0o600))
 	s = invoke(t, nil, nil, "config", "check", path)
-	require.Equal(t, ExitUsage, s.code)
+	require.Equal(t, shell.ExitUsage, s.code)
 	require.Equal(t, "error: "+path+":3:3: unknown field `node_ids` in cluster; did you mean `node_id`?\n  3 | \t node_ids: \"a\",\n    | \t ^^^^^^^^\n  why: forgeyard explain FY-CONFIG-002\n", s.err.String())
 	s = invoke(t, nil, nil, "config", "check", filepath.Join(dir, "none"))
-	require.Equal(t, ExitUsage, s.code)
+	require.Equal(t, shell.ExitUsage, s.code)
 	require.Contains(t, s.err.String(), "FY-CONFIG-001")
 }
 
@@ -111,7 +113,7 @@ func TestExplain(t *testing.T) {
 	require.Zero(t, s.code)
 	require.True(t, strings.HasPrefix(s.out.String(), "FY-QUORUM-001  no majority of the voters can be reached\n\nWhat: "), s.out.String())
 	s = invoke(t, nil, nil, "explain", "FY-QUORUM-01")
-	require.Equal(t, ExitUsage, s.code)
+	require.Equal(t, shell.ExitUsage, s.code)
 	require.Contains(t, s.err.String(), "did you mean FY-QUORUM-001?")
 	s = invoke(t, nil, nil, "explain", "FY-NOPE-001")
 	require.Equal(t, "error: unknown code \"FY-NOPE-001\"\n  now: list them with: forgeyard explain --list\n", s.err.String(), "no guess at another family")
@@ -125,14 +127,14 @@ func TestExplain(t *testing.T) {
 
 func TestVersion(t *testing.T) {
 	s := &screen{}
-	s.IO = IO{Out: &s.out, Err: &s.err, In: strings.NewReader("")}
+	s.IO = shell.IO{Out: &s.out, Err: &s.err, In: strings.NewReader("")}
 	require.Zero(t, Run(t.Context(), s.IO, Deps{Version: "1.2.3"}, []string{"version"}))
 	require.True(t, strings.HasPrefix(s.out.String(), "forgeyard 1.2.3 ("), s.out.String())
 }
 
 func TestAdd(t *testing.T) {
 	node := fsm.NodeID{1, 15: 4}
-	f := fleet{"POST /v1/cluster/add": membership.Added{APIVersion: apiVersion, Kind: "JoinToken", Node: node, Name: "node-d", Token: "fyj_secret", TTLSeconds: 900}}
+	f := fleet{"POST /v1/cluster/add": membership.Added{APIVersion: shell.APIVersion, Kind: "JoinToken", Node: node, Name: "node-d", Token: "fyj_secret", TTLSeconds: 900}}
 	url := f.serve(t)
 	s := invoke(t, []string{url}, nil, "cluster", "add", node.String(), "--name", "node-d")
 	require.Zero(t, s.code, s.err.String())
@@ -154,20 +156,20 @@ func TestAdd(t *testing.T) {
 func TestPromoteAsksBeforeTwoVoters(t *testing.T) {
 	single := healthy()
 	single.Quorum.VotersTotal, single.Members = 1, single.Members[:1]
-	f := fleet{"GET /v1/cluster/status": single, "POST /v1/cluster/promote": membership.Promoted{APIVersion: apiVersion, Kind: "Promotion", Name: "node-b", Voters: 2}}
+	f := fleet{"GET /v1/cluster/status": single, "POST /v1/cluster/promote": membership.Promoted{APIVersion: shell.APIVersion, Kind: "Promotion", Name: "node-b", Voters: 2}}
 	url := f.serve(t)
 	s := invoke(t, []string{url}, nil, "cluster", "promote", "node-b")
-	require.Equal(t, ExitRefused, s.code, "nobody is there to ask")
+	require.Equal(t, shell.ExitRefused, s.code, "nobody is there to ask")
 	require.Contains(t, s.err.String(), "add --yes when that is intended")
 	answer := func(text string) func(*screen) {
 		return func(s *screen) { s.InTTY, s.OutTTY, s.In = true, true, strings.NewReader(text) }
 	}
-	for text, want := range map[string]int{"n\n": ExitRefused, "\n": ExitRefused, "": ExitRefused, "y\n": ExitOK, "YES\n": ExitOK} {
+	for text, want := range map[string]int{"n\n": shell.ExitRefused, "\n": shell.ExitRefused, "": shell.ExitRefused, "y\n": shell.ExitOK, "YES\n": shell.ExitOK} {
 		s = invoke(t, []string{url}, answer(text), "cluster", "promote", "node-b", "--no-color")
 		require.Equal(t, want, s.code, "%q", text)
 	}
 	s = invoke(t, []string{url}, answer("y\n"), "cluster", "promote", "node-b", "--no-input")
-	require.Equal(t, ExitRefused, s.code)
+	require.Equal(t, shell.ExitRefused, s.code)
 	s = invoke(t, []string{url}, nil, "cluster", "promote", "node-b", "--yes")
 	require.Zero(t, s.code)
 	require.Equal(t, "promoted node-b\n        VOTERS  QUORUM  CAN LOSE\nbefore  1       1       0\nafter   2       2       0\n", s.out.String())
@@ -249,7 +251,7 @@ func TestHelpListsWhatExists(t *testing.T) {
 	require.Zero(t, s.code)
 	require.NotContains(t, s.out.String(), "Processes:", "no heading without commands")
 	s = &screen{}
-	s.IO = IO{Out: &s.out, Err: &s.err, In: strings.NewReader("")}
+	s.IO = shell.IO{Out: &s.out, Err: &s.err, In: strings.NewReader("")}
 	require.Zero(t, Run(t.Context(), s.IO, stubs(), nil))
 	for _, name := range []string{"daemon", "agent", "dev", "demo", "cluster", "run", "actors", "pki", "config", "explain", "version", "completion"} {
 		require.Regexp(t, `(?m)^  `+name+` `, s.out.String())
@@ -283,7 +285,7 @@ func TestHelpFitsTheTerminal(t *testing.T) {
 	require.Greater(t, len(paths), 30)
 	for _, path := range paths {
 		s := &screen{}
-		s.IO = IO{Out: &s.out, Err: &s.err, In: strings.NewReader(""), OutTTY: true, Width: columns}
+		s.IO = shell.IO{Out: &s.out, Err: &s.err, In: strings.NewReader(""), OutTTY: true, Width: columns}
 		require.Zero(t, Run(t.Context(), s.IO, deps(), append(path, "--help")))
 		for line := range strings.Lines(s.out.String()) {
 			require.LessOrEqual(t, utf8.RuneCountInString(strings.TrimRight(line, "\n")), columns, "%v: %s", path, line)
@@ -296,16 +298,6 @@ func TestFold(t *testing.T) {
 	require.Equal(t, "one two\nthree", fold("one\ntwo three", 9))
 	require.Equal(t, "ünë twö\n\nthree", fold("ünë twö\n\nthree", 7), "columns, not bytes; paragraphs stay")
 	require.Equal(t, "a\nlonger-than-wide\nb", fold("a longer-than-wide b", 8))
-}
-
-// What help shows as a run's file must be one.
-func TestSampleRun(t *testing.T) {
-	path := filepath.Join(t.TempDir(), "sample.yaml")
-	require.NoError(t, os.WriteFile(path, []byte(sampleRun), 0o600))
-	spec, err := (&app{}).readSpec(path)
-	require.NoError(t, err)
-	require.NoError(t, spec.Validate())
-	require.Len(t, spec.Jobs, 2)
 }
 
 // Commands that are made elsewhere say what they take as those of this package do.
@@ -326,10 +318,10 @@ func TestCobraErrors(t *testing.T) {
 			deps := stubs()
 			deps.Dev.AddCommand(&cobra.Command{Use: "kill NODE", Short: "s", Args: c.takes, RunE: func(*cobra.Command, []string) error { return nil }})
 			s := &screen{}
-			s.IO = IO{Out: &s.out, Err: &s.err, In: strings.NewReader("")}
+			s.IO = shell.IO{Out: &s.out, Err: &s.err, In: strings.NewReader("")}
 			code := Run(t.Context(), s.IO, deps, append([]string{"dev", "kill"}, c.given...))
 			require.Equal(t, c.want, s.err.String())
-			require.Equal(t, c.want != "", code == ExitUsage)
+			require.Equal(t, c.want != "", code == shell.ExitUsage)
 		})
 	}
 }

@@ -10,6 +10,8 @@ import (
 
 	"github.com/stretchr/testify/require"
 	"gopkg.in/yaml.v3"
+
+	"github.com/forgeyard/forgeyard/cmd/forgeyard/cli/internal/shell"
 )
 
 // reads are the commands that print what a daemon answers, by their golden files' name.
@@ -54,7 +56,7 @@ func TestCLI(t *testing.T) {
 			var fromJSON, fromYAML map[string]any
 			require.NoError(t, json.Unmarshal(doc.out.Bytes(), &fromJSON))
 			require.NoError(t, yaml.Unmarshal(text.out.Bytes(), &fromYAML))
-			require.Equal(t, apiVersion, fromJSON["apiVersion"])
+			require.Equal(t, shell.APIVersion, fromJSON["apiVersion"])
 			require.NotEmpty(t, fromJSON["kind"])
 			require.Equal(t, len(fromJSON), len(fromYAML), "both formats hold the same")
 		})
@@ -136,6 +138,6 @@ func TestSpan(t *testing.T) {
 	for ms, want := range map[int64]string{
 		-1: "unknown", 0: "0 ms", 850: "850 ms", 3200: "3.2 s", 250_000: "4m10s", 11_100_000: "3h05m", 12 * 86_400_000: "12d",
 	} {
-		require.Equal(t, want, span(ms))
+		require.Equal(t, want, shell.Span(ms))
 	}
 }

@@ -13,12 +13,13 @@ import (
 	"github.com/oklog/ulid/v2"
 	"github.com/spf13/cobra"
 
+	"github.com/forgeyard/forgeyard/cmd/forgeyard/cli/internal/shell"
 	"github.com/forgeyard/forgeyard/fsm"
 	"github.com/forgeyard/forgeyard/transport/pki"
 )
 
 func (a *app) pkiCommand() *cobra.Command {
-	c := group(&cobra.Command{Use: "pki", Short: "Issue, renew and revoke the cluster's certificates"})
+	c := shell.Group(&cobra.Command{Use: "pki", Short: "Issue, renew and revoke the cluster's certificates"})
 	c.AddCommand(a.pkiInitCommand(), a.pkiIssueCommand(), a.pkiRenewCommand(), a.pkiRevokeCommand(), a.pkiRotateCommand(), a.pkiStatusCommand())
 	return c
 }
@@ -40,29 +41,29 @@ type Issued struct {
 func (a *app) pkiInitCommand() *cobra.Command {
 	var dir, clusterID string
 	c := &cobra.Command{
-		Use: "init", Short: "Create the authority of a new cluster", Args: noArguments,
+		Use: "init", Short: "Create the authority of a new cluster", Args: shell.NoArguments,
 		Long: "Create the authority of a new cluster: ca.crt and ca.key. The cluster's id is minted here.\n" +
 			"Keep ca.key away from the daemons; whoever holds it can join the cluster.",
 		Example: "  forgeyard pki init --dir pki",
 		RunE: func(*cobra.Command, []string) error {
 			var options pki.AuthorityOptions
 			if clusterID != "" && options.Cluster.UnmarshalText([]byte(clusterID)) != nil {
-				return usagef("forgeyard cluster status shows it", "--cluster-id: %q is not the id of a cluster", clusterID)
+				return shell.Usagef("forgeyard cluster status shows it", "--cluster-id: %q is not the id of a cluster", clusterID)
 			}
 			ca, err := pki.NewAuthority(dir, options)
 			if err != nil {
 				return err
 			}
 			doc := Issued{
-				APIVersion: apiVersion, Kind: "Authority", Cluster: ca.Cluster(), Subject: "forgeyard://" + ca.Cluster().String(),
+				APIVersion: shell.APIVersion, Kind: "Authority", Cluster: ca.Cluster(), Subject: "forgeyard://" + ca.Cluster().String(),
 				ID: ca.Cluster().String(), Cert: filepath.Join(dir, pki.CAFile), Key: filepath.Join(dir, pki.CAKeyFile),
 				CA: filepath.Join(dir, pki.CAFile), Expires: time.Now().Add(pki.AuthorityLifetime).UTC().Truncate(time.Second),
 			}
-			return a.print(result{doc: doc, names: []string{"cluster/" + doc.ID}, draw: func(p *painter) {
-				p.line("created the authority of cluster %s", doc.ID)
-				p.line("  %s   give it to every node and agent", doc.Cert)
-				p.line("  %s   keep it offline: whoever holds it can join the cluster", doc.Key)
-				p.line("next: forgeyard pki issue node node-a --dir %s", dir)
+			return a.Print(shell.Result{Doc: doc, Names: []string{"cluster/" + doc.ID}, Draw: func(p *shell.Painter) {
+				p.Line("created the authority of cluster %s", doc.ID)
+				p.Line("  %s   give it to every node and agent", doc.Cert)
+				p.Line("  %s   keep it offline: whoever holds it can join the cluster", doc.Key)
+				p.Line("next: forgeyard pki issue node node-a --dir %s", dir)
 			}})
 		},
 	}
@@ -81,7 +82,7 @@ func (a *app) pkiIssueCommand() *cobra.Command {
 			if len(given) == 1 && given[0] == "api" {
 				return nil
 			}
-			return args(2, 2, "node|agent|host|admin NAME")(c, given)
+			return shell.Args(2, 2, "node|agent|host|admin NAME")(c, given)
 		},
 		Long: "Issue a certificate. For a node the permanent node id is minted here and NAME only names the files,\n" +
 			"unless --id gives the id of a node that gets a new certificate. For the others NAME is the id.\n" +
@@ -99,13 +100,13 @@ func (a *app) pkiIssueCommand() *cobra.Command {
 				return a.issueAPI(dir, out, hosts, validity)
 			}
 			if len(hosts) > 0 {
-				return usagef("leave it out", "--host is for: forgeyard pki issue api")
+				return shell.Usagef("leave it out", "--host is for: forgeyard pki issue api")
 			}
 			doc, err := a.issue(c.Context(), dir, out, names[0], names[1], id, validity)
 			if err != nil {
 				return err
 			}
-			return a.print(result{doc: doc, names: []string{names[0] + "/" + doc.ID}, draw: func(p *painter) { drawIssued(p, doc) }})
+			return a.Print(shell.Result{Doc: doc, Names: []string{names[0] + "/" + doc.ID}, Draw: func(p *shell.Painter) { drawIssued(p, doc) }})
 		},
 	}
 	c.Flags().StringVar(&dir, "dir", "pki", "directory of the authority")
@@ -117,7 +118,7 @@ func (a *app) pkiIssueCommand() *cobra.Command {
 }
 
 func (a *app) issue(ctx context.Context, dir, out, kind, name, id string, validity pki.Validity) (Issued, error) {
-	ca, err := untilInterrupted(ctx, func() (*pki.Authority, error) { return pki.LoadAuthority(dir) })
+	ca, err := shell.UntilInterrupted(ctx, func() (*pki.Authority, error) { return pki.LoadAuthority(dir) })
 	if err != nil {
 		return Issued{}, err
 	}
@@ -131,13 +132,13 @@ func (a *app) issue(ctx context.Context, dir, out, kind, name, id string, validi
 		}
 	case pki.KindAgent, pki.KindHost, pki.KindAdmin:
 		if id != "" {
-			return Issued{}, usagef("leave it out", "--id is for nodes; the id of this %s is its name", kind)
+			return Issued{}, shell.Usagef("leave it out", "--id is for nodes; the id of this %s is its name", kind)
 		}
 	default:
-		return Issued{}, usagef("usage: forgeyard pki issue node|agent|host|admin NAME", "unknown kind of certificate %q", kind)
+		return Issued{}, shell.Usagef("usage: forgeyard pki issue node|agent|host|admin NAME", "unknown kind of certificate %q", kind)
 	}
 	if err := subject.Validate(); err != nil {
-		return Issued{}, usagef("", "%s", err.Error())
+		return Issued{}, shell.Usagef("", "%s", err.Error())
 	}
 	issued, err := ca.Issue(subject, validity)
 	if err != nil {
@@ -153,7 +154,7 @@ func (a *app) issue(ctx context.Context, dir, out, kind, name, id string, validi
 	}
 	a.record(issued, dir)
 	return Issued{
-		APIVersion: apiVersion, Kind: "Certificate", Cluster: ca.Cluster(), Subject: subject.String(), ID: subject.ID,
+		APIVersion: shell.APIVersion, Kind: "Certificate", Cluster: ca.Cluster(), Subject: subject.String(), ID: subject.ID,
 		Cert: cert, Key: key, CA: caFile, Expires: issued.Certificate.NotAfter.UTC(), Serial: pki.SerialOf(issued.Certificate),
 	}, nil
 }
@@ -168,7 +169,7 @@ func placeAuthority(path string, pem []byte) error {
 			return fmt.Errorf("authority certificate: %w", rerr)
 		}
 		if string(have) != string(pem) {
-			return &refusal{message: path + " is the certificate of another authority", hint: "choose another directory with --out"}
+			return &shell.Refusal{Message: path + " is the certificate of another authority", Hint: "choose another directory with --out"}
 		}
 		return nil
 	}

@@ -14,6 +14,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/forgeyard/forgeyard/cluster/admin"
+	"github.com/forgeyard/forgeyard/cmd/forgeyard/cli/internal/shell"
 	"github.com/forgeyard/forgeyard/fsm"
 	"github.com/forgeyard/forgeyard/roles/client"
 	"github.com/forgeyard/forgeyard/transport/pki"
@@ -21,7 +22,7 @@ import (
 
 func validFor(days int) (pki.Validity, error) {
 	if days < 1 || days > 3650 {
-		return pki.Validity{}, usagef("for example --days 365", "--days must be between 1 and 3650")
+		return pki.Validity{}, shell.Usagef("for example --days 365", "--days must be between 1 and 3650")
 	}
 	return pki.Validity{NotAfter: time.Now().AddDate(0, 0, days)}, nil
 }
@@ -29,17 +30,17 @@ func validFor(days int) (pki.Validity, error) {
 // record warns instead of failing: the certificate is written already, and the authority's directory may be read-only.
 func (a *app) record(issued *pki.Issued, dir string) {
 	if err := issued.Record(dir); err != nil {
-		_, _ = a.io.Err.Write([]byte("warning: keep a copy of the certificate in order to revoke it: " + clean(err.Error()) + "\n"))
+		_, _ = a.IO.Err.Write([]byte("warning: keep a copy of the certificate in order to revoke it: " + shell.Clean(err.Error()) + "\n"))
 	}
 }
 
 func (a *app) issueAPI(dir, out string, hosts []string, v pki.Validity) error {
 	if len(hosts) == 0 {
-		return usagef("for example --host ci.example.org --host 10.0.0.11", "an API certificate needs --host")
+		return shell.Usagef("for example --host ci.example.org --host 10.0.0.11", "an API certificate needs --host")
 	}
 	for _, host := range hosts {
 		if err := pki.CheckHost(host); err != nil {
-			return usagef("give a name or an address alone, without scheme or port", "--host: %s", err.Error())
+			return shell.Usagef("give a name or an address alone, without scheme or port", "--host: %s", err.Error())
 		}
 	}
 	ca, err := pki.LoadAuthority(dir)
@@ -51,26 +52,26 @@ func (a *app) issueAPI(dir, out string, hosts []string, v pki.Validity) error {
 		return err
 	}
 	doc := Issued{
-		APIVersion: apiVersion, Kind: "APICertificate", Cluster: ca.Cluster(), Subject: strings.Join(hosts, ","), ID: hosts[0],
+		APIVersion: shell.APIVersion, Kind: "APICertificate", Cluster: ca.Cluster(), Subject: strings.Join(hosts, ","), ID: hosts[0],
 		CA: filepath.Join(dir, pki.APICAFile), Expires: issued.Certificate.NotAfter.UTC(), Serial: pki.SerialOf(issued.Certificate),
 	}
 	if doc.Cert, doc.Key, err = issued.Write(out, "api"); err != nil {
 		return err
 	}
-	return a.print(result{doc: doc, names: []string{"api/" + doc.ID}, draw: func(p *painter) {
+	return a.Print(shell.Result{Doc: doc, Names: []string{"api/" + doc.ID}, Draw: func(p *shell.Painter) {
 		drawIssued(p, doc)
-		p.line("next: set api.tls, api.cert and api.key on the daemons; clients trust the authority above:")
-		p.line("  curl --cacert %s https://%s:7480/readyz", doc.CA, doc.ID)
+		p.Line("next: set api.tls, api.cert and api.key on the daemons; clients trust the authority above:")
+		p.Line("  curl --cacert %s https://%s:7480/readyz", doc.CA, doc.ID)
 	}})
 }
 
-func drawIssued(p *painter, doc Issued) {
-	p.line("issued %s", doc.Subject)
-	p.line("  certificate %s", doc.Cert)
-	p.line("  key         %s", doc.Key)
-	p.line("  authority   %s", doc.CA)
-	p.line("  serial      %s", doc.Serial.String())
-	p.line("  expires     %s", doc.Expires.Format(time.DateOnly))
+func drawIssued(p *shell.Painter, doc Issued) {
+	p.Line("issued %s", doc.Subject)
+	p.Line("  certificate %s", doc.Cert)
+	p.Line("  key         %s", doc.Key)
+	p.Line("  authority   %s", doc.CA)
+	p.Line("  serial      %s", doc.Serial.String())
+	p.Line("  expires     %s", doc.Expires.Format(time.DateOnly))
 }
 
 // renewal is what pki renew answers.
@@ -91,7 +92,7 @@ func (a *app) pkiRenewCommand() *cobra.Command {
 	var dir string
 	var days int
 	c := &cobra.Command{
-		Use: "renew CERT...", Short: "Replace certificates and their keys in place", Args: args(1, 10000, "CERT..."),
+		Use: "renew CERT...", Short: "Replace certificates and their keys in place", Args: shell.Args(1, 10000, "CERT..."),
 		Long: "Replace each NAME.crt and its NAME.key by new ones for the same holder, and update the ca.crt beside them.\n" +
 			"Daemons and agents load replaced files within seconds. The old certificate stays valid until it expires or is revoked.",
 		Example: "  forgeyard pki renew /var/lib/forgeyard/identity/node.crt --dir pki",
@@ -100,7 +101,7 @@ func (a *app) pkiRenewCommand() *cobra.Command {
 			if err != nil {
 				return err
 			}
-			doc := renewal{APIVersion: apiVersion, Kind: "Renewal"}
+			doc := renewal{APIVersion: shell.APIVersion, Kind: "Renewal"}
 			for _, file := range files {
 				var issued *pki.Issued
 				if issued, err = pki.Renew(dir, file, v); err != nil {
@@ -113,7 +114,7 @@ func (a *app) pkiRenewCommand() *cobra.Command {
 			if doc.Certificates == nil {
 				return err
 			}
-			return errors.Join(err, a.print(doc.result())) // what was replaced before an error is shown too
+			return errors.Join(err, a.Print(doc.result())) // what was replaced before an error is shown too
 		},
 	}
 	c.Flags().StringVar(&dir, "dir", "pki", "directory of the authority")
@@ -121,14 +122,14 @@ func (a *app) pkiRenewCommand() *cobra.Command {
 	return c
 }
 
-func (doc renewal) result() result {
-	r := result{doc: doc}
+func (doc renewal) result() shell.Result {
+	r := shell.Result{Doc: doc}
 	for _, c := range doc.Certificates {
-		r.names = append(r.names, c.Holder)
+		r.Names = append(r.Names, c.Holder)
 	}
-	r.draw = func(p *painter) {
+	r.Draw = func(p *shell.Painter) {
 		for _, c := range doc.Certificates {
-			p.line("renewed %s until %s: %s", c.Holder, c.Expires.Format(time.DateOnly), c.Cert)
+			p.Line("renewed %s until %s: %s", c.Holder, c.Expires.Format(time.DateOnly), c.Cert)
 		}
 	}
 	return r
@@ -146,14 +147,14 @@ func (a *app) pkiRevokeCommand() *cobra.Command {
 	var dir, serial string
 	var yes bool
 	c := &cobra.Command{
-		Use: "revoke CERT | node|agent|host|admin ID", Short: "Make the fleet refuse a certificate", Args: args(0, 2, "CERT | node|agent|host|admin ID"),
+		Use: "revoke CERT | node|agent|host|admin ID", Short: "Make the fleet refuse a certificate", Args: shell.Args(0, 2, "CERT | node|agent|host|admin ID"),
 		Long: "Make every daemon refuse a certificate and close its connections. Name the certificate's file, its serial, or its\n" +
 			"holder: that revokes every certificate of the holder of which --dir has a copy. This cannot be undone, and\n" +
 			"needs the administration socket or an admin certificate.",
 		Example: "  forgeyard pki revoke pki/agent-7/agent.crt --yes\n  forgeyard pki revoke admin oncall --reason \"laptop lost\"",
-		PreRun:  a.stepUp,
+		PreRun:  a.StepUp,
 		RunE: func(c *cobra.Command, given []string) (err error) {
-			named, err := untilInterrupted(c.Context(), func() (admin.RevokeRequest, error) { return toRevoke(dir, serial, given) })
+			named, err := shell.UntilInterrupted(c.Context(), func() (admin.RevokeRequest, error) { return toRevoke(dir, serial, given) })
 			if err != nil {
 				return err
 			}
@@ -161,20 +162,20 @@ func (a *app) pkiRevokeCommand() *cobra.Command {
 			var doc admin.Revoked
 			plan := req
 			plan.DryRun = true
-			if doc, err = call1(c.Context(), a, (*client.Client).Revoke, plan); err != nil {
+			if doc, err = shell.Call1(c.Context(), a.App, (*client.Client).Revoke, plan); err != nil {
 				return err
 			}
 			if !req.DryRun && len(doc.Revoked) > 0 {
-				danger := "this revokes " + plural(len(doc.Revoked), "certificate") + " of " + req.Holder + " for good" + cutsOff(doc)
-				if err := a.confirm(c.Context(), yes, danger, "Go on?"); err != nil {
+				danger := "this revokes " + shell.Plural(len(doc.Revoked), "certificate") + " of " + req.Holder + " for good" + cutsOff(doc)
+				if err := a.Confirm(c.Context(), yes, danger, "Go on?"); err != nil {
 					return err
 				}
-				if doc, err = call1(c.Context(), a, (*client.Client).Revoke, req); err != nil {
+				if doc, err = shell.Call1(c.Context(), a.App, (*client.Client).Revoke, req); err != nil {
 					return err
 				}
 			}
 			doc.DryRun = req.DryRun
-			return a.print(revokedResult(doc, req.Holder))
+			return a.Print(revokedResult(doc, req.Holder))
 		},
 	}
 	c.Flags().StringVar(&dir, "dir", "pki", "directory of the authority, to find a holder's certificates")
@@ -192,20 +193,20 @@ func cutsOff(doc admin.Revoked) string {
 	return " and cuts off " + strings.Join(doc.InUseBy, ", ")
 }
 
-func revokedResult(doc admin.Revoked, holder string) result {
-	return result{doc: doc, names: []string{holder}, draw: func(p *painter) {
+func revokedResult(doc admin.Revoked, holder string) shell.Result {
+	return shell.Result{Doc: doc, Names: []string{holder}, Draw: func(p *shell.Painter) {
 		verb := "revoked"
 		if doc.DryRun {
 			verb = "dry run: would revoke"
 		}
 		for _, id := range doc.Revoked {
-			p.line("%s certificate %s of %s", verb, id.String(), holder)
+			p.Line("%s certificate %s of %s", verb, id.String(), holder)
 		}
 		for _, id := range doc.Already {
-			p.line("certificate %s was revoked before", id.String())
+			p.Line("certificate %s was revoked before", id.String())
 		}
 		if len(doc.InUseBy) > 0 {
-			p.prose("this cuts off %s", strings.Join(doc.InUseBy, ", "))
+			p.Prose("this cuts off %s", strings.Join(doc.InUseBy, ", "))
 		}
 	}}
 }
@@ -216,21 +217,21 @@ func toRevoke(dir, serial string, given []string) (req admin.RevokeRequest, err 
 	var certs []*x509.Certificate
 	switch {
 	case (serial == "") == (len(given) == 0):
-		return req, usagef(hint, "name the certificate in exactly one way")
+		return req, shell.Usagef(hint, "name the certificate in exactly one way")
 	case serial != "":
 		id, err := fsm.ParseCertificateID(strings.ReplaceAll(serial, ":", ""))
 		if err != nil {
-			return req, usagef(hint, "--serial: %s", err.Error())
+			return req, shell.Usagef(hint, "--serial: %s", err.Error())
 		}
 		expires := fsm.UnixMilli(time.Now().Add(pki.AuthorityLifetime).UnixMilli()) // no certificate lives longer
 		return admin.RevokeRequest{Holder: "an unnamed holder", Certificates: []fsm.Revocation{{ID: id, Expires: expires}}}, nil
 	case len(given) == 2:
 		if _, err := os.Stat(dir); err != nil {
-			return req, usagef("name the authority's directory with --dir", "%s", err.Error())
+			return req, shell.Usagef("name the authority's directory with --dir", "%s", err.Error())
 		}
 		certs = slices.DeleteFunc(pki.IssuedTo(dir, pki.Kind(given[0]), given[1]), func(c *x509.Certificate) bool { return time.Now().After(c.NotAfter) })
 		if len(certs) == 0 {
-			return req, usagef(hint, "%s has no copy of a valid certificate of %s %s", dir, given[0], given[1])
+			return req, shell.Usagef(hint, "%s has no copy of a valid certificate of %s %s", dir, given[0], given[1])
 		}
 	default:
 		cert, err := pki.ReadCertificate(given[0])
@@ -238,7 +239,7 @@ func toRevoke(dir, serial string, given []string) (req admin.RevokeRequest, err 
 			return req, err
 		}
 		if _, err := pki.SubjectOf(cert); err != nil {
-			return req, usagef("an authority is replaced with forgeyard pki rotate", "%s is not the certificate of a node, an agent, a host or an admin", given[0])
+			return req, shell.Usagef("an authority is replaced with forgeyard pki rotate", "%s is not the certificate of a node, an agent, a host or an admin", given[0])
 		}
 		certs = append(certs, cert)
 	}

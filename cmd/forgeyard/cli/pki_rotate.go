@@ -11,6 +11,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/forgeyard/forgeyard/cluster/admin"
+	"github.com/forgeyard/forgeyard/cmd/forgeyard/cli/internal/shell"
 	"github.com/forgeyard/forgeyard/fsm"
 	"github.com/forgeyard/forgeyard/roles/client"
 	"github.com/forgeyard/forgeyard/transport/pki"
@@ -18,13 +19,13 @@ import (
 
 func (a *app) pkiStatusCommand() *cobra.Command {
 	return &cobra.Command{
-		Use: "status", Short: "Show the certificates of the members and the connected agents", Args: noArguments,
+		Use: "status", Short: "Show the certificates of the members and the connected agents", Args: shell.NoArguments,
 		RunE: func(c *cobra.Command, _ []string) error {
-			doc, err := call(c.Context(), a, (*client.Client).Certificates)
+			doc, err := shell.Call(c.Context(), a.App, (*client.Client).Certificates)
 			if err != nil {
 				return err
 			}
-			return a.print(certificatesResult(doc, a.format == formatWide))
+			return a.Print(certificatesResult(doc, a.Format == shell.FormatWide))
 		},
 	}
 }
@@ -36,15 +37,15 @@ func shortAuthority(id fsm.CertificateID) string {
 	return id.String()[:8]
 }
 
-func certificatesResult(doc admin.Certificates, wide bool) result {
-	r := result{doc: doc}
-	var nodes, agents [][]cell
+func certificatesResult(doc admin.Certificates, wide bool) shell.Result {
+	r := shell.Result{Doc: doc}
+	var nodes, agents [][]shell.Cell
 	listed := map[fsm.CertificateID]bool{} // an agent may be connected to several daemons
-	row := func(kind, name string, expires fsm.UnixMilli, issuer, serial fsm.CertificateID, trusts string) []cell {
-		r.names = append(r.names, kind+"/"+name)
-		out := cells(name, kind, time.UnixMilli(int64(expires)).UTC().Format(time.DateOnly), shortAuthority(issuer), trusts)
+	row := func(kind, name string, expires fsm.UnixMilli, issuer, serial fsm.CertificateID, trusts string) []shell.Cell {
+		r.Names = append(r.Names, kind+"/"+name)
+		out := shell.Cells(name, kind, time.UnixMilli(int64(expires)).UTC().Format(time.DateOnly), shortAuthority(issuer), trusts)
 		if wide {
-			out = append(out, plain(serial.String()))
+			out = append(out, shell.Plain(serial.String()))
 		}
 		return out
 	}
@@ -64,22 +65,22 @@ func certificatesResult(doc admin.Certificates, wide bool) result {
 			}
 		}
 	}
-	r.draw = func(p *painter) {
-		columns := []column{{head: "NAME"}, {head: "KIND"}, {head: "EXPIRES"}, {head: "AUTHORITY"}, {head: "TRUSTS"}}
+	r.Draw = func(p *shell.Painter) {
+		columns := []shell.Column{{Head: "NAME"}, {Head: "KIND"}, {Head: "EXPIRES"}, {Head: "AUTHORITY"}, {Head: "TRUSTS"}}
 		if wide {
-			columns = append(columns, column{head: "SERIAL"})
+			columns = append(columns, shell.Column{Head: "SERIAL"})
 		}
-		p.table(columns, append(nodes, agents...))
+		p.Table(columns, append(nodes, agents...))
 		for _, n := range doc.Nodes {
 			if n.Error != "" {
-				p.prose("%s is unknown: %s", n.Name, n.Error)
+				p.Prose("%s is unknown: %s", n.Name, n.Error)
 			}
 		}
 		if len(doc.Revoked) > 0 {
-			p.line("revoked certificates and retired authorities: %d", len(doc.Revoked))
+			p.Line("revoked certificates and retired authorities: %d", len(doc.Revoked))
 		}
 		if !doc.Rotation.To.IsZero() {
-			p.line("the rotation from authority %s to %s is not finished", shortAuthority(doc.Rotation.From), shortAuthority(doc.Rotation.To))
+			p.Line("the rotation from authority %s to %s is not finished", shortAuthority(doc.Rotation.From), shortAuthority(doc.Rotation.To))
 		}
 	}
 	return r
@@ -88,7 +89,7 @@ func certificatesResult(doc admin.Certificates, wide bool) result {
 func (a *app) pkiRotateCommand() *cobra.Command {
 	var dir string
 	var dry, force, yes bool
-	c := group(&cobra.Command{
+	c := shell.Group(&cobra.Command{
 		Use: "rotate", Short: "Replace the cluster's authority without a restart",
 		Long: "Replace the cluster's authority in three steps, each of which can be repeated:\n\n" +
 			"  start    create the new authority; then copy ca.crt to every node, agent and admin\n" +
@@ -98,23 +99,23 @@ func (a *app) pkiRotateCommand() *cobra.Command {
 	})
 	c.PersistentFlags().StringVar(&dir, "dir", "pki", "directory of the authority")
 	start := &cobra.Command{
-		Use: "start", Short: "Create the new authority and add it to ca.crt", Args: noArguments,
+		Use: "start", Short: "Create the new authority and add it to ca.crt", Args: shell.NoArguments,
 		RunE: func(c *cobra.Command, _ []string) error {
-			r, err := untilInterrupted(c.Context(), func() (*pki.Rotation, error) { return pki.StartRotation(dir, pki.Validity{}) })
+			r, err := shell.UntilInterrupted(c.Context(), func() (*pki.Rotation, error) { return pki.StartRotation(dir, pki.Validity{}) })
 			if err != nil {
 				return err
 			}
-			return a.printRotation(admin.Rotated{APIVersion: apiVersion, Kind: "Rotation", Rotation: rotationOf(r)},
+			return a.printRotation(admin.Rotated{APIVersion: shell.APIVersion, Kind: "Rotation", Rotation: rotationOf(r)},
 				"ca.crt now holds the old authority %s and the new one %s",
 				"copy "+filepath.Join(dir, pki.CAFile)+" to every node, agent and admin, then: forgeyard pki rotate switch --dir "+dir)
 		},
 	}
 	sign := &cobra.Command{
-		Use: "switch", Short: "Sign with the new authority, once every member trusts it", Args: noArguments, PreRun: a.stepUp,
+		Use: "switch", Short: "Sign with the new authority, once every member trusts it", Args: shell.NoArguments, PreRun: a.StepUp,
 		RunE: func(c *cobra.Command, _ []string) error { return a.switchAuthority(c.Context(), dir, dry) },
 	}
 	finish := &cobra.Command{
-		Use: "finish", Short: "Refuse the old authority, once every certificate is renewed", Args: noArguments, PreRun: a.stepUp,
+		Use: "finish", Short: "Refuse the old authority, once every certificate is renewed", Args: shell.NoArguments, PreRun: a.StepUp,
 		RunE: func(c *cobra.Command, _ []string) error { return a.finishRotation(c.Context(), dir, dry, force, yes) },
 	}
 	for _, step := range []*cobra.Command{sign, finish} {
@@ -131,11 +132,11 @@ func rotationOf(r *pki.Rotation) fsm.Rotation {
 }
 
 func (a *app) switchAuthority(ctx context.Context, dir string, dry bool) error {
-	r, err := untilInterrupted(ctx, func() (*pki.Rotation, error) { return pki.LoadRotation(dir) })
+	r, err := shell.UntilInterrupted(ctx, func() (*pki.Rotation, error) { return pki.LoadRotation(dir) })
 	if err != nil {
 		return err
 	}
-	doc, err := call1(ctx, a, (*client.Client).Rotate, admin.RotateRequest{Rotation: rotationOf(r), DryRun: dry})
+	doc, err := shell.Call1(ctx, a.App, (*client.Client).Rotate, admin.RotateRequest{Rotation: rotationOf(r), DryRun: dry})
 	if err != nil {
 		return err
 	}
@@ -149,24 +150,24 @@ func (a *app) switchAuthority(ctx context.Context, dir string, dry bool) error {
 }
 
 func (a *app) finishRotation(ctx context.Context, dir string, dry, force, yes bool) error {
-	r, err := untilInterrupted(ctx, func() (*pki.Rotation, error) { return pki.LoadRotation(dir) })
+	r, err := shell.UntilInterrupted(ctx, func() (*pki.Rotation, error) { return pki.LoadRotation(dir) })
 	if err != nil {
 		return err
 	}
 	if !r.Switched {
-		return &refusal{message: "the new authority does not sign yet", hint: "first run: forgeyard pki rotate switch"}
+		return &shell.Refusal{Message: "the new authority does not sign yet", Hint: "first run: forgeyard pki rotate switch"}
 	}
 	req := admin.RotateRequest{Rotation: rotationOf(r), Retire: fsm.UnixMilli(r.From.NotAfter.UnixMilli()), Force: force, DryRun: true}
-	doc, err := call1(ctx, a, (*client.Client).Rotate, req)
+	doc, err := shell.Call1(ctx, a.App, (*client.Client).Rotate, req)
 	if err != nil {
 		return err
 	}
 	if req.DryRun = dry; !dry {
 		danger := "every certificate of the old authority stops working, also those of admins and of agents that are not connected"
-		if err := a.confirm(ctx, yes, danger, "Go on?"); err != nil {
+		if err := a.Confirm(ctx, yes, danger, "Go on?"); err != nil {
 			return err
 		}
-		if doc, err = call1(ctx, a, (*client.Client).Rotate, req); err != nil {
+		if doc, err = shell.Call1(ctx, a.App, (*client.Client).Rotate, req); err != nil {
 			return err
 		}
 		if err := r.Finish(); err != nil {
@@ -179,12 +180,12 @@ func (a *app) finishRotation(ctx context.Context, dir string, dry, force, yes bo
 
 // printRotation shows one step; done takes the old and the new authority.
 func (a *app) printRotation(doc admin.Rotated, done, next string) error {
-	return a.print(result{doc: doc, names: []string{"authority/" + doc.Rotation.To.String()}, draw: func(p *painter) {
+	return a.Print(shell.Result{Doc: doc, Names: []string{"authority/" + doc.Rotation.To.String()}, Draw: func(p *shell.Painter) {
 		if doc.DryRun {
-			p.line("dry run: the fleet is ready for this step")
+			p.Line("dry run: the fleet is ready for this step")
 			return
 		}
-		p.line(done, shortAuthority(doc.Rotation.From), shortAuthority(doc.Rotation.To))
-		p.prose("next: %s", next)
+		p.Line(done, shortAuthority(doc.Rotation.From), shortAuthority(doc.Rotation.To))
+		p.Prose("next: %s", next)
 	}})
 }

@@ -9,6 +9,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/forgeyard/forgeyard/cmd/forgeyard/cli/internal/shell"
 	"github.com/forgeyard/forgeyard/roles/artifact"
 	"github.com/forgeyard/forgeyard/roles/runner"
 	"github.com/forgeyard/forgeyard/roles/scheduler"
@@ -24,7 +25,7 @@ func later(d time.Duration) *time.Time { t := when().Add(d); return &t }
 // waiting is a run of which one job is done and two wait.
 func waiting() runner.RunDocument {
 	took := runner.Duration(61 * time.Second)
-	return runner.RunDocument{APIVersion: apiVersion, Kind: "Run", Run: runner.Run{
+	return runner.RunDocument{APIVersion: shell.APIVersion, Kind: "Run", Run: runner.Run{
 		ID: waitingRun, Name: "release", Queue: "nightly", Source: artifact.DigestOf(nil).String(), State: runner.RunRunning, SubmittedBy: "token:ci",
 		SubmittedAt: when(), Counts: runner.Counts{Blocked: 1, Queued: 1, Succeeded: 1},
 		Jobs: []runner.Job{
@@ -45,7 +46,7 @@ func artifacts() []runner.Artifact {
 }
 
 func why() scheduler.WhyDocument {
-	return scheduler.WhyDocument{APIVersion: apiVersion, Kind: "RunWhy", Run: waitingRun, At: when(), Scheduler: scheduler.RoleState{Active: true, Owner: "node-a"}, Jobs: []scheduler.JobWhy{
+	return scheduler.WhyDocument{APIVersion: shell.APIVersion, Kind: "RunWhy", Run: waitingRun, At: when(), Scheduler: scheduler.RoleState{Active: true, Owner: "node-a"}, Jobs: []scheduler.JobWhy{
 		{Job: "test", State: "queued", Labels: []string{"gpu", "linux"}, Reasons: []scheduler.Reason{{Code: scheduler.WaitsForLabels,
 			Message: "no agent carries gpu, linux; the closest, agent-1, lacks gpu",
 			Agents:  []scheduler.AgentFit{{Agent: "agent-1", State: "free", Missing: []string{"gpu"}, Slots: 2}}}}},
@@ -64,7 +65,7 @@ func agents() []runner.AgentInfo {
 }
 
 func queues() scheduler.QueuesDocument {
-	return scheduler.QueuesDocument{APIVersion: apiVersion, Kind: "QueueList", Survey: scheduler.Survey{
+	return scheduler.QueuesDocument{APIVersion: shell.APIVersion, Kind: "QueueList", Survey: scheduler.Survey{
 		Depth: 51, OldestWait: runner.Duration(250 * time.Second), Active: 3,
 		Queues:     []scheduler.QueueDepth{{Queue: "nightly", Depth: 40, OldestWait: runner.Duration(250 * time.Second)}, {Queue: "default", Depth: 11, OldestWait: runner.Duration(3 * time.Second)}},
 		Labels:     []scheduler.LabelDepth{{Labels: []string{}, Depth: 41, OldestWait: runner.Duration(250 * time.Second), Agents: 2, Free: 1}, {Labels: []string{"gpu"}, Depth: 1, OldestWait: runner.Duration(3 * time.Second)}},
@@ -75,16 +76,16 @@ func queues() scheduler.QueuesDocument {
 // plane are the answers of the job plane.
 func plane() fleet {
 	return fleet{
-		"GET /v1/runs": runner.RunListDocument{APIVersion: apiVersion, Kind: "RunList", Next: failedRun,
+		"GET /v1/runs": runner.RunListDocument{APIVersion: shell.APIVersion, Kind: "RunList", Next: failedRun,
 			Runs: []runner.Run{waiting().Run, run(runner.RunFailed).Run}},
 		"GET /v1/runs/" + failedRun:                 run(runner.RunFailed),
 		"GET /v1/runs/" + waitingRun:                waiting(),
 		"GET /v1/runs/" + waitingRun + "/why":       why(),
-		"GET /v1/runs/" + waitingRun + "/artifacts": runner.ArtifactListDocument{APIVersion: apiVersion, Kind: "ArtifactList", Artifacts: artifacts()},
-		"GET /v1/agents":                            runner.AgentListDocument{APIVersion: apiVersion, Kind: "AgentList", Agents: agents()},
-		"GET /v1/agents/agent-1":                    runner.AgentDocument{APIVersion: apiVersion, Kind: "Agent", AgentInfo: agents()[0]},
+		"GET /v1/runs/" + waitingRun + "/artifacts": runner.ArtifactListDocument{APIVersion: shell.APIVersion, Kind: "ArtifactList", Artifacts: artifacts()},
+		"GET /v1/agents":                            runner.AgentListDocument{APIVersion: shell.APIVersion, Kind: "AgentList", Agents: agents()},
+		"GET /v1/agents/agent-1":                    runner.AgentDocument{APIVersion: shell.APIVersion, Kind: "Agent", AgentInfo: agents()[0]},
 		"GET /v1/queues":                            queues(),
-		"GET /v1/gc": artifact.Collection{APIVersion: apiVersion, Kind: "Collection", Node: id(1).String(), Finished: *later(time.Second), Last: &artifact.Report{At: when(), Blobs: 900, Bytes: 5 << 30, Garbage: 12,
+		"GET /v1/gc": artifact.Collection{APIVersion: shell.APIVersion, Kind: "Collection", Node: id(1).String(), Finished: *later(time.Second), Last: &artifact.Report{At: when(), Blobs: 900, Bytes: 5 << 30, Garbage: 12,
 			Deleted: 12, Reclaimed: 77 << 20, Leftovers: 1},
 			Retention: &artifact.Retention{Removed: map[string]int64{"runs": 40, "jobs": 123, "outbox": 9000, "collections": 0}, Passed: later(time.Minute)}},
 		"GET /v1/runs/" + failedRun + "/jobs/vet/logs":  log("vet: ok\n"),

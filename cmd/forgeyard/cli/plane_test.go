@@ -16,6 +16,8 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/forgeyard/forgeyard/cluster/access"
+	"github.com/forgeyard/forgeyard/cmd/forgeyard/cli/internal/runcmd"
+	"github.com/forgeyard/forgeyard/cmd/forgeyard/cli/internal/shell"
 	"github.com/forgeyard/forgeyard/roles/artifact"
 	"github.com/forgeyard/forgeyard/roles/runner"
 	"github.com/forgeyard/forgeyard/roles/scheduler"
@@ -33,13 +35,13 @@ func TestRunsAreFoundByWhatPeopleType(t *testing.T) {
 		require.Equal(t, "run/"+want+"\n", s.out.String(), given)
 	}
 	s := invoke(t, []string{endpoint}, nil, "run", "show", "01JDVW")
-	require.Equal(t, ExitUsage, s.code)
+	require.Equal(t, shell.ExitUsage, s.code)
 	require.Contains(t, s.err.String(), `"01JDVW" may be any of `+waitingRun+", "+failedRun)
 	s = invoke(t, []string{endpoint}, nil, "run", "show", "nothing")
-	require.Equal(t, ExitUsage, s.code)
+	require.Equal(t, shell.ExitUsage, s.code)
 	require.Contains(t, s.err.String(), "forgeyard run list")
 	s = invoke(t, []string{endpoint}, nil, "run", "logs", failedRun, "nothing")
-	require.Equal(t, ExitUsage, s.code)
+	require.Equal(t, shell.ExitUsage, s.code)
 	require.Contains(t, s.err.String(), "its jobs: vet, test")
 }
 
@@ -89,7 +91,7 @@ func left(b []byte, serve func(http.ResponseWriter, *http.Request)) fleet {
 	f := plane()
 	x := artifacts()
 	x[0].Digest, x[0].Size = artifact.DigestOf(b).String(), int64(len(b))
-	f["GET /v1/runs/"+waitingRun+"/artifacts"] = runner.ArtifactListDocument{APIVersion: apiVersion, Kind: "ArtifactList", Artifacts: x}
+	f["GET /v1/runs/"+waitingRun+"/artifacts"] = runner.ArtifactListDocument{APIVersion: shell.APIVersion, Kind: "ArtifactList", Artifacts: x}
 	f["GET /v1/runs/"+waitingRun+"/jobs/build/artifacts/binary"] = serve
 	return f
 }
@@ -116,11 +118,11 @@ func TestArtifactsAreFetchedAndVerified(t *testing.T) {
 		require.NoError(t, err)
 		require.Len(t, beside, 1, "nothing is left of the download")
 		s = invoke(t, []string{whole}, nil, append(append([]string{"run", "artifacts"}, named...), "--out", out)...)
-		require.Equal(t, ExitFailed, s.code, "nothing is replaced")
+		require.Equal(t, shell.ExitFailed, s.code, "nothing is replaced")
 		require.Contains(t, s.err.String(), "FY-TAR-008")
 	}
 	file := filepath.Join(t.TempDir(), "a.tar.zst")
-	for _, want := range []int{ExitOK, ExitRefused} {
+	for _, want := range []int{shell.ExitOK, shell.ExitRefused} {
 		s := invoke(t, []string{whole}, nil, "run", "artifacts", waitingRun, "build", "binary", "--file", file)
 		require.Equal(t, want, s.code, s.err.String())
 	}
@@ -136,16 +138,16 @@ func TestArtifactsAreFetchedAndVerified(t *testing.T) {
 	other := left(b, func(w http.ResponseWriter, _ *http.Request) { _, _ = w.Write([]byte(strings.Repeat("x", len(b)))) }).serve(t)
 	out := filepath.Join(t.TempDir(), "out")
 	s = invoke(t, []string{other}, nil, "run", "artifacts", waitingRun, "build", "binary", "--out", out, "-o", "json")
-	require.Equal(t, ExitFailed, s.code)
+	require.Equal(t, shell.ExitFailed, s.code)
 	require.Equal(t, "FY-CAS-009", s.problem(t).Code)
 	require.NoDirExists(t, out)
 	s = invoke(t, []string{whole}, nil, "run", "artifacts", waitingRun, "nothing", "--out", out)
-	require.Equal(t, ExitUsage, s.code)
+	require.Equal(t, shell.ExitUsage, s.code)
 }
 
 func TestNamesOfJobsStayBelowTheDirectory(t *testing.T) {
 	for name, want := range map[string]string{"..": "%2E%2E", ".": "%2E", "a/../../b": "a%2F..%2F..%2Fb", "build": "build", "": ""} {
-		require.Equal(t, want, plainName(name))
+		require.Equal(t, want, runcmd.PlainName(name))
 	}
 }
 
@@ -198,7 +200,7 @@ func TestAgentActs(t *testing.T) {
 			require.NoError(t, access.ReadJSON(w, r, &got))
 			x := agents()[0]
 			x.State = state
-			access.WriteJSON(w, http.StatusOK, runner.AgentDocument{APIVersion: apiVersion, Kind: "Agent", AgentInfo: x})
+			access.WriteJSON(w, http.StatusOK, runner.AgentDocument{APIVersion: shell.APIVersion, Kind: "Agent", AgentInfo: x})
 		}}
 		s := invoke(t, []string{f.serve(t)}, nil, "agents", act, "agent/agent-1", "--reason", "disk")
 		require.Zero(t, s.code, s.err.String())
@@ -206,7 +208,7 @@ func TestAgentActs(t *testing.T) {
 		require.Contains(t, s.out.String(), " is "+string(state)+" and runs 1 job\n")
 	}
 	s := invoke(t, nil, nil, "agents", "quarantine", "agent-1")
-	require.Equal(t, ExitUsage, s.code, "a quarantine says why")
+	require.Equal(t, shell.ExitUsage, s.code, "a quarantine says why")
 }
 
 func TestCollect(t *testing.T) {
@@ -237,7 +239,7 @@ func TestCompletion(t *testing.T) {
 	hung := fleet{"GET /v1/runs": func(_ http.ResponseWriter, r *http.Request) { <-r.Context().Done() }}.serve(t)
 	began := time.Now()
 	out := complete(hung, "run", "show", "")
-	require.Less(t, time.Since(began), 10*completionTime)
+	require.Less(t, time.Since(began), 10*shell.CompletionTime)
 	require.Equal(t, ":4\n", out, "nothing is offered and nothing said")
 }
 

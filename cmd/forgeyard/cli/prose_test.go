@@ -10,6 +10,7 @@ import (
 
 	"github.com/forgeyard/forgeyard/actors"
 	"github.com/forgeyard/forgeyard/cluster/health"
+	"github.com/forgeyard/forgeyard/cmd/forgeyard/cli/internal/shell"
 	"github.com/forgeyard/forgeyard/fsm"
 )
 
@@ -28,7 +29,7 @@ func TestWrap(t *testing.T) {
 		"runes":                  {"ünë twö", 6, 0, "ünë\ntwö"},
 		"colours are no columns": {"\x1b[31mone\x1b[0m two x", 7, 0, "\x1b[31mone\x1b[0m two\nx"},
 	} {
-		t.Run(name, func(t *testing.T) { require.Equal(t, c.want, wrap(c.text, c.width, c.hang)) })
+		t.Run(name, func(t *testing.T) { require.Equal(t, c.want, shell.Wrap(c.text, c.width, c.hang)) })
 	}
 }
 

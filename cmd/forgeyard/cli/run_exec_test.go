@@ -17,6 +17,7 @@ import (
 
 	"github.com/forgeyard/forgeyard/cluster"
 	"github.com/forgeyard/forgeyard/cluster/access"
+	"github.com/forgeyard/forgeyard/cmd/forgeyard/cli/internal/shell"
 	"github.com/forgeyard/forgeyard/roles/artifact"
 	"github.com/forgeyard/forgeyard/roles/runner"
 )
@@ -58,10 +59,10 @@ func TestExecExitsAsTheCommandDid(t *testing.T) {
 	}{
 		"succeeded":     {one(runner.JobSucceeded, runner.Succeeded, 0), 0},
 		"failed":        {one(runner.JobFailed, runner.Failed, 37), 37},
-		"out of range":  {one(runner.JobFailed, runner.Failed, 300), ExitFailed},
-		"timed out":     {one(runner.JobFailed, runner.TimedOut, 137), ExitFailed},
-		"not started":   {one(runner.JobFailed, runner.Errored, 0), ExitFailed},
-		"was cancelled": {one(runner.JobCancelled, runner.Cancelled, 143), ExitFailed},
+		"out of range":  {one(runner.JobFailed, runner.Failed, 300), shell.ExitFailed},
+		"timed out":     {one(runner.JobFailed, runner.TimedOut, 137), shell.ExitFailed},
+		"not started":   {one(runner.JobFailed, runner.Errored, 0), shell.ExitFailed},
+		"was cancelled": {one(runner.JobCancelled, runner.Cancelled, 143), shell.ExitFailed},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
@@ -129,7 +130,7 @@ func TestCtrlCAsksForTheEnd(t *testing.T) {
 		access.WriteJSON(w, http.StatusOK, state)
 	}
 	s := invoke(t, []string{f.serve(t)}, func(s *screen) { s.Interrupts = keys.deliver }, "run", "exec", "--", "vet")
-	require.Equal(t, ExitInterrupted, s.code, s.err.String())
+	require.Equal(t, shell.ExitInterrupted, s.code, s.err.String())
 	require.Equal(t, runner.CancelRequest{Reason: "interrupted"}, asked)
 	require.Contains(t, s.err.String(), "asking for the end of run "+failedRun+"; Ctrl-C again leaves it alone\n")
 	require.Contains(t, s.err.String(), "cancelled: interrupted\n")
@@ -148,7 +149,7 @@ func TestTwoCtrlCsDetach(t *testing.T) {
 		keys <- os.Interrupt
 	}
 	s := invoke(t, []string{f.serve(t)}, func(s *screen) { s.Interrupts = keys.deliver }, "run", "exec", "--", "vet")
-	require.Equal(t, ExitInterrupted, s.code, s.err.String())
+	require.Equal(t, shell.ExitInterrupted, s.code, s.err.String())
 	require.Contains(t, s.err.String(), "left while it ends: forgeyard run show "+failedRun+"\n")
 }
 
@@ -176,7 +177,7 @@ func TestCtrlCBeforeThereIsARun(t *testing.T) {
 				<-r.Context().Done() // it never answers
 			}
 			s := invoke(t, []string{f.serve(t)}, func(s *screen) { s.Interrupts = keys.deliver }, append(append([]string{"run", "exec"}, c.args...), "--", "vet")...)
-			require.Equal(t, ExitInterrupted, s.code, s.err.String())
+			require.Equal(t, shell.ExitInterrupted, s.code, s.err.String())
 			require.Contains(t, s.err.String(), c.says)
 		})
 	}
@@ -193,7 +194,7 @@ func TestSubmitFollow(t *testing.T) {
 	path := t.TempDir() + "/run.json"
 	require.NoError(t, os.WriteFile(path, []byte(`{"name": "build", "jobs": [{"name": "vet", "argv": ["x"]}, {"name": "test", "argv": ["y"]}]}`), 0o600))
 	s := invoke(t, []string{f.serve(t)}, nil, "run", "submit", path, "--follow")
-	require.Equal(t, ExitFailed, s.code)
+	require.Equal(t, shell.ExitFailed, s.code)
 	require.ElementsMatch(t, []string{"vet  | vet: ok", "test | FAIL", "test | FAIL"}, strings.Split(strings.TrimSpace(s.out.String()), "\n"), "the logs alone, of both attempts")
 	require.Contains(t, s.err.String(), "failed  build  "+failedRun)
 	require.Contains(t, s.err.String(), "FY-CLI-007")
@@ -250,5 +251,5 @@ func TestSubmitPacksAndUploadsTheSource(t *testing.T) {
 	require.Contains(t, s.err.String(), "source "+dir+": 1 entry, 1 B, ")
 	require.Contains(t, s.err.String(), "left out: out\n")
 	s = invoke(t, []string{f.serve(t)}, nil, "run", "submit", "--source", dir+"/a.txt", "--", "true")
-	require.Equal(t, ExitUsage, s.code)
+	require.Equal(t, shell.ExitUsage, s.code)
 }

@@ -16,6 +16,8 @@ import (
 
 	"github.com/forgeyard/forgeyard/cluster"
 	"github.com/forgeyard/forgeyard/cluster/access"
+	"github.com/forgeyard/forgeyard/cmd/forgeyard/cli/internal/runcmd"
+	"github.com/forgeyard/forgeyard/cmd/forgeyard/cli/internal/shell"
 	"github.com/forgeyard/forgeyard/roles/client"
 	"github.com/forgeyard/forgeyard/roles/runner"
 )
@@ -42,7 +44,7 @@ func TestLogsAsDocuments(t *testing.T) {
 	require.Zero(t, s.code, s.err.String())
 	var got []string
 	for line := range strings.Lines(s.out.String()) {
-		var l LogLine
+		var l runcmd.LogLine
 		require.NoError(t, json.Unmarshal([]byte(line), &l))
 		require.Equal(t, "LogLine", l.Kind)
 		got = append(got, l.Job+" "+strconv.Itoa(l.Attempt)+" "+l.Text)
@@ -129,7 +131,7 @@ func TestLogFromTheWrongOffset(t *testing.T) {
 		_, _ = w.Write([]byte("x"))
 	}
 	s := invoke(t, []string{f.serve(t)}, nil, "run", "logs", failedRun, "vet")
-	require.Equal(t, ExitFailed, s.code)
+	require.Equal(t, shell.ExitFailed, s.code)
 	require.Empty(t, s.out.String())
 }
 
@@ -153,7 +155,7 @@ func TestLogsWithoutAStoreFailAtOnce(t *testing.T) {
 	f := plane()
 	f["GET /v1/runs/"+failedRun+"/jobs/vet/logs"] = runner.ErrNoArtifactStore
 	s := invoke(t, []string{f.serve(t), f.serve(t)}, nil, "run", "logs", failedRun, "vet", "-o", "json")
-	require.Equal(t, ExitFailed, s.code)
+	require.Equal(t, shell.ExitFailed, s.code)
 	require.Equal(t, "FY-RUN-003", s.problem(t).Code)
 	require.NotEqual(t, client.CodeUnreachable, s.problem(t).Code)
 }

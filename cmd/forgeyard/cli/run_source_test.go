@@ -9,6 +9,8 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/forgeyard/forgeyard/cmd/forgeyard/cli/internal/runcmd"
+	"github.com/forgeyard/forgeyard/cmd/forgeyard/cli/internal/shell"
 	"github.com/forgeyard/forgeyard/roles/runner"
 )
 
@@ -30,11 +32,11 @@ func TestUploadOfIgnoredFilesIsAnnounced(t *testing.T) {
 }
 
 func TestPackingStopsAtTheSourceLimit(t *testing.T) {
-	limit, chunk := &sourceLimit{left: runner.MaxSource}, make([]byte, 1<<20)
+	limit, chunk := &runcmd.SourceLimit{Left: runner.MaxSource}, make([]byte, 1<<20)
 	for range runner.MaxSource >> 20 {
 		_, err := limit.Write(chunk)
 		require.NoError(t, err)
 	}
 	_, err := limit.Write([]byte{0})
-	require.ErrorContains(t, err, "more than "+bytesText(runner.MaxSource))
+	require.ErrorContains(t, err, "more than "+shell.BytesText(runner.MaxSource))
 }

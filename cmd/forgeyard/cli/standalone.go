@@ -14,6 +14,7 @@ import (
 
 	"github.com/forgeyard/forgeyard/cluster/config"
 	"github.com/forgeyard/forgeyard/cluster/config/userinput"
+	"github.com/forgeyard/forgeyard/cmd/forgeyard/cli/internal/shell"
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/setup"
 )
 
@@ -28,7 +29,7 @@ func (a *app) standaloneCommand(deps Deps) *cobra.Command {
 	var slots int
 	var asHost bool
 	c := &cobra.Command{
-		Use: "standalone", Short: "Set up and run a daemon and an agent on this machine", Args: noArguments,
+		Use: "standalone", Short: "Set up and run a daemon and an agent on this machine", Args: shell.NoArguments,
 		Long: "Prepares the database and --dir the first time, then runs a daemon and an agent until SIGINT or SIGTERM. " +
 			"Jobs run as this user. Settings are in standalone.ron in --dir. To grow into a cluster: forgeyard init --adopt.",
 		Example: "  forgeyard standalone --postgres postgres://admin:PASSWORD@localhost/postgres",
@@ -44,7 +45,7 @@ func (a *app) standaloneCommand(deps Deps) *cobra.Command {
 			if err != nil {
 				return setupError(err)
 			}
-			cfg, err := config.Load(config.Options{File: files.Config, Environ: a.io.Environ})
+			cfg, err := config.Load(config.Options{File: files.Config, Environ: a.IO.Environ})
 			if err != nil {
 				return err
 			}
@@ -63,7 +64,7 @@ func (a *app) standaloneCommand(deps Deps) *cobra.Command {
 				}
 				others = append(others, deps.HostKeep, deps.HostRun)
 			}
-			_, _ = fmt.Fprintf(a.io.Err, "settings: %s\nin another terminal: forgeyard run exec -- uname -a\n", clean(files.Config)) // a hint only
+			_, _ = fmt.Fprintf(a.IO.Err, "settings: %s\nin another terminal: forgeyard run exec -- uname -a\n", shell.Clean(files.Config)) // a hint only
 			return runTogether(c.Context(), daemon, others)
 		},
 	}

@@ -16,11 +16,12 @@ import (
 
 	"github.com/forgeyard/forgeyard/cluster/access"
 	"github.com/forgeyard/forgeyard/cluster/access/token"
+	"github.com/forgeyard/forgeyard/cmd/forgeyard/cli/internal/shell"
 	"github.com/forgeyard/forgeyard/roles/client"
 )
 
 func (a *app) tokenCommand() *cobra.Command {
-	c := group(&cobra.Command{Use: "token", Short: "Create signing keys and issue API tokens"})
+	c := shell.Group(&cobra.Command{Use: "token", Short: "Create signing keys and issue API tokens"})
 	c.AddCommand(a.tokenKeygenCommand(), a.tokenIssueCommand())
 	return c
 }
@@ -50,7 +51,7 @@ type IssuedToken struct {
 func (a *app) tokenKeygenCommand() *cobra.Command {
 	var out string
 	c := &cobra.Command{
-		Use: "keygen", Short: "Create a key pair that signs tokens", Args: noArguments,
+		Use: "keygen", Short: "Create a key pair that signs tokens", Args: shell.NoArguments,
 		Long: "Create a key pair that signs API tokens: " + token.PrivateFile + " stays with you, " + token.PublicFile + " goes to every daemon.\n" +
 			"Daemons read it from where api.tokens.keys points, without a restart.",
 		Example: "  forgeyard token keygen --out ops-key",
@@ -60,14 +61,14 @@ func (a *app) tokenKeygenCommand() *cobra.Command {
 				return err
 			}
 			doc := SigningKey{
-				APIVersion: apiVersion, Kind: "SigningKey", KeyID: id,
+				APIVersion: shell.APIVersion, Kind: "SigningKey", KeyID: id,
 				Key: filepath.Join(out, token.PrivateFile), Public: filepath.Join(out, token.PublicFile),
 			}
-			return a.print(result{doc: doc, names: []string{"key/" + id}, draw: func(p *painter) {
-				p.line("created signing key %s", id)
-				p.line("  %s   keep it private: whoever holds it can make tokens", doc.Key)
-				p.line("  %s   copy it to every daemon, into a directory of api.tokens.keys", doc.Public)
-				p.line("next: forgeyard token issue --key %s --sub NAME --permission run.submit,run.read --endpoint unix://…/admin.sock", doc.Key)
+			return a.Print(shell.Result{Doc: doc, Names: []string{"key/" + id}, Draw: func(p *shell.Painter) {
+				p.Line("created signing key %s", id)
+				p.Line("  %s   keep it private: whoever holds it can make tokens", doc.Key)
+				p.Line("  %s   copy it to every daemon, into a directory of api.tokens.keys", doc.Public)
+				p.Line("next: forgeyard token issue --key %s --sub NAME --permission run.submit,run.read --endpoint unix://…/admin.sock", doc.Key)
 			}})
 		},
 	}
@@ -85,7 +86,7 @@ type issueFlags struct {
 func (a *app) tokenIssueCommand() *cobra.Command {
 	var f issueFlags
 	c := &cobra.Command{
-		Use: "issue", Short: "Issue an API token", Args: noArguments,
+		Use: "issue", Short: "Issue an API token", Args: shell.NoArguments,
 		Long: "Issue an API token. A daemon grants it over its administration socket and records that; the signature is made here.\n" +
 			"The token is printed once. It cannot be revoked alone: keep its lifetime short (at most " + token.MaxLifetime.String() + ").",
 		Example: "  forgeyard token issue --key ops-key/token.key --sub ci-trigger \\\n" +
@@ -106,7 +107,7 @@ func (a *app) issueToken(ctx context.Context, f issueFlags) error {
 	if err != nil {
 		return err
 	}
-	granted, err := call1(ctx, a, (*client.Client).GrantToken, req)
+	granted, err := shell.Call1(ctx, a.App, (*client.Client).GrantToken, req)
 	if err != nil {
 		return err
 	}
@@ -115,7 +116,7 @@ func (a *app) issueToken(ctx context.Context, f issueFlags) error {
 		return err
 	}
 	doc := IssuedToken{
-		APIVersion: apiVersion, Kind: "Token", ID: granted.Claims.ID, KeyID: granted.KeyID, Subject: granted.Claims.Subject,
+		APIVersion: shell.APIVersion, Kind: "Token", ID: granted.Claims.ID, KeyID: granted.KeyID, Subject: granted.Claims.Subject,
 		Permissions: granted.Claims.Permissions, Expires: granted.Claims.ExpiresAt.UTC(), Token: text,
 	}
 	if f.out != "" {
@@ -130,14 +131,14 @@ func (a *app) issueToken(ctx context.Context, f issueFlags) error {
 // tokenRequest checks the flags before any daemon is asked.
 func (a *app) tokenRequest(f issueFlags) (s token.Signer, req token.Request, err error) {
 	if f.key == "" || f.subject == "" || len(f.permissions) == 0 {
-		return s, req, usagef("see: forgeyard token issue --help", "--key, --sub and --permission are needed")
+		return s, req, shell.Usagef("see: forgeyard token issue --help", "--key, --sub and --permission are needed")
 	}
-	if !slices.ContainsFunc(a.endpointNames(), func(e string) bool { return strings.HasPrefix(e, "unix://") }) {
-		return s, req, usagef("on a daemon's machine add --endpoint unix:///var/lib/forgeyard/admin.sock", "tokens are granted over the administration socket only")
+	if !slices.ContainsFunc(a.EndpointNames(), func(e string) bool { return strings.HasPrefix(e, "unix://") }) {
+		return s, req, shell.Usagef("on a daemon's machine add --endpoint unix:///var/lib/forgeyard/admin.sock", "tokens are granted over the administration socket only")
 	}
 	if f.out != "" {
 		if _, err := os.Lstat(f.out); err == nil {
-			return s, req, &refusal{message: f.out + " exists and is not replaced", hint: "choose another file with --out"}
+			return s, req, &shell.Refusal{Message: f.out + " exists and is not replaced", Hint: "choose another file with --out"}
 		}
 	}
 	if s, err = token.ReadSigner(f.key); err != nil {
@@ -151,7 +152,7 @@ func (a *app) tokenRequest(f issueFlags) (s token.Signer, req token.Request, err
 	// Only the daemon knows which permissions its modules have.
 	custom := slices.DeleteFunc(slices.Clone(req.Permissions), func(p access.Permission) bool { return !p.Custom() })
 	if err := req.CheckWith(custom); errors.As(err, &fault) {
-		return s, req, usagef("see: forgeyard token issue --help", "%s", fault.Message)
+		return s, req, shell.Usagef("see: forgeyard token issue --help", "%s", fault.Message)
 	}
 	return s, req, nil
 }
@@ -159,17 +160,17 @@ func (a *app) tokenRequest(f issueFlags) (s token.Signer, req token.Request, err
 // printToken prints the token alone on standard output, so that a script can
 // take it; what it is goes to standard error.
 func (a *app) printToken(doc IssuedToken) error {
-	if a.format == formatTable || a.format == formatWide {
-		if _, err := fmt.Fprintf(a.io.Err, "token %s for %s, valid until %s\n", doc.ID, clean(doc.Subject), doc.Expires.Format(time.RFC3339)); err != nil {
+	if a.Format == shell.FormatTable || a.Format == shell.FormatWide {
+		if _, err := fmt.Fprintf(a.IO.Err, "token %s for %s, valid until %s\n", doc.ID, shell.Clean(doc.Subject), doc.Expires.Format(time.RFC3339)); err != nil {
 			return err
 		}
 	}
-	return a.print(result{doc: doc, names: []string{"token/" + doc.ID}, draw: func(p *painter) {
+	return a.Print(shell.Result{Doc: doc, Names: []string{"token/" + doc.ID}, Draw: func(p *shell.Painter) {
 		if doc.File != "" {
-			p.line("written to %s; use it with --token-file %s", doc.File, doc.File)
+			p.Line("written to %s; use it with --token-file %s", doc.File, doc.File)
 			return
 		}
-		p.line("%s", doc.Token)
+		p.Line("%s", doc.Token)
 	}})
 }
 

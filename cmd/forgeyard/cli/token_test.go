@@ -20,6 +20,7 @@ import (
 	"github.com/forgeyard/forgeyard/cluster"
 	"github.com/forgeyard/forgeyard/cluster/access"
 	"github.com/forgeyard/forgeyard/cluster/access/token"
+	"github.com/forgeyard/forgeyard/cmd/forgeyard/cli/internal/shell"
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/server"
 	"github.com/forgeyard/forgeyard/fsm"
 	"github.com/forgeyard/forgeyard/roles/runner"
@@ -65,7 +66,7 @@ func serveGuarded(t *testing.T) guarded {
 		Listen: l, Admin: admin, Private: granter.Routes(),
 		Access: server.Access{Identity: identity, Tokens: token.NewVerifier(ca.Cluster(), keys, time.Now)},
 		Routes: []access.Route{{Method: http.MethodGet, Pattern: "/v1/runs", Permission: access.RunRead, Handler: http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
-			access.WriteJSON(w, http.StatusOK, runner.RunListDocument{APIVersion: apiVersion, Kind: "RunList", Runs: []runner.Run{}})
+			access.WriteJSON(w, http.StatusOK, runner.RunListDocument{APIVersion: shell.APIVersion, Kind: "RunList", Runs: []runner.Run{}})
 		})}},
 	})
 	require.NoError(t, err)
@@ -89,7 +90,7 @@ func TestTokenFromKeyToUse(t *testing.T) {
 	issue := []string{"token", "issue", "--key", made.Key, "--sub", "ci", "--permission", "run.read,run.submit", "--ttl", "10m"}
 
 	s = invoke(t, []string{g.socket}, nil, issue...)
-	require.Equal(t, ExitFailed, s.code)
+	require.Equal(t, shell.ExitFailed, s.code)
 	require.Contains(t, s.err.String(), "FY-AUTH-008", "the daemon does not trust the key yet")
 	public, err := os.ReadFile(made.Public)
 	require.NoError(t, err)
@@ -97,7 +98,7 @@ func TestTokenFromKeyToUse(t *testing.T) {
 
 	require.Eventually(t, func() bool {
 		s = invoke(t, []string{g.socket}, nil, issue...)
-		return s.code == ExitOK
+		return s.code == shell.ExitOK
 	}, 10*time.Second, 100*time.Millisecond, "a new key is found without a restart")
 	text := strings.TrimSpace(s.out.String())
 	require.Len(t, strings.Split(text, "."), 3, "standard output is the token alone: %q", s.out.String())
@@ -109,7 +110,7 @@ func TestTokenFromKeyToUse(t *testing.T) {
 	caFile := filepath.Join(g.pki, pki.CAFile)
 	list := []string{"run", "list", "-o", "json"}
 	s = invoke(t, []string{g.base}, with("FORGEYARD_CA="+caFile), list...)
-	require.Equal(t, ExitDenied, s.code)
+	require.Equal(t, shell.ExitDenied, s.code)
 	require.Equal(t, "FY-AUTH-001", s.problem(t).Code)
 	s = invoke(t, []string{g.base}, with("FORGEYARD_CA="+caFile, "FORGEYARD_TOKEN="+text), list...)
 	require.Zero(t, s.code, s.err.String())
@@ -128,7 +129,7 @@ func TestTokenFromKeyToUse(t *testing.T) {
 	s = invoke(t, []string{g.base}, with("FORGEYARD_TOKEN=wrong"), append(list, "--ca", caFile, "--token-file", file)...)
 	require.Zero(t, s.code, "a flag goes before the environment: %s", s.err.String())
 	s = invoke(t, []string{g.socket}, nil, append(issue, "--out", file)...)
-	require.Equal(t, ExitRefused, s.code, "no file is replaced")
+	require.Equal(t, shell.ExitRefused, s.code, "no file is replaced")
 	require.Len(t, g.audit.rows, 2, "and nothing was granted")
 }
 
@@ -145,12 +146,12 @@ func TestAdminCertificateOfTheCommandLine(t *testing.T) {
 			require.Zero(t, s.code, s.err.String())
 			continue
 		}
-		require.Equal(t, ExitDenied, s.code)
+		require.Equal(t, shell.ExitDenied, s.code)
 		require.Equal(t, code, s.problem(t).Code)
 	}
 	other := filepath.Join(authority(t), pki.CAFile)
 	s := invoke(t, []string{g.base}, nil, "run", "list", "-o", "json", "--ca", other)
-	require.Equal(t, ExitFailed, s.code)
+	require.Equal(t, shell.ExitFailed, s.code)
 	require.Contains(t, s.problem(t).Message, "it is not trusted: FY-CERT-005")
 }
 

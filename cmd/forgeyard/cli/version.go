@@ -12,17 +12,18 @@ import (
 	"github.com/spf13/cobra"
 	"golang.org/x/mod/module"
 
+	"github.com/forgeyard/forgeyard/cmd/forgeyard/cli/internal/shell"
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/server"
 )
 
 func (a *app) versionCommand(version string) *cobra.Command {
 	return &cobra.Command{
-		Use: "version", Short: "Show the version of this binary", Args: noArguments,
+		Use: "version", Short: "Show the version of this binary", Args: shell.NoArguments,
 		RunE: func(*cobra.Command, []string) error {
 			v := BuildVersion(version)
-			v.APIVersion, v.Kind = apiVersion, "Version"
-			return a.print(result{doc: v, names: []string{"version/" + v.Version}, draw: func(p *painter) {
-				p.line("%s", versionLine(v))
+			v.APIVersion, v.Kind = shell.APIVersion, "Version"
+			return a.Print(shell.Result{Doc: v, Names: []string{"version/" + v.Version}, Draw: func(p *shell.Painter) {
+				p.Line("%s", versionLine(v))
 			}})
 		},
 	}

@@ -1,0 +1,116 @@
+// forgeyard actors: the living actors and loops of one daemon.
+
+package clustercmd
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/spf13/cobra"
+
+	"github.com/forgeyard/forgeyard/actors"
+	"github.com/forgeyard/forgeyard/cluster"
+	"github.com/forgeyard/forgeyard/cmd/forgeyard/cli/internal/shell"
+	"github.com/forgeyard/forgeyard/fsm"
+	"github.com/forgeyard/forgeyard/roles/client"
+)
+
+func (a *app) actorsCommand() *cobra.Command {
+	var depth int
+	var path string
+	c := &cobra.Command{
+		Use: "actors", Short: "Show the actors of the daemon that answers", Args: shell.NoArguments,
+		Long:    "Show the actors and loops of the daemon that answers: what runs under which role and epoch, its mailbox and its restarts.",
+		Example: "  forgeyard actors\n  forgeyard actors --path roles/SchedulerLeader -o wide",
+		RunE: func(c *cobra.Command, _ []string) error {
+			f, err := shell.Call2(c.Context(), a.App, (*client.Client).Actors, path, depth)
+			if err != nil {
+				return err
+			}
+			return a.Print(actorsResult(f, a.elsewhere(c.Context(), f)))
+		},
+	}
+	c.Flags().IntVar(&depth, "depth", -1, "levels below the root; -1 is all")
+	c.Flags().StringVar(&path, "path", "", "only this actor and what is under it")
+	return c
+}
+
+// elsewhere says who runs the roles that the answering daemon has a place for
+// and does not run. It asks for the status only when there are such, and
+// only for people: without an answer nothing is said.
+func (a *app) elsewhere(ctx context.Context, f actors.Forest) []string {
+	var idle []fsm.Role
+	for _, i := range f.Actors {
+		if i.Kind == actors.KindRoleSupervisor && !slices.ContainsFunc(f.Actors, func(x actors.ActorInfo) bool { return x.Kind == actors.KindRole && x.Role == i.Role }) {
+			idle = append(idle, i.Role)
+		}
+	}
+	if len(idle) == 0 || a.Structured() || a.Format == shell.FormatName {
+		return nil
+	}
+	s, err := a.status(ctx)
+	if err != nil {
+		return nil
+	}
+	var hints []string
+	for _, r := range s.RoleRows {
+		switch {
+		case !slices.Contains(idle, r.Role) || r.Owner == f.Node: // its tree may be left out by --depth
+		case r.Owner.IsZero():
+			hints = append(hints, fmt.Sprintf("no member runs %s; why: forgeyard cluster roles", r.Role))
+		default:
+			hints = append(hints, fmt.Sprintf("%s runs on %s; ask it: forgeyard actors --endpoint %s", r.Role, r.OwnerName, a.addressOf(r.OwnerName)))
+		}
+	}
+	return hints
+}
+
+// addressOf says what to write for a member: the fleet does not tell where its members serve the API.
+func (a *app) addressOf(member string) string {
+	if all := a.EndpointNames(); len(all) > 1 {
+		return "ADDRESS, one of " + strings.Join(all, ", ")
+	}
+	return "ADDRESS, the API or admin socket of " + member
+}
+
+func actorsResult(f actors.Forest, hints []string) shell.Result {
+	var names []string
+	for _, i := range f.Actors {
+		names = append(names, "actor/"+i.Path)
+	}
+	return shell.Result{Doc: f, Names: names, Draw: func(p *shell.Painter) {
+		cols := []shell.Column{
+			{Head: "PATH"}, {Head: "KIND", Drop: 3}, {Head: "EPOCH"}, {Head: "GUARD"}, {Head: "STATE", Drop: 4}, {Head: "MAILBOX"},
+			{Head: "OLDEST", Drop: 2}, {Head: "RESTARTS"}, {Head: "LAST FAILURE", Drop: 1}, {Head: "MESSAGES", Wide: true},
+			{Head: "STARTED", Wide: true}, {Head: "LAST SCAN", Wide: true},
+		}
+		var rows [][]shell.Cell
+		for _, i := range f.Actors {
+			row := shell.Cells(i.Path, string(i.Kind), epochText(i), guardText(i), i.State, fmt.Sprint(i.MailboxDepth))
+			row = append(row, shell.Cells(shell.Span(i.OldestMessageAge.Milliseconds()), fmt.Sprint(i.Restarts), i.LastFailure,
+				fmt.Sprint(i.Messages), i.StartedAt.UTC().Format("2006-01-02T15:04:05Z"), strings.TrimSpace(i.LastScan.Result))...)
+			rows = append(rows, row)
+		}
+		p.Table(cols, rows)
+		p.Prose("as seen by %s, read: local; %d %s, %d dead letters, %d unhandled", f.NodeName, len(f.Actors), shell.Entries(len(f.Actors)), f.DeadLetters, f.Unhandled)
+		for _, h := range hints {
+			p.Prose("now: %s", h)
+		}
+	}}
+}
+
+func epochText(i actors.ActorInfo) string {
+	if i.Epoch == 0 {
+		return ""
+	}
+	return fmt.Sprint(uint64(i.Epoch))
+}
+
+func guardText(i actors.ActorInfo) string {
+	if i.GuardState == cluster.GuardNone {
+		return ""
+	}
+	return i.GuardState.String()
+}

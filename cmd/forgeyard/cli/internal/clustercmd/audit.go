@@ -1,0 +1,77 @@
+// forgeyard audit list: who did what to the fleet.
+
+package clustercmd
+
+import (
+	"fmt"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"github.com/forgeyard/forgeyard/cmd/forgeyard/cli/internal/shell"
+	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/audit"
+	"github.com/forgeyard/forgeyard/roles/client"
+)
+
+func (a *app) auditCommand() *cobra.Command {
+	var actor, action, target string
+	var since time.Duration
+	var limit int
+	var before int64
+	list := &cobra.Command{
+		Use: "list", Short: "List administrative actions, newest first, including refused ones", Args: shell.NoArguments,
+		Example: "  forgeyard audit list --since 24h\n  forgeyard audit list --action cluster.remove -o json",
+		RunE: func(c *cobra.Command, _ []string) error {
+			from, err := shell.SinceTime(since, limit)
+			if err != nil {
+				return err
+			}
+			l, err := shell.Call1(c.Context(), a.App, (*client.Client).Audit, client.AuditFilter{Actor: actor, Action: action, Target: target, Since: from, Before: before, Limit: limit})
+			if err != nil {
+				return err
+			}
+			return a.Print(auditResult(l))
+		},
+	}
+	f := list.Flags()
+	f.StringVar(&actor, "actor", "", "only where the actor contains this")
+	f.StringVar(&action, "action", "", "only where the action contains this")
+	f.StringVar(&target, "target", "", "only where the target contains this")
+	f.DurationVar(&since, "since", 0, "only this far back, such as 24h")
+	f.IntVar(&limit, "limit", 50, "maximum number of entries, up to 1000")
+	f.Int64Var(&before, "before", 0, "only entries below this number, for the next page")
+	c := shell.Group(&cobra.Command{Use: "audit", Short: "See who did what to the fleet"})
+	c.AddCommand(list)
+	return c
+}
+
+func auditResult(l audit.List) shell.Result {
+	var names []string
+	for _, e := range l.Entries {
+		names = append(names, fmt.Sprintf("audit/%d", e.Seq))
+	}
+	return shell.Result{Doc: l, Names: names, Draw: func(p *shell.Painter) {
+		var rows [][]shell.Cell
+		for _, e := range l.Entries {
+			seq, outcome := fmt.Sprint(e.Seq), p.Warn(e.Outcome)
+			if e.Seq == 0 {
+				seq = "waiting"
+			}
+			if e.Outcome == "accepted" {
+				outcome = p.Good(e.Outcome)
+			}
+			row := append(shell.Cells(seq, shell.Stamp(e.At), e.Actor, e.Action, e.Target), outcome)
+			rows = append(rows, append(row, shell.Cells(e.Detail, e.Node, fmt.Sprint(uint64(e.Epoch)))...))
+		}
+		p.TableKeeping([]string{"TARGET", "DETAIL"}, []shell.Column{
+			{Head: "SEQ", Drop: 3}, {Head: "TIME"}, {Head: "ACTOR"}, {Head: "ACTION"}, {Head: "TARGET", Drop: 1}, {Head: "OUTCOME"}, {Head: "DETAIL", Drop: 2},
+			{Head: "NODE", Wide: true}, {Head: "EPOCH", Wide: true},
+		}, rows)
+		if l.Incomplete != "" {
+			p.Prose("note: %s", l.Incomplete)
+		}
+		if l.Next != 0 {
+			p.Prose("more: add --before %d", l.Next)
+		}
+	}}
+}

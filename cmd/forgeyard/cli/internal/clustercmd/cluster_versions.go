@@ -1,0 +1,65 @@
+// forgeyard cluster versions, and the version skew that cluster members shows.
+
+package clustercmd
+
+import (
+	"context"
+	"fmt"
+
+	"github.com/spf13/cobra"
+
+	"github.com/forgeyard/forgeyard/cluster/features"
+	"github.com/forgeyard/forgeyard/cmd/forgeyard/cli/internal/shell"
+	"github.com/forgeyard/forgeyard/roles/client"
+)
+
+func (a *app) versionsCommand() *cobra.Command {
+	return &cobra.Command{
+		Use: "versions", Short: "Show each member's build, and which versions work together", Args: shell.NoArguments,
+		RunE: func(c *cobra.Command, _ []string) error {
+			r, err := shell.Call(c.Context(), a.App, (*client.Client).Versions)
+			if err != nil {
+				return err
+			}
+			var names []string
+			var members, matrix [][]shell.Cell
+			for _, m := range r.Members {
+				names = append(names, "member/"+m.Name)
+				members = append(members, shell.Cells(m.Name, m.Build, fmt.Sprint(m.Supports)))
+			}
+			for _, pair := range r.Matrix {
+				matrix = append(matrix, shell.Cells(pair.Part, pair.With, string(pair.Support)))
+			}
+			return a.Print(shell.Result{Doc: r, Names: names, Draw: func(p *shell.Painter) {
+				p.Line("feature version %d is active; this build supports %d", r.Active, r.Latest)
+				drawSkew(p, r)
+				p.Line("")
+				p.Table([]shell.Column{{Head: "NAME"}, {Head: "BUILD"}, {Head: "FEATURE VERSION"}}, members)
+				p.Line("")
+				p.Line("N is this build, and N-1 is release %s:", r.Previous)
+				p.Table([]shell.Column{{Head: "PART"}, {Head: "WITH"}, {Head: "SUPPORT"}}, matrix)
+			}})
+		},
+	}
+}
+
+// skew is empty when the daemon is too old to report it.
+func (a *app) skew(ctx context.Context) (r features.Report) {
+	if !a.Structured() {
+		r, _ = shell.Call(ctx, a.App, (*client.Client).Versions)
+	}
+	return r
+}
+
+func drawSkew(p *shell.Painter, r features.Report) {
+	builds := map[string]bool{}
+	for _, m := range r.Members {
+		builds[m.Build] = true
+	}
+	if len(builds) > 1 {
+		p.Hanging(2, "%s: the members run %d builds; see: forgeyard cluster versions", p.Warn("version skew"), len(builds))
+	}
+	for _, f := range r.Findings {
+		p.Hanging(2, "%s; %s", f.Summary, f.Fix)
+	}
+}

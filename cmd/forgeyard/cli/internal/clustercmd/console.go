@@ -1,0 +1,43 @@
+// forgeyard console: a link that signs a browser in.
+
+package clustercmd
+
+import (
+	"strings"
+
+	"github.com/spf13/cobra"
+
+	"github.com/forgeyard/forgeyard/cmd/forgeyard/cli/internal/shell"
+	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/console"
+	"github.com/forgeyard/forgeyard/roles/client"
+)
+
+func (a *app) consoleCommand() *cobra.Command {
+	var req console.LinkRequest
+	var address string
+	c := &cobra.Command{
+		Use: "console", Short: "Print a link that signs a browser in to the console", Args: shell.NoArguments,
+		Long: "Print a link that is good for two minutes, on any daemon. The session has your permissions, and lasts eight hours or\n" +
+			"until your token or certificate expires.",
+		Example: "  forgeyard console\n  forgeyard console --read-only --address https://forge.example.com",
+		RunE: func(c *cobra.Command, _ []string) error {
+			link, err := shell.Call1(c.Context(), a.App, (*client.Client).ConsoleLink, req)
+			if err != nil {
+				return err
+			}
+			if path := link.URL[max(0, strings.Index(link.URL, "/console/")):]; address != "" {
+				link.URL = strings.TrimSuffix(address, "/") + path
+			} else if path == link.URL {
+				link.URL = client.DefaultEndpoint + path
+				a.Note("the administration socket has no address for a browser; if the API is not at %s, add --address", client.DefaultEndpoint)
+			}
+			return a.Print(shell.Result{Doc: link, Names: []string{link.URL}, Draw: func(p *shell.Painter) {
+				p.Line("%s", link.URL)
+				a.Note("open it within two minutes; the session lasts until %s", shell.Stamp(link.SessionEnds))
+			}})
+		},
+	}
+	c.Flags().BoolVar(&req.ReadOnly, "read-only", false, "a session that can change nothing")
+	c.Flags().StringVar(&address, "address", "", "the `URL` by which the browser reaches a daemon, if not the endpoint")
+	return c
+}

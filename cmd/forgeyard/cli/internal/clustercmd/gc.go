@@ -1,0 +1,114 @@
+// forgeyard gc: what the garbage collection of stored bytes found, and starting one.
+
+package clustercmd
+
+import (
+	"cmp"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"github.com/forgeyard/forgeyard/cmd/forgeyard/cli/internal/shell"
+	"github.com/forgeyard/forgeyard/roles/artifact"
+	"github.com/forgeyard/forgeyard/roles/client"
+)
+
+// gcTimeout bounds a collection that is waited for; --timeout does when it is given.
+const gcTimeout = 10 * time.Minute
+
+func (a *app) gcCommand() *cobra.Command {
+	c := shell.Group(&cobra.Command{
+		Use: "gc", Short: "Show or start garbage collection of the artifact store",
+		Long: "Logs, sources and outputs that no run refers to, and files that no release or deployment needs, are deleted after\n" +
+			"a grace period. One collection runs in the whole fleet at a time.",
+	})
+	c.AddCommand(a.gcStatusCommand(), a.gcRunCommand())
+	return c
+}
+
+func (a *app) gcStatusCommand() *cobra.Command {
+	return &cobra.Command{
+		Use: "status", Short: "Show the fleet's last collection, and what retention removed", Args: shell.NoArguments,
+		RunE: func(c *cobra.Command, _ []string) error {
+			d, err := shell.Call(c.Context(), a.App, (*client.Client).LastCollection)
+			if err != nil {
+				return err
+			}
+			return a.Print(gcResult(d, a.NodeName(c.Context(), d.Node)))
+		},
+	}
+}
+
+func (a *app) gcRunCommand() *cobra.Command {
+	var dry bool
+	c := &cobra.Command{
+		Use: "run", Short: "Collect garbage now, and wait until it is done", Args: shell.NoArguments,
+		Example: "  forgeyard gc run --dry-run",
+		RunE: func(c *cobra.Command, _ []string) error {
+			if !c.Flags().Changed("timeout") {
+				a.Timeout = gcTimeout
+			}
+			d, err := shell.Call1(c.Context(), a.App, (*client.Client).Collect, artifact.CollectRequest{DryRun: dry})
+			if err != nil {
+				return err
+			}
+			return a.Print(gcResult(d, a.NodeName(c.Context(), d.Node)))
+		},
+	}
+	c.Flags().BoolVar(&dry, "dry-run", false, "only say what would be deleted")
+	return c
+}
+
+func gcResult(d artifact.Collection, node string) shell.Result {
+	return shell.Result{Doc: d, Names: []string{"gc/last"}, Draw: func(p *shell.Painter) {
+		drawCollection(p, d, node)
+		drawRetention(p, d.Retention)
+	}}
+}
+
+func drawCollection(p *shell.Painter, d artifact.Collection, node string) {
+	r := d.Last
+	if r == nil {
+		p.Line("no collection has been recorded; start one: forgeyard gc run")
+		return
+	}
+	verb := "deleted"
+	if r.DryRun {
+		verb = "would delete"
+	}
+	n := r.Deleted
+	if r.DryRun {
+		n = r.Garbage
+	}
+	p.Line("%s %d of %d blobs, %s of %s", verb, n, r.Blobs, shell.BytesText(r.Reclaimed), shell.BytesText(r.Bytes))
+	if node != "" {
+		p.Line("  made by     %s", node)
+	}
+	p.Line("  began       %s", shell.Stamp(r.At))
+	if !d.Finished.IsZero() {
+		p.Line("  ended       %s", shell.Stamp(d.Finished))
+	}
+	p.Hanging(14, "  garbage     %d blobs that nothing names and that are past the grace period", r.Garbage)
+	p.Line("  leftovers   %d of interrupted calls", r.Leftovers)
+}
+
+// drawRetention tells how many rows left the database; tables that lost none are left out.
+func drawRetention(p *shell.Painter, r *artifact.Retention) {
+	if r == nil {
+		return
+	}
+	var parts []string
+	for _, table := range slices.Sorted(maps.Keys(r.Removed)) {
+		if n := r.Removed[table]; n > 0 {
+			parts = append(parts, fmt.Sprintf("%d %s", n, table))
+		}
+	}
+	p.Prose("retention removed %s", cmp.Or(strings.Join(parts, ", "), "no rows yet"))
+	if r.Passed != nil {
+		p.Line("  last pass   %s", shell.Stamp(*r.Passed))
+	}
+}

@@ -1,0 +1,130 @@
+// forgeyard build start, rerun, approve and cancel, and waiting for a build.
+
+package deliverycmd
+
+import (
+	"context"
+	"fmt"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"github.com/forgeyard/forgeyard/cluster/access"
+	"github.com/forgeyard/forgeyard/cmd/forgeyard/cli/internal/shell"
+	"github.com/forgeyard/forgeyard/roles/client"
+	"github.com/forgeyard/forgeyard/roles/source/model"
+)
+
+var errNotBuilt = &access.Fault{Code: "FY-SRC-010", Message: "the build did not succeed"}
+
+func waitForBuildFlag(c *cobra.Command, wait *bool) *cobra.Command {
+	c.Flags().BoolVar(wait, "wait", false, "wait until the build has finished, and exit with 1 unless it has succeeded; --timeout limits the wait")
+	return c
+}
+
+// printBuild prints a build; with wait, once it has finished.
+func (a *app) printBuild(c *cobra.Command, b model.Build, wait bool) (err error) {
+	if !wait {
+		return a.Print(buildResult(b))
+	}
+	if b, err = a.awaitBuild(c, b); err == nil {
+		err = a.Print(buildResult(b))
+	}
+	if err == nil && b.State != model.Succeeded {
+		err = errNotBuilt.Because("build %s has ended as %s", buildName(b), b.State).Hinted("see: forgeyard build why %s", buildName(b))
+	}
+	return err
+}
+
+// awaitBuild polls until the build is final. It outlasts a failover; only an explicit --timeout ends it early.
+func (a *app) awaitBuild(c *cobra.Command, b model.Build) (model.Build, error) {
+	ctx := c.Context()
+	if c.Flags().Changed("timeout") {
+		var cancel context.CancelFunc
+		ctx, cancel = context.WithTimeout(ctx, a.Timeout)
+		defer cancel()
+	}
+	said := ""
+	for pace := shell.NewPace(); !b.State.Final(); {
+		if now := fmt.Sprintf("build %s is %s  %s", buildName(b), b.State, b.Reason); now != said && !a.Structured() {
+			a.Note("%s", now)
+			said = now
+		}
+		select {
+		case <-time.After(pace.Next):
+		case <-ctx.Done():
+		}
+		var now model.Build
+		ok, err := pace.Look(ctx, func() (err error) { now, err = shell.Call1(ctx, a.App, (*client.Client).Build, b.ID); return err })
+		switch {
+		case ok:
+			b = now
+		case ctx.Err() != nil && c.Context().Err() == nil:
+			return b, &client.Error{Problem: access.Problem{
+				Code: client.CodeLost, Kind: "TransportFailure", OutcomeUnknown: true,
+				Message: fmt.Sprintf("build %s is still %s after %s", buildName(b), b.State, a.Timeout), Hint: "it goes on; see: forgeyard build why " + buildName(b),
+			}}
+		case err != nil:
+			return b, err
+		}
+	}
+	return b, nil
+}
+
+func (a *app) buildStartCommand() *cobra.Command {
+	var wait bool
+	var key string
+	c := &cobra.Command{
+		Use: "start REPOSITORY [REF]", Short: "Build the current commit of a branch, a tag or pull/N", Args: shell.Args(1, 2, "REPOSITORY [REF]"),
+		Long: "Build the current commit of a ref, by default of the default branch. The file's `on` and its filters of paths do not apply to a branch or a tag.",
+		RunE: func(c *cobra.Command, given []string) error {
+			b, err := shell.Call2(c.Context(), a.App, (*client.Client).StartBuild, key, model.StartRequest{Repository: given[0], Ref: append(given, "")[1]})
+			if err != nil {
+				return err
+			}
+			return a.printBuild(c, b, wait)
+		},
+	}
+	c.Flags().StringVar(&key, "idempotency-key", "", "repeating the command with this key returns the same build")
+	return waitForBuildFlag(c, &wait)
+}
+
+// buildVerb returns a command that posts to a build. Each may be repeated at another daemon.
+func (a *app) buildVerb(verb, short string, wait *bool, send shell.Method1[string, model.Build]) *cobra.Command {
+	return &cobra.Command{
+		Use: verb + " BUILD", Short: short, Args: shell.Args(1, 1, "BUILD"),
+		RunE: func(c *cobra.Command, given []string) error {
+			var b model.Build
+			id, err := a.findBuild(c.Context(), given[0])
+			if err == nil {
+				b, err = shell.Call1(c.Context(), a.App, send, id)
+			}
+			if err != nil {
+				return err
+			}
+			if verb == "cancel" && !b.State.Final() {
+				b.Reason = "it is being cancelled"
+			}
+			return a.printBuild(c, b, *wait)
+		},
+	}
+}
+
+func (a *app) buildRerunCommand() *cobra.Command {
+	var wait bool
+	var key string
+	c := a.buildVerb("rerun", "Build a finished build's commit again", &wait, func(c *client.Client, ctx context.Context, id string) (model.Build, error) {
+		return c.RerunBuild(ctx, key, id)
+	})
+	c.Flags().StringVar(&key, "idempotency-key", "", "repeating the command with this key returns the same build")
+	return waitForBuildFlag(c, &wait)
+}
+
+func (a *app) buildApproveCommand() *cobra.Command {
+	var wait bool
+	return waitForBuildFlag(a.buildVerb("approve", "Let exactly this commit of a fork be built", &wait, (*client.Client).ApproveBuild), &wait)
+}
+
+func (a *app) buildCancelCommand() *cobra.Command {
+	return a.buildVerb("cancel", "Cancel a build, or decline one that waits for approval", new(false), (*client.Client).CancelBuild)
+}

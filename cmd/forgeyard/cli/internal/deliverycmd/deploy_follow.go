@@ -1,0 +1,185 @@
+// forgeyard deploy abort and rollback, and following a deployment to its end.
+
+package deliverycmd
+
+import (
+	"context"
+	"errors"
+	"strings"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"github.com/forgeyard/forgeyard/cluster"
+	"github.com/forgeyard/forgeyard/cluster/access"
+	"github.com/forgeyard/forgeyard/cmd/forgeyard/cli/internal/shell"
+	"github.com/forgeyard/forgeyard/roles/client"
+	"github.com/forgeyard/forgeyard/roles/deploy"
+)
+
+const (
+	deploymentPoll = 50 * time.Millisecond
+	// deploymentWait bounds following, unless --timeout is given. It outlasts the default stage timeout and token lifetime.
+	deploymentWait = 5 * time.Minute
+	rollingWait    = time.Hour
+	rollingPoll    = 200 * time.Millisecond
+)
+
+// The ends of a deployment that was followed and did not go live. The kinds choose the exit codes.
+var (
+	errDeployRefused = &cluster.Error{Kind: cluster.MembershipConflict, Code: "FY-DEPLOY-002", Hint: "nothing was changed; list every obstacle with: forgeyard deploy plan BUNDLE"}
+	errDeployFailed  = &access.Fault{Code: "FY-DEPLOY-007", Hint: "the earlier revision stays live; see the nodes with: forgeyard deploy status"}
+	errRollingFailed = &access.Fault{Code: "FY-DEPLOY-015", Hint: "see which image each node runs with: forgeyard deploy status"}
+	errDeployPending = &cluster.Error{Kind: cluster.TransportFailure, Code: "FY-DEPLOY-014", Hint: "it goes on; see: forgeyard deploy status", OutcomeUnknown: true}
+)
+
+func (a *app) deployRollbackCommand() *cobra.Command {
+	var request deploy.RollbackRequest
+	var force, yes, detach bool
+	c := &cobra.Command{
+		Use: "rollback", Short: "Deploy the revision that was live before", Args: shell.NoArguments,
+		Long: "Deploy the revision that was live before the current one, or the empty set when there was none. " +
+			"With --force the fleet's preconditions are skipped: the revision goes live in PostgreSQL at once, and each daemon loads it when it can. " +
+			"That needs the administration socket or an admin certificate.",
+		RunE: func(c *cobra.Command, _ []string) error {
+			send := (*client.Client).RollBackDeployment
+			if force {
+				a.StepUp(c, nil)
+				send = (*client.Client).ForceRollback
+				if err := a.Confirm(c.Context(), yes, "a forced rollback asks no node, and one that cannot load the revision stays unready", "Force it?"); err != nil {
+					return err
+				}
+			}
+			d, err := shell.Call2(c.Context(), a.App, send, "", request)
+			if err != nil {
+				return err
+			}
+			return a.concludeDeployment(c, d, detach)
+		},
+	}
+	c.Flags().BoolVar(&request.Empty, "empty", false, "remove all modules instead")
+	c.Flags().BoolVar(&force, "force", false, "skip the fleet's preconditions")
+	c.Flags().BoolVarP(&yes, "yes", "y", false, "do not ask")
+	shell.DetachFlag(c, &detach)
+	return c
+}
+
+func (a *app) deployAbortCommand() *cobra.Command {
+	return &cobra.Command{
+		Use: "abort [DEPLOYMENT]", Short: "Stop a deployment that is not live yet", Args: shell.Args(0, 1, "[DEPLOYMENT]"),
+		Long: "Stop a deployment, by default the one in flight. Nodes that applied its modules are rolled back. " +
+			"A rolling deployment restores the node that is being replaced; those before it keep the new image.",
+		RunE: func(c *cobra.Command, given []string) error {
+			d, err := a.changeDeployment(c.Context(), given, (*client.Client).AbortDeployment)
+			if err == nil {
+				d, err = a.followDeployment(c, d)
+			}
+			if err != nil {
+				return err
+			}
+			return a.Print(targetResult(d))
+		},
+	}
+}
+
+// concludeDeployment follows a new target, prints its receipt, and turns every end but live into an error.
+func (a *app) concludeDeployment(c *cobra.Command, d deploy.TargetDocument, detach bool) (err error) {
+	if detach {
+		return a.Print(targetResult(d))
+	}
+	if d.Image != "" {
+		a.Note("deployment %s: image %s, one node at a time", d.ID, d.Image.Short())
+	} else {
+		a.Note("deployment %s: revision %s, %s", d.ID, d.Revision.Short(), numberOf(len(d.Modules), "module"))
+	}
+	if d.State == deploy.Built && !d.Forced && d.Image == "" {
+		a.Note("  %-9s every node fetches, verifies and compiles", "stage")
+	}
+	if d, err = a.followDeployment(c, d); err != nil {
+		return err
+	}
+	if d.Receipt != nil || a.Structured() {
+		if err := a.Print(targetResult(d)); err != nil {
+			return err
+		}
+	}
+	switch d.State {
+	case deploy.Live:
+		return nil
+	case deploy.Reverted, deploy.Failed:
+		if d.Image != "" {
+			return errRollingFailed.Because("deployment %s failed: %s", d.ID, d.Cause)
+		}
+		return errDeployFailed.Because("deployment %s %s: %s", d.ID, d.State, d.Cause)
+	}
+	return errDeployRefused.Because("deployment %s ended as %s: %s", d.ID, d.State, d.Cause)
+}
+
+// followDeployment reports each phase as it is stored. It outlasts a failover, and the loss of the daemon that it asks.
+func (a *app) followDeployment(c *cobra.Command, d deploy.TargetDocument) (deploy.TargetDocument, error) {
+	wait, poll := deploymentWait, deploymentPoll
+	if d.Image != "" {
+		wait, poll = rollingWait, rollingPoll
+	}
+	if c.Flags().Changed("timeout") {
+		wait = a.Timeout
+	}
+	ctx, cancel := context.WithTimeout(c.Context(), wait)
+	defer cancel()
+	var finalizing time.Time
+	var progress rollingProgress
+	for shown := 0; ; {
+		progress.note(a, d.Target)
+		if d.Deployment != nil {
+			for ; shown < len(d.Deployment.Steps); shown++ {
+				a.noteStep(d.Target, shown)
+			}
+		}
+		// The nodes are ready again only after finalize, so wait for it, but not for a dead coordinator.
+		if d.State == deploy.Live && d.Deployment.Phase == deploy.PhaseFinalize {
+			if finalizing.IsZero() {
+				finalizing = time.Now()
+			}
+			if time.Since(finalizing) > time.Second || ctx.Err() != nil {
+				return d, nil
+			}
+		} else if d.State.Final() {
+			return d, nil
+		} else if ctx.Err() != nil {
+			if err := c.Context().Err(); err != nil {
+				return d, err
+			}
+			return d, errDeployPending.Because("deployment %s is still %s after %s", d.ID, d.State, wait)
+		}
+		select {
+		case <-ctx.Done():
+			continue
+		case <-time.After(poll):
+		}
+		var refused *client.Error
+		switch next, err := shell.Call1(ctx, a.App, (*client.Client).Deployment, d.ID); {
+		case err == nil:
+			d = next
+		case errors.As(err, &refused) && refused.Status/100 == 4:
+			return d, err
+		}
+	}
+}
+
+func (a *app) noteStep(t deploy.Target, i int) {
+	d := t.Deployment
+	nodes := d.Nodes
+	switch d.Steps[i].Phase {
+	case deploy.PhaseCanary:
+		nodes = nodes[:1]
+	case deploy.PhaseApply:
+		nodes = nodes[1:]
+	}
+	var names []string
+	for _, n := range nodes {
+		names = append(names, n.Name)
+	}
+	if len(names) > 0 {
+		a.Note("  %-9s %s  +%s", string(d.Steps[i].Phase), strings.Join(names, ", "), shell.Span(d.Steps[i].At.Sub(t.RequestedAt).Milliseconds()))
+	}
+}

@@ -1,0 +1,121 @@
+// forgeyard release delete and prune.
+
+package deliverycmd
+
+import (
+	"cmp"
+	"fmt"
+	"strconv"
+	"strings"
+
+	"github.com/spf13/cobra"
+
+	"github.com/forgeyard/forgeyard/cmd/forgeyard/cli/internal/shell"
+	"github.com/forgeyard/forgeyard/roles/client"
+	"github.com/forgeyard/forgeyard/roles/release/model"
+)
+
+const deletionHelp = "The files are removed from the publishers, and from the artifact store by the next garbage collection.\n" +
+	"A release that a channel needs is never deleted: its current one, the one that a rollback returns to, and one being promoted."
+
+func (a *app) releaseDeleteCommand() *cobra.Command {
+	var in model.DeleteRequest
+	var yes bool
+	c := &cobra.Command{
+		Use: "delete PROJECT VERSION", Short: "Delete a release that no channel needs", Args: shell.Args(2, 2, "PROJECT VERSION"),
+		Long:    "Delete a release. A version that was ever promoted cannot be created again.\n" + deletionHelp,
+		Example: "  forgeyard release delete app 1.4.0 --yes",
+		RunE: func(c *cobra.Command, given []string) error {
+			project, version := given[0], given[1]
+			if err := cmp.Or(model.CheckName("project", project), model.CheckVersion(version)); err != nil {
+				return err
+			}
+			if err := a.Confirm(c.Context(), yes, fmt.Sprintf("this deletes release %s %s and its published files for good", project, version), "Delete it?"); err != nil {
+				return err
+			}
+			d, err := shell.Call3(c.Context(), a.App, (*client.Client).DeleteRelease, project, version, in)
+			if err != nil {
+				return err
+			}
+			return a.Print(deletionResult(d))
+		},
+	}
+	c.Flags().BoolVar(&in.GiveUpRollback, "give-up-rollback", false, "delete it although a rollback would return to it; a rollback then takes the release before")
+	c.Flags().BoolVar(&yes, "yes", false, "do not ask")
+	return c
+}
+
+func (a *app) releasePruneCommand() *cobra.Command {
+	var in model.PruneRequest
+	var keep int
+	var yes, dryRun bool
+	c := &cobra.Command{
+		Use: "prune PROJECT", Short: "Delete old releases that no channel needs", Args: shell.Args(1, 1, "PROJECT"),
+		Long:    "Delete the releases of a project that are neither among the newest --keep nor younger than --older-than.\n" + deletionHelp,
+		Example: "  forgeyard release prune app --keep 10 --dry-run\n  forgeyard release prune app --keep 3 --older-than 90d --yes",
+		RunE: func(c *cobra.Command, given []string) error {
+			in.Project, in.OlderThan = given[0], daysAsHours(in.OlderThan)
+			if c.Flags().Changed("keep") {
+				in.Keep = &keep
+			} else if in.OlderThan == "" {
+				return shell.Usagef("for example --keep 10", "--keep or --older-than must say what stays")
+			}
+			var d model.Deletion
+			prune := func() (err error) {
+				d, err = shell.Call1(c.Context(), a.App, (*client.Client).PruneReleases, in)
+				return err
+			}
+			in.DryRun = dryRun || !yes
+			if err := prune(); err != nil {
+				return err
+			}
+			if !dryRun && !yes && len(d.Deleted) > 0 {
+				danger := fmt.Sprintf("this deletes these releases of %s and their published files for good: %s", in.Project, strings.Join(d.Deleted, ", "))
+				if err := a.Confirm(c.Context(), false, danger, "Delete them?"); err != nil {
+					return err
+				}
+				in.DryRun, in.Versions, d = false, d.Deleted, model.Deletion{}
+				if err := prune(); err != nil {
+					return err
+				}
+			}
+			return a.Print(deletionResult(d))
+		},
+	}
+	c.Flags().IntVar(&keep, "keep", 0, "keep so many of the most recently created releases")
+	c.Flags().StringVar(&in.OlderThan, "older-than", "", "keep releases that are younger than this `duration`, such as 36h or 90d")
+	c.Flags().BoolVar(&dryRun, "dry-run", false, "only say what would be deleted")
+	c.Flags().BoolVar(&yes, "yes", false, "do not ask")
+	return c
+}
+
+// daysAsHours turns 90d into 2160h, and leaves any other text as it is.
+func daysAsHours(text string) string {
+	number, ok := strings.CutSuffix(text, "d")
+	if days, err := strconv.ParseUint(number, 10, 16); ok && err == nil {
+		return fmt.Sprint(days*24, "h")
+	}
+	return text
+}
+
+func deletionResult(d model.Deletion) shell.Result {
+	var names []string
+	for _, version := range d.Deleted {
+		names = append(names, "release/"+d.Project+"/"+version)
+	}
+	return shell.Result{Doc: d, Names: names, Draw: func(p *shell.Painter) {
+		verb := "deleted"
+		if d.DryRun {
+			verb = "would delete"
+		}
+		for _, version := range d.Deleted {
+			p.Line("%s %s %s", verb, d.Project, version)
+		}
+		for _, n := range d.Needed {
+			p.Line("kept %s %s: %s", d.Project, n.Version, n.Why)
+		}
+		if len(d.Deleted) == 0 {
+			p.Line("no release of %s to delete", d.Project)
+		}
+	}}
+}

@@ -1,0 +1,267 @@
+// forgeyard release promote, approve, cancel, retry and rollback, and how a promotion is followed and drawn.
+
+package deliverycmd
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"net/http"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"github.com/forgeyard/forgeyard/cluster/access"
+	"github.com/forgeyard/forgeyard/cmd/forgeyard/cli/internal/shell"
+	"github.com/forgeyard/forgeyard/roles/client"
+	"github.com/forgeyard/forgeyard/roles/release/model"
+)
+
+var errNotPromoted = &access.Fault{Code: "FY-REL-013", Message: "the promotion did not succeed"}
+
+// promotionFlags are shared by the commands that start or approve a promotion.
+type promotionFlags struct {
+	wait bool
+	key  string
+}
+
+func (f *promotionFlags) addWait(c *cobra.Command) *cobra.Command {
+	c.Flags().BoolVar(&f.wait, "wait", false, "wait until the promotion has finished, and exit with 1 unless it is Published; --timeout limits the wait")
+	return c
+}
+
+func (f *promotionFlags) add(c *cobra.Command) *cobra.Command {
+	c.Flags().StringVar(&f.key, "idempotency-key", "", "repeating the command with this key returns the same promotion")
+	return f.addWait(c)
+}
+
+// sendPromotion posts a request whose answer is a promotion, waits if asked to, and prints it.
+func (a *app) sendPromotion(c *cobra.Command, f promotionFlags, send shell.Method[model.Promotion]) error {
+	p, err := shell.Call(c.Context(), a.App, send)
+	if err != nil {
+		return err
+	}
+	if !f.wait {
+		return a.Print(promotionResult(p))
+	}
+	p, err = a.followPromotion(c, p, func(p model.Promotion) bool { return p.State.Final() })
+	if err == nil {
+		err = a.Print(promotionResult(p))
+	}
+	if err == nil && p.State != model.Published {
+		err = errNotPromoted.Because("promotion %s is %s; %s/%s keeps %s", p.ID, p.State, p.Project, p.Channel, cmp.Or(p.Previous, "no release"))
+	}
+	return err
+}
+
+// followPromotion polls until done. It outlasts a failover; only an explicit --timeout ends it early.
+func (a *app) followPromotion(c *cobra.Command, p model.Promotion, done func(model.Promotion) bool) (model.Promotion, error) {
+	ctx := c.Context()
+	if c.Flags().Changed("timeout") {
+		var cancel context.CancelFunc
+		ctx, cancel = context.WithTimeout(ctx, a.Timeout)
+		defer cancel()
+	}
+	shown := ""
+	for pause := 10 * time.Millisecond; !done(p); pause = min(2*pause, 500*time.Millisecond) {
+		select {
+		case <-time.After(pause):
+		case <-ctx.Done():
+			if err := c.Context().Err(); err != nil {
+				return p, err
+			}
+			return p, &client.Error{Problem: access.Problem{
+				Code: client.CodeLost, Kind: "TransportFailure", OutcomeUnknown: true,
+				Message: fmt.Sprintf("promotion %s is still %s after %s", p.ID, p.State, a.Timeout), Hint: "it goes on; see: forgeyard release show " + p.ID,
+			}}
+		}
+		var failed *client.Error
+		status := ""
+		switch now, err := shell.Call1(ctx, a.App, (*client.Client).Promotion, p.ID); {
+		case err == nil:
+			if p = now; p.Waiting != "" {
+				status = "waits for " + p.Waiting
+			}
+		case ctx.Err() != nil:
+		case errors.As(err, &failed) && (failed.Status == 0 || failed.Status >= http.StatusInternalServerError):
+			status = "cannot be read now; trying again"
+		default:
+			return p, err
+		}
+		if status != shown && status != "" && !a.Structured() {
+			a.Note("promotion %s %s", p.ID, status)
+		}
+		shown = status
+	}
+	return p, nil
+}
+
+func (a *app) releasePromoteCommand() *cobra.Command {
+	var f promotionFlags
+	var channel, expect, overwrite string
+	c := f.add(&cobra.Command{
+		Use: "promote PROJECT VERSION --to CHANNEL", Short: "Make a release the current one of a channel", Args: shell.Args(2, 2, "PROJECT VERSION --to CHANNEL"),
+		Example: "  forgeyard release promote app 1.4.0 --to stable --wait\n  forgeyard release promote app 1.4.1 --to stable --expect 1.4.0",
+		RunE: func(c *cobra.Command, given []string) error {
+			if channel == "" {
+				return shell.Usagef("for example --to stable", "--to is missing")
+			}
+			project, name, err := channelName(given[0] + "/" + strings.TrimPrefix(channel, given[0]+"/"))
+			if err != nil {
+				return err
+			}
+			in := model.PromoteRequest{Version: given[1], Overwrite: overwrite}
+			if c.Flags().Changed("expect") {
+				in.Expect = &expect
+			}
+			return a.sendPromotion(c, f, func(c *client.Client, ctx context.Context) (model.Promotion, error) {
+				return c.Promote(ctx, f.key, project, name, in)
+			})
+		},
+	})
+	c.Flags().StringVar(&channel, "to", "", "the channel")
+	c.Flags().StringVar(&expect, "expect", "", `refuse unless the channel has this version now; "" means no release`)
+	c.Flags().StringVar(&overwrite, "overwrite-pointer", "", "replace a publisher's pointer that names this promotion, which the database does not have")
+	return c
+}
+
+// promotionVerb returns a command that sends the request that its one argument gives.
+func (a *app) promotionVerb(f *promotionFlags, verb, takes string, request func(string) (shell.Method[model.Promotion], error), short, long string) *cobra.Command {
+	return &cobra.Command{
+		Use: verb + " " + takes, Short: short, Long: long, Args: shell.Args(1, 1, takes),
+		RunE: func(c *cobra.Command, given []string) error {
+			send, err := request(given[0])
+			if err != nil {
+				return err
+			}
+			return a.sendPromotion(c, *f, send)
+		},
+	}
+}
+
+func (a *app) releaseApproveCommand() *cobra.Command {
+	f := &promotionFlags{}
+	request := func(given string) (shell.Method[model.Promotion], error) {
+		id, err := promotionID(given)
+		return func(c *client.Client, ctx context.Context) (model.Promotion, error) {
+			return c.ApprovePromotion(ctx, id)
+		}, err
+	}
+	return f.addWait(a.promotionVerb(f, "approve", "PROMOTION", request, "Approve somebody else's promotion",
+		"Approve somebody else's promotion. It starts when it has as many approvals as its channel needs."))
+}
+
+func (a *app) releaseRetryCommand() *cobra.Command {
+	f := &promotionFlags{}
+	request := func(given string) (shell.Method[model.Promotion], error) {
+		id, err := promotionID(given)
+		return func(c *client.Client, ctx context.Context) (model.Promotion, error) {
+			return c.RetryPromotion(ctx, f.key, id)
+		}, err
+	}
+	return f.add(a.promotionVerb(f, "retry", "PROMOTION", request, "Finish a failed promotion with a new one",
+		"Finish a failed promotion with a new one of the same release. It is refused if the channel has moved on."))
+}
+
+func (a *app) releaseRollbackCommand() *cobra.Command {
+	f := &promotionFlags{}
+	request := func(given string) (shell.Method[model.Promotion], error) {
+		project, name, err := channelName(given)
+		return func(c *client.Client, ctx context.Context) (model.Promotion, error) {
+			return c.RollBackChannel(ctx, f.key, project, name)
+		}, err
+	}
+	return f.add(a.promotionVerb(f, "rollback", "PROJECT/CHANNEL", request, "Promote the channel's previous release",
+		"Promote the channel's previous release. After a promotion that failed with some pointers moved, it publishes the\nchannel's current release again. It needs the channel's approvals like any promotion."))
+}
+
+func (a *app) releaseCancelCommand() *cobra.Command {
+	var force bool
+	c := &cobra.Command{
+		Use: "cancel PROMOTION", Short: "Cancel a promotion that has not begun, or give up a stuck one", Args: shell.Args(1, 1, "PROMOTION"),
+		RunE: func(c *cobra.Command, given []string) error {
+			id, err := promotionID(given[0])
+			switch {
+			case err != nil:
+				return err
+			case !force:
+				return a.sendPromotion(c, promotionFlags{}, func(c *client.Client, ctx context.Context) (model.Promotion, error) {
+					return c.CancelPromotion(ctx, id)
+				})
+			}
+			p, err := shell.Call1(c.Context(), a.App, (*client.Client).AbandonPromotion, id)
+			if err != nil {
+				return err
+			}
+			p, err = a.followPromotion(c, p, func(p model.Promotion) bool {
+				return p.State.Final() && !slices.ContainsFunc(p.Publications, func(x model.Publication) bool { return x.Open })
+			})
+			if err != nil {
+				return err
+			}
+			return a.Print(promotionResult(p))
+		},
+	}
+	c.Flags().BoolVar(&force, "force", false, "fail a promotion that has begun, or stop retrying its webhooks; pointers stay where they are")
+	return c
+}
+
+func promotionResult(x model.Promotion) shell.Result {
+	return shell.Result{Doc: x, Names: []string{"promotion/" + x.ID}, Draw: func(p *shell.Painter) {
+		drawPromotion(p, x)
+		switch x.State {
+		case model.Pending:
+			p.Line("\nnext: somebody else runs forgeyard release approve %s", x.ID)
+		case model.Approved, model.Promoting:
+			p.Line("\nnext: forgeyard release show %s", x.ID)
+		case model.Failed:
+			p.Line("\nnext: remove the cause, then forgeyard release retry %s", x.ID)
+			if x.Previous != "" && slices.ContainsFunc(x.Publications, func(y model.Publication) bool { return y.State == model.Published || y.State == model.Unknown }) {
+				p.Line("  or: forgeyard release rollback %s/%s publishes %s again", x.Project, x.Channel, x.Previous)
+			}
+		}
+	}}
+}
+
+func drawPromotion(p *shell.Painter, x model.Promotion) {
+	p.Line("promotion %s: %s", x.ID, promotionStateCell(p, x.State))
+	for _, fact := range [][2]string{
+		{"channel", fmt.Sprintf("%s/%s: %s -> %s", x.Project, x.Channel, cmp.Or(x.Previous, "none"), x.Version)},
+		{"requested", fmt.Sprintf("%s by %s (%s)", Since(x.RequestedAt), x.RequestedBy, x.Action)},
+		{"approved", strings.Join(x.ApprovedBy, ", ")}, {"admitted", x.AdmittedBy}, {"cancelled", x.CancelledBy},
+		{"waits for", x.Waiting}, {"reason", x.Reason},
+	} {
+		if fact[1] != "" {
+			p.Hanging(13, "  %-9s  %s", fact[0], fact[1])
+		}
+	}
+	if len(x.Publications) == 0 {
+		return
+	}
+	var rows [][]shell.Cell
+	for _, y := range x.Publications {
+		rows = append(rows, []shell.Cell{shell.Plain(y.Publisher), shell.Plain(string(y.Delivery)), promotionStateCell(p, y.State), shell.Plain(shell.Count(y.Attempts))})
+	}
+	p.Line("")
+	p.Table([]shell.Column{{Head: "PUBLISHER"}, {Head: "DELIVERY"}, {Head: "STATE"}, {Head: "ATTEMPTS"}}, rows)
+	for _, y := range x.Publications {
+		if y.Detail != "" && !strings.Contains(x.Reason+x.Waiting, y.Detail) {
+			p.Prose("%s: %s", y.Publisher, y.Detail)
+		}
+	}
+}
+
+func promotionStateCell(p *shell.Painter, s model.State) shell.Cell {
+	switch s {
+	case model.Published:
+		return p.Good(string(s))
+	case model.Failed:
+		return p.Bad(string(s))
+	case model.Unknown, model.Cancelled:
+		return p.Warn(string(s))
+	}
+	return shell.Plain(string(s))
+}

@@ -1,0 +1,82 @@
+// forgeyard queues: how much waits, how long, and for which labels.
+
+package runcmd
+
+import (
+	"fmt"
+	"strings"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"github.com/forgeyard/forgeyard/cmd/forgeyard/cli/internal/shell"
+	"github.com/forgeyard/forgeyard/roles/client"
+	"github.com/forgeyard/forgeyard/roles/runner"
+	"github.com/forgeyard/forgeyard/roles/scheduler"
+)
+
+func (a *app) queuesCommand() *cobra.Command {
+	return &cobra.Command{
+		Use: "queues", Short: "Show waiting jobs by queue and by required labels", Args: shell.NoArguments,
+		Long: "Show how many jobs are waiting, for how long, and which labels they need. Use it to autoscale agents.",
+		RunE: func(c *cobra.Command, _ []string) error {
+			d, err := shell.Call(c.Context(), a.App, (*client.Client).Queues)
+			if err != nil {
+				return err
+			}
+			return a.Print(queuesResult(d))
+		},
+	}
+}
+
+func queuesResult(d scheduler.QueuesDocument) shell.Result {
+	var names []string
+	for _, q := range d.Queues {
+		names = append(names, "queue/"+q.Queue)
+	}
+	return shell.Result{Doc: d, Names: names, Draw: func(p *shell.Painter) {
+		switch d.Depth {
+		case 0:
+			p.Line("no job waits; %d running", d.Active)
+		case 1:
+			p.Line("1 job waits, for %s; %d running", waited(d.OldestWait), d.Active)
+		default:
+			p.Line("%d jobs wait, the oldest for %s; %d running", d.Depth, waited(d.OldestWait), d.Active)
+		}
+		if len(d.Queues) == 0 {
+			return
+		}
+		var rows [][]shell.Cell
+		for _, q := range d.Queues {
+			rows = append(rows, shell.Cells(q.Queue, fmt.Sprint(q.Depth), waited(q.OldestWait)))
+		}
+		p.Line("")
+		p.Table([]shell.Column{{Head: "QUEUE"}, {Head: "WAITING"}, {Head: "OLDEST"}}, rows)
+		drawRest(p, d.MoreQueues, "queues")
+		rows = nil
+		for _, l := range d.Labels {
+			labels := strings.Join(l.Labels, ", ")
+			if labels == "" {
+				labels = "(any agent)"
+			}
+			agents := shell.Plain(fmt.Sprint(l.Agents))
+			if l.Agents == 0 {
+				agents = p.Bad("0")
+			}
+			rows = append(rows, append(shell.Cells(labels, fmt.Sprint(l.Depth), waited(l.OldestWait)), agents, shell.Plain(fmt.Sprint(l.Free))))
+		}
+		p.Line("")
+		p.Table([]shell.Column{{Head: "LABELS"}, {Head: "WAITING"}, {Head: "OLDEST"}, {Head: "AGENTS"}, {Head: "FREE SLOTS"}}, rows)
+		drawRest(p, d.MoreLabels, "sets of labels")
+	}}
+}
+
+// drawRest tells what a list leaves out.
+func drawRest(p *shell.Painter, r *scheduler.Rest, what string) {
+	if r == nil {
+		return
+	}
+	p.Prose("and %d more %s: %d waiting, the oldest for %s", r.Count, what, r.Depth, waited(r.OldestWait))
+}
+
+func waited(d runner.Duration) string { return shell.Span(time.Duration(d).Milliseconds()) }

@@ -1,0 +1,21 @@
+// The run file that run init writes.
+
+package runcmd
+
+import (
+	"os"
+	"path/filepath"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+)
+
+// What help shows as a run's file must be one.
+func TestSampleRun(t *testing.T) {
+	path := filepath.Join(t.TempDir(), "sample.yaml")
+	require.NoError(t, os.WriteFile(path, []byte(sampleRun), 0o600))
+	spec, err := (&app{}).readSpec(path)
+	require.NoError(t, err)
+	require.NoError(t, spec.Validate())
+	require.Len(t, spec.Jobs, 2)
+}

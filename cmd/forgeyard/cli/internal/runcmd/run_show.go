@@ -1,0 +1,221 @@
+// forgeyard run show: a run, its jobs, their attempts and what they left behind.
+
+package runcmd
+
+import (
+	"fmt"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"github.com/forgeyard/forgeyard/cmd/forgeyard/cli/internal/shell"
+	"github.com/forgeyard/forgeyard/roles/runner"
+)
+
+func (a *app) runShowCommand() *cobra.Command {
+	return &cobra.Command{
+		Use: "show RUN", Short: "Show a run, its jobs, their attempts and outputs", Args: shell.Args(1, 1, "RUN"),
+		ValidArgsFunction: a.completeRun,
+		RunE: func(c *cobra.Command, given []string) error {
+			id, err := a.RunID(c.Context(), given[0])
+			if err != nil {
+				return err
+			}
+			d, err := a.run(c.Context(), id)
+			if err != nil {
+				return err
+			}
+			why := ""
+			if d.State == runner.RunRunning && d.Counts.Leased == 0 && !a.Structured() && a.Format != shell.FormatName {
+				why = a.waitsFor(c.Context(), id)
+			}
+			return a.Print(runResult(d, why))
+		},
+	}
+}
+
+// runResult shows a run; why is the reason for which it waits, "" for none.
+func runResult(d runner.RunDocument, why string) shell.Result {
+	return shell.Result{Doc: d, Names: []string{"run/" + d.ID}, Draw: func(p *shell.Painter) {
+		drawRun(p, d.Run)
+		drawTails(p, d.Jobs, d.ID)
+		if why != "" {
+			p.Prose("waits: %s", why)
+		}
+	}}
+}
+
+// drawRun draws all but output.
+func drawRun(p *shell.Painter, r runner.Run) {
+	p.Line("%s  %s  %s  submitted %s", runStateCell(p, shownState(r)), r.Name, r.ID, shell.Stamp(r.SubmittedAt))
+	drawOrigin(p, r)
+	cols := []shell.Column{
+		{Head: "JOB"}, {Head: "STATE"}, {Head: "ATTEMPT"}, {Head: "AGENT", Drop: 1}, {Head: "EPOCH", Drop: 4}, {Head: "EXIT"},
+		{Head: "TOOK", Drop: 5}, {Head: "NEEDS", Drop: 3}, {Head: "REASON", Drop: 2}, {Head: "ID", Wide: true}, {Head: "LEASE", Wide: true},
+		{Head: "PRIORITY", Wide: true}, {Head: "TIMEOUT", Wide: true}, {Head: "LABELS", Wide: true}, {Head: "STEPS", Wide: true},
+	}
+	var rows [][]shell.Cell
+	for _, j := range r.Jobs {
+		rows = append(rows, jobCell(p, j))
+	}
+	p.Table(cols, rows)
+	drawAttempts(p, r.Jobs)
+	drawLeft(p, r.Jobs)
+}
+
+// drawOrigin says where a run comes from, as far as it is told.
+func drawOrigin(p *shell.Painter, r runner.Run) {
+	var parts []string
+	if r.Queue != "" {
+		parts = append(parts, "queue "+r.Queue)
+	}
+	if r.SubmittedBy != "" {
+		parts = append(parts, "by "+r.SubmittedBy)
+	}
+	if source := r.Source; source != "" {
+		if !p.Wide {
+			source = source[:min(len(source), len("sha256:")+12)]
+		}
+		parts = append(parts, "source "+source)
+	}
+	if len(parts) > 0 {
+		p.Line("%s", strings.Join(parts, "  "))
+	}
+}
+
+func jobCell(p *shell.Painter, j runner.Job) []shell.Cell {
+	var l runner.Lease
+	if n := len(j.Leases); n > 0 {
+		l = j.Leases[n-1]
+	}
+	reason := j.Reason
+	for _, other := range []string{l.Reason, l.Note} {
+		if reason == "" {
+			reason = other
+		}
+	}
+	row := append(shell.Cells(j.Name), runStateCell(p, string(j.State)))
+	return append(row, shell.Cells(fmt.Sprintf("%d/%d", j.Attempt, j.AttemptLimit), l.Agent, epochOf(l), exitText(l), tookText(l),
+		strings.Join(j.Needs, ", "), reason, j.ID, l.ID,
+		strconv.Itoa(j.Priority), time.Duration(j.Timeout).String(), strings.Join(j.Labels, ", "), command(j.Steps))...)
+}
+
+func epochOf(l runner.Lease) string {
+	if l.Epoch == 0 {
+		return ""
+	}
+	return fmt.Sprint(uint64(l.Epoch))
+}
+
+func exitText(l runner.Lease) string {
+	if l.ExitCode == nil {
+		return ""
+	}
+	return strconv.Itoa(*l.ExitCode)
+}
+
+func tookText(l runner.Lease) string {
+	if l.Duration == nil {
+		return ""
+	}
+	return shell.Span(time.Duration(*l.Duration).Milliseconds())
+}
+
+// command is what a job runs, on one line.
+func command(steps []runner.Step) string {
+	var all []string
+	for _, s := range steps {
+		one := strings.Join(s.Argv, " ")
+		if s.Name != "" {
+			one = s.Name + ": " + one
+		}
+		all = append(all, one)
+	}
+	return strings.Join(all, "; ")
+}
+
+// drawAttempts shows every attempt of the jobs that needed more than one; with -o wide of all.
+func drawAttempts(p *shell.Painter, jobs []runner.Job) {
+	cols := []shell.Column{
+		{Head: "ATTEMPT OF"}, {Head: "NO"}, {Head: "AGENT"}, {Head: "OUTCOME"}, {Head: "EXIT", Drop: 3}, {Head: "TOOK", Drop: 4},
+		{Head: "ENDED", Drop: 2}, {Head: "REASON", Drop: 1}, {Head: "LOG", Wide: true}, {Head: "EPOCH", Wide: true}, {Head: "LEASE", Wide: true},
+	}
+	var rows [][]shell.Cell
+	for _, j := range jobs {
+		if len(j.Leases) < 2 && !p.Wide {
+			continue
+		}
+		for _, l := range j.Leases {
+			outcome := string(l.Outcome)
+			if outcome == "" {
+				outcome = string(l.State)
+			}
+			reason := l.Reason
+			if reason == "" {
+				reason = l.Note
+			}
+			row := append(shell.Cells(j.Name, strconv.Itoa(l.Attempt), l.Agent), runStateCell(p, outcome))
+			rows = append(rows, append(row, shell.Cells(exitText(l), tookText(l), shell.StampOr(l.EndedAt, ""), reason, shell.BytesText(l.LogBytes), epochOf(l), l.ID)...))
+		}
+	}
+	if len(rows) > 0 {
+		p.Line("")
+		p.Table(cols, rows)
+	}
+}
+
+// drawLeft lists the outputs of attempts that succeeded.
+func drawLeft(p *shell.Painter, jobs []runner.Job) {
+	var rows [][]shell.Cell
+	for _, j := range jobs {
+		for _, l := range j.Leases {
+			for _, x := range l.Artifacts {
+				if l.Outcome == runner.Succeeded {
+					rows = append(rows, shell.Cells(j.Name+"/"+x.Name, x.Path, shell.BytesText(x.Size), x.Digest))
+				}
+			}
+		}
+	}
+	if len(rows) > 0 {
+		p.Line("")
+		p.Table([]shell.Column{{Head: "ARTIFACT"}, {Head: "PATH", Drop: 1}, {Head: "SIZE"}, {Head: "DIGEST", Wide: true}}, rows)
+	}
+}
+
+// Bounds of the output that is shown; -o json and run logs have all of it.
+const (
+	maxTail   = 3 // jobs
+	tailLines = 20
+)
+
+// drawTails shows what failed jobs last wrote, and what the only job of a run did.
+func drawTails(p *shell.Painter, jobs []runner.Job, run string) {
+	shown := 0
+	for _, j := range jobs {
+		n := len(j.Leases)
+		if (j.State != runner.JobFailed && len(jobs) > 1) || n == 0 || j.Leases[n-1].OutputTail == "" {
+			continue
+		}
+		if shown++; shown > maxTail {
+			p.Line("")
+			p.Line("more jobs failed; whole logs: forgeyard run logs %s", run)
+			return
+		}
+		p.Line("")
+		drawTail(p, j.Name, strings.Split(strings.TrimRight(j.Leases[n-1].OutputTail, "\n"), "\n"), run)
+	}
+}
+
+func drawTail(p *shell.Painter, job string, lines []string, run string) {
+	if left := len(lines) - tailLines; left > 0 {
+		lines = lines[left:]
+		p.Line("last output of %s; all of it: forgeyard run logs %s %s", job, run, job)
+	} else {
+		p.Line("last output of %s:", job)
+	}
+	for _, l := range lines {
+		p.Line("  %s", l)
+	}
+}

@@ -1,0 +1,248 @@
+// forgeyard run submit: from a file or from a command line.
+
+package runcmd
+
+import (
+	"context"
+	"errors"
+	"os"
+	"path/filepath"
+	"strings"
+	"time"
+
+	"github.com/oklog/ulid/v2"
+	"github.com/spf13/cobra"
+	"github.com/spf13/pflag"
+
+	"github.com/forgeyard/forgeyard/cluster/config/userinput"
+	"github.com/forgeyard/forgeyard/cmd/forgeyard/cli/internal/shell"
+	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/runfile"
+	"github.com/forgeyard/forgeyard/roles/client"
+	"github.com/forgeyard/forgeyard/roles/runner"
+)
+
+// runFlags describe a run, and the job of one that is given on the command line.
+type runFlags struct {
+	queue, source string
+	env           []string
+	key           string
+	exclude       []string
+	gitignore     bool
+
+	name     string
+	labels   []string
+	secrets  []string
+	limit    time.Duration
+	attempts int
+	priority int
+}
+
+func (f *runFlags) register(fl *pflag.FlagSet) {
+	fl.StringVar(&f.queue, "queue", "", "queue of the run; queues share the agents fairly (default \""+runner.DefaultQueue+"\")")
+	fl.StringVar(&f.source, "source", "", "pack this `directory`, without .git, upload it, and start each job in a copy of it")
+	fl.StringArrayVar(&f.exclude, "exclude", nil, "leave what matches this `pattern` out of --source; repeatable")
+	fl.BoolVar(&f.gitignore, "gitignore", false, "leave what git ignores out of --source")
+	fl.StringArrayVar(&f.secrets, "secret", nil, "`name` of a secret on the agent, given to the command as a variable; repeatable")
+	fl.StringArrayVar(&f.env, "env", nil, "NAME=VALUE for the command, or for the jobs of a file that do not set it; NAME alone takes the value from here; repeatable")
+	fl.StringVar(&f.key, "idempotency-key", "", "submitting again under the same key, as the same caller, returns the first run")
+	fl.StringVar(&f.name, "name", "", "name of the run (default: the command's)")
+	fl.StringArrayVar(&f.labels, "label", nil, "label that the agent must carry; repeatable")
+	fl.DurationVar(&f.limit, "job-timeout", 0, "time limit of the command (default 1h)")
+	fl.IntVar(&f.attempts, "attempts", 0, "most attempts (default 3)")
+	fl.IntVar(&f.priority, "priority", 0, "-100 to 100, higher first")
+}
+
+// sampleRun is what help shows of a run's file; a test reads it as one.
+const sampleRun = `  jobs:
+    - name: build
+      run: go build -o app .
+      outputs: [{name: binary, path: app}]
+    - name: test
+      needs: [build]
+      timeout: 5m
+      labels: [linux]
+      steps: [{name: try, argv: [./app, --version]}]`
+
+func (a *app) submitCommand() *cobra.Command {
+	var f runFlags
+	var wait, follow bool
+	c := &cobra.Command{
+		Use: "submit FILE | submit -- COMMAND [ARG…]", Short: "Submit a run from a file, or one command",
+		Args: shell.Args(1, -1, "FILE, or -- COMMAND [ARG…]"),
+		Long: "Submit a run. FILE is YAML, JSON or RON, - is standard input; what follows -- is the command of a run with one job.\n" +
+			"That command runs without a shell. With --wait or --follow the run is followed to its end: exit 0 when it succeeded, 1 when\n" +
+			"not; --follow also shows the logs as they come. Ctrl-C then leaves the run running.",
+		Example: "  forgeyard run submit -- go version\n  forgeyard run submit ci.yaml --source . --gitignore --follow\n  forgeyard run submit --label linux --env CI=1 --wait -- go build ./...\n\n" +
+			"A file in which one job uses the output of another (all fields: docs/runs.md):\n" + sampleRun,
+		RunE: func(c *cobra.Command, given []string) error {
+			if wait && follow {
+				return shell.Usagef("--follow waits too, and shows the logs", "--wait and --follow exclude each other")
+			}
+			spec, err := a.spec(c, f, given)
+			if err != nil {
+				return err
+			}
+			fleet, err := a.Client(c.Context())
+			if err != nil {
+				return err
+			}
+			d, err := a.submit(c.Context(), fleet, spec, f)
+			if err != nil {
+				return err
+			}
+			switch {
+			case follow:
+				a.Note("run %s", d.ID)
+				return a.followLogs(c.Context(), d, jobNames(spec))
+			case wait:
+				return a.wait(c.Context(), d)
+			}
+			return a.Print(shell.Result{Doc: d, Names: []string{"run/" + d.ID}, Draw: func(p *shell.Painter) {
+				p.Line("submitted run %s (%d %s)", d.ID, len(spec.Jobs), shell.Plural(len(spec.Jobs), "job"))
+				p.Line("next: forgeyard run show %s", d.ID)
+			}})
+		},
+	}
+	f.register(c.Flags())
+	c.Flags().BoolVar(&wait, "wait", false, "follow the run to its end")
+	c.Flags().BoolVarP(&follow, "follow", "f", false, "follow the run and its logs to its end")
+	return c
+}
+
+// submit uploads the source, if one is given, and submits the run.
+func (a *app) submit(ctx context.Context, c *client.Client, spec runner.RunSpec, f runFlags) (d runner.RunDocument, err error) {
+	if f.source != "" {
+		if spec.Source, err = a.uploadSource(ctx, c, f); err != nil {
+			if ctx.Err() != nil {
+				a.Note("interrupted: nothing was submitted")
+			}
+			return d, err
+		}
+	}
+	key := f.key
+	if key == "" {
+		key = ulid.Make().String() // a retry at another daemon must not run the work twice
+	}
+	bounded, cancel := context.WithTimeout(ctx, a.Timeout)
+	defer cancel()
+	d, err = c.SubmitRun(bounded, key, spec)
+	again := "repeat the command with --idempotency-key " + key + ": it returns the run if it was stored, and else submits it"
+	if ctx.Err() != nil && err != nil {
+		a.Note("interrupted: the run may have been submitted; %s", again)
+	}
+	if failed := (*client.Error)(nil); errors.As(err, &failed) && failed.Problem.OutcomeUnknown {
+		failed.Problem.Hint = again
+	}
+	return d, err
+}
+
+// spec reads what is to be submitted: a file, or the command after --.
+func (a *app) spec(c *cobra.Command, f runFlags, given []string) (spec runner.RunSpec, err error) {
+	switch dash := c.ArgsLenAtDash(); {
+	case dash == 0:
+		spec = f.command(given)
+	case dash > 0:
+		return spec, shell.Usagef("see: forgeyard run submit --help", "give a file or a command after --, not both")
+	default:
+		for _, name := range []string{"name", "label", "secret", "job-timeout", "attempts", "priority"} {
+			if c.Flags().Changed(name) {
+				return spec, shell.Usagef("write it into the file", "--%s describes a command after --, not a file", name)
+			}
+		}
+		if len(given) != 1 {
+			return spec, shell.Usagef("put -- before a command: forgeyard run submit -- COMMAND", "one FILE is expected, %d given", len(given))
+		}
+		spec, err = shell.UntilInterrupted(c.Context(), func() (runner.RunSpec, error) { return a.readSpec(given[0]) })
+	}
+	if err != nil {
+		return spec, err
+	}
+	return spec, a.complete(c, &spec, f)
+}
+
+// complete adds what flags say of any run, and checks the whole.
+func (a *app) complete(c *cobra.Command, spec *runner.RunSpec, f runFlags) error {
+	if f.source == "" && (f.gitignore || len(f.exclude) > 0) {
+		return shell.Usagef("add --source DIRECTORY", "--exclude and --gitignore filter a source, and none is given")
+	}
+	if c.Flags().Changed("job-timeout") && f.limit == 0 {
+		a.Note("%s", runfile.ZeroTimeout("--job-timeout"))
+	}
+	if f.queue != "" {
+		spec.Queue = f.queue
+	}
+	if f.source != "" && spec.Source != "" {
+		return shell.Usagef("leave one out", "the run names a source already, and --source another")
+	}
+	for _, kv := range f.env {
+		name, value, ok := strings.Cut(kv, "=")
+		if !ok {
+			if value, ok = a.IO.LookupEnv(name); !ok {
+				return shell.Usagef("write --env NAME=VALUE", "--env %s: it has no value here", name)
+			}
+		}
+		for i := range spec.Jobs {
+			j := &spec.Jobs[i]
+			if j.Env == nil {
+				j.Env = map[string]string{}
+			}
+			if _, set := j.Env[name]; !set {
+				j.Env[name] = value
+			}
+		}
+	}
+	if err := spec.Validate(); err != nil {
+		return shell.Usagef("what a run may have: forgeyard run submit --help", "%s", err.Error())
+	}
+	for i, j := range spec.Jobs {
+		spec.Jobs[i] = j.Expanded() // older daemons know only that form
+	}
+	return nil
+}
+
+// command makes a run of one job.
+func (f runFlags) command(argv []string) runner.RunSpec {
+	job := runner.JobSpec{
+		Name: filepath.Base(argv[0]), Argv: argv, Labels: f.labels, Secrets: f.secrets, Priority: f.priority,
+		Timeout: runner.Duration(f.limit), AttemptLimit: f.attempts,
+	}
+	name := f.name
+	if name == "" {
+		name = job.Name
+	}
+	return runner.RunSpec{Name: name, Jobs: []runner.JobSpec{job}}
+}
+
+func jobNames(spec runner.RunSpec) []string {
+	var out []string
+	for _, j := range spec.Jobs {
+		out = append(out, j.Name)
+	}
+	return out
+}
+
+// FileHint is for a FILE that is none: perhaps a command was meant.
+const FileHint = "give the path of a file, or put -- before a command: forgeyard run submit -- COMMAND"
+
+func (a *app) readSpec(path string) (spec runner.RunSpec, err error) {
+	in := a.IO.In
+	if path != "-" {
+		f, err := os.Open(userinput.Path(path))
+		if err != nil {
+			return spec, shell.Usagef(FileHint, "the run's file cannot be read: %s", err.Error())
+		}
+		defer func() { err = errors.Join(err, f.Close()) }()
+		in = f
+	}
+	file, err := runfile.Read(path, in)
+	if unread := (*os.PathError)(nil); errors.As(err, &unread) {
+		return spec, shell.Usagef(FileHint, "%s", err.Error())
+	}
+	if err != nil {
+		return spec, shell.Usagef("what a file holds: forgeyard run submit --help", "%s", err.Error())
+	}
+	for _, note := range file.Notes {
+		a.Note("%s", note)
+	}
+	return file.Spec, nil
+}

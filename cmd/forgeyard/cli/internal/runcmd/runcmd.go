@@ -1,0 +1,25 @@
+// Package runcmd has the commands of runs, queues, agents and events.
+//
+// This file: what the command tree takes from here.
+package runcmd
+
+import (
+	"github.com/spf13/cobra"
+
+	"github.com/forgeyard/forgeyard/cmd/forgeyard/cli/internal/shell"
+)
+
+// app lets this package add methods to the invocation.
+type app struct{ *shell.App }
+
+// AgentsCommand returns "forgeyard agents".
+func AgentsCommand(a *shell.App) *cobra.Command { return (&app{a}).agentsCommand() }
+
+// EventsCommand returns "forgeyard events".
+func EventsCommand(a *shell.App) *cobra.Command { return (&app{a}).eventsCommand() }
+
+// QueuesCommand returns "forgeyard queues".
+func QueuesCommand(a *shell.App) *cobra.Command { return (&app{a}).queuesCommand() }
+
+// RunCommand returns "forgeyard run".
+func RunCommand(a *shell.App) *cobra.Command { return (&app{a}).runCommand() }

@@ -1,0 +1,139 @@
+// Package shell is what all commands share: global flags, calls of the API, output and exit codes.
+//
+// This file: one invocation, its global flags and its client.
+package shell
+
+import (
+	"context"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"github.com/forgeyard/forgeyard/roles/client"
+)
+
+// App is what the commands of one invocation share.
+type App struct {
+	IO        IO
+	Format    string
+	colour    string
+	noColour  bool
+	NoInput   bool
+	endpoints []string
+	Timeout   time.Duration
+	Shown     credentials
+
+	calling sync.Mutex
+	api     *client.Client // once it is needed
+}
+
+// Globals are the flags that every command has.
+func (a *App) Globals(root *cobra.Command) {
+	f := root.PersistentFlags()
+	f.StringVarP(&a.Format, "output", "o", FormatTable, "output format: "+strings.Join(formats(), "|"))
+	f.StringVar(&a.colour, "color", "auto", "colour: auto|always|never")
+	f.BoolVar(&a.noColour, "no-color", false, "same as --color=never")
+	f.BoolVar(&a.NoInput, "no-input", false, "never ask")
+	f.StringArrayVar(&a.endpoints, "endpoint", nil, "daemon to call: http(s)://host:port or unix:///path; repeat it to try more (default $FORGEYARD_ENDPOINTS, then "+client.DefaultEndpoint+")")
+	f.DurationVar(&a.Timeout, "timeout", 10*time.Second, "total time limit of a call")
+	a.Shown.flags(f)
+	CompleteFlag(root, "output", formats())
+	CompleteFlag(root, "color", []string{"auto", "always", "never"})
+	root.PersistentPreRunE = func(c *cobra.Command, _ []string) error { return a.checkGlobals(c) }
+}
+
+func (a *App) checkGlobals(c *cobra.Command) error {
+	if !slices.Contains(formats(), a.Format) {
+		bad := a.Format
+		a.Format = FormatTable
+		return Usagef("choose one of "+strings.Join(formats(), ", "), "unknown output format %q", bad)
+	}
+	if a.noColour {
+		a.colour = "never"
+	}
+	if !slices.Contains([]string{"auto", "always", "never"}, a.colour) {
+		return Usagef("choose one of auto, always, never", "unknown colour mode %q", a.colour)
+	}
+	if a.Timeout <= 0 {
+		return Usagef("for example --timeout 10s", "%s: --timeout must be above 0", c.CommandPath())
+	}
+	return nil
+}
+
+// Client is the one client of this invocation, which remembers the daemon that
+// answered; for the endpoints and credentials of the flags, the environment or the default.
+// Reading their files ends with ctx.
+func (a *App) Client(ctx context.Context) (*client.Client, error) {
+	a.calling.Lock()
+	defer a.calling.Unlock()
+	if a.api != nil {
+		return a.api, nil
+	}
+	security, err := UntilInterrupted(ctx, func() (client.Security, error) { return a.Shown.read(a.IO) })
+	if err != nil {
+		return nil, err
+	}
+	c, err := client.NewSecured(a.EndpointNames(), security)
+	if err != nil {
+		return nil, Usagef("an endpoint is http(s)://host:port or unix:///path", "%s", err.Error())
+	}
+	a.api = c
+	return c, nil
+}
+
+func (a *App) Close() {
+	if a.api != nil {
+		a.api.Close()
+	}
+}
+
+// EndpointNames are the endpoints of the flags, the environment or the default.
+func (a *App) EndpointNames() []string {
+	list := slices.Clone(a.endpoints)
+	if len(list) == 0 {
+		for name := range strings.SplitSeq(a.IO.Getenv("FORGEYARD_ENDPOINTS"), ",") {
+			if name = strings.TrimSpace(name); name != "" {
+				list = append(list, name)
+			}
+		}
+	}
+	if len(list) == 0 {
+		list = []string{client.DefaultEndpoint}
+	}
+	return list
+}
+
+// Add puts commands under a heading of the help; an empty heading is cobra's own.
+func Add(parent *cobra.Command, heading string, children ...*cobra.Command) {
+	for _, c := range children {
+		if c == nil {
+			continue
+		}
+		if heading != "" && !parent.ContainsGroup(heading) {
+			parent.AddGroup(&cobra.Group{ID: heading, Title: heading})
+		}
+		c.GroupID = heading
+		parent.AddCommand(c)
+	}
+}
+
+// Group makes a command that only holds others: alone it shows its help, with
+// an unknown word it fails, which cobra by itself would not.
+func Group(c *cobra.Command) *cobra.Command {
+	c.Args = cobra.ArbitraryArgs
+	c.RunE = func(c *cobra.Command, args []string) error {
+		if len(args) == 0 {
+			return c.Help()
+		}
+		hint := "see: " + c.CommandPath() + " --help"
+		if s := c.SuggestionsFor(args[0]); len(s) > 0 {
+			hint = "did you mean: " + c.CommandPath() + " " + s[0]
+		}
+		return Usagef(hint, "unknown command %q for %q", args[0], c.CommandPath())
+	}
+	c.SuggestionsMinimumDistance = 2
+	return c
+}

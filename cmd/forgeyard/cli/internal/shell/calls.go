@@ -1,0 +1,102 @@
+// Calls of the client's typed methods within --timeout, and the flags that lists share.
+
+package shell
+
+import (
+	"cmp"
+	"context"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"github.com/forgeyard/forgeyard/roles/client"
+)
+
+// Methods of the client, such as (*client.Client).Run, by the number of their arguments after the context.
+type (
+	Method[T any]           = func(*client.Client, context.Context) (T, error)
+	Method1[A, T any]       = func(*client.Client, context.Context, A) (T, error)
+	Method2[A, B, T any]    = func(*client.Client, context.Context, A, B) (T, error)
+	method3[A, B, C, T any] = func(*client.Client, context.Context, A, B, C) (T, error)
+)
+
+// Call runs requests within --timeout.
+func (a *App) Call(ctx context.Context, do func(context.Context, *client.Client) error) error {
+	c, err := a.Client(ctx)
+	if err != nil {
+		return err
+	}
+	ctx, cancel := context.WithTimeout(ctx, a.Timeout)
+	defer cancel()
+	return do(ctx, c)
+}
+
+// Call calls a method within --timeout.
+func Call[T any](ctx context.Context, a *App, m Method[T]) (doc T, err error) {
+	err = a.Call(ctx, func(ctx context.Context, c *client.Client) error {
+		doc, err = m(c, ctx)
+		return err
+	})
+	return doc, err
+}
+
+// Call1 calls a method with one argument within --timeout.
+func Call1[A, T any](ctx context.Context, a *App, m Method1[A, T], x A) (T, error) {
+	return Call(ctx, a, func(c *client.Client, ctx context.Context) (T, error) { return m(c, ctx, x) })
+}
+
+// Call2 calls a method with two arguments within --timeout.
+func Call2[A, B, T any](ctx context.Context, a *App, m Method2[A, B, T], x A, y B) (T, error) {
+	return Call(ctx, a, func(c *client.Client, ctx context.Context) (T, error) { return m(c, ctx, x, y) })
+}
+
+// Call3 calls a method with three arguments within --timeout.
+func Call3[A, B, C, T any](ctx context.Context, a *App, m method3[A, B, C, T], x A, y B, z C) (T, error) {
+	return Call(ctx, a, func(c *client.Client, ctx context.Context) (T, error) { return m(c, ctx, x, y, z) })
+}
+
+// Upload calls a method without --timeout: an upload may last as long as its bytes are taken.
+func Upload[T any](ctx context.Context, a *App, m Method[T]) (doc T, err error) {
+	c, err := a.Client(ctx)
+	if err != nil {
+		return doc, err
+	}
+	return m(c, ctx)
+}
+
+// First returns an optional argument.
+func First(given []string) string {
+	if len(given) == 0 {
+		return ""
+	}
+	return given[0]
+}
+
+// PageFlags are the flags of a paged list.
+type PageFlags struct {
+	limit int
+	after string
+}
+
+func (p *PageFlags) Flags(c *cobra.Command) {
+	c.Flags().IntVar(&p.limit, "limit", 20, "most rows to show, up to 500")
+	c.Flags().StringVar(&p.after, "after", "", "continue after an earlier page")
+}
+
+func (p PageFlags) Page() client.Page { return Page(p.limit, p.after) }
+
+// Page is for --limit and --after. The daemon must refuse --limit 0, which the client would take for its default.
+func Page(limit int, after string) client.Page {
+	return client.Page{Limit: cmp.Or(limit, -1), After: after}
+}
+
+// SinceTime checks --since and --limit, and returns the time that --since names; the zero time for 0.
+func SinceTime(since time.Duration, limit int) (from time.Time, err error) {
+	if since < 0 || limit < 1 {
+		return from, Usagef("for example --since 2h --limit 100", "--since and --limit must be above 0")
+	}
+	if since > 0 {
+		from = time.Now().Add(-since)
+	}
+	return from, nil
+}

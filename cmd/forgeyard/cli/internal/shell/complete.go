@@ -1,0 +1,30 @@
+// What the shell completions share.
+
+package shell
+
+import (
+	"context"
+	"time"
+
+	"github.com/spf13/cobra"
+)
+
+// CompletionTime is how long a person who pressed Tab waits at most.
+const CompletionTime = 300 * time.Millisecond
+
+// CompleteFlag offers fixed values of a flag.
+func CompleteFlag(c *cobra.Command, name string, values []string) {
+	_ = c.RegisterFlagCompletionFunc(name, cobra.FixedCompletions(values, cobra.ShellCompDirectiveNoFileComp)) // fails only for a flag that does not exist
+}
+
+// Suggest reads a document for a completion. It is the zero one if no daemon answers at once.
+func Suggest[T any](c *cobra.Command, a *App, m Method[T]) T {
+	ctx := c.Context()
+	if ctx == nil {
+		ctx = context.Background()
+	}
+	ctx, cancel := context.WithTimeout(ctx, CompletionTime)
+	defer cancel()
+	doc, _ := Call(ctx, a, m)
+	return doc
+}

@@ -1,0 +1,162 @@
+// Output: one result, five formats. Standard output holds data only.
+
+package shell
+
+import (
+	"fmt"
+	"io"
+	"strings"
+
+	"github.com/forgeyard/forgeyard/cmd/forgeyard/cli/internal/render"
+)
+
+// Formats of -o.
+const (
+	FormatTable = "table"
+	FormatWide  = "wide"
+	formatJSON  = "json"
+	FormatYAML  = "yaml"
+	FormatName  = "name"
+)
+
+func formats() []string {
+	return []string{FormatTable, FormatWide, formatJSON, FormatYAML, FormatName}
+}
+
+// Result is what a command has to say.
+type Result struct {
+	Doc   any            // for json and yaml
+	Names []string       // for name, as kind/name
+	Draw  func(*Painter) // for table and wide
+}
+
+// Print writes a result in the format that was asked for.
+func (a *App) Print(r Result) error {
+	switch a.Format {
+	case formatJSON:
+		return WriteJSON(a.IO.Out, r.Doc, "  ")
+	case FormatYAML:
+		return WriteYAML(a.IO.Out, r.Doc)
+	case FormatName:
+		for _, n := range r.Names {
+			if _, err := fmt.Fprintln(a.IO.Out, Clean(n)); err != nil {
+				return err
+			}
+		}
+		return nil
+	}
+	p := a.Painter()
+	r.Draw(p)
+	_, err := io.WriteString(a.IO.Out, p.String())
+	return err
+}
+
+// Column is one column of a table. Columns with drop 0 always stay; of the
+// others, the highest go first when the terminal is too narrow.
+type Column struct {
+	Head string
+	Drop int
+	Wide bool // only in -o wide
+}
+
+// Painter draws for people.
+type Painter struct {
+	strings.Builder
+	Wide   bool
+	Width  int // 0 is unlimited
+	Colour bool
+}
+
+func (a *App) Painter() *Painter {
+	return &Painter{Wide: a.Format == FormatWide, Width: a.IO.Width, Colour: a.IO.wantsColour(a.colour)}
+}
+
+// Line writes one line; strings and cells among its arguments are cleaned for the terminal.
+func (p *Painter) Line(format string, args ...any) {
+	p.WriteString(p.text(format, args...) + "\n")
+}
+
+func (p *Painter) text(format string, args ...any) string {
+	for i, x := range args {
+		switch x := x.(type) {
+		case string:
+			args[i] = Clean(x)
+		case Cell:
+			args[i] = p.Paint(Cell{Clean(x.Text), x.Colour})
+		}
+	}
+	return fmt.Sprintf(format, args...)
+}
+
+// The three colours; the words always say the same, so that colour is never the only carrier.
+func (p *Painter) Good(s string) Cell { return Cell{s, "32"} }
+
+func (p *Painter) Warn(s string) Cell { return Cell{s, "33"} }
+
+func (p *Painter) Bad(s string) Cell { return Cell{s, "31"} }
+
+// Cell is a text with a colour; plain text has none.
+type Cell struct {
+	Text   string
+	Colour string
+}
+
+func Plain(s string) Cell { return Cell{Text: s} }
+
+// Cells makes plain cells.
+func Cells(texts ...string) []Cell {
+	out := make([]Cell, len(texts))
+	for i, t := range texts {
+		out[i] = Plain(t)
+	}
+	return out
+}
+
+// Prose writes a line as line does, and folds it.
+func (p *Painter) Prose(format string, args ...any) {
+	text := p.text(format, args...)
+	p.WriteString(render.Prose(text, p.Width) + "\n")
+}
+
+// Hanging is prose of which all lines but the first begin in the given column.
+func (p *Painter) Hanging(column int, format string, args ...any) {
+	p.WriteString(Wrap(p.text(format, args...), p.Width, column) + "\n")
+}
+
+func (p *Painter) style() render.Style {
+	return render.Style{Wide: p.Wide, Width: p.Width, Colour: p.Colour}
+}
+
+func (p *Painter) Paint(c Cell) string {
+	return p.style().Paint(render.Cell{Text: c.Text, Colour: c.Colour})
+}
+
+// Table draws rows and returns the headings that fitted.
+func (p *Painter) Table(cols []Column, rows [][]Cell) (shown []string) {
+	columns := make([]render.Column, len(cols))
+	for i, c := range cols {
+		columns[i] = render.Column{Head: c.Head, Drop: c.Drop, Wide: c.Wide}
+	}
+	body := make([][]render.Cell, len(rows))
+	for i, row := range rows {
+		for _, c := range row {
+			body[i] = append(body[i], render.Cell{Text: c.Text, Colour: c.Colour})
+		}
+	}
+	return p.style().Table(&p.Builder, columns, body)
+}
+
+// Short names for what most commands use of package render.
+var (
+	WriteJSON = render.JSON
+	WriteYAML = render.YAML
+	Clean     = render.Clean
+	Wrap      = render.Wrap
+	Span      = render.Span
+	Ago       = render.Ago
+	Amount    = render.Amount
+	Count     = render.Count
+	Plural    = render.Plural
+	YesNo     = render.YesNo
+	BytesText = render.Bytes
+)

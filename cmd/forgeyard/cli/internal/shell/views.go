@@ -1,0 +1,91 @@
+// The views that several endpoints have of one cluster.
+
+package shell
+
+import (
+	"context"
+	"sync"
+
+	"github.com/forgeyard/forgeyard/cluster/health"
+	"github.com/forgeyard/forgeyard/roles/client"
+)
+
+// FleetStatus is a status, and what other endpoints said instead.
+type FleetStatus struct {
+	health.ClusterStatus
+	OtherViews []otherView `json:"other_views,omitempty"`
+}
+
+type otherView struct {
+	Name     string          `json:"observed_by_name"`
+	Headline health.Headline `json:"headline"`
+	Reasons  []string        `json:"reasons"`
+}
+
+func hasQuorum(s health.ClusterStatus) bool {
+	return s.Headline != health.NoQuorum && s.Headline != health.Unknown
+}
+
+// BestStatus returns the status of an endpoint that has a quorum, if there is one. Later calls begin at that endpoint.
+func (a *App) BestStatus(ctx context.Context) (best FleetStatus, err error) {
+	err = a.Call(ctx, func(ctx context.Context, c *client.Client) error {
+		if best.ClusterStatus, err = c.ClusterStatus(ctx); err != nil || hasQuorum(best.ClusterStatus) {
+			return err
+		}
+		others := c.Others()
+		answers := make([]health.ClusterStatus, len(others))
+		var wg sync.WaitGroup
+		for i, other := range others {
+			wg.Go(func() { answers[i], _ = other.ClusterStatus(ctx) }) // one that is silent has no view to show
+		}
+		wg.Wait()
+		first := best.ClusterStatus
+		for i, s := range answers {
+			if s.Headline == "" || s.ObservedBy == first.ObservedBy || !first.ClusterID.IsZero() && s.ClusterID != first.ClusterID {
+				continue
+			}
+			if hasQuorum(s) && !hasQuorum(best.ClusterStatus) {
+				s, best.ClusterStatus = best.ClusterStatus, s
+				c.Prefer(others[i])
+			}
+			if !hasQuorum(s) {
+				best.OtherViews = append(best.OtherViews, otherView{Name: s.ObservedName, Headline: s.Headline, Reasons: s.Reasons})
+			}
+		}
+		return nil
+	})
+	return best, err
+}
+
+func (p *Painter) OtherViews(s FleetStatus) {
+	for _, v := range s.OtherViews {
+		reason := ""
+		if len(v.Reasons) > 0 {
+			reason = ": " + v.Reasons[0]
+		}
+		if hasQuorum(s.ClusterStatus) {
+			p.Prose("other view: %s is cut off from the quorum that %s sees, and says %s%s", v.Name, s.ObservedName, p.Bad(string(v.Headline)), reason)
+		} else {
+			p.Prose("other view: %s says %s too%s", v.Name, p.Bad(string(v.Headline)), reason)
+		}
+	}
+}
+
+// With adds the other views to what a result draws.
+func (r Result) With(s FleetStatus) Result {
+	draw := r.Draw
+	r.Draw = func(p *Painter) {
+		draw(p)
+		p.OtherViews(s)
+	}
+	return r
+}
+
+// CallBest calls an endpoint that has a quorum, if there is one, and also returns what the others see.
+func CallBest[T any](ctx context.Context, a *App, m Method[T]) (doc T, s FleetStatus, err error) {
+	if len(a.EndpointNames()) > 1 {
+		s, _ = a.BestStatus(ctx) // the request itself reports what is wrong
+	}
+	doc, err = Call(ctx, a, m)
+	return doc, s, err
+}
