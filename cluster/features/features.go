@@ -19,12 +19,12 @@ const PreviousRelease = "aa5b62f"
 // Matrix lists the supported mixes of this build (N) and PreviousRelease (N-1). No other mix is supported.
 func Matrix() []Pair {
 	return []Pair{
-		{"daemon N-1", "daemon N", UntilActivation},
-		{"daemon N-1", "schema N", UntilContract},
-		{"daemon N", "schema and data directory N-1", Always},
-		{"agent N-1", "daemon N", Always},
-		{"agent N", "daemon N-1", Always},
-		{"CLI N-1", "daemon N", Always},
+		{Part: "daemon N-1", With: "daemon N", Support: UntilActivation},
+		{Part: "daemon N-1", With: "schema N", Support: UntilContract},
+		{Part: "daemon N", With: "schema and data directory N-1", Support: Always},
+		{Part: "agent N-1", With: "daemon N", Support: Always},
+		{Part: "agent N", With: "daemon N-1", Support: Always},
+		{Part: "CLI N-1", With: "daemon N", Support: Always},
 		{"CLI N", "daemon N-1", "the commands of N-1"},
 	}
 }

@@ -45,8 +45,8 @@ func TestHighestEpochs(t *testing.T) {
 	require.NoError(t, s.raise(t.Context(), other))
 	run(ended)
 	require.Equal(t, map[fsm.Role]Stored{
-		fsm.SchedulerLeader:    {Fence: Stamp{1, 5}, Rows: Stamp{1, 4}},
-		fsm.ReleaseCoordinator: {Fence: Stamp{1, 8}},
+		fsm.SchedulerLeader:    {Fence: Stamp{Generation: 1, Epoch: 5}, Rows: Stamp{Generation: 1, Epoch: 4}},
+		fsm.ReleaseCoordinator: {Fence: Stamp{Generation: 1, Epoch: 8}},
 	}, stored())
 
 	// Rows above the fence, each place in turn: a second fleet, or a restored backup.
@@ -54,18 +54,18 @@ func TestHighestEpochs(t *testing.T) {
 		sql  string
 		want Stamp
 	}{
-		{"UPDATE forge.tick SET generation = 1, epoch = 6", Stamp{1, 6}},
-		{"UPDATE forge.dispatch SET epoch = 7, state = 'open', delivered_at = NULL WHERE epoch = 4", Stamp{1, 7}},
-		{"UPDATE forge.leases SET epoch = 9 WHERE state = 'active'", Stamp{1, 9}},
-		{"UPDATE forge.tick SET generation = 2, epoch = 1", Stamp{2, 1}},
+		{"UPDATE forge.tick SET generation = 1, epoch = 6", Stamp{Generation: 1, Epoch: 6}},
+		{"UPDATE forge.dispatch SET epoch = 7, state = 'open', delivered_at = NULL WHERE epoch = 4", Stamp{Generation: 1, Epoch: 7}},
+		{"UPDATE forge.leases SET epoch = 9 WHERE state = 'active'", Stamp{Generation: 1, Epoch: 9}},
+		{"UPDATE forge.tick SET generation = 2, epoch = 1", Stamp{Generation: 2, Epoch: 1}},
 	} {
 		run(step.sql)
 		got := stored()[fsm.SchedulerLeader]
-		require.Equal(t, Stored{Fence: Stamp{1, 5}, Rows: step.want}, got, step.sql)
+		require.Equal(t, Stored{Fence: Stamp{Generation: 1, Epoch: 5}, Rows: step.want}, got, step.sql)
 		require.Equal(t, step.want, got.Highest())
 	}
 	require.NoError(t, s.raise(t.Context(), authority{role: 1, generation: 3, epoch: 1, owner: "c", incarnation: "c-1"}))
-	require.Equal(t, Stamp{3, 1}, stored()[fsm.SchedulerLeader].Highest(), "the generation is compared first")
+	require.Equal(t, Stamp{Generation: 3, Epoch: 1}, stored()[fsm.SchedulerLeader].Highest(), "the generation is compared first")
 }
 
 // The read must not walk the ended rows, however many there are.
