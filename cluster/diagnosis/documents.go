@@ -118,10 +118,13 @@ const (
 // Result is the outcome of a check: OK, Skipped, or the severity of its worst finding.
 type Result string
 
-// The results that are no severity.
+// The results. The last three are the severities.
 const (
 	OK      Result = "ok"
 	Skipped Result = "skipped"
+	Noted   Result = "note"
+	Warned  Result = "warning"
+	Failed  Result = "failure"
 )
 
 // Check is one check and what it found.

@@ -10,6 +10,7 @@ import (
 	"github.com/forgeyard/forgeyard/cluster/access"
 	"github.com/forgeyard/forgeyard/cluster/health"
 	"github.com/forgeyard/forgeyard/cluster/membership"
+	"github.com/forgeyard/forgeyard/cluster/model"
 	"github.com/forgeyard/forgeyard/fsm"
 )
 
@@ -25,7 +26,7 @@ func Matrix() []Pair {
 		{Part: "agent N-1", With: "daemon N", Support: Always},
 		{Part: "agent N", With: "daemon N-1", Support: Always},
 		{Part: "CLI N-1", With: "daemon N", Support: Always},
-		{"CLI N", "daemon N-1", "the commands of N-1"},
+		{Part: "CLI N", With: "daemon N-1", Support: model.OlderCommands},
 	}
 }
 

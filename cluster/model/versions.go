@@ -15,6 +15,7 @@ const (
 	Always          PairSupport = "supported"
 	UntilActivation PairSupport = "until activation"
 	UntilContract   PairSupport = "until a contract step"
+	OlderCommands   PairSupport = "the commands of N-1"
 )
 
 // VersionPair is one cell of the matrix.

@@ -78,6 +78,11 @@ func (c *Client) ForceRollback(ctx context.Context, key string, in deploy.Rollba
 	return post[deploy.TargetDocument](ctx, c, v1("deploy", "force-rollback"), key, in)
 }
 
+// Documentation lists the pages of the deployed documentation.
+func (c *Client) Documentation(ctx context.Context) (deploy.DocsDocument, error) {
+	return get[deploy.DocsDocument](ctx, c, below("docs", ""), nil)
+}
+
 // DocumentationPage returns a page of the deployed documentation.
 func (c *Client) DocumentationPage(ctx context.Context, page string) (Text, error) {
 	return get[Text](ctx, c, below("docs", page), nil)

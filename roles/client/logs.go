@@ -97,8 +97,8 @@ func RunEvents(run string, each func(Event) error) *Events {
 
 // EventData is the data of an event.
 type EventData struct {
-	At     time.Time       `json:"at,omitzero"`
-	Kind   string          `json:"kind,omitempty"`
+	At     time.Time       `json:"at,omitzero"` // absent in the events resync and end
+	Kind   string          `json:"kind"`
 	Run    string          `json:"run,omitempty"`
 	Job    string          `json:"job,omitempty"`    // its id
 	Data   json.RawMessage `json:"data,omitempty"`   // depends on the kind

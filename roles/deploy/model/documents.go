@@ -62,3 +62,9 @@ type ImageDocument struct {
 	Image bundle.Digest `json:"image"`
 	Size  int64         `json:"size"`
 }
+
+// DocsDocument lists the pages of the live docs catalog.
+type DocsDocument struct {
+	Header
+	Pages []string `json:"pages"`
+}

@@ -1,14 +1,19 @@
 // Package openapi describes the mounted routes as an OpenAPI 3.1 document. Paths and permissions come from the routes
-// themselves, schemas from the Go types, and the rest from the table in operations.go.
+// themselves, schemas from the Go types, descriptions and enums from their source, and the rest from Route.Doc
+// or the table in operations.go.
 package openapi
 
 import (
+	"cmp"
+	"maps"
 	"net/http"
 	"reflect"
 	"regexp"
+	"slices"
 	"strings"
 
 	"github.com/forgeyard/forgeyard/cluster/access"
+	deploy "github.com/forgeyard/forgeyard/roles/deploy/model"
 )
 
 // Path is where a daemon serves the document.
@@ -37,20 +42,25 @@ type operation struct {
 }
 
 type parameter struct {
-	Name     string  `json:"name"`
-	In       string  `json:"in"`
-	Required bool    `json:"required,omitempty"`
-	Schema   *schema `json:"schema"`
+	Name        string  `json:"name"`
+	In          string  `json:"in"`
+	Description string  `json:"description,omitempty"`
+	Required    bool    `json:"required,omitempty"`
+	Schema      *schema `json:"schema"`
 }
 
 type body struct {
 	Description string           `json:"description"`
+	Required    bool             `json:"required,omitempty"`
 	Content     map[string]media `json:"content"`
 }
 
 type media struct {
 	Schema *schema `json:"schema"`
+	Event  *schema `json:"x-event-data,omitempty"` // of each server-sent event
 }
+
+const eventStream = "text/event-stream"
 
 var (
 	wildcard = regexp.MustCompile(`\{(\w+)(\.\.\.)?\}`)
@@ -64,82 +74,87 @@ func Covers(r access.Route) bool {
 
 // Describe builds the document. A route that the table lacks, such as an embedder's, has no summary and no schemas.
 func Describe(routes []access.Route, version string) Document {
-	doc := Document{OpenAPI: "3.1.0", Info: map[string]string{"title": "Forgeyard", "version": version}, Paths: map[string]map[string]operation{}}
+	doc := Document{OpenAPI: "3.1.0", Info: map[string]string{"title": "Forgeyard", "version": cmp.Or(version, "dev")}, Paths: map[string]map[string]operation{}}
 	doc.Components.Schemas = schemas{}
 	doc.Components.Security = map[string]map[string]string{
 		"token": {"type": "http", "scheme": "bearer", "bearerFormat": "JWT"}, "certificate": {"type": "mutualTLS"},
 	}
 	table := operations()
-	for _, r := range routes {
-		if !Covers(r) {
-			continue
+	docOf := func(r access.Route) access.Doc {
+		if r.Doc != nil {
+			return *r.Doc
 		}
+		return table[r.Method+" "+r.Pattern]
+	}
+	routes = slices.DeleteFunc(slices.Clone(routes), func(r access.Route) bool { return !Covers(r) })
+	answers := builder{all: doc.Components.Schemas}
+	for _, r := range routes { // first, because a request's schema must know whether an answer has its name
+		answers.body("", docOf(r).Response)
+	}
+	requests := builder{all: doc.Components.Schemas, answers: maps.Clone(doc.Components.Schemas)}
+	for _, r := range routes {
 		path := wildcard.ReplaceAllString(r.Pattern, "{$1}")
 		if doc.Paths[path] == nil {
 			doc.Paths[path] = map[string]operation{}
 		}
-		doc.Paths[path][strings.ToLower(r.Method)] = doc.operation(r, entryOf(r, table))
+		doc.Paths[path][strings.ToLower(r.Method)] = operationOf(r, docOf(r), requests, answers)
 	}
 	return doc
 }
 
-// entryOf returns the route's own description, or else its row of the table.
-func entryOf(r access.Route, table map[string]entry) entry {
-	if r.Doc == nil {
-		return table[r.Method+" "+r.Pattern]
-	}
-	e := entry{summary: r.Doc.Summary, request: content{r.Doc.Request.Media, r.Doc.Request.Type}, response: content{r.Doc.Response.Media, r.Doc.Response.Type}}
-	for _, p := range r.Doc.Parameters {
-		e.parameters += p.Name + " "
-	}
-	return e
-}
-
-func (doc Document) operation(r access.Route, e entry) operation {
+func operationOf(r access.Route, d access.Doc, requests, answers builder) operation {
 	op := operation{
-		ID: strings.Trim(nonWord.ReplaceAllString(strings.ToLower(r.Method)+r.Pattern, "_"), "_"), Summary: e.summary, Permission: r.Permission, StepUp: r.StepUp,
+		ID: strings.Trim(nonWord.ReplaceAllString(strings.ToLower(r.Method)+r.Pattern, "_"), "_"), Summary: d.Summary, Permission: r.Permission, StepUp: r.StepUp,
 		Security:  []map[string][]string{},
-		Responses: map[string]*body{"2XX": doc.body("Success", e.response), "default": doc.body("A refusal or a failure", is[access.Document]())},
+		Responses: map[string]*body{"2XX": answers.body("Success", d.Response), "default": answers.body("A refusal or a failure", is[access.Document]())},
 	}
 	if r.Permission != access.Public {
 		op.Security = append(op.Security, map[string][]string{"certificate": {}})
 		if !r.StepUp {
 			op.Security = append(op.Security, map[string][]string{"token": {}})
 		}
+	} else if d.Response.Media == "text/plain" && r.Pattern != "/metrics" {
+		op.Responses["503"] = answers.body("A check fails", d.Response)
 	}
-	text := &schema{Type: "string"}
+	if r.Pattern == docsPattern { // the empty page is the list of pages
+		maps.Copy(op.Responses["2XX"].Content, answers.body("", is[deploy.DocsDocument]()).Content)
+	}
 	for _, name := range wildcard.FindAllStringSubmatch(r.Pattern, -1) {
-		op.Parameters = append(op.Parameters, parameter{Name: name[1], In: "path", Required: true, Schema: text})
+		p := parameter{Name: name[1], In: "path", Required: true, Schema: &schema{Type: "string"}}
+		if name[2] != "" {
+			p.Description = "It may have slashes."
+		}
+		op.Parameters = append(op.Parameters, p)
 	}
-	for name := range strings.FieldsSeq(e.parameters) {
+	for _, p := range d.Parameters {
 		in := "query"
-		if name[0] < 'a' { // as Idempotency-Key
+		if p.Header {
 			in = "header"
 		}
-		op.Parameters = append(op.Parameters, parameter{Name: name, In: in, Schema: text})
+		op.Parameters = append(op.Parameters, parameter{Name: p.Name, In: in, Description: p.Description, Schema: requests.of(cmp.Or(p.Type, reflect.TypeFor[string]()))})
 	}
-	if e.request != (content{}) {
-		op.Request = doc.body("The request", e.request)
+	if d.Request != (access.Content{}) {
+		op.Request = requests.body("The request", d.Request)
+		op.Request.Required = d.Request.Media != "*/*"
 	}
 	return op
 }
 
-// content is a media type and, for JSON, the Go type.
-type content struct {
-	media string
-	of    reflect.Type
-}
-
-func is[T any]() content { return content{"application/json", reflect.TypeFor[T]()} }
-
-func (doc Document) body(description string, c content) *body {
-	b := &body{Description: description, Content: map[string]media{}}
-	if c.of != nil {
-		b.Content[c.media] = media{doc.Components.Schemas.of(c.of)}
-	} else if c.media != "" {
-		b.Content[c.media] = media{&schema{Type: "string"}}
+func (b builder) body(description string, c access.Content) *body {
+	out := &body{Description: description, Content: map[string]media{}}
+	switch {
+	case c.Media == "":
+	case c.Media == eventStream && c.Type != nil:
+		text := "Server-sent events. Each has an id to go on from, a kind as its event, and JSON as its data: see x-event-data."
+		out.Content[c.Media] = media{Schema: &schema{Type: "string", Description: text}, Event: b.of(c.Type)}
+	case c.Type != nil:
+		out.Content[c.Media] = media{Schema: b.of(c.Type)}
+	case strings.HasPrefix(c.Media, "text/"):
+		out.Content[c.Media] = media{Schema: &schema{Type: "string"}}
+	default:
+		out.Content[c.Media] = media{Schema: &schema{Type: "string", Format: "binary"}}
 	}
-	return b
+	return out
 }
 
 // Route serves the document of the routes that mounted returns.

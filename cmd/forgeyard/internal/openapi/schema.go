@@ -1,4 +1,4 @@
-// JSON schemas of Go types, as encoding/json writes them.
+// JSON schemas of Go types, as encoding/json writes and reads them.
 
 package openapi
 
@@ -6,37 +6,59 @@ import (
 	"cmp"
 	"encoding"
 	"encoding/json"
-	"path"
 	"reflect"
+	"slices"
 	"strings"
 	"time"
+
+	"github.com/forgeyard/forgeyard/fsm"
 )
 
 type schema struct {
-	Ref        string             `json:"$ref,omitempty"`
-	Type       string             `json:"type,omitempty"`
-	Format     string             `json:"format,omitempty"`
-	Items      *schema            `json:"items,omitempty"`
-	Properties map[string]*schema `json:"properties,omitempty"`
-	Additional *schema            `json:"additionalProperties,omitempty"`
+	Ref         string             `json:"$ref,omitempty"`
+	Type        any                `json:"type,omitempty"` // a name, or a list of names
+	Format      string             `json:"format,omitempty"`
+	Pattern     string             `json:"pattern,omitempty"`
+	Description string             `json:"description,omitempty"`
+	Enum        []string           `json:"enum,omitempty"`
+	AnyOf       []*schema          `json:"anyOf,omitempty"`
+	Items       *schema            `json:"items,omitempty"`
+	Required    []string           `json:"required,omitempty"`
+	Properties  map[string]*schema `json:"properties,omitempty"`
+	Additional  any                `json:"additionalProperties,omitempty"` // a schema, or false
 }
 
 // schemas are the named structs that a document refers to.
 type schemas map[string]*schema
 
-func (all schemas) of(t reflect.Type) *schema {
+// builder adds the schemas of answers, or those of requests. An answer has every field that is not omitted when
+// empty, and may gain fields. A request may have no unknown ones.
+type builder struct {
+	all     schemas
+	answers schemas // set for requests: the names that are taken
+}
+
+func (b builder) forRequests() bool { return b.answers != nil }
+
+// optionalInRequests are the fields that Go always writes although a request may leave them out.
+var optionalInRequests = []string{
+	"admin.Request.node", "artifact.CollectRequest.dry_run", "release.File.mode", "release.File.size",
+	"runner.RunSpec.name", "runner.Step.argv",
+}
+
+func (b builder) of(t reflect.Type) *schema {
 	for t.Kind() == reflect.Pointer {
 		t = t.Elem()
 	}
 	switch {
 	case t == reflect.TypeFor[time.Time]():
 		return &schema{Type: "string", Format: "date-time"}
-	case t == reflect.TypeFor[json.RawMessage]():
-		return &schema{}
-	case t.Implements(reflect.TypeFor[encoding.TextMarshaler]()):
-		return &schema{Type: "string"}
+	case t == reflect.TypeFor[time.Duration]():
+		return &schema{Type: "integer", Format: "int64", Description: "Nanoseconds."}
 	case t.Implements(reflect.TypeFor[json.Marshaler]()):
 		return &schema{} // it writes what it likes
+	case t.Implements(reflect.TypeFor[encoding.TextMarshaler]()):
+		return &schema{Type: "string", Enum: namesOf(t)}
 	case t.Kind() == reflect.Slice && t.Elem().Kind() == reflect.Uint8 && t.Elem().PkgPath() == "":
 		return &schema{Type: "string", Format: "byte"}
 	}
@@ -44,55 +66,100 @@ func (all schemas) of(t reflect.Type) *schema {
 	case reflect.Bool:
 		return &schema{Type: "boolean"}
 	case reflect.String:
-		return &schema{Type: "string"}
+		return &schema{Type: "string", Enum: sourceOf(t).Values}
 	case reflect.Float32, reflect.Float64:
 		return &schema{Type: "number"}
 	case reflect.Slice, reflect.Array:
-		return &schema{Type: "array", Items: all.of(t.Elem())}
+		return &schema{Type: "array", Items: b.orNull(t.Elem())}
 	case reflect.Map:
-		return &schema{Type: "object", Additional: all.of(t.Elem())}
+		return &schema{Type: "object", Additional: b.orNull(t.Elem())}
 	case reflect.Struct:
-		return all.object(t)
+		return b.object(t)
 	case reflect.Interface:
 		return &schema{}
 	}
-	return &schema{Type: "integer"}
+	return &schema{Type: "integer", Format: "int64"}
 }
 
-func (all schemas) object(t reflect.Type) *schema {
-	s := &schema{Type: "object", Properties: map[string]*schema{}}
+// orNull is the schema of a value that is written also when it is nil.
+func (b builder) orNull(t reflect.Type) *schema {
+	s := b.of(t)
+	if !slices.Contains([]reflect.Kind{reflect.Pointer, reflect.Slice, reflect.Map}, t.Kind()) {
+		return s
+	}
+	if s.Ref != "" || s.Enum != nil {
+		return &schema{AnyOf: []*schema{s, {Type: "null"}}}
+	}
+	if name, typed := s.Type.(string); typed {
+		s.Type = []string{name, "null"}
+	}
+	return s
+}
+
+// namesOf lists the texts of a small number that is written by name; nil for any other type. Such a type writes a
+// number without a name as Type(7).
+func namesOf(t reflect.Type) (names []string) {
+	if t.Kind() != reflect.Uint8 && t.Kind() != reflect.Int32 || t == reflect.TypeFor[fsm.Role]() { // embedders add roles
+		return nil
+	}
+	for n := range 32 {
+		text, err := reflect.ValueOf(n).Convert(t).Interface().(encoding.TextMarshaler).MarshalText()
+		if name := string(text); err == nil && !strings.Contains(name, "(") && !slices.Contains(names, name) {
+			names = append(names, name)
+		}
+	}
+	return names
+}
+
+func (b builder) object(t reflect.Type) *schema {
+	s := &schema{Type: "object", Description: sourceOf(t).Comment, Properties: map[string]*schema{}}
+	if b.forRequests() {
+		s.Additional = false
+	}
 	if t.Name() == "" {
-		all.addFields(s, t)
+		b.addFields(s, t)
 		return s
 	}
 	name := qualified(t)
-	if all[name] == nil {
-		all[name] = s // first, for a type that contains itself
-		all.addFields(s, t)
+	if b.answers[name] != nil {
+		name += "Input"
+	}
+	if b.all[name] == nil {
+		b.all[name] = s // first, for a type that contains itself
+		b.addFields(s, t)
 	}
 	return &schema{Ref: "#/components/schemas/" + name}
 }
 
-// qualified names a type by its subsystem, such as release.History: inner packages have names that several share.
-func qualified(t reflect.Type) string {
-	owner := path.Base(t.PkgPath())
-	if _, rest, ok := strings.Cut(t.PkgPath(), "/roles/"); ok {
-		owner, _, _ = strings.Cut(rest, "/")
-	}
-	return owner + "." + t.Name()
-}
-
-func (all schemas) addFields(s *schema, t reflect.Type) {
+func (b builder) addFields(s *schema, t reflect.Type) {
 	for f := range t.Fields() {
 		name, options, _ := strings.Cut(f.Tag.Get("json"), ",")
+		if f.Anonymous && name == "" && f.Type.Kind() == reflect.Struct {
+			b.addFields(s, f.Type)
+			continue
+		}
+		if name == "-" || !f.IsExported() {
+			continue
+		}
+		name = cmp.Or(name, f.Name)
+		omitted := strings.Contains(options, "omit")
+		var field *schema
 		switch {
-		case f.Anonymous && name == "" && f.Type.Kind() == reflect.Struct:
-			all.addFields(s, f.Type)
-		case name == "-" || !f.IsExported():
 		case strings.Contains(options, "string"):
-			s.Properties[cmp.Or(name, f.Name)] = &schema{Type: "string"}
+			field = &schema{Type: "string", Pattern: `^-?[0-9]+$`}
+		case omitted:
+			field = b.of(f.Type)
 		default:
-			s.Properties[cmp.Or(name, f.Name)] = all.of(f.Type)
+			field = b.orNull(f.Type)
+		}
+		field.Description = cmp.Or(sourceOf(t).Fields[f.Name], field.Description)
+		s.Properties[name] = field
+		optional := omitted || b.forRequests() && slices.Contains(optionalInRequests, qualified(t)+"."+name)
+		if optional && !omitted && field.Enum != nil {
+			field.Enum = append(slices.Clone(field.Enum), "") // as Go leaves it out
+		}
+		if !optional && !slices.Contains(s.Required, name) {
+			s.Required = append(s.Required, name)
 		}
 	}
 }

@@ -6,6 +6,7 @@ import "github.com/forgeyard/forgeyard/roles/deploy/model"
 
 // Types that package model defines and documents.
 type (
+	DocsDocument    = model.DocsDocument
 	Header          = model.Header
 	TargetDocument  = model.TargetDocument
 	ListDocument    = model.ListDocument

@@ -179,19 +179,13 @@ func (a *API) find(ctx context.Context, id string) (*record.Target, error) {
 	return &found[0], nil
 }
 
-// DocsDocument lists the pages of the live docs catalog.
-type DocsDocument struct {
-	Header
-	Pages []string `json:"pages"`
-}
-
 func (a *API) docs(w http.ResponseWriter, r *http.Request) {
 	g := a.cfg.Node.Serving()
 	defer g.Release()
 	path := r.PathValue("page")
 	switch page, ok := g.Docs[path]; {
 	case path == "":
-		access.WriteJSON(w, http.StatusOK, DocsDocument{header("Docs"), append([]string{}, slices.Sorted(maps.Keys(g.Docs))...)})
+		access.WriteJSON(w, http.StatusOK, DocsDocument{Header: header("Docs"), Pages: append([]string{}, slices.Sorted(maps.Keys(g.Docs))...)})
 	case !ok:
 		access.WriteError(w, access.ErrNotFound.Because("the live docs catalog has no page %.80q", path).Hinted("GET /v1/docs/ lists them"))
 	default:

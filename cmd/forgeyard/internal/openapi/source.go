@@ -1,0 +1,28 @@
+// What reflection cannot see of the documents' types: their comments and their constants.
+
+package openapi
+
+import (
+	_ "embed"
+	"encoding/json"
+	"reflect"
+	"sync"
+)
+
+//go:generate go test -run TestSourceFileIsCurrent . -update
+//go:embed source.json
+var sourceFile []byte
+
+// source is what the Go source says about one type.
+type source struct {
+	Comment string            `json:"comment,omitempty"`
+	Fields  map[string]string `json:"fields,omitempty"` // comments, by the field's Go name
+	Values  []string          `json:"values,omitempty"` // of a string type's constants
+}
+
+var sources = sync.OnceValue(func() (all map[string]source) {
+	_ = json.Unmarshal(sourceFile, &all) // a test compares the file with what it should be
+	return all
+})
+
+func sourceOf(t reflect.Type) source { return sources()[packageOf(t)+"."+t.Name()] }
