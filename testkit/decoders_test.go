@@ -88,7 +88,6 @@ var decoders = map[string]string{
 
 	"cmd/forgeyard/internal/doctor ask": ownDocument, "cmd/forgeyard/daemon observe": ownDocument, "cmd/forgeyard/internal/recovery/commitwitness Learn": ownDocument,
 	"cmd/forgeyard/internal/audit pending": ownDocument, "cmd/forgeyard/internal/recovery/commitwitness Load": ownDocument, "cmd/forgeyard/server audited": ownDocument,
-	"cmd/forgeyard/internal/console post": ownDocument, "cmd/forgeyard/internal/console call": ownDocument, "cmd/forgeyard/internal/console read": ownDocument,
 	"cmd/forgeyard/internal/console report": ownDocument, "cmd/forgeyard/internal/doctor readEvents": ownDocument, "roles/events about": ownDocument,
 	"cmd/forgeyard/internal/doctor authorityExpiry": ownDocument, "cmd/forgeyard/internal/doctor verifySnapshot": ownDocument, "roles/store readServer": ownDocument,
 	"cmd/forgeyard/internal/console serveLink": "none: one boolean, read by access.ReadJSON", "cmd/forgeyard/internal/recovery/dbrecovery serve": "none: one string, read by access.ReadJSON",
@@ -103,6 +102,7 @@ var decoders = map[string]string{
 	"roles/client refused":          "roles/client FuzzRefusal", "roles/client read": "roles/client FuzzEventStream",
 	"roles/client Decode": "none: the daemon's answer, read by encoding/json alone",
 	"roles/client call":   "none: the daemon's answer, read by encoding/json alone", "cmd/forgeyard/cli/internal/render Clean": "cmd/forgeyard/cli FuzzClean",
+	"cmd/forgeyard/cli/internal/runcmd event":   "none: the daemon's answer, read by encoding/json alone",
 	"cmd/forgeyard/cli/internal/runcmd facts":   "none: the daemon's answer, read by encoding/json alone",
 	"cmd/forgeyard/cli/internal/shell timeless": "none: what this command wrote itself", "cmd/forgeyard/cli/internal/render YAML": "none: what this command wrote itself",
 	"cmd/forgeyard/internal/runfile decode": "cmd/forgeyard/internal/runfile FuzzRead", "cmd/forgeyard/internal/runfile parseYAML": "cmd/forgeyard/internal/runfile FuzzRead",

@@ -31,7 +31,7 @@ func askEnvironments(w *world) {
 	daemon := rollouts.Daemon{Client: w.Nodes[0].Client(), URL: "http://localhost"}
 	for _, version := range []string{"1", "2"} {
 		w.ok(daemon.Release(ctx, "shop", version, "run: [serve]\nhealth: {http: /up, steady: 500ms}"))
-		w.ok(c.PlanRollout(ctx, name, version, new(0)))
+		w.ok(c.PlanRollout(ctx, name, model.RolloutRequest{Version: version, Absent: new(0)}))
 		conclude(request(model.Deploy, version))
 	}
 	w.ok(c.ServiceLogs(ctx, name, host.Name, 10))

@@ -8,6 +8,7 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"time"
 
 	"github.com/spf13/cobra"
 
@@ -22,11 +23,11 @@ func (a *app) envPlanCommand() *cobra.Command {
 	c := &cobra.Command{
 		Use: "plan ENV [VERSION]", Short: "Say what a deployment would change, and what would refuse it", Args: shell.Args(1, 2, "ENV [VERSION]"),
 		RunE: withEnv(func(c *cobra.Command, name string, version []string) error {
-			var leftOut *int
+			in := model.RolloutRequest{Version: shell.First(version)}
 			if c.Flags().Changed("absent") {
-				leftOut = &absent
+				in.Absent = &absent
 			}
-			plan, err := shell.Call3(c.Context(), a.App, (*client.Client).PlanRollout, name, shell.First(version), leftOut)
+			plan, err := shell.Call2(c.Context(), a.App, (*client.Client).PlanRollout, name, in)
 			if err != nil {
 				return err
 			}
@@ -45,7 +46,7 @@ func drawRolloutPlan(p *shell.Painter, plan model.Plan) {
 	p.Line("plan  %s  %s", plan.Environment, plan.Version)
 	how := "all at once"
 	if n := plan.Policy.Canary; n > 0 {
-		how = fmt.Sprintf("a canary of %d for %s, then batches of %d", n, plan.Policy.Soak, plan.Policy.BatchSize(len(plan.Hosts)))
+		how = fmt.Sprintf("a canary of %d for %s, then batches of %d", n, time.Duration(plan.Policy.Soak), plan.Policy.BatchSize(len(plan.Hosts)))
 	}
 	facts := [][2]string{{"service", string(plan.Service)}, {"hosts", strings.Join(plan.Hosts, ", ")}, {"absent", strings.Join(plan.Absent, ", ")}, {"rollout", how}}
 	if len(plan.Changes) == 0 && plan.Revision != "" {

@@ -7,6 +7,8 @@ import (
 	"path/filepath"
 	"testing"
 
+	"github.com/forgeyard/forgeyard/cmd/forgeyard/cli/internal/shell"
+
 	"github.com/stretchr/testify/require"
 )
 
@@ -14,7 +16,7 @@ import (
 func TestSampleRun(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "sample.yaml")
 	require.NoError(t, os.WriteFile(path, []byte(sampleRun), 0o600))
-	spec, err := (&app{}).readSpec(path)
+	spec, err := (&app{&shell.App{}}).readSpec(path)
 	require.NoError(t, err)
 	require.NoError(t, spec.Validate())
 	require.Len(t, spec.Jobs, 2)
