@@ -83,21 +83,15 @@ func TestOrderOfAnOldEpochIsRefused(t *testing.T) {
 func TestDatabaseRestoredToBeforeTheLiveRevision(t *testing.T) {
 	inWorld(t, 1, func(t *testing.T, w *world) {
 		first := w.deploy()
-		tables := []string{"environments", "rollouts", "rollout_receipts", "host_orders", "host_reports"}
-		for _, table := range tables {
-			w.exec(`CREATE TEMP TABLE saved_` + table + ` AS TABLE forge.` + table)
-		}
+		restore := w.backUp()
 		second := w.deploy()
-		w.Nodes[0].Stop()
-		restore := `BEGIN; SET LOCAL session_replication_role = replica; ALTER TABLE forge.rollout_receipts DISABLE TRIGGER rollout_receipts_immutable;`
-		for _, table := range tables {
-			restore += `DELETE FROM forge.` + table + `; INSERT INTO forge.` + table + ` OVERRIDING SYSTEM VALUE TABLE saved_` + table + `;`
-		}
-		w.exec(restore + `COMMIT`)
-		require.NoError(t, w.Nodes[0].Start(daemon.Start{}))
+		restore()
 
 		require.Contains(t, w.finds("FY-SVC-022").Evidence, "runs "+second)
 		require.Equal(t, first, w.environment().Live.Version)
+		for _, action := range []string{"/restart", "/deploy", "/rollback"} {
+			require.Contains(t, w.refusal(envPath+action, model.RolloutRequest{}), "which the database lacks", action)
+		}
 		<-time.After(5 * time.Second)
 		w.runOnly(second)
 		w.ends(w.request(model.Deploy, model.RolloutRequest{Version: first}), model.Live)

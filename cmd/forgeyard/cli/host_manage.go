@@ -85,7 +85,7 @@ func (a *app) hostRemoveCommand() *cobra.Command {
 				return err
 			}
 			return a.Print(shell.Result{Doc: h, Names: []string{"host/" + h.Name}, Draw: func(p *shell.Painter) {
-				p.Prose("%s is removed. If it connects again, it has no labels and stops its services.", h.Name)
+				p.Prose("%s is removed. If it connects again, it has no labels and goes on with what it ran.", h.Name)
 			}})
 		},
 	}

@@ -62,6 +62,9 @@ func problems(s record.Snapshot) map[string][]problem {
 			case e.Holds(r):
 				add(CodeHolds, e.Name, "%s runs %s", h.Name, cmp.Or(r.Version, "nothing"))
 			case !member:
+				if _, ordered := e.Orders[h.Name]; !ordered && h.Present && r.Serving != "" { // no rollout reaches it
+					add(CodeNotSwitched, e.Name, "%s serves %s without the environment's labels, as after host remove or a restore", h.Name, r.Version)
+				}
 			case !h.Present:
 				if serves(e.Live) && (h.LastSeen == nil || s.Now.Sub(*h.LastSeen) > patience) {
 					add(CodeAbsent, e.Name, "%s: %s", h.Name, cmp.Or(h.KeeperError, "not connected"))

@@ -90,15 +90,45 @@ func (a API) repeated(ctx context.Context, by, key, summary string) (doc model.R
 	return doc, true, err
 }
 
+// refuseHold refuses a request that names no version while hosts hold. It would start from what the database has as
+// live, which is older than what they run.
+func (p place) refuseHold() error {
+	host := p.Holder()
+	if host == "" {
+		return nil
+	}
+	return model.ErrState.Because("%s runs %s, which the database lacks", host, cmp.Or(p.Reports[host].Version, "nothing")).
+		Hinted("choose what is to run: forgeyard env deploy %s VERSION", p.Name)
+}
+
 // version returns the release that a deployment is for.
 func (p place) version(given string) (string, error) {
+	if err := p.refuseHold(); err != nil && given == "" {
+		return "", err
+	}
 	if given == "" && serves(p.Live) {
+		for _, r := range p.open() { // the live version would undo or supersede it
+			if v := r.Revision.Version; v != "" && v != p.Live.Revision.Version {
+				return "", model.ErrState.Because("%s has a rollout of %s in flight, so a version must be named", p.Name, v).
+					Hinted("wait for it, or: forgeyard env deploy %s %s", p.Name, v)
+			}
+		}
 		return p.Live.Revision.Version, nil
 	}
 	if version := cmp.Or(given, p.Published); version != "" {
 		return version, nil
 	}
 	return "", model.ErrState.Because("%s runs nothing, so a version must be named", p.Name).Hinted("see: forgeyard release list %s", p.Settings.Project())
+}
+
+// open returns the rollouts that have not ended, the newest first.
+func (p place) open() []record.Rollout {
+	open := slices.Clone(p.Waiting)
+	slices.Reverse(open)
+	if p.Running != nil {
+		open = append(open, *p.Running)
+	}
+	return open
 }
 
 func (a API) deploy(ctx context.Context, p place, version string) (record.Request, error) {
@@ -121,6 +151,9 @@ const (
 func (a API) rollback(ctx context.Context, p place, version string) (record.Request, error) {
 	if p.Running != nil || p.Waiting != nil { // "the one before" would mean another revision once that has ended
 		return record.Request{}, model.ErrState.Because("%s has a rollout in flight", p.Name).Hinted("wait for it, or take it back with: forgeyard env abort %s", p.Name)
+	}
+	if err := p.refuseHold(); err != nil && version == "" {
+		return record.Request{}, err
 	}
 	sql, missing := priorSQL, fmt.Sprintf("%s has no earlier revision to go back to", p.Name)
 	if version != "" {
@@ -147,7 +180,7 @@ func (a API) restart(_ context.Context, p place, version string) (record.Request
 	case !serves(p.Live):
 		return record.Request{}, model.ErrState.Because("%s runs nothing", p.Name).Hinted("start it with: forgeyard env deploy %s VERSION", p.Name)
 	}
-	return record.Request{Environment: p.Name, Action: model.Restart, From: p.Live.ID, Selector: p.Live.Selector, Policy: p.Settings.Rollout}, nil
+	return record.Request{Environment: p.Name, Action: model.Restart, From: p.Live.ID, Selector: p.Live.Selector, Policy: p.Settings.Rollout}, p.refuseHold()
 }
 
 func (a API) stop(_ context.Context, p place, version string) (record.Request, error) {

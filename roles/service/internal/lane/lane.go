@@ -10,6 +10,7 @@ import (
 	"fmt"
 	"log/slog"
 	"net/http"
+	"slices"
 	"time"
 
 	"github.com/jackc/pgx/v5"
@@ -209,12 +210,8 @@ func wantsFollow(e *record.Environment) bool {
 	if e.Deleted || e.Published == "" || e.Channel == e.Followed || e.Live != nil && e.Live.Action == model.Stop {
 		return false
 	}
-	for _, report := range e.Reports {
-		if e.Holds(report) {
-			return false
-		}
-	}
-	return true
+	stopping := slices.ContainsFunc(e.Waiting, func(r record.Rollout) bool { return r.Action == model.Stop }) // a request would supersede it
+	return !stopping && e.Holder() == ""
 }
 
 // badVersionSQL finds a rollout of a version that was reverted or rolled back, unless the version has gone live since.

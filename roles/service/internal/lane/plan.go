@@ -90,7 +90,8 @@ func (p *planner) claim(r *record.Rollout) {
 	switch {
 	case p.gated:
 		obstacle = "the cluster is in maintenance"
-	case r.Action == model.Restart && (p.Live == nil || p.Live.Revision.ID != r.Revision.ID), r.RequestedBy == byWatch && p.Live != nil && !p.Live.Undone:
+	case r.Action == model.Restart && (p.Live == nil || p.Live.Revision.ID != r.Revision.ID), r.RequestedBy == byWatch && p.Live != nil && !p.Live.Undone,
+		r.RequestedBy == byFollow && p.Live != nil && p.Live.Action == model.Stop:
 		p.drop(r, model.Refused, "another rollout has gone live since the request")
 		return
 	case obstacle != "" && !patient && r.RequestedBy != byFollow: // nobody would ask again for a promotion
@@ -204,11 +205,21 @@ func (p *planner) failure(r *record.Rollout) (reason string, log []string) {
 			return h + ": " + report.Failure, report.Log
 		case report.Rollout == r.ID && report.Step.Reaches(model.Verified) && report.Files != r.FilesDigest:
 			return h + ": its files differ from the release's", nil
+		case p.downgrades(r, h):
+			return fmt.Sprintf("%s runs %s, which the database lacks; choose what is to run: forgeyard env deploy %s VERSION", h, cmp.Or(report.Version, "nothing"), p.Name), nil
 		case p.lost(h):
 			return fmt.Sprintf("%s has been absent for %s", h, record.TokenTTL), nil
 		}
 	}
 	return "", nil
+}
+
+// downgrades reports whether the rollout would end a host's hold although nobody has chosen that. A restored database
+// brings back old requests, and its old reports hide a hold until the hosts have answered, as they do in the first phase.
+func (p *planner) downgrades(r *record.Rollout, host string) bool {
+	report, fresh := p.report(r, host)
+	chosen := r.RequestedBy != byFollow && r.RequestedBy != byWatch && r.Action != model.Restart && !r.RequestedAt.Before(p.epochSince)
+	return r.Progress.Phase == model.Stage && fresh && !chosen && p.Holds(report) && report.Decision != p.LiveID && report.Revision != r.Revision.ID
 }
 
 // runsBefore reports whether the rollout runs the service's `before`. It is for a revision that is new here.

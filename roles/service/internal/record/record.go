@@ -4,6 +4,8 @@
 package record
 
 import (
+	"maps"
+	"slices"
 	"time"
 
 	"github.com/jackc/pgx/v5"
@@ -117,6 +119,16 @@ type Environment struct {
 // Holds reports whether a host runs a decision that the database does not have.
 func (e *Environment) Holds(r wire.Report) bool {
 	return r.Holds || !r.Left && (e.Live == nil && r.Number > 0 || e.Live != nil && r.Number > e.Live.Number)
+}
+
+// Holder returns a host that runs a decision which the database does not have; "" if there is none.
+func (e *Environment) Holder() string {
+	for _, host := range slices.Sorted(maps.Keys(e.Reports)) {
+		if e.Holds(e.Reports[host]) {
+			return host
+		}
+	}
+	return ""
 }
 
 // Report is a row of forge.host_reports.

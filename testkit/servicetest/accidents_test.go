@@ -1,0 +1,85 @@
+// A service is never downgraded or started again by accident, and no old version serves unreported.
+
+package servicetest
+
+import (
+	"net/http"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/forgeyard/forgeyard/cmd/forgeyard/daemon"
+	release "github.com/forgeyard/forgeyard/roles/release/model"
+	"github.com/forgeyard/forgeyard/roles/service/model"
+	"github.com/forgeyard/forgeyard/testkit/internal/rollouts"
+)
+
+// backUp copies the rows of services. restore puts them back while the only daemon is stopped.
+func (w *world) backUp() (restore func()) {
+	sql := `BEGIN; SET LOCAL session_replication_role = replica; ALTER TABLE forge.rollout_receipts DISABLE TRIGGER rollout_receipts_immutable;`
+	for _, table := range []string{"environments", "rollouts", "rollout_receipts", "host_orders", "host_reports"} {
+		w.exec(`CREATE TEMP TABLE saved_` + table + ` AS TABLE forge.` + table)
+		sql += `DELETE FROM forge.` + table + `; INSERT INTO forge.` + table + ` OVERRIDING SYSTEM VALUE TABLE saved_` + table + `;`
+	}
+	return func() {
+		w.Nodes[0].Stop()
+		w.exec(sql + `COMMIT`)
+		require.NoError(w.t, w.Nodes[0].Start(daemon.Start{}))
+	}
+}
+
+func TestRequestFromABackupDowngradesNothing(t *testing.T) {
+	inWorld(t, 1, func(t *testing.T, w *world) {
+		w.deploy()
+		waiting, resume := w.holdAt(model.Stage, w.release(good))
+		restore := w.backUp()
+		resume()
+		w.ends(waiting, model.Live)
+		newest := w.deploy()
+		restore()
+		require.Contains(t, w.ends(waiting, model.Reverted).Reason, "runs "+newest+", which the database lacks")
+		w.runOnly(newest)
+	})
+}
+
+func TestDeployWithoutAVersionUndoesNoRollout(t *testing.T) {
+	inWorld(t, 1, func(t *testing.T, w *world) {
+		w.deploy()
+		r, resume := w.holdAt(model.Apply, w.release(good))
+		require.Contains(t, w.refusal(envPath+"/deploy", model.RolloutRequest{}), "a rollout of "+r.Version+" in flight")
+		resume()
+		w.ends(r, model.Live)
+		require.Equal(t, r.Version, w.ends(w.request(model.Deploy, model.RolloutRequest{}), model.Live).Version)
+	})
+}
+
+func TestPromotionDoesNotSupersedeAStop(t *testing.T) {
+	inWorld(t, 1, func(t *testing.T, w *world) {
+		w.via.Call(http.MethodPost, "/v1/channels/shop/stable", release.ChannelRequest{}, nil)
+		w.set(func(s *model.Settings) { s.Follow = "shop/stable" })
+		w.request(model.Deploy, model.RolloutRequest{Version: w.release("run: [serve]\nhealth: {steady: 5s}")})
+		w.Await("it has begun", func() bool { return w.environment().Latest.State == model.Running })
+		stop := w.request(model.Stop, model.RolloutRequest{})
+		w.via.Call(http.MethodPost, "/v1/channels/shop/stable/promote", release.PromoteRequest{Version: w.release(good)}, nil)
+		w.Await("it is published", func() bool { return w.count(`SELECT count(version) FROM forge.channels`) == 1 })
+		require.Equal(t, 2, w.count(`SELECT count(*) FROM forge.rollouts WHERE finished_at IS NULL`), "the stop still waits")
+		w.ends(stop, model.Live)
+		<-time.After(3 * time.Second)
+		w.runOnly()
+	})
+}
+
+func TestRemovedHostThatReturnsIsAFinding(t *testing.T) {
+	inWorld(t, 1, func(t *testing.T, w *world) {
+		old, away := w.deploy(), w.Hosts[2]
+		away.KillLink()
+		w.awaitPresent(2)
+		w.via.Call(http.MethodPost, "/v1/hosts/web3/remove", nil, nil)
+		live := w.try(good, model.Live).Version
+		away.StartLink()
+		require.Contains(t, w.finds("FY-SVC-021").Evidence, "web3 serves "+old)
+		w.label("web3", model.LabelRequest{Add: []string{rollouts.Label}})
+		w.serve(live, away)
+	})
+}
