@@ -269,7 +269,11 @@ func passOn(e *Error, repeatable bool) bool {
 	if e.Problem.OutcomeUnknown && !repeatable {
 		return false
 	}
-	return e.Status == 0 || slices.Contains([]int{http.StatusBadGateway, http.StatusServiceUnavailable, http.StatusGatewayTimeout}, e.Status)
+	return e.Status == 0 || unavailable(e.Status)
+}
+
+func unavailable(status int) bool {
+	return status == http.StatusBadGateway || status == http.StatusServiceUnavailable || status == http.StatusGatewayTimeout
 }
 
 func (e *endpoint) call(ctx context.Context, r request, out any) error {
@@ -303,7 +307,12 @@ func (e *endpoint) call(ctx context.Context, r request, out any) error {
 		return e.failed(ctx, r.method, err)
 	}
 	if resp.StatusCode >= 300 {
-		return refused(resp, answer)
+		err := refused(resp, answer)
+		// A proxy also answers so when its daemon died or hung after it took the request.
+		if e := (*Error)(nil); r.method != http.MethodGet && errors.As(err, &e) && e.Problem.Code == CodeAnswer && unavailable(e.Status) {
+			e.Problem.OutcomeUnknown, e.Problem.Hint = true, hintUnknown
+		}
+		return err
 	}
 	if out == nil {
 		return nil
@@ -321,6 +330,8 @@ func (e *endpoint) call(ctx context.Context, r request, out any) error {
 	return nil
 }
 
+const hintUnknown = "it may have been done: read the current state before trying again"
+
 // failed classifies a transport error. A change whose connection was never made
 // did nothing; any later failure leaves it unknown.
 func (e *endpoint) failed(ctx context.Context, method string, err error) error {
@@ -333,7 +344,7 @@ func (e *endpoint) failed(ctx context.Context, method string, err error) error {
 		return &Error{Err: err, Problem: access.Problem{
 			Code: CodeLost, Kind: "TransportFailure", OutcomeUnknown: true,
 			Message: "the request was sent to " + e.name + " but its answer was not received",
-			Hint:    "it may have been done: read the current state before trying again",
+			Hint:    hintUnknown,
 		}}
 	}
 	return &Error{Err: err, Problem: access.Problem{
