@@ -80,16 +80,12 @@ func (a *API) Routes() []access.Route {
 
 // serve answers with the document that a handler returns.
 func serve[Document any](h func(http.ResponseWriter, *http.Request) (Document, error)) http.Handler {
-	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+	return access.JSON(func(w http.ResponseWriter, r *http.Request) (int, Document, error) {
 		doc, err := h(w, r)
-		switch {
-		case err != nil:
-			access.WriteError(w, err)
-		case w.Header().Get("Location") != "":
-			access.WriteJSON(w, http.StatusCreated, doc)
-		default:
-			access.WriteJSON(w, http.StatusOK, doc)
+		if w.Header().Get("Location") != "" {
+			return http.StatusCreated, doc, err
 		}
+		return http.StatusOK, doc, err
 	})
 }
 

@@ -84,16 +84,15 @@ func Routes(cfg Config) []access.Route {
 }
 
 func (a api) serve(h handler) http.Handler {
-	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+	return access.JSON(func(w http.ResponseWriter, r *http.Request) (int, any, error) {
 		status, doc, err := h(w, r)
 		if err == nil {
-			access.WriteJSON(w, status, doc)
-			return
+			return status, doc, nil
 		}
 		if status, _ := access.Explain(err); status == http.StatusInternalServerError {
 			a.Logger.Error("a release request failed", "path", r.URL.Path, "request_id", w.Header().Get(access.RequestIDHeader), "err", err)
 		}
-		access.WriteError(w, err)
+		return 0, nil, err
 	})
 }
 

@@ -10,7 +10,6 @@ import (
 	"fmt"
 	"net/http"
 	"slices"
-	"strings"
 
 	"github.com/jackc/pgx/v5"
 	"github.com/oklog/ulid/v2"
@@ -111,10 +110,11 @@ type origin struct {
 // request stores an intent, or returns the promotion that an earlier request with the same idempotency key made.
 func (a api) request(r *http.Request, in intent) (int, any, error) {
 	ctx := r.Context()
-	o := origin{caller(r), r.Header.Get("Idempotency-Key"), sha256.Sum256(fmt.Appendf(nil, "%s %s %s", in.action, in.channel, in.request))}
-	if len(o.key) > 128 || strings.ContainsFunc(o.key, func(r rune) bool { return r < ' ' || r > '~' }) {
-		return 0, nil, access.ErrBadRequest.Because("an idempotency key has at most 128 printable ASCII characters")
+	key, err := access.IdempotencyKey(r)
+	if err != nil {
+		return 0, nil, err
 	}
+	o := origin{caller(r), key, sha256.Sum256(fmt.Appendf(nil, "%s %s %s", in.action, in.channel, in.request))}
 	status := http.StatusOK
 	id, err := a.repeated(ctx, o)
 	if err == nil && id == "" {

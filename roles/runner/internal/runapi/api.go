@@ -4,7 +4,6 @@ package runapi
 
 import (
 	"context"
-	"errors"
 	"io"
 	"log/slog"
 	"net/http"
@@ -18,7 +17,7 @@ import (
 )
 
 // IdempotencyHeader carries the key under which a repeated submission returns the first run.
-const IdempotencyHeader = "Idempotency-Key"
+const IdempotencyHeader = access.IdempotencyHeader
 
 const (
 	apiVersion = "forgeyard.dev/v1"
@@ -89,45 +88,23 @@ func NewAPI(cfg APIConfig) *API {
 func (a *API) Routes() []access.Route {
 	const get, post = http.MethodGet, http.MethodPost
 	return []access.Route{
-		{Method: post, Pattern: "/v1/runs", Permission: access.RunSubmit, Activity: access.Write, Handler: handler(a.submit)},
-		{Method: get, Pattern: "/v1/runs", Permission: access.RunRead, Handler: handler(a.list)},
-		{Method: get, Pattern: "/v1/runs/{id}", Permission: access.RunRead, Handler: handler(a.show)},
-		{Method: post, Pattern: "/v1/runs/{id}/cancel", Permission: access.RunCancel, Handler: handler(a.cancel)},
-		{Method: get, Pattern: "/v1/runs/{id}/artifacts", Permission: access.RunRead, Handler: handler(a.artifacts)},
-		{Method: get, Pattern: "/v1/runs/{id}/jobs/{job}/artifacts/{name}", Permission: access.RunRead, Stream: true, Handler: handler(a.download)},
-		{Method: get, Pattern: "/v1/runs/{id}/jobs/{job}/logs", Permission: access.RunRead, Stream: true, Handler: handler(a.logs)},
-		{Method: post, Pattern: "/v1/sources", Permission: access.RunSubmit, Activity: access.Write, Upload: MaxSource, Handler: handler(a.upload)},
-		{Method: get, Pattern: "/v1/agents", Permission: access.ClusterRead, Handler: handler(a.agents)},
-		{Method: get, Pattern: "/v1/agents/{id}", Permission: access.ClusterRead, Handler: handler(a.agent)},
-		{Method: post, Pattern: "/v1/agents/{id}/drain", Permission: access.ClusterManage, Handler: handler(a.change(drainAgent))},
-		{Method: post, Pattern: "/v1/agents/{id}/undrain", Permission: access.ClusterManage, Handler: handler(a.change(undrainAgent))},
-		{Method: post, Pattern: "/v1/agents/{id}/quarantine", Permission: access.ClusterManage, Handler: handler(a.change(quarantineAgent))},
-		{Method: post, Pattern: "/v1/agents/{id}/release", Permission: access.ClusterManage, Handler: handler(a.change(releaseAgent))},
+		{Method: post, Pattern: "/v1/runs", Permission: access.RunSubmit, Activity: access.Write, Handler: access.HandlerFunc(a.submit)},
+		{Method: get, Pattern: "/v1/runs", Permission: access.RunRead, Handler: access.HandlerFunc(a.list)},
+		{Method: get, Pattern: "/v1/runs/{id}", Permission: access.RunRead, Handler: access.HandlerFunc(a.show)},
+		{Method: post, Pattern: "/v1/runs/{id}/cancel", Permission: access.RunCancel, Handler: access.HandlerFunc(a.cancel)},
+		{Method: get, Pattern: "/v1/runs/{id}/artifacts", Permission: access.RunRead, Handler: access.HandlerFunc(a.artifacts)},
+		{Method: get, Pattern: "/v1/runs/{id}/jobs/{job}/artifacts/{name}", Permission: access.RunRead, Stream: true, Handler: access.HandlerFunc(a.download)},
+		{Method: get, Pattern: "/v1/runs/{id}/jobs/{job}/logs", Permission: access.RunRead, Stream: true, Handler: access.HandlerFunc(a.logs)},
+		{Method: post, Pattern: "/v1/sources", Permission: access.RunSubmit, Activity: access.Write, Upload: MaxSource, Handler: access.HandlerFunc(a.upload)},
+		{Method: get, Pattern: "/v1/agents", Permission: access.ClusterRead, Handler: access.HandlerFunc(a.agents)},
+		{Method: get, Pattern: "/v1/agents/{id}", Permission: access.ClusterRead, Handler: access.HandlerFunc(a.agent)},
+		{Method: post, Pattern: "/v1/agents/{id}/drain", Permission: access.ClusterManage, Handler: access.HandlerFunc(a.change(drainAgent))},
+		{Method: post, Pattern: "/v1/agents/{id}/undrain", Permission: access.ClusterManage, Handler: access.HandlerFunc(a.change(undrainAgent))},
+		{Method: post, Pattern: "/v1/agents/{id}/quarantine", Permission: access.ClusterManage, Handler: access.HandlerFunc(a.change(quarantineAgent))},
+		{Method: post, Pattern: "/v1/agents/{id}/release", Permission: access.ClusterManage, Handler: access.HandlerFunc(a.change(releaseAgent))},
 		a.poolRoute(),
 	}
 }
-
-// handler adapts a function that returns an error, which becomes the response if nothing has been
-// written.
-type handler func(w http.ResponseWriter, r *http.Request) error
-
-func (h handler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
-	err := h(w, r)
-	var cut *abortError
-	switch {
-	case err == nil:
-	case errors.As(err, &cut):
-		panic(http.ErrAbortHandler) // the client must not take what it has for the whole
-	default:
-		access.WriteError(w, err)
-	}
-}
-
-// abortError aborts a response that has begun and cannot be completed.
-type abortError struct{ err error }
-
-func (e *abortError) Error() string { return e.err.Error() }
-func (e *abortError) Unwrap() error { return e.err }
 
 // optionalJSON reads a body that may be missing.
 func optionalJSON(w http.ResponseWriter, r *http.Request, v any) error {

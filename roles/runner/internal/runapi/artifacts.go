@@ -151,7 +151,7 @@ func (a *API) download(w http.ResponseWriter, r *http.Request) error {
 	h.Set("Cache-Control", "no-store")
 	if err := copyHeld(w, io.MultiReader(bytes.NewReader(first), blob)); err != nil {
 		a.cfg.Logger.Warn("a download was cut", "run", id, "job", job, "artifact", what, "err", err)
-		return &abortError{err}
+		return access.Abort(err)
 	}
 	return nil
 }

@@ -92,7 +92,7 @@ func (a *API) logs(w http.ResponseWriter, r *http.Request) error {
 	}
 	for p.lease == "" && follow && !p.finished() { // the attempt is still to begin
 		if err := a.await(r.Context(), grown); err != nil {
-			return &abortError{err} // the client is gone, or the daemon stops: no answer, so that it asks another
+			return access.Abort(err) // the client is gone, or the daemon stops: no answer, so that it asks another
 		}
 		grown = a.grown.wait()
 		if p, err = a.logTarget(r.Context(), run, job, int(attempt)); err != nil {
@@ -134,12 +134,12 @@ func (a *API) stream(w http.ResponseWriter, r *http.Request, run, job string, p 
 		case err != nil && !begun:
 			return err
 		case err != nil:
-			return &abortError{err}
+			return access.Abort(err)
 		case !begun:
 			begin() // an empty log is an answer too
 		}
 		if err := out.Flush(); err != nil && !errors.Is(err, http.ErrNotSupported) {
-			return &abortError{err}
+			return access.Abort(err)
 		}
 		if tail.Complete || !follow || p.finished() {
 			if !tail.Complete && p.ended != nil {
@@ -148,10 +148,10 @@ func (a *API) stream(w http.ResponseWriter, r *http.Request, run, job string, p 
 			return nil
 		}
 		if err := a.await(ctx, grown); err != nil {
-			return &abortError{err}
+			return access.Abort(err)
 		}
 		if p, err = a.logTarget(ctx, run, job, p.attempt); err != nil {
-			return &abortError{err}
+			return access.Abort(err)
 		}
 	}
 }

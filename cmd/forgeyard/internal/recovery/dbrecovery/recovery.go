@@ -178,13 +178,9 @@ func (r Recovery) serve(w http.ResponseWriter, req *http.Request, leader *leader
 	return p, nil
 }
 
-func answer(do func(http.ResponseWriter, *http.Request) (Plan, error)) http.HandlerFunc {
-	return func(w http.ResponseWriter, req *http.Request) {
+func answer(do func(http.ResponseWriter, *http.Request) (Plan, error)) http.Handler {
+	return access.JSON(func(w http.ResponseWriter, req *http.Request) (int, Plan, error) {
 		p, err := do(w, req)
-		if err != nil {
-			access.WriteError(w, err)
-			return
-		}
-		access.WriteJSON(w, http.StatusOK, p)
-	}
+		return http.StatusOK, p, err
+	})
 }
