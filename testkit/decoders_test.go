@@ -80,6 +80,7 @@ var decoders = map[string]string{
 	"roles/service/internal/api set": "cmd/forgeyard/daemon FuzzBodies", "roles/service/internal/api label": "cmd/forgeyard/daemon FuzzBodies",
 	"roles/service/internal/api request": "cmd/forgeyard/daemon FuzzBodies", "roles/service/internal/gateway serveLogs": ownDocument,
 	"roles/service/internal/gateway read":         "none: frames of a host with a certificate, read by encoding/json alone",
+	"cmd/forgeyard/internal/runfile firstBadLine": "cmd/forgeyard/internal/runfile FuzzRead",
 	"cmd/forgeyard/internal/runfile readDocument": "cmd/forgeyard/internal/runfile FuzzServiceFiles",
 	"roles/service/internal/link handleDaemon":    ownDocument, "roles/service/internal/link download": ownDocument,
 	"roles/service/internal/machine readReports": "none: a pipe from a process of the same binary",

@@ -1,3 +1,5 @@
+// The files of services and environments, as people write them and with their mistakes.
+
 package runfile
 
 import (
