@@ -126,7 +126,8 @@ func (b *Backend) begin(state *fsm.State, name string, protocol fsm.VersionRange
 		cmd = fsm.InitCluster{ClusterID: b.self.Cluster, Name: name, Founder: founder}
 	}
 	next, _, err := b.apply(state, fsm.Proposal{Request: cluster.NewRequestID(), Command: cmd})
-	if latest := fsm.LatestFeature(); !v.Initialised() && protocol.Max >= uint32(latest) {
+	// A program written against an earlier release announces a lower version, and must get that one.
+	if latest := min(fsm.LatestFeature(), fsm.FeatureVersion(protocol.Max)); !v.Initialised() && latest >= fsm.Feature2 {
 		for f := fsm.FeatureVersion(1); f <= latest && err == nil; f++ {
 			next, _, err = b.apply(next, fsm.Proposal{Request: cluster.NewRequestID(), Command: fsm.ActivateFeature{Expected: f - 1, Feature: f}})
 		}

@@ -86,11 +86,11 @@ func (n *Node) announcement(v fsm.View, m fsm.Member, member bool) fsm.Command {
 }
 
 // activation is the next step by which a cluster that this process founded
-// reaches the latest feature version; nil when there is none. An upgraded
+// reaches the latest feature version that it supports; nil when there is none. An upgraded
 // cluster never activates by itself, because that ends the way back.
 func (n *Node) activation(v fsm.View) fsm.Command {
-	latest := fsm.LatestFeature()
-	if _, leads := n.established(); !leads || !n.founded.Load() || v.Feature >= latest || len(v.Members) > 1 || len(v.Unsupporting(latest)) > 0 {
+	next := max(v.Feature+1, fsm.Feature2) // a founder that supports only version 1 activates none
+	if _, leads := n.established(); !leads || !n.founded.Load() || next > fsm.LatestFeature() || len(v.Members) > 1 || len(v.Unsupporting(next)) > 0 {
 		return nil
 	}
 	return fsm.ActivateFeature{Expected: v.Feature, Feature: v.Feature + 1}
