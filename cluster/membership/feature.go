@@ -1,32 +1,16 @@
-// The error of a command that needs a feature version which is not active yet.
+// The check of a feature version, under the names that this package has released.
 
 package membership
 
 import (
-	"fmt"
-	"strings"
-
 	"github.com/forgeyard/forgeyard/cluster"
 	"github.com/forgeyard/forgeyard/fsm"
 )
 
-// ErrFeature is the error of a command that needs a higher feature version.
-var ErrFeature = &cluster.Error{Kind: cluster.MembershipConflict, Code: "FY-FEATURE-001", Message: "the feature version is not active",
-	Hint: "upgrade or remove these members, then run: forgeyard cluster activate"}
+// ErrFeature is cluster.ErrFeature.
+var ErrFeature = cluster.ErrFeature
 
-// RequireFeature returns nil when version f is active. Otherwise it returns
-// ErrFeature, which names the members that hold the version back.
+// RequireFeature is cluster.RequireFeature.
 func RequireFeature(v fsm.View, f fsm.FeatureVersion, what string) error {
-	if v.Feature >= f {
-		return nil
-	}
-	var old []string
-	for _, m := range v.Unsupporting(f) {
-		old = append(old, fmt.Sprintf("%s (build %s)", Name(m), m.Build))
-	}
-	if old != nil {
-		return ErrFeature.Because("%s needs feature version %d, which is held back by %s", what, f, strings.Join(old, ", "))
-	}
-	return ErrFeature.Because("%s needs feature version %d, and %d is active", what, f, v.Feature).
-		Hinted("every member supports it; once you no longer need to downgrade, run: forgeyard cluster activate")
+	return cluster.RequireFeature(v, f, what)
 }

@@ -9,7 +9,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/forgeyard/forgeyard/actors"
-	"github.com/forgeyard/forgeyard/cluster/membership"
+	"github.com/forgeyard/forgeyard/cluster"
 	"github.com/forgeyard/forgeyard/fsm"
 	"github.com/forgeyard/forgeyard/roles/artifact"
 	"github.com/forgeyard/forgeyard/roles/events"
@@ -37,7 +37,7 @@ func Module(host module.Host, cfg ModuleConfig) (module.Module, *API, error) {
 	served := APIConfig{
 		Store: host.Store, Notify: bus.Notify, Subscribe: bus.Subscribe, Audit: host.Audit, Logger: host.Logger, Admit: cfg.Admit,
 		Whose:       func() (fsm.NodeID, fsm.Epoch) { return host.Self.Node, view().Epoch },
-		PoolsActive: func() error { return membership.RequireFeature(view().View, fsm.Feature3, "a pool") },
+		PoolsActive: func() error { return cluster.RequireFeature(view().View, fsm.Feature3, "a pool") },
 	}
 	var collectors []prometheus.Collector
 	if host.Blobs != nil {

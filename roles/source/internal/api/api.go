@@ -12,7 +12,6 @@ import (
 
 	"github.com/forgeyard/forgeyard/cluster"
 	"github.com/forgeyard/forgeyard/cluster/access"
-	"github.com/forgeyard/forgeyard/cluster/membership"
 	"github.com/forgeyard/forgeyard/fsm"
 	"github.com/forgeyard/forgeyard/roles/events"
 	"github.com/forgeyard/forgeyard/roles/source/internal/forge"
@@ -97,7 +96,7 @@ func caller(r *http.Request) string { return store.Text(access.CallerOf(r.Contex
 // available refuses a request that no coordinator would ever act on.
 func (a API) available() error {
 	view := a.View()
-	switch err := membership.RequireFeature(view.View, fsm.Feature3, "building repositories"); {
+	switch err := cluster.RequireFeature(view.View, fsm.Feature3, "building repositories"); {
 	case err != nil:
 		return err
 	case !a.Runnable && view.Role(fsm.SourceCoordinator).Vacant():

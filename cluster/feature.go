@@ -1,0 +1,31 @@
+// The error of a command that needs a feature version which is not active yet.
+
+package cluster
+
+import (
+	"fmt"
+	"strings"
+
+	"github.com/forgeyard/forgeyard/fsm"
+)
+
+// ErrFeature is the error of a command that needs a higher feature version.
+var ErrFeature = &Error{Kind: MembershipConflict, Code: "FY-FEATURE-001", Message: "the feature version is not active",
+	Hint: "upgrade or remove these members, then run: forgeyard cluster activate"}
+
+// RequireFeature returns nil when version f is active. Otherwise it returns
+// ErrFeature, which names the members that hold the version back.
+func RequireFeature(v fsm.View, f fsm.FeatureVersion, what string) error {
+	if v.Feature >= f {
+		return nil
+	}
+	var old []string
+	for _, m := range v.Unsupporting(f) {
+		old = append(old, fmt.Sprintf("%s (build %s)", m.Label(), m.Build))
+	}
+	if old != nil {
+		return ErrFeature.Because("%s needs feature version %d, which is held back by %s", what, f, strings.Join(old, ", "))
+	}
+	return ErrFeature.Because("%s needs feature version %d, and %d is active", what, f, v.Feature).
+		Hinted("every member supports it; once you no longer need to downgrade, run: forgeyard cluster activate")
+}
