@@ -21,8 +21,8 @@ const Listed = 200
 // what is listed is compared with the agents.
 const surveySQL = `
 WITH free AS MATERIALIZED (
-  SELECT a.labels, greatest(0, CASE WHEN a.unaccepted > 0 THEN 1 ELSE a.slots END - held.n) AS free
-    FROM forge.agents a
+  SELECT forge.placement_labels(a.labels, pool.pool) AS labels, greatest(0, CASE WHEN a.unaccepted > 0 THEN 1 ELSE a.slots END - held.n) AS free
+    FROM forge.agents a LEFT JOIN forge.agent_pools pool ON pool.agent_id = a.id
    CROSS JOIN LATERAL (SELECT count(*)::int AS n FROM forge.leases l WHERE l.agent_id = a.id AND l.state = 'active') held
    WHERE ` + takesSQL + `), kind AS MATERIALIZED (
   SELECT queue, labels, count(*) AS n, min(queued_at) AS since FROM forge.jobs WHERE state = 'queued' GROUP BY queue, labels), queues AS (
