@@ -38,7 +38,7 @@ func StoreAway(t testing.TB, w *World) {
 		}
 		return note != ""
 	})
-	require.Contains(t, note, "waiting for the artifact answer of build")
+	require.Contains(t, note, "waiting for the output answer of build")
 	plain := w.submit(t, "plain", shell("plain", "echo plain"))
 	require.False(t, w.ended(t, plain, runner.RunSucceeded).Jobs[0].Leases[0].LogFinal, "a log was stored in a store that is away")
 	_, err := w.Upload(ctx, t.TempDir())
