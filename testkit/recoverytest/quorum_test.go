@@ -6,6 +6,7 @@ import (
 	"os"
 	"path/filepath"
 	"regexp"
+	"strings"
 	"testing"
 
 	"github.com/stretchr/testify/require"
@@ -70,10 +71,14 @@ func TestVotersDestroyed(t *testing.T) {
 		s.destroy(loss.destroyed...)
 
 		before := s.business()
-		s.follow(loss.heading)
+		notes := s.follow(loss.heading)
 		require.Equal(t, before, s.business())
 		require.NoError(t, a.Resume(s.ctx()))
 		s.awaitVoters(1)
+		if strings.Contains(notes, "forgeyard cluster activate") { // PostgreSQL does not have the feature version
+			s.run("cluster activate --yes")
+			s.await("the SourceCoordinator raises its fence", func() bool { return s.number("SELECT min(generation) FROM coordination.fence") == int64(i+2) })
+		}
 		require.Greater(t, s.number("SELECT min(epoch) FROM coordination.fence"), int64(epoch))
 		require.EqualValues(t, i+2, s.number("SELECT min(generation) FROM coordination.fence"))
 		require.Equal(t, model.Published, s.promotion(promotion).State)
