@@ -80,14 +80,14 @@ var decoders = map[string]string{
 	"roles/runner/internal/runapi removeAgent": "cmd/forgeyard/daemon FuzzBodies",
 	"roles/source/internal/api copyUnescaped":  "none: two hex digits", "cmd/forgeyard/server Write": "none: this daemon's own answer",
 
-	"roles/service/internal/local Receive": "none: a private socket, read by encoding/json alone", "roles/service/internal/keeper load": ownDocument,
-	"roles/service/internal/api set": "cmd/forgeyard/daemon FuzzBodies", "roles/service/internal/api label": "cmd/forgeyard/daemon FuzzBodies",
-	"roles/service/internal/api request": "cmd/forgeyard/daemon FuzzBodies", "roles/service/internal/gateway serveLogs": ownDocument,
-	"roles/service/internal/gateway read":         "none: frames of a host with a certificate, read by encoding/json alone",
-	"cmd/forgeyard/internal/runfile firstBadLine": "cmd/forgeyard/internal/runfile FuzzRead",
-	"cmd/forgeyard/internal/runfile readDocument": "cmd/forgeyard/internal/runfile FuzzServiceFiles",
-	"roles/service/internal/link handleDaemon":    ownDocument, "roles/service/internal/link download": ownDocument,
-	"roles/service/internal/machine readReports": "none: a pipe from a process of the same binary",
+	"roles/service/internal/host/local Receive": "none: a private socket, read by encoding/json alone", "roles/service/internal/host/keeper load": ownDocument,
+	"roles/service/internal/daemon/api set": "cmd/forgeyard/daemon FuzzBodies", "roles/service/internal/daemon/api label": "cmd/forgeyard/daemon FuzzBodies",
+	"roles/service/internal/daemon/api request": "cmd/forgeyard/daemon FuzzBodies", "roles/service/internal/daemon/gateway serveLogs": ownDocument,
+	"roles/service/internal/daemon/gateway read":    "none: frames of a host with a certificate, read by encoding/json alone",
+	"cmd/forgeyard/internal/runfile firstBadLine":   "cmd/forgeyard/internal/runfile FuzzRead",
+	"cmd/forgeyard/internal/runfile readDocument":   "cmd/forgeyard/internal/runfile FuzzServiceFiles",
+	"roles/service/internal/host/link handleDaemon": ownDocument, "roles/service/internal/host/link download": ownDocument,
+	"roles/service/internal/host/machine readReports": "none: a pipe from a process of the same binary",
 
 	"cmd/forgeyard/examples/modules/push respond": "none: runs inside the module's sandbox",
 

@@ -15,9 +15,9 @@ import (
 	"strconv"
 
 	"github.com/forgeyard/forgeyard/cluster"
-	"github.com/forgeyard/forgeyard/roles/service/internal/keeper"
-	"github.com/forgeyard/forgeyard/roles/service/internal/link"
-	"github.com/forgeyard/forgeyard/roles/service/internal/machine"
+	"github.com/forgeyard/forgeyard/roles/service/internal/host/keeper"
+	"github.com/forgeyard/forgeyard/roles/service/internal/host/link"
+	"github.com/forgeyard/forgeyard/roles/service/internal/host/machine"
 	"github.com/forgeyard/forgeyard/transport"
 )
 

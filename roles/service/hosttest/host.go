@@ -35,8 +35,8 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/forgeyard/forgeyard/roles/service/internal/keeper"
-	"github.com/forgeyard/forgeyard/roles/service/internal/link"
+	"github.com/forgeyard/forgeyard/roles/service/internal/host/keeper"
+	"github.com/forgeyard/forgeyard/roles/service/internal/host/link"
 	"github.com/forgeyard/forgeyard/transport"
 	"github.com/forgeyard/forgeyard/transport/pki"
 )

@@ -15,7 +15,7 @@ import (
 	"syscall"
 	"time"
 
-	"github.com/forgeyard/forgeyard/roles/service/internal/keeper"
+	"github.com/forgeyard/forgeyard/roles/service/internal/host/keeper"
 )
 
 const versionHeader = "Version"

@@ -10,7 +10,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/forgeyard/forgeyard/roles/service/internal/proxy"
+	"github.com/forgeyard/forgeyard/roles/service/internal/host/proxy"
 	"github.com/forgeyard/forgeyard/roles/service/internal/wire"
 	"github.com/forgeyard/forgeyard/roles/service/model"
 )

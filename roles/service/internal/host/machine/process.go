@@ -18,7 +18,7 @@ import (
 	"time"
 
 	"github.com/forgeyard/forgeyard/roles/internal/supervisor"
-	"github.com/forgeyard/forgeyard/roles/service/internal/keeper"
+	"github.com/forgeyard/forgeyard/roles/service/internal/host/keeper"
 )
 
 // Run runs a command until it and all its descendants have ended.

@@ -13,7 +13,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/forgeyard/forgeyard/roles/service/internal/local"
+	"github.com/forgeyard/forgeyard/roles/service/internal/host/local"
 	"github.com/forgeyard/forgeyard/roles/service/internal/wire"
 )
 

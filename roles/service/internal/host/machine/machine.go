@@ -19,8 +19,8 @@ import (
 	"time"
 
 	"github.com/forgeyard/forgeyard/roles/internal/supervisor"
-	"github.com/forgeyard/forgeyard/roles/service/internal/keeper"
-	"github.com/forgeyard/forgeyard/roles/service/internal/proxy"
+	"github.com/forgeyard/forgeyard/roles/service/internal/host/keeper"
+	"github.com/forgeyard/forgeyard/roles/service/internal/host/proxy"
 )
 
 // ErrInUse says that another keeper has the folder.

@@ -15,7 +15,7 @@ import (
 	"time"
 
 	"github.com/forgeyard/forgeyard/migrations/mutant"
-	"github.com/forgeyard/forgeyard/roles/service/internal/record"
+	"github.com/forgeyard/forgeyard/roles/service/internal/daemon/record"
 	"github.com/forgeyard/forgeyard/roles/service/internal/wire"
 	"github.com/forgeyard/forgeyard/roles/service/model"
 )

@@ -14,7 +14,7 @@ import (
 	"strings"
 
 	"github.com/forgeyard/forgeyard/cluster/access"
-	"github.com/forgeyard/forgeyard/roles/service/internal/record"
+	"github.com/forgeyard/forgeyard/roles/service/internal/daemon/record"
 	"github.com/forgeyard/forgeyard/roles/service/model"
 )
 

@@ -9,7 +9,7 @@ import (
 	"net/http"
 	"time"
 
-	"github.com/forgeyard/forgeyard/roles/service/internal/proxy"
+	"github.com/forgeyard/forgeyard/roles/service/internal/host/proxy"
 	"github.com/forgeyard/forgeyard/roles/service/model"
 )
 

@@ -8,7 +8,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/forgeyard/forgeyard/roles/service/internal/proxy"
+	"github.com/forgeyard/forgeyard/roles/service/internal/host/proxy"
 	"github.com/forgeyard/forgeyard/roles/service/internal/wire"
 	"github.com/forgeyard/forgeyard/roles/service/model"
 )

@@ -9,7 +9,7 @@ import (
 	"io"
 
 	"github.com/forgeyard/forgeyard/roles/artifact"
-	"github.com/forgeyard/forgeyard/roles/service/internal/record"
+	"github.com/forgeyard/forgeyard/roles/service/internal/daemon/record"
 	"github.com/forgeyard/forgeyard/roles/service/internal/wire"
 	"github.com/forgeyard/forgeyard/roles/service/model"
 	"github.com/forgeyard/forgeyard/transport"

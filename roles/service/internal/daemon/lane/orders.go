@@ -5,7 +5,7 @@ package lane
 import (
 	"slices"
 
-	"github.com/forgeyard/forgeyard/roles/service/internal/record"
+	"github.com/forgeyard/forgeyard/roles/service/internal/daemon/record"
 	"github.com/forgeyard/forgeyard/roles/service/model"
 )
 

@@ -11,7 +11,7 @@ import (
 	"strconv"
 	"time"
 
-	"github.com/forgeyard/forgeyard/roles/service/internal/proxy"
+	"github.com/forgeyard/forgeyard/roles/service/internal/host/proxy"
 	"github.com/forgeyard/forgeyard/roles/service/internal/wire"
 	"github.com/forgeyard/forgeyard/roles/service/model"
 )

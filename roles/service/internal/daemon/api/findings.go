@@ -12,7 +12,7 @@ import (
 
 	"github.com/forgeyard/forgeyard/cluster/health"
 	"github.com/forgeyard/forgeyard/fsm"
-	"github.com/forgeyard/forgeyard/roles/service/internal/record"
+	"github.com/forgeyard/forgeyard/roles/service/internal/daemon/record"
 )
 
 // The codes of the findings.

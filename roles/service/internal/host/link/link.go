@@ -12,7 +12,7 @@ import (
 	"time"
 
 	"github.com/forgeyard/forgeyard/roles/internal/redial"
-	"github.com/forgeyard/forgeyard/roles/service/internal/local"
+	"github.com/forgeyard/forgeyard/roles/service/internal/host/local"
 	"github.com/forgeyard/forgeyard/roles/service/internal/wire"
 	"github.com/forgeyard/forgeyard/transport"
 )
