@@ -1,6 +1,6 @@
 // forgeyard host list, label and remove.
 
-package cli
+package servicecmd
 
 import (
 	"cmp"

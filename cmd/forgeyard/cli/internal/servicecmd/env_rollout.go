@@ -1,6 +1,6 @@
 // forgeyard env deploy, rollback, restart, stop and abort, and following a rollout to its end.
 
-package cli
+package servicecmd
 
 import (
 	"context"

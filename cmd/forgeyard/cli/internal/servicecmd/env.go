@@ -1,6 +1,6 @@
 // forgeyard env: the command group, and set, list, status, logs and delete.
 
-package cli
+package servicecmd
 
 import (
 	"cmp"

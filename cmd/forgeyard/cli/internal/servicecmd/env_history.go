@@ -1,6 +1,6 @@
 // forgeyard env plan, history and receipt, and how a rollout is shown.
 
-package cli
+package servicecmd
 
 import (
 	"cmp"

@@ -1,0 +1,25 @@
+// Package servicecmd has the commands of environments and of the hosts that run them.
+//
+// This file: what the command tree takes from here.
+package servicecmd
+
+import (
+	"github.com/spf13/cobra"
+
+	"github.com/forgeyard/forgeyard/cmd/forgeyard/cli/internal/shell"
+)
+
+// app lets this package add methods to the invocation.
+type app struct{ *shell.App }
+
+// EnvCommand returns "forgeyard env".
+func EnvCommand(a *shell.App) *cobra.Command { return (&app{a}).envCommand() }
+
+// HostCommand returns "forgeyard host". keep and run are the two processes of a host; a nil one is left out.
+func HostCommand(invocation *shell.App, keep, run *cobra.Command) *cobra.Command {
+	a := &app{invocation}
+	c := shell.Group(&cobra.Command{Use: "host", Short: "Run and manage the machines that run services"})
+	shell.Add(c, "Manage:", a.hostListCommand(), a.hostLabelCommand(), a.hostRemoveCommand())
+	shell.Add(c, "On a host:", keep, run)
+	return c
+}
