@@ -1,30 +1,33 @@
-// The agent: the public names of package agent.
+// The agent: the public names of the packages agent and journal.
 
 package runner
 
-import "github.com/forgeyard/forgeyard/roles/runner/internal/agent"
+import (
+	"github.com/forgeyard/forgeyard/roles/runner/internal/agent"
+	"github.com/forgeyard/forgeyard/roles/runner/internal/journal"
+)
 
-// Types that package agent defines and documents.
+// Types that the packages agent and journal define and document.
 type (
 	Agent       = agent.Agent
 	AgentConfig = agent.AgentConfig
-	Entry       = agent.Entry
-	EntryKind   = agent.EntryKind
+	Entry       = journal.Entry
+	EntryKind   = journal.EntryKind
 )
 
-// Constants that package agent defines and documents.
+// Constants that package journal defines and documents.
 const (
-	EntryClose    = agent.EntryClose
-	EntryDispatch = agent.EntryDispatch
-	EntryFinish   = agent.EntryFinish
-	EntryStart    = agent.EntryStart
-	OldStartsFile = agent.OldStartsFile
-	StartsFile    = agent.StartsFile
+	EntryClose    = journal.EntryClose
+	EntryDispatch = journal.EntryDispatch
+	EntryFinish   = journal.EntryFinish
+	EntryStart    = journal.EntryStart
+	OldStartsFile = journal.OldStartsFile
+	StartsFile    = journal.StartsFile
 )
 
-// Errors that package agent defines and documents.
+// Errors that package journal defines and documents.
 var (
-	ErrDirDamaged = agent.ErrDirDamaged
+	ErrDirDamaged = journal.ErrDirDamaged
 )
 
 // NewAgent forwards to [agent.NewAgent].

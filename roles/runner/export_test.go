@@ -2,7 +2,7 @@
 
 package runner
 
-import "github.com/forgeyard/forgeyard/roles/runner/internal/agent"
+import "github.com/forgeyard/forgeyard/roles/runner/internal/journal"
 
 // EncodeLine encodes one line of the journal.
-var EncodeLine = agent.EncodeLine
+var EncodeLine = journal.EncodeLine

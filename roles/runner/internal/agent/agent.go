@@ -19,6 +19,8 @@ import (
 
 	"github.com/forgeyard/forgeyard/roles/runner/internal/cache"
 	"github.com/forgeyard/forgeyard/roles/runner/internal/executor"
+	"github.com/forgeyard/forgeyard/roles/runner/internal/journal"
+	"github.com/forgeyard/forgeyard/roles/runner/internal/spool"
 	"github.com/forgeyard/forgeyard/roles/runner/internal/wire"
 	"github.com/forgeyard/forgeyard/roles/runner/model"
 )
@@ -64,12 +66,12 @@ type Agent struct {
 	cfg        AgentConfig
 	session    string
 	log        *slog.Logger
-	journal    *journal
+	journal    *journal.Journal
 	tasks      sync.WaitGroup          // one goroutine per running attempt
 	logs       sync.WaitGroup          // one goroutine per log that is not stored yet
 	fail       context.CancelCauseFunc // the journal cannot be written: stop, it is what prevents a second start
 	transfers  context.Context         // of logs; ends last
-	space      *logSpace               // what logs may take of the disk
+	space      *spool.Space            // what logs may take of the disk
 	caches     *cache.Store
 	places     *places       // of the attempts' directories
 	streams    chan struct{} // a token for each open transfer stream
@@ -142,7 +144,7 @@ func NewAgent(cfg AgentConfig) (*Agent, error) {
 		return nil, fmt.Errorf("agent: session id: %w", err)
 	}
 	return &Agent{
-		cfg: cfg, session: id.String(), log: cfg.Logger, attempts: map[string]*attempt{}, linkChanged: make(chan struct{}), space: logSpaceOf(cfg),
+		cfg: cfg, session: id.String(), log: cfg.Logger, attempts: map[string]*attempt{}, linkChanged: make(chan struct{}), space: spool.NewSpace(cfg.Dir, cfg.LogSpace, cfg.DiskFree),
 		streams: make(chan struct{}, maxStreams), logStreams: make(chan struct{}, maxLogStreams), hurry: make(chan struct{}),
 		clear: workspace.remove, caches: newCacheStore(cfg), places: newPlaces(cfg.Dir),
 	}, nil
@@ -177,6 +179,9 @@ func advertised(cfg AgentConfig) ([]string, error) {
 // Session is the id of this agent process.
 func (a *Agent) Session() string { return a.session }
 
+// spareLogs is how many full logs may wait for a daemon beside those of attempts that run.
+const spareLogs = 16
+
 // leftoverTimeout is how long a new process waits for the previous one's supervisors to exit. A
 // supervisor kills its job as soon as its agent is gone.
 const leftoverTimeout = 30 * time.Second
@@ -189,14 +194,14 @@ func (a *Agent) Run(ctx context.Context) error {
 	ctx, a.fail = context.WithCancelCause(ctx)
 	defer a.fail(nil)
 	a.cfg.Phase("opening the agent's directory")
-	j, err := openJournal(a.cfg.Dir, a.cfg.JournalLimit)
+	j, err := journal.Open(a.cfg.Dir, a.cfg.JournalLimit)
 	if err != nil {
 		return err
 	}
 	a.journal = j
 	a.cfg.Phase("waiting for what an earlier process left running")
 	if err := a.clearLeftovers(ctx); err != nil {
-		return errors.Join(err, j.close())
+		return errors.Join(err, j.Close())
 	}
 	// Links and transfers outlive ctx, so that completions and releases are reported during shutdown.
 	serving, quit := context.WithCancel(context.WithoutCancel(ctx))
@@ -206,7 +211,7 @@ func (a *Agent) Run(ctx context.Context) error {
 	if err := a.adopt(); err != nil {
 		quit()
 		a.logs.Wait()
-		return errors.Join(err, j.close())
+		return errors.Join(err, j.Close())
 	}
 	linked := make(chan struct{})
 	go func() {
@@ -228,7 +233,7 @@ func (a *Agent) Run(ctx context.Context) error {
 	<-linked // the link's reader may still begin to ship a log
 	a.logs.Wait()
 	a.cfg.Phase("closing the agent's directory")
-	return errors.Join(j.failed(), j.close())
+	return errors.Join(j.Failed(), j.Close())
 }
 
 // Hurry cuts the shutdown grace period short. It may be called at any time and repeatedly.
@@ -237,9 +242,9 @@ func (a *Agent) Hurry() { a.hurryOnce.Do(func() { close(a.hurry) }) }
 // adopt takes over what the agent's previous process started: it resends unacknowledged results,
 // releases leases that have no result, and ships remaining logs. It starts nothing again.
 func (a *Agent) adopt() error {
-	for lease, e := range a.journal.open {
+	for lease, e := range a.journal.Unclosed() {
 		at := &attempt{offer: wire.Offer{Lease: lease, Job: e.Job, Attempt: e.Attempt, Epoch: e.Epoch, Generation: e.Generation}}
-		if e.What == EntryFinish && e.Outcome != "" {
+		if e.What == journal.EntryFinish && e.Outcome != "" {
 			at.report = wire.Message{Complete: &wire.Complete{
 				Lease: lease, Outcome: e.Outcome, ExitCode: e.ExitCode, Duration: e.Duration, Reason: e.Reason, LogBytes: e.LogBytes,
 			}}
@@ -249,25 +254,25 @@ func (a *Agent) adopt() error {
 		at.phase, at.silent = phaseEnded, e.LogBytes == 0
 		a.attempts[lease] = at
 	}
-	left, err := leftSpools(a.cfg.Dir, a.space)
+	left, err := spool.Left(a.cfg.Dir, a.space)
 	for lease, s := range left {
 		if at := a.attempts[lease]; at != nil {
 			at.silent = false
 		}
-		s.compare(a.journal.logBytes(lease))
+		s.Compare(a.journal.LogBytes(lease))
 		a.keepLog(lease, s)
 	}
 	return err
 }
 
 // keepLog ships a log in its own goroutine.
-func (a *Agent) keepLog(lease string, s *spool) {
+func (a *Agent) keepLog(lease string, s *spool.Spool) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	a.keepLogLocked(lease, s)
 }
 
-func (a *Agent) keepLogLocked(lease string, s *spool) {
+func (a *Agent) keepLogLocked(lease string, s *spool.Spool) {
 	a.shipping++
 	a.logs.Go(func() {
 		a.ship(lease, s)
@@ -289,7 +294,7 @@ func (a *Agent) close() {
 
 // await gives running attempts their grace.
 func (a *Agent) await() {
-	if a.cfg.Grace <= 0 || a.journal.failed() != nil {
+	if a.cfg.Grace <= 0 || a.journal.Failed() != nil {
 		return
 	}
 	idle := make(chan struct{})

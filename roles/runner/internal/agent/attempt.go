@@ -10,6 +10,8 @@ import (
 
 	"github.com/forgeyard/forgeyard/fsm"
 	"github.com/forgeyard/forgeyard/roles/runner/internal/executor"
+	"github.com/forgeyard/forgeyard/roles/runner/internal/journal"
+	"github.com/forgeyard/forgeyard/roles/runner/internal/spool"
 	"github.com/forgeyard/forgeyard/roles/runner/internal/wire"
 )
 
@@ -41,7 +43,7 @@ type attempt struct {
 	silent   bool         // it has ended without output, so no log is being shipped
 	synced   atomic.Bool  // its start is durable; until then no heartbeat extends it, so that a hung disk holds no lease
 	tail     *executor.Tail
-	log      *spool // nil if an earlier process ran it
+	log      *spool.Spool // nil if an earlier process ran it
 	life     *executor.Lifeline
 	cancel   context.CancelCauseFunc // nil unless running
 	dropped  bool                    // it was someone else's or nobody's while it ran
@@ -57,7 +59,7 @@ func (at *attempt) end(why error) {
 
 // answerOffer answers an offer. It never starts anything.
 func (a *Agent) answerOffer(o wire.Offer) (wire.Message, error) {
-	ok, newGeneration, err := a.journal.admit(o.Role, watermark{Generation: o.Generation, Epoch: o.Epoch})
+	ok, newGeneration, err := a.journal.Admit(o.Role, journal.Watermark{Generation: o.Generation, Epoch: o.Epoch})
 	if err != nil {
 		return wire.Message{}, err
 	}
@@ -83,14 +85,14 @@ func (a *Agent) answerOffer(o wire.Offer) (wire.Message, error) {
 		return answer(wire.Accepted), nil
 	}
 	switch {
-	case a.journal.hasStarted(o.Lease):
+	case a.journal.HasStarted(o.Lease):
 		return wire.Message{Release: &wire.Release{Lease: o.Lease, Reason: "this agent started it before", Started: true}}, nil
 	case a.closing || a.draining:
 		return wire.Message{Release: &wire.Release{Lease: o.Lease, Reason: "the agent takes nothing new"}}, nil
 	case len(a.attempts) >= a.cfg.Slots && a.occupied() >= a.cfg.Slots:
 		return answer(wire.Busy), nil
 	}
-	if err := a.journal.write(entryOf(EntryDispatch, o), false); err != nil {
+	if err := a.journal.Write(entryOf(journal.EntryDispatch, o), false); err != nil {
 		return wire.Message{}, err
 	}
 	a.attempts[o.Lease] = &attempt{offer: o, answered: time.Now()}
@@ -146,7 +148,7 @@ func (a *Agent) start(s wire.Start, ttl time.Duration) error {
 		at.phase, at.report = phaseEnded, wire.Message{Release: &wire.Release{Lease: s.Lease, Reason: "the order to start came too late"}}
 		return nil
 	}
-	line, err := a.journal.append(entryOf(EntryStart, at.offer))
+	line, err := a.journal.Append(entryOf(journal.EntryStart, at.offer))
 	if err != nil {
 		delete(a.attempts, s.Lease)
 		return err
@@ -159,7 +161,7 @@ func (a *Agent) start(s wire.Start, ttl time.Duration) error {
 	go func() {
 		defer a.tasks.Done()
 		defer cancel(nil)
-		if err := a.journal.awaitDurable(line); err != nil {
+		if err := a.journal.AwaitDurable(line); err != nil {
 			a.abandon(at, err)
 			return
 		}
@@ -185,18 +187,18 @@ func (a *Agent) execute(ctx context.Context, at *attempt) {
 	res := a.perform(ctx, at)
 	at.kill.Stop()
 	report := reportOf(o.Lease, res, time.Since(began))
-	e := entryOf(EntryFinish, o)
+	e := entryOf(journal.EntryFinish, o)
 	e.LogBytes = res.logBytes
 	if c := report.Complete; c != nil {
 		c.Tail = at.tail.Bytes()
-		c.WholeLog = at.log.equals(c.Tail)
+		c.WholeLog = at.log.Equals(c.Tail)
 		e.Outcome, e.ExitCode, e.Duration, e.Reason = c.Outcome, c.ExitCode, c.Duration, c.Reason
 	} else {
 		e.Reason = report.Release.Reason
 	}
 	// If this write fails, this process still reports the result. A restarted agent would release the
 	// lease instead.
-	if err := a.journal.write(e, true); err != nil {
+	if err := a.journal.Write(e, true); err != nil {
 		a.fail(err)
 	}
 	a.log.Debug("attempt ended", "lease", o.Lease, "job", o.Job, "attempt", o.Attempt, "outcome", e.Outcome, "reason", e.Reason)
@@ -219,18 +221,18 @@ func (a *Agent) settle(c wire.Completed) error {
 	}
 	delete(a.attempts, c.Lease)
 	if at.log != nil {
-		at.log.carried <- c.LogStored // never blocks: an attempt is settled once
+		at.log.Carried <- c.LogStored // never blocks: an attempt is settled once
 	}
 	// An accepted completion makes an empty log final. In every other case a log stream has to.
 	if at.silent && (at.report.Complete == nil || !c.Accepted) {
-		empty := newSpool(a.cfg.Dir, c.Lease, 0, a.space)
-		a.warn("an empty log could not be kept for the next process", empty.create())
-		empty.end()
+		empty := spool.New(a.cfg.Dir, c.Lease, 0, a.space)
+		a.warn("an empty log could not be kept for the next process", empty.Create())
+		empty.End()
 		a.keepLogLocked(c.Lease, empty)
 	}
-	return a.journal.write(entryOf(EntryClose, at.offer), false)
+	return a.journal.Write(entryOf(journal.EntryClose, at.offer), false)
 }
 
-func entryOf(what EntryKind, o wire.Offer) Entry {
-	return Entry{What: what, Lease: o.Lease, Job: o.Job, Attempt: o.Attempt, Epoch: o.Epoch, Generation: o.Generation}
+func entryOf(what journal.EntryKind, o wire.Offer) journal.Entry {
+	return journal.Entry{What: what, Lease: o.Lease, Job: o.Job, Attempt: o.Attempt, Epoch: o.Epoch, Generation: o.Generation}
 }

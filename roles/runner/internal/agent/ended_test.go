@@ -13,6 +13,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/forgeyard/forgeyard/roles/runner/internal/executor"
+	"github.com/forgeyard/forgeyard/roles/runner/internal/journal"
 	"github.com/forgeyard/forgeyard/roles/runner/internal/wire"
 	"github.com/forgeyard/forgeyard/roles/runner/model"
 )
@@ -70,7 +71,7 @@ func TestEndedWorkKeepsItsResult(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				a, err := NewAgent(AgentConfig{Endpoints: []string{"d:1"}, Dialer: undialled{}, Dir: t.TempDir(), Slots: 1, Executor: c.run})
 				require.NoError(t, err)
-				a.journal, err = openJournal(a.cfg.Dir, 0)
+				a.journal, err = journal.Open(a.cfg.Dir, 0)
 				require.NoError(t, err)
 				transfers, end := context.WithCancel(t.Context())
 				a.transfers = transfers
@@ -97,7 +98,7 @@ func TestEndedWorkKeepsItsResult(t *testing.T) {
 				end()
 				a.logs.Wait()
 				report := a.attempts[lease].report
-				require.NoError(t, a.journal.close())
+				require.NoError(t, a.journal.Close())
 				if c.outcome == "" {
 					require.Nil(t, report.Complete)
 					require.True(t, report.Release.Started)

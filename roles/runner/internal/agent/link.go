@@ -269,7 +269,7 @@ func (l *agentLink) read(ctx context.Context) error {
 			return fmt.Errorf("receive: %w", err)
 		}
 		if err := l.handle(m); err != nil {
-			if broken := l.agent.journal.failed(); broken != nil {
+			if broken := l.agent.journal.Failed(); broken != nil {
 				l.agent.fail(broken)
 			}
 			return err

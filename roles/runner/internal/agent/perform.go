@@ -14,6 +14,7 @@ import (
 
 	"github.com/forgeyard/forgeyard/roles/internal/secrets"
 	"github.com/forgeyard/forgeyard/roles/runner/internal/executor"
+	"github.com/forgeyard/forgeyard/roles/runner/internal/spool"
 	"github.com/forgeyard/forgeyard/roles/runner/internal/wire"
 	"github.com/forgeyard/forgeyard/roles/runner/model"
 	"github.com/forgeyard/forgeyard/roles/store"
@@ -57,10 +58,10 @@ func (a *Agent) jobOf(o wire.Offer) job {
 // perform executes an attempt. When it returns, no process of the attempt runs, its directories are
 // removed and its log is complete, though perhaps not stored yet.
 func (a *Agent) perform(ctx context.Context, at *attempt) (res result) {
-	log := newSpool(a.cfg.Dir, at.offer.Lease, at.offer.LogLimit, a.space)
-	log.carried, at.log = make(chan bool, 1), log
-	log.begun = func() { a.keepLog(at.offer.Lease, log) }
-	defer func() { res.logBytes = log.end() }()
+	log := spool.New(a.cfg.Dir, at.offer.Lease, at.offer.LogLimit, a.space)
+	log.Carried, at.log = make(chan bool, 1), log
+	log.Begun = func() { a.keepLog(at.offer.Lease, log) }
+	defer func() { res.logBytes = log.End() }()
 	j := a.jobOf(at.offer)
 	j.place = a.places.take(at.offer.Lease, j.cacheFamily())
 	w, err := a.newWorkspace(j.place.root)

@@ -9,6 +9,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/forgeyard/forgeyard/roles/runner/internal/spool"
 	"github.com/forgeyard/forgeyard/roles/runner/internal/wire"
 )
 
@@ -34,7 +35,7 @@ const (
 
 // ship sends a log until it is fully stored, a daemon refuses it permanently, logKeep passes or the
 // agent stops. It then removes the spool, unless the agent stopped: the next process resumes it.
-func (a *Agent) ship(lease string, s *spool) {
+func (a *Agent) ship(lease string, s *spool.Spool) {
 	ctx, cancel := context.WithCancel(a.transfers)
 	defer cancel()
 	if carried(ctx, s) {
@@ -44,7 +45,7 @@ func (a *Agent) ship(lease string, s *spool) {
 	var bound *time.Timer
 	wait := retryFirst
 	for ctx.Err() == nil {
-		size, ended := s.state()
+		size, ended := s.State()
 		if ended && bound == nil {
 			bound = time.AfterFunc(logKeep, cancel)
 			defer bound.Stop()
@@ -76,7 +77,7 @@ func (a *Agent) ship(lease string, s *spool) {
 		wait = min(2*wait, retryMax)
 	}
 	if a.transfers.Err() != nil {
-		a.warn("a log file could not be closed", s.close())
+		a.warn("a log file could not be closed", s.Close())
 		return
 	}
 	a.log.Warn("a log could not be stored in time; its rest is dropped", "lease", lease)
@@ -85,17 +86,17 @@ func (a *Agent) ship(lease string, s *spool) {
 
 // carried holds a new log back for as long as its first chunk would wait anyway, and reports whether the
 // attempt's completion has stored it meanwhile. That saves a short job a stream, a blob and three transactions.
-func carried(ctx context.Context, s *spool) bool {
-	if s.carried == nil {
+func carried(ctx context.Context, s *spool.Spool) bool {
+	if s.Carried == nil {
 		return false
 	}
-	due := time.NewTimer(time.Until(s.began.Add(wire.LogFlushInterval)))
+	due := time.NewTimer(time.Until(s.Began.Add(wire.LogFlushInterval)))
 	defer due.Stop()
-	for size, _ := s.state(); size <= wire.MaxTail; size, _ = s.state() {
+	for size, _ := s.State(); size <= wire.MaxTail; size, _ = s.State() {
 		select {
-		case stored := <-s.carried:
+		case stored := <-s.Carried:
 			return stored
-		case <-s.grew:
+		case <-s.Grew:
 		case <-due.C:
 			return false
 		case <-ctx.Done():
@@ -105,15 +106,15 @@ func carried(ctx context.Context, s *spool) bool {
 	return false
 }
 
-func (a *Agent) removeLog(lease string, s *spool) error {
-	defer a.journal.forgetLog(lease)
-	return s.remove()
+func (a *Agent) removeLog(lease string, s *spool.Spool) error {
+	defer a.journal.ForgetLog(lease)
+	return s.Remove()
 }
 
 // grown waits until the spool has more, or has ended.
-func (a *Agent) grown(ctx context.Context, s *spool) {
+func (a *Agent) grown(ctx context.Context, s *spool.Spool) {
 	select {
-	case <-s.grew:
+	case <-s.Grew:
 	case <-ctx.Done():
 	}
 }
@@ -130,7 +131,7 @@ const (
 
 // shipOnce sends pending output on one stream. It also returns nil when the stream went idle or its
 // turn is over.
-func (a *Agent) shipOnce(ctx context.Context, lease string, s *spool) (shipped, error) {
+func (a *Agent) shipOnce(ctx context.Context, lease string, s *spool.Spool) (shipped, error) {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	if err := a.awaitTurn(ctx); err != nil {
@@ -142,17 +143,17 @@ func (a *Agent) shipOnce(ctx context.Context, lease string, s *spool) (shipped, 
 		return logStuck, err
 	}
 	defer stream.done()
-	if err := s.resume(ready.Offset); err != nil {
+	if err := s.Resume(ready.Offset); err != nil {
 		return logStuck, err
 	}
 	l := &logStream{TransferStream: stream.TransferStream, spool: s, sent: ready.Offset, acked: ready.Offset}
 	opened := time.Now()
 	l.active = opened
 	if ready.Offset == 0 {
-		l.first = s.began
+		l.first = s.Began
 	}
 	for {
-		size, ended := s.state()
+		size, ended := s.State()
 		over := a.logsWait.Load() > 0 && time.Since(opened) >= logTurn
 		switch {
 		case l.acked > size:
@@ -194,7 +195,7 @@ func (a *Agent) awaitTurn(ctx context.Context) error {
 // logStream is one stream of one log.
 type logStream struct {
 	wire.TransferStream
-	spool       *spool
+	spool       *spool.Spool
 	buf         []byte
 	sent, acked int64
 	flying      int // chunks sent and not acknowledged
@@ -221,7 +222,7 @@ func (l *logStream) due() bool {
 func (l *logStream) chunk(ctx context.Context, n int64) error {
 	l.buf = slices.Grow(l.buf[:0], int(n)) // most logs are far shorter than a chunk
 	p := l.buf[:n]
-	if err := l.spool.read(p, l.sent); err != nil {
+	if err := l.spool.Read(p, l.sent); err != nil {
 		return fmt.Errorf("read the log: %w", err)
 	}
 	if err := l.bounded(ctx, func(ctx context.Context) error {
@@ -281,7 +282,7 @@ func (l *logStream) more(ctx context.Context) error {
 	t := time.NewTimer(wait)
 	defer t.Stop()
 	select {
-	case <-l.spool.grew:
+	case <-l.spool.Grew:
 	case <-t.C:
 	case <-ctx.Done():
 		return context.Cause(ctx)

@@ -17,6 +17,8 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/forgeyard/forgeyard/roles/runner/internal/executor"
+	"github.com/forgeyard/forgeyard/roles/runner/internal/journal"
+	"github.com/forgeyard/forgeyard/roles/runner/internal/spool"
 	"github.com/forgeyard/forgeyard/roles/runner/internal/wire"
 	"github.com/forgeyard/forgeyard/roles/runner/model"
 )
@@ -39,16 +41,21 @@ func newUnlinkedAgent(t *testing.T, output string) *unlinkedAgent {
 	var err error
 	u.Agent, err = NewAgent(AgentConfig{Endpoints: []string{"d:1"}, Dialer: undialled{}, Dir: t.TempDir(), Slots: 100, Executor: run})
 	require.NoError(t, err)
-	u.journal, err = openJournal(u.cfg.Dir, 0)
-	require.NoError(t, err)
-	u.journal.syncFile = func(*os.File) error { return <-u.syncs }
+	u.openJournal(t, 0)
 	u.transfers = t.Context()
 	u.stopped, u.fail = context.WithCancelCause(t.Context())
 	t.Cleanup(func() {
 		u.logs.Wait()
-		require.NoError(t, u.journal.close())
+		require.NoError(t, u.journal.Close())
 	})
 	return u
+}
+
+func (u *unlinkedAgent) openJournal(t *testing.T, limit int) {
+	var err error
+	u.journal, err = journal.Open(u.cfg.Dir, limit)
+	require.NoError(t, err)
+	u.journal.SyncFile = func(*os.File) error { return <-u.syncs }
 }
 
 func (u *unlinkedAgent) begin(t *testing.T, lease string) {
@@ -126,13 +133,14 @@ func TestHungSyncHoldsNoLease(t *testing.T) {
 func TestCompactionDuringASync(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		u := newUnlinkedAgent(t, "")
+		require.NoError(t, u.journal.Close())
+		u.openJournal(t, 2) // the third entry starts a compaction
 		u.begin(t, "l1")
-		u.journal.next = 0
-		require.NoError(t, u.journal.write(Entry{What: EntryDispatch, Lease: "l2"}, false))
+		require.NoError(t, u.journal.Write(journal.Entry{What: journal.EntryDispatch, Lease: "l2"}, false))
 		u.syncs <- os.ErrClosed
 		u.finish()
 		require.EqualValues(t, 1, u.ran.Load())
-		require.NoError(t, u.journal.failed())
+		require.NoError(t, u.journal.Failed())
 	})
 }
 
@@ -155,7 +163,7 @@ func TestLogIsShippedOnlyIfNeeded(t *testing.T) {
 				u.finish()
 				require.NoError(t, u.settle(wire.Completed{Lease: "l1", Accepted: c.accepted}))
 				synctest.Wait()
-				files, err := filepath.Glob(filepath.Join(u.cfg.Dir, logDir, "*"))
+				files, err := filepath.Glob(spool.Path(u.cfg.Dir, "*"))
 				require.NoError(t, err)
 				require.Len(t, files, c.files)
 				require.Equal(t, c.shipping, u.shipping)

@@ -1,6 +1,6 @@
 // Files of the agent's directory that changed at rest: refused with a code and left alone, or they say what they said before.
 
-package agent
+package journal
 
 import (
 	"bytes"
@@ -24,7 +24,7 @@ import (
 
 // memory is what a journal knows.
 type memory struct {
-	high    map[fsm.Role]watermark
+	high    map[fsm.Role]Watermark
 	started map[string]bool
 	open    map[string]Entry
 }
@@ -32,11 +32,11 @@ type memory struct {
 // remember opens a journal, and closes it.
 func remember(t *testing.T, dir string) (memory, error) {
 	t.Helper()
-	j, err := openJournal(dir, 0)
+	j, err := Open(dir, 0)
 	if err != nil {
 		return memory{}, err
 	}
-	require.NoError(t, j.close())
+	require.NoError(t, j.Close())
 	return memory{j.high, j.started, j.open}, nil
 }
 
@@ -44,10 +44,10 @@ func remember(t *testing.T, dir string) (memory, error) {
 func journalFiles(t *testing.T) (files map[string][]byte) {
 	t.Helper()
 	dir := t.TempDir()
-	j, err := openJournal(dir, 0)
+	j, err := Open(dir, 0)
 	require.NoError(t, err)
 	for _, role := range []fsm.Role{fsm.SchedulerLeader, fsm.ReleaseCoordinator} {
-		_, _, err = j.admit(role, watermark{Generation: 3, Epoch: 1957})
+		_, _, err = j.Admit(role, Watermark{Generation: 3, Epoch: 1957})
 		require.NoError(t, err)
 	}
 	code := 7
@@ -59,10 +59,10 @@ func journalFiles(t *testing.T) (files map[string][]byte) {
 			if e.What = what; what == EntryFinish {
 				e.Outcome, e.ExitCode, e.LogBytes = model.Failed, &code, 123456
 			}
-			require.NoError(t, j.write(e, true))
+			require.NoError(t, j.Write(e, true))
 		}
 	}
-	require.NoError(t, j.close())
+	require.NoError(t, j.Close())
 	files = map[string][]byte{}
 	for _, name := range []string{StartsFile, highWaterFile} {
 		files[name], err = os.ReadFile(filepath.Join(dir, name))
@@ -85,7 +85,7 @@ func lay(t *testing.T, files map[string][]byte) (dir string) {
 func TestDamagedFiles(t *testing.T) {
 	const flips, cuts = 100, 50
 	whole := journalFiles(t)
-	known := []memory{{map[fsm.Role]watermark{}, map[string]bool{}, map[string]Entry{}}} // after each line
+	known := []memory{{map[fsm.Role]Watermark{}, map[string]bool{}, map[string]Entry{}}} // after each line
 	for i, b := range whole[StartsFile] {
 		if b == '\n' {
 			m, err := remember(t, lay(t, map[string][]byte{StartsFile: whole[StartsFile][:i+1]}))

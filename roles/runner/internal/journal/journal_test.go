@@ -1,6 +1,6 @@
 // The agent's own log stays small, whatever it has run.
 
-package agent
+package journal
 
 import (
 	"bufio"
@@ -11,7 +11,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/forgeyard/forgeyard/roles/runner/internal/wire"
+	"github.com/forgeyard/forgeyard/roles/runner/internal/spool"
 	"github.com/forgeyard/forgeyard/roles/runner/model"
 )
 
@@ -19,55 +19,56 @@ import (
 // offered and the high-water mark are kept, also across a restart.
 func TestJournalIsBounded(t *testing.T) {
 	dir := t.TempDir()
-	j, err := openJournal(dir, 30)
+	j, err := Open(dir, 30)
 	require.NoError(t, err)
-	_, _, err = j.admit(1, watermark{Generation: 1, Epoch: 9})
+	_, _, err = j.Admit(1, Watermark{Generation: 1, Epoch: 9})
 	require.NoError(t, err)
-	require.NoError(t, j.write(Entry{What: EntryStart, Lease: "runs"}, true))
-	require.NoError(t, j.write(Entry{What: EntryStart, Lease: "ended"}, true))
-	require.NoError(t, j.write(Entry{What: EntryFinish, Lease: "ended", Outcome: model.Succeeded, LogBytes: 7}, true))
+	require.NoError(t, j.Write(Entry{What: EntryStart, Lease: "runs"}, true))
+	require.NoError(t, j.Write(Entry{What: EntryStart, Lease: "ended"}, true))
+	require.NoError(t, j.Write(Entry{What: EntryFinish, Lease: "ended", Outcome: model.Succeeded, LogBytes: 7}, true))
 	for i := range 200 {
 		for _, what := range []EntryKind{EntryDispatch, EntryStart, EntryFinish, EntryClose} {
-			require.NoError(t, j.write(Entry{What: what, Lease: fmt.Sprint(i)}, false))
+			require.NoError(t, j.Write(Entry{What: what, Lease: fmt.Sprint(i)}, false))
 		}
 		require.LessOrEqual(t, lines(t, filepath.Join(dir, StartsFile)), 30)
 		require.LessOrEqual(t, len(j.started), 30)
 	}
 	require.LessOrEqual(t, lines(t, filepath.Join(dir, OldStartsFile)), 31)
 	check := func() {
-		require.True(t, j.hasStarted("runs") && j.hasStarted("ended"))
+		require.True(t, j.HasStarted("runs") && j.HasStarted("ended"))
 		require.Equal(t, model.Succeeded, j.open["ended"].Outcome)
 		require.EqualValues(t, 7, j.open["ended"].LogBytes)
-		ok, _, err := j.admit(1, watermark{Generation: 1, Epoch: 8})
+		ok, _, err := j.Admit(1, Watermark{Generation: 1, Epoch: 8})
 		require.NoError(t, err)
 		require.False(t, ok)
 	}
 	check()
-	require.NoError(t, j.close())
-	j, err = openJournal(dir, 1) // shortened when it is opened
+	require.NoError(t, j.Close())
+	j, err = Open(dir, 1) // shortened when it is opened
 	require.NoError(t, err)
 	require.Equal(t, 2, lines(t, filepath.Join(dir, StartsFile)))
 	check()
-	require.NoError(t, j.write(Entry{What: EntryStart, Lease: "next"}, true), "it is the new file that is written to")
+	require.NoError(t, j.Write(Entry{What: EntryStart, Lease: "next"}, true), "it is the new file that is written to")
 	require.Equal(t, 3, lines(t, filepath.Join(dir, StartsFile)))
-	require.NoError(t, j.close())
+	require.NoError(t, j.Close())
 }
 
 // TestJournalKeepsALengthAsLongAsItsLog, and no longer.
 func TestJournalKeepsALengthAsLongAsItsLog(t *testing.T) {
 	dir := t.TempDir()
-	j, err := openJournal(dir, 1)
+	j, err := Open(dir, 1)
 	require.NoError(t, err)
-	s := newSpool(dir, "unsent", 0, logSpaceOf(AgentConfig{Dir: dir, LogSpace: wire.MaxLog}))
-	require.NoError(t, s.create())
+	s := spool.New(dir, "unsent", 0, spool.NewSpace(dir, 1, 0))
+	require.NoError(t, s.Create())
 	for _, lease := range []string{"unsent", "sent"} {
-		require.NoError(t, j.write(Entry{What: EntryFinish, Lease: lease, LogBytes: 7}, false))
-		require.NoError(t, j.write(Entry{What: EntryClose, Lease: lease}, false))
+		require.NoError(t, j.Write(Entry{What: EntryFinish, Lease: lease, LogBytes: 7}, false))
+		require.NoError(t, j.Write(Entry{What: EntryClose, Lease: lease}, false))
 	}
-	require.EqualValues(t, 7, j.logBytes("unsent"))
-	require.NoError(t, (&Agent{journal: j}).removeLog("unsent", s))
+	require.EqualValues(t, 7, j.LogBytes("unsent"))
+	require.NoError(t, s.Remove())
+	j.ForgetLog("unsent")
 	require.Empty(t, j.unsent)
-	require.NoError(t, j.close())
+	require.NoError(t, j.Close())
 }
 
 func lines(t *testing.T, path string) int {
@@ -86,6 +87,6 @@ func lines(t *testing.T, path string) int {
 func TestJournalWithoutEnd(t *testing.T) {
 	dir := t.TempDir()
 	require.NoError(t, os.Symlink("/dev/zero", filepath.Join(dir, StartsFile)))
-	_, err := openJournal(dir, 0)
+	_, err := Open(dir, 0)
 	require.ErrorContains(t, err, "no entry is longer")
 }

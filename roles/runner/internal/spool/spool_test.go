@@ -1,6 +1,6 @@
 // A log on a disk that has no room, or few bytes of it.
 
-package agent
+package spool
 
 import (
 	"io"
@@ -16,8 +16,8 @@ import (
 // TestLogOutlivesAFullDisk: output that comes while the disk has no room is missing in
 // its place; what comes afterwards is there.
 func TestLogOutlivesAFullDisk(t *testing.T) {
-	space := logSpaceOf(AgentConfig{Dir: t.TempDir(), LogSpace: wire.MaxLog})
-	s := newSpool(space.dir, "l1", 0, space)
+	space := NewSpace(t.TempDir(), wire.MaxLog, 0)
+	s := New(space.dir, "l1", 0, space)
 	for _, free := range []int64{0, 1 << 60, 1 << 60, 0} {
 		space.free, space.unasked = free, 0
 		_, err := io.WriteString(s, "a line\n")
@@ -28,16 +28,16 @@ func TestLogOutlivesAFullDisk(t *testing.T) {
 	require.Equal(t, "a line\n\n== output is missing here: "+lowDisk(1<<60)+"\na line\n", string(text))
 	require.EqualValues(t, len(text), space.held)
 	require.Equal(t, 1, strings.Count(string(text), "=="))
-	require.NoError(t, s.remove())
+	require.NoError(t, s.Remove())
 	require.Zero(t, space.held)
 }
 
 // TestLogOfADiskWithoutAByte: the same when not even the line has room that says so. It
 // comes as soon as it has, before the next output or at the end.
 func TestLogOfADiskWithoutAByte(t *testing.T) {
-	space := logSpaceOf(AgentConfig{Dir: t.TempDir(), LogSpace: wire.MaxLog})
-	s := newSpool(space.dir, "l1", 0, space)
-	require.NoError(t, s.create())
+	space := NewSpace(t.TempDir(), wire.MaxLog, 0)
+	s := New(space.dir, "l1", 0, space)
+	require.NoError(t, s.Create())
 	disk := s.f
 	full, err := os.OpenFile("/dev/full", os.O_RDWR, 0)
 	require.NoError(t, err)
@@ -48,21 +48,21 @@ func TestLogOfADiskWithoutAByte(t *testing.T) {
 		require.NoError(t, err)
 	}
 	s.f = disk
-	size := s.end()
+	size := s.End()
 	text, err := os.ReadFile(s.path)
 	require.NoError(t, err)
 	const gap = "\n== output is missing here: the agent's disk is full\n"
 	require.Equal(t, "a line\n"+gap+"a line\n"+gap, string(text))
 	require.EqualValues(t, len(text), size)
 	require.Equal(t, size, space.held)
-	require.NoError(t, s.remove())
+	require.NoError(t, s.Remove())
 	require.Zero(t, space.held)
 }
 
 // TestGapAtTheLimit: the line that says so may reach beyond the log's own limit.
 func TestGapAtTheLimit(t *testing.T) {
-	space := logSpaceOf(AgentConfig{Dir: t.TempDir(), LogSpace: wire.MaxLog})
-	s := newSpool(space.dir, "l1", 10, space)
+	space := NewSpace(t.TempDir(), wire.MaxLog, 0)
+	s := New(space.dir, "l1", 10, space)
 	for _, free := range []int64{0, 1 << 60, 0} {
 		space.free, space.unasked = free, 0
 		_, err := io.WriteString(s, "a line\n")
@@ -71,33 +71,33 @@ func TestGapAtTheLimit(t *testing.T) {
 	text, err := os.ReadFile(s.path)
 	require.NoError(t, err)
 	require.True(t, strings.HasSuffix(string(text), "it is limited to 10 bytes, the rest of the output was dropped\n"), "%s", text)
-	require.NoError(t, s.remove())
+	require.NoError(t, s.Remove())
 }
 
 // TestShortenedLogSaysSoOnce, however many processes find it, and also when the disk has no room for the note.
 func TestShortenedLogSaysSoOnce(t *testing.T) {
-	space := logSpaceOf(AgentConfig{Dir: t.TempDir(), LogSpace: wire.MaxLog})
-	s := newSpool(space.dir, "l1", 0, space)
+	space := NewSpace(t.TempDir(), wire.MaxLog, 0)
+	s := New(space.dir, "l1", 0, space)
 	_, err := io.WriteString(s, "one\n")
 	require.NoError(t, err)
-	require.NoError(t, s.close())
+	require.NoError(t, s.Close())
 	for _, mode := range []int{os.O_RDONLY, os.O_RDWR, os.O_RDWR} { // the first process can write nothing
-		left, err := leftSpools(space.dir, space)
+		left, err := Left(space.dir, space)
 		require.NoError(t, err)
 		s = left["l1"]
-		require.NoError(t, s.close())
+		require.NoError(t, s.Close())
 		s.f, err = os.OpenFile(s.path, mode, 0)
 		require.NoError(t, err)
-		s.compare(900)
-		require.NoError(t, s.resume(0))
+		s.Compare(900)
+		require.NoError(t, s.Resume(0))
 		const want = "one\n\n== output is missing here: the log had 900 bytes, and the agent's disk has kept 4\n"
-		size, _ := s.state()
+		size, _ := s.State()
 		require.EqualValues(t, len(want), size)
 		for at := range size {
 			rest := make([]byte, size-at)
-			require.NoError(t, s.read(rest, at))
+			require.NoError(t, s.Read(rest, at))
 			require.Equal(t, want[at:], string(rest))
 		}
-		require.NoError(t, s.close())
+		require.NoError(t, s.Close())
 	}
 }

@@ -1,6 +1,6 @@
 // Fuzzing of the agent's own files: a crash leaves any beginning of the journal, a bad disk anything.
 
-package agent
+package journal
 
 import (
 	"encoding/json"
@@ -24,7 +24,7 @@ func FuzzJournal(f *testing.F) {
 		return string(b) + "\n"
 	}
 	high := func(epoch fsm.Epoch) string {
-		b, err := json.Marshal(map[fsm.Role]watermark{fsm.SchedulerLeader: {Generation: 1, Epoch: epoch}})
+		b, err := json.Marshal(map[fsm.Role]Watermark{fsm.SchedulerLeader: {Generation: 1, Epoch: epoch}})
 		require.NoError(f, err)
 		return string(b)
 	}
@@ -53,7 +53,7 @@ func FuzzJournal(f *testing.F) {
 		dir := t.TempDir()
 		require.NoError(t, os.WriteFile(filepath.Join(dir, StartsFile), []byte(starts), 0o600))
 		require.NoError(t, os.WriteFile(filepath.Join(dir, highWaterFile), []byte(marks), 0o600))
-		j, err := openJournal(dir, 0)
+		j, err := Open(dir, 0)
 		if err != nil {
 			for name, want := range map[string]string{StartsFile: starts, highWaterFile: marks} {
 				b, err := os.ReadFile(filepath.Join(dir, name))
@@ -64,16 +64,16 @@ func FuzzJournal(f *testing.F) {
 		}
 		open := j.open
 		for lease := range open {
-			require.True(t, j.hasStarted(lease))
+			require.True(t, j.HasStarted(lease))
 		}
-		_, _, err = j.admit(fsm.SchedulerLeader, watermark{Generation: 1, Epoch: 9})
+		_, _, err = j.Admit(fsm.SchedulerLeader, Watermark{Generation: 1, Epoch: 9})
 		require.NoError(t, err)
-		require.NoError(t, j.close())
-		again, err := openJournal(dir, 0)
+		require.NoError(t, j.Close())
+		again, err := Open(dir, 0)
 		require.NoError(t, err, "what was accepted once is accepted again")
 		require.Equal(t, open, again.open)
 		require.Equal(t, j.high, again.high)
-		require.NoError(t, again.close())
+		require.NoError(t, again.Close())
 	})
 }
 

@@ -1,6 +1,5 @@
-// The journal: the highest epoch that the agent has seen and every lease that it has started, kept across restarts.
-
-package agent
+// Package journal keeps, across restarts, the highest epoch that an agent has seen and every lease that it has started.
+package journal
 
 import (
 	"bufio"
@@ -19,6 +18,7 @@ import (
 	"github.com/forgeyard/forgeyard/cluster/seal"
 	"github.com/forgeyard/forgeyard/fsm"
 	"github.com/forgeyard/forgeyard/migrations/mutant"
+	"github.com/forgeyard/forgeyard/roles/runner/internal/spool"
 	"github.com/forgeyard/forgeyard/roles/runner/model"
 	"github.com/forgeyard/forgeyard/transport/atomicfile"
 )
@@ -72,28 +72,29 @@ type Entry struct {
 	LogBytes   int64          `json:"log_bytes,omitempty"`
 }
 
-// watermark is the highest generation and epoch seen for one role.
-type watermark struct {
+// Watermark is the highest generation and epoch seen for one role.
+type Watermark struct {
 	Generation fsm.Generation `json:"generation"`
 	Epoch      fsm.Epoch      `json:"epoch"`
 }
 
-func (m watermark) below(o watermark) bool {
+func (m Watermark) below(o Watermark) bool {
 	return m.Generation < o.Generation || m.Generation == o.Generation && m.Epoch < o.Epoch
 }
 
 // closedLease is the last two entries of a lease; finish has the length of its log.
 type closedLease struct{ finish, close Entry }
 
-// journal is safe for concurrent use. One process has it open at a time.
-type journal struct {
-	dir      string
-	syncFile func(*os.File) error
+// Journal is safe for concurrent use. One process has it open at a time.
+type Journal struct {
+	dir string
+	// SyncFile makes the file durable. A test may replace it before the first entry.
+	SyncFile func(*os.File) error
 
 	mu      sync.Mutex
 	lock    *os.File
 	starts  *os.File
-	high    map[fsm.Role]watermark
+	high    map[fsm.Role]Watermark
 	started map[string]bool // every lease that was started and can still be offered
 	open    map[string]Entry
 	unsent  map[string]closedLease // those whose log is still here
@@ -108,21 +109,21 @@ type journal struct {
 	synced  sync.Cond // a sync has ended
 }
 
-// openJournal locks the directory and reads what the previous process left. For every started lease
+// Open locks the directory and reads what the previous process left. For every started lease
 // that was not closed, open holds its Finish entry, or else its Start entry.
 //
 // If there are more than limit entries (0: the default), or entries without a checksum, closed leases
 // whose log is gone are archived. Forgetting them is safe: the database has ended or released a closed
 // lease, so a stale offer of it is never granted.
-func openJournal(dir string, limit int) (*journal, error) {
+func Open(dir string, limit int) (*Journal, error) {
 	if err := os.MkdirAll(dir, 0o700); err != nil {
 		return nil, fmt.Errorf("agent directory: %w", err)
 	}
 	if limit <= 0 {
 		limit = defaultJournalLimit
 	}
-	j := &journal{dir: dir, limit: limit, next: limit, high: map[fsm.Role]watermark{}, started: map[string]bool{}, open: map[string]Entry{}, unsent: map[string]closedLease{}}
-	j.syncFile, j.synced.L = (*os.File).Sync, &j.mu
+	j := &Journal{dir: dir, limit: limit, next: limit, high: map[fsm.Role]Watermark{}, started: map[string]bool{}, open: map[string]Entry{}, unsent: map[string]closedLease{}}
+	j.SyncFile, j.synced.L = (*os.File).Sync, &j.mu
 	var err error
 	// Holding the lock proves that the previous process, whose leases this one releases, has exited.
 	if j.lock, err = os.OpenFile(filepath.Join(dir, lockFile), os.O_CREATE|os.O_RDWR, 0o600); err != nil {
@@ -149,12 +150,12 @@ func openJournal(dir string, limit int) (*journal, error) {
 		err = j.writeHigh()
 	}
 	if err != nil {
-		return nil, errors.Join(err, j.close())
+		return nil, errors.Join(err, j.Close())
 	}
 	return j, nil
 }
 
-func (j *journal) openStarts() error {
+func (j *Journal) openStarts() error {
 	f, err := os.OpenFile(filepath.Join(j.dir, StartsFile), os.O_CREATE|os.O_WRONLY|os.O_APPEND, 0o600)
 	if err != nil {
 		return fmt.Errorf("agent journal: %w", err)
@@ -165,7 +166,7 @@ func (j *journal) openStarts() error {
 
 // compact atomically rewrites the journal with only the leases that are not closed or still have a
 // local log.
-func (j *journal) compact() error {
+func (j *Journal) compact() error {
 	if j.entries <= j.next {
 		return nil
 	}
@@ -197,21 +198,22 @@ func (j *journal) compact() error {
 	return j.openStarts()
 }
 
-// failed returns the error that broke the journal, if one did.
-func (j *journal) failed() error {
+// Failed returns the error that broke the journal, if one did.
+func (j *Journal) Failed() error {
 	j.mu.Lock()
 	defer j.mu.Unlock()
 	return j.broken
 }
 
-func (j *journal) close() error {
+// Close gives up the directory.
+func (j *Journal) Close() error {
 	j.mu.Lock()
 	defer j.mu.Unlock()
 	return errors.Join(j.starts.Close(), j.lock.Close())
 }
 
 // readHigh reads the watermarks and reports whether they have a checksum.
-func (j *journal) readHigh() (sealed bool, err error) {
+func (j *Journal) readHigh() (sealed bool, err error) {
 	path := filepath.Join(j.dir, highWaterFile)
 	b, err := os.ReadFile(path)
 	if errors.Is(err, os.ErrNotExist) {
@@ -233,7 +235,7 @@ func (j *journal) readHigh() (sealed bool, err error) {
 	return sealed, nil
 }
 
-func (j *journal) readStarts() error {
+func (j *Journal) readStarts() error {
 	f, err := os.OpenFile(filepath.Join(j.dir, StartsFile), os.O_RDWR, 0o600)
 	if errors.Is(err, os.ErrNotExist) {
 		return nil
@@ -275,7 +277,7 @@ func (j *journal) readStarts() error {
 	}
 }
 
-func (j *journal) note(e Entry) {
+func (j *Journal) note(e Entry) {
 	j.entries++
 	switch e.What {
 	case EntryStart, EntryFinish:
@@ -283,7 +285,7 @@ func (j *journal) note(e Entry) {
 		j.open[e.Lease] = e
 	case EntryClose:
 		if finish := j.open[e.Lease]; finish.LogBytes > 0 {
-			if _, err := os.Stat(spoolPath(j.dir, e.Lease)); !errors.Is(err, os.ErrNotExist) {
+			if _, err := os.Stat(spool.Path(j.dir, e.Lease)); !errors.Is(err, os.ErrNotExist) {
 				j.unsent[e.Lease] = closedLease{finish, e}
 			}
 		}
@@ -291,30 +293,37 @@ func (j *journal) note(e Entry) {
 	}
 }
 
-// logBytes is the final length of a log that is still on disk; 0 if it had not ended.
-func (j *journal) logBytes(lease string) int64 {
+// Unclosed returns the last entry of every lease that was started and not closed, by lease.
+func (j *Journal) Unclosed() map[string]Entry {
+	j.mu.Lock()
+	defer j.mu.Unlock()
+	return maps.Clone(j.open)
+}
+
+// LogBytes is the final length of a log that is still on disk; 0 if it had not ended.
+func (j *Journal) LogBytes(lease string) int64 {
 	j.mu.Lock()
 	defer j.mu.Unlock()
 	return max(j.open[lease].LogBytes, j.unsent[lease].finish.LogBytes)
 }
 
-// forgetLog is called after a log's file was removed.
-func (j *journal) forgetLog(lease string) {
+// ForgetLog is called after a log's file was removed.
+func (j *Journal) ForgetLog(lease string) {
 	j.mu.Lock()
 	defer j.mu.Unlock()
 	delete(j.unsent, lease)
 }
 
-// hasStarted reports whether any process with this directory ever started the lease.
-func (j *journal) hasStarted(lease string) bool {
+// HasStarted reports whether any process with this directory ever started the lease.
+func (j *Journal) HasStarted(lease string) bool {
 	j.mu.Lock()
 	defer j.mu.Unlock()
 	return j.started[lease]
 }
 
-// admit reports whether a dispatch may be obeyed. One above the role's watermark raises it durably
+// Admit reports whether a dispatch may be obeyed. One above the role's watermark raises it durably
 // first; newGeneration reports that the generation rose.
-func (j *journal) admit(role fsm.Role, m watermark) (ok, newGeneration bool, err error) {
+func (j *Journal) Admit(role fsm.Role, m Watermark) (ok, newGeneration bool, err error) {
 	j.mu.Lock()
 	defer j.mu.Unlock()
 	high := j.high[role]
@@ -331,7 +340,7 @@ func (j *journal) admit(role fsm.Role, m watermark) (ok, newGeneration bool, err
 	return true, m.Generation > high.Generation, nil
 }
 
-func (j *journal) writeHigh() error {
+func (j *Journal) writeHigh() error {
 	b, err := json.Marshal(j.high)
 	if err != nil {
 		return fmt.Errorf("agent high-water mark: %w", err)

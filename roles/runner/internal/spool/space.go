@@ -2,7 +2,7 @@
 //
 // The agent's journal is on that disk too, and an agent that cannot write it ends.
 
-package agent
+package spool
 
 import (
 	"fmt"
@@ -12,14 +12,11 @@ import (
 	"github.com/forgeyard/forgeyard/roles/internal/supervisor"
 )
 
-// spareLogs is how many full logs may wait for a daemon beside those of attempts that run.
-const spareLogs = 16
-
 // statfsEvery is how many bytes logs may write between two checks of free disk space.
 const statfsEvery = 1 << 20
 
-// logSpace is safe for concurrent use.
-type logSpace struct {
+// Space is safe for concurrent use.
+type Space struct {
 	dir   string
 	limit int64 // bytes of all logs
 	free  int64 // bytes that logs leave free on the disk when they grow
@@ -30,15 +27,15 @@ type logSpace struct {
 	unasked int64 // bytes that may be taken before the disk is asked again
 }
 
-// logSpaceOf derives the log quota from the configuration. Below DiskFree, jobs that fill the disk are
+// NewSpace returns a quota of limit bytes for the logs in dir. Below diskFree, jobs that fill the disk are
 // killed. Logs pause only if that did not help, because dropped output is lost for good.
-func logSpaceOf(cfg AgentConfig) *logSpace {
-	return &logSpace{dir: cfg.Dir, limit: cfg.LogSpace, free: cfg.DiskFree / 2, keep: cfg.DiskFree / 16}
+func NewSpace(dir string, limit, diskFree int64) *Space {
+	return &Space{dir: dir, limit: limit, free: diskFree / 2, keep: diskFree / 16}
 }
 
 // take grants up to n more bytes, with the reason if it grants fewer. A full disk grants none but may
 // recover; passes is then true.
-func (s *logSpace) take(n int) (granted int, why string, passes bool) {
+func (s *Space) take(n int) (granted int, why string, passes bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.unasked -= int64(n); s.unasked < 0 {
@@ -57,14 +54,14 @@ func (s *logSpace) take(n int) (granted int, why string, passes bool) {
 }
 
 // add adjusts the usage by n bytes, outside any grant.
-func (s *logSpace) add(n int64) {
+func (s *Space) add(n int64) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.held += n
 }
 
 // excess is how many bytes logs hold above a limit, and which limit that is.
-func (s *logSpace) excess() (over int64, why string) {
+func (s *Space) excess() (over int64, why string) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	over, lacking := s.held-s.limit, -s.spare(s.keep)
@@ -75,7 +72,7 @@ func (s *logSpace) excess() (over int64, why string) {
 }
 
 // spare is the free disk space above stay. If it cannot be read, there is assumed to be enough.
-func (s *logSpace) spare(stay int64) int64 {
+func (s *Space) spare(stay int64) int64 {
 	free, err := supervisor.DiskFree(s.dir)
 	if err != nil {
 		return math.MaxInt64
@@ -83,7 +80,7 @@ func (s *logSpace) spare(stay int64) int64 {
 	return free - stay
 }
 
-func (s *logSpace) tooMuch() string {
+func (s *Space) tooMuch() string {
 	return fmt.Sprintf("the logs that the agent holds are limited to %d bytes together", s.limit)
 }
 

@@ -1,6 +1,6 @@
 // The journal's line format: a JSON object whose last field is the checksum of the object without that field.
 
-package agent
+package journal
 
 import (
 	"bytes"

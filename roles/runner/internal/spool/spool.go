@@ -1,10 +1,9 @@
-// Spool: an attempt's log on the agent's own disk, until a daemon has stored it.
+// Package spool keeps an attempt's log on the agent's own disk, until a daemon has stored it.
 //
 // A job writes against this file alone. It is never held up by a daemon, the
 // network or the artifact store; what exceeds its limit, or what all logs may take
 // of the disk, is read and dropped.
-
-package agent
+package spool
 
 import (
 	"bytes"
@@ -37,40 +36,41 @@ const (
 	maxNote  = 512 // bytes; no such line is longer
 )
 
-// spool is safe for concurrent use by one writer and one reader.
-type spool struct {
+// Spool is safe for concurrent use by one writer and one reader.
+type Spool struct {
 	path  string
 	limit int64
 	left  bool          // by an earlier process
-	space *logSpace     // counts it while its file is there
-	grew  chan struct{} // there is more to send, or the end
-	begun func()        // called for the first output, which is when shipping has to begin; may be nil
-	// carried receives whether the attempt's completion has stored the log; nil unless the attempt is this process's.
-	carried chan bool
-	began   time.Time // of the first output; set before begun is called
+	space *Space        // counts it while its file is there
+	Grew  chan struct{} // there is more to send, or the end
+	Begun func()        // called for the first output, which is when shipping has to begin; may be nil
+	// Carried receives whether the attempt's completion has stored the log; nil unless the attempt is this process's.
+	Carried chan bool
+	Began   time.Time // of the first output; set before Begun is called
 
 	mu           sync.Mutex
 	f            *os.File // nil until something is written
 	size         int64    // bytes written
-	lost         int64    // bytes of its end that the disk did not keep, until resume has said so
+	lost         int64    // bytes of its end that the disk did not keep, until Resume has said so
 	full         bool     // the limit was reached, or the disk failed; the rest is dropped
 	gapped       bool     // the disk had no room for what was written last
 	pendingNotes string   // what the log is to say next: the disk had no room for that either, and may have none to the end
 	ended        bool     // nothing more will be written
 }
 
-func spoolPath(dir, lease string) string { return filepath.Join(dir, logDir, lease+logSuffix) }
+// Path is the file of a lease's log in the agent's directory.
+func Path(dir, lease string) string { return filepath.Join(dir, logDir, lease+logSuffix) }
 
-// newSpool begins an attempt's log. Its file is made for the first byte.
-func newSpool(dir, lease string, limit int64, space *logSpace) *spool {
+// New begins an attempt's log. Its file is made for the first byte.
+func New(dir, lease string, limit int64, space *Space) *Spool {
 	if limit <= 0 {
 		limit = wire.DefaultLogLimit
 	}
-	return &spool{path: spoolPath(dir, lease), limit: limit, space: space, grew: make(chan struct{}, 1)}
+	return &Spool{path: Path(dir, lease), limit: limit, space: space, Grew: make(chan struct{}, 1)}
 }
 
-// create makes the file, unless it is open.
-func (s *spool) create() error {
+// Create makes the file, unless it is open.
+func (s *Spool) Create() error {
 	if s.f != nil {
 		return nil
 	}
@@ -85,10 +85,10 @@ func (s *spool) create() error {
 	return err
 }
 
-// leftSpools opens the unshipped logs of the previous process, by lease. If they exceed the quota, the
+// Left opens the unshipped logs of the previous process, by lease. If they exceed the quota, the
 // largest are truncated. This leaves room for the journal on a disk that was filled under other
 // limits.
-func leftSpools(dir string, space *logSpace) (map[string]*spool, error) {
+func Left(dir string, space *Space) (map[string]*Spool, error) {
 	held, err := os.ReadDir(filepath.Join(dir, logDir))
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil, nil
@@ -96,7 +96,7 @@ func leftSpools(dir string, space *logSpace) (map[string]*spool, error) {
 	if err != nil {
 		return nil, fmt.Errorf("log: %w", err)
 	}
-	left := map[string]*spool{}
+	left := map[string]*Spool{}
 	for _, e := range held {
 		lease, ok := strings.CutSuffix(e.Name(), logSuffix)
 		if !ok {
@@ -111,11 +111,11 @@ func leftSpools(dir string, space *logSpace) (map[string]*spool, error) {
 		if err != nil {
 			return left, errors.Join(fmt.Errorf("log: %w", err), f.Close())
 		}
-		left[lease] = &spool{path: path, space: space, grew: make(chan struct{}, 1), f: f, size: info.Size(), left: true, full: true, ended: true}
+		left[lease] = &Spool{path: path, space: space, Grew: make(chan struct{}, 1), f: f, size: info.Size(), left: true, full: true, ended: true}
 		space.add(info.Size())
 	}
 	over, why := space.excess()
-	largest := slices.SortedFunc(maps.Values(left), func(a, b *spool) int { return cmp.Compare(b.size, a.size) })
+	largest := slices.SortedFunc(maps.Values(left), func(a, b *Spool) int { return cmp.Compare(b.size, a.size) })
 	for _, s := range largest {
 		n := min(over, s.size)
 		if n == 0 {
@@ -130,17 +130,17 @@ func leftSpools(dir string, space *logSpace) (map[string]*spool, error) {
 }
 
 // Write never fails and never takes less.
-func (s *spool) Write(p []byte) (int, error) {
+func (s *Spool) Write(p []byte) (int, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	n := len(p)
 	if s.full || s.ended || n == 0 {
 		return n, nil
 	}
-	if s.begun != nil {
-		s.began = time.Now()
-		s.begun()
-		s.begun = nil
+	if s.Begun != nil {
+		s.Began = time.Now()
+		s.Begun()
+		s.Begun = nil
 	}
 	var why string
 	if room := max(0, s.limit-s.size); int64(len(p)) > room {
@@ -176,8 +176,8 @@ func (s *spool) Write(p []byte) (int, error) {
 }
 
 // put appends all of p, for which space has been granted, or nothing.
-func (s *spool) put(p []byte) error {
-	if err := s.create(); err != nil {
+func (s *Spool) put(p []byte) error {
+	if err := s.Create(); err != nil {
 		s.space.add(-int64(len(p)))
 		return err
 	}
@@ -190,7 +190,7 @@ func (s *spool) put(p []byte) error {
 }
 
 // gap writes one note at the place where output is missing.
-func (s *spool) gap(why string) {
+func (s *Spool) gap(why string) {
 	if s.gapped {
 		return
 	}
@@ -200,19 +200,19 @@ func (s *spool) gap(why string) {
 }
 
 // last closes the log to further output with a note that gives the reason.
-func (s *spool) last(why string) {
+func (s *Spool) last(why string) {
 	s.full = true
 	s.note(noteEnd + why + ", the rest of the output was dropped")
 }
 
 // note appends a line from the agent itself. Notes are exempt from the quota.
-func (s *spool) note(text string) {
+func (s *Spool) note(text string) {
 	s.pendingNotes += noteMark + text + "\n"
 	_ = s.flushNotes()
 }
 
 // flushNotes writes the pending notes if the disk now has room.
-func (s *spool) flushNotes() error {
+func (s *Spool) flushNotes() error {
 	if s.pendingNotes == "" {
 		return nil
 	}
@@ -225,7 +225,7 @@ func (s *spool) flushNotes() error {
 }
 
 // cut drops the last n bytes and says so in their place.
-func (s *spool) cut(n int64, why string) error {
+func (s *Spool) cut(n int64, why string) error {
 	if err := s.f.Truncate(s.size - n); err != nil {
 		return err
 	}
@@ -235,9 +235,9 @@ func (s *spool) cut(n int64, why string) error {
 	return nil
 }
 
-// compare detects that the previous process's log was longer. Spools are not synced, so a power cut
+// Compare detects that the previous process's log was longer. Spools are not synced, so a power cut
 // can lose the end.
-func (s *spool) compare(was int64) {
+func (s *Spool) Compare(was int64) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.size < was && !s.endsInNote() {
@@ -245,9 +245,9 @@ func (s *spool) compare(was int64) {
 	}
 }
 
-// resume notes lost output once the stored length is known. The stored log may be longer than the
+// Resume notes lost output once the stored length is known. The stored log may be longer than the
 // local file, and a note written before that offset would arrive truncated.
-func (s *spool) resume(stored int64) error {
+func (s *Spool) Resume(stored int64) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if !s.left || s.lost == 0 && stored <= s.length() {
@@ -273,7 +273,7 @@ func (s *spool) resume(stored int64) error {
 
 // endsInNote reports whether the last line already says that output is missing, as after a cut or an
 // earlier resume.
-func (s *spool) endsInNote() bool {
+func (s *Spool) endsInNote() bool {
 	tail := make([]byte, min(s.size, maxNote))
 	if _, err := s.f.ReadAt(tail, s.size-int64(len(tail))); err != nil {
 		return false
@@ -283,8 +283,8 @@ func (s *spool) endsInNote() bool {
 	return strings.HasPrefix(line, noteMark+noteGap) || strings.HasPrefix(line, noteMark+noteEnd)
 }
 
-// end marks the log complete and returns its length.
-func (s *spool) end() int64 {
+// End marks the log complete and returns its length.
+func (s *Spool) End() int64 {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.ended = true
@@ -294,38 +294,38 @@ func (s *spool) end() int64 {
 }
 
 // length includes, for a complete log, the notes that did not fit on disk. They are sent from memory.
-func (s *spool) length() int64 {
+func (s *Spool) length() int64 {
 	if s.ended {
 		return s.size + int64(len(s.pendingNotes))
 	}
 	return s.size
 }
 
-func (s *spool) signal() {
+func (s *Spool) signal() {
 	select {
-	case s.grew <- struct{}{}:
+	case s.Grew <- struct{}{}:
 	default:
 	}
 }
 
-// equals reports whether the log is exactly text.
-func (s *spool) equals(text []byte) bool {
-	if size, _ := s.state(); size == 0 || size != int64(len(text)) {
+// Equals reports whether the log is exactly text.
+func (s *Spool) Equals(text []byte) bool {
+	if size, _ := s.State(); size == 0 || size != int64(len(text)) {
 		return false
 	}
 	log := make([]byte, len(text))
-	return s.read(log, 0) == nil && bytes.Equal(log, text)
+	return s.Read(log, 0) == nil && bytes.Equal(log, text)
 }
 
-// state tells how long the log is and whether it has ended.
-func (s *spool) state() (size int64, ended bool) {
+// State tells how long the log is and whether it has ended.
+func (s *Spool) State() (size int64, ended bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return s.length(), s.ended
 }
 
-// read fills p from an offset below the log's length.
-func (s *spool) read(p []byte, at int64) error {
+// Read fills p from an offset below the log's length.
+func (s *Spool) Read(p []byte, at int64) error {
 	s.mu.Lock()
 	onDisk := min(int64(len(p)), max(0, s.size-at))
 	copy(p[onDisk:], s.pendingNotes[max(0, at-s.size):])
@@ -338,8 +338,8 @@ func (s *spool) read(p []byte, at int64) error {
 	return err
 }
 
-// close closes the file. remove also deletes it and drops later writes.
-func (s *spool) close() error {
+// Close closes the file.
+func (s *Spool) Close() error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.f == nil {
@@ -348,7 +348,8 @@ func (s *spool) close() error {
 	return s.f.Close()
 }
 
-func (s *spool) remove() error {
+// Remove closes and deletes the file, and drops later writes.
+func (s *Spool) Remove() error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.full = true

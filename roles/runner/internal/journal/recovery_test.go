@@ -1,6 +1,6 @@
 // The journal after a crash or a failed write.
 
-package agent
+package journal
 
 import (
 	"os"
@@ -13,41 +13,41 @@ import (
 // TestJournalSurvivesACut: a line that a crash cut short is dropped, every whole one counts, and the next line is whole.
 func TestJournalSurvivesACut(t *testing.T) {
 	dir := t.TempDir()
-	j, err := openJournal(dir, 0)
+	j, err := Open(dir, 0)
 	require.NoError(t, err)
-	require.NoError(t, j.write(Entry{What: EntryStart, Lease: "l1"}, true))
-	require.NoError(t, j.write(Entry{What: EntryStart, Lease: "l2"}, true))
-	require.NoError(t, j.write(Entry{What: EntryClose, Lease: "l2"}, true))
-	require.NoError(t, j.close())
+	require.NoError(t, j.Write(Entry{What: EntryStart, Lease: "l1"}, true))
+	require.NoError(t, j.Write(Entry{What: EntryStart, Lease: "l2"}, true))
+	require.NoError(t, j.Write(Entry{What: EntryClose, Lease: "l2"}, true))
+	require.NoError(t, j.Close())
 	path := filepath.Join(dir, StartsFile)
 	whole, err := os.ReadFile(path)
 	require.NoError(t, err)
 	require.NoError(t, os.WriteFile(path, append(whole, `{"what":"start","lease":"l3`...), 0o600))
 
-	j, err = openJournal(dir, 0)
+	j, err = Open(dir, 0)
 	require.NoError(t, err)
-	require.True(t, j.hasStarted("l1") && j.hasStarted("l2"))
-	require.False(t, j.hasStarted("l3"))
+	require.True(t, j.HasStarted("l1") && j.HasStarted("l2"))
+	require.False(t, j.HasStarted("l3"))
 	require.Len(t, j.open, 1)
-	require.NoError(t, j.write(Entry{What: EntryStart, Lease: "l4"}, true))
-	require.NoError(t, j.close())
-	j, err = openJournal(dir, 0)
+	require.NoError(t, j.Write(Entry{What: EntryStart, Lease: "l4"}, true))
+	require.NoError(t, j.Close())
+	j, err = Open(dir, 0)
 	require.NoError(t, err)
-	require.True(t, j.hasStarted("l4"))
-	require.NoError(t, j.close())
+	require.True(t, j.HasStarted("l4"))
+	require.NoError(t, j.Close())
 
 	require.NoError(t, os.WriteFile(path, []byte("garbage\n"), 0o600))
-	_, err = openJournal(dir, 0)
+	_, err = Open(dir, 0)
 	require.ErrorContains(t, err, "at byte 0", "a damaged journal is no empty one")
 }
 
 // TestJournalBreaksOnce: after a failed write nothing more is written, for the line could be half there.
 func TestJournalBreaksOnce(t *testing.T) {
-	j, err := openJournal(t.TempDir(), 0)
+	j, err := Open(t.TempDir(), 0)
 	require.NoError(t, err)
 	require.NoError(t, j.starts.Close())
-	require.Error(t, j.write(Entry{What: EntryStart, Lease: "l1"}, true))
-	require.False(t, j.hasStarted("l1"))
-	require.Error(t, j.failed())
+	require.Error(t, j.Write(Entry{What: EntryStart, Lease: "l1"}, true))
+	require.False(t, j.HasStarted("l1"))
+	require.Error(t, j.Failed())
 	require.NoError(t, j.lock.Close())
 }

@@ -1,6 +1,6 @@
 // Appending to the journal, and group commit: entries that wait at the same time share one sync.
 
-package agent
+package journal
 
 import (
 	"fmt"
@@ -9,17 +9,17 @@ import (
 	"github.com/forgeyard/forgeyard/cluster/trace"
 )
 
-// write appends one entry and, when the agent's next act relies on it, waits until it is durable.
-func (j *journal) write(e Entry, sync bool) error {
-	n, err := j.append(e)
+// Write appends one entry and, when the agent's next act relies on it, waits until it is durable.
+func (j *Journal) Write(e Entry, sync bool) error {
+	n, err := j.Append(e)
 	if err != nil || !sync {
 		return err
 	}
-	return j.awaitDurable(n)
+	return j.AwaitDurable(n)
 }
 
-// append writes one entry without a sync, and returns its number for awaitDurable.
-func (j *journal) append(e Entry) (n uint64, err error) {
+// Append writes one entry without a sync, and returns its number for AwaitDurable.
+func (j *Journal) Append(e Entry) (n uint64, err error) {
 	j.mu.Lock()
 	defer j.mu.Unlock()
 	if j.broken != nil {
@@ -43,9 +43,9 @@ func (j *journal) append(e Entry) (n uint64, err error) {
 	return j.written, j.broken
 }
 
-// awaitDurable returns nil once a sync that began after entry n was written has succeeded. The first
+// AwaitDurable returns nil once a sync that began after entry n was written has succeeded. The first
 // caller that finds no sync under way runs the next one, for every entry written until then.
-func (j *journal) awaitDurable(n uint64) error {
+func (j *Journal) AwaitDurable(n uint64) error {
 	j.mu.Lock()
 	defer j.mu.Unlock()
 	for j.durable < n {
@@ -62,11 +62,11 @@ func (j *journal) awaitDurable(n uint64) error {
 }
 
 // syncWritten makes the entries written so far durable. It releases j.mu meanwhile, so that appends go on.
-func (j *journal) syncWritten() {
+func (j *Journal) syncWritten() {
 	f, upTo := j.starts, j.written
 	j.syncing = true
 	j.mu.Unlock()
-	err := j.syncFile(f)
+	err := j.SyncFile(f)
 	j.mu.Lock()
 	j.syncing = false
 	switch {
