@@ -15,6 +15,7 @@ import (
 	"github.com/forgeyard/forgeyard/roles/service/internal/daemon/lane"
 	"github.com/forgeyard/forgeyard/roles/service/internal/daemon/record"
 	"github.com/forgeyard/forgeyard/roles/service/model"
+	"github.com/forgeyard/forgeyard/roles/service/servicefile"
 	"github.com/forgeyard/forgeyard/transport"
 )
 
@@ -29,12 +30,15 @@ type Options struct {
 type ModuleConfig struct {
 	Options
 	Runnable bool // this daemon's configuration has the DeploymentCoordinator
-	// ReadService reads a service.yaml and lets check judge it. Its errors name the line.
+	// ReadService replaces the parser of service.yaml; nil is servicefile.ReadService.
 	ReadService func(name string, r io.Reader, check func(model.Service) error) (model.Service, error)
 }
 
 // Module makes the subsystem, and the loop that must run in the DeploymentCoordinator's role. It starts nothing.
 func Module(host module.Host, cfg ModuleConfig) (m module.Module, rollouts actors.Loop, err error) {
+	if cfg.ReadService == nil {
+		cfg.ReadService = servicefile.ReadService
+	}
 	releases, view := record.Releases{Store: host.Store, Read: cfg.ReadService}, host.Coordination.View
 	if host.Blobs != nil {
 		if releases.Files, err = artifact.KeptIn(host.Blobs); err != nil {

@@ -20,6 +20,7 @@ import (
 	"github.com/forgeyard/forgeyard/roles/source/internal/forge"
 	"github.com/forgeyard/forgeyard/roles/source/internal/git"
 	"github.com/forgeyard/forgeyard/roles/source/model"
+	"github.com/forgeyard/forgeyard/roles/source/runfile"
 )
 
 type (
@@ -48,7 +49,7 @@ type Config struct {
 	Runnable  bool          // this daemon's configuration has the role
 	Runs      *runner.API
 	Releases  Releases
-	// ReadFile reads a build file. Its error names the line.
+	// ReadFile replaces the parser of build files; nil is runfile.ReadBuild.
 	ReadFile func(name string, r io.Reader) (model.File, error)
 	// WhyWaiting says why a run's jobs wait; "" if none does. noAgent: no agent can take one of them now.
 	WhyWaiting func(ctx context.Context, run string) (reason string, noAgent bool, err error)
@@ -59,6 +60,9 @@ func Module(host module.Host, cfg Config) (module.Module, error) {
 	own := &http.Transport{Proxy: http.ProxyFromEnvironment, ForceAttemptHTTP2: true, MaxIdleConnsPerHost: 8, IdleConnTimeout: 90 * time.Second}
 	if cfg.Transport == nil {
 		cfg.Transport = own
+	}
+	if cfg.ReadFile == nil {
+		cfg.ReadFile = runfile.ReadBuild
 	}
 	if cfg.At == nil {
 		cfg.At = func(Step) {}

@@ -17,7 +17,6 @@ import (
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/operations"
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/recovery/commitwitness"
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/recovery/raftrecovery"
-	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/runfile"
 	"github.com/forgeyard/forgeyard/fsm"
 	"github.com/forgeyard/forgeyard/roles/deploy"
 	"github.com/forgeyard/forgeyard/roles/deploy/guest"
@@ -88,7 +87,7 @@ func (d *Daemon) addRoles(ctx context.Context, host Host) error {
 	}
 	d.add(m)
 
-	m, rollouts, err := service.Module(host, service.ModuleConfig{Options: d.out.Service, Runnable: runnable(fsm.DeploymentCoordinator), ReadService: runfile.ReadService})
+	m, rollouts, err := service.Module(host, service.ModuleConfig{Options: d.out.Service, Runnable: runnable(fsm.DeploymentCoordinator)})
 	if err != nil {
 		return err
 	}
@@ -106,7 +105,7 @@ func (d *Daemon) addRoles(ctx context.Context, host Host) error {
 
 	m, err = source.Module(host, source.Config{
 		Options: d.out.Source, Forges: d.cfg.Source.Forges, PublicURL: d.cfg.API.PublicURL, Retention: d.cfg.Retention.Runs,
-		Runnable: runnable(fsm.SourceCoordinator), Runs: runs, Releases: releases, ReadFile: runfile.ReadBuild,
+		Runnable: runnable(fsm.SourceCoordinator), Runs: runs, Releases: releases,
 		WhyWaiting: func(ctx context.Context, run string) (string, bool, error) {
 			why, err := scheduler.Why(ctx, d.store, d.Scheduler(), run)
 			reason, noAgent := why.Summary()

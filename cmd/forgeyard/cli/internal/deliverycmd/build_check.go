@@ -17,9 +17,9 @@ import (
 
 	"github.com/forgeyard/forgeyard/cluster/access"
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/cli/internal/shell"
-	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/runfile"
 	"github.com/forgeyard/forgeyard/roles/client"
 	"github.com/forgeyard/forgeyard/roles/source/model"
+	"github.com/forgeyard/forgeyard/roles/source/runfile"
 )
 
 var errBuildFile = &access.Fault{Code: "FY-SRC-011", Message: "the build file is missing or invalid", Hint: "docs/builds.md describes the file"}

@@ -16,9 +16,9 @@ import (
 
 	"github.com/forgeyard/forgeyard/cluster/config/userinput"
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/cli/internal/shell"
-	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/runfile"
 	"github.com/forgeyard/forgeyard/roles/client"
 	"github.com/forgeyard/forgeyard/roles/runner"
+	"github.com/forgeyard/forgeyard/roles/source/runfile"
 )
 
 // runFlags describe a run, and the job of one that is given on the command line.

@@ -15,9 +15,9 @@ import (
 	"github.com/forgeyard/forgeyard/cluster/config/userinput"
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/cli/internal/deliverycmd"
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/cli/internal/shell"
-	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/runfile"
 	"github.com/forgeyard/forgeyard/roles/client"
 	"github.com/forgeyard/forgeyard/roles/service/model"
+	"github.com/forgeyard/forgeyard/roles/service/servicefile"
 )
 
 func (a *app) envCommand() *cobra.Command {
@@ -66,7 +66,7 @@ func (a *app) envSetCommand() *cobra.Command {
 				defer f.Close()
 				in = f
 			}
-			settings, err := runfile.ReadEnvironment(given[0], in)
+			settings, err := servicefile.ReadEnvironment(given[0], in)
 			if err != nil {
 				return shell.Usagef("nothing was changed; what a file holds: forgeyard env set --help", "%s", err.Error())
 			}

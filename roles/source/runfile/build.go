@@ -10,6 +10,7 @@ import (
 	"strings"
 
 	"github.com/forgeyard/forgeyard/cluster/config/ron"
+	"github.com/forgeyard/forgeyard/roles/internal/yamlfile"
 	"github.com/forgeyard/forgeyard/roles/source/model"
 )
 
@@ -31,7 +32,7 @@ func takeBuildFields(run *ron.Value) buildFields {
 	b.top.Fields = take(run, "on", "release", "git")
 	for _, f := range run.Fields {
 		for i := range f.Value.Items {
-			if key(f) != "jobs" {
+			if yamlfile.Key(f) != "jobs" {
 				break
 			}
 			for _, only := range take(&f.Value.Items[i], "only") {
@@ -45,10 +46,10 @@ func takeBuildFields(run *ron.Value) buildFields {
 // take removes the named fields from v and returns them.
 func take(v *ron.Value, names ...string) (taken []ron.Field) {
 	v.Fields = slices.DeleteFunc(slices.Clone(v.Fields), func(f ron.Field) bool {
-		if slices.Contains(names, key(f)) {
+		if slices.Contains(names, yamlfile.Key(f)) {
 			taken = append(taken, f)
 		}
-		return slices.Contains(names, key(f))
+		return slices.Contains(names, yamlfile.Key(f))
 	})
 	return taken
 }
@@ -86,14 +87,14 @@ func (b buildFields) decode(path string, f *File, made matrices) error {
 		}
 	}
 	if err := f.Build.Validate(); err != nil {
-		return locate(err, path, places)
+		return yamlfile.Locate(err, path, places)
 	}
 	return nil
 }
 
 // loosenBuild rewrites, in place, the spellings of the field name that have only one possible meaning.
 func loosenBuild(name string, v *ron.Value) {
-	null, single := isNull(*v), *v
+	null, single := yamlfile.IsNull(*v), *v
 	switch {
 	case name == "on" && v.Kind == ron.String: // on: push
 		v.Kind, v.Items = ron.List, []ron.Value{single}
@@ -108,20 +109,20 @@ func loosenBuild(name string, v *ron.Value) {
 	case null && (name == "push" || name == "pull_request"):
 		v.Kind, v.Name = ron.Map, ""
 	case name == "git":
-		asBool(v)
+		yamlfile.AsBool(v)
 	case v.Kind == ron.String && slices.Contains([]string{"branches", "tags", "paths", "events", "files"}, name),
 		v.Kind == ron.Map && (name == "release" || name == "schedule"):
 		v.Kind, v.Fields, v.Items = ron.List, nil, []ron.Value{single}
 	}
 	for i := range v.Items {
-		if item := &v.Items[i]; name == "schedule" && item.Kind == ron.Map && !slices.ContainsFunc(item.Fields, func(f ron.Field) bool { return key(f) == "name" }) {
+		if item := &v.Items[i]; name == "schedule" && item.Kind == ron.Map && !slices.ContainsFunc(item.Fields, func(f ron.Field) bool { return yamlfile.Key(f) == "name" }) {
 			unnamed := *item
 			unnamed.Kind, unnamed.Fields, unnamed.Text = ron.String, nil, fmt.Sprintf("schedule-%d", i+1)
-			item.Fields = append(item.Fields, field("name", unnamed))
+			item.Fields = append(item.Fields, yamlfile.Field("name", unnamed))
 		}
 		loosenBuild("", &v.Items[i])
 	}
 	for i, f := range v.Fields {
-		loosenBuild(key(f), &v.Fields[i].Value)
+		loosenBuild(yamlfile.Key(f), &v.Fields[i].Value)
 	}
 }

@@ -1,6 +1,6 @@
-// What is said about a YAML file that cannot be read: the line, the likely cause, and which other system it was written for.
+// What is said about a YAML file that cannot be read: the line and the likely cause.
 
-package runfile
+package yamlfile
 
 import (
 	"bytes"
@@ -15,7 +15,8 @@ import (
 	"gopkg.in/yaml.v3"
 )
 
-const quoteAdvice = "put the whole command in single quotes, or write it below run: |"
+// QuoteAdvice says how to keep YAML from reading a command as syntax.
+const QuoteAdvice = "put the whole command in single quotes, or write it below run: |"
 
 var (
 	errorLine = regexp.MustCompile(`^yaml: (?:line (\d+): )?`)
@@ -40,7 +41,7 @@ func syntaxError(path string, text []byte, err error) error {
 	case bytes.HasPrefix(text, []byte("```")):
 		message += "; remove the ``` lines"
 	case startsAsSyntax.Match(line):
-		message += "; YAML reads the first character of the value as syntax, so " + quoteAdvice
+		message += "; YAML reads the first character of the value as syntax, so " + QuoteAdvice
 	case strings.Contains(message, "alphabetic or numeric"), strings.Contains(message, "unknown anchor"):
 		message += "; quote a value that starts with * or &"
 	case strings.Contains(message, "expected ',' or") && bytes.Contains(line, []byte("{{")):
@@ -68,8 +69,8 @@ func firstBadLine(lines [][]byte, named int, message string) int {
 	})
 }
 
-// inYAMLTerms rewrites the decoder's messages, which name the forms of RON.
-var inYAMLTerms = strings.NewReplacer(
+// InYAMLTerms rewrites the decoder's messages, which name the forms of RON.
+var InYAMLTerms = strings.NewReplacer(
 	"expected a struct (field: value)", "expected a mapping (lines of key: value)",
 	"expected a map {…}", "expected a mapping (lines of key: value)",
 	"expected a list […]", "expected a list (lines that begin with -, or [a, b])",
@@ -81,29 +82,3 @@ var inYAMLTerms = strings.NewReplacer(
 	"found the name null", "found nothing",
 	"found the string", "found the text",
 )
-
-var (
-	hasJobs       = regexp.MustCompile(`(?m)^jobs:`)
-	topLevelSteps = regexp.MustCompile(`(?m)^(steps|pipeline):`)
-	githubKeys    = regexp.MustCompile(`(?m)^[ -]+(runs-on|uses):`)
-	gitlabKeys    = regexp.MustCompile(`(?m)^(stages|workflow|include):|^ +(script|before_script|stage|extends):`)
-	buildkiteKeys = regexp.MustCompile(`(?m)^[ -]+(command|label|plugins):|^ *- wait\b`)
-	woodpeckerKey = regexp.MustCompile(`(?m)^[ -]+(commands|settings|image):`)
-)
-
-// foreignSystem names the CI system whose file this is; "" if none is recognised. It is asked only about a refused file.
-func foreignSystem(text []byte) string {
-	switch {
-	case hasJobs.Match(text):
-		if githubKeys.Match(text) {
-			return "GitHub Actions"
-		}
-	case topLevelSteps.Match(text) && buildkiteKeys.Match(text):
-		return "Buildkite"
-	case topLevelSteps.Match(text) && woodpeckerKey.Match(text):
-		return "Woodpecker or Drone"
-	case gitlabKeys.Match(text):
-		return "GitLab CI"
-	}
-	return ""
-}

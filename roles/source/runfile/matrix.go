@@ -9,6 +9,7 @@ import (
 	"strings"
 
 	"github.com/forgeyard/forgeyard/cluster/config/ron"
+	"github.com/forgeyard/forgeyard/roles/internal/yamlfile"
 	"github.com/forgeyard/forgeyard/roles/runner"
 )
 
@@ -59,7 +60,7 @@ func expandMatrices(jobs *ron.Value) (matrices, error) {
 	var all []ron.Value
 	for _, job := range jobs.Items {
 		matrix := take(&job, "matrix")
-		name, _ := fieldOf(job, "name")
+		name, _ := yamlfile.FieldOf(job, "name")
 		if len(matrix) == 0 || name.Text == "" {
 			all, plain[name.Text] = append(all, job), true
 			continue
@@ -105,7 +106,7 @@ func (e *expander) expand(job ron.Value, name string, matrix ron.Value) (jobs []
 			return nil, matrix.Errorf("matrix: it makes the job %q twice", full)
 		}
 		for i, f := range made.Fields {
-			if key(f) == "name" {
+			if yamlfile.Key(f) == "name" {
 				made.Fields[i].Value.Text = full
 			}
 		}
@@ -149,18 +150,18 @@ func (e *expander) substitute(v ron.Value, c combination, keys []string) (_ ron.
 
 // addVariables gives a job each value as MATRIX_KEY, unless it sets that variable itself.
 func addVariables(job *ron.Value, c combination) {
-	at := slices.IndexFunc(job.Fields, func(f ron.Field) bool { return key(f) == "env" })
+	at := slices.IndexFunc(job.Fields, func(f ron.Field) bool { return yamlfile.Key(f) == "env" })
 	if at < 0 {
-		at, job.Fields = len(job.Fields), append(job.Fields, field("env", like(*job, ron.Map, "")))
+		at, job.Fields = len(job.Fields), append(job.Fields, yamlfile.Field("env", yamlfile.Like(*job, ron.Map, "")))
 	}
 	env := &job.Fields[at].Value
-	if loosenEnv(env); isNull(*env) {
-		*env = like(*env, ron.Map, "")
+	if loosenEnv(env); yamlfile.IsNull(*env) {
+		*env = yamlfile.Like(*env, ron.Map, "")
 	}
 	for _, s := range c.settings {
 		name := "MATRIX_" + strings.ToUpper(strings.ReplaceAll(s.key, "-", "_"))
-		if _, set := fieldOf(*env, name); !set {
-			env.Fields = append(env.Fields, field(name, like(*env, ron.String, s.value)))
+		if _, set := yamlfile.FieldOf(*env, name); !set {
+			env.Fields = append(env.Fields, yamlfile.Field(name, yamlfile.Like(*env, ron.String, s.value)))
 		}
 	}
 }
@@ -188,7 +189,7 @@ func combinationsOf(matrix ron.Value) ([]combination, error) {
 			return !slices.ContainsFunc(entry, func(s setting) bool { return !slices.Contains(c.settings, s) })
 		}
 		for _, s := range entry {
-			if _, known := fieldOf(matrix, s.key); !known {
+			if _, known := yamlfile.FieldOf(matrix, s.key); !known {
 				return nil, excluded[0].Value.Errorf("matrix.exclude: the matrix has no key %.40q", s.key)
 			}
 		}
@@ -239,7 +240,7 @@ func product(axes ron.Value) ([]combination, error) {
 			values = []ron.Value{axis.Value}
 		}
 		if len(values) == 0 || len(all)*len(values) > 16*maxCombinations || len(axes.Fields) > maxSettings { // exclude may remove many
-			return nil, axis.Value.Errorf("matrix.%s: a matrix has 1 to %d combinations of up to %d keys", key(axis), maxCombinations, maxSettings)
+			return nil, axis.Value.Errorf("matrix.%s: a matrix has 1 to %d combinations of up to %d keys", yamlfile.Key(axis), maxCombinations, maxSettings)
 		}
 		var next []combination
 		for _, c := range all {
@@ -260,12 +261,12 @@ func product(axes ron.Value) ([]combination, error) {
 func entriesOf(given []ron.Field) (entries [][]setting, err error) {
 	for _, f := range given {
 		items := f.Value.Items
-		if f.Value.Kind != ron.List && !isNull(f.Value) {
+		if f.Value.Kind != ron.List && !yamlfile.IsNull(f.Value) {
 			items = []ron.Value{f.Value}
 		}
 		for _, item := range items {
 			if len(item.Fields) == 0 || len(item.Fields) > maxSettings || len(items) > maxCombinations {
-				return nil, item.Errorf("matrix.%s: write up to %d entries like {os: linux, go: 1.26}", key(f), maxCombinations)
+				return nil, item.Errorf("matrix.%s: write up to %d entries like {os: linux, go: 1.26}", yamlfile.Key(f), maxCombinations)
 			}
 			entry := make([]setting, len(item.Fields))
 			for i, f := range item.Fields {
@@ -282,10 +283,10 @@ func entriesOf(given []ron.Field) (entries [][]setting, err error) {
 var matrixKey = regexp.MustCompile(`^[\w-]{1,64}$`)
 
 func settingOf(f ron.Field) (setting, error) {
-	if asText(&f.Value); f.Value.Kind != ron.String && !isNull(f.Value) || !matrixKey.MatchString(key(f)) {
-		return setting{}, f.Value.Errorf("matrix: %.40q needs a key of letters and digits, and plain values; for values that belong together use include", key(f))
+	if yamlfile.AsText(&f.Value); f.Value.Kind != ron.String && !yamlfile.IsNull(f.Value) || !matrixKey.MatchString(yamlfile.Key(f)) {
+		return setting{}, f.Value.Errorf("matrix: %.40q needs a key of letters and digits, and plain values; for values that belong together use include", yamlfile.Key(f))
 	}
-	return setting{key(f), f.Value.Text}, nil
+	return setting{yamlfile.Key(f), f.Value.Text}, nil
 }
 
 // resolve replaces each matrix that a job waits for by its jobs, and returns notes for the file's author.

@@ -1,6 +1,6 @@
 // The files of services and environments, as people write them and with their mistakes.
 
-package runfile
+package servicefile
 
 import (
 	"strings"

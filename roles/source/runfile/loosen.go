@@ -3,18 +3,18 @@
 package runfile
 
 import (
-	"regexp"
 	"slices"
 	"strings"
 
 	"github.com/forgeyard/forgeyard/cluster/config/ron"
+	"github.com/forgeyard/forgeyard/roles/internal/yamlfile"
 )
 
 // loosen rewrites, in place, the spellings that have only one possible meaning, and expands matrices.
 func loosen(run *ron.Value) (made matrices, err error) {
-	run.Fields = slices.DeleteFunc(run.Fields, func(f ron.Field) bool { return strings.HasPrefix(key(f), "x-") }) // room for YAML anchors
+	run.Fields = slices.DeleteFunc(run.Fields, func(f ron.Field) bool { return strings.HasPrefix(yamlfile.Key(f), "x-") }) // room for YAML anchors
 	for i, f := range run.Fields {
-		switch v := &run.Fields[i].Value; key(f) {
+		switch v := &run.Fields[i].Value; yamlfile.Key(f) {
 		case "concurrency":
 			loosenConcurrency(v)
 		case "jobs":
@@ -24,7 +24,7 @@ func loosen(run *ron.Value) (made matrices, err error) {
 			}
 			for _, job := range v.Items {
 				for k, f := range job.Fields {
-					if err := loosenJobField(key(f), &job.Fields[k].Value); err != nil {
+					if err := loosenJobField(yamlfile.Key(f), &job.Fields[k].Value); err != nil {
 						return nil, err
 					}
 				}
@@ -36,12 +36,12 @@ func loosen(run *ron.Value) (made matrices, err error) {
 
 func loosenConcurrency(v *ron.Value) {
 	if v.Kind == ron.String {
-		v.Kind, v.Fields = ron.Map, []ron.Field{field("group", *v)}
+		v.Kind, v.Fields = ron.Map, []ron.Field{yamlfile.Field("group", *v)}
 	}
 	for i, f := range v.Fields {
-		if key(f) == "cancel" || key(f) == "cancel-in-progress" { // as GitHub Actions has it
-			v.Fields[i].Key = like(f.Key, ron.String, "cancel")
-			asBool(&v.Fields[i].Value)
+		if yamlfile.Key(f) == "cancel" || yamlfile.Key(f) == "cancel-in-progress" { // as GitHub Actions has it
+			v.Fields[i].Key = yamlfile.Like(f.Key, ron.String, "cancel")
+			yamlfile.AsBool(&v.Fields[i].Value)
 		}
 	}
 }
@@ -51,13 +51,13 @@ func loosenEnv(v *ron.Value) {
 	if v.Kind == ron.List && !slices.ContainsFunc(v.Items, func(item ron.Value) bool { return !strings.Contains(item.Text, "=") }) {
 		for _, item := range v.Items {
 			name, value, _ := strings.Cut(item.Text, "=")
-			v.Fields = append(v.Fields, field(name, like(item, ron.String, value)))
+			v.Fields = append(v.Fields, yamlfile.Field(name, yamlfile.Like(item, ron.String, value)))
 		}
 		v.Kind, v.Items = ron.Map, nil
 	}
 	for i, f := range v.Fields {
-		if asText(&v.Fields[i].Value); isNull(f.Value) {
-			v.Fields[i].Value = like(f.Value, ron.String, "")
+		if yamlfile.AsText(&v.Fields[i].Value); yamlfile.IsNull(f.Value) {
+			v.Fields[i].Value = yamlfile.Like(f.Value, ron.String, "")
 		}
 	}
 }
@@ -66,33 +66,28 @@ func loosenEnv(v *ron.Value) {
 func checkStep(step ron.Value) error {
 	switch {
 	case step.Kind == ron.List:
-		return step.Errorf("steps: YAML reads a step that starts with [ as a list; %s", quoteAdvice)
-	case len(step.Fields) > 0 && strings.ContainsAny(key(step.Fields[0]), " \t"):
-		return step.Errorf(`steps: YAML reads a step that contains ": " or starts with { as a mapping; %s`, quoteAdvice)
+		return step.Errorf("steps: YAML reads a step that starts with [ as a list; %s", yamlfile.QuoteAdvice)
+	case len(step.Fields) > 0 && strings.ContainsAny(yamlfile.Key(step.Fields[0]), " \t"):
+		return step.Errorf(`steps: YAML reads a step that contains ": " or starts with { as a mapping; %s`, yamlfile.QuoteAdvice)
 	}
 	return nil
 }
 
-var (
-	bareNumber  = regexp.MustCompile(`^[0-9][0-9_.]*$`)
-	wholeNumber = regexp.MustCompile(`^[-+]?[0-9]+(\.0)?$`)
-)
-
 func loosenJobField(name string, v *ron.Value) error {
 	switch name {
 	case "timeout":
-		if asText(v); v.Text != "0" && bareNumber.MatchString(v.Text) {
+		if yamlfile.AsText(v); v.Text != "0" && yamlfile.BareNumber.MatchString(v.Text) {
 			return v.Errorf("timeout: a duration needs a unit: write %q or %q", v.Text+"s", v.Text+"m")
 		}
 	case "priority", "attempt_limit", "retries":
-		if wholeNumber.MatchString(v.Text) {
+		if yamlfile.WholeNumber.MatchString(v.Text) {
 			v.Kind, v.Text = ron.Number, strings.TrimSuffix(v.Text, ".0")
 		}
 	case "env":
 		loosenEnv(v)
 	case "allow_failure":
-		if asBool(v); v.Kind == ron.String && v.Text == "" { // a key of the matrix that this job lacks
-			*v = like(*v, ron.Bool, "false")
+		if yamlfile.AsBool(v); v.Kind == ron.String && v.Text == "" { // a key of the matrix that this job lacks
+			*v = yamlfile.Like(*v, ron.Bool, "false")
 		}
 	case "when":
 		if v.Kind == ron.Map || v.Kind == ron.List {
@@ -104,7 +99,7 @@ func loosenJobField(name string, v *ron.Value) error {
 			return v.Errorf("argv is a list of a program and its arguments; for a command line write run instead")
 		}
 		for i := range v.Items {
-			asText(&v.Items[i])
+			yamlfile.AsText(&v.Items[i])
 		}
 	case "needs", "after", "labels", "secrets", "cache":
 		if v.Kind == ron.String {
@@ -120,10 +115,10 @@ func loosenJobField(name string, v *ron.Value) error {
 				return err
 			}
 			if step.Kind == ron.String {
-				step.Kind, step.Fields = ron.Map, []ron.Field{field("run", *step)}
+				step.Kind, step.Fields = ron.Map, []ron.Field{yamlfile.Field("run", *step)}
 			}
 			for k, f := range step.Fields {
-				if err := loosenJobField(key(f), &step.Fields[k].Value); err != nil {
+				if err := loosenJobField(yamlfile.Key(f), &step.Fields[k].Value); err != nil {
 					return err
 				}
 			}
@@ -138,53 +133,8 @@ func listByName(v *ron.Value) {
 		return
 	}
 	for _, f := range v.Fields {
-		f.Value.Fields = append([]ron.Field{field("name", f.Key)}, f.Value.Fields...)
+		f.Value.Fields = append([]ron.Field{yamlfile.Field("name", f.Key)}, f.Value.Fields...)
 		v.Items = append(v.Items, f.Value)
 	}
 	v.Kind, v.Fields = ron.List, nil
-}
-
-// asText takes a number or boolean as it was spelt, so 1.10 stays 1.10.
-func asText(v *ron.Value) {
-	if v.Kind == ron.Number || v.Kind == ron.Bool {
-		v.Kind = ron.String
-	}
-}
-
-func key(f ron.Field) string {
-	if f.Key.Kind == ron.Variant {
-		return f.Key.Name
-	}
-	return f.Key.Text
-}
-
-// field makes an entry whose key has the place of its value.
-func field(name string, v ron.Value) ron.Field {
-	k := v
-	k.Kind, k.Text = ron.String, name
-	return ron.Field{Key: k, Value: v}
-}
-
-// asBool takes the words that people write for true and false.
-func asBool(v *ron.Value) {
-	if value, known := map[string]string{"true": "true", "yes": "true", "false": "false", "no": "false"}[strings.ToLower(v.Text)]; known && v.Kind == ron.String {
-		v.Kind, v.Text = ron.Bool, value
-	}
-}
-
-func isNull(v ron.Value) bool { return v.Kind == ron.Variant && v.Name == "null" }
-
-// like makes a value without children that has the place of v.
-func like(v ron.Value, kind ron.Kind, text string) ron.Value {
-	v.Kind, v.Name, v.Text, v.Items, v.Fields = kind, "", text, nil, nil
-	return v
-}
-
-func fieldOf(v ron.Value, name string) (value ron.Value, found bool) {
-	for _, f := range v.Fields {
-		if key(f) == name {
-			return f.Value, true
-		}
-	}
-	return value, false
 }

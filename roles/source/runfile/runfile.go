@@ -12,6 +12,7 @@ import (
 
 	"github.com/forgeyard/forgeyard/cluster/config/ron"
 	"github.com/forgeyard/forgeyard/cluster/config/userinput"
+	"github.com/forgeyard/forgeyard/roles/internal/yamlfile"
 	"github.com/forgeyard/forgeyard/roles/runner"
 	"github.com/forgeyard/forgeyard/roles/source/model"
 )
@@ -54,13 +55,13 @@ func Read(path string, r io.Reader) (File, error) {
 }
 
 func readYAML(path string, text []byte) (File, error) {
-	v, err := parseYAML(path, text, document{"run", "a run needs jobs"})
+	v, err := yamlfile.Parse(path, text, yamlfile.Document{Noun: "run", Needs: "a run needs jobs"})
 	if err != nil {
 		return File{}, err
 	}
 	f, err := decode(path, v)
 	if located := (*ron.Error)(nil); errors.As(err, &located) {
-		err = errors.New(inYAMLTerms.Replace(located.Summary())) // the values have places, but no source text to quote
+		err = errors.New(yamlfile.InYAMLTerms.Replace(located.Summary())) // the values have places, but no source text to quote
 	}
 	return f, err
 }
@@ -92,7 +93,7 @@ func decode(path string, v ron.Value) (f File, err error) {
 	}
 	f.Notes = made.resolve(f.Spec.Jobs)
 	if err := f.Spec.Validate(); err != nil {
-		return f, locate(err, path, places)
+		return f, yamlfile.Locate(err, path, places)
 	}
 	for i, j := range f.Spec.Jobs {
 		if _, given := places[fmt.Sprintf("jobs[%d].timeout", i)]; given && j.Timeout == 0 {
@@ -114,19 +115,4 @@ func nameOf(path string) string {
 		return "run"
 	}
 	return name
-}
-
-// locate points a validation error at the field that it begins with, or at what encloses a missing field.
-func locate(err error, path string, places ron.Places) error {
-	field, _, _ := strings.Cut(err.Error(), ":")
-	for field != "" {
-		if v, ok := places[field]; ok {
-			var located *ron.Error
-			if errors.As(v.Errorf("%v", err), &located) {
-				return errors.New(located.Summary()) // without the source line, which may hold a pasted secret
-			}
-		}
-		field = field[:max(0, strings.LastIndexAny(field, ".["))]
-	}
-	return fmt.Errorf("%s: %w", path, err)
 }

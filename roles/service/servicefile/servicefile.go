@@ -1,6 +1,5 @@
-// The two files that describe a service: a release's service.yaml, and an environment.
-
-package runfile
+// Package servicefile reads the two files that describe a service: a release's service.yaml, and an environment.
+package servicefile
 
 import (
 	"errors"
@@ -11,42 +10,43 @@ import (
 
 	"github.com/forgeyard/forgeyard/cluster/config/ron"
 	"github.com/forgeyard/forgeyard/cluster/config/userinput"
+	"github.com/forgeyard/forgeyard/roles/internal/yamlfile"
 	"github.com/forgeyard/forgeyard/roles/service/model"
 )
 
 // ReadService reads a service.yaml and lets check judge it. Errors name the file and, where there is one, the line.
 func ReadService(path string, r io.Reader, check func(model.Service) error) (model.Service, error) {
-	return readDocument(path, r, document{"service", "a service needs run, or activate for one of files"}, check)
+	return readDocument(path, r, yamlfile.Document{Noun: "service", Needs: "a service needs run, or activate for one of files"}, check)
 }
 
 // ReadEnvironment reads and checks an environment's settings; path is "-" for standard input.
 func ReadEnvironment(path string, r io.Reader) (model.Settings, error) {
-	return readDocument(path, r, document{"environment", "an environment needs name and hosts"}, model.Settings.Validate)
+	return readDocument(path, r, yamlfile.Document{Noun: "environment", Needs: "an environment needs name and hosts"}, model.Settings.Validate)
 }
 
-func readDocument[T any](path string, r io.Reader, kind document, check func(T) error) (out T, err error) {
-	src, err := io.ReadAll(io.LimitReader(r, MaxSize+1))
+func readDocument[T any](path string, r io.Reader, kind yamlfile.Document, check func(T) error) (out T, err error) {
+	src, err := io.ReadAll(io.LimitReader(r, ron.MaxSize+1))
 	if err != nil {
 		return out, fmt.Errorf("%s cannot be read: %w", path, err)
 	}
-	if len(src) > MaxSize {
-		return out, fmt.Errorf("%s: it has more than 1 MiB (%d bytes)", path, MaxSize)
+	if len(src) > ron.MaxSize {
+		return out, fmt.Errorf("%s: it has more than 1 MiB (%d bytes)", path, ron.MaxSize)
 	}
-	v, err := parseYAML(path, userinput.Text(src), kind) // JSON is YAML too
+	v, err := yamlfile.Parse(path, userinput.Text(src), kind) // JSON is YAML too
 	if err != nil {
 		return out, err
 	}
-	v.Fields = slices.DeleteFunc(v.Fields, func(f ron.Field) bool { return strings.HasPrefix(key(f), "x-") }) // room for YAML anchors
+	v.Fields = slices.DeleteFunc(v.Fields, func(f ron.Field) bool { return strings.HasPrefix(yamlfile.Key(f), "x-") }) // room for YAML anchors
 	var places ron.Places
 	if err = loosenService("", &v); err == nil {
 		places, err = ron.Decode(v, &out)
 	}
 	if located := (*ron.Error)(nil); errors.As(err, &located) {
-		return out, errors.New(inYAMLTerms.Replace(located.Summary()))
+		return out, errors.New(yamlfile.InYAMLTerms.Replace(located.Summary()))
 	}
 	if err == nil {
 		if err = check(out); err != nil {
-			err = locate(err, path, places)
+			err = yamlfile.Locate(err, path, places)
 		}
 	}
 	return out, err
@@ -79,30 +79,30 @@ func loosenService(name string, v *ron.Value) error {
 		if v.Kind == ron.Map && name == "hosts" { // hosts: {env: production}
 			for _, f := range v.Fields {
 				label := f.Value
-				label.Text = key(f) + "=" + label.Text
+				label.Text = yamlfile.Key(f) + "=" + label.Text
 				v.Items = append(v.Items, label)
 			}
 			v.Kind, v.Fields = ron.List, nil
 		}
 	case "health":
 		if text { // health: /up
-			v.Kind, v.Fields = ron.Map, []ron.Field{field("http", *v)}
+			v.Kind, v.Fields = ron.Map, []ron.Field{yamlfile.Field("http", *v)}
 		}
 	case "listen":
-		if wholeNumber.MatchString(v.Text) {
+		if yamlfile.WholeNumber.MatchString(v.Text) {
 			v.Text = ":" + v.Text
 		}
 	case "canary", "absent":
-		if wholeNumber.MatchString(v.Text) {
+		if yamlfile.WholeNumber.MatchString(v.Text) {
 			v.Kind, v.Text = ron.Number, strings.TrimSuffix(v.Text, ".0")
 		}
 	case "within", "steady", "timeout", "drain", "soak", "watch":
-		if v.Text != "0" && bareNumber.MatchString(v.Text) {
+		if v.Text != "0" && yamlfile.BareNumber.MatchString(v.Text) {
 			return v.Errorf("%s: a duration needs a unit: write %q or %q", name, v.Text+"s", v.Text+"m")
 		}
 	}
 	for i, f := range v.Fields {
-		if err := loosenService(key(f), &v.Fields[i].Value); err != nil {
+		if err := loosenService(yamlfile.Key(f), &v.Fields[i].Value); err != nil {
 			return err
 		}
 	}

@@ -1,6 +1,5 @@
-// YAML as the value tree of package ron, so that all formats share one decoder and its messages.
-
-package runfile
+// Package yamlfile reads YAML into the value tree of package ron, so that all formats share one decoder and its messages.
+package yamlfile
 
 import (
 	"bytes"
@@ -19,10 +18,11 @@ import (
 // maxValues bounds a document with its aliases expanded.
 const maxValues = 250_000
 
-// document says, for messages, what a file holds and what it cannot do without.
-type document struct{ noun, needs string }
+// Document says, for messages, what a file holds and what it cannot do without.
+type Document struct{ Noun, Needs string }
 
-func parseYAML(path string, text []byte, kind document) (ron.Value, error) {
+// Parse reads the one document of a file. Its errors name the line and the likely cause.
+func Parse(path string, text []byte, kind Document) (ron.Value, error) {
 	var root *yaml.Node
 	for documents := yaml.NewDecoder(bytes.NewReader(text)); ; {
 		var doc yaml.Node
@@ -35,13 +35,13 @@ func parseYAML(path string, text []byte, kind document) (ron.Value, error) {
 			return ron.Value{}, syntaxError(path, text, err)
 		case len(doc.Content) == 0 || doc.Content[0].Tag == "!!null":
 		case root != nil:
-			return ron.Value{}, fmt.Errorf("%s:%d: a second document begins; a file holds one %s", path, doc.Line, kind.noun)
+			return ron.Value{}, fmt.Errorf("%s:%d: a second document begins; a file holds one %s", path, doc.Line, kind.Noun)
 		default:
 			root = doc.Content[0]
 		}
 	}
 	if root == nil {
-		return ron.Value{}, fmt.Errorf("%s: it is empty; %s", path, kind.needs)
+		return ron.Value{}, fmt.Errorf("%s: it is empty; %s", path, kind.Needs)
 	}
 	// Only a parsed value knows its file, so every value starts as a copy of this one.
 	blank, err := ron.Parse(path, []byte("0"))
@@ -101,11 +101,11 @@ func (c *converter) value(n *yaml.Node, name string, depth int) (ron.Value, erro
 	plain := n.Kind == yaml.ScalarNode && n.Style == 0
 	if plain && n.LineComment != "" && strings.Count(n.Value, `"`)%2+strings.Count(n.Value, "'")%2 > 0 &&
 		strings.ContainsAny(n.LineComment, `"'`) && (name == "run" || name == "steps") {
-		return v, c.errorf(n, `YAML reads " #" as the start of a comment, also between quotes; %s`, quoteAdvice)
+		return v, c.errorf(n, `YAML reads " #" as the start of a comment, also between quotes; %s`, QuoteAdvice)
 	}
 	if n.Kind != yaml.MappingNode && c.negated(n) {
 		if !plain || n.Value == "" {
-			return v, c.errorf(n, `YAML drops the "!" at the start of this value; %s`, quoteAdvice)
+			return v, c.errorf(n, `YAML drops the "!" at the start of this value; %s`, QuoteAdvice)
 		}
 		v.Kind, v.Text = ron.String, "! "+n.Value
 		return v, nil
@@ -136,7 +136,7 @@ func (c *converter) value(n *yaml.Node, name string, depth int) (ron.Value, erro
 // item converts an element of the list name. An empty one is empty text.
 func (c *converter) item(n *yaml.Node, name string, depth int) (ron.Value, error) {
 	v, err := c.value(n, name, depth)
-	if isNull(v) {
+	if IsNull(v) {
 		v.Kind, v.Name, v.Text = ron.String, "", n.Value
 	}
 	return v, err
