@@ -11,8 +11,12 @@ const Feature2 FeatureVersion = 2
 // such as pools of agents.
 const Feature3 FeatureVersion = 3
 
+// Feature4 adds no command and no state to Raft. It guards what older daemons would ignore or delete in the database
+// and the artifact store, such as stored secrets and the newer fields of services.
+const Feature4 FeatureVersion = 4
+
 // LatestFeature returns the highest feature version that this build supports.
-func LatestFeature() FeatureVersion { return Feature3 }
+func LatestFeature() FeatureVersion { return Feature4 }
 
 // The commands of feature version 2.
 const (
