@@ -5,6 +5,8 @@ package actors
 import (
 	"math/rand/v2"
 	"time"
+
+	"github.com/forgeyard/forgeyard/transport/backoff"
 )
 
 // Budget is how many restarts are allowed within a sliding window.
@@ -40,13 +42,5 @@ type Backoff struct {
 // wait is the pause before attempt n (0 for the first retry), with a jitter of
 // ±20 % so that things which failed together do not come back together.
 func (b Backoff) wait(n int) time.Duration {
-	d := b.First
-	for range n {
-		if d >= b.Max/2 {
-			d = b.Max
-			break
-		}
-		d *= 2
-	}
-	return time.Duration(float64(min(d, b.Max)) * (0.8 + 0.4*rand.Float64()))
+	return time.Duration(float64(backoff.Delay(n, b.First, b.Max)) * (0.8 + 0.4*rand.Float64()))
 }

@@ -9,6 +9,7 @@ import (
 
 	"github.com/forgeyard/forgeyard/cluster/trace"
 	"github.com/forgeyard/forgeyard/fsm"
+	"github.com/forgeyard/forgeyard/transport/backoff"
 )
 
 // Pace of the retries: 50 ms, doubled up to 1 s.
@@ -32,7 +33,7 @@ type retryingProposal struct {
 }
 
 func (c retryingProposal) backoff() time.Duration {
-	return min(firstRetry<<min(max(c.attempts-1, 0), 8), lastRetry)
+	return backoff.Delay(c.attempts-1, firstRetry, lastRetry)
 }
 
 // propose starts one attempt. The caller holds the role's lock.

@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/forgeyard/forgeyard/fsm"
+	"github.com/forgeyard/forgeyard/transport/backoff"
 	"github.com/forgeyard/forgeyard/transport/pki"
 )
 
@@ -164,7 +165,7 @@ func (d *dialer) finish(k dialKey, a *attempt) {
 			clear(d.failures)
 		}
 		f := d.failures[k]
-		pause := min(d.max, backoffFirst<<min(f.n, 10))
+		pause := backoff.Delay(f.n, backoffFirst, d.max)
 		pause = pause/2 + rand.N(pause/2+1) // so that many peers do not come back in step
 		d.failures[k] = failure{n: f.n + 1, next: time.Now().Add(pause), err: a.err}
 	}

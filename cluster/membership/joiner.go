@@ -13,6 +13,7 @@ import (
 	"github.com/forgeyard/forgeyard/cluster/raftnode"
 	"github.com/forgeyard/forgeyard/fsm"
 	"github.com/forgeyard/forgeyard/transport"
+	"github.com/forgeyard/forgeyard/transport/backoff"
 )
 
 // Joiner is a node on its way into the cluster.
@@ -103,7 +104,7 @@ func (j *Joiner) look(ctx context.Context, seed string) error {
 }
 
 func (j *Joiner) repeat(ctx context.Context, req joinRequest, done func(fsm.View) bool) (fsm.View, error) {
-	pause := joinPauseMin
+	pause := backoff.Pause{First: joinPauseMin, Limit: joinPauseMax}
 	for {
 		v, err := j.askAny(ctx, req)
 		if err == nil && done(v) {
@@ -112,18 +113,14 @@ func (j *Joiner) repeat(ctx context.Context, req joinRequest, done func(fsm.View
 		if err != nil && final(err) {
 			return fsm.View{}, err
 		}
+		wait := joinPauseMin
 		if err == nil {
-			pause = joinPauseMin
-		} else if j.Logger != nil {
-			j.Logger.Info("joining: no success yet", "error", err, "again_in", pause)
+			pause.Reset()
+		} else if wait = pause.Next(); j.Logger != nil {
+			j.Logger.Info("joining: no success yet", "error", err, "again_in", wait)
 		}
-		select {
-		case <-ctx.Done():
-			return fsm.View{}, errors.Join(err, ctx.Err())
-		case <-time.After(pause):
-		}
-		if err != nil {
-			pause = min(2*pause, joinPauseMax)
+		if ended := backoff.Sleep(ctx, wait); ended != nil {
+			return fsm.View{}, errors.Join(err, ended)
 		}
 	}
 }

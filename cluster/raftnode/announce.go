@@ -9,6 +9,7 @@ import (
 
 	"github.com/forgeyard/forgeyard/cluster"
 	"github.com/forgeyard/forgeyard/fsm"
+	"github.com/forgeyard/forgeyard/transport/backoff"
 	"github.com/forgeyard/forgeyard/transport/tasks"
 )
 
@@ -17,7 +18,7 @@ import (
 func (n *Node) announceLoop() {
 	changed, unsubscribe := n.hints.Subscribe()
 	defer unsubscribe()
-	backoff := announceBackoffMin
+	retry := backoff.Pause{First: announceBackoffMin, Limit: announceBackoffMax}
 	announced := false
 	for {
 		v := n.machine.current()
@@ -36,9 +37,9 @@ func (n *Node) announceLoop() {
 		if command != nil {
 			if err := n.propose(command, changed); err != nil {
 				n.cfg.Logger.Debug("announcement not committed yet", "error", err)
-				wait, backoff = backoff, min(2*backoff, announceBackoffMax)
+				wait = retry.Next()
 			} else {
-				backoff = announceBackoffMin
+				retry.Reset()
 				continue // check the view that includes this commit
 			}
 		}

@@ -14,6 +14,7 @@ import (
 	"github.com/forgeyard/forgeyard/cluster"
 	"github.com/forgeyard/forgeyard/fsm"
 	"github.com/forgeyard/forgeyard/migrations/mutant"
+	"github.com/forgeyard/forgeyard/transport/backoff"
 	"github.com/forgeyard/forgeyard/transport/tasks"
 )
 
@@ -76,7 +77,7 @@ func (n *Node) turn() {
 func (n *Node) leadLoop() {
 	again := time.NewTimer(leadershipPoll)
 	defer again.Stop()
-	refused := leadershipPoll // backoff after the next transfer attempt
+	refused := backoff.Pause{First: leadershipPoll, Limit: handOverBackoff}
 	for {
 		select {
 		case <-n.stop.Done():
@@ -87,13 +88,13 @@ func (n *Node) leadLoop() {
 		term, pause := n.raft.CurrentTerm(), time.Duration(0)
 		switch ready := n.readyTerm.Load(); {
 		case !n.leads(term):
-			refused = leadershipPoll
+			refused.Reset()
 			if ready != 0 && n.readyTerm.CompareAndSwap(ready, 0) {
 				n.hints.Notify()
 			}
 		case n.failure.Load() != nil:
 			n.handOver()
-			pause, refused = refused, min(2*refused, handOverBackoff)
+			pause = refused.Next()
 		case ready != term:
 			n.establish(term)
 		}

@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/forgeyard/forgeyard/cluster/access"
+	"github.com/forgeyard/forgeyard/transport/backoff"
 )
 
 // Bounds of the pauses between attempts to go on with a stream, once every endpoint was tried in vain.
@@ -56,7 +57,7 @@ func Broken(format string, args ...any) error { return &brokenError{fmt.Errorf(f
 // Follow reads a stream to its end, or until ctx ends. It goes on at the next
 // endpoint when one is down, breaks off, falls silent, or cannot serve now.
 func (c *Client) Follow(ctx context.Context, s Stream) error {
-	served, pause := time.Now(), minPause
+	served, pause := time.Now(), backoff.Pause{First: minPause, Limit: maxPause}
 	order := c.from()
 	for next, failures, restarts := 0, 0, 0; ; next++ {
 		e := order[next%len(order)]
@@ -74,28 +75,17 @@ func (c *Client) Follow(ctx context.Context, s Stream) error {
 			}
 		}
 		if failures++; progress {
-			served, pause, failures = time.Now(), minPause, 0
+			served, failures = time.Now(), 0
+			pause.Reset()
 		}
 		if time.Since(served) > s.Patience || failures >= len(c.endpoints) && !passing(err) {
 			return abandoned(e.name, err)
 		}
 		if failures > 0 && failures%len(c.endpoints) == 0 {
-			if err := wait(ctx, pause); err != nil {
+			if err := pause.Sleep(ctx); err != nil {
 				return err
 			}
-			pause = min(2*pause, maxPause)
 		}
-	}
-}
-
-func wait(ctx context.Context, d time.Duration) error {
-	t := time.NewTimer(d)
-	defer t.Stop()
-	select {
-	case <-ctx.Done():
-		return ctx.Err()
-	case <-t.C:
-		return nil
 	}
 }
 

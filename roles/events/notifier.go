@@ -18,6 +18,8 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"golang.org/x/time/rate"
+
+	"github.com/forgeyard/forgeyard/transport/backoff"
 )
 
 // channel is the one LISTEN channel of the fleet; databases are not shared between fleets.
@@ -64,7 +66,7 @@ func NewNotifier(bus *Bus, db Sessions, self string, logger *slog.Logger) *Notif
 // again; when it is back every subscriber is woken once, for anything may have
 // been missed.
 func (n *Notifier) Run(ctx context.Context) error {
-	wait := 100 * time.Millisecond
+	pause := backoff.Pause{First: 100 * time.Millisecond, Limit: retryMost}
 	quiet := false
 	for ctx.Err() == nil {
 		began := time.Now()
@@ -73,17 +75,14 @@ func (n *Notifier) Run(ctx context.Context) error {
 			return nil
 		}
 		if time.Since(began) > n.probe {
-			wait, quiet = 100*time.Millisecond, false
+			pause.Reset()
+			quiet = false
 		}
 		if !quiet { // said once, not at every try
 			n.log.Info("wake-ups from other daemons are not heard; polling covers for them", "err", err)
 			quiet = true
 		}
-		select {
-		case <-ctx.Done():
-		case <-time.After(wait):
-		}
-		wait = min(2*wait, retryMost)
+		_ = pause.Sleep(ctx) // the loop checks ctx
 	}
 	return nil
 }

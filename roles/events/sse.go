@@ -14,6 +14,7 @@ import (
 	"github.com/oklog/ulid/v2"
 
 	"github.com/forgeyard/forgeyard/cluster/access"
+	"github.com/forgeyard/forgeyard/transport/backoff"
 )
 
 // Bounds of the streams.
@@ -165,7 +166,7 @@ func (s stream) serve(ctx context.Context, h *Hub, after Cursor, run string) {
 			h.notice(err)
 			return
 		case err != nil: // PostgreSQL is away: the stream stays, and says so by a heartbeat only
-			if s.beat(after) != nil || !sleep(ctx, failedIn) {
+			if s.beat(after) != nil || backoff.Sleep(ctx, failedIn) != nil {
 				return
 			}
 			continue
@@ -182,7 +183,7 @@ func (s stream) serveUpTo(ctx context.Context, h *Hub, after, last Cursor, run s
 		page, err := Read(ctx, h.db, after, run, batch)
 		if err != nil { // PostgreSQL is away: the client asks again, and is told
 			h.notice(err)
-			sleep(ctx, failedIn)
+			_ = backoff.Sleep(ctx, failedIn)
 			return
 		}
 		if s.page(page) != nil {
@@ -192,7 +193,7 @@ func (s stream) serveUpTo(ctx context.Context, h *Hub, after, last Cursor, run s
 			_ = s.event(after, kindEnd, map[string]string{"kind": kindEnd}) // a client that misses it asks again
 			return
 		}
-		if len(page.Events) < batch && !sleep(ctx, heldPoll) {
+		if len(page.Events) < batch && backoff.Sleep(ctx, heldPoll) != nil {
 			return
 		}
 	}
@@ -247,15 +248,4 @@ func (s stream) beat(c Cursor) error {
 		return err
 	}
 	return s.flush.Flush()
-}
-
-func sleep(ctx context.Context, d time.Duration) bool {
-	t := time.NewTimer(d)
-	defer t.Stop()
-	select {
-	case <-ctx.Done():
-		return false
-	case <-t.C:
-		return true
-	}
 }

@@ -20,6 +20,7 @@ import (
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/daemon"
 	"github.com/forgeyard/forgeyard/roles/release"
 	"github.com/forgeyard/forgeyard/roles/release/model"
+	"github.com/forgeyard/forgeyard/transport/backoff"
 )
 
 // Pace of the traffic, in virtual time.
@@ -65,15 +66,8 @@ type slow struct{ model.Publisher }
 
 func (s slow) SwapPointer(ctx context.Context, p model.Pointer, old model.Revision) error {
 	<-time.After(callTime)
-	defer pause(ctx, callTime)
+	defer func() { _ = backoff.Sleep(ctx, callTime) }()
 	return s.Publisher.SwapPointer(ctx, p, old)
-}
-
-func pause(ctx context.Context, d time.Duration) {
-	select {
-	case <-ctx.Done():
-	case <-time.After(d):
-	}
 }
 
 // Start runs the clients until Stop. A client pauses for every between two promotions, and gives up when ctx ends.
@@ -91,7 +85,7 @@ func (t *Traffic) Start(ctx context.Context, ask Ask, every time.Duration) {
 				if id, err = c.promote(strconv.Itoa(n), channel); err == nil {
 					finished = append(finished, id)
 				}
-				pause(until, every)
+				_ = backoff.Sleep(until, every)
 			}
 			t.mu.Lock()
 			defer t.mu.Unlock()
@@ -134,7 +128,7 @@ type client struct {
 
 // call asks one daemon after the other until one gives a definite answer.
 func (c *client) call(method, path, key string, req, resp any) error {
-	for ; c.ctx.Err() == nil; pause(c.ctx, retry) {
+	for ; c.ctx.Err() == nil; _ = backoff.Sleep(c.ctx, retry) {
 		c.next++
 		status, err := c.ask(c.ctx, c.next, method, path, http.Header{"Idempotency-Key": {key}}, req, resp)
 		if err == nil || status/100 == 4 && !strings.Contains(err.Error(), access.ErrMaintenance.Code) {
@@ -157,7 +151,7 @@ func (c *client) promote(version, channel string) (string, error) {
 	var p model.Promotion
 	err := c.call(http.MethodPost, c.path+"/promote", channel+version, model.PromoteRequest{Version: version}, &p)
 	for err == nil && !p.State.Final() {
-		pause(c.ctx, retry)
+		_ = backoff.Sleep(c.ctx, retry)
 		err = c.call(http.MethodGet, "/v1/promotions/"+p.ID, "", nil, &p)
 	}
 	if err == nil && p.State != model.Published {

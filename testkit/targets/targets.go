@@ -17,6 +17,7 @@ import (
 	"github.com/forgeyard/forgeyard/cluster/config"
 	"github.com/forgeyard/forgeyard/roles/deploy"
 	"github.com/forgeyard/forgeyard/roles/deploy/deploytest"
+	"github.com/forgeyard/forgeyard/transport/backoff"
 )
 
 // Pace of the traffic, in virtual time.
@@ -51,7 +52,7 @@ func Start(ctx context.Context, client func(n int) *http.Client, every time.Dura
 		for version, done := 1, false; !done && ctx.Err() == nil; version++ {
 			last := until.Err() != nil
 			done = t.deploy(version) && last
-			pause(until, every)
+			_ = backoff.Sleep(until, every)
 		}
 		t.mu.Lock()
 		defer t.mu.Unlock()
@@ -59,13 +60,6 @@ func Start(ctx context.Context, client func(n int) *http.Client, every time.Dura
 	})
 	t.clients.Go(func() { t.watch(until) })
 	return t
-}
-
-func pause(ctx context.Context, d time.Duration) {
-	select {
-	case <-ctx.Done():
-	case <-time.After(d):
-	}
 }
 
 // call reports whether the nth daemon answered with success.
@@ -100,7 +94,7 @@ func (t *Traffic) deploy(version int) bool {
 		default:
 			t.call(n, http.MethodGet, "/v1/deployments/"+target.ID, "", nil, &target)
 		}
-		pause(t.ctx, poll)
+		_ = backoff.Sleep(t.ctx, poll)
 	}
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -130,7 +124,7 @@ func (t *Traffic) watch(until context.Context) {
 			t.mu.Unlock()
 			newest = max(newest, version)
 		}
-		pause(until, poll/2)
+		_ = backoff.Sleep(until, poll/2)
 	}
 }
 

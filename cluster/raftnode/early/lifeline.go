@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/forgeyard/forgeyard/fsm"
+	"github.com/forgeyard/forgeyard/transport/backoff"
 	"github.com/forgeyard/forgeyard/transport/echo"
 )
 
@@ -23,14 +24,13 @@ func (w *Watch) holdLifeline(to target) (release func()) {
 	ended := make(chan struct{})
 	go func() {
 		defer close(ended)
-		for pause := redialMin; ; pause = min(2*pause, redialMax) {
+		pause := backoff.Pause{First: redialMin, Limit: redialMax}
+		for {
 			if w.holdOnce(ctx, to) {
-				pause = redialMin
+				pause.Reset()
 			}
-			select {
-			case <-ctx.Done():
+			if pause.Sleep(ctx) != nil {
 				return
-			case <-time.After(pause):
 			}
 		}
 	}()

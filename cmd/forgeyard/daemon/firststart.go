@@ -13,6 +13,7 @@ import (
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/firststart"
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/recovery/dbrecovery"
 	"github.com/forgeyard/forgeyard/fsm"
+	"github.com/forgeyard/forgeyard/transport/backoff"
 )
 
 const (
@@ -105,19 +106,17 @@ func (d *Daemon) takeSeat(ctx context.Context, voter bool) error {
 
 // retryFirstStart repeats step until it succeeds. It waits longer after each refusal, since each is audited.
 func (d *Daemon) retryFirstStart(ctx context.Context, step func() error) error {
-	for pause := firstStartRetry; ; {
+	for refusals := 0; ; {
 		err := step()
 		if err == nil {
 			return nil
 		}
 		if !errors.Is(err, errNotJoined) && !errors.Is(err, errNoView) {
 			d.log.Info("first start: not done yet", "error", err)
-			pause = min(2*pause, 30*time.Second)
+			refusals++
 		}
-		select {
-		case <-ctx.Done():
-			return errors.Join(err, ctx.Err())
-		case <-time.After(pause):
+		if ended := backoff.Sleep(ctx, backoff.Delay(refusals, firstStartRetry, 30*time.Second)); ended != nil {
+			return errors.Join(err, ended)
 		}
 	}
 }

@@ -12,13 +12,14 @@ import (
 	"time"
 
 	"github.com/forgeyard/forgeyard/cluster"
+	"github.com/forgeyard/forgeyard/transport/backoff"
 )
 
 // Lanes belongs to one run of a loop. Only the loop's goroutine calls its methods.
 type Lanes[K comparable] struct {
 	wake    *Wake
 	busy    map[K]*lane
-	backoff map[K]backoff
+	backoff map[K]setback
 	all     sync.WaitGroup
 }
 
@@ -30,7 +31,7 @@ type lane struct {
 	panicked  error // valid once done
 }
 
-type backoff struct {
+type setback struct {
 	failures int
 	until    time.Time
 }
@@ -51,7 +52,7 @@ type Work func(ctx, calls context.Context) error
 func WithLanes[K comparable](c Config, newStep func(*Lanes[K]) Step) func(context.Context, cluster.RoleGuard) error {
 	return func(ctx context.Context, g cluster.RoleGuard) error {
 		ctx, cancel := context.WithCancel(ctx)
-		l := &Lanes[K]{wake: c.Wake, busy: map[K]*lane{}, backoff: map[K]backoff{}}
+		l := &Lanes[K]{wake: c.Wake, busy: map[K]*lane{}, backoff: map[K]setback{}}
 		defer l.all.Wait()
 		defer cancel()
 		c, step := c, newStep(l)
@@ -117,7 +118,7 @@ func (l *Lanes[K]) reap() (panics error) {
 		delete(l.busy, key)
 		panics = errors.Join(panics, k.panicked)
 		if failures := l.backoff[key].failures; k.err != nil {
-			l.backoff[key] = backoff{failures + 1, now.Add(min(firstBackoff<<min(failures, 16), maxBackoff))}
+			l.backoff[key] = setback{failures + 1, now.Add(backoff.Delay(failures, firstBackoff, maxBackoff))}
 		} else {
 			delete(l.backoff, key)
 		}

@@ -7,6 +7,8 @@ import (
 	"math/rand/v2"
 	"net"
 	"time"
+
+	"github.com/forgeyard/forgeyard/transport/backoff"
 )
 
 // Backoff between rounds over all endpoints; within a round the next one is tried at once.
@@ -21,7 +23,7 @@ type Resolver func(ctx context.Context, host string) ([]string, error)
 // Keep calls connect for one endpoint after the other until ctx ends. connect serves a link until it breaks, and
 // reports whether it had been established.
 func Keep(ctx context.Context, endpoints []string, resolve Resolver, log *slog.Logger, connect func(ctx context.Context, address string) (served bool, err error)) {
-	wait := backoffFirst
+	pause := backoff.Pause{First: backoffFirst, Limit: backoffMax}
 	for ctx.Err() == nil {
 		for _, endpoint := range Expand(ctx, endpoints, resolve) {
 			if ctx.Err() != nil {
@@ -32,16 +34,11 @@ func Keep(ctx context.Context, endpoints []string, resolve Resolver, log *slog.L
 				log.Info("no link to a daemon", "endpoint", endpoint, "was_up", served, "err", err)
 			}
 			if served {
-				wait = backoffFirst
+				pause.Reset()
 			}
 		}
-		t := time.NewTimer(wait/2 + rand.N(wait/2+1))
-		select {
-		case <-ctx.Done():
-		case <-t.C:
-		}
-		t.Stop()
-		wait = min(2*wait, backoffMax)
+		wait := pause.Next()
+		_ = backoff.Sleep(ctx, wait/2+rand.N(wait/2+1)) // the loop checks ctx
 	}
 }
 

@@ -24,6 +24,7 @@ import (
 	"github.com/forgeyard/forgeyard/roles/deploy/internal/record"
 	"github.com/forgeyard/forgeyard/roles/internal/loop"
 	"github.com/forgeyard/forgeyard/roles/internal/scope"
+	"github.com/forgeyard/forgeyard/transport/backoff"
 )
 
 const (
@@ -219,7 +220,7 @@ func (c *Coordinator) stage(ctx context.Context, g cluster.RoleGuard, t record.T
 	began, fleet := time.Now(), c.cfg.Fleet
 	defer func() { c.cfg.Took("stage", time.Since(began)) }()
 	nodes := fleet.Inspect(ctx)
-	for settling(nodes) && time.Since(began) < fleet.Timeout && pause(ctx, settlePause) {
+	for settling(nodes) && time.Since(began) < fleet.Timeout && backoff.Sleep(ctx, settlePause) == nil {
 		nodes = fleet.Inspect(ctx)
 	}
 	if failed := fleet.Preconditions(nodes, d.Prior, candidate); len(failed) > 0 {
@@ -254,14 +255,4 @@ func (c *Coordinator) refuse(ctx context.Context, g cluster.RoleGuard, t record.
 func (c *Coordinator) ended(t record.Target, state record.State, cause string) {
 	c.cfg.Ended(state)
 	c.cfg.Logger.Info("target ended", "target", t.ID, "revision", t.Revision.Short(), "state", state, "cause", cause)
-}
-
-// pause reports false when ctx ends first.
-func pause(ctx context.Context, d time.Duration) bool {
-	select {
-	case <-ctx.Done():
-		return false
-	case <-time.After(d):
-		return true
-	}
 }

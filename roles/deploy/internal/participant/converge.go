@@ -12,6 +12,7 @@ import (
 
 	"github.com/forgeyard/forgeyard/fsm"
 	"github.com/forgeyard/forgeyard/roles/deploy/internal/record"
+	"github.com/forgeyard/forgeyard/transport/backoff"
 )
 
 const (
@@ -39,7 +40,7 @@ func (n *Node) Boot(ctx context.Context) {
 
 // Converge is the convergence actor. Failures are retried with exponential backoff.
 func (n *Node) Converge(ctx context.Context) error {
-	backoff := n.cfg.RetryMin
+	failures := 0
 	var tidied cacheState
 	for {
 		wait := recheckEvery
@@ -48,22 +49,23 @@ func (n *Node) Converge(ctx context.Context) error {
 		if err != nil {
 			readIn = 0
 		}
+		retryIn := backoff.Delay(failures, n.cfg.RetryMin, n.cfg.RetryMax)
 		inFlight := a.Deploying != "" || len(n.transactions()) > 0
 		if inFlight {
 			err = errors.Join(err, n.endOverdue(ctx, a, readIn))
 		}
 		if err == nil {
 			if err = n.catchUp(ctx, n.onActor); err != nil && ctx.Err() == nil {
-				n.cfg.Logger.Warn("this node cannot load the live revision and stays unready", "error", err, "retry_in", backoff)
+				n.cfg.Logger.Warn("this node cannot load the live revision and stays unready", "error", err, "retry_in", retryIn)
 			}
 		}
 		if now := (cacheState{a.Live.ID, n.downloads.Load()}); err == nil && !inFlight && now != tidied && n.tidy(ctx, a.Live) {
 			tidied = now
 		}
 		if err != nil {
-			wait, backoff = backoff, min(2*backoff, n.cfg.RetryMax)
+			wait, failures = retryIn, failures+1
 		} else {
-			backoff = n.cfg.RetryMin
+			failures = 0
 		}
 		if inFlight {
 			wait = pollEvery

@@ -15,6 +15,7 @@ import (
 	"github.com/forgeyard/forgeyard/cluster"
 	"github.com/forgeyard/forgeyard/roles/release/internal/publish"
 	"github.com/forgeyard/forgeyard/roles/release/model"
+	"github.com/forgeyard/forgeyard/transport/backoff"
 )
 
 // Timing of notifications. Standard Webhooks asks for exponential retries over several days.
@@ -63,7 +64,7 @@ func (c *Coordinator) notify(ctx, calls context.Context, g cluster.RoleGuard, t 
 		return c.record(ctx, g, p, x, model.Failed, publish.ErrGone.Error())
 	}
 	if s.RetryAt != nil {
-		sleep(calls, s.RetryAt.Sub(s.Now))
+		_ = backoff.Sleep(calls, s.RetryAt.Sub(s.Now))
 	}
 	failure := c.deliver(calls, g, p.pointer, x, s.Published)
 	switch {
@@ -84,7 +85,7 @@ func (c *Coordinator) notify(ctx, calls context.Context, g cluster.RoleGuard, t 
 func pauseAfter(failures int, failure error) time.Duration {
 	var throttled publish.Throttled
 	errors.As(failure, &throttled)
-	pause := backoff(failures, maxNotifyBackoff)
+	pause := backoff.Delay(failures, firstBackoff, maxNotifyBackoff)
 	return max(pause, throttled.Pause) + rand.N(pause/4)
 }
 

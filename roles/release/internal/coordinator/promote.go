@@ -16,6 +16,7 @@ import (
 	"github.com/forgeyard/forgeyard/fsm"
 	"github.com/forgeyard/forgeyard/roles/internal/loop"
 	"github.com/forgeyard/forgeyard/roles/release/model"
+	"github.com/forgeyard/forgeyard/transport/backoff"
 )
 
 // maxBackoff is the longest pause between two attempts of a promotion.
@@ -46,7 +47,7 @@ func (c *Coordinator) promote(ctx, calls context.Context, g cluster.RoleGuard, t
 		case failed == nil && !slices.ContainsFunc(p.publications, unresolved):
 			return c.decide(ctx, g, p, "")
 		}
-		sleep(calls, backoff(failures, maxBackoff))
+		_ = backoff.Sleep(calls, backoff.Delay(failures, firstBackoff, maxBackoff))
 	}
 	return nil
 }
@@ -152,7 +153,7 @@ func (c *Coordinator) promoteGlobally(ctx, calls context.Context, g cluster.Role
 
 // freeScope ends an operation whose promotion is decided or was never claimed.
 func (c *Coordinator) freeScope(ctx context.Context, g cluster.RoleGuard) error {
-	sleep(ctx, poll) // this node's view may not show yet that the last worker completed it
+	_ = backoff.Sleep(ctx, poll) // this node's view may not show yet that the last worker completed it
 	if state, _ := exclusive.StateOf(c.cfg.Cluster.View().View, fsm.ReleaseChannelPromotion); state == exclusive.Free {
 		return nil
 	}

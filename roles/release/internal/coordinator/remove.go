@@ -13,6 +13,7 @@ import (
 	"github.com/forgeyard/forgeyard/cluster"
 	"github.com/forgeyard/forgeyard/roles/release/model"
 	"github.com/forgeyard/forgeyard/roles/store"
+	"github.com/forgeyard/forgeyard/transport/backoff"
 )
 
 // removal is the files of one deleted release at one publisher.
@@ -53,7 +54,7 @@ func (c *Coordinator) remove(ctx context.Context, g cluster.RoleGuard, r removal
 		c.cfg.Logger.Warn("the files of a deleted release were not removed", "release", r.Project+"/"+r.Version, "publisher", r.Publisher, "retried", again, "err", failure)
 	}
 	if again {
-		sleep(ctx, maxBackoff)
+		_ = backoff.Sleep(ctx, maxBackoff)
 	}
 	return err
 }

@@ -10,6 +10,8 @@ import (
 	"runtime/debug"
 	"sync"
 	"time"
+
+	"github.com/forgeyard/forgeyard/transport/backoff"
 )
 
 // workers belongs to one run of the loop. Only the loop's goroutine calls its methods.
@@ -54,7 +56,7 @@ func (w *workers) start(ctx context.Context, lane string, t task, work func(ctx,
 		}()
 		if err := work(ctx, calls); err != nil && calls.Err() == nil {
 			w.log.Warn("release work failed and will be retried", "lane", lane, "promotion", t.ID, "err", err)
-			sleep(ctx, poll)
+			_ = backoff.Sleep(ctx, poll)
 		}
 	})
 }
@@ -74,19 +76,8 @@ func (w *workers) reap() (err error) {
 
 func (w *workers) wait() { w.all.Wait() }
 
-func sleep(ctx context.Context, d time.Duration) {
-	t := time.NewTimer(d)
-	defer t.Stop()
-	select {
-	case <-ctx.Done():
-	case <-t.C:
-	}
-}
-
-// backoff is the pause after so many failed attempts: 250 ms, doubling up to limit.
-func backoff(failures int, limit time.Duration) time.Duration {
-	return min(250*time.Millisecond<<min(failures, 16), limit)
-}
+// firstBackoff is the pause after the first failed attempt.
+const firstBackoff = 250 * time.Millisecond
 
 // call runs a publisher's method, and returns at the timeout or the end of ctx even if the method does not. A system
 // call on a dead file server cannot be interrupted, and must not keep the role from ending. What such a call does

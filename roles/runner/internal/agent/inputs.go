@@ -15,6 +15,7 @@ import (
 
 	"github.com/forgeyard/forgeyard/roles/artifact"
 	"github.com/forgeyard/forgeyard/roles/runner/internal/wire"
+	"github.com/forgeyard/forgeyard/transport/backoff"
 )
 
 // archiveLimit bounds one fetched or stored archive, in bytes.
@@ -102,7 +103,8 @@ func (a *Agent) retry(ctx context.Context, at *attempt, what string, f func() er
 	defer at.life.SetNote("")
 	at.life.SetNote(what)
 	var last error
-	for wait := retryFirst; ; wait = min(2*wait, retryMax) {
+	pause := backoff.Pause{First: retryFirst, Limit: retryMax}
+	for {
 		err := f()
 		if err == nil {
 			return nil
@@ -124,7 +126,7 @@ func (a *Agent) retry(ctx context.Context, at *attempt, what string, f func() er
 		}
 		at.life.SetNote(what + ": " + err.Error())
 		a.log.Debug(what, "lease", at.offer.Lease, "err", err)
-		_ = wire.Sleep(ctx, wait)
+		_ = pause.Sleep(ctx)
 	}
 }
 

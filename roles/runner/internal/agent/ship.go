@@ -11,6 +11,7 @@ import (
 
 	"github.com/forgeyard/forgeyard/roles/runner/internal/spool"
 	"github.com/forgeyard/forgeyard/roles/runner/internal/wire"
+	"github.com/forgeyard/forgeyard/transport/backoff"
 )
 
 const (
@@ -43,7 +44,7 @@ func (a *Agent) ship(lease string, s *spool.Spool) {
 		return
 	}
 	var bound *time.Timer
-	wait := retryFirst
+	pause := backoff.Pause{First: retryFirst, Limit: retryMax}
 	for ctx.Err() == nil {
 		size, ended := s.State()
 		if ended && bound == nil {
@@ -64,17 +65,16 @@ func (a *Agent) ship(lease string, s *spool.Spool) {
 			a.warn("a stored log could not be removed", a.removeLog(lease, s))
 			return
 		case err == nil && progress == logYielded: // waits for its next turn
-			wait = retryFirst
+			pause.Reset()
 			continue
 		case err == nil: // quiet
 			a.grown(ctx, s)
 			continue
 		case progress == logMoved:
-			wait = retryFirst
+			pause.Reset()
 		}
 		a.log.Debug("a log stream ended early", "lease", lease, "err", err)
-		_ = wire.Sleep(ctx, wait)
-		wait = min(2*wait, retryMax)
+		_ = pause.Sleep(ctx)
 	}
 	if a.transfers.Err() != nil {
 		a.warn("a log file could not be closed", s.Close())

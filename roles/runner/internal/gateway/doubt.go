@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/forgeyard/forgeyard/roles/runner/internal/wire"
+	"github.com/forgeyard/forgeyard/transport/backoff"
 )
 
 // doubtPoll is how often a doubt is compared with what this daemon knows.
@@ -21,7 +22,7 @@ func (s *Sessions) serveDoubt(ctx context.Context, d wire.Doubt, link wire.Link)
 	ctx, done := context.WithTimeout(ctx, s.cfg.Timing.Request)
 	defer done()
 	for !s.cfg.Lost(d.Node) {
-		if wire.Sleep(ctx, doubtPoll) != nil {
+		if backoff.Sleep(ctx, doubtPoll) != nil {
 			return nil
 		}
 	}

@@ -14,6 +14,7 @@ import (
 	"github.com/forgeyard/forgeyard/cluster/access"
 	"github.com/forgeyard/forgeyard/roles/artifact"
 	"github.com/forgeyard/forgeyard/roles/runner/internal/wire"
+	"github.com/forgeyard/forgeyard/transport/backoff"
 )
 
 const (
@@ -125,5 +126,5 @@ func (p *pacer) wait(ctx context.Context, n int) error {
 	if p.saved >= 0 {
 		return nil
 	}
-	return wire.Sleep(ctx, time.Duration(-p.saved))
+	return backoff.Sleep(ctx, time.Duration(-p.saved))
 }

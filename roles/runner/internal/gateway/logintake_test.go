@@ -11,6 +11,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/forgeyard/forgeyard/roles/runner/internal/wire"
+	"github.com/forgeyard/forgeyard/transport/backoff"
 )
 
 // TestPacer: what an honest agent sends is never held up, a flood of small chunks comes down to its pace.
@@ -23,12 +24,12 @@ func TestPacer(t *testing.T) {
 		require.NoError(t, p.wait(t.Context(), 1), "its last bytes")
 		require.Zero(t, time.Since(began))
 		for range 1000 { // a job that prints a little all the time
-			require.NoError(t, wire.Sleep(t.Context(), wire.LogFlushInterval))
+			require.NoError(t, backoff.Sleep(t.Context(), wire.LogFlushInterval))
 			before := time.Now()
 			require.NoError(t, p.wait(t.Context(), 1))
 			require.Zero(t, time.Since(before))
 		}
-		require.NoError(t, wire.Sleep(t.Context(), smallEvery))
+		require.NoError(t, backoff.Sleep(t.Context(), smallEvery))
 		before := time.Now()
 		for range 1000 {
 			require.NoError(t, p.wait(t.Context(), 1))

@@ -15,6 +15,7 @@ import (
 	"github.com/forgeyard/forgeyard/roles/runner/internal/wire"
 	"github.com/forgeyard/forgeyard/roles/runner/model"
 	"github.com/forgeyard/forgeyard/roles/store"
+	"github.com/forgeyard/forgeyard/transport/backoff"
 )
 
 // Cancel marks the jobs and then, with a new snapshot, their existing leases; a marked job is not
@@ -70,7 +71,8 @@ func CancelRun(ctx context.Context, db gateway.Database, run, job, reason string
 	if reason != "" {
 		why += ": " + reason
 	}
-	for wait := cancelRetryFirst; ; wait = min(2*wait, cancelRetryMax) {
+	pause := backoff.Pause{First: cancelRetryFirst, Limit: cancelRetryMax}
+	for {
 		var n int64
 		var found, jobs, leases int
 		err := db.Batch(ctx, func(b *pgx.Batch) {
@@ -93,7 +95,7 @@ func CancelRun(ctx context.Context, db gateway.Database, run, job, reason string
 		case jobs == 0 && leases == 0:
 			return marked, nil
 		}
-		if err := wire.Sleep(ctx, wait); err != nil {
+		if err := pause.Sleep(ctx); err != nil {
 			return marked, fmt.Errorf("cancel run %s: %d jobs and %d leases are held by others: %w", run, jobs, leases, err)
 		}
 	}

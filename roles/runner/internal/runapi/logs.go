@@ -15,8 +15,8 @@ import (
 	"github.com/oklog/ulid/v2"
 
 	"github.com/forgeyard/forgeyard/cluster/access"
-	"github.com/forgeyard/forgeyard/roles/runner/internal/wire"
 	"github.com/forgeyard/forgeyard/roles/runner/model"
+	"github.com/forgeyard/forgeyard/transport/backoff"
 )
 
 const (
@@ -158,7 +158,7 @@ func (a *API) stream(w http.ResponseWriter, r *http.Request, run, job string, p 
 
 // await waits until some log has grown, though not less than logPace, or for logPoll.
 func (a *API) await(ctx context.Context, grown <-chan struct{}) error {
-	if err := wire.Sleep(ctx, logPace); err != nil {
+	if err := backoff.Sleep(ctx, logPace); err != nil {
 		return err
 	}
 	t := time.NewTimer(logPoll)

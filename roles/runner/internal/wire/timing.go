@@ -3,7 +3,6 @@
 package wire
 
 import (
-	"context"
 	"time"
 )
 
@@ -40,15 +39,3 @@ func (t Timing) WithDefaults() Timing {
 
 // LogFlushInterval is how long an agent buffers output before it sends a partial chunk.
 const LogFlushInterval = 500 * time.Millisecond
-
-// Sleep waits for d, or until ctx is done.
-func Sleep(ctx context.Context, d time.Duration) error {
-	t := time.NewTimer(d)
-	defer t.Stop()
-	select {
-	case <-t.C:
-		return nil
-	case <-ctx.Done():
-		return ctx.Err()
-	}
-}

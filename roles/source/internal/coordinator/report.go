@@ -16,6 +16,7 @@ import (
 	"github.com/forgeyard/forgeyard/roles/source/internal/forge"
 	"github.com/forgeyard/forgeyard/roles/source/model"
 	"github.com/forgeyard/forgeyard/roles/store"
+	"github.com/forgeyard/forgeyard/transport/backoff"
 )
 
 const reportableSQL = `
@@ -116,7 +117,7 @@ func queueFailure(b *pgx.Batch, r repository, s dueStatus, failure error) {
 	if !s.Sent && forge.OutcomeUnknown(failure) { // whichever version the row has by now
 		b.Queue(`UPDATE forge.statuses SET checks = 0 WHERE (repository_id, commit, context) = ($1, $2, $3)`, r.ID, s.Commit, s.Context)
 	}
-	pause := new(min(time.Second<<min(s.Failures, 6), time.Minute))
+	pause := new(backoff.Delay(s.Failures, time.Second, time.Minute))
 	var limited *forge.RateLimited
 	switch {
 	case forge.Permanent(failure):

@@ -18,6 +18,7 @@ import (
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/cli/internal/shell"
 	"github.com/forgeyard/forgeyard/roles/client"
 	"github.com/forgeyard/forgeyard/roles/release/model"
+	"github.com/forgeyard/forgeyard/transport/backoff"
 )
 
 var errNotPromoted = &access.Fault{Code: "FY-REL-013", Message: "the promotion did not succeed"}
@@ -66,10 +67,9 @@ func (a *app) followPromotion(c *cobra.Command, p model.Promotion, done func(mod
 		defer cancel()
 	}
 	shown := ""
-	for pause := 10 * time.Millisecond; !done(p); pause = min(2*pause, 500*time.Millisecond) {
-		select {
-		case <-time.After(pause):
-		case <-ctx.Done():
+	pause := backoff.Pause{First: 10 * time.Millisecond, Limit: 500 * time.Millisecond}
+	for !done(p) {
+		if pause.Sleep(ctx) != nil {
 			if err := c.Context().Err(); err != nil {
 				return p, err
 			}

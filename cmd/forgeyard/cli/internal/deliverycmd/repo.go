@@ -14,6 +14,7 @@ import (
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/cli/internal/shell"
 	"github.com/forgeyard/forgeyard/roles/client"
 	"github.com/forgeyard/forgeyard/roles/source/model"
+	"github.com/forgeyard/forgeyard/transport/backoff"
 )
 
 func (a *app) repoCommand() *cobra.Command {
@@ -66,12 +67,8 @@ func (a *app) repoAddCommand() *cobra.Command {
 func (a *app) awaitFirstPoll(ctx context.Context, r model.Repository) model.Repository {
 	ctx, cancel := context.WithTimeout(ctx, a.Timeout)
 	defer cancel()
-	for pause := 20 * time.Millisecond; r.PolledAt == nil && r.Error == ""; pause = min(2*pause, 250*time.Millisecond) {
-		select {
-		case <-ctx.Done():
-			return r
-		case <-time.After(pause):
-		}
+	pause := backoff.Pause{First: 20 * time.Millisecond, Limit: 250 * time.Millisecond}
+	for r.PolledAt == nil && r.Error == "" && pause.Sleep(ctx) == nil {
 		if now, err := a.repository(ctx, r.Name); err == nil {
 			r = now
 		}

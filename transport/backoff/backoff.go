@@ -1,0 +1,48 @@
+// Package backoff spaces out retries: a pause that doubles with each failure, and a sleep that a context can end.
+package backoff
+
+import (
+	"context"
+	"time"
+)
+
+// Delay is first doubled once for each earlier failure, and at most limit.
+func Delay(failures int, first, limit time.Duration) time.Duration {
+	d := first
+	for ; failures > 0 && d > 0 && d < limit; failures-- {
+		if d > limit/2 {
+			return limit
+		}
+		d *= 2
+	}
+	return min(d, limit)
+}
+
+// Sleep waits for d. It returns the context's error if that has ended by then.
+func Sleep(ctx context.Context, d time.Duration) error {
+	t := time.NewTimer(d)
+	defer t.Stop()
+	select {
+	case <-t.C:
+	case <-ctx.Done():
+	}
+	return ctx.Err()
+}
+
+// Pause counts the failures of one retry loop. It is not safe for concurrent use.
+type Pause struct {
+	First, Limit time.Duration
+	failures     int
+}
+
+// Next returns the pause after one more failure.
+func (p *Pause) Next() time.Duration {
+	p.failures++
+	return Delay(p.failures-1, p.First, p.Limit)
+}
+
+// Sleep waits for the Next pause.
+func (p *Pause) Sleep(ctx context.Context) error { return Sleep(ctx, p.Next()) }
+
+// Reset makes First the next pause again.
+func (p *Pause) Reset() { p.failures = 0 }
