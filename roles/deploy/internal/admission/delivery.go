@@ -6,9 +6,6 @@ import (
 	"bytes"
 	"cmp"
 	"context"
-	"crypto/hmac"
-	"crypto/sha256"
-	"encoding/hex"
 	"encoding/json"
 	"io"
 	"mime"
@@ -19,6 +16,7 @@ import (
 
 	"github.com/forgeyard/forgeyard/cluster/access"
 	"github.com/forgeyard/forgeyard/roles/deploy/internal/bundle"
+	"github.com/forgeyard/forgeyard/roles/internal/hooksig"
 	"github.com/forgeyard/forgeyard/roles/runner"
 )
 
@@ -46,10 +44,8 @@ var errContentType = &access.Fault{
 
 // Authenticate implements access.Authenticator: knowing a hook's secret stands for the permission to call this one hook.
 func (h Hooks) Authenticate(r *http.Request) (access.Caller, bool, error) {
-	// Without a secret, Gitea sends the header with an empty signature.
-	signature := cmp.Or(strings.TrimPrefix(strings.ToLower(r.Header.Get("X-Hub-Signature-256")), "sha256="), r.Header.Get("X-Gitea-Signature"))
-	token, name := r.Header.Get("X-Gitlab-Token"), r.PathValue("name")
-	if signature == "" && (token == "" || r.Header.Get("Authorization") != "") {
+	proof, name := hooksig.Of(r.Header), r.PathValue("name")
+	if proof.Signature == "" && (proof.Token == "" || r.Header.Get("Authorization") != "") {
 		return access.Caller{}, false, nil
 	}
 	secret, err := h.Secret(name)
@@ -62,17 +58,13 @@ func (h Hooks) Authenticate(r *http.Request) (access.Caller, bool, error) {
 	case secret == nil:
 		return access.Caller{}, true, ErrSignature
 	}
-	given, want := []byte(token), secret
-	if signature != "" {
-		body, err := h.body(r)
-		if err != nil {
+	var body []byte
+	if proof.Signature != "" {
+		if body, err = h.body(r); err != nil {
 			return access.Caller{}, true, err
 		}
-		mac := hmac.New(sha256.New, secret)
-		mac.Write(body)
-		given, want = []byte(signature), hex.AppendEncode(nil, mac.Sum(nil))
 	}
-	if !hmac.Equal(given, want) {
+	if valid, _ := proof.Verify(secret, bytes.NewReader(body)); !valid { // memory can always be read
 		return access.Caller{}, true, ErrSignature
 	}
 	return access.NewCaller(access.BySignature, bundle.HookPrefix+name, "", access.HookCall), true, nil

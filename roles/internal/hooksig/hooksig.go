@@ -1,0 +1,73 @@
+// Package hooksig checks that the sender of a webhook knows its secret, in the ways of GitHub, Gitea, Forgejo and GitLab.
+package hooksig
+
+import (
+	"bufio"
+	"bytes"
+	"cmp"
+	"crypto/hmac"
+	"crypto/sha256"
+	"encoding/hex"
+	"errors"
+	"io"
+	"net/http"
+	"strings"
+)
+
+// Proof is what a request presents. It is zero if the request presents nothing.
+type Proof struct {
+	Signature string // the hexadecimal HMAC-SHA256
+	Token     string // the secret itself; it counts only without a signature
+}
+
+// Of reads a request's proof. Without a secret, Gitea sends the header with an empty signature.
+func Of(h http.Header) Proof {
+	return Proof{
+		Signature: cmp.Or(strings.TrimPrefix(strings.ToLower(h.Get("X-Hub-Signature-256")), "sha256="), h.Get("X-Gitea-Signature"), h.Get("X-Forgejo-Signature")),
+		Token:     h.Get("X-Gitlab-Token"),
+	}
+}
+
+// Verify takes a signature of the body, as GitHub makes it, or of a form's decoded payload, as Gitea does. It reads the
+// body only for a signature, and its error is the body's. Nothing proves an empty secret.
+func (p Proof) Verify(secret []byte, body io.Reader) (valid bool, err error) {
+	if len(secret) == 0 || p.Signature == "" {
+		return len(secret) > 0 && hmac.Equal([]byte(p.Token), secret), nil
+	}
+	ofBody, ofPayload := hmac.New(sha256.New, secret), hmac.New(sha256.New, secret)
+	r := bufio.NewReader(io.TeeReader(body, ofBody))
+	const field = "payload="
+	if start, _ := r.Peek(len(field)); bytes.Equal(start, []byte(field)) {
+		_, _ = r.Discard(len(field)) // they are in the buffer
+		err = copyUnescaped(ofPayload, r)
+	} else {
+		_, err = io.Copy(io.Discard, r)
+		ofPayload = ofBody // or the signature of nothing would fit every body
+	}
+	given, notHex := hex.DecodeString(p.Signature)
+	return err == nil && notHex == nil && (hmac.Equal(given, ofBody.Sum(nil)) || hmac.Equal(given, ofPayload.Sum(nil))), err
+}
+
+// copyUnescaped decodes the value of a form's field to its end.
+func copyUnescaped(to io.Writer, r *bufio.Reader) error {
+	w := bufio.NewWriter(to)
+	for {
+		c, err := r.ReadByte()
+		switch {
+		case errors.Is(err, io.EOF):
+			return w.Flush()
+		case err != nil:
+			return err
+		case c == '+':
+			c = ' '
+		case c == '%':
+			var value [1]byte
+			digits, _ := r.Peek(2) // too few do not decode
+			if n, _ := hex.Decode(value[:], digits); n == 1 {
+				c = value[0]
+				_, _ = r.Discard(2)
+			}
+		}
+		_ = w.WriteByte(c) // a hash does not fail
+	}
+}
