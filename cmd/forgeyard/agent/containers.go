@@ -6,7 +6,6 @@ import (
 	"cmp"
 	"context"
 	"errors"
-	"fmt"
 	"os"
 	"strings"
 
@@ -51,7 +50,10 @@ func (c *containerFlags) apply(ctx context.Context, cfg *runner.AgentConfig, p r
 	}
 	cfg.DefaultImage = c.defaultImage
 	if cfg.Containers, err = runner.NewContainers(ctx, p, runtime, strings.Fields(cmp.Or(c.args, os.Getenv(argsEnv)))); err != nil {
-		return fmt.Errorf("%w; make `%s ps` work for this user, or change --container-runtime", err, strings.Join(runtime, " "))
+		return err
+	}
+	for _, warning := range cfg.Containers.Warnings() {
+		cfg.Logger.Warn(warning)
 	}
 	return nil
 }

@@ -41,9 +41,10 @@ type Containers struct {
 	runtime []string // the program and its global options
 	runArgs []string
 	docker  bool
+	engine  engine
 }
 
-// NewContainers returns an executor, or an error if the runtime does not answer. runtime is podman or docker
+// NewContainers returns an executor, or an error if the runtime does not answer or would ignore a limit of runArgs. runtime is podman or docker
 // with global options; runArgs are further options of its run command, and override the executor's own.
 func NewContainers(ctx context.Context, p Process, runtime, runArgs []string) (*Containers, error) {
 	if len(runtime) == 0 {
@@ -54,7 +55,7 @@ func NewContainers(ctx context.Context, p Process, runtime, runArgs []string) (*
 		program, err = filepath.Abs(program)
 	}
 	if err != nil {
-		return nil, fmt.Errorf("the container runtime cannot be used: %w", err)
+		return nil, fmt.Errorf("the container runtime cannot be used: %w; make `%s ps` work for this user, or change --container-runtime", err, strings.Join(runtime, " "))
 	}
 	c := &Containers{process: p, runtime: append([]string{program}, runtime[1:]...), runArgs: runArgs}
 	version, err := c.ask(ctx, "--version")
@@ -62,9 +63,13 @@ func NewContainers(ctx context.Context, p Process, runtime, runArgs []string) (*
 		_, err = c.ask(ctx, "ps", "--quiet")
 	}
 	if err != nil {
-		return nil, fmt.Errorf("the container runtime cannot be used: %w", err)
+		return nil, fmt.Errorf("the container runtime cannot be used: %w; make `%s ps` work for this user, or change --container-runtime", err, strings.Join(runtime, " "))
 	}
 	c.docker = strings.HasPrefix(version, "Docker") // Podman's stand-in for docker writes no capital
+	c.engine = c.examine(ctx, version)
+	if err := c.engine.refusal(runArgs); err != nil {
+		return nil, err
+	}
 	return c, nil
 }
 
@@ -124,28 +129,36 @@ func (c *Containers) runCommand(t Task, name, progress string, s script) []strin
 		"run", "--rm", "--interactive", "--name", name, "--label", ownerLabel + "=" + filepath.Dir(t.Root),
 		"--log-driver", "none", // the runtime's copy of the output would be unmasked and unbounded
 		"--security-opt", "no-new-privileges", "--cap-drop", "MKNOD",
-		"--pids-limit", strconv.Itoa(threadsPerProcess * (c.process.Limits.WithDefaults().Processes + ownProcesses)),
 		"--workdir", insideDir, "--entrypoint", supervisor.Shell,
+	}
+	if !slices.Contains(c.engine.unenforced, pids) {
+		args = append(args, "--pids-limit", strconv.Itoa(threadsPerProcess*(c.process.Limits.WithDefaults().Processes+ownProcesses)))
+	}
+	if c.engine.oldPodman {
+		args = append(args, "--stop-timeout", "0") // its rm has no --time, and waits as long as this says
 	}
 	// Each is mounted by itself, so that the job cannot replace it with a link. Z is for SELinux.
 	for _, mount := range [][2]string{{t.Dir, insideDir}, {t.Home, insideHome}, {t.Temp, insideTemp}, {progress, insideProgress}} {
 		args = append(args, "--volume", mount[0]+":"+mount[1]+":Z")
 	}
-	// What the job writes must belong to the agent's user, who is root in a container of Podman.
-	if c.docker {
+	// What the job writes must belong to the agent's user, who is root in a container of Podman or of rootless Docker.
+	switch {
+	case c.docker && c.engine.rootless:
+		args = append(args, "--user", "0:0")
+	case c.docker:
 		args = append(args, "--user", fmt.Sprintf("%d:%d", os.Getuid(), os.Getgid()))
-	} else {
+	default:
 		args = append(args, "--user", "0:0", "--http-proxy=false", "--detach-keys=")
 	}
 	for _, variable := range s.unexported {
 		args = append(args, "--env", variable)
 	}
-	return slices.Concat(c.runtime, args, c.runArgs, []string{t.Image, "-c", bootstrap})
+	return slices.Concat(c.runtime, args, c.runArgs, []string{qualified(t.Image), "-c", bootstrap})
 }
 
 func (c *Containers) removeCommand(name string) []string {
 	args := []string{"rm", "--force", "--volumes"}
-	if !c.docker {
+	if !c.docker && !c.engine.oldPodman {
 		args = append(args, "--time", "0")
 	}
 	return slices.Concat(c.runtime, args, []string{name})

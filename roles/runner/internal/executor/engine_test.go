@@ -1,0 +1,56 @@
+// Runtimes that these tests cannot run: each is a script that answers as its manual says.
+
+package executor
+
+import (
+	"fmt"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+)
+
+func TestRuntimesAndTheirLimits(t *testing.T) {
+	rootless := func(cgroups, manager, controllers string) string {
+		return fmt.Sprintf(`{"host": {"cgroupVersion": %q, "cgroupManager": %q, "cgroupControllers": [%s], "security": {"rootless": true}, "idMappings": {"uidmap": [{}, {}]}}}`, cgroups, manager, controllers)
+	}
+	const podman, docker = "podman version 4.3.1", "Docker version 27.1.1, build 6312585"
+	delegated, noBus := rootless("v2", "systemd", `"memory", "pids"`), rootless("v2", "cgroupfs", `"memory", "pids"`)
+	for name, c := range map[string]struct{ version, info, args, refusal, warning, has, lacks string }{
+		"no bus, a limit":    {version: podman, info: noBus, args: "--pull never --memory=4g", refusal: "--memory=4g of --container-args would not hold: Podman has no user bus"},
+		"no bus, no limit":   {version: podman, info: noBus, warning: "does not limit the processes", lacks: "--pids-limit"},
+		"cgroups v1":         {version: podman, info: rootless("v1", "systemd", ""), args: "--pids-limit 9", refusal: "cgroups v2"},
+		"cpu not delegated":  {version: podman, info: delegated, args: "-m 1g --cpus 2", refusal: "--cpus of"},
+		"memory delegated":   {version: podman, info: delegated, args: "-m 1g", has: "--pids-limit"},
+		"no subordinate ids": {version: podman, info: strings.Replace(delegated, "{}, {}", "{}", 1), warning: "/etc/subuid", has: "--time 0"},
+		"Podman 3":           {version: "podman version 3.4.4", info: "{}", args: "--cpus 2", has: "--stop-timeout 0", lacks: "--time"},
+		"rootless Docker":    {version: docker, info: `{"SecurityOptions": ["name=rootless"], "PidsLimit": true}`, has: "--user 0:0"},
+		"Docker, no cgroups": {version: docker, info: `{"MemoryLimit": false}`, args: "--memory 1g", refusal: "docker info"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			script := filepath.Join(t.TempDir(), "runtime")
+			require.NoError(t, os.WriteFile(script, fmt.Appendf(nil, "case $1 in --version) echo '%s' ;; info) echo '%s' ;; esac", c.version, c.info), 0o600))
+			runtime, err := NewContainers(t.Context(), Process{}, []string{"sh", script}, strings.Fields(c.args))
+			if c.refusal != "" {
+				require.ErrorContains(t, err, c.refusal)
+				return
+			}
+			require.NoError(t, err)
+			warnings := strings.Join(runtime.Warnings(), " ")
+			require.Contains(t, warnings, c.warning)
+			require.Equal(t, c.warning == "", warnings == "")
+			commands := strings.Join(append(runtime.runCommand(Task{Image: "golang:1.26"}, "name", "step", scriptOf(Task{})), runtime.removeCommand("name")...), " ")
+			require.Contains(t, commands, " docker.io/library/golang:1.26 ")
+			require.Contains(t, commands, c.has)
+			if c.lacks != "" {
+				require.NotContains(t, commands, c.lacks)
+			}
+		})
+	}
+	require.Equal(t, "docker.io/acme/tool:1", qualified("acme/tool:1"))
+	for _, image := range []string{"localhost/tool", "registry:5000/tool", "registry.example.org/a/b", "sha256:" + strings.Repeat("a", 64)} {
+		require.Equal(t, image, qualified(image))
+	}
+}
