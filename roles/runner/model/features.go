@@ -20,7 +20,8 @@ const (
 	FeatureSecrets = "forgeyard:secrets" // the agent has a directory of secrets
 
 	FeatureCaches     = "forgeyard:caches"
-	FeatureContainers = "forgeyard:containers" // the agent has Podman or Docker
+	FeatureCacheTimes = "forgeyard:cache-times" // no job asks for it: a cache does not make a changed file look built
+	FeatureContainers = "forgeyard:containers"  // the agent has Podman or Docker
 )
 
 // The reserved variables. Each holds names, separated by commas. No step sees them.
@@ -106,7 +107,7 @@ func SplitExtras(env map[string]string) (own map[string]string, x Extras) {
 func SplitFeatures(labels []string) (own, features []string) {
 	own = labels[:0:0]
 	for _, l := range labels {
-		if l == FeatureOutputs || l == FeatureSecrets || l == FeatureCaches || l == FeatureContainers || strings.HasPrefix(l, "@") {
+		if l == FeatureOutputs || l == FeatureSecrets || l == FeatureCaches || l == FeatureCacheTimes || l == FeatureContainers || strings.HasPrefix(l, "@") {
 			features = append(features, l)
 		} else {
 			own = append(own, l)

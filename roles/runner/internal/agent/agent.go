@@ -166,7 +166,7 @@ func advertised(cfg AgentConfig) ([]string, error) {
 			return nil, fmt.Errorf("an agent with containers has at most %d labels, and one fewer with secrets", model.MaxLabels-1)
 		}
 	}
-	for _, feature := range []string{model.FeatureOutputs, model.FeatureCaches} {
+	for _, feature := range []string{model.FeatureOutputs, model.FeatureCaches, model.FeatureCacheTimes} {
 		if len(labels) == model.MaxLabels {
 			cfg.Logger.Warn("this agent has the most labels possible, so it takes no job that needs a further feature", "feature", feature, "labels", len(labels))
 			continue

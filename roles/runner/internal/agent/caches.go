@@ -54,8 +54,22 @@ type heldCache struct {
 	inputs    []string // names in it that came with the source or a need
 }
 
-// restoreCaches gives the job a directory for each cache, and returns those that are to be kept.
-func (a *Agent) restoreCaches(ctx context.Context, j job, w workspace, log io.Writer) (held []heldCache) {
+// jobCaches are the caches that are to be kept, and the files that they are used with.
+type jobCaches struct {
+	held   []heldCache
+	inputs *cache.Inputs
+}
+
+// restoreCaches gives the job a directory for each cache, and its files such times that no changed one looks built.
+// After an error the job must not run.
+func (a *Agent) restoreCaches(ctx context.Context, j job, w workspace, log io.Writer) (all jobCaches, err error) {
+	if len(j.Caches) == 0 {
+		return all, nil
+	}
+	if all.inputs, err = cache.ReadInputs(ctx, w.path(jobPart)); err != nil {
+		return all, fmt.Errorf("the job's files cannot be read: %w", err)
+	}
+	var restored []cache.Memory
 	for i, name := range j.Caches {
 		c := heldCache{name: name, base: w.path(jobPart), rel: name}
 		if rel, inHome := strings.CutPrefix(name, "~/"); inHome {
@@ -67,8 +81,9 @@ func (a *Agent) restoreCaches(ctx context.Context, j job, w workspace, log io.Wr
 			continue
 		}
 		staged, state := fmt.Sprintf("%s/cache-%d", w.path(stagePart), i), ""
+		var memory *cache.Memory
 		if err == nil {
-			state, err = a.stageCache(ctx, j, name, staged)
+			state, memory, err = a.stageCache(ctx, j, name, staged)
 		}
 		if err == nil {
 			c.inputs, err = underlay(staged, dest)
@@ -79,30 +94,35 @@ func (a *Agent) restoreCaches(ctx context.Context, j job, w workspace, log io.Wr
 		}
 		_, _ = fmt.Fprintf(log, "== cache %s: %s\n", name, state)
 		c.item = cache.Item{Key: j.cacheKey(j.CacheScope, name), Lane: j.place.lane, Derived: j.CacheFallback != ""}
-		held = append(held, c)
+		if all.held = append(all.held, c); memory != nil {
+			restored = append(restored, *memory)
+		}
 	}
-	return held
+	if err := all.inputs.SetTimes(ctx, restored); err != nil {
+		return all, fmt.Errorf("the times of the job's files cannot be set: %w", err)
+	}
+	return all, nil
 }
 
-// stageCache makes the directory staged from the best that the store has, and says what that was.
-func (a *Agent) stageCache(ctx context.Context, j job, name, staged string) (state string, err error) {
-	if bytes, found := a.caches.Take(j.cacheKey(j.CacheScope, name), j.place.lane, staged); found {
-		return "restored, " + sizeText(bytes), nil
+// stageCache makes the directory staged from the best that the store has, and says what that was. An empty one has no memory.
+func (a *Agent) stageCache(ctx context.Context, j job, name, staged string) (state string, _ *cache.Memory, err error) {
+	if taken, found := a.caches.Take(j.cacheKey(j.CacheScope, name), j.place.lane, staged); found {
+		return "restored, " + sizeText(taken.Bytes), &taken.Memory, nil
 	}
 	// The job's own is still in the store if a pull request is copying it.
 	for _, from := range [][2]string{{j.CacheScope, "restored, "}, {j.CacheFallback, "copied from the default branch, "}} {
 		if from[0] == "" {
 			continue
 		}
-		bytes, found, err := a.caches.Read(j.cacheKey(from[0], name), j.place.lane, func(dir string) error { return cache.Copy(ctx, dir, staged) })
+		copied, found, err := a.caches.Read(j.cacheKey(from[0], name), j.place.lane, func(dir string) error { return cache.Copy(ctx, dir, staged) })
 		if err != nil {
-			return fmt.Sprintf("empty, because copying failed: %v", err), cmp.Or(removeAll(staged), os.Mkdir(staged, 0o755))
+			return fmt.Sprintf("empty, because copying failed: %v", err), nil, cmp.Or(removeAll(staged), os.Mkdir(staged, 0o755))
 		}
 		if found {
-			return from[1] + sizeText(bytes), nil
+			return from[1] + sizeText(copied.Bytes), &copied.Memory, nil
 		}
 	}
-	return "empty", os.Mkdir(staged, 0o755)
+	return "empty", nil, os.Mkdir(staged, 0o755)
 }
 
 // underlay replaces the directory dest with staged. What dest held stays, over the cache's entries of the same names.
@@ -132,11 +152,15 @@ func underlay(staged, dest string) (inputs []string, err error) {
 }
 
 // keepCaches puts the caches back into the store, if the job left them whole.
-func (a *Agent) keepCaches(held []heldCache, w workspace, whole bool, log io.Writer) {
-	for _, c := range held {
+func (a *Agent) keepCaches(all jobCaches, w workspace, whole bool, log io.Writer) {
+	var memory cache.Memory
+	if whole && all.held != nil {
+		memory = all.inputs.Unchanged()
+	}
+	for _, c := range all.held {
 		err := errors.New("the job did not end by itself")
 		if whole {
-			err = a.keepCache(c, w)
+			err = a.keepCache(c, memory, w)
 		}
 		if err != nil {
 			_, _ = fmt.Fprintf(log, "== warning: the cache %s is not kept: %v\n", c.name, err)
@@ -144,7 +168,7 @@ func (a *Agent) keepCaches(held []heldCache, w workspace, whole bool, log io.Wri
 	}
 }
 
-func (a *Agent) keepCache(c heldCache, w workspace) error {
+func (a *Agent) keepCache(c heldCache, memory cache.Memory, w workspace) error {
 	dir, err := realDir(c.base, c.rel, false)
 	if err != nil {
 		return err
@@ -158,7 +182,7 @@ func (a *Agent) keepCache(c heldCache, w workspace) error {
 	if err != nil {
 		return err
 	}
-	kept, err := a.caches.Put(c.item, bytes, dir, w.path(stagePart))
+	kept, err := a.caches.Put(c.item, bytes, memory, dir, w.path(stagePart))
 	if err == nil && !kept {
 		err = fmt.Errorf("there is no room for its %s on the disk or within the agent's --max-cache of %s", sizeText(bytes), sizeText(a.cfg.CacheSpace))
 	}

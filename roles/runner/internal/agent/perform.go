@@ -14,6 +14,7 @@ import (
 
 	"github.com/forgeyard/forgeyard/roles/internal/secrets"
 	"github.com/forgeyard/forgeyard/roles/runner/internal/executor"
+	"github.com/forgeyard/forgeyard/roles/runner/internal/gitindex"
 	"github.com/forgeyard/forgeyard/roles/runner/internal/spool"
 	"github.com/forgeyard/forgeyard/roles/runner/internal/wire"
 	"github.com/forgeyard/forgeyard/roles/runner/model"
@@ -104,7 +105,14 @@ func (a *Agent) work(ctx context.Context, at *attempt, j job, w workspace, out i
 		_, _ = fmt.Fprintf(out, "== %s\n", err)
 		return withCause(ctx, unfetched(err))
 	}
-	held := a.restoreCaches(ctx, j, w, out)
+	held, err := a.restoreCaches(ctx, j, w, out)
+	if err != nil {
+		_, _ = fmt.Fprintf(out, "== %s\n", err)
+		return withCause(ctx, result{Exit: executor.Exit{Err: err}})
+	}
+	if err := gitindex.Refresh(w.path(jobPart)); err != nil {
+		_, _ = fmt.Fprintf(out, "== warning: git may take untouched files for changed: %v\n", err)
+	}
 	res = a.steps(ctx, a.taskOf(at, j, w), at.offer.Timeout, out)
 	// After the outputs, which may lie in a cache. A job that was killed may have left half a file in one.
 	defer a.keepCaches(held, w, res.exitedByItself(), out)

@@ -2,7 +2,8 @@
 //
 // A job takes a directory out of the store and puts it back at its end, so no two jobs share one and
 // a crash loses only what was out. Jobs that run at once each put theirs back: a key may have several.
-// All that is known of a directory is in its name, so one rename stores it.
+// All that is known of a directory is in its name, so one rename stores it. Its Memory is a file beside it under
+// the same name, so an agent that does not know of those cannot pass on an outdated one.
 package cache
 
 import (
@@ -13,6 +14,7 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
+	"strings"
 	"sync"
 	"time"
 
@@ -21,8 +23,9 @@ import (
 
 const (
 	// staleAfter is how long an unused cache of a default branch outranks those of other refs.
-	staleAfter = 7 * 24 * time.Hour
-	nameFormat = "%32s-%d-%d-%d-%t"
+	staleAfter   = 7 * 24 * time.Hour
+	nameFormat   = "%32s-%d-%d-%d-%t"
+	memorySuffix = ".inputs"
 )
 
 // Item says whose a directory is.
@@ -88,6 +91,11 @@ func (s *Store) Load(trash string) error {
 		if _, err := fmt.Sscanf(d.Name(), nameFormat, &e.Key, &e.Lane, &e.used, &e.bytes, &e.Derived); err == nil && d.IsDir() && e.name() == d.Name() {
 			s.entries = append(s.entries, e)
 		}
+		if dir, isMemory := strings.CutSuffix(filepath.Join(s.dir, d.Name()), memorySuffix); isMemory {
+			if _, err := os.Stat(dir); err != nil {
+				_ = os.Remove(dir + memorySuffix) // one that stays is never read
+			}
+		}
 	}
 	return s.evict(trash)
 }
@@ -104,38 +112,46 @@ func (s *Store) best(key string, lane int, unread bool) (best *entry) {
 	return best
 }
 
-// Take moves a directory of the key to dest and returns its size.
-func (s *Store) Take(key string, lane int, dest string) (bytes int64, found bool) {
+// Found describes a directory of the store.
+type Found struct {
+	Bytes  int64
+	Memory Memory
+}
+
+// Take moves a directory of the key to dest.
+func (s *Store) Take(key string, lane int, dest string) (_ Found, found bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	e := s.best(key, lane, true)
 	if e == nil {
-		return 0, false
+		return Found{}, false
 	}
+	memory := recall(s.path(e) + memorySuffix)
 	s.forget(e)
-	return e.bytes, os.Rename(s.path(e), dest) == nil // an operator may have removed it
+	return Found{e.bytes, memory}, os.Rename(s.path(e), dest) == nil // an operator may have removed it
 }
 
-// Read calls f with a directory of the key, which f must not change, and returns its size.
-func (s *Store) Read(key string, lane int, f func(dir string) error) (bytes int64, found bool, err error) {
+// Read calls f with a directory of the key, which f must not change.
+func (s *Store) Read(key string, lane int, f func(dir string) error) (_ Found, found bool, err error) {
 	s.mu.Lock()
 	e := s.best(key, lane, false)
 	if e == nil {
 		s.mu.Unlock()
-		return 0, false, nil
+		return Found{}, false, nil
 	}
 	e.readers++
 	s.mu.Unlock()
-	err = f(s.path(e))
+	memory, err := recall(s.path(e)+memorySuffix), f(s.path(e))
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	e.readers--
-	return e.bytes, true, err
+	return Found{e.bytes, memory}, true, err
 }
 
 // Put moves dir into the store, and what it displaces into trash. kept is false if there is no room for it.
-func (s *Store) Put(item Item, bytes int64, dir, trash string) (kept bool, err error) {
-	if bytes > s.space { // it must not evict the others first
+func (s *Store) Put(item Item, bytes int64, memory Memory, dir, trash string) (kept bool, err error) {
+	stored := memory.bytes()
+	if bytes += int64(len(stored)); bytes > s.space { // it must not evict the others first
 		return false, nil
 	}
 	e := &entry{Item: item, bytes: bytes}
@@ -147,6 +163,9 @@ func (s *Store) Put(item Item, bytes int64, dir, trash string) (kept bool, err e
 	e.used = time.Now().UnixNano()
 	if err := os.Rename(dir, s.path(e)); err != nil {
 		return false, err
+	}
+	if len(stored) > 0 {
+		_ = os.WriteFile(s.path(e)+memorySuffix, stored, 0o600) // without it, all files get the present
 	}
 	s.entries = append(s.entries, e)
 	err = s.evict(trash)
@@ -183,5 +202,6 @@ func (s *Store) evict(trash string) error {
 }
 
 func (s *Store) forget(e *entry) {
+	_ = os.Remove(s.path(e) + memorySuffix) // not every entry has one
 	s.entries = slices.DeleteFunc(s.entries, func(other *entry) bool { return other == e })
 }

@@ -16,7 +16,7 @@ import (
 func TestDirectoryStaysWhileItIsRead(t *testing.T) {
 	s, trash := NewStore(t.TempDir(), 100, 0), t.TempDir()
 	put := func(key string) bool {
-		kept, err := s.Put(Item{Key: key}, 60, t.TempDir(), trash)
+		kept, err := s.Put(Item{Key: key}, 60, Memory{}, t.TempDir(), trash)
 		require.NoError(t, err)
 		return kept
 	}
@@ -31,9 +31,9 @@ func TestDirectoryStaysWhileItIsRead(t *testing.T) {
 	})
 	require.NoError(t, err)
 	require.True(t, found)
-	bytes, taken := s.Take(first, 0, filepath.Join(trash, "taken"))
+	got, taken := s.Take(first, 0, filepath.Join(trash, "taken"))
 	require.True(t, taken)
-	require.EqualValues(t, 60, bytes)
+	require.EqualValues(t, 60, got.Bytes)
 }
 
 func TestCopyIsFaithfulAndSeparate(t *testing.T) {

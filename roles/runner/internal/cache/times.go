@@ -1,0 +1,184 @@
+// The times of a job's files. make, cargo and ninja judge by them, and a commit's time can be older than a cache.
+// So a cache remembers the files that it was last used with, and only those keep their times.
+
+package cache
+
+import (
+	"cmp"
+	"context"
+	"crypto/sha256"
+	"encoding/binary"
+	"fmt"
+	"io"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"slices"
+	"time"
+
+	"github.com/forgeyard/forgeyard/transport/backoff"
+)
+
+// fileID covers a file's path, mode and content.
+type fileID [sha256.Size]byte
+
+// Memory is what a cache knows of the job that last used it. The zero value knows no file.
+type Memory struct {
+	times map[fileID]int64 // Unix nanoseconds
+	ended time.Time        // by the file system's clock; nothing that the job wrote is newer
+}
+
+// A stored memory is a list of ids, each with its time. One that is cut short only knows fewer files.
+const recordSize = sha256.Size + 8
+
+func (m Memory) bytes() (stored []byte) {
+	for id, at := range m.times {
+		stored = binary.BigEndian.AppendUint64(append(stored, id[:]...), uint64(at))
+	}
+	return stored
+}
+
+// recall returns the zero Memory for a file that is missing or cannot be read.
+func recall(file string) Memory {
+	info, missing := os.Stat(file)
+	stored, err := os.ReadFile(file)
+	if cmp.Or(missing, err) != nil {
+		return Memory{}
+	}
+	m := Memory{times: map[fileID]int64{}, ended: info.ModTime()}
+	for ; len(stored) >= recordSize; stored = stored[recordSize:] {
+		m.times[fileID(stored[:sha256.Size])] = int64(binary.BigEndian.Uint64(stored[sha256.Size:]))
+	}
+	return m
+}
+
+// Inputs are the files and links that a job has been given.
+type Inputs struct {
+	dir   string
+	files []input
+}
+
+type input struct {
+	path string
+	id   fileID
+	info fs.FileInfo // as the job got it
+}
+
+func (f input) isLink() bool { return f.info.Mode()&fs.ModeSymlink != 0 }
+
+// ReadInputs reads a working directory in which no cache is yet.
+func ReadInputs(ctx context.Context, dir string) (*Inputs, error) {
+	in, buffer := &Inputs{dir: dir}, make([]byte, 64<<10)
+	return in, filepath.WalkDir(dir, func(path string, e fs.DirEntry, err error) error {
+		if err = cmp.Or(err, context.Cause(ctx)); err != nil || e.IsDir() {
+			return err
+		}
+		f := input{path: path}
+		if f.info, err = e.Info(); err != nil {
+			return err
+		}
+		h := sha256.New()
+		fmt.Fprintf(h, "%q %o ", path[len(dir):], f.info.Mode())
+		err = f.copyContent(h, buffer)
+		f.id = fileID(h.Sum(nil))
+		in.files = append(in.files, f)
+		return err
+	})
+}
+
+func (f input) copyContent(to io.Writer, buffer []byte) error {
+	if f.isLink() {
+		target, err := os.Readlink(f.path)
+		fmt.Fprint(to, target)
+		return err
+	}
+	file, err := os.Open(f.path)
+	if err != nil {
+		return err
+	}
+	defer file.Close()
+	_, err = io.CopyBuffer(to, struct{ io.Reader }{file}, buffer) // the file's own WriteTo would allocate another
+	return err
+}
+
+// SetTimes gives a file that every restored cache remembers the time that it had then, and every other the present.
+func (in *Inputs) SetTimes(ctx context.Context, restored []Memory) error {
+	now, err := in.present(ctx, restored)
+	if err != nil {
+		return err
+	}
+	// Tools look through a link, so one that has a new target makes an unchanged file stand for a changed one.
+	if slices.ContainsFunc(in.files, func(f input) bool { _, known := remembered(f.id, restored); return f.isLink() && !known }) {
+		restored = nil
+	}
+	for i, f := range in.files {
+		if f.isLink() {
+			continue
+		}
+		at, known := remembered(f.id, restored)
+		if !known {
+			at = now
+		}
+		if err := os.Chtimes(f.path, time.Time{}, at); err != nil {
+			return err
+		}
+		if in.files[i].info, err = os.Lstat(f.path); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// remembered returns the latest of the caches' times, which no cache can take for older than it was.
+func remembered(id fileID, restored []Memory) (at time.Time, known bool) {
+	var latest int64
+	for _, m := range restored {
+		then, found := m.times[id]
+		if !found {
+			return at, false
+		}
+		latest = max(latest, then)
+	}
+	return time.Unix(0, latest), len(restored) > 0
+}
+
+// clockTick is the coarsest step of a file system's clock.
+const clockTick = 2 * time.Second
+
+// present is a time of the file system's clock that is later than all that the caches hold.
+func (in *Inputs) present(ctx context.Context, restored []Memory) (time.Time, error) {
+	var ended time.Time
+	for _, m := range restored {
+		if m.ended.After(ended) {
+			ended = m.ended
+		}
+	}
+	for pause := time.Millisecond; ; pause *= 2 {
+		probe, err := os.CreateTemp(filepath.Dir(in.dir), "clock-")
+		if err != nil {
+			return ended, err
+		}
+		info, err := probe.Stat()
+		switch err = cmp.Or(err, probe.Close(), os.Remove(probe.Name()), context.Cause(ctx)); {
+		case err != nil:
+			return ended, err
+		case info.ModTime().After(ended):
+			return info.ModTime(), nil
+		case pause > clockTick || ended.Sub(info.ModTime()) > clockTick: // the clock was set back
+			return ended.Add(clockTick), nil
+		}
+		_ = backoff.Sleep(ctx, pause) // the next round sees the context's end
+	}
+}
+
+// Unchanged is what the job's caches are to remember. It leaves out the files that the job has written to or removed,
+// since a product may come from their other content.
+func (in *Inputs) Unchanged() Memory {
+	m := Memory{times: map[fileID]int64{}}
+	for _, f := range in.files {
+		if now, err := os.Lstat(f.path); err == nil && os.SameFile(now, f.info) && now.ModTime().Equal(f.info.ModTime()) && now.Size() == f.info.Size() {
+			m.times[f.id] = now.ModTime().UnixNano()
+		}
+	}
+	return m
+}
