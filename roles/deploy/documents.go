@@ -5,53 +5,51 @@ package deploy
 import (
 	"context"
 
-	"github.com/forgeyard/forgeyard/roles/deploy/internal/admission"
 	"github.com/forgeyard/forgeyard/roles/deploy/internal/api"
 	"github.com/forgeyard/forgeyard/roles/deploy/internal/build"
 	"github.com/forgeyard/forgeyard/roles/deploy/internal/bundle"
-	"github.com/forgeyard/forgeyard/roles/deploy/internal/coordinator"
 	"github.com/forgeyard/forgeyard/roles/deploy/internal/participant"
-	"github.com/forgeyard/forgeyard/roles/deploy/internal/record"
+	"github.com/forgeyard/forgeyard/roles/deploy/model"
 )
 
 // The documents of the API.
 type (
-	TargetDocument  = api.TargetDocument   // POST /v1/deployments, GET /v1/deployments/{id}, abort and rollback
-	ListDocument    = api.ListDocument     // GET /v1/deployments
-	StatusDocument  = api.StatusDocument   // GET /v1/deploy/status
-	PlanDocument    = api.PlanDocument     // POST /v1/deploy/plan
-	RollbackRequest = api.RollbackRequest  // POST /v1/deploy/rollback and /v1/deploy/force-rollback
-	HookResult      = admission.HookResult // POST /v1/hooks/{name}
-	Manifest        = bundle.Manifest      // GET /v1/deploy/manifest
-	NodeStatus      = coordinator.NodeStatus
-	Target          = record.Target
-	Receipt         = record.Receipt
-	State           = record.State
-	Phase           = record.Phase
+	TargetDocument  = model.TargetDocument  // POST /v1/deployments, GET /v1/deployments/{id}, abort and rollback
+	ListDocument    = model.ListDocument    // GET /v1/deployments
+	StatusDocument  = model.StatusDocument  // GET /v1/deploy/status
+	PlanDocument    = model.PlanDocument    // POST /v1/deploy/plan
+	RollbackRequest = model.RollbackRequest // POST /v1/deploy/rollback and /v1/deploy/force-rollback
+	HookResult      = model.HookResult      // POST /v1/hooks/{name}
+	Manifest        = bundle.Manifest       // GET /v1/deploy/manifest
+	NodeStatus      = model.NodeStatus
+	Target          = model.Target
+	Receipt         = model.Receipt
+	State           = model.State
+	Phase           = model.Phase
 )
 
 // The states of a target.
 const (
-	Built        = record.Built
-	Deploying    = record.Deploying
-	Rolling      = record.Rolling
-	Live         = record.Live
-	Reverted     = record.Reverted
-	Failed       = record.Failed
-	Superseded   = record.Superseded
-	NeedsRolling = record.NeedsRolling
-	Refused      = record.Refused
+	Built        = model.Built
+	Deploying    = model.Deploying
+	Rolling      = model.Rolling
+	Live         = model.Live
+	Reverted     = model.Reverted
+	Failed       = model.Failed
+	Superseded   = model.Superseded
+	NeedsRolling = model.NeedsRolling
+	Refused      = model.Refused
 )
 
 // The stored phases of a deployment.
 const (
-	PhasePrepare  = record.PhasePrepare
-	PhaseCanary   = record.PhaseCanary
-	PhaseApply    = record.PhaseApply
-	PhaseVerify   = record.PhaseVerify
-	PhaseCommit   = record.PhaseCommit
-	PhaseFinalize = record.PhaseFinalize
-	PhaseRollback = record.PhaseRollback
+	PhasePrepare  = model.PhasePrepare
+	PhaseCanary   = model.PhaseCanary
+	PhaseApply    = model.PhaseApply
+	PhaseVerify   = model.PhaseVerify
+	PhaseCommit   = model.PhaseCommit
+	PhaseFinalize = model.PhaseFinalize
+	PhaseRollback = model.PhaseRollback
 )
 
 // Method names a call from the coordinator to a participant.

@@ -10,18 +10,17 @@ import (
 	"github.com/forgeyard/forgeyard/roles/deploy/internal/api"
 	"github.com/forgeyard/forgeyard/roles/deploy/internal/build"
 	"github.com/forgeyard/forgeyard/roles/deploy/internal/bundle"
-	"github.com/forgeyard/forgeyard/roles/deploy/internal/participant"
-	"github.com/forgeyard/forgeyard/roles/deploy/internal/record"
+	"github.com/forgeyard/forgeyard/roles/deploy/model"
 )
 
 // The documents of the rolling lane.
 type (
-	ImageDocument = api.ImageDocument // POST /v1/deploy/images
-	RollingStep   = record.RollingStep
+	ImageDocument = model.ImageDocument // POST /v1/deploy/images
+	RollingStep   = model.RollingStep
 )
 
 // StepDone is the action of the last step of a node.
-const StepDone = record.Done
+const StepDone = model.Done
 
 // BuildImage writes the bundle file of the daemon binary at path. sourceSHA may be empty.
 func BuildImage(out io.Writer, path, sourceSHA string) (*Artifact, error) {
@@ -58,7 +57,7 @@ func runningImage() bundle.Digest {
 }
 
 // describeProcess adds what the rolling lane asks of a node. A daemon without a provider never hashes itself.
-func (s *System) describeProcess(ctx context.Context, r *participant.Report) {
+func (s *System) describeProcess(ctx context.Context, r *model.Report) {
 	if s.cfg.Settings.Provider == "" {
 		return
 	}

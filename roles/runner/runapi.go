@@ -6,6 +6,7 @@ import (
 	"context"
 
 	"github.com/forgeyard/forgeyard/roles/runner/internal/runapi"
+	"github.com/forgeyard/forgeyard/roles/runner/model"
 )
 
 // Types that package runapi defines and documents.
@@ -13,35 +14,35 @@ type (
 	API                  = runapi.API
 	APIConfig            = runapi.APIConfig
 	Admit                = runapi.Admit
-	AgentDocument        = runapi.AgentDocument
-	AgentInfo            = runapi.AgentInfo
-	AgentLease           = runapi.AgentLease
-	AgentListDocument    = runapi.AgentListDocument
-	AgentRequest         = runapi.AgentRequest
-	AgentState           = runapi.AgentState
-	ArtifactListDocument = runapi.ArtifactListDocument
-	CancelRequest        = runapi.CancelRequest
+	AgentDocument        = model.AgentDocument
+	AgentInfo            = model.AgentInfo
+	AgentLease           = model.AgentLease
+	AgentListDocument    = model.AgentListDocument
+	AgentRequest         = model.AgentRequest
+	AgentState           = model.AgentState
+	ArtifactListDocument = model.ArtifactListDocument
+	CancelRequest        = model.CancelRequest
 	Filter               = runapi.Filter
 	QueueLimits          = runapi.QueueLimits
-	RunDocument          = runapi.RunDocument
-	RunListDocument      = runapi.RunListDocument
-	SourceDocument       = runapi.SourceDocument
+	RunDocument          = model.RunDocument
+	RunListDocument      = model.RunListDocument
+	SourceDocument       = model.SourceDocument
 	SourceStore          = runapi.SourceStore
 )
 
 // Constants that package runapi defines and documents.
 const (
-	AgentAway         = runapi.AgentAway
-	AgentClosing      = runapi.AgentClosing
-	AgentDraining     = runapi.AgentDraining
-	AgentQuarantined  = runapi.AgentQuarantined
-	AgentReady        = runapi.AgentReady
+	AgentAway         = model.AgentAway
+	AgentClosing      = model.AgentClosing
+	AgentDraining     = model.AgentDraining
+	AgentQuarantined  = model.AgentQuarantined
+	AgentReady        = model.AgentReady
 	AgentSilence      = runapi.AgentSilence
 	DefaultList       = runapi.DefaultList
 	IdempotencyHeader = runapi.IdempotencyHeader
-	LogAttemptHeader  = runapi.LogAttemptHeader
-	LogOffsetHeader   = runapi.LogOffsetHeader
-	LogShortTrailer   = runapi.LogShortTrailer
+	LogAttemptHeader  = model.LogAttemptHeader
+	LogOffsetHeader   = model.LogOffsetHeader
+	LogShortTrailer   = model.LogShortTrailer
 	MaxList           = runapi.MaxList
 	MaxSource         = runapi.MaxSource
 	MaxTails          = runapi.MaxTails

@@ -7,18 +7,18 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/audit"
-	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/doctor"
+	"github.com/forgeyard/forgeyard/cluster/diagnosis"
+	"github.com/forgeyard/forgeyard/cluster/model"
 )
 
 func TestReasonsSurviveANarrowTerminal(t *testing.T) {
 	t.Parallel()
 	const reason = "the kernel update of the second rack, as planned"
 	endpoints := []string{fleet{
-		"GET /v1/cluster/audit": audit.List{Entries: []audit.Entry{
+		"GET /v1/cluster/audit": model.AuditList{Entries: []model.AuditEntry{
 			{Seq: 1, At: when(), Actor: "token:release-manager", Action: "cluster.transfer-leader", Target: "node-b", Outcome: "accepted", Detail: reason},
 		}},
-		"GET /v1/cluster/history": doctor.History{Changes: []doctor.Change{{At: when(), Subject: "role/SchedulerLeader", To: "node-b", Reason: reason}}},
+		"GET /v1/cluster/history": diagnosis.History{Changes: []diagnosis.Change{{At: when(), Subject: "role/SchedulerLeader", To: "node-b", Reason: reason}}},
 	}.serve(t)}
 	for _, command := range [][]string{{"audit", "list"}, {"cluster", "history"}} {
 		narrow := invoke(t, endpoints, at(80), command...).out.String()

@@ -10,6 +10,7 @@ import (
 	"github.com/fxamacker/cbor/v2"
 
 	"github.com/forgeyard/forgeyard/cluster"
+	"github.com/forgeyard/forgeyard/cluster/diagnosis"
 	"github.com/forgeyard/forgeyard/cluster/health"
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/doctor"
 	"github.com/forgeyard/forgeyard/fsm"
@@ -99,10 +100,10 @@ func (d *Daemon) bindExaminer() {
 			parts.Findings = append(parts.Findings, m.Findings)
 		}
 	}
-	parts.Unready = func(ctx context.Context) (failed []doctor.Unready) {
+	parts.Unready = func(ctx context.Context) (failed []diagnosis.Unready) {
 		for _, r := range d.checks.Run(ctx) {
 			if r.Err != nil {
-				failed = append(failed, doctor.Unready{Check: r.Name, Reason: r.Err.Error()})
+				failed = append(failed, diagnosis.Unready{Check: r.Name, Reason: r.Err.Error()})
 			}
 		}
 		return failed

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/forgeyard/forgeyard/cluster/access"
+	"github.com/forgeyard/forgeyard/cluster/model"
 )
 
 // Query chooses entries. Empty fields choose all.
@@ -27,8 +28,8 @@ SELECT seq, at, actor, action, target, outcome, detail, node, epoch FROM coordin
  ORDER BY seq DESC LIMIT $6`
 
 // List returns the stored entries; the first page begins with those that wait on this node.
-func (l *Log) List(ctx context.Context, q Query) List {
-	list := List{APIVersion: "forgeyard.dev/v1", Kind: "AuditList", Entries: []Entry{}}
+func (l *Log) List(ctx context.Context, q Query) model.AuditList {
+	list := model.AuditList{APIVersion: "forgeyard.dev/v1", Kind: "AuditList", Entries: []model.AuditEntry{}}
 	if q.Before == 0 {
 		q.Before = math.MaxInt64
 		waiting, _, _ := l.pending() // Run reports a file that cannot be read
@@ -50,18 +51,18 @@ func (l *Log) List(ctx context.Context, q Query) List {
 	return list
 }
 
-func (q Query) matches(e Entry) bool {
+func (q Query) matches(e model.AuditEntry) bool {
 	return !e.At.Before(q.Since) && strings.Contains(e.Actor, q.Actor) && strings.Contains(e.Action, q.Action) && strings.Contains(e.Target, q.Target)
 }
 
-func (l *Log) stored(ctx context.Context, q Query) (entries []Entry, err error) {
+func (l *Log) stored(ctx context.Context, q Query) (entries []model.AuditEntry, err error) {
 	rows, err := l.cfg.Store.Query(ctx, listSQL, q.Before, q.Since, clip(q.Actor), clip(q.Action), clip(q.Target), q.Limit)
 	if err != nil {
 		return nil, err
 	}
 	defer rows.Close()
 	for rows.Next() {
-		var e Entry
+		var e model.AuditEntry
 		if err := rows.Scan(&e.Seq, &e.At, &e.Actor, &e.Action, &e.Target, &e.Outcome, &e.Detail, &e.Node, &e.Epoch); err != nil {
 			return nil, err
 		}

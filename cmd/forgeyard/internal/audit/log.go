@@ -18,6 +18,7 @@ import (
 	"time"
 
 	"github.com/forgeyard/forgeyard/cluster"
+	"github.com/forgeyard/forgeyard/cluster/model"
 	"github.com/forgeyard/forgeyard/fsm"
 	"github.com/forgeyard/forgeyard/roles/store"
 )
@@ -56,7 +57,7 @@ func (l *Log) Record(ctx context.Context, r cluster.AuditRecord) error {
 	if r.Node.IsZero() {
 		r.Node, r.Epoch = l.cfg.Signer()
 	}
-	e := Entry{
+	e := model.AuditEntry{
 		At: l.cfg.Now().UTC().Truncate(time.Microsecond), Actor: clip(r.Actor), Action: clip(r.Action), Target: clip(r.Target),
 		Outcome: clip(r.Outcome), Detail: clip(r.Detail), Node: r.Node.String(), Epoch: r.Epoch,
 	}
@@ -93,12 +94,12 @@ SELECT $1::timestamptz, $2::text, $3::text, $4::text, $5::text, $6::text, $7::te
 const insertOnceSQL = insertSQL + `
  WHERE NOT EXISTS (SELECT FROM coordination.audit WHERE (at, actor, action, target, outcome, detail, node) = ($1, $2, $3, $4, $5, $6, $7))`
 
-func (l *Log) insert(ctx context.Context, sql string, e Entry) error {
+func (l *Log) insert(ctx context.Context, sql string, e model.AuditEntry) error {
 	_, err := l.cfg.Store.Exec(ctx, sql, e.At, e.Actor, e.Action, e.Target, e.Outcome, e.Detail, e.Node, int64(e.Epoch))
 	return err
 }
 
-func (l *Log) spool(e Entry) error {
+func (l *Log) spool(e model.AuditEntry) error {
 	line, err := json.Marshal(e)
 	if err != nil {
 		return err
@@ -125,7 +126,7 @@ func (l *Log) spool(e Entry) error {
 }
 
 // pending reads the waiting records and the size of their file.
-func (l *Log) pending() (entries []Entry, size int, err error) {
+func (l *Log) pending() (entries []model.AuditEntry, size int, err error) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	text, err := os.ReadFile(l.file)
@@ -133,7 +134,7 @@ func (l *Log) pending() (entries []Entry, size int, err error) {
 		return nil, 0, nil
 	}
 	for line := range bytes.Lines(text) {
-		var e Entry
+		var e model.AuditEntry
 		if json.Unmarshal(line, &e) == nil { // a line that was cut short was never acknowledged
 			entries = append(entries, e)
 		}

@@ -10,8 +10,9 @@ import (
 
 	"github.com/forgeyard/forgeyard/actors"
 	"github.com/forgeyard/forgeyard/cluster/admin"
+	"github.com/forgeyard/forgeyard/cluster/diagnosis"
 	"github.com/forgeyard/forgeyard/cluster/health"
-	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/audit"
+	"github.com/forgeyard/forgeyard/cluster/model"
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/doctor"
 	"github.com/forgeyard/forgeyard/fsm"
 	"github.com/forgeyard/forgeyard/roles/client"
@@ -19,7 +20,7 @@ import (
 
 // history is a list of changes, newest first, and why it may be incomplete.
 type history struct {
-	Changes    []doctor.Change
+	Changes    []diagnosis.Change
 	Incomplete string
 }
 
@@ -53,8 +54,8 @@ func (v *visit) overview() any {
 
 type memberCard struct {
 	health.MemberRow
-	Facts   *doctor.NodeFacts // nil when it did not answer
-	CanStop doctor.WhatIf
+	Facts   *diagnosis.NodeFacts // nil when it did not answer
+	CanStop diagnosis.WhatIf
 }
 
 func (v *visit) memberCards() (cards []memberCard) {
@@ -68,8 +69,8 @@ func (v *visit) memberCards() (cards []memberCard) {
 }
 
 // factsOf returns what a member said of itself; nil when it is silent.
-func factsOf(s health.ClusterStatus, report doctor.Report, m health.MemberRow) *doctor.NodeFacts {
-	i := slices.IndexFunc(report.Nodes, func(n doctor.NodeFacts) bool { return n.Node == m.Node })
+func factsOf(s health.ClusterStatus, report diagnosis.Report, m health.MemberRow) *diagnosis.NodeFacts {
+	i := slices.IndexFunc(report.Nodes, func(n diagnosis.NodeFacts) bool { return n.Node == m.Node })
 	if i < 0 || m.Health == health.MemberUnreachable {
 		return nil
 	}
@@ -98,7 +99,7 @@ func (v *visit) roles() any {
 	var page struct {
 		Timeline timeline
 		History  history
-		Why      *doctor.Why
+		Why      *diagnosis.Why
 	}
 	page.History = v.history("role/", 48)
 	page.Timeline = drawTimeline(v.status, page.History.Changes)
@@ -113,7 +114,7 @@ func (v *visit) roles() any {
 func (v *visit) quorum() any {
 	page := struct {
 		Lose   map[string]bool
-		WhatIf *doctor.WhatIf
+		WhatIf *diagnosis.WhatIf
 	}{Lose: map[string]bool{}}
 	lose := v.request.URL.Query()["lose"]
 	if w, err := doctor.Lose(v.status, v.console.cfg.Backend.View().View, lose); err != nil {
@@ -189,7 +190,7 @@ func (v *visit) audit() any {
 	before, _ := strconv.ParseInt(v.query("before"), 10, 64) // absent on the first page
 	filter := client.AuditFilter{Actor: v.query("actor"), Action: v.query("action"), Before: before}
 	return struct {
-		audit.List
+		model.AuditList
 		Actor, Action string
 	}{readWith(v, v.console.api.Audit, filter), v.query("actor"), v.query("action")}
 }

@@ -9,6 +9,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/forgeyard/forgeyard/cluster/diagnosis"
 	"github.com/forgeyard/forgeyard/cluster/health"
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/doctor"
 	"github.com/forgeyard/forgeyard/fsm"
@@ -29,7 +30,7 @@ type topology struct {
 	Arrows []string // SVG paths
 }
 
-func drawTopology(s health.ClusterStatus, report doctor.Report) topology {
+func drawTopology(s health.ClusterStatus, report diagnosis.Report) topology {
 	const width, gap, top = 200, 28, 56
 	t := topology{Width: max(1, len(s.Members))*(width+gap) - gap + 4}
 	centre := func(i int) int { return 2 + i*(width+gap) + width/2 }
@@ -74,7 +75,7 @@ type timeline struct {
 	Marks         []box // the times of the changes
 }
 
-func drawTimeline(s health.ClusterStatus, newestFirst []doctor.Change) timeline {
+func drawTimeline(s health.ClusterStatus, newestFirst []diagnosis.Change) timeline {
 	const left, step, lane, together = 180, 124, 38, 300 * time.Millisecond
 	t := timeline{Height: 26}
 	laneOf, open := map[string]int{}, map[string]int{}

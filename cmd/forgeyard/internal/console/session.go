@@ -181,7 +181,7 @@ func (s *sessions) routes() []access.Route {
 }
 
 func (s *sessions) serveLink(w http.ResponseWriter, r *http.Request) {
-	var req LinkRequest
+	var req model.ConsoleLinkRequest
 	caller := access.CallerOf(r.Context())
 	c := s.begin(caller.String())
 	if err := cmp.Or(access.ReadJSON(w, r, &req), s.inherit(&c, r, caller)); err != nil {
@@ -191,7 +191,7 @@ func (s *sessions) serveLink(w http.ResponseWriter, r *http.Request) {
 	c.ReadOnly = req.ReadOnly
 	// The list itself is cut as well, because a daemon of the previous release does not know ReadOnly.
 	c.Permissions = slices.DeleteFunc(c.Permissions, func(p access.Permission) bool { return p.Check(nil) != nil || req.ReadOnly && !reads(p) })
-	link := Link{APIVersion: apiVersion, Kind: "ConsoleLink", Expires: s.cfg.Now().Add(linkLife).UTC(), SessionEnds: c.Until.UTC(), Permissions: s.permissions(c)}
+	link := model.ConsoleLink{APIVersion: apiVersion, Kind: "ConsoleLink", Expires: s.cfg.Now().Add(linkLife).UTC(), SessionEnds: c.Until.UTC(), Permissions: s.permissions(c)}
 	token, err := s.sign(c, linkAudience, link.Expires)
 	if err != nil {
 		access.WriteError(w, err)

@@ -22,6 +22,7 @@ import (
 	"github.com/forgeyard/forgeyard/cluster/access"
 	"github.com/forgeyard/forgeyard/cluster/access/token"
 	"github.com/forgeyard/forgeyard/cluster/local"
+	"github.com/forgeyard/forgeyard/cluster/model"
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/server"
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/server/servertest"
 	"github.com/forgeyard/forgeyard/fsm"
@@ -72,7 +73,7 @@ func TestSignIn(t *testing.T) {
 	require.Equal(t, http.StatusUnauthorized, code)
 	require.True(t, bytes.Contains(page, []byte("<pre>forgeyard console</pre>")), "a browser is told how to sign in")
 
-	var link Link
+	var link model.ConsoleLink
 	tokenEnds := time.Now().Add(10 * time.Minute).Truncate(time.Second)
 	_, body := send(http.MethodPost, base+LinksPath, c.Token(t, func(claims *token.Claims) {
 		claims.Permissions, claims.ExpiresAt = []access.Permission{access.ClusterRead}, jwt.NewNumericDate(tokenEnds)
@@ -102,7 +103,7 @@ func TestSignIn(t *testing.T) {
 	admin := servertest.Certificate(t, c.CA, pki.Subject{Kind: pki.KindAdmin, ID: "alice"}, pki.Validity{})
 	api, err := client.NewWithTransport([]string{base}, c.Client(t, admin).Transport)
 	require.NoError(t, err)
-	ofAdmin, err := api.ConsoleLink(t.Context(), LinkRequest{})
+	ofAdmin, err := api.ConsoleLink(t.Context(), model.ConsoleLinkRequest{})
 	require.NoError(t, err)
 	require.Equal(t, http.StatusSeeOther, status(ofAdmin.URL))
 	require.Equal(t, http.StatusOK, status(base+"/console/audit"))

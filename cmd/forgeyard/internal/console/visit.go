@@ -11,8 +11,8 @@ import (
 	"time"
 
 	"github.com/forgeyard/forgeyard/cluster/access"
+	"github.com/forgeyard/forgeyard/cluster/diagnosis"
 	"github.com/forgeyard/forgeyard/cluster/health"
-	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/doctor"
 	"github.com/forgeyard/forgeyard/roles/client"
 )
 
@@ -57,12 +57,12 @@ const reportAge = 2 * time.Second
 // is dead, so a page shows the last one while the next is made.
 type reportCache struct {
 	mu      sync.Mutex
-	report  doctor.Report
+	report  diagnosis.Report
 	made    time.Time
 	running chan struct{} // closed when the report under way is there; nil when none is
 }
 
-func (v *visit) report() doctor.Report {
+func (v *visit) report() diagnosis.Report {
 	c, cache := v.console, &v.console.report
 	cache.mu.Lock()
 	age := c.cfg.Now().Sub(cache.made)
@@ -91,7 +91,7 @@ func (v *visit) report() doctor.Report {
 }
 
 // findings are doctor's, with those that the status shows taken fresh from it.
-func (v *visit) findings(report doctor.Report) []health.Finding {
+func (v *visit) findings(report diagnosis.Report) []health.Finding {
 	found := slices.Clone(v.status.Findings)
 	for _, f := range report.Findings() {
 		same := func(g health.Finding) bool { return g.Code == f.Code && g.Subject == f.Subject }

@@ -9,6 +9,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/forgeyard/forgeyard/cluster/diagnosis"
 	"github.com/forgeyard/forgeyard/cluster/health"
 	"github.com/forgeyard/forgeyard/cluster/reconcile"
 )
@@ -42,44 +43,44 @@ const (
 
 func checks() []check {
 	return []check{
-		{id: "quorum", category: Quorum, find: fromStatus(health.CodeNoQuorum, health.CodeCannotTell)},
-		{id: "members-reachable", category: Quorum, find: unreachable},
-		{id: "leader-agreed", category: Quorum, find: leaderAgreed},
-		{id: "voter-count", category: Quorum, find: fromStatus(health.CodeVoterCount)},
-		{id: "replication", category: Quorum, find: fromStatus(health.CodeLagging)},
-		{id: "member-states", category: Quorum, find: fromStatus(health.CodeMemberInTransit, health.CodeUnfit)},
-		{id: "elections", category: Quorum, find: fromStatus(health.CodeElections)},
+		{id: "quorum", category: diagnosis.Quorum, find: fromStatus(health.CodeNoQuorum, health.CodeCannotTell)},
+		{id: "members-reachable", category: diagnosis.Quorum, find: unreachable},
+		{id: "leader-agreed", category: diagnosis.Quorum, find: leaderAgreed},
+		{id: "voter-count", category: diagnosis.Quorum, find: fromStatus(health.CodeVoterCount)},
+		{id: "replication", category: diagnosis.Quorum, find: fromStatus(health.CodeLagging)},
+		{id: "member-states", category: diagnosis.Quorum, find: fromStatus(health.CodeMemberInTransit, health.CodeUnfit)},
+		{id: "elections", category: diagnosis.Quorum, find: fromStatus(health.CodeElections)},
 
-		{id: "links", category: Network, find: links},
-		{id: "clocks", category: Network, find: eachNode(clockSkew)},
-		{id: "udp-buffer", category: Network, local: true, find: udpBuffer},
+		{id: "links", category: diagnosis.Network, find: links},
+		{id: "clocks", category: diagnosis.Network, find: eachNode(clockSkew)},
+		{id: "udp-buffer", category: diagnosis.Network, local: true, find: udpBuffer},
 
-		{id: "roles-active", category: Roles, skip: noQuorum, find: fromStatus(health.CodeRoleInactive)},
-		{id: "role-owners", category: Roles, find: disputes(reconcile.RoleOwner)},
-		{id: "exclusive-operations", category: Roles, find: disputes(reconcile.Exclusive)},
-		{id: "maintenance", category: Roles, find: fromStatus(health.CodeMaintenanceOn)},
-		{id: "jobs", category: Roles, skip: noDatabaseOrQuorum, find: fromStatus(health.CodeNoAgent, health.CodeNoAgentFits, health.CodeSchedulerRefused)},
-		{id: "channels", category: Roles, skip: noDatabaseOrQuorum, find: fromStatus(health.CodeChannel)},
-		{id: "actors", category: Roles, find: eachNode(troubledActors)},
+		{id: "roles-active", category: diagnosis.Roles, skip: noQuorum, find: fromStatus(health.CodeRoleInactive)},
+		{id: "role-owners", category: diagnosis.Roles, find: disputes(reconcile.RoleOwner)},
+		{id: "exclusive-operations", category: diagnosis.Roles, find: disputes(reconcile.Exclusive)},
+		{id: "maintenance", category: diagnosis.Roles, find: fromStatus(health.CodeMaintenanceOn)},
+		{id: "jobs", category: diagnosis.Roles, skip: noDatabaseOrQuorum, find: fromStatus(health.CodeNoAgent, health.CodeNoAgentFits, health.CodeSchedulerRefused)},
+		{id: "channels", category: diagnosis.Roles, skip: noDatabaseOrQuorum, find: fromStatus(health.CodeChannel)},
+		{id: "actors", category: diagnosis.Roles, find: eachNode(troubledActors)},
 
-		{id: "postgres-writable", category: Postgres, find: postgresWritable},
-		{id: "postgres-version", category: Postgres, skip: noDatabase, find: postgresVersion},
-		{id: "schema", category: Postgres, skip: noDatabase, find: schema},
-		{id: "durability", category: Postgres, skip: noDatabase, find: durability},
-		{id: "epochs", category: Postgres, skip: noDatabaseOrQuorum, find: disputes(reconcile.Epochs, reconcile.Lock, reconcile.Dispatch, reconcile.Maintenance)},
+		{id: "postgres-writable", category: diagnosis.Postgres, find: postgresWritable},
+		{id: "postgres-version", category: diagnosis.Postgres, skip: noDatabase, find: postgresVersion},
+		{id: "schema", category: diagnosis.Postgres, skip: noDatabase, find: schema},
+		{id: "durability", category: diagnosis.Postgres, skip: noDatabase, find: durability},
+		{id: "epochs", category: diagnosis.Postgres, skip: noDatabaseOrQuorum, find: disputes(reconcile.Epochs, reconcile.Lock, reconcile.Dispatch, reconcile.Maintenance)},
 
-		{id: "disk", category: Storage, local: true, find: eachNode(disk)},
-		{id: "snapshots", category: Storage, local: true, find: eachNode(snapshots)},
-		{id: "content-store", category: Storage, find: eachNode(artifactStore)},
-		{id: "store-site", category: Storage, skip: noDatabaseOrQuorum, find: fromStatus(health.CodeStoreSite)},
+		{id: "disk", category: diagnosis.Storage, local: true, find: eachNode(disk)},
+		{id: "snapshots", category: diagnosis.Storage, local: true, find: eachNode(snapshots)},
+		{id: "content-store", category: diagnosis.Storage, find: eachNode(artifactStore)},
+		{id: "store-site", category: diagnosis.Storage, skip: noDatabaseOrQuorum, find: fromStatus(health.CodeStoreSite)},
 
-		{id: "certificates", category: Certificates, local: true, find: eachNode(certificates)},
+		{id: "certificates", category: diagnosis.Certificates, local: true, find: eachNode(certificates)},
 
-		{id: "configuration", category: Nodes, local: true, find: eachNode(configuration)},
-		{id: "answers", category: Nodes, find: answers},
-		{id: "readiness", category: Nodes, find: eachNode(readiness)},
-		{id: "versions", category: Nodes, find: versions},
-		{id: "modules", category: Nodes, find: moduleFindings},
+		{id: "configuration", category: diagnosis.Nodes, local: true, find: eachNode(configuration)},
+		{id: "answers", category: diagnosis.Nodes, find: answers},
+		{id: "readiness", category: diagnosis.Nodes, find: eachNode(readiness)},
+		{id: "versions", category: diagnosis.Nodes, find: versions},
+		{id: "modules", category: diagnosis.Nodes, find: moduleFindings},
 	}
 }
 
@@ -161,7 +162,7 @@ func links(in Input) (found []health.Finding) {
 }
 
 func (in Input) alive(name string) bool {
-	return slices.ContainsFunc(in.Nodes, func(n NodeFacts) bool { return n.Name == name }) ||
+	return slices.ContainsFunc(in.Nodes, func(n diagnosis.NodeFacts) bool { return n.Name == name }) ||
 		slices.ContainsFunc(in.Status.Members, func(m health.MemberRow) bool { return m.Name == name && m.Health == health.MemberHealthy })
 }
 

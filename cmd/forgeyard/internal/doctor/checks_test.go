@@ -13,6 +13,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/forgeyard/forgeyard/cluster"
+	"github.com/forgeyard/forgeyard/cluster/diagnosis"
 	"github.com/forgeyard/forgeyard/cluster/health"
 	"github.com/forgeyard/forgeyard/cluster/reconcile"
 	"github.com/forgeyard/forgeyard/fsm"
@@ -33,7 +34,7 @@ func healthy() *world {
 		m := fsm.Member{Node: cluster.NewNodeID(), Incarnation: cluster.NewIncarnationID(), Name: name, Role: fsm.Voter, State: fsm.Active, Build: "v1"}
 		v.Members = append(v.Members, m)
 		w.health.Facts.Peers = append(w.health.Facts.Peers, health.PeerFact{Node: m.Node, MatchIndex: v.Index})
-		w.Nodes = append(w.Nodes, NodeFacts{Name: name, Leader: "a", Index: v.Index, SnapshotEvery: 1000, Machine: MachineFacts{
+		w.Nodes = append(w.Nodes, diagnosis.NodeFacts{Name: name, Leader: "a", Index: v.Index, SnapshotEvery: 1000, Machine: diagnosis.MachineFacts{
 			CertExpires: now.AddDate(1, 0, 0), AuthorityExpires: now.AddDate(9, 0, 0), DiskFree: 1 << 30, UDPBuffer: 8 << 20,
 		}})
 	}
@@ -77,7 +78,7 @@ func TestEachCheckFiresOnItsFault(t *testing.T) {
 			w.health.View.Exclusive = []fsm.ExclusiveLease{{Scope: fsm.GlobalGcCoordination, Owner: cluster.NewNodeID(), Epoch: 3}}
 		},
 		"maintenance":       func(w *world) { w.health.View.Maintenance = fsm.ReadOnly },
-		"actors":            func(w *world) { w.Nodes[0].Actors = []ActorFact{{Path: "watcher", Waiting: time.Minute}} },
+		"actors":            func(w *world) { w.Nodes[0].Actors = []diagnosis.ActorFact{{Path: "watcher", Waiting: time.Minute}} },
 		"postgres-writable": func(w *world) { w.Nodes[1].PostgresError = "connection refused" },
 		"postgres-version":  func(w *world) { w.Database.Version = 130004 },
 		"schema":            func(w *world) { w.Database.MissingParts = []string{"release"} },
@@ -89,24 +90,26 @@ func TestEachCheckFiresOnItsFault(t *testing.T) {
 		"certificates":      func(w *world) { w.Nodes[2].Machine.CertExpires = w.Now.AddDate(0, 0, 6) },
 		"configuration":     func(w *world) { w.Nodes[0].ConfigWarnings = []string{"no artifact store"} },
 		"answers":           func(w *world) { w.Nodes, w.Silent["c"] = w.Nodes[:2], "unknown method" },
-		"readiness":         func(w *world) { w.Nodes[0].Unready = []Unready{{Check: "deployment", Reason: "not converged"}} },
-		"elections":         func(w *world) { w.health.Elections = 18 },
-		"jobs":              func(w *world) { w.health.Found = []health.Finding{{Code: health.CodeNoAgent, Severity: failure}} },
-		"channels":          func(w *world) { w.health.Found = []health.Finding{{Code: health.CodeChannel, Severity: failure}} },
-		"store-site":        func(w *world) { w.health.Found = []health.Finding{{Code: health.CodeStoreSite, Severity: failure}} },
-		"versions":          func(w *world) { w.health.View.Members[1].Build = "v2" },
-		"modules":           func(w *world) { w.Nodes[0].Findings = []health.Finding{{Code: codeActor, Severity: warning}} },
+		"readiness": func(w *world) {
+			w.Nodes[0].Unready = []diagnosis.Unready{{Check: "deployment", Reason: "not converged"}}
+		},
+		"elections":  func(w *world) { w.health.Elections = 18 },
+		"jobs":       func(w *world) { w.health.Found = []health.Finding{{Code: health.CodeNoAgent, Severity: failure}} },
+		"channels":   func(w *world) { w.health.Found = []health.Finding{{Code: health.CodeChannel, Severity: failure}} },
+		"store-site": func(w *world) { w.health.Found = []health.Finding{{Code: health.CodeStoreSite, Severity: failure}} },
+		"versions":   func(w *world) { w.health.View.Members[1].Build = "v2" },
+		"modules":    func(w *world) { w.Nodes[0].Findings = []health.Finding{{Code: codeActor, Severity: warning}} },
 	}
 	sound := Examine(healthy().input())
 	require.Empty(t, sound.Findings())
 	require.Len(t, faults, len(sound.Checks))
 	for _, c := range sound.Checks {
-		require.Equal(t, OK, c.Result, c.ID)
+		require.Equal(t, diagnosis.OK, c.Result, c.ID)
 		require.Contains(t, faults, c.ID)
 		w := healthy()
 		faults[c.ID](w)
 		checks := Examine(w.input()).Checks
-		require.NotEmpty(t, checks[slices.IndexFunc(checks, func(x Check) bool { return x.ID == c.ID })].Findings, c.ID)
+		require.NotEmpty(t, checks[slices.IndexFunc(checks, func(x diagnosis.Check) bool { return x.ID == c.ID })].Findings, c.ID)
 	}
 }
 
@@ -115,7 +118,7 @@ func TestTheCauseComesFirst(t *testing.T) {
 	w.health.Own.PGWritable, w.health.Own.Roles, w.Database.Error = false, nil, "connection refused"
 	in := w.input()
 	r := Examine(in)
-	require.Equal(t, []Category{Postgres, Quorum}, r.Categories()[:2])
+	require.Equal(t, []diagnosis.Category{diagnosis.Postgres, diagnosis.Quorum}, r.Categories()[:2])
 	require.Equal(t, health.CodePostgresMissing, r.Findings()[0].Code)
 	require.Equal(t, health.CodeRoleInactive, r.Findings()[1].Code)
 	require.Equal(t, "a cannot write to PostgreSQL", in.Status.Reasons[0])
@@ -137,7 +140,7 @@ func TestWhyNamesTheFirstBrokenLink(t *testing.T) {
 		require.NoError(t, err)
 		why, got := Explain(in, row), ""
 		for _, l := range why.Chain {
-			if l.State == LinkBroken {
+			if l.State == diagnosis.LinkBroken {
 				got += l.Name
 			}
 		}
@@ -159,10 +162,10 @@ func TestInspectVerifiesRaftsOwnSnapshot(t *testing.T) {
 
 	m := Inspect(dir, nil, "")
 	require.Empty(t, m.DiskError)
-	require.Equal(t, Snapshot{Index: 42, Size: 5, Taken: m.Snapshot.Taken}, m.Snapshot)
+	require.Equal(t, diagnosis.Snapshot{Index: 42, Size: 5, Taken: m.Snapshot.Taken}, m.Snapshot)
 
 	require.NoError(t, os.WriteFile(filepath.Join(dir, "raft", "snapshots", sink.ID(), "state.bin"), []byte("stAte"), 0o600))
-	found := ExamineLocal(NodeFacts{Name: "a", Machine: Inspect(dir, nil, "")}, time.Now()).Findings()
+	found := ExamineLocal(diagnosis.NodeFacts{Name: "a", Machine: Inspect(dir, nil, "")}, time.Now()).Findings()
 	require.Equal(t, codeSnapshot, found[0].Code)
 	require.Contains(t, Inspect(filepath.Join(dir, "gone"), nil, "").DiskError, "no such file")
 }

@@ -10,6 +10,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/forgeyard/forgeyard/cluster/diagnosis"
 	"github.com/forgeyard/forgeyard/cluster/health"
 	"github.com/forgeyard/forgeyard/cluster/membership"
 	"github.com/forgeyard/forgeyard/cluster/reconcile"
@@ -25,7 +26,7 @@ const describeTimeout = AskTimeout * 7 / 10
 
 type inspection struct {
 	done  chan struct{}
-	facts MachineFacts
+	facts diagnosis.MachineFacts
 }
 
 // Status is the status and the view that it was built from.
@@ -44,7 +45,7 @@ func (e *Examiner) Probe(ctx context.Context) membership.Reachable {
 }
 
 // History reads the history, or what the view shows of it while PostgreSQL is away.
-func (e *Examiner) History(ctx context.Context) History {
+func (e *Examiner) History(ctx context.Context) diagnosis.History {
 	status, _ := e.Status(ctx)
 	ctx, cancel := context.WithTimeout(ctx, AskTimeout)
 	defer cancel()
@@ -58,7 +59,7 @@ func (e *Examiner) Gather(ctx context.Context) Input {
 	in := Input{Silent: map[string]string{}}
 	var wg sync.WaitGroup
 	var mu sync.Mutex
-	note := func(name string, facts NodeFacts, err error) {
+	note := func(name string, facts diagnosis.NodeFacts, err error) {
 		mu.Lock()
 		defer mu.Unlock()
 		if err != nil {
@@ -91,11 +92,11 @@ func (e *Examiner) Gather(ctx context.Context) Input {
 	observed.Found = found
 	in.Status, in.View = health.Build(observed), observed.View.View
 	in.Disputes, in.Now = reconcile.Compare(in.View, stored), e.host.Now()
-	slices.SortFunc(in.Nodes, func(a, b NodeFacts) int { return strings.Compare(a.Name, b.Name) })
+	slices.SortFunc(in.Nodes, func(a, b diagnosis.NodeFacts) int { return strings.Compare(a.Name, b.Name) })
 	return in
 }
 
-func (e *Examiner) ask(ctx context.Context, node fsm.NodeID) (facts NodeFacts, err error) {
+func (e *Examiner) ask(ctx context.Context, node fsm.NodeID) (facts diagnosis.NodeFacts, err error) {
 	var text []byte
 	sent := e.host.Now()
 	if err := e.host.Endpoint.Call(ctx, node, transport.FamilyControl, methodDescribe, true, &text); err != nil {
@@ -107,7 +108,7 @@ func (e *Examiner) ask(ctx context.Context, node fsm.NodeID) (facts NodeFacts, e
 }
 
 // describe returns this node's facts within describeTimeout.
-func (e *Examiner) describe(ctx context.Context) NodeFacts {
+func (e *Examiner) describe(ctx context.Context) diagnosis.NodeFacts {
 	ctx, cancel := context.WithTimeout(ctx, describeTimeout)
 	defer cancel()
 	n := e.viewFacts()
@@ -146,7 +147,7 @@ func (e *Examiner) describe(ctx context.Context) NodeFacts {
 }
 
 // viewFacts is what this node knows without waiting for anything.
-func (e *Examiner) viewFacts() NodeFacts {
+func (e *Examiner) viewFacts() diagnosis.NodeFacts {
 	local := e.parts().Observer.Local()
 	name := func(id fsm.NodeID) string {
 		if m, ok := local.View.Member(id); ok {
@@ -154,7 +155,7 @@ func (e *Examiner) viewFacts() NodeFacts {
 		}
 		return ""
 	}
-	n := NodeFacts{
+	n := diagnosis.NodeFacts{
 		Node: e.host.Self.Node, Name: e.host.Self.Name, Clock: e.host.Now().Round(0), Leader: name(local.View.KnownLeader), Term: local.View.RaftTerm,
 		Index: local.View.Index, SnapshotEvery: e.cfg.SnapshotEvery, CannotReach: map[string]string{}, ConfigWarnings: e.parts().ConfigWarnings,
 	}
@@ -168,13 +169,13 @@ func (e *Examiner) viewFacts() NodeFacts {
 	}
 	for _, a := range e.parts().Actors.Tree() {
 		if a.Restarts > 0 || a.OldestMessageAge >= StuckActor {
-			n.Actors = append(n.Actors, ActorFact{Path: a.Path, Waiting: a.OldestMessageAge, Restarts: a.Restarts, LastFailure: a.LastFailure})
+			n.Actors = append(n.Actors, diagnosis.ActorFact{Path: a.Path, Waiting: a.OldestMessageAge, Restarts: a.Restarts, LastFailure: a.LastFailure})
 		}
 	}
 	return n
 }
 
-func (e *Examiner) machine(ctx context.Context) MachineFacts {
+func (e *Examiner) machine(ctx context.Context) diagnosis.MachineFacts {
 	e.mu.Lock()
 	if e.inspection == nil {
 		i := &inspection{done: make(chan struct{})}
@@ -193,6 +194,6 @@ func (e *Examiner) machine(ctx context.Context) MachineFacts {
 	case <-current.done:
 		return current.facts
 	case <-ctx.Done():
-		return MachineFacts{DataDir: e.host.DataDir, DiskError: "the disk did not answer within " + describeTimeout.Round(time.Millisecond).String()}
+		return diagnosis.MachineFacts{DataDir: e.host.DataDir, DiskError: "the disk did not answer within " + describeTimeout.Round(time.Millisecond).String()}
 	}
 }

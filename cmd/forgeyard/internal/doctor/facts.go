@@ -8,6 +8,7 @@ package doctor
 import (
 	"time"
 
+	"github.com/forgeyard/forgeyard/cluster/diagnosis"
 	"github.com/forgeyard/forgeyard/cluster/health"
 	"github.com/forgeyard/forgeyard/cluster/reconcile"
 	"github.com/forgeyard/forgeyard/fsm"
@@ -17,8 +18,8 @@ import (
 type Input struct {
 	Status   health.ClusterStatus
 	View     fsm.View
-	Nodes    []NodeFacts       // of the nodes that answered
-	Silent   map[string]string // why the others did not, by name
+	Nodes    []diagnosis.NodeFacts // of the nodes that answered
+	Silent   map[string]string     // why the others did not, by name
 	Database DatabaseFacts
 	Disputes []reconcile.Finding // where the committed view and the database disagree
 	Now      time.Time

@@ -15,11 +15,11 @@ import (
 	"github.com/jackc/pgx/v5"
 	"github.com/stretchr/testify/require"
 
+	"github.com/forgeyard/forgeyard/cluster/diagnosis"
 	"github.com/forgeyard/forgeyard/cluster/health"
 	"github.com/forgeyard/forgeyard/cluster/membership"
+	"github.com/forgeyard/forgeyard/cluster/model"
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/daemon"
-	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/audit"
-	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/doctor"
 	"github.com/forgeyard/forgeyard/fsm"
 	"github.com/forgeyard/forgeyard/testkit/bubble"
 	"github.com/forgeyard/forgeyard/testkit/pgtest"
@@ -37,7 +37,7 @@ func get[T any](t *testing.T, n *bubble.Node, path string) (doc T) {
 // troubled lists the checks that warn or fail. The disk is this machine's, which may well be slow.
 func troubled(t *testing.T, n *bubble.Node) (ids []string) {
 	t.Helper()
-	for _, c := range get[doctor.Report](t, n, "/v1/cluster/doctor").Checks {
+	for _, c := range get[diagnosis.Report](t, n, "/v1/cluster/doctor").Checks {
 		if health.Severity(c.Result).Rank() > health.SeverityNote.Rank() && c.ID != "disk" {
 			ids = append(ids, c.ID)
 		}
@@ -55,7 +55,7 @@ func TestDoctorOnAFleet(t *testing.T) {
 			f.Await("doctor finds exactly: "+strings.Join(ids, ", "), func() bool { return slices.Equal(ids, troubled(t, b)) })
 		}
 		await()
-		require.True(t, get[doctor.Why](t, b, "/v1/cluster/why?role=scheduler").Active)
+		require.True(t, get[diagnosis.Why](t, b, "/v1/cluster/why?role=scheduler").Active)
 
 		f.Cut(b, c)
 		await("links", "answers")
@@ -67,22 +67,22 @@ func TestDoctorOnAFleet(t *testing.T) {
 		close(release)
 
 		a.Kill()
-		require.False(t, get[doctor.WhatIf](t, b, "/v1/cluster/whatif?lose=node-c").Allowed, "at once, while the status still shows all three")
+		require.False(t, get[diagnosis.WhatIf](t, b, "/v1/cluster/whatif?lose=node-c").Allowed, "at once, while the status still shows all three")
 		await("members-reachable")
-		leaders := get[doctor.History](t, b, "/v1/cluster/history?subject=leader").Changes
+		leaders := get[diagnosis.History](t, b, "/v1/cluster/history?subject=leader").Changes
 		require.Equal(t, a.Name, leaders[len(leaders)-1].From)
-		owners := get[doctor.History](t, b, "/v1/cluster/history?role=scheduler").Changes
+		owners := get[diagnosis.History](t, b, "/v1/cluster/history?role=scheduler").Changes
 		require.Equal(t, leaders[len(leaders)-1].To, owners[len(owners)-1].To)
 		require.NotEmpty(t, owners[len(owners)-1].Reason)
 
 		c.Kill()
 		await("quorum", "members-reachable")
-		why := get[doctor.Why](t, b, "/v1/cluster/why?role=scheduler")
-		require.Equal(t, doctor.LinkBroken, why.Chain[0].State)
+		why := get[diagnosis.Why](t, b, "/v1/cluster/why?role=scheduler")
+		require.Equal(t, diagnosis.LinkBroken, why.Chain[0].State)
 		require.Equal(t, health.CodeNoQuorum, why.Findings[0].Code)
 		require.Equal(t, why.Findings[0].Code, get[health.ClusterStatus](t, b, "/v1/cluster/status").Findings[0].Code)
-		require.False(t, get[doctor.WhatIf](t, b, "/v1/cluster/whatif?lose=node-b").Allowed)
-		require.NotEmpty(t, get[doctor.History](t, b, "/v1/cluster/history").Changes)
+		require.False(t, get[diagnosis.WhatIf](t, b, "/v1/cluster/whatif?lose=node-b").Allowed)
+		require.NotEmpty(t, get[diagnosis.History](t, b, "/v1/cluster/history").Changes)
 	})
 }
 
@@ -97,7 +97,7 @@ func TestWhatIfAgreesWithRaft(t *testing.T) {
 			for _, n := range lost {
 				path += "&lose=" + n.Name
 			}
-			predicted := get[doctor.WhatIf](t, asked, path).QuorumHolds
+			predicted := get[diagnosis.WhatIf](t, asked, path).QuorumHolds
 			for _, n := range lost {
 				f.Isolate(n)
 			}
@@ -120,7 +120,9 @@ func TestAuditWaitsOnDiskForPostgreSQL(t *testing.T) {
 		f := bubble.NewWith(t, db, bubble.Options{Size: 1, Seed: 3, Log: io.Discard})
 		n := f.Nodes[0]
 		f.ActiveAbove(fsm.SchedulerLeader, 0, n)
-		promotions := func() []audit.Entry { return get[audit.List](t, n, "/v1/cluster/audit?action=promote").Entries }
+		promotions := func() []model.AuditEntry {
+			return get[model.AuditList](t, n, "/v1/cluster/audit?action=promote").Entries
+		}
 
 		_, err = super.Exec(t.Context(), "REVOKE INSERT ON coordination.audit FROM forgeyard_app")
 		require.NoError(t, err)

@@ -10,6 +10,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/forgeyard/forgeyard/cluster/diagnosis"
 	"github.com/forgeyard/forgeyard/cluster/health"
 	"github.com/forgeyard/forgeyard/fsm"
 	"github.com/forgeyard/forgeyard/roles/store"
@@ -42,8 +43,8 @@ type event struct {
 }
 
 // ReadHistory reads the history from PostgreSQL. Without it the result has the present owners and says so.
-func ReadHistory(ctx context.Context, db *store.Store, s health.ClusterStatus) History {
-	h := History{Header: s.Header}
+func ReadHistory(ctx context.Context, db *store.Store, s health.ClusterStatus) diagnosis.History {
+	h := diagnosis.History{Header: s.Header}
 	h.Kind = "History"
 	events, err := readEvents(ctx, db)
 	if err != nil {
@@ -84,7 +85,7 @@ func present(s health.ClusterStatus) (events []event) {
 	return events
 }
 
-func changes(events []event, s health.ClusterStatus) []Change {
+func changes(events []event, s health.ClusterStatus) []diagnosis.Change {
 	names := map[string]string{} // removed members too
 	for _, e := range events {
 		if e.kind == "member.changed" {
@@ -94,7 +95,7 @@ func changes(events []event, s health.ClusterStatus) []Change {
 	for _, m := range s.Members {
 		names[m.Node.String()] = m.Name
 	}
-	list, last := []Change{}, map[string]int{}
+	list, last := []diagnosis.Change{}, map[string]int{}
 	var leaderEpoch fsm.Epoch
 	for _, e := range events {
 		c := e.change(cmp.Or(names[e.Node], e.Node))
@@ -115,8 +116,8 @@ func changes(events []event, s health.ClusterStatus) []Change {
 	return list
 }
 
-func (e event) change(node string) Change {
-	c := Change{At: e.at.UTC(), Epoch: e.Epoch, To: node, DurationMS: -1, Reason: e.Reason, Actor: e.Actor}
+func (e event) change(node string) diagnosis.Change {
+	c := diagnosis.Change{At: e.at.UTC(), Epoch: e.Epoch, To: node, DurationMS: -1, Reason: e.Reason, Actor: e.Actor}
 	switch e.kind {
 	case "cluster.leader":
 		if e.Epoch > 0 {
@@ -141,7 +142,7 @@ func (e event) change(node string) Change {
 }
 
 // reasonAfter explains a change that carries no reason of its own.
-func (e event) reasonAfter(before, now Change, leaderEpoch fsm.Epoch) string {
+func (e event) reasonAfter(before, now diagnosis.Change, leaderEpoch fsm.Epoch) string {
 	switch {
 	case e.kind == "member.changed" && before.To == now.To:
 		return "restarted, build " + e.Build

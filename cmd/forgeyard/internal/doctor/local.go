@@ -6,6 +6,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/forgeyard/forgeyard/cluster/diagnosis"
 	"github.com/forgeyard/forgeyard/cluster/health"
 )
 
@@ -22,11 +23,11 @@ type LocalDaemon struct {
 }
 
 // WithDaemon adds the checks of the machine's daemon to the report of ExamineLocal.
-func WithDaemon(r Report, d LocalDaemon) Report {
+func WithDaemon(r diagnosis.Report, d LocalDaemon) diagnosis.Report {
 	for _, c := range d.checks(r.ObservedName) {
 		r.Checks = append(r.Checks, c.run(Input{}))
 	}
-	causeFirst(r, Storage, Certificates, Network, Nodes)
+	causeFirst(r, diagnosis.Storage, diagnosis.Certificates, diagnosis.Network, diagnosis.Nodes)
 	return r
 }
 
@@ -38,9 +39,9 @@ func (d LocalDaemon) checks(name string) []check {
 		return ""
 	}
 	return []check{
-		{id: "daemon", category: Nodes, find: func(Input) []health.Finding { return d.running(name) }},
-		{id: "peers", category: Network, skip: silent, find: func(Input) []health.Finding { return d.cutOff(name) }},
-		{id: "own-state", category: Nodes, skip: silent, find: func(Input) []health.Finding { return d.own() }},
+		{id: "daemon", category: diagnosis.Nodes, find: func(Input) []health.Finding { return d.running(name) }},
+		{id: "peers", category: diagnosis.Network, skip: silent, find: func(Input) []health.Finding { return d.cutOff(name) }},
+		{id: "own-state", category: diagnosis.Nodes, skip: silent, find: func(Input) []health.Finding { return d.own() }},
 	}
 }
 

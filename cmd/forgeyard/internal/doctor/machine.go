@@ -17,12 +17,13 @@ import (
 	"syscall"
 	"time"
 
+	"github.com/forgeyard/forgeyard/cluster/diagnosis"
 	"github.com/forgeyard/forgeyard/transport/pki"
 )
 
 // Inspect looks at this machine. id is nil without a certificate; caFile may be empty. It blocks while the disk does.
-func Inspect(dataDir string, id *pki.Identity, caFile string) MachineFacts {
-	m := MachineFacts{DataDir: dataDir, Snapshot: newestSnapshot(filepath.Join(dataDir, "raft"))}
+func Inspect(dataDir string, id *pki.Identity, caFile string) diagnosis.MachineFacts {
+	m := diagnosis.MachineFacts{DataDir: dataDir, Snapshot: newestSnapshot(filepath.Join(dataDir, "raft"))}
 	if id != nil {
 		m.CertExpires, m.AuthorityExpires = id.Leaf().NotAfter, authorityExpiry(caFile)
 		if err := id.LastError(); err != nil {
@@ -49,7 +50,7 @@ func authorityExpiry(file string) (last time.Time) {
 	return last
 }
 
-func measureDisk(m *MachineFacts) error {
+func measureDisk(m *diagnosis.MachineFacts) error {
 	var fs syscall.Statfs_t
 	if err := syscall.Statfs(m.DataDir, &fs); err != nil {
 		return fmt.Errorf("%s: %w", m.DataDir, err)
@@ -69,7 +70,7 @@ func measureDisk(m *MachineFacts) error {
 }
 
 // newestSnapshot reads the newest snapshot of hashicorp/raft's file store and verifies its checksum.
-func newestSnapshot(raftDir string) (newest Snapshot) {
+func newestSnapshot(raftDir string) (newest diagnosis.Snapshot) {
 	dirs, _ := os.ReadDir(filepath.Join(raftDir, "snapshots")) // none yet
 	for _, d := range dirs {
 		// The name is TERM-INDEX-MILLISECONDS, with ".tmp" while it is written.
@@ -83,7 +84,7 @@ func newestSnapshot(raftDir string) (newest Snapshot) {
 			continue
 		}
 		dir := filepath.Join(raftDir, "snapshots", d.Name())
-		newest = Snapshot{Index: index, Taken: time.UnixMilli(ms).UTC()}
+		newest = diagnosis.Snapshot{Index: index, Taken: time.UnixMilli(ms).UTC()}
 		var err error
 		if newest.Size, err = verifySnapshot(dir); err != nil {
 			if _, gone := os.Stat(dir); gone == nil { // otherwise Raft has just pruned it

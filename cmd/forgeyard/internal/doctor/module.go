@@ -12,6 +12,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/forgeyard/forgeyard/actors"
+	"github.com/forgeyard/forgeyard/cluster/diagnosis"
 	"github.com/forgeyard/forgeyard/cluster/health"
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/pointers"
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/storesite"
@@ -36,8 +37,8 @@ type Config struct {
 type Parts struct {
 	Observer       *health.Observer
 	Actors         *actors.System
-	Unready        func(context.Context) []Unready          // the readiness checks that fail
-	Findings       []func(context.Context) []health.Finding // of the modules; each returns by its deadline
+	Unready        func(context.Context) []diagnosis.Unready // the readiness checks that fail
+	Findings       []func(context.Context) []health.Finding  // of the modules; each returns by its deadline
 	ConfigWarnings []string
 }
 

@@ -7,6 +7,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/forgeyard/forgeyard/cluster/diagnosis"
 	"github.com/forgeyard/forgeyard/cluster/health"
 )
 
@@ -26,7 +27,7 @@ const (
 )
 
 // eachNode runs a check for every node that answered, and names the node in its findings.
-func eachNode(find func(NodeFacts, time.Time) []health.Finding) func(Input) []health.Finding {
+func eachNode(find func(diagnosis.NodeFacts, time.Time) []health.Finding) func(Input) []health.Finding {
 	return func(in Input) (found []health.Finding) {
 		for _, n := range in.Nodes {
 			for _, f := range find(n, in.Now) {
@@ -39,12 +40,12 @@ func eachNode(find func(NodeFacts, time.Time) []health.Finding) func(Input) []he
 }
 
 // Symptoms are the findings of a node's readiness and artifact store, which a status shows too.
-func Symptoms(n NodeFacts) []health.Finding {
-	in := Input{Nodes: []NodeFacts{n}}
+func Symptoms(n diagnosis.NodeFacts) []health.Finding {
+	in := Input{Nodes: []diagnosis.NodeFacts{n}}
 	return append(eachNode(artifactStore)(in), eachNode(readiness)(in)...)
 }
 
-func clockSkew(n NodeFacts, _ time.Time) []health.Finding {
+func clockSkew(n diagnosis.NodeFacts, _ time.Time) []health.Finding {
 	if n.Skew.Abs() <= maxSkew {
 		return nil
 	}
@@ -71,7 +72,7 @@ func udpBuffer(in Input) []health.Finding {
 	}}
 }
 
-func certificates(n NodeFacts, now time.Time) (found []health.Finding) {
+func certificates(n diagnosis.NodeFacts, now time.Time) (found []health.Finding) {
 	if n.Machine.CertError != "" {
 		found = append(found, health.Finding{
 			Code: codeCertUnusable, Severity: failure, Summary: "the certificate files cannot be used", Evidence: n.Machine.CertError,
@@ -95,7 +96,7 @@ func certificates(n NodeFacts, now time.Time) (found []health.Finding) {
 	return found
 }
 
-func disk(n NodeFacts, _ time.Time) (found []health.Finding) {
+func disk(n diagnosis.NodeFacts, _ time.Time) (found []health.Finding) {
 	m := n.Machine
 	if m.DiskError != "" {
 		return []health.Finding{{Code: codeDisk, Severity: failure, Summary: "the data directory cannot be written", Evidence: m.DiskError, Fix: "check the disk and the owner of " + m.DataDir}}
@@ -116,7 +117,7 @@ func disk(n NodeFacts, _ time.Time) (found []health.Finding) {
 	return found
 }
 
-func snapshots(n NodeFacts, _ time.Time) []health.Finding {
+func snapshots(n diagnosis.NodeFacts, _ time.Time) []health.Finding {
 	s := n.Machine.Snapshot
 	switch {
 	case s.Damage != "":
@@ -133,7 +134,7 @@ func snapshots(n NodeFacts, _ time.Time) []health.Finding {
 	return nil
 }
 
-func artifactStore(n NodeFacts, _ time.Time) []health.Finding {
+func artifactStore(n diagnosis.NodeFacts, _ time.Time) []health.Finding {
 	if n.ContentError == "" {
 		return nil
 	}
@@ -143,7 +144,7 @@ func artifactStore(n NodeFacts, _ time.Time) []health.Finding {
 	}}
 }
 
-func troubledActors(n NodeFacts, _ time.Time) (found []health.Finding) {
+func troubledActors(n diagnosis.NodeFacts, _ time.Time) (found []health.Finding) {
 	for _, a := range n.Actors {
 		f := health.Finding{Code: codeActor, Severity: warning, Evidence: a.LastFailure, Fix: "ask " + n.Name + ": forgeyard actors"}
 		switch {
@@ -159,7 +160,7 @@ func troubledActors(n NodeFacts, _ time.Time) (found []health.Finding) {
 	return found
 }
 
-func readiness(n NodeFacts, _ time.Time) (found []health.Finding) {
+func readiness(n diagnosis.NodeFacts, _ time.Time) (found []health.Finding) {
 	for _, u := range n.Unready {
 		if u.Check == "postgresql" && n.PostgresError != "" {
 			continue // it has a finding of its own
@@ -169,7 +170,7 @@ func readiness(n NodeFacts, _ time.Time) (found []health.Finding) {
 	return found
 }
 
-func configuration(n NodeFacts, _ time.Time) (found []health.Finding) {
+func configuration(n diagnosis.NodeFacts, _ time.Time) (found []health.Finding) {
 	for _, w := range n.ConfigWarnings {
 		found = append(found, health.Finding{Code: codeConfiguration, Severity: note, Summary: w, Fix: "forgeyard config check"})
 	}

@@ -6,44 +6,47 @@ import (
 	"slices"
 	"time"
 
+	"github.com/forgeyard/forgeyard/cluster/diagnosis"
 	"github.com/forgeyard/forgeyard/cluster/health"
 )
 
 // Categories lists them in the order of a report without failures.
-func Categories() []Category {
-	return []Category{Quorum, Network, Roles, Postgres, Storage, Certificates, Nodes}
+func Categories() []diagnosis.Category {
+	return []diagnosis.Category{diagnosis.Quorum, diagnosis.Network, diagnosis.Roles, diagnosis.Postgres, diagnosis.Storage, diagnosis.Certificates, diagnosis.Nodes}
 }
 
 // check is one row of the table in checks.go.
 type check struct {
 	id       string
-	category Category
+	category diagnosis.Category
 	local    bool               // it needs only the facts of one machine
 	skip     func(Input) string // why it cannot run; nil or "": it can
 	find     func(Input) []health.Finding
 }
 
 // Examine runs every check.
-func Examine(in Input) Report {
-	r := Report{Header: in.Status.Header, Nodes: in.Nodes}
+func Examine(in Input) diagnosis.Report {
+	r := diagnosis.Report{Header: in.Status.Header, Nodes: in.Nodes}
 	r.Kind = "DoctorReport"
 	for _, c := range checks() {
 		r.Checks = append(r.Checks, c.run(in))
 	}
-	causeFirst(r, Quorum, Network, Postgres)
+	causeFirst(r, diagnosis.Quorum, diagnosis.Network, diagnosis.Postgres)
 	return r
 }
 
 // causeFirst moves those of the categories that have a failure to the front: what fails elsewhere follows from them.
-func causeFirst(r Report, causes ...Category) {
-	failing := slices.DeleteFunc(slices.Clone(causes), func(c Category) bool { return r.Only([]Category{c}).Count(Result(failure)) == 0 })
-	rank := func(c Check) int { return slices.Index(append(failing, c.Category), c.Category) }
-	slices.SortStableFunc(r.Checks, func(a, b Check) int { return rank(a) - rank(b) })
+func causeFirst(r diagnosis.Report, causes ...diagnosis.Category) {
+	failing := slices.DeleteFunc(slices.Clone(causes), func(c diagnosis.Category) bool {
+		return r.Only([]diagnosis.Category{c}).Count(diagnosis.Result(failure)) == 0
+	})
+	rank := func(c diagnosis.Check) int { return slices.Index(append(failing, c.Category), c.Category) }
+	slices.SortStableFunc(r.Checks, func(a, b diagnosis.Check) int { return rank(a) - rank(b) })
 }
 
 // ExamineLocal runs the checks that need no daemon and no network.
-func ExamineLocal(n NodeFacts, now time.Time) Report {
-	r := Report{Nodes: []NodeFacts{n}}
+func ExamineLocal(n diagnosis.NodeFacts, now time.Time) diagnosis.Report {
+	r := diagnosis.Report{Nodes: []diagnosis.NodeFacts{n}}
 	r.APIVersion, r.Kind = health.APIVersion, "DoctorReport"
 	r.Provenance = health.Provenance{ObservedBy: n.Node, ObservedName: n.Name, As: "none", ObservedAt: now.UTC(), FreshnessMS: -1, Read: health.ReadLocal}
 	for _, c := range checks() {
@@ -54,18 +57,18 @@ func ExamineLocal(n NodeFacts, now time.Time) Report {
 	return r
 }
 
-func (c check) run(in Input) Check {
-	out := Check{ID: c.id, Category: c.category, Result: OK}
+func (c check) run(in Input) diagnosis.Check {
+	out := diagnosis.Check{ID: c.id, Category: c.category, Result: diagnosis.OK}
 	if c.skip != nil {
 		if out.Skipped = c.skip(in); out.Skipped != "" {
-			out.Result = Skipped
+			out.Result = diagnosis.Skipped
 			return out
 		}
 	}
 	out.Findings = c.find(in)
 	health.SortFindings(out.Findings)
 	if len(out.Findings) > 0 {
-		out.Result = Result(out.Findings[0].Severity)
+		out.Result = diagnosis.Result(out.Findings[0].Severity)
 	}
 	return out
 }

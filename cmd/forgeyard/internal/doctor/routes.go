@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/forgeyard/forgeyard/cluster/access"
+	"github.com/forgeyard/forgeyard/cluster/diagnosis"
 	"github.com/forgeyard/forgeyard/cluster/health"
 	"github.com/forgeyard/forgeyard/cluster/membership"
 	"github.com/forgeyard/forgeyard/fsm"
@@ -24,22 +25,22 @@ type Source interface {
 	// Probe asks the members now. A status may still show a member as healthy that stopped a second ago.
 	Probe(ctx context.Context) membership.Reachable
 	Gather(ctx context.Context) Input
-	History(ctx context.Context) History
+	History(ctx context.Context) diagnosis.History
 }
 
 // Routes returns the routes.
 func Routes(src Source) []access.Route {
 	return []access.Route{
-		get("/v1/cluster/doctor", access.ClusterRead, func(r *http.Request) (Report, error) { return Examine(src.Gather(r.Context())), nil }),
-		get("/v1/cluster/why", access.ClusterRead, func(r *http.Request) (Why, error) {
+		get("/v1/cluster/doctor", access.ClusterRead, func(r *http.Request) (diagnosis.Report, error) { return Examine(src.Gather(r.Context())), nil }),
+		get("/v1/cluster/why", access.ClusterRead, func(r *http.Request) (diagnosis.Why, error) {
 			in := src.Gather(r.Context())
 			row, err := FindRole(in.Status, r.URL.Query().Get("role"))
 			if err != nil {
-				return Why{}, err
+				return diagnosis.Why{}, err
 			}
 			return Explain(in, row), nil
 		}),
-		get("/v1/cluster/whatif", access.ClusterRead, func(r *http.Request) (WhatIf, error) {
+		get("/v1/cluster/whatif", access.ClusterRead, func(r *http.Request) (diagnosis.WhatIf, error) {
 			answers := src.Probe(r.Context())
 			s, v := src.Status(r.Context())
 			for i, m := range s.Members {
@@ -49,31 +50,31 @@ func Routes(src Source) []access.Route {
 			}
 			return Lose(s, v, r.URL.Query()["lose"])
 		}),
-		get("/v1/cluster/history", access.ClusterRead, func(r *http.Request) (History, error) { return history(src, r) }),
-		get("/v1/cluster/goroutines", access.ClusterManage, func(*http.Request) (Goroutines, error) {
+		get("/v1/cluster/history", access.ClusterRead, func(r *http.Request) (diagnosis.History, error) { return history(src, r) }),
+		get("/v1/cluster/goroutines", access.ClusterManage, func(*http.Request) (diagnosis.Goroutines, error) {
 			var text strings.Builder
 			err := pprof.Lookup("goroutine").WriteTo(&text, 1)
-			return Goroutines{APIVersion: health.APIVersion, Kind: "Goroutines", Text: text.String()}, err
+			return diagnosis.Goroutines{APIVersion: health.APIVersion, Kind: "Goroutines", Text: text.String()}, err
 		}),
 	}
 }
 
-func history(src Source, r *http.Request) (History, error) {
+func history(src Source, r *http.Request) (diagnosis.History, error) {
 	query := r.URL.Query()
 	limit, err := access.QueryInt(query, "limit", 50, historyRows)
 	if err != nil {
-		return History{}, err
+		return diagnosis.History{}, err
 	}
 	since, err := access.QueryTime(query, "since")
 	if err != nil {
-		return History{}, err
+		return diagnosis.History{}, err
 	}
 	subject := query.Get("subject")
 	if ref := query.Get("role"); ref != "" {
 		s, _ := src.Status(r.Context())
 		row, err := FindRole(s, ref)
 		if err != nil {
-			return History{}, err
+			return diagnosis.History{}, err
 		}
 		subject = "role/" + row.Role.String()
 	}

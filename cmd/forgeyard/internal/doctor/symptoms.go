@@ -14,6 +14,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/forgeyard/forgeyard/cluster"
+	"github.com/forgeyard/forgeyard/cluster/diagnosis"
 	"github.com/forgeyard/forgeyard/cluster/health"
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/storesite"
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/symptoms"
@@ -104,7 +105,7 @@ func (e *Examiner) askSymptoms(ctx context.Context) []health.Finding {
 // unready leaves out the checks whose failure a status shows in other words.
 func (e *Examiner) unready(ctx context.Context) []health.Finding {
 	n := e.viewFacts()
-	n.Unready = slices.DeleteFunc(e.parts().Unready(ctx), func(u Unready) bool { return u.Check == "postgresql" || u.Check == "membership" })
+	n.Unready = slices.DeleteFunc(e.parts().Unready(ctx), func(u diagnosis.Unready) bool { return u.Check == "postgresql" || u.Check == "membership" })
 	return Symptoms(n)
 }
 

@@ -22,11 +22,12 @@ import (
 
 	"github.com/forgeyard/forgeyard/cluster/admin"
 	"github.com/forgeyard/forgeyard/cluster/config"
+	"github.com/forgeyard/forgeyard/cluster/diagnosis"
 	"github.com/forgeyard/forgeyard/cluster/health"
+	clustermodel "github.com/forgeyard/forgeyard/cluster/model"
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/daemon"
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/doctor"
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/recovery/dbrecovery"
-	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/storesite"
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/server"
 	"github.com/forgeyard/forgeyard/fsm"
 	"github.com/forgeyard/forgeyard/roles/release"
@@ -109,7 +110,7 @@ func (w *watched) shows(code string) health.Finding {
 	is := func(f health.Finding) bool { return f.Code == code && f.Severity != health.SeverityNote }
 	s := w.Nodes[1].Await(code, func(s health.ClusterStatus) bool { return slices.ContainsFunc(s.Findings, is) })
 	require.Equal(w.t, health.Degraded, s.Headline)
-	require.True(w.t, slices.ContainsFunc(get[doctor.Report](w.t, w.Nodes[1], "/v1/cluster/doctor").Findings(), is))
+	require.True(w.t, slices.ContainsFunc(get[diagnosis.Report](w.t, w.Nodes[1], "/v1/cluster/doctor").Findings(), is))
 	page := w.text(w.Nodes[1], "/console/fleet")
 	require.Contains(w.t, page, code)
 	require.NotContains(w.t, page, "Nothing to do")
@@ -165,8 +166,8 @@ func TestASchedulerThatAgentsRefuse(t *testing.T) {
 		w.submit()
 		require.Contains(t, w.shows(health.CodeSchedulerRefused).Evidence, agent.Name)
 
-		var plan dbrecovery.Plan
-		w.Nodes[1].Call(http.MethodPost, dbrecovery.Path, dbrecovery.Request{Confirm: w.Nodes[1].Status().ClusterID.String(), StoreChoices: storesite.Choices{Generation: 6}}, &plan)
+		var plan clustermodel.DatabaseRecovery
+		w.Nodes[1].Call(http.MethodPost, dbrecovery.Path, clustermodel.DatabaseRecoveryRequest{Confirm: w.Nodes[1].Status().ClusterID.String(), StoreChoices: clustermodel.StoreChoices{Generation: 6}}, &plan)
 		require.EqualValues(t, 6, plan.To)
 		succeeded("2")
 		w.healthy()
@@ -239,7 +240,7 @@ func TestALostQuorumIsLoggedAndForbidsEveryStop(t *testing.T) {
 		w.Nodes[0].Kill()
 		w.Isolate(w.Nodes[2])
 		w.Await("the loss in the log", func() bool { return w.logged(lost) == 1 })
-		require.False(t, get[doctor.WhatIf](t, w.Nodes[1], "/v1/cluster/whatif?lose=node-c").Allowed)
+		require.False(t, get[diagnosis.WhatIf](t, w.Nodes[1], "/v1/cluster/whatif?lose=node-c").Allowed)
 		w.Heal()
 		w.Await("and its end", func() bool { return w.logged(back) == 1 })
 		require.Equal(t, 1, w.logged(lost))

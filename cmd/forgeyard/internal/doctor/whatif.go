@@ -7,14 +7,15 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/forgeyard/forgeyard/cluster/diagnosis"
 	"github.com/forgeyard/forgeyard/cluster/health"
 	"github.com/forgeyard/forgeyard/cluster/membership"
 	"github.com/forgeyard/forgeyard/fsm"
 )
 
 // Lose says what would happen if the named members stopped now.
-func Lose(s health.ClusterStatus, v fsm.View, refs []string) (WhatIf, error) {
-	w := WhatIf{Header: s.Header, Lose: []string{}}
+func Lose(s health.ClusterStatus, v fsm.View, refs []string) (diagnosis.WhatIf, error) {
+	w := diagnosis.WhatIf{Header: s.Header, Lose: []string{}}
 	w.Kind = "WhatIf"
 	var nodes []fsm.NodeID
 	for _, ref := range refs {

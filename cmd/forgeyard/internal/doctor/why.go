@@ -7,6 +7,7 @@ import (
 	"strings"
 
 	"github.com/forgeyard/forgeyard/cluster/access"
+	"github.com/forgeyard/forgeyard/cluster/diagnosis"
 	"github.com/forgeyard/forgeyard/cluster/health"
 	"github.com/forgeyard/forgeyard/fsm"
 )
@@ -33,21 +34,21 @@ func FindRole(s health.ClusterStatus, ref string) (health.RoleRow, error) {
 }
 
 // Explain walks quorum, grant, epoch, fence row and actor of a role.
-func Explain(in Input, row health.RoleRow) Why {
-	w := Why{Header: in.Status.Header, Role: row.Role, Active: true, Findings: []health.Finding{}}
+func Explain(in Input, row health.RoleRow) diagnosis.Why {
+	w := diagnosis.Why{Header: in.Status.Header, Role: row.Role, Active: true, Findings: []health.Finding{}}
 	w.Kind = "RoleWhy"
-	for _, link := range []Link{quorumLink(in), grantLink(in, row), epochLink(in, row), fenceLink(in, row), actorLink(row)} {
+	for _, link := range []diagnosis.Link{quorumLink(in), grantLink(in, row), epochLink(in, row), fenceLink(in, row), actorLink(row)} {
 		if !w.Active {
-			link.State, link.Detail = LinkWaiting, "waits for the broken link above"
+			link.State, link.Detail = diagnosis.LinkWaiting, "waits for the broken link above"
 		}
-		w.Active = w.Active && link.State != LinkBroken
+		w.Active = w.Active && link.State != diagnosis.LinkBroken
 		w.Chain = append(w.Chain, link)
 	}
 	if w.Active {
 		return w
 	}
 	for _, f := range Examine(in).Findings() {
-		concerns := f.Subject == "" || f.Subject == row.Role.String() || f.Subject == row.OwnerName || row.Owner.IsZero() || w.Chain[0].State == LinkBroken
+		concerns := f.Subject == "" || f.Subject == row.Role.String() || f.Subject == row.OwnerName || row.Owner.IsZero() || w.Chain[0].State == diagnosis.LinkBroken
 		if concerns && f.Severity != note && f.Code != health.CodeRoleInactive {
 			w.Findings = append(w.Findings, f)
 		}
@@ -55,51 +56,51 @@ func Explain(in Input, row health.RoleRow) Why {
 	return w
 }
 
-func quorumLink(in Input) Link {
+func quorumLink(in Input) diagnosis.Link {
 	if s := in.Status; s.Headline == health.NoQuorum || s.Headline == health.Unknown {
-		return Link{Name: "quorum", State: LinkBroken, Detail: s.Reasons[0]}
+		return diagnosis.Link{Name: "quorum", State: diagnosis.LinkBroken, Detail: s.Reasons[0]}
 	}
-	return Link{Name: "quorum", State: LinkOK, Detail: fmt.Sprintf("%s leads in term %d", in.Status.Leader.Name, in.Status.Term)}
+	return diagnosis.Link{Name: "quorum", State: diagnosis.LinkOK, Detail: fmt.Sprintf("%s leads in term %d", in.Status.Leader.Name, in.Status.Term)}
 }
 
-func grantLink(in Input, row health.RoleRow) Link {
+func grantLink(in Input, row health.RoleRow) diagnosis.Link {
 	switch {
 	case row.Owned == health.Yes:
-		return Link{Name: "grant", State: LinkOK, Detail: "granted to " + row.OwnerName}
+		return diagnosis.Link{Name: "grant", State: diagnosis.LinkOK, Detail: "granted to " + row.OwnerName}
 	case in.Status.Maintenance.State == fsm.FullMaintenance:
-		return Link{Name: "grant", State: LinkBroken, Detail: "no role is granted during FullMaintenance"}
+		return diagnosis.Link{Name: "grant", State: diagnosis.LinkBroken, Detail: "no role is granted during FullMaintenance"}
 	case row.Unregistered:
-		return Link{Name: "grant", State: LinkBroken, Detail: fmt.Sprintf("no reachable node offers it: add %s to the setting roles", row.Role)}
+		return diagnosis.Link{Name: "grant", State: diagnosis.LinkBroken, Detail: fmt.Sprintf("no reachable node offers it: add %s to the setting roles", row.Role)}
 	}
-	return Link{Name: "grant", State: LinkBroken, Detail: "vacant: " + row.Why}
+	return diagnosis.Link{Name: "grant", State: diagnosis.LinkBroken, Detail: "vacant: " + row.Why}
 }
 
-func epochLink(in Input, row health.RoleRow) Link {
+func epochLink(in Input, row health.RoleRow) diagnosis.Link {
 	if row.Epoch < in.View.LeaderEpoch.Epoch {
-		return Link{Name: "epoch", State: LinkBroken, Detail: fmt.Sprintf("epoch %d is from an earlier leader; the new one has not granted it again yet", row.Epoch)}
+		return diagnosis.Link{Name: "epoch", State: diagnosis.LinkBroken, Detail: fmt.Sprintf("epoch %d is from an earlier leader; the new one has not granted it again yet", row.Epoch)}
 	}
-	return Link{Name: "epoch", State: LinkOK, Detail: fmt.Sprintf("epoch %d of generation %d is committed", row.Epoch, in.View.Generation)}
+	return diagnosis.Link{Name: "epoch", State: diagnosis.LinkOK, Detail: fmt.Sprintf("epoch %d of generation %d is committed", row.Epoch, in.View.Generation)}
 }
 
-func fenceLink(in Input, row health.RoleRow) Link {
+func fenceLink(in Input, row health.RoleRow) diagnosis.Link {
 	const name = "fence row"
 	granted, stored := health.Stamp{Generation: in.View.Generation, Epoch: row.Epoch}, in.Database.Epochs[row.Role].Fence
 	switch {
 	case in.Database.Error != "" && row.Fenced == health.No:
-		return Link{Name: name, State: LinkBroken, Detail: row.Why}
+		return diagnosis.Link{Name: name, State: diagnosis.LinkBroken, Detail: row.Why}
 	case in.Database.Error != "":
-		return Link{Name: name, State: LinkUnknown, Detail: "PostgreSQL did not answer: " + in.Database.Error}
+		return diagnosis.Link{Name: name, State: diagnosis.LinkUnknown, Detail: "PostgreSQL did not answer: " + in.Database.Error}
 	case stored == granted:
-		return Link{Name: name, State: LinkOK, Detail: "PostgreSQL has " + stored.String()}
+		return diagnosis.Link{Name: name, State: diagnosis.LinkOK, Detail: "PostgreSQL has " + stored.String()}
 	case stored == health.Stamp{}:
-		return Link{Name: name, State: LinkBroken, Detail: "PostgreSQL has no fence for the role yet: " + row.Why}
+		return diagnosis.Link{Name: name, State: diagnosis.LinkBroken, Detail: "PostgreSQL has no fence for the role yet: " + row.Why}
 	}
-	return Link{Name: name, State: LinkBroken, Detail: fmt.Sprintf("PostgreSQL has %s, not %s", stored, granted)}
+	return diagnosis.Link{Name: name, State: diagnosis.LinkBroken, Detail: fmt.Sprintf("PostgreSQL has %s, not %s", stored, granted)}
 }
 
-func actorLink(row health.RoleRow) Link {
+func actorLink(row health.RoleRow) diagnosis.Link {
 	if row.Active != health.Yes {
-		return Link{Name: "actor", State: LinkBroken, Detail: row.Why}
+		return diagnosis.Link{Name: "actor", State: diagnosis.LinkBroken, Detail: row.Why}
 	}
-	return Link{Name: "actor", State: LinkOK, Detail: fmt.Sprintf("roles/%s/%d runs on %s", row.Role, row.Epoch, row.OwnerName)}
+	return diagnosis.Link{Name: "actor", State: diagnosis.LinkOK, Detail: fmt.Sprintf("roles/%s/%d runs on %s", row.Role, row.Epoch, row.OwnerName)}
 }

@@ -9,12 +9,12 @@ import (
 	"github.com/forgeyard/forgeyard/actors"
 	"github.com/forgeyard/forgeyard/cluster/access"
 	"github.com/forgeyard/forgeyard/cluster/admin"
+	"github.com/forgeyard/forgeyard/cluster/diagnosis"
 	"github.com/forgeyard/forgeyard/cluster/features"
 	"github.com/forgeyard/forgeyard/cluster/health"
 	"github.com/forgeyard/forgeyard/cluster/membership"
-	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/audit"
+	"github.com/forgeyard/forgeyard/cluster/model"
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/console"
-	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/doctor"
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/recovery/dbrecovery"
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/recovery/raftrecovery"
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/storesite"
@@ -159,12 +159,12 @@ func operations() map[string]access.Doc {
 		"GET /v1/cluster/members":      route("List members", none, is[health.MemberList]()),
 		"GET /v1/cluster/roles":        route("List roles and their owners", none, is[health.RoleList]()),
 		"GET /v1/cluster/actors":       route("This daemon's actor tree", none, is[actors.Forest](), depth, actorPath),
-		"GET /v1/cluster/doctor":       route("Run every check", none, is[doctor.Report]()),
-		"GET /v1/cluster/why":          route("Why a role is active or not", none, is[doctor.Why](), role),
-		"GET /v1/cluster/whatif":       route("What losing nodes would do", none, is[doctor.WhatIf](), lose),
-		"GET /v1/cluster/history":      route("Changes of leaders, owners and members", none, is[doctor.History](), subject, role, since, limit),
-		"GET /v1/cluster/audit":        route("Administrative acts, newest first", none, is[audit.List](), actor, action, actTarget, since, before, limit),
-		"GET /v1/cluster/goroutines":   route("This daemon's goroutines", none, is[doctor.Goroutines]()),
+		"GET /v1/cluster/doctor":       route("Run every check", none, is[diagnosis.Report]()),
+		"GET /v1/cluster/why":          route("Why a role is active or not", none, is[diagnosis.Why](), role),
+		"GET /v1/cluster/whatif":       route("What losing nodes would do", none, is[diagnosis.WhatIf](), lose),
+		"GET /v1/cluster/history":      route("Changes of leaders, owners and members", none, is[diagnosis.History](), subject, role, since, limit),
+		"GET /v1/cluster/audit":        route("Administrative acts, newest first", none, is[model.AuditList](), actor, action, actTarget, since, before, limit),
+		"GET /v1/cluster/goroutines":   route("This daemon's goroutines", none, is[diagnosis.Goroutines]()),
 		"GET /v1/cluster/certificates": route("Certificates and revocations", none, is[admin.Certificates]()),
 		"GET /v1/cluster/maintenance":  route("The maintenance state", none, is[admin.Maintenance]()),
 
@@ -178,12 +178,12 @@ func operations() map[string]access.Doc {
 		"POST /v1/cluster/activate":        route("Activate the newest feature version", is[admin.ActivateRequest](), is[admin.Activation]()),
 		"POST /v1/cluster/revoke":          route("Revoke certificates", is[admin.RevokeRequest](), is[admin.Revoked]()),
 		"POST /v1/cluster/rotate":          route("Take a step in rotating the authority", is[admin.RotateRequest](), is[admin.Rotated]()),
-		"GET " + dbrecovery.Path:           route("Plan the recovery of the database", none, is[dbrecovery.Plan](), generation),
-		"POST " + dbrecovery.Path:          route("Accept the database under a new generation", is[dbrecovery.Request](), is[dbrecovery.Plan]()),
-		"GET " + storesite.Path:            route("Plan the recovery of the artifact store", none, is[storesite.Plan]()),
-		"POST " + storesite.Path:           route("Make the artifact store this site's", is[storesite.Request](), is[storesite.Plan]()),
-		"GET " + raftrecovery.ListPath:     route("List this node's Raft snapshots", none, is[raftrecovery.SnapshotList]()),
-		"POST " + raftrecovery.ExportPath:  route("Export this node's coordination state", none, is[raftrecovery.Export]()),
-		"POST " + console.LinksPath:        route("Make a sign-in link for the console", is[console.LinkRequest](), is[console.Link]()),
+		"GET " + dbrecovery.Path:           route("Plan the recovery of the database", none, is[model.DatabaseRecovery](), generation),
+		"POST " + dbrecovery.Path:          route("Accept the database under a new generation", is[model.DatabaseRecoveryRequest](), is[model.DatabaseRecovery]()),
+		"GET " + storesite.Path:            route("Plan the recovery of the artifact store", none, is[model.StoreRecovery]()),
+		"POST " + storesite.Path:           route("Make the artifact store this site's", is[model.StoreRecoveryRequest](), is[model.StoreRecovery]()),
+		"GET " + raftrecovery.ListPath:     route("List this node's Raft snapshots", none, is[model.SnapshotList]()),
+		"POST " + raftrecovery.ExportPath:  route("Export this node's coordination state", none, is[model.SnapshotExport]()),
+		"POST " + console.LinksPath:        route("Make a sign-in link for the console", is[model.ConsoleLinkRequest](), is[model.ConsoleLink]()),
 	}
 }

@@ -11,6 +11,7 @@ import (
 
 	"github.com/forgeyard/forgeyard/cluster"
 	"github.com/forgeyard/forgeyard/cluster/access"
+	"github.com/forgeyard/forgeyard/cluster/model"
 	"github.com/forgeyard/forgeyard/roles/artifact"
 	"github.com/forgeyard/forgeyard/roles/store"
 )
@@ -28,7 +29,7 @@ var (
 	}
 )
 
-func (k *Keeper) plan(ctx context.Context, patience time.Duration) (p Plan, err error) {
+func (k *Keeper) plan(ctx context.Context, patience time.Duration) (p model.StoreRecovery, err error) {
 	if k.URL == "" {
 		return p, errNoStore
 	}
@@ -36,7 +37,7 @@ func (k *Keeper) plan(ctx context.Context, patience time.Duration) (p Plan, err 
 	if err != nil {
 		return p, err
 	}
-	p = Plan{APIVersion: "forgeyard.dev/v1", Kind: "StoreRecovery", ClusterID: k.Self.Cluster, Node: k.Self.Name, Site: own.Site}
+	p = model.StoreRecovery{APIVersion: "forgeyard.dev/v1", Kind: "StoreRecovery", ClusterID: k.Self.Cluster, Node: k.Self.Name, Site: own.Site}
 	surveyor := Surveyor{Cluster: k.Self.Cluster, URL: k.URL, Processes: k.Processes}
 	p.Store, err = surveyor.lookAtStore(ctx, store.Inspection{SystemIdentifier: own.System, Name: own.Database}, patience)
 	var cause *cluster.Error
@@ -48,15 +49,15 @@ func (k *Keeper) plan(ctx context.Context, patience time.Duration) (p Plan, err 
 }
 
 // Recover makes the store this site's. A repetition changes nothing.
-func (k *Keeper) Recover(ctx context.Context, req Request) (Plan, error) {
+func (k *Keeper) Recover(ctx context.Context, req model.StoreRecoveryRequest) (model.StoreRecovery, error) {
 	if !strings.EqualFold(strings.TrimSpace(req.Confirm), k.Self.Cluster.String()) {
-		return Plan{}, errUnconfirmed
+		return model.StoreRecovery{}, errUnconfirmed
 	}
 	p, err := k.plan(ctx, Patience)
 	if err != nil || !p.Needed {
 		return p, err
 	}
-	if err := Refusal(p.Store, Choices{TakeStore: req.TakeStore}); err != nil {
+	if err := Refusal(p.Store, model.StoreChoices{TakeStore: req.TakeStore}); err != nil {
 		return p, err
 	}
 	blobs, err := artifact.Open(ctx, k.URL, k.Self.Cluster, artifact.Options{}) // without a Site, so it claims
@@ -91,7 +92,7 @@ func (k *Keeper) Routes() []access.Route {
 }
 
 func (k *Keeper) serve(w http.ResponseWriter, r *http.Request) {
-	var req Request
+	var req model.StoreRecoveryRequest
 	if err := access.ReadJSON(w, r, &req); err != nil {
 		access.WriteError(w, err)
 		return
@@ -107,7 +108,7 @@ func (k *Keeper) serve(w http.ResponseWriter, r *http.Request) {
 	reply(w, p, err)
 }
 
-func reply(w http.ResponseWriter, p Plan, err error) {
+func reply(w http.ResponseWriter, p model.StoreRecovery, err error) {
 	if err != nil {
 		access.WriteError(w, err)
 		return

@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/forgeyard/forgeyard/cluster"
+	"github.com/forgeyard/forgeyard/cluster/model"
 	"github.com/forgeyard/forgeyard/fsm"
 	"github.com/forgeyard/forgeyard/roles/artifact"
 	"github.com/forgeyard/forgeyard/roles/store"
@@ -35,7 +36,7 @@ var ErrOtherSite = &cluster.Error{
 
 // record is the note "site". Its zero value stands for a store without the note.
 type record struct {
-	Site
+	model.StoreSite
 	// Highest is above Generation once an operator has given the store back to an earlier generation.
 	Highest fsm.Generation `json:"highest_generation"`
 }
@@ -102,7 +103,7 @@ func (k *Keeper) MayClaim(ctx context.Context) error {
 
 // row is what the database knows of itself and its store.
 type row struct {
-	Site
+	model.StoreSite
 	hadStore, mayClaim bool
 }
 
@@ -137,7 +138,7 @@ func (k *Keeper) Owns(ctx context.Context) error {
 	return ErrOtherSite.Because("the artifact store names %s, and this site is %s; nothing is deleted in it", found.Site, own.Site)
 }
 
-func (k *Keeper) name(ctx context.Context, notes artifact.Notes, own Site, found record) error {
+func (k *Keeper) name(ctx context.Context, notes artifact.Notes, own model.StoreSite, found record) error {
 	if err := writeNote(ctx, notes, siteNote, record{Site: own, Highest: max(own.Generation, found.Highest)}); err != nil {
 		return err
 	}
@@ -145,7 +146,7 @@ func (k *Keeper) name(ctx context.Context, notes artifact.Notes, own Site, found
 }
 
 // remember gives up the right to claim, or a dump of this database would carry it to another site.
-func (k *Keeper) remember(ctx context.Context, own Site) error {
+func (k *Keeper) remember(ctx context.Context, own model.StoreSite) error {
 	_, err := k.DB.Exec(ctx, "UPDATE coordination.content_store SET had_store = true, claim_generation = CASE WHEN claim_generation > $1 THEN claim_generation ELSE 0 END", int64(own.Generation))
 	return err
 }

@@ -15,6 +15,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/forgeyard/forgeyard/cluster"
+	clustermodel "github.com/forgeyard/forgeyard/cluster/model"
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/pointers"
 	"github.com/forgeyard/forgeyard/fsm"
 	"github.com/forgeyard/forgeyard/roles/artifact"
@@ -85,7 +86,7 @@ func (s *site) live() (stop func()) {
 	return stop
 }
 
-func (s *site) recoverDatabase(publishers pointers.Publishers, patience time.Duration, c Choices) (fsm.Generation, error) {
+func (s *site) recoverDatabase(publishers pointers.Publishers, patience time.Duration, c clustermodel.StoreChoices) (fsm.Generation, error) {
 	db, err := s.DB.Inspect(s.t.Context())
 	require.NoError(s.t, err)
 	survey := Surveyor{Cluster: s.Self.Cluster, URL: s.URL, Publishers: publishers, Processes: s.Processes}.Survey(s.t.Context(), db, patience)
@@ -108,13 +109,13 @@ func TestASecondSiteNeitherRecoversNorDeletes(t *testing.T) {
 
 			drill := newSite(t, id, url, true).open()
 			require.ErrorIs(t, artifact.MayDelete(ctx, drill.blobs), ErrOtherSite)
-			_, err := drill.recoverDatabase(nil, Patience, Choices{})
+			_, err := drill.recoverDatabase(nil, Patience, clustermodel.StoreChoices{})
 			require.ErrorIs(t, err, errInUse)
-			_, err = drill.Recover(ctx, Request{Confirm: id.String()})
+			_, err = drill.Recover(ctx, clustermodel.StoreRecoveryRequest{Confirm: id.String()})
 			require.ErrorIs(t, err, errInUse)
 			require.NoError(t, living.Owns(ctx))
 
-			_, err = drill.recoverDatabase(nil, Patience, Choices{TakeStore: true})
+			_, err = drill.recoverDatabase(nil, Patience, clustermodel.StoreChoices{TakeStore: true})
 			require.NoError(t, err)
 			require.NoError(t, drill.Owns(ctx))
 			require.ErrorIs(t, artifact.MayDelete(ctx, living.blobs), ErrOtherSite)
@@ -131,7 +132,7 @@ func TestTwoRecoveriesFromOneDump(t *testing.T) {
 	require.NoError(t, newSite(t, id, url, false).open().Owns(ctx))
 	for _, want := range []fsm.Generation{2, 3} {
 		s := newSite(t, id, url, true).open()
-		got, err := s.recoverDatabase(nil, Glance, Choices{})
+		got, err := s.recoverDatabase(nil, Glance, clustermodel.StoreChoices{})
 		require.NoError(t, err)
 		require.Equal(t, want, got, "the generation is above the one that the store names")
 		require.NoError(t, s.Owns(ctx))
@@ -143,13 +144,13 @@ func TestTwoRecoveriesFromOneDump(t *testing.T) {
 	require.NoError(t, downloads.SwapPointer(ctx, model.Pointer{Project: "app", Channel: "stable", Cluster: id.String(), Generation: 7}, ""))
 	publishers := pointers.Publishers{"downloads": downloads}
 	for _, bad := range []fsm.Generation{7, 1 << 63} {
-		_, err := s.recoverDatabase(publishers, lookEvery, Choices{Generation: bad})
+		_, err := s.recoverDatabase(publishers, lookEvery, clustermodel.StoreChoices{Generation: bad})
 		require.ErrorIs(t, err, errGeneration)
 	}
-	got, err := s.recoverDatabase(publishers, Glance, Choices{})
+	got, err := s.recoverDatabase(publishers, Glance, clustermodel.StoreChoices{})
 	require.NoError(t, err)
 	require.EqualValues(t, 8, got, "and above the publishers'")
-	got, err = s.recoverDatabase(publishers, lookEvery, Choices{Generation: 20})
+	got, err = s.recoverDatabase(publishers, lookEvery, clustermodel.StoreChoices{Generation: 20})
 	require.NoError(t, err)
 	require.EqualValues(t, 20, got)
 }
@@ -189,7 +190,7 @@ func TestAStoreOfThePreviousRelease(t *testing.T) {
 	ctx, id, dir := t.Context(), cluster.NewClusterID(), t.TempDir()
 	require.NoError(t, os.WriteFile(filepath.Join(dir, "cluster"), []byte(id.String()+"\n"), 0o600))
 	drill := newSite(t, id, "file://"+dir, false).open()
-	_, err := drill.recoverDatabase(nil, Glance, Choices{})
+	_, err := drill.recoverDatabase(nil, Glance, clustermodel.StoreChoices{})
 	require.NoError(t, err)
 	require.ErrorIs(t, artifact.MayDelete(ctx, drill.blobs), ErrOtherSite)
 	require.NoError(t, newSite(t, id, "file://"+dir, false).open().Owns(ctx), "the upgraded site names itself")
@@ -207,13 +208,13 @@ func TestAnEmptyPlaceIsClaimedOnlyOnce(t *testing.T) {
 			_, err := s.open().blobs.Put(ctx, strings.NewReader("log"), artifact.Want{})
 			require.ErrorContains(t, err, "is it mounted?")
 			require.True(t, artifact.Retryable(err))
-			_, err = s.Recover(ctx, Request{Confirm: "another"})
+			_, err = s.Recover(ctx, clustermodel.StoreRecoveryRequest{Confirm: "another"})
 			require.ErrorIs(t, err, errUnconfirmed)
 			written, err := os.ReadDir(dir)
 			require.NoError(t, err)
 			require.Empty(t, written)
 
-			plan, err := s.Recover(ctx, Request{Confirm: s.Self.Cluster.String()})
+			plan, err := s.Recover(ctx, clustermodel.StoreRecoveryRequest{Confirm: s.Self.Cluster.String()})
 			require.NoError(t, err)
 			require.True(t, plan.Empty && plan.Done)
 			_, err = s.blobs.Put(ctx, strings.NewReader("log"), artifact.Want{})

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/forgeyard/forgeyard/cluster"
+	"github.com/forgeyard/forgeyard/cluster/model"
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/pointers"
 	"github.com/forgeyard/forgeyard/fsm"
 	"github.com/forgeyard/forgeyard/migrations/mutant"
@@ -49,7 +50,7 @@ func (onlyLooking) MayClaim(context.Context) error  { return errEmpty }
 func (onlyLooking) MayDelete(context.Context) error { return ErrOtherSite }
 
 // Survey changes nothing that lasts. A place that does not answer is a note: a disaster may have taken it too.
-func (s Surveyor) Survey(ctx context.Context, db store.Inspection, patience time.Duration) Survey {
+func (s Surveyor) Survey(ctx context.Context, db store.Inspection, patience time.Duration) model.StoreSurvey {
 	timeout := patience + time.Second
 	if patience >= Patience {
 		timeout = 6 * patience
@@ -79,7 +80,7 @@ func (s Surveyor) Survey(ctx context.Context, db store.Inspection, patience time
 	return out
 }
 
-func (s Surveyor) lookAtStore(ctx context.Context, db store.Inspection, patience time.Duration) (out Survey, err error) {
+func (s Surveyor) lookAtStore(ctx context.Context, db store.Inspection, patience time.Duration) (out model.StoreSurvey, err error) {
 	if s.URL == "" {
 		return out, nil
 	}
@@ -96,7 +97,7 @@ func (s Surveyor) lookAtStore(ctx context.Context, db store.Inspection, patience
 	if err := readNote(ctx, notes, siteNote, &found); err != nil {
 		return out, err
 	}
-	out = Survey{Site: found.Site, Highest: found.Highest}
+	out = model.StoreSurvey{Site: found.Site, Highest: found.Highest}
 	if mutant.Planted(mutant.GenerationReused) {
 		out.Highest = 0
 	}
@@ -112,7 +113,7 @@ func (s Surveyor) lookAtStore(ctx context.Context, db store.Inspection, patience
 }
 
 // Refusal is why the store may not be taken; nil when it may.
-func Refusal(s Survey, c Choices) error {
+func Refusal(s model.StoreSurvey, c model.StoreChoices) error {
 	switch {
 	case c.TakeStore:
 		return nil
@@ -125,7 +126,7 @@ func Refusal(s Survey, c Choices) error {
 }
 
 // NextGeneration chooses the new generation. known is the highest one in Raft and the database.
-func NextGeneration(s Survey, known fsm.Generation, c Choices) (fsm.Generation, error) {
+func NextGeneration(s model.StoreSurvey, known fsm.Generation, c model.StoreChoices) (fsm.Generation, error) {
 	used := max(known, s.Highest)
 	next := cmp.Or(c.Generation, used+1)
 	switch {
@@ -140,7 +141,7 @@ func NextGeneration(s Survey, known fsm.Generation, c Choices) (fsm.Generation, 
 
 // RecoverDatabase makes db the database of the new generation. If the store was found free, or the operator takes it, the
 // first daemon of that generation writes its name there.
-func RecoverDatabase(ctx context.Context, s Survey, db *store.Store, from, to fsm.Generation, c Choices) error {
+func RecoverDatabase(ctx context.Context, s model.StoreSurvey, db *store.Store, from, to fsm.Generation, c model.StoreChoices) error {
 	if err := Refusal(s, c); err != nil {
 		return err
 	}

@@ -13,6 +13,7 @@ import (
 	"github.com/forgeyard/forgeyard/cluster/access"
 	"github.com/forgeyard/forgeyard/roles/deploy/internal/bundle"
 	"github.com/forgeyard/forgeyard/roles/deploy/internal/participant"
+	"github.com/forgeyard/forgeyard/roles/deploy/model"
 	"github.com/forgeyard/forgeyard/roles/runner"
 	"github.com/forgeyard/forgeyard/roles/store"
 )
@@ -74,7 +75,7 @@ func (a response) check() error {
 	return nil
 }
 
-func (h Hooks) deliver(r *http.Request) (status int, result HookResult, err error) {
+func (h Hooks) deliver(r *http.Request) (status int, result model.HookResult, err error) {
 	module := bundle.HookPrefix + r.PathValue("name")
 	payload, err := h.payload(r)
 	if err != nil {
@@ -95,7 +96,7 @@ func (h Hooks) deliver(r *http.Request) (status int, result HookResult, err erro
 		if err != nil {
 			return ErrHookFailed.Because("module %s failed: %s", module, store.Text(err.Error(), maxReason))
 		}
-		result = HookResult{Message: store.Text(answer.Message, maxReason), Revision: g.Identity.Revision}
+		result = model.HookResult{Message: store.Text(answer.Message, maxReason), Revision: g.Identity.Revision}
 		usual := http.StatusOK
 		if answer.Run != nil {
 			var created bool

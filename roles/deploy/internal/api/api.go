@@ -20,6 +20,7 @@ import (
 	"github.com/forgeyard/forgeyard/roles/deploy/internal/participant"
 	"github.com/forgeyard/forgeyard/roles/deploy/internal/record"
 	"github.com/forgeyard/forgeyard/roles/deploy/loader"
+	"github.com/forgeyard/forgeyard/roles/deploy/model"
 )
 
 const (
@@ -38,9 +39,9 @@ type Config struct {
 	Loader  loader.Loader
 	Enabled bool
 	// CanRoll lists the failed preconditions of a rolling deployment.
-	CanRoll func(context.Context, []coordinator.NodeStatus) []string
+	CanRoll func(context.Context, []model.NodeStatus) []string
 	// Waiting says why a rolling deployment stands still.
-	Waiting func(context.Context, record.Target) string
+	Waiting func(context.Context, model.Target) string
 	Changed func() // called after a target was stored or aborted
 	Now     func() time.Time
 }
@@ -89,22 +90,24 @@ func serve[Document any](h func(http.ResponseWriter, *http.Request) (Document, e
 	})
 }
 
-func header(kind string) Header { return Header{APIVersion: "forgeyard.dev/v1", Kind: kind} }
-
-func document(t *record.Target) TargetDocument {
-	return TargetDocument{Header: header("Deployment"), Target: *t}
+func header(kind string) model.Header {
+	return model.Header{APIVersion: "forgeyard.dev/v1", Kind: kind}
 }
 
-func (a *API) status(_ http.ResponseWriter, r *http.Request) (d StatusDocument, err error) {
+func document(t *model.Target) model.TargetDocument {
+	return model.TargetDocument{Header: header("Deployment"), Target: *t}
+}
+
+func (a *API) status(_ http.ResponseWriter, r *http.Request) (d model.StatusDocument, err error) {
 	d.Header = header("DeploymentStatus")
 	d.Nodes = a.cfg.Fleet.Inspect(r.Context())
-	slices.SortFunc(d.Nodes, func(x, y coordinator.NodeStatus) int { return strings.Compare(x.Name, y.Name) })
+	slices.SortFunc(d.Nodes, func(x, y model.NodeStatus) int { return strings.Compare(x.Name, y.Name) })
 	view := a.cfg.Fleet.View()
 	if grant := view.Role(fsm.DeploymentCoordinator); !grant.Vacant() {
 		owner, _ := view.Member(grant.Owner)
 		d.Coordinator, d.Epoch = owner.Name, grant.Epoch
 	}
-	if fault := a.unavailable(func() []coordinator.NodeStatus { return d.Nodes }); fault != nil {
+	if fault := a.unavailable(func() []model.NodeStatus { return d.Nodes }); fault != nil {
 		d.Warning = fault.Message + "; " + fault.Hint
 	}
 	if d.Live, err = a.cfg.DB.Live(r.Context()); err != nil {
@@ -127,7 +130,7 @@ func (a *API) manifest(_ http.ResponseWriter, r *http.Request) (bundle.Manifest,
 	return a.cfg.DB.Manifest(r.Context(), live)
 }
 
-func (a *API) list(_ http.ResponseWriter, r *http.Request) (d ListDocument, err error) {
+func (a *API) list(_ http.ResponseWriter, r *http.Request) (d model.ListDocument, err error) {
 	limit, after := defaultPage, int64(0)
 	if text := r.URL.Query().Get("limit"); text != "" {
 		if limit, err = strconv.Atoi(text); err != nil || limit < 1 || limit > maxPage {
@@ -146,10 +149,10 @@ func (a *API) list(_ http.ResponseWriter, r *http.Request) (d ListDocument, err 
 	return d, err
 }
 
-func (a *API) show(_ http.ResponseWriter, r *http.Request) (TargetDocument, error) {
+func (a *API) show(_ http.ResponseWriter, r *http.Request) (model.TargetDocument, error) {
 	t, err := a.find(r.Context(), r.PathValue("id"))
 	if err != nil {
-		return TargetDocument{}, err
+		return model.TargetDocument{}, err
 	}
 	t.Waiting = a.cfg.Waiting(r.Context(), *t)
 	return document(t), nil
@@ -158,8 +161,8 @@ func (a *API) show(_ http.ResponseWriter, r *http.Request) (TargetDocument, erro
 var errNoDeployment = access.ErrNotFound.Hinted("list them with: forgeyard deploy list")
 
 // find accepts a target's id, a unique prefix of it, or a deployment's id.
-func (a *API) find(ctx context.Context, id string) (*record.Target, error) {
-	var found []record.Target
+func (a *API) find(ctx context.Context, id string) (*model.Target, error) {
+	var found []model.Target
 	var err error
 	if prefix := strings.ToUpper(id); strings.Trim(prefix, "0123456789ABCDEFGHJKMNPQRSTVWXYZ") == "" {
 		found, err = a.cfg.DB.Find(ctx, prefix)
@@ -181,7 +184,7 @@ func (a *API) docs(w http.ResponseWriter, r *http.Request) {
 	path := r.PathValue("page")
 	switch page, ok := g.Docs[path]; {
 	case path == "":
-		access.WriteJSON(w, http.StatusOK, DocsDocument{Header: header("Docs"), Pages: append([]string{}, slices.Sorted(maps.Keys(g.Docs))...)})
+		access.WriteJSON(w, http.StatusOK, model.DocsDocument{Header: header("Docs"), Pages: append([]string{}, slices.Sorted(maps.Keys(g.Docs))...)})
 	case !ok:
 		access.WriteError(w, access.ErrNotFound.Because("the live docs catalog has no page %.80q", path).Hinted("GET /v1/docs/ lists them"))
 	default:

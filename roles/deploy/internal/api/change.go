@@ -16,6 +16,7 @@ import (
 	"github.com/forgeyard/forgeyard/roles/deploy/internal/bundle"
 	"github.com/forgeyard/forgeyard/roles/deploy/internal/coordinator"
 	"github.com/forgeyard/forgeyard/roles/deploy/internal/record"
+	"github.com/forgeyard/forgeyard/roles/deploy/model"
 	"github.com/forgeyard/forgeyard/roles/runner"
 	"github.com/forgeyard/forgeyard/roles/store"
 )
@@ -41,8 +42,8 @@ const maxCaller = 128
 func caller(ctx context.Context) string { return store.Text(access.CallerOf(ctx).String(), maxCaller) }
 
 // unavailable says what the configuration lacks for deployments; nil when nothing. It calls nodes only if the role is vacant.
-func (a *API) unavailable(nodes func() []coordinator.NodeStatus) *access.Fault {
-	mayCoordinate := func(n coordinator.NodeStatus) bool { return n.Report == nil || n.Report.Coordinates }
+func (a *API) unavailable(nodes func() []model.NodeStatus) *access.Fault {
+	mayCoordinate := func(n model.NodeStatus) bool { return n.Report == nil || n.Report.Coordinates }
 	switch {
 	case !a.cfg.Enabled:
 		return ErrUnavailable.Because("deployments are turned off").Hinted("set deploy.enabled to true on every daemon")
@@ -56,7 +57,7 @@ func (a *API) unavailable(nodes func() []coordinator.NodeStatus) *access.Fault {
 }
 
 func (a *API) checkAvailable(ctx context.Context) error {
-	if fault := a.unavailable(func() []coordinator.NodeStatus { return a.cfg.Fleet.Inspect(ctx) }); fault != nil {
+	if fault := a.unavailable(func() []model.NodeStatus { return a.cfg.Fleet.Inspect(ctx) }); fault != nil {
 		return fault
 	}
 	return nil
@@ -74,7 +75,7 @@ func readArtifact(r *http.Request) ([]byte, *bundle.Artifact, error) {
 	return data, parsed, nil
 }
 
-func (a *API) plan(_ http.ResponseWriter, r *http.Request) (d PlanDocument, err error) {
+func (a *API) plan(_ http.ResponseWriter, r *http.Request) (d model.PlanDocument, err error) {
 	ctx := r.Context()
 	_, candidate, err := readArtifact(r)
 	if err != nil {
@@ -89,14 +90,14 @@ func (a *API) plan(_ http.ResponseWriter, r *http.Request) (d PlanDocument, err 
 		return d, err
 	}
 	nodes := a.cfg.Fleet.Inspect(ctx)
-	d = PlanDocument{
+	d = model.PlanDocument{
 		Header: header("DeploymentPlan"), Identity: candidate.Identity, Changed: bundle.Changed(base, candidate.Manifest), Nodes: len(nodes), Problems: []string{},
 	}
 	if live != nil {
 		d.Live = live.Revision
 	}
 	view := a.cfg.Fleet.View()
-	if fault := a.unavailable(func() []coordinator.NodeStatus { return nodes }); fault != nil {
+	if fault := a.unavailable(func() []model.NodeStatus { return nodes }); fault != nil {
 		d.Problems = append(d.Problems, fault.Message+"; "+fault.Hint)
 	} else if view.Role(fsm.DeploymentCoordinator).Vacant() || view.Stale(a.cfg.Now()) {
 		d.Problems = append(d.Problems, "no DeploymentCoordinator is active; see: forgeyard cluster status")
@@ -108,7 +109,7 @@ func (a *API) plan(_ http.ResponseWriter, r *http.Request) (d PlanDocument, err 
 	if err != nil {
 		return d, err
 	}
-	if pending != nil && pending.State == record.Rolling {
+	if pending != nil && pending.State == model.Rolling {
 		d.Problems = append(d.Problems, coordinator.RollingInFlight(*pending))
 	}
 	if candidate.Manifest.IsImage() {
@@ -140,7 +141,7 @@ func (a *API) tryLoad(ctx context.Context, base bundle.Manifest, candidate *bund
 	return err
 }
 
-func (a *API) apply(w http.ResponseWriter, r *http.Request) (d TargetDocument, err error) {
+func (a *API) apply(w http.ResponseWriter, r *http.Request) (d model.TargetDocument, err error) {
 	data, candidate, err := readArtifact(r)
 	if err != nil {
 		return d, err
@@ -159,7 +160,7 @@ func (a *API) apply(w http.ResponseWriter, r *http.Request) (d TargetDocument, e
 	return a.promote(w, r, record.Request{Identity: candidate.Identity, Manifest: candidate.Manifest})
 }
 
-func (a *API) promote(w http.ResponseWriter, r *http.Request, request record.Request) (d TargetDocument, err error) {
+func (a *API) promote(w http.ResponseWriter, r *http.Request, request record.Request) (d model.TargetDocument, err error) {
 	request.By, request.Key = caller(r.Context()), r.Header.Get(runner.IdempotencyHeader)
 	if store.Text(request.Key, maxCaller) != request.Key {
 		return d, access.ErrBadRequest.Because("the idempotency key is not UTF-8 of at most %d bytes", maxCaller)
@@ -183,10 +184,10 @@ func (a *API) promote(w http.ResponseWriter, r *http.Request, request record.Req
 	return document(t), nil
 }
 
-func (a *API) rollback(forced bool) func(http.ResponseWriter, *http.Request) (TargetDocument, error) {
-	return func(w http.ResponseWriter, r *http.Request) (d TargetDocument, err error) {
+func (a *API) rollback(forced bool) func(http.ResponseWriter, *http.Request) (model.TargetDocument, error) {
+	return func(w http.ResponseWriter, r *http.Request) (d model.TargetDocument, err error) {
 		ctx := r.Context()
-		var body RollbackRequest
+		var body model.RollbackRequest
 		if r.ContentLength != 0 {
 			if err := access.ReadJSON(w, r, &body); err != nil {
 				return d, err
@@ -202,7 +203,7 @@ func (a *API) rollback(forced bool) func(http.ResponseWriter, *http.Request) (Ta
 		if live == nil {
 			return d, ErrNothingToDo.Because("nothing was deployed yet, so there is nothing to roll back")
 		}
-		var before *record.Target
+		var before *model.Target
 		if !body.Empty {
 			if before, err = a.cfg.DB.Predecessor(ctx, *live); err != nil {
 				return d, err
@@ -219,7 +220,7 @@ func (a *API) rollback(forced bool) func(http.ResponseWriter, *http.Request) (Ta
 	}
 }
 
-func (a *API) abort(_ http.ResponseWriter, r *http.Request) (d TargetDocument, err error) {
+func (a *API) abort(_ http.ResponseWriter, r *http.Request) (d model.TargetDocument, err error) {
 	ctx := r.Context()
 	t, err := a.find(ctx, r.PathValue("id"))
 	if err != nil {

@@ -10,6 +10,7 @@ import (
 	"github.com/forgeyard/forgeyard/cluster/access"
 	"github.com/forgeyard/forgeyard/roles/artifact"
 	"github.com/forgeyard/forgeyard/roles/deploy/internal/bundle"
+	"github.com/forgeyard/forgeyard/roles/deploy/model"
 )
 
 var errMayNotReplace = &access.Fault{
@@ -25,7 +26,7 @@ func mayReplaceDaemons(ctx context.Context) error {
 	return nil
 }
 
-func (a *API) uploadImage(_ http.ResponseWriter, r *http.Request) (d ImageDocument, err error) {
+func (a *API) uploadImage(_ http.ResponseWriter, r *http.Request) (d model.ImageDocument, err error) {
 	ctx := r.Context()
 	if err := mayReplaceDaemons(ctx); err != nil {
 		return d, err
@@ -38,7 +39,7 @@ func (a *API) uploadImage(_ http.ResponseWriter, r *http.Request) (d ImageDocume
 		return d, err
 	}
 	access.Describe(ctx, "image/"+blob.Digest.String(), "")
-	return ImageDocument{Header: header("Image"), Image: bundle.Digest(blob.Digest.String()), Size: blob.Size}, nil
+	return model.ImageDocument{Header: header("Image"), Image: bundle.Digest(blob.Digest.String()), Size: blob.Size}, nil
 }
 
 // checkImage refuses an image that the caller may not deploy, or that the store lacks.
@@ -60,8 +61,8 @@ func (a *API) checkImage(ctx context.Context, image bundle.Digest) error {
 	return err
 }
 
-func (a *API) pause(paused bool) func(http.ResponseWriter, *http.Request) (TargetDocument, error) {
-	return func(_ http.ResponseWriter, r *http.Request) (d TargetDocument, err error) {
+func (a *API) pause(paused bool) func(http.ResponseWriter, *http.Request) (model.TargetDocument, error) {
+	return func(_ http.ResponseWriter, r *http.Request) (d model.TargetDocument, err error) {
 		ctx, by := r.Context(), ""
 		t, err := a.find(ctx, r.PathValue("id"))
 		if err != nil {

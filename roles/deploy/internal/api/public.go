@@ -9,8 +9,6 @@ import (
 	"time"
 
 	"github.com/forgeyard/forgeyard/cluster/access"
-	"github.com/forgeyard/forgeyard/roles/deploy/internal/participant"
-	"github.com/forgeyard/forgeyard/roles/deploy/internal/record"
 	"github.com/forgeyard/forgeyard/roles/deploy/model"
 )
 
@@ -30,11 +28,11 @@ const (
 type publicCache struct {
 	turn    chan struct{} // held while the fields are used
 	at      time.Time
-	targets []record.Target
+	targets []model.Target
 }
 
 // recent returns the newest targets; the last known ones while PostgreSQL is away.
-func (a *API) recent(ctx context.Context) []record.Target {
+func (a *API) recent(ctx context.Context) []model.Target {
 	c := &a.public
 	select {
 	case c.turn <- struct{}{}:
@@ -57,7 +55,7 @@ func shortSHA(sha string) string { return fmt.Sprintf("%.7s", sha) }
 
 func (a *API) publicStatus(w http.ResponseWriter, r *http.Request) {
 	report := a.cfg.Node.Report()
-	if report.Convergence == participant.Degraded || report.Convergence == participant.Converging {
+	if report.Convergence == model.Degraded || report.Convergence == model.Converging {
 		access.WriteJSON(w, http.StatusOK, model.PublicStatus{State: stateDegraded, Convergence: report.Convergence})
 		return
 	}
@@ -71,7 +69,7 @@ func (a *API) publicStatus(w http.ResponseWriter, r *http.Request) {
 		s.CheckedMS = new(a.cfg.Now().Sub(at).Milliseconds())
 	}
 	for _, t := range a.recent(r.Context()) {
-		if t.State == record.Deploying && !report.Ready {
+		if t.State == model.Deploying && !report.Ready {
 			s.Stage = t.Deployment.Phase
 		}
 		if t.Receipt != nil && len(s.Receipts) < publicReceipts {
@@ -81,7 +79,7 @@ func (a *API) publicStatus(w http.ResponseWriter, r *http.Request) {
 	access.WriteJSON(w, http.StatusOK, s)
 }
 
-func anonymous(t record.Target) model.PublicReceipt {
+func anonymous(t model.Target) model.PublicReceipt {
 	r := t.Receipt
 	p := model.PublicReceipt{
 		SHA: shortSHA(r.SourceSHA), State: r.Outcome, Modules: len(t.Modules),

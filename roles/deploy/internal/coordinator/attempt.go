@@ -13,6 +13,7 @@ import (
 	"github.com/forgeyard/forgeyard/fsm"
 	"github.com/forgeyard/forgeyard/roles/deploy/internal/participant"
 	"github.com/forgeyard/forgeyard/roles/deploy/internal/record"
+	"github.com/forgeyard/forgeyard/roles/deploy/model"
 	"github.com/forgeyard/forgeyard/roles/internal/loop"
 	"github.com/forgeyard/forgeyard/roles/store"
 )
@@ -20,23 +21,23 @@ import (
 type attempt struct {
 	*Coordinator
 	guard      cluster.RoleGuard
-	target     record.Target
-	deployment record.Deployment
+	target     model.Target
+	deployment model.Deployment
 	tokens     map[fsm.NodeID][]byte // only in memory
-	canary     record.Canary
+	canary     model.Canary
 }
 
 // failure is why a deployment is rolled back.
 type failure struct {
-	code  record.Code
+	code  model.Code
 	cause string
 }
 
-func (c *Coordinator) attempt(g cluster.RoleGuard, t record.Target, d record.Deployment) *attempt {
-	return &attempt{Coordinator: c, guard: g, target: t, deployment: d, tokens: map[fsm.NodeID][]byte{}, canary: record.CanaryNotRun}
+func (c *Coordinator) attempt(g cluster.RoleGuard, t model.Target, d model.Deployment) *attempt {
+	return &attempt{Coordinator: c, guard: g, target: t, deployment: d, tokens: map[fsm.NodeID][]byte{}, canary: model.CanaryNotRun}
 }
 
-func (a *attempt) request(to record.Member) participant.Request {
+func (a *attempt) request(to model.Member) participant.Request {
 	d := a.deployment
 	return participant.Request{
 		Generation: a.guard.Generation(), Epoch: a.guard.Epoch(), Token: a.tokens[to.Node],
@@ -50,16 +51,16 @@ func (a *attempt) run(ctx context.Context) (err error) {
 	defer func() { end(err) }()
 	all := a.deployment.Nodes
 	for _, p := range []struct {
-		phase   record.Phase
-		nodes   []record.Member
+		phase   model.Phase
+		nodes   []model.Member
 		methods []participant.Method
-		code    record.Code
+		code    model.Code
 	}{
-		{record.PhasePrepare, all, []participant.Method{participant.Prepare}, record.CodePrepare},
-		{record.PhaseCanary, all[:1], []participant.Method{participant.Apply, participant.Verify}, record.CodeCanary},
-		{record.PhaseApply, all[1:], []participant.Method{participant.Apply}, record.CodeApply},
-		{record.PhaseVerify, all, []participant.Method{participant.Verify}, record.CodeVerify},
-		{record.PhaseCommit, all, []participant.Method{participant.Commit}, record.CodeCommit},
+		{model.PhasePrepare, all, []participant.Method{participant.Prepare}, model.CodePrepare},
+		{model.PhaseCanary, all[:1], []participant.Method{participant.Apply, participant.Verify}, model.CodeCanary},
+		{model.PhaseApply, all[1:], []participant.Method{participant.Apply}, model.CodeApply},
+		{model.PhaseVerify, all, []participant.Method{participant.Verify}, model.CodeVerify},
+		{model.PhaseCommit, all, []participant.Method{participant.Commit}, model.CodeCommit},
 	} {
 		began := time.Now()
 		failed, err := a.enter(ctx, p.phase)
@@ -68,9 +69,9 @@ func (a *attempt) run(ctx context.Context) (err error) {
 		}
 		if failed == nil {
 			failed = a.callAll(ctx, p.nodes, p.methods, p.code)
-			if p.phase == record.PhaseCanary {
-				if a.canary = record.CanaryPassed; failed != nil {
-					a.canary = record.CanaryFailed
+			if p.phase == model.PhaseCanary {
+				if a.canary = model.CanaryPassed; failed != nil {
+					a.canary = model.CanaryFailed
 				}
 			}
 		}
@@ -83,8 +84,8 @@ func (a *attempt) run(ctx context.Context) (err error) {
 }
 
 // enter stores the intent of a phase, and then rechecks the membership.
-func (a *attempt) enter(ctx context.Context, p record.Phase) (*failure, error) {
-	if p != record.PhasePrepare { // the claim has stored that one
+func (a *attempt) enter(ctx context.Context, p model.Phase) (*failure, error) {
+	if p != model.PhasePrepare { // the claim has stored that one
 		standing, err := a.cfg.DB.Advance(ctx, a.guard, a.deployment.ID, p)
 		if err != nil {
 			return nil, err
@@ -99,23 +100,23 @@ func (a *attempt) enter(ctx context.Context, p record.Phase) (*failure, error) {
 
 func interrupted(s record.Standing) *failure {
 	switch {
-	case s.State != record.Deploying:
-		return &failure{record.CodeExpired, "the tokens expired"}
+	case s.State != model.Deploying:
+		return &failure{model.CodeExpired, "the tokens expired"}
 	case s.AbortedBy != "":
-		return &failure{record.CodeAborted, "aborted by " + s.AbortedBy}
+		return &failure{model.CodeAborted, "aborted by " + s.AbortedBy}
 	}
 	return nil
 }
 
 func (a *attempt) recheck() *failure {
 	if err := a.cfg.Fleet.recheck(a.deployment.Nodes); err != nil {
-		return &failure{record.CodeMembership, err.Error()}
+		return &failure{model.CodeMembership, err.Error()}
 	}
 	return nil
 }
 
 // callAll makes the calls of one phase under one deadline.
-func (a *attempt) callAll(ctx context.Context, nodes []record.Member, methods []participant.Method, code record.Code) *failure {
+func (a *attempt) callAll(ctx context.Context, nodes []model.Member, methods []participant.Method, code model.Code) *failure {
 	fleet := a.cfg.Fleet
 	ctx, cancel := context.WithTimeout(ctx, fleet.Timeout)
 	defer cancel()
@@ -125,7 +126,7 @@ func (a *attempt) callAll(ctx context.Context, nodes []record.Member, methods []
 			got := &answers[i]
 			switch {
 			case got.timedOut:
-				code = record.CodeTimeout
+				code = model.CodeTimeout
 			case got.err != nil:
 			case m == participant.Prepare:
 				a.tokens[got.Node] = got.Token
@@ -148,7 +149,7 @@ func (a *attempt) checkVerified(got answer) error {
 		return fmt.Errorf("it runs revision %s, not the candidate", r.Revision.Short())
 	case r.Incarnation != got.Incarnation || member.Build != "" && r.Build != member.Build:
 		return fmt.Errorf("process %s of build %q answered, which is not the member's", r.Incarnation, r.Build)
-	case r.Transaction != participant.Verified:
+	case r.Transaction != model.Verified:
 		return fmt.Errorf("its transaction is %q", r.Transaction)
 	}
 	return nil
@@ -159,23 +160,23 @@ func (a *attempt) decide(ctx context.Context) error {
 	if failed := a.recheck(); failed != nil {
 		return a.rollback(ctx, *failed)
 	}
-	v := record.Verdict{Outcome: record.Live, Canary: a.canary, Nodes: map[fsm.NodeID]record.NodeOutcome{}}
+	v := record.Verdict{Outcome: model.Live, Canary: a.canary, Nodes: map[fsm.NodeID]model.NodeOutcome{}}
 	for _, m := range a.deployment.Nodes {
-		v.Nodes[m.Node] = record.Committed
+		v.Nodes[m.Node] = model.Committed
 	}
 	standing, err := a.cfg.DB.Conclude(ctx, a.guard, a.deployment.ID, v)
 	switch {
 	case store.Classify(err) == store.NotApplied:
-		return a.rollback(ctx, failure{record.CodeDecision, err.Error()})
+		return a.rollback(ctx, failure{model.CodeDecision, err.Error()})
 	case err != nil:
 		// The target may be live, so nothing may be rolled back. The store has revoked the
 		// guard; the next epoch raises the fence, and what it reads then is definite.
 		return err
-	case standing.State != record.Live:
-		return a.rollback(ctx, *cmp.Or(interrupted(standing), &failure{record.CodeDecision, "PostgreSQL did not accept the decision"}))
+	case standing.State != model.Live:
+		return a.rollback(ctx, *cmp.Or(interrupted(standing), &failure{model.CodeDecision, "PostgreSQL did not accept the decision"}))
 	}
-	a.ended(a.target, record.Live, "")
-	a.cfg.Stored(ctx, record.PhaseFinalize)
+	a.ended(a.target, model.Live, "")
+	a.cfg.Stored(ctx, model.PhaseFinalize)
 	return a.finalize(ctx)
 }
 
@@ -186,18 +187,18 @@ func (a *attempt) finalize(ctx context.Context) error {
 	if cause := failures(fleet.fanOut(ctx, fleet.Timeout, a.deployment.Nodes, participant.Finalize, a.request)); cause != "" {
 		a.cfg.Logger.Warn("some nodes were not finalized; they converge by themselves", "deployment", a.deployment.ID, "cause", cause)
 	}
-	a.cfg.Took(string(record.PhaseFinalize), time.Since(began))
-	_, err := a.cfg.DB.Advance(ctx, a.guard, a.deployment.ID, record.PhaseDone)
+	a.cfg.Took(string(model.PhaseFinalize), time.Since(began))
+	_, err := a.cfg.DB.Advance(ctx, a.guard, a.deployment.ID, model.PhaseDone)
 	return err
 }
 
 // rollback restores every expected node, since a call that timed out may have been applied, and writes the receipt.
 func (a *attempt) rollback(ctx context.Context, f failure) error {
 	fleet, began := a.cfg.Fleet, time.Now()
-	if _, err := a.cfg.DB.Advance(ctx, a.guard, a.deployment.ID, record.PhaseRollback); err != nil {
+	if _, err := a.cfg.DB.Advance(ctx, a.guard, a.deployment.ID, model.PhaseRollback); err != nil {
 		return err
 	}
-	a.cfg.Stored(ctx, record.PhaseRollback)
+	a.cfg.Stored(ctx, model.PhaseRollback)
 	if err := a.guard.Check(); err != nil {
 		return err
 	}
@@ -208,46 +209,46 @@ func (a *attempt) rollback(ctx context.Context, f failure) error {
 		return err
 	}
 	a.cfg.Changed()
-	a.cfg.Took(string(record.PhaseRollback), time.Since(began))
+	a.cfg.Took(string(model.PhaseRollback), time.Since(began))
 	a.ended(a.target, standing.State, f.cause)
 	return nil
 }
 
 // verdict is reverted only when some node applied the candidate and every node verified its restoration.
 func verdict(rollbacks []answer) record.Verdict {
-	v := record.Verdict{Outcome: record.Failed, RollbackVerified: true, Nodes: map[fsm.NodeID]record.NodeOutcome{}}
+	v := record.Verdict{Outcome: model.Failed, RollbackVerified: true, Nodes: map[fsm.NodeID]model.NodeOutcome{}}
 	applied := false
 	for _, r := range rollbacks {
 		outcome := r.Outcome
 		switch {
 		case r.err != nil:
-			outcome = record.Unreachable
+			outcome = model.Unreachable
 		case r.Report.Incarnation != r.Incarnation:
-			outcome = record.Restarted
+			outcome = model.Restarted
 		}
 		v.Nodes[r.Node] = outcome
-		applied = applied || outcome == record.Restored
-		v.RollbackVerified = v.RollbackVerified && (outcome == record.Restored || outcome == record.Untouched)
+		applied = applied || outcome == model.Restored
+		v.RollbackVerified = v.RollbackVerified && (outcome == model.Restored || outcome == model.Untouched)
 	}
 	if applied && v.RollbackVerified {
-		v.Outcome = record.Reverted
+		v.Outcome = model.Reverted
 	}
 	return v
 }
 
 // recover never resumes forward: a live target is finalized, and anything else is rolled back.
 func (a *attempt) recover(ctx context.Context) error {
-	if a.target.State == record.Live {
+	if a.target.State == model.Live {
 		return a.finalize(ctx)
 	}
 	d := a.deployment
-	reached := func(p record.Phase) bool {
-		return slices.ContainsFunc(d.Steps, func(s record.Step) bool { return s.Phase == p })
+	reached := func(p model.Phase) bool {
+		return slices.ContainsFunc(d.Steps, func(s model.Step) bool { return s.Phase == p })
 	}
-	if reached(record.PhaseApply) {
-		a.canary = record.CanaryPassed
-	} else if reached(record.PhaseCanary) {
-		a.canary = record.CanaryUnknown
+	if reached(model.PhaseApply) {
+		a.canary = model.CanaryPassed
+	} else if reached(model.PhaseCanary) {
+		a.canary = model.CanaryUnknown
 	}
-	return a.rollback(ctx, failure{record.CodeCoordinatorLost, fmt.Sprintf("the coordinator of epoch %d stopped in phase %s", d.Epoch, d.Phase)})
+	return a.rollback(ctx, failure{model.CodeCoordinatorLost, fmt.Sprintf("the coordinator of epoch %d stopped in phase %s", d.Epoch, d.Phase)})
 }

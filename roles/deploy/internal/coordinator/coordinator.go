@@ -22,6 +22,7 @@ import (
 	"github.com/forgeyard/forgeyard/roles/deploy/internal/bundle"
 	"github.com/forgeyard/forgeyard/roles/deploy/internal/participant"
 	"github.com/forgeyard/forgeyard/roles/deploy/internal/record"
+	"github.com/forgeyard/forgeyard/roles/deploy/model"
 	"github.com/forgeyard/forgeyard/roles/internal/loop"
 	"github.com/forgeyard/forgeyard/roles/internal/scope"
 	"github.com/forgeyard/forgeyard/transport/backoff"
@@ -42,12 +43,12 @@ type Config struct {
 	StageTimeout time.Duration
 	TokenTTL     time.Duration
 	// Roll advances a built or rolling image target, and returns when it is due again.
-	Roll func(context.Context, cluster.RoleGuard, record.Target) (time.Duration, error)
+	Roll func(context.Context, cluster.RoleGuard, model.Target) (time.Duration, error)
 
-	Changed func()                              // called after a target's state was committed
-	Stored  func(context.Context, record.Phase) // called after a phase's intent was committed, before its calls
+	Changed func()                             // called after a target's state was committed
+	Stored  func(context.Context, model.Phase) // called after a phase's intent was committed, before its calls
 	Took    func(phase string, d time.Duration)
-	Ended   func(record.State)
+	Ended   func(model.State)
 	Logger  *slog.Logger
 }
 
@@ -113,7 +114,7 @@ func (c *Coordinator) step(ctx context.Context, g cluster.RoleGuard) (time.Durat
 	case len(w.Images) == 0:
 		return scanEvery, nil
 	case len(w.Images) > 1:
-		return 0, c.refuse(ctx, g, w.Images[0], refusal{state: record.Superseded, cause: "a newer image was promoted"})
+		return 0, c.refuse(ctx, g, w.Images[0], refusal{state: model.Superseded, cause: "a newer image was promoted"})
 	}
 	if refused := c.forbidden(); refused != nil {
 		return 0, c.refuse(ctx, g, w.Images[0], *refused)
@@ -136,7 +137,7 @@ func (c *Coordinator) continueRolling(ctx context.Context, g cluster.RoleGuard, 
 }
 
 // RollingInFlight is why nothing else can be deployed while t is rolling.
-func RollingInFlight(t record.Target) string {
+func RollingInFlight(t model.Target) string {
 	return "rolling deployment " + t.ID + " is in flight; wait for it, or run: forgeyard deploy abort"
 }
 
@@ -147,17 +148,17 @@ func (c *Coordinator) scope() scope.Holder {
 
 // refusal ends a target before its claim.
 type refusal struct {
-	state record.State
-	code  record.Code
+	state model.State
+	code  model.Code
 	cause string
 }
 
 func precondition(causes ...string) *refusal {
-	return &refusal{record.Refused, record.CodePrecondition, strings.Join(causes, "; ")}
+	return &refusal{model.Refused, model.CodePrecondition, strings.Join(causes, "; ")}
 }
 
 // deploy stages a target and then claims it, so that the fleet is unready only for calls and commits.
-func (c *Coordinator) deploy(ctx context.Context, g cluster.RoleGuard, t record.Target) error {
+func (c *Coordinator) deploy(ctx context.Context, g cluster.RoleGuard, t model.Target) error {
 	live, err := c.cfg.DB.Live(ctx)
 	if err != nil {
 		return err
@@ -170,7 +171,7 @@ func (c *Coordinator) deploy(ctx context.Context, g cluster.RoleGuard, t record.
 	if err != nil {
 		return err
 	}
-	d := record.Deployment{ID: ulid.Make().String(), Nodes: c.cfg.Fleet.Members(), Changed: bundle.Changed(base, candidate)}
+	d := model.Deployment{ID: ulid.Make().String(), Nodes: c.cfg.Fleet.Members(), Changed: bundle.Changed(base, candidate)}
 	if live != nil {
 		d.Prior = live.Revision
 	}
@@ -196,7 +197,7 @@ func (c *Coordinator) deploy(ctx context.Context, g cluster.RoleGuard, t record.
 	case !claimed: // superseded or aborted meanwhile
 		return nil
 	case t.Forced:
-		c.ended(t, record.Live, "forced")
+		c.ended(t, model.Live, "forced")
 		return nil
 	}
 	return c.attempt(g, t, d).run(ctx)
@@ -213,9 +214,9 @@ func (c *Coordinator) forbidden() *refusal {
 }
 
 // stage checks the preconditions, fixes the member set in d, and has every node verify and compile the candidate.
-func (c *Coordinator) stage(ctx context.Context, g cluster.RoleGuard, t record.Target, d *record.Deployment, base, candidate bundle.Manifest) *refusal {
+func (c *Coordinator) stage(ctx context.Context, g cluster.RoleGuard, t model.Target, d *model.Deployment, base, candidate bundle.Manifest) *refusal {
 	if err := bundle.CheckDirect(base, candidate, c.cfg.ABI); err != nil && t.Revision != "" {
-		return &refusal{record.NeedsRolling, record.CodeStructural, err.Error()}
+		return &refusal{model.NeedsRolling, model.CodeStructural, err.Error()}
 	}
 	began, fleet := time.Now(), c.cfg.Fleet
 	defer func() { c.cfg.Took("stage", time.Since(began)) }()
@@ -235,7 +236,7 @@ func (c *Coordinator) stage(ctx context.Context, g cluster.RoleGuard, t record.T
 		}
 	}
 	if failed := failures(fleet.fanOut(ctx, c.cfg.StageTimeout, d.Nodes, participant.Stage, c.attempt(g, t, *d).request)); failed != "" {
-		return &refusal{record.Refused, record.CodeStage, failed}
+		return &refusal{model.Refused, model.CodeStage, failed}
 	}
 	if err := fleet.recheck(d.Nodes); err != nil {
 		return precondition(err.Error())
@@ -243,7 +244,7 @@ func (c *Coordinator) stage(ctx context.Context, g cluster.RoleGuard, t record.T
 	return nil
 }
 
-func (c *Coordinator) refuse(ctx context.Context, g cluster.RoleGuard, t record.Target, r refusal) error {
+func (c *Coordinator) refuse(ctx context.Context, g cluster.RoleGuard, t model.Target, r refusal) error {
 	if err := c.cfg.DB.Refuse(ctx, g, t.ID, r.state, r.code, r.cause); err != nil {
 		return err
 	}
@@ -252,7 +253,7 @@ func (c *Coordinator) refuse(ctx context.Context, g cluster.RoleGuard, t record.
 	return nil
 }
 
-func (c *Coordinator) ended(t record.Target, state record.State, cause string) {
+func (c *Coordinator) ended(t model.Target, state model.State, cause string) {
 	c.cfg.Ended(state)
 	c.cfg.Logger.Info("target ended", "target", t.ID, "revision", t.Revision.Short(), "state", state, "cause", cause)
 }

@@ -15,7 +15,7 @@ import (
 	"github.com/forgeyard/forgeyard/fsm"
 	"github.com/forgeyard/forgeyard/roles/deploy/internal/bundle"
 	"github.com/forgeyard/forgeyard/roles/deploy/internal/participant"
-	"github.com/forgeyard/forgeyard/roles/deploy/internal/record"
+	"github.com/forgeyard/forgeyard/roles/deploy/model"
 )
 
 // ErrNoParticipant is what Call returns for a daemon that does not serve the deploy family.
@@ -30,18 +30,18 @@ type Fleet struct {
 }
 
 // Members is the committed membership, sorted by node id.
-func (f Fleet) Members() []record.Member {
-	members := []record.Member{}
+func (f Fleet) Members() []model.Member {
+	members := []model.Member{}
 	for _, m := range f.View().Members {
 		if m.State != fsm.Removed {
-			members = append(members, record.Member{Node: m.Node, Incarnation: m.Incarnation, Name: m.Name})
+			members = append(members, model.Member{Node: m.Node, Incarnation: m.Incarnation, Name: m.Name})
 		}
 	}
 	return members
 }
 
 // recheck compares the committed membership with the exact set that a deployment expects.
-func (f Fleet) recheck(expected []record.Member) error {
+func (f Fleet) recheck(expected []model.Member) error {
 	now := f.Members()
 	var changes []string
 	for _, m := range expected {
@@ -50,7 +50,7 @@ func (f Fleet) recheck(expected []record.Member) error {
 		}
 	}
 	for _, m := range now {
-		if !slices.ContainsFunc(expected, func(e record.Member) bool { return e.Node == m.Node }) {
+		if !slices.ContainsFunc(expected, func(e model.Member) bool { return e.Node == m.Node }) {
 			changes = append(changes, m.Name+" joined")
 		}
 	}
@@ -61,14 +61,14 @@ func (f Fleet) recheck(expected []record.Member) error {
 }
 
 type answer struct {
-	record.Member
+	model.Member
 	participant.Reply
 	err      error
 	timedOut bool
 }
 
 // fanOut calls the members in parallel under one deadline.
-func (f Fleet) fanOut(ctx context.Context, timeout time.Duration, to []record.Member, m participant.Method, request func(record.Member) participant.Request) []answer {
+func (f Fleet) fanOut(ctx context.Context, timeout time.Duration, to []model.Member, m participant.Method, request func(model.Member) participant.Request) []answer {
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
 	deadline, _ := ctx.Deadline()
@@ -136,30 +136,30 @@ func failures(answers []answer) string {
 }
 
 // Inspect asks every member for its report.
-func (f Fleet) Inspect(ctx context.Context) []NodeStatus {
+func (f Fleet) Inspect(ctx context.Context) []model.NodeStatus {
 	return f.inspect(ctx, f.Timeout, f.Members())
 }
 
 // InspectOne asks one member for its report.
-func (f Fleet) InspectOne(ctx context.Context, node fsm.NodeID, timeout time.Duration) NodeStatus {
+func (f Fleet) InspectOne(ctx context.Context, node fsm.NodeID, timeout time.Duration) model.NodeStatus {
 	m, _ := f.View().Member(node)
-	return f.inspect(ctx, timeout, []record.Member{{Node: node, Incarnation: m.Incarnation, Name: m.Name}})[0]
+	return f.inspect(ctx, timeout, []model.Member{{Node: node, Incarnation: m.Incarnation, Name: m.Name}})[0]
 }
 
-func (f Fleet) inspect(ctx context.Context, timeout time.Duration, members []record.Member) []NodeStatus {
-	var nodes []NodeStatus
-	for _, a := range f.fanOut(ctx, timeout, members, participant.Inspect, func(record.Member) participant.Request { return participant.Request{} }) {
+func (f Fleet) inspect(ctx context.Context, timeout time.Duration, members []model.Member) []model.NodeStatus {
+	var nodes []model.NodeStatus
+	for _, a := range f.fanOut(ctx, timeout, members, participant.Inspect, func(model.Member) participant.Request { return participant.Request{} }) {
 		if a.err != nil {
-			nodes = append(nodes, NodeStatus{Member: a.Member, Error: reason(a.err)})
+			nodes = append(nodes, model.NodeStatus{Member: a.Member, Error: reason(a.err)})
 		} else {
-			nodes = append(nodes, NodeStatus{Member: a.Member, Report: &a.Report})
+			nodes = append(nodes, model.NodeStatus{Member: a.Member, Report: &a.Report})
 		}
 	}
 	return nodes
 }
 
 // Preconditions lists every reason why the nodes cannot go from the live revision to the candidate.
-func (f Fleet) Preconditions(nodes []NodeStatus, live bundle.Digest, candidate bundle.Manifest) []string {
+func (f Fleet) Preconditions(nodes []model.NodeStatus, live bundle.Digest, candidate bundle.Manifest) []string {
 	var p problems
 	if f.ExpectedSize > 0 && len(nodes) != f.ExpectedSize {
 		p.add("fleet", "it has %d members, and deploy.expected_fleet_size is %d", len(nodes), f.ExpectedSize)
@@ -188,12 +188,12 @@ func (f Fleet) Preconditions(nodes []NodeStatus, live bundle.Digest, candidate b
 }
 
 // settling reports whether a node is about to become ready by itself.
-func settling(nodes []NodeStatus) bool {
-	return slices.ContainsFunc(nodes, func(n NodeStatus) bool {
+func settling(nodes []model.NodeStatus) bool {
+	return slices.ContainsFunc(nodes, func(n model.NodeStatus) bool {
 		r := n.Report
 		if r == nil {
 			return n.Error == ErrNoParticipant.Error()
 		}
-		return r.Incarnation != n.Incarnation || !r.Ready && r.Convergence != participant.Degraded
+		return r.Incarnation != n.Incarnation || !r.Ready && r.Convergence != model.Degraded
 	})
 }

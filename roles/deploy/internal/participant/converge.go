@@ -12,6 +12,7 @@ import (
 
 	"github.com/forgeyard/forgeyard/fsm"
 	"github.com/forgeyard/forgeyard/roles/deploy/internal/record"
+	"github.com/forgeyard/forgeyard/roles/deploy/model"
 	"github.com/forgeyard/forgeyard/transport/backoff"
 )
 
@@ -165,7 +166,7 @@ func (n *Node) matchesLive() bool {
 	return !n.unverified && n.current.Identity == n.live.Identity && len(n.current.Manifest.Modules) == len(n.live.Modules)
 }
 
-func (n *Node) install(ctx context.Context, live record.Target, run executor) error {
+func (n *Node) install(ctx context.Context, live model.Target, run executor) error {
 	switch {
 	case !n.cfg.Converge:
 		return errors.New("deploy.boot_convergence is off")
@@ -214,13 +215,13 @@ type cacheState struct {
 }
 
 // tidy keeps the live bundle and its predecessor in the cache, and removes the others. It reports whether it is done.
-func (n *Node) tidy(ctx context.Context, live record.Target) bool {
+func (n *Node) tidy(ctx context.Context, live model.Target) bool {
 	before, err := n.cfg.DB.Predecessor(ctx, live)
 	if err != nil {
 		return false
 	}
 	if before == nil {
-		before = &record.Target{}
+		before = &model.Target{}
 	}
 	if before.Revision != "" {
 		_, err = n.fetch(ctx, before.Identity)

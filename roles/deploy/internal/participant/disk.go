@@ -17,6 +17,7 @@ import (
 
 	"github.com/forgeyard/forgeyard/roles/artifact"
 	"github.com/forgeyard/forgeyard/roles/deploy/internal/bundle"
+	"github.com/forgeyard/forgeyard/roles/deploy/model"
 	"github.com/forgeyard/forgeyard/transport/atomicfile"
 )
 
@@ -116,7 +117,7 @@ type fence struct {
 type fencedTransaction struct {
 	Deployment   string                   `json:"deployment"`
 	Target       string                   `json:"target"`
-	State        TransactionState         `json:"state"`
+	State        model.TransactionState   `json:"state"`
 	Candidate    bundle.Digest            `json:"candidate"`
 	PriorModules map[string]bundle.Digest `json:"prior_modules"`
 	TokenSHA256  string                   `json:"token_sha256"`

@@ -11,7 +11,7 @@ import (
 
 	"github.com/forgeyard/forgeyard/cluster"
 	"github.com/forgeyard/forgeyard/fsm"
-	"github.com/forgeyard/forgeyard/roles/deploy/internal/record"
+	"github.com/forgeyard/forgeyard/roles/deploy/model"
 )
 
 // holdLimit is how long a request waits for a deployment to end.
@@ -34,10 +34,10 @@ func (n *Node) Ready(ctx context.Context) error {
 }
 
 // Report describes the node now.
-func (n *Node) Report() Report {
+func (n *Node) Report() model.Report {
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	r := Report{
+	r := model.Report{
 		Incarnation: n.cfg.Views.Self().Incarnation, Build: n.cfg.Build, ABI: n.cfg.Loader.ABI(), Allow: n.cfg.Allow, Coordinates: n.cfg.Coordinates,
 		Revision: n.current.Identity.Revision, Convergence: n.convergence(), Reason: n.unready(),
 	}
@@ -58,18 +58,18 @@ func (n *Node) Checked() time.Time {
 }
 
 // convergence needs the lock.
-func (n *Node) convergence() Convergence {
+func (n *Node) convergence() model.Convergence {
 	switch settled := len(n.open) > 0 || n.matchesLive(); {
 	case n.checked.IsZero() && n.deployed:
-		return Converging
+		return model.Converging
 	case settled && n.live.ID == "":
-		return ImageOnly
+		return model.ImageOnly
 	case settled:
-		return Converged
+		return model.Converged
 	case n.failure != nil:
-		return Degraded
+		return model.Degraded
 	}
-	return Converging
+	return model.Converging
 }
 
 // unready says why the gate is closed; "" when it is open. It needs the lock.
@@ -78,11 +78,11 @@ func (n *Node) unready() string {
 		return "a deployment is in flight"
 	}
 	switch c := n.convergence(); {
-	case c == Degraded && n.unverified:
-		return string(record.Unverified) + ": " + n.failure.Error()
-	case c == Degraded:
+	case c == model.Degraded && n.unverified:
+		return string(model.Unverified) + ": " + n.failure.Error()
+	case c == model.Degraded:
 		return "the live revision cannot be loaded: " + n.failure.Error()
-	case c == Converging:
+	case c == model.Converging:
 		return "the live revision is not loaded yet"
 	case n.deploying != "":
 		return "a deployment is in flight"

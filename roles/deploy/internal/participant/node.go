@@ -19,6 +19,7 @@ import (
 	"github.com/forgeyard/forgeyard/roles/deploy/internal/bundle"
 	"github.com/forgeyard/forgeyard/roles/deploy/internal/record"
 	"github.com/forgeyard/forgeyard/roles/deploy/loader"
+	"github.com/forgeyard/forgeyard/roles/deploy/model"
 	"github.com/forgeyard/forgeyard/roles/internal/loop"
 )
 
@@ -75,11 +76,11 @@ type Node struct {
 	settled     []settlement // newest last
 	unverified  bool         // a rollback failed, so what is loaded is unknown
 
-	live      record.Target // as PostgreSQL or the last finalize said
-	deploying string        // the deployment that PostgreSQL showed in flight
-	checked   time.Time     // of the last read of PostgreSQL; zero before the first
-	deployed  bool          // the data directory shows an earlier deployment
-	failure   error         // of the last try to converge
+	live      model.Target // as PostgreSQL or the last finalize said
+	deploying string       // the deployment that PostgreSQL showed in flight
+	checked   time.Time    // of the last read of PostgreSQL; zero before the first
+	deployed  bool         // the data directory shows an earlier deployment
+	failure   error        // of the last try to converge
 }
 
 // New makes a participant that runs the empty set. Call Boot before it serves requests.

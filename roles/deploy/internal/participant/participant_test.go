@@ -19,8 +19,8 @@ import (
 	"github.com/forgeyard/forgeyard/roles/artifact"
 	"github.com/forgeyard/forgeyard/roles/deploy/deploytest"
 	"github.com/forgeyard/forgeyard/roles/deploy/internal/bundle"
-	"github.com/forgeyard/forgeyard/roles/deploy/internal/record"
 	"github.com/forgeyard/forgeyard/roles/deploy/internal/wasmhost"
+	"github.com/forgeyard/forgeyard/roles/deploy/model"
 )
 
 // rig is a node with a view and a clock that the test sets.
@@ -73,7 +73,7 @@ func newRig(t *testing.T) *rig {
 
 func (r *rig) request(deployment string) Request {
 	return Request{Generation: 1, Epoch: r.epoch, Binding: Binding{
-		Deployment: deployment, Target: "target", Candidate: r.candidate, Members: []record.Member{{Node: r.self.Node, Incarnation: r.self.Incarnation}},
+		Deployment: deployment, Target: "target", Candidate: r.candidate, Members: []model.Member{{Node: r.self.Node, Incarnation: r.self.Incarnation}},
 	}}
 }
 
@@ -112,11 +112,11 @@ func TestOnlyTheRolesOwnerAtItsEpochMayCall(t *testing.T) {
 			require.ErrorIs(t, err, cluster.ErrFenced, m)
 		}
 	}
-	require.Equal(t, Verifying, r.Report().Transaction)
+	require.Equal(t, model.Verifying, r.Report().Transaction)
 	require.ErrorIs(t, r.call(Verify, current), ErrRefused, "a new epoch cannot go forward")
 	reply, err := r.Handle(t.Context(), r.owner, Rollback, current)
 	require.NoError(t, err)
-	require.Equal(t, record.Restored, reply.Outcome)
+	require.Equal(t, model.Restored, reply.Outcome)
 	require.Empty(t, reply.Report.Revision)
 }
 
@@ -195,15 +195,15 @@ func TestExpiry(t *testing.T) {
 	committed := []Method{Apply, Verify, Commit}
 	for name, c := range map[string]struct {
 		calls            []Method
-		database         map[string]record.State
+		database         map[string]model.State
 		ready, candidate bool
 	}{
 		"prepared":                   {nil, nil, true, false},
 		"verified":                   {committed[:2], nil, true, false},
-		"committed, live":            {committed, map[string]record.State{"d": record.Live}, true, true},
-		"committed, failed":          {committed, map[string]record.State{"d": record.Failed}, true, false},
-		"committed, deploying":       {committed, map[string]record.State{"d": record.Deploying}, false, true},
-		"committed, another is live": {committed, map[string]record.State{"other": record.Live}, false, true},
+		"committed, live":            {committed, map[string]model.State{"d": model.Live}, true, true},
+		"committed, failed":          {committed, map[string]model.State{"d": model.Failed}, true, false},
+		"committed, deploying":       {committed, map[string]model.State{"d": model.Deploying}, false, true},
+		"committed, another is live": {committed, map[string]model.State{"other": model.Live}, false, true},
 		"committed, no database":     {committed, nil, false, true},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -218,7 +218,7 @@ func TestExpiry(t *testing.T) {
 			report := r.Report()
 			require.Equal(t, c.ready, report.Ready)
 			require.Equal(t, c.candidate, report.Revision == r.candidate.Revision)
-			require.Equal(t, !c.ready, report.Transaction == Unknown)
+			require.Equal(t, !c.ready, report.Transaction == model.Unknown)
 			serving := r.Serving()
 			defer serving.Release()
 			require.Equal(t, c.ready && c.candidate, serving.Identity == r.candidate)

@@ -6,7 +6,7 @@ import (
 	"github.com/forgeyard/forgeyard/cluster"
 	"github.com/forgeyard/forgeyard/fsm"
 	"github.com/forgeyard/forgeyard/roles/deploy/internal/bundle"
-	"github.com/forgeyard/forgeyard/roles/deploy/internal/record"
+	"github.com/forgeyard/forgeyard/roles/deploy/model"
 )
 
 // Method names a call on the deploy family.
@@ -38,7 +38,7 @@ type Binding struct {
 	Target     string
 	Candidate  bundle.Identity
 	Prior      bundle.Digest
-	Members    []record.Member
+	Members    []model.Member
 }
 
 // Request is the body of every call.
@@ -53,7 +53,7 @@ type Request struct {
 
 // Reply is the answer of every call.
 type Reply struct {
-	Report  Report
-	Token   []byte             // of Prepare
-	Outcome record.NodeOutcome // of Rollback
+	Report  model.Report
+	Token   []byte            // of Prepare
+	Outcome model.NodeOutcome // of Rollback
 }

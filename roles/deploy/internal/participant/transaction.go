@@ -23,7 +23,7 @@ import (
 
 	"github.com/forgeyard/forgeyard/fsm"
 	"github.com/forgeyard/forgeyard/migrations/mutant"
-	"github.com/forgeyard/forgeyard/roles/deploy/internal/record"
+	"github.com/forgeyard/forgeyard/roles/deploy/model"
 )
 
 const (
@@ -35,14 +35,16 @@ type transaction struct {
 	binding          Binding
 	generation       fsm.Generation    // of the cluster, at the prepare
 	token            [sha256.Size]byte // its hash
-	state            TransactionState
+	state            model.TransactionState
 	candidate, prior *Generation
 	began            time.Time
 }
 
-func (t *transaction) applied() bool { return t.state != Prepared }
+func (t *transaction) applied() bool { return t.state != model.Prepared }
 
-func (t *transaction) committed() bool { return t.state == Committed || t.state == Unknown }
+func (t *transaction) committed() bool {
+	return t.state == model.TransactionCommitted || t.state == model.Unknown
+}
 
 func (t *transaction) release() {
 	t.candidate.Release()
@@ -51,7 +53,7 @@ func (t *transaction) release() {
 
 type settlement struct {
 	deployment string
-	outcome    record.NodeOutcome
+	outcome    model.NodeOutcome
 }
 
 func (n *Node) step(ctx context.Context, m Method, r Request) (reply Reply, err error) {
@@ -61,7 +63,7 @@ func (n *Node) step(ctx context.Context, m Method, r Request) (reply Reply, err 
 	outcome, settled := n.outcomeOf(id)
 	n.mu.Unlock()
 	switch {
-	case settled && m == Rollback, settled && m == Finalize && outcome == record.Committed:
+	case settled && m == Rollback, settled && m == Finalize && outcome == model.Committed:
 		return Reply{Outcome: outcome}, nil
 	case settled:
 		return reply, ErrRefused.Because("deployment %s has ended on this node: %s", id, outcome)
@@ -70,8 +72,8 @@ func (n *Node) step(ctx context.Context, m Method, r Request) (reply Reply, err 
 		return reply, err
 	case t == nil && m == Rollback:
 		// Remember it, so that a prepare that is still on its way is refused.
-		n.update(func() { n.remember(id, record.Untouched) })
-		return Reply{Outcome: record.Untouched}, nil
+		n.update(func() { n.remember(id, model.Untouched) })
+		return Reply{Outcome: model.Untouched}, nil
 	case t == nil:
 		return reply, ErrRefused.Because("deployment %s is not prepared on this node", id)
 	}
@@ -85,13 +87,13 @@ func (n *Node) step(ctx context.Context, m Method, r Request) (reply Reply, err 
 		n.finalize(t)
 	case n.expired(t):
 		return reply, ErrRefused.Because("the token of deployment %s has expired", id)
-	case m == Apply && t.state == Prepared:
+	case m == Apply && t.state == model.Prepared:
 		err = n.apply(ctx, t)
-	case m == Verify && (t.state == Verifying || t.state == Verified):
+	case m == Verify && (t.state == model.Verifying || t.state == model.Verified):
 		err = n.verify(ctx, t)
-	case m == Commit && t.state == Verified:
-		n.setState(t, Committed)
-	case m == Apply && t.state == Verifying, m == Commit && t.state == Committed: // a repeated call
+	case m == Commit && t.state == model.Verified:
+		n.setState(t, model.TransactionCommitted)
+	case m == Apply && t.state == model.Verifying, m == Commit && t.state == model.TransactionCommitted: // a repeated call
 	default:
 		err = ErrRefused.Because("%s is not allowed while deployment %s is %s", m, id, t.state)
 	}
@@ -112,7 +114,7 @@ func (t *transaction) check(m Method, r Request) error {
 
 func (n *Node) expired(t *transaction) bool { return n.cfg.Now().Sub(t.began) >= n.cfg.TokenTTL }
 
-func (n *Node) setState(t *transaction, s TransactionState) { n.update(func() { t.state = s }) }
+func (n *Node) setState(t *transaction, s model.TransactionState) { n.update(func() { t.state = s }) }
 
 // prepare fences the node and captures the prior generation. A repeated prepare replaces the token.
 func (n *Node) prepare(b Binding) (token []byte, err error) {
@@ -148,7 +150,7 @@ func (n *Node) begin(b Binding) (*transaction, error) {
 		return nil, ErrRefused.Because("an earlier rollback is unverified")
 	case n.current.Identity.Revision != b.Prior:
 		return nil, ErrRefused.Because("this node runs revision %s, not %s", n.current.Identity.Revision.Short(), b.Prior.Short())
-	case !slices.ContainsFunc(b.Members, func(m record.Member) bool { return m.Node == self.Node && m.Incarnation == self.Incarnation }):
+	case !slices.ContainsFunc(b.Members, func(m model.Member) bool { return m.Node == self.Node && m.Incarnation == self.Incarnation }):
 		return nil, ErrRefused.Because("this process is not in the expected member set")
 	case len(n.open) >= maxPrepared:
 		return nil, ErrRefused.Because("%d transactions are prepared already", maxPrepared)
@@ -160,7 +162,7 @@ func (n *Node) begin(b Binding) (*transaction, error) {
 	if err := candidate.Identity.Expect(b.Candidate); err != nil {
 		return nil, ErrRefused.Because("%v", err)
 	}
-	t := &transaction{binding: b, generation: n.cfg.Views.View().Generation, state: Prepared, candidate: candidate.retain(), prior: n.current.retain(), began: n.cfg.Now()}
+	t := &transaction{binding: b, generation: n.cfg.Views.View().Generation, state: model.Prepared, candidate: candidate.retain(), prior: n.current.retain(), began: n.cfg.Now()}
 	n.open[b.Deployment] = t
 	return t, nil
 }
@@ -181,7 +183,7 @@ func (n *Node) apply(ctx context.Context, t *transaction) (err error) {
 			err = ErrRefused.Because("another deployment was applied after this one was prepared")
 			return
 		}
-		t.state = Applying
+		t.state = model.Applying
 	})
 	if err != nil {
 		return err
@@ -189,7 +191,7 @@ func (n *Node) apply(ctx context.Context, t *transaction) (err error) {
 	if err := n.activate(ctx, t.candidate); err != nil {
 		return ErrRefused.Because("the candidate cannot be activated: %v", err)
 	}
-	n.setState(t, Verifying)
+	n.setState(t, model.Verifying)
 	return nil
 }
 
@@ -197,7 +199,7 @@ func (n *Node) verify(ctx context.Context, t *transaction) error {
 	if err := t.candidate.verify(ctx); err != nil {
 		return ErrRefused.Because("%v", err)
 	}
-	n.setState(t, Verified)
+	n.setState(t, model.Verified)
 	return nil
 }
 
@@ -220,18 +222,18 @@ func (n *Node) restore(ctx context.Context, prior *Generation) error {
 	n.update(func() { n.unverified = true }) // stays set if the loader panics
 	if err := n.switchTo(ctx, prior); err != nil {
 		n.cfg.Logger.Error("the rollback could not be verified; this node stays unready", "revision", prior.Identity.Revision.Short(), "error", err)
-		return fmt.Errorf("%s: %w", record.Unverified, err)
+		return fmt.Errorf("%s: %w", model.Unverified, err)
 	}
 	n.update(func() { n.unverified = false })
 	return nil
 }
 
-func (n *Node) rollback(ctx context.Context, t *transaction) record.NodeOutcome {
-	outcome := record.Untouched
+func (n *Node) rollback(ctx context.Context, t *transaction) model.NodeOutcome {
+	outcome := model.Untouched
 	if t.applied() {
-		n.setState(t, RollingBack)
-		if outcome = record.Restored; n.restore(ctx, t.prior) != nil {
-			outcome = record.Unverified
+		n.setState(t, model.RollingBack)
+		if outcome = model.Restored; n.restore(ctx, t.prior) != nil {
+			outcome = model.Unverified
 		}
 	}
 	n.settle(t, outcome, func() {})
@@ -239,8 +241,8 @@ func (n *Node) rollback(ctx context.Context, t *transaction) record.NodeOutcome 
 }
 
 func (n *Node) finalize(t *transaction) {
-	n.settle(t, record.Committed, func() {
-		n.live = record.Target{ID: t.binding.Target, Identity: t.candidate.Identity, Modules: t.candidate.Manifest.Names()}
+	n.settle(t, model.Committed, func() {
+		n.live = model.Target{ID: t.binding.Target, Identity: t.candidate.Identity, Modules: t.candidate.Manifest.Names()}
 		if n.deploying == t.binding.Deployment {
 			n.deploying = ""
 		}
@@ -251,7 +253,7 @@ func (n *Node) finalize(t *transaction) {
 }
 
 // settle ends a transaction. It runs also in the same critical section, so that no request sees one change without the other.
-func (n *Node) settle(t *transaction, outcome record.NodeOutcome, also func()) {
+func (n *Node) settle(t *transaction, outcome model.NodeOutcome, also func()) {
 	id := t.binding.Deployment
 	n.update(func() {
 		delete(n.open, id)
@@ -269,12 +271,12 @@ func (n *Node) settle(t *transaction, outcome record.NodeOutcome, also func()) {
 }
 
 // remember needs the lock.
-func (n *Node) remember(deployment string, outcome record.NodeOutcome) {
+func (n *Node) remember(deployment string, outcome model.NodeOutcome) {
 	n.settled = append(n.settled[max(0, len(n.settled)-maxSettled+1):], settlement{deployment, outcome})
 }
 
 // outcomeOf needs the lock.
-func (n *Node) outcomeOf(deployment string) (record.NodeOutcome, bool) {
+func (n *Node) outcomeOf(deployment string) (model.NodeOutcome, bool) {
 	for _, s := range n.settled {
 		if s.deployment == deployment {
 			return s.outcome, true
@@ -288,18 +290,18 @@ var errUndecided = errors.New("a deployment is open")
 // resolve ends the transactions that PostgreSQL has decided or lost, or that expired before their commit.
 // states holds what PostgreSQL said; it is empty when PostgreSQL is unavailable. readIn is the cluster's
 // generation before that read, and 0 without one.
-func (n *Node) resolve(ctx context.Context, states map[string]record.State, readIn fsm.Generation) {
+func (n *Node) resolve(ctx context.Context, states map[string]model.State, readIn fsm.Generation) {
 	for _, t := range n.transactions() {
 		state, known := states[t.binding.Deployment]
 		// A claim is stored before any prepare. A recovered database without it can never make the deployment live.
 		lost := !known && readIn > t.generation
 		switch {
-		case state == record.Live && t.committed():
+		case state == model.Live && t.committed():
 			n.finalize(t)
 		case known && state.Final(), lost, n.expired(t) && (!t.committed() || mutant.Planted(mutant.CommittedTokenExpires)):
 			n.rollback(ctx, t)
-		case n.expired(t) && t.state != Unknown:
-			n.setState(t, Unknown)
+		case n.expired(t) && t.state != model.Unknown:
+			n.setState(t, model.Unknown)
 		}
 	}
 }

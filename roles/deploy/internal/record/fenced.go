@@ -10,6 +10,7 @@ import (
 
 	"github.com/forgeyard/forgeyard/cluster"
 	"github.com/forgeyard/forgeyard/fsm"
+	"github.com/forgeyard/forgeyard/roles/deploy/model"
 	"github.com/forgeyard/forgeyard/roles/store"
 )
 
@@ -18,11 +19,11 @@ const maxCause = 4096
 
 // Work is what the coordinator has to do.
 type Work struct {
-	Open []Target // claimed, and not done
-	Next *Target  // the newest built target
+	Open []model.Target // claimed, and not done
+	Next *model.Target  // the newest built target
 
-	Rolling *Target  // the image target in flight
-	Images  []Target // the built image targets, oldest first
+	Rolling *model.Target  // the image target in flight
+	Images  []model.Target // the built image targets, oldest first
 }
 
 // Scan finds the coordinator's work.
@@ -31,14 +32,14 @@ func (db DB) Scan(ctx context.Context, g cluster.RoleGuard) (w Work, err error) 
 		b.Queue(targetsSQL + `WHERE t.kind IN ('modules', 'image') AND t.id IN (
 			SELECT target_id FROM forge.deployments WHERE phase <> 'done' UNION ALL
 			SELECT id FROM forge.deploy_targets WHERE state = 'built') ORDER BY t.seq`).Query(func(rows pgx.Rows) error {
-			found, err := pgx.CollectRows(rows, pgx.RowTo[Target])
+			found, err := pgx.CollectRows(rows, pgx.RowTo[model.Target])
 			for _, t := range found {
 				switch {
-				case t.State == Rolling:
+				case t.State == model.Rolling:
 					w.Rolling = &t
 				case t.Image != "":
 					w.Images = append(w.Images, t)
-				case t.State == Built:
+				case t.State == model.Built:
 					w.Next = &t
 				default:
 					w.Open = append(w.Open, t)
@@ -57,7 +58,7 @@ UPDATE forge.deploy_targets SET state = 'superseded', cause = 'a newer target wa
    AND seq < (SELECT max(seq) FROM forge.deploy_targets WHERE kind = 'modules' AND (abort_requested_by IS NULL OR state <> 'refused'))`
 
 // Refuse ends a target that was not claimed.
-func (db DB) Refuse(ctx context.Context, g cluster.RoleGuard, target string, state State, code Code, cause string) error {
+func (db DB) Refuse(ctx context.Context, g cluster.RoleGuard, target string, state model.State, code model.Code, cause string) error {
 	return db.Store.Fenced(ctx, g, func(b *pgx.Batch) {
 		b.Queue(`UPDATE forge.deploy_targets SET state = $2, code = $3, cause = $4 WHERE id = $1 AND state = 'built'`,
 			target, state, code, store.Text(cause, maxCause))
@@ -76,12 +77,12 @@ const concludeSQL = `SELECT forge.deploy_conclude($1, $2, $3, $4, $5, $6, $7)`
 
 // Claim moves a target to deploying, if it is still the newest and built, and stores its deployment.
 // A forced target goes live with its receipt in the same transaction.
-func (db DB) Claim(ctx context.Context, g cluster.RoleGuard, t Target, d Deployment, tokenTTL time.Duration) (claimed bool, err error) {
+func (db DB) Claim(ctx context.Context, g cluster.RoleGuard, t model.Target, d model.Deployment, tokenTTL time.Duration) (claimed bool, err error) {
 	err = db.Store.Fenced(ctx, g, func(b *pgx.Batch) {
 		b.Queue(supersedeSQL)
 		b.Queue(claimSQL, t.ID, d.ID, d.Prior, d.Nodes, d.Changed, tokenTTL.Milliseconds(), t.Forced).Exec(affected(&claimed))
 		if t.Forced {
-			b.Queue(concludeSQL, d.ID, Live, "", "", "{}", CanaryNotRun, false)
+			b.Queue(concludeSQL, d.ID, model.Live, "", "", "{}", model.CanaryNotRun, false)
 		}
 	})
 	return claimed, err
@@ -89,12 +90,12 @@ func (db DB) Claim(ctx context.Context, g cluster.RoleGuard, t Target, d Deploym
 
 // Standing is what the database says of a deployment in flight.
 type Standing struct {
-	State     State
+	State     model.State
 	AbortedBy string // "" unless an abort was requested
 }
 
 // Advance stores the intent of a phase.
-func (db DB) Advance(ctx context.Context, g cluster.RoleGuard, deployment string, p Phase) (s Standing, err error) {
+func (db DB) Advance(ctx context.Context, g cluster.RoleGuard, deployment string, p model.Phase) (s Standing, err error) {
 	err = db.Store.Fenced(ctx, g, func(b *pgx.Batch) {
 		b.Queue(`UPDATE forge.deployments SET phase = $2,
 			steps = CASE WHEN $2 IN (phase, 'done') THEN steps ELSE steps || jsonb_build_object('phase', $2::text, 'at', coordination.clock()) END
@@ -111,11 +112,11 @@ func queueStanding(b *pgx.Batch, deployment string, s *Standing) {
 
 // Verdict is the coordinator's part of a receipt.
 type Verdict struct {
-	Outcome          State
-	Code             Code
+	Outcome          model.State
+	Code             model.Code
 	Cause            string
-	Nodes            map[fsm.NodeID]NodeOutcome
-	Canary           Canary
+	Nodes            map[fsm.NodeID]model.NodeOutcome
+	Canary           model.Canary
 	RollbackVerified bool
 }
 

@@ -1,5 +1,6 @@
-// Reads that need no fence, and the writes that any daemon may make.
-
+// Package record is the state of deployments in PostgreSQL: targets, deployments and receipts.
+//
+// This file: reads that need no fence, and the writes that any daemon may make.
 package record
 
 import (
@@ -11,6 +12,7 @@ import (
 	"github.com/oklog/ulid/v2"
 
 	"github.com/forgeyard/forgeyard/roles/deploy/internal/bundle"
+	"github.com/forgeyard/forgeyard/roles/deploy/model"
 	"github.com/forgeyard/forgeyard/roles/store"
 )
 
@@ -28,16 +30,16 @@ SELECT ` + bareTargetSQL + ` || jsonb_build_object('deployment', to_jsonb(d), 'r
 	newestLiveSQL = ` FROM forge.deploy_targets t WHERE ` + isLiveSQL + ` ORDER BY t.seq DESC LIMIT 1`
 )
 
-func (db DB) targets(ctx context.Context, where string, args ...any) ([]Target, error) {
+func (db DB) targets(ctx context.Context, where string, args ...any) ([]model.Target, error) {
 	rows, err := db.Store.Query(ctx, targetsSQL+where, args...)
 	if err != nil {
 		return nil, err
 	}
-	return pgx.CollectRows(rows, pgx.RowTo[Target])
+	return pgx.CollectRows(rows, pgx.RowTo[model.Target])
 }
 
 // first returns nil when there is no row.
-func first(targets []Target, err error) (*Target, error) {
+func first(targets []model.Target, err error) (*model.Target, error) {
 	if err != nil || len(targets) == 0 {
 		return nil, err
 	}
@@ -45,32 +47,32 @@ func first(targets []Target, err error) (*Target, error) {
 }
 
 // List returns targets below the sequence number before, newest first. 0 starts at the newest.
-func (db DB) List(ctx context.Context, before int64, limit int) ([]Target, error) {
+func (db DB) List(ctx context.Context, before int64, limit int) ([]model.Target, error) {
 	return db.targets(ctx, `WHERE $1::bigint = 0 OR t.seq < $1 ORDER BY t.seq DESC LIMIT $2`, before, limit)
 }
 
 // Find returns at most two targets whose id, or whose deployment's id, begins with prefix.
-func (db DB) Find(ctx context.Context, prefix string) ([]Target, error) {
+func (db DB) Find(ctx context.Context, prefix string) ([]model.Target, error) {
 	return db.targets(ctx, `WHERE starts_with(t.id, $1) OR d.id = $1 LIMIT 2`, prefix)
 }
 
 // Live returns the target that the fleet should run; nil when it has never deployed.
-func (db DB) Live(ctx context.Context) (*Target, error) {
+func (db DB) Live(ctx context.Context) (*model.Target, error) {
 	return first(db.targets(ctx, `WHERE `+isLiveSQL+` ORDER BY t.seq DESC LIMIT 1`))
 }
 
 // Pending returns the target in flight, or else the newest one that waits; nil when there is neither.
-func (db DB) Pending(ctx context.Context) (*Target, error) {
+func (db DB) Pending(ctx context.Context) (*model.Target, error) {
 	return first(db.targets(ctx, `WHERE t.state IN ('built', 'deploying', 'rolling') ORDER BY t.state = 'built', t.seq DESC LIMIT 1`))
 }
 
 // Predecessor returns the newest target that was live before live with another revision; nil when there is none.
-func (db DB) Predecessor(ctx context.Context, live Target) (*Target, error) {
+func (db DB) Predecessor(ctx context.Context, live model.Target) (*model.Target, error) {
 	return first(db.targets(ctx, `WHERE `+isLiveSQL+` AND t.seq < $1 AND t.revision <> $2 ORDER BY t.seq DESC LIMIT 1`, live.Seq, live.Revision))
 }
 
 // Manifest returns a target's manifest. That of nil, and of the empty set, is the zero Manifest.
-func (db DB) Manifest(ctx context.Context, t *Target) (bundle.Manifest, error) {
+func (db DB) Manifest(ctx context.Context, t *model.Target) (bundle.Manifest, error) {
 	if t == nil || t.Revision == "" {
 		return bundle.Manifest{}, nil
 	}
@@ -83,10 +85,10 @@ func (db DB) Manifest(ctx context.Context, t *Target) (bundle.Manifest, error) {
 
 // Authority is one snapshot of what decides a node's readiness.
 type Authority struct {
-	Live      Target           // zero when the fleet has never deployed
-	Deploying string           // id of the deployment in flight, if any
-	Expired   bool             // its tokens have expired by the database's clock
-	States    map[string]State // of the targets of the deployments that were asked about
+	Live      model.Target           // zero when the fleet has never deployed
+	Deploying string                 // id of the deployment in flight, if any
+	Expired   bool                   // its tokens have expired by the database's clock
+	States    map[string]model.State // of the targets of the deployments that were asked about
 }
 
 const authoritySQL = `
@@ -123,7 +125,7 @@ VALUES ($1, $2, $3, $4, $5, $6, $7, $8, $9, $10, $11, nullif($12, ''), nullif($1
 ON CONFLICT (requested_by, idempotency_key) DO NOTHING`
 
 // Promote stores a built target. If the caller has used the key before, it returns that target instead.
-func (db DB) Promote(ctx context.Context, r Request) (t *Target, created bool, err error) {
+func (db DB) Promote(ctx context.Context, r Request) (t *model.Target, created bool, err error) {
 	id, i := ulid.Make().String(), r.Identity
 	var image bundle.Digest
 	if r.Manifest.IsImage() {
@@ -152,7 +154,7 @@ func (db DB) Abort(ctx context.Context, target, by string) (accepted bool, err e
 		b.Queue(`UPDATE forge.deploy_targets SET abort_requested_by = coalesce(abort_requested_by, $2)
 			WHERE id = $1 AND state IN ('built', 'deploying', 'rolling')`, target, by).Exec(affected(&accepted))
 		b.Queue(`UPDATE forge.deploy_targets SET state = 'refused', code = $2, cause = 'aborted by ' || abort_requested_by
-			WHERE id = $1 AND state = 'built'`, target, CodeAborted)
+			WHERE id = $1 AND state = 'built'`, target, model.CodeAborted)
 	})
 	return accepted, err
 }

@@ -8,11 +8,12 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/forgeyard/forgeyard/cluster"
+	"github.com/forgeyard/forgeyard/roles/deploy/model"
 	"github.com/forgeyard/forgeyard/roles/store"
 )
 
 // LiveImage returns the newest image target that went live; nil when there is none.
-func (db DB) LiveImage(ctx context.Context) (*Target, error) {
+func (db DB) LiveImage(ctx context.Context) (*model.Target, error) {
 	return first(db.targets(ctx, `WHERE t.state = 'live' AND t.kind = 'image' ORDER BY t.seq DESC LIMIT 1`))
 }
 
@@ -24,7 +25,7 @@ func (db DB) Pause(ctx context.Context, target, by string) (accepted bool, err e
 }
 
 // ClaimRolling moves a built image target to rolling, which authorises its image.
-func (db DB) ClaimRolling(ctx context.Context, g cluster.RoleGuard, target string, d Deployment) error {
+func (db DB) ClaimRolling(ctx context.Context, g cluster.RoleGuard, target string, d model.Deployment) error {
 	return db.Store.Fenced(ctx, g, func(b *pgx.Batch) {
 		b.Queue(`
 WITH claimed AS (UPDATE forge.deploy_targets SET state = 'rolling' WHERE id = $1 AND state = 'built' RETURNING id)
@@ -34,7 +35,7 @@ SELECT $2, id, '', $3, '{}', 'rolling', coordination.clock() FROM claimed`, targ
 }
 
 // AddStep stores the intent of a step, with its event.
-func (db DB) AddStep(ctx context.Context, g cluster.RoleGuard, t Target, s RollingStep) error {
+func (db DB) AddStep(ctx context.Context, g cluster.RoleGuard, t model.Target, s model.RollingStep) error {
 	return db.Store.Fenced(ctx, g, func(b *pgx.Batch) {
 		b.Queue(`INSERT INTO forge.rolling_steps (deployment_id, seq, node, name, action, previous, was_drained, outcome, code, cause)
 			VALUES ($1, $2, $3, $4, $5, $6, $7, $8, $9, $10)`,

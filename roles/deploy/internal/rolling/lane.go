@@ -22,6 +22,7 @@ import (
 	"github.com/forgeyard/forgeyard/roles/artifact"
 	"github.com/forgeyard/forgeyard/roles/deploy/internal/coordinator"
 	"github.com/forgeyard/forgeyard/roles/deploy/internal/record"
+	"github.com/forgeyard/forgeyard/roles/deploy/model"
 	"github.com/forgeyard/forgeyard/roles/deploy/provider"
 )
 
@@ -49,8 +50,8 @@ type Config struct {
 	StepTimeout time.Duration
 
 	Changed func()
-	Stored  func(context.Context, record.Phase) // called with a step's action after it was committed
-	Ended   func(record.State)
+	Stored  func(context.Context, model.Phase) // called with a step's action after it was committed
+	Ended   func(model.State)
 	Logger  *slog.Logger
 	Now     func() time.Time
 }
@@ -65,7 +66,7 @@ type Lane struct {
 func New(cfg Config) *Lane { return &Lane{cfg: cfg} }
 
 // Preconditions lists every reason why a rolling deployment cannot start.
-func (l *Lane) Preconditions(ctx context.Context, nodes []coordinator.NodeStatus) (problems []string) {
+func (l *Lane) Preconditions(ctx context.Context, nodes []model.NodeStatus) (problems []string) {
 	if l.cfg.Provider == nil {
 		return []string{errNoProvider.Error()}
 	}
@@ -86,7 +87,7 @@ func (l *Lane) Preconditions(ctx context.Context, nodes []coordinator.NodeStatus
 }
 
 // Check lists the preconditions that fail, and asks the provider about each node as a deployment would.
-func (l *Lane) Check(ctx context.Context, nodes []coordinator.NodeStatus) []string {
+func (l *Lane) Check(ctx context.Context, nodes []model.NodeStatus) []string {
 	problems := l.Preconditions(ctx, nodes)
 	if l.cfg.Provider == nil {
 		return problems
@@ -109,13 +110,13 @@ func (l *Lane) Check(ctx context.Context, nodes []coordinator.NodeStatus) []stri
 }
 
 // Advance does the next piece of work on a built or rolling target, and returns when the one after it is due.
-func (l *Lane) Advance(ctx context.Context, g cluster.RoleGuard, t record.Target) (time.Duration, error) {
-	if t.State == record.Built {
+func (l *Lane) Advance(ctx context.Context, g cluster.RoleGuard, t model.Target) (time.Duration, error) {
+	if t.State == model.Built {
 		return l.claim(ctx, g, t)
 	}
 	if len(t.RollingSteps) > 0 {
 		switch last := t.RollingSteps[len(t.RollingSteps)-1]; {
-		case last.Action != record.Done:
+		case last.Action != model.Done:
 			return turn{l, g, t, last}.advance(ctx)
 		case last.Code != "":
 			return 0, l.conclude(ctx, g, t, last.Code, last.Cause)
@@ -124,7 +125,7 @@ func (l *Lane) Advance(ctx context.Context, g cluster.RoleGuard, t record.Target
 	next, found := l.nextNode(g, t)
 	switch {
 	case t.AbortRequestedBy != "":
-		return 0, l.conclude(ctx, g, t, record.CodeAborted, "aborted by "+t.AbortRequestedBy)
+		return 0, l.conclude(ctx, g, t, model.CodeAborted, "aborted by "+t.AbortRequestedBy)
 	case !found:
 		return 0, l.conclude(ctx, g, t, "", "")
 	case t.PausedBy != "":
@@ -134,10 +135,10 @@ func (l *Lane) Advance(ctx context.Context, g cluster.RoleGuard, t record.Target
 		l.elapsed(g, t)
 		return l.wait(err), nil
 	}
-	return 0, l.store(ctx, g, t, record.RollingStep{Node: next.Node, Name: next.Label(), Action: record.Stage, WasDrained: next.State == fsm.Draining})
+	return 0, l.store(ctx, g, t, model.RollingStep{Node: next.Node, Name: next.Label(), Action: model.Stage, WasDrained: next.State == fsm.Draining})
 }
 
-func (l *Lane) claim(ctx context.Context, g cluster.RoleGuard, t record.Target) (time.Duration, error) {
+func (l *Lane) claim(ctx context.Context, g cluster.RoleGuard, t model.Target) (time.Duration, error) {
 	nodes := l.cfg.Fleet.Inspect(ctx)
 	if problems := l.Preconditions(ctx, nodes); len(problems) > 0 {
 		// A node that has just started needs a moment.
@@ -145,13 +146,13 @@ func (l *Lane) claim(ctx context.Context, g cluster.RoleGuard, t record.Target) 
 			return pollEvery, nil
 		}
 		cause := strings.Join(problems, "; ")
-		if err := l.cfg.DB.Refuse(ctx, g, t.ID, record.Refused, record.CodePrecondition, cause); err != nil {
+		if err := l.cfg.DB.Refuse(ctx, g, t.ID, model.Refused, model.CodePrecondition, cause); err != nil {
 			return 0, err
 		}
-		l.ended(t, record.Refused, cause)
+		l.ended(t, model.Refused, cause)
 		return 0, nil
 	}
-	d := record.Deployment{ID: ulid.Make().String()}
+	d := model.Deployment{ID: ulid.Make().String()}
 	for _, n := range nodes {
 		d.Nodes = append(d.Nodes, n.Member)
 	}
@@ -160,11 +161,11 @@ func (l *Lane) claim(ctx context.Context, g cluster.RoleGuard, t record.Target) 
 }
 
 // nextNode picks among the members that have had no turn: followers first, then the coordinator, the leader last.
-func (l *Lane) nextNode(g cluster.RoleGuard, t record.Target) (fsm.Member, bool) {
+func (l *Lane) nextNode(g cluster.RoleGuard, t model.Target) (fsm.Member, bool) {
 	v := l.cfg.Fleet.View()
 	left := slices.DeleteFunc(slices.Clone(v.Members), func(m fsm.Member) bool {
 		return m.State != fsm.Active && m.State != fsm.Draining ||
-			slices.ContainsFunc(t.RollingSteps, func(s record.RollingStep) bool { return s.Node == m.Node })
+			slices.ContainsFunc(t.RollingSteps, func(s model.RollingStep) bool { return s.Node == m.Node })
 	})
 	if len(left) == 0 {
 		return fsm.Member{}, false
@@ -174,38 +175,38 @@ func (l *Lane) nextNode(g cluster.RoleGuard, t record.Target) (fsm.Member, bool)
 	return slices.MinFunc(left, func(a, b fsm.Member) int { return cmp.Or(rank[a.Node]-rank[b.Node], strings.Compare(a.Name, b.Name)) }), true
 }
 
-func (l *Lane) store(ctx context.Context, g cluster.RoleGuard, t record.Target, s record.RollingStep) error {
+func (l *Lane) store(ctx context.Context, g cluster.RoleGuard, t model.Target, s model.RollingStep) error {
 	if err := l.cfg.DB.AddStep(ctx, g, t, s); err != nil {
 		return err
 	}
 	l.cfg.Logger.Info("rolling step", "target", t.ID, "node", s.Name, "action", s.Action, "cause", s.Cause)
 	l.cfg.Changed()
-	l.cfg.Stored(ctx, record.Phase(s.Action))
+	l.cfg.Stored(ctx, model.Phase(s.Action))
 	return nil
 }
 
 // conclude writes the receipt; code "" means that every member runs the image.
-func (l *Lane) conclude(ctx context.Context, g cluster.RoleGuard, t record.Target, code record.Code, cause string) error {
-	v := record.Verdict{Outcome: record.Live, Code: code, Cause: cause, Nodes: map[fsm.NodeID]record.NodeOutcome{}, Canary: record.CanaryNotRun, RollbackVerified: true}
+func (l *Lane) conclude(ctx context.Context, g cluster.RoleGuard, t model.Target, code model.Code, cause string) error {
+	v := record.Verdict{Outcome: model.Live, Code: code, Cause: cause, Nodes: map[fsm.NodeID]model.NodeOutcome{}, Canary: model.CanaryNotRun, RollbackVerified: true}
 	if code != "" {
-		v.Outcome = record.Failed
+		v.Outcome = model.Failed
 	}
 	for _, m := range t.Deployment.Nodes {
-		v.Nodes[m.Node] = record.Untouched
+		v.Nodes[m.Node] = model.Untouched
 	}
 	for _, s := range t.RollingSteps {
-		if s.Action != record.Done {
+		if s.Action != model.Done {
 			continue
 		}
 		v.Nodes[s.Node] = s.Outcome
 		switch s.Outcome {
-		case record.Replaced:
-			v.Canary, v.RollbackVerified = record.CanaryPassed, false // it keeps the new image
-		case record.Restored, record.Unverified:
-			if v.Canary == record.CanaryNotRun && code != record.CodeAborted {
-				v.Canary = record.CanaryFailed
+		case model.Replaced:
+			v.Canary, v.RollbackVerified = model.CanaryPassed, false // it keeps the new image
+		case model.Restored, model.Unverified:
+			if v.Canary == model.CanaryNotRun && code != model.CodeAborted {
+				v.Canary = model.CanaryFailed
 			}
-			v.RollbackVerified = v.RollbackVerified && s.Outcome == record.Restored
+			v.RollbackVerified = v.RollbackVerified && s.Outcome == model.Restored
 		}
 	}
 	standing, err := l.cfg.DB.ConcludeRolling(ctx, g, t.Deployment.ID, v)
@@ -215,7 +216,7 @@ func (l *Lane) conclude(ctx context.Context, g cluster.RoleGuard, t record.Targe
 	return err
 }
 
-func (l *Lane) ended(t record.Target, state record.State, cause string) {
+func (l *Lane) ended(t model.Target, state model.State, cause string) {
 	l.cfg.Changed()
 	l.cfg.Ended(state)
 	l.cfg.Logger.Info("target ended", "target", t.ID, "image", t.Image.Short(), "state", state, "cause", cause)
@@ -232,7 +233,7 @@ type stepTimer struct {
 	waited   bool      // this step has logged why it waits
 }
 
-func (l *Lane) elapsed(g cluster.RoleGuard, t record.Target) time.Duration {
+func (l *Lane) elapsed(g cluster.RoleGuard, t model.Target) time.Duration {
 	if s := l.timer; s.target != t.ID || s.steps != len(t.RollingSteps) || s.epoch != g.Epoch() {
 		l.timer = stepTimer{target: t.ID, steps: len(t.RollingSteps), epoch: g.Epoch(), began: l.cfg.Now()}
 	}

@@ -25,8 +25,7 @@ import (
 	"github.com/forgeyard/forgeyard/fsm"
 	"github.com/forgeyard/forgeyard/roles/artifact"
 	"github.com/forgeyard/forgeyard/roles/deploy/internal/bundle"
-	"github.com/forgeyard/forgeyard/roles/deploy/internal/coordinator"
-	"github.com/forgeyard/forgeyard/roles/deploy/internal/record"
+	"github.com/forgeyard/forgeyard/roles/deploy/model"
 	"github.com/forgeyard/forgeyard/roles/deploy/provider"
 )
 
@@ -49,8 +48,8 @@ type stoppedError struct{ error }
 type turn struct {
 	*Lane
 	guard  cluster.RoleGuard
-	target record.Target
-	step   record.RollingStep
+	target model.Target
+	step   model.RollingStep
 }
 
 // advance tries the stored step once, and stores the next one when it has succeeded or finally failed.
@@ -60,13 +59,13 @@ func (t turn) advance(ctx context.Context) (time.Duration, error) {
 		return t.wait(errUnknownAction(s)), nil
 	}
 	if m, known := t.cfg.Fleet.View().Member(s.Node); !known || m.State == fsm.Leaving || m.State == fsm.Removed {
-		s.Action, s.Outcome = record.Done, record.Removed
+		s.Action, s.Outcome = model.Done, model.Removed
 		return 0, t.store(ctx, t.guard, t.target, s)
 	}
-	if by := t.target.AbortRequestedBy; by != "" && (s.Code == "" && s.Action != record.Undrain || !knownAction(s.Action)) {
-		return 0, t.store(ctx, t.guard, t.target, failed(s, record.CodeAborted, "aborted by "+by))
+	if by := t.target.AbortRequestedBy; by != "" && (s.Code == "" && s.Action != model.Undrain || !knownAction(s.Action)) {
+		return 0, t.store(ctx, t.guard, t.target, failed(s, model.CodeAborted, "aborted by "+by))
 	}
-	if err := t.maintenance(); err != nil && (s.Action == record.Stage || s.Action == record.Drain) {
+	if err := t.maintenance(); err != nil && (s.Action == model.Stage || s.Action == model.Drain) {
 		return t.wait(err), nil
 	}
 	bounded, cancel := context.WithTimeout(ctx, t.cfg.StepTimeout)
@@ -83,7 +82,7 @@ func (t turn) advance(ctx context.Context) (time.Duration, error) {
 	pause, final := pollEvery, errors.As(err, new(stoppedError))
 	if errors.As(err, new(providerError)) {
 		t.timer.failures++
-		pause, final = observeEvery, t.timer.failures >= providerTries && (s.Action == record.Stage || s.Action == record.Replace)
+		pause, final = observeEvery, t.timer.failures >= providerTries && (s.Action == model.Stage || s.Action == model.Replace)
 	}
 	if !final {
 		if elapsed < t.cfg.StepTimeout {
@@ -91,67 +90,67 @@ func (t turn) advance(ctx context.Context) (time.Duration, error) {
 		}
 		err = fmt.Errorf("not done after %s: %w", t.cfg.StepTimeout, err)
 	}
-	codes := map[record.Action]record.Code{record.Stage: record.CodePrepare, record.Drain: record.CodePrepare, record.Replace: record.CodeApply, record.Undrain: record.CodeCommit}
+	codes := map[model.Action]model.Code{model.Stage: model.CodePrepare, model.Drain: model.CodePrepare, model.Replace: model.CodeApply, model.Undrain: model.CodeCommit}
 	code, named := codes[s.Action]
 	if !named {
-		code = record.CodeVerify
+		code = model.CodeVerify
 	}
 	return 0, t.store(ctx, t.guard, t.target, failed(s, code, fmt.Sprintf("%s: %s: %v", s.Name, s.Action, err)))
 }
 
 // failed returns the step that follows a failure of s. The first failure's code stays.
-func failed(s record.RollingStep, code record.Code, cause string) record.RollingStep {
+func failed(s model.RollingStep, code model.Code, cause string) model.RollingStep {
 	if s.Code == "" {
 		s.Code, s.Cause = code, cause
 	} else {
 		s.Cause += "; then " + cause
 	}
 	switch s.Action {
-	case record.Stage:
-		s.Action, s.Outcome = record.Done, record.Untouched
-	case record.Drain:
-		s.Action, s.Outcome = record.Undrain, record.Untouched
-	case record.Replace, record.Verify:
-		s.Action = record.Restore
-	case record.Restore, record.VerifyRestore:
-		s.Action, s.Outcome = record.Done, record.Unverified
-	case record.Undrain:
-		s.Action = record.Done
+	case model.Stage:
+		s.Action, s.Outcome = model.Done, model.Untouched
+	case model.Drain:
+		s.Action, s.Outcome = model.Undrain, model.Untouched
+	case model.Replace, model.Verify:
+		s.Action = model.Restore
+	case model.Restore, model.VerifyRestore:
+		s.Action, s.Outcome = model.Done, model.Unverified
+	case model.Undrain:
+		s.Action = model.Done
 	default:
 		s.Cause += fmt.Sprintf("; %s was left as it is, in the unknown step %q", s.Name, s.Action)
-		s.Action, s.Outcome = record.Done, record.Unverified
+		s.Action, s.Outcome = model.Done, model.Unverified
 	}
 	return s
 }
 
 // try does the stored step, and returns the one that follows its success.
-func (t turn) try(ctx context.Context) (next record.RollingStep, err error) {
+func (t turn) try(ctx context.Context) (next model.RollingStep, err error) {
 	next = t.step
 	if t.cfg.Provider == nil {
 		return next, providerError{errNoProvider}
 	}
 	request := admin.Request{Node: next.Node.String(), Reason: "rolling deployment " + t.target.ID}
 	switch t.step.Action {
-	case record.Stage:
-		next.Action = record.Drain
+	case model.Stage:
+		next.Action = model.Drain
 		if next.Previous, err = t.stage(ctx); next.Previous == t.target.Image {
-			next.Action, next.Outcome = record.Done, record.Unchanged
+			next.Action, next.Outcome = model.Done, model.Unchanged
 		}
-	case record.Drain:
-		next.Action = record.Replace
+	case model.Drain:
+		next.Action = model.Replace
 		if err = t.canStop(ctx, next.Node); err == nil {
 			_, err = t.cfg.Operator().Drain(ctx, request)
 		}
-	case record.Replace:
-		next.Action, err = record.Verify, t.replace(ctx)
-	case record.Verify:
-		next.Action, next.Outcome, err = record.Undrain, record.Replaced, t.verify(ctx, t.target.Image)
-	case record.Restore:
-		next.Action, err = record.VerifyRestore, t.restore(ctx)
-	case record.VerifyRestore:
-		next.Action, next.Outcome, err = record.Undrain, record.Restored, t.verify(ctx, next.Previous)
-	case record.Undrain:
-		if next.Action = record.Done; !next.WasDrained {
+	case model.Replace:
+		next.Action, err = model.Verify, t.replace(ctx)
+	case model.Verify:
+		next.Action, next.Outcome, err = model.Undrain, model.Replaced, t.verify(ctx, t.target.Image)
+	case model.Restore:
+		next.Action, err = model.VerifyRestore, t.restore(ctx)
+	case model.VerifyRestore:
+		next.Action, next.Outcome, err = model.Undrain, model.Restored, t.verify(ctx, next.Previous)
+	case model.Undrain:
+		if next.Action = model.Done; !next.WasDrained {
 			_, err = t.cfg.Operator().Undrain(ctx, request)
 		}
 	}
@@ -297,7 +296,7 @@ func (t turn) verify(ctx context.Context, image bundle.Digest) error {
 }
 
 // serving says why a node does not count as healthy.
-func serving(n coordinator.NodeStatus) error {
+func serving(n model.NodeStatus) error {
 	switch r := n.Report; {
 	case r == nil:
 		return errors.New(n.Error)

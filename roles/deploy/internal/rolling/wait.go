@@ -9,25 +9,25 @@ import (
 	"time"
 
 	"github.com/forgeyard/forgeyard/cluster/access"
-	"github.com/forgeyard/forgeyard/roles/deploy/internal/record"
+	"github.com/forgeyard/forgeyard/roles/deploy/model"
 )
 
 // waitError is a reason to wait that does not use up the step's time.
 type waitError struct{ error }
 
 // knownAction is false for a step that a newer build has stored.
-func knownAction(a record.Action) bool {
-	return slices.Contains([]record.Action{
-		record.Stage, record.Drain, record.Replace, record.Verify, record.Restore, record.VerifyRestore, record.Undrain, record.Done,
+func knownAction(a model.Action) bool {
+	return slices.Contains([]model.Action{
+		model.Stage, model.Drain, model.Replace, model.Verify, model.Restore, model.VerifyRestore, model.Undrain, model.Done,
 	}, a)
 }
 
-func errUnknownAction(s record.RollingStep) error {
+func errUnknownAction(s model.RollingStep) error {
 	return waitError{fmt.Errorf("this build does not know the step %q of %s, and leaves it alone; "+
 		"move the leadership to a daemon of the newer build (forgeyard cluster transfer-leader), or run: forgeyard deploy abort", s.Action, s.Name)}
 }
 
-func errNoSpareVoter(s record.RollingStep, unsafe error) error {
+func errNoSpareVoter(s model.RollingStep, unsafe error) error {
 	return waitError{fmt.Errorf("%s is restored once the quorum can spare it: %w", s.Name, unsafe)}
 }
 
@@ -49,19 +49,19 @@ func (l *Lane) wait(reason error) time.Duration {
 }
 
 // Waiting says why a target stands still, as this daemon sees it; "" when it does not. Any goroutine may call it.
-func (l *Lane) Waiting(ctx context.Context, t record.Target) string {
-	if t.State != record.Rolling {
+func (l *Lane) Waiting(ctx context.Context, t model.Target) string {
+	if t.State != model.Rolling {
 		return ""
 	}
-	s := record.RollingStep{Action: record.Done}
+	s := model.RollingStep{Action: model.Done}
 	if n := len(t.RollingSteps); n > 0 {
 		s = t.RollingSteps[n-1]
 	}
 	var reason error
 	switch s.Action {
-	case record.Stage, record.Drain, record.Replace, record.Done:
+	case model.Stage, model.Drain, model.Replace, model.Done:
 		reason = l.maintenance()
-	case record.Restore:
+	case model.Restore:
 		if unsafe := l.canStop(ctx, s.Node); unsafe != nil {
 			reason = errNoSpareVoter(s, unsafe)
 		}

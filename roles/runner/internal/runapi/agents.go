@@ -34,9 +34,9 @@ const agentLeasesSQL = `
 SELECT l.id::text, j.run_id, j.name, l.attempt, l.leased_at, l.accepted_at, l.expires_at, l.note
   FROM forge.leases l JOIN forge.jobs j ON j.id = l.job_id WHERE l.agent_id = $1 AND l.state = 'active' ORDER BY l.leased_at, l.id`
 
-func queueAgent(b *pgx.Batch, id string, into *[]AgentInfo) {
+func queueAgent(b *pgx.Batch, id string, into *[]model.AgentInfo) {
 	b.Queue(agentsSQL, id, AgentSilence).Query(func(rows pgx.Rows) (err error) {
-		*into, err = pgx.CollectRows(rows, func(row pgx.CollectableRow) (a AgentInfo, err error) {
+		*into, err = pgx.CollectRows(rows, func(row pgx.CollectableRow) (a model.AgentInfo, err error) {
 			err = row.Scan(&a.ID, &a.State, &a.Node, &a.Slots, &a.Held, &a.Labels, &a.Build, &a.Session, &a.Unaccepted,
 				&a.FirstSeen, &a.LastSeen, &a.DrainRequestedAt, &a.QuarantinedAt, &a.QuarantineReason, &a.Pool)
 			a.Labels, a.Features = model.SplitFeatures(a.Labels)
@@ -47,8 +47,8 @@ func queueAgent(b *pgx.Batch, id string, into *[]AgentInfo) {
 }
 
 // Agents lists every agent there ever was, without leases.
-func Agents(ctx context.Context, db gateway.Database) ([]AgentInfo, error) {
-	var all []AgentInfo
+func Agents(ctx context.Context, db gateway.Database) ([]model.AgentInfo, error) {
+	var all []model.AgentInfo
 	if err := db.Batch(ctx, func(b *pgx.Batch) { queueAgent(b, "", &all) }); err != nil {
 		return nil, fmt.Errorf("list agents: %w", err)
 	}
@@ -56,16 +56,16 @@ func Agents(ctx context.Context, db gateway.Database) ([]AgentInfo, error) {
 }
 
 // agentInfo returns one agent with its leases; access.ErrNotFound when there is none.
-func (a *API) agentInfo(ctx context.Context, id string) (AgentInfo, error) {
-	var found []AgentInfo
-	var leases []AgentLease
+func (a *API) agentInfo(ctx context.Context, id string) (model.AgentInfo, error) {
+	var found []model.AgentInfo
+	var leases []model.AgentLease
 	if !validAgent(id) {
-		return AgentInfo{}, access.ErrNoAgent.Because("no agent %.64q", id)
+		return model.AgentInfo{}, access.ErrNoAgent.Because("no agent %.64q", id)
 	}
 	err := a.cfg.Store.Batch(ctx, func(b *pgx.Batch) {
 		queueAgent(b, id, &found)
 		b.Queue(agentLeasesSQL, id).Query(func(rows pgx.Rows) (err error) {
-			leases, err = pgx.CollectRows(rows, func(row pgx.CollectableRow) (l AgentLease, err error) {
+			leases, err = pgx.CollectRows(rows, func(row pgx.CollectableRow) (l model.AgentLease, err error) {
 				return l, row.Scan(&l.ID, &l.Run, &l.Job, &l.Attempt, &l.LeasedAt, &l.AcceptedAt, &l.ExpiresAt, &l.Note)
 			})
 			return err
@@ -73,9 +73,9 @@ func (a *API) agentInfo(ctx context.Context, id string) (AgentInfo, error) {
 	})
 	switch {
 	case err != nil:
-		return AgentInfo{}, fmt.Errorf("read agent %s: %w", id, err)
+		return model.AgentInfo{}, fmt.Errorf("read agent %s: %w", id, err)
 	case len(found) == 0:
-		return AgentInfo{}, access.ErrNoAgent.Because("no agent %q", id)
+		return model.AgentInfo{}, access.ErrNoAgent.Because("no agent %q", id)
 	}
 	found[0].Leases = leases
 	return found[0], nil
@@ -91,7 +91,7 @@ func (a *API) agents(w http.ResponseWriter, r *http.Request) error {
 	if err != nil {
 		return err
 	}
-	access.WriteJSON(w, http.StatusOK, AgentListDocument{APIVersion: apiVersion, Kind: "AgentList", Agents: all})
+	access.WriteJSON(w, http.StatusOK, model.AgentListDocument{APIVersion: apiVersion, Kind: "AgentList", Agents: all})
 	return nil
 }
 
@@ -100,7 +100,7 @@ func (a *API) agent(w http.ResponseWriter, r *http.Request) error {
 	if err != nil {
 		return err
 	}
-	access.WriteJSON(w, http.StatusOK, AgentDocument{APIVersion: apiVersion, Kind: "Agent", AgentInfo: info})
+	access.WriteJSON(w, http.StatusOK, model.AgentDocument{APIVersion: apiVersion, Kind: "Agent", AgentInfo: info})
 	return nil
 }
 
@@ -125,7 +125,7 @@ UPDATE forge.agents SET quarantined_at = NULL, quarantine_reason = '', unaccepte
 // change applies an action, audits it and responds with the agent.
 func (a *API) change(act agentAction) func(http.ResponseWriter, *http.Request) error {
 	return func(w http.ResponseWriter, r *http.Request) error {
-		var req AgentRequest
+		var req model.AgentRequest
 		if err := optionalJSON(w, r, &req); err != nil {
 			return err
 		}
@@ -154,7 +154,7 @@ func (a *API) change(act agentAction) func(http.ResponseWriter, *http.Request) e
 		if err != nil {
 			return err
 		}
-		access.WriteJSON(w, http.StatusOK, AgentDocument{APIVersion: apiVersion, Kind: "Agent", AgentInfo: info})
+		access.WriteJSON(w, http.StatusOK, model.AgentDocument{APIVersion: apiVersion, Kind: "Agent", AgentInfo: info})
 		return nil
 	}
 }

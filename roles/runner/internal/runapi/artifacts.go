@@ -41,7 +41,7 @@ func (a *API) upload(w http.ResponseWriter, r *http.Request) error {
 	if err != nil {
 		return err
 	}
-	access.WriteJSON(w, http.StatusCreated, SourceDocument{
+	access.WriteJSON(w, http.StatusCreated, model.SourceDocument{
 		APIVersion: apiVersion, Kind: "Source", Digest: src.Digest.String(), Size: src.Size, Entries: src.Contents.Entries, Bytes: src.Contents.Bytes,
 	})
 	return nil
@@ -73,7 +73,7 @@ func (a *API) artifacts(w http.ResponseWriter, r *http.Request) error {
 	if _, err := ulid.ParseStrict(id); err != nil {
 		return access.ErrNoRun.Because("no run %.64q", id)
 	}
-	doc := ArtifactListDocument{APIVersion: apiVersion, Kind: "ArtifactList", Artifacts: []model.Artifact{}}
+	doc := model.ArtifactListDocument{APIVersion: apiVersion, Kind: "ArtifactList", Artifacts: []model.Artifact{}}
 	var known bool
 	err := a.cfg.Store.Batch(r.Context(), func(b *pgx.Batch) {
 		b.Queue(`SELECT EXISTS (SELECT FROM forge.runs WHERE id = $1)`, id).QueryRow(func(row pgx.Row) error { return row.Scan(&known) })

@@ -113,9 +113,9 @@ func (a *API) stream(w http.ResponseWriter, r *http.Request, run, job string, p 
 		h.Set("Content-Type", "text/plain; charset=utf-8")
 		h.Set("Cache-Control", "no-store")
 		h.Set("X-Content-Type-Options", "nosniff")
-		h.Set(LogOffsetHeader, strconv.FormatInt(offset, 10))
-		h.Set(LogAttemptHeader, strconv.Itoa(p.attempt))
-		h.Set("Trailer", LogShortTrailer)
+		h.Set(model.LogOffsetHeader, strconv.FormatInt(offset, 10))
+		h.Set(model.LogAttemptHeader, strconv.Itoa(p.attempt))
+		h.Set("Trailer", model.LogShortTrailer)
 		w.WriteHeader(http.StatusOK)
 		begun = true
 	}
@@ -143,7 +143,7 @@ func (a *API) stream(w http.ResponseWriter, r *http.Request, run, job string, p 
 		}
 		if tail.Complete || !follow || p.finished() {
 			if !tail.Complete && p.ended != nil {
-				w.Header().Set(LogShortTrailer, "true")
+				w.Header().Set(model.LogShortTrailer, "true")
 			}
 			return nil
 		}

@@ -93,7 +93,7 @@ func (a *API) list(w http.ResponseWriter, r *http.Request) error {
 	if err != nil {
 		return err
 	}
-	access.WriteJSON(w, http.StatusOK, RunListDocument{APIVersion: apiVersion, Kind: kindRuns, Runs: runs, Next: next})
+	access.WriteJSON(w, http.StatusOK, model.RunListDocument{APIVersion: apiVersion, Kind: kindRuns, Runs: runs, Next: next})
 	return nil
 }
 
@@ -138,7 +138,7 @@ func (a *API) show(w http.ResponseWriter, r *http.Request) error {
 }
 
 func (a *API) cancel(w http.ResponseWriter, r *http.Request) error {
-	var req CancelRequest
+	var req model.CancelRequest
 	if err := optionalJSON(w, r, &req); err != nil {
 		return err
 	}
@@ -158,6 +158,6 @@ func (a *API) cancel(w http.ResponseWriter, r *http.Request) error {
 }
 
 func writeRun(w http.ResponseWriter, status int, run model.Run) error {
-	access.WriteJSON(w, status, RunDocument{APIVersion: apiVersion, Kind: kindRun, Run: run})
+	access.WriteJSON(w, status, model.RunDocument{APIVersion: apiVersion, Kind: kindRun, Run: run})
 	return nil
 }

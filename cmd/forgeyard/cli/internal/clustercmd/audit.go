@@ -8,8 +8,8 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/forgeyard/forgeyard/cluster/model"
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/cli/internal/shell"
-	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/audit"
 	"github.com/forgeyard/forgeyard/roles/client"
 )
 
@@ -45,7 +45,7 @@ func (a *app) auditCommand() *cobra.Command {
 	return c
 }
 
-func auditResult(l audit.List) shell.Result {
+func auditResult(l model.AuditList) shell.Result {
 	var names []string
 	for _, e := range l.Entries {
 		names = append(names, fmt.Sprintf("audit/%d", e.Seq))

@@ -12,14 +12,14 @@ import (
 	"io"
 	"os"
 
+	"github.com/forgeyard/forgeyard/cluster/diagnosis"
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/cli/internal/shell"
-	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/doctor"
 	"github.com/forgeyard/forgeyard/roles/client"
 )
 
 // writeBundle writes the report and, with a daemon, what else a bug report needs. A part that cannot be had is named
 // in missing.txt: a bundle is wanted most when things are broken.
-func (a *app) writeBundle(ctx context.Context, path string, r doctor.Report, configFile string, daemon bool) error {
+func (a *app) writeBundle(ctx context.Context, path string, r diagnosis.Report, configFile string, daemon bool) error {
 	var archive, missing bytes.Buffer
 	z := zip.NewWriter(&archive)
 	add := func(name string, write func(io.Writer) error) {

@@ -18,6 +18,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/forgeyard/forgeyard/cluster/config"
+	"github.com/forgeyard/forgeyard/cluster/diagnosis"
 	"github.com/forgeyard/forgeyard/cluster/health"
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/cli/internal/shell"
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/doctor"
@@ -39,14 +40,14 @@ func (a *app) doctorCommand() *cobra.Command {
 			"certificates and data directory, and whether its daemon runs and reaches the others.",
 		Example: "  forgeyard cluster doctor\n  forgeyard cluster doctor --local --config forgeyard.ron\n  forgeyard cluster doctor --bundle support.zip",
 		RunE: func(c *cobra.Command, _ []string) (err error) {
-			var categories []doctor.Category
+			var categories []diagnosis.Category
 			for _, name := range names {
 				if !slices.Contains(known, name) {
 					return shell.Usagef("choose among "+strings.Join(known, ", "), "unknown category %q", name)
 				}
-				categories = append(categories, doctor.Category(name))
+				categories = append(categories, diagnosis.Category(name))
 			}
-			var r doctor.Report
+			var r diagnosis.Report
 			var views shell.FleetStatus
 			if local {
 				r, err = a.examineLocal(c.Context(), file)
@@ -66,9 +67,9 @@ func (a *app) doctorCommand() *cobra.Command {
 				return err
 			}
 			switch {
-			case r.Count(doctor.Result(health.SeverityFailure)) > 0:
+			case r.Count(diagnosis.Result(health.SeverityFailure)) > 0:
 				return shell.Verdict{Code: shell.ExitUnhealthy}
-			case strict && r.Count(doctor.Result(health.SeverityWarning)) > 0:
+			case strict && r.Count(diagnosis.Result(health.SeverityWarning)) > 0:
 				return shell.Verdict{Code: shell.ExitDegraded}
 			}
 			return nil
@@ -85,17 +86,17 @@ func (a *app) doctorCommand() *cobra.Command {
 	return c
 }
 
-func (a *app) examineLocal(ctx context.Context, file string) (doctor.Report, error) {
+func (a *app) examineLocal(ctx context.Context, file string) (diagnosis.Report, error) {
 	l, err := a.Load(ctx, file)
 	if err != nil {
-		return doctor.Report{}, err
+		return diagnosis.Report{}, err
 	}
 	if _, err := os.Stat(l.DataDir); l.File == "" && errors.Is(err, fs.ErrNotExist) {
-		return doctor.Report{}, shell.Usagef("name the daemon's file with --config", "no configuration file and no data directory were found on this machine")
+		return diagnosis.Report{}, shell.Usagef("name the daemon's file with --config", "no configuration file and no data directory were found on this machine")
 	}
 	tls := l.Cluster.TLS
 	id, certErr := pki.Load(tls.Cert.Name, tls.Key.Name, tls.CA.Name)
-	n := doctor.NodeFacts{Name: cmp.Or(l.Cluster.NodeID, "this machine"), ConfigWarnings: l.Warnings, Machine: doctor.Inspect(l.DataDir, id, tls.CA.Name)}
+	n := diagnosis.NodeFacts{Name: cmp.Or(l.Cluster.NodeID, "this machine"), ConfigWarnings: l.Warnings, Machine: doctor.Inspect(l.DataDir, id, tls.CA.Name)}
 	if certErr == nil {
 		n.Node, _ = id.Subject().NodeID()
 		certErr = config.CheckIdentity(l.IdentityDir(), config.NodeState{Cluster: id.Subject().Cluster, Node: n.Node})
@@ -127,17 +128,17 @@ func askLocalDaemon(ctx context.Context, cfg config.Config) (d doctor.LocalDaemo
 	return d
 }
 
-func doctorResult(r doctor.Report, short bool) shell.Result {
+func doctorResult(r diagnosis.Report, short bool) shell.Result {
 	var names []string
 	for _, f := range r.Findings() {
 		names = append(names, "finding/"+f.Code)
 	}
 	return shell.Result{Doc: r, Names: names, Draw: func(p *shell.Painter) {
 		for _, category := range r.Categories() {
-			drawCategory(p, category, r.Only([]doctor.Category{category}), short)
+			drawCategory(p, category, r.Only([]diagnosis.Category{category}), short)
 		}
-		failed, warned := r.Count(doctor.Result(health.SeverityFailure)), r.Count(doctor.Result(health.SeverityWarning))
-		skipped := r.Count(doctor.Skipped)
+		failed, warned := r.Count(diagnosis.Result(health.SeverityFailure)), r.Count(diagnosis.Result(health.SeverityWarning))
+		skipped := r.Count(diagnosis.Skipped)
 		p.Prose("%d checks from %s: %d failed, %d warned, %d passed, %d skipped", len(r.Checks), r.ObservedName, failed, warned, len(r.Checks)-failed-warned-skipped, skipped)
 		if failed+warned > 0 {
 			p.Prose("more on a code: forgeyard explain %s", r.Findings()[0].Code)
@@ -145,12 +146,12 @@ func doctorResult(r doctor.Report, short bool) shell.Result {
 	}}
 }
 
-func drawCategory(p *shell.Painter, name doctor.Category, r doctor.Report, short bool) {
+func drawCategory(p *shell.Painter, name diagnosis.Category, r diagnosis.Report, short bool) {
 	row := func(mark shell.Cell, text string) {
 		p.Hanging(20, "%s%s %-12s %s", mark, strings.Repeat(" ", 6-len(mark.Text)), string(name), text)
 	}
 	found := r.Findings()
-	if ran := len(r.Checks) - r.Count(doctor.Skipped); !short && ran > 0 && (len(found) == 0 || found[0].Severity == health.SeverityNote) {
+	if ran := len(r.Checks) - r.Count(diagnosis.Skipped); !short && ran > 0 && (len(found) == 0 || found[0].Severity == health.SeverityNote) {
 		row(p.Good("[ok]"), fmt.Sprintf("%d %s", ran, shell.Plural(ran, "check")))
 	}
 	for _, f := range found {
@@ -160,7 +161,7 @@ func drawCategory(p *shell.Painter, name doctor.Category, r doctor.Report, short
 		}
 	}
 	for _, c := range r.Checks {
-		if c.Result == doctor.Skipped && !short {
+		if c.Result == diagnosis.Skipped && !short {
 			row(shell.Plain("[skip]"), c.ID+": "+c.Skipped)
 		}
 	}

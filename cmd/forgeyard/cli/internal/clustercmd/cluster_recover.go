@@ -9,8 +9,8 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/forgeyard/forgeyard/cluster/model"
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/cli/internal/shell"
-	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/recovery/dbrecovery"
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/storesite"
 	"github.com/forgeyard/forgeyard/roles/client"
 )
@@ -24,7 +24,7 @@ func (a *app) recoverCommand() *cobra.Command {
 func (a *app) recoverDatabaseCommand() *cobra.Command {
 	var confirm string
 	var dryRun bool
-	var choices storesite.Choices
+	var choices model.StoreChoices
 	c := &cobra.Command{
 		Use: "database", Short: "Accept a PostgreSQL server that lacks commits or is another system", Args: shell.NoArguments, PreRun: a.StepUp,
 		Long: "Accept the database as it is, under a new generation: after a lossy failover, a restore, a move or pg_upgrade.\n" +
@@ -36,7 +36,7 @@ func (a *app) recoverDatabaseCommand() *cobra.Command {
 				a.Timeout = time.Minute // whole tables are read
 			}
 			ctx := c.Context()
-			var plan dbrecovery.Plan
+			var plan model.DatabaseRecovery
 			if confirm == "" || dryRun {
 				if plan, err = shell.Call1(ctx, a.App, (*client.Client).PlanDatabaseRecovery, choices.Generation); err != nil {
 					return err
@@ -51,7 +51,7 @@ func (a *app) recoverDatabaseCommand() *cobra.Command {
 					return err
 				}
 			}
-			plan, err = shell.Call1(ctx, a.App, (*client.Client).RecoverDatabase, dbrecovery.Request{Confirm: confirm, StoreChoices: choices})
+			plan, err = shell.Call1(ctx, a.App, (*client.Client).RecoverDatabase, model.DatabaseRecoveryRequest{Confirm: confirm, StoreChoices: choices})
 			if err != nil {
 				return err
 			}
@@ -64,7 +64,7 @@ func (a *app) recoverDatabaseCommand() *cobra.Command {
 	return c
 }
 
-func databaseRecoveryResult(plan dbrecovery.Plan) shell.Result {
+func databaseRecoveryResult(plan model.DatabaseRecovery) shell.Result {
 	return shell.Result{Doc: plan, Names: []string{"cluster/" + plan.ClusterID.String()}, Draw: func(p *shell.Painter) {
 		db := plan.Database
 		switch {

@@ -51,7 +51,7 @@ func (a *app) recoverQuorumCommand() *cobra.Command {
 		RunE:    func(c *cobra.Command, _ []string) error { return a.recoverQuorum(c.Context(), flags, from) },
 	}
 	flags.register(c, "the cluster's `id`")
-	registerChoices(c, &from.Choices)
+	registerChoices(c, &from.StoreChoices)
 	c.Flags().StringVar(&from.Snapshot, "snapshot", "", "recover from this exported `file`")
 	c.Flags().StringVar(&from.SHA256, "sha256", "", "the `digest` that the export printed")
 	c.Flags().BoolVar(&from.Database, "from-database", false, "recover from PostgreSQL alone")
@@ -71,7 +71,7 @@ func (a *app) recoverQuorum(ctx context.Context, flags offlineFlags, from raftre
 			if err != nil {
 				return err
 			}
-			if err := errors.Join(a.Print(quorumRecoveryResult(plan)), plan.Alive(), storesite.Refusal(plan.Store, from.Choices)); err != nil || flags.dryRun {
+			if err := errors.Join(a.Print(quorumRecoveryResult(plan)), plan.Alive(), storesite.Refusal(plan.Store, from.StoreChoices)); err != nil || flags.dryRun {
 				return err
 			}
 			if flags.confirm, err = a.askForName(ctx, "a recovery cannot be undone, and the old voters must stay stopped", plan.ClusterID.String()); err != nil {

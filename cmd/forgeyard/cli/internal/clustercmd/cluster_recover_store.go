@@ -7,6 +7,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/forgeyard/forgeyard/cluster/model"
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/cli/internal/shell"
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/storesite"
 	"github.com/forgeyard/forgeyard/roles/client"
@@ -14,13 +15,13 @@ import (
 
 const takeStoreUsage = "take the artifact store although another site may use it; that site's blobs are then deleted as garbage"
 
-func registerChoices(c *cobra.Command, choices *storesite.Choices) {
+func registerChoices(c *cobra.Command, choices *model.StoreChoices) {
 	c.Flags().Uint64Var((*uint64)(&choices.Generation), "generation", 0, "the new generation's `number` (default: above those in the database, the store and the publishers)")
 	c.Flags().BoolVar(&choices.TakeStore, "take-store", false, takeStoreUsage)
 }
 
 func (a *app) recoverStoreCommand() *cobra.Command {
-	var req storesite.Request
+	var req model.StoreRecoveryRequest
 	var dryRun bool
 	c := &cobra.Command{
 		Use: "store", Short: "Make the artifact store this site's, or begin an empty one", Args: shell.NoArguments, PreRun: a.StepUp,
@@ -33,7 +34,7 @@ func (a *app) recoverStoreCommand() *cobra.Command {
 				a.Timeout = time.Minute // other sites get time to answer
 			}
 			ctx := c.Context()
-			var plan storesite.Plan
+			var plan model.StoreRecovery
 			if req.Confirm == "" || dryRun {
 				if plan, err = shell.Call(ctx, a.App, (*client.Client).PlanStoreRecovery); err != nil {
 					return err
@@ -41,7 +42,7 @@ func (a *app) recoverStoreCommand() *cobra.Command {
 				if err := a.Print(storeRecoveryResult(plan)); err != nil || !plan.Needed {
 					return err
 				}
-				if err := storesite.Refusal(plan.Store, storesite.Choices{TakeStore: req.TakeStore}); err != nil || dryRun {
+				if err := storesite.Refusal(plan.Store, model.StoreChoices{TakeStore: req.TakeStore}); err != nil || dryRun {
 					return err
 				}
 				if req.Confirm, err = a.askForName(ctx, "blobs that this site's database does not name will be deleted", plan.ClusterID.String()); err != nil {
@@ -60,7 +61,7 @@ func (a *app) recoverStoreCommand() *cobra.Command {
 	return c
 }
 
-func storeRecoveryResult(plan storesite.Plan) shell.Result {
+func storeRecoveryResult(plan model.StoreRecovery) shell.Result {
 	return shell.Result{Doc: plan, Names: []string{"cluster/" + plan.ClusterID.String()}, Draw: func(p *shell.Painter) {
 		switch {
 		case plan.Done:
@@ -84,7 +85,7 @@ func storeRecoveryResult(plan storesite.Plan) shell.Result {
 
 func drawPlanRow(p *shell.Painter, name, text string) { p.Hanging(13, "  %-10s %s", name, text) }
 
-func drawSurvey(p *shell.Painter, s storesite.Survey) {
+func drawSurvey(p *shell.Painter, s model.StoreSurvey) {
 	if s.Site.Generation != 0 {
 		drawPlanRow(p, "store", "names "+s.Site.String())
 	}

@@ -10,6 +10,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/forgeyard/forgeyard/cluster"
+	"github.com/forgeyard/forgeyard/cluster/model"
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/cli/internal/shell"
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/recovery/raftrecovery"
 	"github.com/forgeyard/forgeyard/roles/client"
@@ -51,7 +52,7 @@ func (a *app) snapshotListCommand() *cobra.Command {
 	return c
 }
 
-func (a *app) listSnapshots(ctx context.Context, file string) (list raftrecovery.SnapshotList, err error) {
+func (a *app) listSnapshots(ctx context.Context, file string) (list model.SnapshotList, err error) {
 	if file == "" {
 		list, err = shell.Call(ctx, a.App, (*client.Client).Snapshots)
 		return list, err
@@ -70,7 +71,7 @@ func (a *app) snapshotExportCommand() *cobra.Command {
 		Long:    "Export members, roles, maintenance and revocations; the state holds no secret. This needs neither a quorum nor PostgreSQL.",
 		Example: "  forgeyard cluster snapshot export raft.snapshot\n  forgeyard cluster snapshot export raft.snapshot --config forgeyard.ron",
 		RunE: func(c *cobra.Command, paths []string) (err error) {
-			var e raftrecovery.Export
+			var e model.SnapshotExport
 			if file != "" {
 				err = a.withStopped(c.Context(), file, func(node *raftrecovery.Stopped) (err error) {
 					e, err = node.Export(c.Context())
@@ -111,7 +112,7 @@ func (a *app) snapshotImportCommand() *cobra.Command {
 		},
 	}
 	flags.register(c, "the cluster's `id`")
-	registerChoices(c, &from.Choices)
+	registerChoices(c, &from.StoreChoices)
 	c.Flags().StringVar(&from.SHA256, "sha256", "", "the `digest` that the export printed")
 	return c
 }

@@ -9,8 +9,8 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/forgeyard/forgeyard/cluster/diagnosis"
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/cli/internal/shell"
-	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/doctor"
 	"github.com/forgeyard/forgeyard/roles/client"
 )
 
@@ -30,14 +30,14 @@ func (a *app) clusterWhyCommand() *cobra.Command {
 	}
 }
 
-func drawRoleWhy(p *shell.Painter, w doctor.Why) {
+func drawRoleWhy(p *shell.Painter, w diagnosis.Why) {
 	state := p.Good("active")
 	if !w.Active {
 		state = p.Bad("NOT active")
 	}
 	p.Line("role/%s is %s", w.Role.String(), state)
-	marks := map[doctor.LinkState]shell.Cell{
-		doctor.LinkOK: p.Good("ok  "), doctor.LinkBroken: p.Bad("FAIL"), doctor.LinkUnknown: p.Warn("?   "), doctor.LinkWaiting: shell.Plain("--  "),
+	marks := map[diagnosis.LinkState]shell.Cell{
+		diagnosis.LinkOK: p.Good("ok  "), diagnosis.LinkBroken: p.Bad("FAIL"), diagnosis.LinkUnknown: p.Warn("?   "), diagnosis.LinkWaiting: shell.Plain("--  "),
 	}
 	for _, l := range w.Chain {
 		p.Hanging(18, "  %s %-10s %s", marks[l.State], l.Name, l.Detail)

@@ -7,13 +7,13 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/forgeyard/forgeyard/cluster/model"
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/cli/internal/shell"
-	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/console"
 	"github.com/forgeyard/forgeyard/roles/client"
 )
 
 func (a *app) consoleCommand() *cobra.Command {
-	var req console.LinkRequest
+	var req model.ConsoleLinkRequest
 	var address string
 	c := &cobra.Command{
 		Use: "console", Short: "Print a link that signs a browser in to the console", Args: shell.NoArguments,

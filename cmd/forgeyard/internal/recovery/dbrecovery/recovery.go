@@ -17,6 +17,7 @@ import (
 	"github.com/forgeyard/forgeyard/cluster"
 	"github.com/forgeyard/forgeyard/cluster/access"
 	"github.com/forgeyard/forgeyard/cluster/membership"
+	"github.com/forgeyard/forgeyard/cluster/model"
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/storesite"
 	"github.com/forgeyard/forgeyard/fsm"
 	"github.com/forgeyard/forgeyard/roles/store"
@@ -53,19 +54,21 @@ type Recovery struct {
 	Reason string
 	// Surveyor looks at the artifact store and the publishers.
 	Surveyor storesite.Surveyor
-	Choices  storesite.Choices
+	Choices  model.StoreChoices
 }
 
 // Plan changes nothing.
-func (r Recovery) Plan(ctx context.Context) (Plan, error) { return r.plan(ctx, storesite.Glance) }
+func (r Recovery) Plan(ctx context.Context) (model.DatabaseRecovery, error) {
+	return r.plan(ctx, storesite.Glance)
+}
 
-func (r Recovery) plan(ctx context.Context, patience time.Duration) (Plan, error) {
+func (r Recovery) plan(ctx context.Context, patience time.Duration) (model.DatabaseRecovery, error) {
 	db, err := r.Store.Inspect(ctx)
 	if err != nil {
-		return Plan{}, err
+		return model.DatabaseRecovery{}, err
 	}
 	v := r.Backend.View() // after the database, or a fence that was raised meanwhile would seem to be ahead
-	p := Plan{
+	p := model.DatabaseRecovery{
 		APIVersion: "forgeyard.dev/v1", Kind: "DatabaseRecovery", ClusterID: v.ClusterID, Database: db, Reason: cmp.Or(r.Reason, db.Problem),
 		From: v.Generation, To: max(v.Generation, db.Generation, db.HighestFence.Generation) + 1,
 	}
@@ -94,16 +97,16 @@ func (r Recovery) plan(ctx context.Context, patience time.Duration) (Plan, error
 
 // Run recovers, on the leader: no other node may propose Raft's step. PostgreSQL comes first: if Raft's step is missing
 // the daemons still refuse the database, and running it again finishes the work.
-func (r Recovery) Run(ctx context.Context) (Plan, error) {
+func (r Recovery) Run(ctx context.Context) (model.DatabaseRecovery, error) {
 	v := r.Backend.View()
 	if err := membership.RequireFeature(v.View, fsm.Feature2, "recovering the database"); err != nil {
-		return Plan{}, err
+		return model.DatabaseRecovery{}, err
 	}
 	if v.Stale(time.Now()) {
-		return Plan{}, cluster.ErrNoQuorum.Because("recovering the database needs a quorum; nothing was changed")
+		return model.DatabaseRecovery{}, cluster.ErrNoQuorum.Because("recovering the database needs a quorum; nothing was changed")
 	}
 	if err := r.Migrate(ctx); err != nil {
-		return Plan{}, err
+		return model.DatabaseRecovery{}, err
 	}
 	p, err := r.plan(ctx, storesite.Patience)
 	if err != nil {
@@ -123,11 +126,11 @@ func (r Recovery) Run(ctx context.Context) (Plan, error) {
 
 // leaderCall passes a recovery to the leader, which answers with its Plan as JSON. Without choices the request is
 // the empty one that the previous release knows.
-type leaderCall = membership.LeaderCall[storesite.Choices, []byte]
+type leaderCall = membership.LeaderCall[model.StoreChoices, []byte]
 
 // Routes returns the plan and the recovery, which work on any node. control is nil on a standalone node.
 func (r Recovery) Routes(control membership.Control) []access.Route {
-	leader := membership.NewLeaderCall(r.Backend, control, "recover-database", func(ctx context.Context, choices storesite.Choices) ([]byte, error) {
+	leader := membership.NewLeaderCall(r.Backend, control, "recover-database", func(ctx context.Context, choices model.StoreChoices) ([]byte, error) {
 		r := r
 		r.Choices = choices
 		p, err := r.Run(ctx)
@@ -136,16 +139,18 @@ func (r Recovery) Routes(control membership.Control) []access.Route {
 		}
 		return json.Marshal(p)
 	})
-	serve := func(w http.ResponseWriter, req *http.Request) (Plan, error) { return r.serve(w, req, leader) }
+	serve := func(w http.ResponseWriter, req *http.Request) (model.DatabaseRecovery, error) {
+		return r.serve(w, req, leader)
+	}
 	return []access.Route{
-		{Method: http.MethodGet, Pattern: Path, Permission: access.ClusterRecover, Handler: answer(func(_ http.ResponseWriter, req *http.Request) (Plan, error) {
+		{Method: http.MethodGet, Pattern: Path, Permission: access.ClusterRecover, Handler: answer(func(_ http.ResponseWriter, req *http.Request) (model.DatabaseRecovery, error) {
 			ctx, cancel := context.WithTimeout(req.Context(), time.Minute)
 			defer cancel()
 			r := r
 			if text := req.URL.Query().Get("generation"); text != "" {
 				n, err := strconv.ParseUint(text, 10, 64)
 				if err != nil {
-					return Plan{}, access.ErrBadRequest.Because("generation must be a number, not %.40q", text)
+					return model.DatabaseRecovery{}, access.ErrBadRequest.Because("generation must be a number, not %.40q", text)
 				}
 				r.Choices.Generation = fsm.Generation(n)
 			}
@@ -155,31 +160,31 @@ func (r Recovery) Routes(control membership.Control) []access.Route {
 	}
 }
 
-func (r Recovery) serve(w http.ResponseWriter, req *http.Request, leader *leaderCall) (Plan, error) {
-	var body Request
+func (r Recovery) serve(w http.ResponseWriter, req *http.Request, leader *leaderCall) (model.DatabaseRecovery, error) {
+	var body model.DatabaseRecoveryRequest
 	if err := access.ReadJSON(w, req, &body); err != nil {
-		return Plan{}, err
+		return model.DatabaseRecovery{}, err
 	}
 	if !strings.EqualFold(strings.TrimSpace(body.Confirm), r.Backend.Self().Cluster.String()) {
-		return Plan{}, errUnconfirmed
+		return model.DatabaseRecovery{}, errUnconfirmed
 	}
 	access.Describe(req.Context(), "postgresql", "")
 	ctx, cancel := context.WithTimeout(req.Context(), recoveryTimeout)
 	defer cancel()
 	text, err := leader.Do(ctx, body.StoreChoices)
 	if err != nil {
-		return Plan{}, err
+		return model.DatabaseRecovery{}, err
 	}
-	var p Plan
+	var p model.DatabaseRecovery
 	if err := json.Unmarshal(text, &p); err != nil {
-		return Plan{}, err
+		return model.DatabaseRecovery{}, err
 	}
 	access.Describe(req.Context(), "postgresql", p.Detail())
 	return p, nil
 }
 
-func answer(do func(http.ResponseWriter, *http.Request) (Plan, error)) http.Handler {
-	return access.JSON(func(w http.ResponseWriter, req *http.Request) (int, Plan, error) {
+func answer(do func(http.ResponseWriter, *http.Request) (model.DatabaseRecovery, error)) http.Handler {
+	return access.JSON(func(w http.ResponseWriter, req *http.Request) (int, model.DatabaseRecovery, error) {
 		p, err := do(w, req)
 		return http.StatusOK, p, err
 	})

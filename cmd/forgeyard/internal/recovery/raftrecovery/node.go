@@ -19,6 +19,7 @@ import (
 
 	"github.com/forgeyard/forgeyard/cluster"
 	"github.com/forgeyard/forgeyard/cluster/config"
+	"github.com/forgeyard/forgeyard/cluster/model"
 	"github.com/forgeyard/forgeyard/cluster/raftnode"
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/audit"
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/server"
@@ -84,10 +85,10 @@ func Open(cfg config.Config) (*Stopped, error) {
 func (s *Stopped) Close() error { return s.lock.Close() }
 
 // Export returns the state in the node's store.
-func (s *Stopped) Export(ctx context.Context) (Export, error) {
+func (s *Stopped) Export(ctx context.Context) (model.SnapshotExport, error) {
 	state, _, err := s.files.Read()
 	if err != nil {
-		return Export{}, err
+		return model.SnapshotExport{}, err
 	}
 	e, err := export(state)
 	if err != nil {

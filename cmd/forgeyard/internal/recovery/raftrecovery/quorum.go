@@ -14,6 +14,7 @@ import (
 
 	"github.com/forgeyard/forgeyard/cluster/config"
 	"github.com/forgeyard/forgeyard/cluster/membership"
+	"github.com/forgeyard/forgeyard/cluster/model"
 	"github.com/forgeyard/forgeyard/cluster/raftnode"
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/storesite"
 	"github.com/forgeyard/forgeyard/fsm"
@@ -32,7 +33,7 @@ type Source struct {
 	Snapshot string // an exported file
 	SHA256   string // of that file
 	Database bool   // PostgreSQL alone
-	storesite.Choices
+	model.StoreChoices
 }
 
 // Plan is the inventory, and what a recovery does or has done.
@@ -46,7 +47,7 @@ type Plan struct {
 	Peers      []Peer            `json:"peers"`
 	Writers    []string          `json:"database_writers"` // nodes that write to PostgreSQL right now
 	Database   store.Inspection  `json:"database"`
-	Store      storesite.Survey  `json:"store"`
+	Store      model.StoreSurvey `json:"store"`
 	From       fsm.Generation    `json:"from_generation"`
 	To         fsm.Generation    `json:"to_generation"`
 	Epoch      fsm.Epoch         `json:"epoch"` // every new epoch is above it
@@ -97,7 +98,7 @@ func (s *Stopped) Plan(ctx context.Context, from Source) (p Plan, err error) {
 	}
 	p.From = max(v.Generation, own.Generation, p.Database.Generation, p.Database.HighestFence.Generation)
 	p.Epoch = max(v.Epoch, own.Epoch, highest) + epochMargin
-	if p.To, err = storesite.NextGeneration(p.Store, p.From, from.Choices); err != nil {
+	if p.To, err = storesite.NextGeneration(p.Store, p.From, from.StoreChoices); err != nil {
 		return p, err
 	}
 	p.next, err = p.old.Refound(fsm.Refounding{
@@ -159,7 +160,7 @@ func (s *Stopped) Recover(ctx context.Context, from Source, confirm string) (Pla
 	}
 	p, err := s.Plan(ctx, from)
 	if err == nil {
-		err = cmp.Or(p.Alive(), storesite.Refusal(p.Store, from.Choices))
+		err = cmp.Or(p.Alive(), storesite.Refusal(p.Store, from.StoreChoices))
 	}
 	if err != nil {
 		return p, s.refuse(ctx, actionRecover, err)
@@ -169,14 +170,14 @@ func (s *Stopped) Recover(ctx context.Context, from Source, confirm string) (Pla
 	if err := s.audit(ctx, actionRecover, "accepted", detail); err != nil {
 		return p, err
 	}
-	if err := s.refound(ctx, &p, from.Choices); err != nil {
+	if err := s.refound(ctx, &p, from.StoreChoices); err != nil {
 		return p, errors.Join(err, s.audit(ctx, actionRecover, "unknown", err.Error()))
 	}
 	return p, nil
 }
 
 // refound changes PostgreSQL first, which fences every old member. From then on a second run takes the next generation.
-func (s *Stopped) refound(ctx context.Context, p *Plan, choices storesite.Choices) error {
+func (s *Stopped) refound(ctx context.Context, p *Plan, choices model.StoreChoices) error {
 	db, err := s.openStore(ctx, nil)
 	if err != nil {
 		return err

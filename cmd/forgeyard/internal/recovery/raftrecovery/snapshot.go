@@ -11,6 +11,7 @@ import (
 	"strings"
 
 	"github.com/forgeyard/forgeyard/cluster/access"
+	"github.com/forgeyard/forgeyard/cluster/model"
 	"github.com/forgeyard/forgeyard/cluster/raftnode"
 	"github.com/forgeyard/forgeyard/fsm"
 )
@@ -24,18 +25,18 @@ const (
 const actionExport = "cluster.snapshot_export"
 
 // List lists the snapshots of a node, whether it runs or not.
-func List(files raftnode.Files) (SnapshotList, error) {
+func List(files raftnode.Files) (model.SnapshotList, error) {
 	items, err := files.Snapshots()
-	return SnapshotList{APIVersion: apiVersion, Kind: "SnapshotList", Node: files.Self.Name, Items: items}, err
+	return model.SnapshotList{APIVersion: apiVersion, Kind: "SnapshotList", Node: files.Self.Name, Items: items}, err
 }
 
-func export(state *fsm.State) (Export, error) {
+func export(state *fsm.State) (model.SnapshotExport, error) {
 	v := state.View()
 	if !v.Initialised() {
-		return Export{}, errNoState.Because("this node holds no Raft state; ask a voter")
+		return model.SnapshotExport{}, errNoState.Because("this node holds no Raft state; ask a voter")
 	}
 	content, err := state.EncodeSnapshot()
-	return Export{
+	return model.SnapshotExport{
 		APIVersion: apiVersion, Kind: "Snapshot", ClusterID: v.ClusterID, Generation: v.Generation, Epoch: v.Epoch, Feature: v.Feature,
 		Position: raftnode.Position{Term: v.Term, Index: v.Index}, SHA256: digest(content), Content: content,
 	}, err
@@ -73,8 +74,8 @@ func readExport(path, want string) (*fsm.State, error) {
 // Routes returns the routes of a daemon. node is nil in standalone mode.
 func Routes(files raftnode.Files, node *raftnode.Node) []access.Route {
 	return []access.Route{
-		{Method: http.MethodGet, Pattern: ListPath, Permission: access.ClusterRead, Handler: respond(node, func() (SnapshotList, error) { return List(files) })},
-		{Method: http.MethodPost, Pattern: ExportPath, Permission: access.ClusterRecover, Audit: actionExport, Handler: respond(node, func() (Export, error) {
+		{Method: http.MethodGet, Pattern: ListPath, Permission: access.ClusterRead, Handler: respond(node, func() (model.SnapshotList, error) { return List(files) })},
+		{Method: http.MethodPost, Pattern: ExportPath, Permission: access.ClusterRecover, Audit: actionExport, Handler: respond(node, func() (model.SnapshotExport, error) {
 			return export(node.State())
 		})},
 	}
