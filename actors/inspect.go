@@ -79,10 +79,20 @@ func depthOf(i ActorInfo) int {
 	return 2
 }
 
+// The parameters of the routes, for their descriptions.
+var (
+	depthParameter     = access.Query[int]("depth", "How many levels to show.")
+	actorPathParameter = access.Query[string]("path", "Only this actor and those below it.")
+)
+
 // Routes returns GET /v1/cluster/actors. `?depth=N` leaves out what is more
 // than N levels below the root, `?path=P` all but P and what is under it.
 func Routes(s *System) []access.Route {
 	return []access.Route{{
+		Doc: &access.Doc{
+			Summary: "This daemon's actor tree", Response: access.JSONOf[Forest](),
+			Parameters: []access.Parameter{depthParameter, actorPathParameter},
+		},
 		Method: http.MethodGet, Pattern: "/v1/cluster/actors", Permission: access.ClusterRead,
 		Handler: http.HandlerFunc(s.serveActors),
 	}}

@@ -13,27 +13,41 @@ import (
 
 // Routes returns the routes of every command.
 func (o *Operator) Routes() []access.Route {
-	command := func(name string, p access.Permission, stepUp bool, h http.Handler) access.Route {
-		return access.Route{Method: http.MethodPost, Pattern: "/v1/cluster/" + name, Permission: p, StepUp: stepUp, Audit: "cluster." + name, Handler: h}
+	command := func(name string, p access.Permission, stepUp bool, h http.Handler, doc *access.Doc) access.Route {
+		return access.Route{Method: http.MethodPost, Pattern: "/v1/cluster/" + name, Permission: p, StepUp: stepUp, Audit: "cluster." + name, Handler: h, Doc: doc}
 	}
-	read := func(name string, get func(context.Context) any) access.Route {
+	read := func(name string, get func(context.Context) any, doc *access.Doc) access.Route {
 		serve := func(w http.ResponseWriter, r *http.Request) { access.WriteJSON(w, http.StatusOK, get(r.Context())) }
-		return access.Route{Method: http.MethodGet, Pattern: "/v1/cluster/" + name, Permission: access.ClusterRead, Handler: http.HandlerFunc(serve)}
+		return access.Route{Method: http.MethodGet, Pattern: "/v1/cluster/" + name, Permission: access.ClusterRead, Handler: http.HandlerFunc(serve), Doc: doc}
 	}
 	maintain := func(ctx context.Context, req MaintenanceRequest) (MaintenanceChange, error) {
 		return o.SetMaintenance(ctx, req, access.CallerOf(ctx).String())
 	}
 	return []access.Route{
-		command("drain", access.ClusterManage, false, post(o.Drain, noteChange)),
-		command("undrain", access.ClusterManage, false, post(o.Undrain, noteChange)),
-		command("transfer-leader", access.ClusterManage, false, post(o.TransferLeader, noteChange)),
-		command("remove", access.ClusterManage, true, post(o.Remove, noteChange)),
-		command("activate", access.ClusterManage, false, post(o.Activate, noteActivation)),
-		command("revoke", access.ClusterManage, true, post(o.Revoke, noteRevocation)),
-		command("rotate", access.ClusterManage, true, post(o.Rotate, noteRotation)),
-		command("maintenance", access.ClusterMaintenance, false, post(maintain, noteMaintenance)),
-		read("maintenance", func(context.Context) any { return o.Maintenance() }),
-		read("certificates", func(ctx context.Context) any { return o.Certificates(ctx) }),
+		command("drain", access.ClusterManage, false, post(o.Drain, noteChange), &access.Doc{
+			Summary: "Move leadership and roles off a member", Request: access.JSONOf[Request](), Response: access.JSONOf[Change](),
+		}),
+		command("undrain", access.ClusterManage, false, post(o.Undrain, noteChange),
+			&access.Doc{Summary: "End a member's drain", Request: access.JSONOf[Request](), Response: access.JSONOf[Change]()}),
+		command("transfer-leader", access.ClusterManage, false, post(o.TransferLeader, noteChange),
+			&access.Doc{Summary: "Move leadership", Request: access.JSONOf[Request](), Response: access.JSONOf[Change]()}),
+		command("remove", access.ClusterManage, true, post(o.Remove, noteChange),
+			&access.Doc{Summary: "Remove a member for good", Request: access.JSONOf[Request](), Response: access.JSONOf[Change]()}),
+		command("activate", access.ClusterManage, false, post(o.Activate, noteActivation), &access.Doc{
+			Summary: "Activate the newest feature version", Request: access.JSONOf[ActivateRequest](), Response: access.JSONOf[Activation](),
+		}),
+		command("revoke", access.ClusterManage, true, post(o.Revoke, noteRevocation),
+			&access.Doc{Summary: "Revoke certificates", Request: access.JSONOf[RevokeRequest](), Response: access.JSONOf[Revoked]()}),
+		command("rotate", access.ClusterManage, true, post(o.Rotate, noteRotation), &access.Doc{
+			Summary: "Take a step in rotating the authority", Request: access.JSONOf[RotateRequest](), Response: access.JSONOf[Rotated](),
+		}),
+		command("maintenance", access.ClusterMaintenance, false, post(maintain, noteMaintenance), &access.Doc{
+			Summary: "Set the maintenance state", Request: access.JSONOf[MaintenanceRequest](), Response: access.JSONOf[MaintenanceChange](),
+		}),
+		read("maintenance", func(context.Context) any { return o.Maintenance() },
+			&access.Doc{Summary: "The maintenance state", Response: access.JSONOf[Maintenance]()}),
+		read("certificates", func(ctx context.Context) any { return o.Certificates(ctx) },
+			&access.Doc{Summary: "Certificates and revocations", Response: access.JSONOf[Certificates]()}),
 	}
 }
 

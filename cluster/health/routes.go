@@ -18,17 +18,20 @@ type Source interface {
 // Routes returns the read routes of the cluster. They answer 200 also without a
 // quorum: the headline says how the cluster is, the HTTP status that it was asked.
 func Routes(src Source) []access.Route {
-	get := func(pattern string, pick func(ClusterStatus) any) access.Route {
+	get := func(pattern string, pick func(ClusterStatus) any, doc *access.Doc) access.Route {
 		return access.Route{
-			Method: http.MethodGet, Pattern: pattern, Permission: access.ClusterRead,
+			Method: http.MethodGet, Pattern: pattern, Permission: access.ClusterRead, Doc: doc,
 			Handler: http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 				access.WriteJSON(w, http.StatusOK, pick(Build(src.Observe(r.Context()))))
 			}),
 		}
 	}
 	return []access.Route{
-		get("/v1/cluster/status", func(s ClusterStatus) any { return s }),
-		get("/v1/cluster/members", func(s ClusterStatus) any { return s.MemberList() }),
-		get("/v1/cluster/roles", func(s ClusterStatus) any { return s.RoleList() }),
+		get("/v1/cluster/status", func(s ClusterStatus) any { return s },
+			&access.Doc{Summary: "Quorum, leader, roles and findings", Response: access.JSONOf[ClusterStatus]()}),
+		get("/v1/cluster/members", func(s ClusterStatus) any { return s.MemberList() },
+			&access.Doc{Summary: "List members", Response: access.JSONOf[MemberList]()}),
+		get("/v1/cluster/roles", func(s ClusterStatus) any { return s.RoleList() },
+			&access.Doc{Summary: "List roles and their owners", Response: access.JSONOf[RoleList]()}),
 	}
 }

@@ -13,8 +13,16 @@ const apiVersion = "forgeyard.dev/v1"
 // Routes are POST /v1/cluster/add and POST /v1/cluster/promote.
 func Routes(r *Registrar) []access.Route {
 	return []access.Route{
-		{Method: http.MethodPost, Pattern: "/v1/cluster/add", Permission: access.ClusterManage, Handler: http.HandlerFunc(r.serveAdd)},
-		{Method: http.MethodPost, Pattern: "/v1/cluster/promote", Permission: access.ClusterManage, Handler: http.HandlerFunc(r.servePromote)},
+		{
+			Method: http.MethodPost, Pattern: "/v1/cluster/add", Permission: access.ClusterManage, Handler: http.HandlerFunc(r.serveAdd),
+			Doc: &access.Doc{Summary: "Make a join token", Request: access.JSONOf[AddRequest](), Response: access.JSONOf[Added]()},
+		},
+		{
+			Method: http.MethodPost, Pattern: "/v1/cluster/promote", Permission: access.ClusterManage, Handler: http.HandlerFunc(r.servePromote),
+			Doc: &access.Doc{
+				Summary: "Make a learner a voter", Request: access.JSONOf[PromoteRequest](), Response: access.JSONOf[Promoted](),
+			},
+		},
 	}
 }
 

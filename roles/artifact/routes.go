@@ -18,8 +18,16 @@ import (
 // /v1/gc, which collects on this daemon and answers when it is done.
 func (c *Collector) Routes() []access.Route {
 	return []access.Route{
-		{Method: http.MethodGet, Pattern: "/v1/gc", Permission: access.ClusterRead, Handler: http.HandlerFunc(c.serveLast)},
-		{Method: http.MethodPost, Pattern: "/v1/gc", Permission: access.ClusterManage, Activity: access.Write, Audit: "gc.collect", Stream: true, Handler: http.HandlerFunc(c.serveCollect)},
+		{
+			Method: http.MethodGet, Pattern: "/v1/gc", Permission: access.ClusterRead, Handler: http.HandlerFunc(c.serveLast),
+			Doc: &access.Doc{Summary: "The last garbage collection", Response: access.JSONOf[Collection]()},
+		},
+		{
+			Method: http.MethodPost, Pattern: "/v1/gc", Permission: access.ClusterManage, Activity: access.Write, Audit: "gc.collect", Stream: true, Handler: http.HandlerFunc(c.serveCollect),
+			Doc: &access.Doc{
+				Summary: "Collect blobs that nothing names", Request: access.JSONOf[CollectRequest](), Response: access.JSONOf[Collection](),
+			},
+		},
 	}
 }
 

@@ -13,6 +13,7 @@ import (
 	"strings"
 	"time"
 
+	clustermodel "github.com/forgeyard/forgeyard/cluster/model"
 	runner "github.com/forgeyard/forgeyard/roles/runner/model"
 )
 
@@ -96,14 +97,7 @@ func RunEvents(run string, each func(Event) error) *Events {
 }
 
 // EventData is the data of an event.
-type EventData struct {
-	At     time.Time       `json:"at,omitzero"` // absent in the events resync and end
-	Kind   string          `json:"kind"`
-	Run    string          `json:"run,omitempty"`
-	Job    string          `json:"job,omitempty"`    // its id
-	Data   json.RawMessage `json:"data,omitempty"`   // depends on the kind
-	Reason string          `json:"reason,omitempty"` // of a resync: why events are missing
-}
+type EventData = clustermodel.EventData
 
 // Decode reads the event's data.
 func (e Event) Decode() (d EventData, err error) {

@@ -8,12 +8,14 @@ import (
 	"errors"
 	"fmt"
 	"net/http"
+	"reflect"
 	"slices"
 	"time"
 
 	"github.com/oklog/ulid/v2"
 
 	"github.com/forgeyard/forgeyard/cluster/access"
+	"github.com/forgeyard/forgeyard/cluster/model"
 	"github.com/forgeyard/forgeyard/transport/backoff"
 )
 
@@ -46,6 +48,14 @@ type message struct {
 	Data json.RawMessage `json:"data,omitempty"`
 }
 
+// The parameters of the routes, for their descriptions.
+var (
+	cursorParameter    = access.Query[string]("after", "Go on after the event with this id.")
+	pastParameter      = access.Query[bool]("follow", "false: end with an event of kind end, after what has happened so far.")
+	subjectParameter   = access.Query[string]("subject", "Only what concerns this subject or one below it.")
+	lastEventParameter = access.Header("Last-Event-ID", "Go on after the event with this id. It wins over after.")
+)
+
 // Routes returns GET /v1/events (from now on, unless Last-Event-ID or ?after
 // names a cursor) and GET /v1/runs/{id}/events (everything that is still there
 // of that run, then what comes). With ?follow=false both end, by an event "end",
@@ -53,8 +63,20 @@ type message struct {
 // events about that subject or one below it.
 func Routes(h *Hub) []access.Route {
 	return []access.Route{
-		{Method: http.MethodGet, Pattern: "/v1/events", Permission: access.RunRead, Stream: true, Handler: handler(h, Head)},
-		{Method: http.MethodGet, Pattern: "/v1/runs/{id}/events", Permission: access.RunRead, Stream: true, Handler: handler(h, Floor)},
+		{
+			Method: http.MethodGet, Pattern: "/v1/events", Permission: access.RunRead, Stream: true, Handler: handler(h, Head),
+			Doc: &access.Doc{
+				Summary: "Follow events", Response: access.Content{Media: "text/event-stream", Type: reflect.TypeFor[model.EventData]()},
+				Parameters: []access.Parameter{cursorParameter, pastParameter, subjectParameter, lastEventParameter},
+			},
+		},
+		{
+			Method: http.MethodGet, Pattern: "/v1/runs/{id}/events", Permission: access.RunRead, Stream: true, Handler: handler(h, Floor),
+			Doc: &access.Doc{
+				Summary: "Follow a run's events from its beginning", Response: access.Content{Media: "text/event-stream", Type: reflect.TypeFor[model.EventData]()},
+				Parameters: []access.Parameter{cursorParameter, pastParameter, lastEventParameter, subjectParameter},
+			},
+		},
 	}
 }
 

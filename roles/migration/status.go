@@ -35,8 +35,14 @@ func (s *System) Routes() []access.Route {
 		})
 	}
 	return []access.Route{
-		{Method: http.MethodGet, Pattern: "/v1/migrations", Permission: access.ClusterRead, Handler: serve(s.status)},
-		{Method: http.MethodPost, Pattern: "/v1/migrations/up", Permission: access.ClusterManage, Activity: access.Write, Audit: "migration.up", Handler: serve(s.up)},
+		{
+			Method: http.MethodGet, Pattern: "/v1/migrations", Permission: access.ClusterRead, Handler: serve(s.status),
+			Doc: &access.Doc{Summary: "Schema versions, backfills and contract steps", Response: access.JSONOf[Status]()},
+		},
+		{
+			Method: http.MethodPost, Pattern: "/v1/migrations/up", Permission: access.ClusterManage, Activity: access.Write, Audit: "migration.up", Handler: serve(s.up),
+			Doc: &access.Doc{Summary: "Request the unfinished migration steps", Response: access.JSONOf[Status]()},
+		},
 	}
 }
 

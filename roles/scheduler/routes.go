@@ -28,8 +28,14 @@ func Routes(db Database, authority Authority) []access.Route {
 	}
 	board := &board{db: db, now: time.Now}
 	return []access.Route{
-		{Method: http.MethodGet, Pattern: "/v1/runs/{id}/why", Permission: access.RunRead, Handler: whyHandler(db, authority)},
-		{Method: http.MethodGet, Pattern: "/v1/queues", Permission: access.RunRead, Handler: queuesHandler(board)},
+		{
+			Method: http.MethodGet, Pattern: "/v1/runs/{id}/why", Permission: access.RunRead, Handler: whyHandler(db, authority),
+			Doc: &access.Doc{Summary: "Why a run's jobs wait", Response: access.JSONOf[WhyDocument]()},
+		},
+		{
+			Method: http.MethodGet, Pattern: "/v1/queues", Permission: access.RunRead, Handler: queuesHandler(board),
+			Doc: &access.Doc{Summary: "Count the jobs of each queue", Response: access.JSONOf[QueuesDocument]()},
+		},
 	}
 }
 

@@ -19,13 +19,9 @@ import (
 func TestOpenAPIDescribesTheMountedRoutes(t *testing.T) {
 	d := started(t, servertest.New(t))
 	shared, _ := d.api.Routes()
-	var mounted []string
 	for _, r := range shared {
-		if openapi.Covers(r) && r.Doc == nil {
-			mounted = append(mounted, r.Method+" "+r.Pattern)
-		}
+		require.True(t, !openapi.Covers(r) || r.Doc != nil, "%s %s has no Doc", r.Method, r.Pattern)
 	}
-	require.ElementsMatch(t, mounted, openapi.Described(), "each route has one row in internal/openapi/operations.go")
 
 	get := func(path string) []byte {
 		w := httptest.NewRecorder()

@@ -12,6 +12,12 @@ import (
 	"github.com/forgeyard/forgeyard/cluster/access"
 )
 
+// The parameters of the routes, for their descriptions.
+var (
+	verboseParameter = access.Query[bool]("verbose", "List every check.")
+	excludeParameter = access.Query[[]string]("exclude", "Checks to leave out.")
+)
+
 // own lists the server's routes.
 func (s *Server) own() []access.Route {
 	figures := access.ClusterRead
@@ -19,11 +25,32 @@ func (s *Server) own() []access.Route {
 		figures = access.Public
 	}
 	return []access.Route{
-		{Method: http.MethodGet, Pattern: "/livez", Permission: access.Public, Handler: http.HandlerFunc(s.livez)},
-		{Method: http.MethodGet, Pattern: "/readyz", Permission: access.Public, Handler: http.HandlerFunc(s.readyz)},
-		{Method: http.MethodGet, Pattern: "/health", Permission: access.Public, Handler: http.HandlerFunc(s.readyz)},
-		{Method: http.MethodGet, Pattern: "/metrics", Permission: figures, Handler: s.metrics.handler()},
-		{Method: http.MethodGet, Pattern: "/v1/version", Permission: access.ClusterRead, Handler: http.HandlerFunc(s.version)},
+		{
+			Method: http.MethodGet, Pattern: "/livez", Permission: access.Public, Handler: http.HandlerFunc(s.livez),
+			Doc: &access.Doc{Summary: "Whether the process serves", Response: access.Content{Media: "text/plain"}},
+		},
+		{
+			Method: http.MethodGet, Pattern: "/readyz", Permission: access.Public, Handler: http.HandlerFunc(s.readyz),
+			Doc: &access.Doc{
+				Summary: "Whether the daemon should get traffic", Response: access.Content{Media: "text/plain"},
+				Parameters: []access.Parameter{verboseParameter, excludeParameter},
+			},
+		},
+		{
+			Method: http.MethodGet, Pattern: "/health", Permission: access.Public, Handler: http.HandlerFunc(s.readyz),
+			Doc: &access.Doc{
+				Summary: "The same as /readyz", Response: access.Content{Media: "text/plain"},
+				Parameters: []access.Parameter{verboseParameter, excludeParameter},
+			},
+		},
+		{
+			Method: http.MethodGet, Pattern: "/metrics", Permission: figures, Handler: s.metrics.handler(),
+			Doc: &access.Doc{Summary: "Metrics for Prometheus", Response: access.Content{Media: "text/plain"}},
+		},
+		{
+			Method: http.MethodGet, Pattern: "/v1/version", Permission: access.ClusterRead, Handler: http.HandlerFunc(s.version),
+			Doc: &access.Doc{Summary: "The daemon's build", Response: access.JSONOf[Version]()},
+		},
 	}
 }
 

@@ -72,9 +72,25 @@ func (l *Log) stored(ctx context.Context, q Query) (entries []model.AuditEntry, 
 	return entries, rows.Err()
 }
 
+// The parameters of the routes, for their descriptions.
+var (
+	actorParameter     = access.Query[string]("actor", "Only the acts of this caller.")
+	actionParameter    = access.Query[string]("action", "Only this action.")
+	actTargetParameter = access.Query[string]("target", "Only acts on this target.")
+	sinceParameter     = access.Query[time.Time]("since", "Nothing older than this.")
+	beforeParameter    = access.Query[int64]("before", "The next of an earlier page.")
+	limitParameter     = access.Query[int]("limit", "The most rows to return.")
+)
+
 // Routes returns GET /v1/cluster/audit, which takes actor, action, target, since, before and limit.
 func (l *Log) Routes() []access.Route {
-	return []access.Route{{Method: http.MethodGet, Pattern: "/v1/cluster/audit", Permission: access.ClusterRead, Handler: http.HandlerFunc(l.serve)}}
+	return []access.Route{{
+		Doc: &access.Doc{
+			Summary: "Administrative acts, newest first", Response: access.JSONOf[model.AuditList](),
+			Parameters: []access.Parameter{actorParameter, actionParameter, actTargetParameter, sinceParameter, beforeParameter, limitParameter},
+		},
+		Method: http.MethodGet, Pattern: "/v1/cluster/audit", Permission: access.ClusterRead, Handler: http.HandlerFunc(l.serve),
+	}}
 }
 
 // listTimeout keeps the answer quick while PostgreSQL hangs.

@@ -27,6 +27,7 @@ import (
 	"github.com/forgeyard/forgeyard/cluster/access"
 	"github.com/forgeyard/forgeyard/cluster/config"
 	"github.com/forgeyard/forgeyard/cluster/health"
+	"github.com/forgeyard/forgeyard/cluster/model"
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/console/localapi"
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/credentials"
 	"github.com/forgeyard/forgeyard/roles/client"
@@ -129,7 +130,12 @@ func (c *Console) Routes() []access.Route {
 		get("/console/deployments/{id}", c.page(section{Title: "Deployment", Path: "/console/deployments", template: "deployment", load: (*visit).deployment})),
 		// The API behind each action demands that action's own permission.
 		{Method: http.MethodPost, Pattern: "/console/act/{action}", Permission: access.ClusterRead, Form: true, Handler: signedIn{c, c.act}},
-		{Method: http.MethodPost, Pattern: LinksPath, Permission: access.ClusterRead, Audit: "console.link", Handler: http.HandlerFunc(c.sessions.serveLink)},
+		{
+			Method: http.MethodPost, Pattern: LinksPath, Permission: access.ClusterRead, Audit: "console.link", Handler: http.HandlerFunc(c.sessions.serveLink),
+			Doc: &access.Doc{
+				Summary: "Make a sign-in link for the console", Request: access.JSONOf[model.ConsoleLinkRequest](), Response: access.JSONOf[model.ConsoleLink](),
+			},
+		},
 		public("/console/signin", http.HandlerFunc(c.signIn)),
 		public("/console/assets/{file}", http.HandlerFunc(asset)),
 		public("/{$}", http.RedirectHandler("/console/", http.StatusSeeOther)),

@@ -28,10 +28,20 @@ type Source interface {
 	History(ctx context.Context) diagnosis.History
 }
 
+// The parameters of the routes, for their descriptions.
+var (
+	roleParameter    = access.Query[string]("role", "A role, such as scheduler.")
+	loseParameter    = access.Query[[]string]("lose", "The names or ids of the nodes.")
+	subjectParameter = access.Query[string]("subject", "Only what concerns this subject or one below it.")
+	sinceParameter   = access.Query[time.Time]("since", "Nothing older than this.")
+	limitParameter   = access.Query[int]("limit", "The most rows to return.")
+)
+
 // Routes returns the routes.
 func Routes(src Source) []access.Route {
 	return []access.Route{
-		get("/v1/cluster/doctor", access.ClusterRead, func(r *http.Request) (diagnosis.Report, error) { return Examine(src.Gather(r.Context())), nil }),
+		get("/v1/cluster/doctor", access.ClusterRead, func(r *http.Request) (diagnosis.Report, error) { return Examine(src.Gather(r.Context())), nil },
+			&access.Doc{Summary: "Run every check", Response: access.JSONOf[diagnosis.Report]()}),
 		get("/v1/cluster/why", access.ClusterRead, func(r *http.Request) (diagnosis.Why, error) {
 			in := src.Gather(r.Context())
 			row, err := FindRole(in.Status, r.URL.Query().Get("role"))
@@ -39,6 +49,9 @@ func Routes(src Source) []access.Route {
 				return diagnosis.Why{}, err
 			}
 			return Explain(in, row), nil
+		}, &access.Doc{
+			Summary: "Why a role is active or not", Response: access.JSONOf[diagnosis.Why](),
+			Parameters: []access.Parameter{roleParameter},
 		}),
 		get("/v1/cluster/whatif", access.ClusterRead, func(r *http.Request) (diagnosis.WhatIf, error) {
 			answers := src.Probe(r.Context())
@@ -49,13 +62,20 @@ func Routes(src Source) []access.Route {
 				}
 			}
 			return Lose(s, v, r.URL.Query()["lose"])
+		}, &access.Doc{
+			Summary: "What losing nodes would do", Response: access.JSONOf[diagnosis.WhatIf](),
+			Parameters: []access.Parameter{loseParameter},
 		}),
-		get("/v1/cluster/history", access.ClusterRead, func(r *http.Request) (diagnosis.History, error) { return history(src, r) }),
+		get("/v1/cluster/history", access.ClusterRead, func(r *http.Request) (diagnosis.History, error) { return history(src, r) }, &access.Doc{
+			Summary: "Changes of leaders, owners and members", Response: access.JSONOf[diagnosis.History](),
+			Parameters: []access.Parameter{subjectParameter, roleParameter, sinceParameter, limitParameter},
+		}),
 		get("/v1/cluster/goroutines", access.ClusterManage, func(*http.Request) (diagnosis.Goroutines, error) {
 			var text strings.Builder
 			err := pprof.Lookup("goroutine").WriteTo(&text, 1)
 			return diagnosis.Goroutines{APIVersion: health.APIVersion, Kind: "Goroutines", Text: text.String()}, err
-		}),
+		},
+			&access.Doc{Summary: "This daemon's goroutines", Response: access.JSONOf[diagnosis.Goroutines]()}),
 	}
 }
 
@@ -81,8 +101,8 @@ func history(src Source, r *http.Request) (diagnosis.History, error) {
 	return src.History(r.Context()).Filter(subject, since, limit), nil
 }
 
-func get[T any](pattern string, p access.Permission, answer func(*http.Request) (T, error)) access.Route {
-	return access.Route{Method: http.MethodGet, Pattern: pattern, Permission: p, Handler: http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+func get[T any](pattern string, p access.Permission, answer func(*http.Request) (T, error), doc *access.Doc) access.Route {
+	return access.Route{Method: http.MethodGet, Pattern: pattern, Permission: p, Doc: doc, Handler: http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		doc, err := answer(r)
 		if err != nil {
 			access.WriteError(w, err)

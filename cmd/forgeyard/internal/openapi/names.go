@@ -46,6 +46,7 @@ var releasedNames = map[string]string{
 	"Change":                  "admin.Change",
 	"ChannelPointer":          "store.Channel",
 	"CommitStamp":             "store.Stamp",
+	"EventData":               "client.EventData",
 	"ConsoleLink":             "console.Link",
 	"ConsoleLinkRequest":      "console.LinkRequest",
 	"DatabaseInspection":      "store.Inspection",

@@ -61,7 +61,10 @@ type media struct {
 	Event  *schema `json:"x-event-data,omitempty"` // of each server-sent event
 }
 
-const eventStream = "text/event-stream"
+const (
+	eventStream = "text/event-stream"
+	docsPattern = "/v1/docs/{page...}"
+)
 
 var (
 	wildcard = regexp.MustCompile(`\{(\w+)(\.\.\.)?\}`)
@@ -73,19 +76,18 @@ func Covers(r access.Route) bool {
 	return !strings.HasPrefix(r.Pattern, "/console/") && r.Pattern != "/{$}"
 }
 
-// Describe builds the document. A route that the table lacks, such as an embedder's, has no summary and no schemas.
+// Describe builds the document. A route without a Doc, such as an embedder's, has no summary and no schemas.
 func Describe(routes []access.Route, version string) Document {
 	doc := Document{OpenAPI: "3.1.0", Info: map[string]string{"title": "Forgeyard", "version": cmp.Or(version, "dev")}, Paths: map[string]map[string]operation{}}
 	doc.Components.Schemas = schemas{}
 	doc.Components.Security = map[string]map[string]string{
 		"token": {"type": "http", "scheme": "bearer", "bearerFormat": "JWT"}, "certificate": {"type": "mutualTLS"},
 	}
-	table := operations()
 	docOf := func(r access.Route) access.Doc {
 		if r.Doc != nil {
 			return *r.Doc
 		}
-		return table[r.Method+" "+r.Pattern]
+		return access.Doc{}
 	}
 	routes = slices.DeleteFunc(slices.Clone(routes), func(r access.Route) bool { return !Covers(r) })
 	answers := builder{all: doc.Components.Schemas}
@@ -107,7 +109,7 @@ func operationOf(r access.Route, d access.Doc, requests, answers builder) operat
 	op := operation{
 		ID: strings.Trim(nonWord.ReplaceAllString(strings.ToLower(r.Method)+r.Pattern, "_"), "_"), Summary: d.Summary, Permission: r.Permission, StepUp: r.StepUp,
 		Security:  []map[string][]string{},
-		Responses: map[string]*body{"2XX": answers.body("Success", d.Response), "default": answers.body("A refusal or a failure", is[access.Document]())},
+		Responses: map[string]*body{"2XX": answers.body("Success", d.Response), "default": answers.body("A refusal or a failure", access.JSONOf[access.Document]())},
 	}
 	if r.Scope != nil {
 		op.Scope = r.Scope.Of
@@ -121,7 +123,7 @@ func operationOf(r access.Route, d access.Doc, requests, answers builder) operat
 		op.Responses["503"] = answers.body("A check fails", d.Response)
 	}
 	if r.Pattern == docsPattern { // the empty page is the list of pages
-		maps.Copy(op.Responses["2XX"].Content, answers.body("", is[deploy.DocsDocument]()).Content)
+		maps.Copy(op.Responses["2XX"].Content, answers.body("", access.JSONOf[deploy.DocsDocument]()).Content)
 	}
 	for _, name := range wildcard.FindAllStringSubmatch(r.Pattern, -1) {
 		p := parameter{Name: name[1], In: "path", Required: true, Schema: &schema{Type: "string"}}
@@ -163,15 +165,8 @@ func (b builder) body(description string, c access.Content) *body {
 
 // Route serves the document of the routes that mounted returns.
 func Route(mounted func() []access.Route, version string) access.Route {
-	return access.Route{Method: http.MethodGet, Pattern: Path, Permission: access.ClusterRead, Handler: http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
+	doc := &access.Doc{Summary: "This document", Response: access.JSONOf[map[string]any]()}
+	return access.Route{Method: http.MethodGet, Pattern: Path, Permission: access.ClusterRead, Doc: doc, Handler: http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
 		access.WriteJSON(w, http.StatusOK, Describe(mounted(), version))
 	})}
-}
-
-// Described lists the routes of the table as "METHOD pattern", for the test that compares them with the mounted ones.
-func Described() (routes []string) {
-	for route := range operations() {
-		routes = append(routes, route)
-	}
-	return routes
 }

@@ -37,14 +37,14 @@ func (k *Keeper) plan(ctx context.Context, patience time.Duration) (p model.Stor
 	if err != nil {
 		return p, err
 	}
-	p = model.StoreRecovery{APIVersion: "forgeyard.dev/v1", Kind: "StoreRecovery", ClusterID: k.Self.Cluster, Node: k.Self.Name, Site: own.Site}
+	p = model.StoreRecovery{APIVersion: "forgeyard.dev/v1", Kind: "StoreRecovery", ClusterID: k.Self.Cluster, Node: k.Self.Name, Site: own.StoreSite}
 	surveyor := Surveyor{Cluster: k.Self.Cluster, URL: k.URL, Processes: k.Processes}
 	p.Store, err = surveyor.lookAtStore(ctx, store.Inspection{SystemIdentifier: own.System, Name: own.Database}, patience)
 	var cause *cluster.Error
 	if p.Empty = errors.As(err, &cause) && cause == errEmpty; p.Empty { // not errors.Is: an outage has the same code
 		err = nil
 	}
-	p.Needed = p.Store.Site != own.Site
+	p.Needed = p.Store.Site != own.StoreSite
 	return p, err
 }
 
@@ -86,8 +86,16 @@ func (k *Keeper) Routes() []access.Route {
 		reply(w, p, err)
 	}
 	return []access.Route{
-		{Method: http.MethodGet, Pattern: Path, Permission: access.ClusterRecover, Handler: http.HandlerFunc(plan)},
-		{Method: http.MethodPost, Pattern: Path, Permission: access.ClusterRecover, StepUp: true, Audit: "cluster.recover_store", Handler: http.HandlerFunc(k.serve)},
+		{
+			Method: http.MethodGet, Pattern: Path, Permission: access.ClusterRecover, Handler: http.HandlerFunc(plan),
+			Doc: &access.Doc{Summary: "Plan the recovery of the artifact store", Response: access.JSONOf[model.StoreRecovery]()},
+		},
+		{
+			Method: http.MethodPost, Pattern: Path, Permission: access.ClusterRecover, StepUp: true, Audit: "cluster.recover_store", Handler: http.HandlerFunc(k.serve),
+			Doc: &access.Doc{
+				Summary: "Make the artifact store this site's", Request: access.JSONOf[model.StoreRecoveryRequest](), Response: access.JSONOf[model.StoreRecovery](),
+			},
+		},
 	}
 }
 

@@ -126,20 +126,20 @@ func (k *Keeper) Owns(ctx context.Context) error {
 		return err
 	}
 	switch {
-	case found.Site == own.Site && own.hadStore && !own.mayClaim:
+	case found.StoreSite == own.StoreSite && own.hadStore && !own.mayClaim:
 		return nil
-	case found.Site == own.Site:
-		return k.remember(ctx, own.Site)
+	case found.StoreSite == own.StoreSite:
+		return k.remember(ctx, own.StoreSite)
 	case own.mayClaim && found.Highest < own.Generation:
-		return k.name(ctx, k.notes, own.Site, found)
+		return k.name(ctx, k.notes, own.StoreSite, found)
 	case found.Generation == 0:
-		return ErrOtherSite.Because("the artifact store names no site, and this site is %s; nothing is deleted in it", own.Site)
+		return ErrOtherSite.Because("the artifact store names no site, and this site is %s; nothing is deleted in it", own.StoreSite)
 	}
-	return ErrOtherSite.Because("the artifact store names %s, and this site is %s; nothing is deleted in it", found.Site, own.Site)
+	return ErrOtherSite.Because("the artifact store names %s, and this site is %s; nothing is deleted in it", found.StoreSite, own.StoreSite)
 }
 
 func (k *Keeper) name(ctx context.Context, notes artifact.Notes, own model.StoreSite, found record) error {
-	if err := writeNote(ctx, notes, siteNote, record{Site: own, Highest: max(own.Generation, found.Highest)}); err != nil {
+	if err := writeNote(ctx, notes, siteNote, record{StoreSite: own, Highest: max(own.Generation, found.Highest)}); err != nil {
 		return err
 	}
 	return k.remember(ctx, own)

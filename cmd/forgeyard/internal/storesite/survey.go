@@ -97,7 +97,7 @@ func (s Surveyor) lookAtStore(ctx context.Context, db store.Inspection, patience
 	if err := readNote(ctx, notes, siteNote, &found); err != nil {
 		return out, err
 	}
-	out = model.StoreSurvey{Site: found.Site, Highest: found.Highest}
+	out = model.StoreSurvey{Site: found.StoreSite, Highest: found.Highest}
 	if mutant.Planted(mutant.GenerationReused) {
 		out.Highest = 0
 	}

@@ -35,10 +35,19 @@ type Hooks struct {
 	large chan struct{} // one place for each large body in memory
 }
 
+// The parameters of the routes, for their descriptions.
+var (
+	signatureParameter = access.Header("X-Hub-Signature-256", "The HMAC of the body, instead of a token.")
+)
+
 // Route is the hook route.
 func (h Hooks) Route() access.Route {
 	h.large = make(chan struct{}, maxLargeBodies)
 	return access.Route{
+		Doc: &access.Doc{
+			Summary: "Call a hook module, with a token or a signature", Request: access.JSONOf[map[string]any](), Response: access.JSONOf[model.HookResult](),
+			Parameters: []access.Parameter{signatureParameter},
+		},
 		Method: http.MethodPost, Pattern: "/v1/hooks/{name}", Permission: access.HookCall, Activity: access.Write, Handler: h,
 		LargeBody: maxForm, Form: true,
 	}

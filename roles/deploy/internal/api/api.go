@@ -58,24 +58,91 @@ func New(cfg Config) *API {
 	return &API{cfg: cfg, public: publicCache{turn: make(chan struct{}, 1)}}
 }
 
+// The parameters of the routes, for their descriptions.
+var (
+	limitParameter = access.Query[int]("limit", "The most rows to return.")
+	afterParameter = access.Query[string]("after", "The next of an earlier page.")
+	keyParameter   = access.Header(access.IdempotencyHeader, "A repeated request with this key takes effect once.")
+)
+
 // Routes lists the routes.
 func (a *API) Routes() []access.Route {
 	const get, post, read, apply = http.MethodGet, http.MethodPost, access.DeployRead, access.DeployApply
 	return []access.Route{
-		{Method: get, Pattern: "/status", Permission: access.Public, Handler: http.HandlerFunc(a.publicStatus)},
-		{Method: get, Pattern: "/v1/deploy/status", Permission: read, Handler: serve(a.status)},
-		{Method: get, Pattern: "/v1/deploy/manifest", Permission: read, Handler: serve(a.manifest)},
-		{Method: get, Pattern: "/v1/deployments", Permission: read, Handler: serve(a.list)},
-		{Method: get, Pattern: "/v1/deployments/{id}", Permission: read, Handler: serve(a.show)},
-		{Method: get, Pattern: "/v1/docs/{page...}", Permission: read, Handler: http.HandlerFunc(a.docs)},
-		{Method: post, Pattern: "/v1/deploy/plan", Permission: apply, Upload: bundle.MaxArtifact, Handler: serve(a.plan)},
-		{Method: post, Pattern: "/v1/deployments", Permission: apply, Upload: bundle.MaxArtifact, Activity: access.Deployment, Audit: "deploy.apply", Handler: serve(a.apply)},
-		{Method: post, Pattern: "/v1/deployments/{id}/abort", Permission: apply, Audit: "deploy.abort", Handler: serve(a.abort)},
-		{Method: post, Pattern: "/v1/deployments/{id}/pause", Permission: apply, Audit: "deploy.pause", Handler: serve(a.pause(true))},
-		{Method: post, Pattern: "/v1/deployments/{id}/resume", Permission: apply, Activity: access.Deployment, Audit: "deploy.resume", Handler: serve(a.pause(false))},
-		{Method: post, Pattern: "/v1/deploy/images", Permission: apply, Upload: bundle.MaxImage, Activity: access.Deployment, Audit: "deploy.image", Handler: serve(a.uploadImage)},
-		{Method: post, Pattern: "/v1/deploy/rollback", Permission: apply, Activity: access.Deployment, Audit: "deploy.rollback", Handler: serve(a.rollback(false))},
-		{Method: post, Pattern: "/v1/deploy/force-rollback", Permission: apply, Activity: access.Deployment, Audit: "deploy.force-rollback", StepUp: true, Handler: serve(a.rollback(true))},
+		{
+			Method: get, Pattern: "/status", Permission: access.Public, Handler: http.HandlerFunc(a.publicStatus),
+			Doc: &access.Doc{Summary: "The state of deployments, without names", Response: access.JSONOf[model.PublicStatus]()},
+		},
+		{
+			Method: get, Pattern: "/v1/deploy/status", Permission: read, Handler: serve(a.status),
+			Doc: &access.Doc{Summary: "What is live, and each node's revision", Response: access.JSONOf[model.StatusDocument]()},
+		},
+		{
+			Method: get, Pattern: "/v1/deploy/manifest", Permission: read, Handler: serve(a.manifest),
+			Doc: &access.Doc{Summary: "The manifest of what is live", Response: access.JSONOf[model.Manifest]()},
+		},
+		{
+			Method: get, Pattern: "/v1/deployments", Permission: read, Handler: serve(a.list),
+			Doc: &access.Doc{
+				Summary: "List deployments, newest first", Response: access.JSONOf[model.ListDocument](),
+				Parameters: []access.Parameter{limitParameter, afterParameter},
+			},
+		},
+		{
+			Method: get, Pattern: "/v1/deployments/{id}", Permission: read, Handler: serve(a.show),
+			Doc: &access.Doc{Summary: "A deployment with its receipt", Response: access.JSONOf[model.TargetDocument]()},
+		},
+		{
+			Method: get, Pattern: "/v1/docs/{page...}", Permission: read, Handler: http.HandlerFunc(a.docs),
+			Doc: &access.Doc{
+				Summary: "A page of the deployed documentation, or without a page their list", Response: access.Content{Media: "text/markdown"},
+			},
+		},
+		{
+			Method: post, Pattern: "/v1/deploy/plan", Permission: apply, Upload: bundle.MaxArtifact, Handler: serve(a.plan),
+			Doc: &access.Doc{
+				Summary: "Check a bundle against the fleet", Request: access.Content{Media: "application/octet-stream"}, Response: access.JSONOf[model.PlanDocument](),
+			},
+		},
+		{
+			Method: post, Pattern: "/v1/deployments", Permission: apply, Upload: bundle.MaxArtifact, Activity: access.Deployment, Audit: "deploy.apply", Handler: serve(a.apply),
+			Doc: &access.Doc{
+				Summary: "Deploy a bundle", Request: access.Content{Media: "application/octet-stream"}, Response: access.JSONOf[model.TargetDocument](),
+				Parameters: []access.Parameter{keyParameter},
+			},
+		},
+		{
+			Method: post, Pattern: "/v1/deployments/{id}/abort", Permission: apply, Audit: "deploy.abort", Handler: serve(a.abort),
+			Doc: &access.Doc{Summary: "Abort a deployment", Response: access.JSONOf[model.TargetDocument]()},
+		},
+		{
+			Method: post, Pattern: "/v1/deployments/{id}/pause", Permission: apply, Audit: "deploy.pause", Handler: serve(a.pause(true)),
+			Doc: &access.Doc{Summary: "Hold a rolling deployment before its next node", Response: access.JSONOf[model.TargetDocument]()},
+		},
+		{
+			Method: post, Pattern: "/v1/deployments/{id}/resume", Permission: apply, Activity: access.Deployment, Audit: "deploy.resume", Handler: serve(a.pause(false)),
+			Doc: &access.Doc{Summary: "Continue a rolling deployment", Response: access.JSONOf[model.TargetDocument]()},
+		},
+		{
+			Method: post, Pattern: "/v1/deploy/images", Permission: apply, Upload: bundle.MaxImage, Activity: access.Deployment, Audit: "deploy.image", Handler: serve(a.uploadImage),
+			Doc: &access.Doc{
+				Summary: "Upload a daemon image", Request: access.Content{Media: "application/octet-stream"}, Response: access.JSONOf[model.ImageDocument](),
+			},
+		},
+		{
+			Method: post, Pattern: "/v1/deploy/rollback", Permission: apply, Activity: access.Deployment, Audit: "deploy.rollback", Handler: serve(a.rollback(false)),
+			Doc: &access.Doc{
+				Summary: "Deploy the previous revision", Request: access.JSONOf[model.RollbackRequest](), Response: access.JSONOf[model.TargetDocument](),
+				Parameters: []access.Parameter{keyParameter},
+			},
+		},
+		{
+			Method: post, Pattern: "/v1/deploy/force-rollback", Permission: apply, Activity: access.Deployment, Audit: "deploy.force-rollback", StepUp: true, Handler: serve(a.rollback(true)),
+			Doc: &access.Doc{
+				Summary: "Make the previous revision live without preconditions", Request: access.JSONOf[model.RollbackRequest](), Response: access.JSONOf[model.TargetDocument](),
+				Parameters: []access.Parameter{keyParameter},
+			},
+		},
 	}
 }
 

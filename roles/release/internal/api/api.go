@@ -50,37 +50,82 @@ type api struct{ Config }
 // handler returns the status and the document of a successful request.
 type handler func(http.ResponseWriter, *http.Request) (int, any, error)
 
+// The parameters of the routes, for their descriptions.
+var (
+	digestParameter  = access.Query[artifact.Digest]("digest", "The file is refused unless it has this digest.")
+	projectParameter = access.Query[string]("project", "Only of this project.")
+	limitParameter   = access.Query[int]("limit", "The most rows to return.")
+	afterParameter   = access.Query[string]("after", "The next of an earlier page.")
+	keyParameter     = access.Header(access.IdempotencyHeader, "A repeated request with this key takes effect once.")
+)
+
 // Routes returns the release routes.
 func Routes(cfg Config) []access.Route {
 	a := api{cfg}
-	get := func(pattern string, h handler) access.Route {
-		return access.Route{Method: http.MethodGet, Pattern: pattern, Permission: access.ReleaseRead, Handler: a.serve(h)}
+	get := func(pattern string, h handler, doc *access.Doc) access.Route {
+		return access.Route{Method: http.MethodGet, Pattern: pattern, Permission: access.ReleaseRead, Handler: a.serve(h), Doc: doc}
 	}
-	post := func(pattern string, p access.Permission, activity access.Activity, audit string, h handler) access.Route {
-		return access.Route{Method: http.MethodPost, Pattern: pattern, Permission: p, Activity: activity, Audit: audit, Handler: a.serve(h)}
+	post := func(pattern string, p access.Permission, activity access.Activity, audit string, h handler, doc *access.Doc) access.Route {
+		return access.Route{Method: http.MethodPost, Pattern: pattern, Permission: p, Activity: activity, Audit: audit, Handler: a.serve(h), Doc: doc}
 	}
-	upload := post("/v1/release-files", access.ReleaseCreate, access.Write, "", a.withRole(a.upload))
+	upload := post("/v1/release-files", access.ReleaseCreate, access.Write, "", a.withRole(a.upload), &access.Doc{
+		Summary: "Upload a file for a release", Request: access.Content{Media: "application/octet-stream"}, Response: access.JSONOf[model.Upload](),
+		Parameters: []access.Parameter{digestParameter},
+	})
 	upload.Upload = model.MaxFileSize
-	create := post("/v1/releases", access.ReleaseCreate, access.Write, "release.create", a.withRole(a.create))
+	create := post("/v1/releases", access.ReleaseCreate, access.Write, "release.create", a.withRole(a.create), &access.Doc{
+		Summary: "Create a release", Request: access.JSONOf[model.CreateRequest](), Response: access.JSONOf[model.Release](),
+	})
 	create.Stream = true // copying a run's artifacts may outlast the deadline of an ordinary request
 	const channel, promotion = "/v1/channels/{project}/{channel}", "/v1/promotions/{id}"
 	routes := []access.Route{
 		upload, create,
-		get("/v1/releases", a.listReleases),
-		get("/v1/releases/{project}/{version}", a.showRelease),
-		post("/v1/releases/{project}/{version}/delete", access.ReleaseManage, access.Write, "release.delete", a.delete),
-		post("/v1/releases/prune", access.ReleaseManage, access.Write, "release.prune", a.prune),
-		get("/v1/channels", a.listChannels),
-		get(channel, a.history),
-		get(promotion, a.showPromotion),
-		post(channel, access.ReleaseManage, access.Write, "release.channel", a.withRole(a.setChannel)),
-		post(channel+"/promote", access.ReleasePromote, access.Promotion, "release.promote", a.withRole(a.promote)),
-		post(channel+"/rollback", access.ReleasePromote, access.Promotion, "release.rollback", a.withRole(a.rollback)),
-		post(promotion+"/retry", access.ReleasePromote, access.Promotion, "release.retry", a.withRole(a.retry)),
-		post(promotion+"/approve", access.ReleaseApprove, access.Write, "release.approve", a.approve),
-		post(promotion+"/reject", access.ReleaseApprove, access.Write, "release.reject", a.reject),
-		post(promotion+"/cancel", access.ReleasePromote, access.Write, "release.cancel", a.cancel),
-		post(promotion+"/abandon", access.ReleaseManage, access.Write, "release.abandon", a.abandon),
+		get("/v1/releases", a.listReleases, &access.Doc{
+			Summary: "List releases", Response: access.JSONOf[model.ReleaseList](),
+			Parameters: []access.Parameter{projectParameter, limitParameter, afterParameter},
+		}),
+		get("/v1/releases/{project}/{version}", a.showRelease,
+			&access.Doc{Summary: "A release with its files", Response: access.JSONOf[model.Release]()}),
+		post("/v1/releases/{project}/{version}/delete", access.ReleaseManage, access.Write, "release.delete", a.delete, &access.Doc{
+			Summary: "Delete a release that no channel needs", Request: access.JSONOf[model.DeleteRequest](), Response: access.JSONOf[model.Deletion](),
+		}),
+		post("/v1/releases/prune", access.ReleaseManage, access.Write, "release.prune", a.prune, &access.Doc{
+			Summary: "Delete old releases that no channel needs", Request: access.JSONOf[model.PruneRequest](), Response: access.JSONOf[model.Deletion](),
+		}),
+		get("/v1/channels", a.listChannels, &access.Doc{
+			Summary: "List channels and publishers", Response: access.JSONOf[model.ChannelList](),
+			Parameters: []access.Parameter{projectParameter},
+		}),
+		get(channel, a.history, &access.Doc{
+			Summary: "A channel with its history", Response: access.JSONOf[model.History](),
+			Parameters: []access.Parameter{limitParameter, afterParameter},
+		}),
+		get(promotion, a.showPromotion,
+			&access.Doc{Summary: "A promotion", Response: access.JSONOf[model.Promotion]()}),
+		post(channel, access.ReleaseManage, access.Write, "release.channel", a.withRole(a.setChannel), &access.Doc{
+			Summary: "Create or change a channel", Request: access.JSONOf[model.ChannelRequest](), Response: access.JSONOf[model.Channel](),
+		}),
+		post(channel+"/promote", access.ReleasePromote, access.Promotion, "release.promote", a.withRole(a.promote), &access.Doc{
+			Summary: "Promote a release", Request: access.JSONOf[model.PromoteRequest](), Response: access.JSONOf[model.Promotion](),
+			Parameters: []access.Parameter{keyParameter},
+		}),
+		post(channel+"/rollback", access.ReleasePromote, access.Promotion, "release.rollback", a.withRole(a.rollback), &access.Doc{
+			Summary: "Promote the channel's previous release", Response: access.JSONOf[model.Promotion](),
+			Parameters: []access.Parameter{keyParameter},
+		}),
+		post(promotion+"/retry", access.ReleasePromote, access.Promotion, "release.retry", a.withRole(a.retry), &access.Doc{
+			Summary: "Repeat a failed promotion", Response: access.JSONOf[model.Promotion](),
+			Parameters: []access.Parameter{keyParameter},
+		}),
+		post(promotion+"/approve", access.ReleaseApprove, access.Write, "release.approve", a.approve,
+			&access.Doc{Summary: "Approve somebody else's promotion", Response: access.JSONOf[model.Promotion]()}),
+		post(promotion+"/reject", access.ReleaseApprove, access.Write, "release.reject", a.reject, &access.Doc{
+			Summary: "Reject a promotion that waits for approval", Request: access.JSONOf[model.RejectRequest](), Response: access.JSONOf[model.Promotion](),
+		}),
+		post(promotion+"/cancel", access.ReleasePromote, access.Write, "release.cancel", a.cancel,
+			&access.Doc{Summary: "Cancel a promotion that has not begun", Response: access.JSONOf[model.Promotion]()}),
+		post(promotion+"/abandon", access.ReleaseManage, access.Write, "release.abandon", a.abandon,
+			&access.Doc{Summary: "Fail a promotion that is stuck", Response: access.JSONOf[model.Promotion]()}),
 	}
 	for i, r := range routes {
 		routes[i].Scope = a.scopeOf(r.Method, r.Pattern)

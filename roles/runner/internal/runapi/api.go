@@ -14,6 +14,7 @@ import (
 	"github.com/forgeyard/forgeyard/roles/artifact"
 	"github.com/forgeyard/forgeyard/roles/events"
 	"github.com/forgeyard/forgeyard/roles/runner/internal/gateway"
+	"github.com/forgeyard/forgeyard/roles/runner/model"
 )
 
 // IdempotencyHeader carries the key under which a repeated submission returns the first run.
@@ -87,24 +88,102 @@ func NewAPI(cfg APIConfig) *API {
 	return a
 }
 
+// The parameters of the routes, for their descriptions.
+var (
+	keyParameter           = access.Header(access.IdempotencyHeader, "A repeated request with this key takes effect once.")
+	stateParameter         = access.Query[model.RunState]("state", "Only runs in this state.")
+	queueParameter         = access.Query[string]("queue", "Only runs of this queue.")
+	runNameParameter       = access.Query[string]("name", "Only runs of this name, in which * stands for any text.")
+	limitParameter         = access.Query[int]("limit", "The most rows to return.")
+	afterParameter         = access.Query[string]("after", "The next of an earlier page.")
+	attemptParameter       = access.Query[int]("attempt", "From 1; the newest if absent.")
+	offsetParameter        = access.Query[int64]("offset", "The byte to begin at.")
+	followParameter        = access.Query[bool]("follow", "true: wait for the attempt to begin and to end.")
+	contentDigestParameter = access.Header("Content-Digest", "The SHA-256 that the archive must have, as RFC 9530 writes it.")
+)
+
 // Routes lists the routes, each with the permission it needs.
 func (a *API) Routes() []access.Route {
 	const get, post = http.MethodGet, http.MethodPost
 	return []access.Route{
-		{Method: post, Pattern: "/v1/runs", Permission: access.RunSubmit, Activity: access.Write, Handler: access.HandlerFunc(a.submit)},
-		{Method: get, Pattern: "/v1/runs", Permission: access.RunRead, Handler: access.HandlerFunc(a.list)},
-		{Method: get, Pattern: "/v1/runs/{id}", Permission: access.RunRead, Handler: access.HandlerFunc(a.show)},
-		{Method: post, Pattern: "/v1/runs/{id}/cancel", Permission: access.RunCancel, Handler: access.HandlerFunc(a.cancel)},
-		{Method: get, Pattern: "/v1/runs/{id}/artifacts", Permission: access.RunRead, Handler: access.HandlerFunc(a.artifacts)},
-		{Method: get, Pattern: "/v1/runs/{id}/jobs/{job}/artifacts/{name}", Permission: access.RunRead, Stream: true, Handler: access.HandlerFunc(a.download)},
-		{Method: get, Pattern: "/v1/runs/{id}/jobs/{job}/logs", Permission: access.RunRead, Stream: true, Handler: access.HandlerFunc(a.logs)},
-		{Method: post, Pattern: "/v1/sources", Permission: access.RunSubmit, Activity: access.Write, Upload: MaxSource, Handler: access.HandlerFunc(a.upload)},
-		{Method: get, Pattern: "/v1/agents", Permission: access.ClusterRead, Handler: access.HandlerFunc(a.agents)},
-		{Method: get, Pattern: "/v1/agents/{id}", Permission: access.ClusterRead, Handler: access.HandlerFunc(a.agent)},
-		{Method: post, Pattern: "/v1/agents/{id}/drain", Permission: access.ClusterManage, Handler: access.HandlerFunc(a.change(drainAgent))},
-		{Method: post, Pattern: "/v1/agents/{id}/undrain", Permission: access.ClusterManage, Handler: access.HandlerFunc(a.change(undrainAgent))},
-		{Method: post, Pattern: "/v1/agents/{id}/quarantine", Permission: access.ClusterManage, Handler: access.HandlerFunc(a.change(quarantineAgent))},
-		{Method: post, Pattern: "/v1/agents/{id}/release", Permission: access.ClusterManage, Handler: access.HandlerFunc(a.change(releaseAgent))},
+		{
+			Method: post, Pattern: "/v1/runs", Permission: access.RunSubmit, Activity: access.Write, Handler: access.HandlerFunc(a.submit),
+			Doc: &access.Doc{
+				Summary: "Submit a run", Request: access.JSONOf[model.RunSpec](), Response: access.JSONOf[model.RunDocument](),
+				Parameters: []access.Parameter{keyParameter},
+			},
+		},
+		{
+			Method: get, Pattern: "/v1/runs", Permission: access.RunRead, Handler: access.HandlerFunc(a.list),
+			Doc: &access.Doc{
+				Summary: "List runs, newest first", Response: access.JSONOf[model.RunListDocument](),
+				Parameters: []access.Parameter{stateParameter, queueParameter, runNameParameter, limitParameter, afterParameter},
+			},
+		},
+		{
+			Method: get, Pattern: "/v1/runs/{id}", Permission: access.RunRead, Handler: access.HandlerFunc(a.show),
+			Doc: &access.Doc{Summary: "A run with its jobs and attempts", Response: access.JSONOf[model.RunDocument]()},
+		},
+		{
+			Method: post, Pattern: "/v1/runs/{id}/cancel", Permission: access.RunCancel, Handler: access.HandlerFunc(a.cancel),
+			Doc: &access.Doc{
+				Summary: "Cancel a run or some of its jobs", Request: access.JSONOf[model.CancelRequest](), Response: access.JSONOf[model.RunDocument](),
+			},
+		},
+		{
+			Method: get, Pattern: "/v1/runs/{id}/artifacts", Permission: access.RunRead, Handler: access.HandlerFunc(a.artifacts),
+			Doc: &access.Doc{Summary: "List a run's outputs", Response: access.JSONOf[model.ArtifactListDocument]()},
+		},
+		{
+			Method: get, Pattern: "/v1/runs/{id}/jobs/{job}/artifacts/{name}", Permission: access.RunRead, Stream: true, Handler: access.HandlerFunc(a.download),
+			Doc: &access.Doc{Summary: "Download an output, a tar in zstd", Response: access.Content{Media: "application/x-tar+zstd"}},
+		},
+		{
+			Method: get, Pattern: "/v1/runs/{id}/jobs/{job}/logs", Permission: access.RunRead, Stream: true, Handler: access.HandlerFunc(a.logs),
+			Doc: &access.Doc{
+				Summary: "Read or follow a job's log", Response: access.Content{Media: "text/plain"},
+				Parameters: []access.Parameter{attemptParameter, offsetParameter, followParameter},
+			},
+		},
+		{
+			Method: post, Pattern: "/v1/sources", Permission: access.RunSubmit, Activity: access.Write, Upload: MaxSource, Handler: access.HandlerFunc(a.upload),
+			Doc: &access.Doc{
+				Summary: "Upload a source tree, a tar in zstd", Request: access.Content{Media: "application/x-tar+zstd"}, Response: access.JSONOf[model.SourceDocument](),
+				Parameters: []access.Parameter{contentDigestParameter},
+			},
+		},
+		{
+			Method: get, Pattern: "/v1/agents", Permission: access.ClusterRead, Handler: access.HandlerFunc(a.agents),
+			Doc: &access.Doc{Summary: "List agents", Response: access.JSONOf[model.AgentListDocument]()},
+		},
+		{
+			Method: get, Pattern: "/v1/agents/{id}", Permission: access.ClusterRead, Handler: access.HandlerFunc(a.agent),
+			Doc: &access.Doc{Summary: "An agent", Response: access.JSONOf[model.AgentDocument]()},
+		},
+		{
+			Method: post, Pattern: "/v1/agents/{id}/drain", Permission: access.ClusterManage, Handler: access.HandlerFunc(a.change(drainAgent)),
+			Doc: &access.Doc{
+				Summary: "Lease nothing new to an agent", Request: access.JSONOf[model.AgentRequest](), Response: access.JSONOf[model.AgentDocument](),
+			},
+		},
+		{
+			Method: post, Pattern: "/v1/agents/{id}/undrain", Permission: access.ClusterManage, Handler: access.HandlerFunc(a.change(undrainAgent)),
+			Doc: &access.Doc{
+				Summary: "End an agent's drain", Request: access.JSONOf[model.AgentRequest](), Response: access.JSONOf[model.AgentDocument](),
+			},
+		},
+		{
+			Method: post, Pattern: "/v1/agents/{id}/quarantine", Permission: access.ClusterManage, Handler: access.HandlerFunc(a.change(quarantineAgent)),
+			Doc: &access.Doc{
+				Summary: "Quarantine an agent", Request: access.JSONOf[model.AgentRequest](), Response: access.JSONOf[model.AgentDocument](),
+			},
+		},
+		{
+			Method: post, Pattern: "/v1/agents/{id}/release", Permission: access.ClusterManage, Handler: access.HandlerFunc(a.change(releaseAgent)),
+			Doc: &access.Doc{
+				Summary: "End an agent's quarantine", Request: access.JSONOf[model.AgentRequest](), Response: access.JSONOf[model.AgentDocument](),
+			},
+		},
 		a.poolRoute(), a.removeRoute(), a.rerunRoute(),
 	}
 }

@@ -128,6 +128,11 @@ func (r Recovery) Run(ctx context.Context) (model.DatabaseRecovery, error) {
 // the empty one that the previous release knows.
 type leaderCall = membership.LeaderCall[model.StoreChoices, []byte]
 
+// The parameters of the routes, for their descriptions.
+var (
+	generationParameter = access.Query[uint64]("generation", "The new generation; the next free one if absent.")
+)
+
 // Routes returns the plan and the recovery, which work on any node. control is nil on a standalone node.
 func (r Recovery) Routes(control membership.Control) []access.Route {
 	leader := membership.NewLeaderCall(r.Backend, control, "recover-database", func(ctx context.Context, choices model.StoreChoices) ([]byte, error) {
@@ -143,20 +148,31 @@ func (r Recovery) Routes(control membership.Control) []access.Route {
 		return r.serve(w, req, leader)
 	}
 	return []access.Route{
-		{Method: http.MethodGet, Pattern: Path, Permission: access.ClusterRecover, Handler: answer(func(_ http.ResponseWriter, req *http.Request) (model.DatabaseRecovery, error) {
-			ctx, cancel := context.WithTimeout(req.Context(), time.Minute)
-			defer cancel()
-			r := r
-			if text := req.URL.Query().Get("generation"); text != "" {
-				n, err := strconv.ParseUint(text, 10, 64)
-				if err != nil {
-					return model.DatabaseRecovery{}, access.ErrBadRequest.Because("generation must be a number, not %.40q", text)
+		{
+			Doc: &access.Doc{
+				Summary: "Plan the recovery of the database", Response: access.JSONOf[model.DatabaseRecovery](),
+				Parameters: []access.Parameter{generationParameter},
+			},
+			Method: http.MethodGet, Pattern: Path, Permission: access.ClusterRecover, Handler: answer(func(_ http.ResponseWriter, req *http.Request) (model.DatabaseRecovery, error) {
+				ctx, cancel := context.WithTimeout(req.Context(), time.Minute)
+				defer cancel()
+				r := r
+				if text := req.URL.Query().Get("generation"); text != "" {
+					n, err := strconv.ParseUint(text, 10, 64)
+					if err != nil {
+						return model.DatabaseRecovery{}, access.ErrBadRequest.Because("generation must be a number, not %.40q", text)
+					}
+					r.Choices.Generation = fsm.Generation(n)
 				}
-				r.Choices.Generation = fsm.Generation(n)
-			}
-			return r.Plan(ctx)
-		})},
-		{Method: http.MethodPost, Pattern: Path, Permission: access.ClusterRecover, StepUp: true, Audit: Action, Handler: answer(serve)},
+				return r.Plan(ctx)
+			}),
+		},
+		{
+			Method: http.MethodPost, Pattern: Path, Permission: access.ClusterRecover, StepUp: true, Audit: Action, Handler: answer(serve),
+			Doc: &access.Doc{
+				Summary: "Accept the database under a new generation", Request: access.JSONOf[model.DatabaseRecoveryRequest](), Response: access.JSONOf[model.DatabaseRecovery](),
+			},
+		},
 	}
 }
 

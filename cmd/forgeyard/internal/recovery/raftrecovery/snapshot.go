@@ -74,10 +74,16 @@ func readExport(path, want string) (*fsm.State, error) {
 // Routes returns the routes of a daemon. node is nil in standalone mode.
 func Routes(files raftnode.Files, node *raftnode.Node) []access.Route {
 	return []access.Route{
-		{Method: http.MethodGet, Pattern: ListPath, Permission: access.ClusterRead, Handler: respond(node, func() (model.SnapshotList, error) { return List(files) })},
-		{Method: http.MethodPost, Pattern: ExportPath, Permission: access.ClusterRecover, Audit: actionExport, Handler: respond(node, func() (model.SnapshotExport, error) {
-			return export(node.State())
-		})},
+		{
+			Method: http.MethodGet, Pattern: ListPath, Permission: access.ClusterRead, Handler: respond(node, func() (model.SnapshotList, error) { return List(files) }),
+			Doc: &access.Doc{Summary: "List this node's Raft snapshots", Response: access.JSONOf[model.SnapshotList]()},
+		},
+		{
+			Doc:    &access.Doc{Summary: "Export this node's coordination state", Response: access.JSONOf[model.SnapshotExport]()},
+			Method: http.MethodPost, Pattern: ExportPath, Permission: access.ClusterRecover, Audit: actionExport, Handler: respond(node, func() (model.SnapshotExport, error) {
+				return export(node.State())
+			}),
+		},
 	}
 }
 
