@@ -3,9 +3,13 @@
 package cluster
 
 import (
+	"context"
+	"errors"
 	"fmt"
+	"time"
 
 	"github.com/forgeyard/forgeyard/fsm"
+	"github.com/forgeyard/forgeyard/transport/backoff"
 )
 
 // ErrNotInMaintenance: the cluster is not in the state that the destructive act needs.
@@ -40,7 +44,7 @@ func (d Destructive) String() string {
 }
 
 // MaintenanceGuard proves that a destructive act was permitted, and says with
-// Check whether it still is. Only Service issues one; the zero guard is refused.
+// Check whether it still is. Only this package issues one; the zero guard is refused.
 type MaintenanceGuard struct {
 	service *Service
 	act     Destructive
@@ -57,6 +61,18 @@ func (s *Service) MaintenanceGuard(act Destructive, node fsm.NodeID) (Maintenanc
 		return MaintenanceGuard{}, err
 	}
 	return MaintenanceGuard{service: s, act: act, node: node, basis: basis}, nil
+}
+
+// AwaitMaintenanceGuard issues the same guard to code that has a Backend and no Service. While the view is too old to
+// tell, it waits for a confirmation until ctx ends.
+func AwaitMaintenanceGuard(ctx context.Context, b Backend, now func() time.Time, act Destructive, node fsm.NodeID) (MaintenanceGuard, error) {
+	s := &Service{backend: b, self: b.Self(), now: now}
+	for {
+		g, err := s.MaintenanceGuard(act, node)
+		if !errors.Is(err, ErrUnconfirmed) || backoff.Sleep(ctx, unconfirmedPoll) != nil {
+			return g, err
+		}
+	}
 }
 
 // Act is what is permitted; 0 for the zero guard.

@@ -88,6 +88,15 @@ func (o *Operator) beginLeaving(ctx context.Context, v fsm.View, up membership.R
 func (o *Operator) expel(ctx context.Context, m fsm.Member) error {
 	step, cancel := context.WithTimeout(ctx, cluster.DefaultRequestTimeout)
 	defer cancel()
+	if m.State != fsm.Joining { // such a member has never voted
+		// The guard reads the committed view again, because m may be older than the drain that led here.
+		_, err := cluster.AwaitMaintenanceGuard(step, o.cfg.Backend, o.cfg.Now, cluster.RemoveVoter, m.Node)
+		if o.cfg.Backend.View().Tombstoned(m.Node) {
+			return nil
+		} else if err != nil {
+			return err
+		}
+	}
 	err := o.cfg.Raft.RemoveServer(step, m.Node)
 	if errors.Is(err, raftnode.ErrConfigurationMoved) {
 		return ErrUnfinished.Because("%s is leaving, but is still in Raft's configuration: %s", membership.Name(m), err).

@@ -48,8 +48,12 @@ func (o *Operator) serveRotate(ctx context.Context, v fsm.View, req RotateReques
 		}
 	}
 	err := op.Inspect(ctx, func(context.Context) error { return nil })
+	var guard cluster.MaintenanceGuard
 	if err == nil {
-		err = o.propose(ctx, fsm.RotateAuthority{Epoch: op.Epoch(), Rotation: req.Rotation, Retire: req.Retire, Now: o.now()})
+		guard, err = cluster.AwaitMaintenanceGuard(ctx, o.cfg.Backend, o.cfg.Now, cluster.RotateTrust, fsm.NodeID{})
+	}
+	if err == nil {
+		err = o.propose(ctx, fsm.RotateAuthority{Epoch: guard.Epoch(), Rotation: req.Rotation, Retire: req.Retire, Now: o.now()})
 	}
 	// Release the scope even if the caller has left: nobody else can while this process lives.
 	release, cancel := context.WithTimeout(context.WithoutCancel(ctx), cluster.DefaultRequestTimeout)

@@ -98,8 +98,10 @@ func (s *System) step(ctx context.Context, g cluster.RoleGuard) (time.Duration, 
 	var err error
 	if step.Kind == Backfill {
 		err = s.backfill(ctx, g, step, progress.LastKey)
+	} else if guard, refused := cluster.AwaitMaintenanceGuard(ctx, s.cfg.Coordination, time.Now, cluster.MigrateCluster, fsm.NodeID{}); refused != nil {
+		return 0, refused
 	} else {
-		err = s.contract(ctx, g, step)
+		err = s.contract(ctx, g, guard, step)
 	}
 	if err == nil || g.Check() != nil {
 		return batchPause, err
@@ -141,7 +143,7 @@ func (s *System) backfill(ctx context.Context, g cluster.RoleGuard, step Step, a
 
 // contract needs the owner role, so it fences a transaction on a connection of its own. After an unknown
 // outcome the step's row tells the truth, and its lock makes a repetition wait.
-func (s *System) contract(ctx context.Context, g cluster.RoleGuard, step Step) error {
+func (s *System) contract(ctx context.Context, g cluster.RoleGuard, guard cluster.MaintenanceGuard, step Step) error {
 	if s.cfg.OwnerDSN == "" {
 		return errors.New("the coordinator's daemon has no postgres.owner, which a contract step needs")
 	}
@@ -175,8 +177,10 @@ func (s *System) contract(ctx context.Context, g cluster.RoleGuard, step Step) e
 				return err
 			}
 		}
-		_, err = tx.Exec(ctx, finishedSQL, step.Name, step.Kind, g.Owner().String())
-		return err
+		if _, err = tx.Exec(ctx, finishedSQL, step.Name, step.Kind, g.Owner().String()); err != nil {
+			return err
+		}
+		return guard.Check() // the step commits only if this process still holds the scope
 	})
 }
 
