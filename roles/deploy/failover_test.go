@@ -14,7 +14,6 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/forgeyard/forgeyard/cluster"
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/daemon"
 	"github.com/forgeyard/forgeyard/fsm"
 	"github.com/forgeyard/forgeyard/roles/deploy"
@@ -269,9 +268,9 @@ func onlyTheNewestTargetIsClaimedAndNotInMaintenance(t *testing.T, f *fleet) {
 	first := f.start(owner)
 	f.awaitHit(owner, "hold commit")
 	second, third := f.start(owner), f.start(others[0])
-	engine := owner.Coordination()
-	_, err := engine.Propose(t.Context(), fsm.Proposal{Request: cluster.NewRequestID(), Command: fsm.SetMaintenance{ExpectedEpoch: engine.View().MaintenanceEpoch, State: fsm.ReadOnly}})
-	require.NoError(t, err)
+	f.Commit(func(v fsm.View) fsm.Command {
+		return fsm.SetMaintenance{ExpectedEpoch: v.MaintenanceEpoch, State: fsm.ReadOnly}
+	})
 	f.faults(owner).disarm(t, "hold commit")
 
 	a := f.api(owner)

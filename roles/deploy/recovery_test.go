@@ -9,7 +9,6 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/forgeyard/forgeyard/cluster"
 	"github.com/forgeyard/forgeyard/fsm"
 	"github.com/forgeyard/forgeyard/roles/deploy"
 )
@@ -47,14 +46,12 @@ func recoveredDatabaseEndsALostTransaction(t *testing.T, f *fleet) {
 		}
 
 		// These are the two steps of `cluster recover database`, whose route needs the administration socket.
-		engine := owner.Coordination()
-		v := engine.View()
+		v := owner.Coordination().View()
 		_, err := f.sql.Exec(t.Context(), `SELECT coordination.recover_database($1, $2)`, int64(v.Generation), int64(v.Generation+1))
 		require.NoError(t, err)
-		_, err = engine.Propose(t.Context(), fsm.Proposal{
-			Request: cluster.NewRequestID(), Command: fsm.RaiseGeneration{Expected: v.Generation, To: v.Generation + 1, MinEpoch: v.Epoch},
+		f.Commit(func(v fsm.View) fsm.Command {
+			return fsm.RaiseGeneration{Expected: v.Generation, To: v.Generation + 1, MinEpoch: v.Epoch}
 		})
-		require.NoError(t, err)
 		for _, n := range f.Nodes {
 			f.api(n).runs(f.live)
 		}

@@ -22,7 +22,6 @@ import (
 	"github.com/jackc/pgx/v5"
 	"github.com/stretchr/testify/require"
 
-	"github.com/forgeyard/forgeyard/cluster"
 	"github.com/forgeyard/forgeyard/cluster/config"
 	"github.com/forgeyard/forgeyard/cluster/health"
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/daemon"
@@ -306,10 +305,7 @@ func TestMaintenanceHoldsPromotions(t *testing.T) {
 	inFleet(t, func(t *testing.T, f *fleet) {
 		owner, _, _ := f.settled()
 		set := func(m fsm.Maintenance) {
-			engine := owner.Coordination()
-			_, err := engine.Propose(t.Context(), fsm.Proposal{Request: cluster.NewRequestID(), Command: fsm.SetMaintenance{ExpectedEpoch: engine.View().MaintenanceEpoch, State: m}})
-			require.NoError(t, err)
-			f.Await("the view shows it", func() bool { return engine.View().Maintenance == m })
+			f.Commit(func(v fsm.View) fsm.Command { return fsm.SetMaintenance{ExpectedEpoch: v.MaintenanceEpoch, State: m} })
 		}
 		for _, m := range []fsm.Maintenance{fsm.NoReleasePromotion, fsm.ReadOnly, fsm.FullMaintenance} {
 			one := 1

@@ -65,7 +65,7 @@ func TestMaintenanceOutlivesRestartsAndExpires(t *testing.T) {
 			n.Call(http.MethodGet, "/v1/cluster/maintenance", nil, &m)
 			return m
 		}
-		follower, begun := f.except(f.awaitLeader())[0], time.Now()
+		follower, begun := f.except(f.Leader())[0], time.Now()
 		require.NoError(t, follower.command("maintenance", admin.MaintenanceRequest{State: fsm.ReadOnly, Reason: "database upgrade", For: "20s"}, nil))
 		set := state(follower)
 		require.Equal(t, []string{"ReadOnly", "database upgrade", "socket"}, []string{set.State.String(), set.Reason, set.By})
@@ -111,7 +111,7 @@ func TestUnfitLeaderHandsOver(t *testing.T) {
 		old, epoch := f.ActiveAbove(fsm.SchedulerLeader, 0, f.Nodes...)
 		f.Await("another node leads", func() bool {
 			old.id.SetRevoked([]fsm.Revocation{{ID: pki.SerialOf(old.id.Leaf())}})
-			return f.awaitLeader() != old
+			return f.Leader() != old
 		})
 		f.ActiveAbove(fsm.SchedulerLeader, epoch, f.except(old)...)
 	})

@@ -29,7 +29,7 @@ func TestGrowAndShrinkUnderFaults(t *testing.T) {
 			operate(t, 1, seed, func(t *testing.T, f *Fleet) {
 				random, faults := rand.New(rand.NewPCG(seed, 0)), int(seed)
 				interrupted := func(name string, req any) {
-					leader, through := f.awaitLeader(), f.running()[random.IntN(len(f.running()))]
+					leader, through := f.Leader(), f.running()[random.IntN(len(f.running()))]
 					var first sync.WaitGroup
 					first.Go(func() { _ = through.command(name, req, nil) }) // any outcome is allowed
 					f.pass(time.Duration(random.IntN(60)) * time.Millisecond)
@@ -54,7 +54,7 @@ func TestGrowAndShrinkUnderFaults(t *testing.T) {
 					f.requireVoters(voters)
 				}
 				for voters := 4; voters >= 3; voters-- {
-					leaving := f.awaitLeader()
+					leaving := f.Leader()
 					if leaving == f.Nodes[0] { // the agent knows only this one
 						leaving = f.running()[1]
 					}
@@ -64,7 +64,7 @@ func TestGrowAndShrinkUnderFaults(t *testing.T) {
 					f.requireVoters(voters)
 				}
 				finish()
-				require.Greater(t, f.awaitLeader().Coordination().View().RaftTerm, uint64(6), "the faults caused no elections")
+				require.Greater(t, f.Leader().Coordination().View().RaftTerm, uint64(6), "the faults caused no elections")
 			})
 		})
 	}
@@ -72,7 +72,7 @@ func TestGrowAndShrinkUnderFaults(t *testing.T) {
 
 func TestRemovedNodeIsRefusedAndRaisesNoTerm(t *testing.T) {
 	operate(t, 3, 1, func(t *testing.T, f *Fleet) {
-		leader := f.awaitLeader()
+		leader := f.Leader()
 		lost, other := f.except(leader)[0], f.except(leader)[1]
 		lost.Kill()
 		requireCode(t, other.command("remove", removal(leader, true), nil), "1 of 2 voters available")
@@ -101,12 +101,12 @@ func TestRemovedNodeIsRefusedAndRaisesNoTerm(t *testing.T) {
 // TestTwoLostVotersCanBeRemoved: the next leader has never heard from either, so each would block the other.
 func TestTwoLostVotersCanBeRemoved(t *testing.T) {
 	operate(t, 5, 1, func(t *testing.T, f *Fleet) {
-		first := f.awaitLeader()
+		first := f.Leader()
 		second := f.except(first)[0]
 		first.Kill()
 		second.Kill()
-		requireCode(t, f.awaitLeader().command("remove", removal(first, true), nil), "remove it too")
-		require.NoError(t, f.awaitLeader().command("remove", removal(second, true), nil))
+		requireCode(t, f.Leader().command("remove", removal(first, true), nil), "remove it too")
+		require.NoError(t, f.Leader().command("remove", removal(second, true), nil))
 		f.requireVoters(3)
 	})
 }
@@ -115,7 +115,7 @@ func TestTwoOperatorsAtOnce(t *testing.T) {
 	operate(t, 5, 1, func(t *testing.T, f *Fleet) {
 		// Either change alone is safe, and so are both: only the plan that each operator saw is outdated.
 		for _, name := range []string{"drain", "remove"} {
-			config := f.awaitLeader().Coordination().View().Config
+			config := f.Leader().Coordination().View().Config
 			errs := make([]error, 2)
 			var operators sync.WaitGroup
 			for i := range errs {
@@ -143,7 +143,7 @@ func TestTwoOperatorsAtOnce(t *testing.T) {
 
 func TestDrainLastsThroughRestartsAndElections(t *testing.T) {
 	operate(t, 3, 1, func(t *testing.T, f *Fleet) {
-		drained := f.awaitLeader()
+		drained := f.Leader()
 		_, epoch := f.ActiveAbove(fsm.SchedulerLeader, 0, drained)
 		var change admin.Change
 		require.NoError(t, drained.command("drain", admin.Request{Node: drained.Name}, &change))
@@ -154,22 +154,22 @@ func TestDrainLastsThroughRestartsAndElections(t *testing.T) {
 			require.Equal(t, change.After.Leader, owner.Node, owner.Role)
 		}
 		require.Greater(t, change.After.Roles[0].Epoch, epoch)
-		requireCode(t, drained.command("drain", admin.Request{Node: f.awaitLeader().Name}, nil), membership.ErrUnsafe.Code)
+		requireCode(t, drained.command("drain", admin.Request{Node: f.Leader().Name}, nil), membership.ErrUnsafe.Code)
 		requireCode(t, drained.command("transfer-leader", admin.Request{Node: drained.Name}, nil), "it is draining")
 
 		drained.Stop()
 		require.NoError(t, drained.Start(daemon.Start{}))
 		f.pass(2 * time.Second)
 		require.False(t, drained.ready())
-		term := f.awaitLeader().Coordination().View().RaftTerm
-		require.NoError(t, f.awaitLeader().Coordination().(admin.Raft).TransferTo(t.Context(), drained.ID)) // as an election might
+		term := f.Leader().Coordination().View().RaftTerm
+		require.NoError(t, f.Leader().Coordination().(admin.Raft).TransferTo(t.Context(), drained.ID)) // as an election might
 		f.Await("the drained node has handed over again", func() bool {
-			return f.awaitLeader() != drained && f.awaitLeader().Coordination().View().RaftTerm >= term+2
+			return f.Leader() != drained && f.Leader().Coordination().View().RaftTerm >= term+2
 		})
 
 		require.NoError(t, drained.command("undrain", admin.Request{Node: drained.Name}, nil))
 		require.NoError(t, drained.command("transfer-leader", admin.Request{Node: drained.Name}, nil))
-		require.Equal(t, drained, f.awaitLeader())
+		require.Equal(t, drained, f.Leader())
 		f.Await("it is ready", drained.ready)
 	})
 }
@@ -178,12 +178,12 @@ func TestObserverServesTheAPIWithoutALog(t *testing.T) {
 	operate(t, 3, 1, func(t *testing.T, f *Fleet) {
 		observer := f.start(true)
 		f.awaitMember(observer)
-		require.False(t, f.awaitLeader().Coordination().(admin.Raft).Suffrage().Contains(observer.ID))
+		require.False(t, f.Leader().Coordination().(admin.Raft).Suffrage().Contains(observer.ID))
 		requireCode(t, observer.command("promote", membership.PromoteRequest{Node: observer.Name}, nil), membership.ErrNotReady.Code)
 		requireCode(t, observer.command("transfer-leader", admin.Request{Node: observer.Name}, nil), "it has no vote")
 
 		observer.Stop()
-		f.awaitLeader().Kill()
+		f.Leader().Kill()
 		require.NoError(t, observer.Start(daemon.Start{}))
 		f.awaitMember(observer)
 		require.Zero(t, observer.Coordination().(admin.Raft).LastIndex())
@@ -221,7 +221,7 @@ func TestTrustAdmitsAnUnknownLeader(t *testing.T) {
 
 func TestDrainWaitsForRequestsInFlight(t *testing.T) {
 	operate(t, 3, 1, func(t *testing.T, f *Fleet) {
-		busy := f.except(f.awaitLeader())[0]
+		busy := f.except(f.Leader())[0]
 		body, upload := io.Pipe()
 		req, err := http.NewRequestWithContext(t.Context(), http.MethodPost, "http://localhost/v1/runs", body)
 		require.NoError(t, err)
@@ -237,7 +237,7 @@ func TestDrainWaitsForRequestsInFlight(t *testing.T) {
 		_, err = upload.Write([]byte(" "))
 		require.NoError(t, err)
 		var slow, finished admin.Change
-		require.NoError(t, f.awaitLeader().command("drain", admin.Request{Node: busy.Name}, &slow))
+		require.NoError(t, f.Leader().command("drain", admin.Request{Node: busy.Name}, &slow))
 		require.Len(t, slow.Verdict.Warnings, 1)
 		require.Contains(t, slow.Verdict.Warnings[0], "still in flight")
 

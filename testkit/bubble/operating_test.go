@@ -66,19 +66,6 @@ func (f *Fleet) insist(name string, req, resp any) {
 	})
 }
 
-func (f *Fleet) awaitLeader() (leader *Node) {
-	f.t.Helper()
-	f.Await("a leader", func() bool {
-		for _, n := range f.running() {
-			if _, leads := n.Coordination().Leadership(); leads && n.Coordination().View().Leader == n.ID {
-				leader = n
-			}
-		}
-		return leader != nil
-	})
-	return leader
-}
-
 // start adds a node and returns before it has joined.
 func (f *Fleet) start(observer bool) *Node {
 	f.t.Helper()
@@ -103,7 +90,7 @@ func (f *Fleet) awaitMember(n *Node) {
 func (f *Fleet) requireVoters(want int) {
 	f.t.Helper()
 	f.Await(fmt.Sprint(want, " voters"), func() bool {
-		engine := f.awaitLeader().Coordination()
+		engine := f.Leader().Coordination()
 		return membership.QuorumOf(engine.View().View, nil).Voters == want && len(engine.(admin.Raft).Suffrage().Voters) == want
 	})
 }
@@ -131,7 +118,7 @@ func (f *Fleet) load(t *testing.T, nodes ...*Node) (finish func()) {
 		submitting.Wait()
 		require.Greater(t, len(accepted), 10, "too little load")
 		for _, id := range accepted {
-			f.awaitDone(f.awaitLeader(), id, 2)
+			f.awaitDone(f.Leader(), id, 2)
 		}
 		ran.requireOnce(t)
 	}

@@ -1,0 +1,48 @@
+// What a test asks instead of assuming who leads.
+
+package bubble
+
+import (
+	"github.com/stretchr/testify/require"
+
+	"github.com/forgeyard/forgeyard/cluster"
+	"github.com/forgeyard/forgeyard/fsm"
+)
+
+// Leader waits until a running daemon leads, and returns it. The owner of a role need not be the leader.
+func (f *Fleet) Leader() (leader *Node) {
+	f.t.Helper()
+	f.Await("a leader", func() bool {
+		for _, n := range f.Nodes {
+			if !n.Running() {
+				continue
+			}
+			if _, leads := n.Coordination().Leadership(); leads && n.Coordination().View().Leader == n.ID {
+				leader = n
+			}
+		}
+		return leader != nil
+	})
+	return leader
+}
+
+// Commit proposes a command on whichever daemon leads, and waits until every running daemon has applied it.
+// command makes it from the leader's view.
+func (f *Fleet) Commit(command func(fsm.View) fsm.Command) {
+	f.t.Helper()
+	proposal := fsm.Proposal{Request: cluster.NewRequestID(), Command: command(f.Leader().Coordination().View().View)}
+	var applied uint64
+	f.Await("the command is committed", func() bool {
+		engine := f.Leader().Coordination()
+		_, err := engine.Propose(f.t.Context(), proposal) // the request's id makes a repetition harmless
+		if kind := cluster.KindOf(err); kind == cluster.NotLeader || kind == cluster.NoQuorum || kind == cluster.TransportFailure {
+			return false
+		}
+		require.NoError(f.t, err)
+		applied = engine.View().Index
+		return true
+	})
+	for _, n := range f.Nodes {
+		f.Await(n.Name+" applies the command", func() bool { return !n.Running() || n.Coordination().View().Index >= applied })
+	}
+}
