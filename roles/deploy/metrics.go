@@ -3,10 +3,13 @@
 package deploy
 
 import (
+	"slices"
+	"sync"
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
 
+	"github.com/forgeyard/forgeyard/roles/deploy/internal/bundle"
 	"github.com/forgeyard/forgeyard/roles/deploy/internal/participant"
 )
 
@@ -17,6 +20,7 @@ type meter struct {
 	phases, callTimes *prometheus.HistogramVec
 	unready           prometheus.Histogram
 	held              prometheus.Counter
+	called            sync.Map // the names of the modules that have series
 }
 
 func newMeter() *meter {
@@ -48,7 +52,35 @@ func (m *meter) collectors(n *participant.Node) []prometheus.Collector {
 	for _, s := range []State{Live, Reverted, Failed, Superseded, NeedsRolling, Refused} {
 		m.targets.WithLabelValues(string(s))
 	}
-	return []prometheus.Collector{m.targets, m.calls, m.held, m.phases, m.callTimes, m.unready, ready}
+	return []prometheus.Collector{m.targets, moduleSeries{m, n}, m.held, m.phases, m.unready, ready}
+}
+
+// moduleSeries collects the series of the deployed modules, and drops those of all others.
+type moduleSeries struct {
+	*meter
+	node *participant.Node
+}
+
+func (s moduleSeries) Describe(out chan<- *prometheus.Desc) {
+	s.calls.Describe(out)
+	s.callTimes.Describe(out)
+}
+
+func (s moduleSeries) Collect(out chan<- prometheus.Metric) {
+	if live := s.node.Serving(); live != nil {
+		defer live.Release()
+		s.called.Range(func(key, _ any) bool {
+			name := key.(string)
+			if !slices.ContainsFunc(live.Manifest.Modules, func(m bundle.Module) bool { return m.Name == name }) {
+				s.called.Delete(name)
+				s.calls.DeletePartialMatch(prometheus.Labels{"module": name})
+				s.callTimes.DeleteLabelValues(name)
+			}
+			return true
+		})
+	}
+	s.calls.Collect(out)
+	s.callTimes.Collect(out)
 }
 
 func (m *meter) ended(s State)          { m.targets.WithLabelValues(string(s)).Inc() }
@@ -69,4 +101,5 @@ func (m *meter) Called(module string, took time.Duration, err error) {
 	}
 	m.calls.WithLabelValues(module, result).Inc()
 	m.callTimes.WithLabelValues(module).Observe(took.Seconds())
+	m.called.Store(module, true)
 }

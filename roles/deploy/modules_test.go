@@ -50,6 +50,9 @@ func TestAdmissionOfRuns(t *testing.T) {
 	job := run.Jobs[0]
 	require.Equal(t, "7 [gpu] 5m0s", fmt.Sprint(job.Priority, " ", job.Labels, " ", time.Duration(job.Timeout)))
 
+	_, metrics := s.do(http.MethodGet, "/metrics", nil)
+	require.Contains(t, metrics, `module="admission.b"`)
+
 	// This is the insert of a daemon that knows no modules.
 	require.ErrorContains(t, s.exec(s.db.App, `INSERT INTO forge.runs (id, name, request_digest) VALUES (repeat('0', 26), 'r', sha256(''))`), "FY040")
 
@@ -72,6 +75,10 @@ func TestAdmissionOfRuns(t *testing.T) {
 	s.deploy(answering("admission.a", `{"queue":"third"}`))
 	require.Equal(t, run.ID, ask[runner.Run](s.api, http.MethodPost, "/v1/runs", []byte(aRun), runner.IdempotencyHeader, "k").ID)
 	require.Len(t, ask[runner.RunListDocument](s.api, http.MethodGet, "/v1/runs", nil).Runs, 1)
+
+	_, metrics = s.do(http.MethodGet, "/metrics", nil)
+	require.Contains(t, metrics, `module="admission.a"`)
+	require.NotContains(t, metrics, `module="admission.b"`, "a module that is no longer deployed has no series")
 }
 
 // A run that was admitted just before another revision went live is admitted again, by that revision.
