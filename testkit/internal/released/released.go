@@ -14,8 +14,11 @@ import (
 // First is the commit of the first release, which supports only feature version 1.
 const First = "c98472f"
 
+// Second is the commit of the second release, which supports feature version 2.
+const Second = "aa5b62f"
+
 // Feature is the newest feature version that the last release supports.
-const Feature = 2
+const Feature = 3
 
 // Binary returns the path of the last release's forgeyard.
 func Binary(t testing.TB) string {
