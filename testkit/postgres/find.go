@@ -26,7 +26,7 @@ type Binaries struct {
 }
 
 // Find looks in FORGEYARD_PG_BIN, then PATH, then the newest of Debian's
-// version directories. A FORGEYARD_PG_BIN without the programs is an error, not
+// version directories, then the user's cache. A FORGEYARD_PG_BIN without the programs is an error, not
 // a reason to look further. ErrNotInstalled when nothing was found.
 func Find() (Binaries, error) {
 	if dir := os.Getenv(BinEnv); dir != "" {
@@ -46,6 +46,9 @@ func Find() (Binaries, error) {
 		return Binaries{}, fmt.Errorf("look for postgres: %w", err)
 	}
 	slices.SortFunc(dirs, func(a, b string) int { return major(b) - major(a) })
+	if cache, err := os.UserCacheDir(); err == nil { // where make puts a server when it has no root
+		dirs = append(dirs, filepath.Join(cache, "forgeyard", "postgresql", "bin"))
+	}
 	for _, dir := range dirs {
 		if b, ok := in(dir); ok {
 			return b, nil
