@@ -8,15 +8,19 @@ SOAK_MINUTES ?= 60
 SEED ?=
 ROWS ?=
 FUZZ_TIME ?= 60s
+TESTFLAGS ?=
+# Many tests wait for timers, so more packages than cores keep the machine busy.
+PACKAGES_AT_ONCE ?= $(shell echo $$(($$(nproc) + 1)))
+WITHPG := FORGEYARD_BIN=$(CURDIR)/$(BIN) go run ./testkit/withpg --
 # What has files of these tags.
 CHAOS_TAGGED := ./testkit/chaos/... ./testkit/elections ./testkit/seeds ./testkit/fencemodel ./cluster/raftnode ./fsm
 MUTANTS_TAGGED := ./migrations/mutant ./roles/store ./cluster
 
 .DEFAULT_GOAL := help
-.PHONY: help run demo dogfood test hosttest check lint reference bench fuzz chaos soak mutants precommit build dist postgres git programs
+.PHONY: help run demo dogfood test race e2e ci hosttest check lint reference bench fuzz chaos soak mutants precommit build dist postgres git tutorial programs
 
 help: ## list the targets
-	@grep -hE '^[a-z]+:.*##' $(MAKEFILE_LIST) | awk -F':.*## ' '{printf "  make %-10s %s\n", $$1, $$2}'
+	@grep -hE '^[a-z0-9]+:.*##' $(MAKEFILE_LIST) | awk -F':.*## ' '{printf "  make %-10s %s\n", $$1, $$2}'
 
 run: build postgres git ## start a three-daemon fleet, push an example service to it and follow it until it is live (Ctrl-C stops it)
 	@exec $(BIN) dev --example
@@ -39,13 +43,16 @@ postgres:
 git:
 	@.ci/ensure-program git git
 
-programs: git
+tutorial:
+	@.ci/ensure-program curl curl
+	@.ci/ensure-program python3 python3
+
+programs: git tutorial
+	@echo "These tests need PgBouncer, Chromium, nginx, systemd, Podman, BusyBox, promtool, axe-core, MinIO and Gitea. What is missing is installed now."
 	@.ci/ensure-program pgbouncer pgbouncer
 	@.ci/ensure-program chromium chromium fonts-dejavu-core
 	@.ci/ensure-program nginx nginx-light
 	@.ci/ensure-program systemd-analyze systemd
-	@.ci/ensure-program curl curl
-	@.ci/ensure-program python3 python3
 	@.ci/ensure-program podman podman
 	@.ci/ensure-program runc runc
 	@.ci/ensure-program busybox busybox-static
@@ -54,8 +61,17 @@ programs: git
 	@.ci/ensure-conda minio minio-server
 	@.ci/ensure-conda gitea gitea
 
-test: build postgres programs lint ## everything that a change must pass
-	FORGEYARD_BIN=$(CURDIR)/$(BIN) go run ./testkit/withpg -- go test -race -timeout 900s ./...
+test: build postgres git tutorial ## the tests that run in one process, and the tutorial; needs neither root nor Git history
+	$(WITHPG) go test -vet=off -p $(PACKAGES_AT_ONCE) -timeout 20m $(TESTFLAGS) ./...
+
+race: build postgres git ## the tests that run in one process, under the race detector
+	$(WITHPG) go test -vet=off -race -p $(PACKAGES_AT_ONCE) -timeout 30m -skip '^TestTutorial$$' $(TESTFLAGS) ./...
+
+e2e: build postgres programs ## real processes, servers, a browser and released builds; installs them, which needs root or sudo
+	$(WITHPG) .ci/e2e $(TESTFLAGS)
+
+ci: ## what continuous integration runs: lint, test, race, e2e and demo
+	@.ci/tiers lint test race e2e demo
 
 hosttest: build postgres ## follow the manual on hosts with real systemd, sshd and sudo; needs root
 	@.ci/ensure-program debootstrap debootstrap
@@ -64,19 +80,15 @@ hosttest: build postgres ## follow the manual on hosts with real systemd, sshd a
 	@.ci/ensure-program pgrep procps
 	FORGEYARD_BIN=$(CURDIR)/$(BIN) go test -tags hosts -count 1 -timeout 30m -v ./testkit/hosttest
 
-check: build postgres programs lint ## lint, and the tests of the packages that differ from BASE (default: HEAD, or the last commit)
-	@FORGEYARD_BIN=$(CURDIR)/$(BIN) .ci/check $(BASE)
+check: build postgres git ## tests and lint of what differs from BASE (default: HEAD, or the last commit), and of what imports it
+	@$(WITHPG) .ci/check $(BASE)
 
 lint: ## gofmt, vet, staticcheck, and the exported API against the released commits
-	@out=$$(gofmt -l $$(git ls-files '*.go')); test -z "$$out" || { echo "not gofmt-ed: $$out"; exit 1; }
-	go vet ./...
+	@.ci/lint ./...
 	go vet -tags=chaos $(CHAOS_TAGGED)
-	go vet -tags=hosts ./testkit/hosttest
 	go vet -tags=mutants $(MUTANTS_TAGGED)
 	cd testkit/peers && go vet ./...
-	go tool staticcheck ./...
 	go tool staticcheck -tags=chaos $(CHAOS_TAGGED)
-	go tool staticcheck -tags=hosts ./testkit/hosttest
 	go tool staticcheck -tags=mutants $(MUTANTS_TAGGED)
 	.ci/apidiff
 
@@ -86,13 +98,13 @@ reference: ## rewrite docs/reference from the code: commands, settings, error co
 bench: build postgres programs ## the benchmarks, ending in one table (never asserted); ROWS="short-jobs idle" runs only those
 	@.ci/bench --check $(ROWS)
 	@.ci/ensure-conda caddy caddy
-	FORGEYARD_BIN=$(CURDIR)/$(BIN) go run ./testkit/withpg -- .ci/bench $(ROWS)
+	$(WITHPG) .ci/bench $(ROWS)
 
 fuzz: ## every fuzz target for FUZZ_TIME each
 	@.ci/fuzz $(FUZZ_TIME)
 
 chaos: build postgres ## faults by seed for CHAOS_MINUTES in all; SEED=n replays one seed 50 times, and draws the rest by it
-	@FORGEYARD_BIN=$(CURDIR)/$(BIN) go run ./testkit/withpg -- .ci/chaos $(CHAOS_MINUTES) $(SEED)
+	@$(WITHPG) .ci/chaos $(CHAOS_MINUTES) $(SEED)
 
 soak: build postgres ## a fleet with few faults for SOAK_MINUTES: what its processes hold must stay flat
 	@FORGEYARD_BIN=$(CURDIR)/$(BIN) .ci/soak $(SOAK_MINUTES)
@@ -100,4 +112,4 @@ soak: build postgres ## a fleet with few faults for SOAK_MINUTES: what its proce
 mutants: postgres ## plants each fault of testkit/mutants and fails unless its test catches it
 	@go run ./testkit/withpg -- go run ./testkit/mutants/kill
 
-precommit: test ## what to run before a commit
+precommit: lint test ## what to run before a commit

@@ -1,3 +1,5 @@
+//go:build e2e
+
 // The check of the exported API, on a small module whose types move and change.
 
 package testkit

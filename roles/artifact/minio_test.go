@@ -1,3 +1,5 @@
+//go:build e2e
+
 // The S3 store on a real server, in a bucket with Object Lock.
 
 package artifact
@@ -70,6 +72,8 @@ func (a *ages) modifyListing(resp *http.Response) error {
 	err, resp.Body = resp.Body.Close(), io.NopCloser(bytes.NewReader(body))
 	return err
 }
+
+func init() { realServer = newMinioRig }
 
 func newMinioRig(t testing.TB) *rig {
 	a := &ages{of: map[string]time.Duration{}}

@@ -67,8 +67,13 @@ func testCredentials() (Credentials, error) {
 func eachStore(t *testing.T, test func(*testing.T, *rig)) {
 	t.Run("file", func(t *testing.T) { test(t, newFileRig(t)) })
 	t.Run("s3", func(t *testing.T) { test(t, newS3Rig(t).rig) })
-	t.Run("minio", func(t *testing.T) { test(t, newMinioRig(t)) })
+	if realServer != nil {
+		t.Run("minio", func(t *testing.T) { test(t, realServer(t)) })
+	}
 }
+
+// realServer is set only under the tag e2e.
+var realServer func(testing.TB) *rig
 
 func newFileRig(t testing.TB) *rig {
 	dir := t.TempDir()

@@ -1,3 +1,5 @@
+//go:build e2e
+
 // What the example modules cost on three real daemons.
 
 package deploy_test

@@ -1,3 +1,5 @@
+//go:build e2e
+
 // The figures of docs/deployments.md, on three real daemons with the example policy module.
 
 package deploy_test

@@ -1,3 +1,5 @@
+//go:build e2e
+
 // The example modules in Go, on a real daemon.
 
 package deploy_test

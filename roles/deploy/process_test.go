@@ -1,3 +1,5 @@
+//go:build e2e
+
 // Real processes: the five cluster proofs, a paused coordinator, and boot convergence.
 
 package deploy_test

@@ -1,3 +1,5 @@
+//go:build e2e
+
 // The rolling lane with real processes and both providers. An image is this test binary with a trailer that chooses its behaviour.
 
 package deploy_test

@@ -1,3 +1,5 @@
+//go:build e2e
+
 // A rolling deployment waits for maintenance and for the quorum, and leaves an unknown step alone.
 
 package deploy_test

@@ -1,3 +1,5 @@
+//go:build e2e
+
 // Real processes: a release from a run, a coordinator that is stopped inside each request to a bucket, and the benchmark.
 
 package release_test
@@ -12,7 +14,6 @@ import (
 	"net/http"
 	"net/http/httptest"
 	"os"
-	"os/exec"
 	"path/filepath"
 	"slices"
 	"strings"
@@ -27,6 +28,7 @@ import (
 	"github.com/forgeyard/forgeyard/roles/release/model"
 	processes "github.com/forgeyard/forgeyard/testkit/fleet"
 	"github.com/forgeyard/forgeyard/testkit/s3test"
+	"github.com/forgeyard/forgeyard/testkit/scenario"
 )
 
 // startProcesses returns a fleet and a function that runs a command at one of its daemons and requires success.
@@ -35,11 +37,7 @@ func startProcesses(t testing.TB, opts processes.Options) (*processes.Fleet, fun
 	opts.Dir, err = os.MkdirTemp("", "release")
 	require.NoError(t, err)
 	t.Cleanup(func() { require.NoError(t, os.RemoveAll(opts.Dir)) })
-	if opts.Binary, opts.Agents = os.Getenv("FORGEYARD_BIN"), 1; opts.Binary == "" {
-		opts.Binary = filepath.Join(t.TempDir(), "forgeyard")
-		text, err := exec.Command("go", "build", "-o", opts.Binary, "github.com/forgeyard/forgeyard/cmd/forgeyard").CombinedOutput()
-		require.NoError(t, err, string(text))
-	}
+	opts.Binary, opts.Agents = scenario.Binary(t), 1
 	f, err := processes.Start(t.Context(), opts)
 	require.NoError(t, err)
 	t.Cleanup(func() { require.NoError(t, f.Stop(context.Background())) })

@@ -1,3 +1,5 @@
+//go:build e2e
+
 // What a cache saves and what a container costs, each beside the same work by hand.
 
 package agenttest

@@ -1,3 +1,5 @@
+//go:build e2e
+
 // Caches: kept between jobs, never shared by two at once, bounded, and out of a pull request's reach.
 
 package agenttest

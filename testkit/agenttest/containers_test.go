@@ -1,3 +1,5 @@
+//go:build e2e
+
 // Jobs in containers: the same as plain jobs, kept from the agent and from each other, and never left behind.
 
 package agenttest

@@ -1,3 +1,5 @@
+//go:build e2e
+
 // What a job's environment must not spoil: sockets below TMPDIR, and a log with short secrets.
 
 package agenttest

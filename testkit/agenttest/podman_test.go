@@ -1,3 +1,5 @@
+//go:build e2e
+
 // A Podman with storage of its own, and an image made of the machine's static busybox.
 
 package agenttest

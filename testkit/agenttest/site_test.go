@@ -1,3 +1,5 @@
+//go:build e2e
+
 // A fleet of one daemon, agents that are started as an operator does, and the CLI.
 
 package agenttest

@@ -1,3 +1,5 @@
+//go:build e2e
+
 // Runs the Example of the module in the folder consumer against real processes, and kills its daemon.
 
 package apitest

@@ -1,3 +1,5 @@
+//go:build e2e
+
 // A team's day against a real Gitea, with real processes and the CLI.
 
 package buildtest

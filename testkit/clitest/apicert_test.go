@@ -1,3 +1,5 @@
+//go:build e2e
+
 // The API over TLS: a certificate with host names for ordinary clients, and the revocation of an admin.
 
 package clitest

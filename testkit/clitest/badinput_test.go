@@ -1,3 +1,5 @@
+//go:build e2e
+
 // Bad input: every start that must be refused, with its code, its exit status and the files it must leave alone.
 
 package clitest

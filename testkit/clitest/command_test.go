@@ -15,6 +15,8 @@ import (
 	"time"
 
 	"github.com/stretchr/testify/require"
+
+	"github.com/forgeyard/forgeyard/testkit/scenario"
 )
 
 // commandBound is how long one command may take before it counts as stuck. The
@@ -26,14 +28,9 @@ const commandBound = 60 * time.Second
 func product(t testing.TB) string {
 	t.Helper()
 	out := filepath.Join(scratch(t), "forgeyard")
-	if b := os.Getenv("FORGEYARD_BIN"); b != "" {
-		content, err := os.ReadFile(b)
-		require.NoError(t, err)
-		require.NoError(t, os.WriteFile(out, content, 0o755))
-		return out
-	}
-	text, err := exec.Command("go", "build", "-o", out, "github.com/forgeyard/forgeyard/cmd/forgeyard").CombinedOutput()
-	require.NoError(t, err, string(text))
+	content, err := os.ReadFile(scenario.Binary(t))
+	require.NoError(t, err)
+	require.NoError(t, os.WriteFile(out, content, 0o755))
 	return out
 }
 

@@ -1,3 +1,5 @@
+//go:build e2e
+
 // Commands that hang before their work begins, and are told to end.
 
 package clitest

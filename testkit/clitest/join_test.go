@@ -1,3 +1,5 @@
+//go:build e2e
+
 // Join tokens that must not work, with real daemons; and commands that are too large.
 
 package clitest

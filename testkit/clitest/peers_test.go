@@ -1,3 +1,5 @@
+//go:build e2e
+
 // Peers that must not get in: wrong certificates on both sockets of a daemon, and messages that are none.
 
 package clitest

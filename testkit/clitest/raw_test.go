@@ -1,3 +1,5 @@
+//go:build e2e
+
 // A peer that keeps no rules: QUIC by hand, with whatever certificate it is given.
 
 package clitest

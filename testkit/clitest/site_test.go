@@ -1,3 +1,5 @@
+//go:build e2e
+
 // A site: one daemon's configuration, certificates and data, made as an operator would.
 
 package clitest

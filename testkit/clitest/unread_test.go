@@ -1,3 +1,5 @@
+//go:build e2e
+
 // Processes whose log nobody reads.
 
 package clitest

@@ -1,3 +1,5 @@
+//go:build e2e
+
 // How quickly the console answers and follows the fleet.
 
 package consoletest

@@ -1,3 +1,5 @@
+//go:build e2e
+
 // The console in a browser: every page, its actions, and what it shows when daemons die.
 
 package consoletest

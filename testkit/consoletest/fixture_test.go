@@ -1,3 +1,5 @@
+//go:build e2e
+
 // A fleet, its command line, and a browser.
 
 package consoletest
@@ -16,6 +18,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/forgeyard/forgeyard/testkit/fleet"
+	"github.com/forgeyard/forgeyard/testkit/internal/product"
 )
 
 const (
@@ -30,11 +33,7 @@ type site struct {
 }
 
 func start(t testing.TB, o fleet.Options) *site {
-	if o.Binary = os.Getenv("FORGEYARD_BIN"); o.Binary == "" {
-		o.Binary = filepath.Join(t.TempDir(), "forgeyard")
-		out, err := exec.Command("go", "build", "-o", o.Binary, "../../cmd/forgeyard").CombinedOutput()
-		require.NoError(t, err, string(out))
-	}
+	o.Binary = product.Binary(t)
 	var err error
 	o.Dir, err = os.MkdirTemp("", "fyc") // short: unix sockets live below it
 	require.NoError(t, err)

@@ -1,3 +1,5 @@
+//go:build e2e
+
 // Looking at a page: its accessibility, whether it fits a phone, and screenshots.
 
 package consoletest

@@ -1,3 +1,5 @@
+//go:build e2e
+
 // A developer's journey in a browser: from a failed commit status at Gitea to a release on three hosts.
 
 package consoletest

@@ -1,3 +1,5 @@
+//go:build e2e
+
 // What leaves a real fleet for monitoring: metrics and spans.
 
 package consoletest

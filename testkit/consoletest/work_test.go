@@ -1,3 +1,5 @@
+//go:build e2e
+
 // The rest of a developer's pages, on the fleet of the journey.
 
 package consoletest

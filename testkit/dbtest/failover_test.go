@@ -1,3 +1,5 @@
+//go:build e2e
+
 // Failover, restore and move of the database, under load.
 
 package dbtest

@@ -1,3 +1,5 @@
+//go:build e2e
+
 // A fleet under load, and the operator's command line for it.
 
 package dbtest
@@ -18,6 +20,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/forgeyard/forgeyard/testkit/fleet"
+	"github.com/forgeyard/forgeyard/testkit/internal/product"
 )
 
 const (
@@ -47,11 +50,7 @@ func newDir(t *testing.T) string {
 }
 
 func start(t *testing.T, o fleet.Options) *site {
-	if o.Binary = os.Getenv("FORGEYARD_BIN"); o.Binary == "" {
-		o.Binary = filepath.Join(t.TempDir(), "forgeyard")
-		out, err := exec.Command("go", "build", "-o", o.Binary, "../../cmd/forgeyard").CombinedOutput()
-		require.NoError(t, err, string(out))
-	}
+	o.Binary = product.Binary(t)
 	o.Agents, o.Env = 1, append(o.Env, fleet.CheapJobs, "FORGEYARD_LEASE_TTL=10s")
 	ctx, cancel := context.WithTimeout(t.Context(), patience)
 	defer cancel()

@@ -1,3 +1,5 @@
+//go:build e2e
+
 // postgres.app through a stock PgBouncer.
 
 package dbtest

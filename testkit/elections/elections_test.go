@@ -7,8 +7,6 @@ package elections
 import (
 	"context"
 	"os"
-	"os/exec"
-	"path/filepath"
 	"runtime"
 	"slices"
 	"strconv"
@@ -24,6 +22,7 @@ import (
 	"github.com/forgeyard/forgeyard/cluster/trace"
 	"github.com/forgeyard/forgeyard/fsm"
 	"github.com/forgeyard/forgeyard/testkit/fleet"
+	"github.com/forgeyard/forgeyard/testkit/internal/product"
 	"github.com/forgeyard/forgeyard/testkit/record"
 )
 
@@ -147,12 +146,7 @@ func run(t *testing.T, f *fleet.Fleet, l line, counts *record.Suite) {
 func splits(elections int) int { return 1 + elections/4 }
 
 func start(t *testing.T) *fleet.Fleet {
-	bin := os.Getenv("FORGEYARD_BIN")
-	if bin == "" {
-		bin = filepath.Join(t.TempDir(), "forgeyard")
-		text, err := exec.Command("go", "build", "-o", bin, "github.com/forgeyard/forgeyard/cmd/forgeyard").CombinedOutput()
-		require.NoError(t, err, string(text))
-	}
+	bin := product.Binary(t)
 	dir, err := os.MkdirTemp("", "fye")
 	require.NoError(t, err)
 	ctx, cancel := context.WithTimeout(t.Context(), 2*bound)

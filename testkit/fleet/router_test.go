@@ -1,3 +1,5 @@
+//go:build e2e
+
 // What the router does to real packets, and a disk that is really full. Both need root; the relay's own fleets cover the rest.
 
 package fleet

@@ -1,3 +1,5 @@
+//go:build e2e
+
 // Failover: from the fault to the first fenced lease of the new epoch, with the time of each step.
 
 package fleetbench
@@ -6,8 +8,6 @@ import (
 	"context"
 	"fmt"
 	"os"
-	"os/exec"
-	"path/filepath"
 	"regexp"
 	"slices"
 	"strings"
@@ -21,6 +21,7 @@ import (
 	"github.com/forgeyard/forgeyard/cluster/trace"
 	"github.com/forgeyard/forgeyard/fsm"
 	"github.com/forgeyard/forgeyard/testkit/fleet"
+	"github.com/forgeyard/forgeyard/testkit/internal/product"
 )
 
 const (
@@ -47,12 +48,7 @@ func startFleet(b *testing.B) *fleet.Fleet { return startFleetWith(b, fleet.Opti
 // startFleetWith runs a fleet with the shipped timers and further options.
 func startFleetWith(b *testing.B, o fleet.Options) *fleet.Fleet {
 	b.Helper()
-	bin := os.Getenv("FORGEYARD_BIN")
-	if bin == "" {
-		bin = filepath.Join(b.TempDir(), "forgeyard")
-		text, err := exec.Command("go", "build", "-o", bin, "github.com/forgeyard/forgeyard/cmd/forgeyard").CombinedOutput()
-		require.NoError(b, err, string(text))
-	}
+	bin := product.Binary(b)
 	dir, err := os.MkdirTemp("", "fyb")
 	require.NoError(b, err)
 	ctx, cancel := context.WithTimeout(context.Background(), trialBound)

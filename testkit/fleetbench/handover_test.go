@@ -1,3 +1,5 @@
+//go:build e2e
+
 // Planned hand-over: how long the roles are not active when an operator transfers leadership.
 
 package fleetbench

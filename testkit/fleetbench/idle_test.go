@@ -1,3 +1,5 @@
+//go:build e2e
+
 // What an idle daemon costs.
 
 package fleetbench

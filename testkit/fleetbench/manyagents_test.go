@@ -1,3 +1,5 @@
+//go:build e2e
+
 // What 1,000 connected agents cost one daemon.
 
 package fleetbench

@@ -1,6 +1,7 @@
-// Nomad under the same work as the fleet: idle, one job at a time, many short jobs, and a killed leader.
-
+//go:build e2e
 //go:build linux
+
+// Nomad under the same work as the fleet: idle, one job at a time, many short jobs, and a killed leader.
 
 package fleetbench
 

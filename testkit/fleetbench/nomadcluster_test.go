@@ -1,6 +1,7 @@
-// A Nomad cluster of three servers and two clients, in a network namespace that has only a loopback interface.
-
+//go:build e2e
 //go:build linux
+
+// A Nomad cluster of three servers and two clients, in a network namespace that has only a loopback interface.
 
 package fleetbench
 

@@ -1,3 +1,5 @@
+//go:build e2e
+
 // The agent's share of the time from a submission to a job's start.
 
 package fleetbench

@@ -1,3 +1,5 @@
+//go:build e2e
+
 // Short real jobs, each with a supervisor, a shell, directories and a stored log: how many a second, and how soon one starts.
 
 package fleetbench

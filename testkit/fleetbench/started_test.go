@@ -1,3 +1,5 @@
+//go:build e2e
+
 // From the submission of a job to its first step, on a fleet that has nothing else to do.
 
 package fleetbench

@@ -1,3 +1,5 @@
+//go:build e2e
+
 // Daemons that cannot reach each other.
 
 package fleettest

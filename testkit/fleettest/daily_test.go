@@ -1,3 +1,5 @@
+//go:build e2e
+
 // A team's daily work from the CLI, on real processes: matrices, conditions, reruns and concurrency groups.
 
 package fleettest

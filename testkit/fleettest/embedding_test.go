@@ -1,3 +1,5 @@
+//go:build e2e
+
 // The embedding example, built as a module of its own: its role fails over between processes.
 
 package fleettest

@@ -1,3 +1,5 @@
+//go:build e2e
+
 // This build beside daemons of the first release, which know neither new job fields nor feature versions.
 
 package fleettest

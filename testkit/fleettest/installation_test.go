@@ -1,3 +1,5 @@
+//go:build e2e
+
 // A fleet that starts on a released build, and whose binary a test replaces.
 
 package fleettest

@@ -1,3 +1,5 @@
+//go:build e2e
+
 // Daemons that end under load: by kill -9, and by SIGTERM while the artifact store hangs.
 
 package fleettest

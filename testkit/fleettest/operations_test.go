@@ -1,3 +1,5 @@
+//go:build e2e
+
 // Changes to a fleet of real processes, made with the CLI.
 
 package fleettest

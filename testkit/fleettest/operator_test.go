@@ -1,3 +1,5 @@
+//go:build e2e
+
 // An operator of a process fleet: runs the CLI against it, and a client that sends steady requests.
 
 package fleettest

@@ -1,3 +1,5 @@
+//go:build e2e
+
 // Processes that sleep and wake, actors that crash inside processes that live, and processes whose disk fails.
 
 package fleettest

@@ -1,3 +1,5 @@
+//go:build e2e
+
 // The job plane of one fleet: a pipeline, bytes, queues, agents, and what operators do, while daemons die.
 
 package fleettest

@@ -1,3 +1,5 @@
+//go:build e2e
+
 // PostgreSQL that is away, for one daemon or for all.
 
 package fleettest

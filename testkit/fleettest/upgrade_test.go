@@ -1,3 +1,5 @@
+//go:build e2e
+
 // Fleets of the released commits are upgraded by the steps of docs/upgrades.md.
 
 package fleettest

@@ -1,3 +1,5 @@
+//go:build e2e
+
 // The page about hosts: init --deploy-host, and standalone --host.
 
 package installtest

@@ -1,3 +1,5 @@
+//go:build e2e
+
 // The install page, word for word but for the addresses.
 
 package installtest

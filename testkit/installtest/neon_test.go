@@ -1,3 +1,5 @@
+//go:build e2e
+
 // init against a server that refuses password hashes, as Neon does.
 
 package installtest

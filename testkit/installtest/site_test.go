@@ -1,3 +1,5 @@
+//go:build e2e
+
 // A site to install on: PostgreSQL with passwords, and hosts that are directories and loopback addresses.
 
 package installtest

@@ -46,7 +46,7 @@ func (l *Lab) Compile(ctx context.Context, pkg string) (string, error) {
 		return b, nil
 	}
 	b := filepath.Join(l.dir, strings.ReplaceAll(pkg, "/", "-")+".test")
-	cmd := exec.CommandContext(ctx, "go", "test", "-c", "-tags="+Tags, "-o", b, "./"+pkg)
+	cmd := exec.CommandContext(ctx, "go", "test", "-c", "-tags=e2e,"+Tags, "-o", b, "./"+pkg)
 	cmd.Dir = l.root
 	if out, err := cmd.CombinedOutput(); err != nil {
 		return "", fmt.Errorf("compile the tests of %s: %w\n%s", pkg, err, out)

@@ -5,15 +5,13 @@ package mutants
 import (
 	"bytes"
 	"os"
-	"os/exec"
-	"path/filepath"
 	"testing"
-	"time"
 
 	"github.com/stretchr/testify/require"
 	"go.uber.org/goleak"
 
 	"github.com/forgeyard/forgeyard/migrations/mutant"
+	"github.com/forgeyard/forgeyard/testkit/internal/product"
 )
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
@@ -30,30 +28,8 @@ func TestCatalogIsWhole(t *testing.T) {
 	require.Len(t, Quick(), 3)
 }
 
-func TestQuickMutantsAreKilled(t *testing.T) {
-	lab, err := NewLab(t.Context(), t.TempDir())
-	require.NoError(t, err)
-	for _, c := range Quick() {
-		t.Run(string(c.Mutant), func(t *testing.T) {
-			trial, err := lab.Try(t.Context(), c)
-			require.NoError(t, err)
-			t.Logf("caught after %s: %s", trial.Planted.Took.Round(time.Millisecond), trial.Finding())
-		})
-	}
-	t.Run("a mutants build has the names", func(t *testing.T) {
-		b, err := lab.Compile(t.Context(), Quick()[0].Test.Package)
-		require.NoError(t, err)
-		require.NotEmpty(t, traces(t, b))
-	})
-}
-
 func TestShippedBinaryHasNoMutant(t *testing.T) {
-	b := os.Getenv("FORGEYARD_BIN")
-	if b == "" {
-		b = filepath.Join(t.TempDir(), "forgeyard")
-		out, err := exec.Command("go", "build", "-o", b, "github.com/forgeyard/forgeyard/cmd/forgeyard").CombinedOutput()
-		require.NoError(t, err, string(out))
-	}
+	b := product.Binary(t)
 	require.Empty(t, traces(t, b))
 }
 

@@ -8,7 +8,7 @@ import (
 	"testing"
 )
 
-// Find returns the path of a program, from the PATH or from the cache that "make test" fills.
+// Find returns the path of a program, from the PATH or from the cache that "make e2e" fills.
 // If there is none it skips the test, or fails it under CI=true.
 func Find(t testing.TB, program string) string {
 	t.Helper()

@@ -1,3 +1,5 @@
+//go:build e2e
+
 // Copies of a data directory: one that is restored, and one that runs beside its original.
 
 package recoverytest

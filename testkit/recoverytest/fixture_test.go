@@ -1,3 +1,5 @@
+//go:build e2e
+
 // A fleet with work for all three coordinators, and an operator who follows the manual.
 
 package recoverytest
@@ -26,6 +28,7 @@ import (
 	"github.com/forgeyard/forgeyard/roles/deploy/deploytest"
 	"github.com/forgeyard/forgeyard/roles/release/model"
 	"github.com/forgeyard/forgeyard/testkit/fleet"
+	"github.com/forgeyard/forgeyard/testkit/internal/product"
 	"github.com/forgeyard/forgeyard/testkit/s3test"
 )
 
@@ -45,7 +48,7 @@ type site struct {
 }
 
 func start(t *testing.T) *site {
-	s := &site{t: t, bucket: s3test.New(t), exe: os.Getenv("FORGEYARD_BIN")}
+	s := &site{t: t, bucket: s3test.New(t), exe: product.Binary(t)}
 	s.bucket.Intercept(func(w http.ResponseWriter, r *http.Request, server http.Handler) {
 		if s.hold.Load() && r.Method == http.MethodPut && strings.HasSuffix(r.URL.Path, "stable.json") {
 			s.held.Add(1)
@@ -56,11 +59,6 @@ func start(t *testing.T) *site {
 	})
 	dir, err := os.MkdirTemp("", "fyrec") // short, because unix sockets live below it
 	require.NoError(t, err)
-	if s.exe == "" {
-		s.exe = filepath.Join(t.TempDir(), "forgeyard")
-		out, err := exec.Command("go", "build", "-o", s.exe, "../../cmd/forgeyard").CombinedOutput()
-		require.NoError(t, err, string(out))
-	}
 	s.Fleet, err = fleet.Start(s.ctx(), fleet.Options{Dir: dir, Binary: s.exe, Agents: 1, Modules: true, Env: []string{
 		fleet.CheapJobs, "FORGEYARD_LEASE_TTL=10s", "AWS_ACCESS_KEY_ID=test", "AWS_SECRET_ACCESS_KEY=test", "AWS_EC2_METADATA_DISABLED=true",
 		fmt.Sprintf(`FORGEYARD_RELEASE_PUBLISHERS=[S3(name: "bucket", url: %q)]`, s.bucket.URL),

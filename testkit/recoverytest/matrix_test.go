@@ -1,3 +1,5 @@
+//go:build e2e
+
 // Raft, PostgreSQL and the artifact store are lost in turn, under all three coordinators.
 
 package recoverytest

@@ -1,3 +1,5 @@
+//go:build e2e
+
 // Voters are destroyed, and the cluster is recovered from a survivor, from a snapshot and from PostgreSQL alone.
 
 package recoverytest

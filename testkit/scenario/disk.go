@@ -16,6 +16,7 @@ import (
 	"github.com/forgeyard/forgeyard/cluster/trace"
 	"github.com/forgeyard/forgeyard/testkit/disk"
 	"github.com/forgeyard/forgeyard/testkit/fleet"
+	"github.com/forgeyard/forgeyard/testkit/internal/product"
 )
 
 // logStore is the file of the log, of the term and of the vote, below a daemon's data directory.
@@ -39,7 +40,7 @@ func HungSync() disk.Fault { return disk.Fault{Op: disk.Sync, Delay: disk.Hang} 
 // operations, it fails.
 func FailDisk(t testing.TB, w *World, fault disk.Fault) {
 	w.moreLeases(t, 10)
-	confine := build(t, "testkit/disk/confine")
+	confine := product.Build(t, "testkit/disk/confine")
 	leader, err := w.Leader(bounded(t))
 	require.NoError(t, err)
 	disks := map[*fleet.Node]*disk.Process{}

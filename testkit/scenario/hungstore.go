@@ -11,6 +11,7 @@ import (
 	"github.com/forgeyard/forgeyard/roles/runner"
 	"github.com/forgeyard/forgeyard/testkit/disk"
 	"github.com/forgeyard/forgeyard/testkit/fleet"
+	"github.com/forgeyard/forgeyard/testkit/internal/product"
 )
 
 const (
@@ -28,7 +29,7 @@ const (
 func StopOnHungStore(t testing.TB, w *World) {
 	ctx := bounded(t)
 	victim := w.Nodes()[0]
-	p := w.supervise(t, victim, build(t, "testkit/disk/confine"), w.Dir())
+	p := w.supervise(t, victim, product.Build(t, "testkit/disk/confine"), w.Dir())
 	w.moreLeases(t, 10)
 	p.Inject(disk.Fault{Op: disk.Sync, Path: artifactStore, Delay: disk.Hang})
 	var runs []string

@@ -10,8 +10,6 @@ package scenario
 import (
 	"context"
 	"os"
-	"os/exec"
-	"path/filepath"
 	"sync"
 	"testing"
 	"time"
@@ -25,6 +23,7 @@ import (
 	"github.com/forgeyard/forgeyard/fsm"
 	"github.com/forgeyard/forgeyard/testkit/fleet"
 	"github.com/forgeyard/forgeyard/testkit/history"
+	"github.com/forgeyard/forgeyard/testkit/internal/product"
 )
 
 // Slack multiplies every stated bound that a scenario asserts.
@@ -77,19 +76,7 @@ func Start(t testing.TB, o fleet.Options) *World {
 // Binary is the product: FORGEYARD_BIN, else built for this test.
 func Binary(t testing.TB) string {
 	t.Helper()
-	if b := os.Getenv("FORGEYARD_BIN"); b != "" {
-		return b
-	}
-	return build(t, "cmd/forgeyard")
-}
-
-// build makes a program of this module for this test.
-func build(t testing.TB, folder string) string {
-	t.Helper()
-	out := filepath.Join(t.TempDir(), filepath.Base(folder))
-	text, err := exec.Command("go", "build", "-o", out, "github.com/forgeyard/forgeyard/"+folder).CombinedOutput()
-	require.NoError(t, err, string(text))
-	return out
+	return product.Binary(t)
 }
 
 // bounded is the context of one scenario.

@@ -1,3 +1,5 @@
+//go:build e2e
+
 // A sample of the faults with real processes, under keep-alive requests, slow responses and WebSockets.
 
 package servicetest

@@ -1,3 +1,5 @@
+//go:build e2e
+
 // A fleet of real processes with three hosts, used through the CLI. The test binary is the service.
 
 package servicetest

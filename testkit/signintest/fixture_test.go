@@ -1,3 +1,5 @@
+//go:build e2e
+
 // A fleet that signs people in at Gitea, with its command line and a browser.
 
 package signintest
@@ -11,7 +13,6 @@ import (
 	"net/http/cookiejar"
 	"os"
 	"os/exec"
-	"path/filepath"
 	"regexp"
 	"strings"
 	"testing"
@@ -21,6 +22,7 @@ import (
 
 	"github.com/forgeyard/forgeyard/testkit/fleet"
 	"github.com/forgeyard/forgeyard/testkit/internal/giteatest"
+	"github.com/forgeyard/forgeyard/testkit/internal/product"
 )
 
 const (
@@ -35,12 +37,7 @@ type site struct {
 }
 
 func start(t *testing.T, groups string) *site {
-	s := &site{gitea: giteatest.Start(t), exe: os.Getenv("FORGEYARD_BIN")}
-	if s.exe == "" {
-		s.exe = filepath.Join(t.TempDir(), "forgeyard")
-		out, err := exec.Command("go", "build", "-o", s.exe, "../../cmd/forgeyard").CombinedOutput()
-		require.NoError(t, err, string(out))
-	}
+	s := &site{gitea: giteatest.Start(t), exe: product.Binary(t)}
 	dir, err := os.MkdirTemp("", "fys") // short: unix sockets live below it
 	require.NoError(t, err)
 	ctx, cancel := context.WithTimeout(t.Context(), patience)

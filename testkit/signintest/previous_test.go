@@ -1,3 +1,5 @@
+//go:build e2e
+
 // The previous release knows no limited permissions, and must not take one for the plain permission.
 
 package signintest

@@ -1,3 +1,5 @@
+//go:build e2e
+
 // People sign in at Gitea, in a browser and on the command line, and their sessions end.
 
 package signintest

@@ -1,3 +1,5 @@
+//go:build e2e
+
 // Service tokens: made on one daemon, good on all, without PostgreSQL and without that daemon, until they are revoked.
 
 package signintest

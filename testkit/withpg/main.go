@@ -44,7 +44,7 @@ func run(args []string) (code int, err error) {
 	signal.Notify(signals, syscall.SIGINT, syscall.SIGTERM, syscall.SIGHUP, syscall.SIGQUIT)
 	defer signal.Stop(signals)
 
-	dir, err := os.MkdirTemp("/tmp", "fypgtest")
+	dir, err := os.MkdirTemp(scratch(), "fypgtest")
 	if err != nil {
 		return 1, fmt.Errorf("server directory: %w", err)
 	}
@@ -77,6 +77,16 @@ func run(args []string) (code int, err error) {
 			return status(cmd.ProcessState, err)
 		}
 	}
+}
+
+// scratch is where the server keeps its files. Each test copies a database, which is quickest in memory.
+func scratch() string {
+	const memory, room = "/dev/shm", 4 << 30
+	var fs syscall.Statfs_t
+	if syscall.Statfs(memory, &fs) == nil && fs.Bavail*uint64(fs.Bsize) >= room {
+		return memory
+	}
+	return "/tmp"
 }
 
 func status(st *os.ProcessState, err error) (int, error) {

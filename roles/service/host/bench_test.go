@@ -1,3 +1,5 @@
+//go:build e2e
+
 // The keeper's proxy beside Caddy, in front of the same process.
 
 package host_test

@@ -1,3 +1,5 @@
+//go:build e2e
+
 // The rules and the documented scrape configuration under promtool.
 
 package monitoring
@@ -34,12 +36,12 @@ func TestDocumentedScrapeConfiguration(t *testing.T) {
 		require.NoError(t, os.WriteFile(filepath.Join(dir, name), []byte(text), 0o600))
 	}
 	out, err := exec.Command(findPromtool(t), "check", "config", filepath.Join(dir, "prometheus.yml")).CombinedOutput()
-	require.NoError(t, err, "make test installs promtool\n%s", out)
+	require.NoError(t, err, "make e2e installs promtool\n%s", out)
 }
 
 func TestEveryAlertFires(t *testing.T) {
 	out, err := exec.Command(findPromtool(t), "test", "rules", "rules_test.yaml").CombinedOutput()
-	require.NoError(t, err, "make test installs promtool\n%s", out)
+	require.NoError(t, err, "make e2e installs promtool\n%s", out)
 
 	tests, err := os.ReadFile("rules_test.yaml")
 	require.NoError(t, err)

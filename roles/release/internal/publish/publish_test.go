@@ -51,21 +51,18 @@ func likeCeph(w http.ResponseWriter, r *http.Request, next http.Handler) {
 }
 
 func TestContract(t *testing.T) {
-	t.Cleanup(miniotest.Stop)
 	ceph := s3test.New(t)
 	ceph.Intercept(likeCeph)
-	for name, open := range map[string]func(*testing.T) model.Publisher{
-		"directory":              func(t *testing.T) model.Publisher { return NewDirectory(t.TempDir()) },
-		"S3":                     func(t *testing.T) model.Publisher { return newBucket(t, s3test.New(t).URL) },
-		"Ceph's If-Match":        func(t *testing.T) model.Publisher { return newBucket(t, ceph.URL) },
-		"MinIO with Object Lock": func(t *testing.T) model.Publisher { return newBucket(t, miniotest.New(t, nil).URL) },
-		"MinIO without quotes": func(t *testing.T) model.Publisher { // a real server accepts the unsigned header
-			s := newBucket(t, miniotest.New(t, nil).URL)
-			s.unquoted.Store(true)
-			s.probed.Store(true)
-			return s
-		},
-	} {
+	keepsTheContract(t, map[string]func(*testing.T) model.Publisher{
+		"directory":       func(t *testing.T) model.Publisher { return NewDirectory(t.TempDir()) },
+		"S3":              func(t *testing.T) model.Publisher { return newBucket(t, s3test.New(t).URL) },
+		"Ceph's If-Match": func(t *testing.T) model.Publisher { return newBucket(t, ceph.URL) },
+	})
+}
+
+// keepsTheContract checks each of the publishers.
+func keepsTheContract(t *testing.T, publishers map[string]func(*testing.T) model.Publisher) {
+	for name, open := range publishers {
 		t.Run(name, func(t *testing.T) {
 			ctx, p := t.Context(), open(t)
 			require.NoError(t, putText(ctx, p, "one"))

@@ -1,0 +1,25 @@
+//go:build e2e
+
+// The contract of publishers on a real S3 server.
+
+package publish
+
+import (
+	"testing"
+
+	"github.com/forgeyard/forgeyard/roles/release/model"
+	"github.com/forgeyard/forgeyard/testkit/miniotest"
+)
+
+func TestContractOnMinIO(t *testing.T) {
+	t.Cleanup(miniotest.Stop)
+	keepsTheContract(t, map[string]func(*testing.T) model.Publisher{
+		"MinIO with Object Lock": func(t *testing.T) model.Publisher { return newBucket(t, miniotest.New(t, nil).URL) },
+		"MinIO without quotes": func(t *testing.T) model.Publisher { // a real server accepts the unsigned header
+			s := newBucket(t, miniotest.New(t, nil).URL)
+			s.unquoted.Store(true)
+			s.probed.Store(true)
+			return s
+		},
+	})
+}

@@ -1,0 +1,28 @@
+// Package product gives tests the forgeyard binary of this checkout.
+package product
+
+import (
+	"os"
+	"os/exec"
+	"path/filepath"
+	"testing"
+)
+
+// Binary returns the binary that make has built and named in FORGEYARD_BIN. Without that, it builds one for the test.
+func Binary(t testing.TB) string {
+	t.Helper()
+	if b := os.Getenv("FORGEYARD_BIN"); b != "" {
+		return b
+	}
+	return Build(t, "cmd/forgeyard")
+}
+
+// Build compiles the program in a folder of this module for the test.
+func Build(t testing.TB, folder string) string {
+	t.Helper()
+	out := filepath.Join(t.TempDir(), filepath.Base(folder))
+	if text, err := exec.Command("go", "build", "-o", out, "github.com/forgeyard/forgeyard/"+folder).CombinedOutput(); err != nil {
+		t.Fatalf("build %s: %v\n%s", folder, err, text)
+	}
+	return out
+}

@@ -1,0 +1,29 @@
+//go:build e2e
+
+// The quickest mutants are killed. Each needs a compilation with the tag mutants.
+
+package mutants
+
+import (
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+)
+
+func TestQuickMutantsAreKilled(t *testing.T) {
+	lab, err := NewLab(t.Context(), t.TempDir())
+	require.NoError(t, err)
+	for _, c := range Quick() {
+		t.Run(string(c.Mutant), func(t *testing.T) {
+			trial, err := lab.Try(t.Context(), c)
+			require.NoError(t, err)
+			t.Logf("caught after %s: %s", trial.Planted.Took.Round(time.Millisecond), trial.Finding())
+		})
+	}
+	t.Run("a mutants build has the names", func(t *testing.T) {
+		b, err := lab.Compile(t.Context(), Quick()[0].Test.Package)
+		require.NoError(t, err)
+		require.NotEmpty(t, traces(t, b))
+	})
+}
