@@ -1,5 +1,4 @@
-//go:build e2e
-//go:build linux
+//go:build e2e && linux
 
 // Nomad under the same work as the fleet: idle, one job at a time, many short jobs, and a killed leader.
 

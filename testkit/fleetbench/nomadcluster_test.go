@@ -1,5 +1,4 @@
-//go:build e2e
-//go:build linux
+//go:build e2e && linux
 
 // A Nomad cluster of three servers and two clients, in a network namespace that has only a loopback interface.
 
