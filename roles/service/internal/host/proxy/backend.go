@@ -11,7 +11,6 @@ import (
 	"net"
 	"net/http"
 	"net/http/httputil"
-	"net/netip"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -30,8 +29,15 @@ type Backend struct {
 
 // NewTransport returns a transport for one backend.
 func NewTransport() *http.Transport {
+	dialer := &net.Dialer{Timeout: 5 * time.Second}
 	return &http.Transport{
-		DialContext:         (&net.Dialer{Timeout: 5 * time.Second}).DialContext,
+		DialContext: func(ctx context.Context, network, address string) (net.Conn, error) {
+			conn, err := dialer.DialContext(ctx, network, address)
+			if err != nil {
+				return nil, err
+			}
+			return &serviceConn{Conn: conn, closed: make(chan struct{})}, nil
+		},
 		DisableCompression:  true,
 		MaxIdleConnsPerHost: 1024,
 		// Below the keep-alive of common servers (gunicorn: 2 s). A POST that is sent just as the server closes the
@@ -52,27 +58,6 @@ func NewBackend(address string, transport http.RoundTripper) *Backend {
 		ErrorHandler: func(w http.ResponseWriter, _ *http.Request, err error) { w.(*attempt).fail(err) },
 	}
 	return b
-}
-
-func rewrite(r *httputil.ProxyRequest, address string) {
-	r.Out.URL.Scheme, r.Out.URL.Host = "http", address
-	r.Out.URL.RawQuery = r.In.URL.RawQuery // httputil drops parameters that Go cannot parse
-	// The team's balancer ends TLS, so only its headers know the client. From a public address they could be forged.
-	peer, _ := netip.ParseAddrPort(r.In.RemoteAddr)
-	if ip := peer.Addr().Unmap(); !ip.IsPrivate() && !ip.IsLoopback() {
-		r.SetXForwarded()
-		return
-	}
-	keep := func(name string) {
-		if values := r.In.Header[name]; values != nil {
-			r.Out.Header[name] = values
-		}
-	}
-	keep("X-Forwarded-For")
-	r.SetXForwarded()
-	keep("X-Forwarded-Host")
-	keep("X-Forwarded-Proto")
-	keep("Forwarded")
 }
 
 // serve forwards a request that is counted in open. After an error nothing has been written to w.

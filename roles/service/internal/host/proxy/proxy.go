@@ -6,7 +6,6 @@ package proxy
 
 import (
 	"errors"
-	"io"
 	"net"
 	"net/http"
 	"sync/atomic"
@@ -18,6 +17,7 @@ const holdLimit = 2 * time.Second
 
 // Router is the handler of a public port. One goroutine changes its route.
 type Router struct {
+	Trust Trust // set before the first request
 	route atomic.Pointer[route]
 }
 
@@ -48,11 +48,8 @@ func (r *Router) set(b *Backend, hold bool) {
 }
 
 func (r *Router) ServeHTTP(w http.ResponseWriter, req *http.Request) {
-	if req.ContentLength != 0 {
-		// The transport closes the body even if it could not connect, and the next process still needs it.
-		req = req.WithContext(req.Context())
-		req.Body = io.NopCloser(req.Body)
-	}
+	r.Trust.dropForged(req)
+	w, req = beginExchange(w, req)
 	var limit <-chan time.Time
 	for repeated := false; ; {
 		now, status := r.route.Load(), http.StatusServiceUnavailable

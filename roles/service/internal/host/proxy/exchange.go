@@ -1,0 +1,141 @@
+// What keeps net/http from changing an exchange: its path, its headers, and an answer that begins during the upload.
+
+package proxy
+
+import (
+	"fmt"
+	"io"
+	"net"
+	"net/http"
+	"net/http/httputil"
+	"strings"
+	"sync"
+	"sync/atomic"
+)
+
+// rewrite points a request at a process. The router has removed the forwarding headers of a client that is not trusted.
+func rewrite(r *httputil.ProxyRequest, address string) {
+	r.Out.URL.Scheme, r.Out.URL.Host = "http", address
+	r.Out.URL.RawQuery = r.In.URL.RawQuery // httputil drops parameters that Go cannot parse
+	r.Out.Trailer = r.In.Trailer           // their values arrive after httputil has copied the request
+	// Go encodes a path anew if it has a character such as |, and that turns %2F into a slash.
+	switch path, _, _ := strings.Cut(r.In.RequestURI, "?"); {
+	case strings.HasPrefix(path, "//"): // as an opaque path, Go would send this as a host's name
+		r.Out.URL.RawPath = escapeUnsafe(path)
+	case strings.HasPrefix(path, "/"):
+		r.Out.URL.Opaque = path
+	}
+	keep := func(name string) {
+		if values := r.In.Header[name]; values != nil {
+			r.Out.Header[name] = values
+		}
+	}
+	keep("X-Forwarded-For")
+	r.SetXForwarded()
+	keep("X-Forwarded-Host")
+	keep("X-Forwarded-Proto")
+	keep("Forwarded")
+}
+
+// escapeUnsafe escapes the bytes that a URL's path may not have, and leaves all escapes as they are.
+func escapeUnsafe(path string) string {
+	var out strings.Builder
+	for _, c := range []byte(path) {
+		if c <= ' ' || c >= 0x7f || strings.IndexByte("\"#<>\\^`{|}", c) >= 0 {
+			fmt.Fprintf(&out, "%%%02X", c)
+		} else {
+			out.WriteByte(c)
+		}
+	}
+	return out.String()
+}
+
+// upload is the body of a request.
+type upload struct {
+	body  io.Reader
+	ended atomic.Bool
+}
+
+func (u *upload) Read(p []byte) (int, error) {
+	if u.ended.Load() { // the transport reads once more, possibly after the server has closed the body
+		return 0, io.EOF
+	}
+	n, err := u.body.Read(p)
+	u.ended.Store(err == io.EOF)
+	return n, err
+}
+
+// Close does nothing. The transport closes the body even if it could not connect, and the next process still needs it.
+func (*upload) Close() error { return nil }
+
+// answer passes a response on as it is.
+type answer struct {
+	http.ResponseWriter
+	upload *upload // nil without a body
+	http1  bool
+}
+
+// beginExchange returns the writer and the request to forward with.
+func beginExchange(w http.ResponseWriter, req *http.Request) (*answer, *http.Request) {
+	a := &answer{ResponseWriter: w, http1: req.ProtoMajor == 1}
+	if req.ContentLength != 0 {
+		// Without this the server closes the body at the answer's first byte, and the transport then cuts the answer.
+		_ = http.NewResponseController(w).EnableFullDuplex() // HTTP/2 always is
+		a.upload = &upload{body: req.Body}
+		req = req.WithContext(req.Context())
+		req.Body = a.upload
+	}
+	return a, req
+}
+
+// Unwrap lets httputil flush and hijack.
+func (a *answer) Unwrap() http.ResponseWriter { return a.ResponseWriter }
+
+func (a *answer) WriteHeader(status int) {
+	if h := a.Header(); status >= http.StatusOK {
+		for _, guessed := range []string{"Content-Type", "Date"} {
+			if _, sent := h[guessed]; !sent {
+				h[guessed] = nil // the server adds neither then
+			}
+		}
+		// The rest of the upload may never be read, and must not be taken for the next request.
+		if a.http1 && a.upload != nil && !a.upload.ended.Load() {
+			h.Set("Connection", "close")
+		}
+	}
+	a.ResponseWriter.WriteHeader(status)
+}
+
+// Write sends at once, because a slow answer may have a Content-Length too.
+func (a *answer) Write(p []byte) (int, error) {
+	n, err := a.ResponseWriter.Write(p)
+	if err == nil {
+		err = http.NewResponseController(a.ResponseWriter).Flush()
+	}
+	return n, err
+}
+
+// serviceConn is a connection to a process that may answer an upload early, with 413 for example, and close.
+type serviceConn struct {
+	net.Conn
+	closed chan struct{}
+	once   sync.Once
+}
+
+// Write reports its error only once the transport has closed the connection, which it does when reading ends. An
+// earlier error would make it drop an answer that has arrived.
+func (c *serviceConn) Write(p []byte) (int, error) {
+	n, err := c.Conn.Write(p)
+	if err != nil {
+		<-c.closed
+	}
+	return n, err
+}
+
+func (c *serviceConn) Close() error {
+	c.once.Do(func() { close(c.closed) })
+	return c.Conn.Close()
+}
+
+// CloseWrite passes on the half close of an upgraded connection.
+func (c *serviceConn) CloseWrite() error { return c.Conn.(*net.TCPConn).CloseWrite() }

@@ -1,0 +1,54 @@
+// Whose X-Forwarded-* headers count.
+
+package proxy
+
+import (
+	"fmt"
+	"net/http"
+	"net/netip"
+	"slices"
+	"strings"
+)
+
+// Trust says which peers are the team's own balancers. The zero value trusts private and loopback addresses.
+type Trust struct {
+	notPrivate bool
+	ranges     []netip.Prefix
+}
+
+// ParseTrust reads addresses, CIDR ranges and the words "private" and "none", separated by commas or spaces.
+func ParseTrust(list string) (Trust, error) {
+	words := strings.Fields(strings.ReplaceAll(list, ",", " "))
+	t := Trust{notPrivate: len(words) > 0 && !slices.Contains(words, "private")}
+	for _, word := range words {
+		if address, err := netip.ParseAddr(word); err == nil {
+			t.ranges = append(t.ranges, netip.PrefixFrom(address.Unmap(), address.Unmap().BitLen()))
+		} else if prefix, err := netip.ParsePrefix(word); err == nil {
+			t.ranges = append(t.ranges, prefix)
+		} else if word == "none" && len(words) > 1 {
+			return t, fmt.Errorf("none cannot stand beside other entries")
+		} else if word != "private" && word != "none" {
+			return t, fmt.Errorf("%q is neither an IP address nor a CIDR range", word)
+		}
+	}
+	return t, nil
+}
+
+// Covers reports whether the request comes from a trusted balancer.
+func (t Trust) Covers(req *http.Request) bool {
+	peer, _ := netip.ParseAddrPort(req.RemoteAddr) // an address that is none is not trusted
+	ip := peer.Addr().Unmap().WithZone("")
+	return !t.notPrivate && (ip.IsPrivate() || ip.IsLoopback()) || slices.ContainsFunc(t.ranges, func(p netip.Prefix) bool { return p.Contains(ip) })
+}
+
+// dropForged removes what an untrusted client says about the origin of its request.
+func (t Trust) dropForged(req *http.Request) {
+	if t.Covers(req) {
+		return
+	}
+	for name := range req.Header {
+		if name == "Forwarded" || strings.HasPrefix(name, "X-Forwarded-") {
+			delete(req.Header, name)
+		}
+	}
+}
