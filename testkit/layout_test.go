@@ -63,7 +63,7 @@ var layers = slices.Concat([]string{
 	"actors",
 	"roles/store", "roles/internal", "roles/events", "roles/artifact", "roles/module", "roles/runner", "roles/service",
 }, coordinators, []string{
-	"roles/client", "cmd/forgeyard/", "testkit", "cmd/forgeyard/dev", "cmd/forgeyard",
+	"roles/secret", "roles/client", "cmd/forgeyard/", "testkit", "cmd/forgeyard/dev", "cmd/forgeyard",
 })
 
 func within(path, folder string) bool {

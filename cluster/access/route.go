@@ -58,11 +58,17 @@ const (
 	EnvManage Permission = "env.manage" // set and delete environments, label and remove hosts
 )
 
+// The permissions of stored secrets. Neither shows a value.
+const (
+	SecretRead   Permission = "secret.read"   // names and versions
+	SecretManage Permission = "secret.manage" // set and remove
+)
+
 // Permissions lists Forgeyard's own permissions.
 func Permissions() []Permission {
 	return []Permission{RunSubmit, RunRead, RunCancel, ClusterRead, ClusterManage, ClusterMaintenance, ClusterRecover,
 		ReleaseRead, ReleaseCreate, ReleasePromote, ReleaseApprove, ReleaseManage, DeployRead, DeployApply, HookCall,
-		BuildRead, BuildStart, BuildCancel, BuildApprove, RepoManage, EnvRead, EnvDeploy, EnvManage}
+		BuildRead, BuildStart, BuildCancel, BuildApprove, RepoManage, EnvRead, EnvDeploy, EnvManage, SecretRead, SecretManage}
 }
 
 // Known reports whether p is one of Forgeyard's own.

@@ -29,9 +29,9 @@ func (p Permission) ofProjects() bool {
 	return strings.HasPrefix(string(p), "release.") || strings.HasPrefix(string(p), "env.")
 }
 
-// Limitable reports whether a plain permission may have a scope: those of repositories, releases and environments.
+// Limitable reports whether a plain permission may have a scope: those of repositories, releases, environments and secrets.
 func (p Permission) Limitable() bool {
-	return p.Known() && (p.ofProjects() || p == RepoManage || strings.HasPrefix(string(p), "build."))
+	return p.Known() && (p.ofProjects() || p == RepoManage || p == SecretRead || p == SecretManage || strings.HasPrefix(string(p), "build."))
 }
 
 var scopeForm = regexp.MustCompile(`^[A-Za-z0-9_.][A-Za-z0-9_./+~@-]{0,128}\*?$`)
@@ -49,7 +49,7 @@ func (p Permission) Check(custom []Permission) error {
 	case plain == p:
 		return nil
 	case !plain.Limitable():
-		return fmt.Errorf("%s cannot be limited; only the permissions of repositories, builds, releases and environments can", plain)
+		return fmt.Errorf("%s cannot be limited; only the permissions of repositories, builds, releases, environments and secrets can", plain)
 	case !scopeForm.MatchString(scope) || strings.HasSuffix(scope, "/"), plain.ofProjects() && strings.Contains(below, "/"):
 		return fmt.Errorf("%.200q has no valid scope; write a name or a prefix and *, such as %s:shop/*", p, plain)
 	case plain == ReleaseCreate && nested && below != "*":

@@ -30,6 +30,7 @@ type Config struct {
 	Source    Sources    `ron:"source"`
 	Release   Release    `ron:"release"`
 	Deploy    Deploy     `ron:"deploy"`
+	Secrets   Secrets    `ron:"secrets"`
 	Roles     []fsm.Role `ron:"roles" choices:"SchedulerLeader,ReleaseCoordinator,DeploymentCoordinator,MigrationCoordinator,SourceCoordinator" doc:"coordinated roles that this daemon can run"`
 	DataDir   string     `ron:"data_dir" doc:"directory of identity/ and raft/"`
 	Log       Log        `ron:"log"`
@@ -159,6 +160,12 @@ type Retention struct {
 	Events time.Duration `ron:"events" doc:"how long events can be read again"`
 }
 
+// Secrets has the keys under which stored secrets are encrypted. The default is a file that may be absent, so a fleet
+// gets its first key without a setting that released daemons would refuse.
+type Secrets struct {
+	Keys []SecretRef `ron:"keys" doc:"files with one key on each line, the same on every daemon; the first key encrypts"`
+}
+
 // Log says what is logged to standard error, and how.
 type Log struct {
 	Level  Level  `ron:"level" choices:"Debug,Info,Warn,Error" doc:"Debug, Info, Warn or Error"`
@@ -208,6 +215,9 @@ func (c *Config) derive() {
 		if ref.IsZero() {
 			*ref = SecretRef{Source: FromFile, Name: filepath.Join(identity, name)}
 		}
+	}
+	if len(c.Secrets.Keys) == 0 {
+		c.Secrets.Keys = []SecretRef{{Source: FromFile, Name: filepath.Join(identity, "secret.keys")}}
 	}
 	if c.Cluster.Advertise == "" {
 		c.Cluster.Advertise = c.Cluster.Listen

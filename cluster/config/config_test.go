@@ -258,7 +258,7 @@ func TestSecretRefReads(t *testing.T) {
 func TestNoSharedSecretKey(t *testing.T) {
 	for _, s := range Settings() {
 		typ := reflect.TypeFor[Config]().FieldByIndex(s.index).Type
-		if typ == reflect.TypeFor[SecretRef]() || typ == reflect.TypeFor[DSN]() || s.Path == "api.tokens.keys" { // public keys
+		if typ == reflect.TypeFor[SecretRef]() || typ == reflect.TypeFor[DSN]() || typ == reflect.TypeFor[[]SecretRef]() || s.Path == "api.tokens.keys" { // public keys
 			continue
 		}
 		for _, word := range []string{"secret", "token", "password", "psk", "shared", "gossip", "encrypt"} {

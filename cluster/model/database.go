@@ -42,6 +42,7 @@ type DatabaseInspection struct {
 	UnfinishedJobs int      `json:"unfinished_jobs"`
 	SomeJobs       []string `json:"some_jobs"` // the first 20, as RUN/JOB
 
-	Name     string           `json:"name"` // of the database on its server
-	Channels []ChannelPointer `json:"-"`
+	Name       string           `json:"name"` // of the database on its server
+	Channels   []ChannelPointer `json:"-"`
+	SecretKeys []string         `json:"-"` // the ids of the keys that stored secrets need
 }

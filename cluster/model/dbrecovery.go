@@ -20,6 +20,8 @@ type DatabaseRecovery struct {
 	From       fsm.Generation     `json:"from_generation"`
 	To         fsm.Generation     `json:"to_generation"`
 	Done       bool               `json:"done"`
+	// MissingSecretKeys are the ids of keys that secrets in this database need, and that the daemon lacks.
+	MissingSecretKeys []string `json:"missing_secret_keys,omitempty"`
 }
 
 // DatabaseRecoveryRequest is the body of a recovery.

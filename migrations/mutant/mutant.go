@@ -34,6 +34,8 @@ const (
 	BuildSubmittedTwice Name = "build-submitted-twice" // a successor submits a build's run anew instead of finding it by its key
 
 	LiveBeforeEveryCommit Name = "live-before-every-commit" // a rollout goes live although a host may still revert
+
+	SecretRightOfThePlan Name = "secret-right-of-the-plan" // a job gets its secrets although the right was taken away while it waited
 )
 
 // Names lists all faults.
@@ -44,6 +46,6 @@ func Names() []Name {
 		LoopNotJoined, AgentIgnoresEpochs, AckBeforeCommit, HeaderUnchecked, CursorBySeq,
 		PointerNotFenced, ContractUngated,
 		BuildSubmittedTwice, LiveBeforeEveryCommit,
-		GenerationReused,
+		GenerationReused, SecretRightOfThePlan,
 	}
 }

@@ -27,6 +27,8 @@ type ModuleConfig struct {
 	LeaseTTL time.Duration // the scheduler's; 0 is the default
 	// Patience is how long a follower waits for a silent leader; with 0, agents leave a dead daemon only when their connection times out.
 	Patience time.Duration
+	// Secrets returns the stored secrets of an agent's lease; nil refuses them.
+	Secrets func(ctx context.Context, agent, lease string) (map[string]string, error)
 }
 
 // Module serves runs and agents. Other modules submit runs through the API that it returns.
@@ -52,6 +54,7 @@ func Module(host module.Host, cfg ModuleConfig) (module.Module, *API, error) {
 		}
 		transfers := NewTransfers(TransfersConfig{
 			Store: host.Store, Blobs: host.Blobs, Logs: logs, Logged: func() { bus.Notify(events.Logs) }, Logger: host.Logger,
+			Secrets:   cfg.Secrets,
 			SmallLogs: func() bool { return served.RequireFeature3("a small log") == nil },
 		})
 		links.Transfers, collectors = transfers, transfers.Collectors()

@@ -48,7 +48,7 @@ type pick struct {
 // Within a queue, the highest priority goes first, then the oldest job. A job that fits no free agent is skipped.
 //
 // Among the agents that have a job's labels, plan prefers the one with the fewest other labels that queued jobs need,
-// which keeps scarce agents free for those jobs. Ties go to the most free capacity, then to the smaller id.
+// which keeps scarce agents free for those jobs. A trusted agent always counts as scarce. Ties go to the most free capacity, then to the smaller id.
 func plan(w window, t turns, limit int) []pick {
 	pool := newPool(w)
 	ring := lines(w.jobs, pool)
@@ -209,12 +209,12 @@ const aLot = 1 << 20
 func (p *pool) options(labels []string) []option {
 	var out []option
 	for _, k := range p.kinds {
-		if !carries(k.labels, labels) || model.PoolOf(k.labels) != model.PoolOf(labels) {
+		if !carries(k.labels, labels) || !model.Admits(k.labels, labels) {
 			continue
 		}
 		o := option{kind: k}
 		for _, l := range k.labels {
-			if p.wanted[l] && !slices.Contains(labels, l) {
+			if (p.wanted[l] || l == model.TrustedLabel) && !slices.Contains(labels, l) {
 				o.surplus++
 			}
 		}

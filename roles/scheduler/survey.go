@@ -21,7 +21,7 @@ const Listed = 200
 // sets are matched against the agents.
 const surveySQL = `
 WITH free AS MATERIALIZED (
-  SELECT forge.placement_labels(a.labels, pool.pool) AS labels, greatest(0, CASE WHEN a.unaccepted > 0 THEN 1 ELSE a.slots END - held.n) AS free
+  SELECT forge.placement_labels(a.labels, pool.pool, a.id IN (SELECT agent_id FROM forge.trusted_agents)) AS labels, greatest(0, CASE WHEN a.unaccepted > 0 THEN 1 ELSE a.slots END - held.n) AS free
     FROM forge.agents a LEFT JOIN forge.agent_pools pool ON pool.agent_id = a.id
    CROSS JOIN LATERAL (SELECT count(*)::int AS n FROM forge.leases l WHERE l.agent_id = a.id AND l.state = 'active') held
    WHERE ` + takesSQL + `), kind AS MATERIALIZED (

@@ -166,11 +166,13 @@ func (s situation) needsMessage(j waiting) string {
 // returns false if one can.
 func (s situation) placement(j waiting) (Reason, bool) {
 	var fitting, others []AgentFit
-	pool := model.PoolOf(j.labels)
+	pool, trusted := model.PoolOf(j.labels), 0 // trusted counts the agents that refuse the job only because they are trusted
 	for _, h := range s.hosts {
 		f := h.fit(j.labels)
 		switch {
 		case model.PoolOf(h.labels) != pool:
+		case !model.Admits(h.labels, j.labels):
+			trusted++
 		case len(f.Missing) > 0:
 			others = append(others, f)
 		case f.State == hostFree:
@@ -201,6 +203,10 @@ func (s situation) placement(j waiting) (Reason, bool) {
 		r.Code, r.Message = WaitsForCapacity, "the fleet has no agents"
 		return r, true
 	}
+	if others == nil && trusted > 0 {
+		r.Message = "every agent that it could use is trusted, and takes only builds that have a right to secrets"
+		return r, true
+	}
 	if others == nil {
 		if r.Message = "every agent is in a pool, and the job is in none"; pool != "" {
 			r.Message = "no agent is in the pool " + pool
@@ -215,6 +221,11 @@ func (s situation) placement(j waiting) (Reason, bool) {
 		strings.Join(j.labels, ", "), others[0].Agent, strings.Join(others[0].Missing, ", "))
 	if slices.Equal(others[0].Missing, []string{model.NoSecretsLabel}) {
 		r.Message = "its build has no right to secrets, and every agent that fits holds some"
+	}
+	if missing := others[0].Missing; slices.Contains(missing, model.TrustedLabel) {
+		r.Message = "it names stored secrets, and no trusted agent exists that fits; see: forgeyard agents trust --help"
+	} else if slices.Equal(missing, []string{model.FeatureStoredSecrets}) {
+		r.Message = "it names stored secrets, and the trusted agent " + others[0].Agent + " must be upgraded for that"
 	}
 	return r, true
 }

@@ -41,7 +41,7 @@ SELECT coordination.clock(), r.queue, count(*) FILTER (WHERE j.finished_at IS NU
   FROM forge.runs r JOIN forge.jobs j ON j.run_id = r.id WHERE r.id = $1 GROUP BY r.queue`
 
 const whyAgentsSQL = `
-SELECT a.id, forge.placement_labels(a.labels, p.pool), a.slots, held.n, a.link IS NULL OR a.last_seen <= (SELECT coordination.clock()) - $1::interval,
+SELECT a.id, forge.placement_labels(a.labels, p.pool, a.id IN (SELECT agent_id FROM forge.trusted_agents)), a.slots, held.n, a.link IS NULL OR a.last_seen <= (SELECT coordination.clock()) - $1::interval,
        a.drain_requested_at IS NOT NULL OR a.closing, a.quarantined_at IS NOT NULL, a.quarantine_reason, a.unaccepted > 0
   FROM forge.agents a LEFT JOIN forge.agent_pools p ON p.agent_id = a.id
  CROSS JOIN LATERAL (SELECT count(*)::int AS n FROM forge.leases l WHERE l.agent_id = a.id AND l.state = 'active') held

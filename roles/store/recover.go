@@ -112,7 +112,10 @@ func (s *Store) Inspect(ctx context.Context) (in Inspection, err error) {
 		if err == nil {
 			in.Channels, err = collectChannels(c.Query(ctx, channelsSQL))
 		}
-		if state(err) == undefinedTable && in.Name != "" { // a dump from before releases that is not migrated yet
+		if err == nil {
+			err = c.QueryRow(ctx, `SELECT ARRAY(SELECT DISTINCT key_id FROM forge.secret_versions ORDER BY 1)`).Scan(&in.SecretKeys)
+		}
+		if state(err) == undefinedTable && in.Name != "" { // a dump from before releases or secrets that is not migrated yet
 			err = nil
 		}
 		refusal := sv.judge(known)

@@ -65,6 +65,7 @@ func (n *Node) Start(start daemon.Start) error {
 		}
 	}
 	db := n.fleet.Database
+	cfg.Secrets.Keys = []config.SecretRef{{Source: config.FromFile, Name: n.fleet.SecretKeyFile()}}
 	cfg.Postgres = config.Postgres{Owner: config.InlineDSN(db.Owner), App: config.InlineDSN(db.App), Direct: config.InlineDSN(db.Direct)}
 	if n.fleet.opts.Config != nil {
 		n.fleet.opts.Config(&cfg)

@@ -59,6 +59,10 @@ func Catalog() []Case {
 			Test{"roles/runner", "^TestFencingClockHighWaterMark$"},
 		},
 		{
+			mutant.SecretRightOfThePlan, "a job gets a secret whose right was taken away",
+			Test{"testkit/buildtest", "^TestStoredSecretsReachOnlyTheirJobs$"},
+		},
+		{
 			mutant.BuildSubmittedTwice, "one push runs its jobs twice",
 			Test{"testkit/buildtest", "^TestOwnerLostAtEachStep$/^killed$"},
 		},

@@ -23,6 +23,7 @@ import (
 	"github.com/forgeyard/forgeyard/roles/artifact"
 	"github.com/forgeyard/forgeyard/roles/release/model"
 	"github.com/forgeyard/forgeyard/roles/runner"
+	secret "github.com/forgeyard/forgeyard/roles/secret/model"
 	"github.com/forgeyard/forgeyard/testkit/corpus"
 )
 
@@ -31,7 +32,8 @@ func bodies() []any {
 	return []any{&runner.CancelRequest{}, &runner.AgentRequest{}, &membership.AddRequest{}, &membership.PromoteRequest{}, &token.Request{}, &artifact.CollectRequest{},
 		&admin.Request{}, &admin.RevokeRequest{}, &admin.RotateRequest{}, &membership.TrustRequest{},
 		&model.CreateRequest{}, &model.ChannelRequest{}, &model.PromoteRequest{}, &model.DeleteRequest{}, &model.PruneRequest{},
-		&documents.ServiceTokenRequest{}, &documents.LoginRequest{}, &documents.LogoutRequest{}, &documents.SessionRevokeRequest{}}
+		&documents.ServiceTokenRequest{}, &documents.LoginRequest{}, &documents.LogoutRequest{}, &documents.SessionRevokeRequest{},
+		&secret.SetRequest{}, &secret.RemoveRequest{}, &secret.TrustRequest{}}
 }
 
 // A body means one thing or is refused as a bad request, whichever route reads it.

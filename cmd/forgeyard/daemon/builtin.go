@@ -25,6 +25,7 @@ import (
 	"github.com/forgeyard/forgeyard/roles/release/model"
 	"github.com/forgeyard/forgeyard/roles/runner"
 	"github.com/forgeyard/forgeyard/roles/scheduler"
+	"github.com/forgeyard/forgeyard/roles/secret"
 	"github.com/forgeyard/forgeyard/roles/service"
 	"github.com/forgeyard/forgeyard/roles/source"
 )
@@ -44,8 +45,10 @@ func (d *Daemon) addBuiltinModules(ctx context.Context) error {
 	d.add(collector)
 	d.addServiceTokens(host)
 	d.addInspection(host)
-	d.addRecovery(host)
-	if err := d.addRoles(ctx, host); err != nil {
+	m, secrets := secret.Module(host, d.cfg.Secrets.Keys)
+	d.add(m)
+	d.addRecovery(host, secrets)
+	if err := d.addRoles(ctx, host, secrets); err != nil {
 		return err
 	}
 	raft, _ := d.engine.(admin.Raft)
@@ -58,7 +61,7 @@ func (d *Daemon) addBuiltinModules(ctx context.Context) error {
 }
 
 // addRoles adds the job plane and the coordinators. They do not import each other: this is where they meet.
-func (d *Daemon) addRoles(ctx context.Context, host Host) error {
+func (d *Daemon) addRoles(ctx context.Context, host Host, secrets *secret.Secrets) error {
 	runnable := func(r fsm.Role) bool { return slices.Contains(d.cfg.Roles, r) }
 
 	// Admission: runs and promotions pass the live policy modules. Deploy is made later, because its hooks submit runs.
@@ -72,7 +75,7 @@ func (d *Daemon) addRoles(ctx context.Context, host Host) error {
 	}
 
 	patience, _, _ := d.cfg.Cluster.Timers.Scaled()
-	m, runs, err := runner.Module(host, runner.ModuleConfig{Admit: admitRun, LeaseTTL: d.out.Scheduler.LeaseTTL, Patience: patience})
+	m, runs, err := runner.Module(host, runner.ModuleConfig{Admit: admitRun, LeaseTTL: d.out.Scheduler.LeaseTTL, Patience: patience, Secrets: secrets.OfLease})
 	if err != nil {
 		return err
 	}
@@ -149,9 +152,11 @@ func (d *Daemon) addInspection(host Host) {
 }
 
 // addRecovery adds what guards and recovers the database, the artifact store and Raft's state.
-func (d *Daemon) addRecovery(host Host) {
+func (d *Daemon) addRecovery(host Host, secrets *secret.Secrets) {
+	recovery := d.recovery("")
+	recovery.LackedKeys = secrets.Lacks
 	d.add(commitwitness.Module(host, commitwitness.Config{
-		Witness: d.witness, Recovery: d.recovery(""), ContinueOnLoss: d.cfg.Postgres.OnLoss == config.Continue,
+		Witness: d.witness, Recovery: recovery, ContinueOnLoss: d.cfg.Postgres.OnLoss == config.Continue,
 	}))
 	d.add(Module{Name: "store-site", Routes: d.site.Routes()})
 	d.add(raftrecovery.Module(host, raftrecovery.Config{Files: raftrecovery.FilesOf(d.cfg, d.self), Node: d.raft}))

@@ -28,6 +28,7 @@ type AgentInfo struct {
 	Labels           []string     `json:"labels"`
 	Features         []string     `json:"features,omitempty"` // labels that the agent adds by itself
 	Pool             string       `json:"pool,omitempty"`     // it takes only this pool's jobs
+	Trusted          bool         `json:"trusted,omitempty"`  // it gets stored secrets
 	Build            string       `json:"build,omitempty"`
 	Session          string       `json:"session"` // its process
 	Unaccepted       int          `json:"unaccepted"`

@@ -45,6 +45,8 @@ type Extras struct {
 	Image   string
 	Caches  []string
 
+	StoredSecrets bool // the agent asks its daemon for Secrets
+
 	CacheScope    string // whose caches the job reads and writes; "": none are kept
 	CacheFallback string // whose caches it may copy when its own are empty; it never writes them
 }
@@ -65,7 +67,11 @@ func (j JobSpec) Stored() (env map[string]string, labels []string) {
 	}
 	if len(j.Secrets) > 0 {
 		env[SecretsVariable] = strings.Join(j.Secrets, ",")
-		labels = append(labels, FeatureSecrets)
+		if slices.Contains(labels, TrustedLabel) {
+			env[storedVariable], labels = "1", append(labels, FeatureStoredSecrets)
+		} else {
+			labels = append(labels, FeatureSecrets)
+		}
 	}
 	if j.Image != "" {
 		env[imageVariable] = j.Image
@@ -86,6 +92,8 @@ func SplitExtras(env map[string]string) (own map[string]string, x Extras) {
 		switch name {
 		case SecretsVariable:
 			x.Secrets = strings.Split(value, ",")
+		case storedVariable:
+			x.StoredSecrets = true
 		case alwaysVariable:
 			x.Always = strings.Split(value, ",")
 		case imageVariable:
@@ -107,7 +115,7 @@ func SplitExtras(env map[string]string) (own map[string]string, x Extras) {
 func SplitFeatures(labels []string) (own, features []string) {
 	own = labels[:0:0]
 	for _, l := range labels {
-		if l == FeatureOutputs || l == FeatureSecrets || l == FeatureCaches || l == FeatureCacheTimes || l == FeatureContainers || strings.HasPrefix(l, "@") {
+		if l == FeatureOutputs || l == FeatureSecrets || l == FeatureStoredSecrets || l == FeatureCaches || l == FeatureCacheTimes || l == FeatureContainers || strings.HasPrefix(l, "@") {
 			features = append(features, l)
 		} else {
 			own = append(own, l)
@@ -132,7 +140,7 @@ func (j JobSpec) validateSecrets() error {
 	}
 	for i, name := range j.Secrets {
 		if !ValidSecretName(name) { // not quoted: it may be the secret itself
-			return fmt.Errorf("secrets[%d]: give only a name, such as NPM_TOKEN; the value belongs in the agent's --secrets-dir", i)
+			return fmt.Errorf("secrets[%d]: give only a name, such as NPM_TOKEN; store the value with forgeyard secret set, or in the agent's --secrets-dir", i)
 		}
 		if _, set := j.Env[name]; set {
 			return fmt.Errorf("secrets[%d]: %s is in env too", i, name)

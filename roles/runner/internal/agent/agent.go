@@ -33,7 +33,7 @@ type AgentConfig struct {
 	Dir       string                                                   // the agent's own; one process at a time
 	Slots     int                                                      // leases held at once, 1 to MaxSlots
 	Labels    []string
-	// SecretsDir holds one file for each secret that jobs may name; "" means that the agent takes no job with secrets.
+	// SecretsDir holds one file for each secret that jobs may name; with "" the agent gets only stored secrets, if it is trusted.
 	SecretsDir string
 	Build      string
 	Executor   executor.Executor
@@ -166,7 +166,7 @@ func advertised(cfg AgentConfig) ([]string, error) {
 			return nil, fmt.Errorf("an agent with containers has at most %d labels, and one fewer with secrets", model.MaxLabels-1)
 		}
 	}
-	for _, feature := range []string{model.FeatureOutputs, model.FeatureCaches, model.FeatureCacheTimes} {
+	for _, feature := range []string{model.FeatureOutputs, model.FeatureCaches, model.FeatureStoredSecrets, model.FeatureCacheTimes} {
 		if len(labels) == model.MaxLabels {
 			cfg.Logger.Warn("this agent has the most labels possible, so it takes no job that needs a further feature", "feature", feature, "labels", len(labels))
 			continue

@@ -86,10 +86,10 @@ func (a *Agent) perform(ctx context.Context, at *attempt) (res result) {
 // work fetches the inputs, runs the steps and stores the outputs. The job's timeout covers only the
 // steps; transfers, including waits for a daemon or the artifact store, have their own.
 func (a *Agent) work(ctx context.Context, at *attempt, j job, w workspace, out io.Writer) (res result) {
-	values, err := readSecrets(a.cfg.SecretsDir, j.Secrets)
+	values, err := a.secretsOf(ctx, at, j)
 	if err != nil {
 		_, _ = fmt.Fprintf(out, "== %s\n", err)
-		return withCause(ctx, result{Exit: executor.Exit{Err: err}})
+		return withCause(ctx, unfetched(err))
 	}
 	maps.Copy(j.env, values)
 	for _, warning := range secrets.Warnings(values) {

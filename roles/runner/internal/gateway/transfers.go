@@ -63,6 +63,7 @@ type TransfersConfig struct {
 	Logger *slog.Logger
 	// SmallLogs reports whether a small log may be kept in its lease's row alone, which older daemons cannot read; nil: never.
 	SmallLogs func() bool
+	Secrets   LeaseSecrets // nil refuses them
 }
 
 // Transfers serves the agents' transfer streams. Its only state is a count, so an agent can resume on
@@ -138,6 +139,10 @@ func (t *Transfers) server(open wire.Transfer) (kind string, serve serveFunc) {
 	case open.Store != nil:
 		return "store", func(ctx context.Context, agent string, s wire.TransferStream) error {
 			return t.store(ctx, agent, *open.Store, s)
+		}
+	case open.Secrets != nil:
+		return "secrets", func(ctx context.Context, agent string, s wire.TransferStream) error {
+			return t.secrets(ctx, agent, *open.Secrets, s)
 		}
 	case open.Log != nil:
 		return "log", func(ctx context.Context, agent string, s wire.TransferStream) error {

@@ -58,6 +58,9 @@ func (a *API) submitOnce(ctx context.Context, r request) (id string, created boo
 		if r.reused, err = a.reusable(ctx, admitted.Jobs, r.rerun); err != nil {
 			return err
 		}
+		if admitted, err = a.withSecretLabels(ctx, r.confinement, admitted); err != nil {
+			return err
+		}
 		id, created, err = insertRun(ctx, a.cfg.Store, r, admitted, revision)
 		if attempted = true; created {
 			a.quota.took(admitted.Queue, len(admitted.Jobs))

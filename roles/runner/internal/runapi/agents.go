@@ -27,7 +27,8 @@ SELECT a.id, CASE WHEN a.quarantined_at IS NOT NULL THEN 'quarantined'
                   WHEN a.link IS NULL OR a.last_seen <= coordination.clock() - $2::interval THEN 'away'
                   WHEN a.closing THEN 'closing' WHEN a.drain_requested_at IS NOT NULL THEN 'draining' ELSE 'ready' END,
        coalesce(a.node, ''), a.slots, (SELECT count(*) FROM forge.leases l WHERE l.agent_id = a.id AND l.state = 'active'), a.labels, a.build,
-       a.session, a.unaccepted, a.first_seen, a.last_seen, a.drain_requested_at, a.quarantined_at, a.quarantine_reason, coalesce(p.pool, '')
+       a.session, a.unaccepted, a.first_seen, a.last_seen, a.drain_requested_at, a.quarantined_at, a.quarantine_reason, coalesce(p.pool, ''),
+       a.id IN (SELECT agent_id FROM forge.trusted_agents)
   FROM forge.agents a LEFT JOIN forge.agent_pools p ON p.agent_id = a.id WHERE $1 = '' OR a.id = $1 ORDER BY a.id`
 
 const agentLeasesSQL = `
@@ -38,7 +39,7 @@ func queueAgent(b *pgx.Batch, id string, into *[]model.AgentInfo) {
 	b.Queue(agentsSQL, id, AgentSilence).Query(func(rows pgx.Rows) (err error) {
 		*into, err = pgx.CollectRows(rows, func(row pgx.CollectableRow) (a model.AgentInfo, err error) {
 			err = row.Scan(&a.ID, &a.State, &a.Node, &a.Slots, &a.Held, &a.Labels, &a.Build, &a.Session, &a.Unaccepted,
-				&a.FirstSeen, &a.LastSeen, &a.DrainRequestedAt, &a.QuarantinedAt, &a.QuarantineReason, &a.Pool)
+				&a.FirstSeen, &a.LastSeen, &a.DrainRequestedAt, &a.QuarantinedAt, &a.QuarantineReason, &a.Pool, &a.Trusted)
 			a.Labels, a.Features = model.SplitFeatures(a.Labels)
 			return a, err
 		})

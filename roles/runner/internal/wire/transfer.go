@@ -30,6 +30,22 @@ type Transfer struct {
 	Fetch *Fetch `cbor:"1,keyasint,omitempty"`
 	Store *Store `cbor:"2,keyasint,omitempty"`
 	Log   *Log   `cbor:"3,keyasint,omitempty"`
+
+	Secrets *Secrets `cbor:"4,keyasint,omitempty"`
+}
+
+// Secrets asks for the stored secrets that the job names. The lease is active and this agent's, and the agent is trusted.
+//
+//	daemon → Ready         then a Secret for each that is set, then End
+//	       → Refused       at any time
+type Secrets struct {
+	Lease string `cbor:"1,keyasint"`
+}
+
+// Secret is one value.
+type Secret struct {
+	Name  string `cbor:"1,keyasint"`
+	Value []byte `cbor:"2,keyasint"`
 }
 
 // Fetch asks for a blob: the run's source, or an artifact of the job's needs.
@@ -78,6 +94,7 @@ type Frame struct {
 	Ack     *Ack     `cbor:"2,keyasint,omitempty"`
 	Done    *Done    `cbor:"3,keyasint,omitempty"`
 	Refused *Refused `cbor:"4,keyasint,omitempty"`
+	Secret  *Secret  `cbor:"8,keyasint,omitempty"`
 	// From the side that has the bytes.
 	Data  []byte `cbor:"5,keyasint,omitempty"` // 1 to MaxData bytes
 	Chunk *Chunk `cbor:"6,keyasint,omitempty"`

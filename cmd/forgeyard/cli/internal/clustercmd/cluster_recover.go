@@ -77,6 +77,9 @@ func databaseRecoveryResult(plan model.DatabaseRecovery) shell.Result {
 		}
 		drawPlanRow(p, "cluster", plan.ClusterID.String())
 		drawPlanRow(p, "server", fmt.Sprintf("%s, system %d, timeline %d", db.Server, db.SystemIdentifier, db.Timeline))
+		if missing := strings.Join(plan.MissingSecretKeys, ", "); missing != "" {
+			drawPlanRow(p, "secrets", "they need the key "+missing+", which this daemon lacks; restore secret.keys too (forgeyard explain FY-SECRET-020)")
+		}
 		if !plan.Needed {
 			return
 		}

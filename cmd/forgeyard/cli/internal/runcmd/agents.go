@@ -16,6 +16,7 @@ import (
 
 func (a *app) agentsCommand() *cobra.Command {
 	c := shell.Group(&cobra.Command{Use: "agents", Short: "List, drain, quarantine and remove agents"})
+	c.AddCommand(a.agentTrustCommands()...)
 	c.AddCommand(a.agentsListCommand(), a.agentShowCommand(), a.agentPoolCommand(),
 		a.agentActCommand("drain", "Let an agent finish what it runs and give it nothing new", false, (*client.Client).DrainAgent),
 		a.agentActCommand("undrain", "Let a drained agent take work again", false, (*client.Client).UndrainAgent),
@@ -52,8 +53,15 @@ func drawAgents(p *shell.Painter, agents []runner.AgentInfo, nodes map[string]st
 	if pools {
 		cols = slices.Insert(cols, 2, shell.Column{Head: "POOL"})
 	}
+	trust := slices.ContainsFunc(agents, func(x runner.AgentInfo) bool { return x.Trusted })
+	if trust {
+		cols = slices.Insert(cols, 2, shell.Column{Head: "TRUSTED"})
+	}
 	for _, x := range agents {
 		row := append(shell.Cells(x.ID), agentStateCell(p, x.State))
+		if trust {
+			row = append(row, shell.Plain(shell.YesNo(&x.Trusted)))
+		}
 		if pools {
 			row = append(row, shell.Plain(x.Pool))
 		}
@@ -91,7 +99,8 @@ func (a *app) agentShowCommand() *cobra.Command {
 func drawAgent(p *shell.Painter, x runner.AgentInfo, node string) {
 	p.Line("%s  %s  %d of %d slots in use", agentStateCell(p, x.State), x.ID, x.Held, x.Slots)
 	facts := [][2]string{
-		{"node", node}, {"pool", x.Pool}, {"labels", strings.Join(x.Labels, ", ")}, {"build", x.Build}, {"seen", shell.Stamp(x.LastSeen) + ", first " + shell.Stamp(x.FirstSeen)},
+		{"node", node}, {"pool", x.Pool}, {"trusted", map[bool]string{true: "yes, it gets stored secrets"}[x.Trusted]},
+		{"labels", strings.Join(x.Labels, ", ")}, {"build", x.Build}, {"seen", shell.Stamp(x.LastSeen) + ", first " + shell.Stamp(x.FirstSeen)},
 		{"drain", shell.StampOr(x.DrainRequestedAt, "")}, {"quarantine", strings.TrimSpace(shell.StampOr(x.QuarantinedAt, "") + "  " + x.QuarantineReason)},
 	}
 	if x.Unaccepted > 0 {

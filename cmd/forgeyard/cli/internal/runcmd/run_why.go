@@ -213,7 +213,10 @@ func fixes(j scheduler.JobWhy) []string {
 				add("it runs only in a pool: forgeyard agents pool AGENT %s", pool)
 			}
 			if slices.Contains(features, model.NoSecretsLabel) {
-				add("its build has no right to secrets: it needs an agent without --secrets-dir")
+				add("its build has no right to secrets: it needs an agent without --secrets-dir that is not trusted")
+			}
+			if slices.Contains(features, model.TrustedLabel) {
+				add("the job names stored secrets: forgeyard fleet add agent HOST --trusted, or forgeyard agents trust AGENT")
 			}
 			if slices.Contains(features, model.FeatureSecrets) {
 				add("the job names secrets: start an agent with --secrets-dir")

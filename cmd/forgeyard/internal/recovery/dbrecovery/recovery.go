@@ -52,6 +52,8 @@ type Recovery struct {
 	Migrate func(context.Context) error
 	// Reason, when set, makes a recovery needed whatever the database looks like.
 	Reason string
+	// LackedKeys returns those ids of keys for secrets that this daemon has no key for; it may be nil.
+	LackedKeys func(ids []string) []string
 	// Surveyor looks at the artifact store and the publishers.
 	Surveyor storesite.Surveyor
 	Choices  model.StoreChoices
@@ -71,6 +73,9 @@ func (r Recovery) plan(ctx context.Context, patience time.Duration) (model.Datab
 	p := model.DatabaseRecovery{
 		APIVersion: "forgeyard.dev/v1", Kind: "DatabaseRecovery", ClusterID: v.ClusterID, Database: db, Reason: cmp.Or(r.Reason, db.Problem),
 		From: v.Generation, To: max(v.Generation, db.Generation, db.HighestFence.Generation) + 1,
+	}
+	if r.LackedKeys != nil {
+		p.MissingSecretKeys = r.LackedKeys(db.SecretKeys)
 	}
 	switch {
 	case p.Reason != "":

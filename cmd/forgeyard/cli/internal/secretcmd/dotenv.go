@@ -1,0 +1,112 @@
+// Reading a .env file, and a single value. No message quotes the input, which is secret.
+
+package secretcmd
+
+import (
+	"bytes"
+	"fmt"
+	"regexp"
+	"strings"
+
+	"github.com/forgeyard/forgeyard/cluster/config/userinput"
+	"github.com/forgeyard/forgeyard/roles/secret/model"
+)
+
+// singleValue returns the value that a file or a pipe holds. One line loses the line break that echo and editors add.
+// Several lines stay byte for byte, since keys in PEM need their last one.
+func singleValue(raw []byte) string {
+	for _, mark := range []string{"\ufeff", "\xff\xfe", "\xfe\xff"} {
+		if bytes.HasPrefix(raw, []byte(mark)) {
+			raw = userinput.Text(raw)
+		}
+	}
+	if line := strings.TrimRight(string(raw), "\r\n"); !strings.Contains(line, "\n") {
+		return line
+	}
+	return string(raw)
+}
+
+var (
+	assignment = regexp.MustCompile(`^(?:export[ \t]+)?([A-Za-z_][A-Za-z0-9_]*)[ \t]*=`)
+	comment    = regexp.MustCompile(`[ \t]#.*`)
+	escapes    = strings.NewReplacer(`\n`, "\n", `\r`, "\r", `\t`, "\t", `\"`, `"`, `\\`, `\`, `\$`, `$`)
+)
+
+// dotenv is what a file assigns.
+type dotenv struct {
+	values   map[string]string
+	warnings []string
+}
+
+// parseDotenv expands no variable, because a "$" in a password is far more common than a reference.
+func parseDotenv(file string, raw []byte) (dotenv, error) {
+	env, text := dotenv{values: map[string]string{}}, string(userinput.Text(raw))
+	for line := 1; text != ""; line++ {
+		refuse := func(problem, hint string) (dotenv, error) {
+			return dotenv{}, model.ErrInvalid.Because("%s:%d: %s; nothing was stored", file, line, problem).Hinted("%s", hint)
+		}
+		warn := func(format string, args ...any) {
+			env.warnings = append(env.warnings, fmt.Sprintf("%s:%d: ", file, line)+fmt.Sprintf(format, args...))
+		}
+		text = strings.TrimLeft(text, " \t\r\u00a0\ufeff")
+		if text == "" || text[0] == '\n' || text[0] == '#' {
+			_, text, _ = strings.Cut(text, "\n")
+			continue
+		}
+		match := assignment.FindStringSubmatch(text)
+		if match == nil {
+			return refuse("the line is not NAME=value", "a name has letters, digits and _; put a value of several lines in quotes")
+		}
+		name := match[1]
+		value, quote, rest, problem := cutValue(text[len(match[0]):])
+		if problem != "" {
+			return refuse("the value of "+name+" "+problem, `write a quote inside "…" as \", or use the other kind of quotes`)
+		}
+		if _, twice := env.values[name]; twice {
+			warn("%s is given again, and the last one counts", name)
+		}
+		switch err := model.CheckValue(name, value); {
+		case value == "":
+			delete(env.values, name)
+			warn("%s is empty, and was left out", name)
+		case err != nil:
+			return refuse(faultOf(err).Message, faultOf(err).Hint)
+		default:
+			env.values[name] = value
+		}
+		if quote != '\'' && strings.Contains(value, "${") {
+			warn("%s has ${…}, which is stored as it is written", name)
+		}
+		if strings.HasPrefix(value, "“") || strings.HasPrefix(value, "‘") {
+			warn("%s begins with a typographic quote, which is stored as a part of it", name)
+		}
+		line, text = line+strings.Count(strings.TrimSuffix(text[:len(text)-len(rest)], "\n"), "\n"), rest
+	}
+	return env, nil
+}
+
+// cutValue reads what follows "=", up to and with the end of its last line. quote is 0 for a bare value.
+func cutValue(text string) (value string, quote byte, rest, problem string) {
+	quoted := strings.TrimLeft(text, " \t")
+	if quoted == "" || !strings.ContainsRune("'\"`", rune(quoted[0])) {
+		value, rest, _ = strings.Cut(text, "\n")
+		return strings.Trim(comment.ReplaceAllString(value, ""), " \t\r"), 0, rest, ""
+	}
+	quote, end := quoted[0], 1
+	for ; end < len(quoted) && quoted[end] != quote; end++ {
+		if quote == '"' && quoted[end] == '\\' {
+			end++
+		}
+	}
+	if end >= len(quoted) {
+		return "", quote, "", "has no closing quote"
+	}
+	after, rest, _ := strings.Cut(quoted[end+1:], "\n")
+	if after = strings.TrimSpace(after); after != "" && after[0] != '#' {
+		return "", quote, "", "goes on after its closing quote"
+	}
+	if value = quoted[1:end]; quote == '"' {
+		value = escapes.Replace(value)
+	}
+	return value, quote, rest, ""
+}

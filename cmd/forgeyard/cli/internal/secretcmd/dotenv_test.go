@@ -1,0 +1,98 @@
+// Files and typed values as people write them.
+
+package secretcmd
+
+import (
+	"context"
+	"strings"
+	"testing"
+	"testing/iotest"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/forgeyard/forgeyard/roles/secret/model"
+	"github.com/forgeyard/forgeyard/testkit/corpus"
+)
+
+const sample = `# the shop
+export DATABASE_URL=postgres://shop:pa$$w0rd#1@db/shop?sslmode=require&a=b # primary
+
+  AUTHOR = O'Brien says "hello"
+COLOUR=#fff
+LITERAL='a\nb ${HOME} # c'
+ESCAPED="a\nb \"c\" \\n \d \$x" # comment
+PEM="-----BEGIN KEY-----
+# not a comment
+AB+/=
+-----END KEY-----
+"
+JSON=` + "`{\"a\": 'b'}`" + `
+EMPTY=
+NOTHING= # to be filled in
+COLOUR=#000`
+
+func TestDotenv(t *testing.T) {
+	var utf16 []byte
+	for _, b := range []byte(sample) {
+		utf16 = append(utf16, b, 0)
+	}
+	for _, text := range []string{sample, sample + "\n", "\ufeff" + strings.ReplaceAll(sample, "\n", "\r\n"), "\xff\xfe" + string(utf16)} {
+		env, err := parseDotenv(".env", []byte(text))
+		require.NoError(t, err)
+		require.Equal(t, map[string]string{
+			"DATABASE_URL": "postgres://shop:pa$$w0rd#1@db/shop?sslmode=require&a=b", "AUTHOR": `O'Brien says "hello"`, "COLOUR": "#000",
+			"LITERAL": `a\nb ${HOME} # c`, "ESCAPED": "a\nb \"c\" \\n \\d $x", "JSON": `{"a": 'b'}`,
+			"PEM": "-----BEGIN KEY-----\n# not a comment\nAB+/=\n-----END KEY-----\n",
+		}, env.values)
+		require.Equal(t, []string{
+			".env:14: EMPTY is empty, and was left out", ".env:15: NOTHING is empty, and was left out", ".env:16: COLOUR is given again, and the last one counts",
+		}, env.warnings)
+	}
+}
+
+func TestWrongDotenvNamesItsLineAndNoValue(t *testing.T) {
+	for text, want := range map[string]string{
+		"A=1\nB=\"hunter2\n":                     ".env:2: the value of B has no closing quote",
+		"A=\"hunter2\nB=\"hunter2\"\n":           ".env:1: the value of A goes on after its closing quote",
+		"A='1\n2'\nKEY=-----\nhunter2\n":         ".env:4: the line is not NAME=value",
+		"my-name=hunter2":                        ".env:1: the line is not NAME=value",
+		"A=hunter2\xff":                          ".env:1: the value of A is not text",
+		"A=" + strings.Repeat("hunter2", 10_000): ".env:1: the value of A has more than 65536 bytes",
+	} {
+		_, err := parseDotenv(".env", []byte(text))
+		require.ErrorContains(t, err, want)
+		require.NotContains(t, err.Error(), "hunter2")
+	}
+}
+
+func TestSingleValue(t *testing.T) {
+	for raw, want := range map[string]string{
+		"word\n": "word", "word\r\n": "word", " two words ": " two words ", "a\r\nb\n\n": "a\r\nb\n\n", "\xff\xfea\x00b\x00\r\x00\n\x00": "ab", "\ufeff'q'": "'q'",
+	} {
+		require.Equal(t, want, singleValue([]byte(raw)))
+	}
+}
+
+func TestPrompt(t *testing.T) {
+	line, err := readHidden(iotest.OneByteReader(strings.NewReader("wrong\x15paß\x7fss\r")))
+	require.NoError(t, err)
+	require.Equal(t, "pass", string(line))
+	_, err = readHidden(strings.NewReader("first\rsecond\r"))
+	require.ErrorContains(t, err, "several were pasted")
+	_, err = readHidden(strings.NewReader("half\x03"))
+	require.ErrorIs(t, err, context.Canceled)
+}
+
+func FuzzDotenv(f *testing.F) {
+	corpus.Add(f, "sample", sample)
+	corpus.Add(f, "a backslash at the end", `A="\`)
+	f.Fuzz(func(t *testing.T, text string) {
+		env, err := parseDotenv(".env", []byte(text))
+		if err != nil {
+			require.ErrorIs(t, err, model.ErrInvalid)
+		}
+		for name, value := range env.values {
+			require.NoError(t, model.CheckValue(name, value))
+		}
+	})
+}

@@ -1,0 +1,205 @@
+// forgeyard secret set and import.
+
+package secretcmd
+
+import (
+	"context"
+	"fmt"
+	"io"
+	"os"
+	"slices"
+	"strings"
+
+	"github.com/spf13/cobra"
+	"golang.org/x/term"
+
+	"github.com/forgeyard/forgeyard/cluster/config/userinput"
+	"github.com/forgeyard/forgeyard/cmd/forgeyard/cli/internal/servicecmd"
+	"github.com/forgeyard/forgeyard/cmd/forgeyard/cli/internal/shell"
+	"github.com/forgeyard/forgeyard/roles/client"
+	"github.com/forgeyard/forgeyard/roles/secret/model"
+)
+
+// maxInput is the size of the largest file that is read. It is the daemon's default limit of a request.
+const maxInput = 1 << 20
+
+// storing has the flags that set and import share.
+type storing struct {
+	scope   model.Scope
+	restart bool
+}
+
+func (s *storing) flags(c *cobra.Command) *cobra.Command {
+	c.Flags().BoolVar(&s.restart, "restart", false, "apply it to the running service now, as env restart --wait does")
+	return scopeFlags(c, &s.scope)
+}
+
+func (s *storing) check() error {
+	if s.restart && s.scope.Repository != "" {
+		return shell.Usagef("leave it out: the next job gets the new value", "--restart needs --env")
+	}
+	return requireScope(s.scope)
+}
+
+func (a *app) setCommand() *cobra.Command {
+	var s storing
+	var file string
+	c := s.flags(&cobra.Command{
+		Use: "set NAME", Short: "Store a secret from a prompt, standard input or a file",
+		Long: "Store a secret of at most 64 KiB of text. A value of one line loses its final line break, and one of several lines stays byte for byte. " +
+			"The next job gets it; a service gets it with its next rollout.",
+		Example: "  forgeyard secret set DATABASE_URL --env shop/production --restart\n  forgeyard secret set DEPLOY_KEY --repo acme/shop --from-file id_ed25519",
+		Args: func(c *cobra.Command, given []string) error {
+			if len(given) > 1 || len(given) == 1 && strings.Contains(given[0], "=") {
+				return shell.Usagef("give only NAME; type the value at the prompt, pipe it in, or use --from-file", "a value is never an argument: other users and your shell's history would see it")
+			}
+			return shell.Args(1, 1, "NAME")(c, given)
+		},
+		RunE: func(c *cobra.Command, given []string) error {
+			name := given[0]
+			if err := s.check(); err != nil {
+				return err
+			}
+			if err := model.CheckName(name); err != nil {
+				return err
+			}
+			var raw []byte
+			var err error
+			if file == "-" && a.IO.InTTY {
+				raw, err = a.prompt(c.Context(), name)
+			} else {
+				raw, err = a.read(c.Context(), file)
+			}
+			if err != nil {
+				return err
+			}
+			return a.store(c, s, map[string]string{name: singleValue(raw)})
+		},
+	})
+	c.Flags().StringVar(&file, "from-file", "-", "read the value from this `file`; - is standard input")
+	return c
+}
+
+func (a *app) importCommand() *cobra.Command {
+	var s storing
+	return s.flags(&cobra.Command{
+		Use: "import FILE", Short: "Store every variable of a .env file", Args: shell.Args(1, 1, "FILE"),
+		Long:    "Store every variable of a .env file, or none if a line is wrong. Secrets that the file lacks stay. No variable is expanded. - is standard input.",
+		Example: "  forgeyard secret import .env --env shop/production",
+		RunE: func(c *cobra.Command, given []string) error {
+			if err := s.check(); err != nil {
+				return err
+			}
+			raw, err := a.read(c.Context(), given[0])
+			if err != nil {
+				return err
+			}
+			env, err := parseDotenv(given[0], raw)
+			if err != nil {
+				return err
+			}
+			if a.warn(env.warnings); len(env.values) == 0 {
+				return model.ErrInvalid.Because("%s sets no variable", given[0]).Hinted("write one NAME=value on each line")
+			}
+			return a.store(c, s, env.values)
+		},
+	})
+}
+
+// read reads a file, or standard input for "-".
+func (a *app) read(ctx context.Context, file string) ([]byte, error) {
+	raw, err := shell.UntilInterrupted(ctx, func() ([]byte, error) {
+		in := a.IO.In
+		if file != "-" {
+			f, err := os.Open(userinput.Path(file))
+			if err != nil {
+				return nil, err
+			}
+			defer f.Close()
+			in = f
+		}
+		return io.ReadAll(io.LimitReader(in, maxInput+1))
+	})
+	switch {
+	case ctx.Err() != nil:
+		return nil, ctx.Err()
+	case err != nil:
+		return nil, shell.Usagef("name a file that you can read, or - for standard input", "%s", err.Error())
+	case len(raw) > maxInput:
+		return nil, model.ErrInvalid.Because("the input has more than %d bytes", maxInput).Hinted("a value has at most %d bytes; split a file of many", model.MaxValue)
+	}
+	return raw, nil
+}
+
+// prompt reads a line without showing it.
+func (a *app) prompt(ctx context.Context, name string) ([]byte, error) {
+	terminal, ok := a.IO.In.(*os.File)
+	if a.NoInput || !ok {
+		return nil, shell.Usagef("pipe it in, or use --from-file", "no value is given for %s", name)
+	}
+	// A terminal's own line editing would cut a long value short, and leave all but the first line of a paste to the shell.
+	before, err := term.MakeRaw(int(terminal.Fd()))
+	if err != nil {
+		return nil, err
+	}
+	defer func() { _ = term.Restore(int(terminal.Fd()), before); fmt.Fprintln(a.IO.Err) }()
+	fmt.Fprintf(a.IO.Err, "value of %s (not shown): ", name)
+	return shell.UntilInterrupted(ctx, func() ([]byte, error) { return readHidden(terminal) })
+}
+
+// readHidden reads from a raw terminal until Enter or Ctrl-D.
+func readHidden(in io.Reader) (line []byte, err error) {
+	const ctrlC, ctrlD, ctrlU, del = 3, 4, 21, 127
+	for chunk := make([]byte, maxInput); len(line) <= maxInput; {
+		n, err := in.Read(chunk)
+		if err != nil {
+			return nil, err
+		}
+		for i, b := range chunk[:n] {
+			switch b {
+			case ctrlC:
+				return nil, context.Canceled
+			case '\r', '\n', ctrlD:
+				if strings.Trim(string(chunk[i+1:n]), "\r\n") != "" {
+					return nil, shell.Usagef("use --from-file, or pipe it in", "the prompt takes one line, and several were pasted; nothing was stored")
+				}
+				return line, nil
+			case ctrlU:
+				line = nil
+			case '\b', del:
+				typed := []rune(string(line))
+				line = []byte(string(typed[:max(0, len(typed)-1)]))
+			default:
+				line = append(line, b)
+			}
+		}
+	}
+	return line, nil
+}
+
+func (a *app) store(c *cobra.Command, s storing, values map[string]string) error {
+	change, err := shell.Call1(c.Context(), a.App, (*client.Client).SetSecrets, model.SetRequest{Scope: s.scope, Values: values})
+	if err != nil {
+		return err
+	}
+	err = a.Print(shell.Result{Doc: change, Names: namesOf(change.Secrets), Draw: func(p *shell.Painter) {
+		for _, x := range change.Secrets {
+			if slices.Contains(change.Unchanged, x.Name) {
+				p.Line("%s has this value already, as version %d", x.Name, x.Version)
+			} else {
+				p.Line("stored %s as version %d", x.Name, x.Version)
+			}
+		}
+	}})
+	a.warn(change.Warnings)
+	switch waits := slices.ContainsFunc(change.Secrets, func(x model.Secret) bool { return x.Waits }); {
+	case err != nil:
+	case waits && s.restart:
+		err = servicecmd.Restart(a.App, c, s.scope.Environment)
+	case waits:
+		a.Note("the running service keeps its values until: forgeyard env restart %s", s.scope.Environment)
+	case s.restart:
+		a.Note("nothing was restarted: no running service of %s waits for this", s.scope.Environment)
+	}
+	return err
+}

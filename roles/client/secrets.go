@@ -1,0 +1,49 @@
+// The routes of stored secrets, their keys and trusted agents. No answer has a value.
+
+package client
+
+import (
+	"context"
+
+	secret "github.com/forgeyard/forgeyard/roles/secret/model"
+)
+
+// Secrets lists the secrets of a scope, or all for the zero scope.
+func (c *Client) Secrets(ctx context.Context, of secret.Scope) (secret.List, error) {
+	return get[secret.List](ctx, c, v1("secrets"), query("repository", of.Repository, "environment", of.Environment))
+}
+
+// SetSecrets stores values, all of them or none. A value that is stored already keeps its version.
+func (c *Client) SetSecrets(ctx context.Context, in secret.SetRequest) (secret.Change, error) {
+	for name, value := range in.Values { // JSON would replace bytes that are not UTF-8
+		if err := secret.CheckValue(name, value); err != nil {
+			return secret.Change{}, err
+		}
+	}
+	return post[secret.Change](ctx, c, v1("secrets"), "", in)
+}
+
+// RemoveSecrets removes secrets, all of them or none.
+func (c *Client) RemoveSecrets(ctx context.Context, in secret.RemoveRequest) (secret.Change, error) {
+	return postOnce[secret.Change](ctx, c, v1("secret-removals"), in)
+}
+
+// SecretKeys lists the ids of the keys that the answering daemon has, and of those that stored secrets need.
+func (c *Client) SecretKeys(ctx context.Context) (secret.Keys, error) {
+	return get[secret.Keys](ctx, c, v1("secret-keys"), nil)
+}
+
+// EncryptSecrets encrypts every secret again under a key, which must be the daemon's first.
+func (c *Client) EncryptSecrets(ctx context.Context, keyID string) (secret.Keys, error) {
+	return post[secret.Keys](ctx, c, v1("secret-keys", keyID, "encrypt"), "", noFields{})
+}
+
+// ForgetSecretKey gives up a lost key, and deletes the secrets that need it.
+func (c *Client) ForgetSecretKey(ctx context.Context, keyID string) (secret.Keys, error) {
+	return postOnce[secret.Keys](ctx, c, v1("secret-keys", keyID, "forget"), noFields{})
+}
+
+// TrustAgent lets an agent have stored secrets, or stops that.
+func (c *Client) TrustAgent(ctx context.Context, id string, in secret.TrustRequest) (secret.Trust, error) {
+	return post[secret.Trust](ctx, c, v1("agents", id, "trust"), "", in)
+}

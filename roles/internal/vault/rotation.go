@@ -1,0 +1,112 @@
+// Which keys are in use, encrypting everything again, and giving up a lost key. All of it covers every kind of scope.
+
+package vault
+
+import (
+	"context"
+	"errors"
+	"slices"
+	"strings"
+
+	"github.com/jackc/pgx/v5"
+
+	"github.com/forgeyard/forgeyard/roles/internal/query"
+)
+
+// KeyUse is a key that this daemon has, or that a stored version needs.
+type KeyUse struct {
+	ID       string
+	Versions int
+	Held     bool `db:"-"`
+}
+
+// Usage lists this daemon's keys in their order, and then those that it lacks.
+type Usage []KeyUse
+
+// Missing names the keys that this daemon lacks; "" if there is none.
+func (u Usage) Missing() string {
+	var ids []string
+	for _, k := range u {
+		if !k.Held {
+			ids = append(ids, k.ID)
+		}
+	}
+	return strings.Join(ids, ", ")
+}
+
+// Usage compares the keys that can be read with those in use.
+func (v *Vault) Usage(ctx context.Context) (Usage, error) {
+	var used, all Usage
+	err := v.Store.Batch(ctx, func(b *pgx.Batch) {
+		query.Structs(b, (*[]KeyUse)(&used), `SELECT key_id, count(*) FROM forge.secret_versions GROUP BY key_id ORDER BY key_id`)
+	})
+	keys, _ := v.Keys() // a key that cannot be read is missing
+	for _, id := range keys.IDs() {
+		all = append(all, KeyUse{ID: id, Held: true})
+	}
+	for _, u := range used {
+		if i := slices.IndexFunc(all, func(k KeyUse) bool { return k.ID == u.ID }); i >= 0 {
+			all[i].Versions = u.Versions
+		} else {
+			all = append(all, u)
+		}
+	}
+	return all, err
+}
+
+// A page of 64 versions has at most 4 MiB.
+const staleSQL = `
+SELECT kind, scope, name, version, key_id, ciphertext FROM forge.secret_versions
+ WHERE key_id <> $1 AND (kind, scope, name, version) > ($2, $3, $4, $5) ORDER BY kind, scope, name, version LIMIT 64`
+
+// EncryptAgain moves every version to the first key, and returns how many it has moved. Each page commits by itself,
+// so a call that was interrupted can be repeated. A row that does not decrypt is an error only after all others have moved.
+func (v *Vault) EncryptAgain(ctx context.Context) (moved int, err error) {
+	keys, err := v.writingKeys()
+	if err != nil {
+		return 0, err
+	}
+	var damaged error
+	for after := (version{}); ; {
+		var page, fresh []version
+		err := v.Store.Batch(ctx, func(b *pgx.Batch) {
+			query.Structs(b, &page, staleSQL, keys[0].ID, after.Kind, after.Scope, after.Name, after.Version)
+		})
+		if err != nil || len(page) == 0 {
+			return moved, errors.Join(err, damaged)
+		}
+		for _, after = range page {
+			if value, err := keys.decrypt(after); err != nil {
+				damaged = err
+			} else {
+				fresh = append(fresh, keys[0].encrypt(after, value))
+			}
+		}
+		err = v.Store.Batch(ctx, func(b *pgx.Batch) {
+			b.Queue(`SELECT forge.require_secret_keys($1)`, keys.IDs())
+			for _, f := range fresh {
+				b.Queue(`UPDATE forge.secret_versions SET key_id = $5, ciphertext = $6 WHERE (kind, scope, name, version) = ($1, $2, $3, $4)`,
+					f.Kind, f.Scope, f.Name, f.Version, f.KeyID, f.Ciphertext)
+			}
+		})
+		if err != nil {
+			return moved, v.explain(ctx, err)
+		}
+		moved += len(fresh)
+	}
+}
+
+const forgetSQL = `
+WITH gone AS (DELETE FROM forge.secret_versions WHERE key_id = $1 RETURNING kind, scope, name, version)
+UPDATE forge.secrets s SET removed = true FROM gone g WHERE (s.kind, s.scope, s.name, s.version) = (g.kind, g.scope, g.name, g.version) AND NOT s.removed
+RETURNING s.kind || ' ' || s.scope || ': ' || s.name`
+
+// Forget deletes every version under a key, and names the secrets that are removed by that.
+func (v *Vault) Forget(ctx context.Context, keyID string) (removed []string, err error) {
+	err = v.Store.Batch(ctx, func(b *pgx.Batch) {
+		b.Queue(`SELECT forge.lock_secrets()`)
+		query.Column(b, &removed, forgetSQL, keyID)
+	})
+	slices.Sort(removed)
+	return removed, err
+}

@@ -1,0 +1,211 @@
+// Package vault keeps values encrypted in PostgreSQL, under keys that only the daemons have. It decides nobody's right
+// to a value: its callers do.
+//
+// This file: storing, reading and removing values.
+package vault
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"maps"
+	"net/http"
+	"slices"
+
+	"github.com/jackc/pgx/v5"
+
+	"github.com/forgeyard/forgeyard/cluster/access"
+	"github.com/forgeyard/forgeyard/cluster/config"
+	"github.com/forgeyard/forgeyard/roles/internal/query"
+	"github.com/forgeyard/forgeyard/roles/store"
+)
+
+// The refusals.
+var (
+	// ErrNoKey (FY-SECRET-002): the daemon has no key, or lacks one that is in use.
+	ErrNoKey = &access.Fault{
+		Status: http.StatusConflict, Code: "FY-SECRET-002", Message: "this daemon lacks a key for secrets",
+		Hint: "put the key back into a file of the setting secrets.keys; see: forgeyard secret keys",
+	}
+	// ErrDamaged (FY-SECRET-003): a row was changed, or copied from another place.
+	ErrDamaged = &access.Fault{
+		Status: http.StatusConflict, Code: "FY-SECRET-003", Message: "a stored secret does not decrypt", Hint: "set it again: forgeyard secret set",
+	}
+)
+
+// keyLacking is the SQLSTATE of forge.require_secret_keys.
+const keyLacking = "FY701"
+
+// Kind is a kind of scope. Users can list and set only the two below. A subsystem may declare its own, and the check
+// of the keys and their rotation then cover its values too.
+type Kind string
+
+// The kinds that users set.
+const (
+	Repository  Kind = "repository"
+	Environment Kind = "environment"
+)
+
+// Scope is whose secret a value is.
+type Scope struct {
+	Kind Kind
+	Name string
+}
+
+// Vault is safe for concurrent use. It reads its keys at each use, so a new key needs no restart.
+type Vault struct {
+	Store *store.Store
+	Refs  []config.SecretRef // the setting secrets.keys
+}
+
+// Keys returns the keys that can be read, and why the others cannot.
+func (v *Vault) Keys() (Keys, error) { return readKeys(v.Refs) }
+
+// writingKeys returns at least one key. It refuses if any cannot be read, because that one might be the first.
+func (v *Vault) writingKeys() (Keys, error) {
+	keys, err := v.Keys()
+	switch {
+	case err != nil:
+		return nil, ErrNoKey.Because("this daemon's keys for secrets cannot be read: %v", err)
+	case len(keys) == 0:
+		return nil, ErrNoKey.Because("this daemon has no key for secrets").
+			Hinted("run forgeyard fleet apply; without it, give every daemon the same line of `openssl rand -base64 32` in the file of secrets.keys")
+	}
+	return keys, nil
+}
+
+// newestSQL selects the newest versions. A removed secret has the number, but no ciphertext.
+const newestSQL = `
+SELECT s.kind, s.scope, s.name, s.version, coalesce(v.key_id, ''), v.ciphertext
+  FROM forge.secrets s LEFT JOIN forge.secret_versions v ON (v.kind, v.scope, v.name, v.version) = (s.kind, s.scope, s.name, s.version) AND NOT s.removed
+ WHERE (s.kind, s.scope) = ($1, $2) AND s.name = ANY ($3)`
+
+// The row changes only if it still has the version before. Otherwise the version's NULL fails the transaction.
+const putSQL = `
+WITH s AS (
+  INSERT INTO forge.secrets AS s (kind, scope, name, version, set_by) VALUES ($1, $2, $3, $4, $7)
+  ON CONFLICT (kind, scope, name) DO UPDATE SET version = $4, removed = false, set_by = $7, set_at = coordination.clock() WHERE s.version = $4::bigint - 1
+  RETURNING version)
+INSERT INTO forge.secret_versions VALUES ($1, $2, $3, (SELECT version FROM s), $5, $6)`
+
+// overtaken is the SQLSTATE of that NULL.
+const overtaken = "23502"
+
+// An older version is kept only if an instance of a service has it.
+const pruneSQL = `
+DELETE FROM forge.secret_versions v USING forge.secrets s
+ WHERE (s.kind, s.scope) = ($1, $2) AND (v.kind, v.scope, v.name) = (s.kind, s.scope, s.name) AND (s.removed OR v.version < s.version)
+   AND NOT EXISTS (SELECT FROM forge.instance_secrets i WHERE v.kind = 'environment' AND (i.environment, i.name, i.version) = (v.scope, v.name, v.version))`
+
+// Write is a change of values that is encrypted and not stored yet.
+type Write struct {
+	Changed []string // the names that get a new version, sorted; the others have their value already
+
+	scope    Scope
+	by       string
+	held     []string
+	versions []version
+}
+
+// Prepare encrypts values as the next versions. It is for a caller that stores them in its own transaction, such as a
+// fenced one. That transaction fails if somebody else has set one of the names meanwhile.
+func (v *Vault) Prepare(ctx context.Context, scope Scope, values map[string]string, by string) (Write, error) {
+	keys, err := v.writingKeys()
+	if err != nil {
+		return Write{}, err
+	}
+	w, names := Write{scope: scope, by: by, held: keys.IDs()}, slices.Sorted(maps.Keys(values))
+	var have []version
+	if err := v.Store.Batch(ctx, func(b *pgx.Batch) { query.Structs(b, &have, newestSQL, scope.Kind, scope.Name, names) }); err != nil {
+		return Write{}, err
+	}
+	for _, name := range names {
+		next := version{Kind: scope.Kind, Scope: scope.Name, Name: name, Version: 1}
+		if i := slices.IndexFunc(have, func(h version) bool { return h.Name == name }); i >= 0 {
+			if old, err := keys.decrypt(have[i]); err == nil && old == values[name] {
+				continue
+			}
+			next.Version = have[i].Version + 1
+		}
+		w.Changed, w.versions = append(w.Changed, name), append(w.versions, keys[0].encrypt(next, values[name]))
+	}
+	return w, nil
+}
+
+// Queue adds the change to a transaction.
+func (w Write) Queue(b *pgx.Batch) {
+	b.Queue(`SELECT forge.require_secret_keys($1)`, w.held)
+	for _, v := range w.versions {
+		b.Queue(putSQL, v.Kind, v.Scope, v.Name, v.Version, v.KeyID, v.Ciphertext, w.by)
+	}
+	b.Queue(pruneSQL, w.scope.Kind, w.scope.Name)
+}
+
+// Put stores all the values or none, and returns the names that got a new version.
+func (v *Vault) Put(ctx context.Context, scope Scope, values map[string]string, by string) (changed []string, err error) {
+	for {
+		w, err := v.Prepare(ctx, scope, values, by)
+		if err == nil {
+			err = v.Store.Batch(ctx, w.Queue)
+		}
+		if query.State(err) != overtaken { // each repetition means that another writer has succeeded
+			return w.Changed, v.explain(ctx, err)
+		}
+	}
+}
+
+// Remove removes those of the names that exist, and returns them. It needs no key.
+func (v *Vault) Remove(ctx context.Context, scope Scope, names []string) (removed []string, err error) {
+	err = v.Store.Batch(ctx, func(b *pgx.Batch) {
+		b.Queue(`SELECT forge.lock_secrets()`)
+		query.Column(b, &removed, `UPDATE forge.secrets SET removed = true WHERE (kind, scope) = ($1, $2) AND name = ANY ($3) AND NOT removed RETURNING name`,
+			scope.Kind, scope.Name, names)
+		b.Queue(pruneSQL, scope.Kind, scope.Name)
+	})
+	slices.Sort(removed)
+	return removed, err
+}
+
+// Newest returns the values of those of the names that exist.
+func (v *Vault) Newest(ctx context.Context, scope Scope, names []string) (map[string]string, error) {
+	return v.values(ctx, newestSQL+` AND v.ciphertext IS NOT NULL`, scope.Kind, scope.Name, names)
+}
+
+const instanceSQL = `
+SELECT v.kind, v.scope, v.name, v.version, v.key_id, v.ciphertext
+  FROM forge.instance_secrets i JOIN forge.secret_versions v ON (v.kind, v.scope, v.name, v.version) = ('environment', i.environment, i.name, i.version)
+ WHERE (i.environment, i.instance) = ($1, $2)`
+
+// OfInstance returns the values that a rollout has fixed for an instance of a service.
+func (v *Vault) OfInstance(ctx context.Context, environment, instance string) (map[string]string, error) {
+	return v.values(ctx, instanceSQL, environment, instance)
+}
+
+func (v *Vault) values(ctx context.Context, sql string, args ...any) (map[string]string, error) {
+	var rows []version
+	if err := v.Store.Batch(ctx, func(b *pgx.Batch) { query.Structs(b, &rows, sql, args...) }); err != nil {
+		return nil, err
+	}
+	keys, unread := v.Keys()
+	values := map[string]string{}
+	for _, row := range rows {
+		value, err := keys.decrypt(row)
+		if errors.Is(err, ErrNoKey) && unread != nil {
+			err = ErrNoKey.Because("this daemon lacks the key %s of the secret %s: %v", row.KeyID, row.Name, unread)
+		}
+		if err != nil {
+			return nil, err
+		}
+		values[row.Name] = value
+	}
+	return values, nil
+}
+
+// explain names the missing keys if a transaction has failed for lack of them.
+func (v *Vault) explain(ctx context.Context, err error) error {
+	if query.State(err) != keyLacking {
+		return err
+	}
+	usage, err := v.Usage(ctx)
+	return cmp.Or[error](err, ErrNoKey.Because("stored secrets are encrypted under a key that this daemon lacks: %s; nothing was changed", usage.Missing()))
+}

@@ -1,0 +1,111 @@
+// Which agents are trusted, and which values the job of a lease gets.
+
+package secret
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"net/http"
+	"slices"
+
+	"github.com/jackc/pgx/v5"
+
+	"github.com/forgeyard/forgeyard/cluster/access"
+	"github.com/forgeyard/forgeyard/migrations/mutant"
+	"github.com/forgeyard/forgeyard/roles/events"
+	"github.com/forgeyard/forgeyard/roles/internal/query"
+	"github.com/forgeyard/forgeyard/roles/internal/vault"
+	runs "github.com/forgeyard/forgeyard/roles/runner/model"
+	"github.com/forgeyard/forgeyard/roles/secret/model"
+	source "github.com/forgeyard/forgeyard/roles/source/model"
+)
+
+// errWithheld (FY-SECRET-004): the lease gives no right to stored secrets.
+var errWithheld = &access.Fault{Status: http.StatusForbidden, Code: "FY-SECRET-004", Message: "the lease gives no right to stored secrets"}
+
+const (
+	anyTrustedSQL = `SELECT EXISTS (SELECT FROM forge.trusted_agents t JOIN forge.agents a ON a.id = t.agent_id)`
+	trustFix      = "add one with forgeyard fleet add agent HOST --trusted, or choose one with forgeyard agents trust AGENT"
+)
+
+const trustStateSQL = `
+SELECT a.id IS NOT NULL, coalesce($2 = ANY (a.labels), true),
+       EXISTS (SELECT FROM forge.leases l JOIN forge.jobs j ON j.id = l.job_id WHERE l.agent_id = $1 AND l.state = 'active' AND $3 <> ALL (j.labels)),
+       EXISTS (SELECT FROM forge.agents o WHERE o.id NOT IN (SELECT agent_id FROM forge.trusted_agents))
+  FROM (SELECT) one LEFT JOIN forge.agents a ON a.id = $1`
+
+// trust also takes an agent that has never connected, so that it need not run another job first.
+func (s *Secrets) trust(w http.ResponseWriter, r *http.Request) (_ int, doc model.Trust, err error) {
+	var in model.TrustRequest
+	doc = model.Trust{Meta: meta("AgentTrust"), Agent: r.PathValue("id"), Warnings: []string{}}
+	if len(doc.Agent) > 64 || runs.ValidateName("agent", doc.Agent) != nil {
+		return 0, doc, access.ErrNoAgent.Because("no agent %.64q", doc.Agent)
+	}
+	if err := cmp.Or(access.ReadJSON(w, r, &in), s.active("a trusted agent")); err != nil {
+		return 0, doc, err
+	}
+	access.Describe(r.Context(), "agent/"+doc.Agent, fmt.Sprintf("trusted: %t", in.Trusted))
+	var state []struct{ Known, Able, RunsOthers, AnyPlain bool }
+	err = s.host.Store.Batch(r.Context(), func(b *pgx.Batch) {
+		if in.Trusted {
+			b.Queue(`INSERT INTO forge.trusted_agents VALUES ($1) ON CONFLICT DO NOTHING`, doc.Agent)
+		} else {
+			b.Queue(`DELETE FROM forge.trusted_agents WHERE agent_id = $1`, doc.Agent)
+		}
+		query.Structs(b, &state, trustStateSQL, doc.Agent, runs.FeatureStoredSecrets, runs.SecretRightLabel)
+	})
+	if err != nil {
+		return 0, doc, err
+	}
+	s.host.Bus.Notify(events.Work)
+	warn := func(when bool, text string) {
+		if when {
+			doc.Warnings = append(doc.Warnings, text)
+		}
+	}
+	doc.Trusted = in.Trusted
+	warn(!state[0].Known, "no agent of this id has connected yet; the others: forgeyard agents list")
+	warn(in.Trusted && !state[0].Able, "it cannot take stored secrets before it is upgraded: forgeyard fleet upgrade")
+	warn(in.Trusted && state[0].RunsOthers, "it still runs jobs without a right to secrets, which can read what it gets; cancel them, or drain it until they end")
+	warn(in.Trusted && state[0].Known && !state[0].AnyPlain, "every agent is trusted now, so pull requests and runs that are submitted by hand wait")
+	return http.StatusOK, doc, nil
+}
+
+// A run is a build's if the coordinator has submitted it under the build's key. The build's own run_id is written
+// later, and the job may start before that.
+const leaseSQL = `
+SELECT r.name, r.rights, r.default_branch, b.ref, j.env, l.agent_id IN (SELECT agent_id FROM forge.trusted_agents)
+  FROM forge.leases l JOIN forge.jobs j ON j.id = l.job_id JOIN forge.runs run ON run.id = j.run_id
+  JOIN forge.builds b ON b.id = split_part(run.idempotency_key, ':', 2) AND b.pull IS NULL
+  JOIN forge.repositories r ON r.id = b.repository_id AND r.removed_at IS NULL AND run.submitted_by = 'repository:' || r.name
+ WHERE l.id = $1::text::uuid AND l.agent_id = $2 AND l.state = 'active' AND $3 = ANY (j.labels)`
+
+// OfLease returns the stored values that the job of an agent's active lease names. It checks the agent's trust and the
+// repository's rights as they are now. The error is an *access.Fault if asking again is of no use.
+func (s *Secrets) OfLease(ctx context.Context, agent, lease string) (map[string]string, error) {
+	var found []struct {
+		Repository    string
+		Rights        source.Rights
+		DefaultBranch string
+		Ref           source.Ref
+		Env           map[string]string
+		Trusted       bool
+	}
+	if err := s.host.Store.Batch(ctx, func(b *pgx.Batch) { query.Structs(b, &found, leaseSQL, lease, agent, runs.TrustedLabel) }); err != nil {
+		return nil, err
+	}
+	if len(found) == 0 {
+		return nil, errWithheld
+	}
+	job := found[0]
+	if !job.Trusted {
+		return nil, errWithheld.Because("agent %s is no longer trusted", agent)
+	}
+	_, extras := runs.SplitExtras(job.Env)
+	_, may := job.Rights.SecretsOf(job.Ref, job.DefaultBranch)
+	if i := slices.IndexFunc(extras.Secrets, func(name string) bool { return !may(name) }); i >= 0 && !mutant.Planted(mutant.SecretRightOfThePlan) {
+		return nil, errWithheld.Because("%s has no right to the secret %s now; grant it with: forgeyard repo set %s --secrets", job.Ref.Short(), extras.Secrets[i], job.Repository)
+	}
+	return s.Vault.Newest(ctx, vault.Scope{Kind: vault.Repository, Name: job.Repository}, extras.Secrets)
+}

@@ -1,0 +1,154 @@
+// The keys: their routes, and the findings that name a missing one before a job or a rollout needs it.
+
+package secret
+
+import (
+	"context"
+	"fmt"
+	"net/http"
+	"slices"
+	"time"
+
+	"github.com/forgeyard/forgeyard/cluster/access"
+	"github.com/forgeyard/forgeyard/cluster/health"
+	"github.com/forgeyard/forgeyard/roles/internal/vault"
+	"github.com/forgeyard/forgeyard/roles/secret/model"
+	"github.com/forgeyard/forgeyard/transport/backoff"
+)
+
+// The codes of the findings.
+const (
+	codeKeyMissing    = "FY-SECRET-020"
+	codeKeyUnreadable = "FY-SECRET-021"
+	codeNoneTrusted   = "FY-SECRET-022"
+)
+
+// NewKey returns a random key as a line of a key file.
+func NewKey() string { return vault.NewKey() }
+
+// KeyIDs returns the ids of the keys in a key file, in order.
+func KeyIDs(file []byte) ([]string, error) {
+	keys, err := vault.ParseKeys(file)
+	return keys.IDs(), err
+}
+
+// Lacks returns those of the key ids that this daemon has no key for.
+func (s *Secrets) Lacks(ids []string) []string {
+	keys, _ := s.Vault.Keys() // a key that cannot be read is lacking
+	return slices.DeleteFunc(slices.Clone(ids), func(id string) bool { return slices.Contains(keys.IDs(), id) })
+}
+
+func (s *Secrets) keys(ctx context.Context) (model.Keys, error) {
+	doc := model.Keys{Meta: meta("SecretKeys"), Keys: []model.Key{}}
+	if _, err := s.Vault.Keys(); err != nil {
+		doc.Problem = err.Error()
+	}
+	usage, err := s.Vault.Usage(ctx)
+	for i, k := range usage {
+		doc.Keys = append(doc.Keys, model.Key{ID: k.ID, Held: k.Held, Encrypts: i == 0 && k.Held && doc.Problem == "", Versions: k.Versions})
+	}
+	return doc, err
+}
+
+func (s *Secrets) listKeys(_ http.ResponseWriter, r *http.Request) (int, model.Keys, error) {
+	doc, err := s.keys(r.Context())
+	return http.StatusOK, doc, err
+}
+
+// key finds the key that a request names.
+func (s *Secrets) key(r *http.Request) (model.Key, error) {
+	doc, err := s.keys(r.Context())
+	i := slices.IndexFunc(doc.Keys, func(k model.Key) bool { return k.ID == r.PathValue("id") })
+	if err != nil {
+		return model.Key{}, err
+	} else if i < 0 {
+		return model.Key{}, access.ErrNotFound.Because("this daemon has no key of that id, and no secret needs one").Hinted("see: forgeyard secret keys")
+	}
+	return doc.Keys[i], nil
+}
+
+// encrypt takes the key's id, so that a daemon whose file is behind cannot undo a rotation.
+func (s *Secrets) encrypt(_ http.ResponseWriter, r *http.Request) (_ int, doc model.Keys, err error) {
+	key, err := s.key(r)
+	if err != nil {
+		return 0, doc, err
+	} else if !key.Encrypts {
+		return 0, doc, vault.ErrNoKey.Because("%s is not this daemon's first key", key.ID).Hinted("put it first in secrets.keys on every daemon")
+	}
+	moved, err := s.Vault.EncryptAgain(r.Context())
+	access.Describe(r.Context(), "key/"+key.ID, fmt.Sprintf("versions encrypted again: %d", moved))
+	if err == nil {
+		doc, err = s.keys(r.Context())
+	}
+	doc.Moved = moved
+	return http.StatusOK, doc, err
+}
+
+func (s *Secrets) forget(_ http.ResponseWriter, r *http.Request) (_ int, doc model.Keys, err error) {
+	key, err := s.key(r)
+	if err != nil {
+		return 0, doc, err
+	} else if key.Held {
+		return 0, doc, model.ErrInvalid.Because("the key %s is not lost: this daemon has it", key.ID).Hinted("copy it to the daemons that lack it")
+	}
+	removed, err := s.Vault.Forget(r.Context(), key.ID)
+	access.Describe(r.Context(), "key/"+key.ID, fmt.Sprintf("secrets removed: %d", len(removed)))
+	if err == nil {
+		doc, err = s.keys(r.Context())
+	}
+	doc.Removed = removed
+	return http.StatusOK, doc, err
+}
+
+// keyFindings tries every key id in use.
+func (s *Secrets) keyFindings(ctx context.Context) (found []health.Finding, err error) {
+	self := s.host.Self.Node.String()
+	if m, ok := s.host.Coordination.View().Member(s.host.Self.Node); ok {
+		self = m.Label()
+	}
+	if _, err := s.Vault.Keys(); err != nil {
+		found = append(found, health.Finding{
+			Code: codeKeyUnreadable, Severity: health.SeverityWarning, Subject: self, Summary: self + " cannot read its keys for secrets",
+			Evidence: err.Error(), Fix: "correct the file, or the setting secrets.keys",
+		})
+	}
+	usage, err := s.Vault.Usage(ctx)
+	if missing := usage.Missing(); err == nil && missing != "" {
+		found = append(found, health.Finding{
+			Code: codeKeyMissing, Severity: health.SeverityFailure, Subject: self, Summary: self + " lacks a key that stored secrets need",
+			Evidence: fmt.Sprintf("the key %s is not in %v", missing, s.Vault.Refs), Fix: "restore the key from your backup; see: forgeyard explain " + codeKeyMissing,
+		})
+	}
+	return found, err
+}
+
+// findings leaves out what it cannot read. A database that does not answer has a finding of its own.
+func (s *Secrets) findings(ctx context.Context) []health.Finding {
+	if writable, _ := s.host.Store.Writable(); !writable || s.active("") != nil {
+		return nil
+	}
+	found, _ := s.keyFindings(ctx)
+	var unserved bool
+	err := s.host.Store.QueryRow(ctx, `SELECT EXISTS (SELECT FROM forge.secrets WHERE kind = 'repository' AND NOT removed) AND NOT (`+anyTrustedSQL+`)`).Scan(&unserved)
+	if err == nil && unserved {
+		found = append(found, health.Finding{Code: codeNoneTrusted, Severity: health.SeverityWarning, Summary: "repositories have stored secrets, and no trusted agent exists", Fix: trustFix})
+	}
+	return found
+}
+
+// checkAtStart logs the findings about keys as soon as PostgreSQL answers.
+func (s *Secrets) checkAtStart(ctx context.Context) error {
+	for {
+		if writable, _ := s.host.Store.Writable(); writable {
+			if found, err := s.keyFindings(ctx); err == nil {
+				for _, f := range found {
+					s.host.Logger.Error(f.Summary, "code", f.Code, "evidence", f.Evidence, "fix", f.Fix)
+				}
+				return nil
+			}
+		}
+		if backoff.Sleep(ctx, 5*time.Second) != nil {
+			return nil
+		}
+	}
+}

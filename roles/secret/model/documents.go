@@ -1,0 +1,129 @@
+// Package model has the documents of stored secrets, their keys and trusted agents. Only SetRequest holds a value.
+package model
+
+import (
+	"net/http"
+	"strings"
+	"time"
+	"unicode/utf8"
+
+	"github.com/forgeyard/forgeyard/cluster/access"
+	runs "github.com/forgeyard/forgeyard/roles/runner/model"
+)
+
+// MaxValue is the size of the largest value in bytes. Linux takes at most 128 KiB in one variable.
+const MaxValue = 64 << 10
+
+// ErrInvalid (FY-SECRET-001): a name, a value or a scope is refused.
+var ErrInvalid = &access.Fault{Status: http.StatusUnprocessableEntity, Code: "FY-SECRET-001", Message: "the secret is refused"}
+
+// CheckName checks a secret's name. Its error does not quote the name, which may be a value by mistake.
+func CheckName(name string) error {
+	if !runs.ValidSecretName(name) {
+		return ErrInvalid.Because("a secret's name is not valid").Hinted("write it like a variable, such as DATABASE_URL, in at most 128 characters")
+	}
+	return nil
+}
+
+// CheckValue checks what is to be stored under a name.
+func CheckValue(name, value string) error {
+	switch err := CheckName(name); {
+	case err != nil:
+		return err
+	case value == "":
+		return ErrInvalid.Because("the value of %s is empty", name).Hinted("check the command that was to write it; to take a secret away: forgeyard secret remove")
+	case len(value) > MaxValue:
+		return ErrInvalid.Because("the value of %s has more than %d bytes", name, MaxValue).Hinted("encrypt the file, and store only its key")
+	case !utf8.ValidString(value) || strings.ContainsRune(value, 0):
+		return ErrInvalid.Because("the value of %s is not text", name).Hinted("store binary data in base64")
+	}
+	return nil
+}
+
+// Meta begins every document.
+type Meta struct {
+	APIVersion string `json:"apiVersion"`
+	Kind       string `json:"kind"`
+}
+
+// Scope says whose a secret is. Exactly one field is set.
+type Scope struct {
+	Repository  string `json:"repository,omitempty"`  // for the jobs of its builds
+	Environment string `json:"environment,omitempty"` // PROJECT/NAME, for its service
+}
+
+func (s Scope) String() string {
+	if s.Repository != "" {
+		return "repository/" + s.Repository
+	}
+	return "environment/" + s.Environment
+}
+
+// Secret describes the newest version of a stored secret.
+type Secret struct {
+	Scope
+	Name    string    `json:"name"`
+	Version int64     `json:"version"`
+	SetBy   string    `json:"set_by"`
+	SetAt   time.Time `json:"set_at"`
+	// UsedBy has the jobs of the last 50 builds that name it, or the live release of the environment if that does.
+	UsedBy []string `json:"used_by"`
+	// Waits is true if the live instance of the service runs with an older version, or without this secret.
+	Waits bool `json:"waits,omitempty"`
+}
+
+// List is the answer of GET /v1/secrets.
+type List struct {
+	Meta
+	Secrets []Secret `json:"secrets"`
+}
+
+// SetRequest stores values, all of them or none.
+type SetRequest struct {
+	Scope
+	Values map[string]string `json:"values"` // by name
+}
+
+// RemoveRequest removes secrets, all of them or none.
+type RemoveRequest struct {
+	Scope
+	Names []string `json:"names"`
+}
+
+// Change says what was set or removed.
+type Change struct {
+	Meta
+	Secrets   []Secret `json:"secrets"`             // as they are after setting, or were before removing
+	Unchanged []string `json:"unchanged,omitempty"` // the names that had this value already, and keep their version
+	Warnings  []string `json:"warnings"`
+}
+
+// Key is a key that the daemon has, or that stored versions need.
+type Key struct {
+	ID       string `json:"id"`
+	Held     bool   `json:"held"`     // the daemon has it
+	Encrypts bool   `json:"encrypts"` // it is the daemon's first
+	Versions int    `json:"versions"` // that are encrypted under it
+}
+
+// Keys is what one daemon knows of the keys.
+type Keys struct {
+	Meta
+	Keys    []Key    `json:"keys"`
+	Problem string   `json:"problem,omitempty"` // why a file of secrets.keys cannot be read
+	Moved   int      `json:"moved,omitempty"`   // versions that this request has encrypted again
+	Removed []string `json:"removed,omitempty"` // secrets that this request has given up
+}
+
+// TrustRequest is the body of POST /v1/agents/{id}/trust.
+type TrustRequest struct {
+	Trusted bool `json:"trusted"`
+}
+
+// Trust is its answer.
+type Trust struct {
+	Meta
+	Agent    string   `json:"agent"`
+	Trusted  bool     `json:"trusted"`
+	Warnings []string `json:"warnings"`
+}

@@ -1,0 +1,78 @@
+// Package secret is the daemon's side of stored secrets: their routes, their keys, trusted agents, and what a job gets.
+// Any daemon serves all of it, so it needs no role. The encryption is in roles/internal/vault.
+//
+// This file: the module and its routes.
+package secret
+
+import (
+	"net/http"
+
+	"github.com/forgeyard/forgeyard/actors"
+	"github.com/forgeyard/forgeyard/cluster"
+	"github.com/forgeyard/forgeyard/cluster/access"
+	"github.com/forgeyard/forgeyard/cluster/config"
+	"github.com/forgeyard/forgeyard/fsm"
+	"github.com/forgeyard/forgeyard/roles/internal/vault"
+	"github.com/forgeyard/forgeyard/roles/module"
+	"github.com/forgeyard/forgeyard/roles/secret/model"
+)
+
+// Secrets is what other subsystems use of the module.
+type Secrets struct {
+	// Vault is for the subsystems that decide themselves who gets a value.
+	Vault *vault.Vault
+	host  module.Host
+}
+
+// Module makes the subsystem. keys is the setting secrets.keys.
+func Module(host module.Host, keys []config.SecretRef) (module.Module, *Secrets) {
+	s := &Secrets{Vault: &vault.Vault{Store: host.Store, Refs: keys}, host: host}
+	return module.Module{
+		Name: "stored-secrets", Routes: s.routes(), Findings: s.findings, Background: []actors.Service{{Name: "secret keys", Run: s.checkAtStart}},
+	}, s
+}
+
+func (s *Secrets) routes() []access.Route {
+	change, keys := access.JSONOf[model.Change](), access.JSONOf[model.Keys]()
+	return []access.Route{
+		{
+			Method: http.MethodGet, Pattern: "/v1/secrets", Permission: access.SecretRead, Scope: access.AnyScope(), Handler: access.JSON(s.list),
+			Doc: &access.Doc{Summary: "List secrets, without their values", Response: access.JSONOf[model.List](), Parameters: []access.Parameter{
+				access.Query[string]("repository", "Only this repository's."), access.Query[string]("environment", "Only this environment's."),
+			}},
+		},
+		{
+			Method: http.MethodPost, Pattern: "/v1/secrets", Permission: access.SecretManage, Activity: access.Write, Audit: "secret.set", Handler: access.JSON(s.set),
+			Scope: scopeInBody(func(in model.SetRequest) model.Scope { return in.Scope }),
+			Doc:   &access.Doc{Summary: "Store secrets", Request: access.JSONOf[model.SetRequest](), Response: change},
+		},
+		{
+			Method: http.MethodPost, Pattern: "/v1/secret-removals", Permission: access.SecretManage, Activity: access.Write, Audit: "secret.remove", Handler: access.JSON(s.remove),
+			Scope: scopeInBody(func(in model.RemoveRequest) model.Scope { return in.Scope }),
+			Doc:   &access.Doc{Summary: "Remove secrets", Request: access.JSONOf[model.RemoveRequest](), Response: change},
+		},
+		{
+			Method: http.MethodGet, Pattern: "/v1/secret-keys", Permission: access.ClusterRead, Handler: access.JSON(s.listKeys),
+			Doc: &access.Doc{Summary: "The ids of this daemon's keys for secrets, and of those in use", Response: keys},
+		},
+		{
+			Method: http.MethodPost, Pattern: "/v1/secret-keys/{id}/encrypt", Permission: access.ClusterManage, Audit: "secret.encrypt", Handler: access.JSON(s.encrypt),
+			Doc: &access.Doc{Summary: "Encrypt every secret again under this key, which must be the daemon's first", Response: keys},
+		},
+		{
+			Method: http.MethodPost, Pattern: "/v1/secret-keys/{id}/forget", Permission: access.ClusterRecover, StepUp: true, Audit: "secret.forget", Handler: access.JSON(s.forget),
+			Doc: &access.Doc{Summary: "Give up a lost key, and delete the secrets that need it", Response: keys},
+		},
+		{
+			Method: http.MethodPost, Pattern: "/v1/agents/{id}/trust", Permission: access.ClusterManage, Audit: "agent.trust", Handler: access.JSON(s.trust),
+			Doc: &access.Doc{Summary: "Let an agent have stored secrets, or stop that", Request: access.JSONOf[model.TrustRequest](), Response: access.JSONOf[model.Trust]()},
+		},
+	}
+}
+
+// active refuses what a released daemon would ignore.
+func (s *Secrets) active(what string) error {
+	return cluster.RequireFeature(s.host.Coordination.View().View, fsm.Feature4, what)
+}
+
+func meta(kind string) model.Meta { return model.Meta{APIVersion: "forgeyard.dev/v1", Kind: kind} }

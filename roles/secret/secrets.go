@@ -1,0 +1,196 @@
+// The handlers that list, set and remove secrets. No answer, error or audit record has a value.
+
+package secret
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"net/http"
+	"slices"
+	"strings"
+
+	"github.com/jackc/pgx/v5"
+
+	"github.com/forgeyard/forgeyard/cluster/access"
+	"github.com/forgeyard/forgeyard/roles/internal/query"
+	"github.com/forgeyard/forgeyard/roles/internal/secrets"
+	"github.com/forgeyard/forgeyard/roles/internal/vault"
+	"github.com/forgeyard/forgeyard/roles/secret/model"
+	service "github.com/forgeyard/forgeyard/roles/service/model"
+	source "github.com/forgeyard/forgeyard/roles/source/model"
+	"github.com/forgeyard/forgeyard/roles/store"
+)
+
+// maxAtOnce limits the secrets of one request.
+const maxAtOnce = 500
+
+func checkScope(s model.Scope) (vault.Scope, error) {
+	switch {
+	case (s.Repository == "") == (s.Environment == ""):
+		return vault.Scope{}, model.ErrInvalid.Because("a secret belongs to either a repository or an environment").Hinted("name exactly one of them")
+	case s.Repository != "":
+		return vault.Scope{Kind: vault.Repository, Name: s.Repository}, source.CheckRepositoryName(s.Repository)
+	}
+	return vault.Scope{Kind: vault.Environment, Name: s.Environment}, service.CheckName(s.Environment)
+}
+
+// permissionName is the name that the caller's permission must cover. As with env.manage, a project's name covers its environments.
+func permissionName(who access.Caller, p access.Permission, s model.Scope) string {
+	if project, _, _ := strings.Cut(s.Environment, "/"); s.Repository == "" && who.MayOn(p, project) {
+		return project
+	}
+	return cmp.Or(s.Repository, s.Environment)
+}
+
+func scopeInBody[T any](of func(T) model.Scope) *access.Scope {
+	const what = "repository"
+	return &access.Scope{Of: what, Name: func(w http.ResponseWriter, r *http.Request) (string, error) {
+		name := func(in T) string { return permissionName(access.CallerOf(r.Context()), access.SecretManage, of(in)) }
+		found, err := access.ScopeInBody(what, name).Name(w, r)
+		return found, withoutQuotes(err)
+	}}
+}
+
+// withoutQuotes replaces a decoder's error, which may quote a part of a value.
+func withoutQuotes(err error) error {
+	if errors.Is(err, access.ErrBadRequest) {
+		return access.ErrBadRequest.Because("the body is not the expected JSON document").Hinted("its fields are in /v1/openapi.json")
+	}
+	return err
+}
+
+// A live instance waits for a secret if its revision names it, and its rollout has fixed another version or none.
+const listSQL = `
+SELECT CASE s.kind WHEN 'repository' THEN s.scope ELSE '' END, CASE s.kind WHEN 'environment' THEN s.scope ELSE '' END, s.name, s.version, s.set_by, s.set_at,
+       CASE WHEN live.id IS NOT NULL THEN ARRAY['release ' || live.version] ELSE coalesce(used.jobs, '{}') END,
+       live.id IS NOT NULL AND NOT EXISTS (SELECT FROM forge.instance_secrets i WHERE (i.instance, i.name, i.version) = (live.instance, s.name, s.version))
+  FROM forge.secrets s
+  LEFT JOIN forge.environments e ON s.kind = 'environment' AND e.name = s.scope AND NOT e.deleted
+  LEFT JOIN forge.rollouts live ON live.id = e.live AND live.revision->'service'->'secrets' ? s.name
+  LEFT JOIN (
+    SELECT r.name AS repository, n.name, array_agg(DISTINCT 'job ' || (j->>'name')) AS jobs
+      FROM forge.repositories r, LATERAL (SELECT plan FROM forge.builds b WHERE b.repository_id = r.id ORDER BY b.number DESC LIMIT 50) b,
+           jsonb_path_query(b.plan, '$.run.jobs[*]') j, jsonb_array_elements_text(j->'secrets') n(name)
+     WHERE r.removed_at IS NULL AND r.name IN (SELECT scope FROM forge.secrets WHERE kind = 'repository' AND ($1 = '' OR (kind, scope) = ($1, $2)))
+     GROUP BY 1, 2) used ON s.kind = 'repository' AND (used.repository, used.name) = (s.scope, s.name)
+ WHERE NOT s.removed AND s.kind IN ('repository', 'environment') AND ($1 = '' OR (s.kind, s.scope) = ($1, $2))
+ ORDER BY s.kind, s.scope, s.name`
+
+// read lists the secrets of a scope, or for the zero scope all that users have set.
+func (s *Secrets) read(ctx context.Context, scope vault.Scope) (list []model.Secret, err error) {
+	err = s.host.Store.Batch(ctx, func(b *pgx.Batch) { query.Structs(b, &list, listSQL, scope.Kind, scope.Name) })
+	return list, err
+}
+
+func (s *Secrets) list(_ http.ResponseWriter, r *http.Request) (_ int, doc model.List, err error) {
+	var scope vault.Scope
+	if asked := (model.Scope{Repository: r.URL.Query().Get("repository"), Environment: r.URL.Query().Get("environment")}); asked != (model.Scope{}) {
+		if scope, err = checkScope(asked); err != nil {
+			return 0, doc, err
+		}
+	}
+	all, err := s.read(r.Context(), scope)
+	who := access.CallerOf(r.Context())
+	all = slices.DeleteFunc(all, func(x model.Secret) bool {
+		return !who.MayOn(access.SecretRead, permissionName(who, access.SecretRead, x.Scope))
+	})
+	return http.StatusOK, model.List{Meta: meta("SecretList"), Secrets: append([]model.Secret{}, all...)}, err
+}
+
+// checkRequest checks what setting and removing share, and describes the request for the audit log.
+func (s *Secrets) checkRequest(ctx context.Context, asked model.Scope, names []string) (vault.Scope, error) {
+	scope, err := checkScope(asked)
+	if len(names) == 0 || len(names) > maxAtOnce {
+		err = cmp.Or[error](err, model.ErrInvalid.Because("a request has 1 to %d secrets", maxAtOnce).Hinted("send them in several requests"))
+	}
+	for _, name := range names {
+		err = cmp.Or(err, model.CheckName(name))
+	}
+	if err != nil {
+		return scope, err
+	}
+	access.Describe(ctx, asked.String(), strings.Join(names, ", "))
+	return scope, s.active("a stored secret")
+}
+
+// named returns the secrets of a scope that have one of the names.
+func (s *Secrets) named(ctx context.Context, scope vault.Scope, names []string) ([]model.Secret, error) {
+	all, err := s.read(ctx, scope)
+	return append([]model.Secret{}, slices.DeleteFunc(all, func(x model.Secret) bool { return !slices.Contains(names, x.Name) })...), err
+}
+
+func (s *Secrets) set(w http.ResponseWriter, r *http.Request) (_ int, doc model.Change, err error) {
+	var in model.SetRequest
+	if err := access.ReadJSON(w, r, &in); err != nil {
+		return 0, doc, withoutQuotes(err)
+	}
+	ctx, names := r.Context(), slices.Sorted(maps.Keys(in.Values))
+	scope, err := s.checkRequest(ctx, in.Scope, names)
+	for _, name := range names {
+		err = cmp.Or(err, model.CheckValue(name, in.Values[name]))
+	}
+	if err != nil {
+		return 0, doc, err
+	}
+	changed, err := s.Vault.Put(ctx, scope, in.Values, store.Text(access.CallerOf(ctx).String(), 256))
+	if err != nil {
+		return 0, doc, err
+	}
+	doc = model.Change{Meta: meta("SecretChange"), Unchanged: slices.DeleteFunc(slices.Clone(names), func(name string) bool { return slices.Contains(changed, name) })}
+	if doc.Secrets, err = s.named(ctx, scope, names); err != nil {
+		return 0, doc, err
+	}
+	doc.Warnings, err = s.obstacles(ctx, scope)
+	doc.Warnings = append(doc.Warnings, secrets.Warnings(in.Values)...)
+	return http.StatusOK, doc, err
+}
+
+const scopeExistsSQL = `
+SELECT CASE $1 WHEN 'repository' THEN EXISTS (SELECT FROM forge.repositories WHERE name = $2 AND removed_at IS NULL)
+               ELSE EXISTS (SELECT FROM forge.environments WHERE name = $2 AND NOT deleted) END`
+
+// obstacles says why nothing can get the secrets of a scope yet. A scope need not exist, since its first build or rollout begins at once.
+func (s *Secrets) obstacles(ctx context.Context, scope vault.Scope) ([]string, error) {
+	var exists, trusted bool
+	err := s.host.Store.Batch(ctx, func(b *pgx.Batch) {
+		query.Row(b, &exists, scopeExistsSQL, scope.Kind, scope.Name)
+		query.Row(b, &trusted, anyTrustedSQL)
+	})
+	warnings := []string{}
+	if !exists {
+		warnings = append(warnings, fmt.Sprintf("the fleet has no %s %s yet; check its spelling", scope.Kind, scope.Name))
+	}
+	if scope.Kind == vault.Repository && !trusted {
+		warnings = append(warnings, "no trusted agent exists, so jobs that name a stored secret wait; "+trustFix)
+	}
+	return warnings, err
+}
+
+func (s *Secrets) remove(w http.ResponseWriter, r *http.Request) (_ int, doc model.Change, err error) {
+	var in model.RemoveRequest
+	if err := access.ReadJSON(w, r, &in); err != nil {
+		return 0, doc, withoutQuotes(err)
+	}
+	scope, err := s.checkRequest(r.Context(), in.Scope, in.Names)
+	if err != nil {
+		return 0, doc, err
+	}
+	doc = model.Change{Meta: meta("SecretChange"), Warnings: []string{}}
+	if doc.Secrets, err = s.named(r.Context(), scope, in.Names); err != nil {
+		return 0, doc, err
+	}
+	for _, name := range in.Names {
+		i := slices.IndexFunc(doc.Secrets, func(x model.Secret) bool { return x.Name == name })
+		if i < 0 {
+			return 0, doc, access.ErrNotFound.Because("%s %s has no secret %s; nothing was removed", scope.Kind, scope.Name, name).Hinted("see: forgeyard secret list")
+		}
+		if users := strings.Join(doc.Secrets[i].UsedBy, ", "); users != "" {
+			doc.Warnings = append(doc.Warnings, fmt.Sprintf("%s is named by %s; what runs keeps its value, and the next start fails without it", name, users))
+		}
+	}
+	_, err = s.Vault.Remove(r.Context(), scope, in.Names)
+	return http.StatusOK, doc, err
+}
