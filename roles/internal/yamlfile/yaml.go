@@ -13,10 +13,14 @@ import (
 	"gopkg.in/yaml.v3"
 
 	"github.com/forgeyard/forgeyard/cluster/config/ron"
+	"github.com/forgeyard/forgeyard/cluster/config/yamlsyntax"
 )
 
 // maxValues bounds a document with its aliases expanded.
 const maxValues = 250_000
+
+// QuoteAdvice says how to keep YAML from reading a command as syntax.
+const QuoteAdvice = yamlsyntax.QuoteAdvice
 
 // Document says, for messages, what a file holds and what it cannot do without.
 type Document struct{ Noun, Needs string }
@@ -24,6 +28,7 @@ type Document struct{ Noun, Needs string }
 // Parse reads the one document of a file. Its errors name the line and the likely cause.
 func Parse(path string, text []byte, kind Document) (ron.Value, error) {
 	var root *yaml.Node
+	text = yamlsyntax.Readable(text)
 	for documents := yaml.NewDecoder(bytes.NewReader(text)); ; {
 		var doc yaml.Node
 		err := documents.Decode(&doc)
@@ -32,7 +37,7 @@ func Parse(path string, text []byte, kind Document) (ron.Value, error) {
 		}
 		switch {
 		case err != nil:
-			return ron.Value{}, syntaxError(path, text, err)
+			return ron.Value{}, yamlsyntax.Explain(path, text, err)
 		case len(doc.Content) == 0 || doc.Content[0].Tag == "!!null":
 		case root != nil:
 			return ron.Value{}, fmt.Errorf("%s:%d: a second document begins; a file holds one %s", path, doc.Line, kind.Noun)
@@ -57,6 +62,9 @@ var (
 	lineBreak = regexp.MustCompile("\r\n|[\n\r\u0085\u2028\u2029]") // as the library counts lines
 	bareTag   = regexp.MustCompile(`^(&\S+\s+)?!(\s|$)`)
 )
+
+// splicing names the lists in which an alias of a list stands for its elements. None of them can hold a list.
+var splicing = []string{"steps", "needs", "after", "labels", "secrets", "cache", "outputs", "paths", "branches", "tags", "files"}
 
 type converter struct {
 	lines  []string
@@ -123,7 +131,11 @@ func (c *converter) value(n *yaml.Node, name string, depth int) (ron.Value, erro
 			if err != nil {
 				return v, err
 			}
-			v.Items = append(v.Items, item)
+			if child.Kind == yaml.AliasNode && item.Kind == ron.List && slices.Contains(splicing, name) { // YAML has no other way to share part of a list
+				v.Items = append(v.Items, item.Items...)
+			} else {
+				v.Items = append(v.Items, item)
+			}
 		}
 	case n.Tag == "!!null" && name != "":
 		v.Kind, v.Name = ron.Variant, "null"
@@ -177,3 +189,17 @@ func (c *converter) fields(v *ron.Value, n *yaml.Node, depth int) error {
 	}
 	return nil
 }
+
+// InYAMLTerms rewrites the decoder's messages, which name the forms of RON.
+var InYAMLTerms = strings.NewReplacer(
+	"expected a struct (field: value)", "expected a mapping (lines of key: value)",
+	"expected a map {…}", "expected a mapping (lines of key: value)",
+	"expected a list […]", "expected a list (lines that begin with -, or [a, b])",
+	"expected a string in double quotes, found a map", `expected text, found a mapping; quote a value that contains ": " or starts with {`,
+	"expected a string in double quotes, found a list", "expected text, found a list; quote a value that starts with [",
+	"expected a string in double quotes", "expected text",
+	"expected a name or a string", "expected text",
+	"found a map", "found a mapping",
+	"found the name null", "found nothing",
+	"found the string", "found the text",
+)

@@ -1,6 +1,5 @@
-// What is said about a YAML file that cannot be read: the line and the likely cause.
-
-package yamlfile
+// Package yamlsyntax is what every YAML file that people write shares: what is said if it cannot be read, and its version.
+package yamlsyntax
 
 import (
 	"bytes"
@@ -24,8 +23,13 @@ var (
 	startsAsSyntax = regexp.MustCompile("^\\s*(- +)?([\\w-]+: +)?([@`%]|[>|] *[^\\s#+0-9-]|(\"[^\"]*\"|'[^']*'|\\[.*\\]|\\{.*\\}) *[^\\s#:,\\]}])")
 )
 
-// syntaxError adds the likely cause to the library's message, which rarely names it.
-func syntaxError(path string, text []byte, err error) error {
+var version12 = regexp.MustCompile(`\A((?:[ \t]*(?:#.*|%TAG.*)?\r?\n)*%YAML[ \t]+1\.)2\b`)
+
+// Readable returns the text as the library takes it. That reads YAML 1.2, but refuses a directive which says so.
+func Readable(text []byte) []byte { return version12.ReplaceAll(text, []byte("${1}1")) }
+
+// Explain adds the likely cause to the library's message, which rarely names it.
+func Explain(path string, text []byte, err error) error {
 	m := errorLine.FindStringSubmatch(err.Error())
 	if m == nil {
 		return fmt.Errorf("%s: %w", path, err)
@@ -68,17 +72,3 @@ func firstBadLine(lines [][]byte, named int, message string) int {
 		}
 	})
 }
-
-// InYAMLTerms rewrites the decoder's messages, which name the forms of RON.
-var InYAMLTerms = strings.NewReplacer(
-	"expected a struct (field: value)", "expected a mapping (lines of key: value)",
-	"expected a map {…}", "expected a mapping (lines of key: value)",
-	"expected a list […]", "expected a list (lines that begin with -, or [a, b])",
-	"expected a string in double quotes, found a map", `expected text, found a mapping; quote a value that contains ": " or starts with {`,
-	"expected a string in double quotes, found a list", "expected text, found a list; quote a value that starts with [",
-	"expected a string in double quotes", "expected text",
-	"expected a name or a string", "expected text",
-	"found a map", "found a mapping",
-	"found the name null", "found nothing",
-	"found the string", "found the text",
-)
