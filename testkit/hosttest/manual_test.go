@@ -31,7 +31,7 @@ func TestLifeOfAFleet(t *testing.T) {
 		name string
 		do   func(*lab)
 	}{
-		{"install", install}, {"a service", deployService}, {"a setting", changeSetting}, {"upgrade", upgrade},
+		{"install", install}, {"a service", deployService}, {"a setting", changeSetting}, {"secrets of agents", agentSecrets}, {"upgrade", upgrade},
 		{"a late mount", reboot}, {"renewal", renew}, {"replacement", replace}, {"uninstall", uninstall},
 	} {
 		if !t.Run(step.name, func(t *testing.T) { step.do(&lab{t, l.dir, l.env}) }) {
@@ -85,6 +85,18 @@ func changeSetting(l *lab) {
 	l.refuses(`sed 's/"${LISTEN}:7480"/"10.0.0.99:7480"/' good.ron >fleet/settings.ron; forgeyard fleet apply --overwrite`, "cannot assign requested address")
 	l.run("forgeyard run exec -- true; cp good.ron fleet/settings.ron; forgeyard fleet apply --overwrite")
 	l.await(healthy)
+}
+
+// agentSecrets also shows that a copy goes when the flag does, as one that an earlier release has made.
+func agentSecrets(l *lab) {
+	const find = "grep -rl a-secret-value /etc/forgeyard-agent /var/lib/forgeyard-agent /opt/forgeyard/installed || true"
+	l.run("cp fleet/fleet.yaml plain.yaml; mkdir -p fleet/files/agent/secrets; echo a-secret-value >fleet/files/agent/secrets/TOKEN; forgeyard fleet apply")
+	require.Empty(l.t, l.root(agent, find), "an agent without --secrets-dir")
+	l.run(`sed '/^agent_flags:/,$d' plain.yaml >fleet/fleet.yaml
+echo 'agent_flags: {10.0.0.21: [--secrets-dir, /etc/forgeyard-agent/secrets]}' >>fleet/fleet.yaml
+forgeyard fleet apply; forgeyard run exec --secret TOKEN -- sh -c 'test -n "$TOKEN"'`)
+	l.run("cp plain.yaml fleet/fleet.yaml; forgeyard fleet apply")
+	require.Empty(l.t, l.root(agent, find))
 }
 
 // load sends requests to the fleet and to the service until the file stop is there, and counts them in the file load.

@@ -22,6 +22,11 @@ func (in Installer) Apply(ctx context.Context, p Plan, overwrite bool) error {
 	if err := p.refusal(); err != nil {
 		return err
 	}
+	unlock, err := in.lock(ctx)
+	if err != nil {
+		return err
+	}
+	defer unlock()
 	if err := errors.Join(in.prepareTickets(ctx, p), in.prepareImage(ctx, p)); err != nil {
 		return err
 	}
@@ -177,6 +182,11 @@ func (in Installer) push(ctx context.Context, h HostPlan, options ...string) err
 
 // Renew issues new certificates and installs them. Their holders load them without a restart. It needs no running daemon.
 func (in Installer) Renew(ctx context.Context, hosts []string, admin bool) error {
+	unlock, err := in.lock(ctx)
+	if err != nil {
+		return err
+	}
+	defer unlock()
 	p, err := in.Plan(ctx, hosts, true)
 	if err != nil {
 		return err

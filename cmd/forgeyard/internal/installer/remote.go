@@ -44,8 +44,8 @@ var scripts embed.FS
 
 func quote(s string) string { return "'" + strings.ReplaceAll(s, "'", `'\''`) + "'" }
 
-// run runs a script of the folder scripts, and returns its standard output. The error is its standard error.
-func run(ctx context.Context, host, script string, input io.Reader, args ...string) ([]byte, error) {
+// remote is the command that runs a script of the folder scripts.
+func remote(ctx context.Context, host, script string, args ...string) (*exec.Cmd, error) {
 	text, err := scripts.ReadFile("scripts/" + script + ".sh")
 	if err != nil {
 		return nil, err
@@ -56,7 +56,15 @@ func run(ctx context.Context, host, script string, input io.Reader, args ...stri
 	}
 	// The user's login shell may be any shell, and starts only sh.
 	command = "sh -c " + quote(`if [ "$(id -u)" = 0 ]; then `+command+`; else sudo -n `+command+`; fi`)
-	cmd := exec.CommandContext(ctx, "ssh", "-o", "ConnectTimeout=10", "-o", "ServerAliveInterval=5", host, command)
+	return exec.CommandContext(ctx, "ssh", "-o", "ConnectTimeout=10", "-o", "ServerAliveInterval=5", host, command), nil
+}
+
+// run runs a script, and returns its standard output. The error is its standard error.
+func run(ctx context.Context, host, script string, input io.Reader, args ...string) ([]byte, error) {
+	cmd, err := remote(ctx, host, script, args...)
+	if err != nil {
+		return nil, err
+	}
 	var out, errs bytes.Buffer
 	cmd.Stdin, cmd.Stdout, cmd.Stderr, cmd.WaitDelay = input, &out, &errs, time.Second
 	// A child that keeps the output open, such as an ssh control master, does not fail the call.

@@ -43,6 +43,11 @@ func (in Installer) Remove(ctx context.Context, host string, lost bool) error {
 			return errBlocked.Because("%s does not answer: %v", host, err).Hinted("if it is gone for good, add --lost")
 		}
 	}
+	unlock, err := in.lock(ctx)
+	if err != nil {
+		return err
+	}
+	defer unlock()
 	// What can refuse without a trace comes first.
 	for _, r := range slices.Backward(roles) {
 		if err := in.leave(ctx, host, r, lost); err != nil {
@@ -55,7 +60,9 @@ func (in Installer) Remove(ctx context.Context, host string, lost bool) error {
 		}
 	}
 	for _, r := range roles {
-		if err := in.revoke(ctx, host, r); err != nil {
+		if err := in.revoke(ctx, host, r); err != nil && lost { // its key may be in other hands
+			return errBlocked.Because("the %s certificate of %s was not revoked, and still admits whoever has its key: %v", r.Kind(), host, err)
+		} else if err != nil {
 			in.Note("%s: its %s certificate was not revoked: %v", host, r.Kind(), err)
 		}
 		if err := in.forget(ctx, host, r); err != nil {

@@ -13,6 +13,11 @@ import (
 // Upgrade skips what runs the image already. A host on which the image does not get ready goes back to its previous
 // one, and the upgrade stops. Keepers are not restarted, so no service notices.
 func (in Installer) Upgrade(ctx context.Context, hosts []string, image []byte) error {
+	unlock, err := in.lock(ctx)
+	if err != nil {
+		return err
+	}
+	defer unlock()
 	p, err := in.Plan(ctx, hosts, true)
 	if err != nil {
 		return err

@@ -17,6 +17,7 @@ import (
 
 	"github.com/forgeyard/forgeyard/cluster"
 	"github.com/forgeyard/forgeyard/cluster/config/userinput"
+	"github.com/forgeyard/forgeyard/cluster/config/yamlsyntax"
 	"github.com/forgeyard/forgeyard/transport/pki"
 )
 
@@ -101,10 +102,17 @@ func (f *Fleet) readDescription() error {
 		return errFolder.Wrap(err, "")
 	}
 	var d description
-	decoder := yaml.NewDecoder(bytes.NewReader(userinput.Text(text)))
+	text = yamlsyntax.Readable(userinput.Text(text))
+	decoder := yaml.NewDecoder(bytes.NewReader(text))
 	decoder.KnownFields(true)
 	if err := decoder.Decode(&d); err != nil && !errors.Is(err, io.EOF) {
+		if wrong := (*yaml.TypeError)(nil); !errors.As(err, &wrong) {
+			return errFolder.Because("%v", yamlsyntax.Explain(file, text, err))
+		}
 		cause := strings.NewReplacer("yaml: ", "", "unmarshal errors:\n  ", "", " in type setup.description", "; it has daemons, agents, deploy_hosts and agent_flags", "into []string", "into a list").Replace(err.Error())
+		if bytes.ContainsRune(text, '\u00a0') {
+			cause += "; the file has a no-break space (U+00A0), which YAML does not take for a space"
+		}
 		return errFolder.Because("%s: %s", file, cause)
 	}
 	if err := errors.Join(CheckHosts(d.Daemons), CheckHosts(d.Agents), CheckHosts(d.DeployHosts)); err != nil {
@@ -130,7 +138,7 @@ func editDescription(dir string, edit func(top *yaml.Node)) error {
 	}
 	var doc yaml.Node
 	if err == nil {
-		err = yaml.Unmarshal(userinput.Text(text), &doc)
+		err = yaml.Unmarshal(yamlsyntax.Readable(userinput.Text(text)), &doc)
 	}
 	if err != nil || len(doc.Content) == 0 || doc.Content[0].Kind != yaml.MappingNode {
 		return errFolder.Wrap(err, "%s cannot be changed", descriptionFile(dir))

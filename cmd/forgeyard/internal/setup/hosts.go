@@ -184,6 +184,9 @@ func (f Fleet) writeHost(ca *pki.Authority, host string, life pki.Validity) erro
 			return err
 		}
 		files, err := f.ownFiles(r)
+		if r == Agent {
+			f.withholdSecrets(host, files)
+		}
 		if err == nil && r == Daemon {
 			err = f.addDaemonFiles(&p, files)
 		}

@@ -14,6 +14,14 @@ for unit in $units; do
 	systemctl reset-failed $unit 2>/dev/null || true
 	rm -rf "$root/etc/systemd/system/$unit" "$root/etc/systemd/system/$unit.d"
 done
+case $root$users in " "*forgeyard-agent*) # its user manager, which served Podman, would keep the user from being deleted
+	if agent=$(id -u forgeyard-agent 2>/dev/null) && [ -e "/etc/systemd/system/user@$agent.service.d/forgeyard.conf" ]; then
+		loginctl disable-linger forgeyard-agent || true
+		systemctl stop "user@$agent.service" "user-$agent.slice" || true
+		rm -r "/etc/systemd/system/user@$agent.service.d"
+	fi
+	;;
+esac
 systemctl daemon-reload
 # empty DIRECTORY: removes it, except for the store and for mounts.
 empty() {

@@ -5,5 +5,6 @@ agents: []
 deploy_hosts: []
 
 # Flags of forgeyard agent, for all agents or by host. A file that you put into files/agent appears in /etc/forgeyard-agent.
+# Only agents with --secrets-dir /etc/forgeyard-agent/secrets get files/agent/secrets.
 agent_flags:
   all: [--slots, "2"]

@@ -111,6 +111,32 @@ for path in /etc/forgeyard /etc/forgeyard/token-keys /var/lib/forgeyard /var/lib
 {{- if .Agent}}
 account forgeyard-agent
 for path in /etc/forgeyard-agent /var/lib/forgeyard-agent; do directory forgeyard-agent "$root$path"; done
+{{- if .Podman}}
+# Without root, Podman needs subordinate ids to unpack images, and a user bus and delegated controllers to enforce limits.
+if [ -z "$root$certificates" ]; then
+	agent=$(id -u forgeyard-agent) added=
+	for kind in uid gid; do
+		touch /etc/sub$kind
+		grep -q '^forgeyard-agent:' /etc/sub$kind && continue
+		first=$(awk -F : 'BEGIN { free = 100000 } $2 + $3 > free { free = $2 + $3 } END { printf "%.0f", free }' /etc/sub$kind)
+		usermod --add-sub${kind}s "$first-$((first + 65535))" forgeyard-agent
+		added=yes
+	done
+	mkdir -p /etc/systemd/system/forgeyard-agent.service.d "/etc/systemd/system/user@$agent.service.d"
+	printf '[Service]\nDelegate=cpu cpuset io memory pids\n' >"$work/delegate"
+	put root 644 "$work/delegate" "/etc/systemd/system/user@$agent.service.d/forgeyard.conf"
+	printf '[Unit]\nWants=user@%s.service\nAfter=user@%s.service\n\n[Service]\nEnvironment=XDG_RUNTIME_DIR=/run/user/%s DBUS_SESSION_BUS_ADDRESS=unix:path=/run/user/%s/bus\n' \
+		"$agent" "$agent" "$agent" "$agent" >"$work/podman"
+	put root 644 "$work/podman" /etc/systemd/system/forgeyard-agent.service.d/podman.conf
+	systemctl daemon-reload
+	loginctl enable-linger forgeyard-agent || echo "the user forgeyard-agent cannot linger, so Podman may enforce no limit"
+	# A Podman that has run before keeps the ids that it had then.
+	[ -z "$added" ] || [ ! -e /var/lib/forgeyard-agent/.local/share/containers ] ||
+		echo "forgeyard-agent has new subordinate ids; while it runs no job, run as that user: podman system migrate"
+	command -v newuidmap >/dev/null || echo "Podman needs newuidmap; install the package uidmap"
+	[ -e /usr/lib/systemd/user/dbus.socket ] || echo "Podman needs a user bus to enforce limits; install the package dbus-user-session"
+fi
+{{- end}}
 {{- end}}
 {{- if .DeployHost}}
 account forgeyard-host
@@ -147,9 +173,15 @@ done <manifest
 [ -z "$certificates" ] || exit 0
 {{- if .Daemon}}
 
+# SELinux keeps systemd from passing a pipe of this login to a unit, so the unit writes to a file of its own user.
+check() { # BINARY
+	systemd-run --quiet --wait --collect -p User=forgeyard -p EnvironmentFile=-/etc/forgeyard/environment \
+		/bin/sh -c 'exec "$0" config check /etc/forgeyard/forgeyard.ron >/var/lib/forgeyard/config-check.out 2>&1' "$1" </dev/null && checked=0 || checked=$?
+	runuser -u forgeyard -- sh -c 'cat "$0" && rm "$0"' /var/lib/forgeyard/config-check.out </dev/null || true
+	return $checked
+}
 # A daemon that could not start with the new files keeps the old ones.
-if [ -z "$root" ] && ! refusal=$(systemd-run --quiet --pipe --wait --collect -p User=forgeyard -p EnvironmentFile=-/etc/forgeyard/environment \
-	"$home/current" config check /etc/forgeyard/forgeyard.ron 2>&1 </dev/null); then
+if [ -z "$root" ] && ! refusal=$(check "$home/current" 2>&1); then
 	while read -r owner mode file path; do put "$owner" "$mode" "$file" "$path" && record "$path" "$(digest "$file")"; done <"$work/replaced"
 	fail "$refusal"
 fi

@@ -1,0 +1,64 @@
+// One command changes a fleet at a time. Two could each find that the quorum can spare a daemon, and stop two.
+
+package installer
+
+import (
+	"bufio"
+	"context"
+	"errors"
+	"slices"
+	"time"
+)
+
+// lock holds a lock on every daemon's host that answers. So it also excludes a command on
+// another machine, with a copy of the folder. A lock ends with its connection, and so with a command that is killed.
+func (in Installer) lock(ctx context.Context) (unlock func(), err error) {
+	var held []func()
+	unlock = func() {
+		for _, release := range held {
+			release()
+		}
+	}
+	for _, host := range slices.Sorted(slices.Values(in.Hosts)) { // in one order, so that one of two commands gets all
+		release, busy, err := lockHost(ctx, host)
+		if err != nil {
+			continue // the command says so itself if it needs that host
+		}
+		if held = append(held, release); busy {
+			unlock()
+			return nil, errBlocked.Because("another forgeyard fleet command is changing this fleet, as %s says; no host was changed", host).Hinted("repeat the command when that one has ended")
+		}
+	}
+	return unlock, nil
+}
+
+func lockHost(ctx context.Context, host string) (release func(), busy bool, err error) {
+	// After Ctrl-C an upgrade still goes back, and needs the lock for that.
+	holding, stop := context.WithCancel(context.WithoutCancel(ctx))
+	defer context.AfterFunc(ctx, stop)()
+	cmd, err := remote(holding, host, "lock")
+	if err != nil {
+		stop()
+		return nil, false, err
+	}
+	cmd.WaitDelay = time.Second
+	input, noInput := cmd.StdinPipe()
+	output, noOutput := cmd.StdoutPipe()
+	if err := errors.Join(noInput, noOutput, cmd.Start()); err != nil {
+		stop()
+		return nil, false, err
+	}
+	release = func() {
+		input.Close()
+		defer time.AfterFunc(time.Second, stop).Stop() // a host that has died does not hang up
+		_ = cmd.Wait()
+		stop()
+	}
+	for lines := bufio.NewScanner(output); lines.Scan(); { // a login may print more
+		if lines.Text() == "locked" || lines.Text() == "busy" {
+			return release, lines.Text() == "busy", nil
+		}
+	}
+	release()
+	return nil, false, errHost.Because("%s cannot be locked", host)
+}

@@ -1,0 +1,29 @@
+// Two commands at once, on hosts that are directories.
+
+package installer
+
+import (
+	"os"
+	"path/filepath"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/setup"
+)
+
+func TestSecondCommandIsRefused(t *testing.T) {
+	site := t.TempDir()
+	for name, script := range map[string]string{"ssh": `shift 4; [ $1 != away ] && DESTDIR=` + site + `/$1 exec sh -c "$2"`, "sudo": `shift; exec "$@"`} {
+		require.NoError(t, os.WriteFile(filepath.Join(site, name), []byte("#!/bin/sh\n"+script), 0o700))
+	}
+	t.Setenv("PATH", site+":"+os.Getenv("PATH"))
+	first, second := Installer{Fleet: setup.Fleet{Hosts: []string{"away", "b", "c"}}}, Installer{Fleet: setup.Fleet{Hosts: []string{"c", "a"}}}
+	unlock, err := first.lock(t.Context())
+	require.NoError(t, err)
+	require.ErrorContains(t, second.Upgrade(t.Context(), nil, nil), "another forgeyard fleet command")
+	unlock()
+	unlock, err = second.lock(t.Context())
+	require.NoError(t, err)
+	unlock()
+}

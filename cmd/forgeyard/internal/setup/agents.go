@@ -1,0 +1,56 @@
+// What an agent's flags mean for its host: which of the operator's files it gets, and whether it runs Podman.
+
+package setup
+
+import (
+	"maps"
+	"os"
+	"path"
+	"path/filepath"
+	"slices"
+	"strings"
+)
+
+// agentFlag returns the last value that a host's agent has for a flag, and whether it has the flag at all.
+func (f Fleet) agentFlag(host, name string) (value string, given bool) {
+	args := slices.Concat(f.agentFlags["all"], f.agentFlags[host])
+	if unit := filepath.Join(f.HostDir(host), string(AgentUnit)); slices.Contains(f.Overrides(host), unit) {
+		text, _ := os.ReadFile(unit) // Overrides has read it
+		args = strings.Fields(strings.ReplaceAll(string(text), `"`, ""))
+	}
+	for i, arg := range args {
+		if flag, own, joined := strings.Cut(arg, "="); flag == name {
+			if value, given = own, true; !joined && i+1 < len(args) {
+				value = args[i+1]
+			}
+		}
+	}
+	return value, given
+}
+
+// secretsFolder is the folder of files/agent that a host's --secrets-dir names; "" if it names none of those.
+func (f Fleet) secretsFolder(host string) string {
+	dir, _ := f.agentFlag(host, "--secrets-dir")
+	if rel, err := filepath.Rel("/etc/"+Agent.user(), dir); err == nil && filepath.IsLocal(rel) {
+		return rel
+	}
+	return ""
+}
+
+// withholdSecrets keeps from a host the folder secrets, and any that holds another agent's secrets, unless it is its own.
+// Builds without a right to secrets run on the agents without --secrets-dir, and can read every file there.
+func (f Fleet) withholdSecrets(host string, files map[string][]byte) {
+	secret := map[string]bool{"secrets": true}
+	for _, other := range f.Agents {
+		secret[f.secretsFolder(other)] = true
+	}
+	delete(secret, f.secretsFolder(host))
+	maps.DeleteFunc(files, func(name string, _ []byte) bool { return secret[path.Dir(name)] })
+}
+
+// Podman reports whether the host's agent runs containers with Podman.
+func (p page) Podman() bool {
+	runtime, named := p.agentFlag(p.Host, "--container-runtime")
+	only, given := p.agentFlag(p.Host, "--containers-only")
+	return p.Agent && (strings.Contains(runtime, "podman") || !named && given && only != "false")
+}
