@@ -91,6 +91,15 @@ func (n *Node) markLoop() {
 	}
 }
 
+// markRevocation is the only write of the mark that an apply waits for. A restart replays the log up to the mark, so a
+// node that has refused a credential would otherwise accept it again, if it were killed and started without a leader.
+func (n *Node) markRevocation(index uint64) {
+	n.store.High.RaiseApplied(index)
+	if err := n.flushMark(); err != nil {
+		n.cfg.Logger.Warn("high-water mark not written", "code", cluster.ErrStoreFailed.Code, "error", err)
+	}
+}
+
 // flushMark writes the high-water mark under the watchdog's timer. A disk that hangs here would also hang when a term
 // is saved, and an idle node may have no append that would reveal it.
 func (n *Node) flushMark() error {

@@ -3,6 +3,7 @@
 package raftnode
 
 import (
+	"path/filepath"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -10,6 +11,8 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/forgeyard/forgeyard/cluster"
+	"github.com/forgeyard/forgeyard/cluster/raftnode/internal/storage"
 	"github.com/forgeyard/forgeyard/fsm"
 )
 
@@ -121,5 +124,33 @@ func TestClosedWhileItsMarkHangs(t *testing.T) {
 		m.start()
 		f.leader()
 		f.propose(m.node, maintenance(m, fsm.ReadOnly))
+	})
+}
+
+// A restart without a leader replays the log up to the mark. So no node may act on a revocation that its mark lacks.
+func TestRevocationIsMarkedBeforeItIsSeen(t *testing.T) {
+	bubble(t, 3, func(t *testing.T, f *fleet) {
+		leader := f.leader()
+		m := f.others(leader)[0]
+		m.close()
+		h := newHungMark()
+		defer h.end()
+		m.start(h.hold, func(c *Config) { c.StallLimit = time.Hour })
+		f.eventually(func() bool { return m.node.View().Index >= leader.node.View().Index })
+		h.on.Store(true)
+		before := leader.node.View().Index
+		// Whether the command is accepted at this feature version makes no difference.
+		_, _ = leader.node.Propose(t.Context(), fsm.Proposal{Request: cluster.NewRequestID(), Command: fsm.RemoveServiceToken{ID: fsm.CredentialID{1}}})
+		revoked := leader.node.View().Index
+		require.Greater(t, revoked, before)
+		<-h.hangs
+		<-time.After(time.Second)
+		require.Less(t, m.node.View().Index, revoked)
+		h.end()
+		f.eventually(func() bool { return m.node.View().Index >= revoked })
+		var mark storage.Mark
+		_, err := storage.ReadSealed(filepath.Join(m.config().IdentityDir, storage.MarkFile), &mark)
+		require.NoError(t, err)
+		require.GreaterOrEqual(t, mark.Applied, revoked)
 	})
 }

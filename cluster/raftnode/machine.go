@@ -34,6 +34,7 @@ type machine struct {
 	published func(fsm.View)
 	giveUp    func(*cluster.Error)
 	caughtUp  func(index uint64)                // called when passed has risen to index
+	revoking  func(index uint64)                // called before a view is published in which a credential has ended; may be nil
 	before    func()                            // called first in Apply
 	hashed    func(index uint64, hash [32]byte) // called after every change of the state; may be nil
 }
@@ -108,6 +109,12 @@ func (m *machine) Apply(entry *raft.Log) any {
 	}
 	res, err := m.state.Apply(entry.Index, entry.Term, p)
 	m.tell()
+	switch p.Command.(type) {
+	case fsm.RemoveServiceToken, fsm.SetCutoff, fsm.RevokeCertificate:
+		if m.revoking != nil {
+			m.revoking(entry.Index)
+		}
+	}
 	m.publish()
 	m.pass(entry.Index)
 	var rejected *fsm.Rejection

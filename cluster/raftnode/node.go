@@ -88,6 +88,7 @@ func Open(cfg Config) (*Node, error) {
 func (n *Node) start() error {
 	n.machine = newMachine(n.store.Found.State, n.cfg.Now)
 	n.machine.published, n.machine.caughtUp, n.machine.giveUp, n.machine.before = n.viewPublished, n.caughtUp, n.fail, n.cfg.beforeApply
+	n.machine.revoking = n.markRevocation
 	n.machine.hashed = n.cfg.Applied
 	n.store.High.Writing = n.cfg.beforeMark
 	if c := n.store.Found.Configuration; c != nil {
