@@ -7,10 +7,13 @@ import (
 	"bytes"
 	"context"
 	"io"
+	"log/slog"
 	"net"
 	"net/http"
 	"os"
+	"path/filepath"
 	"strings"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -18,6 +21,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/forgeyard/forgeyard/cluster/access"
+	"github.com/forgeyard/forgeyard/cluster/access/token"
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/server/servertest"
 	"github.com/forgeyard/forgeyard/transport/pki"
 )
@@ -95,6 +99,33 @@ func TestStreamsEndWithTheServer(t *testing.T) {
 			require.Less(t, time.Since(begun), time.Second)
 		})
 	}
+}
+
+func TestStreamEndsWithItsSignedToken(t *testing.T) {
+	g, tick := newGate(t), make(chan string)
+	dir := t.TempDir()
+	_, err := token.Generate(dir)
+	require.NoError(t, err)
+	g.Signer, err = token.ReadSigner(filepath.Join(dir, token.PrivateFile))
+	require.NoError(t, err)
+	keys, err := token.OpenKeys([]string{dir}, time.Now, slog.New(slog.DiscardHandler))
+	require.NoError(t, err)
+	var later atomic.Int64
+	tokens := token.NewVerifier(g.CA.Cluster(), keys, func() time.Time { return time.Now().Add(time.Duration(later.Load())) })
+	_, base, _ := serve(t, Config{Access: Access{Tokens: tokens}, Routes: []access.Route{streaming(ticker(tick))}})
+	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+	defer cancel()
+	r, err := http.NewRequestWithContext(ctx, http.MethodGet, base+"/events", nil)
+	require.NoError(t, err)
+	r.Header.Set("Authorization", "Bearer "+g.Token(t, func(c *token.Claims) { c.Permissions = access.Permissions() }))
+	go func() { tick <- "one" }()
+	resp, err := http.DefaultClient.Do(r)
+	require.NoError(t, err)
+	defer resp.Body.Close()
+	later.Store(int64(24 * time.Hour))
+	all, err := io.ReadAll(resp.Body)
+	require.NoError(t, err)
+	require.Equal(t, "one\nbye\n", string(all))
 }
 
 // A client that reads nothing does not hold up the stop of a server.

@@ -1,4 +1,4 @@
-// A stream ends when its caller's certificate, service token or session is revoked or expires.
+// A stream ends when its caller's certificate, token or session is revoked or expires.
 
 package server
 
@@ -19,7 +19,7 @@ func (s *Server) whileTrusted(route access.Route, web bool, next http.Handler) h
 	if !route.Stream {
 		return next
 	}
-	revocable := []access.Means{access.ByCertificate, access.ByServiceToken, access.ByLogin, access.BySession}
+	revocable := []access.Means{access.ByCertificate, access.ByToken, access.ByServiceToken, access.ByLogin, access.BySession}
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if !slices.Contains(revocable, access.CallerOf(r.Context()).Means) {
 			next.ServeHTTP(w, r)
