@@ -7,8 +7,6 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/bmatcuk/doublestar/v4"
-
 	runs "github.com/forgeyard/forgeyard/roles/runner/model"
 )
 
@@ -60,33 +58,6 @@ type ReleaseSpec struct {
 	Promote string   `json:"promote,omitempty"` // a channel of the project
 }
 
-// Patterns are glob patterns. One that begins with "!" excludes, and the last one that matches decides.
-type Patterns []string
-
-// Match reports whether the patterns select a name. A list that begins with an exclusion starts from everything.
-func (p Patterns) Match(name string) bool {
-	selected := len(p) > 0 && name != "" && strings.HasPrefix(p[0], "!")
-	for _, pattern := range p {
-		if pattern, excludes := strings.CutPrefix(pattern, "!"); matches(pattern, name) {
-			selected = !excludes
-		}
-	}
-	return selected
-}
-
-// matchPath is Match for a file, which a pattern also selects by naming a folder above it.
-func (p Patterns) matchPath(name string) bool {
-	var both Patterns
-	for _, pattern := range p {
-		mark := pattern[:len(pattern)-len(strings.TrimPrefix(pattern, "!"))]
-		pattern = mark + strings.Trim(strings.TrimPrefix(pattern[len(mark):], "./"), "/")
-		if both = append(both, pattern); !strings.ContainsAny(pattern, "*?[{") {
-			both = append(both, pattern+"/**")
-		}
-	}
-	return both.Match(name)
-}
-
 // Change is what a build file is applied to.
 type Change struct {
 	Event  Event
@@ -99,7 +70,7 @@ func (f Filter) allows(c Change) bool {
 	switch {
 	case len(f.Events) > 0 && !slices.Contains(f.Events, c.Event):
 		return false
-	case len(f.Branches)+len(f.Tags) > 0 && !f.Branches.Match(c.Ref.Branch()) && !f.Tags.Match(c.Ref.Tag()):
+	case len(f.Branches)+len(f.Tags) > 0 && (c.Event == PullEvent || !f.Branches.matchRef(branchPrefix, c.Ref.Branch()) && !f.Tags.matchRef(tagPrefix, c.Ref.Tag())):
 		return false
 	}
 	return len(f.Paths) == 0 || c.Paths == nil || slices.ContainsFunc(*c.Paths, f.Paths.matchPath)
@@ -111,7 +82,7 @@ func (t *Triggers) refusal(c Change) string {
 	case t == nil || c.Event == ManualEvent || c.Event == ScheduleEvent:
 	case c.Event == PullEvent && t.PullRequest == nil:
 		return "`on` has no pull_request"
-	case c.Event == PullEvent && len(t.PullRequest.Branches) > 0 && !t.PullRequest.Branches.Match(c.Target):
+	case c.Event == PullEvent && len(t.PullRequest.Branches) > 0 && !t.PullRequest.Branches.matchRef(branchPrefix, c.Target):
 		return "`on.pull_request.branches` does not have the target " + c.Target
 	case c.Event == PullEvent && !(Filter{Paths: t.PullRequest.Paths}).allows(c):
 		return "no path of `on.pull_request.paths` has changed"
@@ -241,7 +212,7 @@ func (f File) Validate() error {
 			return fmt.Errorf("release[%d].%w", i, err)
 		}
 	}
-	return nil
+	return f.checkReleasePairs()
 }
 
 func (t *Triggers) validate() error {
@@ -272,28 +243,14 @@ func (t *Triggers) validate() error {
 	return nil
 }
 
-func (f Filter) validate() error {
-	for i, e := range f.Events {
-		if !slices.Contains(Events(), e) {
-			return fmt.Errorf("events[%d]: %.40q is none of push, tag, pull_request, schedule and manual", i, string(e))
-		}
-	}
-	for field, patterns := range map[string]Patterns{"branches": f.Branches, "tags": f.Tags, "paths": f.Paths} {
-		for i, p := range patterns {
-			if p = strings.TrimPrefix(p, "!"); p == "" || len(p) > runs.MaxOutputPath || !doublestar.ValidatePattern(p) {
-				return fmt.Errorf("%s[%d]: %.80q is no pattern; write it like main, release/* or docs/**", field, i, p)
-			}
-		}
-	}
-	return nil
-}
-
 func (r ReleaseSpec) validate(run runs.RunSpec) error {
 	switch {
 	case !channelName.MatchString(r.Project):
 		return fmt.Errorf("project: %.80q is not 1 to 64 lower-case letters, digits or any of . _ -", r.Project)
 	case r.Promote != "" && !channelName.MatchString(r.Promote):
 		return fmt.Errorf("promote: %.80q is no channel's name; write it without the project, like staging", r.Promote)
+	case slices.Equal(r.Only.Events, []Event{PullEvent}):
+		return fmt.Errorf("only.events: a pull request never releases; write push or tag")
 	case len(r.Files) == 0:
 		return fmt.Errorf("files: name the outputs to release, like build/app")
 	}

@@ -22,6 +22,7 @@ type Plan struct {
 	Git         bool             `json:"git,omitempty"`
 	Submodules  []string         `json:"submodules,omitempty"`
 	Releases    []ReleaseSpec    `json:"releases,omitempty"`
+	Version     string           `json:"version,omitempty"` // of the releases; "": that of the build's ref
 }
 
 // NewPlan applies a repository's rights to what a build gets of its file. The warnings say what the file asked for in
@@ -41,6 +42,11 @@ func NewPlan(b Build, describe string, f File, s Selection, rights Rights, defau
 		c.CacheFallback = scope("") // it has no caches; an agent lets only a scope without a fallback evict the default branch's
 	} else if b.Ref != main {
 		c.CacheFallback = scope(main)
+	}
+	// Or any branch could cancel or hold up a deployment by naming its group.
+	mayRelease := slices.ContainsFunc(rights.Releases, func(r ReleaseRight) bool { return r.Refs.Matches(b.Ref, defaultBranch) })
+	if c.GroupScope == scope("") && !someSecrets && !mayRelease && b.Ref != BranchRef(defaultBranch) {
+		c.GroupScope = scope("without rights")
 	}
 	if f.Run.Queue != "" && f.Run.Queue != cmp.Or(rights.Queue, runs.DefaultQueue) {
 		warnings = append(warnings, "the file's queue is ignored; set it with: forgeyard repo set --queue")
@@ -114,7 +120,7 @@ func (b Build) variables(describe string) map[string]string {
 	}
 	return map[string]string{
 		"FORGEYARD_REPO": b.Repository, "FORGEYARD_COMMIT": b.Commit, "FORGEYARD_REF": string(b.Ref), "FORGEYARD_BRANCH": branch,
-		"FORGEYARD_TAG": b.Ref.Tag(), "FORGEYARD_EVENT": string(b.Event), "FORGEYARD_PULL_REQUEST": pull,
+		"FORGEYARD_TAG": b.Ref.Tag(), "FORGEYARD_EVENT": string(b.Event), "FORGEYARD_PULL_REQUEST": pull, "FORGEYARD_SCHEDULE": b.Schedule,
 		"FORGEYARD_BUILD": strconv.FormatInt(b.Number, 10), "FORGEYARD_DESCRIBE": describe, "FORGEYARD_VERSION": b.Ref.Version(b.Number, b.Commit),
 	}
 }

@@ -40,6 +40,18 @@ func (r Ref) Pull() int64 {
 	return n
 }
 
+var mergeQueue = regexp.MustCompile(`^gh-readonly-queue/(.+)/(?:pr-([0-9]+)-)?[^/]+$`)
+
+// MergeQueue returns the pull request that GitHub tests on this branch before it merges it; nil for any other ref.
+func (r Ref) MergeQueue() *PullRequest {
+	m := mergeQueue.FindStringSubmatch(r.Branch())
+	if m == nil {
+		return nil
+	}
+	number, _ := strconv.ParseInt(m[2], 10, 64) // 0 if the branch does not name one
+	return &PullRequest{Number: number, Title: "merge queue of " + m[1], Branch: r.Branch(), Target: m[1]}
+}
+
 func (r Ref) below(prefix string) string {
 	if name, ok := strings.CutPrefix(string(r), prefix); ok {
 		return name
@@ -58,7 +70,7 @@ func (r Ref) Short() string {
 // Event returns the event of a move of the ref.
 func (r Ref) Event() Event {
 	switch {
-	case r.Pull() != 0:
+	case r.Pull() != 0, r.MergeQueue() != nil:
 		return PullEvent
 	case r.Tag() != "":
 		return TagEvent

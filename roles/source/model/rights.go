@@ -53,7 +53,7 @@ type RightsRequest struct {
 }
 
 // RefPattern selects branches ("branch:release/*"), tags ("tag:v*"), or the default branch. One pattern never matches
-// both kinds, or whoever may push a branch could name it like a protected tag. No pattern matches a pull request.
+// both kinds, or whoever may push a branch could name it like a protected tag. No pattern matches a pull request or a merge queue.
 type RefPattern string
 
 // DefaultBranch selects the branch that the forge calls the default.
@@ -81,7 +81,7 @@ func ParseRefPattern(text string) RefPattern {
 func (p RefPattern) Matches(ref Ref, defaultBranch string) bool {
 	switch kind, pattern, _ := strings.Cut(string(p), ":"); kind {
 	case "branch":
-		return matches(pattern, ref.Branch())
+		return matches(pattern, ref.Branch()) && ref.MergeQueue() == nil
 	case "tag":
 		return matches(pattern, ref.Tag())
 	}

@@ -39,6 +39,12 @@ func (s Schedule) Next(t time.Time) (time.Time, error) {
 	}
 	const everyHour = 1<<24 - 1
 	fields, _ := times.(*cron.SpecSchedule)
+	// As in crontab(5), either day counts if neither field begins with a star.
+	if f := strings.Fields(s.Cron); fields != nil && len(f) == 5 && !strings.ContainsAny(f[2][:1]+f[4][:1], "*?") {
+		either := *fields // the library shares what it has parsed
+		either.DowOrDom = true
+		times = &either
+	}
 	next := times.Next(t.In(zone))
 	for !next.IsZero() && repeated(next) && fields != nil && fields.Hour&everyHour != everyHour {
 		next = times.Next(next)

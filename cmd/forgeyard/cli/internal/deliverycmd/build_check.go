@@ -6,6 +6,7 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"fmt"
 	"io/fs"
 	"os"
 	"os/exec"
@@ -75,6 +76,7 @@ type buildCheck struct {
 	Left     []string            `json:"filtered_jobs,omitempty"`
 	Filtered string              `json:"filtered,omitempty"`
 	Releases []model.ReleaseSpec `json:"releases,omitempty"`
+	Warnings []string            `json:"warnings,omitempty"`
 }
 
 func (a *app) buildCheckCommand() *cobra.Command {
@@ -101,13 +103,18 @@ func (a *app) buildCheckCommand() *cobra.Command {
 			case branch != "":
 				change.Ref = model.BranchRef(branch)
 			}
-			change.Event = change.Ref.Event()
+			if change.Event = change.Ref.Event(); change.Ref.MergeQueue() != nil {
+				change.Target = change.Ref.MergeQueue().Target
+			}
 			if base != "" {
 				common := gitSays(ctx, dir, "merge-base", "--end-of-options", base, "HEAD")
 				if common == "" {
 					return shell.Usagef("name a branch or a commit of this checkout", "--since %q shares no commit with HEAD", base)
 				}
 				change.Paths = new(nonEmpty(strings.Split(gitSays(ctx, dir, "diff", "-z", "--name-only", "--no-renames", common), "\x00")))
+			}
+			if err := model.CheckReleases(file.Select(change).Releases); err != nil {
+				return errBuildFile.Because("%s: release: %v", path, err)
 			}
 			return a.Print(checkResult(path, file, change))
 		},
@@ -137,11 +144,29 @@ func readBuildFile(root string) (path string, file model.File, err error) {
 	return "", file, errBuildFile.Because("%s has no %s", root, model.FileNames()[0])
 }
 
+// scheduleWarnings names the releases that a schedule makes without being named. A checkout does not know the default
+// branch for sure, so the usual ones are tried beside its own.
+func scheduleWarnings(file model.File, own model.Ref) (warnings []string) {
+	if file.On == nil || len(file.On.Schedule) == 0 {
+		return nil
+	}
+	for _, branch := range []string{"main", "master", cmp.Or(own.Branch(), "main")} {
+		for _, r := range file.Select(model.Change{Event: model.ScheduleEvent, Ref: model.BranchRef(branch)}).Releases {
+			text := fmt.Sprintf("each schedule releases %s again, also a commit that was rolled back; give the entry only: {events: [push]}, or name schedule there",
+				strings.TrimSuffix(r.Project+"/"+r.Promote, "/"))
+			if len(r.Only.Events) == 0 && !slices.Contains(warnings, text) {
+				warnings = append(warnings, text)
+			}
+		}
+	}
+	return warnings
+}
+
 func checkResult(path string, file model.File, change model.Change) shell.Result {
 	s := file.Select(change)
 	doc := buildCheck{
 		Meta: model.Meta{APIVersion: "forgeyard.dev/v1", Kind: "BuildCheck"}, File: path, Event: change.Event, Ref: change.Ref,
-		Jobs: []string{}, Left: s.Left, Filtered: s.Filtered, Releases: s.Releases,
+		Jobs: []string{}, Left: s.Left, Filtered: s.Filtered, Releases: s.Releases, Warnings: scheduleWarnings(file, change.Ref),
 	}
 	var names []string
 	var rows [][]shell.Cell
@@ -162,6 +187,9 @@ func checkResult(path string, file model.File, change model.Change) shell.Result
 				text += ", promoted to " + r.Project + "/" + r.Promote
 			}
 			facts = append(facts, [2]string{"release", text + ", if the repository has that right"})
+		}
+		for _, w := range doc.Warnings {
+			facts = append(facts, [2]string{"warning", w})
 		}
 		p.Labelled(facts)
 		if rows != nil {

@@ -148,6 +148,9 @@ func repositoryResult(r model.Repository, footer string) shell.Result {
 			webhook = "installed; none has come yet"
 		}
 		facts := [][2]string{{"error", r.Error}, {"url", r.URL}, {"default", r.DefaultBranch}, {"polled", sinceOr(r.PolledAt, "")}, {"webhook", webhook}}
+		if r.DefaultBranch == "" && r.PolledAt != nil {
+			facts = append(facts, [2]string{"warning", "no default branch, so no schedules and no secrets for it: HEAD names no branch that was pushed. Push it, or in the bare repository run: git symbolic-ref HEAD refs/heads/main"})
+		}
 		facts = append(facts, rightsFacts(r.Rights)...)
 		for _, s := range r.Schedules {
 			facts = append(facts, [2]string{"schedule", fmt.Sprintf("%s: %s %s, next %s", s.Name, s.Cron, cmp.Or(s.Zone, "UTC"), shell.StampOr(s.NextAt, ""))})

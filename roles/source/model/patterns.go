@@ -1,0 +1,115 @@
+// The patterns of a build file. One that is written as for another system means the same here, or is refused.
+
+package model
+
+import (
+	"fmt"
+	"regexp"
+	"slices"
+	"strings"
+
+	"github.com/bmatcuk/doublestar/v4"
+
+	runs "github.com/forgeyard/forgeyard/roles/runner/model"
+)
+
+// Patterns are glob patterns. One that begins with "!" excludes, and the last one that matches decides.
+type Patterns []string
+
+// Match reports whether the patterns select a name. A list that begins with an exclusion starts from everything.
+func (p Patterns) Match(name string) bool {
+	selected := len(p) > 0 && name != "" && strings.HasPrefix(p[0], "!")
+	for _, pattern := range p {
+		if pattern, excludes := strings.CutPrefix(pattern, "!"); matches(crossingFolders(pattern), name) {
+			selected = !excludes
+		}
+	}
+	return selected
+}
+
+// crossingFolders spells out a ** that has other characters beside it, as in **.py. The library takes that for a *.
+func crossingFolders(pattern string) string {
+	if !strings.Contains(pattern, "**") {
+		return pattern
+	}
+	parts := strings.Split(pattern, "/")
+	for i, part := range parts {
+		if part != "**" {
+			parts[i] = strings.ReplaceAll(part, "**", "{*,*/**/*}")
+		}
+	}
+	return strings.Join(parts, "/")
+}
+
+// matchRef is Match for a branch or tag, which a pattern may also name in full.
+func (p Patterns) matchRef(prefix, name string) bool {
+	short := make(Patterns, len(p))
+	for i, pattern := range p {
+		mark, rest := cutMark(pattern)
+		short[i] = mark + strings.TrimPrefix(rest, prefix)
+	}
+	return short.Match(name)
+}
+
+// matchPath is Match for a file, which a pattern also selects by naming a folder above it.
+func (p Patterns) matchPath(name string) bool {
+	var both Patterns
+	for _, written := range p {
+		mark, rest := cutMark(written)
+		pattern := mark + strings.Trim(strings.TrimPrefix(rest, "./"), "/")
+		if both = append(both, pattern); !strings.ContainsAny(pattern, "*?[{") || strings.HasSuffix(rest, "/") {
+			both = append(both, pattern+"/**")
+		}
+	}
+	return both.Match(name)
+}
+
+// cutMark separates the "!" of an exclusion.
+func cutMark(pattern string) (mark, rest string) {
+	rest = strings.TrimPrefix(pattern, "!")
+	return pattern[:len(pattern)-len(rest)], rest
+}
+
+var (
+	regularExpression = regexp.MustCompile(`^/.*/$|^\^|\$$|\\d|\(.*\|.*\)`)
+	notInRef          = regexp.MustCompile(`[\s~:]`)
+)
+
+// patternAdvice says why a pattern would not select what its author means; "" if it would.
+func patternAdvice(field, pattern string) string {
+	switch ofRefs := field != "paths"; {
+	case pattern == "" || len(pattern) > runs.MaxOutputPath || !doublestar.ValidatePattern(pattern):
+		return "is no pattern; write it like main, release/* or docs/**"
+	case ofRefs && regularExpression.MatchString(pattern):
+		return "is a regular expression; write a pattern like release/*, v[0-9]* or {main,next}"
+	case ofRefs && strings.Contains(pattern, "]+"):
+		return "would match only a plus sign, since + does not repeat here; write [0-9]* for [0-9]+"
+	case ofRefs && notInRef.MatchString(pattern):
+		return "has a character that no ref has; write several patterns as a list, like [main, next]"
+	case field == "branches" && strings.HasPrefix(pattern, tagPrefix), field == "tags" && strings.HasPrefix(pattern, branchPrefix):
+		return "is of the other kind of ref; put tags under tags and branches under branches"
+	}
+	return ""
+}
+
+func (f Filter) validate() error {
+	for i, e := range f.Events {
+		if !slices.Contains(Events(), e) {
+			return fmt.Errorf("events[%d]: %.40q is none of push, tag, pull_request, schedule and manual", i, string(e))
+		}
+	}
+	for field, patterns := range map[string]Patterns{"branches": f.Branches, "tags": f.Tags, "paths": f.Paths} {
+		for i, p := range patterns {
+			if advice := patternAdvice(field, strings.TrimPrefix(p, "!")); advice != "" {
+				return fmt.Errorf("%s[%d]: %.80q %s", field, i, p, advice)
+			}
+		}
+	}
+	hasRef := func(e Event) bool {
+		return e == ManualEvent || e == TagEvent && len(f.Tags) > 0 || (e == PushEvent || e == ScheduleEvent) && len(f.Branches) > 0
+	}
+	if len(f.Events) > 0 && len(f.Branches)+len(f.Tags) > 0 && !slices.ContainsFunc(f.Events, hasRef) {
+		return fmt.Errorf("events: %v never comes with these refs; branches go with push and schedule, tags with tag, and a pull request's targets belong in on.pull_request.branches", f.Events)
+	}
+	return nil
+}

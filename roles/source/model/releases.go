@@ -1,0 +1,56 @@
+// Entries of `release` that name one project. A build makes one release of a project, so they must agree on its files.
+
+package model
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+)
+
+// CheckReleases refuses the entries of one build if two name one project with different files.
+func CheckReleases(entries []ReleaseSpec) error {
+	for i, r := range entries {
+		for _, earlier := range entries[:i] {
+			if r.Project == earlier.Project && !slices.Equal(slices.Sorted(slices.Values(r.Files)), slices.Sorted(slices.Values(earlier.Files))) {
+				return fmt.Errorf("one build would release %s both of %.200s and of %.200s, but it makes one release of a project; give the entries the same files, different projects, or an `only` that keeps them apart",
+					r.Project, strings.Join(earlier.Files, ", "), strings.Join(r.Files, ", "))
+			}
+		}
+	}
+	return nil
+}
+
+// maxExamples bounds the refs that a pair of entries is tried with.
+const maxExamples = 16
+
+// checkReleasePairs tries each pair of entries with refs that their own patterns suggest. A build checks what it selects, too.
+func (f File) checkReleasePairs() error {
+	for i, r := range f.Release {
+		for _, earlier := range f.Release[:i] {
+			pair := File{Run: f.Run, Only: f.Only, On: f.On, Release: []ReleaseSpec{earlier, r}}
+			err := CheckReleases(pair.Release)
+			if err != nil && slices.ContainsFunc(examples(earlier.Only, r.Only), func(c Change) bool {
+				return earlier.Only.allows(c) && r.Only.allows(c) && len(pair.Select(c).Releases) == 2
+			}) {
+				return fmt.Errorf("release[%d].files: %w", i, err)
+			}
+		}
+	}
+	return nil
+}
+
+func examples(x, y Filter) (changes []Change) {
+	fill := strings.NewReplacer("*", "1", "?", "1")
+	refs := []Ref{BranchRef("main"), TagRef("v1")}
+	for _, pattern := range slices.Concat(x.Branches, y.Branches) {
+		refs = append(refs, BranchRef(fill.Replace(pattern)))
+	}
+	for _, pattern := range slices.Concat(x.Tags, y.Tags) {
+		refs = append(refs, TagRef(fill.Replace(pattern)))
+	}
+	for _, ref := range refs[:min(len(refs), maxExamples)] {
+		changes = append(changes, Change{Event: ref.Event(), Ref: ref}, Change{Event: ManualEvent, Ref: ref})
+	}
+	return changes
+}
