@@ -11,6 +11,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/forgeyard/forgeyard/actors"
 	"github.com/forgeyard/forgeyard/cluster/config"
 	"github.com/forgeyard/forgeyard/roles/artifact"
 	"github.com/forgeyard/forgeyard/roles/module"
@@ -58,6 +59,8 @@ type Config struct {
 // Module makes the role, its routes and its findings. It starts nothing.
 func Module(host module.Host, cfg Config) (module.Module, error) {
 	own := &http.Transport{Proxy: http.ProxyFromEnvironment, ForceAttemptHTTP2: true, MaxIdleConnsPerHost: 8, IdleConnTimeout: 90 * time.Second}
+	// All requests to a forge share one connection. Without pings, one that a firewall has dropped would swallow them for minutes.
+	own.HTTP2 = &http.HTTP2Config{SendPingTimeout: 15 * time.Second, PingTimeout: 10 * time.Second}
 	if cfg.Transport == nil {
 		cfg.Transport = own
 	}
@@ -91,6 +94,7 @@ func Module(host module.Host, cfg Config) (module.Module, error) {
 	}}
 	return module.Module{
 		Name: "source-coordinator", Role: new(c.Spec()), Routes: routes.Routes(), Findings: routes.Findings,
+		Background: []actors.Service{{Name: "mirrors", Run: c.TidyMirrors}},
 		Collectors: append(c.Collectors(), api.Gauges{API: routes, Self: host.Self.Node}),
 		Close:      func(context.Context) error { own.CloseIdleConnections(); return nil },
 	}, nil

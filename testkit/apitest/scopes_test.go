@@ -137,5 +137,10 @@ func askBeyondScopes(w *world) {
 	assert.NotEmpty(w.t, must(owner.Channels(ctx, ""))(w).Channels)
 	w.ok(w.api.Builds(ctx, client.BuildFilter{})) // the outsider asks too
 	w.ok(w.api.Releases(ctx, "", client.Page{}))
+	w.ok(w.admin.SetRepositoryRights(ctx, shop, source.RightsRequest{Pool: new("sandbox"), Secrets: &[]source.SecretRight{}}))
+	w.ok(owner.RemoveRepository(ctx, shop))
+	again := must(owner.AddRepository(ctx, source.AddRequest{Forge: "work", Name: shop}))(w).Rights
+	assert.Equal(w.t, "sandbox", again.Pool, "removing and adding sheds no pool")
+	assert.Empty(w.t, again.Secrets, "and gains no secrets")
 	w.ok(w.api.RemoveRepository(ctx, shop))
 }

@@ -131,6 +131,13 @@ func TestPullRequestsOnManyPagesAsAnApp(t *testing.T) {
 		}
 		require.EqualValues(t, 1+2*perPage+1, w.repository(shop).LastBuild)
 
+		public := w.newRepo("other/lib")
+		w.grant(model.RightsRequest{Submodules: &[]string{"other/lib"}})
+		withLib := w.reaches(w.push("refs/heads/lib", pushes.Files{
+			"lib": pushes.Submodule(public.Commit(trunk, "", pushes.Files{"lib.c": ""})), ".gitmodules": "[submodule \"a\"]\npath = lib\nurl = ../../other/lib.git\n",
+		}), model.Succeeded)
+		require.Contains(t, w.startsOf(withLib)[0].files, "lib/lib.c", "the App is not installed for its owner")
+
 		slow := w.openPull("topic-0", false, pushes.Files{"seconds": "600"})
 		w.reaches(slow, model.Running)
 		newer := w.openPull("topic-0", false, pushes.Files{"seconds": "601"})

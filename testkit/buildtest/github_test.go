@@ -48,20 +48,28 @@ type gitHub struct {
 	hooks        []map[string]any
 	down         bool
 	limitedUntil time.Time
-	whileLimited int           // requests
-	delay        time.Duration // of the next status, which takes effect even if its sender has given up
-	hidden       int           // a pull request that the list skips
+	whileLimited int            // requests
+	delay        time.Duration  // of the next status, which takes effect even if its sender has given up
+	hidden       int            // a pull request that the list skips
+	id           int            // of every repository
+	noPulls      bool           // pull requests are switched off
+	posts        map[string]int // statuses, by commit
 }
 
 func newGitHub() *gitHub {
-	g := &gitHub{mux: http.NewServeMux(), statuses: map[string]map[string]commitStatus{}}
+	g := &gitHub{mux: http.NewServeMux(), statuses: map[string]map[string]commitStatus{}, id: 1, posts: map[string]int{}}
 	const repo = "/repos/{owner}/{repo}"
+	g.mux.HandleFunc("GET "+repo, func(w http.ResponseWriter, _ *http.Request) { answer(w, http.StatusOK, map[string]any{"id": g.id}) })
 	g.mux.HandleFunc("POST "+repo+"/statuses/{sha}", g.createStatus)
 	g.mux.HandleFunc("GET "+repo+"/commits/{sha}/status", func(w http.ResponseWriter, r *http.Request) {
 		all := slices.SortedFunc(maps.Values(g.statuses[r.PathValue("sha")]), func(a, b commitStatus) int { return strings.Compare(a.Context, b.Context) })
 		answer(w, http.StatusOK, map[string]any{"total_count": len(all), "statuses": page(w, r, all)})
 	})
 	g.mux.HandleFunc("GET "+repo+"/pulls", func(w http.ResponseWriter, r *http.Request) {
+		if g.noPulls {
+			answer(w, http.StatusNotFound, map[string]any{"message": "Not Found"})
+			return
+		}
 		var open []any
 		for _, p := range g.pulls {
 			if !p.closed && p.number != g.hidden && r.PathValue("repo") == "shop" {
@@ -85,7 +93,13 @@ func newGitHub() *gitHub {
 		g.hooks = append(g.hooks, hook)
 		answer(w, http.StatusCreated, hook)
 	})
-	g.mux.HandleFunc("GET "+repo+"/installation", func(w http.ResponseWriter, _ *http.Request) { answer(w, http.StatusOK, map[string]any{"id": 7}) })
+	g.mux.HandleFunc("GET "+repo+"/installation", func(w http.ResponseWriter, r *http.Request) {
+		if r.PathValue("owner") != "acme" {
+			answer(w, http.StatusNotFound, map[string]any{"message": "Not Found"})
+			return
+		}
+		answer(w, http.StatusOK, map[string]any{"id": 7})
+	})
 	g.mux.HandleFunc("POST /app/installations/7/access_tokens", func(w http.ResponseWriter, _ *http.Request) {
 		answer(w, http.StatusCreated, map[string]any{"token": gitHubToken, "expires_at": time.Now().Add(time.Hour)})
 	})
@@ -133,6 +147,7 @@ func (g *gitHub) createStatus(w http.ResponseWriter, r *http.Request) {
 		g.statuses[sha] = map[string]commitStatus{}
 	}
 	g.statuses[sha][s.Context] = s
+	g.posts[sha]++
 	answer(w, http.StatusCreated, s)
 }
 

@@ -78,6 +78,7 @@ type world struct {
 	sql   *pgx.Conn
 	via   *bubble.Node // the daemon that is asked
 	head  string       // of main
+	data  string       // the data directory of the last daemon
 	trap  atomic.Pointer[trap]
 
 	mu     sync.Mutex
@@ -113,6 +114,7 @@ func inWorld(t *testing.T, o options, test func(*testing.T, *world)) {
 			Config: func(cfg *config.Config) {
 				cfg.CAS.URL, cfg.API.PublicURL, cfg.Source.Forges = "file://"+filepath.Join(dir, "cas"), "https://ci.test", []config.Forge{forge}
 				cfg.Roles = []fsm.Role{fsm.SchedulerLeader, fsm.ReleaseCoordinator, role}
+				w.data = cfg.DataDir
 			},
 			Outside: func(_ *bubble.Node, out *daemon.Outside) {
 				out.Source = source.Options{Transport: w.forge, At: w.at, Limits: artifact.Limits{Entries: maxEntries}}

@@ -57,8 +57,13 @@ func (a API) problems(ctx context.Context) (problems []problem, repositories int
 
 // Findings lists what keeps pushes from becoming builds and statuses.
 func (a API) Findings(ctx context.Context) (found []health.Finding) {
-	if len(a.Forges) > 0 && git.Installed() != nil {
-		found = append(found, health.Finding{Code: CodeNoGit, Severity: health.SeverityFailure, Summary: "a daemon has forges and no git program", Fix: "install git 2.31 or later"})
+	if len(a.Forges) > 0 {
+		if err := a.Git.Usable(ctx); err != nil {
+			found = append(found, health.Finding{
+				Code: CodeNoGit, Severity: health.SeverityFailure, Summary: "a daemon has forges and no git program that it can use", Evidence: err.Error(),
+				Fix: "install git " + git.LeastVersion + " or later",
+			})
+		}
 	}
 	problems, repositories, _ := a.problems(ctx) // a database that does not answer has a finding of its own
 	if repositories > 0 && !a.Runnable && a.View().Role(fsm.SourceCoordinator).Vacant() {

@@ -74,9 +74,13 @@ func (a API) showRepository(_ http.ResponseWriter, r *http.Request) (int, model.
 }
 
 // A repository that is added again goes on counting its builds, so it releases no version twice.
+// A limited caller ($6) may set neither pools nor secrets, so what they add has no secrets, and the pools of its name's last row.
 const addSQL = `
 INSERT INTO forge.repositories (name, forge, rights, added_by, webhook, last_build)
-VALUES ($1, $2, $3::jsonb || $4::jsonb, $5, 'it is being installed', (SELECT coalesce(max(last_build), 0) FROM forge.repositories WHERE name = $1))
+VALUES ($1, $2, $3::jsonb || $4::jsonb || CASE WHEN NOT $6 THEN '{}' ELSE '{"secrets": []}' || coalesce((
+          SELECT jsonb_strip_nulls(jsonb_build_object('pool', rights->'pool', 'fork_pool', rights->'fork_pool'))
+            FROM forge.repositories WHERE lower(name) = lower($1) ORDER BY id DESC LIMIT 1), '{}') END,
+        $5, 'it is being installed', (SELECT coalesce(max(last_build), 0) FROM forge.repositories WHERE name = $1))
 ON CONFLICT DO NOTHING`
 
 // add may be repeated: it then sets the given rights and installs the webhook again.
@@ -99,12 +103,15 @@ func (a API) add(w http.ResponseWriter, r *http.Request) (status int, repo model
 	if err := a.refuseOtherSpelling(ctx, f, in.Name); err != nil {
 		return 0, repo, err
 	}
+	if err := a.Git.Usable(ctx); err != nil {
+		return 0, repo, model.ErrNotAvailable.Because("%v", err).Hinted("install git %s or later on every daemon's host", git.LeastVersion)
+	}
 	if _, err := a.listRefs(ctx, f, in.Name); err != nil {
 		return 0, repo, model.ErrUnreadable.Because("%s cannot be read: %.600v", f.URL(in.Name), err)
 	}
 	var added int64
 	err = a.Store.Batch(ctx, func(b *pgx.Batch) {
-		query.Affected(b, &added, addSQL, in.Name, in.Forge, model.DefaultRights(), in.Rights, caller(r))
+		query.Affected(b, &added, addSQL, in.Name, in.Forge, model.DefaultRights(), in.Rights, caller(r), !access.CallerOf(ctx).May(access.RepoManage))
 	})
 	if err == nil {
 		repo, err = a.repository(ctx, in.Name)
@@ -208,6 +215,7 @@ func (a API) grant(ctx context.Context, name string, in model.RightsRequest) (mo
 		return model.Repository{}, err
 	}
 	a.Bus.Notify(events.Sources)
+	a.Bus.Notify(events.Builds)
 	return a.repository(ctx, name)
 }
 

@@ -36,12 +36,16 @@ type build struct {
 	HasPlan       bool
 	Age           time.Duration
 	Rerun         runs.Rerun
+	Schedule      string
+	CheckedRights string // the RightsDigest that its plan has last been checked against
 
 	RepositoryID  int64
 	Name, Forge   string
 	DefaultBranch string
 	Rights        model.Rights
 	Removed       bool
+	RightsDigest  string
+	ForgeID       string
 }
 
 func (b build) repository() repository {
@@ -82,9 +86,10 @@ const movableSQL = `
 SELECT b.id, b.number, b.seq, b.event, b.ref, b.commit, b.since, b.pull, b.state, b.reason, b.approved_by IS NOT NULL, coalesce(b.cancelled_by, ''),
        b.superseded, coalesce(b.run_id, ''), b.has_plan, coordination.clock() - b.created_at,
        coalesce(b.rerun_request, '{}') || jsonb_build_object('of', (SELECT o.run_id FROM forge.builds o WHERE o.id = b.rerun_of)),
-       r.id, r.name, r.forge, r.default_branch, r.rights, r.removed_at IS NOT NULL
+       coalesce(b.schedule, ''), b.checked_rights,
+       r.id, r.name, r.forge, r.default_branch, r.rights, r.removed_at IS NOT NULL, ` + rightsDigestSQL + `, r.forge_id
   FROM (SELECT id, ordinal, repository_id, number, seq, event, ref, commit, since, pull, state, reason, approved_by, cancelled_by, superseded, run_id,
-               plan IS NOT NULL AS has_plan, created_at, jobs_reported, rerun_of, rerun_request,
+               plan IS NOT NULL AS has_plan, created_at, jobs_reported, rerun_of, rerun_request, schedule, checked_rights,
                state = 'pending' AND (plan -> 'run' ? 'concurrency') IS TRUE AS grouped,
                row_number() OVER (PARTITION BY repository_id, state ORDER BY ordinal) = 1 AS oldest,
                row_number() OVER (PARTITION BY repository_id, state ORDER BY reason <> '', ordinal) AS nth
@@ -93,7 +98,8 @@ SELECT b.id, b.number, b.seq, b.event, b.ref, b.commit, b.since, b.pull, b.state
  WHERE b.cancelled_by IS NOT NULL OR b.superseded <> '' OR r.removed_at IS NOT NULL OR CASE b.state
        WHEN 'waiting' THEN b.approved_by IS NOT NULL OR b.reason = '' OR coalesce(r.rights->>'fork_pool', '') = ''
        WHEN 'pending' THEN b.oldest OR b.nth <= 4 AND (NOT b.grouped OR b.created_at < coordination.clock() - interval '5 min')
-       WHEN 'running' THEN (SELECT count(j.finished_at) <> b.jobs_reported OR count(j.finished_at) = count(*) FROM forge.jobs j WHERE j.run_id = b.run_id)
+       WHEN 'running' THEN b.checked_rights <> ` + rightsDigestSQL + `
+                        OR (SELECT count(j.finished_at) <> b.jobs_reported OR count(j.finished_at) = count(*) FROM forge.jobs j WHERE j.run_id = b.run_id)
        ELSE true END
  ORDER BY b.ordinal`
 
@@ -145,6 +151,8 @@ func (c *Coordinator) advance(ctx, calls context.Context, g cluster.RoleGuard, b
 		err = c.awaitApproval(ctx, g, b)
 	case b.State == model.Pending:
 		err = c.start(ctx, calls, g, b)
+	case b.State == model.Running && b.CheckedRights != b.RightsDigest:
+		err = c.recheckRights(ctx, g, b)
 	case b.State == model.Running:
 		err = c.follow(ctx, g, b)
 	default:

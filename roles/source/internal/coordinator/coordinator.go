@@ -9,6 +9,7 @@ import (
 	"fmt"
 	"io"
 	"log/slog"
+	"sync"
 	"sync/atomic"
 	"time"
 
@@ -95,6 +96,7 @@ type Coordinator struct {
 	turn                   chan struct{} // held during a fenced transaction
 	hasRepositories        atomic.Bool
 	awaitsOthers           atomic.Bool // a build waits for its run or for a channel
+	identified             sync.Map    // by repository: whether its forge confirmed its id when last asked
 	metrics                metrics
 }
 

@@ -15,6 +15,7 @@ import (
 	"github.com/forgeyard/forgeyard/roles/events"
 	"github.com/forgeyard/forgeyard/roles/internal/query"
 	"github.com/forgeyard/forgeyard/roles/runner"
+	runs "github.com/forgeyard/forgeyard/roles/runner/model"
 	"github.com/forgeyard/forgeyard/roles/source/model"
 	"github.com/forgeyard/forgeyard/roles/store"
 )
@@ -26,12 +27,19 @@ type job struct {
 	AllowFailure bool
 }
 
+// carelessAgentsSQL lists the agents that ran a job with a cache ($2) and do not set the times of its files ($3).
+const carelessAgentsSQL = `
+SELECT DISTINCT a.id FROM forge.jobs j JOIN forge.leases l ON l.job_id = j.id JOIN forge.agents a ON a.id = l.agent_id
+ WHERE j.run_id = $1 AND $2 = ANY (j.labels) AND $3 <> ALL (a.labels) ORDER BY 1`
+
 func (c *Coordinator) follow(ctx context.Context, g cluster.RoleGuard, b build) error {
 	var jobs []job
 	var releases bool
+	var careless []string
 	err := c.fenced(ctx, g, func(q *pgx.Batch) {
 		query.Structs(q, &jobs, `SELECT name, state, reason, allow_failure FROM forge.jobs WHERE run_id = $1 ORDER BY seq`, b.Run)
 		query.Row(q, &releases, `SELECT plan ? 'releases' FROM forge.builds WHERE id = $1`, b.ID)
+		query.Column(q, &careless, carelessAgentsSQL, b.Run, runs.FeatureCaches, runs.FeatureCacheTimes)
 	})
 	if err != nil {
 		return err
@@ -50,6 +58,15 @@ func (c *Coordinator) follow(ctx context.Context, g cluster.RoleGuard, b build) 
 		})
 	}
 	c.At(RunEnded)
+	if len(careless) > 0 {
+		warning := fmt.Sprintf("a cache may have made changed files look built, because an earlier release of Forgeyard runs on the agents %.200s; upgrade them", strings.Join(careless, ", "))
+		err := c.fenced(ctx, g, func(q *pgx.Batch) {
+			q.Queue(`UPDATE forge.builds SET warnings = warnings || $2::text WHERE id = $1 AND $2 <> ALL (warnings)`, b.ID, warning)
+		})
+		if err != nil {
+			return err
+		}
+	}
 	if result.state != model.Succeeded || !releases {
 		return c.finish(ctx, g, b, result, statuses)
 	}

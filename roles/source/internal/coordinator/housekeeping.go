@@ -1,10 +1,9 @@
-// Housekeeping: runs that a former owner has submitted too late, retention, and mirrors that no repository needs.
+// Housekeeping: runs that a former owner has submitted too late, and retention.
 
 package coordinator
 
 import (
 	"context"
-	"slices"
 	"time"
 
 	"github.com/jackc/pgx/v5"
@@ -64,7 +63,6 @@ func (c *Coordinator) cancelLateRuns(ctx context.Context, g cluster.RoleGuard) e
 // prune deletes one batch of old rows, and reports whether there may be more.
 func (c *Coordinator) prune(ctx context.Context, g cluster.RoleGuard) (more bool, err error) {
 	var builds, statuses int64
-	var present []int64
 	err = c.fenced(ctx, g, func(b *pgx.Batch) {
 		if c.Retention > 0 {
 			query.Affected(b, &builds, `DELETE FROM forge.builds WHERE id IN (
@@ -75,14 +73,12 @@ func (c *Coordinator) prune(ctx context.Context, g cluster.RoleGuard) (more bool
 		// The statuses of a removed repository get an hour to reach its forge.
 		const removed = `SELECT id FROM forge.repositories WHERE removed_at < coordination.clock() - interval '1 hour'`
 		b.Queue(`UPDATE forge.statuses SET due_at = NULL WHERE due_at IS NOT NULL AND repository_id IN (` + removed + `)`)
-		b.Queue(`DELETE FROM forge.repositories r WHERE id IN (` + removed + `) AND NOT EXISTS (SELECT FROM forge.builds b WHERE b.repository_id = r.id)`)
-		query.Column(b, &present, `SELECT id FROM forge.repositories WHERE removed_at IS NULL`)
+		// The last row of a name stays if it has a pool, which a limited caller who adds the name again must not shed.
+		b.Queue(`DELETE FROM forge.repositories r WHERE id IN (` + removed + `) AND NOT EXISTS (SELECT FROM forge.builds b WHERE b.repository_id = r.id)
+			AND (coalesce(rights->>'pool', '') = '' OR EXISTS (SELECT FROM forge.repositories n WHERE lower(n.name) = lower(r.name) AND n.id > r.id))`)
 	})
 	if err != nil {
 		return false, err
-	}
-	if err := c.Git.Prune(func(id int64) bool { return slices.Contains(present, id) }); err != nil {
-		c.Logger.Warn("the mirror of a removed repository was not deleted", "err", err)
 	}
 	return max(builds, statuses) == pruneBatch, nil
 }

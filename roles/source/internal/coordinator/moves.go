@@ -51,10 +51,11 @@ func (h heads) moved(stored heads) (moved []head) {
 type comparison struct {
 	*Coordinator
 	observed
-	guard  cluster.RoleGuard
-	forge  *forge.Forge
-	remote git.Remote
-	stored heads
+	guard     cluster.RoleGuard
+	forge     *forge.Forge
+	remote    git.Remote
+	stored    heads
+	confirmed bool // the forge was asked which repository this is
 }
 
 func (o *observer) poll(ctx, calls context.Context, g cluster.RoleGuard, r observed, p *pollState, hinted bool) (err error) {
@@ -91,6 +92,9 @@ func (c *Coordinator) remoteOf(ctx context.Context, f *forge.Forge, name string)
 // apply stores what has changed. Pushes come before pull requests, so a forge whose API is away still builds them.
 func (s *comparison) apply(ctx, calls context.Context, refs git.Refs) error {
 	var rows []head
+	if refs.DefaultBranch == "" && s.DefaultBranch == "" {
+		refs.DefaultBranch = refs.UsualBranch()
+	}
 	err := s.fenced(ctx, s.guard, func(b *pgx.Batch) {
 		if refs.DefaultBranch != "" && refs.DefaultBranch != s.DefaultBranch {
 			b.Queue(`UPDATE forge.repositories SET default_branch = $2 WHERE id = $1`, s.ID, refs.DefaultBranch)
@@ -103,7 +107,7 @@ func (s *comparison) apply(ctx, calls context.Context, refs git.Refs) error {
 	}
 	pushed := heads{}
 	for ref, commit := range refs.Commits {
-		pushed[ref] = head{Ref: ref, Commit: commit}
+		pushed[ref] = head{Ref: ref, Commit: commit, Pull: ref.MergeQueue()}
 	}
 	s.stored = heads{}
 	for _, h := range rows {
@@ -115,9 +119,14 @@ func (s *comparison) apply(ctx, calls context.Context, refs git.Refs) error {
 		}
 		s.At(Fetched)
 	}
+	if s.ForgeID == "" {
+		if err := s.confirm(ctx, calls); err != nil {
+			return err
+		}
+	}
 	if s.New {
 		err = s.first(ctx, calls, pushed)
-	} else if err = s.advance(ctx, pushed, func(ref model.Ref) bool { return ref.Pull() == 0 }); err == nil {
+	} else if err = s.advance(ctx, calls, pushed, func(ref model.Ref) bool { return ref.Pull() == 0 }); err == nil {
 		err = s.advancePulls(ctx, calls)
 	}
 	if err != nil {
@@ -147,8 +156,11 @@ func (s *comparison) first(ctx, calls context.Context, pushed heads) error {
 }
 
 // advance stores the moves and deletions among the refs of one kind.
-func (s *comparison) advance(ctx context.Context, now heads, ofKind func(model.Ref) bool) error {
+func (s *comparison) advance(ctx, calls context.Context, now heads, ofKind func(model.Ref) bool) error {
 	for _, h := range now.moved(s.stored) {
+		if err := s.confirm(ctx, calls); err != nil {
+			return err
+		}
 		if err := s.write(ctx, s.guard, func(b *pgx.Batch) { s.queueMove(b, h) }); err != nil {
 			return err
 		}
@@ -164,16 +176,18 @@ func (s *comparison) advance(ctx context.Context, now heads, ofKind func(model.R
 	}
 	return s.write(ctx, s.guard, func(b *pgx.Batch) {
 		b.Queue(`DELETE FROM forge.refs WHERE repository_id = $1 AND ref = ANY ($2)`, s.ID, gone)
-		b.Queue(`UPDATE forge.builds SET superseded = CASE WHEN pull IS NULL THEN 'its ref was deleted' ELSE 'its pull request was closed' END
+		b.Queue(`UPDATE forge.builds SET superseded = CASE WHEN ref NOT LIKE 'refs/pull/%' THEN 'its ref was deleted' ELSE 'its pull request was closed' END
 			WHERE repository_id = $1 AND ref = ANY ($2) AND state IN ('waiting', 'pending', 'running')`, s.ID, gone)
 	})
 }
 
 // moveSQL inserts a build only if the stored ref has changed, so a repeated observation costs nothing.
+// A ref that the first scan has stored without a build is no new branch: it has nothing to compare paths with.
 const moveSQL = `
 WITH moved AS (
   INSERT INTO forge.refs AS f (repository_id, ref, commit, pull) VALUES ($1, $2, $3, $4)
-  ON CONFLICT (repository_id, ref) DO UPDATE SET commit = excluded.commit, pull = excluded.pull, seq = excluded.seq
+  ON CONFLICT (repository_id, ref) DO UPDATE SET commit = excluded.commit, pull = excluded.pull, seq = excluded.seq,
+     passed = CASE WHEN f.passed = '' AND NOT EXISTS (SELECT FROM forge.builds b WHERE (b.repository_id, b.ref) = ($1, $2)) THEN 'unknown' ELSE f.passed END
    WHERE f.commit <> excluded.commit OR f.pull->>'target' <> excluded.pull->>'target'
   RETURNING seq, passed)
 INSERT INTO forge.builds (id, repository_id, cause, event, ref, commit, pull, seq, since, state)
@@ -218,7 +232,7 @@ func (s *comparison) pulls(ctx context.Context) (heads, error) {
 	}
 	// A list that shifts between two pages skips an entry. Taken for closed, it would be built again at the next poll.
 	for ref, h := range s.stored {
-		if _, listed := open[ref]; listed || h.Pull == nil {
+		if _, listed := open[ref]; listed || h.Pull == nil || ref.Pull() == 0 {
 			continue
 		}
 		still, err := s.forge.API.IsOpen(ctx, s.Name, h.Pull.Number)
@@ -237,5 +251,5 @@ func (s *comparison) advancePulls(ctx, calls context.Context) error {
 	if err != nil {
 		return err
 	}
-	return s.advance(ctx, open, func(ref model.Ref) bool { return ref.Pull() != 0 })
+	return s.advance(ctx, calls, open, func(ref model.Ref) bool { return ref.Pull() != 0 })
 }

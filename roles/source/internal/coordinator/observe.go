@@ -33,6 +33,7 @@ type observed struct {
 	New             bool // its refs have never been read
 	Error           string
 	SchedulesCommit string
+	ForgeID         string
 }
 
 // pollState is what one run of the loop remembers of a repository. Its lane owns it while the lane is busy.
@@ -57,7 +58,7 @@ func (c *Coordinator) newObserver(lanes *loop.Lanes[int64]) loop.Step {
 }
 
 const observedSQL = `
-SELECT id, name, forge, hints, default_branch, polled_at IS NULL, error, schedules_commit
+SELECT id, name, forge, hints, default_branch, polled_at IS NULL, error, schedules_commit, forge_id
   FROM forge.repositories WHERE removed_at IS NULL ORDER BY hinted_at DESC NULLS LAST`
 
 func (o *observer) step(ctx context.Context, g cluster.RoleGuard) (time.Duration, error) {

@@ -13,6 +13,7 @@ import (
 	"github.com/forgeyard/forgeyard/cluster"
 	"github.com/forgeyard/forgeyard/roles/events"
 	"github.com/forgeyard/forgeyard/roles/internal/query"
+	release "github.com/forgeyard/forgeyard/roles/release/model"
 	"github.com/forgeyard/forgeyard/roles/source/model"
 )
 
@@ -24,8 +25,12 @@ func (c *Coordinator) release(ctx, calls context.Context, g cluster.RoleGuard, b
 	if err != nil {
 		return err
 	}
+	if err := model.CheckReleases(plan.Releases); err != nil { // an earlier release of Forgeyard has planned it
+		return &ending{model.Failed, "release: " + err.Error()}
+	}
+	version := cmp.Or(plan.Version, b.Ref.Version(b.Number, b.Commit))
 	for i := len(made); i < len(plan.Releases); i++ {
-		err := c.releaseOne(ctx, calls, g, b, plan.Releases[i], fmt.Sprintf("%s:%d", b.key(), i))
+		err := c.releaseOne(ctx, calls, g, b, plan.Releases[i], version, fmt.Sprintf("%s:%d", b.key(), i))
 		if errors.Is(err, errChannelBusy) {
 			return c.awaitChannel(ctx, g, b, plan.Releases[i])
 		} else if err != nil {
@@ -49,22 +54,33 @@ const replaceableSQL = `
 SELECT promotion_id FROM forge.promoted_refs
  WHERE (project, channel, repository) = ($1, $2, $3) AND (ref = $4 OR tag_rank <= nullif($5, '') OR build < $6) ORDER BY build DESC LIMIT 16`
 
+// unrankSQL takes the tags out of the order that were deleted, or whose promotions were rejected or cancelled.
+const unrankSQL = `
+UPDATE forge.promoted_refs m SET tag_rank = NULL WHERE (project, channel, repository) = ($1, $2, $3) AND tag_rank IS NOT NULL
+   AND (NOT EXISTS (SELECT FROM forge.refs f WHERE (f.repository_id, f.ref) = ($4, m.ref))
+        OR EXISTS (SELECT FROM forge.promotions p WHERE p.id = m.promotion_id AND p.state = 'Cancelled'))`
+
 // markSQL fails, and so undoes the promotion of its transaction, if the order of the moves forbids it.
 const markSQL = `
 INSERT INTO forge.promoted_refs (project, channel, repository, ref, seq, tag_rank, build, promotion_id) VALUES ($1, $2, $3, $4, $5, nullif($6, ''), $7, $8)
-ON CONFLICT (project, channel, repository, ref) DO UPDATE SET seq = excluded.seq, build = excluded.build, promotion_id = excluded.promotion_id`
+ON CONFLICT (project, channel, repository, ref) DO UPDATE SET seq = excluded.seq, tag_rank = excluded.tag_rank, build = excluded.build, promotion_id = excluded.promotion_id`
 
-func (c *Coordinator) releaseOne(ctx, calls context.Context, g cluster.RoleGuard, b build, spec model.ReleaseSpec, key string) error {
-	made := model.Release{Project: spec.Project, Version: b.Ref.Version(b.Number, b.Commit), Channel: spec.Promote}
+func (c *Coordinator) releaseOne(ctx, calls context.Context, g cluster.RoleGuard, b build, spec model.ReleaseSpec, version, key string) error {
+	made := model.Release{Project: spec.Project, Version: version, Channel: spec.Promote}
 	record := func(q *pgx.Batch) {
 		q.Queue(`UPDATE forge.builds SET releases = releases || $2, reason = '' WHERE id = $1`, b.ID, []model.Release{made})
+		if made.Note != "" {
+			q.Queue(`UPDATE forge.builds SET warnings = warnings || $2::text[] WHERE id = $1`, b.ID, storable([]string{notShipped(b, made)}))
+		}
 	}
 	if !b.Rights.MayRelease(b.Ref, b.DefaultBranch, spec.Project, spec.Promote) { // the right was taken away meanwhile
 		made.Version, made.Note = "", spec.NoRight(b.Ref)
 		return c.write(ctx, g, record)
 	}
 	calls = b.repository().as(calls)
-	if err := c.Releases.Create(calls, spec.Project, made.Version, b.Run, spec.Files); err != nil {
+	if err := c.Releases.Create(calls, spec.Project, made.Version, b.Run, spec.Files); errors.Is(err, release.ErrExists) && b.Ref.Tag() != "" {
+		return &ending{model.Failed, fmt.Sprintf("the tag %s was released before, as %s %s, and a version never changes; push a new tag", b.Ref.Tag(), spec.Project, version)}
+	} else if err != nil {
 		return err
 	}
 	c.At(Released)
@@ -75,6 +91,7 @@ func (c *Coordinator) releaseOne(ctx, calls context.Context, g cluster.RoleGuard
 	var replaces []string
 	rank := b.Ref.TagRank()
 	err := c.fenced(ctx, g, func(q *pgx.Batch) {
+		q.Queue(unrankSQL, spec.Project, spec.Promote, b.Name, b.RepositoryID)
 		query.Row(q, &overtaking, `SELECT forge.overtaking_build($1, $2, $3, $4, $5, nullif($6, ''))`, spec.Project, spec.Promote, b.Name, b.Ref, b.Seq, rank)
 		query.Column(q, &replaces, replaceableSQL, spec.Project, spec.Promote, b.Name, b.Ref, rank, b.Number)
 	})
@@ -102,6 +119,40 @@ func (c *Coordinator) releaseOne(ctx, calls context.Context, g cluster.RoleGuard
 	}
 	if err == nil {
 		c.Bus.Notify(events.Promotions)
+	}
+	return err
+}
+
+// notShipped is the warning of a green build whose release has not reached its channel.
+func notShipped(b build, made model.Release) string {
+	if made.Version == "" {
+		return made.Note
+	}
+	text := fmt.Sprintf("%s %s was %s. To promote it all the same: forgeyard release promote %[1]s %[2]s --to %[4]s", made.Project, made.Version, made.Note, made.Channel)
+	if b.Ref.Tag() != "" {
+		text += ". If the higher tag is a mistake, delete it, and later tags are promoted again"
+	}
+	return text
+}
+
+// versionMovedTag gives a tag without a number, such as nightly, a version as a branch has it, once its name is taken.
+func (c *Coordinator) versionMovedTag(ctx context.Context, g cluster.RoleGuard, b build, plan *model.Plan) error {
+	if b.Ref.Tag() == "" || b.Ref.TagRank() != "" || len(plan.Releases) == 0 {
+		return nil
+	}
+	var projects []string
+	for _, r := range plan.Releases {
+		projects = append(projects, r.Project)
+	}
+	var taken bool
+	err := c.fenced(ctx, g, func(q *pgx.Batch) {
+		query.Row(q, &taken, `SELECT EXISTS (SELECT FROM forge.releases WHERE project = ANY ($1) AND version = $2)`, projects, b.Ref.Version(b.Number, b.Commit))
+	})
+	if taken {
+		plan.Version = model.BranchRef(b.Ref.Tag()).Version(b.Number, b.Commit)
+		for _, j := range plan.Run.Jobs {
+			j.Env["FORGEYARD_VERSION"] = plan.Version
+		}
 	}
 	return err
 }

@@ -20,10 +20,11 @@ const (
 )
 
 // A schedule whose times are unchanged keeps its next due time, so a push just after it loses no firing.
+// Only an earlier one replaces it, which a release that read both days of a cron line as one condition has missed.
 const setScheduleSQL = `
 INSERT INTO forge.schedules AS s (repository_id, name, cron, zone, next_at) VALUES ($1, $2, $3, $4, $5)
 ON CONFLICT (repository_id, name) DO UPDATE SET cron = excluded.cron, zone = excluded.zone, next_at = excluded.next_at
- WHERE (s.cron, s.zone) <> (excluded.cron, excluded.zone)`
+ WHERE (s.cron, s.zone) <> (excluded.cron, excluded.zone) OR excluded.next_at < s.next_at`
 
 // syncSchedules stores the schedules of the default branch's commit. An invalid file leaves them as they are.
 func (s *comparison) syncSchedules(ctx, calls context.Context, commit string) error {

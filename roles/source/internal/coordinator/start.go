@@ -9,6 +9,7 @@ import (
 	"fmt"
 	"io"
 	"net/http"
+	"regexp"
 	"slices"
 	"time"
 
@@ -30,6 +31,19 @@ import (
 // commitPatience is how long a forge that answers may lack a build's commit. A pull request's ref lags its API.
 const commitPatience = time.Minute
 
+// submodulePatience is how long a submodule may fail to be fetched for a reason that could pass.
+const submodulePatience = 10 * time.Minute
+
+var errSubmodule = errors.New("it cannot be fetched; see that it exists and that the forge's credential may read it")
+
+// givesUp reports whether a build of that age fails because a commit cannot be had.
+func givesUp(err error, age time.Duration) bool {
+	if errors.Is(err, errSubmodule) && !git.Refused(err) && !errors.Is(err, git.ErrNoCommit) {
+		return age > submodulePatience
+	}
+	return age > commitPatience && (errors.Is(err, git.ErrNoCommit) || errors.Is(err, errSubmodule))
+}
+
 // errInOrder ends the first step of a build that has a concurrency group. The build loop decides when it goes on.
 var errInOrder = errors.New("the build enters its concurrency group in order")
 
@@ -40,11 +54,12 @@ func (c *Coordinator) start(ctx, calls context.Context, g cluster.RoleGuard, b b
 		}
 	}
 	var warnings []string
+	checked := b.Run == "" // submit checks the rights
 	if b.Run == "" {
 		b.Run, warnings, err = c.submit(ctx, calls, g, b)
 		if errors.Is(err, errInOrder) {
 			return nil
-		} else if errors.Is(err, git.ErrNoCommit) && b.Age > commitPatience {
+		} else if givesUp(err, b.Age) {
 			return &ending{model.Failed, err.Error()}
 		} else if err != nil {
 			return err
@@ -54,6 +69,9 @@ func (c *Coordinator) start(ctx, calls context.Context, g cluster.RoleGuard, b b
 	return c.write(ctx, g, func(q *pgx.Batch) {
 		q.Queue(`UPDATE forge.builds SET run_id = $2, warnings = warnings || $3::text[] WHERE id = $1`, b.ID, b.Run, storable(warnings))
 		queueState(q, b, model.Running, "")
+		if checked {
+			queueChecked(q, b)
+		}
 	})
 }
 
@@ -96,6 +114,9 @@ func (c *Coordinator) submit(ctx, calls context.Context, g cluster.RoleGuard, b 
 	} else if plan, err = c.resolve(ctx, calls, g, b, commit); err == nil && plan.Run.Concurrency != nil {
 		err = errInOrder
 	}
+	if err == nil {
+		err = c.awaitIdentity(ctx, calls, g, f, b, plan)
+	}
 	if err != nil {
 		return "", nil, err
 	}
@@ -104,6 +125,9 @@ func (c *Coordinator) submit(ctx, calls context.Context, g cluster.RoleGuard, b 
 		return "", nil, unlessLasting(err, model.Failed, "the commit cannot be a job's source")
 	}
 	c.At(Packed)
+	if err := c.checkRightsNow(ctx, g, b, plan); err != nil {
+		return "", nil, err
+	}
 	if err := errors.Join(g.Check(), calls.Err()); err != nil { // the submission itself is not fenced
 		return "", nil, err
 	}
@@ -161,7 +185,7 @@ func (c *Coordinator) readFile(ctx context.Context, commit git.Commit) (model.Fi
 
 // resolve makes the build's plan and stores it with the pending statuses. Every later attempt uses the stored plan.
 func (c *Coordinator) resolve(ctx, calls context.Context, g cluster.RoleGuard, b build, commit git.Commit) (model.Plan, error) {
-	plan, warnings, err := c.plan(calls, b, commit)
+	plan, warnings, err := c.plan(ctx, calls, g, b, commit)
 	if end := (*ending)(nil); err != nil && !errors.As(err, &end) {
 		return plan, err
 	}
@@ -184,11 +208,14 @@ func (c *Coordinator) resolve(ctx, calls context.Context, g cluster.RoleGuard, b
 	return plan, err
 }
 
-func (c *Coordinator) plan(ctx context.Context, b build, commit git.Commit) (plan model.Plan, warnings []string, err error) {
+func (c *Coordinator) plan(ctx, calls context.Context, g cluster.RoleGuard, b build, commit git.Commit) (plan model.Plan, warnings []string, err error) {
 	if b.Pull != nil && b.Pull.Fork && b.Rights.ForkPool == "" {
 		return plan, nil, noForkPool
 	}
-	file, err := c.readFile(ctx, commit)
+	if marker := skipMarker.FindString(commit.Message); marker != "" && b.Event == model.PushEvent {
+		return plan, nil, &ending{model.Filtered, "the commit's message says " + marker + "; forgeyard build start builds it all the same"}
+	}
+	file, err := c.readFile(calls, commit)
 	if err != nil {
 		return plan, nil, err
 	}
@@ -197,7 +224,7 @@ func (c *Coordinator) plan(ctx context.Context, b build, commit git.Commit) (pla
 		change.Target = b.Pull.Target
 	}
 	if file.UsesPaths() {
-		if change.Paths, err = changedPaths(ctx, b, commit); err != nil {
+		if change.Paths, err = c.changedPaths(ctx, calls, g, b, commit); err != nil {
 			return plan, nil, err
 		}
 	}
@@ -205,49 +232,46 @@ func (c *Coordinator) plan(ctx context.Context, b build, commit git.Commit) (pla
 	if selection.Filtered != "" {
 		return plan, nil, &ending{model.Filtered, selection.Filtered}
 	}
-	describe, err := commit.Describe(ctx)
-	if err != nil {
-		return plan, nil, err
+	if err := model.CheckReleases(selection.Releases); err != nil {
+		return plan, nil, &ending{model.Invalid, "release: " + err.Error()}
 	}
-	facts := model.Build{Repository: b.Name, Number: b.Number, Event: b.Event, Ref: b.Ref, Commit: b.Commit, PullRequest: b.Pull}
+	describe := b.Ref.Tag() // git would prefer another tag of the same commit, if that is annotated
+	if describe == "" {
+		if describe, err = commit.Describe(calls); err != nil {
+			return plan, nil, err
+		}
+	}
+	facts := model.Build{Repository: b.Name, Number: b.Number, Event: b.Event, Ref: b.Ref, Commit: b.Commit, PullRequest: b.Pull, Schedule: b.Schedule}
 	plan, warnings = model.NewPlan(facts, store.Text(describe, maxTitle), file, selection, b.Rights, b.DefaultBranch)
 	if err := plan.Run.Validate(); err != nil {
 		return plan, nil, &ending{model.Invalid, "with the build's variables and the repository's labels: " + err.Error()}
 	}
-	return plan, warnings, nil
+	return plan, warnings, c.versionMovedTag(ctx, g, b, &plan)
 }
 
-// changedPaths returns nil, which matches every filter, where there is nothing to compare with.
-func changedPaths(ctx context.Context, b build, commit git.Commit) (_ *[]string, err error) {
-	base := b.Since
-	switch {
-	case b.Pull != nil:
-		base, err = commit.MergeBase(ctx, b.Pull.Target)
-	case b.Event != model.PushEvent:
-		return nil, nil
-	case base == "" && b.Ref.Branch() != b.DefaultBranch:
-		base, err = commit.MergeBase(ctx, b.DefaultBranch)
-	}
-	if err != nil {
-		return nil, err
-	}
-	return commit.ChangedSince(ctx, base)
-}
+// skipMarker skips a push to a branch. A pull request or a merge queue would pass its required check untested.
+var skipMarker = regexp.MustCompile(`(?i)\[(skip[ _-]ci|ci[ _-]skip|no ci|skip actions|actions skip)\]`)
 
 // pack stores the commit's tree in the artifact store.
 func (c *Coordinator) pack(ctx context.Context, b build, f *forge.Forge, commit git.Commit, plan model.Plan) (artifact.Digest, []string, error) {
 	options := git.PackOptions{Repository: b.Name, Limits: c.Sources.Limits, History: plan.Git}
 	options.Submodule = func(ctx context.Context, parent, url, id string) (string, git.Commit, error) {
 		name := f.SubmoduleName(parent, url)
-		if !slices.Contains(plan.Submodules, name) {
+		if !slices.Contains(plan.Submodules, name) || !slices.Contains(b.Rights.Submodules, name) {
 			return "", git.Commit{}, nil
 		}
 		remote, err := c.remoteOf(ctx, f, name)
-		if err != nil {
-			return "", git.Commit{}, err
+		if forge.NotFound(err) { // an App has no installation for a public repository of another owner
+			remote, err = f.Anonymous(name), nil
 		}
-		sub, err := c.Git.Mirror(b.RepositoryID, name).Commit(ctx, remote, id, 0)
-		return name, sub, err
+		var sub git.Commit
+		if err == nil {
+			sub, err = c.Git.Mirror(b.RepositoryID, name).Commit(ctx, remote, id, 0)
+		}
+		if err != nil {
+			return "", sub, fmt.Errorf("%w: %w", errSubmodule, err)
+		}
+		return name, sub, nil
 	}
 	type result struct {
 		warnings []string

@@ -6,7 +6,9 @@ import (
 	"cmp"
 	"fmt"
 	"net/url"
+	"slices"
 	"strings"
+	"time"
 
 	"github.com/jackc/pgx/v5"
 
@@ -75,21 +77,34 @@ func (b build) describe(text string) string {
 }
 
 // Several builds can have one commit. The newest verdict wins, and a build without one never replaces another's.
+// A job's first pending status waits for $6. With $7, only another state is news.
 const wantSQL = `
-INSERT INTO forge.statuses AS s (repository_id, commit, build, context, state, description, link, verdict)
-SELECT $1, $2, $3, n.context, n.state, n.description, n.link, n.verdict
+INSERT INTO forge.statuses AS s (repository_id, commit, build, context, state, description, link, verdict, due_at)
+SELECT $1, $2, $3, n.context, n.state, n.description, n.link, n.verdict,
+       coordination.clock() + CASE WHEN n.state = 'pending' AND n.context <> $5 THEN $6::interval ELSE '0' END
   FROM jsonb_to_recordset($4) AS n(context text, state text, description text, link text, verdict boolean)
 ON CONFLICT (repository_id, commit, context) DO UPDATE
    SET build = excluded.build, state = excluded.state, description = excluded.description, link = excluded.link, verdict = excluded.verdict, ` + resendSQL + `
  WHERE (s.build = excluded.build OR (excluded.verdict, excluded.build) > (s.verdict, s.build))
-   AND (s.build, s.state, s.description) <> (excluded.build, excluded.state, excluded.description)`
+   AND (s.build, s.state, s.description) <> (excluded.build, excluded.state, excluded.description) AND NOT ($7 AND s.state = excluded.state)`
 
 const resendSQL = `version = s.version + 1, changed_at = coordination.clock(), due_at = coordination.clock(), failures = 0, checks = s.checks * 0`
 
+// quietJob is how long a job goes without a pending status where requests are rationed. Most end sooner, and cost one.
+const quietJob = 5 * time.Minute
+
 // queueStatuses stores statuses, unless the forge is plain Git and has none.
 func (c *Coordinator) queueStatuses(q *pgx.Batch, b build, statuses ...status) {
-	if f := c.Forges[b.Forge]; len(statuses) > 0 && (f == nil || f.API != nil) {
-		q.Queue(wantSQL, b.RepositoryID, b.Commit, b.Number, statuses)
+	f := c.Forges[b.Forge]
+	var delay time.Duration
+	var onlyChanges bool
+	if f != nil && f.Rationed {
+		// Schedules build one commit again and again, and GitHub takes 1,000 statuses of a context for it.
+		delay, onlyChanges = quietJob, b.Event == model.ScheduleEvent
+	}
+	statuses = slices.DeleteFunc(slices.Clone(statuses), func(s status) bool { return onlyChanges && s.State == model.StatusPending })
+	if len(statuses) > 0 && (f == nil || f.API != nil) {
+		q.Queue(wantSQL, b.RepositoryID, b.Commit, b.Number, statuses, b.summaryContext(), delay, onlyChanges)
 	}
 }
 

@@ -1,4 +1,4 @@
-// What a failed call to a forge means, and the rate limits that a forge announces.
+// What a failed call to a forge means.
 
 package forge
 
@@ -7,8 +7,6 @@ import (
 	"fmt"
 	"net"
 	"net/http"
-	"strconv"
-	"sync"
 	"time"
 )
 
@@ -36,6 +34,9 @@ func statusOf(err error) int {
 	return 0
 }
 
+// NotFound reports whether the forge has answered that there is no such thing.
+func NotFound(err error) bool { return statusOf(err) == http.StatusNotFound }
+
 // Permanent reports whether the same request can never succeed.
 func Permanent(err error) bool {
 	return statusOf(err) == http.StatusUnprocessableEntity || statusOf(err) == http.StatusBadRequest
@@ -56,62 +57,4 @@ type RateLimited struct{ For time.Duration }
 
 func (r *RateLimited) Error() string {
 	return fmt.Sprintf("the forge's rate limit lasts for another %s", r.For.Round(time.Second))
-}
-
-// The pause after a refusal that names none, and the longest one that is believed.
-const (
-	defaultPause = time.Minute
-	maxPause     = time.Hour
-)
-
-// rateLimiter sends no request to a forge that has asked for a pause. Forges block callers who go on.
-type rateLimiter struct {
-	next http.RoundTripper
-	now  func() time.Time
-
-	mu    sync.Mutex
-	until time.Time
-}
-
-func (l *rateLimiter) RoundTrip(r *http.Request) (*http.Response, error) {
-	l.mu.Lock()
-	left := l.until.Sub(l.now())
-	l.mu.Unlock()
-	if left > 0 {
-		if r.Body != nil {
-			r.Body.Close()
-		}
-		return nil, &RateLimited{left}
-	}
-	answer, err := l.next.RoundTrip(r)
-	if err != nil {
-		return nil, err
-	}
-	pause := l.pauseOf(answer)
-	if pause == 0 {
-		return answer, nil
-	}
-	l.mu.Lock()
-	l.until = l.now().Add(pause)
-	l.mu.Unlock()
-	answer.Body.Close()
-	return nil, &RateLimited{pause}
-}
-
-// pauseOf returns the pause that a refusal asks for; 0 if it is about something else.
-func (l *rateLimiter) pauseOf(answer *http.Response) time.Duration {
-	if answer.StatusCode != http.StatusTooManyRequests && answer.StatusCode != http.StatusForbidden {
-		return 0
-	}
-	bounded := func(d time.Duration) time.Duration { return min(max(d, time.Second), maxPause) }
-	if seconds, err := strconv.ParseInt(answer.Header.Get("Retry-After"), 10, 32); err == nil {
-		return bounded(time.Duration(seconds) * time.Second)
-	}
-	if reset, err := strconv.ParseInt(answer.Header.Get("X-RateLimit-Reset"), 10, 64); err == nil && answer.Header.Get("X-RateLimit-Remaining") == "0" {
-		return bounded(time.Unix(reset, 0).Sub(l.now()))
-	}
-	if answer.StatusCode == http.StatusTooManyRequests {
-		return defaultPause
-	}
-	return 0
 }

@@ -37,6 +37,8 @@ type Status struct {
 
 // API is what a forge offers besides Git.
 type API interface {
+	// RepositoryID returns what a repository keeps when it is renamed.
+	RepositoryID(ctx context.Context, repo string) (string, error)
 	// Pulls returns every open pull request, or an error.
 	Pulls(ctx context.Context, repo string) ([]Pull, error)
 	// IsOpen reports whether one pull request is open.
@@ -53,6 +55,8 @@ type Forge struct {
 	Name string
 	Poll time.Duration
 	API  API // nil for plain Git
+	// Rationed says that the forge limits its requests and statuses, so that few must be sent.
+	Rationed bool
 
 	cfg   config.Forge
 	base  string // what comes before a repository's name in its URL
@@ -75,17 +79,16 @@ func New(cfg config.Forge, transport http.RoundTripper, now func() time.Time) (*
 		}
 	}
 	f.token = func(context.Context, string) (string, error) { return readSecret(cfg.Token) }
-	limited := &rateLimiter{next: transport, now: now}
 	switch cfg.Kind {
 	case config.GiteaForge:
-		f.API = gitea{url: cfg.URL, transport: limited, token: f.token}
+		f.API = gitea{url: cfg.URL, transport: &rateLimiter{next: transport, now: now}, token: f.token}
 	case config.GitHubForge:
 		f.base = cmp.Or(cfg.URL, "https://github.com")
-		api, err := newGitHub(cfg, limited, f.token)
+		api, err := newGitHub(cfg, transport, now, f.token)
 		if err != nil {
 			return nil, err
 		}
-		f.API, f.token = api, api.token
+		f.API, f.token, f.Rationed = api, api.token, true
 	}
 	if !strings.HasSuffix(f.base, "/") && !strings.HasSuffix(f.base, ":") {
 		f.base += "/"
@@ -112,9 +115,12 @@ func (f *Forge) HookSecret() (string, error) { return readSecret(f.cfg.Secret) }
 // URL is where git fetches a repository.
 func (f *Forge) URL(repo string) string { return f.base + repo + ".git" }
 
+// Anonymous returns a repository's URL without a credential.
+func (f *Forge) Anonymous(repo string) git.Remote { return git.Remote{Forge: f.Name, URL: f.URL(repo)} }
+
 // Remote returns a repository's URL with the credential for it.
 func (f *Forge) Remote(ctx context.Context, repo string) (git.Remote, error) {
-	r := git.Remote{URL: f.URL(repo)}
+	r := f.Anonymous(repo)
 	token, err := f.token(ctx, repo)
 	if token != "" {
 		r.Authorization = "Basic " + base64.StdEncoding.EncodeToString([]byte(f.user+":"+token))

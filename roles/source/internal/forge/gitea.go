@@ -5,6 +5,7 @@ package forge
 import (
 	"context"
 	"net/http"
+	"strconv"
 	"strings"
 
 	sdk "code.gitea.io/sdk/gitea"
@@ -54,6 +55,18 @@ func giteaPages[T any](read func(sdk.ListOptions) ([]T, *sdk.Response, error)) (
 		}
 		return items, answer.NextPage, nil
 	})
+}
+
+func (g gitea) RepositoryID(ctx context.Context, repo string) (string, error) {
+	r, err := g.open(ctx, repo)
+	if err != nil {
+		return "", err
+	}
+	found, answer, err := r.GetRepo(r.owner, r.name)
+	if err != nil {
+		return "", giteaError(answer, err)
+	}
+	return strconv.FormatInt(found.ID, 10), nil
 }
 
 func (g gitea) Pulls(ctx context.Context, repo string) (pulls []Pull, err error) {

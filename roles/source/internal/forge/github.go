@@ -6,8 +6,10 @@ import (
 	"context"
 	"fmt"
 	"net/http"
+	"strconv"
 	"strings"
 	"sync"
+	"time"
 
 	"github.com/bradleyfalzon/ghinstallation/v2"
 	sdk "github.com/google/go-github/v88/github"
@@ -19,15 +21,17 @@ import (
 type gitHub struct {
 	url       string // of the API, with a slash at its end
 	transport http.RoundTripper
+	now       func() time.Time
 	token     func(context.Context, string) (string, error)
 
 	app           *ghinstallation.AppsTransport // nil with a token
 	mu            sync.Mutex
 	installations map[string]*ghinstallation.Transport // by the repositories' owner
+	limiters      map[string]*rateLimiter              // by owner too, since each installation has its own limit; a token has one, under ""
 }
 
-func newGitHub(cfg config.Forge, transport http.RoundTripper, token func(context.Context, string) (string, error)) (*gitHub, error) {
-	g := &gitHub{url: cfg.APIURL, transport: transport, token: token, installations: map[string]*ghinstallation.Transport{}}
+func newGitHub(cfg config.Forge, transport http.RoundTripper, now func() time.Time, token func(context.Context, string) (string, error)) (*gitHub, error) {
+	g := &gitHub{url: cfg.APIURL, transport: transport, now: now, token: token, installations: map[string]*ghinstallation.Transport{}, limiters: map[string]*rateLimiter{}}
 	switch web := strings.TrimSuffix(cfg.URL, "/"); {
 	case g.url != "":
 	case web == "" || web == "https://github.com":
@@ -43,7 +47,8 @@ func newGitHub(cfg config.Forge, transport http.RoundTripper, token func(context
 	if err != nil {
 		return nil, err
 	}
-	if g.app, err = ghinstallation.NewAppsTransport(transport, cfg.AppID, []byte(key)); err != nil {
+	// The App's own requests have their own limit. Fetching needs its tokens, whatever an installation has used up.
+	if g.app, err = ghinstallation.NewAppsTransport(&rateLimiter{next: transport, now: now}, cfg.AppID, []byte(key)); err != nil {
 		return nil, fmt.Errorf("app_key: %w", err)
 	}
 	g.app.BaseURL, g.token = strings.TrimSuffix(g.url, "/"), g.installationToken
@@ -92,8 +97,20 @@ func (g *gitHub) open(ctx context.Context, repo string) (r gitHubRepository, err
 		return r, err
 	}
 	r.owner, r.name = ownerAndName(repo)
-	r.Client, err = g.client(sdk.WithTransport(g.transport), sdk.WithAuthToken(token))
+	r.Client, err = g.client(sdk.WithTransport(g.limiterOf(r.owner)), sdk.WithAuthToken(token))
 	return r, err
+}
+
+func (g *gitHub) limiterOf(owner string) *rateLimiter {
+	if owner = strings.ToLower(owner); g.app == nil {
+		owner = ""
+	}
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	if g.limiters[owner] == nil {
+		g.limiters[owner] = &rateLimiter{next: g.transport, now: g.now, paced: true}
+	}
+	return g.limiters[owner]
 }
 
 func gitHubError(answer *sdk.Response, err error) error {
@@ -113,6 +130,15 @@ func gitHubPages[T any](read func(sdk.ListOptions) ([]T, *sdk.Response, error)) 
 	})
 }
 
+func (g *gitHub) RepositoryID(ctx context.Context, repo string) (string, error) {
+	r, err := g.open(ctx, repo)
+	if err != nil {
+		return "", err
+	}
+	found, answer, err := r.Repositories.Get(ctx, r.owner, r.name)
+	return strconv.FormatInt(found.GetID(), 10), gitHubError(answer, err)
+}
+
 func (g *gitHub) Pulls(ctx context.Context, repo string) (pulls []Pull, err error) {
 	r, err := g.open(ctx, repo)
 	if err != nil {
@@ -121,6 +147,9 @@ func (g *gitHub) Pulls(ctx context.Context, repo string) (pulls []Pull, err erro
 	all, err := gitHubPages(func(page sdk.ListOptions) ([]*sdk.PullRequest, *sdk.Response, error) {
 		return r.PullRequests.List(ctx, r.owner, r.name, &sdk.PullRequestListOptions{State: "open", Sort: "created", Direction: "asc", ListOptions: page})
 	})
+	if NotFound(err) { // pull requests are switched off
+		return nil, nil
+	}
 	for _, p := range all {
 		head, base := p.GetHead(), p.GetBase()
 		pulls = append(pulls, Pull{Commit: head.GetSHA(), PullRequest: model.PullRequest{

@@ -12,7 +12,7 @@ import (
 
 // Compare returns up to most commits that only one of the two has, newest first, and whether there are more.
 func (c Commit) Compare(ctx context.Context, earlier Commit, most int) (list []model.ChangedCommit, more bool, err error) {
-	out, err := c.mirror.run(ctx, c.mirror.command("log", "--left-right", "--max-count="+strconv.Itoa(most+1),
+	out, err := c.run(ctx, c.mirror.command("log", "--left-right", "--max-count="+strconv.Itoa(most+1),
 		"--format=%m%x00%H%x00%<(100,trunc)%an%x00%<(200,trunc)%s", earlier.ID+"..."+c.ID, "--"))
 	for line := range strings.Lines(string(out)) {
 		if f := strings.SplitN(line, "\x00", 4); len(f) == 4 {

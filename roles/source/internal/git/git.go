@@ -13,9 +13,11 @@ import (
 	"net/http"
 	"os"
 	"os/exec"
+	"regexp"
 	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"syscall"
 	"time"
 
@@ -24,28 +26,33 @@ import (
 
 // Remote is a repository at its forge.
 type Remote struct {
+	Forge         string // its name; each has its own slots
 	URL           string
 	Authorization string // the header's value; "" for none
 }
 
-// Limits of git's processes.
+// Limits of git's processes. The slots count for each forge, and once more for the work in mirrors.
 const (
 	quickSlots = 4               // operations at a time
 	slowAfter  = 2 * time.Second // an operation that takes longer gives its quick slot to the next
 	allSlots   = 64              // operations at a time, the slow ones included
 	niceness   = 10              // the role usually shares its daemon with the Raft leader
+	killWait   = 3 * time.Second // a process in a read that the kernel does not interrupt is left behind
 	maxOutput  = 64 << 20
 	maxStderr  = 4 << 10
 )
 
 // Git runs the git program with bounded parallelism, and keeps mirrors below one folder.
 type Git struct {
-	dir        string
-	http       *http.Client
-	quick, all chan struct{}
+	dir  string
+	http *http.Client
+	disk func(dir string) (free, size int64, err error)
 
 	mu      sync.Mutex
 	mirrors map[string]*Mirror
+	gates   map[string]gate          // by forge
+	reading map[string]chan struct{} // by folder; held while its refs are read
+	usable  atomic.Bool
 }
 
 // New returns a Git whose mirrors are in dir. It starts nothing.
@@ -53,18 +60,47 @@ func New(dir string, transport http.RoundTripper) *Git {
 	noRedirect := func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse }
 	return &Git{
 		dir: dir, http: &http.Client{Transport: transport, CheckRedirect: noRedirect},
-		quick: make(chan struct{}, quickSlots), all: make(chan struct{}, allSlots), mirrors: map[string]*Mirror{},
+		disk: diskSpace, mirrors: map[string]*Mirror{}, gates: map[string]gate{}, reading: map[string]chan struct{}{},
 	}
 }
 
-// Installed returns an error if the git program is missing.
-func Installed() error {
-	_, err := exec.LookPath("git")
+// LeastVersion is the first git that takes its settings, and so a credential, from the environment.
+const LeastVersion = "2.31"
+
+var tooOld = regexp.MustCompile(`^git version (1\.|2\.([12]?[0-9]|30)\b)`)
+
+// Usable returns an error if the git program is missing or too old.
+func (g *Git) Usable(ctx context.Context) error {
+	if _, err := exec.LookPath("git"); err != nil || g.usable.Load() {
+		return err
+	}
+	version, err := command{args: []string{"version"}}.output(ctx)
+	switch {
+	case ctx.Err() != nil: // a slow machine is not an old git
+		return nil
+	case tooOld.Match(version):
+		err = fmt.Errorf("%.40s is older than %s", bytes.TrimSpace(version), LeastVersion)
+	}
+	g.usable.Store(err == nil)
 	return err
 }
 
-// slot waits for the right to run one operation. Slow operations step aside, so a few hanging repositories hold up no other.
-func (g *Git) slot(ctx context.Context) (release func(), err error) {
+// gate holds the slots of one forge.
+type gate struct{ quick, all chan struct{} }
+
+// slot waits for the right to run one operation against a forge, or with "" in a mirror. So a forge that hangs holds up no other.
+func (g *Git) slot(ctx context.Context, forge string) (release func(), err error) {
+	g.mu.Lock()
+	if _, known := g.gates[forge]; !known {
+		g.gates[forge] = gate{make(chan struct{}, quickSlots), make(chan struct{}, allSlots)}
+	}
+	slots := g.gates[forge]
+	g.mu.Unlock()
+	return slots.take(ctx)
+}
+
+// take lets slow operations step aside, so a few hanging repositories hold up no other.
+func (g gate) take(ctx context.Context) (release func(), err error) {
 	select {
 	case g.all <- struct{}{}:
 	case <-ctx.Done():
@@ -117,6 +153,17 @@ func exitStatus(err error) int {
 	return -1
 }
 
+var refusal = regexp.MustCompile(`(?i)not found|does not appear to be a git repository|authentication failed|could not read username|permission denied|returned error: 40[134]`)
+
+// Refused reports whether a forge has answered that it has no such repository for this credential.
+func Refused(err error) bool { return says(err, refusal) }
+
+// says reports whether git has failed with words that match.
+func says(err error, words *regexp.Regexp) bool {
+	var exit *exitError
+	return errors.As(err, &exit) && words.MatchString(exit.stderr)
+}
+
 // inherited are the variables of git that say how to reach a server. The others could point it at another repository.
 var inherited = []string{"GIT_SSH", "GIT_SSL_", "GIT_PROXY_", "GIT_CONFIG_GLOBAL=", "GIT_CONFIG_SYSTEM=", "GIT_CONFIG_NOSYSTEM=", "GIT_EXEC_PATH="}
 
@@ -158,11 +205,22 @@ func (c command) stream(ctx context.Context, read func(io.Reader) error) error {
 		return &exitError{verb: c.args[0], cause: err}
 	}
 	_ = syscall.Setpriority(syscall.PRIO_PGRP, cmd.Process.Pid, niceness) // it may have ended already
+	defer context.AfterFunc(ctx, func() { out.Close() })()
 	readErr := read(out)
 	if readErr != nil {
 		kill()
 	}
-	err = cmd.Wait()
+	ended := make(chan error, 1)
+	go func() { ended <- cmd.Wait() }() // awaited, unless the kernel holds the process
+	select {
+	case err = <-ended:
+	case <-ctx.Done():
+		select {
+		case err = <-ended:
+		case <-time.After(killWait):
+			err = ctx.Err()
+		}
+	}
 	switch {
 	case ctx.Err() != nil && (err != nil || readErr != nil):
 		return &exitError{verb: c.args[0], cause: context.Cause(ctx)}

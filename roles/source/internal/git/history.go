@@ -48,7 +48,7 @@ func (p *packer) history(ctx context.Context, c Commit) error {
 
 func (c Commit) writeHistory(ctx context.Context, dir string) error {
 	m := c.mirror
-	tags, err := m.run(ctx, m.command("for-each-ref", "--format=%(objectname) %(refname)", "--merged", c.ID, "refs/tags"))
+	tags, err := c.run(ctx, m.command("for-each-ref", "--format=%(objectname) %(refname)", "--merged", c.ID, "refs/tags"))
 	if err != nil {
 		return err
 	}
@@ -68,11 +68,11 @@ func (c Commit) writeHistory(ctx context.Context, dir string) error {
 	}
 	pack := m.command("pack-objects", "--quiet", "--revs", "--delta-base-offset", filepath.Join(dir, "objects", "pack", "pack"))
 	pack.stdin = strings.NewReader(tips)
-	if _, err := m.run(ctx, pack); err != nil {
+	if _, err := c.run(ctx, pack); err != nil {
 		return err
 	}
 	index := m.command("read-tree", c.ID)
 	index.env = []string{"GIT_INDEX_FILE=" + filepath.Join(dir, "index"), "GIT_INDEX_VERSION=2"}
-	_, err = m.run(ctx, index)
+	_, err = c.run(ctx, index)
 	return err
 }

@@ -9,25 +9,25 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
-	"regexp"
 	"strconv"
 	"strings"
+	"sync/atomic"
 	"time"
 
 	"github.com/forgeyard/forgeyard/roles/source/model"
 )
 
-const (
-	fetchTimeout = 30 * time.Minute
-	gcEvery      = 100 // fetches
-)
+const fetchTimeout = 30 * time.Minute
 
 // Mirror is the local copy of one repository.
 type Mirror struct {
 	git     *Git
 	dir     string
 	writing chan struct{} // held while the mirror is changed
-	fetches int           // guarded by writing
+
+	generation atomic.Int64 // counts its deletions
+	condemned  atomic.Int64 // the generations below this one are damaged
+	used       atomic.Bool  // since it was last tidied
 }
 
 // Mirror returns the mirror of a repository, or of one of its submodules. No two repositories share one, so a build
@@ -37,7 +37,10 @@ func (g *Git) Mirror(repository int64, submodule string) *Mirror {
 	if submodule != "" {
 		name = fmt.Sprintf("%x.git", sha256.Sum256([]byte(submodule)))
 	}
-	dir := filepath.Join(g.dir, strconv.FormatInt(repository, 10), name)
+	return g.mirrorAt(filepath.Join(g.dir, strconv.FormatInt(repository, 10), name))
+}
+
+func (g *Git) mirrorAt(dir string) *Mirror {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	if g.mirrors[dir] == nil {
@@ -46,22 +49,11 @@ func (g *Git) Mirror(repository int64, submodule string) *Mirror {
 	return g.mirrors[dir]
 }
 
-// Prune deletes the mirrors of the repositories that keep does not want.
-func (g *Git) Prune(keep func(repository int64) bool) (err error) {
-	entries, _ := os.ReadDir(g.dir) // there is no folder before the first fetch
-	for _, e := range entries {
-		if id, notOurs := strconv.ParseInt(e.Name(), 10, 64); notOurs == nil && !keep(id) {
-			err = errors.Join(err, os.RemoveAll(filepath.Join(g.dir, e.Name())))
-		}
-	}
-	return err
-}
-
 func (m *Mirror) command(args ...string) command { return command{dir: m.dir, args: args} }
 
 // run runs one command in the mirror.
 func (m *Mirror) run(ctx context.Context, c command) ([]byte, error) {
-	release, err := m.git.slot(ctx)
+	release, err := m.git.slot(ctx, c.remote.Forge)
 	if err != nil {
 		return nil, err
 	}
@@ -73,9 +65,6 @@ func (m *Mirror) run(ctx context.Context, c command) ([]byte, error) {
 func (m *Mirror) Fetch(ctx context.Context, r Remote) error {
 	return m.fetch(ctx, r, "+refs/heads/*:refs/heads/*", "+refs/tags/*:refs/tags/*")
 }
-
-// damage is how git speaks of a mirror that a killed process or a bad disk has left unusable.
-var damage = regexp.MustCompile(`\.lock|cannot lock ref|not a git repository: '|bad object|bad config|is corrupt|is empty|did not send all necessary objects|unable to (read|unpack)`)
 
 func (m *Mirror) fetch(ctx context.Context, r Remote, refspecs ...string) error {
 	select {
@@ -89,18 +78,27 @@ func (m *Mirror) fetch(ctx context.Context, r Remote, refspecs ...string) error 
 	c := m.command(append([]string{"fetch", "--quiet", "--prune", "--no-tags", "--no-write-fetch-head", "--no-recurse-submodules", "--", r.URL}, refspecs...)...)
 	c.remote = r
 	attempt := func() error {
+		if m.isDamaged() {
+			if err := m.discard(); err != nil {
+				return err
+			}
+		}
 		if err := m.create(); err != nil {
 			return err
 		}
-		_, err := m.run(ctx, c)
-		return err
+		m.touch()
+		return m.git.withinReserve(ctx, func(ctx context.Context) error {
+			_, err := m.run(ctx, c)
+			return err
+		})
 	}
 	err := attempt()
-	if err != nil && damage.MatchString(err.Error()) && os.RemoveAll(m.dir) == nil {
+	if says(err, unusable) || says(err, damagedObject) {
+		m.condemn(m.generation.Load())
 		err = attempt()
 	}
-	if m.fetches++; err == nil && m.fetches%gcEvery == 0 {
-		_, _ = m.run(ctx, m.command("gc", "--auto", "--quiet")) // a mirror that is not packed still works
+	if err != nil {
+		m.removeLeftovers()
 	}
 	return err
 }
@@ -123,8 +121,10 @@ var ErrNoCommit = errors.New("the forge does not have the commit")
 // Commit is a commit that a mirror has.
 type Commit struct {
 	ID, Subject, Author string
+	Message             string
 	Time                time.Time
 	mirror              *Mirror
+	generation          int64 // of the mirror
 }
 
 // Commit returns a commit, and fetches it if the mirror lacks it. pull is its pull request's number, or 0.
@@ -132,7 +132,8 @@ func (m *Mirror) Commit(ctx context.Context, r Remote, id string, pull int64) (C
 	if !objectID.MatchString(id) {
 		return Commit{}, fmt.Errorf("%w %.64q", ErrNoCommit, id)
 	}
-	if c, err := m.local(ctx, id); err == nil {
+	if c, err := m.local(ctx, id); err == nil && !m.isDamaged() {
+		m.touch()
 		return c, nil
 	}
 	if err := m.Fetch(ctx, r); err != nil {
@@ -141,11 +142,16 @@ func (m *Mirror) Commit(ctx context.Context, r Remote, id string, pull int64) (C
 	// A commit that no branch or tag has can still be had by its pull request's ref and, from most servers, by its id.
 	others := []string{id}
 	if pull != 0 {
-		others = []string{fmt.Sprintf("+%s:%[1]s", model.PullRef(pull)), id}
+		others = []string{string(model.PullRef(pull)), id} // into no ref, which would keep its objects for ever
 	}
 	c, err := m.local(ctx, id)
 	for _, refspec := range others {
-		if err != nil && m.fetch(ctx, r, refspec) == nil {
+		if err == nil {
+			break
+		}
+		if failed := m.fetch(ctx, r, refspec); errors.Is(failed, errNoRoom) {
+			return Commit{}, failed
+		} else if failed == nil {
 			c, err = m.local(ctx, id)
 		}
 	}
@@ -157,21 +163,23 @@ func (m *Mirror) Commit(ctx context.Context, r Remote, id string, pull int64) (C
 
 func (m *Mirror) local(ctx context.Context, id string) (Commit, error) {
 	// A fetch that was cut short can leave a commit without its files, so everything that no ref vouches for is checked.
-	out, err := m.run(ctx, m.command("log", "-1", "--format=%ct%x00%<(100,trunc)%an%x00%<(200,trunc)%s", id+"^{commit}", "--"))
+	c := Commit{ID: id, mirror: m, generation: m.generation.Load()}
+	out, err := c.run(ctx, m.command("log", "-1", "--format=%ct%x00%<(100,trunc)%an%x00%<(200,trunc)%s%x00%B", id+"^{commit}", "--"))
 	if err == nil {
-		_, err = m.run(ctx, m.command("rev-list", "--objects", "--quiet", id, "--not", "--all"))
+		_, err = c.run(ctx, m.command("rev-list", "--objects", "--quiet", id, "--not", "--all"))
 	}
-	fields := strings.SplitN(string(out), "\x00", 3)
-	if err != nil || len(fields) < 3 {
+	fields := strings.SplitN(string(out), "\x00", 4)
+	if err != nil || len(fields) < 4 {
 		return Commit{}, errors.Join(err, ErrNoCommit)
 	}
 	seconds, _ := strconv.ParseInt(fields[0], 10, 64) // a commit without a date gets 1970
-	return Commit{ID: id, Time: time.Unix(seconds, 0), Author: strings.TrimSpace(fields[1]), Subject: strings.TrimSpace(fields[2]), mirror: m}, nil
+	c.Time, c.Author, c.Subject, c.Message = time.Unix(seconds, 0), strings.TrimSpace(fields[1]), strings.TrimSpace(fields[2]), fields[3]
+	return c, nil
 }
 
 // Describe returns what `git describe --tags --always` says of the commit.
 func (c Commit) Describe(ctx context.Context) (string, error) {
-	out, err := c.mirror.run(ctx, c.mirror.command("describe", "--tags", "--always", c.ID))
+	out, err := c.run(ctx, c.mirror.command("describe", "--tags", "--always", c.ID))
 	return strings.TrimSpace(string(out)), err
 }
 
@@ -186,7 +194,7 @@ func (c Commit) ChangedSince(ctx context.Context, earlier string) (*[]string, er
 		{"diff-tree", "-r", "-z", "--name-only", "--no-renames", earlier, c.ID, "--"},
 		{"log", "-z", "--name-only", "--no-renames", "--format=", earlier + ".." + c.ID, "--"},
 	} {
-		out, err := c.mirror.run(ctx, c.mirror.command(args...))
+		out, err := c.run(ctx, c.mirror.command(args...))
 		if err != nil {
 			return nil, unlessRefused(err)
 		}
@@ -199,12 +207,12 @@ func (c Commit) ChangedSince(ctx context.Context, earlier string) (*[]string, er
 func (c Commit) MergeBase(ctx context.Context, branch string) (string, error) {
 	lookup := c.mirror.command("cat-file", "--batch-check=%(objectname)")
 	lookup.stdin = strings.NewReader(string(model.BranchRef(branch)) + "\n")
-	out, err := c.mirror.run(ctx, lookup)
+	out, err := c.run(ctx, lookup)
 	tip := strings.TrimSpace(string(out))
 	if err != nil || !objectID.MatchString(tip) {
 		return "", err
 	}
-	out, err = c.mirror.run(ctx, c.mirror.command("merge-base", tip, c.ID))
+	out, err = c.run(ctx, c.mirror.command("merge-base", tip, c.ID))
 	return strings.TrimSpace(string(out)), unlessRefused(err)
 }
 

@@ -8,6 +8,7 @@ import (
 	"context"
 	"fmt"
 	"io"
+	"regexp"
 	"strconv"
 	"strings"
 )
@@ -29,7 +30,7 @@ func (o objects) next() (kind string, size int64, err error) {
 // ReadFile returns the first of some files that the commit has at its root; name is "" if it has none. It returns at
 // most limit+1 bytes, so the caller can tell a file that is too large. The names must be constants.
 func (c Commit) ReadFile(ctx context.Context, names []string, limit int64) (name string, text []byte, err error) {
-	release, err := c.mirror.git.slot(ctx)
+	release, err := c.mirror.git.slot(ctx, "")
 	if err != nil {
 		return "", nil, err
 	}
@@ -58,7 +59,20 @@ func (c Commit) ReadFile(ctx context.Context, names []string, limit int64) (name
 		}
 		return nil
 	})
-	return name, text, err
+	// To cat-file, a file that cannot be read is missing. Only the tree tells whether the commit has it.
+	if err == nil && name != names[0] {
+		var listed []byte
+		listed, err = c.mirror.command(append([]string{"ls-tree", c.ID, "--"}, names...)...).output(ctx)
+		for _, n := range names {
+			if n == name {
+				break
+			}
+			if regexp.MustCompile(`(?m) blob \S+\t` + regexp.QuoteMeta(n) + `$`).Match(listed) {
+				err = fmt.Errorf("%w %s", errLostObject, n)
+			}
+		}
+	}
+	return name, text, c.noteDamage(err)
 }
 
 // The modes of a tree's entries, besides those of ordinary files.

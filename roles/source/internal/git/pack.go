@@ -94,7 +94,7 @@ func (p *packer) admit(e entry) error {
 func (p *packer) tree(ctx context.Context, c Commit, repository, dir string, depth int) error {
 	submodules, urls, err := p.files(ctx, c, dir)
 	if err != nil {
-		return err
+		return c.noteDamage(err)
 	}
 	for _, e := range submodules {
 		at := path.Join(dir, e.path)
@@ -120,7 +120,7 @@ func (p *packer) tree(ctx context.Context, c Commit, repository, dir string, dep
 
 // files packs a commit's files and links, and returns its submodules with their URLs.
 func (p *packer) files(ctx context.Context, c Commit, dir string) (submodules []entry, urls map[string]string, err error) {
-	release, err := c.mirror.git.slot(ctx)
+	release, err := c.mirror.git.slot(ctx, "")
 	if err != nil {
 		return nil, nil, err
 	}
@@ -160,7 +160,7 @@ func (p *packer) files(ctx context.Context, c Commit, dir string) (submodules []
 func (p *packer) blob(o objects, e entry, name string) error {
 	kind, size, err := o.next()
 	if err != nil || kind != "blob" {
-		return fmt.Errorf("the mirror lacks the content of %.200q: %w", name, io.ErrUnexpectedEOF)
+		return fmt.Errorf("%w %.200q", errLostObject, name)
 	}
 	start, err := o.Peek(int(min(size, maxLinkTarget)))
 	if err != nil {

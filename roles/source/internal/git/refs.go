@@ -29,6 +29,18 @@ type Refs struct {
 	Fingerprint   Fingerprint
 }
 
+// UsualBranch stands in for a HEAD that names a branch which was never pushed: main or master, if the repository has
+// only one of them; else "". Any other branch may be a topic that was pushed first, and must not get the secrets.
+func (r Refs) UsualBranch() string {
+	switch main, master := r.Commits[model.BranchRef("main")] != "", r.Commits[model.BranchRef("master")] != ""; {
+	case main && !master:
+		return "main"
+	case master && !main:
+		return "master"
+	}
+	return ""
+}
+
 // Fingerprint changes whenever any ref does, those of pull requests included. The zero value matches nothing.
 type Fingerprint [sha256.Size]byte
 
@@ -45,17 +57,25 @@ func IsCommitID(text string) bool { return objectID.MatchString(text) }
 // List reads the remote's refs. It returns an error unless it has read all of them.
 func (g *Git) List(ctx context.Context, r Remote, known Fingerprint) (Refs, error) {
 	var folder Fingerprint
+	limited := func() (context.Context, context.CancelFunc) {
+		return context.WithTimeoutCause(ctx, listTimeout, fmt.Errorf("no answer within %s", listTimeout))
+	}
 	if path := strings.TrimPrefix(r.URL, "file://"); filepath.IsAbs(path) {
-		if folder = folderFingerprint(path); folder == known && known != (Fingerprint{}) {
+		reading, cancel := limited()
+		defer cancel()
+		var err error
+		if folder, err = g.readFolder(reading, path); err != nil {
+			return Refs{}, err
+		} else if folder == known && known != (Fingerprint{}) {
 			return Refs{Fingerprint: known}, nil
 		}
 	}
-	release, err := g.slot(ctx)
+	release, err := g.slot(ctx, r.Forge)
 	if err != nil {
 		return Refs{}, err
 	}
 	defer release()
-	ctx, cancel := context.WithTimeoutCause(ctx, listTimeout, fmt.Errorf("no answer within %s", listTimeout))
+	ctx, cancel := limited()
 	defer cancel()
 	listing, err := g.advertisement(ctx, r)
 	if err != nil { // git knows more ways to a server, and its error is the one that people can search for
@@ -158,6 +178,31 @@ func readAdvertisement(body io.Reader) (listing []byte, err error) {
 	}
 	_, _ = io.CopyN(io.Discard, r, 1) // reaching the end lets the connection be used again
 	return listing, nil
+}
+
+// readFolder gives up when ctx ends. A read on a share that hangs cannot be interrupted, so it is left behind, and
+// no second one of that folder begins before it has returned.
+func (g *Git) readFolder(ctx context.Context, dir string) (Fingerprint, error) {
+	g.mu.Lock()
+	if g.reading[dir] == nil {
+		g.reading[dir] = make(chan struct{}, 1)
+	}
+	turn, read := g.reading[dir], make(chan Fingerprint, 1)
+	g.mu.Unlock()
+	select {
+	case turn <- struct{}{}:
+		go func() {
+			defer func() { <-turn }()
+			read <- folderFingerprint(dir)
+		}()
+	case <-ctx.Done():
+	}
+	select {
+	case f := <-read:
+		return f, nil
+	case <-ctx.Done():
+		return Fingerprint{}, fmt.Errorf("read the folder %s: %w", dir, context.Cause(ctx))
+	}
 }
 
 // folderFingerprint covers the files in which a bare repository keeps its refs. It is zero if one cannot be read.

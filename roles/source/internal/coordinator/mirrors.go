@@ -1,0 +1,31 @@
+// Tidying the mirrors. Every daemon does it: a former owner keeps its mirrors, and any daemon fetches for the console.
+
+package coordinator
+
+import (
+	"context"
+	"slices"
+
+	"github.com/jackc/pgx/v5"
+
+	"github.com/forgeyard/forgeyard/roles/internal/query"
+	"github.com/forgeyard/forgeyard/transport/backoff"
+)
+
+// TidyMirrors runs until ctx ends.
+func (c *Coordinator) TidyMirrors(ctx context.Context) error {
+	for backoff.Sleep(ctx, pruneEvery) == nil {
+		held := c.Git.Repositories()
+		if len(held) == 0 {
+			continue
+		}
+		var gone []int64 // none while PostgreSQL is away
+		_ = c.Store.Batch(ctx, func(b *pgx.Batch) {
+			query.Column(b, &gone, `SELECT unnest($1::bigint[]) EXCEPT SELECT id FROM forge.repositories WHERE removed_at IS NULL`, held)
+		})
+		if err := c.Git.Tidy(ctx, func(id int64) bool { return slices.Contains(gone, id) }); err != nil && ctx.Err() == nil {
+			c.Logger.Warn("the mirrors of repositories were not tidied", "err", err)
+		}
+	}
+	return nil
+}

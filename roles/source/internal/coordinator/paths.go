@@ -1,0 +1,68 @@
+// Which paths count as changed. A filter must never hide a difference from what the ref has last built or released.
+
+package coordinator
+
+import (
+	"context"
+	"slices"
+
+	"github.com/jackc/pgx/v5"
+
+	"github.com/forgeyard/forgeyard/cluster"
+	"github.com/forgeyard/forgeyard/roles/internal/query"
+	"github.com/forgeyard/forgeyard/roles/source/internal/git"
+	"github.com/forgeyard/forgeyard/roles/source/model"
+)
+
+// maxBases is how many commits a build is compared with. Beyond that, every path counts as changed.
+const maxBases = 12
+
+// earlierSQL lists the commits of the ref's builds since the one that had passed when the ref moved. Any of them may
+// have shipped something, or may still, although a forced push has taken it out of the history. Of the filtered ones
+// only the first counts: it is where a branch that has never passed began.
+const earlierSQL = `
+SELECT DISTINCT commit FROM (
+  SELECT commit, state, seq = min(seq) OVER () AS first FROM forge.builds
+   WHERE (repository_id, ref) = ($1, $2) AND seq < $3
+     AND seq >= (SELECT coalesce(max(seq), 0) FROM forge.builds WHERE (repository_id, ref, commit) = ($1, $2, $4) AND state = 'succeeded' AND seq < $3)) b
+ WHERE first OR state <> 'filtered' LIMIT $5`
+
+// changedPaths returns nil, which matches every filter, where there is nothing to compare with.
+func (c *Coordinator) changedPaths(ctx, calls context.Context, g cluster.RoleGuard, b build, commit git.Commit) (_ *[]string, err error) {
+	base := b.Since
+	switch {
+	case b.Pull != nil:
+		if base, err = commit.MergeBase(calls, b.Pull.Target); err != nil {
+			return nil, err
+		}
+		return commit.ChangedSince(calls, base)
+	case b.Event != model.PushEvent:
+		return nil, nil
+	case base == "" && b.isTopic():
+		// A branch that only follows the default one has no change of its own, and has never built what it got.
+		if base, err = commit.MergeBase(calls, b.DefaultBranch); err != nil || base == commit.ID {
+			return nil, err
+		}
+	}
+	var earlier []string
+	err = c.fenced(ctx, g, func(q *pgx.Batch) {
+		query.Column(q, &earlier, earlierSQL, b.RepositoryID, b.Ref, b.Seq, b.Since, maxBases+1)
+	})
+	if err != nil || len(earlier) > maxBases {
+		return nil, err
+	}
+	all := []string{}
+	for _, other := range append([]string{base}, slices.DeleteFunc(earlier, func(id string) bool { return id == base })...) {
+		paths, err := commit.ChangedSince(calls, other)
+		if paths == nil {
+			return nil, err
+		}
+		all = append(all, *paths...)
+	}
+	return &all, nil
+}
+
+// isTopic reports whether the default branch's builds can stand for those that this branch has not had.
+func (b build) isTopic() bool {
+	return b.Ref.Branch() != b.DefaultBranch && !slices.ContainsFunc(b.Rights.Releases, func(r model.ReleaseRight) bool { return r.Refs.Matches(b.Ref, b.DefaultBranch) })
+}

@@ -1,0 +1,134 @@
+// A build uses only the rights that its repository has now, and only while the name still means that repository.
+
+package coordinator
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+
+	"github.com/jackc/pgx/v5"
+
+	"github.com/forgeyard/forgeyard/cluster"
+	"github.com/forgeyard/forgeyard/roles/internal/query"
+	runs "github.com/forgeyard/forgeyard/roles/runner/model"
+	"github.com/forgeyard/forgeyard/roles/source/internal/forge"
+	"github.com/forgeyard/forgeyard/roles/source/model"
+)
+
+// rightsDigestSQL changes with all that decides what a ref of the repository r may do.
+const rightsDigestSQL = `md5(r.rights::text || r.default_branch)`
+
+// withdrawn returns the ending of a build whose plan uses a right that is gone; else nil. Releases are checked when they are made.
+func (b build) withdrawn(plan model.Plan) error {
+	lost := func(format string, args ...any) error {
+		return &ending{model.Cancelled, fmt.Sprintf(format, args...) + " after the build was planned; run it again with the present rights"}
+	}
+	pool := b.Rights.Pool
+	if b.Pull != nil && b.Pull.Fork {
+		pool = b.Rights.ForkPool
+	}
+	some, may := b.Rights.SecretsOf(b.Ref, b.DefaultBranch)
+	switch {
+	case pool != plan.Confinement.Pool:
+		return lost("the repository's pool was changed")
+	case !some && !plan.Confinement.NoSecrets:
+		return lost("%s lost its right to secrets", b.Ref.Short())
+	}
+	for _, j := range plan.Run.Jobs {
+		if i := slices.IndexFunc(j.Secrets, func(name string) bool { return !may(name) }); i >= 0 {
+			return lost("%s lost its right to the secret %s", b.Ref.Short(), j.Secrets[i])
+		}
+	}
+	return nil
+}
+
+// recheckRights ends a running build that has lost a right, since its jobs may wait for days.
+func (c *Coordinator) recheckRights(ctx context.Context, g cluster.RoleGuard, b build) error {
+	plan, _, err := c.storedPlan(ctx, g, b)
+	if err != nil {
+		return err
+	}
+	if err := b.withdrawn(plan); err != nil {
+		return err
+	}
+	return c.write(ctx, g, func(q *pgx.Batch) { queueChecked(q, b) })
+}
+
+func queueChecked(q *pgx.Batch, b build) {
+	q.Queue(`UPDATE forge.builds SET checked_rights = $2 WHERE id = $1`, b.ID, b.RightsDigest)
+}
+
+// checkRightsNow reads the rights anew, because fetching and packing can take minutes.
+func (c *Coordinator) checkRightsNow(ctx context.Context, g cluster.RoleGuard, b build, plan model.Plan) error {
+	err := c.fenced(ctx, g, func(q *pgx.Batch) {
+		q.Queue(`SELECT rights, default_branch FROM forge.repositories WHERE id = $1`, b.RepositoryID).QueryRow(func(row pgx.Row) error {
+			b.Rights = model.Rights{}
+			return row.Scan(&b.Rights, &b.DefaultBranch)
+		})
+	})
+	if err != nil {
+		return err
+	}
+	return b.withdrawn(plan)
+}
+
+var errOtherRepository = errors.New("the name now belongs to another repository than the one that was added")
+
+// identify returns the forge's id of a repository. Whoever registers the old name of a renamed one must not get its rights.
+func (c *Coordinator) identify(ctx context.Context, f *forge.Forge, r repository, known string) (id string, err error) {
+	if f.API == nil {
+		return known, nil
+	}
+	ctx, cancel := context.WithTimeout(ctx, callTimeout)
+	defer cancel()
+	if id, err = f.API.RepositoryID(ctx, r.Name); err != nil {
+		err = fmt.Errorf("the forge does not confirm which repository %s is: %w", r.Name, err)
+	} else if known != "" && id != known {
+		err = fmt.Errorf("%w (id %s, not %s); if that one is yours, run forgeyard repo remove %s, add it again and grant its rights", errOtherRepository, id, known, r.Name)
+	}
+	c.identified.Store(r.ID, err == nil)
+	return id, err
+}
+
+// confirm runs once in a poll, before it stores a move. A forge whose API is away still gets its pushes built;
+// awaitIdentity holds back those that use a right.
+func (s *comparison) confirm(ctx, calls context.Context) error {
+	if s.confirmed {
+		return nil
+	}
+	s.confirmed = true
+	id, err := s.identify(calls, s.forge, s.repository, s.ForgeID)
+	switch {
+	case errors.Is(err, errOtherRepository):
+		return err
+	case err != nil || id == s.ForgeID:
+		return nil
+	}
+	return s.fenced(ctx, s.guard, func(b *pgx.Batch) { b.Queue(`UPDATE forge.repositories SET forge_id = $2 WHERE id = $1`, s.ID, id) })
+}
+
+// awaitIdentity returns an error while a build that could use a right may be of another repository.
+func (c *Coordinator) awaitIdentity(ctx, calls context.Context, g cluster.RoleGuard, f *forge.Forge, b build, plan model.Plan) error {
+	if identified, _ := c.identified.Load(b.RepositoryID); identified == true || b.ForgeID == "" {
+		return nil
+	}
+	usesRight := len(plan.Releases)+len(plan.Submodules) > 0 || slices.ContainsFunc(plan.Run.Jobs, func(j runs.JobSpec) bool { return len(j.Secrets) > 0 })
+	if !usesRight && !plan.Confinement.NoSecrets { // a job can read the secrets of its agent without naming them
+		err := c.fenced(ctx, g, func(q *pgx.Batch) {
+			query.Row(q, &usesRight, `SELECT EXISTS (SELECT FROM forge.agents WHERE $1 = ANY (labels))`, runs.FeatureSecrets)
+		})
+		if err != nil {
+			return err
+		}
+	}
+	if !usesRight {
+		return nil
+	}
+	_, err := c.identify(calls, f, b.repository(), b.ForgeID)
+	if errors.Is(err, errOtherRepository) {
+		return &ending{model.Declined, err.Error()}
+	}
+	return err
+}

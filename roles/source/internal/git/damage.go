@@ -1,0 +1,53 @@
+// A mirror is only a cache, so one that is damaged is deleted and fetched anew.
+
+package git
+
+import (
+	"context"
+	"errors"
+	"os"
+	"regexp"
+)
+
+var (
+	// unusable is how a fetch speaks of a mirror that a killed process has left behind. A refused credential must not
+	// match: git then says "unable to read askpass response".
+	unusable = regexp.MustCompile(`\.lock': File exists|cannot lock ref|not a git repository: '|bad object|bad config|did not send all necessary objects|unresolved delta`)
+	// damagedObject is how any command speaks of an object that a power cut or a bad disk has spoilt.
+	damagedObject = regexp.MustCompile(`object file \S+ is empty|\) is corrupt|corrupt loose object|inflate: |unable to (read|unpack) (tree|[0-9a-f]{40})|` +
+		`not a tree object|bad tree object|Could not read [0-9a-f]{40}|(packfile|index file|packed-refs) \S+ (cannot be|does not match|is too small|claims)|too short to be a packfile`)
+
+	errLostObject = errors.New("the mirror is damaged, and will be fetched anew: it lacks the content of")
+)
+
+// run runs one command in the commit's mirror.
+func (c Commit) run(ctx context.Context, cmd command) ([]byte, error) {
+	out, err := c.mirror.run(ctx, cmd)
+	return out, c.noteDamage(err)
+}
+
+// noteDamage returns err. If that shows damage, the next use of the mirror rebuilds it.
+func (c Commit) noteDamage(err error) error {
+	if errors.Is(err, errLostObject) || says(err, damagedObject) {
+		c.mirror.condemn(c.generation)
+	}
+	return err
+}
+
+// condemn spares a later generation: a reader that lost its mirror halfway must not have the new one deleted.
+func (m *Mirror) condemn(generation int64) {
+	if generation == m.generation.Load() {
+		m.condemned.Store(generation + 1)
+	}
+}
+
+func (m *Mirror) isDamaged() bool { return m.generation.Load() < m.condemned.Load() }
+
+// discard deletes the mirror. The caller holds writing.
+func (m *Mirror) discard() error {
+	err := os.RemoveAll(m.dir)
+	if err == nil {
+		m.generation.Add(1)
+	}
+	return err
+}

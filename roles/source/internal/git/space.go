@@ -1,0 +1,174 @@
+// The mirrors' share of the disk, which also holds the Raft log: a reserve stays free, and what is not needed goes.
+
+package git
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"slices"
+	"strconv"
+	"time"
+
+	"golang.org/x/sys/unix"
+)
+
+const (
+	maxReserve   = 2 << 30 // bytes; on a small disk it is a tenth
+	reserveEvery = 200 * time.Millisecond
+	idleAfter    = time.Hour           // such a mirror gives way to a fetch that lacks room
+	unusedAfter  = 14 * 24 * time.Hour // such a mirror is deleted
+)
+
+var errNoRoom = errors.New("the daemon's disk has no room for the repository's mirror")
+
+func diskSpace(dir string) (free, size int64, err error) {
+	var st unix.Statfs_t
+	err = unix.Statfs(dir, &st)
+	return int64(st.Bavail) * int64(st.Bsize), int64(st.Blocks) * int64(st.Bsize), err
+}
+
+// checkReserve returns an errNoRoom if less than the reserve is free.
+func (g *Git) checkReserve() error {
+	free, size, err := g.disk(g.dir)
+	if reserve := min(size/10, maxReserve); err == nil && free < reserve {
+		return fmt.Errorf("%w: %d MiB stay free for Raft; make room in the file system of %s", errNoRoom, reserve>>20, g.dir)
+	}
+	return nil
+}
+
+// makeRoom deletes idle mirrors, the longest unused first, until the reserve is free.
+func (g *Git) makeRoom() error {
+	if g.checkReserve() == nil {
+		return nil
+	}
+	all := g.onDisk("*")
+	slices.SortFunc(all, func(x, y *Mirror) int { return x.usedAt().Compare(y.usedAt()) })
+	for _, m := range all {
+		if time.Since(m.usedAt()) > idleAfter && g.checkReserve() != nil {
+			_ = m.unlessBusy(m.discard) // the check below tells
+		}
+	}
+	return g.checkReserve()
+}
+
+// withinReserve runs a command that writes to a mirror, and ends it before it takes the reserve.
+func (g *Git) withinReserve(ctx context.Context, write func(context.Context) error) error {
+	if err := g.makeRoom(); err != nil {
+		return err
+	}
+	ctx, stop := context.WithCancelCause(ctx)
+	watched := make(chan struct{})
+	go func() {
+		defer close(watched)
+		tick := time.NewTicker(reserveEvery)
+		defer tick.Stop()
+		for ctx.Err() == nil {
+			select {
+			case <-ctx.Done():
+			case <-tick.C:
+				if err := g.makeRoom(); err != nil {
+					stop(err)
+				}
+			}
+		}
+	}()
+	defer func() { stop(nil); <-watched }()
+	return write(ctx)
+}
+
+// unlessBusy changes the mirror, unless a fetch does.
+func (m *Mirror) unlessBusy(change func() error) error {
+	select {
+	case m.writing <- struct{}{}:
+		defer func() { <-m.writing }()
+		return change()
+	default:
+		return nil
+	}
+}
+
+// touch notes a use in the time of HEAD, where it outlasts the process.
+func (m *Mirror) touch() {
+	m.used.Store(true)
+	_ = os.Chtimes(filepath.Join(m.dir, "HEAD"), time.Time{}, time.Now()) // it only orders deletions
+}
+
+func (m *Mirror) usedAt() time.Time {
+	info, err := os.Stat(filepath.Join(m.dir, "HEAD"))
+	if err != nil {
+		return time.Time{}
+	}
+	return info.ModTime()
+}
+
+// removeLeftovers deletes the half-written packs and objects of a git that was killed. The caller holds writing.
+func (m *Mirror) removeLeftovers() {
+	for _, pattern := range []string{"objects/pack/tmp_*", "objects/pack/.tmp-*", "objects/tmp_*", "objects/??/tmp_*"} {
+		for _, path := range glob(m.dir, pattern) {
+			_ = os.RemoveAll(path) // the next failure or tidying tries again
+		}
+	}
+}
+
+// glob takes no character of dir for a pattern.
+func glob(dir, pattern string) (paths []string) {
+	names, _ := fs.Glob(os.DirFS(dir), pattern) // the patterns are valid
+	for _, name := range names {
+		paths = append(paths, filepath.Join(dir, name))
+	}
+	return paths
+}
+
+func (g *Git) onDisk(repository string) (all []*Mirror) {
+	for _, dir := range glob(g.dir, repository+"/*.git") {
+		all = append(all, g.mirrorAt(dir))
+	}
+	return all
+}
+
+// Repositories lists those that have mirrors here.
+func (g *Git) Repositories() (ids []int64) {
+	for _, dir := range glob(g.dir, "*") {
+		if id, err := strconv.ParseInt(filepath.Base(dir), 10, 64); err == nil {
+			ids = append(ids, id)
+		}
+	}
+	return ids
+}
+
+// Tidy deletes the mirrors that are unused or whose repositories are gone, and the leftovers and garbage of the others.
+func (g *Git) Tidy(ctx context.Context, gone func(repository int64) bool) (err error) {
+	for _, id := range g.Repositories() {
+		name := strconv.FormatInt(id, 10)
+		for _, m := range g.onDisk(name) {
+			err = errors.Join(err, m.unlessBusy(func() error { return m.tidy(ctx, gone(id)) }))
+		}
+		for _, dir := range glob(g.dir, name+"/history-*") { // of a daemon that was killed while it packed
+			if info, missing := os.Stat(dir); missing == nil && time.Since(info.ModTime()) > idleAfter {
+				err = errors.Join(err, os.RemoveAll(dir))
+			}
+		}
+		if gone(id) {
+			_ = os.Remove(filepath.Join(g.dir, name)) // a mirror that was busy goes the next time
+		}
+	}
+	return errors.Join(err, g.makeRoom())
+}
+
+func (m *Mirror) tidy(ctx context.Context, gone bool) error {
+	if gone || time.Since(m.usedAt()) > unusedAfter {
+		return m.discard()
+	}
+	defer m.removeLeftovers()
+	if !m.used.Swap(false) {
+		return nil
+	}
+	return m.git.withinReserve(ctx, func(ctx context.Context) error {
+		_, err := m.run(ctx, m.command("gc", "--auto", "--quiet"))
+		return err
+	})
+}
