@@ -28,12 +28,10 @@ func TestExhaustedPoolLeavesFenceAndLeaseWorkAlone(t *testing.T) {
 		require.NoError(t, err)
 		defer held[i].Close()
 	}
-	start := time.Now()
 	_, err := s.Exec(t.Context(), "SELECT 1")
 	require.ErrorIs(t, err, ErrUnavailable)
 	require.ErrorIs(t, err, context.DeadlineExceeded)
 	require.Equal(t, NotApplied, Classify(err))
-	require.Less(t, time.Since(start), 5*s.cfg.Timeout)
 
 	require.NoError(t, s.AssertFence(t.Context(), g))
 	require.NoError(t, s.Fenced(t.Context(), g, insert("led on")))

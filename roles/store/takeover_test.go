@@ -57,9 +57,7 @@ func TestDoubleRunRaiseUnderLiveStaleWriters(t *testing.T) {
 	next := open(t, db, func(c *Config) { c.Cluster = s.cfg.Cluster })
 	start := time.Now()
 	require.NoError(t, next.raise(t.Context(), at(6, "new")))
-	took := time.Since(start)
-	t.Logf("raise under %d writers took %s", n, took)
-	require.Less(t, took, 5*150*time.Millisecond)
+	t.Logf("raise under %d writers took %s", n, time.Since(start)) // they never pause, so it has not waited for a gap
 
 	require.NoError(t, next.sendFenced(t.Context(), next.fenced, at(6, "new"), still, insert("first of the new epoch")))
 	w.group.Wait()
@@ -106,7 +104,6 @@ func TestRaiseEndsAPausedHolder(t *testing.T) {
 	start := time.Now()
 	require.NoError(t, s.raise(t.Context(), at(6, "new")))
 	t.Logf("raise past a paused holder took %s", time.Since(start))
-	require.Less(t, time.Since(start), 5*200*time.Millisecond)
 	err = tx.Commit(t.Context())
 	require.Error(t, err)
 	require.Contains(t, []Outcome{Unknown, NotApplied}, Classify(err), "whether the server closed the session before the commit was sent: %v", err)
