@@ -22,6 +22,9 @@ func TestContractImportsNoEngine(t *testing.T) {
 	deps := strings.Fields(string(out))
 	require.Contains(t, deps, "github.com/forgeyard/forgeyard/fsm")
 	for _, dep := range deps {
+		if dep == "github.com/forgeyard/forgeyard/transport/backoff" { // it knows only time
+			continue
+		}
 		for _, never := range []string{
 			"github.com/hashicorp/raft", "net/http", "database/sql", "github.com/jackc/pgx", "github.com/asynkron/protoactor-go",
 			"github.com/forgeyard/forgeyard/transport", "github.com/forgeyard/forgeyard/actors", "github.com/forgeyard/forgeyard/roles",

@@ -63,7 +63,7 @@ func TestHooksOfEachForge(t *testing.T) {
 	tooLarge := `"` + strings.Repeat("x", 25<<20) + `"`
 	for want, request := range map[string][]string{
 		"401 .*FY-DEPLOY-008":            {a, "X-Gitlab-Token", "guess"},
-		"401 .*does not match":           {form(a), signatureHeader, sign(hookSecret, a), "Content-Type", formType},
+		"401 .*does not match":           {form(a), signatureHeader, sign("guess", a), "Content-Type", formType},
 		"415 .*a hook takes JSON":        {form(a), "Content-Type", formType}, // what another site's page could send to an open daemon
 		"415 .*FY-API-011":               {a, "Content-Type", "text/plain"},
 		"400 .*with the field payload":   {"other=1", "X-Gitlab-Token", hookSecret, "Content-Type", formType},
