@@ -52,7 +52,7 @@ type past struct {
 	state    [32]byte // hash of what the node shows at its next start
 }
 
-func pastOf(t *testing.T, m *member) past {
+func pastOf(t testing.TB, m *member) past {
 	t.Helper()
 	cfg := m.config()
 	require.NoError(t, cfg.setDefaults())

@@ -170,7 +170,7 @@ func (f *fleet) strand(uncommitted int) (stale *member, rest []*member, from uin
 }
 
 // fill writes entries: proposals that are refused are entries too.
-func fill(t *testing.T, leader *member, proposers, each int) {
+func fill(t testing.TB, leader *member, proposers, each int) {
 	t.Helper()
 	var wait sync.WaitGroup
 	for range proposers {
@@ -184,7 +184,7 @@ func fill(t *testing.T, leader *member, proposers, each int) {
 }
 
 // proposalBytes is a proposal as the log holds it.
-func proposalBytes(t *testing.T, m *member) []byte {
+func proposalBytes(t testing.TB, m *member) []byte {
 	t.Helper()
 	b, err := fsm.EncodeProposal(fsm.Proposal{Request: cluster.NewRequestID(), Command: exclusive(m)})
 	require.NoError(t, err)

@@ -106,7 +106,7 @@ func (l *line) Call(ctx context.Context, to fsm.NodeID, _ transport.Family, meth
 
 // fleet is the nodes of one cluster.
 type fleet struct {
-	t       *testing.T
+	t       testing.TB
 	dir     string
 	cluster fsm.ClusterID
 	board   *switchboard
@@ -125,7 +125,7 @@ type member struct {
 	exits chan string
 }
 
-func newFleet(t *testing.T) *fleet {
+func newFleet(t testing.TB) *fleet {
 	t.Helper()
 	var out io.Writer = io.Discard
 	if os.Getenv("FORGEYARD_TEST_LOG") != "" {

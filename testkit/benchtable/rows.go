@@ -114,5 +114,9 @@ var rows = []row{
 	{"console: a 64 MiB log to its first screen, p50", metric{"Work", "log-p50-ms"}, " ms", goal{most: 300}},
 	{"  a search in it", metric{"Work", "search-p50-ms"}, " ms", goal{most: 1000}},
 	{"  a run of 2,000 jobs", metric{"Work", "run-p50-ms"}, " ms", goal{most: 200}},
+	{"Raft proposal on the leader, p50", metric{"ProposalLatency", "p50-ms"}, " ms", goal{}},
+	{"  p99", metric{"ProposalLatency", "p99-ms"}, " ms", goal{}},
+	{"follower lag under steady proposals, p50", metric{"FollowerLag", "p50-ms"}, " ms", goal{}},
+	{"  p99", metric{"FollowerLag", "p99-ms"}, " ms", goal{}},
 	{"daemon with 1,000 agents", metric{"ManyAgents", "MiB"}, " MiB", goal{most: 250}},
 }
