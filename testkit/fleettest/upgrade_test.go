@@ -77,8 +77,7 @@ func (o operator) requireEveryJobRanOnce() {
 	require.Equal(o.t, verdict.Submitted, verdict.LeasesMade, "no job was leased twice")
 }
 
-// It runs alone: a steady client does not slow down for a busy machine.
-// newFieldsAvoidReleasedBuilds needs one upgraded daemon, an upgraded first agent and a released second one.
+// newFieldsAvoidReleasedBuilds needs one upgraded daemon, an upgraded first agent, and a second one of the second release.
 func newFieldsAvoidReleasedBuilds(o installation, upgraded *fleet.Node) {
 	m := team{o.operator, o.t.TempDir()}
 	refusal, _ := o.try("run", "submit", m.file(`jobs: {a: {run: "true", allow_failure: true}}`), "--endpoint", upgraded.Endpoint())
@@ -89,9 +88,12 @@ func newFieldsAvoidReleasedBuilds(o installation, upgraded *fleet.Node) {
 	require.NotContains(o.t, shown, o.Agents()[1].Name)
 }
 
+// It runs alone: a steady client does not slow down for a busy machine.
 func TestUpgradeFromTheReleasedCommit(t *testing.T) {
-	o := startReleased(t, released.Binary(t), fleet.Options{Env: []string{fleet.CheapJobs}, Downloads: true})
+	o := startReleased(t, released.Binary(t), fleet.Options{Env: []string{fleet.CheapJobs}, Downloads: true, Git: true, Hosts: 2})
 	oldCLI, nodes := o.oldCLI(), o.leaderLast()
+	shop := openShop(oldCLI)
+	served := shop.served()
 
 	oldCLI.store("before")
 	oldCLI.run("release", "channel", "set", "app/stable", "--publish", "downloads")
@@ -105,13 +107,18 @@ func TestUpgradeFromTheReleasedCommit(t *testing.T) {
 	o.replace(nodes[0], o.current)
 	o.store("mixed")
 	o.publish(nodes[0], "mixed")
-	newFieldsAvoidReleasedBuilds(o, nodes[0])
 	o.replace(nodes[1], o.current)
 	if fsm.LatestFeature() > released.Feature {
 		o.requireHeldBack(nodes[0], nodes[2], features.PreviousRelease)
 	}
 	o.replace(nodes[2], o.current)
 	o.store("upgraded")
+	link := o.Hosts()[0].Link // the other link and both keepers stay as they are
+	require.NoError(t, link.Kill())
+	require.NoError(t, link.Start())
+	shop.requireWhole(nodes[0])
+	require.Equal(t, served, shop.served(), "the upgrade restarts no service")
+	shop.ship("upgraded")
 
 	o.replace(nodes[0], o.previous)
 	oldCLI.reads(nodes[0], "upgraded")
@@ -119,13 +126,20 @@ func TestUpgradeFromTheReleasedCommit(t *testing.T) {
 	require.Equal(t, nodes[0], o.leader())
 	oldCLI.store("downgraded")
 	oldCLI.publish(nodes[0], "downgraded")
+	shop.ship("downgraded")
+	served = shop.served()
 	o.replace(nodes[0], o.current)
 
 	o.activate(nodes[0])
 	oldCLI.store("activated")
 	oldCLI.run("run", "submit", "--wait", "--label", o.Agents()[1].Name, "--", "true")
+	require.Equal(t, served, shop.served(), "the activation restarts no service")
+	shop.ship("activated")
+	o.run("env", "rollback", "shop/production", "--yes", "--wait")
+	require.Contains(t, shop.served(), "downgraded ")
+	shop.requireWhole(nodes[1])
 	oldCLI.expect(0, "mixed", "release", "rollback", "app/stable", "--wait")
-	for _, command := range []string{"cluster status", "cluster members", "agents list", "run list", "actors", "release list", "deploy status"} {
+	for _, command := range []string{"cluster status", "cluster members", "agents list", "run list", "actors", "release list", "deploy status", "env status shop/production", "host list", "repo list", "token list"} {
 		oldCLI.run(strings.Fields(command)...)
 	}
 	finish()
@@ -135,7 +149,29 @@ func TestUpgradeFromTheReleasedCommit(t *testing.T) {
 	}
 	published, err := o.CheckChannels(t.Context())
 	require.NoError(t, err)
-	require.Equal(t, 4, published)
+	require.Equal(t, 4+shop.builds, published)
+	o.requireEveryJobRanOnce()
+}
+
+func TestUpgradeSkipsARelease(t *testing.T) {
+	t.Parallel()
+	o := startReleased(t, released.BinaryOf(t, released.Second), fleet.Options{Env: []string{fleet.CheapJobs}, Downloads: true})
+	oldCLI, nodes := o.oldCLI(), o.leaderLast()
+	oldCLI.store("before")
+	oldCLI.run("release", "channel", "set", "app/stable", "--publish", "downloads")
+	oldCLI.publish(nodes[0], "before")
+	o.replace(nodes[0], o.current)
+	require.NoError(t, o.Agents()[0].Kill())
+	require.NoError(t, o.Agents()[0].Start())
+	o.run("run", "submit", "--wait", "--label", o.Agents()[0].Name, "--", "true")
+	newFieldsAvoidReleasedBuilds(o, nodes[0])
+	o.replace(nodes[1], o.current)
+	o.replace(nodes[2], o.current)
+	o.activate(nodes[0])
+	o.publish(nodes[1], "activated")
+	oldCLI.expect(0, "before", "release", "rollback", "app/stable", "--wait")
+	o.reads(nodes[2], "before")
+	oldCLI.reads(nodes[2], "before")
 	o.requireEveryJobRanOnce()
 }
 

@@ -202,11 +202,11 @@ grep forgeyard /etc/passwd || true; pgrep -l 'current|busybox' || true`))
 	require.FileExists(l.t, filepath.Join(l.dir, "share", "forgeyard", "cluster"))
 }
 
-// The last release needed the share to belong to its user, whose id is the same on equal hosts.
-func TestFleetOfTheLastRelease(t *testing.T) {
+// The second release needed the share to belong to its user, whose id is the same on equal hosts.
+func TestFleetOfTheSecondRelease(t *testing.T) {
 	l := newLab(t)
 	l.boot(11, 12, 13, agent)
-	l.copy(released.Binary(t), "/home/installer/old/forgeyard")
+	l.copy(released.BinaryOf(t, released.Second), "/home/installer/old/forgeyard")
 	for _, host := range []int{11, 12, 13, agent} {
 		l.root(host, "sed -i /umask/d /etc/sudoers.d/installer; useradd --system --user-group forgeyard; install -d -o forgeyard /mnt/shared/forgeyard")
 	}
