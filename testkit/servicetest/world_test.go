@@ -204,18 +204,24 @@ func (w *world) finds(code string) health.Finding {
 	var found health.Finding
 	w.Await("doctor finds "+code, func() bool {
 		<-time.After(2 * time.Second)
-		var report struct {
-			Checks []struct{ Findings []health.Finding }
-		}
-		w.via.Call(http.MethodGet, "/v1/cluster/doctor", nil, &report)
-		for _, check := range report.Checks {
-			if i := slices.IndexFunc(check.Findings, func(f health.Finding) bool { return f.Code == code }); i >= 0 {
-				found = check.Findings[i]
-			}
-		}
+		found = w.finding(code)
 		return found.Code != ""
 	})
 	return found
+}
+
+// finding returns the zero value if doctor does not have it.
+func (w *world) finding(code string) health.Finding {
+	var report struct {
+		Checks []struct{ Findings []health.Finding }
+	}
+	w.via.Call(http.MethodGet, "/v1/cluster/doctor", nil, &report)
+	for _, check := range report.Checks {
+		if i := slices.IndexFunc(check.Findings, func(f health.Finding) bool { return f.Code == code }); i >= 0 {
+			return check.Findings[i]
+		}
+	}
+	return health.Finding{}
 }
 
 func (w *world) count(sql string, args ...any) (n int) {

@@ -71,11 +71,12 @@ type Host struct {
 	machine  *machine // of the present boot
 	ran      []string
 	diskFull bool
+	befores  map[string]int // that run now, by environment
 }
 
 // Start starts a host's keeper and link. The caller must Stop it before the bubble ends.
 func Start(t testing.TB, cfg Config) *Host {
-	h := &Host{Name: cfg.Identity.Subject().ID, t: t, cfg: cfg}
+	h := &Host{Name: cfg.Identity.Subject().ID, t: t, cfg: cfg, befores: map[string]int{}}
 	h.StartKeeper()
 	h.StartLink()
 	return h
@@ -99,6 +100,23 @@ func (h *Host) FillDisk(full bool) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	h.diskFull = full
+}
+
+// HangKeeper stops the keeper from reading and writing its socket, as SIGSTOP does, or lets it go on. What the link
+// sends meanwhile waits in the socket. The keeper's timers and its services go on.
+func (h *Host) HangKeeper(hung bool) { h.booted().socket.hang(hung) }
+
+// RunsBefore reports whether a `before` of the environment is running.
+func (h *Host) RunsBefore(environment string) bool {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	return h.befores[environment] > 0
+}
+
+func (h *Host) countBefore(environment string, change int) {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	h.befores[environment] += change
 }
 
 // StartKeeper starts the keeper, unless it runs.

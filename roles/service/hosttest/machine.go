@@ -1,4 +1,4 @@
-// The simulated machine of one boot: its processes, its ports and the keeper's socket.
+// The simulated machine of one boot: its processes and its ports.
 
 package hosttest
 
@@ -34,7 +34,7 @@ type machine struct {
 func newMachine(h *Host) *machine {
 	return &machine{
 		host: h, off: make(chan struct{}), processes: map[string]*process{},
-		socket: &socket{conns: make(chan net.Conn), closed: make(chan struct{})},
+		socket: newSocket(),
 	}
 }
 
@@ -99,6 +99,10 @@ func (m *machine) Run(ctx context.Context, c keeper.Command) error {
 		m.host.mu.Lock()
 		m.host.ran = append(m.host.ran, fmt.Sprintf("%s %s %s", c.Purpose, p.environment, p.version))
 		m.host.mu.Unlock()
+	}
+	if c.Purpose == keeper.Before {
+		m.host.countBefore(p.environment, 1)
+		defer m.host.countBefore(p.environment, -1)
 	}
 	c.Started()
 
@@ -238,33 +242,3 @@ func (p *port) Close() {
 }
 
 func (p *port) Drain(context.Context) {}
-
-// socket is the keeper's listener, in memory.
-type socket struct {
-	conns  chan net.Conn
-	closed chan struct{}
-}
-
-func (s *socket) dial(ctx context.Context) (net.Conn, error) {
-	ours, theirs := net.Pipe()
-	select {
-	case s.conns <- theirs:
-		return ours, nil
-	case <-s.closed:
-		return nil, syscall.ECONNREFUSED
-	case <-ctx.Done():
-		return nil, ctx.Err()
-	}
-}
-
-func (s *socket) Accept() (net.Conn, error) {
-	select {
-	case conn := <-s.conns:
-		return conn, nil
-	case <-s.closed:
-		return nil, net.ErrClosed
-	}
-}
-
-func (s *socket) Close() error   { close(s.closed); return nil }
-func (s *socket) Addr() net.Addr { return &net.UnixAddr{Net: "unix", Name: "keeper"} }
