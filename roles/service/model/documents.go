@@ -24,6 +24,8 @@ type Host struct {
 	Build        string     `json:"build,omitempty"`
 	LastSeen     *time.Time `json:"last_seen,omitempty"` // absent: it has never connected
 	Environments []string   `json:"environments"`        // that it serves
+	// Capabilities say what its keeper can do beyond what the first keepers could.
+	Capabilities []string `json:"capabilities,omitempty"`
 }
 
 // Carries reports whether the host has all the labels.
@@ -118,7 +120,7 @@ type Rollout struct {
 	RequestedAt time.Time    `json:"requested_at"`
 	AbortedBy   string       `json:"aborted_by,omitempty"`
 	FinishedAt  *time.Time   `json:"finished_at,omitempty"`
-	Undone      bool         `json:"undone,omitempty"` // a rollback has followed it
+	Undone      bool         `json:"undone,omitempty"` // a rollback has followed it, or is about to
 	// The rest is only in the document of one rollout.
 	Hosts   []HostStatus `json:"hosts,omitempty"` // as they report now, while it is the environment's latest
 	Receipt *Receipt     `json:"receipt,omitempty"`
@@ -139,6 +141,7 @@ type HostStatus struct {
 	Problem  string `json:"problem,omitempty"`
 	Step     Step   `json:"step,omitempty"` // reached in the environment's latest rollout
 	Failure  string `json:"failure,omitempty"`
+	Warning  string `json:"warning,omitempty"` // about a service that counts as healthy
 }
 
 // Receipt is the immutable record of how a rollout ended.
@@ -163,7 +166,7 @@ type Receipt struct {
 // HostOutcome is one host's part in a receipt.
 type HostOutcome struct {
 	Name    string `json:"name"`
-	Outcome string `json:"outcome"` // committed, reverted, unconfirmed, absent, or ordered for a stop
+	Outcome string `json:"outcome"` // committed, reverted, unconfirmed, absent, or ordered for a rollback or a stop
 	Detail  string `json:"detail,omitempty"`
 }
 
@@ -185,6 +188,7 @@ type Environment struct {
 	Live     *Rollout     `json:"live,omitempty"`    // the rollout that was decided last
 	Latest   *Rollout     `json:"latest,omitempty"`  // a later one: the one in flight, or else the newest
 	Hosts    []HostStatus `json:"hosts"`
+	Behind   string       `json:"behind,omitempty"` // why it neither runs what its channel has published, nor is on its way there
 }
 
 // EnvironmentList is the answer of GET /v1/environments.

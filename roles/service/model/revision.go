@@ -36,13 +36,41 @@ type Service struct {
 	Timeout  Duration `json:"timeout,omitempty"` // of before, and of activate
 	Drain    Duration `json:"drain,omitempty"`   // for open requests, and again from SIGTERM to SIGKILL
 	Secrets  []string `json:"secrets,omitempty"` // variables whose values are files on the host
+
+	// The first keepers lack the rest. A field that is not set must stay out of the hash, so that revisions keep their ids.
+	Deactivate []string `json:"deactivate,omitempty"` // of the kind Files: it undoes activate when the service stops
+	Writable   []string `json:"writable,omitempty"`   // folders of the revision that the service may write to
+	Signal     Signal   `json:"signal,omitempty"`
+	Switch     Switch   `json:"switch,omitempty"`
 }
+
+// Signal says which processes get SIGTERM. The zero value is SignalAll.
+type Signal string
+
+// The choices of Signal.
+const (
+	SignalAll  Signal = "all"
+	SignalMain Signal = "main" // only the command's own process, which stops its children itself
+)
+
+// Switch says how one process of an HTTP service replaces another. The zero value is Beside.
+type Switch string
+
+// The choices of Switch.
+const (
+	Beside    Switch = "beside"
+	StopFirst Switch = "stop-first" // the old process ends before the new one starts
+)
 
 // Health says when a candidate counts as healthy.
 type Health struct {
 	HTTP   string    `json:"http,omitempty"`   // a path that answers 2xx or 3xx; "": an HTTP service must accept connections
 	Within Duration  `json:"within,omitempty"` // from its start to its first health
 	Steady *Duration `json:"steady,omitempty"` // how long it must then stay healthy; never nil in a revision
+
+	Host     string   `json:"host,omitempty"`     // the probe's Host header; "": its address
+	Timeout  Duration `json:"timeout,omitempty"`  // of one probe; 0: 5 s, or Within for check
+	Interval Duration `json:"interval,omitempty"` // between the probes of a steady instance; 0: 2 s, or 10 s for check
 }
 
 // File is one file of a release.

@@ -6,8 +6,10 @@ import (
 	"cmp"
 	"errors"
 	"fmt"
+	"io/fs"
 	"net/url"
 	"path"
+	"regexp"
 	"slices"
 	"strings"
 	"time"
@@ -35,57 +37,130 @@ func NewRevision(version string, files []File, s Service, settings Settings) Rev
 // Validate says what keeps the service from running from these files with these settings. The error begins with the
 // field's path.
 func (s Service) Validate(files []File, settings Settings) error {
-	_, badPath := url.ParseRequestURI(s.Health.HTTP)
-	archive := slices.ContainsFunc([]string{".tar", ".tar.gz", ".tgz", ".tar.zst"}, func(end string) bool { return strings.HasSuffix(s.Unpack, end) })
-	switch {
-	case len(s.Run) > 0 && len(s.Activate) > 0:
-		return errors.New("activate: it is for a service without run; to run something first, use before")
-	case len(s.Run) > 0 && len(s.Check) > 0:
-		return errors.New("check: it is for a service without run; use health")
+	switch err := s.ValidateAlone(); {
+	case err != nil:
+		return err
 	case len(s.Run) == 0 && settings.Listen != "":
 		return fmt.Errorf("run: %s listens on %s, so the service needs a command that listens on $PORT", settings.Name, settings.Listen)
 	case s.Health.HTTP != "" && settings.Listen == "":
 		return fmt.Errorf("health.http: %s has no listen, so the service gets no port", settings.Name)
-	case s.Health.HTTP != "" && (badPath != nil || !strings.HasPrefix(s.Health.HTTP, "/")):
-		return fmt.Errorf("health.http: %.80q is no path; write it like /up", s.Health.HTTP)
-	case s.Unpack != "" && !archive:
-		return fmt.Errorf("unpack: %.80q does not end in .tar, .tar.gz, .tgz or .tar.zst", s.Unpack)
 	case s.Unpack != "" && fileNamed(files, s.Unpack) == nil:
 		return fmt.Errorf("unpack: the release has no file %.140q; it has %s", s.Unpack, FileNames(files))
+	}
+	for i, name := range s.Secrets {
+		if _, set := settings.Env[name]; set {
+			return fmt.Errorf("secrets[%d]: %s is in the env of %s too", i, name, settings.Name)
+		}
+	}
+	for i, dir := range s.Writable {
+		if fileNamed(files, path.Clean(dir)) != nil {
+			return fmt.Errorf("writable[%d]: %s is a file of the release; name a folder", i, dir)
+		}
+	}
+	return s.eachCommand(func(field string, argv []string) error { return s.checkProgram(field, argv[0], files) })
+}
+
+// ValidateAlone says what is wrong with the service, whatever its release and its environment are. The error begins with the
+// field's path.
+func (s Service) ValidateAlone() error {
+	archive := slices.ContainsFunc([]string{".tar", ".tar.gz", ".tgz", ".tar.zst"}, func(end string) bool { return strings.HasSuffix(s.Unpack, end) })
+	switch {
+	case len(s.Run) > 0 && len(s.Activate) > 0:
+		return errors.New("activate: it is for a service without run; to run something first, use before")
+	case len(s.Run) > 0 && len(s.Deactivate) > 0:
+		return errors.New("deactivate: it is for a service without run; a process is stopped with SIGTERM")
+	case len(s.Run) > 0 && len(s.Check) > 0:
+		return errors.New("check: it is for a service without run; use health")
+	case s.Unpack != "" && !archive:
+		return fmt.Errorf("unpack: %.80q does not end in .tar, .tar.gz, .tgz or .tar.zst", s.Unpack)
 	case len(s.Secrets) > runs.MaxSecrets:
 		return fmt.Errorf("secrets: %d are more than %d", len(s.Secrets), runs.MaxSecrets)
+	case s.Signal != "" && s.Signal != SignalAll && s.Signal != SignalMain:
+		return fmt.Errorf("signal: %.40q is neither all nor main; it says which processes get SIGTERM", s.Signal)
+	case s.Switch != "" && s.Switch != Beside && s.Switch != StopFirst:
+		return fmt.Errorf("switch: %.40q is neither beside nor stop-first", s.Switch)
 	}
 	for i, name := range s.Secrets {
 		if !runs.ValidSecretName(name) { // not quoted: it may be the secret itself
 			return fmt.Errorf("secrets[%d]: give only a name, such as DATABASE_URL; the value is a file on each host", i)
 		}
-		if _, set := settings.Env[name]; set {
-			return fmt.Errorf("secrets[%d]: %s is in the env of %s too", i, name, settings.Name)
-		}
+	}
+	return cmp.Or(s.Health.check(), s.checkWritable(), s.eachCommand(checkArguments), within("timeout", s.Timeout, 24*time.Hour), within("drain", s.Drain, time.Hour))
+}
+
+var hostHeader = regexp.MustCompile(`^([A-Za-z0-9._-]{1,253}|\[[0-9A-Fa-f:.]{2,45}\])(:[0-9]{1,5})?$`)
+
+func (h Health) check() error {
+	switch _, badPath := url.ParseRequestURI(h.HTTP); {
+	case h.HTTP != "" && (badPath != nil || !strings.HasPrefix(h.HTTP, "/")):
+		return fmt.Errorf("health.http: %.80q is no path; write it like /up, and a host name as health.host", h.HTTP)
+	case h.Host != "" && h.HTTP == "":
+		return errors.New("health.host: it is the Host header of a request; add the path as health.http")
+	case h.Host != "" && !hostHeader.MatchString(h.Host):
+		return fmt.Errorf("health.host: %.80q is no host name; write it like shop.example.org", h.Host)
+	case h.Interval != 0 && time.Duration(h.Interval) < minInterval:
+		return fmt.Errorf("health.interval: %s is less than %s", time.Duration(h.Interval), minInterval)
 	}
 	return cmp.Or(
-		s.checkCommand("run", s.Run, files), s.checkCommand("before", s.Before, files), s.checkCommand("activate", s.Activate, files), s.checkCommand("check", s.Check, files),
-		within("health.within", s.Health.Within, time.Hour), within("health.steady", *cmp.Or(s.Health.Steady, new(Duration)), time.Hour),
-		within("timeout", s.Timeout, 24*time.Hour), within("drain", s.Drain, time.Hour),
+		within("health.within", h.Within, time.Hour), within("health.steady", *cmp.Or(h.Steady, new(Duration)), time.Hour),
+		within("health.timeout", h.Timeout, time.Hour), within("health.interval", h.Interval, time.Hour),
 	)
 }
 
-func (s Service) checkCommand(field string, argv []string, files []File) error {
-	if len(argv) == 0 {
-		return nil
+// Bounds of a service's settings.
+const (
+	minInterval = 100 * time.Millisecond
+	maxWritable = 64
+)
+
+func (s Service) checkWritable() error {
+	if len(s.Writable) > maxWritable {
+		return fmt.Errorf("writable: %d folders are more than %d", len(s.Writable), maxWritable)
 	}
+	for i, dir := range s.Writable {
+		clean := path.Clean(dir)
+		if clean == "." || !fs.ValidPath(clean) || len(dir) > 1024 || strings.ContainsAny(dir, "\x00*") {
+			return fmt.Errorf("writable[%d]: %.80q is no folder below the release's own; write it like tmp or .next/cache", i, dir)
+		}
+		for _, earlier := range s.Writable[:i] {
+			if a, b := clean+"/", path.Clean(earlier)+"/"; strings.HasPrefix(a, b) || strings.HasPrefix(b, a) {
+				return fmt.Errorf("writable[%d]: %s and %s overlap; name only the outer folder", i, dir, earlier)
+			}
+		}
+	}
+	return nil
+}
+
+// eachCommand returns the first error that check finds in a command that is set.
+func (s Service) eachCommand(check func(field string, argv []string) error) (err error) {
+	for _, c := range []struct {
+		field string
+		argv  []string
+	}{{"run", s.Run}, {"before", s.Before}, {"activate", s.Activate}, {"deactivate", s.Deactivate}, {"check", s.Check}} {
+		if err == nil && len(c.argv) > 0 {
+			err = check(c.field, c.argv)
+		}
+	}
+	return err
+}
+
+func checkArguments(field string, argv []string) error {
 	all := strings.Join(argv, " ")
 	if argv[0] == "" || len(all) > runs.MaxArgumentBytes || !utf8.ValidString(all) || strings.ContainsRune(all, 0) {
 		return fmt.Errorf("%s: it needs a program, and at most %d bytes of UTF-8 without a NUL", field, runs.MaxArgumentBytes)
 	}
-	if s.Unpack != "" || path.IsAbs(argv[0]) || !strings.Contains(argv[0], "/") { // only the host can tell
+	return nil
+}
+
+func (s Service) checkProgram(field, program string, files []File) error {
+	if s.Unpack != "" || path.IsAbs(program) || !strings.Contains(program, "/") { // only the host can tell
 		return nil
 	}
-	switch f := fileNamed(files, path.Clean(argv[0])); {
+	switch f := fileNamed(files, path.Clean(program)); {
 	case f == nil:
-		return fmt.Errorf("%s[0]: the release has no file %.140q; it has %s", field, argv[0], FileNames(files))
+		return fmt.Errorf("%s[0]: the release has no file %.140q; it has %s", field, program, FileNames(files))
 	case !f.Executable:
-		return fmt.Errorf("%s[0]: %s is not executable in the release; run chmod +x before you release it", field, argv[0])
+		return fmt.Errorf("%s[0]: %s is not executable in the release; run chmod +x before you release it", field, program)
 	}
 	return nil
 }

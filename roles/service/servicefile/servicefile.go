@@ -68,11 +68,11 @@ func loosenService(name string, v *ron.Value) error {
 			}
 		}
 		return nil
-	case "run", "before", "activate", "check":
+	case "run", "before", "activate", "deactivate", "check":
 		if text && strings.TrimSpace(v.Text) != "" {
 			v.Kind, v.Items = ron.List, []ron.Value{word("/bin/sh"), word("-ec"), *v}
 		}
-	case "hosts", "secrets":
+	case "hosts", "secrets", "writable":
 		if text {
 			v.Kind, v.Items = ron.List, []ron.Value{*v}
 		}
@@ -96,7 +96,7 @@ func loosenService(name string, v *ron.Value) error {
 		if yamlfile.WholeNumber.MatchString(v.Text) {
 			v.Kind, v.Text = ron.Number, strings.TrimSuffix(v.Text, ".0")
 		}
-	case "within", "steady", "timeout", "drain", "soak", "watch":
+	case "within", "steady", "timeout", "drain", "soak", "watch", "interval":
 		if v.Text != "0" && yamlfile.BareNumber.MatchString(v.Text) {
 			return v.Errorf("%s: a duration needs a unit: write %q or %q", name, v.Text+"s", v.Text+"m")
 		}

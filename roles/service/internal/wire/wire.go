@@ -7,6 +7,7 @@ package wire
 
 import (
 	"cmp"
+	"strings"
 	"time"
 
 	"github.com/forgeyard/forgeyard/roles/service/model"
@@ -14,7 +15,7 @@ import (
 
 // Opening is the first frame of a stream. Exactly one field is set.
 type Opening struct {
-	// Link: then the host sends FromHost frames and the daemon ToHost frames. The daemon's first frame has Complete.
+	// Link: then the host sends FromHost frames and the daemon ToHost frames. The daemon's first frame says that it has stored the link.
 	Link *Hello `json:"link,omitempty"`
 	// Fetch: the daemon answers with a FetchAnswer, then with raw frames of the file's bytes, and closes the stream.
 	Fetch *Fetch `json:"fetch,omitempty"`
@@ -44,21 +45,27 @@ type ToHost struct {
 	// Complete follows the orders that the daemon has at the start of the link. An environment without an order goes on as it is.
 	Complete bool        `json:"complete,omitempty"`
 	Logs     *LogRequest `json:"logs,omitempty"`
+	// Forget names an environment that has no order for this host any more. A host that has left it deletes its state.
+	Forget string `json:"forget,omitempty"`
 }
 
 // FromHost is a frame of a link.
 type FromHost struct {
+	Keeper *Keeper    `json:"keeper,omitempty"`
 	Report *Report    `json:"report,omitempty"`
 	Logs   *LogAnswer `json:"logs,omitempty"`
 	// KeeperError says that the keeper cannot be reached; a pointer to "" that it can again. The host counts as absent meanwhile.
 	KeeperError *string `json:"keeper_error,omitempty"`
 }
 
-// LogRequest asks for the last lines of an environment's output, at most MaxLogBytes of them.
+// LogRequest asks for the last lines of an environment's output, at most MaxLogBytes of them. The ID 0 is the link's
+// own: every keeper answers it, which shows that it is alive.
 type LogRequest struct {
 	ID          uint64 `json:"id"`
 	Environment string `json:"environment"`
 	Lines       int    `json:"lines"`
+	// Secrets asks for something else: one line for each of these secrets that the host could not give to the service.
+	Secrets []string `json:"secrets,omitempty"`
 }
 
 // MaxLogBytes bounds the text of a LogAnswer.
@@ -100,6 +107,9 @@ type Order struct {
 	Rollout *Rollout `json:"rollout,omitempty"`
 	// Leave: the host stops the service and deletes the environment's revisions and output, unless it holds.
 	Leave bool `json:"leave,omitempty"`
+	// Lease names the rollout whose `before`, if it has started, may run to its own end even if that rollout has failed
+	// or ended. The coordinator starts no other one meanwhile.
+	Lease string `json:"lease,omitempty"`
 }
 
 // Decision is what PostgreSQL has stored as live.
@@ -116,8 +126,8 @@ type Decision struct {
 	Instance *Instance `json:"instance,omitempty"` // nil: the service is stopped
 	// Watch is how long a host that finalizes keeps the old HTTP process, and judges the new instance of any kind.
 	// If that dies or exceeds MaxErrors meanwhile, the host switches back and reports Rejected. It does not adopt the
-	// decision again. There is no watch without a prior instance. A new rollout ends it, but keeps the old process if
-	// that is its candidate.
+	// decision again. There is no watch without a prior instance. It ends with its time or with a newer decision; a
+	// rollout that has not been decided does not end it.
 	Watch     time.Duration `json:"watch,omitempty"`
 	MaxErrors float64       `json:"max_errors,omitempty"` // share of 5xx, from 0 to 1, among at least MinRequests
 }
@@ -160,6 +170,8 @@ type Report struct {
 	Watching bool   `json:"watching,omitempty"`
 	Rejected string `json:"rejected,omitempty"` // why the host has switched back from Decision during the watch
 	Left     bool   `json:"left,omitempty"`     // Leave is done
+	Warning  string `json:"warning,omitempty"`  // about Serving, although it is healthy
+	Before   string `json:"before,omitempty"`   // the rollout whose `before` is running
 
 	// The last rollout that the host has heard of. These fields stay after it has ended.
 	Rollout string     `json:"rollout,omitempty"`
@@ -167,4 +179,23 @@ type Report struct {
 	Failure string     `json:"failure,omitempty"` // why the host has failed in it, also after it had reached the step
 	Files   string     `json:"files,omitempty"`   // model.FilesDigest of the candidate, from Verified on
 	Log     []string   `json:"log,omitempty"`     // with Failure or Rejected: the candidate's last 20 lines, masked
+	// Blameless says that Failure lies with the host and not with the candidate.
+	Blameless bool `json:"blameless,omitempty"`
+}
+
+// The beginnings of failures. The first keepers do not set Blameless or Before, so only these tell their causes.
+const (
+	FailedByRestart = "the host or its keeper restarted during the rollout"
+	FailedByToken   = "the host's token expired"
+	FailedInBefore  = "before: "
+)
+
+// BlamesCandidate reports whether the Failure would come again on a sound host.
+func (r Report) BlamesCandidate() bool {
+	return r.Failure != "" && !r.Blameless && r.Failure != FailedByRestart && !strings.HasPrefix(r.Failure, FailedByToken)
+}
+
+// Idle reports whether the host has nothing of the environment. Without an order, such a report is not worth keeping.
+func (r Report) Idle() bool {
+	return r.Left || r.Number == 0 && r.Serving == "" && r.Before == "" && r.Step == model.NoStep && r.Failure == ""
 }

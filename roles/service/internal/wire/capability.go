@@ -1,0 +1,65 @@
+// What a keeper can do. It ignores fields that it does not know, so it must never be sent a revision that needs more.
+
+package wire
+
+import (
+	"slices"
+
+	"github.com/forgeyard/forgeyard/roles/service/model"
+)
+
+// Capability is something that the first keepers could not do. Its text is stored and shown, and never changes.
+//
+// A new one needs a constant, a place in Capabilities, and a line in Needs if revisions depend on it. The plan, the
+// claim and the gateway then keep such revisions from older keepers, and from a fleet below feature version 4.
+type Capability string
+
+// The capabilities.
+const (
+	CanLease      Capability = "before-lease" // it obeys Order.Lease, and reports Before
+	CanCheck      Capability = "secret-check" // it answers LogRequest.Secrets
+	CanProbe      Capability = "probe-settings"
+	CanDeactivate Capability = "deactivate"
+	CanWritable   Capability = "writable"
+	CanSignalMain Capability = "signal-main"
+	CanStopFirst  Capability = "stop-first"
+)
+
+// Capabilities lists what the keeper of this build can do.
+func Capabilities() []Capability {
+	return []Capability{CanLease, CanCheck, CanProbe, CanDeactivate, CanWritable, CanSignalMain, CanStopFirst}
+}
+
+// Needs lists what a keeper must be able to do to run a revision.
+func Needs(r model.Revision) (needs []Capability) {
+	need := func(c Capability, used bool) {
+		if used {
+			needs = append(needs, c)
+		}
+	}
+	s := r.Service
+	need(CanProbe, s.Health.Host != "" || s.Health.Timeout != 0 || s.Health.Interval != 0)
+	need(CanDeactivate, len(s.Deactivate) > 0)
+	need(CanWritable, len(s.Writable) > 0)
+	need(CanSignalMain, s.Signal == model.SignalMain)
+	need(CanStopFirst, s.Switch == model.StopFirst)
+	return needs
+}
+
+// Missing returns the needs that are not among a host's capabilities.
+func Missing(has []string, needs ...Capability) (missing []string) {
+	for _, c := range needs {
+		if !slices.Contains(has, string(c)) {
+			missing = append(missing, string(c))
+		}
+	}
+	return missing
+}
+
+// Can reports whether a host's keeper has a capability.
+func Can(h model.Host, c Capability) bool { return Missing(h.Capabilities, c) == nil }
+
+// Keeper is the first frame of a keeper's session. The first keepers send none.
+type Keeper struct {
+	Capabilities []Capability `json:"capabilities"`
+}
