@@ -47,6 +47,8 @@ type Task struct {
 	Limits   Limits   `json:"limits"`
 	// User runs the steps; nil: the supervisor's own.
 	User *syscall.Credential `json:"user,omitempty"`
+	// SignalMain sends SIGTERM only to the step's own process. What is left when that has ended is killed.
+	SignalMain bool `json:"signal_main,omitempty"`
 	// Container is set if the only step runs one.
 	Container *Container `json:"container,omitempty"`
 	// Again lets the supervisor stay for another task, or decline this one; see End.
@@ -274,6 +276,8 @@ func (s *supervisor) run(orders <-chan Order) {
 // terminate asks the tree to exit, and has it killed after the grace period.
 func (s *supervisor) terminate(grace time.Duration) {
 	switch {
+	case s.client == nil && s.task.SignalMain:
+		_, _ = syscall.Kill(s.pid, syscall.SIGTERM), syscall.Kill(s.pid, syscall.SIGCONT) // not reaped yet, so the id is its own
 	case s.client == nil:
 		terminateTree(s.pid)
 	case !s.stopping:
@@ -391,6 +395,8 @@ func (s *supervisor) ended(ws syscall.WaitStatus) {
 		// Killing the runtime's helpers while they clean up would leave mounts and records behind.
 		s.client.removed, s.stopping = ws.Exited() && ws.ExitStatus() < runtimeFailed, true
 		s.grace.Reset(cleanupGrace)
+	case s.stopping && s.task.SignalMain:
+		s.kill("")
 	case s.stopping: // a shell dies of SIGTERM at once, but its children keep their grace period
 	case ws.ExitStatus() != 0:
 		s.kill("")

@@ -84,6 +84,9 @@ func untilMono(at int64) time.Duration {
 	return time.Duration(at - ts.Nano())
 }
 
+// DeadlineIn returns the Deadline of a task that may run for d from now.
+func DeadlineIn(d time.Duration) int64 { return int64(d - untilMono(0)) }
+
 // stopRounds bounds how often killTree looks for processes that were forked
 // while it stopped their parents; the caller repeats it until nothing is left.
 const stopRounds = 16

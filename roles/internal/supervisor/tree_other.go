@@ -19,6 +19,9 @@ func stepAttributes() *syscall.SysProcAttr { return &syscall.SysProcAttr{Setsid:
 // untilMono cannot compare clocks of two processes here: the agent alone enforces the deadline.
 func untilMono(int64) time.Duration { return 365 * 24 * time.Hour }
 
+// DeadlineIn returns a deadline that untilMono ignores.
+func DeadlineIn(d time.Duration) int64 { return int64(d) }
+
 // settings cannot be compared here, so a supervisor serves one task.
 type settings struct{}
 

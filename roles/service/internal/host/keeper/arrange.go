@@ -1,24 +1,36 @@
-// Which instances run, which of them serves, and which public ports are open.
+// Which instances run, and which of them serves.
 
 package keeper
 
 import (
-	"context"
-	"fmt"
-	"net"
 	"os"
+	"slices"
 	"time"
 
 	"github.com/forgeyard/forgeyard/roles/service/internal/wire"
 	"github.com/forgeyard/forgeyard/roles/service/model"
 )
 
+// overlaps reports whether an instance can run beside another one. `switch: stop-first` on either side of a change
+// forbids it, since the way back meets the same lock.
+func (e *environment) overlaps(i *wire.Instance) bool {
+	involved := []*wire.Instance{i, e.Base, e.applying(), e.converging()}
+	if e.front != nil {
+		involved = append(involved, &e.front.Instance)
+	}
+	return isHTTP(i) && e.retiringAlone == 0 && !slices.ContainsFunc(involved, stopsFirst)
+}
+
+func stopsFirst(i *wire.Instance) bool {
+	return i != nil && i.Revision.Service.Switch == model.StopFirst
+}
+
 // target returns the instance that is to serve, or nil.
 func (e *environment) target() *wire.Instance {
-	if c := e.applying(); c != nil && (!isHTTP(c) || e.active().Traffic && e.Rollout.Step.Reaches(model.Applied)) {
+	if c := e.applying(); c != nil && (!e.overlaps(c) || e.active().Traffic && e.Rollout.Step.Reaches(model.Applied)) {
 		return c
 	}
-	if c := e.converging(); c != nil && !isHTTP(c) {
+	if c := e.converging(); c != nil && !e.overlaps(c) {
 		return c
 	}
 	if e.asking() {
@@ -31,7 +43,7 @@ func (e *environment) target() *wire.Instance {
 func (e *environment) wanted(target *wire.Instance) map[string]*wire.Instance {
 	wanted := map[string]*wire.Instance{}
 	beside := func(i *wire.Instance, start bool) {
-		if isHTTP(i) && (start || e.units[i.ID] != nil) {
+		if e.overlaps(i) && (start || e.units[i.ID] != nil) {
 			wanted[i.ID] = i
 		}
 	}
@@ -43,7 +55,7 @@ func (e *environment) wanted(target *wire.Instance) map[string]*wire.Instance {
 	if r := e.active(); r != nil {
 		beside(&r.Candidate, false)
 	}
-	if isHTTP(target) {
+	if e.overlaps(target) {
 		beside(e.Base, false)
 		if e.watch != nil {
 			beside(e.watch.prior, false)
@@ -63,13 +75,14 @@ func (e *environment) arrange() {
 		e.front = nil
 	}
 	e.retireAllBut(wanted)
+	e.deactivate(target)
 	for id, i := range wanted {
 		// A worker, or a command that activates files, starts only after all that it replaces has ended.
-		if e.units[id] == nil && (isHTTP(i) || e.retiring == 0) {
+		if e.units[id] == nil && (e.overlaps(i) || e.retiring == 0) {
 			e.units[id], e.changed = e.startUnit(*i), true
 		}
 	}
-	e.openPorts()
+	e.openPorts(target)
 	if target != nil {
 		if u := e.units[target.ID]; u != nil && (e.front == nil || u.isHealthy()) {
 			e.front = u
@@ -90,6 +103,8 @@ func (e *environment) arrange() {
 
 func (e *environment) route() {
 	switch u := e.front; {
+	case u == nil && isHTTP(e.target()) && e.ctx.Err() == nil: // its predecessor is still stopping
+		e.router.Hold()
 	case u == nil || !isHTTP(&u.Instance):
 		e.router.Route(nil)
 	case u.backend == nil:
@@ -105,15 +120,42 @@ func (e *environment) retireAllBut(wanted map[string]*wire.Instance) {
 	for id, u := range e.units {
 		if wanted[id] == nil {
 			delete(e.units, id)
-			e.retiring++
+			if e.retiring++; stopsFirst(&u.Instance) {
+				e.retiringAlone++
+			}
 			u.retire()
 		}
 	}
 }
 
+func isFiles(i *wire.Instance) bool { return i != nil && i.Revision.Kind() == model.Files }
+
+// deactivate undoes `activate` once the host no longer serves files. Its failure holds nothing up.
+func (e *environment) deactivate(target *wire.Instance) {
+	switch rev := e.Activated; {
+	case isFiles(target):
+		if e.Activated, e.warning = nil, ""; len(target.Revision.Service.Deactivate) > 0 {
+			e.Activated = &target.Revision
+		}
+	case rev != nil && e.retiring == 0 && !e.asking() && (e.front == nil || !isFiles(&e.front.Instance)):
+		e.retiring++
+		e.work.Go(func() {
+			err := e.runOnce(e.ctx, *rev, Deactivate, rev.Service.Deactivate, time.Duration(rev.Service.Timeout), new(tail))
+			e.post(func() {
+				if e.retiring--; e.Activated == rev {
+					e.Activated = nil
+				}
+				if err != nil {
+					e.warning = err.Error()
+					e.output.note(rev.Version, e.warning)
+				}
+			})
+		})
+	}
+}
+
 // unlink removes `current` when the environment no longer serves files.
 func (e *environment) unlink(target *wire.Instance) {
-	isFiles := func(i *wire.Instance) bool { return i != nil && i.Revision.Kind() == model.Files }
 	switch {
 	case isFiles(target) || e.front != nil && isFiles(&e.front.Instance):
 		e.unlinked = false
@@ -121,49 +163,4 @@ func (e *environment) unlink(target *wire.Instance) {
 		_ = os.Remove(e.folder.current()) // it is absent for the other kinds
 		e.unlinked = true
 	}
-}
-
-type openPort struct {
-	Port
-	drain time.Duration
-}
-
-// openPorts keeps exactly the public ports of the units open.
-func (e *environment) openPorts() {
-	needed := map[string]bool{}
-	for _, u := range e.units {
-		needed[u.Revision.Listen] = isHTTP(&u.Instance)
-	}
-	for listen, p := range e.ports {
-		if !needed[listen] {
-			delete(e.ports, listen)
-			p.Close()
-			e.work.Go(func() {
-				ctx, cancel := context.WithTimeout(context.Background(), p.drain)
-				defer cancel()
-				p.Drain(ctx)
-			})
-		}
-	}
-	for _, u := range e.units {
-		listen, problem := u.Revision.Listen, ""
-		if _, open := e.ports[listen]; !open && isHTTP(&u.Instance) {
-			if p, err := e.Machine.Listen(e.name, e.publicAddress(listen), e.router); err != nil {
-				problem = fmt.Sprintf("its public port cannot be opened: %v", err)
-				e.wakeAt(time.Now().Add(time.Second))
-			} else {
-				e.ports[listen] = openPort{Port: p, drain: time.Duration(u.Revision.Service.Drain)}
-			}
-		}
-		if u.portError != problem {
-			u.portError, e.changed = problem, true
-		}
-	}
-}
-
-func (e *environment) publicAddress(listen string) string {
-	if host, port, err := net.SplitHostPort(listen); err == nil && host == "" {
-		return net.JoinHostPort(e.Bind, port)
-	}
-	return listen
 }

@@ -19,20 +19,28 @@ import (
 func (e *environment) readSecrets(names []string) (map[string]string, error) {
 	values := map[string]string{}
 	for _, name := range names {
-		if !runs.ValidSecretName(name) {
-			return nil, fmt.Errorf("%q is not a valid name for a secret", name)
-		}
-		file := filepath.Join(e.Secrets, e.name, name)
-		value, err := secrets.Read(file)
-		switch {
-		case errors.Is(err, fs.ErrNotExist):
-			return nil, fmt.Errorf("this host has no secret %s: write it to %s", name, file)
-		case err != nil:
-			return nil, fmt.Errorf("the secret %s cannot be used: %w", name, err)
+		value, err := e.readSecretFile(e.name, name)
+		if err != nil {
+			return nil, err
 		}
 		values[name] = value
 	}
 	return values, nil
+}
+
+func (k *keeper) readSecretFile(environment, name string) (string, error) {
+	if !runs.ValidSecretName(name) {
+		return "", fmt.Errorf("%q is not a valid name for a secret", name)
+	}
+	file := filepath.Join(k.Secrets, environment, name)
+	value, err := secrets.Read(file)
+	switch {
+	case errors.Is(err, fs.ErrNotExist):
+		return "", fmt.Errorf("this host has no secret %s: write it to %s", name, file)
+	case err != nil:
+		return "", fmt.Errorf("the secret %s cannot be used: %w", name, err)
+	}
+	return value, nil
 }
 
 // runCommand completes c and runs it. Its output goes, masked, to the environment's log and to last.
@@ -58,6 +66,7 @@ func (e *environment) runCommand(ctx context.Context, rev model.Revision, c Comm
 	defer lines.flush()
 	defer masker.Flush()
 	c.Env, c.Dir, c.Data, c.Output, c.Grace = env, e.folder.revision(rev.ID), e.folder.data(), masker, time.Duration(rev.Service.Drain)
+	c.Writable, c.SignalMain = rev.Service.Writable, rev.Service.Signal == model.SignalMain
 	return e.Machine.Run(ctx, c)
 }
 
@@ -65,7 +74,7 @@ func (e *environment) runCommand(ctx context.Context, rev model.Revision, c Comm
 func (e *environment) runOnce(ctx context.Context, rev model.Revision, purpose Purpose, argv []string, timeout time.Duration, last *tail) error {
 	ctx, cancel := context.WithTimeoutCause(ctx, timeout, fmt.Errorf("it did not end within %s", timeout))
 	defer cancel()
-	err := e.runCommand(ctx, rev, Command{Purpose: purpose, Argv: argv, Started: func() {}}, last)
+	err := e.runCommand(ctx, rev, Command{Purpose: purpose, Argv: argv, Limit: timeout + time.Duration(rev.Service.Drain), Started: func() {}}, last)
 	if ctx.Err() != nil {
 		err = context.Cause(ctx)
 	}

@@ -11,6 +11,7 @@ import (
 	"github.com/forgeyard/forgeyard/roles/service/internal/host/proxy"
 	"github.com/forgeyard/forgeyard/roles/service/internal/wire"
 	"github.com/forgeyard/forgeyard/roles/service/model"
+	"github.com/forgeyard/forgeyard/transport/backoff"
 )
 
 // convergence is the way to a decision's instance. For a candidate that is already healthy it takes no time.
@@ -23,6 +24,7 @@ type convergence struct {
 	failures int
 	retryAt  time.Time
 	problem  string
+	blocked  bool // its public port has been found taken
 }
 
 // keepRevisions is how many revisions that have been live stay on disk.
@@ -66,6 +68,7 @@ func (e *environment) converge() {
 			c.trial, c.staged = newTrial(u), true
 		}
 		if why := c.trial.failure(e, false, 0); why != "" {
+			c.blocked = u.portError != ""
 			e.retryLater(why)
 		}
 	case c.staged: // arrange starts it
@@ -82,7 +85,7 @@ func (e *environment) retryLater(why string) {
 	c := e.convergence
 	c.problem = fmt.Sprintf("cannot switch to %s: %s", c.decision.Instance.Revision.Version, why)
 	e.log.Warn("convergence failed", "why", c.problem)
-	c.retryAt = time.Now().Add(backoff(c.failures, time.Second, 5*time.Minute))
+	c.retryAt = time.Now().Add(backoff.Delay(c.failures, time.Second, 5*time.Minute))
 	c.job.abandon()
 	c.job, c.trial, c.staged = nil, nil, false
 	c.failures++
@@ -102,8 +105,7 @@ func (e *environment) adopt(u *unit) {
 	c := e.convergence
 	d := c.decision
 	c.job.abandon()
-	nextRollout := e.order.Rollout != nil && e.order.Rollout.ID != d.ID
-	if u != nil && c.finalize && e.Base != nil && d.Watch > 0 && !nextRollout {
+	if u != nil && c.finalize && e.Base != nil && d.Watch > 0 {
 		e.watch = &watch{prior: e.Base, trial: newTrial(u), maxErrors: d.MaxErrors, until: time.Now().Add(d.Watch)}
 	}
 	e.convergence, e.Decision, e.Number, e.Rejected, e.RejectedLog = nil, d.ID, d.Number, "", nil
@@ -132,9 +134,18 @@ func (e *environment) judgeWatch() {
 	if w == nil {
 		return
 	}
-	u := w.trial.unit
+	u := e.units[e.Base.ID]
+	if u == nil { // a later candidate has taken its place, and may yet be reverted
+		if e.due(w.until) {
+			e.watch = nil
+		}
+		return
+	}
+	if u != w.trial.unit {
+		w.trial = newTrial(u)
+	}
 	why := w.trial.failure(e, true, w.maxErrors)
-	if !u.isHealthy() { // it served early and died between its commit and the decision
+	if u.wasSteady && !u.isHealthy() { // it served early and died between its commit and the decision
 		why = cmp.Or(why, u.problem, "it is not healthy")
 	}
 	switch {
@@ -142,7 +153,7 @@ func (e *environment) judgeWatch() {
 		e.log.Warn("switching back", "version", u.Revision.Version, "why", why)
 		e.watch, e.Rejected, e.RejectedLog = nil, why, u.tail.lines()
 		e.setBase(w.prior)
-	case e.due(w.until):
+	case e.due(w.until) && !u.silent: // only time tells a busy process from one that hangs
 		e.watch = nil
 	}
 }

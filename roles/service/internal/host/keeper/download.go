@@ -15,6 +15,7 @@ import (
 
 	"github.com/forgeyard/forgeyard/roles/service/internal/wire"
 	"github.com/forgeyard/forgeyard/roles/service/model"
+	"github.com/forgeyard/forgeyard/transport/backoff"
 )
 
 const (
@@ -83,7 +84,7 @@ func (s stager) download(ctx context.Context, f model.File) error {
 // copyFromPrior spares the download of a file that the last revision has too. If it fails, the download makes up for it.
 func (s stager) copyFromPrior(out *os.File, f model.File) {
 	for _, have := range s.prior.Files {
-		if have.Digest != f.Digest || s.prior.ID == s.rev.ID {
+		if have.Digest != f.Digest || s.prior.ID == s.rev.ID || mayChange(s.prior, have.Name) {
 			continue
 		}
 		if in, err := os.Open(filepath.Join(s.folder.revision(s.prior.ID), have.Name)); err == nil {
@@ -104,7 +105,7 @@ func (s stager) complete(ctx context.Context, out *os.File, f model.File) error 
 		}
 		if size > had {
 			failures, had = 0, size
-		} else if failures++; !sleep(ctx, backoff(failures, 25*time.Millisecond, 5*time.Second)) {
+		} else if failures++; backoff.Sleep(ctx, backoff.Delay(failures, 25*time.Millisecond, 5*time.Second)) != nil {
 			return ctx.Err()
 		}
 		d, err := s.link.fetch(ctx, wire.Fetch{Environment: s.name, Digest: f.Digest, Offset: size})

@@ -19,6 +19,7 @@ type environment struct {
 	// These never change, and other goroutines use them.
 	*keeper
 	ctx    context.Context
+	end    func() // of ctx, when the environment is forgotten
 	name   string
 	folder folder
 	log    *slog.Logger
@@ -39,14 +40,17 @@ type environment struct {
 	attempt     attempt      // of state.Rollout
 	convergence *convergence // towards a decision that is not adopted yet
 	watch       *watch
+	before      *beforeRun // that may still be running, also after its rollout
 
-	units    map[string]*unit // by instance
-	front    *unit            // serves, or is about to
-	retiring int              // units that are still draining or stopping
-	jobs     int
-	ports    map[string]openPort // by `listen`
-	unlinked bool                // `current` is known to be absent
-	kept     string              // the revisions that the last pruning spared
+	units         map[string]*unit // by instance
+	front         *unit            // serves, or is about to
+	retiring      int              // units that are still draining or stopping
+	retiringAlone int              // those of them beside which no process may start
+	warning       string           // about the last deactivate
+	jobs          int
+	ports         map[string]openPort // by `listen`
+	unlinked      bool                // `current` is known to be absent
+	kept          string              // the revisions that the last pruning spared
 
 	changed bool      // the pass has changed something that an earlier part of it reads
 	next    time.Time // the earliest deadline; zero: none
@@ -54,18 +58,21 @@ type environment struct {
 }
 
 func newEnvironment(ctx context.Context, k *keeper, name string) *environment {
+	ctx, end := context.WithCancel(ctx)
 	return &environment{
-		keeper: k, ctx: ctx, name: name, folder: k.folder(name), log: k.Logger.With("environment", name),
+		keeper: k, ctx: ctx, end: end, name: name, folder: k.folder(name), log: k.Logger.With("environment", name),
 		output: &output{file: k.folder(name).path("output.log")}, router: proxy.NewRouter(),
 		events: make(chan func()), wake: make(chan struct{}, 1), units: map[string]*unit{}, ports: map[string]openPort{},
 	}
 }
 
-// post runs change in the loop. It drops it when the keeper stops.
-func (e *environment) post(change func()) {
+// post has the loop run change. It reports false if the loop has ended.
+func (e *environment) post(change func()) bool {
 	select {
 	case e.events <- change:
+		return true
 	case <-e.ctx.Done():
+		return false
 	}
 }
 
@@ -103,12 +110,12 @@ func (e *environment) run() {
 func (e *environment) shutDown() {
 	e.front = nil
 	e.retireAllBut(nil)
-	e.openPorts()
+	e.openPorts(nil)
 	e.work.Wait()
 	e.output.close()
 }
 
-func (e *environment) accept(o wire.Order) {
+func (e *environment) accept(o wire.Order, cluster string) {
 	age := o.Stamp.Compare(e.Stamp)
 	if age < 0 {
 		e.log.Warn("refused an order with an old stamp", "stamp", o.Stamp, "highest", e.Stamp)
@@ -116,11 +123,11 @@ func (e *environment) accept(o wire.Order) {
 		return
 	}
 	e.checkToken() // a keeper that was paused may see the order before its timer
-	e.order, e.Stamp, e.heard = &o, o.Stamp, true
+	e.order, e.Stamp, e.Cluster, e.heard = &o, o.Stamp, cmp.Or(cluster, e.Cluster), true
 	e.Holds = o.Live.Number < e.Number || o.Live.Number == e.Number && o.Live.ID != e.Decision
 	if e.Leaving = o.Leave && !e.Holds; e.Leaving {
 		o.Live, o.Rollout = wire.Decision{}, nil
-		e.state = state{Stamp: o.Stamp, Leaving: true, Rollout: e.Rollout}
+		e.state = state{Stamp: o.Stamp, Cluster: e.Cluster, Activated: e.Activated, Leaving: true, Rollout: e.Rollout}
 		e.watch = nil
 	}
 	if age > 0 {
@@ -136,7 +143,7 @@ func (e *environment) reconcile() {
 	// The switch comes before the sync, which may be slow. A crash between the two leaves the prior instance serving.
 	if err := e.save(); err != nil {
 		if e.canRevert() {
-			e.fail(err.Error(), nil)
+			e.failBlamelessly(err.Error())
 			e.settle()
 		}
 		problem = err.Error()
@@ -152,6 +159,7 @@ func (e *environment) settle() {
 		e.changed, e.next = false, time.Time{}
 		e.judgeWatch()
 		e.advance()
+		e.judgeBefore()
 		e.converge()
 		e.endAsking()
 		e.arrange()
@@ -192,7 +200,10 @@ func (e *environment) report(problem string) wire.Report {
 		Environment: e.name, Stamp: e.Stamp, Decision: e.Decision, Number: e.Number, Holds: e.Holds,
 		Watching: e.watch != nil, Rejected: e.Rejected, Log: e.RejectedLog,
 		Left:    e.Leaving && e.kept == keptNothing && e.jobs+e.retiring == 0,
-		Rollout: p.ID, Step: p.Step, Failure: p.Failure, Files: p.Files,
+		Rollout: p.ID, Step: p.Step, Failure: p.Failure, Files: p.Files, Blameless: p.Blameless, Warning: e.warning,
+	}
+	if e.before != nil {
+		r.Before = e.before.rollout
 	}
 	if p.Failure != "" {
 		r.Log = p.Log
@@ -206,7 +217,7 @@ func (e *environment) report(problem string) wire.Report {
 	if u := e.front; u != nil {
 		u.restarts = slices.DeleteFunc(u.restarts, func(t time.Time) bool { return e.due(t.Add(restartWindow)) })
 		r.Serving, r.Revision, r.Version = u.ID, u.Revision.ID, u.Revision.Version
-		r.Healthy, r.Restarts = u.isHealthy(), len(u.restarts)
+		r.Healthy, r.Restarts, r.Warning = u.isHealthy(), len(u.restarts), u.warning
 		problem = cmp.Or(problem, u.describeProblem())
 	}
 	r.Problem = problem
@@ -221,9 +232,10 @@ type job struct {
 }
 
 type result struct {
-	err   error
-	log   []string
-	files string
+	err       error
+	log       []string
+	files     string
+	blameless bool // err lies with the host
 }
 
 func (e *environment) startJob(work func(context.Context) result) *job {

@@ -10,13 +10,17 @@ import (
 	"fmt"
 	"io/fs"
 	"log/slog"
+	"maps"
 	"net"
 	"os"
 	"path"
 	"path/filepath"
 	"regexp"
+	"slices"
 	"sync"
 	"time"
+
+	"github.com/forgeyard/forgeyard/transport/backoff"
 )
 
 // Config is what a keeper needs. All fields but Bind are required.
@@ -41,12 +45,13 @@ type keeper struct {
 
 	mu           sync.Mutex
 	environments map[string]*environment
+	awaited      map[string]string // by environment: the public address that its decision needs, and that is taken
 }
 
 // Keep runs a keeper, which the link reaches through listener. When ctx ends it drains and stops the services, and
 // closes listener. No other keeper may use the folder, and no process of an earlier one may be left.
 func Keep(ctx context.Context, cfg Config, listener net.Listener) error {
-	k := &keeper{Config: cfg, link: newLinkSide(), environments: map[string]*environment{}}
+	k := &keeper{Config: cfg, link: newLinkSide(), environments: map[string]*environment{}, awaited: map[string]string{}}
 	ctx, cancel := context.WithCancel(ctx)
 	defer k.tasks.Wait()
 	defer cancel()
@@ -72,7 +77,7 @@ func Keep(ctx context.Context, cfg Config, listener net.Listener) error {
 			return fmt.Errorf("the keeper's socket: %w", err)
 		default: // out of file descriptors, for example, which must not end the services
 			k.Logger.Warn("cannot accept the link's connection", "err", err)
-			sleep(ctx, time.Second)
+			_ = backoff.Sleep(ctx, time.Second) // the next Accept tells of the end
 		}
 	}
 }
@@ -94,32 +99,17 @@ func (k *keeper) environment(ctx context.Context, name string) *environment {
 	return e
 }
 
+func (k *keeper) all() []*environment {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	return slices.Collect(maps.Values(k.environments))
+}
+
 // stopAsking tells each environment that the daemon has sent all its orders.
 func (k *keeper) stopAsking() {
-	k.mu.Lock()
-	all := make([]*environment, 0, len(k.environments))
-	for _, e := range k.environments {
-		all = append(all, e)
-	}
-	k.mu.Unlock()
-	for _, e := range all {
+	for _, e := range k.all() {
 		e.post(func() { e.heard = true })
 	}
-}
-
-// sleep reports whether d passed before ctx ended.
-func sleep(ctx context.Context, d time.Duration) bool {
-	select {
-	case <-time.After(d):
-		return ctx.Err() == nil
-	case <-ctx.Done():
-		return false
-	}
-}
-
-// backoff doubles from first with each failure, up to most.
-func backoff(failures int, first, most time.Duration) time.Duration {
-	return min(first<<min(failures, 20), most)
 }
 
 // signal wakes the reader of a channel that has room for one value.

@@ -39,10 +39,11 @@ type Purpose string
 
 // The purposes.
 const (
-	Run      Purpose = "run"
-	Before   Purpose = "before"
-	Activate Purpose = "activate"
-	Check    Purpose = "check"
+	Run        Purpose = "run"
+	Before     Purpose = "before"
+	Activate   Purpose = "activate"
+	Deactivate Purpose = "deactivate"
+	Check      Purpose = "check"
 )
 
 // Command is a process to run.
@@ -54,5 +55,9 @@ type Command struct {
 	Data    string // the environment's data folder, which the machine creates
 	Output  io.Writer
 	Grace   time.Duration
-	Started func() // called once the process exists
+	// Limit is when all its processes are killed even if the keeper hangs; 0: never.
+	Limit      time.Duration
+	SignalMain bool     // only its own process gets SIGTERM, and the others are killed when that has ended
+	Writable   []string // folders below Dir that its user must be able to write to
+	Started    func()   // called once the process exists
 }

@@ -21,6 +21,9 @@ func (e *environment) prune() {
 	for _, u := range e.units {
 		keep = append(keep, u.Revision.ID)
 	}
+	if e.Activated != nil {
+		keep = append(keep, e.Activated.ID)
+	}
 	if r := e.order.Rollout; r != nil {
 		keep = append(keep, r.Candidate.Revision.ID)
 	}

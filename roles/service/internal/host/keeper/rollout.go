@@ -24,7 +24,7 @@ func (e *environment) resumeAfterBoot() {
 	case p.Step == model.Committed:
 		e.attempt.suspended = true
 	case p.Step.Reaches(model.Prepared):
-		e.fail("the host or its keeper restarted during the rollout", nil)
+		e.failBlamelessly(wire.FailedByRestart)
 	}
 }
 
@@ -34,17 +34,15 @@ func (e *environment) follow(o wire.Order, renewed bool) {
 	if p.ID != "" && !p.Ended && (r == nil || r.ID != p.ID) {
 		p.Ended = true
 		p.Won = o.Live.Instance != nil && o.Live.Instance.ID == p.Candidate && (o.Live.ID == p.ID || o.Live.Number > e.Number)
-		e.attempt.job.abandon()
-		e.attempt = attempt{}
+		e.dropAttempt()
 	}
 	switch {
 	case r == nil:
 	case r.ID != p.ID:
 		*p = progress{ID: r.ID, Candidate: r.Candidate.ID}
-		e.watch = nil
 		e.log.Info("rollout begins", "rollout", r.ID, "version", r.Candidate.Revision.Version)
 	case p.Ended && !p.Won && p.Failure == "":
-		p.Failure = "the host had already reverted this rollout"
+		p.Failure, p.Blameless = "the host had already reverted this rollout", true
 	case renewed:
 		e.attempt.expires = time.Now().Add(r.TokenTTL)
 	}
@@ -71,15 +69,45 @@ func (e *environment) canRevert() bool { return e.active() != nil && e.Rollout.S
 
 func (e *environment) checkToken() {
 	if e.canRevert() && e.Rollout.Step.Reaches(model.Prepared) && e.due(e.attempt.expires) {
-		e.fail("the host's token expired: it heard nothing from the coordinator for "+e.order.Rollout.TokenTTL.String(), nil)
+		e.failBlamelessly(wire.FailedByToken + ": it heard nothing from the coordinator for " + e.order.Rollout.TokenTTL.String())
 	}
 }
 
 func (e *environment) fail(why string, log []string) {
 	e.log.Warn("rollout failed on this host", "rollout", e.Rollout.ID, "why", why)
-	e.attempt.job.abandon()
-	e.attempt = attempt{}
+	e.dropAttempt()
 	e.Rollout.Failure, e.Rollout.Log, e.changed = why, log, true
+}
+
+// failBlamelessly fails the rollout for a reason that lies with the host, so the same candidate may be tried again.
+func (e *environment) failBlamelessly(why string) {
+	e.fail(why, nil)
+	e.Rollout.Blameless = true
+}
+
+func (e *environment) dropAttempt() {
+	if e.before == nil || e.before.job != e.attempt.job { // judgeBefore decides about that one
+		e.attempt.job.abandon()
+	}
+	e.attempt = attempt{}
+}
+
+// beforeRun is a start of `before`.
+type beforeRun struct {
+	rollout string
+	job     *job
+}
+
+// judgeBefore stops a `before` whose rollout is over, unless it has a lease. A migration that is cut off halfway can do
+// more harm than one that finishes.
+func (e *environment) judgeBefore() {
+	switch b := e.before; {
+	case b == nil:
+	case b.job.done:
+		e.before = nil
+	case b.job != e.attempt.job && e.order.Lease != b.rollout:
+		b.job.abandon()
+	}
 }
 
 // advance judges the candidate, and takes the next step if the order asks for it.
@@ -97,7 +125,7 @@ func (e *environment) advance() {
 			a.trial = newTrial(u)
 		}
 		if why := a.trial.failure(e, r.Traffic, r.MaxErrors); why != "" {
-			e.fail(why, u.tail.lines())
+			e.fail(why, withAdvice(u.tail.lines(), len(e.units) > 1))
 			return
 		}
 	}
@@ -116,6 +144,9 @@ func (e *environment) advance() {
 			return
 		}
 		e.reachBy(model.Ready, func(ctx context.Context) result { return e.runBefore(ctx, r.Candidate.Revision) })
+		if a.job != nil {
+			e.before = &beforeRun{rollout: r.ID, job: a.job}
+		}
 	case model.Ready:
 		if u.isSteady() {
 			e.reach(model.Applied)
@@ -138,7 +169,7 @@ func (e *environment) reachDurably(step model.Step) {
 	e.reach(step)
 	if err := e.save(); err != nil {
 		e.Rollout.Step = from
-		e.fail(err.Error(), nil)
+		e.failBlamelessly(err.Error())
 	}
 }
 
@@ -149,6 +180,7 @@ func (e *environment) reachBy(step model.Step, work func(context.Context) result
 		e.attempt.job = e.startJob(work)
 	case j.done && j.err != nil:
 		e.fail(j.err.Error(), j.log)
+		e.Rollout.Blameless = j.blameless
 	case j.done:
 		e.attempt.job, e.Rollout.Files = nil, j.files
 		e.reach(step)
@@ -163,13 +195,13 @@ func (e *environment) runBefore(ctx context.Context, rev model.Revision) result 
 	defer unlock()
 	var last tail
 	err = e.runOnce(ctx, rev, Before, rev.Service.Before, time.Duration(rev.Service.Timeout), &last)
-	return result{err: err, log: last.lines()}
+	return result{err: err, log: withAdvice(last.lines(), false)}
 }
 
 // confirmRevert reports NoStep once a failed or aborted rollout has no effect on what is served.
 func (e *environment) confirmRevert() {
 	p := &e.Rollout
-	if p.Won || !p.Ended && p.Failure == "" {
+	if p.Won || !p.Ended && p.Failure == "" || e.before != nil {
 		return
 	}
 	target := e.target()

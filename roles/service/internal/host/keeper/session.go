@@ -53,31 +53,38 @@ func (k *keeper) serve(ctx context.Context, raw net.Conn) {
 	stop()
 	switch {
 	case err == nil && opening.Session:
-		k.serveSession(ctx, conn)
+		k.serveSession(ctx, conn, opening)
 	case err != nil || opening.Download == nil || !k.link.deliver(*opening.Download, conn):
 		_ = conn.Close()
 	}
 }
 
-func (k *keeper) serveSession(life context.Context, conn *local.Conn) {
+func (k *keeper) serveSession(life context.Context, conn *local.Conn, opening local.Opening) {
 	ctx, cancel := context.WithCancel(life)
 	defer cancel()
 	context.AfterFunc(ctx, func() { _ = conn.Close() })
 	s := &session{ended: ctx.Done(), end: cancel, wake: make(chan struct{}, 1)}
+	s.queue = []local.FromKeeper{toDaemon(wire.FromHost{Keeper: &wire.Keeper{Capabilities: wire.Capabilities()}})}
+	k.join(opening.Cluster)
 	k.link.begin(s)
 	defer k.link.finish(s)
 	k.tasks.Go(func() { k.link.write(s, conn) })
-	for {
+	for heard := time.Now(); ; heard = time.Now() {
 		m, err := local.Receive[wire.ToHost](conn)
+		if err == nil && opening.Pings && local.Stale(heard) { // the next session brings the present orders
+			err = errors.New("the keeper or the link was stopped for a while, so what waits may be outdated")
+		}
 		if err != nil {
 			k.Logger.Debug("the link's session has ended", "err", err)
 			return
 		}
 		if o := m.Order; o != nil && environmentName.MatchString(o.Environment) {
-			e := k.environment(life, o.Environment)
-			e.post(func() { e.accept(*o) })
+			k.give(life, *o, opening.Cluster)
 		} else if o != nil {
 			k.Logger.Warn("ignored an order with an invalid name", "environment", o.Environment)
+		}
+		if m.Forget != "" {
+			k.forget(m.Forget)
 		}
 		if m.Complete {
 			k.stopAsking()
@@ -89,6 +96,15 @@ func (k *keeper) serveSession(life context.Context, conn *local.Conn) {
 }
 
 func (k *keeper) logs(r wire.LogRequest) *wire.LogAnswer {
+	if len(r.Secrets) > 0 && environmentName.MatchString(r.Environment) {
+		answer := &wire.LogAnswer{ID: r.ID}
+		for _, name := range r.Secrets {
+			if _, err := k.readSecretFile(r.Environment, name); err != nil {
+				answer.Text += err.Error() + "\n"
+			}
+		}
+		return answer
+	}
 	k.mu.Lock()
 	e := k.environments[r.Environment]
 	k.mu.Unlock()
@@ -170,6 +186,12 @@ func (l *linkSide) report(r wire.Report, always bool) {
 		s.unsent[r.Environment] = r
 		signal(s.wake)
 	}
+}
+
+func (l *linkSide) forget(environment string) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	delete(l.reports, environment)
 }
 
 var errLinkLost = errors.New("the link to the daemon broke")

@@ -3,7 +3,6 @@
 package keeper
 
 import (
-	"compress/gzip"
 	"context"
 	"crypto/sha256"
 	"errors"
@@ -16,8 +15,6 @@ import (
 	"slices"
 	"strings"
 	"syscall"
-
-	"github.com/klauspost/compress/zstd"
 
 	"github.com/forgeyard/forgeyard/roles/artifact"
 	"github.com/forgeyard/forgeyard/roles/service/model"
@@ -36,9 +33,13 @@ func (e *environment) stageJob(rev model.Revision) func(context.Context) result 
 		if base != nil {
 			s.prior = base.Revision
 		}
-		return result{err: s.stage(ctx)}
+		err := s.stage(ctx)
+		return result{err: err, blameless: !errors.As(err, new(badRelease))}
 	}
 }
+
+// badRelease is an error of staging that every host would meet.
+type badRelease struct{ error }
 
 // stager runs outside of the loop, and uses only the environment's fixed fields.
 type stager struct {
@@ -73,14 +74,11 @@ func (s stager) stage(ctx context.Context) (err error) {
 	}()
 
 	// A folder that exists may be in use, so only its damaged files are replaced.
-	found := hashFiles(ctx, s.dir, s.rev.Files)
-	var missing []model.File
-	for i, f := range s.rev.Files {
-		if found[i] != f {
-			missing = append(missing, f)
-		}
-	}
+	missing := s.rev.Files
 	_, absent := os.Stat(s.dir)
+	if absent == nil {
+		missing = damaged(ctx, s.dir, s.rev)
+	}
 	if absent == nil && len(missing) == 0 {
 		return nil
 	}
@@ -99,6 +97,9 @@ func (s stager) stage(ctx context.Context) (err error) {
 	}
 	if err := s.place(tree, missing); err != nil {
 		return err
+	}
+	if err := s.makeWritable(tree); err != nil {
+		return badRelease{err}
 	}
 	if err := publish(ctx, tree); err != nil {
 		return err
@@ -132,48 +133,50 @@ func (s stager) unpack(ctx context.Context, tree string) error {
 	if err != nil {
 		return err
 	}
-	err = unpackFile(ctx, s.downloaded(s.rev.Files[i]), name, tree, artifact.Limits{Bytes: room, File: room, Entries: 1_000_000})
+	err = unpackFile(ctx, s.downloaded(s.rev.Files[i]), tree, artifact.Limits{Bytes: room, File: room, Entries: 1_000_000})
 	if errors.Is(err, artifact.ErrLimit) {
 		return fmt.Errorf("unpack %s: the disk has room for %d MiB: %w", name, room>>20, err)
-	} else if err != nil {
+	} else if errors.Is(err, syscall.ENOSPC) {
 		return fmt.Errorf("unpack %s: %w", name, err)
+	} else if err != nil {
+		return badRelease{fmt.Errorf("unpack %s: %w", name, err)}
 	}
 	return nil
 }
 
-func unpackFile(ctx context.Context, file, name, tree string, limits artifact.Limits) error {
-	f, err := os.Open(file)
+// place moves downloaded files into a tree. They replace files of the archive, and follow no link that leaves the tree.
+func (s stager) place(tree string, files []model.File) error {
+	root, err := os.OpenRoot(tree)
 	if err != nil {
 		return err
 	}
-	defer f.Close()
-	var r io.Reader = f
-	switch {
-	case strings.HasSuffix(name, ".gz") || strings.HasSuffix(name, ".tgz"):
-		if r, err = gzip.NewReader(f); err != nil {
-			return err
-		}
-	case strings.HasSuffix(name, ".zst"):
-		z, err := zstd.NewReader(f, zstd.WithDecoderConcurrency(1), zstd.WithDecoderMaxWindow(128<<20)) // as `zstd -d`
-		if err != nil {
-			return err
-		}
-		defer z.Close()
-		r = z
-	}
-	_, err = artifact.Unpack(ctx, r, tree, limits)
-	return err
-}
-
-// place moves downloaded files into a tree. They replace files of the archive, whose links cannot leave the tree.
-func (s stager) place(tree string, files []model.File) error {
+	defer root.Close()
 	for _, f := range files {
-		to, mode := filepath.Join(tree, f.Name), fs.FileMode(0o644)
+		mode := fs.FileMode(0o644)
 		if f.Executable {
 			mode = 0o755
 		}
-		if err := errors.Join(os.Chmod(s.downloaded(f), mode), os.MkdirAll(filepath.Dir(to), 0o755), os.Rename(s.downloaded(f), to)); err != nil {
+		err := errors.Join(os.Chmod(s.downloaded(f), mode), root.MkdirAll(filepath.Dir(f.Name), 0o755))
+		if err == nil {
+			err = os.Rename(s.downloaded(f), filepath.Join(tree, f.Name))
+		}
+		if err != nil {
 			return fmt.Errorf("the release's file %s: %w", f.Name, err)
+		}
+	}
+	return nil
+}
+
+// makeWritable creates the folders that the service writes to. The machine gives them to its user.
+func (s stager) makeWritable(tree string) error {
+	root, err := os.OpenRoot(tree)
+	if err != nil {
+		return err
+	}
+	defer root.Close()
+	for _, dir := range s.rev.Service.Writable {
+		if err := root.MkdirAll(dir, 0o755); err != nil {
+			return fmt.Errorf("writable: %s cannot be a folder of the revision: %w", dir, err)
 		}
 	}
 	return nil
@@ -203,26 +206,33 @@ func publish(ctx context.Context, tree string) error {
 }
 
 func (e *environment) verify(ctx context.Context, rev model.Revision) result {
-	found := hashFiles(ctx, e.folder.revision(rev.ID), rev.Files)
-	for i, f := range rev.Files {
-		if found[i] != f {
-			return result{err: fmt.Errorf("the file %s has changed since it was staged; a service writes to $FORGEYARD_DATA", f.Name)}
-		}
+	if changed := damaged(ctx, e.folder.revision(rev.ID), rev); changed != nil {
+		return result{err: fmt.Errorf("the file %s has changed since it was staged; a service writes to $FORGEYARD_DATA, or names the folder as writable", changed[0].Name)}
 	}
-	return result{files: model.FilesDigest(found)}
+	return result{files: model.FilesDigest(rev.Files)}
 }
 
-// hashFiles describes the files as they are on disk. One that cannot be read has only its name.
-func hashFiles(ctx context.Context, dir string, files []model.File) []model.File {
-	found := slices.Clone(files)
-	for i, f := range files {
-		found[i] = model.File{}
-		if ctx.Err() == nil {
-			found[i], _ = hashFile(filepath.Join(dir, f.Name))
+// damaged lists the files that are not on disk as the release has them, apart from those that may change.
+func damaged(ctx context.Context, dir string, rev model.Revision) (files []model.File) {
+	for _, f := range rev.Files {
+		if mayChange(rev, f.Name) {
+			continue
 		}
-		found[i].Name = f.Name
+		var found model.File
+		if ctx.Err() == nil {
+			found, _ = hashFile(filepath.Join(dir, f.Name)) // one that cannot be read differs too
+		}
+		if found.Name = f.Name; found != f {
+			files = append(files, f)
+		}
 	}
-	return found
+	return files
+}
+
+// mayChange reports whether a service may rewrite a file of its release. Python does that to its bytecode unasked.
+func mayChange(rev model.Revision, name string) bool {
+	return filepath.Base(filepath.Dir(name)) == "__pycache__" ||
+		slices.ContainsFunc(rev.Service.Writable, func(dir string) bool { return strings.HasPrefix(name, filepath.Clean(dir)+"/") })
 }
 
 func hashFile(path string) (model.File, error) {

@@ -51,6 +51,7 @@ func (f folder) link(id string) error {
 // state is the content of stateFile.
 type state struct {
 	Stamp    wire.Stamp `json:"stamp"`
+	Cluster  string     `json:"cluster,omitempty"` // that Stamp comes from
 	Decision string     `json:"decision,omitempty"`
 	Number   uint64     `json:"number,omitempty"`
 	// Base is the last finalized instance: that of Decision, or the one before it if the watch has rejected that.
@@ -60,7 +61,9 @@ type state struct {
 	Holds       bool           `json:"holds,omitempty"`
 	Leaving     bool           `json:"leaving,omitempty"`
 	Recent      []string       `json:"recent,omitempty"` // the revisions that were Base last, oldest first
-	Rollout     progress       `json:"rollout,omitzero"`
+	// Activated is the revision of files whose `deactivate` must run when the host stops serving files.
+	Activated *model.Revision `json:"activated,omitempty"`
+	Rollout   progress        `json:"rollout,omitzero"`
 }
 
 // progress is how far the host has come in the last rollout that it heard of.
@@ -72,6 +75,7 @@ type progress struct {
 	Ended     bool       `json:"ended,omitempty"`
 	Won       bool       `json:"won,omitempty"` // it ended with the candidate live
 	Failure   string     `json:"failure,omitempty"`
+	Blameless bool       `json:"blameless,omitempty"`
 	Files     string     `json:"files,omitempty"`
 	Log       []string   `json:"log,omitempty"`
 }

@@ -14,6 +14,7 @@ import (
 	"github.com/forgeyard/forgeyard/roles/service/internal/host/proxy"
 	"github.com/forgeyard/forgeyard/roles/service/internal/wire"
 	"github.com/forgeyard/forgeyard/roles/service/model"
+	"github.com/forgeyard/forgeyard/transport/backoff"
 )
 
 type unit struct {
@@ -31,6 +32,8 @@ type unit struct {
 	faults    int            // failed starts, exits and losses of health
 	problem   string         // the last fault
 	portError string
+	warning   string // about its probe
+	silent    bool   // it has open requests, and its probes time out
 	restarts  []time.Time
 }
 
@@ -50,7 +53,11 @@ func (e *environment) startUnit(i wire.Instance) *unit {
 	u := &unit{Instance: i, e: e, retire: cancel, hurry: make(chan struct{}, 1)}
 	e.work.Go(func() {
 		u.keep(ctx)
-		e.post(func() { e.retiring-- })
+		e.post(func() {
+			if e.retiring--; stopsFirst(&i) {
+				e.retiringAlone--
+			}
+		})
 	})
 	return u
 }
@@ -73,7 +80,7 @@ func (u *unit) keep(ctx context.Context) {
 		case <-ctx.Done():
 			return
 		case <-u.hurry:
-		case <-time.After(backoff(failures, 100*time.Millisecond, 30*time.Second)):
+		case <-time.After(backoff.Delay(failures, 100*time.Millisecond, 30*time.Second)):
 		}
 		now := time.Now()
 		u.e.post(func() { u.restarts = append(u.restarts, now) })
@@ -96,7 +103,7 @@ func (u *unit) ended(ctx context.Context, why error) {
 
 func (u *unit) fault(why error) {
 	u.faults++
-	u.healthy, u.problem = false, why.Error()
+	u.healthy, u.silent, u.problem = false, false, why.Error()
 }
 
 func (u *unit) activate(ctx context.Context) error {
@@ -111,8 +118,8 @@ func (u *unit) activate(ctx context.Context) error {
 	}
 	var check probe
 	if len(s.Check) > 0 {
-		check = probe{least: 200 * time.Millisecond, every: 10 * time.Second, run: func(ctx context.Context) error {
-			return e.runOnce(ctx, u.Revision, Check, s.Check, time.Duration(s.Health.Within), &u.tail)
+		check = probe{least: 200 * time.Millisecond, every: cmp.Or(time.Duration(s.Health.Interval), checkInterval), run: func(ctx context.Context) error {
+			return e.runOnce(ctx, u.Revision, Check, s.Check, time.Duration(cmp.Or(s.Health.Timeout, s.Health.Within)), &u.tail)
 		}}
 	}
 	return u.monitor(ctx, check, nil)
@@ -153,7 +160,7 @@ func (u *unit) runProcess(ctx context.Context) {
 	}
 	select {
 	case <-started:
-		err = u.monitor(alive, e.portProbe(rev, address), backend)
+		err = u.monitor(alive, u.portProbe(address, backend), backend)
 	case <-alive.Done():
 	}
 	u.ended(ctx, cmp.Or(context.Cause(alive), err))

@@ -30,6 +30,8 @@ type Config struct {
 const (
 	requestTimeout = 5 * time.Second
 	keeperRetry    = 100 * time.Millisecond
+	// keeperPatience is how long a keeper may be silent before its host counts as absent.
+	keeperPatience = 7 * time.Second
 
 	// Stream priorities: downloads never delay orders and reports.
 	linkPriority, downloadPriority = 1, 5
@@ -57,14 +59,18 @@ type session struct {
 	keeper      *local.Conn
 	fromKeeper  chan local.FromKeeper // closed when keeper breaks
 	keeperError *string               // as last told to the daemon
+	answers     bool                  // the keeper has answered on this connection; only then does it get orders
+	heard       time.Time             // from the keeper
+	cluster     string
 }
 
-func (s *session) open(ctx context.Context, priority int8, opening wire.Opening) (*transport.Stream, []byte, error) {
+// open returns a stream, the daemon's first frame, and its cluster.
+func (s *session) open(ctx context.Context, priority int8, opening wire.Opening) (*transport.Stream, []byte, string, error) {
 	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
-	stream, _, err := s.Endpoint.OpenStreamAddr(ctx, s.address, transport.FamilyHost)
+	stream, peer, err := s.Endpoint.OpenStreamAddr(ctx, s.address, transport.FamilyHost)
 	if err != nil {
-		return nil, nil, err
+		return nil, nil, "", err
 	}
 	stream.SetPriority(priority)
 	var answer []byte
@@ -73,9 +79,9 @@ func (s *session) open(ctx context.Context, priority int8, opening wire.Opening)
 	}
 	if err != nil {
 		stream.Close()
-		return nil, nil, err
+		return nil, nil, "", err
 	}
-	return stream, answer, nil
+	return stream, answer, peer.Subject.Cluster.String(), nil
 }
 
 func write[T any](ctx context.Context, stream *transport.Stream, v T) error {
@@ -90,7 +96,7 @@ func write[T any](ctx context.Context, stream *transport.Stream, v T) error {
 
 func (s *session) run(ctx context.Context) (served bool, err error) {
 	var first []byte
-	if s.daemon, first, err = s.open(ctx, linkPriority, wire.Opening{Link: &wire.Hello{Build: s.Build}}); err != nil {
+	if s.daemon, first, s.cluster, err = s.open(ctx, linkPriority, wire.Opening{Link: &wire.Hello{Build: s.Build}}); err != nil {
 		return false, err
 	}
 	s.Logger.Info("linked to a daemon", "endpoint", s.address)
@@ -102,30 +108,84 @@ func (s *session) run(ctx context.Context) (served bool, err error) {
 	s.tasks.Go(func() { cancel(s.readDaemon(ctx, fromDaemon)) })
 
 	var retry <-chan time.Time
+	pings := time.NewTicker(local.PingEvery)
+	defer pings.Stop()
+	s.heard = time.Now()
+	awake := s.heard
 	for err = errors.Join(s.handleDaemon(ctx, first), s.connectKeeper(ctx)); err == nil; {
 		if s.keeper == nil && retry == nil {
 			retry = time.After(keeperRetry)
 		}
+		var handle func() error
 		select {
 		case <-ctx.Done():
-			err = context.Cause(ctx)
+			return true, context.Cause(ctx)
 		case frame := <-fromDaemon:
-			err = s.handleDaemon(ctx, frame)
+			handle = func() error { return s.handleDaemon(ctx, frame) }
 		case <-retry:
-			retry, err = nil, s.connectKeeper(ctx)
-		case m, ok := <-s.fromKeeper:
-			switch {
-			case !ok:
-				s.keeper, s.fromKeeper = nil, nil
-				err = s.tellKeeperError(ctx, "the keeper has closed its connection")
-			case m.Need != nil:
-				s.tasks.Go(func() { s.download(ctx, *m.Need) })
-			case m.Daemon != nil:
-				err = write(ctx, s.daemon, m.Daemon)
-			}
+			retry, handle = nil, func() error { return s.connectKeeper(ctx) }
+		case <-pings.C:
+			handle = func() error { return s.ping(ctx) }
+		case m, open := <-s.fromKeeper:
+			handle = func() error { return s.handleKeeper(ctx, m, open) }
 		}
+		if local.Stale(awake) {
+			return true, errors.New("this process was stopped for a while, so its orders may be outdated")
+		}
+		awake, err = time.Now(), handle()
 	}
 	return true, err
+}
+
+// ping is a request for output, because the first keepers answer nothing else.
+var ping = envelope{Logs: &wire.LogRequest{}}
+
+func (s *session) ping(ctx context.Context) error {
+	switch {
+	case s.keeper == nil:
+	case time.Since(s.heard) > keeperPatience:
+		if s.answers {
+			s.answers = false
+			_ = s.keeper.Close() // the next connection carries no order until the keeper is back
+		}
+		return s.tellKeeperError(ctx, "the keeper does not answer: it is stopped or hangs")
+	case s.answers:
+		toKeeper(s, ping)
+	}
+	return nil
+}
+
+func toKeeper[T any](s *session, line T) {
+	if local.Send(s.keeper, line) != nil {
+		_ = s.keeper.Close() // its reader reports that
+	}
+}
+
+func (s *session) handleKeeper(ctx context.Context, m local.FromKeeper, open bool) error {
+	if !open {
+		s.keeper, s.fromKeeper, s.answers = nil, nil, false
+		return s.tellKeeperError(ctx, "the keeper has closed its connection")
+	}
+	s.heard = time.Now()
+	var answer struct{ Logs *wire.LogAnswer }
+	switch {
+	case m.Need != nil:
+		s.tasks.Go(func() { s.download(ctx, *m.Need) })
+	case m.Daemon == nil, json.Unmarshal(m.Daemon, &answer) == nil && answer.Logs != nil && answer.Logs.ID == ping.Logs.ID:
+	default:
+		if err := write(ctx, s.daemon, m.Daemon); err != nil {
+			return err
+		}
+	}
+	if s.answers {
+		return nil
+	}
+	s.answers = true
+	for _, order := range s.orders {
+		toKeeper(s, envelope{Order: order})
+	}
+	toKeeper(s, envelope{Complete: s.complete})
+	return s.tellKeeperError(ctx, "")
 }
 
 func (s *session) readDaemon(ctx context.Context, frames chan<- []byte) error {
@@ -147,6 +207,7 @@ type envelope struct {
 	Order    json.RawMessage  `json:"order,omitempty"`
 	Complete bool             `json:"complete,omitempty"`
 	Logs     *wire.LogRequest `json:"logs,omitempty"`
+	Forget   string           `json:"forget,omitempty"`
 }
 
 func (s *session) handleDaemon(ctx context.Context, frame []byte) error {
@@ -161,13 +222,12 @@ func (s *session) handleDaemon(ctx context.Context, frame []byte) error {
 		return fmt.Errorf("a frame of the daemon: %w", err)
 	}
 	s.complete = s.complete || m.Complete
+	delete(s.orders, m.Forget)
 	switch {
-	case s.keeper != nil:
-		if local.Send(s.keeper, json.RawMessage(frame)) != nil {
-			_ = s.keeper.Close() // its reader reports that
-		}
+	case s.answers:
+		toKeeper(s, json.RawMessage(frame))
 	case m.Logs != nil:
-		return write(ctx, s.daemon, wire.FromHost{Logs: &wire.LogAnswer{ID: m.Logs.ID, Error: "the host's keeper is not running"}})
+		return write(ctx, s.daemon, wire.FromHost{Logs: &wire.LogAnswer{ID: m.Logs.ID, Error: "the host's keeper does not answer"}})
 	}
 	return nil
 }
@@ -190,7 +250,7 @@ func (s *session) dialKeeper(ctx context.Context, opening local.Opening) (*local
 
 // connectKeeper tries once. Its error is about the daemon.
 func (s *session) connectKeeper(ctx context.Context) error {
-	conn, end, err := s.dialKeeper(ctx, local.Opening{Session: true})
+	conn, end, err := s.dialKeeper(ctx, local.Opening{Session: true, Cluster: s.cluster, Pings: true})
 	if err != nil {
 		return s.tellKeeperError(ctx, "the keeper cannot be reached: "+err.Error())
 	}
@@ -211,14 +271,8 @@ func (s *session) connectKeeper(ctx context.Context) error {
 			}
 		}
 	})
-	for _, order := range s.orders {
-		err = errors.Join(err, local.Send(conn, envelope{Order: order}))
-	}
-	if err != nil || local.Send(conn, envelope{Complete: s.complete}) != nil {
-		_ = conn.Close() // its reader reports that
-		return nil
-	}
-	return s.tellKeeperError(ctx, "")
+	toKeeper(s, ping)
+	return nil
 }
 
 func (s *session) tellKeeperError(ctx context.Context, text string) error {
@@ -234,7 +288,7 @@ func (s *session) tellKeeperError(ctx context.Context, text string) error {
 // download copies one file from the daemon to the keeper. If it breaks off, the keeper asks for the rest.
 func (s *session) download(ctx context.Context, need local.Need) {
 	answer := local.Download{ID: need.ID}
-	stream, first, err := s.open(ctx, downloadPriority, wire.Opening{Fetch: &need.Fetch})
+	stream, first, _, err := s.open(ctx, downloadPriority, wire.Opening{Fetch: &need.Fetch})
 	if err == nil {
 		defer stream.Close()
 		err = json.Unmarshal(first, &answer.FetchAnswer)

@@ -20,6 +20,10 @@ type Opening struct {
 	// Session: the link has a daemon. It sends wire.ToHost lines, and the keeper sends FromKeeper lines, beginning with
 	// all its reports. A new session ends the one before.
 	Session bool `json:"session,omitempty"`
+	// Cluster is the fleet that the session's orders come from. Their stamps mean nothing in another one.
+	Cluster string `json:"cluster,omitempty"`
+	// Pings promises a line at least once in PingEvery, so a longer silence means that one side was stopped.
+	Pings bool `json:"pings,omitempty"`
 	// Download answers a Need. The file's bytes follow until the connection ends.
 	Download *Download `json:"download,omitempty"`
 }
@@ -47,6 +51,18 @@ const (
 	// writeTimeout ends a connection whose other side is stopped.
 	writeTimeout = 10 * time.Second
 )
+
+// PingEvery is how often the link asks whether its keeper is alive.
+const PingEvery = 2 * time.Second
+
+// staleAfter is well below a token's life.
+const staleAfter = 12 * time.Second
+
+// Stale reports whether so much time has passed since last that what waits in a buffer may be outdated. It looks at the
+// wall clock too, because the monotonic one stands still while a machine is suspended.
+func Stale(last time.Time) bool {
+	return time.Since(last) > staleAfter || time.Since(last.Round(0)) > staleAfter
+}
 
 // Conn is one connection. One reader and one writer may use it at the same time.
 type Conn struct {

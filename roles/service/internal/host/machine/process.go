@@ -27,10 +27,16 @@ func (m *Machine) Run(ctx context.Context, c keeper.Command) error {
 	if err != nil {
 		return fmt.Errorf("its data folder: %w", err)
 	}
+	if err := giveFolders(c.Dir, c.Writable, owner.credential); err != nil {
+		return fmt.Errorf("writable: %w", err)
+	}
 	mark := "FORGEYARD_PROCESS=" + rand.Text()
 	task := supervisor.Task{
 		Steps: []supervisor.Step{{Argv: c.Argv}}, Env: append(variables(c, owner), m.mark(), mark),
-		Dir: c.Dir, Guard: m.guard(), Deadline: math.MaxInt64, User: owner.credential,
+		Dir: c.Dir, Guard: m.guard(), Deadline: math.MaxInt64, User: owner.credential, SignalMain: c.SignalMain,
+	}
+	if c.Limit > 0 {
+		task.Deadline = supervisor.DeadlineIn(c.Limit)
 	}
 	cmd, orders, reports, err := startSupervisor(c.Output)
 	if err != nil {
@@ -61,6 +67,8 @@ func (m *Machine) Run(ctx context.Context, c keeper.Command) error {
 	switch {
 	case end.Err != "":
 		return errors.New(end.Err)
+	case end.Late:
+		return fmt.Errorf("it was killed after %s, its timeout and drain", c.Limit)
 	case end.Code == nil:
 		return fmt.Errorf("ended by a signal (%s)", end.Signal)
 	case *end.Code != 0:

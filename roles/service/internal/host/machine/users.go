@@ -91,6 +91,41 @@ func (m *Machine) assignUser(data string) (uint32, error) {
 	return 0, errors.New("all user ids for environments are taken; delete the data folders of environments that are gone")
 }
 
+// giveFolders makes a user the owner of folders below dir. It follows no link out of dir.
+func giveFolders(dir string, folders []string, to *syscall.Credential) error {
+	if to == nil || len(folders) == 0 {
+		return nil
+	}
+	root, err := os.OpenRoot(dir)
+	if err != nil {
+		return err
+	}
+	defer root.Close()
+	for _, folder := range folders {
+		folder = filepath.Clean(folder)
+		info, err := root.Stat(folder)
+		if err != nil {
+			return err
+		}
+		if info.Sys().(*syscall.Stat_t).Uid == to.Uid {
+			continue
+		}
+		err = fs.WalkDir(root.FS(), folder, func(path string, _ fs.DirEntry, err error) error {
+			if path == folder || err != nil {
+				return err
+			}
+			return root.Lchown(path, int(to.Uid), int(to.Gid))
+		})
+		if err == nil { // the folder itself comes last, because its owner says that the work is done
+			err = root.Chown(folder, int(to.Uid), int(to.Gid))
+		}
+		if err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
 func isKnown(id string) bool {
 	_, noUser := user.LookupId(id)
 	_, noGroup := user.LookupGroupId(id)

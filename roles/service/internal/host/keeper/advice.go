@@ -1,0 +1,29 @@
+// Advice for the failures that come from how a host runs a service, and that its own output does not explain.
+
+package keeper
+
+import (
+	"regexp"
+	"slices"
+)
+
+var (
+	cannotWrite = regexp.MustCompile(`(?i)permission denied|EACCES|read-only file system`)
+	noAccount   = regexp.MustCompile(`(?i)cannot find name for user|no user exists for uid|uid not found|unknown user|uv_os_get_passwd|getpwuid|does not exist in the passwd`)
+	contended   = regexp.MustCompile(`(?i)\block|flock|already in use|EADDRINUSE|resource temporarily unavailable|already running`)
+)
+
+// withAdvice adds a line to a failed command's last lines if they point to such a cause. beside says that an older
+// process was running.
+func withAdvice(lines []string, beside bool) []string {
+	has := func(pattern *regexp.Regexp) bool { return slices.ContainsFunc(lines, pattern.MatchString) }
+	switch {
+	case has(noAccount):
+		return append(lines, "== advice: with --users, the service's user id has no account. Create one on the host and give it the data folder: chown -R NAME: $FORGEYARD_DATA")
+	case has(cannotWrite):
+		return append(lines, "== advice: with --users, a service writes only to $FORGEYARD_DATA and to the folders that service.yaml names, like `writable: [tmp]`")
+	case beside && has(contended):
+		return append(lines, "== advice: the old process still runs beside the new one. If they share a lock or a fixed port, add `switch: stop-first` to service.yaml")
+	}
+	return lines
+}

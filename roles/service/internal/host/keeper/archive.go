@@ -1,0 +1,117 @@
+// Unpacking a release's archive as tar has made it. The artifact store's unpacker is stricter, so entries are adapted
+// on their way to it; it still keeps every write inside the tree.
+
+package keeper
+
+import (
+	"archive/tar"
+	"bufio"
+	"bytes"
+	"compress/gzip"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"os"
+	"path"
+
+	"github.com/klauspost/compress/zstd"
+
+	"github.com/forgeyard/forgeyard/roles/artifact"
+)
+
+// maxOuterLinks bounds the links that wait in memory.
+const maxOuterLinks = 10_000
+
+func unpackFile(ctx context.Context, file, tree string, limits artifact.Limits) error {
+	f, err := os.Open(file)
+	if err != nil {
+		return err
+	}
+	defer f.Close()
+	in := bufio.NewReader(f)
+	var r io.Reader = in
+	// The content decides, because `tar cf x.tar.gz` does not compress. A short file fails as a tar.
+	switch magic, _ := in.Peek(4); {
+	case bytes.HasPrefix(magic, []byte{0x1f, 0x8b}):
+		if r, err = gzip.NewReader(in); err != nil {
+			return err
+		}
+	case bytes.Equal(magic, []byte{0x28, 0xb5, 0x2f, 0xfd}), len(magic) == 4 && bytes.HasSuffix(magic, []byte{0x2a, 0x4d, 0x18}):
+		z, err := zstd.NewReader(in, zstd.WithDecoderConcurrency(1), zstd.WithDecoderMaxWindow(128<<20)) // as `zstd -d`
+		if err != nil {
+			return err
+		}
+		defer z.Close()
+		r = z
+	case len(magic) == 0:
+		return errors.New("the file is empty")
+	}
+	adapted, w := io.Pipe()
+	outer, done := map[string]string{}, make(chan struct{})
+	go func() {
+		defer close(done)
+		w.CloseWithError(adapt(tar.NewReader(r), tar.NewWriter(w), outer))
+	}()
+	_, err = artifact.Unpack(ctx, adapted, tree, limits)
+	_ = adapted.Close()
+	if <-done; err != nil {
+		return err
+	}
+	return linkOutwards(tree, outer)
+}
+
+// adapt copies an archive without privileged mode bits, pipes and devices, and with sparse files as plain ones. It
+// collects the links that lead out of the tree, such as a virtual environment's python, in outer.
+func adapt(in *tar.Reader, out *tar.Writer, outer map[string]string) error {
+	for {
+		h, err := in.Next()
+		if errors.Is(err, io.EOF) {
+			return out.Close()
+		} else if err != nil && !errors.Is(err, tar.ErrInsecurePath) { // the unpacker judges paths
+			return err
+		}
+		plain := &tar.Header{Typeflag: h.Typeflag, Name: h.Name, Linkname: h.Linkname, Mode: h.Mode & 0o777, ModTime: h.ModTime}
+		name := path.Clean(h.Name)
+		if target, isOuter := outer[path.Clean(h.Linkname)]; h.Typeflag == tar.TypeLink && isOuter {
+			plain.Typeflag, plain.Linkname = tar.TypeSymlink, target
+		}
+		switch plain.Typeflag {
+		case tar.TypeFifo, tar.TypeChar, tar.TypeBlock, tar.TypeXGlobalHeader:
+			continue
+		case tar.TypeReg, tar.TypeGNUSparse:
+			plain.Typeflag, plain.Size = tar.TypeReg, h.Size
+		case tar.TypeSymlink:
+			if !artifact.LinkStaysInside(name, plain.Linkname) {
+				if outer[name] = plain.Linkname; len(outer) > maxOuterLinks || len(name)+len(plain.Linkname) > 8192 {
+					return fmt.Errorf("it has more than %d links that lead out of it, or one that is too long", maxOuterLinks)
+				}
+				continue
+			}
+		}
+		if err := out.WriteHeader(plain); err != nil {
+			return err
+		}
+		if _, err := io.CopyN(out, in, plain.Size); err != nil {
+			return err
+		}
+	}
+}
+
+// linkOutwards comes after all files are written, so none can have been written through such a link.
+func linkOutwards(tree string, links map[string]string) error {
+	root, err := os.OpenRoot(tree)
+	if err != nil {
+		return err
+	}
+	defer root.Close()
+	for name, target := range links {
+		if err = root.MkdirAll(path.Dir(name), 0o755); err == nil {
+			err = root.Symlink(target, name)
+		}
+		if err != nil {
+			return fmt.Errorf("its link %.200q leads out of the tree, so no other entry may lie at or below it: %w", name, err)
+		}
+	}
+	return nil
+}

@@ -1,0 +1,6 @@
+// What the keeper's probes need to know about a backend.
+
+package proxy
+
+// Busy reports whether the backend has a request that it has not finished.
+func (b *Backend) Busy() bool { return b.open.Load() > 0 }
