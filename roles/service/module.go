@@ -4,6 +4,7 @@ package service
 
 import (
 	"io"
+	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
 
@@ -29,7 +30,8 @@ type Options struct {
 // ModuleConfig is what the subsystem uses besides its host.
 type ModuleConfig struct {
 	Options
-	Runnable bool // this daemon's configuration has the DeploymentCoordinator
+	Retention time.Duration // of rollouts that have ended; 0: they stay
+	Runnable  bool          // this daemon's configuration has the DeploymentCoordinator
 	// ReadService replaces the parser of service.yaml; nil is servicefile.ReadService.
 	ReadService func(name string, r io.Reader, check func(model.Service) error) (model.Service, error)
 }
@@ -49,8 +51,8 @@ func Module(host module.Host, cfg ModuleConfig) (m module.Module, rollouts actor
 		cfg.Before = func(string, model.Phase) {}
 	}
 	links := gateway.New(gateway.Config{Store: host.Store, Files: releases.Files, View: view, Bus: host.Bus, Node: host.Self.Node, Peers: host.Endpoint, Logger: host.Logger})
-	coordinator := lane.New(lane.Config{Store: host.Store, View: view, Bus: host.Bus, Releases: releases, Before: cfg.Before, Logger: host.Logger})
-	routes := api.API{Store: host.Store, View: view, Bus: host.Bus, Releases: releases, Runnable: cfg.Runnable, ReadLog: links.Logs}
+	coordinator := lane.New(lane.Config{Store: host.Store, View: view, Bus: host.Bus, Releases: releases, Retention: cfg.Retention, Before: cfg.Before, Logger: host.Logger})
+	routes := api.API{Store: host.Store, View: view, Bus: host.Bus, Releases: releases, Runnable: cfg.Runnable, ReadLog: links.Logs, CheckSecrets: links.CheckSecrets}
 	return module.Module{
 		Name: "service-rollouts", Routes: routes.Routes(), Findings: routes.Findings,
 		Background:  []actors.Service{{Name: "hosts", Run: links.Run}},

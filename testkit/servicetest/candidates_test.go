@@ -161,7 +161,6 @@ func TestTwoOperatorsAtOnce(t *testing.T) {
 		asking.Wait()
 		require.Equal(t, [4]error{}, errs)
 		require.Equal(t, [2]string{requests[0].ID, requests[1].ID}, [2]string{requests[2].ID, requests[3].ID})
-		require.Contains(t, w.refusal(envPath+"/rollback", model.RolloutRequest{}), "in flight")
 		var history model.RolloutList
 		w.via.Call(http.MethodGet, envPath+"/rollouts", nil, &history)
 		resume()

@@ -170,6 +170,7 @@ func environmentResult(e model.Environment) shell.Result {
 		if r := e.Latest; r != nil {
 			facts = append(facts, [2]string{"latest", rolloutSummary(*r)}, [2]string{"reason", r.Reason})
 		}
+		facts = append(facts, [2]string{"behind", e.Behind})
 		switch {
 		case len(e.Hosts) == 0:
 			facts = append(facts, [2]string{"next", "no host has these labels; give them with: forgeyard host label HOST " + strings.Join(e.Settings.Hosts, " ")})
@@ -199,7 +200,7 @@ func drawHostStatuses(p *shell.Painter, hosts []model.HostStatus, steps bool) {
 		case !h.Current && !steps:
 			state = p.Warn("behind")
 		}
-		row := append([]shell.Cell{shell.Plain(h.Name), state}, shell.Cells(h.Version, strconv.Itoa(h.Restarts), cmp.Or(h.Rejected, h.Problem, h.Failure))...)
+		row := append([]shell.Cell{shell.Plain(h.Name), state}, shell.Cells(h.Version, strconv.Itoa(h.Restarts), cmp.Or(h.Rejected, h.Problem, h.Failure, h.Warning))...)
 		if steps {
 			row[3] = shell.Plain(string(h.Step))
 		}

@@ -23,8 +23,12 @@ var (
 	errNotSwitched = &access.Fault{Code: "FY-SVC-011", Message: "the rollout is live, and some host has not switched"}
 )
 
-// switchPatience is how long --wait gives the hosts to switch once the rollout is live.
-const switchPatience = time.Minute
+// How long --wait gives a host to switch once the rollout is live.
+const (
+	absentPatience  = 10 * time.Second
+	troublePatience = time.Minute
+	switchPatience  = 5 * time.Minute // a worker's drain and start may take that long
+)
 
 // rolloutCommand returns a command that requests a rollout. in may have been filled by flags.
 func (a *app) rolloutCommand(action model.Action, c *cobra.Command, in *model.RolloutRequest) *cobra.Command {
@@ -66,6 +70,7 @@ func (a *app) envRollbackCommand() *cobra.Command {
 	var in model.RolloutRequest
 	c := a.rolloutCommand(model.Rollback, &cobra.Command{
 		Use: "rollback ENV", Short: "Go back to the revision before, with its variables", Args: shell.Args(1, 1, "ENV"),
+		Long: "Go back to the revision before the live one. It takes the place of any rollout in flight, never runs before, and waits for no host.",
 	}, &in)
 	c.Flags().StringVar(&in.Version, "to", "", "go back to this version, which has been live before")
 	return c
@@ -137,7 +142,25 @@ func (a *app) printRollout(c *cobra.Command, r model.Rollout, wait bool, wanted 
 	case behind != nil:
 		return errNotSwitched.Because("the rollout is live, and these hosts have not switched: %s", strings.Join(behind, ", ")).Hinted("see: forgeyard env status %s", r.Environment)
 	}
+	if i := slices.IndexFunc(r.Hosts, func(h model.HostStatus) bool { return h.Warning != "" }); i >= 0 {
+		a.Note("warning: %s: %s", r.Hosts[i].Name, r.Hosts[i].Warning)
+	}
 	return nil
+}
+
+// mayYetSwitch reports whether it is worth waiting for some host of a rollout that has been live for so long.
+func mayYetSwitch(r model.Rollout, live time.Duration) bool {
+	return r.State == model.Live && slices.ContainsFunc(r.Hosts, func(h model.HostStatus) bool {
+		switch {
+		case h.Current:
+			return false
+		case !h.Present:
+			return live < absentPatience
+		case h.Problem != "" || h.Holds || h.Rejected != "":
+			return live < troublePatience
+		}
+		return live < switchPatience
+	})
 }
 
 // hostsBehind names the hosts of a live rollout that do not serve it yet.
@@ -165,7 +188,7 @@ func (a *app) awaitRollout(c *cobra.Command, r model.Rollout) (model.Rollout, er
 	for pace := shell.NewPace(); ; {
 		if !r.State.Final() {
 			undecided = time.Now()
-		} else if hostsBehind(r) == nil || r.Undone || time.Since(undecided) > switchPatience {
+		} else if r.Undone || !mayYetSwitch(r, time.Since(undecided)) {
 			return r, nil
 		}
 		view.show(r)

@@ -27,6 +27,8 @@ type API struct {
 	Releases record.Releases
 	Runnable bool // this daemon's configuration has the DeploymentCoordinator
 	ReadLog  func(ctx context.Context, host model.Host, environment string, lines int) model.HostLog
+	// CheckSecrets returns a line for each secret that the host cannot give to the environment.
+	CheckSecrets func(ctx context.Context, host model.Host, environment string, names []string) model.HostLog
 }
 
 // Routes returns the routes of environments, rollouts and hosts.

@@ -3,6 +3,7 @@
 package api
 
 import (
+	"cmp"
 	"context"
 	"maps"
 	"net/http"
@@ -17,9 +18,6 @@ import (
 	"github.com/forgeyard/forgeyard/roles/service/model"
 )
 
-// serves reports whether a rollout has left a service running.
-func serves(live *record.Rollout) bool { return live != nil && live.Action != model.Stop }
-
 // hostStatuses lists the hosts that the environment selects, and those that still run something of it. Their steps
 // are those in the given rollout, which may be nil.
 func (p place) hostStatuses(in *record.Rollout) []model.HostStatus {
@@ -32,7 +30,10 @@ func (p place) hostStatuses(in *record.Rollout) []model.HostStatus {
 		}
 		s := model.HostStatus{
 			Name: h.Name, Present: h.Present, Version: r.Version, Revision: r.Revision, Healthy: r.Healthy, Restarts: r.Restarts, Watching: r.Watching,
-			Holds: p.Holds(r), Rejected: r.Rejected, Problem: r.Problem, Current: member && r.Decision == p.Live.ID && r.Serving == p.Live.Instance,
+			Holds: p.Holds(r), Rejected: r.Rejected, Problem: r.Problem, Warning: r.Warning, Current: member && r.Decision == p.Live.ID && r.Serving == p.Live.Instance,
+		}
+		if member && h.Present {
+			s.Problem = cmp.Or(p.Incapable([]string{h.Name}, p.Live.Needs()), s.Problem)
 		}
 		if in != nil && r.Rollout == in.ID {
 			s.Step, s.Failure = r.Step, r.Failure
@@ -48,11 +49,12 @@ func (p place) document() model.Environment {
 		latest = p.Newest
 	}
 	doc := model.Environment{Name: p.Name, Settings: p.Settings, SetBy: p.SetBy, SetAt: p.SetAt, Hosts: p.hostStatuses(latest)}
-	if live := p.Live; live != nil {
+	_, doc.Behind = p.Course(p.Now)
+	if live := p.Live; live != nil && live.Ordinal > p.Since {
 		doc.Live = new(live.Document())
-		doc.Changed = serves(live) && (live.Revision.Listen != p.Settings.Listen || !maps.Equal(live.Revision.Env, p.Settings.Env) || !sameLabels(live.Selector, p.Settings.Hosts))
+		doc.Changed = p.Serves() && (live.Revision.Listen != p.Settings.Listen || !maps.Equal(live.Revision.Env, p.Settings.Env) || !sameLabels(live.Selector, p.Settings.Hosts))
 	}
-	if latest != nil && latest != p.Live {
+	if latest != nil && latest != p.Live && latest.Ordinal > p.Since {
 		doc.Latest = new(latest.Document())
 	}
 	return doc

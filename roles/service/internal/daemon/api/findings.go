@@ -22,6 +22,8 @@ const (
 	CodeHolds       = "FY-SVC-022"
 	CodeAbsent      = "FY-SVC-023"
 	CodeWaiting     = "FY-SVC-024"
+	CodeBehind      = "FY-SVC-025"
+	CodeTroubled    = "FY-SVC-026"
 )
 
 // patience is how long a host may be away or behind, and a rollout wait, before that is a finding.
@@ -33,6 +35,8 @@ var kinds = []health.Finding{
 	{Code: CodeHolds, Severity: health.SeverityFailure, Summary: "hosts that run a revision which the database lacks", Fix: "choose what is to run: forgeyard env deploy"},
 	{Code: CodeAbsent, Severity: health.SeverityWarning, Summary: "absent hosts of a service", Fix: "forgeyard env status"},
 	{Code: CodeWaiting, Severity: health.SeverityWarning, Summary: "rollouts that cannot begin", Fix: "forgeyard env status"},
+	{Code: CodeBehind, Severity: health.SeverityWarning, Summary: "environments that are behind their channel", Fix: "forgeyard env status"},
+	{Code: CodeTroubled, Severity: health.SeverityWarning, Summary: "hosts that serve what is live, and have a problem", Fix: "forgeyard env status"},
 }
 
 // problem is one case of a finding.
@@ -55,24 +59,30 @@ func problems(s record.Snapshot) map[string][]problem {
 				add(CodeWaiting, e.Name, "%s", r.Progress.Reason)
 			}
 		}
-		settled := e.Live != nil && e.Running == nil && s.Now.Sub(*e.Live.FinishedAt) > patience
+		if _, behind := e.Course(s.Now); behind != "" && (e.Channel != "" || s.Now.Sub(e.SetAt) > patience) {
+			add(CodeBehind, e.Name, "%s", behind)
+		}
+		quiet := e.Running == nil || e.Live != nil && e.Running.Ordinal < e.Live.Ordinal
+		settled := e.Live != nil && quiet && s.Now.Sub(*e.Live.FinishedAt) > patience
 		for _, h := range s.Hosts {
 			r, member := e.Reports[h.Name], !e.Deleted && e.Live != nil && h.Carries(e.Live.Selector)
 			switch {
-			case e.Holds(r):
+			case e.Holds(r) && (e.Selects(h.Name) || e.Orders[h.Name].Host != ""):
 				add(CodeHolds, e.Name, "%s runs %s", h.Name, cmp.Or(r.Version, "nothing"))
 			case !member:
 				if _, ordered := e.Orders[h.Name]; !ordered && h.Present && r.Serving != "" { // no rollout reaches it
 					add(CodeNotSwitched, e.Name, "%s serves %s without the environment's labels, as after host remove or a restore", h.Name, r.Version)
 				}
 			case !h.Present:
-				if serves(e.Live) && (h.LastSeen == nil || s.Now.Sub(*h.LastSeen) > patience) {
+				if e.Serves() && (h.LastSeen == nil || s.Now.Sub(*h.LastSeen) > patience) {
 					add(CodeAbsent, e.Name, "%s: %s", h.Name, cmp.Or(h.KeeperError, "not connected"))
 				}
 			case r.Serving != e.Live.Instance && settled:
-				add(CodeNotSwitched, e.Name, "%s serves %s: %s", h.Name, cmp.Or(r.Version, "nothing"), cmp.Or(r.Rejected, r.Problem, "it is converging"))
+				add(CodeNotSwitched, e.Name, "%s serves %s: %s", h.Name, cmp.Or(r.Version, "nothing"), cmp.Or(s.Incapable([]string{h.Name}, e.Live.Needs()), r.Rejected, r.Problem, "it is converging"))
 			case r.Serving != "" && (r.Restarts > 0 || !r.Healthy && r.Problem != ""):
 				add(CodeCrashing, e.Name, "%s: restarts within ten minutes: %d; %s", h.Name, r.Restarts, cmp.Or(r.Problem, "it is healthy now"))
+			case r.Problem != "" && settled:
+				add(CodeTroubled, e.Name, "%s: %s", h.Name, r.Problem)
 			}
 		}
 	}

@@ -1,9 +1,10 @@
-// What a deployment or a rollback would do now. Planning stores nothing and asks no host.
+// What a deployment or a rollback would do now. Planning stores nothing and changes no host.
 
 package api
 
 import (
 	"cmp"
+	"context"
 	"errors"
 	"fmt"
 	"maps"
@@ -12,9 +13,12 @@ import (
 	"reflect"
 	"slices"
 	"strings"
+	"sync"
 
 	"github.com/forgeyard/forgeyard/cluster/access"
+	"github.com/forgeyard/forgeyard/fsm"
 	"github.com/forgeyard/forgeyard/roles/service/internal/daemon/record"
+	"github.com/forgeyard/forgeyard/roles/service/internal/wire"
 	"github.com/forgeyard/forgeyard/roles/service/model"
 )
 
@@ -42,7 +46,7 @@ func (a API) plan(_ http.ResponseWriter, r *http.Request) (int, model.Plan, erro
 	}
 	present, absent := p.Select(selector)
 	plan.Hosts, plan.Absent = append([]string{}, present...), absent
-	if obstacle := record.Obstacle(selector, present, absent, plan.Policy.Absent); obstacle != "" {
+	if obstacle := record.Obstacle(selector, present, absent, plan.Policy.Absent); obstacle != "" && back == nil { // no host holds up a rollback
 		plan.Problems = append(plan.Problems, obstacle)
 	}
 	if access.Deployment.BlockedBy(a.View().Maintenance) {
@@ -59,7 +63,12 @@ func (a API) plan(_ http.ResponseWriter, r *http.Request) (int, model.Plan, erro
 		return http.StatusOK, plan, nil
 	}
 	plan.Revision, plan.Service = revision.ID, revision.Kind()
-	if !serves(p.Live) {
+	if err == nil && back == nil {
+		var misfits []string
+		misfits, err = a.misfits(r.Context(), p, revision, present)
+		plan.Problems = append(plan.Problems, misfits...)
+	}
+	if !p.Serves() {
 		plan.Changes = append(plan.Changes, "the service starts")
 		return http.StatusOK, plan, err
 	}
@@ -68,6 +77,54 @@ func (a API) plan(_ http.ResponseWriter, r *http.Request) (int, model.Plan, erro
 		plan.Changes = append(plan.Changes, fmt.Sprintf("hosts: %s becomes %s", strings.Join(p.Live.Selector, ", "), strings.Join(selector, ", ")))
 	}
 	return http.StatusOK, plan, err
+}
+
+// misfits says what would keep a revision from running on the hosts.
+func (a API) misfits(ctx context.Context, p place, revision model.Revision, hosts []string) (problems []string, err error) {
+	needs := wire.Needs(revision)
+	if early := record.RequireFeature(a.View(), needs); early != nil {
+		problems = append(problems, early.Error())
+	} else if old := p.Incapable(hosts, needs); old != "" {
+		problems = append(problems, old)
+	}
+	all, err := a.read(ctx, "")
+	for _, other := range all.Environments {
+		if other.Name == p.Name || !other.Serves() || !wire.PortsClash(other.Live.Revision.Listen, revision.Listen) {
+			continue
+		}
+		theirs, _ := all.Select(other.Live.Selector)
+		owner := "another environment"
+		if access.CallerOf(ctx).MayOn(access.EnvRead, other.Name) {
+			owner = other.Name
+		}
+		if shared := slices.DeleteFunc(theirs, func(h string) bool { return !slices.Contains(hosts, h) }); len(shared) > 0 {
+			problems = append(problems, fmt.Sprintf("listen: %s has the port %s on %s; choose another port", owner, other.Live.Revision.Listen, record.Names(shared)))
+		}
+	}
+	return append(problems, a.missingSecrets(ctx, p, revision.Service.Secrets, hosts)...), err
+}
+
+// missingSecrets asks the hosts. One that cannot answer is left to the rollout's first phase, which checks again.
+func (a API) missingSecrets(ctx context.Context, p place, names, hosts []string) (problems []string) {
+	if len(names) == 0 || a.View().Feature < fsm.Feature4 {
+		return nil
+	}
+	ctx, cancel := context.WithTimeout(ctx, logTimeout)
+	defer cancel()
+	answers := make([]model.HostLog, len(p.Hosts))
+	var asking sync.WaitGroup
+	for i, h := range p.Hosts {
+		if slices.Contains(hosts, h.Name) && wire.Can(h, wire.CanCheck) {
+			asking.Go(func() { answers[i] = a.CheckSecrets(ctx, h, p.Name, names) })
+		}
+	}
+	asking.Wait()
+	for _, answer := range answers {
+		for line := range strings.Lines(answer.Text) {
+			problems = append(problems, answer.Host+": "+strings.TrimSpace(line))
+		}
+	}
+	return problems
 }
 
 func changes(from, to model.Revision) []string {

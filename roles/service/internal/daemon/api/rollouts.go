@@ -18,6 +18,7 @@ import (
 	"github.com/forgeyard/forgeyard/roles/events"
 	"github.com/forgeyard/forgeyard/roles/internal/query"
 	"github.com/forgeyard/forgeyard/roles/service/internal/daemon/record"
+	"github.com/forgeyard/forgeyard/roles/service/internal/wire"
 	"github.com/forgeyard/forgeyard/roles/service/model"
 	"github.com/forgeyard/forgeyard/roles/store"
 )
@@ -106,8 +107,8 @@ func (p place) version(given string) (string, error) {
 	if err := p.refuseHold(); err != nil && given == "" {
 		return "", err
 	}
-	if given == "" && serves(p.Live) {
-		for _, r := range p.open() { // the live version would undo or supersede it
+	if given == "" && p.Serves() {
+		for _, r := range p.Open() { // the live version would undo or supersede it
 			if v := r.Revision.Version; v != "" && v != p.Live.Revision.Version {
 				return "", model.ErrState.Because("%s has a rollout of %s in flight, so a version must be named", p.Name, v).
 					Hinted("wait for it, or: forgeyard env deploy %s %s", p.Name, v)
@@ -121,16 +122,6 @@ func (p place) version(given string) (string, error) {
 	return "", model.ErrState.Because("%s runs nothing, so a version must be named", p.Name).Hinted("see: forgeyard release list %s", p.Settings.Project())
 }
 
-// open returns the rollouts that have not ended, the newest first.
-func (p place) open() []record.Rollout {
-	open := slices.Clone(p.Waiting)
-	slices.Reverse(open)
-	if p.Running != nil {
-		open = append(open, *p.Running)
-	}
-	return open
-}
-
 func (a API) deploy(ctx context.Context, p place, version string) (record.Request, error) {
 	version, err := p.version(version)
 	if err != nil {
@@ -140,7 +131,7 @@ func (a API) deploy(ctx context.Context, p place, version string) (record.Reques
 	if present, absent := p.Select(p.Settings.Hosts); err == nil && present == nil && absent == nil {
 		err = model.ErrState.Because("%s", record.Obstacle(p.Settings.Hosts, nil, nil, 0)).Hinted("see: forgeyard host list")
 	}
-	return p.DeployRequest(revision), err
+	return p.DeployRequest(revision), cmp.Or(err, record.RequireFeature(a.View(), wire.Needs(revision)))
 }
 
 const (
@@ -157,9 +148,6 @@ func (a API) rollback(ctx context.Context, p place, version string) (record.Requ
 }
 
 func (a API) rollbackTarget(ctx context.Context, p place, version string) (record.Rollout, error) {
-	if p.Running != nil || p.Waiting != nil { // "the one before" would mean another revision once that has ended
-		return record.Rollout{}, model.ErrState.Because("%s has a rollout in flight", p.Name).Hinted("wait for it, or take it back with: forgeyard env abort %s", p.Name)
-	}
 	if err := p.refuseHold(); err != nil && version == "" {
 		return record.Rollout{}, err
 	}
@@ -171,9 +159,11 @@ func (a API) rollbackTarget(ctx context.Context, p place, version string) (recor
 	switch err := a.Store.Batch(ctx, func(b *pgx.Batch) { query.Structs(b, &to, sql, p.Name, store.Text(version, 256)) }); {
 	case err != nil:
 		return record.Rollout{}, err
+	case len(to) == 0 && len(p.Open()) > 0:
+		return record.Rollout{}, model.ErrState.Because("%s", missing).Hinted("to take back the rollout in flight: forgeyard env abort %s", p.Name)
 	case len(to) == 0 || p.Live == nil:
 		return record.Rollout{}, model.ErrState.Because("%s", missing).Hinted("see: forgeyard env history %s", p.Name)
-	case to[0].Revision.ID == p.Live.Revision.ID:
+	case to[0].Revision.ID == p.Live.Revision.ID && len(p.Open()) == 0:
 		return record.Rollout{}, model.ErrState.Because("%s is live in %s already", version, p.Name).Hinted("see: forgeyard env history %s", p.Name)
 	}
 	return to[0], nil
@@ -185,7 +175,7 @@ func (a API) restart(_ context.Context, p place, version string) (record.Request
 	switch {
 	case version != "":
 		return record.Request{}, errNoVersion
-	case !serves(p.Live):
+	case !p.Serves():
 		return record.Request{}, model.ErrState.Because("%s runs nothing", p.Name).Hinted("start it with: forgeyard env deploy %s VERSION", p.Name)
 	}
 	return record.Request{Environment: p.Name, Action: model.Restart, From: p.Live.ID, Selector: p.Live.Selector, Policy: p.Settings.Rollout}, p.refuseHold()
@@ -210,6 +200,9 @@ func (a API) rollout(ctx context.Context, id string) (model.Rollout, error) {
 		query.Structs(b, &rows, record.RolloutsSQL+`WHERE r.id = $1`, id)
 		query.Column(b, &receipts, `SELECT receipt FROM forge.rollout_receipts WHERE rollout_id = $1`, id)
 	})
+	if err == nil && len(rows) == 0 && len(receipts) > 0 {
+		return fromReceipt(receipts[0]), nil
+	}
 	if err != nil || len(rows) == 0 {
 		return model.Rollout{}, cmp.Or[error](err, access.ErrNotFound.Because("no rollout %s", id).Hinted("list them with: forgeyard env history NAME"))
 	}
@@ -223,9 +216,21 @@ func (a API) rollout(ctx context.Context, id string) (model.Rollout, error) {
 	}
 	p := place{s.Environments[0], s}
 	if slices.ContainsFunc([]*record.Rollout{p.Running, p.Live, p.Newest}, func(x *record.Rollout) bool { return x != nil && x.ID == id }) {
-		doc.Hosts = slices.DeleteFunc(p.hostStatuses(&r), func(h model.HostStatus) bool { return !slices.Contains(r.Progress.Hosts, h.Name) })
+		_, absent := p.Select(r.Selector)
+		doc.Hosts = slices.DeleteFunc(p.hostStatuses(&r), func(h model.HostStatus) bool {
+			leftOut := slices.Contains(r.Progress.Absent, h.Name) || slices.Contains(absent, h.Name)
+			return !slices.Contains(r.Progress.Hosts, h.Name) && !(r.Wins() && leftOut) // a rollback or a stop is for every host
+		})
 	}
 	return doc, nil
+}
+
+// fromReceipt describes a rollout that retention has deleted.
+func fromReceipt(r model.Receipt) model.Rollout {
+	return model.Rollout{
+		Meta: meta("Rollout"), ID: r.Rollout, Environment: r.Environment, Action: r.Action, Version: r.Version, Revision: r.Revision, State: r.Outcome,
+		Reason: r.Reason, RequestedBy: r.RequestedBy, RequestedAt: r.StartedAt, FinishedAt: &r.FinishedAt, Receipt: &r,
+	}
 }
 
 func (a API) showRollout(_ http.ResponseWriter, r *http.Request) (int, model.Rollout, error) {

@@ -77,32 +77,38 @@ func (x *exchanger) dropLinksInOutage() {
 }
 
 type hostRow struct {
-	Name        string `json:"name"`
-	Link        string `json:"link"`
-	Build       string `json:"build"`
-	KeeperError string `json:"keeper_error"`
-	New         bool   `json:"new"`
+	Name         string   `json:"name"`
+	Link         string   `json:"link"`
+	Build        string   `json:"build"`
+	KeeperError  string   `json:"keeper_error"`
+	New          bool     `json:"new"`
+	Capabilities []string `json:"capabilities"`
 }
 
 type reportRow struct {
 	Host   string      `json:"host"`
 	Link   string      `json:"link"`
 	Report wire.Report `json:"report"`
+	Idle   bool        `json:"idle"`
 }
 
 // A new link takes the row over. An older one, which a paused daemon may still hold, changes nothing.
 const hostsSQL = `
-WITH given AS (SELECT * FROM jsonb_to_recordset($1) AS g(name text, link text, build text, keeper_error text, new boolean))
-INSERT INTO forge.hosts AS h (name, link, node, build, keeper_error, last_seen)
-SELECT g.name, g.link, $2, g.build, g.keeper_error, coordination.clock() FROM given g ORDER BY g.name
+WITH given AS (SELECT * FROM jsonb_to_recordset($1) AS g(name text, link text, build text, keeper_error text, new boolean, capabilities text[]))
+INSERT INTO forge.hosts AS h (name, link, node, build, keeper_error, last_seen, capabilities)
+SELECT g.name, g.link, $2, g.build, g.keeper_error, coordination.clock(), g.capabilities FROM given g ORDER BY g.name
 ON CONFLICT (name) DO UPDATE SET link = excluded.link, node = excluded.node, build = excluded.build, keeper_error = excluded.keeper_error,
+   capabilities = CASE WHEN excluded.keeper_error = '' THEN excluded.capabilities ELSE h.capabilities END,
    last_seen = CASE WHEN excluded.keeper_error = '' OR h.last_seen IS NULL THEN excluded.last_seen ELSE h.last_seen END
  WHERE h.link = excluded.link OR (SELECT g.new FROM given g WHERE g.name = h.name)`
 
+// reportsSQL makes no row for an environment that the host has nothing of, unless it has an order.
 const reportsSQL = `
 INSERT INTO forge.host_reports (environment, host, report)
-SELECT r.report->>'environment', r.host, r.report FROM jsonb_to_recordset($1) AS r(host text, link text, report jsonb)
-  JOIN forge.hosts h ON (h.name, h.link) = (r.host, r.link) ORDER BY 2, 1
+SELECT r.report->>'environment', r.host, r.report FROM jsonb_to_recordset($1) AS r(host text, link text, report jsonb, idle boolean)
+  JOIN forge.hosts h ON (h.name, h.link) = (r.host, r.link)
+ WHERE NOT r.idle OR (r.host, r.report->>'environment') IN (SELECT host, environment FROM forge.host_orders UNION ALL SELECT host, environment FROM forge.host_reports)
+ ORDER BY 2, 1
 ON CONFLICT (host, environment) DO UPDATE SET report = excluded.report, reported_at = excluded.reported_at`
 
 // batch is what one exchange has taken from the links.
@@ -126,10 +132,10 @@ func (x *exchanger) take() batch {
 	for _, l := range b.links {
 		changed := !l.registered || l.keeperNews
 		if changed || renew {
-			b.hosts = append(b.hosts, hostRow{l.host, l.id, l.build, l.keeperError, !l.registered})
+			b.hosts = append(b.hosts, hostRow{l.host, l.id, l.build, l.keeperError, !l.registered, l.capabilities})
 		}
 		for _, r := range l.unsaved {
-			b.reports = append(b.reports, reportRow{l.host, l.id, r})
+			b.reports = append(b.reports, reportRow{l.host, l.id, r, r.Idle()})
 		}
 		b.news, l.keeperNews = b.news || changed || len(l.unsaved) > 0, false
 		clear(l.unsaved)
@@ -228,23 +234,51 @@ func (x *exchanger) readRollouts(ctx context.Context, orders []record.Order) err
 
 // deliver queues the orders that their hosts have not been sent. The caller holds the mutex.
 func (x *exchanger) deliver(links map[string]*link, orders []record.Order) {
+	ordered := map[[2]string]bool{}
 	for _, o := range orders {
-		if l := links[o.Host]; l.stamps[o.Environment] != o.Stamp {
-			l.stamps[o.Environment] = o.Stamp
-			l.send(wire.ToHost{Order: x.order(o)})
+		ordered[[2]string{o.Host, o.Environment}] = true
+		if l := links[o.Host]; l.answered && l.stamps[o.Environment] != o.Stamp {
+			if order := x.order(o); l.understands(order) {
+				l.stamps[o.Environment] = o.Stamp
+				l.send(wire.ToHost{Order: order})
+			}
 		}
 	}
 	for _, l := range links {
-		if !l.complete {
+		if !l.greeted {
+			l.greeted = true
+			l.send(wire.ToHost{})
+		}
+		if l.answered && !l.complete {
 			l.complete = true
 			l.send(wire.ToHost{Complete: true})
+		}
+		for name := range l.idle {
+			if !ordered[[2]string{l.host, name}] {
+				delete(l.idle, name)
+				delete(l.stamps, name)
+				l.send(wire.ToHost{Forget: name})
+			}
 		}
 	}
 }
 
+// understands reports whether the link's keeper would carry out an order rightly. A host that was absent from a
+// rollout, or is labelled later, has not been checked by the claim.
+func (l *link) understands(o *wire.Order) bool {
+	var needs []wire.Capability
+	if o.Live.Instance != nil {
+		needs = wire.Needs(o.Live.Instance.Revision)
+	}
+	if o.Rollout != nil {
+		needs = append(needs, wire.Needs(o.Rollout.Candidate.Revision)...)
+	}
+	return wire.Missing(l.capabilities, needs...) == nil
+}
+
 func (x *exchanger) order(o record.Order) *wire.Order {
 	w := o.Wanted
-	order := &wire.Order{Environment: o.Environment, Stamp: o.Stamp, Leave: w.Leave, Live: wire.Decision{ID: w.Live, Number: w.Number}}
+	order := &wire.Order{Environment: o.Environment, Stamp: o.Stamp, Leave: w.Leave, Lease: w.Lease, Live: wire.Decision{ID: w.Live, Number: w.Number}}
 	if live := x.rollouts[w.Live]; w.Runs && live.Revision != nil {
 		order.Live.Instance = &wire.Instance{ID: live.Instance, Revision: *live.Revision}
 		order.Live.Watch, order.Live.MaxErrors = live.Policy.WatchTime(), live.Policy.ErrorShare()

@@ -28,7 +28,8 @@ import (
 
 const (
 	frameTimeout    = 10 * time.Second
-	maxEnvironments = 256 // that one host may report
+	maxEnvironments = 1024 // that one host may have something of
+	maxCapabilities = 64
 )
 
 // Config is what a gateway uses.
@@ -68,16 +69,21 @@ type link struct {
 	sending         *loop.Wake
 	end             context.CancelFunc
 
-	registered  bool
-	keeperError string
-	keeperNews  bool
-	unsaved     map[string]wire.Report // by environment
-	reported    map[string]bool
-	stamps      map[string]wire.Stamp // of the orders that have been queued
-	queue       []wire.ToHost
-	complete    bool
-	asked       map[uint64]chan wire.LogAnswer
-	lastAsk     uint64
+	registered   bool
+	keeperError  string
+	keeperNews   bool
+	introduced   bool // the keeper's present session has begun with its capabilities
+	capabilities []string
+	answered     bool                   // a keeper has answered on this link, so its capabilities are known
+	unsaved      map[string]wire.Report // by environment
+	reported     map[string]bool        // the environments that the host has something of
+	idle         map[string]bool        // those that it may forget once they have no order
+	stamps       map[string]wire.Stamp  // of the orders that have been queued
+	queue        []wire.ToHost
+	greeted      bool
+	complete     bool
+	asked        map[uint64]chan wire.LogAnswer
+	lastAsk      uint64
 }
 
 // send queues a frame. A newer order replaces one that still waits, so a slow host costs no memory.
@@ -132,6 +138,7 @@ func (g *Gateway) serveLink(ctx context.Context, host string, hello wire.Hello, 
 	ctx, end := context.WithCancel(ctx)
 	l := &link{
 		id: ulid.Make().String(), host: host, build: store.Text(hello.Build, 128), sending: loop.NewWake(), end: end,
+		keeperError: "its keeper has not answered yet", capabilities: []string{}, idle: map[string]bool{},
 		unsaved: map[string]wire.Report{}, reported: map[string]bool{}, stamps: map[string]wire.Stamp{}, asked: map[uint64]chan wire.LogAnswer{},
 	}
 	g.update(func() {
@@ -171,19 +178,47 @@ func (g *Gateway) update(change func()) {
 }
 
 func (l *link) receive(frame wire.FromHost) error {
+	if frame.Keeper != nil {
+		l.capabilities, l.introduced, l.keeperNews = []string{}, true, true
+		for _, c := range frame.Keeper.Capabilities[:min(len(frame.Keeper.Capabilities), maxCapabilities)] {
+			l.capabilities = append(l.capabilities, store.Text(string(c), 64))
+		}
+	}
 	if frame.KeeperError != nil {
 		l.keeperError, l.keeperNews = store.Text(*frame.KeeperError, maxText), true
+		if l.keeperError == "" && !l.introduced {
+			l.capabilities = []string{}
+		}
+		l.answered, l.introduced = l.answered || l.keeperError == "", l.introduced && l.keeperError == ""
 	}
 	if answer := frame.Logs; answer != nil && l.asked[answer.ID] != nil {
 		l.asked[answer.ID] <- *answer // it has room for one
 		delete(l.asked, answer.ID)
 	}
-	if r := frame.Report; r != nil {
-		if l.reported[r.Environment] = true; model.CheckName(r.Environment) != nil || len(l.reported) > maxEnvironments {
-			return fmt.Errorf("a report names no environment, or is one of more than %d", maxEnvironments)
-		}
-		l.unsaved[r.Environment] = storable(*r)
+	if frame.Report != nil {
+		return l.receiveReport(*frame.Report)
 	}
+	return nil
+}
+
+func (l *link) receiveReport(r wire.Report) error {
+	if model.CheckName(r.Environment) != nil {
+		return errors.New("a report names no environment")
+	}
+	_, ordered := l.stamps[r.Environment]
+	delete(l.reported, r.Environment)
+	delete(l.idle, r.Environment)
+	switch {
+	case !r.Idle():
+		if l.reported[r.Environment] = true; len(l.reported) > maxEnvironments {
+			return fmt.Errorf("the host reports more than %d environments", maxEnvironments)
+		}
+	case !ordered && len(l.idle) >= maxEnvironments: // the first keepers report every environment that they have ever had
+		return nil
+	default:
+		l.idle[r.Environment] = true
+	}
+	l.unsaved[r.Environment] = storable(r)
 	return nil
 }
 
@@ -196,7 +231,7 @@ const (
 // storable bounds a report's texts and makes them fit for PostgreSQL. They quote a service's own output.
 func storable(r wire.Report) wire.Report {
 	r.Log = r.Log[max(0, len(r.Log)-maxLogLines):]
-	texts := []*string{&r.Decision, &r.Serving, &r.Revision, &r.Version, &r.Problem, &r.Rejected, &r.Rollout, (*string)(&r.Step), &r.Failure, &r.Files}
+	texts := []*string{&r.Decision, &r.Serving, &r.Revision, &r.Version, &r.Problem, &r.Rejected, &r.Rollout, (*string)(&r.Step), &r.Failure, &r.Files, &r.Warning, &r.Before}
 	for i := range r.Log {
 		texts = append(texts, &r.Log[i])
 	}

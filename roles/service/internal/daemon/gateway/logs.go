@@ -20,13 +20,25 @@ const methodLogs = "service.logs"
 type logQuestion struct {
 	Host, Environment string
 	Lines             int
+	Secrets           []string `cbor:",omitempty"`
 }
 
 var errNotConnected = errors.New("the host is not connected")
 
 // Logs returns the last lines of an environment's output on a host.
 func (g *Gateway) Logs(ctx context.Context, host model.Host, environment string, lines int) model.HostLog {
-	question, log := logQuestion{host.Name, environment, lines}, model.HostLog{Host: host.Name}
+	return g.route(ctx, host, logQuestion{Host: host.Name, Environment: environment, Lines: lines})
+}
+
+// CheckSecrets returns a line for each of the secrets that a host could not give to an environment. The host must have
+// the capability wire.CanCheck.
+func (g *Gateway) CheckSecrets(ctx context.Context, host model.Host, environment string, names []string) model.HostLog {
+	return g.route(ctx, host, logQuestion{Host: host.Name, Environment: environment, Secrets: names})
+}
+
+// route asks a host through the daemon that holds its link.
+func (g *Gateway) route(ctx context.Context, host model.Host, question logQuestion) model.HostLog {
+	log := model.HostLog{Host: host.Name}
 	node, err := fsm.ParseNodeID(host.Node)
 	switch {
 	case err != nil:
@@ -63,7 +75,7 @@ func (g *Gateway) ask(ctx context.Context, q logQuestion) model.HostLog {
 	l.lastAsk++
 	id := l.lastAsk
 	l.asked[id] = answers
-	l.send(wire.ToHost{Logs: &wire.LogRequest{ID: id, Environment: q.Environment, Lines: q.Lines}})
+	l.send(wire.ToHost{Logs: &wire.LogRequest{ID: id, Environment: q.Environment, Lines: q.Lines, Secrets: q.Secrets}})
 	g.mu.Unlock()
 	select {
 	case answer := <-answers:

@@ -7,14 +7,11 @@ package lane
 import (
 	"context"
 	"errors"
-	"fmt"
 	"log/slog"
-	"net/http"
 	"slices"
 	"time"
 
 	"github.com/jackc/pgx/v5"
-	"github.com/oklog/ulid/v2"
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/forgeyard/forgeyard/actors"
@@ -38,12 +35,13 @@ const (
 
 // Config is what the lane uses.
 type Config struct {
-	Store    *store.Store
-	View     func() cluster.View
-	Bus      *events.Bus
-	Releases record.Releases
-	Before   func(environment string, phase model.Phase) // may block: the phase is about to be stored; "" for a receipt
-	Logger   *slog.Logger
+	Store     *store.Store
+	View      func() cluster.View
+	Bus       *events.Bus
+	Releases  record.Releases
+	Retention time.Duration                               // of rollouts that have ended; 0: they stay
+	Before    func(environment string, phase model.Phase) // may block: the phase is about to be stored; "" for a receipt
+	Logger    *slog.Logger
 }
 
 // Lane drives the rollouts of all environments.
@@ -79,9 +77,10 @@ func (l *Lane) Loop() actors.Loop {
 // run is one run of the loop.
 type run struct {
 	*Lane
-	follows *loop.Lanes[string] // reading a release can be slow
-	since   time.Time
-	used    bool // there has been an environment
+	follows  *loop.Lanes[string] // reading a release can be slow
+	since    time.Time
+	prunedAt time.Time
+	used     bool // there has been an environment
 }
 
 func (r *run) step(ctx context.Context, g cluster.RoleGuard) (next time.Duration, err error) {
@@ -110,7 +109,7 @@ func (r *run) step(ctx context.Context, g cluster.RoleGuard) (next time.Duration
 	for _, e := range s.Environments {
 		p := &planner{
 			Environment: e, snapshot: s, hosts: hosts, generation: uint64(g.Generation()), epoch: uint64(g.Epoch()), epochSince: r.since,
-			gated: access.Deployment.BlockedBy(view.Maintenance),
+			leases: view.Feature >= fsm.Feature4, gated: access.Deployment.BlockedBy(view.Maintenance),
 		}
 		if e.Running != nil || e.Waiting != nil {
 			next = min(next, busyPoll)
@@ -125,7 +124,7 @@ func (r *run) step(ctx context.Context, g cluster.RoleGuard) (next time.Duration
 			next = 0
 		}
 	}
-	return next, nil
+	return next, r.prune(ctx, g, s)
 }
 
 const stampSQL = `
@@ -135,13 +134,17 @@ ON CONFLICT (host, environment) DO UPDATE
 
 // advance stores an environment's next step with the orders that follow from it, and reports whether a rollout changed.
 func (r *run) advance(ctx context.Context, g cluster.RoleGuard, p *planner) (bool, error) {
-	if idle := p.Running == nil && p.Waiting == nil; idle && !p.gated && !p.Deleted {
-		if reason, _ := p.rejection(); reason != "" && !p.Live.Undone && p.Live.Progress.Prior != "" {
-			return true, r.rollBack(ctx, g, p.Environment)
-		}
+	if p.wantsRollback() {
+		return true, r.rollBack(ctx, g, p.Environment)
 	}
-	if e := *p.Environment; !p.gated && wantsFollow(&e) {
-		r.follows.Start(ctx, e.Name, func(ctx, _ context.Context) error { return r.follow(ctx, g, e) })
+	if due, _ := p.Course(p.now()); due && !p.gated {
+		e := *p.Environment
+		e.Waiting = slices.Clone(e.Waiting) // the planner changes them
+		if e.Running != nil {
+			e.Running = new(*e.Running)
+		}
+		seen := lastOrdinal(&e)
+		r.follows.Start(ctx, e.Name, func(ctx, _ context.Context) error { return r.follow(ctx, g, e, seen) })
 	}
 	p.advance()
 	orders, done := p.orders()
@@ -168,6 +171,7 @@ func (r *run) advance(ctx context.Context, g cluster.RoleGuard, p *planner) (boo
 		}
 		if done != nil {
 			b.Queue(`DELETE FROM forge.host_orders WHERE environment = $1 AND host = ANY ($2)`, p.Name, done)
+			b.Queue(forgetSQL, p.Name, done)
 		}
 	})
 	if err != nil {
@@ -181,69 +185,4 @@ func (r *run) advance(ctx context.Context, g cluster.RoleGuard, p *planner) (boo
 		}
 	}
 	return p.changed != nil, nil
-}
-
-// rollBack requests the rollback of all hosts, after one has switched back by itself.
-func (r *run) rollBack(ctx context.Context, g cluster.RoleGuard, e *record.Environment) error {
-	var prior []record.Rollout
-	err := r.Store.Fenced(ctx, g, func(b *pgx.Batch) {
-		query.Structs(b, &prior, record.RolloutsSQL+`WHERE r.id = $1`, e.Live.Progress.Prior)
-	})
-	if err != nil || len(prior) == 0 {
-		return errors.Join(err, errors.New("the prior rollout cannot be read"))
-	}
-	request := e.RollbackRequest(prior[0])
-	request.ID, request.By = ulid.Make().String(), byWatch
-	if prior[0].Action == model.Stop {
-		request.Action = model.Stop
-	}
-	if err = r.Store.Fenced(ctx, g, request.Queue); query.State(err) == record.ReleaseDeleted {
-		request.Refusal = "the release " + prior[0].Revision.Version + " has been deleted"
-		err = r.Store.Fenced(ctx, g, request.Queue)
-	}
-	return err
-}
-
-// wantsFollow reports whether the followed channel has moved. An environment that is stopped stays so, and one whose
-// hosts hold is left to the operator.
-func wantsFollow(e *record.Environment) bool {
-	if e.Deleted || e.Published == "" || e.Channel == e.Followed || e.Live != nil && e.Live.Action == model.Stop {
-		return false
-	}
-	stopping := slices.ContainsFunc(e.Waiting, func(r record.Rollout) bool { return r.Action == model.Stop }) // a request would supersede it
-	return !stopping && e.Holder() == ""
-}
-
-// badVersionSQL finds a rollout of a version that was reverted or rolled back, unless the version has gone live since.
-const badVersionSQL = `
-SELECT coalesce((SELECT r.state <> 'live' OR EXISTS (SELECT FROM forge.rollouts u WHERE u.undoes = r.id AND u.state = 'live') FROM forge.rollouts r
-                  WHERE r.environment = $1 AND r.version = $2 AND r.state IN ('live', 'reverted', 'failed') ORDER BY r.ordinal DESC LIMIT 1), false)`
-
-// follow requests the rollout of the channel's release, in the transaction that notes the promotion as dealt with.
-func (r *run) follow(ctx context.Context, g cluster.RoleGuard, e record.Environment) error {
-	var bad bool
-	if err := r.Store.Fenced(ctx, g, func(b *pgx.Batch) { query.Row(b, &bad, badVersionSQL, e.Name, e.Published) }); err != nil {
-		return err
-	}
-	revision, err := r.Releases.Revision(ctx, e.Settings, e.Published)
-	request := e.DeployRequest(revision)
-	request.ID, request.By = ulid.Make().String(), byFollow
-	var fault *access.Fault
-	switch {
-	case errors.As(err, &fault) && fault.Status < http.StatusInternalServerError:
-		request.Revision, request.Version, request.Refusal = nil, e.Published, fault.Message
-	case err != nil:
-		r.Logger.Warn("a followed release cannot be read, and will be tried again", "environment", e.Name, "err", err)
-		return err
-	case bad:
-		request.Refusal = fmt.Sprintf("%s was reverted or rolled back before; to try it again: forgeyard env deploy %s %[1]s", e.Published, e.Name)
-	}
-	err = r.Store.Fenced(ctx, g, func(b *pgx.Batch) {
-		b.Queue(`UPDATE forge.environments SET followed = $2 WHERE name = $1`, e.Name, e.Channel)
-		if alreadyLive := request.Instance != "" && e.Running == nil && e.Waiting == nil; !alreadyLive {
-			request.Queue(b)
-		}
-	})
-	r.Bus.Notify(events.Rollouts)
-	return err
 }

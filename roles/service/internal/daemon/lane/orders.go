@@ -52,7 +52,14 @@ func (p *planner) wanted(h model.Host) (w record.Wanted, member bool) {
 			if member = true; r.Progress.Phase != model.Revert {
 				w.Rollout, w.Step, w.Before, w.Traffic = r.ID, p.stepOf(r, i), i == 0 && runsBefore(r), r.Policy.Canary > 0
 			}
+			if i == 0 && p.leases && r.AbortedBy == "" && !r.Progress.BeforeUntil.IsZero() {
+				w.Lease = r.ID
+			}
 		}
+	}
+	// A host whose first rollout has failed stays, because leaving would delete the output that says why.
+	if old, ordered := p.Orders[h.Name]; ordered && !old.Wanted.Leave && !p.Deleted && h.Carries(p.Settings.Hosts) && p.Reports[h.Name].Number == 0 {
+		member = true
 	}
 	if w.Leave = !member; member && !w.Runs {
 		// The host is new to the environment. With the live decision and no instance it would adopt "stopped" under

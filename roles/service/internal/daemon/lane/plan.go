@@ -4,7 +4,7 @@
 //	                   └──────────── a failure, a deadline, a lost host or an abort ─▶ revert ─▶ reverted | failed
 //
 // A rollout goes live only when every one of its hosts reports, under this epoch, that it has committed. One that has
-// begun to revert never goes forward again.
+// begun to revert never goes forward again. A rollback or a stop has no phases: it is decided at once (claim.go).
 
 package lane
 
@@ -27,12 +27,6 @@ const (
 	stepTimeout   = time.Minute // beyond what the service's own settings allow
 )
 
-// byFollow and byWatch request the rollouts that no person has asked for.
-const (
-	byFollow = "follow"
-	byWatch  = "watch"
-)
-
 // planner advances one environment, in place.
 type planner struct {
 	*record.Environment
@@ -41,6 +35,7 @@ type planner struct {
 	generation, epoch uint64
 	epochSince        time.Time // when this coordinator first read the database
 	gated             bool      // maintenance forbids a new rollout
+	leases            bool      // every daemon knows the lease of `before`
 
 	changed []record.Rollout // to be stored, in order
 	receipt *model.Receipt
@@ -52,23 +47,15 @@ func (p *planner) store(r *record.Rollout) { p.changed = append(p.changed, *r) }
 
 // advance takes at most one step, so each phase is stored, with its orders, before the next is considered.
 func (p *planner) advance() {
-	for i := range p.Waiting {
-		switch r := &p.Waiting[i]; {
-		case r.AbortedBy != "":
-			p.drop(r, model.Aborted, "aborted by "+r.AbortedBy)
-		case slices.ContainsFunc(p.Waiting[i+1:], func(newer record.Rollout) bool { return newer.AbortedBy == "" }):
-			p.drop(r, model.Superseded, "a newer request came")
-		case p.Deleted:
-			p.drop(r, model.Refused, "the environment was deleted")
-		case p.Running == nil:
-			p.claim(r)
-			return
-		}
+	if p.begin() {
+		return
 	}
 	switch r := p.Running; {
 	case r == nil:
 	case r.Progress.Phase == model.Revert:
 		p.awaitRevert(r)
+	case r.Wins() && r.AbortedBy == "" && r.Progress.Generation == p.generation: // a coordinator of an earlier build has begun it
+		p.decide(r)
 	default:
 		p.forward(r)
 	}
@@ -79,58 +66,11 @@ func (p *planner) drop(r *record.Rollout, state model.State, reason string) {
 	p.store(r)
 }
 
-// claim fixes a rollout's hosts and the prior revision.
-func (p *planner) claim(r *record.Rollout) {
-	present, absent := p.snapshot.Select(r.Selector)
-	obstacle := ""
-	if r.Action == model.Deploy || r.Action == model.Restart {
-		obstacle = record.Obstacle(r.Selector, present, absent, r.Policy.Absent)
-	}
-	patient := absent != nil && p.now().Sub(later(r.RequestedAt, p.epochSince)) < reconnectTime
-	switch {
-	case p.gated:
-		obstacle = "the cluster is in maintenance"
-	case r.Action == model.Restart && (p.Live == nil || p.Live.Revision.ID != r.Revision.ID), r.RequestedBy == byWatch && p.Live != nil && !p.Live.Undone,
-		r.RequestedBy == byFollow && p.Live != nil && p.Live.Action == model.Stop:
-		p.drop(r, model.Refused, "another rollout has gone live since the request")
-		return
-	case obstacle != "" && !patient && r.RequestedBy != byFollow: // nobody would ask again for a promotion
-		p.drop(r, model.Refused, obstacle)
-		return
-	}
-	if obstacle != "" {
-		if r.Progress.Reason != obstacle {
-			p.drop(r, model.Waiting, obstacle)
-		}
-		return
-	}
-	reason := ""
-	if r.RequestedBy == byWatch {
-		reason, r.Progress.Log = p.rejection()
-	}
-	r.State, p.Running = model.Running, r
-	r.Progress = record.Progress{Generation: p.generation, Epoch: p.epoch, Prior: p.LiveID, Hosts: present, Absent: absent, Reason: reason, Log: r.Progress.Log}
-	p.enter(r, model.Stage)
-	if r.Action == model.Stop {
-		p.decide(r)
-	}
-}
-
 func later(a, b time.Time) time.Time {
 	if a.After(b) {
 		return a
 	}
 	return b
-}
-
-// rejection says why a host has switched back from what is live; "" if none has.
-func (p *planner) rejection() (reason string, log []string) {
-	for _, h := range p.snapshot.Hosts {
-		if r := p.Reports[h.Name]; r.Rejected != "" && p.Live != nil && r.Decision == p.Live.ID {
-			return fmt.Sprintf("%s switched back from %s: %s", h.Name, p.Live.Revision.Version, r.Rejected), r.Log
-		}
-	}
-	return "", nil
 }
 
 func (p *planner) enter(r *record.Rollout, phase model.Phase) {
@@ -154,87 +94,100 @@ func (p *planner) lost(host string) bool {
 }
 
 func (p *planner) forward(r *record.Rollout) {
-	if r.Action == model.Rollback && slices.ContainsFunc(r.Progress.Hosts, p.lost) { // absent hosts never block a rollback
-		for _, h := range r.Progress.Hosts {
-			if p.lost(h) {
-				r.Progress.Absent = append(r.Progress.Absent, h)
-			}
-		}
-		r.Progress.Hosts = slices.DeleteFunc(slices.Clone(r.Progress.Hosts), p.lost)
-		p.store(r)
-	}
 	var behind []string
 	for i, h := range r.Progress.Hosts {
 		if report, fresh := p.report(r, h); !fresh || !report.Step.Reaches(p.stepOf(r, i)) {
+			behind = append(behind, h)
+		} else if r.Progress.Phase == model.Prepare && runsBefore(r) && report.Before != "" { // a restored database knows of no lease
 			behind = append(behind, h)
 		}
 	}
 	if mutant.Planted(mutant.LiveBeforeEveryCommit) && r.Progress.Phase == model.Commit && len(behind) < len(r.Progress.Hosts) {
 		behind = nil
 	}
-	reason, log := p.failure(r)
+	f := p.failure(r)
 	waited, limit := p.now().Sub(r.Progress.Since), timeout(r)
 	switch {
-	case reason != "":
+	case f.reason != "":
 	case r.Progress.Epoch != p.epoch: // the time without a coordinator counts against nobody
 		p.enter(r, r.Progress.Phase)
 		return
 	case behind != nil && waited > limit:
-		reason = fmt.Sprintf("%s did not finish the phase %s within %s", record.Names(behind), r.Progress.Phase, limit)
+		f = failure{reason: fmt.Sprintf("%s did not finish the phase %s within %s", record.Names(behind), r.Progress.Phase, limit), blameless: true}
 	case behind != nil, r.Progress.Phase == model.Soak && waited < time.Duration(r.Policy.Soak):
 		return
 	default:
 		p.next(r)
 		return
 	}
-	r.Progress.Reason, r.Progress.Log = reason, log
+	p.revert(r, f)
+}
+
+// failure is why a rollout reverts.
+type failure struct {
+	reason    string
+	log       []string
+	blameless bool // the fleet has failed, and the candidate has not
+}
+
+func (p *planner) revert(r *record.Rollout, f failure) {
+	r.Progress.Reason, r.Progress.Log, r.Progress.Blameless = f.reason, f.log, f.blameless
 	p.enter(r, model.Revert)
 }
 
-// failure says why the rollout must revert; "" if nothing has gone wrong.
-func (p *planner) failure(r *record.Rollout) (reason string, log []string) {
+// failure returns the zero value if nothing has gone wrong. A fault of the candidate counts before one of the fleet.
+func (p *planner) failure(r *record.Rollout) failure {
 	switch {
 	case r.AbortedBy != "":
-		return "aborted by " + r.AbortedBy, nil
+		return failure{reason: "aborted by " + r.AbortedBy}
 	case r.Progress.Generation != p.generation:
-		return "the database was recovered while it ran, so its rows may be behind the hosts", nil
+		return failure{reason: "the database was recovered while it ran, so its rows may be behind the hosts", blameless: true}
 	}
+	ofFleet := ""
 	for _, h := range r.Progress.Hosts {
 		switch report := p.Reports[h]; {
-		case report.Rollout == r.ID && report.Failure != "":
-			return h + ": " + report.Failure, report.Log
+		case report.Rollout == r.ID && report.BlamesCandidate():
+			return failure{reason: h + ": " + report.Failure, log: report.Log}
 		case report.Rollout == r.ID && report.Step.Reaches(model.Verified) && report.Files != r.FilesDigest:
-			return h + ": its files differ from the release's", nil
+			return failure{reason: h + ": its files differ from the release's"}
+		case ofFleet != "":
+		case report.Rollout == r.ID && report.Failure != "":
+			ofFleet = h + ": " + report.Failure
 		case p.downgrades(r, h):
-			return fmt.Sprintf("%s runs %s, which the database lacks; choose what is to run: forgeyard env deploy %s VERSION", h, cmp.Or(report.Version, "nothing"), p.Name), nil
+			ofFleet = p.describeHold(h)
 		case p.lost(h):
-			return fmt.Sprintf("%s has been absent for %s", h, record.TokenTTL), nil
+			ofFleet = fmt.Sprintf("%s has been absent for %s", h, record.TokenTTL)
 		}
 	}
-	return "", nil
+	return failure{reason: ofFleet, blameless: true}
+}
+
+func (p *planner) describeHold(host string) string {
+	return fmt.Sprintf("%s runs %s, which the database lacks; choose what is to run: forgeyard env deploy %s VERSION", host, cmp.Or(p.Reports[host].Version, "nothing"), p.Name)
+}
+
+// chosen reports whether a person has asked for this version, and not in a time that a restored database has brought back.
+func (p *planner) chosen(r *record.Rollout) bool {
+	return r.RequestedBy != record.ByFollow && r.RequestedBy != record.ByWatch && r.Action != model.Restart && !r.RequestedAt.Before(p.epochSince)
 }
 
 // downgrades reports whether the rollout would end a host's hold although nobody has chosen that. A restored database
 // brings back old requests, and its old reports hide a hold until the hosts have answered, as they do in the first phase.
 func (p *planner) downgrades(r *record.Rollout, host string) bool {
 	report, fresh := p.report(r, host)
-	chosen := r.RequestedBy != byFollow && r.RequestedBy != byWatch && r.Action != model.Restart && !r.RequestedAt.Before(p.epochSince)
-	return r.Progress.Phase == model.Stage && fresh && !chosen && p.Holds(report) && report.Decision != p.LiveID && report.Revision != r.Revision.ID
-}
-
-// runsBefore reports whether the rollout runs the service's `before`. It is for a revision that is new here.
-func runsBefore(r *record.Rollout) bool {
-	return r.Action == model.Deploy && r.Instance == r.ID && len(r.Revision.Service.Before) > 0
+	return r.Progress.Phase == model.Stage && fresh && !p.chosen(r) && p.Holds(report) && report.Decision != p.LiveID && report.Revision != r.Revision.ID
 }
 
 func (p *planner) next(r *record.Rollout) {
 	hosts, progress := len(r.Progress.Hosts), &r.Progress
+	progress.BeforeUntil = time.Time{} // if it ran, its host has reported its success
 	switch phase := progress.Phase; {
 	case phase == model.Stage:
 		p.enter(r, model.Prepare)
 	case phase == model.Prepare && runsBefore(r):
+		progress.BeforeUntil = p.now().Add(lease(r))
 		p.enter(r, model.Before)
-	case (phase == model.Prepare || phase == model.Before) && r.Action != model.Rollback:
+	case phase == model.Prepare || phase == model.Before:
 		progress.Applying = min(hosts, max(1, r.Policy.Canary))
 		p.enter(r, model.Canary)
 	case phase == model.Canary && r.Policy.Soak > 0:
@@ -275,7 +228,7 @@ func timeout(r *record.Rollout) time.Duration {
 	case model.Stage:
 		return stageTimeout
 	case model.Before:
-		return time.Duration(s.Timeout) + stepTimeout
+		return time.Duration(s.Timeout+s.Drain) + stepTimeout
 	case model.Soak:
 		return time.Duration(r.Policy.Soak) + stepTimeout
 	case model.Canary, model.Apply, model.Revert:
@@ -288,30 +241,40 @@ func timeout(r *record.Rollout) time.Duration {
 	return stepTimeout
 }
 
-// decide makes the rollout live. Its number is above every one that a host has seen, which ends a hold.
+// decide makes the rollout live. Its number is above every one that its hosts have seen, which ends a hold.
 func (p *planner) decide(r *record.Rollout) {
 	if p.Live != nil {
 		r.Number = p.Live.Number
 	}
-	for _, report := range p.Reports {
-		r.Number = max(r.Number, report.Number)
+	for host, report := range p.Reports {
+		if p.Selects(host) || p.hosts[host].Carries(r.Selector) {
+			r.Number = max(r.Number, report.Number)
+		}
 	}
 	r.Number++
 	outcome := "committed"
-	if r.Action == model.Stop {
+	if r.Wins() {
 		outcome = "ordered"
 	}
 	p.finish(r, model.Live, func(string) (string, string) { return outcome, "" })
 	p.Live, p.LiveID = r, r.ID
 }
 
+// answered reports whether a host's report takes this coordinator's last order into account.
+func (p *planner) answered(host string) bool {
+	order := p.Orders[host]
+	return order.Epoch == p.epoch && order.Generation == p.generation && p.Reports[host].Stamp.Compare(order.Stamp) >= 0
+}
+
 // awaitRevert ends the rollout once every host has confirmed, or no more confirmations can be expected.
 func (p *planner) awaitRevert(r *record.Rollout) {
+	if p.awaitBefore(r) {
+		return
+	}
 	var unconfirmed []string
 	expected := false
 	for _, h := range r.Progress.Hosts {
-		report, order := p.Reports[h], p.Orders[h]
-		answered := order.Epoch == p.epoch && order.Generation == p.generation && report.Stamp.Compare(order.Stamp) >= 0
+		report, answered := p.Reports[h], p.answered(h)
 		if held := p.Holds(report) && report.Serving == r.Instance; !answered || report.Rollout == r.ID && report.Step != model.NoStep || held {
 			unconfirmed, expected = append(unconfirmed, h), expected || !p.lost(h) && !(answered && held)
 		}
@@ -337,13 +300,17 @@ func (p *planner) awaitRevert(r *record.Rollout) {
 }
 
 func (p *planner) finish(r *record.Rollout, state model.State, outcomeOf func(host string) (outcome, detail string)) {
-	r.State, p.Running = state, nil
+	if r.State = state; p.Running == r {
+		p.Running = nil
+	}
 	p.store(r)
 	p.receipt = &model.Receipt{
 		Rollout: r.ID, Environment: p.Name, Action: r.Action, Outcome: state, Version: r.Revision.Version, Revision: r.Revision.ID, Hosts: []model.HostOutcome{},
 		Reason: r.Progress.Reason, Log: r.Progress.Log, RequestedBy: r.RequestedBy, StartedAt: r.Progress.Phases[0].At, FinishedAt: p.now(), Epoch: p.epoch,
 	}
-	if p.Live != nil {
+	if prior := r.Progress.Replaces; prior != nil {
+		p.receipt.PriorVersion, p.receipt.PriorRevision = prior.Version, prior.Revision
+	} else if p.Live != nil { // a coordinator of an earlier build has claimed it
 		p.receipt.PriorVersion, p.receipt.PriorRevision = p.Live.Revision.Version, p.Live.Revision.ID
 	}
 	for _, h := range r.Progress.Hosts {

@@ -4,6 +4,7 @@
 package record
 
 import (
+	"fmt"
 	"maps"
 	"slices"
 	"time"
@@ -20,24 +21,38 @@ const TokenTTL = 30 * time.Second
 
 // Rollout is a row of forge.rollouts. Its revision has no files.
 type Rollout struct {
-	ID          string
-	Ordinal     int64
-	Environment string
-	Action      model.Action
-	Instance    string
-	Revision    model.Revision
-	FilesDigest string
-	Selector    []string
-	Policy      model.Policy
-	RequestedBy string
-	RequestedAt time.Time
-	AbortedBy   string
-	State       model.State
-	Progress    Progress
-	Number      uint64
-	FinishedAt  *time.Time
-	Undone      bool // a rollback of it has been requested, and has not been superseded
+	ID           string
+	Ordinal      int64
+	Environment  string
+	Action       model.Action
+	Instance     string
+	Revision     model.Revision
+	FilesDigest  string
+	Selector     []string
+	Policy       model.Policy
+	RequestedBy  string
+	RequestedAt  time.Time
+	AbortedBy    string
+	State        model.State
+	Progress     Progress
+	Number       uint64
+	FinishedAt   *time.Time
+	Undoes       string // of a rollback: the rollout that was live at the request
+	Undone       bool   // a rollback of it is live, or on its way
+	Irreversible bool   // the watch's rollback of it was refused or aborted, and is not requested again
 }
+
+// ByFollow and ByWatch request the rollouts that no person has asked for.
+const (
+	ByFollow = "follow"
+	ByWatch  = "watch"
+)
+
+// Wins reports whether the rollout is decided at once, whatever else is in flight and whatever the hosts say.
+func (r Rollout) Wins() bool { return r.Action == model.Rollback || r.Action == model.Stop }
+
+// Needs lists what the keepers of its hosts must be able to do.
+func (r Rollout) Needs() []wire.Capability { return wire.Needs(r.Revision) }
 
 // Progress is what the coordinator stores of a rollout as it goes.
 type Progress struct {
@@ -52,13 +67,26 @@ type Progress struct {
 	Applying   int                `json:"applying,omitempty"` // so many of Hosts are to start the candidate
 	Reason     string             `json:"reason,omitempty"`
 	Log        []string           `json:"log,omitempty"`
+	// Blameless says that it reverts through no fault of its candidate, so follow tries it again.
+	Blameless bool `json:"blameless,omitempty"`
+	// BeforeUntil ends the lease of `before` on the first host. It is zero unless that command may be running.
+	BeforeUntil time.Time `json:"before_until,omitzero"`
+	// Replaces is what was live at the claim. A rollback may replace that before this rollout ends.
+	Replaces *Replaced `json:"replaces,omitempty"`
+}
+
+// Replaced names the prior revision of a receipt.
+type Replaced struct {
+	Version  string `json:"version,omitempty"`
+	Revision string `json:"revision,omitempty"`
 }
 
 // RolloutsSQL selects the columns of Rollout from forge.rollouts r.
 const RolloutsSQL = `
 SELECT r.id, r.ordinal, r.environment, r.action, coalesce(r.instance, ''), coalesce(r.revision - 'files', '{}'), coalesce(r.revision->>'files_digest', ''),
        r.selector, r.policy, r.requested_by, r.requested_at, coalesce(r.aborted_by, ''), r.state, r.progress, coalesce(r.number, 0), r.finished_at,
-       EXISTS (SELECT FROM forge.rollouts u WHERE u.undoes = r.id AND u.state <> 'superseded')
+       coalesce(r.undoes, ''), EXISTS (SELECT FROM forge.rollouts u WHERE u.undoes = r.id AND u.state IN ('waiting', 'running', 'live')),
+       EXISTS (SELECT FROM forge.rollouts u WHERE u.undoes = r.id AND u.requested_by = 'watch' AND u.state IN ('refused', 'aborted'))
   FROM forge.rollouts r `
 
 // Document returns the rollout as the API lists it.
@@ -69,6 +97,9 @@ func (r Rollout) Document() model.Rollout {
 	}
 	if r.State == model.Running {
 		doc.Phase = r.Progress.Phase
+	}
+	if until := r.Progress.BeforeUntil; doc.Phase == model.Revert && !until.IsZero() {
+		doc.Reason += fmt.Sprintf("; it waits for before to end on %s, until %s at the latest", r.Progress.Hosts[0], until.UTC().Format("2006-01-02 15:04:05 UTC"))
 	}
 	return doc
 }
@@ -83,6 +114,7 @@ type Wanted struct {
 	Step    model.Step `json:"step,omitempty"`
 	Before  bool       `json:"before,omitempty"`
 	Traffic bool       `json:"traffic,omitempty"`
+	Lease   string     `json:"lease,omitempty"` // the rollout whose `before` may finish
 }
 
 // Order is a row of forge.host_orders.
@@ -107,6 +139,8 @@ type Environment struct {
 	Followed string
 	// Channel is the followed channel's name and seq, and Published its release; "" if it has none.
 	Channel, Published string
+	Since              int64 // the rollouts up to this ordinal belonged to a deleted environment of this name
+	Publication        Publication
 
 	Live    *Rollout               `db:"-"`
 	Running *Rollout               `db:"-"`
@@ -114,6 +148,24 @@ type Environment struct {
 	Newest  *Rollout               `db:"-"`
 	Orders  map[string]Order       `db:"-"` // by host
 	Reports map[string]wire.Report `db:"-"`
+	// selected has the hosts that the settings, the live rollout or the running one select.
+	selected map[string]bool
+}
+
+// Selects reports whether a host's report may influence the environment. Any host can report about any name.
+func (e *Environment) Selects(host string) bool { return e.selected[host] }
+
+// Serves reports whether the last decision has left a service running.
+func (e *Environment) Serves() bool { return e.Live != nil && e.Live.Action != model.Stop }
+
+// Open returns the rollouts that have not ended, the newest first.
+func (e *Environment) Open() []Rollout {
+	open := slices.Clone(e.Waiting)
+	slices.Reverse(open)
+	if e.Running != nil {
+		open = append(open, *e.Running)
+	}
+	return open
 }
 
 // Holds reports whether a host runs a decision that the database does not have.
@@ -121,10 +173,10 @@ func (e *Environment) Holds(r wire.Report) bool {
 	return r.Holds || !r.Left && (e.Live == nil && r.Number > 0 || e.Live != nil && r.Number > e.Live.Number)
 }
 
-// Holder returns a host that runs a decision which the database does not have; "" if there is none.
+// Holder returns a selected host that runs a decision which the database does not have; "" if there is none.
 func (e *Environment) Holder() string {
 	for _, host := range slices.Sorted(maps.Keys(e.Reports)) {
-		if e.Holds(e.Reports[host]) {
+		if e.Selects(host) && e.Holds(e.Reports[host]) {
 			return host
 		}
 	}
@@ -141,18 +193,22 @@ type Report struct {
 type Snapshot struct {
 	Now          time.Time // by the database's clock
 	Hosts        []model.Host
-	Environments []*Environment // by name, the deleted ones included
+	Environments []*Environment // by name, with the deleted ones that some host still has
 	Strays       []Report       // about environments that the database does not have
 }
 
 const hostsSQL = `
-SELECT name, labels, forge.host_present(h), keeper_error, CASE WHEN link IS NULL THEN '' ELSE node END, build, last_seen FROM forge.hosts h ORDER BY name`
+SELECT name, labels, forge.host_present(h), keeper_error, CASE WHEN link IS NULL THEN '' ELSE node END, build, last_seen, capabilities FROM forge.hosts h ORDER BY name`
 
+// environmentsSQL leaves out, from a list of all, the deleted environments that no host has anything of.
 const environmentsSQL = `
-SELECT e.name, e.settings, e.set_by, e.set_at, e.deleted, coalesce(e.live, ''), e.followed, coalesce(c.name || ':' || c.seq, ''), coalesce(c.version, '')
+SELECT e.name, e.settings, e.set_by, e.set_at, e.deleted, coalesce(e.live, ''), e.followed, coalesce(c.name || ':' || c.seq, ''), coalesce(c.version, ''),
+       e.since, ` + publicationSQL + `
   FROM forge.environments e
   LEFT JOIN forge.channels c ON (c.project, c.name) = (split_part(e.settings->>'follow', '/', 1), split_part(e.settings->>'follow', '/', 2))
- WHERE $1 IN ('', e.name) ORDER BY e.name`
+ WHERE e.name = $1 OR $1 = '' AND (NOT e.deleted OR e.name IN (
+         SELECT environment FROM forge.host_orders UNION SELECT environment FROM forge.host_reports UNION SELECT environment FROM forge.rollouts WHERE finished_at IS NULL))
+ ORDER BY e.name`
 
 const currentRolloutsSQL = RolloutsSQL + `WHERE r.id IN (
   SELECT id FROM forge.rollouts WHERE finished_at IS NULL AND $1 IN ('', environment)
@@ -173,7 +229,7 @@ func Read(batch func(func(*pgx.Batch)) error, name string) (s Snapshot, err erro
 		query.Structs(b, &rollouts, currentRolloutsSQL, name)
 		query.Structs(b, &orders, OrdersSQL+`WHERE $1 IN ('', environment)`, name)
 		query.Rows(b, &s.Hosts, func(row pgx.CollectableRow) (h model.Host, err error) {
-			err = row.Scan(&h.Name, &h.Labels, &h.Present, &h.KeeperError, &h.Node, &h.Build, &h.LastSeen)
+			err = row.Scan(&h.Name, &h.Labels, &h.Present, &h.KeeperError, &h.Node, &h.Build, &h.LastSeen, &h.Capabilities)
 			return h, err
 		}, hostsSQL)
 		query.Row(b, &s.Now, `SELECT coordination.clock()`)
@@ -197,6 +253,12 @@ func Read(batch func(func(*pgx.Batch)) error, name string) (s Snapshot, err erro
 			e.Reports[r.Host] = r.Report
 		} else {
 			s.Strays = append(s.Strays, r)
+		}
+	}
+	for _, e := range s.Environments {
+		e.selected = map[string]bool{}
+		for _, h := range s.Hosts {
+			e.selected[h.Name] = h.Carries(e.Settings.Hosts) || e.Live != nil && h.Carries(e.Live.Selector) || e.Running != nil && slices.Contains(e.Running.Progress.Hosts, h.Name)
 		}
 	}
 	return s, err

@@ -13,10 +13,13 @@ import (
 
 	"github.com/jackc/pgx/v5"
 
+	"github.com/forgeyard/forgeyard/cluster"
 	"github.com/forgeyard/forgeyard/cluster/access"
 	"github.com/forgeyard/forgeyard/cluster/config/ron"
+	"github.com/forgeyard/forgeyard/fsm"
 	"github.com/forgeyard/forgeyard/roles/artifact"
 	"github.com/forgeyard/forgeyard/roles/internal/query"
+	"github.com/forgeyard/forgeyard/roles/service/internal/wire"
 	"github.com/forgeyard/forgeyard/roles/service/model"
 	"github.com/forgeyard/forgeyard/roles/store"
 )
@@ -98,7 +101,10 @@ type Request struct {
 	Undoes           string
 	By, Key, Summary string
 	Refusal          string // why it is stored as refused; only the coordinator may set it
-	Version          string // of a refused request without a revision
+	Version          string // of a request that is refused and has no revision
+	// The coordinator sets these for the requests that it makes itself.
+	Channel string // the publication that it is for; "": the channel's latest
+	Unless  *int64 // it is dropped if the environment has a rollout above this ordinal, which the coordinator has not seen
 }
 
 // storedRevision has the digest of its files beside them, so that the coordinator need not read those.
@@ -108,11 +114,11 @@ type storedRevision struct {
 }
 
 const insertSQL = `
-INSERT INTO forge.rollouts (id, environment, action, project, version, instance, revision, selector, policy, undoes, requested_by, idempotency_key, request, state, progress)
+INSERT INTO forge.rollouts (id, environment, action, project, version, instance, revision, selector, policy, undoes, requested_by, idempotency_key, request, state, progress, channel)
 SELECT $1, e.name, $3, split_part(e.name, '/', 1), x.revision->>'version', CASE WHEN x.revision IS NOT NULL THEN $6 END, x.revision, $7, $8, nullif($9, ''), $10, nullif($11, ''), $12,
-       CASE WHEN $13 = '' THEN 'waiting' ELSE 'refused' END, jsonb_strip_nulls(jsonb_build_object('reason', nullif($13, '')))
+       CASE WHEN $13 = '' THEN 'waiting' ELSE 'refused' END, jsonb_strip_nulls(jsonb_build_object('reason', nullif($13, ''))), nullif($14, '')
   FROM forge.environments e, (SELECT coalesce($4, (SELECT revision FROM forge.rollouts WHERE id = $5)) AS revision) x
- WHERE e.name = $2 AND NOT e.deleted FOR NO KEY UPDATE OF e`
+ WHERE e.name = $2 AND NOT e.deleted AND NOT EXISTS (SELECT FROM forge.rollouts WHERE environment = e.name AND ordinal > $15::bigint)`
 
 // Queue inserts the request, unless its environment is deleted. Requests of one environment commit in the order of
 // their ordinals, because each locks its row.
@@ -123,7 +129,8 @@ func (r Request) Queue(b *pgx.Batch) {
 	} else if r.Version != "" {
 		revision = &storedRevision{Revision: model.Revision{Version: r.Version}}
 	}
-	b.Queue(insertSQL, r.ID, r.Environment, r.Action, revision, r.From, cmp.Or(r.Instance, r.ID), r.Selector, r.Policy, r.Undoes, r.By, r.Key, r.Summary, store.Text(r.Refusal, 2000))
+	b.Queue(`SELECT FROM forge.environments WHERE name = $1 FOR NO KEY UPDATE`, r.Environment)
+	b.Queue(insertSQL, r.ID, r.Environment, r.Action, revision, r.From, cmp.Or(r.Instance, r.ID), r.Selector, r.Policy, r.Undoes, r.By, r.Key, r.Summary, store.Text(r.Refusal, 2000), r.Channel, r.Unless)
 }
 
 // DeployRequest returns the request that deploys a revision with the environment's settings. If that revision is live
@@ -140,7 +147,7 @@ func (e *Environment) DeployRequest(revision model.Revision) Request {
 // and without a watch that could undo it again.
 func (e *Environment) RollbackRequest(to Rollout) Request {
 	r := Request{Environment: e.Name, Action: model.Rollback, From: to.ID, Instance: to.Instance, Selector: e.Live.Selector, Policy: model.Policy{Watch: new(model.Duration)}}
-	if e.Live.Action != model.Stop {
+	if e.Serves() && e.Live.Revision.ID != to.Revision.ID {
 		r.Undoes = e.Live.ID
 	}
 	return r
@@ -157,6 +164,30 @@ func Obstacle(selector, present, absent []string, allowed int) string {
 		return fmt.Sprintf("absent hosts: %s; %d may be left out, so bring them back or add --absent %d", Names(absent), allowed, len(absent))
 	}
 	return ""
+}
+
+// Incapable says which of the hosts have a keeper that lacks one of the needs; "" if none has.
+func (s Snapshot) Incapable(hosts []string, needs []wire.Capability) string {
+	var old, lacking []string
+	for _, h := range s.Hosts {
+		if missing := wire.Missing(h.Capabilities, needs...); missing != nil && slices.Contains(hosts, h.Name) {
+			old, lacking = append(old, h.Name), append(lacking, missing...)
+		}
+	}
+	if old == nil {
+		return ""
+	}
+	slices.Sort(lacking)
+	return fmt.Sprintf("the keeper of %s is too old for this service: it lacks %s; run forgeyard fleet upgrade, and then on one host at a time: systemctl restart forgeyard-keeper",
+		Names(old), strings.Join(slices.Compact(lacking), ", "))
+}
+
+// RequireFeature refuses needs that a daemon of an earlier build would drop from the orders that it carries.
+func RequireFeature(view cluster.View, needs []wire.Capability) error {
+	if len(needs) == 0 {
+		return nil
+	}
+	return cluster.RequireFeature(view.View, fsm.Feature4, "a service that uses "+strings.Join(wire.Missing(nil, needs...), ", "))
 }
 
 // Names lists the first few hosts.

@@ -1,0 +1,121 @@
+// Which waiting request begins. A rollback or a stop wins: it is decided at once, and each host converges by itself.
+
+package lane
+
+import (
+	"fmt"
+	"slices"
+
+	"github.com/forgeyard/forgeyard/roles/service/internal/daemon/record"
+	"github.com/forgeyard/forgeyard/roles/service/model"
+)
+
+// begin deals with the waiting requests, and reports whether that has been the step.
+func (p *planner) begin() bool {
+	var open []*record.Rollout
+	for i := range p.Waiting {
+		switch r := &p.Waiting[i]; {
+		case r.AbortedBy != "":
+			p.drop(r, model.Aborted, "aborted by "+r.AbortedBy)
+		case p.Deleted:
+			p.drop(r, model.Refused, "the environment was deleted")
+		default:
+			open = append(open, r)
+		}
+	}
+	for i, r := range open {
+		switch newer := open[i+1:]; {
+		case r.Wins() && !slices.ContainsFunc(newer, (*record.Rollout).Wins):
+			if p.admit(r) {
+				p.overrule(r)
+				return true
+			}
+		case len(newer) > 0:
+			p.drop(r, model.Superseded, "a newer request came")
+		case p.Running == nil && p.admit(r):
+			p.claim(r)
+			p.enter(r, model.Stage)
+			p.Running = r
+			return true
+		}
+	}
+	return false
+}
+
+// admit reports whether a request may begin now. If not, it refuses it or notes what it waits for.
+func (p *planner) admit(r *record.Rollout) bool {
+	present, absent := p.snapshot.Select(r.Selector)
+	obstacle := ""
+	if !r.Wins() {
+		if obstacle = record.Obstacle(r.Selector, present, absent, r.Policy.Absent); obstacle == "" {
+			obstacle = p.snapshot.Incapable(present, r.Needs())
+		}
+	}
+	patient := absent != nil && p.now().Sub(later(r.RequestedAt, p.epochSince)) < reconnectTime
+	switch {
+	case p.gated:
+		obstacle = "the cluster is in maintenance"
+	case r.Action == model.Restart && (p.Live == nil || p.Live.Revision.ID != r.Revision.ID), r.RequestedBy == record.ByWatch && r.Undoes != p.LiveID,
+		r.RequestedBy == record.ByFollow && p.Stopped():
+		p.drop(r, model.Refused, "another rollout has gone live since the request")
+		return false
+	case r.Wins() && !p.chosen(r) && p.Holder() != "":
+		p.drop(r, model.Refused, p.describeHold(p.Holder()))
+		return false
+	case obstacle != "" && !patient && r.RequestedBy != record.ByFollow: // nobody would ask again for a promotion
+		p.drop(r, model.Refused, obstacle)
+		return false
+	}
+	if obstacle != "" && r.Progress.Reason != obstacle {
+		p.drop(r, model.Waiting, obstacle)
+	}
+	return obstacle == ""
+}
+
+// claim fixes a rollout's hosts and the prior revision.
+func (p *planner) claim(r *record.Rollout) {
+	present, absent := p.snapshot.Select(r.Selector)
+	r.State = model.Running
+	r.Progress = record.Progress{Generation: p.generation, Epoch: p.epoch, Prior: p.LiveID, Hosts: present, Absent: absent, Replaces: &record.Replaced{}}
+	if p.Live != nil {
+		r.Progress.Replaces = &record.Replaced{Version: p.Live.Revision.Version, Revision: p.Live.Revision.ID}
+	}
+	if r.RequestedBy == record.ByWatch {
+		r.Progress.Reason, r.Progress.Log = p.rejection()
+	}
+}
+
+// overrule decides a rollback or a stop. A rollout that runs reverts to the new decision, and ends after it.
+func (p *planner) overrule(r *record.Rollout) {
+	p.claim(r)
+	if running := p.Running; running == nil {
+		p.enter(r, model.Stage)
+	} else {
+		r.Progress.Phases = []model.PhaseStart{{Phase: model.Stage, At: p.now()}} // only one rollout can be stored as running
+		if running.Progress.Phase != model.Revert {
+			f := p.failure(running)
+			if f.blameless {
+				f.reason = fmt.Sprintf("aborted by the %s of %s", r.Action, r.RequestedBy)
+			}
+			p.revert(running, f)
+		}
+	}
+	p.decide(r)
+}
+
+// wantsRollback reports whether the watch's rollback must be requested now.
+func (p *planner) wantsRollback() bool {
+	reason, _ := p.rejection()
+	return reason != "" && !p.gated && !p.Deleted && !p.Live.Undone && !p.Live.Irreversible && p.Live.Progress.Prior != "" &&
+		!slices.ContainsFunc(p.Waiting, record.Rollout.Wins)
+}
+
+// rejection says why one of the live rollout's hosts has switched back from it; "" if none has.
+func (p *planner) rejection() (reason string, log []string) {
+	for _, h := range p.snapshot.Hosts {
+		if r := p.Reports[h.Name]; r.Rejected != "" && p.Live != nil && r.Decision == p.Live.ID && h.Carries(p.Live.Selector) {
+			return fmt.Sprintf("%s switched back from %s: %s", h.Name, p.Live.Revision.Version, r.Rejected), r.Log
+		}
+	}
+	return "", nil
+}

@@ -1,0 +1,114 @@
+// The rollouts that the coordinator requests itself: the watch's rollback, and those of `follow`.
+
+package lane
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net/http"
+
+	"github.com/jackc/pgx/v5"
+	"github.com/oklog/ulid/v2"
+
+	"github.com/forgeyard/forgeyard/cluster"
+	"github.com/forgeyard/forgeyard/cluster/access"
+	"github.com/forgeyard/forgeyard/roles/events"
+	"github.com/forgeyard/forgeyard/roles/internal/query"
+	"github.com/forgeyard/forgeyard/roles/service/internal/daemon/record"
+	"github.com/forgeyard/forgeyard/roles/service/internal/wire"
+	"github.com/forgeyard/forgeyard/roles/service/model"
+)
+
+func lastOrdinal(e *record.Environment) int64 {
+	if e.Newest == nil {
+		return 0
+	}
+	return e.Newest.Ordinal
+}
+
+// rollBack requests the rollback of all hosts, after one has switched back by itself.
+func (r *run) rollBack(ctx context.Context, g cluster.RoleGuard, e *record.Environment) error {
+	var prior []record.Rollout
+	err := r.Store.Fenced(ctx, g, func(b *pgx.Batch) {
+		query.Structs(b, &prior, record.RolloutsSQL+`WHERE r.id = $1`, e.Live.Progress.Prior)
+	})
+	if err != nil || len(prior) == 0 {
+		return errors.Join(err, errors.New("the prior rollout cannot be read"))
+	}
+	request := e.RollbackRequest(prior[0])
+	request.ID, request.By, request.Undoes, request.Unless = ulid.Make().String(), record.ByWatch, e.LiveID, new(lastOrdinal(e))
+	if prior[0].Action == model.Stop {
+		request.Action = model.Stop
+	}
+	if err = r.Store.Fenced(ctx, g, request.Queue); query.State(err) == record.ReleaseDeleted {
+		request.Refusal = "the release " + prior[0].Revision.Version + " has been deleted"
+		err = r.Store.Fenced(ctx, g, request.Queue)
+	}
+	return err
+}
+
+// badSQL returns the version that speaks against deploying version $2, or "". That is the version itself if it failed by
+// its own fault, and any version of its commit that was rolled back. Whatever has gone live since then clears it.
+const badSQL = `
+SELECT coalesce((
+  SELECT CASE WHEN r.state <> 'live' OR EXISTS (SELECT FROM forge.rollouts u WHERE u.undoes = r.id AND u.state = 'live') THEN r.version END
+    FROM forge.rollouts r
+   WHERE r.environment = $1 AND r.ordinal > $3 AND CASE
+           WHEN r.state = 'live' THEN r.version = $2 OR coalesce(r.commit, forge.release_commit(r.project, r.version)) = (SELECT forge.release_commit(split_part($1, '/', 1), $2))
+           ELSE r.version = $2 AND r.state IN ('reverted', 'failed') AND NOT r.progress ? 'blameless' END
+   ORDER BY r.ordinal DESC LIMIT 1), '')`
+
+const wasLiveSQL = record.RolloutsSQL + `WHERE r.environment = $1 AND r.version = $2 AND r.ordinal > $3 AND r.state = 'live' ORDER BY r.number DESC LIMIT 1`
+
+// follow requests the rollout of the channel's release, in the transaction that notes the publication as dealt with.
+// seen is the ordinal of the newest rollout that e has.
+func (r *run) follow(ctx context.Context, g cluster.RoleGuard, e record.Environment, seen int64) error {
+	request, err := r.followRequest(ctx, g, &e)
+	if err != nil {
+		r.Logger.Warn("a followed release cannot be read, and will be tried again", "environment", e.Name, "err", err)
+		return err
+	}
+	request.ID, request.By, request.Channel, request.Unless = ulid.Make().String(), record.ByFollow, e.Channel, &seen
+	alreadyLive := e.Serves() && request.Instance == e.Live.Instance && len(e.Open()) == 0
+	err = r.Store.Fenced(ctx, g, func(b *pgx.Batch) {
+		if !alreadyLive {
+			request.Queue(b)
+		}
+		b.Queue(`UPDATE forge.environments SET followed = $2 WHERE name = $1 AND ($3 OR EXISTS (SELECT FROM forge.rollouts WHERE id = $4))`, e.Name, e.Channel, alreadyLive, request.ID)
+	})
+	r.Bus.Notify(events.Rollouts)
+	return err
+}
+
+func (r *run) followRequest(ctx context.Context, g cluster.RoleGuard, e *record.Environment) (record.Request, error) {
+	var bad string
+	var wasLive []record.Rollout
+	err := r.Store.Fenced(ctx, g, func(b *pgx.Batch) {
+		query.Row(b, &bad, badSQL, e.Name, e.Published, e.Since)
+		query.Structs(b, &wasLive, wasLiveSQL, e.Name, e.Published, e.Since)
+	})
+	if err != nil {
+		return record.Request{}, err
+	}
+	if e.Publication.Rollback && len(wasLive) > 0 && e.Serves() {
+		return e.RollbackRequest(wasLive[0]), nil
+	}
+	revision, err := r.Releases.Revision(ctx, e.Settings, e.Published)
+	request := e.DeployRequest(revision)
+	again := fmt.Sprintf("to try it again: forgeyard env deploy %s %s", e.Name, e.Published)
+	var fault *access.Fault
+	switch early := record.RequireFeature(r.View(), wire.Needs(revision)); {
+	case errors.As(err, &fault) && fault.Status < http.StatusInternalServerError:
+		request.Revision, request.Instance, request.Version, request.Refusal = nil, "", e.Published, fault.Message
+	case err != nil:
+		return request, err
+	case early != nil:
+		request.Refusal = fmt.Sprintf("%v; %s", early, again)
+	case bad == e.Published:
+		request.Refusal = fmt.Sprintf("%s was reverted or rolled back before; %s", bad, again)
+	case bad != "":
+		request.Refusal = fmt.Sprintf("%s is the same commit as %s, which was rolled back; %s", e.Published, bad, again)
+	}
+	return request, nil
+}

@@ -1,0 +1,67 @@
+// Retention: deleting old rollouts, and the reports of hosts that have left. Receipts stay.
+
+package lane
+
+import (
+	"context"
+	"time"
+
+	"github.com/jackc/pgx/v5"
+
+	"github.com/forgeyard/forgeyard/cluster"
+	"github.com/forgeyard/forgeyard/fsm"
+	"github.com/forgeyard/forgeyard/roles/internal/query"
+	"github.com/forgeyard/forgeyard/roles/service/internal/daemon/record"
+)
+
+const (
+	pruneEvery = time.Minute
+	pruneBatch = 500
+	// An environment keeps its newest rollouts at any age, and apart from those its newest decisions, which rollbacks
+	// and follow look at.
+	keptRollouts, keptDecisions = 50, 20
+)
+
+// forgetSQL skips a report that its daemon is writing, so that the two cannot deadlock. Pruning comes back for it.
+const forgetSQL = `
+DELETE FROM forge.host_reports WHERE (host, environment) IN (
+  SELECT host, environment FROM forge.host_reports r
+   WHERE environment = $1 AND host = ANY ($2) AND NOT report ? 'serving' AND NOT report ? 'number' FOR UPDATE SKIP LOCKED)`
+
+// pruneSQL spares the last decision even of a deleted environment, because the next one is numbered above it.
+const pruneSQL = `
+WITH old AS (
+  SELECT r.id FROM forge.environments e, LATERAL (
+         SELECT id, state, finished_at, row_number() OVER (ORDER BY ordinal DESC) AS place, count(number) OVER (ORDER BY ordinal DESC) AS decisions
+           FROM forge.rollouts WHERE environment = e.name) r
+   WHERE r.finished_at < coordination.clock() - $1::interval AND r.id IS DISTINCT FROM e.live
+     AND (e.deleted OR r.place > $2 AND (r.state <> 'live' OR r.decisions > $3))
+     AND (e.deleted OR r.state <> 'live' OR r.id IS DISTINCT FROM forge.rollback_target(e.name))
+     AND NOT EXISTS (SELECT FROM forge.host_orders o WHERE o.environment = e.name AND r.id IN (o.wanted->>'live', o.wanted->>'rollout'))
+   LIMIT $4),
+gone AS (DELETE FROM forge.rollouts WHERE id IN (TABLE old) RETURNING 1)
+SELECT count(*) FROM gone`
+
+// prune deletes one batch, if it is time to.
+func (r *run) prune(ctx context.Context, g cluster.RoleGuard, s record.Snapshot) error {
+	if time.Since(r.prunedAt) < pruneEvery {
+		return nil
+	}
+	deleted := 0
+	err := r.Store.Fenced(ctx, g, func(b *pgx.Batch) {
+		for _, e := range s.Environments {
+			for host, report := range e.Reports {
+				if _, ordered := e.Orders[host]; !ordered && report.Idle() {
+					b.Queue(forgetSQL, e.Name, []string{host})
+				}
+			}
+		}
+		if r.Retention > 0 && r.View().Feature >= fsm.Feature4 { // an earlier build finds no receipt without its rollout
+			query.Row(b, &deleted, pruneSQL, r.Retention, keptRollouts, keptDecisions, pruneBatch)
+		}
+	})
+	if deleted < pruneBatch {
+		r.prunedAt = time.Now()
+	}
+	return err
+}

@@ -1,0 +1,105 @@
+// `follow` as a wanted state: whether an environment must request its channel's release now, and if not, why it is behind.
+
+package record
+
+import (
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/forgeyard/forgeyard/roles/service/model"
+	"github.com/forgeyard/forgeyard/transport/backoff"
+)
+
+// Publication is what has happened in an environment since its channel last published.
+type Publication struct {
+	At       time.Time `json:"at"`
+	Rollback bool      `json:"rollback"` // the channel was rolled back
+	// ByHand is the action of a deployment or rollback that somebody has requested since, unless that has failed.
+	ByHand model.Action `json:"by_hand"`
+	Last   Attempt      `json:"last"`
+}
+
+// Attempt is the latest rollout that follow has requested for a publication.
+type Attempt struct {
+	Number    int         `json:"number"` // 0: there is none
+	State     model.State `json:"state"`
+	Reason    string      `json:"reason"`
+	Blameless bool        `json:"blameless"`
+	EndedAt   time.Time   `json:"ended_at"`
+}
+
+// publicationSQL builds the Publication of an environment e with its channel c. A retry of a promotion does what that did.
+const publicationSQL = `CASE WHEN c.version IS NULL THEN '{}' ELSE jsonb_build_object(
+  'at', (SELECT finished_at FROM forge.promotions p WHERE (p.project, p.channel, p.seq, p.state) = (c.project, c.name, c.seq, 'Published')),
+  'rollback', (SELECT p.action = 'rollback' FROM forge.promotions p WHERE (p.project, p.channel, p.version) = (c.project, c.name, c.version) AND p.action <> 'retry'
+                ORDER BY p.ordinal DESC LIMIT 1),
+  'by_hand', (SELECT r.action FROM forge.rollouts r WHERE (r.environment, r.channel) = (e.name, c.name || ':' || c.seq) AND r.ordinal > e.since
+                 AND r.requested_by NOT IN ('follow', 'watch') AND r.action IN ('deploy', 'rollback') AND r.state IN ('waiting', 'running', 'live')
+               ORDER BY r.ordinal DESC LIMIT 1),
+  'last', (SELECT jsonb_build_object('number', count(*) OVER (), 'state', r.state, 'reason', r.progress->'reason', 'blameless', r.progress->'blameless', 'ended_at', r.finished_at)
+             FROM forge.rollouts r WHERE (r.environment, r.channel) = (e.name, c.name || ':' || c.seq) AND r.ordinal > e.since AND r.requested_by = 'follow'
+            ORDER BY r.ordinal DESC LIMIT 1)) END`
+
+const (
+	// The pause before follow tries again doubles from firstRetry to lastRetry.
+	firstRetry, lastRetry = 5 * time.Second, 30 * time.Minute
+	// quietAttempts may fail through the fleet before the environment no longer counts as on its way.
+	quietAttempts = 2
+	// requestTime is how long the coordinator may take to request what has been published.
+	requestTime = 30 * time.Second
+)
+
+// Stopped reports whether somebody has stopped this environment, and not only a deleted one of its name.
+func (e *Environment) Stopped() bool {
+	stop := func(r Rollout) bool { return r.Action == model.Stop && r.Ordinal > e.Since }
+	return e.Live != nil && stop(*e.Live) || slices.ContainsFunc(e.Waiting, stop)
+}
+
+// Course says whether follow must request a rollout now. behind says why the environment neither runs what its channel
+// has published, nor is on its way there.
+func (e *Environment) Course(now time.Time) (due bool, behind string) {
+	switch {
+	case e.Deleted || e.Settings.Follow == "":
+		return false, ""
+	case e.Channel == "":
+		return false, fmt.Sprintf("the channel %s does not exist, so nothing is deployed until a promotion creates it; see: forgeyard release channel list", e.Settings.Follow)
+	case e.Published == "":
+		return false, ""
+	}
+	published := func(r Rollout) bool { return r.Revision.Version == e.Published }
+	arrives := e.Serves() && published(*e.Live) || slices.ContainsFunc(e.Open(), published)
+	if due, behind = e.obstacle(now); arrives {
+		return due && e.Channel != e.Followed, ""
+	} else if behind != "" {
+		behind = fmt.Sprintf("%s has %s, but %s", e.Settings.Follow, e.Published, behind)
+	}
+	return due, behind
+}
+
+func (e *Environment) obstacle(now time.Time) (due bool, behind string) {
+	p, byName := e.Publication, fmt.Sprintf("forgeyard env deploy %s %s", e.Name, e.Published)
+	switch last := p.Last; {
+	case e.Stopped():
+		return false, "the environment is stopped; to start it: " + byName
+	case e.Holder() != "":
+		return false, e.Holder() + " runs a revision which the database lacks"
+	case p.ByHand != "":
+		return false, fmt.Sprintf("a %s by hand holds until it publishes again; to end that: %s", p.ByHand, byName)
+	case e.Channel != e.Followed && now.Sub(p.At) > requestTime && now.Sub(e.SetAt) > requestTime:
+		return true, "no rollout has been requested: the cluster is in maintenance, no coordinator runs, or the release cannot be read"
+	case e.Channel != e.Followed:
+		return true, ""
+	case last.Number == 0, last.State == model.Live:
+		return false, "that was rolled back, or did not go live; to try it again: " + byName
+	case !last.State.Final():
+		return false, ""
+	case !last.Blameless && last.State != model.Superseded:
+		return false, fmt.Sprintf("its rollout ended as %s: %s", last.State, last.Reason)
+	}
+	pause := backoff.Delay(p.Last.Number-1, firstRetry, lastRetry)
+	if p.Last.Number > quietAttempts {
+		behind = fmt.Sprintf("%d rollouts have failed, and the next begins %s after the last: %s", p.Last.Number, pause, p.Last.Reason)
+	}
+	return now.Sub(p.Last.EndedAt) >= pause, behind
+}
