@@ -19,10 +19,11 @@ func TestRunnerImportDirections(t *testing.T) {
 		"model":             {},
 		"internal/wire":     {"model"},
 		"internal/executor": {"model", "internal/wire"},
-		"internal/agent":    {"model", "internal/wire", "internal/executor", "internal/cache", "internal/journal", "internal/spool"},
+		"internal/agent":    {"model", "internal/wire", "internal/executor", "internal/cache", "internal/gitindex", "internal/journal", "internal/spool"},
 		"internal/journal":  {"model", "internal/spool"},
 		"internal/spool":    {"internal/wire"},
 		"internal/cache":    {},
+		"internal/gitindex": {},
 		"internal/gateway":  {"model", "internal/wire"},
 		"internal/runapi":   {"model", "internal/wire", "internal/gateway"},
 	}

@@ -67,6 +67,10 @@ func TestFleet(t *testing.T) {
 	}
 	s.run(`d=10.0.0.11/var/lib/forgeyard; rm -r $d; mkdir -p $d/identity; cp fleet/hosts/10.0.0.11/daemon/{node.*,ca.crt} $d/identity; cp used-ticket $d/first-start.json`)
 	s.refuses("forgeyard daemon --config 10.0.0.11/forgeyard.ron", "FY-INIT-004")
+
+	t.Log("a lost host is not forgotten while its certificate works")
+	s.refuses("forgeyard fleet remove 10.0.0.21 --lost --yes", "was not revoked")
+	s.run("test -e fleet/hosts/10.0.0.21/agent/agent.crt")
 }
 
 func TestStandaloneGrowsIntoAFleet(t *testing.T) {

@@ -11,9 +11,9 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/forgeyard/forgeyard/cluster"
+	"github.com/forgeyard/forgeyard/cluster/access"
 	"github.com/forgeyard/forgeyard/roles/events"
 	"github.com/forgeyard/forgeyard/roles/internal/query"
-	release "github.com/forgeyard/forgeyard/roles/release/model"
 	"github.com/forgeyard/forgeyard/roles/source/model"
 )
 
@@ -78,7 +78,7 @@ func (c *Coordinator) releaseOne(ctx, calls context.Context, g cluster.RoleGuard
 		return c.write(ctx, g, record)
 	}
 	calls = b.repository().as(calls)
-	if err := c.Releases.Create(calls, spec.Project, made.Version, b.Run, spec.Files); errors.Is(err, release.ErrExists) && b.Ref.Tag() != "" {
+	if err := c.Releases.Create(calls, spec.Project, made.Version, b.Run, spec.Files); versionIsTaken(err) && b.Ref.Tag() != "" {
 		return &ending{model.Failed, fmt.Sprintf("the tag %s was released before, as %s %s, and a version never changes; push a new tag", b.Ref.Tag(), spec.Project, version)}
 	} else if err != nil {
 		return err
@@ -121,6 +121,12 @@ func (c *Coordinator) releaseOne(ctx, calls context.Context, g cluster.RoleGuard
 		c.Bus.Notify(events.Promotions)
 	}
 	return err
+}
+
+// versionIsTaken knows the release subsystem's refusals by their codes, since coordinators do not import each other.
+func versionIsTaken(err error) bool {
+	var fault *access.Fault
+	return errors.As(err, &fault) && (fault.Code == "FY-REL-003" || fault.Code == "FY-REL-015")
 }
 
 // notShipped is the warning of a green build whose release has not reached its channel.
