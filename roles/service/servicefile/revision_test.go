@@ -1,0 +1,70 @@
+// Revision ids stay, so an upgrade restarts nothing; and what a released keeper would run wrongly needs a capability.
+
+package servicefile
+
+import (
+	"strings"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/forgeyard/forgeyard/roles/service/internal/wire"
+	"github.com/forgeyard/forgeyard/roles/service/model"
+)
+
+func revision(service, environment string) (model.Revision, error) {
+	files := []model.File{{Name: "app.tar.zst", Size: 9, Digest: "sha256:01"}, {Name: "shop", Size: 7, Digest: "sha256:02", Executable: true}}
+	settings, err := ReadEnvironment("-", strings.NewReader("name: shop/production\nhosts: [env=production]\n"+environment))
+	if err != nil {
+		return model.Revision{}, err
+	}
+	s, err := ReadService("service.yaml", strings.NewReader(service), func(s model.Service) error { return s.Validate(files, settings) })
+	return model.NewRevision("1.4.0", files, s, settings), err
+}
+
+// The ids were computed by the build 2bd2da6. Between them, the cases set every field that it has.
+func TestRevisionsKeepTheirIDs(t *testing.T) {
+	for _, c := range []struct{ service, environment, id string }{
+		{"run: [./shop]", "", "ID0"},
+		{"run: ./shop serve\nhealth: /up", "listen: 8080", "ID1"},
+		{"health: {steady: 0s}", "follow: shop/stable\nservice: site.yaml", "ID2"},
+		{"unpack: app.tar.zst\nactivate: [./on]\ncheck: ./ok\ntimeout: 1m", "env: {A: b, DEBUG: }", "ID3"},
+		{
+			"run: [./shop, serve]\nbefore: [./shop, migrate]\nhealth: {http: /up, within: 5s, steady: 1s}\ndrain: 3s\nsecrets: [DATABASE_URL]",
+			"listen: 127.0.0.1:80\nrollout: {canary: 1, soak: 2m, max_errors: 1%, batch: 25%, absent: 1, watch: 1m}", "ID4",
+		},
+	} {
+		r, err := revision(c.service, c.environment)
+		require.NoError(t, err)
+		require.Equal(t, c.id, r.ID, c.service)
+		require.Empty(t, wire.Needs(r), c.service)
+	}
+}
+
+func TestNewerSettingsNeedACapability(t *testing.T) {
+	for service, need := range map[string]wire.Capability{
+		"run: x\nhealth: {http: /up, host: shop.example.org}": wire.CanProbe, "run: x\nhealth: {timeout: 30s}": wire.CanProbe,
+		"run: x\nhealth: {interval: 1m}": wire.CanProbe, "run: x\nwritable: tmp": wire.CanWritable, "run: x\nsignal: main": wire.CanSignalMain,
+		"run: x\nswitch: stop-first": wire.CanStopFirst,
+	} {
+		r, err := revision(service, "listen: 80")
+		require.NoError(t, err)
+		require.Equal(t, []wire.Capability{need}, wire.Needs(r), service)
+		require.Contains(t, wire.Capabilities(), need)
+	}
+	r, err := revision("deactivate: systemctl stop shop", "")
+	require.NoError(t, err)
+	require.Equal(t, []wire.Capability{wire.CanDeactivate}, wire.Needs(r))
+}
+
+func TestBadNewerSettingsNameTheirLine(t *testing.T) {
+	for line, says := range map[string]string{
+		"writable: [/tmp]": "no folder below", "writable: [../x]": "no folder below", "writable: .": "no folder below", "writable: [tmp, tmp/pids/]": "overlap",
+		"writable: shop": "is a file", "signal: TERM": "neither all nor main", "switch: restart": "neither beside nor stop-first",
+		"deactivate: x": "without run", "health: {host: a}": "add the path", "health: {http: /, host: \"https://a\"}": "no host name",
+		"health: {interval: 1ms}": "less than", "health: {interval: 5}": "needs a unit",
+	} {
+		_, err := revision("run: x\n"+line, "listen: 80")
+		require.Regexp(t, "^service.yaml:2:.*"+says, err, line)
+	}
+}
