@@ -93,16 +93,38 @@ func (v *visit) build() any {
 		page.Run = v.runOf(b.Run)
 		page.Run.Build = b
 	}
-	for _, r := range b.Releases {
-		d := delivery{Release: r, Environments: v.environmentsOf(r.Project, func(e service.Environment) bool {
+	page.Deliveries = v.deliveries(b.Releases)
+	return page
+}
+
+// deliveries puts an environment behind the channel that it follows. One that got the release in another way has a row
+// without a channel.
+func (v *visit) deliveries(releases []model.Release) (all []delivery) {
+	explained := map[string]bool{} // by project
+	for _, r := range releases {
+		d, others := delivery{Release: r}, delivery{Release: model.Release{Project: r.Project, Version: r.Version}}
+		for _, e := range v.environmentsOf(r.Project, func(e service.Environment) bool {
 			return e.Live != nil && e.Live.Version == r.Version || e.Latest != nil && e.Latest.Version == r.Version
-		})}
-		if r.Promotion != "" {
+		}) {
+			follows := func(r model.Release) bool { return r.Promotion != "" && e.Settings.Follow == r.Project+"/"+r.Channel }
+			switch {
+			case follows(r):
+				d.Environments = append(d.Environments, e)
+			case !explained[r.Project] && !slices.ContainsFunc(releases, follows):
+				others.Environments = append(others.Environments, e)
+			}
+		}
+		explained[r.Project] = true
+		if r.Promotion == "" {
+			d.Environments, others.Environments = others.Environments, nil
+		} else {
 			d.Request = readAllowed(v, with(v.console.api.Promotion, r.Promotion))
 		}
-		page.Deliveries = append(page.Deliveries, d)
+		if all = append(all, d); others.Environments != nil {
+			all = append(all, others)
+		}
 	}
-	return page
+	return all
 }
 
 // buildOf returns the build that has a run; nil if none does, or the visitor may not read it.

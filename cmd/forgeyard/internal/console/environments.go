@@ -89,7 +89,9 @@ func (v *visit) environment() any {
 	}).Releases
 	if id := cmp.Or(v.query("rollout"), cmp.Or(page.Latest, page.Live, &model.Rollout{}).ID); id != "" {
 		if r := readWith(v, api.Rollout, id); r.Environment == page.Name {
-			page.Rollout, page.Steps = &r, model.Steps()[1:]
+			if page.Rollout = &r; r.Action != model.Rollback && r.Action != model.Stop { // those are decided without steps
+				page.Steps = model.Steps()[1:]
+			}
 			page.Rows = hostRows(r, page.Steps)
 		}
 	}
@@ -117,13 +119,13 @@ func hostRows(r model.Rollout, steps []model.Step) (rows []hostRow) {
 			row.Outcome = "absent"
 		}
 		next := notReached
-		if h.Failure != "" {
+		if h.Failure != "" || o.Outcome == string(model.Reverted) && o.Detail != "" {
 			next = stopped
 		} else if r.State == model.Running && r.Phase != model.Revert && row.Outcome == "" {
 			next = pending
 		}
 		for _, step := range steps {
-			if h.Step.Reaches(step) || o.Outcome == string(model.Committed) {
+			if r.Reached(h).Reaches(step) || o.Outcome == string(model.Committed) {
 				row.Cells = append(row.Cells, passed)
 			} else {
 				row.Cells, next = append(row.Cells, next), notReached

@@ -134,8 +134,8 @@ func (v *visit) runOf(id string) runPage {
 func (p *runPage) choose(v *visit, sorted []*runner.Job) {
 	asked := v.query("job")
 	i := slices.IndexFunc(sorted, func(j *runner.Job) bool { return j.Name == asked })
-	if i < 0 && !sorted[0].FailsRun() { // in a rerun, a job that is repeated
-		p.Job = sorted[max(0, slices.IndexFunc(sorted, func(j *runner.Job) bool { return j.ReusedFrom == "" }))]
+	if i < 0 && !sorted[0].FailsRun() { // a job that runs, and in a rerun one that is repeated
+		p.Job = sorted[max(0, slices.IndexFunc(sorted, func(j *runner.Job) bool { return j.ReusedFrom == "" && j.State != runner.JobSkipped }))]
 	} else {
 		p.Job = sorted[max(0, i)]
 	}

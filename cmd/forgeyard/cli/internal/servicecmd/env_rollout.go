@@ -232,7 +232,7 @@ func (v *rolloutView) show(r model.Rollout) {
 	}
 	switch {
 	case v.Structured() || v.Format == shell.FormatName:
-	case v.IO.OutTTY && v.IO.Getenv("TERM") != "dumb" && r.State != model.Waiting && len(r.Hosts) <= maxGridHosts:
+	case v.IO.OutTTY && v.IO.Getenv("TERM") != "dumb" && r.State != model.Waiting && r.Action != model.Rollback && r.Action != model.Stop && len(r.Hosts) <= maxGridHosts:
 		p := v.Painter()
 		p.Line("%s", string(r.Action)+": "+string(r.Phase))
 		drawStepGrid(p, r)
@@ -257,16 +257,19 @@ func (v *rolloutView) erase() {
 
 func drawStepGrid(p *shell.Painter, r model.Rollout) {
 	steps := []model.Step{model.Staged, model.Prepared, model.Applied, model.Verified, model.Committed}
+	if slices.ContainsFunc(r.Phases, func(s model.PhaseStart) bool { return s.Phase == model.Before }) {
+		steps = slices.Insert(steps, 2, model.Ready)
+	}
 	columns := []shell.Column{{Head: "HOST"}}
 	for _, step := range steps {
-		columns = append(columns, shell.Column{Head: strings.ToUpper(string(step))})
+		columns = append(columns, shell.Column{Head: strings.ToUpper(strings.Replace(string(step), string(model.Ready), string(model.Before), 1))})
 	}
 	var rows [][]shell.Cell
 	for _, h := range r.Hosts {
 		row, failed := []shell.Cell{shell.Plain(h.Name)}, h.Failure != ""
 		for _, step := range steps {
 			switch {
-			case h.Step.Reaches(step):
+			case r.Reached(h).Reaches(step):
 				row = append(row, p.Good("yes"))
 			case failed:
 				row, failed = append(row, p.Bad("failed")), false

@@ -1,0 +1,15 @@
+// How far a host has come in a rollout, as the CLI and the console show it.
+
+package model
+
+import "slices"
+
+// Reached returns how far a host has come in the rollout. One that has failed and reverted reports no step any more,
+// so that follows from the last phase before the revert.
+func (r Rollout) Reached(h HostStatus) Step {
+	i := slices.IndexFunc(r.Phases, func(p PhaseStart) bool { return p.Phase == Revert })
+	if h.Step != NoStep || i < 1 || slices.Contains(r.Absent, h.Name) {
+		return h.Step
+	}
+	return map[Phase]Step{Prepare: Staged, Before: Prepared, Canary: Ready, Soak: Ready, Apply: Ready, Verify: Applied, Commit: Verified}[r.Phases[i-1].Phase]
+}
