@@ -83,15 +83,16 @@ func (a *app) buildCheckCommand() *cobra.Command {
 	var branch, tag, target, base string
 	c := &cobra.Command{
 		Use: "check [DIRECTORY]", Short: "Validate a checkout's build file and list its jobs", Args: shell.Args(0, 1, "[DIRECTORY]"),
-		Long:    "Validate the .forgeyard.yaml of a checkout, as it is on disk, and list the jobs and releases that a push of its branch would get. It needs no fleet.",
+		Long:    "Validate the .forgeyard.yaml of a checkout, as it is on disk, and list the jobs and releases that a push of its branch would get. A service.yaml beside it is validated too. It needs no fleet.",
 		Example: "  forgeyard build check\n  forgeyard build check --tag v1.4.0\n  forgeyard build check --pull-request main --since origin/main",
 		RunE: func(c *cobra.Command, given []string) error {
 			ctx, dir := c.Context(), append(given, ".")[0]
 			if info, err := os.Stat(dir); err == nil && !info.IsDir() {
 				dir = filepath.Dir(dir)
 			}
-			path, file, err := readBuildFile(cmp.Or(gitSays(ctx, dir, "rev-parse", "--show-toplevel"), dir))
-			if err != nil {
+			root := cmp.Or(gitSays(ctx, dir, "rev-parse", "--show-toplevel"), dir)
+			path, file, err := readBuildFile(root)
+			if err = cmp.Or(err, checkServiceFile(root)); err != nil {
 				return err
 			}
 			change := model.Change{Ref: cmp.Or(checkoutRef(ctx, dir), model.BranchRef("main")), Target: target}

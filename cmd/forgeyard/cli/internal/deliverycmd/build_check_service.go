@@ -1,0 +1,33 @@
+// The part of `build check` that reads a service.yaml beside the build file.
+
+package deliverycmd
+
+import (
+	"bytes"
+	"errors"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"regexp"
+
+	service "github.com/forgeyard/forgeyard/roles/service/model"
+	"github.com/forgeyard/forgeyard/roles/service/servicefile"
+)
+
+// manifest matches a file of Kubernetes or Knative, which often has the same name.
+var manifest = regexp.MustCompile(`(?m)^apiVersion:`)
+
+// checkServiceFile finds what would refuse the file in every environment. A checkout need not have one.
+func checkServiceFile(root string) error {
+	text, err := os.ReadFile(filepath.Join(root, service.DefaultServiceFile))
+	if errors.Is(err, fs.ErrNotExist) || manifest.Match(text) {
+		return nil
+	}
+	if err == nil {
+		_, err = servicefile.ReadService(service.DefaultServiceFile, bytes.NewReader(text), service.Service.ValidateAlone)
+	}
+	if err != nil {
+		return service.ErrServiceFile.Because("%v", err).Hinted("correct it before you push; docs/reference/services.md describes the file")
+	}
+	return nil
+}
