@@ -20,7 +20,10 @@ import (
 	"github.com/forgeyard/forgeyard/roles/service/model"
 )
 
-var badDays = flag.Int("bad-days", 2, "seeds of TestBadDay")
+var badDays = flag.Int("bad-days", 1, "how many seeds TestBadDay tries")
+
+// firstSeed draws faults of the rules 1, 2 and 4.
+const firstSeed = 5
 
 const (
 	migrates = "before: [true, take=6s, ignore-sigterm]\ntimeout: 10s\n" + good
@@ -81,7 +84,7 @@ type day struct {
 
 func TestBadDay(t *testing.T) {
 	t.Parallel()
-	for seed := range uint64(*badDays) {
+	for seed := uint64(firstSeed); seed < firstSeed+uint64(*badDays); seed++ {
 		t.Run(fmt.Sprint("seed ", seed), func(t *testing.T) {
 			inWorld(t, 1, func(t *testing.T, w *world) {
 				defer w.watchBefores()()

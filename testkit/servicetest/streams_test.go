@@ -15,8 +15,8 @@ import (
 	"github.com/forgeyard/forgeyard/transport/pki"
 )
 
-// fetch asks for a file under a certificate, and returns all frames of the answer.
-func (w *world) fetch(kind pki.Kind, name, environment string, digest fmt.Stringer) (answer string, err error) {
+// open opens a host's stream under a certificate, and sends its first frame. The caller must call end.
+func (w *world) open(ctx context.Context, kind pki.Kind, name, opening string) (stream *transport.Stream, end func(), err error) {
 	identity := w.Identity(kind, name)
 	endpoint, err := transport.Listen(transport.Config{
 		Conn: w.Net.Listen("10.9.0.1:7444"), Identity: identity, Now: time.Now,
@@ -25,15 +25,19 @@ func (w *world) fetch(kind pki.Kind, name, environment string, digest fmt.String
 		},
 	})
 	require.NoError(w.t, err)
-	defer endpoint.Close()
+	end = func() { _ = endpoint.Close() }
+	if stream, _, err = endpoint.OpenStreamAddr(ctx, w.Nodes[0].AgentAddress(), transport.FamilyHost); err != nil {
+		return nil, end, err
+	}
+	return stream, func() { stream.Close(); _ = endpoint.Close() }, stream.WriteFrame(ctx, []byte(opening))
+}
+
+// fetch asks for a file under a certificate, and returns all frames of the answer.
+func (w *world) fetch(kind pki.Kind, name, environment string, digest fmt.Stringer) (answer string, err error) {
 	ctx, cancel := context.WithTimeout(w.t.Context(), 5*time.Second)
 	defer cancel()
-	stream, _, err := endpoint.OpenStreamAddr(ctx, w.Nodes[0].AgentAddress(), transport.FamilyHost)
-	if err != nil {
-		return "", err
-	}
-	defer stream.Close()
-	err = stream.WriteFrame(ctx, fmt.Appendf(nil, `{"fetch": {"environment": %q, "digest": %q}}`, environment, digest))
+	stream, end, err := w.open(ctx, kind, name, fmt.Sprintf(`{"fetch": {"environment": %q, "digest": %q}}`, environment, digest))
+	defer end()
 	for frame := []byte(nil); err == nil; answer += string(frame) {
 		frame, err = stream.ReadFrame(ctx)
 	}
@@ -58,5 +62,40 @@ func TestOnlyAHostFetchesAndOnlyItsOwnReleases(t *testing.T) {
 		answer, err = w.fetch(pki.KindAgent, "web1", production, own.Digest)
 		require.Empty(t, answer)
 		require.ErrorIs(t, err, &transport.Error{Code: transport.CodeWrongFamily}) // TestFamilySeparation has a client that skips its own check
+	})
+}
+
+// The host speaks as the first keepers do: it names no capability, and reports every environment that it has ever had.
+func TestAnOldHostIsBelievedOnlyAboutItsOwnEnvironments(t *testing.T) {
+	inWorld(t, 1, func(t *testing.T, w *world) {
+		w.deploy()
+		live := w.try("switch: stop-first\n"+good, model.Live)
+		stream, end, err := w.open(t.Context(), pki.KindHost, "staging1", `{"link": {"build": "2bd2da6"}}`)
+		defer end()
+		require.NoError(t, err)
+		say := func(format string, args ...any) {
+			require.NoError(t, stream.WriteFrame(t.Context(), fmt.Appendf(nil, format, args...)))
+		}
+		say(`{"keeper_error": ""}`)
+		for i := range 300 {
+			say(`{"report": {"environment": "shop/e%d", "left": true}}`, i)
+		}
+		say(`{"report": {"environment": %q, "decision": %q, "number": 99, "holds": true, "rejected": "it died"}}`, production, live.ID)
+		w.Await("the report is stored, and only that", func() bool { return w.count(`SELECT count(*) FROM forge.host_reports WHERE host = 'staging1'`) == 1 })
+		<-time.After(2 * time.Second)
+		w.awaitPresent(4)
+		require.Equal(t, live.ID, w.environment().Live.ID)
+		w.ends(w.request(model.Restart, model.RolloutRequest{}), model.Live)
+
+		say(`{"report": {"environment": %q}}`, production)
+		w.Await("it holds no more", func() bool { return w.count(`SELECT count(*) FROM forge.host_reports WHERE report ? 'holds'`) == 0 })
+		w.label("staging1", model.LabelRequest{Add: w.environment().Settings.Hosts})
+		require.Regexp(t, "keeper of staging1 .* lacks stop-first; run forgeyard fleet upgrade", w.plan("").Problems)
+		require.Contains(t, w.try("signal: main\n"+good, model.Refused).Reason, "lacks signal-main")
+		ctx, cancel := context.WithTimeout(t.Context(), 2*time.Second)
+		defer cancel()
+		for frame := []byte(nil); err == nil; frame, err = stream.ReadFrame(ctx) {
+			require.NotContains(t, string(frame), `"order"`, "it would run the live revision wrongly")
+		}
 	})
 }

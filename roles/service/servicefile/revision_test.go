@@ -25,13 +25,13 @@ func revision(service, environment string) (model.Revision, error) {
 // The ids were computed by the build 2bd2da6. Between them, the cases set every field that it has.
 func TestRevisionsKeepTheirIDs(t *testing.T) {
 	for _, c := range []struct{ service, environment, id string }{
-		{"run: [./shop]", "", "ID0"},
-		{"run: ./shop serve\nhealth: /up", "listen: 8080", "ID1"},
-		{"health: {steady: 0s}", "follow: shop/stable\nservice: site.yaml", "ID2"},
-		{"unpack: app.tar.zst\nactivate: [./on]\ncheck: ./ok\ntimeout: 1m", "env: {A: b, DEBUG: }", "ID3"},
+		{"run: [./shop]", "", "17f091975781fe1fc6ac66cf2f4790b29f24d894ad711df59858443e13ea6051"},
+		{"run: ./shop serve\nhealth: /up", "listen: 8080", "afb4c833091d93d444ea68629e0210081365a37292f579cd821932ca3aab15d5"},
+		{"health: {steady: 0s}", "follow: shop/stable\nservice: site.yaml", "ccd2f68b283c278ac80953b3b1540b6243f36cd85b21ca2409824b74a90bb839"},
+		{"unpack: app.tar.zst\nactivate: [./on]\ncheck: ./ok\ntimeout: 1m", "env: {A: b, DEBUG: }", "b03929c87584a0bf1ccbcee3dae3d51694e3f7e766dbf2d1fa67bdb714bbf4db"},
 		{
 			"run: [./shop, serve]\nbefore: [./shop, migrate]\nhealth: {http: /up, within: 5s, steady: 1s}\ndrain: 3s\nsecrets: [DATABASE_URL]",
-			"listen: 127.0.0.1:80\nrollout: {canary: 1, soak: 2m, max_errors: 1%, batch: 25%, absent: 1, watch: 1m}", "ID4",
+			"listen: 127.0.0.1:80\nrollout: {canary: 1, soak: 2m, max_errors: 1%, batch: 25%, absent: 1, watch: 1m}", "13832034b6a492b25569e5b20f4f22c7390e63c834b844d0d4a1d6eebe101951",
 		},
 	} {
 		r, err := revision(c.service, c.environment)

@@ -173,7 +173,7 @@ func (p probe) awaitHealth(ctx context.Context, within time.Duration) error {
 		}
 		// Probing adds at most a tenth to the time that the start takes.
 		if backoff.Sleep(ctx, max(p.least, min(time.Since(began)/10, p.every/8))) != nil {
-			return fmt.Errorf("it was not healthy within %s (health.within): %w", within, last)
+			return fmt.Errorf("it was not healthy within %s: %w; the limit is health.within", within, last)
 		}
 	}
 }
