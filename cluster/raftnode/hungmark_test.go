@@ -7,6 +7,7 @@ import (
 	"sync"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/stretchr/testify/require"
@@ -129,28 +130,30 @@ func TestClosedWhileItsMarkHangs(t *testing.T) {
 
 // A restart without a leader replays the log up to the mark. So no node may act on a revocation that its mark lacks.
 func TestRevocationIsMarkedBeforeItIsSeen(t *testing.T) {
-	bubble(t, 3, func(t *testing.T, f *fleet) {
-		leader := f.leader()
-		m := f.others(leader)[0]
-		m.close()
-		h := newHungMark()
+	bubble(t, 0, func(t *testing.T, f *fleet) {
+		m, h := f.add(), newHungMark()
 		defer h.end()
-		m.start(h.hold, func(c *Config) { c.StallLimit = time.Hour })
-		f.eventually(func() bool { return m.node.View().Index >= leader.node.View().Index })
+		m.start(bootstrap, h.hold, func(c *Config) { c.StallLimit, c.Member.Protocol.Max = time.Hour, uint32(fsm.Feature3) })
+		f.leader()
+		require.Equal(t, fsm.Feature3, m.node.View().Feature)
+		token := fsm.ServiceToken{ID: fsm.CredentialID{1}, Name: "ci", Permissions: "run.read", By: "admin", Since: 1, Expires: 2}
+		f.propose(m.node, fsm.AddServiceToken{Token: token})
+
 		h.on.Store(true)
-		before := leader.node.View().Index
-		// Whether the command is accepted at this feature version makes no difference.
-		_, _ = leader.node.Propose(t.Context(), fsm.Proposal{Request: cluster.NewRequestID(), Command: fsm.RemoveServiceToken{ID: fsm.CredentialID{1}}})
-		revoked := leader.node.View().Index
-		require.Greater(t, revoked, before)
+		revoked := make(chan cluster.Commit, 1)
+		go func() {
+			commit, _ := m.node.Propose(t.Context(), fsm.Proposal{Request: cluster.NewRequestID(), Command: fsm.RemoveServiceToken{ID: token.ID}})
+			revoked <- commit
+		}()
 		<-h.hangs
-		<-time.After(time.Second)
-		require.Less(t, m.node.View().Index, revoked)
+		synctest.Wait()
+		require.Len(t, m.node.View().ServiceTokens, 1)
 		h.end()
-		f.eventually(func() bool { return m.node.View().Index >= revoked })
+		commit := <-revoked
+		require.Empty(t, m.node.View().ServiceTokens)
 		var mark storage.Mark
-		_, err := storage.ReadSealed(filepath.Join(m.config().IdentityDir, storage.MarkFile), &mark)
+		_, err := storage.ReadSealed(filepath.Join(m.dir, "identity", storage.MarkFile), &mark)
 		require.NoError(t, err)
-		require.GreaterOrEqual(t, mark.Applied, revoked)
+		require.GreaterOrEqual(t, mark.Applied, commit.Index)
 	})
 }

@@ -110,7 +110,7 @@ func (m *machine) Apply(entry *raft.Log) any {
 	res, err := m.state.Apply(entry.Index, entry.Term, p)
 	m.tell()
 	switch p.Command.(type) {
-	case fsm.RemoveServiceToken, fsm.SetCutoff, fsm.RevokeCertificate:
+	case fsm.RemoveServiceToken, fsm.SetCutoff, fsm.RevokeCertificate, fsm.RotateAuthority:
 		if m.revoking != nil {
 			m.revoking(entry.Index)
 		}
