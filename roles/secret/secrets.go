@@ -66,7 +66,7 @@ func withoutQuotes(err error) error {
 const listSQL = `
 SELECT CASE s.kind WHEN 'repository' THEN s.scope ELSE '' END, CASE s.kind WHEN 'environment' THEN s.scope ELSE '' END, s.name, s.version, s.set_by, s.set_at,
        CASE WHEN live.id IS NOT NULL THEN ARRAY['release ' || live.version] ELSE coalesce(used.jobs, '{}') END,
-       live.id IS NOT NULL AND NOT EXISTS (SELECT FROM forge.instance_secrets i WHERE (i.instance, i.name, i.version) = (live.instance, s.name, s.version))
+       live.id IS NOT NULL AND NOT forge.runs_with(live.*, s.name, s.version)
   FROM forge.secrets s
   LEFT JOIN forge.environments e ON s.kind = 'environment' AND e.name = s.scope AND NOT e.deleted
   LEFT JOIN forge.rollouts live ON live.id = e.live AND live.revision->'service'->'secrets' ? s.name

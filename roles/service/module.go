@@ -10,6 +10,7 @@ import (
 
 	"github.com/forgeyard/forgeyard/actors"
 	"github.com/forgeyard/forgeyard/roles/artifact"
+	"github.com/forgeyard/forgeyard/roles/internal/vault"
 	"github.com/forgeyard/forgeyard/roles/module"
 	"github.com/forgeyard/forgeyard/roles/service/internal/daemon/api"
 	"github.com/forgeyard/forgeyard/roles/service/internal/daemon/gateway"
@@ -32,6 +33,7 @@ type ModuleConfig struct {
 	Options
 	Retention time.Duration // of rollouts that have ended; 0: they stay
 	Runnable  bool          // this daemon's configuration has the DeploymentCoordinator
+	Vault     *vault.Vault  // of stored secrets; nil: hosts get none
 	// ReadService replaces the parser of service.yaml; nil is servicefile.ReadService.
 	ReadService func(name string, r io.Reader, check func(model.Service) error) (model.Service, error)
 }
@@ -50,7 +52,7 @@ func Module(host module.Host, cfg ModuleConfig) (m module.Module, rollouts actor
 	if cfg.Before == nil {
 		cfg.Before = func(string, model.Phase) {}
 	}
-	links := gateway.New(gateway.Config{Store: host.Store, Files: releases.Files, View: view, Bus: host.Bus, Node: host.Self.Node, Peers: host.Endpoint, Logger: host.Logger})
+	links := gateway.New(gateway.Config{Store: host.Store, Files: releases.Files, Vault: cfg.Vault, View: view, Bus: host.Bus, Node: host.Self.Node, Peers: host.Endpoint, Logger: host.Logger})
 	coordinator := lane.New(lane.Config{Store: host.Store, View: view, Bus: host.Bus, Releases: releases, Retention: cfg.Retention, Before: cfg.Before, Logger: host.Logger})
 	routes := api.API{Store: host.Store, View: view, Bus: host.Bus, Releases: releases, Runnable: cfg.Runnable, ReadLog: links.Logs, CheckSecrets: links.CheckSecrets}
 	return module.Module{

@@ -27,15 +27,6 @@ CREATE TABLE forge.secret_versions (
 );
 CREATE INDEX secret_versions_by_key ON forge.secret_versions (key_id);
 
-CREATE TABLE forge.instance_secrets (
-    environment text COLLATE "C" NOT NULL,
-    instance    text COLLATE "C" NOT NULL,
-    name        text COLLATE "C" NOT NULL,
-    version     bigint NOT NULL,
-    PRIMARY KEY (instance, name)
-);
-CREATE INDEX instance_secrets_by_version ON forge.instance_secrets (environment, name, version);
-
 -- Like a pool, trust is stored against the id of an agent's certificate, and nothing that the agent declares changes it.
 CREATE TABLE forge.trusted_agents (
     agent_id text COLLATE "C" PRIMARY KEY CHECK (length(agent_id) BETWEEN 1 AND 64)
@@ -56,33 +47,41 @@ BEGIN
 END $$;
 -- +goose StatementEnd
 
--- A new instance gets the newest versions, and one that exists keeps its own. A rollback by hand is the exception: an
--- old password may have been revoked, so it becomes a new instance if a newer version exists.
+-- A rollout's revision says under "stored_secrets" which versions its instance runs with. A new instance gets the newest,
+-- and one that exists keeps its own. A rollback by hand is the exception: an old password may have been revoked, so
+-- it becomes a new instance if a newer version exists.
 -- +goose StatementBegin
 CREATE FUNCTION forge.fix_instance_secrets() RETURNS trigger LANGUAGE plpgsql AS $$
 DECLARE
-  chosen jsonb;
-  newer  boolean;
+  prior    jsonb := '{}';
+  versions jsonb;
 BEGIN
-  IF NEW.instance <> NEW.id AND (NEW.action <> 'rollback' OR NEW.requested_by = 'watch') THEN
-    RETURN NEW;
+  IF NEW.instance <> NEW.id THEN
+    prior := coalesce((SELECT r.revision->'stored_secrets'->'versions' FROM forge.rollouts r
+                        WHERE (r.environment, r.instance) = (NEW.environment, NEW.instance) AND r.state = 'live' LIMIT 1), '{}');
   END IF;
-  PERFORM forge.lock_secrets();
-  SELECT jsonb_object_agg(n.name, coalesce(s.version, prior.version)), bool_or(s.version IS DISTINCT FROM prior.version AND s.version IS NOT NULL)
-    INTO chosen, newer
-    FROM jsonb_array_elements_text(NEW.revision->'service'->'secrets') AS n(name)
-    LEFT JOIN forge.secrets s ON (s.kind, s.scope, s.name) = ('environment', NEW.environment, n.name) AND NOT s.removed
-    LEFT JOIN forge.instance_secrets prior ON (prior.instance, prior.name) = (NEW.instance, n.name)
-   WHERE s.version IS NOT NULL OR prior.version IS NOT NULL;
-  IF newer THEN
+  versions := prior;
+  IF NEW.state = 'waiting' AND (NEW.instance = NEW.id OR NEW.action = 'rollback' AND NEW.requested_by <> 'watch') THEN
+    PERFORM forge.lock_secrets();
+    SELECT prior || coalesce(jsonb_object_agg(s.name, s.version), '{}') INTO versions FROM forge.secrets s
+     WHERE (s.kind, s.scope) = ('environment', NEW.environment) AND NOT s.removed AND NEW.revision->'service'->'secrets' ? s.name;
+  END IF;
+  IF versions <> prior THEN
     NEW.instance := NEW.id;
-    INSERT INTO forge.instance_secrets SELECT NEW.environment, NEW.id, c.key, c.value::bigint FROM jsonb_each_text(chosen) c;
+  END IF;
+  NEW.revision := NEW.revision - 'stored_secrets';
+  IF versions <> '{}' THEN
+    NEW.revision := NEW.revision || jsonb_build_object('stored_secrets', jsonb_build_object('instance', NEW.instance, 'versions', versions));
   END IF;
   RETURN NEW;
 END $$;
 -- +goose StatementEnd
 CREATE TRIGGER rollouts_fix_secrets BEFORE INSERT ON forge.rollouts
-    FOR EACH ROW WHEN (NEW.state = 'waiting' AND jsonb_typeof(NEW.revision->'service'->'secrets') = 'array') EXECUTE FUNCTION forge.fix_instance_secrets();
+    FOR EACH ROW WHEN (NEW.revision->'service' ? 'secrets') EXECUTE FUNCTION forge.fix_instance_secrets();
+
+-- Whether a rollout's instance runs with a version of a secret.
+CREATE FUNCTION forge.runs_with(r forge.rollouts, name text, version bigint) RETURNS boolean LANGUAGE sql STABLE
+RETURN coalesce(r.revision->'stored_secrets'->'versions'->name = to_jsonb(version), false);
 
 -- Every agent may take the jobs of a build that has a right to secrets. A trusted agent takes no others.
 CREATE FUNCTION forge.placement_labels(declared text[], pool text, trusted boolean) RETURNS text[] LANGUAGE sql IMMUTABLE
@@ -95,5 +94,4 @@ RETURN job <@ placement AND (NOT starts_with(placement[1], '@pool=') OR placemen
 
 GRANT SELECT, INSERT, UPDATE (version, removed, set_by, set_at) ON forge.secrets TO forgeyard_app;
 GRANT SELECT, INSERT, UPDATE (key_id, ciphertext), DELETE ON forge.secret_versions TO forgeyard_app;
-GRANT SELECT, INSERT ON forge.instance_secrets TO forgeyard_app;
 GRANT SELECT, INSERT, DELETE ON forge.trusted_agents TO forgeyard_app;

@@ -91,11 +91,11 @@ INSERT INTO forge.secret_versions VALUES ($1, $2, $3, (SELECT version FROM s), $
 // overtaken is the SQLSTATE of that NULL.
 const overtaken = "23502"
 
-// An older version is kept only if an instance of a service has it.
+// An older version is kept only while a stored rollout has it.
 const pruneSQL = `
 DELETE FROM forge.secret_versions v USING forge.secrets s
  WHERE (s.kind, s.scope) = ($1, $2) AND (v.kind, v.scope, v.name) = (s.kind, s.scope, s.name) AND (s.removed OR v.version < s.version)
-   AND NOT EXISTS (SELECT FROM forge.instance_secrets i WHERE v.kind = 'environment' AND (i.environment, i.name, i.version) = (v.scope, v.name, v.version))`
+   AND NOT EXISTS (SELECT FROM forge.rollouts r WHERE v.kind = 'environment' AND r.environment = v.scope AND forge.runs_with(r, v.name, v.version))`
 
 // Write is a change of values that is encrypted and not stored yet.
 type Write struct {
@@ -173,8 +173,8 @@ func (v *Vault) Newest(ctx context.Context, scope Scope, names []string) (map[st
 
 const instanceSQL = `
 SELECT v.kind, v.scope, v.name, v.version, v.key_id, v.ciphertext
-  FROM forge.instance_secrets i JOIN forge.secret_versions v ON (v.kind, v.scope, v.name, v.version) = ('environment', i.environment, i.name, i.version)
- WHERE (i.environment, i.instance) = ($1, $2)`
+  FROM forge.secret_versions v WHERE (v.kind, v.scope) = ('environment', $1)
+   AND EXISTS (SELECT FROM forge.rollouts r WHERE (r.environment, r.instance) = ($1, $2) AND forge.runs_with(r, v.name, v.version))`
 
 // OfInstance returns the values that a rollout has fixed for an instance of a service.
 func (v *Vault) OfInstance(ctx context.Context, environment, instance string) (map[string]string, error) {

@@ -15,6 +15,8 @@
 //	die-after=2s     exits with 1 after that time
 //	take=2s          needs that time before it listens or exits
 //	ignore-sigterm   ends only by SIGKILL
+//	print=NAME       prints that variable
+//	reject=NAME      exits with 1 before it listens, if that variable begins with "wrong"
 //	only-on=HOST     on other hosts the words above have no effect, and false exits with 0
 //
 // Other words are ignored.

@@ -67,6 +67,7 @@ func (p program) after(word string) <-chan time.Time {
 }
 
 type process struct {
+	env map[string]string
 	program
 	environment, version string
 	listensAt            time.Time
@@ -84,13 +85,16 @@ func (m *machine) Run(ctx context.Context, c keeper.Command) error {
 	defer kill()
 	p := &process{
 		program: parse(c.Argv, m.host.Name), environment: c.Env["FORGEYARD_ENVIRONMENT"], version: c.Env["FORGEYARD_VERSION"],
-		kill: kill, gone: make(chan struct{}),
+		env: c.Env, kill: kill, gone: make(chan struct{}),
 	}
 	defer close(p.gone)
 	take, _ := time.ParseDuration(p.program["take"])
 	p.listensAt = time.Now().Add(take)
 	_, _ = fmt.Fprintf(c.Output, "%s: started %s\n", strings.Join(c.Argv, " "), p.version)
-	if p.has("exit-at-start") {
+	if name := p.program["print"]; name != "" {
+		_, _ = fmt.Fprintf(c.Output, "%s=%s\n", name, c.Env[name])
+	}
+	if p.has("exit-at-start") || strings.HasPrefix(c.Env[p.program["reject"]], "wrong") {
 		return errExit1
 	}
 	if c.Purpose == keeper.Run {

@@ -189,6 +189,8 @@ type Environment struct {
 	Latest   *Rollout     `json:"latest,omitempty"`  // a later one: the one in flight, or else the newest
 	Hosts    []HostStatus `json:"hosts"`
 	Behind   string       `json:"behind,omitempty"` // why it neither runs what its channel has published, nor is on its way there
+	// NewerSecrets names the stored secrets whose newest value waits for a restart. A list of environments leaves it out.
+	NewerSecrets []string `json:"newer_secrets,omitempty"`
 }
 
 // EnvironmentList is the answer of GET /v1/environments.
@@ -210,6 +212,7 @@ type Plan struct {
 	Absent      []string `json:"absent,omitempty"`
 	Policy      Policy   `json:"policy,omitzero"`
 	Problems    []string `json:"problems"` // none: it would begin
+	Notes       []string `json:"notes,omitempty"`
 }
 
 // Logs are the last lines of an environment's output.

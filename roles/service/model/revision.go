@@ -35,7 +35,7 @@ type Service struct {
 	Health   Health   `json:"health,omitzero"`
 	Timeout  Duration `json:"timeout,omitempty"` // of before, and of activate
 	Drain    Duration `json:"drain,omitempty"`   // for open requests, and again from SIGTERM to SIGKILL
-	Secrets  []string `json:"secrets,omitempty"` // variables whose values are files on the host
+	Secrets  []string `json:"secrets,omitempty"` // variables whose values are stored secrets, or files on the host
 
 	// The first keepers lack the rest. A field that is not set must stay out of the hash, so that revisions keep their ids.
 	Deactivate []string `json:"deactivate,omitempty"` // of the kind Files: it undoes activate when the service stops
@@ -90,6 +90,15 @@ type Revision struct {
 	Service Service           `json:"service"`
 	Listen  string            `json:"listen,omitempty"` // the public address, such as ":8080"
 	Env     map[string]string `json:"env,omitempty"`
+
+	// Stored belongs to the instance that runs the revision, and is no part of ID. PostgreSQL fills it in when it stores a rollout.
+	Stored StoredSecrets `json:"stored_secrets,omitzero"`
+}
+
+// StoredSecrets are the versions of stored secrets that an instance runs with.
+type StoredSecrets struct {
+	Instance string           `json:"instance"`
+	Versions map[string]int64 `json:"versions"` // by name
 }
 
 // Kind returns the kind of the service.
@@ -105,8 +114,9 @@ func (r Revision) Kind() Kind {
 
 // Seal returns the revision with its ID: the hash of the release's digests and the settings.
 func (r Revision) Seal() Revision {
-	r.ID = ""
-	r.ID = hashOf(r)
+	bare := r
+	bare.ID, bare.Stored = "", StoredSecrets{}
+	r.ID = hashOf(bare)
 	return r
 }
 

@@ -22,12 +22,13 @@ const (
 	CanDeactivate Capability = "deactivate"
 	CanWritable   Capability = "writable"
 	CanSignalMain Capability = "signal-main"
+	CanStore      Capability = "stored-secrets"
 	CanStopFirst  Capability = "stop-first"
 )
 
 // Capabilities lists what the keeper of this build can do.
 func Capabilities() []Capability {
-	return []Capability{CanLease, CanCheck, CanProbe, CanDeactivate, CanWritable, CanSignalMain, CanStopFirst}
+	return []Capability{CanLease, CanCheck, CanProbe, CanDeactivate, CanWritable, CanSignalMain, CanStopFirst, CanStore}
 }
 
 // Needs lists what a keeper must be able to do to run a revision.
@@ -43,6 +44,7 @@ func Needs(r model.Revision) (needs []Capability) {
 	need(CanWritable, len(s.Writable) > 0)
 	need(CanSignalMain, s.Signal == model.SignalMain)
 	need(CanStopFirst, s.Switch == model.StopFirst)
+	need(CanStore, len(r.Stored.Versions) > 0)
 	return needs
 }
 

@@ -171,6 +171,9 @@ func environmentResult(e model.Environment) shell.Result {
 			facts = append(facts, [2]string{"latest", rolloutSummary(*r)}, [2]string{"reason", r.Reason})
 		}
 		facts = append(facts, [2]string{"behind", e.Behind})
+		if len(e.NewerSecrets) > 0 {
+			facts = append(facts, [2]string{"secrets", "a newer value of " + strings.Join(e.NewerSecrets, ", ") + " waits for: forgeyard env restart " + e.Name})
+		}
 		switch {
 		case len(e.Hosts) == 0:
 			facts = append(facts, [2]string{"next", "no host has these labels; give them with: forgeyard host label HOST " + strings.Join(e.Settings.Hosts, " ")})

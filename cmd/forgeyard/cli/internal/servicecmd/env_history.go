@@ -55,6 +55,9 @@ func drawRolloutPlan(p *shell.Painter, plan model.Plan) {
 	for _, change := range plan.Changes {
 		facts = append(facts, [2]string{"change", change})
 	}
+	for _, note := range plan.Notes {
+		facts = append(facts, [2]string{"note", note})
+	}
 	for _, problem := range plan.Problems {
 		facts = append(facts, [2]string{"problem", problem})
 	}

@@ -83,7 +83,8 @@ func (a API) environment(ctx context.Context, name string) (int, model.Environme
 	}
 	doc := p.document()
 	doc.Meta = meta("Environment")
-	return http.StatusOK, doc, nil
+	doc.NewerSecrets, err = a.newerSecrets(ctx, p)
+	return http.StatusOK, doc, err
 }
 
 func (a API) showEnvironment(_ http.ResponseWriter, r *http.Request) (int, model.Environment, error) {

@@ -64,9 +64,13 @@ func (a API) plan(_ http.ResponseWriter, r *http.Request) (int, model.Plan, erro
 	}
 	plan.Revision, plan.Service = revision.ID, revision.Kind()
 	if err == nil && back == nil {
-		var misfits []string
+		revision, err = a.withStoredSecrets(r.Context(), p, revision)
+	}
+	if err == nil && back == nil {
+		var misfits, missing []string
+		missing, plan.Notes = a.missingSecrets(r.Context(), p, revision, present)
 		misfits, err = a.misfits(r.Context(), p, revision, present)
-		plan.Problems = append(plan.Problems, misfits...)
+		plan.Problems = append(append(plan.Problems, misfits...), missing...)
 	}
 	if !p.Serves() {
 		plan.Changes = append(plan.Changes, "the service starts")
@@ -101,13 +105,14 @@ func (a API) misfits(ctx context.Context, p place, revision model.Revision, host
 			problems = append(problems, fmt.Sprintf("listen: %s has the port %s on %s; choose another port", owner, other.Live.Revision.Listen, record.Names(shared)))
 		}
 	}
-	return append(problems, a.missingSecrets(ctx, p, revision.Service.Secrets, hosts)...), err
+	return problems, err
 }
 
 // missingSecrets asks the hosts. One that cannot answer is left to the rollout's first phase, which checks again.
-func (a API) missingSecrets(ctx context.Context, p place, names, hosts []string) (problems []string) {
+func (a API) missingSecrets(ctx context.Context, p place, revision model.Revision, hosts []string) (problems, notes []string) {
+	names := revision.Service.Secrets
 	if len(names) == 0 || a.View().Feature < fsm.Feature4 {
-		return nil
+		return nil, nil
 	}
 	ctx, cancel := context.WithTimeout(ctx, logTimeout)
 	defer cancel()
@@ -120,11 +125,10 @@ func (a API) missingSecrets(ctx context.Context, p place, names, hosts []string)
 	}
 	asking.Wait()
 	for _, answer := range answers {
-		for line := range strings.Lines(answer.Text) {
-			problems = append(problems, answer.Host+": "+strings.TrimSpace(line))
-		}
+		missing, hidden := judgeSecrets(answer, revision.Stored.Versions)
+		problems, notes = append(problems, missing...), append(notes, hidden...)
 	}
-	return problems
+	return problems, notes
 }
 
 func changes(from, to model.Revision) []string {

@@ -9,6 +9,7 @@ import (
 	"io"
 
 	"github.com/forgeyard/forgeyard/roles/artifact"
+	"github.com/forgeyard/forgeyard/roles/internal/vault"
 	"github.com/forgeyard/forgeyard/roles/service/internal/daemon/record"
 	"github.com/forgeyard/forgeyard/roles/service/internal/wire"
 	"github.com/forgeyard/forgeyard/roles/service/model"
@@ -27,7 +28,8 @@ var errNotAssigned = errors.New("no order of this host names that file")
 func (g *Gateway) serveFetch(ctx context.Context, host string, f wire.Fetch, s *transport.Stream) error {
 	body, err := g.open(ctx, host, f)
 	if err != nil {
-		lasting := errors.Is(err, errNotAssigned) || errors.Is(err, artifact.ErrMissing) || errors.Is(err, io.EOF)
+		lasting := errors.Is(err, errNotAssigned) || errors.Is(err, artifact.ErrMissing) || errors.Is(err, io.EOF) ||
+			errors.Is(err, vault.ErrNoKey) || errors.Is(err, vault.ErrDamaged)
 		return cmp.Or(write(ctx, s, wire.FetchAnswer{Error: err.Error(), Retry: !lasting}), err)
 	}
 	defer body.Close()
@@ -48,6 +50,9 @@ func (g *Gateway) serveFetch(ctx context.Context, host string, f wire.Fetch, s *
 }
 
 func (g *Gateway) open(ctx context.Context, host string, f wire.Fetch) (io.ReadCloser, error) {
+	if instance, ok := f.SecretsOf(); ok {
+		return g.openSecrets(ctx, host, f.Environment, instance)
+	}
 	digest, err := artifact.ParseDigest(f.Digest)
 	if err != nil || model.CheckName(f.Environment) != nil || f.Offset < 0 {
 		return nil, errNotAssigned

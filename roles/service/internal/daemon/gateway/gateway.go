@@ -20,6 +20,7 @@ import (
 	"github.com/forgeyard/forgeyard/roles/artifact"
 	"github.com/forgeyard/forgeyard/roles/events"
 	"github.com/forgeyard/forgeyard/roles/internal/loop"
+	"github.com/forgeyard/forgeyard/roles/internal/vault"
 	"github.com/forgeyard/forgeyard/roles/service/internal/wire"
 	"github.com/forgeyard/forgeyard/roles/service/model"
 	"github.com/forgeyard/forgeyard/roles/store"
@@ -36,6 +37,7 @@ const (
 type Config struct {
 	Store  *store.Store
 	Files  artifact.Kept // nil without an artifact store
+	Vault  *vault.Vault  // nil: hosts get no stored secrets
 	View   func() cluster.View
 	Bus    *events.Bus
 	Node   fsm.NodeID

@@ -13,20 +13,9 @@ import (
 
 	"github.com/forgeyard/forgeyard/roles/internal/secrets"
 	runs "github.com/forgeyard/forgeyard/roles/runner/model"
+	"github.com/forgeyard/forgeyard/roles/service/internal/wire"
 	"github.com/forgeyard/forgeyard/roles/service/model"
 )
-
-func (e *environment) readSecrets(names []string) (map[string]string, error) {
-	values := map[string]string{}
-	for _, name := range names {
-		value, err := e.readSecretFile(e.name, name)
-		if err != nil {
-			return nil, err
-		}
-		values[name] = value
-	}
-	return values, nil
-}
 
 func (k *keeper) readSecretFile(environment, name string) (string, error) {
 	if !runs.ValidSecretName(name) {
@@ -36,7 +25,7 @@ func (k *keeper) readSecretFile(environment, name string) (string, error) {
 	value, err := secrets.Read(file)
 	switch {
 	case errors.Is(err, fs.ErrNotExist):
-		return "", fmt.Errorf("this host has no secret %s: write it to %s", name, file)
+		return "", noSecretFile{fmt.Errorf("%s store it with forgeyard secret set %s --env %s, or write it to %s", wire.NoSecret(name), name, environment, file)}
 	case err != nil:
 		return "", fmt.Errorf("the secret %s cannot be used: %w", name, err)
 	}
@@ -45,7 +34,7 @@ func (k *keeper) readSecretFile(environment, name string) (string, error) {
 
 // runCommand completes c and runs it. Its output goes, masked, to the environment's log and to last.
 func (e *environment) runCommand(ctx context.Context, rev model.Revision, c Command, last *tail) error {
-	values, err := e.readSecrets(rev.Service.Secrets)
+	values, err := e.readSecrets(rev)
 	if err != nil {
 		return err
 	}

@@ -51,6 +51,7 @@ type environment struct {
 	ports         map[string]openPort // by `listen`
 	unlinked      bool                // `current` is known to be absent
 	kept          string              // the revisions that the last pruning spared
+	keptSecrets   []string            // and the instances whose secrets it spared
 
 	changed bool      // the pass has changed something that an earlier part of it reads
 	next    time.Time // the earliest deadline; zero: none

@@ -17,6 +17,7 @@ func (e *environment) prune() {
 	if e.order == nil || e.jobs+e.retiring > 0 {
 		return
 	}
+	e.pruneSecrets()
 	keep := slices.Clone(e.Recent)
 	for _, u := range e.units {
 		keep = append(keep, u.Revision.ID)

@@ -59,7 +59,10 @@ func (s stager) stage(ctx context.Context) (err error) {
 			return fmt.Errorf("the release's file %q would lie outside of its folder", f.Name)
 		}
 	}
-	if _, err := s.readSecrets(s.rev.Service.Secrets); err != nil {
+	if err := s.stageSecrets(ctx, s.rev.Stored); err != nil {
+		return err
+	}
+	if _, err := s.readSecrets(s.rev); err != nil {
 		return err
 	}
 	unlock, err := s.locks.lock(ctx, s.rev.ID)

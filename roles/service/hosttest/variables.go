@@ -1,0 +1,11 @@
+// The variables of simulated processes.
+
+package hosttest
+
+// Variables returns the value that each live `run` process of an environment has for a variable.
+func (h *Host) Variables(environment, name string) (values []string) {
+	for _, p := range h.booted().processesOf(environment) {
+		values = append(values, p.env[name])
+	}
+	return values
+}
