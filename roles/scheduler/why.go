@@ -222,10 +222,10 @@ func (s situation) placement(j waiting) (Reason, bool) {
 	if slices.Equal(others[0].Missing, []string{model.NoSecretsLabel}) {
 		r.Message = "its build has no right to secrets, and every agent that fits holds some"
 	}
-	if missing := others[0].Missing; slices.Contains(missing, model.TrustedLabel) {
+	if old := slices.IndexFunc(others, func(f AgentFit) bool { return slices.Equal(f.Missing, []string{model.FeatureStoredSecrets}) }); old >= 0 {
+		r.Message = "it names stored secrets, and the trusted agent " + others[old].Agent + " must be upgraded for that"
+	} else if slices.Contains(others[0].Missing, model.TrustedLabel) {
 		r.Message = "it names stored secrets, and no trusted agent exists that fits; see: forgeyard agents trust --help"
-	} else if slices.Equal(missing, []string{model.FeatureStoredSecrets}) {
-		r.Message = "it names stored secrets, and the trusted agent " + others[0].Agent + " must be upgraded for that"
 	}
 	return r, true
 }

@@ -144,7 +144,23 @@ func TestStoredSecretsReachOnlyTheirJobs(t *testing.T) {
 		require.Contains(t, w.why("main").Message, "no trusted agent exists")
 		require.Empty(t, w.startsOf(waiting), "an agent that is not trusted has run it")
 
-		w.grant(model.RightsRequest{Secrets: &[]model.SecretRight{{Refs: model.DefaultBranch, Names: []string{"KEY"}}}})
+		// This agent has no room for the label of stored secrets, so it declares what a released one does.
+		w.trust("released", true)
+		released := w.agent("released", func(cfg *runner.AgentConfig) {
+			for i := range runs.MaxLabels - 2 {
+				cfg.Labels = append(cfg.Labels, fmt.Sprint("label", i))
+			}
+		})
+		w.Await("the released agent is named", func() bool { return strings.Contains(w.why("main").Message, "released must be upgraded") })
+		<-time.After(3 * time.Second)
+		require.Empty(t, w.startsOf(waiting), "an agent that cannot fetch secrets has run it")
+		released.Stop()
+
+		// The coordinator would cancel the build. Here it takes the rights for checked, as if the job had been quicker.
+		_, err := w.sql.Exec(t.Context(), `SET LOCAL session_replication_role = replica;
+UPDATE forge.repositories SET rights = rights || '{"secrets": [{"refs": "default-branch", "names": ["KEY"]}]}';
+UPDATE forge.builds SET checked_rights = (SELECT md5(rights::text || default_branch) FROM forge.repositories)`)
+		require.NoError(t, err)
 		w.trust("vault", true)
 		vault := w.printingAgent("vault")
 		w.failsWith(waiting.Commit, "main has no right to the secret TOKEN now")
@@ -162,9 +178,9 @@ func TestStoredSecretsReachOnlyTheirJobs(t *testing.T) {
 			require.NotContains(t, s.env, "TOKEN")
 		}
 
-		other := w.add("acme/other").Commit(trunk, "", pushes.Files{buildFile: publishing})
+		other := w.add("acme/other").Commit(trunk, "", pushes.Files{buildFile: publishing, "theirs": ""})
 		w.failsWith(other, "forgeyard secret set KEY --repo acme/other")
-		_, err := w.set("acme/other", map[string]string{"TOKEN": "their own", "KEY": "their own"})
+		_, err = w.set("acme/other", map[string]string{"TOKEN": "their own", "KEY": "their own"})
 		require.NoError(t, err)
 		require.Equal(t, 1, w.count(`
 WITH copied AS (UPDATE forge.secret_versions v SET ciphertext = o.ciphertext FROM forge.secret_versions o
