@@ -40,6 +40,15 @@ func CheckValue(name, value string) error {
 	return nil
 }
 
+// Entered returns the value that a person means by a text. One line loses the line break that echo and editors add.
+// Several lines stay byte for byte, since keys in PEM need their last one.
+func Entered(text string) string {
+	if line := strings.TrimRight(text, "\r\n"); !strings.Contains(line, "\n") {
+		return line
+	}
+	return text
+}
+
 // Meta begins every document.
 type Meta struct {
 	APIVersion string `json:"apiVersion"`

@@ -88,6 +88,7 @@ func sections() []section {
 		{"Work", "Runs", "/console/runs", "u", "runs", (*visit).runs},
 		{"Work", "Releases", "/console/releases", "e", "releases", (*visit).releases},
 		{"Work", "Environments", "/console/environments", "v", "environments", (*visit).environments},
+		{"Work", "Secrets", "/console/secrets", "k", "secrets", (*visit).secrets},
 		{"Work", "Agents", "/console/agents", "x", "agents", (*visit).agents},
 		{"Work", "Queues", "/console/queues", "w", "queues", (*visit).queues},
 		{"Fleet", "Overview", "/console/fleet", "o", "overview", (*visit).overview},

@@ -12,18 +12,14 @@ import (
 	"github.com/forgeyard/forgeyard/roles/secret/model"
 )
 
-// singleValue returns the value that a file or a pipe holds. One line loses the line break that echo and editors add.
-// Several lines stay byte for byte, since keys in PEM need their last one.
+// singleValue returns the value that a file or a pipe holds. Only a byte order mark makes it decode the text.
 func singleValue(raw []byte) string {
 	for _, mark := range []string{"\ufeff", "\xff\xfe", "\xfe\xff"} {
 		if bytes.HasPrefix(raw, []byte(mark)) {
 			raw = userinput.Text(raw)
 		}
 	}
-	if line := strings.TrimRight(string(raw), "\r\n"); !strings.Contains(line, "\n") {
-		return line
-	}
-	return string(raw)
+	return model.Entered(string(raw))
 }
 
 var (
