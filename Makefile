@@ -78,6 +78,7 @@ hosttest: build postgres ## follow the manual on hosts with real systemd, sshd a
 	@.ci/ensure-program ip iproute2
 	@.ci/ensure-program openssl openssl
 	@.ci/ensure-program pgrep procps
+	@.ci/ensure-conda gitea gitea
 	FORGEYARD_BIN=$(CURDIR)/$(BIN) go test -tags hosts -count 1 -timeout 30m -v ./testkit/hosttest
 
 check: build postgres git ## tests and lint of what differs from BASE (default: HEAD, or the last commit), and of what imports it

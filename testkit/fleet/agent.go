@@ -36,8 +36,7 @@ type Agent struct {
 	proc *Process
 }
 
-func (f *Fleet) newAgent(i int) (*Agent, error) {
-	name := indexed("agent-", i)
+func (f *Fleet) newAgent(name string) (*Agent, error) {
 	a := &Agent{Name: name, dir: f.path(name), binary: f.opts.Binary, env: f.opts.Env}
 	if err := os.MkdirAll(a.dir, 0o700); err != nil {
 		return nil, err
@@ -109,17 +108,24 @@ func (a *Agent) LogFile() string { return filepath.Join(a.dir, "agent.log") }
 
 func (f *Fleet) startAgents(context.Context) error {
 	for i := range f.opts.Agents {
-		a, err := f.newAgent(i)
-		if err != nil {
+		if err := f.startAgent(indexed("agent-", i)); err != nil {
 			return err
 		}
-		if err := a.Start(); err != nil {
-			return err
-		}
-		f.mu.Lock()
-		f.agents = append(f.agents, a)
-		f.mu.Unlock()
 	}
+	return nil
+}
+
+func (f *Fleet) startAgent(name string) error {
+	a, err := f.newAgent(name)
+	if err != nil {
+		return err
+	}
+	if err := a.Start(); err != nil {
+		return err
+	}
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	f.agents = append(f.agents, a)
 	return nil
 }
 

@@ -38,6 +38,7 @@ type Options struct {
 	Modules   bool // allow admission.* and hook.* modules, and give the hook push a secret
 	Rolling   bool // be the daemons' rolling provider
 	Git       bool // give the daemons a forge named local, of kind Git, in the folder GitDir
+	Secrets   bool // give the daemons a key for secrets, and add a trusted agent
 
 	Forges []string // more entries of source.forges, as config text
 	// OIDC is api.oidc as config text. The API then demands credentials, so the fleet's own calls go to each daemon's
@@ -106,7 +107,8 @@ func Start(ctx context.Context, opts Options) (f *Fleet, err error) {
 		return f, err
 	}
 	for _, step := range []func(context.Context) error{
-		f.startPostgres, f.issueCertificates, f.writeHookSecret, f.makeGitDir, f.startSupervisor, f.startFirstNode, f.startOtherNodes, f.startAgents, f.startHosts, f.waitRoles,
+		f.startPostgres, f.issueCertificates, f.writeHookSecret, f.writeSecretKey, f.makeGitDir, f.startSupervisor, f.startFirstNode, f.startOtherNodes, f.startAgents, f.startHosts, f.waitRoles,
+		f.startTrustedAgent,
 	} {
 		if err := step(ctx); err != nil {
 			return f, err

@@ -13,11 +13,11 @@ remove_cgroup() { [ ! -d "$1" ] || find "$1" -depth -type d -exec rmdir {} + 2>/
 
 case $1 in
 base) # takes minutes, so the folder is kept
-	[ ! -e "$BASE/ready" ] || exit 0
+	[ ! -e "$BASE/ready" ] || [ ! -e "$BASE/usr/bin/git" ] || exit 0
 	rm -rf "$BASE"
 	mkdir -p "$BASE"
 	mirror=$(apt-get indextargets --format '$(REPO_URI)' 'Origin: Debian' 'Label: Debian' | head -1)
-	debootstrap --variant=minbase --include=systemd,systemd-sysv,dbus,openssh-server,openssh-client,sudo,iproute2,procps,curl,ca-certificates,libpam-systemd,busybox \
+	debootstrap --variant=minbase --include=systemd,systemd-sysv,dbus,openssh-server,openssh-client,sudo,iproute2,procps,curl,ca-certificates,libpam-systemd,busybox,git \
 		bookworm "$BASE" $mirror >"$BASE.log"
 	# These units would change the machine itself, or fail without its devices.
 	for unit in systemd-{sysctl,binfmt,modules-load,pstore,random-seed,remount-fs}.service proc-sys-fs-binfmt_misc.automount \

@@ -50,6 +50,8 @@ func TestFleet(t *testing.T) {
 	s.run("! grep Warn 10.0.0.*/etc/forgeyard/forgeyard.ron")
 	s.refuses("cp -a fleet copy; echo 'agent: [x]' >>copy/fleet.yaml; forgeyard fleet plan --dir copy", "it has daemons, agents")
 
+	storeAndRotate(s)
+
 	t.Log("a machine under a second name is neither installed nor uninstalled")
 	s.refuses("cp -a fleet twice; ln -s 10.0.0.12 alias; forgeyard fleet add agent alias --dir twice", "installed already")
 	s.run("forgeyard fleet remove alias --yes --dir twice; rm alias; test -e 10.0.0.12/var/lib/forgeyard/identity/node.key -a -e 10.0.0.12/opt/forgeyard/current")
@@ -80,6 +82,8 @@ func TestStandaloneGrowsIntoAFleet(t *testing.T) {
 	s.await("curl -sf $FORGEYARD_ENDPOINTS/readyz")
 	require.Contains(t, s.run("forgeyard run exec -- echo from one machine"), "from one machine")
 	run := strings.TrimPrefix(strings.TrimSpace(s.run("forgeyard run list -o name")), "run/")
+	s.await("forgeyard agents list | grep '^local-trusted .* yes '")
+	s.run("echo the password | forgeyard secret set PASSWORD --env shop/production")
 
 	page := manual(t, "From one machine to a fleet")
 	s.refuses("forgeyard init --adopt --out ~/.local/share/forgeyard --host 10.0.0.11", "still connected")
@@ -90,6 +94,7 @@ func TestStandaloneGrowsIntoAFleet(t *testing.T) {
 	out := s.run(". ~/.local/share/forgeyard/env; forgeyard run logs " + run + "; forgeyard run exec -- echo from the fleet")
 	require.Contains(t, out, "from one machine")
 	require.Contains(t, out, "from the fleet")
+	require.Regexp(t, `encrypts +1\n`, s.run(". ~/.local/share/forgeyard/env; forgeyard secret keys"), "the fleet has the standalone daemon's key")
 	s.refuses("forgeyard standalone", "the directory of a cluster now")
 }
 

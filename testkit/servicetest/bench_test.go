@@ -124,7 +124,7 @@ func BenchmarkPushToLive(b *testing.B) {
 		for _, name := range []string{".forgeyard.yaml", "main.go", "main_test.go", "service.yaml"} {
 			text, err := fs.ReadFile(examples.Hello, "hello/"+name)
 			require.NoError(b, err)
-			files[name] = strings.NewReplacer("Hello from", greeting, "/tmp/hello-go-cache", strings.TrimSpace(string(cache))).Replace(string(text))
+			files[name] = strings.NewReplacer("Hello from", greeting, "secrets: [ADMIN_TOKEN]", "", "/tmp/hello-go-cache", strings.TrimSpace(string(cache))).Replace(string(text))
 		}
 		head = repo.Commit("refs/heads/main", head, files)
 		pushed := time.Now()

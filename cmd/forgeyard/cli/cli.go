@@ -24,6 +24,8 @@ type Deps struct {
 	Agent  *cobra.Command
 	Dev    *cobra.Command
 	Demo   *cobra.Command
+	// TrustedAgent is a second command like Agent, which standalone runs for stored secrets.
+	TrustedAgent *cobra.Command
 	// HostKeep and HostRun are the two processes of a host.
 	HostKeep, HostRun *cobra.Command
 	// Version is the build's version, "dev" when empty.

@@ -155,6 +155,9 @@ func (f *fleetApp) applyCommand() *cobra.Command {
 }
 
 func (f *fleetApp) apply(ctx context.Context, named []string) error {
+	if err := f.offerSecrets(ctx, named); err != nil {
+		return err
+	}
 	in, hosts, err := f.open(named)
 	if err != nil {
 		return err
@@ -181,7 +184,8 @@ func (f *fleetApp) apply(ctx context.Context, named []string) error {
 
 func (f *fleetApp) addCommand() *cobra.Command {
 	kinds := []string{"daemon", "agent", "deploy-host"}
-	return &cobra.Command{
+	var trusted bool
+	c := &cobra.Command{
 		Use: "add daemon|agent|deploy-host HOST…", Short: "Add hosts to fleet.yaml, and apply it", Args: shell.Args(2, -1, "daemon|agent|deploy-host HOST…"),
 		Long:    "Add hosts to fleet.yaml, and apply the folder to the whole fleet. A new daemon changes what the others and the agents connect to, so they restart one at a time.",
 		Example: "  forgeyard fleet add agent 10.0.0.22 10.0.0.23", ValidArgs: kinds,
@@ -199,12 +203,22 @@ func (f *fleetApp) addCommand() *cobra.Command {
 			}
 			more := setup.Fleet{Dir: in.Dir}
 			*[]*[]string{&more.Hosts, &more.Agents, &more.DeployHosts}[kind] = given[1:]
+			if trusted {
+				if more.TrustedAgents = more.Agents; more.Agents == nil {
+					return shell.Usagef("leave it out", "--trusted is for agents")
+				}
+				if err := in.SecretsActive(c.Context()); err != nil {
+					return err
+				}
+			}
 			if err := more.Describe(); err != nil {
 				return err
 			}
 			return f.apply(c.Context(), nil)
 		},
 	}
+	c.Flags().BoolVar(&trusted, "trusted", false, "also run a second agent there, under a user of its own, which gets stored secrets")
+	return c
 }
 
 func (f *fleetApp) upgradeCommand() *cobra.Command {
@@ -245,10 +259,14 @@ func readImage(path string) ([]byte, error) {
 }
 
 func (f *fleetApp) renewCommand() *cobra.Command {
-	return &cobra.Command{
+	var secrets bool
+	c := &cobra.Command{
 		Use: "renew [HOST…]", Short: "Issue and install new certificates, without a restart", Args: shell.Args(0, -1, "[HOST…]"),
 		Long: "Issue new certificates for the hosts, and install them. Without HOST the admin's certificate is renewed too. It also works after they have expired.",
 		RunE: func(c *cobra.Command, named []string) error {
+			if secrets {
+				return f.rotateSecretKey(c.Context(), named)
+			}
 			in, hosts, err := f.open(named)
 			if err != nil {
 				return err
@@ -259,6 +277,8 @@ func (f *fleetApp) renewCommand() *cobra.Command {
 			return f.done(hosts, "the certificates last at least a year from now; see: forgeyard pki status")
 		},
 	}
+	c.Flags().BoolVar(&secrets, "secrets", false, "instead, replace the key of stored secrets, and encrypt them again")
+	return c
 }
 
 func (f *fleetApp) removeCommand() *cobra.Command {

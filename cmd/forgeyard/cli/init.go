@@ -133,6 +133,9 @@ func drawInit(p *shell.Painter, r setup.Result, dir string) {
 	p.Line("  %s/fleet.yaml    the hosts", dir)
 	p.Line("  %s/settings.ron  the daemons' settings", dir)
 	p.Line("  %s/pki           the authority; keep it private, and keep a backup", dir)
+	if _, err := os.Stat(setup.Fleet{Dir: r.Dir}.SecretKeys()); err == nil {
+		p.Line("  %s/secret.keys   the key of stored secrets; keep a backup", dir)
+	}
 	p.Line("  %s/ci.token      submits and reads runs for 12 hours", dir)
 	if len(r.Waiting) > 0 {
 		p.Prose("not members yet: %s", strings.Join(r.Waiting, ", "))

@@ -211,12 +211,12 @@ func run(ctx context.Context, out io.Writer, o runOptions) (err error) {
 	if err != nil {
 		return err
 	}
-	fmt.Fprintf(out, "forgeyard dev: 3 daemons, %d agents, 3 hosts and a PostgreSQL on this machine\n%s\n", o.agents, keepText(temporary, dir))
+	fmt.Fprintf(out, "forgeyard dev: 3 daemons, %d agents and a trusted one, 3 hosts and a PostgreSQL on this machine\n%s\n", o.agents, keepText(temporary, dir))
 	if left != "" {
 		fmt.Fprintf(out, "  - removed %s, which a killed fleet had left\n", left)
 	}
 	f, err := fleet.Start(ctx, fleet.Options{
-		Dir: dir, Binary: exe, Agents: int(o.agents), Hosts: 3, Ports: ports(o.port), Progress: progressPrinter(out), Downloads: true, Modules: true, Rolling: true, Git: true,
+		Dir: dir, Binary: exe, Agents: int(o.agents), Hosts: 3, Ports: ports(o.port), Progress: progressPrinter(out), Downloads: true, Modules: true, Rolling: true, Git: true, Secrets: true,
 	})
 	switch {
 	case err != nil && ctx.Err() != nil && temporary: // Ctrl-C while it started

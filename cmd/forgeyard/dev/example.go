@@ -5,10 +5,12 @@ package dev
 import (
 	"bytes"
 	"context"
+	"crypto/rand"
 	"fmt"
 	"io"
 	"io/fs"
 	"net/http"
+	"os"
 	"os/exec"
 	"path/filepath"
 	"slices"
@@ -47,6 +49,7 @@ func runExample(ctx context.Context, out io.Writer, f *fleet.Fleet) error {
 	}{
 		{"repository", "added", e.add},
 		{"environment", "set", e.setEnvironment},
+		{"secret", "set", e.setSecret},
 		{"git push", "done", e.push},
 		{"build", "succeeded", e.awaitBuild},
 		{"promotion", "published", e.awaitPromotion},
@@ -85,6 +88,15 @@ func (e *example) add(ctx context.Context) (detail string, err error) {
 func (e *example) setEnvironment(ctx context.Context) (detail string, err error) {
 	e.site, err = newSite(ctx, e.fleet, exampleName+"/dev", 8080, "follow: "+exampleChannel+"\n")
 	return "forgeyard env set " + e.site.file, err
+}
+
+func (e *example) setSecret(ctx context.Context) (string, error) {
+	file := filepath.Join(e.fleet.Dir(), "admin.token")
+	if err := os.WriteFile(file, []byte(rand.Text()+"\n"), 0o600); err != nil {
+		return "", err
+	}
+	set := []string{"secret", "set", "ADMIN_TOKEN", "--env", e.site.name, "--from-file", file}
+	return "forgeyard " + strings.Join(set, " "), forgeyard(ctx, e.fleet, nil, set...)
 }
 
 func (e *example) push(ctx context.Context) (string, error) {

@@ -3,6 +3,7 @@ package main
 
 import (
 	"cmp"
+	"crypto/subtle"
 	"fmt"
 	"log"
 	"net/http"
@@ -19,6 +20,14 @@ func handler() http.Handler {
 	mux := http.NewServeMux()
 	mux.HandleFunc("GET /up", func(http.ResponseWriter, *http.Request) {})
 	mux.HandleFunc("GET /{$}", func(w http.ResponseWriter, _ *http.Request) { fmt.Fprintf(w, "%s (version %s)\n", greeting, version) })
+	mux.HandleFunc("GET /admin", func(w http.ResponseWriter, r *http.Request) {
+		token := os.Getenv("ADMIN_TOKEN")
+		if token == "" || subtle.ConstantTimeCompare([]byte(r.Header.Get("Authorization")), []byte("Bearer "+token)) != 1 {
+			http.Error(w, "this page needs ADMIN_TOKEN", http.StatusUnauthorized)
+			return
+		}
+		fmt.Fprintln(w, "Hello, admin")
+	})
 	return mux
 }
 

@@ -5,6 +5,7 @@ package installer
 import (
 	"archive/tar"
 	"bytes"
+	"cmp"
 	"context"
 	"errors"
 	"io/fs"
@@ -19,7 +20,7 @@ import (
 // Apply starts the daemons that do not run, and then changes one host at a time: daemons with the leader last, agents,
 // and the hosts of services. It stops at the first host that fails.
 func (in Installer) Apply(ctx context.Context, p Plan, overwrite bool) error {
-	if err := p.refusal(); err != nil {
+	if err := cmp.Or(p.refusal(), in.keepKeys(p)); err != nil {
 		return err
 	}
 	unlock, err := in.lock(ctx)
@@ -46,6 +47,8 @@ func (in Installer) Apply(ctx context.Context, p Plan, overwrite bool) error {
 	if err := in.startDaemons(ctx, p, push); err != nil {
 		return err
 	}
+	// A fleet that is too ill to answer may be what this command mends, so it is asked again at the end.
+	untrusted := in.trustAgents(ctx, p)
 	for _, r := range setup.Roles() {
 		unit := r.Units()[len(r.Units())-1]
 		for _, h := range in.inOrder(ctx, p, r) {
@@ -63,7 +66,10 @@ func (in Installer) Apply(ctx context.Context, p Plan, overwrite bool) error {
 			}
 		}
 	}
-	return in.completeVoters(ctx, p)
+	if err := in.completeVoters(ctx, p); err != nil || untrusted == nil {
+		return err
+	}
+	return in.trustAgents(ctx, p)
 }
 
 // startDaemons waits for none before all have started, because one alone may have no quorum. Only the first daemon of a

@@ -179,6 +179,10 @@ func (in Installer) planHost(ctx context.Context, host string, overwrite bool) (
 		h.Problem = "this machine is installed already, as " + h.state.owner + "; give a machine one name in one fleet. This leaves it as it is: forgeyard fleet remove " + host
 		return h, nil
 	}
+	if problem := in.foreignKeys(h); problem != "" && !overwrite {
+		h.Problem = problem
+		return h, nil
+	}
 	changed := map[setup.Unit]bool{}
 	for _, file := range manifest {
 		want, err := os.ReadFile(filepath.Join(in.HostDir(host), file.Source))

@@ -65,6 +65,11 @@ func (in Installer) Remove(ctx context.Context, host string, lost bool) error {
 		} else if err != nil {
 			in.Note("%s: its %s certificate was not revoked: %v", host, r.Kind(), err)
 		}
+		if r == setup.TrustedAgent {
+			if err := in.setTrust(ctx, host, false); err != nil {
+				in.Note("%s: its second agent is still trusted: %v", host, err)
+			}
+		}
 		if err := in.forget(ctx, host, r); err != nil {
 			in.Note("%s: the fleet still lists it: %v", host, err)
 		}
@@ -81,8 +86,8 @@ func (in Installer) leave(ctx context.Context, host string, r setup.Role, lost b
 			return errBlocked.Because("%s still serves %v", host, link.Environments).Hinted("remove its labels with forgeyard host label, so that it stops its services")
 		}
 		return err
-	case r == setup.Agent && !lost:
-		_, undrain, err := in.spareAgent(ctx, host)
+	case r.IsAgent() && !lost:
+		_, undrain, err := in.spareAgent(ctx, host, r)
 		if err != nil {
 			err = errors.Join(err, undrain())
 		}
@@ -123,9 +128,9 @@ func (in Installer) revoke(ctx context.Context, host string, r setup.Role) error
 func (in Installer) forget(ctx context.Context, host string, r setup.Role) error {
 	return poll(ctx, forgetWithin, func() (_ bool, err error) {
 		switch r {
-		case setup.Agent:
+		case setup.Agent, setup.TrustedAgent:
 			_, err = call(ctx, in, in.Hosts, func(c *client.Client, ctx context.Context) (runner.AgentDocument, error) {
-				return c.RemoveAgent(ctx, setup.Label(host), runner.AgentRequest{})
+				return c.RemoveAgent(ctx, r.ID(host), runner.AgentRequest{})
 			})
 		case setup.DeployHost:
 			_, err = call1(ctx, in, (*client.Client).RemoveHost, setup.Label(host))

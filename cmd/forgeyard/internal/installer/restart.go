@@ -134,8 +134,8 @@ func (in Installer) restart(ctx context.Context, host string, r setup.Role) erro
 // spare waits until the fleet can spare a role's process. undrain must be called after an error, too.
 func (in Installer) spare(ctx context.Context, host string, r setup.Role) (before process, undrain func() error, err error) {
 	switch r {
-	case setup.Agent:
-		return in.spareAgent(ctx, host)
+	case setup.Agent, setup.TrustedAgent:
+		return in.spareAgent(ctx, host, r)
 	case setup.Daemon:
 		before, err = in.spareDaemon(ctx, host)
 	}
@@ -178,8 +178,8 @@ func (in Installer) spareDaemon(ctx context.Context, host string) (before proces
 }
 
 // spareAgent drains an agent and waits for its jobs. undrain ends the drain, unless somebody else had asked for it.
-func (in Installer) spareAgent(ctx context.Context, host string) (before process, undrain func() error, err error) {
-	id, why := setup.Label(host), runner.AgentRequest{Reason: "forgeyard fleet"}
+func (in Installer) spareAgent(ctx context.Context, host string, r setup.Role) (before process, undrain func() error, err error) {
+	id, why := r.ID(host), runner.AgentRequest{Reason: "forgeyard fleet"}
 	send := func(ctx context.Context, method func(*client.Client, context.Context, string, runner.AgentRequest) (runner.AgentDocument, error)) error {
 		_, err := call(ctx, in, in.Hosts, func(c *client.Client, ctx context.Context) (runner.AgentDocument, error) {
 			return method(c, ctx, id, why)
@@ -263,8 +263,8 @@ func (in Installer) await(ctx context.Context, host string, r setup.Role, before
 // ready says why a role is not in service with a new process; nil if it is.
 func (in Installer) ready(ctx context.Context, host string, r setup.Role, before process) error {
 	switch r {
-	case setup.Agent:
-		agent, err := call1(ctx, in, (*client.Client).Agent, setup.Label(host))
+	case setup.Agent, setup.TrustedAgent:
+		agent, err := call1(ctx, in, (*client.Client).Agent, r.ID(host))
 		if isMissing(err) || err == nil && (agent.Session == before.id || agent.Node == "" || agent.State == runner.AgentAway) {
 			return errors.New("the agent has not connected; it needs UDP 7444 to the daemons")
 		}

@@ -34,24 +34,26 @@ const (
 	Daemon     Role = "daemons"
 	Agent      Role = "agents"
 	DeployHost Role = "deploy_hosts"
+	// TrustedAgent is a second agent on a machine, under a user of its own, which alone gets stored secrets.
+	TrustedAgent Role = "trusted_agents"
 )
 
 // Roles lists the roles in the order in which hosts are installed.
-func Roles() []Role { return []Role{Daemon, Agent, DeployHost} }
+func Roles() []Role { return []Role{Daemon, Agent, TrustedAgent, DeployHost} }
 
 // Kind is the kind of the role's certificate.
 func (r Role) Kind() pki.Kind {
-	return map[Role]pki.Kind{Daemon: pki.KindNode, Agent: pki.KindAgent, DeployHost: pki.KindHost}[r]
+	return map[Role]pki.Kind{Daemon: pki.KindNode, Agent: pki.KindAgent, TrustedAgent: pki.KindAgent, DeployHost: pki.KindHost}[r]
 }
 
 // folder is the role's part of a host's folder.
 func (r Role) folder() string {
-	return map[Role]string{Daemon: "daemon", Agent: "agent", DeployHost: "host"}[r]
+	return map[Role]string{Daemon: "daemon", Agent: "agent", TrustedAgent: "trusted", DeployHost: "host"}[r]
 }
 
 // Of lists the hosts that have a role.
 func (f Fleet) Of(r Role) []string {
-	return map[Role][]string{Daemon: f.Hosts, Agent: f.Agents, DeployHost: f.DeployHosts}[r]
+	return map[Role][]string{Daemon: f.Hosts, Agent: f.Agents, TrustedAgent: f.TrustedAgents, DeployHost: f.DeployHosts}[r]
 }
 
 // Has reports whether a host has a role.
@@ -60,6 +62,7 @@ func (f Fleet) Has(host string, r Role) bool { return slices.Contains(f.Of(r), h
 type description struct {
 	Daemons     []string            `yaml:"daemons"`
 	Agents      []string            `yaml:"agents"`
+	Trusted     []string            `yaml:"trusted_agents"`
 	DeployHosts []string            `yaml:"deploy_hosts"`
 	AgentFlags  map[string][]string `yaml:"agent_flags"`
 }
@@ -109,23 +112,25 @@ func (f *Fleet) readDescription() error {
 		if wrong := (*yaml.TypeError)(nil); !errors.As(err, &wrong) {
 			return errFolder.Because("%v", yamlsyntax.Explain(file, text, err))
 		}
-		cause := strings.NewReplacer("yaml: ", "", "unmarshal errors:\n  ", "", " in type setup.description", "; it has daemons, agents, deploy_hosts and agent_flags", "into []string", "into a list").Replace(err.Error())
+		cause := strings.NewReplacer("yaml: ", "", "unmarshal errors:\n  ", "", " in type setup.description", "; it has daemons, agents, trusted_agents, deploy_hosts and agent_flags", "into []string", "into a list").Replace(err.Error())
 		if bytes.ContainsRune(text, '\u00a0') {
 			cause += "; the file has a no-break space (U+00A0), which YAML does not take for a space"
 		}
 		return errFolder.Because("%s: %s", file, cause)
 	}
-	if err := errors.Join(CheckHosts(d.Daemons), CheckHosts(d.Agents), CheckHosts(d.DeployHosts)); err != nil {
+	if err := errors.Join(CheckHosts(d.Daemons), CheckHosts(d.Agents), CheckHosts(d.Trusted), CheckHosts(d.DeployHosts)); err != nil {
 		return errFolder.Because("%s: %v", file, err).Hinted("give each name or address once, without user, scheme or port")
 	}
 	if len(d.Daemons) == 0 {
 		return errFolder.Because("%s lists no daemons", file)
 	}
 	for host := range d.AgentFlags {
-		if host != "all" && !slices.Contains(d.Agents, host) {
+		trusted, suffixed := strings.CutSuffix(host, trustedSuffix)
+		if host != "all" && !slices.Contains(d.Agents, host) && !(suffixed && slices.Contains(d.Trusted, trusted)) {
 			return errFolder.Because("%s: agent_flags names %q, which is neither all nor one of agents", file, host)
 		}
 	}
+	f.TrustedAgents = d.Trusted
 	f.Hosts, f.Agents, f.DeployHosts, f.agentFlags = d.Daemons, d.Agents, d.DeployHosts, d.AgentFlags
 	return nil
 }
@@ -172,8 +177,8 @@ func valueOf(mapping *yaml.Node, key string, kind yaml.Kind) *yaml.Node {
 func (f Fleet) Describe() error {
 	return editDescription(f.Dir, func(top *yaml.Node) {
 		for _, r := range Roles() {
-			list := valueOf(top, string(r), yaml.SequenceNode)
 			for _, host := range f.Of(r) {
+				list := valueOf(top, string(r), yaml.SequenceNode)
 				if !slices.ContainsFunc(list.Content, func(n *yaml.Node) bool { return n.Value == host }) {
 					list.Content = append(list.Content, &yaml.Node{Kind: yaml.ScalarNode, Tag: "!!str", Value: host})
 				}
@@ -191,8 +196,9 @@ func (f Fleet) Forget(host string) error {
 		}
 		flags := valueOf(top, "agent_flags", yaml.MappingNode)
 		for i := 0; i+1 < len(flags.Content); i += 2 {
-			if flags.Content[i].Value == host {
+			if strings.TrimSuffix(flags.Content[i].Value, trustedSuffix) == host || flags.Content[i].Value == host {
 				flags.Content = slices.Delete(flags.Content, i, i+2)
+				i -= 2
 			}
 		}
 	})

@@ -42,6 +42,7 @@ type page struct {
 	Listen        string // the host's address; all addresses when the host is a name
 	Daemon, Agent bool
 	DeployHost    bool
+	Trusted       bool
 	Units         []Unit
 	AgentFlags    []string
 	Store         string // the directory of a file:// artifact store
@@ -52,6 +53,7 @@ func (f Fleet) page(host string) page {
 		Fleet: f, Host: host, Label: Label(host), Listen: "0.0.0.0",
 		Daemon: slices.Contains(f.Hosts, host), Agent: slices.Contains(f.Agents, host), DeployHost: slices.Contains(f.DeployHosts, host),
 	}
+	p.Trusted = f.Has(host, TrustedAgent)
 	if net.ParseIP(host) != nil {
 		p.Listen = host
 	}
@@ -206,7 +208,11 @@ func (f Fleet) writeHost(ca *pki.Authority, host string, life pki.Validity) erro
 			generated[file.Source] = files[name]
 		}
 		for _, unit := range r.Units() {
-			generated[string(unit)] = render(string(unit), p)
+			if unit == TrustedUnit {
+				generated[string(unit)] = f.trustedUnit(p)
+			} else {
+				generated[string(unit)] = render(string(unit), p)
+			}
 		}
 	}
 	return errors.Join(
@@ -236,7 +242,7 @@ func (f Fleet) addDaemonFiles(p *page, files map[string][]byte) (err error) {
 
 // writeKeys issues the certificates that a role lacks, and updates the authorities that it trusts.
 func (f Fleet) writeKeys(ca *pki.Authority, host string, r Role, life pki.Validity) error {
-	dir, subject := filepath.Dir(f.Certificate(host, r)), pki.Subject{Cluster: ca.Cluster(), Kind: r.Kind(), ID: Label(host)}
+	dir, subject := filepath.Dir(f.Certificate(host, r)), pki.Subject{Cluster: ca.Cluster(), Kind: r.Kind(), ID: r.ID(host)}
 	if r == Daemon {
 		subject = pki.Node(ca.Cluster(), cluster.NewNodeID())
 	}
@@ -256,7 +262,7 @@ func (f Fleet) writeKeys(ca *pki.Authority, host string, r Role, life pki.Validi
 	if err != nil {
 		return err
 	}
-	return replace(filepath.Join(dir, token.PublicFile), publicKey, 0o600)
+	return errors.Join(replace(filepath.Join(dir, token.PublicFile), publicKey, 0o600), f.writeSecretKeys(dir))
 }
 
 // writeGenerated keeps a file that somebody has edited in the host's folder, and deletes those that are no longer generated.

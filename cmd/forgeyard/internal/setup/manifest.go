@@ -22,22 +22,23 @@ type Unit string
 
 // The units.
 const (
-	DaemonUnit Unit = "forgeyard.service"
-	AgentUnit  Unit = "forgeyard-agent.service"
-	KeeperUnit Unit = "forgeyard-keeper.service"
-	LinkUnit   Unit = "forgeyard-host.service"
+	DaemonUnit  Unit = "forgeyard.service"
+	AgentUnit   Unit = "forgeyard-agent.service"
+	TrustedUnit Unit = "forgeyard-trusted.service"
+	KeeperUnit  Unit = "forgeyard-keeper.service"
+	LinkUnit    Unit = "forgeyard-host.service"
 
 	NoUnit Unit = "-" // of a file that is read again without a restart
 )
 
 // Units lists the units of a role, in the order in which they start.
 func (r Role) Units() []Unit {
-	return map[Role][]Unit{Daemon: {DaemonUnit}, Agent: {AgentUnit}, DeployHost: {KeeperUnit, LinkUnit}}[r]
+	return map[Role][]Unit{Daemon: {DaemonUnit}, Agent: {AgentUnit}, TrustedAgent: {TrustedUnit}, DeployHost: {KeeperUnit, LinkUnit}}[r]
 }
 
 // user runs the role, and is the name of its directory in /etc.
 func (r Role) user() string {
-	return map[Role]string{Daemon: "forgeyard", Agent: "forgeyard-agent", DeployHost: "forgeyard-host"}[r]
+	return map[Role]string{Daemon: "forgeyard", Agent: "forgeyard-agent", TrustedAgent: "forgeyard-trusted", DeployHost: "forgeyard-host"}[r]
 }
 
 // File is a line of a host's manifest.
@@ -74,6 +75,9 @@ func (f Fleet) standardFiles(host string) (files []File) {
 			add(DaemonUnit, etc, "forgeyard.ron", "environment", "postgres-owner.url", "postgres-app.url")
 			add(NoUnit, etc, "api.key", "api.crt")
 			add(NoUnit, etc+"/token-keys", token.PublicFile)
+			if f.HasSecretKeys() {
+				add(NoUnit, identity, secretKeysFile)
+			}
 		}
 		add(NoUnit, identity, pki.CAFile, string(r.Kind())+".key", string(r.Kind())+".crt")
 		for _, unit := range r.Units() {

@@ -36,7 +36,7 @@ func convertReleased(dir string) error {
 	}
 	for _, folder := range folders {
 		for _, r := range f.Installed(folder.Name()) {
-			list := map[Role]*[]string{Daemon: &f.Hosts, Agent: &f.Agents, DeployHost: &f.DeployHosts}[r]
+			list := map[Role]*[]string{Daemon: &f.Hosts, Agent: &f.Agents, TrustedAgent: &f.TrustedAgents, DeployHost: &f.DeployHosts}[r]
 			*list = append(*list, folder.Name())
 		}
 	}

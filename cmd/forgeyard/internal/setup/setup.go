@@ -48,6 +48,8 @@ type Fleet struct {
 	Binary      string // the Linux binary for the hosts
 	Adopt       bool   // take over the database of a standalone daemon
 
+	TrustedAgents []string // machines that run a second agent for stored secrets
+
 	agentFlags map[string][]string // by host, or for "all"
 }
 
@@ -95,6 +97,11 @@ func (f Fleet) Write(ctx context.Context) (Result, error) {
 	if err := errors.Join(f.writeOperator(ca), f.Describe()); err != nil {
 		return Result{}, err
 	}
+	if !again { // an older folder gets them from fleet apply, which can ask the daemons
+		if err := f.EnableSecrets(); err != nil {
+			return Result{}, err
+		}
+	}
 	if err := f.readDescription(); err != nil {
 		return Result{}, err
 	}
@@ -108,7 +115,7 @@ func (f Fleet) Write(ctx context.Context) (Result, error) {
 
 // Machines are those of daemons, agents and services, each once.
 func (f Fleet) Machines() (all []string) {
-	for _, host := range slices.Concat(f.Hosts, f.Agents, f.DeployHosts) {
+	for _, host := range slices.Concat(f.Hosts, f.Agents, f.TrustedAgents, f.DeployHosts) {
 		if !slices.Contains(all, host) {
 			all = append(all, host)
 		}

@@ -11,6 +11,9 @@ import (
 	"github.com/forgeyard/forgeyard/transport/pki"
 )
 
+// StandaloneName is the id of the machine's agent, and of its host.
+const StandaloneName = "local"
+
 // Standalone names the files of a prepared machine.
 type Standalone struct {
 	Config   string
@@ -37,7 +40,7 @@ func WriteStandalone(ctx context.Context, dir string, d Database) (Standalone, e
 	}
 	for out, subject := range map[string]pki.Subject{
 		filepath.Join(dir, "data", "identity"): pki.Node(ca.Cluster(), cluster.NewNodeID()),
-		s.AgentDir:                             {Cluster: ca.Cluster(), Kind: pki.KindAgent, ID: "local"},
+		s.AgentDir:                             {Cluster: ca.Cluster(), Kind: pki.KindAgent, ID: StandaloneName},
 	} {
 		if _, err := certificate(ca, dir, out, subject); err != nil {
 			return s, err
@@ -49,13 +52,26 @@ func WriteStandalone(ctx context.Context, dir string, d Database) (Standalone, e
 // WriteStandaloneHost makes a prepared machine a host for services too. It returns the folder with host.crt, host.key
 // and ca.crt.
 func WriteStandaloneHost(dir string) (string, error) {
-	out := filepath.Join(dir, "host")
-	if exists(filepath.Join(out, "host.crt")) && exists(filepath.Join(out, pki.CAFile)) {
+	return standaloneRole(dir, DeployHost)
+}
+
+// WriteStandaloneSecrets gives a prepared machine a key for secrets. It returns the folder with the trusted agent's
+// agent.crt, agent.key and ca.crt.
+func WriteStandaloneSecrets(dir string) (string, error) {
+	if err := create(standaloneKeys(dir), newKeysFile()); err != nil {
+		return "", err
+	}
+	return standaloneRole(dir, TrustedAgent)
+}
+
+func standaloneRole(dir string, r Role) (string, error) {
+	out := filepath.Join(dir, r.folder())
+	if exists(filepath.Join(out, string(r.Kind())+".crt")) && exists(filepath.Join(out, pki.CAFile)) {
 		return out, nil // the authority's key may have been moved to a safe place
 	}
 	ca, err := pki.LoadAuthority(pkiDir(dir))
 	if err == nil {
-		_, err = certificate(ca, dir, out, pki.Subject{Cluster: ca.Cluster(), Kind: pki.KindHost, ID: "local"})
+		_, err = certificate(ca, dir, out, pki.Subject{Cluster: ca.Cluster(), Kind: r.Kind(), ID: r.ID(StandaloneName)})
 	}
 	return out, err
 }

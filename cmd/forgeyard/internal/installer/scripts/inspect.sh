@@ -15,7 +15,7 @@ for path; do
 	case $path in *.ron | *.service) echo "text $(base64 -w 0 <"$root$path")- $path" ;; esac
 done
 getent passwd $(seq 700 799) | awk -F : '$1 != "forgeyard" { print "taken " $3 }'
-for unit in forgeyard.service forgeyard-agent.service forgeyard-keeper.service forgeyard-host.service; do
+for unit in forgeyard.service forgeyard-agent.service forgeyard-trusted.service forgeyard-keeper.service forgeyard-host.service; do
 	[ -e "$root/etc/systemd/system/$unit" ] || continue
 	state=$(systemctl show --property SubState,InvocationID,MainPID $unit)
 	value() { echo "$state" | sed -n "s/^$1=//p"; }

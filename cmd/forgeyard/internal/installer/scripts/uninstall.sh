@@ -5,6 +5,7 @@ for role; do
 	case $role in
 	daemons) units="$units forgeyard.service" users="$users forgeyard" ;;
 	agents) units="forgeyard-agent.service $units" users="$users forgeyard-agent" ;;
+	trusted_agents) units="forgeyard-trusted.service $units" users="$users forgeyard-trusted" ;;
 	deploy_hosts) units="forgeyard-host.service forgeyard-keeper.service $units" users="$users forgeyard-host" ;;
 	esac
 done
@@ -14,14 +15,13 @@ for unit in $units; do
 	systemctl reset-failed $unit 2>/dev/null || true
 	rm -rf "$root/etc/systemd/system/$unit" "$root/etc/systemd/system/$unit.d"
 done
-case $root$users in " "*forgeyard-agent*) # its user manager, which served Podman, would keep the user from being deleted
-	if agent=$(id -u forgeyard-agent 2>/dev/null) && [ -e "/etc/systemd/system/user@$agent.service.d/forgeyard.conf" ]; then
-		loginctl disable-linger forgeyard-agent || true
+for user in $users; do # its user manager, which served Podman, would keep the user from being deleted
+	if [ -z "$root" ] && agent=$(id -u $user 2>/dev/null) && [ -e "/etc/systemd/system/user@$agent.service.d/forgeyard.conf" ]; then
+		loginctl disable-linger $user || true
 		systemctl stop "user@$agent.service" "user-$agent.slice" || true
 		rm -r "/etc/systemd/system/user@$agent.service.d"
 	fi
-	;;
-esac
+done
 systemctl daemon-reload
 # empty DIRECTORY: removes it, except for the store and for mounts.
 empty() {

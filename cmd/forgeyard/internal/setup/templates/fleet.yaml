@@ -2,6 +2,8 @@
 # To take a host out, run: forgeyard fleet remove HOST
 daemons: []
 agents: []
+# These run a second agent, as the user forgeyard-trusted. It alone gets stored secrets.
+trusted_agents: []
 deploy_hosts: []
 
 # Flags of forgeyard agent, for all agents or by host. A file that you put into files/agent appears in /etc/forgeyard-agent.

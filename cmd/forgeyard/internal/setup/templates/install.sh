@@ -3,6 +3,7 @@
 # It restarts nothing, and keeps a file that was edited on the host.
 #   --overwrite      replace edited files too
 #   --certificates   install only certificates and their keys
+#   --secret-keys    install only the keys of stored secrets
 #   --uid N          the id for the daemon's user, unless the artifact store has an owner already
 set -eu
 umask 022
@@ -12,6 +13,7 @@ while [ $# -gt 0 ]; do
 	case $1 in
 	--overwrite) overwrite=yes ;;
 	--certificates) certificates=yes overwrite=yes ;;
+	--secret-keys) certificates=keys overwrite=yes ;;
 	--uid) uid=$2 && shift ;;
 	*) echo "unknown option $1" >&2 && exit 2 ;;
 	esac
@@ -108,31 +110,35 @@ fi
 account forgeyard
 for path in /etc/forgeyard /etc/forgeyard/token-keys /var/lib/forgeyard /var/lib/forgeyard/identity; do directory forgeyard "$root$path"; done
 {{- end}}
+{{- if .Trusted}}
+account forgeyard-trusted
+for path in /etc/forgeyard-trusted /var/lib/forgeyard-trusted; do directory forgeyard-trusted "$root$path"; done
+{{- end}}
 {{- if .Agent}}
 account forgeyard-agent
 for path in /etc/forgeyard-agent /var/lib/forgeyard-agent; do directory forgeyard-agent "$root$path"; done
-{{- if .Podman}}
+{{- range .PodmanUsers}}
 # Without root, Podman needs subordinate ids to unpack images, and a user bus and delegated controllers to enforce limits.
 if [ -z "$root$certificates" ]; then
-	agent=$(id -u forgeyard-agent) added=
+	agent=$(id -u {{.}}) added=
 	for kind in uid gid; do
 		touch /etc/sub$kind
-		grep -q '^forgeyard-agent:' /etc/sub$kind && continue
+		grep -q '^{{.}}:' /etc/sub$kind && continue
 		first=$(awk -F : 'BEGIN { free = 100000 } $2 + $3 > free { free = $2 + $3 } END { printf "%.0f", free }' /etc/sub$kind)
-		usermod --add-sub${kind}s "$first-$((first + 65535))" forgeyard-agent
+		usermod --add-sub${kind}s "$first-$((first + 65535))" {{.}}
 		added=yes
 	done
-	mkdir -p /etc/systemd/system/forgeyard-agent.service.d "/etc/systemd/system/user@$agent.service.d"
+	mkdir -p /etc/systemd/system/{{.}}.service.d "/etc/systemd/system/user@$agent.service.d"
 	printf '[Service]\nDelegate=cpu cpuset io memory pids\n' >"$work/delegate"
 	put root 644 "$work/delegate" "/etc/systemd/system/user@$agent.service.d/forgeyard.conf"
 	printf '[Unit]\nWants=user@%s.service\nAfter=user@%s.service\n\n[Service]\nEnvironment=XDG_RUNTIME_DIR=/run/user/%s DBUS_SESSION_BUS_ADDRESS=unix:path=/run/user/%s/bus\n' \
 		"$agent" "$agent" "$agent" "$agent" >"$work/podman"
-	put root 644 "$work/podman" /etc/systemd/system/forgeyard-agent.service.d/podman.conf
+	put root 644 "$work/podman" /etc/systemd/system/{{.}}.service.d/podman.conf
 	systemctl daemon-reload
-	loginctl enable-linger forgeyard-agent || echo "the user forgeyard-agent cannot linger, so Podman may enforce no limit"
+	loginctl enable-linger {{.}} || echo "the user {{.}} cannot linger, so Podman may enforce no limit"
 	# A Podman that has run before keeps the ids that it had then.
-	[ -z "$added" ] || [ ! -e /var/lib/forgeyard-agent/.local/share/containers ] ||
-		echo "forgeyard-agent has new subordinate ids; while it runs no job, run as that user: podman system migrate"
+	[ -z "$added" ] || [ ! -e /var/lib/{{.}}/.local/share/containers ] ||
+		echo "{{.}} has new subordinate ids; while it runs no job, run as that user: podman system migrate"
 	command -v newuidmap >/dev/null || echo "Podman needs newuidmap; install the package uidmap"
 	[ -e /usr/lib/systemd/user/dbus.socket ] || echo "Podman needs a user bus to enforce limits; install the package dbus-user-session"
 fi
@@ -147,7 +153,7 @@ directory forgeyard-host "$root/etc/forgeyard-host"
 n=0 foreign=
 [ -z "$certificates" ] || [ ! -e "$root/etc/forgeyard/api.crt" ] || unedited /etc/forgeyard/api.crt || foreign=yes
 while read -r owner mode unit file path; do
-	case $certificates$file in yes*/extra/*) continue ;; yes*.crt | yes*.key) ;; yes*) continue ;; esac
+	case $certificates$file in keysdaemon/secret.keys) ;; keys*) continue ;; yes*/extra/*) continue ;; yes*.crt | yes*.key) ;; yes*) continue ;; esac
 	new=$(digest "$file")
 	if [ -e "$root$path" ] && [ "$(digest "$root$path")" = "$new" ]; then
 		grep -qxF "$new $path" "$home/installed" || record "$path" "$new"
@@ -192,9 +198,9 @@ if [ -e daemon/first-start.json ] && { [ -e "$ticket" ] || [ ! -e "$root/var/lib
 fi
 {{- end}}
 
-# What the folder no longer has is removed, unless it was edited here.
+# What the folder no longer has is removed, unless it was edited here, or may be the only copy of a key.
 for path in $(awk 'NR == FNR { wanted[$5]; next } !($2 in wanted) { print $2 }' manifest "$home/installed"); do
-	if [ -e "$root$path" ] && unedited "$path"; then
+	if [ -e "$root$path" ] && [ "${path##*/}" != secret.keys ] && unedited "$path"; then
 		case $path in /etc/forgeyard/*) outdate forgeyard.service ;; esac
 		rm "$root$path"
 	fi

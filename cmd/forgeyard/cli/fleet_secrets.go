@@ -1,0 +1,92 @@
+// What forgeyard fleet and forgeyard standalone do for stored secrets.
+
+package cli
+
+import (
+	"context"
+	"fmt"
+	"path/filepath"
+	"strconv"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"github.com/forgeyard/forgeyard/cluster/config"
+	"github.com/forgeyard/forgeyard/cmd/forgeyard/cli/internal/shell"
+	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/setup"
+	"github.com/forgeyard/forgeyard/fsm"
+	"github.com/forgeyard/forgeyard/roles/client"
+	secret "github.com/forgeyard/forgeyard/roles/secret/model"
+	"github.com/forgeyard/forgeyard/transport/backoff"
+)
+
+// offerSecrets comes before an apply of the whole fleet, since every daemon needs the key.
+func (f *fleetApp) offerSecrets(ctx context.Context, named []string) error {
+	in, _, err := f.open(named)
+	if err == nil && len(named) == 0 {
+		err = in.OfferSecrets(ctx)
+	}
+	return err
+}
+
+func (f *fleetApp) rotateSecretKey(ctx context.Context, named []string) error {
+	if len(named) > 0 {
+		return shell.Usagef("leave HOST out", "--secrets concerns every daemon")
+	}
+	in, _, err := f.open(nil)
+	if err != nil {
+		return err
+	}
+	keys, err := in.RotateSecretKey(ctx)
+	if err != nil {
+		return err
+	}
+	return f.done(in.Hosts, fmt.Sprintf("every secret is encrypted under the key %s. Back up %s now; its older keys are for older backups", keys.Keys[0].ID, in.SecretKeys()))
+}
+
+// trustedAgent returns a command that runs standalone's second agent. It has the daemon trust the agent first, so the
+// agent never takes a job without a right to secrets.
+func trustedAgent(agent *cobra.Command, dir string, cfg config.Config, slots int) (*cobra.Command, error) {
+	dir, err := setup.WriteStandaloneSecrets(dir)
+	if err != nil {
+		return nil, err
+	}
+	in := func(name string) string { return filepath.Join(dir, name) }
+	run := &cobra.Command{RunE: func(c *cobra.Command, _ []string) error {
+		daemon, err := client.NewSecured([]string{"unix://" + cfg.Admin.Socket}, client.Security{})
+		if err != nil {
+			return err
+		}
+		defer daemon.Close()
+		for pause := (backoff.Pause{First: 50 * time.Millisecond, Limit: 5 * time.Second}); !isTrusted(c.Context(), daemon); {
+			if pause.Sleep(c.Context()) != nil {
+				return nil
+			}
+		}
+		agent.SetContext(c.Context())
+		return agent.RunE(agent, nil)
+	}}
+	return run, agent.ParseFlags([]string{
+		"--endpoints", cfg.Agents.Advertise, "--slots", strconv.Itoa(slots), "--dir", in("state"), "--cert", in("agent.crt"), "--key", in("agent.key"), "--ca", in("ca.crt"),
+	})
+}
+
+// isTrusted asks before it sets, or each start, and each try before an activation, would leave an audit record.
+func isTrusted(ctx context.Context, daemon *client.Client) bool {
+	ctx, cancel := context.WithTimeout(ctx, 10*time.Second)
+	defer cancel()
+	if versions, err := daemon.Versions(ctx); err != nil || versions.Active < fsm.Feature4 {
+		return false
+	}
+	id := setup.TrustedAgent.ID(setup.StandaloneName)
+	list, err := daemon.Agents(ctx)
+	for _, agent := range list.Agents {
+		if agent.ID == id && agent.Trusted {
+			return true
+		}
+	}
+	if err == nil {
+		_, err = daemon.TrustAgent(ctx, id, secret.TrustRequest{Trusted: true})
+	}
+	return err == nil
+}
