@@ -13,6 +13,7 @@ import (
 
 	"github.com/forgeyard/forgeyard/cluster/access"
 	"github.com/forgeyard/forgeyard/cluster/admin"
+	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/signin"
 	"github.com/forgeyard/forgeyard/fsm"
 	"github.com/forgeyard/forgeyard/roles/client"
 )
@@ -70,10 +71,10 @@ func (c *Console) act(w http.ResponseWriter, r *http.Request) {
 	}
 	var problem *access.Problem
 	switch {
-	case !validCSRF(r):
+	case !signin.ValidCSRF(r):
 		problem = problemOf(errCSRF)
 	case name == "signout":
-		c.signOut(w, r)
+		c.sessions.SignOut(w, r)
 		return
 	case !known:
 		problem = problemOf(access.ErrNotFound)

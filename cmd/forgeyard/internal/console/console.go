@@ -27,9 +27,9 @@ import (
 	"github.com/forgeyard/forgeyard/cluster/access"
 	"github.com/forgeyard/forgeyard/cluster/config"
 	"github.com/forgeyard/forgeyard/cluster/health"
-	"github.com/forgeyard/forgeyard/cluster/model"
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/console/localapi"
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/credentials"
+	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/signin"
 	"github.com/forgeyard/forgeyard/roles/client"
 	"github.com/forgeyard/forgeyard/transport/pki"
 )
@@ -62,7 +62,7 @@ type Config struct {
 type Console struct {
 	api      *client.Client
 	cfg      Config
-	sessions *sessions
+	sessions *signin.Sessions
 	report   reportCache
 	lag      lagHistory
 	logs     logIndexes
@@ -70,7 +70,20 @@ type Console struct {
 
 // New makes a console.
 func New(cfg Config) *Console {
-	return &Console{api: localapi.NewClient(cfg.API), cfg: cfg, sessions: newSessions(cfg)}
+	c := &Console{api: localapi.NewClient(cfg.API), cfg: cfg}
+	c.sessions = signin.New(signin.Config{
+		Backend: cfg.Backend, Identity: cfg.Identity, Now: cfg.Now, OIDC: cfg.OIDC, Committer: cfg.Committer, PublicURL: cfg.PublicURL,
+		TrustsKey: cfg.TrustsKey, Audit: cfg.Audit, Logger: cfg.Logger,
+		Render: func(w http.ResponseWriter, status int, page signin.Page) {
+			c.render(w, status, view{Section: section{Title: "Sign in", template: "signin"}, Data: page})
+		},
+	})
+	return c
+}
+
+// VerifyLogin returns who the token of a forgeyard login speaks for. Its errors are *access.Fault.
+func (c *Console) VerifyLogin(ctx context.Context, text string) (access.Caller, error) {
+	return c.sessions.VerifyLogin(ctx, text)
 }
 
 // section is one entry of the navigation.
@@ -108,7 +121,7 @@ func sections() []section {
 // Routes returns the pages, their stream and assets, the actions, and the sign-in.
 func (c *Console) Routes() []access.Route {
 	get := func(pattern string, h http.HandlerFunc) access.Route {
-		return access.Route{Method: http.MethodGet, Pattern: pattern, Permission: access.ClusterRead, Handler: signedIn{c, h}}
+		return access.Route{Method: http.MethodGet, Pattern: pattern, Permission: access.ClusterRead, Handler: c.sessions.Accept(h)}
 	}
 	public := func(pattern string, h http.Handler) access.Route {
 		return access.Route{Method: http.MethodGet, Pattern: pattern, Permission: access.Public, Handler: h}
@@ -130,14 +143,7 @@ func (c *Console) Routes() []access.Route {
 		get("/console/runs/{id}", c.page(section{Title: "Run", Path: "/console/runs", template: "run", load: (*visit).run})),
 		get("/console/deployments/{id}", c.page(section{Title: "Deployment", Path: "/console/deployments", template: "deployment", load: (*visit).deployment})),
 		// The API behind each action demands that action's own permission.
-		{Method: http.MethodPost, Pattern: "/console/act/{action}", Permission: access.ClusterRead, Form: true, Handler: signedIn{c, c.act}},
-		{
-			Method: http.MethodPost, Pattern: LinksPath, Permission: access.ClusterRead, Audit: "console.link", Handler: http.HandlerFunc(c.sessions.serveLink),
-			Doc: &access.Doc{
-				Summary: "Make a sign-in link for the console", Request: access.JSONOf[model.ConsoleLinkRequest](), Response: access.JSONOf[model.ConsoleLink](),
-			},
-		},
-		public("/console/signin", http.HandlerFunc(c.signIn)),
+		{Method: http.MethodPost, Pattern: "/console/act/{action}", Permission: access.ClusterRead, Form: true, Handler: c.sessions.Accept(c.act)},
 		public("/console/assets/{file}", http.HandlerFunc(asset)),
 		public("/{$}", http.RedirectHandler("/console/", http.StatusSeeOther)),
 	}
@@ -148,7 +154,7 @@ func (c *Console) Routes() []access.Route {
 		}
 		routes = append(routes, get(pattern, c.page(s)))
 	}
-	return append(routes, c.signInRoutes()...)
+	return append(routes, c.sessions.Routes()...)
 }
 
 // assetVersion changes with any asset. Pages put it into the assets' addresses, so that browsers may keep them.

@@ -10,6 +10,7 @@ import (
 	"net"
 	"net/http"
 	"net/http/cookiejar"
+	"net/http/httptest"
 	"strings"
 	"sync/atomic"
 	"testing"
@@ -23,6 +24,7 @@ import (
 	"github.com/forgeyard/forgeyard/cluster/access/token"
 	"github.com/forgeyard/forgeyard/cluster/local"
 	"github.com/forgeyard/forgeyard/cluster/model"
+	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/signin"
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/server"
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/server/servertest"
 	"github.com/forgeyard/forgeyard/fsm"
@@ -75,7 +77,7 @@ func TestSignIn(t *testing.T) {
 
 	var link model.ConsoleLink
 	tokenEnds := time.Now().Add(10 * time.Minute).Truncate(time.Second)
-	_, body := send(http.MethodPost, base+LinksPath, c.Token(t, func(claims *token.Claims) {
+	_, body := send(http.MethodPost, base+signin.LinksPath, c.Token(t, func(claims *token.Claims) {
 		claims.Permissions, claims.ExpiresAt = []access.Permission{access.ClusterRead}, jwt.NewNumericDate(tokenEnds)
 	}))
 	require.NoError(t, json.Unmarshal(body, &link))
@@ -86,14 +88,21 @@ func TestSignIn(t *testing.T) {
 	require.NoError(t, err)
 	cfg.Identity, err = issued.Identity(c.CA)
 	require.NoError(t, err)
-	byAgent, err := newSessions(cfg).sign(claims{Permissions: access.Permissions(), Until: jwt.NewNumericDate(tokenEnds)}, linkAudience, tokenEnds)
-	require.NoError(t, err)
-	require.Equal(t, http.StatusUnauthorized, status(base+"/console/signin?token="+byAgent), "only members sign")
+	var byAgent model.ConsoleLink
+	for _, route := range New(cfg).Routes() {
+		if route.Pattern == signin.LinksPath {
+			w, r := httptest.NewRecorder(), httptest.NewRequest(http.MethodPost, base+signin.LinksPath, strings.NewReader("{}"))
+			r.Header.Set("Content-Type", "application/json")
+			route.Handler.ServeHTTP(w, r.WithContext(access.WithCaller(t.Context(), access.NewCaller(access.ByLoopback, "", "", access.Permissions()...))))
+			require.NoError(t, json.Unmarshal(w.Body.Bytes(), &byAgent))
+		}
+	}
+	require.Equal(t, http.StatusUnauthorized, status(byAgent.URL), "only members sign")
 	require.Equal(t, http.StatusUnauthorized, status(strings.Replace(link.URL, ".ey", ".Ey", 1)))
 
 	require.Equal(t, http.StatusSeeOther, status(link.URL))
 	require.Equal(t, http.StatusOK, status(base+"/console/audit"))
-	code, _ = send(http.MethodPost, base+LinksPath, "")
+	code, _ = send(http.MethodPost, base+signin.LinksPath, "")
 	require.Equal(t, http.StatusUnauthorized, code, "a session opens nothing of the API")
 
 	keyRemoved.Store(true)

@@ -31,6 +31,12 @@ import (
 	"github.com/forgeyard/forgeyard/roles/client"
 )
 
+const (
+	startPath    = "/console/signin/start"
+	callbackPath = "/console/signin/callback"
+	cookieName   = "forgeyard_session"
+)
+
 // forgery changes what the mock provider answers.
 type forgery struct {
 	claims   jwt.MapClaims // of the ID token; nil deletes one
@@ -157,7 +163,7 @@ func TestProviderSignIn(t *testing.T) {
 		"expired":               {forgery{claims: jwt.MapClaims{"exp": 1}}, "token is expired"},
 		"no name":               {forgery{claims: jwt.MapClaims{"preferred_username": nil}}, "no usable claim"},
 		"escapes in the name":   {forgery{claims: jwt.MapClaims{"preferred_username": "a\x1b[2J"}}, "no usable claim"},
-		"no group":              {forgery{claims: jwt.MapClaims{"groups": nil}}, errNoGroup.Code},
+		"no group":              {forgery{claims: jwt.MapClaims{"groups": nil}}, "FY-AUTH-034"},
 		"an unknown group":      {forgery{claims: jwt.MapClaims{"groups": []string{"<b>"}}}, "&lt;b&gt;"},
 		"another's userinfo":    {forgery{claims: jwt.MapClaims{"groups": nil}, userinfo: jwt.MapClaims{"sub": "2", "groups": "dev"}}, "of another person"},
 	} {
@@ -212,7 +218,7 @@ func TestProviderSignIn(t *testing.T) {
 		_, err = api.Login(t.Context(), model.LoginRequest{Code: code, Verifier: oauth2.GenerateVerifier()})
 		require.ErrorContains(t, err, "of another login")
 		_, err = console.VerifyLogin(t.Context(), code)
-		require.ErrorIs(t, err, errSession, "a code is no token")
+		require.ErrorContains(t, err, "expired or was revoked", "a code is no token")
 		login, err := api.Login(t.Context(), model.LoginRequest{Code: code, Verifier: verifier})
 		require.NoError(t, err)
 		caller, err := console.VerifyLogin(t.Context(), login.Token)

@@ -13,6 +13,7 @@ import (
 	"github.com/forgeyard/forgeyard/cluster/access"
 	"github.com/forgeyard/forgeyard/cluster/diagnosis"
 	"github.com/forgeyard/forgeyard/cluster/health"
+	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/signin"
 	"github.com/forgeyard/forgeyard/roles/client"
 )
 
@@ -41,7 +42,7 @@ func (c *Console) visit(r *http.Request) *visit {
 func (v *visit) view(s section, data any, live bool) view {
 	s.Title = cmp.Or(v.title, s.Title)
 	return view{
-		Section: s, Sections: sections(), Status: v.status, Caller: access.CallerOf(v.request.Context()), CSRF: csrfToken(v.request),
+		Section: s, Sections: sections(), Status: v.status, Caller: access.CallerOf(v.request.Context()), CSRF: signin.CSRFToken(v.request),
 		Live: live && !v.still, Problems: v.problems, Data: data, Query: v.request.URL.Query(), Now: v.console.cfg.Now(),
 	}
 }

@@ -1,6 +1,6 @@
 // The OpenID Connect provider: its discovery, and the exchange of a code for a person with groups.
 
-package console
+package signin
 
 import (
 	"context"

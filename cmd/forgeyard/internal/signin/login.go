@@ -1,7 +1,7 @@
 // The command line's login. A browser signs in at the provider and hands the command line a code, which only the
 // process that began the login can trade for a token (PKCE once more, with the daemon as the server).
 
-package console
+package signin
 
 import (
 	"cmp"
@@ -38,14 +38,14 @@ func terminalOf(q url.Values) (t terminal, err error) {
 }
 
 // answerTerminal hands over the code of a session, or the refusal, so that the command does not wait in vain.
-func (c *Console) answerTerminal(w http.ResponseWriter, r *http.Request, t terminal, session claims, err error) error {
+func (s *Sessions) answerTerminal(w http.ResponseWriter, r *http.Request, t terminal, session claims, err error) error {
 	var code string
 	if session.Challenge = t.Challenge; err == nil {
-		code, err = c.sessions.sign(session, codeAudience, c.cfg.Now().Add(linkLife))
+		code, err = s.sign(session, codeAudience, s.cfg.Now().Add(linkLife))
 	}
 	if t.Port == 0 {
 		if err == nil {
-			c.renderSignIn(w, http.StatusOK, signInPage{Code: code})
+			s.renderSignIn(w, http.StatusOK, Page{Code: code})
 		}
 		return err
 	}
@@ -59,7 +59,7 @@ func (c *Console) answerTerminal(w http.ResponseWriter, r *http.Request, t termi
 	return nil
 }
 
-func (s *sessions) loginPage(_ http.ResponseWriter, r *http.Request) (int, model.LoginPage, error) {
+func (s *Sessions) loginPage(_ http.ResponseWriter, r *http.Request) (int, model.LoginPage, error) {
 	if s.cfg.OIDC.Issuer == "" {
 		return 0, model.LoginPage{}, errNoProvider
 	}
@@ -67,7 +67,7 @@ func (s *sessions) loginPage(_ http.ResponseWriter, r *http.Request) (int, model
 	return http.StatusOK, model.LoginPage{APIVersion: apiVersion, Kind: "LoginPage", URL: origin + startPath}, nil
 }
 
-func (s *sessions) login(w http.ResponseWriter, r *http.Request) (_ int, doc model.Login, err error) {
+func (s *Sessions) login(w http.ResponseWriter, r *http.Request) (_ int, doc model.Login, err error) {
 	var in model.LoginRequest
 	if err := access.ReadJSON(w, r, &in); err != nil {
 		return 0, doc, err
@@ -84,7 +84,7 @@ func (s *sessions) login(w http.ResponseWriter, r *http.Request) (_ int, doc mod
 	}, err
 }
 
-func (s *sessions) verifyLogin(text string) (claims, error) {
+func (s *Sessions) verifyLogin(text string) (claims, error) {
 	session, err := s.verify(strings.TrimPrefix(text, token.LoginPrefix), loginAudience)
 	if err != nil {
 		return session, errSession.Because("the login has expired or was revoked").Hinted("sign in again: forgeyard login")
@@ -93,16 +93,16 @@ func (s *sessions) verifyLogin(text string) (claims, error) {
 }
 
 // VerifyLogin returns who the token of a forgeyard login speaks for. Its errors are *access.Fault.
-func (c *Console) VerifyLogin(_ context.Context, text string) (access.Caller, error) {
-	session, err := c.sessions.verifyLogin(text)
+func (s *Sessions) VerifyLogin(_ context.Context, text string) (access.Caller, error) {
+	session, err := s.verifyLogin(text)
 	if err != nil {
 		return access.Caller{}, err
 	}
-	return access.NewCaller(access.ByLogin, holderOf(session.Subject), session.ID, c.sessions.permissions(session)...), nil
+	return access.NewCaller(access.ByLogin, holderOf(session.Subject), session.ID, s.permissions(session)...), nil
 }
 
 // logout needs no permission: whoever has a token may end it.
-func (s *sessions) logout(w http.ResponseWriter, r *http.Request) (_ int, doc model.SessionRevocation, err error) {
+func (s *Sessions) logout(w http.ResponseWriter, r *http.Request) (_ int, doc model.SessionRevocation, err error) {
 	var in model.LogoutRequest
 	if err := access.ReadJSON(w, r, &in); err != nil {
 		return 0, doc, err

@@ -1,9 +1,10 @@
-// Sessions, and the links and codes that lead to one.
+// Package signin lets people in: by a link, or at an OpenID Connect provider. It keeps their sessions and revokes them.
+//
+// This file: sessions, and the links and codes that lead to one.
 //
 // All are JWTs that a node signs with its own key and that carry its certificate. Any daemon can check one against
 // the cluster's authority, so a sign-in needs no shared secret, no quorum and no PostgreSQL. Raft holds only revocations.
-
-package console
+package signin
 
 import (
 	"cmp"
@@ -16,6 +17,7 @@ import (
 	"encoding/base64"
 	"encoding/hex"
 	"errors"
+	"log/slog"
 	"net/http"
 	"slices"
 	"strings"
@@ -23,10 +25,13 @@ import (
 
 	"github.com/golang-jwt/jwt/v5"
 
+	"github.com/forgeyard/forgeyard/cluster"
 	"github.com/forgeyard/forgeyard/cluster/access"
 	"github.com/forgeyard/forgeyard/cluster/config"
 	"github.com/forgeyard/forgeyard/cluster/model"
+	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/credentials"
 	"github.com/forgeyard/forgeyard/fsm"
+	"github.com/forgeyard/forgeyard/transport/pki"
 )
 
 // LinksPath is where a caller of the API gets a sign-in link.
@@ -65,18 +70,35 @@ type claims struct {
 	Flow      *flow         `json:"flow,omitempty"`      // in place of a session
 }
 
-type sessions struct {
+// Config is what sessions are made of.
+type Config struct {
+	Backend  cluster.Backend
+	Identity *pki.Identity // signs sessions; nil: they end with this process
+	Now      func() time.Time
+
+	OIDC      config.OIDC            // zero: only links sign in
+	Committer *credentials.Committer // revokes sessions
+	PublicURL string
+	TrustsKey func(id string) bool // of signed tokens, whose sessions end with it; nil trusts all
+	Audit     cluster.Audit        // nil keeps no record of sign-ins
+	Logger    *slog.Logger
+	Render    func(w http.ResponseWriter, status int, page Page) // shows the sign-in page
+}
+
+// Sessions signs people in and out, and verifies their cookies and logins.
+type Sessions struct {
 	cfg Config
 	own ed25519.PrivateKey // of a daemon without a certificate
 }
 
-func newSessions(cfg Config) *sessions {
+// New makes the sessions of a daemon.
+func New(cfg Config) *Sessions {
 	seed := make([]byte, ed25519.SeedSize)
 	rand.Read(seed)
-	return &sessions{cfg: cfg, own: ed25519.NewKeyFromSeed(seed)}
+	return &Sessions{cfg: cfg, own: ed25519.NewKeyFromSeed(seed)}
 }
 
-func (s *sessions) sign(c claims, audience string, expires time.Time) (string, error) {
+func (s *Sessions) sign(c claims, audience string, expires time.Time) (string, error) {
 	c.Audience, c.ExpiresAt = jwt.ClaimStrings{audience}, jwt.NewNumericDate(expires)
 	token := jwt.NewWithClaims(jwt.SigningMethodEdDSA, c)
 	var key crypto.PrivateKey = s.own
@@ -94,7 +116,7 @@ func (s *sessions) sign(c claims, audience string, expires time.Time) (string, e
 	return text, err
 }
 
-func (s *sessions) verify(text, audience string) (c claims, err error) {
+func (s *Sessions) verify(text, audience string) (c claims, err error) {
 	_, err = jwt.ParseWithClaims(text, &c, s.keyOf,
 		jwt.WithValidMethods([]string{jwt.SigningMethodEdDSA.Alg()}), jwt.WithAudience(audience), jwt.WithExpirationRequired(), jwt.WithTimeFunc(s.cfg.Now))
 	if err != nil || c.Until == nil || s.revoked(c) {
@@ -104,7 +126,7 @@ func (s *sessions) verify(text, audience string) (c claims, err error) {
 }
 
 // keyOf accepts only the key of a present member: agents and admins have certificates of the same authority.
-func (s *sessions) keyOf(token *jwt.Token) (any, error) {
+func (s *Sessions) keyOf(token *jwt.Token) (any, error) {
 	if s.cfg.Identity == nil {
 		return s.own.Public(), nil
 	}
@@ -133,7 +155,7 @@ func (s *sessions) keyOf(token *jwt.Token) (any, error) {
 }
 
 // begin makes the claims of a new session, without any permission.
-func (s *sessions) begin(subject string) claims {
+func (s *Sessions) begin(subject string) claims {
 	now := s.cfg.Now()
 	return claims{
 		RegisteredClaims: jwt.RegisteredClaims{ID: rand.Text(), Subject: subject},
@@ -142,7 +164,7 @@ func (s *sessions) begin(subject string) claims {
 }
 
 // permissions are a session's own, and those that this daemon's configuration gives its groups.
-func (s *sessions) permissions(c claims) []access.Permission {
+func (s *Sessions) permissions(c claims) []access.Permission {
 	all := append([]access.Permission{}, c.Permissions...)
 	for _, group := range c.Groups {
 		for _, text := range s.cfg.OIDC.Groups[group] {
@@ -162,7 +184,7 @@ func reads(p access.Permission) bool {
 }
 
 // routes are the API's routes of sessions, except for LinksPath.
-func (s *sessions) routes() []access.Route {
+func (s *Sessions) routes() []access.Route {
 	ended := access.JSONOf[model.SessionRevocation]()
 	return []access.Route{
 		{Method: http.MethodGet, Pattern: "/v1/login", Handler: access.JSON(s.loginPage), Doc: &access.Doc{
@@ -180,7 +202,7 @@ func (s *sessions) routes() []access.Route {
 	}
 }
 
-func (s *sessions) serveLink(w http.ResponseWriter, r *http.Request) {
+func (s *Sessions) serveLink(w http.ResponseWriter, r *http.Request) {
 	var req model.ConsoleLinkRequest
 	caller := access.CallerOf(r.Context())
 	c := s.begin(caller.String())
@@ -206,9 +228,12 @@ func (s *sessions) serveLink(w http.ResponseWriter, r *http.Request) {
 
 // signedIn is a handler that also takes a session. Only the console's routes do, never the API's.
 type signedIn struct {
-	console *Console
+	sessions *Sessions
 	http.HandlerFunc
 }
+
+// Accept returns h as a handler that also takes a session.
+func (s *Sessions) Accept(h http.HandlerFunc) http.Handler { return signedIn{s, h} }
 
 // Authenticate implements access.Authenticator.
 func (h signedIn) Authenticate(r *http.Request) (access.Caller, bool, error) {
@@ -216,11 +241,11 @@ func (h signedIn) Authenticate(r *http.Request) (access.Caller, bool, error) {
 	if err != nil {
 		return access.Caller{}, false, nil
 	}
-	c, err := h.console.sessions.verify(cookie.Value, sessionAudience)
+	c, err := h.sessions.verify(cookie.Value, sessionAudience)
 	if err != nil {
 		return access.Caller{}, true, err
 	}
-	return access.NewCaller(access.BySession, c.Subject, c.ID, h.console.sessions.permissions(c)...), true, nil
+	return access.NewCaller(access.BySession, c.Subject, c.ID, h.sessions.permissions(c)...), true, nil
 }
 
 // Refuse shows a page instead of an error document, and drops a session that has ended.
@@ -230,16 +255,16 @@ func (h signedIn) Refuse(w http.ResponseWriter, r *http.Request, err error) {
 		next = r.URL.RequestURI()
 	}
 	if status, _ := access.Explain(err); errors.Is(err, errSession) {
-		h.console.setCookie(w, r, cookieName, "/console", "", -time.Second)
+		h.sessions.setCookie(w, r, cookieName, "/console", "", -time.Second)
 	} else if status == http.StatusUnauthorized {
-		h.console.renderSignIn(w, status, signInPage{Next: next})
+		h.sessions.renderSignIn(w, status, Page{Next: next})
 		return
 	}
-	h.console.refuse(w, next, err)
+	h.sessions.refuse(w, next, err)
 }
 
-// csrfToken is known only to pages of this session. The server's check of the request's origin comes first.
-func csrfToken(r *http.Request) string {
+// CSRFToken is known only to pages of this session. The server's check of the request's origin comes first.
+func CSRFToken(r *http.Request) string {
 	cookie, err := r.Cookie(cookieName)
 	if err != nil {
 		return ""
@@ -248,6 +273,7 @@ func csrfToken(r *http.Request) string {
 	return hex.EncodeToString(sum[:16])
 }
 
-func validCSRF(r *http.Request) bool {
-	return subtle.ConstantTimeCompare([]byte(r.PostFormValue("csrf")), []byte(csrfToken(r))) == 1
+// ValidCSRF reports whether a form comes from a page of the request's session.
+func ValidCSRF(r *http.Request) bool {
+	return subtle.ConstantTimeCompare([]byte(r.PostFormValue("csrf")), []byte(CSRFToken(r))) == 1
 }

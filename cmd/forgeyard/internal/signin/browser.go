@@ -2,7 +2,7 @@
 //
 // A sign-in under way is a signed cookie, so the browser may come back to any daemon.
 
-package console
+package signin
 
 import (
 	"cmp"
@@ -21,6 +21,7 @@ import (
 
 	"github.com/forgeyard/forgeyard/cluster"
 	"github.com/forgeyard/forgeyard/cluster/access"
+	"github.com/forgeyard/forgeyard/cluster/model"
 )
 
 const (
@@ -47,48 +48,54 @@ type flow struct {
 	terminal
 }
 
-// signInRoutes are the ways in and out. The server has its own list of those that may be public.
-func (c *Console) signInRoutes() []access.Route {
+// Routes are the ways in and out. The server has its own list of those that may be public.
+func (s *Sessions) Routes() []access.Route {
 	page := func(pattern string, h http.HandlerFunc) access.Route {
 		return access.Route{Method: http.MethodGet, Pattern: pattern, Permission: access.Public, Handler: h}
 	}
-	return append(c.sessions.routes(), page(startPath, c.start), page(callbackPath, c.callback))
+	links := access.Route{
+		Method: http.MethodPost, Pattern: LinksPath, Permission: access.ClusterRead, Audit: "console.link", Handler: http.HandlerFunc(s.serveLink),
+		Doc: &access.Doc{
+			Summary: "Make a sign-in link for the console", Request: access.JSONOf[model.ConsoleLinkRequest](), Response: access.JSONOf[model.ConsoleLink](),
+		},
+	}
+	return append(s.routes(), page(signInPath, s.signIn), page(startPath, s.start), page(callbackPath, s.callback), links)
 }
 
 // signIn trades a link for a session. Without a link it says how to get one.
-func (c *Console) signIn(w http.ResponseWriter, r *http.Request) {
+func (s *Sessions) signIn(w http.ResponseWriter, r *http.Request) {
 	link := r.URL.Query().Get("token")
 	if link == "" {
-		c.renderSignIn(w, http.StatusOK, signInPage{})
+		s.renderSignIn(w, http.StatusOK, Page{})
 		return
 	}
-	session, err := c.sessions.verify(link, linkAudience)
+	session, err := s.verify(link, linkAudience)
 	if err == nil {
-		err = c.enter(w, r, session, "")
+		err = s.enter(w, r, session, "")
 	}
 	if err != nil {
-		c.refuse(w, "", err)
+		s.refuse(w, "", err)
 	}
 }
 
 // enter sets the session's cookie, and sends the browser on to next.
-func (c *Console) enter(w http.ResponseWriter, r *http.Request, session claims, next string) error {
-	text, err := c.sessions.sign(session, sessionAudience, session.Until.Time)
+func (s *Sessions) enter(w http.ResponseWriter, r *http.Request, session claims, next string) error {
+	text, err := s.sign(session, sessionAudience, session.Until.Time)
 	if err == nil {
-		c.setCookie(w, r, cookieName, "/console", text, session.Until.Sub(c.cfg.Now()))
+		s.setCookie(w, r, cookieName, "/console", text, session.Until.Sub(s.cfg.Now()))
 		http.Redirect(w, r, cmp.Or(next, "/console/"), http.StatusSeeOther)
 	}
 	return err
 }
 
-// signOut revokes the request's session and drops its cookie.
-func (c *Console) signOut(w http.ResponseWriter, r *http.Request) {
-	c.setCookie(w, r, cookieName, "/console", "", -time.Second)
+// SignOut revokes the request's session and drops its cookie.
+func (s *Sessions) SignOut(w http.ResponseWriter, r *http.Request) {
+	s.setCookie(w, r, cookieName, "/console", "", -time.Second)
 	if cookie, err := r.Cookie(cookieName); err == nil {
-		if session, err := c.sessions.verify(cookie.Value, sessionAudience); err == nil && session.ID != "" {
-			if err := c.sessions.end(r.Context(), session); err != nil {
+		if session, err := s.verify(cookie.Value, sessionAudience); err == nil && session.ID != "" {
+			if err := s.end(r.Context(), session); err != nil {
 				_, why := access.Explain(err)
-				c.renderSignIn(w, http.StatusOK, signInPage{Notice: "This browser is signed out, but a copy of its cookie would still work: " + why.Message})
+				s.renderSignIn(w, http.StatusOK, Page{Notice: "This browser is signed out, but a copy of its cookie would still work: " + why.Message})
 				return
 			}
 		}
@@ -97,16 +104,16 @@ func (c *Console) signOut(w http.ResponseWriter, r *http.Request) {
 }
 
 // setCookie deletes the cookie if life is negative.
-func (c *Console) setCookie(w http.ResponseWriter, r *http.Request, name, path, value string, life time.Duration) {
+func (s *Sessions) setCookie(w http.ResponseWriter, r *http.Request, name, path, value string, life time.Duration) {
 	http.SetCookie(w, &http.Cookie{
 		Name: name, Value: value, Path: path, MaxAge: int(life.Seconds()), HttpOnly: true, SameSite: http.SameSiteLaxMode,
-		Secure: r.TLS != nil || strings.HasPrefix(c.sessions.origin(r), "https:"),
+		Secure: r.TLS != nil || strings.HasPrefix(s.origin(r), "https:"),
 	})
 }
 
 // origin is the address by which the browser reaches this daemon: api.public_url behind a proxy, else the request's
 // own host, which the server has checked.
-func (s *sessions) origin(r *http.Request) string {
+func (s *Sessions) origin(r *http.Request) string {
 	proxied := cmp.Or(r.Header.Get("Forwarded"), r.Header.Get("X-Forwarded-For"), r.Header.Get("X-Forwarded-Host"), r.Header.Get("X-Forwarded-Proto")) != ""
 	switch public, err := url.Parse(s.cfg.PublicURL); {
 	case err == nil && public.Host != "" && (proxied || strings.EqualFold(public.Host, r.Host)):
@@ -132,82 +139,82 @@ func isConsolePage(target string) bool {
 }
 
 // start sends the browser to the provider.
-func (c *Console) start(w http.ResponseWriter, r *http.Request) {
-	f := flow{State: rand.Text(), Nonce: rand.Text(), Verifier: oauth2.GenerateVerifier(), Redirect: c.sessions.origin(r) + callbackPath, Next: r.URL.Query().Get("next")}
+func (s *Sessions) start(w http.ResponseWriter, r *http.Request) {
+	f := flow{State: rand.Text(), Nonce: rand.Text(), Verifier: oauth2.GenerateVerifier(), Redirect: s.origin(r) + callbackPath, Next: r.URL.Query().Get("next")}
 	if f.Next != "" && !isConsolePage(f.Next) {
-		c.refuse(w, "", access.ErrBadRequest.Because("a sign-in leads only to a page of this console"))
+		s.refuse(w, "", access.ErrBadRequest.Because("a sign-in leads only to a page of this console"))
 		return
 	}
 	var err error
 	if f.terminal, err = terminalOf(r.URL.Query()); err == nil {
-		err = c.leaveFor(w, r, f)
+		err = s.leaveFor(w, r, f)
 	}
 	if err != nil {
-		c.refuse(w, f.Next, err)
+		s.refuse(w, f.Next, err)
 	}
 }
 
-func (c *Console) leaveFor(w http.ResponseWriter, r *http.Request, f flow) error {
-	if c.cfg.OIDC.Issuer == "" {
+func (s *Sessions) leaveFor(w http.ResponseWriter, r *http.Request, f flow) error {
+	if s.cfg.OIDC.Issuer == "" {
 		return errNoProvider
 	}
-	at, err := provider{c.cfg.OIDC.WithDefaults(), c.cfg.Now}.connect(r.Context(), f.Redirect)
+	at, err := provider{s.cfg.OIDC.WithDefaults(), s.cfg.Now}.connect(r.Context(), f.Redirect)
 	if err != nil {
 		return err
 	}
-	ends := c.cfg.Now().Add(flowLife)
-	text, err := c.sessions.sign(claims{Flow: &f, Until: jwt.NewNumericDate(ends)}, flowAudience, ends)
+	ends := s.cfg.Now().Add(flowLife)
+	text, err := s.sign(claims{Flow: &f, Until: jwt.NewNumericDate(ends)}, flowAudience, ends)
 	if err != nil {
 		return err
 	}
-	c.setCookie(w, r, flowCookie+f.State, callbackPath, text, flowLife)
+	s.setCookie(w, r, flowCookie+f.State, callbackPath, text, flowLife)
 	w.Header().Set("Cache-Control", "no-store")
 	http.Redirect(w, r, at.oauth.AuthCodeURL(f.State, oidc.Nonce(f.Nonce), oauth2.S256ChallengeOption(f.Verifier)), http.StatusSeeOther)
 	return nil
 }
 
 // callback is where the provider sends the browser back to.
-func (c *Console) callback(w http.ResponseWriter, r *http.Request) {
+func (s *Sessions) callback(w http.ResponseWriter, r *http.Request) {
 	state := r.URL.Query().Get("state")
 	var begun claims
 	if cookie, err := r.Cookie(flowCookie + state); err == nil {
-		begun, _ = c.sessions.verify(cookie.Value, flowAudience) // refused below
-		c.setCookie(w, r, cookie.Name, callbackPath, "", -time.Second)
+		begun, _ = s.verify(cookie.Value, flowAudience) // refused below
+		s.setCookie(w, r, cookie.Name, callbackPath, "", -time.Second)
 	}
 	f := begun.Flow
 	if f == nil || f.State != state {
-		c.refuse(w, "", errRefused.Because("this browser has not begun this sign-in, or began it more than %.0f minutes ago", flowLife.Minutes()))
+		s.refuse(w, "", errRefused.Because("this browser has not begun this sign-in, or began it more than %.0f minutes ago", flowLife.Minutes()))
 		return
 	}
-	session, err := c.admit(r, *f)
+	session, err := s.admit(r, *f)
 	switch {
 	case f.Challenge != "":
-		err = c.answerTerminal(w, r, f.terminal, session, err)
+		err = s.answerTerminal(w, r, f.terminal, session, err)
 	case err == nil:
-		err = c.enter(w, r, session, f.Next)
+		err = s.enter(w, r, session, f.Next)
 	}
 	if err != nil {
-		c.refuse(w, f.Next, err)
+		s.refuse(w, f.Next, err)
 	}
 }
 
 // admit makes the session of the person whom the provider confirms.
-func (c *Console) admit(r *http.Request, f flow) (claims, error) {
+func (s *Sessions) admit(r *http.Request, f flow) (claims, error) {
 	q := r.URL.Query()
 	if q.Has("error") {
 		return claims{}, errRefused.Because("the provider answered %.64q: %.200s", q.Get("error"), q.Get("error_description"))
 	}
-	who, err := provider{c.cfg.OIDC.WithDefaults(), c.cfg.Now}.identify(r.Context(), f, q.Get("code"))
+	who, err := provider{s.cfg.OIDC.WithDefaults(), s.cfg.Now}.identify(r.Context(), f, q.Get("code"))
 	actor := access.NewCaller(access.ByLogin, who.name, "").String()
 	if errors.Is(err, errNoGroup) { // other refusals name nobody, so anybody could fill the audit log with them
-		c.sessions.record(r.Context(), cluster.AuditRecord{Actor: actor, Action: "session.signin", Target: "session", Outcome: "refused", Detail: err.Error()})
+		s.record(r.Context(), cluster.AuditRecord{Actor: actor, Action: "session.signin", Target: "session", Outcome: "refused", Detail: err.Error()})
 	}
 	if err != nil {
 		return claims{}, err
 	}
-	session := c.sessions.begin(actor)
+	session := s.begin(actor)
 	session.Groups = who.groups
-	c.sessions.record(r.Context(), cluster.AuditRecord{
+	s.record(r.Context(), cluster.AuditRecord{
 		Actor: actor, Action: "session.signin", Target: "session/" + session.ID, Outcome: "accepted",
 		Detail: "groups " + strings.Join(who.groups, ", ") + "; until " + session.Until.UTC().Format(time.RFC3339),
 	})
@@ -215,7 +222,7 @@ func (c *Console) admit(r *http.Request, f flow) (claims, error) {
 }
 
 // record writes the audit record of a public route, for which the server writes none.
-func (s *sessions) record(ctx context.Context, record cluster.AuditRecord) {
+func (s *Sessions) record(ctx context.Context, record cluster.AuditRecord) {
 	if s.cfg.Audit == nil {
 		return
 	}
@@ -224,8 +231,8 @@ func (s *sessions) record(ctx context.Context, record cluster.AuditRecord) {
 	}
 }
 
-// signInPage is the data of the sign-in page.
-type signInPage struct {
+// Page is the data of the sign-in page.
+type Page struct {
 	Problem  *access.Problem
 	Notice   string
 	Next     string // the page that the visitor asked for
@@ -234,14 +241,14 @@ type signInPage struct {
 }
 
 // refuse shows why, and offers a sign-in that leads to next.
-func (c *Console) refuse(w http.ResponseWriter, next string, err error) {
+func (s *Sessions) refuse(w http.ResponseWriter, next string, err error) {
 	status, problem := access.Explain(err)
-	c.renderSignIn(w, status, signInPage{Problem: &problem, Next: next})
+	s.renderSignIn(w, status, Page{Problem: &problem, Next: next})
 }
 
-func (c *Console) renderSignIn(w http.ResponseWriter, status int, page signInPage) {
-	if issuer, err := url.Parse(c.cfg.OIDC.Issuer); err == nil {
+func (s *Sessions) renderSignIn(w http.ResponseWriter, status int, page Page) {
+	if issuer, err := url.Parse(s.cfg.OIDC.Issuer); err == nil {
 		page.Provider = issuer.Host
 	}
-	c.render(w, status, view{Section: section{Title: "Sign in", template: "signin"}, Data: page})
+	s.cfg.Render(w, status, page)
 }

@@ -1,6 +1,6 @@
 // How a session ends early: it is revoked, or the credential that asked for it is.
 
-package console
+package signin
 
 import (
 	"context"
@@ -32,7 +32,7 @@ type parent struct {
 }
 
 // inherit ties a new session to the request's credential, which the server has verified.
-func (s *sessions) inherit(c *claims, r *http.Request, caller access.Caller) (err error) {
+func (s *Sessions) inherit(c *claims, r *http.Request, caller access.Caller) (err error) {
 	var ends time.Time
 	_, text, _ := strings.Cut(r.Header.Get("Authorization"), " ")
 	switch c.Permissions = caller.Permissions(); caller.Means {
@@ -65,7 +65,7 @@ func (s *sessions) inherit(c *claims, r *http.Request, caller access.Caller) (er
 }
 
 // revoked reports whether a session has ended before its time.
-func (s *sessions) revoked(c claims) bool {
+func (s *Sessions) revoked(c claims) bool {
 	view, p := s.cfg.Backend.View(), c.Parent
 	switch {
 	case view.CutOff(sessionKey(c.ID), c.Since), view.CutOff(holderKey(c.Subject), c.Since):
@@ -104,7 +104,7 @@ var errTooManyEnded = &access.Fault{
 }
 
 // end revokes a session at its holder's wish.
-func (s *sessions) end(ctx context.Context, c claims) error {
+func (s *Sessions) end(ctx context.Context, c claims) error {
 	live, now := 0, fsm.UnixMilli(s.cfg.Now().UnixMilli())
 	for _, cutoff := range s.cfg.Backend.View().Cutoffs {
 		if cutoff.Expires >= now {
@@ -124,7 +124,7 @@ func (s *sessions) end(ctx context.Context, c claims) error {
 // clockSlack keeps a cutoff for longer than its sessions last by any daemon's clock.
 const clockSlack = 5 * time.Minute
 
-func (s *sessions) cutOff(ctx context.Context, id fsm.CredentialID, through int64) error {
+func (s *Sessions) cutOff(ctx context.Context, id fsm.CredentialID, through int64) error {
 	now := s.cfg.Now()
 	return s.cfg.Committer.Commit(ctx, "revoking a session", fsm.SetCutoff{
 		Cutoff: fsm.Cutoff{ID: id, Through: fsm.UnixMilli(through), Expires: fsm.UnixMilli(now.Add(sessionLife + clockSlack).UnixMilli())},
@@ -132,13 +132,13 @@ func (s *sessions) cutOff(ctx context.Context, id fsm.CredentialID, through int6
 	})
 }
 
-func (s *sessions) revocation(id, name string) model.SessionRevocation {
+func (s *Sessions) revocation(id, name string) model.SessionRevocation {
 	return model.SessionRevocation{APIVersion: apiVersion, Kind: "SessionRevocation", ID: id, Name: name, At: s.cfg.Now().UTC()}
 }
 
 var sessionIDForm = regexp.MustCompile(`^[A-Z2-7]{26}$`)
 
-func (s *sessions) revoke(w http.ResponseWriter, r *http.Request) (_ int, doc model.SessionRevocation, err error) {
+func (s *Sessions) revoke(w http.ResponseWriter, r *http.Request) (_ int, doc model.SessionRevocation, err error) {
 	var in model.SessionRevokeRequest
 	if err := access.ReadJSON(w, r, &in); err != nil {
 		return 0, doc, err
