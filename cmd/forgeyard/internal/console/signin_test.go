@@ -66,12 +66,15 @@ func newMockProvider(t *testing.T) *mockProvider {
 		case "/.well-known/openid-configuration":
 			access.WriteJSON(w, http.StatusOK, jwt.MapClaims{
 				"issuer": at + "/", "authorization_endpoint": at + "/authorize", "token_endpoint": at + "/token", "jwks_uri": at + "/keys",
-				"userinfo_endpoint": at + "/userinfo", "id_token_signing_alg_values_supported": []string{"EdDSA"},
+				"userinfo_endpoint": at + "/userinfo", "id_token_signing_alg_values_supported": []string{"EdDSA"}, "scopes_supported": []string{"openid", "profile", "email"},
 			})
 		case "/keys":
 			access.WriteJSON(w, http.StatusOK, jwt.MapClaims{"keys": []jwt.MapClaims{{"kty": "OKP", "crv": "Ed25519", "x": base64.RawURLEncoding.EncodeToString(public)}}})
 		case "/authorize":
-			p.asked = r.URL.Query()
+			if p.asked = r.URL.Query(); p.asked.Get("scope") != "openid profile email" {
+				http.Error(w, "invalid_scope", http.StatusBadRequest)
+				return
+			}
 			http.Redirect(w, r, p.asked.Get("redirect_uri")+"?code=c&state="+p.asked.Get("state")+p.forge.state, http.StatusFound)
 		case "/userinfo":
 			info := jwt.MapClaims{"sub": "1"}
@@ -164,6 +167,7 @@ func TestProviderSignIn(t *testing.T) {
 		"no name":               {forgery{claims: jwt.MapClaims{"preferred_username": nil}}, "no usable claim"},
 		"escapes in the name":   {forgery{claims: jwt.MapClaims{"preferred_username": "a\x1b[2J"}}, "no usable claim"},
 		"no group":              {forgery{claims: jwt.MapClaims{"groups": nil}}, "FY-AUTH-034"},
+		"too many groups":       {forgery{claims: jwt.MapClaims{"groups": nil, "_claim_names": jwt.MapClaims{"groups": "src1"}, "_claim_sources": jwt.MapClaims{"src1": jwt.MapClaims{}}}}, "there are too many"},
 		"an unknown group":      {forgery{claims: jwt.MapClaims{"groups": []string{"<b>"}}}, "&lt;b&gt;"},
 		"another's userinfo":    {forgery{claims: jwt.MapClaims{"groups": nil}, userinfo: jwt.MapClaims{"sub": "2", "groups": "dev"}}, "of another person"},
 	} {

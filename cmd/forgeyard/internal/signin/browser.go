@@ -158,7 +158,7 @@ func (s *Sessions) leaveFor(w http.ResponseWriter, r *http.Request, f flow) erro
 	if s.cfg.OIDC.Issuer == "" {
 		return errNoProvider
 	}
-	at, err := provider{s.cfg.OIDC.WithDefaults(), s.cfg.Now}.connect(r.Context(), f.Redirect)
+	at, err := s.provider().connect(r.Context(), f.Redirect)
 	if err != nil {
 		return err
 	}
@@ -204,7 +204,7 @@ func (s *Sessions) admit(r *http.Request, f flow) (claims, error) {
 	if q.Has("error") {
 		return claims{}, errRefused.Because("the provider answered %.64q: %.200s", q.Get("error"), q.Get("error_description"))
 	}
-	who, err := provider{s.cfg.OIDC.WithDefaults(), s.cfg.Now}.identify(r.Context(), f, q.Get("code"))
+	who, err := s.provider().identify(r.Context(), f, q.Get("code"))
 	actor := access.NewCaller(access.ByLogin, who.name, "").String()
 	if errors.Is(err, errNoGroup) { // other refusals name nobody, so anybody could fill the audit log with them
 		s.record(r.Context(), cluster.AuditRecord{Actor: actor, Action: "session.signin", Target: "session", Outcome: "refused", Detail: err.Error()})

@@ -41,7 +41,12 @@ var (
 // provider keeps nothing between sign-ins. So a daemon starts without it, and sees new keys and secrets at once.
 type provider struct {
 	config.OIDC
-	now func() time.Time
+	now       func() time.Time
+	ownScopes bool // the configuration names them
+}
+
+func (s *Sessions) provider() provider {
+	return provider{s.cfg.OIDC.WithDefaults(), s.cfg.Now, len(s.cfg.OIDC.Scopes) > 0}
 }
 
 // connection is the provider as it describes itself now.
@@ -69,7 +74,12 @@ func (p provider) connect(ctx context.Context, redirect string) (connection, err
 	if err != nil {
 		return connection{}, errProviderDown.Because("the sign-in provider cannot be used: %.300v", err)
 	}
-	scopes := slices.DeleteFunc(slices.Clone(p.Scopes), func(s string) bool { return s == oidc.ScopeOpenID })
+	// Google and Entra refuse a scope that they do not list. Others list only some, so configured scopes are always asked for.
+	var offer struct {
+		Scopes []string `json:"scopes_supported"`
+	}
+	listed := found.Claims(&offer) == nil && len(offer.Scopes) > 0 && !p.ownScopes
+	scopes := slices.DeleteFunc(slices.Clone(p.Scopes), func(s string) bool { return s == oidc.ScopeOpenID || listed && !slices.Contains(offer.Scopes, s) })
 	return connection{found, ctx, oauth2.Config{
 		ClientID: p.ClientID, Endpoint: found.Endpoint(), RedirectURL: redirect, Scopes: append([]string{oidc.ScopeOpenID}, scopes...),
 	}}, nil
@@ -157,6 +167,10 @@ func (p provider) personOf(said providerClaims) (who person, err error) {
 		if len(p.Groups[group]) > 0 {
 			who.groups = append(who.groups, group)
 		}
+	}
+	if who.groups == nil && said[p.GroupsClaim] == nil && (said["hasgroups"] != nil || strings.Contains(string(said["_claim_names"]), `"groups"`)) {
+		return who, errNoGroup.Because("the provider left out the groups of %s, because there are too many", who.name).
+			Hinted("an admin has it send only the groups that are assigned to this application, or sets api.oidc.groups_claim to roles")
 	}
 	if who.groups == nil {
 		return who, errNoGroup.Because("%s is in no group that has a permission here; the provider names: %.300q", who.name, said.texts(p.GroupsClaim))
