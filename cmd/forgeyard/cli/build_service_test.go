@@ -15,7 +15,7 @@ import (
 
 func TestBuildCheckReadsTheServiceFile(t *testing.T) {
 	for service, says := range map[string]string{
-		"run: ./shop\nhealth: /up": "", "apiVersion: v1\nkind: Service": "", "run: ./shop\nhelth: /up": `(?s)FY-SVC-002.*service.yaml:2:1`,
+		"run: ./shop\nhealth: /up": "", "apiVersion: v1\nkind: Service": "", "run: ./shop\nhelth: /up": `(?s)service.yaml:2:1.*FY-SVC-002`,
 	} {
 		dir := t.TempDir()
 		require.NoError(t, os.WriteFile(filepath.Join(dir, ".forgeyard.yaml"), []byte("jobs: {test: {run: make}}"), 0o600))

@@ -1,0 +1,33 @@
+// What the pages of a rollout and of a build put first.
+
+package console
+
+import (
+	"net/http"
+	"net/http/httptest"
+	"slices"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/forgeyard/forgeyard/roles/runner"
+	"github.com/forgeyard/forgeyard/roles/service/model"
+)
+
+func TestAFailedBeforeIsMarkedInItsOwnColumn(t *testing.T) {
+	r := model.Rollout{
+		State: model.Reverted, Phases: []model.PhaseStart{{Phase: model.Stage}, {Phase: model.Prepare}, {Phase: model.Before}, {Phase: model.Revert}},
+		Receipt: &model.Receipt{Hosts: []model.HostOutcome{{Name: "web1", Outcome: "reverted", Detail: "before: exit status 1"}, {Name: "web2", Outcome: "reverted"}}},
+	}
+	rows := hostRows(r, []model.Step{model.Staged, model.Prepared, model.Ready, model.Applied})
+	require.Equal(t, []progress{passed, passed, stopped, notReached}, rows[0].Cells)
+	require.Equal(t, []progress{passed, passed, notReached, notReached}, rows[1].Cells)
+}
+
+func TestAGreenRunOpensOnAJobThatRan(t *testing.T) {
+	jobs := []*runner.Job{{Name: "notify", State: runner.JobSkipped}, {Name: "build", State: runner.JobSucceeded}}
+	slices.SortStableFunc(jobs, byAttention)
+	var page runPage
+	page.choose(&visit{request: httptest.NewRequest(http.MethodGet, "/", nil)}, jobs)
+	require.Equal(t, "build", page.Job.Name)
+}
