@@ -205,8 +205,9 @@ WITH copied AS (UPDATE forge.secret_versions v SET ciphertext = o.ciphertext FRO
 		var list stored.List
 		require.NoError(t, json.Unmarshal([]byte(w.answer("/v1/secrets?repository="+shop)), &list))
 		require.Equal(t, []string{"job publish"}, list.Secrets[0].UsedBy)
-		require.Contains(t, w.answer("/v1/audit"), "KEY, TOKEN")
-		for _, path := range []string{"/v1/secrets", "/v1/secret-keys", "/v1/audit", "/v1/builds/" + main.ID, "/v1/runs/" + main.Run, "/v1/agents/vault", "/v1/cluster/doctor"} {
+		require.Contains(t, w.answer("/console/secrets"), "named by job publish")
+		require.Contains(t, w.answer("/v1/cluster/audit"), "KEY, TOKEN")
+		for _, path := range []string{"/v1/secrets", "/v1/secret-keys", "/v1/cluster/audit", "/v1/builds/" + main.ID, "/v1/runs/" + main.Run, "/v1/agents/vault", "/v1/cluster/doctor", "/console/secrets"} {
 			require.NotContains(t, w.answer(path), canary, path)
 		}
 		w.requireNowhere(filepath.Join(w.dir, "cas"), vault.Dir, filepath.Dir(vault.Dir))
@@ -262,5 +263,11 @@ func TestKeysAreMissedAndRotated(t *testing.T) {
 		require.Equal(t, []stored.Key{{ID: ids[1], Held: true, Encrypts: true, Versions: 102}, {ID: ids[0], Held: true}}, keys.Keys)
 		w.writeKeys(next)
 		w.gets()
+
+		// A subsystem's own kind of scope is in no list, and the check of the keys covers it.
+		_, err = w.sql.Exec(t.Context(), `INSERT INTO forge.secrets VALUES ('inner', 'x', 'HIDDEN', 1, false, ''); INSERT INTO forge.secret_versions VALUES ('inner', 'x', 'HIDDEN', 1, 'another', '')`)
+		require.NoError(t, err)
+		require.NotContains(t, w.answer("/v1/secrets"), "HIDDEN")
+		require.Contains(t, w.answer("/v1/cluster/doctor"), "the key another")
 	})
 }

@@ -57,7 +57,7 @@ func ParseKeys(text []byte) (keys Keys, err error) {
 		block, _ := aes.NewCipher(raw)                 // the size is right
 		aead, _ := cipher.NewGCMWithRandomNonce(block) // the block is AES
 		mac := hmac.New(sha256.New, raw)
-		mac.Write([]byte("forgeyard secret key id"))
+		mac.Write([]byte("the id of a key for stored secrets"))
 		keys = append(keys, Key{ID: hex.EncodeToString(mac.Sum(nil)[:8]), aead: aead})
 	}
 	return keys, nil

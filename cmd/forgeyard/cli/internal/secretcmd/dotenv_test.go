@@ -86,6 +86,9 @@ func TestPrompt(t *testing.T) {
 func FuzzDotenv(f *testing.F) {
 	corpus.Add(f, "sample", sample)
 	corpus.Add(f, "a backslash at the end", `A="\`)
+	corpus.Add(f, "no closing quote", "A='1\nB=2\n")
+	corpus.Add(f, "UTF-16", "\xff\xfeA\x00=\x001\x00")
+	corpus.Add(f, "no name", "export =1\r\n")
 	f.Fuzz(func(t *testing.T, text string) {
 		env, err := parseDotenv(".env", []byte(text))
 		if err != nil {
