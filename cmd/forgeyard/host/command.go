@@ -58,6 +58,7 @@ func KeepCommand() *cobra.Command {
 	f.StringVar(&cfg.Bind, "bind", "", "IP `address` for public ports whose listen names none (default: all)")
 	f.StringVar(&cfg.Name, "name", "", "what services get as FORGEYARD_HOST (default: the machine's name)")
 	f.BoolVar(&cfg.Users, "users", false, "run each environment as a user of its own; needs root")
+	f.StringVar(&cfg.TrustedProxies, "trusted-proxies", "private", "whose X-Forwarded-* headers count: a `list` of addresses, CIDR ranges and private, or none")
 	f.StringVar(&cfg.LinkUser, "link-user", "", "`account` of forgeyard host run, if it is not this one")
 	return cmd
 }

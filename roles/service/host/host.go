@@ -18,6 +18,7 @@ import (
 	"github.com/forgeyard/forgeyard/roles/service/internal/host/keeper"
 	"github.com/forgeyard/forgeyard/roles/service/internal/host/link"
 	"github.com/forgeyard/forgeyard/roles/service/internal/host/machine"
+	"github.com/forgeyard/forgeyard/roles/service/internal/host/proxy"
 	"github.com/forgeyard/forgeyard/transport"
 )
 
@@ -35,12 +36,18 @@ type KeeperConfig struct {
 	Users    bool   // run each environment as a user of its own; needs root
 	LinkUser string // the account of the link, if it is not the keeper's
 	Logger   *slog.Logger
+	// TrustedProxies lists addresses, CIDR ranges, "private" or "none", separated by commas; default: private.
+	TrustedProxies string
 }
 
 // Keep runs the keeper. When ctx ends it drains and stops the services.
 func Keep(ctx context.Context, cfg KeeperConfig) error {
 	if _, err := netip.ParseAddr(cfg.Bind); cfg.Bind != "" && err != nil {
 		return errSetup.Because("--bind: %q is not an IP address", cfg.Bind).Hinted("give one without a port, such as 10.0.0.31")
+	}
+	trust, err := proxy.ParseTrust(cfg.TrustedProxies)
+	if err != nil {
+		return errSetup.Because("--trusted-proxies: %v", err).Hinted("write it like private,100.64.0.0/10")
 	}
 	if cfg.Users && os.Geteuid() != 0 {
 		return errSetup.Because("only root can give each environment a user of its own").Hinted("start the keeper as root, or leave out --users")
@@ -68,7 +75,7 @@ func Keep(ctx context.Context, cfg KeeperConfig) error {
 		return errSetup.Wrap(err, "the keeper cannot open its socket")
 	}
 	cfg.Logger.Info("keeper started", "host", cfg.Name, "dir", dir)
-	return keeper.Keep(ctx, keeper.Config{Host: cfg.Name, Dir: dir, Secrets: secrets, Bind: cfg.Bind, Machine: m, Logger: cfg.Logger}, listener)
+	return keeper.Keep(ctx, keeper.Config{Host: cfg.Name, Dir: dir, Secrets: secrets, Bind: cfg.Bind, Trust: trust, Machine: m, Logger: cfg.Logger}, listener)
 }
 
 // socketFolder decides by its permissions who may give orders to the keeper.

@@ -65,6 +65,7 @@ type description struct {
 	Trusted     []string            `yaml:"trusted_agents"`
 	DeployHosts []string            `yaml:"deploy_hosts"`
 	AgentFlags  map[string][]string `yaml:"agent_flags"`
+	KeeperFlags []string            `yaml:"keeper_flags"`
 }
 
 func descriptionFile(dir string) string { return filepath.Join(dir, "fleet.yaml") }
@@ -112,7 +113,7 @@ func (f *Fleet) readDescription() error {
 		if wrong := (*yaml.TypeError)(nil); !errors.As(err, &wrong) {
 			return errFolder.Because("%v", yamlsyntax.Explain(file, text, err))
 		}
-		cause := strings.NewReplacer("yaml: ", "", "unmarshal errors:\n  ", "", " in type setup.description", "; it has daemons, agents, trusted_agents, deploy_hosts and agent_flags", "into []string", "into a list").Replace(err.Error())
+		cause := strings.NewReplacer("yaml: ", "", "unmarshal errors:\n  ", "", " in type setup.description", "; it has daemons, agents, trusted_agents, deploy_hosts, agent_flags and keeper_flags", "into []string", "into a list").Replace(err.Error())
 		if bytes.ContainsRune(text, '\u00a0') {
 			cause += "; the file has a no-break space (U+00A0), which YAML does not take for a space"
 		}
@@ -130,7 +131,7 @@ func (f *Fleet) readDescription() error {
 			return errFolder.Because("%s: agent_flags names %q, which is neither all nor one of agents", file, host)
 		}
 	}
-	f.TrustedAgents = d.Trusted
+	f.TrustedAgents, f.KeeperFlags = d.Trusted, d.KeeperFlags
 	f.Hosts, f.Agents, f.DeployHosts, f.agentFlags = d.Daemons, d.Agents, d.DeployHosts, d.AgentFlags
 	return nil
 }

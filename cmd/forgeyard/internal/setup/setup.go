@@ -50,7 +50,8 @@ type Fleet struct {
 
 	TrustedAgents []string // machines that run a second agent for stored secrets
 
-	agentFlags map[string][]string // by host, or for "all"
+	KeeperFlags []string
+	agentFlags  map[string][]string // by host, or for "all"
 }
 
 // Result says what was written.

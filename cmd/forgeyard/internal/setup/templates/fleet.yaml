@@ -10,3 +10,6 @@ deploy_hosts: []
 # Only agents with --secrets-dir /etc/forgeyard-agent/secrets get files/agent/secrets.
 agent_flags:
   all: [--slots, "2"]
+
+# Flags of forgeyard host keep, such as [--trusted-proxies, "private,100.64.0.0/10"].
+keeper_flags: []

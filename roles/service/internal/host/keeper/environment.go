@@ -62,7 +62,7 @@ func newEnvironment(ctx context.Context, k *keeper, name string) *environment {
 	ctx, end := context.WithCancel(ctx)
 	return &environment{
 		keeper: k, ctx: ctx, end: end, name: name, folder: k.folder(name), log: k.Logger.With("environment", name),
-		output: &output{file: k.folder(name).path("output.log")}, router: proxy.NewRouter(),
+		output: &output{file: k.folder(name).path("output.log")}, router: proxy.NewRouter(k.Trust),
 		events: make(chan func()), wake: make(chan struct{}, 1), units: map[string]*unit{}, ports: map[string]openPort{},
 	}
 }

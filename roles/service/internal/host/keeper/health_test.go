@@ -54,7 +54,7 @@ func probed(t *testing.T, health model.Health) (*unit, probe, *proxy.Router) {
 	e := &environment{keeper: &keeper{Config: Config{Machine: f}}, ctx: t.Context(), events: make(chan func(), 100), output: &output{file: filepath.Join(t.TempDir(), "log")}}
 	t.Cleanup(e.output.close)
 	u := &unit{e: e, Instance: wire.Instance{Revision: model.Revision{Listen: ":80", Service: model.Service{Run: []string{"serve"}, Health: health}}}}
-	backend, router := proxy.NewBackend("127.0.0.1:1", f), proxy.NewRouter()
+	backend, router := proxy.NewBackend("127.0.0.1:1", f), proxy.NewRouter(proxy.Trust{})
 	router.Route(backend)
 	return u, u.portProbe("127.0.0.1:1", backend), router
 }

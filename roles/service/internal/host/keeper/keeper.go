@@ -20,15 +20,17 @@ import (
 	"sync"
 	"time"
 
+	"github.com/forgeyard/forgeyard/roles/service/internal/host/proxy"
 	"github.com/forgeyard/forgeyard/transport/backoff"
 )
 
 // Config is what a keeper needs. All fields but Bind are required.
 type Config struct {
-	Host    string // its name
-	Dir     string // absolute
-	Secrets string // holds PROJECT/NAME/SECRET
-	Bind    string // the IP address of public ports whose `listen` names none
+	Host    string      // its name
+	Dir     string      // absolute
+	Secrets string      // holds PROJECT/NAME/SECRET
+	Bind    string      // the IP address of public ports whose `listen` names none
+	Trust   proxy.Trust // whose X-Forwarded-* headers count
 	Machine Machine
 	Logger  *slog.Logger
 }

@@ -91,7 +91,8 @@ func (m *Machine) Listen(_, address string, h http.Handler) (keeper.Port, error)
 	}
 	p := &port{listener: listener, closed: make(chan struct{}), server: &http.Server{
 		Handler: h, ReadHeaderTimeout: time.Minute, ErrorLog: slog.NewLogLogger(m.log.Handler(), slog.LevelDebug),
-		IdleTimeout: 15 * time.Minute, // longer than balancers keep theirs, so that they are the ones who close
+		DisableGeneralOptionsHandler: true,             // the service answers OPTIONS *
+		IdleTimeout:                  15 * time.Minute, // longer than balancers keep theirs, so that they are the ones who close
 	}}
 	go func() {
 		defer close(p.closed)

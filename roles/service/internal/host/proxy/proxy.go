@@ -17,7 +17,7 @@ const holdLimit = 2 * time.Second
 
 // Router is the handler of a public port. One goroutine changes its route.
 type Router struct {
-	Trust Trust // set before the first request
+	trust Trust
 	route atomic.Pointer[route]
 }
 
@@ -28,8 +28,8 @@ type route struct {
 }
 
 // NewRouter returns a router that answers 503.
-func NewRouter() *Router {
-	r := &Router{}
+func NewRouter(trust Trust) *Router {
+	r := &Router{trust: trust}
 	r.route.Store(&route{replaced: make(chan struct{})})
 	return r
 }
@@ -48,7 +48,7 @@ func (r *Router) set(b *Backend, hold bool) {
 }
 
 func (r *Router) ServeHTTP(w http.ResponseWriter, req *http.Request) {
-	r.Trust.dropForged(req)
+	r.trust.dropForged(req)
 	w, req = beginExchange(w, req)
 	var limit <-chan time.Time
 	for repeated := false; ; {

@@ -145,7 +145,7 @@ func rawService(t *testing.T, serve func(net.Conn, *http.Request) (more bool)) s
 }
 
 func front(t *testing.T, service string) string {
-	router, transport := NewRouter(), NewTransport()
+	router, transport := NewRouter(Trust{}), NewTransport()
 	router.Route(NewBackend(service, transport))
 	server := httptest.NewServer(router)
 	t.Cleanup(transport.CloseIdleConnections)
@@ -285,10 +285,9 @@ func TestOnlyTrustedPeersSayWhereARequestCameFrom(t *testing.T) {
 		{"203.0.113.0/24", "203.0.113.9", true}, {"203.0.113.0/24", "10.0.0.1", false},
 		{"private, 100.64.0.1", "100.64.0.1", true}, {"private,2001:db8::/32", "2001:db8::1", true}, {"private,100.64.0.1", "10.0.0.1", true},
 	} {
-		router := NewRouter()
-		var err error
-		router.Trust, err = ParseTrust(c.list)
+		trust, err := ParseTrust(c.list)
 		require.NoError(t, err)
+		router := NewRouter(trust)
 		router.Route(NewBackend(service.Listener.Addr().String(), service.Client().Transport))
 		req, got := httptest.NewRequest(http.MethodGet, "/", nil), httptest.NewRecorder()
 		req.RemoteAddr = net.JoinHostPort(c.peer, "1")
