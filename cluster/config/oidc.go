@@ -16,6 +16,7 @@ import (
 // OIDC names the provider at which people sign in. It must be the same on every daemon.
 type OIDC struct {
 	Issuer       string    `ron:"issuer" doc:"URL of the OpenID Connect provider at which people sign in"`
+	GitHub       bool      `ron:"github" doc:"the issuer is a GitHub Enterprise Server; https://github.com needs no such setting"`
 	ClientID     string    `ron:"client_id" doc:"this fleet's id at the provider"`
 	ClientSecret SecretRef `ron:"client_secret" doc:"its secret, unless it is a public client: File(\"…\")"`
 	CA           SecretRef `ron:"ca" doc:"authority of the provider's certificate, if the system does not trust it: File(\"…\")"`
@@ -25,11 +26,15 @@ type OIDC struct {
 	Groups       Groups    `ron:"groups" doc:"permissions by group, such as {\"acme:ops\": [\"cluster.read\"]}; \"*\" is every permission"`
 }
 
+// GitHubIssuer has no OpenID Connect for people, who sign in there through an OAuth app.
+const GitHubIssuer = "https://github.com"
+
 // WithDefaults fills in the scopes and the claims that were left out.
 func (o OIDC) WithDefaults() OIDC {
 	if len(o.Scopes) == 0 {
 		o.Scopes = []string{"profile", "email", "groups"}
 	}
+	o.GitHub = o.GitHub || strings.TrimSuffix(o.Issuer, "/") == GitHubIssuer
 	o.NameClaim, o.GroupsClaim = cmp.Or(o.NameClaim, "preferred_username"), cmp.Or(o.GroupsClaim, "groups")
 	return o
 }
@@ -65,6 +70,9 @@ func (c *checker) oidc() {
 	}
 	if o.ClientID == "" {
 		c.invalid("api.oidc.client_id", "register the fleet at the provider, which then shows it", "sign-in needs it")
+	}
+	if o.WithDefaults().GitHub && o.ClientSecret.IsZero() {
+		c.invalid("api.oidc.client_secret", "generate one on the page of the OAuth app", "GitHub needs it")
 	}
 	if len(o.Groups) == 0 {
 		c.invalid("api.oidc.groups", `write it like {"acme:ops": ["cluster.read", "run.read"]}`, "without a group nobody can sign in")

@@ -51,9 +51,9 @@ func (s *Sessions) provider() provider {
 
 // connection is the provider as it describes itself now.
 type connection struct {
-	*oidc.Provider
-	ctx   context.Context // has the HTTP client
-	oauth oauth2.Config
+	*oidc.Provider                 // nil for GitHub
+	ctx            context.Context // has the HTTP client
+	oauth          oauth2.Config
 }
 
 func (p provider) connect(ctx context.Context, redirect string) (connection, error) {
@@ -66,6 +66,9 @@ func (p provider) connect(ctx context.Context, redirect string) (connection, err
 		}
 	}
 	ctx = oidc.ClientContext(ctx, &http.Client{Transport: transport, Timeout: providerTimeout})
+	if p.GitHub {
+		return connection{ctx: ctx, oauth: p.gitHubConfig(redirect)}, nil
+	}
 	found, err := oidc.NewProvider(ctx, p.Issuer)
 	// Providers differ in the last slash of their own name, and Gitea has changed it between releases.
 	if other := (*oidc.IssuerMismatchError)(nil); errors.As(err, &other) && strings.TrimSuffix(other.Discovered, "/") == strings.TrimSuffix(p.Issuer, "/") {
@@ -109,6 +112,9 @@ func (p provider) identify(ctx context.Context, f flow, code string) (who person
 		return who, errRefused.Because("the provider refused the code: %.64s: %.200s", refusal.ErrorCode, refusal.ErrorDescription)
 	} else if err != nil {
 		return who, errProviderDown.Because("the sign-in provider cannot be used: %.300v", err)
+	}
+	if p.GitHub {
+		return p.gitHubPerson(ctx, c, tokens)
 	}
 	text, _ := tokens.Extra("id_token").(string)
 	id, err := c.VerifierContext(c.ctx, &oidc.Config{ClientID: p.ClientID, Now: p.now}).Verify(c.ctx, text)
