@@ -2,6 +2,7 @@
 package runfile
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"io"
@@ -81,6 +82,9 @@ func isYAML(path string, text []byte) bool {
 func decode(path string, v ron.Value) (f File, err error) {
 	made, err := loosen(&v)
 	if err != nil {
+		return f, err
+	}
+	if err := cmp.Or(checkTopLevel(v), shareEnv(&v)); err != nil {
 		return f, err
 	}
 	build := takeBuildFields(&v)

@@ -1,0 +1,53 @@
+// The top level of a file: variables for all jobs, and the advice about a field that it does not have.
+
+package runfile
+
+import (
+	"slices"
+	"strings"
+
+	"github.com/forgeyard/forgeyard/cluster/config/ron"
+	"github.com/forgeyard/forgeyard/roles/internal/yamlfile"
+)
+
+// shareEnv gives every job the file's own env. A job's variable of the same name wins.
+func shareEnv(run *ron.Value) error {
+	for _, shared := range take(run, "env") {
+		if loosenEnv(&shared.Value); yamlfile.IsNull(shared.Value) {
+			continue
+		} else if shared.Value.Kind != ron.Map {
+			return shared.Value.Errorf("env: write it like env: {NODE_ENV: test}")
+		}
+		jobs, _ := yamlfile.FieldOf(*run, "jobs")
+		for i := range jobs.Items {
+			job := &jobs.Items[i]
+			own, given := yamlfile.FieldOf(*job, "env")
+			if given && own.Kind != ron.Map && !yamlfile.IsNull(own) {
+				continue // the decoder says what is wrong with it
+			}
+			merged := shared.Value
+			merged.Fields = append(slices.DeleteFunc(slices.Clone(merged.Fields), func(f ron.Field) bool {
+				_, replaced := yamlfile.FieldOf(own, yamlfile.Key(f))
+				return replaced
+			}), own.Fields...)
+			take(job, "env")
+			job.Fields = append(job.Fields, yamlfile.Field("env", merged))
+		}
+	}
+	return nil
+}
+
+// checkTopLevel names all the fields of a file. The decoder knows only those of a run.
+func checkTopLevel(run ron.Value) error {
+	known := []string{"name", "on", "env", "jobs", "release", "git", "concurrency", "queue", "source"}
+	for _, f := range run.Fields {
+		if slices.Contains(known, yamlfile.Key(f)) {
+			continue
+		}
+		if meant := ron.Suggest(yamlfile.Key(f), known); meant != "" {
+			return f.Key.Errorf("unknown field `%.40s`; did you mean `%s`?", yamlfile.Key(f), meant)
+		}
+		return f.Key.Errorf("unknown field `%.40s`; the file has %s", yamlfile.Key(f), strings.Join(known, ", "))
+	}
+	return nil
+}
