@@ -29,6 +29,7 @@ type Config struct {
 	Retention Retention  `ron:"retention"`
 	Source    Sources    `ron:"source"`
 	Release   Release    `ron:"release"`
+	Notify    Notify     `ron:"notify"`
 	Deploy    Deploy     `ron:"deploy"`
 	Secrets   Secrets    `ron:"secrets"`
 	Roles     []fsm.Role `ron:"roles" choices:"SchedulerLeader,ReleaseCoordinator,DeploymentCoordinator,MigrationCoordinator,SourceCoordinator" doc:"coordinated roles that this daemon can run"`

@@ -49,6 +49,7 @@ func (l *Loaded) validate() Errors {
 	c.bytes()
 	c.deploy()
 	c.publishers()
+	c.receivers()
 	c.forges()
 	l.Warnings = c.warnings()
 	return c.faults

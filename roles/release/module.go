@@ -3,6 +3,7 @@
 package release
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"maps"
@@ -14,16 +15,20 @@ import (
 	"github.com/forgeyard/forgeyard/cluster/config/userinput"
 	"github.com/forgeyard/forgeyard/roles/artifact"
 	"github.com/forgeyard/forgeyard/roles/module"
+	"github.com/forgeyard/forgeyard/roles/release/internal/notify"
 	"github.com/forgeyard/forgeyard/roles/release/model"
 )
 
 // ModuleConfig is what the module uses besides its host.
 type ModuleConfig struct {
-	Configured []config.Publisher
-	Own        Destinations                                                     // an embedder's
-	Runnable   bool                                                             // this daemon's configuration has the role
-	Admit      func(context.Context, model.Intent) (revision string, err error) // as Config.Admit
-	Warn       func(string)                                                     // hears what is unwise in the configuration
+	Configured  []config.Publisher
+	Receivers   []config.Receiver                                                // of notifications
+	PublicURL   string                                                           // begins their links
+	ToReceivers http.RoundTripper                                                // nil: the network
+	Own         Destinations                                                     // an embedder's
+	Runnable    bool                                                             // this daemon's configuration has the role
+	Admit       func(context.Context, model.Intent) (revision string, err error) // as Config.Admit
+	Warn        func(string)                                                     // hears what is unwise in the configuration
 }
 
 // Module opens the publishers, and makes the role and its routes.
@@ -40,12 +45,23 @@ func Module(host module.Host, cfg ModuleConfig) (module.Module, Automation, erro
 			}
 		}
 	}
+	notifier := notify.Notifier{Store: host.Store, PublicURL: strings.TrimSuffix(cfg.PublicURL, "/"), Logger: host.Logger}
+	for _, r := range cfg.Receivers {
+		receiver, err := notify.Open(r, cmp.Or[http.RoundTripper](cfg.ToReceivers, transport))
+		if err != nil {
+			return module.Module{}, Automation{}, &config.Error{
+				Code: config.CodeInvalid, Path: "notify.receivers", Err: fmt.Errorf("notify.receivers: %s: %w", r.Name, err), Hint: "correct that receiver, or provide its secret",
+			}
+		}
+		notifier.Receivers = append(notifier.Receivers, receiver)
+	}
 	parts, err := New(Config{
 		Destinations: all, Store: host.Store, Cluster: host.Coordination, Blobs: host.Blobs, Bus: host.Bus, Logger: host.Logger, Now: host.Now,
 		Runnable: cfg.Runnable, Admit: cfg.Admit,
 	})
+	parts.Role.Loops = append(parts.Role.Loops, notifier.Loop())
 	return module.Module{
-		Name: "release", Role: &parts.Role, Routes: parts.Routes, Collectors: parts.Collectors,
+		Name: "release", Role: &parts.Role, Routes: append(parts.Routes, notifier.Routes()...), Findings: notifier.Findings, Collectors: parts.Collectors,
 		Close: func(context.Context) error { transport.CloseIdleConnections(); return nil },
 	}, parts.Automation, err
 }

@@ -34,6 +34,7 @@ var onlyRefused = map[string]string{
 	"GET /v1/login":                     "a sign-in provider",
 	"POST /v1/login":                    "a sign-in provider",
 	"POST /v1/logout":                   "a sign-in provider",
+	"POST /v1/notifications/test":       "a receiver",
 	"POST /v1/builds/{id}/approve":      "a fork's pull request",
 	"POST /v1/cluster/recover/database": "a database that was restored from a backup",
 	"POST /v1/promotions/{id}/abandon":  "a publisher that hangs",

@@ -39,13 +39,16 @@ type team struct {
 	fleet *fleet.Fleet
 }
 
-func newTeam(t testing.TB, poll string) *team {
+func newTeam(t testing.TB, poll string) *team { return newTeamWith(t, poll, fleet.Options{}) }
+
+func newTeamWith(t testing.TB, poll string, o fleet.Options) *team {
 	m := &team{t: t, gitea: giteatest.Start(t)}
 	dir, err := os.MkdirTemp("", "builds") // short enough for sockets
 	require.NoError(t, err)
 	t.Cleanup(func() { require.NoError(t, os.RemoveAll(dir)) })
 	forge := fmt.Sprintf(`Gitea(name: "work", url: %q, token: File(%q), secret: File(%[2]q), poll: %q)`, m.gitea.URL, m.gitea.TokenFile, poll)
-	m.fleet, err = fleet.Start(t.Context(), fleet.Options{Dir: dir, Binary: scenario.Binary(t), Nodes: 1, Forges: []string{forge}})
+	o.Dir, o.Binary, o.Nodes, o.Forges = dir, scenario.Binary(t), 1, []string{forge}
+	m.fleet, err = fleet.Start(t.Context(), o)
 	require.NoError(t, err)
 	t.Cleanup(func() { require.NoError(t, m.fleet.Stop(context.Background())) })
 	return m

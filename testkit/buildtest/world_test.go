@@ -86,8 +86,11 @@ type world struct {
 }
 
 type options struct {
-	size  int
-	forge func(*config.Forge) // may be nil
+	size int
+	// These may be nil.
+	forge   func(*config.Forge)
+	config  func(*world, *config.Config)
+	outside func(*daemon.Outside)
 }
 
 // inWorld runs a test on a fleet that builds acme/shop, which is empty. At its end no status may be pending.
@@ -114,10 +117,15 @@ func inWorld(t *testing.T, o options, test func(*testing.T, *world)) {
 			Config: func(cfg *config.Config) {
 				cfg.CAS.URL, cfg.API.PublicURL, cfg.Source.Forges = "file://"+filepath.Join(dir, "cas"), "https://ci.test", []config.Forge{forge}
 				cfg.Roles = []fsm.Role{fsm.SchedulerLeader, fsm.ReleaseCoordinator, role}
-				w.data = cfg.DataDir
+				if w.data = cfg.DataDir; o.config != nil {
+					o.config(w, cfg)
+				}
 			},
 			Outside: func(_ *bubble.Node, out *daemon.Outside) {
 				out.Source = source.Options{Transport: w.forge, At: w.at, Limits: artifact.Limits{Entries: maxEntries}}
+				if o.outside != nil {
+					o.outside(out)
+				}
 			},
 		})
 		w.via = w.Nodes[0]

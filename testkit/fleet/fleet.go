@@ -40,7 +40,8 @@ type Options struct {
 	Git       bool // give the daemons a forge named local, of kind Git, in the folder GitDir
 	Secrets   bool // give the daemons a key for secrets, and add a trusted agent
 
-	Forges []string // more entries of source.forges, as config text
+	Forges    []string // more entries of source.forges, as config text
+	Receivers []string // entries of notify.receivers, as config text
 	// OIDC is api.oidc as config text. The API then demands credentials, so the fleet's own calls go to each daemon's
 	// administration socket; see Node.Socket.
 	OIDC string

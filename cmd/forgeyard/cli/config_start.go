@@ -65,6 +65,10 @@ func startFaults(cfg config.Config, now time.Time) (faults config.Errors) {
 		_, err := checkWebhookSecret(p)
 		check("release.publishers", err)
 	}
+	for _, r := range cfg.Notify.Receivers {
+		secret("notify.receivers", r.URLFrom)
+		secret("notify.receivers", r.Secret)
+	}
 	secret("api.oidc.client_secret", cfg.API.OIDC.ClientSecret)
 	secret("api.oidc.ca", cfg.API.OIDC.CA)
 	for _, f := range cfg.Source.Forges {

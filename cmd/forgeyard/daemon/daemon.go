@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"log/slog"
 	"net"
+	"net/http"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -82,6 +83,7 @@ type Outside struct {
 	Deploy    deploy.Options                        // an embedder's Loader, and a harness's faults; empty in production
 	Source    source.Options                        // a harness's forges and faults; empty in production
 	Service   service.Options                       // a harness's faults; empty in production
+	Receivers http.RoundTripper                     // reaches the receivers of notifications; nil in production
 	Actors    actors.Config                         // budget, back-off and AllowCrash; the rest is filled in
 	Polling   bool                                  // hear other daemons by polling alone: a session that listens would stop virtual time
 }

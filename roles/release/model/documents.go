@@ -8,6 +8,7 @@ import (
 	"time"
 
 	artifact "github.com/forgeyard/forgeyard/roles/artifact/model"
+	service "github.com/forgeyard/forgeyard/roles/service/model"
 )
 
 // Meta starts every document that the API returns.
@@ -46,7 +47,8 @@ type Release struct {
 	CreatedAt time.Time `json:"created_at"`
 	Channels  []string  `json:"channels"` // whose current release it is
 
-	Promotions []Promotion `json:"promotions,omitempty"` // the latest to each channel; left out in lists
+	Promotions []Promotion       `json:"promotions,omitempty"` // the latest to each channel; left out in lists
+	Outcomes   []service.Outcome `json:"outcomes,omitempty"`   // in each environment of the project; left out in lists
 }
 
 // ReleaseList is a page of releases, newest first.
@@ -64,6 +66,7 @@ type Channel struct {
 	Publishers []string `json:"publishers"`
 	Approvals  int      `json:"approvals"`
 	Global     bool     `json:"global"`
+	After      string   `json:"after,omitempty"`     // the gate: the environment that a version must pass first
 	Version    string   `json:"version,omitempty"`   // the current release
 	Seq        int64    `json:"seq"`                 // number of published promotions
 	InFlight   string   `json:"in_flight,omitempty"` // id of the promotion that has not finished
@@ -127,6 +130,10 @@ type Promotion struct {
 	CancelledBy     string        `json:"cancelled_by,omitempty"`
 	FinishedAt      *time.Time    `json:"finished_at,omitempty"`
 	Publications    []Publication `json:"publications"`
+	// Outcomes say how its version has fared in each environment of the project. Lists leave them out.
+	Outcomes []service.Outcome `json:"outcomes,omitempty"`
+	// Gate is why the gate of its channel is not open yet.
+	Gate string `json:"gate,omitempty"`
 }
 
 // Delivery is the guarantee that a publisher gives.
@@ -217,6 +224,7 @@ type ChannelRequest struct {
 	Publishers *[]string `json:"publishers,omitempty"`
 	Approvals  *int      `json:"approvals,omitempty"`
 	Global     *bool     `json:"global,omitempty"`
+	After      *string   `json:"after,omitempty"` // an environment of the project; "" removes the gate
 }
 
 // PromoteRequest is the body of POST /v1/channels/{project}/{channel}/promote.

@@ -3,7 +3,11 @@
 // This file: what the API takes and answers.
 package model
 
-import "time"
+import (
+	"time"
+
+	service "github.com/forgeyard/forgeyard/roles/service/model"
+)
 
 // Meta begins every top-level document.
 type Meta struct {
@@ -128,6 +132,17 @@ type Build struct {
 	CreatedAt   time.Time    `json:"created_at"`
 	FinishedAt  *time.Time   `json:"finished_at,omitempty"`
 	Statuses    []Status     `json:"statuses,omitempty"` // only for one build
+	Rollouts    []Rollout    `json:"rollouts,omitempty"` // only for one build
+	// The pages at the forge; absent for plain Git.
+	CommitURL      string `json:"commit_url,omitempty"`
+	PullRequestURL string `json:"pull_request_url,omitempty"`
+}
+
+// Rollout is how a build's release has fared in an environment that it goes to.
+type Rollout struct {
+	service.Outcome
+	Version  string `json:"version"`
+	Expected bool   `json:"expected,omitempty"` // none has been requested yet, but one will be
 }
 
 // Release is what a build has made of one entry of its file's `release`.

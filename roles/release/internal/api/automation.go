@@ -38,17 +38,14 @@ func (x Automation) Create(ctx context.Context, project, version, run string, ou
 
 // Prepare admits a promotion and returns its id, and the statements that store it, for the caller's own transaction.
 // They store nothing if the channel has advanced meanwhile. They first cancel the channel's promotion if that is among
-// replaces and waits for approval. queue is nil while any other one is in flight.
+// replaces and is Pending, or waits at a gate. queue is nil while any other one is in flight.
 func (x Automation) Prepare(ctx context.Context, project, channel, version, key string, replaces []string) (id string, queue func(*pgx.Batch), err error) {
 	c, err := x.api.channel(ctx, channelName{project, channel})
 	if err != nil {
 		return "", nil, err
 	}
 	if c.InFlight != "" {
-		if !slices.Contains(replaces, c.InFlight) {
-			return "", nil, nil
-		}
-		if p, err := x.api.promotion(ctx, c.InFlight); err != nil || p.State != model.Pending {
+		if yields, err := x.api.yields(ctx, c, version, slices.Contains(replaces, c.InFlight)); err != nil || !yields {
 			return "", nil, err
 		}
 	}
@@ -59,7 +56,7 @@ func (x Automation) Prepare(ctx context.Context, project, channel, version, key 
 	}
 	return id, func(b *pgx.Batch) {
 		b.Queue(lockChannelSQL, project, channel)
-		b.Queue(`UPDATE forge.promotions SET state = 'Cancelled', cancelled_by = $2 WHERE id = $1 AND state = 'Pending'`, c.InFlight, o.caller)
+		b.Queue(cancelPendingSQL, c.InFlight, o.caller)
 		insert(b, new(bool))
 	}, nil
 }

@@ -22,13 +22,13 @@ const maxApprovals = 16
 const inFlightSQL = `SELECT p.id FROM forge.promotions p WHERE (p.project, p.channel) = (c.project, c.name) AND p.state IN ('Pending', 'Approved', 'Promoting')`
 
 const channelSQL = `
-SELECT c.project, c.name, c.publishers, c.approvals, c.global, coalesce(c.version, ''), c.seq, coalesce((` + inFlightSQL + `), '') FROM forge.channels c `
+SELECT c.project, c.name, c.publishers, c.approvals, c.global, coalesce(c.after, ''), coalesce(c.version, ''), c.seq, coalesce((` + inFlightSQL + `), '') FROM forge.channels c `
 
 // lockChannelSQL orders a request after every other change of the channel. The statements after it see those changes.
 const lockChannelSQL = `SELECT FROM forge.channels WHERE project = $1 AND name = $2 FOR NO KEY UPDATE`
 
 func scanChannel(row pgx.CollectableRow) (c model.Channel, err error) {
-	err = row.Scan(&c.Project, &c.Name, &c.Publishers, &c.Approvals, &c.Global, &c.Version, &c.Seq, &c.InFlight)
+	err = row.Scan(&c.Project, &c.Name, &c.Publishers, &c.Approvals, &c.Global, &c.After, &c.Version, &c.Seq, &c.InFlight)
 	return c, err
 }
 
@@ -65,29 +65,33 @@ func (a api) setChannel(w http.ResponseWriter, r *http.Request) (int, any, error
 	if err = cmp.Or(err, access.ReadJSON(w, r, &in)); err == nil {
 		err = a.checkSettings(in)
 	}
+	if err == nil && in.After != nil {
+		*in.After, err = a.checkGate(r.Context(), n, *in.After)
+	}
 	if err != nil {
 		return 0, nil, err
 	}
-	const wanted = `(coalesce($3, c.publishers), coalesce($4, c.approvals), coalesce($5, c.global))`
+	const wanted = `(coalesce($3, c.publishers), coalesce($4, c.approvals), coalesce($5, c.global), nullif(coalesce($6, c.after), ''))`
 	var created bool
 	var after []model.Channel
 	err = a.write(r.Context(), func(b *pgx.Batch) {
-		args := []any{n.project, n.name, in.Publishers, in.Approvals, in.Global}
-		affected(b, &created, `INSERT INTO forge.channels (project, name, publishers, approvals, global)
-			VALUES ($1, $2, coalesce($3::text[], '{}'), coalesce($4, 0), coalesce($5, false)) ON CONFLICT DO NOTHING`, args...)
+		args := []any{n.project, n.name, in.Publishers, in.Approvals, in.Global, in.After}
+		affected(b, &created, `INSERT INTO forge.channels (project, name, publishers, approvals, global, after)
+			VALUES ($1, $2, coalesce($3::text[], '{}'), coalesce($4, 0), coalesce($5, false), nullif($6, '')) ON CONFLICT DO NOTHING`, args...)
 		b.Queue(lockChannelSQL, n.project, n.name)
-		b.Queue(`UPDATE forge.channels c SET (publishers, approvals, global) = `+wanted+`
-			WHERE c.project = $1 AND c.name = $2 AND (c.publishers, c.approvals, c.global) <> `+wanted+` AND NOT EXISTS (`+inFlightSQL+`)`, args...)
+		b.Queue(`UPDATE forge.channels c SET (publishers, approvals, global, after) = `+wanted+`
+			WHERE c.project = $1 AND c.name = $2 AND (c.publishers, c.approvals, c.global, c.after) IS DISTINCT FROM `+wanted+` AND NOT EXISTS (`+inFlightSQL+`)`, args...)
 		collect(b, &after, scanChannel, channelSQL+`WHERE c.project = $1 AND c.name = $2`, n.project, n.name)
 	})
 	if err != nil {
 		return 0, nil, err
 	}
 	c := after[0]
-	if in.Publishers != nil && !slices.Equal(*in.Publishers, c.Publishers) || in.Approvals != nil && *in.Approvals != c.Approvals || in.Global != nil && *in.Global != c.Global {
+	if in.Publishers != nil && !slices.Equal(*in.Publishers, c.Publishers) || in.Approvals != nil && *in.Approvals != c.Approvals || in.Global != nil && *in.Global != c.Global ||
+		in.After != nil && *in.After != c.After {
 		return 0, nil, inFlight(c)
 	}
-	access.Describe(r.Context(), n.target(), fmt.Sprintf("publishers: %v, approvals: %d, global: %t", c.Publishers, c.Approvals, c.Global))
+	access.Describe(r.Context(), n.target(), fmt.Sprintf("publishers: %v, approvals: %d, global: %t", c.Publishers, c.Approvals, c.Global)+strings.TrimSuffix(", after: "+c.After, ", after: "))
 	c.Meta = meta("Channel")
 	if created {
 		return http.StatusCreated, c, nil

@@ -173,12 +173,17 @@ func (a api) insert(ctx context.Context, o origin, in intent) (string, error) {
 	if err != nil {
 		return "", err
 	}
-	if c.InFlight != "" {
+	if c.InFlight != "" && c.After == "" {
 		return "", inFlight(c)
 	}
 	version, err := in.choose(c)
 	if err != nil {
 		return "", err
+	}
+	if c.InFlight != "" {
+		if yields, err := a.yields(ctx, c, version, false); err != nil || !yields {
+			return "", cmp.Or(err, inFlight(c))
+		}
 	}
 	id, insert, err := a.admit(ctx, o, in, c, version)
 	if err != nil {
@@ -187,6 +192,7 @@ func (a api) insert(ctx context.Context, o origin, in intent) (string, error) {
 	var stored bool
 	err = a.write(ctx, func(b *pgx.Batch) {
 		b.Queue(lockChannelSQL, c.Project, c.Name)
+		b.Queue(cancelPendingSQL, c.InFlight, o.caller)
 		insert(b, &stored)
 	})
 	if sqlState(err) == releaseDeleted {

@@ -22,13 +22,14 @@ SELECT p.ordinal, p.id, p.project, p.channel, p.version, coalesce(p.previous, ''
        CASE p.state WHEN 'Published' THEN p.seq ELSE 0 END, coalesce(p.epoch, 0), p.requested_by, p.requested_at, coalesce(p.admitted_by, ''),
        ARRAY(SELECT a.approver FROM forge.approvals a WHERE a.promotion_id = p.id ORDER BY a.at),
        CASE p.state WHEN 'Pending' THEN c.approvals ELSE 0 END, coalesce(p.cancelled_by, ''), p.finished_at, c.global,
+       coalesce((SELECT why FROM forge.gate_of(p.project, p.channel, p.action, p.version) WHERE p.state = 'Pending' AND NOT shut), ''),
        (SELECT coalesce(jsonb_agg(to_jsonb(x) ORDER BY x.position), '[]') FROM forge.publications x WHERE x.promotion_id = p.id)
   FROM forge.promotions p JOIN forge.channels c ON (c.project, c.name) = (p.project, p.channel) `
 
 func (a api) scanPromotion(row pgx.CollectableRow) (n numbered[model.Promotion], err error) {
 	p, global := &n.item, false
 	err = row.Scan(&n.ordinal, &p.ID, &p.Project, &p.Channel, &p.Version, &p.Previous, &p.Action, &p.State, &p.Reason, &p.Seq, &p.Epoch,
-		&p.RequestedBy, &p.RequestedAt, &p.AdmittedBy, &p.ApprovedBy, &p.ApprovalsNeeded, &p.CancelledBy, &p.FinishedAt, &global, &p.Publications)
+		&p.RequestedBy, &p.RequestedAt, &p.AdmittedBy, &p.ApprovedBy, &p.ApprovalsNeeded, &p.CancelledBy, &p.FinishedAt, &global, &p.Gate, &p.Publications)
 	p.Waiting = a.waiting(*p, global)
 	return n, err
 }
@@ -39,6 +40,10 @@ func (a api) waiting(p model.Promotion, global bool) string {
 	switch {
 	case p.State.Final():
 		return ""
+	case p.Gate != "":
+		return p.Gate
+	case p.State == model.Pending && len(p.ApprovedBy) >= p.ApprovalsNeeded: // its gate has just opened or shut
+		return "the ReleaseCoordinator"
 	case p.State == model.Pending:
 		return fmt.Sprintf("approval (%d of %d)", len(p.ApprovedBy), p.ApprovalsNeeded)
 	case p.State == model.Approved && access.Promotion.BlockedBy(maintenance):
@@ -75,8 +80,10 @@ func (a api) promotion(ctx context.Context, given string) (model.Promotion, erro
 	case 2:
 		return model.Promotion{}, access.ErrBadRequest.Because("several promotions start with %q", given).Hinted("give more of the id")
 	}
-	found[0].item.Meta = meta("Promotion")
-	return found[0].item, nil
+	p, err := found[0].item, error(nil)
+	p.Meta = meta("Promotion")
+	p.Outcomes, err = a.outcomes(ctx, p.Project, p.Version)
+	return p, err
 }
 
 func (a api) promotionOf(r *http.Request) (model.Promotion, error) {

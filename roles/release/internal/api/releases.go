@@ -175,6 +175,9 @@ func (a api) release(ctx context.Context, project, version string) (model.Releas
 
 func (a api) showRelease(_ http.ResponseWriter, r *http.Request) (int, any, error) {
 	doc, err := a.release(r.Context(), r.PathValue("project"), r.PathValue("version"))
+	if err == nil {
+		doc.Outcomes, err = a.outcomes(r.Context(), doc.Project, doc.Version)
+	}
 	return http.StatusOK, doc, err
 }
 

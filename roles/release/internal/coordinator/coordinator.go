@@ -164,7 +164,9 @@ UNION ALL
   WHERE x.open AND p.state = 'Published' ORDER BY p.project, p.channel, x.publisher, p.seq)`
 
 func (c *Coordinator) scan(ctx context.Context, g cluster.RoleGuard) (found []task, removals []removal, err error) {
+	var gated int64
 	err = c.cfg.Store.Fenced(ctx, g, func(b *pgx.Batch) {
+		queueGates(b, &gated)
 		b.Queue(scanSQL).Query(func(rows pgx.Rows) (err error) {
 			found, err = pgx.CollectRows(rows, pgx.RowToStructByPos[task])
 			return err
@@ -174,5 +176,8 @@ func (c *Coordinator) scan(ctx context.Context, g cluster.RoleGuard) (found []ta
 			return err
 		})
 	})
+	if err == nil && gated > 0 {
+		c.cfg.Changed()
+	}
 	return found, removals, err
 }

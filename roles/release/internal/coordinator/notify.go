@@ -6,7 +6,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"math/rand/v2"
 	"slices"
 	"time"
 
@@ -16,13 +15,6 @@ import (
 	"github.com/forgeyard/forgeyard/roles/release/internal/publish"
 	"github.com/forgeyard/forgeyard/roles/release/model"
 	"github.com/forgeyard/forgeyard/transport/backoff"
-)
-
-// Timing of notifications. Standard Webhooks asks for exponential retries over several days.
-const (
-	notifyTimeout    = 15 * time.Second
-	maxNotifyBackoff = time.Hour
-	giveUpAfter      = 75 * time.Hour // since the promotion was published
 )
 
 // schedule is what decides whether and when a notification is sent.
@@ -74,19 +66,11 @@ func (c *Coordinator) notify(ctx, calls context.Context, g cluster.RoleGuard, t 
 		return c.record(ctx, g, p, x, model.Published, "")
 	case errors.Is(failure, model.ErrRefused):
 		return c.record(ctx, g, p, x, model.Failed, failure.Error())
-	case s.Now.Sub(s.Published) > giveUpAfter:
-		return c.record(ctx, g, p, x, model.Failed, fmt.Sprintf("given up after %.0f hours: %v", giveUpAfter.Hours(), failure))
+	case s.Now.Sub(s.Published) > publish.GiveUpAfter:
+		return c.record(ctx, g, p, x, model.Failed, fmt.Sprintf("given up after %.0f hours: %v", publish.GiveUpAfter.Hours(), failure))
 	}
-	x.pause = pauseAfter(x.Attempts, failure)
+	x.pause = publish.PauseAfter(x.Attempts, failure)
 	return c.record(ctx, g, p, x, model.Unknown, failure.Error())
-}
-
-// pauseAfter is the backoff, or the longer pause that the receiver asked for. Jitter keeps channels from retrying together.
-func pauseAfter(failures int, failure error) time.Duration {
-	var throttled publish.Throttled
-	errors.As(failure, &throttled)
-	pause := backoff.Delay(failures, firstBackoff, maxNotifyBackoff)
-	return max(pause, throttled.Pause) + rand.N(pause/4)
 }
 
 // timedNotifier is a Notifier that reports when the promotion was published.
@@ -101,7 +85,7 @@ func (c *Coordinator) deliver(ctx context.Context, g cluster.RoleGuard, p model.
 	}
 	key := p.Promotion + "-" + x.Name
 	if inspector, ok := notifier.(model.Inspector); ok && x.State != model.Pending {
-		received, err := call(ctx, notifyTimeout, func(ctx context.Context) (bool, error) { return inspector.Received(ctx, key) })
+		received, err := call(ctx, publish.CallTimeout, func(ctx context.Context) (bool, error) { return inspector.Received(ctx, key) })
 		if errors.Is(err, model.ErrRefused) {
 			err = errors.New(err.Error()) // a refused question leaves the delivery unknown
 		}
@@ -115,7 +99,7 @@ func (c *Coordinator) deliver(ctx context.Context, g cluster.RoleGuard, p model.
 	if err := g.Check(); err != nil {
 		return err
 	}
-	return do(ctx, notifyTimeout, func(ctx context.Context) error {
+	return do(ctx, publish.CallTimeout, func(ctx context.Context) error {
 		if timed, ok := notifier.(timedNotifier); ok {
 			return timed.NotifyAt(ctx, key, p, published)
 		}

@@ -9,6 +9,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"math/rand/v2"
 	"net/http"
 	"net/url"
 	"strconv"
@@ -17,6 +18,7 @@ import (
 
 	"github.com/forgeyard/forgeyard/roles/release/internal/signature"
 	"github.com/forgeyard/forgeyard/roles/release/model"
+	"github.com/forgeyard/forgeyard/transport/backoff"
 )
 
 const (
@@ -26,11 +28,44 @@ const (
 	maxPause      = 24 * time.Hour // of a Retry-After
 )
 
-type webhook struct {
+// The rules of retries. Standard Webhooks asks for exponential retries over several days.
+const (
+	CallTimeout  = 15 * time.Second
+	GiveUpAfter  = 75 * time.Hour // since the event
+	firstBackoff = 250 * time.Millisecond
+	maxBackoff   = time.Hour
+)
+
+// PauseAfter is the backoff, or the longer pause that the receiver asked for. Jitter keeps senders from retrying together.
+func PauseAfter(failures int, failure error) time.Duration {
+	var throttled Throttled
+	errors.As(failure, &throttled)
+	pause := backoff.Delay(failures, firstBackoff, maxBackoff)
+	return max(pause, throttled.Pause) + rand.N(pause/4)
+}
+
+// Sender posts JSON to one URL.
+type Sender struct {
 	url    string
-	keys   signature.Keys
+	keys   *signature.Keys // nil: it does not sign
 	client *http.Client
 }
+
+// NewSender returns the sender of a URL. With an empty secret it does not sign.
+func NewSender(target, secret string, transport http.RoundTripper) (Sender, error) {
+	s := Sender{url: target, client: &http.Client{
+		Transport:     transport,
+		CheckRedirect: func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse }, // only the configuration names URLs
+	}}
+	if secret == "" {
+		return s, nil
+	}
+	keys, err := signature.Parse(secret)
+	s.keys = &keys
+	return s, err
+}
+
+type webhook struct{ Sender }
 
 // inspectedWebhook can ask its receiver whether a notification has arrived.
 type inspectedWebhook struct {
@@ -50,14 +85,14 @@ type Throttled struct {
 // NewWebhook returns the notifier of a URL; signature.Parse describes the secret.
 // With a status URL the result is a model.Inspector; "{id}" in that URL stands for the webhook-id.
 func NewWebhook(target, statusURL, secret string, transport http.RoundTripper) (model.Notifier, error) {
-	keys, err := signature.Parse(secret)
+	if _, err := signature.Parse(secret); err != nil { // also an empty one
+		return nil, err
+	}
+	sender, err := NewSender(target, secret, transport)
 	if err != nil {
 		return nil, err
 	}
-	w := webhook{url: target, keys: keys, client: &http.Client{
-		Transport:     transport,
-		CheckRedirect: func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse }, // only the configuration names URLs
-	}}
+	w := webhook{sender}
 	if statusURL != "" {
 		return inspectedWebhook{w, statusURL}, nil
 	}
@@ -79,6 +114,11 @@ func (w webhook) NotifyAt(ctx context.Context, key string, p model.Pointer, publ
 	if err != nil {
 		return err
 	}
+	return w.Post(ctx, key, body)
+}
+
+// Post makes one attempt. key is the same for every repetition.
+func (w Sender) Post(ctx context.Context, key string, body []byte) error {
 	a, err := w.send(ctx, http.MethodPost, w.url, webhookID(key), body)
 	switch {
 	case err != nil || a.status/100 == 2:
@@ -113,7 +153,7 @@ func (a answer) failure(who string) error {
 }
 
 // send makes one signed request.
-func (w webhook) send(ctx context.Context, method, target, id string, body []byte) (answer, error) {
+func (w Sender) send(ctx context.Context, method, target, id string, body []byte) (answer, error) {
 	req, err := http.NewRequestWithContext(ctx, method, target, bytes.NewReader(body))
 	if err != nil {
 		return answer{}, model.Refusef("the webhook's URL is malformed")
@@ -122,7 +162,9 @@ func (w webhook) send(ctx context.Context, method, target, id string, body []byt
 	req.Header.Set("Content-Type", "application/json")
 	req.Header.Set("Webhook-Id", id)
 	req.Header.Set("Webhook-Timestamp", now)
-	req.Header.Set("Webhook-Signature", w.keys.Sign(id, now, body))
+	if w.keys != nil {
+		req.Header.Set("Webhook-Signature", w.keys.Sign(id, now, body))
+	}
 	resp, err := w.client.Do(req)
 	if failed := (*url.Error)(nil); errors.As(err, &failed) {
 		err = failed.Err // the URL may hold a secret, and API callers read this error

@@ -74,14 +74,20 @@ WITH waiting AS MATERIALIZED (
    ORDER BY d.agent_id, d.lease_id), moved AS MATERIALIZED (
   SELECT w.agent_id FROM (SELECT DISTINCT agent_id FROM waiting) w
    WHERE ((SELECT a.link FROM forge.agents a WHERE a.id = w.agent_id) = ANY ($2::text[])) IS NOT TRUE)
-SELECT d.agent_id, d.lease_id::text, d.generation, d.epoch, j.run_id, j.id, l.attempt, j.steps, j.env, j.timeout_ms,
+SELECT d.agent_id, d.lease_id::text, d.generation, d.epoch, j.run_id, j.id, l.attempt, j.steps,
+       CASE WHEN j.condition IS NULL THEN j.env ELSE j.env || ` + failedJobsSQL + ` END, j.timeout_ms,
        coalesce((SELECT 'sha256:' || encode(r.source, 'hex') FROM forge.runs r WHERE r.id = j.run_id), ''),
        j.outputs, CASE WHEN j.needs = '{}' THEN '[]' ELSE ` + inputsSQL + ` END
   FROM waiting d CROSS JOIN LATERAL (
     SELECT l.job_id, l.attempt FROM forge.leases l
      WHERE l.id = d.lease_id AND l.state IS NOT DISTINCT FROM 'active' AND l.cancel_requested_at IS NULL OFFSET 0) l CROSS JOIN LATERAL (
-    SELECT j.id, j.run_id, j.steps, j.env, j.timeout_ms, j.outputs, j.needs, j.after FROM forge.jobs j WHERE j.id = l.job_id OFFSET 0) j
+    SELECT j.id, j.run_id, j.steps, j.env, j.timeout_ms, j.outputs, j.needs, j.after, j.condition FROM forge.jobs j WHERE j.id = l.job_id OFFSET 0) j
  WHERE d.agent_id NOT IN (SELECT agent_id FROM moved)`
+
+// failedJobsSQL tells job j, which runs after a failure or always, which jobs of its run have failed so far.
+const failedJobsSQL = `
+ (SELECT jsonb_build_object('FORGEYARD_FAILED_JOBS', left(coalesce(string_agg(f.name, E'\n' ORDER BY f.seq), ''), 16000))
+    FROM forge.jobs f WHERE f.run_id = j.run_id AND f.state IS NOT DISTINCT FROM 'failed' AND NOT f.allow_failure)`
 
 // KeptSQL selects the artifacts x of job j and lease l that count: those of the attempt that succeeded, and those that the
 // last attempt of a failed job was told to keep always.

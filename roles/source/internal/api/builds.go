@@ -28,7 +28,7 @@ const (
 const buildsSQL = `
 SELECT b.ordinal, b.id, r.name, b.number, b.event, b.ref, b.commit, b.title, b.author, b.pull, coalesce(b.schedule, ''), b.due_at, coalesce(b.rerun_of, ''),
        coalesce(b.requested_by, ''), coalesce(b.approved_by, ''), coalesce(b.cancelled_by, ''), b.state, b.reason, b.warnings, coalesce(b.run_id, ''),
-       b.releases, b.created_at, b.finished_at
+       b.releases, b.created_at, b.finished_at, r.forge
   FROM forge.builds b JOIN forge.repositories r ON r.id = b.repository_id `
 
 // listed is a build with its place in lists.
@@ -37,9 +37,11 @@ type listed struct {
 	model.Build
 }
 
-func scanBuild(row pgx.CollectableRow) (b listed, err error) {
+func (a API) scanBuild(row pgx.CollectableRow) (b listed, err error) {
+	var forge string
 	err = row.Scan(&b.ordinal, &b.ID, &b.Repository, &b.Number, &b.Event, &b.Ref, &b.Commit, &b.Title, &b.Author, &b.PullRequest, &b.Schedule, &b.DueAt, &b.RerunOf,
-		&b.RequestedBy, &b.ApprovedBy, &b.CancelledBy, &b.State, &b.Reason, &b.Warnings, &b.Run, &b.Releases, &b.CreatedAt, &b.FinishedAt)
+		&b.RequestedBy, &b.ApprovedBy, &b.CancelledBy, &b.State, &b.Reason, &b.Warnings, &b.Run, &b.Releases, &b.CreatedAt, &b.FinishedAt, &forge)
+	a.link(&b.Build, forge)
 	return b, err
 }
 
@@ -54,15 +56,17 @@ func (a API) build(ctx context.Context, id string) (model.Build, error) {
 	}
 	var found []listed
 	var statuses []model.Status
+	var rollouts []model.Rollout
 	err := a.Store.Batch(ctx, func(b *pgx.Batch) {
-		query.Rows(b, &found, scanBuild, buildsSQL+`WHERE b.id = $1`, strings.ToUpper(id))
+		query.Rows(b, &found, a.scanBuild, buildsSQL+`WHERE b.id = $1`, strings.ToUpper(id))
 		query.Structs(b, &statuses, statusesSQL, strings.ToUpper(id))
+		query.Column(b, &rollouts, deliveriesSQL, strings.ToUpper(id))
 	})
 	if err != nil || len(found) == 0 {
 		return model.Build{}, cmp.Or[error](err, missing)
 	}
 	b := found[0].Build
-	b.Meta, b.Statuses = meta("Build"), statuses
+	b.Meta, b.Statuses, b.Rollouts = meta("Build"), statuses, rollouts
 	return b, nil
 }
 
@@ -104,7 +108,7 @@ func (a API) listBuilds(_ http.ResponseWriter, r *http.Request) (_ int, list mod
 	var rows []listed
 	mine := who.Scopes(access.BuildRead)
 	err = a.Store.Batch(ctx, func(b *pgx.Batch) {
-		query.Rows(b, &rows, scanBuild, buildsSQL+`WHERE r.removed_at IS NULL AND $1 IN ('', r.name) AND ($2::text[] IS NULL OR b.ref = ANY ($2)) AND $3 IN ('', b.state)
+		query.Rows(b, &rows, a.scanBuild, buildsSQL+`WHERE r.removed_at IS NULL AND $1 IN ('', r.name) AND ($2::text[] IS NULL OR b.ref = ANY ($2)) AND $3 IN ('', b.state)
 			AND $4::bigint IN (0, b.number) AND ($5::bigint = 0 OR b.ordinal < $5) AND (r.name = ANY ($7::text[]) OR r.name ^@ ANY ($8::text[]))
 			AND ($9 = '' OR b.run_id = $9) AND ($10 = '' OR strpos(lower(b.title || ' ' || b.author), lower($10)) > 0 OR starts_with(b.commit, $10))
 			ORDER BY b.ordinal DESC LIMIT $6`, name, refsNamed(q.Get("ref")), state, number, after, limit+1, mine.Names, mine.Prefixes,

@@ -102,8 +102,21 @@ func (a API) explainRef(ctx context.Context, repo model.Repository, name, commit
 		return e.say(model.CauseFirstScan, fmt.Sprintf("%s was at %s before the repository was added, or its build is past retention", short, model.ShortCommit(pushed)),
 			fmt.Sprintf("push again, or run: forgeyard build start %s REF", repo.Name)), nil
 	}
-	return a.explainBuild(ctx, stored.Build)
+	if e.Explanation, err = a.explainBuild(ctx, stored.Build); err != nil || e.Cause != model.Cause(model.Filtered) {
+		return e.Explanation, err
+	}
+	// A file that builds only pull requests filters the push, and the pull request's build is what its author looks for.
+	var ofPull []string
+	if err := a.Store.Batch(ctx, func(b *pgx.Batch) { query.Column(b, &ofPull, pullBuildSQL, stored.Build, e.Ref.Branch()) }); err != nil || len(ofPull) == 0 {
+		return e.Explanation, err
+	}
+	return a.explainBuild(ctx, ofPull[0])
 }
+
+// pullBuildSQL selects the newest build of the same commit for a pull request from the branch.
+const pullBuildSQL = `
+SELECT p.id FROM forge.builds b JOIN forge.refs f ON f.repository_id = b.repository_id AND f.pull @> jsonb_build_object('branch', $2::text, 'fork', false)
+  JOIN forge.builds p ON (p.repository_id, p.ref, p.commit) = (b.repository_id, f.ref, b.commit) WHERE b.id = $1 ORDER BY p.number DESC LIMIT 1`
 
 func notSeen(short, pushed string, repo model.Repository) string {
 	message := fmt.Sprintf("%s is at %s, which the fleet has not seen yet", short, model.ShortCommit(pushed))
@@ -131,7 +144,11 @@ func (a API) explainBuild(ctx context.Context, id string) (model.Explanation, er
 	}
 	e, name := explanation{model.Explanation{Repository: b.Repository, Ref: b.Ref, Build: &b}}, fmt.Sprintf("%s#%d", b.Repository, b.Number)
 	stalled, isStalled := a.stalled(e)
+	undone := slices.IndexFunc(b.Rollouts, func(r model.Rollout) bool { return r.Fate.Bad() })
 	switch {
+	case b.State == model.Succeeded && undone >= 0:
+		r := b.Rollouts[undone]
+		return e.say(model.Cause(b.State), fmt.Sprintf("the build has succeeded, but is not live in %s: %s", r.Environment, r.Reason), "see: forgeyard env status "+r.Environment), nil
 	case b.State.Final():
 		return e.say(model.Cause(b.State), cmp.Or(b.Reason, "the build has succeeded"), hintAfter(b, name)), nil
 	case isStalled:

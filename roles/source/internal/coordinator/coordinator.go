@@ -93,6 +93,7 @@ type Config struct {
 type Coordinator struct {
 	Config
 	observe, build, report *loop.Wake
+	outcomes               *loop.Wake
 	turn                   chan struct{} // held during a fenced transaction
 	hasRepositories        atomic.Bool
 	awaitsOthers           atomic.Bool // a build waits for its run or for a channel
@@ -102,7 +103,7 @@ type Coordinator struct {
 
 // New makes a coordinator. It works only under a guard.
 func New(cfg Config) *Coordinator {
-	c := &Coordinator{Config: cfg, observe: loop.NewWake(), build: loop.NewWake(), report: loop.NewWake(), turn: make(chan struct{}, 1), metrics: newMetrics()}
+	c := &Coordinator{Config: cfg, observe: loop.NewWake(), build: loop.NewWake(), report: loop.NewWake(), outcomes: loop.NewWake(), turn: make(chan struct{}, 1), metrics: newMetrics()}
 	cfg.Bus.Subscribe(events.Sources, c.observe.Notify)
 	cfg.Bus.Subscribe(events.Builds, c.build.Notify)
 	cfg.Bus.Subscribe(events.Happens, func() {
@@ -118,6 +119,8 @@ func (c *Coordinator) Spec() actors.RoleSpec {
 	config := func(name string, wake *loop.Wake, rest time.Duration) loop.Config {
 		return loop.Config{Name: name, Wake: wake, Rest: rest, Retry: poll, Writable: c.Store.Writable, Logger: c.Logger}
 	}
+	outcomes := config("outcomes", c.outcomes, 100*time.Millisecond)
+	outcomes.Step = c.reportOutcomes
 	housekeeping := config("housekeeping", nil, 0)
 	housekeeping.Step = c.newHousekeeping()
 	return actors.RoleSpec{
@@ -126,7 +129,7 @@ func (c *Coordinator) Spec() actors.RoleSpec {
 			{Name: "observe", Run: loop.WithLanes(config("observe", c.observe, 10*time.Millisecond), c.newObserver)},
 			{Name: "build", Run: loop.WithLanes(config("build", c.build, 10*time.Millisecond), c.newBuilder)},
 			{Name: "report", Run: loop.WithLanes(config("report", c.report, 0), c.newReporter)},
-			housekeeping.Loop(),
+			outcomes.Loop(), housekeeping.Loop(),
 		},
 	}
 }
@@ -163,6 +166,7 @@ func (c *Coordinator) write(ctx context.Context, g cluster.RoleGuard, fill func(
 	err := c.fenced(ctx, g, fill)
 	if err == nil {
 		c.report.Notify()
+		c.outcomes.Notify()
 		c.build.Notify()
 		c.Bus.Notify(events.Happens)
 	}

@@ -243,6 +243,11 @@ func (c *Coordinator) plan(ctx, calls context.Context, g cluster.RoleGuard, b bu
 	}
 	facts := model.Build{Repository: b.Name, Number: b.Number, Event: b.Event, Ref: b.Ref, Commit: b.Commit, PullRequest: b.Pull, Schedule: b.Schedule}
 	plan, warnings = model.NewPlan(facts, store.Text(describe, maxTitle), file, selection, b.Rights, b.DefaultBranch)
+	for _, j := range plan.Run.Jobs {
+		if c.PublicURL != "" {
+			j.Env["FORGEYARD_BUILD_URL"] = c.PublicURL + "/console/builds/" + b.ID
+		}
+	}
 	if err := plan.Run.Validate(); err != nil {
 		return plan, nil, &ending{model.Invalid, "with the build's variables and the repository's labels: " + err.Error()}
 	}

@@ -115,6 +115,20 @@ func (f *Forge) HookSecret() (string, error) { return readSecret(f.cfg.Secret) }
 // URL is where git fetches a repository.
 func (f *Forge) URL(repo string) string { return f.base + repo + ".git" }
 
+// Pages returns the web pages of a commit and of a pull request (0: none). Plain Git has neither.
+func (f *Forge) Pages(repo, commit string, pull int64) (commitURL, pullURL string) {
+	if f.API == nil {
+		return "", ""
+	}
+	if folder := "/pull/"; pull != 0 {
+		if f.cfg.Kind == config.GiteaForge {
+			folder = "/pulls/"
+		}
+		pullURL = fmt.Sprint(f.base, repo, folder, pull)
+	}
+	return f.base + repo + "/commit/" + commit, pullURL
+}
+
 // Anonymous returns a repository's URL without a credential.
 func (f *Forge) Anonymous(repo string) git.Remote { return git.Remote{Forge: f.Name, URL: f.URL(repo)} }
 

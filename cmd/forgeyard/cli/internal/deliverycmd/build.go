@@ -12,6 +12,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/forgeyard/forgeyard/cmd/forgeyard/cli/internal/runcmd"
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/cli/internal/shell"
 	"github.com/forgeyard/forgeyard/roles/client"
 	"github.com/forgeyard/forgeyard/roles/source/model"
@@ -22,7 +23,7 @@ func (a *app) buildCommand() *cobra.Command {
 		Use: "build", Short: "See, start and approve the builds of repositories",
 		Long: "A build is one commit of one ref: its run, its commit statuses and its release.\nBUILD is REPOSITORY#NUMBER, such as acme/shop#12, or a build's id.",
 	})
-	c.AddCommand(a.buildListCommand(), a.buildShowCommand(), a.buildWhyCommand(), a.buildStartCommand(), a.buildRerunCommand(),
+	c.AddCommand(a.buildListCommand(), a.buildShowCommand(), a.buildLogsCommand(runcmd.LogsCommand(a.App)), a.buildWhyCommand(), a.buildStartCommand(), a.buildRerunCommand(),
 		a.buildCancelCommand(), a.buildApproveCommand(), a.buildCheckCommand())
 	return c
 }
@@ -121,13 +122,9 @@ func buildStateCell(p *shell.Painter, s model.State) shell.Cell {
 func (a *app) buildShowCommand() *cobra.Command {
 	var wait bool
 	c := &cobra.Command{
-		Use: "show BUILD", Short: "Show a build with its statuses and releases", Args: shell.Args(1, 1, "BUILD"),
+		Use: "show BUILD", Short: "Show a build with its statuses, releases and rollouts", Args: shell.Args(1, 1, "BUILD"),
 		RunE: func(c *cobra.Command, given []string) error {
-			var b model.Build
-			id, err := a.findBuild(c.Context(), given[0])
-			if err == nil {
-				b, err = shell.Call1(c.Context(), a.App, (*client.Client).Build, id)
-			}
+			b, err := a.readBuild(c, given[0])
 			if err != nil {
 				return err
 			}
@@ -140,6 +137,11 @@ func (a *app) buildShowCommand() *cobra.Command {
 func buildResult(b model.Build) shell.Result {
 	return shell.Result{Doc: b, Names: []string{"build/" + b.ID}, Draw: func(p *shell.Painter) {
 		p.Line("%s  %s  %s at %s", buildStateCell(p, b.State), buildName(b), b.Ref.Short(), model.ShortCommit(b.Commit))
+		for _, r := range b.Rollouts {
+			if r.Fate.Bad() {
+				p.Line("%s  in %s", p.Bad("not live"), r.Environment)
+			}
+		}
 		event := strings.TrimSpace(string(b.Event) + " " + b.Schedule)
 		if b.RequestedBy != "" {
 			event += ", requested by " + b.RequestedBy
@@ -160,6 +162,7 @@ func buildResult(b model.Build) shell.Result {
 			facts = append(facts, [2]string{"warning", w})
 		}
 		p.Labelled(facts)
+		drawOutcomes(p, outcomesOf(b))
 		var rows [][]shell.Cell
 		for _, s := range b.Statuses {
 			rows = append(rows, shell.Cells(s.Context, string(s.State), shell.YesNo(&s.Delivered), cmp.Or(s.Error, s.Description)))

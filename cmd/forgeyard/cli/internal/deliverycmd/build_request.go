@@ -5,6 +5,7 @@ package deliverycmd
 import (
 	"context"
 	"fmt"
+	"strings"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -20,25 +21,44 @@ var errNotBuilt = &access.Fault{Code: "FY-SRC-010", Message: "the build did not 
 
 func waitForBuildFlag(c *cobra.Command, wait *bool) *cobra.Command {
 	c.Flags().BoolVar(wait, "wait", false, "wait until the build has finished, and exit with 1 unless it has succeeded; --timeout limits the wait")
+	c.Flags().Bool("live", false, "as --wait, and also for its rollouts; exit with 1 unless it has gone live in every environment that it goes to")
 	return c
 }
 
 // printBuild prints a build; with wait, once it has finished.
 func (a *app) printBuild(c *cobra.Command, b model.Build, wait bool) (err error) {
-	if !wait {
+	live, _ := c.Flags().GetBool("live") // every caller has the flag
+	if !wait && !live {
 		return a.Print(buildResult(b))
 	}
-	if b, err = a.awaitBuild(c, b); err == nil {
+	awaited := func(b model.Build) string {
+		if r, open := rolloutToCome(b); live && open && b.State == model.Succeeded {
+			return fmt.Sprintf("on its way to %s  %s", r.Environment, r.Reason)
+		}
+		return unfinished(b)
+	}
+	if b, err = a.awaitBuild(c, b, awaited); err == nil {
 		err = a.Print(buildResult(b))
 	}
 	if err == nil && b.State != model.Succeeded {
 		err = errNotBuilt.Because("build %s has ended as %s", buildName(b), b.State).Hinted("see: forgeyard build why %s", buildName(b))
 	}
+	if err == nil && live {
+		err = requireLive(b)
+	}
 	return err
 }
 
-// awaitBuild polls until the build is final. It outlasts a failover; only an explicit --timeout ends it early.
-func (a *app) awaitBuild(c *cobra.Command, b model.Build) (model.Build, error) {
+// unfinished says where an open build stands; "" for a final one.
+func unfinished(b model.Build) string {
+	if b.State.Final() {
+		return ""
+	}
+	return fmt.Sprintf("%s  %s", b.State, b.Reason)
+}
+
+// awaitBuild polls until awaited returns "". It outlasts a failover; only an explicit --timeout ends it early.
+func (a *app) awaitBuild(c *cobra.Command, b model.Build, awaited func(model.Build) string) (model.Build, error) {
 	ctx := c.Context()
 	if c.Flags().Changed("timeout") {
 		var cancel context.CancelFunc
@@ -46,8 +66,8 @@ func (a *app) awaitBuild(c *cobra.Command, b model.Build) (model.Build, error) {
 		defer cancel()
 	}
 	said := ""
-	for pace := shell.NewPace(); !b.State.Final(); {
-		if now := fmt.Sprintf("build %s is %s  %s", buildName(b), b.State, b.Reason); now != said && !a.Structured() {
+	for pace := shell.NewPace(); awaited(b) != ""; {
+		if now := fmt.Sprintf("build %s is %s", buildName(b), awaited(b)); now != said && !a.Structured() {
 			a.Note("%s", now)
 			said = now
 		}
@@ -63,7 +83,7 @@ func (a *app) awaitBuild(c *cobra.Command, b model.Build) (model.Build, error) {
 		case ctx.Err() != nil && c.Context().Err() == nil:
 			return b, &client.Error{Problem: access.Problem{
 				Code: client.CodeLost, Kind: "TransportFailure", OutcomeUnknown: true,
-				Message: fmt.Sprintf("build %s is still %s after %s", buildName(b), b.State, a.Timeout), Hint: "it goes on; see: forgeyard build why " + buildName(b),
+				Message: fmt.Sprintf("build %s is still %s after %s", buildName(b), strings.TrimSpace(awaited(b)), a.Timeout), Hint: "it goes on; see: forgeyard build why " + buildName(b),
 			}}
 		case err != nil:
 			return b, err

@@ -137,6 +137,7 @@ func releaseResult(r model.Release) shell.Result {
 		}
 		p.Line("")
 		p.Table([]shell.Column{{Head: "FILE"}, {Head: "SIZE"}, {Head: "MODE", Drop: 1}, {Head: "SHA-256", Drop: 2}}, rows)
+		drawOutcomes(p, r.Outcomes)
 		for _, promotion := range r.Promotions {
 			p.Line("")
 			drawPromotion(p, promotion)

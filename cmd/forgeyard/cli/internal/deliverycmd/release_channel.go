@@ -33,10 +33,11 @@ func (a *app) channelSetCommand() *cobra.Command {
 	var publishers []string
 	var approvals int
 	var global bool
+	var after string
 	c := &cobra.Command{
 		Use: "set PROJECT/CHANNEL", Short: "Create a channel or change its settings", Args: shell.Args(1, 1, "PROJECT/CHANNEL"),
 		Long:    "Create a channel or change its settings. A setting whose flag is left out keeps its value.",
-		Example: "  forgeyard release channel set app/stable --publish downloads --approvals 1",
+		Example: "  forgeyard release channel set app/stable --publish downloads --approvals 1\n  forgeyard release channel set shop/production --after shop/staging",
 		RunE: func(c *cobra.Command, given []string) error {
 			project, name, err := channelName(given[0])
 			if err != nil {
@@ -53,6 +54,9 @@ func (a *app) channelSetCommand() *cobra.Command {
 			if c.Flags().Changed("global") {
 				in.Global = &global
 			}
+			if c.Flags().Changed("after") {
+				in.After = &after
+			}
 			ch, err := shell.Call3(c.Context(), a.App, (*client.Client).SetChannel, project, name, in)
 			if err != nil {
 				return err
@@ -62,6 +66,7 @@ func (a *app) channelSetCommand() *cobra.Command {
 	}
 	c.Flags().StringSliceVar(&publishers, "publish", nil, `publisher of the daemons' configuration; repeat it for more, or give "" for none`)
 	c.Flags().IntVar(&approvals, "approvals", 0, "how many other people must approve each promotion")
+	c.Flags().StringVar(&after, "after", "", "promote a version only once it has been live in this `environment` through its watch; \"\" removes that gate")
 	c.Flags().BoolVar(&global, "global", false, "promote only while no other global channel does")
 	return c
 }
@@ -71,14 +76,14 @@ func channelsResult(doc any, channels []model.Channel, footer string) shell.Resu
 	var rows [][]shell.Cell
 	for _, c := range channels {
 		names = append(names, "channel/"+c.Project+"/"+c.Name)
-		rows = append(rows, shell.Cells(c.Project+"/"+c.Name, c.Version, shell.Amount(c.Seq), strings.Join(c.Publishers, ","), shell.Count(c.Approvals), shell.YesNo(&c.Global), c.InFlight))
+		rows = append(rows, shell.Cells(c.Project+"/"+c.Name, c.Version, shell.Amount(c.Seq), strings.Join(c.Publishers, ","), shell.Count(c.Approvals), shell.YesNo(&c.Global), c.InFlight, c.After))
 	}
 	return shell.Result{Doc: doc, Names: names, Draw: func(p *shell.Painter) {
 		if len(rows) == 0 {
 			p.Line("no channels; create one with: forgeyard release channel set PROJECT/CHANNEL")
 		} else {
 			p.Table([]shell.Column{{Head: "CHANNEL"}, {Head: "VERSION"}, {Head: "SEQ", Drop: 3}, {Head: "PUBLISHERS"}, {Head: "APPROVALS", Drop: 1},
-				{Head: "GLOBAL", Drop: 2}, {Head: "IN FLIGHT"}}, rows)
+				{Head: "GLOBAL", Drop: 2}, {Head: "IN FLIGHT"}, {Head: "AFTER"}}, rows)
 		}
 		p.Line("")
 		p.Line("%s", footer)

@@ -226,9 +226,12 @@ func (a *app) releaseCancelCommand() *cobra.Command {
 func promotionResult(x model.Promotion) shell.Result {
 	return shell.Result{Doc: x, Names: []string{"promotion/" + x.ID}, Draw: func(p *shell.Painter) {
 		drawPromotion(p, x)
+		drawOutcomes(p, x.Outcomes)
 		switch x.State {
 		case model.Pending:
-			p.Line("\nnext: somebody else runs forgeyard release approve %s", x.ID)
+			if len(x.ApprovedBy) < x.ApprovalsNeeded {
+				p.Line("\nnext: somebody else runs forgeyard release approve %s", x.ID)
+			}
 		case model.Approved, model.Promoting:
 			p.Line("\nnext: forgeyard release show %s", x.ID)
 		case model.Failed:

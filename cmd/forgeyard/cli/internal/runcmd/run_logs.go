@@ -189,3 +189,6 @@ func (a *app) tailLogs(ctx context.Context, d runner.RunDocument, jobs []runner.
 	a.Note("%s", ended(d))
 	return nil
 }
+
+// LogsCommand returns a "logs" command of its own, for another group to adapt.
+func LogsCommand(a *shell.App) *cobra.Command { return (&app{App: a}).logsCommand() }

@@ -17,9 +17,11 @@ import (
 
 	"github.com/forgeyard/forgeyard/cluster/access"
 	"github.com/forgeyard/forgeyard/fsm"
+	"github.com/forgeyard/forgeyard/roles/internal/query"
 	"github.com/forgeyard/forgeyard/roles/service/internal/daemon/record"
 	"github.com/forgeyard/forgeyard/roles/service/internal/wire"
 	"github.com/forgeyard/forgeyard/roles/service/model"
+	"github.com/jackc/pgx/v5"
 )
 
 func (a API) plan(_ http.ResponseWriter, r *http.Request) (int, model.Plan, error) {
@@ -71,6 +73,16 @@ func (a API) plan(_ http.ResponseWriter, r *http.Request) (int, model.Plan, erro
 		missing, plan.Notes = a.missingSecrets(r.Context(), p, revision, present)
 		misfits, err = a.misfits(r.Context(), p, revision, present)
 		plan.Problems = append(append(plan.Problems, misfits...), missing...)
+	}
+	if err == nil && back == nil && p.Settings.Follow != "" {
+		var published bool
+		err = a.Store.Batch(r.Context(), func(b *pgx.Batch) {
+			query.Row(b, &published, `SELECT EXISTS (SELECT FROM forge.promotions
+				WHERE (project, version, state) = (split_part($1, '/', 1), $2, 'Published') AND channel = split_part($1, '/', 2))`, p.Settings.Follow, plan.Version)
+		})
+		if !published {
+			plan.Notes = append(plan.Notes, fmt.Sprintf("%s has never published %s, so this passes by its gate and approvals", p.Settings.Follow, plan.Version))
+		}
 	}
 	if !p.Serves() {
 		plan.Changes = append(plan.Changes, "the service starts")

@@ -1,0 +1,110 @@
+// The receivers of notifications: how they are written, shown and checked.
+
+package config
+
+import (
+	"path"
+	"strings"
+
+	"github.com/forgeyard/forgeyard/cluster/config/ron"
+)
+
+// Notify says who hears when a branch breaks, a rollout is undone or an approval is wanted.
+type Notify struct {
+	Receivers []Receiver `ron:"receivers" doc:"Slack(name, url) or Webhook(name, url, secret), each with optional repositories and projects; the same on every daemon"`
+}
+
+// ReceiverKind is Slack or Webhook.
+type ReceiverKind string
+
+// The kinds of receiver.
+const (
+	SlackReceiver   ReceiverKind = "Slack" // also Mattermost and Discord
+	WebhookReceiver ReceiverKind = "Webhook"
+)
+
+// UnmarshalText reads the name.
+func (k *ReceiverKind) UnmarshalText(b []byte) error {
+	return oneOf((*string)(k), string(b), string(SlackReceiver), string(WebhookReceiver))
+}
+
+// Receiver is one destination. RON writes the kind before the parenthesis; JSON has the field kind.
+type Receiver struct {
+	Kind    ReceiverKind `ron:"kind" choices:"Slack,Webhook"`
+	Name    string       `ron:"name"`
+	URL     string       `ron:"url"`
+	URLFrom SecretRef    `ron:"url_from"` // in place of URL, which is a chat's only credential
+	Secret  SecretRef    `ron:"secret"`   // Webhook
+	// With neither filter the receiver gets everything; else what matches a pattern of either.
+	Repositories []string `ron:"repositories"`
+	Projects     []string `ron:"projects"`
+}
+
+// UnmarshalRON reads one receiver and checks it, so that an error points at it.
+func (r *Receiver) UnmarshalRON(v ron.Value) error {
+	type fields Receiver // without this method
+	if _, err := ron.Decode(v, (*fields)(r)); err != nil {
+		return err
+	}
+	if v.Name != "" && r.Kind.UnmarshalText([]byte(v.Name)) != nil || r.Kind == "" {
+		return v.Errorf("a receiver is Slack(…) or Webhook(…); Mattermost and Discord take Slack(…)")
+	}
+	if problem := r.problem(); problem != "" {
+		return v.Errorf("receiver %.64q: %s", r.Name, problem)
+	}
+	return nil
+}
+
+func (r Receiver) problem() string {
+	switch {
+	case !publisherName.MatchString(r.Name):
+		return "name must have 1 to 64 lower-case letters, digits, '.', '_' and '-'"
+	case (r.URL == "") == r.URLFrom.IsZero():
+		return `give either url, or url_from: File("path") or Env("NAME")`
+	case r.URL != "" && !webURL(r.URL):
+		return "url must be http:// or https://, without credentials"
+	case r.Kind == WebhookReceiver && r.Secret.IsZero():
+		return `secret is missing; write secret: File("path") or Env("NAME")`
+	case r.Kind == SlackReceiver && !r.Secret.IsZero():
+		return "a Slack has no secret besides its URL; to keep that in a file, write url_from"
+	}
+	for _, patterns := range [][]string{r.Repositories, r.Projects} {
+		for _, pattern := range patterns {
+			if _, err := path.Match(pattern, ""); err != nil || pattern == "" {
+				return quote(pattern) + " is neither a name nor a pattern such as \"acme/*\""
+			}
+		}
+	}
+	return ""
+}
+
+// String is the receiver as RON writes it, without what may be a token in its URL.
+func (r Receiver) String() string {
+	list := func(all []string) string {
+		quoted := make([]string, len(all))
+		for i, s := range all {
+			quoted[i] = quote(s)
+		}
+		return "[" + strings.Join(quoted, ", ") + "]"
+	}
+	fields := []string{"name: " + quote(r.Name)}
+	for _, f := range []struct{ name, value string }{
+		{"url", quote(hideTokens(r.URL))}, {"url_from", r.URLFrom.String()}, {"secret", r.Secret.String()},
+		{"repositories", list(r.Repositories)}, {"projects", list(r.Projects)},
+	} {
+		if f.value != `""` && f.value != "None" && f.value != "[]" {
+			fields = append(fields, f.name+": "+f.value)
+		}
+	}
+	return string(r.Kind) + "(" + strings.Join(fields, ", ") + ")"
+}
+
+func (c *checker) receivers() {
+	seen := map[string]bool{}
+	for i, r := range c.l.Notify.Receivers {
+		if seen[r.Name] {
+			c.invalid(c.item("notify.receivers", i), "deliveries are recorded under a receiver's name", "two receivers are named %q", r.Name)
+		}
+		seen[r.Name] = true
+	}
+}

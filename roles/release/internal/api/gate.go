@@ -1,0 +1,69 @@
+// The gate of a channel: checking it, and replacing the promotion that waits at it.
+
+package api
+
+import (
+	"context"
+	"strings"
+
+	"github.com/jackc/pgx/v5"
+
+	"github.com/forgeyard/forgeyard/cluster"
+	"github.com/forgeyard/forgeyard/fsm"
+	"github.com/forgeyard/forgeyard/roles/release/model"
+	service "github.com/forgeyard/forgeyard/roles/service/model"
+)
+
+// checkGate refuses a gate that could never open. It returns the environment's full name.
+func (a api) checkGate(ctx context.Context, n channelName, after string) (string, error) {
+	if after == "" {
+		return "", nil
+	}
+	if err := cluster.RequireFeature(a.View().View, fsm.Feature4, "a gate"); err != nil {
+		return "", err
+	}
+	if !strings.Contains(after, "/") {
+		after = n.project + "/" + after
+	}
+	project, name, _ := strings.Cut(after, "/")
+	if err := model.CheckName("environment", name); err != nil {
+		return "", err
+	}
+	if project != n.project {
+		return "", model.ErrChannel.Because("a gate compares versions, so its environment must be of the project %s", n.project)
+	}
+	var follows []string
+	err := a.DB.Batch(ctx, func(b *pgx.Batch) {
+		collect(b, &follows, pgx.RowTo[string], `SELECT coalesce(settings->>'follow', '') FROM forge.environments WHERE name = $1 AND NOT deleted`, after)
+	})
+	switch {
+	case err != nil:
+		return "", err
+	case len(follows) == 0:
+		return "", model.ErrChannel.Because("there is no environment %s", after).Hinted("--after takes an environment, not a channel; see: forgeyard env list")
+	case follows[0] == n.String():
+		return "", model.ErrChannel.Because("%s follows %s, so it would never get a version that waits for it", after, n).Hinted("let it follow a channel of its own")
+	}
+	return after, nil
+}
+
+// yields reports whether the channel's promotion in flight gives way to a request for a version. A Pending one does
+// if the caller may replace it, or if it is subject to a gate and is neither a rollback nor of the same version.
+func (a api) yields(ctx context.Context, c model.Channel, version string, replaceable bool) (bool, error) {
+	if c.After == "" && !replaceable {
+		return false, nil
+	}
+	p, err := a.promotion(ctx, c.InFlight)
+	return p.State == model.Pending && (replaceable || p.Action != model.Rollback && p.Version != version), err
+}
+
+// cancelPendingSQL cancels a promotion that yields, unless it has been approved meanwhile.
+const cancelPendingSQL = `UPDATE forge.promotions SET state = 'Cancelled', cancelled_by = $2 WHERE id = $1 AND state = 'Pending'`
+
+// outcomesSQL selects how a version has fared in each environment of its project.
+const outcomesSQL = `SELECT to_jsonb(o) FROM forge.version_outcomes($1, $2) o`
+
+func (a api) outcomes(ctx context.Context, project, version string) (all []service.Outcome, err error) {
+	err = a.DB.Batch(ctx, func(b *pgx.Batch) { collect(b, &all, pgx.RowTo[service.Outcome], outcomesSQL, project, version) })
+	return all, err
+}

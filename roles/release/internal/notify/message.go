@@ -1,0 +1,77 @@
+// The text of a notification in a chat.
+
+package notify
+
+import (
+	"fmt"
+	"regexp"
+	"strings"
+	"unicode"
+
+	"github.com/forgeyard/forgeyard/roles/release/model"
+)
+
+// Lengths in characters. Discord refuses a message of more than 2,000.
+const (
+	maxName  = 100
+	maxCause = 400
+)
+
+// chatText is the same for Slack, Mattermost and Discord, so it uses only code spans and a bare link.
+func chatText(n model.Notification) string {
+	subject, version := inert(n.Subject, maxName), inert(n.Version, maxName)
+	branch := inert(n.Repository, maxName) + " " + inert(strings.TrimPrefix(n.Ref, "refs/heads/"), maxName)
+	if n.Subject != "" {
+		branch = "The schedule " + subject + " of " + branch
+	}
+	lines := []string{map[model.News]string{
+		model.BranchBroken:      "🔴 " + branch + " is broken",
+		model.BranchMended:      "🟢 " + branch + " is mended",
+		model.RolloutReverted:   fmt.Sprintf("🔴 %s did not go live in %s", version, subject),
+		model.RolloutRolledBack: fmt.Sprintf("🔴 %s was rolled back in %s", version, subject),
+		model.EnvironmentMended: fmt.Sprintf("🟢 %s is mended: %s is live", subject, version),
+		model.ApprovalWanted:    fmt.Sprintf("🟡 %s waits for approval to %s", version, subject),
+		model.TaskFailed:        "🔴 The task " + subject + " has failed or was missed",
+		model.TaskMended:        "🟢 The task " + subject + " succeeds again",
+		model.CertificateFailed: "🔴 The certificate of " + subject + " cannot be issued or renewed",
+		model.CertificateMended: "🟢 The certificate of " + subject + " has been issued",
+		model.TestNews:          "Forgeyard can send notifications here",
+	}[n.Kind]}
+	if lines[0] == "" { // a newer build has stored it
+		lines[0] = inert(string(n.Kind), maxName) + " " + subject
+	}
+	if n.Commit != "" {
+		lines = append(lines, fmt.Sprintf("Commit %.7s by %s: %s", n.Commit, inert(n.Author, maxName), inert(n.Title, maxName)))
+	}
+	if n.Cause != "" {
+		lines = append(lines, "Cause: "+inert(n.Cause, maxCause))
+	}
+	if n.Link != "" {
+		lines = append(lines, n.Link)
+	}
+	return strings.Join(lines, "\n")
+}
+
+// Chats find mentions, links and entities also inside a code span. An invisible character keeps them from matching.
+var active = regexp.MustCompile(`(@|&|:/|\pL\.|\d\.\pL)`)
+
+const wordJoiner = "\u2060"
+
+// inert returns a text as a code span of one line in which no mention, link or markup takes effect.
+func inert(text string, limit int) string {
+	chars := []rune(strings.Join(strings.Fields(text), " "))
+	if len(chars) > limit {
+		chars = append(chars[:limit-1], '…')
+	}
+	for i, c := range chars {
+		if twin, syntax := map[rune]rune{'`': '\'', '<': '‹', '>': '›', '\\': '∖'}[c]; syntax {
+			chars[i] = twin
+		} else if !unicode.IsGraphic(c) {
+			chars[i] = '?'
+		}
+	}
+	if len(chars) == 0 {
+		return "?"
+	}
+	return "`" + active.ReplaceAllString(string(chars), "${1}"+wordJoiner) + "`"
+}

@@ -1,0 +1,152 @@
+// Package notify sends notifications: at least once, in order for each receiver, and under the ReleaseCoordinator's fence.
+//
+// This file: the loop.
+package notify
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"slices"
+	"time"
+
+	"github.com/jackc/pgx/v5"
+
+	"github.com/forgeyard/forgeyard/actors"
+	"github.com/forgeyard/forgeyard/cluster"
+	"github.com/forgeyard/forgeyard/roles/internal/loop"
+	"github.com/forgeyard/forgeyard/roles/internal/query"
+	"github.com/forgeyard/forgeyard/roles/release/internal/publish"
+	"github.com/forgeyard/forgeyard/roles/release/model"
+	"github.com/forgeyard/forgeyard/roles/store"
+)
+
+// How often the loop looks for work. Without a receiver it only keeps the tables small.
+const (
+	poll     = time.Second
+	idlePoll = time.Minute
+)
+
+const maxDetail = 1000 // bytes of a receiver's answer
+
+// Notifier is the loop and the routes of one daemon.
+type Notifier struct {
+	Store     *store.Store
+	Receivers []Receiver
+	PublicURL string
+	Logger    *slog.Logger
+}
+
+// Loop returns the loop for the ReleaseCoordinator's role.
+func (n Notifier) Loop() actors.Loop {
+	cfg := loop.Config{Name: "notify", Wake: loop.NewWake(), Retry: poll, Writable: n.Store.Writable, Logger: n.Logger}
+	return actors.Loop{Name: cfg.Name, Run: loop.WithLanes(cfg, func(lanes *loop.Lanes[string]) loop.Step {
+		return func(ctx context.Context, g cluster.RoleGuard) (time.Duration, error) { return n.step(ctx, g, lanes) }
+	})}
+}
+
+// mendedSQL reports an environment as mended once a later deployment has been live through its watch. So ten versions
+// that the watch rolls back make one message. A row that a rollout holds is skipped, or the two could deadlock.
+const mendedSQL = `
+SELECT forge.report_condition(c.subject, r.ordinal, false, forge.commit_facts(forge.release_build(r.project, r.version)) || jsonb_build_object(
+         'kind', 'environment.mended', 'project', r.project, 'subject', e.name, 'version', r.version, 'link', '/console/environments/' || e.name))
+  FROM (SELECT subject, position FROM forge.conditions WHERE trouble <> '' AND subject ^@ 'environment/') c
+  JOIN forge.environments e ON e.name = substr(c.subject, length('environment/') + 1)
+  JOIN forge.rollouts r ON r.id = e.live AND r.ordinal > c.position AND r.action = 'deploy'
+ WHERE EXISTS (SELECT FROM forge.version_outcomes(r.project, r.version) o WHERE o.environment = e.name AND o.watched)
+   AND EXISTS (SELECT FROM forge.conditions l WHERE l.subject = c.subject FOR UPDATE SKIP LOCKED)`
+
+// approvalsSQL asks for an approval only once the gate is open.
+const approvalsSQL = `
+INSERT INTO forge.notifications (id, message)
+SELECT p.id, forge.commit_facts(forge.release_build(p.project, p.version)) || jsonb_build_object(
+         'kind', 'approval.wanted', 'project', p.project, 'subject', p.project || '/' || p.channel, 'version', p.version,
+         'cause', p.action || ' requested by ' || p.requested_by, 'link', '/console/promotions/' || p.id)
+  FROM forge.promotions p JOIN forge.channels c ON (c.project, c.name) = (p.project, p.channel)
+ WHERE p.state = 'Pending' AND (SELECT count(*) FROM forge.approvals a WHERE a.promotion_id = p.id) < c.approvals
+   AND NOT EXISTS (SELECT FROM forge.notifications n WHERE n.id = p.id) AND NOT EXISTS (SELECT FROM forge.gate_of(p.project, p.channel, p.action, p.version))`
+
+// messageSQL is the document of a notification n.
+const messageSQL = `n.message || jsonb_build_object('id', n.id, 'at', n.at)`
+
+// dueSQL selects the oldest open delivery of each receiver, if its time has come.
+const dueSQL = `
+SELECT d.notification, ` + messageSQL + `, d.receiver, d.attempts, coordination.clock() - n.at
+  FROM (SELECT DISTINCT ON (receiver) * FROM forge.notification_deliveries WHERE state = 'Pending' ORDER BY receiver, notification) d
+  JOIN forge.notifications n ON n.ordinal = d.notification WHERE d.retry_at IS NULL OR d.retry_at <= coordination.clock()`
+
+type stored struct {
+	Ordinal int64
+	Message model.Notification
+}
+
+type delivery struct {
+	stored
+	Receiver string
+	Attempts int
+	Age      time.Duration
+}
+
+func (n Notifier) step(ctx context.Context, g cluster.RoleGuard, lanes *loop.Lanes[string]) (time.Duration, error) {
+	var fresh []stored
+	var due []delivery
+	err := n.Store.Fenced(ctx, g, func(b *pgx.Batch) {
+		b.Queue(mendedSQL)
+		b.Queue(approvalsSQL)
+		b.Queue(`DELETE FROM forge.notifications WHERE at < (SELECT coordination.clock()) - interval '30 days'`)
+		query.Structs(b, &fresh, `SELECT ordinal, `+messageSQL+` FROM forge.notifications n WHERE NOT dispatched ORDER BY ordinal LIMIT 100`)
+		query.Structs(b, &due, dueSQL)
+	})
+	if err != nil {
+		return 0, fmt.Errorf("scan notifications: %w", err)
+	}
+	if len(fresh) > 0 {
+		return 0, n.Store.Fenced(ctx, g, func(b *pgx.Batch) { n.queueDeliveries(b, fresh) })
+	}
+	for _, d := range due {
+		lanes.Start(ctx, d.Receiver, func(ctx, _ context.Context) error { return n.deliver(ctx, g, d) })
+	}
+	if len(n.Receivers) == 0 {
+		return idlePoll, nil
+	}
+	return poll, nil
+}
+
+func (n Notifier) queueDeliveries(b *pgx.Batch, fresh []stored) {
+	for _, s := range fresh {
+		b.Queue(`UPDATE forge.notifications SET dispatched = true WHERE ordinal = $1`, s.Ordinal)
+		for _, r := range n.Receivers {
+			if r.wants(s.Message) {
+				b.Queue(`INSERT INTO forge.notification_deliveries (notification, receiver) VALUES ($1, $2) ON CONFLICT DO NOTHING`, s.Ordinal, r.Name)
+			}
+		}
+	}
+}
+
+// deliver makes one attempt and records it. A coordinator that dies in between leaves it to be repeated.
+func (n Notifier) deliver(ctx context.Context, g cluster.RoleGuard, d delivery) error {
+	if err := g.Check(); err != nil {
+		return err
+	}
+	failure := errors.New("the coordinator's daemon has no such receiver in notify.receivers")
+	if i := slices.IndexFunc(n.Receivers, func(r Receiver) bool { return r.Name == d.Receiver }); i >= 0 {
+		failure = n.Receivers[i].send(ctx, d.Message, n.PublicURL)
+	}
+	state, detail, pause := model.Published, "", (*time.Duration)(nil)
+	switch {
+	case ctx.Err() != nil:
+		return nil
+	case failure == nil:
+	case errors.Is(failure, model.ErrRefused):
+		state, detail = model.Failed, failure.Error()
+	case d.Age > publish.GiveUpAfter:
+		state, detail = model.Failed, fmt.Sprintf("given up after %.0f hours: %v", publish.GiveUpAfter.Hours(), failure)
+	default:
+		state, detail, pause = model.Pending, failure.Error(), new(publish.PauseAfter(d.Attempts, failure))
+	}
+	return n.Store.Fenced(ctx, g, func(b *pgx.Batch) {
+		b.Queue(`UPDATE forge.notification_deliveries SET state = $3, attempts = attempts + 1, detail = $4, retry_at = coordination.clock() + $5::interval
+			WHERE (notification, receiver) = ($1, $2)`, d.Ordinal, d.Receiver, state, store.Text(detail, maxDetail), pause)
+	})
+}

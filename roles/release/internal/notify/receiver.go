@@ -1,0 +1,94 @@
+// One receiver of the configuration: what it wants, and one attempt to reach it.
+
+package notify
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"net/http"
+	"net/url"
+	"path"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/forgeyard/forgeyard/cluster/config"
+	"github.com/forgeyard/forgeyard/cluster/config/userinput"
+	"github.com/forgeyard/forgeyard/roles/release/internal/publish"
+	"github.com/forgeyard/forgeyard/roles/release/model"
+)
+
+// Receiver is a chat or a signed webhook.
+type Receiver struct {
+	config.Receiver
+	sender publish.Sender
+}
+
+// Open reads a receiver's secrets.
+func Open(cfg config.Receiver, transport http.RoundTripper) (Receiver, error) {
+	target, secret := cfg.URL, ""
+	for value, ref := range map[*string]config.SecretRef{&target: cfg.URLFrom, &secret: cfg.Secret} {
+		if ref.IsZero() {
+			continue
+		}
+		text, err := ref.Read()
+		if err != nil {
+			return Receiver{}, err
+		}
+		if *value = strings.TrimSpace(string(userinput.Text(text))); *value == "" {
+			return Receiver{}, fmt.Errorf("%s is empty", ref)
+		}
+	}
+	u, err := url.Parse(target)
+	if err != nil || u.Host == "" || u.Scheme != "http" && u.Scheme != "https" {
+		return Receiver{}, errors.New("url_from must hold one http:// or https:// URL") // the parser's error would quote it
+	}
+	if cfg.Kind == config.SlackReceiver && isPlainDiscord(u) {
+		u = u.JoinPath("slack")
+	}
+	sender, err := publish.NewSender(u.String(), secret, transport)
+	return Receiver{cfg, sender}, err
+}
+
+// isPlainDiscord recognises the URL that Discord shows, which takes Slack's format only with a suffix.
+func isPlainDiscord(u *url.URL) bool {
+	return (u.Host == "discord.com" || u.Host == "discordapp.com") && path.Base(u.Path) != "slack"
+}
+
+func (r Receiver) wants(n model.Notification) bool {
+	matches := func(patterns []string, name string) bool {
+		return name != "" && slices.ContainsFunc(patterns, func(pattern string) bool {
+			ok, _ := path.Match(pattern, name) // the configuration has checked it
+			return ok || pattern == "*"
+		})
+	}
+	return len(r.Repositories)+len(r.Projects) == 0 || matches(r.Repositories, n.Repository) || matches(r.Projects, n.Project)
+}
+
+func (r Receiver) send(ctx context.Context, n model.Notification, publicURL string) error {
+	if n.Link = publicURL + n.Link; publicURL == "" {
+		n.Link = ""
+	}
+	body, err := json.Marshal(struct {
+		Type      model.News         `json:"type"`
+		Timestamp time.Time          `json:"timestamp"`
+		Data      model.Notification `json:"data"`
+	}{n.Kind, n.At.UTC(), n})
+	if r.Kind == config.SlackReceiver {
+		body, err = json.Marshal(struct {
+			Text        string `json:"text"`
+			UnfurlLinks bool   `json:"unfurl_links"`
+		}{Text: chatText(n)})
+	}
+	if err != nil {
+		return err
+	}
+	ctx, cancel := context.WithTimeout(ctx, publish.CallTimeout)
+	defer cancel()
+	if err = r.sender.Post(ctx, n.ID, body); errors.Is(err, publish.ErrGone) {
+		return model.Refusef("the receiver answered 410 Gone")
+	}
+	return err
+}

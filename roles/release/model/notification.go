@@ -1,0 +1,65 @@
+// The documents of notifications.
+
+package model
+
+import "time"
+
+// News is the kind of a notification.
+type News string
+
+// The kinds of notification.
+const (
+	BranchBroken      News = "branch.broken" // the default branch, or one of its schedules
+	BranchMended      News = "branch.mended"
+	RolloutReverted   News = "rollout.reverted"
+	RolloutRolledBack News = "rollout.rolled_back"
+	EnvironmentMended News = "environment.mended"
+	ApprovalWanted    News = "approval.wanted"
+	TaskFailed        News = "task.failed" // also lost and missed
+	TaskMended        News = "task.mended"
+	CertificateFailed News = "certificate.failed"
+	CertificateMended News = "certificate.mended"
+	TestNews          News = "test"
+)
+
+// Notification is a change that people should hear of. Its texts are untrusted.
+type Notification struct {
+	ID      string    `json:"id"` // the same in every attempt
+	At      time.Time `json:"at"`
+	Kind    News      `json:"kind"`
+	Subject string    `json:"subject,omitempty"` // the environment, channel, schedule, task or domain
+	Project string    `json:"project,omitempty"`
+	Version string    `json:"version,omitempty"`
+	Cause   string    `json:"cause,omitempty"`
+	Link    string    `json:"link,omitempty"` // to the console; receivers get it only if api.public_url is set
+
+	// These are absent if no build has made the version.
+	Repository string `json:"repository,omitempty"`
+	Ref        string `json:"ref,omitempty"`
+	Commit     string `json:"commit,omitempty"`
+	Title      string `json:"title,omitempty"`
+	Author     string `json:"author,omitempty"`
+
+	Deliveries []NotificationDelivery `json:"deliveries,omitempty"` // only in the API's answers
+}
+
+// NotificationDelivery is what one receiver has of one notification.
+type NotificationDelivery struct {
+	Receiver string     `json:"receiver"`
+	State    State      `json:"state"` // Pending, Published or Failed
+	Attempts int        `json:"attempts"`
+	Detail   string     `json:"detail,omitempty"` // why the last attempt failed
+	RetryAt  *time.Time `json:"retry_at,omitempty"`
+}
+
+// NotificationList is the newest notifications, and the receivers that the answering daemon has.
+type NotificationList struct {
+	Meta
+	Notifications []Notification `json:"notifications"`
+	Receivers     []string       `json:"receivers"`
+}
+
+// NotificationTest is the body of POST /v1/notifications/test.
+type NotificationTest struct {
+	Receiver string `json:"receiver,omitempty"` // absent: all
+}

@@ -1,0 +1,95 @@
+// The commit status of each environment that a build's release goes to.
+
+package coordinator
+
+import (
+	"context"
+	"strings"
+	"time"
+
+	"github.com/jackc/pgx/v5"
+
+	"github.com/forgeyard/forgeyard/cluster"
+	"github.com/forgeyard/forgeyard/fsm"
+	"github.com/forgeyard/forgeyard/roles/internal/query"
+	service "github.com/forgeyard/forgeyard/roles/service/model"
+	"github.com/forgeyard/forgeyard/roles/source/model"
+)
+
+// environmentContext begins the contexts of environments. They outlive their build, so its end leaves them alone.
+const environmentContext = "forgeyard/env/"
+
+// unreported is a version whose outcome in an environment may have changed.
+type unreported struct {
+	IDs                  []int64
+	Environment, Version string
+	Build, Commit, Forge string // Build is "" if it is past retention
+	Number, RepositoryID int64
+	Fate                 service.Fate // "" if the environment is deleted
+	Reason, Rollout      string
+}
+
+const unreportedSQL = `
+SELECT u.ids, u.environment, u.version, coalesce(b.id, ''), coalesce(b.commit, ''), coalesce(r.forge, ''), coalesce(b.number, 0), coalesce(r.id, 0),
+       coalesce(o.outcome, ''), coalesce(o.reason, ''), coalesce(o.rollout, '')
+  FROM (SELECT array_agg(id) AS ids, max(id) AS last, environment, version, build FROM forge.unreported_outcomes GROUP BY environment, version, build) u
+  LEFT JOIN forge.builds b ON b.id = u.build LEFT JOIN forge.repositories r ON r.id = b.repository_id
+  LEFT JOIN LATERAL (SELECT * FROM forge.version_outcomes(split_part(u.environment, '/', 1), u.version) o WHERE o.environment = u.environment) o ON true
+ ORDER BY u.last`
+
+// The latest change wins, whichever build of the commit it concerns.
+const wantOutcomeSQL = `
+INSERT INTO forge.statuses AS s (repository_id, commit, context, build, state, description, link, verdict) VALUES ($1, $2, $3, $4, $5, $6, $7, true)
+ON CONFLICT (repository_id, commit, context) DO UPDATE
+   SET build = excluded.build, state = excluded.state, description = excluded.description, link = excluded.link, ` + resendSQL + `
+ WHERE (s.state, s.description) <> (excluded.state, excluded.description)`
+
+// reportOutcomes stores the statuses. It comes back for a version whose hosts are still switching, because no row
+// changes when they have.
+func (c *Coordinator) reportOutcomes(ctx context.Context, g cluster.RoleGuard) (time.Duration, error) {
+	var all []unreported
+	if err := c.fenced(ctx, g, func(b *pgx.Batch) { query.Structs(b, &all, unreportedSQL) }); err != nil || len(all) == 0 {
+		return c.pause(), err
+	}
+	type place struct {
+		repository          int64
+		commit, environment string
+	}
+	latest, done := map[place]unreported{}, []int64{}
+	for _, u := range all {
+		if u.Fate != service.FateDeploying && u.Fate != service.FateLagging || u.Build == "" {
+			done = append(done, u.IDs...)
+		}
+		// A released coordinator would end a pending status together with its build.
+		if f := c.Forges[u.Forge]; u.Build != "" && (f == nil || f.API != nil) && c.View().Feature >= fsm.Feature4 {
+			latest[place{u.RepositoryID, u.Commit, u.Environment}] = u
+		}
+	}
+	err := c.fenced(ctx, g, func(q *pgx.Batch) {
+		for _, u := range latest {
+			state, text := u.status()
+			q.Queue(wantOutcomeSQL, u.RepositoryID, u.Commit, environmentContext+u.Environment, u.Number, state, build{Number: u.Number}.describe(text),
+				"/console/environments/"+u.Environment+"?rollout="+u.Rollout)
+		}
+		q.Queue(`DELETE FROM forge.unreported_outcomes WHERE id = ANY ($1)`, done)
+	})
+	c.report.Notify()
+	return poll, err
+}
+
+func (u unreported) status() (model.StatusState, string) {
+	text := strings.TrimSuffix(strings.ReplaceAll(string(u.Fate), "_", " ")+": "+u.Reason, ": ")
+	switch {
+	case u.Fate == "" || u.Fate == service.FateNone:
+		return model.StatusError, "the environment was deleted"
+	case u.Fate == service.FateDeploying:
+		return model.StatusPending, text
+	case u.Fate.Bad():
+		return model.StatusFailure, text
+	case u.Fate == service.FateSkipped:
+		return model.StatusSuccess, "superseded before its rollout began"
+	case u.Fate == service.FateSuperseded:
+		return model.StatusSuccess, "superseded " + u.Reason
+	}
+	return model.StatusSuccess, text
+}
