@@ -21,7 +21,8 @@ type homePage struct {
 	Forks        []model.Build
 	Builds       []model.Build
 	Environments []service.Environment
-	Runs         []runner.Run // that have not ended
+	Troubled     []service.Environment // those that do not run what they should
+	Runs         []runner.Run          // that have not ended
 }
 
 // home leaves out what the visitor may not read, and what waits for somebody else.
@@ -37,6 +38,9 @@ func (v *visit) home() any {
 		return page
 	}
 	page.Environments = readAllowed(v, api.Environments).Environments
+	page.Troubled = slices.DeleteFunc(slices.Clone(page.Environments), func(e service.Environment) bool {
+		return !slices.Contains([]string{"reverted", "rolled back", "behind", "degraded"}, environmentState(e))
+	})
 	page.Runs = readAllowed(v, with(api.Runs, client.RunFilter{State: runner.RunRunning, Page: client.Page{Limit: few}})).Runs
 	page.Forks = slices.DeleteFunc(readAllowed(v, with(api.Builds, client.BuildFilter{State: model.Waiting, Page: client.Page{Limit: few}})).Builds,
 		func(b model.Build) bool { return !me.MayOn(access.BuildApprove, b.Repository) })

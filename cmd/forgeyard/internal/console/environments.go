@@ -6,6 +6,7 @@ import (
 	"cmp"
 	"context"
 	"slices"
+	"strings"
 
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/console/joblog"
 	"github.com/forgeyard/forgeyard/roles/client"
@@ -26,11 +27,17 @@ func (v *visit) environments() any {
 	}{read(v, v.console.api.Environments).Environments, readAllowed(v, v.console.api.Hosts).Hosts}
 }
 
-// environmentState is an environment in one word. A rollout in flight comes first, then trouble on a host.
+// environmentState is an environment in one word. A rollout in flight comes first, then one that has failed, then trouble on a host.
 func environmentState(e model.Environment) string {
 	switch {
 	case e.Latest != nil && !e.Latest.State.Final(), e.Live != nil && !e.Live.State.Final():
 		return "rolling"
+	case e.Latest != nil && e.Latest.AbortedBy == "" && (e.Latest.State == model.Reverted || e.Latest.State == model.Failed):
+		return "reverted"
+	case e.Behind != "" && e.Live != nil && e.Live.Action == model.Rollback:
+		return "rolled back"
+	case e.Behind != "" && (e.Live == nil || e.Live.Action != model.Stop):
+		return "behind"
 	case e.Live == nil || e.Live.Action == model.Stop:
 		return "stopped"
 	case slices.ContainsFunc(e.Hosts, func(h model.HostStatus) bool { return hostState(h) != "healthy" }):
@@ -134,4 +141,12 @@ func hostRows(r model.Rollout, steps []model.Step) (rows []hostRow) {
 		rows = append(rows, row)
 	}
 	return rows
+}
+
+// fate is how a version has fared, in words.
+func fate(f model.Fate) string {
+	if f == model.FateNone {
+		return "not deployed"
+	}
+	return strings.ReplaceAll(string(f), "_", " ")
 }

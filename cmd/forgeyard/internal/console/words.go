@@ -20,7 +20,7 @@ func functions() template.FuncMap {
 	return template.FuncMap{
 		"tone": tone, "leads": leads, "jobState": jobState, "runState": runState, "verdict": verdict, "effect": maintenanceEffect,
 		"assetVersion": assetVersion, "duration": duration, "size": size, "count": count, "page": pagePath, "buildName": buildName, "attemptState": attemptState,
-		"environmentState": environmentState, "hostState": hostState, "plain": joblog.Plain, "commit": source.ShortCommit,
+		"environmentState": environmentState, "fate": fate, "hostState": hostState, "plain": joblog.Plain, "commit": source.ShortCommit,
 		"waited": func(d runner.Duration) string { return duration(time.Duration(d)) },
 		"words":  func(s string) []string { return strings.Fields(s) },
 		"lower":  func(s fmt.Stringer) string { return strings.ToLower(s.String()) },
@@ -41,9 +41,9 @@ func tone(state string) string {
 	for class, states := range map[string][]string{
 		"good": {"healthy", "yes", "ok", "succeeded", "published", "live", "accepted", "done", "committed", "active", "normal", "ready", "added", "present"},
 		"bad": {"no quorum", "lost", "unreachable", "no", "failure", "broken", "failed", "refused", "rollback_unverified", "revoked", "invalid",
-			"timeout", "error", "unhealthy", "quarantined", "removed", "unconfirmed"},
+			"timeout", "error", "unhealthy", "quarantined", "removed", "unconfirmed", "reverted", "rolled back", "behind", "lagging"},
 		"busy": {"running", "leased", "promoting", "publishing", "deploying", "rolling", "approved", "releasing", "next", "changed"},
-		"idle": {"note", "queued", "blocked", "skipped", "cancelled", "superseded", "waiting", "untouched", "built", "filtered", "no_file", "replaced", "stopped", ""},
+		"idle": {"note", "queued", "blocked", "skipped", "cancelled", "superseded", "waiting", "untouched", "built", "filtered", "no_file", "replaced", "stopped", "not deployed", ""},
 	} {
 		if slices.Contains(states, strings.ToLower(state)) {
 			return class

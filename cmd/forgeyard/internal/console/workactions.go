@@ -152,6 +152,16 @@ func approve(v *visit, q *question, confirmed bool) *access.Problem {
 	}
 	q.Title = fmt.Sprintf("Approve %s %s for the channel %s?", p.Project, p.Version, p.Channel)
 	q.Lines = []string{fmt.Sprintf("Requested by %s. It has %d of %d approvals, and is published with the last one.", p.RequestedBy, len(p.ApprovedBy), p.ApprovalsNeeded)}
+	if p.Gate != "" {
+		q.Lines = append(q.Lines, "It also waits for "+p.Gate+".")
+	}
+	for _, o := range p.Outcomes {
+		if text := strings.TrimSuffix(o.Environment+": "+fate(o.Fate)+": "+o.Reason, ": "); o.Fate.Bad() {
+			q.Warning = append(q.Warning, text)
+		} else {
+			q.List = append(q.List, text)
+		}
+	}
 	q.askPromotion(v, p.Project, p.Channel, p.Previous, p.Version)
 	return nil
 }
