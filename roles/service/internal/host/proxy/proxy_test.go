@@ -239,7 +239,7 @@ func TestExchangesAreTheSameThroughTheProxy(t *testing.T) {
 
 func TestRefusalOfAnUploadArrives(t *testing.T) {
 	proxy := front(t, rawService(t, func(conn net.Conn, _ *http.Request) bool {
-		_, _ = io.WriteString(conn, "HTTP/1.1 413 Too Large\r\nContent-Length: 7\r\n\r\ntoo big")
+		_, _ = io.WriteString(conn, "HTTP/1.1 413 Too Large\r\nConnection: close\r\nContent-Length: 7\r\n\r\ntoo big")
 		return false // with the upload unread, so the connection is reset
 	}))
 	for range 30 {
