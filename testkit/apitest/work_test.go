@@ -78,6 +78,7 @@ func askReleases(w *world) {
 	w.ok(c.Releases(ctx, "app", client.Page{Limit: 2}))
 	w.ok(c.Release(ctx, "app", "1"))
 	w.ok(c.Notifications(ctx))
+	w.refused(c.TestNotification(ctx, release.NotificationTest{}))
 	w.ok(c.SetChannel(ctx, "app", "stable", release.ChannelRequest{Approvals: new(1)}))
 	var p release.Promotion
 	for _, version := range []string{"1", "2"} {
