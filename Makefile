@@ -55,6 +55,7 @@ programs: git tutorial
 	@.ci/ensure-program systemd-analyze systemd
 	@.ci/ensure-program podman podman
 	@.ci/ensure-program runc runc
+	@.ci/ensure-program slirp4netns slirp4netns
 	@.ci/ensure-program busybox busybox-static
 	@.ci/ensure-promtool
 	@.ci/ensure-axe

@@ -24,6 +24,7 @@ import (
 	"github.com/forgeyard/forgeyard/roles/deploy/guest"
 	"github.com/forgeyard/forgeyard/roles/deploy/internal/bundle"
 	"github.com/forgeyard/forgeyard/roles/runner"
+	runs "github.com/forgeyard/forgeyard/roles/runner/model"
 )
 
 // withVector packs code as hook.a with a test vector that expects {}.
@@ -173,6 +174,7 @@ func TestGuestRunCarriesEveryFieldOfARun(t *testing.T) {
 		Name: "j", Steps: []runner.Step{{Name: "s", Argv: []string{"a"}, Run: "b"}}, Env: map[string]string{"A": "b"}, Labels: []string{"l"}, Needs: []string{"n"},
 		Outputs: []runner.Output{{Name: "o", Path: "p", When: "always"}}, Secrets: []string{"S"}, Priority: 1, Timeout: runner.Duration(time.Minute), AttemptLimit: 2, Retries: 1,
 		After: []string{"a"}, When: runner.OnFailure, AllowFailure: true, Cache: []string{"c"}, Image: "i",
+		Services: map[string]runs.Service{"db": {Image: "i", Port: 1, Env: map[string]string{"A": "b"}, Argv: []string{"a"}}},
 	}}}
 	// A field that is added to a run must be added here, and so to package guest. A job's Argv and Run are short for Steps.
 	for _, value := range []reflect.Value{reflect.ValueOf(want), reflect.ValueOf(want.Jobs[0]), reflect.ValueOf(want.Jobs[0].Steps[0]), reflect.ValueOf(want.Jobs[0].Outputs[0])} {

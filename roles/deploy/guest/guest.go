@@ -87,6 +87,16 @@ type Job struct {
 	AllowFailure bool              `json:"allow_failure,omitempty"`
 	Cache        []string          `json:"cache,omitempty"`
 	Image        string            `json:"image,omitempty"`
+
+	Services map[string]Service `json:"services,omitempty"`
+}
+
+// Service is a container that runs beside the steps of a Job.
+type Service struct {
+	Image string            `json:"image"`
+	Port  int               `json:"port"`
+	Env   map[string]string `json:"env,omitempty"`
+	Argv  []string          `json:"argv,omitempty"`
 }
 
 // Step is one command of a Job. Admission modules see a script as the Argv /bin/sh, -ec, SCRIPT.

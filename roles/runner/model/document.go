@@ -120,6 +120,7 @@ type Job struct {
 	AllowFailure bool     `json:"allow_failure,omitempty"`
 	Cache        []string `json:"cache,omitempty"`
 	Image        string   `json:"image,omitempty"`
+	Services     []string `json:"services,omitempty"`    // their names
 	ReusedFrom   string   `json:"reused_from,omitempty"` // a run: the job is not repeated, and its result, log and outputs are those that it had there
 }
 

@@ -7,6 +7,7 @@
 package model
 
 import (
+	"encoding/json"
 	"fmt"
 	"maps"
 	"regexp"
@@ -22,6 +23,7 @@ const (
 	FeatureCaches     = "forgeyard:caches"
 	FeatureCacheTimes = "forgeyard:cache-times" // no job asks for it: a cache does not make a changed file look built
 	FeatureContainers = "forgeyard:containers"  // the agent has Podman or Docker
+	FeatureServices   = "forgeyard:services"    // and starts the services of jobs
 )
 
 // The reserved variables. Each holds names, separated by commas. No step sees them.
@@ -33,17 +35,19 @@ const (
 // More reserved variables. Every release refuses a name with "=" from a user, so not even an older daemon stores a forged one.
 const (
 	imageVariable         = "=image"
-	cachesVariable        = "=caches" // one on each line
+	servicesVariable      = "=services" // JSON
+	cachesVariable        = "=caches"   // one on each line
 	cacheScopeVariable    = "=cache-scope"
 	cacheFallbackVariable = "=cache-fallback"
 )
 
 // Extras are the fields that travel as reserved variables.
 type Extras struct {
-	Secrets []string
-	Always  []string // names of the outputs that are kept after a failure too
-	Image   string
-	Caches  []string
+	Secrets  []string
+	Always   []string // names of the outputs that are kept after a failure too
+	Image    string
+	Caches   []string
+	Services map[string]Service
 
 	StoredSecrets bool // the agent asks its daemon for Secrets
 
@@ -77,6 +81,10 @@ func (j JobSpec) Stored() (env map[string]string, labels []string) {
 		env[imageVariable] = j.Image
 		labels = append(labels, FeatureContainers)
 	}
+	if len(j.Services) > 0 {
+		text, _ := json.Marshal(j.Services) // it has only texts and numbers
+		env[servicesVariable], labels = string(text), append(labels, FeatureServices)
+	}
 	if len(j.Cache) > 0 {
 		env[cachesVariable] = strings.Join(j.Cache, "\n")
 		labels = append(labels, FeatureCaches)
@@ -98,6 +106,8 @@ func SplitExtras(env map[string]string) (own map[string]string, x Extras) {
 			x.Always = strings.Split(value, ",")
 		case imageVariable:
 			x.Image = value
+		case servicesVariable:
+			_ = json.Unmarshal([]byte(value), &x.Services) // only Stored writes it
 		case cachesVariable:
 			x.Caches = strings.Split(value, "\n")
 		case cacheScopeVariable:
@@ -115,7 +125,7 @@ func SplitExtras(env map[string]string) (own map[string]string, x Extras) {
 func SplitFeatures(labels []string) (own, features []string) {
 	own = labels[:0:0]
 	for _, l := range labels {
-		if l == FeatureOutputs || l == FeatureSecrets || l == FeatureStoredSecrets || l == FeatureCaches || l == FeatureCacheTimes || l == FeatureContainers || strings.HasPrefix(l, "@") {
+		if l == FeatureOutputs || l == FeatureSecrets || l == FeatureStoredSecrets || l == FeatureCaches || l == FeatureCacheTimes || l == FeatureContainers || l == FeatureServices || strings.HasPrefix(l, "@") {
 			features = append(features, l)
 		} else {
 			own = append(own, l)

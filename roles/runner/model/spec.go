@@ -98,6 +98,8 @@ type JobSpec struct {
 	AllowFailure bool              `json:"allow_failure,omitempty"` // its failure fails neither the run nor the jobs that wait for it
 	Cache        []string          `json:"cache,omitempty"`         // directories that the agent keeps between jobs; "~/" is HOME
 	Image        string            `json:"image,omitempty"`         // the steps run in a container of this image
+
+	Services map[string]Service `json:"services,omitempty"` // containers that run beside the steps, by name
 }
 
 // Normalized returns the specification with its defaults filled in and labels sorted.
@@ -183,6 +185,13 @@ func (s RunSpec) size() (n int) {
 		add(j.After...)
 		add(j.Cache...)
 		n += len(j.Image)
+		for name, s := range j.Services {
+			add(name, s.Image)
+			add(s.Argv...)
+			for k, v := range s.Env {
+				add(k, v)
+			}
+		}
 		add(j.Secrets...)
 		add(j.Argv...)
 		for _, st := range j.Steps {
@@ -215,7 +224,7 @@ func (j JobSpec) validate() error {
 	if err := j.validateSteps(); err != nil {
 		return err
 	}
-	if err := cmp.Or(j.validateSecrets(), j.validateWhen(), j.validateEnvironment()); err != nil {
+	if err := cmp.Or(j.validateSecrets(), j.validateWhen(), j.validateEnvironment(), j.validateServices()); err != nil {
 		return err
 	}
 	pairs := make([]string, 0, len(j.Env))

@@ -79,7 +79,7 @@ func loosenJobField(name string, v *ron.Value) error {
 		if yamlfile.AsText(v); v.Text != "0" && yamlfile.BareNumber.MatchString(v.Text) {
 			return v.Errorf("timeout: a duration needs a unit: write %q or %q", v.Text+"s", v.Text+"m")
 		}
-	case "priority", "attempt_limit", "retries":
+	case "priority", "attempt_limit", "retries", "port":
 		if yamlfile.WholeNumber.MatchString(v.Text) {
 			v.Kind, v.Text = ron.Number, strings.TrimSuffix(v.Text, ".0")
 		}
@@ -104,6 +104,17 @@ func loosenJobField(name string, v *ron.Value) error {
 	case "needs", "after", "labels", "secrets", "cache":
 		if v.Kind == ron.String {
 			v.Kind, v.Items = ron.List, []ron.Value{*v}
+		}
+	case "services":
+		if v.Kind != ron.Map {
+			return v.Errorf("services: write it like services: {db: {image: postgres:17, port: 5432}}")
+		}
+		for _, service := range v.Fields {
+			for k, f := range service.Value.Fields {
+				if err := loosenJobField(yamlfile.Key(f), &service.Value.Fields[k].Value); err != nil {
+					return err
+				}
+			}
 		}
 	case "steps":
 		if v.Kind == ron.String {

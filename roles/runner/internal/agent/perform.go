@@ -113,7 +113,7 @@ func (a *Agent) work(ctx context.Context, at *attempt, j job, w workspace, out i
 	if err := gitindex.Refresh(w.path(jobPart)); err != nil {
 		_, _ = fmt.Fprintf(out, "== warning: git may take untouched files for changed: %v\n", err)
 	}
-	res = a.steps(ctx, a.taskOf(at, j, w), at.offer.Timeout, out)
+	res = a.steps(ctx, a.taskOf(at, j, w), j.Services, at.offer.Timeout, out)
 	// After the outputs, which may lie in a cache. A job that was killed may have left half a file in one.
 	defer a.keepCaches(held, w, res.exitedByItself(), out)
 	if res.Limit != "" || res.Late || ctx.Err() != nil && res.cause != nil {
@@ -137,15 +137,18 @@ func (a *Agent) work(ctx context.Context, at *attempt, j job, w workspace, out i
 	return withCause(ctx, res)
 }
 
-func (a *Agent) steps(ctx context.Context, task executor.Task, timeout time.Duration, out io.Writer) result {
+func (a *Agent) steps(ctx context.Context, task executor.Task, services map[string]model.Service, timeout time.Duration, out io.Writer) result {
 	ctx, stop := context.WithTimeoutCause(ctx, timeout, errTimeout)
 	defer stop()
 	run := a.cfg.Executor
+	if a.cfg.Containers == nil && (task.Image != "" || len(services) > 0) { // its labels claimed otherwise
+		return withCause(ctx, result{Exit: executor.Exit{Err: errors.New("this agent runs no containers: start it with --container-runtime")}})
+	}
 	if task.Image != "" {
-		if a.cfg.Containers == nil { // its labels claimed otherwise
-			return withCause(ctx, result{Exit: executor.Exit{Err: errors.New("this agent runs no containers: start it with --container-runtime")}})
-		}
 		run = a.cfg.Containers
+	}
+	if len(services) > 0 {
+		return withCause(ctx, result{began: true, Exit: a.cfg.Containers.RunWithServices(ctx, task, services, run, out)})
 	}
 	return withCause(ctx, result{began: true, Exit: run.Run(ctx, task, out)})
 }

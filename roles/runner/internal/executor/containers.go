@@ -124,12 +124,12 @@ func stepOf(progress io.Reader, steps int) (index int, began bool) {
 	return index, err == nil && index >= 0 && index < steps
 }
 
-func (c *Containers) runCommand(t Task, name, progress string, s script) []string {
+// confined returns the start of the run command of every container of a task.
+func (c *Containers) confined(t Task, name string) []string {
 	args := []string{
-		"run", "--rm", "--interactive", "--name", name, "--label", ownerLabel + "=" + filepath.Dir(t.Root),
+		"run", "--rm", "--name", name, "--label", ownerLabel + "=" + filepath.Dir(t.Root),
 		"--log-driver", "none", // the runtime's copy of the output would be unmasked and unbounded
 		"--security-opt", "no-new-privileges", "--cap-drop", "MKNOD",
-		"--workdir", insideDir, "--entrypoint", supervisor.Shell,
 	}
 	if !slices.Contains(c.engine.unenforced, pids) {
 		args = append(args, "--pids-limit", strconv.Itoa(threadsPerProcess*(c.process.Limits.WithDefaults().Processes+ownProcesses)))
@@ -137,6 +137,14 @@ func (c *Containers) runCommand(t Task, name, progress string, s script) []strin
 	if c.engine.oldPodman {
 		args = append(args, "--stop-timeout", "0") // its rm has no --time, and waits as long as this says
 	}
+	if !c.docker {
+		args = append(args, "--http-proxy=false")
+	}
+	return args
+}
+
+func (c *Containers) runCommand(t Task, name, progress string, s script) []string {
+	args := append(c.confined(t, name), "--interactive", "--workdir", insideDir, "--entrypoint", supervisor.Shell)
 	// Each is mounted by itself, so that the job cannot replace it with a link. Z is for SELinux.
 	for _, mount := range [][2]string{{t.Dir, insideDir}, {t.Home, insideHome}, {t.Temp, insideTemp}, {progress, insideProgress}} {
 		args = append(args, "--volume", mount[0]+":"+mount[1]+":Z")
@@ -148,18 +156,18 @@ func (c *Containers) runCommand(t Task, name, progress string, s script) []strin
 	case c.docker:
 		args = append(args, "--user", fmt.Sprintf("%d:%d", os.Getuid(), os.Getgid()))
 	default:
-		args = append(args, "--user", "0:0", "--http-proxy=false", "--detach-keys=")
+		args = append(args, "--user", "0:0", "--detach-keys=")
 	}
 	for _, variable := range s.unexported {
 		args = append(args, "--env", variable)
 	}
-	return slices.Concat(c.runtime, args, c.runArgs, []string{qualified(t.Image), "-c", bootstrap})
+	return slices.Concat(c.runtime, args, c.operatorArgs(t), []string{qualified(t.Image), "-c", bootstrap})
 }
 
 func (c *Containers) removeCommand(name string) []string {
 	args := []string{"rm", "--force", "--volumes"}
 	if !c.docker && !c.engine.oldPodman {
-		args = append(args, "--time", "0")
+		args = append(args, "--time", "0", "--depend") // those that have its network go with it
 	}
 	return slices.Concat(c.runtime, args, []string{name})
 }

@@ -27,6 +27,8 @@ type Task struct {
 	Guard            string    // a file to hold a shared lock on while anything of the task runs; empty: none
 	Life             *Lifeline // may be nil
 	Image            string    // what Containers runs the steps in
+
+	network string // the container whose network its containers join; empty: each has its own
 }
 
 func (t Task) root() string { return cmp.Or(t.Root, t.Dir) }

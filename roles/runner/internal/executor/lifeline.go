@@ -14,12 +14,13 @@ import (
 // Lifeline is safe for concurrent use. If no executor watches it, every heartbeat counts as progress
 // until the executor returns. A nil Lifeline has no deadline and counts nothing.
 type Lifeline struct {
-	mu       sync.Mutex
-	work     uint64
-	note     string
-	deadline time.Time
-	ask      func()
-	extend   func(time.Time)
+	mu        sync.Mutex
+	work      uint64
+	note      string
+	deadline  time.Time
+	ask       func()
+	extend    func(time.Time)
+	followers map[*Lifeline]bool
 }
 
 // NewLifeline returns one whose attempt must have been killed at deadline; zero: never.
@@ -58,6 +59,24 @@ func (l *Lifeline) watch(ask func(), extend func(time.Time)) {
 	}
 }
 
+// follower returns a Lifeline for another supervisor of the attempt. It has the same deadline until stop is called.
+func (l *Lifeline) follower() (f *Lifeline, stop func()) {
+	if l == nil {
+		return nil, func() {}
+	}
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if f = NewLifeline(l.deadline); l.followers == nil {
+		l.followers = map[*Lifeline]bool{}
+	}
+	l.followers[f] = true
+	return f, func() {
+		l.mu.Lock()
+		defer l.mu.Unlock()
+		delete(l.followers, f)
+	}
+}
+
 // SetNote sets what the attempt is waiting for; "" clears it.
 func (l *Lifeline) SetNote(note string) {
 	l.mu.Lock()
@@ -82,6 +101,9 @@ func (l *Lifeline) SetDeadline(t time.Time) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.deadline = t
+	for f := range l.followers {
+		f.SetDeadline(t)
+	}
 	if l.extend != nil {
 		l.extend(t)
 	}

@@ -6,6 +6,8 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
+	"slices"
 	"strings"
 	"time"
 
@@ -191,7 +193,7 @@ func scanJob(row pgx.CollectableRow) (model.Job, error) {
 	err := row.Scan(&j.ID, &j.Name, &j.Steps, &j.Labels, &j.Needs, &j.Outputs, &j.Priority, &timeout, &j.State, &j.Reason, &j.Attempt,
 		&j.AttemptLimit, &j.Retries, &j.Failures, &j.NotBefore, &j.CancelledAt, &j.FinishedAt, &j.When, &j.AllowFailure, &j.ReusedFrom, &reserved)
 	_, x := model.SplitExtras(reserved)
-	j.Secrets, j.Cache, j.Image = x.Secrets, x.Caches, x.Image
+	j.Secrets, j.Cache, j.Image, j.Services = x.Secrets, x.Caches, x.Image, slices.Sorted(maps.Keys(x.Services))
 	j.Pool = model.PoolOf(j.Labels)
 	j.Labels, _ = model.SplitFeatures(j.Labels)
 	j.Timeout = milliseconds(timeout)

@@ -88,7 +88,7 @@ func scanJobSpec(row pgx.CollectableRow) (j model.JobSpec, err error) {
 	err = row.Scan(&j.Name, &j.Steps, &j.Env, &j.Labels, &j.Needs, &j.After, &j.Outputs, &j.Priority, &timeout, &j.AttemptLimit, &j.Retries, &j.When, &j.AllowFailure)
 	var x model.Extras
 	j.Env, x = model.SplitExtras(j.Env)
-	j.Secrets, j.Cache, j.Image, j.Timeout = x.Secrets, x.Caches, x.Image, milliseconds(timeout)
+	j.Secrets, j.Cache, j.Image, j.Services, j.Timeout = x.Secrets, x.Caches, x.Image, x.Services, milliseconds(timeout)
 	j.Labels, _ = model.SplitFeatures(j.Labels)
 	after := setOf(j.After)
 	j.Needs = slices.DeleteFunc(j.Needs, func(need string) bool { return after[need] })

@@ -1,0 +1,239 @@
+// The services of a task: one container each, below a supervisor of its own, so they end with the lease as its steps do.
+//
+// All share the network of the first. Steps in a container join it too, and steps outside get ports on loopback that
+// the runtime chooses. So two tasks never meet.
+
+package executor
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"maps"
+	"net"
+	"os"
+	"path/filepath"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/forgeyard/forgeyard/roles/internal/supervisor"
+	"github.com/forgeyard/forgeyard/roles/runner/model"
+	"github.com/forgeyard/forgeyard/transport/backoff"
+)
+
+const (
+	listenTimeout  = 5 * time.Minute // from a container's start; pulling its image counts only against the job's timeout
+	keptServiceLog = 1 << 20         // bytes at the end of a service's output
+	loopback       = "127.0.0.1"
+)
+
+// service is one that has been started.
+type service struct {
+	model.Service
+	name, container string
+	pid             string
+	stop            context.CancelFunc
+	ended           chan struct{}
+	// These are valid once ended is closed.
+	exit Exit
+	log  lastBytes
+}
+
+// RunWithServices starts the services, lets steps run the task once all of them listen, and then removes them and
+// writes their logs.
+func (c *Containers) RunWithServices(ctx context.Context, t Task, wanted map[string]model.Service, steps Executor, output io.Writer) Exit {
+	var started []*service
+	defer func() {
+		for _, s := range slices.Backward(started) { // the first has the network of the others
+			c.endService(s, output)
+		}
+	}()
+	t.Env = maps.Clone(t.Env)
+	for _, name := range slices.Sorted(maps.Keys(wanted)) {
+		s := &service{Service: wanted[name], name: name, container: "forgeyard-" + t.Lease + "-" + name}
+		if err := c.startService(ctx, t, s, wanted); err != nil {
+			return Exit{Err: fmt.Errorf("the service %s cannot be started: %w", name, err)}
+		}
+		if started = append(started, s); t.network == "" {
+			t.network = s.container
+		}
+		if err := s.await(ctx, func() bool { return c.findProcess(ctx, s) }); err != nil {
+			return Exit{Err: err}
+		}
+	}
+	for _, s := range started {
+		waiting, cancel := context.WithTimeoutCause(ctx, listenTimeout, fmt.Errorf("the service %s does not listen on port %d after %s", s.name, s.Port, listenTimeout))
+		err := s.await(waiting, s.listens)
+		cancel()
+		port := strconv.Itoa(s.Port)
+		if err == nil && t.Image == "" {
+			port, err = c.publishedPort(ctx, t.network, s)
+		}
+		if err != nil {
+			return Exit{Err: err}
+		}
+		hostVariable, portVariable := model.ServiceVariables(s.name)
+		t.Env[hostVariable], t.Env[portVariable] = loopback, port
+		_, _ = fmt.Fprintf(output, "== service %s: %s=%s %s=%s\n", s.name, hostVariable, loopback, portVariable, port)
+	}
+	return steps.Run(ctx, t, output)
+}
+
+func (c *Containers) startService(ctx context.Context, t Task, s *service, all map[string]model.Service) error {
+	if !model.ValidImage(s.Image) { // the runtime might take it for an option or a file
+		return fmt.Errorf("%q is not the name of an image", s.Image)
+	}
+	var variables strings.Builder
+	for name, value := range s.Env {
+		fmt.Fprintf(&variables, "%s=%s\n", name, value)
+	}
+	dir, err := os.MkdirTemp(t.Root, "service")
+	if err == nil {
+		err = os.WriteFile(filepath.Join(dir, "env"), []byte(variables.String()), 0o600)
+	}
+	if err != nil {
+		return err
+	}
+	args := append(c.confined(t, s.container), "--env-file", filepath.Join(dir, "env"))
+	if t.Image == "" && t.network == "" {
+		for _, other := range all {
+			args = append(args, "--publish", fmt.Sprintf("%s::%d", loopback, other.Port))
+		}
+	}
+	work := supervisor.Task{
+		Steps: []supervisor.Step{{Argv: slices.Concat(c.runtime, args, c.operatorArgs(t), []string{qualified(s.Image)}, s.Argv)}},
+		Env:   append(os.Environ(), "FORGEYARD_LEASE="+t.Lease), Dir: dir,
+		Container: &supervisor.Container{Remove: c.removeCommand(s.container), Processes: ownProcesses},
+	}
+	p := c.process
+	p.Grace = 0 // its data is thrown away
+	supervised, err := p.start()
+	if err != nil {
+		return err
+	}
+	life, unfollow := t.Life.follower()
+	// A cancelled job's steps have a grace period, in which they may still need the service.
+	running, stop := context.WithCancel(context.WithoutCancel(ctx))
+	s.stop, s.ended = stop, make(chan struct{})
+	go func() { // endService waits for it
+		defer close(s.ended)
+		defer unfollow()
+		s.exit = supervised.wait(running, p, Task{Lease: t.Lease, Dir: dir, Guard: t.Guard, Life: life}, work, &s.log, func() {})
+	}()
+	return nil
+}
+
+// await polls until ready, and fails when the service ends first.
+func (s *service) await(ctx context.Context, ready func() bool) error {
+	pause := backoff.Pause{First: 20 * time.Millisecond, Limit: 500 * time.Millisecond}
+	for !ready() {
+		select {
+		case <-s.ended:
+			return fmt.Errorf("the service %s has ended before it listened on port %d (%s); its log says more", s.name, s.Port, s.ending())
+		case <-ctx.Done():
+			return context.Cause(ctx)
+		case <-time.After(pause.Next()):
+		}
+	}
+	return nil
+}
+
+func (s *service) ending() string {
+	switch x := s.exit; {
+	case x.Err != nil:
+		return x.Err.Error()
+	case x.Limit != "":
+		return x.Limit
+	case x.Code != nil:
+		return fmt.Sprint("exit status ", *x.Code)
+	}
+	return "killed"
+}
+
+func (c *Containers) findProcess(ctx context.Context, s *service) bool {
+	pid, err := c.ask(ctx, "container", "inspect", "--format", "{{if .State.Running}}{{.State.Pid}}{{end}}", s.container)
+	s.pid = strings.TrimSpace(pid)
+	return err == nil && s.pid != ""
+}
+
+// listens looks at the sockets of the service's network. Connecting would prove nothing: the forwarder of a published
+// port accepts before the service does.
+func (s *service) listens() bool {
+	const listening = "0A"
+	for _, table := range []string{"tcp", "tcp6"} {
+		text, _ := os.ReadFile(filepath.Join("/proc", s.pid, "net", table)) // a service that has ended has none
+		for line := range strings.Lines(string(text)) {
+			if f := strings.Fields(line); len(f) > 3 && f[3] == listening && strings.HasSuffix(f[1], fmt.Sprintf(":%04X", s.Port)) {
+				return true
+			}
+		}
+	}
+	return false
+}
+
+func (c *Containers) publishedPort(ctx context.Context, first string, s *service) (string, error) {
+	address, err := c.ask(ctx, "port", first, fmt.Sprintf("%d/tcp", s.Port))
+	_, port, malformed := net.SplitHostPort(strings.TrimSpace(address))
+	if err = errors.Join(err, malformed); err != nil {
+		return "", fmt.Errorf("the port of the service %s is not published, as with --network none or host in --container-args; give the job an image: %w", s.name, err)
+	}
+	return port, nil
+}
+
+func (c *Containers) endService(s *service, output io.Writer) {
+	note := ""
+	select {
+	case <-s.ended:
+		note = ", which has ended by itself (" + s.ending() + ")"
+		// It could not remove itself while others had its network.
+		if err := supervisor.RemoveContainer(c.removeCommand(s.container), os.Environ()); err != nil {
+			note += "; " + err.Error()
+		}
+	default:
+	}
+	s.stop()
+	<-s.ended
+	if s.log.cut {
+		note += "; its start is left out"
+	}
+	_, _ = fmt.Fprintf(output, "== log of the service %s%s\n%s", s.name, note, s.log.lines())
+}
+
+// lastBytes keeps the end of what is written to it.
+type lastBytes struct {
+	text []byte
+	cut  bool
+}
+
+func (l *lastBytes) Write(p []byte) (int, error) {
+	if l.text = append(l.text, p...); len(l.text) > 2*keptServiceLog {
+		l.text, l.cut = slices.Clone(l.text[len(l.text)-keptServiceLog:]), true
+	}
+	return len(p), nil
+}
+
+func (l *lastBytes) lines() []byte {
+	if n := len(l.text); n > 0 && l.text[n-1] != '\n' {
+		return append(l.text, '\n')
+	}
+	return l.text
+}
+
+// operatorArgs are the operator's options of the run command. A container that joins another's network takes none about networks.
+func (c *Containers) operatorArgs(t Task) (args []string) {
+	if t.network == "" {
+		return c.runArgs
+	}
+	for i := 0; i < len(c.runArgs); i++ {
+		flag, _, joined := strings.Cut(c.runArgs[i], "=")
+		if !slices.Contains([]string{"--network", "--net", "--dns", "--dns-search", "--dns-option", "--add-host"}, flag) {
+			args = append(args, c.runArgs[i])
+		} else if !joined {
+			i++
+		}
+	}
+	return append(args, "--network", "container:"+t.network)
+}

@@ -1,0 +1,72 @@
+// The services of a job: containers, such as a database, that run beside its steps.
+
+package model
+
+import (
+	"fmt"
+	"maps"
+	"regexp"
+	"slices"
+	"strings"
+)
+
+// MaxServices bounds the services of one job.
+const MaxServices = 8
+
+// Service is a container that is started before a job's steps, and removed after them.
+type Service struct {
+	Image string            `json:"image"`
+	Port  int               `json:"port"`           // the steps begin once it listens on this TCP port
+	Env   map[string]string `json:"env,omitempty"`  // added to the image's
+	Argv  []string          `json:"argv,omitempty"` // in place of the image's command; its entry point stays
+}
+
+// ServiceVariables returns the names of the variables that tell a job where a service is: DB_HOST and DB_PORT for "db".
+func ServiceVariables(service string) (host, port string) {
+	prefix := strings.ToUpper(strings.ReplaceAll(service, "-", "_"))
+	return prefix + "_HOST", prefix + "_PORT"
+}
+
+var serviceName = regexp.MustCompile(`^[a-z][a-z0-9_-]{0,31}$`)
+
+func (j JobSpec) validateServices() error {
+	if len(j.Services) > MaxServices {
+		return fmt.Errorf("services: %d are more than %d", len(j.Services), MaxServices)
+	}
+	ports, variables := map[int]string{}, map[string]string{}
+	for _, name := range slices.Sorted(maps.Keys(j.Services)) {
+		s := j.Services[name]
+		host, port := ServiceVariables(name)
+		_, setsHost := j.Env[host]
+		_, setsPort := j.Env[port]
+		switch {
+		case !serviceName.MatchString(name):
+			return fmt.Errorf("services: %.40q is not 1 to 32 lower-case letters, digits, _ and -, beginning with a letter", name)
+		case !ValidImage(s.Image):
+			return fmt.Errorf("services.%s.image: %.140q is no image of a registry; write it like postgres:17", name, s.Image)
+		case s.Port < 1 || s.Port > 65535:
+			return fmt.Errorf("services.%s.port: give the TCP port on which it listens, such as 5432", name)
+		case ports[s.Port] != "":
+			return fmt.Errorf("services.%s.port: %s has %d too, and the services of a job share their ports; move one with its env or argv", name, ports[s.Port], s.Port)
+		case variables[host] != "":
+			return fmt.Errorf("services.%s: it would set %s, as %s does; rename one", name, host, variables[host])
+		case setsHost || setsPort || slices.Contains(j.Secrets, host) || slices.Contains(j.Secrets, port):
+			return fmt.Errorf("services.%s: it sets %s and %s, so the job must not", name, host, port)
+		}
+		ports[s.Port], variables[host] = name, name
+		var pairs []string
+		for variable, value := range s.Env {
+			if !ValidSecretName(variable) || strings.ContainsAny(value, "\r\n") {
+				return fmt.Errorf("services.%s.env: %.40q must be a name such as POSTGRES_DB, with a value of one line", name, variable)
+			}
+			pairs = append(pairs, variable+"="+value)
+		}
+		if err := texts("services."+name+".env", pairs, MaxVariables, MaxVariableBytes); err != nil {
+			return err
+		}
+		if err := texts("services."+name+".argv", s.Argv, MaxVariables, MaxVariableBytes); err != nil {
+			return err
+		}
+	}
+	return nil
+}
