@@ -21,7 +21,7 @@ func TestSecondCommandIsRefused(t *testing.T) {
 	first, second := Installer{Fleet: setup.Fleet{Hosts: []string{"away", "b", "c"}}}, Installer{Fleet: setup.Fleet{Hosts: []string{"c", "a"}}}
 	unlock, err := first.lock(t.Context())
 	require.NoError(t, err)
-	require.ErrorContains(t, second.Upgrade(t.Context(), nil, nil), "another forgeyard fleet command")
+	require.ErrorContains(t, second.Upgrade(t.Context(), nil, nil), "another command")
 	unlock()
 	unlock, err = second.lock(t.Context())
 	require.NoError(t, err)

@@ -20,7 +20,7 @@ type Lifeline struct {
 	deadline  time.Time
 	ask       func()
 	extend    func(time.Time)
-	followers map[*Lifeline]bool
+	followers *sync.Map // of *Lifeline; a pointer keeps the released type comparable
 }
 
 // NewLifeline returns one whose attempt must have been killed at deadline; zero: never.
@@ -67,14 +67,10 @@ func (l *Lifeline) follower() (f *Lifeline, stop func()) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if f = NewLifeline(l.deadline); l.followers == nil {
-		l.followers = map[*Lifeline]bool{}
+		l.followers = &sync.Map{}
 	}
-	l.followers[f] = true
-	return f, func() {
-		l.mu.Lock()
-		defer l.mu.Unlock()
-		delete(l.followers, f)
-	}
+	l.followers.Store(f, true)
+	return f, func() { l.followers.Delete(f) }
 }
 
 // SetNote sets what the attempt is waiting for; "" clears it.
@@ -101,8 +97,10 @@ func (l *Lifeline) SetDeadline(t time.Time) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.deadline = t
-	for f := range l.followers {
-		f.SetDeadline(t)
+	if l.followers != nil {
+		for f := range l.followers.Range {
+			f.(*Lifeline).SetDeadline(t)
+		}
 	}
 	if l.extend != nil {
 		l.extend(t)
