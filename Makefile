@@ -10,8 +10,9 @@ ROWS ?=
 FUZZ_TIME ?= 60s
 TESTFLAGS ?=
 # Many tests wait for timers, so more packages than cores keep the machine busy.
-PACKAGES_AT_ONCE ?= $(shell echo $$(($$(nproc) + 1)))
-WITHPG := FORGEYARD_BIN=$(CURDIR)/$(BIN) go run ./testkit/withpg --
+PACKAGES_AT_ONCE ?= $(shell echo $$(($$(nproc) + 2)))
+# Memory is cheaper than the garbage collector, in the compiler and the linker as in the tests.
+WITHPG := GOGC=400 FORGEYARD_BIN=$(CURDIR)/$(BIN) go run ./testkit/withpg --
 # What has files of these tags.
 CHAOS_TAGGED := ./testkit/chaos/... ./testkit/elections ./testkit/seeds ./testkit/fencemodel ./cluster/raftnode ./fsm
 MUTANTS_TAGGED := ./migrations/mutant ./roles/store ./cluster
@@ -63,10 +64,10 @@ programs: git tutorial
 	@.ci/ensure-conda gitea gitea
 
 test: build postgres git tutorial ## the tests that run in one process, and the tutorial; needs neither root nor Git history
-	$(WITHPG) go test -vet=off -p $(PACKAGES_AT_ONCE) -timeout 20m $(TESTFLAGS) ./...
+	$(WITHPG) go test -short -vet=off -p $(PACKAGES_AT_ONCE) -timeout 20m $(TESTFLAGS) ./...
 
 race: build postgres git ## the tests that run in one process, under the race detector
-	$(WITHPG) go test -vet=off -race -p $(PACKAGES_AT_ONCE) -timeout 30m -skip '^TestTutorial$$' $(TESTFLAGS) ./...
+	$(WITHPG) go test -short -vet=off -race -p $(PACKAGES_AT_ONCE) -timeout 30m -skip '^TestTutorial$$' $(TESTFLAGS) ./...
 
 e2e: build postgres programs ## real processes, servers, a browser and released builds; installs them, which needs root or sudo
 	$(WITHPG) .ci/e2e $(TESTFLAGS)

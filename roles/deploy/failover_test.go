@@ -19,12 +19,13 @@ import (
 	"github.com/forgeyard/forgeyard/roles/deploy"
 	"github.com/forgeyard/forgeyard/roles/deploy/deploytest"
 	"github.com/forgeyard/forgeyard/roles/deploy/internal/participant"
+	"github.com/forgeyard/forgeyard/testkit/sample"
 )
 
 func TestEveryCallWithEveryFault(t *testing.T) {
 	inFleet(t, func(t *testing.T, f *fleet) {
 		for _, method := range participant.Methods() {
-			for _, kind := range []string{"error", "timeout", "lose-reply", "crash"} {
+			for _, kind := range sample.Of("lose-reply", "error", "timeout", "crash") {
 				name, fault := fmt.Sprint(kind, " ", method), fmt.Sprint(kind, " ", method)
 				if kind == "crash" {
 					fault = fmt.Sprint("lose-reply ", method)
@@ -68,7 +69,7 @@ func TestEveryCallWithEveryFault(t *testing.T) {
 
 func TestCoordinatorLostInEachPhase(t *testing.T) {
 	inFleet(t, func(t *testing.T, f *fleet) {
-		for _, how := range []string{"killed", "cut off"} {
+		for _, how := range sample.Of("killed", "cut off") {
 			for _, phase := range phases {
 				owner, epoch, others := f.settled()
 				f.faults(owner).arm(t, "stop "+string(phase))

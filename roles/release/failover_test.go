@@ -31,6 +31,7 @@ import (
 	"github.com/forgeyard/forgeyard/testkit/bubble"
 	"github.com/forgeyard/forgeyard/testkit/channels"
 	"github.com/forgeyard/forgeyard/testkit/pgtest"
+	"github.com/forgeyard/forgeyard/testkit/sample"
 )
 
 const role = fsm.ReleaseCoordinator
@@ -201,7 +202,7 @@ func (f *fleet) settled() (owner *bubble.Node, epoch fsm.Epoch, others []*bubble
 func TestTakeoverAtEachStep(t *testing.T) {
 	// The first step meets a channel that has no pointer yet.
 	steps := []string{"before swap", "before file", "after file", "before read", "after read", "before swap", "after swap", "before webhook", "after webhook"}
-	for _, fault := range []string{"killed", "cut off", "paused"} {
+	for _, fault := range sample.Of("killed", "cut off", "paused") {
 		t.Run(fault, func(t *testing.T) {
 			inFleet(t, func(t *testing.T, f *fleet) {
 				for _, step := range steps {

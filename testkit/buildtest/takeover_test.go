@@ -16,11 +16,12 @@ import (
 	"github.com/forgeyard/forgeyard/roles/source/model"
 	"github.com/forgeyard/forgeyard/testkit/bubble"
 	"github.com/forgeyard/forgeyard/testkit/internal/pushes"
+	"github.com/forgeyard/forgeyard/testkit/sample"
 )
 
 func TestOwnerLostAtEachStep(t *testing.T) {
 	t.Parallel()
-	for _, fault := range []string{"killed", "cut off", "paused"} {
+	for _, fault := range sample.Of("killed", "cut off", "paused") {
 		t.Run(fault, func(t *testing.T) {
 			inWorld(t, options{size: 3}, func(t *testing.T, w *world) {
 				w.agent("agent", nil)

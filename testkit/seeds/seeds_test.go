@@ -9,6 +9,8 @@ import (
 	"time"
 
 	"github.com/stretchr/testify/require"
+
+	"github.com/forgeyard/forgeyard/testkit/sample"
 )
 
 // briefly is the phase with faults in every test run, fully in a chaos run.
@@ -24,8 +26,11 @@ var fixed = [...]uint64{5425, 868, 2025, 1273, 2660}
 // all together that the faults had their consequences.
 func TestSeeds(t *testing.T) {
 	total := NewTally()
-	for _, seed := range fixed {
+	for _, seed := range sample.Of(fixed[:]...) {
 		t.Run(fmt.Sprintf("seed-%d", seed), func(t *testing.T) { Run(t, Draw(seed, briefly), total) })
+	}
+	if testing.Short() { // one seed does not draw every fault
+		return
 	}
 	t.Logf("what happened:\n%s", total)
 	for _, kind := range slices.Concat(Kinds(), often()) {

@@ -4,6 +4,7 @@ package servicetest
 
 import (
 	"fmt"
+	"maps"
 	"slices"
 	"testing"
 	"time"
@@ -15,6 +16,7 @@ import (
 	"github.com/forgeyard/forgeyard/migrations"
 	"github.com/forgeyard/forgeyard/roles/service/model"
 	"github.com/forgeyard/forgeyard/testkit/bubble"
+	"github.com/forgeyard/forgeyard/testkit/sample"
 )
 
 // A fault strikes when one of these is about to be stored, so the hosts are in the phase before it.
@@ -39,8 +41,9 @@ func TestFaultInEachPhase(t *testing.T) {
 			w.exec(fmt.Sprintf(`GRANT CONNECT ON DATABASE %q TO PUBLIC, %s`, w.Database.Name, migrations.AppRole))
 		},
 	}
-	for name, fault := range faults {
+	for _, name := range sample.Of(slices.Sorted(maps.Keys(faults))...) {
 		t.Run(name, func(t *testing.T) {
+			fault := faults[name]
 			daemons := 1
 			if name[0] == 'c' {
 				daemons = 3

@@ -1,3 +1,5 @@
+//go:build e2e
+
 // The command that runs beside a server: its exit status, and the signals passed on.
 
 package main

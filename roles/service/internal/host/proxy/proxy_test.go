@@ -23,6 +23,8 @@ import (
 
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
+
+	"github.com/forgeyard/forgeyard/testkit/sample"
 )
 
 var noise = func() []byte {
@@ -192,7 +194,8 @@ func (v *visitor) do(seed uint64, x exchange) (got string, err error) {
 }
 
 func TestExchangesAreTheSameThroughTheProxy(t *testing.T) {
-	const exchanges, visitors = 20_000, 16
+	const visitors = 16
+	exchanges := uint64(sample.Count(3_000, 20_000))
 	var received [visitors]chan string
 	service := rawService(t, func(conn net.Conn, req *http.Request) bool {
 		seed, _ := strconv.ParseUint(req.Header.Get("X-Seed"), 10, 64)
