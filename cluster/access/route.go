@@ -56,6 +56,7 @@ const (
 	EnvRead   Permission = "env.read"   // also rollouts, hosts and the services' output
 	EnvDeploy Permission = "env.deploy" // also abort, roll back, restart and stop
 	EnvManage Permission = "env.manage" // set and delete environments, label and remove hosts
+	EnvExec   Permission = "env.exec"   // run any command with a service's secrets and data
 )
 
 // The permissions of stored secrets. Neither shows a value.
@@ -68,7 +69,7 @@ const (
 func Permissions() []Permission {
 	return []Permission{RunSubmit, RunRead, RunCancel, ClusterRead, ClusterManage, ClusterMaintenance, ClusterRecover,
 		ReleaseRead, ReleaseCreate, ReleasePromote, ReleaseApprove, ReleaseManage, DeployRead, DeployApply, HookCall,
-		BuildRead, BuildStart, BuildCancel, BuildApprove, RepoManage, EnvRead, EnvDeploy, EnvManage, SecretRead, SecretManage}
+		BuildRead, BuildStart, BuildCancel, BuildApprove, RepoManage, EnvRead, EnvDeploy, EnvManage, EnvExec, SecretRead, SecretManage}
 }
 
 // Known reports whether p is one of Forgeyard's own.

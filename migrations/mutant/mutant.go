@@ -33,7 +33,8 @@ const (
 
 	BuildSubmittedTwice Name = "build-submitted-twice" // a successor submits a build's run anew instead of finding it by its key
 
-	LiveBeforeEveryCommit Name = "live-before-every-commit" // a rollout goes live although a host may still revert
+	LiveBeforeEveryCommit Name = "live-before-every-commit"   // a rollout goes live although a host may still revert
+	TaskLostBeforeLease   Name = "task-lost-before-its-lease" // a task counts as lost once its host is absent, although it may still run
 
 	SecretRightOfThePlan Name = "secret-right-of-the-plan" // a job gets its secrets although the right was taken away while it waited
 )
@@ -45,7 +46,7 @@ func Names() []Name {
 		PlainReadFence, KeyShareFence, FenceInsideStatement, NoBarrier, GuardOutlivesLease,
 		LoopNotJoined, AgentIgnoresEpochs, AckBeforeCommit, HeaderUnchecked, CursorBySeq,
 		PointerNotFenced, ContractUngated,
-		BuildSubmittedTwice, LiveBeforeEveryCommit,
+		BuildSubmittedTwice, LiveBeforeEveryCommit, TaskLostBeforeLease,
 		GenerationReused, SecretRightOfThePlan,
 	}
 }

@@ -71,6 +71,10 @@ func Catalog() []Case {
 			Test{"testkit/servicetest", "^TestHostCutOffBeforeItsCommit$"},
 		},
 		{
+			mutant.TaskLostBeforeLease, "a task runs on two hosts at once",
+			Test{"testkit/servicetest", "^TestTaskThroughFaults$"},
+		},
+		{
 			mutant.HeaderUnchecked, "a node votes and appends in the name of another",
 			Test{"transport/rafttransport", "^TestSenderImpersonation$/^vote_id$"},
 		},

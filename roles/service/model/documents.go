@@ -142,6 +142,8 @@ type HostStatus struct {
 	Step     Step   `json:"step,omitempty"` // reached in the environment's latest rollout
 	Failure  string `json:"failure,omitempty"`
 	Warning  string `json:"warning,omitempty"` // about a service that counts as healthy
+	// Processes has the healthy and the wanted copies of each named process, like "web 1/1, worker 2/2".
+	Processes string `json:"processes,omitempty"`
 }
 
 // Receipt is the immutable record of how a rollout ended.
@@ -152,6 +154,7 @@ type Receipt struct {
 	Outcome       State         `json:"outcome"`
 	Version       string        `json:"version,omitempty"`
 	Revision      string        `json:"revision,omitempty"`
+	Image         string        `json:"image,omitempty"` // a registry's name, with the digest that it has resolved to
 	PriorVersion  string        `json:"prior_version,omitempty"`
 	PriorRevision string        `json:"prior_revision,omitempty"`
 	Hosts         []HostOutcome `json:"hosts"`
@@ -190,7 +193,8 @@ type Environment struct {
 	Hosts    []HostStatus `json:"hosts"`
 	Behind   string       `json:"behind,omitempty"` // why it neither runs what its channel has published, nor is on its way there
 	// NewerSecrets names the stored secrets whose newest value waits for a restart. A list of environments leaves it out.
-	NewerSecrets []string `json:"newer_secrets,omitempty"`
+	NewerSecrets []string     `json:"newer_secrets,omitempty"`
+	Tasks        []TaskStatus `json:"tasks,omitempty"` // of the live revision
 }
 
 // EnvironmentList is the answer of GET /v1/environments.
@@ -227,4 +231,5 @@ type HostLog struct {
 	Host  string `json:"host"`
 	Text  string `json:"text"`
 	Error string `json:"error,omitempty"`
+	Next  string `json:"next,omitempty"` // give it as "after" for the lines that follow; an older keeper has none
 }

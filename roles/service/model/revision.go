@@ -42,6 +42,11 @@ type Service struct {
 	Writable   []string `json:"writable,omitempty"`   // folders of the revision that the service may write to
 	Signal     Signal   `json:"signal,omitempty"`
 	Switch     Switch   `json:"switch,omitempty"`
+
+	Image     string             `json:"image,omitempty"` // an OCI layout in the release, or a registry's name
+	Port      int                `json:"port,omitempty"`  // on which the container listens; 0: on $PORT
+	Processes map[string]Process `json:"processes,omitempty"`
+	Tasks     map[string]Task    `json:"tasks,omitempty"`
 }
 
 // Signal says which processes get SIGTERM. The zero value is SignalAll.
@@ -90,6 +95,11 @@ type Revision struct {
 	Service Service           `json:"service"`
 	Listen  string            `json:"listen,omitempty"` // the public address, such as ":8080"
 	Env     map[string]string `json:"env,omitempty"`
+	Count   map[string]int    `json:"count,omitempty"` // of the environment; Service.Processes has taken it over
+	Pull    bool              `json:"pull,omitempty"`  // Service.Image is a registry's name
+
+	// ImageDigest is what that name has resolved to on the rollout's first host. It is no part of ID.
+	ImageDigest string `json:"image_digest,omitempty"`
 
 	// Stored belongs to the instance that runs the revision, and is no part of ID. PostgreSQL fills it in when it stores a rollout.
 	Stored StoredSecrets `json:"stored_secrets,omitzero"`
@@ -104,8 +114,10 @@ type StoredSecrets struct {
 // Kind returns the kind of the service.
 func (r Revision) Kind() Kind {
 	switch {
-	case len(r.Service.Run) == 0:
+	case !r.Service.HasProcess():
 		return Files
+	case !r.Service.HasWeb():
+		return Worker
 	case r.Listen == "":
 		return Worker
 	}
@@ -115,7 +127,7 @@ func (r Revision) Kind() Kind {
 // Seal returns the revision with its ID: the hash of the release's digests and the settings.
 func (r Revision) Seal() Revision {
 	bare := r
-	bare.ID, bare.Stored = "", StoredSecrets{}
+	bare.ID, bare.Stored, bare.ImageDigest = "", StoredSecrets{}, ""
 	r.ID = hashOf(bare)
 	return r
 }

@@ -28,19 +28,26 @@ const (
 
 // NewRevision joins a release, its valid service and an environment's settings.
 func NewRevision(version string, files []File, s Service, settings Settings) Revision {
-	s.Health.Within = cmp.Or(s.Health.Within, Duration(DefaultWithin))
-	s.Health.Steady = cmp.Or(s.Health.Steady, new(Duration(DefaultSteady)))
+	s = s.withProcesses(settings.Count)
+	s.Health = s.Health.withDefaults()
 	s.Timeout, s.Drain = cmp.Or(s.Timeout, Duration(DefaultTimeout)), cmp.Or(s.Drain, Duration(DefaultDrain))
-	return Revision{Project: settings.Project(), Version: version, Files: files, Service: s, Listen: settings.Listen, Env: settings.Env}.Seal()
+	r := Revision{Project: settings.Project(), Version: version, Files: files, Service: s, Listen: settings.Listen, Env: settings.Env}
+	r.Count, r.Pull = settings.Count, s.Image != "" && !s.hasLayout(files)
+	return r.Seal()
+}
+
+func (h Health) withDefaults() Health {
+	h.Within, h.Steady = cmp.Or(h.Within, Duration(DefaultWithin)), cmp.Or(h.Steady, new(Duration(DefaultSteady)))
+	return h
 }
 
 // Validate says what keeps the service from running from these files with these settings. The error begins with the
 // field's path.
 func (s Service) Validate(files []File, settings Settings) error {
-	switch err := s.ValidateAlone(); {
+	switch err := cmp.Or(s.ValidateAlone(), s.checkPlacement(settings), s.checkImageSource(files)); {
 	case err != nil:
 		return err
-	case len(s.Run) == 0 && settings.Listen != "":
+	case !s.HasWeb() && settings.Listen != "":
 		return fmt.Errorf("run: %s listens on %s, so the service needs a command that listens on $PORT", settings.Name, settings.Listen)
 	case s.Health.HTTP != "" && settings.Listen == "":
 		return fmt.Errorf("health.http: %s has no listen, so the service gets no port", settings.Name)
@@ -65,11 +72,11 @@ func (s Service) Validate(files []File, settings Settings) error {
 func (s Service) ValidateAlone() error {
 	archive := slices.ContainsFunc([]string{".tar", ".tar.gz", ".tgz", ".tar.zst"}, func(end string) bool { return strings.HasSuffix(s.Unpack, end) })
 	switch {
-	case len(s.Run) > 0 && len(s.Activate) > 0:
+	case s.HasProcess() && len(s.Activate) > 0:
 		return errors.New("activate: it is for a service without run; to run something first, use before")
-	case len(s.Run) > 0 && len(s.Deactivate) > 0:
+	case s.HasProcess() && len(s.Deactivate) > 0:
 		return errors.New("deactivate: it is for a service without run; a process is stopped with SIGTERM")
-	case len(s.Run) > 0 && len(s.Check) > 0:
+	case s.HasProcess() && len(s.Check) > 0:
 		return errors.New("check: it is for a service without run; use health")
 	case s.Unpack != "" && !archive:
 		return fmt.Errorf("unpack: %.80q does not end in .tar, .tar.gz, .tgz or .tar.zst", s.Unpack)
@@ -85,7 +92,7 @@ func (s Service) ValidateAlone() error {
 			return fmt.Errorf("secrets[%d]: give only a name, such as DATABASE_URL; the value is a file on each host", i)
 		}
 	}
-	return cmp.Or(s.Health.check(), s.checkWritable(), s.eachCommand(checkArguments), within("timeout", s.Timeout, 24*time.Hour), within("drain", s.Drain, time.Hour))
+	return cmp.Or(s.Health.check(), s.checkProcesses(), s.checkTasks(), s.checkImage(), s.checkWritable(), s.eachCommand(checkArguments), within("timeout", s.Timeout, 24*time.Hour), within("drain", s.Drain, time.Hour))
 }
 
 var hostHeader = regexp.MustCompile(`^([A-Za-z0-9._-]{1,253}|\[[0-9A-Fa-f:.]{2,45}\])(:[0-9]{1,5})?$`)
@@ -141,7 +148,7 @@ func (s Service) eachCommand(check func(field string, argv []string) error) (err
 			err = check(c.field, c.argv)
 		}
 	}
-	return err
+	return cmp.Or(err, s.eachNamedCommand(check))
 }
 
 func checkArguments(field string, argv []string) error {
@@ -153,7 +160,7 @@ func checkArguments(field string, argv []string) error {
 }
 
 func (s Service) checkProgram(field, program string, files []File) error {
-	if s.Unpack != "" || path.IsAbs(program) || !strings.Contains(program, "/") { // only the host can tell
+	if s.Unpack != "" || s.Image != "" || path.IsAbs(program) || !strings.Contains(program, "/") { // only the host can tell
 		return nil
 	}
 	switch f := fileNamed(files, path.Clean(program)); {

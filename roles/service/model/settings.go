@@ -26,6 +26,7 @@ type Settings struct {
 	Follow  string            `json:"follow,omitempty"`  // a channel of the project, as PROJECT/CHANNEL
 	Service string            `json:"service,omitempty"` // the release's file that describes the service; "": DefaultServiceFile
 	Rollout Policy            `json:"rollout,omitzero"`
+	Count   map[string]int    `json:"count,omitempty"` // by process: its copies on each host, in place of the service's own
 }
 
 // DefaultServiceFile describes the service of a release.
@@ -151,7 +152,7 @@ func (s Settings) Validate() error {
 	if err := s.Rollout.validate(); err != nil {
 		return fmt.Errorf("rollout.%w", err)
 	}
-	return nil
+	return checkCounts(s.Count)
 }
 
 func (p Policy) validate() error {

@@ -54,6 +54,9 @@ func readDocument[T any](path string, r io.Reader, kind yamlfile.Document, check
 
 // loosenService rewrites, in place, the spellings of the field name that have only one possible meaning.
 func loosenService(name string, v *ron.Value) error {
+	if name == "processes" || name == "tasks" || name == "count" && v.Kind == ron.Map {
+		return loosenNamed(name, v)
+	}
 	v.Fields = slices.DeleteFunc(v.Fields, func(f ron.Field) bool { return name != "env" && f.Value.Kind == ron.Variant && f.Value.Name == "null" })
 	word := func(text string) ron.Value {
 		w := *v
@@ -92,7 +95,7 @@ func loosenService(name string, v *ron.Value) error {
 		if yamlfile.WholeNumber.MatchString(v.Text) {
 			v.Text = ":" + v.Text
 		}
-	case "canary", "absent":
+	case "canary", "absent", "count", "port":
 		if yamlfile.WholeNumber.MatchString(v.Text) {
 			v.Kind, v.Text = ron.Number, strings.TrimSuffix(v.Text, ".0")
 		}
@@ -103,6 +106,26 @@ func loosenService(name string, v *ron.Value) error {
 	}
 	for i, f := range v.Fields {
 		if err := loosenService(yamlfile.Key(f), &v.Fields[i].Value); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// loosenNamed loosens a map whose keys the user chooses, so that a key is never taken for a field.
+func loosenNamed(name string, v *ron.Value) error {
+	for i := range v.Fields {
+		entry, field := &v.Fields[i].Value, ""
+		switch {
+		case name == "count":
+			field = name
+		case entry.Kind == ron.Variant && entry.Name == "null": // `web:` runs the image's command
+			entry.Kind, entry.Name = ron.Map, ""
+		case entry.Kind == ron.String, entry.Kind == ron.List: // `worker: celery worker`, as in a Procfile
+			run := yamlfile.Field("run", *entry)
+			entry.Kind, entry.Items, entry.Fields = ron.Map, nil, []ron.Field{run}
+		}
+		if err := loosenService(field, entry); err != nil {
 			return err
 		}
 	}

@@ -24,6 +24,9 @@ const (
 	CanSignalMain Capability = "signal-main"
 	CanStore      Capability = "stored-secrets"
 	CanStopFirst  Capability = "stop-first"
+	CanProcesses  Capability = "processes"
+	CanCommands   Capability = "commands" // tasks and exec
+	CanImage      Capability = "images"
 )
 
 // Capabilities lists what the keeper of this build can do.
@@ -45,6 +48,9 @@ func Needs(r model.Revision) (needs []Capability) {
 	need(CanSignalMain, s.Signal == model.SignalMain)
 	need(CanStopFirst, s.Switch == model.StopFirst)
 	need(CanStore, len(r.Stored.Versions) > 0)
+	need(CanProcesses, len(s.Processes) > 0)
+	need(CanCommands, len(s.Tasks) > 0)
+	need(CanImage, s.Image != "")
 	return needs
 }
 

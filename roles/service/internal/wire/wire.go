@@ -66,6 +66,10 @@ type LogRequest struct {
 	Lines       int    `json:"lines"`
 	// Secrets asks for something else: one line for each of these secrets that the host could not give to the service.
 	Secrets []string `json:"secrets,omitempty"`
+	// After asks for the lines that follow the answer which had this Next.
+	After string `json:"after,omitempty"`
+	// Stream asks for something else again: the input and the output of a command.
+	Stream *StreamRequest `json:"stream,omitempty"`
 }
 
 // MaxLogBytes bounds the text of a LogAnswer.
@@ -73,9 +77,11 @@ const MaxLogBytes = 128 << 10
 
 // LogAnswer answers a LogRequest. Secrets are masked in the text.
 type LogAnswer struct {
-	ID    uint64 `json:"id"`
-	Text  string `json:"text"`
-	Error string `json:"error,omitempty"`
+	ID     uint64        `json:"id"`
+	Text   string        `json:"text"`
+	Error  string        `json:"error,omitempty"`
+	Next   string        `json:"next,omitempty"`
+	Stream *StreamAnswer `json:"stream,omitempty"`
 }
 
 // Stamp orders the orders of one environment. A host syncs the highest that it has accepted, and refuses lower ones.
@@ -110,6 +116,9 @@ type Order struct {
 	// Lease names the rollout whose `before`, if it has started, may run to its own end even if that rollout has failed
 	// or ended. The coordinator starts no other one meanwhile.
 	Lease string `json:"lease,omitempty"`
+	// Commands are offered to the host, or run on it. It starts one only once it has claimed it, and reports its end
+	// until the order no longer names it.
+	Commands []string `json:"commands,omitempty"`
 }
 
 // Decision is what PostgreSQL has stored as live.
@@ -173,12 +182,16 @@ type Report struct {
 	Warning  string `json:"warning,omitempty"`  // about Serving, although it is healthy
 	Before   string `json:"before,omitempty"`   // the rollout whose `before` is running
 
+	Processes string          `json:"processes,omitempty"` // see model.HostStatus
+	Commands  []CommandReport `json:"commands,omitempty"`
+
 	// The last rollout that the host has heard of. These fields stay after it has ended.
 	Rollout string     `json:"rollout,omitempty"`
 	Step    model.Step `json:"step,omitempty"`    // reached; NoStep once the host has reverted and the prior instance serves again
 	Failure string     `json:"failure,omitempty"` // why the host has failed in it, also after it had reached the step
 	Files   string     `json:"files,omitempty"`   // model.FilesDigest of the candidate, from Verified on
 	Log     []string   `json:"log,omitempty"`     // with Failure or Rejected: the candidate's last 20 lines, masked
+	Image   string     `json:"image,omitempty"`   // the digest of the candidate's image in its registry, from Staged on
 	// Blameless says that Failure lies with the host and not with the candidate.
 	Blameless bool `json:"blameless,omitempty"`
 }

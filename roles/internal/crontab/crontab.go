@@ -1,0 +1,56 @@
+// Package crontab computes the due times of a cron expression, for the schedules of builds and the tasks of services.
+package crontab
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"strings"
+	"time"
+	_ "time/tzdata" // every daemon must know every zone, also on a host without the database
+
+	cron "github.com/netresearch/go-cron"
+)
+
+// Schedule is five fields of cron in a time zone; "" is UTC.
+type Schedule struct{ Cron, Zone string }
+
+// Next returns the first due time after t. A time that a change to daylight saving skips is due right after the
+// change. One that the change back repeats is due once, unless the schedule has every hour.
+func (s Schedule) Next(t time.Time) (time.Time, error) {
+	zone, err := time.LoadLocation(cmp.Or(s.Zone, "UTC"))
+	if err != nil || s.Zone == "Local" {
+		return time.Time{}, fmt.Errorf("zone: %.64q is no time zone; write it like Europe/Berlin", s.Zone)
+	}
+	if strings.Contains(s.Cron, "TZ=") || strings.HasPrefix(s.Cron, "@every") {
+		return time.Time{}, errors.New("cron: write five fields, like \"0 3 * * *\", and the time zone in zone")
+	}
+	times, err := cron.ParseStandard(s.Cron)
+	if err != nil {
+		return time.Time{}, fmt.Errorf("cron: %.80q is not five fields like \"0 3 * * *\": %.200w", s.Cron, err)
+	}
+	const everyHour = 1<<24 - 1
+	fields, _ := times.(*cron.SpecSchedule)
+	// As in crontab(5), either day counts if neither field begins with a star.
+	if f := strings.Fields(s.Cron); fields != nil && len(f) == 5 && !strings.ContainsAny(f[2][:1]+f[4][:1], "*?") {
+		either := *fields // the library shares what it has parsed
+		either.DowOrDom = true
+		times = &either
+	}
+	next := times.Next(t.In(zone))
+	for !next.IsZero() && repeated(next) && fields != nil && fields.Hour&everyHour != everyHour {
+		next = times.Next(next)
+	}
+	if next.IsZero() {
+		return next, fmt.Errorf("cron: %q is never due", s.Cron)
+	}
+	return next, nil
+}
+
+// repeated reports whether the zone's clocks show t for the second time.
+func repeated(t time.Time) bool {
+	change, _ := t.ZoneBounds()
+	_, now := t.Zone()
+	_, before := change.Add(-time.Second).Zone()
+	return !change.IsZero() && t.Sub(change) < time.Duration(before-now)*time.Second
+}

@@ -1,0 +1,70 @@
+// Commands that run once: claiming one, its end, and the streams of `env exec`.
+
+package wire
+
+import (
+	"strings"
+	"time"
+
+	"github.com/forgeyard/forgeyard/roles/service/model"
+)
+
+// claimPrefix begins the digest of a Fetch that asks for leave to start a command. The answer is a Grant.
+const claimPrefix = "claim:"
+
+// Claim asks for leave to start a command with an instance. PostgreSQL grants it to one Nonce, so an order that comes
+// late, twice, or after a reboot starts nothing. The lease counts from before the first request.
+type Claim struct{ Command, Instance, Nonce string }
+
+// Fetch returns the request that carries the claim.
+func (c Claim) Fetch(environment string) Fetch {
+	return Fetch{Environment: environment, Digest: claimPrefix + c.Command + ":" + c.Instance + ":" + c.Nonce}
+}
+
+// ClaimOf returns the claim that the request carries, if it carries one.
+func (f Fetch) ClaimOf() (Claim, bool) {
+	text, ok := strings.CutPrefix(f.Digest, claimPrefix)
+	if parts := strings.Split(text, ":"); ok && len(parts) == 3 {
+		return Claim{parts[0], parts[1], parts[2]}, true
+	}
+	return Claim{}, false
+}
+
+// Grant says what a claimed command is.
+type Grant struct {
+	Task string `json:"task,omitempty"` // "" for `env exec`
+	model.ExecRequest
+}
+
+// LeaseMargin covers the time that killed processes and their container take to end.
+const LeaseMargin = 25 * time.Second
+
+// MaxCommandLog bounds the log of a CommandReport, in bytes.
+const MaxCommandLog = 32 << 10
+
+// CommandReport is a command that runs on the host, or has ended there.
+type CommandReport struct {
+	ID       string             `json:"id"`
+	Task     string             `json:"task,omitempty"`
+	State    model.CommandState `json:"state"`
+	ExitCode *int               `json:"exit_code,omitempty"`
+	Reason   string             `json:"reason,omitempty"`
+	Log      string             `json:"log,omitempty"` // masked
+}
+
+// StreamRequest gives a command of `env exec` some input, or else waits briefly for its output.
+type StreamRequest struct {
+	Command string              `json:"command"`
+	Input   *model.CommandInput `json:"input,omitempty"`
+	After   int64               `json:"after,omitempty"`
+}
+
+// StreamAnswer answers a StreamRequest.
+type StreamAnswer struct {
+	Unknown bool          `json:"unknown,omitempty"` // the command has not started yet, or is forgotten
+	Taken   bool          `json:"taken,omitempty"`
+	Chunks  []model.Chunk `json:"chunks,omitempty"`
+	Next    int64         `json:"next,omitempty"`
+	Dropped bool          `json:"dropped,omitempty"`
+	End     bool          `json:"end,omitempty"` // no output follows Chunks
+}

@@ -1,0 +1,229 @@
+// The named processes and the tasks of a service: their rules, and where they run.
+
+package model
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"maps"
+	"regexp"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/forgeyard/forgeyard/roles/internal/crontab"
+	runs "github.com/forgeyard/forgeyard/roles/runner/model"
+)
+
+// Web is the process that gets the requests.
+const Web = "web"
+
+// Process is one of a service's named processes.
+type Process struct {
+	Run    []string `json:"run,omitempty"` // without it, the image's command runs
+	Health Health   `json:"health,omitzero"`
+	Count  *int     `json:"count,omitempty"` // copies on each of its hosts; nil: one
+	Hosts  []string `json:"hosts,omitempty"` // labels that a host must carry besides the environment's
+	Port   int      `json:"port,omitempty"`  // on which its container listens; 0: on $PORT
+}
+
+// Copies is Count or its default.
+func (p Process) Copies() int { return *cmp.Or(p.Count, new(1)) }
+
+// RunsOn reports whether a host of the environment runs the process.
+func (p Process) RunsOn(h Host) bool { return len(p.Hosts) == 0 || h.Carries(p.Hosts) }
+
+// Task is a command that runs once for each due time, on one host.
+type Task struct {
+	Run     []string `json:"run"`
+	Cron    string   `json:"cron,omitempty"` // without it, the task runs only on request
+	Zone    string   `json:"zone,omitempty"` // "": UTC
+	Timeout Duration `json:"timeout,omitempty"`
+	Hosts   []string `json:"hosts,omitempty"` // labels that its host must carry besides the environment's
+}
+
+// RunsOn reports whether a host of the environment may run the task.
+func (t Task) RunsOn(h Host) bool { return len(t.Hosts) == 0 || h.Carries(t.Hosts) }
+
+// Next returns the first due time after a time.
+func (t Task) Next(after time.Time) (time.Time, error) {
+	return crontab.Schedule{Cron: t.Cron, Zone: t.Zone}.Next(after)
+}
+
+// DefaultCommandTimeout bounds a task, and a command of `env exec`.
+const DefaultCommandTimeout = time.Hour
+
+// Bounds of processes and tasks.
+const (
+	maxNamed  = 32
+	maxCopies = 64
+)
+
+var processName = regexp.MustCompile(`^[a-z][a-z0-9_-]{0,31}$`)
+
+// HasProcess reports whether the keeper runs the service itself.
+func (s Service) HasProcess() bool { return len(s.Run) > 0 || s.Image != "" || len(s.Processes) > 0 }
+
+// HasWeb reports whether the service has a process that could get requests.
+func (s Service) HasWeb() bool {
+	if len(s.Processes) == 0 {
+		return s.HasProcess()
+	}
+	web, named := s.Processes[Web]
+	return named && web.Copies() > 0
+}
+
+// Narrowed reports whether some process runs only on some of the hosts.
+func (s Service) Narrowed() bool {
+	return slices.ContainsFunc(slices.Collect(maps.Values(s.Processes)), func(p Process) bool { return len(p.Hosts) > 0 })
+}
+
+// On returns the revision as a host runs it: the processes of other hosts have no copies. The id stays.
+func (r Revision) On(h Host) Revision {
+	r.Service.Processes = maps.Clone(r.Service.Processes)
+	for name, p := range r.Service.Processes {
+		if !p.RunsOn(h) {
+			p.Count = new(0)
+			r.Service.Processes[name] = p
+		}
+	}
+	return r
+}
+
+// withProcesses fills in the defaults and an environment's counts. It repeats web in the service's own fields, which
+// is where a service with one process has it.
+func (s Service) withProcesses(counts map[string]int) Service {
+	s.Processes, s.Tasks = maps.Clone(s.Processes), maps.Clone(s.Tasks)
+	for name, p := range s.Processes {
+		if n, set := counts[name]; set {
+			p.Count = &n
+		}
+		if p.Health = p.Health.withDefaults(); name == Web {
+			s.Run, s.Health, s.Port = p.Run, p.Health, p.Port
+		}
+		s.Processes[name] = p
+	}
+	for name, t := range s.Tasks {
+		t.Timeout = cmp.Or(t.Timeout, Duration(DefaultCommandTimeout))
+		s.Tasks[name] = t
+	}
+	return s
+}
+
+func names[V any](m map[string]V) []string { return slices.Sorted(maps.Keys(m)) }
+
+func checkNames[V any](field string, m map[string]V) error {
+	if len(m) > maxNamed {
+		return fmt.Errorf("%s: %d are more than %d", field, len(m), maxNamed)
+	}
+	for _, name := range names(m) {
+		if !processName.MatchString(name) {
+			return fmt.Errorf("%s: %.60q is no name; use up to 32 lower-case letters, digits, - and _, like worker", field, name)
+		}
+	}
+	return nil
+}
+
+func checkCount(name string, n int) error {
+	switch {
+	case name == Web && n != 1:
+		return errors.New("web runs once on each host; use its server's own setting, such as gunicorn --workers")
+	case n < 0 || n > maxCopies:
+		return fmt.Errorf("%d is not between 0 and %d", n, maxCopies)
+	}
+	return nil
+}
+
+func checkCounts(counts map[string]int) error {
+	for _, name := range names(counts) {
+		if err := checkCount(name, counts[name]); err != nil {
+			return fmt.Errorf("count.%.60s: %w", name, err)
+		}
+	}
+	return checkNames("count", counts)
+}
+
+func checkHosts(labels []string) error {
+	if err := runs.ValidateLabels(labels); err != nil {
+		return fmt.Errorf("hosts: %s", strings.TrimPrefix(err.Error(), "labels: "))
+	}
+	return nil
+}
+
+func (s Service) checkProcesses() error {
+	switch err := checkNames("processes", s.Processes); {
+	case err != nil || len(s.Processes) == 0:
+		return err
+	case len(s.Run) > 0:
+		return errors.New("run: with processes, each has its own run; move this one to processes.web")
+	case s.Health != Health{}:
+		return errors.New("health: with processes, each has its own health; move this one to processes.web")
+	case s.Port != 0:
+		return errors.New("port: with processes, each has its own port; move this one to processes.web")
+	}
+	for _, name := range names(s.Processes) {
+		p := s.Processes[name]
+		err := cmp.Or(p.Health.check(), checkHosts(p.Hosts), s.checkPort(p.Port))
+		if bad := checkCount(name, p.Copies()); bad != nil {
+			err = fmt.Errorf("count: %w", bad)
+		}
+		if err != nil {
+			return fmt.Errorf("processes.%s.%w", name, err)
+		}
+		if len(p.Run) == 0 && s.Image == "" {
+			return fmt.Errorf("processes.%s: it needs run, because the service has no image", name)
+		}
+	}
+	return nil
+}
+
+func (s Service) checkTasks() error {
+	if err := checkNames("tasks", s.Tasks); err != nil {
+		return err
+	}
+	for _, name := range names(s.Tasks) {
+		t := s.Tasks[name]
+		err := cmp.Or(checkHosts(t.Hosts), within("timeout", t.Timeout, 24*time.Hour))
+		switch {
+		case len(t.Run) == 0:
+			return fmt.Errorf("tasks.%s: it needs run", name)
+		case err != nil:
+		case t.Cron != "":
+			_, err = t.Next(time.Date(2000, 1, 1, 0, 0, 0, 0, time.UTC))
+		case t.Zone != "":
+			err = errors.New("zone: it is the time zone of cron; add that, like \"0 3 * * *\"")
+		}
+		if err != nil {
+			return fmt.Errorf("tasks.%s.%w", name, err)
+		}
+	}
+	return nil
+}
+
+// checkPlacement holds the processes against an environment.
+func (s Service) checkPlacement(settings Settings) error {
+	if len(s.Processes) > 0 && !s.HasWeb() && settings.Listen != "" {
+		return fmt.Errorf("processes: %s listens on %s, and only the process named web gets requests", settings.Name, settings.Listen)
+	}
+	for _, name := range names(settings.Count) {
+		if _, has := s.Processes[name]; !has {
+			return fmt.Errorf("processes: %s has a count for %s, which is not among them; add the process, or remove the count", settings.Name, name)
+		}
+	}
+	return nil
+}
+
+func (s Service) eachNamedCommand(check func(field string, argv []string) error) (err error) {
+	for _, name := range names(s.Processes) {
+		if argv := s.Processes[name].Run; len(argv) > 0 {
+			err = cmp.Or(err, check("processes."+name+".run", argv))
+		}
+	}
+	for _, name := range names(s.Tasks) {
+		if argv := s.Tasks[name].Run; len(argv) > 0 {
+			err = cmp.Or(err, check("tasks."+name+".run", argv))
+		}
+	}
+	return err
+}
