@@ -59,6 +59,8 @@ func KeepCommand() *cobra.Command {
 	f.StringVar(&cfg.Name, "name", "", "what services get as FORGEYARD_HOST (default: the machine's name)")
 	f.BoolVar(&cfg.Users, "users", false, "run each environment as a user of its own; needs root")
 	f.StringVar(&cfg.TrustedProxies, "trusted-proxies", "private", "whose X-Forwarded-* headers count: a `list` of addresses, CIDR ranges and private, or none")
+	f.StringVar(&cfg.ContainerRuntime, "container-runtime", "", "`command` that runs images, with its global options (default: podman, or else docker)")
+	f.StringVar(&cfg.ContainerArgs, "container-args", "", "further `options` of its run command, such as \"--memory 2g\"")
 	f.StringVar(&cfg.LinkUser, "link-user", "", "`account` of forgeyard host run, if it is not this one")
 	return cmd
 }

@@ -13,6 +13,13 @@ import (
 const AtInit = "--forgeyard-supervise-at-init"
 
 func init() {
+	if len(os.Args) == 2 && os.Args[1] == ContainAtInit {
+		status, err := contain()
+		if err != nil {
+			fmt.Fprintln(os.Stderr, err)
+		}
+		os.Exit(status)
+	}
 	// The environment shows that an agent started it, and not a user who passes the argument on to a job.
 	if len(os.Args) < 2 || os.Args[len(os.Args)-1] != AtInit || os.Getenv(markName) == "" {
 		return

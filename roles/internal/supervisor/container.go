@@ -11,6 +11,7 @@ import (
 	"os"
 	"os/exec"
 	"strings"
+	"syscall"
 	"time"
 )
 
@@ -21,6 +22,9 @@ type Container struct {
 	Remove []string `json:"remove"` // kills and removes the container; succeeds if there is none
 	// Processes is how many of the tree are the runtime's, and do not count against the limit.
 	Processes int `json:"processes"`
+	// Lifeline is a file that the supervisor locks, for a container whose first process is this program (contain.go).
+	// That container gets signals through the client, in place of Input and Stop.
+	Lifeline string `json:"lifeline,omitempty"`
 }
 
 const (
@@ -35,12 +39,20 @@ const (
 // client is the state of a Container's client.
 type client struct {
 	*Container
-	input   *os.File      // the read end
-	stop    chan struct{} // closed to have Stop written
-	removed bool          // the client has exited in good order, and has removed the container
+	input    *os.File      // the read end
+	lifeline *os.File      // locked until this process ends
+	stop     chan struct{} // closed to have Stop written
+	removed  bool          // the client has exited in good order, and has removed the container
 }
 
 func newClient(c *Container) (*client, error) {
+	if c.Lifeline != "" {
+		f, err := os.Open(c.Lifeline)
+		if err != nil {
+			return nil, err
+		}
+		return &client{Container: c, lifeline: f}, syscall.Flock(int(f.Fd()), syscall.LOCK_EX)
+	}
 	r, w, err := os.Pipe()
 	if err != nil {
 		return nil, err
@@ -54,6 +66,16 @@ func newClient(c *Container) (*client, error) {
 		select {}
 	}()
 	return cl, nil
+}
+
+// HoldsLifeline reports whether the supervisor of a Container with that Lifeline is alive.
+func HoldsLifeline(file string) bool {
+	f, err := os.Open(file)
+	if err != nil {
+		return false
+	}
+	defer f.Close()
+	return syscall.Flock(int(f.Fd()), syscall.LOCK_SH|syscall.LOCK_NB) != nil
 }
 
 // RemoveContainer runs a Container's Remove command. A runtime whose helpers were killed may need a

@@ -34,6 +34,7 @@ type Order struct {
 	Deadline int64          `json:"deadline,omitempty"` // CLOCK_MONOTONIC nanoseconds: kill then
 	Ask      uint64         `json:"ask,omitempty"`      // to be answered by Alive
 	Stop     *time.Duration `json:"stop,omitempty"`     // SIGTERM now and SIGKILL after it
+	Signal   syscall.Signal `json:"signal,omitempty"`   // for the current step's process group
 }
 
 // Task is what is to be run.
@@ -51,6 +52,9 @@ type Task struct {
 	SignalMain bool `json:"signal_main,omitempty"`
 	// Container is set if the only step runs one.
 	Container *Container `json:"container,omitempty"`
+	// Attached gives the only step the supervisor's three standard streams, which with Terminal become its terminal.
+	Attached bool `json:"attached,omitempty"`
+	Terminal bool `json:"terminal,omitempty"`
 	// Again lets the supervisor stay for another task, or decline this one; see End.
 	Again bool `json:"again,omitempty"`
 }
@@ -73,12 +77,13 @@ type Report struct {
 
 // End is how a Task ended.
 type End struct {
-	Code   *int   `json:"code,omitempty"`
-	Signal string `json:"signal,omitempty"`
-	Step   string `json:"step,omitempty"`  // the step that ended so
-	Err    string `json:"err,omitempty"`   // a step could not be started
-	Limit  string `json:"limit,omitempty"` // the bound that the tree broke
-	Late   bool   `json:"late,omitempty"`  // the deadline passed
+	Code   *int           `json:"code,omitempty"`
+	Signal string         `json:"signal,omitempty"`
+	Number syscall.Signal `json:"number,omitempty"` // of Signal
+	Step   string         `json:"step,omitempty"`   // the step that ended so
+	Err    string         `json:"err,omitempty"`    // a step could not be started
+	Limit  string         `json:"limit,omitempty"`  // the bound that the tree broke
+	Late   bool           `json:"late,omitempty"`   // the deadline passed
 	// Again: the supervisor stays. It waits for a new output pipe, and then for the next Begin.
 	Again bool `json:"again,omitempty"`
 	// Declined: nothing was run, because the supervisor's settings were changed while it waited.
@@ -244,6 +249,8 @@ func (s *supervisor) run(orders <-chan Order) {
 				s.kill("")
 			case o.Ask != 0:
 				_ = s.report(Report{Alive: o.Ask})
+			case o.Signal != 0 && s.pid != 0:
+				_ = syscall.Kill(-s.pid, o.Signal) // not reaped yet: the group is its own
 			case o.Deadline != 0:
 				deadline.Reset(untilMono(o.Deadline))
 			case o.Stop != nil && *o.Stop > 0 && s.pid != 0:
@@ -276,7 +283,7 @@ func (s *supervisor) run(orders <-chan Order) {
 // terminate asks the tree to exit, and has it killed after the grace period.
 func (s *supervisor) terminate(grace time.Duration) {
 	switch {
-	case s.client == nil && s.task.SignalMain:
+	case s.client == nil && s.task.SignalMain, s.client != nil && s.client.Lifeline != "":
 		_, _ = syscall.Kill(s.pid, syscall.SIGTERM), syscall.Kill(s.pid, syscall.SIGCONT) // not reaped yet, so the id is its own
 	case s.client == nil:
 		terminateTree(s.pid)
@@ -323,8 +330,11 @@ func (s *supervisor) begin() {
 	if s.client != nil {
 		input = s.client.input
 	}
+	if s.task.Attached {
+		input = os.Stdin
+	}
 	var err error
-	if s.pid, err = startStep(s.task.Steps[s.next-1].Argv, s.task.Env, s.task.User, input); err != nil {
+	if s.pid, err = startStep(s.task.Steps[s.next-1].Argv, s.task, input); err != nil {
 		s.pid, s.end.Err, s.end.Code = 0, err.Error(), startStatus(err)
 		s.kill("")
 	} else if s.next == 1 {
@@ -333,7 +343,7 @@ func (s *supervisor) begin() {
 }
 
 // startStep starts a process; a nil input means /dev/null.
-func startStep(argv, env []string, user *syscall.Credential, input *os.File) (int, error) {
+func startStep(argv []string, task Task, input *os.File) (int, error) {
 	path, err := exec.LookPath(argv[0])
 	if err != nil && !errors.Is(err, exec.ErrDot) { // a shell honours relative entries of PATH
 		return 0, fmt.Errorf("start: %w", err)
@@ -344,8 +354,10 @@ func startStep(argv, env []string, user *syscall.Credential, input *os.File) (in
 		}
 	}
 	defer input.Close()
-	attr := &syscall.ProcAttr{Env: env, Files: []uintptr{input.Fd(), os.Stdout.Fd(), os.Stdout.Fd()}, Sys: stepAttributes()}
-	attr.Sys.Credential = user
+	attr := &syscall.ProcAttr{Env: task.Env, Files: []uintptr{input.Fd(), os.Stdout.Fd(), os.Stdout.Fd()}, Sys: stepAttributes()}
+	if attr.Sys.Credential, attr.Sys.Setctty = task.User, task.Terminal; task.Attached {
+		attr.Files[2] = os.Stderr.Fd()
+	}
 	pid, err := fork(func() (int, error) {
 		pid, err := syscall.ForkExec(path, argv, attr)
 		if errors.Is(err, syscall.ENOEXEC) { // a script without #!, which a shell runs itself
@@ -385,7 +397,7 @@ func (s *supervisor) reap() (childless bool) {
 func (s *supervisor) ended(ws syscall.WaitStatus) {
 	s.pid = 0
 	if ws.Signaled() {
-		s.end.Signal = ws.Signal().String()
+		s.end.Signal, s.end.Number = ws.Signal().String(), ws.Signal()
 	} else {
 		code := ws.ExitStatus()
 		s.end.Code = &code

@@ -13,6 +13,7 @@ import (
 	"os/user"
 	"path/filepath"
 	"strconv"
+	"strings"
 
 	"github.com/forgeyard/forgeyard/cluster"
 	"github.com/forgeyard/forgeyard/roles/service/internal/host/keeper"
@@ -38,6 +39,9 @@ type KeeperConfig struct {
 	Logger   *slog.Logger
 	// TrustedProxies lists addresses, CIDR ranges, "private" or "none", separated by commas; default: private.
 	TrustedProxies string
+	// ContainerRuntime is podman or docker with its global options; default: whichever is installed, Podman first.
+	ContainerRuntime string
+	ContainerArgs    string // further options of its run command
 }
 
 // Keep runs the keeper. When ctx ends it drains and stops the services.
@@ -70,6 +74,7 @@ func Keep(ctx context.Context, cfg KeeperConfig) error {
 		return errSetup.Wrap(err, "the keeper cannot take over its folder")
 	}
 	defer m.Close()
+	m.UseRuntime(strings.Fields(cfg.ContainerRuntime), strings.Fields(cfg.ContainerArgs))
 	listener, err := listen(dir, cfg.LinkUser)
 	if err != nil {
 		return errSetup.Wrap(err, "the keeper cannot open its socket")

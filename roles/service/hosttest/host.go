@@ -249,7 +249,7 @@ func (h *Host) KillProcess(environment, version string) (found bool) {
 }
 
 // Ran returns the one-shot commands that were started, over all boots, such as "before shop/production 1.4.0".
-// The first word is before, activate or check.
+// The first word is before, activate, check, task or exec.
 func (h *Host) Ran() []string {
 	h.mu.Lock()
 	defer h.mu.Unlock()

@@ -70,12 +70,13 @@ type process struct {
 	env map[string]string
 	program
 	environment, version string
+	name                 string
 	listensAt            time.Time
 	kill                 func()
 	gone                 chan struct{}
 }
 
-var errExit1, errKilled = errors.New("exit status 1"), errors.New("ended by a signal (killed)")
+var errExit1, errKilled = keeper.ExitError{Code: 1}, keeper.ExitError{Code: 137, Signal: "killed"}
 
 func (m *machine) Run(ctx context.Context, c keeper.Command) error {
 	if !slices.Contains([]string{"serve", "true", "false"}, c.Argv[0]) {
@@ -85,11 +86,17 @@ func (m *machine) Run(ctx context.Context, c keeper.Command) error {
 	defer kill()
 	p := &process{
 		program: parse(c.Argv, m.host.Name), environment: c.Env["FORGEYARD_ENVIRONMENT"], version: c.Env["FORGEYARD_VERSION"],
-		env: c.Env, kill: kill, gone: make(chan struct{}),
+		name: c.Name, env: c.Env, kill: kill, gone: make(chan struct{}),
 	}
 	defer close(p.gone)
 	take, _ := time.ParseDuration(p.program["take"])
 	p.listensAt = time.Now().Add(take)
+	if c.Attached != nil {
+		c.Output = c.Attached.Output
+	}
+	if c.Image != nil {
+		c.Env["IMAGE_DIGEST"] = c.Image.Digest
+	}
 	_, _ = fmt.Fprintf(c.Output, "%s: started %s\n", strings.Join(c.Argv, " "), p.version)
 	if name := p.program["print"]; name != "" {
 		_, _ = fmt.Fprintf(c.Output, "%s=%s\n", name, c.Env[name])
@@ -107,6 +114,10 @@ func (m *machine) Run(ctx context.Context, c keeper.Command) error {
 	if c.Purpose == keeper.Before {
 		m.host.countBefore(p.environment, 1)
 		defer m.host.countBefore(p.environment, -1)
+	}
+	if c.Purpose == keeper.Task {
+		m.host.countBefore(tasksOf(p.environment), 1)
+		defer m.host.countBefore(tasksOf(p.environment), -1)
 	}
 	c.Started()
 

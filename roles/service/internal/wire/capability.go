@@ -31,7 +31,7 @@ const (
 
 // Capabilities lists what the keeper of this build can do.
 func Capabilities() []Capability {
-	return []Capability{CanLease, CanCheck, CanProbe, CanDeactivate, CanWritable, CanSignalMain, CanStopFirst, CanStore}
+	return []Capability{CanLease, CanCheck, CanProbe, CanDeactivate, CanWritable, CanSignalMain, CanStopFirst, CanStore, CanProcesses, CanCommands, CanImage}
 }
 
 // Needs lists what a keeper must be able to do to run a revision.

@@ -183,6 +183,7 @@ type Report struct {
 	Before   string `json:"before,omitempty"`   // the rollout whose `before` is running
 
 	Processes string          `json:"processes,omitempty"` // see model.HostStatus
+	Switching bool            `json:"switching,omitempty"` // the workers of Serving have not all been steady yet
 	Commands  []CommandReport `json:"commands,omitempty"`
 
 	// The last rollout that the host has heard of. These fields stay after it has ended.

@@ -75,6 +75,7 @@ func (e *environment) arrange() {
 		e.front = nil
 	}
 	e.retireAllBut(wanted)
+	e.arrangeCrew(e.crewTarget())
 	e.deactivate(target)
 	for id, i := range wanted {
 		// A worker, or a command that activates files, starts only after all that it replaces has ended.

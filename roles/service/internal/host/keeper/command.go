@@ -6,9 +6,11 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io"
 	"io/fs"
 	"maps"
 	"path/filepath"
+	"strings"
 	"time"
 
 	"github.com/forgeyard/forgeyard/roles/internal/secrets"
@@ -45,25 +47,41 @@ func (e *environment) runCommand(ctx context.Context, rev model.Revision, c Comm
 	}} {
 		maps.Copy(env, part)
 	}
-	lines := &lineWriter{output: e.output, version: rev.Version, tail: last}
+	lines := &lineWriter{output: e.output, version: source(rev, c.Name), tail: last}
 	if c.Purpose != Check { // checks repeat, and would fill the log
 		for _, warning := range secrets.Warnings(values) {
 			_, _ = fmt.Fprintf(lines, "== warning: %s\n", warning)
 		}
 	}
-	masker := secrets.NewMasker(lines, values)
+	var masked io.Writer = lines
+	if c.copy != nil {
+		masked = io.MultiWriter(lines, c.copy)
+	}
+	masker := secrets.NewMasker(masked, values)
 	defer lines.flush()
 	defer masker.Flush()
 	c.Env, c.Dir, c.Data, c.Output, c.Grace = env, e.folder.revision(rev.ID), e.folder.data(), masker, time.Duration(rev.Service.Drain)
 	c.Writable, c.SignalMain = rev.Service.Writable, rev.Service.Signal == model.SignalMain
+	c.Image = e.folder.imageOf(rev)
+	if a := c.Attached; a != nil { // its output is its caller's own, and stays out of the environment's log
+		out, errs := secrets.NewMasker(c.copy, values), secrets.NewMasker(c.copy, values)
+		defer out.Flush()
+		defer errs.Flush()
+		a.Output, a.Errors = io.MultiWriter(a.Output, out), io.MultiWriter(a.Errors, errs)
+	}
 	return e.Machine.Run(ctx, c)
+}
+
+// source begins a line of output: the version, and the name of the process or the task if it has one.
+func source(rev model.Revision, name string) string {
+	return strings.TrimSpace(rev.Version + " " + name)
 }
 
 // runOnce runs a command that is expected to end.
 func (e *environment) runOnce(ctx context.Context, rev model.Revision, purpose Purpose, argv []string, timeout time.Duration, last *tail) error {
 	ctx, cancel := context.WithTimeoutCause(ctx, timeout, fmt.Errorf("it did not end within %s", timeout))
 	defer cancel()
-	err := e.runCommand(ctx, rev, Command{Purpose: purpose, Argv: argv, Limit: timeout + time.Duration(rev.Service.Drain), Started: func() {}}, last)
+	err := e.runCommand(ctx, rev, Command{Purpose: purpose, Argv: argv, Until: time.Now().Add(timeout + time.Duration(rev.Service.Drain)), Started: func() {}}, last)
 	if ctx.Err() != nil {
 		err = context.Cause(ctx)
 	}

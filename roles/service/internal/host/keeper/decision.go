@@ -57,7 +57,8 @@ func (e *environment) converge() {
 		return
 	}
 	u := e.units[want.ID]
-	if u != nil && (u.isSteady() || u == e.front && u.wasSteady) {
+	// Workers follow a web that has been adopted, so their drain never delays the switch of the traffic.
+	if u != nil && (u.isSteady() || u == e.front && u.wasSteady) && (e.overlaps(want) || e.crewIs(want, wasSteady)) {
 		e.adopt(u)
 		return
 	}
@@ -151,7 +152,7 @@ func (e *environment) judgeWatch() {
 	switch {
 	case why != "":
 		e.log.Warn("switching back", "version", u.Revision.Version, "why", why)
-		e.watch, e.Rejected, e.RejectedLog = nil, why, u.tail.lines()
+		e.watch, e.Rejected, e.RejectedLog = nil, why, u.lastLines()
 		e.setBase(w.prior)
 	case e.due(w.until) && !u.silent: // only time tells a busy process from one that hangs
 		e.watch = nil

@@ -6,7 +6,6 @@ import (
 	"cmp"
 	"context"
 	"log/slog"
-	"slices"
 	"sync"
 	"time"
 
@@ -18,17 +17,18 @@ import (
 type environment struct {
 	// These never change, and other goroutines use them.
 	*keeper
-	ctx    context.Context
-	end    func() // of ctx, when the environment is forgotten
-	name   string
-	folder folder
-	log    *slog.Logger
-	output *output
-	router *proxy.Router
-	locks  locks
-	events chan func()
-	wake   chan struct{}
-	work   sync.WaitGroup
+	ctx     context.Context
+	end     func() // of ctx, when the environment is forgotten
+	name    string
+	folder  folder
+	log     *slog.Logger
+	output  *output
+	router  *proxy.Router
+	locks   locks
+	events  chan func()
+	wake    chan struct{}
+	work    sync.WaitGroup
+	streams sync.Map // of *stream, by command
 
 	state
 	saved []byte      // the content of stateFile
@@ -43,6 +43,8 @@ type environment struct {
 	before      *beforeRun // that may still be running, also after its rollout
 
 	units         map[string]*unit // by instance
+	crew          crew
+	commands      map[string]*once // by id
 	front         *unit            // serves, or is about to
 	retiring      int              // units that are still draining or stopping
 	retiringAlone int              // those of them beside which no process may start
@@ -63,7 +65,7 @@ func newEnvironment(ctx context.Context, k *keeper, name string) *environment {
 	return &environment{
 		keeper: k, ctx: ctx, end: end, name: name, folder: k.folder(name), log: k.Logger.With("environment", name),
 		output: &output{file: k.folder(name).path("output.log")}, router: proxy.NewRouter(k.Trust),
-		events: make(chan func()), wake: make(chan struct{}, 1), units: map[string]*unit{}, ports: map[string]openPort{},
+		events: make(chan func()), wake: make(chan struct{}, 1), units: map[string]*unit{}, commands: map[string]*once{}, ports: map[string]openPort{},
 	}
 }
 
@@ -111,6 +113,7 @@ func (e *environment) run() {
 func (e *environment) shutDown() {
 	e.front = nil
 	e.retireAllBut(nil)
+	e.arrangeCrew(nil)
 	e.openPorts(nil)
 	e.work.Wait()
 	e.output.close()
@@ -128,12 +131,13 @@ func (e *environment) accept(o wire.Order, cluster string) {
 	e.Holds = o.Live.Number < e.Number || o.Live.Number == e.Number && o.Live.ID != e.Decision
 	if e.Leaving = o.Leave && !e.Holds; e.Leaving {
 		o.Live, o.Rollout = wire.Decision{}, nil
-		e.state = state{Stamp: o.Stamp, Cluster: e.Cluster, Activated: e.Activated, Leaving: true, Rollout: e.Rollout}
+		e.state = state{Stamp: o.Stamp, Cluster: e.Cluster, Activated: e.Activated, Leaving: true, Rollout: e.Rollout, Ended: e.Ended}
 		e.watch = nil
 	}
 	if age > 0 {
 		e.kept = "" // look again: a failed stage may have left files
 	}
+	e.takePlacement(o.Live.Instance)
 	e.noteDecision(o.Live)
 	e.follow(o, age > 0)
 }
@@ -165,6 +169,7 @@ func (e *environment) settle() {
 		e.endAsking()
 		e.arrange()
 		e.confirmRevert()
+		e.runCommands()
 	}
 }
 
@@ -192,15 +197,12 @@ func (e *environment) wakeAt(t time.Time) {
 	}
 }
 
-// restartWindow is how long a restart is counted in reports.
-const restartWindow = 10 * time.Minute
-
 func (e *environment) report(problem string) wire.Report {
 	p := e.Rollout
 	r := wire.Report{
 		Environment: e.name, Stamp: e.Stamp, Decision: e.Decision, Number: e.Number, Holds: e.Holds,
 		Watching: e.watch != nil, Rejected: e.Rejected, Log: e.RejectedLog,
-		Left:    e.Leaving && e.kept == keptNothing && e.jobs+e.retiring == 0,
+		Left:    e.Leaving && e.kept == keptNothing && e.jobs+e.retiring+len(e.commands)+len(e.Ended) == 0,
 		Rollout: p.ID, Step: p.Step, Failure: p.Failure, Files: p.Files, Blameless: p.Blameless, Warning: e.warning,
 	}
 	if e.before != nil {
@@ -216,12 +218,12 @@ func (e *environment) report(problem string) wire.Report {
 		problem = cmp.Or(problem, e.units[target.ID].describeProblem())
 	}
 	if u := e.front; u != nil {
-		u.restarts = slices.DeleteFunc(u.restarts, func(t time.Time) bool { return e.due(t.Add(restartWindow)) })
 		r.Serving, r.Revision, r.Version = u.ID, u.Revision.ID, u.Revision.Version
-		r.Healthy, r.Restarts, r.Warning = u.isHealthy(), len(u.restarts), u.warning
+		r.Healthy, r.Restarts, r.Warning = u.isHealthy(), u.recentRestarts(), u.warning
 		problem = cmp.Or(problem, u.describeProblem())
 	}
-	r.Problem = problem
+	r.Problem, r.Image, r.Commands = problem, p.Image, e.reportCommands()
+	e.reportCrew(&r)
 	return r
 }
 
@@ -236,7 +238,8 @@ type result struct {
 	err       error
 	log       []string
 	files     string
-	blameless bool // err lies with the host
+	image     string // the digest in its registry
+	blameless bool   // err lies with the host
 }
 
 func (e *environment) startJob(work func(context.Context) result) *job {

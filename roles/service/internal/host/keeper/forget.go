@@ -58,7 +58,7 @@ func (k *keeper) forget(name string) {
 }
 
 func (e *environment) forget() {
-	if !e.Leaving || e.Activated != nil || len(e.units)+e.jobs+e.retiring > 0 {
+	if !e.Leaving || e.Activated != nil || len(e.units)+len(e.commands)+e.jobs+e.retiring > 0 {
 		return
 	}
 	e.output.remove()
@@ -66,6 +66,7 @@ func (e *environment) forget() {
 		e.log.Warn("cannot delete the environment's state", "err", err)
 		return
 	}
+	_ = os.Remove(e.folder.images()) // pruning has emptied it
 	if _, err := os.Stat(e.folder.data()); err != nil {
 		_ = os.Remove(string(e.folder)) // it stays if an operator has put something there
 	}

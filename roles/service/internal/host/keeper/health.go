@@ -44,10 +44,16 @@ func (u *unit) portProbe(address string, backend *proxy.Backend) probe {
 	return probe{least: 5 * time.Millisecond, every: cmp.Or(time.Duration(health.Interval), probeInterval), excuse: u.excuseWhileBusy(backend), run: func(outer context.Context) (err error) {
 		ctx, cancel := context.WithTimeout(outer, limit)
 		defer cancel()
-		if health.HTTP == "" {
-			err = u.e.Machine.Connect(ctx, address)
-		} else {
+		switch {
+		case health.HTTP != "":
 			err = get.run(ctx)
+		case u.Revision.Service.Image != "": // the runtime accepts connections before the process listens
+			_, _, err = get.get(ctx, false)
+		default:
+			err = u.e.Machine.Connect(ctx, address)
+		}
+		if err != nil && ctx.Err() == nil && u.Revision.Service.Image != "" && errors.As(err, new(noAnswer)) {
+			return fmt.Errorf("%w; in a container the process must listen on 0.0.0.0, at $PORT or at its `port`", err)
 		}
 		if err != nil && ctx.Err() != nil && outer.Err() == nil {
 			return fmt.Errorf("%s: %w (%s)", cmp.Or(health.HTTP, "its port"), errNoAnswer, limit)
@@ -71,6 +77,9 @@ func (u *unit) excuseWhileBusy(backend *proxy.Backend) func(error) bool {
 		return silent && time.Since(since) < time.Duration(u.Revision.Service.Health.Within)
 	}
 }
+
+// noAnswer is the error of a probe that has got no status.
+type noAnswer struct{ error }
 
 // httpProbe asks for health.http.
 type httpProbe struct {
@@ -117,7 +126,7 @@ func (p *httpProbe) get(ctx context.Context, secure bool) (status int, to string
 	}
 	res, err := p.transport.RoundTrip(req)
 	if err != nil {
-		return 0, "", err
+		return 0, "", noAnswer{err}
 	}
 	defer res.Body.Close()
 	_, _ = io.CopyN(io.Discard, res.Body, 64<<10) // spares the service a broken pipe

@@ -4,13 +4,17 @@ package keeper
 
 import (
 	"context"
+	"fmt"
 	"io"
 	"net/http"
 	"time"
+
+	"github.com/forgeyard/forgeyard/roles/service/model"
 )
 
 // Machine runs processes and opens ports. Its methods are called concurrently.
 type Machine interface {
+	Images
 	// Run returns when the command and all its descendants have ended; nil means exit status 0. When ctx ends they
 	// get SIGTERM, and SIGKILL after the command's Grace.
 	Run(ctx context.Context, c Command) error
@@ -44,6 +48,8 @@ const (
 	Activate   Purpose = "activate"
 	Deactivate Purpose = "deactivate"
 	Check      Purpose = "check"
+	Task       Purpose = "task"
+	Exec       Purpose = "exec"
 )
 
 // Command is a process to run.
@@ -55,9 +61,44 @@ type Command struct {
 	Data    string // the environment's data folder, which the machine creates
 	Output  io.Writer
 	Grace   time.Duration
-	// Limit is when all its processes are killed even if the keeper hangs; 0: never.
-	Limit      time.Duration
+	// Until is when all its processes are killed even if the keeper hangs; zero: never.
+	Until      time.Time
 	SignalMain bool     // only its own process gets SIGTERM, and the others are killed when that has ended
 	Writable   []string // folders below Dir that its user must be able to write to
 	Started    func()   // called once the process exists
+
+	Name      string      // of its process or task, such as worker.2; "" if it has none
+	Attached  *Attachment // takes the place of Output
+	Image     *Image      // it runs in a container of this; without Argv, the image's command does
+	ImagePort int         // on which it listens in the container; 0: on $PORT
+	Publish   int         // the private port that leads to that one; 0: none
+
+	copy io.Writer // also gets the masked output
+}
+
+// Attachment connects a command to a person.
+type Attachment struct {
+	Input          io.Reader // ends with the command at the latest
+	Output, Errors io.Writer
+	Terminal       *model.Window // nil: pipes
+	Controls       <-chan Control
+}
+
+// Control is a signal, such as INT, or a new size of the terminal.
+type Control struct {
+	Signal string
+	Window *model.Window
+}
+
+// ExitError is how a command has ended that did not succeed.
+type ExitError struct {
+	Code   int    // as a shell has it
+	Signal string // that ended it
+}
+
+func (e ExitError) Error() string {
+	if e.Signal != "" {
+		return fmt.Sprintf("ended by a signal (%s)", e.Signal)
+	}
+	return fmt.Sprintf("exit status %d", e.Code)
 }

@@ -28,9 +28,10 @@ const (
 type output struct {
 	file string
 
-	mu   sync.Mutex
-	open *os.File
-	size int64
+	mu             sync.Mutex
+	open           *os.File
+	size           int64
+	written, begun int64 // see place
 }
 
 func (o *output) older() string { return o.file + ".1" }
@@ -63,7 +64,7 @@ func (o *output) write(lines []byte) {
 		o.size, _ = f.Seek(0, io.SeekEnd)
 	}
 	n, _ := o.open.Write(lines)
-	o.size += int64(n)
+	o.size, o.written = o.size+int64(n), o.written+int64(n)
 }
 
 func (o *output) close() {
@@ -80,10 +81,8 @@ func (o *output) remove() {
 	_, _ = os.Remove(o.file), os.Remove(o.older()) // either may be absent
 }
 
-// last returns the last n lines, or as many whole lines as fit in wire.MaxLogBytes.
+// last returns the last n lines, or as many whole lines as fit in wire.MaxLogBytes. The caller holds the mutex.
 func (o *output) last(n int) (string, error) {
-	o.mu.Lock()
-	defer o.mu.Unlock()
 	var text []byte
 	for _, file := range []string{o.file, o.older()} {
 		part, err := readEnd(file, wire.MaxLogBytes+1-len(text))

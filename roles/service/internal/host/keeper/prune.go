@@ -22,6 +22,9 @@ func (e *environment) prune() {
 	for _, u := range e.units {
 		keep = append(keep, u.Revision.ID)
 	}
+	for _, rev := range e.commandRevisions() {
+		keep = append(keep, rev.ID)
+	}
 	if e.Activated != nil {
 		keep = append(keep, e.Activated.ID)
 	}
@@ -40,6 +43,7 @@ func (e *environment) prune() {
 	if e.Leaving {
 		e.output.remove()
 	}
+	e.pruneImages(keep)
 	var doomed []string
 	for _, dir := range []string{e.folder.revisions(), e.folder.staging()} {
 		entries, _ := os.ReadDir(dir) // it may not exist

@@ -3,6 +3,7 @@
 package keeper
 
 import (
+	"cmp"
 	"context"
 	"time"
 
@@ -125,7 +126,7 @@ func (e *environment) advance() {
 			a.trial = newTrial(u)
 		}
 		if why := a.trial.failure(e, r.Traffic, r.MaxErrors); why != "" {
-			e.fail(why, withAdvice(u.tail.lines(), len(e.units) > 1))
+			e.fail(why, withAdvice(u.lastLines(), len(e.units) > 1 && u.blamed == nil))
 			return
 		}
 	}
@@ -148,7 +149,7 @@ func (e *environment) advance() {
 			e.before = &beforeRun{rollout: r.ID, job: a.job}
 		}
 	case model.Ready:
-		if u.isSteady() {
+		if u.isSteady() && e.crewIs(&r.Candidate, (*unit).isSteady) {
 			e.reach(model.Applied)
 		}
 	case model.Applied:
@@ -182,7 +183,7 @@ func (e *environment) reachBy(step model.Step, work func(context.Context) result
 		e.fail(j.err.Error(), j.log)
 		e.Rollout.Blameless = j.blameless
 	case j.done:
-		e.attempt.job, e.Rollout.Files = nil, j.files
+		e.attempt.job, e.Rollout.Files, e.Rollout.Image = nil, j.files, cmp.Or(j.image, e.Rollout.Image)
 		e.reach(step)
 	}
 }
@@ -206,7 +207,7 @@ func (e *environment) confirmRevert() {
 	}
 	target := e.target()
 	back := target == nil && e.front == nil && e.retiring == 0 && !e.asking() ||
-		target != nil && e.front != nil && e.front.ID == target.ID && e.front.isHealthy()
+		target != nil && e.front != nil && e.front.ID == target.ID && e.front.isHealthy() && e.crewIs(target, (*unit).isHealthy)
 	if back || !p.Switched {
 		p.Step, p.Switched = model.NoStep, false
 	}

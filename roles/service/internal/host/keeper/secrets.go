@@ -108,6 +108,9 @@ func (e *environment) pruneSecrets() {
 	if e.Activated != nil {
 		keep = append(keep, e.Activated.Stored.Instance)
 	}
+	for _, rev := range e.commandRevisions() {
+		keep = append(keep, rev.Stored.Instance)
+	}
 	for _, i := range instances {
 		if i != nil {
 			keep = append(keep, i.ID)

@@ -89,7 +89,9 @@ func (k *keeper) serveSession(life context.Context, conn *local.Conn, opening lo
 		if m.Complete {
 			k.stopAsking()
 		}
-		if m.Logs != nil {
+		if r := m.Logs; r != nil && r.Stream != nil {
+			k.tasks.Go(func() { k.link.send(s, toDaemon(wire.FromHost{Logs: k.answerStream(ctx, *r)})) })
+		} else if r != nil {
 			k.link.send(s, toDaemon(wire.FromHost{Logs: k.logs(*m.Logs)}))
 		}
 	}
@@ -111,11 +113,11 @@ func (k *keeper) logs(r wire.LogRequest) *wire.LogAnswer {
 	if e == nil {
 		return &wire.LogAnswer{ID: r.ID, Error: "this host has never run " + r.Environment}
 	}
-	text, err := e.output.last(r.Lines)
+	text, next, err := e.output.read(r.Lines, r.After)
 	if err != nil {
 		return &wire.LogAnswer{ID: r.ID, Error: err.Error()}
 	}
-	return &wire.LogAnswer{ID: r.ID, Text: text}
+	return &wire.LogAnswer{ID: r.ID, Text: text, Next: next}
 }
 
 func toDaemon(m wire.FromHost) local.FromKeeper {

@@ -33,8 +33,11 @@ func (e *environment) stageJob(rev model.Revision) func(context.Context) result 
 		if base != nil {
 			s.prior = base.Revision
 		}
-		err := s.stage(ctx)
-		return result{err: err, blameless: !errors.As(err, new(badRelease))}
+		digest, err := "", s.stage(ctx)
+		if err == nil {
+			digest, err = s.loadImage(ctx)
+		}
+		return result{err: err, image: digest, blameless: !errors.As(err, new(badRelease))}
 	}
 }
 
@@ -88,7 +91,7 @@ func (s stager) stage(ctx context.Context) (err error) {
 	if err := errors.Join(s.folder.create(), os.MkdirAll(s.scratch, 0o700)); err != nil {
 		return err
 	}
-	if err := s.downloadAll(ctx, missing); err != nil {
+	if err := s.downloadAll(ctx, s.linkFromPrior(missing)); err != nil {
 		return err
 	}
 	if absent == nil {
@@ -209,7 +212,9 @@ func publish(ctx context.Context, tree string) error {
 }
 
 func (e *environment) verify(ctx context.Context, rev model.Revision) result {
-	if changed := damaged(ctx, e.folder.revision(rev.ID), rev); changed != nil {
+	used := rev
+	used.Files = slices.DeleteFunc(slices.Clone(rev.Files), func(f model.File) bool { return isBlob(rev, f) }) // the runtime has verified its own copy
+	if changed := damaged(ctx, e.folder.revision(rev.ID), used); changed != nil {
 		return result{err: fmt.Errorf("the file %s has changed since it was staged; a service writes to $FORGEYARD_DATA, or names the folder as writable", changed[0].Name)}
 	}
 	return result{files: model.FilesDigest(rev.Files)}

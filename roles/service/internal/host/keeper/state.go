@@ -64,6 +64,8 @@ type state struct {
 	// Activated is the revision of files whose `deactivate` must run when the host stops serving files.
 	Activated *model.Revision `json:"activated,omitempty"`
 	Rollout   progress        `json:"rollout,omitzero"`
+	// Ended has the commands whose end the coordinator has not stored yet.
+	Ended []wire.CommandReport `json:"ended_commands,omitempty"`
 }
 
 // progress is how far the host has come in the last rollout that it heard of.
@@ -77,6 +79,7 @@ type progress struct {
 	Failure   string     `json:"failure,omitempty"`
 	Blameless bool       `json:"blameless,omitempty"`
 	Files     string     `json:"files,omitempty"`
+	Image     string     `json:"image,omitempty"`
 	Log       []string   `json:"log,omitempty"`
 }
 

@@ -8,6 +8,7 @@ import (
 	"errors"
 	"fmt"
 	"net"
+	"slices"
 	"strconv"
 	"time"
 
@@ -23,6 +24,7 @@ type unit struct {
 	retire func()
 	hurry  chan struct{} // cuts a backoff short
 	tail   tail
+	worker string // its name in the crew; "" for an instance's own unit
 
 	// The loop owns these. The unit's goroutine changes them through post.
 	healthy   bool
@@ -35,10 +37,19 @@ type unit struct {
 	warning   string // about its probe
 	silent    bool   // it has open requests, and its probes time out
 	restarts  []time.Time
+	blamed    *unit // the worker that had the last fault
 }
 
 func (u *unit) isHealthy() bool { return u.healthy && u.portError == "" }
 func (u *unit) isSteady() bool  { return u.steady && u.isHealthy() }
+
+// restartWindow is how long a restart is counted in reports.
+const restartWindow = 10 * time.Minute
+
+func (u *unit) recentRestarts() int {
+	u.restarts = slices.DeleteFunc(u.restarts, func(t time.Time) bool { return u.e.due(t.Add(restartWindow)) })
+	return len(u.restarts)
+}
 
 func (u *unit) describeProblem() string {
 	if u.isHealthy() || u.portError == "" && u.problem == "" {
@@ -66,6 +77,10 @@ func (e *environment) startUnit(i wire.Instance) *unit {
 const stableAfter = time.Minute
 
 func (u *unit) keep(ctx context.Context) {
+	if u.idle() {
+		u.e.post(func() { u.healthy, u.steady, u.wasSteady = true, true, true })
+		<-ctx.Done()
+	}
 	for failures := 0; ctx.Err() == nil; failures++ {
 		began := time.Now()
 		if u.Revision.Kind() == model.Files {
@@ -93,7 +108,7 @@ func (u *unit) ended(ctx context.Context, why error) {
 		return
 	}
 	u.e.log.Warn("the service failed", "version", u.Revision.Version, "why", why)
-	u.e.output.note(u.Revision.Version, why.Error())
+	u.e.output.note(source(u.Revision, u.processName()), why.Error())
 	select {
 	case <-u.hurry: // meant for an earlier backoff
 	default:
@@ -103,7 +118,11 @@ func (u *unit) ended(ctx context.Context, why error) {
 
 func (u *unit) fault(why error) {
 	u.faults++
-	u.healthy, u.silent, u.problem = false, false, why.Error()
+	u.healthy, u.silent, u.problem, u.blamed = false, false, why.Error(), nil
+	if name := u.processName(); name != "" {
+		u.problem = name + ": " + u.problem
+	}
+	u.passOnFault()
 }
 
 func (u *unit) activate(ctx context.Context) error {
@@ -143,6 +162,9 @@ func (u *unit) runProcess(ctx context.Context) {
 	go func() {
 		defer close(gone)
 		c := Command{Purpose: Run, Argv: rev.Service.Run, Env: map[string]string{"PORT": strconv.Itoa(port)}, Started: func() { close(started) }}
+		if c.Name, c.ImagePort = u.processName(), rev.Service.Port; rev.Kind() == model.HTTP || rev.Service.Health.HTTP != "" {
+			c.Publish = port
+		}
 		died(fmt.Errorf("run: %w", cmp.Or(e.runCommand(running, rev, c, &u.tail), errors.New("exit status 0"))))
 	}()
 

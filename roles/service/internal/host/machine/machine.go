@@ -36,7 +36,8 @@ type Machine struct {
 	log   *slog.Logger
 	lock  *os.File
 
-	assigning sync.Mutex // of users
+	assigning  sync.Mutex // of users
+	containers containers
 }
 
 // Open locks a keeper's folder, and returns once no process of an earlier keeper is left. With users, each environment

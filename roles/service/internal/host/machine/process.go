@@ -22,7 +22,7 @@ import (
 )
 
 // Run runs a command until it and all its descendants have ended.
-func (m *Machine) Run(ctx context.Context, c keeper.Command) error {
+func (m *Machine) Run(ctx context.Context, c keeper.Command) (err error) {
 	owner, err := m.prepareData(c.Data)
 	if err != nil {
 		return fmt.Errorf("its data folder: %w", err)
@@ -32,25 +32,39 @@ func (m *Machine) Run(ctx context.Context, c keeper.Command) error {
 	}
 	mark := "FORGEYARD_PROCESS=" + rand.Text()
 	task := supervisor.Task{
-		Steps: []supervisor.Step{{Argv: c.Argv}}, Env: append(variables(c, owner), m.mark(), mark),
+		Steps: []supervisor.Step{{Argv: c.Argv}}, Env: variables(c, owner),
 		Dir: c.Dir, Guard: m.guard(), Deadline: math.MaxInt64, User: owner.credential, SignalMain: c.SignalMain,
 	}
-	if c.Limit > 0 {
-		task.Deadline = supervisor.DeadlineIn(c.Limit)
+	if c.Image != nil {
+		finish, failed := m.contain(ctx, c, owner, &task)
+		if failed != nil {
+			return failed
+		}
+		defer func() { finish(err) }()
 	}
-	cmd, orders, reports, err := startSupervisor(c.Output)
+	if task.Env = append(task.Env, m.mark(), mark); !c.Until.IsZero() {
+		task.Deadline = supervisor.DeadlineIn(time.Until(c.Until))
+	}
+	attached, err := attach(c, task.User)
+	if err != nil {
+		return err
+	}
+	defer attached.close()
+	task.Attached, task.Terminal = attached != nil, attached != nil && attached.Terminal != nil
+	cmd, orders, reports, err := startSupervisor(c.Output, attached)
 	if err != nil {
 		return fmt.Errorf("start its supervisor: %w", err)
 	}
 	defer orders.Close()
 	defer reports.Close()
-	send := json.NewEncoder(orders)
-	_ = send.Encode(supervisor.Order{Begin: &task}) // if the supervisor has died, Wait says how
+	send := func(o supervisor.Order) { _ = json.NewEncoder(orders).Encode(o) } // if the supervisor has died, Wait says how
+	send(supervisor.Order{Begin: &task})
 
 	ended := make(chan struct{})
 	defer close(ended)
+	attached.forward(ended, send)
 	defer context.AfterFunc(ctx, func() {
-		_ = send.Encode(supervisor.Order{Stop: &c.Grace})
+		send(supervisor.Order{Stop: &c.Grace})
 		select {
 		case <-ended:
 		case <-time.After(c.Grace + killTimeout):
@@ -65,17 +79,28 @@ func (m *Machine) Run(ctx context.Context, c keeper.Command) error {
 	_ = cmd.Process.Kill() // its tree is gone; do not wait for its own exit
 	_ = cmd.Wait()         // for the rest of the output
 	switch {
+	case end.Err != "" && end.Code != nil && c.Image == nil:
+		return notStarted{end.Err, keeper.ExitError{Code: *end.Code}}
 	case end.Err != "":
 		return errors.New(end.Err)
 	case end.Late:
-		return fmt.Errorf("it was killed after %s, its timeout and drain", c.Limit)
+		return errors.New("it was killed after its timeout and drain")
 	case end.Code == nil:
-		return fmt.Errorf("ended by a signal (%s)", end.Signal)
+		return keeper.ExitError{Code: 128 + int(end.Number), Signal: cmp.Or(end.Signal, "killed")}
 	case *end.Code != 0:
-		return fmt.Errorf("exit status %d", *end.Code)
+		return keeper.ExitError{Code: *end.Code}
 	}
 	return nil
 }
+
+// notStarted says why a command could not be started, and has the status that a shell would give it.
+type notStarted struct {
+	why    string
+	status keeper.ExitError
+}
+
+func (e notStarted) Error() string { return e.why }
+func (e notStarted) Unwrap() error { return e.status }
 
 // variables returns a command's environment. Of the keeper's own it has only PATH and LANG.
 func variables(c keeper.Command, owner account) []string {
@@ -91,7 +116,7 @@ func variables(c keeper.Command, owner account) []string {
 	return list
 }
 
-func startSupervisor(output io.Writer) (_ *exec.Cmd, orders, reports *os.File, err error) {
+func startSupervisor(output io.Writer, attached *attachment) (_ *exec.Cmd, orders, reports *os.File, err error) {
 	theirOrders, orders, err := os.Pipe()
 	if err != nil {
 		return nil, nil, nil, err
@@ -108,6 +133,7 @@ func startSupervisor(output io.Writer) (_ *exec.Cmd, orders, reports *os.File, e
 	cmd.Stdout, cmd.Stderr, cmd.ExtraFiles = output, os.Stderr, []*os.File{theirOrders, theirReports}
 	cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true}
 	cmd.WaitDelay = time.Second // a process outside of the tree may have been handed the output's pipe
+	attached.connect(cmd)
 	if err := cmd.Start(); err != nil {
 		return nil, nil, nil, errors.Join(err, orders.Close(), reports.Close())
 	}

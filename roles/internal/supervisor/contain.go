@@ -1,0 +1,122 @@
+// The first process of a service's container. It is this program, so the image needs neither a shell nor an init.
+//
+// It reads the variables from a file, which keeps secrets out of the runtime's arguments and records. It passes signals
+// on, which the kernel would drop for a first process without handlers. And it ends the container when its supervisor
+// is gone.
+
+package supervisor
+
+import (
+	"encoding/json"
+	"errors"
+	"fmt"
+	"os"
+	"os/exec"
+	"os/signal"
+	"strings"
+	"syscall"
+
+	"golang.org/x/term"
+)
+
+// ContainAtInit, as the last argument, makes a program the first process of a container; see AtInit.
+const ContainAtInit = "--forgeyard-contain-at-init"
+
+// ContainedDir is where a container has the folder with these two files.
+const (
+	ContainedDir  = "/forgeyard/run"
+	ContainedFile = "command.json" // a Contained
+	LifelineFile  = "lifeline"     // see Container.Lifeline
+)
+
+// Contained is the command of a container.
+type Contained struct {
+	Argv       []string `json:"argv"`
+	Env        []string `json:"env"`         // in addition to the image's
+	SignalMain bool     `json:"signal_main"` // see Task
+}
+
+// contain returns the exit status of the container.
+func contain() (int, error) {
+	var c Contained
+	text, err := os.ReadFile(ContainedDir + "/" + ContainedFile)
+	if err == nil {
+		err = json.Unmarshal(text, &c)
+	}
+	lifeline, noLifeline := os.Open(ContainedDir + "/" + LifelineFile)
+	if err = errors.Join(err, noLifeline); err != nil || len(c.Argv) == 0 {
+		return runtimeFailed, fmt.Errorf("the container's command cannot be read: %w", err)
+	}
+	for _, variable := range c.Env {
+		name, value, _ := strings.Cut(variable, "=")
+		_ = os.Setenv(name, value) // the names have been checked
+	}
+	signals, children := make(chan os.Signal, 16), make(chan os.Signal, 1)
+	signal.Notify(signals, syscall.SIGTERM, syscall.SIGINT, syscall.SIGHUP, syscall.SIGQUIT, syscall.SIGUSR1, syscall.SIGUSR2)
+	signal.Notify(children, syscall.SIGCHLD)
+	orphaned := make(chan struct{})
+	go func() { // ends with the process
+		for errors.Is(syscall.Flock(int(lifeline.Fd()), syscall.LOCK_SH), syscall.EINTR) {
+		}
+		close(orphaned)
+	}()
+	pid, err := startContained(c.Argv)
+	if err != nil {
+		return *startStatus(err), err
+	}
+	everybody := -pid
+	if os.Getpid() == 1 { // otherwise the container shares the machine's processes
+		everybody = -1
+	}
+	for status, stopping := -1, false; ; {
+		select {
+		case <-orphaned:
+			_ = syscall.Kill(everybody, syscall.SIGKILL)
+			return 128 + int(syscall.SIGKILL), nil
+		case sig := <-signals:
+			to := -pid
+			if sig == syscall.SIGTERM && c.SignalMain {
+				to = pid
+			} else if sig == syscall.SIGTERM {
+				to, stopping = everybody, true
+			}
+			_ = syscall.Kill(to, sig.(syscall.Signal))
+		case <-children:
+			if childless := reapContained(pid, &status); status >= 0 && (childless || !stopping) {
+				return status, nil
+			}
+		}
+	}
+}
+
+func startContained(argv []string) (int, error) {
+	path, err := exec.LookPath(argv[0])
+	if err != nil && !errors.Is(err, exec.ErrDot) {
+		if argv[0] == Shell {
+			err = fmt.Errorf("%w; for an image without a shell, write the command as a list, like [/app, serve]", err)
+		}
+		return 0, fmt.Errorf("start: %w", err)
+	}
+	attr := &syscall.ProcAttr{Env: os.Environ(), Files: []uintptr{0, 1, 2}, Sys: &syscall.SysProcAttr{Setpgid: true, Foreground: term.IsTerminal(0)}}
+	pid, err := syscall.ForkExec(path, argv, attr)
+	if err != nil {
+		return 0, fmt.Errorf("start %s: %w", path, err)
+	}
+	return pid, nil
+}
+
+// reapContained collects exited children, notes the status of the command's own process, and reports whether none is left.
+func reapContained(main int, status *int) (childless bool) {
+	for {
+		var ws syscall.WaitStatus
+		switch pid, err := syscall.Wait4(-1, &ws, syscall.WNOHANG, nil); {
+		case errors.Is(err, syscall.EINTR):
+		case err != nil, pid == 0:
+			return err != nil
+		case pid == main && ws.Signaled():
+			*status = 128 + int(ws.Signal())
+		case pid == main:
+			*status = ws.ExitStatus()
+		}
+	}
+}

@@ -1,0 +1,42 @@
+// The workers, tasks and images of a simulated host.
+
+package hosttest
+
+import (
+	"context"
+	"crypto/sha256"
+	"fmt"
+	"os"
+	"slices"
+
+	"github.com/forgeyard/forgeyard/roles/service/internal/host/keeper"
+)
+
+// Processes returns the sorted names and versions of an environment's live `run` processes, such as "worker.2 1.4.0".
+func (h *Host) Processes(environment string) (list []string) {
+	for _, p := range h.booted().processesOf(environment) {
+		list = append(list, p.name+" "+p.version)
+	}
+	slices.Sort(list)
+	return list
+}
+
+// RunsTasks returns how many tasks of the environment are running.
+func (h *Host) RunsTasks(environment string) int {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	return h.befores[tasksOf(environment)]
+}
+
+// tasksOf is the key under which an environment's tasks are counted beside its `before`.
+func tasksOf(environment string) string { return "tasks of " + environment }
+
+// LoadImage resolves a name differently on each host, as a tag that has moved in between would.
+func (m *machine) LoadImage(_ context.Context, i keeper.Image) (string, error) {
+	if i.Name != "" && i.Digest == "" {
+		i.Digest = fmt.Sprintf("sha256:%x", sha256.Sum256([]byte(m.host.Name+i.Name)))
+	}
+	return i.Digest, os.MkdirAll(i.Records, 0o700)
+}
+
+func (m *machine) RemoveImages(_ context.Context, records string) error { return os.RemoveAll(records) }

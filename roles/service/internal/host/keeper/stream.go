@@ -1,0 +1,211 @@
+// The input and output of a command of `env exec`. Both are numbered, so its caller can go on through any daemon.
+
+package keeper
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"io"
+	"sync"
+	"time"
+
+	"github.com/forgeyard/forgeyard/roles/service/internal/wire"
+	"github.com/forgeyard/forgeyard/roles/service/model"
+)
+
+const (
+	streamBuffer = 1 << 20 // bytes in each direction; beyond them the writer waits
+	streamWait   = time.Second
+	// callerPatience outlasts a failover. After it the caller counts as gone.
+	callerPatience = time.Minute
+)
+
+type stream struct {
+	e        *environment
+	id       string
+	request  model.ExecRequest
+	controls chan Control
+	gone     *time.Timer
+
+	mu      sync.Mutex
+	changed chan struct{} // closed and replaced at each change
+	heard   time.Time     // from the caller
+	chunks  []model.Chunk
+	first   int64 // the number of chunks[0]
+	size    int
+	ended   bool
+	input   bytes.Buffer
+	taken   int64 // bytes of input so far
+	closed  bool  // the input
+	serial  int   // of the last signal
+}
+
+// openStream stops a command whose caller has gone before the end of its input, since it would wait for ever, or take
+// half of its input for the whole. Any other command goes on.
+func (e *environment) openStream(id string, request model.ExecRequest, abandon func(error)) *stream {
+	s := &stream{e: e, id: id, request: request, controls: make(chan Control, 16), changed: make(chan struct{}), heard: time.Now(), closed: !request.Input}
+	s.gone = time.AfterFunc(callerPatience, func() {
+		s.mu.Lock()
+		defer s.mu.Unlock()
+		if !s.closed || request.Terminal != nil {
+			abandon(errors.New("its caller went away"))
+		}
+	})
+	e.streams.Store(id, s)
+	return s
+}
+
+func (s *stream) attachment() *Attachment {
+	return &Attachment{Input: s, Output: streamWriter{s, false}, Errors: streamWriter{s, true}, Terminal: s.request.Terminal, Controls: s.controls}
+}
+
+// end keeps the rest of the output for a caller that is still reading.
+func (s *stream) end() {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.ended = true
+	s.gone.Stop()
+	s.notify()
+	s.e.work.Go(func() {
+		defer s.e.streams.Delete(s.id)
+		s.mu.Lock()
+		defer s.mu.Unlock()
+		for s.awaitCaller() {
+		}
+	})
+}
+
+func (s *stream) notify() {
+	close(s.changed)
+	s.changed = make(chan struct{})
+}
+
+// await releases the mutex until something changes. It reports false if the time or ctx has ended first.
+func (s *stream) await(ctx context.Context, until time.Time) bool {
+	changed := s.changed
+	s.mu.Unlock()
+	defer s.mu.Lock()
+	select {
+	case <-changed:
+		return true
+	case <-time.After(time.Until(until)):
+	case <-ctx.Done():
+	}
+	return false
+}
+
+// awaitCaller waits for a change, and reports false if the caller is gone.
+func (s *stream) awaitCaller() bool { return s.await(s.e.ctx, s.heard.Add(callerPatience)) }
+
+// Read gives the command its input.
+func (s *stream) Read(p []byte) (int, error) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	for s.input.Len() == 0 {
+		if s.closed || s.ended {
+			return 0, io.EOF
+		}
+		s.await(context.Background(), time.Now().Add(time.Hour))
+	}
+	defer s.notify()
+	return s.input.Read(p)
+}
+
+type streamWriter struct {
+	*stream
+	stderr bool
+}
+
+// Write waits for a slow caller. Without a caller it drops the oldest output, so that the command can finish.
+func (w streamWriter) Write(p []byte) (int, error) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	for rest := p; len(rest) > 0; {
+		for w.size > streamBuffer {
+			if !w.awaitCaller() && w.size > streamBuffer {
+				w.forget(w.first + 1)
+			}
+		}
+		n := min(len(rest), model.MaxCommandData)
+		w.chunks, w.size, rest = append(w.chunks, model.Chunk{Data: bytes.Clone(rest[:n]), Stderr: w.stderr}), w.size+n, rest[n:]
+		w.notify()
+	}
+	return len(p), nil
+}
+
+// forget drops the chunks below a number.
+func (s *stream) forget(below int64) {
+	for ; s.first < below && len(s.chunks) > 0; s.first++ {
+		s.size, s.chunks = s.size-len(s.chunks[0].Data), s.chunks[1:]
+	}
+}
+
+// answerStream may wait up to streamWait.
+func (k *keeper) answerStream(ctx context.Context, r wire.LogRequest) *wire.LogAnswer {
+	k.mu.Lock()
+	e := k.environments[r.Environment]
+	k.mu.Unlock()
+	answer := &wire.LogAnswer{ID: r.ID, Stream: &wire.StreamAnswer{Unknown: true}}
+	if e != nil {
+		if s, ok := e.streams.Load(r.Stream.Command); ok {
+			answer.Stream = s.(*stream).answer(ctx, *r.Stream)
+		}
+	}
+	return answer
+}
+
+func (s *stream) answer(ctx context.Context, r wire.StreamRequest) *wire.StreamAnswer {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.heard = time.Now(); !s.ended {
+		s.gone.Reset(callerPatience)
+	}
+	until := time.Now().Add(streamWait)
+	if r.Input != nil {
+		return &wire.StreamAnswer{Taken: s.take(ctx, *r.Input, until)}
+	}
+	s.forget(r.After)
+	s.notify()
+	for len(s.chunks) == 0 && !s.ended && s.await(ctx, until) {
+	}
+	const chunkCost = 64 // of its JSON, so that many small chunks make no large frame
+	n, size := 0, 0
+	for ; n < len(s.chunks) && (n == 0 || size+len(s.chunks[n].Data) <= model.MaxCommandData); n++ {
+		size += len(s.chunks[n].Data) + chunkCost
+	}
+	return &wire.StreamAnswer{Chunks: s.chunks[:n:n], Next: s.first + int64(n), Dropped: s.first > r.After, End: s.ended && n == len(s.chunks)}
+}
+
+func (s *stream) take(ctx context.Context, in model.CommandInput, until time.Time) bool {
+	control := Control{Window: in.Window}
+	if in.Serial > s.serial {
+		control.Signal = in.Signal
+	}
+	if control != (Control{}) && !s.ended {
+		select {
+		case s.controls <- control:
+			s.serial = max(s.serial, in.Serial)
+		default:
+			return false
+		}
+	}
+	if len(in.Data) == 0 && !in.Close {
+		return true
+	}
+	for s.input.Len() > streamBuffer && !s.ended {
+		if !s.await(ctx, until) {
+			return false
+		}
+	}
+	if in.Offset > s.taken {
+		return false
+	}
+	if fresh := in.Data[min(int64(len(in.Data)), s.taken-in.Offset):]; !s.closed && !s.ended {
+		s.input.Write(fresh)
+		s.taken += int64(len(fresh))
+	}
+	s.closed = s.closed || in.Close
+	s.notify()
+	return true
+}

@@ -1,0 +1,118 @@
+// Connecting a command of `env exec` to its caller, through pipes or a terminal.
+
+package machine
+
+import (
+	"errors"
+	"fmt"
+	"io"
+	"os"
+	"os/exec"
+	"sync"
+	"syscall"
+	"time"
+
+	"golang.org/x/sys/unix"
+
+	"github.com/forgeyard/forgeyard/roles/internal/supervisor"
+	"github.com/forgeyard/forgeyard/roles/service/internal/host/keeper"
+	"github.com/forgeyard/forgeyard/roles/service/model"
+)
+
+// attachment is the keeper's side of a command's standard streams. Its methods do nothing if it is nil.
+type attachment struct {
+	*keeper.Attachment
+	ours, theirs *os.File // the two ends of the input, or of the terminal
+	copying      sync.WaitGroup
+}
+
+// slowCaller is how long the last output may wait for its caller.
+const slowCaller = 5 * time.Minute
+
+func attach(c keeper.Command, user *syscall.Credential) (a *attachment, err error) {
+	if c.Attached == nil {
+		return nil, nil
+	}
+	if a = (&attachment{Attachment: c.Attached}); a.Terminal == nil {
+		a.theirs, a.ours, err = os.Pipe()
+	} else if a.ours, a.theirs, err = openTerminal(); err == nil {
+		a.resize(*a.Terminal)
+		a.copying.Go(func() { _, _ = io.Copy(a.Output, a.ours) }) // it fails once no process has the terminal open
+	}
+	if err != nil {
+		return nil, fmt.Errorf("its input: %w", err)
+	}
+	if user != nil { // so that it can open /dev/stdin
+		_ = a.theirs.Chown(int(user.Uid), int(user.Gid))
+	}
+	go func() { // Input ends with the command
+		if _, _ = io.Copy(a.ours, a.Input); a.Terminal == nil {
+			_ = a.ours.Close()
+		} else {
+			_, _ = a.ours.WriteString("\x04") // a terminal's end of input
+		}
+	}()
+	return a, nil
+}
+
+// control uses a file's descriptor without making it blocking, as Fd would.
+func control(f *os.File, use func(fd int) error) error {
+	raw, err := f.SyscallConn()
+	if err != nil {
+		return err
+	}
+	var failed error
+	err = raw.Control(func(fd uintptr) { failed = use(int(fd)) })
+	return errors.Join(err, failed)
+}
+
+func (a *attachment) resize(w model.Window) {
+	// It fails if the input is a pipe, which has no size.
+	_ = control(a.ours, func(fd int) error {
+		return unix.IoctlSetWinsize(fd, unix.TIOCSWINSZ, &unix.Winsize{Row: w.Rows, Col: w.Columns})
+	})
+}
+
+// connect gives the streams to a supervisor that is about to start.
+func (a *attachment) connect(cmd *exec.Cmd) {
+	if a == nil {
+		return
+	}
+	cmd.Stdin, cmd.Stdout, cmd.Stderr, cmd.WaitDelay = a.theirs, a.Output, a.Errors, slowCaller
+	if a.Terminal != nil {
+		cmd.Stdout, cmd.Stderr = a.theirs, a.theirs
+	}
+}
+
+// forward passes on the caller's signals and window sizes until ended is closed.
+func (a *attachment) forward(ended <-chan struct{}, send func(supervisor.Order)) {
+	if a == nil {
+		return
+	}
+	go func() {
+		for {
+			select {
+			case <-ended:
+				return
+			case c := <-a.Controls:
+				if c.Window != nil {
+					a.resize(*c.Window)
+				}
+				if c.Signal != "" {
+					send(supervisor.Order{Signal: unix.SignalNum("SIG" + c.Signal)})
+				}
+			}
+		}
+	}()
+}
+
+// close returns once the caller has been given all output.
+func (a *attachment) close() {
+	if a == nil {
+		return
+	}
+	_ = a.theirs.Close()
+	_ = a.ours.SetReadDeadline(time.Now().Add(slowCaller))
+	a.copying.Wait()
+	_ = a.ours.Close()
+}

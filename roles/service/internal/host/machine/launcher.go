@@ -1,0 +1,132 @@
+// The copy of this program that is the first process of every container.
+
+package machine
+
+import (
+	"crypto/sha256"
+	"debug/elf"
+	"errors"
+	"fmt"
+	"io"
+	"os"
+	"path/filepath"
+	"regexp"
+	"strings"
+
+	"github.com/forgeyard/forgeyard/roles/internal/supervisor"
+	"github.com/forgeyard/forgeyard/transport/atomicfile"
+)
+
+const (
+	insideLauncher = "/forgeyard/bin"
+	self           = "/proc/self/exe"
+)
+
+// launcher is a folder with this program and all that it needs, and the command that starts it in a container.
+type launcher struct {
+	dir  string
+	argv []string
+}
+
+// launcherDir is a folder of its own for each build, since the containers of an earlier one may still run.
+func (c *containers) launcherDir() (string, error) {
+	info, err := os.Stat(self)
+	if err != nil {
+		return "", err
+	}
+	return filepath.Join(c.dir, "launchers", fmt.Sprintf("%.8x", sha256.Sum256(fmt.Append(nil, info.Size(), info.ModTime().UnixNano())))), nil
+}
+
+func (c *containers) removeOldLaunchers() error {
+	own, err := c.launcherDir()
+	entries, _ := os.ReadDir(filepath.Join(c.dir, "launchers")) // it may not exist
+	for _, entry := range entries {
+		if err == nil && entry.Name() != filepath.Base(own) {
+			err = os.RemoveAll(filepath.Join(c.dir, "launchers", entry.Name()))
+		}
+	}
+	return err
+}
+
+func (c *containers) launcher() (launcher, error) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if c.launches.dir != "" {
+		return c.launches, nil
+	}
+	dir, err := c.launcherDir()
+	files, argv, unknown := launcherFiles()
+	if err = errors.Join(err, unknown); err == nil {
+		if _, absent := os.Stat(dir); absent != nil {
+			err = copyFiles(files, dir)
+		}
+	}
+	if err != nil {
+		return launcher{}, fmt.Errorf("the first process of containers cannot be prepared: %w", err)
+	}
+	c.launches = launcher{dir, argv}
+	return c.launches, nil
+}
+
+var mappedLibrary = regexp.MustCompile(`(?m)\s(/\S+\.so[.0-9]*)( \(deleted\))?$`)
+
+// launcherFiles returns the sources of the launcher's files by their names, and its command. A build that uses the C
+// library takes that along, since an image may have another one or none.
+func launcherFiles() (files map[string]string, argv []string, err error) {
+	files, argv = map[string]string{"forgeyard": self}, []string{insideLauncher + "/forgeyard", supervisor.ContainAtInit}
+	program, err := elf.Open(self)
+	if err != nil {
+		return nil, nil, err
+	}
+	defer program.Close()
+	for _, p := range program.Progs {
+		if p.Type != elf.PT_INTERP {
+			continue
+		}
+		loader, err := io.ReadAll(p.Open())
+		maps, unread := os.ReadFile("/proc/self/maps")
+		if err = errors.Join(err, unread); err != nil {
+			return nil, nil, err
+		}
+		files["loader"] = strings.TrimRight(string(loader), "\x00")
+		for _, match := range mappedLibrary.FindAllStringSubmatch(string(maps), -1) {
+			files[libraryName(match[1])] = match[1]
+		}
+		argv = append([]string{insideLauncher + "/loader", "--library-path", insideLauncher}, argv...)
+	}
+	return files, argv, nil
+}
+
+// libraryName is the name by which the loader looks for a library.
+func libraryName(file string) string {
+	if library, err := elf.Open(file); err == nil {
+		defer library.Close()
+		if names, _ := library.DynString(elf.DT_SONAME); len(names) > 0 {
+			return filepath.Base(names[0])
+		}
+	}
+	return filepath.Base(file)
+}
+
+// copyFiles makes a folder appear whole, or not at all.
+func copyFiles(files map[string]string, dir string) error {
+	partial := dir + ".new"
+	if err := errors.Join(os.RemoveAll(partial), os.MkdirAll(partial, 0o755)); err != nil {
+		return err
+	}
+	for name, source := range files {
+		in, err := os.Open(source)
+		if err != nil {
+			return err
+		}
+		out, err := os.OpenFile(filepath.Join(partial, name), os.O_CREATE|os.O_WRONLY, 0o755)
+		if err == nil {
+			_, err = io.Copy(out, in)
+			err = errors.Join(err, out.Sync(), out.Close())
+		}
+		if err = errors.Join(err, in.Close()); err != nil {
+			return err
+		}
+	}
+	return atomicfile.Rename(partial, dir)
+}
