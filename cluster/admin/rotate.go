@@ -74,7 +74,7 @@ func readyToRotate(fleet Certificates, req RotateRequest) error {
 		}
 		for _, a := range n.Agents {
 			if req.Retire != 0 && !req.Force && a.Issuer != req.Rotation.To {
-				blockers = append(blockers, "agent "+a.Name+" has a certificate of the old authority")
+				blockers = append(blockers, a.Holder()+" "+a.Name+" has a certificate of the old authority")
 			}
 		}
 	}
@@ -87,7 +87,7 @@ func readyToRotate(fleet Certificates, req RotateRequest) error {
 		blockers = append(blockers[:most], "and more")
 	}
 	e := ErrRotation.Because("the fleet is not ready: %s", strings.Join(blockers, "; "))
-	e = e.Hinted("copy the authority directory's ca.crt to every node, agent and admin; see the state with: forgeyard pki status")
+	e = e.Hinted("copy the authority directory's ca.crt to every node, agent, host and admin; see the state with: forgeyard pki status")
 	if req.Retire != 0 {
 		e = e.Hinted("renew these certificates with forgeyard pki renew; see the state with: forgeyard pki status")
 	}

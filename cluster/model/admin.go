@@ -53,12 +53,21 @@ type NodeCertificate struct {
 	Agents  []AgentCertificate  `json:"agents,omitempty"` // connected to this member
 }
 
-// AgentCertificate is the certificate of a connected agent.
+// AgentCertificate is the certificate of a connected agent or host.
 type AgentCertificate struct {
 	Name    string            `json:"name"`
 	Serial  fsm.CertificateID `json:"serial"`
 	Expires fsm.UnixMilli     `json:"expires_ms"`
 	Issuer  fsm.CertificateID `json:"issuer"`
+	Host    bool              `json:"host,omitempty"` // it is a host's
+}
+
+// Holder returns "agent" or "host".
+func (c AgentCertificate) Holder() string {
+	if c.Host {
+		return "host"
+	}
+	return "agent"
 }
 
 // RevokeRequest names the certificates to revoke.

@@ -120,7 +120,7 @@ func TestRunbookReplacesADeadVoter(t *testing.T) {
 
 // It runs alone: a steady client does not slow down for a busy machine.
 func TestPlannedWorkFailsNoRequest(t *testing.T) {
-	w := scenario.Start(t, fleet.Options{Agents: 1, Env: []string{fleet.CheapJobs}})
+	w := scenario.Start(t, fleet.Options{Hosts: 1, Agents: 1, Env: []string{fleet.CheapJobs}})
 	o := operatorOf(t, w.Fleet)
 	_, err := w.Submit(t.Context(), 0, fleet.ShellRun("first", 1, "true"))
 	require.NoError(t, err)
@@ -145,7 +145,9 @@ func TestPlannedWorkFailsNoRequest(t *testing.T) {
 
 	certificates, err := filepath.Glob(filepath.Join(w.Dir(), "*", "tls", "*-*.crt"))
 	require.NoError(t, err)
-	require.Len(t, certificates, 4)
+	hostCertificate := filepath.Join(w.Dir(), "host-1", "tls", "host.crt")
+	certificates = append(certificates, hostCertificate)
+	require.Len(t, certificates, 5)
 	renew := slices.Concat([]string{"pki", "renew"}, certificates)
 	connected := func() string {
 		require.EventuallyWithT(t, func(c *assert.CollectT) {
@@ -166,7 +168,12 @@ func TestPlannedWorkFailsNoRequest(t *testing.T) {
 	o.run(renew...) // which also distributes ca.crt
 	o.insist("pki", "rotate", "switch")
 	o.expect(cli.ExitRefused, "has a certificate of the old authority", "pki", "rotate", "finish", "--yes")
-	o.run(renew...)
+	o.run(renew[:len(renew)-1]...)
+	o.await("only the host holds the rotation up", func() bool {
+		out, _ := o.try("pki", "rotate", "finish", "--dry-run")
+		return strings.Contains(out, "not ready: host host-1 has") && !strings.Contains(out, "node-")
+	})
+	o.run("pki", "renew", hostCertificate)
 	o.insist("pki", "rotate", "finish", "--yes")
 	require.Contains(t, connected(), `"revoked": [`+"\n")
 

@@ -19,7 +19,7 @@ import (
 
 func (a *app) pkiStatusCommand() *cobra.Command {
 	return &cobra.Command{
-		Use: "status", Short: "Show the certificates of the members and the connected agents", Args: shell.NoArguments,
+		Use: "status", Short: "Show the certificates of members, agents and hosts", Args: shell.NoArguments,
 		RunE: func(c *cobra.Command, _ []string) error {
 			doc, err := shell.Call(c.Context(), a.App, (*client.Client).Certificates)
 			if err != nil {
@@ -61,7 +61,7 @@ func certificatesResult(doc admin.Certificates, wide bool) shell.Result {
 		for _, agent := range n.Agents {
 			if !listed[agent.Serial] {
 				listed[agent.Serial] = true
-				agents = append(agents, row("agent", agent.Name, agent.Expires, agent.Issuer, agent.Serial, "-"))
+				agents = append(agents, row(agent.Holder(), agent.Name, agent.Expires, agent.Issuer, agent.Serial, "-"))
 			}
 		}
 	}
@@ -92,7 +92,7 @@ func (a *app) pkiRotateCommand() *cobra.Command {
 	c := shell.Group(&cobra.Command{
 		Use: "rotate", Short: "Replace the cluster's authority without a restart",
 		Long: "Replace the cluster's authority in three steps, each of which can be repeated:\n\n" +
-			"  start    create the new authority; then copy ca.crt to every node, agent and admin\n" +
+			"  start    create the new authority; then copy ca.crt to every node, agent, host and admin\n" +
 			"  switch   sign with the new authority; then renew every certificate\n" +
 			"  finish   make the fleet refuse the old authority\n\n" +
 			"switch and finish need the administration socket or an admin certificate.",
@@ -107,7 +107,7 @@ func (a *app) pkiRotateCommand() *cobra.Command {
 			}
 			return a.printRotation(admin.Rotated{APIVersion: shell.APIVersion, Kind: "Rotation", Rotation: rotationOf(r)},
 				"ca.crt now holds the old authority %s and the new one %s",
-				"copy "+filepath.Join(dir, pki.CAFile)+" to every node, agent and admin, then: forgeyard pki rotate switch --dir "+dir)
+				"copy "+filepath.Join(dir, pki.CAFile)+" to every node, agent, host and admin, then: forgeyard pki rotate switch --dir "+dir)
 		},
 	}
 	sign := &cobra.Command{
@@ -121,7 +121,7 @@ func (a *app) pkiRotateCommand() *cobra.Command {
 	for _, step := range []*cobra.Command{sign, finish} {
 		step.Flags().BoolVar(&dry, "dry-run", false, "check the fleet and change nothing")
 	}
-	finish.Flags().BoolVar(&force, "force", false, "cut off connected agents that still use the old authority")
+	finish.Flags().BoolVar(&force, "force", false, "cut off connected agents and hosts that still use the old authority")
 	finish.Flags().BoolVar(&yes, "yes", false, "do not ask")
 	c.AddCommand(start, sign, finish)
 	return c
@@ -146,7 +146,7 @@ func (a *app) switchAuthority(ctx context.Context, dir string, dry bool) error {
 		}
 	}
 	return a.printRotation(doc, "authority %s no longer signs; every member trusts %s, which does",
-		"forgeyard pki renew every node, agent and admin certificate, then: forgeyard pki rotate finish --dir "+dir)
+		"forgeyard pki renew every node, agent, host and admin certificate, then: forgeyard pki rotate finish --dir "+dir)
 }
 
 func (a *app) finishRotation(ctx context.Context, dir string, dry, force, yes bool) error {
@@ -163,7 +163,7 @@ func (a *app) finishRotation(ctx context.Context, dir string, dry, force, yes bo
 		return err
 	}
 	if req.DryRun = dry; !dry {
-		danger := "every certificate of the old authority stops working, also those of admins and of agents that are not connected"
+		danger := "every certificate of the old authority stops working, also those of admins and of agents and hosts that are not connected"
 		if err := a.Confirm(ctx, yes, danger, "Go on?"); err != nil {
 			return err
 		}
@@ -175,7 +175,7 @@ func (a *app) finishRotation(ctx context.Context, dir string, dry, force, yes bo
 		}
 	}
 	return a.printRotation(doc, "authority %s is retired; only %s is accepted",
-		"copy "+filepath.Join(dir, pki.CAFile)+" to every node, agent and admin once more, so that clients drop the old authority too")
+		"copy "+filepath.Join(dir, pki.CAFile)+" to every node, agent, host and admin once more, so that clients drop the old authority too")
 }
 
 // printRotation shows one step; done takes the old and the new authority.
