@@ -1,6 +1,6 @@
 //go:build e2e
 
-// The figures of docs/deployments.md, on three real daemons with the example policy module.
+// The figures of docs/performance.md, on three real daemons with the example policy module.
 
 package deploy_test
 

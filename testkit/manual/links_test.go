@@ -20,6 +20,7 @@ var (
 	codeSpan    = regexp.MustCompile("`[^`\n]*`")
 	link        = regexp.MustCompile(`\]\(([^)\s]+)\)`)
 	heading     = regexp.MustCompile(`(?m)^#+ (.*)$`)
+	explicitID  = regexp.MustCompile(`<a id="([^"]+)">`)
 	punctuation = regexp.MustCompile(`[^\pL\pN _-]`)
 )
 
@@ -30,10 +31,13 @@ func prose(t *testing.T, path string) string {
 	return codeBlock.ReplaceAllString(string(text), "")
 }
 
-// anchors returns the ids that GitHub gives to a page's headings.
+// anchors returns the ids that GitHub gives to a page's headings, and those that the page sets itself.
 func anchors(t *testing.T, path string) (ids []string) {
 	for _, h := range heading.FindAllStringSubmatch(prose(t, path), -1) {
 		ids = append(ids, strings.ReplaceAll(punctuation.ReplaceAllString(strings.ToLower(h[1]), ""), " ", "-"))
+	}
+	for _, m := range explicitID.FindAllStringSubmatch(prose(t, path), -1) {
+		ids = append(ids, m[1])
 	}
 	return ids
 }
@@ -65,5 +69,15 @@ func TestLinksResolve(t *testing.T) {
 	}
 	for _, page := range pages[1:] {
 		assert.True(t, linked[page], "no page links to %s", page)
+	}
+}
+
+// A section that moves leaves its id on the old page, beside a link to its new place.
+func TestReleasedLinksKeepWorking(t *testing.T) {
+	released, err := os.ReadFile("testdata/released-links.txt")
+	require.NoError(t, err)
+	for line := range strings.Lines(string(released)) {
+		page, ids, _ := strings.Cut(strings.TrimSpace(line), " ")
+		assert.Subset(t, anchors(t, filepath.Join(root, "docs", page)), strings.Fields(ids), page)
 	}
 }

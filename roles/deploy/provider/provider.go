@@ -1,5 +1,5 @@
 // Package provider is how a rolling deployment replaces a daemon's process. A provider outlives the daemons.
-// docs/upgrades.md describes the contract, and systemd.sh implements it for systemd hosts.
+// docs/reference/upgrades.md describes the contract, and systemd.sh implements it for systemd hosts.
 //
 // This file: the contract.
 package provider

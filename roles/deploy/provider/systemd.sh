@@ -1,5 +1,5 @@
 #!/bin/sh
-# A rolling provider for hosts on which systemd runs the daemon. docs/upgrades.md describes the setup.
+# A rolling provider for hosts on which systemd runs the daemon. docs/reference/upgrades.md describes the setup.
 #
 # The unit starts $dir/current, a link into $dir/images, where each image is named by its SHA-256.
 # The daemon runs this script with one verb; the script then sends itself to the node's host.

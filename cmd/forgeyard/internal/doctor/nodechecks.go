@@ -11,7 +11,7 @@ import (
 	"github.com/forgeyard/forgeyard/cluster/health"
 )
 
-// Thresholds. docs/doctor.md lists them.
+// Thresholds. docs/reference/doctor.md lists them.
 const (
 	maxSkew          = 2 * time.Second
 	certWarning      = 30 * 24 * time.Hour
