@@ -95,8 +95,8 @@ lint: ## gofmt, vet, staticcheck, and the exported API against the released comm
 	go tool staticcheck -tags=mutants $(MUTANTS_TAGGED)
 	.ci/apidiff
 
-reference: ## rewrite docs/reference from the code: commands, settings, error codes and metrics
-	UPDATE_GOLDEN=1 go test -count=1 -run TestReferenceIsCurrent ./testkit/manual
+reference: ## rewrite docs/reference from the code: commands, settings, error codes, metrics and schemas
+	UPDATE_GOLDEN=1 go test -count=1 -run "TestReferenceIsCurrent|TestSchemasAreCurrent" ./testkit/manual
 
 bench: build postgres programs ## the benchmarks, ending in one table (never asserted); ROWS="short-jobs idle" runs only those
 	@.ci/bench --check $(ROWS)

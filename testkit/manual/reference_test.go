@@ -65,12 +65,16 @@ func code(text string) string { return "`" + text + "`" }
 // plain keeps Markdown from interpreting a help text.
 var plain = strings.NewReplacer("*", `\*`, "<", `\<`).Replace
 
-func writeCommands(t *testing.T, p *page) {
+func commandTree() *cobra.Command {
 	build := cli.BuildVersion("")
-	tree := cli.New(cli.Deps{
+	return cli.New(cli.Deps{
 		Daemon: daemon.Command(build), Agent: agent.Command(build.Version), Dev: dev.Command(), Demo: dev.DemoCommand(),
 		HostKeep: host.KeepCommand(), HostRun: host.RunCommand(build.Version),
 	})
+}
+
+func writeCommands(t *testing.T, p *page) {
+	tree := commandTree()
 	p.line("# Commands\n\nEvery command of `forgeyard` with its flags. `forgeyard COMMAND --help` adds details and examples.\n\n## Exit codes")
 	p.table("code", "meaning")
 	source, err := os.ReadFile(filepath.Join(root, "cmd/forgeyard/cli/internal/shell/exit.go"))
