@@ -7,6 +7,7 @@ import (
 	"errors"
 	"io"
 	"strings"
+	"sync"
 	"testing"
 	"time"
 
@@ -34,6 +35,33 @@ func (s scripted) Dial(context.Context, string) (runner.Uplink, error) {
 	}
 }
 
+// hangingUp dials for one agent, until it has hung up.
+type hangingUp struct {
+	scripted
+	mu   sync.Mutex
+	last runner.Uplink
+	done bool
+}
+
+func (h *hangingUp) Dial(ctx context.Context, address string) (runner.Uplink, error) {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	if h.done {
+		return nil, errors.New("connection refused")
+	}
+	link, err := h.scripted.Dial(ctx, address)
+	h.last = link
+	return link, err
+}
+
+func (h *hangingUp) hangUp() {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	if h.done = true; h.last != nil {
+		h.last.Close()
+	}
+}
+
 // script runs an agent against a scripted daemon and returns its first link, welcomed.
 func script(t *testing.T, dir string, ex runner.Executor, welcome runner.Welcome) (runner.Link, scripted, func()) {
 	t.Helper()
@@ -45,9 +73,16 @@ func script(t *testing.T, dir string, ex runner.Executor, welcome runner.Welcome
 // run runs an agent that links to the script and returns the first link, welcomed.
 func (s scripted) run(dir string, ex runner.Executor, welcome runner.Welcome) (runner.Link, func()) {
 	t := s.t
-	timing := quick
-	timing.Request = 300 * time.Millisecond // a scripted daemon answers no farewell
-	cfg := runner.AgentConfig{Endpoints: []string{"127.0.0.1:1"}, Dialer: s, Dir: dir, Slots: 2, Executor: ex, Disk: 64 << 20, Timing: timing}
+	// A scripted daemon answers no farewell, so it hangs up on one. A short Timing.Request would end the wait too, but
+	// it also bounds the hello and every write, and would break the link whenever the machine stalls.
+	dialer := &hangingUp{scripted: s}
+	cfg := runner.AgentConfig{Endpoints: []string{"127.0.0.1:1"}, Dialer: dialer, Dir: dir, Slots: 2, Executor: ex, Disk: 64 << 20, Timing: quick}
+	cfg.Timing.Request = soon
+	cfg.Phase = func(part string) {
+		if part == "reporting what has ended" {
+			time.AfterFunc(300*time.Millisecond, dialer.hangUp)
+		}
+	}
 	for _, change := range s.change {
 		change(&cfg)
 	}
