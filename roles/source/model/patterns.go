@@ -3,6 +3,7 @@
 package model
 
 import (
+	"errors"
 	"fmt"
 	"regexp"
 	"slices"
@@ -72,24 +73,66 @@ func cutMark(pattern string) (mark, rest string) {
 
 var (
 	regularExpression = regexp.MustCompile(`^/.*/$|^\^|\$$|\\d|\(.*\|.*\)`)
+	plusOfVersion     = regexp.MustCompile(`^[^+]*\]\+[*?A-Za-z][^+]*$`) // as in v1.2.3+build
 	notInRef          = regexp.MustCompile(`[\s~:]`)
 )
 
-// patternAdvice says why a pattern would not select what its author means; "" if it would.
+// patternAdvice says why a pattern of refs would not select what its author means; "" if it would.
 func patternAdvice(field, pattern string) string {
-	switch ofRefs := field != "paths"; {
-	case pattern == "" || len(pattern) > runs.MaxOutputPath || !doublestar.ValidatePattern(pattern):
-		return "is no pattern; write it like main, release/* or docs/**"
-	case ofRefs && regularExpression.MatchString(pattern):
+	switch {
+	case regularExpression.MatchString(pattern):
 		return "is a regular expression; write a pattern like release/*, v[0-9]* or {main,next}"
-	case ofRefs && strings.Contains(pattern, "]+"):
+	case strings.Contains(pattern, "]+"):
 		return "would match only a plus sign, since + does not repeat here; write [0-9]* for [0-9]+"
-	case ofRefs && notInRef.MatchString(pattern):
+	case notInRef.MatchString(pattern):
 		return "has a character that no ref has; write several patterns as a list, like [main, next]"
 	case field == "branches" && strings.HasPrefix(pattern, tagPrefix), field == "tags" && strings.HasPrefix(pattern, branchPrefix):
 		return "is of the other kind of ref; put tags under tags and branches under branches"
 	}
 	return ""
+}
+
+// doubts returns the advice on the patterns of refs, and whether the filter can select a ref all the same.
+// Such a filter has worked in earlier releases, so it only gets warnings.
+func (f Filter) doubts() (doubts []string, selects bool) {
+	judge := func(field string, patterns Patterns) {
+		for i, written := range patterns {
+			mark, pattern := cutMark(written)
+			advice := patternAdvice(field, pattern)
+			if advice != "" {
+				doubts = append(doubts, fmt.Sprintf("%s[%d]: %.80q %s", field, i, written, advice))
+			}
+			oneAlternative := strings.Contains(pattern, "{") && strings.Contains(pattern, ",") && !strings.ContainsAny(pattern[:1], "/^")
+			selects = selects || mark != "" && i == 0 || mark == "" && (advice == "" || oneAlternative || plusOfVersion.MatchString(pattern))
+		}
+	}
+	judge("branches", f.Branches)
+	judge("tags", f.Tags)
+	return doubts, selects
+}
+
+// Warnings name the patterns of a valid file that do not select what their author means.
+func (f File) Warnings() (warnings []string) {
+	add := func(place string, filter Filter) {
+		doubts, _ := filter.doubts()
+		for _, doubt := range doubts {
+			warnings = append(warnings, place+"."+doubt)
+		}
+	}
+	if f.On != nil && f.On.Push != nil {
+		add("on.push", Filter{Branches: f.On.Push.Branches, Tags: f.On.Push.Tags})
+	}
+	if f.On != nil && f.On.PullRequest != nil {
+		add("on.pull_request", Filter{Branches: f.On.PullRequest.Branches})
+	}
+	for _, j := range f.Run.Jobs {
+		add("jobs."+j.Name+".only", f.Only[j.Name])
+	}
+	for i, r := range f.Release {
+		add(fmt.Sprintf("release[%d].only", i), r.Only)
+	}
+	const most = 10 // a matrix repeats its job's
+	return warnings[:min(len(warnings), most)]
 }
 
 func (f Filter) validate() error {
@@ -100,10 +143,13 @@ func (f Filter) validate() error {
 	}
 	for field, patterns := range map[string]Patterns{"branches": f.Branches, "tags": f.Tags, "paths": f.Paths} {
 		for i, p := range patterns {
-			if advice := patternAdvice(field, strings.TrimPrefix(p, "!")); advice != "" {
-				return fmt.Errorf("%s[%d]: %.80q %s", field, i, p, advice)
+			if p = strings.TrimPrefix(p, "!"); p == "" || len(p) > runs.MaxOutputPath || !doublestar.ValidatePattern(p) {
+				return fmt.Errorf("%s[%d]: %.80q is no pattern; write it like main, release/* or docs/**", field, i, p)
 			}
 		}
+	}
+	if doubts, selects := f.doubts(); len(doubts) > 0 && !selects {
+		return errors.New(doubts[0])
 	}
 	hasRef := func(e Event) bool {
 		return e == ManualEvent || e == TagEvent && len(f.Tags) > 0 || (e == PushEvent || e == ScheduleEvent) && len(f.Branches) > 0

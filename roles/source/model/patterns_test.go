@@ -33,6 +33,20 @@ func TestPatternsOfOtherSystems(t *testing.T) {
 	}
 }
 
+func TestFilterThatSelectsSomethingIsOnlyWarnedOf(t *testing.T) {
+	for ref, on := range map[Ref]PushTrigger{
+		BranchRef("main"):      {Branches: Patterns{"main"}, Tags: Patterns{"v[0-9]+.[0-9]+"}},
+		BranchRef("next"):      {Branches: Patterns{"{next, main}"}},
+		BranchRef("topic"):     {Branches: Patterns{"!/^wip-/"}},
+		TagRef("v1.2+nightly"): {Tags: Patterns{"v[0-9].[0-9]+*"}},
+	} {
+		f := File{On: &Triggers{Push: &on}}
+		require.NoError(t, f.Validate(), ref)
+		require.Empty(t, f.On.refusal(Change{Event: ref.Event(), Ref: ref}), ref)
+		require.Len(t, f.Warnings(), 1, ref)
+	}
+}
+
 func TestEitherDayOfACronLineCounts(t *testing.T) {
 	thursday := time.Date(2026, 1, 1, 12, 0, 0, 0, time.UTC)
 	for line, day := range map[string]int{"0 4 3 * 1": 3, "0 4 20 * 1": 5, "0 4 * * 1": 5, "0 4 20 * *": 20, "0 4 */2 * 2": 13, "@weekly": 4} {

@@ -48,6 +48,7 @@ func NewPlan(b Build, describe string, f File, s Selection, rights Rights, defau
 	if c.GroupScope == scope("") && !someSecrets && !mayRelease && b.Ref != BranchRef(defaultBranch) {
 		c.GroupScope = scope("without rights")
 	}
+	warnings = f.Warnings()
 	if f.Run.Queue != "" && f.Run.Queue != cmp.Or(rights.Queue, runs.DefaultQueue) {
 		warnings = append(warnings, "the file's queue is ignored; set it with: forgeyard repo set --queue")
 	}

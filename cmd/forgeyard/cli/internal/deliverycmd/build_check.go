@@ -167,7 +167,7 @@ func checkResult(path string, file model.File, change model.Change) shell.Result
 	s := file.Select(change)
 	doc := buildCheck{
 		Meta: model.Meta{APIVersion: "forgeyard.dev/v1", Kind: "BuildCheck"}, File: path, Event: change.Event, Ref: change.Ref,
-		Jobs: []string{}, Left: s.Left, Filtered: s.Filtered, Releases: s.Releases, Warnings: scheduleWarnings(file, change.Ref),
+		Jobs: []string{}, Left: s.Left, Filtered: s.Filtered, Releases: s.Releases, Warnings: append(file.Warnings(), scheduleWarnings(file, change.Ref)...),
 	}
 	var names []string
 	var rows [][]shell.Cell
