@@ -38,8 +38,9 @@ func Unpack(ctx context.Context, r io.Reader, dest string, limits Limits) (Conte
 	if err != nil {
 		return Contents{}, fmt.Errorf("unpack: %w", err)
 	}
-	u := &unpacker{root: root, began: time.Now().Add(-clockTick)}
+	u := &unpacker{root: root, began: time.Now().Add(-clockTick), buffer: make([]byte, 128<<10)}
 	contents, err := scan(ctx, r, limits, u.write)
+	u.leave()
 	if err != nil {
 		err = errors.Join(err, empty(root))
 	}
@@ -190,8 +191,35 @@ const clockTick = 10 * time.Millisecond
 
 // unpacker writes entries below a root that no name can leave.
 type unpacker struct {
-	root  *os.Root
-	began time.Time
+	root   *os.Root
+	began  time.Time
+	buffer []byte
+
+	// The directory of the last entry stays open. Walking down from the root for each call costs more than the writing.
+	dir     *os.Root
+	dirPath string
+}
+
+// enter opens a directory, and makes it if it is missing.
+func (u *unpacker) enter(dir string) (err error) {
+	if u.dir != nil && u.dirPath == dir {
+		return nil
+	}
+	u.leave()
+	if u.dir, err = u.root.OpenRoot(dir); errors.Is(err, fs.ErrNotExist) {
+		if err = u.root.MkdirAll(dir, 0o755); err == nil {
+			u.dir, err = u.root.OpenRoot(dir)
+		}
+	}
+	u.dirPath = dir
+	return err
+}
+
+func (u *unpacker) leave() {
+	if u.dir != nil {
+		_ = u.dir.Close() // nothing was written through it that closing could lose
+		u.dir = nil
+	}
 }
 
 // writeError marks a failure of the file system that is unpacked into.
@@ -214,10 +242,8 @@ func (u *unpacker) place(e entry, r io.Reader) error {
 	if e.kind == directory {
 		return u.root.MkdirAll(e.path, e.mode)
 	}
-	if parent := path.Dir(e.path); parent != "." {
-		if err := u.root.MkdirAll(parent, 0o755); err != nil {
-			return err
-		}
+	if err := u.enter(path.Dir(e.path)); err != nil {
+		return err
 	}
 	if e.again {
 		if err := u.root.Remove(e.path); err != nil {
@@ -234,11 +260,12 @@ func (u *unpacker) place(e entry, r io.Reader) error {
 }
 
 func (u *unpacker) file(e entry, r io.Reader) error {
-	f, err := u.root.OpenFile(e.path, os.O_CREATE|os.O_EXCL|os.O_WRONLY, e.mode)
+	name := path.Base(e.path)
+	f, err := u.dir.OpenFile(name, os.O_CREATE|os.O_EXCL|os.O_WRONLY, e.mode)
 	if err != nil {
 		return err
 	}
-	_, err = io.Copy(f, r)
+	_, err = io.CopyBuffer(struct{ io.Writer }{f}, r, u.buffer) // the file's own ReadFrom would allocate another
 	if err = errors.Join(err, f.Close()); err != nil {
 		return err
 	}
@@ -247,5 +274,5 @@ func (u *unpacker) file(e entry, r io.Reader) error {
 	if e.time.Unix() <= 0 || e.time.After(u.began) {
 		e.time = u.began
 	}
-	return u.root.Chtimes(e.path, time.Time{}, e.time)
+	return u.dir.Chtimes(name, time.Time{}, e.time)
 }
