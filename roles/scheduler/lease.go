@@ -55,9 +55,11 @@ type ledger struct {
 	mu     sync.Mutex // one batch at a time
 	known  bool       // turns has been loaded from the database
 	turns  turns
-	picks  []pick // the plan of the next batch
-	from   place  // where the next window starts
-	lastID uint64 // counts the lease ids of this epoch
+	warmth warmth
+	wants  map[string][]want // of the last window's jobs, by id
+	picks  []pick            // the plan of the next batch
+	from   place             // where the next window starts
+	lastID uint64            // counts the lease ids of this epoch
 }
 
 // ledgerOf returns the ledger of the guard's epoch, and creates it for a new epoch. A past epoch gets a throwaway
@@ -128,7 +130,7 @@ func (s *Scheduler) trip(ctx context.Context, g cluster.RoleGuard, l *ledger) (i
 		}
 		s.queueReady(b)
 		if !l.known {
-			queueTurns(b, &history)
+			queueTurns(b, &history, &l.warmth)
 		}
 		s.queueWindow(b, l.from, &w, &next)
 	})
@@ -139,11 +141,24 @@ func (s *Scheduler) trip(ctx context.Context, g cluster.RoleGuard, l *ledger) (i
 		l.turns, l.known = history, true
 	} else {
 		for _, i := range made {
-			l.turns.served(picks[i-1].queue)
+			p := picks[i-1]
+			l.turns.served(p.queue)
+			l.warmth.leased(p.agent, l.wants[p.job])
 		}
 	}
-	l.from, l.picks = next, plan(w, l.turns, s.cfg.BatchSize)
+	l.planNext(w, next, s.cfg.BatchSize)
 	return len(made), nil
+}
+
+// planNext plans the next batch. The caller holds mu.
+func (l *ledger) planNext(w window, next place, limit int) {
+	w.warmth, l.wants = l.warmth, map[string][]want{}
+	for _, j := range w.jobs {
+		if j.wants != nil {
+			l.wants[j.id] = j.wants
+		}
+	}
+	l.from, l.picks = next, plan(w, l.turns, limit)
 }
 
 func (s *Scheduler) queueLeases(b *pgx.Batch, ids [][16]byte, picks []pick, made *[]int) {

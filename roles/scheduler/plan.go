@@ -18,6 +18,7 @@ type job struct {
 	labels   []string // an agent must carry all of them
 	priority int
 	seq      int64
+	wants    []want
 }
 
 // agent is an agent with free capacity.
@@ -32,6 +33,7 @@ type agent struct {
 type window struct {
 	jobs   []job
 	agents []agent
+	warmth warmth
 }
 
 // pick gives a job to an agent.
@@ -48,7 +50,8 @@ type pick struct {
 // Within a queue, the highest priority goes first, then the oldest job. A job that fits no free agent is skipped.
 //
 // Among the agents that have a job's labels, plan prefers the one with the fewest other labels that queued jobs need,
-// which keeps scarce agents free for those jobs. A trusted agent always counts as scarce. Ties go to the most free capacity, then to the smaller id.
+// which keeps scarce agents free for those jobs. A trusted agent always counts as scarce. Ties go to the agent
+// with the job's caches and base (warmth.go), then to the most free capacity, then to the smaller id.
 func plan(w window, t turns, limit int) []pick {
 	pool := newPool(w)
 	ring := lines(w.jobs, pool)
@@ -62,7 +65,7 @@ func plan(w window, t turns, limit int) []pick {
 			if len(picks) >= limit {
 				return picks
 			}
-			if j, a, ok := l.place(); ok {
+			if j, a, ok := l.place(pool); ok {
 				picks = append(picks, pick{job: j, queue: l.queue, agent: a})
 				kept = append(kept, l)
 			}
@@ -123,7 +126,7 @@ func before(a, b job) int {
 
 // place takes the first job of the line that fits a free agent. Capacity only
 // shrinks within a plan, so a class that fits nowhere is not looked at again.
-func (l *line) place() (job, agent string, ok bool) {
+func (l *line) place(p *pool) (job, agent string, ok bool) {
 	for {
 		first := -1
 		for i, c := range l.classes {
@@ -135,15 +138,16 @@ func (l *line) place() (job, agent string, ok bool) {
 			return "", "", false
 		}
 		c := l.classes[first]
-		if k := c.best(); k != nil {
-			job, c.jobs = c.jobs[0].id, c.jobs[1:]
-			return job, k.take(), true
+		if best := c.best(); best != nil {
+			j := c.jobs[0]
+			c.jobs = c.jobs[1:]
+			return j.id, p.takeWarm(j, c, best), true
 		}
 		l.classes = slices.Delete(l.classes, first, first+1)
 	}
 }
 
-func (c *class) best() *kind {
+func (c *class) best() *option {
 	var best *option
 	for i := range c.options {
 		o := &c.options[i]
@@ -154,16 +158,15 @@ func (c *class) best() *kind {
 			best = o
 		}
 	}
-	if best == nil {
-		return nil
-	}
-	return best.kind
+	return best
 }
 
 // pool is the free agents by kind.
 type pool struct {
 	kinds  []*kind
 	wanted map[string]bool // labels that some queued job asks for
+	warmth warmth
+	spoken map[holding]bool // what the plan has given to a job already
 }
 
 // kind is a group of agents with the same labels. agents holds those with capacity, the one with most first.
@@ -174,7 +177,7 @@ type kind struct {
 }
 
 func newPool(w window) *pool {
-	p := &pool{wanted: map[string]bool{}}
+	p := &pool{wanted: map[string]bool{}, warmth: w.warmth, spoken: map[holding]bool{}}
 	for _, j := range w.jobs {
 		for _, l := range j.labels {
 			p.wanted[l] = true
@@ -224,17 +227,6 @@ func (p *pool) options(labels []string) []option {
 		out = append(out, o)
 	}
 	return out
-}
-
-// take uses one slot of the freest agent.
-func (k *kind) take() string {
-	id := k.agents[0].id
-	if k.agents[0].free--; k.agents[0].free > 0 {
-		heap.Fix(&k.agents, 0)
-	} else {
-		heap.Pop(&k.agents)
-	}
-	return id
 }
 
 // byFree is a heap; its order is total, so that a plan depends on nothing but its input.

@@ -105,8 +105,8 @@ func (s *Scheduler) Recover(ctx context.Context, g cluster.RoleGuard) (Scan, err
 	if err := s.cfg.Store.Fenced(ctx, g, func(b *pgx.Batch) { s.queueRecovery(b, &r) }); err != nil {
 		return Scan{}, fmt.Errorf("reconcile: %w", err)
 	}
-	l.turns, l.known, l.from = r.turns, true, r.next
-	l.picks = plan(r.window, r.turns, s.cfg.BatchSize)
+	l.turns, l.warmth, l.known = r.turns, r.warmth, true
+	l.planNext(r.window, r.next, s.cfg.BatchSize)
 	r.clock.warn(s.cfg.Logger.With("epoch", g.Epoch()))
 	r.found.Outage, r.found.Restamp, r.found.Void = r.clock.lost, int(r.restamped), int(r.voided)
 	return r.found, nil
@@ -118,6 +118,7 @@ type recovery struct {
 	found             Scan
 	restamped, voided int64
 	turns             turns
+	warmth            warmth
 	window            window
 	next              place
 }
@@ -131,7 +132,7 @@ func (s *Scheduler) queueRecovery(b *pgx.Batch, r *recovery) {
 		return row.Scan(&r.found.Eligible, &r.found.More, &r.found.Active, &r.found.Reserved, &r.found.Orders, &r.found.Agents)
 	})
 	s.queueReady(b)
-	queueTurns(b, &r.turns)
+	queueTurns(b, &r.turns, &r.warmth)
 	s.queueWindow(b, place{}, &r.window, &r.next)
 }
 

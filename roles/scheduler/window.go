@@ -49,17 +49,17 @@ WITH RECURSIVE free AS MATERIALIZED (` + freeSQL + `), shape AS MATERIALIZED (
   SELECT queue, labels FROM kind LIMIT $5::bigint), able AS MATERIALIZED (
   SELECT k.queue, k.labels, sum(shape.free) AS room FROM seen k JOIN shape ON forge.fits(k.labels, shape.labels) GROUP BY k.queue, k.labels), depth AS (
   SELECT greatest($6::bigint, least($2::bigint, 4 * $2::bigint / greatest(1, count(*)))) AS n FROM able), head AS (
-  SELECT h.id, a.queue, a.labels, h.priority, h.seq, row_number() OVER (PARTITION BY a.queue ORDER BY h.priority DESC, h.seq) AS nth
+  SELECT h.id, a.queue, a.labels, h.priority, h.seq, h.keeps, row_number() OVER (PARTITION BY a.queue ORDER BY h.priority DESC, h.seq) AS nth
     FROM able a CROSS JOIN LATERAL (
-      SELECT j.id, j.priority, j.seq FROM forge.jobs j
+      SELECT j.id, j.priority, j.seq, ` + keepsSQL + ` AS keeps FROM forge.jobs j
        WHERE j.state = 'queued' AND j.queue = a.queue AND j.labels = a.labels AND j.cancel_requested_at IS NULL AND j.attempt < j.attempt_limit
        ORDER BY j.priority DESC, j.seq LIMIT least(a.room, (SELECT n FROM depth))) h), dealt AS (
-  SELECT id, queue, labels, priority, seq, nth, row_number() OVER (ORDER BY nth, queue) AS card FROM head)
-SELECT 'agent', id, '', labels, free::int, 0::bigint, doubted FROM free WHERE free > 0
+  SELECT id, queue, labels, priority, seq, keeps, nth, row_number() OVER (ORDER BY nth, queue) AS card FROM head)
+SELECT 'agent', id, '', labels, free::int, 0::bigint, doubted, NULL::text[] FROM free WHERE free > 0
 UNION ALL
-SELECT 'job', id, queue, labels, priority::int, seq, false FROM dealt WHERE nth = 1 OR card <= $2::bigint
+SELECT 'job', id, queue, labels, priority::int, seq, false, keeps FROM dealt WHERE nth = 1 OR card <= $2::bigint
 UNION ALL
-(SELECT 'more', '', queue, labels, 0, 0::bigint, false FROM seen WHERE (SELECT count(*) FROM seen) >= $5::bigint ORDER BY queue DESC, labels DESC LIMIT 1)`
+(SELECT 'more', '', queue, labels, 0, 0::bigint, false, NULL FROM seen WHERE (SELECT count(*) FROM seen) >= $5::bigint ORDER BY queue DESC, labels DESC LIMIT 1)`
 
 // place is the kind after which a window starts. The zero value is before all kinds.
 type place struct {
@@ -78,20 +78,20 @@ func (s *Scheduler) queueWindow(b *pgx.Batch, from place, w *window, next *place
 	b.Queue(windowSQL, s.cfg.AgentTTL, s.cfg.BatchSize, from.queue, from.labels, classesRead, classDepth).Query(func(rows pgx.Rows) error {
 		*w, *next = window{}, place{}
 		var kind, id, queue string
-		var labels []string
+		var labels, keeps []string
 		var n int
 		var seq int64
 		var doubted bool
 		for rows.Next() {
 			labels = nil // the previous row's slice is still in use
-			if err := rows.Scan(&kind, &id, &queue, &labels, &n, &seq, &doubted); err != nil {
+			if err := rows.Scan(&kind, &id, &queue, &labels, &n, &seq, &doubted, &keeps); err != nil {
 				return err
 			}
 			switch kind {
 			case "agent":
 				w.agents = append(w.agents, agent{id: id, labels: labels, free: n, doubted: doubted})
 			case "job":
-				w.jobs = append(w.jobs, job{id: id, queue: queue, labels: labels, priority: n, seq: seq})
+				w.jobs = append(w.jobs, job{id: id, queue: queue, labels: labels, priority: n, seq: seq, wants: wantsOf(keeps)})
 			case "more":
 				*next = place{queue: queue, labels: labels}
 			}
@@ -100,17 +100,19 @@ func (s *Scheduler) queueWindow(b *pgx.Batch, from place, w *window, next *place
 	})
 }
 
-// turnsSQL returns the queues of the latest leases in creation order, which is the order of their ids.
+// turnsSQL returns the latest leases in creation order, which is the order of their ids.
 const turnsSQL = `
-SELECT (SELECT j.queue FROM forge.jobs j WHERE j.id = last.job_id)
-  FROM (SELECT id, job_id FROM forge.leases ORDER BY id DESC LIMIT $1) last ORDER BY last.id`
+SELECT j.queue, last.agent_id, j.keeps FROM (SELECT id, job_id, agent_id FROM forge.leases ORDER BY id DESC LIMIT $1) last CROSS JOIN LATERAL (
+  SELECT j.queue, ` + keepsSQL + ` AS keeps FROM forge.jobs j WHERE j.id = last.job_id OFFSET 0) j ORDER BY last.id`
 
-func queueTurns(b *pgx.Batch, t *turns) {
+func queueTurns(b *pgx.Batch, t *turns, w *warmth) {
 	b.Queue(turnsSQL, turnsKept).Query(func(rows pgx.Rows) error {
-		*t = newTurns()
-		var queue string
-		_, err := pgx.ForEachRow(rows, []any{&queue}, func() error {
+		*t, *w = newTurns(), warmth{}
+		var queue, agent string
+		var keeps []string
+		_, err := pgx.ForEachRow(rows, []any{&queue, &agent, &keeps}, func() error {
 			t.served(queue)
+			w.leased(agent, wantsOf(keeps))
 			return nil
 		})
 		return err
