@@ -61,7 +61,7 @@ var layers = slices.Concat([]string{
 	"transport/", "transport", "transport/rafttransport",
 	"cluster/trace", "cluster", "cluster/",
 	"actors",
-	"roles/store", "roles/internal", "roles/events", "roles/artifact", "roles/module", "roles/runner", "roles/service",
+	"roles/store", "roles/internal", "roles/events", "roles/artifact", "roles/internal/sourcebase", "roles/module", "roles/runner", "roles/service",
 }, coordinators, []string{
 	"roles/secret", "roles/client", "cmd/forgeyard/", "testkit", "cmd/forgeyard/dev", "cmd/forgeyard",
 })

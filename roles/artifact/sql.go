@@ -44,6 +44,9 @@ var markSQL = [...]string{
 	`SELECT lease_id::text, start::text, digest FROM forge.log_chunks
 	  WHERE (lease_id, start) > (coalesce(nullif($1, ''), '00000000-0000-0000-0000-000000000000')::uuid, coalesce(nullif($2, ''), '-1')::bigint)
 	  ORDER BY lease_id, start LIMIT $3`,
+	`SELECT b.id::text, '', b.digest FROM forge.source_bases b WHERE b.id > coalesce(nullif($1, ''), '0')::bigint AND $2 = '' ORDER BY b.id LIMIT $3`,
+	`SELECT b.id::text, '', b.listing FROM forge.source_bases b WHERE b.id > coalesce(nullif($1, ''), '0')::bigint AND $2 = '' ORDER BY b.id LIMIT $3`,
+	`SELECT encode(whole, 'hex'), '', whole FROM forge.source_changes WHERE whole > decode($1, 'hex') AND $2 = '' ORDER BY whole LIMIT $3`,
 }
 
 // unreferencedSQL keeps those of some digests that no row names now.
@@ -51,4 +54,7 @@ const unreferencedSQL = `
 SELECT d FROM unnest($1::bytea[]) d
  WHERE NOT EXISTS (SELECT FROM forge.runs WHERE source = d)
    AND NOT EXISTS (SELECT FROM forge.artifacts WHERE digest = d)
-   AND NOT EXISTS (SELECT FROM forge.log_chunks WHERE digest = d)`
+   AND NOT EXISTS (SELECT FROM forge.log_chunks WHERE digest = d)
+   AND NOT EXISTS (SELECT FROM forge.source_bases WHERE digest = d)
+   AND NOT EXISTS (SELECT FROM forge.source_bases WHERE listing = d)
+   AND NOT EXISTS (SELECT FROM forge.source_changes WHERE whole = d)`

@@ -6,6 +6,7 @@ package buildtest
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"encoding/json"
 	"fmt"
@@ -47,7 +48,7 @@ func newTeamWith(t testing.TB, poll string, o fleet.Options) *team {
 	require.NoError(t, err)
 	t.Cleanup(func() { require.NoError(t, os.RemoveAll(dir)) })
 	forge := fmt.Sprintf(`Gitea(name: "work", url: %q, token: File(%q), secret: File(%[2]q), poll: %q)`, m.gitea.URL, m.gitea.TokenFile, poll)
-	o.Dir, o.Binary, o.Nodes, o.Forges = dir, scenario.Binary(t), 1, []string{forge}
+	o.Dir, o.Binary, o.Nodes, o.Forges = dir, cmp.Or(o.Binary, scenario.Binary(t)), 1, []string{forge}
 	m.fleet, err = fleet.Start(t.Context(), o)
 	require.NoError(t, err)
 	t.Cleanup(func() { require.NoError(t, m.fleet.Stop(context.Background())) })

@@ -58,16 +58,21 @@ func (w *world) point(ref, commit string, state model.State) model.Build {
 	return w.reaches(commit, state)
 }
 
-func TestMakeWithACacheBuildsItsOwnCommit(t *testing.T) {
+func TestMakeWithACacheBuildsItsOwnCommit(t *testing.T) { makeWithACache(t, 12) }
+
+func makeWithACache(t *testing.T, pushCount int) {
 	const makefile = "all: out/a out/b out/c\n\t@cat $^\nout/%: %\n\t@cp $< $@; echo made $<\n"
 	inWorld(t, options{}, func(t *testing.T, w *world) {
 		output, random := w.shellAgent(), rand.New(rand.NewPCG(40, 1))
 		history := []pushes.Files{{"a": "a0", "b": "b0", "c": "c0", "Makefile": makefile, buildFile: "jobs: {build: {cache: [out], argv: [make]}}"}}
 		cached := map[string]pushes.Files{} // by ref: what its cache was last used with
 		kinds := map[string]int{}
-		for n := range 50 {
+		for n := range pushCount {
 			ref, files, kind := trunk, maps.Clone(history[len(history)-1]), []string{"push", "push", "revert", "branch", "tag"}[random.IntN(5)]
 			name := []string{"a", "b", "c"}[random.IntN(3)]
+			if n == 5 { // so that a short series has one too
+				kind = "revert"
+			}
 			switch kinds[kind]++; {
 			case n == 0:
 			case kind == "revert":

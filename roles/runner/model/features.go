@@ -125,7 +125,7 @@ func SplitExtras(env map[string]string) (own map[string]string, x Extras) {
 func SplitFeatures(labels []string) (own, features []string) {
 	own = labels[:0:0]
 	for _, l := range labels {
-		if l == FeatureOutputs || l == FeatureSecrets || l == FeatureStoredSecrets || l == FeatureCaches || l == FeatureCacheTimes || l == FeatureContainers || l == FeatureServices || strings.HasPrefix(l, "@") {
+		if l == FeatureOutputs || l == FeatureSecrets || l == FeatureStoredSecrets || l == FeatureCaches || l == FeatureCacheTimes || l == FeatureBases || l == FeatureContainers || l == FeatureServices || strings.HasPrefix(l, "@") {
 			features = append(features, l)
 		} else {
 			own = append(own, l)

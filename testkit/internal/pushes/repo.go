@@ -36,6 +36,9 @@ func Executable(text string) string { return "\x00100755" + text }
 // Submodule is a submodule's content.
 func Submodule(commit string) string { return "\x00160000" + commit }
 
+// Deleted removes a file or folder.
+const Deleted = "\x00000000"
+
 // NewRepo makes an empty repository.
 func NewRepo(t testing.TB, dir string) *Repo {
 	t.Helper()
@@ -88,7 +91,9 @@ func (r *Repo) commit(ref, parent string, files Files) (string, error) {
 		if strings.HasPrefix(content, "\x00") {
 			mode, content = content[1:7], content[7:]
 		}
-		if mode == "160000" {
+		if files[path] == Deleted {
+			fmt.Fprintf(&s, "D %s\n", strconv.Quote(path))
+		} else if mode == "160000" {
 			fmt.Fprintf(&s, "M %s %s %s\n", mode, content, strconv.Quote(path))
 		} else {
 			fmt.Fprintf(&s, "M %s inline %s\ndata %d\n%s\n", mode, strconv.Quote(path), len(content), content)

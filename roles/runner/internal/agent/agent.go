@@ -170,7 +170,7 @@ func advertised(cfg AgentConfig) ([]string, error) {
 			labels = append(labels, model.FeatureServices)
 		}
 	}
-	for _, feature := range []string{model.FeatureOutputs, model.FeatureCaches, model.FeatureStoredSecrets, model.FeatureCacheTimes} {
+	for _, feature := range []string{model.FeatureOutputs, model.FeatureCaches, model.FeatureStoredSecrets, model.FeatureCacheTimes, model.FeatureBases} {
 		if len(labels) == model.MaxLabels {
 			cfg.Logger.Warn("this agent has the most labels possible, so it takes no job that needs a further feature", "feature", feature, "labels", len(labels))
 			continue

@@ -25,15 +25,16 @@ const archiveLimit = 4 << 30
 type inputArchive struct {
 	what   string // for people
 	digest string
+	source bool
 }
 
 func inputsOf(o wire.Offer) []inputArchive {
 	var all []inputArchive
 	if o.Source != "" {
-		all = append(all, inputArchive{"its source", o.Source})
+		all = append(all, inputArchive{"its source", o.Source, true})
 	}
 	for _, in := range o.Inputs {
-		all = append(all, inputArchive{fmt.Sprintf("the output %s of %s", in.Name, in.Job), in.Digest})
+		all = append(all, inputArchive{fmt.Sprintf("the output %s of %s", in.Name, in.Job), in.Digest, false})
 	}
 	return all
 }
@@ -71,7 +72,7 @@ func (a *Agent) fetch(ctx context.Context, at *attempt, w workspace, g inputArch
 	if err != nil {
 		return 0, fmt.Errorf("%s cannot be fetched: %w", g.what, err)
 	}
-	n, err := unpackInto(ctx, w, file, left)
+	n, err := a.unpackInto(ctx, at, w, g, file, left)
 	if err != nil {
 		return 0, fmt.Errorf("%s cannot be unpacked: %w", g.what, err)
 	}
@@ -79,15 +80,15 @@ func (a *Agent) fetch(ctx context.Context, at *attempt, w workspace, g inputArch
 }
 
 // unpackInto unpacks the archive beside the working directory and moves it in.
-func unpackInto(ctx context.Context, w workspace, file string, left int64) (int64, error) {
-	f, err := os.Open(file)
-	if err != nil {
-		return 0, err
-	}
-	defer f.Close()
+func (a *Agent) unpackInto(ctx context.Context, at *attempt, w workspace, g inputArchive, file string, left int64) (_ int64, err error) {
 	const fresh = stagePart + "/tree"
 	most := artifact.Limits{Bytes: max(1, min(left, archiveLimit))} // 0 would be the default
-	had, err := artifact.UnpackZstd(ctx, f, w.path(fresh), most)
+	var had artifact.Contents
+	if g.source {
+		had, err = a.unpackSource(ctx, at, w, file, w.path(fresh), most)
+	} else {
+		had, err = unpackWhole(ctx, file, w.path(fresh), most)
+	}
 	if err != nil {
 		return 0, err
 	}
@@ -95,6 +96,15 @@ func unpackInto(ctx context.Context, w workspace, file string, left int64) (int6
 		return 0, err
 	}
 	return had.Bytes, errors.Join(os.RemoveAll(w.path(fresh)), os.Remove(file))
+}
+
+func unpackWhole(ctx context.Context, file, dest string, most artifact.Limits) (artifact.Contents, error) {
+	f, err := os.Open(file)
+	if err != nil {
+		return artifact.Contents{}, err
+	}
+	defer f.Close()
+	return artifact.UnpackZstd(ctx, f, dest, most)
 }
 
 // retry repeats f until it succeeds, fails permanently or ctx is done. Meanwhile the attempt's

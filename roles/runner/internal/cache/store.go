@@ -64,6 +64,8 @@ type Store struct {
 	space    int64
 	diskFree int64
 
+	opening sync.Map // by key: a channel that is closed when the job that opens its file is done
+
 	mu      sync.Mutex
 	entries []*entry
 }

@@ -45,6 +45,8 @@ type Sessions struct {
 	metrics *sessionMetrics
 	locks   agentLocks // one hello of an agent at a time, so that live and the database agree on its newest link
 
+	assemblies assemblies
+
 	mu    sync.Mutex
 	live  map[string]*session // by agent id
 	ended map[string][]string // by agent id: links whose end the database does not know yet, at most maxEnded
@@ -90,6 +92,7 @@ func (s *Sessions) Agents() []string {
 func (s *Sessions) Run(ctx context.Context) error {
 	var workers sync.WaitGroup
 	defer workers.Wait()
+	defer s.assemblies.workers.Wait()
 	for _, in := range s.batcher.in {
 		workers.Go(func() { s.work(ctx, in) })
 	}
@@ -150,11 +153,11 @@ func (s *Sessions) deliver(ctx context.Context) (idle bool, err error) {
 	if len(agents)+len(ended) == 0 {
 		return true, nil
 	}
-	ctx, done := context.WithTimeout(ctx, s.cfg.Timing.Request)
+	reading, done := context.WithTimeout(ctx, s.cfg.Timing.Request)
 	defer done()
 	var out []outbound
 	draining := map[string]bool{}
-	err = s.cfg.Store.Batch(ctx, func(b *pgx.Batch) {
+	err = s.cfg.Store.Batch(reading, func(b *pgx.Batch) {
 		queueClaims(b, agents, links, sent, &out)
 		queueCancels(b, agents, &out)
 		queueDrains(b, agents, draining)
@@ -174,6 +177,9 @@ func (s *Sessions) deliver(ctx context.Context) (idle bool, err error) {
 	}
 	for _, m := range out {
 		if o := m.message.Offer; o != nil {
+			if m.needsWhole && !s.assembled(ctx, o) {
+				continue
+			}
 			byAgent[m.agent].sent.add(o, time.Now()) // before it can be answered
 		}
 		byAgent[m.agent].post(m.message)
@@ -185,6 +191,8 @@ func (s *Sessions) deliver(ctx context.Context) (idle bool, err error) {
 type outbound struct {
 	agent   string
 	message wire.Message
+
+	needsWhole bool // the offer's source is changes to a base, which the agent cannot unpack
 }
 
 // Serve handles one agent's link until it breaks or ctx ends, and closes it.

@@ -10,6 +10,7 @@ import (
 
 	"github.com/forgeyard/forgeyard/fsm"
 	"github.com/forgeyard/forgeyard/roles/runner/internal/wire"
+	"github.com/forgeyard/forgeyard/roles/runner/model"
 )
 
 const registerSQL = `
@@ -76,12 +77,15 @@ WITH waiting AS MATERIALIZED (
    WHERE ((SELECT a.link FROM forge.agents a WHERE a.id = w.agent_id) = ANY ($2::text[])) IS NOT TRUE)
 SELECT d.agent_id, d.lease_id::text, d.generation, d.epoch, j.run_id, j.id, l.attempt, j.steps,
        CASE WHEN j.condition IS NULL THEN j.env ELSE j.env || ` + failedJobsSQL + ` END, j.timeout_ms,
-       coalesce((SELECT 'sha256:' || encode(r.source, 'hex') FROM forge.runs r WHERE r.id = j.run_id), ''),
+       coalesce('sha256:' || encode(coalesce(changes.whole, r.source), 'hex'), ''), changes.digest IS NOT NULL AND changes.whole IS NULL,
        j.outputs, CASE WHEN j.needs = '{}' THEN '[]' ELSE ` + inputsSQL + ` END
   FROM waiting d CROSS JOIN LATERAL (
     SELECT l.job_id, l.attempt FROM forge.leases l
      WHERE l.id = d.lease_id AND l.state IS NOT DISTINCT FROM 'active' AND l.cancel_requested_at IS NULL OFFSET 0) l CROSS JOIN LATERAL (
-    SELECT j.id, j.run_id, j.steps, j.env, j.timeout_ms, j.outputs, j.needs, j.after, j.condition FROM forge.jobs j WHERE j.id = l.job_id OFFSET 0) j
+    SELECT j.id, j.run_id, j.steps, j.env, j.timeout_ms, j.outputs, j.needs, j.after, j.condition FROM forge.jobs j WHERE j.id = l.job_id OFFSET 0) j CROSS JOIN LATERAL (
+    SELECT r.source FROM forge.runs r WHERE r.id = j.run_id OFFSET 0) r LEFT JOIN LATERAL (
+    SELECT c.digest, c.whole FROM forge.source_changes c
+     WHERE c.digest = r.source AND (SELECT '` + model.FeatureBases + `' <> ALL (a.labels) FROM forge.agents a WHERE a.id = d.agent_id) OFFSET 0) changes ON true
  WHERE d.agent_id NOT IN (SELECT agent_id FROM moved)`
 
 // failedJobsSQL tells job j, which runs after a failure or always, which jobs of its run have failed so far.
@@ -109,12 +113,13 @@ func queueClaims(b *pgx.Batch, agents, links []string, sent dispatchColumns, out
 			o := &wire.Offer{Role: fsm.SchedulerLeader}
 			var agent string
 			var timeout int64
+			var needsWhole bool
 			if err := rows.Scan(&agent, &o.Lease, &o.Generation, &o.Epoch, &o.Run, &o.Job, &o.Attempt, &o.Steps, &o.Env, &timeout,
-				&o.Source, &o.Outputs, &o.Inputs); err != nil {
+				&o.Source, &needsWhole, &o.Outputs, &o.Inputs); err != nil {
 				return err
 			}
 			o.Timeout = time.Duration(timeout) * time.Millisecond
-			*out = append(*out, outbound{agent: agent, message: wire.Message{Offer: o}})
+			*out = append(*out, outbound{agent: agent, message: wire.Message{Offer: o}, needsWhole: needsWhole})
 		}
 		return rows.Err()
 	})

@@ -244,12 +244,14 @@ func sendWithTimeout(ctx context.Context, s wire.TransferStream, f wire.Frame) e
 	return nil
 }
 
-// The run's source, and what the jobs that this one needs have left.
+// The run's source with its base, and what the jobs that this one needs have left.
 const fetchSQL = `
 SELECT EXISTS (SELECT FROM forge.leases own JOIN forge.jobs taker ON taker.id = own.job_id JOIN forge.runs r ON r.id = taker.run_id
   WHERE own.id = $1::text::uuid AND own.agent_id = $2 AND own.state = 'active'
-    AND (r.source = $3 OR EXISTS (SELECT FROM forge.artifacts x JOIN forge.leases l ON l.id = x.lease_id JOIN forge.jobs j ON j.id = x.job_id
-                                  WHERE x.run_id = taker.run_id AND x.digest = $3 AND j.name = ANY (taker.needs) AND ` + KeptSQL + `)))`
+    AND (r.source = $3
+         OR EXISTS (SELECT FROM forge.source_changes c JOIN forge.source_bases b ON b.id = c.base_id WHERE c.digest = r.source AND $3 IN (b.digest, c.whole))
+         OR EXISTS (SELECT FROM forge.artifacts x JOIN forge.leases l ON l.id = x.lease_id JOIN forge.jobs j ON j.id = x.job_id
+                     WHERE x.run_id = taker.run_id AND x.digest = $3 AND j.name = ANY (taker.needs) AND ` + KeptSQL + `)))`
 
 // allowed refuses unless the query says true.
 func (t *Transfers) allowed(ctx context.Context, sql string, args ...any) error {

@@ -82,6 +82,8 @@ func (e *ending) Error() string { return e.reason }
 // few, so that a push of many tags does not fill git's slots; those that have failed before come last.
 // Builds enter a concurrency group in their order, or an older one could cancel a newer one. So a build that has a group
 // waits for the repository's earlier pending builds, but not for ever: one of them may keep failing.
+// With the snapshot of the previous scan ($1), it counts only the jobs of runs with newer events, and of the builds
+// that the previous scan returned ($2), whose lanes may have been busy.
 const movableSQL = `
 SELECT b.id, b.number, b.seq, b.event, b.ref, b.commit, b.since, b.pull, b.state, b.reason, b.approved_by IS NOT NULL, coalesce(b.cancelled_by, ''),
        b.superseded, coalesce(b.run_id, ''), b.has_plan, coordination.clock() - b.created_at,
@@ -99,9 +101,17 @@ SELECT b.id, b.number, b.seq, b.event, b.ref, b.commit, b.since, b.pull, b.state
        WHEN 'waiting' THEN b.approved_by IS NOT NULL OR b.reason = '' OR coalesce(r.rights->>'fork_pool', '') = ''
        WHEN 'pending' THEN b.oldest OR b.nth <= 4 AND (NOT b.grouped OR b.created_at < coordination.clock() - interval '5 min')
        WHEN 'running' THEN b.checked_rights <> ` + rightsDigestSQL + `
-                        OR (SELECT count(j.finished_at) <> b.jobs_reported OR count(j.finished_at) = count(*) FROM forge.jobs j WHERE j.run_id = b.run_id)
+                        OR CASE WHEN $1::text IS NULL OR b.id = ANY ($2) OR b.run_id IN (` + stirredSQL + `)
+                           THEN (SELECT count(j.finished_at) <> b.jobs_reported OR count(j.finished_at) = count(*) FROM forge.jobs j WHERE j.run_id = b.run_id) END
        ELSE true END
  ORDER BY b.ordinal`
+
+// stirredSQL lists the runs of the events that the snapshot $1 did not see. Beyond the limits, the next full scan finds them.
+const stirredSQL = `
+(SELECT run_id FROM forge.outbox WHERE xid >= pg_snapshot_xmax($1::text::pg_snapshot) ORDER BY xid, seq LIMIT 5000)
+UNION ALL
+SELECT o.run_id FROM pg_snapshot_xip($1::text::pg_snapshot) AS open(xid) CROSS JOIN LATERAL (
+  SELECT run_id FROM forge.outbox WHERE xid = open.xid ORDER BY xid, seq LIMIT 5000) o`
 
 // lane is a key of the build loop. Stopping has a lane of its own, so it does not wait out the backoff of a failing step.
 type lane struct {
@@ -110,19 +120,30 @@ type lane struct {
 }
 
 func (c *Coordinator) newBuilder(lanes *loop.Lanes[lane]) loop.Step {
+	var snapshot *string // of the previous scan; nil makes the next one count the jobs of all running builds
+	var recheck []string
+	var fullAt time.Time
 	return func(ctx context.Context, g cluster.RoleGuard) (time.Duration, error) {
+		since := snapshot
+		if snapshot = nil; since == nil || c.Now().Sub(fullAt) >= poll {
+			since, fullAt = nil, c.Now()
+		}
+		var before string
 		var movable []build
 		var awaits bool
 		c.awaitsOthers.Store(true) // a run that ends during the scan must wake the loop
 		err := c.fenced(ctx, g, func(b *pgx.Batch) {
-			query.Structs(b, &movable, movableSQL)
+			query.Row(b, &before, `SELECT pg_current_snapshot()::text`)
+			query.Structs(b, &movable, movableSQL, since, recheck)
 			query.Row(b, &awaits, `SELECT EXISTS (SELECT FROM forge.builds WHERE finished_at IS NULL AND state IN ('running', 'releasing'))`)
 		})
 		if err != nil {
 			return 0, err
 		}
 		c.awaitsOthers.Store(awaits)
+		snapshot, recheck = &before, nil
 		for _, b := range movable {
+			recheck = append(recheck, b.ID)
 			key := lane{build: b.ID}
 			if b.stop() != nil {
 				lanes.Interrupt(key)
@@ -217,6 +238,9 @@ func (c *Coordinator) finish(ctx context.Context, g cluster.RoleGuard, b build, 
 		}
 		queueState(q, b, e.state, e.reason)
 		c.queueFinalStatuses(q, b, e, jobs)
+		if e.state == model.Failed && b.Run != "" {
+			queueDamagedBase(q, b.Run)
+		}
 		if e.state == model.Succeeded && (b.Event == model.PushEvent || b.Event == model.ManualEvent) {
 			q.Queue(`UPDATE forge.refs SET passed = $3, passed_seq = $4 WHERE repository_id = $1 AND ref = $2 AND passed_seq <= $4`, b.RepositoryID, b.Ref, b.Commit, b.Seq)
 		}

@@ -62,8 +62,9 @@ func (c *Coordinator) cancelLateRuns(ctx context.Context, g cluster.RoleGuard) e
 
 // prune deletes one batch of old rows, and reports whether there may be more.
 func (c *Coordinator) prune(ctx context.Context, g cluster.RoleGuard) (more bool, err error) {
-	var builds, statuses int64
+	var builds, statuses, sources int64
 	err = c.fenced(ctx, g, func(b *pgx.Batch) {
+		queuePruneSources(b, &sources)
 		if c.Retention > 0 {
 			query.Affected(b, &builds, `DELETE FROM forge.builds WHERE id IN (
 				SELECT id FROM forge.builds WHERE finished_at < (SELECT coordination.clock()) - $1::interval LIMIT $2)`, c.Retention, pruneBatch)
@@ -80,5 +81,5 @@ func (c *Coordinator) prune(ctx context.Context, g cluster.RoleGuard) (more bool
 	if err != nil {
 		return false, err
 	}
-	return max(builds, statuses) == pruneBatch, nil
+	return max(builds, statuses, sources) == pruneBatch, nil
 }

@@ -3,6 +3,7 @@
 package coordinator
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"maps"
@@ -36,14 +37,23 @@ func (h head) target() string {
 
 type heads map[model.Ref]head
 
+func headsOf(commits map[model.Ref]string) heads {
+	h := make(heads, len(commits))
+	for ref, commit := range commits {
+		h[ref] = head{Ref: ref, Commit: commit, Pull: ref.MergeQueue()}
+	}
+	return h
+}
+
 // moved returns the heads that differ from the stored ones, branches first. A pull request with a new target has
 // moved too: the target selects its jobs, so a success for the old one must not pass the new one's branch protection.
 func (h heads) moved(stored heads) (moved []head) {
-	for _, ref := range slices.Sorted(maps.Keys(h)) {
-		if stored[ref].Commit != h[ref].Commit || stored[ref].target() != h[ref].target() {
-			moved = append(moved, h[ref])
+	for ref, now := range h {
+		if was := stored[ref]; was.Commit != now.Commit || was.target() != now.target() {
+			moved = append(moved, now)
 		}
 	}
+	slices.SortFunc(moved, func(x, y head) int { return cmp.Compare(x.Ref, y.Ref) })
 	return moved
 }
 
@@ -72,7 +82,12 @@ func (o *observer) poll(ctx, calls context.Context, g cluster.RoleGuard, r obser
 	}
 	refs, err := o.Git.List(calls, s.remote, known)
 	if err == nil && refs.Commits != nil {
-		if err = s.apply(ctx, calls, refs); err == nil {
+		stored := p.commits
+		p.commits = nil
+		if err = s.apply(ctx, calls, refs, stored); err == nil {
+			if len(refs.Commits) > git.ManyRefs {
+				p.commits = refs.Commits
+			}
 			p.again = s.forge.API != nil && refs.Fingerprint != p.fingerprint && p.fingerprint != git.Fingerprint{}
 			p.fingerprint, p.fullAt = refs.Fingerprint, now
 		}
@@ -90,7 +105,8 @@ func (c *Coordinator) remoteOf(ctx context.Context, f *forge.Forge, name string)
 }
 
 // apply stores what has changed. Pushes come before pull requests, so a forge whose API is away still builds them.
-func (s *comparison) apply(ctx, calls context.Context, refs git.Refs) error {
+// stored are the branches and tags of forge.refs; with nil it reads them.
+func (s *comparison) apply(ctx, calls context.Context, refs git.Refs, stored map[model.Ref]string) error {
 	var rows []head
 	if refs.DefaultBranch == "" && s.DefaultBranch == "" {
 		refs.DefaultBranch = refs.UsualBranch()
@@ -100,21 +116,23 @@ func (s *comparison) apply(ctx, calls context.Context, refs git.Refs) error {
 			b.Queue(`UPDATE forge.repositories SET default_branch = $2 WHERE id = $1`, s.ID, refs.DefaultBranch)
 			s.DefaultBranch = refs.DefaultBranch
 		}
-		query.Structs(b, &rows, `SELECT ref, commit, pull FROM forge.refs WHERE repository_id = $1`, s.ID)
+		const all = `SELECT ref, commit, pull FROM forge.refs WHERE repository_id = $1`
+		if stored == nil {
+			query.Structs(b, &rows, all, s.ID)
+		} else {
+			query.Structs(b, &rows, all+` AND ref BETWEEN 'refs/pull/' AND 'refs/pull0'`, s.ID)
+		}
 	})
 	if err != nil {
 		return err
 	}
-	pushed := heads{}
-	for ref, commit := range refs.Commits {
-		pushed[ref] = head{Ref: ref, Commit: commit, Pull: ref.MergeQueue()}
-	}
-	s.stored = heads{}
+	pushed := headsOf(refs.Commits)
+	s.stored = headsOf(stored)
 	for _, h := range rows {
 		s.stored[h.Ref] = h
 	}
 	if len(pushed.moved(s.stored)) > 0 {
-		if err := s.Git.Mirror(s.ID, "").Fetch(calls, s.remote); err != nil {
+		if err := s.Git.Mirror(s.ID, "").Follow(calls, s.remote, refs); err != nil {
 			return err
 		}
 		s.At(Fetched)

@@ -14,6 +14,7 @@ import (
 	"github.com/forgeyard/forgeyard/roles/internal/loop"
 	"github.com/forgeyard/forgeyard/roles/internal/query"
 	"github.com/forgeyard/forgeyard/roles/source/internal/git"
+	"github.com/forgeyard/forgeyard/roles/source/model"
 	"github.com/forgeyard/forgeyard/roles/store"
 )
 
@@ -44,6 +45,8 @@ type pollState struct {
 	fingerprint git.Fingerprint // of the refs whose moves are all stored
 	again       bool            // a pull request's ref can move before the forge's list shows it
 	unstamped   bool
+
+	commits map[model.Ref]string // the stored branches and tags, if they are many and the last poll has stored all
 }
 
 type observer struct {

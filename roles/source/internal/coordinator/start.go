@@ -7,10 +7,9 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"io"
 	"net/http"
 	"regexp"
-	"slices"
+	"strings"
 	"time"
 
 	"github.com/jackc/pgx/v5"
@@ -19,10 +18,8 @@ import (
 	"github.com/forgeyard/forgeyard/cluster/access"
 	"github.com/forgeyard/forgeyard/cluster/config/ron"
 	"github.com/forgeyard/forgeyard/migrations/mutant"
-	"github.com/forgeyard/forgeyard/roles/artifact"
 	"github.com/forgeyard/forgeyard/roles/internal/query"
 	"github.com/forgeyard/forgeyard/roles/runner"
-	"github.com/forgeyard/forgeyard/roles/source/internal/forge"
 	"github.com/forgeyard/forgeyard/roles/source/internal/git"
 	"github.com/forgeyard/forgeyard/roles/source/model"
 	"github.com/forgeyard/forgeyard/roles/store"
@@ -120,7 +117,7 @@ func (c *Coordinator) submit(ctx, calls context.Context, g cluster.RoleGuard, b 
 	if err != nil {
 		return "", nil, err
 	}
-	source, warnings, err := c.pack(calls, b, f, commit, plan)
+	source, warnings, err := c.pack(ctx, calls, g, b, f, commit, plan)
 	if err != nil {
 		return "", nil, unlessLasting(err, model.Failed, "the commit cannot be a job's source")
 	}
@@ -230,7 +227,7 @@ func (c *Coordinator) plan(ctx, calls context.Context, g cluster.RoleGuard, b bu
 	}
 	selection := file.Select(change)
 	if selection.Filtered != "" {
-		return plan, nil, &ending{model.Filtered, selection.Filtered}
+		return plan, nil, &ending{model.Filtered, strings.Join(append([]string{selection.Filtered}, file.Warnings()...), "; ")}
 	}
 	if err := model.CheckReleases(selection.Releases); err != nil {
 		return plan, nil, &ending{model.Invalid, "release: " + err.Error()}
@@ -256,44 +253,3 @@ func (c *Coordinator) plan(ctx, calls context.Context, g cluster.RoleGuard, b bu
 
 // skipMarker skips a push to a branch. A pull request or a merge queue would pass its required check untested.
 var skipMarker = regexp.MustCompile(`(?i)\[(skip[ _-]ci|ci[ _-]skip|no ci|skip actions|actions skip)\]`)
-
-// pack stores the commit's tree in the artifact store.
-func (c *Coordinator) pack(ctx context.Context, b build, f *forge.Forge, commit git.Commit, plan model.Plan) (artifact.Digest, []string, error) {
-	options := git.PackOptions{Repository: b.Name, Limits: c.Sources.Limits, History: plan.Git}
-	options.Submodule = func(ctx context.Context, parent, url, id string) (string, git.Commit, error) {
-		name := f.SubmoduleName(parent, url)
-		if !slices.Contains(plan.Submodules, name) || !slices.Contains(b.Rights.Submodules, name) {
-			return "", git.Commit{}, nil
-		}
-		remote, err := c.remoteOf(ctx, f, name)
-		if forge.NotFound(err) { // an App has no installation for a public repository of another owner
-			remote, err = f.Anonymous(name), nil
-		}
-		var sub git.Commit
-		if err == nil {
-			sub, err = c.Git.Mirror(b.RepositoryID, name).Commit(ctx, remote, id, 0)
-		}
-		if err != nil {
-			return "", sub, fmt.Errorf("%w: %w", errSubmodule, err)
-		}
-		return name, sub, nil
-	}
-	type result struct {
-		warnings []string
-		err      error
-	}
-	r, w := io.Pipe()
-	packed := make(chan result, 1)
-	go func() { // ends when the pipe is closed; awaited below
-		warnings, err := commit.Pack(ctx, options, w)
-		w.CloseWithError(err)
-		packed <- result{warnings, err}
-	}()
-	source, err := c.Sources.Put(ctx, r, artifact.Digest{})
-	r.Close()
-	p := <-packed
-	if p.err != nil && !errors.Is(p.err, io.ErrClosedPipe) { // the store has then seen only an archive that breaks off
-		err = p.err
-	}
-	return source.Digest, p.warnings, err
-}

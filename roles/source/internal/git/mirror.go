@@ -17,7 +17,11 @@ import (
 	"github.com/forgeyard/forgeyard/roles/source/model"
 )
 
-const fetchTimeout = 30 * time.Minute
+const (
+	fetchTimeout = 30 * time.Minute
+	allBranches  = "+refs/heads/*:refs/heads/*"
+	allTags      = "+refs/tags/*:refs/tags/*"
+)
 
 // Mirror is the local copy of one repository.
 type Mirror struct {
@@ -28,6 +32,7 @@ type Mirror struct {
 	generation atomic.Int64 // counts its deletions
 	condemned  atomic.Int64 // the generations below this one are damaged
 	used       atomic.Bool  // since it was last tidied
+	followed   atomic.Pointer[followed]
 }
 
 // Mirror returns the mirror of a repository, or of one of its submodules. No two repositories share one, so a build
@@ -63,10 +68,11 @@ func (m *Mirror) run(ctx context.Context, c command) ([]byte, error) {
 
 // Fetch brings all branches and tags up to date.
 func (m *Mirror) Fetch(ctx context.Context, r Remote) error {
-	return m.fetch(ctx, r, "+refs/heads/*:refs/heads/*", "+refs/tags/*:refs/tags/*")
+	return m.fetch(ctx, r, allBranches, allTags)
 }
 
-func (m *Mirror) fetch(ctx context.Context, r Remote, refspecs ...string) error {
+// write runs change while no other does, within the time of a fetch.
+func (m *Mirror) write(ctx context.Context, change func(context.Context) error) error {
 	select {
 	case m.writing <- struct{}{}:
 		defer func() { <-m.writing }()
@@ -75,6 +81,18 @@ func (m *Mirror) fetch(ctx context.Context, r Remote, refspecs ...string) error 
 	}
 	ctx, cancel := context.WithTimeoutCause(ctx, fetchTimeout, fmt.Errorf("not finished within %s", fetchTimeout))
 	defer cancel()
+	return change(ctx)
+}
+
+func (m *Mirror) fetch(ctx context.Context, r Remote, refspecs ...string) error {
+	return m.write(ctx, func(ctx context.Context) error { return m.fetchHeld(ctx, r, refspecs...) })
+}
+
+// fetchHeld is for the caller who holds writing.
+func (m *Mirror) fetchHeld(ctx context.Context, r Remote, refspecs ...string) error {
+	if len(refspecs) > 1 { // of all refs; a single one goes into no ref
+		m.followed.Store(nil)
+	}
 	c := m.command(append([]string{"fetch", "--quiet", "--prune", "--no-tags", "--no-write-fetch-head", "--no-recurse-submodules", "--", r.URL}, refspecs...)...)
 	c.remote = r
 	attempt := func() error {
@@ -103,15 +121,20 @@ func (m *Mirror) fetch(ctx context.Context, r Remote, refspecs ...string) error 
 	return err
 }
 
-// create makes an empty bare repository unless there is one. HEAD, which makes it one, comes last.
+// create makes an empty bare repository unless there is one.
 func (m *Mirror) create() error {
 	if _, err := os.Stat(filepath.Join(m.dir, "HEAD")); err == nil {
 		return nil
 	}
+	return createBare(m.dir)
+}
+
+// createBare writes HEAD, which makes the folder a repository, last.
+func createBare(dir string) error {
 	return errors.Join(
-		os.MkdirAll(filepath.Join(m.dir, "objects"), 0o700), os.MkdirAll(filepath.Join(m.dir, "refs"), 0o700),
-		os.WriteFile(filepath.Join(m.dir, "config"), []byte("[core]\n\trepositoryformatversion = 0\n\tbare = true\n"), 0o600),
-		os.WriteFile(filepath.Join(m.dir, "HEAD"), []byte("ref: refs/heads/main\n"), 0o600),
+		os.MkdirAll(filepath.Join(dir, "objects"), 0o700), os.MkdirAll(filepath.Join(dir, "refs"), 0o700),
+		os.WriteFile(filepath.Join(dir, "config"), []byte("[core]\n\trepositoryformatversion = 0\n\tbare = true\n"), 0o600),
+		os.WriteFile(filepath.Join(dir, "HEAD"), []byte("ref: refs/heads/main\n"), 0o600),
 	)
 }
 
@@ -165,7 +188,7 @@ func (m *Mirror) local(ctx context.Context, id string) (Commit, error) {
 	// A fetch that was cut short can leave a commit without its files, so everything that no ref vouches for is checked.
 	c := Commit{ID: id, mirror: m, generation: m.generation.Load()}
 	out, err := c.run(ctx, m.command("log", "-1", "--format=%ct%x00%<(100,trunc)%an%x00%<(200,trunc)%s%x00%B", id+"^{commit}", "--"))
-	if err == nil {
+	if err == nil && !m.hasJustFetched(id) {
 		_, err = c.run(ctx, m.command("rev-list", "--objects", "--quiet", id, "--not", "--all"))
 	}
 	fields := strings.SplitN(string(out), "\x00", 4)

@@ -86,11 +86,17 @@ const (
 type entry struct {
 	mode, id, path string
 	size           int64
+	note           note
 }
 
 // entries lists the commit's tree, and lets admit end the listing: a few objects can make a tree of billions of files.
-func (c Commit) entries(ctx context.Context, admit func(entry) error) (list []entry, err error) {
-	err = c.mirror.command("ls-tree", "-r", "-z", "--long", "--full-tree", c.ID).stream(ctx, func(out io.Reader) error {
+// The sizes cost a look at every object.
+func (c Commit) entries(ctx context.Context, sizes bool, admit func(entry) error) (list []entry, err error) {
+	args, columns := []string{"ls-tree", "-r", "-z", "--full-tree"}, 3
+	if sizes {
+		args, columns = append(args, "--long"), 4
+	}
+	err = c.mirror.command(append(args, c.ID)...).stream(ctx, func(out io.Reader) error {
 		for r := bufio.NewReader(out); ; {
 			line, err := r.ReadString(0)
 			if err == io.EOF {
@@ -98,11 +104,13 @@ func (c Commit) entries(ctx context.Context, admit func(entry) error) (list []en
 			}
 			facts, path, _ := strings.Cut(strings.TrimSuffix(line, "\x00"), "\t")
 			fields := strings.Fields(facts)
-			if err != nil || len(fields) != 4 {
+			if err != nil || len(fields) != columns {
 				return fmt.Errorf("git ls-tree printed %.80q: %w", line, io.ErrUnexpectedEOF)
 			}
 			e := entry{mode: fields[0], id: fields[2], path: path}
-			e.size, _ = strconv.ParseInt(fields[3], 10, 64) // a submodule has none
+			if sizes {
+				e.size, _ = strconv.ParseInt(fields[3], 10, 64) // a submodule has none
+			}
 			if err := admit(e); err != nil {
 				return err
 			}

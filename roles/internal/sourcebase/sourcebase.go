@@ -1,0 +1,174 @@
+// Package sourcebase is the format of a source that is stored as the changes to a base.
+//
+// A base is an ordinary source: a tar in zstd. The changes are one too, but their first entry is a Header. That entry
+// has a type of its own, so whoever takes the changes for a whole source refuses them, and so does an upload.
+package sourcebase
+
+import (
+	"archive/tar"
+	"bufio"
+	"bytes"
+	"encoding/binary"
+	"errors"
+	"fmt"
+	"io"
+	"strings"
+	"time"
+
+	"github.com/klauspost/compress/zstd"
+
+	"github.com/forgeyard/forgeyard/roles/artifact"
+)
+
+const (
+	headerType = 'B'
+	fixedSize  = len(artifact.Digest{}) + 8
+	maxHeader  = 128 << 20 // 100,000 paths of the greatest length fit
+	window     = 8 << 20   // the most that an agent unpacks
+	chunk      = 256 << 10
+)
+
+// Header says how the base becomes the tree. It is stored as the digest, the time in Unix seconds, and paths that each end with NUL.
+type Header struct {
+	Base    artifact.Digest
+	Time    time.Time // of every file that comes from the base
+	Removed []string  // the base's entries that the tree lacks or has otherwise; a folder's name has no slash at its end
+}
+
+// Write begins an archive of changes.
+func (h Header) Write(t *tar.Writer) error {
+	content := binary.BigEndian.AppendUint64(h.Base[:], uint64(h.Time.Unix()))
+	for _, path := range h.Removed {
+		content = append(append(content, path...), 0)
+	}
+	if err := t.WriteHeader(&tar.Header{Typeflag: headerType, Name: "changes to a base", Size: int64(len(content))}); err != nil {
+		return err
+	}
+	_, err := t.Write(content)
+	return err
+}
+
+// Compress returns a writer of the zstd that agents unpack. It favours speed, since a build waits for it.
+func Compress(w io.Writer) (*zstd.Encoder, error) {
+	return zstd.NewWriter(w, zstd.WithEncoderConcurrency(1), zstd.WithWindowSize(window), zstd.WithEncoderLevel(zstd.SpeedFastest), zstd.WithLowerEncoderMem(true))
+}
+
+// Decompress returns a reader of what Compress wrote. The caller closes it.
+func Decompress(r io.Reader) (*zstd.Decoder, error) {
+	return zstd.NewReader(r, zstd.WithDecoderConcurrency(1), zstd.WithDecoderMaxWindow(window), zstd.WithDecoderMaxMemory(2*window), zstd.WithDecoderLowmem(false))
+}
+
+// ErrWhole says that an archive does not begin with a Header.
+var ErrWhole = errors.New("the archive is no list of changes")
+
+// Changes is an archive of changes whose header has been read.
+type Changes struct {
+	Header
+	zstd *zstd.Decoder
+	tar  *tar.Reader
+}
+
+// Open reads the header of an archive. The caller closes the result.
+func Open(r io.Reader) (*Changes, error) {
+	z, err := Decompress(r)
+	if err != nil {
+		return nil, err
+	}
+	c := &Changes{zstd: z, tar: tar.NewReader(z)}
+	if c.Header, err = readHeader(c.tar); err != nil {
+		z.Close()
+		return nil, err
+	}
+	return c, nil
+}
+
+func readHeader(t *tar.Reader) (h Header, err error) {
+	first, err := t.Next()
+	if err != nil || first.Typeflag != headerType {
+		return h, errors.Join(ErrWhole, err)
+	}
+	content, err := io.ReadAll(io.LimitReader(t, maxHeader))
+	if err != nil {
+		return h, err
+	}
+	if len(content) < fixedSize || first.Size > maxHeader {
+		return h, artifact.ErrArchive.Because("the header of the changes has %d bytes", first.Size)
+	}
+	h.Base = artifact.Digest(content)
+	h.Time = time.Unix(int64(binary.BigEndian.Uint64(content[len(h.Base):])), 0)
+	for path := range bytes.FieldsFuncSeq(content[fixedSize:], func(r rune) bool { return r == 0 }) {
+		h.Removed = append(h.Removed, string(path))
+	}
+	return h, nil
+}
+
+// Close frees the decoder.
+func (c *Changes) Close() { c.zstd.Close() }
+
+// Assemble writes the whole tree as a plain tar. It reads both archives to their ends before it ends the tar, so that
+// a reader which checks a digest is heard. It judges no entry: whoever unpacks the result does.
+func (c *Changes) Assemble(base io.Reader, w io.Writer) error {
+	z, err := Decompress(base)
+	if err != nil {
+		return err
+	}
+	defer z.Close()
+	removed := make(map[string]bool, len(c.Removed))
+	for _, path := range c.Removed {
+		removed[path] = true
+	}
+	buffered := bufio.NewWriterSize(w, chunk)
+	whole := tar.NewWriter(buffered)
+	if err := c.copyEntries(whole, tar.NewReader(z), z, removed); err != nil {
+		return fmt.Errorf("base: %w", err)
+	}
+	if err := c.copyEntries(whole, c.tar, c.zstd, nil); err != nil {
+		return err
+	}
+	if err := whole.Close(); err != nil {
+		return err
+	}
+	return buffered.Flush()
+}
+
+// copyEntries then drains rest, which is what from reads.
+func (c *Changes) copyEntries(to *tar.Writer, from *tar.Reader, rest io.Reader, removed map[string]bool) error {
+	buffer := make([]byte, chunk)
+	for {
+		h, err := from.Next()
+		if err == io.EOF {
+			_, err = io.Copy(io.Discard, rest)
+			return err
+		}
+		if err != nil {
+			return err
+		}
+		if removed[strings.TrimSuffix(h.Name, "/")] {
+			continue
+		}
+		if err := to.WriteHeader(&tar.Header{Typeflag: h.Typeflag, Name: h.Name, Linkname: h.Linkname, Mode: h.Mode, Size: h.Size, ModTime: c.Time}); err != nil {
+			return err
+		}
+		if _, err := io.CopyBuffer(to, from, buffer); err != nil {
+			return err
+		}
+	}
+}
+
+// Pipe gives read what write writes, and waits for both. write's error comes first, since read has then seen only a
+// stream that breaks off.
+func Pipe(write func(io.Writer) error, read func(io.Reader) error) error {
+	r, w := io.Pipe()
+	written := make(chan error, 1)
+	go func() { // ends when the pipe is closed; awaited below
+		err := write(w)
+		w.CloseWithError(err)
+		written <- err
+	}()
+	err := read(bufio.NewReaderSize(r, chunk))
+	r.Close()
+	if failed := <-written; failed != nil && !errors.Is(failed, io.ErrClosedPipe) {
+		return failed
+	}
+	return err
+}

@@ -1,0 +1,131 @@
+// Whole sources for agents that keep no bases. An offer names its source's digest, so it waits until that is known.
+
+package gateway
+
+import (
+	"context"
+	"errors"
+	"io"
+	"sync"
+	"time"
+
+	"github.com/jackc/pgx/v5"
+
+	"github.com/forgeyard/forgeyard/roles/artifact"
+	"github.com/forgeyard/forgeyard/roles/internal/sourcebase"
+	"github.com/forgeyard/forgeyard/roles/runner/internal/wire"
+	"github.com/forgeyard/forgeyard/transport/backoff"
+)
+
+const (
+	assemblySlots = 2
+	assemblyPause = time.Second // after a failure that may pass
+)
+
+// assemblies are the sources that this daemon assembles, by the digest of their changes.
+type assemblies struct {
+	workers sync.WaitGroup
+	mu      sync.Mutex
+	running map[string]bool
+	lost    map[string]artifact.Digest // the blob that is missing or damaged; kept until an offer has taken it
+}
+
+// assembled reports whether an offer of changes may go to an agent that keeps no bases, and else starts the assembly.
+// If a blob is lost, the offer names that one as its source: fetching it fails, and the job ends with the reason.
+func (s *Sessions) assembled(ctx context.Context, o *wire.Offer) bool {
+	transfers, ok := s.cfg.Transfers.(*Transfers)
+	if !ok {
+		return true
+	}
+	a, source := &s.assemblies, o.Source
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	if blob, lost := a.lost[source]; lost {
+		delete(a.lost, source)
+		o.Source = blob.String()
+		return true
+	}
+	if a.running == nil {
+		a.running, a.lost = map[string]bool{}, map[string]artifact.Digest{}
+	}
+	if a.running[source] || len(a.running) == assemblySlots {
+		return false
+	}
+	a.running[source] = true
+	a.workers.Go(func() {
+		lost, err := transfers.assemble(ctx, source)
+		if err != nil && ctx.Err() == nil {
+			s.log.Warn("a source was not assembled for an agent of an earlier release", "source", source, "err", err)
+			_ = backoff.Sleep(ctx, assemblyPause)
+		}
+		a.mu.Lock()
+		defer a.mu.Unlock()
+		if delete(a.running, source); !lost.IsZero() {
+			a.lost[source] = lost
+		}
+		s.Wake()
+	})
+	return false
+}
+
+// assemble stores and records the whole source. If no retry can help, it returns the blob that is at fault.
+func (t *Transfers) assemble(ctx context.Context, source string) (lost artifact.Digest, err error) {
+	digest, err := artifact.ParseDigest(source)
+	if err != nil {
+		return lost, err
+	}
+	whole, base, err := t.putWhole(ctx, digest)
+	if err != nil {
+		for _, blob := range []artifact.Digest{digest, base} {
+			if !blob.IsZero() && !artifact.Retryable(err) && t.isLost(ctx, blob) {
+				return blob, err
+			}
+		}
+		return lost, err
+	}
+	return lost, t.cfg.Store.Batch(ctx, func(b *pgx.Batch) {
+		b.Queue(`UPDATE forge.source_changes SET whole = $2 WHERE digest = $1 AND whole IS NULL`, digest.Bytes(), whole.Digest.Bytes())
+	})
+}
+
+func (t *Transfers) putWhole(ctx context.Context, digest artifact.Digest) (whole artifact.Blob, base artifact.Digest, err error) {
+	stored, _, err := t.cfg.Blobs.Get(ctx, digest)
+	if err != nil {
+		return whole, base, err
+	}
+	defer stored.Close()
+	changes, err := sourcebase.Open(stored)
+	if err != nil {
+		return whole, base, err
+	}
+	defer changes.Close()
+	files, _, err := t.cfg.Blobs.Get(ctx, changes.Base)
+	if err != nil {
+		return whole, changes.Base, err
+	}
+	defer files.Close()
+	err = sourcebase.Pipe(func(w io.Writer) error {
+		z, err := sourcebase.Compress(w)
+		if err != nil {
+			return err
+		}
+		if err := changes.Assemble(files, z); err != nil {
+			return err
+		}
+		return z.Close()
+	}, func(r io.Reader) (err error) {
+		whole, err = t.cfg.Blobs.Put(ctx, r, artifact.Want{Limit: MaxStored})
+		return err
+	})
+	return whole, changes.Base, err
+}
+
+// isLost reads a blob to its end, since a decoder fails at damage before the digest shows it.
+func (t *Transfers) isLost(ctx context.Context, digest artifact.Digest) bool {
+	r, _, err := t.cfg.Blobs.Get(ctx, digest)
+	if err == nil {
+		defer r.Close()
+		_, err = io.Copy(io.Discard, r)
+	}
+	return errors.Is(err, artifact.ErrMissing) || errors.Is(err, artifact.ErrCorrupt)
+}

@@ -1,0 +1,143 @@
+// Keeping a mirror in step with a listing of refs. An ordinary fetch walks every ref of both sides several times, so
+// where there are many, only those that have moved are fetched.
+
+package git
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
+	"regexp"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/forgeyard/forgeyard/roles/source/model"
+)
+
+const (
+	// ManyRefs is the number of refs above which a poll pays to remember them.
+	ManyRefs = 200
+
+	maxNarrow = 64 // refs of one narrow fetch
+	// wholeEvery bounds how long the mirror keeps a ref that no listing has shown: one that came and went between two.
+	wholeEvery = 24 * time.Hour
+)
+
+// followed is the listing that the mirror was last brought up to.
+type followed struct {
+	commits    map[model.Ref]string
+	arrived    []string // the commits to which refs have just moved
+	generation int64
+	wholeAt    time.Time // of the last fetch of all refs
+}
+
+// hasJustFetched reports whether the last fetch was for the commit. Git has then checked that it has all its objects.
+func (m *Mirror) hasJustFetched(id string) bool {
+	f := m.followed.Load()
+	return f != nil && f.generation == m.generation.Load() && slices.Contains(f.arrived, id)
+}
+
+// Follow brings all branches and tags up to date with a listing, or with a later state. It keeps refs.Commits.
+func (m *Mirror) Follow(ctx context.Context, r Remote, refs Refs) error {
+	return m.write(ctx, func(ctx context.Context) error {
+		was := m.followed.Swap(nil)
+		if was != nil && was.generation == m.generation.Load() && !m.isDamaged() && time.Since(was.wholeAt) < wholeEvery {
+			if arrived, err := m.fetchMoved(ctx, r, was.commits, refs); err == nil {
+				m.followed.Store(&followed{refs.Commits, arrived, was.generation, was.wholeAt})
+				return nil
+			}
+		}
+		// This also mends what a narrow fetch has failed at, or says why it cannot.
+		if err := m.fetchHeld(ctx, r, allBranches, allTags); err != nil || len(refs.Commits) <= ManyRefs {
+			return err
+		}
+		// A fetch writes a file for each ref, and every later command would read them all.
+		if _, err := m.run(ctx, m.command("pack-refs", "--all")); err == nil {
+			m.followed.Store(&followed{commits: refs.Commits, generation: m.generation.Load(), wholeAt: time.Now()})
+		}
+		return nil
+	})
+}
+
+// plainRef matches the names that mean only themselves in a refspec.
+var plainRef = regexp.MustCompile(`^refs/(heads|tags)/[^\x00-\x20\x7f*:?\[\\^~]+$`)
+
+var errNotNarrow = errors.New("the change needs a fetch of all refs")
+
+// fetchMoved fetches into a repository that shares the mirror's objects and has only a few refs, and then moves the mirror's.
+func (m *Mirror) fetchMoved(ctx context.Context, r Remote, was map[model.Ref]string, now Refs) (arrived []string, err error) {
+	var moved []model.Ref
+	var updates strings.Builder
+	for ref, id := range now.Commits {
+		if was[ref] != id {
+			moved = append(moved, ref)
+		}
+	}
+	for ref := range was {
+		if now.Commits[ref] == "" {
+			fmt.Fprintf(&updates, "delete %s\x00\x00", ref)
+		}
+	}
+	if len(moved) > maxNarrow || slices.ContainsFunc(moved, func(ref model.Ref) bool { return !plainRef.MatchString(string(ref)) }) {
+		return nil, errNotNarrow
+	}
+	m.touch()
+	if len(moved) > 0 {
+		known := []string{was[model.BranchRef(now.DefaultBranch)]}
+		for _, ref := range moved {
+			known = append(known, was[ref])
+		}
+		if arrived, err = m.fetchAside(ctx, r, moved, known); err != nil {
+			return nil, err
+		}
+	}
+	for i, ref := range moved {
+		fmt.Fprintf(&updates, "update %s\x00%s\x00\x00", ref, arrived[i])
+	}
+	update := m.command("update-ref", "-z", "--stdin")
+	update.stdin = strings.NewReader(updates.String())
+	_, err = m.run(ctx, update)
+	return arrived, err
+}
+
+// fetchAside returns the object that each ref names. The forge leaves out the history of the known commits.
+func (m *Mirror) fetchAside(ctx context.Context, r Remote, refs []model.Ref, known []string) (ids []string, err error) {
+	dir := filepath.Join(m.dir, "aside")
+	defer os.RemoveAll(dir)
+	var have, refspecs strings.Builder
+	for i, id := range known {
+		if id != "" {
+			fmt.Fprintf(&have, "%s refs/known/%d\n", id, i)
+		}
+	}
+	for i, ref := range refs {
+		fmt.Fprintf(&refspecs, "+%s:refs/moved/%d\n", ref, i)
+	}
+	if err := errors.Join(os.RemoveAll(dir), createBare(dir), os.WriteFile(filepath.Join(dir, "packed-refs"), []byte(have.String()), 0o600)); err != nil {
+		return nil, err
+	}
+	fetch := command{
+		dir: dir, remote: r, env: []string{"GIT_OBJECT_DIRECTORY=" + filepath.Join(m.dir, "objects")}, stdin: strings.NewReader(refspecs.String()),
+		args: []string{"fetch", "--quiet", "--no-tags", "--no-write-fetch-head", "--no-recurse-submodules", "--stdin", "--", r.URL},
+	}
+	err = m.git.withinReserve(ctx, func(ctx context.Context) error {
+		_, err := m.run(ctx, fetch)
+		return err
+	})
+	if err != nil {
+		m.removeLeftovers()
+		return nil, err
+	}
+	for i := range refs {
+		text, err := os.ReadFile(filepath.Join(dir, "refs", "moved", fmt.Sprint(i)))
+		id := strings.TrimSpace(string(text))
+		if err != nil || !objectID.MatchString(id) {
+			return nil, errors.Join(err, errNotNarrow)
+		}
+		ids = append(ids, id)
+	}
+	return ids, nil
+}
