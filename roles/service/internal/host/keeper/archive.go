@@ -7,6 +7,7 @@ import (
 	"archive/tar"
 	"bufio"
 	"bytes"
+	"cmp"
 	"compress/gzip"
 	"context"
 	"errors"
@@ -22,6 +23,9 @@ import (
 
 // maxOuterLinks bounds the links that wait in memory.
 const maxOuterLinks = 10_000
+
+// pipeBuffer lets decompressing and writing overlap, and spares a switch of goroutines for each header.
+const pipeBuffer = 256 << 10
 
 func unpackFile(ctx context.Context, file, tree string, limits artifact.Limits) error {
 	f, err := os.Open(file)
@@ -51,9 +55,10 @@ func unpackFile(ctx context.Context, file, tree string, limits artifact.Limits) 
 	outer, done := map[string]string{}, make(chan struct{})
 	go func() {
 		defer close(done)
-		w.CloseWithError(adapt(tar.NewReader(r), tar.NewWriter(w), outer))
+		buffered := bufio.NewWriterSize(w, pipeBuffer)
+		w.CloseWithError(cmp.Or(adapt(tar.NewReader(r), tar.NewWriter(buffered), outer), buffered.Flush()))
 	}()
-	_, err = artifact.Unpack(ctx, adapted, tree, limits)
+	_, err = artifact.Unpack(ctx, bufio.NewReaderSize(adapted, pipeBuffer), tree, limits)
 	_ = adapted.Close()
 	if <-done; err != nil {
 		return err
@@ -64,6 +69,7 @@ func unpackFile(ctx context.Context, file, tree string, limits artifact.Limits) 
 // adapt copies an archive without privileged mode bits, pipes and devices, and with sparse files as plain ones. It
 // collects the links that lead out of the tree, such as a virtual environment's python, in outer.
 func adapt(in *tar.Reader, out *tar.Writer, outer map[string]string) error {
+	buffer := make([]byte, 32<<10)
 	for {
 		h, err := in.Next()
 		if errors.Is(err, io.EOF) {
@@ -92,7 +98,7 @@ func adapt(in *tar.Reader, out *tar.Writer, outer map[string]string) error {
 		if err := out.WriteHeader(plain); err != nil {
 			return err
 		}
-		if _, err := io.CopyN(out, in, plain.Size); err != nil {
+		if _, err := io.CopyBuffer(out, io.LimitReader(in, plain.Size), buffer); err != nil {
 			return err
 		}
 	}

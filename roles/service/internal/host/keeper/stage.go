@@ -188,29 +188,6 @@ func (s stager) makeWritable(tree string) error {
 	return nil
 }
 
-// publish syncs a tree and lets everybody read it, because the service may run as another user than the keeper.
-func publish(ctx context.Context, tree string) error {
-	return filepath.WalkDir(tree, func(path string, entry fs.DirEntry, err error) error {
-		if err = errors.Join(err, ctx.Err()); err != nil || entry.Type() == fs.ModeSymlink {
-			return err
-		}
-		f, err := os.Open(path)
-		if err != nil {
-			return err
-		}
-		defer f.Close()
-		info, err := f.Stat()
-		if err != nil {
-			return err
-		}
-		mode := info.Mode().Perm() | 0o444
-		if mode&0o100 != 0 {
-			mode |= 0o111
-		}
-		return errors.Join(f.Chmod(mode), f.Sync())
-	})
-}
-
 func (e *environment) verify(ctx context.Context, rev model.Revision) result {
 	used := rev
 	used.Files = slices.DeleteFunc(slices.Clone(rev.Files), func(f model.File) bool { return isBlob(rev, f) }) // the runtime has verified its own copy

@@ -1,0 +1,60 @@
+// Making a staged tree readable and durable before it gets its name.
+
+package keeper
+
+import (
+	"context"
+	"errors"
+	"io/fs"
+	"os"
+	"path/filepath"
+)
+
+// fewFiles is the number up to which each file is synced by itself. A sync of the file system is one wait for any
+// number of files, but it also waits for what others have written.
+const fewFiles = 100
+
+// publish syncs a tree and lets everybody read it, because the service may run as another user than the keeper.
+func publish(ctx context.Context, tree string) error {
+	var paths []string
+	err := filepath.WalkDir(tree, func(path string, entry fs.DirEntry, err error) error {
+		if err = errors.Join(err, ctx.Err()); err != nil || entry.Type() == fs.ModeSymlink {
+			return err
+		}
+		info, err := entry.Info()
+		if err != nil {
+			return err
+		}
+		mode := info.Mode().Perm() | 0o444
+		if mode&0o100 != 0 {
+			mode |= 0o111
+		}
+		if paths = append(paths, path); mode != info.Mode().Perm() {
+			return os.Chmod(path, mode)
+		}
+		return nil
+	})
+	if err != nil {
+		return err
+	}
+	if len(paths) > fewFiles {
+		if err := onOpen(tree, syncFileSystem); !errors.Is(err, errors.ErrUnsupported) {
+			return err
+		}
+	}
+	for _, path := range paths {
+		if err := errors.Join(ctx.Err(), onOpen(path, (*os.File).Sync)); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+func onOpen(path string, do func(*os.File) error) error {
+	f, err := os.Open(path)
+	if err != nil {
+		return err
+	}
+	defer f.Close()
+	return do(f)
+}

@@ -1,0 +1,11 @@
+// Syncing a whole file system on Linux.
+
+package keeper
+
+import (
+	"os"
+
+	"golang.org/x/sys/unix"
+)
+
+func syncFileSystem(f *os.File) error { return os.NewSyscallError("syncfs", unix.Syncfs(int(f.Fd()))) }

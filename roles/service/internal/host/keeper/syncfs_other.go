@@ -1,0 +1,12 @@
+//go:build !linux
+
+// Other systems cannot sync one file system and wait for it.
+
+package keeper
+
+import (
+	"errors"
+	"os"
+)
+
+func syncFileSystem(*os.File) error { return errors.ErrUnsupported }
