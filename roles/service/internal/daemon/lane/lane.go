@@ -80,6 +80,7 @@ type run struct {
 	follows  *loop.Lanes[string] // reading a release can be slow
 	since    time.Time
 	prunedAt time.Time
+	focus    focus
 	used     bool // there has been an environment
 }
 
@@ -94,10 +95,26 @@ func (r *run) step(ctx context.Context, g cluster.RoleGuard) (next time.Duration
 			return idlePoll, err
 		}
 	}
-	s, err := record.Read(fenced, "")
+	snapshots, all, err := r.focus.read(fenced)
 	if err != nil {
 		return 0, err
 	}
+	next = poll
+	for _, s := range snapshots {
+		soon, err := r.stepEach(ctx, g, view, s)
+		if err != nil {
+			return 0, err
+		}
+		next = min(next, soon)
+	}
+	if !all { // what has woken the loop may be of another environment
+		return min(next, busyPoll), nil
+	}
+	return next, r.prune(ctx, g, snapshots[0])
+}
+
+// stepEach takes the next step of each environment of a snapshot.
+func (r *run) stepEach(ctx context.Context, g cluster.RoleGuard, view cluster.View, s record.Snapshot) (next time.Duration, err error) {
 	if r.since.IsZero() {
 		r.since = s.Now
 	}
@@ -124,7 +141,7 @@ func (r *run) step(ctx context.Context, g cluster.RoleGuard) (next time.Duration
 			next = 0
 		}
 	}
-	return next, r.prune(ctx, g, s)
+	return next, nil
 }
 
 const stampSQL = `
