@@ -82,3 +82,38 @@ func (c *Client) LabelHost(ctx context.Context, name string, in service.LabelReq
 func (c *Client) RemoveHost(ctx context.Context, name string) (service.Host, error) {
 	return postOnce[service.Host](ctx, c, v1("hosts", name, "remove"), noFields{})
 }
+
+// FollowServiceLog returns the lines of one host's output that follow an earlier answer, whose Next is after.
+func (c *Client) FollowServiceLog(ctx context.Context, environment, host, after string) (service.Logs, error) {
+	return get[service.Logs](ctx, c, below("environments", environment)+"/logs", query("host", host, "after", after))
+}
+
+// RunTask starts a task of the live revision now.
+func (c *Client) RunTask(ctx context.Context, key, environment, task string) (service.Command, error) {
+	return post[service.Command](ctx, c, below("environments", environment+"/tasks/"+task+"/run"), key, noFields{})
+}
+
+// Exec runs a command with the live revision on one host. Read its output with CommandOutput.
+func (c *Client) Exec(ctx context.Context, key, environment string, in service.ExecRequest) (service.Command, error) {
+	return post[service.Command](ctx, c, below("environments", environment)+"/exec", key, in)
+}
+
+// Commands lists the starts of a task, newest first. A task of "" means all, and the commands of Exec too.
+func (c *Client) Commands(ctx context.Context, environment, task string, p Page) (service.CommandList, error) {
+	return get[service.CommandList](ctx, c, below("environments", environment)+"/commands", p.query("task", task))
+}
+
+// Command returns a command, with its log once it has ended.
+func (c *Client) Command(ctx context.Context, environment, id string) (service.Command, error) {
+	return get[service.Command](ctx, c, below("environments", environment+"/commands/"+id), nil)
+}
+
+// CommandOutput waits up to a second for the output of an Exec. after is 0, and then the Next of the last answer.
+func (c *Client) CommandOutput(ctx context.Context, environment, id string, after int64) (service.CommandOutput, error) {
+	return get[service.CommandOutput](ctx, c, below("environments", environment+"/commands/"+id)+"/output", query("after", number(after)))
+}
+
+// SendCommandInput gives an Exec input, a signal or a window size. Send it again until it is taken.
+func (c *Client) SendCommandInput(ctx context.Context, environment, id string, in service.CommandInput) (service.CommandInputResult, error) {
+	return post[service.CommandInputResult](ctx, c, below("environments", environment+"/commands/"+id)+"/input", "", in)
+}

@@ -54,7 +54,7 @@ func Module(host module.Host, cfg ModuleConfig) (m module.Module, rollouts actor
 	}
 	links := gateway.New(gateway.Config{Store: host.Store, Files: releases.Files, Vault: cfg.Vault, View: view, Bus: host.Bus, Node: host.Self.Node, Peers: host.Endpoint, Logger: host.Logger})
 	coordinator := lane.New(lane.Config{Store: host.Store, View: view, Bus: host.Bus, Releases: releases, Retention: cfg.Retention, Before: cfg.Before, Logger: host.Logger})
-	routes := api.API{Store: host.Store, View: view, Bus: host.Bus, Releases: releases, Runnable: cfg.Runnable, ReadLog: links.Logs, CheckSecrets: links.CheckSecrets}
+	routes := api.API{Store: host.Store, View: view, Bus: host.Bus, Releases: releases, Runnable: cfg.Runnable, ReadLog: links.Logs, CheckSecrets: links.CheckSecrets, Stream: links.Stream}
 	return module.Module{
 		Name: "service-rollouts", Routes: routes.Routes(), Findings: routes.Findings,
 		Background:  []actors.Service{{Name: "hosts", Run: links.Run}},

@@ -30,11 +30,17 @@ func askEnvironments(w *world) {
 	}
 	daemon := rollouts.Daemon{Client: w.Nodes[0].Client(), URL: "http://localhost"}
 	for _, version := range []string{"1", "2"} {
-		w.ok(daemon.Release(ctx, "shop", version, "run: [serve]\nhealth: {http: /up, steady: 500ms}"))
+		w.ok(daemon.Release(ctx, "shop", version, "run: [serve]\nhealth: {http: /up, steady: 500ms}\ntasks: {tidy: [true]}"))
 		w.ok(c.PlanRollout(ctx, name, model.RolloutRequest{Version: version, Absent: new(0)}))
 		conclude(request(model.Deploy, version))
 	}
-	w.ok(c.ServiceLogs(ctx, name, host.Name, 10))
+	w.ok(c.FollowServiceLog(ctx, name, host.Name, must(c.ServiceLogs(ctx, name, host.Name, 10))(w).Hosts[0].Next))
+	task := must(c.RunTask(ctx, "", name, "tidy"))(w)
+	w.Await("the task ends", func() bool { return must(c.Command(ctx, name, task.ID))(w).State == model.CommandSucceeded })
+	exec := must(c.Exec(ctx, "", name, model.ExecRequest{Run: []string{"true"}, Input: true}))(w)
+	w.ok(c.SendCommandInput(ctx, name, exec.ID, model.CommandInput{Data: []byte("x"), Close: true}))
+	w.Await("the exec ends", func() bool { return must(c.CommandOutput(ctx, name, exec.ID, 0))(w).Ended != nil })
+	w.ok(c.Commands(ctx, name, "", client.Page{Limit: 1}))
 	conclude(request(model.Rollback, ""))
 	conclude(must(c.AbortRollout(ctx, request(model.Restart, "")))(w).ID)
 	w.ok(c.Environments(ctx))

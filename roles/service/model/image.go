@@ -51,6 +51,9 @@ func (s Service) checkImageSource(files []File) error {
 	return nil
 }
 
+// Unresolved reports whether the image is a registry's name whose digest is not known yet.
+func (r Revision) Unresolved() bool { return r.Pull && r.ImageDigest == "" }
+
 // PinnedImage returns a registry's name with the digest that it has resolved to; "" if there is none.
 func (r Revision) PinnedImage() string {
 	if r.ImageDigest == "" {

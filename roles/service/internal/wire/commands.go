@@ -36,8 +36,11 @@ type Grant struct {
 	model.ExecRequest
 }
 
-// LeaseMargin covers the time that killed processes and their container take to end.
-const LeaseMargin = 25 * time.Second
+// Lease is how long after its claim the command may be running. The margin is for killed processes and their container to end.
+func (g Grant) Lease(r model.Revision) time.Duration {
+	const margin = 25 * time.Second
+	return time.Duration(g.Timeout+r.Service.Drain) + margin
+}
 
 // MaxCommandLog bounds the log of a CommandReport, in bytes.
 const MaxCommandLog = 32 << 10

@@ -27,6 +27,7 @@ func (a *app) envCommand() *cobra.Command {
 	})
 	shell.Add(c, "Describe:", a.envSetCommand(), a.envDeleteCommand())
 	shell.Add(c, "Change what runs:", a.envPlanCommand(), a.envDeployCommand(), a.envAbortCommand(), a.envRollbackCommand(), a.envRestartCommand(), a.envStopCommand())
+	shell.Add(c, "Run a command:", a.envExecCommand(), a.envTasksCommand())
 	shell.Add(c, "Look:", a.envListCommand(), a.envStatusCommand(), a.envHistoryCommand(), a.envReceiptCommand(), a.envLogsCommand())
 	return c
 }
@@ -184,6 +185,10 @@ func environmentResult(e model.Environment) shell.Result {
 		}
 		p.Labelled(facts)
 		drawHostStatuses(p, e.Hosts, e.Latest != nil && e.Latest.State == model.Running)
+		if len(e.Tasks) > 0 {
+			p.Line("")
+			drawTasks(p, e.Tasks)
+		}
 	}}
 }
 
@@ -203,7 +208,7 @@ func drawHostStatuses(p *shell.Painter, hosts []model.HostStatus, steps bool) {
 		case !h.Current && !steps:
 			state = p.Warn("behind")
 		}
-		row := append([]shell.Cell{shell.Plain(h.Name), state}, shell.Cells(h.Version, strconv.Itoa(h.Restarts), cmp.Or(h.Rejected, h.Problem, h.Failure, h.Warning))...)
+		row := append([]shell.Cell{shell.Plain(h.Name), state}, shell.Cells(h.Version, strconv.Itoa(h.Restarts), cmp.Or(h.Rejected, h.Problem, h.Failure, h.Warning, h.Processes))...)
 		if steps {
 			row[3] = shell.Plain(string(h.Step))
 		}
@@ -243,21 +248,20 @@ func (a *app) envStatusCommand() *cobra.Command {
 
 func (a *app) envLogsCommand() *cobra.Command {
 	var lines int
+	var follow bool
 	c := &cobra.Command{
 		Use: "logs ENV [HOST]", Short: "Show the last lines of a service's output", Args: shell.Args(1, 2, "ENV [HOST]"),
 		RunE: withEnv(func(c *cobra.Command, name string, host []string) error {
+			if follow {
+				return a.followLogs(c.Context(), name, shell.First(host), cmp.Or(lines, -1))
+			}
 			logs, err := shell.Call3(c.Context(), a.App, (*client.Client).ServiceLogs, name, shell.First(host), cmp.Or(lines, -1)) // the daemon must refuse --lines 0
 			if err != nil {
 				return err
 			}
 			return a.Print(shell.Result{Doc: logs, Draw: func(p *shell.Painter) {
 				for _, h := range logs.Hosts {
-					for line := range strings.Lines(h.Text) {
-						p.Line("%s | %s", h.Host, strings.TrimRight(line, "\r\n"))
-					}
-					if h.Error != "" {
-						p.Line("%s | %s", h.Host, p.Bad("no output: "+h.Error))
-					}
+					drawHostLog(p, h)
 				}
 				if len(logs.Hosts) == 0 {
 					p.Line("no host has run it yet")
@@ -269,5 +273,6 @@ func (a *app) envLogsCommand() *cobra.Command {
 		}),
 	}
 	c.Flags().IntVarP(&lines, "lines", "n", 100, "lines of each host, up to 2000")
+	c.Flags().BoolVarP(&follow, "follow", "f", false, "go on with new lines until Ctrl-C")
 	return c
 }

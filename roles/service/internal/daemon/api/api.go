@@ -15,6 +15,7 @@ import (
 	"github.com/forgeyard/forgeyard/fsm"
 	"github.com/forgeyard/forgeyard/roles/events"
 	"github.com/forgeyard/forgeyard/roles/service/internal/daemon/record"
+	"github.com/forgeyard/forgeyard/roles/service/internal/wire"
 	"github.com/forgeyard/forgeyard/roles/service/model"
 	"github.com/forgeyard/forgeyard/roles/store"
 )
@@ -26,7 +27,8 @@ type API struct {
 	Bus      *events.Bus
 	Releases record.Releases
 	Runnable bool // this daemon's configuration has the DeploymentCoordinator
-	ReadLog  func(ctx context.Context, host model.Host, environment string, lines int) model.HostLog
+	ReadLog  func(ctx context.Context, host model.Host, environment string, lines int, after string) model.HostLog
+	Stream   func(ctx context.Context, host model.Host, environment string, r wire.StreamRequest) (wire.StreamAnswer, error)
 	// CheckSecrets returns a line for each secret that the host cannot give to the environment.
 	CheckSecrets func(ctx context.Context, host model.Host, environment string, names []string) model.HostLog
 }
@@ -62,6 +64,7 @@ func (a API) Routes() []access.Route {
 		}}),
 		get(environment+"/logs", access.JSON(a.logs), access.Doc{Summary: "The last lines of a service's output", Response: access.JSONOf[model.Logs](), Parameters: []access.Parameter{
 			access.Query[string]("host", "Only this host."), access.Query[int]("lines", "So many lines of each host, up to 2000."),
+			access.Query[string]("after", "With host: the lines that follow the answer which had this next."),
 		}}),
 		get(environment+"/rollouts", access.JSON(a.history), access.Doc{Summary: "List rollouts, newest first", Response: access.JSONOf[model.RolloutList](), Parameters: []access.Parameter{
 			access.Query[int]("limit", "The size of a page, up to 500."), access.Query[string]("after", "The next of an earlier page."),
@@ -79,6 +82,7 @@ func (a API) Routes() []access.Route {
 		manage(host+"/labels", "host.label", access.JSON(a.label), access.Doc{Summary: "Change a host's labels", Request: access.JSONOf[model.LabelRequest](), Response: hostDoc}),
 		manage(host+"/remove", "host.remove", access.JSON(a.remove), access.Doc{Summary: "Forget a host that is gone", Response: hostDoc}),
 	}
+	routes = append(routes, a.commandRoutes(environment)...)
 	for i, r := range routes {
 		routes[i].Scope = a.scopeOf(r.Method, r.Pattern)
 	}

@@ -12,10 +12,13 @@ import (
 	"sync"
 	"time"
 
+	"github.com/forgeyard/forgeyard/cluster"
 	"github.com/forgeyard/forgeyard/cluster/access"
+	"github.com/forgeyard/forgeyard/fsm"
 	"github.com/forgeyard/forgeyard/roles/events"
 	"github.com/forgeyard/forgeyard/roles/service/internal/daemon/record"
 	"github.com/forgeyard/forgeyard/roles/service/model"
+	"github.com/forgeyard/forgeyard/roles/store"
 )
 
 // hostStatuses lists the hosts that the environment selects, and those that still run something of it. Their steps
@@ -30,7 +33,8 @@ func (p place) hostStatuses(in *record.Rollout) []model.HostStatus {
 		}
 		s := model.HostStatus{
 			Name: h.Name, Present: h.Present, Version: r.Version, Revision: r.Revision, Healthy: r.Healthy, Restarts: r.Restarts, Watching: r.Watching,
-			Holds: p.Holds(r), Rejected: r.Rejected, Problem: r.Problem, Warning: r.Warning, Current: member && r.Decision == p.Live.ID && r.Serving == p.Live.Instance,
+			Holds: p.Holds(r), Rejected: r.Rejected, Problem: r.Problem, Warning: r.Warning, Current: member && r.Decision == p.Live.ID && r.Serving == p.Live.Instance && !r.Switching,
+			Processes: r.Processes,
 		}
 		if member && h.Present {
 			s.Problem = cmp.Or(p.Incapable([]string{h.Name}, p.Live.Needs()), s.Problem)
@@ -49,10 +53,12 @@ func (p place) document() model.Environment {
 		latest = p.Newest
 	}
 	doc := model.Environment{Name: p.Name, Settings: p.Settings, SetBy: p.SetBy, SetAt: p.SetAt, Hosts: p.hostStatuses(latest)}
+	doc.Tasks = p.taskStatuses()
 	_, doc.Behind = p.Course(p.Now)
 	if live := p.Live; live != nil && live.Ordinal > p.Since {
 		doc.Live = new(live.Document())
-		doc.Changed = p.Serves() && (live.Revision.Listen != p.Settings.Listen || !maps.Equal(live.Revision.Env, p.Settings.Env) || !sameLabels(live.Selector, p.Settings.Hosts))
+		doc.Changed = p.Serves() && (live.Revision.Listen != p.Settings.Listen || !maps.Equal(live.Revision.Env, p.Settings.Env) ||
+			!maps.Equal(live.Revision.Count, p.Settings.Count) || !sameLabels(live.Selector, p.Settings.Hosts))
 	}
 	if latest != nil && latest != p.Live && latest.Ordinal > p.Since {
 		doc.Latest = new(latest.Document())
@@ -104,6 +110,9 @@ func (a API) set(w http.ResponseWriter, r *http.Request) (int, model.Environment
 		return 0, model.Environment{}, model.ErrInvalid.Because("%v", err)
 	}
 	if err := a.available(); err != nil {
+		return 0, model.Environment{}, err
+	}
+	if err := cluster.RequireFeature(a.View().View, fsm.Feature4, "count"); err != nil && len(settings.Count) > 0 {
 		return 0, model.Environment{}, err
 	}
 	access.Describe(r.Context(), "environment/"+settings.Name, "")
@@ -158,6 +167,10 @@ const (
 func (a API) logs(_ http.ResponseWriter, r *http.Request) (int, model.Logs, error) {
 	logs, only := model.Logs{Meta: meta("Logs")}, r.URL.Query().Get("host")
 	lines, err := number(r, "lines", 100, 2000)
+	after := store.Text(r.URL.Query().Get("after"), 64)
+	if after != "" && only == "" {
+		err = model.ErrInvalid.Because("after: each host has its own; name the host too")
+	}
 	if err != nil {
 		return 0, logs, err
 	}
@@ -178,7 +191,7 @@ func (a API) logs(_ http.ResponseWriter, r *http.Request) (int, model.Logs, erro
 	defer cancel()
 	var asking sync.WaitGroup
 	for i := range logs.Hosts {
-		asking.Go(func() { logs.Hosts[i] = a.ReadLog(ctx, hosts[i], p.Name, lines) })
+		asking.Go(func() { logs.Hosts[i] = a.ReadLog(ctx, hosts[i], p.Name, lines, after) })
 	}
 	asking.Wait()
 	return http.StatusOK, logs, nil

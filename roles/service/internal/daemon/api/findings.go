@@ -13,6 +13,7 @@ import (
 	"github.com/forgeyard/forgeyard/cluster/health"
 	"github.com/forgeyard/forgeyard/fsm"
 	"github.com/forgeyard/forgeyard/roles/service/internal/daemon/record"
+	"github.com/forgeyard/forgeyard/roles/service/model"
 )
 
 // The codes of the findings.
@@ -24,6 +25,7 @@ const (
 	CodeWaiting     = "FY-SVC-024"
 	CodeBehind      = "FY-SVC-025"
 	CodeTroubled    = "FY-SVC-026"
+	CodeTask        = "FY-SVC-040"
 )
 
 // patience is how long a host may be away or behind, and a rollout wait, before that is a finding.
@@ -37,6 +39,7 @@ var kinds = []health.Finding{
 	{Code: CodeWaiting, Severity: health.SeverityWarning, Summary: "rollouts that cannot begin", Fix: "forgeyard env status"},
 	{Code: CodeBehind, Severity: health.SeverityWarning, Summary: "environments that are behind their channel", Fix: "forgeyard env status"},
 	{Code: CodeTroubled, Severity: health.SeverityWarning, Summary: "hosts that serve what is live, and have a problem", Fix: "forgeyard env status"},
+	{Code: CodeTask, Severity: health.SeverityWarning, Summary: "tasks whose last start failed, or was lost or missed", Fix: "forgeyard env tasks"},
 }
 
 // problem is one case of a finding.
@@ -61,6 +64,11 @@ func problems(s record.Snapshot) map[string][]problem {
 		}
 		if _, behind := e.Course(s.Now); behind != "" && (e.Channel != "" || s.Now.Sub(e.SetAt) > patience) {
 			add(CodeBehind, e.Name, "%s", behind)
+		}
+		for _, t := range e.Schedules {
+			if t.Last != nil && t.Last.State != model.CommandSucceeded {
+				add(CodeTask, e.Name, "%s: %s: %s", t.Task, t.Last.State, t.Last.Reason)
+			}
 		}
 		quiet := e.Running == nil || e.Live != nil && e.Running.Ordinal < e.Live.Ordinal
 		settled := e.Live != nil && quiet && s.Now.Sub(*e.Live.FinishedAt) > patience

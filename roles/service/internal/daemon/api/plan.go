@@ -103,6 +103,9 @@ func (a API) misfits(ctx context.Context, p place, revision model.Revision, host
 	} else if old := p.Incapable(hosts, needs); old != "" {
 		problems = append(problems, old)
 	}
+	if unplaced := p.Unplaced(hosts, revision.Service); unplaced != "" {
+		problems = append(problems, unplaced)
+	}
 	all, err := a.read(ctx, "")
 	for _, other := range all.Environments {
 		if other.Name == p.Name || !other.Serves() || !wire.PortsClash(other.Live.Revision.Listen, revision.Listen) {
@@ -150,7 +153,9 @@ func changes(from, to model.Revision) []string {
 			list = append(list, fmt.Sprintf("%s: %s becomes %s", field[0], cmp.Or(field[1], "none"), cmp.Or(field[2], "none")))
 		}
 	}
-	if !reflect.DeepEqual(from.Service, to.Service) {
+	if !maps.Equal(from.Count, to.Count) {
+		list = append(list, "the counts of its processes differ")
+	} else if !reflect.DeepEqual(from.Service, to.Service) {
 		list = append(list, "the service's file differs")
 	}
 	all := map[string]string{}

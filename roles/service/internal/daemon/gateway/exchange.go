@@ -7,6 +7,7 @@ import (
 	"context"
 	"maps"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/jackc/pgx/v5"
@@ -32,7 +33,7 @@ type exchanger struct {
 	rollouts map[string]rollout // that the last orders named
 }
 
-// rollout is the part of a rollout's row that never changes.
+// rollout is the part of a rollout's row that never changes, once its image is resolved.
 type rollout struct {
 	ID       string
 	Instance string
@@ -210,7 +211,7 @@ func (x *exchanger) readRollouts(ctx context.Context, orders []record.Order) err
 	for _, o := range orders {
 		for _, id := range []string{o.Wanted.Live, o.Wanted.Rollout} {
 			if _, seen := needed[id]; id != "" && !seen {
-				if needed[id] = x.rollouts[id]; needed[id].ID == "" {
+				if needed[id] = x.rollouts[id]; needed[id].ID == "" || needed[id].Revision != nil && needed[id].Revision.Unresolved() {
 					missing = append(missing, id)
 				}
 			}
@@ -219,7 +220,7 @@ func (x *exchanger) readRollouts(ctx context.Context, orders []record.Order) err
 	var found []rollout
 	if missing != nil {
 		err := x.Store.Batch(ctx, func(b *pgx.Batch) {
-			query.Structs(b, &found, `SELECT id, coalesce(instance, ''), revision, policy FROM forge.rollouts WHERE id = ANY ($1)`, missing)
+			query.Structs(b, &found, `SELECT id, coalesce(instance, ''), `+record.RevisionSQL+`, policy FROM forge.rollouts r WHERE id = ANY ($1)`, missing)
 		})
 		if err != nil || len(found) != len(missing) {
 			return cmp.Or(err, pgx.ErrNoRows)
@@ -279,13 +280,15 @@ func (l *link) understands(o *wire.Order) bool {
 func (x *exchanger) order(o record.Order) *wire.Order {
 	w := o.Wanted
 	order := &wire.Order{Environment: o.Environment, Stamp: o.Stamp, Leave: w.Leave, Lease: w.Lease, Live: wire.Decision{ID: w.Live, Number: w.Number}}
+	order.Commands = strings.Fields(w.Commands)
+	host := model.Host{Labels: strings.Fields(w.Labels)}
 	if live := x.rollouts[w.Live]; w.Runs && live.Revision != nil {
-		order.Live.Instance = &wire.Instance{ID: live.Instance, Revision: *live.Revision}
+		order.Live.Instance = &wire.Instance{ID: live.Instance, Revision: live.Revision.On(host)}
 		order.Live.Watch, order.Live.MaxErrors = live.Policy.WatchTime(), live.Policy.ErrorShare()
 	}
 	if r := x.rollouts[w.Rollout]; r.Revision != nil {
 		order.Rollout = &wire.Rollout{
-			ID: r.ID, Candidate: wire.Instance{ID: r.Instance, Revision: *r.Revision}, Step: w.Step, Before: w.Before, Traffic: w.Traffic,
+			ID: r.ID, Candidate: wire.Instance{ID: r.Instance, Revision: r.Revision.On(host)}, Step: w.Step, Before: w.Before, Traffic: w.Traffic,
 			MaxErrors: r.Policy.ErrorShare(), TokenTTL: record.TokenTTL,
 		}
 	}

@@ -53,6 +53,9 @@ func (g *Gateway) open(ctx context.Context, host string, f wire.Fetch) (io.ReadC
 	if instance, ok := f.SecretsOf(); ok {
 		return g.openSecrets(ctx, host, f.Environment, instance)
 	}
+	if claim, ok := f.ClaimOf(); ok {
+		return g.openGrant(ctx, host, f.Environment, claim)
+	}
 	digest, err := artifact.ParseDigest(f.Digest)
 	if err != nil || model.CheckName(f.Environment) != nil || f.Offset < 0 {
 		return nil, errNotAssigned

@@ -162,7 +162,11 @@ func (g *Gateway) serveLink(ctx context.Context, host string, hello wire.Hello, 
 	}()
 	for {
 		frame, err := read[wire.FromHost](ctx, s)
-		if err == nil {
+		if err == nil && frame.Logs != nil && frame.Report == nil { // PostgreSQL has no part in it
+			g.mu.Lock()
+			err = l.receive(frame)
+			g.mu.Unlock()
+		} else if err == nil {
 			g.update(func() { err = l.receive(frame) })
 		}
 		if err != nil {
@@ -233,7 +237,8 @@ const (
 // storable bounds a report's texts and makes them fit for PostgreSQL. They quote a service's own output.
 func storable(r wire.Report) wire.Report {
 	r.Log = r.Log[max(0, len(r.Log)-maxLogLines):]
-	texts := []*string{&r.Decision, &r.Serving, &r.Revision, &r.Version, &r.Problem, &r.Rejected, &r.Rollout, (*string)(&r.Step), &r.Failure, &r.Files, &r.Warning, &r.Before}
+	texts := []*string{&r.Decision, &r.Serving, &r.Revision, &r.Version, &r.Problem, &r.Rejected, &r.Rollout, (*string)(&r.Step), &r.Failure, &r.Files, &r.Warning, &r.Before, &r.Processes, &r.Image}
+	r.Commands = storableCommands(r.Commands)
 	for i := range r.Log {
 		texts = append(texts, &r.Log[i])
 	}

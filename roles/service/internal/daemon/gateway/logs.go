@@ -20,25 +20,42 @@ const methodLogs = "service.logs"
 type logQuestion struct {
 	Host, Environment string
 	Lines             int
-	Secrets           []string `cbor:",omitempty"`
+	Secrets           []string            `cbor:",omitempty"`
+	After             string              `cbor:",omitempty"`
+	Stream            *wire.StreamRequest `cbor:",omitempty"`
+}
+
+// logReply is a model.HostLog to the daemons of earlier builds.
+type logReply struct {
+	model.HostLog
+	Stream *wire.StreamAnswer `cbor:",omitempty"`
 }
 
 var errNotConnected = errors.New("the host is not connected")
 
-// Logs returns the last lines of an environment's output on a host.
-func (g *Gateway) Logs(ctx context.Context, host model.Host, environment string, lines int) model.HostLog {
-	return g.route(ctx, host, logQuestion{Host: host.Name, Environment: environment, Lines: lines})
+// Logs returns the last lines of an environment's output on a host, or those after an earlier answer's Next.
+func (g *Gateway) Logs(ctx context.Context, host model.Host, environment string, lines int, after string) model.HostLog {
+	return g.route(ctx, host, logQuestion{Host: host.Name, Environment: environment, Lines: lines, After: after}).HostLog
+}
+
+// Stream exchanges input or output with a command of `env exec`.
+func (g *Gateway) Stream(ctx context.Context, host model.Host, environment string, r wire.StreamRequest) (wire.StreamAnswer, error) {
+	reply := g.route(ctx, host, logQuestion{Host: host.Name, Environment: environment, Stream: &r})
+	if reply.Stream == nil {
+		return wire.StreamAnswer{}, errors.New(reply.Error)
+	}
+	return *reply.Stream, nil
 }
 
 // CheckSecrets returns a line for each of the secrets that a host could not give to an environment. The host must have
 // the capability wire.CanCheck.
 func (g *Gateway) CheckSecrets(ctx context.Context, host model.Host, environment string, names []string) model.HostLog {
-	return g.route(ctx, host, logQuestion{Host: host.Name, Environment: environment, Secrets: names})
+	return g.route(ctx, host, logQuestion{Host: host.Name, Environment: environment, Secrets: names}).HostLog
 }
 
 // route asks a host through the daemon that holds its link.
-func (g *Gateway) route(ctx context.Context, host model.Host, question logQuestion) model.HostLog {
-	log := model.HostLog{Host: host.Name}
+func (g *Gateway) route(ctx context.Context, host model.Host, question logQuestion) logReply {
+	log := logReply{HostLog: model.HostLog{Host: host.Name}}
 	node, err := fsm.ParseNodeID(host.Node)
 	switch {
 	case err != nil:
@@ -64,26 +81,27 @@ func (g *Gateway) serveLogs(ctx context.Context, _ transport.Peer, body []byte) 
 	return g.ask(ctx, question), nil
 }
 
-func (g *Gateway) ask(ctx context.Context, q logQuestion) model.HostLog {
+func (g *Gateway) ask(ctx context.Context, q logQuestion) logReply {
 	answers := make(chan wire.LogAnswer, 1)
 	g.mu.Lock()
 	l := g.links[q.Host]
 	if l == nil {
 		g.mu.Unlock()
-		return model.HostLog{Host: q.Host, Error: errNotConnected.Error()}
+		return logReply{HostLog: model.HostLog{Host: q.Host, Error: errNotConnected.Error()}}
 	}
 	l.lastAsk++
 	id := l.lastAsk
 	l.asked[id] = answers
-	l.send(wire.ToHost{Logs: &wire.LogRequest{ID: id, Environment: q.Environment, Lines: q.Lines, Secrets: q.Secrets}})
+	l.send(wire.ToHost{Logs: &wire.LogRequest{ID: id, Environment: q.Environment, Lines: q.Lines, Secrets: q.Secrets, After: q.After, Stream: q.Stream}})
 	g.mu.Unlock()
 	select {
 	case answer := <-answers:
-		return model.HostLog{Host: q.Host, Text: store.Text(answer.Text, wire.MaxLogBytes), Error: store.Text(answer.Error, maxText)}
+		log := model.HostLog{Host: q.Host, Text: store.Text(answer.Text, wire.MaxLogBytes), Error: store.Text(answer.Error, maxText), Next: store.Text(answer.Next, 64)}
+		return logReply{log, answer.Stream}
 	case <-ctx.Done():
 		g.mu.Lock()
 		defer g.mu.Unlock()
 		delete(l.asked, id)
-		return model.HostLog{Host: q.Host, Error: "the host did not answer in time"}
+		return logReply{HostLog: model.HostLog{Host: q.Host, Error: "the host did not answer in time"}}
 	}
 }

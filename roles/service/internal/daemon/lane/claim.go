@@ -3,6 +3,7 @@
 package lane
 
 import (
+	"cmp"
 	"fmt"
 	"slices"
 
@@ -48,7 +49,7 @@ func (p *planner) admit(r *record.Rollout) bool {
 	obstacle := ""
 	if !r.Wins() {
 		if obstacle = record.Obstacle(r.Selector, present, absent, r.Policy.Absent); obstacle == "" {
-			obstacle = p.snapshot.Incapable(present, r.Needs())
+			obstacle = cmp.Or(p.snapshot.Incapable(present, r.Needs()), p.snapshot.Unplaced(present, r.Revision.Service))
 		}
 	}
 	patient := absent != nil && p.now().Sub(later(r.RequestedAt, p.epochSince)) < reconnectTime

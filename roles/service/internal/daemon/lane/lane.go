@@ -164,8 +164,9 @@ func (r *run) advance(ctx context.Context, g cluster.RoleGuard, p *planner) (boo
 		r.follows.Start(ctx, e.Name, func(ctx, _ context.Context) error { return r.follow(ctx, g, e, seen) })
 	}
 	p.advance()
+	p.planCommands()
 	orders, done := p.orders()
-	if p.changed == nil && orders == nil && done == nil {
+	if p.changed == nil && orders == nil && done == nil && p.commands.empty() {
 		return false, nil
 	}
 	if p.receipt != nil {
@@ -183,6 +184,7 @@ func (r *run) advance(ctx context.Context, g cluster.RoleGuard, p *planner) (boo
 		if p.receipt != nil {
 			b.Queue(`INSERT INTO forge.rollout_receipts VALUES ($1, $2)`, p.receipt.Rollout, p.receipt)
 		}
+		p.commands.queue(b, p.Name)
 		if orders != nil {
 			b.Queue(stampSQL, p.Name, orders)
 		}
@@ -201,5 +203,5 @@ func (r *run) advance(ctx context.Context, g cluster.RoleGuard, p *planner) (boo
 			r.Logger.Info("a rollout has ended", "environment", p.Name, "rollout", x.ID, "version", x.Revision.Version, "state", x.State, "reason", x.Progress.Reason)
 		}
 	}
-	return p.changed != nil, nil
+	return p.changed != nil || !p.commands.empty(), nil
 }

@@ -42,6 +42,7 @@ func (p *planner) orders() (stamp []newOrder, done []string) {
 
 // wanted returns a host's order, and whether the host belongs to the environment or its rollout.
 func (p *planner) wanted(h model.Host) (w record.Wanted, member bool) {
+	w.Commands, w.Labels = p.commandsOf(h.Name), p.labelsOf(h)
 	if p.Live != nil {
 		w.Live, w.Number = p.Live.ID, p.Live.Number
 		member = !p.Deleted && h.Carries(p.Live.Selector)

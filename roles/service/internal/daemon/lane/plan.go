@@ -11,6 +11,7 @@ package lane
 import (
 	"cmp"
 	"fmt"
+	"regexp"
 	"slices"
 	"time"
 
@@ -27,6 +28,8 @@ const (
 	stepTimeout   = time.Minute // beyond what the service's own settings allow
 )
 
+var imageDigest = regexp.MustCompile(`^sha(256|512):[0-9a-f]{64,128}$`)
+
 // planner advances one environment, in place.
 type planner struct {
 	*record.Environment
@@ -37,8 +40,9 @@ type planner struct {
 	gated             bool      // maintenance forbids a new rollout
 	leases            bool      // every daemon knows the lease of `before`
 
-	changed []record.Rollout // to be stored, in order
-	receipt *model.Receipt
+	changed  []record.Rollout // to be stored, in order
+	receipt  *model.Receipt
+	commands commandChanges
 }
 
 func (p *planner) now() time.Time { return p.snapshot.Now }
@@ -150,6 +154,8 @@ func (p *planner) failure(r *record.Rollout) failure {
 			return failure{reason: h + ": " + report.Failure, log: report.Log}
 		case report.Rollout == r.ID && report.Step.Reaches(model.Verified) && report.Files != r.FilesDigest:
 			return failure{reason: h + ": its files differ from the release's"}
+		case report.Rollout == r.ID && report.Step.Reaches(model.Staged) && r.Revision.Unresolved() && !imageDigest.MatchString(report.Image):
+			return failure{reason: h + ": it names no digest of the image"}
 		case ofFleet != "":
 		case report.Rollout == r.ID && report.Failure != "":
 			ofFleet = h + ": " + report.Failure
@@ -182,6 +188,10 @@ func (p *planner) next(r *record.Rollout) {
 	hosts, progress := len(r.Progress.Hosts), &r.Progress
 	progress.BeforeUntil = time.Time{} // if it ran, its host has reported its success
 	switch phase := progress.Phase; {
+	case phase == model.Stage && r.Revision.Unresolved():
+		progress.ImageDigest = p.Reports[progress.Hosts[0]].Image
+		r.Revision.ImageDigest = progress.ImageDigest
+		p.enter(r, model.Stage)
 	case phase == model.Stage:
 		p.enter(r, model.Prepare)
 	case phase == model.Prepare && runsBefore(r):
@@ -207,6 +217,8 @@ func (p *planner) next(r *record.Rollout) {
 // stepOf is the step that the rollout's i-th host is to reach in the current phase.
 func (p *planner) stepOf(r *record.Rollout, i int) model.Step {
 	switch phase := r.Progress.Phase; {
+	case phase == model.Stage && i > 0 && r.Revision.Unresolved(): // a tag may move, so the others pull the first host's digest
+		return model.NoStep
 	case phase == model.Stage:
 		return model.Staged
 	case phase == model.Verify:
@@ -233,7 +245,11 @@ func timeout(r *record.Rollout) time.Duration {
 		return time.Duration(r.Policy.Soak) + stepTimeout
 	case model.Canary, model.Apply, model.Revert:
 		limit := time.Duration(s.Health.Within+*cmp.Or(s.Health.Steady, new(model.Duration))+2*s.Drain) + stepTimeout
-		if len(s.Activate) > 0 {
+		var slowest model.Duration // of the workers, which start after web
+		for _, p := range s.Processes {
+			slowest = max(slowest, p.Health.Within+*cmp.Or(p.Health.Steady, new(model.Duration)))
+		}
+		if limit += time.Duration(slowest); len(s.Activate) > 0 {
 			limit += time.Duration(s.Timeout)
 		}
 		return limit
@@ -308,6 +324,7 @@ func (p *planner) finish(r *record.Rollout, state model.State, outcomeOf func(ho
 		Rollout: r.ID, Environment: p.Name, Action: r.Action, Outcome: state, Version: r.Revision.Version, Revision: r.Revision.ID, Hosts: []model.HostOutcome{},
 		Reason: r.Progress.Reason, Log: r.Progress.Log, RequestedBy: r.RequestedBy, StartedAt: r.Progress.Phases[0].At, FinishedAt: p.now(), Epoch: p.epoch,
 	}
+	p.receipt.Image = r.Revision.PinnedImage()
 	if prior := r.Progress.Replaces; prior != nil {
 		p.receipt.PriorVersion, p.receipt.PriorRevision = prior.Version, prior.Revision
 	} else if p.Live != nil { // a coordinator of an earlier build has claimed it

@@ -56,6 +56,7 @@ func (r *run) prune(ctx context.Context, g cluster.RoleGuard, s record.Snapshot)
 				}
 			}
 		}
+		b.Queue(pruneCommandsSQL, r.Retention, keptCommands)
 		if r.Retention > 0 && r.View().Feature >= fsm.Feature4 { // an earlier build finds no receipt without its rollout
 			query.Row(b, &deleted, pruneSQL, r.Retention, keptRollouts, keptDecisions, pruneBatch)
 		}

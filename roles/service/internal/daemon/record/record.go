@@ -73,6 +73,8 @@ type Progress struct {
 	BeforeUntil time.Time `json:"before_until,omitzero"`
 	// Replaces is what was live at the claim. A rollback may replace that before this rollout ends.
 	Replaces *Replaced `json:"replaces,omitempty"`
+	// ImageDigest is what the first host has resolved a registry's name to. RevisionSQL adds it to the revision.
+	ImageDigest string `json:"image_digest,omitempty"`
 }
 
 // Replaced names the prior revision of a receipt.
@@ -81,9 +83,12 @@ type Replaced struct {
 	Revision string `json:"revision,omitempty"`
 }
 
+// RevisionSQL is the revision of a row r of forge.rollouts.
+const RevisionSQL = `(r.revision || jsonb_strip_nulls(jsonb_build_object('image_digest', r.progress->>'image_digest')))`
+
 // RolloutsSQL selects the columns of Rollout from forge.rollouts r.
 const RolloutsSQL = `
-SELECT r.id, r.ordinal, r.environment, r.action, coalesce(r.instance, ''), coalesce(r.revision - 'files', '{}'), coalesce(r.revision->>'files_digest', ''),
+SELECT r.id, r.ordinal, r.environment, r.action, coalesce(r.instance, ''), coalesce(` + RevisionSQL + ` - 'files', '{}'), coalesce(r.revision->>'files_digest', ''),
        r.selector, r.policy, r.requested_by, r.requested_at, coalesce(r.aborted_by, ''), r.state, r.progress, coalesce(r.number, 0), r.finished_at,
        coalesce(r.undoes, ''), EXISTS (SELECT FROM forge.rollouts u WHERE u.undoes = r.id AND u.state IN ('waiting', 'running', 'live')),
        EXISTS (SELECT FROM forge.rollouts u WHERE u.undoes = r.id AND u.requested_by = 'watch' AND u.state IN ('refused', 'aborted'))
@@ -115,6 +120,9 @@ type Wanted struct {
 	Before  bool       `json:"before,omitempty"`
 	Traffic bool       `json:"traffic,omitempty"`
 	Lease   string     `json:"lease,omitempty"` // the rollout whose `before` may finish
+	// These are lists with spaces, so that two orders can be compared.
+	Commands string `json:"commands,omitempty"`
+	Labels   string `json:"labels,omitempty"` // of the host, if they decide which processes it runs
 }
 
 // Order is a row of forge.host_orders.
@@ -142,12 +150,14 @@ type Environment struct {
 	Since              int64 // the rollouts up to this ordinal belonged to a deleted environment of this name
 	Publication        Publication
 
-	Live    *Rollout               `db:"-"`
-	Running *Rollout               `db:"-"`
-	Waiting []Rollout              `db:"-"` // oldest first
-	Newest  *Rollout               `db:"-"`
-	Orders  map[string]Order       `db:"-"` // by host
-	Reports map[string]wire.Report `db:"-"`
+	Live      *Rollout               `db:"-"`
+	Running   *Rollout               `db:"-"`
+	Waiting   []Rollout              `db:"-"` // oldest first
+	Newest    *Rollout               `db:"-"`
+	Orders    map[string]Order       `db:"-"` // by host
+	Reports   map[string]wire.Report `db:"-"`
+	Commands  []Command              `db:"-"` // that have not ended, oldest first
+	Schedules []Schedule             `db:"-"`
 	// selected has the hosts that the settings, the live rollout or the running one select.
 	selected map[string]bool
 }
@@ -207,7 +217,8 @@ SELECT e.name, e.settings, e.set_by, e.set_at, e.deleted, coalesce(e.live, ''), 
   FROM forge.environments e
   LEFT JOIN forge.channels c ON (c.project, c.name) = (split_part(e.settings->>'follow', '/', 1), split_part(e.settings->>'follow', '/', 2))
  WHERE e.name = $1 OR $1 = '' AND (NOT e.deleted OR e.name IN (
-         SELECT environment FROM forge.host_orders UNION SELECT environment FROM forge.host_reports UNION SELECT environment FROM forge.rollouts WHERE finished_at IS NULL))
+         SELECT environment FROM forge.host_orders UNION SELECT environment FROM forge.host_reports UNION SELECT environment FROM forge.rollouts WHERE finished_at IS NULL
+         UNION SELECT environment FROM forge.commands WHERE finished_at IS NULL))
  ORDER BY e.name`
 
 const currentRolloutsSQL = RolloutsSQL + `WHERE r.id IN (
@@ -222,12 +233,14 @@ func Read(batch func(func(*pgx.Batch)) error, name string) (s Snapshot, err erro
 	var rollouts []Rollout
 	var orders []Order
 	var reports []Report
+	var commands commandRows
 	err = batch(func(b *pgx.Batch) {
 		// Reports come first: one that is newer than its environment's row would look like a hold.
 		query.Structs(b, &reports, `SELECT host, report FROM forge.host_reports WHERE $1 IN ('', environment)`, name)
 		query.Rows(b, &s.Environments, pgx.RowToAddrOfStructByPos[Environment], environmentsSQL, name)
 		query.Structs(b, &rollouts, currentRolloutsSQL, name)
 		query.Structs(b, &orders, OrdersSQL+`WHERE $1 IN ('', environment)`, name)
+		commands.queue(b, name)
 		query.Rows(b, &s.Hosts, func(row pgx.CollectableRow) (h model.Host, err error) {
 			err = row.Scan(&h.Name, &h.Labels, &h.Present, &h.KeeperError, &h.Node, &h.Build, &h.LastSeen, &h.Capabilities)
 			return h, err
@@ -238,6 +251,7 @@ func Read(batch func(func(*pgx.Batch)) error, name string) (s Snapshot, err erro
 	for _, e := range s.Environments {
 		byName[e.Name], e.Orders, e.Reports = e, map[string]Order{}, map[string]wire.Report{}
 	}
+	commands.addTo(byName)
 	for _, r := range rollouts {
 		if e := byName[r.Environment]; e != nil {
 			e.add(r)

@@ -117,7 +117,7 @@ const insertSQL = `
 INSERT INTO forge.rollouts (id, environment, action, project, version, instance, revision, selector, policy, undoes, requested_by, idempotency_key, request, state, progress, channel)
 SELECT $1, e.name, $3, split_part(e.name, '/', 1), x.revision->>'version', CASE WHEN x.revision IS NOT NULL THEN $6 END, x.revision, $7, $8, nullif($9, ''), $10, nullif($11, ''), $12,
        CASE WHEN $13 = '' THEN 'waiting' ELSE 'refused' END, jsonb_strip_nulls(jsonb_build_object('reason', nullif($13, ''))), nullif($14, '')
-  FROM forge.environments e, (SELECT coalesce($4, (SELECT revision FROM forge.rollouts WHERE id = $5)) AS revision) x
+  FROM forge.environments e, (SELECT coalesce($4, (SELECT ` + RevisionSQL + ` FROM forge.rollouts r WHERE id = $5)) AS revision) x
  WHERE e.name = $2 AND NOT e.deleted AND NOT EXISTS (SELECT FROM forge.rollouts WHERE environment = e.name AND ordinal > $15::bigint)`
 
 // Queue inserts the request, unless its environment is deleted. Requests of one environment commit in the order of
@@ -138,7 +138,7 @@ func (r Request) Queue(b *pgx.Batch) {
 func (e *Environment) DeployRequest(revision model.Revision) Request {
 	r := Request{Environment: e.Name, Action: model.Deploy, Revision: &revision, Selector: e.Settings.Hosts, Policy: e.Settings.Rollout}
 	if e.Live != nil && e.Live.Revision.ID == revision.ID {
-		r.Instance = e.Live.Instance
+		r.Instance, revision.ImageDigest = e.Live.Instance, e.Live.Revision.ImageDigest
 	}
 	return r
 }

@@ -1,0 +1,215 @@
+// forgeyard env exec: a command on one host, with this terminal's input, output, signals and exit status.
+
+package servicecmd
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"net/http"
+	"os"
+	"os/signal"
+	"syscall"
+	"time"
+
+	"github.com/spf13/cobra"
+	"golang.org/x/term"
+
+	"github.com/forgeyard/forgeyard/cluster/access"
+	"github.com/forgeyard/forgeyard/cmd/forgeyard/cli/internal/shell"
+	"github.com/forgeyard/forgeyard/roles/client"
+	"github.com/forgeyard/forgeyard/roles/service/model"
+	"github.com/forgeyard/forgeyard/transport/backoff"
+)
+
+var errCommand = &access.Fault{Status: http.StatusConflict, Code: "FY-SVC-012", Message: "the command did not succeed"}
+
+func (a *app) envExecCommand() *cobra.Command {
+	var in model.ExecRequest
+	var terminal bool
+	var limit time.Duration
+	c := &cobra.Command{
+		Use: "exec ENV -- COMMAND...", Short: "Run a command with the live revision, its variables and its secrets", Args: shell.Args(2, -1, "ENV -- COMMAND..."),
+		Long: "Run a command on one host, in a new process or container, and exit with its status. Ctrl-C and SIGTERM reach the command.\n" +
+			"A second Ctrl-C kills it, and a third leaves without waiting.",
+		Example: "  forgeyard env exec shop/production -- ./manage.py showmigrations\n" +
+			"  forgeyard env exec -it shop/production -- ./manage.py shell\n" +
+			"  forgeyard env exec -i shop/production -- ./manage.py dbshell <fix.sql",
+		RunE: withEnv(func(c *cobra.Command, name string, argv []string) error {
+			in.Run, in.Timeout = argv, model.Duration(limit)
+			if terminal {
+				in.Terminal = a.window()
+			}
+			if _, isFile := a.IO.In.(*os.File); terminal && in.Input && (!a.IO.InTTY || !isFile) {
+				return shell.Usagef("leave out -t", "-it needs a terminal as its input")
+			}
+			command, err := shell.Call3(c.Context(), a.App, (*client.Client).Exec, "", name, in)
+			if err != nil {
+				return err
+			}
+			return a.attach(c.Context(), command, in)
+		}),
+	}
+	c.Flags().BoolVarP(&in.Input, "interactive", "i", false, "pass standard input on")
+	c.Flags().BoolVarP(&terminal, "tty", "t", false, "give the command a terminal")
+	c.Flags().StringVar(&in.Host, "host", "", "run it on this host (default: any that serves what is live)")
+	c.Flags().DurationVar(&limit, "limit", model.DefaultCommandTimeout, "stop the command after this time, up to 24h")
+	return c
+}
+
+func (a *app) window() *model.Window {
+	if f, ok := a.IO.In.(*os.File); ok {
+		if columns, rows, err := term.GetSize(int(f.Fd())); err == nil && columns > 0 {
+			return &model.Window{Rows: uint16(rows), Columns: uint16(columns)}
+		}
+	}
+	return &model.Window{Rows: 24, Columns: 80}
+}
+
+// session is the time in which this process stands for a command.
+type session struct {
+	*app
+	api *client.Client
+	model.Command
+}
+
+func (a *app) attach(ctx context.Context, command model.Command, in model.ExecRequest) error {
+	api, err := a.Client(ctx)
+	if err != nil {
+		return err
+	}
+	s := session{a, api, command}
+	var interrupts <-chan os.Signal
+	if a.IO.Interrupts != nil { // they are the command's now, and no longer end this one
+		var stop func()
+		interrupts, stop = a.IO.Interrupts()
+		defer stop()
+		ctx = context.WithoutCancel(ctx)
+	}
+	ctx, leave := context.WithCancelCause(ctx)
+	defer leave(nil)
+	resized := make(chan os.Signal, 1)
+	if f, ok := a.IO.In.(*os.File); ok && in.Terminal != nil && in.Input {
+		before, err := term.MakeRaw(int(f.Fd()))
+		if err != nil {
+			return err
+		}
+		defer term.Restore(int(f.Fd()), before)
+		signal.Notify(resized, syscall.SIGWINCH)
+		defer signal.Stop(resized)
+	}
+	if in.Input {
+		go s.sendInput(ctx, leave) // a read of standard input cannot be interrupted, so it ends with the process
+	}
+	go s.sendSignals(ctx, interrupts, resized, leave) // ends with ctx
+	ended, err := s.copyOutput(ctx)
+	if err != nil {
+		return cmp.Or(context.Cause(ctx), err)
+	}
+	return verdict(a, ended)
+}
+
+// verdict returns the error that gives a command's exit status to this process.
+func verdict(a *app, c model.Command) error {
+	switch {
+	case c.State == model.CommandSucceeded:
+		return nil
+	case c.ExitCode == nil || *c.ExitCode == 0:
+		return errCommand.Because("the command is %s: %s", c.State, c.Reason).Hinted("see: forgeyard env tasks %s --all", c.Environment)
+	case c.Reason != fmt.Sprint("exit status ", *c.ExitCode):
+		a.Note("%s: %s", c.Host, c.Reason)
+	}
+	return shell.Verdict{Code: *c.ExitCode}
+}
+
+// retry calls until the call is done. It outlasts a failover.
+func retry(ctx context.Context, call func() (done bool, err error)) error {
+	for pace, done := shell.NewPace(), false; !done; {
+		ok, err := pace.Look(ctx, func() (err error) { done, err = call(); return err })
+		if err == nil && !ok {
+			err = backoff.Sleep(ctx, 300*time.Millisecond)
+		}
+		if err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+func (s session) copyOutput(ctx context.Context) (model.Command, error) {
+	var out model.CommandOutput
+	var dropped bool
+	err := retry(ctx, func() (bool, error) {
+		next, err := s.api.CommandOutput(ctx, s.Environment, s.ID, out.Next)
+		if err != nil {
+			return false, err
+		}
+		out, dropped = next, dropped || next.Dropped
+		for _, chunk := range out.Chunks {
+			to := s.IO.Out
+			if chunk.Stderr {
+				to = s.IO.Err
+			}
+			if _, err := to.Write(chunk.Data); err != nil {
+				return false, err
+			}
+		}
+		return out.Ended != nil, nil
+	})
+	switch {
+	case err != nil:
+		return model.Command{}, err
+	case dropped:
+		err = errCommand.Because("the command is %s, but some of its output is missing: nobody read it for a minute", out.Ended.State).
+			Hinted("its end is in: forgeyard env tasks %s --log %s", s.Environment, s.ID)
+	}
+	return *out.Ended, err
+}
+
+func (s session) send(ctx context.Context, in model.CommandInput) error {
+	return retry(ctx, func() (bool, error) {
+		result, err := s.api.SendCommandInput(ctx, s.Environment, s.ID, in)
+		return result.Taken, err
+	})
+}
+
+func (s session) sendInput(ctx context.Context, leave func(error)) {
+	buffer := make([]byte, model.MaxCommandData)
+	for in := (model.CommandInput{}); !in.Close; in.Offset += int64(len(in.Data)) {
+		n, err := s.IO.In.Read(buffer)
+		if in.Data, in.Close = buffer[:n], errors.Is(err, io.EOF); err == nil || in.Close {
+			err = s.send(ctx, in)
+		}
+		if err != nil {
+			leave(err)
+			return
+		}
+	}
+}
+
+func (s session) sendSignals(ctx context.Context, interrupts, resized <-chan os.Signal, leave func(error)) {
+	for serial := 0; ; {
+		var in model.CommandInput
+		select {
+		case <-ctx.Done():
+			return
+		case <-resized:
+			in.Window = s.window()
+		case sig := <-interrupts:
+			switch serial++; {
+			case serial > 2:
+				leave(context.Canceled)
+			case serial == 2:
+				in.Signal = "KILL"
+			case sig == syscall.SIGTERM:
+				in.Signal = "TERM"
+			default:
+				in.Signal = "INT"
+			}
+			in.Serial = serial
+		}
+		go func() { _ = s.send(ctx, in) }() // a host that is away must not block the next Ctrl-C; copyOutput reports errors
+	}
+}

@@ -1,0 +1,264 @@
+// The routes of commands that run once: tasks, and `env exec` with its streams.
+
+package api
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"math"
+	"math/rand/v2"
+	"net/http"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/jackc/pgx/v5"
+	"github.com/oklog/ulid/v2"
+
+	"github.com/forgeyard/forgeyard/cluster"
+	"github.com/forgeyard/forgeyard/cluster/access"
+	"github.com/forgeyard/forgeyard/fsm"
+	"github.com/forgeyard/forgeyard/roles/events"
+	"github.com/forgeyard/forgeyard/roles/internal/query"
+	"github.com/forgeyard/forgeyard/roles/service/internal/daemon/record"
+	"github.com/forgeyard/forgeyard/roles/service/internal/wire"
+	"github.com/forgeyard/forgeyard/roles/service/model"
+	"github.com/forgeyard/forgeyard/roles/store"
+	"github.com/forgeyard/forgeyard/transport/backoff"
+)
+
+// maxExecs is how many commands of `env exec` one environment may have at a time.
+const maxExecs = 16
+
+func (a API) commandRoutes(environment string) []access.Route {
+	command, doc := environment+"/commands/{id}", access.JSONOf[model.Command]()
+	key := []access.Parameter{access.Header(access.IdempotencyHeader, "A repeated request with this key returns the first command.")}
+	return []access.Route{
+		{Method: http.MethodPost, Pattern: environment + "/exec", Permission: access.EnvExec, Activity: access.Write, Audit: "env.exec", Handler: access.JSON(a.exec),
+			Doc: &access.Doc{Summary: "Run a command with the live revision, on one host", Request: access.JSONOf[model.ExecRequest](), Response: doc, Parameters: key}},
+		{Method: http.MethodPost, Pattern: environment + "/tasks/{task}/run", Permission: access.EnvDeploy, Activity: access.Write, Audit: "env.task", Handler: access.JSON(a.runTask),
+			Doc: &access.Doc{Summary: "Start a task now", Response: doc, Parameters: key}},
+		{Method: http.MethodGet, Pattern: environment + "/commands", Permission: access.EnvRead, Handler: access.JSON(a.listCommands),
+			Doc: &access.Doc{Summary: "List the starts of tasks and the commands of exec, newest first", Response: access.JSONOf[model.CommandList](), Parameters: []access.Parameter{
+				access.Query[string]("task", "Only the starts of this task."), access.Query[int]("limit", "The size of a page, up to 500."), access.Query[string]("after", "The next of an earlier page."),
+			}}},
+		{Method: http.MethodGet, Pattern: command, Permission: access.EnvRead, Handler: access.JSON(a.showCommand),
+			Doc: &access.Doc{Summary: "A command, with its log once it has ended", Response: doc}},
+		{Method: http.MethodGet, Pattern: command + "/output", Permission: access.EnvExec, Handler: access.JSON(a.commandOutput),
+			Doc: &access.Doc{Summary: "The next output of one's own exec; it waits up to a second", Response: access.JSONOf[model.CommandOutput](), Parameters: []access.Parameter{
+				access.Query[int]("after", "The next of the last answer."),
+			}}},
+		{Method: http.MethodPost, Pattern: command + "/input", Permission: access.EnvExec, Handler: access.JSON(a.commandInput), // the exec is audited, and each key is not
+			Doc: &access.Doc{Summary: "Send input, a signal or a window size to one's own exec", Request: access.JSONOf[model.CommandInput](), Response: access.JSONOf[model.CommandInputResult]()}},
+	}
+}
+
+const requestCommandSQL = `
+INSERT INTO forge.commands (id, environment, task, request, host, requested_by, idempotency_key) VALUES ($1, $2, $3, $4, $5, $6, nullif($7, '')) ON CONFLICT DO NOTHING`
+
+// requestCommand stores a command, or answers with the one that the caller's key has made. choose names its host, or refuses it.
+func (a API) requestCommand(r *http.Request, task string, in model.ExecRequest, choose func(place) (string, error)) (int, model.Command, error) {
+	ctx, id := r.Context(), ulid.Make().String()
+	key, err := access.IdempotencyKey(r)
+	if err = cmp.Or(err, a.available(), cluster.RequireFeature(a.View().View, fsm.Feature4, "running a command")); err != nil {
+		return 0, model.Command{}, err
+	}
+	p, err := a.find(ctx, nameOf(r))
+	if err != nil {
+		return 0, model.Command{}, err
+	}
+	var host string
+	refusal := error(model.ErrState.Because("%s runs nothing", p.Name).Hinted("start it with: forgeyard env deploy %s VERSION", p.Name))
+	if p.Serves() {
+		host, refusal = choose(p)
+	}
+	var found []model.Command
+	err = a.Store.Batch(ctx, func(b *pgx.Batch) {
+		if refusal == nil {
+			b.Queue(requestCommandSQL, id, p.Name, task, in, host, caller(r), key)
+		}
+		query.Column(b, &found, `SELECT `+record.CommandJSON+` FROM forge.commands c WHERE id = $1 OR (requested_by, idempotency_key) = ($2, $3)`, id, caller(r), key)
+	})
+	switch {
+	case err != nil:
+		return 0, model.Command{}, err
+	case len(found) == 0:
+		return 0, model.Command{}, cmp.Or(refusal, error(model.ErrState.Because("the task %s has just been started", task).Hinted("see: forgeyard env tasks %s", p.Name)))
+	case found[0].Environment != p.Name || found[0].Task != task || !slices.Equal(found[0].Run, in.Run):
+		return 0, model.Command{}, model.ErrKeyReused.Because("idempotency key %q made command %s, which was another request", key, found[0].ID)
+	}
+	a.Bus.Notify(events.Rollouts)
+	found[0].Meta = meta("Command")
+	access.Describe(ctx, "environment/"+p.Name, store.Text(fmt.Sprintf("command %s: %s", found[0].ID, cmp.Or(task, fmt.Sprintf("%q on %s", in.Run, found[0].Host))), 1000))
+	if found[0].ID != id {
+		return http.StatusOK, found[0], nil
+	}
+	return http.StatusCreated, found[0], nil
+}
+
+func (a API) runTask(_ http.ResponseWriter, r *http.Request) (int, model.Command, error) {
+	task := store.Text(r.PathValue("task"), 64)
+	return a.requestCommand(r, task, model.ExecRequest{}, func(p place) (string, error) {
+		if _, has := p.Tasks()[task]; !has {
+			return "", access.ErrNotFound.Because("%s has no task %s", p.Live.Revision.Version, task).Hinted("list them with: forgeyard env tasks %s", p.Name)
+		}
+		if open := p.OpenStart(task); open != nil {
+			return "", model.ErrState.Because("the task %s is %s already, and never runs twice at once", task, open.State).Hinted("see: forgeyard env tasks %s", p.Name)
+		}
+		return "", nil
+	})
+}
+
+func (a API) exec(w http.ResponseWriter, r *http.Request) (int, model.Command, error) {
+	var in model.ExecRequest
+	if err := access.ReadJSON(w, r, &in); err != nil {
+		return 0, model.Command{}, err
+	}
+	if err := in.Validate(); err != nil {
+		return 0, model.Command{}, model.ErrInvalid.Because("%v", err)
+	}
+	in.Timeout, in.Host = cmp.Or(in.Timeout, model.Duration(model.DefaultCommandTimeout)), store.Text(in.Host, 64)
+	return a.requestCommand(r, "", in, func(p place) (string, error) {
+		var present []string
+		for _, h := range p.Adopted(p.Environment) {
+			if in.Host == "" || in.Host == h.Name {
+				present = append(present, h.Name)
+			}
+		}
+		able := slices.DeleteFunc(p.Runners(p.Environment, model.Task{}), func(h string) bool { return !slices.Contains(present, h) })
+		switch others := slices.DeleteFunc(slices.Clone(p.Commands), func(c record.Command) bool { return c.Task != "" || !slices.Contains(present, c.Host) }); {
+		case len(present) == 0:
+			return "", model.ErrState.Because("no present host %s serves what is live in %s", cmp.Or(in.Host, "at all"), p.Name).Hinted("see: forgeyard env status %s", p.Name)
+		case len(able) == 0:
+			return "", model.ErrState.Because("%s", p.Incapable(present, []wire.Capability{wire.CanCommands}))
+		case len(others) >= maxExecs:
+			return "", model.ErrState.Because("%s runs %d commands already", p.Name, maxExecs).Hinted("end one; see: forgeyard env tasks %s --all", p.Name)
+		}
+		return able[rand.IntN(len(able))], nil
+	})
+}
+
+// visible hides what an exec has run and printed from those who could not have run it.
+func visible(ctx context.Context, c model.Command) model.Command {
+	if c.Task == "" && !access.CallerOf(ctx).MayOn(access.EnvExec, c.Environment) {
+		c.Run, c.Log, c.Reason = nil, "", ""
+	}
+	return c
+}
+
+func (a API) listCommands(_ http.ResponseWriter, r *http.Request) (int, model.CommandList, error) {
+	list := model.CommandList{Meta: meta("CommandList"), Commands: []model.Command{}}
+	limit, badLimit := number(r, "limit", 0, 500)
+	before, badAfter := number(r, "after", math.MaxInt, math.MaxInt)
+	p, err := a.find(r.Context(), nameOf(r))
+	if err = cmp.Or(badLimit, badAfter, err); err != nil {
+		return 0, list, err
+	}
+	limit = cmp.Or(limit, 50)
+	var rows []record.Command
+	err = a.Store.Batch(r.Context(), func(b *pgx.Batch) {
+		query.Column(b, &rows, `SELECT `+record.CommandJSON+` FROM forge.commands c WHERE environment = $1 AND $2 IN ('', task) AND ordinal < $3 ORDER BY ordinal DESC LIMIT $4`,
+			p.Name, store.Text(r.URL.Query().Get("task"), 64), before, limit+1)
+	})
+	if len(rows) > limit {
+		rows, list.Next = rows[:limit], strconv.FormatInt(rows[limit-1].Ordinal, 10)
+	}
+	for _, row := range rows {
+		list.Commands = append(list.Commands, visible(r.Context(), row.Command))
+	}
+	return http.StatusOK, list, err
+}
+
+// command returns the command that a request names, and its host.
+func (a API) command(r *http.Request) (model.Command, model.Host, error) {
+	var rows []struct {
+		Command   model.Command
+		Log, Node string
+	}
+	id := store.Text(r.PathValue("id"), 64)
+	err := a.Store.Batch(r.Context(), func(b *pgx.Batch) {
+		query.Structs(b, &rows, `SELECT `+record.CommandJSON+`, c.log, coalesce(h.node, '') FROM forge.commands c LEFT JOIN forge.hosts h ON h.name = c.host AND h.link IS NOT NULL
+			WHERE (c.id, c.environment) = ($1, $2)`, id, store.Text(nameOf(r), 256))
+	})
+	if err != nil || len(rows) == 0 {
+		return model.Command{}, model.Host{}, cmp.Or[error](err, access.ErrNotFound.Because("no command %s", id).Hinted("list them with: forgeyard env tasks ENV --all"))
+	}
+	c := rows[0].Command
+	c.Meta, c.Log = meta("Command"), rows[0].Log
+	return c, model.Host{Name: c.Host, Node: rows[0].Node}, nil
+}
+
+func (a API) showCommand(_ http.ResponseWriter, r *http.Request) (int, model.Command, error) {
+	c, _, err := a.command(r)
+	return http.StatusOK, visible(r.Context(), c), err
+}
+
+// stream asks the host of the caller's own exec. A host that cannot be reached counts as one that has nothing yet,
+// because the command goes on meanwhile.
+func (a API) stream(r *http.Request, question wire.StreamRequest) (model.Command, wire.StreamAnswer, error) {
+	const pause, limit = 25 * time.Millisecond, 2 * time.Second // a client passes over a daemon that takes 3 s
+	c, host, err := a.command(r)
+	if err != nil {
+		return c, wire.StreamAnswer{}, err
+	}
+	if c.Task != "" || c.RequestedBy != caller(r) {
+		return c, wire.StreamAnswer{}, access.ErrDenied.Because("only the caller of an exec has its input and output").Hinted("read its log once it has ended")
+	}
+	ctx, cancel := context.WithTimeout(r.Context(), limit)
+	defer cancel()
+	question.Command = c.ID
+	answer, err := a.Stream(ctx, host, c.Environment, question)
+	switch {
+	case err != nil:
+		// The rest of the output may still be on a host that is just changing its daemon.
+		answer.Unknown = c.FinishedAt != nil && time.Since(*c.FinishedAt) > time.Minute || c.State == model.CommandLost || c.State == model.CommandMissed
+		_ = backoff.Sleep(ctx, 10*pause)
+	case !c.State.Final() && (answer.Unknown || answer.End && len(answer.Chunks) == 0):
+		_ = backoff.Sleep(ctx, pause)
+	}
+	return c, answer, nil
+}
+
+func (a API) commandOutput(_ http.ResponseWriter, r *http.Request) (int, model.CommandOutput, error) {
+	after, err := number(r, "after", 0, math.MaxInt)
+	if err != nil {
+		return 0, model.CommandOutput{}, err
+	}
+	c, answer, err := a.stream(r, wire.StreamRequest{After: int64(after)})
+	out := model.CommandOutput{Meta: meta("CommandOutput"), Chunks: append([]model.Chunk{}, answer.Chunks...), Next: max(answer.Next, int64(after)), Dropped: answer.Dropped}
+	if c.State.Final() && (answer.End || answer.Unknown) {
+		c.Log, out.Ended = "", &c
+		out.Dropped = out.Dropped || answer.Unknown && c.ExitCode != nil // the host has forgotten the rest
+	}
+	return http.StatusOK, out, err
+}
+
+func (a API) commandInput(w http.ResponseWriter, r *http.Request) (int, model.CommandInputResult, error) {
+	var in model.CommandInput
+	result, signals := model.CommandInputResult{Meta: meta("CommandInputResult")}, []string{"INT", "TERM", "HUP", "QUIT", "KILL", "USR1", "USR2"}
+	switch err := access.ReadJSON(w, r, &in); {
+	case err != nil:
+		return 0, result, err
+	case in.Offset < 0 || len(in.Data) > model.MaxCommandData:
+		return 0, result, model.ErrInvalid.Because("data: send at most %d bytes, at an offset that is not negative", model.MaxCommandData)
+	case in.Signal != "" && (!slices.Contains(signals, in.Signal) || in.Serial < 1):
+		return 0, result, model.ErrInvalid.Because("signal: send one of %s, with a serial from 1 up", strings.Join(signals, ", "))
+	}
+	c, answer, err := a.stream(r, wire.StreamRequest{Input: &in})
+	result.Taken = answer.Taken || c.State.Final()
+	return http.StatusOK, result, err
+}
+
+// taskStatuses lists the tasks of the live revision.
+func (p place) taskStatuses() (tasks []model.TaskStatus) {
+	for _, s := range p.Schedules {
+		t := model.TaskStatus{Name: s.Task, Cron: s.Cron, Zone: s.Zone, NextAt: s.NextAt, Last: s.Last}
+		if open := p.OpenStart(s.Task); open != nil {
+			t.Open = &open.Command
+		}
+		tasks = append(tasks, t)
+	}
+	return tasks
+}

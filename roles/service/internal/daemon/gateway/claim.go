@@ -1,0 +1,80 @@
+// Granting a host's claim of a command. PostgreSQL grants each command to one claim, which begins its lease.
+
+package gateway
+
+import (
+	"bytes"
+	"context"
+	"encoding/json"
+	"errors"
+	"io"
+
+	"github.com/jackc/pgx/v5"
+
+	"github.com/forgeyard/forgeyard/roles/events"
+	"github.com/forgeyard/forgeyard/roles/internal/query"
+	"github.com/forgeyard/forgeyard/roles/service/internal/wire"
+	"github.com/forgeyard/forgeyard/roles/service/model"
+	"github.com/forgeyard/forgeyard/roles/store"
+)
+
+// The same claim may come again, because its answer was lost. The command has not started then, so its lease begins anew.
+const (
+	claimable = `(c.id, c.environment, c.host) = ($1, $2, $3) AND (c.state = 'waiting' OR c.state = 'running' AND c.nonce = $4)`
+	offerSQL  = `
+SELECT c.task, c.request, coalesce(r.instance, ''), coalesce(r.revision - 'files', '{}')
+  FROM forge.commands c JOIN forge.environments e ON e.name = c.environment LEFT JOIN forge.rollouts r ON r.id = e.live WHERE ` + claimable
+	grantSQL = `
+UPDATE forge.commands c SET (state, nonce, version, revision, started_at, lease_until) = ('running', $4, $5, $6, coordination.clock(), greatest(c.lease_until, coordination.clock() + $7::interval))
+ WHERE ` + claimable
+)
+
+var errNotLive = errors.New("the host does not serve the live revision with that command")
+
+func (g *Gateway) openGrant(ctx context.Context, host, environment string, claim wire.Claim) (io.ReadCloser, error) {
+	var offers []struct {
+		Task     string
+		Request  model.ExecRequest
+		Instance string
+		Revision model.Revision
+	}
+	id, environment, nonce := store.Text(claim.Command, 64), store.Text(environment, 256), store.Text(claim.Nonce, 64)
+	if err := g.Store.Batch(ctx, func(b *pgx.Batch) { query.Structs(b, &offers, offerSQL, id, environment, host, nonce) }); err != nil {
+		return nil, err
+	} else if len(offers) == 0 {
+		return nil, errNotAssigned
+	}
+	o := offers[0]
+	grant := wire.Grant{Task: o.Task, ExecRequest: o.Request}
+	if o.Task != "" {
+		grant.Timeout = o.Revision.Service.Tasks[o.Task].Timeout
+	}
+	if o.Instance != claim.Instance || grant.Timeout == 0 {
+		return nil, errNotLive
+	}
+	switch tag, err := g.Store.Exec(ctx, grantSQL, id, environment, host, nonce, o.Revision.Version, o.Revision.ID, grant.Lease(o.Revision)); {
+	case err != nil:
+		return nil, err
+	case tag.RowsAffected() == 0:
+		return nil, errNotAssigned
+	}
+	g.Bus.Notify(events.Rollouts)
+	text, err := json.Marshal(grant)
+	return io.NopCloser(bytes.NewReader(text)), err
+}
+
+// maxCommandReports bounds what a host may have stored about one environment's commands.
+const maxCommandReports = 64
+
+func storableCommands(reports []wire.CommandReport) []wire.CommandReport {
+	reports = reports[:min(len(reports), maxCommandReports)]
+	for i := range reports {
+		r := &reports[i]
+		r.ID, r.Task, r.State = store.Text(r.ID, 64), store.Text(r.Task, 64), model.CommandState(store.Text(string(r.State), 64))
+		r.Reason, r.Log = store.Text(r.Reason, maxText), store.Text(r.Log, 3*wire.MaxCommandLog) // a byte that is not UTF-8 becomes three
+		if r.ExitCode != nil {
+			r.ExitCode = new(*r.ExitCode & 0xff)
+		}
+	}
+	return reports
+}

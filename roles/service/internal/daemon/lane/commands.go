@@ -1,0 +1,236 @@
+// Commands that run once: which are due, which host is offered each, and how they end. It is pure, as plan.go is.
+//
+// The coordinator never starts one. A host claims it, and PostgreSQL grants one claim (gateway/claim.go). So a command
+// that still waits can safely be offered to another host, and one that runs ends only by its report or its lease.
+
+package lane
+
+import (
+	"cmp"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/jackc/pgx/v5"
+	"github.com/oklog/ulid/v2"
+
+	"github.com/forgeyard/forgeyard/migrations/mutant"
+	"github.com/forgeyard/forgeyard/roles/service/internal/daemon/record"
+	"github.com/forgeyard/forgeyard/roles/service/internal/wire"
+	"github.com/forgeyard/forgeyard/roles/service/model"
+)
+
+const (
+	// taskPatience and execPatience are how late a command may start.
+	taskPatience, execPatience = 10 * time.Minute, 30 * time.Second
+	// offerTime is how long a host may take to claim a task before the next one is asked.
+	offerTime = 10 * time.Second
+	// dueAtOnce bounds the due times that one step records of a task.
+	dueAtOnce = 200
+)
+
+// commandChanges is what a step stores about commands.
+type commandChanges struct {
+	updated   []commandUpdate
+	added     []record.Command
+	schedules []record.Schedule
+	removed   []string // tasks
+}
+
+// commandUpdate applies only if the row is still as the planner has seen it. A claim may have come since.
+type commandUpdate struct {
+	record.Command
+	was   model.CommandState
+	lease *time.Time
+}
+
+func (c commandChanges) empty() bool {
+	return len(c.updated)+len(c.added)+len(c.schedules)+len(c.removed) == 0
+}
+
+func (p *planner) planCommands() {
+	for i := range p.Commands {
+		c := &p.Commands[i]
+		if u := (commandUpdate{was: c.State, lease: c.LeaseUntil}); p.judgeCommand(c) {
+			u.Command = *c
+			p.commands.updated = append(p.commands.updated, u)
+		}
+	}
+	tasks := p.Tasks()
+	for _, s := range p.Schedules {
+		if _, has := tasks[s.Task]; !has {
+			p.commands.removed = append(p.commands.removed, s.Task)
+		}
+	}
+	for _, name := range slices.Sorted(maps.Keys(tasks)) {
+		p.schedule(name, tasks[name])
+	}
+}
+
+// restored reports whether the database has been restored since the task's schedule was stored. Starts may be missing then.
+func (p *planner) restored(task string) bool {
+	return slices.ContainsFunc(p.Schedules, func(s record.Schedule) bool { return s.Task == task && s.Generation != p.generation })
+}
+
+const mayHaveRun = "the database was restored, so it may have run already"
+
+// judgeCommand reports whether it has changed the command.
+func (p *planner) judgeCommand(c *record.Command) bool {
+	var report wire.CommandReport
+	if i := slices.IndexFunc(p.Reports[c.Host].Commands, func(r wire.CommandReport) bool { return r.ID == c.ID }); i >= 0 {
+		report = p.Reports[c.Host].Commands[i]
+	}
+	task, live := p.Tasks()[c.Task]
+	running, waited := c.State == model.CommandRunning, p.now().Sub(c.RequestedAt)
+	switch {
+	case report.State == model.CommandSucceeded, report.State == model.CommandFailed, report.State == model.CommandLost && running:
+		c.State, c.ExitCode, c.Reason, c.Log = report.State, report.ExitCode, report.Reason, report.Log
+	case running && p.leaseEnded(c):
+		c.State, c.Reason = model.CommandLost, c.Host+" has not reported its end, and its lease is over"
+	case running:
+		return false
+	case c.Task == "" && waited > execPatience:
+		c.State, c.Reason = model.CommandMissed, fmt.Sprintf("%s did not start it within %s", c.Host, execPatience)
+	case c.Task == "":
+		return false
+	case !live:
+		c.State, c.Reason = model.CommandMissed, "the live revision no longer has the task"
+	case p.restored(c.Task):
+		c.State, c.Reason = model.CommandMissed, mayHaveRun
+	case waited > taskPatience:
+		c.State, c.Reason = model.CommandMissed, fmt.Sprintf("no host could start it within %s", taskPatience)
+	default:
+		return p.offer(c, task)
+	}
+	return true
+}
+
+// leaseEnded gives hosts the time to report to a new coordinator, since the command may have ended well long ago.
+func (p *planner) leaseEnded(c *record.Command) bool {
+	if !p.hosts[c.Host].Present && mutant.Planted(mutant.TaskLostBeforeLease) {
+		return true
+	}
+	return p.now().After(later(*c.LeaseUntil, p.epochSince.Add(2*reconnectTime)))
+}
+
+// offer chooses a host for a task that waits, and reports whether that is a new one. The hosts take turns.
+func (p *planner) offer(c *record.Command, task model.Task) bool {
+	hosts := p.snapshot.Runners(p.Environment, task)
+	i := slices.Index(hosts, c.Host)
+	if len(hosts) == 0 || p.runsUnrecorded(c.Task) || i >= 0 && p.now().Sub(*c.OfferedAt) < offerTime {
+		return false
+	}
+	if i < 0 {
+		i = int(c.Ordinal % int64(len(hosts)))
+	}
+	c.Host, c.OfferedAt = hosts[(i+1)%len(hosts)], new(p.now())
+	return true
+}
+
+// runsUnrecorded reports whether a present host runs a task although no row says so, as after a restore.
+func (p *planner) runsUnrecorded(task string) bool {
+	for host, report := range p.Reports {
+		running := func(r wire.CommandReport) bool { return r.Task == task && r.State == model.CommandRunning }
+		if p.Selects(host) && p.hosts[host].Present && slices.ContainsFunc(report.Commands, running) {
+			return true
+		}
+	}
+	return false
+}
+
+// schedule records each due time that has come, as a start that waits or as one that is missed.
+func (p *planner) schedule(name string, task model.Task) {
+	var s record.Schedule
+	if i := slices.IndexFunc(p.Schedules, func(s record.Schedule) bool { return s.Task == name }); i >= 0 {
+		s = p.Schedules[i]
+	}
+	next := func(t model.Task, after time.Time) *time.Time {
+		if at, err := t.Next(after); err == nil {
+			return &at
+		}
+		return nil // it has no cron
+	}
+	changed := s.Generation != p.generation
+	for n := 0; s.NextAt != nil && !s.NextAt.After(p.now()); n++ {
+		if n == dueAtOnce {
+			p.commands.schedules = append(p.commands.schedules, s)
+			return
+		}
+		c := record.Command{Command: model.Command{ID: ulid.Make().String(), Task: name, DueAt: s.NextAt, State: model.CommandMissed}}
+		s.NextAt, changed = next(model.Task{Cron: s.Cron, Zone: s.Zone}, *s.NextAt), true
+		switch open := p.OpenStart(name); {
+		case p.restored(name):
+			c.Reason = mayHaveRun
+		case p.now().Sub(*c.DueAt) > taskPatience, s.NextAt != nil && !s.NextAt.After(p.now()):
+			c.Reason = "the fleet had no coordinator or no database at its time"
+		case open != nil && open.State == model.CommandRunning:
+			c.Reason = fmt.Sprintf("its last start still ran on %s", open.Host)
+		case open != nil:
+			c.Reason = "its last start still waited for a host"
+		default:
+			c.State = model.CommandWaiting
+		}
+		p.commands.added = append(p.commands.added, c)
+	}
+	if s.Task == "" || s.Cron != task.Cron || s.Zone != task.Zone {
+		s, changed = record.Schedule{Task: name, Cron: task.Cron, Zone: task.Zone, NextAt: next(task, p.now())}, true
+	}
+	if s.Generation = p.generation; changed {
+		p.commands.schedules = append(p.commands.schedules, s)
+	}
+}
+
+// commandsOf returns the ids that a host's order names.
+func (p *planner) commandsOf(host string) string {
+	var ids []string
+	for _, c := range p.Commands {
+		if c.Host == host && !c.State.Final() {
+			ids = append(ids, c.ID)
+		}
+	}
+	return strings.Join(ids, " ")
+}
+
+// labelsOf returns a host's labels if they decide which processes it runs.
+func (p *planner) labelsOf(h model.Host) string {
+	none := &record.Rollout{}
+	if cmp.Or(p.Live, none).Revision.Service.Narrowed() || cmp.Or(p.Running, none).Revision.Service.Narrowed() {
+		return strings.Join(h.Labels, " ")
+	}
+	return ""
+}
+
+const (
+	updateCommandSQL = `
+UPDATE forge.commands SET (state, host, offered_at, exit_code, reason, log) = ($4, $5, $6, $7, $8, $9), finished_at = CASE WHEN $4 NOT IN ('waiting', 'running') THEN coordination.clock() END
+ WHERE id = $1 AND state = $2 AND lease_until IS NOT DISTINCT FROM $3`
+	addCommandSQL = `
+INSERT INTO forge.commands (id, environment, task, due_at, requested_by, state, reason, finished_at)
+VALUES ($1, $2, $3, $4, $5, $6, $7, CASE WHEN $6 = 'missed' THEN coordination.clock() END) ON CONFLICT ON CONSTRAINT commands_due_once DO NOTHING`
+	scheduleSQL = `
+INSERT INTO forge.task_schedules VALUES ($1, $2, $3, $4, $5, $6)
+ON CONFLICT (environment, task) DO UPDATE SET (cron, zone, next_at, generation) = ($3, $4, $5, $6)`
+	// pruneCommandsSQL keeps each task's last start at any age, because doctor looks at it.
+	pruneCommandsSQL = `
+DELETE FROM forge.commands WHERE id IN (
+  SELECT id FROM (SELECT id, finished_at, row_number() OVER (PARTITION BY environment, task ORDER BY ordinal DESC) AS place FROM forge.commands) c
+   WHERE finished_at IS NOT NULL AND (place > $2 OR place > 1 AND $1::interval > interval '0' AND finished_at < coordination.clock() - $1::interval) LIMIT 5000)`
+	keptCommands = 200 // of each task
+)
+
+func (c commandChanges) queue(b *pgx.Batch, environment string) {
+	for _, u := range c.updated {
+		b.Queue(updateCommandSQL, u.ID, u.was, u.lease, u.State, u.Host, u.OfferedAt, u.ExitCode, u.Reason, u.Log)
+	}
+	for _, a := range c.added {
+		b.Queue(addCommandSQL, a.ID, environment, a.Task, a.DueAt, record.BySchedule, a.State, a.Reason)
+	}
+	for _, s := range c.schedules {
+		b.Queue(scheduleSQL, environment, s.Task, s.Cron, s.Zone, s.NextAt, s.Generation)
+	}
+	if c.removed != nil {
+		b.Queue(`DELETE FROM forge.task_schedules WHERE environment = $1 AND task = ANY ($2)`, environment, c.removed)
+	}
+}

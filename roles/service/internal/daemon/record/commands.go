@@ -1,0 +1,123 @@
+// The rows of commands that run once, and where processes and tasks can run.
+
+package record
+
+import (
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/jackc/pgx/v5"
+
+	"github.com/forgeyard/forgeyard/roles/internal/query"
+	"github.com/forgeyard/forgeyard/roles/service/internal/wire"
+	"github.com/forgeyard/forgeyard/roles/service/model"
+)
+
+// BySchedule requests the starts of due times.
+const BySchedule = "schedule"
+
+// Command is a row of forge.commands without its log.
+type Command struct {
+	model.Command
+	Ordinal   int64      `json:"ordinal"`
+	OfferedAt *time.Time `json:"offered_at"`
+}
+
+// CommandJSON makes a Command of a row c of forge.commands.
+const CommandJSON = `jsonb_build_object('id', c.id, 'ordinal', c.ordinal, 'environment', c.environment, 'task', c.task, 'due_at', c.due_at, 'run', c.request->'run',
+  'state', c.state, 'host', c.host, 'offered_at', c.offered_at, 'version', c.version, 'revision', c.revision, 'exit_code', c.exit_code, 'reason', c.reason,
+  'requested_by', c.requested_by, 'requested_at', c.requested_at, 'started_at', c.started_at, 'lease_until', c.lease_until, 'finished_at', c.finished_at)`
+
+// Schedule is a row of forge.task_schedules.
+type Schedule struct {
+	Environment, Task, Cron, Zone string
+	NextAt                        *time.Time
+	Generation                    uint64
+	Last                          *model.Command // the newest start that has ended
+}
+
+const schedulesSQL = `
+SELECT s.environment, s.task, s.cron, s.zone, s.next_at, s.generation,
+       (SELECT ` + CommandJSON + ` FROM forge.commands c WHERE (c.environment, c.task) = (s.environment, s.task) AND c.finished_at IS NOT NULL ORDER BY c.ordinal DESC LIMIT 1)
+  FROM forge.task_schedules s WHERE $1 IN ('', s.environment) ORDER BY 1, 2`
+
+// commandRows is what Read reads of commands.
+type commandRows struct {
+	open      []Command
+	schedules []Schedule
+}
+
+func (r *commandRows) queue(b *pgx.Batch, environment string) {
+	query.Column(b, &r.open, `SELECT `+CommandJSON+` FROM forge.commands c WHERE finished_at IS NULL AND $1 IN ('', environment) ORDER BY ordinal`, environment)
+	query.Structs(b, &r.schedules, schedulesSQL, environment)
+}
+
+func (r *commandRows) addTo(environments map[string]*Environment) {
+	for _, c := range r.open {
+		if e := environments[c.Environment]; e != nil {
+			e.Commands = append(e.Commands, c)
+		}
+	}
+	for _, s := range r.schedules {
+		if e := environments[s.Environment]; e != nil {
+			e.Schedules = append(e.Schedules, s)
+		}
+	}
+}
+
+// Tasks returns the tasks of the live revision.
+func (e *Environment) Tasks() map[string]model.Task {
+	if e.Deleted || !e.Serves() {
+		return nil
+	}
+	return e.Live.Revision.Service.Tasks
+}
+
+// OpenStart returns the start of a task that waits or runs, or nil.
+func (e *Environment) OpenStart(task string) *Command {
+	if i := slices.IndexFunc(e.Commands, func(c Command) bool { return c.Task == task && !c.State.Final() }); i >= 0 {
+		return &e.Commands[i]
+	}
+	return nil
+}
+
+// Adopted lists the present hosts that have adopted what is live.
+func (s Snapshot) Adopted(e *Environment) []model.Host {
+	return slices.DeleteFunc(slices.Clone(s.Hosts), func(h model.Host) bool {
+		r := e.Reports[h.Name]
+		return !e.Serves() || !h.Present || !h.Carries(e.Live.Selector) || r.Decision != e.Live.ID || r.Rejected != ""
+	})
+}
+
+// Runners lists the hosts that could start a task now.
+func (s Snapshot) Runners(e *Environment, t model.Task) (names []string) {
+	for _, h := range s.Adopted(e) {
+		if t.RunsOn(h) && wire.Can(h, wire.CanCommands) {
+			names = append(names, h.Name)
+		}
+	}
+	return names
+}
+
+// Unplaced says which process or task none of the hosts would run; "" if each has one.
+func (s Snapshot) Unplaced(hosts []string, service model.Service) string {
+	labels := map[string][]string{}
+	for name, p := range service.Processes {
+		if p.Copies() > 0 {
+			labels["the process "+name] = p.Hosts
+		}
+	}
+	for name, t := range service.Tasks {
+		labels["the task "+name] = t.Hosts
+	}
+	for _, what := range slices.Sorted(maps.Keys(labels)) {
+		fits := func(h model.Host) bool { return slices.Contains(hosts, h.Name) && h.Carries(labels[what]) }
+		if wanted := strings.Join(labels[what], " "); wanted != "" && !slices.ContainsFunc(s.Hosts, fits) {
+			return fmt.Sprintf("%s needs a host with %s, and none of the environment's present hosts has that; give it with: forgeyard host label HOST %s", what, wanted, wanted)
+		}
+	}
+	return ""
+}
