@@ -8,7 +8,9 @@ import (
 	"fmt"
 	"math/rand/v2"
 	"net/http"
+	"regexp"
 	"slices"
+	"strings"
 	"sync"
 	"testing"
 	"time"
@@ -79,6 +81,7 @@ type day struct {
 	*world
 	*rand.Rand
 	impaired map[*hosttest.Host]string
+	whole    bool   // each service also has a worker and a task
 	wanted   string // the version that must be live in the end; "" if that depends on timing
 }
 
@@ -88,19 +91,31 @@ func TestBadDay(t *testing.T) {
 		t.Run(fmt.Sprint("seed ", seed), func(t *testing.T) {
 			inWorld(t, 1, func(t *testing.T, w *world) {
 				defer w.watchBefores()()
-				d := &day{world: w, Rand: rand.New(rand.NewPCG(seed, 41)), impaired: map[*hosttest.Host]string{}}
+				defer w.watchTasks()()
+				d := &day{world: w, whole: seed%2 == 1, Rand: rand.New(rand.NewPCG(seed, 41)), impaired: map[*hosttest.Host]string{}}
 				w.follow(func(s *model.Settings) {
 					s.Rollout = model.Policy{Absent: int(seed % 2), Watch: new(model.Duration(time.Minute))}
 				})
 				for range 2 {
-					w.serve(w.push(good), w.Hosts...)
+					w.serve(d.push(good), w.Hosts...)
 				}
 				for range 3 {
 					d.round()
 				}
+				w.requireEachDueTimeOnce()
 			})
 		})
 	}
+}
+
+var onlyProcess = regexp.MustCompile(`run: (.*)\nhealth: (.*)`)
+
+func (d *day) push(service string) (version string) {
+	if d.whole {
+		service = onlyProcess.ReplaceAllString(service, "processes: {web: {run: $1, health: $2}, worker: {run: [serve], health: {steady: 200ms}}}") +
+			"\ntasks: {bill: {run: [true, take=40s], cron: '* * * * *', timeout: 45s}}"
+	}
+	return d.world.push(service)
 }
 
 func (d *day) round() {
@@ -221,6 +236,12 @@ func (d *day) heal() {
 			!slices.ContainsFunc(e.Hosts, func(h model.HostStatus) bool { return !h.Present || !h.Current })
 	}) {
 		d.t.Errorf("rule 3: %q is wanted, %s is live, and the hosts are %+v", d.wanted, e.Live.Version, e.Hosts)
+	}
+	for _, h := range d.Hosts {
+		workers := slices.DeleteFunc(h.Processes(production), func(p string) bool { return !strings.HasPrefix(p, "worker") })
+		if d.whole && !slices.Equal(workers, []string{"worker.1 " + answer(h)}) {
+			d.t.Errorf("%s serves %s beside %v", h.Name, answer(h), workers)
+		}
 	}
 	require.False(d.t, e.Live.Undone, "rule 1: what is live is called undone")
 	if !within(time.Minute, func() bool {

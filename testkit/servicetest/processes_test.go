@@ -13,6 +13,8 @@ import (
 
 	"github.com/forgeyard/forgeyard/roles/service/hosttest"
 	"github.com/forgeyard/forgeyard/roles/service/model"
+	"github.com/forgeyard/forgeyard/testkit/bubble"
+	"github.com/forgeyard/forgeyard/testkit/sample"
 )
 
 // application has web on every host, and two workers on those with role=worker. The arguments are more words for each.
@@ -175,11 +177,24 @@ func TestTaskThroughFaults(t *testing.T) {
 		h.Reboot()
 		ended(model.CommandLost, "the host or its keeper restarted")
 
-		w.taskHost()
-		owner, _ := w.Owner(role)
-		w.via = w.Nodes[(slices.Index(w.Nodes, owner)+1)%3]
-		owner.Kill()
 		ended(model.CommandSucceeded, "")
+		for _, fault := range sample.Of("cut off", "killed") {
+			// The owner fails a moment before a due time, so its successor finds that time behind it.
+			<-time.After(time.Until(time.Now().Truncate(time.Minute).Add(time.Minute)) - 100*time.Millisecond)
+			succeeded := w.count(`SELECT count(*) FROM forge.commands WHERE state = 'succeeded'`)
+			owner, epoch := w.ActiveAbove(role, 0, w.Nodes...)
+			others := slices.DeleteFunc(slices.Clone(w.Nodes), func(n *bubble.Node) bool { return n == owner })
+			if w.via = others[0]; fault == "killed" {
+				owner.Kill()
+			} else {
+				w.Isolate(owner)
+			}
+			w.ActiveAbove(role, epoch, others...)
+			require.True(t, within(50*time.Second, func() bool {
+				return w.count(`SELECT count(*) FROM forge.commands WHERE state = 'succeeded'`) > succeeded
+			}), fault)
+			w.Heal()
+		}
 		w.requireEachDueTimeOnce()
 		require.Equal(t, 2, w.count(`SELECT count(*) FROM forge.notifications WHERE message->>'kind' LIKE 'task.%'`), "one says that it failed, and one that it is mended")
 		var list model.CommandList
@@ -187,5 +202,20 @@ func TestTaskThroughFaults(t *testing.T) {
 		w.via.Call(http.MethodGet, envPath+"/commands?task=bill", nil, &list)
 		w.via.Call(http.MethodGet, envPath+"/commands/"+list.Commands[0].ID, nil, &last)
 		require.Contains(t, last.Log, "true take=8s: started")
+	})
+}
+
+func TestPausedCoordinatorRecordsWhatItMissed(t *testing.T) {
+	inWorld(t, 1, func(t *testing.T, w *world) {
+		w.try(good+"\ntasks: {bill: {run: [false], cron: '* * * * *'}}", model.Live)
+		r, resume := w.holdAt(model.Stage, w.release(good+"\ntasks: {bill: {run: [true], cron: '* * * * *'}}"))
+		<-time.After(time.Until(time.Now().Truncate(time.Minute).Add(3*time.Minute + 10*time.Second)))
+		resume()
+		w.Await("the last due time has run", func() bool { return w.count(`SELECT count(exit_code) FROM forge.commands`) == 1 })
+		require.Equal(t, 2, w.count(`SELECT count(*) FROM forge.commands WHERE state = 'missed' AND reason LIKE '%no coordinator%'`))
+		w.requireEachDueTimeOnce()
+		w.Await("the rollout ends", func() bool { return w.count(`SELECT count(finished_at) FROM forge.rollouts WHERE id = $1`, r.ID) == 1 })
+		w.ends(w.request(model.Stop, model.RolloutRequest{}), model.Live)
+		w.Await("a stopped service has no tasks", func() bool { return w.environment().Tasks == nil })
 	})
 }
