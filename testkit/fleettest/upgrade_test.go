@@ -135,7 +135,7 @@ func TestUpgradeFromTheReleasedCommit(t *testing.T) {
 	oldCLI.run("run", "submit", "--wait", "--label", o.Agents()[1].Name, "--", "true")
 	require.Equal(t, served, shop.served(), "the activation restarts no service")
 	shop.ship("activated")
-	o.run("env", "rollback", "shop/production", "--yes", "--wait")
+	o.run("env", "rollback", "shop/production", "--wait")
 	require.Contains(t, shop.served(), "downgraded ")
 	shop.requireWhole(nodes[1])
 	oldCLI.expect(0, "mixed", "release", "rollback", "app/stable", "--wait")
