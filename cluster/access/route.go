@@ -78,10 +78,11 @@ func (p Permission) Known() bool { return slices.Contains(Permissions(), p) }
 var customPermission = regexp.MustCompile(`^[a-z][a-z0-9_]{0,31}\.[a-z][a-z0-9_]{0,31}$`)
 
 // Custom reports whether p has the form of an embedder's permission: AREA.VERB, in an area that is not Forgeyard's.
+// The area "secret" is open to both, because embedders could use it before Forgeyard did.
 func (p Permission) Custom() bool {
 	area, _, _ := strings.Cut(string(p), ".")
 	inArea := func(own Permission) bool { return strings.HasPrefix(string(own), area+".") }
-	return customPermission.MatchString(string(p)) && !slices.ContainsFunc(Permissions(), inArea)
+	return customPermission.MatchString(string(p)) && (area == "secret" || !slices.ContainsFunc(Permissions(), inArea))
 }
 
 // PermissionNames is the list of permissions for people.

@@ -29,9 +29,13 @@ func (p Permission) ofProjects() bool {
 	return strings.HasPrefix(string(p), "release.") || strings.HasPrefix(string(p), "env.")
 }
 
+// ofSecrets reports whether the names under a plain permission are repo/REPOSITORY and env/PROJECT/ENVIRONMENT. A
+// repository may have the name of an environment.
+func (p Permission) ofSecrets() bool { return p == SecretRead || p == SecretManage }
+
 // Limitable reports whether a plain permission may have a scope: those of repositories, releases, environments and secrets.
 func (p Permission) Limitable() bool {
-	return p.Known() && (p.ofProjects() || p == RepoManage || p == SecretRead || p == SecretManage || strings.HasPrefix(string(p), "build."))
+	return p.Known() && (p.ofProjects() || p == RepoManage || p.ofSecrets() || strings.HasPrefix(string(p), "build."))
 }
 
 var scopeForm = regexp.MustCompile(`^[A-Za-z0-9_.][A-Za-z0-9_./+~@-]{0,128}\*?$`)
@@ -50,6 +54,8 @@ func (p Permission) Check(custom []Permission) error {
 		return nil
 	case !plain.Limitable():
 		return fmt.Errorf("%s cannot be limited; only the permissions of repositories, builds, releases, environments and secrets can", plain)
+	case plain.ofSecrets() && !strings.HasPrefix(scope, "repo/") && !strings.HasPrefix(scope, "env/"):
+		return fmt.Errorf("%.200q does not say whose secrets it covers; write %s:repo/acme/shop, %[2]s:env/shop/production or %[2]s:env/shop/*", p, plain)
 	case !scopeForm.MatchString(scope) || strings.HasSuffix(scope, "/"), plain.ofProjects() && strings.Contains(below, "/"):
 		return fmt.Errorf("%.200q has no valid scope; write a name or a prefix and *, such as %s:shop/*", p, plain)
 	case plain == ReleaseCreate && nested && below != "*":

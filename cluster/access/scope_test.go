@@ -35,9 +35,19 @@ func TestScopeCovers(t *testing.T) {
 func TestScopeRefusals(t *testing.T) {
 	for p, why := range map[Permission]string{
 		"env.deplyo:shop": "unknown permission", "cluster.read:shop": "cannot be limited", "counter.read:shop": "cannot be limited",
-		"env.deploy:": "no valid scope", "env.deploy:*/staging": "no valid scope", "env.deploy:shop/": "no valid scope", "env.deploy:a/b/c": "no valid scope",
+		"secret.manage:acme/shop": "whose secrets",
+		"env.deploy:":             "no valid scope", "env.deploy:*/staging": "no valid scope", "env.deploy:shop/": "no valid scope", "env.deploy:a/b/c": "no valid scope",
 		"env.deploy:shop cluster.manage": "no valid scope", "release.create:shop/beta": "write release.create:shop",
 	} {
 		require.ErrorContains(t, p.Check([]Permission{"counter.read"}), why, p)
 	}
+}
+
+func TestEmbeddersKeepTheAreaSecret(t *testing.T) {
+	for _, p := range []Permission{"secret.rotate", "secret.read"} {
+		require.True(t, p.Custom(), p)
+		require.NoError(t, p.Check([]Permission{p}))
+		require.True(t, NewCaller(ByToken, "ci", "1", p).May(p))
+	}
+	require.False(t, Permission("env.rotate").Custom())
 }

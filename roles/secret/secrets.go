@@ -39,10 +39,13 @@ func checkScope(s model.Scope) (vault.Scope, error) {
 
 // permissionName is the name that the caller's permission must cover. As with env.manage, a project's name covers its environments.
 func permissionName(who access.Caller, p access.Permission, s model.Scope) string {
-	if project, _, _ := strings.Cut(s.Environment, "/"); s.Repository == "" && who.MayOn(p, project) {
-		return project
+	if s.Repository != "" {
+		return "repo/" + s.Repository
 	}
-	return cmp.Or(s.Repository, s.Environment)
+	if project, _, _ := strings.Cut(s.Environment, "/"); who.MayOn(p, "env/"+project) {
+		return "env/" + project
+	}
+	return "env/" + s.Environment
 }
 
 func scopeInBody[T any](of func(T) model.Scope) *access.Scope {

@@ -19,8 +19,8 @@ func askSecrets(w *world) {
 	w.ok(w.api.SetSecrets(ctx, model.SetRequest{Scope: shop, Values: map[string]string{"A": "first value", "B": "second value"}}))
 	w.ok(w.api.RemoveSecrets(ctx, model.RemoveRequest{Scope: shop, Names: []string{"A"}}))
 
-	// A project's name covers its environments, and no repository below that name.
-	team := must(client.NewWithTransport([]string{"http://localhost"}, bearer{w.token("team", "secret.manage:acme", "secret.read:acme"), w.Nodes[0].Client().Transport}))(w)
+	// A project's name covers its environments, and no limit of an environment covers a repository.
+	team := must(client.NewWithTransport([]string{"http://localhost"}, bearer{w.token("team", "secret.manage:env/acme", "secret.read:env/acme", "secret.manage:env/acme/shop"), w.Nodes[0].Client().Transport}))(w)
 	w.ok(team.SetSecrets(ctx, model.SetRequest{Scope: model.Scope{Environment: "acme/web"}, Values: map[string]string{"C": "third value"}}))
 	_, err := team.SetSecrets(ctx, model.SetRequest{Scope: shop, Values: map[string]string{"B": "another value"}})
 	assert.ErrorContains(w.t, err, "lacks the permission")
