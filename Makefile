@@ -52,6 +52,8 @@ programs: git tutorial
 	@echo "These tests need PgBouncer, Chromium, nginx, systemd, Podman, BusyBox, promtool, axe-core, MinIO and Gitea. What is missing is installed now."
 	@.ci/ensure-program pgbouncer pgbouncer
 	@.ci/ensure-program chromium chromium fonts-dejavu-core
+	@.ci/ensure-program certutil libnss3-tools
+	@.ci/ensure-program curl curl
 	@.ci/ensure-program nginx nginx-light
 	@.ci/ensure-program systemd-analyze systemd
 	@.ci/ensure-program podman podman

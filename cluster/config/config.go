@@ -32,6 +32,7 @@ type Config struct {
 	Notify    Notify     `ron:"notify"`
 	Deploy    Deploy     `ron:"deploy"`
 	Secrets   Secrets    `ron:"secrets"`
+	ACME      ACME       `ron:"acme"`
 	Roles     []fsm.Role `ron:"roles" choices:"SchedulerLeader,ReleaseCoordinator,DeploymentCoordinator,MigrationCoordinator,SourceCoordinator" doc:"coordinated roles that this daemon can run"`
 	DataDir   string     `ron:"data_dir" doc:"directory of identity/ and raft/"`
 	Log       Log        `ron:"log"`

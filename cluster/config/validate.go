@@ -51,6 +51,7 @@ func (l *Loaded) validate() Errors {
 	c.publishers()
 	c.receivers()
 	c.forges()
+	c.acme()
 	l.Warnings = c.warnings()
 	return c.faults
 }

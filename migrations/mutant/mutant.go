@@ -37,6 +37,8 @@ const (
 	TaskLostBeforeLease   Name = "task-lost-before-its-lease" // a task counts as lost once its host is absent, although it may still run
 
 	SecretRightOfThePlan Name = "secret-right-of-the-plan" // a job gets its secrets although the right was taken away while it waited
+
+	OrderNotResumed Name = "order-not-resumed" // a successor orders a certificate anew instead of resuming the stored order
 )
 
 // Names lists all faults.
@@ -47,6 +49,6 @@ func Names() []Name {
 		LoopNotJoined, AgentIgnoresEpochs, AckBeforeCommit, HeaderUnchecked, CursorBySeq,
 		PointerNotFenced, ContractUngated,
 		BuildSubmittedTwice, LiveBeforeEveryCommit, TaskLostBeforeLease,
-		GenerationReused, SecretRightOfThePlan,
+		GenerationReused, SecretRightOfThePlan, OrderNotResumed,
 	}
 }

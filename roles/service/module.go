@@ -9,11 +9,13 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/forgeyard/forgeyard/actors"
+	"github.com/forgeyard/forgeyard/cluster/config"
 	"github.com/forgeyard/forgeyard/roles/artifact"
 	"github.com/forgeyard/forgeyard/roles/internal/vault"
 	"github.com/forgeyard/forgeyard/roles/module"
 	"github.com/forgeyard/forgeyard/roles/service/internal/daemon/api"
 	"github.com/forgeyard/forgeyard/roles/service/internal/daemon/gateway"
+	"github.com/forgeyard/forgeyard/roles/service/internal/daemon/issuer"
 	"github.com/forgeyard/forgeyard/roles/service/internal/daemon/lane"
 	"github.com/forgeyard/forgeyard/roles/service/internal/daemon/record"
 	"github.com/forgeyard/forgeyard/roles/service/model"
@@ -34,6 +36,7 @@ type ModuleConfig struct {
 	Retention time.Duration // of rollouts that have ended; 0: they stay
 	Runnable  bool          // this daemon's configuration has the DeploymentCoordinator
 	Vault     *vault.Vault  // of stored secrets; nil: hosts get none
+	ACME      config.ACME
 	// ReadService replaces the parser of service.yaml; nil is servicefile.ReadService.
 	ReadService func(name string, r io.Reader, check func(model.Service) error) (model.Service, error)
 }
@@ -52,13 +55,21 @@ func Module(host module.Host, cfg ModuleConfig) (m module.Module, rollouts actor
 	if cfg.Before == nil {
 		cfg.Before = func(string, model.Phase) {}
 	}
+	authority, err := authorityTransport(cfg.ACME)
+	if err != nil {
+		return m, rollouts, err
+	}
+	certificates := issuer.New(issuer.Config{
+		Store: host.Store, Vault: cfg.Vault, Bus: host.Bus, Email: cfg.ACME.Email, Directory: cfg.ACME.Directory, Transport: authority, Logger: host.Logger,
+	})
 	links := gateway.New(gateway.Config{Store: host.Store, Files: releases.Files, Vault: cfg.Vault, View: view, Bus: host.Bus, Node: host.Self.Node, Peers: host.Endpoint, Logger: host.Logger})
-	coordinator := lane.New(lane.Config{Store: host.Store, View: view, Bus: host.Bus, Releases: releases, Retention: cfg.Retention, Before: cfg.Before, Logger: host.Logger})
+	coordinator := lane.New(lane.Config{Store: host.Store, View: view, Bus: host.Bus, Releases: releases, Retention: cfg.Retention, Before: cfg.Before, Issue: certificates.Step, Logger: host.Logger})
 	routes := api.API{Store: host.Store, View: view, Bus: host.Bus, Releases: releases, Runnable: cfg.Runnable, ReadLog: links.Logs, CheckSecrets: links.CheckSecrets, Stream: links.Stream}
+	routes.ACME, routes.Vault = cfg.ACME.Directory != "", cfg.Vault
 	return module.Module{
 		Name: "service-rollouts", Routes: routes.Routes(), Findings: routes.Findings,
 		Background:  []actors.Service{{Name: "hosts", Run: links.Run}},
-		Collectors:  []prometheus.Collector{coordinator.Collector(), api.Gauges{API: routes, Self: host.Self.Node}},
+		Collectors:  []prometheus.Collector{coordinator.Collector(), &links.Traffic, api.Gauges{API: routes, Self: host.Self.Node}},
 		ServeAgents: func(e *transport.Endpoint) { e.HandleStream(transport.FamilyHost, links.Serve) },
 	}, coordinator.Loop(), nil
 }

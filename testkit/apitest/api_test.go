@@ -27,7 +27,7 @@ import (
 )
 
 // areas ask the routes, in this order. A new route needs a call in one of them, or an area of its own.
-var areas = []func(*world){askRuns, askAgents, askReleases, askBuilds, askDeployments, askEnvironments, askSecrets, askBeyondScopes, askDiagnosis, askAdministration}
+var areas = []func(*world){askRuns, askAgents, askReleases, askBuilds, askDeployments, askEnvironments, askSecrets, askDomains, askBeyondScopes, askDiagnosis, askAdministration}
 
 // onlyRefused are the routes whose success needs more than this fleet has. Their refusal is validated.
 var onlyRefused = map[string]string{

@@ -40,6 +40,10 @@ type Options struct {
 	Git       bool // give the daemons a forge named local, of kind Git, in the folder GitDir
 	Secrets   bool // give the daemons a key for secrets, and add a trusted agent
 
+	// HTTPPort and HTTPSPort are where hosts serve domains; both 0: at 80 and 443.
+	HTTPPort, HTTPSPort uint16
+	ACME                string // the setting acme, as config text
+
 	Forges    []string // more entries of source.forges, as config text
 	Receivers []string // entries of notify.receivers, as config text
 	// OIDC is api.oidc as config text. The API then demands credentials, so the fleet's own calls go to each daemon's

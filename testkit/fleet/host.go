@@ -3,6 +3,7 @@
 package fleet
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -22,7 +23,7 @@ type Host struct {
 	Name    string
 	Address netip.Addr // of its public ports
 	Link    *HostProcess
-	Keeper  *HostProcess // killing it kills the services; pausing it stops their public ports
+	Keeper  *HostProcess // killing it kills the services; its proxy goes on while it is paused
 
 	fleet *Fleet
 	dir   string
@@ -54,6 +55,9 @@ func (f *Fleet) newHost(i int) (*Host, error) {
 		endpoints = append(endpoints, front.String())
 	}
 	h.Keeper = &HostProcess{host: h, name: "keeper", args: []string{"host", "keep", "--dir", h.Dir(), "--name", name, "--bind", h.Address.String()}}
+	if f.opts.HTTPSPort != 0 {
+		h.Keeper.args = append(h.Keeper.args, fmt.Sprint("--http-port=", f.opts.HTTPPort), fmt.Sprint("--https-port=", f.opts.HTTPSPort))
+	}
 	h.Link = &HostProcess{host: h, name: "link", args: []string{
 		"host", "run", "--dir", h.Dir(), "--endpoints", strings.Join(endpoints, ","),
 		"--ca", filepath.Join(tls, "ca.crt"), "--cert", filepath.Join(tls, "host.crt"), "--key", filepath.Join(tls, "host.key"),
@@ -84,6 +88,9 @@ func (f *Fleet) Hosts() []*Host {
 	defer f.mu.Unlock()
 	return slices.Clone(f.hosts)
 }
+
+// HTTPSPort is where the host serves domains with a certificate.
+func (h *Host) HTTPSPort() uint16 { return cmp.Or(h.fleet.opts.HTTPSPort, 443) }
 
 // Dir is the keeper's folder.
 func (h *Host) Dir() string { return filepath.Join(h.dir, "data") }

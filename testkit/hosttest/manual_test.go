@@ -99,10 +99,13 @@ forgeyard fleet apply; forgeyard run exec --secret TOKEN -- sh -c 'test -n "$TOK
 	require.Empty(l.t, l.root(agent, find))
 }
 
+// secure asks the service by its name.
+const secure = "curl -sSf -m 5 --cacert localhost.crt --connect-to ::10.0.0.31: https://shop.localhost/up"
+
 // load sends requests to the fleet and to the service until the file stop is there, and counts them in the file load.
 const load = `rm -f stop load
 repeat() { until [ -e stop ]; do if "${@:2}" >/dev/null 2>>errors; then echo "ok $1"; else echo "FAILED $1"; fi; sleep .1; done >>load; }
-repeat job forgeyard run submit -- sleep 0.2 & repeat service curl -sSf -m 5 10.0.0.31:8080/up &
+repeat job forgeyard run submit -- sleep 0.2 & repeat service curl -sSf -m 5 10.0.0.31:8080/up & repeat tls ` + secure + ` &
 trap 'touch stop; wait; sort load | uniq -c; cat errors' EXIT
 `
 
@@ -112,6 +115,9 @@ func upgrade(l *lab) {
 printf '#!/bin/sh\n[ "$1" != daemon ] || { echo "this image is broken" >&2; exit 1; }\n' >broken`)
 	want := strings.Fields(l.run("sha256sum new/forgeyard"))[0]
 	keeper, old := l.process(web, "forgeyard-keeper")
+	l.run(`echo 'domains: [shop.localhost]' >>production.yaml; forgeyard env set production.yaml`)
+	l.await(`forgeyard domain authority >localhost.crt && ` + secure)
+	service := l.root(web, "pgrep -u 60706")
 
 	out := l.refuses(load+"forgeyard fleet upgrade broken", "runs the previous one again")
 	require.Contains(l.t, out, "this image is broken")
@@ -128,8 +134,10 @@ printf '#!/bin/sh\n[ "$1" != daemon ] || { echo "this image is broken" >&2; exit
 		_, image := l.process(host, unit)
 		require.Equal(l.t, want, image, unit)
 	}
-	after, _ := l.process(web, "forgeyard-keeper")
-	require.Equal(l.t, keeper, after)
+	after, image := l.process(web, "forgeyard-keeper")
+	require.Equal(l.t, []string{keeper, want, service}, []string{after, image, l.root(web, "pgrep -u 60706")}, "the keeper has replaced itself, and no service has restarted")
+	require.Contains(l.t, l.root(web, "sha256sum /proc/$(pgrep -n -u 61183)/exe"), want, "the proxy")
+	require.Regexp(l.t, `\d+ ok tls`, out)
 	l.await(`[ -z "$(forgeyard run list --state running --limit 200 -o name)" ]`)
 	require.Regexp(l.t, `succeeded\s+1/3`, l.run("forgeyard run show $(forgeyard run list --name long -o name)"))
 	require.NotContains(l.t, l.run("forgeyard fleet upgrade new/forgeyard"), "restarting")

@@ -179,9 +179,10 @@ func buildSchema(t *testing.T) schema {
 func serviceGenerator(t *testing.T) generator {
 	g := generator{meanings: map[string]string{}, spellings: map[string]spelling{
 		"run": orScalar, "before": orScalar, "activate": orScalar, "deactivate": orScalar, "check": orScalar, "health": orScalar,
-		"secrets": orSingle, "writable": orSingle, "env": as(variables),
+		"secrets": orSingle, "writable": orSingle, "domains": orSingle, "static": orScalar, "env": as(variables),
 		"hosts":  as(anyOf(scalar, listOf(scalar), mapOf(scalar))),
 		"signal": as(schema{Enum: []string{"all", "main"}}),
+		"tls":    as(schema{Enum: []string{"auto", "own", "none"}}),
 		"switch": as(schema{Enum: []string{"beside", "stop-first"}}),
 	}}
 	meanings(t, g.meanings, "services.md", "## service.yaml", map[string]string{"": "Service", "health.": "Health"})

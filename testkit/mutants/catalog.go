@@ -63,6 +63,10 @@ func Catalog() []Case {
 			Test{"testkit/buildtest", "^TestStoredSecretsReachOnlyTheirJobs$"},
 		},
 		{
+			mutant.OrderNotResumed, "a failover gets a second certificate for one name",
+			Test{"testkit/servicetest", "^TestCoordinatorLostAtEachStepOfAnOrder$"},
+		},
+		{
 			mutant.BuildSubmittedTwice, "one push runs its jobs twice",
 			Test{"testkit/buildtest", "^TestOwnerLostAtEachStep$/^killed$"},
 		},

@@ -42,6 +42,7 @@ func service(version string) error {
 	}
 	log.Printf("%s began at %d", version, time.Now().UnixNano())
 	http.HandleFunc("/", func(w http.ResponseWriter, _ *http.Request) { fmt.Fprint(w, version) })
+	http.HandleFunc("/port", func(w http.ResponseWriter, _ *http.Request) { fmt.Fprint(w, os.Getenv("PORT")) })
 	http.HandleFunc("/slow", func(w http.ResponseWriter, _ *http.Request) {
 		<-time.After(700 * time.Millisecond)
 		fmt.Fprint(w, version)

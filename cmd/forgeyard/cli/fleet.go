@@ -222,8 +222,9 @@ func (f *fleetApp) addCommand() *cobra.Command {
 }
 
 func (f *fleetApp) upgradeCommand() *cobra.Command {
-	return &cobra.Command{
-		Use: "upgrade BINARY [HOST…]", Short: "Replace the binary of every daemon, agent and link, one at a time", Args: shell.Args(1, -1, "BINARY [HOST…]"),
+	var restartKeepers bool
+	c := &cobra.Command{
+		Use: "upgrade BINARY [HOST…]", Short: "Replace the binary of every daemon, agent and host, one at a time", Args: shell.Args(1, -1, "BINARY [HOST…]"),
 		Long: "Replace the binary on the daemons, the leader last, then on the agents and the hosts of services. No job, request or service is interrupted. " +
 			"A host on which it does not get ready goes back to its previous binary, and the upgrade stops. To go back, upgrade to the old binary.",
 		Example: "  forgeyard fleet upgrade forgeyard-1.4.0-linux-amd64/forgeyard",
@@ -236,12 +237,15 @@ func (f *fleetApp) upgradeCommand() *cobra.Command {
 			if err != nil {
 				return err
 			}
+			in.RestartKeepers = restartKeepers
 			if err := in.Upgrade(c.Context(), hosts, image); err != nil {
 				return err
 			}
 			return f.done(hosts, fmt.Sprintf("image %.12s runs on %s. When you no longer need the way back: forgeyard cluster activate", setup.Digest(image), strings.Join(hosts, ", ")))
 		},
 	}
+	c.Flags().BoolVar(&restartKeepers, "restart-keepers", false, "restart the keepers that cannot replace themselves or whose flags have changed; each host's services have a gap")
+	return c
 }
 
 const maxImage = 512 << 20

@@ -91,7 +91,7 @@ func (d *Daemon) addRoles(ctx context.Context, host Host, secrets *secret.Secret
 	}
 	d.add(m)
 
-	m, rollouts, err := service.Module(host, service.ModuleConfig{Options: d.out.Service, Vault: secrets.Vault, Retention: d.cfg.Retention.Runs, Runnable: runnable(fsm.DeploymentCoordinator)})
+	m, rollouts, err := service.Module(host, service.ModuleConfig{Options: d.out.Service, Vault: secrets.Vault, ACME: d.cfg.ACME, Retention: d.cfg.Retention.Runs, Runnable: runnable(fsm.DeploymentCoordinator)})
 	if err != nil {
 		return err
 	}

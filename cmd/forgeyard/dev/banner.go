@@ -61,6 +61,7 @@ func printPlaces(out io.Writer, f *fleet.Fleet, exe string) {
 	fmt.Fprintf(out, "API         %s\n", f.Nodes()[0].Endpoint())
 	fmt.Fprintln(out, logsLine(f.Dir()))
 	fmt.Fprintf(out, "Git forge   %s/NAME.git is added with: forgeyard repo add local NAME\n", f.GitDir())
+	fmt.Fprintf(out, "HTTPS       with domains: [NAME.localhost] in an environment: %s\n", curlLine(f, "NAME.localhost", "<(forgeyard domain authority)"))
 	fmt.Fprintf(out, "Downloads   %s\n", f.Downloads())
 	fmt.Fprintf(out, "Hook secret %s\n", f.HookSecretFile())
 	fmt.Fprintf(out, "2nd shell   eval \"$(%s dev env)\"\n", exe)

@@ -29,6 +29,7 @@ import (
 const (
 	exampleName    = "hello" // of the repository and the project
 	exampleChannel = exampleName + "/stable"
+	exampleDomain  = exampleName + ".localhost"
 )
 
 type example struct {
@@ -54,6 +55,7 @@ func runExample(ctx context.Context, out io.Writer, f *fleet.Fleet) error {
 		{"build", "succeeded", e.awaitBuild},
 		{"promotion", "published", e.awaitPromotion},
 		{"rollout", "live", e.awaitRollout},
+		{"domain", "ready", func(ctx context.Context) (string, error) { return awaitDomain(ctx, f, exampleDomain) }},
 	} {
 		began := time.Now()
 		detail, err := step.do(ctx)
@@ -86,7 +88,7 @@ func (e *example) add(ctx context.Context) (detail string, err error) {
 }
 
 func (e *example) setEnvironment(ctx context.Context) (detail string, err error) {
-	e.site, err = newSite(ctx, e.fleet, exampleName+"/dev", 8080, "follow: "+exampleChannel+"\n")
+	e.site, err = newSite(ctx, e.fleet, exampleName+"/dev", 8080, "domains: ["+exampleDomain+"]\nfollow: "+exampleChannel+"\n")
 	return "forgeyard env set " + e.site.file, err
 }
 

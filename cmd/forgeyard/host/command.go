@@ -8,6 +8,7 @@ import (
 	"log/slog"
 	"math/rand/v2"
 	"os"
+	"os/signal"
 	"slices"
 	"sync"
 	"syscall"
@@ -37,7 +38,8 @@ func KeepCommand() *cobra.Command {
 	cmd := &cobra.Command{
 		Use: "keep", Short: "Run this machine's services and their public ports", Args: cobra.NoArgs,
 		Long: "Starts, probes and restarts the services that are deployed to this machine, and owns their public ports. " +
-			"It needs no daemon; `forgeyard host run` brings it new orders. On SIGINT or SIGTERM it drains and stops the services.",
+			"It needs no daemon; `forgeyard host run` brings it new orders. On SIGINT or SIGTERM it drains and stops the services. " +
+			"On SIGUSR2 it executes its binary anew once no rollout, watch or command runs, and no service notices.",
 		Example: "  forgeyard host keep --dir ~/host --bind 10.0.0.31",
 		RunE: func(cmd *cobra.Command, _ []string) (err error) {
 			syscall.Umask(0o022) // services of other users must reach their revisions; private files are created private
@@ -49,6 +51,10 @@ func KeepCommand() *cobra.Command {
 					return err
 				}
 			}
+			replace := make(chan os.Signal, 1)
+			signal.Notify(replace, syscall.SIGUSR2)
+			defer signal.Stop(replace)
+			cfg.Replace = replace
 			return host.Keep(cmd.Context(), cfg)
 		},
 	}
@@ -61,6 +67,8 @@ func KeepCommand() *cobra.Command {
 	f.StringVar(&cfg.TrustedProxies, "trusted-proxies", "private", "whose X-Forwarded-* headers count: a `list` of addresses, CIDR ranges and private, or none")
 	f.StringVar(&cfg.ContainerRuntime, "container-runtime", "", "`command` that runs images, with its global options (default: podman, or else docker)")
 	f.StringVar(&cfg.ContainerArgs, "container-args", "", "further `options` of its run command, such as \"--memory 2g\"")
+	f.Uint16Var(&cfg.HTTPPort, "http-port", 80, "`port` for domains, their redirects and their challenges")
+	f.Uint16Var(&cfg.HTTPSPort, "https-port", 443, "`port` for domains with a certificate")
 	f.StringVar(&cfg.LinkUser, "link-user", "", "`account` of forgeyard host run, if it is not this one")
 	return cmd
 }

@@ -74,6 +74,12 @@ func (v *Vault) writingKeys() (Keys, error) {
 	return keys, nil
 }
 
+// CanStore says why this daemon could not encrypt a value; nil if it can.
+func (v *Vault) CanStore() error {
+	_, err := v.writingKeys()
+	return err
+}
+
 // newestSQL selects the newest versions. A removed secret has the number, but no ciphertext.
 const newestSQL = `
 SELECT s.kind, s.scope, s.name, s.version, coalesce(v.key_id, ''), v.ciphertext

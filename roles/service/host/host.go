@@ -20,6 +20,7 @@ import (
 	"github.com/forgeyard/forgeyard/roles/service/internal/host/link"
 	"github.com/forgeyard/forgeyard/roles/service/internal/host/machine"
 	"github.com/forgeyard/forgeyard/roles/service/internal/host/proxy"
+	"github.com/forgeyard/forgeyard/roles/service/internal/wire"
 	"github.com/forgeyard/forgeyard/transport"
 )
 
@@ -42,6 +43,10 @@ type KeeperConfig struct {
 	// ContainerRuntime is podman or docker with its global options; default: whichever is installed, Podman first.
 	ContainerRuntime string
 	ContainerArgs    string // further options of its run command
+	// HTTPPort and HTTPSPort serve the domains; default: 80 and 443.
+	HTTPPort, HTTPSPort uint16
+	// Replace asks the keeper to execute the file that it was started as, with the same arguments. Its services go on.
+	Replace <-chan os.Signal
 }
 
 // Keep runs the keeper. When ctx ends it drains and stops the services.
@@ -52,6 +57,10 @@ func Keep(ctx context.Context, cfg KeeperConfig) error {
 	trust, err := proxy.ParseTrust(cfg.TrustedProxies)
 	if err != nil {
 		return errSetup.Because("--trusted-proxies: %v", err).Hinted("write it like private,100.64.0.0/10")
+	}
+	ports := wire.Ports{HTTP: cmp.Or(int(cfg.HTTPPort), wire.UsualPorts().HTTP), HTTPS: cmp.Or(int(cfg.HTTPSPort), wire.UsualPorts().HTTPS)}
+	if ports.HTTP == ports.HTTPS {
+		return errSetup.Because("--http-port and --https-port are both %d", ports.HTTP).Hinted("give each a port of its own")
 	}
 	if cfg.Users && os.Geteuid() != 0 {
 		return errSetup.Because("only root can give each environment a user of its own").Hinted("start the keeper as root, or leave out --users")
@@ -67,7 +76,7 @@ func Keep(ctx context.Context, cfg KeeperConfig) error {
 	if err != nil {
 		return errSetup.Wrap(err, "the keeper cannot create its folders").Hinted("choose a --dir that this user can write to")
 	}
-	m, err := machine.Open(dir, cfg.Users, cfg.Logger)
+	m, err := machine.Open(machine.Config{Dir: dir, Users: cfg.Users, Trust: trust, SecurePort: ports.HTTPS, Logger: cfg.Logger})
 	if errors.Is(err, machine.ErrInUse) {
 		return errInUse.Because("another keeper uses %s", dir)
 	} else if err != nil {
@@ -80,7 +89,9 @@ func Keep(ctx context.Context, cfg KeeperConfig) error {
 		return errSetup.Wrap(err, "the keeper cannot open its socket")
 	}
 	cfg.Logger.Info("keeper started", "host", cfg.Name, "dir", dir)
-	return keeper.Keep(ctx, keeper.Config{Host: cfg.Name, Dir: dir, Secrets: secrets, Bind: cfg.Bind, Trust: trust, Machine: m, Logger: cfg.Logger}, listener)
+	return keeper.Keep(ctx, keeper.Config{
+		Host: cfg.Name, Dir: dir, Secrets: secrets, Bind: cfg.Bind, Ports: ports, Proxy: m.Proxy(), Machine: m, Succession: m, Replace: cfg.Replace, Logger: cfg.Logger,
+	}, listener)
 }
 
 // socketFolder decides by its permissions who may give orders to the keeper.

@@ -194,6 +194,7 @@ type Environment struct {
 	Behind   string       `json:"behind,omitempty"` // why it neither runs what its channel has published, nor is on its way there
 	// NewerSecrets names the stored secrets whose newest value waits for a restart. A list of environments leaves it out.
 	NewerSecrets []string     `json:"newer_secrets,omitempty"`
+	Domains      []Domain     `json:"domains,omitempty"`
 	Tasks        []TaskStatus `json:"tasks,omitempty"` // of the live revision
 }
 

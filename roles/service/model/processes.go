@@ -203,7 +203,7 @@ func (s Service) checkTasks() error {
 
 // checkPlacement holds the processes against an environment.
 func (s Service) checkPlacement(settings Settings) error {
-	if len(s.Processes) > 0 && !s.HasWeb() && settings.Listen != "" {
+	if len(s.Processes) > 0 && !s.HasWeb() && len(s.Static) == 0 && settings.Listen != "" {
 		return fmt.Errorf("processes: %s listens on %s, and only the process named web gets requests", settings.Name, settings.Listen)
 	}
 	for _, name := range names(settings.Count) {

@@ -47,6 +47,7 @@ type Service struct {
 	Port      int                `json:"port,omitempty"`  // on which the container listens; 0: on $PORT
 	Processes map[string]Process `json:"processes,omitempty"`
 	Tasks     map[string]Task    `json:"tasks,omitempty"`
+	Static    map[string]string  `json:"static,omitempty"` // folders of the release that the proxy serves, by the beginning of a path
 }
 
 // Signal says which processes get SIGTERM. The zero value is SignalAll.
@@ -95,8 +96,9 @@ type Revision struct {
 	Service Service           `json:"service"`
 	Listen  string            `json:"listen,omitempty"` // the public address, such as ":8080"
 	Env     map[string]string `json:"env,omitempty"`
-	Count   map[string]int    `json:"count,omitempty"` // of the environment; Service.Processes has taken it over
-	Pull    bool              `json:"pull,omitempty"`  // Service.Image is a registry's name
+	Count   map[string]int    `json:"count,omitempty"`  // of the environment; Service.Processes has taken it over
+	Pull    bool              `json:"pull,omitempty"`   // Service.Image is a registry's name
+	Routed  bool              `json:"routed,omitempty"` // it has no Listen, and gets the requests of its environment's domains
 
 	// ImageDigest is what that name has resolved to on the rollout's first host. It is no part of ID.
 	ImageDigest string `json:"image_digest,omitempty"`
@@ -118,7 +120,7 @@ func (r Revision) Kind() Kind {
 		return Files
 	case !r.Service.HasWeb():
 		return Worker
-	case r.Listen == "":
+	case r.Listen == "" && !r.Routed:
 		return Worker
 	}
 	return HTTP

@@ -33,6 +33,7 @@ func NewRevision(version string, files []File, s Service, settings Settings) Rev
 	s.Timeout, s.Drain = cmp.Or(s.Timeout, Duration(DefaultTimeout)), cmp.Or(s.Drain, Duration(DefaultDrain))
 	r := Revision{Project: settings.Project(), Version: version, Files: files, Service: s, Listen: settings.Listen, Env: settings.Env}
 	r.Count, r.Pull = settings.Count, s.Image != "" && !s.hasLayout(files)
+	r.Routed = settings.Listen == "" && settings.Public()
 	return r.Seal()
 }
 
@@ -44,13 +45,15 @@ func (h Health) withDefaults() Health {
 // Validate says what keeps the service from running from these files with these settings. The error begins with the
 // field's path.
 func (s Service) Validate(files []File, settings Settings) error {
-	switch err := cmp.Or(s.ValidateAlone(), s.checkPlacement(settings), s.checkImageSource(files)); {
+	switch err := cmp.Or(s.ValidateAlone(), s.checkPlacement(settings), s.checkImageSource(files), s.checkStaticFiles(files, settings)); {
 	case err != nil:
 		return err
-	case !s.HasWeb() && settings.Listen != "":
+	case !s.HasWeb() && len(s.Static) == 0 && settings.Listen == "" && settings.Public():
+		return fmt.Errorf("run: %s has domains, so the service needs a command that listens on $PORT, or static", settings.Name)
+	case !s.HasWeb() && len(s.Static) == 0 && settings.Listen != "":
 		return fmt.Errorf("run: %s listens on %s, so the service needs a command that listens on $PORT", settings.Name, settings.Listen)
-	case s.Health.HTTP != "" && settings.Listen == "":
-		return fmt.Errorf("health.http: %s has no listen, so the service gets no port", settings.Name)
+	case s.Health.HTTP != "" && !settings.Public():
+		return fmt.Errorf("health.http: %s has no listen and no domains, so the service gets no port", settings.Name)
 	case s.Unpack != "" && fileNamed(files, s.Unpack) == nil:
 		return fmt.Errorf("unpack: the release has no file %.140q; it has %s", s.Unpack, FileNames(files))
 	}
@@ -92,7 +95,7 @@ func (s Service) ValidateAlone() error {
 			return fmt.Errorf("secrets[%d]: give only a name, such as DATABASE_URL; the value is a file on each host", i)
 		}
 	}
-	return cmp.Or(s.Health.check(), s.checkProcesses(), s.checkTasks(), s.checkImage(), s.checkWritable(), s.eachCommand(checkArguments), within("timeout", s.Timeout, 24*time.Hour), within("drain", s.Drain, time.Hour))
+	return cmp.Or(s.Health.check(), s.checkProcesses(), s.checkTasks(), s.checkImage(), s.checkWritable(), s.checkStatic(), s.eachCommand(checkArguments), within("timeout", s.Timeout, 24*time.Hour), within("drain", s.Drain, time.Hour))
 }
 
 var hostHeader = regexp.MustCompile(`^([A-Za-z0-9._-]{1,253}|\[[0-9A-Fa-f:.]{2,45}\])(:[0-9]{1,5})?$`)

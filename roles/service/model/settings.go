@@ -17,7 +17,7 @@ import (
 	runs "github.com/forgeyard/forgeyard/roles/runner/model"
 )
 
-// Settings say where and how a project's service runs. A change takes effect with the next rollout.
+// Settings say where and how a project's service runs. A change takes effect with the next rollout, and one of its domains at once.
 type Settings struct {
 	Name    string            `json:"name"`             // PROJECT/NAME
 	Hosts   []string          `json:"hosts"`            // a host must carry all these labels
@@ -27,6 +27,8 @@ type Settings struct {
 	Service string            `json:"service,omitempty"` // the release's file that describes the service; "": DefaultServiceFile
 	Rollout Policy            `json:"rollout,omitzero"`
 	Count   map[string]int    `json:"count,omitempty"` // by process: its copies on each host, in place of the service's own
+	Domains []string          `json:"domains,omitempty"`
+	TLS     TLS               `json:"tls,omitempty"`
 }
 
 // DefaultServiceFile describes the service of a release.
@@ -141,7 +143,7 @@ func (s Settings) Validate() error {
 		switch size += len(name) + len(value); {
 		case !runs.ValidSecretName(name):
 			return fmt.Errorf("env: %.80q is no variable's name", name)
-		case name == "PORT" && s.Listen != "" || strings.HasPrefix(name, "FORGEYARD_"):
+		case name == "PORT" && s.Public() || strings.HasPrefix(name, "FORGEYARD_"):
 			return fmt.Errorf("env: %s is set by the host; leave it out", name)
 		case !utf8.ValidString(value) || strings.ContainsRune(value, 0):
 			return fmt.Errorf("env: the value of %s is not UTF-8, or has a NUL", name)
@@ -152,7 +154,7 @@ func (s Settings) Validate() error {
 	if err := s.Rollout.validate(); err != nil {
 		return fmt.Errorf("rollout.%w", err)
 	}
-	return checkCounts(s.Count)
+	return cmp.Or(checkCounts(s.Count), s.checkDomains())
 }
 
 func (p Policy) validate() error {

@@ -75,7 +75,12 @@ func loosenService(name string, v *ron.Value) error {
 		if text && strings.TrimSpace(v.Text) != "" {
 			v.Kind, v.Items = ron.List, []ron.Value{word("/bin/sh"), word("-ec"), *v}
 		}
-	case "hosts", "secrets", "writable":
+	case "static":
+		if text { // static: public
+			v.Kind, v.Fields = ron.Map, []ron.Field{yamlfile.Field("/", *v)}
+		}
+		return nil
+	case "hosts", "secrets", "writable", "domains":
 		if text {
 			v.Kind, v.Items = ron.List, []ron.Value{*v}
 		}

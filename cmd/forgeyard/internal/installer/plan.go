@@ -250,7 +250,7 @@ func (h *HostPlan) planUnits(units []setup.Unit, changed map[setup.Unit]bool) {
 		case !h.state.is("running", unit):
 			h.Start = append(h.Start, unit)
 		case outdated && unit == setup.KeeperUnit:
-			h.Notes = append(h.Notes, "the keeper gets its change at its next start; that restarts the services, so it is left to you")
+			h.Notes = append(h.Notes, "the keeper gets its change at its next start; that restarts the services, so it is left to you: forgeyard fleet upgrade BINARY --restart-keepers")
 		case outdated:
 			h.Restart = append(h.Restart, unit)
 		}

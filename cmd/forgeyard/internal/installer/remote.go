@@ -37,6 +37,8 @@ type Installer struct {
 	Show func(text string)                // shows lines that a host has written
 
 	JobWait time.Duration // how long an agent's jobs may run before it is restarted
+	// RestartKeepers lets an upgrade restart the keepers that cannot replace themselves, or whose flags have changed.
+	RestartKeepers bool
 }
 
 //go:embed scripts

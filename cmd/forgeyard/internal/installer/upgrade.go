@@ -1,4 +1,4 @@
-// Upgrading: a new binary for every daemon, agent and link, one at a time.
+// Upgrading: a new binary for every daemon, agent, link and keeper, one at a time.
 
 package installer
 
@@ -11,7 +11,7 @@ import (
 )
 
 // Upgrade skips what runs the image already. A host on which the image does not get ready goes back to its previous
-// one, and the upgrade stops. Keepers are not restarted, so no service notices.
+// one, and the upgrade stops. Keepers and proxies come last, and no service notices.
 func (in Installer) Upgrade(ctx context.Context, hosts []string, image []byte) error {
 	unlock, err := in.lock(ctx)
 	if err != nil {
@@ -45,10 +45,17 @@ func (in Installer) Upgrade(ctx context.Context, hosts []string, image []byte) e
 			}
 		}
 	}
-	if in.liveImage(p) == "" { // no daemon was among the hosts
-		return nil
+	if in.liveImage(p) != "" { // a daemon was among the hosts
+		if err := in.SetImage(image); err != nil {
+			return err
+		}
 	}
-	return in.SetImage(image)
+	for _, h := range in.inOrder(ctx, p, setup.DeployHost) {
+		if err := in.upgradeKeeper(ctx, h); err != nil {
+			return err
+		}
+	}
+	return nil
 }
 
 func (in Installer) upgradeOne(ctx context.Context, h HostPlan, r setup.Role, image []byte, moves bool) (err error) {

@@ -183,6 +183,20 @@ groups:
         annotations:
           summary: "A rollout cannot begin."
           runbook: forgeyard explain FY-SVC-024
+      - alert: ForgeyardDomainFailing
+        expr: max by (job) (forgeyard_service_problems{code="FY-DOMAIN-020"}) > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "The visitors of a domain get an error."
+          runbook: forgeyard explain FY-DOMAIN-020
+      - alert: ForgeyardCertificateExpiring
+        expr: max by (job) (forgeyard_service_problems{code="FY-DOMAIN-021"}) > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "A certificate expires soon, or cannot be renewed."
+          runbook: forgeyard explain FY-DOMAIN-021
       - alert: ForgeyardNodeUnready
         expr: max by (job, instance) (forgeyard_finding_active{code="FY-CHECK-032"}) == 1
         for: 5m

@@ -315,3 +315,23 @@ tests:
         exp_alerts:
           - exp_labels: {job: f, severity: warning}
             exp_annotations: {summary: "A rollout cannot begin.", runbook: forgeyard explain FY-SVC-024}
+  - interval: 1m
+    input_series:
+      - {series: 'forgeyard_service_problems{job="f",instance="a",code="FY-DOMAIN-020"}', values: '0x5 1x60'}
+    alert_rule_test:
+      - {alertname: ForgeyardDomainFailing, eval_time: 8m}
+      - alertname: ForgeyardDomainFailing
+        eval_time: 30m
+        exp_alerts:
+          - exp_labels: {job: f, severity: warning}
+            exp_annotations: {summary: "The visitors of a domain get an error.", runbook: forgeyard explain FY-DOMAIN-020}
+  - interval: 1m
+    input_series:
+      - {series: 'forgeyard_service_problems{job="f",instance="a",code="FY-DOMAIN-021"}', values: '0x5 1x60'}
+    alert_rule_test:
+      - {alertname: ForgeyardCertificateExpiring, eval_time: 8m}
+      - alertname: ForgeyardCertificateExpiring
+        eval_time: 30m
+        exp_alerts:
+          - exp_labels: {job: f, severity: warning}
+            exp_annotations: {summary: "A certificate expires soon, or cannot be renewed.", runbook: forgeyard explain FY-DOMAIN-021}

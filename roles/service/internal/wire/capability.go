@@ -27,11 +27,13 @@ const (
 	CanProcesses  Capability = "processes"
 	CanCommands   Capability = "commands" // tasks and exec
 	CanImage      Capability = "images"
+	CanDomains    Capability = "domains"
+	CanStatic     Capability = "static"
 )
 
 // Capabilities lists what the keeper of this build can do.
 func Capabilities() []Capability {
-	return []Capability{CanLease, CanCheck, CanProbe, CanDeactivate, CanWritable, CanSignalMain, CanStopFirst, CanStore, CanProcesses, CanCommands, CanImage}
+	return []Capability{CanLease, CanCheck, CanProbe, CanDeactivate, CanWritable, CanSignalMain, CanStopFirst, CanStore, CanProcesses, CanCommands, CanImage, CanDomains, CanStatic}
 }
 
 // Needs lists what a keeper must be able to do to run a revision.
@@ -51,6 +53,8 @@ func Needs(r model.Revision) (needs []Capability) {
 	need(CanProcesses, len(s.Processes) > 0)
 	need(CanCommands, len(s.Tasks) > 0)
 	need(CanImage, s.Image != "")
+	need(CanDomains, r.Routed)
+	need(CanStatic, len(s.Static) > 0)
 	return needs
 }
 

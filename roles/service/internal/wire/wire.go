@@ -55,7 +55,8 @@ type FromHost struct {
 	Report *Report    `json:"report,omitempty"`
 	Logs   *LogAnswer `json:"logs,omitempty"`
 	// KeeperError says that the keeper cannot be reached; a pointer to "" that it can again. The host counts as absent meanwhile.
-	KeeperError *string `json:"keeper_error,omitempty"`
+	KeeperError *string            `json:"keeper_error,omitempty"`
+	Traffic     map[string]Traffic `json:"traffic,omitempty"` // by environment
 }
 
 // LogRequest asks for the last lines of an environment's output, at most MaxLogBytes of them. The ID 0 is the link's
@@ -116,6 +117,8 @@ type Order struct {
 	// Lease names the rollout whose `before`, if it has started, may run to its own end even if that rollout has failed
 	// or ended. The coordinator starts no other one meanwhile.
 	Lease string `json:"lease,omitempty"`
+	// Domains is the digest of the environment's Domains, which the host fetches; "": it has none.
+	Domains string `json:"domains,omitempty"`
 	// Commands are offered to the host, or run on it. It starts one only once it has claimed it, and reports its end
 	// until the order no longer names it.
 	Commands []string `json:"commands,omitempty"`
@@ -185,6 +188,9 @@ type Report struct {
 	Processes string          `json:"processes,omitempty"` // see model.HostStatus
 	Switching bool            `json:"switching,omitempty"` // the workers of Serving have not all been steady yet
 	Commands  []CommandReport `json:"commands,omitempty"`
+
+	Domains       string `json:"domains,omitempty"`        // the digest of those that it serves
+	DomainProblem string `json:"domain_problem,omitempty"` // why it does not serve those of the order
 
 	// The last rollout that the host has heard of. These fields stay after it has ended.
 	Rollout string     `json:"rollout,omitempty"`

@@ -48,7 +48,8 @@ func withEnv(run func(c *cobra.Command, name string, rest []string) error) func(
 
 const environmentExample = `  name: shop/production
   hosts: [env=production, role=web]  # a host must carry all these labels
-  listen: ":8080"                    # for an HTTP service
+  domains: [shop.example.org]        # for an HTTP service, with HTTPS
+  listen: ":8080"                    # or a port of its own, or both
   env: {LOG_LEVEL: info}
   follow: shop/stable                # deploy what this channel publishes
   rollout: {canary: 1, soak: 2m}     # the default is all at once`
@@ -56,7 +57,7 @@ const environmentExample = `  name: shop/production
 func (a *app) envSetCommand() *cobra.Command {
 	return &cobra.Command{
 		Use: "set FILE", Short: "Create an environment, or change its settings", Args: shell.Args(1, 1, "FILE"), Example: environmentExample,
-		Long: "Store an environment's settings from a YAML file, or from standard input with -. A running service gets them with its next deployment.",
+		Long: "Store an environment's settings from a YAML file, or from standard input with -. A running service gets them with its next deployment, and its domains at once.",
 		RunE: func(c *cobra.Command, given []string) error {
 			in := a.IO.In
 			if given[0] != "-" {
@@ -185,6 +186,10 @@ func environmentResult(e model.Environment) shell.Result {
 		}
 		p.Labelled(facts)
 		drawHostStatuses(p, e.Hosts, e.Latest != nil && e.Latest.State == model.Running)
+		if len(e.Domains) > 0 {
+			p.Line("")
+			drawDomains(p, e.Domains, false)
+		}
 		if len(e.Tasks) > 0 {
 			p.Line("")
 			drawTasks(p, e.Tasks)

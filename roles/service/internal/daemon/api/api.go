@@ -14,6 +14,7 @@ import (
 	"github.com/forgeyard/forgeyard/cluster/access"
 	"github.com/forgeyard/forgeyard/fsm"
 	"github.com/forgeyard/forgeyard/roles/events"
+	"github.com/forgeyard/forgeyard/roles/internal/vault"
 	"github.com/forgeyard/forgeyard/roles/service/internal/daemon/record"
 	"github.com/forgeyard/forgeyard/roles/service/internal/wire"
 	"github.com/forgeyard/forgeyard/roles/service/model"
@@ -26,7 +27,9 @@ type API struct {
 	View     func() cluster.View
 	Bus      *events.Bus
 	Releases record.Releases
-	Runnable bool // this daemon's configuration has the DeploymentCoordinator
+	Runnable bool         // this daemon's configuration has the DeploymentCoordinator
+	ACME     bool         // it has an account too
+	Vault    *vault.Vault // nil: no certificate can be stored
 	ReadLog  func(ctx context.Context, host model.Host, environment string, lines int, after string) model.HostLog
 	Stream   func(ctx context.Context, host model.Host, environment string, r wire.StreamRequest) (wire.StreamAnswer, error)
 	// CheckSecrets returns a line for each secret that the host cannot give to the environment.
@@ -86,6 +89,7 @@ func (a API) Routes() []access.Route {
 	for i, r := range routes {
 		routes[i].Scope = a.scopeOf(r.Method, r.Pattern)
 	}
+	routes = append(routes, a.domainRoutes()...)
 	return routes
 }
 

@@ -16,6 +16,7 @@ import (
 	"github.com/forgeyard/forgeyard/cluster/access"
 	"github.com/forgeyard/forgeyard/fsm"
 	"github.com/forgeyard/forgeyard/roles/events"
+	"github.com/forgeyard/forgeyard/roles/internal/query"
 	"github.com/forgeyard/forgeyard/roles/service/internal/daemon/record"
 	"github.com/forgeyard/forgeyard/roles/service/model"
 	"github.com/forgeyard/forgeyard/roles/store"
@@ -53,11 +54,12 @@ func (p place) document() model.Environment {
 		latest = p.Newest
 	}
 	doc := model.Environment{Name: p.Name, Settings: p.Settings, SetBy: p.SetBy, SetAt: p.SetAt, Hosts: p.hostStatuses(latest)}
-	doc.Tasks = p.taskStatuses()
+	doc.Tasks, doc.Domains = p.taskStatuses(), p.domains()
 	_, doc.Behind = p.Course(p.Now)
 	if live := p.Live; live != nil && live.Ordinal > p.Since {
 		doc.Live = new(live.Document())
 		doc.Changed = p.Serves() && (live.Revision.Listen != p.Settings.Listen || !maps.Equal(live.Revision.Env, p.Settings.Env) ||
+			live.Revision.Routed != (p.Settings.Listen == "" && p.Settings.Public()) ||
 			!maps.Equal(live.Revision.Count, p.Settings.Count) || !sameLabels(live.Selector, p.Settings.Hosts))
 	}
 	if latest != nil && latest != p.Live && latest.Ordinal > p.Since {
@@ -119,7 +121,12 @@ func (a API) set(w http.ResponseWriter, r *http.Request) (int, model.Environment
 	if err := a.maySet(r.Context(), settings); err != nil {
 		return 0, model.Environment{}, err
 	}
-	if _, err := a.Store.Exec(r.Context(), setSQL, settings.Name, settings, caller(r)); err != nil {
+	if err := a.checkDomains(r.Context(), settings); err != nil {
+		return 0, model.Environment{}, err
+	}
+	if _, err := a.Store.Exec(r.Context(), setSQL, settings.Name, settings, caller(r)); query.State(err) == uniqueViolation {
+		return 0, model.Environment{}, model.ErrDomain.Because("another environment has just taken one of the domains").Hinted("see: forgeyard domain list")
+	} else if err != nil {
 		return 0, model.Environment{}, err
 	}
 	a.Bus.Notify(events.Rollouts)

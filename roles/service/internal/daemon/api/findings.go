@@ -40,6 +40,8 @@ var kinds = []health.Finding{
 	{Code: CodeBehind, Severity: health.SeverityWarning, Summary: "environments that are behind their channel", Fix: "forgeyard env status"},
 	{Code: CodeTroubled, Severity: health.SeverityWarning, Summary: "hosts that serve what is live, and have a problem", Fix: "forgeyard env status"},
 	{Code: CodeTask, Severity: health.SeverityWarning, Summary: "tasks whose last start failed, or was lost or missed", Fix: "forgeyard env tasks"},
+	{Code: CodeDomainFailing, Severity: health.SeverityFailure, Summary: "domains whose visitors get an error", Fix: "forgeyard env status"},
+	{Code: CodeDomainWarning, Severity: health.SeverityWarning, Summary: "certificates that expire soon or cannot be renewed", Fix: "forgeyard env status"},
 }
 
 // problem is one case of a finding.
@@ -51,6 +53,7 @@ func problems(s record.Snapshot) map[string][]problem {
 	add := func(code, environment, format string, args ...any) {
 		found[code] = append(found[code], problem{environment, fmt.Sprintf(format, args...)})
 	}
+	domainProblems(s, add)
 	for _, stray := range s.Strays {
 		if r := stray.Report; r.Serving != "" {
 			add(CodeHolds, r.Environment, "%s runs %s, and the database does not have the environment", stray.Host, r.Version)
@@ -138,6 +141,7 @@ type Gauges struct {
 func (Gauges) Describe(out chan<- *prometheus.Desc) {
 	out <- hostsMetric
 	out <- problemsMetric
+	out <- expiryMetric
 }
 
 // Collect implements prometheus.Collector.
@@ -151,6 +155,7 @@ func (g Gauges) Collect(out chan<- prometheus.Metric) {
 	if !ok {
 		return
 	}
+	collectExpiry(s, out)
 	all, present := problems(s), 0
 	for _, f := range kinds {
 		out <- prometheus.MustNewConstMetric(problemsMetric, prometheus.GaugeValue, float64(len(all[f.Code])), f.Code)

@@ -280,7 +280,7 @@ func (l *link) understands(o *wire.Order) bool {
 func (x *exchanger) order(o record.Order) *wire.Order {
 	w := o.Wanted
 	order := &wire.Order{Environment: o.Environment, Stamp: o.Stamp, Leave: w.Leave, Lease: w.Lease, Live: wire.Decision{ID: w.Live, Number: w.Number}}
-	order.Commands = strings.Fields(w.Commands)
+	order.Commands, order.Domains = strings.Fields(w.Commands), w.Domains
 	host := model.Host{Labels: strings.Fields(w.Labels)}
 	if live := x.rollouts[w.Live]; w.Runs && live.Revision != nil {
 		order.Live.Instance = &wire.Instance{ID: live.Instance, Revision: live.Revision.On(host)}

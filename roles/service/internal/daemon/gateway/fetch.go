@@ -56,6 +56,9 @@ func (g *Gateway) open(ctx context.Context, host string, f wire.Fetch) (io.ReadC
 	if claim, ok := f.ClaimOf(); ok {
 		return g.openGrant(ctx, host, f.Environment, claim)
 	}
+	if f.AsksForDomains() {
+		return g.openDomains(ctx, host, f.Environment)
+	}
 	digest, err := artifact.ParseDigest(f.Digest)
 	if err != nil || model.CheckName(f.Environment) != nil || f.Offset < 0 {
 		return nil, errNotAssigned

@@ -48,7 +48,8 @@ type Config struct {
 // Gateway holds the links of the hosts that are connected to this daemon.
 type Gateway struct {
 	Config
-	wake *loop.Wake
+	Traffic Traffic
+	wake    *loop.Wake
 
 	mu    sync.Mutex
 	links map[string]*link // by host
@@ -162,8 +163,9 @@ func (g *Gateway) serveLink(ctx context.Context, host string, hello wire.Hello, 
 	}()
 	for {
 		frame, err := read[wire.FromHost](ctx, s)
-		if err == nil && frame.Logs != nil && frame.Report == nil { // PostgreSQL has no part in it
+		if err == nil && (frame.Logs != nil || frame.Traffic != nil) && frame.Report == nil { // PostgreSQL has no part in it
 			g.mu.Lock()
+			g.Traffic.add(l, frame.Traffic)
 			err = l.receive(frame)
 			g.mu.Unlock()
 		} else if err == nil {
@@ -238,6 +240,7 @@ const (
 func storable(r wire.Report) wire.Report {
 	r.Log = r.Log[max(0, len(r.Log)-maxLogLines):]
 	texts := []*string{&r.Decision, &r.Serving, &r.Revision, &r.Version, &r.Problem, &r.Rejected, &r.Rollout, (*string)(&r.Step), &r.Failure, &r.Files, &r.Warning, &r.Before, &r.Processes, &r.Image}
+	texts = append(texts, &r.Domains, &r.DomainProblem)
 	r.Commands = storableCommands(r.Commands)
 	for i := range r.Log {
 		texts = append(texts, &r.Log[i])

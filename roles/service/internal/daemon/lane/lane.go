@@ -41,7 +41,9 @@ type Config struct {
 	Releases  record.Releases
 	Retention time.Duration                               // of rollouts that have ended; 0: they stay
 	Before    func(environment string, phase model.Phase) // may block: the phase is about to be stored; "" for a receipt
-	Logger    *slog.Logger
+	// Issue starts the work on certificates that is due.
+	Issue  func(context.Context, cluster.RoleGuard, record.Snapshot, *loop.Lanes[string])
+	Logger *slog.Logger
 }
 
 // Lane drives the rollouts of all environments.
@@ -117,6 +119,9 @@ func (r *run) step(ctx context.Context, g cluster.RoleGuard) (next time.Duration
 func (r *run) stepEach(ctx context.Context, g cluster.RoleGuard, view cluster.View, s record.Snapshot) (next time.Duration, err error) {
 	if r.since.IsZero() {
 		r.since = s.Now
+	}
+	if r.Issue != nil && view.Feature >= fsm.Feature4 {
+		r.Issue(ctx, g, s, r.follows)
 	}
 	hosts := map[string]model.Host{}
 	for _, h := range s.Hosts {

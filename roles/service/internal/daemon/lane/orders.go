@@ -19,8 +19,12 @@ type newOrder struct {
 
 // orders returns the orders that need a new stamp, and the hosts whose order has served its purpose.
 func (p *planner) orders() (stamp []newOrder, done []string) {
+	domains := record.DigestOf(p.Domains)
 	for _, h := range p.snapshot.Hosts {
 		wanted, member := p.wanted(h)
+		if member {
+			wanted.Domains = domains
+		}
 		old, ordered := p.Orders[h.Name]
 		report := p.Reports[h.Name]
 		current := old.Wanted == wanted && old.Generation == p.generation && old.Epoch == p.epoch

@@ -119,7 +119,8 @@ type Wanted struct {
 	Step    model.Step `json:"step,omitempty"`
 	Before  bool       `json:"before,omitempty"`
 	Traffic bool       `json:"traffic,omitempty"`
-	Lease   string     `json:"lease,omitempty"` // the rollout whose `before` may finish
+	Lease   string     `json:"lease,omitempty"`   // the rollout whose `before` may finish
+	Domains string     `json:"domains,omitempty"` // their digest
 	// These are lists with spaces, so that two orders can be compared.
 	Commands string `json:"commands,omitempty"`
 	Labels   string `json:"labels,omitempty"` // of the host, if they decide which processes it runs
@@ -158,6 +159,7 @@ type Environment struct {
 	Reports   map[string]wire.Report `db:"-"`
 	Commands  []Command              `db:"-"` // that have not ended, oldest first
 	Schedules []Schedule             `db:"-"`
+	Domains   []Domain               `db:"-"`
 	// selected has the hosts that the settings, the live rollout or the running one select.
 	selected map[string]bool
 }
@@ -234,6 +236,7 @@ func Read(batch func(func(*pgx.Batch)) error, name string) (s Snapshot, err erro
 	var orders []Order
 	var reports []Report
 	var commands commandRows
+	var domains []Domain
 	err = batch(func(b *pgx.Batch) {
 		// Reports come first: one that is newer than its environment's row would look like a hold.
 		query.Structs(b, &reports, `SELECT host, report FROM forge.host_reports WHERE $1 IN ('', environment)`, name)
@@ -245,6 +248,7 @@ func Read(batch func(func(*pgx.Batch)) error, name string) (s Snapshot, err erro
 			err = row.Scan(&h.Name, &h.Labels, &h.Present, &h.KeeperError, &h.Node, &h.Build, &h.LastSeen, &h.Capabilities)
 			return h, err
 		}, hostsSQL)
+		query.Structs(b, &domains, DomainsSQL, name)
 		query.Row(b, &s.Now, `SELECT coordination.clock()`)
 	})
 	byName := map[string]*Environment{}
@@ -260,6 +264,11 @@ func Read(batch func(func(*pgx.Batch)) error, name string) (s Snapshot, err erro
 	for _, o := range orders {
 		if e := byName[o.Environment]; e != nil {
 			e.Orders[o.Host] = o
+		}
+	}
+	for _, d := range domains {
+		if e := byName[d.Environment]; e != nil {
+			e.Domains = append(e.Domains, d)
 		}
 	}
 	for _, r := range reports {

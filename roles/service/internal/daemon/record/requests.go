@@ -178,7 +178,7 @@ func (s Snapshot) Incapable(hosts []string, needs []wire.Capability) string {
 		return ""
 	}
 	slices.Sort(lacking)
-	return fmt.Sprintf("the keeper of %s is too old for this service: it lacks %s; run forgeyard fleet upgrade, and then on one host at a time: systemctl restart forgeyard-keeper",
+	return fmt.Sprintf("the keeper of %s is too old for this service: it lacks %s; run forgeyard fleet upgrade --restart-keepers, or after an upgrade by hand, on one host at a time: systemctl restart forgeyard-keeper",
 		Names(old), strings.Join(slices.Compact(lacking), ", "))
 }
 

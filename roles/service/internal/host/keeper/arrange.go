@@ -104,14 +104,12 @@ func (e *environment) arrange() {
 
 func (e *environment) route() {
 	switch u := e.front; {
-	case u == nil && isHTTP(e.target()) && e.ctx.Err() == nil: // its predecessor is still stopping
+	case u == nil && answers(e.target()) && e.ctx.Err() == nil: // its predecessor is still stopping
 		e.router.Hold()
-	case u == nil || !isHTTP(&u.Instance):
+	case u == nil:
 		e.router.Route(nil)
-	case u.backend == nil:
-		e.router.Hold()
 	default:
-		e.router.Route(u.backend)
+		e.router.Set(u.backend, u.backend == nil && isHTTP(&u.Instance), e.mounts(&u.Instance))
 	}
 }
 

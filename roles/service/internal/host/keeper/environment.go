@@ -44,6 +44,7 @@ type environment struct {
 
 	units         map[string]*unit // by instance
 	crew          crew
+	domains       domains
 	commands      map[string]*once // by id
 	front         *unit            // serves, or is about to
 	retiring      int              // units that are still draining or stopping
@@ -64,7 +65,7 @@ func newEnvironment(ctx context.Context, k *keeper, name string) *environment {
 	ctx, end := context.WithCancel(ctx)
 	return &environment{
 		keeper: k, ctx: ctx, end: end, name: name, folder: k.folder(name), log: k.Logger.With("environment", name),
-		output: &output{file: k.folder(name).path("output.log")}, router: proxy.NewRouter(k.Trust),
+		output: &output{file: k.folder(name).path("output.log")}, router: k.Proxy.Router(name),
 		events: make(chan func()), wake: make(chan struct{}, 1), units: map[string]*unit{}, commands: map[string]*once{}, ports: map[string]openPort{},
 	}
 }
@@ -84,7 +85,9 @@ func (e *environment) run() {
 	if found, err := e.load(); err != nil {
 		e.log.Error("the stored state cannot be read; waiting for an order", "err", err)
 	} else if found {
-		e.askUntil = time.Now().Add(askAtBoot)
+		if !e.isSuccessor() { // otherwise its processes are running
+			e.askUntil = time.Now().Add(askAtBoot)
+		}
 		e.resumeAfterBoot()
 		e.reconcile()
 	}
@@ -115,6 +118,7 @@ func (e *environment) shutDown() {
 	e.retireAllBut(nil)
 	e.arrangeCrew(nil)
 	e.openPorts(nil)
+	e.dropDomains()
 	e.work.Wait()
 	e.output.close()
 }
@@ -154,6 +158,7 @@ func (e *environment) reconcile() {
 		problem = err.Error()
 		e.wakeAt(time.Now().Add(time.Second))
 	}
+	e.syncDomains()
 	e.prune()
 	e.link.report(e.report(problem), e.resend)
 	e.resend = false
@@ -224,6 +229,9 @@ func (e *environment) report(problem string) wire.Report {
 	}
 	r.Problem, r.Image, r.Commands = problem, p.Image, e.reportCommands()
 	e.reportCrew(&r)
+	if r.DomainProblem = cmp.Or(e.domains.portError, e.domains.problem); r.DomainProblem == "" {
+		r.Domains = e.domains.served.Digest
+	}
 	return r
 }
 

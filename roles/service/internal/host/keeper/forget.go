@@ -62,7 +62,7 @@ func (e *environment) forget() {
 		return
 	}
 	e.output.remove()
-	if err := errors.Join(os.RemoveAll(e.folder.revisions()), os.RemoveAll(e.folder.staging()), os.RemoveAll(e.folder.secrets()), os.RemoveAll(e.folder.path(stateFile))); err != nil {
+	if err := errors.Join(os.RemoveAll(e.folder.revisions()), os.RemoveAll(e.folder.staging()), os.RemoveAll(e.folder.secrets()), os.RemoveAll(e.folder.path(domainsFile)), os.RemoveAll(e.folder.path(stateFile))); err != nil {
 		e.log.Warn("cannot delete the environment's state", "err", err)
 		return
 	}

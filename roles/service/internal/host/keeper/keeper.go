@@ -5,6 +5,7 @@
 package keeper
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -21,18 +22,23 @@ import (
 	"time"
 
 	"github.com/forgeyard/forgeyard/roles/service/internal/host/proxy"
+	"github.com/forgeyard/forgeyard/roles/service/internal/wire"
 	"github.com/forgeyard/forgeyard/transport/backoff"
 )
 
-// Config is what a keeper needs. All fields but Bind are required.
+// Config is what a keeper needs. The first three fields, Machine and Logger are required.
 type Config struct {
-	Host    string      // its name
-	Dir     string      // absolute
-	Secrets string      // holds PROJECT/NAME/SECRET
-	Bind    string      // the IP address of public ports whose `listen` names none
-	Trust   proxy.Trust // whose X-Forwarded-* headers count
+	Host    string     // its name
+	Dir     string     // absolute
+	Secrets string     // holds PROJECT/NAME/SECRET
+	Bind    string     // the IP address of public ports whose `listen` names none
+	Ports   wire.Ports // of domains; zero: the usual ones
+	Proxy   *proxy.Hub // nil: one that serves in this process
 	Machine Machine
 	Logger  *slog.Logger
+	// Succession replaces the keeper's binary after each value from Replace. Both may be nil.
+	Succession Succession
+	Replace    <-chan os.Signal
 }
 
 // askAtBoot is how long a keeper waits for orders before it starts the last finalized revisions.
@@ -44,16 +50,23 @@ type keeper struct {
 	Config
 	link  *linkSide
 	tasks sync.WaitGroup
+	doors doors
 
 	mu           sync.Mutex
 	environments map[string]*environment
 	awaited      map[string]string // by environment: the public address that its decision needs, and that is taken
+	healthy      []string          // the keys of the units that the last binary has left healthy, until they are adopted
 }
 
 // Keep runs a keeper, which the link reaches through listener. When ctx ends it drains and stops the services, and
 // closes listener. No other keeper may use the folder, and no process of an earlier one may be left.
 func Keep(ctx context.Context, cfg Config, listener net.Listener) error {
 	k := &keeper{Config: cfg, link: newLinkSide(), environments: map[string]*environment{}, awaited: map[string]string{}}
+	k.Ports, k.Proxy = cmp.Or(cfg.Ports, wire.UsualPorts()), cmp.Or(cfg.Proxy, proxy.NewHub(proxy.Trust{}, nil))
+	k.doors.open = map[proxy.Door]Port{}
+	if k.isSuccessor() {
+		k.healthy = slices.Clone(k.Succession.Inherited())
+	}
 	ctx, cancel := context.WithCancel(ctx)
 	defer k.tasks.Wait()
 	defer cancel()
@@ -67,6 +80,9 @@ func Keep(ctx context.Context, cfg Config, listener net.Listener) error {
 		if name := path.Dir(file); environmentName.MatchString(name) {
 			k.environment(ctx, name)
 		}
+	}
+	if k.Succession != nil {
+		k.tasks.Go(func() { k.replaceOn(ctx, k.Replace) })
 	}
 	for {
 		conn, err := listener.Accept()

@@ -18,7 +18,7 @@ type Machine interface {
 	// Run returns when the command and all its descendants have ended; nil means exit status 0. When ctx ends they
 	// get SIGTERM, and SIGKILL after the command's Grace.
 	Run(ctx context.Context, c Command) error
-	// Listen opens a public port of an environment.
+	// Listen opens a public port of an environment, or a proxy.Door. A machine whose proxy is another process has that do what h does.
 	Listen(environment, address string, h http.Handler) (Port, error)
 	// ReservePort returns a free port on 127.0.0.1 for a process to listen on.
 	ReservePort() (port int, release func(), err error)
@@ -67,6 +67,7 @@ type Command struct {
 	Writable   []string // folders below Dir that its user must be able to write to
 	Started    func()   // called once the process exists
 
+	Key       string      // names a long-running process, so that the keeper's next binary can adopt it
 	Name      string      // of its process or task, such as worker.2; "" if it has none
 	Attached  *Attachment // takes the place of Output
 	Image     *Image      // it runs in a container of this; without Argv, the image's command does

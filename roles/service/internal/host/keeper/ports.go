@@ -22,9 +22,9 @@ func (e *environment) openPorts(target *wire.Instance) {
 	e.awaitPort()
 	needed := map[string]bool{}
 	for _, u := range e.units {
-		needed[u.Revision.Listen] = isHTTP(&u.Instance)
+		needed[u.Revision.Listen] = needed[u.Revision.Listen] || listens(&u.Instance)
 	}
-	if isHTTP(target) {
+	if listens(target) {
 		needed[target.Revision.Listen] = true
 	}
 	for listen, p := range e.ports {
@@ -52,7 +52,7 @@ func (e *environment) openPorts(target *wire.Instance) {
 
 func (e *environment) openPort(u *unit) error {
 	listen := u.Revision.Listen
-	if _, open := e.ports[listen]; open || !isHTTP(&u.Instance) {
+	if _, open := e.ports[listen]; open || !listens(&u.Instance) {
 		return nil
 	}
 	if e.mustYield(listen) {

@@ -64,11 +64,12 @@ func (k *keeper) serveSession(life context.Context, conn *local.Conn, opening lo
 	defer cancel()
 	context.AfterFunc(ctx, func() { _ = conn.Close() })
 	s := &session{ended: ctx.Done(), end: cancel, wake: make(chan struct{}, 1)}
-	s.queue = []local.FromKeeper{toDaemon(wire.FromHost{Keeper: &wire.Keeper{Capabilities: wire.Capabilities()}})}
+	s.queue = []local.FromKeeper{toDaemon(wire.FromHost{Keeper: &wire.Keeper{Capabilities: append(wire.Capabilities(), k.Ports.Capabilities()...)}})}
 	k.join(opening.Cluster)
 	k.link.begin(s)
 	defer k.link.finish(s)
 	k.tasks.Go(func() { k.link.write(s, conn) })
+	k.tasks.Go(func() { k.sendTraffic(s) })
 	for heard := time.Now(); ; heard = time.Now() {
 		m, err := local.Receive[wire.ToHost](conn)
 		if err == nil && opening.Pings && local.Stale(heard) { // the next session brings the present orders

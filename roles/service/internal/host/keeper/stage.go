@@ -107,6 +107,9 @@ func (s stager) stage(ctx context.Context) (err error) {
 	if err := s.makeWritable(tree); err != nil {
 		return badRelease{err}
 	}
+	if err := s.checkStatic(tree); err != nil {
+		return err
+	}
 	if err := publish(ctx, tree); err != nil {
 		return err
 	}

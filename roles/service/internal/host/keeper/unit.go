@@ -130,7 +130,7 @@ func (u *unit) activate(ctx context.Context) error {
 	if err := e.folder.link(u.Revision.ID); err != nil {
 		return fmt.Errorf("the link `current` cannot be moved: %w", err)
 	}
-	if len(s.Activate) > 0 {
+	if !e.wasHealthy(u.key()) && len(s.Activate) > 0 {
 		if err := e.runOnce(ctx, u.Revision, Activate, s.Activate, time.Duration(s.Timeout), &u.tail); err != nil {
 			return err
 		}
@@ -147,7 +147,7 @@ func (u *unit) activate(ctx context.Context) error {
 // runProcess returns when the process and all its descendants have ended.
 func (u *unit) runProcess(ctx context.Context) {
 	e, rev := u.e, u.Revision
-	port, release, err := e.Machine.ReservePort()
+	port, release, err := u.reservePort()
 	if err != nil {
 		u.ended(ctx, err)
 		return
@@ -161,7 +161,7 @@ func (u *unit) runProcess(ctx context.Context) {
 	defer func() { stop(); <-gone }()
 	go func() {
 		defer close(gone)
-		c := Command{Purpose: Run, Argv: rev.Service.Run, Env: map[string]string{"PORT": strconv.Itoa(port)}, Started: func() { close(started) }}
+		c := Command{Purpose: Run, Key: u.key(), Argv: rev.Service.Run, Env: map[string]string{"PORT": strconv.Itoa(port)}, Started: func() { close(started) }}
 		if c.Name, c.ImagePort = u.processName(), rev.Service.Port; rev.Kind() == model.HTTP || rev.Service.Health.HTTP != "" {
 			c.Publish = port
 		}
@@ -182,6 +182,9 @@ func (u *unit) runProcess(ctx context.Context) {
 	}
 	select {
 	case <-started:
+		if e.wasHealthy(u.key()) { // a busy process may be slow to answer a probe
+			e.post(func() { u.healthy, u.steady, u.wasSteady, u.backend = true, true, true, backend })
+		}
 		err = u.monitor(alive, u.portProbe(address, backend), backend)
 	case <-alive.Done():
 	}

@@ -19,6 +19,8 @@ import (
 	"time"
 
 	"github.com/forgeyard/forgeyard/roles/internal/supervisor"
+	"github.com/forgeyard/forgeyard/roles/service/internal/host/front"
+	"github.com/forgeyard/forgeyard/roles/service/internal/host/inherit"
 	"github.com/forgeyard/forgeyard/roles/service/internal/host/keeper"
 	"github.com/forgeyard/forgeyard/roles/service/internal/host/proxy"
 )
@@ -38,29 +40,54 @@ type Machine struct {
 
 	assigning  sync.Mutex // of users
 	containers containers
+	front      *front.Front
+	running    running
+	healthy    []string // as the last binary has left it
 }
 
-// Open locks a keeper's folder, and returns once no process of an earlier keeper is left. With users, each environment
-// runs as a user of its own.
-func Open(dir string, users bool, log *slog.Logger) (*Machine, error) {
-	lock, err := os.OpenFile(filepath.Join(dir, "keeper.lock"), os.O_CREATE|os.O_RDONLY, 0o600)
-	if err != nil {
+// Config says how a machine runs things.
+type Config struct {
+	Dir        string
+	Users      bool // each environment runs as a user of its own
+	Trust      proxy.Trust
+	SecurePort int // of domains
+	Logger     *slog.Logger
+}
+
+// Open locks a keeper's folder, and returns once no process of an earlier keeper is left. If the keeper has executed
+// this binary in its own place, Open takes its processes over instead.
+func Open(cfg Config) (*Machine, error) {
+	m := &Machine{dir: cfg.Dir, users: cfg.Users, log: cfg.Logger, running: running{lasting: map[string]*supervised{}, inherited: map[string]*supervised{}}}
+	public := front.Config{Files: filepath.Join(cfg.Dir, "environments"), Trust: cfg.Trust, SecurePort: cfg.SecurePort, Logger: cfg.Logger}
+	if os.Geteuid() == 0 && (cfg.Users || isMapped(proxyUser)) {
+		public.User = proxyUser
+	}
+	m.front = front.New(public)
+	left, err := inherit.Receive[estate]()
+	if err = errors.Join(err, os.MkdirAll(public.Files, 0o755)); err != nil {
+		return nil, err
+	} else if left != nil {
+		return m, m.inherit(left)
+	}
+	if m.lock, err = os.OpenFile(filepath.Join(cfg.Dir, "keeper.lock"), os.O_CREATE|os.O_RDONLY, 0o600); err != nil {
 		return nil, err
 	}
-	m := &Machine{dir: dir, users: users, log: log, lock: lock}
-	if err = syscall.Flock(int(lock.Fd()), syscall.LOCK_EX|syscall.LOCK_NB); errors.Is(err, syscall.EWOULDBLOCK) {
+	if err = syscall.Flock(int(m.lock.Fd()), syscall.LOCK_EX|syscall.LOCK_NB); errors.Is(err, syscall.EWOULDBLOCK) {
 		err = ErrInUse
 	} else if err == nil {
 		err = m.endLeftovers()
 	}
 	if err != nil {
-		return nil, errors.Join(err, lock.Close())
+		return nil, errors.Join(err, m.lock.Close())
 	}
 	return m, nil
 }
 
-// Close unlocks the folder.
-func (m *Machine) Close() error { return m.lock.Close() }
+// Close ends the proxy and unlocks the folder.
+func (m *Machine) Close() error {
+	m.front.Close()
+	return m.lock.Close()
+}
 
 // guard is the file on which each supervisor holds a shared lock until its processes have ended.
 func (m *Machine) guard() string { return filepath.Join(m.dir, "processes.lock") }
@@ -84,39 +111,16 @@ func (m *Machine) endLeftovers() error {
 	return supervisor.KillMarked([]string{m.mark()}, killTimeout)
 }
 
-// Listen opens a public port.
-func (m *Machine) Listen(_, address string, h http.Handler) (keeper.Port, error) {
-	listener, err := net.Listen("tcp", address)
+// Proxy returns the routes that the proxy's process serves.
+func (m *Machine) Proxy() *proxy.Hub { return m.front.Hub }
+
+// Listen opens a public port, which the proxy's process serves.
+func (m *Machine) Listen(door, address string, _ http.Handler) (keeper.Port, error) {
+	p, err := m.front.Listen(proxy.Door(door), address)
 	if err != nil {
 		return nil, err
 	}
-	p := &port{listener: listener, closed: make(chan struct{}), server: &http.Server{
-		Handler: h, ReadHeaderTimeout: time.Minute, ErrorLog: slog.NewLogLogger(m.log.Handler(), slog.LevelDebug),
-		DisableGeneralOptionsHandler: true,             // the service answers OPTIONS *
-		IdleTimeout:                  15 * time.Minute, // longer than balancers keep theirs, so that they are the ones who close
-	}}
-	go func() {
-		defer close(p.closed)
-		_ = p.server.Serve(listener) // returns when it is closed
-	}()
 	return p, nil
-}
-
-type port struct {
-	listener net.Listener
-	server   *http.Server
-	closed   chan struct{}
-}
-
-func (p *port) Close() {
-	_ = p.listener.Close()
-	<-p.closed
-}
-
-func (p *port) Drain(ctx context.Context) {
-	if p.server.Shutdown(ctx) != nil {
-		_ = p.server.Close()
-	}
 }
 
 // Private ports lie above those that Linux hands out by itself, so no connection takes one before the service listens.

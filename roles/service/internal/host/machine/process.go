@@ -14,6 +14,7 @@ import (
 	"math"
 	"os"
 	"os/exec"
+	"path/filepath"
 	"syscall"
 	"time"
 
@@ -23,6 +24,11 @@ import (
 
 // Run runs a command until it and all its descendants have ended.
 func (m *Machine) Run(ctx context.Context, c keeper.Command) (err error) {
+	inherited, leave := m.running.enter(c.Key)
+	defer leave()
+	if inherited != nil {
+		return m.adopt(ctx, c, inherited)
+	}
 	owner, err := m.prepareData(c.Data)
 	if err != nil {
 		return fmt.Errorf("its data folder: %w", err)
@@ -45,6 +51,12 @@ func (m *Machine) Run(ctx context.Context, c keeper.Command) (err error) {
 	if task.Env = append(task.Env, m.mark(), mark); !c.Until.IsZero() {
 		task.Deadline = supervisor.DeadlineIn(time.Until(c.Until))
 	}
+	if id := (identity{Mark: mark}); c.Key != "" {
+		if task.Container != nil {
+			id.Container = filepath.Base(filepath.Dir(task.Container.Lifeline))
+		}
+		return m.runLasting(ctx, c, task, id)
+	}
 	attached, err := attach(c, task.User)
 	if err != nil {
 		return err
@@ -53,7 +65,7 @@ func (m *Machine) Run(ctx context.Context, c keeper.Command) (err error) {
 	task.Attached, task.Terminal = attached != nil, attached != nil && attached.Terminal != nil
 	cmd, orders, reports, err := startSupervisor(c.Output, attached)
 	if err != nil {
-		return fmt.Errorf("start its supervisor: %w", err)
+		return notSupervised(err)
 	}
 	defer orders.Close()
 	defer reports.Close()
@@ -63,21 +75,32 @@ func (m *Machine) Run(ctx context.Context, c keeper.Command) (err error) {
 	ended := make(chan struct{})
 	defer close(ended)
 	attached.forward(ended, send)
-	defer context.AfterFunc(ctx, func() {
-		send(supervisor.Order{Stop: &c.Grace})
+	defer stopWith(ctx, orders, cmd.Process, c.Grace, ended)()
+	return outcome(c, readReports(reports, c.Started), mark, cmd.Process, cmd.Wait)
+}
+
+func notSupervised(err error) error { return fmt.Errorf("start its supervisor: %w", err) }
+
+// stopWith has a supervisor stop its command when ctx ends, and kills one that does not.
+func stopWith(ctx context.Context, orders io.Writer, p *os.Process, grace time.Duration, ended <-chan struct{}) (cancel func() bool) {
+	return context.AfterFunc(ctx, func() {
+		_ = json.NewEncoder(orders).Encode(supervisor.Order{Stop: &grace}) // it may have ended
 		select {
 		case <-ended:
-		case <-time.After(c.Grace + killTimeout):
-			_ = cmd.Process.Kill()
+		case <-time.After(grace + killTimeout):
+			_ = p.Kill()
 		}
-	})()
-	end := readReports(reports, c.Started)
+	})
+}
+
+// outcome waits for a supervisor whose reports have ended, and returns its command's result.
+func outcome(c keeper.Command, end *supervisor.End, mark string, p *os.Process, wait func() error) error {
 	if end == nil {
 		left := supervisor.KillMarked([]string{mark}, killTimeout)
-		return fmt.Errorf("its supervisor ended early: %w", cmp.Or(errors.Join(cmd.Wait(), left), io.EOF))
+		return fmt.Errorf("its supervisor ended early: %w", cmp.Or(errors.Join(wait(), left), io.EOF))
 	}
-	_ = cmd.Process.Kill() // its tree is gone; do not wait for its own exit
-	_ = cmd.Wait()         // for the rest of the output
+	_ = p.Kill() // its tree is gone; do not wait for its own exit
+	_ = wait()   // for the rest of the output
 	switch {
 	case end.Err != "" && end.Code != nil && c.Image == nil:
 		return notStarted{end.Err, keeper.ExitError{Code: *end.Code}}

@@ -4,18 +4,20 @@ package machine
 
 import (
 	"errors"
+	"fmt"
 	"io/fs"
 	"os"
 	"os/user"
 	"path/filepath"
 	"strconv"
+	"strings"
 	"syscall"
 
 	"github.com/forgeyard/forgeyard/transport/atomicfile"
 )
 
 // The ids that the keeper hands out. Neither useradd nor systemd uses this range (see systemd's UIDS-GIDS.md).
-const firstUser, lastUser = 60706, 61183
+const firstUser, lastUser, proxyUser = 60706, 61182, 61183
 
 type account struct {
 	name       string
@@ -139,4 +141,16 @@ func ownerOf(path string) (uid, gid uint32, err error) {
 	}
 	stat := info.Sys().(*syscall.Stat_t)
 	return stat.Uid, stat.Gid, nil
+}
+
+// isMapped reports whether an id exists in this process's user namespace. In a sandbox, root may be the only one.
+func isMapped(id int) bool {
+	text, _ := os.ReadFile("/proc/self/uid_map") // without it there are no namespaces
+	for line := range strings.Lines(string(text)) {
+		var first, outside, count int64
+		if _, err := fmt.Sscan(line, &first, &outside, &count); err == nil && first <= int64(id) && int64(id) < first+count {
+			return true
+		}
+	}
+	return len(text) == 0
 }

@@ -14,13 +14,19 @@ import (
 	"sync"
 	"sync/atomic"
 	"time"
+
+	"github.com/forgeyard/forgeyard/transport/backoff"
 )
 
 // Backend is one process of a service.
 type Backend struct {
+	address   string
+	hub       atomic.Pointer[Hub] // of the router that has had it
 	transport http.RoundTripper
 	proxy     httputil.ReverseProxy
 	tally     atomic.Pointer[Tally]
+
+	answered, failed atomic.Int64 // since the last Usage
 
 	open     atomic.Int64 // requests, WebSockets among them
 	draining atomic.Bool
@@ -49,7 +55,7 @@ func NewTransport() *http.Transport {
 
 // NewBackend returns the backend of the process that listens at address.
 func NewBackend(address string, transport http.RoundTripper) *Backend {
-	b := &Backend{transport: transport, idle: make(chan struct{}, 1)}
+	b := &Backend{address: address, transport: transport, idle: make(chan struct{}, 1)}
 	b.proxy = httputil.ReverseProxy{
 		Rewrite:      func(r *httputil.ProxyRequest) { rewrite(r, address) },
 		Transport:    counting{b},
@@ -81,6 +87,11 @@ func (b *Backend) leave() {
 // already route elsewhere.
 func (b *Backend) Drain(ctx context.Context) {
 	b.draining.Store(true)
+	if h := b.hub.Load(); h != nil && h.mirror != nil {
+		for pause := (backoff.Pause{First: 2 * time.Millisecond, Limit: 200 * time.Millisecond}); ctx.Err() == nil && b.Busy(); {
+			_ = pause.Sleep(ctx) // the loop's condition sees the end
+		}
+	}
 	for b.open.Load() > 0 && ctx.Err() == nil {
 		select {
 		case <-b.idle:
@@ -116,8 +127,15 @@ type counting struct{ *Backend }
 
 func (c counting) RoundTrip(req *http.Request) (*http.Response, error) {
 	res, err := c.transport.RoundTrip(req)
-	if t := c.tally.Load(); t != nil && req.Context().Err() == nil { // a client that gives up is no error of the service
-		t.add(err != nil || res.StatusCode >= 500)
+	if req.Context().Err() == nil { // a client that gives up is no error of the service
+		count, errs := &c.answered, int64(0)
+		if err != nil || res.StatusCode >= 500 {
+			count, errs = &c.failed, 1
+		}
+		count.Add(1)
+		if t := c.tally.Load(); t != nil {
+			t.add(1, errs)
+		}
 	}
 	if err != nil {
 		return nil, unanswered{err}
@@ -143,11 +161,8 @@ func (b *Backend) Count(share float64, least int, notify func()) *Tally {
 	return t
 }
 
-func (t *Tally) add(failed bool) {
-	requests, errs := t.requests.Add(1), t.errors.Load()
-	if failed {
-		errs = t.errors.Add(1)
-	}
+func (t *Tally) add(requests, errs int64) {
+	requests, errs = t.requests.Add(requests), t.errors.Add(errs)
 	if requests < t.least || float64(errs) <= t.share*float64(requests) || t.verdict.Load() != nil {
 		return
 	}

@@ -3,4 +3,9 @@
 package proxy
 
 // Busy reports whether the backend has a request that it has not finished.
-func (b *Backend) Busy() bool { return b.open.Load() > 0 }
+func (b *Backend) Busy() bool {
+	if h := b.hub.Load(); h != nil && h.mirror != nil {
+		return h.mirror.Busy(b.address)
+	}
+	return b.open.Load() > 0
+}

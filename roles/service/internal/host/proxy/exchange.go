@@ -11,6 +11,7 @@ import (
 	"strings"
 	"sync"
 	"sync/atomic"
+	"time"
 )
 
 // rewrite points a request at a process. The router has removed the forwarding headers of a client that is not trusted.
@@ -73,11 +74,14 @@ type answer struct {
 	http.ResponseWriter
 	upload *upload // nil without a body
 	http1  bool
+	own    bool // the proxy answers itself, from a file
+	router *Router
+	began  time.Time
 }
 
 // beginExchange returns the writer and the request to forward with.
-func beginExchange(w http.ResponseWriter, req *http.Request) (*answer, *http.Request) {
-	a := &answer{ResponseWriter: w, http1: req.ProtoMajor == 1}
+func beginExchange(w http.ResponseWriter, req *http.Request, r *Router) (*answer, *http.Request) {
+	a := &answer{ResponseWriter: w, http1: req.ProtoMajor == 1, router: r, began: time.Now()}
 	if req.ContentLength != 0 {
 		// Without this the server closes the body at the answer's first byte, and the transport then cuts the answer.
 		_ = http.NewResponseController(w).EnableFullDuplex() // HTTP/2 always is
@@ -93,8 +97,9 @@ func (a *answer) Unwrap() http.ResponseWriter { return a.ResponseWriter }
 
 func (a *answer) WriteHeader(status int) {
 	if h := a.Header(); status >= http.StatusOK {
+		a.router.count(status, time.Since(a.began))
 		for _, guessed := range []string{"Content-Type", "Date"} {
-			if _, sent := h[guessed]; !sent {
+			if _, sent := h[guessed]; !sent && !a.own {
 				h[guessed] = nil // the server adds neither then
 			}
 		}
@@ -109,7 +114,7 @@ func (a *answer) WriteHeader(status int) {
 // Write sends at once, because a slow answer may have a Content-Length too.
 func (a *answer) Write(p []byte) (int, error) {
 	n, err := a.ResponseWriter.Write(p)
-	if err == nil {
+	if err == nil && !a.own {
 		err = http.NewResponseController(a.ResponseWriter).Flush()
 	}
 	return n, err

@@ -8,6 +8,7 @@ import (
 	"errors"
 	"net"
 	"net/http"
+	"slices"
 	"sync/atomic"
 	"time"
 )
@@ -18,12 +19,16 @@ const holdLimit = 2 * time.Second
 // Router is the handler of a public port. One goroutine changes its route.
 type Router struct {
 	trust Trust
+	hub   *Hub // nil for a router by itself
 	route atomic.Pointer[route]
+	files atomic.Pointer[Files] // nil in the keeper's own hub
+	meter meter
 }
 
 type route struct {
 	backend  *Backend
 	hold     bool
+	static   []Mount
 	replaced chan struct{}
 }
 
@@ -35,25 +40,41 @@ func NewRouter(trust Trust) *Router {
 }
 
 // Route sends new requests to b. With nil they are answered with 503.
-func (r *Router) Route(b *Backend) { r.set(b, false) }
+func (r *Router) Route(b *Backend) { r.Set(b, false, nil) }
 
 // Hold makes new requests wait briefly for the next Route.
-func (r *Router) Hold() { r.set(nil, true) }
+func (r *Router) Hold() { r.Set(nil, true, nil) }
 
-func (r *Router) set(b *Backend, hold bool) {
-	if old := r.route.Load(); old.backend != b || old.hold != hold {
-		r.route.Store(&route{backend: b, hold: hold, replaced: make(chan struct{})})
-		close(old.replaced)
+// Set is Route or Hold, and in the same step replaces the folders whose files answer before any process is asked.
+func (r *Router) Set(b *Backend, hold bool, static []Mount) {
+	old := r.route.Load()
+	if old.backend == b && old.hold == hold && slices.EqualFunc(old.static, static, sameMount) {
+		return
 	}
+	if b != nil {
+		b.hub.Store(r.hub)
+	}
+	r.route.Store(&route{backend: b, hold: hold, static: static, replaced: make(chan struct{})})
+	close(old.replaced)
+	r.hub.publish()
 }
 
-func (r *Router) ServeHTTP(w http.ResponseWriter, req *http.Request) {
+func (r *Router) ServeHTTP(raw http.ResponseWriter, req *http.Request) {
 	r.trust.dropForged(req)
-	w, req = beginExchange(w, req)
+	w, req := beginExchange(raw, req, r)
 	var limit <-chan time.Time
 	for repeated := false; ; {
 		now, status := r.route.Load(), http.StatusServiceUnavailable
 		again := now.hold
+		if files := r.files.Load(); files != nil && now.static != nil {
+			if w.own = true; serveStatic(w, req, *files, now.static) {
+				return
+			}
+			w.own = false
+		}
+		if now.static != nil && now.backend == nil && !now.hold {
+			status = http.StatusNotFound // a site without a process
+		}
 		if b := now.backend; b != nil {
 			// Count first and look again, or a drain could miss a request that has already chosen this backend.
 			b.open.Add(1)

@@ -14,12 +14,16 @@ import (
 type Trust struct {
 	notPrivate bool
 	ranges     []netip.Prefix
+	list       string
 }
+
+// String returns what ParseTrust has read.
+func (t Trust) String() string { return t.list }
 
 // ParseTrust reads addresses, CIDR ranges and the words "private" and "none", separated by commas or spaces.
 func ParseTrust(list string) (Trust, error) {
 	words := strings.Fields(strings.ReplaceAll(list, ",", " "))
-	t := Trust{notPrivate: len(words) > 0 && !slices.Contains(words, "private")}
+	t := Trust{list: list, notPrivate: len(words) > 0 && !slices.Contains(words, "private")}
 	for _, word := range words {
 		if address, err := netip.ParseAddr(word); err == nil {
 			t.ranges = append(t.ranges, netip.PrefixFrom(address.Unmap(), address.Unmap().BitLen()))

@@ -1,0 +1,28 @@
+// The account at the authority that issues the certificates of domains.
+
+package config
+
+import (
+	"net/mail"
+	"net/url"
+)
+
+// ACME has no default authority, because setting it accepts that authority's terms.
+type ACME struct {
+	Email     string `ron:"email" doc:"contact address of the account; setting it accepts the authority's terms"`
+	Directory string `ron:"directory" doc:"URL of the authority's ACME directory; the same on every daemon"`
+	CA        string `ron:"ca" doc:"PEM file with the roots of that URL, for a private authority"`
+}
+
+func (c *checker) acme() {
+	a := c.l.ACME
+	if a == (ACME{}) {
+		return
+	}
+	if address, err := mail.ParseAddress(a.Email); err != nil || address.Address != a.Email {
+		c.invalid("acme.email", "write it like ops@example.org", "an ACME account needs a mail address")
+	}
+	if u, err := url.Parse(a.Directory); err != nil || u.Scheme != "https" || u.Host == "" {
+		c.invalid("acme.directory", "Let's Encrypt has https://acme-v02.api.letsencrypt.org/directory", "an ACME account needs the https URL of a directory")
+	}
+}

@@ -1,0 +1,54 @@
+// HTTPS without root, DNS or the internet: the hosts' ports, and the command that asks a name below localhost.
+
+package dev
+
+import (
+	"context"
+	"fmt"
+	"net"
+	"net/http"
+	"os"
+	"path/filepath"
+
+	"github.com/forgeyard/forgeyard/roles/service/model"
+	"github.com/forgeyard/forgeyard/testkit/fleet"
+)
+
+// freePort returns the wanted port if the first host can have it, and otherwise any that it can.
+func freePort(wanted uint16) uint16 {
+	for _, port := range []uint16{wanted, 0} {
+		if l, err := net.Listen("tcp", fmt.Sprint("127.0.0.11:", port)); err == nil {
+			defer l.Close()
+			return l.Addr().(*net.TCPAddr).AddrPort().Port()
+		}
+	}
+	return wanted // env status says what keeps the hosts from opening it
+}
+
+// curlLine asks the first host for a name. authority is the file of the certificate that has signed it.
+func curlLine(f *fleet.Fleet, name, authority string) string {
+	h := f.Hosts()[0]
+	return fmt.Sprintf("curl --cacert %s --connect-to ::%s: https://%s:%d", authority, h.Address, name, h.HTTPSPort())
+}
+
+// awaitDomain returns the command that asks a name, once all hosts serve it.
+func awaitDomain(ctx context.Context, f *fleet.Fleet, name string) (string, error) {
+	var list model.DomainList
+	err := until(ctx, func() (bool, error) {
+		list = model.DomainList{}
+		err := f.Nodes()[0].Call(ctx, http.MethodGet, "/v1/domains", nil, &list)
+		for _, d := range list.Domains {
+			if d.Name == name && d.State == model.DomainFailing {
+				return false, fmt.Errorf("%s: %s", name, d.Detail)
+			} else if d.Name == name {
+				return d.State == model.DomainReady, err
+			}
+		}
+		return false, err
+	})
+	if err != nil {
+		return "", err
+	}
+	file := filepath.Join(f.Dir(), "localhost.crt")
+	return curlLine(f, name, file), os.WriteFile(file, []byte(list.LocalAuthority), 0o644)
+}

@@ -1,0 +1,96 @@
+// Upgrading a keeper, which executes the new binary in its own process so that its services and their ports go on.
+
+package installer
+
+import (
+	"context"
+	"errors"
+	"strings"
+	"time"
+
+	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/setup"
+	"github.com/forgeyard/forgeyard/roles/client"
+)
+
+// handOverWithin is how long an upgrade waits for a keeper's rollouts, watches and commands.
+const handOverWithin = 5 * time.Minute
+
+// upgradeKeeper follows the upgrade of the host's link, which has proved the image.
+func (in Installer) upgradeKeeper(ctx context.Context, h HostPlan) error {
+	ask := func(args ...string) (string, error) {
+		out, err := in.change(ctx, h.Host, "keeper", nil, args...)
+		return strings.TrimSpace(out), err
+	}
+	if in.RestartKeepers && h.state.is("outdated", setup.KeeperUnit) {
+		return in.restartKeeper(ctx, h.Host)
+	}
+	switch state, err := ask("replace"); {
+	case err != nil || state == "current":
+		return err
+	case state == "unable" && in.RestartKeepers:
+		return in.restartKeeper(ctx, h.Host)
+	case state == "unable":
+		in.Note("%s: the keeper stays as it is, since a release without hand-over is involved; --restart-keepers replaces it, with a gap in this host's services", h.Host)
+		return nil
+	}
+	in.Note("%s: replacing the keeper and the proxy, once no rollout, watch or command runs", h.Host)
+	errBehind := errors.New("the keeper is behind")
+	err := poll(ctx, handOverWithin, func() (bool, error) {
+		if state, err := ask(); err != nil || state == "current" {
+			return true, err
+		}
+		return false, errBehind
+	})
+	if errors.Is(err, errBehind) {
+		return errBlocked.Because("the keeper on %s is still busy after %s, and replaces itself when it is not", h.Host, handOverWithin).
+			Hinted("see journalctl -u forgeyard-keeper there, and repeat the command for the other hosts")
+	} else if err != nil {
+		return err
+	}
+	return in.await(ctx, h.Host, setup.DeployHost, process{})
+}
+
+// restartKeeper returns when the host serves again what it has served, so that only one host has its gap at a time.
+func (in Installer) restartKeeper(ctx context.Context, host string) error {
+	before, err := in.healthyOn(ctx, host)
+	if err != nil {
+		return err
+	}
+	in.Note("%s: restarting the keeper; the services of this host have a gap now", host)
+	if _, err := in.change(ctx, host, "restart", nil, string(setup.KeeperUnit)); err != nil {
+		return err
+	}
+	link, err := in.link(ctx, host)
+	if err != nil {
+		return err
+	}
+	var stopped process
+	if link.LastSeen != nil { // until a later time, the stored reports may be the last keeper's
+		stopped.stopped = *link.LastSeen
+	}
+	if err := in.await(ctx, host, setup.DeployHost, stopped); err != nil {
+		return err
+	}
+	return poll(ctx, readyWithin, func() (bool, error) {
+		now, err := in.healthyOn(ctx, host)
+		for name := range before {
+			if err == nil && !now[name] {
+				err = errHost.Because("%s is not healthy on %s after the keeper's restart; see: forgeyard env status %[1]s", name, host)
+			}
+		}
+		return false, err
+	})
+}
+
+func (in Installer) healthyOn(ctx context.Context, host string) (map[string]bool, error) {
+	list, err := call(ctx, in, in.Hosts, (*client.Client).Environments)
+	healthy := map[string]bool{}
+	for _, e := range list.Environments {
+		for _, h := range e.Hosts {
+			if h.Name == setup.Label(host) && h.Present && h.Healthy {
+				healthy[e.Name] = true
+			}
+		}
+	}
+	return healthy, err
+}

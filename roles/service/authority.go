@@ -1,0 +1,30 @@
+// The connection to the ACME authority.
+
+package service
+
+import (
+	"crypto/tls"
+	"crypto/x509"
+	"fmt"
+	"net/http"
+	"os"
+	"time"
+
+	"github.com/forgeyard/forgeyard/cluster/config"
+)
+
+func authorityTransport(settings config.ACME) (http.RoundTripper, error) {
+	t := &http.Transport{Proxy: http.ProxyFromEnvironment, ForceAttemptHTTP2: true, IdleConnTimeout: 10 * time.Second}
+	if settings.CA == "" {
+		return t, nil
+	}
+	text, err := os.ReadFile(settings.CA)
+	if err != nil {
+		return nil, fmt.Errorf("acme.ca: %w", err)
+	}
+	t.TLSClientConfig = &tls.Config{RootCAs: x509.NewCertPool()}
+	if !t.TLSClientConfig.RootCAs.AppendCertsFromPEM(text) {
+		return nil, fmt.Errorf("acme.ca: %s has no certificate in PEM", settings.CA)
+	}
+	return t, nil
+}

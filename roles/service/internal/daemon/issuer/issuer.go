@@ -1,0 +1,220 @@
+// Package issuer gets and renews the certificates of domains with `tls: auto`. It works only under the
+// DeploymentCoordinator's fence, and stores each step that a successor must know of before it takes the next.
+//
+// This file: which names need work, and what is stored of it.
+package issuer
+
+import (
+	"context"
+	"errors"
+	"log/slog"
+	"net/http"
+	"sync"
+	"time"
+
+	"github.com/jackc/pgx/v5"
+
+	"github.com/forgeyard/forgeyard/cluster"
+	"github.com/forgeyard/forgeyard/roles/events"
+	"github.com/forgeyard/forgeyard/roles/internal/loop"
+	"github.com/forgeyard/forgeyard/roles/internal/vault"
+	"github.com/forgeyard/forgeyard/roles/service/internal/daemon/record"
+	"github.com/forgeyard/forgeyard/roles/service/model"
+	"github.com/forgeyard/forgeyard/roles/store"
+	"github.com/forgeyard/forgeyard/transport/backoff"
+)
+
+// Config is what an issuer uses. Without a Directory it signs only the names below localhost.
+type Config struct {
+	Store     *store.Store
+	Vault     *vault.Vault
+	Bus       *events.Bus
+	Email     string
+	Directory string
+	Transport http.RoundTripper // to the authority
+	Logger    *slog.Logger
+}
+
+// Issuer is safe for the lanes of one loop.
+type Issuer struct {
+	Config
+
+	keys sync.Mutex // held while one of the issuer's own keys is made
+
+	registering sync.Mutex
+	accounts    map[string]string // URLs by thumbprint
+}
+
+// New makes an issuer.
+func New(cfg Config) *Issuer { return &Issuer{Config: cfg, accounts: map[string]string{}} }
+
+const (
+	// atOnce is how many names are worked on at a time.
+	atOnce = 16
+	// attemptLimit ends an attempt whose authority does not finish. The next one resumes the order.
+	attemptLimit = 2 * time.Minute
+	// localDirectory stands for the fleet's own authority.
+	localDirectory = "localhost"
+)
+
+// Step starts the work that is due, each name in a lane of its own. Lanes must have been freed before s was read.
+func (i *Issuer) Step(ctx context.Context, g cluster.RoleGuard, s record.Snapshot, lanes *loop.Lanes[string]) {
+	var due []*attempt
+	busy := 0
+	for _, e := range s.Environments {
+		if len(e.Domains) == 0 || i.Vault == nil {
+			continue
+		}
+		serving, behind := s.DomainHosts(e)
+		for _, d := range e.Domains {
+			if lanes.Busy(d.Name) { // no environment's name is a domain
+				busy++
+			}
+			a := i.attemptOn(g, d, s.Now)
+			// One host that is stuck must not let a certificate run out on all the others.
+			answered := len(serving) > 0 && (len(behind) == 0 || d.Certificate != nil)
+			if a.work = a.choose(answered); a.work != nil {
+				due = append(due, a)
+			}
+		}
+	}
+	for _, a := range due {
+		if (busy < atOnce || lanes.Busy(a.Name)) && lanes.Start(ctx, a.Name, a.run) {
+			busy++
+		}
+	}
+}
+
+// attempt is one piece of work on one name.
+type attempt struct {
+	*Issuer
+	record.Domain
+	guard     cluster.RoleGuard
+	ahead     time.Duration // of the database's clock, by which all stored times go
+	work      loop.Work
+	notBefore time.Time // what the authority's Retry-After has asked for
+}
+
+func (i *Issuer) attemptOn(g cluster.RoleGuard, d record.Domain, now time.Time) *attempt {
+	a := &attempt{Issuer: i, Domain: d, guard: g, ahead: time.Until(now)}
+	directory := i.Directory
+	if model.IsLocal(d.Name) {
+		directory = localDirectory
+	}
+	if a.Issuance.Directory != directory { // another authority knows neither the order nor the failures
+		a.clear()
+		a.Issuance.Directory = directory
+	}
+	return a
+}
+
+func (a *attempt) now() time.Time { return time.Now().Add(a.ahead) }
+
+func (a *attempt) clear() {
+	s := &a.Issuance
+	s.Order, s.Refusals, s.Mishaps, s.RetryAt, s.Error, s.Alarm = "", 0, 0, time.Time{}, "", false
+}
+
+// choose returns the work that is due; nil if none is. answered says that the name's hosts answer its challenges.
+func (a *attempt) choose(answered bool) loop.Work {
+	s, now := a.Issuance, a.now()
+	needed := a.Certificate == nil || s.IssuedBy != s.Directory || s.Order != "" || !now.Before(s.RenewAt)
+	switch {
+	case a.TLS != model.TLSAuto || s.Directory == "":
+	case now.Before(s.RetryAt) && (s.Error != "" || a.Certificate != nil): // a certificate whose key was lost is replaced at once
+	case needed && s.Directory == localDirectory:
+		return a.signLocally
+	case needed && a.Thumbprint == "":
+		return func(ctx, _ context.Context) error { _, err := a.accountKey(ctx); return err }
+	case needed && answered:
+		return a.order
+	case !needed && !s.AskAt.IsZero() && !now.Before(s.AskAt):
+		return a.askForRenewal
+	}
+	return nil
+}
+
+// refusal is the authority's last word on an order.
+type refusal struct{ error }
+
+func (r refusal) Unwrap() error { return r.error }
+
+// refusalPause keeps a name at four failed validations an hour, where Let's Encrypt allows five. After a day the
+// mistake is no longer fresh, and the authority suspends accounts that fail without end.
+func refusalPause(refusals int) time.Duration {
+	switch {
+	case refusals == 1:
+		return 2 * time.Minute
+	case refusals < 48:
+		return min(time.Duration(refusals-1)*10*time.Minute, 30*time.Minute)
+	}
+	return 6 * time.Hour
+}
+
+// quietMishaps is how many failures that are no refusal pass without a notification. They take about ten minutes.
+const quietMishaps = 9
+
+func (a *attempt) run(ctx, calls context.Context) error {
+	defer a.Bus.Notify(events.Rollouts)
+	calls, cancel := context.WithTimeout(calls, attemptLimit)
+	defer cancel()
+	err := a.work(ctx, calls)
+	if err == nil || ctx.Err() != nil || a.guard.Check() != nil {
+		return err
+	}
+	s := &a.Issuance
+	pause := backoff.Delay(s.Mishaps, time.Second, 30*time.Minute)
+	if s.Mishaps++; errors.As(err, new(refusal)) {
+		s.Order, s.Mishaps, s.Refusals = "", 0, s.Refusals+1
+		pause = refusalPause(s.Refusals)
+	}
+	pause = max(pause, time.Until(a.notBefore))
+	s.Error, s.RetryAt = store.Text(reasonOf(err), 1000), a.now().Add(pause)
+	s.Alarm = s.Alarm || s.Refusals > 0 || s.Mishaps > quietMishaps || pause > time.Hour
+	a.Logger.Warn("no certificate was issued", "domain", a.Name, "why", s.Error, "next", s.RetryAt)
+	return a.save(ctx, *s, nil)
+}
+
+const saveSQL = `INSERT INTO forge.issuances VALUES ($1, $2) ON CONFLICT (name) DO UPDATE SET state = $2`
+
+// save stores the next state with secrets of the name, in one fenced transaction.
+func (a *attempt) save(ctx context.Context, next record.Issuance, secrets map[string]string) error {
+	write := func(*pgx.Batch) {}
+	if secrets != nil {
+		w, err := a.Vault.Prepare(ctx, record.CertificateScope(a.Name), secrets, "issuer")
+		if err != nil {
+			return err
+		}
+		write = w.Queue
+	}
+	err := a.Store.Fenced(ctx, a.guard, func(b *pgx.Batch) {
+		write(b)
+		b.Queue(saveSQL, a.Name, next)
+	})
+	if err == nil {
+		a.Issuance = next
+	}
+	return err
+}
+
+// ownKey returns one of the issuer's keys in PEM, and makes it first if there is none.
+func (a *attempt) ownKey(ctx context.Context, name string, create func() (private, public string, err error)) (string, error) {
+	a.keys.Lock()
+	defer a.keys.Unlock()
+	stored, err := a.Vault.Newest(ctx, record.IssuerScope(), []string{name})
+	if err != nil || stored[name] != "" {
+		return stored[name], err
+	}
+	private, public, err := create()
+	if err != nil {
+		return "", err
+	}
+	w, err := a.Vault.Prepare(ctx, record.IssuerScope(), map[string]string{name: private}, "issuer")
+	if err != nil {
+		return "", err
+	}
+	return private, a.Store.Fenced(ctx, a.guard, func(b *pgx.Batch) {
+		w.Queue(b)
+		b.Queue(`INSERT INTO forge.issuer_keys VALUES ($1, $2) ON CONFLICT (name) DO UPDATE SET public = $2`, name, public)
+	})
+}

@@ -1,0 +1,283 @@
+// One ACME order, from wherever it stands. The authority's state decides each step, so any coordinator can take the next.
+
+package issuer
+
+import (
+	"cmp"
+	"context"
+	"crypto/ecdsa"
+	"crypto/rand"
+	"crypto/tls"
+	"crypto/x509"
+	"errors"
+	"fmt"
+	"net/http"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/mholt/acmez/v3/acme"
+
+	"github.com/forgeyard/forgeyard/migrations/mutant"
+	"github.com/forgeyard/forgeyard/roles/service/internal/daemon/record"
+	"github.com/forgeyard/forgeyard/roles/service/model"
+	"github.com/forgeyard/forgeyard/transport/backoff"
+)
+
+// orderKey is the stored secret with the key of the order in flight.
+const orderKey = "order"
+
+// RoundTrip lets no request out once the fence is lost or the authority has asked for a pause.
+func (a *attempt) RoundTrip(req *http.Request) (*http.Response, error) {
+	if err := a.guard.Check(); err != nil {
+		return nil, err
+	}
+	if time.Now().Before(a.notBefore) {
+		return nil, errors.New("the authority is unavailable, and has asked to wait")
+	}
+	res, err := a.Transport.RoundTrip(req)
+	if err == nil && (res.StatusCode == http.StatusTooManyRequests || res.StatusCode == http.StatusServiceUnavailable) {
+		a.notBefore = retryAfter(res)
+	}
+	return res, err
+}
+
+// retryAfter is at most a week away, which is the longest period of Let's Encrypt's limits.
+func retryAfter(res *http.Response) time.Time {
+	const week = 7 * 24 * time.Hour
+	text, pause := res.Header.Get("Retry-After"), time.Duration(0)
+	if seconds, err := strconv.ParseUint(text, 10, 32); err == nil {
+		pause = time.Duration(seconds) * time.Second
+	} else if at, err := http.ParseTime(text); err == nil {
+		pause = time.Until(at)
+	} else if res.StatusCode == http.StatusTooManyRequests {
+		pause = time.Hour
+	}
+	return time.Now().Add(min(pause, week))
+}
+
+func (a *attempt) client() *acme.Client {
+	return &acme.Client{
+		Directory: a.Directory, UserAgent: "forgeyard", PollInterval: 250 * time.Millisecond, PollTimeout: attemptLimit,
+		HTTPClient: &http.Client{Transport: a, Timeout: 30 * time.Second},
+	}
+}
+
+// reasonOf prefers the authority's own words.
+func reasonOf(err error) string {
+	if p := (acme.Problem{}); errors.As(err, &p) && p.Detail != "" {
+		return strings.TrimPrefix(p.Type, acme.ProblemTypeNamespace) + ": " + p.Detail
+	}
+	return err.Error()
+}
+
+// isFinal reports whether the same request would be refused again.
+func isFinal(err error) bool {
+	var p acme.Problem
+	return errors.As(err, &p) && p.Status/100 == 4 && p.Status != http.StatusTooManyRequests && p.Type != acme.ProblemTypeBadNonce
+}
+
+func (a *attempt) accountKey(ctx context.Context) (*ecdsa.PrivateKey, error) {
+	text, err := a.ownKey(ctx, record.AccountKey, func() (private, public string, err error) {
+		key, text := newKey()
+		public, err = (&acme.Account{PrivateKey: key}).Thumbprint()
+		return text, public, err
+	})
+	if err != nil {
+		return nil, err
+	}
+	return parseKey(text)
+}
+
+// account registers once in a daemon's life. For a key that it knows, the authority answers with the existing account.
+func (a *attempt) account(ctx, calls context.Context, c *acme.Client) (acme.Account, error) {
+	key, err := a.accountKey(ctx)
+	if err != nil {
+		return acme.Account{}, err
+	}
+	a.registering.Lock()
+	defer a.registering.Unlock()
+	account := acme.Account{PrivateKey: key, Location: a.accounts[a.Thumbprint], Contact: []string{"mailto:" + a.Email}, TermsOfServiceAgreed: true}
+	if account.Location == "" {
+		if account, err = c.NewAccount(calls, account); err == nil {
+			a.accounts[a.Thumbprint] = account.Location
+		}
+	}
+	return account, err
+}
+
+// session is an attempt with an account.
+type session struct {
+	*attempt
+	client  *acme.Client
+	account acme.Account
+}
+
+func (a *attempt) order(ctx, calls context.Context) (err error) {
+	s := session{attempt: a, client: a.client()}
+	if s.account, err = a.account(ctx, calls, s.client); err == nil {
+		err = s.complete(ctx, calls)
+	}
+	if isFinal(err) && !errors.As(err, new(refusal)) {
+		a.registering.Lock()
+		defer a.registering.Unlock()
+		clear(a.accounts) // the authority may have lost the account
+		return refusal{err}
+	}
+	return err
+}
+
+func (s session) complete(ctx, calls context.Context) error {
+	stored, err := s.Vault.Newest(ctx, record.CertificateScope(s.Name), []string{orderKey})
+	if err != nil {
+		return err
+	}
+	key := stored[orderKey]
+	if s.Issuance.Order == "" || key == "" || mutant.Planted(mutant.OrderNotResumed) {
+		if key, err = s.begin(ctx, calls); err != nil {
+			return err
+		}
+	}
+	for pause := (backoff.Pause{First: 50 * time.Millisecond, Limit: 3 * time.Second}); ; {
+		o, err := s.client.GetOrder(calls, s.account, acme.Order{Location: s.Issuance.Order})
+		if err != nil {
+			return err
+		}
+		switch o.Status {
+		case acme.StatusPending:
+			err = s.validate(calls, o)
+		case acme.StatusReady:
+			if o, err = s.finalize(calls, o, key); err == nil {
+				return s.download(ctx, calls, o, key)
+			}
+		case acme.StatusValid:
+			return s.download(ctx, calls, o, key)
+		case acme.StatusInvalid:
+			return refusal{s.whyInvalid(calls, o)}
+		}
+		if err = cmp.Or(err, pause.Sleep(calls)); err != nil {
+			return err
+		}
+	}
+}
+
+// begin stores a new order with its key. Until then the order has cost neither a validation nor a certificate.
+func (s session) begin(ctx, calls context.Context) (key string, err error) {
+	wanted := acme.Order{Identifiers: []acme.Identifier{{Type: "dns", Value: s.Name}}}
+	if s.Issuance.IssuedBy == s.Directory {
+		wanted.Replaces = s.Issuance.Replaces
+	}
+	o, err := s.client.NewOrder(calls, s.account, wanted)
+	if wanted.Replaces != "" && err != nil && calls.Err() == nil && s.notBefore.IsZero() { // an order that was lost may have replaced it
+		wanted.Replaces = ""
+		o, err = s.client.NewOrder(calls, s.account, wanted)
+	}
+	if err != nil {
+		return "", err
+	}
+	next := s.Issuance
+	next.Order = o.Location
+	_, key = newKey()
+	return key, s.save(ctx, next, map[string]string{orderKey: key})
+}
+
+// validate asks the authority to fetch the answers that it has not been asked for yet.
+func (s session) validate(ctx context.Context, o acme.Order) error {
+	for _, url := range o.Authorizations {
+		z, err := s.client.GetAuthorization(ctx, s.account, url)
+		if err != nil {
+			return err
+		}
+		i := slices.IndexFunc(z.Challenges, func(c acme.Challenge) bool { return c.Type == acme.ChallengeTypeHTTP01 })
+		switch {
+		case z.Status != acme.StatusPending:
+		case i < 0:
+			return refusal{errors.New("the authority does not offer to validate this name over HTTP; use tls: own")}
+		case z.Challenges[i].Status == acme.StatusPending:
+			// A predecessor's request may have arrived meanwhile. The order's state says how that has ended.
+			if _, err := s.client.InitiateChallenge(ctx, s.account, z.Challenges[i]); err != nil && !isFinal(err) {
+				return err
+			}
+		}
+	}
+	return nil
+}
+
+func (s session) whyInvalid(ctx context.Context, o acme.Order) error {
+	for _, url := range o.Authorizations {
+		z, _ := s.client.GetAuthorization(ctx, s.account, url) // the order is invalid either way
+		for _, c := range z.Challenges {
+			if c.Error != nil {
+				return *c.Error
+			}
+		}
+	}
+	if o.Error != nil {
+		return *o.Error
+	}
+	return errors.New("the authority has given the order up, without a reason")
+}
+
+func (s session) finalize(ctx context.Context, o acme.Order, text string) (acme.Order, error) {
+	key, err := parseKey(text)
+	if err != nil {
+		return o, err
+	}
+	request, err := x509.CreateCertificateRequest(rand.Reader, &x509.CertificateRequest{DNSNames: []string{s.Name}}, key)
+	if err != nil {
+		return o, err
+	}
+	o, err = s.client.FinalizeOrder(ctx, s.account, o, request)
+	if isFinal(err) { // a predecessor's request may have come first, and then the order must not be given up
+		if now, unread := s.client.GetOrder(ctx, s.account, acme.Order{Location: s.Issuance.Order}); unread != nil || now.Status != acme.StatusReady {
+			return o, fmt.Errorf("the order was not finalized: %s", reasonOf(err))
+		}
+	}
+	return o, err
+}
+
+func (s session) download(ctx, calls context.Context, o acme.Order, key string) error {
+	chains, err := s.client.GetCertificateChain(calls, s.account, o.Certificate)
+	if err != nil {
+		return err
+	}
+	return s.keep(ctx, string(chains[0].ChainPEM), key, chains[0].RenewalInfo)
+}
+
+// askEvery is how often the authority is asked when to renew, unless it says so itself.
+const askEvery = 6 * time.Hour
+
+// heed takes over renewal information, which may be empty.
+func (a *attempt) heed(s *record.Issuance, info acme.RenewalInfo) {
+	pause := askEvery
+	if info.RetryAfter != nil {
+		pause = min(max(time.Until(*info.RetryAfter), time.Minute), 24*time.Hour)
+	}
+	s.AskAt = a.now().Add(max(pause, time.Until(a.notBefore)))
+	// A new random time in the same window would move the renewal forward with each question.
+	if start := info.SuggestedWindow.Start; info.HasWindow() && !start.Equal(s.Window) {
+		s.Window, s.Replaces, s.RenewAt = start, info.UniqueIdentifier, info.SelectedTime
+		c := s.Certificate
+		if latest := c.NotAfter.Add(-c.NotAfter.Sub(c.NotBefore) / 6); s.RenewAt.After(latest) {
+			s.RenewAt = latest
+		}
+	}
+}
+
+// askForRenewal lets the authority move the renewal, as it does before it revokes certificates.
+func (a *attempt) askForRenewal(ctx, calls context.Context) error {
+	stored, err := a.Vault.Newest(ctx, record.CertificateScope(a.Name), []string{string(model.TLSAuto)})
+	text := []byte(stored[string(model.TLSAuto)])
+	pair, malformed := tls.X509KeyPair(text, text)
+	var info acme.RenewalInfo
+	if err = cmp.Or(err, malformed); err == nil {
+		info, err = a.client().GetRenewalInfo(calls, pair.Leaf)
+	}
+	if err != nil { // the time that is stored holds
+		a.Logger.Warn("cannot learn when to renew a certificate", "domain", a.Name, "err", err)
+	}
+	next := a.Issuance
+	a.heed(&next, info)
+	return a.save(ctx, next, nil)
+}

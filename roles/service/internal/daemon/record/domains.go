@@ -1,0 +1,107 @@
+// The rows of domains and their certificates.
+
+package record
+
+import (
+	"crypto/sha256"
+	"crypto/x509"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/forgeyard/forgeyard/roles/internal/vault"
+	"github.com/forgeyard/forgeyard/roles/service/model"
+)
+
+// CertificateScope holds a name's chain and key in PEM, under the names of model.TLSAuto and model.TLSOwn.
+func CertificateScope(name string) vault.Scope { return vault.Scope{Kind: "certificate", Name: name} }
+
+// IssuerScope holds the keys whose public halves are in forge.issuer_keys.
+func IssuerScope() vault.Scope { return vault.Scope{Kind: "issuer", Name: "fleet"} }
+
+// The names of the issuer's keys.
+const (
+	AccountKey = "account"
+	LocalKey   = "localhost"
+)
+
+// Issuance is what the coordinator stores about getting one name's certificate.
+type Issuance struct {
+	Certificate model.Certificate `json:"certificate,omitzero"`
+	IssuedBy    string            `json:"issued_by,omitempty"` // the directory of Certificate's authority
+	RenewAt     time.Time         `json:"renew_at,omitzero"`
+	AskAt       time.Time         `json:"ask_at,omitzero"`    // for renewal information; zero: the authority has none
+	Window      time.Time         `json:"window,omitzero"`    // the start of the one in which RenewAt was chosen
+	Replaces    string            `json:"replaces,omitempty"` // Certificate's id in renewal information
+
+	// The rest is about the next certificate, from Directory.
+	Directory string    `json:"directory,omitempty"`
+	Order     string    `json:"order,omitempty"`    // its URL
+	Refusals  int       `json:"refusals,omitempty"` // orders in a row that the authority has refused
+	Mishaps   int       `json:"mishaps,omitempty"`  // other failures in a row
+	RetryAt   time.Time `json:"retry_at,omitzero"`
+	Error     string    `json:"error,omitempty"`
+	Alarm     bool      `json:"alarm,omitempty"` // people are notified
+}
+
+// Domain is a name with all that is stored about it.
+type Domain struct {
+	Name, Environment string
+	TLS               model.TLS
+	Since             time.Time
+	Thumbprint        string             // of the ACME account; "" unless the name's challenges are to be answered
+	Certificate       *model.Certificate // nil unless the vault has it
+	Issuance          Issuance
+}
+
+// DomainsSQL selects the columns of Domain for the environment $1, or for all.
+const DomainsSQL = `
+SELECT d.name, d.environment, d.tls, d.since, coalesce(a.public, ''),
+       CASE WHEN s.name IS NOT NULL THEN coalesce(o.certificate, i.state->'certificate') END, coalesce(i.state, '{}')
+  FROM forge.domains d
+  LEFT JOIN forge.issuances i ON d.tls = 'auto' AND i.name = d.name
+  LEFT JOIN LATERAL (SELECT * FROM forge.own_certificates o WHERE d.tls = 'own' AND o.name IN (d.name, '*' || substr(d.name, strpos(d.name, '.')))
+                      ORDER BY o.name = d.name DESC LIMIT 1) o ON true
+  LEFT JOIN forge.secrets s ON (s.kind, s.scope, s.name) = ('certificate', coalesce(o.name, i.name), d.tls) AND NOT s.removed
+  LEFT JOIN forge.issuer_keys a ON a.name = 'account' AND d.tls = 'auto' AND d.name NOT LIKE '%.localhost'
+        AND EXISTS (SELECT FROM forge.secrets k WHERE (k.kind, k.name) = ('issuer', 'account') AND NOT k.removed)
+ WHERE $1 IN ('', d.environment) ORDER BY d.name`
+
+// DigestOf changes with anything that a host must know of an environment's domains. It is "" without any.
+func DigestOf(domains []Domain) string {
+	if len(domains) == 0 {
+		return ""
+	}
+	sum := sha256.New()
+	for _, d := range domains {
+		fmt.Fprintln(sum, d.Name, d.TLS, d.Since.UnixMicro(), d.Thumbprint)
+		if c := d.Certificate; c != nil {
+			fmt.Fprintln(sum, c.Name, c.Digest)
+		}
+	}
+	return fmt.Sprintf("%x", sum.Sum(nil)[:16])
+}
+
+// Describe returns the facts of a chain that is stored under a name. The leaf comes first.
+func Describe(name string, leaf *x509.Certificate, chain [][]byte) model.Certificate {
+	return model.Certificate{
+		Name: name, Issuer: leaf.Issuer.String(), Serial: leaf.SerialNumber.Text(16), NotBefore: leaf.NotBefore, NotAfter: leaf.NotAfter,
+		Digest: fmt.Sprintf("sha256:%x", sha256.Sum256(slices.Concat(chain...))),
+	}
+}
+
+// DomainHosts splits the present hosts that have an order for the environment into those that serve its domains as
+// they are now, and the others.
+func (s Snapshot) DomainHosts(e *Environment) (serving, behind []string) {
+	digest := DigestOf(e.Domains)
+	for _, h := range s.Hosts {
+		switch o, ordered := e.Orders[h.Name]; {
+		case !ordered || o.Wanted.Leave || !h.Present:
+		case e.Reports[h.Name].Domains == digest:
+			serving = append(serving, h.Name)
+		default:
+			behind = append(behind, h.Name)
+		}
+	}
+	return serving, behind
+}

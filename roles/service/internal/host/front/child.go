@@ -1,0 +1,196 @@
+// The proxy's process.
+
+package front
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"net"
+	"os"
+	"os/signal"
+	"slices"
+	"sync"
+	"syscall"
+	"time"
+
+	"golang.org/x/sys/unix"
+
+	"github.com/forgeyard/forgeyard/roles/service/internal/host/proxy"
+)
+
+// mark in its environment makes a program that links this package the proxy, before its main runs. So the proxy
+// reads no configuration, and a program that embeds the keeper needs no command for it.
+const mark = "FORGEYARD_PROXY"
+
+func init() {
+	if len(os.Args) != 3 || os.Getenv(mark) == "" {
+		return
+	}
+	if err := serve(os.Getenv(mark)); err != nil {
+		fmt.Fprintln(os.Stderr, "the proxy has failed:", err)
+		os.Exit(1)
+	}
+	os.Exit(0)
+}
+
+const (
+	// idleGrace is how long a retired proxy leaves idle connections open, and drainLimit how long it serves at all.
+	idleGrace, drainLimit = 15 * time.Second, time.Hour
+	// lastWords is how long answers may take to be sent once the keeper is gone.
+	lastWords = time.Second
+	// usageEvery is the least time between two counts.
+	usageEvery = 20 * time.Millisecond
+)
+
+type child struct {
+	settings
+	hub      *proxy.Hub
+	files    proxy.Files
+	events   *net.UnixConn
+	servers  map[int64]*proxy.Server
+	draining sync.WaitGroup
+}
+
+func serve(text string) (err error) {
+	signal.Ignore(syscall.SIGINT, syscall.SIGTERM, syscall.SIGHUP) // the keeper drains the services first
+	c := &child{servers: map[int64]*proxy.Server{}}
+	if err := json.Unmarshal([]byte(text), &c.settings); err != nil {
+		return err
+	}
+	if c.files.Root, err = os.OpenRoot(c.Files); err != nil { // first, because the way there may be closed to others
+		return err
+	}
+	if err := becomeUser(c.User); err != nil {
+		return fmt.Errorf("become the user %d: %w", c.User, err)
+	}
+	trust, err := proxy.ParseTrust(c.Trust)
+	if err != nil {
+		return err
+	}
+	if c.events, err = packetConn(eventsFD); err != nil {
+		return err
+	}
+	c.hub = proxy.NewHub(trust, nil)
+	go c.sendUsage() // it ends with the process
+	ctx, cancel := context.WithCancel(context.Background())
+	defer cancel()
+	ended, retired := make(chan error, 1), make(chan struct{})
+	go func() { ended <- c.obey(ctx, retired) }()
+	drained := make(chan struct{})
+	go func() { <-retired; c.draining.Wait(); close(drained) }()
+	select {
+	case err = <-ended:
+	case <-drained:
+		return nil
+	}
+	select {
+	case <-drained:
+	case <-time.After(lastWords):
+	}
+	return err
+}
+
+func becomeUser(id int) error {
+	if id == 0 {
+		return nil
+	}
+	// Linux also forbids tracing a process that has changed its user.
+	return errors.Join(syscall.Setgroups(nil), syscall.Setgid(id), syscall.Setuid(id))
+}
+
+// packetConn takes over a descriptor.
+func packetConn(fd int) (*net.UnixConn, error) {
+	f := os.NewFile(uintptr(fd), "events")
+	defer f.Close()
+	conn, err := net.FileConn(f)
+	if err != nil {
+		return nil, err
+	}
+	return conn.(*net.UnixConn), nil
+}
+
+// obey returns when the keeper is gone. It closes retired once no port is open for good.
+func (c *child) obey(ctx context.Context, retired chan<- struct{}) error {
+	retire := sync.OnceFunc(func() { close(retired) })
+	defer retire()
+	defer c.keepOnly(ctx, nil, 0)
+	for in := json.NewDecoder(os.NewFile(ordersFD, "orders")); ; {
+		var o order
+		if in.Decode(&o) != nil {
+			return nil
+		}
+		c.hub.Apply(o.Table, c.files)
+		if o.Retire {
+			c.keepOnly(ctx, nil, idleGrace)
+			retire()
+		} else if o.Table != nil {
+			c.keepOnly(ctx, o.Ports, 0)
+			if err := c.open(o.Ports); err != nil {
+				return err
+			}
+		}
+		c.send(event{Seq: o.Seq, Busy: c.hub.Busy()})
+	}
+}
+
+func (c *child) keepOnly(ctx context.Context, ports []port, grace time.Duration) {
+	for id, s := range c.servers {
+		if !slices.ContainsFunc(ports, func(p port) bool { return p.ID == id }) {
+			delete(c.servers, id)
+			s.Close()
+			c.draining.Go(func() {
+				ctx, cancel := context.WithTimeout(ctx, drainLimit)
+				defer cancel()
+				s.Drain(ctx, grace)
+			})
+		}
+	}
+}
+
+func (c *child) open(ports []port) error {
+	for _, p := range ports {
+		if c.servers[p.ID] == nil {
+			listener, err := c.receiveListener()
+			if err != nil {
+				return fmt.Errorf("receive the listener of %s: %w", p.Door, err)
+			}
+			c.servers[p.ID] = c.hub.Serve(listener, p.Door, c.SecurePort)
+		}
+	}
+	return nil
+}
+
+func (c *child) receiveListener() (net.Listener, error) {
+	control := make([]byte, unix.CmsgSpace(4))
+	_, n, _, _, err := c.events.ReadMsgUnix(make([]byte, 1), control)
+	if err != nil {
+		return nil, err
+	}
+	messages, err := unix.ParseSocketControlMessage(control[:n])
+	if err != nil || len(messages) != 1 {
+		return nil, errors.Join(err, syscall.EMFILE)
+	}
+	fds, err := unix.ParseUnixRights(&messages[0])
+	if err != nil {
+		return nil, err
+	}
+	f := os.NewFile(uintptr(fds[0]), "listener")
+	defer f.Close()
+	return net.FileListener(f)
+}
+
+func (c *child) send(e event) {
+	text, _ := json.Marshal(e)  // strings and numbers
+	_, _ = c.events.Write(text) // obey learns that the keeper is gone
+}
+
+func (c *child) sendUsage() {
+	for range c.hub.Used() {
+		for _, u := range c.hub.TakeUsage() {
+			c.send(event{Usage: &u})
+		}
+		<-time.After(usageEvery)
+	}
+}

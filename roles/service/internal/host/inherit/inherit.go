@@ -1,0 +1,106 @@
+// Package inherit carries file descriptors and a document from a process to the binary that it executes in its place.
+package inherit
+
+import (
+	"cmp"
+	"encoding/json"
+	"fmt"
+	"io"
+	"os"
+	"strconv"
+	"syscall"
+
+	"golang.org/x/sys/unix"
+)
+
+// variable names the descriptor of the document.
+const variable = "FORGEYARD_INHERITANCE"
+
+// Copy returns a new descriptor of a file or a socket. Unlike Fd, it leaves the file's mode alone.
+func Copy(c syscall.Conn) (fd int, err error) {
+	raw, err := c.SyscallConn()
+	if err != nil {
+		return 0, err
+	}
+	closed := raw.Control(func(own uintptr) { fd, err = unix.FcntlInt(own, unix.F_DUPFD_CLOEXEC, 3) })
+	return fd, cmp.Or(closed, err)
+}
+
+// Will collects the descriptors that the next binary gets. Its first error is that of Execute.
+type Will struct {
+	fds []int
+	err error
+}
+
+// Add returns the number under which the next binary finds c.
+func (w *Will) Add(c syscall.Conn) int { return w.keep(Copy(c)) }
+
+// AddFD is Add for a descriptor.
+func (w *Will) AddFD(fd int) int { return w.keep(unix.FcntlInt(uintptr(fd), unix.F_DUPFD_CLOEXEC, 3)) }
+
+func (w *Will) keep(fd int, err error) int {
+	if w.err = cmp.Or(w.err, err); err == nil {
+		w.fds = append(w.fds, fd)
+	}
+	return fd
+}
+
+// Close releases the copies of a will that was not executed.
+func (w *Will) Close() {
+	for _, fd := range w.fds {
+		_ = syscall.Close(fd)
+	}
+}
+
+type document[T any] struct {
+	FDs    []int `json:"fds"`
+	Estate T     `json:"estate"`
+}
+
+// Execute replaces this process's program, with the same arguments. The document passes through a nameless
+// file in dir. Execute returns only if it has failed.
+func Execute[T any](w *Will, program, dir string, estate T) error {
+	text, err := json.Marshal(document[T]{w.fds, estate})
+	if err != nil {
+		return err
+	}
+	f, err := os.CreateTemp(dir, ".inheritance")
+	if err != nil {
+		return err
+	}
+	defer f.Close()
+	memory := w.Add(f)
+	_, err = f.WriteAt(text, 0)
+	if err = cmp.Or(os.Remove(f.Name()), err, w.err); err != nil {
+		return err
+	}
+	syscall.ForkLock.RLock() // no child may get the descriptors
+	defer syscall.ForkLock.RUnlock()
+	for _, fd := range w.fds {
+		defer syscall.CloseOnExec(fd)
+		if _, err := unix.FcntlInt(uintptr(fd), unix.F_SETFD, 0); err != nil {
+			return err
+		}
+	}
+	return syscall.Exec(program, os.Args, append(os.Environ(), variable+"="+strconv.Itoa(memory)))
+}
+
+// Receive returns what the last binary of this process has left; nil if there was none. Call it before any child starts.
+func Receive[T any]() (*T, error) {
+	fd, err := strconv.Atoi(os.Getenv(variable))
+	if err != nil {
+		return nil, nil
+	}
+	_ = os.Unsetenv(variable) // the name is valid
+	f := os.NewFile(uintptr(fd), "inheritance")
+	defer f.Close()
+	var doc document[T]
+	text, err := io.ReadAll(f)
+	if err = cmp.Or(err, json.Unmarshal(text, &doc)); err != nil {
+		return nil, fmt.Errorf("read what the last binary has handed over: %w", err)
+	}
+	for _, fd := range doc.FDs {
+		syscall.CloseOnExec(fd)
+	}
+	return &doc.Estate, nil
+}

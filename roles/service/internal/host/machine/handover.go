@@ -1,0 +1,136 @@
+// Executing a new binary in the keeper's place, while its services and their public ports go on.
+
+package machine
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"os"
+	"os/exec"
+	"strings"
+	"time"
+
+	"github.com/forgeyard/forgeyard/roles/service/internal/host/front"
+	"github.com/forgeyard/forgeyard/roles/service/internal/host/inherit"
+	"github.com/forgeyard/forgeyard/roles/service/internal/host/keeper"
+)
+
+// estateFormat names what a binary can inherit. A later one must go on reading this format, and may add fields.
+const estateFormat = "estate-1"
+
+// askFormats in its environment makes a program that links this package print the formats that it reads, and exit.
+const askFormats = "FORGEYARD_ASK_ESTATE"
+
+func init() {
+	if os.Getenv(askFormats) != "" {
+		fmt.Println(estateFormat)
+		os.Exit(0)
+	}
+}
+
+// estate is what one binary leaves to the next. The integers are descriptors.
+type estate struct {
+	Lock      int                `json:"lock"`
+	Front     front.Estate       `json:"front"`
+	Processes map[string]bequest `json:"processes"` // by Command.Key
+	Healthy   []string           `json:"healthy"`
+}
+
+type bequest struct {
+	identity
+	Orders  int `json:"orders"`
+	Reports int `json:"reports"`
+	Output  int `json:"output"`
+}
+
+// program is the file that the keeper was started as. An upgrade replaces that file, or moves its link.
+func program() (string, error) { return exec.LookPath(os.Args[0]) }
+
+// CheckSuccessor fails unless the program on disk can take over. One that cannot would end every service.
+func (m *Machine) CheckSuccessor(ctx context.Context) error {
+	path, err := program()
+	if err != nil {
+		return err
+	}
+	ctx, cancel := context.WithTimeout(ctx, time.Minute)
+	defer cancel()
+	cmd := exec.CommandContext(ctx, path, "--help") // harmless for a binary that does not know the variable
+	cmd.Env = []string{askFormats + "=1"}
+	out, err := cmd.Output()
+	if err != nil {
+		return fmt.Errorf("%s does not run: %w", path, err)
+	} else if !strings.Contains(string(out), estateFormat+"\n") {
+		return fmt.Errorf("%s cannot take over running services; restart the keeper to use it", path)
+	}
+	return nil
+}
+
+// Replace returns only if it has failed, and then nothing has changed.
+func (m *Machine) Replace(healthy []string) error {
+	path, err := program()
+	if err != nil {
+		return err
+	}
+	r := &m.running
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if r.runs != len(r.lasting) || len(r.inherited) > 0 {
+		return keeper.ErrBusy
+	}
+	will := new(inherit.Will)
+	defer will.Close()
+	e := estate{Lock: will.Add(m.lock), Processes: map[string]bequest{}, Healthy: healthy}
+	for key, s := range r.lasting {
+		e.Processes[key] = bequest{s.identity, will.Add(s.orders), will.Add(s.reports), will.Add(s.output)}
+	}
+	return m.front.Bequeath(will, func(left front.Estate) error {
+		e.Front = left
+		return inherit.Execute(will, path, m.dir, e)
+	})
+}
+
+func (m *Machine) inherit(e *estate) error {
+	m.lock, m.healthy = os.NewFile(uintptr(e.Lock), "keeper.lock"), append([]string{}, e.Healthy...)
+	for key, b := range e.Processes {
+		m.running.inherited[key] = &supervised{
+			identity: b.identity, orders: os.NewFile(uintptr(b.Orders), "orders"), reports: os.NewFile(uintptr(b.Reports), "reports"), output: os.NewFile(uintptr(b.Output), "output"),
+		}
+	}
+	return m.front.Inherit(e.Front)
+}
+
+// Inherited returns what the last binary gave to Replace; nil if this process began with this binary.
+func (m *Machine) Inherited() (healthy []string) { return m.healthy }
+
+// InheritedPort returns the private port of a process that the next Run with its key adopts.
+func (m *Machine) InheritedPort(key string) (port int, found bool) {
+	m.running.mu.Lock()
+	defer m.running.mu.Unlock()
+	if s := m.running.inherited[key]; s != nil {
+		return s.Port, true
+	}
+	return 0, false
+}
+
+// Unclaimed reports whether an inherited process has not been adopted yet.
+func (m *Machine) Unclaimed() bool {
+	m.running.mu.Lock()
+	defer m.running.mu.Unlock()
+	return len(m.running.inherited) > 0
+}
+
+// Resume gives the ports to this binary's proxy, and kills the inherited processes that nothing has adopted.
+func (m *Machine) Resume() error {
+	m.running.mu.Lock()
+	left := m.running.inherited
+	m.running.inherited = nil
+	m.running.mu.Unlock()
+	err := m.front.Resume()
+	for key, s := range left {
+		m.log.Warn("a process of the last binary is no longer wanted", "process", key)
+		err = errors.Join(err, s.orders.Close(), s.output.Close(), s.reports.Close())
+		_, _ = s.process().Wait() // its supervisor kills it, and ends
+	}
+	return err
+}

@@ -1,0 +1,124 @@
+// The supervisors of long-running processes, which a keeper can hand to its next binary.
+
+package machine
+
+import (
+	"cmp"
+	"context"
+	"encoding/json"
+	"io"
+	"os"
+	"os/exec"
+	"strconv"
+	"sync"
+	"time"
+
+	"github.com/forgeyard/forgeyard/roles/internal/supervisor"
+	"github.com/forgeyard/forgeyard/roles/service/internal/host/keeper"
+)
+
+// running knows every call of Run.
+type running struct {
+	mu        sync.Mutex
+	runs      int
+	lasting   map[string]*supervised // by Command.Key: those that have begun, and not ended
+	inherited map[string]*supervised // those that no Run has adopted yet
+}
+
+// identity is what the next binary must know of a supervisor, besides its pipes.
+type identity struct {
+	PID       int    `json:"pid"`
+	Mark      string `json:"mark"`
+	Port      int    `json:"port"`
+	Container string `json:"container,omitempty"`
+}
+
+type supervised struct {
+	identity
+	orders, reports, output *os.File
+}
+
+func (s *supervised) process() *os.Process {
+	p, _ := os.FindProcess(s.PID) // it never fails on Linux
+	return p
+}
+
+// enter counts a Run, and returns the inherited supervisor that it is to adopt, if there is one.
+func (r *running) enter(key string) (inherited *supervised, leave func()) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.runs++
+	inherited = r.inherited[key]
+	delete(r.inherited, key)
+	return inherited, func() {
+		r.mu.Lock()
+		defer r.mu.Unlock()
+		r.runs--
+	}
+}
+
+func (r *running) set(key string, s *supervised) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if r.lasting[key] = s; s == nil {
+		delete(r.lasting, key)
+	}
+}
+
+// runLasting starts a command that has a Key. Its output has a pipe of the keeper's own, which can be handed over.
+func (m *Machine) runLasting(ctx context.Context, c keeper.Command, task supervisor.Task, id identity) error {
+	output, theirs, err := os.Pipe()
+	if err != nil {
+		return err
+	}
+	cmd, orders, reports, err := startSupervisor(theirs, nil)
+	if _ = theirs.Close(); err != nil {
+		_ = output.Close()
+		return notSupervised(err)
+	}
+	id.PID = cmd.Process.Pid
+	id.Port, _ = strconv.Atoi(c.Env["PORT"]) // the keeper has written it
+	s := &supervised{identity: id, orders: orders, reports: reports, output: output}
+	_ = json.NewEncoder(orders).Encode(supervisor.Order{Begin: &task}) // if the supervisor has died, Wait says how
+	return m.follow(ctx, c, s, cmd.Process)
+}
+
+// adopt goes on with a process that the keeper's last binary has started.
+func (m *Machine) adopt(ctx context.Context, c keeper.Command, s *supervised) error {
+	m.running.set(c.Key, s)
+	c.Started()
+	err := m.follow(ctx, c, s, s.process())
+	if s.Container != "" {
+		r, failed := m.containers.runtime()
+		if failed = cmp.Or(failed, supervisor.RemoveContainer(r.removeCommand(s.Container), os.Environ())); failed != nil {
+			m.log.Warn("cannot remove a container", "name", s.Container, "err", failed)
+		}
+		_ = os.RemoveAll(m.containers.folder(s.Container)) // the next keeper tries again
+	}
+	return err
+}
+
+// follow returns when the supervisor has ended, and its output has been passed on.
+func (m *Machine) follow(ctx context.Context, c keeper.Command, s *supervised, p *os.Process) error {
+	defer s.orders.Close()
+	defer s.reports.Close()
+	defer s.output.Close()
+	var copying sync.WaitGroup
+	copying.Go(func() { _, _ = io.Copy(c.Output, s.output) })
+	defer copying.Wait()
+	// A process outside of the tree may have been handed the output's pipe.
+	defer func() { _ = s.output.SetReadDeadline(time.Now().Add(time.Second)) }()
+
+	ended := make(chan struct{})
+	defer close(ended)
+	defer stopWith(ctx, s.orders, p, c.Grace, ended)()
+	end := readReports(s.reports, func() { m.running.set(c.Key, s); c.Started() })
+	m.running.set(c.Key, nil)
+	return outcome(c, end, s.Mark, p, func() error {
+		state, err := p.Wait()
+		if err == nil && !state.Success() {
+			err = &exec.ExitError{ProcessState: state}
+		}
+		return err
+	})
+}

@@ -1,0 +1,90 @@
+// An environment's domains on their way to a host, and the host's count of requests on its way back.
+
+package wire
+
+import (
+	"fmt"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/forgeyard/forgeyard/roles/service/model"
+)
+
+// domainsDigest is the digest of a Fetch that asks for an environment's Domains.
+const domainsDigest = "domains:"
+
+// FetchDomains asks for the domains of an environment that this host has an order for.
+func FetchDomains(environment string) Fetch {
+	return Fetch{Environment: environment, Digest: domainsDigest}
+}
+
+// AsksForDomains reports whether the answer is a Domains in JSON.
+func (f Fetch) AsksForDomains() bool { return f.Digest == domainsDigest }
+
+// Domains is all that a host needs to serve an environment's names. An order has only its digest, since it holds keys.
+type Domains struct {
+	Digest string   `json:"digest"`
+	List   []Domain `json:"list"`
+}
+
+// Domain is one name, which may begin with "*.".
+type Domain struct {
+	Name string    `json:"name"`
+	TLS  model.TLS `json:"tls"`
+	// Since decides between two environments of one host while the name moves from one to the other.
+	Since      time.Time `json:"since"`
+	Thumbprint string    `json:"thumbprint,omitempty"` // of the ACME account, if challenges are to be answered
+	PEM        string    `json:"pem,omitempty"`        // the certificate's chain and its key
+}
+
+// Ports are where a host serves its domains.
+type Ports struct{ HTTP, HTTPS int }
+
+// UsualPorts returns the ports of a keeper whose flags do not move them.
+func UsualPorts() Ports { return Ports{HTTP: 80, HTTPS: 443} }
+
+const portsFormat = "domain-ports=%d,%d"
+
+// Capabilities returns how a keeper announces ports that are not the usual ones.
+func (p Ports) Capabilities() []Capability {
+	if p == UsualPorts() {
+		return nil
+	}
+	return []Capability{Capability(fmt.Sprintf(portsFormat, p.HTTP, p.HTTPS))}
+}
+
+// Takes reports whether a `listen` has one of the ports.
+func (p Ports) Takes(listen string) bool {
+	return strings.HasSuffix(listen, ":"+strconv.Itoa(p.HTTP)) || strings.HasSuffix(listen, ":"+strconv.Itoa(p.HTTPS))
+}
+
+// PortsOf returns where a host serves its domains.
+func PortsOf(h model.Host) Ports {
+	for _, c := range h.Capabilities {
+		var p Ports
+		if _, err := fmt.Sscanf(c, portsFormat, &p.HTTP, &p.HTTPS); err == nil {
+			return p
+		}
+	}
+	return UsualPorts()
+}
+
+// LatencyBounds returns the upper bounds of Traffic.Within, in seconds. They are part of the protocol.
+func LatencyBounds() [10]float64 { return [...]float64{.005, .01, .025, .05, .1, .25, .5, 1, 2.5, 10} }
+
+// Traffic counts the requests of one environment since the last Traffic.
+type Traffic struct {
+	Requests uint64     `json:"requests"`
+	Errors   uint64     `json:"errors,omitempty"` // answers of 500 and above
+	Seconds  float64    `json:"seconds"`          // until the answers' headers, summed
+	Within   [10]uint64 `json:"within"`           // each request counts under the first bound that it meets
+}
+
+// Add adds other to t.
+func (t *Traffic) Add(other Traffic) {
+	t.Requests, t.Errors, t.Seconds = t.Requests+other.Requests, t.Errors+other.Errors, t.Seconds+other.Seconds
+	for i, n := range other.Within {
+		t.Within[i] += n
+	}
+}

@@ -1,0 +1,195 @@
+// Domains and their certificates, and the folders that the proxy serves itself.
+
+package model
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"io/fs"
+	"maps"
+	"net/http"
+	"path"
+	"regexp"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/forgeyard/forgeyard/cluster/access"
+)
+
+// The refusals about domains.
+var (
+	ErrDomain      = &access.Fault{Status: http.StatusConflict, Code: "FY-DOMAIN-001", Message: "the environment cannot have this domain"}
+	ErrCertificate = &access.Fault{Status: http.StatusUnprocessableEntity, Code: "FY-DOMAIN-002", Message: "the certificate cannot be used", Hint: "give the chain and its key in PEM, without a password"}
+)
+
+// TLS says where the certificates of an environment's domains come from. The zero value is TLSAuto.
+type TLS string
+
+// The choices of TLS.
+const (
+	TLSAuto TLS = "auto" // from the ACME authority; the fleet signs names below localhost itself
+	TLSOwn  TLS = "own"  // from forgeyard domain set
+	TLSNone TLS = "none" // plain HTTP, for hosts behind a balancer
+)
+
+// Certificate describes a certificate, without its key.
+type Certificate struct {
+	Name      string    `json:"name"` // under which it is stored: a domain, or a wildcard
+	Issuer    string    `json:"issuer"`
+	Serial    string    `json:"serial"` // in hex
+	Digest    string    `json:"digest"` // of the whole chain
+	NotBefore time.Time `json:"not_before"`
+	NotAfter  time.Time `json:"not_after"`
+}
+
+// DomainState sums a domain up.
+type DomainState string
+
+// The states of a domain.
+const (
+	DomainReady   DomainState = "ready"   // its present hosts serve it, with a valid certificate if it needs one
+	DomainWaiting DomainState = "waiting" // for its hosts or the authority
+	DomainWarning DomainState = "warning" // it is served, but its certificate is about to run out or cannot be renewed
+	DomainFailing DomainState = "failing" // visitors get an error
+	DomainUnused  DomainState = "unused"  // an own certificate that no environment needs
+)
+
+// Domain is a name that an environment answers to.
+type Domain struct {
+	Name        string       `json:"name"`
+	Environment string       `json:"environment,omitempty"`
+	TLS         TLS          `json:"tls"`
+	State       DomainState  `json:"state"`
+	Detail      string       `json:"detail,omitempty"` // why it is not ready; it quotes the authority
+	Certificate *Certificate `json:"certificate,omitempty"`
+	NextOrder   time.Time    `json:"next_order,omitzero"` // the renewal, or the next try after a failure
+}
+
+// DomainList is the answer of the routes of domains.
+type DomainList struct {
+	Meta
+	Domains []Domain `json:"domains"`
+	// LocalAuthority is the certificate, in PEM, that signs the names below localhost. It exists once one was needed.
+	LocalAuthority string `json:"local_authority,omitempty"`
+}
+
+// CertificateRequest stores a certificate of the team's own. Both fields are PEM.
+type CertificateRequest struct {
+	Chain string `json:"chain"`
+	Key   string `json:"key"`
+}
+
+// Public reports whether the environment gets requests.
+func (s Settings) Public() bool { return s.Listen != "" || len(s.Domains) > 0 }
+
+// Wildcard returns the wildcard that covers a name; "" if none can.
+func Wildcard(name string) string {
+	if first, rest, ok := strings.Cut(name, "."); ok && first != "" {
+		return "*." + rest
+	}
+	return ""
+}
+
+// IsLocal reports whether a name is one that only the visitor's own machine can answer.
+func IsLocal(name string) bool { return strings.HasSuffix(name, ".localhost") }
+
+// The bounds of domains and static folders.
+const (
+	maxDomains = 100
+	maxStatic  = 32
+)
+
+var domainName = regexp.MustCompile(`^(\*\.)?([a-z0-9]([a-z0-9-]{0,61}[a-z0-9])?\.)+[a-z]([a-z0-9-]{0,61}[a-z0-9])?$`)
+
+// CheckDomain checks a name, or a wildcard such as *.example.org.
+func CheckDomain(name string) error {
+	switch {
+	case len(name) <= 253 && domainName.MatchString(name):
+		return nil
+	case strings.ContainsAny(name, "/:"):
+		return fmt.Errorf("%.80q is no domain; leave out the scheme, the port and the path", name)
+	case strings.ContainsFunc(name, func(r rune) bool { return r > '~' }):
+		return fmt.Errorf("%.80q is no domain; write an international name as DNS has it, beginning with xn--", name)
+	}
+	return fmt.Errorf("%.80q is no domain; write it in lower case, like shop.example.org", name)
+}
+
+func (s Settings) checkDomains() error {
+	switch {
+	case s.TLS != "" && s.TLS != TLSAuto && s.TLS != TLSOwn && s.TLS != TLSNone:
+		return fmt.Errorf("tls: %.40q is none of auto, own and none", s.TLS)
+	case s.TLS != "" && len(s.Domains) == 0:
+		return errors.New("tls: it is for domains; add them like domains: [shop.example.org]")
+	case len(s.Domains) > maxDomains:
+		return fmt.Errorf("domains: %d are more than %d", len(s.Domains), maxDomains)
+	}
+	for i, name := range s.Domains {
+		switch err := CheckDomain(name); {
+		case err != nil:
+			return fmt.Errorf("domains[%d]: %w", i, err)
+		case slices.Contains(s.Domains[:i], name):
+			return fmt.Errorf("domains[%d]: %s is there twice", i, name)
+		case name[0] == '*' && cmp.Or(s.TLS, TLSAuto) == TLSAuto && !IsLocal(name):
+			return fmt.Errorf("domains[%d]: an authority gives no wildcard over HTTP; list the names, or use tls: own", i)
+		}
+	}
+	return nil
+}
+
+// Mount is one line of static, in its one spelling.
+type Mount struct {
+	Prefix string // it begins and ends with a slash
+	Folder string
+}
+
+// Mounts returns the lines of static, the longest prefix first.
+func (s Service) Mounts() (mounts []Mount) {
+	for prefix, folder := range s.Static {
+		mounts = append(mounts, Mount{strings.TrimSuffix(prefix, "/") + "/", path.Clean(folder)})
+	}
+	slices.SortFunc(mounts, func(a, b Mount) int { return cmp.Or(len(b.Prefix)-len(a.Prefix), strings.Compare(a.Prefix, b.Prefix)) })
+	return mounts
+}
+
+func (s Service) checkStatic() error {
+	if len(s.Static) > maxStatic {
+		return fmt.Errorf("static: %d folders are more than %d", len(s.Static), maxStatic)
+	}
+	for _, prefix := range slices.Sorted(maps.Keys(s.Static)) {
+		folder, bare := s.Static[prefix], strings.TrimSuffix(prefix, "/")
+		_, twice := s.Static[bare]
+		switch {
+		case prefix != "/" && (!strings.HasPrefix(bare, "/") || bare == "/" || path.Clean(bare) != bare || len(bare) > 256 || strings.ContainsAny(bare, "\x00*?#")):
+			return fmt.Errorf("static: %.80q is no beginning of a path; write it like /assets/", prefix)
+		case twice && bare != prefix:
+			return fmt.Errorf("static: %s and %s are the same", bare, prefix)
+		case folder == "" || !fs.ValidPath(path.Clean(folder)) || len(folder) > 1024 || strings.ContainsAny(folder, "\x00*"):
+			return fmt.Errorf("static: %.80q is no folder of the release; write it like public/assets", folder)
+		}
+	}
+	return nil
+}
+
+// checkStaticFiles finds a misspelled folder. Only a host can tell what an archive holds.
+func (s Service) checkStaticFiles(files []File, settings Settings) error {
+	for _, m := range s.Mounts() {
+		inside := func(f File) bool { return strings.HasPrefix(f.Name, m.Folder+"/") }
+		switch {
+		case !settings.Public() && !s.HasProcess() && len(s.Activate) == 0:
+			return fmt.Errorf("static: %s has neither domains nor listen, so nobody could reach the site", settings.Name)
+		case s.Unpack == "" && m.Folder != "." && !s.WritesTo(m.Folder) && !slices.ContainsFunc(files, inside):
+			return fmt.Errorf("static: the release has no folder %s; it has %s", m.Folder, FileNames(files))
+		}
+	}
+	return nil
+}
+
+// WritesTo reports whether a folder and one of writable overlap.
+func (s Service) WritesTo(folder string) bool {
+	return slices.ContainsFunc(s.Writable, func(dir string) bool {
+		a, b := folder+"/", path.Clean(dir)+"/"
+		return folder == "." || strings.HasPrefix(a, b) || strings.HasPrefix(b, a)
+	})
+}
