@@ -7,6 +7,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/forgeyard/forgeyard/roles/service/internal/host/output"
 	"github.com/forgeyard/forgeyard/roles/service/internal/wire"
 	"github.com/forgeyard/forgeyard/roles/service/model"
 )
@@ -139,14 +140,14 @@ func (e *environment) deactivate(target *wire.Instance) {
 	case rev != nil && e.retiring == 0 && !e.asking() && (e.front == nil || !isFiles(&e.front.Instance)):
 		e.retiring++
 		e.work.Go(func() {
-			err := e.runOnce(e.ctx, *rev, Deactivate, rev.Service.Deactivate, time.Duration(rev.Service.Timeout), new(tail))
+			err := e.runOnce(e.ctx, *rev, Deactivate, rev.Service.Deactivate, time.Duration(rev.Service.Timeout), new(output.Tail))
 			e.post(func() {
 				if e.retiring--; e.Activated == rev {
 					e.Activated = nil
 				}
 				if err != nil {
 					e.warning = err.Error()
-					e.output.note(rev.Version, e.warning)
+					e.output.Note(rev.Version, e.warning)
 				}
 			})
 		})

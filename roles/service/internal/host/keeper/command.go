@@ -15,6 +15,7 @@ import (
 
 	"github.com/forgeyard/forgeyard/roles/internal/secrets"
 	runs "github.com/forgeyard/forgeyard/roles/runner/model"
+	"github.com/forgeyard/forgeyard/roles/service/internal/host/output"
 	"github.com/forgeyard/forgeyard/roles/service/internal/wire"
 	"github.com/forgeyard/forgeyard/roles/service/model"
 )
@@ -35,7 +36,7 @@ func (k *keeper) readSecretFile(environment, name string) (string, error) {
 }
 
 // runCommand completes c and runs it. Its output goes, masked, to the environment's log and to last.
-func (e *environment) runCommand(ctx context.Context, rev model.Revision, c Command, last *tail) error {
+func (e *environment) runCommand(ctx context.Context, rev model.Revision, c Command, last *output.Tail) error {
 	values, err := e.readSecrets(rev)
 	if err != nil {
 		return err
@@ -47,7 +48,7 @@ func (e *environment) runCommand(ctx context.Context, rev model.Revision, c Comm
 	}} {
 		maps.Copy(env, part)
 	}
-	lines := &lineWriter{output: e.output, version: source(rev, c.Name), tail: last}
+	lines := e.output.Writer(source(rev, c.Name), last)
 	if c.Purpose != Check { // checks repeat, and would fill the log
 		for _, warning := range secrets.Warnings(values) {
 			_, _ = fmt.Fprintf(lines, "== warning: %s\n", warning)
@@ -58,7 +59,7 @@ func (e *environment) runCommand(ctx context.Context, rev model.Revision, c Comm
 		masked = io.MultiWriter(lines, c.copy)
 	}
 	masker := secrets.NewMasker(masked, values)
-	defer lines.flush()
+	defer lines.Flush()
 	defer masker.Flush()
 	c.Env, c.Dir, c.Data, c.Output, c.Grace = env, e.folder.revision(rev.ID), e.folder.data(), masker, time.Duration(rev.Service.Drain)
 	c.Writable, c.SignalMain = rev.Service.Writable, rev.Service.Signal == model.SignalMain
@@ -78,7 +79,7 @@ func source(rev model.Revision, name string) string {
 }
 
 // runOnce runs a command that is expected to end.
-func (e *environment) runOnce(ctx context.Context, rev model.Revision, purpose Purpose, argv []string, timeout time.Duration, last *tail) error {
+func (e *environment) runOnce(ctx context.Context, rev model.Revision, purpose Purpose, argv []string, timeout time.Duration, last *output.Tail) error {
 	ctx, cancel := context.WithTimeoutCause(ctx, timeout, fmt.Errorf("it did not end within %s", timeout))
 	defer cancel()
 	err := e.runCommand(ctx, rev, Command{Purpose: purpose, Argv: argv, Until: time.Now().Add(timeout + time.Duration(rev.Service.Drain)), Started: func() {}}, last)

@@ -125,7 +125,7 @@ func (u *unit) passOnFault() {
 }
 
 // lastLines returns the output of the process that failed last.
-func (u *unit) lastLines() []string { return cmp.Or(u.blamed, u).tail.lines() }
+func (u *unit) lastLines() []string { return cmp.Or(u.blamed, u).tail.Lines() }
 
 // takePlacement follows a change of the host's labels, which gives the instance that it serves other processes.
 func (e *environment) takePlacement(live *wire.Instance) {

@@ -17,6 +17,7 @@ import (
 	"time"
 
 	"github.com/forgeyard/forgeyard/roles/service/internal/host/proxy"
+	"github.com/forgeyard/forgeyard/roles/service/internal/host/uplink"
 	"github.com/forgeyard/forgeyard/roles/service/internal/wire"
 	"github.com/forgeyard/forgeyard/roles/service/model"
 	"github.com/forgeyard/forgeyard/transport/atomicfile"
@@ -100,18 +101,18 @@ func (e *environment) fetchDomains() {
 }
 
 func (e *environment) readDomains() (fetched wire.Domains, err error) {
-	d, err := e.link.fetch(e.ctx, wire.FetchDomains(e.name))
+	d, err := e.link.Fetch(e.ctx, wire.FetchDomains(e.name))
 	if err != nil {
 		return fetched, err
 	}
-	defer d.conn.Close()
-	defer context.AfterFunc(e.ctx, func() { _ = d.conn.Close() })()
-	if d.answer.Error != "" {
-		return fetched, errors.New(d.answer.Error)
+	defer d.Conn.Close()
+	defer context.AfterFunc(e.ctx, func() { _ = d.Conn.Close() })()
+	if d.Answer.Error != "" {
+		return fetched, errors.New(d.Answer.Error)
 	}
-	_ = d.conn.SetReadDeadline(time.Now().Add(downloadStall)) // if it is closed, Read says so
-	if json.NewDecoder(io.LimitReader(d.conn, maxDomains)).Decode(&fetched) != nil {
-		return fetched, errLinkLost
+	_ = d.Conn.SetReadDeadline(time.Now().Add(uplink.Stall)) // if it is closed, Read says so
+	if json.NewDecoder(io.LimitReader(d.Conn, maxDomains)).Decode(&fetched) != nil {
+		return fetched, uplink.ErrLost
 	}
 	return fetched, nil
 }
@@ -184,12 +185,12 @@ func (e *environment) dropDomains() {
 }
 
 // sendTraffic passes the counts of requests to the daemon. Without a link they add up.
-func (k *keeper) sendTraffic(s *session) {
+func (k *keeper) sendTraffic(ctx context.Context, s *uplink.Session) {
 	tick := time.NewTicker(trafficEvery)
 	defer tick.Stop()
 	for {
 		select {
-		case <-s.ended:
+		case <-ctx.Done():
 			return
 		case <-tick.C:
 		}
@@ -198,7 +199,7 @@ func (k *keeper) sendTraffic(s *session) {
 			all[u.Environment] = u.Traffic
 		}
 		if len(all) > 0 {
-			k.link.send(s, toDaemon(wire.FromHost{Traffic: all}))
+			k.link.Send(s, wire.FromHost{Traffic: all})
 		}
 	}
 }

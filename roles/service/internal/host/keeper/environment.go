@@ -9,6 +9,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/forgeyard/forgeyard/roles/service/internal/host/output"
 	"github.com/forgeyard/forgeyard/roles/service/internal/host/proxy"
 	"github.com/forgeyard/forgeyard/roles/service/internal/wire"
 	"github.com/forgeyard/forgeyard/roles/service/model"
@@ -22,7 +23,7 @@ type environment struct {
 	name    string
 	folder  folder
 	log     *slog.Logger
-	output  *output
+	output  *output.Log
 	router  *proxy.Router
 	locks   locks
 	events  chan func()
@@ -65,7 +66,7 @@ func newEnvironment(ctx context.Context, k *keeper, name string) *environment {
 	ctx, end := context.WithCancel(ctx)
 	return &environment{
 		keeper: k, ctx: ctx, end: end, name: name, folder: k.folder(name), log: k.Logger.With("environment", name),
-		output: &output{file: k.folder(name).path("output.log")}, router: k.Proxy.Router(name),
+		output: output.NewLog(k.folder(name).path("output.log")), router: k.Proxy.Router(name),
 		events: make(chan func()), wake: make(chan struct{}, 1), units: map[string]*unit{}, commands: map[string]*once{}, ports: map[string]openPort{},
 	}
 }
@@ -120,7 +121,7 @@ func (e *environment) shutDown() {
 	e.openPorts(nil)
 	e.dropDomains()
 	e.work.Wait()
-	e.output.close()
+	e.output.Close()
 }
 
 func (e *environment) accept(o wire.Order, cluster string) {
@@ -160,7 +161,7 @@ func (e *environment) reconcile() {
 	}
 	e.syncDomains()
 	e.prune()
-	e.link.report(e.report(problem), e.resend)
+	e.link.Report(e.report(problem), e.resend)
 	e.resend = false
 }
 

@@ -61,7 +61,7 @@ func (e *environment) forget() {
 	if !e.Leaving || e.Activated != nil || len(e.units)+len(e.commands)+e.jobs+e.retiring > 0 {
 		return
 	}
-	e.output.remove()
+	e.output.Remove()
 	if err := errors.Join(os.RemoveAll(e.folder.revisions()), os.RemoveAll(e.folder.staging()), os.RemoveAll(e.folder.secrets()), os.RemoveAll(e.folder.path(domainsFile)), os.RemoveAll(e.folder.path(stateFile))); err != nil {
 		e.log.Warn("cannot delete the environment's state", "err", err)
 		return
@@ -70,7 +70,7 @@ func (e *environment) forget() {
 	if _, err := os.Stat(e.folder.data()); err != nil {
 		_ = os.Remove(string(e.folder)) // it stays if an operator has put something there
 	}
-	e.link.forget(e.name)
+	e.link.Forget(e.name)
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	delete(e.environments, e.name)

@@ -105,7 +105,7 @@ func (p *httpProbe) run(ctx context.Context) error {
 	case to != "" && !p.warned:
 		p.warned = true
 		warning := fmt.Sprintf("GET %s answers with a redirect (%d), which counts as healthy but proves little; choose a path that answers 200", path, status)
-		p.e.output.note(p.Revision.Version, "warning: "+warning)
+		p.e.output.Note(p.Revision.Version, "warning: "+warning)
 		p.e.post(func() { p.warning = warning })
 	}
 	return nil

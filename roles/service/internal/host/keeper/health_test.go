@@ -13,6 +13,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/forgeyard/forgeyard/roles/service/internal/host/output"
 	"github.com/forgeyard/forgeyard/roles/service/internal/host/proxy"
 	"github.com/forgeyard/forgeyard/roles/service/internal/wire"
 	"github.com/forgeyard/forgeyard/roles/service/model"
@@ -51,8 +52,8 @@ func (f framework) RoundTrip(r *http.Request) (*http.Response, error) {
 
 func probed(t *testing.T, health model.Health) (*unit, probe, *proxy.Router) {
 	f := framework{worker: make(chan struct{}, 1)}
-	e := &environment{keeper: &keeper{Config: Config{Machine: f}}, ctx: t.Context(), events: make(chan func(), 100), output: &output{file: filepath.Join(t.TempDir(), "log")}}
-	t.Cleanup(e.output.close)
+	e := &environment{keeper: &keeper{Config: Config{Machine: f}}, ctx: t.Context(), events: make(chan func(), 100), output: output.NewLog(filepath.Join(t.TempDir(), "log"))}
+	t.Cleanup(e.output.Close)
 	u := &unit{e: e, Instance: wire.Instance{Revision: model.Revision{Listen: ":80", Service: model.Service{Run: []string{"serve"}, Health: health}}}}
 	backend, router := proxy.NewBackend("127.0.0.1:1", f), proxy.NewRouter(proxy.Trust{})
 	router.Route(backend)

@@ -5,10 +5,8 @@ package keeper
 import (
 	"context"
 	"os"
-	"path"
 	"path/filepath"
 	"slices"
-	"strings"
 
 	"github.com/forgeyard/forgeyard/roles/service/model"
 )
@@ -45,42 +43,17 @@ func (f folder) imageOf(rev model.Revision) *Image {
 	}
 }
 
-func (s stager) loadImage(ctx context.Context) (digest string, err error) {
-	image := s.folder.imageOf(s.rev)
+func (e *environment) loadImage(ctx context.Context, rev model.Revision) (digest string, err error) {
+	image := e.folder.imageOf(rev)
 	if image == nil {
 		return "", nil
 	}
-	unlock, err := s.locks.lock(ctx, image.Records)
+	unlock, err := e.locks.lock(ctx, image.Records)
 	if err != nil {
 		return "", err
 	}
 	defer unlock()
-	return s.Machine.LoadImage(ctx, *image)
-}
-
-// isBlob reports whether a file is a blob of the revision's image. No process sees those, so they never change.
-func isBlob(rev model.Revision, f model.File) bool {
-	return rev.Service.Image != "" && strings.HasPrefix(f.Name, path.Join(rev.Service.Image, "blobs")+"/")
-}
-
-// linkFromPrior shares the layers that the last revision has too, so they cost neither time nor disk. It returns the
-// files that are still missing.
-func (s stager) linkFromPrior(files []model.File) []model.File {
-	return slices.DeleteFunc(slices.Clone(files), func(f model.File) bool {
-		i := slices.IndexFunc(s.prior.Files, func(have model.File) bool { return have.Digest == f.Digest && have.Executable == f.Executable })
-		if i < 0 || s.prior.ID == s.rev.ID || !isBlob(s.rev, f) || !isBlob(s.prior, s.prior.Files[i]) {
-			return false
-		}
-		_ = os.Remove(s.downloaded(f)) // an earlier try may have left it
-		if os.Link(filepath.Join(s.folder.revision(s.prior.ID), s.prior.Files[i].Name), s.downloaded(f)) != nil {
-			return false
-		}
-		found, _ := hashFile(s.downloaded(f))
-		if found.Digest != f.Digest {
-			_ = os.Remove(s.downloaded(f)) // the download must not write through the link
-		}
-		return found.Digest == f.Digest
-	})
+	return e.Machine.LoadImage(ctx, *image)
 }
 
 // pruneImages removes the images of all revisions but those to keep.

@@ -22,6 +22,7 @@ import (
 	"time"
 
 	"github.com/forgeyard/forgeyard/roles/service/internal/host/proxy"
+	"github.com/forgeyard/forgeyard/roles/service/internal/host/uplink"
 	"github.com/forgeyard/forgeyard/roles/service/internal/wire"
 	"github.com/forgeyard/forgeyard/transport/backoff"
 )
@@ -48,7 +49,7 @@ var environmentName = regexp.MustCompile(`^[a-z0-9][a-z0-9._-]{0,63}/[a-z0-9][a-
 
 type keeper struct {
 	Config
-	link  *linkSide
+	link  *uplink.Link
 	tasks sync.WaitGroup
 	doors doors
 
@@ -61,7 +62,7 @@ type keeper struct {
 // Keep runs a keeper, which the link reaches through listener. When ctx ends it drains and stops the services, and
 // closes listener. No other keeper may use the folder, and no process of an earlier one may be left.
 func Keep(ctx context.Context, cfg Config, listener net.Listener) error {
-	k := &keeper{Config: cfg, link: newLinkSide(), environments: map[string]*environment{}, awaited: map[string]string{}}
+	k := &keeper{Config: cfg, link: uplink.New(), environments: map[string]*environment{}, awaited: map[string]string{}}
 	k.Ports, k.Proxy = cmp.Or(cfg.Ports, wire.UsualPorts()), cmp.Or(cfg.Proxy, proxy.NewHub(proxy.Trust{}, nil))
 	k.doors.open = map[proxy.Door]Port{}
 	if k.isSuccessor() {

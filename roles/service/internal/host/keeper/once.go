@@ -15,6 +15,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/forgeyard/forgeyard/roles/service/internal/host/output"
 	"github.com/forgeyard/forgeyard/roles/service/internal/wire"
 	"github.com/forgeyard/forgeyard/roles/service/model"
 	"github.com/forgeyard/forgeyard/transport/backoff"
@@ -82,16 +83,16 @@ var errClaimRefused = errors.New("the command was started before, or is no longe
 func (e *environment) claim(c wire.Claim) (grant wire.Grant, err error) {
 	ctx, cancel := context.WithTimeout(e.ctx, claimTimeout)
 	defer cancel()
-	d, err := e.link.fetch(ctx, c.Fetch(e.name))
+	d, err := e.link.Fetch(ctx, c.Fetch(e.name))
 	if err != nil {
 		return grant, err
 	}
-	defer d.conn.Close()
-	defer context.AfterFunc(ctx, func() { _ = d.conn.Close() })()
-	if d.answer.Error != "" && !d.answer.Retry {
+	defer d.Conn.Close()
+	defer context.AfterFunc(ctx, func() { _ = d.Conn.Close() })()
+	if d.Answer.Error != "" && !d.Answer.Retry {
 		return grant, errClaimRefused
 	}
-	err = json.NewDecoder(io.LimitReader(d.conn, 4<<20)).Decode(&grant)
+	err = json.NewDecoder(io.LimitReader(d.Conn, 4<<20)).Decode(&grant)
 	return grant, err
 }
 
@@ -110,7 +111,7 @@ func (e *environment) runGranted(id string, g wire.Grant, rev model.Revision, un
 	}
 	err := ctx.Err()
 	if err == nil {
-		err = e.runCommand(ctx, rev, c, new(tail))
+		err = e.runCommand(ctx, rev, c, new(output.Tail))
 	}
 	end := wire.CommandReport{ID: id, Task: g.Task, State: model.CommandSucceeded, ExitCode: new(0), Log: log.String()}
 	if exit := (ExitError{}); errors.As(err, &exit) {

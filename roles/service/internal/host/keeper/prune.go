@@ -41,7 +41,7 @@ func (e *environment) prune() {
 	}
 	e.kept = kept
 	if e.Leaving {
-		e.output.remove()
+		e.output.Remove()
 	}
 	e.pruneImages(keep)
 	var doomed []string

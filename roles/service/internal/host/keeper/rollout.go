@@ -7,6 +7,7 @@ import (
 	"context"
 	"time"
 
+	"github.com/forgeyard/forgeyard/roles/service/internal/host/output"
 	"github.com/forgeyard/forgeyard/roles/service/internal/wire"
 	"github.com/forgeyard/forgeyard/roles/service/model"
 )
@@ -194,9 +195,9 @@ func (e *environment) runBefore(ctx context.Context, rev model.Revision) result 
 		return result{err: err}
 	}
 	defer unlock()
-	var last tail
+	var last output.Tail
 	err = e.runOnce(ctx, rev, Before, rev.Service.Before, time.Duration(rev.Service.Timeout), &last)
-	return result{err: err, log: withAdvice(last.lines(), false)}
+	return result{err: err, log: withAdvice(last.Lines(), false)}
 }
 
 // confirmRevert reports NoStep once a failed or aborted rollout has no effect on what is served.

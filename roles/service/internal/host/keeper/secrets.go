@@ -15,6 +15,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/forgeyard/forgeyard/roles/service/internal/host/uplink"
 	"github.com/forgeyard/forgeyard/roles/service/internal/wire"
 	"github.com/forgeyard/forgeyard/roles/service/model"
 	"github.com/forgeyard/forgeyard/transport/atomicfile"
@@ -73,15 +74,15 @@ func (e *environment) stageSecrets(ctx context.Context, s model.StoredSecrets) e
 		return fmt.Errorf("%q is not the id of an instance", s.Instance)
 	}
 	for pause := (backoff.Pause{First: 25 * time.Millisecond, Limit: 5 * time.Second}); ; {
-		if d, err := e.link.fetch(ctx, wire.FetchSecrets(e.name, s.Instance)); err == nil {
-			stop := context.AfterFunc(ctx, func() { _ = d.conn.Close() })
-			_ = d.conn.SetReadDeadline(time.Now().Add(downloadStall))       // if it is closed, Read says so
-			text, _ := io.ReadAll(io.LimitReader(d.conn, maxStoredSecrets)) // a text that broke off is not valid
+		if d, err := e.link.Fetch(ctx, wire.FetchSecrets(e.name, s.Instance)); err == nil {
+			stop := context.AfterFunc(ctx, func() { _ = d.Conn.Close() })
+			_ = d.Conn.SetReadDeadline(time.Now().Add(uplink.Stall))        // if it is closed, Read says so
+			text, _ := io.ReadAll(io.LimitReader(d.Conn, maxStoredSecrets)) // a text that broke off is not valid
 			stop()
-			_ = d.conn.Close()
+			_ = d.Conn.Close()
 			switch {
-			case d.answer.Error != "" && !d.answer.Retry:
-				return fmt.Errorf("its stored secrets cannot be fetched: %s", d.answer.Error)
+			case d.Answer.Error != "" && !d.Answer.Retry:
+				return fmt.Errorf("its stored secrets cannot be fetched: %s", d.Answer.Error)
 			case json.Valid(text):
 				return errors.Join(e.folder.create(), os.MkdirAll(e.folder.secrets(), 0o700), atomicfile.SyncDir(string(e.folder)), atomicfile.Write(e.folder.secrets(s.Instance), text, 0o600))
 			}

@@ -1,242 +1,62 @@
-// Staging: a revision's folder appears whole and synced, or not at all.
+// Staging a revision with its secrets and its image, and verifying it.
 
 package keeper
 
 import (
 	"context"
-	"crypto/sha256"
-	"errors"
 	"fmt"
-	"io"
-	"io/fs"
-	"os"
 	"path/filepath"
 	"regexp"
-	"slices"
-	"strings"
-	"syscall"
 
-	"github.com/forgeyard/forgeyard/roles/artifact"
+	"github.com/forgeyard/forgeyard/roles/service/internal/host/staging"
 	"github.com/forgeyard/forgeyard/roles/service/model"
-	"github.com/forgeyard/forgeyard/transport/atomicfile"
 )
-
-// spareDisk is what staging leaves free, in bytes, for the keeper's state and for the services.
-const spareDisk = 64 << 20
 
 var revisionID = regexp.MustCompile(`^[0-9a-f]{64}$`)
 
 func (e *environment) stageJob(rev model.Revision) func(context.Context) result {
-	base := e.Base
+	files := staging.Job{
+		Environment: e.name, Revision: rev, Revisions: e.folder.revisions(), Scratch: filepath.Join(e.folder.staging(), rev.ID),
+		Link: e.link, DiskFree: e.Machine.DiskFree, Logger: e.log,
+	}
+	if e.Base != nil {
+		files.Prior = e.Base.Revision
+	}
 	return func(ctx context.Context) result {
-		s := stager{environment: e, rev: rev, dir: e.folder.revision(rev.ID), scratch: filepath.Join(e.folder.staging(), rev.ID)}
-		if base != nil {
-			s.prior = base.Revision
-		}
-		digest, err := "", s.stage(ctx)
+		digest, err := "", e.stage(ctx, files)
 		if err == nil {
-			digest, err = s.loadImage(ctx)
+			digest, err = e.loadImage(ctx, rev)
 		}
-		return result{err: err, image: digest, blameless: !errors.As(err, new(badRelease))}
+		return result{err: err, image: digest, blameless: !staging.IsBadRelease(err)}
 	}
 }
 
-// badRelease is an error of staging that every host would meet.
-type badRelease struct{ error }
-
-// stager runs outside of the loop, and uses only the environment's fixed fields.
-type stager struct {
-	*environment
-	rev     model.Revision
-	prior   model.Revision // whose files need no download
-	dir     string
-	scratch string
-}
-
-func (s stager) stage(ctx context.Context) (err error) {
-	if !revisionID.MatchString(s.rev.ID) {
-		return fmt.Errorf("%q is not the id of a revision", s.rev.ID)
+// stage runs outside of the loop, and uses only the environment's fixed fields.
+func (e *environment) stage(ctx context.Context, files staging.Job) error {
+	rev := files.Revision
+	if !revisionID.MatchString(rev.ID) {
+		return fmt.Errorf("%q is not the id of a revision", rev.ID)
 	}
-	for _, f := range s.rev.Files {
-		if !filepath.IsLocal(f.Name) {
-			return fmt.Errorf("the release's file %q would lie outside of its folder", f.Name)
-		}
-	}
-	if err := s.stageSecrets(ctx, s.rev.Stored); err != nil {
+	if err := e.stageSecrets(ctx, rev.Stored); err != nil {
 		return err
 	}
-	if _, err := s.readSecrets(s.rev); err != nil {
+	if _, err := e.readSecrets(rev); err != nil {
 		return err
 	}
-	unlock, err := s.locks.lock(ctx, s.rev.ID)
+	unlock, err := e.locks.lock(ctx, rev.ID)
 	if err != nil {
 		return err
 	}
 	defer unlock()
-	defer func() {
-		if ctx.Err() == nil { // else the next keeper resumes the downloads, or pruning removes them
-			err = errors.Join(err, os.RemoveAll(s.scratch))
-		}
-	}()
-
-	// A folder that exists may be in use, so only its damaged files are replaced.
-	missing := s.rev.Files
-	_, absent := os.Stat(s.dir)
-	if absent == nil {
-		missing = damaged(ctx, s.dir, s.rev)
-	}
-	if absent == nil && len(missing) == 0 {
-		return nil
-	}
-	if err := errors.Join(s.folder.create(), os.MkdirAll(s.scratch, 0o700)); err != nil {
+	if err := e.folder.create(); err != nil {
 		return err
 	}
-	if err := s.downloadAll(ctx, s.linkFromPrior(missing)); err != nil {
-		return err
-	}
-	if absent == nil {
-		return s.place(s.dir, missing)
-	}
-	tree := filepath.Join(s.scratch, "tree")
-	if err := s.unpack(ctx, tree); err != nil {
-		return err
-	}
-	if err := s.place(tree, missing); err != nil {
-		return err
-	}
-	if err := s.makeWritable(tree); err != nil {
-		return badRelease{err}
-	}
-	if err := s.checkStatic(tree); err != nil {
-		return err
-	}
-	if err := publish(ctx, tree); err != nil {
-		return err
-	}
-	return atomicfile.Rename(tree, s.dir)
-}
-
-// room returns how many bytes may still be written, and fails if that is less than needed.
-func (s stager) room(needed int64) (int64, error) {
-	free, err := s.Machine.DiskFree(s.scratch)
-	if err == nil && free-spareDisk <= needed {
-		err = fmt.Errorf("the disk of %s is too full: %d MiB are free, and the release needs %d MiB with the reserve",
-			s.Dir, free>>20, (needed+spareDisk)>>20+1)
-	}
-	return free - spareDisk, err
-}
-
-func (s stager) unpack(ctx context.Context, tree string) error {
-	if err := os.RemoveAll(tree); err != nil {
-		return err
-	}
-	name := s.rev.Service.Unpack
-	if name == "" {
-		return os.Mkdir(tree, 0o755)
-	}
-	i := slices.IndexFunc(s.rev.Files, func(f model.File) bool { return f.Name == name })
-	if i < 0 {
-		return fmt.Errorf("unpack: the release has no file %s", name)
-	}
-	room, err := s.room(0)
-	if err != nil {
-		return err
-	}
-	err = unpackFile(ctx, s.downloaded(s.rev.Files[i]), tree, artifact.Limits{Bytes: room, File: room, Entries: 1_000_000})
-	if errors.Is(err, artifact.ErrLimit) {
-		return fmt.Errorf("unpack %s: the disk has room for %d MiB: %w", name, room>>20, err)
-	} else if errors.Is(err, syscall.ENOSPC) {
-		return fmt.Errorf("unpack %s: %w", name, err)
-	} else if err != nil {
-		return badRelease{fmt.Errorf("unpack %s: %w", name, err)}
-	}
-	return nil
-}
-
-// place moves downloaded files into a tree. They replace files of the archive, and follow no link that leaves the tree.
-func (s stager) place(tree string, files []model.File) error {
-	root, err := os.OpenRoot(tree)
-	if err != nil {
-		return err
-	}
-	defer root.Close()
-	for _, f := range files {
-		mode := fs.FileMode(0o644)
-		if f.Executable {
-			mode = 0o755
-		}
-		err := errors.Join(os.Chmod(s.downloaded(f), mode), root.MkdirAll(filepath.Dir(f.Name), 0o755))
-		if err == nil {
-			err = os.Rename(s.downloaded(f), filepath.Join(tree, f.Name))
-		}
-		if err != nil {
-			return fmt.Errorf("the release's file %s: %w", f.Name, err)
-		}
-	}
-	return nil
-}
-
-// makeWritable creates the folders that the service writes to. The machine gives them to its user.
-func (s stager) makeWritable(tree string) error {
-	root, err := os.OpenRoot(tree)
-	if err != nil {
-		return err
-	}
-	defer root.Close()
-	for _, dir := range s.rev.Service.Writable {
-		if err := root.MkdirAll(dir, 0o755); err != nil {
-			return fmt.Errorf("writable: %s cannot be a folder of the revision: %w", dir, err)
-		}
-	}
-	return nil
+	return files.Stage(ctx)
 }
 
 func (e *environment) verify(ctx context.Context, rev model.Revision) result {
-	used := rev
-	used.Files = slices.DeleteFunc(slices.Clone(rev.Files), func(f model.File) bool { return isBlob(rev, f) }) // the runtime has verified its own copy
-	if changed := damaged(ctx, e.folder.revision(rev.ID), used); changed != nil {
-		return result{err: fmt.Errorf("the file %s has changed since it was staged; a service writes to $FORGEYARD_DATA, or names the folder as writable", changed[0].Name)}
+	if err := staging.Verify(ctx, e.folder.revision(rev.ID), rev); err != nil {
+		return result{err: err}
 	}
 	return result{files: model.FilesDigest(rev.Files)}
-}
-
-// damaged lists the files that are not on disk as the release has them, apart from those that may change.
-func damaged(ctx context.Context, dir string, rev model.Revision) (files []model.File) {
-	for _, f := range rev.Files {
-		if mayChange(rev, f.Name) {
-			continue
-		}
-		var found model.File
-		if ctx.Err() == nil {
-			found, _ = hashFile(filepath.Join(dir, f.Name)) // one that cannot be read differs too
-		}
-		if found.Name = f.Name; found != f {
-			files = append(files, f)
-		}
-	}
-	return files
-}
-
-// mayChange reports whether a service may rewrite a file of its release. Python does that to its bytecode unasked.
-func mayChange(rev model.Revision, name string) bool {
-	return filepath.Base(filepath.Dir(name)) == "__pycache__" ||
-		slices.ContainsFunc(rev.Service.Writable, func(dir string) bool { return strings.HasPrefix(name, filepath.Clean(dir)+"/") })
-}
-
-func hashFile(path string) (model.File, error) {
-	f, err := os.OpenFile(path, os.O_RDONLY|syscall.O_NONBLOCK, 0) // a pipe in its place must not block
-	if err != nil {
-		return model.File{}, err
-	}
-	defer f.Close()
-	info, err := f.Stat()
-	if err != nil || !info.Mode().IsRegular() {
-		return model.File{}, errors.Join(err, fs.ErrInvalid)
-	}
-	sum := sha256.New()
-	size, err := io.Copy(sum, f)
-	if err != nil {
-		return model.File{}, err
-	}
-	return model.File{Size: size, Digest: fmt.Sprintf("sha256:%x", sum.Sum(nil)), Executable: info.Mode()&0o100 != 0}, nil
 }

@@ -3,8 +3,6 @@
 package keeper
 
 import (
-	"fmt"
-	"os"
 	"path"
 	"slices"
 
@@ -40,19 +38,4 @@ func (e *environment) mounts(i *wire.Instance) (mounts []proxy.Mount) {
 		mounts = append(mounts, mount)
 	}
 	return mounts
-}
-
-// checkStatic refuses a revision that lacks one of its static folders.
-func (s stager) checkStatic(tree string) error {
-	root, err := os.OpenRoot(tree)
-	if err != nil {
-		return err
-	}
-	defer root.Close()
-	for _, m := range s.rev.Service.Mounts() {
-		if info, err := root.Stat(m.Folder); (err != nil || !info.IsDir()) && !s.rev.Service.WritesTo(m.Folder) {
-			return badRelease{fmt.Errorf("static: the release has no folder %s", m.Folder)}
-		}
-	}
-	return nil
 }

@@ -12,6 +12,7 @@ import (
 	"strconv"
 	"time"
 
+	"github.com/forgeyard/forgeyard/roles/service/internal/host/output"
 	"github.com/forgeyard/forgeyard/roles/service/internal/host/proxy"
 	"github.com/forgeyard/forgeyard/roles/service/internal/wire"
 	"github.com/forgeyard/forgeyard/roles/service/model"
@@ -23,7 +24,7 @@ type unit struct {
 	e      *environment
 	retire func()
 	hurry  chan struct{} // cuts a backoff short
-	tail   tail
+	tail   output.Tail
 	worker string // its name in the crew; "" for an instance's own unit
 
 	// The loop owns these. The unit's goroutine changes them through post.
@@ -108,7 +109,7 @@ func (u *unit) ended(ctx context.Context, why error) {
 		return
 	}
 	u.e.log.Warn("the service failed", "version", u.Revision.Version, "why", why)
-	u.e.output.note(source(u.Revision, u.processName()), why.Error())
+	u.e.output.Note(source(u.Revision, u.processName()), why.Error())
 	select {
 	case <-u.hurry: // meant for an earlier backoff
 	default:

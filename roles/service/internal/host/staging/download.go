@@ -1,6 +1,6 @@
 // Downloading a revision's files through the link. A download goes on where it broke off.
 
-package keeper
+package staging
 
 import (
 	"context"
@@ -9,26 +9,27 @@ import (
 	"fmt"
 	"io"
 	"os"
+	"path"
 	"path/filepath"
+	"slices"
+	"strings"
 	"sync"
 	"time"
 
+	"github.com/forgeyard/forgeyard/roles/service/internal/host/uplink"
 	"github.com/forgeyard/forgeyard/roles/service/internal/wire"
 	"github.com/forgeyard/forgeyard/roles/service/model"
 	"github.com/forgeyard/forgeyard/transport/backoff"
 )
 
-const (
-	parallelDownloads = 4
-	downloadStall     = 30 * time.Second
-)
+const parallelDownloads = 4
 
 // downloaded is where a file waits until it is placed.
-func (s stager) downloaded(f model.File) string {
-	return filepath.Join(s.scratch, fmt.Sprintf("%x", sha256.Sum256([]byte(f.Name))))
+func (s Job) downloaded(f model.File) string {
+	return filepath.Join(s.Scratch, fmt.Sprintf("%x", sha256.Sum256([]byte(f.Name))))
 }
 
-func (s stager) downloadAll(ctx context.Context, files []model.File) error {
+func (s Job) downloadAll(ctx context.Context, files []model.File) error {
 	var needed int64
 	queue := make(chan model.File, len(files))
 	for _, f := range files {
@@ -59,7 +60,7 @@ func (s stager) downloadAll(ctx context.Context, files []model.File) error {
 	return context.Cause(ctx)
 }
 
-func (s stager) download(ctx context.Context, f model.File) error {
+func (s Job) download(ctx context.Context, f model.File) error {
 	out, err := os.OpenFile(s.downloaded(f), os.O_CREATE|os.O_WRONLY|os.O_APPEND, 0o600)
 	if err != nil {
 		return err
@@ -82,12 +83,12 @@ func (s stager) download(ctx context.Context, f model.File) error {
 }
 
 // copyFromPrior spares the download of a file that the last revision has too. If it fails, the download makes up for it.
-func (s stager) copyFromPrior(out *os.File, f model.File) {
-	for _, have := range s.prior.Files {
-		if have.Digest != f.Digest || s.prior.ID == s.rev.ID || mayChange(s.prior, have.Name) {
+func (s Job) copyFromPrior(out *os.File, f model.File) {
+	for _, have := range s.Prior.Files {
+		if have.Digest != f.Digest || s.Prior.ID == s.Revision.ID || mayChange(s.Prior, have.Name) {
 			continue
 		}
-		if in, err := os.Open(filepath.Join(s.folder.revision(s.prior.ID), have.Name)); err == nil {
+		if in, err := os.Open(s.priorFile(have.Name)); err == nil {
 			_ = out.Truncate(0)
 			_, _ = io.CopyN(out, in, f.Size)
 			_ = in.Close()
@@ -97,7 +98,7 @@ func (s stager) copyFromPrior(out *os.File, f model.File) {
 }
 
 // complete appends what out lacks. It retries until ctx ends, unless the disk fails or the daemon refuses for good.
-func (s stager) complete(ctx context.Context, out *os.File, f model.File) error {
+func (s Job) complete(ctx context.Context, out *os.File, f model.File) error {
 	for failures, had := 0, int64(-1); ; {
 		size, err := out.Seek(0, io.SeekEnd)
 		if err != nil || size >= f.Size {
@@ -108,34 +109,59 @@ func (s stager) complete(ctx context.Context, out *os.File, f model.File) error 
 		} else if failures++; backoff.Sleep(ctx, backoff.Delay(failures, 25*time.Millisecond, 5*time.Second)) != nil {
 			return ctx.Err()
 		}
-		d, err := s.link.fetch(ctx, wire.Fetch{Environment: s.name, Digest: f.Digest, Offset: size})
+		d, err := s.Link.Fetch(ctx, wire.Fetch{Environment: s.Environment, Digest: f.Digest, Offset: size})
 		if err != nil {
 			continue
 		}
 		if err := receive(ctx, d, out, f.Size-size); err != nil {
 			return err
 		}
-		if d.answer.Error != "" {
-			s.log.Warn("a download will be retried", "file", f.Name, "err", d.answer.Error)
+		if d.Answer.Error != "" {
+			s.Logger.Warn("a download will be retried", "file", f.Name, "err", d.Answer.Error)
 		}
 	}
 }
 
 // receive copies up to most bytes. A connection that breaks is no error.
-func receive(ctx context.Context, d delivery, out *os.File, most int64) error {
-	defer d.conn.Close()
-	defer context.AfterFunc(ctx, func() { _ = d.conn.Close() })()
-	if d.answer.Error != "" && !d.answer.Retry {
-		return errors.New(d.answer.Error)
+func receive(ctx context.Context, d uplink.Delivery, out *os.File, most int64) error {
+	defer d.Conn.Close()
+	defer context.AfterFunc(ctx, func() { _ = d.Conn.Close() })()
+	if d.Answer.Error != "" && !d.Answer.Retry {
+		return errors.New(d.Answer.Error)
 	}
 	buffer := make([]byte, min(most, 256<<10))
 	for most > 0 {
-		_ = d.conn.SetReadDeadline(time.Now().Add(downloadStall)) // if it is closed, Read says so
-		n, broken := d.conn.Read(buffer[:min(most, int64(len(buffer)))])
+		_ = d.Conn.SetReadDeadline(time.Now().Add(uplink.Stall)) // if it is closed, Read says so
+		n, broken := d.Conn.Read(buffer[:min(most, int64(len(buffer)))])
 		if _, err := out.Write(buffer[:n]); err != nil || broken != nil {
 			return err
 		}
 		most -= int64(n)
 	}
 	return nil
+}
+
+// isBlob reports whether a file is a blob of the revision's image. No process sees those, so they never change.
+func isBlob(rev model.Revision, f model.File) bool {
+	return rev.Service.Image != "" && strings.HasPrefix(f.Name, path.Join(rev.Service.Image, "blobs")+"/")
+}
+
+// linkFromPrior shares the layers that the last revision has too, so they cost neither time nor disk. It returns the
+// files that are still missing.
+func (s Job) linkFromPrior(files []model.File) []model.File {
+	return slices.DeleteFunc(slices.Clone(files), func(f model.File) bool {
+		i := slices.IndexFunc(s.Prior.Files, func(have model.File) bool { return have.Digest == f.Digest && have.Executable == f.Executable })
+		if i < 0 || s.Prior.ID == s.Revision.ID || !isBlob(s.Revision, f) || !isBlob(s.Prior, s.Prior.Files[i]) {
+			return false
+		}
+		_ = os.Remove(s.downloaded(f)) // an earlier try may have left it
+		if os.Link(s.priorFile(s.Prior.Files[i].Name), s.downloaded(f)) != nil {
+			return false
+		}
+		found, _ := hashFile(s.downloaded(f))
+		if found.Digest != f.Digest {
+			_ = os.Remove(s.downloaded(f)) // the download must not write through the link
+		}
+		return found.Digest == f.Digest
+	})
 }

@@ -1,7 +1,7 @@
 // Unpacking a release's archive as tar has made it. The artifact store's unpacker is stricter, so entries are adapted
 // on their way to it; it still keeps every write inside the tree.
 
-package keeper
+package staging
 
 import (
 	"archive/tar"

@@ -1,6 +1,6 @@
 // Syncing a whole file system on Linux.
 
-package keeper
+package staging
 
 import (
 	"os"

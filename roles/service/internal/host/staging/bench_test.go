@@ -1,6 +1,6 @@
 // How long a release of many files takes from its archive to a durable tree.
 
-package keeper
+package staging
 
 import (
 	"archive/tar"

@@ -2,7 +2,7 @@
 
 // Other systems cannot sync one file system and wait for it.
 
-package keeper
+package staging
 
 import (
 	"errors"

@@ -1,6 +1,6 @@
 // Following an environment's output: a reader names the place up to which it has read.
 
-package keeper
+package output
 
 import (
 	"bytes"
@@ -17,15 +17,15 @@ import (
 const maxBacklog = 1 << 20
 
 // place names the output after so many bytes. Those count from the keeper's start, which the name has too.
-func (o *output) place(written int64) string {
+func (o *Log) place(written int64) string {
 	if o.begun == 0 {
 		o.begun = time.Now().UnixNano()
 	}
 	return fmt.Sprintf("%d-%d", o.begun, written)
 }
 
-// read returns the lines after a place, or else the last n, and the place that follows them.
-func (o *output) read(n int, after string) (text, next string, err error) {
+// Read returns the lines after a place, or else the last n, and the place that follows them.
+func (o *Log) Read(n int, after string) (text, next string, err error) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	if after == "" {

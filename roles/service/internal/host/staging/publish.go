@@ -1,6 +1,6 @@
 // Making a staged tree readable and durable before it gets its name.
 
-package keeper
+package staging
 
 import (
 	"context"

@@ -1,6 +1,5 @@
-// The output of an environment's processes: a bounded log on disk, and each instance's last lines.
-
-package keeper
+// Package output keeps what an environment's processes write: a bounded log on disk, and each instance's last lines.
+package output
 
 import (
 	"bytes"
@@ -24,8 +23,8 @@ const (
 	tailWidth  = 1000
 )
 
-// output is an environment's log. What cannot be written is dropped, so that a full disk never blocks a service.
-type output struct {
+// Log is an environment's log. What cannot be written is dropped, so that a full disk never blocks a service.
+type Log struct {
 	file string
 
 	mu             sync.Mutex
@@ -34,18 +33,21 @@ type output struct {
 	written, begun int64 // see place
 }
 
-func (o *output) older() string { return o.file + ".1" }
+// NewLog returns the log in a file, which need not exist.
+func NewLog(file string) *Log { return &Log{file: file} }
+
+func (o *Log) older() string { return o.file + ".1" }
 
 func linePrefix(version string) string {
 	return time.Now().UTC().Format("2006-01-02T15:04:05.000Z") + " " + version + " "
 }
 
-// note adds a line of the keeper's own.
-func (o *output) note(version, text string) {
+// Note adds a line of the keeper's own.
+func (o *Log) Note(version, text string) {
 	o.write(fmt.Appendf(nil, "%s== %s\n", linePrefix(version), text))
 }
 
-func (o *output) write(lines []byte) {
+func (o *Log) write(lines []byte) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	if o.open != nil && o.size+int64(len(lines)) > maxLogFile {
@@ -67,7 +69,8 @@ func (o *output) write(lines []byte) {
 	o.size, o.written = o.size+int64(n), o.written+int64(n)
 }
 
-func (o *output) close() {
+// Close closes the file. The next line opens it again.
+func (o *Log) Close() {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	if o.open != nil {
@@ -76,13 +79,14 @@ func (o *output) close() {
 	}
 }
 
-func (o *output) remove() {
-	o.close()
+// Remove deletes the log.
+func (o *Log) Remove() {
+	o.Close()
 	_, _ = os.Remove(o.file), os.Remove(o.older()) // either may be absent
 }
 
 // last returns the last n lines, or as many whole lines as fit in wire.MaxLogBytes. The caller holds the mutex.
-func (o *output) last(n int) (string, error) {
+func (o *Log) last(n int) (string, error) {
 	var text []byte
 	for _, file := range []string{o.file, o.older()} {
 		part, err := readEnd(file, wire.MaxLogBytes+1-len(text))
@@ -114,33 +118,39 @@ func readEnd(file string, most int) ([]byte, error) {
 	return io.ReadAll(io.NewSectionReader(f, max(0, size-int64(most)), int64(most)))
 }
 
-// tail holds the last lines of one instance.
-type tail struct {
+// Tail holds the last lines of one instance.
+type Tail struct {
 	mu   sync.Mutex
 	last []string
 }
 
-func (t *tail) add(line []byte) {
+func (t *Tail) add(line []byte) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	t.last = append(t.last[max(0, len(t.last)-tailLines+1):], string(line[:min(len(line), tailWidth)]))
 }
 
-func (t *tail) lines() []string {
+// Lines returns a copy of the lines.
+func (t *Tail) Lines() []string {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	return slices.Clone(t.last)
 }
 
-// lineWriter cuts one process's output into lines, so that the lines of two processes do not mix.
-type lineWriter struct {
-	output  *output
+// Writer cuts one process's output into lines, so that the lines of two processes do not mix.
+type Writer struct {
+	log     *Log
 	version string
-	tail    *tail
+	tail    *Tail
 	partial []byte
 }
 
-func (w *lineWriter) Write(p []byte) (int, error) {
+// Writer returns a writer whose lines begin with version, and go to last too.
+func (o *Log) Writer(version string, last *Tail) *Writer {
+	return &Writer{log: o, version: version, tail: last}
+}
+
+func (w *Writer) Write(p []byte) (int, error) {
 	rest, prefix := append(w.partial, p...), linePrefix(w.version)
 	var out []byte
 	for {
@@ -157,12 +167,13 @@ func (w *lineWriter) Write(p []byte) (int, error) {
 	}
 	w.partial = append(w.partial[:0], rest...)
 	if len(out) > 0 {
-		w.output.write(out)
+		w.log.write(out)
 	}
 	return len(p), nil
 }
 
-func (w *lineWriter) flush() {
+// Flush ends a last line that has no line break.
+func (w *Writer) Flush() {
 	if len(w.partial) > 0 {
 		_, _ = w.Write([]byte("\n"))
 	}

@@ -1,0 +1,239 @@
+// Package staging brings a revision's files to a host. Its folder appears whole and synced, or not at all.
+package staging
+
+import (
+	"context"
+	"crypto/sha256"
+	"errors"
+	"fmt"
+	"io"
+	"io/fs"
+	"log/slog"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"syscall"
+
+	"github.com/forgeyard/forgeyard/roles/artifact"
+	"github.com/forgeyard/forgeyard/roles/service/internal/host/uplink"
+	"github.com/forgeyard/forgeyard/roles/service/model"
+	"github.com/forgeyard/forgeyard/transport/atomicfile"
+)
+
+// spareDisk is what staging leaves free, in bytes, for the keeper's state and for the services.
+const spareDisk = 64 << 20
+
+// badRelease is an error of staging that every host would meet.
+type badRelease struct{ error }
+
+// IsBadRelease reports whether every host would meet an error of Stage.
+func IsBadRelease(err error) bool { return errors.As(err, new(badRelease)) }
+
+// Job is the staging of one revision. No other job may work on the same folder.
+type Job struct {
+	Environment string
+	Revision    model.Revision
+	Prior       model.Revision // whose files need no download
+	Revisions   string         // the folder, which exists, in which each revision has one named by its id
+	Scratch     string         // on the same file system
+	Link        *uplink.Link
+	DiskFree    func(dir string) (int64, error)
+	Logger      *slog.Logger
+}
+
+func (s Job) dir() string { return filepath.Join(s.Revisions, s.Revision.ID) }
+
+// priorFile is where the prior revision has a file.
+func (s Job) priorFile(name string) string { return filepath.Join(s.Revisions, s.Prior.ID, name) }
+
+// Stage makes the revision's folder hold its files.
+func (s Job) Stage(ctx context.Context) (err error) {
+	for _, f := range s.Revision.Files {
+		if !filepath.IsLocal(f.Name) {
+			return fmt.Errorf("the release's file %q would lie outside of its folder", f.Name)
+		}
+	}
+	defer func() {
+		if ctx.Err() == nil { // else the next keeper resumes the downloads, or pruning removes them
+			err = errors.Join(err, os.RemoveAll(s.Scratch))
+		}
+	}()
+
+	// A folder that exists may be in use, so only its damaged files are replaced.
+	missing := s.Revision.Files
+	_, absent := os.Stat(s.dir())
+	if absent == nil {
+		missing = damaged(ctx, s.dir(), s.Revision)
+	}
+	if absent == nil && len(missing) == 0 {
+		return nil
+	}
+	if err := os.MkdirAll(s.Scratch, 0o700); err != nil {
+		return err
+	}
+	if err := s.downloadAll(ctx, s.linkFromPrior(missing)); err != nil {
+		return err
+	}
+	if absent == nil {
+		return s.place(s.dir(), missing)
+	}
+	tree := filepath.Join(s.Scratch, "tree")
+	if err := s.unpack(ctx, tree); err != nil {
+		return err
+	}
+	if err := s.place(tree, missing); err != nil {
+		return err
+	}
+	if err := s.makeWritable(tree); err != nil {
+		return badRelease{err}
+	}
+	if err := s.checkStatic(tree); err != nil {
+		return err
+	}
+	if err := publish(ctx, tree); err != nil {
+		return err
+	}
+	return atomicfile.Rename(tree, s.dir())
+}
+
+// room returns how many bytes may still be written, and fails if that is less than needed.
+func (s Job) room(needed int64) (int64, error) {
+	free, err := s.DiskFree(s.Scratch)
+	if err == nil && free-spareDisk <= needed {
+		err = fmt.Errorf("the disk of %s is too full: %d MiB are free, and the release needs %d MiB with the reserve",
+			s.Revisions, free>>20, (needed+spareDisk)>>20+1)
+	}
+	return free - spareDisk, err
+}
+
+func (s Job) unpack(ctx context.Context, tree string) error {
+	if err := os.RemoveAll(tree); err != nil {
+		return err
+	}
+	name := s.Revision.Service.Unpack
+	if name == "" {
+		return os.Mkdir(tree, 0o755)
+	}
+	i := slices.IndexFunc(s.Revision.Files, func(f model.File) bool { return f.Name == name })
+	if i < 0 {
+		return fmt.Errorf("unpack: the release has no file %s", name)
+	}
+	room, err := s.room(0)
+	if err != nil {
+		return err
+	}
+	err = unpackFile(ctx, s.downloaded(s.Revision.Files[i]), tree, artifact.Limits{Bytes: room, File: room, Entries: 1_000_000})
+	if errors.Is(err, artifact.ErrLimit) {
+		return fmt.Errorf("unpack %s: the disk has room for %d MiB: %w", name, room>>20, err)
+	} else if errors.Is(err, syscall.ENOSPC) {
+		return fmt.Errorf("unpack %s: %w", name, err)
+	} else if err != nil {
+		return badRelease{fmt.Errorf("unpack %s: %w", name, err)}
+	}
+	return nil
+}
+
+// place moves downloaded files into a tree. They replace files of the archive, and follow no link that leaves the tree.
+func (s Job) place(tree string, files []model.File) error {
+	root, err := os.OpenRoot(tree)
+	if err != nil {
+		return err
+	}
+	defer root.Close()
+	for _, f := range files {
+		mode := fs.FileMode(0o644)
+		if f.Executable {
+			mode = 0o755
+		}
+		err := errors.Join(os.Chmod(s.downloaded(f), mode), root.MkdirAll(filepath.Dir(f.Name), 0o755))
+		if err == nil {
+			err = os.Rename(s.downloaded(f), filepath.Join(tree, f.Name))
+		}
+		if err != nil {
+			return fmt.Errorf("the release's file %s: %w", f.Name, err)
+		}
+	}
+	return nil
+}
+
+// makeWritable creates the folders that the service writes to. The machine gives them to its user.
+func (s Job) makeWritable(tree string) error {
+	root, err := os.OpenRoot(tree)
+	if err != nil {
+		return err
+	}
+	defer root.Close()
+	for _, dir := range s.Revision.Service.Writable {
+		if err := root.MkdirAll(dir, 0o755); err != nil {
+			return fmt.Errorf("writable: %s cannot be a folder of the revision: %w", dir, err)
+		}
+	}
+	return nil
+}
+
+// damaged lists the files that are not on disk as the release has them, apart from those that may change.
+func damaged(ctx context.Context, dir string, rev model.Revision) (files []model.File) {
+	for _, f := range rev.Files {
+		if mayChange(rev, f.Name) {
+			continue
+		}
+		var found model.File
+		if ctx.Err() == nil {
+			found, _ = hashFile(filepath.Join(dir, f.Name)) // one that cannot be read differs too
+		}
+		if found.Name = f.Name; found != f {
+			files = append(files, f)
+		}
+	}
+	return files
+}
+
+// mayChange reports whether a service may rewrite a file of its release. Python does that to its bytecode unasked.
+func mayChange(rev model.Revision, name string) bool {
+	return filepath.Base(filepath.Dir(name)) == "__pycache__" ||
+		slices.ContainsFunc(rev.Service.Writable, func(dir string) bool { return strings.HasPrefix(name, filepath.Clean(dir)+"/") })
+}
+
+func hashFile(path string) (model.File, error) {
+	f, err := os.OpenFile(path, os.O_RDONLY|syscall.O_NONBLOCK, 0) // a pipe in its place must not block
+	if err != nil {
+		return model.File{}, err
+	}
+	defer f.Close()
+	info, err := f.Stat()
+	if err != nil || !info.Mode().IsRegular() {
+		return model.File{}, errors.Join(err, fs.ErrInvalid)
+	}
+	sum := sha256.New()
+	size, err := io.Copy(sum, f)
+	if err != nil {
+		return model.File{}, err
+	}
+	return model.File{Size: size, Digest: fmt.Sprintf("sha256:%x", sum.Sum(nil)), Executable: info.Mode()&0o100 != 0}, nil
+}
+
+// checkStatic refuses a revision that lacks one of its static folders.
+func (s Job) checkStatic(tree string) error {
+	root, err := os.OpenRoot(tree)
+	if err != nil {
+		return err
+	}
+	defer root.Close()
+	for _, m := range s.Revision.Service.Mounts() {
+		if info, err := root.Stat(m.Folder); (err != nil || !info.IsDir()) && !s.Revision.Service.WritesTo(m.Folder) {
+			return badRelease{fmt.Errorf("static: the release has no folder %s", m.Folder)}
+		}
+	}
+	return nil
+}
+
+// Verify fails if a file that a process can see has changed since it was staged.
+func Verify(ctx context.Context, dir string, rev model.Revision) error {
+	used := rev
+	used.Files = slices.DeleteFunc(slices.Clone(rev.Files), func(f model.File) bool { return isBlob(rev, f) }) // the runtime has verified its own copy
+	if changed := damaged(ctx, dir, used); changed != nil {
+		return fmt.Errorf("the file %s has changed since it was staged; a service writes to $FORGEYARD_DATA, or names the folder as writable", changed[0].Name)
+	}
+	return nil
+}

@@ -1,0 +1,192 @@
+// Package uplink is what a keeper's environments share of its link: reports on their way out, and downloads.
+package uplink
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"maps"
+	"math/rand/v2"
+	"reflect"
+	"sync"
+	"time"
+
+	"github.com/forgeyard/forgeyard/roles/service/internal/host/local"
+	"github.com/forgeyard/forgeyard/roles/service/internal/wire"
+)
+
+// Stall is how long a download may bring nothing.
+const Stall = 30 * time.Second
+
+// Link is what the environments share of the link. None of its methods waits for the link to read.
+type Link struct {
+	mu        sync.Mutex
+	reports   map[string]wire.Report
+	session   *Session      // nil without a link
+	connected chan struct{} // closed and replaced when a session begins
+	lastNeed  uint64        // starts at random, so that a late answer to an earlier keeper matches nothing
+	needs     map[uint64]chan Delivery
+}
+
+// Session is a connection of a link that has a daemon. Link.mu guards unsent and queue.
+type Session struct {
+	ended  <-chan struct{}
+	end    func()
+	wake   chan struct{}
+	unsent map[string]wire.Report
+	queue  []local.FromKeeper
+}
+
+// Delivery is a connection with a file's bytes. Its receiver closes it.
+type Delivery struct {
+	Answer wire.FetchAnswer
+	Conn   *local.Conn
+}
+
+// New returns a link without a session.
+func New() *Link {
+	return &Link{reports: map[string]wire.Report{}, connected: make(chan struct{}), lastNeed: uint64(rand.Uint32()), needs: map[uint64]chan Delivery{}}
+}
+
+func toDaemon(m wire.FromHost) local.FromKeeper {
+	raw, _ := json.Marshal(m) // strings and integers
+	return local.FromKeeper{Daemon: raw}
+}
+
+// Begin starts a session, which ends with ctx, and ends the one before. end must end ctx.
+func (l *Link) Begin(ctx context.Context, end func(), first wire.FromHost) *Session {
+	s := &Session{ended: ctx.Done(), end: end, wake: make(chan struct{}, 1), queue: []local.FromKeeper{toDaemon(first)}}
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if l.session != nil {
+		l.session.end()
+	}
+	l.session, s.unsent = s, maps.Clone(l.reports)
+	close(l.connected)
+	l.connected = make(chan struct{})
+	s.notify()
+	return s
+}
+
+// Finish follows the end of a session.
+func (l *Link) Finish(s *Session) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if l.session == s {
+		l.session = nil
+	}
+}
+
+// Write sends what is queued until the session ends.
+func (l *Link) Write(s *Session, conn *local.Conn) {
+	defer s.end()
+	for {
+		select {
+		case <-s.ended:
+			return
+		case <-s.wake:
+		}
+		l.mu.Lock()
+		lines := s.queue
+		for _, r := range s.unsent {
+			lines = append(lines, toDaemon(wire.FromHost{Report: &r}))
+		}
+		s.queue = nil
+		clear(s.unsent)
+		l.mu.Unlock()
+		for _, line := range lines {
+			if local.Send(conn, line) != nil {
+				return
+			}
+		}
+	}
+}
+
+// Send queues a frame for the daemon.
+func (l *Link) Send(s *Session, m wire.FromHost) { l.send(s, toDaemon(m)) }
+
+func (l *Link) send(s *Session, line local.FromKeeper) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	s.queue = append(s.queue, line)
+	s.notify()
+}
+
+// Report sends a report if it differs from the last one, or if always is set.
+func (l *Link) Report(r wire.Report, always bool) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if !always && reflect.DeepEqual(r, l.reports[r.Environment]) {
+		return
+	}
+	l.reports[r.Environment] = r
+	if s := l.session; s != nil {
+		s.unsent[r.Environment] = r
+		s.notify()
+	}
+}
+
+// Forget drops an environment's report.
+func (l *Link) Forget(environment string) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	delete(l.reports, environment)
+}
+
+// ErrLost says that an answer has not come, or has broken off.
+var ErrLost = errors.New("the link to the daemon broke")
+
+// Fetch waits for a link, asks it for a file, and returns its answer.
+func (l *Link) Fetch(ctx context.Context, f wire.Fetch) (Delivery, error) {
+	answer := make(chan Delivery, 1)
+	l.mu.Lock()
+	for l.session == nil {
+		connected := l.connected
+		l.mu.Unlock()
+		select {
+		case <-connected:
+		case <-ctx.Done():
+			return Delivery{}, ctx.Err()
+		}
+		l.mu.Lock()
+	}
+	l.lastNeed++
+	s, id := l.session, l.lastNeed
+	l.needs[id] = answer
+	l.mu.Unlock()
+
+	l.send(s, local.FromKeeper{Need: &local.Need{ID: id, Fetch: f}})
+	select {
+	case d := <-answer:
+		return d, nil
+	case <-s.ended:
+	case <-ctx.Done():
+	case <-time.After(Stall):
+	}
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	delete(l.needs, id)
+	if len(answer) > 0 {
+		return <-answer, nil
+	}
+	return Delivery{}, ErrLost
+}
+
+// Deliver reports whether somebody still waits for the download.
+func (l *Link) Deliver(d local.Download, conn *local.Conn) bool {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	waiting := l.needs[d.ID]
+	if waiting != nil {
+		delete(l.needs, d.ID)
+		waiting <- Delivery{Answer: d.FetchAnswer, Conn: conn}
+	}
+	return waiting != nil
+}
+
+func (s *Session) notify() {
+	select {
+	case s.wake <- struct{}{}:
+	default:
+	}
+}
