@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"github.com/klauspost/compress/zstd"
+	"golang.org/x/sys/unix"
 )
 
 // Memory that decompression may use, in bytes.
@@ -196,7 +197,7 @@ type unpacker struct {
 	buffer []byte
 
 	// The directory of the last entry stays open. Walking down from the root for each call costs more than the writing.
-	dir     *os.Root
+	dir     *os.File
 	dirPath string
 }
 
@@ -206,9 +207,9 @@ func (u *unpacker) enter(dir string) (err error) {
 		return nil
 	}
 	u.leave()
-	if u.dir, err = u.root.OpenRoot(dir); errors.Is(err, fs.ErrNotExist) {
+	if u.dir, err = u.root.Open(dir); errors.Is(err, fs.ErrNotExist) {
 		if err = u.root.MkdirAll(dir, 0o755); err == nil {
-			u.dir, err = u.root.OpenRoot(dir)
+			u.dir, err = u.root.Open(dir)
 		}
 	}
 	u.dirPath = dir
@@ -260,11 +261,17 @@ func (u *unpacker) place(e entry, r io.Reader) error {
 }
 
 func (u *unpacker) file(e entry, r io.Reader) error {
-	name := path.Base(e.path)
-	f, err := u.dir.OpenFile(name, os.O_CREATE|os.O_EXCL|os.O_WRONLY, e.mode)
+	// The name has one component and the file is new, so no link is followed. Package os would double the system calls.
+	dir, name := int(u.dir.Fd()), path.Base(e.path)
+	var fd int
+	err := uninterrupted("open", name, func() (err error) {
+		fd, err = unix.Openat(dir, name, unix.O_CREAT|unix.O_EXCL|unix.O_WRONLY|unix.O_CLOEXEC, uint32(e.mode))
+		return err
+	})
 	if err != nil {
 		return err
 	}
+	f := os.NewFile(uintptr(fd), name)
 	_, err = io.CopyBuffer(struct{ io.Writer }{f}, r, u.buffer) // the file's own ReadFrom would allocate another
 	if err = errors.Join(err, f.Close()); err != nil {
 		return err
@@ -274,5 +281,17 @@ func (u *unpacker) file(e entry, r io.Reader) error {
 	if e.time.Unix() <= 0 || e.time.After(u.began) {
 		e.time = u.began
 	}
-	return u.dir.Chtimes(name, time.Time{}, e.time)
+	times := []unix.Timespec{unix.NsecToTimespec(u.began.UnixNano()), unix.NsecToTimespec(e.time.UnixNano())}
+	return uninterrupted("chtimes", name, func() error { return unix.UtimesNanoAt(dir, name, times, unix.AT_SYMLINK_NOFOLLOW) })
+}
+
+// uninterrupted repeats a system call that a signal has interrupted.
+func uninterrupted(op, name string, call func() error) error {
+	for {
+		if err := call(); err == nil {
+			return nil
+		} else if err != unix.EINTR {
+			return &fs.PathError{Op: op, Path: name, Err: err}
+		}
+	}
 }
