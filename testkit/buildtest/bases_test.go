@@ -240,6 +240,10 @@ func seededTrees(t *testing.T, commits int) {
 		failed := g.reaches(g.push(trunk, pushes.Files{"after": "a damaged base"}), model.Failed)
 		g.act(failed, "rerun")
 		g.requireTree(failed.Commit)
+
+		for g.count(`SELECT count(*) FROM forge.statuses WHERE sent <> version`) > 60 { // GitHub gets one a second
+			<-time.After(10 * time.Second)
+		}
 	})
 }
 

@@ -82,9 +82,10 @@ func (c *Coordinator) pack(ctx, calls context.Context, g cluster.RoleGuard, b bu
 	})
 }
 
+// changesSQL leaves an assembled source as it is: a tag and a branch at one commit share the row, and a job may be fetching it.
 const changesSQL = `
 INSERT INTO forge.source_changes (digest, base_id) VALUES ($1, (SELECT id FROM base))
-ON CONFLICT (digest) DO UPDATE SET base_id = excluded.base_id, needed_at = excluded.needed_at, whole = NULL`
+ON CONFLICT (digest) DO UPDATE SET base_id = excluded.base_id, needed_at = excluded.needed_at`
 
 // findBase returns nil if the repository has no base, or the artifact store has lost it.
 func (c *Coordinator) findBase(ctx, calls context.Context, g cluster.RoleGuard, b build, submodules []string) (storedBase, *git.Base, error) {
