@@ -175,16 +175,26 @@ func buildSchema(t *testing.T) schema {
 	return document("Forgeyard build file", s, "jobs")
 }
 
+// orCommand lets each entry of a map be only its command, or empty.
+func orCommand(strict schema) schema {
+	var entry schema
+	_ = json.Unmarshal(strict.Others, &entry) // mapOf has written it
+	return mapOf(anyOf(entry, scalar, listOf(scalar), typed("null")))
+}
+
 // serviceGenerator serves service.yaml and the environment, which share a parser.
 func serviceGenerator(t *testing.T) generator {
 	g := generator{meanings: map[string]string{}, spellings: map[string]spelling{
 		"run": orScalar, "before": orScalar, "activate": orScalar, "deactivate": orScalar, "check": orScalar, "health": orScalar,
 		"secrets": orSingle, "writable": orSingle, "domains": orSingle, "static": orScalar, "env": as(variables),
+		"processes": orCommand, "tasks": orCommand,
 		"hosts":  as(anyOf(scalar, listOf(scalar), mapOf(scalar))),
 		"signal": as(schema{Enum: []string{"all", "main"}}),
 		"tls":    as(schema{Enum: []string{"auto", "own", "none"}}),
 		"switch": as(schema{Enum: []string{"beside", "stop-first"}}),
 	}}
+	meanings(t, g.meanings, "services.md", "## Processes", map[string]string{"": "Process"})
+	meanings(t, g.meanings, "services.md", "## Tasks", map[string]string{"": "Task"})
 	meanings(t, g.meanings, "services.md", "## service.yaml", map[string]string{"": "Service", "health.": "Health"})
 	meanings(t, g.meanings, "services.md", "## The environment", map[string]string{"": "Settings", "rollout.": "Policy"})
 	return g

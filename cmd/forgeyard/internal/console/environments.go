@@ -68,6 +68,7 @@ type environmentPage struct {
 	History  model.RolloutList
 	Releases []release.Release
 	Output   []model.HostLog
+	commandsPart
 }
 
 // StateOf is a rollout's state. The stored one stays "live" after a later rollout has taken its place.
@@ -102,6 +103,7 @@ func (v *visit) environment() any {
 			page.Rows = hostRows(r, page.Steps)
 		}
 	}
+	page.commandsPart = v.commands(page.Name)
 	if host := v.query("output"); host != "" {
 		page.Output = read(v, func(ctx context.Context) (model.Logs, error) { return api.ServiceLogs(ctx, page.Name, host, 200) }).Hosts
 		for i, o := range page.Output {

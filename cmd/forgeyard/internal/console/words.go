@@ -41,7 +41,7 @@ func tone(state string) string {
 	for class, states := range map[string][]string{
 		"good": {"healthy", "yes", "ok", "succeeded", "published", "live", "accepted", "done", "committed", "active", "normal", "ready", "added", "present"},
 		"bad": {"no quorum", "lost", "unreachable", "no", "failure", "failing", "broken", "failed", "refused", "rollback_unverified", "revoked", "invalid",
-			"timeout", "error", "unhealthy", "quarantined", "removed", "unconfirmed", "reverted", "rolled back", "behind", "lagging"},
+			"timeout", "error", "unhealthy", "quarantined", "removed", "unconfirmed", "reverted", "rolled back", "behind", "lagging", "missed"},
 		"busy": {"running", "leased", "promoting", "publishing", "deploying", "rolling", "approved", "releasing", "next", "changed"},
 		"idle": {"note", "queued", "blocked", "skipped", "cancelled", "superseded", "waiting", "untouched", "built", "filtered", "no_file", "replaced", "stopped", "not deployed", ""},
 	} {

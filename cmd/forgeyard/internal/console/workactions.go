@@ -26,7 +26,7 @@ func workActions() map[string]action {
 		"undrain-agent": changeAgent("Undrain %s?", "It gets jobs again.", (*client.Client).UndrainAgent),
 		"release-agent": changeAgent("End the quarantine of %s?", "It gets jobs again.", (*client.Client).ReleaseAgent),
 		"approve":       approve, "reject": reject, "promote": promote, "rollback-channel": rollBackChannel,
-		"deploy": rollOut(service.Deploy), "rollback": rollOut(service.Rollback), "abort": abortRollout, "set-secret": setSecret,
+		"deploy": rollOut(service.Deploy), "rollback": rollOut(service.Rollback), "abort": abortRollout, "run-task": runTask, "set-secret": setSecret,
 	}
 }
 

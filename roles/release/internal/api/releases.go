@@ -109,8 +109,9 @@ func (a api) filesOf(ctx context.Context, in model.CreateRequest) ([]model.File,
 		}
 		files[i].Size = blob.Size
 	}
+	files, err := a.expandImages(ctx, files)
 	slices.SortFunc(files, func(x, y model.File) int { return cmp.Compare(x.Name, y.Name) })
-	return files, nil
+	return files, err
 }
 
 // renewable is the kept area with the clock of its store.

@@ -1,0 +1,90 @@
+// Archives of both formats, and damaged ones.
+
+package imagefile
+
+import (
+	"archive/tar"
+	"bytes"
+	"compress/gzip"
+	"crypto/sha256"
+	"io"
+	"strings"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/forgeyard/forgeyard/roles/release/model"
+)
+
+// archive takes names and contents in turn. A content that begins with -> is a link.
+func archive(pairs ...string) []byte {
+	var b bytes.Buffer
+	w := tar.NewWriter(&b)
+	for i := 0; i < len(pairs); i += 2 {
+		if to, link := strings.CutPrefix(pairs[i+1], "->"); link {
+			_ = w.WriteHeader(&tar.Header{Name: pairs[i], Typeflag: tar.TypeSymlink, Linkname: to})
+			continue
+		}
+		_ = w.WriteHeader(&tar.Header{Name: pairs[i], Size: int64(len(pairs[i+1]))})
+		_, _ = io.WriteString(w, pairs[i+1])
+	}
+	_ = w.Close()
+	return b.Bytes()
+}
+
+// expand returns the contents of the layout's files by name.
+func expand(archive []byte) (map[string]string, error) {
+	stored := map[[32]byte]string{}
+	files, err := Expand(bytes.NewReader(archive), func(r io.Reader) (model.File, error) {
+		text, err := io.ReadAll(io.LimitReader(r, 1<<20))
+		stored[sha256.Sum256(text)] = string(text)
+		return model.File{Digest: sha256.Sum256(text), Size: int64(len(text))}, err
+	})
+	layout := map[string]string{}
+	for _, f := range files {
+		layout[f.Name] = stored[f.Digest]
+	}
+	return layout, err
+}
+
+var docker = archive("a/layer.tar", "plain", "b/layer.tar", "->../a/layer.tar", "c.tar", "\x1f\x8bpacked", "c.json", "{}", "repositories", "{}",
+	"manifest.json", `[{"Config":"c.json","Layers":["a/layer.tar","b/layer.tar","c.tar"]}]`)
+
+func TestBothFormatsBecomeALayout(t *testing.T) {
+	layout, err := expand(docker)
+	require.NoError(t, err)
+	require.Len(t, layout, 6, "two layers, the configuration, the manifest, the index and the marker")
+	_, digest, _ := strings.Cut(layout["index.json"], "sha256:")
+	require.Regexp(t, `config.v1\+json.*layer.v1.tar".*layer.v1.tar".*layer.v1.tar\+gzip"`, layout["blobs/sha256/"+digest[:64]])
+
+	var packed bytes.Buffer
+	z := gzip.NewWriter(&packed)
+	_, _ = z.Write(archive("./oci-layout", "{}", "./index.json", "[]", "./blobs/sha256/1", "one", "README", "no part of it"))
+	require.NoError(t, z.Close())
+	layout, err = expand(packed.Bytes())
+	require.NoError(t, err)
+	require.Equal(t, map[string]string{"oci-layout": "{}", "index.json": "[]", "blobs/sha256/1": "one"}, layout)
+}
+
+func TestOtherArchivesAreRefused(t *testing.T) {
+	for want, text := range map[string][]byte{
+		"neither manifest.json": archive("bin/sh", "a file system, as podman export writes it"),
+		"it has 2":              archive("manifest.json", "[{},{}]"),
+		`it lacks "gone.tar"`:   archive("c", "{}", "manifest.json", `[{"Config":"c","Layers":["gone.tar"]}]`),
+		"unexpected EOF":        docker[:514],
+		"invalid tar header":    bytes.Repeat([]byte("text "), 200),
+	} {
+		_, err := expand(text)
+		require.ErrorIs(t, err, ErrNoImage, want)
+		require.ErrorContains(t, err, want)
+	}
+}
+
+func FuzzArchives(f *testing.F) {
+	f.Add(docker)
+	f.Fuzz(func(t *testing.T, text []byte) {
+		if layout, err := expand(text); err == nil {
+			require.Contains(t, layout, "index.json")
+		}
+	})
+}
