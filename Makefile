@@ -60,6 +60,8 @@ programs: git tutorial
 	@.ci/ensure-program runc runc
 	@.ci/ensure-program slirp4netns slirp4netns
 	@.ci/ensure-program busybox busybox-static
+	@.ci/ensure-program skopeo skopeo
+	@.ci/ensure-program docker-registry docker-registry
 	@.ci/ensure-promtool
 	@.ci/ensure-axe
 	@.ci/ensure-conda minio minio-server

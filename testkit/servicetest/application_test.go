@@ -97,7 +97,7 @@ func (m *team) browse() (stop func()) {
 func TestApplicationOfTheGuide(t *testing.T) {
 	registry := startRegistry(t)
 	builder, hosts := newPodman(t, registry).importBase(t, ""), newPodman(t, registry).forHosts(t)
-	m := newTeam(t, fleet.Options{Git: true}, "")
+	m := newTeam(t, fleet.Options{Git: true, Secrets: true}, "")
 	files, lines := guide(t)
 	_, port, _ := net.SplitHostPort(m.addresses[0])
 	m.write("production.yaml", strings.Replace(files["production.yaml"], "8080", port, 1)+"rollout: {watch: 1s}\n")
@@ -122,7 +122,6 @@ func TestApplicationOfTheGuide(t *testing.T) {
 			shown += m.sh(line)
 		}
 	}
-	t.Log(shown)
 	m.requireServed("one")
 	require.Regexp(t, `(?s)host-1 +healthy .*web 1/1, worker 1/1.*invoices with \*\*\*\n.*showmigrations with `+password, shown)
 	require.NotContains(t, hosts.run(t, "podman inspect $(podman ps --quiet); cat /proc/[0-9]*/cmdline 2>/dev/null || true"), password)
@@ -183,7 +182,8 @@ func TestApplicationOfTheGuide(t *testing.T) {
 	m.await("it is back", func() bool { return m.holds(`SELECT bool_and(forge.host_present(h)) FROM forge.hosts h`) })
 	m.rollout("stop", "--yes", "--wait")
 	m.run("env", "delete", production, "--yes")
-	m.await("the images have gone with their revisions", func() bool { <-time.After(300 * time.Millisecond); return hosts.run(t, "podman images --quiet") == "" })
+	m.await("the hosts have left", func() bool { return m.holds(`SELECT count(*) = 0 FROM forge.host_orders`) })
+	require.Empty(t, hosts.run(t, "podman images --noheading --digests"), "images go with their revisions")
 }
 
 // checkExec holds with an image and without one.

@@ -90,6 +90,19 @@ func TestProcessesChangeAndGoBackTogether(t *testing.T) {
 	})
 }
 
+func TestReleasedKeeperIsRefusedAnApplication(t *testing.T) {
+	inWorld(t, 1, func(t *testing.T, w *world) {
+		w.deploy()
+		w.exec(`CREATE FUNCTION released() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN NEW.capabilities := '{}'; RETURN NEW; END $$;
+			CREATE TRIGGER released BEFORE UPDATE ON forge.hosts FOR EACH ROW EXECUTE FUNCTION released(); UPDATE forge.hosts SET build = ''`)
+		var plan model.Plan
+		w.via.Call(http.MethodGet, envPath+"/plan?version="+w.release("image: registry.test/shop:1\nprocesses: {web: }\ntasks: {bill: [true]}"), nil, &plan)
+		require.Len(t, plan.Problems, 1)
+		require.Regexp(t, "lacks commands, images, processes.*forgeyard fleet upgrade", plan.Problems[0])
+		require.Contains(t, w.refusal(envPath+"/exec", model.ExecRequest{Run: []string{"true"}}), "forgeyard fleet upgrade")
+	})
+}
+
 func TestAllHostsRunTheDigestThatTheFirstResolved(t *testing.T) {
 	inWorld(t, 1, func(t *testing.T, w *world) {
 		pinned := w.try("image: registry.test/shop:1\n"+good, model.Live)

@@ -191,9 +191,11 @@ func (m *Machine) RemoveImages(ctx context.Context, records string) error {
 		if _, err := r.ask(ctx, "/", nil, "rmi", name); err != nil {
 			return err
 		}
-		needed := slices.ContainsFunc(facts.RepoTags, func(tag string) bool { return strings.HasPrefix(tag, ownImages) && tag != name+":latest" })
-		if !needed && entry.Name() != filepath.Base(recordOf(keeper.Image{})) {
-			_, _ = r.ask(ctx, "/", nil, "rmi", facts.ID) // the registry's name may keep it; it stays if somebody uses it
+		// A registry's name may keep the image, and so may none, if two keepers have removed theirs at once.
+		left, err := r.inspect(ctx, facts.ID)
+		pulled := entry.Name() != filepath.Base(recordOf(keeper.Image{}))
+		if err == nil && !slices.ContainsFunc(left.RepoTags, func(tag string) bool { return !pulled || strings.HasPrefix(tag, ownImages) }) {
+			_, _ = r.ask(ctx, "/", nil, "rmi", facts.ID) // it stays if somebody else uses it
 		}
 	}
 	return os.RemoveAll(records)
