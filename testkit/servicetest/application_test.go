@@ -94,13 +94,20 @@ func (m *team) browse() (stop func()) {
 	return func() { cancel(); asking.Wait(); require.NoError(m.t, errors.Join(failures...)) }
 }
 
+func unusedPort(t testing.TB) uint16 {
+	l, err := net.Listen("tcp", "127.0.0.11:0")
+	require.NoError(t, err)
+	require.NoError(t, l.Close())
+	return uint16(l.Addr().(*net.TCPAddr).Port)
+}
+
 func TestApplicationOfTheGuide(t *testing.T) {
 	registry := startRegistry(t)
 	builder, hosts := newPodman(t, registry).importBase(t, ""), newPodman(t, registry).forHosts(t)
-	m := newTeam(t, fleet.Options{Git: true, Secrets: true}, "")
+	m := newTeam(t, fleet.Options{Git: true, Secrets: true, HTTPPort: unusedPort(t), HTTPSPort: unusedPort(t)}, "")
 	files, lines := guide(t)
 	_, port, _ := net.SplitHostPort(m.addresses[0])
-	m.write("production.yaml", strings.Replace(files["production.yaml"], "8080", port, 1)+"rollout: {watch: 1s}\n")
+	m.write("production.yaml", strings.Replace(files["production.yaml"], "example.org", "localhost", 1)+"rollout: {watch: 1s}\nlisten: "+port)
 	m.write("database-url.txt", password)
 	repo, head := pushes.NewRepo(t, filepath.Join(m.GitDir(), "shop.git")), ""
 	push := func(page string) {
@@ -115,10 +122,14 @@ func TestApplicationOfTheGuide(t *testing.T) {
 	}
 	var shown string
 	for _, line := range lines {
-		if line == "git push" {
+		switch {
+		case strings.HasPrefix(line, "curl "): // the fleet signs a name below localhost itself
+			curl := fmt.Sprintf("forgeyard domain authority >ca.crt; curl -sS --retry 20 --retry-all-errors --retry-delay 1 --noproxy '*' --cacert ca.crt --connect-to ::%s:%d https://shop.localhost", m.Hosts()[2].Address, m.Hosts()[2].HTTPSPort())
+			require.True(t, strings.HasSuffix(m.sh(curl), "one"))
+		case line == "git push":
 			push("one")
 			m.await("the build exists", func() bool { return m.holds(`SELECT count(*) > 0 FROM forge.builds`) })
-		} else {
+		default:
 			shown += m.sh(line)
 		}
 	}

@@ -203,8 +203,8 @@ func (s Service) checkTasks() error {
 
 // checkPlacement holds the processes against an environment.
 func (s Service) checkPlacement(settings Settings) error {
-	if len(s.Processes) > 0 && !s.HasWeb() && len(s.Static) == 0 && settings.Listen != "" {
-		return fmt.Errorf("processes: %s listens on %s, and only the process named web gets requests", settings.Name, settings.Listen)
+	if len(s.Processes) > 0 && !s.HasWeb() && len(s.Static) == 0 && settings.Public() {
+		return fmt.Errorf("processes: %s takes requests, and only the process named web gets them", settings.Name)
 	}
 	for _, name := range names(settings.Count) {
 		if _, has := s.Processes[name]; !has {
