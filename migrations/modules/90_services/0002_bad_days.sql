@@ -3,7 +3,10 @@
 
 -- +goose Up
 
-ALTER TABLE forge.hosts ADD COLUMN capabilities text[] NOT NULL DEFAULT '{}';
+-- PostgreSQL 15.20 refuses a new column with a default in a table whose row a function takes, as forge.host_present does.
+ALTER TABLE forge.hosts ADD COLUMN capabilities text[];
+UPDATE forge.hosts SET capabilities = '{}';
+ALTER TABLE forge.hosts ALTER capabilities SET DEFAULT '{}', ALTER capabilities SET NOT NULL;
 GRANT UPDATE (capabilities) ON forge.hosts TO forgeyard_app;
 
 -- An environment that is made again under an old name is new: the rollouts up to this ordinal were the old one's.
