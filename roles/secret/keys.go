@@ -91,6 +91,10 @@ func (s *Secrets) forget(_ http.ResponseWriter, r *http.Request) (_ int, doc mod
 	} else if key.Held {
 		return 0, doc, model.ErrInvalid.Because("the key %s is not lost: this daemon has it", key.ID).Hinted("copy it to the daemons that lack it")
 	}
+	if _, unread := s.Vault.Keys(); unread != nil { // the key may be in the file that cannot be read
+		return 0, doc, vault.ErrNoKey.Because("nothing was deleted, because this daemon's keys cannot be read: %v", unread).
+			Hinted("correct the file; if it is lost, take it out of secrets.keys")
+	}
 	removed, err := s.Vault.Forget(r.Context(), key.ID)
 	access.Describe(r.Context(), "key/"+key.ID, fmt.Sprintf("secrets removed: %d", len(removed)))
 	if err == nil {

@@ -32,6 +32,9 @@ func askSecrets(w *world) {
 
 	key := must(w.api.SecretKeys(ctx))(w).Keys[0].ID
 	w.ok(w.api.EncryptSecrets(ctx, key))
+	require.NoError(w.t, os.WriteFile(w.SecretKeyFile(), []byte("a line that an editor has broken"), 0o600))
+	_, err = w.admin.ForgetSecretKey(ctx, key)
+	assert.ErrorContains(w.t, err, "nothing was deleted")
 	require.NoError(w.t, os.Remove(w.SecretKeyFile()))
 	assert.Equal(w.t, []string{"environment acme/web: C", "repository acme/shop: B"}, must(w.admin.ForgetSecretKey(ctx, key))(w).Removed)
 	w.ok(w.api.TrustAgent(ctx, "another", model.TrustRequest{}))

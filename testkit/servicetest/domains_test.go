@@ -260,7 +260,7 @@ func TestCoordinatorLostAtEachStepOfAnOrder(t *testing.T) {
 	m.await("both names fail", func() bool {
 		return m.domain(unreachable).State == model.DomainFailing && m.domain(limited).State == model.DomainFailing
 	})
-	require.Regexp(t, `(?s)rateLimited:\s+too\s+many\s+certificates.*unreachable.test: \w+: `, m.run("domain", "list"))
+	require.Regexp(t, `(?s)rateLimited:\s+too\s+many\s+certificates.*unreachable.test: .*connection: `, m.run("domain", "list"))
 	require.Greater(t, time.Until(m.domain(limited).NextOrder), time.Hour)
 	require.True(t, m.holds(`SELECT count(*) = 2 FROM forge.notifications WHERE message->>'kind' = 'certificate.failed'`))
 	for round, fault := range []func(*fleet.Node) (mend func() error){

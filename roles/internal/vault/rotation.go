@@ -90,7 +90,7 @@ func (v *Vault) EncryptAgain(ctx context.Context) (moved int, err error) {
 			}
 		})
 		if err != nil {
-			return moved, v.explain(ctx, err)
+			return moved, v.Explain(ctx, err)
 		}
 		moved += len(fresh)
 	}

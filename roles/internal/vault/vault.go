@@ -155,7 +155,7 @@ func (v *Vault) Put(ctx context.Context, scope Scope, values map[string]string, 
 			err = v.Store.Batch(ctx, w.Queue)
 		}
 		if query.State(err) != overtaken { // each repetition means that another writer has succeeded
-			return w.Changed, v.explain(ctx, err)
+			return w.Changed, v.Explain(ctx, err)
 		}
 	}
 }
@@ -207,8 +207,8 @@ func (v *Vault) values(ctx context.Context, sql string, args ...any) (map[string
 	return values, nil
 }
 
-// explain names the missing keys if a transaction has failed for lack of them.
-func (v *Vault) explain(ctx context.Context, err error) error {
+// Explain names the missing keys if a transaction has failed for lack of them.
+func (v *Vault) Explain(ctx context.Context, err error) error {
 	if query.State(err) != keyLacking {
 		return err
 	}

@@ -138,7 +138,7 @@ func (a API) setCertificate(w http.ResponseWriter, r *http.Request) (_ int, list
 		b.Queue(`INSERT INTO forge.own_certificates VALUES ($1, $2) ON CONFLICT (name) DO UPDATE SET certificate = $2`, name, facts)
 	})
 	if err != nil {
-		return 0, list, err
+		return 0, list, a.Vault.Explain(r.Context(), err)
 	}
 	a.Bus.Notify(events.Rollouts)
 	return a.usersOf(r.Context(), name)

@@ -194,7 +194,7 @@ func (a *attempt) save(ctx context.Context, next record.Issuance, secrets map[st
 	if err == nil {
 		a.Issuance = next
 	}
-	return err
+	return a.Vault.Explain(ctx, err)
 }
 
 // ownKey returns one of the issuer's keys in PEM, and makes it first if there is none.
