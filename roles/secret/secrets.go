@@ -49,7 +49,7 @@ func permissionName(who access.Caller, p access.Permission, s model.Scope) strin
 }
 
 func scopeInBody[T any](of func(T) model.Scope) *access.Scope {
-	const what = "repository"
+	const what = "owner" // repo/NAME or env/PROJECT/NAME
 	return &access.Scope{Of: what, Name: func(w http.ResponseWriter, r *http.Request) (string, error) {
 		name := func(in T) string { return permissionName(access.CallerOf(r.Context()), access.SecretManage, of(in)) }
 		found, err := access.ScopeInBody(what, name).Name(w, r)

@@ -38,30 +38,34 @@ func askDomains(w *world) {
 		"not for *.example.org":     selfSigned(w, "shop.example.org", time.Hour),
 		"is valid from":             selfSigned(w, wildcard, -time.Minute),
 	} {
-		_, err := w.api.SetCertificate(ctx, wildcard, in)
+		_, err := w.admin.SetCertificate(ctx, wildcard, in)
 		assert.ErrorContains(w.t, err, why)
 	}
 	good.Chain = selfSigned(w, "an.intermediate", time.Hour).Chain + good.Chain
-	assert.Equal(w.t, model.DomainUnused, must(w.api.SetCertificate(ctx, wildcard, good))(w).Domains[0].State)
+	assert.Equal(w.t, model.DomainUnused, must(w.admin.SetCertificate(ctx, wildcard, good))(w).Domains[0].State)
 
-	shop := model.Settings{Name: "named/shop", Hosts: []string{"env=named"}, Domains: []string{"shop.example.org"}}
-	_, err := w.api.SetEnvironment(ctx, shop)
+	shop := model.Settings{Name: "shop/production", Hosts: []string{"env=named"}, Domains: []string{"shop.example.org"}}
+	_, err := w.admin.SetEnvironment(ctx, shop)
 	assert.ErrorContains(w.t, err, "no ACME account")
 	shop.TLS = model.TLSOwn
-	team := must(client.NewWithTransport([]string{"http://localhost"}, bearer{w.token("named", "env.manage:named", "env.read:named"), w.Nodes[0].Client().Transport}))(w)
+	team := must(client.NewWithTransport([]string{"http://localhost"}, bearer{w.token("named", "env.manage:shop", "env.read:shop"), w.Nodes[0].Client().Transport}))(w)
 	_, err = team.SetEnvironment(ctx, shop)
 	assert.ErrorContains(w.t, err, "covered by a stored certificate")
-	assert.Equal(w.t, wildcard, must(w.api.SetEnvironment(ctx, shop))(w).Domains[0].Certificate.Name)
+	assert.Equal(w.t, wildcard, must(w.admin.SetEnvironment(ctx, shop))(w).Domains[0].Certificate.Name)
 	_, err = team.SetCertificate(ctx, wildcard, good)
 	assert.ErrorContains(w.t, err, "lacks the permission")
 	other := shop
 	other.Name = "named/other"
-	_, err = w.api.SetEnvironment(ctx, other)
-	assert.ErrorContains(w.t, err, "belongs to named/shop")
-	_, err = w.api.RemoveCertificate(ctx, wildcard)
+	_, err = w.admin.SetEnvironment(ctx, other)
+	assert.ErrorContains(w.t, err, "belongs to shop/production")
+	_, err = w.admin.RemoveCertificate(ctx, wildcard)
 	assert.ErrorContains(w.t, err, "has no other certificate")
 
-	assert.Len(w.t, must(team.Domains(ctx))(w).Domains, 1)
-	w.ok(w.api.DeleteEnvironment(ctx, shop.Name))
-	assert.Empty(w.t, must(w.api.RemoveCertificate(ctx, wildcard))(w).Domains)
+	w.ok(w.api.SetCertificate(ctx, shop.Domains[0], good))
+	assert.Equal(w.t, shop.Domains[0], must(w.api.Domains(ctx))(w).Domains[0].Certificate.Name, "the name's own wins")
+	_, err = w.api.RemoveCertificate(ctx, shop.Domains[0])
+	assert.ErrorContains(w.t, err, "has no other certificate", "a limited caller must not fall back to the wildcard's key")
+	w.ok(w.admin.RemoveCertificate(ctx, shop.Domains[0]))
+	w.ok(w.admin.DeleteEnvironment(ctx, shop.Name))
+	assert.Empty(w.t, must(w.admin.RemoveCertificate(ctx, wildcard))(w).Domains)
 }

@@ -27,7 +27,7 @@ func (w *world) token(name string, permissions ...access.Permission) string {
 
 // limitedTo has every permission that can be limited, and run.read for releases of runs.
 func limitedTo(repository, project, environment string) []access.Permission {
-	scopes := map[string]string{"repo": repository, "build": repository, "release": project, "env": environment, "secret": repository}
+	scopes := map[string]string{"repo": repository, "build": repository, "release": project, "env": environment, "secret": "repo/" + repository}
 	limited := []access.Permission{access.RunRead}
 	for _, p := range access.Permissions() {
 		if area, _, _ := strings.Cut(string(p), "."); p.Limitable() {

@@ -26,6 +26,9 @@ func nameFixed(scope *access.Scope) *access.Scope {
 		if scope.Of == "project" {
 			return access.Project("shop")
 		}
+		if scope.Of == "owner" {
+			return "env/shop/staging"
+		}
 		return "shop/staging"
 	})
 }
@@ -36,6 +39,9 @@ func TestAuthorizationOfScopes(t *testing.T) {
 	var got []string
 	for _, r := range shared {
 		ask := func(scope string) string {
+			if strings.HasPrefix(string(r.Permission), "secret.") && len(scope) > 1 {
+				scope = ":env/" + scope[1:]
+			}
 			v.tokens["read"] = v.cluster.Token(t, func(c *token.Claims) { c.Permissions = []access.Permission{r.Permission + access.Permission(scope)} })
 			return v.ask(t, "read", r)
 		}
