@@ -171,17 +171,17 @@ func BenchmarkLargeFourJobs(b *testing.B) {
 	figures.report(b, "x-clones", "jobs-ms", "clones-ms")
 }
 
-// addRefs makes a commit on top of the head for each of n branches, and with tags a tag for each too.
-func (r *timedRepo) addRefs(n int, file string, tags bool) {
+// addRefs makes a commit on top of head for each of n branches, and with tags a tag for each too.
+func addRefs(b *testing.B, dir, head string, n int, file string, tags bool) {
 	var stream strings.Builder
 	for i := 1; i <= n; i++ {
 		fmt.Fprintf(&stream, "commit refs/heads/topic-%d\nmark :%[1]d\ncommitter test <test@example.org> %d +0000\ndata 0\nfrom %s\nM 100644 inline %s\ndata %d\n%s\n",
-			i, pushes.CommitTime+i, r.head, buildFile, len(file), file)
+			i, pushes.CommitTime+i, head, buildFile, len(file), file)
 		if tags {
 			fmt.Fprintf(&stream, "reset refs/tags/v%d\nfrom :%[1]d\n\n", i)
 		}
 	}
-	sh(r.m.t, stream.String(), `git -C "$1" fast-import --quiet; git -C "$1" pack-refs --all`, r.atGitea())
+	sh(b, stream.String(), `git -C "$1" fast-import --quiet; git -C "$1" pack-refs --all`, dir)
 }
 
 // BenchmarkManyRefs alternates pushes to a small repository and to one with 5,000 branches and 5,000 tags.
@@ -190,7 +190,7 @@ func BenchmarkManyRefs(b *testing.B) {
 	small, many, figures := m.timedRepo("small"), m.timedRepo("many"), medians{}
 	many.head = many.Commit(trunk, "", pushes.Files{"README": ""})
 	many.Git("push", "--quiet", "origin", "main")
-	many.addRefs(5000, "", true)
+	addRefs(b, many.atGitea(), many.head, 5000, "", true)
 	m.run("repo", "add", "work", small.name)
 	m.run("repo", "add", "work", many.name)
 	m.awaitRow(`SELECT bool_and(polled_at IS NOT NULL) FROM forge.repositories`)
@@ -204,24 +204,22 @@ func BenchmarkManyRefs(b *testing.B) {
 	figures.report(b, "x-small", "many-ms", "small-ms")
 }
 
-// BenchmarkBesideBuilds pushes alone, and then beside 200 running builds of another repository, whose 10 jobs each wait for an agent.
+// BenchmarkBesideBuilds pushes alone, and then beside 200 running builds whose 10 jobs each wait for an agent. Those
+// are of a plain Git repository, since Gitea would take minutes for their statuses.
 func BenchmarkBesideBuilds(b *testing.B) {
-	m := newTeam(b, "1m")
-	own, other, figures := m.timedRepo("own"), m.timedRepo("other"), medians{}
+	m := newTeamWith(b, "1m", fleet.Options{Git: true})
+	own, other, figures := m.timedRepo("own"), pushes.NewRepo(b, filepath.Join(m.fleet.GitDir(), "other.git")), medians{}
+	head := other.Commit(trunk, "", pushes.Files{"README": ""})
 	m.run("repo", "add", "work", own.name)
-	m.run("repo", "add", "work", other.name)
+	m.run("repo", "add", "local", "other")
 	m.awaitRow(`SELECT bool_and(polled_at IS NOT NULL) FROM forge.repositories`)
 	own.push(1)
-	other.push(1)
-	for range 7 {
+	for range 5 {
 		figures.add("alone-ms", own.push(1))
 	}
-	other.addRefs(200, "jobs: {wait: {labels: [nobody], run: 'true', matrix: {n: [0, 1, 2, 3, 4, 5, 6, 7, 8, 9]}}}", false)
-	other.Commit(trunk, other.head, pushes.Files{buildFile: "on: {pull_request: {}}\n" + oneJob}) // its webhook shows the branches
-	other.Git("push", "--quiet", "origin", "main")
+	addRefs(b, other.Dir, head, 200, "jobs: {wait: {labels: [nobody], run: 'true', matrix: {n: [0, 1, 2, 3, 4, 5, 6, 7, 8, 9]}}}", false)
 	m.awaitRow(`SELECT count(*) = 200 FROM forge.builds WHERE state = 'running'`)
-	m.awaitRow(`SELECT NOT EXISTS (SELECT FROM forge.statuses WHERE sent <> version AND due_at <= coordination.clock())`)
-	for range 7 {
+	for range 5 {
 		figures.add("beside-ms", own.push(1))
 	}
 	figures.report(b, "x-alone", "beside-ms", "alone-ms")
