@@ -129,8 +129,10 @@ func (a API) exec(w http.ResponseWriter, r *http.Request) (int, model.Command, e
 		}
 		able := slices.DeleteFunc(p.Runners(p.Environment, model.Task{}), func(h string) bool { return !slices.Contains(present, h) })
 		switch others := slices.DeleteFunc(slices.Clone(p.Commands), func(c record.Command) bool { return c.Task != "" || !slices.Contains(present, c.Host) }); {
+		case len(present) == 0 && in.Host != "":
+			return "", model.ErrState.Because("%s is absent, or does not serve what is live in %s", in.Host, p.Name).Hinted("see: forgeyard env status %s", p.Name)
 		case len(present) == 0:
-			return "", model.ErrState.Because("no present host %s serves what is live in %s", cmp.Or(in.Host, "at all"), p.Name).Hinted("see: forgeyard env status %s", p.Name)
+			return "", model.ErrState.Because("no present host serves what is live in %s", p.Name).Hinted("see: forgeyard env status %s", p.Name)
 		case len(able) == 0:
 			return "", model.ErrState.Because("%s", p.Incapable(present, []wire.Capability{wire.CanCommands}))
 		case len(others) >= maxExecs:

@@ -1,0 +1,38 @@
+// What a service.yaml with processes, tasks or an image is told when it is wrong.
+
+package servicefile_test
+
+import (
+	"strings"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/forgeyard/forgeyard/roles/service/model"
+	"github.com/forgeyard/forgeyard/roles/service/servicefile"
+)
+
+func TestProcessesTasksAndImagesAreChecked(t *testing.T) {
+	files, settings := []model.File{{Name: "image/index.json"}}, model.Settings{Name: "shop/production", Listen: ":80"}
+	for text, want := range map[string]string{
+		"image: image\nprocesses: {web: , health: probe, count: {run: [tally], count: 2}}": "",
+		"run: a\nprocesses: {web: b}":                                            "move this one to processes.web",
+		"processes: {app: b}":                                                    "only the process named web",
+		"processes: {web: {run: a, count: 2}}":                                   "web runs once on each host",
+		"processes: {web: a, Worker: b}":                                         "is no name",
+		"processes: {web: a, worker: }":                                          "it needs run",
+		"run: a\ntasks: {bill: {run: b, cron: nightly}}":                         "five fields",
+		"run: a\ntasks: {bill: {run: b, cron: '0 3 * * *', zone: Mars/Tharsis}}": "is no time zone",
+		"run: a\ntasks: {bill: {run: b, timeout: 60}}":                           "needs a unit",
+		"image: imgae":       "needs a tag",
+		"run: a\nport: 3000": "it is for an image",
+	} {
+		_, err := servicefile.ReadService("service.yaml", strings.NewReader(text), func(s model.Service) error { return s.Validate(files, settings) })
+		if want == "" {
+			require.NoError(t, err)
+		} else {
+			require.ErrorContains(t, err, want, text)
+			require.Regexp(t, `^service.yaml:\d+`, err.Error())
+		}
+	}
+}
