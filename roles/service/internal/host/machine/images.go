@@ -11,6 +11,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"net"
 	"os"
 	"os/exec"
 	"path"
@@ -21,6 +22,7 @@ import (
 
 	"github.com/forgeyard/forgeyard/roles/service/internal/host/keeper"
 	"github.com/forgeyard/forgeyard/transport/atomicfile"
+	"github.com/forgeyard/forgeyard/transport/backoff"
 )
 
 // imageFacts is what `image inspect` says, in Podman and in Docker. It is also the content of a record.
@@ -76,6 +78,21 @@ func (r runtime) inspect(ctx context.Context, name string) (imageFacts, error) {
 	return found[0], nil
 }
 
+// lockNames lets the environments and keepers of this machine take turns in changing the names of images, since of two
+// changes at once one can be lost. An abstract socket's name is the lock. Any process can take that, so the wait is bounded.
+func lockNames(ctx context.Context) (unlock func()) {
+	ctx, cancel := context.WithTimeout(ctx, runtimeTimeout)
+	defer cancel()
+	for {
+		if lock, err := net.Listen("unix", "@forgeyard-image-names"); err == nil {
+			return func() { _ = lock.Close() }
+		}
+		if backoff.Sleep(ctx, 20*time.Millisecond) != nil {
+			return func() {}
+		}
+	}
+}
+
 // LoadImage implements keeper.Images.
 func (m *Machine) LoadImage(ctx context.Context, i keeper.Image) (digest string, err error) {
 	r, err := m.containers.runtime()
@@ -97,7 +114,9 @@ func (m *Machine) LoadImage(ctx context.Context, i keeper.Image) (digest string,
 		facts, i.Digest, err = r.pull(ctx, i.Name, i.Digest)
 	}
 	if name := ownName(recordOf(i)); err == nil && !slices.Contains(facts.RepoTags, name+":latest") {
+		unlock := lockNames(ctx)
 		_, err = r.ask(ctx, "/", nil, "tag", facts.ID, name)
+		unlock()
 	}
 	if err != nil {
 		return "", fmt.Errorf("image: %w", err)
@@ -182,6 +201,7 @@ func (m *Machine) RemoveImages(ctx context.Context, records string) error {
 	if err = errors.Join(err, unread); err != nil {
 		return err
 	}
+	defer lockNames(ctx)()
 	for _, entry := range entries {
 		name := ownName(filepath.Join(records, entry.Name()))
 		facts, err := r.inspect(ctx, name)
@@ -191,7 +211,7 @@ func (m *Machine) RemoveImages(ctx context.Context, records string) error {
 		if _, err := r.ask(ctx, "/", nil, "rmi", name); err != nil {
 			return err
 		}
-		// A registry's name may keep the image, and so may none, if two keepers have removed theirs at once.
+		// The image goes with its last revision, also if a registry's name still holds it.
 		left, err := r.inspect(ctx, facts.ID)
 		pulled := entry.Name() != filepath.Base(recordOf(keeper.Image{}))
 		if err == nil && !slices.ContainsFunc(left.RepoTags, func(tag string) bool { return !pulled || strings.HasPrefix(tag, ownImages) }) {
