@@ -14,6 +14,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/forgeyard/forgeyard/roles/release/model"
+	"github.com/forgeyard/forgeyard/testkit/corpus"
 )
 
 // archive takes names and contents in turn. A content that begins with -> is a link.
@@ -81,7 +82,11 @@ func TestOtherArchivesAreRefused(t *testing.T) {
 }
 
 func FuzzArchives(f *testing.F) {
-	f.Add(docker)
+	for name, text := range map[string][]byte{
+		"docker": docker, "cut": docker[:514], "nothing": {}, "layout": archive("oci-layout", "{}", "index.json", "{}"), "no image": archive("manifest.json", "[]"),
+	} {
+		corpus.Add(f, name, text)
+	}
 	f.Fuzz(func(t *testing.T, text []byte) {
 		if layout, err := expand(text); err == nil {
 			require.Contains(t, layout, "index.json")
