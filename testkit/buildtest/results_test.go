@@ -247,6 +247,28 @@ func TestProductionWaitsForStaging(t *testing.T) {
 	})
 }
 
+func TestGoingBackOnStagingShutsTheGate(t *testing.T) {
+	inStagedWorld(t, 1, func(t *testing.T, s *staged) {
+		first := s.ship(healthy)
+		s.shows(first, onProduction, model.StatusSuccess)
+		s.via.Call(http.MethodPost, "/v1/channels/shop/production", release.ChannelRequest{Approvals: new(1)}, nil)
+
+		t.Log("somebody deploys the older version by name")
+		second := s.ship(healthy)
+		s.promotionOf(second, release.Pending, "must stay healthy through its watch")
+		s.via.Call(http.MethodPost, "/v1/environments/shop/staging/deploy", service.RolloutRequest{Version: s.reaches(first, model.Succeeded).Releases[0].Version}, nil)
+		s.promotionOf(second, release.Failed, "shop/staging has rolled")
+		s.shows(second, onStaging, model.StatusFailure)
+
+		t.Log("the channel goes back to a version that cannot be deployed")
+		s.promotionOf(s.ship(badMigration), release.Failed, "shop/staging has reverted")
+		third := s.ship(healthy)
+		s.promotionOf(third, release.Pending, "approval (0 of 1)")
+		s.via.Call(http.MethodPost, "/v1/channels/shop/staging/rollback", struct{}{}, nil)
+		s.promotionOf(third, release.Failed, "the channel shop/staging has rolled")
+	})
+}
+
 func TestResultsOutliveTheOwnerAndTheReceiver(t *testing.T) {
 	inStagedWorld(t, 3, func(t *testing.T, s *staged) {
 		killOwner := func(role fsm.Role) {

@@ -21,13 +21,14 @@ RETURNS TABLE (environment text, outcome text, reason text, rollout text, watche
          coalesce(CASE fate.outcome
            WHEN 'superseded' THEN true
            WHEN 'stopped' THEN next.finished_at >= r.finished_at + watch.time
-           WHEN 'live' THEN hosts.settled AND coordination.clock() >= r.finished_at + watch.time END, false),
-         coalesce(r.requested_by = 'follow' AND r.progress @> '{"blameless": true}' AND c.version = p_version, false),
+           WHEN 'live' THEN hosts.settled AND coordination.clock() >= r.finished_at + watch.time AND NOT EXISTS (
+             SELECT FROM forge.rollouts u WHERE u.environment = e.name AND u.action = 'rollback' AND u.finished_at IS NULL) END, false),
+         again.retried,
          coalesce(e.settings->>'follow', '')
     FROM forge.environments e
     LEFT JOIN forge.channels c ON (c.project, c.name) = (p_project, split_part(e.settings->>'follow', '/', 2))
     LEFT JOIN LATERAL (
-      SELECT r.id, r.state, r.number, r.instance, r.policy, r.progress, r.requested_by, r.finished_at FROM forge.rollouts r
+      SELECT r.id, r.ordinal, r.state, r.number, r.instance, r.policy, r.progress, r.requested_by, r.finished_at FROM forge.rollouts r
        WHERE (r.environment, r.version) = (e.name, p_version) AND r.ordinal > e.since AND (r.action <> 'restart' OR r.state = 'live')
        ORDER BY r.id IS NOT DISTINCT FROM e.live DESC, r.state = 'superseded', r.ordinal DESC LIMIT 1) r ON true
     LEFT JOIN LATERAL (
@@ -43,14 +44,20 @@ RETURNS TABLE (environment text, outcome text, reason text, rollout text, watche
     CROSS JOIN LATERAL (
       SELECT CASE WHEN r.policy->>'watch' ~ '^([0-9.]+(h|m|s|ms))+$' THEN (r.policy->>'watch')::interval
                   WHEN r.policy ? 'watch' THEN interval '0' ELSE interval '30 s' END AS time) watch
+    CROSS JOIN LATERAL ( -- A later request by a person ends the attempts of follow.
+      SELECT coalesce(r.requested_by = 'follow' AND (r.state = 'superseded' OR r.progress @> '{"blameless": true}') AND c.version = p_version AND NOT EXISTS (
+        SELECT FROM forge.rollouts u WHERE u.environment = e.name AND u.ordinal > r.ordinal AND u.action <> 'restart' AND u.requested_by NOT IN ('follow', 'watch')),
+        false) AS retried) again
     CROSS JOIN LATERAL (SELECT CASE
       WHEN r.id IS NULL THEN CASE WHEN c.version <> p_version AND EXISTS (
         SELECT FROM forge.promotions p WHERE (p.project, p.version, p.channel, p.state) = (p_project, p_version, c.name, 'Published')) THEN 'skipped' ELSE 'none' END
-      WHEN r.state IN ('waiting', 'running') THEN 'deploying'
+      WHEN r.state IN ('waiting', 'running') OR r.state = 'superseded' AND again.retried THEN 'deploying'
       WHEN r.state = 'superseded' THEN 'skipped'
       WHEN r.state <> 'live' THEN 'reverted'
       WHEN next.action = 'rollback' THEN 'rolled_back'
       WHEN next.action = 'stop' THEN 'stopped'
+      WHEN (SELECT n.ordinal < own.ordinal FROM forge.releases n, forge.releases own -- To deploy an older release is to roll back.
+             WHERE (n.project, n.version, own.project, own.version) = (p_project, next.version, p_project, p_version)) THEN 'rolled_back'
       WHEN next.action IS NOT NULL THEN 'superseded'
       WHEN hosts.present > 0 AND hosts.behind IS NULL THEN 'live'
       WHEN coordination.clock() < r.finished_at + interval '2 min' THEN 'deploying'
@@ -76,6 +83,13 @@ BEGIN
     RETURN;
   END IF;
   SELECT * INTO o FROM forge.version_outcomes(p_project, p_version) v WHERE v.environment = gate;
+  -- The environment may still serve the version, if it cannot go where its channel went.
+  IF (SELECT p.action = 'rollback' AND p.previous = p_version FROM forge.promotions p
+       WHERE (p.project, p.channel, p.state) = (p_project, split_part(o.follows, '/', 2), 'Published') AND p_version IN (p.version, p.previous)
+       ORDER BY p.seq DESC LIMIT 1) THEN
+    RETURN QUERY SELECT true, format('the channel %s has rolled %s back', o.follows, p_version);
+    RETURN;
+  END IF;
   IF o.watched THEN
     RETURN;
   END IF;

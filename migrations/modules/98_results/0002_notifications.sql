@@ -88,7 +88,7 @@ END $$;
 -- Whoever is refused or aborts a rollout knows of it already.
 CREATE TRIGGER rollout_judged AFTER INSERT OR UPDATE OF state ON forge.rollouts
     FOR EACH ROW WHEN (NEW.state IN ('reverted', 'failed') AND NEW.aborted_by IS NULL OR NEW.state = 'refused' AND NEW.requested_by = 'follow'
-                       OR NEW.state = 'live' AND NEW.action = 'rollback') EXECUTE FUNCTION forge.rollout_judged();
+                       OR NEW.state = 'live' AND NEW.action = 'rollback' AND NEW.undoes IS NOT NULL) EXECUTE FUNCTION forge.rollout_judged();
 
 CREATE TRIGGER notifications_leader_columns BEFORE UPDATE OR DELETE ON forge.notifications
     FOR EACH STATEMENT EXECUTE FUNCTION coordination.require_fence('2');

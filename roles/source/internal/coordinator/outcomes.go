@@ -27,11 +27,12 @@ type unreported struct {
 	Number, RepositoryID int64
 	Fate                 service.Fate // "" if the environment is deleted
 	Reason, Rollout      string
+	Watched              bool
 }
 
 const unreportedSQL = `
 SELECT u.ids, u.environment, u.version, coalesce(b.id, ''), coalesce(b.commit, ''), coalesce(r.forge, ''), coalesce(b.number, 0), coalesce(r.id, 0),
-       coalesce(o.outcome, ''), coalesce(o.reason, ''), coalesce(o.rollout, '')
+       coalesce(o.outcome, ''), coalesce(o.reason, ''), coalesce(o.rollout, ''), coalesce(o.watched, false)
   FROM (SELECT array_agg(id) AS ids, max(id) AS last, environment, version, build FROM forge.unreported_outcomes GROUP BY environment, version, build) u
   LEFT JOIN forge.builds b ON b.id = u.build LEFT JOIN forge.repositories r ON r.id = b.repository_id
   LEFT JOIN LATERAL (SELECT * FROM forge.version_outcomes(split_part(u.environment, '/', 1), u.version) o WHERE o.environment = u.environment) o ON true
@@ -44,8 +45,8 @@ ON CONFLICT (repository_id, commit, context) DO UPDATE
    SET build = excluded.build, state = excluded.state, description = excluded.description, link = excluded.link, ` + resendSQL + `
  WHERE (s.state, s.description) <> (excluded.state, excluded.description)`
 
-// reportOutcomes stores the statuses. It comes back for a version whose hosts are still switching, because no row
-// changes when they have.
+// reportOutcomes stores the statuses. It comes back for a version whose hosts still switch or watch it, because no
+// rollout changes when they end that.
 func (c *Coordinator) reportOutcomes(ctx context.Context, g cluster.RoleGuard) (time.Duration, error) {
 	var all []unreported
 	if err := c.fenced(ctx, g, func(b *pgx.Batch) { query.Structs(b, &all, unreportedSQL) }); err != nil || len(all) == 0 {
@@ -57,7 +58,8 @@ func (c *Coordinator) reportOutcomes(ctx context.Context, g cluster.RoleGuard) (
 	}
 	latest, done := map[place]unreported{}, []int64{}
 	for _, u := range all {
-		if u.Fate != service.FateDeploying && u.Fate != service.FateLagging || u.Build == "" {
+		unsettled := u.Fate == service.FateDeploying || u.Fate == service.FateLagging || u.Fate == service.FateLive && !u.Watched
+		if !unsettled || u.Build == "" {
 			done = append(done, u.IDs...)
 		}
 		// A released coordinator would end a pending status together with its build.
