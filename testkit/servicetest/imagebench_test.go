@@ -20,7 +20,7 @@ import (
 )
 
 func BenchmarkImageLayer(b *testing.B) {
-	const size, versions = 200 << 20, 4
+	const size, versions = 200 << 20, 3
 	builder, hosts := newPodman(b, "localhost").importBase(b, fmt.Sprint("head -c ", size, " /dev/urandom >bin/large")), newPodman(b, "localhost").forHosts(b)
 	m := newTeam(b, fleet.Options{Fsync: true}, "rollout: {watch: 0s}")
 	m.run("host", "label", "host-2", "env=other")
