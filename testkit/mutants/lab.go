@@ -29,6 +29,7 @@ type Lab struct {
 	dir      string            // where the binaries are
 	binaries map[string]string // by package
 	clean    map[Test]Run
+	product  string // the forgeyard binary with the faults, once a case has needed it
 }
 
 // NewLab makes a lab for the module that the working directory is in; binaries go to dir.
@@ -55,10 +56,28 @@ func (l *Lab) Compile(ctx context.Context, pkg string) (string, error) {
 	return b, nil
 }
 
+// buildProduct makes the binary for a fault whose test starts real daemons.
+func (l *Lab) buildProduct(ctx context.Context, m mutant.Name) error {
+	if m != mutant.OrderNotResumed || l.product != "" {
+		return nil
+	}
+	b := filepath.Join(l.dir, "forgeyard")
+	cmd := exec.CommandContext(ctx, "go", "build", "-tags="+Tags, "-o", b, "./cmd/forgeyard")
+	cmd.Dir = l.root
+	if out, err := cmd.CombinedOutput(); err != nil {
+		return fmt.Errorf("build forgeyard with the faults: %w\n%s", err, out)
+	}
+	l.product = b
+	return nil
+}
+
 // Try runs a case's test without the fault and with it. The error is nil when
 // the test passed without and caught the fault.
 func (l *Lab) Try(ctx context.Context, c Case) (Trial, error) {
 	b, err := l.Compile(ctx, c.Test.Package)
+	if err == nil {
+		err = l.buildProduct(ctx, c.Mutant)
+	}
 	if err != nil {
 		return Trial{}, err
 	}
@@ -81,6 +100,9 @@ func (l *Lab) run(ctx context.Context, binary string, t Test, m mutant.Name) (Ru
 	cmd := exec.CommandContext(ctx, binary, "-test.run="+t.Run, "-test.v", "-test.count=1", "-test.timeout="+testTimeout.String())
 	cmd.Dir = filepath.Join(l.root, t.Package)
 	cmd.Env = append(os.Environ(), mutant.Env+"="+string(m))
+	if l.product != "" {
+		cmd.Env = append(cmd.Env, "FORGEYARD_BIN="+l.product)
+	}
 	var out bytes.Buffer
 	cmd.Stdout, cmd.Stderr = &out, &out
 	start := time.Now()
