@@ -92,7 +92,7 @@ func TestGuides(t *testing.T) {
 	r.follow("staging", map[string]string{
 		"forgeyard env set production.yaml": "sed s/staging/production/ staging.yaml > production.yaml && LINE",
 		"git push":                          "git add . && git commit -qm 'Sell apples' && LINE",
-		"forgeyard build show":              "true",
+		"forgeyard build show":              "forgeyard build show acme/shop#1 --wait",
 	})
 	await("forgeyard env status shop/staging | grep '^live'")
 	await("forgeyard build show acme/shop#1 | grep -i 'waits\\|approv'")

@@ -124,7 +124,11 @@ func (a *app) buildShowCommand() *cobra.Command {
 	c := &cobra.Command{
 		Use: "show BUILD", Short: "Show a build with its statuses, releases and rollouts", Args: shell.Args(1, 1, "BUILD"),
 		RunE: func(c *cobra.Command, given []string) error {
-			b, err := a.readBuild(c, given[0])
+			read := a.readBuild
+			if wait || c.Flags().Changed("live") {
+				read = a.readComingBuild
+			}
+			b, err := read(c, given[0])
 			if err != nil {
 				return err
 			}
