@@ -287,8 +287,8 @@ func (r *reference) requireEqual(t require.TestingT, got View) {
 func TestReference(t *testing.T) {
 	keep := counted(t)
 	kinds := map[string]int{}
-	resumed, replayed := 0, 0   // restores with a command after them, and those commands
-	for range sequences / 100 { // rapid draws 100 at a time
+	resumed, replayed := 0, 0                // restores with a command after them, and those commands
+	for resumed < sequences && !t.Failed() { // rapid draws 100 at a time, or 20 with -short
 		rapid.Check(t, func(t *rapid.T) {
 			s := founded(t)
 			ref := newReference(t, s.View())

@@ -113,6 +113,9 @@ func described(name, help string, labels []string) metric {
 	if strings.HasSuffix(name, "_total") {
 		return metric{name, "counter", help, labels}
 	}
+	if strings.HasSuffix(name, "_request_seconds") {
+		return metric{name, "histogram", help, labels}
+	}
 	return metric{name, "gauge", help, labels}
 }
 

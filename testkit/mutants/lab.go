@@ -65,7 +65,7 @@ func (l *Lab) buildProduct(ctx context.Context, m mutant.Name) error {
 	cmd := exec.CommandContext(ctx, "go", "build", "-tags="+Tags, "-o", b, "./cmd/forgeyard")
 	cmd.Dir = l.root
 	if out, err := cmd.CombinedOutput(); err != nil {
-		return fmt.Errorf("build forgeyard with the faults: %w\n%s", err, out)
+		return fmt.Errorf("build the product with the faults: %w\n%s", err, out)
 	}
 	l.product = b
 	return nil

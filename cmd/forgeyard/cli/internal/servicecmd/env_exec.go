@@ -31,7 +31,7 @@ func (a *app) envExecCommand() *cobra.Command {
 	var terminal bool
 	var limit time.Duration
 	c := &cobra.Command{
-		Use: "exec ENV -- COMMAND...", Short: "Run a command with the live revision, its variables and its secrets", Args: shell.Args(2, -1, "ENV -- COMMAND..."),
+		Use: "exec ENV -- COMMAND...", Short: "Run a command with the live revision and its secrets", Args: shell.Args(2, -1, "ENV -- COMMAND..."),
 		Long: "Run a command on one host, in a new process or container, and exit with its status. Ctrl-C and SIGTERM reach the command.\n" +
 			"A second Ctrl-C kills it, and a third leaves without waiting.",
 		Example: "  forgeyard env exec shop/production -- ./manage.py showmigrations\n" +
