@@ -77,7 +77,7 @@ func (a *app) submitCommand() *cobra.Command {
 			"That command runs without a shell. With --wait or --follow the run is followed to its end: exit 0 when it succeeded, 1 when\n" +
 			"not; --follow also shows the logs as they come. Ctrl-C then leaves the run running.",
 		Example: "  forgeyard run submit -- go version\n  forgeyard run submit ci.yaml --source . --gitignore --follow\n  forgeyard run submit --label linux --env CI=1 --wait -- go build ./...\n\n" +
-			"A file in which one job uses the output of another (all fields: docs/reference/runs.md):\n" + sampleRun,
+			"One job uses the output of another (all fields: docs/reference/runs.md):\n" + sampleRun,
 		RunE: func(c *cobra.Command, given []string) error {
 			if err := after.check(); err != nil {
 				return err
