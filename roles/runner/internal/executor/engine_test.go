@@ -50,7 +50,7 @@ func TestRuntimesAndTheirLimits(t *testing.T) {
 		})
 	}
 	require.Equal(t, "docker.io/acme/tool:1", qualified("acme/tool:1"))
-	for _, image := range []string{"localhost/tool", "registry:5000/tool", "registry.example.org/a/b", "sha256:" + strings.Repeat("a", 64)} {
+	for _, image := range []string{"localhost/tool", "registry:5000/tool", "images.example.org/a/b", "sha256:" + strings.Repeat("a", 64)} {
 		require.Equal(t, image, qualified(image))
 	}
 }
