@@ -149,7 +149,7 @@ func TestUpgradeFromTheReleasedCommit(t *testing.T) {
 	}
 	published, err := o.CheckChannels(t.Context())
 	require.NoError(t, err)
-	require.Equal(t, 4+shop.builds, published)
+	require.Equal(t, 4, published, "the channel of the shop has no publisher")
 	o.requireEveryJobRanOnce()
 }
 
