@@ -89,7 +89,7 @@ E`)
 forge repos/acme/shop/contents/feature '{"content": "eAo=", "new_branch": "feature"}'
 forge repos/acme/shop/pulls '{"title": "A feature", "head": "feature", "base": "main"}'`)
 	const logs = `for run in $(forgeyard run list -o name); do forgeyard run logs $run; done`
-	l.await(`[ "$(` + logs + ` | grep -c 'key: ')" = 2 ]`)
+	l.await(`[ "$(` + logs + ` | grep -c '^key: ')" = 2 ]`)
 	out := l.run(logs)
 	require.Regexp(t, `push as forgeyard-trusted has <\*\*\*>\n.*key: read`, out)
 	require.Regexp(t, `(?s)pull_request as forgeyard-agent has <>.*key: refused`, out)

@@ -162,7 +162,9 @@ func TestApplicationOfTheGuide(t *testing.T) {
 	stop()
 
 	t.Log("a registry's image, and a rollback after the others were pruned")
-	builder.run(t, "podman push --quiet shop "+registry+"/shop:2")
+	// An image of its own: one that a release also holds keeps the registry's name if that release is the last to go.
+	builder.run(t, fmt.Sprintf(`cd %s/next; printf 'FROM shop\nCOPY index.html /pulled' >Dockerfile; podman build --quiet -t pulled .
+		podman push --quiet pulled %s/shop:2`, m.dir, registry))
 	m.run("release", "create", "shop", "pulled", "--file", m.write("service.yaml", "image: "+registry+"/shop:2\nport: 3000\nhealth: {steady: 200ms}"))
 	digest := builder.run(t, "skopeo inspect --tls-verify=false --format '{{.Digest}}' docker://"+registry+"/shop:2")
 	require.Equal(t, registry+"/shop:2@"+digest, m.rollout("deploy", "pulled", "--wait").Receipt.Image)
@@ -194,7 +196,7 @@ func TestApplicationOfTheGuide(t *testing.T) {
 	m.rollout("stop", "--yes", "--wait")
 	m.run("env", "delete", production, "--yes")
 	m.await("the hosts have left", func() bool { return m.holds(`SELECT count(*) = 0 FROM forge.host_orders`) })
-	require.Empty(t, hosts.run(t, "podman images --noheading --digests"), "images go with their revisions")
+	m.await("the images have gone with their revisions", func() bool { return hosts.run(t, "podman images --noheading --digests") == "" })
 }
 
 // checkExec holds with an image and without one.
