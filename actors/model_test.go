@@ -12,6 +12,7 @@ import (
 
 	"github.com/forgeyard/forgeyard/cluster"
 	"github.com/forgeyard/forgeyard/fsm"
+	"github.com/forgeyard/forgeyard/testkit/sample"
 )
 
 // office plays the Service for one role: what should run, and what was reported.
@@ -134,9 +135,8 @@ func (d *desk) end() {
 // once, every epoch the Service has told of is reported ended once, and in the end
 // the tree that is wanted runs.
 func TestWatcherAndSupervisor(t *testing.T) {
-	spawned, poisoned, passed := 0, 0, 0
-	var seen views
-	rapid.Check(t, func(t *rapid.T) {
+	done := map[string]int{}
+	sample.Reaching(t, func(t *rapid.T) {
 		d := &desk{
 			office: &office{owed: map[fsm.Epoch]bool{}, ended: map[fsm.Epoch]int{}, failed: map[fsm.Epoch]bool{}},
 			seat:   newRoleState(RoleSpec{Role: fsm.SchedulerLeader}), started: map[fsm.Epoch]int{}, stops: map[fsm.Epoch]int{},
@@ -238,11 +238,13 @@ func TestWatcherAndSupervisor(t *testing.T) {
 		d.converge(t)
 		require.Empty(t, d.running)
 		require.Empty(t, d.office.owed)
-		spawned, poisoned = spawned+len(d.started), poisoned+len(d.stops)
-		passed += len(d.office.ended) - len(d.started)
-		o := d.office.seen
-		seen = views{seen.back + o.back, seen.lower + o.lower, seen.merged + o.merged, seen.doubled + o.doubled}
-	})
-	t.Logf("%d trees, %d told to end, %d epochs passed without a tree; views: %+v", spawned, poisoned, passed, seen)
-	require.Positive(t, min(spawned, poisoned, passed, seen.back, seen.lower, seen.merged, seen.doubled))
+		done["trees"] += len(d.started)
+		done["told to end"] += len(d.stops)
+		done["epochs without a tree"] += len(d.office.ended) - len(d.started)
+		done["views back"] += d.office.seen.back
+		done["views lower"] += d.office.seen.lower
+		done["views merged"] += d.office.seen.merged
+		done["views doubled"] += d.office.seen.doubled
+	}, sample.Uncounted(done, "trees", "told to end", "epochs without a tree", "views back", "views lower", "views merged", "views doubled"))
+	t.Log(done)
 }

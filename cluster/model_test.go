@@ -13,6 +13,7 @@ import (
 
 	"github.com/forgeyard/forgeyard/cluster"
 	"github.com/forgeyard/forgeyard/fsm"
+	"github.com/forgeyard/forgeyard/testkit/sample"
 )
 
 // TestGuardLifecycle drives both processes with everything that can happen to a
@@ -20,12 +21,10 @@ import (
 func TestGuardLifecycle(t *testing.T) {
 	done := map[string]int{}
 	synctest.Test(t, func(t *testing.T) {
-		rapid.Check(noDeadline{t}, func(t *rapid.T) { guardMachine(t, done) })
+		sample.Reaching(noDeadline{t}, func(t *rapid.T) { guardMachine(t, done) },
+			sample.Uncounted(done, "minted", "refused", "active in the end", "restarts", "stale views"))
 	})
 	t.Log(done)
-	for _, what := range []string{"minted", "refused", "active in the end", "restarts", "stale views"} {
-		require.Positive(t, done[what], "%v", done)
-	}
 }
 
 // noDeadline hides what may not be asked for in a bubble.

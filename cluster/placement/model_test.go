@@ -13,6 +13,7 @@ import (
 
 	"github.com/forgeyard/forgeyard/cluster"
 	"github.com/forgeyard/forgeyard/fsm"
+	"github.com/forgeyard/forgeyard/testkit/sample"
 )
 
 // shuffled is the same input with its reports in another order.
@@ -120,8 +121,8 @@ type leadership struct {
 // in another, and every accepted assignment is to a process that was well when the
 // plan was made.
 func TestRivalLeaders(t *testing.T) {
-	accepted, refused := 0, 0
-	rapid.Check(t, func(t *rapid.T) {
+	done := map[string]int{}
+	sample.Reaching(t, func(t *rapid.T) {
 		s := newSim(t, 3)
 		s.elect(1)
 		leaders := []*leadership{{self: s.leader, since: s.now, view: s.state.View()}}
@@ -167,10 +168,10 @@ func TestRivalLeaders(t *testing.T) {
 				s.index++
 				res, err := s.state.Apply(s.index, s.term, fsm.Proposal{Request: id[fsm.RequestID](s.index), Command: c})
 				if err != nil {
-					refused++
+					done["refused"]++
 					return
 				}
-				accepted++
+				done["accepted"]++
 				requireInOrder(t, before, s.state.View(), c, res)
 			},
 			"": func(t *rapid.T) {
@@ -181,10 +182,8 @@ func TestRivalLeaders(t *testing.T) {
 				}
 			},
 		})
-	})
-	require.Positive(t, accepted)
-	require.Positive(t, refused, "no rival was ever refused")
-	t.Logf("%d accepted, %d refused", accepted, refused)
+	}, sample.Uncounted(done, "accepted", "refused"))
+	t.Log(done)
 }
 
 // requireInOrder: an accepted command is of the current leadership, and was written for this very state of its role.

@@ -18,6 +18,7 @@ import (
 
 	"github.com/forgeyard/forgeyard/cluster"
 	"github.com/forgeyard/forgeyard/cluster/exclusive"
+	"github.com/forgeyard/forgeyard/testkit/sample"
 )
 
 // scope is a held operation that a test can take away.
@@ -267,9 +268,10 @@ func TestStepsOfPutAndCollectionInAnyOrder(t *testing.T) {
 	b := []byte("content")
 	d := DigestOf(b)
 	seen := map[string]int{}
-	rapid.Check(t, func(rt *rapid.T) {
+	steps := []string{"put", "age", "judge", "discard", "forget", "tidy"}
+	sample.Reaching(t, func(rt *rapid.T) {
 		named, paused, judged := false, false, time.Time{}
-		for _, step := range rapid.SliceOfN(rapid.SampledFrom([]string{"put", "age", "judge", "discard", "forget", "tidy"}), 1, 12).Draw(rt, "steps") {
+		for _, step := range rapid.SliceOfN(rapid.SampledFrom(steps), 1, 12).Draw(rt, "steps") {
 			seen[step]++
 			switch step {
 			case "put": // and named by a row right after
@@ -305,6 +307,5 @@ func TestStepsOfPutAndCollectionInAnyOrder(t *testing.T) {
 		judged = cutoff(t, s, -time.Hour)
 		_, err := s.Delete(t.Context(), d, judged)
 		require.NoError(rt, err)
-	})
-	require.Len(t, seen, 6)
+	}, sample.Uncounted(seen, steps...))
 }

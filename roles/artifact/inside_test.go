@@ -14,6 +14,8 @@ import (
 
 	"github.com/stretchr/testify/require"
 	"pgregory.net/rapid"
+
+	"github.com/forgeyard/forgeyard/testkit/sample"
 )
 
 // harmless unpacks something under a directory with neighbours and checks that
@@ -54,13 +56,13 @@ func harmless(t require.TestingT, parent string, raw []byte) error {
 
 func TestRandomArchivesStayInside(t *testing.T) {
 	parent := t.TempDir()
-	accepted := 0
+	done := map[string]int{}
 	part := rapid.SampledFrom([]string{"a", "b", "c", "..", ".", "", "dest", "neighbour", "file"})
 	name := rapid.Custom(func(t *rapid.T) string { return strings.Join(rapid.SliceOfN(part, 1, 4).Draw(t, "parts"), "/") })
 	tame := rapid.Custom(func(t *rapid.T) string {
 		return strings.Join(rapid.SliceOfN(rapid.SampledFrom([]string{"a", "b", "c"}), 1, 3).Draw(t, "parts"), "/")
 	})
-	rapid.Check(t, func(rt *rapid.T) {
+	sample.Reaching(t, func(rt *rapid.T) {
 		items := rapid.SliceOfN(rapid.Custom(func(t *rapid.T) item {
 			n := rapid.OneOf(tame, tame, tame, name).Draw(t, "name")
 			target := rapid.OneOf(tame, name).Draw(t, "target")
@@ -75,10 +77,9 @@ func TestRandomArchivesStayInside(t *testing.T) {
 			return reg(n, "body")
 		}), 1, 8).Draw(rt, "items")
 		if harmless(rt, parent, archive(t, items...)) == nil {
-			accepted++
+			done[fmt.Sprintf("accepted with %d entries", min(len(items), 3))]++
 		}
-	})
-	require.Greater(t, accepted, 5, "some archives are accepted, or this shows nothing")
+	}, sample.Uncounted(done, "accepted with 1 entries", "accepted with 2 entries", "accepted with 3 entries"))
 }
 
 func FuzzUnpack(f *testing.F) {

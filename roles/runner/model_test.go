@@ -18,6 +18,7 @@ import (
 
 	"github.com/forgeyard/forgeyard/roles/runner"
 	"github.com/forgeyard/forgeyard/roles/runner/runnertest"
+	"github.com/forgeyard/forgeyard/testkit/sample"
 )
 
 // peer is the one daemon of the machine: it welcomes, answers heartbeats and keeps what it hears.
@@ -241,12 +242,10 @@ func (s *session) check(t *rapid.T) {
 func TestAgentSession(t *testing.T) {
 	done := map[string]int{}
 	synctest.Test(t, func(t *testing.T) {
-		rapid.Check(noDeadline{t}, func(t *rapid.T) { sessionMachine(t, done) })
+		sample.Reaching(noDeadline{t}, func(t *rapid.T) { sessionMachine(t, done) },
+			sample.Uncounted(done, "started", "refused", "links", "restarts", "lost", "told", "accepted again"))
 	})
 	t.Log(done)
-	for _, what := range []string{"started", "refused", "links", "restarts", "lost", "told", "accepted again"} {
-		require.Positive(t, done[what], "%v", done)
-	}
 }
 
 // noDeadline hides what may not be asked for in a bubble.
