@@ -159,8 +159,6 @@ func advertised(cfg AgentConfig) ([]string, error) {
 		}
 		if labels = append(labels, model.FeatureSecrets); len(labels) > model.MaxLabels {
 			return nil, fmt.Errorf("an agent with secrets has at most %d labels", model.MaxLabels-1)
-		} else if len(labels) < model.MaxLabels { // an agent that has no room for it worked before services did
-			labels = append(labels, model.FeatureServices)
 		}
 	}
 	if cfg.Containers != nil {
