@@ -35,12 +35,13 @@ type grove struct {
 	lib      *pushes.Repo
 	libHeads []string
 	history  []string
-	seen     map[string][]string // by commit; under the world's lock
+	seen     map[string][]string    // by commit; under the world's lock
+	bulk     map[string]fs.FileInfo // likewise
 	kinds    map[string]int
 }
 
 func newGrove(w *world) *grove {
-	g := &grove{world: w, random: rand.New(rand.NewPCG(46, 1)), lib: w.newRepo("acme/lib"), seen: map[string][]string{}, kinds: map[string]int{}}
+	g := &grove{world: w, random: rand.New(rand.NewPCG(46, 1)), lib: w.newRepo("acme/lib"), seen: map[string][]string{}, bulk: map[string]fs.FileInfo{}, kinds: map[string]int{}}
 	for i := range 3 {
 		g.libHeads = append(g.libHeads, g.lib.Commit(fmt.Sprint("refs/heads/", i), "", pushes.Files{"same": "1", fmt.Sprint("only/", i): "x", "differs": fmt.Sprint(i)}))
 	}
@@ -82,6 +83,7 @@ func (g *grove) agent(name string, labels ...string) *bubble.Agent {
 		g.mu.Lock()
 		defer g.mu.Unlock()
 		g.seen[task.Env["FORGEYARD_COMMIT"]] = tree
+		g.bulk[task.Env["FORGEYARD_COMMIT"]], _ = os.Stat(filepath.Join(task.Dir, "bulk")) // a commit may lack it
 		return runner.Exit{Code: new(0), Err: err}
 	}), func(cfg *runner.AgentConfig) { cfg.Labels = labels })
 }
@@ -196,6 +198,25 @@ func keptBases(a *bubble.Agent) []string {
 	return files
 }
 
+// preparedTree waits until the agent has a tree of the newest base.
+func (g *grove) preparedTree(a *bubble.Agent) string {
+	var base string
+	require.NoError(g.t, g.sql.QueryRow(g.t.Context(), `SELECT encode(digest, 'hex') FROM (`+newestBase+`) b`).Scan(&base))
+	var trees []string
+	g.Await("a tree is prepared", func() bool {
+		trees, _ = filepath.Glob(filepath.Join(a.Dir, "cache", "tree"+base[:8]+"*"))
+		return len(trees) == 1
+	})
+	return trees[0]
+}
+
+// bulkOf returns the largest file that the commit's job had.
+func (g *grove) bulkOf(commit string) fs.FileInfo {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	return g.bulk[commit]
+}
+
 const newestBase = `SELECT digest FROM forge.source_bases ORDER BY id DESC LIMIT 1`
 
 func seededTrees(t *testing.T, commits int) {
@@ -211,12 +232,28 @@ func seededTrees(t *testing.T, commits int) {
 			func(file string) { require.NoError(t, os.Truncate(file, 100)) },
 			func(file string) { require.NoError(t, os.Remove(file)); require.NoError(t, os.Mkdir(file, 0o700)) },
 		} {
+			tree := g.preparedTree(agent)
 			require.Len(t, keptBases(agent), 1)
 			damage(keptBases(agent)[0])
+			damage(filepath.Join(tree, "bulk"))
 			g.requireTree(g.change())
 		}
 		for len(g.history) < commits {
-			g.requireTree(g.change())
+			tree := g.preparedTree(agent)
+			held, err := os.Open(filepath.Join(tree, "bulk")) // so that no other file gets its inode
+			require.NoError(t, err)
+			ready, err := held.Stat()
+			require.NoError(t, err)
+			unprepared, bases := len(g.history)%4 == 0, g.bases()
+			if unprepared {
+				require.NoError(t, os.RemoveAll(tree))
+			}
+			commit := g.change()
+			g.requireTree(commit)
+			if g.bases() == bases {
+				require.Equal(t, !unprepared, os.SameFile(ready, g.bulkOf(commit)), "the job has the prepared tree")
+			}
+			require.NoError(t, held.Close())
 		}
 		require.Len(t, g.kinds, 8)
 

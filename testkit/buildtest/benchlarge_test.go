@@ -118,6 +118,17 @@ func largeRepo(b *testing.B) (*team, *timedRepo) {
 	return m, r
 }
 
+// rest waits until the agent has prepared that many trees and the machine is quiet, and returns the trees.
+// Gitea counts the languages of a repository for seconds after each push.
+func (r *timedRepo) rest(b *testing.B, count int) (trees []string) {
+	r.m.await("the trees are prepared", func() bool {
+		trees, _ = filepath.Glob(filepath.Join(r.m.fleet.Dir(), "*", "data", "cache", "tree*"))
+		return len(trees) >= count
+	})
+	r.m.await("Gitea is idle", func() bool { return cpuDuring(b, r.m.gitea.PID, 500*time.Millisecond) < 5 })
+	return trees
+}
+
 // clones times as many clones of depth 1 at once.
 func (r *timedRepo) clones(b *testing.B, n int) time.Duration {
 	dir := b.TempDir()
@@ -136,14 +147,18 @@ func BenchmarkLargeRepository(b *testing.B) {
 	const rounds = 3
 	before, packed := storedBytes(b, m, base[2:])
 	for range rounds {
+		require.NoError(b, os.RemoveAll(r.rest(b, 1)[0]))
+		figures.add("unprepared-ms", r.push(1))
+		r.rest(b, 1)
 		figures.add("job-ms", r.push(1))
+		r.rest(b, 1)
 		figures.add("clone-ms", r.clones(b, 1))
 		figures.add("checkout-ms", sh(b, "", `cd "$1"/work; git fetch --quiet; git checkout --quiet origin/main`, hand))
 		figures.add("tar-ms", sh(b, "", `tar -xf "$1"/tree.tar -C "$2"`, hand, b.TempDir()))
 	}
 	after, _ := storedBytes(b, m, base[2:])
 	figures.report(b, "x-clone", "job-ms", "clone-ms")
-	b.ReportMetric(100*float64(after-before)/rounds/float64(packed), "stored-%")
+	b.ReportMetric(100*float64(after-before)/(2*rounds)/float64(packed), "stored-%")
 }
 
 // storedBytes returns the size of the artifact store, and of its file with a name.
@@ -164,8 +179,11 @@ func storedBytes(b *testing.B, m *team, name string) (all, named int64) {
 func BenchmarkLargeFourJobs(b *testing.B) {
 	_, r := largeRepo(b)
 	figures := medians{}
-	for range 2 {
+	r.push(4)
+	for range 3 {
+		r.rest(b, 4)
 		figures.add("jobs-ms", r.push(4))
+		r.rest(b, 4)
 		figures.add("clones-ms", r.clones(b, 4))
 	}
 	figures.report(b, "x-clones", "jobs-ms", "clones-ms")

@@ -122,10 +122,21 @@ func (c *Changes) Assemble(base io.Reader, w io.Writer) error {
 	if err := c.copyEntries(whole, tar.NewReader(z), z, removed); err != nil {
 		return fmt.Errorf("base: %w", err)
 	}
-	if err := c.copyEntries(whole, c.tar, c.zstd, nil); err != nil {
+	return c.finish(whole, buffered)
+}
+
+// Alone writes only the changed entries, as a plain tar.
+func (c *Changes) Alone(w io.Writer) error {
+	buffered := bufio.NewWriterSize(w, chunk)
+	return c.finish(tar.NewWriter(buffered), buffered)
+}
+
+// finish adds the changed entries to a tar, and ends it.
+func (c *Changes) finish(to *tar.Writer, buffered *bufio.Writer) error {
+	if err := c.copyEntries(to, c.tar, c.zstd, nil); err != nil {
 		return err
 	}
-	if err := whole.Close(); err != nil {
+	if err := to.Close(); err != nil {
 		return err
 	}
 	return buffered.Flush()

@@ -26,6 +26,7 @@ import (
 type Server struct {
 	t         testing.TB
 	URL       string
+	PID       int
 	TokenFile string // holds the token of Owner
 	tokens    map[string]string
 }
@@ -109,7 +110,7 @@ func Start(t testing.TB) *Server {
 			t.Logf("Gitea's log ends with:\n%s", text[max(0, len(text)-2000):])
 		}
 	})
-	s := &Server{t: t, URL: fmt.Sprintf("http://127.0.0.1:%d", port), TokenFile: filepath.Join(dir, "token"), tokens: map[string]string{}}
+	s := &Server{t: t, PID: web.Process.Pid, URL: fmt.Sprintf("http://127.0.0.1:%d", port), TokenFile: filepath.Join(dir, "token"), tokens: map[string]string{}}
 	require.Eventually(t, func() bool {
 		status, _ := s.Try(Owner, http.MethodGet, "/version", nil)
 		return status == http.StatusOK

@@ -63,23 +63,24 @@ type AgentConfig struct {
 
 // Agent executes leases. Make one with NewAgent and Run it once.
 type Agent struct {
-	cfg        AgentConfig
-	session    string
-	log        *slog.Logger
-	journal    *journal.Journal
-	tasks      sync.WaitGroup          // one goroutine per running attempt
-	logs       sync.WaitGroup          // one goroutine per log that is not stored yet
-	fail       context.CancelCauseFunc // the journal cannot be written: stop, it is what prevents a second start
-	transfers  context.Context         // of logs; ends last
-	space      *spool.Space            // what logs may take of the disk
-	caches     *cache.Store
-	places     *places       // of the attempts' directories
-	streams    chan struct{} // a token for each open transfer stream
-	logStreams chan struct{} // a token for each of them that is a log's
-	logsWait   atomic.Int32  // logs that wait for one, which others that have had their turn give up
-	hurry      chan struct{} // closed by Hurry
-	hurryOnce  sync.Once
-	clear      func(workspace) error // removes what an ended attempt leaves behind; may take long
+	cfg          AgentConfig
+	session      string
+	log          *slog.Logger
+	journal      *journal.Journal
+	tasks        sync.WaitGroup          // one goroutine per running attempt
+	logs         sync.WaitGroup          // one goroutine per log that is not stored yet
+	fail         context.CancelCauseFunc // the journal cannot be written: stop, it is what prevents a second start
+	transfers    context.Context         // of logs; ends last
+	space        *spool.Space            // what logs may take of the disk
+	caches       *cache.Store
+	preparations preparations
+	places       *places       // of the attempts' directories
+	streams      chan struct{} // a token for each open transfer stream
+	logStreams   chan struct{} // a token for each of them that is a log's
+	logsWait     atomic.Int32  // logs that wait for one, which others that have had their turn give up
+	hurry        chan struct{} // closed by Hurry
+	hurryOnce    sync.Once
+	clear        func(workspace) error // removes what an ended attempt leaves behind; may take long
 
 	mu          sync.Mutex
 	attempts    map[string]*attempt // by lease
@@ -147,6 +148,7 @@ func NewAgent(cfg AgentConfig) (*Agent, error) {
 		cfg: cfg, session: id.String(), log: cfg.Logger, attempts: map[string]*attempt{}, linkChanged: make(chan struct{}), space: spool.NewSpace(cfg.Dir, cfg.LogSpace, cfg.DiskFree),
 		streams: make(chan struct{}, maxStreams), logStreams: make(chan struct{}, maxLogStreams), hurry: make(chan struct{}),
 		clear: workspace.remove, caches: newCacheStore(cfg), places: newPlaces(cfg.Dir),
+		preparations: preparations{idle: make(chan struct{}, 1)},
 	}, nil
 }
 
@@ -221,7 +223,7 @@ func (a *Agent) Run(ctx context.Context) error {
 		a.keepLinked(serving)
 	}()
 	a.cfg.Phase("running")
-	<-ctx.Done()
+	a.prepareTrees(ctx)
 	a.cfg.Phase("jobs have their grace")
 	a.close()
 	a.await()

@@ -79,23 +79,25 @@ func (a *Agent) fetch(ctx context.Context, at *attempt, w workspace, g inputArch
 	return n, nil
 }
 
+// freshTree is where an archive is unpacked in a workspace.
+const freshTree = stagePart + "/tree"
+
 // unpackInto unpacks the archive beside the working directory and moves it in.
 func (a *Agent) unpackInto(ctx context.Context, at *attempt, w workspace, g inputArchive, file string, left int64) (_ int64, err error) {
-	const fresh = stagePart + "/tree"
 	most := artifact.Limits{Bytes: max(1, min(left, archiveLimit))} // 0 would be the default
 	var had artifact.Contents
 	if g.source {
-		had, err = a.unpackSource(ctx, at, w, file, w.path(fresh), most)
+		had, err = a.unpackSource(ctx, at, w, file, most)
 	} else {
-		had, err = unpackWhole(ctx, file, w.path(fresh), most)
+		had, err = unpackWhole(ctx, file, w.path(freshTree), most)
 	}
 	if err != nil {
 		return 0, err
 	}
-	if err := w.merge(fresh, jobPart); err != nil {
+	if err := w.merge(freshTree, jobPart); err != nil {
 		return 0, err
 	}
-	return had.Bytes, errors.Join(os.RemoveAll(w.path(fresh)), os.Remove(file))
+	return had.Bytes, errors.Join(os.RemoveAll(w.path(freshTree)), os.Remove(file))
 }
 
 func unpackWhole(ctx context.Context, file, dest string, most artifact.Limits) (artifact.Contents, error) {

@@ -59,6 +59,7 @@ func (a *Agent) jobOf(o wire.Offer) job {
 // perform executes an attempt. When it returns, no process of the attempt runs, its directories are
 // removed and its log is complete, though perhaps not stored yet.
 func (a *Agent) perform(ctx context.Context, at *attempt) (res result) {
+	defer a.preparations.giveWay()()
 	log := spool.New(a.cfg.Dir, at.offer.Lease, at.offer.LogLimit, a.space)
 	log.Carried, at.log = make(chan bool, 1), log
 	log.Begun = func() { a.keepLog(at.offer.Lease, log) }

@@ -19,7 +19,7 @@ import (
 
 const (
 	workDir   = "work"      // one directory for each attempt that runs
-	spareDir  = "spare"     // where earlier releases kept directories for reuse
+	spareDir  = "spare"     // where a tree is prepared
 	guardFile = "work.lock" // shared lock of every supervisor
 )
 

@@ -19,6 +19,7 @@ import (
 	"time"
 
 	"github.com/forgeyard/forgeyard/roles/internal/supervisor"
+	"github.com/forgeyard/forgeyard/roles/runner/internal/prepared"
 )
 
 const (
@@ -40,7 +41,8 @@ type entry struct {
 	Item
 	used    int64 // Unix nanoseconds
 	bytes   int64
-	readers int // jobs that copy it now; it stays in place until they are done
+	readers int            // jobs that copy it now; it stays in place until they are done
+	seal    *prepared.Seal // of a prepared tree
 }
 
 func (e *entry) name() string {
@@ -50,6 +52,8 @@ func (e *entry) name() string {
 // rank orders evictions, lowest first, so that pull requests do not evict a default branch's caches.
 func (e *entry) rank(now time.Time) int {
 	switch {
+	case e.isTree():
+		return -1
 	case now.Sub(time.Unix(0, e.used)) > staleAfter:
 		return 0
 	case e.Derived:
@@ -92,6 +96,11 @@ func (s *Store) Load(trash string) error {
 		e := &entry{}
 		if _, err := fmt.Sscanf(d.Name(), nameFormat, &e.Key, &e.Lane, &e.used, &e.bytes, &e.Derived); err == nil && d.IsDir() && e.name() == d.Name() {
 			s.entries = append(s.entries, e)
+			if e.isTree() { // its seal has gone with the process
+				if err := s.discard(e, trash); err != nil {
+					return err
+				}
+			}
 		}
 		if dir, isMemory := strings.CutSuffix(filepath.Join(s.dir, d.Name()), memorySuffix); isMemory {
 			if _, err := os.Stat(dir); err != nil {
@@ -118,6 +127,7 @@ func (s *Store) best(key string, lane int, unread bool) (best *entry) {
 type Found struct {
 	Bytes  int64
 	Memory Memory
+	seal   *prepared.Seal
 }
 
 // Take moves a directory of the key to dest.
@@ -130,7 +140,7 @@ func (s *Store) Take(key string, lane int, dest string) (_ Found, found bool) {
 	}
 	memory := recall(s.path(e) + memorySuffix)
 	s.forget(e)
-	return Found{e.bytes, memory}, os.Rename(s.path(e), dest) == nil // an operator may have removed it
+	return Found{e.bytes, memory, e.seal}, os.Rename(s.path(e), dest) == nil // an operator may have removed it
 }
 
 // Read calls f with a directory of the key, which f must not change.
@@ -147,16 +157,19 @@ func (s *Store) Read(key string, lane int, f func(dir string) error) (_ Found, f
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	e.readers--
-	return Found{e.bytes, memory}, true, err
+	return Found{Bytes: e.bytes, Memory: memory}, true, err
 }
 
 // Put moves dir into the store, and what it displaces into trash. kept is false if there is no room for it.
 func (s *Store) Put(item Item, bytes int64, memory Memory, dir, trash string) (kept bool, err error) {
 	stored := memory.bytes()
-	if bytes += int64(len(stored)); bytes > s.space { // it must not evict the others first
+	return s.put(&entry{Item: item, bytes: bytes + int64(len(stored))}, stored, dir, trash)
+}
+
+func (s *Store) put(e *entry, memory []byte, dir, trash string) (kept bool, err error) {
+	if e.bytes > s.space { // it must not evict the others first
 		return false, nil
 	}
-	e := &entry{Item: item, bytes: bytes}
 	if err := os.MkdirAll(s.dir, 0o700); err != nil {
 		return false, err
 	}
@@ -166,8 +179,8 @@ func (s *Store) Put(item Item, bytes int64, memory Memory, dir, trash string) (k
 	if err := os.Rename(dir, s.path(e)); err != nil {
 		return false, err
 	}
-	if len(stored) > 0 {
-		_ = os.WriteFile(s.path(e)+memorySuffix, stored, 0o600) // without it, all files get the present
+	if len(memory) > 0 {
+		_ = os.WriteFile(s.path(e)+memorySuffix, memory, 0o600) // without it, all files get the present
 	}
 	s.entries = append(s.entries, e)
 	err = s.evict(trash)
@@ -194,12 +207,19 @@ func (s *Store) evict(trash string) error {
 		if e.readers > 0 {
 			continue
 		}
-		if err := os.Rename(s.path(e), filepath.Join(trash, e.name())); err != nil && !errors.Is(err, fs.ErrNotExist) {
+		if err := s.discard(e, trash); err != nil {
 			return err
 		}
-		s.forget(e)
 		over -= e.bytes
 	}
+	return nil
+}
+
+func (s *Store) discard(e *entry, trash string) error {
+	if err := os.Rename(s.path(e), filepath.Join(trash, e.name())); err != nil && !errors.Is(err, fs.ErrNotExist) {
+		return err
+	}
+	s.forget(e)
 	return nil
 }
 

@@ -14,8 +14,8 @@ import (
 )
 
 const (
-	// blockSize is the least that an entry counts, so that the bound also holds for many empty files.
-	blockSize = 4096
+	// BlockSize is the least that an entry counts, so that the bound also holds for many empty files.
+	BlockSize = 4096
 	// maxEntrySize keeps sums from overflowing: a sparse file can have any size.
 	maxEntrySize = 1 << 42
 )
@@ -52,7 +52,7 @@ func Size(dir string) (bytes int64, err error) {
 		if st, ok := info.Sys().(*syscall.Stat_t); ok {
 			size = max(size, st.Blocks*512) // space can be allocated beyond a file's end
 		}
-		if bytes += (size + blockSize - 1) / blockSize * blockSize; bytes > maxEntrySize<<10 {
+		if bytes += (size + BlockSize - 1) / BlockSize * BlockSize; bytes > maxEntrySize<<10 {
 			return fs.SkipAll
 		}
 		return nil

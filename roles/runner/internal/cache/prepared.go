@@ -1,0 +1,67 @@
+// Prepared trees in the store. They only save time, so they take just the room that nothing else wants.
+
+package cache
+
+import (
+	"slices"
+	"strings"
+
+	"github.com/forgeyard/forgeyard/roles/artifact"
+	"github.com/forgeyard/forgeyard/roles/internal/supervisor"
+	"github.com/forgeyard/forgeyard/roles/runner/internal/prepared"
+)
+
+const (
+	treePrefix = "tree" // no other key has it, since they are hexadecimal
+	// treeShare is how many times the disk's free space must exceed all prepared trees together.
+	treeShare = 10
+)
+
+func treeKey(base artifact.Digest) string { return treePrefix + base.Hex()[:32-len(treePrefix)] }
+
+func (e *entry) isTree() bool { return strings.HasPrefix(e.Key, treePrefix) }
+
+// HasRoomForTree reports whether a further prepared tree would displace no cache, and leave most of the disk to jobs.
+func (s *Store) HasRoomForTree(bytes int64) bool {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	trees, all := bytes, bytes
+	for _, e := range s.entries {
+		if e.isTree() {
+			trees += e.bytes
+		} else {
+			all += e.bytes
+		}
+	}
+	free, err := supervisor.DiskFree(s.dir)
+	return err == nil && all <= s.space && trees <= (free-s.diskFree)/treeShare
+}
+
+// PutTree moves a prepared tree into the store. The oldest trees beyond most go into trash.
+func (s *Store) PutTree(base artifact.Digest, seal *prepared.Seal, dir, trash string, most int) error {
+	bytes, err := Size(dir)
+	if err != nil {
+		return err
+	}
+	if _, err := s.put(&entry{Item: Item{Key: treeKey(base), Derived: true}, bytes: bytes, seal: seal}, nil, dir, trash); err != nil {
+		return err
+	}
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	trees := slices.DeleteFunc(slices.Clone(s.entries), func(e *entry) bool { return !e.isTree() })
+	for _, e := range trees[:max(0, len(trees)-most)] {
+		if err := s.discard(e, trash); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// TakeTree moves a prepared tree of the base to dest; nil if there is none.
+func (s *Store) TakeTree(base artifact.Digest, dest string) *prepared.Seal {
+	taken, found := s.Take(treeKey(base), 0, dest)
+	if !found {
+		return nil
+	}
+	return taken.seal
+}

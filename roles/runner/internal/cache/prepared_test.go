@@ -1,0 +1,49 @@
+// Prepared trees displace no cache, and outlast neither their number nor their process.
+
+package cache
+
+import (
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/forgeyard/forgeyard/roles/artifact"
+	"github.com/forgeyard/forgeyard/roles/runner/internal/prepared"
+)
+
+func TestTreesTakeOnlySpareRoom(t *testing.T) {
+	dir, key := t.TempDir(), strings.Repeat("0", 32)
+	s := NewStore(dir, 4*BlockSize, 0)
+	putTree := func(base byte) {
+		require.NoError(t, s.PutTree(artifact.Digest{base}, &prepared.Seal{}, t.TempDir(), t.TempDir(), 2))
+	}
+	hasTree := func(base byte) bool {
+		return s.TakeTree(artifact.Digest{base}, filepath.Join(t.TempDir(), "tree")) != nil
+	}
+
+	putTree(1)
+	putTree(2)
+	putTree(3)
+	require.False(t, hasTree(1), "the oldest beyond their number")
+
+	kept, err := s.Put(Item{Key: key, Derived: true}, 3*BlockSize, Memory{}, t.TempDir(), t.TempDir())
+	require.NoError(t, err)
+	require.True(t, kept)
+	require.False(t, hasTree(2), "it has given way to a cache")
+	require.True(t, s.HasRoomForTree(BlockSize))
+	require.False(t, s.HasRoomForTree(2*BlockSize))
+	require.True(t, hasTree(3))
+	require.False(t, hasTree(3), "a tree serves one job")
+
+	putTree(4)
+	s = NewStore(dir, 1<<62, 0)
+	require.NoError(t, s.Load(t.TempDir()))
+	left, err := os.ReadDir(dir)
+	require.NoError(t, err)
+	require.Len(t, left, 1)
+	require.Contains(t, left[0].Name(), key)
+	require.False(t, s.HasRoomForTree(1<<60), "the disk is for jobs")
+}

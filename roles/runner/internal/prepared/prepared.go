@@ -1,0 +1,84 @@
+// Package prepared unpacks a base before a job asks for it, and later turns that tree into the base's part of the job's.
+// Reading a tree takes a fraction of the time of writing it.
+//
+// Jobs can reach the tree while it waits. So its Seal stays in the agent's memory, and Claim reads every byte.
+package prepared
+
+import (
+	"archive/tar"
+	"bufio"
+	"context"
+	"crypto/sha256"
+	"errors"
+	"io"
+	"path"
+	"time"
+
+	"github.com/forgeyard/forgeyard/roles/artifact"
+	"github.com/forgeyard/forgeyard/roles/internal/sourcebase"
+)
+
+// Seal is what a tree was when it had just been unpacked.
+type Seal struct {
+	base    artifact.Digest
+	tree    artifact.Digest
+	folders map[string]bool // those that the base lists; the others exist only for what is in them
+}
+
+// Unpack writes a base into dir, and seals it. No job may run meanwhile.
+func Unpack(ctx context.Context, base io.Reader, digest artifact.Digest, dir string, most artifact.Limits) (*Seal, error) {
+	s := &Seal{base: digest, folders: map[string]bool{}}
+	err := sourcebase.Pipe(func(plain io.Writer) error { return s.decompress(base, plain) }, func(plain io.Reader) error {
+		_, err := artifact.Unpack(ctx, plain, dir, most)
+		return err
+	})
+	if err == nil {
+		s.tree, err = (&walk{folders: s.folders}).run(ctx, dir)
+	}
+	return s, err
+}
+
+// decompress checks the base's digest, and notes its folders.
+func (s *Seal) decompress(base io.Reader, plain io.Writer) error {
+	hash, buffered := sha256.New(), bufio.NewWriterSize(plain, chunk)
+	z, err := sourcebase.Decompress(io.TeeReader(base, hash))
+	if err != nil {
+		return err
+	}
+	defer z.Close()
+	for entries := tar.NewReader(io.TeeReader(z, buffered)); ; {
+		h, err := entries.Next()
+		if err == io.EOF {
+			break
+		} else if err != nil {
+			return err
+		}
+		if h.Typeflag == tar.TypeDir {
+			s.folders[path.Clean(h.Name)] = true
+		}
+	}
+	if _, err := io.Copy(buffered, z); err != nil {
+		return err
+	}
+	if artifact.Digest(hash.Sum(nil)) != s.base {
+		return errors.New("the base does not have the promised digest")
+	}
+	return buffered.Flush()
+}
+
+// ErrChanged says that a tree is not the one that was sealed.
+var ErrChanged = errors.New("the prepared tree has been changed")
+
+// Claim checks the tree in dir, deletes what the header removes, and gives the other files a time.
+// It returns what is left. After an error the tree is of no use.
+func (s *Seal) Claim(ctx context.Context, dir string, h sourcebase.Header) (artifact.Contents, error) {
+	w := &walk{folders: s.folders, removed: make(map[string]bool, len(h.Removed)), accessed: time.Now(), modified: h.Time}
+	for _, name := range h.Removed {
+		w.removed[name] = true
+	}
+	found, err := w.run(ctx, dir)
+	if err == nil && (found != s.tree || h.Base != s.base) {
+		err = ErrChanged
+	}
+	return w.left, err
+}

@@ -1,0 +1,145 @@
+// One pass over a tree, which hashes all of it and may edit it on the way. It follows no link.
+
+package prepared
+
+import (
+	"cmp"
+	"context"
+	"crypto/sha256"
+	"fmt"
+	"hash"
+	"io/fs"
+	"os"
+	"path"
+	"slices"
+	"time"
+
+	"golang.org/x/sys/unix"
+
+	"github.com/forgeyard/forgeyard/roles/artifact"
+)
+
+const chunk = 128 << 10
+
+// walk uses system calls relative to an open folder, since package os would make twice as many.
+type walk struct {
+	folders, removed   map[string]bool
+	accessed, modified time.Time // for each file that stays; zero leaves the times alone
+
+	hash   hash.Hash
+	buffer []byte
+	left   artifact.Contents
+}
+
+func (w *walk) run(ctx context.Context, dir string) (artifact.Digest, error) {
+	w.hash, w.buffer = sha256.New(), make([]byte, chunk)
+	_, err := w.folder(ctx, unix.AT_FDCWD, dir, "")
+	return artifact.Digest(w.hash.Sum(nil)), err
+}
+
+// open hashes what a file or folder is besides its content. It does not wait at a named pipe.
+func (w *walk) open(parent int, name, at string, flags int) (fd int, size int64, err error) {
+	if err = uninterrupted(func() (err error) {
+		fd, err = unix.Openat(parent, name, unix.O_RDONLY|unix.O_NOFOLLOW|unix.O_NONBLOCK|unix.O_CLOEXEC|flags, 0)
+		return err
+	}); err != nil {
+		return 0, 0, err
+	}
+	var st unix.Stat_t
+	if err = uninterrupted(func() error { return unix.Fstat(fd, &st) }); err != nil {
+		return 0, 0, cmp.Or(err, unix.Close(fd))
+	}
+	fmt.Fprintf(w.hash, "%s\x00%o %d %d\n", at, st.Mode, st.Uid, st.Gid)
+	if flags&unix.O_DIRECTORY == 0 { // a second name would let an earlier job's cache share the file
+		fmt.Fprintf(w.hash, "%d %d\n", st.Nlink, st.Size)
+	}
+	return fd, st.Size, nil
+}
+
+// folder reports whether anything stays in it.
+func (w *walk) folder(ctx context.Context, parent int, name, at string) (filled bool, err error) {
+	fd, _, err := w.open(parent, name, at, unix.O_DIRECTORY)
+	if err != nil {
+		return false, err
+	}
+	dir := os.NewFile(uintptr(fd), name)
+	defer dir.Close()
+	entries, err := dir.ReadDir(-1)
+	if err != nil {
+		return false, err
+	}
+	slices.SortFunc(entries, func(a, b fs.DirEntry) int { return cmp.Compare(a.Name(), b.Name()) })
+	for _, e := range entries {
+		stays, err := w.entry(ctx, fd, e, path.Join(at, e.Name()))
+		if err = cmp.Or(err, context.Cause(ctx)); err != nil {
+			return false, err
+		}
+		filled = filled || stays
+	}
+	return filled, nil
+}
+
+func (w *walk) entry(ctx context.Context, parent int, e fs.DirEntry, at string) (stays bool, err error) {
+	stays, removal := !w.removed[at], 0
+	switch e.Type() {
+	case fs.ModeDir:
+		var filled bool
+		filled, err = w.folder(ctx, parent, e.Name(), at)
+		stays, removal = filled || stays && w.folders[at], unix.AT_REMOVEDIR
+	case fs.ModeSymlink:
+		err = w.link(parent, e.Name(), at)
+	case 0:
+		err = w.file(parent, e.Name(), at, stays)
+	default:
+		err = ErrChanged
+	}
+	switch {
+	case err != nil:
+	case stays:
+		w.left.Entries++
+	default:
+		err = uninterrupted(func() error { return unix.Unlinkat(parent, e.Name(), removal) })
+	}
+	return stays, err
+}
+
+func (w *walk) link(parent int, name, at string) error {
+	return uninterrupted(func() error {
+		n, err := unix.Readlinkat(parent, name, w.buffer)
+		if err == nil {
+			fmt.Fprintf(w.hash, "%s\x00link %s\x00", at, w.buffer[:n])
+		}
+		return err
+	})
+}
+
+func (w *walk) file(parent int, name, at string, stays bool) error {
+	fd, size, err := w.open(parent, name, at, 0)
+	if err != nil {
+		return err
+	}
+	defer unix.Close(fd)
+	for unread := size; unread > 0; {
+		var n int
+		if err := uninterrupted(func() (err error) { n, err = unix.Read(fd, w.buffer); return err }); err != nil || n == 0 {
+			return cmp.Or(err, ErrChanged)
+		}
+		w.hash.Write(w.buffer[:n])
+		unread -= int64(n)
+	}
+	if !stays || w.modified.IsZero() {
+		return nil
+	}
+	w.left.Bytes += size
+	times := []unix.Timespec{unix.NsecToTimespec(w.accessed.UnixNano()), unix.NsecToTimespec(w.modified.UnixNano())}
+	return uninterrupted(func() error { return unix.UtimesNanoAt(parent, name, times, unix.AT_SYMLINK_NOFOLLOW) })
+}
+
+// uninterrupted repeats a system call that a signal has interrupted.
+func uninterrupted(call func() error) error {
+	for {
+		if err := call(); err != unix.EINTR {
+			return err
+		}
+	}
+}
