@@ -29,6 +29,7 @@ type timedRepo struct {
 	name, head string
 	starts     string
 	pushes     int
+	webhook    time.Duration // how long after the last push Gitea has sent it
 }
 
 func (m *team) timedRepo(name string) *timedRepo {
@@ -67,6 +68,9 @@ func (r *timedRepo) push(jobs int) time.Duration {
 	})
 	last, err := strconv.ParseInt(slices.Max(times), 10, 64)
 	require.NoError(r.m.t, err)
+	var hinted time.Time
+	require.NoError(r.m.t, r.m.fleet.Query(r.m.t.Context(), `SELECT coalesce(hinted_at, now()) FROM forge.repositories WHERE name = $1`, []any{r.name}, &hinted))
+	r.webhook = hinted.Sub(pushed)
 	r.m.awaitRow(`SELECT finished_at IS NOT NULL FROM forge.builds WHERE commit = '` + r.head + `'`)
 	r.m.awaitRow(`SELECT NOT EXISTS (SELECT FROM forge.statuses WHERE commit = '` + r.head + `' AND context = 'forgeyard/push' AND sent <> version)`)
 	return time.Unix(0, last).Sub(pushed)
@@ -216,6 +220,7 @@ func BenchmarkManyRefs(b *testing.B) {
 	many.push(1)
 	for range 7 {
 		figures.add("small-ms", small.push(1))
+		figures.add("webhook-ms", small.webhook)
 		figures.add("many-ms", many.push(1))
 		figures.add("listing-ms", sh(b, "", `git ls-remote "$1" >/dev/null`, m.gitea.PushURL(owner, many.name)))
 	}
