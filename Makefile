@@ -1,6 +1,7 @@
 # Forgeyard: `make help` lists the targets.
 SHELL := /bin/sh
-export GOFLAGS := -trimpath -buildvcs=false
+# Without data for debuggers each of the many test binaries links a third sooner. Stack traces and profiles need none.
+export GOFLAGS := -trimpath -buildvcs=false -gcflags=all=-dwarf=false
 BIN := bin/forgeyard
 VERSION ?= dev$(addprefix +,$(shell git rev-parse --short=12 HEAD 2>/dev/null))
 CHAOS_MINUTES ?= 50
@@ -33,7 +34,7 @@ dogfood: build postgres ## a fleet builds this module, releases and promotes the
 	@go run ./testkit/dogfood $(BIN)
 
 build: ## compile bin/forgeyard
-	@go build -ldflags "-X main.version=$(VERSION)" -o $(BIN) ./cmd/forgeyard
+	@GOGC=400 go build -ldflags "-w -X main.version=$(VERSION)" -o $(BIN) ./cmd/forgeyard
 
 dist: ## static archives for Linux and the CLI for macOS, with checksums, in bin/dist
 	@.ci/dist $(VERSION)
@@ -67,10 +68,10 @@ programs: git tutorial
 	@.ci/ensure-conda minio minio-server
 	@.ci/ensure-conda gitea gitea
 
-test: build postgres git tutorial ## the tests that run in one process, and the tutorial; needs neither root nor Git history
-	$(WITHPG) go test -short -vet=off -p $(PACKAGES_AT_ONCE) -timeout 20m $(TESTFLAGS) ./...
+test: build postgres git tutorial ## the tests that run in one process, but for the longest, and the tutorial; needs neither root nor Git history
+	FORGEYARD_TEST_QUICK=1 $(WITHPG) go test -short -vet=off -p $(PACKAGES_AT_ONCE) -timeout 20m $(TESTFLAGS) ./...
 
-race: build postgres git ## the tests that run in one process, under the race detector
+race: build postgres git ## all tests that run in one process, under the race detector
 	$(WITHPG) go test -short -vet=off -race -p $(PACKAGES_AT_ONCE) -timeout 30m -skip '^TestTutorial$$' $(TESTFLAGS) ./...
 
 e2e: build postgres programs ## real processes, servers, a browser and released builds; installs them, which needs root or sudo

@@ -68,6 +68,7 @@ func TestEveryCallWithEveryFault(t *testing.T) {
 }
 
 func TestCoordinatorLostInEachPhase(t *testing.T) {
+	sample.Long(t)
 	inFleet(t, func(t *testing.T, f *fleet) {
 		for _, how := range sample.Of("killed", "cut off") {
 			for _, phase := range phases {

@@ -25,6 +25,7 @@ import (
 	"github.com/forgeyard/forgeyard/roles/deploy/internal/bundle"
 	"github.com/forgeyard/forgeyard/roles/runner"
 	runs "github.com/forgeyard/forgeyard/roles/runner/model"
+	"github.com/forgeyard/forgeyard/testkit/sample"
 )
 
 // withVector packs code as hook.a with a test vector that expects {}.
@@ -41,6 +42,7 @@ func withVector(t *testing.T, code []byte) []byte {
 }
 
 func TestAdmissionOfRuns(t *testing.T) {
+	sample.Long(t)
 	s := newStandalone(t, "")
 	artifact := answering(
 		"admission.a", `{"queue":"first","jobs":{"j":{"priority":7,"labels":["gpu"],"timeout":"5m"}}}`, "admission.b", `{"queue":"second"}`)

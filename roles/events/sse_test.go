@@ -16,6 +16,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/forgeyard/forgeyard/roles/events"
+	"github.com/forgeyard/forgeyard/testkit/sample"
 )
 
 // writeUntil makes numbered events until stop closes, and tells how many.
@@ -212,6 +213,7 @@ func TestClientsComeWhileTheHubReads(t *testing.T) {
 
 // Five hundred clients cost memory once; one that never reads costs its own connection.
 func TestManyClientsOneStalled(t *testing.T) {
+	sample.Long(t)
 	p := newPlane(t)
 	d := p.daemon()
 	const clients, events = 500, 80

@@ -200,6 +200,7 @@ func (f *fleet) settled() (owner *bubble.Node, epoch fsm.Epoch, others []*bubble
 }
 
 func TestTakeoverAtEachStep(t *testing.T) {
+	sample.Long(t)
 	// The first step meets a channel that has no pointer yet.
 	steps := []string{"before swap", "before file", "after file", "before read", "after read", "before swap", "after swap", "before webhook", "after webhook"}
 	for _, fault := range sample.Of("killed", "cut off", "paused") {

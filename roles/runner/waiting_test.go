@@ -14,6 +14,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/forgeyard/forgeyard/roles/runner"
+	"github.com/forgeyard/forgeyard/testkit/sample"
 )
 
 // TestWaitingForBytesIsNotTheJobsTime: the store is away for longer than a job may
@@ -21,6 +22,7 @@ import (
 // for more than an hour gives the lease up, or is an error. Steps that hang are
 // killed at the limit.
 func TestWaitingForBytesIsNotTheJobsTime(t *testing.T) {
+	sample.Long(t)
 	t.Parallel()
 	const limit = 10 * time.Second
 	for name, c := range map[string]struct {

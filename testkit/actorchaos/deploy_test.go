@@ -21,10 +21,12 @@ import (
 	"github.com/forgeyard/forgeyard/roles/deploy"
 	"github.com/forgeyard/forgeyard/testkit/bubble"
 	"github.com/forgeyard/forgeyard/testkit/pgtest"
+	"github.com/forgeyard/forgeyard/testkit/sample"
 	"github.com/forgeyard/forgeyard/testkit/targets"
 )
 
 func TestTargetsSurviveKilledActors(t *testing.T) {
+	sample.Long(t)
 	db, cas := pgtest.New(t), t.TempDir()
 	rounds, seed := chaosRounds(t), chaosSeed(t)
 	synctest.Test(t, func(t *testing.T) {

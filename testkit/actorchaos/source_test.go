@@ -23,9 +23,11 @@ import (
 	"github.com/forgeyard/forgeyard/testkit/bubble"
 	"github.com/forgeyard/forgeyard/testkit/internal/pushes"
 	"github.com/forgeyard/forgeyard/testkit/pgtest"
+	"github.com/forgeyard/forgeyard/testkit/sample"
 )
 
 func TestBuildsSurviveKilledActors(t *testing.T) {
+	sample.Long(t)
 	db, cas, traffic := pgtest.New(t), t.TempDir(), pushes.NewTraffic(t, t.TempDir(), "[test]")
 	rounds, seed := chaosRounds(t), chaosSeed(t)
 	synctest.Test(t, func(t *testing.T) {

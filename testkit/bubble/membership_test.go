@@ -19,11 +19,13 @@ import (
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/daemon"
 	"github.com/forgeyard/forgeyard/fsm"
 	"github.com/forgeyard/forgeyard/roles/runner"
+	"github.com/forgeyard/forgeyard/testkit/sample"
 )
 
 // TestGrowAndShrinkUnderFaults goes from 1 to 3 to 5 to 3 voters. The leader is
 // killed or cut off at a seeded moment of every change.
 func TestGrowAndShrinkUnderFaults(t *testing.T) {
+	sample.Long(t)
 	for seed := range uint64(2) {
 		t.Run(fmt.Sprint("seed ", seed), func(t *testing.T) {
 			operate(t, 1, seed, func(t *testing.T, f *Fleet) {

@@ -66,7 +66,9 @@ func (n *Node) Start(start daemon.Start) error {
 	}
 	db := n.fleet.Database
 	cfg.Secrets.Keys = []config.SecretRef{{Source: config.FromFile, Name: n.fleet.SecretKeyFile()}}
-	cfg.Postgres = config.Postgres{Owner: config.InlineDSN(db.Owner), App: config.InlineDSN(db.App), Direct: config.InlineDSN(db.Direct)}
+	// PostgreSQL would plan each statement five times in each of these short sessions. That is a tenth of a test's time.
+	const planOnce = " plan_cache_mode=force_generic_plan"
+	cfg.Postgres = config.Postgres{Owner: config.InlineDSN(db.Owner), App: config.InlineDSN(db.App + planOnce), Direct: config.InlineDSN(db.Direct + planOnce)}
 	if n.fleet.opts.Config != nil {
 		n.fleet.opts.Config(&cfg)
 	}

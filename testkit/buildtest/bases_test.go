@@ -26,6 +26,7 @@ import (
 	"github.com/forgeyard/forgeyard/roles/source/model"
 	"github.com/forgeyard/forgeyard/testkit/bubble"
 	"github.com/forgeyard/forgeyard/testkit/internal/pushes"
+	"github.com/forgeyard/forgeyard/testkit/sample"
 )
 
 // grove is a repository that is large enough for a base, with a submodule, and the trees that its jobs have seen.
@@ -284,7 +285,10 @@ func seededTrees(t *testing.T, commits int) {
 	})
 }
 
-func TestEachJobHasItsCommitsTree(t *testing.T) { seededTrees(t, 12) }
+func TestEachJobHasItsCommitsTree(t *testing.T) {
+	sample.Long(t)
+	seededTrees(t, 12)
+}
 
 // asSuperuser writes without the triggers, and so without a fence.
 func (g *grove) asSuperuser(sql string) {
@@ -293,6 +297,7 @@ func (g *grove) asSuperuser(sql string) {
 }
 
 func TestBasesOutlastRetentionAndTheirOwner(t *testing.T) {
+	sample.Long(t)
 	inWorld(t, options{size: 3}, func(t *testing.T, w *world) {
 		g := newGrove(w)
 		g.agent("agent")
@@ -342,6 +347,7 @@ func TestBasesOutlastRetentionAndTheirOwner(t *testing.T) {
 }
 
 func TestJobGoesToTheAgentWithItsCache(t *testing.T) {
+	sample.Long(t)
 	inWorld(t, options{}, func(t *testing.T, w *world) {
 		build := func() string {
 			return w.startsOf(w.reaches(w.push(trunk, pushes.Files{buildFile: "jobs: {test: {cache: [out], argv: [test]}}"}), model.Succeeded))[0].agent

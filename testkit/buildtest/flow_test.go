@@ -13,6 +13,7 @@ import (
 	release "github.com/forgeyard/forgeyard/roles/release/model"
 	"github.com/forgeyard/forgeyard/roles/source/model"
 	"github.com/forgeyard/forgeyard/testkit/internal/pushes"
+	"github.com/forgeyard/forgeyard/testkit/sample"
 )
 
 func TestEveryBuildEndsWithAReason(t *testing.T) {
@@ -78,6 +79,7 @@ func TestPathsAreChangedSinceTheLastSuccess(t *testing.T) {
 }
 
 func TestNoOlderCommitIsPromotedOverANewer(t *testing.T) {
+	sample.Long(t)
 	inWorld(t, options{}, func(t *testing.T, w *world) {
 		w.agent("agent", nil)
 		w.grantReleases("branch:main", "tag:v*")

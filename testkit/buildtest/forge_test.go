@@ -20,6 +20,7 @@ import (
 	"github.com/forgeyard/forgeyard/cluster/health"
 	"github.com/forgeyard/forgeyard/roles/source/model"
 	"github.com/forgeyard/forgeyard/testkit/internal/pushes"
+	"github.com/forgeyard/forgeyard/testkit/sample"
 )
 
 const oneJob = "jobs: {test: {argv: [test]}}"
@@ -56,6 +57,7 @@ func TestWebhooksAreOnlyHints(t *testing.T) {
 }
 
 func TestForgeIsDown(t *testing.T) {
+	sample.Long(t)
 	inWorld(t, options{}, func(t *testing.T, w *world) {
 		w.agent("agent", nil)
 		w.reaches(w.push(trunk, pushes.Files{buildFile: oneJob}), model.Succeeded)
@@ -111,6 +113,7 @@ func TestRateLimitIsHeeded(t *testing.T) {
 }
 
 func TestPullRequestsOnManyPagesAsAnApp(t *testing.T) {
+	sample.Long(t)
 	key, err := rsa.GenerateKey(rand.Reader, 2048)
 	require.NoError(t, err)
 	file := filepath.Join(t.TempDir(), "app.pem")

@@ -12,6 +12,7 @@ import (
 
 	"github.com/forgeyard/forgeyard/roles/source/model"
 	"github.com/forgeyard/forgeyard/testkit/internal/pushes"
+	"github.com/forgeyard/forgeyard/testkit/sample"
 )
 
 func TestRightThatIsTakenAwayServesNoPlannedBuild(t *testing.T) {
@@ -62,6 +63,7 @@ func TestAnotherRepositoryOfTheSameNameGetsNoRights(t *testing.T) {
 }
 
 func TestTriggersMeanWhatTheyMeanElsewhere(t *testing.T) {
+	sample.Long(t)
 	inWorld(t, options{}, func(t *testing.T, w *world) {
 		w.agent("agent", nil)
 		w.grantReleases("branch:**")

@@ -25,6 +25,7 @@ import (
 	"github.com/forgeyard/forgeyard/roles/source/model"
 	"github.com/forgeyard/forgeyard/testkit/bubble"
 	"github.com/forgeyard/forgeyard/testkit/internal/pushes"
+	"github.com/forgeyard/forgeyard/testkit/sample"
 )
 
 // stagedRelease makes a commit's service.yaml a release, for staging and then for production.
@@ -179,6 +180,7 @@ func (s *staged) hearsNothingMore() {
 }
 
 func TestProductionWaitsForStaging(t *testing.T) {
+	sample.Long(t)
 	inStagedWorld(t, 1, func(t *testing.T, s *staged) {
 		t.Log("ten pushes whose migration fails make one message")
 		for range 10 {
@@ -248,6 +250,7 @@ func TestProductionWaitsForStaging(t *testing.T) {
 }
 
 func TestGoingBackOnStagingShutsTheGate(t *testing.T) {
+	sample.Long(t)
 	inStagedWorld(t, 1, func(t *testing.T, s *staged) {
 		first := s.ship(healthy)
 		s.shows(first, onProduction, model.StatusSuccess)
@@ -270,6 +273,7 @@ func TestGoingBackOnStagingShutsTheGate(t *testing.T) {
 }
 
 func TestResultsOutliveTheOwnerAndTheReceiver(t *testing.T) {
+	sample.Long(t)
 	inStagedWorld(t, 3, func(t *testing.T, s *staged) {
 		killOwner := func(role fsm.Role) {
 			for _, n := range s.Nodes {

@@ -27,6 +27,7 @@ import (
 	"github.com/forgeyard/forgeyard/roles/source/model"
 	"github.com/forgeyard/forgeyard/testkit/bubble"
 	"github.com/forgeyard/forgeyard/testkit/internal/pushes"
+	"github.com/forgeyard/forgeyard/testkit/sample"
 )
 
 const (
@@ -134,6 +135,7 @@ SELECT count(*) FROM pg_tables WHERE schemaname IN ('forge', 'coordination')
 }
 
 func TestStoredSecretsReachOnlyTheirJobs(t *testing.T) {
+	sample.Long(t)
 	inSecretWorld(t, func(t *testing.T, w secretWorld) {
 		w.writeKeys(secret.NewKey())
 		w.printingAgent("plain")

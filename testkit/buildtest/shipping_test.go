@@ -22,6 +22,7 @@ import (
 	"github.com/forgeyard/forgeyard/roles/runner"
 	"github.com/forgeyard/forgeyard/roles/source/model"
 	"github.com/forgeyard/forgeyard/testkit/internal/pushes"
+	"github.com/forgeyard/forgeyard/testkit/sample"
 )
 
 // shellAgent runs each job's first step for real, and returns a function that gives the output of a build's job.
@@ -58,7 +59,10 @@ func (w *world) point(ref, commit string, state model.State) model.Build {
 	return w.reaches(commit, state)
 }
 
-func TestMakeWithACacheBuildsItsOwnCommit(t *testing.T) { makeWithACache(t, 12) }
+func TestMakeWithACacheBuildsItsOwnCommit(t *testing.T) {
+	sample.Long(t)
+	makeWithACache(t, 12)
+}
 
 func makeWithACache(t *testing.T, pushCount int) {
 	const makefile = "all: out/a out/b out/c\n\t@cat $^\nout/%: %\n\t@cp $< $@; echo made $<\n"
@@ -116,6 +120,7 @@ func makeWithACache(t *testing.T, pushCount int) {
 }
 
 func TestFilterHidesNoDifferenceFromWhatTheRefHasBuilt(t *testing.T) {
+	sample.Long(t)
 	const file = "on: {push: {paths: [api]}}\n" + oneJob
 	inWorld(t, options{}, func(t *testing.T, w *world) {
 		w.agent("agent", nil)
@@ -143,6 +148,7 @@ func TestFilterHidesNoDifferenceFromWhatTheRefHasBuilt(t *testing.T) {
 }
 
 func TestTagsAndTheirReleases(t *testing.T) {
+	sample.Long(t)
 	inWorld(t, options{}, func(t *testing.T, w *world) {
 		w.agent("agent", nil)
 		w.grantReleases("tag:*")

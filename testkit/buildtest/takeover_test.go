@@ -20,6 +20,7 @@ import (
 )
 
 func TestOwnerLostAtEachStep(t *testing.T) {
+	sample.Long(t)
 	t.Parallel()
 	for _, fault := range sample.Of("killed", "cut off", "paused") {
 		t.Run(fault, func(t *testing.T) {

@@ -2,7 +2,19 @@
 // make e2e runs all cases of every test that calls it.
 package sample
 
-import "testing"
+import (
+	"flag"
+	"os"
+	"testing"
+)
+
+// Long marks a test that keeps a core busy for about five seconds or more. make test leaves it out, unless -run asks
+// for it, to end within its ten minutes on a fresh machine. make race and make check run it.
+func Long(t *testing.T) {
+	if os.Getenv("FORGEYARD_TEST_QUICK") != "" && flag.Lookup("test.run").Value.String() == "" {
+		t.Skip("a long test; make race runs it")
+	}
+}
 
 // Of returns all cases, or under -short only the first.
 func Of[T any](cases ...T) []T {

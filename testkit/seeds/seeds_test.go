@@ -25,6 +25,7 @@ var fixed = [...]uint64{5425, 868, 2025, 1273, 2660}
 // TestSeeds runs the fixed seeds. Each requires that every fault it drew happened,
 // all together that the faults had their consequences.
 func TestSeeds(t *testing.T) {
+	sample.Long(t)
 	total := NewTally()
 	for _, seed := range sample.Of(fixed[:]...) {
 		t.Run(fmt.Sprintf("seed-%d", seed), func(t *testing.T) { Run(t, Draw(seed, briefly), total) })
@@ -41,6 +42,7 @@ func TestSeeds(t *testing.T) {
 // TestStoppedWhileItsLogHangs: a daemon that is told to stop while its log hangs is
 // started again, also when the hang ends in that very instant.
 func TestStoppedWhileItsLogHangs(t *testing.T) {
+	sample.Long(t)
 	Run(t, Schedule{Seed: 1, Length: 20 * time.Second, Steps: []Step{
 		{At: time.Second, Kind: HungLog, Who: 1, Lasts: 15 * time.Second},
 		{At: 2 * time.Second, Kind: Stop, Who: 1, Lasts: 14 * time.Second},

@@ -23,6 +23,7 @@ import (
 var phases = []model.Phase{model.Stage, model.Prepare, model.Before, model.Canary, model.Apply, model.Verify, model.Commit, receipt}
 
 func TestFaultInEachPhase(t *testing.T) {
+	sample.Long(t)
 	t.Parallel()
 	faults := map[string]func(w *world, r model.Rollout, resume func()){
 		"coordinator killed":  func(w *world, r model.Rollout, resume func()) { w.loseCoordinator("killed", r, resume) },

@@ -164,6 +164,7 @@ func (w *world) requireEachDueTimeOnce() {
 }
 
 func TestTaskThroughFaults(t *testing.T) {
+	sample.Long(t)
 	inWorld(t, 3, func(t *testing.T, w *world) {
 		defer w.watchTasks()()
 		task := func(take string) string {

@@ -13,6 +13,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/forgeyard/forgeyard/roles/service/model"
+	"github.com/forgeyard/forgeyard/testkit/sample"
 )
 
 // latest waits until the newest rollout is one of a version, and returns it.
@@ -79,6 +80,7 @@ func TestRollbackWins(t *testing.T) {
 }
 
 func TestBeforeNeverRunsTwiceAtOnce(t *testing.T) {
+	sample.Long(t)
 	inWorld(t, 1, func(t *testing.T, w *world) {
 		defer w.watchBefores()()
 		old, runner := w.deploy(), w.Hosts[0]

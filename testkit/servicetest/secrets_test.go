@@ -18,6 +18,7 @@ import (
 	stored "github.com/forgeyard/forgeyard/roles/secret/model"
 	"github.com/forgeyard/forgeyard/roles/service/hosttest"
 	"github.com/forgeyard/forgeyard/roles/service/model"
+	"github.com/forgeyard/forgeyard/testkit/sample"
 	"github.com/forgeyard/forgeyard/transport/pki"
 )
 
@@ -44,6 +45,7 @@ func secretFiles(h *hosttest.Host) []string {
 }
 
 func TestInstancesKeepTheirSecrets(t *testing.T) {
+	sample.Long(t)
 	inWorld(t, 1, func(t *testing.T, w *world) {
 		require.NoError(t, os.WriteFile(w.SecretKeyFile(), []byte(secret.NewKey()), 0o600))
 		web, stranger := w.Hosts[:3:3], w.StartHost("stranger")

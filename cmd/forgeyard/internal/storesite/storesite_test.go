@@ -24,6 +24,7 @@ import (
 	"github.com/forgeyard/forgeyard/roles/store"
 	"github.com/forgeyard/forgeyard/testkit/pgtest"
 	"github.com/forgeyard/forgeyard/testkit/s3test"
+	"github.com/forgeyard/forgeyard/testkit/sample"
 )
 
 // TestMain sets the credentials of the S3 fake for the whole process, so that tests may wait for answers side by side.
@@ -98,6 +99,7 @@ func (s *site) recoverDatabase(publishers pointers.Publishers, patience time.Dur
 }
 
 func TestASecondSiteNeitherRecoversNorDeletes(t *testing.T) {
+	sample.Long(t)
 	t.Parallel()
 	for kind, url := range map[string]string{"file": "file://" + t.TempDir(), "s3": s3test.New(t).URL} {
 		t.Run(kind, func(t *testing.T) {
