@@ -66,7 +66,8 @@ func TestProcessExit(t *testing.T) {
 
 	t.Setenv("SECRET", "of the agent")
 	out.Reset()
-	processes().Run(t.Context(), task(t, `echo "[$SECRET]"; tr '\0' '\n' < /proc/$PPID/environ | grep SECRET`), &out)
+	// Only root may read the supervisor's environment at all.
+	processes().Run(t.Context(), task(t, `echo "[$SECRET]"; cat /proc/$PPID/environ 2>/dev/null | tr '\0' '\n' | grep SECRET`), &out)
 	require.Equal(t, "[]\n", out.String(), "the agent's environment is not the job's, nor its supervisor's")
 
 	x = processes().Run(t.Context(), task(t, `kill -9 $$`), &out)

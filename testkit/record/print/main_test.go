@@ -3,6 +3,7 @@
 package main
 
 import (
+	"os/exec"
 	"path/filepath"
 	"regexp"
 	"strings"
@@ -21,7 +22,10 @@ func TestShow(t *testing.T) {
 		err := show(t.Context(), &out, file)
 		return out.String(), err
 	}
-	t.Setenv(record.SinceEnv, "nosuch") // of this repository
+	t.Chdir(t.TempDir()) // a source archive is no repository
+	require.NoError(t, exec.Command("git", "init", "-q").Run())
+	require.NoError(t, exec.Command("git", "-c", "user.name=somebody", "-c", "user.email=somebody@localhost", "commit", "-q", "--allow-empty", "-m", "first").Run())
+	t.Setenv(record.SinceEnv, "nosuch")
 	printed, err := show()
 	require.ErrorContains(t, err, "nosuch")
 	require.Empty(t, printed)
