@@ -12,6 +12,8 @@ FUZZ_TIME ?= 60s
 TESTFLAGS ?=
 # Many tests wait for timers, so more packages than cores keep the machine busy.
 PACKAGES_AT_ONCE ?= $(shell echo $$(($$(nproc) + 2)))
+# The quick packages come last, so that no core is idle at the end.
+SLOWEST_FIRST := ./testkit/... ./roles/... ./...
 # Memory is cheaper than the garbage collector, in the compiler and the linker as in the tests.
 WITHPG := GOGC=400 FORGEYARD_BIN=$(CURDIR)/$(BIN) go run ./testkit/withpg --
 # What has files of these tags.
@@ -69,7 +71,7 @@ programs: git tutorial
 	@.ci/ensure-conda gitea gitea
 
 test: build postgres git tutorial ## the tests that run in one process, but for the longest, and the tutorial; needs neither root nor Git history
-	FORGEYARD_TEST_QUICK=1 $(WITHPG) go test -short -vet=off -p $(PACKAGES_AT_ONCE) -timeout 20m $(TESTFLAGS) ./...
+	FORGEYARD_TEST_QUICK=1 $(WITHPG) go test -short -vet=off -p $(PACKAGES_AT_ONCE) -timeout 20m $(TESTFLAGS) $(SLOWEST_FIRST)
 
 race: build postgres git ## all tests that run in one process, under the race detector
 	$(WITHPG) go test -short -vet=off -race -p $(PACKAGES_AT_ONCE) -timeout 30m -skip '^TestTutorial$$' $(TESTFLAGS) ./...

@@ -11,6 +11,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/forgeyard/forgeyard/fsm"
+	"github.com/forgeyard/forgeyard/testkit/sample"
 )
 
 // world is the function's state and all that surrounds it: the committed state,
@@ -380,6 +381,7 @@ func (x explorer) check() (int, error) {
 }
 
 func TestLifecycleExplored(t *testing.T) {
+	sample.Long(t)
 	for name, x := range map[string]explorer{
 		"late proposals": {step: step, late: true},
 		"recoveries":     {step: step, recoveries: true},

@@ -23,6 +23,7 @@ import (
 )
 
 func TestEveryCallWithEveryFault(t *testing.T) {
+	sample.Long(t)
 	inFleet(t, func(t *testing.T, f *fleet) {
 		for _, method := range participant.Methods() {
 			for _, kind := range sample.Of("lose-reply", "error", "timeout", "crash") {

@@ -14,6 +14,7 @@ import (
 
 	"github.com/forgeyard/forgeyard/roles/artifact"
 	"github.com/forgeyard/forgeyard/roles/runner"
+	"github.com/forgeyard/forgeyard/testkit/sample"
 )
 
 // TestInputsAndOutputs: source first, then the needs' artifacts, then the steps,
@@ -194,6 +195,7 @@ func TestLogOutlivesItsAgent(t *testing.T) {
 // TestShortenedLogSaysSo: what a power cut took of an ended log is not passed over, whether or not a daemon has taken
 // the result, which does not wait for the log, and however much of the log was stored before.
 func TestShortenedLogSaysSo(t *testing.T) {
+	sample.Long(t)
 	const size, onDisk = 200, 4
 	output := strings.Repeat("0", size)
 	for name, tc := range map[string]struct{ stored, journalLimit int }{

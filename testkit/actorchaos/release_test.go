@@ -20,9 +20,11 @@ import (
 	"github.com/forgeyard/forgeyard/testkit/bubble"
 	"github.com/forgeyard/forgeyard/testkit/channels"
 	"github.com/forgeyard/forgeyard/testkit/pgtest"
+	"github.com/forgeyard/forgeyard/testkit/sample"
 )
 
 func TestChannelsSurviveKilledActors(t *testing.T) {
+	sample.Long(t)
 	db, traffic := pgtest.New(t), channels.NewTraffic(t.TempDir())
 	rounds, seed := chaosRounds(t), chaosSeed(t)
 	synctest.Test(t, func(t *testing.T) {

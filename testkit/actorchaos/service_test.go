@@ -22,9 +22,11 @@ import (
 	"github.com/forgeyard/forgeyard/testkit/bubble"
 	"github.com/forgeyard/forgeyard/testkit/internal/rollouts"
 	"github.com/forgeyard/forgeyard/testkit/pgtest"
+	"github.com/forgeyard/forgeyard/testkit/sample"
 )
 
 func TestRolloutsSurviveKilledActors(t *testing.T) {
+	sample.Long(t)
 	db, cas := pgtest.New(t), t.TempDir()
 	rounds, seed := chaosRounds(t), chaosSeed(t)
 	synctest.Test(t, func(t *testing.T) {

@@ -11,9 +11,11 @@ import (
 
 	"github.com/forgeyard/forgeyard/cluster/raftnode"
 	"github.com/forgeyard/forgeyard/testkit/pgtest"
+	"github.com/forgeyard/forgeyard/testkit/sample"
 )
 
 func TestEarlyElection(t *testing.T) {
+	sample.Long(t)
 	for name, c := range map[string]struct {
 		do    func(*Fleet, *Node)
 		early bool

@@ -15,6 +15,7 @@ import (
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/daemon"
 	"github.com/forgeyard/forgeyard/fsm"
 	"github.com/forgeyard/forgeyard/roles/runner"
+	"github.com/forgeyard/forgeyard/testkit/sample"
 	"github.com/forgeyard/forgeyard/transport/pki"
 )
 
@@ -60,6 +61,7 @@ func TestMaintenanceStates(t *testing.T) {
 }
 
 func TestMaintenanceOutlivesRestartsAndExpires(t *testing.T) {
+	sample.Long(t)
 	operate(t, 3, 1, func(t *testing.T, f *Fleet) {
 		state := func(n *Node) (m admin.Maintenance) {
 			n.Call(http.MethodGet, "/v1/cluster/maintenance", nil, &m)

@@ -11,9 +11,11 @@ import (
 	"github.com/forgeyard/forgeyard/roles/runner"
 	"github.com/forgeyard/forgeyard/roles/source/model"
 	"github.com/forgeyard/forgeyard/testkit/internal/pushes"
+	"github.com/forgeyard/forgeyard/testkit/sample"
 )
 
 func TestBuildRepeatsOneJobAndNewestOfAGroupWins(t *testing.T) {
+	sample.Long(t)
 	const file = `
 concurrency: {group: ci-$FORGEYARD_REF, cancel: true}
 jobs:

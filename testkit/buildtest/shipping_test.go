@@ -191,6 +191,7 @@ func TestTagsAndTheirReleases(t *testing.T) {
 }
 
 func TestRefWithoutRightsLeavesTheGroupsOfOthersAlone(t *testing.T) {
+	sample.Long(t)
 	inWorld(t, options{}, func(t *testing.T, w *world) {
 		w.agent("agent", nil)
 		const holds, cancels = "concurrency: deploy\n" + oneJob, "concurrency: {group: deploy, cancel: true}\n" + oneJob

@@ -35,6 +35,7 @@ import (
 	"github.com/forgeyard/forgeyard/roles/runner"
 	"github.com/forgeyard/forgeyard/testkit/bubble"
 	"github.com/forgeyard/forgeyard/testkit/pgtest"
+	"github.com/forgeyard/forgeyard/testkit/sample"
 )
 
 // watched is a fleet of three that is reached through its administration sockets.
@@ -175,6 +176,7 @@ func TestASchedulerThatAgentsRefuse(t *testing.T) {
 }
 
 func TestAnUnreadyVoterAndAWrongPointer(t *testing.T) {
+	sample.Long(t)
 	watch(t, func(t *testing.T, w *watched) {
 		w.unready.Store(true)
 		require.Equal(t, "node-c", w.shows(doctor.CodeUnready).Subject)

@@ -10,9 +10,12 @@ import (
 	"testing"
 
 	"github.com/stretchr/testify/require"
+
+	"github.com/forgeyard/forgeyard/testkit/sample"
 )
 
 func TestMirrorOfManyRefsFetchesOnlyTheMoved(t *testing.T) {
+	sample.Long(t)
 	t.Parallel()
 	remote, g := Remote{URL: t.TempDir()}, New(t.TempDir(), nil)
 	m := g.Mirror(1, "")
