@@ -49,11 +49,16 @@ func TestWrongCertificateIsRefusedAloud(t *testing.T) {
 	for name, c := range cases {
 		t.Run(name, func(t *testing.T) {
 			raw, err := dialRaw(t, server.Addr(), c.cert)
-			require.NoError(t, err)
-			code, text := raw.closedWith()
-			require.Equal(t, c.want, code)
-			require.Contains(t, text, c.says)
 			mine := server.refused.next(t)
+			if err == nil { // the refusal can also overtake the end of the dial
+				<-raw.Context().Done()
+				err = context.Cause(raw.Context())
+			}
+			var theirs *quic.ApplicationError
+			require.ErrorAs(t, err, &theirs)
+			require.True(t, theirs.Remote)
+			require.Equal(t, c.want, transport.Code(theirs.ErrorCode))
+			require.Contains(t, theirs.ErrorMessage, c.says)
 			require.Equal(t, c.want, mine.Code)
 			require.False(t, mine.Remote)
 			require.Contains(t, mine.Message, c.says)

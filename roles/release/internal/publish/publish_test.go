@@ -188,6 +188,7 @@ func TestWebhook(t *testing.T) {
 		require.Equal(t, []bool{want, code == 500}, []bool{received, err != nil})
 		require.Equal(t, "/seen/id-1", last.Load().URL.Path)
 	}
+	status.Store(http.StatusNotFound)
 	err = n.Notify(t.Context(), "id.1", pointer("1"))
 	require.ErrorContains(t, err, "Cannot POST /REDACTED")
 	require.Equal(t, "id~1", last.Load().Header.Get("webhook-id"))
