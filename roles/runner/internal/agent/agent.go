@@ -222,8 +222,10 @@ func (a *Agent) Run(ctx context.Context) error {
 		defer close(linked)
 		a.keepLinked(serving)
 	}()
+	var preparing sync.WaitGroup
+	preparing.Go(func() { a.prepareTrees(ctx) })
 	a.cfg.Phase("running")
-	a.prepareTrees(ctx)
+	<-ctx.Done()
 	a.cfg.Phase("jobs have their grace")
 	a.close()
 	a.await()
@@ -237,6 +239,7 @@ func (a *Agent) Run(ctx context.Context) error {
 	<-linked // the link's reader may still begin to ship a log
 	a.logs.Wait()
 	a.cfg.Phase("closing the agent's directory")
+	preparing.Wait()
 	return errors.Join(j.Failed(), j.Close())
 }
 

@@ -90,29 +90,32 @@ func (a *Agent) prepareNext(ctx context.Context) (more bool) {
 	ctx, interrupt := context.WithCancel(ctx)
 	defer interrupt()
 	tree, found := a.preparations.next(interrupt)
-	if found && a.caches.HasRoomForTree(tree.bytes) {
-		if err := a.prepare(ctx, tree.base); err != nil && ctx.Err() == nil {
+	if found {
+		if err := a.prepare(ctx, tree); err != nil && ctx.Err() == nil {
 			a.log.Debug("a tree was not prepared, so the next job unpacks its own", "base", tree.base, "err", err)
 		}
 	}
 	return found && ctx.Err() == nil
 }
 
-func (a *Agent) prepare(ctx context.Context, digest artifact.Digest) error {
+func (a *Agent) prepare(ctx context.Context, tree wantedTree) error {
 	stage := filepath.Join(a.cfg.Dir, spareDir)
 	defer func() { a.warn("an unused tree could not be removed", removeAll(stage)) }()
 	if err := errors.Join(removeAll(stage), os.Mkdir(stage, 0o700)); err != nil {
 		return err
 	}
-	base, err := a.caches.Open(ctx, baseKey(digest), stage, false, func(string) error { return errors.New("its base is no longer kept") })
+	if made, err := a.caches.MakeRoomForTree(tree.base, tree.bytes, stage); !made {
+		return err
+	}
+	base, err := a.caches.Open(ctx, baseKey(tree.base), stage, false, func(string) error { return errors.New("its base is no longer kept") })
 	if err != nil {
 		return err
 	}
 	defer base.Close()
 	dir := filepath.Join(stage, "tree")
-	seal, err := prepared.Unpack(ctx, base, digest, dir, artifact.Limits{Bytes: min(a.cfg.Disk, archiveLimit)})
+	seal, err := prepared.Unpack(ctx, base, tree.base, dir, artifact.Limits{Bytes: min(a.cfg.Disk, archiveLimit)})
 	if err = errors.Join(err, ctx.Err()); err != nil {
 		return err
 	}
-	return a.caches.PutTree(digest, seal, dir, stage, a.cfg.Slots)
+	return a.caches.PutTree(tree.base, seal, dir, stage, a.cfg.Slots)
 }

@@ -21,20 +21,38 @@ func treeKey(base artifact.Digest) string { return treePrefix + base.Hex()[:32-l
 
 func (e *entry) isTree() bool { return strings.HasPrefix(e.Key, treePrefix) }
 
-// HasRoomForTree reports whether a further prepared tree would displace no cache, and leave most of the disk to jobs.
-func (s *Store) HasRoomForTree(bytes int64) bool {
+// MakeRoomForTree reports whether a further prepared tree would displace no cache, and leave most of the disk to jobs.
+// For that it moves the oldest trees of other bases into trash, since no job may ever ask for those again.
+func (s *Store) MakeRoomForTree(base artifact.Digest, bytes int64, trash string) (bool, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	trees, all := bytes, bytes
+	free, err := supervisor.DiskFree(s.dir)
+	if err != nil {
+		return false, err
+	}
+	room, unused := (free-s.diskFree)/treeShare, s.space
+	var others []*entry
+	var ofOthers int64
 	for _, e := range s.entries {
-		if e.isTree() {
-			trees += e.bytes
-		} else {
-			all += e.bytes
+		unused -= e.bytes
+		if !e.isTree() {
+			continue
+		}
+		if room -= e.bytes; e.Key != treeKey(base) {
+			others, ofOthers = append(others, e), ofOthers+e.bytes
 		}
 	}
-	free, err := supervisor.DiskFree(s.dir)
-	return err == nil && all <= s.space && trees <= (free-s.diskFree)/treeShare
+	lacking := bytes - min(room, unused)
+	if lacking > ofOthers {
+		return false, nil
+	}
+	for ; lacking > 0; others = others[1:] {
+		if err := s.discard(others[0], trash); err != nil {
+			return false, err
+		}
+		lacking -= others[0].bytes
+	}
+	return true, nil
 }
 
 // PutTree moves a prepared tree into the store. The oldest trees beyond most go into trash.

@@ -20,6 +20,11 @@ func TestTreesTakeOnlySpareRoom(t *testing.T) {
 	putTree := func(base byte) {
 		require.NoError(t, s.PutTree(artifact.Digest{base}, &prepared.Seal{}, t.TempDir(), t.TempDir(), 2))
 	}
+	makeRoom := func(base byte, bytes int64) bool {
+		made, err := s.MakeRoomForTree(artifact.Digest{base}, bytes, t.TempDir())
+		require.NoError(t, err)
+		return made
+	}
 	hasTree := func(base byte) bool {
 		return s.TakeTree(artifact.Digest{base}, filepath.Join(t.TempDir(), "tree")) != nil
 	}
@@ -33,10 +38,14 @@ func TestTreesTakeOnlySpareRoom(t *testing.T) {
 	require.NoError(t, err)
 	require.True(t, kept)
 	require.False(t, hasTree(2), "it has given way to a cache")
-	require.True(t, s.HasRoomForTree(BlockSize))
-	require.False(t, s.HasRoomForTree(2*BlockSize))
+	require.False(t, makeRoom(3, BlockSize), "a tree does not displace its like")
+	require.False(t, makeRoom(4, 2*BlockSize), "nor a cache")
 	require.True(t, hasTree(3))
 	require.False(t, hasTree(3), "a tree serves one job")
+
+	putTree(3)
+	require.True(t, makeRoom(4, BlockSize))
+	require.False(t, hasTree(3), "it has given way to the tree of a newer base")
 
 	putTree(4)
 	s = NewStore(dir, 1<<62, 0)
@@ -45,5 +54,5 @@ func TestTreesTakeOnlySpareRoom(t *testing.T) {
 	require.NoError(t, err)
 	require.Len(t, left, 1)
 	require.Contains(t, left[0].Name(), key)
-	require.False(t, s.HasRoomForTree(1<<60), "the disk is for jobs")
+	require.False(t, makeRoom(4, 1<<60), "the disk is for jobs")
 }

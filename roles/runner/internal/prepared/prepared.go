@@ -66,13 +66,16 @@ func (s *Seal) decompress(base io.Reader, plain io.Writer) error {
 	return buffered.Flush()
 }
 
+// clockTick is how far the kernel's clock for file times may lag. What the job writes must not look older than its tree.
+const clockTick = 10 * time.Millisecond
+
 // ErrChanged says that a tree is not the one that was sealed.
 var ErrChanged = errors.New("the prepared tree has been changed")
 
 // Claim checks the tree in dir, deletes what the header removes, and gives the other files a time.
 // It returns what is left. After an error the tree is of no use.
 func (s *Seal) Claim(ctx context.Context, dir string, h sourcebase.Header) (artifact.Contents, error) {
-	w := &walk{folders: s.folders, removed: make(map[string]bool, len(h.Removed)), accessed: time.Now(), modified: h.Time}
+	w := &walk{folders: s.folders, removed: make(map[string]bool, len(h.Removed)), present: time.Now().Add(-clockTick), modified: h.Time}
 	for _, name := range h.Removed {
 		w.removed[name] = true
 	}

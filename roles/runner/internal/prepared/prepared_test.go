@@ -60,6 +60,7 @@ func TestClaimLeavesWhatTheCommitKeeps(t *testing.T) {
 	} {
 		seal, dir, h := sealed(t)
 		h.Removed = strings.Fields(removed)
+		require.NoError(t, os.Chtimes(filepath.Join(dir, "a"), h.Time, h.Time)) // it has waited for long
 		left, err := seal.Claim(t.Context(), dir, h)
 		require.NoError(t, err)
 		var names []string
@@ -68,6 +69,8 @@ func TestClaimLeavesWhatTheCommitKeeps(t *testing.T) {
 			if info, _ := e.Info(); info.Mode().IsRegular() {
 				require.Equal(t, h.Time, info.ModTime(), name)
 				size += info.Size()
+			} else {
+				require.True(t, info.ModTime().After(h.Time), "%s has the present", name)
 			}
 			names = append(names, name)
 			return err

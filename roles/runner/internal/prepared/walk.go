@@ -23,8 +23,8 @@ const chunk = 128 << 10
 
 // walk uses system calls relative to an open folder, since package os would make twice as many.
 type walk struct {
-	folders, removed   map[string]bool
-	accessed, modified time.Time // for each file that stays; zero leaves the times alone
+	folders, removed  map[string]bool
+	present, modified time.Time // for what stays; zero leaves the times alone
 
 	hash   hash.Hash
 	buffer []byte
@@ -80,7 +80,8 @@ func (w *walk) folder(ctx context.Context, parent int, name, at string) (filled 
 }
 
 func (w *walk) entry(ctx context.Context, parent int, e fs.DirEntry, at string) (stays bool, err error) {
-	stays, removal := !w.removed[at], 0
+	// Tools notice a deleted file by the time of its folder, so folders and links get the present, as when they are unpacked.
+	stays, removal, modified := !w.removed[at], 0, w.present
 	switch e.Type() {
 	case fs.ModeDir:
 		var filled bool
@@ -89,16 +90,18 @@ func (w *walk) entry(ctx context.Context, parent int, e fs.DirEntry, at string) 
 	case fs.ModeSymlink:
 		err = w.link(parent, e.Name(), at)
 	case 0:
-		err = w.file(parent, e.Name(), at, stays)
+		modified, err = w.modified, w.file(parent, e.Name(), at, stays)
 	default:
 		err = ErrChanged
 	}
 	switch {
 	case err != nil:
-	case stays:
-		w.left.Entries++
-	default:
+	case !stays:
 		err = uninterrupted(func() error { return unix.Unlinkat(parent, e.Name(), removal) })
+	case !w.present.IsZero():
+		w.left.Entries++
+		times := []unix.Timespec{unix.NsecToTimespec(w.present.UnixNano()), unix.NsecToTimespec(modified.UnixNano())}
+		err = uninterrupted(func() error { return unix.UtimesNanoAt(parent, e.Name(), times, unix.AT_SYMLINK_NOFOLLOW) })
 	}
 	return stays, err
 }
@@ -127,12 +130,10 @@ func (w *walk) file(parent int, name, at string, stays bool) error {
 		w.hash.Write(w.buffer[:n])
 		unread -= int64(n)
 	}
-	if !stays || w.modified.IsZero() {
-		return nil
+	if stays {
+		w.left.Bytes += size
 	}
-	w.left.Bytes += size
-	times := []unix.Timespec{unix.NsecToTimespec(w.accessed.UnixNano()), unix.NsecToTimespec(w.modified.UnixNano())}
-	return uninterrupted(func() error { return unix.UtimesNanoAt(parent, name, times, unix.AT_SYMLINK_NOFOLLOW) })
+	return nil
 }
 
 // uninterrupted repeats a system call that a signal has interrupted.
