@@ -14,6 +14,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/forgeyard/forgeyard/cluster/health"
+	"github.com/forgeyard/forgeyard/fsm"
 	"github.com/forgeyard/forgeyard/roles/deploy"
 	"github.com/forgeyard/forgeyard/roles/release/model"
 )
@@ -91,9 +92,18 @@ func TestLossMatrix(t *testing.T) {
 		require.NoError(t, a.Call(s.ctx(), http.MethodGet, "/v1/promotions/"+promotion, nil, &p))
 		require.False(t, p.State.Final(), "the promotion waits, but is %s", p.State)
 		require.Equal(t, pointer, s.bucket.Pointer("app/stable"))
-		require.Equal(t, before.Epoch, s.awaitVoters(3).Epoch, "no role has moved")
+		require.Equal(t, roleEpochs(before), roleEpochs(s.awaitVoters(3)), "no role has moved")
 
 		require.NoError(t, os.Rename(cas+".lost", cas))
 		require.Equal(t, model.Published, s.promotion(promotion).State)
 	})
+}
+
+// roleEpochs leaves out the cluster's own count of epochs, which a deployment's maintenance raises too.
+func roleEpochs(c health.ClusterStatus) map[fsm.Role]fsm.Epoch {
+	epochs := map[fsm.Role]fsm.Epoch{}
+	for _, row := range c.RoleRows {
+		epochs[row.Role] = row.Epoch
+	}
+	return epochs
 }
