@@ -28,13 +28,35 @@ type Module struct {
 	Files fs.FS  // NNNN_name.sql at its root
 }
 
+// moduleFolders lists the folders below modules/ in the order in which they are applied. Add a new one at the end.
+// The numbers are part of the names of released folders, and mean nothing else.
+var moduleFolders = []string{
+	"10_shared",
+	"20_operations",
+	"25_recovery",
+	"30_release",
+	"40_deploy",
+	"50_migration",
+	"60_jobs",
+	"70_pools",
+	"80_source",
+	"90_services",
+	"95_flow",
+	"96_rejections",
+	"97_repositories",
+	"97_secrets",
+	"98_bases",
+	"98_results",
+	"99_commands",
+	"99_domains",
+}
+
 // Modules lists the modules of this build in the order in which they are applied.
 func Modules() []Module {
-	dirs, _ := fs.Glob(moduleSources, "modules/*") // the pattern is well-formed
-	modules := make([]Module, len(dirs))
-	for i, dir := range dirs {
-		_, modules[i].Name, _ = strings.Cut(dir, "_")
-		modules[i].Files, _ = fs.Sub(moduleSources, dir) // the path is valid
+	modules := make([]Module, len(moduleFolders))
+	for i, folder := range moduleFolders {
+		modules[i].Name = strings.TrimLeft(folder, "0123456789_")
+		modules[i].Files, _ = fs.Sub(moduleSources, "modules/"+folder) // the path is valid
 	}
 	return modules
 }

@@ -3,6 +3,8 @@
 package migrations_test
 
 import (
+	"os"
+	"regexp"
 	"testing"
 	"testing/fstest"
 
@@ -35,4 +37,18 @@ func TestOlderBuildRunsOnExpandedSchema(t *testing.T) {
 	var old *migrations.TooOldError
 	require.ErrorAs(t, err, &old)
 	require.ErrorContains(t, err, "needs build v9.0.0 or later")
+}
+
+func TestEveryModuleFolderIsListedOnce(t *testing.T) {
+	folders, err := os.ReadDir("modules")
+	require.NoError(t, err)
+	var want, listed []string
+	for _, folder := range folders {
+		want = append(want, regexp.MustCompile(`^\d+_`).ReplaceAllString(folder.Name(), ""))
+	}
+	for _, m := range migrations.Modules() {
+		require.Positive(t, m.Version(), "the module %s has no migration", m.Name)
+		listed = append(listed, m.Name)
+	}
+	require.ElementsMatch(t, want, listed, "add the folder to moduleFolders in modules.go")
 }
