@@ -15,8 +15,12 @@ const Feature3 FeatureVersion = 3
 // and the artifact store, such as stored secrets and the newer fields of services.
 const Feature4 FeatureVersion = 4
 
+// Feature5 also adds nothing to Raft. It guards what daemons of feature version 4 would ignore or delete, such as
+// protected jobs, pushed images and the volumes of services.
+const Feature5 FeatureVersion = 5
+
 // LatestFeature returns the highest feature version that this build supports.
-func LatestFeature() FeatureVersion { return Feature4 }
+func LatestFeature() FeatureVersion { return Feature5 }
 
 // The commands of feature version 2.
 const (

@@ -17,8 +17,11 @@ const First = "c98472f"
 // Second is the commit of the second release, which supports feature version 2.
 const Second = "aa5b62f"
 
+// Third is the commit of the third release, which supports feature version 3.
+const Third = "2bd2da6"
+
 // Feature is the newest feature version that the last release supports.
-const Feature = 3
+const Feature = 4
 
 // Binary returns the path of the last release's forgeyard.
 func Binary(t testing.TB) string {
