@@ -64,7 +64,8 @@ func KeepCommand() *cobra.Command {
 	f.StringVar(&cfg.Bind, "bind", "", "IP `address` for public ports whose listen names none (default: all)")
 	f.StringVar(&cfg.Name, "name", "", "what services get as FORGEYARD_HOST (default: the machine's name)")
 	f.BoolVar(&cfg.Users, "users", false, "run each environment as a user of its own; needs root")
-	f.StringVar(&cfg.TrustedProxies, "trusted-proxies", "private", "whose X-Forwarded-* headers count: a `list` of addresses, CIDR ranges and private, or none")
+	f.StringVar(&cfg.TrustedProxies, "trusted-proxies", "",
+		"whose X-Forwarded-* headers count: a `list` of addresses, CIDR ranges and private, or none (default private, and over HTTPS only for the address)")
 	f.StringVar(&cfg.ContainerRuntime, "container-runtime", "", "`command` that runs images, with its global options (default: podman, or else docker)")
 	f.StringVar(&cfg.ContainerArgs, "container-args", "", "further `options` of its run command, such as \"--memory 2g\"")
 	f.Uint16Var(&cfg.HTTPPort, "http-port", 80, "`port` for domains, their redirects and their challenges")

@@ -38,7 +38,8 @@ type KeeperConfig struct {
 	Users    bool   // run each environment as a user of its own; needs root
 	LinkUser string // the account of the link, if it is not the keeper's
 	Logger   *slog.Logger
-	// TrustedProxies lists addresses, CIDR ranges, "private" or "none", separated by commas; default: private.
+	// TrustedProxies lists addresses, CIDR ranges, "private" or "none", separated by commas.
+	// By default private addresses are trusted, but over HTTPS only for X-Forwarded-For and X-Real-IP.
 	TrustedProxies string
 	// ContainerRuntime is podman or docker with its global options; default: whichever is installed, Podman first.
 	ContainerRuntime string

@@ -1,4 +1,4 @@
-// Whose X-Forwarded-* headers count.
+// Which peers may say where a request came from, in X-Forwarded-*, Forwarded and X-Real-IP.
 
 package proxy
 
@@ -10,8 +10,10 @@ import (
 	"strings"
 )
 
-// Trust says which peers are the team's own balancers. The zero value trusts private and loopback addresses.
+// Trust says which peers are the team's own balancers. The zero value trusts private and loopback addresses,
+// but over TLS only for the visitor's address.
 type Trust struct {
+	explicit   bool // an operator has named the peers
 	notPrivate bool
 	ranges     []netip.Prefix
 	list       string
@@ -23,7 +25,7 @@ func (t Trust) String() string { return t.list }
 // ParseTrust reads addresses, CIDR ranges and the words "private" and "none", separated by commas or spaces.
 func ParseTrust(list string) (Trust, error) {
 	words := strings.Fields(strings.ReplaceAll(list, ",", " "))
-	t := Trust{list: list, notPrivate: len(words) > 0 && !slices.Contains(words, "private")}
+	t := Trust{list: list, explicit: len(words) > 0, notPrivate: len(words) > 0 && !slices.Contains(words, "private")}
 	for _, word := range words {
 		if address, err := netip.ParseAddr(word); err == nil {
 			t.ranges = append(t.ranges, netip.PrefixFrom(address.Unmap(), address.Unmap().BitLen()))
@@ -45,13 +47,24 @@ func (t Trust) Covers(req *http.Request) bool {
 	return !t.notPrivate && (ip.IsPrivate() || ip.IsLoopback()) || slices.ContainsFunc(t.ranges, func(p netip.Prefix) bool { return p.Contains(ip) })
 }
 
-// dropForged removes what an untrusted client says about the origin of its request.
+// dropForged removes the headers about a request's origin that a visitor may have written.
 func (t Trust) dropForged(req *http.Request) {
-	if t.Covers(req) {
-		return
-	}
+	trustAddress := t.Covers(req)
+	// A TCP balancer has a private address too, and cannot write into a TLS connection that ends here.
+	trustRest := trustAddress && (req.TLS == nil || t.explicit)
 	for name := range req.Header {
-		if name == "Forwarded" || strings.HasPrefix(name, "X-Forwarded-") {
+		// CGI, WSGI and Rack read an underscore as a hyphen. No balancer writes one, and most pass it on.
+		spelled := strings.ReplaceAll(name, "_", "-")
+		var trusted bool
+		switch canonical := http.CanonicalHeaderKey(spelled); {
+		case canonical == "X-Forwarded-For", canonical == "X-Real-Ip":
+			trusted = trustAddress
+		case canonical == "Forwarded", strings.HasPrefix(canonical, "X-Forwarded-"):
+			trusted = trustRest
+		default:
+			continue
+		}
+		if !trusted || spelled != name {
 			delete(req.Header, name)
 		}
 	}

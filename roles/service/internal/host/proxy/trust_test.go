@@ -1,0 +1,60 @@
+// Which of a visitor's forwarding headers reach the service.
+
+package proxy
+
+import (
+	"net"
+	"net/http"
+	"net/http/httptest"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+)
+
+func TestAVisitorBehindATCPBalancerCannotChooseTheHost(t *testing.T) {
+	received := make(chan http.Header, 1)
+	service := httptest.NewServer(http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) { received <- r.Header }))
+	defer service.Close()
+	for _, c := range []struct {
+		list, scheme, peer string
+		address, rest      bool // which headers count
+	}{
+		{"", "https", "10.0.0.1", true, false},
+		{"", "https", "127.0.0.1", true, false},
+		{"", "https", "203.0.113.9", false, false},
+		{"", "http", "10.0.0.1", true, true},
+		{"", "http", "203.0.113.9", false, false},
+		{"none", "https", "10.0.0.1", false, false},
+		{"10.0.0.1", "https", "10.0.0.1", true, true},
+		{"10.0.0.1", "https", "10.0.0.2", false, false},
+		{"private", "https", "10.0.0.2", true, true},
+	} {
+		trust, err := ParseTrust(c.list)
+		require.NoError(t, err)
+		router := NewRouter(trust)
+		router.Route(NewBackend(service.Listener.Addr().String(), service.Client().Transport))
+		req := httptest.NewRequest(http.MethodGet, c.scheme+"://shop.example/", nil)
+		req.RemoteAddr = net.JoinHostPort(c.peer, "1")
+		rest := []string{"X-Forwarded-Host", "X-Forwarded-Proto", "X-Forwarded-Port", "X-Forwarded-Prefix", "Forwarded"}
+		underscored := []string{"X_Forwarded_Host", "X-Forwarded_For", "X_Real_IP"}
+		for _, names := range [][]string{rest, underscored, {"X-Forwarded-For", "X-Real-IP", "X_Other"}} {
+			for _, name := range names {
+				req.Header.Set(name, "sent")
+			}
+		}
+		router.ServeHTTP(httptest.NewRecorder(), req)
+		got := <-received
+		for _, name := range rest {
+			require.Equal(t, c.rest, got.Get(name) == "sent", "%s in %+v", name, c)
+		}
+		for _, name := range underscored {
+			require.Empty(t, got.Get(name), "%s in %+v", name, c)
+		}
+		require.Equal(t, "sent", got.Get("X_Other"))
+		require.Equal(t, c.address, got.Get("X-Real-IP") == "sent", "%+v", c)
+		require.Equal(t, map[bool]string{true: "sent, "}[c.address]+c.peer, got.Get("X-Forwarded-For"), "%+v", c)
+		if !c.rest {
+			require.Equal(t, c.scheme+"://shop.example", got.Get("X-Forwarded-Proto")+"://"+got.Get("X-Forwarded-Host"), "%+v", c)
+		}
+	}
+}
