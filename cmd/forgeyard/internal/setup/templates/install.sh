@@ -129,7 +129,8 @@ if [ -z "$root$certificates" ]; then
 		added=yes
 	done
 	mkdir -p /etc/systemd/system/{{.}}.service.d "/etc/systemd/system/user@$agent.service.d"
-	printf '[Service]\nDelegate=cpu cpuset io memory pids\n' >"$work/delegate"
+	# A job can start processes through the user bus, so the user's manager hides other users' processes too.
+	printf '[Service]\nDelegate=cpu cpuset io memory pids\nProtectProc=invisible\n' >"$work/delegate"
 	put root 644 "$work/delegate" "/etc/systemd/system/user@$agent.service.d/forgeyard.conf"
 	printf '[Unit]\nWants=user@%s.service\nAfter=user@%s.service\n\n[Service]\nEnvironment=XDG_RUNTIME_DIR=/run/user/%s DBUS_SESSION_BUS_ADDRESS=unix:path=/run/user/%s/bus\n' \
 		"$agent" "$agent" "$agent" "$agent" >"$work/podman"
