@@ -97,11 +97,17 @@ INSERT INTO forge.secret_versions VALUES ($1, $2, $3, (SELECT version FROM s), $
 // overtaken is the SQLSTATE of that NULL.
 const overtaken = "23502"
 
-// An older version is kept only while a stored rollout has it.
+// An older version is kept only while a stored rollout has it. An empty kind stands for every scope.
 const pruneSQL = `
 DELETE FROM forge.secret_versions v USING forge.secrets s
- WHERE (s.kind, s.scope) = ($1, $2) AND (v.kind, v.scope, v.name) = (s.kind, s.scope, s.name) AND (s.removed OR v.version < s.version)
+ WHERE ($1 = '' OR (s.kind, s.scope) = ($1, $2)) AND (v.kind, v.scope, v.name) = (s.kind, s.scope, s.name) AND (s.removed OR v.version < s.version)
    AND NOT EXISTS (SELECT FROM forge.rollouts r WHERE v.kind = 'environment' AND r.environment = v.scope AND forge.runs_with(r, v.name, v.version))`
+
+// QueuePrune deletes the values of all scopes that are removed or replaced, and that no stored rollout has.
+func QueuePrune(b *pgx.Batch) {
+	b.Queue(`SELECT forge.lock_secrets()`)
+	b.Queue(pruneSQL, "", "")
+}
 
 // Write is a change of values that is encrypted and not stored yet.
 type Write struct {

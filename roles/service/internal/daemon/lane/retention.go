@@ -60,6 +60,9 @@ func (r *run) prune(ctx context.Context, g cluster.RoleGuard, s record.Snapshot)
 		if r.Retention > 0 && r.View().Feature >= fsm.Feature4 { // an earlier build finds no receipt without its rollout
 			query.Row(b, &deleted, pruneSQL, r.Retention, keptRollouts, keptDecisions, pruneBatch)
 		}
+		if r.View().Feature >= fsm.Feature4 {
+			record.QueueSecretExpiry(b)
+		}
 	})
 	if deleted < pruneBatch {
 		r.prunedAt = time.Now()

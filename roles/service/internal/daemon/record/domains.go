@@ -9,6 +9,8 @@ import (
 	"slices"
 	"time"
 
+	"github.com/jackc/pgx/v5"
+
 	"github.com/forgeyard/forgeyard/roles/internal/vault"
 	"github.com/forgeyard/forgeyard/roles/service/model"
 )
@@ -66,6 +68,25 @@ SELECT d.name, d.environment, d.tls, d.since, coalesce(a.public, ''),
   LEFT JOIN forge.issuer_keys a ON a.name = 'account' AND d.tls = 'auto' AND d.name NOT LIKE '%.localhost'
         AND EXISTS (SELECT FROM forge.secrets k WHERE (k.kind, k.name) = ('issuer', 'account') AND NOT k.removed)
  WHERE $1 IN ('', d.environment) ORDER BY d.name`
+
+// expiredKeysSQL removes the keys that no domain uses, once their certificates have expired. An order ends within a week.
+const expiredKeysSQL = `
+WITH own AS (
+  DELETE FROM forge.own_certificates o WHERE (o.certificate->>'not_after')::timestamptz < coordination.clock()
+     AND NOT EXISTS (SELECT FROM forge.domains d WHERE d.tls = 'own' AND o.name IN (d.name, '*' || substr(d.name, strpos(d.name, '.')))) RETURNING name)
+UPDATE forge.secrets s SET removed = true WHERE s.kind = 'certificate' AND NOT s.removed AND CASE
+  WHEN s.name = 'own' THEN s.scope IN (TABLE own)
+  WHEN EXISTS (SELECT FROM forge.domains d WHERE (d.name, d.tls) = (s.scope, 'auto')) THEN false
+  ELSE coalesce((SELECT (i.state->'certificate'->>'not_after')::timestamptz FROM forge.issuances i WHERE i.name = s.scope), s.set_at + interval '7 days')
+       < coordination.clock() END`
+
+// QueueSecretExpiry deletes the keys of names that no environment has once their certificates have expired, and the
+// earlier values of all secrets that no stored rollout has.
+func QueueSecretExpiry(b *pgx.Batch) {
+	b.Queue(`SELECT forge.lock_secrets()`)
+	b.Queue(expiredKeysSQL)
+	vault.QueuePrune(b)
+}
 
 // DigestOf changes with anything that a host must know of an environment's domains. It is "" without any.
 func DigestOf(domains []Domain) string {
