@@ -193,10 +193,11 @@ func (s situation) placement(j waiting) (Reason, bool) {
 				parts = append(parts, fmt.Sprintf("%d %s", n, state))
 			}
 		}
-		return Reason{
-			Code: WaitsForCapacity, Agents: fitting[:min(len(fitting), agentsShown)],
-			Message: "no agent that carries its labels can take it now: " + strings.Join(parts, ", "),
-		}, true
+		message := "no agent that carries its labels can take it now: "
+		if slices.Contains(j.labels, model.TrustedLabel) {
+			message = fmt.Sprintf("it waits for a trusted agent, such as %s, and none can take it now: ", fitting[0].Agent)
+		}
+		return Reason{Code: WaitsForCapacity, Agents: fitting[:min(len(fitting), agentsShown)], Message: message + strings.Join(parts, ", ")}, true
 	}
 	r := Reason{Code: WaitsForLabels}
 	if len(s.hosts) == 0 {
@@ -225,7 +226,11 @@ func (s situation) placement(j waiting) (Reason, bool) {
 	if old := slices.IndexFunc(others, func(f AgentFit) bool { return slices.Equal(f.Missing, []string{model.FeatureStoredSecrets}) }); old >= 0 {
 		r.Message = "it names stored secrets, and the trusted agent " + others[old].Agent + " must be upgraded for that"
 	} else if slices.Contains(others[0].Missing, model.TrustedLabel) {
-		r.Message = "it names stored secrets, and no trusted agent exists that fits; see: forgeyard agents trust --help"
+		need := "its output is released or reaches a job with stored secrets"
+		if slices.Contains(j.labels, model.FeatureStoredSecrets) && !slices.Contains(j.labels, model.FeatureSecrets) {
+			need = "it names stored secrets"
+		}
+		r.Message = need + ", and no trusted agent exists that fits; see: forgeyard agents trust --help"
 	}
 	return r, true
 }

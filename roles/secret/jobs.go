@@ -5,6 +5,7 @@ package secret
 import (
 	"cmp"
 	"context"
+	"crypto/rand"
 	"fmt"
 	"net/http"
 	"slices"
@@ -49,7 +50,7 @@ func (s *Secrets) trust(w http.ResponseWriter, r *http.Request) (_ int, doc mode
 	var state []struct{ Known, Able, RunsOthers, AnyPlain bool }
 	err = s.host.Store.Batch(r.Context(), func(b *pgx.Batch) {
 		if in.Trusted {
-			b.Queue(`INSERT INTO forge.trusted_agents VALUES ($1) ON CONFLICT DO NOTHING`, doc.Agent)
+			b.Queue(`INSERT INTO forge.trusted_agents (agent_id, token) VALUES ($1, $2) ON CONFLICT DO NOTHING`, doc.Agent, rand.Text())
 		} else {
 			b.Queue(`DELETE FROM forge.trusted_agents WHERE agent_id = $1`, doc.Agent)
 		}
@@ -66,6 +67,8 @@ func (s *Secrets) trust(w http.ResponseWriter, r *http.Request) (_ int, doc mode
 	}
 	doc.Trusted = in.Trusted
 	warn(!state[0].Known, "no agent of this id has connected yet; the others: forgeyard agents list")
+	warn(in.Trusted && state[0].Known, "it discards its caches, but Forgeyard cannot clean its images, its home folder or its key; "+
+		"if it has run jobs that you do not trust, install a new agent instead")
 	warn(in.Trusted && !state[0].Able, "it cannot take stored secrets before it is upgraded: forgeyard fleet upgrade")
 	warn(in.Trusted && state[0].RunsOthers, "it still runs jobs without a right to secrets, which can read what it gets; cancel them, or drain it until they end")
 	warn(in.Trusted && state[0].Known && !state[0].AnyPlain, "every agent is trusted now, so pull requests and runs that are submitted by hand wait")

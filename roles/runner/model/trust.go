@@ -1,4 +1,4 @@
-// The labels and the variable by which a job with stored secrets reaches a trusted agent.
+// Which jobs of a build need a trusted agent, and the labels and variables by which they reach one.
 
 package model
 
@@ -7,7 +7,7 @@ import "slices"
 const (
 	// FeatureStoredSecrets is the label of an agent that can ask its daemon for a job's secrets.
 	FeatureStoredSecrets = "forgeyard:stored-secrets"
-	// TrustedLabel is on the agents that an operator trusts, and on the jobs that need stored secrets.
+	// TrustedLabel is on the agents that an operator trusts, and on the jobs that only those may run.
 	TrustedLabel = "@trusted"
 	// SecretRightLabel is on every agent, and on the jobs of builds that have a right to secrets. A trusted agent takes no other job.
 	SecretRightLabel = "@secret-right"
@@ -19,4 +19,23 @@ const (
 // the rule of forge.fits.
 func Admits(agent, job []string) bool {
 	return PoolOf(agent) == PoolOf(job) && (!slices.Contains(agent, TrustedLabel) || slices.Contains(job, SecretRightLabel))
+}
+
+// Protection says what a build releases, and how strictly its protected jobs keep to trusted agents. A job is protected
+// if it uses a stored secret, if its output is released, or if its output reaches such a job through needs.
+// With the zero value, only the jobs that use a stored secret keep to a trusted agent.
+type Protection struct {
+	Released []string // the jobs whose outputs are released
+	Prefer   bool     // a protected job keeps to a trusted agent if one could run it
+	Require  bool     // a protected job waits for a trusted agent even if none could run it
+}
+
+// SeparateCaches renames the cache scopes in a job's stored variables, so that an agent finds no cache that it had
+// before it was trusted. token is new each time that the agent becomes trusted.
+func SeparateCaches(env map[string]string, token string) {
+	for _, name := range []string{cacheScopeVariable, cacheFallbackVariable} {
+		if env[name] != "" && token != "" {
+			env[name] += " " + token
+		}
+	}
 }

@@ -23,3 +23,6 @@ var (
 	ErrNoRepository = access.ErrNotFound.Hinted("list them with: forgeyard repo list")
 	ErrNoBuild      = access.ErrNotFound.Hinted("list them with: forgeyard build list")
 )
+
+// CodeExposed is the code of the warning and the finding that agents without trust may build a release.
+const CodeExposed = "FY-SRC-025"

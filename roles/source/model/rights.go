@@ -21,6 +21,11 @@ type Rights struct {
 	Secrets    []SecretRight  `json:"secrets"`
 	Submodules []string       `json:"submodules"` // repositories of the same forge
 	Releases   []ReleaseRight `json:"releases"`
+	// PreferTrusted keeps the jobs that make a release to a trusted agent, if one could run them.
+	// Repositories that were added before feature version 5 do not have it.
+	PreferTrusted bool `json:"prefer_trusted,omitempty"`
+	// RequireTrusted makes those jobs wait for a trusted agent even if none could run them.
+	RequireTrusted bool `json:"require_trusted,omitempty"`
 }
 
 // SecretRight lets the builds of some refs name secrets.
@@ -38,7 +43,7 @@ type ReleaseRight struct {
 
 // DefaultRights are those of a new repository: no ref releases, and only the default branch gets secrets.
 func DefaultRights() Rights {
-	return Rights{Labels: []string{}, Secrets: []SecretRight{{Refs: DefaultBranch}}, Submodules: []string{}, Releases: []ReleaseRight{}}
+	return Rights{Labels: []string{}, Secrets: []SecretRight{{Refs: DefaultBranch}}, Submodules: []string{}, Releases: []ReleaseRight{}, PreferTrusted: true}
 }
 
 // RightsRequest changes rights. A field that is left out keeps its value.
@@ -50,6 +55,8 @@ type RightsRequest struct {
 	Secrets    *[]SecretRight  `json:"secrets,omitempty"`
 	Submodules *[]string       `json:"submodules,omitempty"`
 	Releases   *[]ReleaseRight `json:"releases,omitempty"`
+
+	RequireTrusted *bool `json:"require_trusted,omitempty"`
 }
 
 // RefPattern selects branches ("branch:release/*"), tags ("tag:v*"), or the default branch. One pattern never matches

@@ -73,6 +73,7 @@ type Agent struct {
 	transfers    context.Context         // of logs; ends last
 	space        *spool.Space            // what logs may take of the disk
 	caches       *cache.Store
+	trust        trustState
 	preparations preparations
 	places       *places       // of the attempts' directories
 	streams      chan struct{} // a token for each open transfer stream

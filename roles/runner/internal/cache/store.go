@@ -187,6 +187,18 @@ func (s *Store) put(e *entry, memory []byte, dir, trash string) (kept bool, err 
 	return slices.Contains(s.entries, e), err
 }
 
+// Clear moves every entry that no job reads into trash.
+func (s *Store) Clear(trash string) (err error) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	for _, e := range slices.Clone(s.entries) {
+		if e.readers == 0 {
+			err = errors.Join(err, s.discard(e, trash))
+		}
+	}
+	return err
+}
+
 // evict moves entries into trash, which is slow to remove, until the rest fits.
 func (s *Store) evict(trash string) error {
 	var total int64

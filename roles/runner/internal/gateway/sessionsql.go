@@ -78,7 +78,8 @@ WITH waiting AS MATERIALIZED (
 SELECT d.agent_id, d.lease_id::text, d.generation, d.epoch, j.run_id, j.id, l.attempt, j.steps,
        CASE WHEN j.condition IS NULL THEN j.env ELSE j.env || ` + failedJobsSQL + ` END, j.timeout_ms,
        coalesce('sha256:' || encode(coalesce(changes.whole, r.source), 'hex'), ''), changes.digest IS NOT NULL AND changes.whole IS NULL,
-       j.outputs, CASE WHEN j.needs = '{}' THEN '[]' ELSE ` + inputsSQL + ` END
+       j.outputs, CASE WHEN j.needs = '{}' THEN '[]' ELSE ` + inputsSQL + ` END,
+       coalesce((SELECT t.token FROM forge.trusted_agents t WHERE t.agent_id = d.agent_id), '')
   FROM waiting d CROSS JOIN LATERAL (
     SELECT l.job_id, l.attempt FROM forge.leases l
      WHERE l.id = d.lease_id AND l.state IS NOT DISTINCT FROM 'active' AND l.cancel_requested_at IS NULL OFFSET 0) l CROSS JOIN LATERAL (
@@ -115,9 +116,10 @@ func queueClaims(b *pgx.Batch, agents, links []string, sent dispatchColumns, out
 			var timeout int64
 			var needsWhole bool
 			if err := rows.Scan(&agent, &o.Lease, &o.Generation, &o.Epoch, &o.Run, &o.Job, &o.Attempt, &o.Steps, &o.Env, &timeout,
-				&o.Source, &needsWhole, &o.Outputs, &o.Inputs); err != nil {
+				&o.Source, &needsWhole, &o.Outputs, &o.Inputs, &o.Trust); err != nil {
 				return err
 			}
+			model.SeparateCaches(o.Env, o.Trust)
 			o.Timeout = time.Duration(timeout) * time.Millisecond
 			*out = append(*out, outbound{agent: agent, message: wire.Message{Offer: o}, needsWhole: needsWhole})
 		}

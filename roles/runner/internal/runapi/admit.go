@@ -37,10 +37,15 @@ func (a *API) Submit(ctx context.Context, spec model.RunSpec, key string) (id st
 // SubmitConfined submits a run that only some agents may take. The confinement is applied after admission, so no
 // policy module can lift it. With a rerun, the jobs that are not repeated get the results of those of the same name.
 func (a *API) SubmitConfined(ctx context.Context, spec model.RunSpec, key string, c model.Confinement, rerun model.Rerun) (id string, err error) {
+	return a.SubmitProtected(ctx, spec, key, c, rerun, model.Protection{})
+}
+
+// SubmitProtected is SubmitConfined for a build, whose protected jobs keep to trusted agents as p says.
+func (a *API) SubmitProtected(ctx context.Context, spec model.RunSpec, key string, c model.Confinement, rerun model.Rerun, p model.Protection) (id string, err error) {
 	if err := spec.Validate(); err != nil {
 		return "", ErrSpec.Because("%v", err)
 	}
-	id, _, err = a.submitOnce(ctx, request{spec: spec.Normalized(), key: key, confinement: c, rerun: rerun})
+	id, _, err = a.submitOnce(ctx, request{spec: spec.Normalized(), key: key, confinement: c, rerun: rerun, protection: p})
 	return id, err
 }
 
@@ -55,10 +60,10 @@ func (a *API) submitOnce(ctx context.Context, r request) (id string, created boo
 		if err := a.admit(ctx, admitted); err != nil {
 			return err
 		}
-		if r.reused, err = a.reusable(ctx, admitted.Jobs, r.rerun); err != nil {
+		if admitted, err = a.withTrustLabels(ctx, r, admitted); err != nil {
 			return err
 		}
-		if admitted, err = a.withSecretLabels(ctx, r.confinement, admitted); err != nil {
+		if r.reused, err = a.reusable(ctx, admitted.Jobs, r.rerun); err != nil {
 			return err
 		}
 		id, created, err = insertRun(ctx, a.cfg.Store, r, admitted, revision)

@@ -108,11 +108,14 @@ type result struct {
 	Name  string
 	State model.JobState
 	Gone  bool // retention has deleted an output of it
+	// Exposed is true if the job has run, and was not kept to a trusted agent.
+	Exposed bool
 }
 
 const resultsSQL = `
 SELECT j.name, j.state, j.state = 'succeeded' AND jsonb_array_length(j.outputs) > (
-         SELECT count(*) FROM forge.leases l JOIN forge.artifacts x ON x.lease_id = l.id WHERE l.job_id = j.id AND l.attempt = j.attempt)
+         SELECT count(*) FROM forge.leases l JOIN forge.artifacts x ON x.lease_id = l.id WHERE l.job_id = j.id AND l.attempt = j.attempt),
+       j.state IN ('succeeded', 'failed') AND '` + model.TrustedLabel + `' <> ALL (j.labels)
   FROM forge.jobs j WHERE j.run_id = $1`
 
 // reusable returns the jobs whose results a rerun takes from the earlier run.
@@ -177,7 +180,8 @@ func repeatedJobs(jobs []model.JobSpec, results []result, r model.Rerun) (map[st
 		return nil, errRerun.Because("no job of run %s failed or was cancelled", r.Of).Hinted("name the jobs to repeat with --job, or repeat all of them")
 	}
 	for _, j := range jobs {
-		if x := earlier[j.Name]; x.Gone || !cmp.Or(x.State, model.JobBlocked).Ended() {
+		// A job that needs a trusted agent now must not pass on what another agent has built.
+		if x := earlier[j.Name]; x.Gone || x.Exposed && slices.Contains(j.Labels, model.TrustedLabel) || !cmp.Or(x.State, model.JobBlocked).Ended() {
 			ask(j.Name)
 		}
 	}

@@ -9,38 +9,125 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/forgeyard/forgeyard/cluster/access"
+	"github.com/forgeyard/forgeyard/roles/internal/query"
 	"github.com/forgeyard/forgeyard/roles/runner/model"
 )
 
+// trustFacts is what the placement of a build's jobs depends on.
+type trustFacts struct {
+	stored     []string   // the names of the repository's stored secrets
+	anyTrusted bool       // an agent is trusted, even if it has never connected
+	anyFiles   bool       // an agent that is not trusted has a directory of secrets
+	agents     [][]string // the labels of the trusted agents of the build's pool, present or away
+}
+
 const trustSQL = `
 SELECT ARRAY(SELECT name FROM forge.secrets WHERE kind = 'repository' AND scope = $1 AND NOT removed), EXISTS (SELECT FROM forge.trusted_agents),
-       EXISTS (SELECT FROM forge.agents WHERE $2 = ANY (labels) AND id NOT IN (SELECT agent_id FROM forge.trusted_agents))`
+       EXISTS (SELECT FROM forge.agents WHERE $2 = ANY (labels) AND id NOT IN (SELECT agent_id FROM forge.trusted_agents)),
+       (SELECT coalesce(jsonb_agg(a.labels), '[]') FROM forge.trusted_agents t JOIN forge.agents a ON a.id = t.agent_id
+          LEFT JOIN forge.agent_pools p ON p.agent_id = a.id WHERE coalesce(p.pool, '') = $3)`
 
-// withSecretLabels labels the jobs of a build that has a right to secrets. The result is for storing; it is no valid
-// request. A released scheduler would never place such a job, but the rows that lead to it need feature version 4.
-func (a *API) withSecretLabels(ctx context.Context, c model.Confinement, spec model.RunSpec) (model.RunSpec, error) {
+// withTrustLabels labels the jobs of a build that has a right to secrets. The result is for storing; it is no valid
+// request. A scheduler before feature version 4 would never place such a job, but the rows that lead to it need that version.
+func (a *API) withTrustLabels(ctx context.Context, r request, spec model.RunSpec) (model.RunSpec, error) {
 	who := access.CallerOf(ctx)
-	if string(who.Means)+":" != buildCaller || c.NoSecrets {
+	if string(who.Means)+":" != buildCaller || r.confinement.NoSecrets {
 		return spec, nil
 	}
-	var stored []string
-	var anyTrusted, anyFiles bool
+	var f trustFacts
 	err := a.cfg.Store.Batch(ctx, func(b *pgx.Batch) {
-		b.Queue(trustSQL, who.Name, model.FeatureSecrets).QueryRow(func(row pgx.Row) error { return row.Scan(&stored, &anyTrusted, &anyFiles) })
+		b.Queue(trustSQL, who.Name, model.FeatureSecrets, r.confinement.Pool).QueryRow(func(row pgx.Row) error {
+			return row.Scan(&f.stored, &f.anyTrusted, &f.anyFiles, &f.agents)
+		})
 	})
-	if err != nil || len(stored) == 0 && !anyTrusted {
-		return spec, err
+	if err == nil {
+		spec.Jobs = f.label(spec.Jobs, r.protection)
 	}
-	// Without an agent that has files, a job whose secrets are not stored could only wait. On a trusted agent it gets
-	// what is set before it starts, or fails with the command that sets it.
-	onlyStored := anyTrusted && !anyFiles
-	spec.Jobs = slices.Clone(spec.Jobs)
-	for i, j := range spec.Jobs {
-		labels := []string{model.SecretRightLabel}
-		if slices.ContainsFunc(j.Secrets, func(name string) bool { return onlyStored || slices.Contains(stored, name) }) {
-			labels = append(labels, model.TrustedLabel)
+	return spec, err
+}
+
+// label returns the jobs with the labels that place them.
+func (f trustFacts) label(jobs []model.JobSpec, p model.Protection) []model.JobSpec {
+	if len(f.stored) == 0 && !f.anyTrusted && !p.Require {
+		return jobs
+	}
+	roots := slices.Clone(p.Released)
+	for _, j := range jobs {
+		if f.usesStored(j) {
+			roots = append(roots, j.Name)
 		}
-		spec.Jobs[i].Labels = slices.Concat(j.Labels, labels)
 	}
-	return spec, nil
+	protected := withInputs(jobs, roots)
+	jobs = slices.Clone(jobs)
+	for i, j := range jobs {
+		labels := []string{model.SecretRightLabel}
+		switch {
+		case f.usesStored(j):
+			labels = append(labels, model.TrustedLabel)
+		case protected[j.Name] && (p.Require || p.Prefer && f.canRun(j)):
+			if labels = append(labels, model.TrustedLabel); len(j.Secrets) > 0 {
+				labels = append(labels, model.FeatureSecrets) // its secrets are files
+			}
+		}
+		jobs[i].Labels = slices.Concat(j.Labels, labels)
+	}
+	return jobs
+}
+
+// usesStored reports whether a job gets its secrets from the fleet. Without an agent that has files, a job whose secrets
+// are not stored could only wait. On a trusted agent it gets what is set before it starts, or fails with the command that sets it.
+func (f trustFacts) usesStored(j model.JobSpec) bool {
+	return slices.ContainsFunc(j.Secrets, func(name string) bool { return f.anyTrusted && !f.anyFiles || slices.Contains(f.stored, name) })
+}
+
+// canRun reports whether one trusted agent has all the labels and features that a job without stored secrets needs.
+func (f trustFacts) canRun(j model.JobSpec) bool {
+	_, needed := j.Stored()
+	if len(j.Secrets) > 0 {
+		needed = append(needed, model.FeatureStoredSecrets) // a job on a trusted agent always asks for them
+	}
+	return slices.ContainsFunc(f.agents, func(has []string) bool {
+		return !slices.ContainsFunc(needed, func(label string) bool { return !slices.Contains(has, label) })
+	})
+}
+
+// withInputs returns the named jobs and those whose outputs reach them. A need without outputs only decides whether a job runs.
+func withInputs(jobs []model.JobSpec, names []string) map[string]bool {
+	byName, found := make(map[string]model.JobSpec, len(jobs)), map[string]bool{}
+	for _, j := range jobs {
+		byName[j.Name] = j
+	}
+	var add func(name string)
+	add = func(name string) {
+		if found[name] {
+			return
+		}
+		found[name] = true
+		for _, need := range byName[name].Needs {
+			if len(byName[need].Outputs) > 0 {
+				add(need)
+			}
+		}
+	}
+	for _, name := range names {
+		add(name)
+	}
+	return found
+}
+
+// ExposedJobs returns the protected jobs of a stored run that agents without trust may take. released is as in model.Protection.
+func (a *API) ExposedJobs(ctx context.Context, run string, released []string) (exposed []string, err error) {
+	var jobs []model.JobSpec
+	var trusted []string
+	err = a.cfg.Store.Batch(ctx, func(b *pgx.Batch) {
+		query.Rows(b, &jobs, scanJobSpec, storedJobsSQL, run)
+		query.Column(b, &trusted, `SELECT name FROM forge.jobs WHERE run_id = $1 AND $2 = ANY (labels)`, run, model.TrustedLabel)
+	})
+	protected, safe := withInputs(jobs, slices.Concat(released, trusted)), setOf(trusted)
+	for _, j := range jobs {
+		if protected[j.Name] && !safe[j.Name] {
+			exposed = append(exposed, j.Name)
+		}
+	}
+	return exposed, err
 }

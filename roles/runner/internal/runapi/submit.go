@@ -43,6 +43,7 @@ type request struct {
 	spec        model.RunSpec // valid and normalized
 	key         string
 	confinement model.Confinement
+	protection  model.Protection
 	rerun       model.Rerun
 	reused      map[string]bool // the jobs that the rerun does not repeat
 }

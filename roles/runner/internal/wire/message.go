@@ -171,6 +171,7 @@ type Offer struct {
 	Inputs     []Input           `cbor:"12,keyasint,omitempty"` // artifacts of the job's needs, unpacked after the source in this order
 	Outputs    []model.Output    `cbor:"13,keyasint,omitempty"` // stored after the last step, before Complete
 	LogLimit   int64             `cbor:"14,keyasint,omitempty"` // bytes of log kept; 0: DefaultLogLimit
+	Trust      string            `cbor:"15,keyasint,omitempty"` // new each time that the agent becomes trusted; empty: it is not, or the daemon is older
 }
 
 // Input is a stored artifact that an attempt is given.

@@ -14,6 +14,7 @@ import (
 	"github.com/forgeyard/forgeyard/fsm"
 	"github.com/forgeyard/forgeyard/roles/internal/query"
 	"github.com/forgeyard/forgeyard/roles/source/internal/git"
+	"github.com/forgeyard/forgeyard/roles/source/model"
 )
 
 // The codes of the findings.
@@ -83,7 +84,40 @@ func (a API) Findings(ctx context.Context) (found []health.Finding) {
 		}
 		found = append(found, f)
 	}
+	if repositories > 0 {
+		found = append(found, a.exposedReleases(ctx)...)
+	}
 	return found
+}
+
+// exposedSQL lists the repositories that release without the protection of a trusted agent: those from before feature
+// version 5, and those whose newest release, or a later build, has had the warning under the present rights.
+const exposedSQL = `
+SELECT name, detail FROM (
+  SELECT r.name, CASE WHEN $2 AND r.rights->'releases' <> '[]' AND NOT (r.rights @> '{"prefer_trusted": true}' OR r.rights @> '{"require_trusted": true}')
+    THEN 'it was added before releases were built on trusted agents; change that with: forgeyard repo set ' || r.name || ' --require-trusted'
+    ELSE (SELECT CASE WHEN b.checked_rights = md5(r.rights::text || r.default_branch) THEN 'build ' || b.number || ': ' || b.warning END
+            FROM (SELECT number, checked_rights, releases, (SELECT min(w) FROM unnest(warnings) w WHERE strpos(w, $1) > 0) AS warning
+                    FROM forge.builds WHERE repository_id = r.id ORDER BY number DESC LIMIT 100) b
+           WHERE b.warning IS NOT NULL OR b.releases <> '[]' ORDER BY b.number DESC LIMIT 1) END AS detail
+    FROM forge.repositories r WHERE r.removed_at IS NULL) e
+ WHERE detail IS NOT NULL ORDER BY name`
+
+func (a API) exposedReleases(ctx context.Context) []health.Finding {
+	var exposed []struct{ Repository, Detail string }
+	err := a.Store.Batch(ctx, func(b *pgx.Batch) {
+		query.Structs(b, &exposed, exposedSQL, "("+model.CodeExposed+")", a.View().Feature >= fsm.Feature5)
+	})
+	if err != nil {
+		a.Logger.Warn("cannot read which releases are built without a trusted agent", "err", err)
+	}
+	if len(exposed) == 0 {
+		return nil
+	}
+	return []health.Finding{{
+		Code: model.CodeExposed, Severity: health.SeverityWarning, Summary: fmt.Sprintf("repositories whose releases other branches could change: %d", len(exposed)),
+		Evidence: fmt.Sprintf("%s: %.500s", exposed[0].Repository, exposed[0].Detail), Fix: "forgeyard explain " + model.CodeExposed,
+	}}
 }
 
 var (

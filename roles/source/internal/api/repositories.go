@@ -15,6 +15,7 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/forgeyard/forgeyard/cluster/access"
+	"github.com/forgeyard/forgeyard/fsm"
 	"github.com/forgeyard/forgeyard/roles/events"
 	"github.com/forgeyard/forgeyard/roles/internal/query"
 	"github.com/forgeyard/forgeyard/roles/source/internal/forge"
@@ -91,7 +92,7 @@ func (a API) add(w http.ResponseWriter, r *http.Request) (status int, repo model
 	}
 	ctx, f := r.Context(), a.Forges[in.Forge]
 	describe(ctx, in.Name, in)
-	if err := cmp.Or(model.CheckRepositoryName(in.Name), mayGrant(access.CallerOf(ctx), in.Rights), a.available()); err != nil {
+	if err := cmp.Or(model.CheckRepositoryName(in.Name), a.mayGrant(ctx, in.Rights), a.available()); err != nil {
 		return 0, repo, err
 	}
 	if f == nil {
@@ -110,8 +111,10 @@ func (a API) add(w http.ResponseWriter, r *http.Request) (status int, repo model
 		return 0, repo, model.ErrUnreadable.Because("%s cannot be read: %.600v", f.URL(in.Name), err)
 	}
 	var added int64
+	rights := model.DefaultRights()
+	rights.PreferTrusted = a.View().Feature >= fsm.Feature5 // an older coordinator would ignore it
 	err = a.Store.Batch(ctx, func(b *pgx.Batch) {
-		query.Affected(b, &added, addSQL, in.Name, in.Forge, model.DefaultRights(), in.Rights, caller(r), !access.CallerOf(ctx).May(access.RepoManage))
+		query.Affected(b, &added, addSQL, in.Name, in.Forge, rights, in.Rights, caller(r), !access.CallerOf(ctx).May(access.RepoManage))
 	})
 	if err == nil {
 		repo, err = a.repository(ctx, in.Name)
@@ -190,7 +193,7 @@ func (a API) set(w http.ResponseWriter, r *http.Request) (_ int, repo model.Repo
 		return 0, repo, err
 	}
 	describe(ctx, name, in)
-	if err = mayGrant(access.CallerOf(ctx), in); err == nil {
+	if err = a.mayGrant(ctx, in); err == nil {
 		_, err = a.repository(ctx, name)
 	}
 	if err == nil {

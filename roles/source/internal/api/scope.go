@@ -4,10 +4,13 @@ package api
 
 import (
 	"cmp"
+	"context"
 	"net/http"
 	"strings"
 
+	"github.com/forgeyard/forgeyard/cluster"
 	"github.com/forgeyard/forgeyard/cluster/access"
+	"github.com/forgeyard/forgeyard/fsm"
 	"github.com/forgeyard/forgeyard/roles/source/model"
 )
 
@@ -38,7 +41,16 @@ func (a API) scopeOf(method, pattern string) *access.Scope {
 }
 
 // mayGrant keeps whoever manages repositories from giving builds a right that they lack themselves.
-func mayGrant(who access.Caller, in model.RightsRequest) error {
+func (a API) mayGrant(ctx context.Context, in model.RightsRequest) error {
+	who := access.CallerOf(ctx)
+	if in.RequireTrusted != nil {
+		if err := cluster.RequireFeature(a.View().View, fsm.Feature5, "require-trusted"); err != nil {
+			return err
+		}
+		if !*in.RequireTrusted && !who.May(access.RepoManage) {
+			return model.ErrRight.Because("giving up the trusted agent needs %s without a limit", access.RepoManage).Hinted("ask an admin")
+		}
+	}
 	if !who.May(access.RepoManage) && (in.Pool != nil || in.ForkPool != nil || in.Secrets != nil) {
 		return model.ErrRight.Because("pools and secrets belong to the whole fleet, so changing them needs %s without a limit", access.RepoManage).Hinted("ask an admin")
 	}

@@ -60,8 +60,8 @@ func queueChecked(q *pgx.Batch, b build) {
 	q.Queue(`UPDATE forge.builds SET checked_rights = $2 WHERE id = $1`, b.ID, b.RightsDigest)
 }
 
-// checkRightsNow reads the rights anew, because fetching and packing can take minutes.
-func (c *Coordinator) checkRightsNow(ctx context.Context, g cluster.RoleGuard, b build, plan model.Plan) error {
+// checkRightsNow reads the rights into b anew, because fetching and packing can take minutes.
+func (c *Coordinator) checkRightsNow(ctx context.Context, g cluster.RoleGuard, b *build, plan model.Plan) error {
 	err := c.fenced(ctx, g, func(q *pgx.Batch) {
 		q.Queue(`SELECT rights, default_branch FROM forge.repositories WHERE id = $1`, b.RepositoryID).QueryRow(func(row pgx.Row) error {
 			b.Rights = model.Rights{}

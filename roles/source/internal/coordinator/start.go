@@ -63,6 +63,11 @@ func (c *Coordinator) start(ctx, calls context.Context, g cluster.RoleGuard, b b
 		}
 		c.At(Submitted)
 	}
+	exposure, err := c.exposureWarnings(ctx, g, b)
+	if err != nil {
+		return err
+	}
+	warnings = append(warnings, exposure...)
 	return c.write(ctx, g, func(q *pgx.Batch) {
 		q.Queue(`UPDATE forge.builds SET run_id = $2, warnings = warnings || $3::text[] WHERE id = $1`, b.ID, b.Run, storable(warnings))
 		queueState(q, b, model.Running, "")
@@ -122,7 +127,7 @@ func (c *Coordinator) submit(ctx, calls context.Context, g cluster.RoleGuard, b 
 		return "", nil, unlessLasting(err, model.Failed, "the commit cannot be a job's source")
 	}
 	c.At(Packed)
-	if err := c.checkRightsNow(ctx, g, b, plan); err != nil {
+	if err := c.checkRightsNow(ctx, g, &b, plan); err != nil {
 		return "", nil, err
 	}
 	if err := errors.Join(g.Check(), calls.Err()); err != nil { // the submission itself is not fenced
@@ -133,7 +138,7 @@ func (c *Coordinator) submit(ctx, calls context.Context, g cluster.RoleGuard, b 
 	if b.HasPlan && mutant.Planted(mutant.BuildSubmittedTwice) {
 		key += fmt.Sprint(":", g.Epoch())
 	}
-	run, err = c.Runs.SubmitConfined(b.repository().as(ctx), plan.Run, key, plan.Confinement, b.Rerun)
+	run, err = c.Runs.SubmitProtected(b.repository().as(ctx), plan.Run, key, plan.Confinement, b.Rerun, protectionOf(plan, b.Rights))
 	switch {
 	case errors.Is(err, runner.ErrKeyReused): // a predecessor has submitted it, packed by another build of the daemon
 		run, err = c.findRun(ctx, b)

@@ -18,6 +18,7 @@ const rightsHelp = "REFS is branch:PATTERN, tag:PATTERN or default-branch. A bar
 type rightsFlags struct {
 	labels, submodules, secrets, releases []string
 	queue, pool, forkPool                 string
+	requireTrusted                        bool
 }
 
 func (f *rightsFlags) add(c *cobra.Command) {
@@ -29,6 +30,7 @@ func (f *rightsFlags) add(c *cobra.Command) {
 	flags.StringVar(&f.queue, "queue", "", "the queue of its runs")
 	flags.StringVar(&f.pool, "pool", "", "the pool of agents that runs its builds")
 	flags.StringVar(&f.forkPool, "fork-pool", "", "the pool of agents that runs the pull requests of forks; without one they are not built")
+	flags.BoolVar(&f.requireTrusted, "require-trusted", false, "the jobs that make a release wait for a trusted agent, even if none can run them; =false undoes it")
 }
 
 // request returns the rights whose flags were given.
@@ -53,6 +55,7 @@ func (f *rightsFlags) request(c *cobra.Command) (r model.RightsRequest, err erro
 	r = model.RightsRequest{
 		Releases: ifGiven(c, "release", releases), Secrets: ifGiven(c, "secrets", secrets), Submodules: ifGiven(c, "submodule", nonEmpty(f.submodules)),
 		Labels: ifGiven(c, "label", nonEmpty(f.labels)), Queue: ifGiven(c, "queue", f.queue), Pool: ifGiven(c, "pool", f.pool), ForkPool: ifGiven(c, "fork-pool", f.forkPool),
+		RequireTrusted: ifGiven(c, "require-trusted", f.requireTrusted),
 	}
 	return r, r.Check()
 }
@@ -81,8 +84,19 @@ func rightsFacts(r model.Rights) [][2]string {
 	if r.ForkPool != "" {
 		forks = "built after approval, in the pool " + r.ForkPool
 	}
+	var builtOn string
+	switch {
+	case r.RequireTrusted:
+		builtOn = "only a trusted agent"
+	case len(r.Releases) == 0:
+	case r.PreferTrusted:
+		builtOn = "a trusted agent, if one fits"
+	default:
+		builtOn = "any agent; see --require-trusted"
+	}
 	return [][2]string{
 		{"releases", cmp.Or(strings.Join(releases, "  "), "no ref may release")}, {"secrets", cmp.Or(strings.Join(secrets, "  "), "no ref gets secrets")},
 		{"forks", forks}, {"submodules", strings.Join(r.Submodules, ", ")}, {"labels", strings.Join(r.Labels, ", ")}, {"queue", r.Queue}, {"pool", r.Pool},
+		{"built on", builtOn},
 	}
 }

@@ -1,0 +1,68 @@
+// Keeping the jobs that make a release away from other branches, and the warning of a build where that is not done.
+
+package coordinator
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/forgeyard/forgeyard/cluster"
+	runs "github.com/forgeyard/forgeyard/roles/runner/model"
+	"github.com/forgeyard/forgeyard/roles/source/model"
+)
+
+func protectionOf(plan model.Plan, rights model.Rights) runs.Protection {
+	p := runs.Protection{Prefer: rights.PreferTrusted, Require: rights.RequireTrusted}
+	for _, r := range plan.Releases {
+		for _, file := range r.Files {
+			job, _ := model.SplitOutput(file)
+			p.Released = append(p.Released, job)
+		}
+	}
+	return p
+}
+
+// exposureWarnings reads the stored run, so its answer also holds for a run that a predecessor has submitted.
+func (c *Coordinator) exposureWarnings(ctx context.Context, g cluster.RoleGuard, b build) ([]string, error) {
+	plan, _, err := c.storedPlan(ctx, g, b)
+	if err != nil {
+		return nil, err
+	}
+	if len(plan.Releases) == 0 && !slices.ContainsFunc(plan.Run.Jobs, func(j runs.JobSpec) bool { return len(j.Secrets) > 0 }) {
+		return nil, nil
+	}
+	exposed, err := c.Runs.ExposedJobs(ctx, b.Run, protectionOf(plan, b.Rights).Released)
+	if err != nil || len(exposed) == 0 {
+		return nil, err
+	}
+	return []string{b.exposureWarning(exposed, plan.Confinement.NoSecrets)}, nil
+}
+
+func (b build) exposureWarning(jobs []string, noSecrets bool) string {
+	var why string
+	switch {
+	case noSecrets:
+		why = fmt.Sprintf("%s has no right to secrets, so no trusted agent takes it; grant that with: %s", b.Ref.Short(), b.grantSecretsCommand())
+	case !b.Rights.PreferTrusted && !b.Rights.RequireTrusted:
+		why = "the repository was added before releases were built on trusted agents; change that with: forgeyard repo set " + b.Name + " --require-trusted"
+	default:
+		why = "no trusted agent of its pool has the labels and secret files for that; see: forgeyard agents trust --help"
+	}
+	return fmt.Sprintf("%.120s may run on agents where other branches can change what is built (%s): %s", strings.Join(jobs, ", "), model.CodeExposed, why)
+}
+
+// grantSecretsCommand repeats the present rights, because the flag replaces the whole list. It adds the pattern that lets the ref release.
+func (b build) grantSecretsCommand() string {
+	rights := slices.Clone(b.Rights.Secrets)
+	if i := slices.IndexFunc(b.Rights.Releases, func(r model.ReleaseRight) bool { return r.Refs.Matches(b.Ref, b.DefaultBranch) }); i >= 0 {
+		rights = append(rights, model.SecretRight{Refs: b.Rights.Releases[i].Refs})
+	}
+	command := "forgeyard repo set " + b.Name
+	for _, r := range rights {
+		value := strings.TrimSuffix(string(r.Refs)+"="+strings.Join(r.Names, ","), "=")
+		command += " --secrets '" + strings.ReplaceAll(value, "'", `'\''`) + "'"
+	}
+	return command
+}
