@@ -1,6 +1,7 @@
 #!/bin/bash
 # Test hosts with real systemd, sshd and sudo. Each is a set of namespaces over an overlay of one Debian folder, on a
-# bridge in a network namespace that has no way out. It needs root. LAB is a scratch folder, and BASE the Debian folder.
+# bridge in a network namespace that has no way out. It needs root. LAB is a scratch folder, BASE the Debian folder, and
+# PACKAGES what that has besides the usual ones.
 set -eu
 cgroups=/sys/fs/cgroup
 [ ! -d $cgroups/unified ] || cgroups=$cgroups/unified
@@ -17,7 +18,7 @@ base) # takes minutes, so the folder is kept
 	rm -rf "$BASE"
 	mkdir -p "$BASE"
 	mirror=$(apt-get indextargets --format '$(REPO_URI)' 'Origin: Debian' 'Label: Debian' | head -1)
-	debootstrap --variant=minbase --include=systemd,systemd-sysv,dbus,openssh-server,openssh-client,sudo,iproute2,procps,curl,ca-certificates,libpam-systemd,busybox,git \
+	debootstrap --variant=minbase --include=systemd,systemd-sysv,dbus,openssh-server,openssh-client,sudo,iproute2,procps,curl,ca-certificates,libpam-systemd,busybox,git${PACKAGES:+,$PACKAGES} \
 		bookworm "$BASE" $mirror >"$BASE.log"
 	# These units would change the machine itself, or fail without its devices.
 	for unit in systemd-{sysctl,binfmt,modules-load,pstore,random-seed,remount-fs}.service proc-sys-fs-binfmt_misc.automount \
@@ -63,8 +64,8 @@ inside)
 	mount -t sysfs -o ro sysfs sys
 	mount -t cgroup2 cgroup2 sys/fs/cgroup
 	mount -t tmpfs -o mode=755 tmpfs dev
-	mkdir dev/{pts,shm}
-	for device in null:1:3 zero:1:5 full:1:7 random:1:8 urandom:1:9 tty:5:0; do
+	mkdir dev/{pts,shm,net}
+	for device in null:1:3 zero:1:5 full:1:7 random:1:8 urandom:1:9 tty:5:0 net/tun:10:200; do
 		IFS=: read -r name major minor <<<$device
 		mknod -m 666 "dev/$name" c "$major" "$minor"
 	done

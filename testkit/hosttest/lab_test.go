@@ -31,14 +31,16 @@ type lab struct {
 	env []string
 }
 
-func newLab(t *testing.T) *lab {
+// newLab makes a lab whose hosts have these Debian packages besides the usual ones.
+func newLab(t *testing.T, packages ...string) *lab {
 	require.Zero(t, os.Geteuid(), "the hosts are made of namespaces and mounts, which needs root")
 	cache, err := os.UserCacheDir()
 	require.NoError(t, err)
 	dir, err := os.MkdirTemp("", "forgeyard-lab-")
 	require.NoError(t, err)
 	require.NoError(t, os.Chmod(dir, 0o755))
-	l := &lab{t, dir, append(os.Environ(), "LAB="+dir, "BASE="+filepath.Join(cache, "forgeyard", "host-base"))}
+	base := filepath.Join(cache, "forgeyard", strings.Join(append([]string{"host-base"}, packages...), "-"))
+	l := &lab{t, dir, append(os.Environ(), "LAB="+dir, "BASE="+base, "PACKAGES="+strings.Join(packages, ","))}
 	l.must(l.script("base"))
 	l.must(l.script("net"))
 	t.Cleanup(func() {

@@ -61,15 +61,20 @@ func (l *lab) startGitea() {
 	l.await("curl -sf http://10.0.0.1:3000/api/v1/version")
 }
 
-func TestSecretsAreSetOnce(t *testing.T) {
-	l := newLab(t)
-	l.boot(11, agent, web)
+// installWithForge installs a daemon, an agent and a deploy host with the defaults of init, and gives them a forge.
+func (l *lab) installWithForge() {
 	l.startGitea()
 	l.run(forge + `forgeyard init --host 10.0.0.11 --agent 10.0.0.21 --deploy-host 10.0.0.31 --cas file:///mnt/shared/forgeyard \
     --postgres postgres://admin:PASSWORD@db.example.org/postgres
 forge users/acme/tokens '{"name": "ci", "scopes": ["all"]}' | sed 's/.*"sha1":"\([^"]*\)".*/\1/' >fleet/files/daemon/gitea.token
 sed -i 's|^    log:|    source: (forges: [Gitea(name: "work", url: "http://10.0.0.1:3000", token: File("/etc/forgeyard/gitea.token"), poll: "1s")]),\n&|' fleet/settings.ron
 forgeyard fleet apply`)
+}
+
+func TestSecretsAreSetOnce(t *testing.T) {
+	l := newLab(t)
+	l.boot(11, agent, web)
+	l.installWithForge()
 
 	t.Log("one machine builds main with the secret, and a pull request without it")
 	l.run(forge + `echo canary-of-the-build | forgeyard secret set NPM_TOKEN --repo acme/shop
