@@ -6,11 +6,7 @@
 package supervisor
 
 import (
-	"context"
-	"fmt"
 	"os"
-	"os/exec"
-	"strings"
 	"syscall"
 	"time"
 )
@@ -31,9 +27,7 @@ const (
 	// runtimeFailed is the lowest exit status with which a client reports a failure of its own.
 	runtimeFailed = 125
 	// cleanupGrace is how long the runtime's helpers may go on after the client has exited.
-	cleanupGrace  = 2 * time.Second
-	removeTimeout = 30 * time.Second
-	removeTries   = 3
+	cleanupGrace = 2 * time.Second
 )
 
 // client is the state of a Container's client.
@@ -76,21 +70,4 @@ func HoldsLifeline(file string) bool {
 	}
 	defer f.Close()
 	return syscall.Flock(int(f.Fd()), syscall.LOCK_SH|syscall.LOCK_NB) != nil
-}
-
-// RemoveContainer runs a Container's Remove command. A runtime whose helpers were killed may need a
-// second try, because the first only brings its records up to date.
-func RemoveContainer(remove, env []string) (err error) {
-	ctx, cancel := context.WithTimeout(context.Background(), removeTimeout)
-	defer cancel()
-	for range removeTries {
-		cmd := exec.CommandContext(ctx, remove[0], remove[1:]...)
-		cmd.Dir, cmd.Env, cmd.WaitDelay = "/", env, time.Second
-		out, failed := cmd.CombinedOutput()
-		if failed == nil || strings.Contains(strings.ToLower(string(out)), "no such container") {
-			return nil
-		}
-		err = fmt.Errorf("the container cannot be removed: %w: %s", failed, strings.TrimSpace(string(out)))
-	}
-	return err
 }

@@ -20,6 +20,8 @@ import (
 	"runtime"
 	"syscall"
 	"time"
+
+	runtimeclient "github.com/forgeyard/forgeyard/roles/internal/container/client"
 )
 
 // The supervisor's own file descriptors.
@@ -57,12 +59,6 @@ type Task struct {
 	Terminal bool `json:"terminal,omitempty"`
 	// Again lets the supervisor stay for another task, or decline this one; see End.
 	Again bool `json:"again,omitempty"`
-}
-
-// Step is one command of a Task.
-type Step struct {
-	Name string   `json:"name,omitempty"`
-	Argv []string `json:"argv"`
 }
 
 // Shell runs a script that has no #! line.
@@ -131,7 +127,7 @@ func Supervise() error {
 		}
 		s.run(orders)
 		if s.client != nil && !s.client.removed {
-			if err := RemoveContainer(s.client.Remove, s.task.Env); err != nil {
+			if err := runtimeclient.Remove(s.client.Remove, s.task.Env); err != nil {
 				s.end.Err = err.Error()
 			}
 		}
@@ -238,7 +234,7 @@ func (s *supervisor) run(orders <-chan Order) {
 	}
 	s.advance()
 	for {
-		if childless := s.reap(); childless && (s.dying || s.stopping) {
+		if childless := s.reap(); (s.dying || s.stopping) && (childless || s.client != nil && s.pid == 0 && onlySharedHelpersLeft()) {
 			return
 		}
 		select {
@@ -269,7 +265,7 @@ func (s *supervisor) run(orders <-chan Order) {
 		case <-s.children:
 		case <-s.watch.due():
 			if s.dying {
-				killTree()
+				killTree(s.client != nil)
 				s.watch.again(killEvery)
 			} else if broken := s.watch.check(); broken != "" {
 				s.kill(broken)
@@ -425,7 +421,7 @@ func (s *supervisor) kill(limit string) {
 	if s.pid != 0 {
 		_ = syscall.Kill(-s.pid, syscall.SIGKILL) // not reaped yet: the group is its own
 	}
-	killTree()
+	killTree(s.client != nil)
 	s.watch.again(killEvery)
 }
 

@@ -92,13 +92,14 @@ func DeadlineIn(d time.Duration) int64 { return int64(d - untilMono(0)) }
 const stopRounds = 16
 
 // killTree kills every descendant. All are stopped before one is killed: a tree
-// that forks faster than it is killed would outlive it otherwise.
-func killTree() {
+// that forks faster than it is killed would outlive it otherwise. With spareShared,
+// the helpers that Podman shares between containers stay.
+func killTree(spareShared bool) {
 	stopped := map[int]bool{}
 	for range stopRounds {
 		fresh := 0
 		for pid := range descendants(os.Getpid(), math.MaxInt) {
-			if !stopped[pid] {
+			if !stopped[pid] && (!spareShared || !isSharedHelper(pid)) {
 				stopped[pid] = true
 				fresh++
 				signalIn(stopped, pid, unix.SIGSTOP)
@@ -247,7 +248,7 @@ func killOnce(marks []string, bound time.Duration) (found, unclear bool, err err
 		case starting:
 			unclear = true
 			continue
-		case !has:
+		case !has, isSharedHelper(pid):
 			continue
 		}
 		fd, err := unix.PidfdOpen(pid, 0)

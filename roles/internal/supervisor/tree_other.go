@@ -31,7 +31,9 @@ func (settings) unchanged() bool { return false }
 
 func (settings) changed() bool { return false }
 
-func killTree() {}
+func killTree(bool) {}
+
+func onlySharedHelpersLeft() bool { return false }
 
 func terminateTree(group int) { _ = syscall.Kill(-group, syscall.SIGTERM) }
 

@@ -18,6 +18,9 @@ import (
 	"strings"
 
 	"github.com/klauspost/compress/zstd"
+	"github.com/opencontainers/go-digest"
+	"github.com/opencontainers/image-spec/specs-go"
+	v1 "github.com/opencontainers/image-spec/specs-go/v1"
 
 	"github.com/forgeyard/forgeyard/roles/release/model"
 )
@@ -28,10 +31,7 @@ type Put func(io.Reader) (model.File, error)
 // ErrNoImage begins the errors that lie with the archive.
 var ErrNoImage = errors.New("it is not what podman save or docker save writes")
 
-const (
-	maxManifest = 1 << 20
-	mediaType   = "application/vnd.oci.image."
-)
+const maxManifest = 1 << 20
 
 var gzipMagic, zstdMagic = []byte{0x1f, 0x8b}, []byte{0x28, 0xb5, 0x2f, 0xfd}
 
@@ -114,21 +114,6 @@ func read(archive io.Reader, put Put) (entries map[string]entry, manifest []byte
 	return nil, nil, fmt.Errorf("%w: %w", ErrNoImage, err)
 }
 
-type descriptor struct {
-	MediaType string `json:"mediaType"`
-	Digest    string `json:"digest"`
-	Size      int64  `json:"size"`
-}
-
-// document is the manifest of an image, or an index.
-type document struct {
-	SchemaVersion int          `json:"schemaVersion"`
-	MediaType     string       `json:"mediaType"`
-	Config        descriptor   `json:"config,omitzero"`
-	Layers        []descriptor `json:"layers,omitempty"`
-	Manifests     []descriptor `json:"manifests,omitempty"`
-}
-
 func fromDocker(entries map[string]entry, manifest []byte, put Put) (files []model.File, err error) {
 	var images []struct {
 		Config string
@@ -139,11 +124,11 @@ func fromDocker(entries map[string]entry, manifest []byte, put Put) (files []mod
 	} else if len(images) != 1 {
 		return nil, fmt.Errorf("%w for one image: it has %d", ErrNoImage, len(images))
 	}
-	blob := func(f model.File, kind string) descriptor {
+	blob := func(f model.File, mediaType string) v1.Descriptor {
 		if f.Name = "blobs/" + strings.Replace(f.Digest.String(), ":", "/", 1); !slices.Contains(files, f) {
 			files = append(files, f)
 		}
-		return descriptor{mediaType + kind, f.Digest.String(), f.Size}
+		return v1.Descriptor{MediaType: mediaType, Digest: digest.Digest(f.Digest.String()), Size: f.Size}
 	}
 	find := func(name string) entry {
 		e := entries[path.Clean(name)]
@@ -162,13 +147,15 @@ func fromDocker(entries map[string]entry, manifest []byte, put Put) (files []mod
 		f.Name = name
 		return f
 	}
-	image := document{SchemaVersion: 2, MediaType: mediaType + "manifest.v1+json", Config: blob(find(images[0].Config).File, "config.v1+json")}
+	version := specs.Versioned{SchemaVersion: 2}
+	image := v1.Manifest{Versioned: version, MediaType: v1.MediaTypeImageManifest, Config: blob(find(images[0].Config).File, v1.MediaTypeImageConfig)}
 	for _, name := range images[0].Layers {
 		e := find(name)
-		image.Layers = append(image.Layers, blob(e.File, "layer.v1.tar"+e.compression))
+		image.Layers = append(image.Layers, blob(e.File, v1.MediaTypeImageLayer+e.compression))
 	}
 	text, _ := json.Marshal(image) // only strings and numbers, as the next
-	text, _ = json.Marshal(document{SchemaVersion: 2, MediaType: mediaType + "index.v1+json", Manifests: []descriptor{blob(store("", text), "manifest.v1+json")}})
+	manifests := []v1.Descriptor{blob(store("", text), v1.MediaTypeImageManifest)}
+	text, _ = json.Marshal(v1.Index{Versioned: version, MediaType: v1.MediaTypeImageIndex, Manifests: manifests})
 	files = append(files, store("index.json", text), store("oci-layout", []byte(`{"imageLayoutVersion":"1.0.0"}`)))
 	return files, err
 }

@@ -28,7 +28,8 @@ type Task struct {
 	Life             *Lifeline // may be nil
 	Image            string    // what Containers runs the steps in
 
-	network string // the container whose network its containers join; empty: each has its own
+	network      string // the name of its containers' network; empty: the runtime's default
+	firstService string // the container whose network its other containers join
 }
 
 func (t Task) root() string { return cmp.Or(t.Root, t.Dir) }

@@ -14,6 +14,7 @@ import (
 	"syscall"
 	"time"
 
+	"github.com/forgeyard/forgeyard/roles/internal/container/client"
 	"github.com/forgeyard/forgeyard/roles/internal/supervisor"
 )
 
@@ -182,7 +183,7 @@ func (s *supervised) wait(ctx context.Context, p Process, t Task, work superviso
 			// Its descendants were reparented, so only their environment still identifies them.
 			left = supervisor.KillByLease([]string{t.Lease}, KillTimeout)
 			if work.Container != nil {
-				left = errors.Join(left, supervisor.RemoveContainer(work.Container.Remove, work.Env))
+				left = errors.Join(left, client.Remove(work.Container.Remove, work.Env))
 			}
 		}
 	}

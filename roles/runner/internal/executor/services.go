@@ -7,11 +7,9 @@ package executor
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"io"
 	"maps"
-	"net"
 	"os"
 	"path/filepath"
 	"slices"
@@ -19,22 +17,26 @@ import (
 	"strings"
 	"time"
 
+	"github.com/forgeyard/forgeyard/roles/internal/container"
 	"github.com/forgeyard/forgeyard/roles/internal/supervisor"
 	"github.com/forgeyard/forgeyard/roles/runner/model"
 	"github.com/forgeyard/forgeyard/transport/backoff"
 )
 
 const (
-	listenTimeout  = 5 * time.Minute // from a container's start; pulling its image counts only against the job's timeout
-	keptServiceLog = 1 << 20         // bytes at the end of a service's output
-	loopback       = "127.0.0.1"
+	listenTimeout = 5 * time.Minute // from a container's start; pulling its image counts only against the job's timeout
+	// loopbackPatience is how long a service may listen only on its own loopback before that counts as its real server.
+	// Database images listen there while they initialize, and then start again.
+	loopbackPatience = 2 * time.Minute
+	keptServiceLog   = 1 << 20 // bytes at the end of a service's output
+	loopback         = "127.0.0.1"
 )
 
 // service is one that has been started.
 type service struct {
 	model.Service
 	name, container string
-	pid             string
+	pid             int
 	stop            context.CancelFunc
 	ended           chan struct{}
 	// These are valid once ended is closed.
@@ -45,6 +47,11 @@ type service struct {
 // RunWithServices starts the services, lets steps run the task once all of them listen, and then removes them and
 // writes their logs.
 func (c *Containers) RunWithServices(ctx context.Context, t Task, wanted map[string]model.Service, steps Executor, output io.Writer) Exit {
+	release, err := c.giveNetwork(ctx, &t)
+	if err != nil {
+		return Exit{Err: err}
+	}
+	defer release()
 	var started []*service
 	defer func() {
 		for _, s := range slices.Backward(started) { // the first has the network of the others
@@ -57,27 +64,24 @@ func (c *Containers) RunWithServices(ctx context.Context, t Task, wanted map[str
 		if err := c.startService(ctx, t, s, wanted); err != nil {
 			return Exit{Err: fmt.Errorf("the service %s cannot be started: %w", name, err)}
 		}
-		if started = append(started, s); t.network == "" {
-			t.network = s.container
+		if started = append(started, s); t.firstService == "" {
+			t.firstService = s.container
 		}
-		if err := s.await(ctx, func() bool { return c.findProcess(ctx, s) }); err != nil {
+		if err := s.await(ctx, func() bool { s.pid = c.runtime.PID(ctx, s.container); return s.pid != 0 }); err != nil {
 			return Exit{Err: err}
 		}
 	}
 	for _, s := range started {
-		waiting, cancel := context.WithTimeoutCause(ctx, listenTimeout, fmt.Errorf("the service %s does not listen on port %d after %s", s.name, s.Port, listenTimeout))
-		err := s.await(waiting, s.listens)
-		cancel()
-		port := strconv.Itoa(s.Port)
+		port, err := s.Port, s.awaitListener(ctx, t.Image != "", output)
 		if err == nil && t.Image == "" {
-			port, err = c.publishedPort(ctx, t.network, s)
+			port, err = c.publishedPort(ctx, t.firstService, s)
 		}
 		if err != nil {
 			return Exit{Err: err}
 		}
 		hostVariable, portVariable := model.ServiceVariables(s.name)
-		t.Env[hostVariable], t.Env[portVariable] = loopback, port
-		_, _ = fmt.Fprintf(output, "== service %s: %s=%s %s=%s\n", s.name, hostVariable, loopback, portVariable, port)
+		t.Env[hostVariable], t.Env[portVariable] = loopback, strconv.Itoa(port)
+		_, _ = fmt.Fprintf(output, "== service %s: %s=%s %s=%d\n", s.name, hostVariable, loopback, portVariable, port)
 	}
 	return steps.Run(ctx, t, output)
 }
@@ -97,16 +101,17 @@ func (c *Containers) startService(ctx context.Context, t Task, s *service, all m
 	if err != nil {
 		return err
 	}
-	args := append(c.confined(t, s.container), "--env-file", filepath.Join(dir, "env"))
-	if t.Image == "" && t.network == "" {
+	spec := c.spec(t, s.container, s.Image)
+	spec.EnvFile, spec.Args = filepath.Join(dir, "env"), s.Argv
+	if t.Image == "" && t.firstService == "" {
 		for _, other := range all {
-			args = append(args, "--publish", fmt.Sprintf("%s::%d", loopback, other.Port))
+			spec.Publish = append(spec.Publish, container.Port{Inside: other.Port})
 		}
 	}
 	work := supervisor.Task{
-		Steps: []supervisor.Step{{Argv: slices.Concat(c.runtime, args, c.operatorArgs(t), []string{qualified(s.Image)}, s.Argv)}},
+		Steps: []supervisor.Step{{Argv: c.runtime.RunCommand(spec)}},
 		Env:   append(os.Environ(), "FORGEYARD_LEASE="+t.Lease), Dir: dir,
-		Container: &supervisor.Container{Remove: c.removeCommand(s.container), Processes: ownProcesses},
+		Container: &supervisor.Container{Remove: c.runtime.RemoveCommand(s.container), Processes: ownProcesses},
 	}
 	p := c.process
 	p.Grace = 0 // its data is thrown away
@@ -153,32 +158,31 @@ func (s *service) ending() string {
 	return "killed"
 }
 
-func (c *Containers) findProcess(ctx context.Context, s *service) bool {
-	pid, err := c.ask(ctx, "container", "inspect", "--format", "{{if .State.Running}}{{.State.Pid}}{{end}}", s.container)
-	s.pid = strings.TrimSpace(pid)
-	return err == nil && s.pid != ""
-}
-
-// listens looks at the sockets of the service's network. Connecting would prove nothing: the forwarder of a published
-// port accepts before the service does.
-func (s *service) listens() bool {
-	const listening = "0A"
-	for _, table := range []string{"tcp", "tcp6"} {
-		text, _ := os.ReadFile(filepath.Join("/proc", s.pid, "net", table)) // a service that has ended has none
-		for line := range strings.Lines(string(text)) {
-			if f := strings.Fields(line); len(f) > 3 && f[3] == listening && strings.HasSuffix(f[1], fmt.Sprintf(":%04X", s.Port)) {
-				return true
-			}
+// awaitListener waits until the steps can reach the service. sharesNetwork says that they can reach its loopback.
+func (s *service) awaitListener(ctx context.Context, sharesNetwork bool, output io.Writer) error {
+	timedOut := fmt.Errorf("the service %s does not listen on port %d after %s", s.name, s.Port, listenTimeout)
+	ctx, cancel := context.WithTimeoutCause(ctx, listenTimeout, timedOut)
+	defer cancel()
+	var onLoopbackSince time.Time
+	return s.await(ctx, func() bool {
+		state := container.Listens(s.pid, s.Port)
+		if state != container.OnLoopback {
+			onLoopbackSince = time.Time{}
+			return state == container.Reachable
 		}
-	}
-	return false
+		if onLoopbackSince.IsZero() {
+			onLoopbackSince = time.Now()
+			_, _ = fmt.Fprintf(output, "== service %s listens only on its own loopback; waiting for it to listen on 0.0.0.0:%d\n", s.name, s.Port)
+		}
+		return sharesNetwork && time.Since(onLoopbackSince) > loopbackPatience
+	})
 }
 
-func (c *Containers) publishedPort(ctx context.Context, first string, s *service) (string, error) {
-	address, err := c.ask(ctx, "port", first, fmt.Sprintf("%d/tcp", s.Port))
-	_, port, malformed := net.SplitHostPort(strings.TrimSpace(address))
-	if err = errors.Join(err, malformed); err != nil {
-		return "", fmt.Errorf("the port of the service %s is not published, as with --network none or host in --container-args; give the job an image: %w", s.name, err)
+func (c *Containers) publishedPort(ctx context.Context, first string, s *service) (int, error) {
+	port, err := c.runtime.PublishedPort(ctx, first, s.Port)
+	if err != nil {
+		return 0, fmt.Errorf("the port of the service %s is not published, as with --network none or host in --container-args; give the job an image: %w",
+			s.name, err)
 	}
 	return port, nil
 }
@@ -189,7 +193,7 @@ func (c *Containers) endService(s *service, output io.Writer) {
 	case <-s.ended:
 		note = ", which has ended by itself (" + s.ending() + ")"
 		// It could not remove itself while others had its network.
-		if err := supervisor.RemoveContainer(c.removeCommand(s.container), os.Environ()); err != nil {
+		if err := c.runtime.Remove(s.container); err != nil {
 			note += "; " + err.Error()
 		}
 	default:
@@ -220,20 +224,4 @@ func (l *lastBytes) lines() []byte {
 		return append(l.text, '\n')
 	}
 	return l.text
-}
-
-// operatorArgs are the operator's options of the run command. A container that joins another's network takes none about networks.
-func (c *Containers) operatorArgs(t Task) (args []string) {
-	if t.network == "" {
-		return c.runArgs
-	}
-	for i := 0; i < len(c.runArgs); i++ {
-		flag, _, joined := strings.Cut(c.runArgs[i], "=")
-		if !slices.Contains([]string{"--network", "--net", "--dns", "--dns-search", "--dns-option", "--add-host"}, flag) {
-			args = append(args, c.runArgs[i])
-		} else if !joined {
-			i++
-		}
-	}
-	return append(args, "--network", "container:"+t.network)
 }

@@ -11,14 +11,13 @@ import (
 	"fmt"
 	"io/fs"
 	"os"
-	"os/exec"
 	"path/filepath"
 	"slices"
 	"strconv"
 	"strings"
 	"sync"
-	"time"
 
+	"github.com/forgeyard/forgeyard/roles/internal/container"
 	"github.com/forgeyard/forgeyard/roles/internal/supervisor"
 	"github.com/forgeyard/forgeyard/roles/service/internal/host/keeper"
 )
@@ -26,9 +25,6 @@ import (
 const (
 	ownerLabel = "forgeyard.keeper"
 	insideData = "/forgeyard/data"
-	// runtimeFailed is the exit status with which a client says that it has started no container.
-	runtimeFailed  = 125
-	runtimeTimeout = time.Minute
 )
 
 // containers is a keeper's use of the container runtime.
@@ -38,14 +34,8 @@ type containers struct {
 	runArgs []string
 
 	mu       sync.Mutex
-	found    runtime
+	found    *container.Runtime
 	launches launcher
-}
-
-// runtime is a container runtime that has answered.
-type runtime struct {
-	argv              []string
-	docker, oldPodman bool
 }
 
 // UseRuntime names the container runtime and further options of its run command. It removes the containers that an
@@ -71,12 +61,10 @@ func (c *containers) removeLeftovers() error {
 	if err != nil {
 		return err
 	}
-	ctx, cancel := context.WithTimeout(context.Background(), runtimeTimeout)
-	defer cancel()
-	names, err := r.ask(ctx, "/", nil, "ps", "--all", "--format", "{{.Names}}", "--filter", "label="+ownerLabel+"="+c.dir)
-	for name := range strings.FieldsSeq(names) {
+	names, err := r.Names(context.Background(), ownerLabel, c.dir)
+	for _, name := range names {
 		if !c.supervised(name) {
-			err = errors.Join(err, supervisor.RemoveContainer(r.removeCommand(name), os.Environ()))
+			err = errors.Join(err, r.Remove(name))
 		}
 	}
 	entries, _ := os.ReadDir(c.folder())
@@ -100,39 +88,20 @@ func (c *containers) supervised(name string) bool {
 }
 
 // runtime looks again after a failure, since an operator may install one while the keeper runs.
-func (c *containers) runtime() (runtime, error) {
+func (c *containers) runtime() (_ *container.Runtime, err error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if c.found.argv != nil {
+	if c.found != nil {
 		return c.found, nil
 	}
-	r := runtime{argv: slices.Clone(c.command)}
-	if len(r.argv) == 0 {
-		if r.argv = []string{"podman"}; !inPath("podman") && inPath("docker") {
-			r.argv[0] = "docker"
-		}
+	command := c.command
+	if len(command) == 0 {
+		command = []string{container.Default()}
 	}
-	if !inPath(r.argv[0]) {
-		return r, fmt.Errorf("this host has no %s; install Podman or Docker, or name one with the keeper's --container-runtime", r.argv[0])
+	if c.found, err = container.Open(context.Background(), command, c.runArgs); errors.Is(err, container.ErrNotInstalled) {
+		err = fmt.Errorf("this host has no %s; install Podman or Docker, or name one with the keeper's --container-runtime", command[0])
 	}
-	ctx, cancel := context.WithTimeout(context.Background(), runtimeTimeout)
-	defer cancel()
-	version, err := r.ask(ctx, "/", nil, "--version")
-	if err != nil {
-		return r, err
-	}
-	r.docker, r.oldPodman = strings.HasPrefix(version, "Docker"), strings.Contains(version, "version 3.") // Podman's stand-in for docker writes no capital
-	c.found = r
-	return r, nil
-}
-
-func inPath(program string) bool { _, err := exec.LookPath(program); return err == nil }
-
-func (r runtime) removeCommand(name string) []string {
-	if r.docker || r.oldPodman {
-		return slices.Concat(r.argv, []string{"rm", "--force", "--volumes", name})
-	}
-	return slices.Concat(r.argv, []string{"rm", "--force", "--volumes", "--time", "0", name})
+	return c.found, err
 }
 
 // contain turns a task into one that runs the command in a container. finish must be called with the task's result.
@@ -145,8 +114,11 @@ func (m *Machine) contain(ctx context.Context, c keeper.Command, owner account, 
 	}
 	r, noRuntime := m.containers.runtime()
 	first, noLauncher := m.containers.launcher()
-	group, notShared := shareData(c.Data, owner, r)
-	if err = cmp.Or(err, noRuntime, noLauncher, notShared); err != nil {
+	if err = cmp.Or(err, noRuntime, noLauncher); err != nil {
+		return nil, err
+	}
+	group, err := shareData(c.Data, owner, r)
+	if err != nil {
 		return nil, err
 	}
 	name := "forgeyard-" + strings.ToLower(rand.Text())
@@ -158,16 +130,19 @@ func (m *Machine) contain(ctx context.Context, c keeper.Command, owner account, 
 	if len(inside.Argv) == 0 {
 		return nil, errors.New("the image has neither ENTRYPOINT nor CMD; add run to service.yaml")
 	}
-	args := []string{
-		"run", "--rm", "--name", name, "--label", ownerLabel + "=" + m.dir, "--label", "forgeyard.environment=" + c.Env["FORGEYARD_ENVIRONMENT"],
-		"--pull", "never", "--no-healthcheck", "--log-driver", "none", // the runtime's copy of the output would be unmasked and unbounded
-		"--security-opt", "no-new-privileges", "--cap-drop", "MKNOD", "--group-add", strconv.Itoa(group), "--entrypoint", first.argv[0],
-		"--volume", first.dir + ":" + insideLauncher + ":ro,z", "--volume", dir + ":" + supervisor.ContainedDir + ":ro,z", "--volume", c.Data + ":" + insideData + ":z",
+	spec := container.Spec{
+		Name: name, Labels: map[string]string{ownerLabel: m.dir, "forgeyard.environment": c.Env["FORGEYARD_ENVIRONMENT"]},
+		Image: facts.ID, Loaded: true, NoHealthcheck: true, Entrypoint: first.argv[0], Args: first.argv[1:], Groups: []int{group},
+		Interactive: c.Attached != nil, Terminal: c.Attached != nil && c.Attached.Terminal != nil,
+		Mounts: []container.Mount{
+			{Source: first.dir, Target: insideLauncher, ReadOnly: true, Shared: true},
+			{Source: dir, Target: supervisor.ContainedDir, ReadOnly: true, Shared: true},
+			{Source: c.Data, Target: insideData, Shared: true},
+		},
 	}
-	args = append(args, r.streamArgs(c)...)
 	// The image's libraries are for its own programs, and not for the first process.
 	if i := slices.IndexFunc(facts.Config.Env, func(v string) bool { return strings.HasPrefix(v, "LD_PRELOAD=") }); i >= 0 {
-		args, inside.Env = append(args, "--env", "LD_PRELOAD="), append(inside.Env, facts.Config.Env[i])
+		spec.Env, inside.Env = []string{"LD_PRELOAD="}, append(inside.Env, facts.Config.Env[i])
 	}
 	for name, value := range c.Env {
 		inside.Env = append(inside.Env, name+"="+value)
@@ -176,7 +151,7 @@ func (m *Machine) contain(ctx context.Context, c keeper.Command, owner account, 
 		inside.Env = append(inside.Env, "PORT="+strconv.Itoa(c.ImagePort))
 	}
 	if c.Publish != 0 {
-		args = append(args, "--publish", fmt.Sprintf("127.0.0.1:%d:%d", c.Publish, cmp.Or(c.ImagePort, c.Publish)))
+		spec.Publish = []container.Port{{Outside: c.Publish, Inside: cmp.Or(c.ImagePort, c.Publish)}}
 	}
 	text, _ := json.Marshal(inside) // only strings
 	lifeline, file := filepath.Join(dir, supervisor.LifelineFile), filepath.Join(dir, supervisor.ContainedFile)
@@ -184,46 +159,30 @@ func (m *Machine) contain(ctx context.Context, c keeper.Command, owner account, 
 	if err != nil {
 		return nil, errors.Join(err, os.RemoveAll(dir))
 	}
-	task.Steps = []supervisor.Step{{Argv: slices.Concat(r.argv, args, m.containers.runArgs, []string{facts.ID}, first.argv[1:])}}
-	task.Env, task.User, task.Container = os.Environ(), nil, &supervisor.Container{Remove: r.removeCommand(name), Lifeline: lifeline}
+	task.Steps = []supervisor.Step{{Argv: r.RunCommand(spec)}}
+	task.Env, task.User, task.Container = os.Environ(), nil, &supervisor.Container{Remove: r.RemoveCommand(name), Lifeline: lifeline}
 	return func(result error) {
 		var exit keeper.ExitError
 		if exited := errors.As(result, &exit); ctx.Err() != nil || result != nil && !exited { // the client may have ended before it could
-			if err := supervisor.RemoveContainer(r.removeCommand(name), os.Environ()); err != nil {
+			if err := r.Remove(name); err != nil {
 				m.log.Warn("cannot remove a container", "name", name, "err", err)
 			}
-		} else if exit.Code == runtimeFailed { // somebody may have pruned the image
+		} else if exit.Code == container.RunFailed { // somebody may have pruned the image
 			_, _ = m.LoadImage(ctx, *c.Image)
 		}
 		_ = os.RemoveAll(dir) // the next keeper tries again
 	}, nil
 }
 
-func (r runtime) streamArgs(c keeper.Command) (args []string) {
-	if r.oldPodman {
-		args = append(args, "--stop-timeout", "0") // its rm has no --time, and waits as long as this says
-	}
-	if !r.docker {
-		args = append(args, "--http-proxy=false", "--detach-keys=")
-	}
-	if c.Attached != nil {
-		args = append(args, "--interactive")
-	}
-	if c.Attached != nil && c.Attached.Terminal != nil {
-		args = append(args, "--tty")
-	}
-	return args
-}
-
 // shareData lets the environment's group write to its data folder, and returns that group as a container sees it. So the
 // image's user may be any, and the folder keeps its owner.
-func shareData(data string, owner account, r runtime) (group int, err error) {
+func shareData(data string, owner account, r *container.Runtime) (group int, err error) {
 	if group = os.Getegid(); owner.credential != nil {
 		group = int(owner.credential.Gid)
 	}
 	err = errors.Join(os.Chown(data, -1, group), os.Chmod(data, 0o770|fs.ModeSetgid))
-	if !r.docker && os.Geteuid() != 0 {
-		group = 0 // rootless Podman maps the keeper's ids to root
+	if r.Rootless() {
+		group = 0 // a rootless runtime maps the keeper's ids to root
 	}
 	return group, err
 }

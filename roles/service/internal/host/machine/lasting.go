@@ -3,7 +3,6 @@
 package machine
 
 import (
-	"cmp"
 	"context"
 	"encoding/json"
 	"io"
@@ -90,7 +89,10 @@ func (m *Machine) adopt(ctx context.Context, c keeper.Command, s *supervised) er
 	err := m.follow(ctx, c, s, s.process())
 	if s.Container != "" {
 		r, failed := m.containers.runtime()
-		if failed = cmp.Or(failed, supervisor.RemoveContainer(r.removeCommand(s.Container), os.Environ())); failed != nil {
+		if failed == nil {
+			failed = r.Remove(s.Container)
+		}
+		if failed != nil {
 			m.log.Warn("cannot remove a container", "name", s.Container, "err", failed)
 		}
 		_ = os.RemoveAll(m.containers.folder(s.Container)) // the next keeper tries again

@@ -1,6 +1,6 @@
 // An OCI layout as the archive that every version of `docker load` reads.
 
-package machine
+package container
 
 import (
 	"archive/tar"
@@ -10,45 +10,39 @@ import (
 	"io"
 	"io/fs"
 	"os"
-	goruntime "runtime"
+	"runtime"
 	"slices"
 	"strings"
+
+	v1 "github.com/opencontainers/image-spec/specs-go/v1"
 )
 
-type descriptor struct {
-	Digest   string
-	Platform *struct{ Architecture string }
-}
-
-func (d descriptor) path() string { return "blobs/" + strings.Replace(d.Digest, ":", "/", 1) }
-
-// manifest is an index, or the manifest of one image.
-type manifest struct {
-	Manifests []descriptor
-	Config    descriptor
-	Layers    []descriptor
+// BlobPath returns where an OCI layout has a blob.
+func BlobPath(d v1.Descriptor) string {
+	return v1.ImageBlobsDir + "/" + strings.Replace(d.Digest.String(), ":", "/", 1)
 }
 
 // findManifest follows the indexes to the image for this machine's architecture.
-func findManifest(layout fs.FS) (manifest, error) {
+func findManifest(layout fs.FS) (v1.Manifest, error) {
 	const maxDepth = 4
-	name := "index.json"
+	name := v1.ImageIndexFile
 	for range maxDepth {
-		var m manifest
+		var image v1.Manifest
+		var index v1.Index
 		text, err := fs.ReadFile(layout, name)
 		if err == nil {
-			err = json.Unmarshal(text, &m)
+			err = errors.Join(json.Unmarshal(text, &image), json.Unmarshal(text, &index))
 		}
-		if err != nil || m.Config.Digest != "" {
-			return m, err
+		if err != nil || image.Config.Digest != "" {
+			return image, err
 		}
-		i := slices.IndexFunc(m.Manifests, func(d descriptor) bool { return d.Platform == nil || d.Platform.Architecture == goruntime.GOARCH })
+		i := slices.IndexFunc(index.Manifests, func(d v1.Descriptor) bool { return d.Platform == nil || d.Platform.Architecture == runtime.GOARCH })
 		if i < 0 {
 			break
 		}
-		name = m.Manifests[i].path()
+		name = BlobPath(index.Manifests[i])
 	}
-	return manifest{}, fmt.Errorf("the layout has no image for %s", goruntime.GOARCH)
+	return v1.Manifest{}, fmt.Errorf("the layout has no image for %s", runtime.GOARCH)
 }
 
 func writeDockerArchive(out io.Writer, dir, tag string) error {
@@ -60,9 +54,9 @@ func writeDockerArchive(out io.Writer, dir, tag string) error {
 	entry := struct {
 		Config           string
 		RepoTags, Layers []string
-	}{Config: m.Config.path(), RepoTags: []string{tag}}
+	}{Config: BlobPath(m.Config), RepoTags: []string{tag}}
 	for _, layer := range m.Layers {
-		entry.Layers = append(entry.Layers, layer.path())
+		entry.Layers = append(entry.Layers, BlobPath(layer))
 	}
 	text, _ := json.Marshal(entry) // only strings
 	w := tar.NewWriter(out)

@@ -1,6 +1,6 @@
 // The archive that Docker is given in place of a layout.
 
-package machine
+package container
 
 import (
 	"archive/tar"

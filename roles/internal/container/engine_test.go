@@ -1,6 +1,6 @@
 // Runtimes that these tests cannot run: each is a script that answers as its manual says.
 
-package executor
+package container
 
 import (
 	"fmt"
@@ -14,7 +14,8 @@ import (
 
 func TestRuntimesAndTheirLimits(t *testing.T) {
 	rootless := func(cgroups, manager, controllers string) string {
-		return fmt.Sprintf(`{"host": {"cgroupVersion": %q, "cgroupManager": %q, "cgroupControllers": [%s], "security": {"rootless": true}, "idMappings": {"uidmap": [{}, {}]}}}`, cgroups, manager, controllers)
+		return fmt.Sprintf(`{"host": {"cgroupVersion": %q, "cgroupManager": %q, "cgroupControllers": [%s],
+			"security": {"rootless": true}, "idMappings": {"uidmap": [{}, {}]}}}`, cgroups, manager, controllers)
 	}
 	const podman, docker = "podman version 4.3.1", "Docker version 27.1.1, build 6312585"
 	delegated, noBus := rootless("v2", "systemd", `"memory", "pids"`), rootless("v2", "cgroupfs", `"memory", "pids"`)
@@ -27,13 +28,15 @@ func TestRuntimesAndTheirLimits(t *testing.T) {
 		"no subordinate ids": {version: podman, info: strings.Replace(delegated, "{}, {}", "{}", 1), warning: "/etc/subuid", has: "--time 0"},
 		"Podman 3":           {version: "podman version 3.4.4", info: "{}", args: "--cpus 2", has: "--stop-timeout 0", lacks: "--time"},
 		"rootless Docker":    {version: docker, info: `{"SecurityOptions": ["name=rootless"], "PidsLimit": true}`, has: "--user 0:0"},
+		"Docker, a network":  {version: docker, info: "{}", args: "--net=host", has: "--net=host", lacks: "--network own"},
 		"Docker, no cgroups": {version: docker, info: `{"MemoryLimit": false}`, args: "--memory 1g", refusal: "docker info"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			script := filepath.Join(t.TempDir(), "runtime")
 			require.NoError(t, os.WriteFile(script, fmt.Appendf(nil, "case $1 in --version) echo '%s' ;; info) echo '%s' ;; esac", c.version, c.info), 0o600))
-			runtime, err := NewContainers(t.Context(), Process{}, []string{"sh", script}, strings.Fields(c.args))
-			if c.refusal != "" {
+			runtime, err := Open(t.Context(), []string{"sh", script}, strings.Fields(c.args))
+			require.NoError(t, err)
+			if err = runtime.CheckOperatorLimits(); c.refusal != "" {
 				require.ErrorContains(t, err, c.refusal)
 				return
 			}
@@ -41,7 +44,8 @@ func TestRuntimesAndTheirLimits(t *testing.T) {
 			warnings := strings.Join(runtime.Warnings(), " ")
 			require.Contains(t, warnings, c.warning)
 			require.Equal(t, c.warning == "", warnings == "")
-			commands := strings.Join(append(runtime.runCommand(Task{Image: "golang:1.26"}, "name", "step", scriptOf(Task{})), runtime.removeCommand("name")...), " ")
+			spec := Spec{Name: "name", Image: "golang:1.26", AsCaller: true, Threads: 9, Network: "own"}
+			commands := strings.Join(append(runtime.RunCommand(spec), runtime.RemoveCommand("name")...), " ")
 			require.Contains(t, commands, " docker.io/library/golang:1.26 ")
 			require.Contains(t, commands, c.has)
 			if c.lacks != "" {
@@ -49,8 +53,8 @@ func TestRuntimesAndTheirLimits(t *testing.T) {
 			}
 		})
 	}
-	require.Equal(t, "docker.io/acme/tool:1", qualified("acme/tool:1"))
+	require.Equal(t, "docker.io/acme/tool:1", Qualified("acme/tool:1"))
 	for _, image := range []string{"localhost/tool", "registry:5000/tool", "images.example.org/a/b", "sha256:" + strings.Repeat("a", 64)} {
-		require.Equal(t, image, qualified(image))
+		require.Equal(t, image, Qualified(image))
 	}
 }

@@ -1,0 +1,91 @@
+// Package client runs one command of podman or docker, and explains its failure. Use package container, which builds
+// the commands. This part is separate because the supervisor needs it, and starts before most packages are initialized.
+package client
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"os/exec"
+	"path/filepath"
+	"slices"
+	"strings"
+	"time"
+)
+
+// ErrDockerDown says that the client could not reach Docker's engine.
+var ErrDockerDown = errors.New("Docker does not answer") //lint:ignore ST1005 Docker is a proper name
+
+// Command is one call of the runtime's client.
+type Command struct {
+	Argv  []string
+	Env   []string  // nil: that of this process
+	Dir   string    // default: the root folder
+	Input io.Reader // may be nil
+}
+
+// Output runs the command and returns its trimmed output. An error has the last line that the client has printed.
+func (c Command) Output(ctx context.Context) (string, error) {
+	var stderr bytes.Buffer
+	cmd := exec.CommandContext(ctx, c.Argv[0], c.Argv[1:]...)
+	cmd.Dir, cmd.Env, cmd.Stdin, cmd.Stderr, cmd.WaitDelay = cmp.Or(c.Dir, "/"), c.Env, c.Input, &stderr, time.Second
+	out, err := cmd.Output()
+	if err == nil {
+		return strings.TrimSpace(string(out)), nil
+	}
+	if errors.Is(ctx.Err(), context.DeadlineExceeded) {
+		return "", fmt.Errorf("%s does not answer: %w", filepath.Base(c.Argv[0]), ctx.Err())
+	}
+	return "", explain(stderr.String(), err)
+}
+
+// unreachable has the words with which the versions of Docker's client report that they have no connection.
+var unreachable = []string{"connect to the docker", "error during connect"}
+
+func explain(stderr string, exit error) error {
+	lines := strings.Split(strings.TrimSpace(stderr), "\n")
+	for _, line := range lines {
+		if slices.ContainsFunc(unreachable, func(words string) bool { return strings.Contains(strings.ToLower(line), words) }) {
+			return fmt.Errorf("%w: %s", ErrDockerDown, line)
+		}
+	}
+	if last := lines[len(lines)-1]; last != "" {
+		return errors.New(last)
+	}
+	return exit
+}
+
+const (
+	removeTimeout = 30 * time.Second
+	removeTries   = 3
+	removePause   = 50 * time.Millisecond
+)
+
+// Remove runs a command that removes a container, and returns when the container is gone.
+//
+// Docker refuses while it removes the container itself because of --rm, so Remove waits for that to finish. Podman may
+// need a second try after its helpers were killed, because the first only brings its records up to date.
+func Remove(argv, env []string) error {
+	ctx, cancel := context.WithTimeout(context.Background(), removeTimeout)
+	defer cancel()
+	for failures, pause := 0, removePause; ; pause = min(2*pause, time.Second) {
+		_, err := Command{Argv: argv, Env: env}.Output(ctx)
+		if err == nil || errors.Is(err, ErrDockerDown) {
+			return err
+		}
+		text := strings.ToLower(err.Error())
+		if strings.Contains(text, "no such container") {
+			return nil
+		}
+		if !strings.Contains(text, "already in progress") {
+			failures++
+		}
+		if deadline, _ := ctx.Deadline(); failures == removeTries || time.Until(deadline) < 2*pause {
+			return fmt.Errorf("the container cannot be removed: %w", err)
+		}
+		time.Sleep(pause)
+	}
+}

@@ -1,0 +1,40 @@
+// Removing a container, with a script that gives the answers of the real clients in turn.
+
+package client
+
+import (
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+)
+
+func TestRemove(t *testing.T) {
+	const (
+		inProgress = "Error response from daemon: removal of container x is already in progress\n"
+		down       = "Cannot connect to the Docker daemon at unix:///run/docker.sock. Is the docker daemon running?\n"
+	)
+	for name, c := range map[string]struct{ answers, want string }{
+		"Docker removes it itself":   {answers: strings.Repeat(inProgress, removeTries+1) + "Error: No such container: x\n"},
+		"Podman updates its records": {answers: "Error: container state improper\n"},
+		"Docker is down":             {answers: down, want: "Docker does not answer: Cannot connect"},
+		"it keeps failing":           {answers: strings.Repeat("Error: device is busy\n", removeTries), want: "the container cannot be removed: Error: device is busy"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			answers := filepath.Join(t.TempDir(), "answers")
+			require.NoError(t, os.WriteFile(answers, []byte(c.answers), 0o600))
+			err := Remove([]string{"sh", "-c", `[ -s "$0" ] || exit 0; head -1 "$0" >&2; tail -n +2 "$0" >"$0.rest"; mv "$0.rest" "$0"; exit 1`, answers}, nil)
+			if c.want == "" {
+				require.NoError(t, err)
+			} else {
+				require.ErrorContains(t, err, c.want)
+			}
+			left, err := os.ReadFile(answers)
+			require.NoError(t, err)
+			require.Empty(t, left, "it gave up early")
+		})
+	}
+}

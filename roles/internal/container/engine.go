@@ -1,0 +1,142 @@
+// What a container runtime can do on this machine. Without a cgroup to write to, it drops limits and still runs the container.
+
+package container
+
+import (
+	"context"
+	"encoding/json"
+	"fmt"
+	"regexp"
+	"slices"
+	"strings"
+)
+
+// Controller is a kind of limit, by its name in cgroups.
+type Controller string
+
+// The limits that a runtime may be unable to enforce.
+const (
+	Memory Controller = "memory"
+	CPU    Controller = "cpu"
+	CPUSet Controller = "cpuset"
+	Pids   Controller = "pids"
+)
+
+// controllerOf returns what enforces an argument of the run command; "" if it sets no limit.
+func controllerOf(arg string) Controller {
+	switch flag, _, _ := strings.Cut(arg, "="); {
+	case strings.HasPrefix(flag, "-m"), strings.HasPrefix(flag, "--memory"):
+		return Memory
+	case strings.HasPrefix(flag, "--cpuset-"):
+		return CPUSet
+	case flag == "-c", flag == "--cpus", strings.HasPrefix(flag, "--cpu-"):
+		return CPU
+	case flag == "--pids-limit":
+		return Pids
+	}
+	return ""
+}
+
+// engine is what a runtime says of itself.
+type engine struct {
+	docker     bool
+	rootless   bool
+	oldPodman  bool // before version 4
+	oneUser    bool // it has no subordinate ids
+	unenforced []Controller
+	why        string // they are not enforced
+}
+
+var oldPodman = regexp.MustCompile(`^\S+ version [0-3]\.`)
+
+// examine takes a runtime that does not describe itself for one that enforces its limits.
+func (r *Runtime) examine(ctx context.Context, version string) engine {
+	if strings.HasPrefix(version, "Docker") { // Podman's stand-in for docker writes no capital
+		info, _ := r.ask(ctx, "info", "--format", "{{json .}}")
+		e := dockerEngine(info)
+		e.docker = true
+		return e
+	}
+	info, _ := r.ask(ctx, "info", "--format", "json")
+	e := podmanEngine(info, slices.ContainsFunc(r.runArgs, func(arg string) bool { return strings.HasPrefix(arg, "--cgroup-parent") }))
+	e.oldPodman = oldPodman.MatchString(version)
+	return e
+}
+
+// podmanEngine reads podman info. ownParent says that the operator has named a cgroup that the user may write to.
+func podmanEngine(text string, ownParent bool) engine {
+	var info struct {
+		Host struct {
+			CgroupVersion, CgroupManager string
+			CgroupControllers            *[]Controller // the first releases of Podman 3 do not list them
+			Security                     struct{ Rootless bool }
+			IDMappings                   struct{ UIDMap []struct{} }
+		}
+	}
+	if json.Unmarshal([]byte(text), &info) != nil || !info.Host.Security.Rootless {
+		return engine{}
+	}
+	host := info.Host
+	e := engine{rootless: true, oneUser: len(host.IDMappings.UIDMap) < 2, unenforced: []Controller{Memory, CPU, CPUSet, Pids}}
+	switch {
+	case host.CgroupVersion != "v2":
+		e.why = "Podman without root needs cgroups v2; boot with systemd.unified_cgroup_hierarchy=1"
+	case host.CgroupManager != "systemd" && !ownParent:
+		e.why = "Podman has no user bus of systemd; install dbus-user-session and run loginctl enable-linger for the agent's user, as docs/agents.md says"
+	default:
+		e.why = "systemd does not delegate that to the agent's user; set Delegate= for user@.service, as docs/agents.md says"
+		e.unenforced = slices.DeleteFunc(e.unenforced, func(c Controller) bool {
+			return host.CgroupControllers == nil || slices.Contains(*host.CgroupControllers, c)
+		})
+	}
+	return e
+}
+
+// dockerEngine reads docker info.
+func dockerEngine(text string) engine {
+	var info struct {
+		SecurityOptions                             []string
+		MemoryLimit, CPUCfsQuota, CPUSet, PidsLimit *bool
+	}
+	if json.Unmarshal([]byte(text), &info) != nil {
+		return engine{}
+	}
+	e := engine{
+		rootless: slices.Contains(info.SecurityOptions, "name=rootless"),
+		why:      "docker info says that its engine cannot enforce that; it needs cgroups v2, and without root a delegation by systemd",
+	}
+	for c, enforced := range map[Controller]*bool{Memory: info.MemoryLimit, CPU: info.CPUCfsQuota, CPUSet: info.CPUSet, Pids: info.PidsLimit} {
+		if enforced != nil && !*enforced {
+			e.unenforced = append(e.unenforced, c)
+		}
+	}
+	return e
+}
+
+// Enforces reports whether a kind of limit holds in this runtime's containers.
+func (r *Runtime) Enforces(c Controller) bool { return !slices.Contains(r.engine.unenforced, c) }
+
+// WhyUnenforced says what the machine lacks for the limits that do not hold, and how to add it.
+func (r *Runtime) WhyUnenforced() string { return r.engine.why }
+
+// CheckOperatorLimits names the first of the operator's limits that would not hold.
+func (r *Runtime) CheckOperatorLimits() error {
+	for _, arg := range r.runArgs {
+		if !r.Enforces(controllerOf(arg)) {
+			return fmt.Errorf("the limit %s of --container-args would not hold: %s. Or leave the limit out", arg, r.engine.why)
+		}
+	}
+	return nil
+}
+
+// Warnings says what the runtime lacks on this machine, although containers can run.
+func (r *Runtime) Warnings() (warnings []string) {
+	if !r.Enforces(Pids) {
+		warnings = append(warnings, "the kernel does not limit the processes of a container: "+r.engine.why)
+	}
+	if r.engine.oneUser {
+		warnings = append(warnings,
+			"the agent's user has no range in /etc/subuid and /etc/subgid, so most images cannot be unpacked; add one, and run: podman system migrate")
+	}
+	return warnings
+}

@@ -1,0 +1,155 @@
+// Loading, pulling, naming and removing images.
+
+package container
+
+import (
+	"cmp"
+	"context"
+	"encoding/json"
+	"fmt"
+	"io"
+	"net"
+	"os"
+	"path"
+	"path/filepath"
+	"regexp"
+	"strings"
+	"time"
+
+	v1 "github.com/opencontainers/image-spec/specs-go/v1"
+
+	"github.com/forgeyard/forgeyard/roles/internal/container/client"
+	"github.com/forgeyard/forgeyard/transport/backoff"
+)
+
+// Image is what `image inspect` says, in Podman and in Docker. Keepers store it as JSON, and what an earlier release
+// has stored has only Entrypoint, Cmd and Env in its Config, and no Architecture.
+type Image struct {
+	ID                    string
+	Digest                string // only Podman has it
+	RepoTags, RepoDigests []string
+	Architecture          string
+	Config                v1.ImageConfig
+}
+
+// Inspect describes an image of the runtime's store.
+func (r *Runtime) Inspect(ctx context.Context, name string) (Image, error) {
+	var found []Image
+	text, err := r.ask(ctx, "image", "inspect", name)
+	if err == nil {
+		err = json.Unmarshal([]byte(text), &found)
+	}
+	if err != nil || len(found) == 0 {
+		return Image{}, cmp.Or(err, os.ErrNotExist)
+	}
+	return found[0], nil
+}
+
+// LockNames lets the processes of this machine take turns in changing the names of images, since of two changes at once
+// one can be lost. An abstract socket's name is the lock. Any process can take that, so the wait is bounded.
+func LockNames(ctx context.Context) (unlock func()) {
+	ctx, cancel := context.WithTimeout(ctx, askTimeout)
+	defer cancel()
+	for {
+		if lock, err := net.Listen("unix", "@forgeyard-image-names"); err == nil {
+			return func() { _ = lock.Close() }
+		}
+		if backoff.Sleep(ctx, 20*time.Millisecond) != nil {
+			return func() {}
+		}
+	}
+}
+
+// Tag gives an image a further name. The caller holds LockNames.
+func (r *Runtime) Tag(ctx context.Context, id, name string) error {
+	_, err := r.ask(ctx, "tag", id, name)
+	return err
+}
+
+// RemoveImage removes a name, and the image with its last name. It fails if a container uses the image. The caller holds LockNames.
+func (r *Runtime) RemoveImage(ctx context.Context, name string) error {
+	_, err := r.call(ctx, client.Command{Argv: []string{"rmi", name}})
+	return err
+}
+
+// Load loads the image of an OCI layout for this machine's architecture, under a name like localhost/NAME.
+func (r *Runtime) Load(ctx context.Context, layout, name string) (Image, error) {
+	if r.engine.docker {
+		archive, w := io.Pipe()
+		defer archive.Close()
+		go func() { w.CloseWithError(writeDockerArchive(w, layout, name+":latest")) }() // ends when archive is closed
+		if _, err := r.call(ctx, client.Command{Argv: []string{"load", "--quiet"}, Input: archive}); err != nil {
+			return Image{}, err
+		}
+		return r.Inspect(ctx, name)
+	}
+	// Podman names an image after the layout's path, and refuses a path that makes no valid name.
+	dir, err := os.MkdirTemp("", "forgeyard-image")
+	if err != nil {
+		return Image{}, err
+	}
+	defer os.RemoveAll(dir)
+	if err := os.Symlink(layout, filepath.Join(dir, path.Base(name))); err != nil {
+		return Image{}, err
+	}
+	id, err := r.call(ctx, client.Command{Argv: []string{"pull", "--quiet", "oci:" + path.Base(name)}, Dir: dir})
+	if err != nil {
+		return Image{}, err
+	}
+	return r.Inspect(ctx, id)
+}
+
+// Pull fetches an image by its digest, or by its name if the digest is empty, and returns the digest.
+func (r *Runtime) Pull(ctx context.Context, name, digest string) (Image, string, error) {
+	if _, named, ok := strings.Cut(name, "@"); ok {
+		digest = named
+	}
+	if digest != "" {
+		name = repository(name) + "@" + digest
+	}
+	if name = Qualified(name); digest != "" {
+		if image, err := r.Inspect(ctx, name); err == nil {
+			return image, digest, nil
+		}
+	}
+	if _, err := r.call(ctx, client.Command{Argv: []string{"pull", "--quiet", name}}); err != nil {
+		return Image{}, "", err
+	}
+	image, err := r.Inspect(ctx, name)
+	if err != nil || digest != "" {
+		return image, digest, err
+	}
+	for _, pinned := range image.RepoDigests {
+		if _, found, _ := strings.Cut(pinned, "@"); repository(pinned) == repository(name) && (digest == "" || found == image.Digest) {
+			digest = found
+		}
+	}
+	if digest == "" {
+		err = fmt.Errorf("the runtime names no digest of %s", name)
+	}
+	return image, digest, err
+}
+
+// repository returns a name without its tag and digest, as Docker writes it.
+func repository(name string) string {
+	name, _, _ = strings.Cut(name, "@")
+	if i := strings.LastIndexByte(name, ':'); i > strings.LastIndexByte(name, '/') {
+		name = name[:i]
+	}
+	return strings.TrimPrefix(strings.TrimPrefix(name, "docker.io/"), "library/")
+}
+
+var imageID = regexp.MustCompile(`^(sha256:)?[0-9a-f]{64}$`)
+
+// Qualified puts docker.io before a name without a host. Debian's Podman knows no registry to look for one in.
+func Qualified(image string) string {
+	switch first, _, hasPath := strings.Cut(image, "/"); {
+	case imageID.MatchString(image):
+		return image
+	case !hasPath:
+		return "docker.io/library/" + image
+	case first != "localhost" && !strings.ContainsAny(first, ".:"):
+		return "docker.io/" + image
+	}
+	return image
+}

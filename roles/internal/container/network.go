@@ -1,0 +1,102 @@
+// The networks and ports of containers.
+
+package container
+
+import (
+	"context"
+	"encoding/binary"
+	"encoding/hex"
+	"errors"
+	"fmt"
+	"net"
+	"os"
+	"path/filepath"
+	"strconv"
+	"strings"
+)
+
+// NeedsOwnNetwork reports whether a container must be given a network to be kept apart from others. That is so on
+// Docker's default bridge. An operator who names a network has decided otherwise.
+func (r *Runtime) NeedsOwnNetwork() bool { return r.engine.docker && !r.operatorNamesNetwork() }
+
+// EnsureNetwork creates a bridge network with a label, unless it exists.
+func (r *Runtime) EnsureNetwork(ctx context.Context, name, label, value string) error {
+	if _, err := r.ask(ctx, "network", "inspect", name); err == nil {
+		return nil
+	}
+	args := []string{"network", "create", "--label", label + "=" + value}
+	// The engine's --mtu applies only to the default bridge, and packets that are too large for the machine's link get lost.
+	const mtuOption = "com.docker.network.driver.mtu"
+	if mtu, err := r.ask(ctx, "network", "inspect", "--format", `{{index .Options "`+mtuOption+`"}}`, "bridge"); err == nil && mtu != "" {
+		args = append(args, "--opt", mtuOption+"="+mtu)
+	}
+	_, err := r.ask(ctx, append(args, name)...)
+	return err
+}
+
+// RemoveNetworks removes the unused networks that have a label.
+func (r *Runtime) RemoveNetworks(ctx context.Context, label, value string) error {
+	_, err := r.ask(ctx, "network", "prune", "--force", "--filter", "label="+label+"="+value)
+	return err
+}
+
+// PublishedPort returns the port on loopback that leads to a container's port.
+func (r *Runtime) PublishedPort(ctx context.Context, name string, port int) (int, error) {
+	address, err := r.ask(ctx, "port", name, fmt.Sprintf("%d/tcp", port))
+	_, number, malformed := net.SplitHostPort(address)
+	if err = errors.Join(err, malformed); err != nil {
+		return 0, err
+	}
+	return strconv.Atoi(number)
+}
+
+// PID returns the id of a container's first process on this machine, or 0 if the container does not run.
+func (r *Runtime) PID(ctx context.Context, name string) int {
+	text, _ := r.ask(ctx, "container", "inspect", "--format", "{{if .State.Running}}{{.State.Pid}}{{end}}", name) // it may not exist yet
+	pid, _ := strconv.Atoi(text)
+	return pid
+}
+
+// Listening says on which addresses a container accepts connections to a port.
+type Listening int
+
+// The values are ordered by reach.
+const (
+	NotListening Listening = iota
+	OnLoopback             // only on the container's own loopback, which a published port does not reach
+	Reachable
+)
+
+// Listens looks at the sockets of a process's network. Connecting would prove nothing, because the forwarder of a
+// published port accepts before the container does.
+func Listens(pid, port int) Listening {
+	var tables []byte
+	for _, table := range []string{"tcp", "tcp6"} {
+		text, _ := os.ReadFile(filepath.Join("/proc", strconv.Itoa(pid), "net", table)) // a process that has ended has none
+		tables = append(tables, text...)
+	}
+	return listening(string(tables), port)
+}
+
+func listening(tables string, port int) (found Listening) {
+	const listenState = "0A"
+	for line := range strings.Lines(tables) {
+		fields := strings.Fields(line)
+		if len(fields) < 4 || fields[3] != listenState {
+			continue
+		}
+		address, onPort := strings.CutSuffix(fields[1], fmt.Sprintf(":%04X", port))
+		ip, err := hex.DecodeString(address)
+		if !onPort || err != nil {
+			continue
+		}
+		for i := 0; i+4 <= len(ip); i += 4 { // the kernel prints each word in the machine's byte order
+			binary.NativeEndian.PutUint32(ip[i:], binary.BigEndian.Uint32(ip[i:]))
+		}
+		if !net.IP(ip).IsLoopback() {
+			return Reachable
+		}
+		found = OnLoopback
+	}
+	return found
+}

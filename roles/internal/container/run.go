@@ -1,0 +1,158 @@
+// The command that runs a container.
+
+package container
+
+import (
+	"fmt"
+	"maps"
+	"os"
+	"slices"
+	"strconv"
+	"strings"
+)
+
+// RunFailed is the exit status with which a client says that it has started no container.
+const RunFailed = 125
+
+// Spec describes a container. It is removed when it exits, gains no privileges, and has no log in the runtime.
+type Spec struct {
+	Name   string
+	Labels map[string]string
+	// Image is a name or an id. The caller has checked that it cannot be taken for an option.
+	Image      string
+	Entrypoint string   // default: the image's
+	Args       []string // default: the image's CMD
+	Workdir    string
+	// Loaded says that the image is in the runtime's store, and must not be pulled.
+	Loaded        bool
+	NoHealthcheck bool
+
+	// Env has NAME=VALUE pairs, and EnvFile has lines of them. The runtime records both, so they are not for secrets.
+	Env     []string
+	EnvFile string
+	Mounts  []Mount
+	// AsCaller runs the container as whichever user makes its files belong to this process's user.
+	AsCaller bool
+	Groups   []int // supplementary, as the container sees them
+	// Threads bounds the container's threads where the runtime can enforce that; 0: the runtime's default.
+	Threads int
+
+	Publish []Port
+	// Network is a network's name. The operator's own choice of a network wins.
+	Network string
+	// Join names a container whose network this one shares. The operator's options about networks are then left out.
+	Join string
+
+	Interactive bool // standard input stays connected
+	Terminal    bool
+}
+
+// Mount makes a file or folder of this machine visible in a container.
+type Mount struct {
+	Source, Target string
+	ReadOnly       bool
+	Shared         bool // other containers mount it too, which matters to SELinux
+}
+
+func (m Mount) option() string {
+	mode := "Z"
+	if m.Shared {
+		mode = "z"
+	}
+	if m.ReadOnly {
+		mode = "ro," + mode
+	}
+	return m.Source + ":" + m.Target + ":" + mode
+}
+
+// Port is a container's TCP port that is published on this machine's loopback.
+type Port struct {
+	Outside int // 0: the runtime chooses; see Runtime.PublishedPort
+	Inside  int
+}
+
+func (p Port) option() string {
+	if p.Outside == 0 {
+		return fmt.Sprintf("127.0.0.1::%d", p.Inside)
+	}
+	return fmt.Sprintf("127.0.0.1:%d:%d", p.Outside, p.Inside)
+}
+
+// untypableKeys is a detach sequence for Docker, which cannot do without one. Docker holds back a key that begins the
+// sequence, and the default begins with Ctrl-P. These bytes never occur in UTF-8.
+const untypableKeys = "\xff,\xfe,\xc0,\xfd,\xc1,\xfc,\xf8,\xfb"
+
+// RunCommand returns the command that runs a container in the foreground.
+func (r *Runtime) RunCommand(s Spec) []string {
+	args := []string{
+		"run", "--rm", "--name", s.Name, "--security-opt", "no-new-privileges", "--cap-drop", "MKNOD",
+		"--log-driver", "none", // the runtime's copy of the output would be unmasked and unbounded
+	}
+	add := func(wanted bool, more ...string) {
+		if wanted {
+			args = append(args, more...)
+		}
+	}
+	for _, label := range slices.Sorted(maps.Keys(s.Labels)) {
+		args = append(args, "--label", label+"="+s.Labels[label])
+	}
+	for _, variable := range s.Env {
+		args = append(args, "--env", variable)
+	}
+	for _, m := range s.Mounts {
+		args = append(args, "--volume", m.option())
+	}
+	for _, group := range s.Groups {
+		args = append(args, "--group-add", strconv.Itoa(group))
+	}
+	for _, p := range s.Publish {
+		args = append(args, "--publish", p.option())
+	}
+	add(s.Entrypoint != "", "--entrypoint", s.Entrypoint)
+	add(s.Workdir != "", "--workdir", s.Workdir)
+	add(s.Loaded, "--pull", "never")
+	add(s.NoHealthcheck, "--no-healthcheck")
+	add(s.EnvFile != "", "--env-file", s.EnvFile)
+	add(s.AsCaller, "--user", r.callerInside())
+	add(s.Threads != 0 && r.Enforces(Pids), "--pids-limit", strconv.Itoa(s.Threads))
+	add(s.Interactive, "--interactive")
+	add(s.Terminal, "--tty")
+	add(s.Terminal && r.engine.docker, "--detach-keys="+untypableKeys)
+	add(!r.engine.docker, "--http-proxy=false", "--detach-keys=")
+	add(r.engine.oldPodman, "--stop-timeout", "0") // its rm has no --time, and waits as long as this says
+	return slices.Concat(r.argv, args, r.operatorArgs(s), []string{Qualified(s.Image)}, s.Args)
+}
+
+// callerInside returns this process's user as a container sees it. That is root with Podman and with rootless Docker.
+func (r *Runtime) callerInside() string {
+	if r.engine.docker && !r.engine.rootless {
+		return fmt.Sprintf("%d:%d", os.Getuid(), os.Getgid())
+	}
+	return "0:0"
+}
+
+// operatorArgs returns the operator's options of the run command, and the container's network.
+func (r *Runtime) operatorArgs(s Spec) (args []string) {
+	if s.Join == "" {
+		if s.Network != "" && !r.operatorNamesNetwork() {
+			args = []string{"--network", s.Network}
+		}
+		return append(args, r.runArgs...)
+	}
+	for i := 0; i < len(r.runArgs); i++ {
+		flag, _, hasValue := strings.Cut(r.runArgs[i], "=")
+		if !slices.Contains([]string{"--network", "--net", "--dns", "--dns-search", "--dns-option", "--add-host"}, flag) {
+			args = append(args, r.runArgs[i])
+		} else if !hasValue {
+			i++
+		}
+	}
+	return append(args, "--network", "container:"+s.Join)
+}
+
+func (r *Runtime) operatorNamesNetwork() bool {
+	return slices.ContainsFunc(r.runArgs, func(arg string) bool {
+		flag, _, _ := strings.Cut(arg, "=")
+		return flag == "--network" || flag == "--net"
+	})
+}

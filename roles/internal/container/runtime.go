@@ -1,0 +1,121 @@
+// Package container is the only code that knows the commands of podman and docker. Agents and hosts share it.
+//
+// A container runs below a supervisor, which gets the commands that Runtime.RunCommand and Runtime.RemoveCommand build.
+// The other methods run their commands themselves.
+//
+// This file: finding a runtime, and asking it.
+package container
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/forgeyard/forgeyard/roles/internal/container/client"
+)
+
+// askTimeout bounds the commands that move no image.
+const askTimeout = time.Minute
+
+// ErrNotInstalled says that the runtime's program was not found.
+var ErrNotInstalled = errors.New("it is not installed")
+
+// Runtime is a Podman or a Docker that has answered. It does not change, and may be used by many goroutines.
+type Runtime struct {
+	argv    []string // the program and its global options
+	runArgs []string
+	engine  engine
+}
+
+// Default returns the name of the runtime to use when the operator has named none: Podman, or else Docker.
+func Default() string {
+	if _, noPodman := exec.LookPath("podman"); noPodman != nil {
+		if _, err := exec.LookPath("docker"); err == nil {
+			return "docker"
+		}
+	}
+	return "podman"
+}
+
+// Open returns a runtime once it has answered. command is podman or docker with its global options. runArgs are the
+// operator's options of the run command, which override all others.
+func Open(ctx context.Context, command, runArgs []string) (*Runtime, error) {
+	if len(command) == 0 {
+		return nil, errors.New("no container runtime is named")
+	}
+	program, err := exec.LookPath(command[0])
+	if err == nil {
+		program, err = filepath.Abs(program)
+	}
+	if err != nil {
+		return nil, fmt.Errorf("%w: %w", ErrNotInstalled, err)
+	}
+	r := &Runtime{argv: append([]string{program}, command[1:]...), runArgs: runArgs}
+	version, err := r.ask(ctx, "--version")
+	if err == nil {
+		_, err = r.ask(ctx, "ps", "--quiet") // docker info succeeds without an engine
+	}
+	if err != nil {
+		return nil, err
+	}
+	r.engine = r.examine(ctx, version)
+	return r, nil
+}
+
+// Docker reports whether the runtime is Docker. Otherwise it is Podman, possibly under the name docker.
+func (r *Runtime) Docker() bool { return r.engine.docker }
+
+// Rootless reports whether the engine runs without root. Root in a container is then this process's user.
+func (r *Runtime) Rootless() bool { return r.engine.rootless }
+
+// ask runs a quick command of the runtime, and returns its output.
+func (r *Runtime) ask(ctx context.Context, args ...string) (string, error) {
+	ctx, cancel := context.WithTimeout(ctx, askTimeout)
+	defer cancel()
+	return r.call(ctx, client.Command{Argv: args})
+}
+
+// call runs a command whose Argv lacks the program and its global options.
+func (r *Runtime) call(ctx context.Context, c client.Command) (string, error) {
+	verb := c.Argv[0]
+	c.Argv = slices.Concat(r.argv, c.Argv)
+	out, err := c.Output(ctx)
+	if err != nil && !errors.Is(err, client.ErrDockerDown) {
+		err = fmt.Errorf("%s %s: %w", filepath.Base(r.argv[0]), verb, err)
+	}
+	return out, err
+}
+
+// RemoveCommand returns the command that kills and removes a container, for a supervisor.
+func (r *Runtime) RemoveCommand(name string) []string {
+	args := []string{"rm", "--force", "--volumes"}
+	if !r.engine.docker && !r.engine.oldPodman {
+		args = append(args, "--time", "0", "--depend") // containers that have joined its network go with it
+	}
+	return slices.Concat(r.argv, args, []string{name})
+}
+
+// Remove kills and removes a container. It succeeds if there is none.
+func (r *Runtime) Remove(name string) error { return client.Remove(r.RemoveCommand(name), nil) }
+
+// Names lists the containers that have a label, running or not.
+func (r *Runtime) Names(ctx context.Context, label, value string) ([]string, error) {
+	names, err := r.ask(ctx, "ps", "--all", "--format", "{{.Names}}", "--filter", "label="+label+"="+value)
+	return strings.Fields(names), err
+}
+
+// Reclaim gives a tree back to this process's user. Under rootless Podman a container can give files to subordinate
+// users, and this process cannot remove those.
+func (r *Runtime) Reclaim(ctx context.Context, dir string) error {
+	if r.engine.docker || os.Getuid() == 0 {
+		return nil
+	}
+	_, err := r.ask(ctx, "unshare", "chown", "-hR", "0:0", dir)
+	return err
+}

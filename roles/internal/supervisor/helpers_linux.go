@@ -1,0 +1,50 @@
+// The processes that Podman starts for one container and then shares with others.
+//
+// The supervisor of that first container adopts them. Killing them with its tree would take name resolution, or the
+// whole network, from the other containers. Podman ends them itself when the last container has left.
+
+package supervisor
+
+import (
+	"math"
+	"os"
+	"strconv"
+	"strings"
+)
+
+// isSharedHelper reports whether a process is the DNS server of Podman's named networks, the uplink of its rootless
+// networks, or the process that holds its user namespace.
+func isSharedHelper(pid int) bool {
+	dir := "/proc/" + strconv.Itoa(pid)
+	name, _ := os.ReadFile(dir + "/comm") // a process that has ended is none
+	switch program, _, _ := strings.Cut(strings.TrimSpace(string(name)), "."); program {
+	case "aardvark-dns", "dnsmasq", "catatonit", "podman pause":
+	case "slirp4netns", "pasta":
+		args, _ := os.ReadFile(dir + "/cmdline")
+		if !strings.Contains(string(args), "rootless-netns") && !strings.Contains(string(args), "rootless-cni") {
+			return false // it serves one container
+		}
+	default:
+		return false
+	}
+	// A container's own processes may have any name, but they have an id in a further namespace.
+	return namespaceDepth(dir) == namespaceDepth("/proc/self")
+}
+
+// namespaceDepth returns in how many nested namespaces a process has an id, or 0 if it has ended.
+func namespaceDepth(dir string) int {
+	status, _ := os.ReadFile(dir + "/status")
+	_, rest, _ := strings.Cut(string(status), "\nNSpid:")
+	ids, _, _ := strings.Cut(rest, "\n")
+	return len(strings.Fields(ids))
+}
+
+// onlySharedHelpersLeft reports whether every descendant is a shared helper.
+func onlySharedHelpersLeft() bool {
+	for pid := range descendants(os.Getpid(), math.MaxInt) {
+		if !isSharedHelper(pid) {
+			return false
+		}
+	}
+	return true
+}

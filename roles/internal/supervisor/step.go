@@ -1,0 +1,45 @@
+// A step's command, and its encoding in an order.
+
+package supervisor
+
+import (
+	"encoding/json"
+	"slices"
+	"unicode/utf8"
+)
+
+// Step is one command of a Task.
+type Step struct {
+	Name string
+	Argv []string
+}
+
+// encodedStep has Bytes in place of Argv if an argument is not UTF-8, because a JSON string would change that argument.
+type encodedStep struct {
+	Name  string   `json:"name,omitempty"`
+	Argv  []string `json:"argv"`
+	Bytes [][]byte `json:"bytes,omitempty"`
+}
+
+// MarshalJSON keeps every byte of the arguments.
+func (s Step) MarshalJSON() ([]byte, error) {
+	e := encodedStep{Name: s.Name, Argv: s.Argv}
+	if slices.ContainsFunc(s.Argv, func(arg string) bool { return !utf8.ValidString(arg) }) {
+		e.Argv = nil
+		for _, arg := range s.Argv {
+			e.Bytes = append(e.Bytes, []byte(arg))
+		}
+	}
+	return json.Marshal(e)
+}
+
+// UnmarshalJSON reads what MarshalJSON writes.
+func (s *Step) UnmarshalJSON(text []byte) error {
+	var e encodedStep
+	err := json.Unmarshal(text, &e)
+	s.Name, s.Argv = e.Name, e.Argv
+	for _, arg := range e.Bytes {
+		s.Argv = append(s.Argv, string(arg))
+	}
+	return err
+}
