@@ -24,4 +24,5 @@ const (
 	KindRole             = model.KindRole
 	KindLoop             = model.KindLoop
 	KindService          = model.KindService
+	KindWorker           = model.KindWorker
 )

@@ -15,22 +15,48 @@ type stall struct{ release <-chan struct{} }
 
 var errNoChaos = errors.New("actors: crashes are not allowed here")
 
-// Crash makes the actor at path panic at its next message, whichever that is.
+// Crash makes the entry at path panic. An actor panics at its next message, whichever that is, and a loop when it next
+// looks at Entry.CrashRequests. A worker's context ends, and the worker panics when its work returns or starts again.
 func (s *System) Crash(path string) error {
 	rec, err := s.victim(path)
 	if err != nil {
 		return err
 	}
-	rec.crash.Store(1)
-	s.send(path, &wakeUp{})
+	switch rec.kind {
+	case KindLoop:
+		select {
+		case rec.crashRequests <- errCrashRequested:
+		default: // a crash is pending already
+		}
+	case KindWorker:
+		rec.crash.Store(1)
+		rec.mu.Lock()
+		defer rec.mu.Unlock()
+		if rec.interrupt != nil {
+			rec.interrupt()
+		}
+	default:
+		rec.crash.Store(1)
+		s.send(path, &wakeUp{})
+	}
 	return nil
+}
+
+func (r *record) crashIfRequested() {
+	if n := r.crash.Load(); n > 0 && r.crash.CompareAndSwap(n, n-1) {
+		panic(errCrashRequested)
+	}
 }
 
 // Stall keeps the actor at path busy with one message until release closes, as
 // a handler stuck in a call would.
 func (s *System) Stall(path string, release <-chan struct{}) error {
-	if _, err := s.victim(path); err != nil {
+	rec, err := s.victim(path)
+	if err != nil {
 		return err
+	}
+	if rec.kind == KindLoop || rec.kind == KindWorker {
+		return fmt.Errorf("actors: %q is a %s, and has no mailbox", path, rec.kind)
 	}
 	s.send(path, &stall{release})
 	return nil
@@ -41,7 +67,7 @@ func (s *System) victim(path string) (*record, error) {
 		return nil, errNoChaos
 	}
 	rec, ok := s.registry.get(path)
-	if !ok || rec.kind == KindLoop {
+	if !ok {
 		return nil, fmt.Errorf("actors: no actor %q", path)
 	}
 	return rec, nil

@@ -16,12 +16,12 @@ import (
 	"github.com/forgeyard/forgeyard/cluster/obs"
 )
 
-// Tree returns every living actor and loop, the root first and parents before
+// Tree returns every living actor, loop and worker, the root first and parents before
 // their children. It reads counters only and never asks an actor, so a stuck
 // actor does not delay it.
 func (s *System) Tree() []ActorInfo {
 	now := s.cfg.Now()
-	records := s.registry.all()
+	records := s.rows()
 	slices.SortFunc(records, func(a, b *record) int {
 		return cmp.Or(cmp.Compare(kindRank(a.kind), kindRank(b.kind)), cmp.Compare(a.path, b.path))
 	})
@@ -30,6 +30,21 @@ func (s *System) Tree() []ActorInfo {
 		infos[i] = r.info(now)
 	}
 	return infos
+}
+
+// rows lists the registry's entries and the services that pause. It leaves out a worker that has outlived its parent.
+func (s *System) rows() []*record {
+	records := s.registry.all()
+	present := map[string]bool{}
+	for _, r := range records {
+		present[r.path] = true
+	}
+	for _, service := range s.services {
+		if r := service.latest.Load(); r != nil && !present[r.path] && present[pathCoordination] && !s.stopping.Load() {
+			records, present[r.path] = append(records, r), true
+		}
+	}
+	return slices.DeleteFunc(records, func(r *record) bool { return r.kind == KindWorker && !present[r.parent] })
 }
 
 // kindRank sorts the root and the coordination supervisor first, since their names are not part of their
@@ -46,7 +61,7 @@ func kindRank(k Kind) int {
 
 func (r *record) info(now time.Time) ActorInfo {
 	info := ActorInfo{
-		Path: r.path, Parent: r.parent, Kind: r.kind, State: "running", Role: r.role, Epoch: r.epoch,
+		Path: r.path, Parent: r.parent, Kind: r.kind, State: "running", Role: r.role, Epoch: r.epoch, Key: r.key,
 		MailboxDepth: r.queued.Load(), Messages: r.messages.Load(),
 	}
 	if r.guard != nil {
@@ -54,9 +69,14 @@ func (r *record) info(now time.Time) ActorInfo {
 	}
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if r.leaving {
+	switch {
+	case r.paused, r.kind == KindService && r.done.Load():
+		info.State = "waiting"
+	case r.leaving:
 		info.State = "stopping"
 	}
+	streak := r.currentStreak(now)
+	info.Failures, info.KeepsFailing = streak.failures, streak.keepsFailing()
 	if len(r.waiting) > 0 {
 		info.OldestMessageAge = now.Sub(r.waiting[0])
 	}
@@ -75,6 +95,11 @@ func depthOf(i ActorInfo) int {
 		return 3
 	case KindLoop:
 		return 4
+	case KindWorker:
+		if i.Role == 0 { // of a service
+			return 3
+		}
+		return 5
 	}
 	return 2
 }
@@ -132,6 +157,9 @@ func (s *System) Collector() prometheus.Collector {
 		var samples []obs.ActorSample
 		for _, i := range s.Tree() {
 			sample := obs.ActorSample{Depth: i.MailboxDepth, Restarts: i.Restarts}
+			if i.KeepsFailing {
+				sample.Failing = 1
+			}
 			if i.Role != 0 {
 				sample.Role = i.Role.String()
 			}

@@ -17,7 +17,7 @@ var errLoopReturned = errors.New("the loop returned while the role is active")
 func (t *roleInstance) runLoop(g cluster.RoleGuard, loop Loop) {
 	rec := &record{
 		path: t.path() + "/" + loop.Name, parent: t.path(), kind: KindLoop, role: t.role(), epoch: t.epoch,
-		guard: g.State,
+		guard: g.State, crashRequests: make(chan error, 1),
 	}
 	t.sys.registry.add(rec, t.sys.cfg.Now())
 	defer t.sys.registry.remove(rec)
@@ -40,6 +40,7 @@ func (t *roleInstance) runLoop(g cluster.RoleGuard, loop Loop) {
 		}
 		again := crashes.add(now)
 		rec.failed(err, again)
+		rec.extendStreak(now)
 		if !again {
 			t.giveUp(CodeBudgetSpent, fmt.Sprintf("loop %s failed more than %d times in %s: %v",
 				loop.Name, t.sys.cfg.Budget.Restarts, t.sys.cfg.Budget.Window, err))
@@ -56,11 +57,10 @@ func (t *roleInstance) runLoop(g cluster.RoleGuard, loop Loop) {
 func (t *roleInstance) runOnce(rec *record, g cluster.RoleGuard, loop Loop) error {
 	t.sys.trace(trace.LoopStart, t.role(), t.epoch, loop.Name)
 	defer t.sys.trace(trace.LoopEnd, t.role(), t.epoch, loop.Name)
-	err := protect(func() error { return loop.Run(g.Context(), g) })
-	var p *panicError
-	if errors.As(err, &p) {
-		t.sys.log.Error("loop panicked", "loop", rec.path, "reason", p.value, "stack", string(p.stack))
-	}
+	rec.beginRun(t.sys.cfg.Now(), nil)
+	defer rec.endRun()
+	entry := Entry{t.sys, rec}
+	err := entry.Protect(func() error { return loop.Run(entry.enter(g.Context()), g) })
 	if err == nil {
 		err = errLoopReturned
 	}

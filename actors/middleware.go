@@ -3,15 +3,18 @@
 package actors
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"runtime/debug"
+	"runtime/pprof"
 
 	"github.com/asynkron/protoactor-go/actor"
 )
 
 // props is the only way actors of this package are made: one call for one spawn.
 func (s *System) props(rec *record, producer actor.Producer) *actor.Props {
+	rec.labels = pprof.WithLabels(context.Background(), pprof.Labels(Label, rec.path))
 	return actor.PropsFromProducer(producer,
 		actor.WithMailbox(func() actor.Mailbox {
 			return newMailbox(s, rec)
@@ -40,6 +43,7 @@ func (s *System) receive(rec *record, next actor.ReceiverFunc, c actor.ReceiverC
 	if rec.done.Load() {
 		return // a Restart that was under way when the actor stopped would revive it
 	}
+	pprof.SetGoroutineLabels(rec.labels) // the engine starts this goroutine, which would keep the label of a sender
 	msg := env.Message
 	queued := fromMailbox(msg)
 	if queued {
@@ -63,9 +67,7 @@ func (s *System) receive(rec *record, next actor.ReceiverFunc, c actor.ReceiverC
 		s.discard(rec, msg)
 		return
 	}
-	if n := rec.crash.Load(); n > 0 && rec.crash.CompareAndSwap(n, n-1) {
-		panic(errCrashRequested)
-	}
+	rec.crashIfRequested()
 	if queued && s.misbehave(msg) {
 		return
 	}

@@ -4,6 +4,7 @@ package actors
 
 import (
 	"context"
+	"runtime/pprof"
 
 	"github.com/forgeyard/forgeyard/fsm"
 	"github.com/forgeyard/forgeyard/transport/tasks"
@@ -17,6 +18,7 @@ func (s *System) startNotifier() {
 	trees, stopTrees := s.cfg.Trees.Changes()
 	views, stopViews := s.cfg.Backend.Changes()
 	s.work.Go(func() {
+		pprof.SetGoroutineLabels(pprof.WithLabels(ctx, pprof.Labels(Label, pathRoot)))
 		defer stopTrees()
 		defer stopViews()
 		s.notify(ctx, trees, views)

@@ -3,6 +3,7 @@
 package actors
 
 import (
+	"context"
 	"fmt"
 	"slices"
 	"strings"
@@ -42,16 +43,20 @@ func processID(path string) string {
 // maxFailure bounds the text of a last failure, in bytes.
 const maxFailure = 256
 
-// record is one living actor or loop. The fields above mu never change once the
+// record is one living actor, loop or worker. The fields above mu never change once the
 // actor runs.
 type record struct {
 	path   string
 	parent string
 	kind   Kind
+	key    string // of a worker
 	role   fsm.Role
 	epoch  fsm.Epoch
 	guard  func() cluster.GuardState // nil: the entry has none
 	bound  int                       // most pieces of work queued at a time; 0: takes none
+
+	labels        context.Context // for the goroutines that handle an actor's messages
+	crashRequests chan error      // of a loop
 
 	onStopping func() // before the actor handles Stopping or Restarting, even if that panics
 	onStopped  func() // after the actor's last message
@@ -62,13 +67,16 @@ type record struct {
 	queued   atomic.Int64
 	messages atomic.Uint64
 
-	mu       sync.Mutex
-	waiting  []time.Time // when the queued messages and the one being handled were posted
-	leaving  bool        // Stopping or Restarting was seen
-	started  time.Time
-	restarts int
-	failure  string
-	scan     Scan
+	mu        sync.Mutex
+	waiting   []time.Time // when the queued messages and the one being handled were posted
+	leaving   bool        // Stopping or Restarting was seen
+	started   time.Time
+	restarts  int
+	failure   string
+	scan      Scan
+	streak    streak
+	paused    bool   // a loop or a worker has failed, and has not started again
+	interrupt func() // ends the context of a worker that runs
 }
 
 // failed notes a failure; restarted says that it led to a new start.
@@ -83,6 +91,30 @@ func (r *record) failed(reason any, restarted bool) {
 	if restarted {
 		r.restarts++
 	}
+}
+
+// beginRun and endRun enclose one call of a loop's or a worker's function.
+func (r *record) beginRun(now time.Time, interrupt func()) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.started, r.paused, r.interrupt = now, false, interrupt
+}
+
+func (r *record) endRun() {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.paused, r.interrupt = true, nil
+}
+
+// successor returns the record for the next spawn of the same actor. A service keeps its history of failures.
+func (r *record) successor() *record {
+	next := &record{path: r.path, parent: r.parent, kind: r.kind, role: r.role}
+	if r.kind == KindService {
+		r.mu.Lock()
+		defer r.mu.Unlock()
+		next.restarts, next.failure, next.streak = r.restarts, r.failure, r.streak
+	}
+	return next
 }
 
 func (r *record) scanned(at time.Time, result string) {

@@ -126,7 +126,7 @@ func (k *coordination) spawnDue(c actor.Context) {
 			continue
 		}
 		// A record for each spawn: the old one left the registry with its actor.
-		s.rec = &record{path: s.rec.path, parent: s.rec.parent, kind: s.rec.kind, role: s.rec.role}
+		s.rec = s.rec.successor()
 		rec := s.rec
 		if _, err := c.SpawnNamed(k.sys.props(rec, func() actor.Actor { return s.make(rec) }), rec.path); err != nil {
 			panic(fmt.Errorf("spawn %s: %w", rec.path, err))
@@ -150,6 +150,9 @@ func (k *coordination) find(pid *actor.PID) *childSpec {
 // without them.
 func (k *coordination) HandleFailure(_ *actor.ActorSystem, sup actor.Supervisor, child *actor.PID, _ *actor.RestartStatistics, reason, message any) {
 	s := k.find(child)
+	if s != nil && s.rec.kind == KindService {
+		s.rec.extendStreak(k.sys.cfg.Now())
+	}
 	switch {
 	case s == nil || k.rec.isLeaving():
 		sup.StopChildren(child) // a restart would revive what is being stopped

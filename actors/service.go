@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"strings"
 	"sync"
+	"sync/atomic"
 
 	"github.com/asynkron/protoactor-go/actor"
 )
@@ -27,7 +28,8 @@ func servicePath(name string) string { return "services/" + name }
 // serviceState outlives the actors of a service.
 type serviceState struct {
 	Service
-	running sync.Mutex // held while Run runs
+	running sync.Mutex             // held while Run runs
+	latest  atomic.Pointer[record] // the tree shows this one while the service pauses without an actor
 }
 
 func newServices(list []Service) ([]*serviceState, error) {
@@ -61,6 +63,7 @@ type serviceEnded struct {
 
 func newServiceActor(s *System, rec *record, service *serviceState) *serviceActor {
 	a := &serviceActor{sys: s, rec: rec, service: service}
+	service.latest.Store(rec)
 	a.ctx, rec.onStopping = context.WithCancel(context.Background())
 	return a
 }
@@ -84,10 +87,8 @@ func (a *serviceActor) run() {
 	if a.ctx.Err() != nil {
 		return
 	}
-	err := protect(func() error { return a.service.Run(a.ctx) })
-	if p := (*panicError)(nil); errors.As(err, &p) {
-		a.sys.log.Error("service panicked", "service", a.service.Name, "reason", p.value, "stack", string(p.stack))
-	}
+	entry := Entry{a.sys, a.rec}
+	err := entry.Protect(func() error { return a.service.Run(entry.enter(a.ctx)) })
 	if a.ctx.Err() != nil {
 		return
 	}

@@ -103,8 +103,9 @@ func (t *roleInstance) perform(w *work) {
 
 // panicError is a panic that was caught off a mailbox.
 type panicError struct {
-	value any
-	stack []byte
+	value  any
+	stack  []byte
+	logged atomic.Bool // by the entry nearest to the panic
 }
 
 func (e *panicError) Error() string { return fmt.Sprintf("panic: %v", e.value) }

@@ -9,12 +9,12 @@ import (
 	"github.com/forgeyard/forgeyard/fsm"
 )
 
-// ActorInfo describes one living actor or loop. It names a guard's state, never the guard.
+// ActorInfo describes one living actor, loop or worker. It names a guard's state, never the guard.
 type ActorInfo struct {
 	Path       string             `json:"path"`
 	Parent     string             `json:"parent,omitempty"`
 	Kind       ActorKind          `json:"kind"`
-	State      string             `json:"state"` // running or stopping
+	State      string             `json:"state"` // running, stopping, or waiting to start again after a failure
 	Role       fsm.Role           `json:"role,omitzero"`
 	Epoch      fsm.Epoch          `json:"epoch,omitzero"` // of a role; the term of a coordination leader is in its path
 	GuardState cluster.GuardState `json:"guard_state,omitzero"`
@@ -27,6 +27,10 @@ type ActorInfo struct {
 	LastFailure      string        `json:"last_failure,omitempty"`
 	StartedAt        time.Time     `json:"started_at"`
 	LastScan         ActorScan     `json:"last_scan,omitzero"`
+	Key              string        `json:"key,omitempty"`      // what a worker works on
+	Failures         int           `json:"failures,omitempty"` // in a row, of a loop, a service or a worker
+	// KeepsFailing says that there have been at least five failures in a row, over at least a minute.
+	KeepsFailing bool `json:"keeps_failing,omitempty"`
 }
 
 // ActorScan is what a role's reconciliation found.
@@ -66,3 +70,6 @@ const (
 
 // KindService is the kind of a Service's actor.
 const KindService ActorKind = "service"
+
+// KindWorker is the kind of a goroutine that a loop or a service has started for one key.
+const KindWorker ActorKind = "worker"

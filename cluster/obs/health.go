@@ -67,11 +67,12 @@ type ActorSample struct {
 	Role     string
 	Depth    int64 // queued messages
 	Restarts int   // of the actors and loops that live now
+	Failing  int   // loops, services and workers that keep failing
 }
 
 type actorCollector struct {
-	read            func() []ActorSample
-	depth, restarts *prometheus.Desc
+	read                     func() []ActorSample
+	depth, restarts, failing *prometheus.Desc
 }
 
 // NewActors collects the mailboxes and restarts, summed by role.
@@ -80,22 +81,26 @@ func NewActors(read func() []ActorSample) prometheus.Collector {
 		read:     read,
 		depth:    desc("actor_mailbox_depth", "Messages queued at the actors of a role; the role is empty for the supervisors.", "role"),
 		restarts: desc("actor_restarts", "Restarts of the actors and loops of a role that live now.", "role"),
+		failing:  desc("actor_failing", "Loops and workers of a role that keep failing; the role is empty for services.", "role"),
 	}
 }
 
 // Describe implements prometheus.Collector.
-func (c *actorCollector) Describe(out chan<- *prometheus.Desc) { described(out, c.depth, c.restarts) }
+func (c *actorCollector) Describe(out chan<- *prometheus.Desc) {
+	described(out, c.depth, c.restarts, c.failing)
+}
 
 // Collect implements prometheus.Collector.
 func (c *actorCollector) Collect(out chan<- prometheus.Metric) {
 	sums := map[string]ActorSample{}
 	for _, a := range c.read() {
 		sum := sums[a.Role]
-		sums[a.Role] = ActorSample{Role: a.Role, Depth: sum.Depth + a.Depth, Restarts: sum.Restarts + a.Restarts}
+		sums[a.Role] = ActorSample{Role: a.Role, Depth: sum.Depth + a.Depth, Restarts: sum.Restarts + a.Restarts, Failing: sum.Failing + a.Failing}
 	}
 	for role, sum := range sums {
 		scrape(out).gauge(c.depth, float64(sum.Depth), role)
 		scrape(out).gauge(c.restarts, float64(sum.Restarts), role)
+		scrape(out).gauge(c.failing, float64(sum.Failing), role)
 	}
 }
 

@@ -1,22 +1,24 @@
-// The daemon's side of services: the routes, the hosts' links, and the loop that drives rollouts.
+// The daemon's side of services: the routes, the hosts' links, and the loops for rollouts, tasks and certificates.
 
 package service
 
 import (
+	"context"
 	"io"
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/forgeyard/forgeyard/actors"
+	"github.com/forgeyard/forgeyard/cluster"
 	"github.com/forgeyard/forgeyard/cluster/config"
 	"github.com/forgeyard/forgeyard/roles/artifact"
 	"github.com/forgeyard/forgeyard/roles/internal/vault"
 	"github.com/forgeyard/forgeyard/roles/module"
 	"github.com/forgeyard/forgeyard/roles/service/internal/daemon/api"
+	"github.com/forgeyard/forgeyard/roles/service/internal/daemon/coordinator"
 	"github.com/forgeyard/forgeyard/roles/service/internal/daemon/gateway"
 	"github.com/forgeyard/forgeyard/roles/service/internal/daemon/issuer"
-	"github.com/forgeyard/forgeyard/roles/service/internal/daemon/lane"
 	"github.com/forgeyard/forgeyard/roles/service/internal/daemon/record"
 	"github.com/forgeyard/forgeyard/roles/service/model"
 	"github.com/forgeyard/forgeyard/roles/service/servicefile"
@@ -41,15 +43,47 @@ type ModuleConfig struct {
 	ReadService func(name string, r io.Reader, check func(model.Service) error) (model.Service, error)
 }
 
-// Module makes the subsystem, and the loop that must run in the DeploymentCoordinator's role. It starts nothing.
+// Coordinated is the part of the subsystem that must run in the DeploymentCoordinator's role.
+type Coordinated struct {
+	loops     []actors.Loop
+	reconcile func(context.Context, cluster.RoleGuard) (string, error)
+}
+
+// AddTo adds the loops to a role, and a report on rollouts to the role's reconciliation.
+func (c Coordinated) AddTo(role *actors.RoleSpec) {
+	role.Loops = append(role.Loops, c.loops...)
+	reconcile := role.Reconcile
+	role.Reconcile = func(ctx context.Context, g cluster.RoleGuard) (string, error) {
+		found, err := reconcile(ctx, g)
+		if err != nil {
+			return "", err
+		}
+		rollouts, err := c.reconcile(ctx, g)
+		return found + "; " + rollouts, err
+	}
+}
+
+// Module is New with all coordinated work in one loop, so that a failure of one part restarts the others too.
 func Module(host module.Host, cfg ModuleConfig) (m module.Module, rollouts actors.Loop, err error) {
+	m, coordinated, err := New(host, cfg)
+	return m, actors.Loop{Name: "services", Run: func(ctx context.Context, g cluster.RoleGuard) error {
+		var parts []actors.Service
+		for _, l := range coordinated.loops {
+			parts = append(parts, actors.Service{Name: l.Name, Run: func(ctx context.Context) error { return l.Run(ctx, g) }})
+		}
+		return actors.Together(ctx, parts...)
+	}}, err
+}
+
+// New makes the subsystem. It starts nothing.
+func New(host module.Host, cfg ModuleConfig) (m module.Module, coordinated Coordinated, err error) {
 	if cfg.ReadService == nil {
 		cfg.ReadService = servicefile.ReadService
 	}
 	releases, view := record.Releases{Store: host.Store, Read: cfg.ReadService}, host.Coordination.View
 	if host.Blobs != nil {
 		if releases.Files, err = artifact.KeptIn(host.Blobs); err != nil {
-			return m, rollouts, err
+			return m, coordinated, err
 		}
 	}
 	if cfg.Before == nil {
@@ -57,19 +91,23 @@ func Module(host module.Host, cfg ModuleConfig) (m module.Module, rollouts actor
 	}
 	authority, err := authorityTransport(cfg.ACME)
 	if err != nil {
-		return m, rollouts, err
+		return m, coordinated, err
 	}
 	certificates := issuer.New(issuer.Config{
-		Store: host.Store, Vault: cfg.Vault, Bus: host.Bus, Email: cfg.ACME.Email, Directory: cfg.ACME.Directory, Transport: authority, Logger: host.Logger,
+		Store: host.Store, Vault: cfg.Vault, View: view, Bus: host.Bus, Logger: host.Logger,
+		Email: cfg.ACME.Email, Directory: cfg.ACME.Directory, Transport: authority,
 	})
 	links := gateway.New(gateway.Config{Store: host.Store, Files: releases.Files, Vault: cfg.Vault, View: view, Bus: host.Bus, Node: host.Self.Node, Peers: host.Endpoint, Logger: host.Logger})
-	coordinator := lane.New(lane.Config{Store: host.Store, View: view, Bus: host.Bus, Releases: releases, Retention: cfg.Retention, Before: cfg.Before, Issue: certificates.Step, Logger: host.Logger})
+	rollouts := coordinator.New(coordinator.Config{
+		Store: host.Store, View: view, Bus: host.Bus, Releases: releases, Retention: cfg.Retention, Before: cfg.Before, Logger: host.Logger,
+	})
+	coordinated = Coordinated{loops: append(rollouts.Loops(), certificates.Loop()), reconcile: rollouts.Reconcile}
 	routes := api.API{Store: host.Store, View: view, Bus: host.Bus, Releases: releases, Runnable: cfg.Runnable, ReadLog: links.Logs, CheckSecrets: links.CheckSecrets, Stream: links.Stream}
 	routes.ACME, routes.Vault = cfg.ACME.Directory != "", cfg.Vault
 	return module.Module{
 		Name: "service-rollouts", Routes: routes.Routes(), Findings: routes.Findings,
 		Background:  []actors.Service{{Name: "hosts", Run: links.Run}},
-		Collectors:  []prometheus.Collector{coordinator.Collector(), &links.Traffic, api.Gauges{API: routes, Self: host.Self.Node}},
+		Collectors:  []prometheus.Collector{rollouts.Collector(), &links.Traffic, api.Gauges{API: routes, Self: host.Self.Node}},
 		ServeAgents: func(e *transport.Endpoint) { e.HandleStream(transport.FamilyHost, links.Serve) },
-	}, coordinator.Loop(), nil
+	}, coordinated, nil
 }

@@ -91,7 +91,9 @@ func (d *Daemon) addRoles(ctx context.Context, host Host, secrets *secret.Secret
 	}
 	d.add(m)
 
-	m, rollouts, err := service.Module(host, service.ModuleConfig{Options: d.out.Service, Vault: secrets.Vault, ACME: d.cfg.ACME, Retention: d.cfg.Retention.Runs, Runnable: runnable(fsm.DeploymentCoordinator)})
+	m, rollouts, err := service.New(host, service.ModuleConfig{
+		Options: d.out.Service, Vault: secrets.Vault, ACME: d.cfg.ACME, Retention: d.cfg.Retention.Runs, Runnable: runnable(fsm.DeploymentCoordinator),
+	})
 	if err != nil {
 		return err
 	}
@@ -104,7 +106,7 @@ func (d *Daemon) addRoles(ctx context.Context, host Host, secrets *secret.Secret
 	if err != nil {
 		return err
 	}
-	m.Role.Loops = append(m.Role.Loops, rollouts)
+	rollouts.AddTo(m.Role)
 	d.add(m)
 
 	m, err = source.Module(host, source.Config{

@@ -45,15 +45,21 @@ func (c Config) Run(ctx context.Context, g cluster.RoleGuard) error {
 		return nil
 	case <-t.C:
 	}
-	failed := 0
+	entry, failed := actors.EntryOf(ctx), 0
 	for ctx.Err() == nil {
 		if err := g.CheckActive(); err != nil {
 			return err
+		}
+		select {
+		case reason := <-entry.CrashRequests():
+			panic(reason)
+		default:
 		}
 		next, err := c.Step(ctx, g)
 		switch {
 		case err == nil:
 			failed, next = 0, aligned(next)
+			entry.Succeeded()
 		case ctx.Err() != nil:
 			return nil
 		default:
@@ -64,6 +70,7 @@ func (c Config) Run(ctx context.Context, g cluster.RoleGuard) error {
 				return fmt.Errorf("%s: %w", c.Name, err)
 			}
 			c.Logger.Warn("a step failed and will be retried", "role", g.Role(), "loop", c.Name, "epoch", g.Epoch(), "err", err)
+			entry.Failed(err)
 			next = c.Retry
 		}
 		if next > 0 {
@@ -89,6 +96,8 @@ func (c Config) wait(ctx context.Context, t *time.Timer, next time.Duration) {
 		select {
 		case <-ctx.Done():
 			return
+		case reason := <-actors.EntryOf(ctx).CrashRequests():
+			panic(reason)
 		case <-c.Wake.C():
 			if rest := time.Until(rested); rest > 0 {
 				t.Reset(rest)

@@ -8,6 +8,7 @@ import (
 	"context"
 	"fmt"
 	"log/slog"
+	"maps"
 	"time"
 
 	"github.com/jackc/pgx/v5"
@@ -89,29 +90,51 @@ func (c *Coordinator) reconcile(ctx context.Context, g cluster.RoleGuard) (strin
 
 // run is the role's one loop. It returns only when all its workers have.
 func (c *Coordinator) run(ctx context.Context, g cluster.RoleGuard) error {
-	ctx, cancel := context.WithCancel(ctx)
-	w := newWorkers(c.cfg.Logger, c.Wake)
-	defer func() {
-		cancel()
-		w.wait()
-		c.metrics.open.Reset()
-	}()
-	return loop.Config{
-		Name: "promote", Wake: c.wake, Retry: poll, Writable: c.cfg.Store.Writable, Logger: c.cfg.Logger,
-		Step: func(_ context.Context, g cluster.RoleGuard) (time.Duration, error) {
+	defer c.metrics.open.Reset()
+	config := loop.Config{Name: "promote", Wake: c.wake, Retry: poll, Writable: c.cfg.Store.Writable, Logger: c.cfg.Logger}
+	return loop.WithPool(config, func(pool *loop.Pool[string]) loop.Step {
+		pool.MaxBackoff = maxWorkerBackoff
+		w := &workers{Coordinator: c, pool: pool, promotions: map[string]string{}}
+		return func(ctx context.Context, g cluster.RoleGuard) (time.Duration, error) {
 			return poll, c.dispatch(ctx, g, w)
-		},
-	}.Run(ctx, g)
+		}
+	}).Run(ctx, g)
 }
 
-// globalLane is shared by all global channels, as the scope is. Every other channel has a lane of its own.
-const globalLane = "global"
+// maxWorkerBackoff is short, because a channel's next promotion may be the rollback that someone waits for.
+const maxWorkerBackoff = 4 * time.Second
 
-// dispatch starts a worker for each piece of work whose lane is free.
-func (c *Coordinator) dispatch(ctx context.Context, g cluster.RoleGuard, w *workers) error {
-	if err := w.reap(); err != nil { // before the scan, which then sees what the finished workers committed
-		return err
+// globalKey is shared by all global channels, as the scope is. Every other channel has a worker of its own.
+const globalKey = "global"
+
+// workers belongs to one run of the loop.
+type workers struct {
+	*Coordinator
+	pool       *loop.Pool[string]
+	promotions map[string]string // that the busy workers have, by key
+}
+
+// start runs work unless the key is busy or pauses. It interrupts the worker of a promotion that has been abandoned.
+func (w *workers) start(ctx context.Context, key string, t task, work loop.Work) {
+	if w.promotions[key] == t.ID && t.AbandonedBy != "" {
+		w.pool.Interrupt(key)
 	}
+	started := w.pool.Start(ctx, key, func(ctx, calls context.Context) error {
+		defer w.Wake()
+		err := work(ctx, calls)
+		if err != nil && calls.Err() == nil {
+			w.cfg.Logger.Warn("release work failed and will be retried", "worker", key, "promotion", t.ID, "err", err)
+		}
+		return err
+	})
+	if started {
+		w.promotions[key] = t.ID
+	}
+}
+
+// dispatch starts a worker for each piece of work whose key is free.
+func (c *Coordinator) dispatch(ctx context.Context, g cluster.RoleGuard, w *workers) error {
+	maps.DeleteFunc(w.promotions, func(key, _ string) bool { return !w.pool.Busy(key) })
 	found, removals, err := c.scan(ctx, g)
 	if err != nil {
 		return err
@@ -124,7 +147,7 @@ func (c *Coordinator) dispatch(ctx context.Context, g cluster.RoleGuard, w *work
 		case t.Webhook != "":
 			w.start(ctx, t.channel()+"/"+t.Webhook, t, func(ctx, calls context.Context) error { return c.notify(ctx, calls, g, t) })
 		case t.Global:
-			w.start(ctx, globalLane, t, func(ctx, calls context.Context) error { return c.promoteGlobally(ctx, calls, g, t) })
+			w.start(ctx, globalKey, t, func(ctx, calls context.Context) error { return c.promoteGlobally(ctx, calls, g, t) })
 		default:
 			w.start(ctx, t.channel(), t, func(ctx, calls context.Context) error { return c.promote(ctx, calls, g, t, nil) })
 		}
@@ -135,8 +158,8 @@ func (c *Coordinator) dispatch(ctx context.Context, g cluster.RoleGuard, w *work
 		}
 	}
 	if scope, _ := exclusive.StateOf(view.View, fsm.ReleaseChannelPromotion); scope != exclusive.Free {
-		// The lane is free only if no global promotion is Promoting, so the scope's holder left nothing unknown.
-		w.start(ctx, globalLane, task{}, func(ctx, _ context.Context) error { return c.freeScope(ctx, g) })
+		// The key is free only if no global promotion is Promoting, so the scope's holder left nothing unknown.
+		w.start(ctx, globalKey, task{}, func(ctx, _ context.Context) error { return c.freeScope(ctx, g) })
 	}
 	return nil
 }
@@ -153,7 +176,7 @@ type task struct {
 
 func (t task) channel() string { return t.Project + "/" + t.Channel }
 
-// Promoting comes first: a global promotion that was taken over must get the lane before a new one.
+// Promoting comes first: a global promotion that was taken over must get the worker before a new one.
 const scanSQL = `
 (SELECT p.id, p.project, p.channel, p.state, c.global, coalesce(p.cancelled_by, ''), ''
    FROM forge.promotions p JOIN forge.channels c ON (c.project, c.name) = (p.project, p.channel)

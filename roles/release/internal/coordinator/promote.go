@@ -139,7 +139,7 @@ func (a attempt) authorised() error {
 }
 
 // promoteGlobally is promote under the ReleaseChannelPromotion scope. After an error the scope stays held:
-// the next worker of the lane continues with it or frees it.
+// the next worker of the key continues with it or frees it.
 func (c *Coordinator) promoteGlobally(ctx, calls context.Context, g cluster.RoleGuard, t task) error {
 	scope, err := c.takeScope(ctx, g)
 	if err != nil {
@@ -175,6 +175,6 @@ func (c *Coordinator) takeScope(ctx context.Context, g cluster.RoleGuard) (scope
 			return nil, fmt.Errorf("take the scope of global channels: %w", err)
 		}
 	}
-	// An abandoned operation's promotion is still Promoting, and is the first to get the lane. Its first step is the inspection.
+	// An abandoned operation's promotion is still Promoting, and is the first to get the worker. Its first step is the inspection.
 	return scope, scope.Inspect(ctx, func(context.Context) error { return nil })
 }

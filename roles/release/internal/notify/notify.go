@@ -41,9 +41,9 @@ type Notifier struct {
 // Loop returns the loop for the ReleaseCoordinator's role.
 func (n Notifier) Loop() actors.Loop {
 	cfg := loop.Config{Name: "notify", Wake: loop.NewWake(), Retry: poll, Writable: n.Store.Writable, Logger: n.Logger}
-	return actors.Loop{Name: cfg.Name, Run: loop.WithLanes(cfg, func(lanes *loop.Lanes[string]) loop.Step {
-		return func(ctx context.Context, g cluster.RoleGuard) (time.Duration, error) { return n.step(ctx, g, lanes) }
-	})}
+	return loop.WithPool(cfg, func(pool *loop.Pool[string]) loop.Step {
+		return func(ctx context.Context, g cluster.RoleGuard) (time.Duration, error) { return n.step(ctx, g, pool) }
+	})
 }
 
 // mendedSQL reports an environment as mended once a later deployment has been live through its watch. So ten versions
@@ -88,7 +88,7 @@ type delivery struct {
 	Age      time.Duration
 }
 
-func (n Notifier) step(ctx context.Context, g cluster.RoleGuard, lanes *loop.Lanes[string]) (time.Duration, error) {
+func (n Notifier) step(ctx context.Context, g cluster.RoleGuard, pool *loop.Pool[string]) (time.Duration, error) {
 	var fresh []stored
 	var due []delivery
 	err := n.Store.Fenced(ctx, g, func(b *pgx.Batch) {
@@ -105,7 +105,7 @@ func (n Notifier) step(ctx context.Context, g cluster.RoleGuard, lanes *loop.Lan
 		return 0, n.Store.Fenced(ctx, g, func(b *pgx.Batch) { n.queueDeliveries(b, fresh) })
 	}
 	for _, d := range due {
-		lanes.Start(ctx, d.Receiver, func(ctx, _ context.Context) error { return n.deliver(ctx, g, d) })
+		pool.Start(ctx, d.Receiver, func(ctx, _ context.Context) error { return n.deliver(ctx, g, d) })
 	}
 	if len(n.Receivers) == 0 {
 		return idlePoll, nil

@@ -1,4 +1,4 @@
-// The build loop: it finds the builds that can advance, and moves each one step in a lane of its own.
+// The build loop: it finds the builds that can advance, and moves each one step in a worker of its own.
 
 package coordinator
 
@@ -83,7 +83,7 @@ func (e *ending) Error() string { return e.reason }
 // Builds enter a concurrency group in their order, or an older one could cancel a newer one. So a build that has a group
 // waits for the repository's earlier pending builds, but not for ever: one of them may keep failing.
 // With the snapshot of the previous scan ($1), it counts only the jobs of runs with newer events, and of the builds
-// that the previous scan returned ($2), whose lanes may have been busy.
+// that the previous scan returned ($2), whose workers may have been busy.
 const movableSQL = `
 SELECT b.id, b.number, b.seq, b.event, b.ref, b.commit, b.since, b.pull, b.state, b.reason, b.approved_by IS NOT NULL, coalesce(b.cancelled_by, ''),
        b.superseded, coalesce(b.run_id, ''), b.has_plan, coordination.clock() - b.created_at,
@@ -113,13 +113,13 @@ UNION ALL
 SELECT o.run_id FROM pg_snapshot_xip($1::text::pg_snapshot) AS open(xid) CROSS JOIN LATERAL (
   SELECT run_id FROM forge.outbox WHERE xid = open.xid ORDER BY xid, seq LIMIT 5000) o`
 
-// lane is a key of the build loop. Stopping has a lane of its own, so it does not wait out the backoff of a failing step.
-type lane struct {
+// buildKey is a key of the build loop. Stopping has a worker of its own, so it does not wait out the backoff of a failing step.
+type buildKey struct {
 	build    string
 	stopping bool
 }
 
-func (c *Coordinator) newBuilder(lanes *loop.Lanes[lane]) loop.Step {
+func (c *Coordinator) newBuilder(pool *loop.Pool[buildKey]) loop.Step {
 	var snapshot *string // of the previous scan; nil makes the next one count the jobs of all running builds
 	var recheck []string
 	var fullAt time.Time
@@ -144,14 +144,18 @@ func (c *Coordinator) newBuilder(lanes *loop.Lanes[lane]) loop.Step {
 		snapshot, recheck = &before, nil
 		for _, b := range movable {
 			recheck = append(recheck, b.ID)
-			key := lane{build: b.ID}
+			key := buildKey{build: b.ID}
 			if b.stop() != nil {
-				lanes.Interrupt(key)
-				key.stopping = !lanes.Busy(key)
+				pool.Interrupt(key)
+				key.stopping = !pool.Busy(key)
 			} else if c.held(b) {
 				continue
 			}
-			lanes.Start(ctx, key, func(ctx, calls context.Context) error { return c.advance(ctx, calls, g, b) })
+			name := fmt.Sprintf("%s#%d", b.Name, b.Number)
+			if key.stopping {
+				name += ":stop"
+			}
+			pool.StartNamed(ctx, key, name, func(ctx, calls context.Context) error { return c.advance(ctx, calls, g, b) })
 		}
 		return c.pause(), nil
 	}

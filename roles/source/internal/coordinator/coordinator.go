@@ -126,9 +126,9 @@ func (c *Coordinator) Spec() actors.RoleSpec {
 	return actors.RoleSpec{
 		Role: fsm.SourceCoordinator, Raise: c.Store.RaiseFence, Reconcile: c.reconcile,
 		Loops: []actors.Loop{
-			{Name: "observe", Run: loop.WithLanes(config("observe", c.observe, 10*time.Millisecond), c.newObserver)},
-			{Name: "build", Run: loop.WithLanes(config("build", c.build, 10*time.Millisecond), c.newBuilder)},
-			{Name: "report", Run: loop.WithLanes(config("report", c.report, 0), c.newReporter)},
+			loop.WithPool(config("observe", c.observe, 10*time.Millisecond), c.newObserver),
+			loop.WithPool(config("build", c.build, 10*time.Millisecond), c.newBuilder),
+			loop.WithPool(config("report", c.report, 0), c.newReporter),
 			outcomes.Loop(), housekeeping.Loop(),
 		},
 	}
@@ -149,7 +149,7 @@ func (c *Coordinator) reconcile(ctx context.Context, g cluster.RoleGuard) (strin
 	return fmt.Sprintf("repositories: %d; open builds: %d; statuses to send and read back: %d", repositories, builds, statuses), nil
 }
 
-// fenced runs one transaction at a time. So the lanes cannot deadlock with each other, nor take the connections
+// fenced runs one transaction at a time. So the workers cannot deadlock with each other, nor take the connections
 // that the scheduler needs.
 func (c *Coordinator) fenced(ctx context.Context, g cluster.RoleGuard, fill func(*pgx.Batch)) error {
 	select {

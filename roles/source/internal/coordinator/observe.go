@@ -37,7 +37,7 @@ type observed struct {
 	ForgeID         string
 }
 
-// pollState is what one run of the loop remembers of a repository. Its lane owns it while the lane is busy.
+// pollState is what one run of the loop remembers of a repository. Its worker owns it while the worker runs.
 type pollState struct {
 	hints       int64 // served by the last poll
 	due         time.Time
@@ -51,13 +51,13 @@ type pollState struct {
 
 type observer struct {
 	*Coordinator
-	lanes     *loop.Lanes[int64]
+	pool      *loop.Pool[int64]
 	polls     map[int64]*pollState
 	stampedAt time.Time
 }
 
-func (c *Coordinator) newObserver(lanes *loop.Lanes[int64]) loop.Step {
-	return (&observer{Coordinator: c, lanes: lanes, polls: map[int64]*pollState{}}).step
+func (c *Coordinator) newObserver(pool *loop.Pool[int64]) loop.Step {
+	return (&observer{Coordinator: c, pool: pool, polls: map[int64]*pollState{}}).step
 }
 
 const observedSQL = `
@@ -96,7 +96,7 @@ func (o *observer) step(ctx context.Context, g cluster.RoleGuard) (time.Duration
 	}
 	maps.DeleteFunc(o.polls, func(id int64, _ *pollState) bool {
 		if !listed[id] {
-			o.lanes.Interrupt(id)
+			o.pool.Interrupt(id)
 		}
 		return !listed[id]
 	})
@@ -115,7 +115,7 @@ func (o *observer) unstamped() (ids []int64) {
 	}
 	o.stampedAt = o.Now()
 	for id, p := range o.polls {
-		if !o.lanes.Busy(id) && p.unstamped {
+		if !o.pool.Busy(id) && p.unstamped {
 			ids, p.unstamped = append(ids, id), false
 		}
 	}
@@ -137,7 +137,7 @@ func (o *observer) start(ctx context.Context, g cluster.RoleGuard, r observed) t
 	if !hinted && now.Before(p.due) {
 		return every
 	}
-	started := o.lanes.Start(ctx, r.ID, func(ctx, calls context.Context) error {
+	started := o.pool.StartNamed(ctx, r.ID, r.Name, func(ctx, calls context.Context) error {
 		err := o.poll(ctx, calls, g, r, p, hinted)
 		if p.unstamped = err == nil; calls.Err() == nil {
 			o.noteOutcome(ctx, g, r, err)

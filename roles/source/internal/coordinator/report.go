@@ -23,7 +23,7 @@ const reportableSQL = `
 SELECT id, name, forge FROM forge.repositories
  WHERE id IN (SELECT repository_id FROM forge.statuses WHERE due_at <= (SELECT coordination.clock()))`
 
-func (c *Coordinator) newReporter(lanes *loop.Lanes[int64]) loop.Step {
+func (c *Coordinator) newReporter(pool *loop.Pool[int64]) loop.Step {
 	return func(ctx context.Context, g cluster.RoleGuard) (time.Duration, error) {
 		var all []repository
 		err := c.fenced(ctx, g, func(b *pgx.Batch) { query.Structs(b, &all, reportableSQL) })
@@ -31,7 +31,7 @@ func (c *Coordinator) newReporter(lanes *loop.Lanes[int64]) loop.Step {
 			return 0, err
 		}
 		for _, r := range all {
-			lanes.Start(ctx, r.ID, func(ctx, _ context.Context) error { return c.reportAll(ctx, g, r) })
+			pool.StartNamed(ctx, r.ID, r.Name, func(ctx, _ context.Context) error { return c.reportAll(ctx, g, r) })
 		}
 		return c.pause(), nil
 	}

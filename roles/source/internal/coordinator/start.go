@@ -17,7 +17,6 @@ import (
 	"github.com/forgeyard/forgeyard/cluster"
 	"github.com/forgeyard/forgeyard/cluster/access"
 	"github.com/forgeyard/forgeyard/cluster/config/ron"
-	"github.com/forgeyard/forgeyard/migrations/mutant"
 	"github.com/forgeyard/forgeyard/roles/internal/query"
 	"github.com/forgeyard/forgeyard/roles/runner"
 	"github.com/forgeyard/forgeyard/roles/source/internal/git"
@@ -45,7 +44,7 @@ func givesUp(err error, age time.Duration) bool {
 var errInOrder = errors.New("the build enters its concurrency group in order")
 
 func (c *Coordinator) start(ctx, calls context.Context, g cluster.RoleGuard, b build) (err error) {
-	if b.HasPlan && !mutant.Planted(mutant.BuildSubmittedTwice) { // an earlier attempt may have submitted it
+	if b.HasPlan { // an earlier attempt may have submitted it
 		if b.Run, err = c.findRun(ctx, b); err != nil {
 			return err
 		}
@@ -134,11 +133,7 @@ func (c *Coordinator) submit(ctx, calls context.Context, g cluster.RoleGuard, b 
 		return "", nil, err
 	}
 	plan.Run.Source = source.String()
-	key := b.key()
-	if b.HasPlan && mutant.Planted(mutant.BuildSubmittedTwice) {
-		key += fmt.Sprint(":", g.Epoch())
-	}
-	run, err = c.Runs.SubmitProtected(b.repository().as(ctx), plan.Run, key, plan.Confinement, b.Rerun, protectionOf(plan, b.Rights))
+	run, err = c.Runs.SubmitProtected(b.repository().as(ctx), plan.Run, b.key(), plan.Confinement, b.Rerun, protectionOf(plan, b.Rights))
 	switch {
 	case errors.Is(err, runner.ErrKeyReused): // a predecessor has submitted it, packed by another build of the daemon
 		run, err = c.findRun(ctx, b)

@@ -1,7 +1,7 @@
 // Package issuer gets and renews the certificates of domains with `tls: auto`. It works only under the
 // DeploymentCoordinator's fence, and stores each step that a successor must know of before it takes the next.
 //
-// This file: which names need work, and what is stored of it.
+// This file: what work a name needs, and what is stored of it.
 package issuer
 
 import (
@@ -28,6 +28,7 @@ import (
 type Config struct {
 	Store     *store.Store
 	Vault     *vault.Vault
+	View      func() cluster.View
 	Bus       *events.Bus
 	Email     string
 	Directory string
@@ -35,9 +36,10 @@ type Config struct {
 	Logger    *slog.Logger
 }
 
-// Issuer is safe for the lanes of one loop.
+// Issuer is safe for the workers of one loop.
 type Issuer struct {
 	Config
+	wake *loop.Wake
 
 	keys sync.Mutex // held while one of the issuer's own keys is made
 
@@ -46,7 +48,11 @@ type Issuer struct {
 }
 
 // New makes an issuer.
-func New(cfg Config) *Issuer { return &Issuer{Config: cfg, accounts: map[string]string{}} }
+func New(cfg Config) *Issuer {
+	i := &Issuer{Config: cfg, wake: loop.NewWake(), accounts: map[string]string{}}
+	cfg.Bus.Subscribe(events.Rollouts, i.wake.Notify)
+	return i
+}
 
 const (
 	// atOnce is how many names are worked on at a time.
@@ -56,34 +62,6 @@ const (
 	// localDirectory stands for the fleet's own authority.
 	localDirectory = "localhost"
 )
-
-// Step starts the work that is due, each name in a lane of its own. Lanes must have been freed before s was read.
-func (i *Issuer) Step(ctx context.Context, g cluster.RoleGuard, s record.Snapshot, lanes *loop.Lanes[string]) {
-	var due []*attempt
-	busy := 0
-	for _, e := range s.Environments {
-		if len(e.Domains) == 0 || i.Vault == nil {
-			continue
-		}
-		serving, behind := s.DomainHosts(e)
-		for _, d := range e.Domains {
-			if lanes.Busy(d.Name) { // no environment's name is a domain
-				busy++
-			}
-			a := i.attemptOn(g, d, s.Now)
-			// One host that is stuck must not let a certificate run out on all the others.
-			answered := len(serving) > 0 && (len(behind) == 0 || d.Certificate != nil)
-			if a.work = a.choose(answered); a.work != nil {
-				due = append(due, a)
-			}
-		}
-	}
-	for _, a := range due {
-		if (busy < atOnce || lanes.Busy(a.Name)) && lanes.Start(ctx, a.Name, a.run) {
-			busy++
-		}
-	}
-}
 
 // attempt is one piece of work on one name.
 type attempt struct {

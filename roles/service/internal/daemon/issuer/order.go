@@ -19,7 +19,6 @@ import (
 
 	"github.com/mholt/acmez/v3/acme"
 
-	"github.com/forgeyard/forgeyard/migrations/mutant"
 	"github.com/forgeyard/forgeyard/roles/service/internal/daemon/record"
 	"github.com/forgeyard/forgeyard/roles/service/model"
 	"github.com/forgeyard/forgeyard/transport/backoff"
@@ -134,7 +133,7 @@ func (s session) complete(ctx, calls context.Context) error {
 		return err
 	}
 	key := stored[orderKey]
-	if s.Issuance.Order == "" || key == "" || mutant.Planted(mutant.OrderNotResumed) {
+	if s.Issuance.Order == "" || key == "" {
 		if key, err = s.begin(ctx, calls); err != nil {
 			return err
 		}

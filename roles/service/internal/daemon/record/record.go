@@ -1,4 +1,4 @@
-// Package record is the rows of services as the lane, the gateway and the routes share them.
+// Package record is the rows of services as the coordinator, the gateway and the routes share them.
 //
 // This file: the rows, and reading them in one transaction.
 package record
@@ -230,7 +230,7 @@ const currentRolloutsSQL = RolloutsSQL + `WHERE r.id IN (
  ORDER BY r.ordinal`
 
 // Read reads one environment, or all if name is "", in the transaction that batch runs. Each statement has its own
-// snapshot, so only the coordinator, which writes the rollouts and orders itself, sees them all at one moment.
+// snapshot, so only the loop of rollouts, which writes the rollouts and orders itself, sees them all at one moment.
 func Read(batch func(func(*pgx.Batch)) error, name string) (s Snapshot, err error) {
 	var rollouts []Rollout
 	var orders []Order
@@ -285,6 +285,36 @@ func Read(batch func(func(*pgx.Batch)) error, name string) (s Snapshot, err erro
 		}
 	}
 	return s, err
+}
+
+// EnvironmentsPerRead is how many environments of a read of all cost about as much as one that is read by its name.
+const EnvironmentsPerRead = 50
+
+// ReadEach reads a snapshot of each of the named environments.
+func ReadEach(batch func(func(*pgx.Batch)) error, names []string) (snapshots []Snapshot, err error) {
+	byName := func(fill func(*pgx.Batch)) error {
+		return batch(func(b *pgx.Batch) {
+			b.Queue(`SELECT set_config('plan_cache_mode', 'force_custom_plan', true)`) // a plan that also serves for all reads every row
+			fill(b)
+		})
+	}
+	for _, name := range names {
+		s, err := Read(byName, name)
+		if err != nil {
+			return nil, err
+		}
+		snapshots = append(snapshots, s)
+	}
+	return snapshots, nil
+}
+
+// ReadAtLeast reads the named environments out of total, or all environments where that costs less.
+func ReadAtLeast(batch func(func(*pgx.Batch)) error, names []string, total int) ([]Snapshot, error) {
+	if len(names) <= total/EnvironmentsPerRead {
+		return ReadEach(batch, names)
+	}
+	s, err := Read(batch, "")
+	return []Snapshot{s}, err
 }
 
 func (e *Environment) add(r Rollout) {

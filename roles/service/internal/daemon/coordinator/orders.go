@@ -1,6 +1,6 @@
 // What each host is to do about an environment. It follows from the environment's rows alone.
 
-package lane
+package coordinator
 
 import (
 	"slices"

@@ -3,7 +3,7 @@
 // The coordinator never starts one. A host claims it, and PostgreSQL grants one claim (gateway/claim.go). So a command
 // that still waits can safely be offered to another host, and one that runs ends only by its report or its lease.
 
-package lane
+package coordinator
 
 import (
 	"cmp"
@@ -16,7 +16,6 @@ import (
 	"github.com/jackc/pgx/v5"
 	"github.com/oklog/ulid/v2"
 
-	"github.com/forgeyard/forgeyard/migrations/mutant"
 	"github.com/forgeyard/forgeyard/roles/service/internal/daemon/record"
 	"github.com/forgeyard/forgeyard/roles/service/internal/wire"
 	"github.com/forgeyard/forgeyard/roles/service/model"
@@ -109,9 +108,6 @@ func (p *planner) judgeCommand(c *record.Command) bool {
 
 // leaseEnded gives hosts the time to report to a new coordinator, since the command may have ended well long ago.
 func (p *planner) leaseEnded(c *record.Command) bool {
-	if !p.hosts[c.Host].Present && mutant.Planted(mutant.TaskLostBeforeLease) {
-		return true
-	}
 	return p.now().After(later(*c.LeaseUntil, p.epochSince.Add(2*reconnectTime)))
 }
 

@@ -1,85 +1,28 @@
-// Package lane is the DeploymentCoordinator's loop for services. It keeps nothing in memory: each step reads the rows,
-// plans (plan.go), and stores the result in one fenced transaction for each environment. roles/service/DESIGN.md has the flow.
-//
-// This file: the loop.
-package lane
+// The loop of rollouts.
+
+package coordinator
 
 import (
 	"context"
 	"errors"
-	"log/slog"
 	"slices"
 	"time"
 
 	"github.com/jackc/pgx/v5"
-	"github.com/prometheus/client_golang/prometheus"
 
-	"github.com/forgeyard/forgeyard/actors"
 	"github.com/forgeyard/forgeyard/cluster"
-	"github.com/forgeyard/forgeyard/cluster/access"
 	"github.com/forgeyard/forgeyard/fsm"
 	"github.com/forgeyard/forgeyard/roles/events"
 	"github.com/forgeyard/forgeyard/roles/internal/loop"
 	"github.com/forgeyard/forgeyard/roles/internal/query"
 	"github.com/forgeyard/forgeyard/roles/service/internal/daemon/record"
 	"github.com/forgeyard/forgeyard/roles/service/model"
-	"github.com/forgeyard/forgeyard/roles/store"
 )
-
-// How often the loop reads the rows without a wake-up.
-const (
-	busyPoll = 250 * time.Millisecond // while a rollout is open
-	poll     = time.Second
-	idlePoll = 5 * time.Second // while there is no environment
-)
-
-// Config is what the lane uses.
-type Config struct {
-	Store     *store.Store
-	View      func() cluster.View
-	Bus       *events.Bus
-	Releases  record.Releases
-	Retention time.Duration                               // of rollouts that have ended; 0: they stay
-	Before    func(environment string, phase model.Phase) // may block: the phase is about to be stored; "" for a receipt
-	// Issue starts the work on certificates that is due.
-	Issue  func(context.Context, cluster.RoleGuard, record.Snapshot, *loop.Lanes[string])
-	Logger *slog.Logger
-}
-
-// Lane drives the rollouts of all environments.
-type Lane struct {
-	Config
-	wake     *loop.Wake
-	rollouts *prometheus.CounterVec
-}
-
-// New makes the lane. It works only under a guard.
-func New(cfg Config) *Lane {
-	l := &Lane{Config: cfg, wake: loop.NewWake(), rollouts: prometheus.NewCounterVec(prometheus.CounterOpts{
-		Name: "forgeyard_service_rollouts_total", Help: "Rollouts of services that this daemon ended, by final state.",
-	}, []string{"state"})}
-	for _, state := range []model.State{model.Live, model.Reverted, model.Failed, model.Refused} {
-		l.rollouts.WithLabelValues(string(state))
-	}
-	cfg.Bus.Subscribe(events.Rollouts, l.wake.Notify)
-	return l
-}
-
-// Collector returns the lane's metric.
-func (l *Lane) Collector() prometheus.Collector { return l.rollouts }
-
-// Loop returns the loop for the DeploymentCoordinator's role.
-func (l *Lane) Loop() actors.Loop {
-	config := loop.Config{Name: "services", Wake: l.wake, Rest: 2 * time.Millisecond, Retry: poll, Writable: l.Store.Writable, Logger: l.Logger}
-	return actors.Loop{Name: config.Name, Run: loop.WithLanes(config, func(follows *loop.Lanes[string]) loop.Step {
-		return (&run{Lane: l, follows: follows}).step
-	})}
-}
 
 // run is one run of the loop.
 type run struct {
-	*Lane
-	follows  *loop.Lanes[string] // reading a release can be slow
+	*Coordinator
+	follows  *loop.Pool[string] // reading a release can be slow
 	since    time.Time
 	prunedAt time.Time
 	focus    focus
@@ -120,19 +63,9 @@ func (r *run) stepEach(ctx context.Context, g cluster.RoleGuard, view cluster.Vi
 	if r.since.IsZero() {
 		r.since = s.Now
 	}
-	if r.Issue != nil && view.Feature >= fsm.Feature4 {
-		r.Issue(ctx, g, s, r.follows)
-	}
-	hosts := map[string]model.Host{}
-	for _, h := range s.Hosts {
-		hosts[h.Name] = h
-	}
 	next = poll
-	for _, e := range s.Environments {
-		p := &planner{
-			Environment: e, snapshot: s, hosts: hosts, generation: uint64(g.Generation()), epoch: uint64(g.Epoch()), epochSince: r.since,
-			leases: view.Feature >= fsm.Feature4, gated: access.Deployment.BlockedBy(view.Maintenance),
-		}
+	for _, p := range planners(g, view, s, r.since) {
+		e := p.Environment
 		if e.Running != nil || e.Waiting != nil {
 			next = min(next, busyPoll)
 		}
@@ -169,9 +102,8 @@ func (r *run) advance(ctx context.Context, g cluster.RoleGuard, p *planner) (boo
 		r.follows.Start(ctx, e.Name, func(ctx, _ context.Context) error { return r.follow(ctx, g, e, seen) })
 	}
 	p.advance()
-	p.planCommands()
 	orders, done := p.orders()
-	if p.changed == nil && orders == nil && done == nil && p.commands.empty() {
+	if p.changed == nil && orders == nil && done == nil {
 		return false, nil
 	}
 	if p.receipt != nil {
@@ -189,7 +121,6 @@ func (r *run) advance(ctx context.Context, g cluster.RoleGuard, p *planner) (boo
 		if p.receipt != nil {
 			b.Queue(`INSERT INTO forge.rollout_receipts VALUES ($1, $2)`, p.receipt.Rollout, p.receipt)
 		}
-		p.commands.queue(b, p.Name)
 		if orders != nil {
 			b.Queue(stampSQL, p.Name, orders)
 		}
@@ -202,11 +133,14 @@ func (r *run) advance(ctx context.Context, g cluster.RoleGuard, p *planner) (boo
 		return false, err
 	}
 	r.Bus.Notify(events.HostOrders)
+	if p.receipt != nil {
+		r.tasksWake.Notify() // the live revision may have other tasks
+	}
 	for _, x := range p.changed {
 		if x.State.Final() {
 			r.rollouts.WithLabelValues(string(x.State)).Inc()
 			r.Logger.Info("a rollout has ended", "environment", p.Name, "rollout", x.ID, "version", x.Revision.Version, "state", x.State, "reason", x.Progress.Reason)
 		}
 	}
-	return p.changed != nil || !p.commands.empty(), nil
+	return p.changed != nil, nil
 }

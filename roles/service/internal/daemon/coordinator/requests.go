@@ -1,6 +1,6 @@
 // The rollouts that the coordinator requests itself: the watch's rollback, and those of `follow`.
 
-package lane
+package coordinator
 
 import (
 	"context"

@@ -6,7 +6,7 @@
 // A rollout goes live only when every one of its hosts reports, under this epoch, that it has committed. One that has
 // begun to revert never goes forward again. A rollback or a stop has no phases: it is decided at once (claim.go).
 
-package lane
+package coordinator
 
 import (
 	"cmp"
@@ -15,7 +15,6 @@ import (
 	"slices"
 	"time"
 
-	"github.com/forgeyard/forgeyard/migrations/mutant"
 	"github.com/forgeyard/forgeyard/roles/service/internal/daemon/record"
 	"github.com/forgeyard/forgeyard/roles/service/internal/wire"
 	"github.com/forgeyard/forgeyard/roles/service/model"
@@ -105,9 +104,6 @@ func (p *planner) forward(r *record.Rollout) {
 		} else if r.Progress.Phase == model.Prepare && runsBefore(r) && report.Before != "" { // a restored database knows of no lease
 			behind = append(behind, h)
 		}
-	}
-	if mutant.Planted(mutant.LiveBeforeEveryCommit) && r.Progress.Phase == model.Commit && len(behind) < len(r.Progress.Hosts) {
-		behind = nil
 	}
 	f := p.failure(r)
 	waited, limit := p.now().Sub(r.Progress.Since), timeout(r)

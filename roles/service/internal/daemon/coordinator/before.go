@@ -1,6 +1,6 @@
 // The lease of `before`. A rollout does not end while that command may be running, so the next one cannot start a second.
 
-package lane
+package coordinator
 
 import (
 	"strings"

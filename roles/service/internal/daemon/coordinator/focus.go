@@ -1,7 +1,7 @@
 // Which environments a step reads. A rollout takes many steps in quick succession, and must not pay at each for all
 // the environments in which nothing happens.
 
-package lane
+package coordinator
 
 import (
 	"time"
@@ -11,9 +11,6 @@ import (
 	"github.com/forgeyard/forgeyard/roles/internal/query"
 	"github.com/forgeyard/forgeyard/roles/service/internal/daemon/record"
 )
-
-// environmentsPerRead is how many environments of a read of all cost about as much as one that is read by its name.
-const environmentsPerRead = 50
 
 // focus is what the loop remembers of its last read of all environments.
 type focus struct {
@@ -25,7 +22,7 @@ type focus struct {
 // rollout. The others then wait for about one poll.
 func (f *focus) read(fenced func(func(*pgx.Batch)) error) (snapshots []record.Snapshot, all bool, err error) {
 	var open []string
-	most := f.environments / environmentsPerRead
+	most := f.environments / record.EnvironmentsPerRead
 	if most > 0 && time.Since(f.allAt) < poll {
 		err := fenced(func(b *pgx.Batch) {
 			query.Column(b, &open, `SELECT DISTINCT environment FROM forge.rollouts WHERE finished_at IS NULL`)
@@ -41,18 +38,6 @@ func (f *focus) read(fenced func(func(*pgx.Batch)) error) (snapshots []record.Sn
 		}
 		return []record.Snapshot{s}, true, err
 	}
-	byName := func(fill func(*pgx.Batch)) error {
-		return fenced(func(b *pgx.Batch) {
-			b.Queue(`SELECT set_config('plan_cache_mode', 'force_custom_plan', true)`) // a plan that also serves for all reads every row
-			fill(b)
-		})
-	}
-	for _, name := range open {
-		s, err := record.Read(byName, name)
-		if err != nil {
-			return nil, false, err
-		}
-		snapshots = append(snapshots, s)
-	}
-	return snapshots, false, nil
+	snapshots, err = record.ReadEach(fenced, open)
+	return snapshots, false, err
 }

@@ -1,6 +1,6 @@
 // Which waiting request begins. A rollback or a stop wins: it is decided at once, and each host converges by itself.
 
-package lane
+package coordinator
 
 import (
 	"cmp"

@@ -1,6 +1,6 @@
 // Retention: deleting old rollouts, and the reports of hosts that have left. Receipts stay.
 
-package lane
+package coordinator
 
 import (
 	"context"
@@ -56,7 +56,6 @@ func (r *run) prune(ctx context.Context, g cluster.RoleGuard, s record.Snapshot)
 				}
 			}
 		}
-		b.Queue(pruneCommandsSQL, r.Retention, keptCommands)
 		if r.Retention > 0 && r.View().Feature >= fsm.Feature4 { // an earlier build finds no receipt without its rollout
 			query.Row(b, &deleted, pruneSQL, r.Retention, keptRollouts, keptDecisions, pruneBatch)
 		}

@@ -1,0 +1,51 @@
+// Calls of publishers, which must not be able to hold up or end the role.
+
+package coordinator
+
+import (
+	"context"
+	"fmt"
+	"time"
+)
+
+// firstBackoff is the pause after the first failed attempt.
+const firstBackoff = 250 * time.Millisecond
+
+// call runs a publisher's method, and returns at the timeout or the end of ctx even if the method does not. A system
+// call on a dead file server cannot be interrupted, and must not keep the role from ending. What such a call does
+// later is harmless: files are never replaced and the pointer is compared before it is swapped.
+func call[T any](ctx context.Context, timeout time.Duration, method func(context.Context) (T, error)) (T, error) {
+	type result struct {
+		value T
+		err   error
+	}
+	var zero T
+	if err := ctx.Err(); err != nil {
+		return zero, err
+	}
+	ctx, cancel := context.WithTimeoutCause(ctx, timeout, fmt.Errorf("no answer within %s", timeout))
+	defer cancel()
+	done := make(chan result, 1)
+	go func() {
+		var r result
+		defer func() {
+			if p := recover(); p != nil {
+				r.err = fmt.Errorf("the publisher panicked: %v", p)
+			}
+			done <- r
+		}()
+		r.value, r.err = method(ctx)
+	}()
+	select {
+	case r := <-done:
+		return r.value, r.err
+	case <-ctx.Done():
+		return zero, context.Cause(ctx)
+	}
+}
+
+// do is call for a method without a result.
+func do(ctx context.Context, timeout time.Duration, method func(context.Context) error) error {
+	_, err := call(ctx, timeout, func(ctx context.Context) (struct{}, error) { return struct{}{}, method(ctx) })
+	return err
+}

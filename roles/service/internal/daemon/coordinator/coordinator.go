@@ -1,0 +1,117 @@
+// Package coordinator has the DeploymentCoordinator's loops for rollouts and for tasks. PostgreSQL is their only record:
+// each step reads the rows, plans (plan.go, commands.go), and stores the result in one fenced transaction for each
+// environment. roles/service/DESIGN.md has the flow.
+//
+// This file: what the loops share, and the reconciliation.
+package coordinator
+
+import (
+	"context"
+	"fmt"
+	"log/slog"
+	"time"
+
+	"github.com/jackc/pgx/v5"
+	"github.com/prometheus/client_golang/prometheus"
+
+	"github.com/forgeyard/forgeyard/actors"
+	"github.com/forgeyard/forgeyard/cluster"
+	"github.com/forgeyard/forgeyard/cluster/access"
+	"github.com/forgeyard/forgeyard/fsm"
+	"github.com/forgeyard/forgeyard/roles/events"
+	"github.com/forgeyard/forgeyard/roles/internal/loop"
+	"github.com/forgeyard/forgeyard/roles/internal/query"
+	"github.com/forgeyard/forgeyard/roles/service/internal/daemon/record"
+	"github.com/forgeyard/forgeyard/roles/service/model"
+	"github.com/forgeyard/forgeyard/roles/store"
+)
+
+// How often the loops read the rows without a wake-up.
+const (
+	busyPoll = 250 * time.Millisecond // while a rollout is open
+	poll     = time.Second
+	idlePoll = 5 * time.Second // while there is no environment
+)
+
+// Config is what the coordinator uses.
+type Config struct {
+	Store     *store.Store
+	View      func() cluster.View
+	Bus       *events.Bus
+	Releases  record.Releases
+	Retention time.Duration                               // of rollouts that have ended; 0: they stay
+	Before    func(environment string, phase model.Phase) // may block: the phase is about to be stored; "" for a receipt
+	Logger    *slog.Logger
+}
+
+// Coordinator drives the rollouts and the tasks of all environments.
+type Coordinator struct {
+	Config
+	rolloutsWake, tasksWake *loop.Wake
+	rollouts                *prometheus.CounterVec
+}
+
+// New makes the coordinator. It works only under a guard.
+func New(cfg Config) *Coordinator {
+	c := &Coordinator{Config: cfg, rolloutsWake: loop.NewWake(), tasksWake: loop.NewWake(), rollouts: prometheus.NewCounterVec(prometheus.CounterOpts{
+		Name: "forgeyard_service_rollouts_total", Help: "Rollouts of services that this daemon ended, by final state.",
+	}, []string{"state"})}
+	for _, state := range []model.State{model.Live, model.Reverted, model.Failed, model.Refused} {
+		c.rollouts.WithLabelValues(string(state))
+	}
+	cfg.Bus.Subscribe(events.Rollouts, c.rolloutsWake.Notify)
+	cfg.Bus.Subscribe(events.Rollouts, c.tasksWake.Notify)
+	return c
+}
+
+// Collector returns the coordinator's metric.
+func (c *Coordinator) Collector() prometheus.Collector { return c.rollouts }
+
+// Loops returns the loops for the DeploymentCoordinator's role.
+func (c *Coordinator) Loops() []actors.Loop {
+	config := func(name string, wake *loop.Wake, rest time.Duration) loop.Config {
+		return loop.Config{Name: name, Wake: wake, Rest: rest, Retry: poll, Writable: c.Store.Writable, Logger: c.Logger}
+	}
+	return []actors.Loop{
+		loop.WithPool(config("rollouts", c.rolloutsWake, 2*time.Millisecond), func(follows *loop.Pool[string]) loop.Step {
+			return (&run{Coordinator: c, follows: follows}).step
+		}),
+		{Name: "tasks", Run: func(ctx context.Context, g cluster.RoleGuard) error {
+			tasks := config("tasks", c.tasksWake, 20*time.Millisecond)
+			tasks.Step = (&taskRun{Coordinator: c}).step
+			return tasks.Run(ctx, g)
+		}},
+	}
+}
+
+const unfinishedSQL = `
+SELECT format('rollouts: %s running, %s waiting; open tasks and commands: %s', count(*) FILTER (WHERE state = 'running'),
+              count(*) FILTER (WHERE state = 'waiting'), (SELECT count(*) FROM forge.commands WHERE finished_at IS NULL))
+  FROM forge.rollouts WHERE finished_at IS NULL`
+
+// Reconcile reports what the predecessor has left unfinished. The loops resume all of it from the rows.
+func (c *Coordinator) Reconcile(ctx context.Context, g cluster.RoleGuard) (found string, err error) {
+	if c.View().Feature < fsm.Feature3 {
+		return "rollouts need feature version 3", nil
+	}
+	if err := c.Store.Fenced(ctx, g, func(b *pgx.Batch) { query.Row(b, &found, unfinishedSQL) }); err != nil {
+		return "", fmt.Errorf("scan rollouts: %w", err)
+	}
+	return found, nil
+}
+
+// planners returns a planner for each environment of a snapshot. since is when the loop first read the database.
+func planners(g cluster.RoleGuard, view cluster.View, s record.Snapshot, since time.Time) []*planner {
+	hosts := map[string]model.Host{}
+	for _, h := range s.Hosts {
+		hosts[h.Name] = h
+	}
+	all := make([]*planner, len(s.Environments))
+	for i, e := range s.Environments {
+		all[i] = &planner{
+			Environment: e, snapshot: s, hosts: hosts, generation: uint64(g.Generation()), epoch: uint64(g.Epoch()), epochSince: since,
+			leases: view.Feature >= fsm.Feature4, gated: access.Deployment.BlockedBy(view.Maintenance),
+		}
+	}
+	return all
+}
