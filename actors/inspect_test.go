@@ -124,7 +124,7 @@ func TestActorFigures(t *testing.T) {
 		require.NoError(t, reg.Register(h.sys.Collector()))
 		families, err := reg.Gather()
 		require.NoError(t, err)
-		require.Len(t, families, 2)
+		require.Len(t, families, 3)
 		for _, f := range families {
 			require.Len(t, f.GetMetric(), 2, "one line for the role, one for the supervisors")
 			if f.GetName() == "forgeyard_actor_restarts" {

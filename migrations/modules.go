@@ -49,6 +49,7 @@ var moduleFolders = []string{
 	"98_results",
 	"99_commands",
 	"99_domains",
+	"collection",
 }
 
 // Modules lists the modules of this build in the order in which they are applied.

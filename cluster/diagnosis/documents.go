@@ -49,6 +49,8 @@ type ActorFact struct {
 	Waiting     time.Duration `json:"waiting_ns"` // age of its oldest message
 	Restarts    int           `json:"restarts"`
 	LastFailure string        `json:"last_failure,omitempty"`
+	// Failures counts the failures in a row of a loop, a service or a worker. It is 0 unless that one keeps failing.
+	Failures int `json:"failures,omitempty"`
 }
 
 // Change is one line of the history.

@@ -131,6 +131,9 @@ func (c *collection) run(ctx context.Context) error {
 	if err := MayDelete(ctx, c.cfg.Store); err != nil { // also in a dry run: another site's blobs would be shown as garbage
 		return err
 	}
+	if err := c.raiseFence(ctx); err != nil {
+		return err
+	}
 	if err := c.mark(ctx); err != nil {
 		return err
 	}
@@ -160,7 +163,7 @@ func (c *collection) sweepAll(ctx context.Context) error {
 	if err != nil || c.report.DryRun {
 		return err
 	}
-	if err := c.scope.Check(); err != nil {
+	if err := c.checkFence(ctx); err != nil {
 		return err
 	}
 	leftovers, err := c.cfg.Store.Tidy(ctx, c.cutoff)
@@ -223,7 +226,7 @@ func (c *collection) sweep(ctx context.Context) error {
 			c.report.Reclaimed += b.Size
 			continue
 		}
-		if err := c.scope.Check(); err != nil {
+		if err := c.checkFence(ctx); err != nil {
 			return err
 		}
 		gone, err := c.cfg.Store.Delete(ctx, b.Digest, c.cutoff)

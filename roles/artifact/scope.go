@@ -39,7 +39,7 @@ func Exclusively(ops *exclusive.Operations, view func() cluster.View) Begin {
 			<-turn
 			return nil, err
 		}
-		return taken{op, sync.OnceFunc(func() { <-turn })}, nil
+		return taken{op, view().Generation, sync.OnceFunc(func() { <-turn })}, nil
 	}
 }
 
@@ -62,8 +62,11 @@ func take(ctx context.Context, ops *exclusive.Operations, view func() cluster.Vi
 // taken ends this process's turn with the collection, whether its scope could be freed or not.
 type taken struct {
 	*exclusive.Operation
-	leave func()
+	generation fsm.Generation
+	leave      func()
 }
+
+func (t taken) fence() fence { return fence{int64(t.generation), int64(t.Epoch())} }
 
 // Complete: see Scope.
 func (t taken) Complete(ctx context.Context) error {

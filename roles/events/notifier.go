@@ -19,6 +19,7 @@ import (
 
 	"golang.org/x/time/rate"
 
+	"github.com/forgeyard/forgeyard/actors"
 	"github.com/forgeyard/forgeyard/transport/backoff"
 )
 
@@ -90,8 +91,6 @@ func (n *Notifier) Run(ctx context.Context) error {
 // session listens on one connection and sends on another until either fails or
 // the listening one falls silent: a half-open one reports no error, ever.
 func (n *Notifier) session(ctx context.Context) error {
-	ctx, cancel := context.WithCancelCause(ctx)
-	defer cancel(nil)
 	in, err := n.open(ctx)
 	if err != nil {
 		return err
@@ -107,15 +106,9 @@ func (n *Notifier) session(ctx context.Context) error {
 	}
 	n.hear()
 	n.bus.wake(Topics()...)
-	sent := make(chan struct{})
-	go func() {
-		defer close(sent)
-		cancel(n.send(ctx, out))
-	}()
-	err = n.listen(ctx, in)
-	cancel(err)
-	<-sent
-	return context.Cause(ctx)
+	return actors.Together(ctx,
+		actors.Service{Name: "send", Run: func(ctx context.Context) error { return n.send(ctx, out) }},
+		actors.Service{Name: "listen", Run: func(ctx context.Context) error { return n.listen(ctx, in) }})
 }
 
 func (n *Notifier) open(ctx context.Context) (*pgx.Conn, error) {

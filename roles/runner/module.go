@@ -4,7 +4,6 @@ package runner
 
 import (
 	"context"
-	"sync"
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
@@ -64,24 +63,28 @@ func Module(host module.Host, cfg ModuleConfig) (module.Module, *API, error) {
 	bus.Subscribe(events.Orders, sessions.Wake)
 	bus.Subscribe(events.Cancels, sessions.Wake)
 	attached := make(chan struct{})
+	onceAttached := func(run func(context.Context) error) func(context.Context) error {
+		return func(ctx context.Context) error {
+			select {
+			case <-attached:
+				return run(ctx)
+			case <-ctx.Done():
+				return nil
+			}
+		}
+	}
 	return module.Module{
 		Name: "job-runner", Routes: api.Routes(), Collectors: append(collectors, sessions.Collectors()...),
 		ServeAgents: func(agents *transport.Endpoint) {
 			Attach(agents, sessions)
 			close(attached)
 		},
-		Background: []actors.Service{{Name: "agent sessions", Run: func(ctx context.Context) error {
-			select {
-			case <-attached:
-			case <-ctx.Done():
+		Services: []actors.Service{
+			{Name: "agent-sessions", Run: onceAttached(sessions.Run)},
+			{Name: "agent-leader-watch", Run: onceAttached(func(ctx context.Context) error {
+				leaders.follow(ctx)
 				return nil
-			}
-			ctx, stop := context.WithCancel(ctx)
-			var following sync.WaitGroup
-			defer following.Wait()
-			defer stop()
-			following.Go(func() { leaders.follow(ctx) })
-			return sessions.Run(ctx)
-		}}},
+			})},
+		},
 	}, api, nil
 }

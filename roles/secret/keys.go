@@ -148,6 +148,7 @@ func (s *Secrets) checkAtStart(ctx context.Context) error {
 				for _, f := range found {
 					s.host.Logger.Error(f.Summary, "code", f.Code, "evidence", f.Evidence, "fix", f.Fix)
 				}
+				<-ctx.Done() // a service that returns is started again
 				return nil
 			}
 		}

@@ -28,7 +28,7 @@ type Secrets struct {
 func Module(host module.Host, keys []config.SecretRef) (module.Module, *Secrets) {
 	s := &Secrets{Vault: &vault.Vault{Store: host.Store, Refs: keys}, host: host}
 	return module.Module{
-		Name: "stored-secrets", Routes: s.routes(), Findings: s.findings, Background: []actors.Service{{Name: "secret keys", Run: s.checkAtStart}},
+		Name: "stored-secrets", Routes: s.routes(), Findings: s.findings, Services: []actors.Service{{Name: "secret-keys", Run: s.checkAtStart}},
 	}, s
 }
 

@@ -106,7 +106,7 @@ func New(host module.Host, cfg ModuleConfig) (m module.Module, coordinated Coord
 	routes.ACME, routes.Vault = cfg.ACME.Directory != "", cfg.Vault
 	return module.Module{
 		Name: "service-rollouts", Routes: routes.Routes(), Findings: routes.Findings,
-		Background:  []actors.Service{{Name: "hosts", Run: links.Run}},
+		Services:    []actors.Service{{Name: "host-links", Run: links.Run}},
 		Collectors:  []prometheus.Collector{rollouts.Collector(), &links.Traffic, api.Gauges{API: routes, Self: host.Self.Node}},
 		ServeAgents: func(e *transport.Endpoint) { e.HandleStream(transport.FamilyHost, links.Serve) },
 	}, coordinated, nil

@@ -94,7 +94,7 @@ func Module(host module.Host, cfg Config) (module.Module, error) {
 	}}
 	return module.Module{
 		Name: "source-coordinator", Role: new(c.Spec()), Routes: routes.Routes(), Findings: routes.Findings,
-		Background: []actors.Service{{Name: "mirrors", Run: c.TidyMirrors}},
+		Services:   []actors.Service{{Name: "git-mirrors", Run: c.TidyMirrors}},
 		Collectors: append(c.Collectors(), api.Gauges{API: routes, Self: host.Self.Node}),
 		Close:      func(context.Context) error { own.CloseIdleConnections(); return nil },
 	}, nil

@@ -31,6 +31,27 @@ func authorityOf(g cluster.RoleGuard) authority {
 	}
 }
 
+func (a authority) queueFence(b *pgx.Batch) {
+	b.Queue("SELECT coordination.fence($1, $2, $3)", a.role, a.generation, a.epoch)
+}
+
+type guardKey struct{}
+
+// WithGuard returns the context for a role's call into another subsystem that also serves clients. That subsystem
+// begins its writes with QueueFence.
+func WithGuard(ctx context.Context, g cluster.RoleGuard) context.Context {
+	return context.WithValue(ctx, guardKey{}, authorityOf(g))
+}
+
+// QueueFence makes a transaction fail with cluster.ErrFenced if ctx comes from WithGuard and the guard's epoch is over.
+// It must be the batch's first statement. An unknown outcome does not revoke the guard, as it does in Fenced, so the
+// write must be idempotent.
+func QueueFence(ctx context.Context, b *pgx.Batch) {
+	if a, ok := ctx.Value(guardKey{}).(authority); ok {
+		a.queueFence(b)
+	}
+}
+
 // Fenced runs what fill queues in one transaction and one round trip, admitted
 // by the guard's fence: if the fence row is not exactly at the guard's
 // generation and epoch, nothing happens and the error is cluster.ErrFenced.
@@ -68,7 +89,7 @@ func (s *Store) Fenced(ctx context.Context, g cluster.RoleGuard, fill func(*pgx.
 // has been waited for.
 func (s *Store) sendFenced(ctx context.Context, p *pgxpool.Pool, a authority, still func() error, fill func(*pgx.Batch)) error {
 	b := &pgx.Batch{}
-	b.Queue("SELECT coordination.fence($1, $2, $3)", a.role, a.generation, a.epoch)
+	a.queueFence(b)
 	if fill != nil {
 		fill(b)
 	}

@@ -72,8 +72,8 @@ func (s *Store) lend(ctx context.Context, p *pgxpool.Pool, f func(context.Contex
 	}
 	ctx, cancel := s.bounded(ctx)
 	defer cancel()
+	defer func() { s.release(p, c, err) }() // also after a panic: the pool destroys a session that is in the middle of a transaction
 	err = f(ctx, c.Conn())
-	s.release(p, c, err)
 	return err
 }
 

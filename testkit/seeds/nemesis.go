@@ -3,10 +3,8 @@
 package seeds
 
 import (
-	"slices"
 	"time"
 
-	"github.com/forgeyard/forgeyard/actors"
 	"github.com/forgeyard/forgeyard/testkit/bubble"
 )
 
@@ -295,14 +293,13 @@ func (n *nemesis) sicken(s Step) {
 	}
 }
 
-// crash makes some actor of a daemon panic at its next message.
+// crash makes some actor, loop or worker of a daemon panic.
 func (n *nemesis) crash(s Step) {
 	node := n.victim(s)
 	if node == nil {
 		return
 	}
 	tree := node.Actors().Tree()
-	tree = slices.DeleteFunc(tree, func(a actors.ActorInfo) bool { return a.Kind == actors.KindLoop })
 	for i := range tree {
 		path := tree[(int(s.Pick%uint64(len(tree)))+i)%len(tree)].Path
 		if node.Actors().Crash(path) == nil {

@@ -11,6 +11,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/forgeyard/forgeyard/cmd/forgeyard/daemon"
 	"github.com/forgeyard/forgeyard/roles/service/hosttest"
 	"github.com/forgeyard/forgeyard/roles/service/model"
 	"github.com/forgeyard/forgeyard/testkit/bubble"
@@ -219,15 +220,21 @@ func TestTaskThroughFaults(t *testing.T) {
 	})
 }
 
-func TestPausedCoordinatorRecordsWhatItMissed(t *testing.T) {
+func TestCoordinatorRecordsWhatItMissedWhileItWasDown(t *testing.T) {
 	inWorld(t, 1, func(t *testing.T, w *world) {
 		w.try(good+"\ntasks: {bill: {run: [false], cron: '* * * * *'}}", model.Live)
-		r, resume := w.holdAt(model.Stage, w.release(good+"\ntasks: {bill: {run: [true], cron: '* * * * *'}}"))
+		w.Await("the task is scheduled", func() bool { return w.count(`SELECT count(*) FROM forge.task_schedules`) == 1 })
+		w.Nodes[0].Stop()
 		<-time.After(time.Until(time.Now().Truncate(time.Minute).Add(3*time.Minute + 10*time.Second)))
-		resume()
+		require.NoError(t, w.Nodes[0].Start(daemon.Start{}))
 		w.Await("the last due time has run", func() bool { return w.count(`SELECT count(exit_code) FROM forge.commands`) == 1 })
 		require.Equal(t, 2, w.count(`SELECT count(*) FROM forge.commands WHERE state = 'missed' AND reason LIKE '%no coordinator%'`))
 		w.requireEachDueTimeOnce()
+
+		// A rollout that is held up does not keep tasks from being scheduled.
+		r, resume := w.holdAt(model.Stage, w.release(good+"\ntasks: {bill: {run: [true], cron: '* * * * *'}}"))
+		require.True(t, within(70*time.Second, func() bool { return w.count(`SELECT count(*) FROM forge.commands WHERE state = 'waiting'`) == 1 }))
+		resume()
 		w.Await("the rollout ends", func() bool { return w.count(`SELECT count(finished_at) FROM forge.rollouts WHERE id = $1`, r.ID) == 1 })
 		w.ends(w.request(model.Stop, model.RolloutRequest{}), model.Live)
 		w.Await("a stopped service has no tasks", func() bool { return w.environment().Tasks == nil })

@@ -168,8 +168,12 @@ func (e *Examiner) viewFacts() diagnosis.NodeFacts {
 		}
 	}
 	for _, a := range e.parts().Actors.Tree() {
-		if a.Restarts > 0 || a.OldestMessageAge >= StuckActor {
-			n.Actors = append(n.Actors, diagnosis.ActorFact{Path: a.Path, Waiting: a.OldestMessageAge, Restarts: a.Restarts, LastFailure: a.LastFailure})
+		fact := diagnosis.ActorFact{Path: a.Path, Waiting: a.OldestMessageAge, Restarts: a.Restarts, LastFailure: a.LastFailure}
+		if a.KeepsFailing {
+			fact.Failures = a.Failures
+		}
+		if a.Restarts > 0 || a.OldestMessageAge >= StuckActor || a.KeepsFailing {
+			n.Actors = append(n.Actors, fact)
 		}
 	}
 	return n

@@ -31,7 +31,7 @@ func Collector(host module.Host, cfg CollectorConfig) (module.Module, error) {
 		return m, err
 	}
 	m.Routes = c.Routes()
-	m.Background = []actors.Service{{Name: "collection", Run: func(ctx context.Context) error {
+	m.Services = []actors.Service{{Name: "artifact-collector", Run: func(ctx context.Context) error {
 		c.Loop(ctx)
 		return nil
 	}}}

@@ -13,17 +13,17 @@ import (
 // EventHub serves the event stream.
 func EventHub(host module.Host) module.Module {
 	hub := events.NewHub(host.Store, host.Bus, host.Logger)
-	return module.Module{Name: "event-hub", Routes: events.Routes(hub), Background: []actors.Service{{Name: "events", Run: hub.Run}}}
+	return module.Module{Name: "event-hub", Routes: events.Routes(hub), Services: []actors.Service{{Name: "event-hub", Run: hub.Run}}}
 }
 
 // Projector turns changes of the coordination state into events.
 func Projector(host module.Host) module.Module {
 	p := events.NewProjector(host.Coordination, host.Store, host.Bus, host.Logger)
-	return module.Module{Name: "event-projector", Background: []actors.Service{{Name: "projection", Run: p.Run}}}
+	return module.Module{Name: "event-projector", Services: []actors.Service{{Name: "event-projector", Run: p.Run}}}
 }
 
 // Notifier carries wake-ups between daemons. Without it they only poll.
 func Notifier(host module.Host) module.Module {
 	n := events.NewNotifier(host.Bus, host.Store, host.Self.Incarnation.String(), host.Logger)
-	return module.Module{Name: "event-notifier", Background: []actors.Service{{Name: "wake-ups", Run: n.Run}}}
+	return module.Module{Name: "event-notifier", Services: []actors.Service{{Name: "event-notifier", Run: n.Run}}}
 }

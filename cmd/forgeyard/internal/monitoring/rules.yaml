@@ -190,13 +190,20 @@ groups:
         annotations:
           summary: "The visitors of a domain get an error."
           runbook: forgeyard explain FY-DOMAIN-020
-      - alert: ForgeyardCertificateExpiring
+      - alert: ForgeyardDomainCertificateExpiring
         expr: max by (job) (forgeyard_service_problems{code="FY-DOMAIN-021"}) > 0
         for: 5m
         labels: {severity: warning}
         annotations:
           summary: "A certificate expires soon, or cannot be renewed."
           runbook: forgeyard explain FY-DOMAIN-021
+      - alert: ForgeyardWorkKeepsFailing
+        expr: max by (job, instance) (forgeyard_actor_failing) > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "A loop or a worker of a daemon keeps failing."
+          runbook: forgeyard explain FY-CHECK-031
       - alert: ForgeyardNodeUnready
         expr: max by (job, instance) (forgeyard_finding_active{code="FY-CHECK-032"}) == 1
         for: 5m

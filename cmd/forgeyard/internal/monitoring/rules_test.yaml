@@ -329,9 +329,19 @@ tests:
     input_series:
       - {series: 'forgeyard_service_problems{job="f",instance="a",code="FY-DOMAIN-021"}', values: '0x5 1x60'}
     alert_rule_test:
-      - {alertname: ForgeyardCertificateExpiring, eval_time: 8m}
-      - alertname: ForgeyardCertificateExpiring
+      - {alertname: ForgeyardDomainCertificateExpiring, eval_time: 8m}
+      - alertname: ForgeyardDomainCertificateExpiring
         eval_time: 30m
         exp_alerts:
           - exp_labels: {job: f, severity: warning}
             exp_annotations: {summary: "A certificate expires soon, or cannot be renewed.", runbook: forgeyard explain FY-DOMAIN-021}
+  - interval: 1m
+    input_series:
+      - {series: 'forgeyard_actor_failing{job="f",instance="a",role="SourceCoordinator"}', values: '0x5 1x60'}
+    alert_rule_test:
+      - {alertname: ForgeyardWorkKeepsFailing, eval_time: 8m}
+      - alertname: ForgeyardWorkKeepsFailing
+        eval_time: 30m
+        exp_alerts:
+          - exp_labels: {job: f, instance: a, severity: warning}
+            exp_annotations: {summary: "A loop or a worker of a daemon keeps failing.", runbook: forgeyard explain FY-CHECK-031}

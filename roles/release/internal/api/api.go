@@ -19,6 +19,7 @@ import (
 	"github.com/forgeyard/forgeyard/fsm"
 	"github.com/forgeyard/forgeyard/roles/artifact"
 	"github.com/forgeyard/forgeyard/roles/release/model"
+	"github.com/forgeyard/forgeyard/roles/store"
 )
 
 // Sizes of a page.
@@ -162,7 +163,10 @@ func (a api) coordinated() bool {
 
 // write runs a transaction that may add events or work.
 func (a api) write(ctx context.Context, fill func(*pgx.Batch)) error {
-	err := a.DB.Batch(ctx, fill)
+	err := a.DB.Batch(ctx, func(b *pgx.Batch) {
+		store.QueueFence(ctx, b)
+		fill(b)
+	})
 	if err == nil {
 		a.Changed()
 	}

@@ -11,6 +11,7 @@ import (
 
 	"github.com/jackc/pgx/v5"
 
+	"github.com/forgeyard/forgeyard/actors"
 	"github.com/forgeyard/forgeyard/roles/artifact"
 	"github.com/forgeyard/forgeyard/roles/internal/sourcebase"
 	"github.com/forgeyard/forgeyard/roles/runner/internal/wire"
@@ -53,7 +54,11 @@ func (s *Sessions) assembled(ctx context.Context, o *wire.Offer) bool {
 	}
 	a.running[source] = true
 	a.workers.Go(func() {
-		lost, err := transfers.assemble(ctx, source)
+		var lost artifact.Digest
+		err := actors.EntryOf(ctx).Protect(func() (err error) {
+			lost, err = transfers.assemble(ctx, source)
+			return err
+		})
 		if err != nil && ctx.Err() == nil {
 			s.log.Warn("a source was not assembled for an agent of an earlier release", "source", source, "err", err)
 			_ = backoff.Sleep(ctx, assemblyPause)

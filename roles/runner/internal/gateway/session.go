@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"sync"
 
+	"github.com/forgeyard/forgeyard/actors"
 	"github.com/forgeyard/forgeyard/roles/runner/internal/wire"
 )
 
@@ -42,13 +43,13 @@ func (l *session) post(m wire.Message) {
 	}
 }
 
-// serve returns why the link ended, after its goroutines have.
+// serve returns why the link ended, after its goroutines have. A panic ends only this link, and the agent links again.
 func (l *session) serve(ctx context.Context) error {
 	stop := context.AfterFunc(ctx, func() { l.disconnect(fmt.Errorf("the connection or the daemon ended: %w", context.Cause(ctx))) })
 	defer stop()
 	var parts sync.WaitGroup
-	parts.Go(func() { l.disconnect(l.read()) })
-	parts.Go(func() { l.disconnect(l.write()) })
+	parts.Go(func() { l.disconnect(actors.EntryOf(ctx).Protect(l.read)) })
+	parts.Go(func() { l.disconnect(actors.EntryOf(ctx).Protect(l.write)) })
 	<-l.ctx.Done()
 	_ = l.link.Close() // lets the reader and the writer go
 	parts.Wait()

@@ -3,6 +3,7 @@
 package gateway
 
 import (
+	"cmp"
 	"context"
 	"crypto/rand"
 	"errors"
@@ -11,11 +12,13 @@ import (
 	"maps"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/jackc/pgx/v5"
 	"github.com/oklog/ulid/v2"
 
+	"github.com/forgeyard/forgeyard/actors"
 	"github.com/forgeyard/forgeyard/roles/runner/internal/wire"
 	"github.com/forgeyard/forgeyard/roles/runner/model"
 )
@@ -42,6 +45,7 @@ type Sessions struct {
 	log     *slog.Logger
 	wake    chan struct{}
 	batcher *batcher
+	entry   atomic.Pointer[actors.Entry] // of Run; the links are its workers
 	metrics *sessionMetrics
 	locks   agentLocks // one hello of an agent at a time, so that live and the database agree on its newest link
 
@@ -90,12 +94,20 @@ func (s *Sessions) Agents() []string {
 // Wake makes it look at once; underneath it looks every Timing.Poll while an
 // agent is linked, and never while none is.
 func (s *Sessions) Run(ctx context.Context) error {
-	var workers sync.WaitGroup
-	defer workers.Wait()
+	s.entry.Store(new(actors.EntryOf(ctx)))
 	defer s.assemblies.workers.Wait()
-	for _, in := range s.batcher.in {
-		workers.Go(func() { s.work(ctx, in) })
+	parts := []actors.Service{{Name: "dispatch", Run: s.dispatch}}
+	for i, in := range s.batcher.in {
+		parts = append(parts, actors.Service{Name: fmt.Sprint("batcher-", i+1), Run: func(ctx context.Context) error {
+			s.work(ctx, in)
+			return nil
+		}})
 	}
+	return actors.Together(ctx, parts...)
+}
+
+// dispatch delivers orders until ctx is done.
+func (s *Sessions) dispatch(ctx context.Context) error {
 	tick := time.NewTicker(s.cfg.Timing.Poll)
 	defer tick.Stop()
 	var blind time.Time // since when orders cannot be read; zero: they can, or nobody waits for one
@@ -225,7 +237,9 @@ func (s *Sessions) Serve(ctx context.Context, agent string, link wire.Link) erro
 	s.log.Info("agent linked", "agent", agent, "link", l.id, "session", m.Hello.Session, "leases", len(welcome.Keep))
 	s.Wake()
 	s.cfg.Wake()
-	err = l.serve(ctx)
+	worker := cmp.Or(s.entry.Load(), &actors.Entry{}).Worker("agent:" + agent)
+	defer worker.Remove()
+	err = worker.Run(ctx, l.serve)
 	s.log.Info("agent's link ended", "agent", agent, "link", l.id, "err", err)
 	return err
 }

@@ -76,6 +76,7 @@ func CancelRun(ctx context.Context, db gateway.Database, run, job, reason string
 		var n int64
 		var found, jobs, leases int
 		err := db.Batch(ctx, func(b *pgx.Batch) {
+			store.QueueFence(ctx, b)
 			b.Queue(cancelJobsSQL, run, job, store.Text(why, wire.MaxReason)).Exec(gateway.RowsAffected(&n))
 		})
 		if err == nil {

@@ -17,6 +17,7 @@ import (
 	"github.com/forgeyard/forgeyard/roles/artifact"
 	"github.com/forgeyard/forgeyard/roles/runner/internal/gateway"
 	"github.com/forgeyard/forgeyard/roles/runner/model"
+	"github.com/forgeyard/forgeyard/roles/store"
 )
 
 // ErrKeyReused (FY-RUN-002): the idempotency key came with another specification of the same caller before.
@@ -101,6 +102,7 @@ func insertRun(ctx context.Context, db gateway.Database, r request, spec model.R
 	var found string
 	var stored []byte
 	err = db.Batch(ctx, func(b *pgx.Batch) {
+		store.QueueFence(ctx, b)
 		b.Queue(insertRunSQL, id, spec.Name, key, digest, spec.Queue, source, caller, revision, r.rerun.Of, spec.Concurrency).Exec(func(tag pgconn.CommandTag) error {
 			created = tag.RowsAffected() == 1
 			return nil

@@ -168,6 +168,8 @@ func (c *Coordinator) held(b build) bool {
 
 // advance takes the build's next step. An error that is no ending is stored as the reason, and the step is retried.
 func (c *Coordinator) advance(ctx, calls context.Context, g cluster.RoleGuard, b build) error {
+	// The guard also fences what other subsystems write for the build: its run, the run's cancellation, and its releases.
+	ctx, calls = store.WithGuard(ctx, g), store.WithGuard(calls, g)
 	var err error
 	switch stop := b.stop(); {
 	case stop != nil:

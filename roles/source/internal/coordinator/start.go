@@ -129,7 +129,7 @@ func (c *Coordinator) submit(ctx, calls context.Context, g cluster.RoleGuard, b 
 	if err := c.checkRightsNow(ctx, g, &b, plan); err != nil {
 		return "", nil, err
 	}
-	if err := errors.Join(g.Check(), calls.Err()); err != nil { // the submission itself is not fenced
+	if err := calls.Err(); err != nil {
 		return "", nil, err
 	}
 	plan.Run.Source = source.String()

@@ -6,6 +6,7 @@ import (
 	"cmp"
 	"context"
 	"fmt"
+	"maps"
 	"math"
 	"math/rand/v2"
 	"net/http"
@@ -253,11 +254,22 @@ func (a API) commandInput(w http.ResponseWriter, r *http.Request) (int, model.Co
 	return http.StatusOK, result, err
 }
 
-// taskStatuses lists the tasks of the live revision.
+// taskStatuses lists the tasks of the live revision. Their schedules are stored a moment after it goes live.
 func (p place) taskStatuses() (tasks []model.TaskStatus) {
-	for _, s := range p.Schedules {
-		t := model.TaskStatus{Name: s.Task, Cron: s.Cron, Zone: s.Zone, NextAt: s.NextAt, Last: s.Last}
-		if open := p.OpenStart(s.Task); open != nil {
+	live := p.Tasks()
+	for _, name := range slices.Sorted(maps.Keys(live)) {
+		var s record.Schedule
+		if i := slices.IndexFunc(p.Schedules, func(s record.Schedule) bool { return s.Task == name }); i >= 0 {
+			s = p.Schedules[i]
+		}
+		t := model.TaskStatus{Name: name, Cron: live[name].Cron, Zone: live[name].Zone, NextAt: s.NextAt, Last: s.Last}
+		if s.Cron != t.Cron || s.Zone != t.Zone {
+			t.NextAt = nil
+			if at, err := live[name].Next(p.Now); err == nil { // a task without a cron has no next time
+				t.NextAt = &at
+			}
+		}
+		if open := p.OpenStart(name); open != nil {
 			t.Open = &open.Command
 		}
 		tasks = append(tasks, t)

@@ -12,6 +12,7 @@ import (
 
 	"github.com/jackc/pgx/v5"
 
+	"github.com/forgeyard/forgeyard/actors"
 	"github.com/forgeyard/forgeyard/roles/events"
 	"github.com/forgeyard/forgeyard/roles/internal/query"
 	"github.com/forgeyard/forgeyard/roles/service/internal/daemon/record"
@@ -43,6 +44,7 @@ type rollout struct {
 
 // Run keeps PostgreSQL and the links in step until ctx ends. Without a host it does nothing.
 func (g *Gateway) Run(ctx context.Context) error {
+	g.entry.Store(new(actors.EntryOf(ctx)))
 	x := &exchanger{Gateway: g}
 	timer := time.NewTimer(poll)
 	defer timer.Stop()
@@ -163,6 +165,12 @@ func (x *exchanger) exchange(ctx context.Context) (busy bool, err error) {
 	if len(b.links) == 0 && b.ended == nil {
 		return false, nil
 	}
+	stored := false
+	defer func() { // also after a panic, because a host does not repeat a report
+		if !stored {
+			x.giveBack(b)
+		}
+	}()
 	names := slices.Collect(maps.Keys(b.links))
 	var orders []record.Order
 	var holders []struct{ Host, Link string }
@@ -180,10 +188,9 @@ func (x *exchanger) exchange(ctx context.Context) (busy bool, err error) {
 		query.Structs(q, &orders, record.OrdersSQL+`WHERE host = ANY ($1)`, names)
 	})
 	if err != nil {
-		x.giveBack(b)
 		return true, err
 	}
-	if b.news {
+	if stored = true; b.news {
 		x.Bus.Notify(events.Rollouts)
 	}
 	err = x.readRollouts(ctx, orders)

@@ -11,10 +11,12 @@ import (
 	"fmt"
 	"log/slog"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/oklog/ulid/v2"
 
+	"github.com/forgeyard/forgeyard/actors"
 	"github.com/forgeyard/forgeyard/cluster"
 	"github.com/forgeyard/forgeyard/fsm"
 	"github.com/forgeyard/forgeyard/roles/artifact"
@@ -50,6 +52,7 @@ type Gateway struct {
 	Config
 	Traffic Traffic
 	wake    *loop.Wake
+	entry   atomic.Pointer[actors.Entry] // of Run; the links are its workers
 
 	mu    sync.Mutex
 	links map[string]*link // by host
@@ -59,6 +62,7 @@ type Gateway struct {
 // New makes a gateway. Run must be running for its links to work.
 func New(cfg Config) *Gateway {
 	g := &Gateway{Config: cfg, wake: loop.NewWake(), links: map[string]*link{}}
+	g.entry.Store(&actors.Entry{})
 	cfg.Bus.Subscribe(events.HostOrders, g.wake.Notify)
 	if cfg.Peers != nil {
 		cfg.Peers.Handle(transport.FamilyControl, methodLogs, g.serveLogs)
@@ -101,7 +105,7 @@ func (l *link) send(frame wire.ToHost) {
 	l.queue = append(l.queue, frame)
 }
 
-// Serve handles one stream of a host until it ends.
+// Serve handles one stream of a host until it ends. A panic ends only that stream.
 func (g *Gateway) Serve(ctx context.Context, from transport.Peer, s *transport.Stream) {
 	defer s.Close()
 	first, cancel := context.WithTimeout(ctx, frameTimeout)
@@ -112,9 +116,11 @@ func (g *Gateway) Serve(ctx context.Context, from transport.Peer, s *transport.S
 	case g.View().Feature < fsm.Feature3:
 		err = errors.New("hosts need feature version 3")
 	case opening.Fetch != nil:
-		err = g.serveFetch(ctx, host, *opening.Fetch, s)
+		err = g.entry.Load().Protect(func() error { return g.serveFetch(ctx, host, *opening.Fetch, s) })
 	case opening.Link != nil:
-		err = g.serveLink(ctx, host, *opening.Link, s)
+		worker := g.entry.Load().Worker("host:" + host)
+		defer worker.Remove()
+		err = worker.Run(ctx, func(ctx context.Context) error { return g.serveLink(ctx, host, *opening.Link, s) })
 	}
 	g.Logger.Debug("a host's stream has ended", "host", from.Subject.ID, "err", err)
 }
@@ -151,7 +157,10 @@ func (g *Gateway) serveLink(ctx context.Context, host string, hello wire.Hello, 
 		g.links[host] = l
 	})
 	var sender sync.WaitGroup
-	sender.Go(func() { defer end(); g.sendQueue(ctx, l, s) })
+	sender.Go(func() {
+		defer end()
+		_ = actors.EntryOf(ctx).Protect(func() error { g.sendQueue(ctx, l, s); return nil }) // Protect logs the only error, a panic
+	})
 	defer func() {
 		end()
 		sender.Wait()
@@ -164,10 +173,7 @@ func (g *Gateway) serveLink(ctx context.Context, host string, hello wire.Hello, 
 	for {
 		frame, err := read[wire.FromHost](ctx, s)
 		if err == nil && (frame.Logs != nil || frame.Traffic != nil) && frame.Report == nil { // PostgreSQL has no part in it
-			g.mu.Lock()
-			g.Traffic.add(l, frame.Traffic)
-			err = l.receive(frame)
-			g.mu.Unlock()
+			err = g.receiveInMemory(l, frame)
 		} else if err == nil {
 			g.update(func() { err = l.receive(frame) })
 		}
@@ -175,6 +181,13 @@ func (g *Gateway) serveLink(ctx context.Context, host string, hello wire.Hello, 
 			return err
 		}
 	}
+}
+
+func (g *Gateway) receiveInMemory(l *link, frame wire.FromHost) error {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	g.Traffic.add(l, frame.Traffic)
+	return l.receive(frame)
 }
 
 // update changes the links, and has Run bring PostgreSQL up to date.

@@ -1,0 +1,63 @@
+// The fence of garbage collection: PostgreSQL stops a collector that a successor has overtaken.
+
+package artifact
+
+import (
+	"context"
+	"fmt"
+
+	"github.com/jackc/pgx/v5"
+
+	"github.com/forgeyard/forgeyard/cluster"
+)
+
+// fence orders collections. The generation is compared before the epoch.
+type fence struct{ generation, epoch int64 }
+
+// fenced is a Scope that Exclusively has taken. An embedder's own Scope has no epoch, and only its Check applies.
+type fenced interface{ fence() fence }
+
+const (
+	raiseFenceSQL = `
+INSERT INTO forge.collection_fence AS f (generation, epoch) VALUES ($1, $2)
+ON CONFLICT (singleton) DO UPDATE SET (generation, epoch) = ($1, $2) WHERE (f.generation, f.epoch) < ($1, $2)`
+	fenceStandsSQL = `SELECT EXISTS (SELECT FROM forge.collection_fence WHERE (generation, epoch) = ($1, $2))`
+)
+
+// raiseFence stops every earlier collection. A dry run deletes nothing, and writes nothing either.
+func (c *collection) raiseFence(ctx context.Context) error {
+	if c.report.DryRun {
+		return nil
+	}
+	return c.askFence(ctx, raiseFenceSQL)
+}
+
+// checkFence returns nil if the collection may delete now.
+func (c *collection) checkFence(ctx context.Context) error {
+	if err := c.scope.Check(); err != nil {
+		return err
+	}
+	return c.askFence(ctx)
+}
+
+// askFence runs statements with the collection's fence as their arguments, and then requires that the fence stands.
+func (c *collection) askFence(ctx context.Context, statements ...string) error {
+	scope, ok := c.scope.(fenced)
+	if !ok {
+		return nil
+	}
+	own, stands := scope.fence(), false
+	err := c.cfg.DB.Batch(ctx, func(b *pgx.Batch) {
+		for _, sql := range statements {
+			b.Queue(sql, own.generation, own.epoch)
+		}
+		b.Queue(fenceStandsSQL, own.generation, own.epoch).QueryRow(func(row pgx.Row) error { return row.Scan(&stands) })
+	})
+	switch {
+	case err != nil:
+		return fmt.Errorf("check the collection's fence: %w", err)
+	case !stands:
+		return cluster.ErrFenced.Because("the database is not at this collection's generation %d and epoch %d", own.generation, own.epoch)
+	}
+	return nil
+}
