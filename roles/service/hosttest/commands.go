@@ -9,7 +9,7 @@ import (
 	"os"
 	"slices"
 
-	"github.com/forgeyard/forgeyard/roles/service/internal/host/keeper"
+	hostprocess "github.com/forgeyard/forgeyard/roles/service/internal/host/process"
 )
 
 // Processes returns the sorted names and versions of an environment's live `run` processes, such as "worker.2 1.4.0".
@@ -32,7 +32,7 @@ func (h *Host) RunsTasks(environment string) int {
 func tasksOf(environment string) string { return "tasks of " + environment }
 
 // LoadImage resolves a name differently on each host, as a tag that has moved in between would.
-func (m *machine) LoadImage(_ context.Context, i keeper.Image) (string, error) {
+func (m *machine) LoadImage(_ context.Context, i hostprocess.Image) (string, error) {
 	if i.Name != "" && i.Digest == "" {
 		i.Digest = fmt.Sprintf("sha256:%x", sha256.Sum256([]byte(m.host.Name+i.Name)))
 	}

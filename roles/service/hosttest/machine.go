@@ -15,7 +15,8 @@ import (
 	"syscall"
 	"time"
 
-	"github.com/forgeyard/forgeyard/roles/service/internal/host/keeper"
+	"github.com/forgeyard/forgeyard/roles/service/internal/host/ports"
+	hostprocess "github.com/forgeyard/forgeyard/roles/service/internal/host/process"
 )
 
 const versionHeader = "Version"
@@ -76,9 +77,9 @@ type process struct {
 	gone                 chan struct{}
 }
 
-var errExit1, errKilled = keeper.ExitError{Code: 1}, keeper.ExitError{Code: 137, Signal: "killed"}
+var errExit1, errKilled = hostprocess.ExitError{Code: 1}, hostprocess.ExitError{Code: 137, Signal: "killed"}
 
-func (m *machine) Run(ctx context.Context, c keeper.Command) error {
+func (m *machine) Run(ctx context.Context, c hostprocess.Command) error {
 	if !slices.Contains([]string{"serve", "true", "false"}, c.Argv[0]) {
 		return fmt.Errorf("start: %q: executable file not found", c.Argv[0])
 	}
@@ -104,18 +105,18 @@ func (m *machine) Run(ctx context.Context, c keeper.Command) error {
 	if p.has("exit-at-start") || strings.HasPrefix(c.Env[p.program["reject"]], "wrong") {
 		return errExit1
 	}
-	if c.Purpose == keeper.Run {
+	if c.Purpose == hostprocess.Run {
 		defer m.add("127.0.0.1:"+c.Env["PORT"], p)()
 	} else {
 		m.host.mu.Lock()
 		m.host.ran = append(m.host.ran, fmt.Sprintf("%s %s %s", c.Purpose, p.environment, p.version))
 		m.host.mu.Unlock()
 	}
-	if c.Purpose == keeper.Before {
+	if c.Purpose == hostprocess.Before {
 		m.host.countBefore(p.environment, 1)
 		defer m.host.countBefore(p.environment, -1)
 	}
-	if c.Purpose == keeper.Task {
+	if c.Purpose == hostprocess.Task {
 		m.host.countBefore(tasksOf(p.environment), 1)
 		defer m.host.countBefore(tasksOf(p.environment), -1)
 	}
@@ -228,7 +229,7 @@ type port struct {
 	handler              http.Handler
 }
 
-func (m *machine) Listen(environment, address string, h http.Handler) (keeper.Port, error) {
+func (m *machine) Listen(environment, address string, h http.Handler) (ports.Port, error) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	if slices.ContainsFunc(m.ports, func(p *port) bool { return p.address == address }) {

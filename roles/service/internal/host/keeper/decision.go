@@ -5,14 +5,32 @@ package keeper
 import (
 	"cmp"
 	"fmt"
+	"log/slog"
+	"reflect"
 	"slices"
 	"time"
 
-	"github.com/forgeyard/forgeyard/roles/service/internal/host/proxy"
+	"github.com/forgeyard/forgeyard/roles/service/internal/host/eventloop"
+	"github.com/forgeyard/forgeyard/roles/service/internal/host/ports"
+	"github.com/forgeyard/forgeyard/roles/service/internal/host/process"
 	"github.com/forgeyard/forgeyard/roles/service/internal/wire"
-	"github.com/forgeyard/forgeyard/roles/service/model"
 	"github.com/forgeyard/forgeyard/transport/backoff"
 )
+
+// keepRevisions is how many revisions that have been live stay on disk.
+const keepRevisions = 3
+
+// decision starts and stops no process. It says in the intent which instance is the base, and which is to replace it.
+type decision struct {
+	loop      *eventloop.Loop
+	log       *slog.Logger
+	processes *process.Set
+	steps     *steps
+
+	adopted
+	convergence *convergence // towards a decision that is not adopted yet
+	watch       *watch
+}
 
 // convergence is the way to a decision's instance. For a candidate that is already healthy it takes no time.
 type convergence struct {
@@ -27,101 +45,6 @@ type convergence struct {
 	blocked  bool // its public port has been found taken
 }
 
-// keepRevisions is how many revisions that have been live stay on disk.
-const keepRevisions = 3
-
-// noteDecision starts or drops the convergence for a new order. It must see the rollout that the order ends.
-func (e *environment) noteDecision(d wire.Decision) {
-	c := e.convergence
-	if c != nil && c.decision.ID == d.ID && c.decision.Number == d.Number {
-		return
-	}
-	if c != nil {
-		c.job.abandon()
-	}
-	e.convergence = nil
-	if p := e.Rollout; d.Number > e.Number {
-		finalize := d.Instance != nil && d.Instance.ID == p.Candidate && p.Step == model.Committed
-		e.convergence, e.watch = &convergence{decision: d, finalize: finalize}, nil
-	}
-}
-
-func (e *environment) converge() {
-	c := e.convergence
-	if c == nil {
-		return
-	}
-	want := c.decision.Instance
-	if want == nil || e.Base != nil && e.Base.ID == want.ID {
-		e.adopt(nil)
-		return
-	}
-	u := e.units[want.ID]
-	// Workers follow a web that has been adopted, so their drain never delays the switch of the traffic.
-	if u != nil && (u.isSteady() || u == e.front && u.wasSteady) && (e.overlaps(want) || e.crewIs(want, wasSteady)) {
-		e.adopt(u)
-		return
-	}
-	switch {
-	case !e.due(c.retryAt):
-	case u != nil:
-		if c.trial == nil || c.trial.unit != u {
-			c.trial, c.staged = newTrial(u), true
-		}
-		if why := c.trial.failure(e, false, 0); why != "" {
-			c.blocked = u.portError != ""
-			e.retryLater(why)
-		}
-	case c.staged: // arrange starts it
-	case c.job == nil:
-		c.job = e.startJob(e.stageJob(want.Revision))
-	case c.job.done && c.job.err != nil:
-		e.retryLater(c.job.err.Error())
-	case c.job.done:
-		c.staged = true
-	}
-}
-
-func (e *environment) retryLater(why string) {
-	c := e.convergence
-	c.problem = fmt.Sprintf("cannot switch to %s: %s", c.decision.Instance.Revision.Version, why)
-	e.log.Warn("convergence failed", "why", c.problem)
-	c.retryAt = time.Now().Add(backoff.Delay(c.failures, time.Second, 5*time.Minute))
-	c.job.abandon()
-	c.job, c.trial, c.staged = nil, nil, false
-	c.failures++
-	e.changed = true
-}
-
-// converging returns the decision's instance if it is to run.
-func (e *environment) converging() *wire.Instance {
-	if c := e.convergence; c != nil && c.staged {
-		return c.decision.Instance
-	}
-	return nil
-}
-
-// adopt makes the decision the host's own. u is its unit if that replaces another instance.
-func (e *environment) adopt(u *unit) {
-	c := e.convergence
-	d := c.decision
-	c.job.abandon()
-	if u != nil && c.finalize && e.Base != nil && d.Watch > 0 {
-		e.watch = &watch{prior: e.Base, trial: newTrial(u), maxErrors: d.MaxErrors, until: time.Now().Add(d.Watch)}
-	}
-	e.convergence, e.Decision, e.Number, e.Rejected, e.RejectedLog = nil, d.ID, d.Number, "", nil
-	e.setBase(d.Instance)
-	e.log.Info("adopted a decision", "decision", d.ID, "number", d.Number)
-}
-
-func (e *environment) setBase(i *wire.Instance) {
-	e.Base, e.changed = i, true
-	if i != nil {
-		e.Recent = append(slices.DeleteFunc(e.Recent, func(id string) bool { return id == i.Revision.ID }), i.Revision.ID)
-		e.Recent = e.Recent[max(0, len(e.Recent)-keepRevisions):]
-	}
-}
-
 // watch is the time after a finalization in which the host switches back by itself.
 type watch struct {
 	prior     *wire.Instance
@@ -130,59 +53,176 @@ type watch struct {
 	until     time.Time
 }
 
-func (e *environment) judgeWatch() {
-	w := e.watch
+// outdates reports whether the host has adopted a decision that the database, which now names live, has lost.
+func (a adopted) outdates(live wire.Decision) bool {
+	return live.Number < a.Number || live.Number == a.Number && live.ID != a.Decision
+}
+
+// reset forgets the adopted decision, so that nothing runs.
+func (d *decision) reset() { d.adopted, d.watch = adopted{}, nil }
+
+// follow starts or drops the convergence for a new order. finalize says that the host has committed to live's instance.
+func (d *decision) follow(live wire.Decision, finalize bool) {
+	c := d.convergence
+	if c != nil && c.decision.ID == live.ID && c.decision.Number == live.Number {
+		return
+	}
+	if c != nil {
+		c.job.Cancel()
+	}
+	d.convergence = nil
+	if live.Number > d.Number {
+		d.convergence, d.watch = &convergence{decision: live, finalize: finalize}, nil
+	}
+}
+
+// followPlacement follows a change of the host's labels, which gives the base other processes. It reports whether there was one.
+func (d *decision) followPlacement(live *wire.Instance) bool {
+	if live == nil || d.Base == nil || live.ID != d.Base.ID || reflect.DeepEqual(live.Revision.Service.Processes, d.Base.Revision.Service.Processes) {
+		return false
+	}
+	d.Base = live
+	return true
+}
+
+// intend adds the base and a newer decision's instance to an intent.
+func (d *decision) intend(in *intent) {
+	in.base, in.recent = d.Base, d.Recent
+	if d.watch != nil {
+		in.prior = d.watch.prior
+	}
+	c := d.convergence
+	if c == nil || c.decision.Instance == nil {
+		return
+	}
+	in.move = &ports.Move{To: c.decision.Instance.Revision.Listen, Blocked: c.blocked}
+	if c.staged {
+		in.converging = c.decision.Instance
+	}
+	if c.finalize {
+		in.finalizing = c.decision.Instance
+	}
+}
+
+// converging reports whether the host is on its first attempt to reach a newer decision.
+func (d *decision) converging() bool { return d.convergence != nil && d.convergence.failures == 0 }
+
+// idle reports whether the stored state says all about the decision. A convergence that waits after a failure counts as
+// idle, because the keeper's next binary may be what fixes it.
+func (d *decision) idle() bool {
+	c := d.convergence
+	return d.watch == nil && (c == nil || c.failures > 0 && !c.staged)
+}
+
+// converge adopts a newer decision once its instance is steady.
+func (d *decision) converge(p plan) {
+	c := d.convergence
+	if c == nil {
+		return
+	}
+	want := c.decision.Instance
+	if want == nil || d.Base != nil && d.Base.ID == want.ID {
+		d.adopt(nil)
+		return
+	}
+	u := d.processes.Unit(want.ID)
+	if u != nil {
+		steady := u.Status().Steady || p.serving == &u.Instance && u.Status().WasSteady
+		// Workers follow a web process that has been adopted, so their drain never delays the switch of the traffic.
+		if steady && (p.overlaps(want) || d.processes.WorkersAre(want, process.WasSteady)) {
+			d.adopt(u)
+			return
+		}
+	}
+	switch {
+	case !d.loop.Due(c.retryAt):
+	case u != nil:
+		if c.trial == nil || c.trial.unit != u {
+			c.trial, c.staged = newTrial(u), true
+		}
+		if why := c.trial.failure(); why != "" {
+			c.blocked = u.Status().PortError != ""
+			d.retryLater(why)
+		}
+	case c.staged: // serving is about to start the unit
+	case c.job == nil:
+		c.job = eventloop.Start(d.loop, d.steps.stage(want.Revision, d.Base))
+	case c.job.Done && c.job.Result.err != nil:
+		d.retryLater(c.job.Result.err.Error())
+	case c.job.Done:
+		c.staged = true
+	}
+}
+
+func (d *decision) retryLater(why string) {
+	c := d.convergence
+	c.problem = fmt.Sprintf("cannot switch to %s: %s", c.decision.Instance.Revision.Version, why)
+	d.log.Warn("convergence failed", "why", c.problem)
+	c.retryAt = time.Now().Add(backoff.Delay(c.failures, time.Second, 5*time.Minute))
+	c.job.Cancel()
+	c.job, c.trial, c.staged = nil, nil, false
+	c.failures++
+	d.loop.Again()
+}
+
+// adopt makes the convergence's decision the host's own. u is its unit if that replaces another instance.
+func (d *decision) adopt(u *process.Unit) {
+	c := d.convergence
+	live := c.decision
+	c.job.Cancel()
+	if u != nil && c.finalize && d.Base != nil && live.Watch > 0 {
+		d.watch = &watch{prior: d.Base, trial: newTrial(u), maxErrors: live.MaxErrors, until: time.Now().Add(live.Watch)}
+	}
+	d.convergence, d.Decision, d.Number, d.Rejected, d.RejectedLog = nil, live.ID, live.Number, "", nil
+	d.setBase(live.Instance)
+	d.log.Info("adopted a decision", "decision", live.ID, "number", live.Number)
+}
+
+func (d *decision) setBase(i *wire.Instance) {
+	d.Base = i
+	d.loop.Again()
+	if i != nil {
+		d.Recent = append(slices.DeleteFunc(d.Recent, func(id string) bool { return id == i.Revision.ID }), i.Revision.ID)
+		d.Recent = d.Recent[max(0, len(d.Recent)-keepRevisions):]
+	}
+}
+
+// judgeWatch switches back if the base has failed during its watch, and ends the watch when its time is over.
+func (d *decision) judgeWatch() {
+	w := d.watch
 	if w == nil {
 		return
 	}
-	u := e.units[e.Base.ID]
+	u := d.processes.Unit(d.Base.ID)
 	if u == nil { // a later candidate has taken its place, and may yet be reverted
-		if e.due(w.until) {
-			e.watch = nil
+		if d.loop.Due(w.until) {
+			d.watch = nil
 		}
 		return
 	}
 	if u != w.trial.unit {
 		w.trial = newTrial(u)
 	}
-	why := w.trial.failure(e, true, w.maxErrors)
-	if u.wasSteady && !u.isHealthy() { // it served early and died between its commit and the decision
-		why = cmp.Or(why, u.problem, "it is not healthy")
+	w.trial.countErrors(w.maxErrors, d.loop.Wake)
+	why, status := w.trial.failure(), u.Status()
+	if status.WasSteady && !status.Healthy { // it served early, and died between its commit and the decision
+		why = cmp.Or(why, status.Problem, "it is not healthy")
 	}
 	switch {
 	case why != "":
-		e.log.Warn("switching back", "version", u.Revision.Version, "why", why)
-		e.watch, e.Rejected, e.RejectedLog = nil, why, u.lastLines()
-		e.setBase(w.prior)
-	case e.due(w.until) && !u.silent: // only time tells a busy process from one that hangs
-		e.watch = nil
+		d.log.Warn("switching back", "version", u.Revision.Version, "why", why)
+		d.watch, d.Rejected = nil, why
+		d.RejectedLog, _ = u.LastLines()
+		d.setBase(w.prior)
+	case d.loop.Due(w.until) && !status.Silent: // only time tells a busy process from one that hangs
+		d.watch = nil
 	}
 }
 
-// trial judges a unit by what happens to it from now on.
-type trial struct {
-	unit   *unit
-	faults int
-	tally  *proxy.Tally
-}
-
-func newTrial(u *unit) *trial {
-	signal(u.hurry)
-	return &trial{unit: u, faults: u.faults}
-}
-
-// failure says why the unit has failed; "" if it has not. With traffic its answers count too.
-func (t *trial) failure(e *environment, traffic bool, maxErrors float64) string {
-	u := t.unit
-	switch {
-	case u.portError != "":
-		return u.portError
-	case u.faults > t.faults:
-		return u.problem
-	case t.tally != nil:
-		return t.tally.Exceeded()
-	case traffic && u.backend != nil:
-		t.tally = u.backend.Count(maxErrors, wire.MinRequests, func() { signal(e.wake) })
+// report adds the decision to a report. A problem that the report already has wins.
+func (d *decision) report(r *wire.Report) {
+	r.Decision, r.Number, r.Watching, r.Rejected, r.Log = d.Decision, d.Number, d.watch != nil, d.Rejected, d.RejectedLog
+	if d.convergence != nil {
+		r.Problem = cmp.Or(r.Problem, d.convergence.problem)
 	}
-	return ""
 }

@@ -1,112 +1,92 @@
-// One environment's loop. It owns all the environment's state, and after each event works out anew what must happen.
+// One environment's loop. It hands each order to the environment's parts, and after each event calls them in a fixed order.
 
 package keeper
 
 import (
 	"cmp"
 	"context"
+	"errors"
 	"log/slog"
-	"sync"
+	"os"
+	"slices"
 	"time"
 
+	"github.com/forgeyard/forgeyard/roles/service/internal/host/domains"
+	"github.com/forgeyard/forgeyard/roles/service/internal/host/eventloop"
+	"github.com/forgeyard/forgeyard/roles/service/internal/host/folder"
 	"github.com/forgeyard/forgeyard/roles/service/internal/host/output"
-	"github.com/forgeyard/forgeyard/roles/service/internal/host/proxy"
+	"github.com/forgeyard/forgeyard/roles/service/internal/host/process"
+	"github.com/forgeyard/forgeyard/roles/service/internal/host/revisions"
+	"github.com/forgeyard/forgeyard/roles/service/internal/host/secrets"
+	"github.com/forgeyard/forgeyard/roles/service/internal/host/tasks"
+	"github.com/forgeyard/forgeyard/roles/service/internal/host/uplink"
 	"github.com/forgeyard/forgeyard/roles/service/internal/wire"
 	"github.com/forgeyard/forgeyard/roles/service/model"
 )
 
+// awaitOrdersAtBoot is how long a keeper waits for orders before it starts the last finalized revisions.
+const awaitOrdersAtBoot = 5 * time.Second
+
+// environment's fields belong to its loop. Other goroutines use only loop, output, and the Answer of tasks.
 type environment struct {
-	// These never change, and other goroutines use them.
-	*keeper
-	ctx     context.Context
-	end     func() // of ctx, when the environment is forgotten
-	name    string
-	folder  folder
-	log     *slog.Logger
-	output  *output.Log
-	router  *proxy.Router
-	locks   locks
-	events  chan func()
-	wake    chan struct{}
-	work    sync.WaitGroup
-	streams sync.Map // of *stream, by command
+	name   string
+	folder folder.Folder
+	log    *slog.Logger
+	link   *uplink.Link
+	loop   *eventloop.Loop
+	output *output.Log
+	file   stateFile
 
-	state
-	saved []byte      // the content of stateFile
-	order *wire.Order // nil until the first one since the keeper's start
+	processes *process.Set
+	revisions *revisions.Store
+	secrets   *secrets.Store
+	domains   *domains.Set
+	tasks     *tasks.Set
+	rollout   *rollout
+	decision  *decision
+	serving   *serving
 
-	askUntil time.Time // at boot, Base is not started before this; zero afterwards
-	heard    bool      // the daemon has said what it wants
-
-	attempt     attempt      // of state.Rollout
-	convergence *convergence // towards a decision that is not adopted yet
-	watch       *watch
-	before      *beforeRun // that may still be running, also after its rollout
-
-	units         map[string]*unit // by instance
-	crew          crew
-	domains       domains
-	commands      map[string]*once // by id
-	front         *unit            // serves, or is about to
-	retiring      int              // units that are still draining or stopping
-	retiringAlone int              // those of them beside which no process may start
-	warning       string           // about the last deactivate
-	jobs          int
-	ports         map[string]openPort // by `listen`
-	unlinked      bool                // `current` is known to be absent
-	kept          string              // the revisions that the last pruning spared
-	keptSecrets   []string            // and the instances whose secrets it spared
-
-	changed bool      // the pass has changed something that an earlier part of it reads
-	next    time.Time // the earliest deadline; zero: none
-	resend  bool      // an order was refused, so the daemon lacks the report
+	authority
+	order     *wire.Order // nil until the first one since the keeper's start
+	bootUntil time.Time   // the base is not started before this; zero afterwards
+	heard     bool        // the daemon has said what it wants
+	resend    bool        // an order was refused, so the daemon lacks the report
 }
 
-func newEnvironment(ctx context.Context, k *keeper, name string) *environment {
-	ctx, end := context.WithCancel(ctx)
-	return &environment{
-		keeper: k, ctx: ctx, end: end, name: name, folder: k.folder(name), log: k.Logger.With("environment", name),
-		output: output.NewLog(k.folder(name).path("output.log")), router: k.Proxy.Router(name),
-		events: make(chan func()), wake: make(chan struct{}, 1), units: map[string]*unit{}, commands: map[string]*once{}, ports: map[string]openPort{},
+func newEnvironment(ctx context.Context, h *host, name string, dir folder.Folder) *environment {
+	loop, log, out, router := eventloop.New(ctx), h.Logger.With("environment", name), output.NewLog(dir.Output()), h.Proxy.Router(name)
+	e := &environment{name: name, folder: dir, log: log, link: h.link, loop: loop, output: out, file: stateFile{folder: dir}}
+	e.secrets = &secrets.Store{Environment: name, Folder: dir, Files: secrets.Files(h.Secrets), Daemon: h.link, Logger: log}
+	runner := &process.Runner{Host: h.Host, Environment: name, Folder: dir, Machine: h.Machine, Secrets: e.secrets, Output: out}
+	e.processes = process.NewSet(process.Config{Loop: loop, Runner: runner, Inherited: h.inherited, Logger: log})
+	e.revisions = &revisions.Store{Environment: name, Folder: dir, Loop: loop, Link: h.link, Secrets: e.secrets, Machine: h.Machine, Logger: log}
+	e.domains = &domains.Set{Environment: name, Folder: dir, Loop: loop, Daemon: h.link, Listeners: h.listeners, Logger: log}
+	e.tasks = tasks.NewSet(name, loop, h.link, runner)
+	steps := &steps{revisions: e.revisions, runner: runner}
+	e.rollout = &rollout{loop: loop, log: log, processes: e.processes, steps: steps, save: e.save}
+	e.decision = &decision{loop: loop, log: log, processes: e.processes, steps: steps}
+	e.serving = &serving{
+		environment: name, folder: dir, loop: loop, log: log, output: out, router: router,
+		processes: e.processes, ports: h.ports.NewSet(name, loop, router),
 	}
+	return e
 }
 
-// post has the loop run change. It reports false if the loop has ended.
-func (e *environment) post(change func()) bool {
-	select {
-	case e.events <- change:
-		return true
-	case <-e.ctx.Done():
-		return false
-	}
-}
-
-func (e *environment) run() {
+// run is the loop. inherited says that the processes of the stored state are running already.
+func (e *environment) run(inherited bool) {
 	defer e.shutDown()
-	if found, err := e.load(); err != nil {
+	if s, found, err := e.file.load(); err != nil {
 		e.log.Error("the stored state cannot be read; waiting for an order", "err", err)
 	} else if found {
-		if !e.isSuccessor() { // otherwise its processes are running
-			e.askUntil = time.Now().Add(askAtBoot)
+		if !inherited {
+			e.bootUntil = time.Now().Add(awaitOrdersAtBoot)
 		}
-		e.resumeAfterBoot()
+		e.authority, e.decision.adopted, e.serving.activated = s.authority, s.adopted, s.Activated
+		e.tasks.Restore(s.Ended)
+		e.rollout.resume(s.Rollout)
 		e.reconcile()
 	}
-	for {
-		var deadline <-chan time.Time
-		if !e.next.IsZero() {
-			deadline = time.After(time.Until(e.next))
-		}
-		select {
-		case change := <-e.events:
-			change()
-		case <-e.wake:
-		case <-deadline:
-		case <-e.ctx.Done():
-		}
-		if e.ctx.Err() != nil {
-			return
-		}
+	for e.loop.Next() {
 		if e.order != nil || e.Stamp != (wire.Stamp{}) {
 			e.reconcile()
 		}
@@ -115,13 +95,16 @@ func (e *environment) run() {
 
 // shutDown stops the processes and leaves the state as it is, so that the next keeper finds what a reboot would leave.
 func (e *environment) shutDown() {
-	e.front = nil
-	e.retireAllBut(nil)
-	e.arrangeCrew(nil)
-	e.openPorts(nil)
-	e.dropDomains()
-	e.work.Wait()
+	e.serving.close()
+	e.domains.Close()
+	e.loop.Wait()
 	e.output.Close()
+}
+
+func (e *environment) save() error {
+	return e.file.save(state{
+		authority: e.authority, adopted: e.decision.adopted, Activated: e.serving.activated, Rollout: e.rollout.progress, Ended: e.tasks.Ended(),
+	})
 }
 
 func (e *environment) accept(o wire.Order, cluster string) {
@@ -131,176 +114,162 @@ func (e *environment) accept(o wire.Order, cluster string) {
 		e.resend = true
 		return
 	}
-	e.checkToken() // a keeper that was paused may see the order before its timer
-	e.order, e.Stamp, e.Cluster, e.heard = &o, o.Stamp, cmp.Or(cluster, e.Cluster), true
-	e.Holds = o.Live.Number < e.Number || o.Live.Number == e.Number && o.Live.ID != e.Decision
-	if e.Leaving = o.Leave && !e.Holds; e.Leaving {
+	e.rollout.checkToken() // a keeper that was paused may see the order before its timer
+	holds := e.decision.outdates(o.Live)
+	e.authority = authority{Stamp: o.Stamp, Cluster: cmp.Or(cluster, e.Cluster), Holds: holds, Leaving: o.Leave && !holds}
+	if e.order, e.heard = &o, true; e.Leaving {
 		o.Live, o.Rollout = wire.Decision{}, nil
-		e.state = state{Stamp: o.Stamp, Cluster: e.Cluster, Activated: e.Activated, Leaving: true, Rollout: e.Rollout, Ended: e.Ended}
-		e.watch = nil
+		e.decision.reset()
 	}
 	if age > 0 {
-		e.kept = "" // look again: a failed stage may have left files
+		e.revisions.Rescan()
 	}
-	e.takePlacement(o.Live.Instance)
-	e.noteDecision(o.Live)
-	e.follow(o, age > 0)
+	if live := o.Live.Instance; e.decision.followPlacement(live) {
+		e.serving.stop(e.intent(), func(u *process.Unit) bool {
+			return u.ID == live.ID && u.Revision.Service.HasWeb() != live.Revision.Service.HasWeb()
+		})
+	}
+	e.decision.follow(o.Live, e.rollout.committed(o.Live.Instance)) // first, because the order may end that rollout
+	e.rollout.follow(o, age > 0, e.decision.Number)
+}
+
+// join gives up what an earlier fleet has ordered. That fleet's stamps would refuse the new one's orders, and nobody
+// could stop its service. A state from before stamps named their cluster belongs to the first one that the host meets.
+func (e *environment) join(cluster string) {
+	if cluster == "" || e.Cluster == cluster || e.Stamp == (wire.Stamp{}) {
+		return
+	}
+	if e.Cluster != "" {
+		e.log.Warn("the host belongs to another fleet now, and stops this service; its data stays", "was", e.Cluster, "is", cluster)
+		e.rollout.reset()
+		e.decision.follow(wire.Decision{}, false)
+		e.decision.reset()
+		e.tasks.Restore(nil)
+		e.authority, e.order, e.heard = authority{Leaving: true}, &wire.Order{Environment: e.name, Leave: true}, true
+	}
+	e.Cluster = cluster
+	e.reconcile()
 }
 
 func (e *environment) reconcile() {
-	e.settle()
-	problem := ""
+	e.loop.Settle(e.pass)
+	r := wire.Report{Environment: e.name}
 	// The switch comes before the sync, which may be slow. A crash between the two leaves the prior instance serving.
 	if err := e.save(); err != nil {
-		if e.canRevert() {
-			e.failBlamelessly(err.Error())
-			e.settle()
+		if e.rollout.canRevert() {
+			e.rollout.failBlamelessly(err.Error())
+			e.loop.Settle(e.pass)
 		}
-		problem = err.Error()
-		e.wakeAt(time.Now().Add(time.Second))
+		r.Problem = err.Error()
+		e.loop.WakeAt(time.Now().Add(time.Second))
 	}
-	e.syncDomains()
-	e.prune()
-	e.link.Report(e.report(problem), e.resend)
+	if e.order == nil {
+		e.domains.Sync(nil)
+	} else {
+		e.domains.Sync(&domains.Order{Digest: e.order.Domains, Holds: e.Holds, Leaving: e.Leaving})
+		e.prune()
+	}
+	r.Stamp, r.Holds, r.Commands = e.Stamp, e.Holds, e.tasks.Reports()
+	r.Left = e.Leaving && e.revisions.Empty() && !e.busy() && len(e.tasks.Ended()) == 0
+	e.decision.report(&r)
+	e.rollout.report(&r)
+	e.serving.report(&r, e.intent())
+	r.Domains, r.DomainProblem = e.domains.Report()
+	e.link.Report(r, e.resend)
 	e.resend = false
 }
 
-func (e *environment) settle() {
-	for e.changed = true; e.changed; {
-		e.changed, e.next = false, time.Time{}
-		e.judgeWatch()
-		e.advance()
-		e.judgeBefore()
-		e.converge()
-		e.endAsking()
-		e.arrange()
-		e.confirmRevert()
-		e.runCommands()
+func (e *environment) pass() {
+	e.decision.judgeWatch()
+	e.rollout.advance(e.decision.Base)
+	e.rollout.judgeBefore()
+	e.decision.converge(e.serving.plan(e.intent()))
+	if e.booting() && (e.heard && !e.decision.converging() || e.loop.Due(e.bootUntil)) {
+		e.bootUntil = time.Time{}
+	}
+	in := e.intent()
+	if e.serving.arrange(in) {
+		e.rollout.noteSwitch()
+	}
+	e.rollout.confirmRevert(e.serving.servesTarget(in))
+	if e.order != nil {
+		e.tasks.Sync(e.order.Commands, e.decision.Base)
 	}
 }
 
-func (e *environment) endAsking() {
-	c := e.convergence
-	if e.asking() && (e.heard && (c == nil || c.failures > 0) || e.due(e.askUntil)) {
-		e.askUntil = time.Time{}
+func (e *environment) booting() bool { return !e.bootUntil.IsZero() }
+
+func (e *environment) intent() intent {
+	in := intent{booting: e.booting()}
+	e.rollout.intend(&in)
+	e.decision.intend(&in)
+	return in
+}
+
+// busy reports whether a job or a command is running, or a process is stopping.
+func (e *environment) busy() bool {
+	return e.loop.Jobs() > 0 || e.processes.Stopping() || e.tasks.Len() > 0
+}
+
+// prune deletes the revisions and secrets that the host neither uses nor could start by itself.
+func (e *environment) prune() {
+	if e.loop.Jobs() > 0 || e.processes.Stopping() {
+		return
+	}
+	in := e.intent()
+	instances := []*wire.Instance{in.base, in.prior, e.order.Live.Instance}
+	if r := e.order.Rollout; r != nil {
+		instances = append(instances, &r.Candidate)
+	}
+	for u := range e.processes.Units() {
+		instances = append(instances, &u.Instance)
+	}
+	keepRevisions, keepSecrets := slices.Clone(in.recent), []string(nil)
+	for _, i := range instances {
+		if i != nil {
+			keepRevisions, keepSecrets = append(keepRevisions, i.Revision.ID), append(keepSecrets, i.ID)
+		}
+	}
+	for _, rev := range append([]*model.Revision{e.serving.activated}, e.tasks.Revisions()...) {
+		if rev != nil {
+			keepRevisions, keepSecrets = append(keepRevisions, rev.ID), append(keepSecrets, rev.Stored.Instance)
+		}
+	}
+	e.secrets.Prune(keepSecrets)
+	if e.revisions.Prune(keepRevisions) && e.Leaving {
+		e.output.Remove()
 	}
 }
 
-func (e *environment) asking() bool { return !e.askUntil.IsZero() }
-
-// due reports whether a time has come. If not, the loop wakes then.
-func (e *environment) due(t time.Time) bool {
-	if time.Now().Before(t) {
-		e.wakeAt(t)
+// erase deletes all but the data of an environment that the host has left, and reports whether it has done so.
+func (e *environment) erase() bool {
+	if !e.Leaving || e.serving.activated != nil || e.processes.Len() > 0 || e.busy() {
 		return false
 	}
+	e.output.Remove()
+	var err error
+	for _, path := range []string{e.folder.Revisions(), e.folder.Staging(), e.folder.Secrets(), e.folder.Domains(), e.folder.State()} {
+		err = errors.Join(err, os.RemoveAll(path))
+	}
+	if err != nil {
+		e.log.Warn("cannot delete the environment's state", "err", err)
+		return false
+	}
+	_ = os.Remove(e.folder.Images()) // pruning has emptied it
+	_ = os.Remove(string(e.folder))  // it stays if it has data, or if an operator has put something there
+	e.link.Forget(e.name)
 	return true
 }
 
-func (e *environment) wakeAt(t time.Time) {
-	if e.next.IsZero() || t.Before(e.next) {
-		e.next = t
-	}
+// quiet reports whether the keeper's next binary would find all that it needs in the stored state.
+func (e *environment) quiet() bool {
+	u, base := e.serving.unit, e.decision.Base
+	return e.rollout.idle() && e.decision.idle() && !e.booting() && !e.busy() &&
+		e.processes.Len() <= 1 && (u == nil || base != nil && u.ID == base.ID) && (e.Stamp == (wire.Stamp{}) || e.save() == nil)
 }
 
-func (e *environment) report(problem string) wire.Report {
-	p := e.Rollout
-	r := wire.Report{
-		Environment: e.name, Stamp: e.Stamp, Decision: e.Decision, Number: e.Number, Holds: e.Holds,
-		Watching: e.watch != nil, Rejected: e.Rejected, Log: e.RejectedLog,
-		Left:    e.Leaving && e.kept == keptNothing && e.jobs+e.retiring+len(e.commands)+len(e.Ended) == 0,
-		Rollout: p.ID, Step: p.Step, Failure: p.Failure, Files: p.Files, Blameless: p.Blameless, Warning: e.warning,
-	}
-	if e.before != nil {
-		r.Before = e.before.rollout
-	}
-	if p.Failure != "" {
-		r.Log = p.Log
-	}
-	if c := e.convergence; c != nil {
-		problem = cmp.Or(problem, c.problem)
-	}
-	if target := e.target(); target != nil && e.units[target.ID] != nil && e.units[target.ID] != e.front {
-		problem = cmp.Or(problem, e.units[target.ID].describeProblem())
-	}
-	if u := e.front; u != nil {
-		r.Serving, r.Revision, r.Version = u.ID, u.Revision.ID, u.Revision.Version
-		r.Healthy, r.Restarts, r.Warning = u.isHealthy(), u.recentRestarts(), u.warning
-		problem = cmp.Or(problem, u.describeProblem())
-	}
-	r.Problem, r.Image, r.Commands = problem, p.Image, e.reportCommands()
-	e.reportCrew(&r)
-	if r.DomainProblem = cmp.Or(e.domains.portError, e.domains.problem); r.DomainProblem == "" {
-		r.Domains = e.domains.served.Digest
-	}
-	return r
+// routed reports whether the requests go where the keeper's last binary sent them. healthy has that binary's healthy units.
+func (e *environment) routed(healthy []string) bool {
+	u := e.serving.unit
+	return u == nil || u.Status().Backend != nil || !isHTTP(&u.Instance) || u.Status().Faults > 0 || !slices.Contains(healthy, u.Key())
 }
-
-// job is slow work outside of the loop. The loop reads its result once done is set.
-type job struct {
-	cancel func()
-	done   bool
-	result
-}
-
-type result struct {
-	err       error
-	log       []string
-	files     string
-	image     string // the digest in its registry
-	blameless bool   // err lies with the host
-}
-
-func (e *environment) startJob(work func(context.Context) result) *job {
-	ctx, cancel := context.WithCancel(e.ctx)
-	j := &job{cancel: cancel}
-	e.jobs++
-	e.work.Go(func() {
-		defer cancel()
-		r := work(ctx)
-		e.post(func() { j.done, j.result = true, r; e.jobs-- })
-	})
-	return j
-}
-
-func (j *job) abandon() {
-	if j != nil {
-		j.cancel()
-	}
-}
-
-// locks keeps a job from overlapping with an abandoned one that is still ending.
-type locks struct {
-	mu   sync.Mutex
-	held map[string]chan struct{}
-}
-
-func (l *locks) lock(ctx context.Context, key string) (unlock func(), err error) {
-	for {
-		l.mu.Lock()
-		released, taken := l.held[key]
-		if !taken {
-			if l.held == nil {
-				l.held = map[string]chan struct{}{}
-			}
-			released = make(chan struct{})
-			l.held[key] = released
-		}
-		l.mu.Unlock()
-		if !taken {
-			return func() {
-				l.mu.Lock()
-				defer l.mu.Unlock()
-				delete(l.held, key)
-				close(released)
-			}, nil
-		}
-		select {
-		case <-released:
-		case <-ctx.Done():
-			return nil, ctx.Err()
-		}
-	}
-}
-
-func isHTTP(i *wire.Instance) bool { return i != nil && i.Revision.Kind() == model.HTTP }

@@ -4,13 +4,29 @@ package keeper
 
 import (
 	"cmp"
-	"context"
+	"log/slog"
 	"time"
 
-	"github.com/forgeyard/forgeyard/roles/service/internal/host/output"
+	"github.com/forgeyard/forgeyard/roles/service/internal/host/eventloop"
+	"github.com/forgeyard/forgeyard/roles/service/internal/host/process"
 	"github.com/forgeyard/forgeyard/roles/service/internal/wire"
 	"github.com/forgeyard/forgeyard/roles/service/model"
 )
+
+// rollout starts and stops no process. It says in the intent whether the candidate is to run.
+type rollout struct {
+	loop      *eventloop.Loop
+	log       *slog.Logger
+	processes *process.Set
+	steps     *steps
+	save      func() error // syncs the environment's state
+
+	progress progress
+	ordered  *wire.Rollout // by the last order; it may be nil
+	lease    string        // see wire.Order.Lease
+	attempt  attempt
+	before   *beforeRun // may still be running after its rollout has ended
+}
 
 // attempt is what a reboot forgets of a rollout.
 type attempt struct {
@@ -20,196 +36,243 @@ type attempt struct {
 	suspended bool      // rebooted after Committed: only the decision starts the candidate again
 }
 
-func (e *environment) resumeAfterBoot() {
-	switch p := e.Rollout; {
-	case p.Ended || p.Failure != "":
-	case p.Step == model.Committed:
-		e.attempt.suspended = true
-	case p.Step.Reaches(model.Prepared):
-		e.failBlamelessly(wire.FailedByRestart)
-	}
-}
-
-// follow takes over an order's rollout. renewed says that the order's stamp is higher than the last.
-func (e *environment) follow(o wire.Order, renewed bool) {
-	p, r := &e.Rollout, o.Rollout
-	if p.ID != "" && !p.Ended && (r == nil || r.ID != p.ID) {
-		p.Ended = true
-		p.Won = o.Live.Instance != nil && o.Live.Instance.ID == p.Candidate && (o.Live.ID == p.ID || o.Live.Number > e.Number)
-		e.dropAttempt()
-	}
-	switch {
-	case r == nil:
-	case r.ID != p.ID:
-		*p = progress{ID: r.ID, Candidate: r.Candidate.ID}
-		e.log.Info("rollout begins", "rollout", r.ID, "version", r.Candidate.Revision.Version)
-	case p.Ended && !p.Won && p.Failure == "":
-		p.Failure, p.Blameless = "the host had already reverted this rollout", true
-	case renewed:
-		e.attempt.expires = time.Now().Add(r.TokenTTL)
-	}
-}
-
-// active returns the rollout in which the host may go forward, or nil.
-func (e *environment) active() *wire.Rollout {
-	if p := e.Rollout; e.order == nil || p.Ended || p.Failure != "" || e.attempt.suspended {
-		return nil
-	}
-	return e.order.Rollout
-}
-
-// applying returns the candidate if it is to run.
-func (e *environment) applying() *wire.Instance {
-	r, reached := e.active(), e.Rollout.Step
-	if r != nil && (reached.Reaches(model.Applied) || reached == model.Ready && r.Step.Reaches(model.Applied)) {
-		return &r.Candidate
-	}
-	return nil
-}
-
-func (e *environment) canRevert() bool { return e.active() != nil && e.Rollout.Step != model.Committed }
-
-func (e *environment) checkToken() {
-	if e.canRevert() && e.Rollout.Step.Reaches(model.Prepared) && e.due(e.attempt.expires) {
-		e.failBlamelessly(wire.FailedByToken + ": it heard nothing from the coordinator for " + e.order.Rollout.TokenTTL.String())
-	}
-}
-
-func (e *environment) fail(why string, log []string) {
-	e.log.Warn("rollout failed on this host", "rollout", e.Rollout.ID, "why", why)
-	e.dropAttempt()
-	e.Rollout.Failure, e.Rollout.Log, e.changed = why, log, true
-}
-
-// failBlamelessly fails the rollout for a reason that lies with the host, so the same candidate may be tried again.
-func (e *environment) failBlamelessly(why string) {
-	e.fail(why, nil)
-	e.Rollout.Blameless = true
-}
-
-func (e *environment) dropAttempt() {
-	if e.before == nil || e.before.job != e.attempt.job { // judgeBefore decides about that one
-		e.attempt.job.abandon()
-	}
-	e.attempt = attempt{}
-}
-
 // beforeRun is a start of `before`.
 type beforeRun struct {
 	rollout string
 	job     *job
 }
 
+// resume takes over the stored progress after a boot.
+func (r *rollout) resume(p progress) {
+	switch r.progress = p; {
+	case p.Ended || p.Failure != "":
+	case p.Step == model.Committed:
+		r.attempt.suspended = true
+	case p.Step.Reaches(model.Prepared):
+		r.failBlamelessly(wire.FailedByRestart)
+	}
+}
+
+// reset forgets the rollout of another fleet.
+func (r *rollout) reset() {
+	r.dropAttempt()
+	r.progress, r.ordered, r.lease = progress{}, nil, ""
+}
+
+// follow takes over an order's rollout. renewed says that the order's stamp is higher than the last, and adopted is the
+// number of the host's decision.
+func (r *rollout) follow(o wire.Order, renewed bool, adopted uint64) {
+	p, next := &r.progress, o.Rollout
+	r.ordered, r.lease = next, o.Lease
+	if p.ID != "" && !p.Ended && (next == nil || next.ID != p.ID) {
+		p.Ended = true
+		p.Won = o.Live.Instance != nil && o.Live.Instance.ID == p.Candidate && (o.Live.ID == p.ID || o.Live.Number > adopted)
+		r.dropAttempt()
+	}
+	switch {
+	case next == nil:
+	case next.ID != p.ID:
+		*p = progress{ID: next.ID, Candidate: next.Candidate.ID}
+		r.log.Info("rollout begins", "rollout", next.ID, "version", next.Candidate.Revision.Version)
+	case p.Ended && !p.Won && p.Failure == "":
+		p.Failure, p.Blameless = "the host had already reverted this rollout", true
+	case renewed:
+		r.attempt.expires = time.Now().Add(next.TokenTTL)
+	}
+}
+
+// active returns the rollout in which the host may go forward, or nil.
+func (r *rollout) active() *wire.Rollout {
+	if r.progress.Ended || r.progress.Failure != "" || r.attempt.suspended {
+		return nil
+	}
+	return r.ordered
+}
+
+// applying reports whether the candidate is to run.
+func (r *rollout) applying() bool {
+	a, reached := r.active(), r.progress.Step
+	return a != nil && (reached.Reaches(model.Applied) || reached == model.Ready && a.Step.Reaches(model.Applied))
+}
+
+// intend adds the candidate to an intent.
+func (r *rollout) intend(in *intent) {
+	a, reached := r.active(), r.progress.Step
+	if a == nil {
+		return
+	}
+	in.candidate, in.staged, in.traffic = &a.Candidate, reached.Reaches(model.Staged), a.Traffic && reached.Reaches(model.Applied)
+	if r.applying() {
+		in.applying = in.candidate
+	}
+}
+
+// committed reports whether the host has committed to an instance as its candidate.
+func (r *rollout) committed(i *wire.Instance) bool {
+	return i != nil && i.ID == r.progress.Candidate && r.progress.Step == model.Committed
+}
+
+// noteSwitch records that the prior instance has stopped serving, so that a revert has work to do.
+func (r *rollout) noteSwitch() { r.progress.Switched = true }
+
+// idle reports whether neither a rollout nor its `before` is under way.
+func (r *rollout) idle() bool { return r.active() == nil && r.before == nil }
+
+func (r *rollout) canRevert() bool { return r.active() != nil && r.progress.Step != model.Committed }
+
+func (r *rollout) checkToken() {
+	if r.canRevert() && r.progress.Step.Reaches(model.Prepared) && r.loop.Due(r.attempt.expires) {
+		r.failBlamelessly(wire.FailedByToken + ": it heard nothing from the coordinator for " + r.ordered.TokenTTL.String())
+	}
+}
+
+func (r *rollout) fail(why string, log []string) {
+	r.log.Warn("rollout failed on this host", "rollout", r.progress.ID, "why", why)
+	r.dropAttempt()
+	r.progress.Failure, r.progress.Log = why, log
+	r.loop.Again()
+}
+
+// failBlamelessly fails the rollout for a reason that lies with the host, so the same candidate may be tried again.
+func (r *rollout) failBlamelessly(why string) {
+	r.fail(why, nil)
+	r.progress.Blameless = true
+}
+
+func (r *rollout) dropAttempt() {
+	if r.before == nil || r.before.job != r.attempt.job { // judgeBefore decides about that job
+		r.attempt.job.Cancel()
+	}
+	r.attempt = attempt{}
+}
+
 // judgeBefore stops a `before` whose rollout is over, unless it has a lease. A migration that is cut off halfway can do
 // more harm than one that finishes.
-func (e *environment) judgeBefore() {
-	switch b := e.before; {
+func (r *rollout) judgeBefore() {
+	switch b := r.before; {
 	case b == nil:
-	case b.job.done:
-		e.before = nil
-	case b.job != e.attempt.job && e.order.Lease != b.rollout:
-		b.job.abandon()
+	case b.job.Done:
+		r.before = nil
+	case b.job != r.attempt.job && r.lease != b.rollout:
+		b.job.Cancel()
 	}
 }
 
-// advance judges the candidate, and takes the next step if the order asks for it.
-func (e *environment) advance() {
-	if e.checkToken(); !e.canRevert() {
+// nextStep returns the step that the host is to work on after reached, or NoStep if the host must wait. candidate is the
+// status of the candidate's unit, and workersSteady says that all its workers are steady.
+func nextStep(reached, ordered model.Step, candidate process.Status, workersSteady bool) model.Step {
+	switch {
+	case reached.Reaches(ordered):
+	case reached == model.NoStep:
+		return model.Staged
+	case reached == model.Staged:
+		return model.Prepared
+	case reached == model.Prepared:
+		return model.Ready
+	case reached == model.Ready && candidate.Steady && workersSteady:
+		return model.Applied
+	case reached == model.Applied && candidate.Healthy:
+		return model.Verified
+	case reached == model.Verified && candidate.Healthy:
+		return model.Committed
+	}
+	return model.NoStep
+}
+
+// advance judges the candidate, and takes the next step if the order asks for it. base may be nil.
+func (r *rollout) advance(base *wire.Instance) {
+	if r.checkToken(); !r.canRevert() {
 		return
 	}
-	r, a := e.active(), &e.attempt
-	u := e.units[r.Candidate.ID]
-	if e.applying() != nil {
-		if u == nil {
-			return // arrange starts it
-		}
-		if a.trial == nil {
-			a.trial = newTrial(u)
-		}
-		if why := a.trial.failure(e, r.Traffic, r.MaxErrors); why != "" {
-			e.fail(why, withAdvice(u.lastLines(), len(e.units) > 1 && u.blamed == nil))
+	o, candidate := r.active(), process.Status{}
+	if r.applying() {
+		u := r.processes.Unit(o.Candidate.ID)
+		if u == nil || !r.passesTrial(u) { // without a unit, serving is about to start one
 			return
 		}
+		candidate = u.Status()
 	}
-	if e.Rollout.Step.Reaches(r.Step) {
-		return
-	}
-	switch e.Rollout.Step {
-	case model.NoStep:
-		e.reachBy(model.Staged, e.stageJob(r.Candidate.Revision))
-	case model.Staged:
-		a.expires = time.Now().Add(r.TokenTTL)
-		e.reachDurably(model.Prepared)
-	case model.Prepared:
-		if !r.Before || len(r.Candidate.Revision.Service.Before) == 0 {
-			e.reach(model.Ready)
-			return
+	rev := o.Candidate.Revision
+	switch step := nextStep(r.progress.Step, o.Step, candidate, r.processes.WorkersAre(&o.Candidate, process.IsSteady)); {
+	case step == model.Staged:
+		r.reachBy(step, r.steps.stage(rev, base))
+	case step == model.Prepared:
+		r.attempt.expires = time.Now().Add(o.TokenTTL)
+		r.reachDurably(step)
+	case step == model.Ready && o.Before && len(rev.Service.Before) > 0:
+		if r.reachBy(step, r.steps.before(rev)); r.attempt.job != nil {
+			r.before = &beforeRun{rollout: o.ID, job: r.attempt.job}
 		}
-		e.reachBy(model.Ready, func(ctx context.Context) result { return e.runBefore(ctx, r.Candidate.Revision) })
-		if a.job != nil {
-			e.before = &beforeRun{rollout: r.ID, job: a.job}
-		}
-	case model.Ready:
-		if u.isSteady() && e.crewIs(&r.Candidate, (*unit).isSteady) {
-			e.reach(model.Applied)
-		}
-	case model.Applied:
-		if u.isHealthy() {
-			e.reachBy(model.Verified, func(ctx context.Context) result { return e.verify(ctx, r.Candidate.Revision) })
-		}
-	case model.Verified:
-		if u.isHealthy() {
-			e.reachDurably(model.Committed)
-		}
+	case step == model.Ready, step == model.Applied:
+		r.reach(step)
+	case step == model.Verified:
+		r.reachBy(step, r.steps.verify(rev))
+	case step == model.Committed:
+		r.reachDurably(step)
 	}
 }
 
-func (e *environment) reach(step model.Step) { e.Rollout.Step, e.changed = step, true }
+// passesTrial fails the rollout if the candidate's unit has failed.
+func (r *rollout) passesTrial(u *process.Unit) bool {
+	if r.attempt.trial == nil {
+		r.attempt.trial = newTrial(u)
+	}
+	if why := r.attempt.trial.failure(); why != "" {
+		lines, ofWorker := u.LastLines()
+		r.fail(why, withAdvice(lines, r.processes.Len() > 1 && !ofWorker))
+		return false
+	}
+	if r.ordered.Traffic {
+		r.attempt.trial.countErrors(r.ordered.MaxErrors, r.loop.Wake)
+	}
+	return true
+}
 
-func (e *environment) reachDurably(step model.Step) {
-	from := e.Rollout.Step
-	e.reach(step)
-	if err := e.save(); err != nil {
-		e.Rollout.Step = from
-		e.failBlamelessly(err.Error())
+func (r *rollout) reach(step model.Step) {
+	r.progress.Step = step
+	r.loop.Again()
+}
+
+func (r *rollout) reachDurably(step model.Step) {
+	from := r.progress.Step
+	r.reach(step)
+	if err := r.save(); err != nil {
+		r.progress.Step = from
+		r.failBlamelessly(err.Error())
 	}
 }
 
 // reachBy starts the work of a step, or takes its result.
-func (e *environment) reachBy(step model.Step, work func(context.Context) result) {
-	switch j := e.attempt.job; {
+func (r *rollout) reachBy(step model.Step, w work) {
+	switch j := r.attempt.job; {
 	case j == nil:
-		e.attempt.job = e.startJob(work)
-	case j.done && j.err != nil:
-		e.fail(j.err.Error(), j.log)
-		e.Rollout.Blameless = j.blameless
-	case j.done:
-		e.attempt.job, e.Rollout.Files, e.Rollout.Image = nil, j.files, cmp.Or(j.image, e.Rollout.Image)
-		e.reach(step)
+		r.attempt.job = eventloop.Start(r.loop, w)
+	case j.Done && j.Result.err != nil:
+		r.fail(j.Result.err.Error(), j.Result.log)
+		r.progress.Blameless = j.Result.blameless
+	case j.Done:
+		r.attempt.job, r.progress.Files, r.progress.Image = nil, j.Result.files, cmp.Or(j.Result.image, r.progress.Image)
+		r.reach(step)
 	}
 }
 
-func (e *environment) runBefore(ctx context.Context, rev model.Revision) result {
-	unlock, err := e.locks.lock(ctx, string(Before))
-	if err != nil {
-		return result{err: err}
-	}
-	defer unlock()
-	var last output.Tail
-	err = e.runOnce(ctx, rev, Before, rev.Service.Before, time.Duration(rev.Service.Timeout), &last)
-	return result{err: err, log: withAdvice(last.Lines(), false)}
-}
-
-// confirmRevert reports NoStep once a failed or aborted rollout has no effect on what is served.
-func (e *environment) confirmRevert() {
-	p := &e.Rollout
-	if p.Won || !p.Ended && p.Failure == "" || e.before != nil {
-		return
-	}
-	target := e.target()
-	back := target == nil && e.front == nil && e.retiring == 0 && !e.asking() ||
-		target != nil && e.front != nil && e.front.ID == target.ID && e.front.isHealthy() && e.crewIs(target, (*unit).isHealthy)
-	if back || !p.Switched {
+// confirmRevert reports NoStep once a failed or aborted rollout has no effect on what is served. restored says that the
+// instance which is to serve does so.
+func (r *rollout) confirmRevert(restored bool) {
+	p := &r.progress
+	if !p.Won && (p.Ended || p.Failure != "") && r.before == nil && (restored || !p.Switched) {
 		p.Step, p.Switched = model.NoStep, false
+	}
+}
+
+// report adds the rollout to a report. The log of a failure replaces one that the report already has.
+func (r *rollout) report(to *wire.Report) {
+	p := r.progress
+	to.Rollout, to.Step, to.Failure, to.Files, to.Image, to.Blameless = p.ID, p.Step, p.Failure, p.Files, p.Image, p.Blameless
+	if r.before != nil {
+		to.Before = r.before.rollout
+	}
+	if p.Failure != "" {
+		to.Log = p.Log
 	}
 }

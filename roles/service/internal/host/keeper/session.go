@@ -6,75 +6,95 @@ import (
 	"context"
 	"errors"
 	"net"
+	"sync"
 	"time"
 
 	"github.com/forgeyard/forgeyard/roles/service/internal/host/local"
+	"github.com/forgeyard/forgeyard/roles/service/internal/host/secrets"
+	"github.com/forgeyard/forgeyard/roles/service/internal/host/uplink"
 	"github.com/forgeyard/forgeyard/roles/service/internal/wire"
 )
 
-func (k *keeper) serve(ctx context.Context, raw net.Conn) {
+// trafficEvery is how often the daemon is sent the counts of requests.
+const trafficEvery = 5 * time.Second
+
+// server answers the link.
+type server struct {
+	*host
+	environments *environments
+}
+
+// serve returns when it has handed a download over, or when a session has ended.
+func (s server) serve(ctx context.Context, raw net.Conn) {
 	conn := local.NewConn(raw)
 	stop := context.AfterFunc(ctx, func() { _ = conn.Close() })
 	opening, err := local.Receive[local.Opening](conn)
 	stop()
 	switch {
 	case err == nil && opening.Session:
-		k.serveSession(ctx, conn, opening)
-	case err != nil || opening.Download == nil || !k.link.Deliver(*opening.Download, conn):
+		s.serveSession(ctx, conn, opening)
+	case err != nil || opening.Download == nil || !s.link.Deliver(*opening.Download, conn):
 		_ = conn.Close()
 	}
 }
 
-func (k *keeper) serveSession(life context.Context, conn *local.Conn, opening local.Opening) {
-	ctx, cancel := context.WithCancel(life)
+func (s server) serveSession(ctx context.Context, conn *local.Conn, opening local.Opening) {
+	var work sync.WaitGroup
+	defer work.Wait()
+	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	context.AfterFunc(ctx, func() { _ = conn.Close() })
-	k.join(opening.Cluster)
-	s := k.link.Begin(ctx, cancel, wire.FromHost{Keeper: &wire.Keeper{Capabilities: append(wire.Capabilities(), k.Ports.Capabilities()...)}})
-	defer k.link.Finish(s)
-	k.tasks.Go(func() { k.link.Write(s, conn) })
-	k.tasks.Go(func() { k.sendTraffic(ctx, s) })
+	s.environments.join(opening.Cluster)
+	session := s.link.Begin(ctx, cancel, wire.FromHost{Keeper: &wire.Keeper{Capabilities: append(wire.Capabilities(), s.Ports.Capabilities()...)}})
+	defer s.link.Finish(session)
+	work.Go(func() { s.link.Write(session, conn) })
+	work.Go(func() { s.sendTraffic(ctx, session) })
 	for heard := time.Now(); ; heard = time.Now() {
 		m, err := local.Receive[wire.ToHost](conn)
 		if err == nil && opening.Pings && local.Stale(heard) { // the next session brings the present orders
 			err = errors.New("the keeper or the link was stopped for a while, so what waits may be outdated")
 		}
 		if err != nil {
-			k.Logger.Debug("the link's session has ended", "err", err)
+			s.Logger.Debug("the link's session has ended", "err", err)
 			return
 		}
 		if o := m.Order; o != nil && environmentName.MatchString(o.Environment) {
-			k.give(life, *o, opening.Cluster)
+			s.environments.give(*o, opening.Cluster)
 		} else if o != nil {
-			k.Logger.Warn("ignored an order with an invalid name", "environment", o.Environment)
+			s.Logger.Warn("ignored an order with an invalid name", "environment", o.Environment)
 		}
 		if m.Forget != "" {
-			k.forget(m.Forget)
+			s.environments.forget(m.Forget)
 		}
 		if m.Complete {
-			k.stopAsking()
+			s.environments.ordersComplete()
 		}
 		if r := m.Logs; r != nil && r.Stream != nil {
-			k.tasks.Go(func() { k.link.Send(s, wire.FromHost{Logs: k.answerStream(ctx, *r)}) })
+			work.Go(func() { s.link.Send(session, wire.FromHost{Logs: s.answerStream(ctx, *r)}) })
 		} else if r != nil {
-			k.link.Send(s, wire.FromHost{Logs: k.logs(*m.Logs)})
+			s.link.Send(session, wire.FromHost{Logs: s.logs(*r)})
 		}
 	}
 }
 
-func (k *keeper) logs(r wire.LogRequest) *wire.LogAnswer {
+func (s server) answerStream(ctx context.Context, r wire.LogRequest) *wire.LogAnswer {
+	if e := s.environments.find(r.Environment); e != nil {
+		return &wire.LogAnswer{ID: r.ID, Stream: e.tasks.Answer(ctx, *r.Stream)}
+	}
+	return &wire.LogAnswer{ID: r.ID, Stream: &wire.StreamAnswer{Unknown: true}}
+}
+
+func (s server) logs(r wire.LogRequest) *wire.LogAnswer {
 	if len(r.Secrets) > 0 && environmentName.MatchString(r.Environment) {
 		answer := &wire.LogAnswer{ID: r.ID}
 		for _, name := range r.Secrets {
-			if _, err := k.readSecretFile(r.Environment, name); err != nil {
+			if _, err := secrets.Files(s.Secrets).Read(r.Environment, name); err != nil {
 				answer.Text += err.Error() + "\n"
 			}
 		}
 		return answer
 	}
-	k.mu.Lock()
-	e := k.environments[r.Environment]
-	k.mu.Unlock()
+	e := s.environments.find(r.Environment)
 	if e == nil {
 		return &wire.LogAnswer{ID: r.ID, Error: "this host has never run " + r.Environment}
 	}
@@ -83,4 +103,24 @@ func (k *keeper) logs(r wire.LogRequest) *wire.LogAnswer {
 		return &wire.LogAnswer{ID: r.ID, Error: err.Error()}
 	}
 	return &wire.LogAnswer{ID: r.ID, Text: text, Next: next}
+}
+
+// sendTraffic passes the counts of requests to the daemon. Without a link they add up.
+func (s server) sendTraffic(ctx context.Context, session *uplink.Session) {
+	tick := time.NewTicker(trafficEvery)
+	defer tick.Stop()
+	for {
+		select {
+		case <-ctx.Done():
+			return
+		case <-tick.C:
+		}
+		all := map[string]wire.Traffic{}
+		for _, u := range s.Proxy.TakeUsage() {
+			all[u.Environment] = u.Traffic
+		}
+		if len(all) > 0 {
+			s.link.Send(session, wire.FromHost{Traffic: all})
+		}
+	}
 }

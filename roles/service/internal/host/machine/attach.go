@@ -15,13 +15,13 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/forgeyard/forgeyard/roles/internal/supervisor"
-	"github.com/forgeyard/forgeyard/roles/service/internal/host/keeper"
+	"github.com/forgeyard/forgeyard/roles/service/internal/host/process"
 	"github.com/forgeyard/forgeyard/roles/service/model"
 )
 
 // attachment is the keeper's side of a command's standard streams. Its methods do nothing if it is nil.
 type attachment struct {
-	*keeper.Attachment
+	*process.Attachment
 	ours, theirs *os.File // the two ends of the input, or of the terminal
 	copying      sync.WaitGroup
 }
@@ -29,7 +29,7 @@ type attachment struct {
 // slowCaller is how long the last output may wait for its caller.
 const slowCaller = 5 * time.Minute
 
-func attach(c keeper.Command, user *syscall.Credential) (a *attachment, err error) {
+func attach(c process.Command, user *syscall.Credential) (a *attachment, err error) {
 	if c.Attached == nil {
 		return nil, nil
 	}

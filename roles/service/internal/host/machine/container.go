@@ -19,7 +19,7 @@ import (
 
 	"github.com/forgeyard/forgeyard/roles/internal/container"
 	"github.com/forgeyard/forgeyard/roles/internal/supervisor"
-	"github.com/forgeyard/forgeyard/roles/service/internal/host/keeper"
+	"github.com/forgeyard/forgeyard/roles/service/internal/host/process"
 )
 
 const (
@@ -105,7 +105,7 @@ func (c *containers) runtime() (_ *container.Runtime, err error) {
 }
 
 // contain turns a task into one that runs the command in a container. finish must be called with the task's result.
-func (m *Machine) contain(ctx context.Context, c keeper.Command, owner account, task *supervisor.Task) (finish func(error), err error) {
+func (m *Machine) contain(ctx context.Context, c process.Command, owner account, task *supervisor.Task) (finish func(error), err error) {
 	facts, err := readRecord(recordOf(*c.Image))
 	if err != nil {
 		if _, err = m.LoadImage(ctx, *c.Image); err == nil {
@@ -162,7 +162,7 @@ func (m *Machine) contain(ctx context.Context, c keeper.Command, owner account, 
 	task.Steps = []supervisor.Step{{Argv: r.RunCommand(spec)}}
 	task.Env, task.User, task.Container = os.Environ(), nil, &supervisor.Container{Remove: r.RemoveCommand(name), Lifeline: lifeline}
 	return func(result error) {
-		var exit keeper.ExitError
+		var exit process.ExitError
 		if exited := errors.As(result, &exit); ctx.Err() != nil || result != nil && !exited { // the client may have ended before it could
 			if err := r.Remove(name); err != nil {
 				m.log.Warn("cannot remove a container", "name", name, "err", err)

@@ -15,13 +15,13 @@ import (
 	"strings"
 
 	"github.com/forgeyard/forgeyard/roles/internal/container"
-	"github.com/forgeyard/forgeyard/roles/service/internal/host/keeper"
+	"github.com/forgeyard/forgeyard/roles/service/internal/host/process"
 	"github.com/forgeyard/forgeyard/transport/atomicfile"
 )
 
 const ownImages = "localhost/forgeyard-"
 
-func recordOf(i keeper.Image) string {
+func recordOf(i process.Image) string {
 	_, digest, _ := strings.Cut(i.Digest, ":")
 	return filepath.Join(i.Records, filepath.Base(cmp.Or(digest, "layout"))+".json")
 }
@@ -39,8 +39,8 @@ func readRecord(record string) (facts container.Image, err error) {
 	return facts, err
 }
 
-// LoadImage implements keeper.Images.
-func (m *Machine) LoadImage(ctx context.Context, i keeper.Image) (digest string, err error) {
+// LoadImage implements revisions.Machine.
+func (m *Machine) LoadImage(ctx context.Context, i process.Image) (digest string, err error) {
 	r, err := m.containers.runtime()
 	if err == nil {
 		_, err = m.containers.launcher()
@@ -71,7 +71,7 @@ func (m *Machine) LoadImage(ctx context.Context, i keeper.Image) (digest string,
 	return i.Digest, errors.Join(os.MkdirAll(i.Records, 0o700), atomicfile.Write(recordOf(i), text, 0o600))
 }
 
-// RemoveImages implements keeper.Images.
+// RemoveImages implements revisions.Machine.
 func (m *Machine) RemoveImages(ctx context.Context, records string) error {
 	r, err := m.containers.runtime()
 	entries, unread := os.ReadDir(records)
@@ -90,7 +90,7 @@ func (m *Machine) RemoveImages(ctx context.Context, records string) error {
 		}
 		// The image goes with its last revision, also if a registry's name still holds it.
 		left, err := r.Inspect(ctx, facts.ID)
-		pulled := entry.Name() != filepath.Base(recordOf(keeper.Image{}))
+		pulled := entry.Name() != filepath.Base(recordOf(process.Image{}))
 		if err == nil && !slices.ContainsFunc(left.RepoTags, func(tag string) bool { return !pulled || strings.HasPrefix(tag, ownImages) }) {
 			_ = r.RemoveImage(ctx, facts.ID) // it stays if somebody else uses it
 		}

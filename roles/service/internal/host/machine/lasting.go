@@ -13,7 +13,7 @@ import (
 	"time"
 
 	"github.com/forgeyard/forgeyard/roles/internal/supervisor"
-	"github.com/forgeyard/forgeyard/roles/service/internal/host/keeper"
+	"github.com/forgeyard/forgeyard/roles/service/internal/host/process"
 )
 
 // running knows every call of Run.
@@ -65,7 +65,7 @@ func (r *running) set(key string, s *supervised) {
 }
 
 // runLasting starts a command that has a Key. Its output has a pipe of the keeper's own, which can be handed over.
-func (m *Machine) runLasting(ctx context.Context, c keeper.Command, task supervisor.Task, id identity) error {
+func (m *Machine) runLasting(ctx context.Context, c process.Command, task supervisor.Task, id identity) error {
 	output, theirs, err := os.Pipe()
 	if err != nil {
 		return err
@@ -83,7 +83,7 @@ func (m *Machine) runLasting(ctx context.Context, c keeper.Command, task supervi
 }
 
 // adopt goes on with a process that the keeper's last binary has started.
-func (m *Machine) adopt(ctx context.Context, c keeper.Command, s *supervised) error {
+func (m *Machine) adopt(ctx context.Context, c process.Command, s *supervised) error {
 	m.running.set(c.Key, s)
 	c.Started()
 	err := m.follow(ctx, c, s, s.process())
@@ -101,7 +101,7 @@ func (m *Machine) adopt(ctx context.Context, c keeper.Command, s *supervised) er
 }
 
 // follow returns when the supervisor has ended, and its output has been passed on.
-func (m *Machine) follow(ctx context.Context, c keeper.Command, s *supervised, p *os.Process) error {
+func (m *Machine) follow(ctx context.Context, c process.Command, s *supervised, p *os.Process) error {
 	defer s.orders.Close()
 	defer s.reports.Close()
 	defer s.output.Close()

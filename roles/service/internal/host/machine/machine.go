@@ -21,7 +21,7 @@ import (
 	"github.com/forgeyard/forgeyard/roles/internal/supervisor"
 	"github.com/forgeyard/forgeyard/roles/service/internal/host/front"
 	"github.com/forgeyard/forgeyard/roles/service/internal/host/inherit"
-	"github.com/forgeyard/forgeyard/roles/service/internal/host/keeper"
+	"github.com/forgeyard/forgeyard/roles/service/internal/host/ports"
 	"github.com/forgeyard/forgeyard/roles/service/internal/host/proxy"
 )
 
@@ -115,7 +115,7 @@ func (m *Machine) endLeftovers() error {
 func (m *Machine) Proxy() *proxy.Hub { return m.front.Hub }
 
 // Listen opens a public port, which the proxy's process serves.
-func (m *Machine) Listen(door, address string, _ http.Handler) (keeper.Port, error) {
+func (m *Machine) Listen(door, address string, _ http.Handler) (ports.Port, error) {
 	p, err := m.front.Listen(proxy.Door(door), address)
 	if err != nil {
 		return nil, err

@@ -19,11 +19,11 @@ import (
 	"time"
 
 	"github.com/forgeyard/forgeyard/roles/internal/supervisor"
-	"github.com/forgeyard/forgeyard/roles/service/internal/host/keeper"
+	"github.com/forgeyard/forgeyard/roles/service/internal/host/process"
 )
 
 // Run runs a command until it and all its descendants have ended.
-func (m *Machine) Run(ctx context.Context, c keeper.Command) (err error) {
+func (m *Machine) Run(ctx context.Context, c process.Command) (err error) {
 	inherited, leave := m.running.enter(c.Key)
 	defer leave()
 	if inherited != nil {
@@ -94,7 +94,7 @@ func stopWith(ctx context.Context, orders io.Writer, p *os.Process, grace time.D
 }
 
 // outcome waits for a supervisor whose reports have ended, and returns its command's result.
-func outcome(c keeper.Command, end *supervisor.End, mark string, p *os.Process, wait func() error) error {
+func outcome(c process.Command, end *supervisor.End, mark string, p *os.Process, wait func() error) error {
 	if end == nil {
 		left := supervisor.KillMarked([]string{mark}, killTimeout)
 		return fmt.Errorf("its supervisor ended early: %w", cmp.Or(errors.Join(wait(), left), io.EOF))
@@ -103,15 +103,15 @@ func outcome(c keeper.Command, end *supervisor.End, mark string, p *os.Process, 
 	_ = wait()   // for the rest of the output
 	switch {
 	case end.Err != "" && end.Code != nil && c.Image == nil:
-		return notStarted{end.Err, keeper.ExitError{Code: *end.Code}}
+		return notStarted{end.Err, process.ExitError{Code: *end.Code}}
 	case end.Err != "":
 		return errors.New(end.Err)
 	case end.Late:
 		return errors.New("it was killed after its timeout and drain")
 	case end.Code == nil:
-		return keeper.ExitError{Code: 128 + int(end.Number), Signal: cmp.Or(end.Signal, "killed")}
+		return process.ExitError{Code: 128 + int(end.Number), Signal: cmp.Or(end.Signal, "killed")}
 	case *end.Code != 0:
-		return keeper.ExitError{Code: *end.Code}
+		return process.ExitError{Code: *end.Code}
 	}
 	return nil
 }
@@ -119,14 +119,14 @@ func outcome(c keeper.Command, end *supervisor.End, mark string, p *os.Process, 
 // notStarted says why a command could not be started, and has the status that a shell would give it.
 type notStarted struct {
 	why    string
-	status keeper.ExitError
+	status process.ExitError
 }
 
 func (e notStarted) Error() string { return e.why }
 func (e notStarted) Unwrap() error { return e.status }
 
 // variables returns a command's environment. Of the keeper's own it has only PATH and LANG.
-func variables(c keeper.Command, owner account) []string {
+func variables(c process.Command, owner account) []string {
 	all := map[string]string{
 		"PATH": cmp.Or(os.Getenv("PATH"), "/usr/local/bin:/usr/bin:/bin"), "LANG": cmp.Or(os.Getenv("LANG"), "C.UTF-8"),
 		"HOME": c.Data, "USER": owner.name,

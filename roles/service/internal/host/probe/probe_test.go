@@ -1,27 +1,24 @@
 // Probes against a service that behaves as frameworks do in production.
 
-package keeper
+package probe
 
 import (
 	"context"
 	"net/http"
 	"net/http/httptest"
-	"path/filepath"
 	"testing"
 	"testing/synctest"
 	"time"
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/forgeyard/forgeyard/roles/service/internal/host/output"
 	"github.com/forgeyard/forgeyard/roles/service/internal/host/proxy"
-	"github.com/forgeyard/forgeyard/roles/service/internal/wire"
 	"github.com/forgeyard/forgeyard/roles/service/model"
 )
 
 // framework answers only to its own name, only over HTTPS, and one request at a time.
 type framework struct {
-	Machine
+	Network
 	worker chan struct{}
 }
 
@@ -50,14 +47,23 @@ func (f framework) RoundTrip(r *http.Request) (*http.Response, error) {
 	return w.Result(), nil
 }
 
-func probed(t *testing.T, health model.Health) (*unit, probe, *proxy.Router) {
-	f := framework{worker: make(chan struct{}, 1)}
-	e := &environment{keeper: &keeper{Config: Config{Machine: f}}, ctx: t.Context(), events: make(chan func(), 100), output: output.NewLog(filepath.Join(t.TempDir(), "log"))}
-	t.Cleanup(e.output.Close)
-	u := &unit{e: e, Instance: wire.Instance{Revision: model.Revision{Listen: ":80", Service: model.Service{Run: []string{"serve"}, Health: health}}}}
+// recorder is an Observer that lists what it is told.
+type recorder struct {
+	events  []string
+	warning string
+}
+
+func (r *recorder) Healthy()            { r.events = append(r.events, "healthy") }
+func (r *recorder) Steady()             { r.events = append(r.events, "steady") }
+func (r *recorder) Unhealthy(error)     { r.events = append(r.events, "unhealthy") }
+func (r *recorder) Silent(bool)         {}
+func (r *recorder) Warn(warning string) { r.warning = warning }
+
+func probed(health model.Health) (*recorder, Probe, *proxy.Router) {
+	f, r := framework{worker: make(chan struct{}, 1)}, new(recorder)
 	backend, router := proxy.NewBackend("127.0.0.1:1", f), proxy.NewRouter(proxy.Trust{})
 	router.Route(backend)
-	return u, u.portProbe("127.0.0.1:1", backend), router
+	return r, Port(f, Target{Address: "127.0.0.1:1", Health: health, Busy: backend.Busy}, r), router
 }
 
 func TestProbesReachTheHealthPath(t *testing.T) {
@@ -65,23 +71,22 @@ func TestProbesReachTheHealthPath(t *testing.T) {
 	for health, says := range map[model.Health]string{
 		{HTTP: "/up"}: "set health.host", {HTTP: "/up", Host: name}: "", {HTTP: "/broken", Host: name}: "answered 500",
 	} {
-		_, p, _ := probed(t, health)
+		_, p, _ := probed(health)
 		if err := p.run(t.Context()); says == "" {
 			require.NoError(t, err)
 		} else {
 			require.ErrorContains(t, err, says)
 		}
 	}
-	u, p, _ := probed(t, model.Health{HTTP: "/private", Host: name})
+	u, p, _ := probed(model.Health{HTTP: "/private", Host: name})
 	require.NoError(t, p.run(t.Context()))
-	(<-u.e.events)()
 	require.Contains(t, u.warning, "redirect (302)")
 }
 
 func TestABusyServerIsNotYetUnhealthy(t *testing.T) {
 	for request, says := range map[string]string{"24s": "deadline exceeded", "2m": "/up: no answer within health.timeout (3s)"} {
 		synctest.Test(t, func(t *testing.T) {
-			_, p, router := probed(t, model.Health{HTTP: "/up", Host: "shop.example.org", Within: model.Duration(time.Minute), Timeout: model.Duration(3 * time.Second)})
+			_, p, router := probed(model.Health{HTTP: "/up", Host: "shop.example.org", Within: model.Duration(time.Minute), Timeout: model.Duration(3 * time.Second)})
 			answered := make(chan struct{})
 			go func() {
 				defer close(answered)
@@ -91,6 +96,37 @@ func TestABusyServerIsNotYetUnhealthy(t *testing.T) {
 			defer cancel()
 			require.ErrorContains(t, p.awaitFailure(ctx), says)
 			<-answered
+		})
+	}
+}
+
+func TestMonitorReportsChangesOfHealth(t *testing.T) {
+	for name, c := range map[string]struct {
+		results string // of the probes in turn; the last one repeats
+		want    []string
+		ends    string
+	}{
+		"never healthy":                {"-", nil, "not healthy within 1m0s"},
+		"healthy after a slow start":   {"---+", []string{"healthy", "steady"}, "deadline exceeded"},
+		"fails before it is steady":    {"+-+", []string{"healthy", "unhealthy", "healthy", "steady"}, "deadline exceeded"},
+		"two misses are forgiven":      {"+++--+", []string{"healthy", "steady"}, "deadline exceeded"},
+		"three misses are not":         {"+++---+", []string{"healthy", "steady", "unhealthy", "healthy", "steady"}, "deadline exceeded"},
+		"stays unhealthy for too long": {"+++-", []string{"healthy", "steady", "unhealthy"}, "not healthy within 1m0s"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				health, r, probes := model.Health{Within: model.Duration(time.Minute), Steady: new(model.Duration(2 * time.Second))}, new(recorder), 0
+				p := Command(health, func(context.Context) error {
+					if probes++; c.results[min(probes, len(c.results))-1] == '-' {
+						return errNoAnswer
+					}
+					return nil
+				})
+				ctx, cancel := context.WithTimeout(t.Context(), time.Hour)
+				defer cancel()
+				require.ErrorContains(t, p.Monitor(ctx, health, r), c.ends)
+				require.Equal(t, c.want, r.events)
+			})
 		})
 	}
 }

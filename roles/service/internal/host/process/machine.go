@@ -1,41 +1,28 @@
-// What the keeper needs of its machine, apart from files. Package machine is the real one; hosttest simulates one.
-
-package keeper
+// Package process starts, restarts and stops the processes of an environment.
+//
+// This file: what that needs of a machine. Package machine is the real one, and hosttest simulates one.
+package process
 
 import (
 	"context"
 	"fmt"
 	"io"
-	"net/http"
+	"path/filepath"
 	"time"
 
+	"github.com/forgeyard/forgeyard/roles/service/internal/host/folder"
+	"github.com/forgeyard/forgeyard/roles/service/internal/host/probe"
 	"github.com/forgeyard/forgeyard/roles/service/model"
 )
 
-// Machine runs processes and opens ports. Its methods are called concurrently.
+// Machine runs processes. Its methods are called concurrently.
 type Machine interface {
-	Images
+	probe.Network
 	// Run returns when the command and all its descendants have ended; nil means exit status 0. When ctx ends they
 	// get SIGTERM, and SIGKILL after the command's Grace.
 	Run(ctx context.Context, c Command) error
-	// Listen opens a public port of an environment, or a proxy.Door. A machine whose proxy is another process has that do what h does.
-	Listen(environment, address string, h http.Handler) (Port, error)
 	// ReservePort returns a free port on 127.0.0.1 for a process to listen on.
 	ReservePort() (port int, release func(), err error)
-	// Transport returns a new transport to such ports.
-	Transport() http.RoundTripper
-	// Connect checks that something listens at an address.
-	Connect(ctx context.Context, address string) error
-	// DiskFree returns the free bytes of the file system that holds dir.
-	DiskFree(dir string) (int64, error)
-}
-
-// Port is an open public port.
-type Port interface {
-	// Close frees the address. Open connections go on.
-	Close()
-	// Drain ends the connections once they are idle, and all of them when ctx ends.
-	Drain(ctx context.Context)
 }
 
 // Purpose is the key of service.yaml that a command comes from.
@@ -74,7 +61,7 @@ type Command struct {
 	ImagePort int         // on which it listens in the container; 0: on $PORT
 	Publish   int         // the private port that leads to that one; 0: none
 
-	copy io.Writer // also gets the masked output
+	Copy io.Writer // also gets the masked output; Runner takes care of it
 }
 
 // Attachment connects a command to a person.
@@ -102,4 +89,24 @@ func (e ExitError) Error() string {
 		return fmt.Sprintf("ended by a signal (%s)", e.Signal)
 	}
 	return fmt.Sprintf("exit status %d", e.Code)
+}
+
+// Image says where an image comes from. Either Layout or Name is set.
+type Image struct {
+	Records string // the folder in which the machine notes what it has loaded for the revision
+	Layout  string // the folder of an OCI layout
+	Name    string // in a registry
+	Digest  string // of Name; "": whatever the registry has now
+}
+
+// ImageOf returns nil for a revision without an image.
+func ImageOf(f folder.Folder, rev model.Revision) *Image {
+	switch s := rev.Service; {
+	case s.Image == "":
+		return nil
+	case rev.Pull:
+		return &Image{Records: f.Images(rev.ID), Name: s.Image, Digest: rev.ImageDigest}
+	default:
+		return &Image{Records: f.Images(rev.ID), Layout: filepath.Join(f.Revision(rev.ID), s.Image)}
+	}
 }

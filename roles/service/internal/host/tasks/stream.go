@@ -1,6 +1,6 @@
 // The input and output of a command of `env exec`. Both are numbered, so its caller can go on through any daemon.
 
-package keeper
+package tasks
 
 import (
 	"bytes"
@@ -10,6 +10,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/forgeyard/forgeyard/roles/service/internal/host/process"
 	"github.com/forgeyard/forgeyard/roles/service/internal/wire"
 	"github.com/forgeyard/forgeyard/roles/service/model"
 )
@@ -22,10 +23,9 @@ const (
 )
 
 type stream struct {
-	e        *environment
-	id       string
+	life     context.Context // of the environment
 	request  model.ExecRequest
-	controls chan Control
+	controls chan process.Control
 	gone     *time.Timer
 
 	mu      sync.Mutex
@@ -41,39 +41,41 @@ type stream struct {
 	serial  int   // of the last signal
 }
 
-// openStream stops a command whose caller has gone before the end of its input, since it would wait for ever, or take
-// half of its input for the whole. Any other command goes on.
-func (e *environment) openStream(id string, request model.ExecRequest, abandon func(error)) *stream {
-	s := &stream{e: e, id: id, request: request, controls: make(chan Control, 16), changed: make(chan struct{}), heard: time.Now(), closed: !request.Input}
+// newStream calls stop if the caller goes away before the end of its input, since the command would then wait for ever,
+// or take half of its input for the whole. Any other command goes on.
+func newStream(life context.Context, request model.ExecRequest, stop func(error)) *stream {
+	s := &stream{
+		life: life, request: request, controls: make(chan process.Control, 16), changed: make(chan struct{}), heard: time.Now(), closed: !request.Input,
+	}
 	s.gone = time.AfterFunc(callerPatience, func() {
 		s.mu.Lock()
 		defer s.mu.Unlock()
 		if !s.closed || request.Terminal != nil {
-			abandon(errors.New("its caller went away"))
+			stop(errors.New("its caller went away"))
 		}
 	})
-	e.streams.Store(id, s)
 	return s
 }
 
-func (s *stream) attachment() *Attachment {
-	return &Attachment{Input: s, Output: streamWriter{s, false}, Errors: streamWriter{s, true}, Terminal: s.request.Terminal, Controls: s.controls}
+func (s *stream) attachment() *process.Attachment {
+	return &process.Attachment{Input: s, Output: streamWriter{s, false}, Errors: streamWriter{s, true}, Terminal: s.request.Terminal, Controls: s.controls}
 }
 
-// end keeps the rest of the output for a caller that is still reading.
+// end says that no output follows.
 func (s *stream) end() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.ended = true
 	s.gone.Stop()
 	s.notify()
-	s.e.work.Go(func() {
-		defer s.e.streams.Delete(s.id)
-		s.mu.Lock()
-		defer s.mu.Unlock()
-		for s.awaitCaller() {
-		}
-	})
+}
+
+// linger returns once the caller has stopped asking for the rest of the output.
+func (s *stream) linger() {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	for s.awaitCaller() {
+	}
 }
 
 func (s *stream) notify() {
@@ -96,7 +98,7 @@ func (s *stream) await(ctx context.Context, until time.Time) bool {
 }
 
 // awaitCaller waits for a change, and reports false if the caller is gone.
-func (s *stream) awaitCaller() bool { return s.await(s.e.ctx, s.heard.Add(callerPatience)) }
+func (s *stream) awaitCaller() bool { return s.await(s.life, s.heard.Add(callerPatience)) }
 
 // Read gives the command its input.
 func (s *stream) Read(p []byte) (int, error) {
@@ -141,20 +143,6 @@ func (s *stream) forget(below int64) {
 	}
 }
 
-// answerStream may wait up to streamWait.
-func (k *keeper) answerStream(ctx context.Context, r wire.LogRequest) *wire.LogAnswer {
-	k.mu.Lock()
-	e := k.environments[r.Environment]
-	k.mu.Unlock()
-	answer := &wire.LogAnswer{ID: r.ID, Stream: &wire.StreamAnswer{Unknown: true}}
-	if e != nil {
-		if s, ok := e.streams.Load(r.Stream.Command); ok {
-			answer.Stream = s.(*stream).answer(ctx, *r.Stream)
-		}
-	}
-	return answer
-}
-
 func (s *stream) answer(ctx context.Context, r wire.StreamRequest) *wire.StreamAnswer {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -178,11 +166,11 @@ func (s *stream) answer(ctx context.Context, r wire.StreamRequest) *wire.StreamA
 }
 
 func (s *stream) take(ctx context.Context, in model.CommandInput, until time.Time) bool {
-	control := Control{Window: in.Window}
+	control := process.Control{Window: in.Window}
 	if in.Serial > s.serial {
 		control.Signal = in.Signal
 	}
-	if control != (Control{}) && !s.ended {
+	if control != (process.Control{}) && !s.ended {
 		select {
 		case s.controls <- control:
 			s.serial = max(s.serial, in.Serial)

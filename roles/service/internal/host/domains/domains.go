@@ -1,0 +1,182 @@
+// Package domains keeps an environment's names and certificates. They are on disk with their keys, because a host must
+// boot without the fleet.
+package domains
+
+import (
+	"cmp"
+	"context"
+	"encoding/json"
+	"errors"
+	"io/fs"
+	"log/slog"
+	"os"
+	"slices"
+	"time"
+
+	"github.com/forgeyard/forgeyard/roles/service/internal/host/eventloop"
+	"github.com/forgeyard/forgeyard/roles/service/internal/host/folder"
+	"github.com/forgeyard/forgeyard/roles/service/internal/wire"
+	"github.com/forgeyard/forgeyard/roles/service/model"
+	"github.com/forgeyard/forgeyard/transport/atomicfile"
+	"github.com/forgeyard/forgeyard/transport/backoff"
+)
+
+// Daemon supplies domains.
+type Daemon interface {
+	Domains(ctx context.Context, environment string) (wire.Domains, error)
+}
+
+// Set is the domains of one environment. Only the environment's loop calls its methods.
+type Set struct {
+	Environment string
+	Folder      folder.Folder
+	Loop        *eventloop.Loop
+	Daemon      Daemon
+	Listeners   *Listeners
+	Logger      *slog.Logger
+
+	loaded    bool
+	served    wire.Domains
+	fetch     fetchState
+	portError string
+}
+
+// fetchState is what is known of the requests to the daemon.
+type fetchState struct {
+	running  bool
+	digest   string // failures and retryAt count for this digest
+	failures int
+	retryAt  time.Time
+	problem  string
+}
+
+// Order is what the last order says about the domains.
+type Order struct {
+	Digest  string // "": the environment has no domains
+	Holds   bool   // the database has lost what the host runs
+	Leaving bool
+}
+
+type action int
+
+const (
+	keep action = iota
+	remove
+	fetchNew
+	fetchAgain // after the backoff
+)
+
+// decide compares the served domains with an order, which is nil until the first one has come.
+func decide(o *Order, served string, f fetchState) action {
+	switch {
+	case o == nil || o.Holds && o.Digest == "": // a database that has lost the environment takes no name away
+		return keep
+	case o.Digest == "" || o.Leaving:
+		return remove
+	case f.running, o.Digest == served && f.problem == "":
+		return keep
+	case o.Digest != f.digest:
+		return fetchNew
+	}
+	return fetchAgain
+}
+
+// Sync brings the domains in line with an order, and opens their ports.
+func (s *Set) Sync(o *Order) {
+	if !s.loaded {
+		s.loaded = true
+		s.load()
+	}
+	switch decide(o, s.served.Digest, s.fetch) {
+	case remove:
+		if s.fetch.problem = ""; s.served.Digest != "" {
+			s.store(wire.Domains{})
+		}
+	case fetchNew:
+		s.fetch.digest, s.fetch.failures = o.Digest, 0
+		s.startFetch()
+	case fetchAgain:
+		if s.Loop.Due(s.fetch.retryAt) {
+			s.startFetch()
+		}
+	}
+	s.portError = ""
+	if err := s.Listeners.sync(); err != nil && s.served.Digest != "" {
+		s.portError = err.Error()
+		s.Loop.WakeAt(time.Now().Add(time.Second))
+	}
+}
+
+// Report returns the digest of the served domains, or else what keeps the host from serving them.
+func (s *Set) Report() (digest, problem string) {
+	if problem = cmp.Or(s.portError, s.fetch.problem); problem != "" {
+		return "", problem
+	}
+	return s.served.Digest, ""
+}
+
+// Close takes the names out of service, and leaves them on disk.
+func (s *Set) Close() {
+	if s.served.Digest != "" {
+		s.Listeners.Proxy.SetDomains(s.Environment, nil)
+		_ = s.Listeners.sync() // the environments that need a listener report its error
+	}
+}
+
+func (s *Set) load() {
+	text, err := os.ReadFile(s.Folder.Domains())
+	if err == nil && json.Unmarshal(text, &s.served) != nil { // the decoder's error could quote a key
+		s.served, err = wire.Domains{}, errors.New("the file is damaged")
+	}
+	if err == nil {
+		s.Listeners.Proxy.SetDomains(s.Environment, s.served.List)
+	} else if !errors.Is(err, fs.ErrNotExist) {
+		s.Logger.Error("the stored domains cannot be read; waiting for an order", "err", err)
+	}
+}
+
+// startFetch starts no job of the loop, because the request waits for as long as the link is away.
+func (s *Set) startFetch() {
+	f := &s.fetch
+	f.running = true
+	s.Loop.Go(func() {
+		fetched, err := s.Daemon.Domains(s.Loop.Context(), s.Environment)
+		s.Loop.Post(func() {
+			f.running, f.problem, f.retryAt = false, "", time.Now().Add(backoff.Delay(f.failures, 100*time.Millisecond, 30*time.Second))
+			if f.failures++; err != nil {
+				f.problem = "its domains cannot be fetched: " + err.Error()
+			} else {
+				s.store(merge(s.served, fetched))
+			}
+		})
+	})
+}
+
+// merge returns next, in which a name without a certificate keeps the one that is served. That happens after a change
+// of tls, or after the loss of the fleet's key.
+func merge(served, next wire.Domains) wire.Domains {
+	next.List = slices.Clone(next.List)
+	for i, n := range next.List {
+		j := slices.IndexFunc(served.List, func(old wire.Domain) bool { return old.Name == n.Name })
+		if j >= 0 && n.PEM == "" && n.TLS != model.TLSNone {
+			next.List[i].PEM = served.List[j].PEM
+		}
+	}
+	return next
+}
+
+// store serves the domains even if the disk refuses them.
+func (s *Set) store(next wire.Domains) {
+	s.served = next
+	s.Listeners.Proxy.SetDomains(s.Environment, next.List)
+	var err error
+	if file := s.Folder.Domains(); next.Digest == "" {
+		err = os.RemoveAll(file)
+	} else {
+		text, _ := json.Marshal(next) // it was decoded from JSON
+		err = errors.Join(s.Folder.Create(), atomicfile.Write(file, text, 0o600))
+	}
+	if err != nil {
+		s.fetch.problem = "the host cannot store its domains: " + err.Error()
+	}
+}

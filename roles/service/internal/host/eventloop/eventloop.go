@@ -1,0 +1,138 @@
+// Package eventloop runs the changes of one environment one after the other, so that its parts need no locks.
+//
+// Post, Ask, Wake, Go and Context may be called from any goroutine. The other methods belong to the loop's goroutine.
+package eventloop
+
+import (
+	"context"
+	"sync"
+	"time"
+)
+
+// Loop waits for posted changes and for deadlines.
+type Loop struct {
+	ctx    context.Context
+	end    func()
+	events chan func()
+	wake   chan struct{}
+	work   sync.WaitGroup
+
+	again    bool
+	deadline time.Time // the earliest one; zero: none
+	jobs     int
+}
+
+// New returns a loop that ends with ctx.
+func New(ctx context.Context) *Loop {
+	ctx, end := context.WithCancel(ctx)
+	return &Loop{ctx: ctx, end: end, events: make(chan func()), wake: make(chan struct{}, 1)}
+}
+
+// Context ends when the loop does.
+func (l *Loop) Context() context.Context { return l.ctx }
+
+// End ends the loop.
+func (l *Loop) End() { l.end() }
+
+// Next waits for one posted change, wake-up or deadline, and applies the change. It reports false once the loop has ended.
+func (l *Loop) Next() bool {
+	var deadline <-chan time.Time
+	if !l.deadline.IsZero() {
+		deadline = time.After(time.Until(l.deadline))
+	}
+	select {
+	case change := <-l.events:
+		change()
+	case <-l.wake:
+	case <-deadline:
+	case <-l.ctx.Done():
+	}
+	return l.ctx.Err() == nil
+}
+
+// Post has the loop apply a change. It reports false if the loop has ended.
+func (l *Loop) Post(change func()) bool {
+	select {
+	case l.events <- change:
+		return true
+	case <-l.ctx.Done():
+		return false
+	}
+}
+
+// Ask has the loop answer a question. The answer is true if the loop has ended.
+func (l *Loop) Ask(question func() bool) bool {
+	answer := make(chan bool, 1)
+	return !l.Post(func() { answer <- question() }) || <-answer
+}
+
+// Wake makes Next return. It never blocks.
+func (l *Loop) Wake() {
+	select {
+	case l.wake <- struct{}{}:
+	default:
+	}
+}
+
+// Go starts a goroutine that Wait waits for.
+func (l *Loop) Go(f func()) { l.work.Go(f) }
+
+// Wait returns when all goroutines and jobs of the loop have ended.
+func (l *Loop) Wait() { l.work.Wait() }
+
+// Settle repeats a pass until the pass no longer calls Again. Each pass sets its deadlines anew.
+func (l *Loop) Settle(pass func()) {
+	for l.again = true; l.again; {
+		l.again, l.deadline = false, time.Time{}
+		pass()
+	}
+}
+
+// Again says that the present pass has changed something that an earlier part of the pass reads.
+func (l *Loop) Again() { l.again = true }
+
+// Due reports whether a time has come. If it has not, the loop wakes at that time.
+func (l *Loop) Due(t time.Time) bool {
+	if time.Now().Before(t) {
+		l.WakeAt(t)
+		return false
+	}
+	return true
+}
+
+// WakeAt makes Next return at t, or earlier.
+func (l *Loop) WakeAt(t time.Time) {
+	if l.deadline.IsZero() || t.Before(l.deadline) {
+		l.deadline = t
+	}
+}
+
+// Job is slow work outside of the loop. The loop reads Result once Done is set.
+type Job[T any] struct {
+	Done   bool
+	Result T
+	cancel func()
+}
+
+// Start starts a job, which Jobs counts until the loop has received its result.
+func Start[T any](l *Loop, work func(context.Context) T) *Job[T] {
+	ctx, cancel := context.WithCancel(l.ctx)
+	j := &Job[T]{cancel: cancel}
+	l.jobs++
+	l.Go(func() {
+		defer cancel()
+		result := work(ctx)
+		l.Post(func() { j.Done, j.Result = true, result; l.jobs-- })
+	})
+	return j
+}
+
+// Cancel cancels the job's context. The job may be nil.
+func (j *Job[T]) Cancel() {
+	if j != nil {
+		j.cancel()
+	}
+}
+
+// Jobs returns the number of jobs that have not ended, cancelled ones included.
+func (l *Loop) Jobs() int { return l.jobs }

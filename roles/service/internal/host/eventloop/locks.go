@@ -1,0 +1,43 @@
+// Named locks for jobs.
+
+package eventloop
+
+import (
+	"context"
+	"sync"
+)
+
+// Locks keeps a job from overlapping with a cancelled job that is still ending. The zero value is ready for use.
+type Locks struct {
+	mu   sync.Mutex
+	held map[string]chan struct{}
+}
+
+// Lock waits for the lock of a key, or for the end of ctx.
+func (l *Locks) Lock(ctx context.Context, key string) (unlock func(), err error) {
+	for {
+		l.mu.Lock()
+		released, taken := l.held[key]
+		if !taken {
+			if l.held == nil {
+				l.held = map[string]chan struct{}{}
+			}
+			released = make(chan struct{})
+			l.held[key] = released
+		}
+		l.mu.Unlock()
+		if !taken {
+			return func() {
+				l.mu.Lock()
+				defer l.mu.Unlock()
+				delete(l.held, key)
+				close(released)
+			}, nil
+		}
+		select {
+		case <-released:
+		case <-ctx.Done():
+			return nil, ctx.Err()
+		}
+	}
+}

@@ -1,0 +1,73 @@
+// Package folder is the layout of an environment's folder on a host. The layout is a stored format.
+package folder
+
+import (
+	"errors"
+	"os"
+	"path/filepath"
+
+	"github.com/forgeyard/forgeyard/transport/atomicfile"
+)
+
+// StateFile is the name of the file that State returns. A folder with this file is an environment.
+const StateFile = "state.json"
+
+// Folder is the path of an environment's folder: environments/PROJECT/NAME below the keeper's folder.
+type Folder string
+
+func (f Folder) path(elem ...string) string { return filepath.Join(string(f), filepath.Join(elem...)) }
+
+// State is what the keeper must know after a reboot.
+func (f Folder) State() string { return f.path(StateFile) }
+
+// Revisions holds one folder for each staged revision.
+func (f Folder) Revisions() string { return f.path("revisions") }
+
+// Revision holds the files of one revision.
+func (f Folder) Revision(id string) string { return f.path("revisions", id) }
+
+// Staging holds the revisions that are not complete yet.
+func (f Folder) Staging() string { return f.path("staging") }
+
+// Current is the link to the revision that a service of files serves.
+func (f Folder) Current() string { return f.path("current") }
+
+// Data belongs to the service. The keeper never deletes it.
+func (f Folder) Data() string { return f.path("data") }
+
+// Output is the log of the processes.
+func (f Folder) Output() string { return f.path("output.log") }
+
+// Domains holds the names, with their certificates and keys.
+func (f Folder) Domains() string { return f.path("domains.json") }
+
+// Images holds the records of the loaded images, or with an id those of one revision.
+func (f Folder) Images(revision ...string) string {
+	return f.path("images", filepath.Join(revision...))
+}
+
+// Secrets holds the stored secrets, or with an id is the file of one instance. That file is not named after the
+// secrets' versions, because after a restore of the database a version's number may come to mean another value.
+func (f Folder) Secrets(instance ...string) string {
+	return f.path("secrets", filepath.Join(instance...))
+}
+
+// Create makes the folder. Services and web servers of other users must be able to reach the revisions.
+func (f Folder) Create() error {
+	if err := os.MkdirAll(f.Revisions(), 0o755); err != nil {
+		return err
+	}
+	project := filepath.Dir(string(f))
+	all := filepath.Dir(project)
+	return errors.Join(atomicfile.SyncDir(project), atomicfile.SyncDir(all), atomicfile.SyncDir(filepath.Dir(all)))
+}
+
+// Link points Current at a revision in one step.
+func (f Folder) Link(id string) error {
+	next := f.Current() + ".new"
+	_ = os.Remove(next) // left by a crash
+	if err := os.Symlink(filepath.Join("revisions", id), next); err != nil {
+		return err
+	}
+	return atomicfile.Rename(next, f.Current())
+}

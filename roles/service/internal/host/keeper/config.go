@@ -1,0 +1,69 @@
+// What a keeper needs, and what its environments share.
+
+package keeper
+
+import (
+	"context"
+	"errors"
+	"log/slog"
+	"os"
+
+	"github.com/forgeyard/forgeyard/roles/service/internal/host/domains"
+	"github.com/forgeyard/forgeyard/roles/service/internal/host/ports"
+	"github.com/forgeyard/forgeyard/roles/service/internal/host/process"
+	"github.com/forgeyard/forgeyard/roles/service/internal/host/proxy"
+	"github.com/forgeyard/forgeyard/roles/service/internal/host/revisions"
+	"github.com/forgeyard/forgeyard/roles/service/internal/host/uplink"
+	"github.com/forgeyard/forgeyard/roles/service/internal/wire"
+)
+
+// Config is what a keeper needs. The first three fields, Machine and Logger are required.
+type Config struct {
+	Host    string     // its name
+	Dir     string     // absolute
+	Secrets string     // holds PROJECT/NAME/SECRET
+	Bind    string     // the IP address of public ports whose `listen` names none
+	Ports   wire.Ports // of domains; zero: the usual ones
+	Proxy   *proxy.Hub // nil: one that serves in this process
+	Machine Machine
+	Logger  *slog.Logger
+	// Succession replaces the keeper's binary after each value from Replace. Both may be nil.
+	Succession Succession
+	Replace    <-chan os.Signal
+}
+
+// Machine is what the keeper needs of its machine, apart from files. Package machine is the real one, and hosttest
+// simulates one.
+type Machine interface {
+	process.Machine
+	ports.Network
+	revisions.Machine
+}
+
+// ErrBusy says that a command runs, or that a process is just starting or ending.
+var ErrBusy = errors.New("a command is running")
+
+// Succession lets a keeper execute another binary in its own process, which keeps its children and its ports.
+type Succession interface {
+	// CheckSuccessor fails unless the binary on disk can take over.
+	CheckSuccessor(ctx context.Context) error
+	// Replace returns only if it has failed. healthy has the keys of the healthy units.
+	Replace(healthy []string) error
+	// Inherited returns what the last binary gave to Replace; nil if there was none.
+	Inherited() (healthy []string)
+	// InheritedPort returns the private port of the process that the next Run with this key adopts.
+	InheritedPort(key string) (port int, found bool)
+	// Unclaimed reports whether an inherited process has not been adopted yet.
+	Unclaimed() bool
+	// Resume ends what was not adopted. Until then the last binary's proxy serves, by its last routes.
+	Resume() error
+}
+
+// host is what the environments share. None of its fields changes, and each is safe for concurrent use.
+type host struct {
+	Config
+	link      *uplink.Link
+	ports     *ports.Host
+	listeners *domains.Listeners
+	inherited *process.Inherited // nil unless this binary has replaced another
+}

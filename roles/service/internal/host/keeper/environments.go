@@ -1,0 +1,121 @@
+// All environments of a host, and the start and the end of their loops.
+
+package keeper
+
+import (
+	"context"
+	"io/fs"
+	"maps"
+	"os"
+	"path"
+	"path/filepath"
+	"regexp"
+	"slices"
+	"sync"
+
+	"github.com/forgeyard/forgeyard/roles/service/internal/host/folder"
+	"github.com/forgeyard/forgeyard/roles/service/internal/wire"
+)
+
+var environmentName = regexp.MustCompile(`^[a-z0-9][a-z0-9._-]{0,63}/[a-z0-9][a-z0-9._-]{0,63}$`)
+
+// environments is safe for concurrent use.
+type environments struct {
+	life  context.Context // of the keeper
+	host  *host
+	loops sync.WaitGroup
+
+	mu     sync.Mutex
+	byName map[string]*environment
+}
+
+func (es *environments) dir() string { return filepath.Join(es.host.Dir, "environments") }
+
+// startStored starts the loops of the environments that have a stored state.
+func (es *environments) startStored() error {
+	states, err := fs.Glob(os.DirFS(es.dir()), "*/*/"+folder.StateFile)
+	for _, file := range states {
+		if name := path.Dir(file); environmentName.MatchString(name) {
+			es.start(name)
+		}
+	}
+	return err
+}
+
+// start returns the environment of a valid name, and starts its loop if it is new.
+func (es *environments) start(name string) *environment {
+	es.mu.Lock()
+	defer es.mu.Unlock()
+	e := es.byName[name]
+	if e == nil {
+		e = newEnvironment(es.life, es.host, name, folder.Folder(filepath.Join(es.dir(), name)))
+		es.byName[name] = e
+		es.loops.Go(func() { e.run(es.host.inherited != nil) })
+	}
+	return e
+}
+
+// find returns nil if the host does not have the environment.
+func (es *environments) find(name string) *environment {
+	es.mu.Lock()
+	defer es.mu.Unlock()
+	return es.byName[name]
+}
+
+func (es *environments) all() []*environment {
+	es.mu.Lock()
+	defer es.mu.Unlock()
+	return slices.Collect(maps.Values(es.byName))
+}
+
+// give hands an order to its environment's loop.
+func (es *environments) give(o wire.Order, cluster string) {
+	for es.life.Err() == nil { // a loop that is just being forgotten takes no order
+		e := es.start(o.Environment)
+		if e.loop.Post(func() { e.accept(o, cluster) }) {
+			return
+		}
+	}
+}
+
+// join returns once no report speaks of another cluster than this one.
+func (es *environments) join(cluster string) {
+	for _, e := range es.all() {
+		e.loop.Ask(func() bool { e.join(cluster); return true })
+	}
+}
+
+// ordersComplete tells each environment that the daemon has sent all its orders.
+func (es *environments) ordersComplete() {
+	for _, e := range es.all() {
+		e.loop.Post(func() { e.heard = true })
+	}
+}
+
+// forget ends the loop of an environment that the host has left, and deletes all but its data.
+func (es *environments) forget(name string) {
+	e := es.find(name)
+	if e == nil {
+		return
+	}
+	e.loop.Post(func() {
+		if e.erase() {
+			es.mu.Lock()
+			defer es.mu.Unlock()
+			delete(es.byName, name)
+			e.loop.End()
+		}
+	})
+}
+
+// whileOnly calls f, and starts no environment meanwhile. It returns ErrBusy if the host has one that is not among known.
+func (es *environments) whileOnly(known []*environment, f func() error) error {
+	es.mu.Lock()
+	defer es.mu.Unlock()
+	for _, e := range es.byName {
+		if !slices.Contains(known, e) {
+			return ErrBusy
+		}
+	}
+	return f()
+}

@@ -1,0 +1,138 @@
+// Which instances run, and which of them serves, as pure functions of the state.
+
+package keeper
+
+import (
+	"path"
+	"slices"
+
+	"github.com/forgeyard/forgeyard/roles/service/internal/host/ports"
+	"github.com/forgeyard/forgeyard/roles/service/internal/host/proxy"
+	"github.com/forgeyard/forgeyard/roles/service/internal/wire"
+	"github.com/forgeyard/forgeyard/roles/service/model"
+)
+
+// intent is what the rollout and the decision ask of the processes. Each instance may be nil.
+type intent struct {
+	candidate *wire.Instance // of a rollout in which the host may go forward
+	staged    bool           // the candidate's files are on the host
+	applying  *wire.Instance // the candidate, once it is to run
+	traffic   bool           // the candidate gets the requests before the decision
+
+	base       *wire.Instance
+	recent     []string       // the revisions that were the base last, oldest first
+	converging *wire.Instance // of a newer decision, once it is staged
+	finalizing *wire.Instance // of a newer decision, if it was this host's candidate
+	move       *ports.Move    // towards a newer decision's port
+	prior      *wire.Instance // to which the watch would switch back
+
+	booting bool // the base waits for the daemon's first orders
+}
+
+// plan is an intent together with what is running now.
+type plan struct {
+	intent
+	serving   *wire.Instance
+	exclusive bool // a process beside which no other may start is still ending
+	workersOf string
+	running   map[string]bool // whether each running instance is healthy, by id
+}
+
+// overlaps reports whether an instance can run beside another one. `switch: stop-first` on either side of a change
+// forbids that, since the way back meets the same lock.
+func (p plan) overlaps(i *wire.Instance) bool {
+	return isHTTP(i) && !p.exclusive && !slices.ContainsFunc([]*wire.Instance{i, p.base, p.applying, p.converging, p.serving}, stopsFirst)
+}
+
+// target returns the instance that is to serve, or nil.
+func (p plan) target() *wire.Instance {
+	switch {
+	case p.applying != nil && (!p.overlaps(p.applying) || p.traffic):
+		return p.applying
+	case p.converging != nil && !p.overlaps(p.converging):
+		return p.converging
+	case p.booting:
+		return nil
+	}
+	return p.base
+}
+
+// wanted returns the instances that are to run, by id.
+func (p plan) wanted() map[string]*wire.Instance {
+	wanted, target := map[string]*wire.Instance{}, p.target()
+	start := func(i *wire.Instance) {
+		if p.overlaps(i) {
+			wanted[i.ID] = i
+		}
+	}
+	keep := func(i *wire.Instance) {
+		if i == nil {
+			return
+		}
+		if _, running := p.running[i.ID]; running {
+			start(i)
+		}
+	}
+	if target != nil {
+		wanted[target.ID] = target
+	}
+	start(p.applying)
+	start(p.converging)
+	keep(p.candidate)
+	if p.overlaps(target) {
+		keep(p.base)
+		keep(p.prior)
+		if p.serving != nil {
+			wanted[p.serving.ID] = p.serving // until the target is healthy
+		}
+	}
+	return wanted
+}
+
+// workersTarget returns the instance whose workers are to run, or nil. The old workers go on until a candidate's web
+// process is healthy, so a web process that cannot start does not interrupt them.
+func (p plan) workersTarget() *wire.Instance {
+	switch {
+	case p.applying != nil && (p.workersOf == p.applying.ID || p.running[p.applying.ID]):
+		return p.applying
+	case p.finalizing != nil && p.workersOf == p.finalizing.ID:
+		return p.finalizing
+	}
+	return p.target()
+}
+
+// mounts returns the static folders of the instance that serves. A page may come from an earlier revision, or from a
+// candidate that another host serves already, so the files of those revisions are found too.
+func (in intent) mounts(environment string, i *wire.Instance) (mounts []proxy.Mount) {
+	others := slices.Clone(in.recent)
+	slices.Reverse(others)
+	if in.staged {
+		others = append(others, in.candidate.Revision.ID)
+	}
+	folder := func(id string) string { return path.Join(environment, "revisions", id) }
+	for _, m := range i.Revision.Service.Mounts() {
+		mount := proxy.Mount{Prefix: m.Prefix, Folder: m.Folder, Revisions: []string{folder(i.Revision.ID)}, Mutable: i.Revision.Service.WritesTo(m.Folder)}
+		for _, id := range others {
+			if m.Prefix != "/" && id != i.Revision.ID { // a page that was deleted must be gone
+				mount.Revisions = append(mount.Revisions, folder(id))
+			}
+		}
+		mounts = append(mounts, mount)
+	}
+	return mounts
+}
+
+func isHTTP(i *wire.Instance) bool  { return i != nil && i.Revision.Kind() == model.HTTP }
+func isFiles(i *wire.Instance) bool { return i != nil && i.Revision.Kind() == model.Files }
+
+func stopsFirst(i *wire.Instance) bool {
+	return i != nil && i.Revision.Service.Switch == model.StopFirst
+}
+
+// answers reports whether requests can be served from an instance.
+func answers(i *wire.Instance) bool {
+	return isHTTP(i) || i != nil && len(i.Revision.Service.Static) > 0
+}
+
+// listens reports whether an instance has a public port of its own.
+func listens(i *wire.Instance) bool { return answers(i) && i.Revision.Listen != "" }

@@ -1,0 +1,201 @@
+// Carrying out a plan: starting and stopping units, opening their ports, and routing the requests to one of them.
+
+package keeper
+
+import (
+	"fmt"
+	"log/slog"
+	"os"
+	"time"
+
+	"github.com/forgeyard/forgeyard/roles/service/internal/host/eventloop"
+	"github.com/forgeyard/forgeyard/roles/service/internal/host/folder"
+	"github.com/forgeyard/forgeyard/roles/service/internal/host/output"
+	"github.com/forgeyard/forgeyard/roles/service/internal/host/ports"
+	"github.com/forgeyard/forgeyard/roles/service/internal/host/process"
+	"github.com/forgeyard/forgeyard/roles/service/internal/host/proxy"
+	"github.com/forgeyard/forgeyard/roles/service/internal/wire"
+	"github.com/forgeyard/forgeyard/roles/service/model"
+)
+
+// serving is the only part that starts or stops units.
+type serving struct {
+	environment string
+	folder      folder.Folder
+	loop        *eventloop.Loop
+	log         *slog.Logger
+	output      *output.Log
+	router      *proxy.Router
+	processes   *process.Set
+	ports       *ports.Set
+
+	unit      *process.Unit   // serves, or is about to; it may be nil
+	activated *model.Revision // see state.Activated
+	warning   string          // about the last `deactivate`
+	unlinked  bool            // `current` is known to be absent
+}
+
+// plan adds what is running now to an intent.
+func (s *serving) plan(in intent) plan {
+	p := plan{intent: in, exclusive: s.processes.StoppingExclusive(), workersOf: s.processes.WorkersOf(), running: map[string]bool{}}
+	if s.unit != nil {
+		p.serving = &s.unit.Instance
+	}
+	for u := range s.processes.Units() {
+		p.running[u.ID] = u.Status().Healthy
+	}
+	return p
+}
+
+// arrange reports whether it has begun to replace the prior instance by the rollout's candidate.
+func (s *serving) arrange(in intent) (switched bool) {
+	p, before := s.plan(in), s.unit
+	target, wanted := p.target(), p.wanted()
+	s.stop(in, func(u *process.Unit) bool { return wanted[u.ID] == nil })
+
+	p = s.plan(in) // a unit that is stopping may forbid an overlap
+	workers := p.workersTarget()
+	switched = s.processes.ArrangeWorkers(workers, p.overlaps(workers)) && workers != nil && workers == in.applying
+	s.deactivate(in, target)
+	for id, i := range wanted {
+		// A worker, or a command that activates files, starts only after all that it replaces has ended.
+		if s.processes.Unit(id) == nil && (p.overlaps(i) || !s.processes.Stopping()) {
+			s.processes.Start(*i)
+		}
+	}
+	s.openPorts(target, in.move)
+	if target != nil {
+		if u := s.processes.Unit(target.ID); u != nil && (s.unit == nil || u.Status().Healthy) {
+			s.unit = u
+		}
+	}
+	s.route(in)
+	if s.unit != before {
+		s.loop.Again()
+		switched = switched || target != nil && target == in.applying
+		if s.unit != nil {
+			s.log.Info("switched", "version", s.unit.Revision.Version, "instance", s.unit.ID)
+		}
+	}
+	s.unlink(in, target)
+	return switched
+}
+
+// stop takes the requests away from some units, and then drains and stops those units.
+func (s *serving) stop(in intent, unwanted func(*process.Unit) bool) {
+	if s.unit != nil && unwanted(s.unit) {
+		s.unit = nil
+	}
+	s.route(in)
+	for u := range s.processes.Units() {
+		if unwanted(u) {
+			s.processes.Stop(u)
+		}
+	}
+}
+
+// close stops everything.
+func (s *serving) close() {
+	s.stop(intent{}, func(*process.Unit) bool { return true })
+	s.processes.ArrangeWorkers(nil, false)
+	s.ports.Close()
+}
+
+func (s *serving) route(in intent) {
+	switch u := s.unit; {
+	case u == nil && answers(s.plan(in).target()): // its predecessor is still stopping
+		s.router.Hold()
+	case u == nil:
+		s.router.Route(nil)
+	default:
+		backend := u.Status().Backend
+		s.router.Set(backend, backend == nil && isHTTP(&u.Instance), in.mounts(s.environment, &u.Instance))
+	}
+}
+
+// openPorts keeps exactly the public ports of the units open, and that of a target which waits for its predecessor's end.
+func (s *serving) openPorts(target *wire.Instance, move *ports.Move) {
+	needed := map[string]bool{}
+	for u := range s.processes.Units() {
+		needed[u.Revision.Listen] = needed[u.Revision.Listen] || listens(&u.Instance)
+	}
+	if listens(target) {
+		needed[target.Revision.Listen] = true
+	}
+	s.ports.Retain(needed, move)
+	for u := range s.processes.Units() {
+		problem := ""
+		if listens(&u.Instance) {
+			if err := s.ports.Open(u.Revision.Listen, time.Duration(u.Revision.Service.Drain)); err != nil {
+				problem = fmt.Sprintf("its public port cannot be opened: %v", err)
+				s.loop.WakeAt(time.Now().Add(time.Second))
+			}
+		}
+		u.SetPortError(problem)
+	}
+}
+
+func (s *serving) servesFiles() bool { return s.unit != nil && isFiles(&s.unit.Instance) }
+
+// deactivate undoes `activate` once the host no longer serves files. A failure of the command holds nothing up.
+func (s *serving) deactivate(in intent, target *wire.Instance) {
+	switch rev := s.activated; {
+	case isFiles(target):
+		if s.activated, s.warning = nil, ""; len(target.Revision.Service.Deactivate) > 0 {
+			s.activated = &target.Revision
+		}
+	case rev != nil && !s.processes.Stopping() && !in.booting && !s.servesFiles():
+		s.processes.Deactivate(*rev, func(err error) {
+			if s.activated == rev {
+				s.activated = nil
+			}
+			if err != nil {
+				s.warning = err.Error()
+				s.output.Note(rev.Version, s.warning)
+			}
+		})
+	}
+}
+
+// unlink removes `current` when the environment no longer serves files.
+func (s *serving) unlink(in intent, target *wire.Instance) {
+	switch {
+	case isFiles(target) || s.servesFiles():
+		s.unlinked = false
+	case !s.unlinked && !s.processes.Stopping() && !in.booting:
+		_ = os.Remove(s.folder.Current()) // it is absent for the other kinds of service
+		s.unlinked = true
+	}
+}
+
+// servesTarget reports whether the instance that is to serve does so, with all its processes healthy.
+func (s *serving) servesTarget(in intent) bool {
+	target := s.plan(in).target()
+	if target == nil {
+		return s.unit == nil && !s.processes.Stopping() && !in.booting
+	}
+	return s.unit != nil && s.unit.ID == target.ID && s.unit.Status().Healthy && s.processes.WorkersAre(target, process.IsHealthy)
+}
+
+// report adds what serves to a report. A problem that the report already has wins.
+func (s *serving) report(r *wire.Report, in intent) {
+	p := s.plan(in)
+	r.Warning = s.warning
+	if target := p.target(); target != nil && r.Problem == "" {
+		if u := s.processes.Unit(target.ID); u != nil && u != s.unit {
+			r.Problem = u.Problem()
+		}
+	}
+	u := s.unit
+	if u == nil {
+		return
+	}
+	r.Serving, r.Revision, r.Version = u.ID, u.Revision.ID, u.Revision.Version
+	r.Healthy, r.Restarts, r.Warning = u.Status().Healthy, u.Restarts(), u.Status().Warning
+	if r.Problem == "" {
+		r.Problem = u.Problem()
+	}
+	if workers := p.workersTarget(); workers != nil {
+		s.processes.ReportWorkers(r, u, workers)
+	}
+}

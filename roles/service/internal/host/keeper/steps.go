@@ -1,0 +1,71 @@
+// The slow work of a rollout's steps, which runs outside of the loop.
+
+package keeper
+
+import (
+	"context"
+	"time"
+
+	"github.com/forgeyard/forgeyard/roles/service/internal/host/eventloop"
+	"github.com/forgeyard/forgeyard/roles/service/internal/host/output"
+	"github.com/forgeyard/forgeyard/roles/service/internal/host/process"
+	"github.com/forgeyard/forgeyard/roles/service/internal/host/revisions"
+	"github.com/forgeyard/forgeyard/roles/service/internal/host/staging"
+	"github.com/forgeyard/forgeyard/roles/service/internal/wire"
+	"github.com/forgeyard/forgeyard/roles/service/model"
+)
+
+// result is the outcome of a step's work.
+type result struct {
+	err       error
+	log       []string
+	files     string
+	image     string // the digest in its registry
+	blameless bool   // err lies with the host
+}
+
+type (
+	work = func(context.Context) result
+	job  = eventloop.Job[result]
+)
+
+// steps is safe for concurrent use.
+type steps struct {
+	revisions *revisions.Store
+	runner    *process.Runner
+	locks     eventloop.Locks
+}
+
+// stage reuses the files of base, which may be nil.
+func (s *steps) stage(rev model.Revision, base *wire.Instance) work {
+	var prior model.Revision
+	if base != nil {
+		prior = base.Revision
+	}
+	return func(ctx context.Context) result {
+		digest, err := s.revisions.Stage(ctx, rev, prior)
+		return result{err: err, image: digest, blameless: !staging.IsBadRelease(err)}
+	}
+}
+
+func (s *steps) before(rev model.Revision) work {
+	return func(ctx context.Context) result {
+		unlock, err := s.locks.Lock(ctx, string(process.Before))
+		if err != nil {
+			return result{err: err}
+		}
+		defer unlock()
+		var last output.Tail
+		err = s.runner.RunToEnd(ctx, rev, process.Before, rev.Service.Before, time.Duration(rev.Service.Timeout), &last)
+		return result{err: err, log: withAdvice(last.Lines(), false)}
+	}
+}
+
+func (s *steps) verify(rev model.Revision) work {
+	return func(ctx context.Context) result {
+		if err := s.revisions.Verify(ctx, rev); err != nil {
+			return result{err: err}
+		}
+		return result{files: model.FilesDigest(rev.Files)}
+	}
+}

@@ -1,0 +1,150 @@
+// Package ports opens the public ports of environments, and lets two environments hand a port over.
+package ports
+
+import (
+	"context"
+	"errors"
+	"net"
+	"net/http"
+	"sync"
+	"time"
+
+	"github.com/forgeyard/forgeyard/roles/service/internal/host/eventloop"
+	"github.com/forgeyard/forgeyard/roles/service/internal/wire"
+)
+
+// Network opens public ports.
+type Network interface {
+	// Listen opens the port of an environment, or one that domains share. If the proxy is another process, that process
+	// does what h would do.
+	Listen(environment, address string, h http.Handler) (Port, error)
+}
+
+// Port is an open public port.
+type Port interface {
+	// Close frees the address. Open connections go on.
+	Close()
+	// Drain ends the connections once they are idle, and all of them when ctx ends.
+	Drain(ctx context.Context)
+}
+
+// Host is what the environments of one host share. It is safe for concurrent use.
+type Host struct {
+	Network Network
+	Bind    string // the IP address of a `listen` that names none
+
+	mu      sync.Mutex
+	awaited map[*Set]string // for every set, the address that it is waiting for, or ""
+}
+
+// Set is the open ports of one environment. Only the environment's loop calls its methods.
+type Set struct {
+	host        *Host
+	environment string
+	loop        *eventloop.Loop
+	handler     http.Handler
+	open        map[string]openPort // by `listen`
+	move        *Move
+}
+
+type openPort struct {
+	Port
+	drain time.Duration
+}
+
+// Move says that the environment is switching to an instance with a certain `listen`.
+type Move struct {
+	To      string
+	Blocked bool // that port has been found taken
+}
+
+// NewSet returns a set without open ports, which the caller must close.
+func (h *Host) NewSet(environment string, loop *eventloop.Loop, handler http.Handler) *Set {
+	s := &Set{host: h, environment: environment, loop: loop, handler: handler, open: map[string]openPort{}}
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	if h.awaited == nil {
+		h.awaited = map[*Set]string{}
+	}
+	h.awaited[s] = ""
+	return s
+}
+
+// Retain closes the ports that are not needed, and those that the environment must yield. move may be nil.
+func (s *Set) Retain(needed map[string]bool, move *Move) {
+	s.move = move
+	s.announce()
+	for listen, p := range s.open {
+		if !needed[listen] || s.mustYield(listen) {
+			delete(s.open, listen)
+			p.Close()
+			s.loop.Go(func() {
+				ctx, cancel := context.WithTimeout(context.Background(), p.drain)
+				defer cancel()
+				p.Drain(ctx)
+			})
+		}
+	}
+}
+
+// Open opens a port unless it is open. When the port is closed, its connections may go on for drain.
+func (s *Set) Open(listen string, drain time.Duration) error {
+	if _, open := s.open[listen]; open {
+		return nil
+	}
+	if s.mustYield(listen) {
+		return errors.New("it belongs to another environment now")
+	}
+	p, err := s.host.Network.Listen(s.environment, s.address(listen), s.handler)
+	if err == nil {
+		s.open[listen] = openPort{Port: p, drain: drain}
+	}
+	return err
+}
+
+// Close closes all ports.
+func (s *Set) Close() {
+	s.Retain(nil, nil)
+	s.host.mu.Lock()
+	defer s.host.mu.Unlock()
+	delete(s.host.awaited, s)
+}
+
+// announce tells the other environments which port this environment is waiting for.
+func (s *Set) announce() {
+	address := ""
+	if s.move != nil && s.move.Blocked {
+		address = s.address(s.move.To)
+	}
+	s.host.mu.Lock()
+	defer s.host.mu.Unlock()
+	if address != "" && s.host.awaited[s] != address {
+		for other := range s.host.awaited {
+			other.loop.Wake()
+		}
+	}
+	s.host.awaited[s] = address
+}
+
+// mustYield reports whether only an outdated instance uses a port, while another environment waits for that port. Two
+// environments that have swapped their ports would otherwise wait for each other for ever.
+func (s *Set) mustYield(listen string) bool {
+	if s.move == nil || s.move.To == listen {
+		return false
+	}
+	s.host.mu.Lock()
+	defer s.host.mu.Unlock()
+	for other, address := range s.host.awaited {
+		if other != s && wire.PortsClash(address, s.address(listen)) {
+			return true
+		}
+	}
+	return false
+}
+
+func (s *Set) address(listen string) string {
+	if host, port, err := net.SplitHostPort(listen); err == nil && host == "" {
+		return net.JoinHostPort(s.host.Bind, port)
+	}
+	return listen
+}

@@ -1,0 +1,56 @@
+// Handing a port from one environment to another.
+
+package ports
+
+import (
+	"context"
+	"net/http"
+	"syscall"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/forgeyard/forgeyard/roles/service/internal/host/eventloop"
+)
+
+// network has the environment that listens at each address.
+type network map[string]string
+
+type port struct {
+	network network
+	address string
+}
+
+func (n network) Listen(environment, address string, _ http.Handler) (Port, error) {
+	if n[address] != "" {
+		return nil, syscall.EADDRINUSE
+	}
+	n[address] = environment
+	return port{n, address}, nil
+}
+
+func (p port) Close()              { delete(p.network, p.address) }
+func (port) Drain(context.Context) {}
+
+func TestAPortIsYieldedOnlyByAnOutdatedInstance(t *testing.T) {
+	for name, c := range map[string]struct {
+		shop, blog *Move
+		want       string
+	}{
+		"the two swap their ports":   {&Move{To: ":81", Blocked: true}, &Move{To: ":80", Blocked: true}, "blog"},
+		"the owner is not moving":    {nil, &Move{To: ":80", Blocked: true}, "shop"},
+		"the owner keeps its port":   {&Move{To: ":80"}, &Move{To: ":80", Blocked: true}, "shop"},
+		"nobody is waiting for it":   {&Move{To: ":82"}, &Move{To: ":80"}, "shop"},
+		"another port is waited for": {&Move{To: ":82"}, &Move{To: ":83", Blocked: true}, "shop"},
+	} {
+		n := network{}
+		h := &Host{Network: n, Bind: "10.0.0.1"}
+		shop, blog := h.NewSet("shop", eventloop.New(t.Context()), nil), h.NewSet("blog", eventloop.New(t.Context()), nil)
+		require.NoError(t, shop.Open(":80", 0))
+		require.NoError(t, blog.Open(":81", 0))
+		blog.Retain(map[string]bool{":80": true, ":81": true}, c.blog)
+		shop.Retain(map[string]bool{":80": true}, c.shop)
+		require.Equal(t, c.want == "blog", blog.Open(":80", 0) == nil, name)
+		require.Equal(t, c.want, n["10.0.0.1:80"], name)
+	}
+}

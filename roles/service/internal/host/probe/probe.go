@@ -1,0 +1,128 @@
+// Package probe checks the health of a running process.
+//
+// This file: when a probe runs, and when its failures count.
+package probe
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"time"
+
+	"github.com/forgeyard/forgeyard/roles/service/model"
+	"github.com/forgeyard/forgeyard/transport/backoff"
+)
+
+// Observer receives what the probes find out. It is called from the goroutine of Monitor.
+type Observer interface {
+	// Healthy follows the first successful probe, also after Unhealthy.
+	Healthy()
+	// Steady says that the process has been healthy for health.steady.
+	Steady()
+	Unhealthy(why error)
+	// Silent says whether the probes are timing out while the process has open requests.
+	Silent(bool)
+	// Warn reports a probe that succeeds but proves little.
+	Warn(warning string)
+}
+
+// Probe is one way to check health. The zero value always succeeds.
+type Probe struct {
+	run   func(context.Context) error
+	least time.Duration // between probes while the process starts
+	every time.Duration // between probes once the process is steady
+	// excuse reports whether a probe's error, which may be nil, is no sign of bad health. It is optional.
+	excuse func(error) bool
+}
+
+const (
+	// The defaults of health.timeout and health.interval.
+	probeTimeout, probeInterval, checkInterval = 5 * time.Second, 2 * time.Second, 10 * time.Second
+	// missesAllowed probes in a row may fail before a steady process counts as unhealthy.
+	missesAllowed = 2
+)
+
+// Command returns a probe that runs a service's `check`.
+func Command(health model.Health, check func(context.Context) error) Probe {
+	return Probe{run: check, least: 200 * time.Millisecond, every: cmp.Or(time.Duration(health.Interval), checkInterval)}
+}
+
+// Monitor reports a process's health. It returns when ctx ends, or when the process has not been healthy for health.within.
+func (p Probe) Monitor(ctx context.Context, health model.Health, o Observer) error {
+	var steady time.Duration
+	if health.Steady != nil {
+		steady = time.Duration(*health.Steady)
+	}
+	for {
+		if err := p.awaitHealth(ctx, time.Duration(health.Within)); err != nil {
+			return err
+		}
+		if p.excuse != nil {
+			p.excuse(nil)
+		}
+		o.Healthy()
+		err := p.holdHealth(ctx, steady)
+		if err == nil {
+			o.Steady()
+			err = p.awaitFailure(ctx)
+		}
+		// A probe often fails just before the process's exit is known, and the exit status says more.
+		if backoff.Sleep(ctx, 100*time.Millisecond) != nil {
+			return ctx.Err()
+		}
+		o.Unhealthy(fmt.Errorf("it stopped being healthy: %w", err))
+	}
+}
+
+func (p Probe) awaitHealth(ctx context.Context, within time.Duration) error {
+	if p.run == nil {
+		return ctx.Err()
+	}
+	began := time.Now()
+	ctx, cancel := context.WithTimeout(ctx, within)
+	defer cancel()
+	for last := error(nil); ; {
+		err := p.run(ctx)
+		if err == nil {
+			return nil
+		}
+		if last == nil || ctx.Err() == nil {
+			last = err
+		}
+		// Probing adds at most a tenth to the time that the start takes.
+		if backoff.Sleep(ctx, max(p.least, min(time.Since(began)/10, p.every/8))) != nil {
+			return fmt.Errorf("it was not healthy within %s: %w; the limit is health.within", within, last)
+		}
+	}
+}
+
+func (p Probe) holdHealth(ctx context.Context, steady time.Duration) error {
+	if p.run == nil {
+		return backoff.Sleep(ctx, steady)
+	}
+	for end := time.Now().Add(steady); time.Now().Before(end); {
+		if backoff.Sleep(ctx, min(time.Until(end), p.every/8)) != nil {
+			break
+		}
+		if err := p.run(ctx); err != nil {
+			return err
+		}
+	}
+	return ctx.Err()
+}
+
+func (p Probe) awaitFailure(ctx context.Context) error {
+	if p.run == nil {
+		<-ctx.Done()
+		return ctx.Err()
+	}
+	for misses := 0; backoff.Sleep(ctx, p.every>>misses) == nil; {
+		err := p.run(ctx)
+		if excused := p.excuse != nil && p.excuse(err); excused || err == nil {
+			misses = 0
+		} else if misses++; misses > missesAllowed {
+			return fmt.Errorf("%d probes in a row failed: %w", misses, err)
+		}
+	}
+	return ctx.Err()
+}

@@ -1,0 +1,89 @@
+// Running a command of a revision with its variables and secrets.
+
+package process
+
+import (
+	"context"
+	"fmt"
+	"io"
+	"maps"
+	"strings"
+	"time"
+
+	masking "github.com/forgeyard/forgeyard/roles/internal/secrets"
+	"github.com/forgeyard/forgeyard/roles/service/internal/host/folder"
+	"github.com/forgeyard/forgeyard/roles/service/internal/host/output"
+	"github.com/forgeyard/forgeyard/roles/service/model"
+)
+
+// Secrets supplies the secret values of a revision.
+type Secrets interface {
+	Values(rev model.Revision) (map[string]string, error)
+}
+
+// Runner runs the commands of one environment. It is safe for concurrent use.
+type Runner struct {
+	Host, Environment string
+	Folder            folder.Folder
+	Machine           Machine
+	Secrets           Secrets
+	Output            *output.Log
+}
+
+// Run completes c from its revision and runs it. The output goes, masked, to the environment's log and to last.
+func (r *Runner) Run(ctx context.Context, rev model.Revision, c Command, last *output.Tail) error {
+	values, err := r.Secrets.Values(rev)
+	if err != nil {
+		return err
+	}
+	env := map[string]string{}
+	for _, part := range []map[string]string{rev.Env, values, c.Env, {
+		"FORGEYARD_ENVIRONMENT": r.Environment, "FORGEYARD_VERSION": rev.Version, "FORGEYARD_REVISION": rev.ID,
+		"FORGEYARD_HOST": r.Host, "FORGEYARD_DATA": r.Folder.Data(),
+	}} {
+		maps.Copy(env, part)
+	}
+	lines := r.Output.Writer(source(rev, c.Name), last)
+	if c.Purpose != Check { // checks repeat, and would fill the log
+		for _, warning := range masking.Warnings(values) {
+			_, _ = fmt.Fprintf(lines, "== warning: %s\n", warning)
+		}
+	}
+	var masked io.Writer = lines
+	if c.Copy != nil {
+		masked = io.MultiWriter(lines, c.Copy)
+	}
+	masker := masking.NewMasker(masked, values)
+	defer lines.Flush()
+	defer masker.Flush()
+	c.Env, c.Dir, c.Data, c.Output, c.Grace = env, r.Folder.Revision(rev.ID), r.Folder.Data(), masker, time.Duration(rev.Service.Drain)
+	c.Writable, c.SignalMain = rev.Service.Writable, rev.Service.Signal == model.SignalMain
+	c.Image = ImageOf(r.Folder, rev)
+	if a := c.Attached; a != nil { // the output belongs to the caller, and stays out of the environment's log
+		out, errs := masking.NewMasker(c.Copy, values), masking.NewMasker(c.Copy, values)
+		defer out.Flush()
+		defer errs.Flush()
+		a.Output, a.Errors = io.MultiWriter(a.Output, out), io.MultiWriter(a.Errors, errs)
+	}
+	return r.Machine.Run(ctx, c)
+}
+
+// RunToEnd runs a command that must end within timeout.
+func (r *Runner) RunToEnd(ctx context.Context, rev model.Revision, purpose Purpose, argv []string, timeout time.Duration, last *output.Tail) error {
+	ctx, cancel := context.WithTimeoutCause(ctx, timeout, fmt.Errorf("it did not end within %s", timeout))
+	defer cancel()
+	until := time.Now().Add(timeout + time.Duration(rev.Service.Drain))
+	err := r.Run(ctx, rev, Command{Purpose: purpose, Argv: argv, Until: until, Started: func() {}}, last)
+	if ctx.Err() != nil {
+		err = context.Cause(ctx)
+	}
+	if err != nil {
+		return fmt.Errorf("%s: %w", purpose, err)
+	}
+	return nil
+}
+
+// source begins a line of output: the version, and the name of the process or the task if it has one.
+func source(rev model.Revision, name string) string {
+	return strings.TrimSpace(rev.Version + " " + name)
+}

@@ -1,0 +1,205 @@
+// All units of one environment: one for each running instance, and the workers of one instance.
+
+package process
+
+import (
+	"cmp"
+	"fmt"
+	"iter"
+	"maps"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/forgeyard/forgeyard/roles/service/internal/host/output"
+	"github.com/forgeyard/forgeyard/roles/service/internal/wire"
+	"github.com/forgeyard/forgeyard/roles/service/model"
+)
+
+// Set holds the units of an environment. Only the environment's loop calls its methods.
+//
+// Workers change together, and only after all workers that they replace have ended. The own unit of their instance runs
+// web, or nothing, and counts their faults as its own.
+type Set struct {
+	cfg       Config
+	units     map[string]*Unit // by instance
+	workers   map[string]*Unit // by name, such as worker.2
+	workersOf string           // the instance
+
+	stopping          int // units that are still draining or stopping, and `deactivate`
+	stoppingExclusive int // those of them beside which no process may start
+	stoppingWorkers   int
+}
+
+// NewSet returns a set without units.
+func NewSet(cfg Config) *Set {
+	return &Set{cfg: cfg, units: map[string]*Unit{}, workers: map[string]*Unit{}}
+}
+
+// Unit returns the own unit of an instance; nil if the instance is not running.
+func (s *Set) Unit(instance string) *Unit { return s.units[instance] }
+
+// Units returns the own units of all running instances.
+func (s *Set) Units() iter.Seq[*Unit] { return maps.Values(s.units) }
+
+// Len returns the number of running instances.
+func (s *Set) Len() int { return len(s.units) }
+
+// Stopping reports whether something that was stopped has not ended yet.
+func (s *Set) Stopping() bool { return s.stopping > 0 }
+
+// StoppingExclusive reports whether a process with `switch: stop-first` has been stopped, and has not ended yet.
+func (s *Set) StoppingExclusive() bool { return s.stoppingExclusive > 0 }
+
+// Start starts the own unit of an instance that has none.
+func (s *Set) Start(i wire.Instance) {
+	s.units[i.ID] = startUnit(s.cfg, i, "", func() {
+		if s.stopping--; i.Revision.Service.Switch == model.StopFirst {
+			s.stoppingExclusive--
+		}
+	})
+	s.cfg.Loop.Again()
+}
+
+// Stop drains and stops an instance's own unit. The proxy must already send its requests elsewhere.
+func (s *Set) Stop(u *Unit) {
+	delete(s.units, u.ID)
+	if s.stopping++; u.Revision.Service.Switch == model.StopFirst {
+		s.stoppingExclusive++
+	}
+	u.stop()
+}
+
+// Deactivate runs a revision's `deactivate`, which counts as stopping until the loop calls done.
+func (s *Set) Deactivate(rev model.Revision, done func(error)) {
+	s.stopping++
+	s.cfg.Loop.Go(func() {
+		err := s.cfg.Runner.RunToEnd(s.cfg.Loop.Context(), rev, Deactivate, rev.Service.Deactivate, time.Duration(rev.Service.Timeout), new(output.Tail))
+		s.cfg.Loop.Post(func() { s.stopping--; done(err) })
+	})
+}
+
+// workerNames returns the process of each worker that an instance has on this host, by the worker's name.
+func workerNames(i *wire.Instance) map[string]string {
+	workers := map[string]string{}
+	if i == nil {
+		return workers
+	}
+	for name, p := range i.Revision.Service.Processes {
+		for n := 1; n <= p.Copies() && name != model.Web; n++ {
+			workers[fmt.Sprintf("%s.%d", name, n)] = name
+		}
+	}
+	return workers
+}
+
+// WorkersOf returns the id of the instance whose workers run or are about to start; "" if there is none.
+func (s *Set) WorkersOf() string { return s.workersOf }
+
+// ArrangeWorkers stops the workers of other instances, and starts those of target, which may be nil. With overlap they
+// may start while a web process is still draining. It reports whether this call has begun to replace any worker.
+func (s *Set) ArrangeWorkers(target *wire.Instance, overlap bool) (switched bool) {
+	wanted, id := workerNames(target), ""
+	if target != nil {
+		id = target.ID
+	}
+	if s.workersOf != id {
+		s.workersOf, switched = id, len(wanted)+len(s.workers) > 0
+		s.cfg.Loop.Again()
+	}
+	for name, w := range s.workers {
+		if w.ID != id || wanted[name] == "" {
+			delete(s.workers, name)
+			s.stopping++
+			s.stoppingWorkers++
+			w.stop()
+		}
+	}
+	for name, process := range wanted {
+		if s.workers[name] == nil && s.stoppingWorkers == 0 && (s.stopping == 0 || overlap) {
+			s.startWorker(*target, process, name)
+		}
+	}
+	return switched
+}
+
+// startWorker gives the worker a revision that has only its own process.
+func (s *Set) startWorker(i wire.Instance, process, name string) {
+	service := &i.Revision.Service
+	p := service.Processes[process]
+	service.Run, service.Health, service.Port, service.Processes = p.Run, p.Health, p.Port, map[string]model.Process{process: p}
+	w := startUnit(s.cfg, i, name, func() { s.stopping--; s.stoppingWorkers-- })
+	// A worker's fault is also one of its instance, so that the rollout and the watch judge all processes as one.
+	w.failed = func() {
+		if owner := s.units[w.ID]; owner != nil && s.workers[name] == w {
+			owner.status.Faults++
+			owner.status.Problem, owner.blamed = w.status.Problem, w
+		}
+	}
+	s.workers[name] = w
+	s.cfg.Loop.Again()
+}
+
+// Condition is a question about a unit.
+type Condition func(Status) bool
+
+// IsHealthy is a Condition.
+func IsHealthy(s Status) bool { return s.Healthy }
+
+// IsSteady is a Condition.
+func IsSteady(s Status) bool { return s.Steady }
+
+// WasSteady is a Condition.
+func WasSteady(s Status) bool { return s.WasSteady }
+
+// WorkersAre reports whether exactly the workers of an instance run, and all of them meet a condition.
+func (s *Set) WorkersAre(i *wire.Instance, ok Condition) bool {
+	for _, w := range s.workers {
+		if w.ID != i.ID || !ok(w.Status()) {
+			return false
+		}
+	}
+	return len(s.workers) == len(workerNames(i)) && s.stoppingWorkers == 0
+}
+
+// HealthyKeys returns the keys of the units whose processes pass their probes.
+func (s *Set) HealthyKeys() (keys []string) {
+	for _, units := range []map[string]*Unit{s.units, s.workers} {
+		for _, u := range units {
+			if u.status.Healthy {
+				keys = append(keys, u.Key())
+			}
+		}
+	}
+	return keys
+}
+
+// ReportWorkers adds the workers to a report about the unit that serves. target is the instance whose workers are to run.
+func (s *Set) ReportWorkers(r *wire.Report, serving *Unit, target *wire.Instance) {
+	healthy := map[string]int{}
+	if serving.Status().Healthy {
+		healthy[model.Web] = 1
+	}
+	for _, name := range slices.Sorted(maps.Keys(s.workers)) {
+		w := s.workers[name]
+		if process, _, _ := strings.Cut(name, "."); w.Status().Healthy {
+			healthy[process]++
+		}
+		if w.ID == serving.ID {
+			r.Restarts += w.Restarts()
+			r.Problem = cmp.Or(r.Problem, w.Problem())
+		}
+	}
+	if target.ID == serving.ID {
+		r.Healthy = r.Healthy && s.WorkersAre(target, IsHealthy)
+		r.Switching = !s.WorkersAre(target, WasSteady)
+	}
+	var counts []string
+	processes := target.Revision.Service.Processes
+	for _, name := range slices.Sorted(maps.Keys(processes)) {
+		if n := processes[name].Copies(); n > 0 {
+			counts = append(counts, fmt.Sprintf("%s %d/%d", name, healthy[name], n))
+		}
+	}
+	r.Processes = strings.Join(counts, ", ")
+}

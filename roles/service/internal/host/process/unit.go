@@ -1,0 +1,296 @@
+// A unit keeps one process running: it starts the process, probes it, restarts it with backoff, and stops it.
+
+package process
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"net"
+	"slices"
+	"strconv"
+	"time"
+
+	"github.com/forgeyard/forgeyard/roles/service/internal/host/eventloop"
+	"github.com/forgeyard/forgeyard/roles/service/internal/host/output"
+	"github.com/forgeyard/forgeyard/roles/service/internal/host/probe"
+	"github.com/forgeyard/forgeyard/roles/service/internal/host/proxy"
+	"github.com/forgeyard/forgeyard/roles/service/internal/wire"
+	"github.com/forgeyard/forgeyard/roles/service/model"
+	"github.com/forgeyard/forgeyard/transport/backoff"
+)
+
+const (
+	// restartWindow is how long a restart is counted in reports.
+	restartWindow = 10 * time.Minute
+	// stableAfter is how long a process must have run for the backoff to begin anew.
+	stableAfter = time.Minute
+)
+
+// Config is what the units of one environment share.
+type Config struct {
+	Loop      *eventloop.Loop
+	Runner    *Runner
+	Inherited *Inherited // may be nil
+	Logger    *slog.Logger
+}
+
+// Status is the state of a unit at one moment.
+type Status struct {
+	Healthy   bool
+	Steady    bool           // the present process has been healthy for health.steady
+	WasSteady bool           // some process of the unit has been steady
+	Silent    bool           // the process has open requests, and its probes time out
+	Backend   *proxy.Backend // from the first health of an HTTP process until its end
+	Faults    int            // failed starts, exits and losses of health, those of the instance's workers included
+	Problem   string         // the last fault
+	PortError string         // why the public port cannot be opened
+	Warning   string         // about the probe
+}
+
+// Unit runs the web process of an instance, or one of its workers, or activates its files. Only the environment's loop
+// calls its exported methods.
+type Unit struct {
+	wire.Instance
+	cfg    Config
+	worker string // such as worker.2; "" for an instance's own unit
+	stop   func()
+	hurry  chan struct{} // cuts a backoff short
+	tail   output.Tail
+	failed func() // the loop calls it after each fault; it may be nil
+
+	// The unit's goroutine changes these by posting to the loop.
+	status   Status
+	restarts []time.Time
+	blamed   *Unit // the worker that had the last fault
+}
+
+// startUnit calls stopped in the loop once the unit has been stopped, and its processes have ended.
+func startUnit(cfg Config, i wire.Instance, worker string, stopped func()) *Unit {
+	// Not the loop's context: when the keeper stops, the loop first takes the traffic away.
+	ctx, cancel := context.WithCancel(context.Background())
+	u := &Unit{Instance: i, cfg: cfg, worker: worker, stop: cancel, hurry: make(chan struct{}, 1)}
+	cfg.Loop.Go(func() {
+		u.keep(ctx)
+		cfg.Loop.Post(stopped)
+	})
+	return u
+}
+
+// Status returns the unit's state. A unit whose public port cannot be opened is neither healthy nor steady.
+func (u *Unit) Status() Status {
+	s := u.status
+	s.Healthy = s.Healthy && s.PortError == ""
+	s.Steady = s.Steady && s.Healthy
+	return s
+}
+
+// SetPortError records why the unit's public port cannot be opened; "" if it is open.
+func (u *Unit) SetPortError(problem string) {
+	if u.status.PortError != problem {
+		u.status.PortError = problem
+		u.cfg.Loop.Again()
+	}
+}
+
+// Hurry restarts the process now if the unit is waiting out a backoff.
+func (u *Unit) Hurry() {
+	select {
+	case u.hurry <- struct{}{}:
+	default:
+	}
+}
+
+// Restarts counts the restarts of the last ten minutes.
+func (u *Unit) Restarts() int {
+	u.restarts = slices.DeleteFunc(u.restarts, func(t time.Time) bool { return u.cfg.Loop.Due(t.Add(restartWindow)) })
+	return len(u.restarts)
+}
+
+// Problem says why the unit is not healthy; "" if it is healthy or is only starting.
+func (u *Unit) Problem() string {
+	s := u.Status()
+	if s.Healthy || s.PortError == "" && s.Problem == "" {
+		return ""
+	}
+	return u.Revision.Version + ": " + cmp.Or(s.PortError, s.Problem)
+}
+
+// LastLines returns the output of the process that failed last, and whether that process was one of the instance's workers.
+func (u *Unit) LastLines() (lines []string, ofWorker bool) {
+	return cmp.Or(u.blamed, u).tail.Lines(), u.blamed != nil
+}
+
+// Key names the unit in the same way for every binary of the keeper.
+func (u *Unit) Key() string { return u.cfg.Runner.Environment + " " + u.ID + " " + u.worker }
+
+// processName names the unit's process in the output; "" for a service that has only one.
+func (u *Unit) processName() string {
+	if len(u.Revision.Service.Processes) == 0 {
+		return ""
+	}
+	return cmp.Or(u.worker, model.Web)
+}
+
+// idle reports whether the unit stands for an instance that has only workers on this host.
+func (u *Unit) idle() bool {
+	return u.worker == "" && len(u.Revision.Service.Processes) > 0 && !u.Revision.Service.HasWeb()
+}
+
+func (u *Unit) keep(ctx context.Context) {
+	if u.idle() {
+		u.assumeSteady(nil)
+		<-ctx.Done()
+	}
+	for failures := 0; ctx.Err() == nil; failures++ {
+		began := time.Now()
+		if u.Revision.Kind() == model.Files {
+			u.ended(ctx, u.activate(ctx))
+		} else {
+			u.runProcess(ctx)
+		}
+		if time.Since(began) > stableAfter {
+			failures = 0
+		}
+		select {
+		case <-ctx.Done():
+			return
+		case <-u.hurry:
+		case <-time.After(backoff.Delay(failures, 100*time.Millisecond, 30*time.Second)):
+		}
+		now := time.Now()
+		u.cfg.Loop.Post(func() { u.restarts = append(u.restarts, now) })
+	}
+}
+
+func (u *Unit) assumeSteady(backend *proxy.Backend) {
+	u.cfg.Loop.Post(func() {
+		u.status.Healthy, u.status.Steady, u.status.WasSteady, u.status.Backend = true, true, true, backend
+	})
+}
+
+// ended tells the loop that the process has failed, unless the unit is being stopped anyway.
+func (u *Unit) ended(ctx context.Context, why error) {
+	if ctx.Err() != nil {
+		return
+	}
+	u.cfg.Logger.Warn("the service failed", "version", u.Revision.Version, "why", why)
+	u.cfg.Runner.Output.Note(source(u.Revision, u.processName()), why.Error())
+	select {
+	case <-u.hurry: // it was meant for an earlier backoff
+	default:
+	}
+	u.cfg.Loop.Post(func() { u.fault(why); u.status.Steady, u.status.Backend = false, nil })
+}
+
+func (u *Unit) fault(why error) {
+	s := &u.status
+	s.Faults++
+	s.Healthy, s.Silent, s.Problem, u.blamed = false, false, why.Error(), nil
+	if name := u.processName(); name != "" {
+		s.Problem = name + ": " + s.Problem
+	}
+	if u.failed != nil {
+		u.failed()
+	}
+}
+
+func (u *Unit) activate(ctx context.Context) error {
+	r, s := u.cfg.Runner, u.Revision.Service
+	if err := r.Folder.Link(u.Revision.ID); err != nil {
+		return fmt.Errorf("the link `current` cannot be moved: %w", err)
+	}
+	if !u.cfg.Inherited.takeHealthy(u.Key()) && len(s.Activate) > 0 {
+		if err := r.RunToEnd(ctx, u.Revision, Activate, s.Activate, time.Duration(s.Timeout), &u.tail); err != nil {
+			return err
+		}
+	}
+	var check probe.Probe
+	if len(s.Check) > 0 {
+		check = probe.Command(s.Health, func(ctx context.Context) error {
+			return r.RunToEnd(ctx, u.Revision, Check, s.Check, time.Duration(cmp.Or(s.Health.Timeout, s.Health.Within)), &u.tail)
+		})
+	}
+	return check.Monitor(ctx, s.Health, observer{u, nil})
+}
+
+// runProcess returns when the process and all its descendants have ended.
+func (u *Unit) runProcess(ctx context.Context) {
+	r, rev := u.cfg.Runner, u.Revision
+	port, release, err := u.cfg.Inherited.reservePort(u.Key(), r.Machine)
+	if err != nil {
+		u.ended(ctx, err)
+		return
+	}
+	defer release()
+	listens := rev.Kind() == model.HTTP || rev.Service.Health.HTTP != ""
+	target := probe.Target{Address: net.JoinHostPort("127.0.0.1", strconv.Itoa(port)), Health: rev.Service.Health, InContainer: rev.Service.Image != ""}
+
+	running, stop := context.WithCancel(context.Background())
+	alive, died := context.WithCancelCause(ctx)
+	started, gone := make(chan struct{}), make(chan struct{})
+	defer func() { stop(); <-gone }()
+	go func() {
+		defer close(gone)
+		c := Command{
+			Purpose: Run, Key: u.Key(), Name: u.processName(), Argv: rev.Service.Run, Env: map[string]string{"PORT": strconv.Itoa(port)},
+			ImagePort: rev.Service.Port, Started: func() { close(started) },
+		}
+		if listens {
+			c.Publish = port
+		}
+		died(fmt.Errorf("run: %w", cmp.Or(r.Run(running, rev, c, &u.tail), errors.New("exit status 0"))))
+	}()
+
+	var backend *proxy.Backend
+	if rev.Kind() == model.HTTP {
+		backend = proxy.NewBackend(target.Address, r.Machine.Transport())
+		target.Busy = backend.Busy
+		defer func() {
+			limit, cancel := context.WithTimeout(context.Background(), time.Duration(rev.Service.Drain))
+			defer cancel()
+			if ctx.Err() == nil {
+				cancel() // the process is dead or hangs, and its successor must not wait
+			}
+			backend.Drain(limit)
+		}()
+	}
+	select {
+	case <-started:
+		if u.cfg.Inherited.takeHealthy(u.Key()) { // a busy process may be slow to answer a probe
+			u.assumeSteady(backend)
+		}
+		var check probe.Probe
+		if listens {
+			check = probe.Port(r.Machine, target, observer{u, backend})
+		}
+		err = check.Monitor(alive, rev.Service.Health, observer{u, backend})
+	case <-alive.Done():
+	}
+	u.ended(ctx, cmp.Or(context.Cause(alive), err))
+}
+
+// observer passes the results of one process's probes to the loop.
+type observer struct {
+	*Unit
+	backend *proxy.Backend
+}
+
+func (o observer) Healthy() {
+	o.cfg.Loop.Post(func() { o.status.Healthy, o.status.Backend = true, o.backend })
+}
+
+func (o observer) Steady() {
+	o.cfg.Loop.Post(func() { o.status.Steady, o.status.WasSteady = true, true })
+}
+
+func (o observer) Unhealthy(why error) { o.cfg.Loop.Post(func() { o.fault(why) }) }
+
+func (o observer) Silent(silent bool) { o.cfg.Loop.Post(func() { o.status.Silent = silent }) }
+
+func (o observer) Warn(warning string) {
+	o.cfg.Runner.Output.Note(o.Revision.Version, "warning: "+warning)
+	o.cfg.Loop.Post(func() { o.status.Warning = warning })
+}

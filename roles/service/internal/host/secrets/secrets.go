@@ -1,0 +1,144 @@
+// Package secrets keeps the secret values of an environment's instances. They are on disk, where only the keeper can
+// read them, because a host must boot without the fleet.
+package secrets
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io/fs"
+	"log/slog"
+	"os"
+	"path/filepath"
+	"regexp"
+	"slices"
+	"time"
+
+	masking "github.com/forgeyard/forgeyard/roles/internal/secrets"
+	runs "github.com/forgeyard/forgeyard/roles/runner/model"
+	"github.com/forgeyard/forgeyard/roles/service/internal/host/folder"
+	"github.com/forgeyard/forgeyard/roles/service/internal/host/uplink"
+	"github.com/forgeyard/forgeyard/roles/service/internal/wire"
+	"github.com/forgeyard/forgeyard/roles/service/model"
+	"github.com/forgeyard/forgeyard/transport/atomicfile"
+	"github.com/forgeyard/forgeyard/transport/backoff"
+)
+
+var instanceID = regexp.MustCompile(`^[0-9A-Z]{26}$`)
+
+// Files is the folder in which an operator writes secrets by hand, as PROJECT/NAME/SECRET.
+type Files string
+
+// missingFile says that the operator has written no file for a secret.
+type missingFile struct{ error }
+
+// Read returns the value in the operator's file.
+func (f Files) Read(environment, name string) (string, error) {
+	if !runs.ValidSecretName(name) {
+		return "", fmt.Errorf("%q is not a valid name for a secret", name)
+	}
+	file := filepath.Join(string(f), environment, name)
+	value, err := masking.Read(file)
+	switch {
+	case errors.Is(err, fs.ErrNotExist):
+		return "", missingFile{fmt.Errorf("%s store it with forgeyard secret set %s --env %s, or write it to %s", wire.NoSecret(name), name, environment, file)}
+	case err != nil:
+		return "", fmt.Errorf("the secret %s cannot be used: %w", name, err)
+	}
+	return value, nil
+}
+
+// Daemon supplies stored secrets.
+type Daemon interface {
+	Secrets(ctx context.Context, environment, instance string) (map[string]string, error)
+}
+
+// Store holds the secrets of one environment. One goroutine calls Prune; the other methods are safe for concurrent use.
+type Store struct {
+	Environment string
+	Folder      folder.Folder
+	Files       Files
+	Daemon      Daemon
+	Logger      *slog.Logger
+
+	pruned bool
+	kept   []string // the instances that the last pruning spared
+}
+
+// Values returns the secrets that a revision's commands get. An operator's file wins over a stored value.
+func (s *Store) Values(rev model.Revision) (map[string]string, error) {
+	stored, unread := s.read(rev.Stored.Instance)
+	values := map[string]string{}
+	for _, name := range rev.Service.Secrets {
+		value, err := s.Files.Read(s.Environment, name)
+		if _, named := rev.Stored.Versions[name]; named && errors.As(err, new(missingFile)) {
+			if value, err = stored[name], unread; err == nil && value == "" {
+				err = fmt.Errorf("the fleet no longer has the value of %s for this instance; set it, and restart the environment", name)
+			}
+		}
+		if err != nil {
+			return nil, err
+		}
+		values[name] = value
+	}
+	return values, nil
+}
+
+func (s *Store) read(instance string) (values map[string]string, err error) {
+	if !instanceID.MatchString(instance) {
+		return nil, fs.ErrNotExist
+	}
+	text, err := os.ReadFile(s.Folder.Secrets(instance))
+	if err == nil && json.Unmarshal(text, &values) != nil { // the decoder's error could quote a value
+		err = fmt.Errorf("%s is damaged; restart the environment", s.Folder.Secrets(instance))
+	}
+	return values, err
+}
+
+// Fetch stores an instance's secrets on the host, unless the host has them. It retries until ctx ends, or until the
+// daemon refuses permanently.
+func (s *Store) Fetch(ctx context.Context, stored model.StoredSecrets) error {
+	if _, err := s.read(stored.Instance); err == nil || len(stored.Versions) == 0 {
+		return nil
+	} else if !instanceID.MatchString(stored.Instance) {
+		return fmt.Errorf("%q is not the id of an instance", stored.Instance)
+	}
+	for pause := (backoff.Pause{First: 25 * time.Millisecond, Limit: 5 * time.Second}); ; {
+		switch values, err := s.Daemon.Secrets(ctx, s.Environment, stored.Instance); {
+		case err == nil:
+			return s.write(stored.Instance, values)
+		case uplink.IsPermanent(err):
+			return fmt.Errorf("its stored secrets cannot be fetched: %w", err)
+		}
+		if err := pause.Sleep(ctx); err != nil {
+			return err
+		}
+	}
+}
+
+func (s *Store) write(instance string, values map[string]string) error {
+	text, _ := json.Marshal(values) // only strings
+	return errors.Join(
+		s.Folder.Create(), os.MkdirAll(s.Folder.Secrets(), 0o700), atomicfile.SyncDir(string(s.Folder)),
+		atomicfile.Write(s.Folder.Secrets(instance), text, 0o600),
+	)
+}
+
+// Prune deletes the secrets of all instances but those in keep.
+func (s *Store) Prune(keep []string) {
+	keep = slices.Sorted(slices.Values(keep))
+	if s.pruned && slices.Equal(keep, s.kept) {
+		return
+	}
+	s.pruned, s.kept = true, keep
+	entries, _ := os.ReadDir(s.Folder.Secrets()) // it may not exist
+	for _, entry := range entries {
+		if slices.Contains(keep, entry.Name()) {
+			continue
+		}
+		if err := os.Remove(s.Folder.Secrets(entry.Name())); err != nil {
+			s.Logger.Warn("cannot delete the secrets of an old instance", "err", err)
+		}
+	}
+}

@@ -1,0 +1,200 @@
+// Package tasks runs an environment's scheduled tasks and the commands of `env exec`. It claims each command from the
+// daemon, runs the command once within its lease, and reports its end.
+package tasks
+
+import (
+	"cmp"
+	"context"
+	"crypto/rand"
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/forgeyard/forgeyard/roles/service/internal/host/eventloop"
+	"github.com/forgeyard/forgeyard/roles/service/internal/host/output"
+	"github.com/forgeyard/forgeyard/roles/service/internal/host/process"
+	"github.com/forgeyard/forgeyard/roles/service/internal/host/uplink"
+	"github.com/forgeyard/forgeyard/roles/service/internal/wire"
+	"github.com/forgeyard/forgeyard/roles/service/model"
+	"github.com/forgeyard/forgeyard/transport/backoff"
+)
+
+const (
+	claimTimeout = 10 * time.Second
+	// endsPerReport keeps a report small. The other ends follow once the coordinator has stored these.
+	endsPerReport = 4
+)
+
+// Daemon grants a command to one claim.
+type Daemon interface {
+	Claim(ctx context.Context, environment string, c wire.Claim) (wire.Grant, error)
+}
+
+// Runner runs a command of a revision; see process.Runner.
+type Runner interface {
+	Run(ctx context.Context, rev model.Revision, c process.Command, last *output.Tail) error
+}
+
+// Set is the commands of one environment. Only the environment's loop calls its methods, except Answer.
+type Set struct {
+	environment string
+	loop        *eventloop.Loop
+	daemon      Daemon
+	runner      Runner
+
+	commands map[string]*command  // by id
+	ended    []wire.CommandReport // the ends that the coordinator has not stored yet
+	streams  sync.Map             // of *stream, by the command's id
+}
+
+// command is one that the order names, or that still runs.
+type command struct {
+	nonce    string
+	revision *model.Revision // while a claim is under way or the command runs
+	granted  *wire.Grant
+	failures int
+	retryAt  time.Time
+}
+
+// NewSet returns a set without commands.
+func NewSet(environment string, loop *eventloop.Loop, daemon Daemon, runner Runner) *Set {
+	return &Set{environment: environment, loop: loop, daemon: daemon, runner: runner, commands: map[string]*command{}}
+}
+
+// Ended returns the ends that the coordinator has not stored yet. They must survive a reboot.
+func (s *Set) Ended() []wire.CommandReport { return s.ended }
+
+// Restore replaces what Ended returns.
+func (s *Set) Restore(ended []wire.CommandReport) { s.ended = ended }
+
+// Len returns the number of commands that are being claimed or are running.
+func (s *Set) Len() int { return len(s.commands) }
+
+// Sync claims the commands that an order names, to run them with the live instance, and forgets those that the
+// coordinator is done with.
+func (s *Set) Sync(named []string, live *wire.Instance) {
+	s.ended = slices.DeleteFunc(s.ended, func(r wire.CommandReport) bool { return !slices.Contains(named, r.ID) })
+	maps.DeleteFunc(s.commands, func(id string, c *command) bool { return c.revision == nil && !slices.Contains(named, id) })
+	for _, id := range named {
+		if live == nil || slices.ContainsFunc(s.ended, func(r wire.CommandReport) bool { return r.ID == id }) {
+			continue
+		}
+		if s.commands[id] == nil {
+			s.commands[id] = &command{nonce: rand.Text()}
+		}
+		if c, instance := s.commands[id], *live; c.revision == nil && s.loop.Due(c.retryAt) {
+			c.revision = &instance.Revision
+			s.loop.Go(func() { s.attempt(id, c, instance) })
+		}
+	}
+}
+
+func (s *Set) attempt(id string, c *command, i wire.Instance) {
+	asked := time.Now()
+	ctx, cancel := context.WithTimeout(s.loop.Context(), claimTimeout)
+	grant, err := s.daemon.Claim(ctx, s.environment, wire.Claim{Command: id, Instance: i.ID, Nonce: c.nonce})
+	cancel()
+	// A permanent refusal means that the command was started before, or is no longer this host's.
+	end := wire.CommandReport{ID: id, State: model.CommandLost, Reason: "the host or its keeper restarted while it ran"}
+	switch {
+	case err == nil:
+		s.loop.Post(func() { c.granted = &grant })
+		end = s.run(id, grant, i.Revision, asked.Add(time.Duration(grant.Timeout)))
+	case !uplink.IsPermanent(err):
+		s.loop.Post(func() {
+			c.revision, c.retryAt = nil, time.Now().Add(backoff.Delay(c.failures, 100*time.Millisecond, 2*time.Second))
+			c.failures++
+		})
+		return
+	}
+	if s.loop.Context().Err() == nil { // otherwise the next keeper reports the command as lost
+		s.loop.Post(func() { delete(s.commands, id); s.ended = append(s.ended, end) })
+	}
+}
+
+// run runs a command, which gets SIGTERM at until.
+func (s *Set) run(id string, g wire.Grant, rev model.Revision, until time.Time) wire.CommandReport {
+	ctx, cancel := context.WithDeadlineCause(s.loop.Context(), until, fmt.Errorf("it did not end within %s", time.Duration(g.Timeout)))
+	defer cancel()
+	ctx, stop := context.WithCancelCause(ctx)
+	defer stop(nil)
+	var log commandLog
+	c := process.Command{
+		Purpose: process.Task, Name: g.Task, Argv: rev.Service.Tasks[g.Task].Run,
+		Until: until.Add(time.Duration(rev.Service.Drain)), Started: func() {}, Copy: &log,
+	}
+	if g.Task == "" {
+		stream := newStream(s.loop.Context(), g.ExecRequest, stop)
+		s.streams.Store(id, stream)
+		defer func() {
+			stream.end()
+			s.loop.Go(func() { stream.linger(); s.streams.Delete(id) })
+		}()
+		c.Purpose, c.Argv, c.Attached = process.Exec, g.Run, stream.attachment()
+	}
+	err := ctx.Err()
+	if err == nil {
+		err = s.runner.Run(ctx, rev, c, new(output.Tail))
+	}
+	end := wire.CommandReport{ID: id, Task: g.Task, State: model.CommandSucceeded, ExitCode: new(0), Log: log.String()}
+	if exit := (process.ExitError{}); errors.As(err, &exit) {
+		end.ExitCode = &exit.Code
+	} else if err != nil {
+		end.ExitCode = nil
+	}
+	if err = cmp.Or(context.Cause(ctx), err); err != nil {
+		end.State, end.Reason = model.CommandFailed, err.Error()
+	}
+	return end
+}
+
+// Answer gives a command of `env exec` some input, or waits up to a second for its output.
+func (s *Set) Answer(ctx context.Context, r wire.StreamRequest) *wire.StreamAnswer {
+	if found, ok := s.streams.Load(r.Command); ok {
+		return found.(*stream).answer(ctx, r)
+	}
+	return &wire.StreamAnswer{Unknown: true}
+}
+
+// Reports lists the commands that are running, and the first of those that have ended.
+func (s *Set) Reports() (reports []wire.CommandReport) {
+	for _, id := range slices.Sorted(maps.Keys(s.commands)) {
+		if g := s.commands[id].granted; g != nil {
+			reports = append(reports, wire.CommandReport{ID: id, Task: g.Task, State: model.CommandRunning})
+		}
+	}
+	return append(reports, s.ended[:min(len(s.ended), endsPerReport)]...)
+}
+
+// Revisions returns the revisions that commands use, which must stay on disk.
+func (s *Set) Revisions() (revisions []*model.Revision) {
+	for _, c := range s.commands {
+		if c.revision != nil {
+			revisions = append(revisions, c.revision)
+		}
+	}
+	return revisions
+}
+
+// commandLog keeps the end of a command's output.
+type commandLog struct {
+	mu   sync.Mutex
+	text []byte
+}
+
+func (l *commandLog) Write(p []byte) (int, error) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.text = append(l.text, p...)
+	l.text = l.text[max(0, len(l.text)-wire.MaxCommandLog):]
+	return len(p), nil
+}
+
+func (l *commandLog) String() string {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return string(l.text)
+}

@@ -1,0 +1,81 @@
+// A command is claimed, runs at most once, and its end is reported until the order no longer names it.
+
+package tasks
+
+import (
+	"context"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/forgeyard/forgeyard/roles/service/internal/host/eventloop"
+	"github.com/forgeyard/forgeyard/roles/service/internal/host/output"
+	"github.com/forgeyard/forgeyard/roles/service/internal/host/process"
+	"github.com/forgeyard/forgeyard/roles/service/internal/host/uplink"
+	"github.com/forgeyard/forgeyard/roles/service/internal/wire"
+	"github.com/forgeyard/forgeyard/roles/service/model"
+)
+
+// world is a daemon that fails with each of its errors in turn before it grants a task, and a machine that runs the task.
+type world struct {
+	claims []error
+	takes  time.Duration
+	result error
+
+	nonces map[string]bool
+	runs   int
+}
+
+func (w *world) Claim(_ context.Context, _ string, c wire.Claim) (g wire.Grant, err error) {
+	if w.nonces[c.Nonce] = true; len(w.claims) > 0 {
+		err, w.claims = w.claims[0], w.claims[1:]
+	}
+	return wire.Grant{Task: "dump", ExecRequest: model.ExecRequest{Timeout: model.Duration(time.Minute)}}, err
+}
+
+func (w *world) Run(ctx context.Context, _ model.Revision, _ process.Command, _ *output.Tail) error {
+	w.runs++
+	select {
+	case <-time.After(w.takes):
+		return w.result
+	case <-ctx.Done():
+		return process.ExitError{Code: 143, Signal: "terminated"}
+	}
+}
+
+func TestEndOfACommand(t *testing.T) {
+	for name, c := range map[string]struct {
+		world  world
+		state  model.CommandState
+		reason string
+		runs   int
+	}{
+		"succeeds":           {world{}, model.CommandSucceeded, "", 1},
+		"fails":              {world{result: process.ExitError{Code: 3}}, model.CommandFailed, "exit status 3", 1},
+		"takes too long":     {world{takes: time.Hour}, model.CommandFailed, "it did not end within 1m0s", 1},
+		"the link breaks":    {world{claims: []error{uplink.ErrLost, uplink.Refusal{Temporary: true}}}, model.CommandSucceeded, "", 1},
+		"was started before": {world{claims: []error{uplink.Refusal{}}}, model.CommandLost, "the host or its keeper restarted while it ran", 0},
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				w, loop := &c.world, eventloop.New(t.Context())
+				w.nonces = map[string]bool{}
+				s := NewSet("shop/prod", loop, w, w)
+				pass := func() { s.Sync([]string{"1"}, &wire.Instance{}) }
+				for loop.Settle(pass); len(s.Ended()) == 0; loop.Settle(pass) {
+					loop.Next()
+				}
+				synctest.Wait()
+				require.Len(t, s.Reports(), 1)
+				require.Equal(t, c.state, s.Reports()[0].State)
+				require.Equal(t, c.reason, s.Reports()[0].Reason)
+				require.Equal(t, c.runs, w.runs)
+				require.Len(t, w.nonces, 1, "a repeated claim is the same claim")
+				s.Sync(nil, &wire.Instance{})
+				require.Empty(t, s.Reports())
+			})
+		})
+	}
+}

@@ -1,0 +1,68 @@
+// Typed requests to the daemon. The released protocol carries each as a download whose digest has a special prefix.
+
+package uplink
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"io"
+	"time"
+
+	"github.com/forgeyard/forgeyard/roles/service/internal/wire"
+)
+
+// The limits of the answers, in bytes of JSON.
+const (
+	maxSecrets = 32 << 20
+	maxDomains = 8 << 20
+	maxGrant   = 4 << 20
+)
+
+// Refusal is the daemon's answer to a request that it does not fulfil.
+type Refusal struct {
+	Reason    string
+	Temporary bool // for example, PostgreSQL is away
+}
+
+func (r Refusal) Error() string { return r.Reason }
+
+// IsPermanent reports whether the daemon has refused a request that is not worth repeating.
+func IsPermanent(err error) bool {
+	var r Refusal
+	return errors.As(err, &r) && !r.Temporary
+}
+
+// Secrets returns the values of an instance's stored secrets, by name.
+func (l *Link) Secrets(ctx context.Context, environment, instance string) (map[string]string, error) {
+	return request[map[string]string](ctx, l, wire.FetchSecrets(environment, instance), maxSecrets)
+}
+
+// Domains returns an environment's names, with their certificates.
+func (l *Link) Domains(ctx context.Context, environment string) (wire.Domains, error) {
+	return request[wire.Domains](ctx, l, wire.FetchDomains(environment), maxDomains)
+}
+
+// Claim asks for permission to start a command, and returns what the command is.
+func (l *Link) Claim(ctx context.Context, environment string, c wire.Claim) (wire.Grant, error) {
+	return request[wire.Grant](ctx, l, c.Fetch(environment), maxGrant)
+}
+
+// request waits for a link, for as long as ctx allows.
+func request[T any](ctx context.Context, l *Link, f wire.Fetch, limit int64) (T, error) {
+	var answer, none T
+	d, err := l.Fetch(ctx, f)
+	if err != nil {
+		return none, err
+	}
+	defer d.Conn.Close()
+	defer context.AfterFunc(ctx, func() { _ = d.Conn.Close() })()
+	if d.Answer.Error != "" {
+		return none, Refusal{Reason: d.Answer.Error, Temporary: d.Answer.Retry}
+	}
+	_ = d.Conn.SetReadDeadline(time.Now().Add(Stall)) // if the connection is closed, Read says so
+	if json.NewDecoder(io.LimitReader(d.Conn, limit)).Decode(&answer) != nil {
+		return none, ErrLost // the decoder's error could quote a secret
+	}
+	return answer, nil
+}
