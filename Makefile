@@ -18,7 +18,6 @@ SLOWEST_FIRST := ./testkit/... ./roles/... ./...
 WITHPG := GOGC=400 FORGEYARD_BIN=$(CURDIR)/$(BIN) go run ./testkit/withpg --
 # What has files of these tags.
 CHAOS_TAGGED := ./testkit/chaos/... ./testkit/elections ./testkit/seeds ./testkit/fencemodel ./cluster/raftnode ./fsm
-MUTANTS_TAGGED := ./migrations/mutant ./roles/store ./cluster
 
 .DEFAULT_GOAL := help
 .PHONY: help run demo dogfood test race e2e ci hosttest check lint reference bench fuzz chaos soak mutants precommit build dist postgres git tutorial programs
@@ -32,7 +31,7 @@ run: build postgres git ## start a three-daemon fleet, push an example service t
 demo: build postgres git ## kill -9 each coordinator in the middle of its work; the exit code is the verdict
 	@$(BIN) demo
 
-dogfood: build postgres ## a fleet builds this module, releases and promotes the binary, and upgrades itself to it under load
+dogfood: build postgres git ## a fleet builds a push of this repository, releases and promotes the binary, and upgrades itself to it under load
 	@go run ./testkit/dogfood $(BIN)
 
 build: ## compile bin/forgeyard
@@ -95,13 +94,12 @@ hosttest: build postgres ## follow the manual on hosts with real systemd, sshd a
 check: build postgres git ## tests and lint of what differs from BASE (default: HEAD, or the last commit), and of what imports it
 	@$(WITHPG) .ci/check $(BASE)
 
-lint: ## gofmt, vet, staticcheck, and the exported API against the released commits
+lint: ## gofmt, vet, staticcheck, the mutants' patches, and the exported API against the released commits
 	@.ci/lint ./...
 	go vet -tags=chaos $(CHAOS_TAGGED)
-	go vet -tags=mutants $(MUTANTS_TAGGED)
+	go test -count=1 -run '^TestPatchesApply$$' ./testkit/mutants
 	cd testkit/peers && go vet ./...
 	go tool staticcheck -tags=chaos $(CHAOS_TAGGED)
-	go tool staticcheck -tags=mutants $(MUTANTS_TAGGED)
 	.ci/apidiff
 
 reference: ## rewrite docs/reference from the code: commands, settings, error codes, metrics and schemas

@@ -15,7 +15,6 @@ import (
 	"github.com/forgeyard/forgeyard/cluster"
 	"github.com/forgeyard/forgeyard/cluster/trace"
 	"github.com/forgeyard/forgeyard/fsm"
-	"github.com/forgeyard/forgeyard/migrations/mutant"
 )
 
 var (
@@ -133,10 +132,6 @@ func (t *roleInstance) becomeActive() error {
 	}
 	t.active.Store(true)
 	for _, loop := range spec.Loops {
-		if mutant.Planted(mutant.LoopNotJoined) {
-			go t.runLoop(g, loop)
-			continue
-		}
 		t.tasks.start(func() { t.runLoop(g, loop) })
 	}
 	return nil

@@ -12,8 +12,6 @@ import (
 	"time"
 
 	"github.com/jackc/pgx/v5/stdlib"
-
-	"github.com/forgeyard/forgeyard/migrations/mutant"
 )
 
 //go:embed [0-9]*_*.sql
@@ -35,7 +33,7 @@ const VersionTable = "coordination.schema_version"
 func RolesSQL() string { return rolesSQL }
 
 // Sources are the migration files of the first release. Later ones belong to Modules.
-func Sources() fs.FS { return mutant.Files(sources) }
+func Sources() fs.FS { return sources }
 
 // Config names the two connections a migration needs.
 type Config struct {

@@ -56,14 +56,13 @@ var coordinators = []string{"roles/scheduler", "roles/release", "roles/deploy", 
 // layers go from bottom to top. A package belongs to the longest entry that is its path or a folder above it; an entry
 // that ends in a slash has only what is below that folder. It may import its own layer and lower ones.
 var layers = slices.Concat([]string{
-	"migrations/mutant", // every layer may have the site of a planted fault
 	"migrations", "fsm",
 	"transport/", "transport", "transport/rafttransport",
 	"cluster/trace", "cluster", "cluster/",
 	"actors",
 	"roles/store", "roles/internal", "roles/events", "roles/artifact", "roles/internal/sourcebase", "roles/module", "roles/runner", "roles/service",
 }, coordinators, []string{
-	"roles/secret", "roles/client", "cmd/forgeyard/", "testkit", "cmd/forgeyard/dev", "cmd/forgeyard",
+	"roles/secret", "roles/client", "cmd/forgeyard/", "migrations/mutant", "testkit", "cmd/forgeyard/dev", "cmd/forgeyard",
 })
 
 func within(path, folder string) bool {

@@ -13,7 +13,6 @@ import (
 
 	"github.com/forgeyard/forgeyard/cluster"
 	"github.com/forgeyard/forgeyard/fsm"
-	"github.com/forgeyard/forgeyard/migrations/mutant"
 	"github.com/forgeyard/forgeyard/transport/backoff"
 	"github.com/forgeyard/forgeyard/transport/tasks"
 )
@@ -127,9 +126,6 @@ func (n *Node) establish(term uint64) {
 
 // barrier returns once everything that was committed before it is applied.
 func (n *Node) barrier() error {
-	if mutant.Planted(mutant.NoBarrier) {
-		return nil
-	}
 	b := n.raft.Barrier(0)
 	err := n.answer(b)
 	n.noteHandover(err)

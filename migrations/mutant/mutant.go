@@ -1,13 +1,7 @@
 // Package mutant names the faults that can be planted into a test build, so that the harness can prove that it finds them.
 //
-// A build with the tag "mutants" plants the one that FORGEYARD_MUTANT names. Every
-// other build has Planted as a constant false, and nothing of a mutant in it. The
-// package is on the lowest floor and imports nothing of the house, so that each
-// layer can have a site. testkit/mutants tells which test must catch which mutant.
+// Each fault is a patch that testkit/mutants applies while it compiles a test. The product does not import this package.
 package mutant
-
-// Env is the environment variable that names the planted mutant.
-const Env = "FORGEYARD_MUTANT"
 
 // Name is one fault.
 type Name string

@@ -15,7 +15,6 @@ import (
 	"github.com/forgeyard/forgeyard/cluster"
 	"github.com/forgeyard/forgeyard/fsm"
 	"github.com/forgeyard/forgeyard/migrations"
-	"github.com/forgeyard/forgeyard/migrations/mutant"
 	"github.com/forgeyard/forgeyard/roles/events"
 	"github.com/forgeyard/forgeyard/roles/internal/loop"
 	"github.com/forgeyard/forgeyard/roles/internal/scope"
@@ -89,7 +88,7 @@ func (s *System) step(ctx context.Context, g cluster.RoleGuard) (time.Duration, 
 	if !found || step.Kind == Contract && progress.RequestedBy == "" {
 		return idlePoll, s.scope().Release(ctx, g)
 	}
-	if len(s.obstacles(step, s.askMembers(ctx), r.rolling)) > 0 && !mutant.Planted(mutant.ContractUngated) {
+	if len(s.obstacles(step, s.askMembers(ctx), r.rolling)) > 0 {
 		return blockedPoll, s.scope().Release(ctx, g)
 	}
 	if err := s.scope().Hold(ctx, g); err != nil {

@@ -144,7 +144,7 @@ func (w LeaseWork) Batch(ctx context.Context, fill func(*pgx.Batch)) error {
 // server's (the reply was lost, or a callback failed while the statements went
 // on) hides whether the commit came: it is marked unknown.
 func send(ctx context.Context, c *pgx.Conn, b *pgx.Batch) error {
-	err := plantedAnswer(b, c.SendBatch(ctx, b)).Close()
+	err := c.SendBatch(ctx, b).Close()
 	var planning pgx.ErrPreprocessingBatch
 	switch {
 	case err == nil || state(err) != "" || pgconn.SafeToRetry(err):

@@ -1,7 +1,7 @@
 // Package mutants proves that the tests find what they are there for: it plants one fault at a time and runs the test that must catch it.
 //
-// Each package's tests are compiled once, with the build tag "mutants"; the
-// environment chooses the fault. migrations/mutant has the sites' side of it.
+// A fault is a patch in the testdata folder of its test. It is applied with go build -overlay, so the product's code
+// has no trace of it. patch.go describes the format.
 package mutants
 
 import "github.com/forgeyard/forgeyard/migrations/mutant"

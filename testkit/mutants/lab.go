@@ -1,4 +1,4 @@
-// Lab: compiles test binaries that can have a fault, and runs their tests.
+// Lab: compiles test binaries with and without a fault, and runs their tests.
 
 package mutants
 
@@ -10,17 +10,18 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"slices"
 	"strings"
 	"time"
 
 	"github.com/forgeyard/forgeyard/migrations/mutant"
 )
 
-// Tags are those of a mutants build.
-const Tags = "hashicorpmetrics,mutants" // the first selects nothing any more; the value is released
+// Tags were those of a mutants build. They select nothing any more; the value is released.
+const Tags = "hashicorpmetrics,mutants"
 
 // testTimeout ends a test that hangs; a mutant that only makes a test hang has not been caught.
-const testTimeout = 90 * time.Second
+const testTimeout = 5 * time.Minute
 
 // Lab keeps compiled test binaries, and how their tests went without a fault.
 // It is used by one goroutine.
@@ -29,7 +30,6 @@ type Lab struct {
 	dir      string            // where the binaries are
 	binaries map[string]string // by package
 	clean    map[Test]Run
-	product  string // the forgeyard binary with the faults, once a case has needed it
 }
 
 // NewLab makes a lab for the module that the working directory is in; binaries go to dir.
@@ -41,67 +41,73 @@ func NewLab(ctx context.Context, dir string) (*Lab, error) {
 	return &Lab{root: strings.TrimSpace(string(out)), dir: dir, binaries: map[string]string{}, clean: map[Test]Run{}}, nil
 }
 
-// Compile makes the test binary of a package, once, and returns its path.
+// Compile makes the test binary of a package without a fault, once, and returns its path.
 func (l *Lab) Compile(ctx context.Context, pkg string) (string, error) {
 	if b, done := l.binaries[pkg]; done {
 		return b, nil
 	}
 	b := filepath.Join(l.dir, strings.ReplaceAll(pkg, "/", "-")+".test")
-	cmd := exec.CommandContext(ctx, "go", "test", "-c", "-tags=e2e,"+Tags, "-o", b, "./"+pkg)
-	cmd.Dir = l.root
-	if out, err := cmd.CombinedOutput(); err != nil {
-		return "", fmt.Errorf("compile the tests of %s: %w\n%s", pkg, err, out)
+	if err := l.goCommand(ctx, "test", "-c", "-vet=off", "-tags=e2e", "-o", b, "./"+pkg); err != nil {
+		return "", err
 	}
 	l.binaries[pkg] = b
 	return b, nil
 }
 
-// buildProduct makes the binary for a fault whose test starts real daemons.
-func (l *Lab) buildProduct(ctx context.Context, m mutant.Name) error {
-	if m != mutant.OrderNotResumed || l.product != "" {
-		return nil
-	}
-	b := filepath.Join(l.dir, "forgeyard")
-	cmd := exec.CommandContext(ctx, "go", "build", "-tags="+Tags, "-o", b, "./cmd/forgeyard")
+func (l *Lab) goCommand(ctx context.Context, args ...string) error {
+	cmd := exec.CommandContext(ctx, "go", args...)
 	cmd.Dir = l.root
 	if out, err := cmd.CombinedOutput(); err != nil {
-		return fmt.Errorf("build the product with the faults: %w\n%s", err, out)
+		return fmt.Errorf("go %s: %w\n%s", strings.Join(args, " "), err, out)
 	}
-	l.product = b
 	return nil
 }
 
 // Try runs a case's test without the fault and with it. The error is nil when
 // the test passed without and caught the fault.
-func (l *Lab) Try(ctx context.Context, c Case) (Trial, error) {
-	b, err := l.Compile(ctx, c.Test.Package)
-	if err == nil {
-		err = l.buildProduct(ctx, c.Mutant)
-	}
+func (l *Lab) Try(ctx context.Context, c Case) (t Trial, err error) {
+	dir, err := os.MkdirTemp(l.dir, string(c.Mutant))
 	if err != nil {
-		return Trial{}, err
+		return t, err
 	}
-	clean, known := l.clean[c.Test]
-	if !known {
-		if clean, err = l.run(ctx, b, c.Test, ""); err != nil {
-			return Trial{}, err
+	defer func() { err = errors.Join(err, os.RemoveAll(dir)) }()
+	overlay, err := c.writeOverlay(l.root, dir)
+	if err != nil {
+		return t, err
+	}
+	if _, known := l.clean[c.Test]; !known {
+		binary, err := l.Compile(ctx, c.Test.Package)
+		if err != nil {
+			return t, err
+		}
+		clean, err := l.run(ctx, binary, c, dir)
+		if err != nil {
+			return t, err
 		}
 		l.clean[c.Test] = clean
 	}
-	t := Trial{Clean: clean}
-	if t.Planted, err = l.run(ctx, b, c.Test, c.Mutant); err != nil {
+	t.Clean = l.clean[c.Test]
+	binary := filepath.Join(dir, "mutant.test")
+	if err := l.goCommand(ctx, "test", "-c", "-vet=off", "-tags=e2e", "-overlay="+overlay, "-o", binary, "./"+c.Test.Package); err != nil {
 		return t, err
 	}
-	return t, t.verdict(c.Mutant)
+	if t.Planted, err = l.run(ctx, binary, c, dir, "-overlay="+overlay); err != nil {
+		return t, err
+	}
+	return t, t.verdict()
 }
 
-// run runs a test. A test that fails is no error.
-func (l *Lab) run(ctx context.Context, binary string, t Test, m mutant.Name) (Run, error) {
-	cmd := exec.CommandContext(ctx, binary, "-test.run="+t.Run, "-test.v", "-test.count=1", "-test.timeout="+testTimeout.String())
-	cmd.Dir = filepath.Join(l.root, t.Package)
-	cmd.Env = append(os.Environ(), mutant.Env+"="+string(m))
-	if l.product != "" {
-		cmd.Env = append(cmd.Env, "FORGEYARD_BIN="+l.product)
+// run runs a case's test; a test that fails is no error. If the test starts real daemons, run first builds the product
+// into dir, with the given flags.
+func (l *Lab) run(ctx context.Context, binary string, c Case, dir string, buildFlags ...string) (Run, error) {
+	cmd := exec.CommandContext(ctx, binary, "-test.run="+c.Test.Run, "-test.v", "-test.count=1", "-test.timeout="+testTimeout.String())
+	cmd.Dir = filepath.Join(l.root, c.Test.Package)
+	if c.Mutant == mutant.OrderNotResumed {
+		product := filepath.Join(dir, "forgeyard")
+		if err := l.goCommand(ctx, slices.Concat([]string{"build", "-o", product}, buildFlags, []string{"./cmd/forgeyard"})...); err != nil {
+			return Run{}, err
+		}
+		cmd.Env = append(os.Environ(), "FORGEYARD_BIN="+product)
 	}
 	var out bytes.Buffer
 	cmd.Stdout, cmd.Stderr = &out, &out

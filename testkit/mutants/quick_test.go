@@ -1,6 +1,6 @@
 //go:build e2e
 
-// The quickest mutants are killed. Each needs a compilation with the tag mutants.
+// The quickest mutants are killed. Each needs a compilation with its patch.
 
 package mutants
 
@@ -21,9 +21,4 @@ func TestQuickMutantsAreKilled(t *testing.T) {
 			t.Logf("caught after %s: %s", trial.Planted.Took.Round(time.Millisecond), trial.Finding())
 		})
 	}
-	t.Run("a mutants build has the names", func(t *testing.T) {
-		b, err := lab.Compile(t.Context(), Quick()[0].Test.Package)
-		require.NoError(t, err)
-		require.NotEmpty(t, traces(t, b))
-	})
 }

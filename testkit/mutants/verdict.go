@@ -9,8 +9,6 @@ import (
 	"slices"
 	"strings"
 	"time"
-
-	"github.com/forgeyard/forgeyard/migrations/mutant"
 )
 
 // Run is one run of a test.
@@ -23,25 +21,17 @@ type Run struct {
 // Trial is a test's run without a fault and with it.
 type Trial struct{ Clean, Planted Run }
 
-// acts is the line of a process that reached its fault; see mutant.Acts, which other builds do not have.
-const acts = "mutant acts: "
-
 // ErrSurvived is what a test says that did not catch its fault.
 var ErrSurvived = errors.New("the mutant survived")
 
 // verdict is nil when the test passed without the fault, and an assertion of it
-// failed with the fault in action. A test that hangs or never reached the fault
-// has caught nothing.
-func (t Trial) verdict(m mutant.Name) error {
+// failed with the fault. A test that hangs or panics has caught nothing.
+func (t Trial) verdict() error {
 	switch {
 	case t.Clean.Failed:
 		return fmt.Errorf("the test fails without the mutant:\n%s", t.Clean.Output)
 	case !strings.Contains(t.Clean.Output, "--- PASS: "):
 		return errors.New("no test of this name ran")
-	case strings.Contains(t.Clean.Output, acts):
-		return errors.New("a fault acts though none was planted")
-	case !strings.Contains(t.Planted.Output, acts+string(m)):
-		return fmt.Errorf("the test does not reach the mutant:\n%s", t.Planted.Output)
 	case !t.Planted.Failed:
 		return ErrSurvived
 	case strings.Contains(t.Planted.Output, "panic: test timed out"):
@@ -55,6 +45,7 @@ func (t Trial) verdict(m mutant.Name) error {
 // What a failed assertion prints: where it is, what is wrong, and what the test says to that.
 var (
 	failure = regexp.MustCompile(`(?s)Error Trace:(.*?)\n\s+Error:\s+(.*?)\n\s+Test:[^\n]*(?:\n\s+Messages:\s+([^\n]*))?`)
+	logLine = regexp.MustCompile(`\w+_test\.go:\d+: \S.*`)
 	place   = regexp.MustCompile(`[^/\s]+_test\.go:\d+`)
 )
 
@@ -62,12 +53,21 @@ var (
 func (t Trial) Finding() string {
 	m := failure.FindStringSubmatch(t.Planted.Output)
 	if m == nil {
-		return ""
+		return plainFinding(t.Planted.Output)
 	}
 	wrong, _, _ := strings.Cut(strings.Join(strings.Fields(m[2]), " "), " Diff: ")
 	says := []string{strings.Join(place.FindAllString(m[1], -1), " < "), m[3], wrong}
 	says = slices.DeleteFunc(says, func(s string) bool { return s == "" })
 	return clip(strings.Join(says, ": "), 150)
+}
+
+// plainFinding is for a test that fails through t.Error. Its message looks like one of t.Log, so the last one is taken.
+func plainFinding(output string) string {
+	lines := logLine.FindAllString(output, -1)
+	if lines == nil || !strings.Contains(output, "--- FAIL: ") || strings.Contains(output, "\npanic: ") {
+		return ""
+	}
+	return clip(lines[len(lines)-1], 150)
 }
 
 func clip(s string, n int) string {

@@ -9,7 +9,6 @@ import (
 	"time"
 
 	"github.com/forgeyard/forgeyard/fsm"
-	"github.com/forgeyard/forgeyard/migrations/mutant"
 	"github.com/forgeyard/forgeyard/transport"
 	"github.com/hashicorp/raft"
 )
@@ -146,9 +145,6 @@ func (t *Transport) exchange(ctx context.Context, l *lane, node fsm.NodeID, kind
 // for nobody else. The older fields in which Raft repeats the sender do
 // not travel at all.
 func checkHeader(h raft.RPCHeader, p transport.Peer) error {
-	if mutant.Planted(mutant.HeaderUnchecked) {
-		return nil
-	}
 	for _, id := range [][]byte{h.ID, h.Addr} {
 		if string(id) != p.Subject.ID {
 			return transport.CodeIDMismatch.Because("a raft header of %q on a connection of %q", id, p.Subject.ID)

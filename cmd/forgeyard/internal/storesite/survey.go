@@ -14,7 +14,6 @@ import (
 	"github.com/forgeyard/forgeyard/cluster/model"
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/pointers"
 	"github.com/forgeyard/forgeyard/fsm"
-	"github.com/forgeyard/forgeyard/migrations/mutant"
 	"github.com/forgeyard/forgeyard/roles/artifact"
 	"github.com/forgeyard/forgeyard/roles/store"
 )
@@ -98,9 +97,6 @@ func (s Surveyor) lookAtStore(ctx context.Context, db store.Inspection, patience
 		return out, err
 	}
 	out = model.StoreSurvey{Site: found.StoreSite, Highest: found.Highest}
-	if mutant.Planted(mutant.GenerationReused) {
-		out.Highest = 0
-	}
 	if patience >= Patience && (found.System != db.SystemIdentifier || found.Database != db.Name) {
 		patience *= 2 // a second site is likely, and its daemons may be busy
 	}

@@ -22,7 +22,6 @@ import (
 	"time"
 
 	"github.com/forgeyard/forgeyard/fsm"
-	"github.com/forgeyard/forgeyard/migrations/mutant"
 	"github.com/forgeyard/forgeyard/roles/deploy/model"
 )
 
@@ -298,7 +297,7 @@ func (n *Node) resolve(ctx context.Context, states map[string]model.State, readI
 		switch {
 		case state == model.Live && t.committed():
 			n.finalize(t)
-		case known && state.Final(), lost, n.expired(t) && (!t.committed() || mutant.Planted(mutant.CommittedTokenExpires)):
+		case known && state.Final(), lost, n.expired(t) && !t.committed():
 			n.rollback(ctx, t)
 		case n.expired(t) && t.state != model.Unknown:
 			n.setState(t, model.Unknown)

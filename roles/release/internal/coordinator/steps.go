@@ -12,7 +12,6 @@ import (
 	"io"
 	"time"
 
-	"github.com/forgeyard/forgeyard/migrations/mutant"
 	"github.com/forgeyard/forgeyard/roles/artifact"
 	"github.com/forgeyard/forgeyard/roles/release/model"
 )
@@ -40,10 +39,8 @@ func (a attempt) resolve(x *publication, publisher model.Publisher) (moved bool,
 	found.Project, found.Channel = ours.Project, ours.Channel
 	found.Cluster, found.Generation, found.Epoch = ours.Cluster, ours.Generation, ours.Epoch
 	found.Writes++
-	if !mutant.Planted(mutant.PointerNotFenced) {
-		if err := a.swap(publisher, found, revision); err != nil {
-			return false, err
-		}
+	if err := a.swap(publisher, found, revision); err != nil {
+		return false, err
 	}
 	x.inDoubt = false
 	return found.Promotion == ours.Promotion, nil

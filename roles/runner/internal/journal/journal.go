@@ -17,7 +17,6 @@ import (
 
 	"github.com/forgeyard/forgeyard/cluster/seal"
 	"github.com/forgeyard/forgeyard/fsm"
-	"github.com/forgeyard/forgeyard/migrations/mutant"
 	"github.com/forgeyard/forgeyard/roles/runner/internal/spool"
 	"github.com/forgeyard/forgeyard/roles/runner/model"
 	"github.com/forgeyard/forgeyard/transport/atomicfile"
@@ -327,7 +326,7 @@ func (j *Journal) Admit(role fsm.Role, m Watermark) (ok, newGeneration bool, err
 	j.mu.Lock()
 	defer j.mu.Unlock()
 	high := j.high[role]
-	if m.below(high) && !mutant.Planted(mutant.AgentIgnoresEpochs) {
+	if m.below(high) {
 		return false, false, nil
 	}
 	if high.below(m) {

@@ -1,0 +1,25 @@
+// The hooks through which earlier releases planted a fault. They do nothing, and remain because they were exported.
+
+package mutant
+
+import "io/fs"
+
+// Env is the environment variable that named the planted mutant.
+//
+// Deprecated: nothing reads it.
+const Env = "FORGEYARD_MUTANT"
+
+// Planted returns false.
+//
+// Deprecated: a fault is a patch; see testkit/mutants.
+func Planted(Name) bool { return false }
+
+// SQL returns its argument.
+//
+// Deprecated: a fault is a patch; see testkit/mutants.
+func SQL(text string) string { return text }
+
+// Files returns its argument.
+//
+// Deprecated: a fault is a patch; see testkit/mutants.
+func Files(files fs.FS) fs.FS { return files }
