@@ -9,7 +9,7 @@ import (
 )
 
 // crashEnv set to "1" lets whoever can reach the administration socket crash
-// actors: POST /v1/debug/crash?path=PATH. It is for harnesses only, so it is no
+// actors: POST /v1/debug/crash?path=PATH. It is for harnesses and `forgeyard dev` only, so it is no
 // setting of the configuration.
 const crashEnv = "FORGEYARD_CRASH"
 

@@ -39,7 +39,8 @@ var tryNext = []suggestion{
 	{"forgeyard dev resume LEADER", "start it again, as a new incarnation"},
 	{"forgeyard dev partition FOLLOWER", "cut a daemon off"},
 	{"forgeyard dev heal FOLLOWER", "reconnect it"},
-	{"forgeyard actors", "the live actor tree"},
+	{"forgeyard actors --tree", "the live actor tree"},
+	{"forgeyard dev crash watcher", "make an actor panic, and see it restart"},
 }
 
 // suggestions fills the daemons' names in.

@@ -88,7 +88,7 @@ func Command() *cobra.Command {
 			},
 		})
 	}
-	cmd.AddCommand(statusCommand(), envCommand(), addCommand(), postgresCommand())
+	cmd.AddCommand(statusCommand(), crashCommand(), envCommand(), addCommand(), postgresCommand())
 	return cmd
 }
 
@@ -217,7 +217,7 @@ func run(ctx context.Context, out io.Writer, o runOptions) (err error) {
 	}
 	f, err := fleet.Start(ctx, fleet.Options{
 		Dir: dir, Binary: exe, Agents: int(o.agents), Hosts: 3, Ports: ports(o.port), Progress: progressPrinter(out), Downloads: true, Modules: true, Rolling: true, Git: true, Secrets: true,
-		HTTPPort: freePort(8000), HTTPSPort: freePort(8443),
+		HTTPPort: freePort(8000), HTTPSPort: freePort(8443), Env: []string{fleet.CrashEnv},
 	})
 	switch {
 	case err != nil && ctx.Err() != nil && temporary: // Ctrl-C while it started

@@ -60,6 +60,7 @@ func openControl(f *fleet.Fleet) (*control, error) {
 		_ = json.NewEncoder(w).Encode(statusOf(f)) // the client is gone
 	})
 	mux.HandleFunc("POST /failover/{kind}", serveFailover(f))
+	mux.HandleFunc("POST /crash", serveCrash(f))
 	mux.HandleFunc("POST /add", serveAdd(f))
 	mux.HandleFunc("POST /{act}/{node}", func(w http.ResponseWriter, r *http.Request) {
 		if err := act(r.Context(), f, r.PathValue("act"), r.PathValue("node")); err != nil {

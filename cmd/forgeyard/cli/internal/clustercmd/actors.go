@@ -20,18 +20,20 @@ import (
 func (a *app) actorsCommand() *cobra.Command {
 	var depth int
 	var path string
+	var tree bool
 	c := &cobra.Command{
 		Use: "actors", Short: "Show the actors of the daemon that answers", Args: shell.NoArguments,
-		Long:    "Show the actors and loops of the daemon that answers: what runs under which role and epoch, its mailbox and its restarts.",
-		Example: "  forgeyard actors\n  forgeyard actors --path roles/SchedulerLeader -o wide",
+		Long:    "Show the actors, loops and workers of the daemon that answers: what runs under which role and epoch, its mailbox and its restarts.",
+		Example: "  forgeyard actors --tree\n  forgeyard actors --path roles/SchedulerLeader -o wide",
 		RunE: func(c *cobra.Command, _ []string) error {
 			f, err := shell.Call2(c.Context(), a.App, (*client.Client).Actors, path, depth)
 			if err != nil {
 				return err
 			}
-			return a.Print(actorsResult(f, a.elsewhere(c.Context(), f)))
+			return a.Print(actorsResult(f, tree, a.elsewhere(c.Context(), f)))
 		},
 	}
+	c.Flags().BoolVar(&tree, "tree", false, "draw a tree instead of a table")
 	c.Flags().IntVar(&depth, "depth", -1, "levels below the root; -1 is all")
 	c.Flags().StringVar(&path, "path", "", "only this actor and what is under it")
 	return c
@@ -75,30 +77,38 @@ func (a *app) addressOf(member string) string {
 	return "ADDRESS, the API or admin socket of " + member
 }
 
-func actorsResult(f actors.Forest, hints []string) shell.Result {
+func actorsResult(f actors.Forest, tree bool, hints []string) shell.Result {
 	var names []string
 	for _, i := range f.Actors {
 		names = append(names, "actor/"+i.Path)
 	}
 	return shell.Result{Doc: f, Names: names, Draw: func(p *shell.Painter) {
-		cols := []shell.Column{
-			{Head: "PATH"}, {Head: "KIND", Drop: 3}, {Head: "EPOCH"}, {Head: "GUARD"}, {Head: "STATE", Drop: 4}, {Head: "MAILBOX"},
-			{Head: "OLDEST", Drop: 2}, {Head: "RESTARTS"}, {Head: "LAST FAILURE", Drop: 1}, {Head: "MESSAGES", Wide: true},
-			{Head: "STARTED", Wide: true}, {Head: "LAST SCAN", Wide: true},
+		if tree {
+			drawActorTree(p, f)
+		} else {
+			drawActorTable(p, f)
 		}
-		var rows [][]shell.Cell
-		for _, i := range f.Actors {
-			row := shell.Cells(i.Path, string(i.Kind), epochText(i), guardText(i), i.State, fmt.Sprint(i.MailboxDepth))
-			row = append(row, shell.Cells(shell.Span(i.OldestMessageAge.Milliseconds()), fmt.Sprint(i.Restarts), i.LastFailure,
-				fmt.Sprint(i.Messages), i.StartedAt.UTC().Format("2006-01-02T15:04:05Z"), strings.TrimSpace(i.LastScan.Result))...)
-			rows = append(rows, row)
-		}
-		p.Table(cols, rows)
 		p.Prose("as seen by %s, read: local; %d %s, %d dead letters, %d unhandled", f.NodeName, len(f.Actors), shell.Entries(len(f.Actors)), f.DeadLetters, f.Unhandled)
 		for _, h := range hints {
 			p.Prose("now: %s", h)
 		}
 	}}
+}
+
+func drawActorTable(p *shell.Painter, f actors.Forest) {
+	cols := []shell.Column{
+		{Head: "PATH"}, {Head: "KIND", Drop: 3}, {Head: "EPOCH"}, {Head: "GUARD"}, {Head: "STATE", Drop: 4}, {Head: "MAILBOX"},
+		{Head: "OLDEST", Drop: 2}, {Head: "RESTARTS"}, {Head: "LAST FAILURE", Drop: 1}, {Head: "MESSAGES", Wide: true},
+		{Head: "STARTED", Wide: true}, {Head: "LAST SCAN", Wide: true},
+	}
+	var rows [][]shell.Cell
+	for _, i := range f.Actors {
+		row := shell.Cells(i.Path, string(i.Kind), epochText(i), guardText(i), i.State, fmt.Sprint(i.MailboxDepth))
+		row = append(row, shell.Cells(shell.Span(i.OldestMessageAge.Milliseconds()), fmt.Sprint(i.Restarts), i.LastFailure,
+			fmt.Sprint(i.Messages), i.StartedAt.UTC().Format("2006-01-02T15:04:05Z"), strings.TrimSpace(i.LastScan.Result))...)
+		rows = append(rows, row)
+	}
+	p.Table(cols, rows)
 }
 
 func epochText(i actors.ActorInfo) string {

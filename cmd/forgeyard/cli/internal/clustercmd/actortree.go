@@ -1,0 +1,64 @@
+// forgeyard actors --tree: each entry below its supervisor, with only what is worth a look.
+
+package clustercmd
+
+import (
+	"cmp"
+	"fmt"
+	"strings"
+	"time"
+
+	"github.com/forgeyard/forgeyard/actors"
+	"github.com/forgeyard/forgeyard/cmd/forgeyard/cli/internal/shell"
+)
+
+func drawActorTree(p *shell.Painter, f actors.Forest) {
+	listed, children := map[string]bool{}, map[string][]actors.ActorInfo{}
+	for _, i := range f.Actors {
+		listed[i.Path], children[i.Parent] = true, append(children[i.Parent], i)
+	}
+	var draw func(i actors.ActorInfo, name, indent string)
+	draw = func(i actors.ActorInfo, name, indent string) {
+		p.Line("%s", strings.TrimRight(name+"  "+actorNotes(i, f.ObservedAt), " "))
+		for n, child := range children[i.Path] {
+			branch, below := "├─ ", "│  "
+			if n == len(children[i.Path])-1 {
+				branch, below = "└─ ", "   "
+			}
+			draw(child, indent+branch+cmp.Or(child.Key, strings.TrimPrefix(child.Path, i.Path+"/")), indent+below)
+		}
+	}
+	for _, i := range f.Actors {
+		if !listed[i.Parent] { // the root, or the top of what --path has selected
+			draw(i, i.Path, "")
+		}
+	}
+}
+
+func actorNotes(i actors.ActorInfo, now time.Time) string {
+	var notes []string
+	switch {
+	case i.State != "running":
+		notes = append(notes, i.State)
+	case i.Kind == actors.KindRole:
+		notes = append(notes, "epoch "+epochText(i), cmp.Or(guardText(i), "starting"))
+	case i.Kind == actors.KindWorker:
+		notes = append(notes, "running for "+shell.Span(max(1, now.Sub(i.StartedAt).Milliseconds())))
+	}
+	if i.MailboxDepth > 0 {
+		notes = append(notes, fmt.Sprintf("mailbox: %d", i.MailboxDepth))
+	}
+	if i.Restarts > 0 {
+		notes = append(notes, fmt.Sprintf("restarts: %d", i.Restarts))
+	}
+	if i.Failures > 1 {
+		notes = append(notes, fmt.Sprintf("failures in a row: %d", i.Failures))
+	}
+	if i.LastFailure != "" {
+		notes = append(notes, "last failure: "+strings.Join(strings.Fields(i.LastFailure), " "))
+	}
+	if notes == nil {
+		return ""
+	}
+	return "(" + strings.Join(notes, ", ") + ")"
+}
