@@ -1,5 +1,6 @@
-// Command dogfood is `make dogfood`: a fleet builds this module as a pipeline, releases the binary, promotes it, and
-// upgrades itself to it under load. Run it in the module's root, with the binary to start from as its argument.
+// Command dogfood is `make dogfood`: it pushes this repository's HEAD to a fleet, which builds it by .forgeyard.yaml,
+// releases and promotes the binary, and upgrades itself to it under load. Run it in the module's root, with the binary
+// to start from as its argument.
 package main
 
 import (
@@ -48,7 +49,11 @@ func run(ctx context.Context, binary string) (err error) {
 		}
 	}()
 	fmt.Println("starting three daemons, two agents and PostgreSQL")
-	f, err := fleet.Start(ctx, fleet.Options{Dir: dir, Binary: binary, Downloads: true, Rolling: true})
+	path, err := shareGoSettings(ctx, filepath.Join(dir, "tools"))
+	if err != nil {
+		return err
+	}
+	f, err := fleet.Start(ctx, fleet.Options{Dir: dir, Binary: binary, Downloads: true, Rolling: true, Git: true, Env: []string{path}})
 	if err != nil {
 		return err
 	}
@@ -57,8 +62,8 @@ func run(ctx context.Context, binary string) (err error) {
 		defer cancel()
 		err = errors.Join(err, f.Stop(stop))
 	}()
-	d := dogfood{f, binary, "dogfood-" + time.Now().UTC().Format("20060102.150405")}
-	if err := d.release(ctx); err != nil {
+	d := dogfood{Fleet: f, binary: binary}
+	if d.version, err = d.release(ctx); err != nil {
 		return err
 	}
 	return d.upgrade(ctx)
@@ -69,14 +74,14 @@ type dogfood struct {
 	binary, version string
 }
 
-// cli shows and runs each command. Arguments after the first --env are not shown.
+// cli shows and runs each command.
 func (d dogfood) cli(ctx context.Context, commands ...[]string) error {
 	var endpoints []string
 	for _, n := range d.Nodes() {
 		endpoints = append(endpoints, n.Endpoint())
 	}
 	for _, args := range commands {
-		line, _, _ := strings.Cut(strings.Join(args, " "), " --env")
+		line := strings.Join(args, " ")
 		fmt.Printf("\n$ forgeyard %s\n", line)
 		cmd := exec.CommandContext(ctx, d.binary, args...)
 		cmd.Env, cmd.Stdout, cmd.Stderr = append(os.Environ(), "FORGEYARD_ENDPOINTS="+strings.Join(endpoints, ",")), os.Stdout, os.Stderr
@@ -85,20 +90,6 @@ func (d dogfood) cli(ctx context.Context, commands ...[]string) error {
 		}
 	}
 	return nil
-}
-
-func (d dogfood) release(ctx context.Context) error {
-	submit := strings.Fields("run submit testkit/dogfood/pipeline.ron --source . --follow --env VERSION=" + d.version)
-	for _, variable := range os.Environ() {
-		// Agents pass none of their own environment on to a job.
-		if name, _, _ := strings.Cut(variable, "="); name == "HOME" || strings.HasPrefix(name, "GO") {
-			submit = append(submit, "--env", name)
-		}
-	}
-	return d.cli(ctx, submit,
-		strings.Fields("release create forgeyard "+d.version+" --from-run dogfood"),
-		strings.Fields("release channel set forgeyard/stable --publish downloads"),
-		strings.Fields("release promote forgeyard "+d.version+" --to stable --wait"))
 }
 
 func (d dogfood) upgrade(ctx context.Context) error {
