@@ -72,7 +72,7 @@ func (d *Daemon) routes() (shared, private []access.Route) {
 		Keys: d.tokenKeys, Custom: d.customPermissions(), Audit: d.audit, Now: d.out.Now,
 	}
 	private = fromModules(d, func(m Module) []access.Route { return m.PrivateRoutes })
-	return shared, slices.Concat(private, tokens.Routes(), d.crashRoutes())
+	return shared, slices.Concat(private, tokens.Routes(), d.crashRoutes(), []access.Route{profileRoute()})
 }
 
 // callers says how callers of the API prove who they are.

@@ -1,0 +1,36 @@
+// The CPU profile of a running daemon. Its samples carry the path of their actor as a label.
+
+package daemon
+
+import (
+	"bytes"
+	"net/http"
+	"runtime/pprof"
+	"time"
+
+	"github.com/forgeyard/forgeyard/cluster/access"
+	"github.com/forgeyard/forgeyard/transport/backoff"
+)
+
+// profileFor is how long a profile records.
+const profileFor = 5 * time.Second
+
+// profileRoute is for the administration socket.
+func profileRoute() access.Route {
+	return access.Route{
+		Method: http.MethodGet, Pattern: "/v1/debug/profile", Permission: access.ClusterManage,
+		Handler: access.HandlerFunc(func(w http.ResponseWriter, r *http.Request) error {
+			var profile bytes.Buffer
+			if err := pprof.StartCPUProfile(&profile); err != nil {
+				return access.ErrBadRequest.Because("%v", err).Hinted("wait until the other profile has ended")
+			}
+			err := backoff.Sleep(r.Context(), profileFor)
+			if pprof.StopCPUProfile(); err != nil {
+				return err
+			}
+			w.Header().Set("Content-Type", "application/octet-stream")
+			_, _ = profile.WriteTo(w) // the client is gone
+			return nil
+		}),
+	}
+}
