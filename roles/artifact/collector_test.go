@@ -64,6 +64,7 @@ func TestCollector(t *testing.T) {
 	}{
 		{"named stays and the rest goes", collectNamed},
 		{"a lost scope stops it", collectUntilFenced},
+		{"a successor stops it", collectAfterASuccessor},
 		{"failures stop it", collectFailures},
 		{"pages of references", collectPages},
 		{"while blobs are stored again", collectRace},
@@ -141,6 +142,51 @@ func collectUntilFenced(t *testing.T, p *plane) {
 	require.EqualValues(t, 4, report.Deleted)
 	require.Len(t, all(t, r), 6)
 	require.Equal(t, 1, held.completed)
+}
+
+// numbered is a scope whose holder never learns that it has lost it.
+type numbered struct {
+	*scope
+	at      fence
+	checked func() // is called after each Check
+}
+
+func (n numbered) fence() fence { return n.at }
+
+func (n numbered) Check() error {
+	defer n.checked()
+	return n.scope.Check()
+}
+
+func collectAfterASuccessor(t *testing.T, p *plane) {
+	r := newFileRig(t)
+	for i := range 3 {
+		put(t, r, fmt.Appendf(nil, "garbage %d", i))
+	}
+	r.pass(DefaultGrace)
+	collect := func(s Store, at fence, checked func()) (Report, error) {
+		c, err := NewCollector(CollectorConfig{Store: s, DB: p.db, Grace: MinGrace, Begin: func(context.Context) (Scope, error) {
+			return numbered{unlimited(), at, checked}, nil
+		}})
+		require.NoError(t, err)
+		return c.Collect(t.Context(), false)
+	}
+	checks := 0
+	report, err := collect(r, fence{1, 7}, func() {
+		if checks++; checks == len(markSQL)+1 { // it has chosen its garbage, and is paused before the first deletion
+			_, err := collect(newFileRig(t), fence{1, 9}, func() {}) // in an empty store, so that the garbage stays
+			require.NoError(t, err)
+		}
+	})
+	require.ErrorIs(t, err, cluster.ErrFenced)
+	require.EqualValues(t, 1, report.Garbage)
+	require.Len(t, all(t, r), 3)
+
+	_, err = collect(r, fence{1, 8}, func() {})
+	require.ErrorIs(t, err, cluster.ErrFenced, "an earlier epoch cannot begin either")
+	report, err = collect(r, fence{2, 1}, func() {})
+	require.NoError(t, err, "the generation counts before the epoch")
+	require.EqualValues(t, 3, report.Deleted)
 }
 
 func collectFailures(t *testing.T, p *plane) {

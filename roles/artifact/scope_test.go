@@ -39,6 +39,7 @@ func TestAbandonedCollectionIsTakenOver(t *testing.T) {
 	held, err := begin(t.Context())
 	require.NoError(t, err)
 	require.NoError(t, held.Check())
+	require.Equal(t, fence{int64(b.View().Generation), int64(b.View().Epoch)}, held.(fenced).fence())
 	_, err = begin(t.Context())
 	require.ErrorIs(t, err, exclusive.ErrHeld, "also by this very process")
 	require.NoError(t, held.Complete(t.Context()))

@@ -5,6 +5,7 @@ package service
 import (
 	"context"
 	"io"
+	"net/http"
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
@@ -30,6 +31,8 @@ type Options struct {
 	// Before is called before a rollout's phase is stored, and with "" before its receipt is. It may block, as a
 	// stopped process does.
 	Before func(environment string, phase model.Phase)
+	// Authority replaces the connection to the ACME authority.
+	Authority http.RoundTripper
 }
 
 // ModuleConfig is what the subsystem uses besides its host.
@@ -89,13 +92,14 @@ func New(host module.Host, cfg ModuleConfig) (m module.Module, coordinated Coord
 	if cfg.Before == nil {
 		cfg.Before = func(string, model.Phase) {}
 	}
-	authority, err := authorityTransport(cfg.ACME)
-	if err != nil {
-		return m, coordinated, err
+	if cfg.Authority == nil {
+		if cfg.Authority, err = authorityTransport(cfg.ACME); err != nil {
+			return m, coordinated, err
+		}
 	}
 	certificates := issuer.New(issuer.Config{
 		Store: host.Store, Vault: cfg.Vault, View: view, Bus: host.Bus, Logger: host.Logger,
-		Email: cfg.ACME.Email, Directory: cfg.ACME.Directory, Transport: authority,
+		Email: cfg.ACME.Email, Directory: cfg.ACME.Directory, Transport: cfg.Authority,
 	})
 	links := gateway.New(gateway.Config{Store: host.Store, Files: releases.Files, Vault: cfg.Vault, View: view, Bus: host.Bus, Node: host.Self.Node, Peers: host.Endpoint, Logger: host.Logger})
 	rollouts := coordinator.New(coordinator.Config{

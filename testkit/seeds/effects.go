@@ -20,10 +20,14 @@ const (
 	Compacted      Kind = "snapshot taken"
 	Installed      Kind = "snapshot installed" // over the log of a follower, or on a new node
 	Interrupted    Kind = "hand-over failed"   // amid it
+	TaskRun        Kind = "task run"
+	Notified       Kind = "notification delivered"
 )
 
 // often lists the effects that five short seeds have, too.
-func often() []Kind { return []Kind{Takeover, Refusal, UnknownOutcome, Election, LedEarly, Compacted} }
+func often() []Kind {
+	return []Kind{Takeover, Refusal, UnknownOutcome, Election, LedEarly, Compacted, TaskRun, Notified}
+}
 
 // Effects lists all.
 func Effects() []Kind { return append(often(), Installed, Interrupted) }

@@ -30,6 +30,7 @@ import (
 	"github.com/forgeyard/forgeyard/testkit/bubble"
 	"github.com/forgeyard/forgeyard/testkit/channels"
 	"github.com/forgeyard/forgeyard/testkit/history"
+	"github.com/forgeyard/forgeyard/testkit/internal/application"
 	"github.com/forgeyard/forgeyard/testkit/internal/dbclock"
 	"github.com/forgeyard/forgeyard/testkit/internal/pushes"
 	"github.com/forgeyard/forgeyard/testkit/internal/rollouts"
@@ -50,6 +51,7 @@ const (
 	deployEvery  = time.Second     // between two deployments
 	pushEvery    = 8 * time.Second // between two pushes; each costs real time, in git
 	rolloutEvery = 8 * time.Second
+	roundEvery   = 4 * time.Second // between two rounds of the application: secret, certificate, gate and task
 
 	// Log entries from one snapshot to the next, and those that stay behind it:
 	// who was away for some seconds, or is new, is sent a snapshot.
@@ -77,6 +79,7 @@ type world struct {
 	deploys  *targets.Traffic
 	pushes   *pushes.Traffic
 	rollouts *rollouts.Traffic
+	app      *application.Traffic
 	locks    *locks
 	replicas *replicas
 	grants   linear.Recorder
@@ -108,9 +111,10 @@ func Run(t *testing.T, s Schedule, total *Tally) {
 	require.NoError(t, err)
 	require.NoError(t, history.Install(ctx, super))
 	require.NoError(t, super.Close(ctx))
-	began := time.Now()
+	began, app := time.Now(), application.New(t, t.TempDir())
 	synctest.Test(t, func(t *testing.T) {
 		w := open(t, s, dir)
+		w.app = app
 		t.Cleanup(func() {
 			for kind, n := range w.tally.Counts() {
 				total.Add(kind, n)
@@ -154,6 +158,7 @@ func open(t testing.TB, s Schedule, dir string) *world {
 			w.locks.halt()
 			w.deploys.Wait()
 			w.rollouts.Wait()
+			w.app.Wait()
 		}
 		w.side.Wait()
 		w.releases.Wait()
@@ -191,14 +196,16 @@ func (w *world) begin(db *pgtest.Database) {
 	w.deploys = targets.Start(w.ctx, func(n int) *http.Client { return w.node(n).Client() }, deployEvery)
 	hosts := []*hosttest.Host{w.fleet.StartHost("web1"), w.fleet.StartHost("web2")}
 	w.rollouts = rollouts.Start(w.ctx, func(n int) *http.Client { return w.node(n).Client() }, hosts, rolloutEvery)
+	w.app.Start(w.ctx, func(n int) *http.Client { return w.node(n).Client() }, hosts, roundEvery)
 }
 
-// configure makes snapshots as often as some seconds of traffic allow, and prepares releases, deployments and builds.
+// configure makes snapshots as often as some seconds of traffic allow, and prepares releases, deployments, builds and the application.
 func (w *world) configure(cfg *config.Config) {
 	cfg.Cluster.Snapshots.Entries = compactAfter
 	w.releases.Configure(cfg)
 	targets.Configure(cfg)
 	w.pushes.Configure(cfg)
+	w.app.Configure(cfg)
 }
 
 // outside puts the harness between a new incarnation and the world.
@@ -212,6 +219,7 @@ func (w *world) outside(n *bubble.Node, out *daemon.Outside) {
 	out.Logger = slog.New(overheard{out.Logger.Handler(), &listener{tally: w.tally}})
 	out.Scheduler.LeaseTTL = leaseTTL
 	w.releases.Equip(out)
+	w.app.Equip(out)
 }
 
 // process names the current incarnation of a node.

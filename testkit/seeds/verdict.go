@@ -58,6 +58,7 @@ func (w *world) recover() {
 	})
 	w.await("the last push is built", workBound, func() bool { return w.pushes.Stop(w.ctx, w.super) })
 	w.await("all hosts serve what is live", workBound, func() bool { return w.rollouts.Stop(w.ctx, w.super) })
+	w.await("the application is at rest", workBound, func() bool { return w.app.Stop(w.ctx, w.super) })
 	answered := make(chan struct{})
 	go func() { // ends with answered; a client asks until w.ctx ends
 		for i := range daemons {
@@ -152,7 +153,11 @@ func (w *world) judge() {
 		require.NoError(w.t, err, "builds")
 		live, err := rollouts.Verdict(ctx, c)
 		require.NoError(w.t, err, "rollouts")
-		w.t.Logf("seed %d: %d promotions, targets %v, %d builds, %d live rollouts", w.schedule.Seed, published, deployed, builds, live)
+		did, err := w.app.Verdict(ctx, c)
+		require.NoError(w.t, err, "the application")
+		w.tally.Add(TaskRun, did.Tasks)
+		w.tally.Add(Notified, did.Notifications)
+		w.t.Logf("seed %d: %d promotions, targets %v, %d builds, %d live rollouts, %+v", w.schedule.Seed, published, deployed, builds, live, did)
 	})
 
 	compared, differ := w.replicas.verdict()

@@ -36,6 +36,15 @@ type Daemon struct {
 
 // Post sends a body, or a document as JSON. out may be nil.
 func (d Daemon) Post(ctx context.Context, path string, in, out any) error {
+	return d.ask(ctx, http.MethodPost, path, in, out)
+}
+
+// Get reads a document.
+func (d Daemon) Get(ctx context.Context, path string, out any) error {
+	return d.ask(ctx, http.MethodGet, path, []byte(nil), out)
+}
+
+func (d Daemon) ask(ctx context.Context, method, path string, in, out any) error {
 	ctx, cancel := context.WithTimeout(ctx, 10*time.Second)
 	defer cancel()
 	media := "application/octet-stream"
@@ -44,7 +53,7 @@ func (d Daemon) Post(ctx context.Context, path string, in, out any) error {
 		media = "application/json"
 		body, _ = json.Marshal(in) // a request of the API
 	}
-	r, err := http.NewRequestWithContext(ctx, http.MethodPost, d.URL+path, bytes.NewReader(body))
+	r, err := http.NewRequestWithContext(ctx, method, d.URL+path, bytes.NewReader(body))
 	if err != nil {
 		return err
 	}
@@ -56,7 +65,7 @@ func (d Daemon) Post(ctx context.Context, path string, in, out any) error {
 	defer answer.Body.Close()
 	switch text, err := io.ReadAll(answer.Body); {
 	case err != nil || answer.StatusCode >= 300:
-		return errors.Join(err, fmt.Errorf("POST %s: %s: %s", path, answer.Status, text))
+		return errors.Join(err, fmt.Errorf("%s %s: %s: %s", method, path, answer.Status, text))
 	case out != nil:
 		return json.Unmarshal(text, out)
 	}
@@ -123,7 +132,7 @@ func (t *Traffic) Stop(ctx context.Context, c *pgx.Conn) (settled bool) {
 	var live string
 	err := c.QueryRow(ctx, `
 		SELECT r.version FROM forge.environments e JOIN forge.rollouts r ON r.id = e.live
-		 WHERE NOT EXISTS (SELECT FROM forge.rollouts WHERE finished_at IS NULL)`).Scan(&live)
+		 WHERE e.name = $1 AND NOT EXISTS (SELECT FROM forge.rollouts WHERE environment = $1 AND finished_at IS NULL)`, Environment).Scan(&live)
 	return err == nil && !slices.ContainsFunc(t.hosts, func(h *hosttest.Host) bool {
 		_, version := h.Request(Environment)
 		return version != live

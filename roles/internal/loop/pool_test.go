@@ -1,0 +1,93 @@
+// The pool: a panic backs off as an error does, and neither holds up another key.
+
+package loop
+
+import (
+	"context"
+	"errors"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/forgeyard/forgeyard/actors"
+)
+
+func TestFailingKeysBackOff(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		p, starts := newPool[string](actors.Entry{}, NewWake()), map[string]int{}
+		defer p.close()
+		work := map[string]Work{
+			"panics":   func(_, _ context.Context) error { panic("always") },
+			"fails":    func(_, _ context.Context) error { return errors.New("always") },
+			"succeeds": func(_, _ context.Context) error { return nil },
+		}
+		steps := func(n int) {
+			clear(starts)
+			for range n {
+				p.reap()
+				for key, w := range work {
+					if p.Start(t.Context(), key, w) {
+						starts[key]++
+					}
+				}
+				<-time.After(time.Second)
+			}
+		}
+		steps(120)
+		require.Equal(t, 120, starts["succeeds"])
+		require.Equal(t, starts["fails"], starts["panics"])
+		require.InDelta(t, 10, starts["panics"], 2)
+
+		t.Log("one success ends the backoff")
+		work["panics"] = work["succeeds"]
+		steps(32)
+		work["panics"] = work["fails"]
+		steps(5)
+		require.Equal(t, 3, starts["panics"])
+
+		t.Log("keys whose work has gone away are forgotten")
+		clear(work)
+		steps(int((maxBackoff+forgetAfter)/time.Second) + 2)
+		require.Empty(t, p.workers)
+	})
+}
+
+func TestInterruptedWorkDoesNotBackOff(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		wake := NewWake()
+		p := newPool[int](actors.Entry{}, wake)
+		defer p.close()
+		var transactions error
+		require.True(t, p.Start(t.Context(), 1, func(ctx, calls context.Context) error {
+			<-calls.Done()
+			transactions = ctx.Err()
+			return calls.Err()
+		}))
+		nothing := func(_, _ context.Context) error { return nil }
+		require.False(t, p.Start(t.Context(), 1, nothing))
+		require.Equal(t, 1, p.Running())
+		p.Interrupt(1)
+		<-wake.C()
+		require.NoError(t, transactions)
+		p.reap()
+		require.True(t, p.Start(t.Context(), 1, nothing))
+	})
+}
+
+// The release coordinator relies on this: what it offers first for a key must not lose its turn to a later offer.
+func TestPauseDoesNotEndWithinAStep(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		p := newPool[int](actors.Entry{}, NewWake())
+		defer p.close()
+		fail := func(_, _ context.Context) error { return errors.New("always") }
+		p.Start(t.Context(), 1, fail)
+		synctest.Wait()
+		p.reap()
+		<-time.After(time.Minute)
+		require.False(t, p.Start(t.Context(), 1, fail))
+		p.reap()
+		require.True(t, p.Start(t.Context(), 1, fail))
+	})
+}
