@@ -51,7 +51,7 @@ tutorial:
 	@.ci/ensure-program python3 python3
 
 programs: git tutorial
-	@echo "These tests need PgBouncer, Chromium, nginx, systemd, Podman, BusyBox, promtool, axe-core, MinIO and Gitea. What is missing is installed now."
+	@echo "These tests need PgBouncer, Chromium, nginx, systemd, Podman, Docker, BusyBox, promtool, axe-core, MinIO and Gitea. What is missing is installed now."
 	@.ci/ensure-program pgbouncer pgbouncer
 	@.ci/ensure-program chromium chromium fonts-dejavu-core
 	@.ci/ensure-program certutil libnss3-tools
@@ -61,6 +61,12 @@ programs: git tutorial
 	@.ci/ensure-program podman podman
 	@.ci/ensure-program runc runc
 	@.ci/ensure-program slirp4netns slirp4netns
+	@.ci/ensure-program newuidmap uidmap
+	@.ci/ensure-program /usr/lib/podman/netavark netavark
+	@.ci/ensure-program /usr/lib/podman/aardvark-dns aardvark-dns
+	@.ci/ensure-program dockerd docker.io
+	@.ci/ensure-program ip iproute2
+	@.ci/ensure-program iptables iptables
 	@.ci/ensure-program busybox busybox-static
 	@.ci/ensure-program skopeo skopeo
 	@.ci/ensure-program docker-registry docker-registry

@@ -42,7 +42,9 @@ type Options struct {
 
 	// HTTPPort and HTTPSPort are where hosts serve domains; both 0: at 80 and 443.
 	HTTPPort, HTTPSPort uint16
-	ACME                string // the setting acme, as config text
+	ACME                string   // the setting acme, as config text
+	KeeperFlags         []string // further flags of every keeper
+	KeeperEnv           []string // further environment of every keeper
 
 	Forges    []string // more entries of source.forges, as config text
 	Receivers []string // entries of notify.receivers, as config text

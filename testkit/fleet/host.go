@@ -34,6 +34,7 @@ type HostProcess struct {
 	host *Host
 	name string
 	args []string
+	env  []string
 
 	mu   sync.Mutex
 	proc *Process
@@ -55,6 +56,7 @@ func (f *Fleet) newHost(i int) (*Host, error) {
 		endpoints = append(endpoints, front.String())
 	}
 	h.Keeper = &HostProcess{host: h, name: "keeper", args: []string{"host", "keep", "--dir", h.Dir(), "--name", name, "--bind", h.Address.String()}}
+	h.Keeper.args, h.Keeper.env = append(h.Keeper.args, f.opts.KeeperFlags...), f.opts.KeeperEnv
 	if f.opts.HTTPSPort != 0 {
 		h.Keeper.args = append(h.Keeper.args, fmt.Sprint("--http-port=", f.opts.HTTPPort), fmt.Sprint("--https-port=", f.opts.HTTPSPort))
 	}
@@ -128,7 +130,7 @@ func (p *HostProcess) Start() error {
 	if p.proc != nil && p.proc.Running() {
 		return fmt.Errorf("%s already runs (pid %d)", name, p.proc.PID())
 	}
-	proc, err := StartProcess(name, opts.Binary, p.args, opts.Env, p.host.dir, p.LogFile())
+	proc, err := StartProcess(name, opts.Binary, p.args, slices.Concat(opts.Env, p.env), p.host.dir, p.LogFile())
 	if err == nil {
 		p.proc = proc
 	}

@@ -9,11 +9,13 @@ import (
 	"testing"
 
 	"github.com/stretchr/testify/require"
+
+	"github.com/forgeyard/forgeyard/testkit/sample"
 )
 
 func TestDeployHost(t *testing.T) {
 	if os.Geteuid() != 0 {
-		t.Skip("the keeper's unit runs as root")
+		sample.Unavailable(t, "the keeper's unit runs as root")
 	}
 	s := newSite(t)
 	s.run("forgeyard init --host 10.0.0.11 --deploy-host 10.0.0.31 --cas file:///mnt/shared/forgeyard" + adminURL)

@@ -16,6 +16,16 @@ func Long(t *testing.T) {
 	}
 }
 
+// Unavailable ends a test that needs root or a program which this machine lacks. The test is skipped, except under
+// CI=true, where it fails, so that continuous integration cannot pass without it.
+func Unavailable(t testing.TB, why string) {
+	t.Helper()
+	if os.Getenv("CI") == "true" {
+		t.Fatal(why)
+	}
+	t.Skip(why)
+}
+
 // Of returns all cases, or under -short only the first.
 func Of[T any](cases ...T) []T {
 	if testing.Short() {

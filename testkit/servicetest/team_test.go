@@ -6,6 +6,7 @@ package servicetest
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"encoding/json"
 	"fmt"
@@ -71,7 +72,7 @@ func newTeam(t testing.TB, opts fleet.Options, more string) *team {
 	require.NoError(t, err)
 	t.Cleanup(func() { require.NoError(t, os.RemoveAll(dir)) })
 	m := &team{t: t, dir: dir}
-	opts.Dir, opts.Binary, opts.Hosts, opts.Agents = dir, scenario.Binary(t), 3, 1
+	opts.Dir, opts.Binary, opts.Hosts, opts.Agents = dir, scenario.Binary(t), cmp.Or(opts.Hosts, 3), 1
 	m.Fleet, err = fleet.Start(t.Context(), opts)
 	require.NoError(t, err)
 	t.Cleanup(func() { require.NoError(t, m.Stop(context.Background())) })

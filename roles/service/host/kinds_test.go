@@ -22,6 +22,7 @@ import (
 	"github.com/forgeyard/forgeyard/roles/service/host"
 	"github.com/forgeyard/forgeyard/roles/service/internal/wire"
 	"github.com/forgeyard/forgeyard/roles/service/model"
+	"github.com/forgeyard/forgeyard/testkit/sample"
 )
 
 func (m *machine) read(elem ...string) string {
@@ -109,7 +110,7 @@ func TestFilesAreActivatedAndMovedBack(t *testing.T) {
 
 func TestEachEnvironmentHasItsOwnUser(t *testing.T) {
 	if os.Geteuid() != 0 {
-		t.Skip("only root can change the user")
+		sample.Unavailable(t, "only root can change the user")
 	}
 	t.Parallel()
 	m := newMachine(t)
@@ -142,7 +143,7 @@ func TestCandidateFillsTheDisk(t *testing.T) {
 	t.Parallel()
 	m := newMachine(t)
 	if err := syscall.Mount("tmpfs", m.dir, "tmpfs", 0, "size=70m"); err != nil {
-		t.Skipf("no small file system can be mounted: %v", err)
+		sample.Unavailable(t, "no small file system can be mounted: "+err.Error())
 	}
 	t.Cleanup(func() { require.NoError(t, syscall.Unmount(m.dir, syscall.MNT_DETACH)) })
 	m.startKeeper()

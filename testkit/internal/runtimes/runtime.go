@@ -1,0 +1,128 @@
+// A runtime as a test sees it inside its namespaces.
+
+package runtimes
+
+import (
+	"context"
+	"fmt"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/forgeyard/forgeyard/testkit/fleet"
+)
+
+// BaseImage has BusyBox in /bin, and neither ENTRYPOINT nor CMD. Every Runtime that Each passes has it.
+const BaseImage = "localhost/base:test"
+
+const (
+	dockerLog = "dockerd.log"
+	patience  = 2 * time.Minute
+)
+
+// Runtime is a runtime that answers. The agents and keepers that the test starts use it without flags.
+type Runtime struct {
+	Kind
+	// Env has the variables that select this runtime's store. The first store needs none.
+	Env []string
+
+	dir        string
+	engineArgs []string
+	engine     *fleet.Process // dockerd
+}
+
+func start(t testing.TB, kind Kind) *Runtime {
+	r := &Runtime{Kind: kind, dir: os.Getenv("FORGEYARD_TEST_RUNTIME_DIR")}
+	t.Setenv("FORGEYARD_CONTAINER_RUNTIME", kind.Program())
+	if kind == Docker {
+		r.engineArgs = []string{"--data-root", filepath.Join(r.dir, "docker")}
+		r.StartEngine(t)
+	}
+	r.ImportBase(t, "")
+	return r
+}
+
+// SecondStore returns the same runtime with an empty store, as another machine would have. Its Env selects it.
+func (r *Runtime) SecondStore(t testing.TB) *Runtime {
+	dir, err := os.MkdirTemp("", "store") // removed with the namespaces' folder, because it has mounts and other users' files
+	require.NoError(t, err)
+	second := &Runtime{Kind: r.Kind, dir: dir}
+	if r.Kind == Docker {
+		second.Env = []string{"DOCKER_HOST=unix://" + dir + "/docker.sock"}
+		// Two engines cannot share a bridge or the rules of iptables.
+		r.Sh(t, "ip link add second type bridge; ip address add 10.213.0.1/24 dev second; ip link set second up")
+		second.engineArgs = strings.Fields(fmt.Sprintf(
+			"--data-root %s/root --exec-root %[1]s/run --pidfile %[1]s/pid --host unix://%[1]s/docker.sock --bridge second --iptables=false", dir))
+		second.StartEngine(t)
+		return second
+	}
+	conf := filepath.Join(dir, "storage.conf")
+	text := fmt.Appendf(nil, "[storage]\ndriver = \"overlay\"\ngraphroot = \"%s/root\"\nrunroot = \"%[1]s/run\"\n", dir)
+	require.NoError(t, os.WriteFile(conf, text, 0o644))
+	second.Env = []string{"CONTAINERS_STORAGE_CONF=" + conf}
+	return second
+}
+
+// StartEngine starts Docker's engine, and returns when it answers.
+func (r *Runtime) StartEngine(t testing.TB) {
+	t.Helper()
+	var err error
+	r.engine, err = fleet.StartProcess("dockerd", "dockerd", r.engineArgs, nil, "/", filepath.Join(r.dir, dockerLog))
+	require.NoError(t, err)
+	for began := time.Now(); r.command("docker ps").Run() != nil; <-time.After(50 * time.Millisecond) {
+		require.True(t, r.engine.Running() && time.Since(began) < patience, "dockerd does not answer")
+	}
+}
+
+// StopEngine stops Docker's engine, as systemctl stop does.
+func (r *Runtime) StopEngine(t testing.TB) {
+	ctx, cancel := context.WithTimeout(t.Context(), patience)
+	defer cancel()
+	require.NoError(t, r.engine.Stop(ctx))
+}
+
+func (r *Runtime) command(script string) *exec.Cmd {
+	cmd := exec.Command("sh", "-ec", script)
+	cmd.Dir, cmd.Env = "/", append(append(os.Environ(), r.Env...), "RUNTIME="+r.Program())
+	return cmd
+}
+
+// Sh runs a script in which $RUNTIME is podman or docker, and returns its trimmed output.
+func (r *Runtime) Sh(t testing.TB, script string) string {
+	t.Helper()
+	var stderr strings.Builder
+	cmd := r.command(script)
+	cmd.Stderr = &stderr
+	out, err := cmd.Output()
+	require.NoError(t, err, "%s\n%s%s", script, out, &stderr)
+	return strings.TrimSpace(string(out))
+}
+
+// ImportBase makes BaseImage. more is a script that adds files to its root folder.
+func (r *Runtime) ImportBase(t testing.TB, more string) {
+	t.Helper()
+	r.Sh(t, fmt.Sprintf(`cd %s; mkdir bin; mkdir -m 1777 tmp; cp "$(command -v busybox)" bin
+		for name in $(busybox --list); do [ -e "bin/$name" ] || ln -s busybox "bin/$name"; done
+		%s
+		tar --owner 0 --group 0 -c * | $RUNTIME import -c 'ENV PATH=/bin' - %s`, t.TempDir(), more, BaseImage))
+}
+
+// Build builds an image from BaseImage and more lines of a Dockerfile, and returns the path of its archive.
+func (r *Runtime) Build(t testing.TB, name, lines string) (archive string) {
+	t.Helper()
+	dir := t.TempDir()
+	require.NoError(t, os.WriteFile(filepath.Join(dir, "Dockerfile"), []byte("FROM "+BaseImage+"\n"+lines+"\n"), 0o644))
+	r.Sh(t, fmt.Sprintf("cd %s; $RUNTIME build --quiet --network none -t %s .; $RUNTIME save -o image %[2]s", dir, name))
+	return filepath.Join(dir, "image")
+}
+
+// Containers lists the names of all containers, running or not.
+func (r *Runtime) Containers(t testing.TB) []string {
+	t.Helper()
+	return strings.Fields(r.Sh(t, "$RUNTIME ps --all --format '{{.Names}}'"))
+}

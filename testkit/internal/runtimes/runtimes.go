@@ -1,0 +1,143 @@
+// Package runtimes runs a test once with each container runtime: Podman as root, rootless Podman, and Docker Engine.
+//
+// Each run is a new process of the test binary, in network, mount and process namespaces of its own. There the runtime
+// has its usual paths, so agents, keepers and jobs find it without settings, and nothing is left on the machine.
+// The network has only loopback, so the test must start its own servers, as fleet.Start does.
+package runtimes
+
+import (
+	_ "embed"
+	"flag"
+	"fmt"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"regexp"
+	"runtime"
+	"strings"
+	"syscall"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/forgeyard/forgeyard/testkit/internal/product"
+	"github.com/forgeyard/forgeyard/testkit/sample"
+)
+
+// Kind is a runtime, and the name of its subtest.
+type Kind string
+
+// The runtimes.
+const (
+	Podman         Kind = "podman"
+	RootlessPodman Kind = "rootless"
+	Docker         Kind = "docker"
+)
+
+// Program returns podman or docker.
+func (k Kind) Program() string {
+	if k == Docker {
+		return "docker"
+	}
+	return "podman"
+}
+
+func (k Kind) needs() []string {
+	common := []string{"unshare", "setpriv", "ip", "iptables", "runc", "busybox", k.Program()}
+	return append(common, map[Kind][]string{RootlessPodman: {"newuidmap", "slirp4netns"}, Docker: {"dockerd"}}[k]...)
+}
+
+// kindVariable tells the new process that it is inside the namespaces.
+const kindVariable = "FORGEYARD_TEST_RUNTIME"
+
+//go:embed enter.sh
+var enterScript string
+
+// Each runs test as a parallel subtest for each of kinds; none means all three. It must be all that its caller does,
+// because the caller runs again in each new process. test may call t.Setenv.
+func Each(t *testing.T, test func(*testing.T, *Runtime), kinds ...Kind) {
+	for _, kind := range orAll(kinds) {
+		t.Run(string(kind), func(t *testing.T) {
+			if os.Getenv(kindVariable) != "" {
+				test(t, start(t, kind))
+				return
+			}
+			t.Parallel()
+			out := runInside(t, kind, "-test.v", "-test.run", only(t, "test.run"))
+			require.Contains(t, out, "--- PASS: "+t.Name()+" ")
+			t.Log("\n" + out)
+		})
+	}
+}
+
+// EachBenchmark is Each for a benchmark that runs once. The metrics that it reports are passed on.
+func EachBenchmark(b *testing.B, benchmark func(*testing.B, *Runtime), kinds ...Kind) {
+	for _, kind := range orAll(kinds) {
+		b.Run(string(kind), func(b *testing.B) {
+			if os.Getenv(kindVariable) != "" {
+				benchmark(b, start(b, kind))
+				return
+			}
+			out := runInside(b, kind, "-test.v", "-test.run", "^$", "-test.benchtime", "1x", "-test.bench", only(b, "test.bench"))
+			result := regexp.MustCompile(`(?m)^` + regexp.QuoteMeta(b.Name()) + `\S*\s+1\s+(.*)$`).FindStringSubmatch(out)
+			require.NotNil(b, result, out)
+			for fields := strings.Fields(result[1]); len(fields) >= 2; fields = fields[2:] {
+				var value float64
+				_, err := fmt.Sscan(fields[0], &value)
+				require.NoError(b, err)
+				b.ReportMetric(value, fields[1])
+			}
+			if testing.Verbose() {
+				b.Log("\n" + out)
+			}
+		})
+	}
+}
+
+func orAll(kinds []Kind) []Kind {
+	if len(kinds) == 0 {
+		return []Kind{Podman, RootlessPodman, Docker}
+	}
+	return kinds
+}
+
+// only returns the pattern that selects t, and those of its subtests that the user's flag selects.
+func only(t testing.TB, flagName string) string {
+	levels := strings.Split(t.Name(), "/")
+	for i, name := range levels {
+		levels[i] = "^" + regexp.QuoteMeta(name) + "$"
+	}
+	if asked := strings.Split(flag.Lookup(flagName).Value.String(), "/"); len(asked) > len(levels) {
+		levels = append(levels, asked[len(levels):]...)
+	}
+	return strings.Join(levels, "/")
+}
+
+// runInside runs the test binary in new namespaces, and returns its output.
+func runInside(t testing.TB, kind Kind, args ...string) string {
+	if os.Geteuid() != 0 {
+		sample.Unavailable(t, "only root can make the namespaces for "+string(kind))
+	}
+	for _, program := range kind.needs() {
+		if _, err := exec.LookPath(program); err != nil {
+			sample.Unavailable(t, program+" is missing; make programs installs it")
+		}
+	}
+	dir, err := os.MkdirTemp("", "fy") // short enough for sockets
+	require.NoError(t, err)
+	defer func() { require.NoError(t, os.RemoveAll(dir)) }()
+	self, err := os.Executable()
+	require.NoError(t, err)
+	unshare := []string{"--net", "--mount", "--pid", "--mount-proc", "--kill-child", "sh", "-ec", enterScript, "enter", dir, product.Binary(t), self}
+	cmd := exec.CommandContext(t.Context(), "unshare", append(unshare, args...)...)
+	cmd.Env = append(os.Environ(), kindVariable+"="+string(kind))
+	cmd.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL}
+	runtime.LockOSThread() // Pdeathsig fires when the thread that forked ends
+	defer runtime.UnlockOSThread()
+	out, err := cmd.CombinedOutput()
+	if err != nil {
+		engineLog, _ := os.ReadFile(filepath.Join(dir, dockerLog)) // only Docker has one
+		t.Fatalf("%v\n%s\n%s", err, out, engineLog[max(0, len(engineLog)-2000):])
+	}
+	return string(out)
+}
