@@ -77,10 +77,10 @@ func TestEachRuntime(t *testing.T) {
 
 		if rt.Kind == runtimes.Docker {
 			t.Log("doctor warns once a trusted agent is on the machine of the agent")
-			_, report := m.try("doctor")
+			_, report := m.try("cluster", "doctor")
 			require.NotContains(t, report, "FY-SVC-029")
 			m.run("agents", "trust", m.Agents()[0].Name+"-trusted")
-			_, report = m.try("doctor")
+			_, report = m.try("cluster", "doctor")
 			require.Contains(t, report, "FY-SVC-029")
 
 			t.Log("the engine is stopped and started")

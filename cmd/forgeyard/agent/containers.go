@@ -7,6 +7,9 @@ import (
 	"context"
 	"errors"
 	"os"
+	"os/user"
+	"slices"
+	"strconv"
 	"strings"
 
 	"github.com/spf13/cobra"
@@ -36,6 +39,7 @@ func (c *containerFlags) declare(cmd *cobra.Command) {
 // apply checks that the runtime answers, so that an agent never takes jobs that it cannot run.
 func (c *containerFlags) apply(ctx context.Context, cfg *runner.AgentConfig, p runner.Process) (err error) {
 	runtime := strings.Fields(cmp.Or(c.runtime, os.Getenv(runtimeEnv)))
+	cfg.DockerAccess = inDockerGroup()
 	switch {
 	case c.only && c.defaultImage == "":
 		return errors.New("--containers-only needs --default-image IMAGE, in which jobs run that name no image")
@@ -52,8 +56,19 @@ func (c *containerFlags) apply(ctx context.Context, cfg *runner.AgentConfig, p r
 	if cfg.Containers, err = runner.NewContainers(ctx, p, runtime, strings.Fields(cmp.Or(c.args, os.Getenv(argsEnv)))); err != nil {
 		return err
 	}
+	cfg.DockerAccess = cfg.DockerAccess || cfg.Containers.UsesRootDocker()
 	for _, warning := range cfg.Containers.Warnings() {
 		cfg.Logger.Warn(warning)
 	}
 	return nil
+}
+
+// inDockerGroup reports whether this process may use Docker's socket through its group. Its jobs then may, too.
+func inDockerGroup() bool {
+	docker, err := user.LookupGroup("docker")
+	if err != nil {
+		return false // the machine has no Docker
+	}
+	groups, _ := os.Getgroups() // it does not fail on Linux
+	return slices.ContainsFunc(groups, func(id int) bool { return strconv.Itoa(id) == docker.Gid })
 }

@@ -24,7 +24,12 @@ const (
 	FeatureCacheTimes = "forgeyard:cache-times" // no job asks for it: a cache does not make a changed file look built
 	FeatureContainers = "forgeyard:containers"  // the agent has Podman or Docker
 	FeatureServices   = "forgeyard:services"    // and starts the services of jobs
+	FeatureDocker     = "forgeyard:docker"      // no job asks for it: jobs can reach an engine of Docker that is root
 )
+
+var featureLabels = []string{
+	FeatureOutputs, FeatureSecrets, FeatureStoredSecrets, FeatureCaches, FeatureCacheTimes, FeatureBases, FeatureContainers, FeatureServices, FeatureDocker,
+}
 
 // The reserved variables. Each holds names, separated by commas. No step sees them.
 const (
@@ -125,7 +130,7 @@ func SplitExtras(env map[string]string) (own map[string]string, x Extras) {
 func SplitFeatures(labels []string) (own, features []string) {
 	own = labels[:0:0]
 	for _, l := range labels {
-		if l == FeatureOutputs || l == FeatureSecrets || l == FeatureStoredSecrets || l == FeatureCaches || l == FeatureCacheTimes || l == FeatureBases || l == FeatureContainers || l == FeatureServices || strings.HasPrefix(l, "@") {
+		if slices.Contains(featureLabels, l) || strings.HasPrefix(l, "@") {
 			features = append(features, l)
 		} else {
 			own = append(own, l)

@@ -261,7 +261,7 @@ func (h *HostPlan) planUnits(units []setup.Unit, changed map[setup.Unit]bool) {
 const renewWithin = 30 * 24 * time.Hour
 
 func (in Installer) notesOn(host string) []string {
-	notes := []string{}
+	notes := append([]string{}, in.DockerNotes(host)...)
 	for _, path := range in.Overrides(host) {
 		notes = append(notes, path+" was edited, so it no longer follows the fleet's description; delete it to have it generated")
 	}

@@ -18,6 +18,10 @@ func (f Fleet) agentFlag(host, name string) (value string, given bool) {
 		text, _ := os.ReadFile(unit) // Overrides has read it
 		args = strings.Fields(strings.ReplaceAll(string(text), `"`, ""))
 	}
+	return lastFlag(args, name)
+}
+
+func lastFlag(args []string, name string) (value string, given bool) {
 	for i, arg := range args {
 		if flag, own, joined := strings.Cut(arg, "="); flag == name {
 			if value, given = own, true; !joined && i+1 < len(args) {

@@ -60,12 +60,13 @@ func (f Fleet) Of(r Role) []string {
 func (f Fleet) Has(host string, r Role) bool { return slices.Contains(f.Of(r), host) }
 
 type description struct {
-	Daemons     []string            `yaml:"daemons"`
-	Agents      []string            `yaml:"agents"`
-	Trusted     []string            `yaml:"trusted_agents"`
-	DeployHosts []string            `yaml:"deploy_hosts"`
-	AgentFlags  map[string][]string `yaml:"agent_flags"`
-	KeeperFlags []string            `yaml:"keeper_flags"`
+	Daemons      []string            `yaml:"daemons"`
+	Agents       []string            `yaml:"agents"`
+	Trusted      []string            `yaml:"trusted_agents"`
+	DeployHosts  []string            `yaml:"deploy_hosts"`
+	AgentFlags   map[string][]string `yaml:"agent_flags"`
+	KeeperFlags  []string            `yaml:"keeper_flags"`
+	DockerAccess []string            `yaml:"docker_access"`
 }
 
 func descriptionFile(dir string) string { return filepath.Join(dir, "fleet.yaml") }
@@ -113,7 +114,9 @@ func (f *Fleet) readDescription() error {
 		if wrong := (*yaml.TypeError)(nil); !errors.As(err, &wrong) {
 			return errFolder.Because("%v", yamlsyntax.Explain(file, text, err))
 		}
-		cause := strings.NewReplacer("yaml: ", "", "unmarshal errors:\n  ", "", " in type setup.description", "; it has daemons, agents, trusted_agents, deploy_hosts, agent_flags and keeper_flags", "into []string", "into a list").Replace(err.Error())
+		const fields = "; it has daemons, agents, trusted_agents, deploy_hosts, agent_flags, keeper_flags and docker_access"
+		cause := strings.NewReplacer("yaml: ", "", "unmarshal errors:\n  ", "", " in type setup.description", fields,
+			"into []string", "into a list").Replace(err.Error())
 		if bytes.ContainsRune(text, '\u00a0') {
 			cause += "; the file has a no-break space (U+00A0), which YAML does not take for a space"
 		}
@@ -126,12 +129,16 @@ func (f *Fleet) readDescription() error {
 		return errFolder.Because("%s lists no daemons", file)
 	}
 	for host := range d.AgentFlags {
-		trusted, suffixed := strings.CutSuffix(host, trustedSuffix)
-		if host != "all" && !slices.Contains(d.Agents, host) && !(suffixed && slices.Contains(d.Trusted, trusted)) {
+		if host != "all" && !d.namesAgent(host) {
 			return errFolder.Because("%s: agent_flags names %q, which is neither all nor one of agents", file, host)
 		}
 	}
-	f.TrustedAgents, f.KeeperFlags = d.Trusted, d.KeeperFlags
+	for _, agent := range d.DockerAccess {
+		if !d.namesAgent(agent) {
+			return errFolder.Because("%s: docker_access names %q, which is no agent", file, agent).Hinted("write HOST for one of agents, or HOST-trusted")
+		}
+	}
+	f.TrustedAgents, f.KeeperFlags, f.dockerAccess = d.Trusted, d.KeeperFlags, d.DockerAccess
 	f.Hosts, f.Agents, f.DeployHosts, f.agentFlags = d.Daemons, d.Agents, d.DeployHosts, d.AgentFlags
 	return nil
 }
@@ -195,6 +202,8 @@ func (f Fleet) Forget(host string) error {
 			list := valueOf(top, string(r), yaml.SequenceNode)
 			list.Content = slices.DeleteFunc(list.Content, func(n *yaml.Node) bool { return strings.Trim(n.Value, " []") == host })
 		}
+		access := valueOf(top, "docker_access", yaml.SequenceNode)
+		access.Content = slices.DeleteFunc(access.Content, func(n *yaml.Node) bool { return n.Value == host || n.Value == host+trustedSuffix })
 		flags := valueOf(top, "agent_flags", yaml.MappingNode)
 		for i := 0; i+1 < len(flags.Content); i += 2 {
 			if strings.TrimSuffix(flags.Content[i].Value, trustedSuffix) == host || flags.Content[i].Value == host {

@@ -45,7 +45,8 @@ type page struct {
 	Trusted       bool
 	Units         []Unit
 	AgentFlags    []string
-	Store         string // the directory of a file:// artifact store
+	Docker        dockerUse // of the agent whose unit is rendered
+	Store         string    // the directory of a file:// artifact store
 }
 
 func (f Fleet) page(host string) page {
@@ -63,6 +64,7 @@ func (f Fleet) page(host string) page {
 		}
 	}
 	p.AgentFlags = slices.Concat(f.agentFlags["all"], f.agentFlags[host])
+	p.Docker = f.dockerUseOf(host, Agent)
 	return p
 }
 

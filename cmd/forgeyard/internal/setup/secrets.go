@@ -147,7 +147,7 @@ func (f Fleet) trustedUnit(p page) []byte {
 			}
 		}
 	}
-	p.AgentFlags = flags
+	p.AgentFlags, p.Docker = flags, f.dockerUseOf(p.Host, TrustedAgent)
 	other := strings.NewReplacer(Agent.user(), TrustedAgent.user(), "Forgeyard agent", "Forgeyard trusted agent")
 	return []byte(other.Replace(string(render(string(AgentUnit), p))))
 }

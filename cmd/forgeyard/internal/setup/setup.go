@@ -50,8 +50,9 @@ type Fleet struct {
 
 	TrustedAgents []string // machines that run a second agent for stored secrets
 
-	KeeperFlags []string
-	agentFlags  map[string][]string // by host, or for "all"
+	KeeperFlags  []string
+	agentFlags   map[string][]string // by host, or for "all"
+	dockerAccess []string            // agents, by their agentKey
 }
 
 // Result says what was written.

@@ -40,6 +40,8 @@ type AgentConfig struct {
 	Disk       int64 // most bytes that what one attempt is given unpacks to; 0 means 10 GiB, as Limits.Disk
 	// Containers runs the jobs that name an image; nil means that the agent takes none.
 	Containers *executor.Containers
+	// DockerAccess says that jobs can become root through Docker. Doctor warns if that exposes anything.
+	DockerAccess bool
 	// DefaultImage is the image of jobs that name none. With it, no job runs outside a container.
 	DefaultImage string
 	// CacheSpace limits the total bytes in Dir of caches that no job holds; 0 means 10 GiB, and a negative
@@ -171,7 +173,11 @@ func advertised(cfg AgentConfig) ([]string, error) {
 			labels = append(labels, model.FeatureServices)
 		}
 	}
-	for _, feature := range []string{model.FeatureOutputs, model.FeatureCaches, model.FeatureStoredSecrets, model.FeatureCacheTimes, model.FeatureBases} {
+	features := []string{model.FeatureOutputs, model.FeatureCaches, model.FeatureStoredSecrets, model.FeatureCacheTimes, model.FeatureBases}
+	if cfg.DockerAccess {
+		features = append(features, model.FeatureDocker)
+	}
+	for _, feature := range features {
 		if len(labels) == model.MaxLabels {
 			cfg.Logger.Warn("this agent has the most labels possible, so it takes no job that needs a further feature", "feature", feature, "labels", len(labels))
 			continue

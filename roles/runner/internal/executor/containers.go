@@ -56,6 +56,9 @@ func NewContainers(ctx context.Context, p Process, runtime, runArgs []string) (*
 // Warnings says what the runtime lacks on this machine, although jobs can run.
 func (c *Containers) Warnings() []string { return c.runtime.Warnings() }
 
+// UsesRootDocker reports whether the runtime is an engine of Docker that runs as root.
+func (c *Containers) UsesRootDocker() bool { return c.runtime.Docker() && !c.runtime.Rootless() }
+
 // Run runs the steps as Process does, and returns when the container is removed.
 func (c *Containers) Run(ctx context.Context, t Task, output io.Writer) Exit {
 	if !model.ValidImage(t.Image) { // the runtime might take it for an option or a file

@@ -13,3 +13,6 @@ agent_flags:
 
 # Flags of forgeyard host keep, such as [--trusted-proxies, "private,100.64.0.0/10"].
 keeper_flags: []
+
+# The agents that may use Docker, as HOST or HOST-trusted. Their jobs can become root on that machine.
+docker_access: []

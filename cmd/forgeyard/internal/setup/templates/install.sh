@@ -110,24 +110,40 @@ fi
 account forgeyard
 for path in /etc/forgeyard /etc/forgeyard/token-keys /var/lib/forgeyard /var/lib/forgeyard/identity; do directory forgeyard "$root$path"; done
 {{- end}}
+{{- if .NeedsDockerGroup}}
+[ -n "$root$certificates" ] || getent group docker >/dev/null || fail "docker_access names this host, which has no group docker; install Docker first"
+{{- end}}
+{{- if or .Agent .Trusted}}
+# Without root, Podman needs subordinate ids to unpack images. Any job may run podman build, whatever its agent's flags are.
+subordinate() { # USER
+	[ -z "$root$certificates" ] || return 0
+	added=
+	for kind in uid gid; do
+		touch /etc/sub$kind
+		grep -q "^$1:" /etc/sub$kind && continue
+		first=$(awk -F : 'BEGIN { free = 100000 } $2 + $3 > free { free = $2 + $3 } END { printf "%.0f", free }' /etc/sub$kind)
+		usermod --add-sub${kind}s "$first-$((first + 65535))" "$1" && added=yes || echo "$1 has no subordinate ids, so Podman cannot unpack most images"
+	done
+	# A Podman that has run before keeps the ids that it had then.
+	[ -z "$added" ] || [ ! -e "/var/lib/$1/.local/share/containers" ] ||
+		echo "$1 has new subordinate ids; while it runs no job, run as that user: podman system migrate"
+	! command -v podman >/dev/null || command -v newuidmap >/dev/null || echo "Podman needs newuidmap; install the package uidmap"
+}
+{{- end}}
 {{- if .Trusted}}
 account forgeyard-trusted
+subordinate forgeyard-trusted
 for path in /etc/forgeyard-trusted /var/lib/forgeyard-trusted; do directory forgeyard-trusted "$root$path"; done
 {{- end}}
 {{- if .Agent}}
 account forgeyard-agent
+subordinate forgeyard-agent
 for path in /etc/forgeyard-agent /var/lib/forgeyard-agent; do directory forgeyard-agent "$root$path"; done
+{{- end}}
 {{- range .PodmanUsers}}
-# Without root, Podman needs subordinate ids to unpack images, and a user bus and delegated controllers to enforce limits.
+# Without root, Podman needs a user bus and delegated controllers to enforce limits.
 if [ -z "$root$certificates" ]; then
-	agent=$(id -u {{.}}) added=
-	for kind in uid gid; do
-		touch /etc/sub$kind
-		grep -q '^{{.}}:' /etc/sub$kind && continue
-		first=$(awk -F : 'BEGIN { free = 100000 } $2 + $3 > free { free = $2 + $3 } END { printf "%.0f", free }' /etc/sub$kind)
-		usermod --add-sub${kind}s "$first-$((first + 65535))" {{.}}
-		added=yes
-	done
+	agent=$(id -u {{.}})
 	mkdir -p /etc/systemd/system/{{.}}.service.d "/etc/systemd/system/user@$agent.service.d"
 	# A job can start processes through the user bus, so the user's manager hides other users' processes too.
 	printf '[Service]\nDelegate=cpu cpuset io memory pids\nProtectProc=invisible\n' >"$work/delegate"
@@ -137,13 +153,8 @@ if [ -z "$root$certificates" ]; then
 	put root 644 "$work/podman" /etc/systemd/system/{{.}}.service.d/podman.conf
 	systemctl daemon-reload
 	loginctl enable-linger {{.}} || echo "the user {{.}} cannot linger, so Podman may enforce no limit"
-	# A Podman that has run before keeps the ids that it had then.
-	[ -z "$added" ] || [ ! -e /var/lib/{{.}}/.local/share/containers ] ||
-		echo "{{.}} has new subordinate ids; while it runs no job, run as that user: podman system migrate"
-	command -v newuidmap >/dev/null || echo "Podman needs newuidmap; install the package uidmap"
 	[ -e /usr/lib/systemd/user/dbus.socket ] || echo "Podman needs a user bus to enforce limits; install the package dbus-user-session"
 fi
-{{- end}}
 {{- end}}
 {{- if .DeployHost}}
 account forgeyard-host

@@ -6,6 +6,7 @@ package api
 
 import (
 	"context"
+	"log/slog"
 	"net/http"
 
 	"github.com/jackc/pgx/v5"
@@ -27,6 +28,7 @@ type API struct {
 	View     func() cluster.View
 	Bus      *events.Bus
 	Releases record.Releases
+	Logger   *slog.Logger
 	Runnable bool         // this daemon's configuration has the DeploymentCoordinator
 	ACME     bool         // it has an account too
 	Vault    *vault.Vault // nil: no certificate can be stored

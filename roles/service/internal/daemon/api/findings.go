@@ -123,7 +123,7 @@ func (a API) Findings(ctx context.Context) (found []health.Finding) {
 			found = append(found, f)
 		}
 	}
-	return found
+	return append(found, a.dockerFindings(ctx)...)
 }
 
 var (

@@ -1,0 +1,72 @@
+// Which agents may use Docker's engine. That access is root on the machine, so only docker_access in fleet.yaml grants it.
+
+package setup
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+)
+
+// agentKey is how fleet.yaml names one of a host's agents.
+func agentKey(host string, r Role) string {
+	if r == TrustedAgent {
+		return host + trustedSuffix
+	}
+	return host
+}
+
+// namesAgent reports whether key is the agentKey of an agent of the description.
+func (d description) namesAgent(key string) bool {
+	host, suffixed := strings.CutSuffix(key, trustedSuffix)
+	return slices.Contains(d.Agents, key) || suffixed && slices.Contains(d.Trusted, host)
+}
+
+// dockerUse is what one agent has to do with Docker.
+type dockerUse struct {
+	Access  bool // docker_access lists it
+	Runtime bool // its flags name Docker as the container runtime
+}
+
+func (f Fleet) dockerUseOf(host string, r Role) dockerUse {
+	if !f.Has(host, r) {
+		return dockerUse{}
+	}
+	runtime, _ := f.agentFlag(host, "--container-runtime")
+	if own, given := f.agentFlags[agentKey(host, r)]; given && r == TrustedAgent {
+		runtime, _ = lastFlag(own, "--container-runtime")
+	}
+	program, _, _ := strings.Cut(runtime, " ")
+	return dockerUse{Access: slices.Contains(f.dockerAccess, agentKey(host, r)), Runtime: strings.HasSuffix(program, "docker")}
+}
+
+// NeedsDockerGroup reports whether a unit of the host joins the group docker.
+func (p page) NeedsDockerGroup() bool {
+	return p.dockerUseOf(p.Host, Agent).Access || p.dockerUseOf(p.Host, TrustedAgent).Access
+}
+
+// DockerNotes says which of a host's agents are root there through Docker, which cannot reach it, and what is exposed.
+func (f Fleet) DockerNotes(host string) (notes []string) {
+	for _, r := range []Role{Agent, TrustedAgent} {
+		switch use := f.dockerUseOf(host, r); {
+		case use.Access:
+			notes = append(notes, fmt.Sprintf("docker_access lets %s use Docker, so its jobs can become root on this machine", r.user()))
+		case use.Runtime:
+			notes = append(notes, fmt.Sprintf("%s has --container-runtime docker, and does not start without access to Docker. "+
+				"That access is root on this machine; to grant it, add %s to docker_access in fleet.yaml", r.user(), agentKey(host, r)))
+		}
+	}
+	if f.dockerUseOf(host, Agent) == (dockerUse{}) {
+		return notes
+	}
+	for _, other := range []struct {
+		role    Role
+		exposed string
+	}{{TrustedAgent, "the trusted agent's secrets and releases"}, {DeployHost, "the services of this deploy host"}} {
+		if f.Has(host, other.role) {
+			notes = append(notes, "warning: through Docker, a job of any branch or pull request can reach "+other.exposed+
+				"; move the agent to another machine, or use Podman")
+		}
+	}
+	return notes
+}
