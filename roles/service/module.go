@@ -108,7 +108,7 @@ func New(host module.Host, cfg ModuleConfig) (m module.Module, coordinated Coord
 	coordinated = Coordinated{loops: append(rollouts.Loops(), certificates.Loop()), reconcile: rollouts.Reconcile}
 	routes := api.API{
 		Store: host.Store, View: view, Bus: host.Bus, Releases: releases, Runnable: cfg.Runnable, Logger: host.Logger,
-		ReadLog: links.Logs, CheckSecrets: links.CheckSecrets, Stream: links.Stream,
+		ReadLog: links.Logs, CheckSecrets: links.CheckSecrets, Stream: links.Stream, Transfer: links.Transfer,
 	}
 	routes.ACME, routes.Vault = cfg.ACME.Directory != "", cfg.Vault
 	return module.Module{

@@ -38,6 +38,8 @@ func askEnvironments(w *world) {
 	task := must(c.RunTask(ctx, "", name, "tidy"))(w)
 	w.Await("the task ends", func() bool { return must(c.Command(ctx, name, task.ID))(w).State == model.CommandSucceeded })
 	exec := must(c.Exec(ctx, "", name, model.ExecRequest{Run: []string{"true"}, Input: true}))(w)
+	w.ok(c.WriteCommandInput(ctx, name, exec.ID, 0, []byte("x")))
+	w.ok(c.ReadCommandOutput(ctx, name, exec.ID, 0, func(model.Chunk) error { return nil }))
 	w.ok(c.SendCommandInput(ctx, name, exec.ID, model.CommandInput{Data: []byte("x"), Close: true}))
 	w.Await("the exec ends", func() bool { return must(c.CommandOutput(ctx, name, exec.ID, 0))(w).Ended != nil })
 	w.ok(c.Commands(ctx, name, "", client.Page{Limit: 1}))

@@ -106,6 +106,11 @@ func (m *Masker) pass(n int) error {
 	if n == 0 {
 		return nil
 	}
+	if m.covered == 0 && !slices.ContainsFunc(m.secrets, func(s []byte) bool { return bytes.Contains(m.held, s) }) { // as in almost all output
+		_, err := m.w.Write(m.held[:n])
+		m.held, m.masking = append(m.held[:0], m.held[n:]...), false
+		return err
+	}
 	ends := make([]int32, n) // of the longest secret that starts at each byte
 	for _, s := range m.secrets {
 		for from := 0; from < n; from++ {

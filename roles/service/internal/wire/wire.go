@@ -19,6 +19,8 @@ type Opening struct {
 	Link *Hello `json:"link,omitempty"`
 	// Fetch: the daemon answers with a FetchAnswer, then with raw frames of the file's bytes, and closes the stream.
 	Fetch *Fetch `json:"fetch,omitempty"`
+	// Transfer is the id from a ToHost. The daemon answers with a Transfer, and raw frames follow in both directions.
+	Transfer string `json:"transfer,omitempty"`
 }
 
 // Hello opens a link. The host's name is the id in its certificate.
@@ -47,6 +49,8 @@ type ToHost struct {
 	Logs     *LogRequest `json:"logs,omitempty"`
 	// Forget names an environment that has no order for this host any more. A host that has left it deletes its state.
 	Forget string `json:"forget,omitempty"`
+	// Transfer asks the link to open a stream with this id.
+	Transfer string `json:"transfer,omitempty"`
 }
 
 // FromHost is a frame of a link.

@@ -5,9 +5,7 @@ package servicecmd
 import (
 	"cmp"
 	"context"
-	"errors"
 	"fmt"
-	"io"
 	"net/http"
 	"os"
 	"os/signal"
@@ -141,22 +139,24 @@ func retry(ctx context.Context, call func() (done bool, err error)) error {
 func (s session) copyOutput(ctx context.Context) (model.Command, error) {
 	var out model.CommandOutput
 	var dropped bool
+	var fast transfers
 	err := retry(ctx, func() (bool, error) {
 		next, err := s.api.CommandOutput(ctx, s.Environment, s.ID, out.Next)
 		if err != nil {
 			return false, err
 		}
 		out, dropped = next, dropped || next.Dropped
+		size := 0
 		for _, chunk := range out.Chunks {
-			to := s.IO.Out
-			if chunk.Stderr {
-				to = s.IO.Err
-			}
-			if _, err := to.Write(chunk.Data); err != nil {
+			if err := s.write(chunk); err != nil {
 				return false, err
 			}
+			size += len(chunk.Data)
 		}
-		return out.Ended != nil, nil
+		if size >= worthTransfer && out.Ended == nil {
+			out.Next, err = s.transferOutput(ctx, &fast, out.Next)
+		}
+		return out.Ended != nil, err
 	})
 	switch {
 	case err != nil:
@@ -175,18 +175,13 @@ func (s session) send(ctx context.Context, in model.CommandInput) error {
 	})
 }
 
-func (s session) sendInput(ctx context.Context, leave func(error)) {
-	buffer := make([]byte, model.MaxCommandData)
-	for in := (model.CommandInput{}); !in.Close; in.Offset += int64(len(in.Data)) {
-		n, err := s.IO.In.Read(buffer)
-		if in.Data, in.Close = buffer[:n], errors.Is(err, io.EOF); err == nil || in.Close {
-			err = s.send(ctx, in)
-		}
-		if err != nil {
-			leave(err)
-			return
-		}
+func (s session) write(chunk model.Chunk) error {
+	to := s.IO.Out
+	if chunk.Stderr {
+		to = s.IO.Err
 	}
+	_, err := to.Write(chunk.Data)
+	return err
 }
 
 func (s session) sendSignals(ctx context.Context, interrupts, resized <-chan os.Signal, leave func(error)) {

@@ -6,6 +6,7 @@ package api
 
 import (
 	"context"
+	"io"
 	"log/slog"
 	"net/http"
 
@@ -34,6 +35,8 @@ type API struct {
 	Vault    *vault.Vault // nil: no certificate can be stored
 	ReadLog  func(ctx context.Context, host model.Host, environment string, lines int, after string) model.HostLog
 	Stream   func(ctx context.Context, host model.Host, environment string, r wire.StreamRequest) (wire.StreamAnswer, error)
+	// Transfer calls use with a connection to the keeper.
+	Transfer func(ctx context.Context, host model.Host, t wire.Transfer, use func(keeper io.ReadWriter) error) error
 	// CheckSecrets returns a line for each secret that the host cannot give to the environment.
 	CheckSecrets func(ctx context.Context, host model.Host, environment string, names []string) model.HostLog
 }

@@ -36,7 +36,7 @@ const maxExecs = 16
 func (a API) commandRoutes(environment string) []access.Route {
 	command, doc := environment+"/commands/{id}", access.JSONOf[model.Command]()
 	key := []access.Parameter{access.Header(access.IdempotencyHeader, "A repeated request with this key returns the first command.")}
-	return []access.Route{
+	return append([]access.Route{
 		{Method: http.MethodPost, Pattern: environment + "/exec", Permission: access.EnvExec, Activity: access.Write, Audit: "env.exec", Handler: access.JSON(a.exec),
 			Doc: &access.Doc{Summary: "Run a command with the live revision, on one host", Request: access.JSONOf[model.ExecRequest](), Response: doc, Parameters: key}},
 		{Method: http.MethodPost, Pattern: environment + "/tasks/{task}/run", Permission: access.EnvDeploy, Activity: access.Write, Audit: "env.task", Handler: access.JSON(a.runTask),
@@ -53,7 +53,7 @@ func (a API) commandRoutes(environment string) []access.Route {
 			}}},
 		{Method: http.MethodPost, Pattern: command + "/input", Permission: access.EnvExec, Handler: access.JSON(a.commandInput), // the exec is audited, and each key is not
 			Doc: &access.Doc{Summary: "Send input, a signal or a window size to one's own exec", Request: access.JSONOf[model.CommandInput](), Response: access.JSONOf[model.CommandInputResult]()}},
-	}
+	}, a.transferRoutes(command)...)
 }
 
 const requestCommandSQL = `
@@ -198,16 +198,22 @@ func (a API) showCommand(_ http.ResponseWriter, r *http.Request) (int, model.Com
 	return http.StatusOK, visible(r.Context(), c), err
 }
 
+// ownExec is command for the routes that only the caller of an exec may use.
+func (a API) ownExec(r *http.Request) (model.Command, model.Host, error) {
+	c, host, err := a.command(r)
+	if err == nil && (c.Task != "" || c.RequestedBy != caller(r)) {
+		err = access.ErrDenied.Because("only the caller of an exec has its input and output").Hinted("read its log once it has ended")
+	}
+	return c, host, err
+}
+
 // stream asks the host of the caller's own exec. A host that cannot be reached counts as one that has nothing yet,
 // because the command goes on meanwhile.
 func (a API) stream(r *http.Request, question wire.StreamRequest) (model.Command, wire.StreamAnswer, error) {
 	const pause, limit = 25 * time.Millisecond, 2 * time.Second // a client passes over a daemon that takes 3 s
-	c, host, err := a.command(r)
+	c, host, err := a.ownExec(r)
 	if err != nil {
 		return c, wire.StreamAnswer{}, err
-	}
-	if c.Task != "" || c.RequestedBy != caller(r) {
-		return c, wire.StreamAnswer{}, access.ErrDenied.Because("only the caller of an exec has its input and output").Hinted("read its log once it has ended")
 	}
 	ctx, cancel := context.WithTimeout(r.Context(), limit)
 	defer cancel()

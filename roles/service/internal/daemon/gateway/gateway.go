@@ -50,9 +50,10 @@ type Config struct {
 // Gateway holds the links of the hosts that are connected to this daemon.
 type Gateway struct {
 	Config
-	Traffic Traffic
-	wake    *loop.Wake
-	entry   atomic.Pointer[actors.Entry] // of Run; the links are its workers
+	Traffic   Traffic
+	wake      *loop.Wake
+	entry     atomic.Pointer[actors.Entry] // of Run; the links are its workers
+	transfers sync.Map                     // of awaitedTransfer, by host and id
 
 	mu    sync.Mutex
 	links map[string]*link // by host
@@ -66,6 +67,7 @@ func New(cfg Config) *Gateway {
 	cfg.Bus.Subscribe(events.HostOrders, g.wake.Notify)
 	if cfg.Peers != nil {
 		cfg.Peers.Handle(transport.FamilyControl, methodLogs, g.serveLogs)
+		cfg.Peers.HandleStream(transport.FamilyControl, g.servePeerTransfer)
 	}
 	return g
 }
@@ -117,6 +119,8 @@ func (g *Gateway) Serve(ctx context.Context, from transport.Peer, s *transport.S
 		err = errors.New("hosts need feature version 3")
 	case opening.Fetch != nil:
 		err = g.entry.Load().Protect(func() error { return g.serveFetch(ctx, host, *opening.Fetch, s) })
+	case opening.Transfer != "":
+		err = g.serveTransfer(host, opening.Transfer, s)
 	case opening.Link != nil:
 		worker := g.entry.Load().Worker("host:" + host)
 		defer worker.Remove()

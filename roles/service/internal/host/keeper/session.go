@@ -4,6 +4,7 @@ package keeper
 
 import (
 	"context"
+	"encoding/json"
 	"errors"
 	"net"
 	"sync"
@@ -24,7 +25,7 @@ type server struct {
 	environments *environments
 }
 
-// serve returns when it has handed a download over, or when a session has ended.
+// serve returns when it has handed a download over, or when a session or a transfer has ended.
 func (s server) serve(ctx context.Context, raw net.Conn) {
 	conn := local.NewConn(raw)
 	stop := context.AfterFunc(ctx, func() { _ = conn.Close() })
@@ -33,6 +34,8 @@ func (s server) serve(ctx context.Context, raw net.Conn) {
 	switch {
 	case err == nil && opening.Session:
 		s.serveSession(ctx, conn, opening)
+	case err == nil && opening.Transfer != nil:
+		s.serveTransfer(ctx, conn, opening.Transfer)
 	case err != nil || opening.Download == nil || !s.link.Deliver(*opening.Download, conn):
 		_ = conn.Close()
 	}
@@ -82,6 +85,21 @@ func (s server) answerStream(ctx context.Context, r wire.LogRequest) *wire.LogAn
 		return &wire.LogAnswer{ID: r.ID, Stream: e.tasks.Answer(ctx, *r.Stream)}
 	}
 	return &wire.LogAnswer{ID: r.ID, Stream: &wire.StreamAnswer{Unknown: true}}
+}
+
+func (s server) serveTransfer(ctx context.Context, conn *local.Conn, request json.RawMessage) {
+	defer conn.Close()
+	ctx, cancel := context.WithTimeout(ctx, wire.TransferTimeout)
+	defer cancel()
+	context.AfterFunc(ctx, func() { _ = conn.Close() })
+	var t wire.Transfer
+	err := json.Unmarshal(request, &t)
+	if e := s.environments.find(t.Environment); err == nil && e != nil {
+		err = e.tasks.Transfer(ctx, t, conn)
+	}
+	if err != nil {
+		s.Logger.Debug("a transfer has broken off", "command", t.Command, "err", err)
+	}
 }
 
 func (s server) logs(r wire.LogRequest) *wire.LogAnswer {

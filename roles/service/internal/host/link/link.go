@@ -208,6 +208,7 @@ type envelope struct {
 	Complete bool             `json:"complete,omitempty"`
 	Logs     *wire.LogRequest `json:"logs,omitempty"`
 	Forget   string           `json:"forget,omitempty"`
+	Transfer string           `json:"transfer,omitempty"`
 }
 
 func (s *session) handleDaemon(ctx context.Context, frame []byte) error {
@@ -224,6 +225,8 @@ func (s *session) handleDaemon(ctx context.Context, frame []byte) error {
 	s.complete = s.complete || m.Complete
 	delete(s.orders, m.Forget)
 	switch {
+	case m.Transfer != "":
+		s.tasks.Go(func() { s.transfer(ctx, m.Transfer) })
 	case s.answers:
 		toKeeper(s, json.RawMessage(frame))
 	case m.Logs != nil:

@@ -26,6 +26,8 @@ type Opening struct {
 	Pings bool `json:"pings,omitempty"`
 	// Download answers a Need. The file's bytes follow until the connection ends.
 	Download *Download `json:"download,omitempty"`
+	// Transfer is a wire.Transfer. Its bytes follow in both directions.
+	Transfer json.RawMessage `json:"transfer,omitempty"`
 }
 
 // Download precedes the bytes of a file.

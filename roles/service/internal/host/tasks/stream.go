@@ -18,6 +18,8 @@ import (
 const (
 	streamBuffer = 1 << 20 // bytes in each direction; beyond them the writer waits
 	streamWait   = time.Second
+	// chunkCost is what a chunk takes beside its data, in memory and in JSON, so that many small ones stay bounded too.
+	chunkCost = 64
 	// callerPatience outlasts a failover. After it the caller counts as gone.
 	callerPatience = time.Minute
 )
@@ -33,12 +35,14 @@ type stream struct {
 	heard   time.Time     // from the caller
 	chunks  []model.Chunk
 	first   int64 // the number of chunks[0]
-	size    int
-	ended   bool
-	input   bytes.Buffer
-	taken   int64 // bytes of input so far
-	closed  bool  // the input
-	serial  int   // of the last signal
+	size    int   // of chunks, with chunkCost for each
+	// outputLimit is the size beyond which the command waits. It is raised when the caller begins to use transfers.
+	outputLimit int
+	ended       bool
+	input       bytes.Buffer
+	taken       int64 // bytes of input so far
+	closed      bool  // the input
+	serial      int   // of the last signal
 }
 
 // newStream calls stop if the caller goes away before the end of its input, since the command would then wait for ever,
@@ -46,6 +50,7 @@ type stream struct {
 func newStream(life context.Context, request model.ExecRequest, stop func(error)) *stream {
 	s := &stream{
 		life: life, request: request, controls: make(chan process.Control, 16), changed: make(chan struct{}), heard: time.Now(), closed: !request.Input,
+		outputLimit: streamBuffer,
 	}
 	s.gone = time.AfterFunc(callerPatience, func() {
 		s.mu.Lock()
@@ -124,13 +129,13 @@ func (w streamWriter) Write(p []byte) (int, error) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	for rest := p; len(rest) > 0; {
-		for w.size > streamBuffer {
-			if !w.awaitCaller() && w.size > streamBuffer {
+		for w.size > w.outputLimit {
+			if !w.awaitCaller() && w.size > w.outputLimit {
 				w.forget(w.first + 1)
 			}
 		}
 		n := min(len(rest), model.MaxCommandData)
-		w.chunks, w.size, rest = append(w.chunks, model.Chunk{Data: bytes.Clone(rest[:n]), Stderr: w.stderr}), w.size+n, rest[n:]
+		w.chunks, w.size, rest = append(w.chunks, model.Chunk{Data: bytes.Clone(rest[:n]), Stderr: w.stderr}), w.size+n+chunkCost, rest[n:]
 		w.notify()
 	}
 	return len(p), nil
@@ -139,16 +144,21 @@ func (w streamWriter) Write(p []byte) (int, error) {
 // forget drops the chunks below a number.
 func (s *stream) forget(below int64) {
 	for ; s.first < below && len(s.chunks) > 0; s.first++ {
-		s.size, s.chunks = s.size-len(s.chunks[0].Data), s.chunks[1:]
+		s.size, s.chunks = s.size-len(s.chunks[0].Data)-chunkCost, s.chunks[1:]
+	}
+}
+
+// hear notes that the caller is still there.
+func (s *stream) hear() {
+	if s.heard = time.Now(); !s.ended {
+		s.gone.Reset(callerPatience)
 	}
 }
 
 func (s *stream) answer(ctx context.Context, r wire.StreamRequest) *wire.StreamAnswer {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if s.heard = time.Now(); !s.ended {
-		s.gone.Reset(callerPatience)
-	}
+	s.hear()
 	until := time.Now().Add(streamWait)
 	if r.Input != nil {
 		return &wire.StreamAnswer{Taken: s.take(ctx, *r.Input, until)}
@@ -157,7 +167,6 @@ func (s *stream) answer(ctx context.Context, r wire.StreamRequest) *wire.StreamA
 	s.notify()
 	for len(s.chunks) == 0 && !s.ended && s.await(ctx, until) {
 	}
-	const chunkCost = 64 // of its JSON, so that many small chunks make no large frame
 	n, size := 0, 0
 	for ; n < len(s.chunks) && (n == 0 || size+len(s.chunks[n].Data) <= model.MaxCommandData); n++ {
 		size += len(s.chunks[n].Data) + chunkCost

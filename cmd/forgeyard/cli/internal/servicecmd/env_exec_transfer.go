@@ -1,0 +1,148 @@
+// Moving large amounts of the input and output of env exec. Whatever a transfer has not moved goes the ordinary way.
+
+package servicecmd
+
+import (
+	"context"
+	"errors"
+	"io"
+	"sync"
+	"time"
+
+	"github.com/forgeyard/forgeyard/roles/service/model"
+)
+
+const (
+	// worthTransfer is the amount of data from which a transfer is tried.
+	worthTransfer = 16 << 10
+	// transferPause is how long none is tried after one has failed, as each does in a fleet of an earlier release.
+	transferPause = 5 * time.Second
+)
+
+// transfers decides when to try one, for one direction.
+type transfers struct{ notBefore time.Time }
+
+// try calls move unless transfers are paused. It pauses them if move has failed, or has waited in vain.
+func (t *transfers) try(move func() (moved bool, err error)) (moved bool) {
+	began := time.Now()
+	if began.Before(t.notBefore) {
+		return false
+	}
+	moved, err := move()
+	if err != nil || !moved && time.Since(began) > time.Second/2 {
+		t.notBefore = time.Now().Add(transferPause)
+	}
+	return moved
+}
+
+// transferOutput writes output for as long as much of it comes, and returns the next after. Only writing can fail.
+func (s session) transferOutput(ctx context.Context, t *transfers, after int64) (_ int64, unwritten error) {
+	for more := true; more && unwritten == nil; {
+		more = t.try(func() (_ bool, err error) {
+			size := 0
+			after, err = s.api.ReadCommandOutput(ctx, s.Environment, s.ID, after, func(chunk model.Chunk) error {
+				size, unwritten = size+len(chunk.Data), s.write(chunk)
+				return unwritten
+			})
+			return size >= worthTransfer, err
+		})
+	}
+	return after, unwritten
+}
+
+// readAhead reads standard input while earlier input is being sent.
+type readAhead struct {
+	mu      sync.Mutex
+	changed *sync.Cond
+	data    []byte
+	err     error
+}
+
+func newReadAhead(in io.Reader) *readAhead {
+	r := &readAhead{}
+	r.changed = sync.NewCond(&r.mu)
+	go func() { // a read of standard input cannot be interrupted, so it ends with the process
+		for piece := make([]byte, 4*model.MaxCommandData); r.err == nil; {
+			n, err := in.Read(piece)
+			r.mu.Lock()
+			for len(r.data)+n > model.MaxTransfer {
+				r.changed.Wait()
+			}
+			r.data, r.err = append(r.data, piece[:n]...), err
+			r.changed.Broadcast()
+			r.mu.Unlock()
+		}
+	}()
+	return r
+}
+
+// take waits for input and returns all of it, with the error that follows it.
+func (r *readAhead) take() ([]byte, error) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	for len(r.data) == 0 && r.err == nil {
+		r.changed.Wait()
+	}
+	data := r.data
+	r.data = make([]byte, 0, len(data)) // not the earlier buffer, which a request that has failed may still be reading
+	r.changed.Broadcast()
+	return data, r.err
+}
+
+// inputSender sends a command's input in order.
+type inputSender struct {
+	session
+	transfers transfers
+	offset    int64
+	portion   int // of one transfer; it follows the speed of the connection
+}
+
+func (s session) sendInput(ctx context.Context, leave func(error)) {
+	input, sender := newReadAhead(s.IO.In), inputSender{session: s, portion: model.MaxCommandData}
+	var data []byte
+	var err, ended error
+	for err == nil && ended == nil {
+		data, ended = input.take()
+		err = sender.sendAll(ctx, data)
+	}
+	if err == nil {
+		if err = ended; errors.Is(ended, io.EOF) {
+			err = s.send(ctx, model.CommandInput{Offset: sender.offset, Close: true})
+		}
+	}
+	if err != nil {
+		leave(err)
+	}
+}
+
+func (s *inputSender) sendAll(ctx context.Context, data []byte) error {
+	for len(data) > 0 {
+		n := s.transfer(ctx, data[:min(len(data), s.portion)])
+		if n == 0 {
+			n = min(len(data), model.MaxCommandData)
+			if err := s.send(ctx, model.CommandInput{Offset: s.offset, Data: data[:n]}); err != nil {
+				return err
+			}
+		}
+		s.offset, data = s.offset+int64(n), data[n:]
+	}
+	return nil
+}
+
+// transfer returns how many bytes the command has taken.
+func (s *inputSender) transfer(ctx context.Context, data []byte) (n int) {
+	if len(data) < worthTransfer {
+		return 0
+	}
+	s.transfers.try(func() (bool, error) {
+		began := time.Now()
+		progress, err := s.api.WriteCommandInput(ctx, s.Environment, s.ID, s.offset, data)
+		if n = int(min(max(0, progress.Offset-s.offset), int64(len(data)))); n == len(data) && time.Since(began) < time.Second {
+			s.portion = min(2*s.portion, model.MaxTransfer)
+		} else {
+			s.portion = max(s.portion/2, model.MaxCommandData)
+		}
+		return n > 0, err
+	})
+	return n
+}

@@ -1,0 +1,119 @@
+// Opening a transfer to a host's keeper, through whichever daemon holds that host's link.
+
+package gateway
+
+import (
+	"context"
+	"crypto/rand"
+	"errors"
+	"io"
+	"time"
+
+	"github.com/forgeyard/forgeyard/fsm"
+	"github.com/forgeyard/forgeyard/roles/service/internal/wire"
+	"github.com/forgeyard/forgeyard/roles/service/model"
+	"github.com/forgeyard/forgeyard/transport"
+)
+
+const (
+	// transferOpening is how long a link may take to open a transfer. The link of an earlier build never does.
+	transferOpening = 2 * time.Second
+	// transferPriority lets everything else on a connection go first.
+	transferPriority = 6
+)
+
+// peerTransfer is the first frame of a stream between daemons.
+type peerTransfer struct {
+	Host     string         `json:"host"`
+	Transfer *wire.Transfer `json:"transfer"`
+}
+
+// awaitedTransfer is a transfer whose stream the host has been asked to open.
+type awaitedTransfer struct {
+	opened chan *transport.Stream
+	done   <-chan struct{} // closed when the stream is no longer used
+}
+
+// Transfer calls use with a connection to the keeper, which has been sent t. The connection ends with ctx.
+func (g *Gateway) Transfer(ctx context.Context, host model.Host, t wire.Transfer, use func(keeper io.ReadWriter) error) error {
+	node, err := fsm.ParseNodeID(host.Node)
+	if err != nil {
+		return errNotConnected
+	}
+	if node == g.Node || g.Peers == nil {
+		return g.transferHere(ctx, host.Name, t, use)
+	}
+	opening, cancel := context.WithTimeout(ctx, transferOpening)
+	defer cancel()
+	s, err := g.Peers.OpenStream(opening, node, transport.FamilyControl)
+	if err != nil {
+		return err
+	}
+	defer s.Close()
+	s.SetPriority(transferPriority)
+	if err := write(ctx, s, peerTransfer{Host: host.Name, Transfer: &t}); err != nil {
+		return err
+	}
+	return use(wire.NewByteStream(ctx, s))
+}
+
+// servePeerTransfer relays another daemon's transfer to a host that is connected to this one.
+func (g *Gateway) servePeerTransfer(ctx context.Context, _ transport.Peer, s *transport.Stream) {
+	defer s.Close()
+	ctx, cancel := context.WithTimeout(ctx, wire.TransferTimeout)
+	defer cancel()
+	s.SetPriority(transferPriority)
+	asked, err := read[peerTransfer](ctx, s)
+	if err == nil && asked.Transfer != nil {
+		err = g.transferHere(ctx, asked.Host, *asked.Transfer, func(keeper io.ReadWriter) error {
+			return wire.Relay(wire.NewByteStream(ctx, s), keeper, cancel)
+		})
+	}
+	if err != nil {
+		g.Logger.Debug("a transfer of another daemon has broken off", "host", asked.Host, "err", err)
+	}
+}
+
+func (g *Gateway) transferHere(ctx context.Context, host string, t wire.Transfer, use func(keeper io.ReadWriter) error) error {
+	id, done := rand.Text(), make(chan struct{})
+	defer close(done)
+	awaited := awaitedTransfer{opened: make(chan *transport.Stream), done: done}
+	g.mu.Lock()
+	l := g.links[host]
+	if l != nil {
+		g.transfers.Store(host+" "+id, awaited)
+		defer g.transfers.Delete(host + " " + id)
+		l.send(wire.ToHost{Transfer: id})
+	}
+	g.mu.Unlock()
+	if l == nil {
+		return errNotConnected
+	}
+	select {
+	case s := <-awaited.opened:
+		s.SetPriority(transferPriority)
+		if err := write(ctx, s, t); err != nil {
+			return err
+		}
+		return use(wire.NewByteStream(ctx, s))
+	case <-time.After(transferOpening):
+		return errors.New("the host did not open the transfer in time")
+	case <-ctx.Done():
+		return ctx.Err()
+	}
+}
+
+// serveTransfer hands a host's stream to the transfer that waits for it, and returns when that has ended.
+func (g *Gateway) serveTransfer(host, id string, s *transport.Stream) error {
+	found, ok := g.transfers.LoadAndDelete(host + " " + id)
+	if !ok {
+		return errors.New("no transfer waits for this stream")
+	}
+	awaited := found.(awaitedTransfer)
+	select {
+	case awaited.opened <- s:
+		<-awaited.done
+	case <-awaited.done:
+	}
+	return nil
+}

@@ -1,0 +1,33 @@
+// Connecting a daemon's transfer to the keeper.
+
+package link
+
+import (
+	"context"
+
+	"github.com/forgeyard/forgeyard/roles/service/internal/host/local"
+	"github.com/forgeyard/forgeyard/roles/service/internal/wire"
+)
+
+// transfer relays one transfer. If it breaks off, the caller of `env exec` goes on without it.
+func (s *session) transfer(ctx context.Context, id string) {
+	ctx, cancel := context.WithTimeout(ctx, wire.TransferTimeout)
+	defer cancel()
+	stream, request, _, err := s.open(ctx, downloadPriority, wire.Opening{Transfer: id})
+	if err != nil {
+		s.Logger.Debug("cannot open a transfer", "err", err)
+		return
+	}
+	defer stream.Close()
+	conn, end, err := s.dialKeeper(ctx, local.Opening{Transfer: request})
+	if err == nil {
+		defer end()
+		deadline, _ := ctx.Deadline()
+		if err = conn.SetDeadline(deadline); err == nil {
+			err = wire.Relay(wire.NewByteStream(ctx, stream), conn, cancel)
+		}
+	}
+	if err != nil {
+		s.Logger.Debug("a transfer has broken off", "err", err)
+	}
+}

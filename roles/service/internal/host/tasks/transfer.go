@@ -1,0 +1,96 @@
+// Transfers: the fast way for large amounts of a command's input and output.
+
+package tasks
+
+import (
+	"bufio"
+	"context"
+	"encoding/json"
+	"errors"
+	"io"
+	"time"
+
+	"github.com/forgeyard/forgeyard/roles/service/internal/wire"
+	"github.com/forgeyard/forgeyard/roles/service/model"
+)
+
+const (
+	// transferIdle is the pause in a command's output that ends a transfer.
+	transferIdle = 20 * time.Millisecond
+	pieceSize    = 256 << 10
+)
+
+// Transfer serves a transfer on a connection from the link. It does nothing for a command that it does not know.
+func (s *Set) Transfer(ctx context.Context, t wire.Transfer, conn io.ReadWriter) error {
+	found, ok := s.streams.Load(t.Command)
+	switch {
+	case !ok:
+		return errors.New("no such command runs here")
+	case t.Size > 0:
+		return found.(*stream).receiveInput(ctx, t, conn)
+	}
+	return found.(*stream).sendOutput(ctx, t.After, conn)
+}
+
+// receiveInput gives the command input for as long as it keeps up, and then says how much it has taken.
+func (s *stream) receiveInput(ctx context.Context, t wire.Transfer, conn io.ReadWriter) error {
+	in, piece := io.LimitReader(conn, t.Size), make([]byte, pieceSize)
+	answer, until := wire.Transferred{Offset: t.Offset}, time.Now().Add(streamWait)
+	for taking := true; ; {
+		n, err := in.Read(piece)
+		if taking && n > 0 { // the rest is read all the same, because the caller reads the answer only after sending it
+			s.mu.Lock()
+			s.hear()
+			if taking = s.take(ctx, model.CommandInput{Offset: answer.Offset, Data: piece[:n]}, until); taking {
+				answer.Offset += int64(n)
+			}
+			s.mu.Unlock()
+		}
+		if errors.Is(err, io.EOF) {
+			return json.NewEncoder(conn).Encode(answer)
+		} else if err != nil {
+			return err
+		}
+	}
+}
+
+// sendOutput writes the chunks from a number on, until the buffer is full, the output pauses, or a second has passed.
+// They stay in the buffer until the caller's next request confirms them.
+func (s *stream) sendOutput(ctx context.Context, next int64, conn io.Writer) error {
+	s.mu.Lock()
+	s.hear()
+	s.forget(next)
+	s.outputLimit = model.MaxTransfer
+	s.notify()
+	s.mu.Unlock()
+	out := bufio.NewWriterSize(conn, pieceSize)
+	for until := time.Now().Add(streamWait); time.Now().Before(until); {
+		chunks := s.awaitChunks(ctx, next)
+		if len(chunks) == 0 {
+			break
+		}
+		for _, chunk := range chunks {
+			_, _ = chunk.WriteTo(out) // Flush returns the error
+		}
+		if err := out.Flush(); err != nil {
+			return err
+		}
+		next += int64(len(chunks))
+	}
+	return nil
+}
+
+// awaitChunks returns the chunks from a number on. It returns none if that one was dropped, or does not come at once.
+func (s *stream) awaitChunks(ctx context.Context, from int64) []model.Chunk {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	for until := time.Now().Add(transferIdle); from >= s.first; {
+		if i := from - s.first; i < int64(len(s.chunks)) {
+			return s.chunks[i:]
+		}
+		if s.ended || s.size > s.outputLimit || !s.await(ctx, until) {
+			break
+		}
+	}
+	return nil
+}

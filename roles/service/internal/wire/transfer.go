@@ -1,0 +1,88 @@
+// Transfers: large amounts of a command's input or output, as plain bytes on a stream of their own.
+//
+// A daemon sends a ToHost with a Transfer id. The link opens a stream with that id, reads a Transfer from it, and
+// connects the stream to the keeper. A transfer may break off at any byte, or never begin, as with an earlier link or
+// keeper. That loses nothing, because it uses the same offsets and chunk numbers as a StreamRequest.
+
+package wire
+
+import (
+	"context"
+	"io"
+	"sync"
+	"time"
+
+	"github.com/forgeyard/forgeyard/transport"
+)
+
+// Transfer asks for a command's output, or gives it input.
+type Transfer struct {
+	Environment string `json:"environment"`
+	Command     string `json:"command"`
+	// Size bytes of input follow, which begin at Offset of the whole input. The keeper answers with a Transferred.
+	Size   int64 `json:"size,omitempty"`
+	Offset int64 `json:"offset,omitempty"`
+	// Without Size, the keeper sends the chunks of output from the number After on, as model.Chunk.WriteTo writes them.
+	After int64 `json:"after,omitempty"`
+}
+
+// Transferred says how much of its whole input a command has taken.
+type Transferred struct {
+	Offset int64 `json:"offset"`
+}
+
+// TransferTimeout ends a transfer whose other side has stopped.
+const TransferTimeout = 30 * time.Second
+
+const transferFrame = 256 << 10
+
+// ByteStream is the bytes of a stream's frames. Its reads and writes end with the context that it was made with.
+type ByteStream struct {
+	ctx    context.Context
+	stream *transport.Stream
+	unread []byte
+}
+
+// NewByteStream wraps a stream, which its caller still closes.
+func NewByteStream(ctx context.Context, s *transport.Stream) *ByteStream {
+	return &ByteStream{ctx: ctx, stream: s}
+}
+
+func (b *ByteStream) Read(p []byte) (n int, err error) {
+	for len(b.unread) == 0 {
+		if b.unread, err = b.stream.ReadFrame(b.ctx); err != nil {
+			return 0, err
+		}
+	}
+	n = copy(p, b.unread)
+	b.unread = b.unread[n:]
+	return n, nil
+}
+
+func (b *ByteStream) Write(p []byte) (int, error) {
+	for written := 0; written < len(p); written += transferFrame {
+		if err := b.stream.WriteFrame(b.ctx, p[written:min(len(p), written+transferFrame)]); err != nil {
+			return written, err
+		}
+	}
+	return len(p), nil
+}
+
+// Copy is io.Copy in pieces of the size of a transfer's frames.
+func Copy(to io.Writer, from io.Reader) (int64, error) {
+	return io.CopyBuffer(struct{ io.Writer }{to}, struct{ io.Reader }{from}, make([]byte, transferFrame))
+}
+
+// Relay passes a transfer's input towards the keeper and its answer back. It calls abort, which must make the reads and
+// writes of both sides fail, when the answer has ended or the input has broken off.
+func Relay(caller, keeper io.ReadWriter, abort func()) error {
+	var input sync.WaitGroup
+	defer input.Wait()
+	defer abort()
+	input.Go(func() {
+		_, _ = Copy(keeper, caller) // the caller keeps its side open for as long as it wants the answer
+		abort()
+	})
+	_, err := Copy(caller, keeper)
+	return err
+}
