@@ -43,6 +43,10 @@ func TestDev(t *testing.T) {
 		t.Logf("%-45s %s", line, time.Since(began).Round(10*time.Millisecond))
 	}
 
+	missing := command(t, exe, environment("TMPDIR="+temp), "dev", "crash", "roles/Nobody")
+	require.Equal(t, 1, missing.code)
+	require.Contains(t, missing.stderr, "list the paths with: forgeyard actors")
+
 	for _, step := range [][2]string{
 		{"pause", `paused +\d+ +ok`}, {"resume", `running +\d+ +ok`}, {"partition", `running +\d+ +cut`},
 		{"kill", `dead +- +cut`}, {"heal", `dead +- +ok`}, {"resume", `running +\d+ +ok`},

@@ -51,6 +51,7 @@ func (w *world) recover() {
 	w.await("the role is active", roleBound, func() bool { return w.owners() == 1 })
 	roles := time.Since(healed)
 	w.traffic.stop()
+	w.app.Stop(w.ctx, w.super) // its last round ends while the other traffic does
 	w.await("every promotion has finished", workBound, w.releases.Stop)
 	w.await("all daemons run the last deployment", workBound, func() bool {
 		w.removeStrangers()
