@@ -176,6 +176,24 @@ func TestDrainLastsThroughRestartsAndElections(t *testing.T) {
 	})
 }
 
+func TestRestartedNodeIsNotReadyBeforeItKnowsOfItsDrain(t *testing.T) {
+	operate(t, 3, 1, func(t *testing.T, f *Fleet) {
+		drained := f.except(f.Leader())[0]
+		drained.Stop()
+		f.insist("drain", admin.Request{Node: drained.Name, Force: true}, nil)
+		f.Isolate(drained)
+		require.NoError(t, drained.Start(daemon.Start{}))
+		for range 10 {
+			require.False(t, drained.ready())
+			f.pass(300 * time.Millisecond)
+		}
+		require.True(t, drained.Coordination().View().Initialised(), "it must have a view from its own disk")
+		f.Heal()
+		f.insist("undrain", admin.Request{Node: drained.Name}, nil)
+		f.Await("it is ready", drained.ready)
+	})
+}
+
 func TestObserverServesTheAPIWithoutALog(t *testing.T) {
 	operate(t, 3, 1, func(t *testing.T, f *Fleet) {
 		observer := f.start(true)

@@ -133,7 +133,11 @@ func (n *Node) isServingMember(context.Context) error {
 	if n.cfg.Removal.removed.Load() {
 		return membership.ErrRemoved
 	}
-	if m, _ := n.host.Coordination.View().Member(n.host.Self.Node); m.State == fsm.Draining || m.State == fsm.Leaving {
+	view := n.host.Coordination.View()
+	if view.Confirmed.IsZero() { // what it has read from its own disk may lack its drain
+		return errors.New("no leader has confirmed this node's view since its start")
+	}
+	if m, _ := view.Member(n.host.Self.Node); m.State == fsm.Draining || m.State == fsm.Leaving {
 		return errors.New("this node is " + strings.ToLower(m.State.String()))
 	}
 	return nil
