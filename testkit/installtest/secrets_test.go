@@ -44,10 +44,12 @@ func storeAndRotate(s *site) {
 		}
 	}
 	s.run(env + "echo canary value | forgeyard secret set OTHER --repo acme/shop --endpoint https://10.0.0.13:7480; forgeyard fleet renew --secrets")
-	require.Regexp(s.t, `encrypts +2\n\w+ +decrypts +0\n$`, s.run(env+"forgeyard secret keys"))
+	require.Regexp(s.t, `encrypts +3\n\w+ +decrypts +0\n$`, s.run(env+"forgeyard secret keys"))
 	require.Equal(s.t, "1\n", s.run("sha256sum fleet/secret.keys "+hostKeys+" | cut -c1-64 | sort -u | wc -l"))
 
 	s.t.Log("an old copy of the folder destroys no key")
+	// The install.sh of a release without stored secrets deletes every file of this record that its folder lacks.
+	require.NotContains(s.t, s.run("cat 10.0.0.1?/opt/forgeyard/installed"), "secret.keys")
 	s.refuses("forgeyard fleet apply --dir stale --overwrite", "did not come from this folder")
 	s.run("test ! -e stale/secret.keys; rm -r stale; cp changed.ron fleet/settings.ron")
 

@@ -8,6 +8,7 @@ if [ -e "$home/current" ]; then
 fi
 [ ! -e "$root/var/lib/forgeyard/raft" ] || [ -e "$root/var/lib/forgeyard/first-start.json" ] || echo member
 [ ! -e "$home/owner" ] || echo "owner $(cat "$home/owner")"
+[ ! -e "$home/installed-keys" ] || [ ! -e "$root$(cut -d ' ' -f 2 "$home/installed-keys")" ] || sed 's/^/recorded /' "$home/installed-keys"
 [ ! -e "$home/installed" ] || sed 's/^/recorded /' "$home/installed"
 for path; do
 	[ -e "$root$path" ] || continue

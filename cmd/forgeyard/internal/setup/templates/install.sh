@@ -49,8 +49,14 @@ put() { # OWNER MODE FILE PATH
 	fi || fail "cannot write $4; its directory must belong to $1"
 }
 # The record has the digest of each file as this script has installed it. A file that differs from it was edited here.
-unedited() { cat "$home/installed" released 2>/dev/null | grep -qxF "$(digest "$root$1") $1"; }
+unedited() { cat "$home/installed" "$home/installed-keys" released 2>/dev/null | grep -qxF "$(digest "$root$1") $1"; }
 record() { # PATH [DIGEST]
+	# The keys of secrets have a record of their own: an earlier release deletes what is in the other one and not in its folder.
+	case $1 in */identity/secret.keys)
+		[ -z "${2:-}" ] || { echo "$2 $1" >"$work/installed"; put root 600 "$work/installed" "$home/installed-keys"; }
+		set -- "$1"
+		;;
+	esac
 	{ awk -v path="$1" '$2 != path' "$home/installed"; [ -z "${2:-}" ] || echo "$2 $1"; } >"$work/installed"
 	put root 600 "$work/installed" "$home/installed"
 }
@@ -65,6 +71,8 @@ mkdir -p "$home/outdated" "$root/usr/local/bin" "$root/etc/systemd/system"
 chmod 755 "$home"
 [ -e "$home/owner" ] || put root 644 owner "$home/owner"
 [ -e "$home/installed" ] || put root 600 /dev/null "$home/installed"
+keys=$(awk '$2 ~ /\/identity\/secret.keys$/ { print $2, $1 }' "$home/installed")
+[ -z "$keys" ] || record $keys
 if [ ! -e "$home/current" ]; then
 	put root 755 forgeyard "$home/forgeyard"
 	ln -sfn forgeyard "$home/current"
