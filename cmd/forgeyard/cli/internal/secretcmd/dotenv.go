@@ -70,8 +70,8 @@ func parseDotenv(file string, raw []byte) (dotenv, error) {
 		default:
 			env.values[name] = value
 		}
-		if quote != '\'' && strings.Contains(value, "${") {
-			warn("%s has ${…}, which is stored as it is written", name)
+		if form := expansionIn(text[len(match[0]):len(text)-len(rest)], quote); form != "" {
+			warn("%s has %s, which is stored as it is written; other tools expand it, except in '…'", name, form)
 		}
 		if strings.HasPrefix(value, "“") || strings.HasPrefix(value, "‘") {
 			warn("%s begins with a typographic quote, which is stored as a part of it", name)
@@ -79,6 +79,34 @@ func parseDotenv(file string, raw []byte) (dotenv, error) {
 		line, text = line+strings.Count(strings.TrimSuffix(text[:len(text)-len(rest)], "\n"), "\n"), rest
 	}
 	return env, nil
+}
+
+var (
+	escapedChar = regexp.MustCompile(`\\.`)
+	reference   = regexp.MustCompile(`\$[A-Za-z_{($]`)
+)
+
+// expansionIn names the first thing in a value that a shell, Compose or dotenv would replace; "" if there is none.
+// written is the value as the file has it, with its quotes and its comment.
+func expansionIn(written string, quote byte) string {
+	switch quote {
+	case '\'':
+		return ""
+	case 0:
+		written = comment.ReplaceAllString(written, "")
+	default:
+		_, written, _ = strings.Cut(escapedChar.ReplaceAllString(written, "_"), string(quote))
+		written, _, _ = strings.Cut(written, string(quote))
+	}
+	switch found := reference.FindString(written); found {
+	case "", "$$":
+		return found
+	case "${":
+		return "${…}"
+	case "$(":
+		return "$(…)"
+	}
+	return "$NAME" // the name itself may be a part of a password
 }
 
 // cutValue reads what follows "=", up to and with the end of its last line. quote is 0 for a bare value.

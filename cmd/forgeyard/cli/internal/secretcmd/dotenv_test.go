@@ -45,8 +45,25 @@ func TestDotenv(t *testing.T) {
 			"PEM": "-----BEGIN KEY-----\n# not a comment\nAB+/=\n-----END KEY-----\n",
 		}, env.values)
 		require.Equal(t, []string{
+			".env:2: DATABASE_URL has $$, which is stored as it is written; other tools expand it, except in '…'",
 			".env:14: EMPTY is empty, and was left out", ".env:15: NOTHING is empty, and was left out", ".env:16: COLOUR is given again, and the last one counts",
 		}, env.warnings)
+	}
+}
+
+func TestDotenvWarnsOfWhatOtherToolsExpand(t *testing.T) {
+	for value, form := range map[string]string{
+		`db://$HOST/x`: "$NAME", `"db://$HOST"`: "$NAME", `${HOST:-x}`: "${…}", `$(cat key)`: "$(…)", `pa$$word`: "$$", "\"a\n$B\"": "$NAME", `"a\\$B"`: "$NAME",
+		`'$HOST'`: "", `"\$HOST"`: "", `5$`: "", `a # $HOST`: "", `"a" # "$HOST"`: "",
+	} {
+		env, err := parseDotenv(".env", []byte("A="+value+"\nB=plain"))
+		require.NoError(t, err, value)
+		if form == "" {
+			require.Empty(t, env.warnings, value)
+			continue
+		}
+		require.Len(t, env.warnings, 1, value)
+		require.Contains(t, env.warnings[0], "A has "+form+",", value)
 	}
 }
 
