@@ -156,10 +156,18 @@ func readCertificate(name string, in model.CertificateRequest, now time.Time) (s
 	switch {
 	case len(chain) == 0:
 		return refuse("the chain has no certificate in PEM")
+	case len(chain) < certificatesBegun(in.Chain):
+		return refuse("the chain has a certificate that is cut off or damaged: it begins or ends %d in PEM, and only %d can be read", certificatesBegun(in.Chain), len(chain))
 	case len(keys) == 0:
 		return refuse("the key is no private key in PEM")
 	case strings.Contains(keys[0], "ENCRYPTED"):
 		return refuse("the key has a password; remove it with: openssl pkey -in KEY -out PLAIN")
+	}
+	for i, text := range chain {
+		block, _ := pem.Decode([]byte(text)) // blocksOf has encoded it
+		if _, err := x509.ParseCertificate(block.Bytes); err != nil {
+			return refuse("certificate %d of the chain is damaged: %v", i+1, err)
+		}
 	}
 	for i := range chain {
 		text := chain[i] + strings.Join(slices.Delete(slices.Clone(chain), i, i+1), "") + keys[0]
@@ -176,6 +184,12 @@ func readCertificate(name string, in model.CertificateRequest, now time.Time) (s
 		return text, record.Describe(name, pair.Leaf, pair.Certificate), nil
 	}
 	return refuse("the key belongs to no certificate of the chain")
+}
+
+// certificatesBegun counts the certificates that a text was meant to have. pem.Decode passes over a damaged one without an error.
+func certificatesBegun(text string) int {
+	text = string(userinput.Text([]byte(text)))
+	return max(strings.Count(text, "BEGIN CERTIFICATE-"), strings.Count(text, "END CERTIFICATE-"))
 }
 
 func covers(leaf *x509.Certificate, name string) bool {
