@@ -61,6 +61,7 @@ var layers = slices.Concat([]string{
 	"cluster/trace", "cluster", "cluster/",
 	"actors",
 	"roles/store", "roles/internal", "roles/events", "roles/artifact", "roles/internal/sourcebase", "roles/module", "roles/runner", "roles/service",
+	"roles/internal/outcome",
 }, coordinators, []string{
 	"roles/secret", "roles/client", "cmd/forgeyard/", "migrations/mutant", "testkit", "cmd/forgeyard/dev", "cmd/forgeyard",
 })

@@ -160,6 +160,8 @@ type CAS struct {
 type Retention struct {
 	Runs   time.Duration `ron:"runs" doc:"how long a finished run is kept, with its logs and outputs"`
 	Events time.Duration `ron:"events" doc:"how long events can be read again"`
+	// Releases is 0 unless it is set, because a release may be the only copy of what a team has shipped.
+	Releases time.Duration `ron:"releases" doc:"how long a release is kept that no channel, environment or rollback needs; 0s keeps all"`
 }
 
 // Secrets has the keys under which stored secrets are encrypted. The default is a file that may be absent, so a fleet

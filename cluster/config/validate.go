@@ -288,6 +288,9 @@ func (c *checker) bytes() {
 			c.invalid(d.path, "", "%s is below %s", d.value, d.least)
 		}
 	}
+	if age := c.l.Retention.Releases; age != 0 && age < time.Hour { // a release must outlast its way to a channel
+		c.invalid("retention.releases", "", "%s is below %s; 0s keeps all releases", age, time.Hour)
+	}
 }
 
 func (c *checker) warnings() []string {

@@ -28,6 +28,11 @@ func (c *Client) RemoveSecrets(ctx context.Context, in secret.RemoveRequest) (se
 	return postOnce[secret.Change](ctx, c, v1("secret-removals"), in)
 }
 
+// RevertSecret stores a secret's previous value as its next version.
+func (c *Client) RevertSecret(ctx context.Context, in secret.RevertRequest) (secret.Change, error) {
+	return postOnce[secret.Change](ctx, c, v1("secret-reverts"), in)
+}
+
 // SecretKeys lists the ids of the keys that the answering daemon has, and of those that stored secrets need.
 func (c *Client) SecretKeys(ctx context.Context) (secret.Keys, error) {
 	return get[secret.Keys](ctx, c, v1("secret-keys"), nil)

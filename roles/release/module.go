@@ -29,6 +29,7 @@ type ModuleConfig struct {
 	Runnable    bool                                                             // this daemon's configuration has the role
 	Admit       func(context.Context, model.Intent) (revision string, err error) // as Config.Admit
 	Warn        func(string)                                                     // hears what is unwise in the configuration
+	Retention   time.Duration                                                    // as Config.Retention
 }
 
 // Module opens the publishers, and makes the role and its routes.
@@ -57,7 +58,7 @@ func Module(host module.Host, cfg ModuleConfig) (module.Module, Automation, erro
 	}
 	parts, err := New(Config{
 		Destinations: all, Store: host.Store, Cluster: host.Coordination, Blobs: host.Blobs, Bus: host.Bus, Logger: host.Logger, Now: host.Now,
-		Runnable: cfg.Runnable, Admit: cfg.Admit,
+		Runnable: cfg.Runnable, Admit: cfg.Admit, Retention: cfg.Retention,
 	})
 	parts.Role.Loops = append(parts.Role.Loops, notifier.Loop())
 	return module.Module{

@@ -43,6 +43,8 @@ type Config struct {
 	Admit  func(context.Context, model.Intent) (revision string, err error)
 	Logger *slog.Logger
 	Now    func() time.Time
+	// Retention is the age at which releases that nothing needs are deleted; 0 keeps all.
+	Retention time.Duration
 }
 
 // Parts are what a daemon registers.
@@ -81,7 +83,11 @@ func New(cfg Config) (Parts, error) {
 		DB: cfg.Store, Blobs: cfg.Blobs, Files: files, Publishers: names, View: cfg.Cluster.View, Runnable: cfg.Runnable,
 		Admit: cfg.Admit, Changed: func() { cfg.Bus.Notify(events.Promotions) }, Logger: cfg.Logger,
 	}
-	return Parts{Role: c.Spec(), Collectors: c.Collectors(), Routes: api.Routes(served), Automation: api.NewAutomation(served)}, nil
+	role := c.Spec()
+	if cfg.Retention > 0 {
+		role.Loops = append(role.Loops, c.RetentionLoop(cfg.Retention))
+	}
+	return Parts{Role: role, Collectors: c.Collectors(), Routes: api.Routes(served), Automation: api.NewAutomation(served)}, nil
 }
 
 // Directory returns the publisher of a directory that every daemon reaches under this absolute path.

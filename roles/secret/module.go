@@ -52,6 +52,11 @@ func (s *Secrets) routes() []access.Route {
 			Doc:   &access.Doc{Summary: "Remove secrets", Request: access.JSONOf[model.RemoveRequest](), Response: change},
 		},
 		{
+			Method: http.MethodPost, Pattern: "/v1/secret-reverts", Permission: access.SecretManage, Activity: access.Write, Audit: "secret.revert",
+			Scope: scopeInBody(func(in model.RevertRequest) model.Scope { return in.Scope }), Handler: access.JSON(s.revert),
+			Doc: &access.Doc{Summary: "Bring back a secret's previous value", Request: access.JSONOf[model.RevertRequest](), Response: change},
+		},
+		{
 			Method: http.MethodGet, Pattern: "/v1/secret-keys", Permission: access.ClusterRead, Handler: access.JSON(s.listKeys),
 			Doc: &access.Doc{Summary: "The ids of this daemon's keys for secrets, and of those in use", Response: keys},
 		},

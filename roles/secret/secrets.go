@@ -155,12 +155,19 @@ const scopeExistsSQL = `
 SELECT CASE $1 WHEN 'repository' THEN EXISTS (SELECT FROM forge.repositories WHERE name = $2 AND removed_at IS NULL)
                ELSE EXISTS (SELECT FROM forge.environments WHERE name = $2 AND NOT deleted) END`
 
+// oldKeepersSQL lists the hosts of an environment whose keepers cannot take stored secrets.
+const oldKeepersSQL = `
+SELECT h.name FROM forge.environments e JOIN forge.hosts h ON to_jsonb(h.labels) @> (e.settings->'hosts')
+ WHERE $1 = 'environment' AND e.name = $2 AND NOT e.deleted AND h.last_seen IS NOT NULL AND 'stored-secrets' <> ALL (h.capabilities) ORDER BY 1 LIMIT 10`
+
 // obstacles says why nothing can get the secrets of a scope yet. A scope need not exist, since its first build or rollout begins at once.
 func (s *Secrets) obstacles(ctx context.Context, scope vault.Scope) ([]string, error) {
 	var exists, trusted bool
+	var oldKeepers []string
 	err := s.host.Store.Batch(ctx, func(b *pgx.Batch) {
 		query.Row(b, &exists, scopeExistsSQL, scope.Kind, scope.Name)
 		query.Row(b, &trusted, anyTrustedSQL)
+		query.Column(b, &oldKeepers, oldKeepersSQL, scope.Kind, scope.Name)
 	})
 	warnings := []string{}
 	if !exists {
@@ -168,6 +175,10 @@ func (s *Secrets) obstacles(ctx context.Context, scope vault.Scope) ([]string, e
 	}
 	if scope.Kind == vault.Repository && !trusted {
 		warnings = append(warnings, "no trusted agent exists, so jobs that name a stored secret wait; "+trustFix)
+	}
+	if len(oldKeepers) > 0 {
+		warnings = append(warnings, fmt.Sprintf("the keeper of %s is too old for stored secrets, so deployments and restarts that name one are refused, "+
+			"and a rollback uses that host's files; upgrade it: forgeyard fleet upgrade --restart-keepers", strings.Join(oldKeepers, ", ")))
 	}
 	return warnings, err
 }

@@ -3,30 +3,49 @@
 package servicetest
 
 import (
+	"fmt"
 	"net/http"
 	"testing"
 	"time"
 
 	"github.com/stretchr/testify/require"
 
+	clustermodel "github.com/forgeyard/forgeyard/cluster/model"
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/daemon"
 	release "github.com/forgeyard/forgeyard/roles/release/model"
 	"github.com/forgeyard/forgeyard/roles/service/model"
 	"github.com/forgeyard/forgeyard/testkit/internal/rollouts"
 )
 
-// backUp copies the rows of services. restore puts them back while the only daemon is stopped.
-func (w *world) backUp() (restore func()) {
+// backUp copies the rows of services and their secrets, and more tables. restore puts them back while the only daemon is stopped.
+func (w *world) backUp(more ...string) (restore func()) {
 	sql := `BEGIN; SET LOCAL session_replication_role = replica; ALTER TABLE forge.rollout_receipts DISABLE TRIGGER rollout_receipts_immutable;`
-	for _, table := range []string{"environments", "rollouts", "rollout_receipts", "host_orders", "host_reports"} {
-		w.exec(`CREATE TEMP TABLE saved_` + table + ` AS TABLE forge.` + table)
-		sql += `DELETE FROM forge.` + table + `; INSERT INTO forge.` + table + ` OVERRIDING SYSTEM VALUE TABLE saved_` + table + `;`
+	for _, table := range append([]string{
+		"environments", "rollouts", "rollout_receipts", "host_orders", "host_reports", "watch_failures", "commands", "task_schedules",
+		"secrets", "secret_versions", "domains", "own_certificates", "issuances",
+	}, more...) {
+		w.exec(`DROP TABLE IF EXISTS saved_` + table + `; CREATE TEMP TABLE saved_` + table + ` AS TABLE forge.` + table)
+		var columns string // a generated column takes no value
+		const columnsSQL = `SELECT string_agg(quote_ident(attname), ', ') FROM pg_attribute WHERE attrelid = $1::text::regclass AND attnum > 0 AND attgenerated = ''`
+		require.NoError(w.t, w.sql.QueryRow(w.t.Context(), columnsSQL, "forge."+table).Scan(&columns))
+		sql += fmt.Sprintf(`DELETE FROM forge.%s; INSERT INTO forge.%[1]s (%[2]s) OVERRIDING SYSTEM VALUE SELECT %[2]s FROM saved_%[1]s;`, table, columns)
 	}
 	return func() {
 		w.Nodes[0].Stop()
 		w.exec(sql + `COMMIT`)
 		require.NoError(w.t, w.Nodes[0].Start(daemon.Start{}))
 	}
+}
+
+// recoverDatabase restores a backup under a new generation. The generation is raised first, because a daemon would
+// refuse a real dump until then, and it does not notice these rows.
+func (w *world) recoverDatabase(restore func()) {
+	view := w.via.Coordination().View()
+	in := clustermodel.DatabaseRecoveryRequest{Confirm: view.ClusterID.String()}
+	in.Generation = view.Generation + 1
+	require.NoError(w.t, rollouts.Daemon{Client: w.admin, URL: "http://localhost"}.Post(w.t.Context(), "/v1/cluster/recover/database", in, nil))
+	restore()
+	w.ActiveAbove(role, view.Epoch, w.Nodes...)
 }
 
 func TestRequestFromABackupDowngradesNothing(t *testing.T) {

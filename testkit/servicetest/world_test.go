@@ -52,12 +52,18 @@ type world struct {
 	t        *testing.T
 	sql      *pgx.Conn
 	via      *bubble.Node // the daemon that is asked
+	admin    *http.Client // of the administration socket of the daemon that was started last
 	trap     atomic.Pointer[trap]
 	versions int
 }
 
 // inWorld runs a test on a fleet whose three hosts belong to shop/production. At its end all receipts must be true.
 func inWorld(t *testing.T, daemons int, test func(*testing.T, *world)) {
+	inWorldWith(t, daemons, func(*config.Config) {}, test)
+}
+
+// inWorldWith is inWorld with a change to the configuration of each daemon.
+func inWorldWith(t *testing.T, daemons int, configure func(*config.Config), test func(*testing.T, *world)) {
 	t.Parallel()
 	db, dir := pgtest.New(t), t.TempDir()
 	synctest.Test(t, func(t *testing.T) {
@@ -72,8 +78,12 @@ func inWorld(t *testing.T, daemons int, test func(*testing.T, *world)) {
 			Size: daemons, Seed: 1, Log: io.Discard,
 			Config: func(cfg *config.Config) {
 				cfg.CAS.URL, cfg.Roles = "file://"+filepath.Join(dir, "cas"), []fsm.Role{fsm.SchedulerLeader, fsm.ReleaseCoordinator, role}
+				configure(cfg)
 			},
-			Outside: func(_ *bubble.Node, out *daemon.Outside) { out.Service.Before = w.before },
+			Outside: func(n *bubble.Node, out *daemon.Outside) {
+				out.Service.Before = w.before
+				out.Admin, w.admin = n.AdminSocket()
+			},
 		})
 		w.via = w.Nodes[0]
 		w.ActiveAbove(role, 0, w.Nodes...)

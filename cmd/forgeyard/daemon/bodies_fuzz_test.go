@@ -33,7 +33,7 @@ func bodies() []any {
 		&admin.Request{}, &admin.RevokeRequest{}, &admin.RotateRequest{}, &membership.TrustRequest{},
 		&model.CreateRequest{}, &model.ChannelRequest{}, &model.PromoteRequest{}, &model.DeleteRequest{}, &model.PruneRequest{},
 		&documents.ServiceTokenRequest{}, &documents.LoginRequest{}, &documents.LogoutRequest{}, &documents.SessionRevokeRequest{},
-		&secret.SetRequest{}, &secret.RemoveRequest{}, &secret.TrustRequest{}}
+		&secret.SetRequest{}, &secret.RemoveRequest{}, &secret.RevertRequest{}, &secret.TrustRequest{}}
 }
 
 // A body means one thing or is refused as a bad request, whichever route reads it.

@@ -84,7 +84,7 @@ func (d *Daemon) addRoles(ctx context.Context, host Host, secrets *secret.Secret
 
 	m, releases, err := release.Module(host, release.ModuleConfig{
 		Configured: d.cfg.Release.Publishers, Own: d.out.Release, Runnable: runnable(fsm.ReleaseCoordinator), Admit: admitPromotion, Warn: d.warnOfConfig,
-		Receivers: d.cfg.Notify.Receivers, PublicURL: d.cfg.API.PublicURL, ToReceivers: d.out.Receivers,
+		Receivers: d.cfg.Notify.Receivers, PublicURL: d.cfg.API.PublicURL, ToReceivers: d.out.Receivers, Retention: d.cfg.Retention.Releases,
 	})
 	if err != nil {
 		return err

@@ -97,10 +97,12 @@ INSERT INTO forge.secret_versions VALUES ($1, $2, $3, (SELECT version FROM s), $
 // overtaken is the SQLSTATE of that NULL.
 const overtaken = "23502"
 
-// An older version is kept only while a stored rollout has it. An empty kind stands for every scope.
+// An older version is kept while a stored rollout has it. The one that a user has just replaced stays for a week, so
+// that a mistake can be taken back. An empty kind stands for every scope.
 const pruneSQL = `
 DELETE FROM forge.secret_versions v USING forge.secrets s
  WHERE ($1 = '' OR (s.kind, s.scope) = ($1, $2)) AND (v.kind, v.scope, v.name) = (s.kind, s.scope, s.name) AND (s.removed OR v.version < s.version)
+   AND (s.removed OR s.kind NOT IN ('repository', 'environment') OR v.version < s.version - 1 OR s.set_at < coordination.clock() - interval '7 days')
    AND NOT EXISTS (SELECT FROM forge.rollouts r WHERE v.kind = 'environment' AND r.environment = v.scope AND forge.runs_with(r, v.name, v.version))`
 
 // QueuePrune deletes the values of all scopes that are removed or replaced, and that no stored rollout has.
@@ -181,6 +183,31 @@ func (v *Vault) Remove(ctx context.Context, scope Scope, names []string) (remove
 // Newest returns the values of those of the names that exist.
 func (v *Vault) Newest(ctx context.Context, scope Scope, names []string) (map[string]string, error) {
 	return v.values(ctx, newestSQL+` AND v.ciphertext IS NOT NULL`, scope.Kind, scope.Name, names)
+}
+
+const earlierSQL = `
+SELECT v.kind, v.scope, v.name, v.version, v.key_id, v.ciphertext FROM forge.secrets s JOIN forge.secret_versions v USING (kind, scope, name)
+ WHERE (s.kind, s.scope, s.name) = ($1, $2, $3) AND NOT s.removed
+   AND (v.version = s.version OR s.kind <> 'environment' OR NOT forge.secret_refused(s.scope, s.name, v.version)) ORDER BY v.version DESC`
+
+// Previous returns the newest earlier value of a secret that differs from the present one, and has not made a restart
+// fail. number is its version, or 0 if there is none.
+func (v *Vault) Previous(ctx context.Context, scope Scope, name string) (value string, number int64, err error) {
+	var rows []version
+	if err := v.Store.Batch(ctx, func(b *pgx.Batch) { query.Structs(b, &rows, earlierSQL, scope.Kind, scope.Name, name) }); err != nil || len(rows) == 0 {
+		return "", 0, err
+	}
+	keys, err := v.writingKeys()
+	if err != nil {
+		return "", 0, err
+	}
+	present, _ := keys.decrypt(rows[0]) // a damaged one is replaced all the same
+	for _, row := range rows[1:] {
+		if value, err := keys.decrypt(row); err != nil || value != present {
+			return value, row.Version, err
+		}
+	}
+	return "", 0, nil
 }
 
 const instanceSQL = `

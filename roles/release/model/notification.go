@@ -15,6 +15,7 @@ const (
 	RolloutRolledBack News = "rollout.rolled_back"
 	EnvironmentMended News = "environment.mended"
 	ApprovalWanted    News = "approval.wanted"
+	GateHeld          News = "gate.held"   // by an absent host that has not reported the end of its watch
 	TaskFailed        News = "task.failed" // also lost and missed
 	TaskMended        News = "task.mended"
 	CertificateFailed News = "certificate.failed"

@@ -99,12 +99,19 @@ type RemoveRequest struct {
 	Names []string `json:"names"`
 }
 
+// RevertRequest stores a secret's previous value as its next version.
+type RevertRequest struct {
+	Scope
+	Name string `json:"name"`
+}
+
 // Change says what was set or removed.
 type Change struct {
 	Meta
-	Secrets   []Secret `json:"secrets"`             // as they are after setting, or were before removing
-	Unchanged []string `json:"unchanged,omitempty"` // the names that had this value already, and keep their version
-	Warnings  []string `json:"warnings"`
+	Secrets    []Secret `json:"secrets"`             // as they are after setting, or were before removing
+	Unchanged  []string `json:"unchanged,omitempty"` // the names that had this value already, and keep their version
+	Warnings   []string `json:"warnings"`
+	RevertedTo int64    `json:"reverted_to,omitempty"` // the version whose value a revert has brought back
 }
 
 // Key is a key that the daemon has, or that stored versions need.

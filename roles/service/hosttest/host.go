@@ -68,6 +68,7 @@ type Host struct {
 	cfg        Config
 	stopLink   func()
 	stopKeeper func()
+	hidden     string // see HideCapability
 
 	mu       sync.Mutex
 	machine  *machine // of the present boot
@@ -96,6 +97,9 @@ func (h *Host) SetSecret(environment, name, value string) {
 	require.NoError(h.t, os.MkdirAll(dir, 0o700))
 	require.NoError(h.t, os.WriteFile(filepath.Join(dir, name), []byte(value), 0o600))
 }
+
+// HideCapability makes the keeper look like an older one that lacks a capability, from its next start on.
+func (h *Host) HideCapability(name string) { h.hidden = name }
 
 // FillDisk makes the disk look full to staging, or not.
 func (h *Host) FillDisk(full bool) {

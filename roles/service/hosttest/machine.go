@@ -35,7 +35,7 @@ type machine struct {
 func newMachine(h *Host) *machine {
 	return &machine{
 		host: h, off: make(chan struct{}), processes: map[string]*process{},
-		socket: newSocket(),
+		socket: newSocket(h.hidden),
 	}
 }
 

@@ -3,6 +3,7 @@
 package hosttest
 
 import (
+	"bytes"
 	"context"
 	"net"
 	"sync"
@@ -12,13 +13,14 @@ import (
 type socket struct {
 	conns  chan net.Conn
 	closed chan struct{}
+	hidden string // a capability that the link does not get to see
 
 	mu    sync.Mutex
 	awake chan struct{} // closed unless the keeper hangs
 }
 
-func newSocket() *socket {
-	s := &socket{conns: make(chan net.Conn), closed: make(chan struct{}), awake: make(chan struct{})}
+func newSocket(hidden string) *socket {
+	s := &socket{hidden: hidden, conns: make(chan net.Conn), closed: make(chan struct{}), awake: make(chan struct{})}
 	close(s.awake)
 	return s
 }
@@ -68,6 +70,9 @@ func (s *socket) relay(from, to net.Conn) {
 	}()
 	defer to.Close()
 	for part := range buffered {
+		if s.hidden != "" {
+			part = bytes.ReplaceAll(part, []byte(`"`+s.hidden+`"`), []byte(`"hidden"`))
+		}
 		s.mu.Lock()
 		awake := s.awake
 		s.mu.Unlock()

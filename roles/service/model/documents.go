@@ -121,6 +121,8 @@ type Rollout struct {
 	AbortedBy   string       `json:"aborted_by,omitempty"`
 	FinishedAt  *time.Time   `json:"finished_at,omitempty"`
 	Undone      bool         `json:"undone,omitempty"` // a rollback has followed it, or is about to
+	// SkippedSecrets names the secrets whose newest value a rollback has not taken, because that has made a restart fail.
+	SkippedSecrets []string `json:"skipped_secrets,omitempty"`
 	// The rest is only in the document of one rollout.
 	Hosts   []HostStatus `json:"hosts,omitempty"` // as they report now, while it is the environment's latest
 	Receipt *Receipt     `json:"receipt,omitempty"`

@@ -16,10 +16,13 @@ const (
 	FateSkipped    Fate = "skipped"     // a newer request came before its rollout began
 	FateReverted   Fate = "reverted"    // its rollout was reverted, refused or aborted
 	FateRolledBack Fate = "rolled_back" // it was live until a rollback
+	FateFailed     Fate = "failed"      // it has failed its watch and was not rolled back, as a first deployment cannot be
 )
 
 // Bad reports whether the version has failed there.
-func (f Fate) Bad() bool { return f == FateReverted || f == FateRolledBack || f == FateLagging }
+func (f Fate) Bad() bool {
+	return f == FateReverted || f == FateRolledBack || f == FateLagging || f == FateFailed
+}
 
 // Outcome is the fate of one version in one environment.
 type Outcome struct {

@@ -111,6 +111,8 @@ type Revision struct {
 type StoredSecrets struct {
 	Instance string           `json:"instance"`
 	Versions map[string]int64 `json:"versions"` // by name
+	// Optional says that the revision has run without stored secrets, so a keeper that knows of none can run it with its files.
+	Optional bool `json:"optional,omitempty"`
 }
 
 // Kind returns the kind of the service.

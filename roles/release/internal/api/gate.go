@@ -10,6 +10,8 @@ import (
 
 	"github.com/forgeyard/forgeyard/cluster"
 	"github.com/forgeyard/forgeyard/fsm"
+	"github.com/forgeyard/forgeyard/roles/internal/outcome"
+	"github.com/forgeyard/forgeyard/roles/internal/query"
 	"github.com/forgeyard/forgeyard/roles/release/model"
 	service "github.com/forgeyard/forgeyard/roles/service/model"
 )
@@ -60,10 +62,24 @@ func (a api) yields(ctx context.Context, c model.Channel, version string, replac
 // cancelPendingSQL cancels a promotion that yields, unless it has been approved meanwhile.
 const cancelPendingSQL = `UPDATE forge.promotions SET state = 'Cancelled', cancelled_by = $2 WHERE id = $1 AND state = 'Pending'`
 
-// outcomesSQL selects how a version has fared in each environment of its project.
-const outcomesSQL = `SELECT to_jsonb(o) FROM forge.version_outcomes($1, $2) o`
-
+// outcomes says how a version has fared in each environment of its project.
 func (a api) outcomes(ctx context.Context, project, version string) (all []service.Outcome, err error) {
-	err = a.DB.Batch(ctx, func(b *pgx.Batch) { collect(b, &all, pgx.RowTo[service.Outcome], outcomesSQL, project, version) })
+	const factsSQL = `SELECT forge.version_facts(name, $2) FROM forge.environments WHERE name >= $1 || '/' AND name < $1 || '0' AND NOT deleted ORDER BY name`
+	err = a.DB.Batch(ctx, func(b *pgx.Batch) {
+		collect(b, &all, func(row pgx.CollectableRow) (service.Outcome, error) {
+			var facts outcome.Facts
+			err := row.Scan(&facts)
+			return facts.Outcome().Outcome, err
+		}, factsSQL, project, version)
+	})
 	return all, err
+}
+
+// gateIsOpen reports whether a promotion may be stored as approved. If its gate opens later, the coordinator approves it.
+func (a api) gateIsOpen(ctx context.Context, project, channel string, action model.Action, version string) (bool, error) {
+	var gate *outcome.Gate
+	err := a.DB.Batch(ctx, func(b *pgx.Batch) {
+		query.Row(b, &gate, `SELECT forge.gate_facts($1, $2, $3, $4)`, project, channel, action, version)
+	})
+	return err == nil && gate.Decide().State == outcome.Open, err
 }

@@ -163,7 +163,7 @@ func (a api) repeated(ctx context.Context, o origin) (string, error) {
 const insertSQL = `
 INSERT INTO forge.promotions (id, project, channel, version, previous, action, overwrite, requested_by, idempotency_key, request_digest, admitted_by, state)
 SELECT $3, c.project, c.name, $4, c.version, $5, nullif($6, ''), $7, nullif($8, ''), $9, nullif($10, ''),
-       CASE c.approvals WHEN 0 THEN 'Approved' ELSE 'Pending' END
+       CASE WHEN c.approvals = 0 AND (c.after IS NULL OR $12) THEN 'Approved' ELSE 'Pending' END
   FROM forge.channels c WHERE c.project = $1 AND c.name = $2 AND c.seq = $11`
 
 const uniqueViolation, releaseDeleted = "23505", "FY303"
@@ -220,8 +220,14 @@ func (a api) admit(ctx context.Context, o origin, in intent, c model.Channel, ve
 			return "", nil, err
 		}
 	}
+	var open bool
+	if c.After != "" {
+		if open, err = a.gateIsOpen(ctx, c.Project, c.Name, in.action, version); err != nil {
+			return "", nil, err
+		}
+	}
 	id = ulid.Make().String()
 	return id, func(b *pgx.Batch, stored *bool) {
-		affected(b, stored, insertSQL, c.Project, c.Name, id, version, in.action, in.overwrite, o.caller, o.key, o.digest[:], revision, c.Seq)
+		affected(b, stored, insertSQL, c.Project, c.Name, id, version, in.action, in.overwrite, o.caller, o.key, o.digest[:], revision, c.Seq, open)
 	}, nil
 }

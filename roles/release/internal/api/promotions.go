@@ -13,6 +13,7 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/forgeyard/forgeyard/cluster/access"
+	"github.com/forgeyard/forgeyard/roles/internal/outcome"
 	"github.com/forgeyard/forgeyard/roles/release/model"
 )
 
@@ -22,14 +23,18 @@ SELECT p.ordinal, p.id, p.project, p.channel, p.version, coalesce(p.previous, ''
        CASE p.state WHEN 'Published' THEN p.seq ELSE 0 END, coalesce(p.epoch, 0), p.requested_by, p.requested_at, coalesce(p.admitted_by, ''),
        ARRAY(SELECT a.approver FROM forge.approvals a WHERE a.promotion_id = p.id ORDER BY a.at),
        CASE p.state WHEN 'Pending' THEN c.approvals ELSE 0 END, coalesce(p.cancelled_by, ''), p.finished_at, c.global,
-       coalesce((SELECT why FROM forge.gate_of(p.project, p.channel, p.action, p.version) WHERE p.state = 'Pending' AND NOT shut), ''),
+       CASE WHEN p.state IN ('Pending', 'Approved') THEN ` + outcome.GateSQL + ` END,
        (SELECT coalesce(jsonb_agg(to_jsonb(x) ORDER BY x.position), '[]') FROM forge.publications x WHERE x.promotion_id = p.id)
   FROM forge.promotions p JOIN forge.channels c ON (c.project, c.name) = (p.project, p.channel) `
 
 func (a api) scanPromotion(row pgx.CollectableRow) (n numbered[model.Promotion], err error) {
 	p, global := &n.item, false
+	var gate *outcome.Gate
 	err = row.Scan(&n.ordinal, &p.ID, &p.Project, &p.Channel, &p.Version, &p.Previous, &p.Action, &p.State, &p.Reason, &p.Seq, &p.Epoch,
-		&p.RequestedBy, &p.RequestedAt, &p.AdmittedBy, &p.ApprovedBy, &p.ApprovalsNeeded, &p.CancelledBy, &p.FinishedAt, &global, &p.Gate, &p.Publications)
+		&p.RequestedBy, &p.RequestedAt, &p.AdmittedBy, &p.ApprovedBy, &p.ApprovalsNeeded, &p.CancelledBy, &p.FinishedAt, &global, &gate, &p.Publications)
+	if v := gate.Decide(); v.State == outcome.Waiting && (p.State == model.Pending || v.Silent != nil) {
+		p.Gate = v.Why
+	}
 	p.Waiting = a.waiting(*p, global)
 	return n, err
 }
@@ -102,10 +107,14 @@ func (a api) showPromotion(_ http.ResponseWriter, r *http.Request) (int, any, er
 // change runs statements that take the promotion's id and the caller, and returns the promotion afterwards.
 func (a api) change(r *http.Request, fill func(b *pgx.Batch, id, caller string)) (model.Promotion, error) {
 	p, err := a.promotionOf(r)
-	if err == nil {
-		err = a.write(r.Context(), func(b *pgx.Batch) { fill(b, p.ID, caller(r)) })
-	}
 	if err != nil {
+		return p, err
+	}
+	return a.changeFound(r, p, fill)
+}
+
+func (a api) changeFound(r *http.Request, p model.Promotion, fill func(b *pgx.Batch, id, caller string)) (model.Promotion, error) {
+	if err := a.write(r.Context(), func(b *pgx.Batch) { fill(b, p.ID, caller(r)) }); err != nil {
 		return p, err
 	}
 	return a.promotion(r.Context(), p.ID)
@@ -123,7 +132,15 @@ func (a api) approve(_ http.ResponseWriter, r *http.Request) (int, any, error) {
 	var own, counted []bool
 	me := personSQL("$2")
 	mine := `SELECT true FROM forge.approvals WHERE promotion_id = $1 AND ` + personSQL("approver") + ` = ` + me
-	p, err := a.change(r, func(b *pgx.Batch, id, caller string) {
+	p, err := a.promotionOf(r)
+	if err != nil {
+		return 0, nil, err
+	}
+	open, err := a.gateIsOpen(r.Context(), p.Project, p.Channel, p.Action, p.Version)
+	if err != nil {
+		return 0, nil, err
+	}
+	p, err = a.changeFound(r, p, func(b *pgx.Batch, id, caller string) {
 		b.Queue(`SELECT FROM forge.promotions WHERE id = $1 FOR NO KEY UPDATE`, id) // two last approvals must see each other
 		const pending = ` FROM forge.promotions WHERE id = $1 AND state = 'Pending' AND `
 		collect(b, &own, pgx.RowTo[bool], `SELECT true`+pending+personSQL("requested_by")+` = `+me, id, caller)
@@ -131,7 +148,7 @@ func (a api) approve(_ http.ResponseWriter, r *http.Request) (int, any, error) {
 			SELECT id, $2`+pending+personSQL("requested_by")+` <> `+me+` AND NOT EXISTS (`+mine+`)`, id, caller)
 		b.Queue(`UPDATE forge.promotions p SET state = 'Approved' FROM forge.channels c
 			WHERE p.id = $1 AND p.state = 'Pending' AND (c.project, c.name) = (p.project, p.channel)
-			  AND (SELECT count(*) FROM forge.approvals WHERE promotion_id = $1) >= c.approvals`, id)
+			  AND (SELECT count(*) FROM forge.approvals WHERE promotion_id = $1) >= c.approvals AND (c.after IS NULL OR $2)`, id, open)
 		collect(b, &counted, pgx.RowTo[bool], mine, id, caller)
 	})
 	switch {

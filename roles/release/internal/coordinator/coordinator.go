@@ -20,6 +20,7 @@ import (
 	"github.com/forgeyard/forgeyard/fsm"
 	"github.com/forgeyard/forgeyard/roles/artifact"
 	"github.com/forgeyard/forgeyard/roles/internal/loop"
+	"github.com/forgeyard/forgeyard/roles/internal/query"
 	"github.com/forgeyard/forgeyard/roles/release/model"
 )
 
@@ -172,24 +173,25 @@ type task struct {
 	Global           bool
 	AbandonedBy      string // who asked to give it up
 	Webhook          string
+	Gated            bool // its channel has a gate
 }
 
 func (t task) channel() string { return t.Project + "/" + t.Channel }
 
 // Promoting comes first: a global promotion that was taken over must get the worker before a new one.
 const scanSQL = `
-(SELECT p.id, p.project, p.channel, p.state, c.global, coalesce(p.cancelled_by, ''), ''
+(SELECT p.id, p.project, p.channel, p.state, c.global, coalesce(p.cancelled_by, ''), '', c.after IS NOT NULL
    FROM forge.promotions p JOIN forge.channels c ON (c.project, c.name) = (p.project, p.channel)
   WHERE p.state IN ('Pending', 'Approved', 'Promoting') ORDER BY p.state <> 'Promoting', p.ordinal)
 UNION ALL
-(SELECT DISTINCT ON (p.project, p.channel, x.publisher) p.id, p.project, p.channel, p.state, false, coalesce(p.cancelled_by, ''), x.publisher
+(SELECT DISTINCT ON (p.project, p.channel, x.publisher) p.id, p.project, p.channel, p.state, false, coalesce(p.cancelled_by, ''), x.publisher, false
    FROM forge.publications x JOIN forge.promotions p ON p.id = x.promotion_id
   WHERE x.open AND p.state = 'Published' ORDER BY p.project, p.channel, x.publisher, p.seq)`
 
 func (c *Coordinator) scan(ctx context.Context, g cluster.RoleGuard) (found []task, removals []removal, err error) {
-	var gated int64
+	var gated []gatedPromotion
 	err = c.cfg.Store.Fenced(ctx, g, func(b *pgx.Batch) {
-		queueGates(b, &gated)
+		query.Structs(b, &gated, gatedSQL, "")
 		b.Queue(scanSQL).Query(func(rows pgx.Rows) (err error) {
 			found, err = pgx.CollectRows(rows, pgx.RowToStructByPos[task])
 			return err
@@ -199,8 +201,14 @@ func (c *Coordinator) scan(ctx context.Context, g cluster.RoleGuard) (found []ta
 			return err
 		})
 	})
-	if err == nil && gated > 0 {
-		c.cfg.Changed()
+	if err != nil {
+		return nil, nil, err
+	}
+	held, err := c.applyGates(ctx, g, gated)
+	for i, t := range found {
+		if held[t.ID] && t.State == model.Approved {
+			found[i].State = model.Pending // no worker takes it
+		}
 	}
 	return found, removals, err
 }

@@ -3,29 +3,68 @@
 package coordinator
 
 import (
+	"context"
+
 	"github.com/jackc/pgx/v5"
-	"github.com/jackc/pgx/v5/pgconn"
+
+	"github.com/forgeyard/forgeyard/cluster"
+	"github.com/forgeyard/forgeyard/roles/internal/outcome"
+	"github.com/forgeyard/forgeyard/roles/internal/query"
+	"github.com/forgeyard/forgeyard/roles/release/model"
 )
 
-// A trigger keeps a promotion Pending while its gate is not open, whoever approves it.
-const openGatesSQL = `
-UPDATE forge.promotions p SET state = 'Approved' FROM forge.channels c
- WHERE p.state = 'Pending' AND (c.project, c.name) = (p.project, p.channel) AND c.after IS NOT NULL
-   AND (SELECT count(*) FROM forge.approvals a WHERE a.promotion_id = p.id) >= c.approvals`
+// gatedPromotion is a promotion to a channel with a gate that has not begun to be published.
+type gatedPromotion struct {
+	ID        string
+	State     model.State
+	Approvals bool // it has all that its channel asks for
+	Gate      *outcome.Gate
+}
 
-// An approved promotion can wait through maintenance, while its version is rolled back.
-const shutGatesSQL = `
-UPDATE forge.promotions p SET state = 'Failed', reason = g.why
-  FROM (SELECT p.id, g.why FROM forge.promotions p, forge.gate_of(p.project, p.channel, p.action, p.version) g
-         WHERE p.state IN ('Pending', 'Approved') AND g.shut) g
- WHERE p.id = g.id AND p.state IN ('Pending', 'Approved')`
+// An approved promotion is judged too: it can wait through maintenance, while its version is rolled back.
+const gatedSQL = `
+SELECT p.id, p.state, (SELECT count(*) FROM forge.approvals a WHERE a.promotion_id = p.id) >= c.approvals, ` + outcome.GateSQL + `
+  FROM forge.promotions p JOIN forge.channels c ON (c.project, c.name) = (p.project, p.channel)
+ WHERE p.state IN ('Pending', 'Approved') AND c.after IS NOT NULL AND $1 IN ('', p.id)`
 
-// queueGates moves the promotions whose gates have opened or shut, and counts them.
-func queueGates(b *pgx.Batch, moved *int64) {
-	for _, sql := range []string{shutGatesSQL, openGatesSQL} {
-		b.Queue(sql).Exec(func(tag pgconn.CommandTag) error {
-			*moved += tag.RowsAffected()
-			return nil
-		})
+// applyGates moves the promotions whose gates have opened or shut. held has the approved ones that must not be claimed.
+func (c *Coordinator) applyGates(ctx context.Context, g cluster.RoleGuard, gated []gatedPromotion) (held map[string]bool, err error) {
+	held, opened, shut := map[string]bool{}, []string(nil), map[string]string{}
+	for _, p := range gated {
+		switch v := p.Gate.Decide(); {
+		case v.State == outcome.Shut:
+			held[p.ID], shut[p.ID] = true, v.Why
+		case v.State == outcome.Open && p.State == model.Pending && p.Approvals:
+			opened = append(opened, p.ID)
+		case v.Silent != nil: // an older daemon approves without waiting for absent hosts
+			held[p.ID] = true
+		}
 	}
+	if len(opened)+len(shut) == 0 {
+		return held, nil
+	}
+	var approved int64
+	err = c.write(ctx, g, func(b *pgx.Batch) {
+		for id, why := range shut {
+			b.Queue(`UPDATE forge.promotions SET state = 'Failed', reason = $2 WHERE id = $1 AND state IN ('Pending', 'Approved')`, id, why)
+		}
+		query.Affected(b, &approved, `UPDATE forge.promotions SET state = 'Approved' WHERE id = ANY ($1) AND state = 'Pending'`, opened)
+	})
+	if approved > 0 {
+		c.Wake()
+	}
+	return held, err
+}
+
+// passesGate judges one approved promotion again, because its gate may have shut since the loop looked.
+func (c *Coordinator) passesGate(ctx context.Context, g cluster.RoleGuard, t task) (bool, error) {
+	if !t.Gated || t.State != model.Approved {
+		return true, nil
+	}
+	var gated []gatedPromotion
+	if err := c.cfg.Store.Fenced(ctx, g, func(b *pgx.Batch) { query.Structs(b, &gated, gatedSQL, t.ID) }); err != nil {
+		return false, err
+	}
+	held, err := c.applyGates(ctx, g, gated)
+	return !held[t.ID], err
 }

@@ -29,6 +29,9 @@ func (c *Coordinator) promote(ctx, calls context.Context, g cluster.RoleGuard, t
 	}
 	ctx, end := loop.Span(ctx, "release.promote", g, t.ID)
 	defer func() { end(err) }()
+	if passes, err := c.passesGate(ctx, g, t); err != nil || !passes {
+		return err
+	}
 	p, err := c.claim(ctx, g, t)
 	if err != nil || p.state != model.Promoting {
 		return err

@@ -65,7 +65,6 @@ func (c *Coordinator) claim(ctx context.Context, g cluster.RoleGuard, t task) (*
 	var p *promotion
 	err := c.write(ctx, g, func(b *pgx.Batch) {
 		b.Queue(lockChannelSQL, t.Project, t.Channel)
-		b.Queue(shutGatesSQL+` AND p.id = $1`, t.ID) // it may have shut since the loop looked
 		b.Queue(claimSQL, t.ID, names, deliveries).QueryRow(func(row pgx.Row) error { return row.Scan(&claimed) })
 		b.Queue(`UPDATE forge.promotions SET state = 'Failed', reason = 'the channel no longer has the expected release'
 			WHERE id = $1 AND state = 'Approved' AND previous IS DISTINCT FROM (SELECT version FROM forge.channels WHERE project = $2 AND name = $3)`,

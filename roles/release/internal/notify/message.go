@@ -31,6 +31,7 @@ func chatText(n model.Notification) string {
 		model.RolloutRolledBack: fmt.Sprintf("🔴 %s was rolled back in %s", version, subject),
 		model.EnvironmentMended: fmt.Sprintf("🟢 %s is mended: %s is live", subject, version),
 		model.ApprovalWanted:    fmt.Sprintf("🟡 %s waits for approval to %s", version, subject),
+		model.GateHeld:          fmt.Sprintf("🟡 %s cannot pass the gate of %s while a host is absent", version, subject),
 		model.TaskFailed:        "🔴 The task " + subject + " has failed or was missed",
 		model.TaskMended:        "🟢 The task " + subject + " succeeds again",
 		model.CertificateFailed: "🔴 The certificate of " + subject + " cannot be issued or renewed",

@@ -46,29 +46,10 @@ func (n Notifier) Loop() actors.Loop {
 	})
 }
 
-// mendedSQL reports an environment as mended once a later deployment has been live through its watch. So ten versions
-// that the watch rolls back make one message. A row that a rollout holds is skipped, or the two could deadlock.
-const mendedSQL = `
-SELECT forge.report_condition(c.subject, r.ordinal, false, forge.commit_facts(forge.release_build(r.project, r.version)) || jsonb_build_object(
-         'kind', 'environment.mended', 'project', r.project, 'subject', e.name, 'version', r.version, 'link', '/console/environments/' || e.name))
-  FROM (SELECT subject, position FROM forge.conditions WHERE trouble <> '' AND subject ^@ 'environment/') c
-  JOIN forge.environments e ON e.name = substr(c.subject, length('environment/') + 1)
-  JOIN forge.rollouts r ON r.id = e.live AND r.ordinal > c.position AND r.action = 'deploy'
- WHERE EXISTS (SELECT FROM forge.version_outcomes(r.project, r.version) o WHERE o.environment = e.name AND o.watched)
-   AND EXISTS (SELECT FROM forge.conditions l WHERE l.subject = c.subject FOR UPDATE SKIP LOCKED)`
-
-// approvalsSQL asks for an approval only once the gate is open.
-const approvalsSQL = `
-INSERT INTO forge.notifications (id, message)
-SELECT p.id, forge.commit_facts(forge.release_build(p.project, p.version)) || jsonb_build_object(
-         'kind', 'approval.wanted', 'project', p.project, 'subject', p.project || '/' || p.channel, 'version', p.version,
-         'cause', p.action || ' requested by ' || p.requested_by, 'link', '/console/promotions/' || p.id)
-  FROM forge.promotions p JOIN forge.channels c ON (c.project, c.name) = (p.project, p.channel)
- WHERE p.state = 'Pending' AND (SELECT count(*) FROM forge.approvals a WHERE a.promotion_id = p.id) < c.approvals
-   AND NOT EXISTS (SELECT FROM forge.notifications n WHERE n.id = p.id) AND NOT EXISTS (SELECT FROM forge.gate_of(p.project, p.channel, p.action, p.version))`
-
 // messageSQL is the document of a notification n.
 const messageSQL = `n.message || jsonb_build_object('id', n.id, 'at', n.at)`
+
+const freshSQL = `SELECT ordinal, ` + messageSQL + ` FROM forge.notifications n WHERE NOT dispatched ORDER BY ordinal LIMIT 100`
 
 // dueSQL selects the oldest open delivery of each receiver, if its time has come.
 const dueSQL = `
@@ -91,13 +72,21 @@ type delivery struct {
 func (n Notifier) step(ctx context.Context, g cluster.RoleGuard, pool *loop.Pool[string]) (time.Duration, error) {
 	var fresh []stored
 	var due []delivery
+	var possible candidates
 	err := n.Store.Fenced(ctx, g, func(b *pgx.Batch) {
-		b.Queue(mendedSQL)
-		b.Queue(approvalsSQL)
+		possible.queueRead(b)
 		b.Queue(`DELETE FROM forge.notifications WHERE at < (SELECT coordination.clock()) - interval '30 days'`)
-		query.Structs(b, &fresh, `SELECT ordinal, `+messageSQL+` FROM forge.notifications n WHERE NOT dispatched ORDER BY ordinal LIMIT 100`)
+		query.Structs(b, &fresh, freshSQL)
 		query.Structs(b, &due, dueSQL)
 	})
+	if news := possible.news(); err == nil && news != nil {
+		err = n.Store.Fenced(ctx, g, func(b *pgx.Batch) {
+			for _, queue := range news {
+				queue(b)
+			}
+			query.Structs(b, &fresh, freshSQL)
+		})
+	}
 	if err != nil {
 		return 0, fmt.Errorf("scan notifications: %w", err)
 	}

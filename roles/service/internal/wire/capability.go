@@ -29,11 +29,15 @@ const (
 	CanImage      Capability = "images"
 	CanDomains    Capability = "domains"
 	CanStatic     Capability = "static"
+	CanWatchFirst Capability = "first-watch" // it reports WatchFailure; roles/internal/outcome knows this text too
 )
 
 // Capabilities lists what the keeper of this build can do.
 func Capabilities() []Capability {
-	return []Capability{CanLease, CanCheck, CanProbe, CanDeactivate, CanWritable, CanSignalMain, CanStopFirst, CanStore, CanProcesses, CanCommands, CanImage, CanDomains, CanStatic}
+	return []Capability{
+		CanLease, CanCheck, CanProbe, CanDeactivate, CanWritable, CanSignalMain, CanStopFirst, CanStore, CanProcesses, CanCommands, CanImage, CanDomains, CanStatic,
+		CanWatchFirst,
+	}
 }
 
 // Needs lists what a keeper must be able to do to run a revision.
@@ -49,7 +53,7 @@ func Needs(r model.Revision) (needs []Capability) {
 	need(CanWritable, len(s.Writable) > 0)
 	need(CanSignalMain, s.Signal == model.SignalMain)
 	need(CanStopFirst, s.Switch == model.StopFirst)
-	need(CanStore, len(r.Stored.Versions) > 0)
+	need(CanStore, len(r.Stored.Versions) > 0 && !r.Stored.Optional)
 	need(CanProcesses, len(s.Processes) > 0)
 	need(CanCommands, len(s.Tasks) > 0)
 	need(CanImage, s.Image != "")

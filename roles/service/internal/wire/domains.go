@@ -36,6 +36,12 @@ type Domain struct {
 	Since      time.Time `json:"since"`
 	Thumbprint string    `json:"thumbprint,omitempty"` // of the ACME account, if challenges are to be answered
 	PEM        string    `json:"pem,omitempty"`        // the certificate's chain and its key
+	// StoredAs is the name or wildcard under which the database has PEM, and StoredAt is since when. By them a host
+	// recognises a restored database. An older daemon sends neither.
+	StoredAs string    `json:"stored_as,omitempty"`
+	StoredAt time.Time `json:"stored_at,omitzero"`
+	// Newer is set only by a host, in its own copy: PEM is newer than what the database has.
+	Newer bool `json:"newer,omitempty"`
 }
 
 // Ports are where a host serves its domains.

@@ -39,6 +39,8 @@ type Fetch struct {
 type FetchAnswer struct {
 	Error string `json:"error,omitempty"` // no bytes follow
 	Retry bool   `json:"retry,omitempty"` // the error may pass, as when PostgreSQL is away
+	// NoKey says that this daemon lacks a key for secrets. Another daemon may have it.
+	NoKey bool `json:"no_key,omitempty"`
 }
 
 // ToHost is a frame of a link.
@@ -142,7 +144,7 @@ type Decision struct {
 	Instance *Instance `json:"instance,omitempty"` // nil: the service is stopped
 	// Watch is how long a host that finalizes keeps the old HTTP process, and judges the new instance of any kind.
 	// If that dies or exceeds MaxErrors meanwhile, the host switches back and reports Rejected. It does not adopt the
-	// decision again. There is no watch without a prior instance. It ends with its time or with a newer decision; a
+	// decision again. Without a prior instance it goes on serving, and reports WatchFailure. The watch ends with its time or with a newer decision; a
 	// rollout that has not been decided does not end it.
 	Watch     time.Duration `json:"watch,omitempty"`
 	MaxErrors float64       `json:"max_errors,omitempty"` // share of 5xx, from 0 to 1, among at least MinRequests
@@ -189,12 +191,17 @@ type Report struct {
 	Warning  string `json:"warning,omitempty"`  // about Serving, although it is healthy
 	Before   string `json:"before,omitempty"`   // the rollout whose `before` is running
 
+	// WatchFailure says why Decision has failed its watch although the host goes on serving it, having nothing to switch back to.
+	WatchFailure string `json:"watch_failure,omitempty"`
+
 	Processes string          `json:"processes,omitempty"` // see model.HostStatus
 	Switching bool            `json:"switching,omitempty"` // the workers of Serving have not all been steady yet
 	Commands  []CommandReport `json:"commands,omitempty"`
 
 	Domains       string `json:"domains,omitempty"`        // the digest of those that it serves
 	DomainProblem string `json:"domain_problem,omitempty"` // why it does not serve those of the order
+	// NewerCertificates lists, with spaces, the names for which it keeps a certificate that a restored database lacks.
+	NewerCertificates string `json:"newer_certificates,omitempty"`
 
 	// The last rollout that the host has heard of. These fields stay after it has ended.
 	Rollout string     `json:"rollout,omitempty"`

@@ -56,17 +56,17 @@ func (a API) build(ctx context.Context, id string) (model.Build, error) {
 	}
 	var found []listed
 	var statuses []model.Status
-	var rollouts []model.Rollout
+	var deliveries []delivery
 	err := a.Store.Batch(ctx, func(b *pgx.Batch) {
 		query.Rows(b, &found, a.scanBuild, buildsSQL+`WHERE b.id = $1`, strings.ToUpper(id))
 		query.Structs(b, &statuses, statusesSQL, strings.ToUpper(id))
-		query.Column(b, &rollouts, deliveriesSQL, strings.ToUpper(id))
+		query.Structs(b, &deliveries, deliveriesSQL, strings.ToUpper(id))
 	})
 	if err != nil || len(found) == 0 {
 		return model.Build{}, cmp.Or[error](err, missing)
 	}
 	b := found[0].Build
-	b.Meta, b.Statuses, b.Rollouts = meta("Build"), statuses, rollouts
+	b.Meta, b.Statuses, b.Rollouts = meta("Build"), statuses, rolloutsOf(deliveries)
 	return b, nil
 }
 

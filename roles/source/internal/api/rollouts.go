@@ -3,25 +3,63 @@
 package api
 
 import (
+	"cmp"
+
+	"github.com/forgeyard/forgeyard/roles/internal/outcome"
+	service "github.com/forgeyard/forgeyard/roles/service/model"
 	"github.com/forgeyard/forgeyard/roles/source/model"
 )
 
-// deliveriesSQL selects the rollouts of a build's releases, and those that are still to come because an environment
-// follows the channel. A promotion that has failed or was cancelled keeps its release from that environment.
+// delivery is a build's release in one environment of its project.
+type delivery struct {
+	Facts outcome.Facts
+	// The rest is about the release's promotion to the channel that the environment follows. State is "" without one.
+	State, Reason, CancelledBy string
+	Gate                       *outcome.Gate
+	Followed                   bool // the environment has dealt with what its channel has published last
+}
+
 const deliveriesSQL = `
-SELECT DISTINCT ON (o.environment) to_jsonb(o) || jsonb_build_object('version', made->>'version') || CASE WHEN o.outcome <> 'none' THEN '{}' ELSE jsonb_build_object(
-         'expected', p.state NOT IN ('Failed', 'Cancelled') AND (p.state <> 'Published' OR e.followed <> c.name || ':' || c.seq AND NOT stopped),
-         'reason', CASE WHEN p.state = 'Pending' THEN coalesce((SELECT CASE WHEN shut THEN why ELSE 'its promotion waits for ' || why END
-                                                                   FROM forge.gate_of(p.project, p.channel, p.action, p.version)), 'its promotion waits for approval')
-                        WHEN p.state = 'Failed' THEN 'its promotion has failed: ' || p.reason
-                        WHEN p.state = 'Cancelled' THEN 'its promotion was cancelled by ' || coalesce(p.cancelled_by, 'somebody')
-                        WHEN stopped THEN 'the environment is stopped' ELSE '' END) END
-  FROM forge.builds b CROSS JOIN jsonb_array_elements(b.releases) made CROSS JOIN forge.version_outcomes(made->>'project', made->>'version') o
-  JOIN forge.environments e ON e.name = o.environment
-  CROSS JOIN LATERAL (SELECT EXISTS (SELECT FROM forge.rollouts r WHERE r.id = e.live AND r.action = 'stop' AND r.ordinal > e.since) AS stopped) s
-  LEFT JOIN forge.channels c ON c.project = made->>'project' AND c.project || '/' || c.name = o.follows AND c.name = made->>'channel'
+SELECT DISTINCT ON (e.name) forge.version_facts(e.name, made->>'version'), coalesce(p.state, ''), coalesce(p.reason, ''), coalesce(p.cancelled_by, ''),
+       CASE WHEN p.state = 'Pending' THEN ` + outcome.GateSQL + ` END, coalesce(e.followed = c.name || ':' || c.seq, false)
+  FROM forge.builds b CROSS JOIN jsonb_array_elements(b.releases) made
+  JOIN forge.environments e ON split_part(e.name, '/', 1) = made->>'project' AND NOT e.deleted
+  LEFT JOIN forge.channels c ON c.project = made->>'project' AND c.project || '/' || c.name = e.settings->>'follow' AND c.name = made->>'channel'
   LEFT JOIN LATERAL (SELECT * FROM forge.promotions p WHERE (p.project, p.version, p.channel) = (c.project, made->>'version', c.name) ORDER BY ordinal DESC LIMIT 1) p ON true
- WHERE b.id = $1 AND (o.outcome <> 'none' OR p.id IS NOT NULL) ORDER BY o.environment`
+ WHERE b.id = $1 AND made->>'version' <> '' ORDER BY e.name, p.id IS NULL`
+
+// rolloutsOf lists the rollouts of a build's releases, and those that are still to come because an environment
+// follows the channel. A promotion that has failed or was cancelled keeps its release from that environment.
+func rolloutsOf(deliveries []delivery) (list []model.Rollout) {
+	for _, d := range deliveries {
+		r := model.Rollout{Outcome: d.Facts.Outcome().Outcome, Version: d.Facts.Version}
+		if r.Fate == service.FateNone {
+			if d.State == "" {
+				continue
+			}
+			r.Expected, r.Reason = d.prospect()
+		}
+		list = append(list, r)
+	}
+	return list
+}
+
+// prospect says whether a rollout will be requested, and what stands in its way.
+func (d delivery) prospect() (expected bool, reason string) {
+	switch v := d.Gate.Decide(); {
+	case d.State == "Failed":
+		return false, "its promotion has failed: " + d.Reason
+	case d.State == "Cancelled":
+		return false, "its promotion was cancelled by " + cmp.Or(d.CancelledBy, "somebody")
+	case d.State == "Pending" && v.State == outcome.Shut:
+		return true, v.Why
+	case d.State == "Pending":
+		return true, "its promotion waits for " + cmp.Or(v.Why, "approval")
+	case d.Facts.Stopped:
+		return d.State != "Published", "the environment is stopped"
+	}
+	return d.State != "Published" || !d.Followed, ""
+}
 
 // link adds the pages of a build's commit and pull request at its forge.
 func (a API) link(b *model.Build, forge string) {

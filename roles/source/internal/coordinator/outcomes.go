@@ -11,6 +11,7 @@ import (
 
 	"github.com/forgeyard/forgeyard/cluster"
 	"github.com/forgeyard/forgeyard/fsm"
+	"github.com/forgeyard/forgeyard/roles/internal/outcome"
 	"github.com/forgeyard/forgeyard/roles/internal/query"
 	service "github.com/forgeyard/forgeyard/roles/service/model"
 	"github.com/forgeyard/forgeyard/roles/source/model"
@@ -25,17 +26,22 @@ type unreported struct {
 	Environment, Version string
 	Build, Commit, Forge string // Build is "" if it is past retention
 	Number, RepositoryID int64
-	Fate                 service.Fate // "" if the environment is deleted
-	Reason, Rollout      string
-	Watched              bool
+	Facts                *outcome.Facts // nil if the environment is deleted
+}
+
+// result has no fate if the environment is deleted.
+func (u unreported) result() outcome.Result {
+	if u.Facts == nil {
+		return outcome.Result{Settled: true}
+	}
+	return u.Facts.Outcome()
 }
 
 const unreportedSQL = `
 SELECT u.ids, u.environment, u.version, coalesce(b.id, ''), coalesce(b.commit, ''), coalesce(r.forge, ''), coalesce(b.number, 0), coalesce(r.id, 0),
-       coalesce(o.outcome, ''), coalesce(o.reason, ''), coalesce(o.rollout, ''), coalesce(o.watched, false)
+       forge.version_facts(u.environment, u.version)
   FROM (SELECT array_agg(id) AS ids, max(id) AS last, environment, version, build FROM forge.unreported_outcomes GROUP BY environment, version, build) u
   LEFT JOIN forge.builds b ON b.id = u.build LEFT JOIN forge.repositories r ON r.id = b.repository_id
-  LEFT JOIN LATERAL (SELECT * FROM forge.version_outcomes(split_part(u.environment, '/', 1), u.version) o WHERE o.environment = u.environment) o ON true
  ORDER BY u.last`
 
 // The latest change wins, whichever build of the commit it concerns.
@@ -58,8 +64,7 @@ func (c *Coordinator) reportOutcomes(ctx context.Context, g cluster.RoleGuard) (
 	}
 	latest, done := map[place]unreported{}, []int64{}
 	for _, u := range all {
-		unsettled := u.Fate == service.FateDeploying || u.Fate == service.FateLagging || u.Fate == service.FateLive && !u.Watched
-		if !unsettled || u.Build == "" {
+		if u.result().Settled || u.Build == "" {
 			done = append(done, u.IDs...)
 		}
 		// A released coordinator would end a pending status together with its build.
@@ -69,9 +74,10 @@ func (c *Coordinator) reportOutcomes(ctx context.Context, g cluster.RoleGuard) (
 	}
 	err := c.fenced(ctx, g, func(q *pgx.Batch) {
 		for _, u := range latest {
-			state, text := u.status()
+			o := u.result()
+			state, text := statusOf(o.Outcome)
 			q.Queue(wantOutcomeSQL, u.RepositoryID, u.Commit, environmentContext+u.Environment, u.Number, state, build{Number: u.Number}.describe(text),
-				"/console/environments/"+u.Environment+"?rollout="+u.Rollout)
+				"/console/environments/"+u.Environment+"?rollout="+o.Rollout)
 		}
 		q.Queue(`DELETE FROM forge.unreported_outcomes WHERE id = ANY ($1)`, done)
 	})
@@ -79,19 +85,19 @@ func (c *Coordinator) reportOutcomes(ctx context.Context, g cluster.RoleGuard) (
 	return poll, err
 }
 
-func (u unreported) status() (model.StatusState, string) {
-	text := strings.TrimSuffix(strings.ReplaceAll(string(u.Fate), "_", " ")+": "+u.Reason, ": ")
+func statusOf(o service.Outcome) (model.StatusState, string) {
+	text := strings.TrimSuffix(strings.ReplaceAll(string(o.Fate), "_", " ")+": "+o.Reason, ": ")
 	switch {
-	case u.Fate == "" || u.Fate == service.FateNone:
+	case o.Fate == "" || o.Fate == service.FateNone:
 		return model.StatusError, "the environment was deleted"
-	case u.Fate == service.FateDeploying:
+	case o.Fate == service.FateDeploying:
 		return model.StatusPending, text
-	case u.Fate.Bad():
+	case o.Fate.Bad():
 		return model.StatusFailure, text
-	case u.Fate == service.FateSkipped:
+	case o.Fate == service.FateSkipped:
 		return model.StatusSuccess, "superseded before its rollout began"
-	case u.Fate == service.FateSuperseded:
-		return model.StatusSuccess, "superseded " + u.Reason
+	case o.Fate == service.FateSuperseded:
+		return model.StatusSuccess, "superseded " + o.Reason
 	}
 	return model.StatusSuccess, text
 }

@@ -26,7 +26,7 @@ func Command(invocation *shell.App) *cobra.Command {
 		Use: "secret", Aliases: []string{"secrets"}, Short: "Store the secrets of jobs and services",
 		Long: "Store a secret once, for the jobs of a repository or the service of an environment. They name it in secrets:. No command shows a value.",
 	})
-	c.AddCommand(a.setCommand(), a.importCommand(), a.listCommand(), a.removeCommand(), a.keysCommand())
+	c.AddCommand(a.setCommand(), a.importCommand(), a.revertCommand(), a.listCommand(), a.removeCommand(), a.keysCommand())
 	return c
 }
 

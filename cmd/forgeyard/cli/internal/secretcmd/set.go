@@ -1,8 +1,9 @@
-// forgeyard secret set and import.
+// forgeyard secret set, import and revert.
 
 package secretcmd
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"io"
@@ -23,7 +24,7 @@ import (
 // maxInput is the size of the largest file that is read. It is the daemon's default limit of a request.
 const maxInput = 1 << 20
 
-// storing has the flags that set and import share.
+// storing has the flags that set, import and revert share.
 type storing struct {
 	scope   model.Scope
 	restart bool
@@ -106,6 +107,26 @@ func (a *app) importCommand() *cobra.Command {
 	})
 }
 
+func (a *app) revertCommand() *cobra.Command {
+	var s storing
+	return s.flags(&cobra.Command{
+		Use: "revert NAME", Short: "Bring back a secret's previous value, without showing it", Args: shell.Args(1, 1, "NAME"),
+		Long: "Store a secret's previous value as its next version. A value that has made a restart fail is passed over. " +
+			"An earlier value is kept for a week, and for as long as a stored rollout has it.",
+		Example: "  forgeyard secret revert DATABASE_URL --env shop/production",
+		RunE: func(c *cobra.Command, given []string) error {
+			if err := cmp.Or(s.check(), model.CheckName(given[0])); err != nil {
+				return err
+			}
+			change, err := shell.Call1(c.Context(), a.App, (*client.Client).RevertSecret, model.RevertRequest{Scope: s.scope, Name: given[0]})
+			if err != nil {
+				return err
+			}
+			return a.apply(c, s, change)
+		},
+	})
+}
+
 // read reads a file, or standard input for "-".
 func (a *app) read(ctx context.Context, file string) ([]byte, error) {
 	raw, err := shell.UntilInterrupted(ctx, func() ([]byte, error) {
@@ -182,10 +203,17 @@ func (a *app) store(c *cobra.Command, s storing, values map[string]string) error
 	if err != nil {
 		return err
 	}
-	err = a.Print(shell.Result{Doc: change, Names: namesOf(change.Secrets), Draw: func(p *shell.Painter) {
+	return a.apply(c, s, change)
+}
+
+// apply prints what was stored, and restarts the service if that was asked for.
+func (a *app) apply(c *cobra.Command, s storing, change model.Change) error {
+	err := a.Print(shell.Result{Doc: change, Names: namesOf(change.Secrets), Draw: func(p *shell.Painter) {
 		for _, x := range change.Secrets {
 			if slices.Contains(change.Unchanged, x.Name) {
 				p.Line("%s has this value already, as version %d", x.Name, x.Version)
+			} else if change.RevertedTo > 0 {
+				p.Line("stored the value of version %d of %s as version %d", change.RevertedTo, x.Name, x.Version)
 			} else {
 				p.Line("stored %s as version %d", x.Name, x.Version)
 			}
@@ -195,7 +223,9 @@ func (a *app) store(c *cobra.Command, s storing, values map[string]string) error
 	switch waits := slices.ContainsFunc(change.Secrets, func(x model.Secret) bool { return x.Waits }); {
 	case err != nil:
 	case waits && s.restart:
-		err = servicecmd.Restart(a.App, c, s.scope.Environment)
+		if err = servicecmd.Restart(a.App, c, s.scope.Environment); err != nil && change.RevertedTo == 0 {
+			a.Note("the new value stays stored; to take it back: forgeyard secret revert NAME --env %s", s.scope.Environment)
+		}
 	case waits:
 		a.Note("the running service keeps its values until: forgeyard env restart %s", s.scope.Environment)
 	case s.restart:

@@ -152,6 +152,10 @@ func rolloutResult(r model.Rollout) shell.Result {
 		p.Line("%s  %s  %s %s", rolloutStateCell(p, r), r.Environment, string(r.Action), r.Version)
 		facts := [][2]string{{"reason", r.Reason}, {"rollout", r.ID}, {"revision", fmt.Sprintf("%.12s", r.Revision)}, {"phase", string(r.Phase)},
 			{"requested", shell.Stamp(r.RequestedAt) + " by " + r.RequestedBy}, {"took", rolloutTook(r)}}
+		if len(r.SkippedSecrets) > 0 {
+			facts = append(facts, [2]string{"secrets", "the newest value of " + strings.Join(r.SkippedSecrets, ", ") +
+				" was skipped, because it has made a restart fail; see: forgeyard secret revert --help"})
+		}
 		receipt := r.Receipt
 		if receipt == nil {
 			if !r.State.Final() {

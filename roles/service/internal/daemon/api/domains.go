@@ -7,6 +7,7 @@ import (
 	"context"
 	"fmt"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
@@ -162,7 +163,10 @@ func (p place) judge(d record.Domain) (model.DomainState, string) {
 			stuck = host + ": " + why
 		}
 	}
+	newer := p.keepNewer(d.Name, serving)
 	switch {
+	case len(newer) > 0 && stuck == "" && (len(newer) == len(serving) || c != nil && p.Now.Before(c.NotAfter)):
+		return model.DomainWarning, fmt.Sprintf("%s: a newer certificate than the database has is kept and served, as after a restore; %s", record.Names(newer), renew)
 	case len(serving)+len(behind) == 0 && !p.Serves():
 		return model.DomainWaiting, "no host has the environment yet; deploy a release"
 	case c == nil && (d.TLS == model.TLSOwn || d.Issuance.Alarm):
@@ -185,6 +189,13 @@ func (p place) judge(d record.Domain) (model.DomainState, string) {
 		return model.DomainFailing, "the live revision gets no requests; deploy again: forgeyard env deploy " + p.Name
 	}
 	return model.DomainReady, ""
+}
+
+// keepNewer returns those of the hosts that serve a name with a certificate which a restored database lacks.
+func (p place) keepNewer(name string, hosts []string) []string {
+	return slices.DeleteFunc(slices.Clone(hosts), func(host string) bool {
+		return !slices.Contains(strings.Fields(p.Reports[host].NewerCertificates), name)
+	})
 }
 
 // domainProblems passes the cases of the findings about domains to add.

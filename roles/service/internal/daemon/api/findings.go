@@ -25,6 +25,7 @@ const (
 	CodeWaiting     = "FY-SVC-024"
 	CodeBehind      = "FY-SVC-025"
 	CodeTroubled    = "FY-SVC-026"
+	CodeInactive    = "FY-SVC-027"
 	CodeTask        = "FY-SVC-040"
 )
 
@@ -90,6 +91,8 @@ func problems(s record.Snapshot) map[string][]problem {
 				}
 			case r.Serving != e.Live.Instance && settled:
 				add(CodeNotSwitched, e.Name, "%s serves %s: %s", h.Name, cmp.Or(r.Version, "nothing"), cmp.Or(s.Incapable([]string{h.Name}, e.Live.Needs()), r.Rejected, r.Problem, "it is converging"))
+			case r.WatchFailure != "" && r.Restarts == 0 && r.Healthy:
+				add(CodeTroubled, e.Name, "%s: %s has failed its watch, with nothing to switch back to: %s", h.Name, r.Version, r.WatchFailure)
 			case r.Serving != "" && (r.Restarts > 0 || !r.Healthy && r.Problem != ""):
 				add(CodeCrashing, e.Name, "%s: restarts within ten minutes: %d; %s", h.Name, r.Restarts, cmp.Or(r.Problem, "it is healthy now"))
 			case r.Problem != "" && settled:
@@ -109,11 +112,34 @@ func (a API) state(ctx context.Context) (s record.Snapshot, ok bool) {
 	return s, err == nil
 }
 
+// inactiveFeatures finds work that the database has and that the feature version does not allow, as after a recovery from the database alone.
+func (a API) inactiveFeatures(ctx context.Context) []health.Finding {
+	active := a.View().Feature
+	if writable, _ := a.Store.Writable(); !writable || active >= fsm.Feature4 {
+		return nil
+	}
+	var environments, tasks, domains int
+	const countSQL = `SELECT (SELECT count(*) FROM forge.environments WHERE NOT deleted), (SELECT count(*) FROM forge.task_schedules),
+	                         (SELECT count(*) FROM forge.domains WHERE tls = 'auto')`
+	if err := a.Store.QueryRow(ctx, countSQL).Scan(&environments, &tasks, &domains); err != nil {
+		return nil // a database that does not answer has a finding of its own
+	}
+	if tasks+domains == 0 && (environments == 0 || active >= fsm.Feature3) {
+		return nil
+	}
+	return []health.Finding{{
+		Code: CodeInactive, Severity: health.SeverityFailure, Fix: "forgeyard cluster activate",
+		Summary:  fmt.Sprintf("feature version %d is active, so rollouts, scheduled tasks and the renewal of certificates have stopped", active),
+		Evidence: fmt.Sprintf("environments: %d; tasks: %d; domains with tls: auto: %d", environments, tasks, domains),
+	}}
+}
+
 // Findings lists what keeps hosts from serving what is live.
 func (a API) Findings(ctx context.Context) (found []health.Finding) {
+	found = a.inactiveFeatures(ctx)
 	s, ok := a.state(ctx)
 	if !ok {
-		return nil
+		return found
 	}
 	all := problems(s)
 	for _, f := range kinds {

@@ -98,6 +98,8 @@ func (p *planner) judgeCommand(c *record.Command) bool {
 		c.State, c.Reason = model.CommandMissed, "the live revision no longer has the task"
 	case p.restored(c.Task):
 		c.State, c.Reason = model.CommandMissed, mayHaveRun
+	case waited > taskPatience && p.mayRunUnrecorded(c.Task, task) != "":
+		c.State, c.Reason = model.CommandMissed, "the database was restored, and "+p.mayRunUnrecorded(c.Task, task)+" may still run an earlier start"
 	case waited > taskPatience:
 		c.State, c.Reason = model.CommandMissed, fmt.Sprintf("no host could start it within %s", taskPatience)
 	default:
@@ -115,7 +117,7 @@ func (p *planner) leaseEnded(c *record.Command) bool {
 func (p *planner) offer(c *record.Command, task model.Task) bool {
 	hosts := p.snapshot.Runners(p.Environment, task)
 	i := slices.Index(hosts, c.Host)
-	if len(hosts) == 0 || p.runsUnrecorded(c.Task) || i >= 0 && p.now().Sub(*c.OfferedAt) < offerTime {
+	if len(hosts) == 0 || p.mayRunUnrecorded(c.Task, task) != "" || i >= 0 && p.now().Sub(*c.OfferedAt) < offerTime {
 		return false
 	}
 	if i < 0 {
@@ -125,15 +127,21 @@ func (p *planner) offer(c *record.Command, task model.Task) bool {
 	return true
 }
 
-// runsUnrecorded reports whether a present host runs a task although no row says so, as after a restore.
-func (p *planner) runsUnrecorded(task string) bool {
-	for host, report := range p.Reports {
-		running := func(r wire.CommandReport) bool { return r.Task == task && r.State == model.CommandRunning }
-		if p.Selects(host) && p.hosts[host].Present && slices.ContainsFunc(report.Commands, running) {
-			return true
+// mayRunUnrecorded returns a host that may be running a task although no row says so, or "". For one lease after a
+// change of generation, that is every host which has not reported the opposite in the new generation.
+func (p *planner) mayRunUnrecorded(name string, task model.Task) string {
+	unsure := slices.ContainsFunc(p.Schedules, func(s record.Schedule) bool {
+		return s.Task == name && s.UnsureUntil != nil && p.now().Before(*s.UnsureUntil)
+	})
+	for _, h := range p.snapshot.Hosts {
+		report := p.Reports[h.Name]
+		running := slices.ContainsFunc(report.Commands, func(r wire.CommandReport) bool { return r.Task == name && r.State == model.CommandRunning })
+		silent := report.Stamp.Generation != p.generation && h.Carries(p.Live.Selector) && task.RunsOn(h) && wire.Can(h, wire.CanCommands)
+		if p.Selects(h.Name) && (running && (h.Present || unsure) || silent && unsure) {
+			return h.Name
 		}
 	}
-	return false
+	return ""
 }
 
 // schedule records each due time that has come, as a start that waits or as one that is missed.
@@ -149,6 +157,9 @@ func (p *planner) schedule(name string, task model.Task) {
 		return nil // it has no cron
 	}
 	changed := s.Generation != p.generation
+	if p.restored(name) {
+		s.UnsureUntil = new(p.now().Add(wire.Grant{ExecRequest: model.ExecRequest{Timeout: task.Timeout}}.Lease(p.Live.Revision)))
+	}
 	for n := 0; s.NextAt != nil && !s.NextAt.After(p.now()); n++ {
 		if n == dueAtOnce {
 			p.commands.schedules = append(p.commands.schedules, s)
@@ -171,7 +182,7 @@ func (p *planner) schedule(name string, task model.Task) {
 		p.commands.added = append(p.commands.added, c)
 	}
 	if s.Task == "" || s.Cron != task.Cron || s.Zone != task.Zone {
-		s, changed = record.Schedule{Task: name, Cron: task.Cron, Zone: task.Zone, NextAt: next(task, p.now())}, true
+		s, changed = record.Schedule{Task: name, Cron: task.Cron, Zone: task.Zone, NextAt: next(task, p.now()), UnsureUntil: s.UnsureUntil}, true
 	}
 	if s.Generation = p.generation; changed {
 		p.commands.schedules = append(p.commands.schedules, s)
@@ -206,8 +217,8 @@ UPDATE forge.commands SET (state, host, offered_at, exit_code, reason, log) = ($
 INSERT INTO forge.commands (id, environment, task, due_at, requested_by, state, reason, finished_at)
 VALUES ($1, $2, $3, $4, $5, $6, $7, CASE WHEN $6 = 'missed' THEN coordination.clock() END) ON CONFLICT ON CONSTRAINT commands_due_once DO NOTHING`
 	scheduleSQL = `
-INSERT INTO forge.task_schedules VALUES ($1, $2, $3, $4, $5, $6)
-ON CONFLICT (environment, task) DO UPDATE SET (cron, zone, next_at, generation) = ($3, $4, $5, $6)`
+INSERT INTO forge.task_schedules VALUES ($1, $2, $3, $4, $5, $6, $7)
+ON CONFLICT (environment, task) DO UPDATE SET (cron, zone, next_at, generation, unsure_until) = ($3, $4, $5, $6, $7)`
 	// pruneCommandsSQL keeps each task's last start at any age, because doctor looks at it.
 	pruneCommandsSQL = `
 DELETE FROM forge.commands WHERE id IN (
@@ -224,7 +235,7 @@ func (c commandChanges) queue(b *pgx.Batch, environment string) {
 		b.Queue(addCommandSQL, a.ID, environment, a.Task, a.DueAt, record.BySchedule, a.State, a.Reason)
 	}
 	for _, s := range c.schedules {
-		b.Queue(scheduleSQL, environment, s.Task, s.Cron, s.Zone, s.NextAt, s.Generation)
+		b.Queue(scheduleSQL, environment, s.Task, s.Cron, s.Zone, s.NextAt, s.Generation, s.UnsureUntil)
 	}
 	if c.removed != nil {
 		b.Queue(`DELETE FROM forge.task_schedules WHERE environment = $1 AND task = ANY ($2)`, environment, c.removed)

@@ -7,7 +7,10 @@ import (
 	"context"
 	"encoding/json"
 	"io"
+	"maps"
+	"slices"
 	"sync"
+	"time"
 
 	"github.com/jackc/pgx/v5"
 	"github.com/prometheus/client_golang/prometheus"
@@ -42,7 +45,11 @@ func (g *Gateway) openDomains(ctx context.Context, host, environment string) (io
 				return nil, err
 			}
 		}
-		doc.List = append(doc.List, wire.Domain{Name: d.Name, TLS: d.TLS, Since: d.Since, Thumbprint: d.Thumbprint, PEM: stored[string(d.TLS)]})
+		next := wire.Domain{Name: d.Name, TLS: d.TLS, Since: d.Since, Thumbprint: d.Thumbprint, PEM: stored[string(d.TLS)]}
+		if d.Certificate != nil {
+			next.StoredAs, next.StoredAt = d.Certificate.Name, d.StoredAt
+		}
+		doc.List = append(doc.List, next)
 	}
 	text, err := json.Marshal(doc)
 	return io.NopCloser(bytes.NewReader(text)), err
@@ -74,6 +81,33 @@ func (t *Traffic) add(l *link, counts map[string]wire.Traffic) {
 			t.sum[environment] = sum
 		}
 	}
+}
+
+// forgetEvery is how often the gateway looks for the counts of deleted environments.
+const forgetEvery = 10 * time.Second
+
+// forgetDeleted drops the counts of the environments that no longer exist, and reports whether others are left.
+func (x *exchanger) forgetDeleted(ctx context.Context) (left bool) {
+	t := &x.Traffic
+	t.mu.Lock()
+	counted := slices.Collect(maps.Keys(t.sum))
+	t.mu.Unlock()
+	if len(counted) == 0 || time.Since(x.forgotAt) < forgetEvery {
+		return len(counted) > 0
+	}
+	x.forgotAt = time.Now()
+	var deleted []string
+	err := x.Store.Batch(ctx, func(b *pgx.Batch) {
+		query.Column(b, &deleted, `SELECT unnest($1::text[]) EXCEPT SELECT name FROM forge.environments WHERE NOT deleted`, counted)
+	})
+	if err != nil {
+		x.Logger.Debug("cannot read which environments are deleted", "err", err)
+		return true
+	}
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	maps.DeleteFunc(t.sum, func(environment string, _ wire.Traffic) bool { return slices.Contains(deleted, environment) })
+	return len(t.sum) > 0
 }
 
 // Describe implements prometheus.Collector.

@@ -31,6 +31,7 @@ const (
 type exchanger struct {
 	*Gateway
 	seenAt   time.Time
+	forgotAt time.Time
 	rollouts map[string]rollout // that the last orders named
 }
 
@@ -55,6 +56,8 @@ func (g *Gateway) Run(ctx context.Context) error {
 			g.Logger.Debug("hosts' reports and orders were not exchanged", "err", err)
 			x.dropLinksInOutage()
 			wake = nil // wait for the timer
+		} else if x.forgetDeleted(ctx) {
+			busy = true
 		}
 		if timer.Stop(); busy {
 			timer.Reset(poll)

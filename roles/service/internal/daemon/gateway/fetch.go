@@ -30,7 +30,7 @@ func (g *Gateway) serveFetch(ctx context.Context, host string, f wire.Fetch, s *
 	if err != nil {
 		lasting := errors.Is(err, errNotAssigned) || errors.Is(err, artifact.ErrMissing) || errors.Is(err, io.EOF) ||
 			errors.Is(err, vault.ErrNoKey) || errors.Is(err, vault.ErrDamaged)
-		return cmp.Or(write(ctx, s, wire.FetchAnswer{Error: err.Error(), Retry: !lasting}), err)
+		return cmp.Or(write(ctx, s, wire.FetchAnswer{Error: err.Error(), Retry: !lasting, NoKey: errors.Is(err, vault.ErrNoKey)}), err)
 	}
 	defer body.Close()
 	err = write(ctx, s, wire.FetchAnswer{})

@@ -257,7 +257,7 @@ const (
 func storable(r wire.Report) wire.Report {
 	r.Log = r.Log[max(0, len(r.Log)-maxLogLines):]
 	texts := []*string{&r.Decision, &r.Serving, &r.Revision, &r.Version, &r.Problem, &r.Rejected, &r.Rollout, (*string)(&r.Step), &r.Failure, &r.Files, &r.Warning, &r.Before, &r.Processes, &r.Image}
-	texts = append(texts, &r.Domains, &r.DomainProblem)
+	texts = append(texts, &r.Domains, &r.DomainProblem, &r.WatchFailure)
 	r.Commands = storableCommands(r.Commands)
 	for i := range r.Log {
 		texts = append(texts, &r.Log[i])
@@ -265,7 +265,8 @@ func storable(r wire.Report) wire.Report {
 	for _, text := range texts {
 		*text = store.Text(*text, maxText)
 	}
-	r.Number = min(r.Number, 1<<53) // the next decision's must fit a column
+	r.NewerCertificates = store.Text(r.NewerCertificates, 32<<10) // a hundred names
+	r.Number = min(r.Number, 1<<53)                               // the next decision's must fit a column
 	return r
 }
 

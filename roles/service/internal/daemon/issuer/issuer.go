@@ -7,6 +7,7 @@ package issuer
 import (
 	"context"
 	"errors"
+	"fmt"
 	"log/slog"
 	"net/http"
 	"sync"
@@ -71,6 +72,7 @@ type attempt struct {
 	ahead     time.Duration // of the database's clock, by which all stored times go
 	work      loop.Work
 	notBefore time.Time // what the authority's Retry-After has asked for
+	absent    []string  // hosts of the name
 }
 
 func (i *Issuer) attemptOn(g cluster.RoleGuard, d record.Domain, now time.Time) *attempt {
@@ -140,17 +142,29 @@ func (a *attempt) run(ctx, calls context.Context) error {
 	if err == nil || ctx.Err() != nil || a.guard.Check() != nil {
 		return err
 	}
-	s := &a.Issuance
+	a.noteFailure(err)
+	a.Logger.Warn("no certificate was issued", "domain", a.Name, "why", a.Issuance.Error, "next", a.Issuance.RetryAt)
+	return a.save(ctx, a.Issuance, nil)
+}
+
+// noteFailure decides when to try again, and whether people are notified.
+func (a *attempt) noteFailure(err error) {
+	s, reason := &a.Issuance, reasonOf(err)
 	pause := backoff.Delay(s.Mishaps, time.Second, 30*time.Minute)
 	if s.Mishaps++; errors.As(err, new(refusal)) {
-		s.Order, s.Mishaps, s.Refusals = "", 0, s.Refusals+1
+		s.Order, s.Posted, s.Mishaps, s.Refusals = "", "", 0, s.Refusals+1
 		pause = refusalPause(s.Refusals)
+		if len(a.absent) > 0 {
+			reason = fmt.Sprintf("%.700s; a validation fails if it reaches an absent host (%s), so bring that back or take it out of DNS", reason, record.Names(a.absent))
+		}
 	}
 	pause = max(pause, time.Until(a.notBefore))
-	s.Error, s.RetryAt = store.Text(reasonOf(err), 1000), a.now().Add(pause)
-	s.Alarm = s.Alarm || s.Refusals > 0 || s.Mishaps > quietMishaps || pause > time.Hour
-	a.Logger.Warn("no certificate was issued", "domain", a.Name, "why", s.Error, "next", s.RetryAt)
-	return a.save(ctx, *s, nil)
+	s.Error, s.RetryAt = store.Text(reason, 1000), a.now().Add(pause)
+	quietRefusals := 0
+	if a.Certificate != nil && a.now().Before(a.Certificate.NotAfter) { // a renewal has weeks left, and its next order comes in two minutes
+		quietRefusals = 1
+	}
+	s.Alarm = s.Alarm || s.Refusals > quietRefusals || s.Mishaps > quietMishaps || pause > time.Hour
 }
 
 const saveSQL = `INSERT INTO forge.issuances VALUES ($1, $2) ON CONFLICT (name) DO UPDATE SET state = $2`

@@ -145,7 +145,10 @@ func (s session) complete(ctx, calls context.Context) error {
 		}
 		switch o.Status {
 		case acme.StatusPending:
-			err = s.validate(calls, o)
+			next := s.Issuance
+			if next.Posted, err = s.validate(calls, o); err == nil && next.Posted != s.Issuance.Posted {
+				err = s.save(ctx, next, nil)
+			}
 		case acme.StatusReady:
 			if o, err = s.finalize(calls, o, key); err == nil {
 				return s.download(ctx, calls, o, key)
@@ -176,31 +179,34 @@ func (s session) begin(ctx, calls context.Context) (key string, err error) {
 		return "", err
 	}
 	next := s.Issuance
-	next.Order = o.Location
+	next.Order, next.Posted = o.Location, ""
 	_, key = newKey()
 	return key, s.save(ctx, next, map[string]string{orderKey: key})
 }
 
-// validate asks the authority to fetch the answers that it has not been asked for yet.
-func (s session) validate(ctx context.Context, o acme.Order) error {
-	for _, url := range o.Authorizations {
+// validate asks the authority to fetch the answer, unless it has been asked already, and returns the challenge's URL.
+// The challenge's status does not tell: Let's Encrypt leaves it pending while it validates.
+func (s session) validate(ctx context.Context, o acme.Order) (posted string, err error) {
+	posted = s.Issuance.Posted
+	for _, url := range o.Authorizations { // an order has one name
 		z, err := s.client.GetAuthorization(ctx, s.account, url)
 		if err != nil {
-			return err
+			return posted, err
 		}
 		i := slices.IndexFunc(z.Challenges, func(c acme.Challenge) bool { return c.Type == acme.ChallengeTypeHTTP01 })
 		switch {
 		case z.Status != acme.StatusPending:
 		case i < 0:
-			return refusal{errors.New("the authority does not offer to validate this name over HTTP; use tls: own")}
-		case z.Challenges[i].Status == acme.StatusPending:
-			// A predecessor's request may have arrived meanwhile. The order's state says how that has ended.
+			return posted, refusal{errors.New("the authority does not offer to validate this name over HTTP; use tls: own")}
+		case z.Challenges[i].Status == acme.StatusPending && z.Challenges[i].URL != posted:
+			// A refusal means that a predecessor's request has arrived. The order's state says how that has ended.
 			if _, err := s.client.InitiateChallenge(ctx, s.account, z.Challenges[i]); err != nil && !isFinal(err) {
-				return err
+				return posted, err
 			}
+			posted = z.Challenges[i].URL
 		}
 	}
-	return nil
+	return posted, nil
 }
 
 func (s session) whyInvalid(ctx context.Context, o acme.Order) error {

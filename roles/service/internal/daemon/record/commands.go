@@ -36,11 +36,12 @@ type Schedule struct {
 	Environment, Task, Cron, Zone string
 	NextAt                        *time.Time
 	Generation                    uint64
+	UnsureUntil                   *time.Time     // a start that a restore has lost may be running until then
 	Last                          *model.Command // the newest start that has ended
 }
 
 const schedulesSQL = `
-SELECT s.environment, s.task, s.cron, s.zone, s.next_at, s.generation,
+SELECT s.environment, s.task, s.cron, s.zone, s.next_at, s.generation, s.unsure_until,
        (SELECT ` + CommandJSON + ` FROM forge.commands c WHERE (c.environment, c.task) = (s.environment, s.task) AND c.finished_at IS NOT NULL ORDER BY c.ordinal DESC LIMIT 1)
   FROM forge.task_schedules s WHERE $1 IN ('', s.environment) ORDER BY 1, 2`
 

@@ -39,6 +39,7 @@ type Issuance struct {
 	// The rest is about the next certificate, from Directory.
 	Directory string    `json:"directory,omitempty"`
 	Order     string    `json:"order,omitempty"`    // its URL
+	Posted    string    `json:"posted,omitempty"`   // the URL of the challenge that the authority has been asked to validate
 	Refusals  int       `json:"refusals,omitempty"` // orders in a row that the authority has refused
 	Mishaps   int       `json:"mishaps,omitempty"`  // other failures in a row
 	RetryAt   time.Time `json:"retry_at,omitzero"`
@@ -54,12 +55,13 @@ type Domain struct {
 	Thumbprint        string             // of the ACME account; "" unless the name's challenges are to be answered
 	Certificate       *model.Certificate // nil unless the vault has it
 	Issuance          Issuance
+	StoredAt          time.Time // of Certificate
 }
 
 // DomainsSQL selects the columns of Domain for the environment $1, or for all.
 const DomainsSQL = `
 SELECT d.name, d.environment, d.tls, d.since, coalesce(a.public, ''),
-       CASE WHEN s.name IS NOT NULL THEN coalesce(o.certificate, i.state->'certificate') END, coalesce(i.state, '{}')
+       CASE WHEN s.name IS NOT NULL THEN coalesce(o.certificate, i.state->'certificate') END, coalesce(i.state, '{}'), coalesce(s.set_at, d.since)
   FROM forge.domains d
   LEFT JOIN forge.issuances i ON d.tls = 'auto' AND i.name = d.name
   LEFT JOIN LATERAL (SELECT * FROM forge.own_certificates o WHERE d.tls = 'own' AND o.name IN (d.name, '*' || substr(d.name, strpos(d.name, '.')))
@@ -125,4 +127,14 @@ func (s Snapshot) DomainHosts(e *Environment) (serving, behind []string) {
 		}
 	}
 	return serving, behind
+}
+
+// AbsentHosts lists the absent hosts that have an order for the environment. DNS may still send an authority to them.
+func (s Snapshot) AbsentHosts(e *Environment) (absent []string) {
+	for _, h := range s.Hosts {
+		if o, ordered := e.Orders[h.Name]; ordered && !o.Wanted.Leave && !h.Present {
+			absent = append(absent, h.Name)
+		}
+	}
+	return absent
 }

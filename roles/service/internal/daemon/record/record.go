@@ -37,9 +37,10 @@ type Rollout struct {
 	Progress     Progress
 	Number       uint64
 	FinishedAt   *time.Time
-	Undoes       string // of a rollback: the rollout that was live at the request
-	Undone       bool   // a rollback of it is live, or on its way
-	Irreversible bool   // the watch's rollback of it was refused or aborted, and is not requested again
+	Undoes       string   // of a rollback: the rollout that was live at the request
+	Undone       bool     // a rollback of it is live, or on its way
+	Irreversible bool     // the watch's rollback of it was refused or aborted, and is not requested again
+	Skipped      []string // secrets; see model.Rollout
 }
 
 // ByFollow and ByWatch request the rollouts that no person has asked for.
@@ -91,7 +92,8 @@ const RolloutsSQL = `
 SELECT r.id, r.ordinal, r.environment, r.action, coalesce(r.instance, ''), coalesce(` + RevisionSQL + ` - 'files', '{}'), coalesce(r.revision->>'files_digest', ''),
        r.selector, r.policy, r.requested_by, r.requested_at, coalesce(r.aborted_by, ''), r.state, r.progress, coalesce(r.number, 0), r.finished_at,
        coalesce(r.undoes, ''), EXISTS (SELECT FROM forge.rollouts u WHERE u.undoes = r.id AND u.state IN ('waiting', 'running', 'live')),
-       EXISTS (SELECT FROM forge.rollouts u WHERE u.undoes = r.id AND u.requested_by = 'watch' AND u.state IN ('refused', 'aborted'))
+       EXISTS (SELECT FROM forge.rollouts u WHERE u.undoes = r.id AND u.requested_by = 'watch' AND u.state IN ('refused', 'aborted')),
+       coalesce(r.revision->'skipped_secrets', 'null')
   FROM forge.rollouts r `
 
 // Document returns the rollout as the API lists it.
@@ -99,6 +101,7 @@ func (r Rollout) Document() model.Rollout {
 	doc := model.Rollout{
 		ID: r.ID, Environment: r.Environment, Action: r.Action, Version: r.Revision.Version, Revision: r.Revision.ID, State: r.State, Phases: r.Progress.Phases,
 		Reason: r.Progress.Reason, Absent: r.Progress.Absent, RequestedBy: r.RequestedBy, RequestedAt: r.RequestedAt, AbortedBy: r.AbortedBy, FinishedAt: r.FinishedAt, Undone: r.Undone,
+		SkippedSecrets: r.Skipped,
 	}
 	if r.State == model.Running {
 		doc.Phase = r.Progress.Phase

@@ -10,13 +10,12 @@ import (
 	"io/fs"
 	"log/slog"
 	"os"
-	"slices"
+	"strings"
 	"time"
 
 	"github.com/forgeyard/forgeyard/roles/service/internal/host/eventloop"
 	"github.com/forgeyard/forgeyard/roles/service/internal/host/folder"
 	"github.com/forgeyard/forgeyard/roles/service/internal/wire"
-	"github.com/forgeyard/forgeyard/roles/service/model"
 	"github.com/forgeyard/forgeyard/transport/atomicfile"
 	"github.com/forgeyard/forgeyard/transport/backoff"
 )
@@ -115,6 +114,17 @@ func (s *Set) Report() (digest, problem string) {
 	return s.served.Digest, ""
 }
 
+// Newer lists, with spaces, the names whose certificates are newer than those of the database.
+func (s *Set) Newer() string {
+	var names []string
+	for _, d := range s.served.List {
+		if d.Newer {
+			names = append(names, d.Name)
+		}
+	}
+	return strings.Join(names, " ")
+}
+
 // Close takes the names out of service, and leaves them on disk.
 func (s *Set) Close() {
 	if s.served.Digest != "" {
@@ -146,23 +156,10 @@ func (s *Set) startFetch() {
 			if f.failures++; err != nil {
 				f.problem = "its domains cannot be fetched: " + err.Error()
 			} else {
-				s.store(merge(s.served, fetched))
+				s.store(merge(s.served, fetched, time.Now()))
 			}
 		})
 	})
-}
-
-// merge returns next, in which a name without a certificate keeps the one that is served. That happens after a change
-// of tls, or after the loss of the fleet's key.
-func merge(served, next wire.Domains) wire.Domains {
-	next.List = slices.Clone(next.List)
-	for i, n := range next.List {
-		j := slices.IndexFunc(served.List, func(old wire.Domain) bool { return old.Name == n.Name })
-		if j >= 0 && n.PEM == "" && n.TLS != model.TLSNone {
-			next.List[i].PEM = served.List[j].PEM
-		}
-	}
-	return next
 }
 
 // store serves the domains even if the disk refuses them.

@@ -4,6 +4,7 @@ package domains
 
 import (
 	"testing"
+	"time"
 
 	"github.com/stretchr/testify/require"
 
@@ -42,6 +43,6 @@ func TestACertificateServesUntilThereIsAnother(t *testing.T) {
 		"TLS is off now": {wire.Domain{Name: "shop.example.org", TLS: model.TLSNone}, ""},
 		"another name":   {wire.Domain{Name: "blog.example.org"}, ""},
 	} {
-		require.Equal(t, c.want, merge(served, wire.Domains{List: []wire.Domain{c.next}}).List[0].PEM, name)
+		require.Equal(t, c.want, merge(served, wire.Domains{List: []wire.Domain{c.next}}, time.Now()).List[0].PEM, name)
 	}
 }

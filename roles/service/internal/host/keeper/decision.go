@@ -45,12 +45,11 @@ type convergence struct {
 	blocked  bool // its public port has been found taken
 }
 
-// watch is the time after a finalization in which the host switches back by itself.
+// watch is the time after a finalization in which the host judges the base by itself.
 type watch struct {
-	prior     *wire.Instance
-	trial     *trial
-	maxErrors float64
-	until     time.Time
+	prior *wire.Instance // to switch back to; without one, a failure is only reported
+	trial *trial         // nil until the base has a unit
+	until time.Time
 }
 
 // outdates reports whether the host has adopted a decision that the database, which now names live, has lost.
@@ -60,6 +59,16 @@ func (a adopted) outdates(live wire.Decision) bool {
 
 // reset forgets the adopted decision, so that nothing runs.
 func (d *decision) reset() { d.adopted, d.watch = adopted{}, nil }
+
+// resume takes over the stored state. A watch begins again, but cannot switch back: the host may have been off for
+// days, and a service that fails once while its machine boots must not roll back the whole environment.
+func (d *decision) resume(stored adopted) {
+	if d.adopted = stored; d.Watch.Length > 0 && d.Base != nil {
+		d.watch = &watch{until: time.Now().Add(awaitOrdersAtBoot + d.Watch.Length)}
+	}
+}
+
+func (d *decision) endWatch() { d.watch, d.Watch = nil, watchPolicy{} }
 
 // follow starts or drops the convergence for a new order. finalize says that the host has committed to live's instance.
 func (d *decision) follow(live wire.Decision, finalize bool) {
@@ -72,7 +81,8 @@ func (d *decision) follow(live wire.Decision, finalize bool) {
 	}
 	d.convergence = nil
 	if live.Number > d.Number {
-		d.convergence, d.watch = &convergence{decision: live, finalize: finalize}, nil
+		d.convergence = &convergence{decision: live, finalize: finalize}
+		d.endWatch()
 	}
 }
 
@@ -111,7 +121,7 @@ func (d *decision) converging() bool { return d.convergence != nil && d.converge
 // idle, because the keeper's next binary may be what fixes it.
 func (d *decision) idle() bool {
 	c := d.convergence
-	return d.watch == nil && (c == nil || c.failures > 0 && !c.staged)
+	return (d.watch == nil || d.watch.prior == nil) && (c == nil || c.failures > 0 && !c.staged)
 }
 
 // converge adopts a newer decision once its instance is steady.
@@ -170,10 +180,13 @@ func (d *decision) adopt(u *process.Unit) {
 	c := d.convergence
 	live := c.decision
 	c.job.Cancel()
-	if u != nil && c.finalize && d.Base != nil && live.Watch > 0 {
-		d.watch = &watch{prior: d.Base, trial: newTrial(u), maxErrors: live.MaxErrors, until: time.Now().Add(live.Watch)}
+	if c.finalize && live.Instance != nil && live.Watch > 0 {
+		d.watch, d.Watch = &watch{until: time.Now().Add(live.Watch)}, watchPolicy{Length: live.Watch, MaxErrors: live.MaxErrors}
+		if u != nil {
+			d.watch.prior, d.watch.trial = d.Base, newTrial(u)
+		}
 	}
-	d.convergence, d.Decision, d.Number, d.Rejected, d.RejectedLog = nil, live.ID, live.Number, "", nil
+	d.convergence, d.Decision, d.Number, d.Rejected, d.RejectedLog, d.WatchFailure = nil, live.ID, live.Number, "", nil, ""
 	d.setBase(live.Instance)
 	d.log.Info("adopted a decision", "decision", live.ID, "number", live.Number)
 }
@@ -187,7 +200,7 @@ func (d *decision) setBase(i *wire.Instance) {
 	}
 }
 
-// judgeWatch switches back if the base has failed during its watch, and ends the watch when its time is over.
+// judgeWatch switches back, if it can, when the base has failed during its watch, and ends the watch when its time is over.
 func (d *decision) judgeWatch() {
 	w := d.watch
 	if w == nil {
@@ -196,32 +209,38 @@ func (d *decision) judgeWatch() {
 	u := d.processes.Unit(d.Base.ID)
 	if u == nil { // a later candidate has taken its place, and may yet be reverted
 		if d.loop.Due(w.until) {
-			d.watch = nil
+			d.endWatch()
 		}
 		return
 	}
-	if u != w.trial.unit {
+	if w.trial == nil || u != w.trial.unit {
 		w.trial = newTrial(u)
 	}
-	w.trial.countErrors(w.maxErrors, d.loop.Wake)
+	w.trial.countErrors(d.Watch.MaxErrors, d.loop.Wake)
 	why, status := w.trial.failure(), u.Status()
 	if status.WasSteady && !status.Healthy { // it served early, and died between its commit and the decision
 		why = cmp.Or(why, status.Problem, "it is not healthy")
 	}
 	switch {
+	case why != "" && w.prior == nil:
+		d.log.Warn("the watch has failed, and there is nothing to switch back to", "version", u.Revision.Version, "why", why)
+		d.WatchFailure = why
+		d.endWatch()
 	case why != "":
 		d.log.Warn("switching back", "version", u.Revision.Version, "why", why)
-		d.watch, d.Rejected = nil, why
+		d.Rejected = why
+		d.endWatch()
 		d.RejectedLog, _ = u.LastLines()
 		d.setBase(w.prior)
 	case d.loop.Due(w.until) && !status.Silent: // only time tells a busy process from one that hangs
-		d.watch = nil
+		d.endWatch()
 	}
 }
 
 // report adds the decision to a report. A problem that the report already has wins.
 func (d *decision) report(r *wire.Report) {
 	r.Decision, r.Number, r.Watching, r.Rejected, r.Log = d.Decision, d.Number, d.watch != nil, d.Rejected, d.RejectedLog
+	r.WatchFailure = d.WatchFailure
 	if d.convergence != nil {
 		r.Problem = cmp.Or(r.Problem, d.convergence.problem)
 	}

@@ -81,7 +81,8 @@ func (e *environment) run(inherited bool) {
 		if !inherited {
 			e.bootUntil = time.Now().Add(awaitOrdersAtBoot)
 		}
-		e.authority, e.decision.adopted, e.serving.activated = s.authority, s.adopted, s.Activated
+		e.authority, e.serving.activated = s.authority, s.Activated
+		e.decision.resume(s.adopted)
 		e.tasks.Restore(s.Ended)
 		e.rollout.resume(s.Rollout)
 		e.reconcile()
@@ -175,6 +176,7 @@ func (e *environment) reconcile() {
 	e.rollout.report(&r)
 	e.serving.report(&r, e.intent())
 	r.Domains, r.DomainProblem = e.domains.Report()
+	r.NewerCertificates = e.domains.Newer()
 	e.link.Report(r, e.resend)
 	e.resend = false
 }

@@ -9,6 +9,7 @@ import (
 	"fmt"
 	"io/fs"
 	"os"
+	"time"
 
 	"github.com/forgeyard/forgeyard/roles/service/internal/host/folder"
 	"github.com/forgeyard/forgeyard/roles/service/internal/wire"
@@ -44,6 +45,16 @@ type adopted struct {
 	Rejected    string         `json:"rejected,omitempty"`
 	RejectedLog []string       `json:"rejected_log,omitempty"`
 	Recent      []string       `json:"recent,omitempty"` // the revisions that were Base last, oldest first
+	// Watch is set while Base is watched. A keeper that starts meanwhile watches it again, so the gate is not passed unseen.
+	Watch watchPolicy `json:"watch,omitzero"`
+	// WatchFailure says why Base has failed a watch in which the host had nothing to switch back to.
+	WatchFailure string `json:"watch_failure,omitempty"`
+}
+
+// watchPolicy is what a decision says about its watch.
+type watchPolicy struct {
+	Length    time.Duration `json:"length"`
+	MaxErrors float64       `json:"max_errors,omitempty"`
 }
 
 // progress is how far the host has come in the last rollout that it heard of.

@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"log/slog"
 	"net"
+	"strings"
 	"sync"
 	"time"
 
@@ -65,10 +66,10 @@ type session struct {
 }
 
 // open returns a stream, the daemon's first frame, and its cluster.
-func (s *session) open(ctx context.Context, priority int8, opening wire.Opening) (*transport.Stream, []byte, string, error) {
+func (s *session) open(ctx context.Context, address string, priority int8, opening wire.Opening) (*transport.Stream, []byte, string, error) {
 	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
-	stream, peer, err := s.Endpoint.OpenStreamAddr(ctx, s.address, transport.FamilyHost)
+	stream, peer, err := s.Endpoint.OpenStreamAddr(ctx, address, transport.FamilyHost)
 	if err != nil {
 		return nil, nil, "", err
 	}
@@ -96,7 +97,7 @@ func write[T any](ctx context.Context, stream *transport.Stream, v T) error {
 
 func (s *session) run(ctx context.Context) (served bool, err error) {
 	var first []byte
-	if s.daemon, first, s.cluster, err = s.open(ctx, linkPriority, wire.Opening{Link: &wire.Hello{Build: s.Build}}); err != nil {
+	if s.daemon, first, s.cluster, err = s.open(ctx, s.address, linkPriority, wire.Opening{Link: &wire.Hello{Build: s.Build}}); err != nil {
 		return false, err
 	}
 	s.Logger.Info("linked to a daemon", "endpoint", s.address)
@@ -291,13 +292,12 @@ func (s *session) tellKeeperError(ctx context.Context, text string) error {
 // download copies one file from the daemon to the keeper. If it breaks off, the keeper asks for the rest.
 func (s *session) download(ctx context.Context, need local.Need) {
 	answer := local.Download{ID: need.ID}
-	stream, first, _, err := s.open(ctx, downloadPriority, wire.Opening{Fetch: &need.Fetch})
-	if err == nil {
-		defer stream.Close()
-		err = json.Unmarshal(first, &answer.FetchAnswer)
+	var stream *transport.Stream
+	if stream, answer.FetchAnswer = s.fetch(ctx, s.address, need.Fetch); answer.NoKey {
+		stream, answer.FetchAnswer = s.fetchElsewhere(ctx, need.Fetch, answer.FetchAnswer)
 	}
-	if err != nil {
-		answer.FetchAnswer = wire.FetchAnswer{Error: err.Error(), Retry: true}
+	if stream != nil {
+		defer stream.Close()
 	}
 	conn, end, err := s.dialKeeper(ctx, local.Opening{Download: &answer})
 	if err != nil {
@@ -307,6 +307,40 @@ func (s *session) download(ctx context.Context, need local.Need) {
 	for answer.Error == "" && err == nil {
 		err = copyFrame(ctx, stream, conn)
 	}
+}
+
+// fetch asks one daemon. The stream is nil if the answer is an error.
+func (s *session) fetch(ctx context.Context, address string, f wire.Fetch) (_ *transport.Stream, answer wire.FetchAnswer) {
+	stream, first, _, err := s.open(ctx, address, downloadPriority, wire.Opening{Fetch: &f})
+	if err == nil {
+		if err = json.Unmarshal(first, &answer); err == nil && answer.Error == "" {
+			return stream, answer
+		}
+		stream.Close()
+	}
+	if err != nil {
+		answer = wire.FetchAnswer{Error: err.Error(), Retry: true}
+	}
+	return nil, answer
+}
+
+// fetchElsewhere asks the other daemons for what the linked one cannot decrypt. If none can, the error names those without the key.
+func (s *session) fetchElsewhere(ctx context.Context, f wire.Fetch, refusal wire.FetchAnswer) (*transport.Stream, wire.FetchAnswer) {
+	lacking := []string{s.address}
+	for _, address := range redial.Expand(ctx, s.Daemons, s.Resolve) {
+		if address == s.address {
+			continue
+		}
+		stream, answer := s.fetch(ctx, address, f)
+		if stream != nil {
+			s.Logger.Warn("the linked daemon lacks a key for secrets, so another one has answered", "linked", s.address, "other", address)
+			return stream, answer
+		} else if answer.NoKey {
+			lacking = append(lacking, address)
+		}
+	}
+	refusal.Error = fmt.Sprintf("no daemon that answers has the key (asked: %s): %s", strings.Join(lacking, ", "), refusal.Error)
+	return nil, refusal
 }
 
 func copyFrame(ctx context.Context, from *transport.Stream, to net.Conn) error {

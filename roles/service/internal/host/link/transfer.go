@@ -13,7 +13,7 @@ import (
 func (s *session) transfer(ctx context.Context, id string) {
 	ctx, cancel := context.WithTimeout(ctx, wire.TransferTimeout)
 	defer cancel()
-	stream, request, _, err := s.open(ctx, downloadPriority, wire.Opening{Transfer: id})
+	stream, request, _, err := s.open(ctx, s.address, downloadPriority, wire.Opening{Transfer: id})
 	if err != nil {
 		s.Logger.Debug("cannot open a transfer", "err", err)
 		return

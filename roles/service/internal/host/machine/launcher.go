@@ -8,9 +8,11 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"log/slog"
 	"os"
 	"path/filepath"
 	"regexp"
+	"slices"
 	"strings"
 
 	"github.com/forgeyard/forgeyard/roles/internal/supervisor"
@@ -65,7 +67,27 @@ func (c *containers) launcher() (launcher, error) {
 		return launcher{}, fmt.Errorf("the first process of containers cannot be prepared: %w", err)
 	}
 	c.launches = launcher{dir, argv}
+	if err := trimLaunchers(dir); err != nil {
+		slog.Warn("cannot remove old copies of the launcher", "err", err)
+	}
 	return c.launches, nil
+}
+
+// trimLaunchers removes the folders beside own, except the newest. A keeper that only ever replaces itself always has
+// containers running, and would never remove any. A container that runs has its files open, and does not miss them.
+func trimLaunchers(own string) error {
+	entries, err := os.ReadDir(filepath.Dir(own))
+	var others []os.FileInfo
+	for _, entry := range entries {
+		if info, unread := entry.Info(); unread == nil && entry.Name() != filepath.Base(own) {
+			others = append(others, info)
+		}
+	}
+	slices.SortFunc(others, func(a, b os.FileInfo) int { return b.ModTime().Compare(a.ModTime()) })
+	for _, info := range others[min(1, len(others)):] {
+		err = errors.Join(err, os.RemoveAll(filepath.Join(filepath.Dir(own), info.Name())))
+	}
+	return err
 }
 
 var mappedLibrary = regexp.MustCompile(`(?m)\s(/\S+\.so[.0-9]*)( \(deleted\))?$`)

@@ -1,0 +1,101 @@
+// The gate of a channel: whether a promotion may go on, must wait, or must fail.
+
+package outcome
+
+import (
+	"fmt"
+	"strings"
+	"time"
+
+	service "github.com/forgeyard/forgeyard/roles/service/model"
+)
+
+// GateSQL is the *Gate of a row p of forge.promotions.
+const GateSQL = `forge.gate_facts(p.project, p.channel, p.action, p.version)`
+
+// silenceLimit is how long after a rollout its absent hosts may hold a gate before people are notified.
+const silenceLimit = 10 * time.Minute
+
+// Gate is what the database knows about a promotion to a channel with a gate. A channel without one has nil.
+type Gate struct {
+	After             string `json:"after"` // the environment that the version must pass
+	Version           string `json:"version"`
+	Rollback          bool   `json:"rollback"`            // the promotion is one
+	ChannelVersion    string `json:"channel_version"`     // what the promotion's channel has now
+	Facts             *Facts `json:"facts"`               // nil: the environment has been deleted
+	Promoted          bool   `json:"promoted"`            // the version has been promoted to the environment's channel, or is about to be
+	ChannelRolledBack bool   `json:"channel_rolled_back"` // the environment's channel has rolled the version back
+}
+
+// State is what a gate does with a promotion.
+type State int
+
+// The states.
+const (
+	Waiting State = iota
+	Open
+	Shut // the promotion must fail
+)
+
+// Verdict is a gate's decision.
+type Verdict struct {
+	State State
+	// Why says what a promotion waits for, as the words that follow "waits for", or else why it must fail.
+	Why string
+	// Silent lists the absent hosts that it waits for. Overdue says that they have held it for too long.
+	Silent  []string
+	Overdue bool
+}
+
+// Decide returns the verdict. g may be nil.
+func (g *Gate) Decide() Verdict {
+	if g == nil || g.Rollback || g.ChannelVersion == g.Version {
+		return Verdict{State: Open}
+	}
+	say := func(state State, format string, args ...any) Verdict {
+		return Verdict{State: state, Why: g.After + fmt.Sprintf(format, args...)}
+	}
+	if g.Facts == nil {
+		return say(Waiting, ", which has been deleted; make it again, or cancel this promotion and change the channel's --after")
+	}
+	f, version := g.Facts, g.Version
+	deploy := fmt.Sprintf("forgeyard env deploy %s %s", g.After, version)
+	switch o := f.Outcome(); {
+	case g.ChannelRolledBack: // the environment may still serve the version, if it cannot go where its channel went
+		return Verdict{State: Shut, Why: fmt.Sprintf("the channel %s has rolled %s back", f.Follows, version)}
+	case o.Watched:
+		return Verdict{State: Open}
+	case o.Fate == service.FateRolledBack:
+		return say(Shut, " has rolled %s back: %s", version, o.Reason)
+	case o.Fate == service.FateFailed:
+		return say(Shut, " has seen %s fail during its watch: %s", version, o.Reason)
+	case o.Fate == service.FateSkipped:
+		return say(Shut, " has skipped %s for a newer request", version)
+	case o.Fate == service.FateReverted && !o.Retried:
+		return say(Shut, " has reverted %s: %s", version, o.Reason)
+	case o.Fate == service.FateReverted:
+		return say(Waiting, ", which tries %s again after: %s", version, o.Reason)
+	case o.Silent != nil:
+		v := say(Waiting, ", where the end of the watch of %s has not been reported by %s (absent); bring the host back, or: forgeyard host remove %s",
+			version, strings.Join(o.Silent, ", "), o.Silent[0])
+		v.Silent, v.Overdue = o.Silent, f.Now.Sub(f.Rollout.FinishedAt) >= silenceLimit
+		return v
+	case o.Fate == service.FateDeploying:
+		return say(Waiting, ", which is deploying %s", version)
+	case o.Fate == service.FateLive, !o.Settled && o.Fate == service.FateSuperseded:
+		return say(Waiting, ", where %s must stay healthy through its watch", version)
+	case o.Fate == service.FateLagging:
+		return say(Waiting, ", where %s is decided, but %s", version, o.Reason)
+	case f.Stopped:
+		return say(Waiting, ", which is stopped; to start it: %s", deploy)
+	case f.lostDecision():
+		return say(Waiting, ", where a restore of the database has lost what became of %s; to try it again: %s", version, deploy)
+	case f.Follows == "":
+		return say(Waiting, ", which has not got %s; to deploy it: %s", version, deploy)
+	case g.Promoted:
+		return say(Waiting, ", which has not got %s from %s yet; see: forgeyard env status %s", version, f.Follows, g.After)
+	}
+	project, channel, _ := strings.Cut(f.Follows, "/")
+	return say(Waiting, ", which has not got %s. It follows %s, so a tag must be promoted there too: forgeyard release promote %s %[1]s --to %[4]s",
+		version, f.Follows, project, channel)
+}

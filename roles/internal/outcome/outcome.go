@@ -1,0 +1,217 @@
+// Package outcome decides how a version has fared in an environment, and whether it may pass a channel's gate.
+// PostgreSQL gathers the facts, in forge.version_facts and forge.gate_facts. Everything here is a pure function of them.
+//
+// This file: the outcome of a version. A host that says nothing is never taken as good news.
+package outcome
+
+import (
+	"cmp"
+	"slices"
+	"strings"
+	"time"
+
+	service "github.com/forgeyard/forgeyard/roles/service/model"
+)
+
+// switchTime is how long after a decision its hosts may take to serve it.
+const switchTime = 2 * time.Minute
+
+// Facts is what the database knows about one version in one environment.
+type Facts struct {
+	Environment    string     `json:"environment"`
+	Version        string     `json:"version"`
+	Now            time.Time  `json:"now"`
+	Follows        string     `json:"follows"`         // the environment's channel
+	ChannelVersion string     `json:"channel_version"` // what that channel has now
+	Published      bool       `json:"published"`       // that channel has published the version at some time
+	Stopped        bool       `json:"stopped"`         // the environment is stopped now
+	RollingBack    bool       `json:"rolling_back"`    // a rollback has been requested and not decided
+	Rollout        *Rollout   `json:"rollout"`         // the version's live rollout, or else its newest
+	Next           *Next      `json:"next"`            // the decision after Rollout
+	Decisions      []Decision `json:"decisions"`       // every rollout of the version that went live, the oldest first
+	Hosts          []Host     `json:"hosts"`           // the environment's hosts now, present or not
+}
+
+// Rollout is a rollout of the version.
+type Rollout struct {
+	ID          string         `json:"id"`
+	State       service.State  `json:"state"`
+	Number      uint64         `json:"number"`
+	Instance    string         `json:"instance"`
+	Policy      service.Policy `json:"policy"`
+	RequestedBy string         `json:"requested_by"`
+	FinishedAt  time.Time      `json:"finished_at"`
+	Reason      string         `json:"reason"`
+	Blameless   bool           `json:"blameless"` // it was reverted through no fault of the version
+	Replaced    string         `json:"replaced"`  // the version that ran before it
+	Overruled   bool           `json:"overruled"` // a person has requested something else since
+}
+
+// Next is the decision that has replaced the version.
+type Next struct {
+	Action      service.Action `json:"action"`
+	Number      uint64         `json:"number"`
+	Version     string         `json:"version"`
+	Older       bool           `json:"older"` // its release is older than the version's
+	Reason      string         `json:"reason"`
+	RequestedBy string         `json:"requested_by"`
+	FinishedAt  time.Time      `json:"finished_at"`
+}
+
+// Decision is a rollout of the version that went live, with the result of its watch.
+type Decision struct {
+	Action       service.Action `json:"action"`
+	Number       uint64         `json:"number"`
+	Policy       service.Policy `json:"policy"`
+	Hosts        []string       `json:"hosts"` // that took part
+	FinishedAt   time.Time      `json:"finished_at"`
+	Failure      string         `json:"failure"`       // why a host's watch has failed
+	SwitchedBack bool           `json:"switched_back"` // that host had an earlier instance to go back to
+}
+
+// Host is a host with its last report.
+type Host struct {
+	Name         string   `json:"name"`
+	Present      bool     `json:"present"`
+	Capabilities []string `json:"capabilities"`
+	Number       uint64   `json:"number"` // of the last decision that it has adopted
+	Serving      string   `json:"serving"`
+	Healthy      bool     `json:"healthy"`
+	Watching     bool     `json:"watching"`
+	Rejected     string   `json:"rejected"`
+	Restarts     int      `json:"restarts"` // within the last ten minutes
+}
+
+// Result is an outcome with what it still depends on.
+type Result struct {
+	service.Outcome
+	// Silent lists the absent hosts that took part in a watch and have not reported its end.
+	Silent []string
+	// Settled is false while the outcome can change although no rollout does.
+	Settled bool
+}
+
+// Outcome judges the version.
+func (f Facts) Outcome() Result {
+	o := Result{Outcome: service.Outcome{Environment: f.Environment, Follows: f.Follows}, Settled: true}
+	r := f.Rollout
+	if r == nil {
+		if o.Fate = service.FateNone; f.Published && f.ChannelVersion != f.Version {
+			o.Fate = service.FateSkipped
+		}
+		return o
+	}
+	o.Rollout = r.ID
+	o.Retried = r.RequestedBy == "follow" && (r.State == service.Superseded || r.Blameless) && f.ChannelVersion == f.Version && !r.Overruled
+	switch {
+	case !r.State.Final(), r.State == service.Superseded && o.Retried:
+		o.Fate, o.Settled = service.FateDeploying, false
+	case r.State == service.Superseded:
+		o.Fate = service.FateSkipped
+	case r.State != service.Live:
+		o.Fate, o.Reason = service.FateReverted, cmp.Or(r.Reason, string(r.State))
+	case f.Next == nil:
+		f.judgeLive(&o)
+	case f.Next.Action == service.Rollback, f.Next.Older: // to deploy an older release is to roll back
+		o.Fate, o.Reason = service.FateRolledBack, cmp.Or(f.Next.Reason, "by "+f.Next.RequestedBy)
+	default:
+		f.judgeReplaced(&o)
+	}
+	return o
+}
+
+func (f Facts) judgeLive(o *Result) {
+	r, failed := f.Rollout, f.failedWatch()
+	overdue := f.Now.Sub(r.FinishedAt) >= switchTime
+	var behind []string
+	present, calm := 0, true
+	for _, h := range f.Hosts {
+		if !h.Present {
+			continue
+		}
+		if present++; h.Serving != r.Instance || h.Rejected != "" {
+			behind = append(behind, h.Name)
+		}
+		calm = calm && h.Number >= r.Number && h.Healthy && !h.Watching && !f.crashesUnwatched(h)
+	}
+	pending := f.pendingWatches(o)
+	switch {
+	case failed != nil && (!failed.SwitchedBack || overdue || failed.Number != r.Number): // otherwise its rollback is about to be decided
+		o.Fate, o.Reason = service.FateFailed, failed.Failure
+		return
+	case failed == nil && present > 0 && behind == nil:
+		o.Fate = service.FateLive
+		o.Watched = calm && !pending && !f.RollingBack && f.Now.Sub(r.FinishedAt) >= r.Policy.WatchTime()
+	case !overdue:
+		o.Fate = service.FateDeploying
+	case behind == nil:
+		o.Fate, o.Reason = service.FateLagging, "no host is present"
+	default:
+		o.Fate, o.Reason = service.FateLagging, "not served by "+strings.Join(behind, ", ")
+	}
+	o.Settled = o.Watched
+}
+
+// judgeReplaced judges a version that was live until a stop or a newer version.
+func (f Facts) judgeReplaced(o *Result) {
+	if failed := f.failedWatch(); failed != nil {
+		o.Fate, o.Reason = service.FateFailed, failed.Failure
+		return
+	}
+	r, next := f.Rollout, f.Next
+	o.Settled = !f.pendingWatches(o)
+	o.Watched = o.Settled && !f.lostDecision()
+	if next.Action == service.Stop {
+		o.Fate, o.Watched = service.FateStopped, o.Watched && next.FinishedAt.Sub(r.FinishedAt) >= r.Policy.WatchTime()
+	} else {
+		o.Fate, o.Reason = service.FateSuperseded, "by "+next.Version
+	}
+}
+
+// lostDecision reports whether a restore has lost the decision that followed the version, which may have been its rollback.
+// A decision is numbered one above the highest that its hosts have seen.
+func (f Facts) lostDecision() bool { return f.Next != nil && f.Next.Number > f.Rollout.Number+1 }
+
+// failedWatch returns the decision whose failed watch still counts against the version, or nil. Only a later deployment
+// or restart clears it; a rollback to the version does not, since that is not watched.
+func (f Facts) failedWatch() (failed *Decision) {
+	var provenAt time.Time // when the last watch without a failure was to end
+	for i, d := range f.Decisions {
+		switch {
+		case d.Action == service.Rollback:
+		case d.Failure == "":
+			failed, provenAt = nil, d.FinishedAt.Add(d.Policy.WatchTime())
+		case d.Action == service.Restart && failed == nil && !d.FinishedAt.Before(provenAt):
+			// The version had passed its watch, so the fault lies with what the restart has changed, such as a secret.
+		default:
+			failed = &f.Decisions[i]
+		}
+	}
+	return failed
+}
+
+// pendingWatches reports whether a host that took part in a watch of the version has not reported its end, and adds the
+// absent ones to o. A host that was removed, or has lost the environment's labels, is not among f.Hosts.
+func (f Facts) pendingWatches(o *Result) (pending bool) {
+	for _, h := range f.Hosts {
+		unreported := func(d Decision) bool {
+			lost := f.Next == nil && h.Number > f.Rollout.Number // it has a decision that a restored database lacks
+			return d.Policy.WatchTime() > 0 && slices.Contains(d.Hosts, h.Name) && (h.Number < d.Number || h.Number == d.Number && h.Watching || lost)
+		}
+		if slices.ContainsFunc(f.Decisions, unreported) {
+			if pending = true; !h.Present {
+				o.Silent = append(o.Silent, h.Name)
+			}
+		}
+	}
+	return pending
+}
+
+// crashesUnwatched reports whether the version crashes on an older keeper, which watches nothing unless it can switch back.
+func (f Facts) crashesUnwatched(h Host) bool {
+	r := f.Rollout
+	return h.Restarts > 0 && (r.Replaced == "" || r.Replaced == f.Version) && r.Policy.WatchTime() > 0 && !slices.Contains(h.Capabilities, firstWatch)
+}
+
+// firstWatch is the capability wire.CanWatchFirst of roles/service.
+const firstWatch = "first-watch"

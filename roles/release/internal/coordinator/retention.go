@@ -1,0 +1,51 @@
+// The setting retention.releases: deleting old releases as release prune does.
+
+package coordinator
+
+import (
+	"context"
+	"time"
+
+	"github.com/jackc/pgx/v5"
+
+	"github.com/forgeyard/forgeyard/actors"
+	"github.com/forgeyard/forgeyard/cluster"
+	"github.com/forgeyard/forgeyard/cluster/access"
+	"github.com/forgeyard/forgeyard/roles/internal/loop"
+	"github.com/forgeyard/forgeyard/roles/internal/query"
+)
+
+const (
+	retentionEvery = time.Minute
+	retentionBatch = 100
+)
+
+// expiredSQL spares each project's newest release, and takes the oldest first, in the order in which a prune locks them.
+const expiredSQL = `
+SELECT project || ' ' || version FROM (
+  SELECT project, version FROM forge.releases r
+   WHERE deleted_at IS NULL AND created_at <= coordination.clock() - $1::interval
+     AND EXISTS (SELECT FROM forge.releases n WHERE n.project = r.project AND n.ordinal > r.ordinal AND n.deleted_at IS NULL)
+     AND forge.release_needed(project, version, true) IS NULL
+   ORDER BY ordinal LIMIT $2) expired
+ WHERE forge.delete_release(project, version, true, 'retention') IS NULL`
+
+// RetentionLoop returns the loop that deletes the releases which are older than age, and which nothing needs.
+func (c *Coordinator) RetentionLoop(age time.Duration) actors.Loop {
+	step := func(ctx context.Context, g cluster.RoleGuard) (time.Duration, error) {
+		if access.Write.BlockedBy(c.cfg.Cluster.View().Maintenance) {
+			return retentionEvery, nil
+		}
+		var deleted []string
+		err := c.cfg.Store.Fenced(ctx, g, func(b *pgx.Batch) { query.Column(b, &deleted, expiredSQL, age, retentionBatch) })
+		if err != nil || len(deleted) == 0 {
+			return retentionEvery, err
+		}
+		c.cfg.Logger.Info("old releases were deleted", "releases", deleted)
+		c.cfg.Changed()
+		c.Wake() // their files must leave the publishers
+		return poll, nil
+	}
+	cfg := loop.Config{Name: "release retention", Wake: loop.NewWake(), Retry: retentionEvery, Writable: c.cfg.Store.Writable, Logger: c.cfg.Logger, Step: step}
+	return actors.Loop{Name: cfg.Name, Run: cfg.Run}
+}

@@ -1,0 +1,61 @@
+// Which certificate serves a name when the daemon sends another one than the host has.
+
+package domains
+
+import (
+	"crypto/x509"
+	"encoding/pem"
+	"slices"
+	"time"
+
+	"github.com/forgeyard/forgeyard/roles/service/internal/wire"
+	"github.com/forgeyard/forgeyard/roles/service/model"
+)
+
+// merge returns next, in which a name keeps the certificate that is served if next has none, or one from a restored
+// database. A name has none after a change of tls, or after the loss of the fleet's key. An expired one is never kept.
+func merge(served, next wire.Domains, now time.Time) wire.Domains {
+	next.List = slices.Clone(next.List)
+	for i, n := range next.List {
+		j := slices.IndexFunc(served.List, func(old wire.Domain) bool { return old.Name == n.Name })
+		if j < 0 || n.TLS == model.TLSNone || n.PEM == served.List[j].PEM {
+			continue
+		}
+		old := served.List[j]
+		if leaf := leafOf(old.PEM); leaf != nil && now.After(leaf.NotAfter) {
+			continue
+		}
+		if newer := isNewer(old, n, now); n.PEM == "" || newer {
+			kept := &next.List[i]
+			kept.PEM, kept.StoredAs, kept.StoredAt, kept.Newer = old.PEM, old.StoredAs, old.StoredAt, newer
+		}
+	}
+	return next
+}
+
+// isNewer reports whether the served certificate was stored after the offered one. It compares when they were stored,
+// and not when they expire, because an operator may go back to an older certificate on purpose.
+func isNewer(served, offered wire.Domain, now time.Time) bool {
+	own, other := leafOf(served.PEM), leafOf(offered.PEM)
+	switch {
+	case own == nil || other == nil:
+		return false
+	case now.After(other.NotAfter):
+		return true
+	case offered.StoredAt.IsZero() || served.TLS != offered.TLS || served.StoredAs != "" && served.StoredAs != offered.StoredAs:
+		return false
+	case served.StoredAt.IsZero(): // an older keeper has fetched it, but it was not stored before it became valid
+		return offered.StoredAt.Before(own.NotBefore)
+	}
+	return offered.StoredAt.Before(served.StoredAt)
+}
+
+// leafOf returns the first certificate of a chain; nil if there is none.
+func leafOf(chain string) *x509.Certificate {
+	block, _ := pem.Decode([]byte(chain))
+	if block == nil {
+		return nil
+	}
+	leaf, _ := x509.ParseCertificate(block.Bytes) // the proxy reports a certificate that it cannot use
+	return leaf
+}
