@@ -189,16 +189,17 @@ const daemonLabel = "daemon"
 
 // outsideTheTree explains the daemon's goroutines that have no actor, by the beginning of their outermost function.
 var outsideTheTree = map[string]string{
-	"transport":                                   "connections and streams, over which Raft runs; a stream of an agent or a host enters the tree as a worker",
-	"cluster/raftnode":                            "Raft, which the tree follows",
-	"cluster.(*Service)":                          "revokes guards, and so must never wait for a mailbox",
-	"cluster/membership":                          "admits and repairs members, also while there is no role",
-	"cluster/health":                              "probes the other members, for the placement of roles",
-	"roles/store.(*prober)":                       "tells whether PostgreSQL is writable, which decides whether roles may run here",
-	"cmd/forgeyard/server":                        "the API, which outlives the tree so that an operator can watch it stop; it recovers from a handler's panic",
-	"cmd/forgeyard/daemon":                        "starts before the tree or ends after it: the API's listener, the audit log's writer, the observer and the boot witness",
+	"transport":             "connections and streams, over which Raft runs; a stream of an agent or a host enters the tree as a worker",
+	"cluster/raftnode":      "Raft, which the tree follows",
+	"cluster.(*Service)":    "revokes guards, and so must never wait for a mailbox",
+	"cluster/membership":    "admits and repairs members, also while there is no role",
+	"cluster/health":        "probes the other members, for the placement of roles",
+	"roles/store.(*prober)": "tells whether PostgreSQL is writable, which decides whether roles may run here",
+	"cmd/forgeyard/server":  "the API, which outlives the tree so that an operator can watch it stop; it recovers from a handler's panic",
+	"cmd/forgeyard/daemon":  "starts before the tree or ends after it: the API's listener, the audit log's writer, the observer and the boot witness",
+
 	"cmd/forgeyard/internal/recovery/bootwitness": "notices a copied data directory, and ends the daemon then",
-	"testkit":                                     "the simulated network and PostgreSQL's line",
+	"testkit": "the simulated network and PostgreSQL's line",
 }
 
 var (

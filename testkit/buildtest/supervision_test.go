@@ -100,7 +100,8 @@ func TestRunAndReleaseAreWrittenUnderTheFence(t *testing.T) {
 			require.NoError(t, err)
 		}
 		require.Len(t, w.reaches(w.push(trunk, pushes.Files{buildFile: releasing}), model.Succeeded).Releases, 1)
-		_, err := w.via.Ask(t.Context(), http.MethodPost, "/v1/runs", nil, map[string]any{"name": "r", "jobs": []any{map[string]any{"name": "j", "argv": []string{"true"}}}}, nil)
+		run := map[string]any{"name": "r", "jobs": []any{map[string]any{"name": "j", "argv": []string{"true"}}}}
+		_, err := w.via.Ask(t.Context(), http.MethodPost, "/v1/runs", nil, run, nil)
 		require.ErrorContains(t, err, ": 5", "a client has no fence, so the triggers work")
 	})
 }

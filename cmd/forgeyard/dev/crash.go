@@ -25,7 +25,8 @@ func crashCommand() *cobra.Command {
 		Use: "crash PATH", Short: "Make an actor, a loop or a worker panic", Args: cobra.ExactArgs(1), SuggestFor: []string{"panic"},
 		Long: "Makes the entry with this path of `forgeyard actors` panic. A * stands for one part of the path, such as an epoch. " +
 			"Its supervisor starts it again; only a crash of root ends the daemon.",
-		Example: "  forgeyard dev crash roles/SchedulerLeader\n  forgeyard dev crash 'roles/SchedulerLeader/*/lease'\n  forgeyard dev crash services/event-hub --node node-b",
+		Example: "  forgeyard dev crash roles/SchedulerLeader\n  forgeyard dev crash 'roles/SchedulerLeader/*/lease'\n" +
+			"  forgeyard dev crash services/event-hub --node node-b",
 		RunE: func(cmd *cobra.Command, args []string) error {
 			c, err := connect()
 			if err != nil {

@@ -136,7 +136,8 @@ func (t *Traffic) round(ctx context.Context, n int) {
 	post("/v1/channels/"+channel, release.ChannelRequest{After: new(environment)})
 
 	version := fmt.Sprint("1.0.", n)
-	service := fmt.Sprintf("run: [serve]\nsecrets: [PASSWORD]\nhealth: {http: /up, steady: 500ms}\ntasks: {report: {run: [%t, take=1s], cron: '* * * * *'}}", n%2 == 0)
+	service := fmt.Sprintf("run: [serve]\nsecrets: [PASSWORD]\nhealth: {http: /up, steady: 500ms}\n"+
+		"tasks: {report: {run: [%t, take=1s], cron: '* * * * *'}}", n%2 == 0)
 	t.persist(ctx, func(d rollouts.Daemon) error { _, err := d.Release(ctx, project, version, service); return err })
 
 	// The promotion is requested first, so that it waits at the gate. A rollout that faults have reverted fails it.

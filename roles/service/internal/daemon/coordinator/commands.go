@@ -211,7 +211,8 @@ func (p *planner) labelsOf(h model.Host) string {
 
 const (
 	updateCommandSQL = `
-UPDATE forge.commands SET (state, host, offered_at, exit_code, reason, log) = ($4, $5, $6, $7, $8, $9), finished_at = CASE WHEN $4 NOT IN ('waiting', 'running') THEN coordination.clock() END
+UPDATE forge.commands SET (state, host, offered_at, exit_code, reason, log) = ($4, $5, $6, $7, $8, $9),
+       finished_at = CASE WHEN $4 NOT IN ('waiting', 'running') THEN coordination.clock() END
  WHERE id = $1 AND state = $2 AND lease_until IS NOT DISTINCT FROM $3`
 	addCommandSQL = `
 INSERT INTO forge.commands (id, environment, task, due_at, requested_by, state, reason, finished_at)
@@ -223,7 +224,8 @@ ON CONFLICT (environment, task) DO UPDATE SET (cron, zone, next_at, generation, 
 	pruneCommandsSQL = `
 DELETE FROM forge.commands WHERE id IN (
   SELECT id FROM (SELECT id, finished_at, row_number() OVER (PARTITION BY environment, task ORDER BY ordinal DESC) AS place FROM forge.commands) c
-   WHERE finished_at IS NOT NULL AND (place > $2 OR place > 1 AND $1::interval > interval '0' AND finished_at < coordination.clock() - $1::interval) LIMIT 5000)`
+   WHERE finished_at IS NOT NULL
+     AND (place > $2 OR place > 1 AND $1::interval > interval '0' AND finished_at < coordination.clock() - $1::interval) LIMIT 5000)`
 	keptCommands = 200 // of each task
 )
 

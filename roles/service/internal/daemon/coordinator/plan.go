@@ -165,7 +165,8 @@ func (p *planner) failure(r *record.Rollout) failure {
 }
 
 func (p *planner) describeHold(host string) string {
-	return fmt.Sprintf("%s runs %s, which the database lacks; choose what is to run: forgeyard env deploy %s VERSION", host, cmp.Or(p.Reports[host].Version, "nothing"), p.Name)
+	return fmt.Sprintf("%s runs %s, which the database lacks; choose what is to run: forgeyard env deploy %s VERSION",
+		host, cmp.Or(p.Reports[host].Version, "nothing"), p.Name)
 }
 
 // chosen reports whether a person has asked for this version, and not in a time that a restored database has brought back.

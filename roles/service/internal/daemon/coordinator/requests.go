@@ -55,7 +55,8 @@ SELECT coalesce((
   SELECT CASE WHEN r.state <> 'live' OR EXISTS (SELECT FROM forge.rollouts u WHERE u.undoes = r.id AND u.state = 'live') THEN r.version END
     FROM forge.rollouts r
    WHERE r.environment = $1 AND r.ordinal > $3 AND CASE
-           WHEN r.state = 'live' THEN r.version = $2 OR coalesce(r.commit, forge.release_commit(r.project, r.version)) = (SELECT forge.release_commit(split_part($1, '/', 1), $2))
+           WHEN r.state = 'live' THEN r.version = $2
+             OR coalesce(r.commit, forge.release_commit(r.project, r.version)) = (SELECT forge.release_commit(split_part($1, '/', 1), $2))
            ELSE r.version = $2 AND r.state IN ('reverted', 'failed') AND NOT r.progress ? 'blameless' END
    ORDER BY r.ordinal DESC LIMIT 1), '')`
 
@@ -75,7 +76,8 @@ func (r *run) follow(ctx context.Context, g cluster.RoleGuard, e record.Environm
 		if !alreadyLive {
 			request.Queue(b)
 		}
-		b.Queue(`UPDATE forge.environments SET followed = $2 WHERE name = $1 AND ($3 OR EXISTS (SELECT FROM forge.rollouts WHERE id = $4))`, e.Name, e.Channel, alreadyLive, request.ID)
+		b.Queue(`UPDATE forge.environments SET followed = $2 WHERE name = $1 AND ($3 OR EXISTS (SELECT FROM forge.rollouts WHERE id = $4))`,
+			e.Name, e.Channel, alreadyLive, request.ID)
 	})
 	r.Bus.Notify(events.Rollouts)
 	return err

@@ -139,7 +139,8 @@ func (r *run) advance(ctx context.Context, g cluster.RoleGuard, p *planner) (boo
 	for _, x := range p.changed {
 		if x.State.Final() {
 			r.rollouts.WithLabelValues(string(x.State)).Inc()
-			r.Logger.Info("a rollout has ended", "environment", p.Name, "rollout", x.ID, "version", x.Revision.Version, "state", x.State, "reason", x.Progress.Reason)
+			r.Logger.Info("a rollout has ended", "environment", p.Name, "rollout", x.ID,
+				"version", x.Revision.Version, "state", x.State, "reason", x.Progress.Reason)
 		}
 	}
 	return p.changed != nil, nil
