@@ -26,6 +26,6 @@ func run() int {
 	dev, demo := devCommands()
 	return cli.Run(ctx, cli.System(), cli.Deps{
 		Daemon: daemon.Command(build), Agent: agent.Command(build.Version), Dev: dev, Demo: demo, Version: version,
-		TrustedAgent: agent.Command(build.Version), HostKeep: host.KeepCommand(), HostRun: host.RunCommand(build.Version),
+		TrustedAgent: agent.Command(build.Version), HostKeep: host.KeepCommand(), HostRun: host.RunCommand(build.Version), HostUser: host.UserCommand(),
 	}, os.Args[1:])
 }

@@ -93,6 +93,16 @@ func (c *Client) RunTask(ctx context.Context, key, environment, task string) (se
 	return post[service.Command](ctx, c, below("environments", environment+"/tasks/"+task+"/run"), key, noFields{})
 }
 
+// CancelTask stops the running start of a task. It returns before that start has ended.
+func (c *Client) CancelTask(ctx context.Context, environment, task string) (service.Command, error) {
+	return post[service.Command](ctx, c, below("environments", environment+"/tasks/"+task+"/cancel"), "", noFields{})
+}
+
+// CancelCommand stops a running command. It returns before the command has ended.
+func (c *Client) CancelCommand(ctx context.Context, environment, id string) (service.Command, error) {
+	return post[service.Command](ctx, c, below("environments", environment+"/commands/"+id+"/cancel"), "", noFields{})
+}
+
 // Exec runs a command with the live revision on one host. Read its output with CommandOutput.
 func (c *Client) Exec(ctx context.Context, key, environment string, in service.ExecRequest) (service.Command, error) {
 	return post[service.Command](ctx, c, below("environments", environment)+"/exec", key, in)

@@ -30,7 +30,7 @@ func askEnvironments(w *world) {
 	}
 	daemon := rollouts.Daemon{Client: w.Nodes[0].Client(), URL: "http://localhost"}
 	for _, version := range []string{"1", "2"} {
-		w.ok(daemon.Release(ctx, "shop", version, "run: [serve]\nhealth: {http: /up, steady: 500ms}\ntasks: {tidy: [true]}"))
+		w.ok(daemon.Release(ctx, "shop", version, "run: [serve]\nhealth: {http: /up, steady: 500ms}\ntasks: {tidy: [true], stuck: [true, take=30m]}"))
 		w.ok(c.PlanRollout(ctx, name, model.RolloutRequest{Version: version, Absent: new(0)}))
 		conclude(request(model.Deploy, version))
 	}
@@ -42,6 +42,11 @@ func askEnvironments(w *world) {
 	w.ok(c.ReadCommandOutput(ctx, name, exec.ID, 0, func(model.Chunk) error { return nil }))
 	w.ok(c.SendCommandInput(ctx, name, exec.ID, model.CommandInput{Data: []byte("x"), Close: true}))
 	w.Await("the exec ends", func() bool { return must(c.CommandOutput(ctx, name, exec.ID, 0))(w).Ended != nil })
+	w.ok(c.CancelCommand(ctx, name, exec.ID))
+	stuck := must(c.RunTask(ctx, "", name, "stuck"))(w)
+	w.Await("the task runs", func() bool { return must(c.Command(ctx, name, stuck.ID))(w).State == model.CommandRunning })
+	w.ok(c.CancelTask(ctx, name, "stuck"))
+	w.Await("the task is stopped", func() bool { return must(c.Command(ctx, name, stuck.ID))(w).State == model.CommandFailed })
 	w.ok(c.Commands(ctx, name, "", client.Page{Limit: 1}))
 	conclude(request(model.Rollback, ""))
 	conclude(must(c.AbortRollout(ctx, request(model.Restart, "")))(w).ID)

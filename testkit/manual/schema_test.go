@@ -187,6 +187,7 @@ func serviceGenerator(t *testing.T) generator {
 	g := generator{meanings: map[string]string{}, spellings: map[string]spelling{
 		"run": orScalar, "before": orScalar, "activate": orScalar, "deactivate": orScalar, "check": orScalar, "health": orScalar,
 		"secrets": orSingle, "writable": orSingle, "domains": orSingle, "static": orScalar, "env": as(variables),
+		"args": orScalar, "volumes": as(anyOf(scalar, listOf(scalar), mapOf(scalar))), "protocol": as(schema{Enum: []string{"http", "h2c", "tcp"}}),
 		"processes": orCommand, "tasks": orCommand,
 		"hosts":  as(anyOf(scalar, listOf(scalar), mapOf(scalar))),
 		"signal": as(schema{Enum: []string{"all", "main"}}),
@@ -195,7 +196,7 @@ func serviceGenerator(t *testing.T) generator {
 	}}
 	meanings(t, g.meanings, "services.md", "## Processes", map[string]string{"": "Process"})
 	meanings(t, g.meanings, "services.md", "## Tasks", map[string]string{"": "Task"})
-	meanings(t, g.meanings, "services.md", "## service.yaml", map[string]string{"": "Service", "health.": "Health"})
+	meanings(t, g.meanings, "services.md", "## service.yaml", map[string]string{"": "Service", "health.": "Health", "limits.": "Limits"})
 	meanings(t, g.meanings, "services.md", "## The environment", map[string]string{"": "Settings", "rollout.": "Policy"})
 	return g
 }

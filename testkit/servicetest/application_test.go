@@ -47,8 +47,8 @@ esac
 var guideBlock = regexp.MustCompile("(?s)```(yaml|sh)\n(?:# (\\S+)\n)?(.*?)```")
 
 // guide returns the page's files by name, and its command lines.
-func guide(t *testing.T) (files map[string]string, lines []string) {
-	page, err := os.ReadFile("../../docs/application.md")
+func guide(t *testing.T, name string) (files map[string]string, lines []string) {
+	page, err := os.ReadFile("../../docs/" + name)
 	require.NoError(t, err)
 	files = map[string]string{}
 	for _, block := range guideBlock.FindAllStringSubmatch(string(page), -1) {
@@ -105,7 +105,7 @@ func TestApplicationOfTheGuide(t *testing.T) {
 	registry := startRegistry(t)
 	builder, hosts := newPodman(t, registry).importBase(t, ""), newPodman(t, registry).forHosts(t)
 	m := newTeam(t, fleet.Options{Git: true, Secrets: true, HTTPPort: unusedPort(t), HTTPSPort: unusedPort(t)}, "")
-	files, lines := guide(t)
+	files, lines := guide(t, "application.md")
 	_, port, _ := net.SplitHostPort(m.addresses[0])
 	m.write("production.yaml", strings.Replace(files["production.yaml"], "example.org", "localhost", 1)+"rollout: {watch: 1s}\nlisten: "+port)
 	m.write("database-url.txt", password)
@@ -209,7 +209,9 @@ func (m *team) checkExec() {
 	require.EqualError(m.t, cmd.Run(), "exit status 7", errs.String())
 	require.True(m.t, bytes.Equal(input, out.Bytes()), "%d bytes came back", out.Len())
 	require.Equal(m.t, "apart\n", errs.String())
-	require.Contains(m.t, m.sh(run+"-t -- sh -c 'test -t 0 && echo a terminal'"), "a terminal\r")
+	require.Contains(m.t, m.sh("TERM=vt220 "+run+"-t -- sh -c 'test -t 0 && echo a terminal: $TERM'"), "a terminal: vt220\r")
+	require.Equal(m.t, "row\n", m.sh(run+"-- sh -c 'while echo row; do sleep 0.1; done' | head -1"))
+	m.await("the command has ended with its reader", func() bool { return m.holds(`SELECT count(*) = 0 FROM forge.commands WHERE finished_at IS NULL`) })
 	require.EqualError(m.t, m.shell(run+"-- no-such-program").Run(), "exit status 127")
 
 	cmd = m.shell("exec " + run + `-- sh -c 'trap "exit 9" INT; echo ready; while :; do sleep 0.1; done'`)
@@ -223,11 +225,15 @@ func (m *team) checkExec() {
 
 func TestExecAndFollowWithoutAnImage(t *testing.T) {
 	m := newTeam(t, fleet.Options{}, "")
-	m.rollout("deploy", m.release("", "health: {steady: 100ms}\ntasks: {greet: echo hello from the task}"), "--wait")
+	m.rollout("deploy", m.release("", "health: {steady: 100ms}\ntasks: {greet: echo hello from the task, stuck: sleep 600}"), "--wait")
 	m.checkExec()
 	code, out := m.try("env", "exec", production, "--limit", "1s", "--timeout", "1m", "sleep", "60")
 	require.Equal(t, 128+int(syscall.SIGTERM), code, out)
 	require.Contains(t, out, "it did not end within 1s")
+
+	m.run("env", "tasks", production, "--run", "stuck")
+	m.await("the task runs", func() bool { return m.holds(`SELECT state = 'running' FROM forge.commands WHERE task = 'stuck'`) })
+	require.Contains(t, m.run("env", "tasks", production, "--cancel", "stuck"), "it was cancelled by ")
 
 	followed := m.write("followed", "")
 	follow := m.shell("exec forgeyard env logs -f shop/production >followed")

@@ -25,7 +25,7 @@ import (
 // newSoloTeam starts the smallest fleet, whose one host uses a runtime. keeperArgs are further options of its run command.
 func newSoloTeam(t testing.TB, rt *runtimes.Runtime, opts fleet.Options, keeperArgs string) *team {
 	opts.Nodes, opts.Hosts = 1, 1
-	opts.KeeperFlags = []string{"--container-runtime", rt.Program(), "--container-args", keeperArgs}
+	opts.KeeperFlags = append(opts.KeeperFlags, "--container-runtime", rt.Program(), "--container-args", keeperArgs)
 	return newTeam(t, opts, "rollout: {watch: 0s}")
 }
 

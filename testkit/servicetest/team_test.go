@@ -101,7 +101,7 @@ func (m *team) try(args ...string) (code int, out string) {
 		endpoints = append(endpoints, n.Endpoint())
 	}
 	io := cli.IO{In: strings.NewReader(""), Out: &text, Err: &text, Environ: []string{"FORGEYARD_ENDPOINTS=" + strings.Join(endpoints, ",")}}
-	return cli.Run(m.t.Context(), io, cli.Deps{}, append(args, "--timeout", patience.String())), text.String()
+	return cli.Run(m.t.Context(), io, cli.Deps{}, append([]string{"--timeout", patience.String()}, args...)), text.String()
 }
 
 func (m *team) run(args ...string) string {
@@ -114,7 +114,8 @@ func (m *team) run(args ...string) string {
 // rollout runs an env command that prints a rollout.
 func (m *team) rollout(verb string, args ...string) (r model.Rollout) {
 	m.t.Helper()
-	require.NoError(m.t, json.Unmarshal([]byte(m.run(append([]string{"env", verb, production, "-o", "json"}, args...)...)), &r))
+	out := m.run(append([]string{"env", verb, production, "-o", "json"}, args...)...)
+	require.NoError(m.t, json.NewDecoder(strings.NewReader(out)).Decode(&r), out) // a warning may follow
 	return r
 }
 

@@ -28,6 +28,8 @@ type Deps struct {
 	TrustedAgent *cobra.Command
 	// HostKeep and HostRun are the two processes of a host.
 	HostKeep, HostRun *cobra.Command
+	// HostUser changes the user of an environment on its host.
+	HostUser *cobra.Command
 	// Version is the build's version, "dev" when empty.
 	Version string
 }
@@ -72,7 +74,8 @@ func (a *app) tree(deps Deps) *cobra.Command {
 	a.Globals(root)
 	shell.Add(root, "Processes:", deps.Dev, deps.Demo, a.standaloneCommand(deps), deps.Daemon, deps.Agent)
 	shell.Add(root, "Use the fleet:", a.loginCommand(), a.logoutCommand(), deliverycmd.RepoCommand(a.App), deliverycmd.BuildCommand(a.App), runcmd.RunCommand(a.App), deliverycmd.ReleaseCommand(a.App), servicecmd.EnvCommand(a.App), secretcmd.Command(a.App), servicecmd.DomainCommand(a.App), deliverycmd.DeployCommand(a.App), runcmd.QueuesCommand(a.App), runcmd.EventsCommand(a.App))
-	shell.Add(root, "Operate the fleet:", clustercmd.ClusterCommand(a.App), clustercmd.NodeCommand(a.App), runcmd.AgentsCommand(a.App), servicecmd.HostCommand(a.App, deps.HostKeep, deps.HostRun), clustercmd.ActorsCommand(a.App), clustercmd.AuditCommand(a.App), deliverycmd.NotifyCommand(a.App), clustercmd.ConsoleCommand(a.App), a.sessionCommand(), clustercmd.GcCommand(a.App), clustercmd.MigrateCommand(a.App))
+	shell.Add(root, "Operate the fleet:", clustercmd.ClusterCommand(a.App), clustercmd.NodeCommand(a.App), runcmd.AgentsCommand(a.App),
+		servicecmd.HostCommand(a.App, deps.HostKeep, deps.HostRun, deps.HostUser), clustercmd.ActorsCommand(a.App), clustercmd.AuditCommand(a.App), deliverycmd.NotifyCommand(a.App), clustercmd.ConsoleCommand(a.App), a.sessionCommand(), clustercmd.GcCommand(a.App), clustercmd.MigrateCommand(a.App))
 	shell.Add(root, "Set up:", a.initCommand(), a.fleetCommand(), a.pkiCommand(), a.tokenCommand(), a.configCommand(), a.monitoringCommand())
 	shell.Add(root, "", a.explainCommand(), a.versionCommand(deps.Version))
 	acceptUsualForms(root)

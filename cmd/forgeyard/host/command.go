@@ -4,6 +4,7 @@ package host
 import (
 	"context"
 	"errors"
+	"fmt"
 	"io/fs"
 	"log/slog"
 	"math/rand/v2"
@@ -68,9 +69,39 @@ func KeepCommand() *cobra.Command {
 		"whose X-Forwarded-* headers count: a `list` of addresses, CIDR ranges and private, or none (default private, and over HTTPS only for the address)")
 	f.StringVar(&cfg.ContainerRuntime, "container-runtime", "", "`command` that runs images, with its global options (default: podman, or else docker)")
 	f.StringVar(&cfg.ContainerArgs, "container-args", "", "further `options` of its run command, such as \"--memory 2g\"")
+	f.StringVar(&cfg.Images, "images", "", "`list` of the environments that may run images, such as shop/production,blog/* or none (default: all)")
 	f.Uint16Var(&cfg.HTTPPort, "http-port", 80, "`port` for domains, their redirects and their challenges")
 	f.Uint16Var(&cfg.HTTPSPort, "https-port", 443, "`port` for domains with a certificate")
 	f.StringVar(&cfg.LinkUser, "link-user", "", "`account` of forgeyard host run, if it is not this one")
+	return cmd
+}
+
+// UserCommand returns `forgeyard host user`.
+func UserCommand() *cobra.Command {
+	var change host.UserChange
+	cmd := &cobra.Command{
+		Use: "user PROJECT/NAME", Short: "Show or change who runs an environment on this machine", Args: cobra.ExactArgs(1),
+		Long: "Run it as root on the host. A change converts the owners of the environment's data and volumes, so stop the environment first. " +
+			"If the command is interrupted, the environment does not start until you have repeated it.",
+		Example: "  forgeyard host user shop/production --namespace",
+		RunE: func(cmd *cobra.Command, args []string) error {
+			change.Environment = args[0]
+			user, namespace, err := host.ChangeUser(change)
+			if err != nil {
+				return err
+			}
+			containers := "use the host's user ids"
+			if namespace {
+				containers = "get a user namespace of their own under Podman"
+			}
+			_, err = fmt.Fprintf(cmd.OutOrStdout(), "%s runs as the user %s, and its containers %s\n", change.Environment, user, containers)
+			return err
+		},
+	}
+	f := cmd.Flags()
+	f.StringVar(&change.Dir, "dir", defaultDir, "the keeper's `directory`")
+	f.StringVar(&change.Account, "account", "", "run the environment as this `account` of the machine")
+	f.BoolVar(&change.Namespace, "namespace", false, "give its containers a user namespace of their own; needs Podman")
 	return cmd
 }
 

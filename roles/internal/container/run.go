@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"maps"
 	"os"
+	"runtime"
 	"slices"
 	"strconv"
 	"strings"
@@ -32,11 +33,15 @@ type Spec struct {
 	EnvFile string
 	Mounts  []Mount
 	// AsCaller runs the container as whichever user makes its files belong to this process's user.
-	AsCaller bool
-	Groups   []int // supplementary, as the container sees them
+	AsCaller  bool
+	AsRoot    bool
+	Namespace *UserNamespace // needs Runtime.MapsUsers
+	Groups    []int          // supplementary, as the container sees them
 	// Threads bounds the container's threads where the runtime can enforce that; 0: the runtime's default.
 	Threads int
 
+	Memory  int64   // in bytes, swap included; 0: no limit
+	CPUs    float64 // 0: no limit
 	Publish []Port
 	// Network is a network's name. The operator's own choice of a network wins.
 	Network string
@@ -45,6 +50,26 @@ type Spec struct {
 
 	Interactive bool // standard input stays connected
 	Terminal    bool
+}
+
+// UserNamespace maps each user and group id n of a container to First+n. It is one range, because with several Podman
+// copies the whole image, and Podman 4.3 then fails to mount the copy.
+type UserNamespace struct {
+	First, Size uint32
+}
+
+func (n UserNamespace) options() []string {
+	ids := fmt.Sprintf("0:%d:%d", n.First, n.Size)
+	return []string{"--uidmap", ids, "--gidmap", ids}
+}
+
+// MapsUsers reports whether each container can have a UserNamespace of its own. Docker has at most one for all containers,
+// and an operator who passes such an option has decided otherwise.
+func (r *Runtime) MapsUsers() bool {
+	return !r.engine.docker && !r.engine.rootless && !slices.ContainsFunc(r.runArgs, func(arg string) bool {
+		flag, _, _ := strings.Cut(arg, "=")
+		return slices.Contains([]string{"--userns", "--uidmap", "--gidmap", "--subuidname", "--subgidname"}, flag)
+	})
 }
 
 // Mount makes a file or folder of this machine visible in a container.
@@ -114,13 +139,24 @@ func (r *Runtime) RunCommand(s Spec) []string {
 	add(s.NoHealthcheck, "--no-healthcheck")
 	add(s.EnvFile != "", "--env-file", s.EnvFile)
 	add(s.AsCaller, "--user", r.callerInside())
+	add(s.AsRoot, "--user", "0:0")
+	if s.Namespace != nil {
+		args = append(args, s.Namespace.options()...)
+	}
+	// Docker lets every user of a container listen on any port, and Podman does not.
+	lowPort := slices.ContainsFunc(s.Publish, func(p Port) bool { return p.Inside < 1024 })
+	add(lowPort && !r.engine.docker && !r.operatorSharesNetwork(), "--sysctl", "net.ipv4.ip_unprivileged_port_start=0")
 	add(s.Threads != 0 && r.Enforces(Pids), "--pids-limit", strconv.Itoa(s.Threads))
 	add(s.Interactive, "--interactive")
 	add(s.Terminal, "--tty")
 	add(s.Terminal && r.engine.docker, "--detach-keys="+untypableKeys)
 	add(!r.engine.docker, "--http-proxy=false", "--detach-keys=")
 	add(r.engine.oldPodman, "--stop-timeout", "0") // its rm has no --time, and waits as long as this says
-	return slices.Concat(r.argv, args, r.operatorArgs(s), []string{Qualified(s.Image)}, s.Args)
+	args = append(args, r.operatorArgs(s)...)
+	// These come after the operator's options, which are then the defaults for containers without a limit.
+	add(s.Memory != 0, "--memory", strconv.FormatInt(s.Memory, 10), "--memory-swap", strconv.FormatInt(s.Memory, 10))
+	add(s.CPUs != 0, "--cpus", strconv.FormatFloat(min(s.CPUs, float64(runtime.NumCPU())), 'f', -1, 64)) // Docker refuses more
+	return slices.Concat(r.argv, args, []string{Qualified(s.Image)}, s.Args)
 }
 
 // callerInside returns this process's user as a container sees it. That is root with Podman and with rootless Docker.
@@ -155,4 +191,9 @@ func (r *Runtime) operatorNamesNetwork() bool {
 		flag, _, _ := strings.Cut(arg, "=")
 		return flag == "--network" || flag == "--net"
 	})
+}
+
+// operatorSharesNetwork reports whether containers use the machine's own network, whose settings they cannot change.
+func (r *Runtime) operatorSharesNetwork() bool {
+	return r.operatorNamesNetwork() && slices.ContainsFunc(r.runArgs, func(arg string) bool { return arg == "host" || strings.HasSuffix(arg, "=host") })
 }

@@ -34,6 +34,9 @@ type Contained struct {
 	Argv       []string `json:"argv"`
 	Env        []string `json:"env"`         // in addition to the image's
 	SignalMain bool     `json:"signal_main"` // see Task
+	// StopSignal goes to the command's own process in place of SIGTERM; 0: SIGTERM, as SignalMain says.
+	StopSignal syscall.Signal `json:"stop_signal,omitempty"`
+	Copy       *ContainedCopy `json:"copy,omitempty"` // takes the place of the command
 }
 
 // contain returns the exit status of the container.
@@ -44,7 +47,7 @@ func contain() (int, error) {
 		err = json.Unmarshal(text, &c)
 	}
 	lifeline, noLifeline := os.Open(ContainedDir + "/" + LifelineFile)
-	if err = errors.Join(err, noLifeline); err != nil || len(c.Argv) == 0 {
+	if err = errors.Join(err, noLifeline); err != nil || len(c.Argv) == 0 && c.Copy == nil {
 		return runtimeFailed, fmt.Errorf("the container's command cannot be read: %w", err)
 	}
 	for _, variable := range c.Env {
@@ -60,6 +63,20 @@ func contain() (int, error) {
 		}
 		close(orphaned)
 	}()
+	if c.Copy != nil {
+		copied := make(chan error, 1)
+		go func() { copied <- c.Copy.run(CopyTarget) }() // ends with the process
+		select {
+		case err := <-copied:
+			if err != nil {
+				return 1, err
+			}
+			return 0, nil
+		case <-orphaned:
+		case <-signals:
+		}
+		return 128 + int(syscall.SIGKILL), nil
+	}
 	pid, err := startContained(c.Argv)
 	if err != nil {
 		return *startStatus(err), err
@@ -75,7 +92,9 @@ func contain() (int, error) {
 			return 128 + int(syscall.SIGKILL), nil
 		case sig := <-signals:
 			to := -pid
-			if sig == syscall.SIGTERM && c.SignalMain {
+			if sig == syscall.SIGTERM && c.StopSignal != 0 {
+				to, sig = pid, c.StopSignal
+			} else if sig == syscall.SIGTERM && c.SignalMain {
 				to = pid
 			} else if sig == syscall.SIGTERM {
 				to, stopping = everybody, true

@@ -21,6 +21,7 @@ import (
 	"github.com/forgeyard/forgeyard/roles/service/internal/host/machine"
 	"github.com/forgeyard/forgeyard/roles/service/internal/host/proxy"
 	"github.com/forgeyard/forgeyard/roles/service/internal/wire"
+	"github.com/forgeyard/forgeyard/roles/service/model"
 	"github.com/forgeyard/forgeyard/transport"
 )
 
@@ -44,6 +45,8 @@ type KeeperConfig struct {
 	// ContainerRuntime is podman or docker with its global options; default: whichever is installed, Podman first.
 	ContainerRuntime string
 	ContainerArgs    string // further options of its run command
+	// Images lists the environments that may run images, such as "shop/production,blog/*", or is "none"; default: all.
+	Images string
 	// HTTPPort and HTTPSPort serve the domains; default: 80 and 443.
 	HTTPPort, HTTPSPort uint16
 	// Replace asks the keeper to execute the file that it was started as, with the same arguments. Its services go on.
@@ -63,6 +66,13 @@ func Keep(ctx context.Context, cfg KeeperConfig) error {
 	if ports.HTTP == ports.HTTPS {
 		return errSetup.Because("--http-port and --https-port are both %d", ports.HTTP).Hinted("give each a port of its own")
 	}
+	var images []string
+	for pattern := range strings.FieldsFuncSeq(cfg.Images, func(r rune) bool { return r == ',' || r == ' ' }) {
+		if pattern != "none" && model.CheckName(strings.ReplaceAll(pattern, "*", "x")) != nil {
+			return errSetup.Because("--images: %.140q is not an environment", pattern).Hinted("write it like shop/production,blog/* or none")
+		}
+		images = append(images, pattern)
+	}
 	if cfg.Users && os.Geteuid() != 0 {
 		return errSetup.Because("only root can give each environment a user of its own").Hinted("start the keeper as root, or leave out --users")
 	}
@@ -77,7 +87,7 @@ func Keep(ctx context.Context, cfg KeeperConfig) error {
 	if err != nil {
 		return errSetup.Wrap(err, "the keeper cannot create its folders").Hinted("choose a --dir that this user can write to")
 	}
-	m, err := machine.Open(machine.Config{Dir: dir, Users: cfg.Users, Trust: trust, SecurePort: ports.HTTPS, Logger: cfg.Logger})
+	m, err := machine.Open(machine.Config{Dir: dir, Users: cfg.Users, Images: images, Trust: trust, SecurePort: ports.HTTPS, Logger: cfg.Logger})
 	if errors.Is(err, machine.ErrInUse) {
 		return errInUse.Because("another keeper uses %s", dir)
 	} else if err != nil {

@@ -121,8 +121,9 @@ func TestEachEnvironmentHasItsOwnUser(t *testing.T) {
 	private := []string{m.setSecret(shop, "TOKEN", "of-the-shop"), m.path("data"), m.path("state.json"), m.path("output.log"), filepath.Join(m.dir, "link")}
 	m.setSecret(blog.name, "TOKEN", "of-the-blog")
 	run := func(d *daemon, script string) string {
-		d.deploy(d.instance("1", "", model.Service{Run: []string{"./run"}, Secrets: []string{"TOKEN"}}, map[string]string{
-			"run": "#!/bin/sh\n" + script + "\ntouch ~/mine && echo user $(id -u) groups $(id -G) token $TOKEN pid $$\nexec sleep 600\n",
+		service := model.Service{Run: []string{"./run"}, Secrets: []string{"TOKEN"}, Writable: []string{"tmp"}, Volumes: map[string]string{"db": "db"}}
+		d.deploy(d.instance("1", "", service, map[string]string{
+			"run": "#!/bin/sh\n" + script + "\ntouch ~/mine tmp/session db/rows && echo user $(id -u) groups $(id -G) token $TOKEN pid $$\nexec sleep 600\n",
 		}), 0)
 		d.until("its output", func() bool { return strings.Contains(d.output(1), " pid ") })
 		return d.output(100)
@@ -130,6 +131,7 @@ func TestEachEnvironmentHasItsOwnUser(t *testing.T) {
 	shopSays := run(m.daemon, "")
 	require.Contains(t, shopSays, "user 60706 groups 60706 token ***")
 	private = append(private, "/proc/"+strings.TrimSpace(shopSays[strings.LastIndex(shopSays, " "):])+"/environ")
+	private = append(private, m.path("revisions", m.live.Instance.Revision.ID, "tmp", "session"), m.path("volumes", "db", "rows"), m.path("user.json"))
 	for _, path := range private {
 		_, err := os.Stat(path)
 		require.NoError(t, err)

@@ -10,6 +10,7 @@ import (
 	"slices"
 
 	hostprocess "github.com/forgeyard/forgeyard/roles/service/internal/host/process"
+	"github.com/forgeyard/forgeyard/roles/service/model"
 )
 
 // Processes returns the sorted names and versions of an environment's live `run` processes, such as "worker.2 1.4.0".
@@ -40,3 +41,11 @@ func (m *machine) LoadImage(_ context.Context, i hostprocess.Image) (string, err
 }
 
 func (m *machine) RemoveImages(_ context.Context, records string) error { return os.RemoveAll(records) }
+
+func (m *machine) CheckImage(context.Context, hostprocess.Image, model.Service) (string, error) {
+	return "", nil
+}
+
+func (m *machine) ExtractImage(_ context.Context, _ hostprocess.Image, _, to string) error {
+	return os.Mkdir(to, 0o755)
+}

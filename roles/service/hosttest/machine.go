@@ -17,6 +17,7 @@ import (
 
 	"github.com/forgeyard/forgeyard/roles/service/internal/host/ports"
 	hostprocess "github.com/forgeyard/forgeyard/roles/service/internal/host/process"
+	"github.com/forgeyard/forgeyard/roles/service/model"
 )
 
 const versionHeader = "Version"
@@ -188,7 +189,7 @@ func (m *machine) Connect(_ context.Context, address string) error {
 	return err
 }
 
-func (m *machine) Transport() http.RoundTripper { return m }
+func (m *machine) Transport(model.Protocol) http.RoundTripper { return m }
 
 func (m *machine) RoundTrip(req *http.Request) (*http.Response, error) {
 	p, err := m.listener(req.URL.Host)

@@ -2,7 +2,11 @@
 
 package model
 
-import "time"
+import (
+	"fmt"
+	"regexp"
+	"time"
+)
 
 // CommandState is where a command stands.
 type CommandState string
@@ -66,7 +70,10 @@ type ExecRequest struct {
 	Timeout  Duration `json:"timeout,omitempty"` // 0: DefaultCommandTimeout
 	Input    bool     `json:"input,omitempty"`   // without it, standard input is empty
 	Terminal *Window  `json:"terminal,omitempty"`
+	Term     string   `json:"term,omitempty"` // the command's TERM, if it has a terminal; "": xterm
 }
+
+var terminalName = regexp.MustCompile(`^[A-Za-z0-9._+-]{0,64}$`)
 
 // Validate says what is wrong with the request. The error begins with the field's path.
 func (r ExecRequest) Validate() error {
@@ -75,6 +82,9 @@ func (r ExecRequest) Validate() error {
 	}
 	if err := checkArguments("run", r.Run); err != nil {
 		return err
+	}
+	if !terminalName.MatchString(r.Term) {
+		return fmt.Errorf("term: %.80q is not the name of a terminal, like xterm-256color", r.Term)
 	}
 	return within("timeout", r.Timeout, 24*time.Hour)
 }

@@ -161,7 +161,8 @@ type Receipt struct {
 	PriorRevision string        `json:"prior_revision,omitempty"`
 	Hosts         []HostOutcome `json:"hosts"`
 	Reason        string        `json:"reason,omitempty"`
-	Log           []string      `json:"log,omitempty"` // the failed candidate's last lines
+	Warning       string        `json:"warning,omitempty"` // about the candidate
+	Log           []string      `json:"log,omitempty"`     // the failed candidate's last lines
 	RequestedBy   string        `json:"requested_by"`
 	StartedAt     time.Time     `json:"started_at"`
 	FinishedAt    time.Time     `json:"finished_at"`

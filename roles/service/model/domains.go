@@ -4,6 +4,7 @@ package model
 
 import (
 	"cmp"
+	"crypto/sha256"
 	"errors"
 	"fmt"
 	"io/fs"
@@ -141,13 +142,28 @@ func (s Settings) checkDomains() error {
 // Mount is one line of static, in its one spelling.
 type Mount struct {
 	Prefix string // it begins and ends with a slash
-	Folder string
+	Folder string // below the revision's own
+	// InImage is the folder of the image that a host copies to Folder; "" for a folder of the release.
+	InImage string
+}
+
+// imagePrefix begins a line of static that names a folder of the image.
+const imagePrefix = "image:"
+
+// inImage returns the folder of the image that a line of static names, if it names one.
+func inImage(folder string) (string, bool) {
+	return strings.TrimPrefix(folder, imagePrefix), strings.HasPrefix(folder, imagePrefix+"/")
 }
 
 // Mounts returns the lines of static, the longest prefix first.
 func (s Service) Mounts() (mounts []Mount) {
 	for prefix, folder := range s.Static {
-		mounts = append(mounts, Mount{strings.TrimSuffix(prefix, "/") + "/", path.Clean(folder)})
+		m := Mount{Prefix: strings.TrimSuffix(prefix, "/") + "/", Folder: path.Clean(folder)}
+		if folder, ok := inImage(folder); ok && s.Image != "" {
+			m.InImage = path.Clean(folder)
+			m.Folder = fmt.Sprintf(".image-%.8x", sha256.Sum256([]byte(m.InImage)))
+		}
+		mounts = append(mounts, m)
 	}
 	slices.SortFunc(mounts, func(a, b Mount) int { return cmp.Or(len(b.Prefix)-len(a.Prefix), strings.Compare(a.Prefix, b.Prefix)) })
 	return mounts
@@ -160,13 +176,16 @@ func (s Service) checkStatic() error {
 	for _, prefix := range slices.Sorted(maps.Keys(s.Static)) {
 		folder, bare := s.Static[prefix], strings.TrimSuffix(prefix, "/")
 		_, twice := s.Static[bare]
+		ofImage, named := inImage(folder)
 		switch {
 		case prefix != "/" && (!strings.HasPrefix(bare, "/") || bare == "/" || path.Clean(bare) != bare || len(bare) > 256 || strings.ContainsAny(bare, "\x00*?#")):
 			return fmt.Errorf("static: %.80q is no beginning of a path; write it like /assets/", prefix)
 		case twice && bare != prefix:
 			return fmt.Errorf("static: %s and %s are the same", bare, prefix)
+		case named && (s.Image == "" || !validInImage(ofImage)):
+			return fmt.Errorf("static: %.80q is not a folder of the service's image; write it like image:/app/public/assets", folder)
 		case folder == "" || !fs.ValidPath(path.Clean(folder)) || len(folder) > 1024 || strings.ContainsAny(folder, "\x00*"):
-			return fmt.Errorf("static: %.80q is no folder of the release; write it like public/assets", folder)
+			return fmt.Errorf("static: %.80q is no folder of the release; write it like public/assets, or for an image's like image:/app/public", folder)
 		}
 	}
 	return nil
@@ -179,7 +198,9 @@ func (s Service) checkStaticFiles(files []File, settings Settings) error {
 		switch {
 		case !settings.Public() && !s.HasProcess() && len(s.Activate) == 0:
 			return fmt.Errorf("static: %s has neither domains nor listen, so nobody could reach the site", settings.Name)
-		case s.Unpack == "" && m.Folder != "." && !s.WritesTo(m.Folder) && !slices.ContainsFunc(files, inside):
+		case s.Image == "" && s.InVolume(m.Folder):
+			return fmt.Errorf("static: %s lies in a volume, which is closed to the proxy; let the service answer for those files", m.Folder)
+		case m.InImage == "" && s.Unpack == "" && m.Folder != "." && !s.WritesTo(m.Folder) && !slices.ContainsFunc(files, inside):
 			return fmt.Errorf("static: the release has no folder %s; it has %s", m.Folder, FileNames(files))
 		}
 	}
@@ -188,8 +209,11 @@ func (s Service) checkStaticFiles(files []File, settings Settings) error {
 
 // WritesTo reports whether a folder and one of writable overlap.
 func (s Service) WritesTo(folder string) bool {
-	return slices.ContainsFunc(s.Writable, func(dir string) bool {
-		a, b := folder+"/", path.Clean(dir)+"/"
-		return folder == "." || strings.HasPrefix(a, b) || strings.HasPrefix(b, a)
-	})
+	return slices.ContainsFunc(s.Writable, func(dir string) bool { return overlap(folder, path.Clean(dir)) })
+}
+
+// Publishes reports whether others than the service must be able to read a folder of the revision: the proxy, or the
+// web server of a service without a process.
+func (s Service) Publishes(folder string) bool {
+	return !s.HasProcess() || slices.ContainsFunc(s.Mounts(), func(m Mount) bool { return overlap(m.Folder, path.Clean(folder)) })
 }

@@ -24,9 +24,34 @@ func (s Service) checkImage() error {
 	case s.Unpack != "":
 		return errors.New("unpack: a container sees only its image; copy the files in with the Dockerfile")
 	case len(s.Writable) > 0:
-		return errors.New("writable: a container may write wherever its image allows; leave this out")
+		return errors.New("writable: a container loses what it writes when it ends; to keep a folder, write it like volumes: {storage: /app/storage}")
 	}
 	return s.checkPort(s.Port)
+}
+
+// HasArgs reports whether any command of the service has args.
+func (s Service) HasArgs() bool {
+	has := len(s.Args) > 0
+	for _, p := range s.Processes {
+		has = has || len(p.Args) > 0
+	}
+	for _, t := range s.Tasks {
+		has = has || len(t.Args) > 0
+	}
+	return has
+}
+
+// checkArgs checks the arguments for an image's ENTRYPOINT.
+func (s Service) checkArgs(run, args []string) error {
+	switch {
+	case len(args) == 0:
+		return nil
+	case s.Image == "":
+		return errors.New("args: they are for the ENTRYPOINT of an image; without one, write the whole command as run")
+	case len(run) > 0:
+		return errors.New("args: run replaces the image's ENTRYPOINT, and args keeps it; give only one of the two")
+	}
+	return checkArguments("args", append([]string{"entrypoint"}, args...))
 }
 
 func (s Service) checkPort(port int) error {

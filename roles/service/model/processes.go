@@ -26,6 +26,10 @@ type Process struct {
 	Count  *int     `json:"count,omitempty"` // copies on each of its hosts; nil: one
 	Hosts  []string `json:"hosts,omitempty"` // labels that a host must carry besides the environment's
 	Port   int      `json:"port,omitempty"`  // on which its container listens; 0: on $PORT
+
+	Args     []string `json:"args,omitempty"` // for the image's ENTRYPOINT, in place of Run
+	Limits   Limits   `json:"limits,omitzero"`
+	Protocol Protocol `json:"protocol,omitempty"` // only of web
 }
 
 // Copies is Count or its default.
@@ -41,6 +45,7 @@ type Task struct {
 	Zone    string   `json:"zone,omitempty"` // "": UTC
 	Timeout Duration `json:"timeout,omitempty"`
 	Hosts   []string `json:"hosts,omitempty"` // labels that its host must carry besides the environment's
+	Args    []string `json:"args,omitempty"`  // for the image's ENTRYPOINT, in place of Run
 }
 
 // RunsOn reports whether a host of the environment may run the task.
@@ -91,16 +96,20 @@ func (r Revision) On(h Host) Revision {
 	return r
 }
 
-// withProcesses fills in the defaults and an environment's counts. It repeats web in the service's own fields, which
+// withProcesses fills in the defaults and an environment's counts and limits. It repeats web in the service's own fields, which
 // is where a service with one process has it.
-func (s Service) withProcesses(counts map[string]int) Service {
+func (s Service) withProcesses(settings Settings) Service {
+	if len(s.Processes) == 0 {
+		s.Limits = settings.Limits[Web].Or(s.Limits)
+	}
 	s.Processes, s.Tasks = maps.Clone(s.Processes), maps.Clone(s.Tasks)
 	for name, p := range s.Processes {
-		if n, set := counts[name]; set {
+		if n, set := settings.Count[name]; set {
 			p.Count = &n
 		}
+		p.Limits = settings.Limits[name].Or(p.Limits)
 		if p.Health = p.Health.withDefaults(); name == Web {
-			s.Run, s.Health, s.Port = p.Run, p.Health, p.Port
+			s.Run, s.Args, s.Health, s.Port, s.Protocol = p.Run, p.Args, p.Health, p.Port, cmp.Or(p.Protocol, s.Protocol)
 		}
 		s.Processes[name] = p
 	}
@@ -159,12 +168,14 @@ func (s Service) checkProcesses() error {
 		return errors.New("run: with processes, each has its own run; move this one to processes.web")
 	case s.Health != Health{}:
 		return errors.New("health: with processes, each has its own health; move this one to processes.web")
+	case len(s.Args) > 0:
+		return errors.New("args: with processes, each has its own args; move these to processes.web")
 	case s.Port != 0:
 		return errors.New("port: with processes, each has its own port; move this one to processes.web")
 	}
 	for _, name := range names(s.Processes) {
 		p := s.Processes[name]
-		err := cmp.Or(p.Health.check(), checkHosts(p.Hosts), s.checkPort(p.Port))
+		err := cmp.Or(p.Health.check(), checkHosts(p.Hosts), s.checkPort(p.Port), s.checkArgs(p.Run, p.Args), s.checkLimits(p.Limits))
 		if bad := checkCount(name, p.Copies()); bad != nil {
 			err = fmt.Errorf("count: %w", bad)
 		}
@@ -184,9 +195,9 @@ func (s Service) checkTasks() error {
 	}
 	for _, name := range names(s.Tasks) {
 		t := s.Tasks[name]
-		err := cmp.Or(checkHosts(t.Hosts), within("timeout", t.Timeout, 24*time.Hour))
+		err := cmp.Or(checkHosts(t.Hosts), within("timeout", t.Timeout, 24*time.Hour), s.checkArgs(t.Run, t.Args))
 		switch {
-		case len(t.Run) == 0:
+		case len(t.Run)+len(t.Args) == 0:
 			return fmt.Errorf("tasks.%s: it needs run", name)
 		case err != nil:
 		case t.Cron != "":

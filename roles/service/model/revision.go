@@ -48,6 +48,12 @@ type Service struct {
 	Processes map[string]Process `json:"processes,omitempty"`
 	Tasks     map[string]Task    `json:"tasks,omitempty"`
 	Static    map[string]string  `json:"static,omitempty"` // folders of the release that the proxy serves, by the beginning of a path
+
+	// Keepers of feature version 4 lack the rest.
+	Args     []string          `json:"args,omitempty"`    // for the image's ENTRYPOINT, in place of its CMD
+	Volumes  map[string]string `json:"volumes,omitempty"` // the path of each volume, by its name
+	Limits   Limits            `json:"limits,omitzero"`   // of each container that has none of its own
+	Protocol Protocol          `json:"protocol,omitempty"`
 }
 
 // Signal says which processes get SIGTERM. The zero value is SignalAll.
@@ -99,6 +105,9 @@ type Revision struct {
 	Count   map[string]int    `json:"count,omitempty"`  // of the environment; Service.Processes has taken it over
 	Pull    bool              `json:"pull,omitempty"`   // Service.Image is a registry's name
 	Routed  bool              `json:"routed,omitempty"` // it has no Listen, and gets the requests of its environment's domains
+
+	// Limits are those of the environment, by process. Service has taken them over.
+	Limits map[string]Limits `json:"limits,omitempty"`
 
 	// ImageDigest is what that name has resolved to on the rollout's first host. It is no part of ID.
 	ImageDigest string `json:"image_digest,omitempty"`

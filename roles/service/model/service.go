@@ -28,11 +28,14 @@ const (
 
 // NewRevision joins a release, its valid service and an environment's settings.
 func NewRevision(version string, files []File, s Service, settings Settings) Revision {
-	s = s.withProcesses(settings.Count)
+	s = s.withProcesses(settings)
+	if s.Protocol == ProtocolTCP && len(s.Volumes) > 0 { // two databases must not open the same files
+		s.Switch = cmp.Or(s.Switch, StopFirst)
+	}
 	s.Health = s.Health.withDefaults()
 	s.Timeout, s.Drain = cmp.Or(s.Timeout, Duration(DefaultTimeout)), cmp.Or(s.Drain, Duration(DefaultDrain))
 	r := Revision{Project: settings.Project(), Version: version, Files: files, Service: s, Listen: settings.Listen, Env: settings.Env}
-	r.Count, r.Pull = settings.Count, s.Image != "" && !s.hasLayout(files)
+	r.Count, r.Limits, r.Pull = settings.Count, settings.Limits, s.Image != "" && !s.hasLayout(files)
 	r.Routed = settings.Listen == "" && settings.Public()
 	return r.Seal()
 }
@@ -45,7 +48,11 @@ func (h Health) withDefaults() Health {
 // Validate says what keeps the service from running from these files with these settings. The error begins with the
 // field's path.
 func (s Service) Validate(files []File, settings Settings) error {
-	switch err := cmp.Or(s.ValidateAlone(), s.checkPlacement(settings), s.checkImageSource(files), s.checkStaticFiles(files, settings)); {
+	err := cmp.Or(
+		s.ValidateAlone(), s.checkPlacement(settings), s.checkOverridesFit(settings), s.checkProtocolFits(settings),
+		s.checkImageSource(files), s.checkStaticFiles(files, settings),
+	)
+	switch {
 	case err != nil:
 		return err
 	case !s.HasWeb() && len(s.Static) == 0 && settings.Listen == "" && settings.Public():
@@ -65,6 +72,11 @@ func (s Service) Validate(files []File, settings Settings) error {
 	for i, dir := range s.Writable {
 		if fileNamed(files, path.Clean(dir)) != nil {
 			return fmt.Errorf("writable[%d]: %s is a file of the release; name a folder", i, dir)
+		}
+	}
+	for _, name := range names(s.Volumes) {
+		if fileNamed(files, path.Clean(s.Volumes[name])) != nil {
+			return fmt.Errorf("volumes.%s: %s is a file of the release; name a folder", name, s.Volumes[name])
 		}
 	}
 	return s.eachCommand(func(field string, argv []string) error { return s.checkProgram(field, argv[0], files) })
@@ -95,7 +107,11 @@ func (s Service) ValidateAlone() error {
 			return fmt.Errorf("secrets[%d]: give only a name, such as DATABASE_URL; the value is a file on each host", i)
 		}
 	}
-	return cmp.Or(s.Health.check(), s.checkProcesses(), s.checkTasks(), s.checkImage(), s.checkWritable(), s.checkStatic(), s.eachCommand(checkArguments), within("timeout", s.Timeout, 24*time.Hour), within("drain", s.Drain, time.Hour))
+	return cmp.Or(
+		s.Health.check(), s.checkProcesses(), s.checkTasks(), s.checkImage(), s.checkArgs(s.Run, s.Args), s.checkLimits(s.Limits), s.checkProtocol(),
+		s.checkWritable(), s.checkVolumes(), s.checkStatic(), s.eachCommand(checkArguments),
+		within("timeout", s.Timeout, 24*time.Hour), within("drain", s.Drain, time.Hour),
+	)
 }
 
 var hostHeader = regexp.MustCompile(`^([A-Za-z0-9._-]{1,253}|\[[0-9A-Fa-f:.]{2,45}\])(:[0-9]{1,5})?$`)
@@ -133,7 +149,7 @@ func (s Service) checkWritable() error {
 			return fmt.Errorf("writable[%d]: %.80q is no folder below the release's own; write it like tmp or .next/cache", i, dir)
 		}
 		for _, earlier := range s.Writable[:i] {
-			if a, b := clean+"/", path.Clean(earlier)+"/"; strings.HasPrefix(a, b) || strings.HasPrefix(b, a) {
+			if overlap(clean, path.Clean(earlier)) {
 				return fmt.Errorf("writable[%d]: %s and %s overlap; name only the outer folder", i, dir, earlier)
 			}
 		}

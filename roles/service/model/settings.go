@@ -26,7 +26,8 @@ type Settings struct {
 	Follow  string            `json:"follow,omitempty"`  // a channel of the project, as PROJECT/CHANNEL
 	Service string            `json:"service,omitempty"` // the release's file that describes the service; "": DefaultServiceFile
 	Rollout Policy            `json:"rollout,omitzero"`
-	Count   map[string]int    `json:"count,omitempty"` // by process: its copies on each host, in place of the service's own
+	Count   map[string]int    `json:"count,omitempty"`  // by process: its copies on each host, in place of the service's own
+	Limits  map[string]Limits `json:"limits,omitempty"` // by process, in place of the service's own
 	Domains []string          `json:"domains,omitempty"`
 	TLS     TLS               `json:"tls,omitempty"`
 }
@@ -154,7 +155,7 @@ func (s Settings) Validate() error {
 	if err := s.Rollout.validate(); err != nil {
 		return fmt.Errorf("rollout.%w", err)
 	}
-	return cmp.Or(checkCounts(s.Count), s.checkDomains())
+	return cmp.Or(checkCounts(s.Count), checkOverrides(s.Limits), s.checkDomains())
 }
 
 func (p Policy) validate() error {

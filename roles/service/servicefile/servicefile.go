@@ -2,6 +2,7 @@
 package servicefile
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"io"
@@ -38,7 +39,10 @@ func readDocument[T any](path string, r io.Reader, kind yamlfile.Document, check
 	}
 	v.Fields = slices.DeleteFunc(v.Fields, func(f ron.Field) bool { return strings.HasPrefix(yamlfile.Key(f), "x-") }) // room for YAML anchors
 	var places ron.Places
-	if err = loosenService("", &v); err == nil {
+	if kind.Noun == "environment" {
+		err = checkLimitsHaveProcesses(v)
+	}
+	if err = cmp.Or(err, loosenService("", &v)); err == nil {
 		places, err = ron.Decode(v, &out)
 	}
 	if located := (*ron.Error)(nil); errors.As(err, &located) {
@@ -52,10 +56,25 @@ func readDocument[T any](path string, r io.Reader, kind yamlfile.Document, check
 	return out, err
 }
 
+// checkLimitsHaveProcesses explains the mistake of writing an environment's limits as those of a service.
+func checkLimitsHaveProcesses(environment ron.Value) error {
+	for _, f := range environment.Fields {
+		for _, entry := range f.Value.Fields {
+			if key := yamlfile.Key(entry); yamlfile.Key(f) == "limits" && entry.Value.Kind == ron.String {
+				return entry.Value.Errorf("limits: an environment must name the process, like limits: {web: {%s: %s}}", key, entry.Value.Text)
+			}
+		}
+	}
+	return nil
+}
+
 // loosenService rewrites, in place, the spellings of the field name that have only one possible meaning.
 func loosenService(name string, v *ron.Value) error {
 	if name == "processes" || name == "tasks" || name == "count" && v.Kind == ron.Map {
 		return loosenNamed(name, v)
+	}
+	if name == "limits" { // its keys may be the names of processes, and its values need no loosening
+		return nil
 	}
 	v.Fields = slices.DeleteFunc(v.Fields, func(f ron.Field) bool { return name != "env" && f.Value.Kind == ron.Variant && f.Value.Name == "null" })
 	word := func(text string) ron.Value {
@@ -75,6 +94,18 @@ func loosenService(name string, v *ron.Value) error {
 		if text && strings.TrimSpace(v.Text) != "" {
 			v.Kind, v.Items = ron.List, []ron.Value{word("/bin/sh"), word("-ec"), *v}
 		}
+	case "args":
+		if text && strings.ContainsAny(v.Text, "\"'\\$") {
+			return v.Errorf("args: no shell reads them; write them as a list, like [serve, --port, \"8000\"]")
+		} else if text {
+			var words []ron.Value
+			for argument := range strings.FieldsSeq(v.Text) {
+				words = append(words, word(argument))
+			}
+			v.Kind, v.Items = ron.List, words
+		}
+	case "volumes":
+		return loosenVolumes(v)
 	case "static":
 		if text { // static: public
 			v.Kind, v.Fields = ron.Map, []ron.Field{yamlfile.Field("/", *v)}
@@ -114,6 +145,26 @@ func loosenService(name string, v *ron.Value) error {
 			return err
 		}
 	}
+	return nil
+}
+
+// loosenVolumes also takes the list of Compose and Kamal, whose entries are NAME:PATH.
+func loosenVolumes(v *ron.Value) error {
+	if v.Kind == ron.String {
+		v.Kind, v.Items = ron.List, []ron.Value{*v}
+	}
+	if v.Kind != ron.List {
+		return nil
+	}
+	for _, item := range v.Items {
+		name, path, found := strings.Cut(item.Text, ":")
+		if !found || strings.ContainsAny(name, "/.~") {
+			return item.Errorf("volumes: each needs a name and a path, like {storage: /app/storage}; a folder of the host cannot be mounted")
+		}
+		item.Text = path
+		v.Fields = append(v.Fields, yamlfile.Field(name, item))
+	}
+	v.Kind, v.Items = ron.Map, nil
 	return nil
 }
 

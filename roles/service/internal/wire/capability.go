@@ -5,13 +5,14 @@ package wire
 import (
 	"slices"
 
+	"github.com/forgeyard/forgeyard/fsm"
 	"github.com/forgeyard/forgeyard/roles/service/model"
 )
 
 // Capability is something that the first keepers could not do. Its text is stored and shown, and never changes.
 //
 // A new one needs a constant, a place in Capabilities, and a line in Needs if revisions depend on it. The plan, the
-// claim and the gateway then keep such revisions from older keepers, and from a fleet below feature version 4.
+// claim and the gateway then keep such revisions from older keepers, and from a fleet below its feature version.
 type Capability string
 
 // The capabilities.
@@ -29,15 +30,32 @@ const (
 	CanImage      Capability = "images"
 	CanDomains    Capability = "domains"
 	CanStatic     Capability = "static"
-	CanWatchFirst Capability = "first-watch" // it reports WatchFailure; roles/internal/outcome knows this text too
+
+	CanWatchFirst  Capability = "first-watch" // it reports WatchFailure; roles/internal/outcome knows this text too
+	CanCancel      Capability = "cancel"      // it obeys StreamRequest.CancelBy
+	CanArgs        Capability = "args"
+	CanVolumes     Capability = "volumes"
+	CanLimits      Capability = "limits"
+	CanProtocols   Capability = "protocols"
+	CanImageStatic Capability = "image-static"
 )
+
+// feature4 lists what the keepers of feature version 4 can do.
+var feature4 = []Capability{
+	CanLease, CanCheck, CanProbe, CanDeactivate, CanWritable, CanSignalMain, CanStopFirst, CanStore, CanProcesses, CanCommands, CanImage, CanDomains, CanStatic,
+}
 
 // Capabilities lists what the keeper of this build can do.
 func Capabilities() []Capability {
-	return []Capability{
-		CanLease, CanCheck, CanProbe, CanDeactivate, CanWritable, CanSignalMain, CanStopFirst, CanStore, CanProcesses, CanCommands, CanImage, CanDomains, CanStatic,
-		CanWatchFirst,
+	return slices.Concat(feature4, []Capability{CanWatchFirst, CanCancel, CanArgs, CanVolumes, CanLimits, CanProtocols, CanImageStatic})
+}
+
+// Feature returns the feature version from which all daemons carry the fields of a capability.
+func (c Capability) Feature() fsm.FeatureVersion {
+	if slices.Contains(feature4, c) {
+		return fsm.Feature4
 	}
+	return fsm.Feature5
 }
 
 // Needs lists what a keeper must be able to do to run a revision.
@@ -59,6 +77,11 @@ func Needs(r model.Revision) (needs []Capability) {
 	need(CanImage, s.Image != "")
 	need(CanDomains, r.Routed)
 	need(CanStatic, len(s.Static) > 0)
+	need(CanVolumes, len(s.Volumes) > 0)
+	need(CanLimits, s.AllLimits() != model.Limits{})
+	need(CanProtocols, s.Protocol != "")
+	need(CanImageStatic, slices.ContainsFunc(s.Mounts(), func(m model.Mount) bool { return m.InImage != "" }))
+	need(CanArgs, s.HasArgs())
 	return needs
 }
 

@@ -60,14 +60,17 @@ type StreamRequest struct {
 	Command string              `json:"command"`
 	Input   *model.CommandInput `json:"input,omitempty"`
 	After   int64               `json:"after,omitempty"`
+	// CancelBy asks for something else: to stop the command, which may also be a task. It names who has asked.
+	CancelBy string `json:"cancel_by,omitempty"`
 }
 
 // StreamAnswer answers a StreamRequest.
 type StreamAnswer struct {
-	Unknown bool          `json:"unknown,omitempty"` // the command has not started yet, or is forgotten
-	Taken   bool          `json:"taken,omitempty"`
-	Chunks  []model.Chunk `json:"chunks,omitempty"`
-	Next    int64         `json:"next,omitempty"`
-	Dropped bool          `json:"dropped,omitempty"`
-	End     bool          `json:"end,omitempty"` // no output follows Chunks
+	Unknown   bool          `json:"unknown,omitempty"`   // the command has not started yet, or is forgotten
+	Cancelled bool          `json:"cancelled,omitempty"` // the command is being stopped
+	Taken     bool          `json:"taken,omitempty"`
+	Chunks    []model.Chunk `json:"chunks,omitempty"`
+	Next      int64         `json:"next,omitempty"`
+	Dropped   bool          `json:"dropped,omitempty"`
+	End       bool          `json:"end,omitempty"` // no output follows Chunks
 }

@@ -150,6 +150,9 @@ type Decision struct {
 	MaxErrors float64       `json:"max_errors,omitempty"` // share of 5xx, from 0 to 1, among at least MinRequests
 }
 
+// FewUsers begins the warning of a host that is running out of user ids.
+const FewUsers = "the host is running out of user ids for environments"
+
 // MinRequests is the number of requests below which a share of errors means nothing.
 const MinRequests = 20
 
@@ -210,6 +213,8 @@ type Report struct {
 	Files   string     `json:"files,omitempty"`   // model.FilesDigest of the candidate, from Verified on
 	Log     []string   `json:"log,omitempty"`     // with Failure or Rejected: the candidate's last 20 lines, masked
 	Image   string     `json:"image,omitempty"`   // the digest of the candidate's image in its registry, from Staged on
+	// CandidateWarning is what the host has found out about the candidate, from Staged on.
+	CandidateWarning string `json:"candidate_warning,omitempty"`
 	// Blameless says that Failure lies with the host and not with the candidate.
 	Blameless bool `json:"blameless,omitempty"`
 }

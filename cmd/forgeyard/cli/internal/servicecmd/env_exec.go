@@ -5,7 +5,9 @@ package servicecmd
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
+	"math"
 	"net/http"
 	"os"
 	"os/signal"
@@ -31,19 +33,23 @@ func (a *app) envExecCommand() *cobra.Command {
 	c := &cobra.Command{
 		Use: "exec ENV -- COMMAND...", Short: "Run a command with the live revision and its secrets", Args: shell.Args(2, -1, "ENV -- COMMAND..."),
 		Long: "Run a command on one host, in a new process or container, and exit with its status. Ctrl-C and SIGTERM reach the command.\n" +
-			"A second Ctrl-C kills it, and a third leaves without waiting.",
+			"A second Ctrl-C kills it, and a third leaves without waiting. If the reader of the output goes away, as head does, the command is stopped.",
 		Example: "  forgeyard env exec shop/production -- ./manage.py showmigrations\n" +
 			"  forgeyard env exec -it shop/production -- ./manage.py shell\n" +
 			"  forgeyard env exec -i shop/production -- ./manage.py dbshell <fix.sql",
 		RunE: withEnv(func(c *cobra.Command, name string, argv []string) error {
 			in.Run, in.Timeout = argv, model.Duration(limit)
 			if terminal {
-				in.Terminal = a.window()
+				in.Terminal, in.Term = a.window(), a.IO.Getenv("TERM")
 			}
 			if _, isFile := a.IO.In.(*os.File); terminal && in.Input && (!a.IO.InTTY || !isFile) {
 				return shell.Usagef("leave out -t", "-it needs a terminal as its input")
 			}
 			command, err := shell.Call3(c.Context(), a.App, (*client.Client).Exec, "", name, in)
+			if refusal := (*client.Error)(nil); errors.As(err, &refusal) && refusal.Status == http.StatusBadRequest && in.Term != "" {
+				in.Term = "" // a daemon of an earlier release does not know the field
+				command, err = shell.Call3(c.Context(), a.App, (*client.Client).Exec, "", name, in)
+			}
 			if err != nil {
 				return err
 			}
@@ -102,11 +108,32 @@ func (a *app) attach(ctx context.Context, command model.Command, in model.ExecRe
 		go s.sendInput(ctx, leave) // a read of standard input cannot be interrupted, so it ends with the process
 	}
 	go s.sendSignals(ctx, interrupts, resized, leave) // ends with ctx
+	brokenPipe := make(chan os.Signal, 1)             // so that a write fails, and does not end this process
+	signal.Notify(brokenPipe, syscall.SIGPIPE)
+	defer signal.Stop(brokenPipe)
 	ended, err := s.copyOutput(ctx)
+	if errors.Is(err, errReaderGone) {
+		return s.stop(ctx)
+	}
 	if err != nil {
 		return cmp.Or(context.Cause(ctx), err)
 	}
 	return verdict(a, ended)
+}
+
+// errReaderGone does not wrap EPIPE, which would be taken for a lost daemon.
+var errReaderGone = errors.New("the reader of the output has gone")
+
+// stop ends a command whose output nobody reads any more, and returns the status of a program that SIGPIPE has ended.
+func (s session) stop(ctx context.Context) error {
+	ctx, cancel := context.WithTimeout(ctx, 10*time.Second)
+	defer cancel()
+	if _, err := s.api.CancelCommand(ctx, s.Environment, s.ID); err != nil { // an earlier release cannot cancel
+		if err := s.send(ctx, model.CommandInput{Signal: "KILL", Serial: math.MaxInt32}); err != nil {
+			s.Note("the command may still be running; stop it with: forgeyard env tasks %s --cancel %s", s.Environment, s.ID)
+		}
+	}
+	return shell.Verdict{Code: 128 + int(syscall.SIGPIPE)}
 }
 
 // verdict returns the error that gives a command's exit status to this process.
@@ -181,6 +208,9 @@ func (s session) write(chunk model.Chunk) error {
 		to = s.IO.Err
 	}
 	_, err := to.Write(chunk.Data)
+	if errors.Is(err, syscall.EPIPE) {
+		return errReaderGone
+	}
 	return err
 }
 

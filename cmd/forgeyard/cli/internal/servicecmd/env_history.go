@@ -164,7 +164,8 @@ func rolloutResult(r model.Rollout) shell.Result {
 			p.Labelled(facts)
 			return
 		}
-		p.Labelled(append(facts, [2]string{"image", receipt.Image}, [2]string{"prior", receipt.PriorVersion}, [2]string{"epoch", strconv.FormatUint(receipt.Epoch, 10)}))
+		facts = append(facts, [2]string{"warning", receipt.Warning}, [2]string{"image", receipt.Image})
+		p.Labelled(append(facts, [2]string{"prior", receipt.PriorVersion}, [2]string{"epoch", strconv.FormatUint(receipt.Epoch, 10)}))
 		var rows [][]shell.Cell
 		for _, h := range receipt.Hosts {
 			rows = append(rows, shell.Cells(h.Name, h.Outcome, h.Detail))

@@ -20,23 +20,26 @@ import (
 
 func (a *app) envTasksCommand() *cobra.Command {
 	var all, wait bool
-	var run, log string
+	var run, log, cancel string
 	var list shell.PageFlags
 	c := &cobra.Command{
-		Use: "tasks ENV [TASK]", Short: "List scheduled tasks or one's starts, show a log, or start one now", Args: shell.Args(1, 2, "ENV [TASK]"),
+		Use: "tasks ENV [TASK]", Short: "List scheduled tasks, show a log, or start or cancel one", Args: shell.Args(1, 2, "ENV [TASK]"),
 		Example: "  forgeyard env tasks shop/production\n" +
 			"  forgeyard env tasks shop/production invoices\n" +
 			"  forgeyard env tasks shop/production --log invoices\n" +
-			"  forgeyard env tasks shop/production --run invoices --wait",
+			"  forgeyard env tasks shop/production --run invoices --wait\n" +
+			"  forgeyard env tasks shop/production --cancel invoices",
 		RunE: withEnv(func(c *cobra.Command, name string, task []string) error {
-			chosen := slices.DeleteFunc([]bool{all, run != "", log != "", len(task) > 0}, func(set bool) bool { return !set })
+			chosen := slices.DeleteFunc([]bool{all, run != "", log != "", cancel != "", len(task) > 0}, func(set bool) bool { return !set })
 			switch {
 			case len(chosen) > 1:
-				return shell.Usagef("for example: forgeyard env tasks "+name+" --run invoices", "give only one of TASK, --all, --log and --run")
+				return shell.Usagef("for example: forgeyard env tasks "+name+" --run invoices", "give only one of TASK, --all, --log, --run and --cancel")
 			case wait && run == "":
 				return shell.Usagef("add --run TASK", "--wait waits for the task that --run starts")
 			case run != "":
 				return a.runTask(c.Context(), name, run, wait)
+			case cancel != "":
+				return a.cancelCommand(c.Context(), name, cancel)
 			case log != "":
 				return a.showCommandLog(c.Context(), name, log)
 			case len(chosen) > 0:
@@ -63,6 +66,7 @@ func (a *app) envTasksCommand() *cobra.Command {
 	c.Flags().BoolVar(&all, "all", false, "list the starts of all tasks, and the commands of env exec")
 	c.Flags().StringVar(&log, "log", "", "show the log of this task's last start, or of the command with this id")
 	c.Flags().StringVar(&run, "run", "", "start this task now")
+	c.Flags().StringVar(&cancel, "cancel", "", "stop this running task, or the command with this id, and wait for its end")
 	c.Flags().BoolVar(&wait, "wait", false, "with --run: wait for its end, show its log, and exit with its status")
 	list.Flags(c)
 	return c
@@ -176,17 +180,7 @@ func (a *app) showCommandLog(ctx context.Context, name, which string) error {
 func (a *app) runTask(ctx context.Context, name, task string, wait bool) error {
 	c, err := shell.Call3(ctx, a.App, (*client.Client).RunTask, "", name, task)
 	if err == nil && wait {
-		began := time.Now()
-		err = retry(ctx, func() (bool, error) {
-			if err := backoff.Sleep(ctx, min(50*time.Millisecond+time.Since(began)/10, 2*time.Second)); err != nil {
-				return false, err
-			}
-			now, err := shell.Call2(ctx, a.App, (*client.Client).Command, name, c.ID)
-			if err == nil {
-				c = now
-			}
-			return c.State.Final(), err
-		})
+		c, err = a.awaitCommand(ctx, c)
 	}
 	if err == nil {
 		err = a.Print(commandResult(c))
@@ -195,4 +189,36 @@ func (a *app) runTask(ctx context.Context, name, task string, wait bool) error {
 		return err
 	}
 	return verdict(a, c)
+}
+
+func (a *app) cancelCommand(ctx context.Context, name, which string) error {
+	which = strings.TrimPrefix(which, "command/")
+	cancel := (*client.Client).CancelCommand
+	if which == strings.ToLower(which) { // the name of a task, since an id has capitals
+		cancel = (*client.Client).CancelTask
+	}
+	c, err := shell.Call2(ctx, a.App, cancel, name, which)
+	if err == nil {
+		c, err = a.awaitCommand(ctx, c)
+	}
+	if err != nil {
+		return err
+	}
+	return a.Print(commandResult(c))
+}
+
+// awaitCommand returns a command once it has ended.
+func (a *app) awaitCommand(ctx context.Context, c model.Command) (model.Command, error) {
+	began := time.Now()
+	err := retry(ctx, func() (bool, error) {
+		if err := backoff.Sleep(ctx, min(50*time.Millisecond+time.Since(began)/10, 2*time.Second)); err != nil {
+			return false, err
+		}
+		now, err := shell.Call2(ctx, a.App, (*client.Client).Command, c.Environment, c.ID)
+		if err == nil {
+			c = now
+		}
+		return c.State.Final(), err
+	})
+	return c, err
 }

@@ -16,10 +16,10 @@ type app struct{ *shell.App }
 func EnvCommand(a *shell.App) *cobra.Command { return (&app{a}).envCommand() }
 
 // HostCommand returns "forgeyard host". keep and run are the two processes of a host; a nil one is left out.
-func HostCommand(invocation *shell.App, keep, run *cobra.Command) *cobra.Command {
+func HostCommand(invocation *shell.App, onHost ...*cobra.Command) *cobra.Command {
 	a := &app{invocation}
 	c := shell.Group(&cobra.Command{Use: "host", Short: "Run and manage the machines that run services"})
 	shell.Add(c, "Manage:", a.hostListCommand(), a.hostLabelCommand(), a.hostRemoveCommand())
-	shell.Add(c, "On a host:", keep, run)
+	shell.Add(c, "On a host:", onHost...)
 	return c
 }

@@ -53,7 +53,7 @@ func (a API) commandRoutes(environment string) []access.Route {
 			}}},
 		{Method: http.MethodPost, Pattern: command + "/input", Permission: access.EnvExec, Handler: access.JSON(a.commandInput), // the exec is audited, and each key is not
 			Doc: &access.Doc{Summary: "Send input, a signal or a window size to one's own exec", Request: access.JSONOf[model.CommandInput](), Response: access.JSONOf[model.CommandInputResult]()}},
-	}, a.transferRoutes(command)...)
+	}, slices.Concat(a.transferRoutes(command), a.cancelRoutes(environment))...)
 }
 
 const requestCommandSQL = `
@@ -137,7 +137,8 @@ func (a API) exec(w http.ResponseWriter, r *http.Request) (int, model.Command, e
 		case len(able) == 0:
 			return "", model.ErrState.Because("%s", p.Incapable(present, []wire.Capability{wire.CanCommands}))
 		case len(others) >= maxExecs:
-			return "", model.ErrState.Because("%s runs %d commands already", p.Name, maxExecs).Hinted("end one; see: forgeyard env tasks %s --all", p.Name)
+			return "", model.ErrState.Because("%s runs %d commands already", p.Name, maxExecs).
+				Hinted("list them with: forgeyard env tasks %s --all; end one with: forgeyard env tasks %[1]s --cancel ID", p.Name)
 		}
 		return able[rand.IntN(len(able))], nil
 	})
@@ -176,11 +177,14 @@ func (a API) listCommands(_ http.ResponseWriter, r *http.Request) (int, model.Co
 
 // command returns the command that a request names, and its host.
 func (a API) command(r *http.Request) (model.Command, model.Host, error) {
+	return a.commandByID(r, store.Text(r.PathValue("id"), 64))
+}
+
+func (a API) commandByID(r *http.Request, id string) (model.Command, model.Host, error) {
 	var rows []struct {
 		Command   model.Command
 		Log, Node string
 	}
-	id := store.Text(r.PathValue("id"), 64)
 	err := a.Store.Batch(r.Context(), func(b *pgx.Batch) {
 		query.Structs(b, &rows, `SELECT `+record.CommandJSON+`, c.log, coalesce(h.node, '') FROM forge.commands c LEFT JOIN forge.hosts h ON h.name = c.host AND h.link IS NOT NULL
 			WHERE (c.id, c.environment) = ($1, $2)`, id, store.Text(nameOf(r), 256))

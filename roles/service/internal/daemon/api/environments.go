@@ -60,7 +60,8 @@ func (p place) document() model.Environment {
 		doc.Live = new(live.Document())
 		doc.Changed = p.Serves() && (live.Revision.Listen != p.Settings.Listen || !maps.Equal(live.Revision.Env, p.Settings.Env) ||
 			live.Revision.Routed != (p.Settings.Listen == "" && p.Settings.Public()) ||
-			!maps.Equal(live.Revision.Count, p.Settings.Count) || !sameLabels(live.Selector, p.Settings.Hosts))
+			!maps.Equal(live.Revision.Count, p.Settings.Count) || !maps.Equal(live.Revision.Limits, p.Settings.Limits) ||
+			!sameLabels(live.Selector, p.Settings.Hosts))
 	}
 	if latest != nil && latest != p.Live && latest.Ordinal > p.Since {
 		doc.Latest = new(latest.Document())
@@ -115,6 +116,9 @@ func (a API) set(w http.ResponseWriter, r *http.Request) (int, model.Environment
 		return 0, model.Environment{}, err
 	}
 	if err := cluster.RequireFeature(a.View().View, fsm.Feature4, "count"); err != nil && len(settings.Count) > 0 {
+		return 0, model.Environment{}, err
+	}
+	if err := cluster.RequireFeature(a.View().View, fsm.Feature5, "limits"); err != nil && len(settings.Limits) > 0 {
 		return 0, model.Environment{}, err
 	}
 	access.Describe(r.Context(), "environment/"+settings.Name, "")

@@ -6,6 +6,7 @@ import (
 	"cmp"
 	"context"
 	"fmt"
+	"strings"
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
@@ -13,6 +14,7 @@ import (
 	"github.com/forgeyard/forgeyard/cluster/health"
 	"github.com/forgeyard/forgeyard/fsm"
 	"github.com/forgeyard/forgeyard/roles/service/internal/daemon/record"
+	"github.com/forgeyard/forgeyard/roles/service/internal/wire"
 	"github.com/forgeyard/forgeyard/roles/service/model"
 )
 
@@ -95,6 +97,8 @@ func problems(s record.Snapshot) map[string][]problem {
 				add(CodeTroubled, e.Name, "%s: %s has failed its watch, with nothing to switch back to: %s", h.Name, r.Version, r.WatchFailure)
 			case r.Serving != "" && (r.Restarts > 0 || !r.Healthy && r.Problem != ""):
 				add(CodeCrashing, e.Name, "%s: restarts within ten minutes: %d; %s", h.Name, r.Restarts, cmp.Or(r.Problem, "it is healthy now"))
+			case strings.Contains(r.Warning, wire.FewUsers):
+				add(CodeTroubled, e.Name, "%s: %s", h.Name, r.Warning[strings.Index(r.Warning, wire.FewUsers):])
 			case r.Problem != "" && settled:
 				add(CodeTroubled, e.Name, "%s: %s", h.Name, r.Problem)
 			}

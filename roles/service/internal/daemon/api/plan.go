@@ -9,6 +9,7 @@ import (
 	"fmt"
 	"maps"
 	"math"
+	"net"
 	"net/http"
 	"reflect"
 	"slices"
@@ -73,6 +74,7 @@ func (a API) plan(_ http.ResponseWriter, r *http.Request) (int, model.Plan, erro
 		missing, plan.Notes = a.missingSecrets(r.Context(), p, revision, present)
 		misfits, err = a.misfits(r.Context(), p, revision, present)
 		plan.Problems = append(append(plan.Problems, misfits...), missing...)
+		plan.Notes = append(plan.Notes, notesOn(revision, a.Releases.ImageVolumes(r.Context(), revision), len(present)+len(absent))...)
 	}
 	if err == nil && back == nil && p.Settings.Follow != "" {
 		var published bool
@@ -93,6 +95,21 @@ func (a API) plan(_ http.ResponseWriter, r *http.Request) (int, model.Plan, erro
 		plan.Changes = append(plan.Changes, fmt.Sprintf("hosts: %s becomes %s", strings.Join(p.Live.Selector, ", "), strings.Join(selector, ", ")))
 	}
 	return http.StatusOK, plan, err
+}
+
+// notesOn lists what may surprise the operator of a revision on so many hosts. declared has the volumes of its image.
+func notesOn(revision model.Revision, declared map[string]struct{}, hosts int) (notes []string) {
+	s := revision.Service
+	if warning := s.UnkeptVolumes(declared); warning != "" {
+		notes = append(notes, warning)
+	}
+	if len(s.Volumes) > 0 && hosts > 1 {
+		notes = append(notes, fmt.Sprintf("each of the %d hosts has volumes of its own, so a file that is written on one host is not on the others", hosts))
+	}
+	if address, _, _ := net.SplitHostPort(revision.Listen); s.Protocol == model.ProtocolTCP && (address == "" || net.ParseIP(address).IsUnspecified()) {
+		notes = append(notes, fmt.Sprintf("listen: %s opens this tcp service on every address of its hosts; name a private one, like 10.0.0.31:5432", revision.Listen))
+	}
+	return notes
 }
 
 // misfits says what would keep a revision from running on the hosts.
@@ -155,6 +172,8 @@ func changes(from, to model.Revision) []string {
 	}
 	if !maps.Equal(from.Count, to.Count) {
 		list = append(list, "the counts of its processes differ")
+	} else if !maps.Equal(from.Limits, to.Limits) {
+		list = append(list, "the limits of its processes differ")
 	} else if !reflect.DeepEqual(from.Service, to.Service) {
 		list = append(list, "the service's file differs")
 	}

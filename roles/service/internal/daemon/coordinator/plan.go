@@ -328,6 +328,9 @@ func (p *planner) finish(r *record.Rollout, state model.State, outcomeOf func(ho
 		p.receipt.PriorVersion, p.receipt.PriorRevision = p.Live.Revision.Version, p.Live.Revision.ID
 	}
 	for _, h := range r.Progress.Hosts {
+		if report := p.Reports[h]; report.Rollout == r.ID {
+			p.receipt.Warning = cmp.Or(p.receipt.Warning, report.CandidateWarning)
+		}
 		outcome, detail := outcomeOf(h)
 		p.receipt.Hosts = append(p.receipt.Hosts, model.HostOutcome{Name: h, Outcome: outcome, Detail: detail})
 	}

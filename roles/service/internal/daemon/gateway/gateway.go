@@ -257,7 +257,7 @@ const (
 func storable(r wire.Report) wire.Report {
 	r.Log = r.Log[max(0, len(r.Log)-maxLogLines):]
 	texts := []*string{&r.Decision, &r.Serving, &r.Revision, &r.Version, &r.Problem, &r.Rejected, &r.Rollout, (*string)(&r.Step), &r.Failure, &r.Files, &r.Warning, &r.Before, &r.Processes, &r.Image}
-	texts = append(texts, &r.Domains, &r.DomainProblem, &r.WatchFailure)
+	texts = append(texts, &r.Domains, &r.DomainProblem, &r.WatchFailure, &r.CandidateWarning)
 	r.Commands = storableCommands(r.Commands)
 	for i := range r.Log {
 		texts = append(texts, &r.Log[i])

@@ -16,7 +16,6 @@ import (
 	"github.com/forgeyard/forgeyard/cluster"
 	"github.com/forgeyard/forgeyard/cluster/access"
 	"github.com/forgeyard/forgeyard/cluster/config/ron"
-	"github.com/forgeyard/forgeyard/fsm"
 	"github.com/forgeyard/forgeyard/roles/artifact"
 	"github.com/forgeyard/forgeyard/roles/internal/query"
 	"github.com/forgeyard/forgeyard/roles/service/internal/wire"
@@ -184,10 +183,14 @@ func (s Snapshot) Incapable(hosts []string, needs []wire.Capability) string {
 
 // RequireFeature refuses needs that a daemon of an earlier build would drop from the orders that it carries.
 func RequireFeature(view cluster.View, needs []wire.Capability) error {
-	if len(needs) == 0 {
-		return nil
+	var early []string
+	version := view.Feature
+	for _, c := range needs {
+		if c.Feature() > view.Feature {
+			early, version = append(early, string(c)), max(version, c.Feature())
+		}
 	}
-	return cluster.RequireFeature(view.View, fsm.Feature4, "a service that uses "+strings.Join(wire.Missing(nil, needs...), ", "))
+	return cluster.RequireFeature(view.View, version, "a service that uses "+strings.Join(early, ", "))
 }
 
 // Names lists the first few hosts.

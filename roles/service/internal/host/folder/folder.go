@@ -17,6 +17,11 @@ type Folder string
 
 func (f Folder) path(elem ...string) string { return filepath.Join(string(f), filepath.Join(elem...)) }
 
+// Environment returns the environment's name.
+func (f Folder) Environment() string {
+	return filepath.Base(filepath.Dir(string(f))) + "/" + filepath.Base(string(f))
+}
+
 // State is what the keeper must know after a reboot.
 func (f Folder) State() string { return f.path(StateFile) }
 
@@ -34,6 +39,15 @@ func (f Folder) Current() string { return f.path("current") }
 
 // Data belongs to the service. The keeper never deletes it.
 func (f Folder) Data() string { return f.path("data") }
+
+// Volumes holds the volumes, or with a name is one of them. The keeper never deletes a volume.
+func (f Folder) Volumes(name ...string) string { return f.path("volumes", filepath.Join(name...)) }
+
+// VolumeSeed is where a revision without an image keeps what its release has at the path of a volume.
+func VolumeSeed(name string) string { return ".volume-" + name }
+
+// User records who runs the environment's commands. It stays for as long as the data does.
+func (f Folder) User() string { return f.path("user.json") }
 
 // Output is the log of the processes.
 func (f Folder) Output() string { return f.path("output.log") }

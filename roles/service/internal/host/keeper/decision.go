@@ -156,7 +156,7 @@ func (d *decision) converge(p plan) {
 		}
 	case c.staged: // serving is about to start the unit
 	case c.job == nil:
-		c.job = eventloop.Start(d.loop, d.steps.stage(want.Revision, d.Base))
+		c.job = eventloop.Start(d.loop, d.steps.stage(want.Revision, d.Base, true))
 	case c.job.Done && c.job.Result.err != nil:
 		d.retryLater(c.job.Result.err.Error())
 	case c.job.Done:
@@ -218,7 +218,7 @@ func (d *decision) judgeWatch() {
 	}
 	w.trial.countErrors(d.Watch.MaxErrors, d.loop.Wake)
 	why, status := w.trial.failure(), u.Status()
-	if status.WasSteady && !status.Healthy { // it served early, and died between its commit and the decision
+	if status.WasSteady && !status.Healthy && (!w.trial.exitsOnly || status.Backend == nil) { // it served early, and died between its commit and the decision
 		why = cmp.Or(why, status.Problem, "it is not healthy")
 	}
 	switch {

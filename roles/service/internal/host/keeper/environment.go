@@ -183,7 +183,7 @@ func (e *environment) reconcile() {
 
 func (e *environment) pass() {
 	e.decision.judgeWatch()
-	e.rollout.advance(e.decision.Base)
+	e.rollout.advance(e.decision.adopted)
 	e.rollout.judgeBefore()
 	e.decision.converge(e.serving.plan(e.intent()))
 	if e.booting() && (e.heard && !e.decision.converging() || e.loop.Due(e.bootUntil)) {

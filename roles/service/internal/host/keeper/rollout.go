@@ -5,6 +5,7 @@ package keeper
 import (
 	"cmp"
 	"log/slog"
+	"slices"
 	"time"
 
 	"github.com/forgeyard/forgeyard/roles/service/internal/host/eventloop"
@@ -179,8 +180,8 @@ func nextStep(reached, ordered model.Step, candidate process.Status, workersStea
 	return model.NoStep
 }
 
-// advance judges the candidate, and takes the next step if the order asks for it. base may be nil.
-func (r *rollout) advance(base *wire.Instance) {
+// advance judges the candidate, and takes the next step if the order asks for it.
+func (r *rollout) advance(live adopted) {
 	if r.checkToken(); !r.canRevert() {
 		return
 	}
@@ -195,7 +196,7 @@ func (r *rollout) advance(base *wire.Instance) {
 	rev := o.Candidate.Revision
 	switch step := nextStep(r.progress.Step, o.Step, candidate, r.processes.WorkersAre(&o.Candidate, process.IsSteady)); {
 	case step == model.Staged:
-		r.reachBy(step, r.steps.stage(rev, base))
+		r.reachBy(step, r.steps.stage(rev, live.Base, slices.Contains(live.Recent, rev.ID)))
 	case step == model.Prepared:
 		r.attempt.expires = time.Now().Add(o.TokenTTL)
 		r.reachDurably(step)
@@ -215,7 +216,7 @@ func (r *rollout) advance(base *wire.Instance) {
 // passesTrial fails the rollout if the candidate's unit has failed.
 func (r *rollout) passesTrial(u *process.Unit) bool {
 	if r.attempt.trial == nil {
-		r.attempt.trial = newTrial(u)
+		r.attempt.trial = newCandidateTrial(u)
 	}
 	if why := r.attempt.trial.failure(); why != "" {
 		lines, ofWorker := u.LastLines()
@@ -252,6 +253,7 @@ func (r *rollout) reachBy(step model.Step, w work) {
 		r.progress.Blameless = j.Result.blameless
 	case j.Done:
 		r.attempt.job, r.progress.Files, r.progress.Image = nil, j.Result.files, cmp.Or(j.Result.image, r.progress.Image)
+		r.progress.Warning = cmp.Or(j.Result.warning, r.progress.Warning)
 		r.reach(step)
 	}
 }
@@ -269,6 +271,7 @@ func (r *rollout) confirmRevert(restored bool) {
 func (r *rollout) report(to *wire.Report) {
 	p := r.progress
 	to.Rollout, to.Step, to.Failure, to.Files, to.Image, to.Blameless = p.ID, p.Step, p.Failure, p.Files, p.Image, p.Blameless
+	to.CandidateWarning = p.Warning
 	if r.before != nil {
 		to.Before = r.before.rollout
 	}

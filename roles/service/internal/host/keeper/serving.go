@@ -102,14 +102,14 @@ func (s *serving) close() {
 }
 
 func (s *serving) route(in intent) {
-	switch u := s.unit; {
-	case u == nil && answers(s.plan(in).target()): // its predecessor is still stopping
-		s.router.Hold()
+	switch u, target := s.unit, s.plan(in).target(); {
+	case u == nil && answers(target): // its predecessor is still stopping
+		s.router.Set(nil, true, nil, target.Revision.Service.Protocol)
 	case u == nil:
 		s.router.Route(nil)
 	default:
 		backend := u.Status().Backend
-		s.router.Set(backend, backend == nil && isHTTP(&u.Instance), in.mounts(s.environment, &u.Instance))
+		s.router.Set(backend, backend == nil && isHTTP(&u.Instance), in.mounts(s.environment, &u.Instance), u.Revision.Service.Protocol)
 	}
 }
 

@@ -69,6 +69,7 @@ type progress struct {
 	Blameless bool       `json:"blameless,omitempty"`
 	Files     string     `json:"files,omitempty"`
 	Image     string     `json:"image,omitempty"`
+	Warning   string     `json:"warning,omitempty"`
 	Log       []string   `json:"log,omitempty"`
 }
 

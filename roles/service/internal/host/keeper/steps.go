@@ -21,7 +21,8 @@ type result struct {
 	log       []string
 	files     string
 	image     string // the digest in its registry
-	blameless bool   // err lies with the host
+	warning   string
+	blameless bool // err lies with the host
 }
 
 type (
@@ -36,15 +37,15 @@ type steps struct {
 	locks     eventloop.Locks
 }
 
-// stage reuses the files of base, which may be nil.
-func (s *steps) stage(rev model.Revision, base *wire.Instance) work {
-	var prior model.Revision
+// stage reuses the files of base, which may be nil. wasLive says that the revision is live, or has been.
+func (s *steps) stage(rev model.Revision, base *wire.Instance, wasLive bool) work {
+	job := staging.Job{Revision: rev, WasLive: wasLive}
 	if base != nil {
-		prior = base.Revision
+		job.Prior = base.Revision
 	}
 	return func(ctx context.Context) result {
-		digest, err := s.revisions.Stage(ctx, rev, prior)
-		return result{err: err, image: digest, blameless: !staging.IsBadRelease(err)}
+		staged, err := s.revisions.Stage(ctx, job)
+		return result{err: err, image: staged.ImageDigest, warning: staged.Warning, blameless: !staging.IsBadRelease(err)}
 	}
 }
 

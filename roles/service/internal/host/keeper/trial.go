@@ -6,18 +6,30 @@ import (
 	"github.com/forgeyard/forgeyard/roles/service/internal/host/process"
 	"github.com/forgeyard/forgeyard/roles/service/internal/host/proxy"
 	"github.com/forgeyard/forgeyard/roles/service/internal/wire"
+	"github.com/forgeyard/forgeyard/roles/service/model"
 )
 
 // trial judges a unit by what happens to it from now on.
 type trial struct {
-	unit   *process.Unit
-	faults int // when the trial began
-	tally  *proxy.Tally
+	unit  *process.Unit
+	began process.Status
+	// exitsOnly overlooks failed probes. A tcp service that is live is never stopped for them, since it may be a database
+	// that is recovering.
+	exitsOnly bool
+	tally     *proxy.Tally
 }
 
-func newTrial(u *process.Unit) *trial {
+// newCandidateTrial judges a rollout's candidate.
+func newCandidateTrial(u *process.Unit) *trial {
 	u.Hurry()
-	return &trial{unit: u, faults: u.Status().Faults}
+	return &trial{unit: u, began: u.Status()}
+}
+
+// newTrial judges an instance that is live.
+func newTrial(u *process.Unit) *trial {
+	t := newCandidateTrial(u)
+	t.exitsOnly = u.Revision.Service.Protocol == model.ProtocolTCP
+	return t
 }
 
 // failure says why the unit has failed; "" if it has not.
@@ -25,7 +37,7 @@ func (t *trial) failure() string {
 	switch s := t.unit.Status(); {
 	case s.PortError != "":
 		return s.PortError
-	case s.Faults > t.faults:
+	case s.Exits > t.began.Exits, s.Faults > t.began.Faults && !t.exitsOnly:
 		return s.Problem
 	case t.tally != nil:
 		return t.tally.Exceeded()

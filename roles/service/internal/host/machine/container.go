@@ -11,21 +11,21 @@ import (
 	"fmt"
 	"io/fs"
 	"os"
+	"path"
 	"path/filepath"
+	"runtime"
 	"slices"
-	"strconv"
 	"strings"
 	"sync"
 
 	"github.com/forgeyard/forgeyard/roles/internal/container"
 	"github.com/forgeyard/forgeyard/roles/internal/supervisor"
 	"github.com/forgeyard/forgeyard/roles/service/internal/host/process"
+	"github.com/forgeyard/forgeyard/roles/service/internal/host/staging"
+	"github.com/forgeyard/forgeyard/roles/service/model"
 )
 
-const (
-	ownerLabel = "forgeyard.keeper"
-	insideData = "/forgeyard/data"
-)
+const ownerLabel = "forgeyard.keeper"
 
 // containers is a keeper's use of the container runtime.
 type containers struct {
@@ -51,9 +51,30 @@ func (m *Machine) UseRuntime(command, runArgs []string) {
 	}
 }
 
-// folder has one folder for each container. Only the keeper may enter it, because they hold secrets.
+// folder has one folder for each container. Those hold secrets, so only the keeper and the container's group may enter one.
 func (c *containers) folder(name ...string) string {
 	return filepath.Join(c.dir, "containers", filepath.Join(name...))
+}
+
+// openFolder lets the runtime reach a container's folder from a user namespace. It first closes the folders of an
+// earlier release's containers, which relied on their parent, and which have been read already.
+func (c *containers) openFolder() error {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if info, err := os.Stat(c.folder()); err == nil && info.Mode().Perm() == 0o711 {
+		return nil
+	}
+	err := os.MkdirAll(c.folder(), 0o700)
+	entries, _ := os.ReadDir(c.folder()) // it may not exist
+	for _, entry := range entries {
+		if failed := os.Chmod(c.folder(entry.Name()), 0o700); !errors.Is(failed, fs.ErrNotExist) {
+			err = errors.Join(err, failed)
+		}
+	}
+	if err != nil {
+		return err
+	}
+	return os.Chmod(c.folder(), 0o711)
 }
 
 func (c *containers) removeLeftovers() error {
@@ -104,58 +125,104 @@ func (c *containers) runtime() (_ *container.Runtime, err error) {
 	return c.found, err
 }
 
-// contain turns a task into one that runs the command in a container. finish must be called with the task's result.
-func (m *Machine) contain(ctx context.Context, c process.Command, owner account, task *supervisor.Task) (finish func(error), err error) {
-	facts, err := readRecord(recordOf(*c.Image))
-	if err != nil {
-		if _, err = m.LoadImage(ctx, *c.Image); err == nil {
-			facts, err = readRecord(recordOf(*c.Image))
-		}
+// runtimeFor returns the runtime, if the operator lets the image's environment run images.
+func (m *Machine) runtimeFor(i process.Image) (*container.Runtime, error) {
+	name := i.Folder.Environment()
+	if m.images != nil && !slices.ContainsFunc(m.images, func(pattern string) bool { matches, _ := path.Match(pattern, name); return matches }) {
+		return nil, fmt.Errorf("this host does not let %s run images; add it to the keeper's --images", name)
 	}
+	return m.containers.runtime()
+}
+
+// describe returns what the runtime says of an image. It loads the image again if that is needed.
+func (m *Machine) describe(ctx context.Context, i process.Image) (container.Image, error) {
+	if image, err := readRecord(recordOf(i)); err == nil && image.Architecture != "" { // an earlier release has recorded less
+		return image, nil
+	}
+	if _, err := m.LoadImage(ctx, i); err != nil {
+		return container.Image{}, err
+	}
+	r, err := m.containers.runtime()
+	if err != nil {
+		return container.Image{}, err
+	}
+	return r.Inspect(ctx, ownName(recordOf(i)))
+}
+
+// CheckImage implements revisions.Machine.
+func (m *Machine) CheckImage(ctx context.Context, i process.Image, s model.Service) (warning string, err error) {
+	r, err := m.runtimeFor(i)
+	if err != nil {
+		return "", err
+	}
+	image, err := m.describe(ctx, i)
+	switch limits := s.AllLimits(); {
+	case err != nil:
+		return "", err
+	case !runsHere(image.Architecture):
+		return "", staging.BadRelease(fmt.Errorf("image: it was built for %s, and this host is %s; build it with --platform linux/%[2]s", image.Architecture, runtime.GOARCH))
+	case limits.Memory != "" && !r.Enforces(container.Memory), limits.CPUs != "" && !r.Enforces(container.CPU):
+		return "", staging.BadRelease(fmt.Errorf("limits: this host's runtime would ignore them: %s", r.WhyUnenforced()))
+	}
+	return s.UnkeptVolumes(image.Config.Volumes), nil
+}
+
+// runsHere reports whether this machine runs the programs of an architecture without an emulator.
+func runsHere(architecture string) bool {
+	return architecture == "" || architecture == runtime.GOARCH || architecture == map[string]string{"amd64": "386", "arm64": "arm"}[runtime.GOARCH]
+}
+
+// checkListens looks into a container, because its runtime accepts connections before the process does.
+func (c *containers) checkListens(ctx context.Context, s *supervised) error {
+	r, err := c.runtime()
+	if err != nil {
+		return err
+	}
+	if s.insidePID.Load() == 0 {
+		s.insidePID.Store(int64(r.PID(ctx, s.Container)))
+	}
+	if container.Listens(int(s.insidePID.Load()), s.insidePort) != container.Reachable {
+		return fmt.Errorf("nothing in the container listens on 0.0.0.0:%d; name the process's port in service.yaml as `port`", s.insidePort)
+	}
+	return nil
+}
+
+// contain turns a task into one that runs the command in a container. finish must be called with the task's result.
+func (m *Machine) contain(ctx context.Context, c process.Command, owner account, copying *imageCopy, task *supervisor.Task) (finish func(error), err error) {
+	image, err := m.describe(ctx, *c.Image)
 	r, noRuntime := m.containers.runtime()
 	first, noLauncher := m.containers.launcher()
 	if err = cmp.Or(err, noRuntime, noLauncher); err != nil {
 		return nil, err
 	}
-	group, err := shareData(c.Data, owner, r)
-	if err != nil {
-		return nil, err
-	}
 	name := "forgeyard-" + strings.ToLower(rand.Text())
 	dir := m.containers.folder(name)
-	inside := supervisor.Contained{Argv: c.Argv, SignalMain: c.SignalMain}
-	if len(inside.Argv) == 0 {
-		inside.Argv = slices.Concat(facts.Config.Entrypoint, facts.Config.Cmd)
-	}
-	if len(inside.Argv) == 0 {
-		return nil, errors.New("the image has neither ENTRYPOINT nor CMD; add run to service.yaml")
-	}
 	spec := container.Spec{
-		Name: name, Labels: map[string]string{ownerLabel: m.dir, "forgeyard.environment": c.Env["FORGEYARD_ENVIRONMENT"]},
-		Image: facts.ID, Loaded: true, NoHealthcheck: true, Entrypoint: first.argv[0], Args: first.argv[1:], Groups: []int{group},
-		Interactive: c.Attached != nil, Terminal: c.Attached != nil && c.Attached.Terminal != nil,
+		Name: name, Labels: map[string]string{ownerLabel: m.dir, "forgeyard.environment": c.Folder.Environment()},
+		Image: image.ID, Loaded: true, NoHealthcheck: true, Entrypoint: first.argv[0], Args: first.argv[1:],
 		Mounts: []container.Mount{
 			{Source: first.dir, Target: insideLauncher, ReadOnly: true, Shared: true},
 			{Source: dir, Target: supervisor.ContainedDir, ReadOnly: true, Shared: true},
-			{Source: c.Data, Target: insideData, Shared: true},
 		},
 	}
+	addUser(&spec, owner, r.Rootless())
+	var inside supervisor.Contained
+	if copying != nil {
+		inside = copying.addTo(&spec)
+	} else if inside, err = addCommand(&spec, c, image.Config); err == nil {
+		// With this group the image's user, whoever that is, can write to the data folder, and the folder keeps its owner.
+		err = errors.Join(os.Chown(c.Folder.Data(), -1, owner.containerGroup()), os.Chmod(c.Folder.Data(), 0o770|fs.ModeSetgid))
+	}
+	if err != nil {
+		return nil, err
+	}
 	// The image's libraries are for its own programs, and not for the first process.
-	if i := slices.IndexFunc(facts.Config.Env, func(v string) bool { return strings.HasPrefix(v, "LD_PRELOAD=") }); i >= 0 {
-		spec.Env, inside.Env = []string{"LD_PRELOAD="}, append(inside.Env, facts.Config.Env[i])
-	}
-	for name, value := range c.Env {
-		inside.Env = append(inside.Env, name+"="+value)
-	}
-	if inside.Env = append(inside.Env, "FORGEYARD_DATA="+insideData); c.ImagePort != 0 {
-		inside.Env = append(inside.Env, "PORT="+strconv.Itoa(c.ImagePort))
-	}
-	if c.Publish != 0 {
-		spec.Publish = []container.Port{{Outside: c.Publish, Inside: cmp.Or(c.ImagePort, c.Publish)}}
+	if i := slices.IndexFunc(image.Config.Env, func(v string) bool { return strings.HasPrefix(v, "LD_PRELOAD=") }); i >= 0 {
+		spec.Env, inside.Env = []string{"LD_PRELOAD="}, append([]string{image.Config.Env[i]}, inside.Env...)
 	}
 	text, _ := json.Marshal(inside) // only strings
 	lifeline, file := filepath.Join(dir, supervisor.LifelineFile), filepath.Join(dir, supervisor.ContainedFile)
-	err = errors.Join(os.MkdirAll(m.containers.folder(), 0o700), os.Mkdir(dir, 0o755), os.WriteFile(lifeline, nil, 0o644), os.WriteFile(file, text, 0o644))
+	err = errors.Join(m.containers.openFolder(), makePrivate(dir, owner.containerGroup()), os.WriteFile(lifeline, nil, 0o644), os.WriteFile(file, text, 0o644))
 	if err != nil {
 		return nil, errors.Join(err, os.RemoveAll(dir))
 	}
@@ -172,17 +239,4 @@ func (m *Machine) contain(ctx context.Context, c process.Command, owner account,
 		}
 		_ = os.RemoveAll(dir) // the next keeper tries again
 	}, nil
-}
-
-// shareData lets the environment's group write to its data folder, and returns that group as a container sees it. So the
-// image's user may be any, and the folder keeps its owner.
-func shareData(data string, owner account, r *container.Runtime) (group int, err error) {
-	if group = os.Getegid(); owner.credential != nil {
-		group = int(owner.credential.Gid)
-	}
-	err = errors.Join(os.Chown(data, -1, group), os.Chmod(data, 0o770|fs.ModeSetgid))
-	if r.Rootless() {
-		group = 0 // a rootless runtime maps the keeper's ids to root
-	}
-	return group, err
 }

@@ -3,6 +3,7 @@
 package machine
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"io"
@@ -10,6 +11,7 @@ import (
 	"os/exec"
 	"strconv"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/forgeyard/forgeyard/roles/internal/supervisor"
@@ -35,6 +37,8 @@ type identity struct {
 type supervised struct {
 	identity
 	orders, reports, output *os.File
+	insidePort              int          // of a container
+	insidePID               atomic.Int64 // of a container's first process, once it is known
 }
 
 func (s *supervised) process() *os.Process {
@@ -54,6 +58,18 @@ func (r *running) enter(key string) (inherited *supervised, leave func()) {
 		defer r.mu.Unlock()
 		r.runs--
 	}
+}
+
+// containerAt returns the container whose port is published at an address, or nil.
+func (r *running) containerAt(address string) *supervised {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	for _, s := range r.lasting {
+		if s.Container != "" && address == "127.0.0.1:"+strconv.Itoa(s.Port) {
+			return s
+		}
+	}
+	return nil
 }
 
 func (r *running) set(key string, s *supervised) {
@@ -77,13 +93,14 @@ func (m *Machine) runLasting(ctx context.Context, c process.Command, task superv
 	}
 	id.PID = cmd.Process.Pid
 	id.Port, _ = strconv.Atoi(c.Env["PORT"]) // the keeper has written it
-	s := &supervised{identity: id, orders: orders, reports: reports, output: output}
+	s := &supervised{identity: id, orders: orders, reports: reports, output: output, insidePort: cmp.Or(c.ImagePort, c.Publish)}
 	_ = json.NewEncoder(orders).Encode(supervisor.Order{Begin: &task}) // if the supervisor has died, Wait says how
 	return m.follow(ctx, c, s, cmd.Process)
 }
 
 // adopt goes on with a process that the keeper's last binary has started.
 func (m *Machine) adopt(ctx context.Context, c process.Command, s *supervised) error {
+	s.insidePort = cmp.Or(c.ImagePort, c.Publish)
 	m.running.set(c.Key, s)
 	c.Started()
 	err := m.follow(ctx, c, s, s.process())

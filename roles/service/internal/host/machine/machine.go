@@ -14,15 +14,16 @@ import (
 	"os"
 	"path/filepath"
 	"strconv"
-	"sync"
 	"syscall"
 	"time"
 
 	"github.com/forgeyard/forgeyard/roles/internal/supervisor"
+	"github.com/forgeyard/forgeyard/roles/service/internal/host/eventloop"
 	"github.com/forgeyard/forgeyard/roles/service/internal/host/front"
 	"github.com/forgeyard/forgeyard/roles/service/internal/host/inherit"
 	"github.com/forgeyard/forgeyard/roles/service/internal/host/ports"
 	"github.com/forgeyard/forgeyard/roles/service/internal/host/proxy"
+	"github.com/forgeyard/forgeyard/roles/service/model"
 )
 
 // ErrInUse says that another keeper has the folder.
@@ -33,12 +34,13 @@ const killTimeout = 10 * time.Second
 
 // Machine implements keeper.Machine.
 type Machine struct {
-	dir   string
-	users bool
-	log   *slog.Logger
-	lock  *os.File
+	dir    string
+	users  *users   // nil: everything runs as the keeper's user
+	images []string // see Config
+	log    *slog.Logger
+	lock   *os.File
 
-	assigning  sync.Mutex // of users
+	filling    eventloop.Locks // of volumes, by environment
 	containers containers
 	front      *front.Front
 	running    running
@@ -48,7 +50,8 @@ type Machine struct {
 // Config says how a machine runs things.
 type Config struct {
 	Dir        string
-	Users      bool // each environment runs as a user of its own
+	Users      bool     // each environment runs as a user of its own
+	Images     []string // patterns of the environments that may run images; nil: all
 	Trust      proxy.Trust
 	SecurePort int // of domains
 	Logger     *slog.Logger
@@ -57,16 +60,20 @@ type Config struct {
 // Open locks a keeper's folder, and returns once no process of an earlier keeper is left. If the keeper has executed
 // this binary in its own place, Open takes its processes over instead.
 func Open(cfg Config) (*Machine, error) {
-	m := &Machine{dir: cfg.Dir, users: cfg.Users, log: cfg.Logger, running: running{lasting: map[string]*supervised{}, inherited: map[string]*supervised{}}}
-	public := front.Config{Files: filepath.Join(cfg.Dir, "environments"), Trust: cfg.Trust, SecurePort: cfg.SecurePort, Logger: cfg.Logger}
+	m := &Machine{dir: cfg.Dir, images: cfg.Images, log: cfg.Logger, running: running{lasting: map[string]*supervised{}, inherited: map[string]*supervised{}}}
+	public := front.Config{Files: environmentsDir(cfg.Dir), Trust: cfg.Trust, SecurePort: cfg.SecurePort, Logger: cfg.Logger}
 	if os.Geteuid() == 0 && (cfg.Users || isMapped(proxyUser)) {
 		public.User = proxyUser
+	}
+	if cfg.Users {
+		m.users = &users{dir: public.Files}
 	}
 	m.front = front.New(public)
 	left, err := inherit.Receive[estate]()
 	if err = errors.Join(err, os.MkdirAll(public.Files, 0o755)); err != nil {
 		return nil, err
 	} else if left != nil {
+		m.recordUsers()
 		return m, m.inherit(left)
 	}
 	if m.lock, err = os.OpenFile(filepath.Join(cfg.Dir, "keeper.lock"), os.O_CREATE|os.O_RDONLY, 0o600); err != nil {
@@ -80,7 +87,20 @@ func Open(cfg Config) (*Machine, error) {
 	if err != nil {
 		return nil, errors.Join(err, m.lock.Close())
 	}
+	m.recordUsers()
 	return m, nil
+}
+
+func environmentsDir(keeper string) string { return filepath.Join(keeper, "environments") }
+
+// recordUsers only logs a failure, because the services must start all the same.
+func (m *Machine) recordUsers() {
+	if m.users == nil {
+		return
+	}
+	if err := m.users.recordExisting(); err != nil {
+		m.log.Error("cannot record the users of the environments", "err", err)
+	}
 }
 
 // Close ends the proxy and unlocks the folder.
@@ -149,10 +169,15 @@ func (m *Machine) ReservePort() (_ int, _ func(), err error) {
 }
 
 // Transport returns a new transport to private ports.
-func (m *Machine) Transport() http.RoundTripper { return proxy.NewTransport() }
+func (m *Machine) Transport(protocol model.Protocol) http.RoundTripper {
+	return proxy.NewTransport(protocol)
+}
 
-// Connect checks that something listens at an address.
+// Connect checks that a process listens at an address.
 func (m *Machine) Connect(ctx context.Context, address string) error {
+	if s := m.running.containerAt(address); s != nil {
+		return m.containers.checkListens(ctx, s)
+	}
 	conn, err := new(net.Dialer).DialContext(ctx, "tcp", address)
 	if err != nil {
 		return err

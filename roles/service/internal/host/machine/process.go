@@ -19,30 +19,93 @@ import (
 	"time"
 
 	"github.com/forgeyard/forgeyard/roles/internal/supervisor"
+	"github.com/forgeyard/forgeyard/roles/service/internal/host/folder"
 	"github.com/forgeyard/forgeyard/roles/service/internal/host/process"
+	"github.com/forgeyard/forgeyard/roles/service/model"
 )
 
 // Run runs a command until it and all its descendants have ended.
-func (m *Machine) Run(ctx context.Context, c process.Command) (err error) {
+func (m *Machine) Run(ctx context.Context, c process.Command) error {
 	inherited, leave := m.running.enter(c.Key)
 	defer leave()
+	user, release, err := m.prepare(ctx, c)
+	defer release()
 	if inherited != nil {
+		if err != nil { // the process is running, and nothing here is a reason to end it
+			m.log.Warn("cannot check the folders of a running process", "process", c.Key, "err", err)
+		}
 		return m.adopt(ctx, c, inherited)
 	}
-	owner, err := m.prepareData(c.Data)
 	if err != nil {
-		return fmt.Errorf("its data folder: %w", err)
+		return err
 	}
-	if err := giveFolders(c.Dir, c.Writable, owner.credential); err != nil {
-		return fmt.Errorf("writable: %w", err)
+	return m.start(ctx, c, user, nil)
+}
+
+// prepare creates the folders that a command writes to, and returns who runs it. The user cannot change until release is called.
+func (m *Machine) prepare(ctx context.Context, c process.Command) (user account, release func(), err error) {
+	release = func() {}
+	if m.users != nil {
+		unlock, err := lockFolder(c.Folder, syscall.LOCK_SH)
+		if err != nil {
+			return user, release, fmt.Errorf("its user is being changed: %w", err)
+		}
+		if release = unlock; c.Warn != nil {
+			if shortage := m.users.shortage(); shortage != "" {
+				c.Warn(shortage)
+			}
+		}
 	}
+	if user, err = m.prepareUser(c.Folder, c.Image); err != nil {
+		return user, release, err
+	}
+	if err := giveWritable(c, user.credential); err != nil {
+		return user, release, fmt.Errorf("writable: %w", err)
+	}
+	if c.Image != nil && c.Warn != nil {
+		if user.subordinate != 0 && isAssigned(user.credential.Uid) {
+			c.Warn("its containers cannot change the files that it wrote without an image; to convert them, stop the environment and run on the host: " +
+				"forgeyard host user " + c.Folder.Environment() + " --namespace")
+		}
+		if image, err := m.describe(ctx, *c.Image); err == nil && c.Service.UnkeptVolumes(image.Config.Volumes) != "" { // start reports an error
+			c.Warn(c.Service.UnkeptVolumes(image.Config.Volumes))
+		}
+	}
+	return user, release, m.prepareVolumes(ctx, c, user)
+}
+
+// prepareUser creates the data folder, and returns who runs a command. image may be nil.
+func (m *Machine) prepareUser(f folder.Folder, image *process.Image) (user account, err error) {
+	how := plainProcess
+	if image != nil {
+		r, err := m.runtimeFor(*image)
+		if err != nil {
+			return user, err
+		}
+		if how = hostNamespace; r.MapsUsers() && isMapped(firstSubordinate) {
+			how = ownNamespace
+		}
+	}
+	if m.users == nil {
+		user, err = account{name: os.Getenv("USER")}, os.MkdirAll(f.Data(), 0o700)
+	} else {
+		user, err = m.users.prepare(f, how)
+	}
+	if err != nil {
+		return user, fmt.Errorf("its data folder: %w", err)
+	}
+	return user, nil
+}
+
+// start runs a command whose folders are prepared. With a copy, its container does that instead.
+func (m *Machine) start(ctx context.Context, c process.Command, owner account, copying *imageCopy) (err error) {
 	mark := "FORGEYARD_PROCESS=" + rand.Text()
 	task := supervisor.Task{
 		Steps: []supervisor.Step{{Argv: c.Argv}}, Env: variables(c, owner),
-		Dir: c.Dir, Guard: m.guard(), Deadline: math.MaxInt64, User: owner.credential, SignalMain: c.SignalMain,
+		Dir: c.Dir, Guard: m.guard(), Deadline: math.MaxInt64, User: owner.credential, SignalMain: c.Service.Signal == model.SignalMain,
 	}
 	if c.Image != nil {
-		finish, failed := m.contain(ctx, c, owner, &task)
+		finish, failed := m.contain(ctx, c, owner, copying, &task)
 		if failed != nil {
 			return failed
 		}
@@ -103,33 +166,35 @@ func outcome(c process.Command, end *supervisor.End, mark string, p *os.Process,
 	_ = wait()   // for the rest of the output
 	switch {
 	case end.Err != "" && end.Code != nil && c.Image == nil:
-		return notStarted{end.Err, process.ExitError{Code: *end.Code}}
+		return explained{end.Err, process.ExitError{Code: *end.Code}}
 	case end.Err != "":
 		return errors.New(end.Err)
 	case end.Late:
 		return errors.New("it was killed after its timeout and drain")
 	case end.Code == nil:
 		return process.ExitError{Code: 128 + int(end.Number), Signal: cmp.Or(end.Signal, "killed")}
+	case *end.Code == 128+int(syscall.SIGKILL) && c.Limits.Memory != "":
+		return explained{fmt.Sprintf("it was killed for lack of memory; limits.memory is %s", c.Limits.Memory), process.ExitError{Code: *end.Code}}
 	case *end.Code != 0:
 		return process.ExitError{Code: *end.Code}
 	}
 	return nil
 }
 
-// notStarted says why a command could not be started, and has the status that a shell would give it.
-type notStarted struct {
+// explained says why a command could not be started or was killed, and has the status that a shell would give it.
+type explained struct {
 	why    string
 	status process.ExitError
 }
 
-func (e notStarted) Error() string { return e.why }
-func (e notStarted) Unwrap() error { return e.status }
+func (e explained) Error() string { return e.why }
+func (e explained) Unwrap() error { return e.status }
 
 // variables returns a command's environment. Of the keeper's own it has only PATH and LANG.
 func variables(c process.Command, owner account) []string {
 	all := map[string]string{
 		"PATH": cmp.Or(os.Getenv("PATH"), "/usr/local/bin:/usr/bin:/bin"), "LANG": cmp.Or(os.Getenv("LANG"), "C.UTF-8"),
-		"HOME": c.Data, "USER": owner.name,
+		"HOME": c.Folder.Data(), "USER": owner.name,
 	}
 	maps.Copy(all, c.Env)
 	var list []string

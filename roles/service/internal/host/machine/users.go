@@ -1,49 +1,261 @@
-// The user of an environment is the owner of its data folder.
+// The user of each environment. The keeper records it beside the data folder, because a container can change that
+// folder's owner.
 
 package machine
 
 import (
+	"cmp"
+	"encoding/json"
 	"errors"
 	"fmt"
+	"io"
 	"io/fs"
 	"os"
 	"os/user"
 	"path/filepath"
+	"slices"
 	"strconv"
 	"strings"
+	"sync"
 	"syscall"
 
+	"github.com/forgeyard/forgeyard/roles/service/internal/host/folder"
+	"github.com/forgeyard/forgeyard/roles/service/internal/wire"
 	"github.com/forgeyard/forgeyard/transport/atomicfile"
 )
 
-// The ids that the keeper hands out. Neither useradd nor systemd uses this range (see systemd's UIDS-GIDS.md).
-const firstUser, lastUser, proxyUser = 60706, 61182, 61183
+// The ids that the keeper hands out. Neither useradd nor systemd uses these ranges (see systemd's UIDS-GIDS.md).
+const (
+	firstUser, lastUser, proxyUser = 60706, 61182, 61183
+	// Each user namespace has namespaceSize ids, and the first one begins at firstSubordinate.
+	firstSubordinate, namespaceSize = 0x70000000, 1 << 16
+	// fewUsers is the number of free ids from which the keeper warns.
+	fewUsers = 25
+)
 
-type account struct {
-	name       string
-	credential *syscall.Credential // nil: the keeper's own
+// owner is a user and a group.
+type owner struct {
+	UID uint32 `json:"uid"`
+	GID uint32 `json:"gid"`
 }
 
-// prepareData creates a data folder, and returns who runs the environment's processes.
-func (m *Machine) prepareData(data string) (account, error) {
-	m.assigning.Lock()
-	defer m.assigning.Unlock()
-	if err := os.MkdirAll(data, 0o700); err != nil || !m.users {
-		return account{name: os.Getenv("USER")}, err
+// userRecord is the content of user.json, which is a stored format.
+type userRecord struct {
+	owner
+	// Subordinate is where the ids of the containers' user namespace begin: their id n is Subordinate+n. It is 0 until
+	// the first container gets such a namespace. An environment that begins with a container has that root as its user.
+	Subordinate uint32 `json:"subordinate,omitempty"`
+	// HostIDs says that containers use the host's ids, since files may have been written with those.
+	HostIDs bool `json:"host_ids,omitempty"`
+	// Exposed says that such a container has had the data folder, whose owner therefore proves nothing.
+	Exposed bool `json:"exposed,omitempty"`
+	// Changing is set until ChangeUser has converted all files.
+	Changing *userChange `json:"changing,omitempty"`
+}
+
+func (r userRecord) isSubordinate(id uint32) bool {
+	return r.Subordinate != 0 && id >= r.Subordinate && id-r.Subordinate < namespaceSize
+}
+
+// follow returns the record after a look at the owner of the data folder. An operator may give that folder to a real
+// account; a change that a container could have made is ignored.
+func (r userRecord) follow(found owner) userRecord {
+	if !r.Exposed && found.UID != 0 && !r.isSubordinate(found.UID) && !r.isSubordinate(found.GID) {
+		r.owner = found
 	}
-	uid, gid, err := ownerOf(data)
-	if err == nil && uid == 0 {
-		uid, err = m.assignUser(data)
-		gid = uid
+	return r
+}
+
+// account is who runs an environment's commands.
+type account struct {
+	name        string
+	credential  *syscall.Credential // nil: the keeper's own
+	subordinate uint32              // see userRecord.Subordinate; 0: containers get no user namespace
+}
+
+// group returns the group that may use the environment's folders.
+func (a account) group() int {
+	if a.credential == nil {
+		return os.Getegid()
+	}
+	return int(a.credential.Gid)
+}
+
+// containerGroup returns the group through which every user of a container reaches the environment's folders.
+func (a account) containerGroup() int { return cmp.Or(int(a.subordinate), a.group()) }
+
+// isAssigned reports whether an id is one that the keeper hands out to processes.
+func isAssigned(id uint32) bool { return id >= firstUser && id <= lastUser }
+
+// isolation says what a command could do to the ids of its files.
+type isolation int
+
+const (
+	plainProcess  isolation = iota
+	ownNamespace            // a container whose runtime can give it a user namespace
+	hostNamespace           // any other container
+)
+
+// users assigns and records the users of a keeper's environments. It is safe for concurrent use.
+type users struct {
+	dir string // holds PROJECT/NAME
+	mu  sync.Mutex
+}
+
+func readUser(f folder.Folder) (r userRecord, err error) {
+	text, err := os.ReadFile(f.User())
+	if err == nil && (json.Unmarshal(text, &r) != nil || r.UID == 0) {
+		err = fmt.Errorf("%s is damaged; restore it from a backup", f.User())
+	}
+	return r, err
+}
+
+func writeUser(f folder.Folder, r userRecord) error {
+	text, _ := json.Marshal(r) // numbers and booleans
+	return atomicfile.Write(f.User(), text, 0o600)
+}
+
+func (u *users) folders() (folders []folder.Folder) {
+	names, _ := fs.Glob(os.DirFS(u.dir), "*/*") // the pattern is well-formed
+	for _, name := range names {
+		folders = append(folders, folder.Folder(filepath.Join(u.dir, name)))
+	}
+	return folders
+}
+
+func exists(path string) bool {
+	_, err := os.Lstat(path)
+	return !errors.Is(err, fs.ErrNotExist)
+}
+
+func isEmpty(dir string) bool {
+	f, err := os.Open(dir)
+	if err != nil {
+		return false
+	}
+	defer f.Close()
+	_, err = f.Readdirnames(1)
+	return errors.Is(err, io.EOF)
+}
+
+// recordExisting records the users of the environments that an earlier release has run, which are their data folders' owners.
+func (u *users) recordExisting() (err error) {
+	for _, f := range u.folders() {
+		found, absent := ownerOf(f.Data())
+		if absent == nil && found.UID != 0 && !exists(f.User()) && (exists(f.Revisions()) || !isEmpty(f.Data())) {
+			err = errors.Join(err, writeUser(f, userRecord{owner: found, HostIDs: true, Exposed: exists(f.Images())}))
+		}
+	}
+	return err
+}
+
+// inUse returns the ids that environments hold. It deletes the record of one that has left neither data nor state.
+func (u *users) inUse() (ids map[uint32]bool, err error) {
+	ids = map[uint32]bool{}
+	for _, f := range u.folders() {
+		r, unread := readUser(f)
+		switch {
+		case unread == nil && !slices.ContainsFunc([]string{f.Data(), f.Volumes(), f.State()}, exists):
+			err = errors.Join(err, os.Remove(f.User()))
+			_ = os.Remove(string(f)) // it stays if an operator has put something there
+		case unread == nil:
+			ids[r.UID], ids[r.Subordinate] = true, true
+		default:
+			if found, absent := ownerOf(f.Data()); absent == nil {
+				ids[found.UID] = true
+			}
+		}
+	}
+	return ids, err
+}
+
+func (u *users) freeUser() (owner, error) {
+	taken, err := u.inUse()
+	for id := uint32(firstUser); id <= lastUser && err == nil; id++ {
+		if !taken[id] && !isKnown(strconv.Itoa(int(id))) {
+			return owner{id, id}, nil
+		}
+	}
+	return owner{}, errors.Join(err, errors.New("all user ids for environments are taken; delete the data and volumes of environments that are gone"))
+}
+
+func (u *users) freeNamespace() (first uint32, err error) {
+	taken, err := u.inUse()
+	for first = firstSubordinate; taken[first]; first += namespaceSize {
+	}
+	return first, err
+}
+
+// shortage returns a warning if few user ids are left.
+func (u *users) shortage() string {
+	u.mu.Lock()
+	defer u.mu.Unlock()
+	taken, _ := u.inUse() // the next assignment reports the error
+	free := 0
+	for id := uint32(firstUser); id <= lastUser; id++ {
+		if !taken[id] {
+			free++
+		}
+	}
+	if free > fewUsers {
+		return ""
+	}
+	return fmt.Sprintf("%s: %d are left; below %s, delete the data and volumes of environments that are gone", wire.FewUsers, free, u.dir)
+}
+
+// prepare creates the data folder, and returns who runs a command.
+func (u *users) prepare(f folder.Folder, how isolation) (account, error) {
+	u.mu.Lock()
+	defer u.mu.Unlock()
+	fresh := !exists(f.Data())
+	if err := os.MkdirAll(f.Data(), 0o700); err != nil {
+		return account{}, err
+	}
+	found, err := ownerOf(f.Data())
+	stored, unread := readUser(f)
+	if err != nil || unread != nil && !errors.Is(unread, fs.ErrNotExist) {
+		return account{}, errors.Join(err, unread)
+	}
+	r := stored.follow(found)
+	switch {
+	case stored.Changing != nil:
+		err = errors.New("a change of its user was interrupted; repeat forgeyard host user on this host")
+	case r.UID == 0 && how == ownNamespace:
+		r.Subordinate, err = u.freeNamespace()
+		r.owner = owner{r.Subordinate, r.Subordinate}
+	case r.UID == 0:
+		r.owner, err = u.freeUser()
+	}
+	switch {
+	case err != nil, how == plainProcess:
+	case how == hostNamespace && r.Subordinate != 0:
+		err = errors.New("its files have the ids of a user namespace, which only Podman as root provides; start the keeper with --container-runtime podman")
+	case how == hostNamespace || r.HostIDs:
+		r.HostIDs, r.Exposed = true, true
+	case r.Subordinate == 0:
+		r.Subordinate, err = u.freeNamespace()
+	}
+	if err == nil && r != stored {
+		err = writeUser(f, r)
 	}
 	if err != nil {
 		return account{}, err
 	}
-	a := account{name: strconv.Itoa(int(uid)), credential: &syscall.Credential{Uid: uid, Gid: gid}}
-	if gid == 0 {
-		a.credential.Gid = uid // `chown USER data` leaves the group root
+	a := r.account()
+	if found.UID == 0 && (fresh || !stored.Exposed) { // it is new, or an operator has filled it as root
+		err = giveData(f.Data(), r.owner)
+	} else if found.UID != r.UID && how == plainProcess { // a container has given it away
+		err = os.Chown(f.Data(), int(r.UID), -1)
 	}
-	// An operator may have given the folder to a real account, for its groups or its sudo rules.
+	return a, err
+}
+
+func (r userRecord) account() account {
+	a := account{name: strconv.Itoa(int(r.UID)), credential: &syscall.Credential{Uid: r.UID, Gid: r.GID}, subordinate: r.Subordinate}
+	if r.GID == 0 {
+		a.credential.Gid = r.UID // `chown USER data` leaves the group root
+	}
+	// A real account brings its groups.
 	if known, err := user.LookupId(a.name); err == nil {
 		a.name = known.Username
 		groups, _ := known.GroupIds() // without them the service only has fewer rights
@@ -56,76 +268,7 @@ func (m *Machine) prepareData(data string) (account, error) {
 			}
 		}
 	}
-	return a, nil
-}
-
-// assignUser gives a data folder to an id that no account and no other environment has.
-func (m *Machine) assignUser(data string) (uint32, error) {
-	environments := filepath.Dir(filepath.Dir(filepath.Dir(data)))
-	others, err := fs.Glob(os.DirFS(environments), "*/*/"+filepath.Base(data))
-	if err != nil {
-		return 0, err
-	}
-	taken := map[uint32]bool{}
-	for _, other := range others {
-		uid, _, err := ownerOf(filepath.Join(environments, other))
-		if err != nil {
-			return 0, err
-		}
-		taken[uid] = true
-	}
-	for id := firstUser; id <= lastUser; id++ {
-		if taken[uint32(id)] || isKnown(strconv.Itoa(id)) {
-			continue
-		}
-		err := filepath.WalkDir(data, func(path string, _ fs.DirEntry, err error) error {
-			if path == data || err != nil {
-				return err
-			}
-			return os.Lchown(path, id, id)
-		})
-		if err != nil {
-			return 0, err
-		}
-		// The folder itself comes last, because its owner says that the work is done.
-		return uint32(id), errors.Join(os.Chown(data, id, id), os.Chmod(data, 0o700), atomicfile.SyncDir(data))
-	}
-	return 0, errors.New("all user ids for environments are taken; delete the data folders of environments that are gone")
-}
-
-// giveFolders makes a user the owner of folders below dir. It follows no link out of dir.
-func giveFolders(dir string, folders []string, to *syscall.Credential) error {
-	if to == nil || len(folders) == 0 {
-		return nil
-	}
-	root, err := os.OpenRoot(dir)
-	if err != nil {
-		return err
-	}
-	defer root.Close()
-	for _, folder := range folders {
-		folder = filepath.Clean(folder)
-		info, err := root.Stat(folder)
-		if err != nil {
-			return err
-		}
-		if info.Sys().(*syscall.Stat_t).Uid == to.Uid {
-			continue
-		}
-		err = fs.WalkDir(root.FS(), folder, func(path string, _ fs.DirEntry, err error) error {
-			if path == folder || err != nil {
-				return err
-			}
-			return root.Lchown(path, int(to.Uid), int(to.Gid))
-		})
-		if err == nil { // the folder itself comes last, because its owner says that the work is done
-			err = root.Chown(folder, int(to.Uid), int(to.Gid))
-		}
-		if err != nil {
-			return err
-		}
-	}
-	return nil
+	return a
 }
 
 func isKnown(id string) bool {
@@ -134,21 +277,12 @@ func isKnown(id string) bool {
 	return noUser == nil || noGroup == nil
 }
 
-func ownerOf(path string) (uid, gid uint32, err error) {
-	info, err := os.Stat(path)
-	if err != nil {
-		return 0, 0, err
-	}
-	stat := info.Sys().(*syscall.Stat_t)
-	return stat.Uid, stat.Gid, nil
-}
-
 // isMapped reports whether an id exists in this process's user namespace. In a sandbox, root may be the only one.
-func isMapped(id int) bool {
+func isMapped(id int64) bool {
 	text, _ := os.ReadFile("/proc/self/uid_map") // without it there are no namespaces
 	for line := range strings.Lines(string(text)) {
 		var first, outside, count int64
-		if _, err := fmt.Sscan(line, &first, &outside, &count); err == nil && first <= int64(id) && int64(id) < first+count {
+		if _, err := fmt.Sscan(line, &first, &outside, &count); err == nil && first <= id && id < first+count {
 			return true
 		}
 	}

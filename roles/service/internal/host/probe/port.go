@@ -18,8 +18,8 @@ import (
 // Network reaches the private ports of processes.
 type Network interface {
 	// Transport returns a new transport to such ports.
-	Transport() http.RoundTripper
-	// Connect checks that something listens at an address.
+	Transport(protocol model.Protocol) http.RoundTripper
+	// Connect checks that a process listens at an address. A container's runtime that forwards the port does not count.
 	Connect(ctx context.Context, address string) error
 }
 
@@ -27,6 +27,7 @@ type Network interface {
 type Target struct {
 	Address     string
 	Health      model.Health
+	Protocol    model.Protocol
 	InContainer bool
 	Busy        func() bool // reports whether the process has open requests; it may be nil
 }
@@ -36,14 +37,14 @@ var errNoAnswer = errors.New("no answer within health.timeout")
 // Port returns a probe that asks for health.http, or else connects to the port.
 func Port(n Network, t Target, o Observer) Probe {
 	limit := cmp.Or(time.Duration(t.Health.Timeout), probeTimeout)
-	get := &httpProbe{Target: t, transport: n.Transport(), observer: o}
+	get := &httpProbe{Target: t, transport: n.Transport(t.Protocol), observer: o}
 	run := func(outer context.Context) (err error) {
 		ctx, cancel := context.WithTimeout(outer, limit)
 		defer cancel()
 		switch {
 		case t.Health.HTTP != "":
 			err = get.run(ctx)
-		case t.InContainer: // the runtime accepts connections before the process listens
+		case t.InContainer && t.Protocol != model.ProtocolTCP: // the runtime accepts connections before the process listens
 			_, _, err = get.get(ctx, false)
 		default:
 			err = n.Connect(ctx, t.Address)
@@ -56,7 +57,10 @@ func Port(n Network, t Target, o Observer) Probe {
 		}
 		return err
 	}
-	return Probe{run: run, least: 5 * time.Millisecond, every: cmp.Or(time.Duration(t.Health.Interval), probeInterval), excuse: excuseWhileBusy(t, o)}
+	return Probe{
+		run: run, least: 5 * time.Millisecond, every: cmp.Or(time.Duration(t.Health.Interval), probeInterval),
+		excuse: excuseWhileBusy(t, o), neverGivesUp: t.Protocol == model.ProtocolTCP,
+	}
 }
 
 // excuseWhileBusy lets a server with one worker finish a long request, for as long as the server may take to start.

@@ -33,6 +33,8 @@ type Probe struct {
 	every time.Duration // between probes once the process is steady
 	// excuse reports whether a probe's error, which may be nil, is no sign of bad health. It is optional.
 	excuse func(error) bool
+	// neverGivesUp leaves the process running after health.within, because a database may recover for a long time.
+	neverGivesUp bool
 }
 
 const (
@@ -47,14 +49,18 @@ func Command(health model.Health, check func(context.Context) error) Probe {
 	return Probe{run: check, least: 200 * time.Millisecond, every: cmp.Or(time.Duration(health.Interval), checkInterval)}
 }
 
-// Monitor reports a process's health. It returns when ctx ends, or when the process has not been healthy for health.within.
+// Monitor reports a process's health. It returns when ctx ends, or when a process other than a tcp service
+// has not been healthy for health.within.
 func (p Probe) Monitor(ctx context.Context, health model.Health, o Observer) error {
 	var steady time.Duration
 	if health.Steady != nil {
 		steady = time.Duration(*health.Steady)
 	}
 	for {
-		if err := p.awaitHealth(ctx, time.Duration(health.Within)); err != nil {
+		if err := p.awaitHealth(ctx, time.Duration(health.Within)); err != nil && p.neverGivesUp && ctx.Err() == nil {
+			o.Unhealthy(err)
+			continue
+		} else if err != nil {
 			return err
 		}
 		if p.excuse != nil {

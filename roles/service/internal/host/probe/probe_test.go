@@ -22,7 +22,7 @@ type framework struct {
 	worker chan struct{}
 }
 
-func (f framework) Transport() http.RoundTripper { return f }
+func (f framework) Transport(model.Protocol) http.RoundTripper { return f }
 
 func (f framework) RoundTrip(r *http.Request) (*http.Response, error) {
 	select {

@@ -44,22 +44,24 @@ type Command struct {
 	Purpose Purpose
 	Argv    []string
 	Env     map[string]string
-	Dir     string // the revision's folder
-	Data    string // the environment's data folder, which the machine creates
+	Dir     string        // the revision's folder
+	Folder  folder.Folder // of the environment; the machine creates its data folder and its volumes
+	Service model.Service
 	Output  io.Writer
 	Grace   time.Duration
 	// Until is when all its processes are killed even if the keeper hangs; zero: never.
-	Until      time.Time
-	SignalMain bool     // only its own process gets SIGTERM, and the others are killed when that has ended
-	Writable   []string // folders below Dir that its user must be able to write to
-	Started    func()   // called once the process exists
+	Until   time.Time
+	Warn    func(string) // receives what the operator should know about a long-running process; it may be nil
+	Started func()       // called once the process exists
 
-	Key       string      // names a long-running process, so that the keeper's next binary can adopt it
-	Name      string      // of its process or task, such as worker.2; "" if it has none
-	Attached  *Attachment // takes the place of Output
-	Image     *Image      // it runs in a container of this; without Argv, the image's command does
-	ImagePort int         // on which it listens in the container; 0: on $PORT
-	Publish   int         // the private port that leads to that one; 0: none
+	Key       string       // names a long-running process, so that the keeper's next binary can adopt it
+	Name      string       // of its process or task, such as worker.2; "" if it has none
+	Attached  *Attachment  // takes the place of Output
+	Image     *Image       // it runs in a container of this; without Argv, the image's command does
+	Args      []string     // for the image's ENTRYPOINT, if there is no Argv
+	Limits    model.Limits // of the container
+	ImagePort int          // on which it listens in the container; 0: on $PORT
+	Publish   int          // the private port that leads to that one; 0: none
 
 	Copy io.Writer // also gets the masked output; Runner takes care of it
 }
@@ -93,10 +95,11 @@ func (e ExitError) Error() string {
 
 // Image says where an image comes from. Either Layout or Name is set.
 type Image struct {
-	Records string // the folder in which the machine notes what it has loaded for the revision
-	Layout  string // the folder of an OCI layout
-	Name    string // in a registry
-	Digest  string // of Name; "": whatever the registry has now
+	Folder  folder.Folder // of the environment
+	Records string        // the folder in which the machine notes what it has loaded for the revision
+	Layout  string        // the folder of an OCI layout
+	Name    string        // in a registry
+	Digest  string        // of Name; "": whatever the registry has now
 }
 
 // ImageOf returns nil for a revision without an image.
@@ -105,8 +108,8 @@ func ImageOf(f folder.Folder, rev model.Revision) *Image {
 	case s.Image == "":
 		return nil
 	case rev.Pull:
-		return &Image{Records: f.Images(rev.ID), Name: s.Image, Digest: rev.ImageDigest}
+		return &Image{Folder: f, Records: f.Images(rev.ID), Name: s.Image, Digest: rev.ImageDigest}
 	default:
-		return &Image{Records: f.Images(rev.ID), Layout: filepath.Join(f.Revision(rev.ID), s.Image)}
+		return &Image{Folder: f, Records: f.Images(rev.ID), Layout: filepath.Join(f.Revision(rev.ID), s.Image)}
 	}
 }

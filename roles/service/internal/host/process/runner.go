@@ -56,9 +56,8 @@ func (r *Runner) Run(ctx context.Context, rev model.Revision, c Command, last *o
 	masker := masking.NewMasker(masked, values)
 	defer lines.Flush()
 	defer masker.Flush()
-	c.Env, c.Dir, c.Data, c.Output, c.Grace = env, r.Folder.Revision(rev.ID), r.Folder.Data(), masker, time.Duration(rev.Service.Drain)
-	c.Writable, c.SignalMain = rev.Service.Writable, rev.Service.Signal == model.SignalMain
-	c.Image = ImageOf(r.Folder, rev)
+	c.Env, c.Dir, c.Folder, c.Output, c.Grace = env, r.Folder.Revision(rev.ID), r.Folder, masker, time.Duration(rev.Service.Drain)
+	c.Service, c.Image, c.Limits = rev.Service, ImageOf(r.Folder, rev), c.Limits.Or(rev.Service.Limits)
 	if a := c.Attached; a != nil { // the output belongs to the caller, and stays out of the environment's log
 		out, errs := masking.NewMasker(c.Copy, values), masking.NewMasker(c.Copy, values)
 		defer out.Flush()

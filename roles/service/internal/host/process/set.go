@@ -127,12 +127,14 @@ func (s *Set) ArrangeWorkers(target *wire.Instance, overlap bool) (switched bool
 func (s *Set) startWorker(i wire.Instance, process, name string) {
 	service := &i.Revision.Service
 	p := service.Processes[process]
-	service.Run, service.Health, service.Port, service.Processes = p.Run, p.Health, p.Port, map[string]model.Process{process: p}
+	service.Run, service.Args, service.Health, service.Port, service.Protocol = p.Run, p.Args, p.Health, p.Port, ""
+	service.Processes = map[string]model.Process{process: p}
 	w := startUnit(s.cfg, i, name, func() { s.stopping--; s.stoppingWorkers-- })
 	// A worker's fault is also one of its instance, so that the rollout and the watch judge all processes as one.
 	w.failed = func() {
 		if owner := s.units[w.ID]; owner != nil && s.workers[name] == w {
 			owner.status.Faults++
+			owner.status.Exits++ // a worker that is not healthy is restarted
 			owner.status.Problem, owner.blamed = w.status.Problem, w
 		}
 	}

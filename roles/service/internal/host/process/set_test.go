@@ -106,9 +106,10 @@ func TestTheExitOfAWorkerIsAFaultOfItsInstance(t *testing.T) {
 		exit     error
 		problem  string
 	}{
-		"keeps running":        {"24h", nil, ""},
-		"crashes":              {"20s", ExitError{Code: 1}, "jobs.1: run: exit status 1"},
-		"exits with 0 at once": {"1s", nil, "jobs.1: run: exit status 0"},
+		"keeps running":              {"24h", nil, ""},
+		"exits with 0 after a while": {"20s", nil, ""},
+		"crashes":                    {"20s", ExitError{Code: 1}, "jobs.1: run: exit status 1"},
+		"exits with 0 at once":       {"1s", nil, "jobs.1: run: exit status 0"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {

@@ -11,6 +11,7 @@ import (
 	"net"
 	"slices"
 	"strconv"
+	"strings"
 	"time"
 
 	"github.com/forgeyard/forgeyard/roles/service/internal/host/eventloop"
@@ -27,6 +28,9 @@ const (
 	restartWindow = 10 * time.Minute
 	// stableAfter is how long a process must have run for the backoff to begin anew.
 	stableAfter = time.Minute
+	// finishedAfter is how long a worker must have run for exit status 0 to be no failure. Some stop by design after so
+	// many messages.
+	finishedAfter = 10 * time.Second
 )
 
 // Config is what the units of one environment share.
@@ -45,9 +49,10 @@ type Status struct {
 	Silent    bool           // the process has open requests, and its probes time out
 	Backend   *proxy.Backend // from the first health of an HTTP process until its end
 	Faults    int            // failed starts, exits and losses of health, those of the instance's workers included
+	Exits     int            // those of Faults that were not a loss of health
 	Problem   string         // the last fault
 	PortError string         // why the public port cannot be opened
-	Warning   string         // about the probe
+	Warning   string         // about the probe, the image or the host
 }
 
 // Unit runs the web process of an instance, or one of its workers, or activates its files. Only the environment's loop
@@ -148,8 +153,9 @@ func (u *Unit) keep(ctx context.Context) {
 		began := time.Now()
 		if u.Revision.Kind() == model.Files {
 			u.ended(ctx, u.activate(ctx))
-		} else {
-			u.runProcess(ctx)
+		} else if u.runProcess(ctx) {
+			failures = -1
+			continue
 		}
 		if time.Since(began) > stableAfter {
 			failures = 0
@@ -182,7 +188,7 @@ func (u *Unit) ended(ctx context.Context, why error) {
 	case <-u.hurry: // it was meant for an earlier backoff
 	default:
 	}
-	u.cfg.Loop.Post(func() { u.fault(why); u.status.Steady, u.status.Backend = false, nil })
+	u.cfg.Loop.Post(func() { u.status.Exits++; u.fault(why); u.status.Steady, u.status.Backend = false, nil })
 }
 
 func (u *Unit) fault(why error) {
@@ -216,17 +222,24 @@ func (u *Unit) activate(ctx context.Context) error {
 	return check.Monitor(ctx, s.Health, observer{u, nil})
 }
 
-// runProcess returns when the process and all its descendants have ended.
-func (u *Unit) runProcess(ctx context.Context) {
-	r, rev := u.cfg.Runner, u.Revision
+// errExitZero is the end of a process that should have gone on.
+var errExitZero = errors.New("exit status 0")
+
+// runProcess returns when the process and all its descendants have ended. It reports whether that was a worker's
+// regular exit, which is no fault.
+func (u *Unit) runProcess(ctx context.Context) (finished bool) {
+	r, rev, began := u.cfg.Runner, u.Revision, time.Now()
 	port, release, err := u.cfg.Inherited.reservePort(u.Key(), r.Machine)
 	if err != nil {
 		u.ended(ctx, err)
-		return
+		return false
 	}
 	defer release()
 	listens := rev.Kind() == model.HTTP || rev.Service.Health.HTTP != ""
-	target := probe.Target{Address: net.JoinHostPort("127.0.0.1", strconv.Itoa(port)), Health: rev.Service.Health, InContainer: rev.Service.Image != ""}
+	target := probe.Target{
+		Address: net.JoinHostPort("127.0.0.1", strconv.Itoa(port)), Health: rev.Service.Health,
+		Protocol: rev.Service.Protocol, InContainer: rev.Service.Image != "",
+	}
 
 	running, stop := context.WithCancel(context.Background())
 	alive, died := context.WithCancelCause(ctx)
@@ -236,17 +249,17 @@ func (u *Unit) runProcess(ctx context.Context) {
 		defer close(gone)
 		c := Command{
 			Purpose: Run, Key: u.Key(), Name: u.processName(), Argv: rev.Service.Run, Env: map[string]string{"PORT": strconv.Itoa(port)},
-			ImagePort: rev.Service.Port, Started: func() { close(started) },
+			Args: rev.Service.Args, ImagePort: rev.Service.Port, Limits: u.limits(), Started: func() { close(started) }, Warn: observer{u, nil}.Warn,
 		}
 		if listens {
 			c.Publish = port
 		}
-		died(fmt.Errorf("run: %w", cmp.Or(r.Run(running, rev, c, &u.tail), errors.New("exit status 0"))))
+		died(fmt.Errorf("run: %w", cmp.Or(r.Run(running, rev, c, &u.tail), errExitZero)))
 	}()
 
 	var backend *proxy.Backend
 	if rev.Kind() == model.HTTP {
-		backend = proxy.NewBackend(target.Address, r.Machine.Transport())
+		backend = proxy.NewBackend(target.Address, r.Machine.Transport(target.Protocol))
 		target.Busy = backend.Busy
 		defer func() {
 			limit, cancel := context.WithTimeout(context.Background(), time.Duration(rev.Service.Drain))
@@ -269,7 +282,18 @@ func (u *Unit) runProcess(ctx context.Context) {
 		err = check.Monitor(alive, rev.Service.Health, observer{u, backend})
 	case <-alive.Done():
 	}
-	u.ended(ctx, cmp.Or(context.Cause(alive), err))
+	if err = cmp.Or(context.Cause(alive), err); errors.Is(err, errExitZero) && rev.Kind() == model.Worker && time.Since(began) >= finishedAfter {
+		r.Output.Note(source(rev, u.processName()), "run: exit status 0; the worker is started again")
+		return true
+	}
+	u.ended(ctx, err)
+	return false
+}
+
+// limits returns the limits of the unit's own process, without the service's defaults.
+func (u *Unit) limits() model.Limits {
+	process, _, _ := strings.Cut(u.processName(), ".")
+	return u.Revision.Service.Processes[process].Limits
 }
 
 // observer passes the results of one process's probes to the loop.
@@ -291,6 +315,10 @@ func (o observer) Unhealthy(why error) { o.cfg.Loop.Post(func() { o.fault(why) }
 func (o observer) Silent(silent bool) { o.cfg.Loop.Post(func() { o.status.Silent = silent }) }
 
 func (o observer) Warn(warning string) {
-	o.cfg.Runner.Output.Note(o.Revision.Version, "warning: "+warning)
-	o.cfg.Loop.Post(func() { o.status.Warning = warning })
+	o.cfg.Loop.Post(func() {
+		if s := &o.status; !strings.Contains(s.Warning, warning[:min(len(warning), 40)]) { // each start repeats it, possibly with other numbers
+			o.cfg.Runner.Output.Note(o.Revision.Version, "warning: "+warning)
+			s.Warning = strings.TrimPrefix(s.Warning+"; "+warning, "; ")
+		}
+	})
 }

@@ -15,6 +15,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/forgeyard/forgeyard/roles/service/model"
 	"github.com/forgeyard/forgeyard/transport/backoff"
 )
 
@@ -34,9 +35,12 @@ type Backend struct {
 }
 
 // NewTransport returns a transport for one backend.
-func NewTransport() *http.Transport {
-	dialer := &net.Dialer{Timeout: 5 * time.Second}
+func NewTransport(protocol model.Protocol) *http.Transport {
+	dialer, protocols := &net.Dialer{Timeout: 5 * time.Second}, new(http.Protocols)
+	protocols.SetHTTP1(protocol != model.ProtocolH2C)
+	protocols.SetUnencryptedHTTP2(protocol == model.ProtocolH2C)
 	return &http.Transport{
+		Protocols: protocols,
 		DialContext: func(ctx context.Context, network, address string) (net.Conn, error) {
 			conn, err := dialer.DialContext(ctx, network, address)
 			if err != nil {

@@ -11,6 +11,7 @@ import (
 	"sync/atomic"
 
 	"github.com/forgeyard/forgeyard/roles/service/internal/wire"
+	"github.com/forgeyard/forgeyard/roles/service/model"
 )
 
 // Mirror carries a hub's routes to the processes that serve them. Each method returns once they have answered.
@@ -105,10 +106,11 @@ type Table map[string]Entry
 
 // Entry is one environment's part of a Table.
 type Entry struct {
-	Backend string        `json:"backend,omitempty"` // its address
-	Hold    bool          `json:"hold,omitempty"`
-	Static  []Mount       `json:"static,omitempty"`
-	Domains []wire.Domain `json:"domains,omitempty"`
+	Backend  string         `json:"backend,omitempty"` // its address
+	Hold     bool           `json:"hold,omitempty"`
+	Static   []Mount        `json:"static,omitempty"`
+	Domains  []wire.Domain  `json:"domains,omitempty"`
+	Protocol model.Protocol `json:"protocol,omitempty"`
 }
 
 // Table returns the present routes.
@@ -118,7 +120,7 @@ func (h *Hub) Table() Table {
 	t := Table{}
 	for name, r := range h.routers {
 		now := r.route.Load()
-		e := Entry{Hold: now.hold, Static: now.static, Domains: h.domains[name]}
+		e := Entry{Hold: now.hold, Static: now.static, Domains: h.domains[name], Protocol: now.protocol}
 		if now.backend != nil {
 			e.Backend = now.backend.address
 		}
@@ -138,10 +140,10 @@ func (h *Hub) Apply(t Table, files Files) {
 		if e.Backend == "" {
 			next = nil
 		} else if old == nil || old.address != e.Backend {
-			next = NewBackend(e.Backend, NewTransport())
+			next = NewBackend(e.Backend, NewTransport(e.Protocol))
 		}
 		r.files.Store(&files)
-		r.Set(next, e.Hold, e.Static)
+		r.Set(next, e.Hold, e.Static, e.Protocol)
 		h.setDomains(name, e.Domains)
 		if old != nil && old != next {
 			h.draining[old] = true

@@ -11,6 +11,8 @@ import (
 	"slices"
 	"sync/atomic"
 	"time"
+
+	"github.com/forgeyard/forgeyard/roles/service/model"
 )
 
 // holdLimit is how long a request waits for a process that is being restarted or replaced.
@@ -29,6 +31,7 @@ type route struct {
 	backend  *Backend
 	hold     bool
 	static   []Mount
+	protocol model.Protocol
 	replaced chan struct{}
 }
 
@@ -40,21 +43,22 @@ func NewRouter(trust Trust) *Router {
 }
 
 // Route sends new requests to b. With nil they are answered with 503.
-func (r *Router) Route(b *Backend) { r.Set(b, false, nil) }
+func (r *Router) Route(b *Backend) { r.Set(b, false, nil, "") }
 
 // Hold makes new requests wait briefly for the next Route.
-func (r *Router) Hold() { r.Set(nil, true, nil) }
+func (r *Router) Hold() { r.Set(nil, true, nil, "") }
 
-// Set is Route or Hold, and in the same step replaces the folders whose files answer before any process is asked.
-func (r *Router) Set(b *Backend, hold bool, static []Mount) {
+// Set is Route or Hold. In the same step it replaces the folders whose files answer before any process is asked, and the
+// protocol of new connections.
+func (r *Router) Set(b *Backend, hold bool, static []Mount, protocol model.Protocol) {
 	old := r.route.Load()
-	if old.backend == b && old.hold == hold && slices.EqualFunc(old.static, static, sameMount) {
+	if old.backend == b && old.hold == hold && old.protocol == protocol && slices.EqualFunc(old.static, static, sameMount) {
 		return
 	}
 	if b != nil {
 		b.hub.Store(r.hub)
 	}
-	r.route.Store(&route{backend: b, hold: hold, static: static, replaced: make(chan struct{})})
+	r.route.Store(&route{backend: b, hold: hold, static: static, protocol: protocol, replaced: make(chan struct{})})
 	close(old.replaced)
 	r.hub.publish()
 }

@@ -147,7 +147,7 @@ func rawService(t *testing.T, serve func(net.Conn, *http.Request) (more bool)) s
 }
 
 func front(t *testing.T, service string) string {
-	router, transport := NewRouter(Trust{}), NewTransport()
+	router, transport := NewRouter(Trust{}), NewTransport("")
 	router.Route(NewBackend(service, transport))
 	server := httptest.NewServer(router)
 	t.Cleanup(transport.CloseIdleConnections)

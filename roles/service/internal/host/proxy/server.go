@@ -26,7 +26,7 @@ type Server struct {
 	served   chan struct{}
 	leaving  atomic.Bool
 	conns    atomic.Int64
-	requests atomic.Int64 // with WebSockets, which the HTTP server forgets
+	requests atomic.Int64 // with WebSockets and TCP connections, which the HTTP server does not know
 }
 
 // Serve starts a server. Redirects lead to securePort.
@@ -51,6 +51,11 @@ func (h *Hub) Serve(listener net.Listener, door Door, securePort int) *Server {
 	}
 	if door == HTTPDoor || door == HTTPSDoor {
 		s.http.ReadHeaderTimeout, s.http.MaxHeaderBytes = headerTimeout, maxHeaderBytes
+	} else {
+		listener = sortingListener{listener, h.Router(string(door)), &s.requests}
+		s.http.Protocols = new(http.Protocols)
+		s.http.Protocols.SetHTTP1(true)
+		s.http.Protocols.SetUnencryptedHTTP2(true) // for clients of gRPC
 	}
 	go func() {
 		defer close(s.served)

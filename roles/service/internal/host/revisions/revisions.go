@@ -5,6 +5,7 @@ import (
 	"context"
 	"fmt"
 	"log/slog"
+	"os"
 	"path/filepath"
 	"regexp"
 
@@ -25,6 +26,10 @@ type Machine interface {
 	DiskFree(dir string) (int64, error)
 	// LoadImage makes sure that the runtime has an image. For a registry's image it returns the digest.
 	LoadImage(ctx context.Context, i process.Image) (digest string, err error)
+	// CheckImage says why a service cannot run from an image that is loaded, or else what its operator should know.
+	CheckImage(ctx context.Context, i process.Image, s model.Service) (warning string, err error)
+	// ExtractImage copies a folder of an image to a path that does not exist. The copy appears whole, or not at all.
+	ExtractImage(ctx context.Context, i process.Image, from, to string) error
 	// RemoveImages removes the images that a folder of records names, and then that folder.
 	RemoveImages(ctx context.Context, records string) error
 }
@@ -45,26 +50,35 @@ type Store struct {
 	kept   []string // the revisions that the last pruning spared
 }
 
-// Stage makes a revision ready to run, and returns the digest of an image from a registry. It reuses the files of prior,
-// which may be the zero revision.
-func (s *Store) Stage(ctx context.Context, rev, prior model.Revision) (imageDigest string, err error) {
-	if !revisionID.MatchString(rev.ID) {
-		return "", fmt.Errorf("%q is not the id of a revision", rev.ID)
-	}
-	if err := s.Secrets.Fetch(ctx, rev.Stored); err != nil {
-		return "", err
-	}
-	if _, err := s.Secrets.Values(rev); err != nil {
-		return "", err
-	}
-	if err := s.stageFiles(ctx, rev, prior); err != nil {
-		return "", err
-	}
-	return s.loadImage(ctx, rev)
+// Staged is what a host has learnt from staging a revision.
+type Staged struct {
+	ImageDigest string // of an image from a registry
+	Warning     string
 }
 
-func (s *Store) stageFiles(ctx context.Context, rev, prior model.Revision) error {
-	unlock, err := s.locks.Lock(ctx, rev.ID)
+// Stage makes a job's revision ready to run. It fills in the fields of the job that are the same for all revisions.
+func (s *Store) Stage(ctx context.Context, job staging.Job) (Staged, error) {
+	rev := job.Revision
+	if !revisionID.MatchString(rev.ID) {
+		return Staged{}, fmt.Errorf("%q is not the id of a revision", rev.ID)
+	}
+	if err := s.Secrets.Fetch(ctx, rev.Stored); err != nil {
+		return Staged{}, err
+	}
+	if _, err := s.Secrets.Values(rev); err != nil {
+		return Staged{}, err
+	}
+	if err := s.stageFiles(ctx, job); err != nil {
+		return Staged{}, err
+	}
+	if image := process.ImageOf(s.Folder, rev); image != nil {
+		return s.stageImage(ctx, *image, rev)
+	}
+	return Staged{}, nil
+}
+
+func (s *Store) stageFiles(ctx context.Context, job staging.Job) error {
+	unlock, err := s.locks.Lock(ctx, job.Revision.ID)
 	if err != nil {
 		return err
 	}
@@ -72,24 +86,33 @@ func (s *Store) stageFiles(ctx context.Context, rev, prior model.Revision) error
 	if err := s.Folder.Create(); err != nil {
 		return err
 	}
-	job := staging.Job{
-		Environment: s.Environment, Revision: rev, Prior: prior, Revisions: s.Folder.Revisions(), Scratch: filepath.Join(s.Folder.Staging(), rev.ID),
-		Link: s.Link, DiskFree: s.Machine.DiskFree, Logger: s.Logger,
-	}
+	job.Environment, job.Revisions, job.Scratch = s.Environment, s.Folder.Revisions(), filepath.Join(s.Folder.Staging(), job.Revision.ID)
+	job.Link, job.DiskFree, job.Logger = s.Link, s.Machine.DiskFree, s.Logger
 	return job.Stage(ctx)
 }
 
-func (s *Store) loadImage(ctx context.Context, rev model.Revision) (digest string, err error) {
-	image := process.ImageOf(s.Folder, rev)
-	if image == nil {
-		return "", nil
-	}
+func (s *Store) stageImage(ctx context.Context, image process.Image, rev model.Revision) (staged Staged, err error) {
 	unlock, err := s.locks.Lock(ctx, image.Records)
 	if err != nil {
-		return "", err
+		return staged, err
 	}
 	defer unlock()
-	return s.Machine.LoadImage(ctx, *image)
+	if staged.ImageDigest, err = s.Machine.LoadImage(ctx, image); err != nil {
+		return staged, err
+	}
+	image.Digest = staged.ImageDigest
+	if staged.Warning, err = s.Machine.CheckImage(ctx, image, rev.Service); err != nil {
+		return staged, err
+	}
+	for _, m := range rev.Service.Mounts() {
+		to := filepath.Join(s.Folder.Revision(rev.ID), m.Folder)
+		if _, absent := os.Stat(to); absent != nil && m.InImage != "" {
+			if err := s.Machine.ExtractImage(ctx, image, m.InImage, to); err != nil {
+				return staged, fmt.Errorf("static: %w", err)
+			}
+		}
+	}
+	return staged, nil
 }
 
 // Verify checks that a revision's files on disk are those of its release.

@@ -72,7 +72,7 @@ func (s Job) download(ctx context.Context, f model.File) error {
 		if err := s.complete(ctx, out, f); err != nil {
 			return err
 		}
-		if found, err := hashFile(out.Name()); err != nil || found.Digest == f.Digest {
+		if found, err := hashFile(filepath.Split(out.Name())); err != nil || found.Digest == f.Digest {
 			return err
 		}
 		if err := out.Truncate(0); err != nil {
@@ -88,7 +88,7 @@ func (s Job) copyFromPrior(out *os.File, f model.File) {
 		if have.Digest != f.Digest || s.Prior.ID == s.Revision.ID || mayChange(s.Prior, have.Name) {
 			continue
 		}
-		if in, err := os.Open(s.priorFile(have.Name)); err == nil {
+		if in, err := s.openPrior(have.Name); err == nil {
 			_ = out.Truncate(0)
 			_, _ = io.CopyN(out, in, f.Size)
 			_ = in.Close()
@@ -158,7 +158,7 @@ func (s Job) linkFromPrior(files []model.File) []model.File {
 		if os.Link(s.priorFile(s.Prior.Files[i].Name), s.downloaded(f)) != nil {
 			return false
 		}
-		found, _ := hashFile(s.downloaded(f))
+		found, _ := hashFile(filepath.Split(s.downloaded(f)))
 		if found.Digest != f.Digest {
 			_ = os.Remove(s.downloaded(f)) // the download must not write through the link
 		}

@@ -19,6 +19,7 @@ import (
 	"github.com/forgeyard/forgeyard/roles/service/internal/host/uplink"
 	"github.com/forgeyard/forgeyard/roles/service/model"
 	"github.com/forgeyard/forgeyard/transport/atomicfile"
+	"golang.org/x/sys/unix"
 )
 
 // spareDisk is what staging leaves free, in bytes, for the keeper's state and for the services.
@@ -26,6 +27,9 @@ const spareDisk = 64 << 20
 
 // badRelease is an error of staging that every host would meet.
 type badRelease struct{ error }
+
+// BadRelease marks an error as one that lies with the release, so that trying it again is of no use.
+func BadRelease(err error) error { return badRelease{err} }
 
 // IsBadRelease reports whether every host would meet an error of Stage.
 func IsBadRelease(err error) bool { return errors.As(err, new(badRelease)) }
@@ -35,6 +39,7 @@ type Job struct {
 	Environment string
 	Revision    model.Revision
 	Prior       model.Revision // whose files need no download
+	WasLive     bool           // so the revision must start, even if a new rollout of it would be refused
 	Revisions   string         // the folder, which exists, in which each revision has one named by its id
 	Scratch     string         // on the same file system
 	Link        *uplink.Link
@@ -43,6 +48,21 @@ type Job struct {
 }
 
 func (s Job) dir() string { return filepath.Join(s.Revisions, s.Revision.ID) }
+
+// openPrior opens a file of the prior revision.
+func (s Job) openPrior(name string) (*os.File, error) {
+	return openIn(filepath.Join(s.Revisions, s.Prior.ID), name)
+}
+
+// openIn opens a file for reading. It follows no link out of dir, and a pipe in the file's place does not block it.
+func openIn(dir, name string) (*os.File, error) {
+	root, err := os.OpenRoot(dir)
+	if err != nil {
+		return nil, err
+	}
+	defer root.Close()
+	return root.OpenFile(name, os.O_RDONLY|syscall.O_NONBLOCK, 0)
+}
 
 // priorFile is where the prior revision has a file.
 func (s Job) priorFile(name string) string { return filepath.Join(s.Revisions, s.Prior.ID, name) }
@@ -64,6 +84,9 @@ func (s Job) Stage(ctx context.Context) (err error) {
 	missing := s.Revision.Files
 	_, absent := os.Stat(s.dir())
 	if absent == nil {
+		if err := s.makeWritable(s.dir()); err != nil {
+			return badRelease{err}
+		}
 		missing = damaged(ctx, s.dir(), s.Revision)
 	}
 	if absent == nil && len(missing) == 0 {
@@ -85,7 +108,7 @@ func (s Job) Stage(ctx context.Context) (err error) {
 	if err := s.place(tree, missing); err != nil {
 		return err
 	}
-	if err := s.makeWritable(tree); err != nil {
+	if err := errors.Join(s.makeWritable(tree), s.linkVolumes(tree)); err != nil {
 		return badRelease{err}
 	}
 	if err := s.checkStatic(tree); err != nil {
@@ -148,7 +171,7 @@ func (s Job) place(tree string, files []model.File) error {
 		}
 		err := errors.Join(os.Chmod(s.downloaded(f), mode), root.MkdirAll(filepath.Dir(f.Name), 0o755))
 		if err == nil {
-			err = os.Rename(s.downloaded(f), filepath.Join(tree, f.Name))
+			err = moveInto(root, s.downloaded(f), f.Name)
 		}
 		if err != nil {
 			return fmt.Errorf("the release's file %s: %w", f.Name, err)
@@ -157,19 +180,15 @@ func (s Job) place(tree string, files []model.File) error {
 	return nil
 }
 
-// makeWritable creates the folders that the service writes to. The machine gives them to its user.
-func (s Job) makeWritable(tree string) error {
-	root, err := os.OpenRoot(tree)
+// moveInto renames a file relative to its new folder, which it opens first. By path, a link that a service has put in
+// that folder's place could lead out of the tree.
+func moveInto(tree *os.Root, file, name string) error {
+	dir, err := tree.OpenFile(filepath.Dir(name), os.O_RDONLY|syscall.O_DIRECTORY, 0)
 	if err != nil {
 		return err
 	}
-	defer root.Close()
-	for _, dir := range s.Revision.Service.Writable {
-		if err := root.MkdirAll(dir, 0o755); err != nil {
-			return fmt.Errorf("writable: %s cannot be a folder of the revision: %w", dir, err)
-		}
-	}
-	return nil
+	defer dir.Close()
+	return unix.Renameat(unix.AT_FDCWD, file, int(dir.Fd()), filepath.Base(name))
 }
 
 // damaged lists the files that are not on disk as the release has them, apart from those that may change.
@@ -180,7 +199,7 @@ func damaged(ctx context.Context, dir string, rev model.Revision) (files []model
 		}
 		var found model.File
 		if ctx.Err() == nil {
-			found, _ = hashFile(filepath.Join(dir, f.Name)) // one that cannot be read differs too
+			found, _ = hashFile(dir, f.Name) // one that cannot be read differs too
 		}
 		if found.Name = f.Name; found != f {
 			files = append(files, f)
@@ -191,12 +210,12 @@ func damaged(ctx context.Context, dir string, rev model.Revision) (files []model
 
 // mayChange reports whether a service may rewrite a file of its release. Python does that to its bytecode unasked.
 func mayChange(rev model.Revision, name string) bool {
-	return filepath.Base(filepath.Dir(name)) == "__pycache__" ||
+	return filepath.Base(filepath.Dir(name)) == "__pycache__" || rev.Service.InVolume(name) ||
 		slices.ContainsFunc(rev.Service.Writable, func(dir string) bool { return strings.HasPrefix(name, filepath.Clean(dir)+"/") })
 }
 
-func hashFile(path string) (model.File, error) {
-	f, err := os.OpenFile(path, os.O_RDONLY|syscall.O_NONBLOCK, 0) // a pipe in its place must not block
+func hashFile(dir, name string) (model.File, error) {
+	f, err := openIn(dir, name)
 	if err != nil {
 		return model.File{}, err
 	}
@@ -221,7 +240,7 @@ func (s Job) checkStatic(tree string) error {
 	}
 	defer root.Close()
 	for _, m := range s.Revision.Service.Mounts() {
-		if info, err := root.Stat(m.Folder); (err != nil || !info.IsDir()) && !s.Revision.Service.WritesTo(m.Folder) {
+		if info, err := root.Stat(m.Folder); (err != nil || !info.IsDir()) && m.InImage == "" && !s.Revision.Service.WritesTo(m.Folder) {
 			return badRelease{fmt.Errorf("static: the release has no folder %s", m.Folder)}
 		}
 	}

@@ -83,6 +83,15 @@ func (s *stream) linger() {
 	}
 }
 
+// stopWaiting keeps a cancelled command from waiting for a caller that no longer reads. A caller that is still there
+// has a moment to show it.
+func (s *stream) stopWaiting() {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.heard = time.Now().Add(3*streamWait - callerPatience)
+	s.notify()
+}
+
 func (s *stream) notify() {
 	close(s.changed)
 	s.changed = make(chan struct{})

@@ -47,6 +47,7 @@ type Set struct {
 
 	commands map[string]*command  // by id
 	ended    []wire.CommandReport // the ends that the coordinator has not stored yet
+	stops    sync.Map             // of context.CancelCauseFunc, by the id of a running command
 	streams  sync.Map             // of *stream, by the command's id
 }
 
@@ -121,9 +122,11 @@ func (s *Set) run(id string, g wire.Grant, rev model.Revision, until time.Time) 
 	defer cancel()
 	ctx, stop := context.WithCancelCause(ctx)
 	defer stop(nil)
+	s.stops.Store(id, stop)
+	defer s.stops.Delete(id)
 	var log commandLog
 	c := process.Command{
-		Purpose: process.Task, Name: g.Task, Argv: rev.Service.Tasks[g.Task].Run,
+		Purpose: process.Task, Name: g.Task, Argv: rev.Service.Tasks[g.Task].Run, Args: rev.Service.Tasks[g.Task].Args,
 		Until: until.Add(time.Duration(rev.Service.Drain)), Started: func() {}, Copy: &log,
 	}
 	if g.Task == "" {
@@ -134,6 +137,9 @@ func (s *Set) run(id string, g wire.Grant, rev model.Revision, until time.Time) 
 			s.loop.Go(func() { stream.linger(); s.streams.Delete(id) })
 		}()
 		c.Purpose, c.Argv, c.Attached = process.Exec, g.Run, stream.attachment()
+		if g.Terminal != nil {
+			c.Env = map[string]string{"TERM": cmp.Or(g.Term, "xterm")}
+		}
 	}
 	err := ctx.Err()
 	if err == nil {
@@ -151,12 +157,27 @@ func (s *Set) run(id string, g wire.Grant, rev model.Revision, until time.Time) 
 	return end
 }
 
-// Answer gives a command of `env exec` some input, or waits up to a second for its output.
+// Answer cancels a command, gives a command of `env exec` some input, or waits up to a second for its output.
 func (s *Set) Answer(ctx context.Context, r wire.StreamRequest) *wire.StreamAnswer {
+	if r.CancelBy != "" {
+		return &wire.StreamAnswer{Cancelled: s.cancel(r.Command, r.CancelBy)}
+	}
 	if found, ok := s.streams.Load(r.Command); ok {
 		return found.(*stream).answer(ctx, r)
 	}
 	return &wire.StreamAnswer{Unknown: true}
+}
+
+// cancel reports whether the command is running. It then gets SIGTERM, and SIGKILL after the service's drain.
+func (s *Set) cancel(id, by string) bool {
+	stop, running := s.stops.Load(id)
+	if running {
+		stop.(context.CancelCauseFunc)(fmt.Errorf("it was cancelled by %s", by))
+	}
+	if found, ok := s.streams.Load(id); ok && running {
+		found.(*stream).stopWaiting()
+	}
+	return running
 }
 
 // Reports lists the commands that are running, and the first of those that have ended.

@@ -79,3 +79,18 @@ func TestEndOfACommand(t *testing.T) {
 		})
 	}
 }
+
+func TestCancel(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w, loop := &world{takes: time.Hour, nonces: map[string]bool{}}, eventloop.New(t.Context())
+		s, cancel := NewSet("shop/prod", loop, w, w), wire.StreamRequest{Command: "1", CancelBy: "an operator"}
+		require.False(t, s.Answer(t.Context(), cancel).Cancelled, "it has not started")
+		s.Sync([]string{"1"}, &wire.Instance{})
+		loop.Next()
+		synctest.Wait()
+		require.True(t, s.Answer(t.Context(), cancel).Cancelled)
+		loop.Next()
+		require.Equal(t, model.CommandFailed, s.Ended()[0].State)
+		require.Equal(t, "it was cancelled by an operator", s.Ended()[0].Reason)
+	})
+}

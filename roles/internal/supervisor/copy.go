@@ -1,0 +1,133 @@
+// Copying a folder of an image to the host, in place of a container's command.
+
+package supervisor
+
+import (
+	"errors"
+	"fmt"
+	"io"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"syscall"
+)
+
+// CopyTarget is where the container of a ContainedCopy has the host's folder.
+const CopyTarget = "/forgeyard/copy"
+
+// ContainedCopy replaces the content of CopyTarget by that of a folder of the image.
+type ContainedCopy struct {
+	From string `json:"from"`
+	// Public makes plain files that everybody can read, and follows links. Otherwise owners, modes and links are kept.
+	Public bool `json:"public,omitempty"`
+	// Group may write to the copy of a folder that the image lacks, so that the image's user can.
+	Group int `json:"group"`
+}
+
+func (c ContainedCopy) run(to string) error {
+	left, err := os.ReadDir(to) // by an interrupted copy
+	for _, entry := range left {
+		err = errors.Join(err, os.RemoveAll(filepath.Join(to, entry.Name())))
+	}
+	if err != nil {
+		return err
+	}
+	switch info, err := os.Stat(c.From); {
+	case errors.Is(err, fs.ErrNotExist) && !c.Public:
+		return errors.Join(os.Chown(to, -1, c.Group), os.Chmod(to, 0o770|fs.ModeSetgid))
+	case err != nil || !info.IsDir():
+		return fmt.Errorf("the image has no folder %s", c.From)
+	default:
+		return copier{public: c.Public, owners: !c.Public}.copy(c.From, to, info, 0)
+	}
+}
+
+// CopyTree copies a folder's content, with its modes and links, into a folder that exists, and syncs the copy.
+func CopyTree(from, to string) error {
+	info, err := os.Lstat(from)
+	if err != nil {
+		return err
+	}
+	return copier{}.copy(from, to, info, 0)
+}
+
+type copier struct{ public, owners bool }
+
+// maxDepth ends a walk that follows a link to one of its own parents.
+const maxDepth = 64
+
+// copy leaves out devices, pipes and sockets.
+func (c copier) copy(from, to string, info fs.FileInfo, depth int) (err error) {
+	switch {
+	case info.IsDir() && depth > maxDepth:
+		return fmt.Errorf("%.200s lies more than %d folders deep", from, maxDepth)
+	case info.IsDir():
+		err = c.copyFolder(from, to, depth)
+	case info.Mode().IsRegular():
+		err = copyFile(from, to)
+	case info.Mode()&fs.ModeSymlink != 0:
+		var target string
+		if target, err = os.Readlink(from); err == nil {
+			err = os.Symlink(target, to)
+		}
+	default:
+		return nil
+	}
+	if stat := info.Sys().(*syscall.Stat_t); err == nil && c.owners {
+		err = os.Lchown(to, int(stat.Uid), int(stat.Gid))
+	}
+	if err != nil || info.Mode()&fs.ModeSymlink != 0 {
+		return err
+	}
+	mode := info.Mode() &^ fs.ModeSetuid // on the host, such a program would run as its owner there
+	switch {
+	case c.public && info.IsDir():
+		mode = 0o755
+	case c.public:
+		mode = 0o644
+	case !info.IsDir():
+		mode &^= fs.ModeSetgid
+	}
+	f, err := os.Open(to)
+	if err != nil {
+		return err
+	}
+	return errors.Join(f.Chmod(mode), os.Chtimes(to, info.ModTime(), info.ModTime()), f.Sync(), f.Close())
+}
+
+func (c copier) copyFolder(from, to string, depth int) error {
+	entries, err := os.ReadDir(from)
+	if err = errors.Join(err, os.MkdirAll(to, 0o700)); err != nil {
+		return err
+	}
+	stat := os.Lstat
+	if c.public {
+		stat = os.Stat
+	}
+	for _, entry := range entries {
+		info, err := stat(filepath.Join(from, entry.Name()))
+		if err == nil {
+			err = c.copy(filepath.Join(from, entry.Name()), filepath.Join(to, entry.Name()), info, depth+1)
+		} else if errors.Is(err, fs.ErrNotExist) {
+			continue // a link that leads nowhere
+		}
+		if err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+func copyFile(from, to string) error {
+	in, err := os.Open(from)
+	if err != nil {
+		return err
+	}
+	defer in.Close()
+	out, err := os.OpenFile(to, os.O_CREATE|os.O_EXCL|os.O_WRONLY, 0o600)
+	if err != nil {
+		return err
+	}
+	_, err = io.Copy(out, in)
+	return errors.Join(err, out.Close())
+}

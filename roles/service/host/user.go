@@ -1,0 +1,46 @@
+// Changing the user of a stopped environment, on its host.
+
+package host
+
+import (
+	"errors"
+	"io/fs"
+
+	"github.com/forgeyard/forgeyard/cluster"
+	"github.com/forgeyard/forgeyard/roles/service/internal/host/machine"
+	"github.com/forgeyard/forgeyard/roles/service/model"
+)
+
+var errUser = &cluster.Error{Kind: cluster.StorageFailure, Code: "FY-KEEPER-003", Message: "the environment's user cannot be changed"}
+
+// UserChange configures ChangeUser. Dir and Environment are required.
+type UserChange struct {
+	Dir         string // the keeper's
+	Environment string
+	Account     string // of this machine; "": the user stays
+	Namespace   bool   // give its containers a user namespace, and its files the ids of that namespace
+}
+
+// ChangeUser converts the data and the volumes of a stopped environment, and finishes a conversion that was interrupted.
+// It returns the name or the id of the user, and whether Podman gives the environment's containers a user namespace.
+func ChangeUser(c UserChange) (user string, namespace bool, err error) {
+	if err := model.CheckName(c.Environment); err != nil {
+		return "", false, err
+	}
+	if c.Account != "" && c.Namespace {
+		return "", false, errUser.Because("--account and --namespace are two changes").Hinted("run the command once for each")
+	}
+	switch info, err := machine.ChangeUser(c.Dir, c.Environment, c.Account, c.Namespace); {
+	case errors.Is(err, machine.ErrRunning):
+		return "", false, errUser.Because("%s is running on this host", c.Environment).Hinted("stop it first: forgeyard env stop %s --wait", c.Environment)
+	case errors.Is(err, fs.ErrNotExist):
+		return "", false, errUser.Because("the keeper of %s has recorded no user for %s", c.Dir, c.Environment).
+			Hinted("check --dir; only a keeper of this release with --users records one, when the environment first runs")
+	case errors.Is(err, fs.ErrPermission):
+		return "", false, errUser.Wrap(err, "only root can read or change the user of %s", c.Environment).Hinted("run the command with sudo")
+	case err != nil:
+		return "", false, errUser.Wrap(err, "the user of %s cannot be changed", c.Environment).Hinted("fix the cause and repeat the command")
+	default:
+		return info.Name, info.Namespace, nil
+	}
+}

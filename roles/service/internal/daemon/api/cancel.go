@@ -1,0 +1,77 @@
+// Cancelling a running task, or a command of `env exec`. Only its host can stop it, so the request goes straight there.
+
+package api
+
+import (
+	"context"
+	"net/http"
+	"slices"
+	"time"
+
+	"github.com/forgeyard/forgeyard/cluster/access"
+	"github.com/forgeyard/forgeyard/roles/service/internal/wire"
+	"github.com/forgeyard/forgeyard/roles/service/model"
+	"github.com/forgeyard/forgeyard/roles/store"
+	"github.com/forgeyard/forgeyard/transport/backoff"
+)
+
+func (a API) cancelRoutes(environment string) []access.Route {
+	doc := access.JSONOf[model.Command]()
+	return []access.Route{
+		{
+			Method: http.MethodPost, Pattern: environment + "/commands/{id}/cancel", Permission: access.EnvExec, Audit: "env.cancel",
+			Handler: access.JSON(a.cancelCommand), Doc: &access.Doc{Summary: "Stop a running command, whoever has started it", Response: doc},
+		},
+		{
+			Method: http.MethodPost, Pattern: environment + "/tasks/{task}/cancel", Permission: access.EnvDeploy, Audit: "env.cancel",
+			Handler: access.JSON(a.cancelTask), Doc: &access.Doc{Summary: "Stop the running start of a task", Response: doc},
+		},
+	}
+}
+
+func (a API) cancelCommand(_ http.ResponseWriter, r *http.Request) (int, model.Command, error) {
+	p, err := a.find(r.Context(), nameOf(r))
+	if err != nil {
+		return 0, model.Command{}, err
+	}
+	return a.cancel(r, p, store.Text(r.PathValue("id"), 64))
+}
+
+func (a API) cancelTask(_ http.ResponseWriter, r *http.Request) (int, model.Command, error) {
+	p, err := a.find(r.Context(), nameOf(r))
+	if err != nil {
+		return 0, model.Command{}, err
+	}
+	task := store.Text(r.PathValue("task"), 64)
+	if open := p.OpenStart(task); open != nil {
+		return a.cancel(r, p, open.ID)
+	}
+	return 0, model.Command{}, model.ErrState.Because("no task %s is running in %s", task, p.Name).Hinted("see: forgeyard env tasks %s", p.Name)
+}
+
+// cancel answers once the host has begun to stop the command, or if the command has ended. It gives one that is just
+// starting a moment to do so.
+func (a API) cancel(r *http.Request, p place, id string) (int, model.Command, error) {
+	ctx, stop := context.WithTimeout(r.Context(), 2*time.Second) // a client passes over a daemon that takes 3 s
+	defer stop()
+	access.Describe(r.Context(), "environment/"+p.Name, "command "+id)
+	for {
+		c, host, err := a.commandByID(r, id)
+		if c.Log = ""; err != nil || c.State.Final() {
+			return http.StatusOK, c, err
+		}
+		if slices.ContainsFunc(p.Hosts, func(h model.Host) bool { return h.Name == c.Host && h.Present && !wire.Can(h, wire.CanCancel) }) {
+			return 0, c, model.ErrState.Because("the keeper of %s is too old to cancel a command", c.Host).Hinted("run: forgeyard fleet upgrade")
+		}
+		if answer, _ := a.Stream(ctx, host, p.Name, wire.StreamRequest{Command: id, CancelBy: caller(r)}); answer.Cancelled {
+			return http.StatusAccepted, c, nil
+		}
+		switch late := backoff.Sleep(ctx, 100*time.Millisecond) != nil; {
+		case late && c.State == model.CommandWaiting:
+			return 0, c, model.ErrState.Because("the command has not started yet").Hinted("cancel it once it runs; see: forgeyard env tasks %s --all", p.Name)
+		case late:
+			return 0, c, model.ErrState.Because("%s does not answer, so the command may still be running", c.Host).
+				Hinted("try again once the host is back; see: forgeyard env status %s", p.Name)
+		}
+	}
+}

@@ -1,0 +1,144 @@
+// Giving a stopped environment a real account, or a user namespace for its containers.
+
+package machine
+
+import (
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"os/user"
+	"path/filepath"
+	"strconv"
+	"syscall"
+
+	"github.com/forgeyard/forgeyard/roles/service/internal/host/folder"
+)
+
+// userChange is a conversion of an environment's files. Repeating it changes nothing, so an interrupted one can go on.
+type userChange struct {
+	From      owner `json:"from"`
+	Namespace bool  `json:"namespace,omitempty"` // the files have the host's ids, and get those of the user namespace
+}
+
+// convert returns the owner that a file has after the record's change.
+func (r userRecord) convert(file owner) owner {
+	id := func(old, from, to uint32) uint32 {
+		switch {
+		case old == from && from != to:
+			return to
+		case old < namespaceSize && r.Changing.Namespace:
+			return r.Subordinate + old
+		}
+		return old
+	}
+	return owner{id(file.UID, r.Changing.From.UID, r.UID), id(file.GID, r.Changing.From.GID, r.GID)}
+}
+
+// ErrRunning says that an environment has a process, or that its user is being changed.
+var ErrRunning = errors.New("it is in use")
+
+// lockFolder takes a shared lock for a command, or an exclusive one for ChangeUser.
+func lockFolder(f folder.Folder, how int) (unlock func(), err error) {
+	dir, err := os.Open(string(f))
+	if err != nil {
+		return nil, err
+	}
+	if syscall.Flock(int(dir.Fd()), how|syscall.LOCK_NB) != nil {
+		return nil, errors.Join(ErrRunning, dir.Close())
+	}
+	return func() { _ = dir.Close() }, nil
+}
+
+// UserInfo describes the user of an environment.
+type UserInfo struct {
+	Name      string
+	Namespace bool // its containers get a user namespace if the runtime is Podman
+}
+
+// ChangeUser gives an environment of a keeper's folder a user namespace, or else an account unless name is "".
+// It finishes an interrupted change first. Without anything to change it may be called while processes run.
+func ChangeUser(dir, environment, name string, namespace bool) (UserInfo, error) {
+	u := &users{dir: environmentsDir(dir)}
+	f := folder.Folder(filepath.Join(u.dir, environment))
+	r, err := readUser(f)
+	if err == nil && (name != "" || namespace || r.Changing != nil) {
+		r, err = u.change(f, name, namespace)
+	}
+	if err != nil {
+		return UserInfo{}, err
+	}
+	return UserInfo{Name: r.account().name, Namespace: !r.HostIDs}, nil
+}
+
+func (u *users) change(f folder.Folder, name string, namespace bool) (r userRecord, err error) {
+	unlock, err := lockFolder(f, syscall.LOCK_EX)
+	if err != nil {
+		return r, err
+	}
+	defer unlock()
+	if r, err = readUser(f); err == nil && r.Changing != nil {
+		r, err = finishChange(f, r)
+	}
+	r.Changing = &userChange{From: r.owner, Namespace: namespace}
+	switch {
+	case err != nil:
+	case namespace:
+		if r.HostIDs, r.Exposed = false, false; r.Subordinate == 0 {
+			r.Subordinate, err = u.freeNamespace()
+		}
+		if isAssigned(r.UID) {
+			r.owner = owner{r.Subordinate, r.Subordinate}
+		}
+	case name != "":
+		r.owner, err = lookUp(name)
+	}
+	if err == nil {
+		err = writeUser(f, r)
+	}
+	if err != nil {
+		return r, err
+	}
+	return finishChange(f, r)
+}
+
+func lookUp(name string) (owner, error) {
+	known, err := user.Lookup(name)
+	if err != nil {
+		return owner{}, fmt.Errorf("this host has no account %s", name)
+	}
+	uid, _ := strconv.ParseUint(known.Uid, 10, 32) // they are numbers on Linux
+	gid, _ := strconv.ParseUint(known.Gid, 10, 32)
+	if uid == 0 {
+		return owner{}, errors.New("a service cannot run as root")
+	}
+	return owner{uint32(uid), uint32(gid)}, nil
+}
+
+func finishChange(f folder.Folder, r userRecord) (userRecord, error) {
+	trees := []string{f.Data()}
+	volumes, _ := os.ReadDir(f.Volumes()) // it may not exist
+	for _, v := range volumes {
+		trees = append(trees, f.Volumes(v.Name()))
+	}
+	for _, tree := range trees {
+		root, err := os.OpenRoot(tree)
+		if errors.Is(err, fs.ErrNotExist) {
+			continue
+		} else if err != nil {
+			return r, err
+		}
+		if err := errors.Join(changeOwners(root, r.convert), root.Close()); err != nil {
+			return r, err
+		}
+	}
+	// A container may have given the data folder to an id outside of the namespace, which must not become the user.
+	if found, err := ownerOf(f.Data()); err == nil && !r.isSubordinate(found.UID) {
+		if err := os.Chown(f.Data(), int(r.UID), int(r.GID)); err != nil {
+			return r, err
+		}
+	}
+	syscall.Sync() // the record must not say that the change is complete before the disk has it
+	r.Changing = nil
+	return r, writeUser(f, r)
+}

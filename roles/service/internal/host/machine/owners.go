@@ -1,0 +1,86 @@
+// Changing the owners of a service's files. Each change is relative to an opened folder, so no link can lead it elsewhere.
+
+package machine
+
+import (
+	"errors"
+	"io/fs"
+	"os"
+	"syscall"
+
+	"github.com/forgeyard/forgeyard/roles/service/internal/host/folder"
+	"github.com/forgeyard/forgeyard/roles/service/internal/host/process"
+	"github.com/forgeyard/forgeyard/transport/atomicfile"
+)
+
+func ownerIn(info fs.FileInfo) owner {
+	stat := info.Sys().(*syscall.Stat_t)
+	return owner{stat.Uid, stat.Gid}
+}
+
+func ownerOf(path string) (owner, error) {
+	info, err := os.Stat(path)
+	if err != nil {
+		return owner{}, err
+	}
+	return ownerIn(info), nil
+}
+
+// changeOwners gives each file of a tree the owner that convert returns for its present one. The top folder comes last,
+// so that its owner says whether the work is done.
+func changeOwners(root *os.Root, convert func(owner) owner) error {
+	change := func(path string) error {
+		info, err := root.Lstat(path)
+		if err != nil {
+			return err
+		}
+		if to := convert(ownerIn(info)); to != ownerIn(info) {
+			return root.Lchown(path, int(to.UID), int(to.GID))
+		}
+		return nil
+	}
+	err := fs.WalkDir(root.FS(), ".", func(path string, _ fs.DirEntry, err error) error {
+		if path == "." || err != nil {
+			return err
+		}
+		return change(path)
+	})
+	if err != nil {
+		return err
+	}
+	return change(".")
+}
+
+// giveData makes a user the owner of a folder that only the keeper could have replaced, and closes it to others.
+func giveData(dir string, to owner) error {
+	root, err := os.OpenRoot(dir)
+	if err != nil {
+		return err
+	}
+	defer root.Close()
+	return errors.Join(root.Chmod(".", 0o700), changeOwners(root, func(owner) owner { return to }), atomicfile.SyncDir(dir))
+}
+
+// giveWritable gives a revision's writable folders to a user, who is nil for the keeper's own, and closes them to others.
+// It leaves out those behind a link, which only a revision that an earlier release has made live can have.
+func giveWritable(c process.Command, to *syscall.Credential) error {
+	for _, dir := range c.Service.Writable {
+		root, err := folder.OpenWithoutLinks(c.Dir, dir)
+		if errors.Is(err, folder.ErrLink) {
+			continue
+		} else if err != nil {
+			return err
+		}
+		info, err := root.Stat(".")
+		if err == nil && !c.Service.Publishes(dir) {
+			err = root.Chmod(".", 0o700)
+		}
+		if err == nil && to != nil && ownerIn(info).UID != to.Uid {
+			err = changeOwners(root, func(owner) owner { return owner{to.Uid, to.Gid} })
+		}
+		if err = errors.Join(err, root.Close()); err != nil {
+			return err
+		}
+	}
+	return nil
+}

@@ -1,0 +1,94 @@
+// What a container gets: its user, its command, its folders and its limits. These are pure functions.
+
+package machine
+
+import (
+	"cmp"
+	"errors"
+	"maps"
+	"path"
+	"slices"
+	"strconv"
+	"strings"
+	"syscall"
+
+	v1 "github.com/opencontainers/image-spec/specs-go/v1"
+	"golang.org/x/sys/unix"
+
+	"github.com/forgeyard/forgeyard/roles/internal/container"
+	"github.com/forgeyard/forgeyard/roles/internal/supervisor"
+	"github.com/forgeyard/forgeyard/roles/service/internal/host/process"
+	"github.com/forgeyard/forgeyard/roles/service/model"
+)
+
+const insideData = "/forgeyard/data"
+
+// addUser gives a container the environment's group, and its user namespace if it has one.
+func addUser(spec *container.Spec, user account, rootless bool) {
+	spec.Groups = []int{user.group()}
+	if user.subordinate != 0 {
+		spec.Namespace = &container.UserNamespace{First: user.subordinate, Size: namespaceSize}
+	}
+	if rootless || spec.Namespace != nil { // see account.containerGroup
+		spec.Groups[0] = 0
+	}
+}
+
+// addCommand returns what the container's first process is to start.
+func addCommand(spec *container.Spec, c process.Command, image v1.ImageConfig) (supervisor.Contained, error) {
+	inside := supervisor.Contained{Argv: c.Argv, SignalMain: c.Service.Signal == model.SignalMain}
+	if len(c.Argv) == 0 {
+		if inside.Argv = slices.Concat(image.Entrypoint, c.Args); len(c.Args) == 0 {
+			inside.Argv = append(inside.Argv, image.Cmd...)
+		}
+		inside.StopSignal = parseSignal(image.StopSignal)
+	}
+	if len(inside.Argv) == 0 {
+		return inside, errors.New("the image has neither ENTRYPOINT nor CMD; add run to service.yaml")
+	}
+	env := maps.Clone(c.Env)
+	if env["FORGEYARD_DATA"] = insideData; c.ImagePort != 0 {
+		env["PORT"] = strconv.Itoa(c.ImagePort)
+	}
+	for _, name := range slices.Sorted(maps.Keys(env)) {
+		inside.Env = append(inside.Env, name+"="+env[name])
+	}
+	spec.Mounts = append(spec.Mounts, container.Mount{Source: c.Folder.Data(), Target: insideData, Shared: true})
+	for _, name := range slices.Sorted(maps.Keys(c.Service.Volumes)) {
+		spec.Mounts = append(spec.Mounts, container.Mount{Source: c.Folder.Volumes(name), Target: path.Clean(c.Service.Volumes[name]), Shared: true})
+	}
+	if c.Publish != 0 {
+		spec.Publish = []container.Port{{Outside: c.Publish, Inside: cmp.Or(c.ImagePort, c.Publish)}}
+	}
+	spec.Memory, spec.CPUs = c.Limits.Memory.Bytes(), c.Limits.CPUs.Count()
+	spec.Interactive, spec.Terminal = c.Attached != nil, c.Attached != nil && c.Attached.Terminal != nil
+	return inside, nil
+}
+
+// parseSignal reads a STOPSIGNAL, such as SIGQUIT, quit, 3 or SIGRTMIN+3. It returns 0 for one that it does not know.
+func parseSignal(name string) syscall.Signal {
+	const firstRealTime, lastRealTime = 34, 64 // as the C libraries number them
+	name = strings.TrimPrefix(strings.ToUpper(name), "SIG")
+	offset, realTime := strings.CutPrefix(name, "RTMIN+")
+	number, err := strconv.Atoi(offset)
+	if realTime {
+		number += firstRealTime
+	}
+	if err != nil || number < 0 || number > lastRealTime {
+		return unix.SignalNum("SIG" + name)
+	}
+	return syscall.Signal(number)
+}
+
+// imageCopy has a container copy a folder of its image to the host.
+type imageCopy struct {
+	supervisor.ContainedCopy
+	to string
+}
+
+func (c imageCopy) addTo(spec *container.Spec) supervisor.Contained {
+	spec.Mounts = append(spec.Mounts, container.Mount{Source: c.to, Target: supervisor.CopyTarget, Shared: true})
+	spec.AsCaller, spec.AsRoot = c.Public, !c.Public // the keeper must be able to delete a public copy with its revision
+	c.Group = spec.Groups[0]
+	return supervisor.Contained{Copy: &c.ContainedCopy}
+}

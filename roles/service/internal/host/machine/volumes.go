@@ -1,0 +1,108 @@
+// Creating an environment's volumes, and copying folders out of an image. Nothing here deletes a volume.
+
+package machine
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"os"
+	"path"
+	"path/filepath"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/forgeyard/forgeyard/roles/internal/supervisor"
+	"github.com/forgeyard/forgeyard/roles/service/internal/host/folder"
+	"github.com/forgeyard/forgeyard/roles/service/internal/host/process"
+	"github.com/forgeyard/forgeyard/transport/atomicfile"
+)
+
+// prepareVolumes creates the volumes that do not exist yet. Each is filled under another name and then renamed, so an
+// interrupted filling is repeated, and a volume that has its name is never touched again.
+func (m *Machine) prepareVolumes(ctx context.Context, c process.Command, user account) error {
+	if len(c.Service.Volumes) == 0 {
+		return nil
+	}
+	unlock, err := m.filling.Lock(ctx, string(c.Folder))
+	if err != nil {
+		return err
+	}
+	defer unlock()
+	if err := makePrivate(c.Folder.Volumes(), user.group()); err != nil {
+		return fmt.Errorf("volumes: %w", err)
+	}
+	for _, name := range slices.Sorted(maps.Keys(c.Service.Volumes)) {
+		volume, partial := c.Folder.Volumes(name), c.Folder.Volumes("."+name+".filling")
+		if exists(volume) {
+			continue
+		}
+		if c.Image != nil {
+			err = m.copyFromImage(ctx, *c.Image, supervisor.ContainedCopy{From: path.Clean(c.Service.Volumes[name])}, partial, user)
+		} else {
+			err = fillFromRelease(filepath.Join(c.Dir, folder.VolumeSeed(name)), partial, user)
+		}
+		if err == nil {
+			err = errors.Join(atomicfile.Rename(partial, volume), atomicfile.SyncDir(string(c.Folder)))
+		}
+		if err != nil {
+			return fmt.Errorf("the volume %s cannot be filled: %w", name, err)
+		}
+	}
+	return nil
+}
+
+// makePrivate creates a folder that only the keeper can change, and that only one group can enter besides.
+func makePrivate(dir string, group int) error {
+	if err := os.MkdirAll(dir, 0o700); err != nil {
+		return err
+	}
+	return errors.Join(os.Chown(dir, -1, group), os.Chmod(dir, 0o750))
+}
+
+// fillFromRelease copies what the release has at a volume's path.
+func fillFromRelease(seed, to string, user account) error {
+	err := errors.Join(os.RemoveAll(to), os.Mkdir(to, 0o700))
+	if err == nil && exists(seed) {
+		err = supervisor.CopyTree(seed, to)
+	}
+	if c := user.credential; err == nil && c != nil {
+		err = giveData(to, owner{c.Uid, c.Gid})
+	}
+	return errors.Join(err, os.Chmod(to, 0o700))
+}
+
+// ExtractImage implements revisions.Machine.
+func (m *Machine) ExtractImage(ctx context.Context, i process.Image, from, to string) error {
+	_, leave := m.running.enter("")
+	defer leave()
+	user, err := m.prepareUser(i.Folder, &i)
+	if err != nil {
+		return err
+	}
+	partial := to + ".new"
+	if err := m.copyFromImage(ctx, i, supervisor.ContainedCopy{From: from, Public: true}, partial, user); err != nil {
+		return err
+	}
+	return atomicfile.Rename(partial, to)
+}
+
+// copyFromImage has a container do the copying, since only there do the image's links and ids mean what they should.
+func (m *Machine) copyFromImage(ctx context.Context, i process.Image, what supervisor.ContainedCopy, to string, user account) error {
+	if err := os.MkdirAll(to, 0o700); err != nil {
+		return err
+	}
+	if root := int(user.subordinate); root != 0 {
+		if err := os.Chown(to, root, root); err != nil {
+			return err
+		}
+	}
+	var output strings.Builder
+	c := process.Command{Folder: i.Folder, Dir: "/", Image: &i, Output: &output, Grace: time.Second, Started: func() {}}
+	if err := m.start(ctx, c, user, &imageCopy{what, to}); err != nil {
+		return fmt.Errorf("%w: %.500s", err, strings.TrimSpace(output.String()))
+	}
+	return nil
+}

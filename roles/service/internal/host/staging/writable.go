@@ -1,0 +1,67 @@
+// The folders of a revision that its service writes to.
+
+package staging
+
+import (
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"path"
+	"path/filepath"
+	"strings"
+
+	"github.com/forgeyard/forgeyard/roles/service/internal/host/folder"
+)
+
+// makeFolder creates a folder below tree, and fails with folder.ErrLink if its path has a link.
+func makeFolder(tree, name string) error {
+	opened, err := folder.OpenWithoutLinks(tree, name)
+	if !errors.Is(err, fs.ErrNotExist) {
+		if err == nil {
+			err = opened.Close()
+		}
+		return err
+	}
+	root, err := os.OpenRoot(tree)
+	if err != nil {
+		return err
+	}
+	return errors.Join(root.MkdirAll(name, 0o755), root.Close())
+}
+
+// makeWritable creates the folders that the service writes to. The machine gives them to the service's user.
+func (s Job) makeWritable(tree string) error {
+	for _, dir := range s.Revision.Service.Writable {
+		switch err := makeFolder(tree, dir); {
+		case errors.Is(err, folder.ErrLink) && s.WasLive: // an earlier release has accepted it
+		case errors.Is(err, folder.ErrLink):
+			return fmt.Errorf("writable: %s is a symbolic link, or passes through one; name the folder that the link leads to", dir)
+		case err != nil:
+			return fmt.Errorf("writable: %s cannot be a folder of the revision: %w", dir, err)
+		}
+	}
+	return nil
+}
+
+// linkVolumes puts a link to each volume of a service without an image into a new tree. What the release has at that
+// path is set aside, as the content of a volume that does not exist yet.
+func (s Job) linkVolumes(tree string) error {
+	if s.Revision.Service.Image != "" {
+		return nil
+	}
+	for name, at := range s.Revision.Service.Volumes {
+		at = path.Clean(at)
+		err := makeFolder(tree, at)
+		if err == nil {
+			err = os.Rename(filepath.Join(tree, at), filepath.Join(tree, folder.VolumeSeed(name)))
+		}
+		if up := strings.Repeat("../", strings.Count(at, "/")+2); err == nil { // out of revisions/ID
+			err = os.Symlink(folder.Folder(up).Volumes(name), filepath.Join(tree, at))
+		}
+		if err != nil {
+			return fmt.Errorf("volumes.%s: %s cannot be a folder of the revision: %w", name, at, err)
+		}
+	}
+	return nil
+}

@@ -1,0 +1,53 @@
+// What a service speaks on its port.
+
+package model
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+)
+
+// Protocol is what the proxy speaks to a service. The zero value is ProtocolHTTP.
+type Protocol string
+
+// The choices of Protocol.
+const (
+	ProtocolHTTP Protocol = "http" // HTTP/1.1
+	ProtocolH2C  Protocol = "h2c"  // HTTP/2 without TLS, as gRPC servers speak it
+	ProtocolTCP  Protocol = "tcp"  // the proxy passes the bytes on unread
+)
+
+// web returns the protocol and the health check of the process that gets the requests.
+func (s Service) web() (Protocol, Health) {
+	web := s.Processes[Web]
+	return cmp.Or(web.Protocol, s.Protocol), cmp.Or(web.Health, s.Health)
+}
+
+func (s Service) checkProtocol() error {
+	for _, name := range names(s.Processes) {
+		if name != Web && s.Processes[name].Protocol != "" {
+			return fmt.Errorf("processes.%s.protocol: only the process named web has a public port", name)
+		}
+	}
+	switch protocol, health := s.web(); {
+	case protocol == "":
+	case protocol != ProtocolHTTP && protocol != ProtocolH2C && protocol != ProtocolTCP:
+		return fmt.Errorf("protocol: %.40q is none of http, h2c and tcp; for gRPC, write h2c", protocol)
+	case !s.HasWeb():
+		return errors.New("protocol: it is what the service's process speaks, and there is none; add run or image")
+	case protocol == ProtocolTCP && health.HTTP != "":
+		return errors.New("protocol: a tcp service is healthy when it listens on its port; remove health.http")
+	case protocol == ProtocolTCP && len(s.Static) > 0:
+		return errors.New("protocol: the proxy serves no files at the port of a tcp service; remove static")
+	}
+	return nil
+}
+
+// checkProtocolFits holds the protocol against an environment.
+func (s Service) checkProtocolFits(settings Settings) error {
+	if protocol, _ := s.web(); protocol == ProtocolTCP && (settings.Listen == "" || len(settings.Domains) > 0) {
+		return fmt.Errorf("protocol: a tcp service is reached only by its port, so give %s a listen like \"10.0.0.31:5432\", and no domains", settings.Name)
+	}
+	return nil
+}

@@ -1,0 +1,71 @@
+// The volumes of a service: folders on each host that outlast its revisions.
+
+package model
+
+import (
+	"fmt"
+	"io/fs"
+	"path"
+	"slices"
+	"strings"
+)
+
+// overlap reports whether two clean paths are the same, or one lies below the other.
+func overlap(a, b string) bool {
+	return a == "." || b == "." || isBelow(a, b) || isBelow(b, a)
+}
+
+// isBelow reports whether a clean path is folder, or lies below folder.
+func isBelow(name, folder string) bool { return strings.HasPrefix(name+"/", folder+"/") }
+
+// validInImage reports whether a path can name a folder of an image.
+func validInImage(name string) bool {
+	clean := path.Clean(name)
+	reserved := func(folder string) bool { return isBelow(clean, folder) }
+	return path.IsAbs(name) && clean != "/" && len(name) <= 200 && !strings.ContainsAny(name, "\x00\n:,*") &&
+		!slices.ContainsFunc([]string{"/forgeyard", "/proc", "/sys", "/dev"}, reserved)
+}
+
+func (s Service) checkVolumes() error {
+	if err := checkNames("volumes", s.Volumes); err != nil {
+		return err
+	}
+	for _, name := range names(s.Volumes) {
+		at := path.Clean(s.Volumes[name])
+		switch {
+		case s.Image != "" && !validInImage(s.Volumes[name]):
+			return fmt.Errorf("volumes.%s: %.80q is not a folder of the image; write an absolute path like /app/storage", name, s.Volumes[name])
+		case s.Image == "" && (at == "." || !fs.ValidPath(at) || len(at) > 1024 || strings.ContainsAny(at, "\x00*")):
+			return fmt.Errorf("volumes.%s: %.80q is not a folder below the release's own; without an image, write it like storage", name, s.Volumes[name])
+		case s.WritesTo(at):
+			return fmt.Errorf("volumes.%s: %s overlaps a folder of writable; a volume is writable already, so remove that entry", name, at)
+		}
+		for _, other := range names(s.Volumes) {
+			if otherAt := path.Clean(s.Volumes[other]); other < name && overlap(at, otherAt) {
+				return fmt.Errorf("volumes.%s: %s and %s overlap; name only the outer folder", name, at, otherAt)
+			}
+		}
+	}
+	return nil
+}
+
+// InVolume reports whether a file of the release lies where a volume takes its place.
+func (s Service) InVolume(file string) bool {
+	return slices.ContainsFunc(names(s.Volumes), func(name string) bool { return isBelow(file, path.Clean(s.Volumes[name])) })
+}
+
+// UnkeptVolumes returns a warning if an image declares a VOLUME that the service does not keep, and otherwise "".
+func (s Service) UnkeptVolumes(declared map[string]struct{}) string {
+	var lost []string
+	for _, folder := range names(declared) {
+		// Not overlap: the runtime mounts a declared volume over any that lies above it.
+		if at := path.Clean("/" + folder); !slices.ContainsFunc(names(s.Volumes), func(name string) bool { return isBelow(path.Clean(s.Volumes[name]), at) }) {
+			lost = append(lost, at)
+		}
+	}
+	if len(lost) == 0 {
+		return ""
+	}
+	return fmt.Sprintf("the image declares VOLUME %.300s, and what the service writes there is lost when its container ends; "+
+		"to keep it, add to service.yaml: volumes: {data: %.200s}", strings.Join(lost, " and "), lost[0])
+}
