@@ -10,7 +10,6 @@ import (
 	"fmt"
 	"log/slog"
 	"net/http"
-	"sync"
 	"time"
 
 	"github.com/jackc/pgx/v5"
@@ -42,15 +41,22 @@ type Issuer struct {
 	Config
 	wake *loop.Wake
 
-	keys sync.Mutex // held while one of the issuer's own keys is made
+	keys slowLock // held while one of the issuer's own keys is made
 
-	registering sync.Mutex
+	registering slowLock
 	accounts    map[string]string // URLs by thumbprint
 }
 
+// slowLock is a mutex that is held across requests. Waiting for a sync.Mutex would stop the virtual time of a test, and
+// so the request of its holder would never end.
+type slowLock chan struct{}
+
+func (l slowLock) Lock()   { l <- struct{}{} }
+func (l slowLock) Unlock() { <-l }
+
 // New makes an issuer.
 func New(cfg Config) *Issuer {
-	i := &Issuer{Config: cfg, wake: loop.NewWake(), accounts: map[string]string{}}
+	i := &Issuer{Config: cfg, wake: loop.NewWake(), keys: make(slowLock, 1), registering: make(slowLock, 1), accounts: map[string]string{}}
 	cfg.Bus.Subscribe(events.Rollouts, i.wake.Notify)
 	return i
 }
