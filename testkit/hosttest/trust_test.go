@@ -53,7 +53,7 @@ busybox find /var/lib/forgeyard-host/environments/*/* /var/lib/forgeyard-host/en
 for f in $2; do cat "$f" 2>/dev/null; done; true`
 
 func TestTrustBoundariesOnSharedMachines(t *testing.T) {
-	l := newLab(t, "podman", "crun", "uidmap", "slirp4netns", "dbus-user-session")
+	l := newLab(t, "podman", "crun", "uidmap", "slirp4netns", "dbus-user-session", "containernetworking-plugins", "iptables")
 	l.boot(11, agent, web)
 	l.root(agent, labPodman)
 	l.root(web, labPodman+"\nln -s busybox /bin/httpd")

@@ -78,7 +78,12 @@ func TestVotersDestroyed(t *testing.T) {
 		require.NoError(t, a.Resume(s.ctx()))
 		s.awaitVoters(1)
 		if strings.Contains(notes, "forgeyard cluster activate") { // PostgreSQL does not have the feature version
+			require.Contains(t, strings.Join(strings.Fields(notes), " "), "scheduled tasks and the renewal of certificates stop")
+			s.number(`INSERT INTO forge.environments (name, settings, set_by) VALUES ('shop/a', '{"name": "shop/a", "hosts": ["a"]}', 'test') RETURNING 1`)
+			stopped := func() bool { out, _ := s.try("cluster doctor"); return strings.Contains(out, "FY-SVC-027") }
+			s.await("doctor says that services are not looked after", stopped)
 			s.run("cluster activate --yes")
+			s.await("the finding goes", func() bool { return !stopped() })
 			s.await("the SourceCoordinator raises its fence", func() bool { return s.number("SELECT min(generation) FROM coordination.fence") == int64(i+2) })
 		}
 		require.Greater(t, s.number("SELECT min(epoch) FROM coordination.fence"), int64(epoch))
