@@ -12,8 +12,9 @@ import (
 )
 
 // labPodman fits Podman to the lab, whose disks are overlays themselves and whose cgroups have no controllers.
-const labPodman = `printf '[storage]\ndriver = "vfs"\nrunroot = "/run/containers/storage"\ngraphroot = "/var/lib/containers/storage"\n' >/etc/containers/storage.conf
-printf '[containers]\ncgroups = "disabled"\ndefault_ulimits = []\ndefault_sysctls = []\n[engine]\ncgroup_manager = "cgroupfs"\n' >/etc/containers/containers.conf
+const labPodman = `cd /etc/containers
+printf '[storage]\ndriver = "vfs"\nrunroot = "/run/containers/storage"\ngraphroot = "/var/lib/containers/storage"\n' >storage.conf
+printf '[containers]\ncgroups = "disabled"\ndefault_ulimits = []\ndefault_sysctls = []\n[engine]\ncgroup_manager = "cgroupfs"\n' >containers.conf
 mkdir -p /tmp/tree/bin; cp /bin/busybox /tmp/tree/bin; cp --parents -L $(ldd /bin/busybox | grep -o '/[^ ]*') /tmp/tree
 for name in sh cat httpd id ps sleep tr; do ln -s busybox /tmp/tree/bin/$name; done
 tar -C /tmp/tree -cf /srv/tree.tar .; chmod 644 /srv/tree.tar`
@@ -41,7 +42,10 @@ release:
   - {project: shop, files: [package/app], only: {branches: [main]}}`
 
 // privateService keeps its secret in its arguments, its data folder and a writable folder.
-const privateService = `run: [/bin/sh, -c, 'echo "$PASSWORD" >"$HOME/copy"; echo "$PASSWORD" >%s/session; echo >"$HOME/up"; exec httpd -f -p $PORT -h "$HOME" -r "$PASSWORD"']
+const privateService = `run:
+  - /bin/sh
+  - -c
+  - echo "$PASSWORD" >"$HOME/copy"; echo "$PASSWORD" >%s/session; echo >"$HOME/up"; exec httpd -f -p $PORT -h "$HOME" -r "$PASSWORD"
 health: {http: /up, steady: 1s}
 drain: 1s
 secrets: [PASSWORD]
@@ -49,7 +53,8 @@ secrets: [PASSWORD]
 
 // search prints all that a process can read of services' arguments, variables and files.
 const search = `cat /proc/[0-9]*/cmdline /proc/[0-9]*/environ 2>/dev/null | tr '\0' '\n'
-busybox find /var/lib/forgeyard-host/environments/*/* /var/lib/forgeyard-host/environments/$1/production/* "$HOME" -type f -size -64k 2>/dev/null | while read -r f; do cat "$f" 2>/dev/null; done
+busybox find /var/lib/forgeyard-host/environments/*/* /var/lib/forgeyard-host/environments/$1/production/* "$HOME" -type f -size -64k 2>/dev/null |
+	while read -r f; do cat "$f" 2>/dev/null; done
 for f in $2; do cat "$f" 2>/dev/null; done; true`
 
 func TestTrustBoundariesOnSharedMachines(t *testing.T) {

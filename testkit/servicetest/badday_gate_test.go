@@ -91,7 +91,8 @@ func (d *gatedDay) check() {
 	var versions []string
 	const rolledBackSQL = `
 SELECT ARRAY(SELECT r.version FROM forge.rollouts r WHERE r.action = 'deploy' AND (
-  r.id IN (SELECT undoes FROM forge.rollouts WHERE requested_by = 'watch') OR r.id IN (SELECT report->>'decision' FROM forge.host_reports WHERE report ? 'rejected')))`
+  r.id IN (SELECT undoes FROM forge.rollouts WHERE requested_by = 'watch')
+  OR r.id IN (SELECT report->>'decision' FROM forge.host_reports WHERE report ? 'rejected')))`
 	require.NoError(d.t, d.sql.QueryRow(d.t.Context(), rolledBackSQL).Scan(&versions))
 	for _, version := range versions {
 		d.rolledBack[version] = true

@@ -65,7 +65,8 @@ func TestRollbackReachesAKeeperWithoutStoredSecrets(t *testing.T) {
 			return w.count(`SELECT count(*) FROM forge.hosts h WHERE forge.host_present(h) AND 'stored-secrets' <> ALL (capabilities)`) == 1
 		})
 		var change stored.Change
-		w.via.Call(http.MethodPost, "/v1/secrets", stored.SetRequest{Scope: stored.Scope{Environment: production}, Values: map[string]string{"PASSWORD": "stored value"}}, &change)
+		in := stored.SetRequest{Scope: stored.Scope{Environment: production}, Values: map[string]string{"PASSWORD": "stored value"}}
+		w.via.Call(http.MethodPost, "/v1/secrets", in, &change)
 		require.Contains(t, strings.Join(change.Warnings, "\n"), "the keeper of web2 is too old")
 		w.ends(w.request(model.Rollback, model.RolloutRequest{}), model.Live)
 		w.serve(first.Version, w.Hosts...)

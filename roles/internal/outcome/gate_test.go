@@ -85,41 +85,61 @@ func TestGate(t *testing.T) {
 		fate    service.Fate
 		why     string
 	}{
-		"live through its watch":   {nil, Open, service.FateLive, ""},
-		"within its watch":         {[]change{at(29 * time.Second)}, Waiting, service.FateLive, "must stay healthy"},
-		"a host still watches":     {[]change{hostB(func(h *Host) { h.Watching = true })}, Waiting, service.FateLive, "must stay healthy"},
-		"a host is unhealthy":      {[]change{hostB(func(h *Host) { h.Healthy = false })}, Waiting, service.FateLive, "must stay healthy"},
-		"a rollback is requested":  {[]change{func(_ *Gate, f *Facts) { f.RollingBack = true }}, Waiting, service.FateLive, "must stay healthy"},
-		"a host is switching":      {[]change{hostB(func(h *Host) { h.Serving = "i1" })}, Waiting, service.FateDeploying, "is deploying 2"},
-		"a host does not switch":   {[]change{hostB(func(h *Host) { h.Serving = "i1" }), at(time.Hour)}, Waiting, service.FateLagging, "not served by b"},
-		"no host is left":          {[]change{func(_ *Gate, f *Facts) { f.Hosts = nil }, at(time.Hour)}, Waiting, service.FateLagging, "no host is present"},
-		"its rollout runs":         {[]change{rollout(func(r *Rollout) { r.State = service.Running })}, Waiting, service.FateDeploying, "is deploying 2"},
-		"reverted":                 {[]change{rollout(func(r *Rollout) { r.State, r.Reason = service.Reverted, "why" })}, Shut, service.FateReverted, "reverted 2: why"},
-		"reverted by a host":       {[]change{rollout(func(r *Rollout) { r.State, r.Blameless = service.Reverted, true })}, Waiting, service.FateReverted, "tries 2 again"},
-		"overruled by a person":    {[]change{rollout(func(r *Rollout) { r.State, r.Overruled = service.Superseded, true })}, Shut, service.FateSkipped, "skipped 2"},
+		"live through its watch":  {nil, Open, service.FateLive, ""},
+		"within its watch":        {[]change{at(29 * time.Second)}, Waiting, service.FateLive, "must stay healthy"},
+		"a host still watches":    {[]change{hostB(func(h *Host) { h.Watching = true })}, Waiting, service.FateLive, "must stay healthy"},
+		"a host is unhealthy":     {[]change{hostB(func(h *Host) { h.Healthy = false })}, Waiting, service.FateLive, "must stay healthy"},
+		"a rollback is requested": {[]change{func(_ *Gate, f *Facts) { f.RollingBack = true }}, Waiting, service.FateLive, "must stay healthy"},
+		"a host is switching":     {[]change{hostB(func(h *Host) { h.Serving = "i1" })}, Waiting, service.FateDeploying, "is deploying 2"},
+		"a host does not switch":  {[]change{hostB(func(h *Host) { h.Serving = "i1" }), at(time.Hour)}, Waiting, service.FateLagging, "not served by b"},
+		"no host is left": {
+			[]change{func(_ *Gate, f *Facts) { f.Hosts = nil }, at(time.Hour)}, Waiting, service.FateLagging, "no host is present",
+		},
+		"its rollout runs": {[]change{rollout(func(r *Rollout) { r.State = service.Running })}, Waiting, service.FateDeploying, "is deploying 2"},
+		"reverted": {
+			[]change{rollout(func(r *Rollout) { r.State, r.Reason = service.Reverted, "why" })}, Shut, service.FateReverted, "reverted 2: why",
+		},
+		"reverted by a host": {
+			[]change{rollout(func(r *Rollout) { r.State, r.Blameless = service.Reverted, true })}, Waiting, service.FateReverted, "tries 2 again",
+		},
+		"overruled by a person": {
+			[]change{rollout(func(r *Rollout) { r.State, r.Overruled = service.Superseded, true })}, Shut, service.FateSkipped, "skipped 2",
+		},
 		"its channel has moved on": {[]change{noRollout, func(_ *Gate, f *Facts) { f.ChannelVersion = "3" }}, Shut, service.FateSkipped, "skipped 2"},
 		"about to arrive":          {[]change{noRollout}, Waiting, service.FateNone, "from shop/beta yet"},
-		"a tag":                    {[]change{noRollout, func(g *Gate, _ *Facts) { g.Promoted = false }}, Waiting, service.FateNone, "release promote shop 2 --to beta"},
-		"deployed only by hand":    {[]change{noRollout, func(_ *Gate, f *Facts) { f.Follows = "" }}, Waiting, service.FateNone, "env deploy shop/staging 2"},
-		"the channel rolled back":  {[]change{func(g *Gate, _ *Facts) { g.ChannelRolledBack = true }}, Shut, service.FateLive, "shop/beta has rolled 2 back"},
-		"a rollback passes":        {[]change{noRollout, func(g *Gate, _ *Facts) { g.Rollback = true }}, Open, service.FateNone, ""},
-		"the same version passes":  {[]change{noRollout, func(g *Gate, _ *Facts) { g.ChannelVersion = "2" }}, Open, service.FateNone, ""},
+		"a tag": {
+			[]change{noRollout, func(g *Gate, _ *Facts) { g.Promoted = false }}, Waiting, service.FateNone, "release promote shop 2 --to beta",
+		},
+		"deployed only by hand": {
+			[]change{noRollout, func(_ *Gate, f *Facts) { f.Follows = "" }}, Waiting, service.FateNone, "env deploy shop/staging 2",
+		},
+		"the channel rolled back": {
+			[]change{func(g *Gate, _ *Facts) { g.ChannelRolledBack = true }}, Shut, service.FateLive, "shop/beta has rolled 2 back",
+		},
+		"a rollback passes":       {[]change{noRollout, func(g *Gate, _ *Facts) { g.Rollback = true }}, Open, service.FateNone, ""},
+		"the same version passes": {[]change{noRollout, func(g *Gate, _ *Facts) { g.ChannelVersion = "2" }}, Open, service.FateNone, ""},
 
-		"superseded":                {[]change{replacedBy(newer, time.Second)}, Open, service.FateSuperseded, ""},
-		"rolled back":               {[]change{replacedBy(Next{Action: service.Rollback}, time.Hour)}, Shut, service.FateRolledBack, "back: by alice"},
-		"an older release deployed": {[]change{replacedBy(Next{Action: service.Deploy, Older: true}, time.Hour)}, Shut, service.FateRolledBack, "rolled 2 back"},
-		"stopped within its watch":  {[]change{replacedBy(Next{Action: service.Stop}, time.Second)}, Waiting, service.FateStopped, "is stopped"},
-		"stopped after its watch":   {[]change{replacedBy(Next{Action: service.Stop}, time.Minute)}, Open, service.FateStopped, ""},
+		"superseded":  {[]change{replacedBy(newer, time.Second)}, Open, service.FateSuperseded, ""},
+		"rolled back": {[]change{replacedBy(Next{Action: service.Rollback}, time.Hour)}, Shut, service.FateRolledBack, "back: by alice"},
+		"an older release deployed": {
+			[]change{replacedBy(Next{Action: service.Deploy, Older: true}, time.Hour)}, Shut, service.FateRolledBack, "rolled 2 back",
+		},
+		"stopped within its watch": {[]change{replacedBy(Next{Action: service.Stop}, time.Second)}, Waiting, service.FateStopped, "is stopped"},
+		"stopped after its watch":  {[]change{replacedBy(Next{Action: service.Stop}, time.Minute)}, Open, service.FateStopped, ""},
 
-		"cut off during the watch":       {[]change{cutOff}, Waiting, service.FateLive, "reported by b"},
-		"cut off before the decision":    {[]change{hostB(func(h *Host) { h.Present, h.Number = false, 6 })}, Waiting, service.FateLive, "reported by b"},
-		"cut off after the watch":        {[]change{hostB(func(h *Host) { h.Present = false })}, Open, service.FateLive, ""},
-		"cut off, and removed":           {[]change{cutOff, removed}, Open, service.FateLive, ""},
-		"cut off, and superseded":        {[]change{cutOff, replacedBy(newer, time.Minute)}, Waiting, service.FateSuperseded, "reported by b"},
-		"cut off, and stopped":           {[]change{cutOff, replacedBy(Next{Action: service.Stop}, time.Minute)}, Waiting, service.FateStopped, "reported by b"},
+		"cut off during the watch":    {[]change{cutOff}, Waiting, service.FateLive, "reported by b"},
+		"cut off before the decision": {[]change{hostB(func(h *Host) { h.Present, h.Number = false, 6 })}, Waiting, service.FateLive, "reported by b"},
+		"cut off after the watch":     {[]change{hostB(func(h *Host) { h.Present = false })}, Open, service.FateLive, ""},
+		"cut off, and removed":        {[]change{cutOff, removed}, Open, service.FateLive, ""},
+		"cut off, and superseded":     {[]change{cutOff, replacedBy(newer, time.Minute)}, Waiting, service.FateSuperseded, "reported by b"},
+		"cut off, and stopped": {
+			[]change{cutOff, replacedBy(Next{Action: service.Stop}, time.Minute)}, Waiting, service.FateStopped, "reported by b",
+		},
 		"cut off, and restarted without": {[]change{cutOff, again(service.Restart, time.Minute)}, Waiting, service.FateLive, "reported by b"},
 		"absent from the rollout":        {[]change{cutOff, func(_ *Gate, f *Facts) { f.Decisions[0].Hosts = []string{"a"} }}, Open, service.FateLive, ""},
-		"cut off without a watch":        {[]change{cutOff, func(_ *Gate, f *Facts) { f.Decisions[0].Policy.Watch = new(service.Duration) }}, Open, service.FateLive, ""},
+		"cut off without a watch": {
+			[]change{cutOff, func(_ *Gate, f *Facts) { f.Decisions[0].Policy.Watch = new(service.Duration) }}, Open, service.FateLive, "",
+		},
 
 		"a first deployment fails":          {[]change{first, watchFails(false)}, Shut, service.FateFailed, "during its watch: b: it exited"},
 		"it crashes on an older keeper":     {[]change{first, oldKeeperCrashes}, Waiting, service.FateLive, "must stay healthy"},
@@ -129,11 +149,17 @@ func TestGate(t *testing.T) {
 		"failed, and a restart passes":      {[]change{watchFails(false), again(service.Restart, time.Hour)}, Open, service.FateLive, ""},
 		"its rollback is due":               {[]change{watchFails(true), removed}, Waiting, service.FateDeploying, "is deploying"},
 		"its rollback never comes":          {[]change{watchFails(true), removed, at(time.Hour)}, Shut, service.FateFailed, "it exited"},
-		"a later restart fails":             {[]change{again(service.Restart, time.Hour), watchFails(true), again(service.Rollback, time.Hour)}, Open, service.FateLive, ""},
-		"a restart within the watch fails":  {[]change{again(service.Restart, time.Second), watchFails(true), again(service.Rollback, time.Minute)}, Shut, service.FateFailed, "it exited"},
+		"a later restart fails": {
+			[]change{again(service.Restart, time.Hour), watchFails(true), again(service.Rollback, time.Hour)}, Open, service.FateLive, "",
+		},
+		"a restart within the watch fails": {
+			[]change{again(service.Restart, time.Second), watchFails(true), again(service.Rollback, time.Minute)}, Shut, service.FateFailed, "it exited",
+		},
 
-		"a host has a lost decision":     {[]change{hostB(func(h *Host) { h.Present, h.Number = false, 8 })}, Waiting, service.FateLive, "reported by b"},
-		"replaced after a lost decision": {[]change{replacedBy(Next{Action: service.Deploy, Number: 9}, time.Hour)}, Waiting, service.FateSuperseded, "a restore"},
+		"a host has a lost decision": {[]change{hostB(func(h *Host) { h.Present, h.Number = false, 8 })}, Waiting, service.FateLive, "reported by b"},
+		"replaced after a lost decision": {
+			[]change{replacedBy(Next{Action: service.Deploy, Number: 9}, time.Hour)}, Waiting, service.FateSuperseded, "a restore",
+		},
 	} {
 		g := passed()
 		for _, change := range c.changes {

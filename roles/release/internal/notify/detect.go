@@ -19,7 +19,8 @@ SELECT r.id, forge.version_facts(e.name, r.version)
 
 // recoveredSQL skips a condition that a rollout holds, or the two could deadlock.
 const recoveredSQL = `
-SELECT forge.report_condition('environment/' || r.environment, r.ordinal, false, forge.commit_facts(forge.release_build(r.project, r.version)) || jsonb_build_object(
+SELECT forge.report_condition('environment/' || r.environment, r.ordinal, false,
+       forge.commit_facts(forge.release_build(r.project, r.version)) || jsonb_build_object(
          'kind', 'environment.mended', 'project', r.project, 'subject', r.environment, 'version', r.version, 'link', '/console/environments/' || r.environment))
   FROM forge.rollouts r
  WHERE r.id = $1 AND EXISTS (SELECT FROM forge.conditions l WHERE l.subject = 'environment/' || r.environment FOR UPDATE SKIP LOCKED)`
@@ -37,7 +38,8 @@ SELECT p.id, p.action || ' requested by ' || p.requested_by, ` + outcome.GateSQL
 const promotionNewsSQL = `
 INSERT INTO forge.notifications (id, message)
 SELECT $2, forge.commit_facts(forge.release_build(p.project, p.version)) || jsonb_build_object(
-         'kind', $3::text, 'project', p.project, 'subject', p.project || '/' || p.channel, 'version', p.version, 'cause', $4::text, 'link', '/console/promotions/' || p.id)
+         'kind', $3::text, 'project', p.project, 'subject', p.project || '/' || p.channel, 'version', p.version,
+         'cause', $4::text, 'link', '/console/promotions/' || p.id)
   FROM forge.promotions p WHERE p.id = $1 AND p.state IN ('Pending', 'Approved') ON CONFLICT DO NOTHING`
 
 // candidates is what may have become news.

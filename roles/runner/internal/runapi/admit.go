@@ -41,7 +41,9 @@ func (a *API) SubmitConfined(ctx context.Context, spec model.RunSpec, key string
 }
 
 // SubmitProtected is SubmitConfined for a build, whose protected jobs keep to trusted agents as p says.
-func (a *API) SubmitProtected(ctx context.Context, spec model.RunSpec, key string, c model.Confinement, rerun model.Rerun, p model.Protection) (id string, err error) {
+func (a *API) SubmitProtected(
+	ctx context.Context, spec model.RunSpec, key string, c model.Confinement, rerun model.Rerun, p model.Protection,
+) (id string, err error) {
 	if err := spec.Validate(); err != nil {
 		return "", ErrSpec.Because("%v", err)
 	}

@@ -30,7 +30,8 @@ func (f *rightsFlags) add(c *cobra.Command) {
 	flags.StringVar(&f.queue, "queue", "", "the queue of its runs")
 	flags.StringVar(&f.pool, "pool", "", "the pool of agents that runs its builds")
 	flags.StringVar(&f.forkPool, "fork-pool", "", "the pool of agents that runs the pull requests of forks; without one they are not built")
-	flags.BoolVar(&f.requireTrusted, "require-trusted", false, "the jobs that make a release wait for a trusted agent, even if none can run them; =false undoes it")
+	flags.BoolVar(&f.requireTrusted, "require-trusted", false,
+		"the jobs that make a release wait for a trusted agent, even if none can run them; =false undoes it")
 }
 
 // request returns the rights whose flags were given.

@@ -157,7 +157,8 @@ func readCertificate(name string, in model.CertificateRequest, now time.Time) (s
 	case len(chain) == 0:
 		return refuse("the chain has no certificate in PEM")
 	case len(chain) < certificatesBegun(in.Chain):
-		return refuse("the chain has a certificate that is cut off or damaged: it begins or ends %d in PEM, and only %d can be read", certificatesBegun(in.Chain), len(chain))
+		return refuse("the chain has a certificate that is cut off or damaged: it begins or ends %d in PEM, and only %d can be read",
+			certificatesBegun(in.Chain), len(chain))
 	case len(keys) == 0:
 		return refuse("the key is no private key in PEM")
 	case strings.Contains(keys[0], "ENCRYPTED"):

@@ -166,7 +166,8 @@ func (p place) judge(d record.Domain) (model.DomainState, string) {
 	newer := p.keepNewer(d.Name, serving)
 	switch {
 	case len(newer) > 0 && stuck == "" && (len(newer) == len(serving) || c != nil && p.Now.Before(c.NotAfter)):
-		return model.DomainWarning, fmt.Sprintf("%s: a newer certificate than the database has is kept and served, as after a restore; %s", record.Names(newer), renew)
+		return model.DomainWarning, fmt.Sprintf("%s: a newer certificate than the database has is kept and served, as after a restore; %s",
+			record.Names(newer), renew)
 	case len(serving)+len(behind) == 0 && !p.Serves():
 		return model.DomainWaiting, "no host has the environment yet; deploy a release"
 	case c == nil && (d.TLS == model.TLSOwn || d.Issuance.Alarm):

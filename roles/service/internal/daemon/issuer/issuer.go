@@ -161,7 +161,8 @@ func (a *attempt) noteFailure(err error) {
 		s.Order, s.Posted, s.Mishaps, s.Refusals = "", "", 0, s.Refusals+1
 		pause = refusalPause(s.Refusals)
 		if len(a.absent) > 0 {
-			reason = fmt.Sprintf("%.700s; a validation fails if it reaches an absent host (%s), so bring that back or take it out of DNS", reason, record.Names(a.absent))
+			reason = fmt.Sprintf("%.700s; a validation fails if it reaches an absent host (%s), so bring that back or take it out of DNS",
+				reason, record.Names(a.absent))
 		}
 	}
 	pause = max(pause, time.Until(a.notBefore))
