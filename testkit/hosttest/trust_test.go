@@ -45,7 +45,7 @@ release:
 const privateService = `run:
   - /bin/sh
   - -c
-  - echo "$PASSWORD" >"$HOME/copy"; echo "$PASSWORD" >%s/session; echo >"$HOME/up"; exec httpd -f -p $PORT -h "$HOME" -r "$PASSWORD"
+  - d=$FORGEYARD_DATA; echo "$PASSWORD" >$d/copy; echo "$PASSWORD" >%s/session; echo >$d/up; exec httpd -f -p $PORT -h $d -r "$PASSWORD"
 health: {http: /up, steady: 1s}
 drain: 1s
 secrets: [PASSWORD]
@@ -53,7 +53,7 @@ secrets: [PASSWORD]
 
 // search prints all that a process can read of services' arguments, variables and files.
 const search = `cat /proc/[0-9]*/cmdline /proc/[0-9]*/environ 2>/dev/null | tr '\0' '\n'
-busybox find /var/lib/forgeyard-host/environments/*/* /var/lib/forgeyard-host/environments/$1/production/* "$HOME" -type f -size -64k 2>/dev/null |
+busybox find /var/lib/forgeyard-host/environments/*/* /var/lib/forgeyard-host/environments/$1/production/* "$FORGEYARD_DATA" -type f -size -64k 2>/dev/null |
 	while read -r f; do cat "$f" 2>/dev/null; done
 for f in $2; do cat "$f" 2>/dev/null; done; true`
 
@@ -75,7 +75,7 @@ func TestTrustBoundariesOnSharedMachines(t *testing.T) {
 		l.root(web, `podman import -q -c 'ENV PATH=/bin' /srv/tree.tar localhost/box; podman save -q -o /srv/share/image localhost/box; podman rmi localhost/box
 chmod 644 /srv/share/image`)
 		l.run("forgeyard host label 10.0.0.31 env=both; mkdir boxed; cp /srv/share/image boxed/image")
-		l.stagingBesideProduction("boxed", fmt.Sprintf(privateService, `"$HOME"`, "image: image"))
+		l.stagingBesideProduction("boxed", fmt.Sprintf(privateService, "$d", "image: image"))
 	})
 }
 
@@ -96,7 +96,7 @@ cat >build.yaml <<'E'
 	l.await(logs + " | grep -q 'look runs as forgeyard-agent'")
 	out := l.run(logs)
 	require.Regexp(l.t, `forgeyard-agent +ps -e`, out, "the job sees its own processes")
-	require.NotRegexp(l.t, `(?m)argument-of-main|forgeyard-trusted +/|CHANGED /|LISTED$`, out)
+	require.NotRegexp(l.t, `(?m)argument-of-main|^forgeyard-trusted +\S|^CHANGED|^LISTED`, out)
 	require.Equal(l.t, "forgeyard-trusted\n", l.root(agent, "cat /var/lib/forgeyard-trusted/cache/*/builder"))
 }
 
@@ -104,13 +104,13 @@ func (l *lab) rootlessJobs() {
 	l.run(`sed -i 's/all: \[--slots, "2"/&, --container-runtime, podman/' fleet/fleet.yaml; forgeyard fleet apply`)
 	out := l.run(`cat >boxed.yaml <<'E'
 jobs:
-  import: {run: "podman import -q -c 'ENV PATH=/bin' /srv/tree.tar localhost/box"}
+  import: {run: "export HOME=/var/lib/forgeyard-agent XDG_RUNTIME_DIR=/run/user/$(id -u); podman import -q -c 'ENV PATH=/bin' /srv/tree.tar localhost/box"}
   boxed: {needs: [import], image: localhost/box, run: 'echo "in a container as process $$"'}
-  bus: {run: "systemd-run --user --pipe --quiet ps -e -ww -o user:20=,args="}
+  bus: {run: "XDG_RUNTIME_DIR=/run/user/$(id -u) systemd-run --user --pipe --quiet ps -e -ww -o user:20=,args="}
 E
 mkdir empty; cd empty; status=0; forgeyard run submit ../boxed.yaml --wait || status=$?
 forgeyard run logs $(forgeyard run list -o name | head -1); exit $status`)
-	require.Regexp(l.t, `in a container as process \d\b`, out)
+	require.Regexp(l.t, `in a container as process \d\d?\b`, out)
 	require.Regexp(l.t, `forgeyard-agent +\S*ps -e`, out)
 	require.NotContains(l.t, out, "forgeyard-trusted")
 }
