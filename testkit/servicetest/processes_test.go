@@ -94,6 +94,9 @@ func TestProcessesChangeAndGoBackTogether(t *testing.T) {
 func TestReleasedKeeperIsRefusedAnApplication(t *testing.T) {
 	inWorld(t, 1, func(t *testing.T, w *world) {
 		w.deploy()
+		w.Await("the hosts' reports of the decision are stored", func() bool {
+			return w.count(`SELECT count(*) FROM forge.host_reports r JOIN forge.environments e ON e.live = r.report->>'decision'`) == 3
+		})
 		w.exec(`CREATE FUNCTION released() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN NEW.capabilities := '{}'; RETURN NEW; END $$;
 			CREATE TRIGGER released BEFORE UPDATE ON forge.hosts FOR EACH ROW EXECUTE FUNCTION released(); UPDATE forge.hosts SET build = ''`)
 		var plan model.Plan
