@@ -5,6 +5,7 @@ package client
 import (
 	"context"
 	"strconv"
+	"time"
 
 	service "github.com/forgeyard/forgeyard/roles/service/model"
 )
@@ -86,6 +87,21 @@ func (c *Client) RemoveHost(ctx context.Context, name string) (service.Host, err
 // FollowServiceLog returns the lines of one host's output that follow an earlier answer, whose Next is after.
 func (c *Client) FollowServiceLog(ctx context.Context, environment, host, after string) (service.Logs, error) {
 	return get[service.Logs](ctx, c, below("environments", environment)+"/logs", query("host", host, "after", after))
+}
+
+// SearchServiceLog returns a page of the last lines that a query selects on one host; of all of them if lines is 0.
+// after is "", or the Next of the last page. With a host of "" it only lists the hosts.
+func (c *Client) SearchServiceLog(ctx context.Context, environment, host string, q service.LogQuery, lines int, after string) (service.Logs, error) {
+	in := query("paged", "true", "host", host, "lines", strconv.Itoa(lines), "after", after, "grep", q.Grep, "process", q.Process)
+	for name, at := range map[string]time.Time{"since": q.Since, "until": q.Until} {
+		if !at.IsZero() {
+			in.Set(name, at.Format(time.RFC3339Nano))
+		}
+	}
+	if q.Requests {
+		in.Set("requests", "true")
+	}
+	return get[service.Logs](ctx, c, below("environments", environment)+"/logs", in)
 }
 
 // RunTask starts a task of the live revision now.

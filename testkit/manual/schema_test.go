@@ -196,7 +196,7 @@ func serviceGenerator(t *testing.T) generator {
 	}}
 	meanings(t, g.meanings, "services.md", "## Processes", map[string]string{"": "Process"})
 	meanings(t, g.meanings, "services.md", "## Tasks", map[string]string{"": "Task"})
-	meanings(t, g.meanings, "services.md", "## service.yaml", map[string]string{"": "Service", "health.": "Health", "limits.": "Limits"})
+	meanings(t, g.meanings, "services.md", "## service.yaml", map[string]string{"": "Service", "health.": "Health", "limits.": "Limits", "proxy.": "Proxy"})
 	meanings(t, g.meanings, "services.md", "## The environment", map[string]string{"": "Settings", "rollout.": "Policy"})
 	return g
 }

@@ -1,10 +1,11 @@
 //go:build e2e
 
-// HTTPS through the proxy beside Caddy, and the time from `env set` to a certificate on three hosts.
+// HTTPS through the proxy beside Caddy and nginx, and the time from `env set` to a certificate on three hosts.
 
 package servicetest
 
 import (
+	"context"
 	"encoding/json"
 	"fmt"
 	"net/http"
@@ -37,6 +38,18 @@ https://shop.test:%d {
 }
 `
 
+// nginxConfig keeps its connections to the process, and writes an access log as the proxy does.
+const nginxConfig = `daemon off; worker_processes auto; pid nginx.pid; events {}
+http {
+	access_log access.log; client_body_temp_path tmp; proxy_temp_path tmp; keepalive_requests 100000000;
+	upstream process { server 127.0.0.1:%[3]s; keepalive 64; keepalive_requests 100000000; }
+	server {
+		listen %[2]s:%[1]d ssl http2; ssl_certificate pair.pem; ssl_certificate_key pair.pem; ssl_protocols TLSv1.3;
+		location / { proxy_pass http://process; proxy_http_version 1.1; proxy_set_header Connection ""; proxy_set_header Host $host; }
+	}
+}
+`
+
 // rate keeps 32 clients busy for 1.5 s, and returns their requests a second.
 func rate(b *testing.B, t *http.Transport, url string) float64 {
 	var answered, failed atomic.Int64
@@ -57,7 +70,7 @@ func rate(b *testing.B, t *http.Transport, url string) float64 {
 	return float64(answered.Load()) / time.Since(began).Seconds()
 }
 
-// BenchmarkHTTPSBesideCaddy gives both the same certificate and process, and reports the round with the median ratio.
+// BenchmarkHTTPSBesideCaddy gives all three the same certificate and process, and reports the round with the median ratio.
 func BenchmarkHTTPSBesideCaddy(b *testing.B) {
 	m, dir, port := newNamed(b, "shop.test"), b.TempDir(), freePort(b)
 	m.awaitReady("shop.test")
@@ -75,21 +88,28 @@ func BenchmarkHTTPSBesideCaddy(b *testing.B) {
 		[]string{"XDG_DATA_HOME=" + dir, "XDG_CONFIG_HOME=" + dir}, dir, filepath.Join(dir, "log"))
 	require.NoError(b, err)
 	defer func() { require.NoError(b, caddy.Kill()) }()
-	theirs := fmt.Sprintf("https://shop.test:%d/", port)
-	m.await("Caddy answers", func() bool { _, err := get(c, theirs); return err == nil })
+	nginxPort := freePort(b)
+	require.NoError(b, os.WriteFile(filepath.Join(dir, "nginx.conf"), fmt.Appendf(nil, nginxConfig, nginxPort, h.Address, backend), 0o600))
+	nginx, err := fleet.StartProcess("nginx", "/usr/sbin/nginx", []string{"-p", dir, "-c", "nginx.conf", "-e", "stderr"}, nil, dir, filepath.Join(dir, "nginx.log"))
+	require.NoError(b, err)
+	defer func() { require.NoError(b, nginx.Stop(context.Background())) }()
+	others := []struct{ name, url string }{{"caddy", fmt.Sprintf("https://shop.test:%d/", port)}, {"nginx", fmt.Sprintf("https://shop.test:%d/", nginxPort)}}
 
-	for _, unit := range []string{"req", "handshakes"} {
-		t := m.transport(h, unit == "req")
-		t.DisableKeepAlives = unit == "handshakes"
-		rounds := make([][2]float64, 5)
-		for i := range rounds {
-			rounds[i] = [2]float64{rate(b, t, m.url("shop.test", "/")), rate(b, t, theirs)}
+	for _, other := range others {
+		m.await(other.name+" answers", func() bool { _, err := get(c, other.url); return err == nil })
+		for _, unit := range []string{"req", "handshakes"} {
+			t := m.transport(h, unit == "req")
+			t.DisableKeepAlives = unit == "handshakes"
+			rounds := make([][2]float64, 5)
+			for i := range rounds {
+				rounds[i] = [2]float64{rate(b, t, m.url("shop.test", "/")), rate(b, t, other.url)}
+			}
+			slices.SortFunc(rounds, func(x, y [2]float64) int { return int(1e6 * (x[0]/x[1] - y[0]/y[1])) })
+			median := rounds[len(rounds)/2]
+			b.ReportMetric(median[0], unit+"/s") // those beside nginx, which comes last
+			b.ReportMetric(median[1], other.name+"-"+unit+"/s")
+			b.ReportMetric(median[0]/median[1], unit+"-x-"+other.name)
 		}
-		slices.SortFunc(rounds, func(x, y [2]float64) int { return int(1e6 * (x[0]/x[1] - y[0]/y[1])) })
-		median := rounds[len(rounds)/2]
-		b.ReportMetric(median[0], unit+"/s")
-		b.ReportMetric(median[1], "caddy-"+unit+"/s")
-		b.ReportMetric(median[0]/median[1], unit+"-x-caddy")
 	}
 }
 

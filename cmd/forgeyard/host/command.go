@@ -70,6 +70,7 @@ func KeepCommand() *cobra.Command {
 	f.StringVar(&cfg.ContainerRuntime, "container-runtime", "", "`command` that runs images, with its global options (default: podman, or else docker)")
 	f.StringVar(&cfg.ContainerArgs, "container-args", "", "further `options` of its run command, such as \"--memory 2g\"")
 	f.StringVar(&cfg.Images, "images", "", "`list` of the environments that may run images, such as shop/production,blog/* or none (default: all)")
+	f.StringVar(&cfg.LogSize, "log-size", "", "`size` that is kept of each environment's output, and of its request log (default 100MiB)")
 	f.Uint16Var(&cfg.HTTPPort, "http-port", 80, "`port` for domains, their redirects and their challenges")
 	f.Uint16Var(&cfg.HTTPSPort, "https-port", 443, "`port` for domains with a certificate")
 	f.StringVar(&cfg.LinkUser, "link-user", "", "`account` of forgeyard host run, if it is not this one")

@@ -47,6 +47,8 @@ type KeeperConfig struct {
 	ContainerArgs    string // further options of its run command
 	// Images lists the environments that may run images, such as "shop/production,blog/*", or is "none"; default: all.
 	Images string
+	// LogSize is how much the host keeps of each environment's output, and of its request log, such as "1GiB"; default: 100MiB.
+	LogSize string
 	// HTTPPort and HTTPSPort serve the domains; default: 80 and 443.
 	HTTPPort, HTTPSPort uint16
 	// Replace asks the keeper to execute the file that it was started as, with the same arguments. Its services go on.
@@ -65,6 +67,10 @@ func Keep(ctx context.Context, cfg KeeperConfig) error {
 	ports := wire.Ports{HTTP: cmp.Or(int(cfg.HTTPPort), wire.UsualPorts().HTTP), HTTPS: cmp.Or(int(cfg.HTTPSPort), wire.UsualPorts().HTTPS)}
 	if ports.HTTP == ports.HTTPS {
 		return errSetup.Because("--http-port and --https-port are both %d", ports.HTTP).Hinted("give each a port of its own")
+	}
+	logSize := model.Memory(cfg.LogSize).Bytes()
+	if cfg.LogSize != "" && logSize < 1<<20 {
+		return errSetup.Because("--log-size: %.40q is not a size of at least 1MiB", cfg.LogSize).Hinted("write it like 100MiB or 2GiB")
 	}
 	var images []string
 	for pattern := range strings.FieldsFuncSeq(cfg.Images, func(r rune) bool { return r == ',' || r == ' ' }) {
@@ -101,7 +107,8 @@ func Keep(ctx context.Context, cfg KeeperConfig) error {
 	}
 	cfg.Logger.Info("keeper started", "host", cfg.Name, "dir", dir)
 	return keeper.Keep(ctx, keeper.Config{
-		Host: cfg.Name, Dir: dir, Secrets: secrets, Bind: cfg.Bind, Ports: ports, Proxy: m.Proxy(), Machine: m, Succession: m, Replace: cfg.Replace, Logger: cfg.Logger,
+		Host: cfg.Name, Dir: dir, Secrets: secrets, Bind: cfg.Bind, Ports: ports, LogSize: logSize,
+		Proxy: m.Proxy(), Machine: m, Succession: m, Replace: cfg.Replace, Logger: cfg.Logger,
 	}, listener)
 }
 

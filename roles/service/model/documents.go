@@ -236,4 +236,8 @@ type HostLog struct {
 	Text  string `json:"text"`
 	Error string `json:"error,omitempty"`
 	Next  string `json:"next,omitempty"` // give it as "after" for the lines that follow; an older keeper has none
+	// The rest answers a request for pages.
+	Paged bool   `json:"paged,omitempty"` // false: the host or a daemon is too old, and Text has its last lines, unfiltered
+	More  bool   `json:"more,omitempty"`  // the search is not complete, even if Text is empty; ask again with Next
+	Note  string `json:"note,omitempty"`  // about lines that are no longer kept
 }

@@ -54,6 +54,7 @@ type Service struct {
 	Volumes  map[string]string `json:"volumes,omitempty"` // the path of each volume, by its name
 	Limits   Limits            `json:"limits,omitzero"`   // of each container that has none of its own
 	Protocol Protocol          `json:"protocol,omitempty"`
+	Proxy    Proxy             `json:"proxy,omitzero"`
 }
 
 // Signal says which processes get SIGTERM. The zero value is SignalAll.
@@ -108,6 +109,9 @@ type Revision struct {
 
 	// Limits are those of the environment, by process. Service has taken them over.
 	Limits map[string]Limits `json:"limits,omitempty"`
+
+	// RedirectTo is the domain to which the environment's other domains lead.
+	RedirectTo string `json:"redirect_to,omitempty"`
 
 	// ImageDigest is what that name has resolved to on the rollout's first host. It is no part of ID.
 	ImageDigest string `json:"image_digest,omitempty"`

@@ -36,7 +36,7 @@ func NewRevision(version string, files []File, s Service, settings Settings) Rev
 	s.Timeout, s.Drain = cmp.Or(s.Timeout, Duration(DefaultTimeout)), cmp.Or(s.Drain, Duration(DefaultDrain))
 	r := Revision{Project: settings.Project(), Version: version, Files: files, Service: s, Listen: settings.Listen, Env: settings.Env}
 	r.Count, r.Limits, r.Pull = settings.Count, settings.Limits, s.Image != "" && !s.hasLayout(files)
-	r.Routed = settings.Listen == "" && settings.Public()
+	r.Routed, r.RedirectTo = settings.Listen == "" && settings.Public(), settings.RedirectTo
 	return r.Seal()
 }
 
@@ -109,7 +109,7 @@ func (s Service) ValidateAlone() error {
 	}
 	return cmp.Or(
 		s.Health.check(), s.checkProcesses(), s.checkTasks(), s.checkImage(), s.checkArgs(s.Run, s.Args), s.checkLimits(s.Limits), s.checkProtocol(),
-		s.checkWritable(), s.checkVolumes(), s.checkStatic(), s.eachCommand(checkArguments),
+		s.checkWritable(), s.checkVolumes(), s.checkStatic(), s.checkProxy(), s.eachCommand(checkArguments),
 		within("timeout", s.Timeout, 24*time.Hour), within("drain", s.Drain, time.Hour),
 	)
 }

@@ -19,17 +19,18 @@ import (
 
 // Settings say where and how a project's service runs. A change takes effect with the next rollout, and one of its domains at once.
 type Settings struct {
-	Name    string            `json:"name"`             // PROJECT/NAME
-	Hosts   []string          `json:"hosts"`            // a host must carry all these labels
-	Listen  string            `json:"listen,omitempty"` // the public address of an HTTP service
-	Env     map[string]string `json:"env,omitempty"`
-	Follow  string            `json:"follow,omitempty"`  // a channel of the project, as PROJECT/CHANNEL
-	Service string            `json:"service,omitempty"` // the release's file that describes the service; "": DefaultServiceFile
-	Rollout Policy            `json:"rollout,omitzero"`
-	Count   map[string]int    `json:"count,omitempty"`  // by process: its copies on each host, in place of the service's own
-	Limits  map[string]Limits `json:"limits,omitempty"` // by process, in place of the service's own
-	Domains []string          `json:"domains,omitempty"`
-	TLS     TLS               `json:"tls,omitempty"`
+	Name       string            `json:"name"`             // PROJECT/NAME
+	Hosts      []string          `json:"hosts"`            // a host must carry all these labels
+	Listen     string            `json:"listen,omitempty"` // the public address of an HTTP service
+	Env        map[string]string `json:"env,omitempty"`
+	Follow     string            `json:"follow,omitempty"`  // a channel of the project, as PROJECT/CHANNEL
+	Service    string            `json:"service,omitempty"` // the release's file that describes the service; "": DefaultServiceFile
+	Rollout    Policy            `json:"rollout,omitzero"`
+	Count      map[string]int    `json:"count,omitempty"`  // by process: its copies on each host, in place of the service's own
+	Limits     map[string]Limits `json:"limits,omitempty"` // by process, in place of the service's own
+	Domains    []string          `json:"domains,omitempty"`
+	RedirectTo string            `json:"redirect_to,omitempty"` // one of Domains, to which the others redirect
+	TLS        TLS               `json:"tls,omitempty"`
 }
 
 // DefaultServiceFile describes the service of a release.
@@ -155,7 +156,7 @@ func (s Settings) Validate() error {
 	if err := s.Rollout.validate(); err != nil {
 		return fmt.Errorf("rollout.%w", err)
 	}
-	return cmp.Or(checkCounts(s.Count), checkOverrides(s.Limits), s.checkDomains())
+	return cmp.Or(checkCounts(s.Count), checkOverrides(s.Limits), s.checkDomains(), s.checkRedirect())
 }
 
 func (p Policy) validate() error {

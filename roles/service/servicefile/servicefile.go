@@ -127,6 +127,8 @@ func loosenService(name string, v *ron.Value) error {
 		if text { // health: /up
 			v.Kind, v.Fields = ron.Map, []ron.Field{yamlfile.Field("http", *v)}
 		}
+	case "keep_alive", "single_page", "request_log":
+		yamlfile.AsBool(v)
 	case "listen":
 		if yamlfile.WholeNumber.MatchString(v.Text) {
 			v.Text = ":" + v.Text

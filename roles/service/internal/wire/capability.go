@@ -31,13 +31,14 @@ const (
 	CanDomains    Capability = "domains"
 	CanStatic     Capability = "static"
 
-	CanWatchFirst  Capability = "first-watch" // it reports WatchFailure; roles/internal/outcome knows this text too
-	CanCancel      Capability = "cancel"      // it obeys StreamRequest.CancelBy
-	CanArgs        Capability = "args"
-	CanVolumes     Capability = "volumes"
-	CanLimits      Capability = "limits"
-	CanProtocols   Capability = "protocols"
-	CanImageStatic Capability = "image-static"
+	CanWatchFirst    Capability = "first-watch" // it reports WatchFailure; roles/internal/outcome knows this text too
+	CanCancel        Capability = "cancel"      // it obeys StreamRequest.CancelBy
+	CanProxySettings Capability = "proxy-settings"
+	CanArgs          Capability = "args"
+	CanVolumes       Capability = "volumes"
+	CanLimits        Capability = "limits"
+	CanProtocols     Capability = "protocols"
+	CanImageStatic   Capability = "image-static"
 )
 
 // feature4 lists what the keepers of feature version 4 can do.
@@ -47,7 +48,7 @@ var feature4 = []Capability{
 
 // Capabilities lists what the keeper of this build can do.
 func Capabilities() []Capability {
-	return slices.Concat(feature4, []Capability{CanWatchFirst, CanCancel, CanArgs, CanVolumes, CanLimits, CanProtocols, CanImageStatic})
+	return slices.Concat(feature4, []Capability{CanWatchFirst, CanCancel, CanProxySettings, CanArgs, CanVolumes, CanLimits, CanProtocols, CanImageStatic})
 }
 
 // Feature returns the feature version from which all daemons carry the fields of a capability.
@@ -81,6 +82,7 @@ func Needs(r model.Revision) (needs []Capability) {
 	need(CanLimits, s.AllLimits() != model.Limits{})
 	need(CanProtocols, s.Protocol != "")
 	need(CanImageStatic, slices.ContainsFunc(s.Mounts(), func(m model.Mount) bool { return m.InImage != "" }))
+	need(CanProxySettings, s.Proxy != model.Proxy{} || r.RedirectTo != "")
 	need(CanArgs, s.HasArgs())
 	return needs
 }

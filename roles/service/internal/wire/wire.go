@@ -75,6 +75,8 @@ type LogRequest struct {
 	Secrets []string `json:"secrets,omitempty"`
 	// After asks for the lines that follow the answer which had this Next.
 	After string `json:"after,omitempty"`
+	// Query asks for a page of the last Lines lines that it selects, or of all of them if Lines is 0.
+	Query *model.LogQuery `json:"query,omitempty"`
 	// Stream asks for something else again: the input and the output of a command.
 	Stream *StreamRequest `json:"stream,omitempty"`
 }
@@ -89,6 +91,10 @@ type LogAnswer struct {
 	Error  string        `json:"error,omitempty"`
 	Next   string        `json:"next,omitempty"`
 	Stream *StreamAnswer `json:"stream,omitempty"`
+	// See model.HostLog for these.
+	Paged bool   `json:"paged,omitempty"`
+	More  bool   `json:"more,omitempty"`
+	Note  string `json:"note,omitempty"`
 }
 
 // Stamp orders the orders of one environment. A host syncs the highest that it has accepted, and refuses lower ones.

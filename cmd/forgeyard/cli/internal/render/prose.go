@@ -46,3 +46,23 @@ func Prose(text string, width int) string { return Wrap(text, width, len(label.F
 
 // SGR matches an escape sequence that sets a colour or a style.
 var SGR = regexp.MustCompile("\x1b\\[[0-9;:]*m")
+
+// CleanLog cleans a line that a service has written. It keeps tabs, and with colour the sequences that set a colour or a
+// style, which then end with the line.
+func CleanLog(line string, colour bool) string {
+	var out strings.Builder
+	styles := SGR.FindAllString(line, -1)
+	for i, text := range SGR.Split(line, -1) {
+		cells := strings.Split(text, "\t")
+		for j := range cells {
+			cells[j] = Clean(cells[j])
+		}
+		if out.WriteString(strings.Join(cells, "\t")); colour && i < len(styles) {
+			out.WriteString(styles[i])
+		}
+	}
+	if colour && styles != nil {
+		out.WriteString("\x1b[0m")
+	}
+	return out.String()
+}

@@ -250,34 +250,3 @@ func (a *app) envStatusCommand() *cobra.Command {
 	c.Flags().BoolVarP(&watch, "watch", "w", false, "follow changes until Ctrl-C")
 	return c
 }
-
-func (a *app) envLogsCommand() *cobra.Command {
-	var lines int
-	var follow bool
-	c := &cobra.Command{
-		Use: "logs ENV [HOST]", Short: "Show the last lines of a service's output", Args: shell.Args(1, 2, "ENV [HOST]"),
-		RunE: withEnv(func(c *cobra.Command, name string, host []string) error {
-			if follow {
-				return a.followLogs(c.Context(), name, shell.First(host), cmp.Or(lines, -1))
-			}
-			logs, err := shell.Call3(c.Context(), a.App, (*client.Client).ServiceLogs, name, shell.First(host), cmp.Or(lines, -1)) // the daemon must refuse --lines 0
-			if err != nil {
-				return err
-			}
-			return a.Print(shell.Result{Doc: logs, Draw: func(p *shell.Painter) {
-				for _, h := range logs.Hosts {
-					drawHostLog(p, h)
-				}
-				if len(logs.Hosts) == 0 {
-					p.Line("no host has run it yet")
-				}
-				if logs.Omitted > 0 {
-					p.Line("%d more hosts; name one to read it", logs.Omitted)
-				}
-			}})
-		}),
-	}
-	c.Flags().IntVarP(&lines, "lines", "n", 100, "lines of each host, up to 2000")
-	c.Flags().BoolVarP(&follow, "follow", "f", false, "go on with new lines until Ctrl-C")
-	return c
-}

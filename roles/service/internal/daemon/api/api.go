@@ -33,7 +33,7 @@ type API struct {
 	Runnable bool         // this daemon's configuration has the DeploymentCoordinator
 	ACME     bool         // it has an account too
 	Vault    *vault.Vault // nil: no certificate can be stored
-	ReadLog  func(ctx context.Context, host model.Host, environment string, lines int, after string) model.HostLog
+	ReadLog  func(ctx context.Context, host model.Host, environment string, query *model.LogQuery, lines int, after string) model.HostLog
 	Stream   func(ctx context.Context, host model.Host, environment string, r wire.StreamRequest) (wire.StreamAnswer, error)
 	// Transfer calls use with a connection to the keeper.
 	Transfer func(ctx context.Context, host model.Host, t wire.Transfer, use func(keeper io.ReadWriter) error) error
@@ -70,10 +70,7 @@ func (a API) Routes() []access.Route {
 			access.Query[string]("version", "The release; by default the live one."), access.Query[int]("absent", "So many hosts may be left out."),
 			access.Query[bool]("rollback", "Plan a rollback instead."),
 		}}),
-		get(environment+"/logs", access.JSON(a.logs), access.Doc{Summary: "The last lines of a service's output", Response: access.JSONOf[model.Logs](), Parameters: []access.Parameter{
-			access.Query[string]("host", "Only this host."), access.Query[int]("lines", "So many lines of each host, up to 2000."),
-			access.Query[string]("after", "With host: the lines that follow the answer which had this next."),
-		}}),
+		get(environment+"/logs", access.JSON(a.logs), logsDoc()),
 		get(environment+"/rollouts", access.JSON(a.history), access.Doc{Summary: "List rollouts, newest first", Response: access.JSONOf[model.RolloutList](), Parameters: []access.Parameter{
 			access.Query[int]("limit", "The size of a page, up to 500."), access.Query[string]("after", "The next of an earlier page."),
 		}}),

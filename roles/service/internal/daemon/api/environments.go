@@ -9,8 +9,6 @@ import (
 	"net/http"
 	"slices"
 	"strconv"
-	"sync"
-	"time"
 
 	"github.com/forgeyard/forgeyard/cluster"
 	"github.com/forgeyard/forgeyard/cluster/access"
@@ -19,7 +17,6 @@ import (
 	"github.com/forgeyard/forgeyard/roles/internal/query"
 	"github.com/forgeyard/forgeyard/roles/service/internal/daemon/record"
 	"github.com/forgeyard/forgeyard/roles/service/model"
-	"github.com/forgeyard/forgeyard/roles/store"
 )
 
 // hostStatuses lists the hosts that the environment selects, and those that still run something of it. Their steps
@@ -61,7 +58,7 @@ func (p place) document() model.Environment {
 		doc.Changed = p.Serves() && (live.Revision.Listen != p.Settings.Listen || !maps.Equal(live.Revision.Env, p.Settings.Env) ||
 			live.Revision.Routed != (p.Settings.Listen == "" && p.Settings.Public()) ||
 			!maps.Equal(live.Revision.Count, p.Settings.Count) || !maps.Equal(live.Revision.Limits, p.Settings.Limits) ||
-			!sameLabels(live.Selector, p.Settings.Hosts))
+			live.Revision.RedirectTo != p.Settings.RedirectTo || !sameLabels(live.Selector, p.Settings.Hosts))
 	}
 	if latest != nil && latest != p.Live && latest.Ordinal > p.Since {
 		doc.Latest = new(latest.Document())
@@ -118,7 +115,7 @@ func (a API) set(w http.ResponseWriter, r *http.Request) (int, model.Environment
 	if err := cluster.RequireFeature(a.View().View, fsm.Feature4, "count"); err != nil && len(settings.Count) > 0 {
 		return 0, model.Environment{}, err
 	}
-	if err := cluster.RequireFeature(a.View().View, fsm.Feature5, "limits"); err != nil && len(settings.Limits) > 0 {
+	if err := cluster.RequireFeature(a.View().View, fsm.Feature5, "limits or redirect_to"); err != nil && len(settings.Limits)+len(settings.RedirectTo) > 0 {
 		return 0, model.Environment{}, err
 	}
 	access.Describe(r.Context(), "environment/"+settings.Name, "")
@@ -167,43 +164,4 @@ func number(r *http.Request, name string, usual, most int) (int, error) {
 		return 0, model.ErrInvalid.Because("%s: %.20q is not a number from 0 to %d", name, text, most)
 	}
 	return n, nil
-}
-
-// Bounds of one request for logs.
-const (
-	maxLogHosts = 10
-	logTimeout  = 4 * time.Second
-)
-
-func (a API) logs(_ http.ResponseWriter, r *http.Request) (int, model.Logs, error) {
-	logs, only := model.Logs{Meta: meta("Logs")}, r.URL.Query().Get("host")
-	lines, err := number(r, "lines", 100, 2000)
-	after := store.Text(r.URL.Query().Get("after"), 64)
-	if after != "" && only == "" {
-		err = model.ErrInvalid.Because("after: each host has its own; name the host too")
-	}
-	if err != nil {
-		return 0, logs, err
-	}
-	p, err := a.find(r.Context(), nameOf(r))
-	if err != nil {
-		return 0, logs, err
-	}
-	hosts := slices.DeleteFunc(p.Hosts, func(h model.Host) bool {
-		report, reported := p.Reports[h.Name]
-		return !reported || report.Left || only != "" && h.Name != only
-	})
-	if only != "" && len(hosts) == 0 {
-		return 0, logs, model.ErrNoHost.Because("no host %.80s has run %s", only, p.Name)
-	}
-	logs.Omitted = max(0, len(hosts)-maxLogHosts)
-	logs.Hosts = make([]model.HostLog, len(hosts)-logs.Omitted)
-	ctx, cancel := context.WithTimeout(r.Context(), logTimeout)
-	defer cancel()
-	var asking sync.WaitGroup
-	for i := range logs.Hosts {
-		asking.Go(func() { logs.Hosts[i] = a.ReadLog(ctx, hosts[i], p.Name, lines, after) })
-	}
-	asking.Wait()
-	return http.StatusOK, logs, nil
 }

@@ -165,7 +165,10 @@ func (a API) missingSecrets(ctx context.Context, p place, revision model.Revisio
 
 func changes(from, to model.Revision) []string {
 	list := []string{}
-	for _, field := range [][3]string{{"version", from.Version, to.Version}, {"listen", from.Listen, to.Listen}, {"kind", string(from.Kind()), string(to.Kind())}} {
+	for _, field := range [][3]string{
+		{"version", from.Version, to.Version}, {"listen", from.Listen, to.Listen}, {"kind", string(from.Kind()), string(to.Kind())},
+		{"redirect_to", from.RedirectTo, to.RedirectTo},
+	} {
 		if field[1] != field[2] {
 			list = append(list, fmt.Sprintf("%s: %s becomes %s", field[0], cmp.Or(field[1], "none"), cmp.Or(field[2], "none")))
 		}

@@ -23,6 +23,7 @@ type logQuestion struct {
 	Secrets           []string            `cbor:",omitempty"`
 	After             string              `cbor:",omitempty"`
 	Stream            *wire.StreamRequest `cbor:",omitempty"`
+	Query             *model.LogQuery     `cbor:",omitempty"`
 }
 
 // logReply is a model.HostLog to the daemons of earlier builds.
@@ -33,9 +34,10 @@ type logReply struct {
 
 var errNotConnected = errors.New("the host is not connected")
 
-// Logs returns the last lines of an environment's output on a host, or those after an earlier answer's Next.
-func (g *Gateway) Logs(ctx context.Context, host model.Host, environment string, lines int, after string) model.HostLog {
-	return g.route(ctx, host, logQuestion{Host: host.Name, Environment: environment, Lines: lines, After: after}).HostLog
+// Logs returns the last lines of an environment's output on a host, or those after an earlier answer's Next. With a
+// query it returns a page of that search.
+func (g *Gateway) Logs(ctx context.Context, host model.Host, environment string, query *model.LogQuery, lines int, after string) model.HostLog {
+	return g.route(ctx, host, logQuestion{Host: host.Name, Environment: environment, Query: query, Lines: lines, After: after}).HostLog
 }
 
 // Stream exchanges input or output with a command of `env exec`.
@@ -92,11 +94,14 @@ func (g *Gateway) ask(ctx context.Context, q logQuestion) logReply {
 	l.lastAsk++
 	id := l.lastAsk
 	l.asked[id] = answers
-	l.send(wire.ToHost{Logs: &wire.LogRequest{ID: id, Environment: q.Environment, Lines: q.Lines, Secrets: q.Secrets, After: q.After, Stream: q.Stream}})
+	l.send(wire.ToHost{Logs: &wire.LogRequest{ID: id, Environment: q.Environment, Lines: q.Lines, Secrets: q.Secrets, After: q.After, Stream: q.Stream, Query: q.Query}})
 	g.mu.Unlock()
 	select {
 	case answer := <-answers:
-		log := model.HostLog{Host: q.Host, Text: store.Text(answer.Text, wire.MaxLogBytes), Error: store.Text(answer.Error, maxText), Next: store.Text(answer.Next, 64)}
+		log := model.HostLog{
+			Host: q.Host, Text: store.Text(answer.Text, 2*wire.MaxLogBytes), Error: store.Text(answer.Error, maxText), Next: store.Text(answer.Next, 64),
+			Paged: answer.Paged, More: answer.More, Note: store.Text(answer.Note, maxText),
+		}
 		return logReply{log, answer.Stream}
 	case <-ctx.Done():
 		g.mu.Lock()

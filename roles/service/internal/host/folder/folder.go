@@ -52,6 +52,9 @@ func (f Folder) User() string { return f.path("user.json") }
 // Output is the log of the processes.
 func (f Folder) Output() string { return f.path("output.log") }
 
+// Requests is the log of the proxy's requests.
+func (f Folder) Requests() string { return f.path("requests.log") }
+
 // Domains holds the names, with their certificates and keys.
 func (f Folder) Domains() string { return f.path("domains.json") }
 

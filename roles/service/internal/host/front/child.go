@@ -10,6 +10,7 @@ import (
 	"net"
 	"os"
 	"os/signal"
+	"runtime/debug"
 	"slices"
 	"sync"
 	"syscall"
@@ -51,10 +52,13 @@ type child struct {
 	events   *net.UnixConn
 	servers  map[int64]*proxy.Server
 	draining sync.WaitGroup
+	flushing sync.Mutex
 }
 
 func serve(text string) (err error) {
 	signal.Ignore(syscall.SIGINT, syscall.SIGTERM, syscall.SIGHUP) // the keeper drains the services first
+	// The live heap is a few megabytes, so by default the collector would run many times a second under load.
+	debug.SetGCPercent(400)
 	c := &child{servers: map[int64]*proxy.Server{}}
 	if err := json.Unmarshal([]byte(text), &c.settings); err != nil {
 		return err
@@ -83,6 +87,7 @@ func serve(text string) (err error) {
 	select {
 	case err = <-ended:
 	case <-drained:
+		c.flush() // the last requests of a proxy that an upgrade has retired
 		return nil
 	}
 	select {
@@ -188,9 +193,16 @@ func (c *child) send(e event) {
 
 func (c *child) sendUsage() {
 	for range c.hub.Used() {
-		for _, u := range c.hub.TakeUsage() {
-			c.send(event{Usage: &u})
-		}
+		c.flush()
 		<-time.After(usageEvery)
+	}
+}
+
+// flush sends the counts and the records that wait.
+func (c *child) flush() {
+	c.flushing.Lock()
+	defer c.flushing.Unlock()
+	for _, u := range append(c.hub.TakeUsage(), c.hub.TakeRecords()...) {
+		c.send(event{Usage: &u})
 	}
 }

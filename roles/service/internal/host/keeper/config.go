@@ -25,6 +25,7 @@ type Config struct {
 	Bind    string     // the IP address of public ports whose `listen` names none
 	Ports   wire.Ports // of domains; zero: the usual ones
 	Proxy   *proxy.Hub // nil: one that serves in this process
+	LogSize int64      // in bytes, of each log of each environment; 0: the default
 	Machine Machine
 	Logger  *slog.Logger
 	// Succession replaces the keeper's binary after each value from Replace. Both may be nil.

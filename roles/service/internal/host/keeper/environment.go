@@ -27,15 +27,15 @@ import (
 // awaitOrdersAtBoot is how long a keeper waits for orders before it starts the last finalized revisions.
 const awaitOrdersAtBoot = 5 * time.Second
 
-// environment's fields belong to its loop. Other goroutines use only loop, output, and the Answer of tasks.
+// environment's fields belong to its loop. Other goroutines use only loop, the two logs, and the Answer of tasks.
 type environment struct {
-	name   string
-	folder folder.Folder
-	log    *slog.Logger
-	link   *uplink.Link
-	loop   *eventloop.Loop
-	output *output.Log
-	file   stateFile
+	name             string
+	folder           folder.Folder
+	log              *slog.Logger
+	link             *uplink.Link
+	loop             *eventloop.Loop
+	output, requests *output.Log
+	file             stateFile
 
 	processes *process.Set
 	revisions *revisions.Store
@@ -54,8 +54,10 @@ type environment struct {
 }
 
 func newEnvironment(ctx context.Context, h *host, name string, dir folder.Folder) *environment {
-	loop, log, out, router := eventloop.New(ctx), h.Logger.With("environment", name), output.NewLog(dir.Output()), h.Proxy.Router(name)
-	e := &environment{name: name, folder: dir, log: log, link: h.link, loop: loop, output: out, file: stateFile{folder: dir}}
+	loop, log, router := eventloop.New(ctx), h.Logger.With("environment", name), h.Proxy.Router(name)
+	limits := output.Limits{Keep: h.LogSize, DiskFree: h.Machine.DiskFree}
+	out, requests := output.NewLog(dir.Output(), limits), output.NewLog(dir.Requests(), limits)
+	e := &environment{name: name, folder: dir, log: log, link: h.link, loop: loop, output: out, requests: requests, file: stateFile{folder: dir}}
 	e.secrets = &secrets.Store{Environment: name, Folder: dir, Files: secrets.Files(h.Secrets), Daemon: h.link, Logger: log}
 	runner := &process.Runner{Host: h.Host, Environment: name, Folder: dir, Machine: h.Machine, Secrets: e.secrets, Output: out}
 	e.processes = process.NewSet(process.Config{Loop: loop, Runner: runner, Inherited: h.inherited, Logger: log})
@@ -69,6 +71,7 @@ func newEnvironment(ctx context.Context, h *host, name string, dir folder.Folder
 		environment: name, folder: dir, loop: loop, log: log, output: out, router: router,
 		processes: e.processes, ports: h.ports.NewSet(name, loop, router),
 	}
+	loop.Go(func() { recorder{router, out, requests, runner.Hide}.run(loop.Context()) })
 	return e
 }
 
@@ -100,6 +103,7 @@ func (e *environment) shutDown() {
 	e.domains.Close()
 	e.loop.Wait()
 	e.output.Close()
+	e.requests.Close()
 }
 
 func (e *environment) save() error {
@@ -240,6 +244,7 @@ func (e *environment) prune() {
 	e.secrets.Prune(keepSecrets)
 	if e.revisions.Prune(keepRevisions) && e.Leaving {
 		e.output.Remove()
+		e.requests.Remove()
 	}
 }
 
@@ -249,6 +254,7 @@ func (e *environment) erase() bool {
 		return false
 	}
 	e.output.Remove()
+	e.requests.Remove()
 	var err error
 	for _, path := range []string{e.folder.Revisions(), e.folder.Staging(), e.folder.Secrets(), e.folder.Domains(), e.folder.State()} {
 		err = errors.Join(err, os.RemoveAll(path))

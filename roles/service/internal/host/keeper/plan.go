@@ -101,6 +101,15 @@ func (p plan) workersTarget() *wire.Instance {
 	return p.target()
 }
 
+// route returns how the proxy treats the requests for an instance. With hold they wait briefly for its process.
+func (in intent) route(environment string, i *wire.Instance, hold bool) proxy.Route {
+	rev := i.Revision
+	return proxy.Route{
+		Hold: hold, Static: in.mounts(environment, i), Protocol: rev.Service.Protocol,
+		Version: rev.Version, Settings: rev.Service.Proxy, RedirectTo: rev.RedirectTo,
+	}
+}
+
 // mounts returns the static folders of the instance that serves. A page may come from an earlier revision, or from a
 // candidate that another host serves already, so the files of those revisions are found too.
 func (in intent) mounts(environment string, i *wire.Instance) (mounts []proxy.Mount) {

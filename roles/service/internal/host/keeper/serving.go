@@ -104,12 +104,12 @@ func (s *serving) close() {
 func (s *serving) route(in intent) {
 	switch u, target := s.unit, s.plan(in).target(); {
 	case u == nil && answers(target): // its predecessor is still stopping
-		s.router.Set(nil, true, nil, target.Revision.Service.Protocol)
+		s.router.Set(nil, in.route(s.environment, target, true))
 	case u == nil:
 		s.router.Route(nil)
 	default:
 		backend := u.Status().Backend
-		s.router.Set(backend, backend == nil && isHTTP(&u.Instance), in.mounts(s.environment, &u.Instance), u.Revision.Service.Protocol)
+		s.router.Set(backend, in.route(s.environment, &u.Instance, backend == nil && isHTTP(&u.Instance)))
 	}
 }
 

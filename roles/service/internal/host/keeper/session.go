@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/forgeyard/forgeyard/roles/service/internal/host/local"
+	"github.com/forgeyard/forgeyard/roles/service/internal/host/output"
 	"github.com/forgeyard/forgeyard/roles/service/internal/host/secrets"
 	"github.com/forgeyard/forgeyard/roles/service/internal/host/uplink"
 	"github.com/forgeyard/forgeyard/roles/service/internal/wire"
@@ -18,6 +19,9 @@ import (
 
 // trafficEvery is how often the daemon is sent the counts of requests.
 const trafficEvery = 5 * time.Second
+
+// maxSearches is how many searches of logs run at once, so that readers cannot take the processors from the services.
+const maxSearches = 2
 
 // server answers the link.
 type server struct {
@@ -52,6 +56,7 @@ func (s server) serveSession(ctx context.Context, conn *local.Conn, opening loca
 	defer s.link.Finish(session)
 	work.Go(func() { s.link.Write(session, conn) })
 	work.Go(func() { s.sendTraffic(ctx, session) })
+	searching := make(chan struct{}, maxSearches)
 	for heard := time.Now(); ; heard = time.Now() {
 		m, err := local.Receive[wire.ToHost](conn)
 		if err == nil && opening.Pings && local.Stale(heard) { // the next session brings the present orders
@@ -74,6 +79,14 @@ func (s server) serveSession(ctx context.Context, conn *local.Conn, opening loca
 		}
 		if r := m.Logs; r != nil && r.Stream != nil {
 			work.Go(func() { s.link.Send(session, wire.FromHost{Logs: s.answerStream(ctx, *r)}) })
+		} else if r != nil && r.Query != nil { // a search must hold up neither the orders nor the link's pings
+			work.Go(func() {
+				searching <- struct{}{}
+				defer func() { <-searching }()
+				if ctx.Err() == nil {
+					s.link.Send(session, wire.FromHost{Logs: s.logs(*r)})
+				}
+			})
 		} else if r != nil {
 			s.link.Send(session, wire.FromHost{Logs: s.logs(*r)})
 		}
@@ -116,11 +129,20 @@ func (s server) logs(r wire.LogRequest) *wire.LogAnswer {
 	if e == nil {
 		return &wire.LogAnswer{ID: r.ID, Error: "this host has never run " + r.Environment}
 	}
-	text, next, err := e.output.Read(r.Lines, r.After)
+	var page output.Page
+	var err error
+	switch {
+	case r.Query == nil:
+		page, err = e.output.Read(r.Lines, r.After)
+	case r.Query.Requests:
+		page, err = e.requests.Search(*r.Query, r.Lines, r.After)
+	default:
+		page, err = e.output.Search(*r.Query, r.Lines, r.After)
+	}
 	if err != nil {
 		return &wire.LogAnswer{ID: r.ID, Error: err.Error()}
 	}
-	return &wire.LogAnswer{ID: r.ID, Text: text, Next: next}
+	return &wire.LogAnswer{ID: r.ID, Text: page.Text, Next: page.Next, Paged: r.Query != nil, More: page.More, Note: page.Note}
 }
 
 // sendTraffic passes the counts of requests to the daemon. Without a link they add up.

@@ -7,7 +7,8 @@ import (
 	"fmt"
 	"io"
 	"maps"
-	"strings"
+	"slices"
+	"sync"
 	"time"
 
 	masking "github.com/forgeyard/forgeyard/roles/internal/secrets"
@@ -28,6 +29,9 @@ type Runner struct {
 	Machine           Machine
 	Secrets           Secrets
 	Output            *output.Log
+
+	mu      sync.Mutex
+	maskers []recentMasker // newest first
 }
 
 // Run completes c from its revision and runs it. The output goes, masked, to the environment's log and to last.
@@ -36,6 +40,7 @@ func (r *Runner) Run(ctx context.Context, rev model.Revision, c Command, last *o
 	if err != nil {
 		return err
 	}
+	r.remember(values)
 	env := map[string]string{}
 	for _, part := range []map[string]string{rev.Env, values, c.Env, {
 		"FORGEYARD_ENVIRONMENT": r.Environment, "FORGEYARD_VERSION": rev.Version, "FORGEYARD_REVISION": rev.ID,
@@ -43,7 +48,7 @@ func (r *Runner) Run(ctx context.Context, rev model.Revision, c Command, last *o
 	}} {
 		maps.Copy(env, part)
 	}
-	lines := r.Output.Writer(source(rev, c.Name), last)
+	lines := r.Output.Writer(output.Source(rev.Version, c.Name), last)
 	if c.Purpose != Check { // checks repeat, and would fill the log
 		for _, warning := range masking.Warnings(values) {
 			_, _ = fmt.Fprintf(lines, "== warning: %s\n", warning)
@@ -82,7 +87,27 @@ func (r *Runner) RunToEnd(ctx context.Context, rev model.Revision, purpose Purpo
 	return nil
 }
 
-// source begins a line of output: the version, and the name of the process or the task if it has one.
-func source(rev model.Revision, name string) string {
-	return strings.TrimSpace(rev.Version + " " + name)
+// Hide masks the secrets of the revisions whose processes have started last, in a text that comes from elsewhere.
+func (r *Runner) Hide(text string) string {
+	r.mu.Lock()
+	maskers := r.maskers
+	r.mu.Unlock()
+	for _, m := range maskers {
+		text = m.masker.Hide(text)
+	}
+	return text
+}
+
+type recentMasker struct {
+	values map[string]string
+	masker *masking.Masker
+}
+
+// remember keeps the last few sets of values, because an instance goes on serving while candidates come and go.
+func (r *Runner) remember(values map[string]string) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if len(values) > 0 && !slices.ContainsFunc(r.maskers, func(m recentMasker) bool { return maps.Equal(m.values, values) }) {
+		r.maskers = append([]recentMasker{{values, masking.NewMasker(io.Discard, values)}}, r.maskers[:min(len(r.maskers), 7)]...)
+	}
 }

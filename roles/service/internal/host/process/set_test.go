@@ -58,7 +58,7 @@ type harness struct {
 
 func newHarness(t *testing.T, exit error) harness {
 	m, dir := &timers{exit: exit}, folder.Folder(t.TempDir())
-	runner := &Runner{Folder: dir, Machine: m, Secrets: m, Output: output.NewLog(dir.Output())}
+	runner := &Runner{Folder: dir, Machine: m, Secrets: m, Output: output.NewLog(dir.Output(), output.Limits{})}
 	h := harness{NewSet(Config{Loop: eventloop.New(t.Context()), Runner: runner, Logger: slog.New(slog.DiscardHandler)}), m}
 	t.Cleanup(func() {
 		for u := range h.Units() {

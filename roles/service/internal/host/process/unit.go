@@ -183,7 +183,7 @@ func (u *Unit) ended(ctx context.Context, why error) {
 		return
 	}
 	u.cfg.Logger.Warn("the service failed", "version", u.Revision.Version, "why", why)
-	u.cfg.Runner.Output.Note(source(u.Revision, u.processName()), why.Error())
+	u.cfg.Runner.Output.Note(output.Source(u.Revision.Version, u.processName()), why.Error())
 	select {
 	case <-u.hurry: // it was meant for an earlier backoff
 	default:
@@ -283,7 +283,7 @@ func (u *Unit) runProcess(ctx context.Context) (finished bool) {
 	case <-alive.Done():
 	}
 	if err = cmp.Or(context.Cause(alive), err); errors.Is(err, errExitZero) && rev.Kind() == model.Worker && time.Since(began) >= finishedAfter {
-		r.Output.Note(source(rev, u.processName()), "run: exit status 0; the worker is started again")
+		r.Output.Note(output.Source(rev.Version, u.processName()), "run: exit status 0; the worker is started again")
 		return true
 	}
 	u.ended(ctx, err)

@@ -4,7 +4,6 @@ package proxy
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"io"
 	"log"
@@ -57,6 +56,19 @@ func NewTransport(protocol model.Protocol) *http.Transport {
 	}
 }
 
+// transportFor returns a transport that obeys a route's settings.
+func (r *Router) transportFor(route Route) http.RoundTripper {
+	t := NewTransport(route.Protocol)
+	t.ResponseHeaderTimeout = time.Duration(route.Settings.Timeout)
+	if keep := route.Settings.KeepAlive; keep != nil || route.Protocol == model.ProtocolH2C {
+		t.DisableKeepAlives = keep != nil && !*keep
+		return t
+	}
+	return newReusingTransport(t, func() {
+		r.journal.note(route.Version, "the process closes its connections without saying so; from now on each request gets a new one")
+	})
+}
+
 // NewBackend returns the backend of the process that listens at address.
 func NewBackend(address string, transport http.RoundTripper) *Backend {
 	b := &Backend{address: address, transport: transport, idle: make(chan struct{}, 1)}
@@ -65,17 +77,17 @@ func NewBackend(address string, transport http.RoundTripper) *Backend {
 		Transport:    counting{b},
 		BufferPool:   buffers{},
 		ErrorLog:     log.New(io.Discard, "", 0), // clients that go away
-		ErrorHandler: func(w http.ResponseWriter, _ *http.Request, err error) { w.(*attempt).fail(err) },
+		ErrorHandler: func(w http.ResponseWriter, _ *http.Request, err error) { w.(*answer).fail(err) },
 	}
 	return b
 }
 
 // serve forwards a request that is counted in open. After an error nothing has been written to w.
-func (b *Backend) serve(w http.ResponseWriter, req *http.Request) error {
+func (b *Backend) serve(w *answer, req *http.Request) error {
 	defer b.leave()
-	a := &attempt{ResponseWriter: w}
-	b.proxy.ServeHTTP(a, req)
-	return a.err
+	w.err = nil
+	b.proxy.ServeHTTP(w, req)
+	return w.err
 }
 
 func (b *Backend) leave() {
@@ -103,23 +115,6 @@ func (b *Backend) Drain(ctx context.Context) {
 		}
 	}
 	(&http.Client{Transport: b.transport}).CloseIdleConnections()
-}
-
-// attempt carries the error of one forwarding back to the router.
-type attempt struct {
-	http.ResponseWriter
-	err error
-}
-
-// Unwrap lets httputil flush and hijack.
-func (a *attempt) Unwrap() http.ResponseWriter { return a.ResponseWriter }
-
-func (a *attempt) fail(err error) {
-	if errors.As(err, new(unanswered)) {
-		a.err = err
-		return
-	}
-	a.WriteHeader(http.StatusBadGateway)
 }
 
 // unanswered is an error before the response's header.

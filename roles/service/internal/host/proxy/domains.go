@@ -97,20 +97,24 @@ func (h *Hub) serveDomain(w http.ResponseWriter, req *http.Request) {
 		}
 	}
 	token, challenged := strings.CutPrefix(req.URL.Path, challengePath)
-	switch {
+	secure := req.TLS != nil || h.trust.Covers(req) && strings.EqualFold(req.Header.Get("X-Forwarded-Proto"), "https")
+	switch main := (*all)[s.router.route.Load().RedirectTo]; {
 	case challenged && s.Thumbprint != "" && challengeToken.MatchString(token):
 		w.Header().Set("Content-Type", "text/plain")
 		w.Header().Set("X-Content-Type-Options", "nosniff")
 		_, _ = io.WriteString(w, token+"."+s.Thumbprint) // the authority reports a broken connection
 	case challenged && s.Thumbprint != "":
 		http.NotFound(w, req)
-	case req.TLS != nil, s.TLS == model.TLSNone, h.trust.Covers(req) && strings.EqualFold(req.Header.Get("X-Forwarded-Proto"), "https"):
+	case main != nil && main != s && main.router == s.router && (main.certificate != nil || main.TLS == model.TLSNone):
+		redirect(w, req, main.Name, secure || main.TLS != model.TLSNone)
+	case secure, s.TLS == model.TLSNone:
 		s.router.ServeHTTP(w, req)
 	case s.certificate == nil:
 		w.Header().Set("Retry-After", "10")
 		http.Error(w, "this name has no certificate yet", http.StatusServiceUnavailable)
 	default:
-		redirect(w, req)
+		name, _, _ := strings.Cut(req.Host, ":")
+		redirect(w, req, name, true)
 	}
 }
 
@@ -118,15 +122,22 @@ func (h *Hub) serveDomain(w http.ResponseWriter, req *http.Request) {
 type httpsPort struct{}
 
 // redirect names a port only if the request did. Otherwise something in front maps the usual ports to this host's.
-func redirect(w http.ResponseWriter, req *http.Request) {
-	host, port, _ := strings.Cut(req.Host, ":")
-	if moved, _ := req.Context().Value(httpsPort{}).(string); port != "" && port != "80" && moved != "" {
-		host = net.JoinHostPort(host, moved)
+func redirect(w http.ResponseWriter, req *http.Request, host string, secure bool) {
+	_, port, _ := strings.Cut(req.Host, ":")
+	scheme := "http://"
+	if secure {
+		scheme = "https://"
+	}
+	if moved, _ := req.Context().Value(httpsPort{}).(string); secure && req.TLS == nil && port != "" && port != "80" {
+		port = moved
+	}
+	if port != "" && port != "80" {
+		host = net.JoinHostPort(host, port)
 	}
 	status := http.StatusPermanentRedirect // keeps the method and the body
 	if req.Method == http.MethodGet || req.Method == http.MethodHead {
 		status = http.StatusMovedPermanently
 	}
-	w.Header().Set("Location", "https://"+host+"/"+strings.TrimPrefix(req.URL.RequestURI(), "/"))
+	w.Header().Set("Location", scheme+host+"/"+strings.TrimPrefix(req.URL.RequestURI(), "/"))
 	w.WriteHeader(status)
 }

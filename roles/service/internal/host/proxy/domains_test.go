@@ -39,10 +39,10 @@ func twoSites(t *testing.T) *Hub {
 	h := NewHub(Trust{}, nil)
 	h.Apply(Table{
 		"shop/production": {
-			Static:  []Mount{{Prefix: "/assets/", Folder: "assets", Revisions: []string{"shop/2", "shop/1"}}, {Prefix: "/", Folder: "public", Revisions: []string{"shop/2"}}},
+			Route:   Route{Static: []Mount{{Prefix: "/assets/", Folder: "assets", Revisions: []string{"shop/2", "shop/1"}}, {Prefix: "/", Folder: "public", Revisions: []string{"shop/2"}}}},
 			Domains: []wire.Domain{{Name: "shop.test", TLS: model.TLSAuto, Thumbprint: "print"}, {Name: "www.shop.test", TLS: model.TLSAuto}},
 		},
-		"blog/production": {Static: []Mount{{Prefix: "/", Folder: ".", Revisions: []string{"blog/1"}}}, Domains: []wire.Domain{{Name: "*.shop.test", TLS: model.TLSNone}}},
+		"blog/production": {Route: Route{Static: []Mount{{Prefix: "/", Folder: ".", Revisions: []string{"blog/1"}}}}, Domains: []wire.Domain{{Name: "*.shop.test", TLS: model.TLSNone}}},
 	}, Files{root})
 	return h
 }

@@ -3,11 +3,14 @@
 package proxy
 
 import (
+	"bufio"
+	"errors"
 	"fmt"
 	"io"
 	"net"
 	"net/http"
 	"net/http/httputil"
+	"strconv"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -77,11 +80,17 @@ type answer struct {
 	own    bool // the proxy answers itself, from a file
 	router *Router
 	began  time.Time
+	route  *route // by which it is served
+	err    error  // of the last forwarding, if that has written nothing
+
+	status  int
+	written int64
+	length  int64 // the Content-Length; -1: none
 }
 
 // beginExchange returns the writer and the request to forward with.
 func beginExchange(w http.ResponseWriter, req *http.Request, r *Router) (*answer, *http.Request) {
-	a := &answer{ResponseWriter: w, http1: req.ProtoMajor == 1, router: r, began: time.Now()}
+	a := &answer{ResponseWriter: w, http1: req.ProtoMajor == 1, router: r, began: time.Now(), route: r.route.Load(), status: statusClientGone}
 	if req.ContentLength != 0 {
 		// Without this the server closes the body at the answer's first byte, and the transport then cuts the answer.
 		_ = http.NewResponseController(w).EnableFullDuplex() // HTTP/2 always is
@@ -92,12 +101,34 @@ func beginExchange(w http.ResponseWriter, req *http.Request, r *Router) (*answer
 	return a, req
 }
 
-// Unwrap lets httputil flush and hijack.
+// Unwrap lets httputil flush.
 func (a *answer) Unwrap() http.ResponseWriter { return a.ResponseWriter }
+
+// Hijack is how httputil passes an upgrade on.
+func (a *answer) Hijack() (net.Conn, *bufio.ReadWriter, error) {
+	a.status = http.StatusSwitchingProtocols
+	return http.NewResponseController(a.ResponseWriter).Hijack()
+}
+
+// fail carries an error of forwarding back to the router.
+func (a *answer) fail(err error) {
+	if errors.As(err, new(unanswered)) {
+		a.err = err
+		return
+	}
+	a.router.journal.note(a.route.Version, "502 for an upgrade of the protocol: "+err.Error())
+	a.WriteHeader(http.StatusBadGateway)
+}
 
 func (a *answer) WriteHeader(status int) {
 	if h := a.Header(); status >= http.StatusOK {
 		a.router.count(status, time.Since(a.began))
+		a.status, a.length = status, -1
+		if status == http.StatusNoContent { // frameworks send a length with it, which is an error in HTTP/2
+			delete(h, "Content-Length")
+		} else if length := h["Content-Length"]; len(length) == 1 {
+			a.length, _ = strconv.ParseInt(length[0], 10, 64) // the transport has checked it
+		}
 		for _, guessed := range []string{"Content-Type", "Date"} {
 			if _, sent := h[guessed]; !sent && !a.own {
 				h[guessed] = nil // the server adds neither then
@@ -111,10 +142,11 @@ func (a *answer) WriteHeader(status int) {
 	a.ResponseWriter.WriteHeader(status)
 }
 
-// Write sends at once, because a slow answer may have a Content-Length too.
+// Write sends at once, because a slow answer may have a Content-Length too. The last bytes of such an answer are left to
+// the handler's end, which follows at once and saves HTTP/2 a frame.
 func (a *answer) Write(p []byte) (int, error) {
 	n, err := a.ResponseWriter.Write(p)
-	if err == nil && !a.own {
+	if a.written += int64(n); err == nil && !a.own && a.written != a.length {
 		err = http.NewResponseController(a.ResponseWriter).Flush()
 	}
 	return n, err

@@ -11,7 +11,6 @@ import (
 	"sync/atomic"
 
 	"github.com/forgeyard/forgeyard/roles/service/internal/wire"
-	"github.com/forgeyard/forgeyard/roles/service/model"
 )
 
 // Mirror carries a hub's routes to the processes that serve them. Each method returns once they have answered.
@@ -106,11 +105,9 @@ type Table map[string]Entry
 
 // Entry is one environment's part of a Table.
 type Entry struct {
-	Backend  string         `json:"backend,omitempty"` // its address
-	Hold     bool           `json:"hold,omitempty"`
-	Static   []Mount        `json:"static,omitempty"`
-	Domains  []wire.Domain  `json:"domains,omitempty"`
-	Protocol model.Protocol `json:"protocol,omitempty"`
+	Route
+	Backend string        `json:"backend,omitempty"` // its address
+	Domains []wire.Domain `json:"domains,omitempty"`
 }
 
 // Table returns the present routes.
@@ -120,7 +117,7 @@ func (h *Hub) Table() Table {
 	t := Table{}
 	for name, r := range h.routers {
 		now := r.route.Load()
-		e := Entry{Hold: now.hold, Static: now.static, Domains: h.domains[name], Protocol: now.protocol}
+		e := Entry{Route: now.Route, Domains: h.domains[name]}
 		if now.backend != nil {
 			e.Backend = now.backend.address
 		}
@@ -140,10 +137,10 @@ func (h *Hub) Apply(t Table, files Files) {
 		if e.Backend == "" {
 			next = nil
 		} else if old == nil || old.address != e.Backend {
-			next = NewBackend(e.Backend, NewTransport(e.Protocol))
+			next = NewBackend(e.Backend, r.transportFor(e.Route))
 		}
 		r.files.Store(&files)
-		r.Set(next, e.Hold, e.Static, e.Protocol)
+		r.Set(next, e.Route)
 		h.setDomains(name, e.Domains)
 		if old != nil && old != next {
 			h.draining[old] = true
@@ -181,9 +178,21 @@ type Usage struct {
 	Backend     string       `json:"backend,omitempty"` // the address to which the next two belong
 	Answered    int64        `json:"answered,omitempty"`
 	Failed      int64        `json:"failed,omitempty"`
+	Record      Record       `json:"record,omitzero"` // only in what TakeRecords returns
 }
 
-// Used has a value when TakeUsage may have something to return.
+// markUsed wakes the reader of Used. The hub may be nil.
+func (h *Hub) markUsed() {
+	if h == nil {
+		return
+	}
+	select {
+	case h.used <- struct{}{}:
+	default:
+	}
+}
+
+// Used has a value when TakeUsage or TakeRecords may have something to return.
 func (h *Hub) Used() <-chan struct{} { return h.used }
 
 // TakeUsage returns the counts of the environments that had requests, and resets them.
@@ -203,6 +212,19 @@ func (h *Hub) TakeUsage() (list []Usage) {
 	return list
 }
 
+// TakeRecords returns what the routers have recorded, for the keeper's hub.
+func (h *Hub) TakeRecords() (list []Usage) {
+	h.mu.Lock()
+	routers := maps.Clone(h.routers)
+	h.mu.Unlock()
+	for name, r := range routers {
+		for _, record := range r.TakeRecords() {
+			list = append(list, Usage{Environment: name, Record: record})
+		}
+	}
+	return list
+}
+
 // AddUsage takes over what a copy has counted.
 func (h *Hub) AddUsage(u Usage) {
 	h.mu.Lock()
@@ -210,6 +232,9 @@ func (h *Hub) AddUsage(u Usage) {
 	h.mu.Unlock()
 	if r == nil {
 		return
+	}
+	if len(u.Record.Requests)+len(u.Record.Notes) > 0 {
+		r.journal.add(u.Record)
 	}
 	r.meter.add(u.Traffic)
 	if b := r.route.Load().backend; b != nil && b.address == u.Backend {

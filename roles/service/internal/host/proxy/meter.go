@@ -39,10 +39,5 @@ func (r *Router) count(status int, took time.Duration) {
 		t.Within[i] = 1
 	}
 	r.meter.add(t)
-	if r.hub != nil {
-		select {
-		case r.hub.used <- struct{}{}:
-		default:
-		}
-	}
+	r.hub.markUsed()
 }

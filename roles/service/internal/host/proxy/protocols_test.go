@@ -24,7 +24,7 @@ func servePort(t *testing.T) (address string, route func(backend string, protoco
 	server := hub.Serve(l, "shop/db", 0)
 	t.Cleanup(func() { server.Close(); server.Drain(context.Background(), 0) })
 	return l.Addr().String(), func(backend string, protocol model.Protocol) {
-		hub.Apply(Table{"shop/db": {Backend: backend, Protocol: protocol}}, Files{})
+		hub.Apply(Table{"shop/db": {Backend: backend, Route: Route{Protocol: protocol}}}, Files{})
 	}
 }
 

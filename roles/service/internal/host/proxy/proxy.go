@@ -5,10 +5,8 @@
 package proxy
 
 import (
-	"errors"
-	"net"
 	"net/http"
-	"slices"
+	"reflect"
 	"sync/atomic"
 	"time"
 
@@ -20,45 +18,50 @@ const holdLimit = 2 * time.Second
 
 // Router is the handler of a public port. One goroutine changes its route.
 type Router struct {
-	trust Trust
-	hub   *Hub // nil for a router by itself
-	route atomic.Pointer[route]
-	files atomic.Pointer[Files] // nil in the keeper's own hub
-	meter meter
+	trust   Trust
+	hub     *Hub // nil for a router by itself
+	route   atomic.Pointer[route]
+	files   atomic.Pointer[Files] // nil in the keeper's own hub
+	meter   meter
+	journal journal
+}
+
+// Route is how requests are treated, apart from the process that gets them.
+type Route struct {
+	Hold       bool           `json:"hold,omitempty"`   // requests wait briefly for the next route
+	Static     []Mount        `json:"static,omitempty"` // their files answer before any process is asked
+	Protocol   model.Protocol `json:"protocol,omitempty"`
+	Version    string         `json:"version,omitempty"` // "": nothing is served, and nothing is recorded
+	Settings   model.Proxy    `json:"settings,omitzero"`
+	RedirectTo string         `json:"redirect_to,omitempty"`
 }
 
 type route struct {
+	Route
 	backend  *Backend
-	hold     bool
-	static   []Mount
-	protocol model.Protocol
 	replaced chan struct{}
 }
 
 // NewRouter returns a router that answers 503.
 func NewRouter(trust Trust) *Router {
-	r := &Router{trust: trust}
+	r := &Router{trust: trust, journal: journal{ready: make(chan struct{}, 1)}}
 	r.route.Store(&route{replaced: make(chan struct{})})
 	return r
 }
 
 // Route sends new requests to b. With nil they are answered with 503.
-func (r *Router) Route(b *Backend) { r.Set(b, false, nil, "") }
+func (r *Router) Route(b *Backend) { r.Set(b, Route{}) }
 
-// Hold makes new requests wait briefly for the next Route.
-func (r *Router) Hold() { r.Set(nil, true, nil, "") }
-
-// Set is Route or Hold. In the same step it replaces the folders whose files answer before any process is asked, and the
-// protocol of new connections.
-func (r *Router) Set(b *Backend, hold bool, static []Mount, protocol model.Protocol) {
+// Set replaces the process and the route in one step. b may be nil.
+func (r *Router) Set(b *Backend, next Route) {
 	old := r.route.Load()
-	if old.backend == b && old.hold == hold && old.protocol == protocol && slices.EqualFunc(old.static, static, sameMount) {
+	if old.backend == b && reflect.DeepEqual(old.Route, next) {
 		return
 	}
 	if b != nil {
 		b.hub.Store(r.hub)
 	}
-	r.route.Store(&route{backend: b, hold: hold, static: static, protocol: protocol, replaced: make(chan struct{})})
+	r.route.Store(&route{Route: next, backend: b, replaced: make(chan struct{})})
 	close(old.replaced)
 	r.hub.publish()
 }
@@ -66,19 +69,25 @@ func (r *Router) Set(b *Backend, hold bool, static []Mount, protocol model.Proto
 func (r *Router) ServeHTTP(raw http.ResponseWriter, req *http.Request) {
 	r.trust.dropForged(req)
 	w, req := beginExchange(raw, req, r)
+	if w.route.Version != "" && w.route.Settings.LogsRequests() {
+		defer r.record(w, req, identify(req)) // also when the answer breaks off, which net/http does with a panic
+	}
 	var limit <-chan time.Time
 	for repeated := false; ; {
-		now, status := r.route.Load(), http.StatusServiceUnavailable
-		again := now.hold
-		if files := r.files.Load(); files != nil && now.static != nil {
-			if w.own = true; serveStatic(w, req, *files, now.static) {
+		now := r.route.Load()
+		w.route = now
+		if files := r.files.Load(); files != nil && now.Static != nil {
+			if w.own = true; serveStatic(w, req, *files, now.Route) {
 				return
 			}
 			w.own = false
 		}
-		if now.static != nil && now.backend == nil && !now.hold {
-			status = http.StatusNotFound // a site without a process
+		if now.Static != nil && now.backend == nil && !now.Hold { // a site without a process
+			http.Error(w, http.StatusText(http.StatusNotFound), http.StatusNotFound)
+			return
 		}
+		var err error
+		again := now.Hold
 		if b := now.backend; b != nil {
 			// Count first and look again, or a drain could miss a request that has already chosen this backend.
 			b.open.Add(1)
@@ -86,12 +95,10 @@ func (r *Router) ServeHTTP(raw http.ResponseWriter, req *http.Request) {
 				b.leave()
 				continue
 			}
-			err := b.serve(w, req)
-			if err == nil {
+			if err = b.serve(w, req); err == nil {
 				return
 			}
-			status, again = http.StatusBadGateway, neverSent(err)
-			if !again && !repeated && isSafe(req) {
+			if again = neverSent(err); !again && !repeated && isSafe(req) && !timedOut(err) {
 				again, repeated = true, true // only once: this request may be what kills the process
 			}
 		}
@@ -106,14 +113,9 @@ func (r *Router) ServeHTTP(raw http.ResponseWriter, req *http.Request) {
 			case <-req.Context().Done():
 			}
 		}
-		http.Error(w, http.StatusText(status), status)
+		r.fail(w, req, err)
 		return
 	}
-}
-
-func neverSent(err error) bool {
-	var op *net.OpError
-	return errors.As(err, &op) && op.Op == "dial"
 }
 
 // isSafe reports whether a request may reach the service twice.

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
+	"mime"
 	"net/http"
 	"net/url"
 	"os"
@@ -25,10 +26,6 @@ type Mount struct {
 	// Revisions are folders below Files, in the order in which they are searched.
 	Revisions []string `json:"revisions"`
 	Mutable   bool     `json:"mutable,omitempty"` // the service may write to it
-}
-
-func sameMount(a, b Mount) bool {
-	return a.Prefix == b.Prefix && a.Folder == b.Folder && a.Mutable == b.Mutable && slices.Equal(a.Revisions, b.Revisions)
 }
 
 // Files is the folder that holds all revisions.
@@ -65,11 +62,11 @@ func (m Mount) open(files Files, revision, name string) (*os.File, fs.FileInfo, 
 }
 
 // serveStatic reports whether a file has answered the request. The longest prefix comes first among the mounts.
-func serveStatic(w http.ResponseWriter, req *http.Request, files Files, mounts []Mount) bool {
+func serveStatic(w http.ResponseWriter, req *http.Request, files Files, route Route) bool {
 	if req.Method != http.MethodGet && req.Method != http.MethodHead {
 		return false
 	}
-	for _, m := range mounts {
+	for _, m := range route.Static {
 		name, below := strings.CutPrefix(req.URL.Path, m.Prefix)
 		index := name == "" || strings.HasSuffix(name, "/")
 		if index {
@@ -91,8 +88,21 @@ func serveStatic(w http.ResponseWriter, req *http.Request, files Files, mounts [
 			http.Redirect(w, req, to.String(), http.StatusMovedPermanently)
 			return true
 		}
+		if route.Settings.SinglePage && asksForPage(req) {
+			if f, info, err := m.open(files, m.Revisions[0], "index.html"); err == nil {
+				defer f.Close()
+				w.Header().Set("Vary", "Accept")
+				m.send(w, req, m.Revisions[0], f, info)
+				return true
+			}
+		}
 	}
 	return false
+}
+
+// asksForPage reports whether a browser navigates to a route of an application, and does not ask for a file that is missing.
+func asksForPage(req *http.Request) bool {
+	return strings.Contains(req.Header.Get("Accept"), "text/html") && mime.TypeByExtension(path.Ext(req.URL.Path)) == ""
 }
 
 // send gives no Last-Modified: a file's time differs between hosts, and goes backwards in a rollback.

@@ -27,7 +27,7 @@ type sortingListener struct {
 func (l sortingListener) Accept() (net.Conn, error) {
 	for {
 		conn, err := l.Listener.Accept()
-		if err != nil || l.router.route.Load().protocol != model.ProtocolTCP {
+		if err != nil || l.router.route.Load().Protocol != model.ProtocolTCP {
 			return conn, err
 		}
 		l.open.Add(1)
@@ -49,7 +49,7 @@ func (r *Router) serveTCP(client net.Conn) {
 				r.join(client, service, b)
 				return
 			}
-		} else if !now.hold {
+		} else if !now.Hold {
 			return
 		}
 		select {

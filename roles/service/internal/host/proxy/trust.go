@@ -43,7 +43,11 @@ func ParseTrust(list string) (Trust, error) {
 // Covers reports whether the request comes from a trusted balancer.
 func (t Trust) Covers(req *http.Request) bool {
 	peer, _ := netip.ParseAddrPort(req.RemoteAddr) // an address that is none is not trusted
-	ip := peer.Addr().Unmap().WithZone("")
+	return t.covers(peer.Addr())
+}
+
+func (t Trust) covers(ip netip.Addr) bool {
+	ip = ip.Unmap().WithZone("")
 	return !t.notPrivate && (ip.IsPrivate() || ip.IsLoopback()) || slices.ContainsFunc(t.ranges, func(p netip.Prefix) bool { return p.Contains(ip) })
 }
 
@@ -53,6 +57,9 @@ func (t Trust) dropForged(req *http.Request) {
 	// A TCP balancer has a private address too, and cannot write into a TLS connection that ends here.
 	trustRest := trustAddress && (req.TLS == nil || t.explicit)
 	for name := range req.Header {
+		if !strings.HasPrefix(name, "X") && !strings.HasPrefix(name, "F") { // net/http has made the first letter a capital
+			continue
+		}
 		// CGI, WSGI and Rack read an underscore as a hyphen. No balancer writes one, and most pass it on.
 		spelled := strings.ReplaceAll(name, "_", "-")
 		var trusted bool

@@ -1,0 +1,234 @@
+// forgeyard env logs: searching and following the logs of all hosts, merged by time.
+
+package servicecmd
+
+import (
+	"bufio"
+	"cmp"
+	"context"
+	"encoding/json"
+	"fmt"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"github.com/forgeyard/forgeyard/cluster/config/userinput"
+	"github.com/forgeyard/forgeyard/cmd/forgeyard/cli/internal/render"
+	"github.com/forgeyard/forgeyard/cmd/forgeyard/cli/internal/shell"
+	"github.com/forgeyard/forgeyard/roles/client"
+	"github.com/forgeyard/forgeyard/roles/service/model"
+	"github.com/forgeyard/forgeyard/transport/backoff"
+)
+
+const (
+	followEvery = 500 * time.Millisecond
+	// hostsEvery is how often a follower looks for hosts that have joined.
+	hostsEvery = 3 * time.Second
+)
+
+func (a *app) envLogsCommand() *cobra.Command {
+	var search client.LogSearch
+	var since, until string
+	var follow bool
+	c := &cobra.Command{
+		Use: "logs ENV [HOST]", Short: "Show, search or follow a service's output or its requests", Args: shell.Args(1, 2, "ENV [HOST]"),
+		Long: "Each host searches its own log, and the lines are merged by time. With a filter or --requests, -o json prints one object for each line.",
+		Example: "  forgeyard env logs -f shop/production\n" +
+			"  forgeyard env logs shop/production --since 2h --grep '(?i)timeout' --process worker\n" +
+			"  forgeyard env logs shop/production --requests --grep '\"status\":5' -o json",
+		RunE: withEnv(func(c *cobra.Command, name string, host []string) (err error) {
+			search.Environment, search.Host = name, shell.First(host)
+			var badSince, badUntil error
+			search.Query.Since, badSince = parseMoment("--since", since, time.Now())
+			search.Query.Until, badUntil = parseMoment("--until", until, time.Now())
+			switch counted := c.Flags().Changed("lines"); {
+			case cmp.Or(badSince, badUntil) != nil:
+				return cmp.Or(badSince, badUntil)
+			case search.Lines < 1:
+				return shell.Usagef("for all lines of a time, use --since", "--lines is at least 1")
+			case follow && until != "":
+				return shell.Usagef("leave one of them out", "--follow shows new lines, and --until ends before them")
+			case since != "" && !counted:
+				search.Lines = 0
+			}
+			return a.showLogs(c.Context(), search, follow, !c.Flags().Changed("lines"))
+		}),
+	}
+	f := c.Flags()
+	f.IntVarP(&search.Lines, "lines", "n", 100, "the last so many lines of each host; with --since, all by default")
+	f.BoolVarP(&follow, "follow", "f", false, "go on with new lines until Ctrl-C")
+	f.StringVar(&since, "since", "", "only lines from this `time` on: 2h for two hours ago, 2026-03-01, or \"2026-03-01 14:00\" in local time")
+	f.StringVar(&until, "until", "", "only lines up to this `time`")
+	f.StringVar(&search.Query.Grep, "grep", "", "only lines whose text matches this regular `expression`")
+	f.StringVar(&search.Query.Process, "process", "", "only the lines of this process or task: a `name` such as web, worker, worker.2 or proxy")
+	f.BoolVar(&search.Query.Requests, "requests", false, "read the proxy's request log, and not the output")
+	return c
+}
+
+// parseMoment reads a time, or a duration before now. It returns the zero time for "".
+func parseMoment(flag, text string, now time.Time) (time.Time, error) {
+	if text == "" {
+		return time.Time{}, nil
+	}
+	if ago, err := userinput.Duration(strings.TrimSuffix(text, " ago")); err == nil && ago >= 0 {
+		return now.Add(-ago), nil
+	}
+	for _, layout := range []string{time.RFC3339, "2006-01-02T15:04:05", "2006-01-02T15:04", time.DateOnly} {
+		if at, err := time.ParseInLocation(layout, strings.Replace(text, " ", "T", 1), now.Location()); err == nil {
+			return at, nil
+		}
+	}
+	return time.Time{}, shell.Usagef(`write it like 90m, 2d, 2026-03-01 or "2026-03-01 14:00"`, "%s: %.40q is neither a duration nor a time", flag, text)
+}
+
+// logPrinter writes the lines of all hosts. It is safe for concurrent use.
+type logPrinter struct {
+	*app
+	mu     sync.Mutex
+	out    *bufio.Writer
+	colour bool
+}
+
+// line keeps tabs, and colours on a terminal. Every other control character is replaced.
+func (p *logPrinter) line(l model.LogLine) error {
+	if p.Structured() {
+		return json.NewEncoder(p.out).Encode(l)
+	}
+	_, err := fmt.Fprintf(p.out, "%s | %s\n", shell.Clean(l.Host), render.CleanLog(l.String(), p.colour))
+	return err
+}
+
+// trouble says why a host's lines are missing or incomplete.
+func (p *logPrinter) trouble(h model.HostLog) {
+	_ = p.out.Flush() // the next line reports an error
+	if h.Error != "" {
+		p.Note("%s: no output: %s", h.Host, h.Error)
+	}
+	if h.Note != "" {
+		p.Note("%s: %s", h.Host, h.Note)
+	}
+}
+
+// showLogs prints the search's lines, and with follow the later ones. byDefault says that nobody has chosen their number.
+func (a *app) showLogs(ctx context.Context, search client.LogSearch, follow, byDefault bool) error {
+	api, err := a.Client(ctx)
+	if err != nil {
+		return err
+	}
+	p := &logPrinter{app: a, out: bufio.NewWriter(a.IO.Out), colour: a.Painter().Colour}
+	readers, err := api.LogReaders(ctx, search)
+	if err != nil {
+		return err
+	}
+	filtered := search.Query != model.LogQuery{}
+	switch wholeHosts := a.Structured() && !filtered; { // the documents that programs of earlier releases read
+	case wholeHosts && follow:
+		return p.follow(ctx, api, search, readers, func(h model.HostLog) error { return json.NewEncoder(p.out).Encode(plainHostLog(h)) })
+	case wholeHosts:
+		return a.printHostLogs(ctx, readers)
+	}
+	counts := map[string]int{}
+	err = client.MergeLogs(ctx, readers, p.trouble, func(l model.LogLine) error { counts[l.Host]++; return p.line(l) })
+	switch err = cmp.Or(err, p.out.Flush()); {
+	case err != nil:
+		return err
+	case follow:
+		return p.follow(ctx, api, search, readers, p.page)
+	case len(readers) == 0:
+		a.Note("no host has run %s yet", search.Environment)
+	}
+	for _, r := range readers {
+		if filtered && byDefault && search.Lines > 0 && counts[r.Host] == search.Lines {
+			a.Note("%s: these are its last %d matching lines; for more, use --lines or --since", r.Host, search.Lines)
+		}
+	}
+	return nil
+}
+
+func (p *logPrinter) page(h model.HostLog) error {
+	p.trouble(h)
+	for _, l := range h.Lines() {
+		if err := p.line(l); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// plainHostLog returns a page in the form of an answer without pages.
+func plainHostLog(h model.HostLog) model.HostLog {
+	var text strings.Builder
+	for _, l := range h.Lines() {
+		text.WriteString(l.String() + "\n")
+	}
+	return model.HostLog{Host: h.Host, Text: text.String(), Error: h.Error, Next: h.Next, Note: h.Note}
+}
+
+func (a *app) printHostLogs(ctx context.Context, readers []*client.LogReader) error {
+	logs := model.Logs{Meta: model.Meta{APIVersion: "forgeyard.dev/v1", Kind: "Logs"}, Hosts: []model.HostLog{}}
+	for _, r := range readers {
+		var all model.HostLog
+		for more := true; more; {
+			page, err := r.Next(ctx)
+			if err != nil {
+				return err
+			}
+			page.Text, page.Note = all.Text+page.Text, cmp.Or(page.Note, all.Note)
+			all, more = page, page.More
+		}
+		logs.Hosts = append(logs.Hosts, plainHostLog(all))
+	}
+	return a.Print(shell.Result{Doc: logs})
+}
+
+// follow shows the readers' pages, and those of hosts that join, until ctx ends or show fails.
+func (p *logPrinter) follow(ctx context.Context, api *client.Client, search client.LogSearch, readers []*client.LogReader, show func(model.HostLog) error) error {
+	var following sync.WaitGroup
+	defer following.Wait()
+	ctx, stop := context.WithCancel(ctx)
+	defer stop()
+	var followed []string
+	err := retry(ctx, func() (_ bool, err error) {
+		for _, r := range readers {
+			if slices.Contains(followed, r.Host) {
+				continue
+			}
+			followed = append(followed, r.Host)
+			following.Go(func() {
+				defer stop()
+				followHost(ctx, r, func(h model.HostLog) error {
+					p.mu.Lock()
+					defer p.mu.Unlock()
+					return cmp.Or(show(h), p.out.Flush())
+				})
+			})
+		}
+		if err = backoff.Sleep(ctx, hostsEvery); err == nil {
+			readers, err = api.LogReaders(ctx, search)
+		}
+		return false, err
+	})
+	if ctx.Err() != nil {
+		return nil
+	}
+	return err
+}
+
+// followHost shows a host's trouble once, and goes on where it was when the host is back. It ends when show fails.
+func followHost(ctx context.Context, r *client.LogReader, show func(model.HostLog) error) {
+	for trouble := r.Trouble(); ctx.Err() == nil; {
+		h, err := r.Next(ctx)
+		if err == nil { // otherwise the fleet is away
+			if (h.Text != "" || h.Note != "" || h.Error != "" && h.Error != trouble) && show(h) != nil {
+				return
+			}
+			trouble = h.Error
+		}
+		if !h.More && len(h.Text) < 32<<10 {
+			_ = backoff.Sleep(ctx, followEvery) // the loop's condition sees the end
+		}
+	}
+}

@@ -1,0 +1,134 @@
+// Reading the logs of a service's hosts page by page, and merging them by time.
+
+package client
+
+import (
+	"context"
+	"errors"
+	"sync"
+
+	service "github.com/forgeyard/forgeyard/roles/service/model"
+)
+
+// LogSearch selects lines of an environment's logs.
+type LogSearch struct {
+	Environment string
+	Host        string // "": all
+	Query       service.LogQuery
+	Lines       int // the last so many of each host; 0: all
+}
+
+// LogReader reads the pages of one host. Once a page has no More, the next ones have the lines that are written later.
+type LogReader struct {
+	Host string
+
+	client  *Client
+	search  LogSearch
+	after   string
+	begun   bool
+	trouble string
+}
+
+// LogReaders returns a reader for each host that has run the environment.
+func (c *Client) LogReaders(ctx context.Context, s LogSearch) (readers []*LogReader, err error) {
+	logs, err := c.SearchServiceLog(ctx, s.Environment, "", s.Query, 1, "")
+	for _, h := range logs.Hosts {
+		if s.Host == "" || s.Host == h.Host {
+			readers = append(readers, &LogReader{Host: h.Host, client: c, search: s})
+		}
+	}
+	if err == nil && s.Host != "" && readers == nil { // a daemon of an earlier release lists only ten, or else it says what is wrong
+		if _, err = c.ServiceLogs(ctx, s.Environment, s.Host, 1); err == nil {
+			readers = []*LogReader{{Host: s.Host, client: c, search: s}}
+		}
+	}
+	return readers, err
+}
+
+// Trouble returns the Error of the last page.
+func (r *LogReader) Trouble() string { return r.trouble }
+
+// Next returns the next page. After a page with an Error it goes on where it was.
+func (r *LogReader) Next(ctx context.Context) (service.HostLog, error) {
+	s := r.search
+	logs, err := r.client.SearchServiceLog(ctx, s.Environment, r.Host, s.Query, s.Lines, r.after)
+	if err != nil || len(logs.Hosts) != 1 {
+		return service.HostLog{Host: r.Host}, err
+	}
+	page := logs.Hosts[0]
+	switch {
+	case page.Error != "":
+	case !page.Paged && s.Query != service.LogQuery{}:
+		page = service.HostLog{Host: r.Host, Error: "its keeper or a daemon is too old to search; run forgeyard fleet upgrade"}
+	case page.Next == "" && r.begun:
+		page = service.HostLog{Host: r.Host, Error: "its keeper or a daemon is too old to be followed"}
+	default:
+		if !page.Paged && !r.begun && len(page.Text) > 100<<10 {
+			page.Note = "its keeper or a daemon is too old to send more than its last 128 KiB"
+		}
+		r.after, r.begun = page.Next, true
+	}
+	r.trouble = page.Error
+	return page, nil
+}
+
+// MergeLogs passes the lines of the readers' searches to each, oldest first, and holds one page of each host in memory.
+// It passes the pages that have an Error or a Note to trouble.
+func MergeLogs(ctx context.Context, readers []*LogReader, trouble func(service.HostLog), each func(service.LogLine) error) error {
+	hosts := make([]mergedHost, len(readers))
+	failures := make([]error, len(readers))
+	var searching sync.WaitGroup
+	atOnce := make(chan struct{}, 16)
+	for i, r := range readers { // the first page may take a search of the whole log
+		hosts[i] = mergedHost{reader: r, more: true}
+		searching.Go(func() {
+			atOnce <- struct{}{}
+			defer func() { <-atOnce }()
+			failures[i] = hosts[i].fill(ctx)
+		})
+	}
+	searching.Wait()
+	for err := errors.Join(failures...); ; {
+		if err != nil {
+			return err
+		}
+		var oldest *mergedHost
+		for i := range hosts {
+			h := &hosts[i]
+			for _, page := range h.troubles {
+				trouble(page)
+			}
+			if h.troubles = nil; len(h.lines) > 0 && (oldest == nil || h.lines[0].Time < oldest.lines[0].Time) {
+				oldest = h
+			}
+		}
+		if oldest == nil {
+			return nil
+		}
+		if err = each(oldest.lines[0]); err == nil {
+			oldest.lines = oldest.lines[1:]
+			err = oldest.fill(ctx)
+		}
+	}
+}
+
+type mergedHost struct {
+	reader   *LogReader
+	lines    []service.LogLine
+	more     bool
+	troubles []service.HostLog
+}
+
+// fill reads pages until one has a line, or the search has ended.
+func (h *mergedHost) fill(ctx context.Context) error {
+	for len(h.lines) == 0 && h.more {
+		page, err := h.reader.Next(ctx)
+		if err != nil {
+			return err
+		}
+		if h.lines, h.more = page.Lines(), page.More; page.Error != "" || page.Note != "" {
+			h.troubles = append(h.troubles, page)
+		}
+	}
+	return nil
+}

@@ -1,0 +1,100 @@
+// The route of an environment's logs. The hosts keep them, and do the searching.
+
+package api
+
+import (
+	"cmp"
+	"context"
+	"math"
+	"net/http"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/forgeyard/forgeyard/cluster/access"
+	"github.com/forgeyard/forgeyard/roles/service/model"
+	"github.com/forgeyard/forgeyard/roles/store"
+)
+
+// Bounds of one request for logs.
+const (
+	maxLogHosts = 10
+	logTimeout  = 4 * time.Second
+)
+
+func (a API) logs(_ http.ResponseWriter, r *http.Request) (int, model.Logs, error) {
+	logs, only := model.Logs{Meta: meta("Logs")}, r.URL.Query().Get("host")
+	query, lines, err := logQuery(r)
+	after := store.Text(r.URL.Query().Get("after"), 64)
+	if after != "" && only == "" {
+		err = model.ErrInvalid.Because("after: each host has its own; name the host too")
+	}
+	if err != nil {
+		return 0, logs, err
+	}
+	p, err := a.find(r.Context(), nameOf(r))
+	if err != nil {
+		return 0, logs, err
+	}
+	hosts := slices.DeleteFunc(p.Hosts, func(h model.Host) bool {
+		report, reported := p.Reports[h.Name]
+		return !reported || report.Left || only != "" && h.Name != only
+	})
+	if only != "" && len(hosts) == 0 {
+		return 0, logs, model.ErrNoHost.Because("no host %.80s has run %s", only, p.Name)
+	}
+	if query != nil && only == "" { // each host has its own cursor, so this only lists the hosts
+		logs.Hosts = make([]model.HostLog, len(hosts))
+		for i, h := range hosts {
+			logs.Hosts[i] = model.HostLog{Host: h.Name, Paged: true, More: true}
+		}
+		return http.StatusOK, logs, nil
+	}
+	logs.Omitted = max(0, len(hosts)-maxLogHosts)
+	logs.Hosts = make([]model.HostLog, len(hosts)-logs.Omitted)
+	ctx, cancel := context.WithTimeout(r.Context(), logTimeout)
+	defer cancel()
+	var asking sync.WaitGroup
+	for i := range logs.Hosts {
+		asking.Go(func() { logs.Hosts[i] = a.ReadLog(ctx, hosts[i], p.Name, query, lines, after) })
+	}
+	asking.Wait()
+	return http.StatusOK, logs, nil
+}
+
+func logsDoc() access.Doc {
+	return access.Doc{Summary: "The last lines of a service's output, or a page of a search", Response: access.JSONOf[model.Logs](), Parameters: []access.Parameter{
+		access.Query[string]("host", "Only this host."),
+		access.Query[int]("lines", "The last so many lines of each host. Without paged: up to 2000, and as many as fit into 128 KiB. With paged, 0 means all."),
+		access.Query[string]("after", "With host: the lines that follow the answer which had this next."),
+		access.Query[bool]("paged", "Answer in pages; repeat the request with after while more is set. Without host, only list the hosts. The parameters below need it."),
+		access.Query[bool]("requests", "Read the request log, and not the output."),
+		access.Query[string]("since", "Only lines from this time on, in RFC 3339."),
+		access.Query[string]("until", "Only lines up to this time."),
+		access.Query[string]("grep", "Only lines whose text matches this regular expression."),
+		access.Query[string]("process", "Only the lines of this process or task."),
+	}}
+}
+
+// logQuery returns a nil query for a request that asks for no pages.
+func logQuery(r *http.Request) (query *model.LogQuery, lines int, err error) {
+	in := r.URL.Query()
+	q := model.LogQuery{Requests: in.Get("requests") == "true", Grep: in.Get("grep"), Process: in.Get("process")}
+	for name, to := range map[string]*time.Time{"since": &q.Since, "until": &q.Until} {
+		if text := in.Get(name); text != "" && to.UnmarshalText([]byte(text)) != nil {
+			return nil, 0, model.ErrInvalid.Because("%s: %.40q is not a time like 2026-03-01T14:00:00Z", name, text)
+		}
+	}
+	if err := q.Validate(); err != nil {
+		return nil, 0, model.ErrInvalid.Because("%v", err)
+	}
+	if in.Get("paged") == "true" {
+		lines, err = number(r, "lines", 100, math.MaxInt32)
+		return &q, lines, err
+	}
+	if q != (model.LogQuery{}) {
+		err = model.ErrInvalid.Because("paged: a search answers in pages; add paged=true")
+	}
+	lines, badLines := number(r, "lines", 100, 2000)
+	return nil, lines, cmp.Or(err, badLines)
+}

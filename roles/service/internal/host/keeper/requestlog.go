@@ -1,0 +1,59 @@
+// Writing what the proxy has recorded into an environment's logs, outside of the loop.
+
+package keeper
+
+import (
+	"bytes"
+	"context"
+	"encoding/json"
+	"fmt"
+
+	"github.com/forgeyard/forgeyard/roles/service/internal/host/output"
+	"github.com/forgeyard/forgeyard/roles/service/internal/host/proxy"
+	"github.com/forgeyard/forgeyard/roles/service/model"
+)
+
+// recorder writes for one environment.
+type recorder struct {
+	router           *proxy.Router
+	output, requests *output.Log
+	hide             func(text string) string // masks the environment's secrets
+}
+
+func (r recorder) run(ctx context.Context) {
+	for ctx.Err() == nil {
+		select {
+		case <-r.router.Recorded():
+		case <-ctx.Done():
+		}
+		for _, record := range r.router.TakeRecords() {
+			for _, note := range record.Notes {
+				r.output.Note(output.Source(note.Version, "proxy"), r.hide(note.Text))
+			}
+			if len(record.Requests) == 0 {
+				continue
+			}
+			if dropped := r.requests.Append(r.mask(record.Requests), bytes.Count(record.Requests, []byte("\n"))); dropped > 0 {
+				r.output.Note(output.Source("", "proxy"), fmt.Sprintf("%d requests are missing in the request log, because the disk was full", dropped))
+			}
+		}
+	}
+}
+
+// mask hides secrets in the fields that a client writes. Masking whole lines could spoil their JSON.
+func (r recorder) mask(lines []byte) []byte {
+	if text := string(lines); r.hide(text) == text {
+		return lines
+	}
+	var out bytes.Buffer
+	for line := range bytes.Lines(lines) {
+		var request model.Request
+		if json.Unmarshal(line, &request) == nil {
+			request.Path, request.ID = r.hide(request.Path), r.hide(request.ID)
+			masked := json.NewEncoder(&out)
+			masked.SetEscapeHTML(false)
+			_ = masked.Encode(request) // strings and numbers
+		}
+	}
+	return out.Bytes()
+}

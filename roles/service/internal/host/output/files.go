@@ -1,0 +1,221 @@
+// The files of a log, and their rotation.
+//
+// The present file has the log's name. When it is full it is renamed to NAME.POSITION, where POSITION is the place of its
+// first byte in the whole log, counted from 1. So a rotated file never changes its name or content, and a position stays
+// valid across rotations and keepers.
+
+package output
+
+import (
+	"cmp"
+	"fmt"
+	"io"
+	"os"
+	"path/filepath"
+	"slices"
+	"strconv"
+	"strings"
+	"sync"
+	"time"
+)
+
+const (
+	// DefaultKeep is how many bytes of each log a host keeps.
+	DefaultKeep = 100 << 20
+	// filesPerLog is into how many files those bytes are divided.
+	filesPerLog = 10
+	// Below shrinkAt free bytes a log deletes its rotated files, and below dropAt it takes no more lines.
+	shrinkAt, dropAt = 256 << 20, 64 << 20
+	// checkDiskEvery is after how many bytes the free space is read again.
+	checkDiskEvery = 1 << 20
+)
+
+// Limits bound a log. The zero value keeps DefaultKeep bytes, and does not look at the disk.
+type Limits struct {
+	Keep     int64
+	DiskFree func(dir string) (int64, error)
+}
+
+// Log is one log of an environment. It is safe for concurrent use. What cannot be written is dropped and counted, so a
+// full disk never blocks a service, and a reader holds no lock while it reads.
+type Log struct {
+	file   string
+	limits Limits
+
+	mu        sync.Mutex
+	loaded    bool
+	rotated   []segment // oldest first
+	present   segment
+	began     int64 // the position at which this keeper found the log
+	open      *os.File
+	unchecked int64     // bytes since the last look at the disk
+	fullUntil time.Time // lines are dropped without another look until then
+	dropped   int       // lines
+}
+
+// segment is a file's part of the log.
+type segment struct{ start, size int64 }
+
+func (s segment) end() int64 { return s.start + s.size }
+
+// NewLog returns the log in a file, which need not exist.
+func NewLog(file string, limits Limits) *Log {
+	limits.Keep = cmp.Or(limits.Keep, DefaultKeep)
+	return &Log{file: file, limits: limits, unchecked: checkDiskEvery}
+}
+
+func (l *Log) nameOf(s segment) string { return fmt.Sprintf("%s.%d", l.file, s.start) }
+
+// load finds the files. The caller holds the mutex.
+func (l *Log) load() {
+	if l.loaded {
+		return
+	}
+	l.loaded, l.rotated, l.present = true, nil, segment{start: 1}
+	entries, _ := os.ReadDir(filepath.Dir(l.file)) // it may not exist
+	for _, entry := range entries {
+		suffix, ours := strings.CutPrefix(entry.Name(), filepath.Base(l.file)+".")
+		start, malformed := strconv.ParseInt(suffix, 10, 64)
+		if info, err := entry.Info(); ours && malformed == nil && err == nil {
+			l.rotated = append(l.rotated, segment{start, info.Size()})
+			l.present.start = max(l.present.start, start+info.Size())
+		}
+	}
+	slices.SortFunc(l.rotated, func(a, b segment) int { return cmp.Compare(a.start, b.start) })
+	if info, err := os.Stat(l.file); err == nil {
+		l.present.size = info.Size()
+	}
+	l.began = l.present.end()
+}
+
+// Append adds whole lines. It returns how many lines were dropped before these, if it has succeeded again after a failure.
+func (l *Log) Append(lines []byte, count int) (dropped int) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.load()
+	if l.present.size > 0 && l.present.size+int64(len(lines)) > l.limits.Keep/filesPerLog {
+		l.rotate()
+	}
+	if !l.hasRoom(len(lines)) || !l.write(lines) {
+		l.dropped += count
+		return 0
+	}
+	dropped, l.dropped = l.dropped, 0
+	return dropped
+}
+
+func (l *Log) write(lines []byte) bool {
+	if l.open == nil {
+		f, err := os.OpenFile(l.file, os.O_CREATE|os.O_WRONLY|os.O_APPEND, 0o600)
+		if err != nil {
+			return false
+		}
+		l.open = f
+		l.present.size, _ = f.Seek(0, io.SeekEnd) // it never fails for a regular file
+	}
+	if _, err := l.open.Write(lines); err != nil {
+		_ = l.open.Truncate(l.present.size) // half a line would spoil the next one
+		return false
+	}
+	l.present.size += int64(len(lines))
+	return true
+}
+
+func (l *Log) rotate() {
+	l.closeFile()
+	l.rotated = slices.DeleteFunc(l.rotated, func(s segment) bool { return s.start == l.present.start }) // the marker of deleteOldest
+	if os.Rename(l.file, l.nameOf(l.present)) == nil {
+		l.rotated = append(l.rotated, l.present)
+	} else {
+		_ = os.Remove(l.file) // a full disk may refuse a new name
+	}
+	l.present = segment{start: l.present.end()}
+	for len(l.rotated) > 1 && l.present.start-l.rotated[0].start > l.limits.Keep {
+		l.deleteOldest()
+	}
+}
+
+// deleteOldest leaves an empty file in place of the last one, whose name tells the next keeper where the present file begins.
+func (l *Log) deleteOldest() {
+	_ = os.Remove(l.nameOf(l.rotated[0])) // an operator may have done that
+	if l.rotated = l.rotated[1:]; len(l.rotated) == 0 {
+		l.rotated = []segment{{start: l.present.start}}
+		_ = os.WriteFile(l.nameOf(l.rotated[0]), nil, 0o600) // without it, only the positions of a reader are lost
+	}
+}
+
+func (l *Log) hasRoom(size int) bool {
+	if l.unchecked += int64(size); l.limits.DiskFree == nil || l.unchecked < checkDiskEvery {
+		return true
+	} else if time.Now().Before(l.fullUntil) {
+		return false
+	}
+	free, err := l.limits.DiskFree(filepath.Dir(l.file))
+	for ; err == nil && free < shrinkAt && len(l.rotated) > 0 && l.rotated[0].size > 0; l.deleteOldest() {
+		free += l.rotated[0].size
+	}
+	if err == nil && free < dropAt {
+		l.fullUntil = time.Now().Add(time.Second)
+		return false
+	}
+	l.unchecked = 0
+	return true
+}
+
+func (l *Log) closeFile() {
+	if l.open != nil {
+		_ = l.open.Close() // each write has been checked
+		l.open = nil
+	}
+}
+
+// Close closes the file. The next line opens it again.
+func (l *Log) Close() {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.closeFile()
+}
+
+// Remove deletes the log.
+func (l *Log) Remove() {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.load()
+	l.closeFile()
+	for _, s := range l.rotated {
+		_ = os.Remove(l.nameOf(s)) // it may be absent
+	}
+	_ = os.Remove(l.file)
+	l.loaded = false
+}
+
+// snapshot is the log at one moment. Its open files outlast rotations.
+type snapshot struct {
+	segments []segment // oldest first, and never none
+	files    []*os.File
+	began    int64
+}
+
+func (l *Log) snapshot() snapshot {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.load()
+	s := snapshot{began: l.began}
+	for _, part := range l.rotated {
+		if f, err := os.Open(l.nameOf(part)); err == nil { // an operator may have deleted it
+			s.segments, s.files = append(s.segments, part), append(s.files, f)
+		}
+	}
+	f, _ := os.Open(l.file) // it is absent until the first line
+	s.segments, s.files = append(s.segments, l.present), append(s.files, f)
+	return s
+}
+
+func (s snapshot) close() {
+	for _, f := range s.files {
+		_ = f.Close() // nothing was written, and a nil file returns an error
+	}
+}
+
+func (s snapshot) start() int64 { return s.segments[0].start }
+func (s snapshot) end() int64   { return s.segments[len(s.segments)-1].end() }

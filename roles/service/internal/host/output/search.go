@@ -1,0 +1,245 @@
+// Reading a log in pages. Each call does a bounded amount of work, and returns a cursor from which the next one goes on.
+//
+// A search first goes backwards, to find the oldest line that it is to return, and then forwards.
+
+package output
+
+import (
+	"bytes"
+	"cmp"
+	"fmt"
+	"math"
+	"regexp"
+	"strings"
+	"time"
+
+	"github.com/forgeyard/forgeyard/roles/service/internal/wire"
+	"github.com/forgeyard/forgeyard/roles/service/model"
+)
+
+const (
+	// blockSize is how much is read at once. It is more than the longest line.
+	blockSize = 256 << 10
+	// scanBytes and scanTime bound one call, so that it ends long before a daemon gives up.
+	scanBytes, scanTime = 16 << 20, 500 * time.Millisecond
+	// disorder is how much older a line may be than one before it, as after a correction of the clock.
+	disorder = time.Minute
+)
+
+// Page is a part of a search's result.
+type Page struct {
+	Text string
+	Next string // the cursor
+	More bool   // the search has not reached the end that the log had at its start; otherwise Next follows new lines
+	Note string // about lines that are missing
+}
+
+// cursor is the state of a search.
+type cursor struct {
+	at     int64 // the position from which it goes on
+	wanted int64 // while it goes backwards: how many more lines; 0 afterwards
+	oldest int64 // the position of the oldest match so far
+	end    int64 // 0: it follows the log
+}
+
+func (c cursor) String() string { return fmt.Sprintf("%x.%x.%x.%x", c.at, c.wanted, c.oldest, c.end) }
+
+// filter decides about single lines.
+type filter struct {
+	model.LogQuery
+	since, until, stopAt string
+	grep                 *regexp.Regexp
+}
+
+func newFilter(q model.LogQuery) (f filter, err error) {
+	if f.LogQuery = q; !q.Since.IsZero() {
+		f.since, f.stopAt = q.Since.UTC().Format(model.LogTime), q.Since.Add(-disorder).UTC().Format(model.LogTime)
+	}
+	if !q.Until.IsZero() {
+		f.until = q.Until.UTC().Format(model.LogTime)
+	}
+	if q.Grep != "" {
+		f.grep, err = regexp.Compile(q.Grep)
+	}
+	return f, err
+}
+
+func timeOf(line string) string {
+	line = strings.TrimPrefix(line, `{"time":"`)
+	return line[:min(len(line), len(model.LogTime))]
+}
+
+func (f filter) matches(line string) bool {
+	if at := timeOf(line); at < f.since || f.until != "" && at > f.until {
+		return false
+	}
+	process, text := "", strings.TrimSuffix(line, "\n")
+	if !f.Requests {
+		_, _, process, text = model.SplitLogLine(text)
+	}
+	if name, _, _ := strings.Cut(process, "."); f.Process != "" && f.Process != process && f.Process != name && (process != "" || f.Process != model.Web) {
+		return false
+	}
+	return f.grep == nil || f.grep.MatchString(text)
+}
+
+// Search returns the next page of the last n lines that a query selects; of all of them if n is 0. after is "", or the
+// Next of the last page.
+func (l *Log) Search(q model.LogQuery, n int, after string) (Page, error) {
+	f, err := newFilter(q)
+	if err != nil {
+		return Page{}, err
+	}
+	s := search{snapshot: l.snapshot(), filter: f, deadline: time.Now().Add(scanTime)}
+	defer s.close()
+	if after == "" {
+		s.begin(n)
+	} else if _, err := fmt.Sscanf(after, "%x.%x.%x.%x", &s.at, &s.wanted, &s.oldest, &s.cursor.end); err != nil || s.at > s.snapshot.end() {
+		s.cursor = cursor{at: s.began} // an earlier keeper has made the cursor, or the log has been deleted since
+	}
+	if err := s.backwards(); err != nil {
+		return Page{}, err
+	}
+	if s.wanted == 0 {
+		err = s.forwards()
+	}
+	s.page.Text, s.page.Next = strings.ToValidUTF8(s.text.String(), "?"), s.cursor.String()
+	s.page.More = s.cursor.end != 0 || s.at < s.snapshot.end() && after != "" && s.spent()
+	return s.page, err
+}
+
+// Read answers a daemon that asks for no pages, with the lines after a cursor or else with as many of the last n as fit.
+func (l *Log) Read(n int, after string) (Page, error) {
+	if after == "" {
+		s := search{snapshot: l.snapshot(), deadline: time.Now().Add(time.Hour), fit: true}
+		s.begin(n)
+		err := s.backwards()
+		if s.close(); err != nil {
+			return Page{}, err
+		}
+		after = s.cursor.String()
+	}
+	page, err := l.Search(model.LogQuery{}, 0, after)
+	var text strings.Builder
+	if page.Note != "" {
+		text.WriteString("== " + page.Note + "\n")
+	}
+	for _, line := range (model.HostLog{Text: page.Text}).Lines() {
+		text.WriteString(line.String() + "\n")
+	}
+	return Page{Text: text.String(), Next: page.Next}, err
+}
+
+// search is one call of Search.
+type search struct {
+	snapshot
+	filter
+	cursor
+	deadline time.Time
+	scanned  int
+	fit      bool // it goes back only as far as one page reaches
+	text     strings.Builder
+	full     bool
+	page     Page
+}
+
+func (s *search) spent() bool {
+	return s.full || s.scanned >= scanBytes || time.Now().After(s.deadline)
+}
+
+// read returns a part of one segment.
+func (s *search) read(i int, from, to int64) ([]byte, error) {
+	block := make([]byte, to-from)
+	s.scanned += len(block)
+	if _, err := s.files[i].ReadAt(block, from-s.segments[i].start); err != nil {
+		return nil, fmt.Errorf("a file of the log was changed by another program: %w", err)
+	}
+	return block, nil
+}
+
+func (s *search) backwards() error {
+	first := "" // the time of the oldest line that it has seen
+	for i := len(s.segments) - 1; s.wanted > 0 && !s.spent(); {
+		if i < 0 {
+			if s.turn(); s.start() > 1 {
+				s.page.Note = "the lines before " + cmp.Or(first, "these") + " are no longer kept"
+			}
+			break
+		}
+		part := s.segments[i]
+		if s.at = min(s.at, part.end()); s.at <= part.start {
+			i--
+			continue
+		}
+		from := max(part.start, s.at-blockSize)
+		block, err := s.read(i, from, s.at)
+		if err != nil {
+			return err
+		}
+		if cut := bytes.IndexByte(block, '\n') + 1; from > part.start && cut < len(block) { // that line lacks its start
+			block = block[cut:]
+		}
+		for rest := string(block); rest != "" && s.wanted > 0; {
+			line := rest[strings.LastIndexByte(rest[:len(rest)-1], '\n')+1:]
+			rest, s.at, first = rest[:len(rest)-len(line)], s.at-int64(len(line)), timeOf(line)
+			switch {
+			case first < s.stopAt, s.fit && s.cursor.end-s.at > wire.MaxLogBytes:
+				s.turn()
+			case !s.matches(line):
+			case s.wanted == 1:
+				s.oldest = s.at
+				s.turn()
+			default:
+				s.oldest, s.wanted = s.at, s.wanted-1
+			}
+		}
+	}
+	return nil
+}
+
+// begin starts at the end of the log.
+func (s *search) begin(n int) {
+	end := s.snapshot.end()
+	s.cursor = cursor{at: end, wanted: int64(cmp.Or(n, math.MaxInt32)), oldest: end, end: end}
+}
+
+// turn ends the way backwards.
+func (s *search) turn() { s.cursor = cursor{at: s.oldest, end: s.cursor.end} }
+
+func (s *search) forwards() error {
+	limit := s.snapshot.end()
+	if s.cursor.end != 0 {
+		limit = min(limit, s.cursor.end)
+	}
+	for i := 0; s.at < limit && !s.spent(); {
+		part := s.segments[i]
+		if s.at < part.start {
+			s.page.Note = fmt.Sprintf("%d bytes of the log were deleted before they could be read", part.start-s.at)
+			s.at = part.start
+		}
+		if s.at >= part.end() || s.at >= limit {
+			i++
+			continue
+		}
+		block, err := s.read(i, s.at, min(s.at+blockSize, part.end(), limit))
+		if err != nil {
+			return err
+		}
+		if whole := bytes.LastIndexByte(block, '\n') + 1; whole > 0 {
+			block = block[:whole]
+		}
+		for line := range strings.Lines(string(block)) {
+			if s.matches(line) && len(line) < wire.MaxLogBytes {
+				if s.full = s.text.Len()+len(line) > wire.MaxLogBytes; s.full {
+					break
+				}
+				s.text.WriteString(strings.TrimSuffix(line, "\n") + "\n")
+			}
+			s.at += int64(len(line))
+		}
+	}
+	if s.at >= limit {
+		s.cursor.end = 0
+	}
+	return nil
+}
