@@ -35,6 +35,7 @@ import (
 	"github.com/forgeyard/forgeyard/testkit/internal/pushes"
 	"github.com/forgeyard/forgeyard/testkit/internal/rollouts"
 	"github.com/forgeyard/forgeyard/testkit/pgtest"
+	"github.com/forgeyard/forgeyard/testkit/sample"
 )
 
 // busyDaemon is a fleet of one daemon that builds, promotes, deploys, issues certificates, runs tasks and notifies.
@@ -208,6 +209,7 @@ var (
 )
 
 func TestEveryGoroutineHasAnActor(t *testing.T) {
+	sample.Long(t)
 	withBusyDaemon(t, func(d busyDaemon) {
 		labelled, strays := map[string]bool{}, map[string]string{}
 		for range 50 {

@@ -17,6 +17,7 @@ import (
 	"github.com/forgeyard/forgeyard/roles/runner"
 	"github.com/forgeyard/forgeyard/roles/source/model"
 	"github.com/forgeyard/forgeyard/testkit/internal/pushes"
+	"github.com/forgeyard/forgeyard/testkit/sample"
 )
 
 // agentsOf maps the jobs that a build has started to their agents.
@@ -41,6 +42,7 @@ func (w secretWorld) requireExposed(b model.Build, why string) {
 }
 
 func TestReleaseIsBuiltOnTheTrustedAgent(t *testing.T) {
+	sample.Long(t)
 	inSecretWorld(t, func(t *testing.T, w secretWorld) {
 		w.agent("plain", func(cfg *runner.AgentConfig) { cfg.Labels = []string{"gpu"} })
 		w.grantReleases("branch:main", "tag:v*")
@@ -93,6 +95,7 @@ func TestReleaseIsBuiltOnTheTrustedAgent(t *testing.T) {
 }
 
 func TestAgentThatBecomesTrustedDiscardsItsCaches(t *testing.T) {
+	sample.Long(t)
 	inSecretWorld(t, func(t *testing.T, w secretWorld) {
 		var dir string
 		w.agent("agent", func(cfg *runner.AgentConfig) {

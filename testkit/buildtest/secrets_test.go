@@ -135,7 +135,6 @@ SELECT count(*) FROM pg_tables WHERE schemaname IN ('forge', 'coordination')
 }
 
 func TestStoredSecretsReachOnlyTheirJobs(t *testing.T) {
-	sample.Long(t)
 	inSecretWorld(t, func(t *testing.T, w secretWorld) {
 		w.writeKeys(secret.NewKey())
 		w.printingAgent("plain")

@@ -22,9 +22,11 @@ import (
 	"github.com/forgeyard/forgeyard/roles/source"
 	"github.com/forgeyard/forgeyard/roles/source/model"
 	"github.com/forgeyard/forgeyard/testkit/internal/pushes"
+	"github.com/forgeyard/forgeyard/testkit/sample"
 )
 
 func TestBuildWhoseWorkerAlwaysPanics(t *testing.T) {
+	sample.Long(t)
 	var poisoned atomic.Bool
 	o := options{outside: func(out *daemon.Outside) {
 		out.Source.At = func(step source.Step) {

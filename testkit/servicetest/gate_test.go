@@ -11,6 +11,7 @@ import (
 
 	release "github.com/forgeyard/forgeyard/roles/release/model"
 	"github.com/forgeyard/forgeyard/roles/service/model"
+	"github.com/forgeyard/forgeyard/testkit/sample"
 )
 
 const gatedWatch = 30 * time.Second
@@ -70,6 +71,7 @@ func TestGateWaitsForAHostThatIsCutOffDuringItsWatch(t *testing.T) {
 }
 
 func TestFirstDeploymentIsWatched(t *testing.T) {
+	sample.Long(t)
 	inWorld(t, 1, func(t *testing.T, w *world) {
 		w.gate()
 		p := w.pushToGate("run: [serve, die-after=10s]" + probed)

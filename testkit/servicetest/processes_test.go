@@ -224,6 +224,7 @@ func TestTaskThroughFaults(t *testing.T) {
 }
 
 func TestCoordinatorRecordsWhatItMissedWhileItWasDown(t *testing.T) {
+	sample.Long(t)
 	inWorld(t, 1, func(t *testing.T, w *world) {
 		w.try(good+"\ntasks: {bill: {run: [false], cron: '* * * * *'}}", model.Live)
 		w.Await("the task is scheduled", func() bool { return w.count(`SELECT count(*) FROM forge.task_schedules`) == 1 })

@@ -11,9 +11,11 @@ import (
 
 	"github.com/forgeyard/forgeyard/cluster/config"
 	release "github.com/forgeyard/forgeyard/roles/release/model"
+	"github.com/forgeyard/forgeyard/testkit/sample"
 )
 
 func TestRetentionOfReleasesSparesWhatIsNeeded(t *testing.T) {
+	sample.Long(t)
 	inWorldWith(t, 1, func(cfg *config.Config) { cfg.Retention.Releases = 24 * time.Hour }, func(t *testing.T, w *world) {
 		replaced, rollback, live := w.deploy(), w.deploy(), w.deploy()
 		published, unused, young, newest := w.release(good), w.release(good), w.release(good), w.release(good)

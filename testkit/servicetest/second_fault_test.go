@@ -16,6 +16,7 @@ import (
 	"github.com/forgeyard/forgeyard/cluster/config"
 	stored "github.com/forgeyard/forgeyard/roles/secret/model"
 	"github.com/forgeyard/forgeyard/roles/service/model"
+	"github.com/forgeyard/forgeyard/testkit/sample"
 )
 
 func TestRollbackSkipsAValueThatARestartHasRefused(t *testing.T) {
@@ -74,6 +75,7 @@ func TestRollbackReachesAKeeperWithoutStoredSecrets(t *testing.T) {
 }
 
 func TestRestoreStartsNoTaskThatACutOffHostStillRuns(t *testing.T) {
+	sample.Long(t)
 	inWorld(t, 1, func(t *testing.T, w *world) {
 		defer w.watchTasks()()
 		w.try(good+"\ntasks: {bill: {run: [true, take=100s], timeout: 110s}}", model.Live)
@@ -95,6 +97,7 @@ func TestRestoreStartsNoTaskThatACutOffHostStillRuns(t *testing.T) {
 }
 
 func TestHostFetchesSecretsFromADaemonThatHasTheKey(t *testing.T) {
+	sample.Long(t)
 	keyless, daemons := filepath.Join(t.TempDir(), "absent"), 0
 	inWorldWith(t, 3, func(cfg *config.Config) {
 		if daemons++; daemons > 1 {
