@@ -19,10 +19,11 @@ const (
 	KindWatcher          = model.KindWatcher
 	KindLeaderSupervisor = model.KindLeaderSupervisor
 	KindLeader           = model.KindLeader
-	KindReconciler       = model.KindReconciler
-	KindRoleSupervisor   = model.KindRoleSupervisor
-	KindRole             = model.KindRole
-	KindLoop             = model.KindLoop
-	KindService          = model.KindService
-	KindWorker           = model.KindWorker
+	// Deprecated: use [model.KindReconciler].
+	KindReconciler     = model.KindReconciler
+	KindRoleSupervisor = model.KindRoleSupervisor
+	KindRole           = model.KindRole
+	KindLoop           = model.KindLoop
+	KindService        = model.KindService
+	KindWorker         = model.KindWorker
 )

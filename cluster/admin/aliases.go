@@ -6,11 +6,14 @@ import "github.com/forgeyard/forgeyard/cluster/model"
 
 // Types that package model defines and documents.
 type (
-	ActivateRequest    = model.ActivateRequest
-	Activation         = model.Activation
-	Support            = model.Support
-	Certificates       = model.Certificates
-	NodeCertificate    = model.NodeCertificate
+	ActivateRequest = model.ActivateRequest
+	Activation      = model.Activation
+	// Deprecated: use [model.Support].
+	Support      = model.Support
+	Certificates = model.Certificates
+	// Deprecated: use [model.NodeCertificate].
+	NodeCertificate = model.NodeCertificate
+	// Deprecated: use [model.AgentCertificate].
 	AgentCertificate   = model.AgentCertificate
 	RevokeRequest      = model.RevokeRequest
 	Revoked            = model.Revoked
@@ -20,7 +23,8 @@ type (
 	Owner              = model.Owner
 	Maintenance        = model.Maintenance
 	MaintenanceRequest = model.MaintenanceRequest
-	MaintenanceChange  = model.MaintenanceChange
-	RotateRequest      = model.RotateRequest
-	Rotated            = model.Rotated
+	// Deprecated: use [model.MaintenanceChange].
+	MaintenanceChange = model.MaintenanceChange
+	RotateRequest     = model.RotateRequest
+	Rotated           = model.Rotated
 )

@@ -6,15 +6,21 @@ import "github.com/forgeyard/forgeyard/cluster/model"
 
 // Types that package model defines and documents.
 type (
+	// Deprecated: use [model.PairSupport].
 	Support = model.PairSupport
-	Pair    = model.VersionPair
-	Member  = model.MemberVersion
-	Report  = model.Versions
+	// Deprecated: use [model.VersionPair].
+	Pair = model.VersionPair
+	// Deprecated: use [model.MemberVersion].
+	Member = model.MemberVersion
+	Report = model.Versions
 )
 
 // Constants that package model defines and documents.
 const (
-	Always          = model.Always
+	// Deprecated: use [model.Always].
+	Always = model.Always
+	// Deprecated: use [model.UntilActivation].
 	UntilActivation = model.UntilActivation
-	UntilContract   = model.UntilContract
+	// Deprecated: use [model.UntilContract].
+	UntilContract = model.UntilContract
 )

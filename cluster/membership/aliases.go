@@ -13,7 +13,8 @@ type (
 	Quorum         = model.Quorum
 	Verdict        = model.Verdict
 	TrustRequest   = model.TrustRequest
-	Trusted        = model.Trusted
+	// Deprecated: use [model.Trusted].
+	Trusted = model.Trusted
 )
 
 // Variables that package model defines and documents.

@@ -6,6 +6,7 @@ import "github.com/forgeyard/forgeyard/cluster/model"
 
 // Types that package model defines and documents.
 type (
-	Position       = model.Position
+	Position = model.Position
+	// Deprecated: use [model.StoredSnapshot].
 	StoredSnapshot = model.StoredSnapshot
 )

@@ -30,13 +30,15 @@ type (
 
 // The states of a target.
 const (
-	Built        = model.Built
-	Deploying    = model.Deploying
-	Rolling      = model.Rolling
-	Live         = model.Live
-	Reverted     = model.Reverted
-	Failed       = model.Failed
-	Superseded   = model.Superseded
+	Built     = model.Built
+	Deploying = model.Deploying
+	// Deprecated: use [model.Rolling].
+	Rolling    = model.Rolling
+	Live       = model.Live
+	Reverted   = model.Reverted
+	Failed     = model.Failed
+	Superseded = model.Superseded
+	// Deprecated: use [model.NeedsRolling].
 	NeedsRolling = model.NeedsRolling
 	Refused      = model.Refused
 )

@@ -6,12 +6,16 @@ import "github.com/forgeyard/forgeyard/roles/migration/model"
 
 // Types that package model defines and documents.
 type (
-	Kind       = model.Kind
-	State      = model.State
+	// Deprecated: use [model.Kind].
+	Kind = model.Kind
+	// Deprecated: use [model.State].
+	State = model.State
+	// Deprecated: use [model.Progress].
 	Progress   = model.Progress
 	StepStatus = model.StepStatus
-	Schema     = model.Schema
-	Status     = model.Status
+	// Deprecated: use [model.Schema].
+	Schema = model.Schema
+	Status = model.Status
 )
 
 // Constants that package model defines and documents.
@@ -19,9 +23,12 @@ const (
 	Backfill = model.Backfill
 	Contract = model.Contract
 	Done     = model.Done
-	Running  = model.Running
-	Queued   = model.Queued
-	Ready    = model.Ready
-	Blocked  = model.Blocked
-	Failing  = model.Failing
+	// Deprecated: use [model.Running].
+	Running = model.Running
+	// Deprecated: use [model.Queued].
+	Queued = model.Queued
+	// Deprecated: use [model.Ready].
+	Ready   = model.Ready
+	Blocked = model.Blocked
+	Failing = model.Failing
 )

@@ -6,13 +6,14 @@ import "github.com/forgeyard/forgeyard/roles/runner/model"
 
 // Types that package model defines and documents.
 type (
-	Artifact   = model.Artifact
-	Counts     = model.Counts
-	Duration   = model.Duration
-	Job        = model.Job
-	JobSpec    = model.JobSpec
-	JobState   = model.JobState
-	Lease      = model.Lease
+	Artifact = model.Artifact
+	Counts   = model.Counts
+	Duration = model.Duration
+	Job      = model.Job
+	JobSpec  = model.JobSpec
+	JobState = model.JobState
+	Lease    = model.Lease
+	// Deprecated: use [model.LeaseState].
 	LeaseState = model.LeaseState
 	Outcome    = model.Outcome
 	Output     = model.Output
@@ -20,7 +21,8 @@ type (
 	RunSpec    = model.RunSpec
 	RunState   = model.RunState
 	Step       = model.Step
-	When       = model.When
+	// Deprecated: use [model.When].
+	When = model.When
 
 	Concurrency  = model.Concurrency
 	RerunRequest = model.RerunRequest
@@ -49,31 +51,44 @@ const (
 	LeaseDone           = model.LeaseDone
 	LeaseExpired        = model.LeaseExpired
 	MaxArgumentBytes    = model.MaxArgumentBytes
-	MaxArguments        = model.MaxArguments
-	MaxAttemptLimit     = model.MaxAttemptLimit
-	MaxIdempotencyKey   = model.MaxIdempotencyKey
-	MaxInputBytes       = model.MaxInputBytes
-	MaxInputs           = model.MaxInputs
-	MaxJobs             = model.MaxJobs
-	MaxLabel            = model.MaxLabel
-	MaxLabels           = model.MaxLabels
-	MaxName             = model.MaxName
-	MaxNeeds            = model.MaxNeeds
-	MaxOutputPath       = model.MaxOutputPath
-	MaxOutputs          = model.MaxOutputs
-	MaxQueue            = model.MaxQueue
-	MaxRetries          = model.MaxRetries
-	MaxRunBytes         = model.MaxRunBytes
-	MaxSteps            = model.MaxSteps
-	MaxTimeout          = model.MaxTimeout
-	MaxVariableBytes    = model.MaxVariableBytes
-	MaxVariables        = model.MaxVariables
-	RunCancelled        = model.RunCancelled
-	RunFailed           = model.RunFailed
-	RunRunning          = model.RunRunning
-	RunSucceeded        = model.RunSucceeded
-	Succeeded           = model.Succeeded
-	TimedOut            = model.TimedOut
+	// Deprecated: use [model.MaxArguments].
+	MaxArguments    = model.MaxArguments
+	MaxAttemptLimit = model.MaxAttemptLimit
+	// Deprecated: use [model.MaxIdempotencyKey].
+	MaxIdempotencyKey = model.MaxIdempotencyKey
+	// Deprecated: use [model.MaxInputBytes].
+	MaxInputBytes = model.MaxInputBytes
+	// Deprecated: use [model.MaxInputs].
+	MaxInputs = model.MaxInputs
+	MaxJobs   = model.MaxJobs
+	// Deprecated: use [model.MaxLabel].
+	MaxLabel = model.MaxLabel
+	// Deprecated: use [model.MaxLabels].
+	MaxLabels = model.MaxLabels
+	MaxName   = model.MaxName
+	MaxNeeds  = model.MaxNeeds
+	// Deprecated: use [model.MaxOutputPath].
+	MaxOutputPath = model.MaxOutputPath
+	// Deprecated: use [model.MaxOutputs].
+	MaxOutputs = model.MaxOutputs
+	// Deprecated: use [model.MaxQueue].
+	MaxQueue = model.MaxQueue
+	// Deprecated: use [model.MaxRetries].
+	MaxRetries  = model.MaxRetries
+	MaxRunBytes = model.MaxRunBytes
+	// Deprecated: use [model.MaxSteps].
+	MaxSteps   = model.MaxSteps
+	MaxTimeout = model.MaxTimeout
+	// Deprecated: use [model.MaxVariableBytes].
+	MaxVariableBytes = model.MaxVariableBytes
+	// Deprecated: use [model.MaxVariables].
+	MaxVariables = model.MaxVariables
+	RunCancelled = model.RunCancelled
+	RunFailed    = model.RunFailed
+	RunRunning   = model.RunRunning
+	RunSucceeded = model.RunSucceeded
+	Succeeded    = model.Succeeded
+	TimedOut     = model.TimedOut
 )
 
 // ValidArtifactName forwards to [model.ValidArtifactName].

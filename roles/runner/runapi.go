@@ -32,7 +32,8 @@ type (
 
 // Constants that package runapi defines and documents.
 const (
-	AgentAway         = model.AgentAway
+	AgentAway = model.AgentAway
+	// Deprecated: use [model.AgentClosing].
 	AgentClosing      = model.AgentClosing
 	AgentDraining     = model.AgentDraining
 	AgentQuarantined  = model.AgentQuarantined
