@@ -47,7 +47,7 @@ func (f *Fleet) newAgent(name string) (*Agent, error) {
 	}
 	var endpoints []string
 	for _, n := range f.nodes {
-		front, err := f.relay.ServeAlone(n.Name, n.ownAgents, name)
+		front, err := f.frontFor(n, name)
 		if err != nil {
 			return nil, err
 		}

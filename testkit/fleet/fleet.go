@@ -54,6 +54,9 @@ type Options struct {
 
 	// Namespaces gives each daemon a network of its own, where this process is privileged.
 	Namespaces bool
+	// Unrelayed lets daemons, agents and hosts reach each other directly, so no link can be cut. It is for measuring
+	// throughput: the relay costs more than the daemons do. It excludes Namespaces.
+	Unrelayed bool
 	// DataSpace gives each daemon's data directory so many bytes, on a file system in
 	// memory; this process must be privileged. 0: no bound.
 	DataSpace int64

@@ -49,7 +49,7 @@ func (f *Fleet) newHost(i int) (*Host, error) {
 	}
 	var endpoints []string
 	for _, n := range f.Nodes() {
-		front, err := f.relay.ServeAlone(n.Name, n.ownAgents, name)
+		front, err := f.frontFor(n, name)
 		if err != nil {
 			return nil, err
 		}

@@ -80,6 +80,9 @@ func (n *Node) open(f *Fleet) (err error) {
 		if err := f.relay.Serve(n.clusterAddr, n.Name, n.ownCluster, agentParty); err != nil {
 			return err
 		}
+		if f.opts.Unrelayed {
+			n.clusterAddr = n.ownCluster
+		}
 		if err := f.relay.Serve(n.agentAddr, n.Name, n.ownAgents, agentParty); err != nil {
 			return err
 		}
@@ -103,6 +106,14 @@ func (n *Node) open(f *Fleet) (err error) {
 	}
 	n.door, err = listenProxy("tcp", n.http.String(), "tcp", n.http.String(), space.dial, false)
 	return err
+}
+
+// frontFor returns the address at which an agent or a host reaches the daemon.
+func (f *Fleet) frontFor(n *Node, party string) (netip.AddrPort, error) {
+	if f.opts.Unrelayed {
+		return n.ownAgents, nil
+	}
+	return f.relay.ServeAlone(n.Name, n.ownAgents, party)
 }
 
 // pickAddresses keeps off what is taken, and adds to it.

@@ -24,8 +24,9 @@ import (
 )
 
 // newExecTeam returns a team with one host, and the daemons: first the one that holds that host's link.
-func newExecTeam(t testing.TB) (*team, []*fleet.Node) {
-	m := newTeam(t, fleet.Options{Hosts: 1, Secrets: true}, "rollout: {watch: 0s}")
+func newExecTeam(t testing.TB, opts fleet.Options) (*team, []*fleet.Node) {
+	opts.Hosts, opts.Secrets = 1, true
+	m := newTeam(t, opts, "rollout: {watch: 0s}")
 	m.sh("printf only-for-the-service | forgeyard secret set TOKEN --env shop/production")
 	m.rollout("deploy", m.release("", "health: {steady: 100ms}\nsecrets: [TOKEN]"), "--wait")
 	nodes := m.Nodes()
@@ -36,7 +37,7 @@ func newExecTeam(t testing.TB) (*team, []*fleet.Node) {
 
 func TestExecOutlastsItsDaemonsDuringATransfer(t *testing.T) {
 	const size = 96 << 20
-	m, nodes := newExecTeam(t)
+	m, nodes := newExecTeam(t, fleet.Options{})
 	data := func() io.Reader { return io.LimitReader(rand.NewChaCha8([32]byte{}), size) }
 	cmd := m.shell(fmt.Sprintf("FORGEYARD_ENDPOINTS=%s,%s,%s forgeyard env exec -i shop/production cat", nodes[1].Endpoint(), nodes[0].Endpoint(), nodes[2].Endpoint()))
 	var errs strings.Builder
@@ -73,8 +74,8 @@ func peakMiB(t testing.TB, pid int) float64 {
 
 // BenchmarkExecThroughput goes through the daemon that holds the host's link, and through another one.
 func BenchmarkExecThroughput(b *testing.B) {
-	const size = 1000_000_000
-	m, nodes := newExecTeam(b)
+	const size = 500_000_000
+	m, nodes := newExecTeam(b, fleet.Options{Unrelayed: true})
 	var callerMiB float64
 	for i, way := range []string{"direct", "relayed"} {
 		for direction, line := range map[string]string{
