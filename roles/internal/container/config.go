@@ -26,7 +26,7 @@ func ReadConfig(layout FileReader) (v1.ImageConfig, error) {
 	if err != nil {
 		return image.Config, err
 	}
-	text, err := layout(BlobPath(manifest.Config))
+	text, err := layout(BlobPath(manifest.Config.Digest))
 	if err == nil {
 		err = json.Unmarshal(text, &image)
 	}

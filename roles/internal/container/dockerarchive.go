@@ -18,9 +18,12 @@ import (
 )
 
 // BlobPath returns where an OCI layout has a blob.
-func BlobPath(d v1.Descriptor) string {
-	return v1.ImageBlobsDir + "/" + strings.Replace(d.Digest.String(), ":", "/", 1)
+func BlobPath[D ~string](digest D) string {
+	return v1.ImageBlobsDir + "/" + strings.Replace(string(digest), ":", "/", 1)
 }
+
+// LayoutMarker is the content of a layout's file oci-layout.
+const LayoutMarker = `{"imageLayoutVersion":"1.0.0"}`
 
 // findManifest follows the indexes to the image for this machine's architecture.
 func findManifest(layout fs.FS) (v1.Manifest, error) {
@@ -40,12 +43,29 @@ func findManifest(layout fs.FS) (v1.Manifest, error) {
 		if i < 0 {
 			break
 		}
-		name = BlobPath(index.Manifests[i])
+		name = BlobPath(index.Manifests[i].Digest)
 	}
 	return v1.Manifest{}, fmt.Errorf("the layout has no image for %s", runtime.GOARCH)
 }
 
-func writeDockerArchive(out io.Writer, dir, tag string) error {
+// sharedLayers returns how many of an image's lowest layers one of the earlier images has too.
+func sharedLayers(layout fs.FS, m v1.Manifest, earlier []Image) (most int) {
+	var config v1.Image
+	if text, err := fs.ReadFile(layout, BlobPath(m.Config.Digest)); err != nil || json.Unmarshal(text, &config) != nil {
+		return 0 // Docker says what is wrong with it
+	}
+	for _, image := range earlier {
+		n, own, other := 0, config.RootFS.DiffIDs, image.RootFS.Layers
+		for n < min(len(own), len(other), len(m.Layers)) && own[n] == other[n] {
+			n++
+		}
+		most = max(most, n)
+	}
+	return most
+}
+
+// writeDockerArchive leaves out the layers that the earlier images begin with. Docker does not open those that it has.
+func writeDockerArchive(out io.Writer, dir, tag string, earlier []Image) error {
 	layout := os.DirFS(dir)
 	m, err := findManifest(layout)
 	if err != nil {
@@ -54,9 +74,9 @@ func writeDockerArchive(out io.Writer, dir, tag string) error {
 	entry := struct {
 		Config           string
 		RepoTags, Layers []string
-	}{Config: BlobPath(m.Config), RepoTags: []string{tag}}
+	}{Config: BlobPath(m.Config.Digest), RepoTags: []string{tag}}
 	for _, layer := range m.Layers {
-		entry.Layers = append(entry.Layers, BlobPath(layer))
+		entry.Layers = append(entry.Layers, BlobPath(layer.Digest))
 	}
 	text, _ := json.Marshal(entry) // only strings
 	w := tar.NewWriter(out)
@@ -64,7 +84,7 @@ func writeDockerArchive(out io.Writer, dir, tag string) error {
 	if err == nil {
 		_, err = fmt.Fprintf(w, "[%s]", text)
 	}
-	for _, name := range slices.Compact(slices.Sorted(slices.Values(append(entry.Layers, entry.Config)))) {
+	for _, name := range slices.Compact(slices.Sorted(slices.Values(append(entry.Layers[sharedLayers(layout, m, earlier):], entry.Config)))) {
 		if err == nil {
 			err = addFile(w, layout, name)
 		}

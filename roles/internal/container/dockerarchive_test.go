@@ -26,7 +26,7 @@ func TestDockerGetsTheImageOfItsArchitecture(t *testing.T) {
 	}
 	require.NoError(t, os.CopyFS(dir, layout))
 	var archive bytes.Buffer
-	require.NoError(t, writeDockerArchive(&archive, dir, "localhost/shop:latest"))
+	require.NoError(t, writeDockerArchive(&archive, dir, "localhost/shop:latest", nil))
 	found, r := map[string]string{}, tar.NewReader(&archive)
 	for h, err := r.Next(); err == nil; h, err = r.Next() {
 		text, _ := io.ReadAll(r)

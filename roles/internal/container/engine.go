@@ -39,12 +39,13 @@ func controllerOf(arg string) Controller {
 
 // engine is what a runtime says of itself.
 type engine struct {
-	docker     bool
-	rootless   bool
-	oldPodman  bool // before version 4
-	oneUser    bool // it has no subordinate ids
-	unenforced []Controller
-	why        string // they are not enforced
+	docker          bool
+	rootless        bool
+	oldPodman       bool // before version 4
+	containerdStore bool // Docker keeps its images in containerd
+	oneUser         bool // it has no subordinate ids
+	unenforced      []Controller
+	why             string // they are not enforced
 }
 
 var oldPodman = regexp.MustCompile(`^\S+ version [0-3]\.`)
@@ -54,7 +55,7 @@ func (r *Runtime) examine(ctx context.Context, version string) engine {
 	if strings.HasPrefix(version, "Docker") { // Podman's stand-in for docker writes no capital
 		info, _ := r.ask(ctx, "info", "--format", "{{json .}}")
 		e := dockerEngine(info)
-		e.docker = true
+		e.docker, e.containerdStore = true, strings.Contains(info, "io.containerd.snapshotter")
 		return e
 	}
 	info, _ := r.ask(ctx, "info", "--format", "json")

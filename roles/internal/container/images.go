@@ -16,6 +16,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/opencontainers/go-digest"
 	v1 "github.com/opencontainers/image-spec/specs-go/v1"
 
 	"github.com/forgeyard/forgeyard/roles/internal/container/client"
@@ -23,26 +24,35 @@ import (
 )
 
 // Image is what `image inspect` says, in Podman and in Docker. Keepers store it as JSON, and what an earlier release
-// has stored has only Entrypoint, Cmd and Env in its Config, and no Architecture.
+// has stored has only Entrypoint, Cmd and Env in its Config, and no Architecture, Size or RootFS.
 type Image struct {
 	ID                    string
 	Digest                string // only Podman has it
 	RepoTags, RepoDigests []string
 	Architecture          string
+	Size                  int64
 	Config                v1.ImageConfig
+	RootFS                struct{ Layers []digest.Digest } // of their uncompressed bytes
 }
 
 // Inspect describes an image of the runtime's store.
 func (r *Runtime) Inspect(ctx context.Context, name string) (Image, error) {
-	var found []Image
-	text, err := r.ask(ctx, "image", "inspect", name)
-	if err == nil {
-		err = json.Unmarshal([]byte(text), &found)
-	}
+	found, err := r.inspectAll(ctx, []string{name})
 	if err != nil || len(found) == 0 {
 		return Image{}, cmp.Or(err, os.ErrNotExist)
 	}
 	return found[0], nil
+}
+
+func (r *Runtime) inspectAll(ctx context.Context, names []string) (found []Image, err error) {
+	if len(names) == 0 {
+		return nil, nil
+	}
+	text, err := r.ask(ctx, append([]string{"image", "inspect"}, names...)...)
+	if err == nil {
+		err = json.Unmarshal([]byte(text), &found)
+	}
+	return found, err
 }
 
 // LockNames lets the processes of this machine take turns in changing the names of images, since of two changes at once
@@ -72,14 +82,15 @@ func (r *Runtime) RemoveImage(ctx context.Context, name string) error {
 	return err
 }
 
-// Load loads the image of an OCI layout for this machine's architecture, under a name like localhost/NAME.
-func (r *Runtime) Load(ctx context.Context, layout, name string) (Image, error) {
+// Load loads the image of an OCI layout for this machine's architecture, under a name like localhost/NAME. Layers that
+// the store has are not read. Docker can tell that only of the images that earlier names.
+func (r *Runtime) Load(ctx context.Context, layout, name string, earlier []Image) (Image, error) {
 	if r.engine.docker {
-		archive, w := io.Pipe()
-		defer archive.Close()
-		go func() { w.CloseWithError(writeDockerArchive(w, layout, name+":latest")) }() // ends when archive is closed
-		if _, err := r.call(ctx, client.Command{Argv: []string{"load", "--quiet"}, Input: archive}); err != nil {
-			return Image{}, err
+		// Leaving layers out fails if those images have been removed. The image store of containerd needs all of them.
+		if len(earlier) == 0 || r.engine.containerdStore || r.loadArchive(ctx, layout, name, earlier) != nil {
+			if err := r.loadArchive(ctx, layout, name, nil); err != nil {
+				return Image{}, err
+			}
 		}
 		return r.Inspect(ctx, name)
 	}
@@ -97,6 +108,14 @@ func (r *Runtime) Load(ctx context.Context, layout, name string) (Image, error) 
 		return Image{}, err
 	}
 	return r.Inspect(ctx, id)
+}
+
+func (r *Runtime) loadArchive(ctx context.Context, layout, name string, earlier []Image) error {
+	archive, w := io.Pipe()
+	defer archive.Close()
+	go func() { w.CloseWithError(writeDockerArchive(w, layout, name+":latest", earlier)) }() // ends when archive is closed
+	_, err := r.call(ctx, client.Command{Argv: []string{"load", "--quiet"}, Input: archive})
+	return err
 }
 
 // Pull fetches an image by its digest, or by its name if the digest is empty, and returns the digest.

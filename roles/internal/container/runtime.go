@@ -10,7 +10,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"os"
 	"os/exec"
 	"path/filepath"
 	"slices"
@@ -108,14 +107,4 @@ func (r *Runtime) Remove(name string) error { return client.Remove(r.RemoveComma
 func (r *Runtime) Names(ctx context.Context, label, value string) ([]string, error) {
 	names, err := r.ask(ctx, "ps", "--all", "--format", "{{.Names}}", "--filter", "label="+label+"="+value)
 	return strings.Fields(names), err
-}
-
-// Reclaim gives a tree back to this process's user. Under rootless Podman a container can give files to subordinate
-// users, and this process cannot remove those.
-func (r *Runtime) Reclaim(ctx context.Context, dir string) error {
-	if r.engine.docker || os.Getuid() == 0 {
-		return nil
-	}
-	_, err := r.ask(ctx, "unshare", "chown", "-hR", "0:0", dir)
-	return err
 }

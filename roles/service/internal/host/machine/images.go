@@ -19,7 +19,10 @@ import (
 	"github.com/forgeyard/forgeyard/transport/atomicfile"
 )
 
-const ownImages = "localhost/forgeyard-"
+const (
+	ownImages    = "localhost/forgeyard-"
+	layoutRecord = "layout.json" // of an image that came with a release
+)
 
 func recordOf(i process.Image) string {
 	_, digest, _ := strings.Cut(i.Digest, ":")
@@ -39,6 +42,17 @@ func readRecord(record string) (facts container.Image, err error) {
 	return facts, err
 }
 
+// neighbours returns the images of the environment's other revisions, whose records lie beside this one's.
+func neighbours(records string) (images []container.Image) {
+	others, _ := os.ReadDir(filepath.Dir(records)) // the first revision has none
+	for _, other := range others {
+		if image, err := readRecord(filepath.Join(filepath.Dir(records), other.Name(), layoutRecord)); err == nil {
+			images = append(images, image)
+		}
+	}
+	return images
+}
+
 // LoadImage implements revisions.Machine.
 func (m *Machine) LoadImage(ctx context.Context, i process.Image) (digest string, err error) {
 	r, err := m.containers.runtime()
@@ -55,7 +69,7 @@ func (m *Machine) LoadImage(ctx context.Context, i process.Image) (digest string
 	}
 	var facts container.Image
 	if i.Layout != "" {
-		facts, err = r.Load(ctx, i.Layout, ownName(recordOf(i)))
+		facts, err = r.Load(ctx, i.Layout, ownName(recordOf(i)), neighbours(i.Records))
 	} else {
 		facts, i.Digest, err = r.Pull(ctx, i.Name, i.Digest)
 	}
@@ -90,7 +104,7 @@ func (m *Machine) RemoveImages(ctx context.Context, records string) error {
 		}
 		// The image goes with its last revision, also if a registry's name still holds it.
 		left, err := r.Inspect(ctx, facts.ID)
-		pulled := entry.Name() != filepath.Base(recordOf(process.Image{}))
+		pulled := entry.Name() != layoutRecord
 		if err == nil && !slices.ContainsFunc(left.RepoTags, func(tag string) bool { return !pulled || strings.HasPrefix(tag, ownImages) }) {
 			_ = r.RemoveImage(ctx, facts.ID) // it stays if somebody else uses it
 		}

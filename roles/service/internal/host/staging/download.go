@@ -148,7 +148,11 @@ func isBlob(rev model.Revision, f model.File) bool {
 
 // linkFromPrior shares the layers that the last revision has too, so they cost neither time nor disk. It returns the
 // files that are still missing.
-func (s Job) linkFromPrior(files []model.File) []model.File {
+//
+// Reading a large image takes seconds, and the runtime verifies each layer that it loads. So a layer is read here only
+// if it was written after its revision was staged, or if a revision's folder is being repaired.
+func (s Job) linkFromPrior(files []model.File, repair bool) []model.File {
+	staged, unknown := os.Stat(s.priorFile("."))
 	return slices.DeleteFunc(slices.Clone(files), func(f model.File) bool {
 		i := slices.IndexFunc(s.Prior.Files, func(have model.File) bool { return have.Digest == f.Digest && have.Executable == f.Executable })
 		if i < 0 || s.Prior.ID == s.Revision.ID || !isBlob(s.Revision, f) || !isBlob(s.Prior, s.Prior.Files[i]) {
@@ -157,6 +161,9 @@ func (s Job) linkFromPrior(files []model.File) []model.File {
 		_ = os.Remove(s.downloaded(f)) // an earlier try may have left it
 		if os.Link(s.priorFile(s.Prior.Files[i].Name), s.downloaded(f)) != nil {
 			return false
+		}
+		if info, err := os.Stat(s.downloaded(f)); !repair && unknown == nil && err == nil && info.Size() == f.Size && info.ModTime().Before(staged.ModTime()) {
+			return true
 		}
 		found, _ := hashFile(filepath.Split(s.downloaded(f)))
 		if found.Digest != f.Digest {

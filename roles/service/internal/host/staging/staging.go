@@ -95,7 +95,7 @@ func (s Job) Stage(ctx context.Context) (err error) {
 	if err := os.MkdirAll(s.Scratch, 0o700); err != nil {
 		return err
 	}
-	if err := s.downloadAll(ctx, s.linkFromPrior(missing)); err != nil {
+	if err := s.downloadAll(ctx, s.linkFromPrior(missing, absent == nil)); err != nil {
 		return err
 	}
 	if absent == nil {

@@ -1,0 +1,90 @@
+// The stores of images, and rootless Podman's files, which may belong to subordinate users.
+
+package container
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/forgeyard/forgeyard/roles/internal/container/client"
+)
+
+// Tags returns the tags that the store has in a repository, each with the size of its image. Shared layers count in each.
+func (r *Runtime) Tags(ctx context.Context, repository string) (map[string]int64, error) {
+	names, err := r.ask(ctx, "images", "--format", "{{.Repository}}:{{.Tag}}", "--filter", "reference="+repository)
+	if err != nil {
+		return nil, err
+	}
+	own := slices.DeleteFunc(strings.Fields(names), func(name string) bool {
+		return !strings.HasPrefix(name, repository+":") || strings.HasSuffix(name, ":<none>")
+	})
+	images, err := r.inspectAll(ctx, own)
+	sizes := map[string]int64{}
+	for _, image := range images {
+		for _, name := range image.RepoTags {
+			if tag, ok := strings.CutPrefix(name, repository+":"); ok {
+				sizes[tag] = image.Size
+			}
+		}
+	}
+	return sizes, err
+}
+
+// RemoveUntagged removes the images that have no name, are part of no other, and are older than age.
+func (r *Runtime) RemoveUntagged(ctx context.Context, age time.Duration) error {
+	_, err := r.call(ctx, client.Command{Argv: []string{"image", "prune", "--force", "--filter", "until=" + age.String()}})
+	return err
+}
+
+// InStore calls work with a Podman that has another store, which nothing else uses now. The store may have moved since
+// its last use. Call ForgetPlace before it moves again.
+func (r *Runtime) InStore(store string, work func(*Runtime) error) error {
+	driver := "overlay"
+	if _, err := os.Stat(filepath.Join(store, "vfs-images")); err == nil {
+		driver = "vfs"
+	}
+	scratch, err := os.MkdirTemp("/tmp", "forgeyard-podman") // Podman refuses more than 50 characters
+	if err = errors.Join(err, ForgetPlace(store)); err == nil {
+		other := *r
+		other.argv = slices.Concat(r.argv, []string{"--root", store, "--runroot", scratch, "--storage-driver", driver})
+		err = work(&other)
+	}
+	return errors.Join(err, os.RemoveAll(scratch))
+}
+
+// ForgetPlace lets a store of Podman move. It removes the database of containers, which records the store's own path
+// and its temporary folders. The images stay.
+func ForgetPlace(store string) error {
+	return errors.Join(os.RemoveAll(filepath.Join(store, "libpod")), os.RemoveAll(filepath.Join(store, "db.sql")))
+}
+
+// Reclaim gives a tree back to this process's user, who cannot remove the files of subordinate users.
+func (r *Runtime) Reclaim(ctx context.Context, dir string) error {
+	if r.engine.docker || os.Getuid() == 0 {
+		return nil
+	}
+	_, err := r.call(ctx, client.Command{Argv: []string{"unshare", "chown", "-hR", "0:0", dir}})
+	return err
+}
+
+// CopyTree copies a tree to a new path, with its owners, attributes and special files.
+func (r *Runtime) CopyTree(ctx context.Context, from, to string) error {
+	_, err := r.call(ctx, client.Command{Argv: []string{"unshare", "cp", "-aT", "--reflink=auto", from, to}})
+	return err
+}
+
+// TreeSize returns the bytes that a tree takes of the disk.
+func (r *Runtime) TreeSize(ctx context.Context, dir string) (int64, error) {
+	out, err := r.call(ctx, client.Command{Argv: []string{"unshare", "du", "-sk", dir}})
+	var kib int64
+	if err == nil {
+		_, err = fmt.Sscan(out, &kib)
+	}
+	return kib << 10, err
+}
