@@ -50,6 +50,7 @@ var moduleFolders = []string{
 	"99_commands",
 	"99_domains",
 	"collection",
+	"images",
 }
 
 // Modules lists the modules of this build in the order in which they are applied.

@@ -19,7 +19,12 @@ func TestRunnerImportDirections(t *testing.T) {
 		"model":             {},
 		"internal/wire":     {"model"},
 		"internal/executor": {"model", "internal/wire"},
-		"internal/agent":    {"model", "internal/wire", "internal/executor", "internal/cache", "internal/gitindex", "internal/journal", "internal/prepared", "internal/spool"},
+		"internal/agent": {
+			"model", "internal/wire", "internal/executor", "internal/cache", "internal/gitindex", "internal/journal", "internal/prepared", "internal/spool",
+			"internal/registry", "internal/layers",
+		},
+		"internal/registry": {"model"},
+		"internal/layers":   {},
 		"internal/journal":  {"model", "internal/spool"},
 		"internal/spool":    {"internal/wire"},
 		"internal/cache":    {"internal/prepared"},

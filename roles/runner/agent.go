@@ -32,3 +32,6 @@ var (
 
 // NewAgent forwards to [agent.NewAgent].
 func NewAgent(cfg AgentConfig) (*Agent, error) { return agent.NewAgent(cfg) }
+
+// RemoveTree forwards to [agent.RemoveTree].
+func RemoveTree(dir string) error { return agent.RemoveTree(dir) }

@@ -44,6 +44,7 @@ func Module(host module.Host, cfg ModuleConfig) (module.Module, *API, error) {
 		Store: host.Store, Notify: bus.Notify, Subscribe: bus.Subscribe, Audit: host.Audit, Logger: host.Logger, Admit: cfg.Admit,
 		Whose:           func() (fsm.NodeID, fsm.Epoch) { return host.Self.Node, view().Epoch },
 		RequireFeature3: func(what string) error { return cluster.RequireFeature(view().View, fsm.Feature3, what) },
+		RequireFeature5: func(what string) error { return cluster.RequireFeature(view().View, fsm.Feature5, what) },
 	}
 	var collectors []prometheus.Collector
 	if host.Blobs != nil {
@@ -51,9 +52,12 @@ func Module(host module.Host, cfg ModuleConfig) (module.Module, *API, error) {
 		if err != nil {
 			return module.Module{}, nil, err
 		}
+		if served.Images, err = artifact.KeptIn(host.Blobs); err != nil { // an embedder's own store; everything else works with it
+			host.Logger.Warn("jobs cannot push images", "err", err)
+		}
 		transfers := NewTransfers(TransfersConfig{
 			Store: host.Store, Blobs: host.Blobs, Logs: logs, Logged: func() { bus.Notify(events.Logs) }, Logger: host.Logger,
-			Secrets:   cfg.Secrets,
+			Secrets: cfg.Secrets, Images: served.Images,
 			SmallLogs: func() bool { return served.RequireFeature3("a small log") == nil },
 		})
 		links.Transfers, collectors = transfers, transfers.Collectors()

@@ -29,6 +29,7 @@ type timedRepo struct {
 	name, head string
 	starts     string
 	pushes     int
+	green      time.Duration // from the end of the last command to the status at Gitea, after the last push
 	webhook    time.Duration // how long after the last push Gitea has sent it
 }
 
@@ -73,6 +74,7 @@ func (r *timedRepo) push(jobs int) time.Duration {
 	r.webhook = hinted.Sub(pushed)
 	r.m.awaitRow(`SELECT finished_at IS NOT NULL FROM forge.builds WHERE commit = '` + r.head + `'`)
 	r.m.awaitRow(`SELECT NOT EXISTS (SELECT FROM forge.statuses WHERE commit = '` + r.head + `' AND context = 'forgeyard/push' AND sent <> version)`)
+	r.green = time.Since(time.Unix(0, last).Add(200 * time.Millisecond)) // the command sleeps that long
 	return time.Unix(0, last).Sub(pushed)
 }
 
@@ -187,6 +189,7 @@ func BenchmarkLargeFourJobs(b *testing.B) {
 	for range 3 {
 		r.rest(b, 4)
 		figures.add("jobs-ms", r.push(4))
+		figures.add("green-ms", r.green)
 		r.rest(b, 4)
 		figures.add("clones-ms", r.clones(b, 4))
 	}

@@ -47,7 +47,7 @@ esac
 var guideBlock = regexp.MustCompile("(?s)```(yaml|sh)\n(?:# (\\S+)\n)?(.*?)```")
 
 // guide returns the page's files by name, and its command lines.
-func guide(t *testing.T, name string) (files map[string]string, lines []string) {
+func guide(t testing.TB, name string) (files map[string]string, lines []string) {
 	page, err := os.ReadFile("../../docs/" + name)
 	require.NoError(t, err)
 	files = map[string]string{}

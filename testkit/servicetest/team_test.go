@@ -23,6 +23,7 @@ import (
 	"golang.org/x/net/websocket"
 
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/cli"
+	"github.com/forgeyard/forgeyard/roles/runner"
 	"github.com/forgeyard/forgeyard/roles/service/model"
 	"github.com/forgeyard/forgeyard/testkit/fleet"
 	"github.com/forgeyard/forgeyard/testkit/internal/rollouts"
@@ -70,7 +71,7 @@ type team struct {
 func newTeam(t testing.TB, opts fleet.Options, more string) *team {
 	dir, err := os.MkdirTemp("", "services") // short enough for sockets
 	require.NoError(t, err)
-	t.Cleanup(func() { require.NoError(t, os.RemoveAll(dir)) })
+	t.Cleanup(func() { require.NoError(t, runner.RemoveTree(dir)) })
 	m := &team{t: t, dir: dir}
 	opts.Dir, opts.Binary, opts.Hosts, opts.Agents = dir, scenario.Binary(t), cmp.Or(opts.Hosts, 3), 1
 	m.Fleet, err = fleet.Start(t.Context(), opts)

@@ -72,6 +72,26 @@ func peakMiB(t testing.TB, pid int) float64 {
 	return kib / 1024
 }
 
+// cpuSeconds returns the processor time that the daemons and the host have used.
+func (m *team) cpuSeconds() (sum float64) {
+	const ticksPerSecond, userTime, systemTime = 100, 11, 12
+	pids := []int{m.Hosts()[0].Keeper.PID(), m.Hosts()[0].Link.PID()}
+	for _, n := range m.Nodes() {
+		pids = append(pids, n.PID())
+	}
+	for _, pid := range pids {
+		stat, err := os.ReadFile(fmt.Sprintf("/proc/%d/stat", pid))
+		require.NoError(m.t, err)
+		_, afterName, _ := strings.Cut(string(stat), ") ")
+		for _, field := range strings.Fields(afterName)[userTime : systemTime+1] {
+			ticks, err := strconv.ParseFloat(field, 64)
+			require.NoError(m.t, err)
+			sum += ticks / ticksPerSecond
+		}
+	}
+	return sum
+}
+
 // BenchmarkExecThroughput goes through the daemon that holds the host's link, and through another one.
 func BenchmarkExecThroughput(b *testing.B) {
 	const size = 500_000_000
@@ -83,9 +103,12 @@ func BenchmarkExecThroughput(b *testing.B) {
 			"in":  "head -c %[2]d /dev/zero | %[1]s forgeyard env exec -i shop/production -- wc -c",
 		} {
 			cmd, began := m.shell(fmt.Sprintf(line, "FORGEYARD_ENDPOINTS="+nodes[i].Endpoint(), size)), time.Now()
+			cpu := m.cpuSeconds()
 			out, err := cmd.CombinedOutput()
 			require.NoError(b, err, "%s", out)
 			b.ReportMetric(size/1e6/time.Since(began).Seconds(), way+"-"+direction+"-MB/s")
+			cpu = m.cpuSeconds() - cpu + (cmd.ProcessState.UserTime() + cmd.ProcessState.SystemTime()).Seconds()
+			b.ReportMetric(cpu/(size/1e9), way+"-"+direction+"-cpu-s/GB")
 			require.Equal(b, fmt.Sprintln(size), string(out))
 			callerMiB = max(callerMiB, float64(cmd.ProcessState.SysUsage().(*syscall.Rusage).Maxrss)/1024)
 		}

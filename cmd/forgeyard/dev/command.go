@@ -19,6 +19,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/forgeyard/forgeyard/roles/runner"
 	"github.com/forgeyard/forgeyard/testkit/fleet"
 )
 
@@ -259,7 +260,7 @@ func end(out io.Writer, f *fleet.Fleet, temporary bool) error {
 		fmt.Fprintf(out, "stopped; kept %s\n", f.Dir())
 		return err
 	}
-	err = errors.Join(err, os.RemoveAll(f.Dir()))
+	err = errors.Join(err, runner.RemoveTree(f.Dir()))
 	fmt.Fprintf(out, "stopped; removed %s\n", f.Dir())
 	return err
 }

@@ -11,6 +11,8 @@ import (
 	"path/filepath"
 	"strings"
 	"time"
+
+	"github.com/forgeyard/forgeyard/roles/runner"
 )
 
 // tempPrefix begins the name of every temporary fleet directory.
@@ -80,5 +82,5 @@ func sweep() (string, error) {
 	if conn, err := net.DialTimeout("unix", filepath.Join(dir, socketName), time.Second); err == nil {
 		return "", conn.Close()
 	}
-	return dir, os.RemoveAll(dir)
+	return dir, runner.RemoveTree(dir)
 }

@@ -111,6 +111,8 @@ type Output struct {
 	Name string `json:"name"`
 	Path string `json:"path"`
 	When string `json:"when,omitempty"` // "always" keeps it after a failure too
+	// Image says that the job pushes it as an image. Path is then empty, or the same as Name.
+	Image bool `json:"image,omitempty"`
 }
 
 // Delivery is an authenticated request to POST /v1/hooks/NAME.

@@ -166,11 +166,13 @@ type Lease struct {
 // Artifact is a declared output that an attempt left behind. It counts once the attempt has
 // succeeded or, if it is kept always, once the job has failed with this attempt.
 type Artifact struct {
-	Job     string    `json:"job"`
-	Name    string    `json:"name"`
-	Path    string    `json:"path"` // below the working directory
-	Digest  string    `json:"digest"`
-	Size    int64     `json:"size"` // bytes of the stored form, a tar in zstd
+	Job    string `json:"job"`
+	Name   string `json:"name"`
+	Path   string `json:"path"` // below the working directory
+	Digest string `json:"digest"`
+	Size   int64  `json:"size"` // bytes of the stored form, a tar in zstd
+	// Image says that it is an image. Digest is then that of its index.json, and Size that of all its blobs.
+	Image   bool      `json:"image,omitempty"`
 	Attempt int       `json:"attempt"`
 	At      time.Time `json:"at"`
 }

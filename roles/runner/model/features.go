@@ -29,6 +29,7 @@ const (
 
 var featureLabels = []string{
 	FeatureOutputs, FeatureSecrets, FeatureStoredSecrets, FeatureCaches, FeatureCacheTimes, FeatureBases, FeatureContainers, FeatureServices, FeatureDocker,
+	FeatureImages,
 }
 
 // The reserved variables. Each holds names, separated by commas. No step sees them.
@@ -44,6 +45,7 @@ const (
 	cachesVariable        = "=caches"   // one on each line
 	cacheScopeVariable    = "=cache-scope"
 	cacheFallbackVariable = "=cache-fallback"
+	jobNameVariable       = "=job-name"
 )
 
 // Extras are the fields that travel as reserved variables.
@@ -58,6 +60,7 @@ type Extras struct {
 
 	CacheScope    string // whose caches the job reads and writes; "": none are kept
 	CacheFallback string // whose caches it may copy when its own are empty; it never writes them
+	JobName       string // only of a job that pushes or needs an image
 }
 
 // Stored returns the variables and labels with which a normalized job is stored.
@@ -117,6 +120,8 @@ func SplitExtras(env map[string]string) (own map[string]string, x Extras) {
 			x.Caches = strings.Split(value, "\n")
 		case cacheScopeVariable:
 			x.CacheScope = value
+		case jobNameVariable:
+			x.JobName = value
 		case cacheFallbackVariable:
 			x.CacheFallback = value
 		default:

@@ -37,7 +37,7 @@ func (s RunSpec) validateNeeds(at map[string]int) error {
 				return fmt.Errorf("jobs[%d].needs: %q is there twice", i, need)
 			}
 			for _, o := range s.Jobs[n].Outputs {
-				o.Path = cleanPath(o.Path)
+				o.Path = o.cleanPath()
 				if other, taken := from[o.Path]; taken && other != need {
 					return fmt.Errorf("jobs[%d].needs: %q and %q both put an output at %q", i, other, need, o.Path)
 				}

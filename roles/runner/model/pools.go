@@ -43,13 +43,17 @@ func (c Confinement) Apply(s RunSpec) RunSpec {
 		labels = append(labels, NoSecretsLabel)
 	}
 	s.Jobs = slices.Clone(s.Jobs)
+	images := s.imageUsers()
 	for i := range s.Jobs {
 		j := &s.Jobs[i]
 		j.Labels = slices.Concat(j.Labels, labels)
-		if len(j.Cache) > 0 {
+		if len(j.Cache) > 0 || images[j.Name] {
 			own := j.Env
 			j.Env = map[string]string{cacheScopeVariable: c.CacheScope, cacheFallbackVariable: c.CacheFallback}
 			maps.Copy(j.Env, own)
+		}
+		if images[j.Name] {
+			j.Labels, j.Env[jobNameVariable] = append(j.Labels, FeatureImages), j.Name
 		}
 	}
 	return s

@@ -36,11 +36,19 @@ func (j JobSpec) Expanded() JobSpec {
 	}
 	for i := range j.Outputs {
 		o := &j.Outputs[i]
-		if o.Path = cleanPath(o.Path); o.When == OnSuccess {
+		if o.Path = o.cleanPath(); o.When == OnSuccess {
 			o.When = ""
 		}
 	}
 	return j
+}
+
+// cleanPath returns the output's path as it is stored. An image has its name for one, which is its folder in a release.
+func (o Output) cleanPath() string {
+	if o.Image && o.Path == "" {
+		return o.Name
+	}
+	return cleanPath(o.Path)
 }
 
 // cleanPath makes dist of ./dist and dist/. A path with .. stays as it is, to be refused:

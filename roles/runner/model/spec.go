@@ -266,6 +266,10 @@ func (j JobSpec) validateOutputs() error {
 			return fmt.Errorf("outputs[%d].name: %.140q is not 1 to %d letters, digits or any of . _ -", i, o.Name, MaxName)
 		case seen[o.Name]:
 			return fmt.Errorf("outputs[%d].name: %q is there already", i, o.Name)
+		case o.Image && o.Path != o.Name:
+			return fmt.Errorf("outputs[%d].path: an image has none; leave it out, and push the image to $%s", i, ImageVariable)
+		case o.Image && slices.ContainsFunc(j.Outputs[:i], func(other Output) bool { return other.Image && ImageVariableOf(other.Name) == ImageVariableOf(o.Name) }):
+			return fmt.Errorf("outputs[%d].name: another image is in $%s too; rename one", i, ImageVariableOf(o.Name))
 		case len(o.Path) > MaxOutputPath:
 			return fmt.Errorf("outputs[%d].path: %d bytes are more than %d", i, len(o.Path), MaxOutputPath)
 		case !fs.ValidPath(o.Path) || strings.HasPrefix(o.Path, "~/") || strings.ContainsFunc(o.Path, isUnprintable) || strings.Contains(o.Path, "\\"):
@@ -381,9 +385,11 @@ func isNotNameRune(r rune) bool {
 // Output is a declared output of a job: files below its working directory that are kept.
 // One that is missing fails the job.
 type Output struct {
-	Name string `json:"name" cbor:"1,keyasint"`  // unique within the job
-	Path string `json:"path" cbor:"2,keyasint"`  // a file, directory or glob pattern; relative and slash-separated
-	When When   `json:"when,omitempty" cbor:"-"` // "" means OnSuccess; agents learn it from Extras
+	Name string `json:"name" cbor:"1,keyasint"`           // unique within the job
+	Path string `json:"path,omitempty" cbor:"2,keyasint"` // a file, directory or glob pattern; relative and slash-separated
+	When When   `json:"when,omitempty" cbor:"-"`          // "" means OnSuccess; agents learn it from Extras
+	// Image makes the output the image that the job pushes to $FORGEYARD_IMAGE, in place of a path.
+	Image bool `json:"image,omitempty" cbor:"3,keyasint,omitempty"`
 }
 
 // IsPattern reports whether the path can only be meant as a glob pattern.

@@ -89,6 +89,14 @@ func loosenJobField(name string, v *ron.Value) error {
 		if yamlfile.AsBool(v); v.Kind == ron.String && v.Text == "" { // a key of the matrix that this job lacks
 			*v = yamlfile.Like(*v, ron.Bool, "false")
 		}
+	case "outputs":
+		for _, output := range v.Items {
+			for i, f := range output.Fields {
+				if yamlfile.Key(f) == "image" {
+					yamlfile.AsBool(&output.Fields[i].Value)
+				}
+			}
+		}
 	case "when":
 		if v.Kind == ron.Map || v.Kind == ron.List {
 			return v.Errorf("when: write success, failure or always; to limit a job to branches or events, write only")

@@ -34,6 +34,8 @@ events_logger = "none"
 network_backend = "netavark"
 END
 printf '[storage]\ndriver = "overlay"\nrunroot = "/run/containers/storage"\ngraphroot = "/var/lib/containers/storage"\n' >/etc/containers/storage.conf
+mkdir -p /etc/containers/registries.conf.d
+printf '[[registry]]\nlocation = "127.0.0.1:5000"\ninsecure = true\n' >/etc/containers/registries.conf.d/test.conf
 
 as=
 if [ "$FORGEYARD_TEST_RUNTIME" = rootless ]; then
@@ -44,7 +46,8 @@ if [ "$FORGEYARD_TEST_RUNTIME" = rootless ]; then
 	# slirp4netns needs this device with the mode that udev gives it.
 	mount -t tmpfs -o mode=755 net /dev/net
 	mknod -m 666 /dev/net/tun c 10 200
-	export XDG_RUNTIME_DIR=/run/user/$id USER=tester LOGNAME=tester XDG_CACHE_HOME="$HOME/.cache"
+	# There is no /run/user/ID, as for an installed agent that does not linger, so the Podman of a job uses its TMPDIR.
+	export XDG_RUNTIME_DIR=/run/tester USER=tester LOGNAME=tester XDG_CACHE_HOME="$HOME/.cache"
 	mkdir -p "$XDG_RUNTIME_DIR"
 	chmod 700 "$XDG_RUNTIME_DIR"
 	chown $id:$id "$XDG_RUNTIME_DIR" "$HOME"

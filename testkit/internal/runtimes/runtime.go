@@ -112,6 +112,26 @@ func (r *Runtime) ImportBase(t testing.TB, more string) {
 		tar --owner 0 --group 0 -c * | $RUNTIME import -c 'ENV PATH=/bin' - %s`, t.TempDir(), more, BaseImage))
 }
 
+// Registry is the address of the registry that PublishBase starts. Podman knows that it has no TLS.
+const Registry = "127.0.0.1:5000"
+
+// PublishBase starts a registry that has BaseImage with more files, as ImportBase adds them, and returns the image's name there.
+func (r *Runtime) PublishBase(t testing.TB, more string) string {
+	t.Helper()
+	dir := t.TempDir()
+	config := fmt.Appendf(nil, "version: 0.1\nstorage: {filesystem: {rootdirectory: %s}}\nhttp: {addr: %q}\n", dir, Registry)
+	require.NoError(t, os.WriteFile(filepath.Join(dir, "config.yml"), config, 0o600))
+	registry, err := fleet.StartProcess("registry", "docker-registry", []string{"serve", "config.yml"}, nil, dir, filepath.Join(dir, "log"))
+	require.NoError(t, err)
+	t.Cleanup(func() { require.NoError(t, registry.Kill()) })
+	if more != "" {
+		r.ImportBase(t, more)
+	}
+	r.Sh(t, fmt.Sprintf(`curl -sf --noproxy '*' --retry 60 --retry-delay 1 --retry-connrefused http://%s/v2/
+		$RUNTIME tag %s %[1]s/base; $RUNTIME push %[1]s/base`, Registry, BaseImage))
+	return Registry + "/base"
+}
+
 // Build builds an image from BaseImage and more lines of a Dockerfile, and returns the path of its archive.
 func (r *Runtime) Build(t testing.TB, name, lines string) (archive string) {
 	t.Helper()

@@ -24,6 +24,7 @@ import (
 type output struct {
 	Job, Name, Path string
 	Digest          []byte
+	Image           bool // Digest is that of its index
 
 	dir string // folder of the release that receives its files
 }
@@ -61,7 +62,8 @@ func (a api) outputsOf(ctx context.Context, run string) (outputs []output, err e
 		collect(b, &jobs, pgx.RowToStructByPos[struct{ Name, State string }],
 			`SELECT name, CASE WHEN state = 'skipped' OR state = 'failed' AND allow_failure THEN 'succeeded' ELSE state END AS result
 			   FROM forge.jobs WHERE run_id = $1 ORDER BY state IN ('succeeded', 'skipped') OR state = 'failed' AND allow_failure, seq LIMIT 1`, run)
-		collect(b, &outputs, pgx.RowToStructByPos[output], `SELECT j.name, x.name, x.path, x.digest
+		collect(b, &outputs, pgx.RowToStructByPos[output], `SELECT j.name, x.name, x.path, x.digest,
+			j.outputs @> jsonb_build_array(jsonb_build_object('name', x.name, 'image', true))
 			FROM forge.artifacts x JOIN forge.jobs j ON j.id = x.job_id JOIN forge.leases l ON l.id = x.lease_id
 			WHERE x.run_id = $1 AND l.outcome = 'succeeded' ORDER BY j.seq, x.name`, run)
 	})
@@ -112,6 +114,10 @@ func (a api) copyOutput(ctx context.Context, o output, files []model.File) ([]mo
 		return nil, err
 	}
 	defer body.Close()
+	if o.Image {
+		layout, err := a.pushedLayout(ctx, o, body)
+		return append(files, layout...), err
+	}
 	z, err := zstd.NewReader(body, zstd.WithDecoderConcurrency(1))
 	if err != nil {
 		return nil, err

@@ -1,8 +1,9 @@
-// Storing a service's image as an OCI layout, if it has come as an archive.
+// Storing an image as an OCI layout, if a job has pushed it or if a service's image has come as an archive.
 
 package api
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"io"
@@ -10,13 +11,53 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/jackc/pgx/v5"
+	v1 "github.com/opencontainers/image-spec/specs-go/v1"
 	"gopkg.in/yaml.v3"
 
+	"github.com/forgeyard/forgeyard/cluster/access"
 	"github.com/forgeyard/forgeyard/cluster/config/userinput"
 	"github.com/forgeyard/forgeyard/roles/artifact"
+	"github.com/forgeyard/forgeyard/roles/internal/container"
 	"github.com/forgeyard/forgeyard/roles/release/internal/imagefile"
 	"github.com/forgeyard/forgeyard/roles/release/model"
 )
+
+// pushedLayout returns the files of an output that is an image, in a folder of its name. Its blobs are in the kept area
+// already, where the run keeps them until the release does.
+func (a api) pushedLayout(ctx context.Context, o output, index io.Reader) (files []model.File, err error) {
+	add := func(name string, blob artifact.Blob) {
+		files = append(files, model.File{Name: path.Join(o.dir, o.Name, name), Digest: blob.Digest, Size: blob.Size, Mode: model.Regular})
+	}
+	for name, body := range map[string]io.Reader{v1.ImageIndexFile: index, v1.ImageLayoutFile: strings.NewReader(container.LayoutMarker)} {
+		blob, err := a.Files.Put(ctx, body, artifact.Want{Limit: model.MaxFileSize})
+		if err != nil {
+			return nil, err
+		}
+		add(name, blob)
+	}
+	var digests []string
+	err = a.DB.Batch(ctx, func(b *pgx.Batch) {
+		collect(b, &digests, pgx.RowTo[string], `SELECT DISTINCT digest FROM forge.image_blobs WHERE image = $1`, o.Digest)
+	})
+	if err != nil || len(digests) == 0 {
+		return nil, cmp.Or[error](err, errRunDeleted)
+	}
+	for _, text := range digests {
+		digest, err := artifact.ParseDigest(text)
+		if err != nil {
+			return nil, err
+		}
+		blob, err := a.Files.Stat(ctx, digest) // a store that was restored from an older copy may lack it
+		if err != nil {
+			return nil, err
+		}
+		add(container.BlobPath(text), blob)
+	}
+	return files, nil
+}
+
+var errRunDeleted = access.ErrNoRun.Because("the run was deleted while its release was being made")
 
 // isServiceFile goes by the name, so that other programs' YAML, which may have a field image too, changes no release.
 func isServiceFile(f model.File) bool {

@@ -57,10 +57,17 @@ func (a api) store(ctx context.Context, in model.CreateRequest) (int, any, error
 	}
 	access.Describe(ctx, target, fmt.Sprintf("files: %d, run: %s", len(files), cmp.Or(in.Run, "none")))
 	var created bool
+	var runs []string
 	err = a.write(ctx, func(b *pgx.Batch) {
+		// The run keeps the layers of its images from garbage collection, so it must last until the release names them.
+		collect(b, &runs, pgx.RowTo[string], `SELECT id FROM forge.runs WHERE id = $1 FOR KEY SHARE`, in.Run)
 		affected(b, &created, `INSERT INTO forge.releases (project, version, files, run_id, created_by)
-			VALUES ($1, $2, $3, nullif($4, ''), $5) ON CONFLICT DO NOTHING`, in.Project, in.Version, files, in.Run, access.CallerOf(ctx).String())
+			SELECT $1, $2, $3, nullif($4, ''), $5 WHERE $4 = '' OR EXISTS (SELECT FROM forge.runs WHERE id = $4)
+			ON CONFLICT DO NOTHING`, in.Project, in.Version, files, in.Run, access.CallerOf(ctx).String())
 	})
+	if err == nil && in.Run != "" && len(runs) == 0 {
+		err = errRunDeleted
+	}
 	if err != nil {
 		return 0, nil, err
 	}

@@ -22,6 +22,7 @@ import (
 	"github.com/opencontainers/image-spec/specs-go"
 	v1 "github.com/opencontainers/image-spec/specs-go/v1"
 
+	"github.com/forgeyard/forgeyard/roles/internal/container"
 	"github.com/forgeyard/forgeyard/roles/release/model"
 )
 
@@ -125,7 +126,7 @@ func fromDocker(entries map[string]entry, manifest []byte, put Put) (files []mod
 		return nil, fmt.Errorf("%w for one image: it has %d", ErrNoImage, len(images))
 	}
 	blob := func(f model.File, mediaType string) v1.Descriptor {
-		if f.Name = "blobs/" + strings.Replace(f.Digest.String(), ":", "/", 1); !slices.Contains(files, f) {
+		if f.Name = container.BlobPath(f.Digest.String()); !slices.Contains(files, f) {
 			files = append(files, f)
 		}
 		return v1.Descriptor{MediaType: mediaType, Digest: digest.Digest(f.Digest.String()), Size: f.Size}
@@ -156,6 +157,6 @@ func fromDocker(entries map[string]entry, manifest []byte, put Put) (files []mod
 	text, _ := json.Marshal(image) // only strings and numbers, as the next
 	manifests := []v1.Descriptor{blob(store("", text), v1.MediaTypeImageManifest)}
 	text, _ = json.Marshal(v1.Index{Versioned: version, MediaType: v1.MediaTypeImageIndex, Manifests: manifests})
-	files = append(files, store("index.json", text), store("oci-layout", []byte(`{"imageLayoutVersion":"1.0.0"}`)))
+	files = append(files, store("index.json", text), store("oci-layout", []byte(container.LayoutMarker)))
 	return files, err
 }

@@ -20,6 +20,8 @@ import (
 	"github.com/forgeyard/forgeyard/roles/runner/internal/cache"
 	"github.com/forgeyard/forgeyard/roles/runner/internal/executor"
 	"github.com/forgeyard/forgeyard/roles/runner/internal/journal"
+	"github.com/forgeyard/forgeyard/roles/runner/internal/layers"
+	"github.com/forgeyard/forgeyard/roles/runner/internal/registry"
 	"github.com/forgeyard/forgeyard/roles/runner/internal/spool"
 	"github.com/forgeyard/forgeyard/roles/runner/internal/wire"
 	"github.com/forgeyard/forgeyard/roles/runner/model"
@@ -84,6 +86,10 @@ type Agent struct {
 	hurry        chan struct{} // closed by Hurry
 	hurryOnce    sync.Once
 	clear        func(workspace) error // removes what an ended attempt leaves behind; may take long
+	cleanups     *cleanups
+	registry     *registry.Server
+	runtimes     layers.Runtimes
+	usedImages   chan struct{} // wakes tidySharedStores
 
 	mu          sync.Mutex
 	attempts    map[string]*attempt // by lease
@@ -151,7 +157,8 @@ func NewAgent(cfg AgentConfig) (*Agent, error) {
 		cfg: cfg, session: id.String(), log: cfg.Logger, attempts: map[string]*attempt{}, linkChanged: make(chan struct{}), space: spool.NewSpace(cfg.Dir, cfg.LogSpace, cfg.DiskFree),
 		streams: make(chan struct{}, maxStreams), logStreams: make(chan struct{}, maxLogStreams), hurry: make(chan struct{}),
 		clear: workspace.remove, caches: newCacheStore(cfg), places: newPlaces(cfg.Dir),
-		preparations: preparations{idle: make(chan struct{}, 1)},
+		preparations: preparations{idle: make(chan struct{}, 1)}, cleanups: newCleanups(cfg.Slots),
+		registry: registry.NewServer(cfg.Dir, cfg.Logger), usedImages: make(chan struct{}, 1),
 	}, nil
 }
 
@@ -173,7 +180,7 @@ func advertised(cfg AgentConfig) ([]string, error) {
 			labels = append(labels, model.FeatureServices)
 		}
 	}
-	features := []string{model.FeatureOutputs, model.FeatureCaches, model.FeatureStoredSecrets, model.FeatureCacheTimes, model.FeatureBases}
+	features := []string{model.FeatureOutputs, model.FeatureCaches, model.FeatureStoredSecrets, model.FeatureCacheTimes, model.FeatureBases, model.FeatureImages}
 	if cfg.DockerAccess {
 		features = append(features, model.FeatureDocker)
 	}
@@ -231,6 +238,7 @@ func (a *Agent) Run(ctx context.Context) error {
 	}()
 	var preparing sync.WaitGroup
 	preparing.Go(func() { a.prepareTrees(ctx) })
+	preparing.Go(func() { a.tidySharedStores(ctx) })
 	a.cfg.Phase("running")
 	<-ctx.Done()
 	a.cfg.Phase("jobs have their grace")
@@ -239,6 +247,7 @@ func (a *Agent) Run(ctx context.Context) error {
 	a.cfg.Phase("ending jobs")
 	a.stop()
 	a.tasks.Wait()
+	a.cleanups.hurry("")
 	a.cfg.Phase("reporting what has ended")
 	a.flush()
 	quit()
@@ -247,7 +256,8 @@ func (a *Agent) Run(ctx context.Context) error {
 	a.logs.Wait()
 	a.cfg.Phase("closing the agent's directory")
 	preparing.Wait()
-	return errors.Join(j.Failed(), j.Close())
+	a.cleanups.running.Wait()
+	return errors.Join(j.Failed(), j.Close(), a.registry.Close())
 }
 
 // Hurry cuts the shutdown grace period short. It may be called at any time and repeatedly.

@@ -116,7 +116,7 @@ func (a *Agent) unpackOnBase(ctx context.Context, at *attempt, w workspace, chan
 		fetched = true
 		return a.retry(ctx, at, "waiting for its source", func() error { return a.download(ctx, at.offer.Lease, changes.Base, path) })
 	})
-	a.warn("evicted caches could not be removed", removeAll(stage)) // they would count as the job's
+	a.warn("evicted caches could not be removed", a.workspaceAt(stage).remove()) // they would count as the job's
 	if err != nil {
 		if later := (*retryableError)(nil); ctx.Err() != nil && !errors.As(err, &later) {
 			err = &retryableError{err} // it has waited for another job's download

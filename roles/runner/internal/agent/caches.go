@@ -15,11 +15,13 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 
 	"github.com/dustin/go-humanize"
 
 	"github.com/forgeyard/forgeyard/roles/runner/internal/cache"
+	"github.com/forgeyard/forgeyard/roles/runner/internal/layers"
 )
 
 const (
@@ -51,7 +53,9 @@ type heldCache struct {
 	name      string // as the job wrote it
 	base, rel string // HOME or the working directory, and the path below it
 	item      cache.Item
-	inputs    []string // names in it that came with the source or a need
+	inputs    []string     // names in it that came with the source or a need
+	layers    bool         // it has the store of rootless Podman
+	memory    cache.Memory // is kept with it
 }
 
 // jobCaches are the caches that are to be kept, and the files that they are used with.
@@ -66,12 +70,14 @@ func (a *Agent) restoreCaches(ctx context.Context, j job, w workspace, log io.Wr
 	if len(j.Caches) == 0 {
 		return all, nil
 	}
-	if all.inputs, err = cache.ReadInputs(ctx, w.path(jobPart)); err != nil {
-		return all, fmt.Errorf("the job's files cannot be read: %w", err)
+	if !slices.Equal(j.Caches, []string{layers.Cache}) { // Podman goes by the content of files, and not by their times
+		if all.inputs, err = cache.ReadInputs(ctx, w.path(jobPart)); err != nil {
+			return all, fmt.Errorf("the job's files cannot be read: %w", err)
+		}
 	}
 	var restored []cache.Memory
 	for i, name := range j.Caches {
-		c := heldCache{name: name, base: w.path(jobPart), rel: name}
+		c := heldCache{name: name, base: w.path(jobPart), rel: name, layers: j.holdsLayers(name)}
 		if rel, inHome := strings.CutPrefix(name, "~/"); inHome {
 			c.base, c.rel = w.path(homePart), rel
 		}
@@ -98,6 +104,9 @@ func (a *Agent) restoreCaches(ctx context.Context, j job, w workspace, log io.Wr
 			restored = append(restored, *memory)
 		}
 	}
+	if all.inputs == nil {
+		return all, nil
+	}
 	if err := all.inputs.SetTimes(ctx, restored); err != nil {
 		return all, fmt.Errorf("the times of the job's files cannot be set: %w", err)
 	}
@@ -114,9 +123,11 @@ func (a *Agent) stageCache(ctx context.Context, j job, name, staged string) (sta
 		if from[0] == "" {
 			continue
 		}
-		copied, found, err := a.caches.Read(j.cacheKey(from[0], name), j.place.lane, func(dir string) error { return cache.Copy(ctx, dir, staged) })
+		copied, found, err := a.caches.Read(j.cacheKey(from[0], name), j.place.lane, func(dir string) error {
+			return a.copyCache(ctx, dir, staged, j.holdsLayers(name))
+		})
 		if err != nil {
-			return fmt.Sprintf("empty, because copying failed: %v", err), nil, cmp.Or(removeAll(staged), os.Mkdir(staged, 0o755))
+			return fmt.Sprintf("empty, because copying failed: %v", err), nil, cmp.Or(a.workspaceAt(staged).remove(), os.Mkdir(staged, 0o755))
 		}
 		if found {
 			return from[1] + sizeText(copied.Bytes), &copied.Memory, nil
@@ -151,24 +162,28 @@ func underlay(staged, dest string) (inputs []string, err error) {
 	return inputs, os.Rename(staged, dest)
 }
 
-// keepCaches puts the caches back into the store, if the job left them whole.
-func (a *Agent) keepCaches(all jobCaches, w workspace, whole bool, log io.Writer) {
+// keepCaches puts the caches back into the store, if the job left them whole. It returns a store of layers
+// instead, which takes too long to keep before the result.
+func (a *Agent) keepCaches(all jobCaches, w workspace, whole bool, log io.Writer) (deferred *heldCache) {
 	var memory cache.Memory
-	if whole && all.held != nil {
+	if whole && all.held != nil && all.inputs != nil {
 		memory = all.inputs.Unchanged()
 	}
 	for _, c := range all.held {
 		err := errors.New("the job did not end by itself")
-		if whole {
-			err = a.keepCache(c, memory, w)
+		if c.memory = memory; whole && c.layers && deferred == nil {
+			deferred, err = &c, nil
+		} else if whole {
+			err = a.keepCache(c, w)
 		}
 		if err != nil {
 			_, _ = fmt.Fprintf(log, "== warning: the cache %s is not kept: %v\n", c.name, err)
 		}
 	}
+	return deferred
 }
 
-func (a *Agent) keepCache(c heldCache, memory cache.Memory, w workspace) error {
+func (a *Agent) keepCache(c heldCache, w workspace) error {
 	dir, err := realDir(c.base, c.rel, false)
 	if err != nil {
 		return err
@@ -178,11 +193,11 @@ func (a *Agent) keepCache(c heldCache, memory cache.Memory, w workspace) error {
 			return err
 		}
 	}
-	bytes, err := cache.Size(dir)
+	bytes, err := a.cacheSize(dir)
 	if err != nil {
 		return err
 	}
-	kept, err := a.caches.Put(c.item, bytes, memory, dir, w.path(stagePart))
+	kept, err := a.caches.Put(c.item, bytes, c.memory, dir, w.path(stagePart))
 	if err == nil && !kept {
 		err = fmt.Errorf("there is no room for its %s on the disk or within the agent's --max-cache of %s", sizeText(bytes), sizeText(a.cfg.CacheSpace))
 	}

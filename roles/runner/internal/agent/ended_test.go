@@ -95,6 +95,7 @@ func TestEndedWorkKeepsItsResult(t *testing.T) {
 					c.early(a)
 				}
 				a.tasks.Wait()
+				a.cleanups.running.Wait()
 				end()
 				a.logs.Wait()
 				report := a.attempts[lease].report

@@ -34,7 +34,9 @@ func inputsOf(o wire.Offer) []inputArchive {
 		all = append(all, inputArchive{"its source", o.Source, true})
 	}
 	for _, in := range o.Inputs {
-		all = append(all, inputArchive{fmt.Sprintf("the output %s of %s", in.Name, in.Job), in.Digest, false})
+		if !in.Image { // the job pulls it
+			all = append(all, inputArchive{fmt.Sprintf("the output %s of %s", in.Name, in.Job), in.Digest, false})
+		}
 	}
 	return all
 }
@@ -153,7 +155,12 @@ func (e *finalError) Unwrap() error { return e.err }
 const idleTimeout = ackTimeout
 
 // download writes a blob to a file and checks its digest.
-func (a *Agent) download(ctx context.Context, lease string, digest artifact.Digest, file string) (err error) {
+func (a *Agent) download(ctx context.Context, lease string, digest artifact.Digest, file string) error {
+	return a.receive(ctx, wire.Transfer{Fetch: &wire.Fetch{Lease: lease, Digest: digest.String()}}, digest, file)
+}
+
+// receive is download for a transfer that open begins.
+func (a *Agent) receive(ctx context.Context, open wire.Transfer, digest artifact.Digest, file string) (err error) {
 	f, err := os.OpenFile(file, os.O_CREATE|os.O_WRONLY|os.O_TRUNC, 0o600)
 	if err != nil {
 		return &finalError{err}
@@ -161,7 +168,7 @@ func (a *Agent) download(ctx context.Context, lease string, digest artifact.Dige
 	defer func() { err = errors.Join(err, f.Close()) }()
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
-	stream, ready, err := a.openTransfer(ctx, wire.Transfer{Fetch: &wire.Fetch{Lease: lease, Digest: digest.String()}})
+	stream, ready, err := a.openTransfer(ctx, open)
 	if err != nil {
 		return err
 	}

@@ -30,13 +30,13 @@ type errNoOutput struct{ reason string }
 func (e *errNoOutput) Error() string { return e.reason }
 
 // storeAll stores the outputs in order and returns the first error; errNoOutput is the job's fault.
-// Once the attempt has failed, only the outputs named in always are stored.
-func (a *Agent) storeAll(ctx context.Context, at *attempt, w workspace, always []string, failed bool, log io.Writer) (first error) {
+// Once the attempt has failed, only the outputs named in j.Always are stored.
+func (a *Agent) storeAll(ctx context.Context, at *attempt, j job, w workspace, failed bool, log io.Writer) (first error) {
 	for _, out := range at.offer.Outputs {
-		if (failed || first != nil) && !slices.Contains(always, out.Name) {
+		if (failed || first != nil) && !slices.Contains(j.Always, out.Name) {
 			continue
 		}
-		if err := a.storeOne(ctx, at, w, out, log); err != nil {
+		if err := a.storeOne(ctx, at, j, w, out, log); err != nil {
 			_, _ = fmt.Fprintf(log, "== %s\n", err)
 			first = cmp.Or(first, err)
 		}
@@ -44,14 +44,20 @@ func (a *Agent) storeAll(ctx context.Context, at *attempt, w workspace, always [
 	return first
 }
 
-func (a *Agent) storeOne(ctx context.Context, at *attempt, w workspace, out model.Output, log io.Writer) error {
+func (a *Agent) storeOne(ctx context.Context, at *attempt, j job, w workspace, out model.Output, log io.Writer) (err error) {
 	file := filepath.Join(w.path(stagePart), "output")
-	p, err := packOutput(ctx, w.path(jobPart), out, file, log)
+	var p packed
+	if out.Image {
+		p, err = packImage(ctx, j, at.offer, out, file)
+	} else {
+		p, err = packOutput(ctx, w.path(jobPart), out, file, log)
+	}
 	if err != nil {
 		return err
 	}
 	what := fmt.Sprintf("storing the output %s", out.Name)
-	err = a.retry(ctx, at, what, func() error { return a.upload(ctx, at.offer.Lease, out, file, p) })
+	stored := wire.Store{Lease: at.offer.Lease, Name: out.Name, Path: out.Path, Size: p.size, Digest: p.digest.String(), Blobs: p.blobs}
+	err = a.retry(ctx, at, what, func() error { return a.upload(ctx, wire.Transfer{Store: &stored}, stored, file) })
 	if err != nil {
 		return fmt.Errorf("the output %s cannot be stored: %w", out.Name, err)
 	}
@@ -59,10 +65,11 @@ func (a *Agent) storeOne(ctx context.Context, at *attempt, w workspace, out mode
 	return nil
 }
 
-// packed is an archive in a file.
+// packed is an archive, or the index of an image, in a file.
 type packed struct {
 	size   int64
 	digest artifact.Digest
+	blobs  []string // of an image
 }
 
 func packOutput(ctx context.Context, dir string, out model.Output, file string, log io.Writer) (p packed, err error) {
@@ -166,8 +173,8 @@ func (c *counter) Write(p []byte) (int, error) {
 	return n, err
 }
 
-// upload sends one packed output.
-func (a *Agent) upload(ctx context.Context, lease string, out model.Output, file string, p packed) error {
+// upload sends a file, which what describes, in a transfer that open begins.
+func (a *Agent) upload(ctx context.Context, open wire.Transfer, what wire.Store, file string) error {
 	f, err := os.Open(file)
 	if err != nil {
 		return &finalError{err}
@@ -175,7 +182,7 @@ func (a *Agent) upload(ctx context.Context, lease string, out model.Output, file
 	defer f.Close()
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
-	stream, _, err := a.openTransfer(ctx, wire.Transfer{Store: &wire.Store{Lease: lease, Name: out.Name, Path: out.Path, Size: p.size, Digest: p.digest.String()}})
+	stream, _, err := a.openTransfer(ctx, open)
 	if err != nil {
 		return err
 	}
@@ -184,7 +191,7 @@ func (a *Agent) upload(ctx context.Context, lease string, out model.Output, file
 	defer idle.Stop()
 	sent, err := stream.SendAll(ctx, &progressReader{r: f, tick: func() { idle.Reset(idleTimeout) }})
 	if err == nil {
-		err = stream.Send(ctx, wire.Frame{End: &wire.End{Size: p.size, Digest: p.digest.String()}})
+		err = stream.Send(ctx, wire.Frame{End: &wire.End{Size: what.Size, Digest: what.Digest}})
 	}
 	idle.Reset(idleTimeout + access.StoreTime(sent))
 	// Read even after a failed write: a daemon that refuses mid-transfer sends its reason before it

@@ -15,6 +15,8 @@ import (
 	"github.com/forgeyard/forgeyard/roles/internal/secrets"
 	"github.com/forgeyard/forgeyard/roles/runner/internal/executor"
 	"github.com/forgeyard/forgeyard/roles/runner/internal/gitindex"
+	"github.com/forgeyard/forgeyard/roles/runner/internal/layers"
+	"github.com/forgeyard/forgeyard/roles/runner/internal/registry"
 	"github.com/forgeyard/forgeyard/roles/runner/internal/spool"
 	"github.com/forgeyard/forgeyard/roles/runner/internal/wire"
 	"github.com/forgeyard/forgeyard/roles/runner/model"
@@ -29,6 +31,7 @@ type result struct {
 	unkept   string
 	cause    error // why it was made to end, of what came before the end of its work; nil: nothing did
 	logBytes int64
+	layers   *heldCache // the store of layers that the cleanup is to keep; may be nil
 }
 
 // exitedByItself reports whether the steps came to their own end, good or bad.
@@ -46,32 +49,34 @@ func withCause(ctx context.Context, res result) result {
 // job is what an offer's variables say of an attempt, and where on this agent it runs.
 type job struct {
 	model.Extras
-	env   map[string]string
-	place *place
+	env    map[string]string
+	place  *place
+	images *registry.Session // nil unless it pushes or needs one
 }
 
 func (a *Agent) jobOf(o wire.Offer) job {
 	env, extras := model.SplitExtras(o.Env)
 	extras.Image = cmp.Or(extras.Image, a.cfg.DefaultImage)
-	return job{Extras: extras, env: env}
+	j := job{Extras: extras, env: env}
+	if usesImages(o) && j.Image == "" {
+		j.Caches = layers.WithCache(j.Caches)
+	}
+	return j
 }
 
-// perform executes an attempt. When it returns, no process of the attempt runs, its directories are
-// removed and its log is complete, though perhaps not stored yet.
+// perform executes an attempt. When it returns, no process of the attempt runs, and its log is complete, though
+// perhaps not stored yet. Its cleanup may go on.
 func (a *Agent) perform(ctx context.Context, at *attempt) (res result) {
-	defer a.preparations.giveWay()()
+	resumePreparing := a.preparations.giveWay()
 	log := spool.New(a.cfg.Dir, at.offer.Lease, at.offer.LogLimit, a.space)
 	log.Carried, at.log = make(chan bool, 1), log
 	log.Begun = func() { a.keepLog(at.offer.Lease, log) }
 	defer func() { res.logBytes = log.End() }()
 	j := a.jobOf(at.offer)
+	a.cleanups.await(ctx, j.cacheFamily())
 	j.place = a.places.take(at.offer.Lease, j.cacheFamily())
 	w, err := a.newWorkspace(j.place.root)
-	defer func() {
-		err := a.clear(w)
-		a.warn("a working directory could not be removed", err)
-		a.places.release(j.place, err == nil)
-	}()
+	defer func() { a.cleanUp(j, w, res.layers, resumePreparing) }()
 	if err == nil {
 		err = a.places.link(j.place, j.Image == "")
 	}
@@ -82,7 +87,7 @@ func (a *Agent) perform(ctx context.Context, at *attempt) (res result) {
 		return withCause(ctx, result{})
 	}
 	// The job can run after a failure: the daemon has renamed its caches, and bases are checked against their digests.
-	a.warn("the caches from before this agent was trusted could not be removed", a.trust.adopt(at.offer.Trust, a.cfg.Dir, a.caches, w.path(stagePart)))
+	a.warn("the caches from before this agent was trusted could not be removed", a.trust.adopt(at.offer.Trust, a.cfg.Dir, a.caches, w))
 	return a.work(ctx, at, j, w, io.MultiWriter(at.tail, log))
 }
 
@@ -116,14 +121,24 @@ func (a *Agent) work(ctx context.Context, at *attempt, j job, w workspace, out i
 	if err := gitindex.Refresh(w.path(jobPart)); err != nil {
 		_, _ = fmt.Fprintf(out, "== warning: git may take untouched files for changed: %v\n", err)
 	}
+	if usesImages(at.offer) {
+		if j.images, err = a.openImages(ctx, at, j, w); err != nil {
+			_, _ = fmt.Fprintf(out, "== %s\n", err)
+			return withCause(ctx, unfetched(err))
+		}
+	}
 	res = a.steps(ctx, a.taskOf(at, j, w), j.Services, at.offer.Timeout, out)
+	if j.images != nil {
+		a.closeImages(j.images)
+	}
 	// After the outputs, which may lie in a cache. A job that was killed may have left half a file in one.
-	defer a.keepCaches(held, w, res.exitedByItself(), out)
+	whole := res.exitedByItself()
+	defer func() { res.layers = a.keepCaches(held, w, whole, out) }()
 	if res.Limit != "" || res.Late || ctx.Err() != nil && res.cause != nil {
 		return res
 	}
 	failed := res.Err != nil || res.Code == nil || *res.Code != 0 || res.cause != nil
-	err = a.withTransferTimeout(ctx, func(ctx context.Context) error { return a.storeAll(ctx, at, w, j.Always, failed, out) })
+	err = a.withTransferTimeout(ctx, func(ctx context.Context) error { return a.storeAll(ctx, at, j, w, failed, out) })
 	if failed {
 		return res // the step's failure is the result, whatever became of the outputs
 	}

@@ -100,8 +100,8 @@ func (a *Agent) prepareNext(ctx context.Context) (more bool) {
 
 func (a *Agent) prepare(ctx context.Context, tree wantedTree) error {
 	stage := filepath.Join(a.cfg.Dir, spareDir)
-	defer func() { a.warn("an unused tree could not be removed", removeAll(stage)) }()
-	if err := errors.Join(removeAll(stage), os.Mkdir(stage, 0o700)); err != nil {
+	defer func() { a.warn("an unused tree could not be removed", a.workspaceAt(stage).remove()) }()
+	if err := errors.Join(a.workspaceAt(stage).remove(), os.Mkdir(stage, 0o700)); err != nil {
 		return err
 	}
 	if made, err := a.caches.MakeRoomForTree(tree.base, tree.bytes, stage); !made {

@@ -23,19 +23,19 @@ type trustState struct {
 }
 
 // adopt empties the store if an offer's token is new. Other attempts wait meanwhile.
-func (t *trustState) adopt(token, dir string, store *cache.Store, stage string) error {
+func (t *trustState) adopt(token, dir string, store *cache.Store, w workspace) error {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	if token == "" || token == t.token {
 		return nil
 	}
-	path, trash := filepath.Join(dir, trustFile), filepath.Join(stage, "untrusted")
+	path, trash := filepath.Join(dir, trustFile), filepath.Join(w.path(stagePart), "untrusted")
 	if stored, err := os.ReadFile(path); err != nil || string(stored) != token {
 		if err := os.Mkdir(trash, 0o700); err != nil {
 			return err
 		}
 		// The trash is removed at once, because it would count as the job's disk usage.
-		if err := errors.Join(store.Clear(trash), removeAll(trash)); err != nil {
+		if err := errors.Join(store.Clear(trash), workspace{root: trash, reclaim: w.reclaim}.remove()); err != nil {
 			return err
 		}
 		if err := atomicfile.Write(path, []byte(token), 0o600); err != nil {

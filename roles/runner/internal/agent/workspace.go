@@ -15,6 +15,7 @@ import (
 
 	"github.com/forgeyard/forgeyard/roles/internal/supervisor"
 	"github.com/forgeyard/forgeyard/roles/runner/internal/executor"
+	"github.com/forgeyard/forgeyard/roles/runner/internal/layers"
 )
 
 const (
@@ -26,7 +27,7 @@ const (
 // workspace is one attempt's. Its limits count everything below root.
 type workspace struct {
 	root string
-	// reclaim makes the agent's user the owner of a tree again, after a container gave files to others; may be nil.
+	// reclaim makes the agent's user the owner of a tree again, after a container gave files to others.
 	reclaim func(dir string)
 }
 
@@ -59,11 +60,7 @@ func (a *Agent) newWorkspace(root string) (workspace, error) {
 }
 
 func (a *Agent) workspaceAt(root string) workspace {
-	w := workspace{root: root}
-	if a.cfg.Containers != nil {
-		w.reclaim = func(dir string) { a.warn("a container's files could not be reclaimed", a.cfg.Containers.Reclaim(dir)) }
-	}
-	return w
+	return workspace{root: root, reclaim: a.reclaim}
 }
 
 func (w workspace) makePart(part string) error {
@@ -78,11 +75,22 @@ func (w workspace) makePart(part string) error {
 
 func (w workspace) remove() error {
 	err := removeAll(w.root)
-	if errors.Is(err, fs.ErrPermission) && w.reclaim != nil {
+	if errors.Is(err, fs.ErrPermission) {
 		w.reclaim(w.root)
 		err = removeAll(w.root)
 	}
 	return err
+}
+
+// RemoveTree removes a folder in which an agent has worked. Its caches may have read-only folders, and files of the
+// subordinate users of rootless Podman.
+func RemoveTree(dir string) error {
+	var unreclaimed error
+	err := workspace{root: dir, reclaim: func(dir string) { unreclaimed = new(layers.Runtimes).Reclaim(dir) }}.remove()
+	if err != nil {
+		return errors.Join(err, unreclaimed)
+	}
+	return nil
 }
 
 // removeAll removes a tree, also where a job has taken away its own permissions.
@@ -158,7 +166,7 @@ func (a *Agent) clearLeftovers(ctx context.Context) error {
 	if err := a.caches.Load(work.root); err != nil {
 		return fmt.Errorf("caches of an earlier agent: %w", err)
 	}
-	if err := errors.Join(work.remove(), removeAll(filepath.Join(dir, spareDir))); err != nil {
+	if err := errors.Join(work.remove(), a.workspaceAt(filepath.Join(dir, spareDir)).remove()); err != nil {
 		return fmt.Errorf("working directories of an earlier agent: %w", err)
 	}
 	return nil

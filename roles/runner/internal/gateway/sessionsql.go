@@ -101,10 +101,10 @@ const KeptSQL = `(l.outcome = 'succeeded' OR j.state = 'failed' AND l.attempt = 
 
 // inputsSQL lists the artifacts of the needs of job j.
 const inputsSQL = `
- (SELECT coalesce(jsonb_agg(jsonb_build_object('job', i.job, 'name', i.name, 'path', i.path, 'digest', 'sha256:' || encode(i.digest, 'hex'))
-                            ORDER BY i.seq, i.name), '[]')
+ (SELECT coalesce(jsonb_agg(jsonb_build_object('job', i.job, 'name', i.name, 'path', i.path, 'digest', 'sha256:' || encode(i.digest, 'hex'),
+                                               'image', i.image) ORDER BY i.seq, i.name), '[]')
     FROM (SELECT j.run_id, ARRAY(SELECT unnest(j.needs) EXCEPT SELECT unnest(j.after)) AS needs) taker CROSS JOIN LATERAL (
-      SELECT j.name AS job, j.seq, x.name, x.path, x.digest
+      SELECT j.name AS job, j.seq, x.name, x.path, x.digest, ` + IsImageSQL + ` AS image
         FROM forge.jobs j JOIN forge.leases l ON l.job_id = j.id JOIN forge.artifacts x ON x.lease_id = l.id
        WHERE j.run_id = taker.run_id AND j.name = ANY (taker.needs) AND ` + KeptSQL + `) i)`
 

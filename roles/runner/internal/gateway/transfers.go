@@ -58,6 +58,7 @@ type Blobs interface {
 type TransfersConfig struct {
 	Store  Database
 	Blobs  Blobs
+	Images artifact.Kept // has the blobs of images; nil refuses them
 	Logs   LogStore
 	Logged func() // called after bytes of a log were stored; must not block; may be nil
 	Logger *slog.Logger
@@ -140,6 +141,18 @@ func (t *Transfers) server(open wire.Transfer) (kind string, serve serveFunc) {
 		return "store", func(ctx context.Context, agent string, s wire.TransferStream) error {
 			return t.store(ctx, agent, *open.Store, s)
 		}
+	case open.ClaimBlob != nil:
+		return "fetch", func(ctx context.Context, agent string, s wire.TransferStream) error {
+			return t.claimBlob(ctx, agent, *open.ClaimBlob, s)
+		}
+	case open.FetchBlob != nil:
+		return "fetch", func(ctx context.Context, agent string, s wire.TransferStream) error {
+			return t.fetchBlob(ctx, agent, *open.FetchBlob, s)
+		}
+	case open.StoreBlob != nil:
+		return "store", func(ctx context.Context, agent string, s wire.TransferStream) error {
+			return t.storeBlob(ctx, agent, *open.StoreBlob, s)
+		}
 	case open.Secrets != nil:
 		return "secrets", func(ctx context.Context, agent string, s wire.TransferStream) error {
 			return t.secrets(ctx, agent, *open.Secrets, s)
@@ -208,7 +221,12 @@ func (t *Transfers) fetch(ctx context.Context, agent string, f wire.Fetch, s wir
 	if err := t.allowed(ctx, fetchSQL, f.Lease, agent, d.Bytes()); err != nil {
 		return err
 	}
-	r, size, err := t.cfg.Blobs.Get(ctx, d)
+	return t.send(ctx, t.cfg.Blobs, d, s)
+}
+
+// send sends a blob from one of the store's areas.
+func (t *Transfers) send(ctx context.Context, area artifact.Kept, d artifact.Digest, s wire.TransferStream) error {
+	r, size, err := area.Get(ctx, d)
 	if err != nil {
 		return err
 	}
@@ -273,7 +291,8 @@ func (t *Transfers) allowed(ctx context.Context, sql string, args ...any) error 
 const outputSQL = `
 SELECT EXISTS (SELECT FROM forge.leases l JOIN forge.jobs j ON j.id = l.job_id
   WHERE l.id = $1::text::uuid AND l.agent_id = $2 AND l.state = 'active'
-    AND j.outputs @> jsonb_build_array(jsonb_build_object('name', $3::text, 'path', $4::text)))`
+    AND j.outputs @> jsonb_build_array(jsonb_build_object('name', $3::text, 'path', $4::text))
+    AND $5 = (j.outputs @> jsonb_build_array(jsonb_build_object('name', $3::text, 'image', true))))`
 
 // The insert checks the lease in the same statement, so a lease that has ended stores nothing. FOR
 // SHARE waits for a completion in progress, which FOR KEY SHARE would not. Only the lease, and then
@@ -295,22 +314,29 @@ func (t *Transfers) store(ctx context.Context, agent string, o wire.Store, s wir
 	if o.Size < 0 || o.Size > MaxStored {
 		return artifact.ErrTooLarge.Because("output %q has %d bytes, more than %d", store.Text(o.Name, model.MaxName), o.Size, int64(MaxStored))
 	}
-	if err := t.allowed(ctx, outputSQL, o.Lease, agent, o.Name, o.Path); err != nil {
+	if err := t.allowed(ctx, outputSQL, o.Lease, agent, o.Name, o.Path, len(o.Blobs) > 0); err != nil {
 		return err
 	}
-	if err := sendWithTimeout(ctx, s, wire.Frame{Ready: &wire.Ready{}}); err != nil {
-		return err
+	b, err := t.receive(ctx, t.cfg.Blobs, want, o.Size, s)
+	if err == nil && len(o.Blobs) > 0 {
+		err = t.keepImage(ctx, agent, o, b)
+	} else if err == nil {
+		err = t.allowed(ctx, keepArtifactSQL, o.Lease, agent, o.Name, o.Path, want.Bytes(), b.Size)
 	}
-	data := &idleTimeoutReader{ctx: ctx, s: s}
-	b, err := t.cfg.Blobs.Put(ctx, data, artifact.Want{Digest: want, Limit: max(o.Size, 1)})
 	if err != nil {
 		return err
 	}
-	t.metrics.bytes.WithLabelValues("store").Add(float64(b.Size))
-	if err := t.allowed(ctx, keepArtifactSQL, o.Lease, agent, o.Name, o.Path, want.Bytes(), b.Size); err != nil {
-		return err
-	}
 	return sendWithTimeout(ctx, s, wire.Frame{Done: &wire.Done{}})
+}
+
+// receive lets the agent send a blob, and puts it into one of the store's areas.
+func (t *Transfers) receive(ctx context.Context, area artifact.Kept, want artifact.Digest, size int64, s wire.TransferStream) (artifact.Blob, error) {
+	if err := sendWithTimeout(ctx, s, wire.Frame{Ready: &wire.Ready{}}); err != nil {
+		return artifact.Blob{}, err
+	}
+	b, err := area.Put(ctx, &idleTimeoutReader{ctx: ctx, s: s}, artifact.Want{Digest: want, Limit: max(size, 1)})
+	t.metrics.bytes.WithLabelValues("store").Add(float64(b.Size))
+	return b, err
 }
 
 // idleTimeoutReader reads Data frames, each within transferPause of the one before.

@@ -62,6 +62,9 @@ func (a *API) submitOnce(ctx context.Context, r request) (id string, created boo
 		if err := a.admit(ctx, admitted); err != nil {
 			return err
 		}
+		if err := a.allowImages(admitted); err != nil {
+			return err
+		}
 		if admitted, err = a.withTrustLabels(ctx, r, admitted); err != nil {
 			return err
 		}

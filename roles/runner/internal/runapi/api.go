@@ -43,6 +43,7 @@ type APIConfig struct {
 	Blobs   gateway.Blobs    // nil: sources and outputs are refused with ErrNoArtifactStore
 	Sources SourceStore      // as Blobs
 	Logs    gateway.LogStore // as Blobs
+	Images  artifact.Kept    // has the blobs of images; nil refuses jobs that push one
 
 	Notify    func(topic string)              // called after a commit; must not block
 	Subscribe func(topic string, wake func()) // as events.Bus has it
@@ -51,6 +52,7 @@ type APIConfig struct {
 	Whose func() (node fsm.NodeID, epoch fsm.Epoch) // what audit records name
 
 	RequireFeature3 func(what string) error // refuses what a daemon of an older build would ignore; nil allows all
+	RequireFeature5 func(what string) error // the same, for a later version
 
 	Admit  Admit // nil admits every run unchanged
 	Limits QueueLimits

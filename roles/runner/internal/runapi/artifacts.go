@@ -99,7 +99,7 @@ func (a *API) artifacts(w http.ResponseWriter, r *http.Request) error {
 }
 
 const artifactSQL = `
-SELECT x.digest, x.size FROM forge.jobs j JOIN forge.leases l ON l.job_id = j.id
+SELECT x.digest, ` + gateway.IsImageSQL + ` FROM forge.jobs j JOIN forge.leases l ON l.job_id = j.id
   JOIN forge.artifacts x ON x.lease_id = l.id AND x.name = $3
  WHERE j.run_id = $1 AND j.name = $2 AND ` + gateway.KeptSQL
 
@@ -121,9 +121,9 @@ func (a *API) download(w http.ResponseWriter, r *http.Request) error {
 		return ErrNoArtifactStore
 	}
 	var raw []byte
-	var size int64
+	var image bool
 	err := a.cfg.Store.Batch(r.Context(), func(b *pgx.Batch) {
-		b.Queue(artifactSQL, id, job, what).QueryRow(func(row pgx.Row) error { return row.Scan(&raw, &size) })
+		b.Queue(artifactSQL, id, job, what).QueryRow(func(row pgx.Row) error { return row.Scan(&raw, &image) })
 	})
 	if errors.Is(err, pgx.ErrNoRows) {
 		return noArtifact(id, job, what)
@@ -134,6 +134,9 @@ func (a *API) download(w http.ResponseWriter, r *http.Request) error {
 	d, err := artifact.DigestFromBytes(raw)
 	if err != nil {
 		return fmt.Errorf("read an output of run %s: %w", id, err)
+	}
+	if image {
+		return a.downloadImage(w, r, what, d)
 	}
 	blob, size, err := a.cfg.Blobs.Get(r.Context(), d)
 	if err != nil {

@@ -67,7 +67,9 @@ SELECT l.job_id, l.id::text, l.attempt, l.agent_id, l.epoch, l.generation, l.sta
   FROM forge.leases l JOIN forge.jobs j ON j.id = l.job_id WHERE j.run_id = $1 ORDER BY l.attempt`
 
 const artifactsSQL = `
-SELECT x.lease_id::text, j.name, x.name, x.path, 'sha256:' || encode(x.digest, 'hex'), x.size, l.attempt, x.at
+SELECT x.lease_id::text, j.name, x.name, x.path, 'sha256:' || encode(x.digest, 'hex'), l.attempt, x.at, ` + gateway.IsImageSQL + `,
+       x.size + CASE WHEN ` + gateway.IsImageSQL + `
+                THEN (SELECT sum(size)::bigint FROM (SELECT DISTINCT digest, size FROM forge.image_blobs WHERE image = x.digest) b) ELSE 0 END
   FROM forge.artifacts x JOIN forge.jobs j ON j.id = x.job_id JOIN forge.leases l ON l.id = x.lease_id
  WHERE x.run_id = $1 AND ($2 OR ` + gateway.KeptSQL + `) ORDER BY j.seq, x.name, l.attempt`
 
@@ -214,7 +216,7 @@ func scanLease(row pgx.Row) (job string, l model.Lease, err error) {
 }
 
 func scanArtifact(row pgx.Row) (lease string, a model.Artifact, err error) {
-	err = row.Scan(&lease, &a.Job, &a.Name, &a.Path, &a.Digest, &a.Size, &a.Attempt, &a.At)
+	err = row.Scan(&lease, &a.Job, &a.Name, &a.Path, &a.Digest, &a.Attempt, &a.At, &a.Image, &a.Size)
 	return lease, a, err
 }
 

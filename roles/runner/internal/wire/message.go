@@ -178,8 +178,9 @@ type Offer struct {
 type Input struct {
 	Job    string `cbor:"1,keyasint"` // name of the job that made it
 	Name   string `cbor:"2,keyasint"`
-	Path   string `cbor:"3,keyasint"` // where it was, and is put back
-	Digest string `cbor:"4,keyasint"` // "sha256:<hex>" of the stored form
+	Path   string `cbor:"3,keyasint"`           // where it was, and is put back
+	Digest string `cbor:"4,keyasint"`           // "sha256:<hex>" of the stored form
+	Image  bool   `cbor:"5,keyasint,omitempty"` // the stored form is an index of one image, which the job may pull
 }
 
 // Start answers an accepted offer. Granted false means that the lease has ended.

@@ -32,6 +32,12 @@ type Transfer struct {
 	Log   *Log   `cbor:"3,keyasint,omitempty"`
 
 	Secrets *Secrets `cbor:"4,keyasint,omitempty"`
+
+	// These are about one blob of an image. ClaimBlob asks whether the lease may use a blob that it has not sent, and
+	// ends with Ready. FetchBlob asks for a blob that the lease has claimed or stored. StoreBlob has no Name or Path.
+	ClaimBlob *Fetch `cbor:"5,keyasint,omitempty"`
+	FetchBlob *Fetch `cbor:"6,keyasint,omitempty"`
+	StoreBlob *Store `cbor:"7,keyasint,omitempty"`
 }
 
 // Secrets asks for the stored secrets that the job names. The lease is active and this agent's, and the agent is trusted.
@@ -71,6 +77,8 @@ type Store struct {
 	Path   string `cbor:"3,keyasint"`
 	Size   int64  `cbor:"4,keyasint"` // bytes of the archive that follows
 	Digest string `cbor:"5,keyasint"` // "sha256:<hex>" of it
+	// Blobs are the digests of all that an image consists of. Its index follows in place of an archive.
+	Blobs []string `cbor:"6,keyasint,omitempty"`
 }
 
 // Log appends to the attempt's log. The lease is this agent's, active or ended
@@ -105,6 +113,7 @@ type Frame struct {
 type Ready struct {
 	Size   int64 `cbor:"1,keyasint,omitempty"` // Fetch: bytes of the blob
 	Offset int64 `cbor:"2,keyasint,omitempty"` // Log: stored length
+	Absent bool  `cbor:"3,keyasint,omitempty"` // ClaimBlob: the job must send the blob
 }
 
 // Chunk is a piece of a log.

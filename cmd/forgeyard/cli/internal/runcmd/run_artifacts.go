@@ -44,7 +44,7 @@ func (a *app) artifactsCommand() *cobra.Command {
 	c := &cobra.Command{
 		Use: "artifacts RUN [JOB [NAME]]", Short: "List or fetch what the jobs of a run left behind", Args: shell.Args(1, 3, "RUN [JOB [NAME]]"),
 		Long: "List what the jobs of a run left behind. With --out they are fetched, verified and unpacked: one output into the\n" +
-			"directory, those of a job into DIR/NAME, those of a run into DIR/JOB/NAME. --file keeps one as it is stored, a tar in zstd.",
+			"directory, those of a job into DIR/NAME, those of a run into DIR/JOB/NAME. --file keeps one as it is stored, a tar in zstd.\nAn image becomes an OCI layout.",
 		Example:           "  forgeyard run artifacts 01JDVW\n  forgeyard run artifacts 01JDVW build binary --out bin",
 		ValidArgsFunction: a.completeRunJob,
 		RunE: func(c *cobra.Command, given []string) error {
@@ -205,6 +205,10 @@ func download(ctx context.Context, c *client.Client, run string, x runner.Artifa
 			return err
 		}
 		if err := f.Truncate(0); err != nil {
+			return err
+		}
+		if x.Image { // the daemon packs it now and verifies each blob, and it aborts the connection if one is damaged
+			_, err := io.Copy(f, r)
 			return err
 		}
 		hash := sha256.New()

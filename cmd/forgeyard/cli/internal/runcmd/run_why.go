@@ -221,6 +221,9 @@ func fixes(j scheduler.JobWhy) []string {
 			if slices.Contains(features, model.FeatureSecrets) {
 				add("the job names secrets: start an agent with --secrets-dir")
 			}
+			if slices.Contains(features, model.FeatureImages) {
+				add("it pushes or needs an image: it needs an agent of this version")
+			}
 			if slices.Contains(features, model.FeatureOutputs) {
 				add("its outputs use a pattern or `when`: it needs an agent of this version")
 			}

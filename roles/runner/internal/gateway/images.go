@@ -1,0 +1,156 @@
+// The daemon's end of pushing and pulling images: which blobs a lease may use, and keeping them alive.
+//
+// A lease may use a blob once it has a reservation for it. It gets one by sending the blob's bytes, or by a claim. So a
+// digest alone gives no access, and garbage collection spares every blob that a job was told it need not send.
+
+package gateway
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+
+	"github.com/jackc/pgx/v5"
+
+	"github.com/forgeyard/forgeyard/roles/artifact"
+	"github.com/forgeyard/forgeyard/roles/internal/query"
+	"github.com/forgeyard/forgeyard/roles/runner/internal/wire"
+	"github.com/forgeyard/forgeyard/roles/runner/model"
+)
+
+// ownJobSQL is the job of the active lease $1 of the agent $2.
+const ownJobSQL = `
+WITH own AS (
+  SELECT j.run_id, j.needs, j.outputs, coalesce(j.env->>'=cache-scope', '') AS scope, coalesce(j.env->>'=cache-fallback', '') AS fallback
+    FROM forge.leases l JOIN forge.jobs j ON j.id = l.job_id WHERE l.id = $1::text::uuid AND l.agent_id = $2 AND l.state = 'active')`
+
+// claimableSQL adds the size of the blob $3, if it is part of a kept image whose caches the job could read, or that it needs.
+const claimableSQL = ownJobSQL + `, claimable AS (
+  SELECT b.size, own.scope FROM own, forge.image_blobs b
+   WHERE b.digest = $3 AND b.image IS NOT NULL AND b.scope <> '' AND b.scope IN (own.scope, own.fallback) AND forge.image_blob_needed(b)
+  UNION ALL
+  SELECT b.size, own.scope FROM own JOIN forge.jobs j ON j.run_id = own.run_id AND j.name = ANY (own.needs)
+    JOIN forge.leases l ON l.job_id = j.id JOIN forge.artifacts x ON x.lease_id = l.id JOIN forge.image_blobs b ON b.image = x.digest
+   WHERE b.digest = $3 AND ` + IsImageSQL + ` AND ` + KeptSQL + `
+  LIMIT 1)`
+
+// IsImageSQL says that the artifact x of the job j is an image. An ordinary output may have the same bytes as one.
+const IsImageSQL = `j.outputs @> jsonb_build_array(jsonb_build_object('name', x.name, 'image', true))`
+
+const (
+	reserveInsert = ` INSERT INTO forge.image_blobs (lease_id, output, digest, size, scope) SELECT $1::text::uuid, '', $3, `
+	claimBlobSQL  = claimableSQL + `, made AS (` + reserveInsert + `size, scope FROM claimable ON CONFLICT DO NOTHING) SELECT EXISTS (SELECT FROM claimable)`
+	reserveSQL    = ownJobSQL + `, made AS (` + reserveInsert + `$4, scope FROM own ON CONFLICT DO NOTHING) SELECT EXISTS (SELECT FROM own)`
+	reservedSQL   = ownJobSQL + ` SELECT EXISTS (SELECT FROM own, forge.image_blobs b WHERE (b.lease_id, b.output, b.digest) = ($1::text::uuid, '', $3))`
+	pushesSQL     = ownJobSQL + ` SELECT EXISTS (SELECT FROM own WHERE outputs @> '[{"image": true}]')`
+)
+
+// keepImageSQL makes the reserved blobs $7 the image $5, in the same statement as its output. It does nothing unless all are reserved.
+// An index that is known must have the same blobs, or a copy of its bytes would give access to those of the original.
+const keepImageSQL = `
+WITH reserved AS (
+  SELECT digest, size, scope FROM forge.image_blobs WHERE lease_id = $1::text::uuid AND output = '' AND digest = ANY ($7)), l AS (
+  SELECT l.id, l.job_id, j.run_id FROM forge.leases l JOIN forge.jobs j ON j.id = l.job_id
+   WHERE l.id = $1::text::uuid AND l.agent_id = $2 AND l.state = 'active' AND (SELECT count(*) FROM reserved) = cardinality($7)
+     AND (SELECT coalesce(array_agg(DISTINCT digest ORDER BY digest) = $7, true) FROM forge.image_blobs WHERE image = $5) FOR SHARE OF l), made AS (
+  INSERT INTO forge.artifacts (lease_id, name, run_id, job_id, path, digest, size) SELECT l.id, $3, l.run_id, l.job_id, $4, $5, $6 FROM l
+  ON CONFLICT (lease_id, name) DO NOTHING RETURNING lease_id), blobs AS (
+  INSERT INTO forge.image_blobs (lease_id, output, digest, size, scope, image) SELECT made.lease_id, $3, r.digest, r.size, r.scope, $5 FROM made, reserved r)
+SELECT EXISTS (SELECT FROM made) OR EXISTS (SELECT FROM forge.artifacts x, l WHERE x.lease_id = l.id AND x.name = $3 AND x.digest = $5)`
+
+// imageBlob checks what every transfer of an image's blob names.
+func (t *Transfers) imageBlob(lease, digest string) (artifact.Digest, error) {
+	d, err := artifact.ParseDigest(digest)
+	if err != nil || !validLease(lease) || t.cfg.Images == nil {
+		return d, ErrTransferDenied.Because("no such lease or digest")
+	}
+	return d, nil
+}
+
+// claimBlob reserves a blob that the job need not send, and answers with its size.
+func (t *Transfers) claimBlob(ctx context.Context, agent string, f wire.Fetch, s wire.TransferStream) error {
+	d, err := t.imageBlob(f.Lease, f.Digest)
+	if err != nil {
+		return err
+	}
+	// The second time is after the reservation's commit. If the earlier image is still there then, no collection can
+	// have seen the blob without either of the two.
+	for range 2 {
+		if err := t.allowed(ctx, claimBlobSQL, f.Lease, agent, d.String()); errors.Is(err, ErrTransferDenied) {
+			return sendWithTimeout(ctx, s, wire.Frame{Ready: &wire.Ready{Absent: true}})
+		} else if err != nil {
+			return err
+		}
+	}
+	b, err := t.cfg.Images.Stat(ctx, d)
+	if err != nil && !errors.Is(err, artifact.ErrMissing) { // the job sends again what the store has lost
+		return err
+	}
+	return sendWithTimeout(ctx, s, wire.Frame{Ready: &wire.Ready{Size: b.Size, Absent: err != nil}})
+}
+
+// fetchBlob sends a blob that the lease has reserved.
+func (t *Transfers) fetchBlob(ctx context.Context, agent string, f wire.Fetch, s wire.TransferStream) error {
+	d, err := t.imageBlob(f.Lease, f.Digest)
+	if err == nil {
+		err = t.allowed(ctx, reservedSQL, f.Lease, agent, d.String())
+	}
+	if err != nil {
+		return err
+	}
+	return t.send(ctx, t.cfg.Images, d, s)
+}
+
+// storeBlob stores and reserves a blob. Until the reservation's commit, the blob is too young to be collected.
+func (t *Transfers) storeBlob(ctx context.Context, agent string, o wire.Store, s wire.TransferStream) error {
+	d, err := t.imageBlob(o.Lease, o.Digest)
+	if err != nil {
+		return err
+	}
+	if o.Size < 0 || o.Size > MaxStored {
+		return artifact.ErrTooLarge.Because("a layer has %d bytes, more than %d", o.Size, int64(MaxStored))
+	}
+	if err := t.allowed(ctx, pushesSQL, o.Lease, agent); err != nil {
+		return err
+	}
+	b, err := t.receive(ctx, t.cfg.Images, d, o.Size, s)
+	if err == nil {
+		err = t.allowed(ctx, reserveSQL, o.Lease, agent, d.String(), b.Size)
+	}
+	if err != nil {
+		return err
+	}
+	return sendWithTimeout(ctx, s, wire.Frame{Done: &wire.Done{}})
+}
+
+// keepImage records an output that is an image, whose index has been stored.
+func (t *Transfers) keepImage(ctx context.Context, agent string, o wire.Store, index artifact.Blob) error {
+	slices.Sort(o.Blobs)
+	if len(o.Blobs) > model.MaxImageBlobs {
+		return artifact.ErrTooLarge.Because("the image has %d blobs, more than %d", len(o.Blobs), model.MaxImageBlobs)
+	}
+	for _, digest := range o.Blobs {
+		if _, err := t.imageBlob(o.Lease, digest); err != nil {
+			return err
+		}
+	}
+	return t.allowed(ctx, keepImageSQL, o.Lease, agent, o.Name, o.Path, index.Digest.Bytes(), index.Size, o.Blobs)
+}
+
+// ImageBlob is a manifest, a configuration or a layer in the kept area.
+type ImageBlob struct {
+	Digest string
+	Size   int64
+}
+
+// ImageBlobs lists the blobs of the image whose output has a digest.
+func ImageBlobs(ctx context.Context, db Database, image artifact.Digest) (blobs []ImageBlob, err error) {
+	err = db.Batch(ctx, func(b *pgx.Batch) {
+		query.Structs(b, &blobs, `SELECT DISTINCT digest, size FROM forge.image_blobs WHERE image = $1 ORDER BY digest`, image.Bytes())
+	})
+	if err != nil {
+		return nil, fmt.Errorf("list the blobs of an image: %w", err)
+	}
+	return blobs, nil
+}

@@ -1,0 +1,155 @@
+// Package layers looks after the layers that jobs build and pull, which stay on the agent for the next build and must not pile up.
+//
+// Without root, Podman keeps them below the job's HOME, so that folder is a cache, and its files may belong to subordinate
+// users. Podman as root and Docker have one store for the whole machine, from which only the jobs' own images are removed.
+package layers
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"log/slog"
+	"maps"
+	"os"
+	"os/exec"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/forgeyard/forgeyard/roles/internal/container"
+)
+
+// Cache is the folder of rootless Podman as a job's cache, and Store is its store of images, below HOME.
+const (
+	Cache = "~/.local/share/containers"
+	Store = ".local/share/containers/storage"
+)
+
+const (
+	// timeout bounds the runtime's work on one store.
+	timeout = 10 * time.Minute
+	// untaggedLife is how long a job's own store keeps the stages of builds that no image names.
+	untaggedLife = 7 * 24 * time.Hour
+)
+
+// InCache reports whether the cache of a name has rootless Podman's folder, or a part of it.
+func InCache(name string) bool {
+	return os.Getuid() != 0 && (strings.HasPrefix(name+"/", Cache+"/") || strings.HasPrefix(Cache, name+"/"))
+}
+
+// WithCache adds Cache to a job's caches, unless one of them has it, or the machine has no use for it.
+func WithCache(caches []string) []string {
+	if _, err := exec.LookPath("podman"); err != nil || !InCache(Cache) || slices.ContainsFunc(caches, InCache) {
+		return caches
+	}
+	return append(slices.Clip(caches), Cache)
+}
+
+// Runtimes are the container runtimes of the machine, which jobs may use whether or not their agent does. The zero value is ready.
+type Runtimes struct {
+	opened sync.Map // of *container.Runtime, by program
+}
+
+// use calls work with podman or docker.
+func (rs *Runtimes) use(ctx context.Context, program string, work func(context.Context, *container.Runtime) error) error {
+	ctx, cancel := context.WithTimeout(ctx, timeout)
+	defer cancel()
+	if r, ok := rs.opened.Load(program); ok {
+		return work(ctx, r.(*container.Runtime))
+	}
+	r, err := container.Open(ctx, []string{program}, nil)
+	if err != nil {
+		return err
+	}
+	rs.opened.Store(program, r)
+	return work(ctx, r)
+}
+
+// Reclaim makes this process's user the owner of a tree again.
+func (rs *Runtimes) Reclaim(dir string) error {
+	return rs.use(context.Background(), "podman", func(ctx context.Context, r *container.Runtime) error { return r.Reclaim(ctx, dir) })
+}
+
+// Copy copies a tree with its owners, and with the marks by which a layer deletes files.
+func (rs *Runtimes) Copy(ctx context.Context, from, to string) error {
+	return rs.use(ctx, "podman", func(ctx context.Context, r *container.Runtime) error { return r.CopyTree(ctx, from, to) })
+}
+
+// Size measures a tree, also where only subordinate users may look.
+func (rs *Runtimes) Size(dir string) (bytes int64, err error) {
+	err = rs.use(context.Background(), "podman", func(ctx context.Context, r *container.Runtime) (err error) {
+		bytes, err = r.TreeSize(ctx, dir)
+		return err
+	})
+	return bytes, err
+}
+
+// Retention says which images of jobs stay. Their tags are SERIES-LEASE, and leases sort by time.
+type Retention struct {
+	Repository string // "" if no job has used images yet
+	Space      int64  // bytes
+	Running    func(lease string) bool
+}
+
+// TidyOwn removes the old images from a job's own store.
+func (rs *Runtimes) TidyOwn(store string, keep Retention) error {
+	return rs.use(context.Background(), "podman", func(ctx context.Context, r *container.Runtime) error {
+		return r.InStore(store, func(own *container.Runtime) error {
+			return errors.Join(keep.apply(ctx, own), own.RemoveUntagged(ctx, untaggedLife))
+		})
+	})
+}
+
+// TidyShared removes the old images from the machine's stores.
+func (rs *Runtimes) TidyShared(ctx context.Context, keep Retention, log *slog.Logger) {
+	for _, program := range []string{"podman", "docker"} {
+		if program == "podman" && os.Getuid() != 0 {
+			continue
+		}
+		level := slog.LevelDebug // a runtime that does not answer has served no job
+		err := rs.use(ctx, program, func(ctx context.Context, r *container.Runtime) error {
+			level = slog.LevelWarn
+			return keep.apply(ctx, r)
+		})
+		if err != nil && ctx.Err() == nil {
+			log.Log(ctx, level, "old images could not be removed", "runtime", program, "err", err)
+		}
+	}
+}
+
+func (keep Retention) apply(ctx context.Context, r *container.Runtime) error {
+	if keep.Repository == "" {
+		return nil
+	}
+	sizes, err := r.Tags(ctx, keep.Repository)
+	if err != nil {
+		return err
+	}
+	maps.DeleteFunc(sizes, func(tag string, _ int64) bool { return keep.Running(leaseOf(tag)) })
+	for _, tag := range oldImages(sizes, keep.Space) {
+		unlock := container.LockNames(ctx)
+		err = errors.Join(err, r.RemoveImage(ctx, keep.Repository+":"+tag))
+		unlock()
+	}
+	return err
+}
+
+func leaseOf(tag string) string {
+	_, lease, _ := strings.Cut(tag, "-")
+	return lease
+}
+
+// oldImages returns the tags that are not the newest of their series, or do not fit into space beside newer ones.
+func oldImages(sizes map[string]int64, space int64) (old []string) {
+	kept := map[string]bool{}
+	newestFirst := func(a, b string) int { return cmp.Or(cmp.Compare(leaseOf(b), leaseOf(a)), cmp.Compare(a, b)) }
+	for _, tag := range slices.SortedFunc(maps.Keys(sizes), newestFirst) {
+		if series, _, _ := strings.Cut(tag, "-"); kept[series] || sizes[tag] > space {
+			old = append(old, tag)
+		} else {
+			kept[series], space = true, space-sizes[tag]
+		}
+	}
+	return old
+}

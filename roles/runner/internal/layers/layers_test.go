@@ -1,0 +1,21 @@
+// Which built images stay on an agent.
+
+package layers
+
+import (
+	"testing"
+
+	"github.com/stretchr/testify/require"
+)
+
+func TestOldImages(t *testing.T) {
+	sizes := map[string]int64{"main-1": 10, "topic-2": 10, "main-3": 10, "huge-4": 100}
+	for space, want := range map[int64][]string{
+		200: {"main-1"},
+		20:  {"huge-4", "main-1"},
+		10:  {"huge-4", "topic-2", "main-1"},
+		-1:  {"huge-4", "main-3", "topic-2", "main-1"},
+	} {
+		require.Equal(t, want, oldImages(sizes, space), "in %d bytes", space)
+	}
+}

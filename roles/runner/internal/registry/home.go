@@ -1,0 +1,54 @@
+// Telling a job's clients about its session.
+
+package registry
+
+import (
+	"encoding/base64"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"path"
+)
+
+const (
+	// Podman, Buildah, Skopeo and ko read Docker's file too.
+	credentialsFile = ".docker/config.json"
+	// Docker needs no such entry for loopback.
+	plainHTTPFile = ".config/containers/registries.conf.d/forgeyard.conf"
+)
+
+// Configure writes the session's credential into a job's HOME, and that its registry has no TLS.
+func (s *Session) Configure(home string) error {
+	root, err := os.OpenRoot(home) // a cache may have put links there
+	if err != nil {
+		return err
+	}
+	defer root.Close()
+	if err := errors.Join(root.MkdirAll(path.Dir(credentialsFile), 0o700), root.MkdirAll(path.Dir(plainHTTPFile), 0o700)); err != nil {
+		return err
+	}
+	earlier, err := root.ReadFile(credentialsFile)
+	if err != nil && !errors.Is(err, fs.ErrNotExist) {
+		return err
+	}
+	return errors.Join(
+		root.WriteFile(credentialsFile, s.withCredential(earlier), 0o600),
+		root.WriteFile(plainHTTPFile, fmt.Appendf(nil, "[[registry]]\nlocation = %q\ninsecure = true\n", s.Address), 0o600))
+}
+
+// withCredential keeps the settings and logins of a file that a cache has brought. One that cannot be read is replaced.
+func (s *Session) withCredential(earlier []byte) []byte {
+	var settings, logins map[string]json.RawMessage
+	if json.Unmarshal(earlier, &settings) != nil || settings == nil {
+		settings = map[string]json.RawMessage{}
+	}
+	if json.Unmarshal(settings["auths"], &logins) != nil || logins == nil {
+		logins = map[string]json.RawMessage{}
+	}
+	logins[s.Address] = fmt.Appendf(nil, `{"auth": %q}`, base64.StdEncoding.EncodeToString([]byte(User+":"+s.Password)))
+	settings["auths"], _ = json.Marshal(logins) // all of it has been JSON, as below
+	text, _ := json.Marshal(settings)
+	return text
+}

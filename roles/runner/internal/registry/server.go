@@ -1,0 +1,195 @@
+// Package registry lets the jobs of an agent push and pull images with the OCI distribution API, on loopback.
+//
+// It stores nothing itself. Each job has a Session with a password of its own, and sees only what its Store gives it.
+// The registry of go-containerregistry holds each upload in memory, and that of distribution needs a storage driver
+// with paths, so neither fits.
+//
+// This file: the listener, credentials and routes.
+package registry
+
+import (
+	"context"
+	"crypto/rand"
+	"crypto/sha256"
+	"encoding/binary"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"log/slog"
+	"net"
+	"net/http"
+	"regexp"
+	"strconv"
+	"sync"
+	"time"
+)
+
+// User is the user name of every credential.
+const User = "forgeyard"
+
+// The ports lie below those that Linux hands out by itself, so an agent finds its own free again after a restart.
+const firstPort, ports, portTries = 21000, 9000, 100
+
+// Server is an agent's registry. It listens from its first session on.
+type Server struct {
+	seed string
+	log  *slog.Logger
+
+	mu       sync.Mutex
+	address  string
+	http     *http.Server
+	serving  sync.WaitGroup
+	sessions map[string]*Session // by password
+}
+
+// NewServer returns a server whose address depends on seed, and so stays the same. Podman remembers by the address
+// which layers a registry has.
+func NewServer(seed string, log *slog.Logger) *Server {
+	return &Server{seed: seed, log: log, sessions: map[string]*Session{}}
+}
+
+// Address returns the host and port, or "" before the first session.
+func (s *Server) Address() string {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.address
+}
+
+func (s *Server) listen() (err error) {
+	sum := sha256.Sum256([]byte(s.seed))
+	var l net.Listener
+	for i := 0; i < portTries && l == nil; i++ {
+		l, err = net.Listen("tcp", "127.0.0.1:"+strconv.Itoa(firstPort+(int(binary.BigEndian.Uint16(sum[:]))+i)%ports))
+	}
+	if err != nil {
+		return fmt.Errorf("no port for pushing images: %w", err)
+	}
+	server := &http.Server{Handler: s, ReadHeaderTimeout: 10 * time.Second, IdleTimeout: time.Minute}
+	s.address, s.http = l.Addr().String(), server
+	s.serving.Go(func() {
+		if err := server.Serve(l); !errors.Is(err, http.ErrServerClosed) {
+			s.log.Error("jobs can no longer push images", "err", err)
+		}
+	})
+	return nil
+}
+
+// Close stops listening.
+func (s *Server) Close() (err error) {
+	s.mu.Lock()
+	if s.http != nil {
+		err = s.http.Close()
+	}
+	s.mu.Unlock()
+	s.serving.Wait()
+	return err
+}
+
+// Open begins a job's session, which keeps its files in the existing folder dir. Its credential ends with ctx or at Close.
+func (s *Server) Open(ctx context.Context, store Store, dir string) (*Session, error) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.http == nil {
+		if err := s.listen(); err != nil {
+			return nil, err
+		}
+	}
+	session := newSession(ctx, store, dir)
+	session.Address, session.Password = s.address, rand.Text()
+	session.forget = func() {
+		s.mu.Lock()
+		defer s.mu.Unlock()
+		delete(s.sessions, session.Password)
+	}
+	s.sessions[session.Password] = session
+	return session, nil
+}
+
+// enter returns the request's session, and counts the request in it. It returns nil without a valid credential.
+func (s *Server) enter(r *http.Request) *Session {
+	_, password, _ := r.BasicAuth()
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	session := s.sessions[password]
+	if session == nil || session.life.Err() != nil {
+		return nil
+	}
+	session.requests.Add(1)
+	return session
+}
+
+// A session has one repository, under any name.
+var route = regexp.MustCompile(`^(/v2/.+)/(blobs/uploads|blobs|manifests)/([^/]*)$`)
+
+// request is one call of a client.
+type request struct {
+	*http.Request
+	w          http.ResponseWriter
+	repository string // the path up to its name
+	reference  string // a digest, a tag or an upload's id
+}
+
+func (s *Server) ServeHTTP(w http.ResponseWriter, r *http.Request) {
+	w.Header().Set("Docker-Distribution-API-Version", "registry/2.0")
+	session := s.enter(r)
+	if session == nil {
+		w.Header().Set("WWW-Authenticate", `Basic realm="forgeyard"`)
+		refuse(w, &refusal{http.StatusUnauthorized, "UNAUTHORIZED", "use the credential in the running job's ~/.docker/config.json"})
+		return
+	}
+	defer session.requests.Done()
+	ctx, cancel := context.WithCancel(r.Context())
+	defer cancel()
+	// Docker's engine is no process of the job, so it may still be sending or receiving when the job has ended.
+	defer context.AfterFunc(session.life, func() {
+		cancel()
+		control := http.NewResponseController(w)
+		_, _ = control.SetReadDeadline(time.Now()), control.SetWriteDeadline(time.Now()) // they fail if the client is gone
+	})()
+	if r.URL.Path == "/v2/" {
+		return
+	}
+	var serve func(request) error
+	parts := route.FindStringSubmatch(r.URL.Path)
+	if parts != nil {
+		serve = session.handler(r.Method + " " + parts[2])
+	}
+	if serve == nil {
+		refuse(w, &refusal{http.StatusNotFound, "UNSUPPORTED", "the agent serves only what pushing and pulling an image need"})
+	} else if err := serve(request{Request: r.WithContext(ctx), w: w, repository: parts[1], reference: parts[3]}); err != nil {
+		refuse(w, err)
+	}
+}
+
+func (s *Session) handler(call string) func(request) error {
+	switch call {
+	case "HEAD blobs", "GET blobs":
+		return s.getBlob
+	case "POST blobs/uploads":
+		return s.beginUpload
+	case "GET blobs/uploads", "PATCH blobs/uploads", "PUT blobs/uploads", "DELETE blobs/uploads":
+		return s.continueUpload
+	case "HEAD manifests", "GET manifests":
+		return s.getManifest
+	case "PUT manifests":
+		return s.putManifest
+	}
+	return nil
+}
+
+// refusal is an error of the distribution API.
+type refusal struct {
+	status        int
+	code, message string
+}
+
+func (r *refusal) Error() string { return r.message }
+
+// refuse gives a failure of the disk or the store a status below 500, since clients show the message only then.
+func refuse(w http.ResponseWriter, err error) {
+	r := &refusal{http.StatusConflict, "DENIED", "the agent cannot serve this: " + err.Error()}
+	errors.As(err, &r)
+	w.Header().Set("Content-Type", "application/json")
+	w.WriteHeader(r.status)
+	_ = json.NewEncoder(w).Encode(map[string][]map[string]string{"errors": {{"code": r.code, "message": r.message}}}) // the client may be gone
+}

@@ -1,0 +1,128 @@
+// Receiving a blob. It waits on the agent's disk until its digest is known and verified, so that the agent can send it
+// again after the loss of a daemon.
+
+package registry
+
+import (
+	"crypto/rand"
+	"errors"
+	"fmt"
+	"io"
+	"net/http"
+	"os"
+	"path/filepath"
+	"strings"
+	"sync"
+
+	"github.com/opencontainers/go-digest"
+)
+
+// maxUploads bounds the unfinished uploads of a session. A client that repeats one abandons the last.
+const maxUploads = 1000
+
+type upload struct {
+	mu       sync.Mutex // held by the request that writes
+	file     string
+	size     int64
+	digester digest.Digester
+}
+
+var errNoUpload = &refusal{http.StatusNotFound, "BLOB_UPLOAD_UNKNOWN", "the upload has ended or has broken off; begin it again"}
+
+func created(r request, kind string, d digest.Digest) error {
+	r.w.Header().Set("Location", r.repository+"/"+kind+"/"+d.String())
+	r.w.Header().Set("Docker-Content-Digest", d.String())
+	r.w.WriteHeader(http.StatusCreated)
+	return nil
+}
+
+func (s *Session) beginUpload(r request) error {
+	// A mount gives no more than HEAD does, whichever repository it names.
+	if d, err := parseDigest(r.URL.Query().Get("mount")); err == nil {
+		if _, present, err := s.find(r.Context(), d); err != nil {
+			return err
+		} else if present {
+			return created(r, "blobs", d)
+		}
+	}
+	r.reference = rand.Text()
+	s.mu.Lock()
+	full := len(s.uploads) == maxUploads
+	if !full {
+		s.uploads[r.reference] = &upload{file: filepath.Join(s.dir, r.reference), digester: digest.SHA256.Digester()}
+	}
+	s.mu.Unlock()
+	if full {
+		return &refusal{http.StatusTooManyRequests, "TOOMANYREQUESTS", fmt.Sprintf("this job has %d unfinished uploads", maxUploads)}
+	}
+	return s.continueUpload(r)
+}
+
+func (s *Session) continueUpload(r request) error {
+	s.mu.Lock()
+	u := s.uploads[r.reference]
+	s.mu.Unlock()
+	if u == nil {
+		return errNoUpload
+	}
+	u.mu.Lock()
+	defer u.mu.Unlock()
+	if u.digester == nil {
+		return errNoUpload
+	}
+	switch first, _, ranged := strings.Cut(strings.TrimPrefix(r.Header.Get("Content-Range"), "bytes "), "-"); {
+	case r.Method == http.MethodDelete:
+		s.drop(r.reference, u)
+		r.w.WriteHeader(http.StatusNoContent)
+		return nil
+	case r.Method == http.MethodGet:
+		return u.progress(r, http.StatusNoContent)
+	case ranged && first != fmt.Sprint(u.size):
+		return &refusal{http.StatusRequestedRangeNotSatisfiable, "BLOB_UPLOAD_INVALID", fmt.Sprintf("the next chunk begins at %d", u.size)}
+	}
+	err := u.append(r.Body)
+	if err == nil && r.Method != http.MethodPut && !r.URL.Query().Has("digest") {
+		return u.progress(r, http.StatusAccepted)
+	}
+	defer s.drop(r.reference, u)
+	if err != nil {
+		return err
+	}
+	d, err := parseDigest(r.URL.Query().Get("digest"))
+	if err != nil {
+		return err
+	}
+	if got := u.digester.Digest(); got != d {
+		return &refusal{http.StatusBadRequest, "DIGEST_INVALID", fmt.Sprintf("the %d bytes that were sent have the digest %s, not %s", u.size, got, d)}
+	}
+	if err := s.put(r.Context(), d, u.size, u.file); err != nil {
+		return err
+	}
+	return created(r, "blobs", d)
+}
+
+func (s *Session) drop(id string, u *upload) {
+	s.mu.Lock()
+	delete(s.uploads, id)
+	s.mu.Unlock()
+	u.digester = nil
+	_ = os.Remove(u.file) // what stays is removed with the job's directories
+}
+
+func (u *upload) append(body io.Reader) error {
+	f, err := os.OpenFile(u.file, os.O_CREATE|os.O_WRONLY|os.O_APPEND, 0o600)
+	if err != nil {
+		return err
+	}
+	n, err := io.CopyBuffer(io.MultiWriter(f, u.digester.Hash()), body, make([]byte, 256<<10))
+	u.size += n
+	return errors.Join(err, f.Close())
+}
+
+func (u *upload) progress(r request, status int) error {
+	r.w.Header().Set("Location", r.repository+"/blobs/uploads/"+r.reference)
+	r.w.Header().Set("Docker-Upload-UUID", r.reference)
+	r.w.Header().Set("Range", fmt.Sprintf("0-%d", max(0, u.size-1)))
+	r.w.WriteHeader(status)
+	return nil
+}

@@ -1,0 +1,43 @@
+// Outputs that are images: a job pushes them to its agent, and the jobs that need them pull them from theirs.
+
+package model
+
+import (
+	"slices"
+	"strings"
+)
+
+// FeatureImages is the label of an agent that takes pushes. The jobs that push or need an image ask for it.
+const FeatureImages = "forgeyard:images"
+
+// ImageVariable holds the name under which a job pushes its first image, or else pulls the first that it needs.
+const ImageVariable = "FORGEYARD_IMAGE"
+
+// MaxImageBlobs bounds the manifests, configurations and layers of one image, for all its platforms.
+const MaxImageBlobs = 900
+
+// ImageVariableOf returns the variable that holds the name of one of several images.
+func ImageVariableOf(output string) string {
+	return ImageVariable + "_" + strings.NewReplacer("-", "_", ".", "_").Replace(strings.ToUpper(output))
+}
+
+// PushesImage reports whether one of the job's outputs is an image.
+func (j JobSpec) PushesImage() bool {
+	return slices.ContainsFunc(j.Outputs, func(o Output) bool { return o.Image })
+}
+
+// imageUsers returns the names of the jobs that push an image, or need a job that does.
+func (s RunSpec) imageUsers() map[string]bool {
+	pushers, users := map[string]bool{}, map[string]bool{}
+	for _, j := range s.Jobs {
+		if j.PushesImage() {
+			pushers[j.Name] = true
+		}
+	}
+	for _, j := range s.Jobs {
+		if pushers[j.Name] || slices.ContainsFunc(j.Needs, func(need string) bool { return pushers[need] }) {
+			users[j.Name] = true
+		}
+	}
+	return users
+}
