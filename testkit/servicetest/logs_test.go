@@ -22,14 +22,14 @@ import (
 	"github.com/forgeyard/forgeyard/testkit/fleet"
 )
 
-// chatty writes 110 MiB. The line to find comes after the first 15, so the host still keeps it, far from the end.
+// chatty writes 116 MiB. The line to find comes after the first 25, so the host still keeps it, far from the end.
 const chatty = `
 secrets: [TOKEN]
 health: {steady: 100ms}
 tasks:
   chatter: >-
-    filler() { yes "$(printf '%0999d' 0)" | head -n $1; }; echo the first line; filler 15000;
-    printf 'needle\\t\\033[31m%s\\033]0;title\\007 <b>\\n' "$TOKEN"; filler 92000; echo the last line`
+    filler() { yes "$(printf '%0999d' 0)" | head -n $1; }; echo the first line; filler 25000;
+    printf 'needle\t\033[31m%s\033]0;title\007 <b>\n' "$TOKEN"; filler 92000; echo the last line`
 
 func peakMemory(t *testing.T, pid int) (bytes int) {
 	status, err := os.ReadFile(fmt.Sprintf("/proc/%d/status", pid))
