@@ -19,7 +19,8 @@ import (
 // Bounds of one request for logs.
 const (
 	maxLogHosts = 10
-	logTimeout  = 4 * time.Second
+	// logTimeout is below the 3 s after which a client tries another daemon, so that a silent host is reported as such.
+	logTimeout = 2500 * time.Millisecond
 )
 
 func (a API) logs(_ http.ResponseWriter, r *http.Request) (int, model.Logs, error) {
