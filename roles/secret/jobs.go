@@ -35,7 +35,7 @@ SELECT a.id IS NOT NULL, coalesce($2 = ANY (a.labels), true),
        EXISTS (SELECT FROM forge.agents o WHERE o.id NOT IN (SELECT agent_id FROM forge.trusted_agents))
   FROM (SELECT) one LEFT JOIN forge.agents a ON a.id = $1`
 
-// trust also takes an agent that has never connected, so that it need not run another job first.
+// trust also accepts an agent that has never connected, so that the agent never has to run an untrusted job.
 func (s *Secrets) trust(w http.ResponseWriter, r *http.Request) (_ int, doc model.Trust, err error) {
 	var in model.TrustRequest
 	doc = model.Trust{Meta: meta("AgentTrust"), Agent: r.PathValue("id"), Warnings: []string{}}
@@ -74,8 +74,8 @@ func (s *Secrets) trust(w http.ResponseWriter, r *http.Request) (_ int, doc mode
 	return http.StatusOK, doc, nil
 }
 
-// A run is a build's if the coordinator has submitted it under the build's key. The build's own run_id is written
-// later, and the job may start before that.
+// A run belongs to a build if the coordinator has submitted it with the build's idempotency key. The build's own run_id cannot
+// be used, because the job may start before that column is written.
 const leaseSQL = `
 SELECT r.name, r.rights, r.default_branch, b.ref, j.env, l.agent_id IN (SELECT agent_id FROM forge.trusted_agents)
   FROM forge.leases l JOIN forge.jobs j ON j.id = l.job_id JOIN forge.runs run ON run.id = j.run_id

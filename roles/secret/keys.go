@@ -34,7 +34,7 @@ func KeyIDs(file []byte) ([]string, error) {
 
 // Lacks returns those of the key ids that this daemon has no key for.
 func (s *Secrets) Lacks(ids []string) []string {
-	keys, _ := s.Vault.Keys() // a key that cannot be read is lacking
+	keys, _ := s.Vault.Keys() // a key that cannot be read counts as missing
 	return slices.DeleteFunc(slices.Clone(ids), func(id string) bool { return slices.Contains(keys.IDs(), id) })
 }
 
@@ -67,7 +67,7 @@ func (s *Secrets) key(r *http.Request) (model.Key, error) {
 	return doc.Keys[i], nil
 }
 
-// encrypt takes the key's id, so that a daemon whose file is behind cannot undo a rotation.
+// encrypt requires the key's id in the request, so that a daemon with an outdated key file cannot undo a rotation.
 func (s *Secrets) encrypt(_ http.ResponseWriter, r *http.Request) (_ int, doc model.Keys, err error) {
 	key, err := s.key(r)
 	if err != nil {
@@ -104,7 +104,7 @@ func (s *Secrets) forget(_ http.ResponseWriter, r *http.Request) (_ int, doc mod
 	return http.StatusOK, doc, err
 }
 
-// keyFindings tries every key id in use.
+// keyFindings checks that this daemon has every key that a stored secret needs.
 func (s *Secrets) keyFindings(ctx context.Context) (found []health.Finding, err error) {
 	self := s.host.Self.Node.String()
 	if m, ok := s.host.Coordination.View().Member(s.host.Self.Node); ok {
@@ -148,7 +148,7 @@ func (s *Secrets) checkAtStart(ctx context.Context) error {
 				for _, f := range found {
 					s.host.Logger.Error(f.Summary, "code", f.Code, "evidence", f.Evidence, "fix", f.Fix)
 				}
-				<-ctx.Done() // a service that returns is started again
+				<-ctx.Done() // the supervisor would restart a service that returns
 				return nil
 			}
 		}

@@ -75,7 +75,8 @@ func (s *Secrets) routes() []access.Route {
 	}
 }
 
-// active refuses what a released daemon would ignore.
+// active refuses a request until the feature version is active, because a daemon of an earlier release would ignore stored
+// secrets.
 func (s *Secrets) active(what string) error {
 	return cluster.RequireFeature(s.host.Coordination.View().View, fsm.Feature4, what)
 }

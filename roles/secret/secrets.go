@@ -57,7 +57,7 @@ func scopeInBody[T any](of func(T) model.Scope) *access.Scope {
 	}}
 }
 
-// withoutQuotes replaces a decoder's error, which may quote a part of a value.
+// withoutQuotes replaces a decoder's error with a neutral one, because the original may quote part of a secret.
 func withoutQuotes(err error) error {
 	if errors.Is(err, access.ErrBadRequest) {
 		return access.ErrBadRequest.Because("the body is not the expected JSON document").Hinted("its fields are in /v1/openapi.json")
@@ -65,7 +65,8 @@ func withoutQuotes(err error) error {
 	return err
 }
 
-// A live instance waits for a secret if its revision names it, and its rollout has fixed another version or none.
+// A secret waits for a restart if the live revision names it, and the live instance runs with another version of it or with
+// none.
 const listSQL = `
 SELECT CASE s.kind WHEN 'repository' THEN s.scope ELSE '' END, CASE s.kind WHEN 'environment' THEN s.scope ELSE '' END, s.name, s.version, s.set_by, s.set_at,
        CASE WHEN live.id IS NOT NULL THEN ARRAY['release ' || live.version] ELSE coalesce(used.jobs, '{}') END,
@@ -160,7 +161,8 @@ const oldKeepersSQL = `
 SELECT h.name FROM forge.environments e JOIN forge.hosts h ON to_jsonb(h.labels) @> (e.settings->'hosts')
  WHERE $1 = 'environment' AND e.name = $2 AND NOT e.deleted AND h.last_seen IS NOT NULL AND 'stored-secrets' <> ALL (h.capabilities) ORDER BY 1 LIMIT 10`
 
-// obstacles says why nothing can get the secrets of a scope yet. A scope need not exist, since its first build or rollout begins at once.
+// obstacles lists the reasons why no job or service could receive the secrets of a scope yet. The scope need not exist,
+// because secrets must be stored before its first build or rollout, which begins at once.
 func (s *Secrets) obstacles(ctx context.Context, scope vault.Scope) ([]string, error) {
 	var exists, trusted bool
 	var oldKeepers []string

@@ -40,8 +40,8 @@ func CheckValue(name, value string) error {
 	return nil
 }
 
-// Entered returns the value that a person means by a text. One line loses the line break that echo and editors add.
-// Several lines stay byte for byte, since keys in PEM need their last one.
+// Entered returns the value that a person means by a text. From a single line it removes the line break that echo and editors
+// add. A text of several lines stays unchanged, since a key in PEM needs its last line break.
 func Entered(text string) string {
 	if line := strings.TrimRight(text, "\r\n"); !strings.Contains(line, "\n") {
 		return line
@@ -55,7 +55,7 @@ type Meta struct {
 	Kind       string `json:"kind"`
 }
 
-// Scope says whose a secret is. Exactly one field is set.
+// Scope says to whom a secret belongs. Exactly one field is set.
 type Scope struct {
 	Repository  string `json:"repository,omitempty"`  // for the jobs of its builds
 	Environment string `json:"environment,omitempty"` // PROJECT/NAME, for its service

@@ -36,7 +36,7 @@ type Command struct {
 	Host        string       `json:"host,omitempty"`
 	Version     string       `json:"version,omitempty"`
 	Revision    string       `json:"revision,omitempty"`
-	ExitCode    *int         `json:"exit_code,omitempty"` // 128 and its number after a signal
+	ExitCode    *int         `json:"exit_code,omitempty"` // after a signal, 128 plus the signal's number
 	Reason      string       `json:"reason,omitempty"`
 	RequestedBy string       `json:"requested_by"`
 	RequestedAt time.Time    `json:"requested_at"`

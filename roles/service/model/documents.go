@@ -1,4 +1,4 @@
-// What the API takes and answers.
+// The requests and the answers of the API.
 
 package model
 

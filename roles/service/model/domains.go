@@ -45,7 +45,7 @@ type Certificate struct {
 	NotAfter  time.Time `json:"not_after"`
 }
 
-// DomainState sums a domain up.
+// DomainState is the overall state of a domain.
 type DomainState string
 
 // The states of a domain.
@@ -139,7 +139,7 @@ func (s Settings) checkDomains() error {
 	return nil
 }
 
-// Mount is one line of static, in its one spelling.
+// Mount is one entry of `static`, in normalized form.
 type Mount struct {
 	Prefix string // it begins and ends with a slash
 	Folder string // below the revision's own

@@ -98,7 +98,7 @@ func checkOverrides(limits map[string]Limits) error {
 	return checkNames("limits", limits)
 }
 
-// checkOverridesFit holds an environment's limits against the service.
+// checkOverridesFit checks an environment's limits against the service.
 func (s Service) checkOverridesFit(settings Settings) error {
 	for _, name := range names(settings.Limits) {
 		switch _, has := s.Processes[name]; {

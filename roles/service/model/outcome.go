@@ -1,11 +1,11 @@
-// How a version has fared in an environment, as builds and promotions show it.
+// The outcome of a version in an environment, as builds and promotions show it.
 
 package model
 
 // Fate is what has become of a version in one environment.
 type Fate string
 
-// The fates.
+// The outcomes.
 const (
 	FateNone       Fate = "none"        // no rollout of it has been requested
 	FateDeploying  Fate = "deploying"   // its rollout waits or runs, or its hosts are switching
@@ -24,7 +24,7 @@ func (f Fate) Bad() bool {
 	return f == FateReverted || f == FateRolledBack || f == FateLagging || f == FateFailed
 }
 
-// Outcome is the fate of one version in one environment.
+// Outcome says what has become of one version in one environment.
 type Outcome struct {
 	Environment string `json:"environment"`
 	Fate        Fate   `json:"outcome"`

@@ -79,7 +79,7 @@ func (s Service) HasWeb() bool {
 	return named && web.Copies() > 0
 }
 
-// Narrowed reports whether some process runs only on some of the hosts.
+// Narrowed reports whether any process runs on only some of the environment's hosts.
 func (s Service) Narrowed() bool {
 	return slices.ContainsFunc(slices.Collect(maps.Values(s.Processes)), func(p Process) bool { return len(p.Hosts) > 0 })
 }
@@ -212,7 +212,7 @@ func (s Service) checkTasks() error {
 	return nil
 }
 
-// checkPlacement holds the processes against an environment.
+// checkPlacement checks the processes against an environment's settings.
 func (s Service) checkPlacement(settings Settings) error {
 	if len(s.Processes) > 0 && !s.HasWeb() && len(s.Static) == 0 && settings.Public() {
 		return fmt.Errorf("processes: %s takes requests, and only the process named web gets them", settings.Name)

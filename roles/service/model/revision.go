@@ -37,7 +37,8 @@ type Service struct {
 	Drain    Duration `json:"drain,omitempty"`   // for open requests, and again from SIGTERM to SIGKILL
 	Secrets  []string `json:"secrets,omitempty"` // variables whose values are stored secrets, or files on the host
 
-	// The first keepers lack the rest. A field that is not set must stay out of the hash, so that revisions keep their ids.
+	// The first keepers do not know the following fields. A field that is not set must stay out of the hash, so that revisions
+	// keep their ids.
 	Deactivate []string `json:"deactivate,omitempty"` // of the kind Files: it undoes activate when the service stops
 	Writable   []string `json:"writable,omitempty"`   // folders of the revision that the service may write to
 	Signal     Signal   `json:"signal,omitempty"`
@@ -49,7 +50,7 @@ type Service struct {
 	Tasks     map[string]Task    `json:"tasks,omitempty"`
 	Static    map[string]string  `json:"static,omitempty"` // folders of the release that the proxy serves, by the beginning of a path
 
-	// Keepers of feature version 4 lack the rest.
+	// Keepers of feature version 4 do not know the following fields.
 	Args     []string          `json:"args,omitempty"`    // for the image's ENTRYPOINT, in place of its CMD
 	Volumes  map[string]string `json:"volumes,omitempty"` // the path of each volume, by its name
 	Limits   Limits            `json:"limits,omitzero"`   // of each container that has none of its own

@@ -17,7 +17,8 @@ import (
 	runs "github.com/forgeyard/forgeyard/roles/runner/model"
 )
 
-// Settings say where and how a project's service runs. A change takes effect with the next rollout, and one of its domains at once.
+// Settings say where and how a project's service runs. A change takes effect with the next rollout, except that a change of
+// the domains takes effect at once.
 type Settings struct {
 	Name       string            `json:"name"`             // PROJECT/NAME
 	Hosts      []string          `json:"hosts"`            // a host must carry all these labels
@@ -39,11 +40,11 @@ const DefaultServiceFile = "service.yaml"
 // Policy says how a rollout proceeds. The zero value is all at once, with no host absent.
 type Policy struct {
 	Canary    int       `json:"canary,omitempty"` // hosts that get traffic first
-	Soak      Duration  `json:"soak,omitempty"`   // how long they do, before the others
+	Soak      Duration  `json:"soak,omitempty"`   // how long the canaries get traffic before the other hosts follow
 	MaxErrors Amount    `json:"max_errors,omitempty"`
 	Batch     Amount    `json:"batch,omitempty"`  // hosts that are applied at a time; "": all
 	Absent    int       `json:"absent,omitempty"` // hosts that may be left out
-	Watch     *Duration `json:"watch,omitempty"`  // how long a live revision is rolled back by itself; nil: DefaultWatch
+	Watch     *Duration `json:"watch,omitempty"`  // for how long a failure of a live revision causes a rollback; nil: DefaultWatch
 }
 
 // The defaults of a policy.

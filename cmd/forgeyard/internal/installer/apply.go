@@ -47,7 +47,7 @@ func (in Installer) Apply(ctx context.Context, p Plan, overwrite bool) error {
 	if err := in.startDaemons(ctx, p, push); err != nil {
 		return err
 	}
-	// A fleet that is too ill to answer may be what this command mends, so it is asked again at the end.
+	// This command may be what fixes a fleet that does not answer, so the fleet is asked again at the end.
 	untrusted := in.trustAgents(ctx, p)
 	for _, r := range setup.Roles() {
 		unit := r.Units()[len(r.Units())-1]
@@ -72,8 +72,8 @@ func (in Installer) Apply(ctx context.Context, p Plan, overwrite bool) error {
 	return in.trustAgents(ctx, p)
 }
 
-// startDaemons waits for none before all have started, because one alone may have no quorum. Only the first daemon of a
-// new cluster must be ready before the others can join it.
+// startDaemons starts all daemons before it waits for any, because a single daemon may have no quorum. The exception is the
+// first daemon of a new cluster, which must be ready before the others can join it.
 func (in Installer) startDaemons(ctx context.Context, p Plan, push func(HostPlan) error) error {
 	var starting []HostPlan
 	for _, h := range p.Hosts {
@@ -123,7 +123,7 @@ func (in Installer) prepareTickets(ctx context.Context, p Plan) error {
 	return nil
 }
 
-// prepareImage makes sure that a new host gets what the daemons run, however they were upgraded.
+// prepareImage makes sure that a new host gets the same binary as the daemons, in whichever way they were upgraded.
 func (in Installer) prepareImage(ctx context.Context, p Plan) error {
 	if !slices.ContainsFunc(p.Hosts, func(h HostPlan) bool { return h.New }) {
 		return nil
@@ -147,8 +147,8 @@ func (in Installer) prepareImage(ctx context.Context, p Plan) error {
 	return in.SetImage(image)
 }
 
-// freeUID is a system user's id that no host uses. Distributions count down from 999 and up from 100, so later hosts
-// are unlikely to have it either.
+// freeUID returns the id of a system user that no host uses. Distributions assign ids downwards from 999 and upwards from 100,
+// so hosts that are added later are unlikely to use it either.
 func freeUID(p Plan) int {
 	uid := 700
 	for uid < 799 && slices.ContainsFunc(p.Hosts, func(h HostPlan) bool { return h.state.facts["taken "+strconv.Itoa(uid)] }) {

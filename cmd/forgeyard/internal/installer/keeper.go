@@ -15,7 +15,7 @@ import (
 // handOverWithin is how long an upgrade waits for a keeper's rollouts, watches and commands.
 const handOverWithin = 5 * time.Minute
 
-// upgradeKeeper follows the upgrade of the host's link, which has proved the image.
+// upgradeKeeper runs after the host's link was upgraded, which has shown that the new binary works.
 func (in Installer) upgradeKeeper(ctx context.Context, h HostPlan) error {
 	ask := func(args ...string) (string, error) {
 		out, err := in.change(ctx, h.Host, "keeper", nil, args...)
@@ -50,7 +50,7 @@ func (in Installer) upgradeKeeper(ctx context.Context, h HostPlan) error {
 	return in.await(ctx, h.Host, setup.DeployHost, process{})
 }
 
-// restartKeeper returns when the host serves again what it has served, so that only one host has its gap at a time.
+// restartKeeper returns when the host serves the same revisions again, so that only one host is interrupted at a time.
 func (in Installer) restartKeeper(ctx context.Context, host string) error {
 	before, err := in.healthyOn(ctx, host)
 	if err != nil {
@@ -65,7 +65,7 @@ func (in Installer) restartKeeper(ctx context.Context, host string) error {
 		return err
 	}
 	var stopped process
-	if link.LastSeen != nil { // until a later time, the stored reports may be the last keeper's
+	if link.LastSeen != nil { // reports that were stored before this time may come from the old keeper
 		stopped.stopped = *link.LastSeen
 	}
 	if err := in.await(ctx, host, setup.DeployHost, stopped); err != nil {

@@ -1,4 +1,5 @@
-// One command changes a fleet at a time. Two could each find that the quorum can spare a daemon, and stop two.
+// Only one command may change a fleet at a time. Two commands could each find that the quorum can spare a daemon, and together
+// stop two.
 
 package installer
 
@@ -10,8 +11,8 @@ import (
 	"time"
 )
 
-// lock holds a lock on every daemon's host that answers. So it also excludes a command on
-// another machine, with a copy of the folder. A lock ends with its connection, and so with a command that is killed.
+// lock takes a lock on each reachable host of a daemon, so it also excludes a command that runs on another machine with a copy
+// of the folder. A lock is released when its connection closes, and therefore also when the command is killed.
 func (in Installer) lock(ctx context.Context) (unlock func(), err error) {
 	var held []func()
 	unlock = func() {
@@ -19,10 +20,10 @@ func (in Installer) lock(ctx context.Context) (unlock func(), err error) {
 			release()
 		}
 	}
-	for _, host := range slices.Sorted(slices.Values(in.Hosts)) { // in one order, so that one of two commands gets all
+	for _, host := range slices.Sorted(slices.Values(in.Hosts)) { // always in the same order, so that one of two commands gets all locks
 		release, busy, err := lockHost(ctx, host)
 		if err != nil {
-			continue // the command says so itself if it needs that host
+			continue // a command that needs this host reports the error itself
 		}
 		if held = append(held, release); busy {
 			unlock()
@@ -33,7 +34,7 @@ func (in Installer) lock(ctx context.Context) (unlock func(), err error) {
 }
 
 func lockHost(ctx context.Context, host string) (release func(), busy bool, err error) {
-	// After Ctrl-C an upgrade still goes back, and needs the lock for that.
+	// After Ctrl-C an upgrade still rolls back, and needs the lock to do so.
 	holding, stop := context.WithCancel(context.WithoutCancel(ctx))
 	defer context.AfterFunc(ctx, stop)()
 	cmd, err := remote(holding, host, "lock")
@@ -50,7 +51,7 @@ func lockHost(ctx context.Context, host string) (release func(), busy bool, err 
 	}
 	release = func() {
 		input.Close()
-		defer time.AfterFunc(time.Second, stop).Stop() // a host that has died does not hang up
+		defer time.AfterFunc(time.Second, stop).Stop() // a host that has crashed does not close the connection
 		_ = cmd.Wait()
 		stop()
 	}

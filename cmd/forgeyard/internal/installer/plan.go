@@ -53,7 +53,7 @@ type HostPlan struct {
 	state state
 }
 
-// writes reports whether the host needs its folder.
+// writes reports whether apply must copy files to the host.
 func (h HostPlan) writes() bool {
 	return len(h.Start) > 0 || slices.ContainsFunc(h.Changes, func(c Change) bool { return c.Action != Keep })
 }
@@ -113,10 +113,10 @@ func (in Installer) Select(hosts []string) ([]string, error) {
 	return slices.DeleteFunc(in.Machines(), func(host string) bool { return len(hosts) > 0 && !slices.Contains(hosts, host) }), nil
 }
 
-// parallelLogins is below what sshd of a jump host takes at once by default.
+// parallelLogins is below the number of simultaneous logins that the sshd of a jump host allows by default.
 const parallelLogins = 8
 
-// Plan looks at the hosts. With overwrite, the folder wins over every edit.
+// Plan compares the hosts with the folder. With overwrite, the folder's files replace files that were edited on a host.
 func (in Installer) Plan(ctx context.Context, hosts []string, overwrite bool) (Plan, error) {
 	p := Plan{Hosts: make([]HostPlan, len(hosts)), Problems: []string{}}
 	var looks errgroup.Group
@@ -205,7 +205,7 @@ func (in Installer) planHost(ctx context.Context, host string, overwrite bool) (
 	for _, path := range slices.Sorted(maps.Keys(h.state.recorded)) {
 		if !slices.Contains(paths, path) {
 			h.Changes = append(h.Changes, Change{Path: path, Action: Delete})
-			// If the settings still name the file, the first restart shows it, while the other daemons have theirs.
+			// If the settings still need the file, the first restart fails, while the other daemons still have their copies.
 			changed[setup.DaemonUnit] = changed[setup.DaemonUnit] || strings.HasPrefix(path, "/etc/forgeyard/")
 		}
 	}
@@ -217,7 +217,8 @@ func (in Installer) planHost(ctx context.Context, host string, overwrite bool) (
 	return h, nil
 }
 
-// owns reports whether this folder has installed a machine, and under this name. The last release left no mark there.
+// owns reports whether this folder has installed a machine under this name. Earlier releases did not record that on the
+// machine.
 func (in Installer) owns(host string, s state) bool {
 	if s.owner == "" {
 		return len(in.Released(host)) > 0
@@ -225,7 +226,7 @@ func (in Installer) owns(host string, s state) bool {
 	return s.owner == in.Owner(host)
 }
 
-// actionFor is "" for a file that the host has. install.sh decides in the same way.
+// actionFor returns "" for a file that is already current on the host. install.sh decides in the same way.
 func (s state) actionFor(path, want, released string, overwrite bool) Action {
 	installed, recorded := s.recorded[path]
 	if !recorded {
@@ -257,7 +258,7 @@ func (h *HostPlan) planUnits(units []setup.Unit, changed map[setup.Unit]bool) {
 	}
 }
 
-// renewWithin is when daemons begin to warn, too.
+// renewWithin is how long before their expiry certificates are renewed. Daemons begin to warn at the same time.
 const renewWithin = 30 * 24 * time.Hour
 
 func (in Installer) notesOn(host string) []string {

@@ -18,7 +18,7 @@ import (
 	"github.com/forgeyard/forgeyard/transport/pki"
 )
 
-// forgetWithin is above the time after which the fleet counts a silent agent as away.
+// forgetWithin is longer than the time after which the fleet counts a silent agent as absent.
 const forgetWithin = 45 * time.Second
 
 // link returns a deploy host as the fleet knows it; the zero Host if it has never connected.
@@ -48,7 +48,7 @@ func (in Installer) Remove(ctx context.Context, host string, lost bool) error {
 		return err
 	}
 	defer unlock()
-	// What can refuse without a trace comes first.
+	// The checks that can refuse the removal without changing anything come first.
 	for _, r := range slices.Backward(roles) {
 		if err := in.leave(ctx, host, r, lost); err != nil {
 			return err
@@ -60,7 +60,7 @@ func (in Installer) Remove(ctx context.Context, host string, lost bool) error {
 		}
 	}
 	for _, r := range roles {
-		if err := in.revoke(ctx, host, r); err != nil && lost { // its key may be in other hands
+		if err := in.revoke(ctx, host, r); err != nil && lost { // somebody else may have its key
 			return errBlocked.Because("the %s certificate of %s was not revoked, and still admits whoever has its key: %v", r.Kind(), host, err)
 		} else if err != nil {
 			in.Note("%s: its %s certificate was not revoked: %v", host, r.Kind(), err)
@@ -96,7 +96,8 @@ func (in Installer) leave(ctx context.Context, host string, r setup.Role, lost b
 		return nil
 	}
 	in.Note("%s: leaving the cluster", host)
-	// A daemon that has just died still counts as healthy, and one that has just led is not replaced yet.
+	// Retry, because a daemon that has just died still counts as healthy, and a leader that has just stopped has no successor
+	// yet.
 	return poll(ctx, spareWithin, func() (bool, error) {
 		row, _, err := in.member(ctx, host, in.Hosts)
 		if err == nil && !row.Node.IsZero() {

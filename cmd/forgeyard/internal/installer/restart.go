@@ -60,7 +60,7 @@ func call[T any](ctx context.Context, in Installer, hosts []string, method func(
 	return method(c, ctx)
 }
 
-// call1 is call for a method with one argument, at any daemon.
+// call1 calls a client method with one argument at any daemon.
 func call1[A, T any](ctx context.Context, in Installer, method func(*client.Client, context.Context, A) (T, error), arg A) (T, error) {
 	return call(ctx, in, in.Hosts, func(c *client.Client, ctx context.Context) (T, error) { return method(c, ctx, arg) })
 }
@@ -131,7 +131,7 @@ func (in Installer) restart(ctx context.Context, host string, r setup.Role) erro
 	return errors.Join(err, undrain())
 }
 
-// spare waits until the fleet can spare a role's process. undrain must be called after an error, too.
+// spare waits until the fleet can do without a role's process. The caller must call undrain even after an error.
 func (in Installer) spare(ctx context.Context, host string, r setup.Role) (before process, undrain func() error, err error) {
 	switch r {
 	case setup.Agent, setup.TrustedAgent:
@@ -148,7 +148,7 @@ func (in Installer) restartNow(ctx context.Context, host string, r setup.Role, b
 	if _, err := in.change(ctx, host, "restart", nil, string(unit)); err != nil {
 		return errors.Join(err, in.watch(ctx, host, unit))
 	}
-	if r == setup.DeployHost { // whatever the fleet hears from now on comes from the new process
+	if r == setup.DeployHost { // any later report comes from the new process
 		if link, err := in.link(ctx, host); err == nil && link.LastSeen != nil {
 			before.stopped = *link.LastSeen
 		}
@@ -156,7 +156,8 @@ func (in Installer) restartNow(ctx context.Context, host string, r setup.Role, b
 	return in.await(ctx, host, r, before)
 }
 
-// spareDaemon asks what can-stop asks. A fleet of one voter can never spare it, and is interrupted.
+// spareDaemon makes the same check as `cluster can-stop`. A fleet with one voter can never spare that voter, so it is
+// restarted anyway.
 func (in Installer) spareDaemon(ctx context.Context, host string) (before process, err error) {
 	err = poll(ctx, spareWithin, func() (bool, error) {
 		row, all, err := in.member(ctx, host, in.Hosts)
@@ -260,7 +261,7 @@ func (in Installer) await(ctx context.Context, host string, r setup.Role, before
 	return errHost.Because("%s is not ready after %s: %v", host, readyWithin, err)
 }
 
-// ready says why a role is not in service with a new process; nil if it is.
+// ready returns nil if a role is in service with a new process, and otherwise the reason why it is not.
 func (in Installer) ready(ctx context.Context, host string, r setup.Role, before process) error {
 	switch r {
 	case setup.Agent, setup.TrustedAgent:
@@ -291,8 +292,8 @@ func (in Installer) ready(ctx context.Context, host string, r setup.Role, before
 	return err
 }
 
-// completeVoters waits until the fleet has its voters, and promotes learners if one was removed. It then makes sure that
-// every daemon of the plan is ready, also one that this command has not touched.
+// completeVoters waits until the fleet has all its voters, and promotes a learner if a voter was removed. It then checks that
+// every daemon of the plan is ready, including those that this command has not changed.
 func (in Installer) completeVoters(ctx context.Context, p Plan) error {
 	daemons := in.inOrder(ctx, p, setup.Daemon)
 	for _, h := range daemons {
@@ -311,7 +312,7 @@ func (in Installer) completeVoters(ctx context.Context, p Plan) error {
 		if err != nil || countVoters(all) >= in.Voters() || len(learners) == 0 {
 			return false, err
 		}
-		// In the order of fleet.yaml, in which daemons also ask for a vote themselves.
+		// Use the order of fleet.yaml, in which the daemons also ask for their own promotion.
 		for _, host := range in.Hosts {
 			if row, _, _ := in.member(ctx, host, []string{daemons[0].Host}); row.Role == fsm.Learner {
 				_, err = call1(ctx, in, (*client.Client).PromoteMember, model.PromoteRequest{Node: row.Node.String()})

@@ -25,8 +25,9 @@ func (in Installer) SecretsActive(ctx context.Context) error {
 	return err
 }
 
-// OfferSecrets gives the folder of an earlier release a key and a trusted agent, once the fleet can use them.
-// A fleet that has or needs a key gets no second one, and one that does not answer is asked next time.
+// OfferSecrets adds a key and a trusted agent to the folder of an earlier release, once the fleet supports stored secrets. It
+// adds no second key to a fleet that already has one or whose secrets need one. If the fleet does not answer, the next command
+// asks again.
 func (in Installer) OfferSecrets(ctx context.Context) error {
 	if in.HasSecretKeys() || in.SecretsActive(ctx) != nil {
 		return nil
@@ -40,7 +41,7 @@ func (in Installer) OfferSecrets(ctx context.Context) error {
 	return in.EnableSecrets()
 }
 
-// foreignKeys says why installing the folder would destroy keys on a host; "" if it would not.
+// foreignKeys returns the reason why installing the folder would destroy keys on a host, or "" if it would not.
 func (in Installer) foreignKeys(h HostPlan) string {
 	if in.MayReplaceKeys(cmp.Or(h.state.files[setup.SecretKeysPath], h.state.recorded[setup.SecretKeysPath])) {
 		return ""
@@ -65,7 +66,7 @@ func (in Installer) setTrust(ctx context.Context, host string, trusted bool) err
 	return err
 }
 
-// trustAgents has the fleet trust the plan's trusted agents. That comes before they start, so they never run another job.
+// trustAgents marks the plan's trusted agents as trusted. That happens before they start, so they never run an untrusted job.
 func (in Installer) trustAgents(ctx context.Context, p Plan) error {
 	for _, h := range in.inOrder(ctx, p, setup.TrustedAgent) {
 		if agent, err := call1(ctx, in, (*client.Client).Agent, setup.TrustedAgent.ID(h.Host)); err == nil && agent.Trusted {
@@ -123,7 +124,7 @@ func (in Installer) RotateSecretKey(ctx context.Context) (secret.Keys, error) {
 	return keys, in.EndRotation()
 }
 
-// spreadKeys installs the folder's keys, and has each daemon itself confirm them.
+// spreadKeys installs the folder's keys, and asks each daemon to confirm that it has them.
 func (in Installer) spreadKeys(ctx context.Context, p Plan, state string, confirms func(secret.Key) bool) error {
 	for _, h := range p.Hosts {
 		if err := in.push(ctx, h, "--secret-keys"); err != nil {

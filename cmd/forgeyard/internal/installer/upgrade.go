@@ -10,8 +10,8 @@ import (
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/setup"
 )
 
-// Upgrade skips what runs the image already. A host on which the image does not get ready goes back to its previous
-// one, and the upgrade stops. Keepers and proxies come last, and no service notices.
+// Upgrade skips the processes that already run the image. If a host does not become ready with the image, it returns to its
+// previous image and the upgrade stops. Keepers and proxies are upgraded last, without interrupting any service.
 func (in Installer) Upgrade(ctx context.Context, hosts []string, image []byte) error {
 	unlock, err := in.lock(ctx)
 	if err != nil {
@@ -37,7 +37,8 @@ func (in Installer) Upgrade(ctx context.Context, hosts []string, image []byte) e
 			if h.Image == digest && h.state.is("running", unit) && !h.state.is("other-image", unit) {
 				continue
 			}
-			// Only the first role of a host moves its link, and may move it back. By the second the daemon has proved the image.
+			// Only the first role of a host changes the link to the binary, and may change it back. When the second role is
+			// upgraded, the daemon has already shown that the image works.
 			moves := h.Image != digest && !switched[h.Host]
 			switched[h.Host] = true
 			if err := in.upgradeOne(ctx, h, r, image, moves); err != nil {
@@ -67,7 +68,7 @@ func (in Installer) upgradeOne(ctx context.Context, h HostPlan, r setup.Role, im
 	if _, err := in.change(ctx, h.Host, "stage", bytes.NewReader(image), digest); err != nil {
 		return err
 	}
-	// An agent stays drained while it goes back, too.
+	// An agent also stays drained while it is rolled back.
 	before, undrain, err := in.spare(ctx, h.Host, r)
 	defer func() { err = errors.Join(err, undrain()) }()
 	if err != nil {
@@ -80,7 +81,7 @@ func (in Installer) upgradeOne(ctx context.Context, h HostPlan, r setup.Role, im
 	if failure == nil {
 		return nil
 	}
-	// After Ctrl-C too: nobody would watch an image that has not proved itself.
+	// Roll back after Ctrl-C too, because nobody would be watching an image that is not known to work.
 	ctx = context.WithoutCancel(ctx)
 	in.Note("%s: going back to the previous binary", h.Host)
 	_, err = in.change(ctx, h.Host, "switch", nil, "previous")

@@ -9,11 +9,11 @@ import (
 	"github.com/forgeyard/forgeyard/roles/service/model"
 )
 
-// claimPrefix begins the digest of a Fetch that asks for leave to start a command. The answer is a Grant.
+// claimPrefix begins the digest of a Fetch that asks for permission to start a command. The answer is a Grant.
 const claimPrefix = "claim:"
 
-// Claim asks for leave to start a command with an instance. PostgreSQL grants it to one Nonce, so an order that comes
-// late, twice, or after a reboot starts nothing. The lease counts from before the first request.
+// Claim asks for permission to start a command with an instance. PostgreSQL grants the command to only one Nonce, so an order
+// that arrives late, twice, or after a reboot starts nothing. The lease begins before the first request.
 type Claim struct{ Command, Instance, Nonce string }
 
 // Fetch returns the request that carries the claim.
@@ -60,7 +60,7 @@ type StreamRequest struct {
 	Command string              `json:"command"`
 	Input   *model.CommandInput `json:"input,omitempty"`
 	After   int64               `json:"after,omitempty"`
-	// CancelBy asks for something else: to stop the command, which may also be a task. It names who has asked.
+	// CancelBy asks to stop the command instead, which may also be a task. It is the name of the caller.
 	CancelBy string `json:"cancel_by,omitempty"`
 }
 

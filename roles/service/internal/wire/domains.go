@@ -32,7 +32,8 @@ type Domains struct {
 type Domain struct {
 	Name string    `json:"name"`
 	TLS  model.TLS `json:"tls"`
-	// Since decides between two environments of one host while the name moves from one to the other.
+	// Since is when the environment got the name. While a name moves between two environments of one host, the later one
+	// serves it.
 	Since      time.Time `json:"since"`
 	Thumbprint string    `json:"thumbprint,omitempty"` // of the ACME account, if challenges are to be answered
 	PEM        string    `json:"pem,omitempty"`        // the certificate's chain and its key

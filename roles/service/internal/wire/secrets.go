@@ -4,8 +4,8 @@ package wire
 
 import "strings"
 
-// secretsPrefix begins the digest of a Fetch that asks for an instance's stored secrets. The answer is a JSON object of
-// their values. A link passes a digest on unread, so that of an earlier release serves too.
+// secretsPrefix begins the digest of a Fetch that asks for an instance's stored secrets. The answer is a JSON object of their
+// values. A link forwards the digest without reading it, so the link of an earlier release can fetch secrets too.
 const secretsPrefix = "secrets:"
 
 // FetchSecrets asks for the stored secrets of an instance that an order for this host names.
@@ -18,5 +18,5 @@ func (f Fetch) SecretsOf() (instance string, ok bool) {
 	return strings.CutPrefix(f.Digest, secretsPrefix)
 }
 
-// NoSecret begins what a keeper says of a secret that it has no value for.
+// NoSecret returns the beginning of the message with which a keeper reports a missing secret.
 func NoSecret(name string) string { return "this host has no secret " + name + ":" }

@@ -71,13 +71,14 @@ type LogRequest struct {
 	ID          uint64 `json:"id"`
 	Environment string `json:"environment"`
 	Lines       int    `json:"lines"`
-	// Secrets asks for something else: one line for each of these secrets that the host could not give to the service.
+	// Secrets asks for a check instead of output: the answer has one line for each of these secrets that the host could not
+	// give to the service.
 	Secrets []string `json:"secrets,omitempty"`
 	// After asks for the lines that follow the answer which had this Next.
 	After string `json:"after,omitempty"`
 	// Query asks for a page of the last Lines lines that it selects, or of all of them if Lines is 0.
 	Query *model.LogQuery `json:"query,omitempty"`
-	// Stream asks for something else again: the input and the output of a command.
+	// Stream asks for the input or the output of a command instead.
 	Stream *StreamRequest `json:"stream,omitempty"`
 }
 
@@ -225,19 +226,20 @@ type Report struct {
 	Blameless bool `json:"blameless,omitempty"`
 }
 
-// The beginnings of failures. The first keepers do not set Blameless or Before, so only these tell their causes.
+// The prefixes of failure messages. The first keepers do not set Blameless or Before, so only these prefixes show the cause.
 const (
 	FailedByRestart = "the host or its keeper restarted during the rollout"
 	FailedByToken   = "the host's token expired"
 	FailedInBefore  = "before: "
 )
 
-// BlamesCandidate reports whether the Failure would come again on a sound host.
+// BlamesCandidate reports whether the Failure would happen again on a healthy host.
 func (r Report) BlamesCandidate() bool {
 	return r.Failure != "" && !r.Blameless && r.Failure != FailedByRestart && !strings.HasPrefix(r.Failure, FailedByToken)
 }
 
-// Idle reports whether the host has nothing of the environment. Without an order, such a report is not worth keeping.
+// Idle reports whether the host neither runs nor stores anything for the environment. Such a report is not kept unless the
+// host has an order.
 func (r Report) Idle() bool {
 	return r.Left || r.Number == 0 && r.Serving == "" && r.Before == "" && r.Step == model.NoStep && r.Failure == ""
 }

@@ -92,7 +92,7 @@ func domainName(given string) (string, error) {
 	return name, nil
 }
 
-// readPEM reads one byte more than a daemon takes, so that it refuses a larger file.
+// readPEM reads one byte more than a daemon accepts, so that the daemon refuses a file that is too large.
 func readPEM(path string) (string, error) {
 	f, err := os.Open(userinput.Path(path))
 	if err != nil {

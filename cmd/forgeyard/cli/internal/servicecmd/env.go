@@ -32,7 +32,7 @@ func (a *app) envCommand() *cobra.Command {
 	return c
 }
 
-// withEnv makes a command's function of one that takes the environment's name and the other arguments.
+// withEnv adapts a function that takes the environment's name and the remaining arguments to a command's RunE.
 func withEnv(run func(c *cobra.Command, name string, rest []string) error) func(*cobra.Command, []string) error {
 	return func(c *cobra.Command, given []string) error {
 		name := given[0]

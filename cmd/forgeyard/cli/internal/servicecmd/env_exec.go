@@ -72,7 +72,7 @@ func (a *app) window() *model.Window {
 	return &model.Window{Rows: 24, Columns: 80}
 }
 
-// session is the time in which this process stands for a command.
+// session connects this process's terminal and signals to a command on a host.
 type session struct {
 	*app
 	api *client.Client
@@ -86,7 +86,7 @@ func (a *app) attach(ctx context.Context, command model.Command, in model.ExecRe
 	}
 	s := session{a, api, command}
 	var interrupts <-chan os.Signal
-	if a.IO.Interrupts != nil { // they are the command's now, and no longer end this one
+	if a.IO.Interrupts != nil { // interrupts now go to the remote command, and no longer cancel this one
 		var stop func()
 		interrupts, stop = a.IO.Interrupts()
 		defer stop()
@@ -136,7 +136,7 @@ func (s session) stop(ctx context.Context) error {
 	return shell.Verdict{Code: 128 + int(syscall.SIGPIPE)}
 }
 
-// verdict returns the error that gives a command's exit status to this process.
+// verdict returns the error that makes this process exit with the command's exit status.
 func verdict(a *app, c model.Command) error {
 	switch {
 	case c.State == model.CommandSucceeded:
@@ -149,7 +149,7 @@ func verdict(a *app, c model.Command) error {
 	return shell.Verdict{Code: *c.ExitCode}
 }
 
-// retry calls until the call is done. It outlasts a failover.
+// retry repeats a call until it reports that it is done. It keeps retrying through a failover.
 func retry(ctx context.Context, call func() (done bool, err error)) error {
 	for pace, done := shell.NewPace(), false; !done; {
 		ok, err := pace.Look(ctx, func() (err error) { done, err = call(); return err })

@@ -15,11 +15,12 @@ import (
 const (
 	// worthTransfer is the amount of data from which a transfer is tried.
 	worthTransfer = 16 << 10
-	// transferPause is how long none is tried after one has failed, as each does in a fleet of an earlier release.
+	// transferPause is how long no transfer is tried after one has failed. In a fleet of an earlier release, every transfer
+	// fails.
 	transferPause = 5 * time.Second
 )
 
-// transfers decides when to try one, for one direction.
+// transfers decides when to try a transfer, for one direction.
 type transfers struct{ notBefore time.Time }
 
 // try calls move unless transfers are paused. It pauses them if move has failed, or has waited in vain.

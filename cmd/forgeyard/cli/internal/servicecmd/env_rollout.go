@@ -124,7 +124,8 @@ func (a *app) envAbortCommand() *cobra.Command {
 	return c
 }
 
-// printRollout prints a rollout; with wait, once it has ended, and then any other state than a wanted one is an error.
+// printRollout prints a rollout. With wait it first waits for the rollout's end, and returns an error unless the final state
+// is one of wanted.
 func (a *app) printRollout(c *cobra.Command, r model.Rollout, wait bool, wanted ...model.State) (err error) {
 	if wait {
 		r, err = a.awaitRollout(c, r)
@@ -148,7 +149,7 @@ func (a *app) printRollout(c *cobra.Command, r model.Rollout, wait bool, wanted 
 	return nil
 }
 
-// mayYetSwitch reports whether it is worth waiting for some host of a rollout that has been live for so long.
+// mayYetSwitch reports whether a host may still switch to a rollout that has been live for the given time.
 func mayYetSwitch(r model.Rollout, live time.Duration) bool {
 	return r.State == model.Live && slices.ContainsFunc(r.Hosts, func(h model.HostStatus) bool {
 		switch {

@@ -12,7 +12,8 @@ import (
 	"github.com/forgeyard/forgeyard/roles/service/model"
 )
 
-// Restart does what env restart --wait does. It leaves standard output to the caller's document, unless that is for people.
+// Restart does what env restart --wait does. It prints the rollout only if the output is for people, so that the caller's JSON
+// stays valid.
 func Restart(invocation *shell.App, c *cobra.Command, environment string) error {
 	a := &app{invocation}
 	r, err := shell.Call(c.Context(), a.App, func(c *client.Client, ctx context.Context) (model.Rollout, error) {

@@ -9,7 +9,7 @@ import (
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/cli/internal/shell"
 )
 
-// app lets this package add methods to the invocation.
+// app wraps the shell's App, so that this package can add methods to it.
 type app struct{ *shell.App }
 
 // EnvCommand returns "forgeyard env".

@@ -99,7 +99,7 @@ func meta(kind string) model.Meta { return model.Meta{APIVersion: "forgeyard.dev
 
 func caller(r *http.Request) string { return store.Text(access.CallerOf(r.Context()).String(), 256) }
 
-// available refuses a request that no coordinator would ever act on.
+// available refuses a request if no coordinator could ever act on it, because the role, the feature version or the artifact store is missing.
 func (a API) available() error {
 	view := a.View()
 	switch err := cluster.RequireFeature(view.View, fsm.Feature3, "deploying services"); {
@@ -118,7 +118,7 @@ func (a API) read(ctx context.Context, name string) (record.Snapshot, error) {
 	return record.Read(func(fill func(*pgx.Batch)) error { return a.Store.Batch(ctx, fill) }, name)
 }
 
-// place is an environment with the hosts of the fleet.
+// place is one environment together with the state of the fleet's hosts.
 type place struct {
 	*record.Environment
 	record.Snapshot

@@ -30,7 +30,7 @@ const maxCertificate = 64 << 10
 
 func (a API) domainRoutes() []access.Route {
 	list := access.JSONOf[model.DomainList]()
-	// A wildcard's certificate serves other environments too, so it takes the plain permission.
+	// A wildcard certificate serves other environments too, so storing one needs the permission without a limit.
 	owner := &access.Scope{Of: "environment", Name: func(_ http.ResponseWriter, r *http.Request) (name string, err error) {
 		if model.CheckDomain(r.PathValue("name")) != nil {
 			return "", nil
@@ -100,7 +100,7 @@ func (a API) listDomains(_ http.ResponseWriter, r *http.Request) (int, model.Dom
 	return http.StatusOK, list, err
 }
 
-// usersOf answers with the domains that a stored certificate serves.
+// usersOf returns the domains that a stored certificate serves.
 func (a API) usersOf(ctx context.Context, name string) (int, model.DomainList, error) {
 	list, err := a.domainList(ctx)
 	list.Domains = slices.DeleteFunc(list.Domains, func(d model.Domain) bool { return !usesOwn(d, name) })
@@ -199,7 +199,7 @@ func covers(leaf *x509.Certificate, name string) bool {
 	})
 }
 
-// blocksOf returns the PEM blocks whose type has an ending. It mends files that were joined without a line break.
+// blocksOf returns the PEM blocks whose type ends in a suffix. It also reads files that were joined without a line break.
 func blocksOf(text, ending string) (blocks []string) {
 	rest := userinput.Text([]byte(strings.ReplaceAll(text, "----------", "-----\n-----")))
 	for {
@@ -237,7 +237,7 @@ func (a API) removeCertificate(_ http.ResponseWriter, r *http.Request) (_ int, l
 			}
 		}
 	}
-	// The row goes last, so that a request which has failed halfway can be repeated.
+	// Delete the row last, so that a request which has failed halfway can be repeated.
 	if _, err = a.Vault.Remove(ctx, record.CertificateScope(name), []string{string(model.TLSOwn)}); err == nil {
 		_, err = a.Store.Exec(ctx, `DELETE FROM forge.own_certificates WHERE name = $1`, name)
 	}

@@ -51,7 +51,7 @@ func (a API) commandRoutes(environment string) []access.Route {
 			Doc: &access.Doc{Summary: "The next output of one's own exec; it waits up to a second", Response: access.JSONOf[model.CommandOutput](), Parameters: []access.Parameter{
 				access.Query[int]("after", "The next of the last answer."),
 			}}},
-		{Method: http.MethodPost, Pattern: command + "/input", Permission: access.EnvExec, Handler: access.JSON(a.commandInput), // the exec is audited, and each key is not
+		{Method: http.MethodPost, Pattern: command + "/input", Permission: access.EnvExec, Handler: access.JSON(a.commandInput), // the exec itself is audited, so single keystrokes are not
 			Doc: &access.Doc{Summary: "Send input, a signal or a window size to one's own exec", Request: access.JSONOf[model.CommandInput](), Response: access.JSONOf[model.CommandInputResult]()}},
 	}, slices.Concat(a.transferRoutes(command), a.cancelRoutes(environment))...)
 }
@@ -59,7 +59,8 @@ func (a API) commandRoutes(environment string) []access.Route {
 const requestCommandSQL = `
 INSERT INTO forge.commands (id, environment, task, request, host, requested_by, idempotency_key) VALUES ($1, $2, $3, $4, $5, $6, nullif($7, '')) ON CONFLICT DO NOTHING`
 
-// requestCommand stores a command, or answers with the one that the caller's key has made. choose names its host, or refuses it.
+// requestCommand stores a command, or returns the command that was stored under the caller's idempotency key. choose returns
+// the host for the command, or an error that refuses it.
 func (a API) requestCommand(r *http.Request, task string, in model.ExecRequest, choose func(place) (string, error)) (int, model.Command, error) {
 	ctx, id := r.Context(), ulid.Make().String()
 	key, err := access.IdempotencyKey(r)
@@ -144,7 +145,7 @@ func (a API) exec(w http.ResponseWriter, r *http.Request) (int, model.Command, e
 	})
 }
 
-// visible hides what an exec has run and printed from those who could not have run it.
+// visible removes the arguments and the output of an exec unless the caller has the permission env.exec.
 func visible(ctx context.Context, c model.Command) model.Command {
 	if c.Task == "" && !access.CallerOf(ctx).MayOn(access.EnvExec, c.Environment) {
 		c.Run, c.Log, c.Reason = nil, "", ""
@@ -202,7 +203,7 @@ func (a API) showCommand(_ http.ResponseWriter, r *http.Request) (int, model.Com
 	return http.StatusOK, visible(r.Context(), c), err
 }
 
-// ownExec is command for the routes that only the caller of an exec may use.
+// ownExec returns the exec that a request names, and refuses everybody but the caller who started it.
 func (a API) ownExec(r *http.Request) (model.Command, model.Host, error) {
 	c, host, err := a.command(r)
 	if err == nil && (c.Task != "" || c.RequestedBy != caller(r)) {
@@ -211,10 +212,10 @@ func (a API) ownExec(r *http.Request) (model.Command, model.Host, error) {
 	return c, host, err
 }
 
-// stream asks the host of the caller's own exec. A host that cannot be reached counts as one that has nothing yet,
-// because the command goes on meanwhile.
+// stream sends a request to the host that runs the caller's exec. If the host cannot be reached, the answer is empty and not
+// an error, because the command keeps running.
 func (a API) stream(r *http.Request, question wire.StreamRequest) (model.Command, wire.StreamAnswer, error) {
-	const pause, limit = 25 * time.Millisecond, 2 * time.Second // a client passes over a daemon that takes 3 s
+	const pause, limit = 25 * time.Millisecond, 2 * time.Second // a client tries another daemon after 3 s
 	c, host, err := a.ownExec(r)
 	if err != nil {
 		return c, wire.StreamAnswer{}, err

@@ -1,4 +1,4 @@
-// Domains: who may have which, how each stands, and the findings about them.
+// Domains: which environment may use a name, the state of each name, and doctor's findings about them.
 
 package api
 
@@ -27,7 +27,8 @@ const (
 )
 
 const (
-	// expiryWarning is how long before its end a certificate is a finding, if that is less than a sixth of its life.
+	// expiryWarning is how long before its expiry a certificate becomes a finding. For a short-lived certificate, a sixth of
+	// its lifetime applies instead.
 	expiryWarning = 14 * 24 * time.Hour
 	// domainPatience is how long a new name may wait for its hosts before that is a finding.
 	domainPatience  = 2 * time.Minute
@@ -35,7 +36,7 @@ const (
 	minute          = "2006-01-02 15:04 UTC"
 )
 
-// nameFor names an environment to a caller who may know of it.
+// nameFor returns an environment's name if the caller may read that environment, and a neutral phrase otherwise.
 func nameFor(ctx context.Context, environment string) string {
 	if access.CallerOf(ctx).MayOn(access.EnvRead, environment) {
 		return environment
@@ -192,7 +193,7 @@ func (p place) judge(d record.Domain) (model.DomainState, string) {
 	return model.DomainReady, ""
 }
 
-// keepNewer returns those of the hosts that serve a name with a certificate which a restored database lacks.
+// keepNewer returns the hosts that serve a name with a newer certificate than the one in a restored database.
 func (p place) keepNewer(name string, hosts []string) []string {
 	return slices.DeleteFunc(slices.Clone(hosts), func(host string) bool {
 		return !slices.Contains(strings.Fields(p.Reports[host].NewerCertificates), name)

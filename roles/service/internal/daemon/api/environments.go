@@ -19,8 +19,8 @@ import (
 	"github.com/forgeyard/forgeyard/roles/service/model"
 )
 
-// hostStatuses lists the hosts that the environment selects, and those that still run something of it. Their steps
-// are those in the given rollout, which may be nil.
+// hostStatuses lists the hosts that the environment selects, and other hosts that still run one of its processes. Each status
+// has the host's step in the given rollout, which may be nil.
 func (p place) hostStatuses(in *record.Rollout) []model.HostStatus {
 	statuses := []model.HostStatus{}
 	for _, h := range p.Hosts {

@@ -31,7 +31,7 @@ const (
 	CodeTask        = "FY-SVC-040"
 )
 
-// patience is how long a host may be away or behind, and a rollout wait, before that is a finding.
+// patience is how long a host may be absent or outdated, or a rollout may wait, before doctor reports it.
 const patience = 30 * time.Second
 
 var kinds = []health.Finding{

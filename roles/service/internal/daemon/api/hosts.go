@@ -18,7 +18,8 @@ import (
 	"github.com/forgeyard/forgeyard/roles/service/model"
 )
 
-// hosts lists them as the caller sees them: with a limited permission, only those of its environments.
+// hosts lists the hosts that the caller may see. With a limited permission, those are only the hosts of the permitted
+// environments.
 func (a API) hosts(ctx context.Context, p access.Permission) ([]model.Host, error) {
 	s, err := a.read(ctx, "")
 	if who := access.CallerOf(ctx); !who.May(p) {
@@ -74,7 +75,7 @@ func (a API) label(w http.ResponseWriter, r *http.Request) (int, model.Host, err
 		key, _, _ := strings.Cut(label, "=")
 		drop = append(drop, key)
 	}
-	if len(add) == 0 { // only a label makes a host known
+	if len(add) == 0 { // a host that has never connected is created only by adding a label
 		if _, err := a.host(ctx, name); err != nil {
 			return 0, model.Host{}, err
 		}

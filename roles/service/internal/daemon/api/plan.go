@@ -112,7 +112,7 @@ func notesOn(revision model.Revision, declared map[string]struct{}, hosts int) (
 	return notes
 }
 
-// misfits says what would keep a revision from running on the hosts.
+// misfits lists the reasons why a revision could not run on the hosts.
 func (a API) misfits(ctx context.Context, p place, revision model.Revision, hosts []string) (problems []string, err error) {
 	needs := wire.Needs(revision)
 	if early := record.RequireFeature(a.View(), needs); early != nil {
@@ -140,7 +140,8 @@ func (a API) misfits(ctx context.Context, p place, revision model.Revision, host
 	return problems, err
 }
 
-// missingSecrets asks the hosts. One that cannot answer is left to the rollout's first phase, which checks again.
+// missingSecrets asks the hosts which secrets they lack. It skips a host that does not answer, because the rollout's first
+// phase checks again.
 func (a API) missingSecrets(ctx context.Context, p place, revision model.Revision, hosts []string) (problems, notes []string) {
 	names := revision.Service.Secrets
 	if len(names) == 0 || a.View().Feature < fsm.Feature4 {

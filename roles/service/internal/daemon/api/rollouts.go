@@ -23,10 +23,11 @@ import (
 	"github.com/forgeyard/forgeyard/roles/store"
 )
 
-// A builder makes the request of one action. version is "" if the caller has named none.
+// A builder makes the rollout request for one action. version is "" if the caller has named none.
 type builder func(ctx context.Context, p place, version string) (record.Request, error)
 
-// request returns the handler that stores what build makes, or answers with the rollout that the caller's key has made.
+// request returns a handler that stores the rollout which build makes. If the caller's idempotency key was used before, the
+// handler returns that earlier rollout.
 func (a API) request(action model.Action, build builder) http.Handler {
 	return access.JSON(func(w http.ResponseWriter, r *http.Request) (int, model.Rollout, error) {
 		var in model.RolloutRequest
@@ -91,8 +92,8 @@ func (a API) repeated(ctx context.Context, by, key, summary string) (doc model.R
 	return doc, true, err
 }
 
-// refuseHold refuses a request that names no version while hosts hold. It would start from what the database has as
-// live, which is older than what they run.
+// refuseHold refuses a request without a version while hosts run a revision that a restored database has lost. Such a request
+// would start from the database's live revision, which is older than what those hosts run.
 func (p place) refuseHold() error {
 	host := p.Holder()
 	if host == "" {
@@ -108,7 +109,7 @@ func (p place) version(given string) (string, error) {
 		return "", err
 	}
 	if given == "" && p.Serves() {
-		for _, r := range p.Open() { // the live version would undo or supersede it
+		for _, r := range p.Open() { // deploying the live version would undo or supersede that rollout
 			if v := r.Revision.Version; v != "" && v != p.Live.Revision.Version {
 				return "", model.ErrState.Because("%s has a rollout of %s in flight, so a version must be named", p.Name, v).
 					Hinted("wait for it, or: forgeyard env deploy %s %s", p.Name, v)

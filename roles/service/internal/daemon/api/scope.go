@@ -13,7 +13,7 @@ import (
 	"github.com/forgeyard/forgeyard/roles/service/model"
 )
 
-// scopeOf is nil for a route that needs the plain permission, as do changes of hosts.
+// scopeOf returns nil for a route that needs the permission without a limit, such as the routes that change hosts.
 func (a API) scopeOf(method, pattern string) *access.Scope {
 	const of = "environment"
 	switch route := method + " " + pattern; {
@@ -37,7 +37,8 @@ func uses(e *record.Environment, h model.Host) bool {
 	return !e.Deleted && h.Carries(e.Settings.Hosts) || e.Reports[h.Name].Serving != ""
 }
 
-// maySet keeps a caller whose env.manage is limited from deploying by follow, and from taking others' hosts.
+// maySet checks a caller whose env.manage is limited to some names. Such a caller must not deploy indirectly through `follow`,
+// or select the hosts of other environments.
 func (a API) maySet(ctx context.Context, settings model.Settings) error {
 	who := access.CallerOf(ctx)
 	if who.May(access.EnvManage) {

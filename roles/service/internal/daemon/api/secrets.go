@@ -38,7 +38,8 @@ func (a API) newerSecrets(ctx context.Context, p place) ([]string, error) {
 	return slices.Sorted(maps.Keys(newest)), err
 }
 
-// withStoredSecrets returns a revision with the versions that a deployment would fix now, as forge.fix_instance_secrets does.
+// withStoredSecrets returns the revision with the versions of its secrets that a deployment would use now. It mirrors
+// forge.fix_instance_secrets.
 func (a API) withStoredSecrets(ctx context.Context, p place, r model.Revision) (_ model.Revision, err error) {
 	if p.Serves() && p.Live.Revision.ID == r.ID { // its processes stay
 		r.Stored = p.Live.Revision.Stored
@@ -48,7 +49,8 @@ func (a API) withStoredSecrets(ctx context.Context, p place, r model.Revision) (
 	return r, err
 }
 
-// judgeSecrets turns what a host says of its files into the problems of a plan, and notes on files that hide a stored secret.
+// judgeSecrets turns a host's report of its secret files into a plan's problems, and into notes about files that override a
+// stored secret.
 func judgeSecrets(answer model.HostLog, stored map[string]int64) (problems, notes []string) {
 	if answer.Host == "" || answer.Error != "" {
 		return nil, nil

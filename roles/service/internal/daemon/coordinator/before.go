@@ -11,16 +11,17 @@ import (
 	"github.com/forgeyard/forgeyard/roles/service/model"
 )
 
-// leaseMargin covers an order's way to its keeper, and the time that killed processes take to end.
+// leaseMargin allows for the time that an order takes to reach its keeper, and that killed processes take to exit.
 const leaseMargin = 25 * time.Second
 
-// runsBefore reports whether the rollout runs the service's `before`. It is for a revision that is new here.
+// runsBefore reports whether the rollout runs the service's `before`, which happens only when it deploys a revision that is
+// not live.
 func runsBefore(r *record.Rollout) bool {
 	return r.Action == model.Deploy && r.Instance == r.ID && len(r.Revision.Service.Before) > 0
 }
 
-// lease is how long after its order `before` may be running. A host that gets the order late can still start it as long
-// as its token lasts.
+// lease is how long `before` may run after its order was stored. A host that receives the order late can still start the
+// command until its token expires.
 func lease(r *record.Rollout) time.Duration {
 	return record.TokenTTL + time.Duration(r.Revision.Service.Timeout+r.Revision.Service.Drain) + leaseMargin
 }
@@ -42,7 +43,7 @@ func (p *planner) awaitBefore(r *record.Rollout) bool {
 	case wire.Can(p.hosts[host], wire.CanLease) && p.leases:
 		until = time.Time{}
 	default:
-		// The keeper has sent SIGTERM, and either it or its daemon is too old to say when the command has ended.
+		// The keeper has sent SIGTERM, but the keeper or its daemon is too old to report when the command exits.
 		if killed := p.now().Add(time.Duration(r.Revision.Service.Drain) + leaseMargin); killed.Before(until) {
 			until = killed
 		}

@@ -1,4 +1,5 @@
-// Which waiting request begins. A rollback or a stop wins: it is decided at once, and each host converges by itself.
+// Choosing the waiting request that begins next. A rollback or a stop has priority: it is decided at once, and each host
+// converges by itself.
 
 package coordinator
 
@@ -11,7 +12,7 @@ import (
 	"github.com/forgeyard/forgeyard/roles/service/model"
 )
 
-// begin deals with the waiting requests, and reports whether that has been the step.
+// begin starts or refuses waiting requests, and reports whether it has changed one.
 func (p *planner) begin() bool {
 	var open []*record.Rollout
 	for i := range p.Waiting {
@@ -43,7 +44,7 @@ func (p *planner) begin() bool {
 	return false
 }
 
-// admit reports whether a request may begin now. If not, it refuses it or notes what it waits for.
+// admit reports whether a request may begin now. Otherwise it refuses the request, or records what the request is waiting for.
 func (p *planner) admit(r *record.Rollout) bool {
 	present, absent := p.snapshot.Select(r.Selector)
 	obstacle := ""
@@ -63,7 +64,7 @@ func (p *planner) admit(r *record.Rollout) bool {
 	case r.Wins() && !p.chosen(r) && p.Holder() != "":
 		p.drop(r, model.Refused, p.describeHold(p.Holder()))
 		return false
-	case obstacle != "" && !patient && r.RequestedBy != record.ByFollow: // nobody would ask again for a promotion
+	case obstacle != "" && !patient && r.RequestedBy != record.ByFollow: // nobody would repeat the request of a promotion
 		p.drop(r, model.Refused, obstacle)
 		return false
 	}
@@ -73,7 +74,7 @@ func (p *planner) admit(r *record.Rollout) bool {
 	return obstacle == ""
 }
 
-// claim fixes a rollout's hosts and the prior revision.
+// claim begins a rollout, and records its hosts and the prior revision.
 func (p *planner) claim(r *record.Rollout) {
 	present, absent := p.snapshot.Select(r.Selector)
 	r.State = model.Running
@@ -86,7 +87,7 @@ func (p *planner) claim(r *record.Rollout) {
 	}
 }
 
-// overrule decides a rollback or a stop. A rollout that runs reverts to the new decision, and ends after it.
+// overrule decides a rollback or a stop at once. A running rollout then reverts to that new decision, and ends afterwards.
 func (p *planner) overrule(r *record.Rollout) {
 	p.claim(r)
 	if running := p.Running; running == nil {
@@ -111,7 +112,7 @@ func (p *planner) wantsRollback() bool {
 		!slices.ContainsFunc(p.Waiting, record.Rollout.Wins)
 }
 
-// rejection says why one of the live rollout's hosts has switched back from it; "" if none has.
+// rejection returns the reason why a host of the live rollout has switched back during the watch, or "" if no host has.
 func (p *planner) rejection() (reason string, log []string) {
 	for _, h := range p.snapshot.Hosts {
 		if r := p.Reports[h.Name]; r.Rejected != "" && p.Live != nil && r.Decision == p.Live.ID && h.Carries(p.Live.Selector) {

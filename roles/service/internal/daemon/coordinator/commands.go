@@ -22,11 +22,11 @@ import (
 )
 
 const (
-	// taskPatience and execPatience are how late a command may start.
+	// taskPatience and execPatience are how long after its request a task or an exec may still start.
 	taskPatience, execPatience = 10 * time.Minute, 30 * time.Second
 	// offerTime is how long a host may take to claim a task before the next one is asked.
 	offerTime = 10 * time.Second
-	// dueAtOnce bounds the due times that one step records of a task.
+	// dueAtOnce limits how many due times of one task a single step records.
 	dueAtOnce = 200
 )
 
@@ -108,7 +108,8 @@ func (p *planner) judgeCommand(c *record.Command) bool {
 	return true
 }
 
-// leaseEnded gives hosts the time to report to a new coordinator, since the command may have ended well long ago.
+// leaseEnded reports whether a command's lease has expired. It first gives the hosts time to report to a new coordinator,
+// since the command may have succeeded long ago.
 func (p *planner) leaseEnded(c *record.Command) bool {
 	return p.now().After(later(*c.LeaseUntil, p.epochSince.Add(2*reconnectTime)))
 }
@@ -144,7 +145,7 @@ func (p *planner) mayRunUnrecorded(name string, task model.Task) string {
 	return ""
 }
 
-// schedule records each due time that has come, as a start that waits or as one that is missed.
+// schedule records each due time that has passed, either as a waiting start of the task or as a missed one.
 func (p *planner) schedule(name string, task model.Task) {
 	var s record.Schedule
 	if i := slices.IndexFunc(p.Schedules, func(s record.Schedule) bool { return s.Task == name }); i >= 0 {
@@ -220,7 +221,7 @@ VALUES ($1, $2, $3, $4, $5, $6, $7, CASE WHEN $6 = 'missed' THEN coordination.cl
 	scheduleSQL = `
 INSERT INTO forge.task_schedules VALUES ($1, $2, $3, $4, $5, $6, $7)
 ON CONFLICT (environment, task) DO UPDATE SET (cron, zone, next_at, generation, unsure_until) = ($3, $4, $5, $6, $7)`
-	// pruneCommandsSQL keeps each task's last start at any age, because doctor looks at it.
+	// pruneCommandsSQL always keeps the last start of each task, because doctor reports its result.
 	pruneCommandsSQL = `
 DELETE FROM forge.commands WHERE id IN (
   SELECT id FROM (SELECT id, finished_at, row_number() OVER (PARTITION BY environment, task ORDER BY ordinal DESC) AS place FROM forge.commands) c

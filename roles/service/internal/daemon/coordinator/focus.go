@@ -12,14 +12,14 @@ import (
 	"github.com/forgeyard/forgeyard/roles/service/internal/daemon/record"
 )
 
-// focus is what the loop remembers of its last read of all environments.
+// focus holds what the loop has learnt from its last read of all environments.
 type focus struct {
 	environments int
 	allAt        time.Time
 }
 
-// read returns a snapshot of all environments; or, where that costs more, one of each environment with an open
-// rollout. The others then wait for about one poll.
+// read returns one snapshot of all environments or, if that is cheaper, a snapshot of each environment that has an open
+// rollout. The other environments then wait for about one polling interval.
 func (f *focus) read(fenced func(func(*pgx.Batch)) error) (snapshots []record.Snapshot, all bool, err error) {
 	var open []string
 	most := f.environments / record.EnvironmentsPerRead

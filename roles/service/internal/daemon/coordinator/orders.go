@@ -9,7 +9,8 @@ import (
 	"github.com/forgeyard/forgeyard/roles/service/model"
 )
 
-// renewEvery leaves a token most of its life for a failover.
+// renewEvery is how often the hosts' tokens are renewed. It is short, so that most of a token's lifetime is left for a
+// failover.
 const renewEvery = record.TokenTTL / 6
 
 type newOrder struct {
@@ -17,7 +18,7 @@ type newOrder struct {
 	Wanted record.Wanted `json:"wanted"`
 }
 
-// orders returns the orders that need a new stamp, and the hosts whose order has served its purpose.
+// orders returns the orders that need a new stamp, and the hosts whose order is no longer needed.
 func (p *planner) orders() (stamp []newOrder, done []string) {
 	domains := record.DigestOf(p.Domains)
 	for _, h := range p.snapshot.Hosts {
@@ -62,13 +63,14 @@ func (p *planner) wanted(h model.Host) (w record.Wanted, member bool) {
 			}
 		}
 	}
-	// A host whose first rollout has failed stays, because leaving would delete the output that says why.
+	// A host stays in the environment after a failed first rollout, because leaving would delete the output that explains the
+	// failure.
 	if old, ordered := p.Orders[h.Name]; ordered && !old.Wanted.Leave && !p.Deleted && h.Carries(p.Settings.Hosts) && p.Reports[h.Name].Number == 0 {
 		member = true
 	}
 	if w.Leave = !member; member && !w.Runs {
-		// The host is new to the environment. With the live decision and no instance it would adopt "stopped" under
-		// that decision's number, and could not converge to it if it were labelled afterwards.
+		// The host is new to the environment. If it were sent the live decision without an instance, it would adopt that
+		// decision as "stopped", and would not start the service when it gets the labels later.
 		w.Live, w.Number = "", 0
 	}
 	return w, member

@@ -21,7 +21,8 @@ import (
 )
 
 const (
-	// reconnectTime is how long a host may be absent before it refuses a rollout. It may be moving to another daemon.
+	// reconnectTime is how long a host may be absent before a rollout is refused. The host may only be moving to another
+	// daemon.
 	reconnectTime = 5 * time.Second
 	stageTimeout  = 15 * time.Minute
 	stepTimeout   = time.Minute // beyond what the service's own settings allow
@@ -90,7 +91,7 @@ func (p *planner) report(r *record.Rollout, host string) (wire.Report, bool) {
 	return report, report.Rollout == r.ID && report.Stamp.Generation == p.generation && report.Stamp.Epoch == p.epoch
 }
 
-// lost reports whether a host has been absent for as long as its token lasts, while this coordinator was there to see it.
+// lost reports whether this coordinator has seen a host absent for the whole lifetime of its token.
 func (p *planner) lost(host string) bool {
 	h, known := p.hosts[host]
 	return !known || !h.Present && h.LastSeen != nil && p.now().Sub(later(*h.LastSeen, p.epochSince)) > record.TokenTTL
@@ -109,7 +110,7 @@ func (p *planner) forward(r *record.Rollout) {
 	waited, limit := p.now().Sub(r.Progress.Since), timeout(r)
 	switch {
 	case f.reason != "":
-	case r.Progress.Epoch != p.epoch: // the time without a coordinator counts against nobody
+	case r.Progress.Epoch != p.epoch: // time without a coordinator does not count towards a timeout
 		p.enter(r, r.Progress.Phase)
 		return
 	case behind != nil && waited > limit:
@@ -127,7 +128,7 @@ func (p *planner) forward(r *record.Rollout) {
 type failure struct {
 	reason    string
 	log       []string
-	blameless bool // the fleet has failed, and the candidate has not
+	blameless bool // the cause lies with the fleet and not with the candidate
 }
 
 func (p *planner) revert(r *record.Rollout, f failure) {
@@ -135,7 +136,8 @@ func (p *planner) revert(r *record.Rollout, f failure) {
 	p.enter(r, model.Revert)
 }
 
-// failure returns the zero value if nothing has gone wrong. A fault of the candidate counts before one of the fleet.
+// failure returns why the rollout must revert, or the zero value. A fault of the candidate takes precedence over a fault of
+// the fleet.
 func (p *planner) failure(r *record.Rollout) failure {
 	switch {
 	case r.AbortedBy != "":
@@ -169,13 +171,14 @@ func (p *planner) describeHold(host string) string {
 		host, cmp.Or(p.Reports[host].Version, "nothing"), p.Name)
 }
 
-// chosen reports whether a person has asked for this version, and not in a time that a restored database has brought back.
+// chosen reports whether a person has requested this version, and the request did not come back with a restored database.
 func (p *planner) chosen(r *record.Rollout) bool {
 	return r.RequestedBy != record.ByFollow && r.RequestedBy != record.ByWatch && r.Action != model.Restart && !r.RequestedAt.Before(p.epochSince)
 }
 
-// downgrades reports whether the rollout would end a host's hold although nobody has chosen that. A restored database
-// brings back old requests, and its old reports hide a hold until the hosts have answered, as they do in the first phase.
+// downgrades reports whether the rollout would replace a newer revision on a host although nobody has asked for that. A
+// restored database has old requests, and also old reports, which hide the newer revision until the hosts answer in the first
+// phase.
 func (p *planner) downgrades(r *record.Rollout, host string) bool {
 	report, fresh := p.report(r, host)
 	return r.Progress.Phase == model.Stage && fresh && !p.chosen(r) && p.Holds(report) && report.Decision != p.LiveID && report.Revision != r.Revision.ID
@@ -230,7 +233,7 @@ func (p *planner) stepOf(r *record.Rollout, i int) model.Step {
 	return model.Prepared
 }
 
-// timeout bounds the current wait. A host has its own, shorter limits and reports their cause.
+// timeout limits the current phase. Each host has shorter timeouts of its own, and reports why they expired.
 func timeout(r *record.Rollout) time.Duration {
 	s := r.Revision.Service
 	switch r.Progress.Phase {
@@ -254,7 +257,8 @@ func timeout(r *record.Rollout) time.Duration {
 	return stepTimeout
 }
 
-// decide makes the rollout live. Its number is above every one that its hosts have seen, which ends a hold.
+// decide makes the rollout live. The decision's number is higher than any that the hosts have seen, so a host that holds a
+// lost revision adopts it too.
 func (p *planner) decide(r *record.Rollout) {
 	if p.Live != nil {
 		r.Number = p.Live.Number
@@ -279,7 +283,7 @@ func (p *planner) answered(host string) bool {
 	return order.Epoch == p.epoch && order.Generation == p.generation && p.Reports[host].Stamp.Compare(order.Stamp) >= 0
 }
 
-// awaitRevert ends the rollout once every host has confirmed, or no more confirmations can be expected.
+// awaitRevert ends the rollout once every host has confirmed the revert, or once no further confirmation can be expected.
 func (p *planner) awaitRevert(r *record.Rollout) {
 	if p.awaitBefore(r) {
 		return

@@ -48,8 +48,9 @@ func (r *run) rollBack(ctx context.Context, g cluster.RoleGuard, e *record.Envir
 	return err
 }
 
-// badSQL returns the version that speaks against deploying version $2, or "". That is the version itself if it failed by
-// its own fault, and any version of its commit that was rolled back. Whatever has gone live since then clears it.
+// badSQL returns the version whose failure forbids deploying version $2 automatically, or "". That is $2 itself if it failed
+// through its own fault, or any version of the same commit that was rolled back. Any later rollout that went live lifts the
+// ban.
 const badSQL = `
 SELECT coalesce((
   SELECT CASE WHEN r.state <> 'live' OR EXISTS (SELECT FROM forge.rollouts u WHERE u.undoes = r.id AND u.state = 'live') THEN r.version END
@@ -62,8 +63,8 @@ SELECT coalesce((
 
 const wasLiveSQL = record.RolloutsSQL + `WHERE r.environment = $1 AND r.version = $2 AND r.ordinal > $3 AND r.state = 'live' ORDER BY r.number DESC LIMIT 1`
 
-// follow requests the rollout of the channel's release, in the transaction that notes the publication as dealt with.
-// seen is the ordinal of the newest rollout that e has.
+// follow requests a rollout of the channel's release, in the same transaction that marks the publication as handled. seen is
+// the ordinal of the newest rollout in e.
 func (r *run) follow(ctx context.Context, g cluster.RoleGuard, e record.Environment, seen int64) error {
 	request, err := r.followRequest(ctx, g, &e)
 	if err != nil {

@@ -17,18 +17,18 @@ import (
 const (
 	pruneEvery = time.Minute
 	pruneBatch = 500
-	// An environment keeps its newest rollouts at any age, and apart from those its newest decisions, which rollbacks
-	// and follow look at.
+	// An environment always keeps its newest rollouts. It also keeps its newest decisions, because rollbacks and `follow` read
+	// them.
 	keptRollouts, keptDecisions = 50, 20
 )
 
-// forgetSQL skips a report that its daemon is writing, so that the two cannot deadlock. Pruning comes back for it.
+// forgetSQL skips a report that a daemon is writing, so that the two cannot deadlock. The next pruning deletes that report.
 const forgetSQL = `
 DELETE FROM forge.host_reports WHERE (host, environment) IN (
   SELECT host, environment FROM forge.host_reports r
    WHERE environment = $1 AND host = ANY ($2) AND NOT report ? 'serving' AND NOT report ? 'number' FOR UPDATE SKIP LOCKED)`
 
-// pruneSQL spares the last decision even of a deleted environment, because the next one is numbered above it.
+// pruneSQL keeps the last decision even of a deleted environment, because the next decision must get a higher number.
 const pruneSQL = `
 WITH old AS (
   SELECT r.id FROM forge.environments e, LATERAL (

@@ -52,7 +52,7 @@ func (r *run) step(ctx context.Context, g cluster.RoleGuard) (next time.Duration
 		}
 		next = min(next, soon)
 	}
-	if !all { // what has woken the loop may be of another environment
+	if !all { // the wake-up may have been for another environment
 		return min(next, busyPoll), nil
 	}
 	return next, r.prune(ctx, g, snapshots[0])
@@ -73,7 +73,7 @@ func (r *run) stepEach(ctx context.Context, g cluster.RoleGuard, view cluster.Vi
 		switch {
 		case g.Check() != nil:
 			return 0, errors.Join(err, g.Check())
-		case err != nil: // one environment's trouble stops no other
+		case err != nil: // an error in one environment must not stop the others
 			r.Logger.Warn("a step of a rollout was not stored, and will be retried", "environment", e.Name, "err", err)
 		case stored:
 			next = 0
@@ -112,7 +112,7 @@ func (r *run) advance(ctx context.Context, g cluster.RoleGuard, p *planner) (boo
 		r.Before(p.Name, p.Running.Progress.Phase)
 	}
 	err := r.Store.Fenced(ctx, g, func(b *pgx.Batch) {
-		if p.receipt != nil && p.receipt.Outcome == model.Live { // first, as a request locks it before it touches a rollout
+		if p.receipt != nil && p.receipt.Outcome == model.Live { // lock this row first, in the same order as a request does
 			b.Queue(`UPDATE forge.environments SET live = $2 WHERE name = $1`, p.Name, p.LiveID)
 		}
 		for _, x := range p.changed {

@@ -24,7 +24,7 @@ type taskRun struct {
 	planned  map[string]string // by environment: the live rollout whose tasks have their schedules
 }
 
-// taskOutline is enough of an environment to tell whether a step must read all of it.
+// taskOutline has the few facts that tell whether a step must read the whole environment.
 type taskOutline struct {
 	Name, Live string
 	Due        bool // a command is open, or a task's time has come
@@ -78,7 +78,7 @@ func (r *taskRun) step(ctx context.Context, g cluster.RoleGuard) (next time.Dura
 			switch err := fenced(func(b *pgx.Batch) { p.commands.queue(b, p.Name) }); {
 			case g.Check() != nil:
 				return 0, errors.Join(err, g.Check())
-			case err != nil: // one environment's trouble stops no other
+			case err != nil: // an error in one environment must not stop the others
 				r.Logger.Warn("a change to tasks was not stored, and will be retried", "environment", p.Name, "err", err)
 				delete(planned, p.Name)
 			default:

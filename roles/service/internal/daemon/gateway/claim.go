@@ -18,7 +18,7 @@ import (
 	"github.com/forgeyard/forgeyard/roles/store"
 )
 
-// The same claim may come again, because its answer was lost. The command has not started then, so its lease begins anew.
+// A host repeats its claim if the answer was lost. The command has not started in that case, so its lease begins again.
 const (
 	claimable = `(c.id, c.environment, c.host) = ($1, $2, $3) AND (c.state = 'waiting' OR c.state = 'running' AND c.nonce = $4)`
 	offerSQL  = `
@@ -63,7 +63,7 @@ func (g *Gateway) openGrant(ctx context.Context, host, environment string, claim
 	return io.NopCloser(bytes.NewReader(text)), err
 }
 
-// maxCommandReports bounds what a host may have stored about one environment's commands.
+// maxCommandReports limits how many reports of commands are stored for one host and environment.
 const maxCommandReports = 64
 
 func storableCommands(reports []wire.CommandReport) []wire.CommandReport {

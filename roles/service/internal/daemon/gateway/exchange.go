@@ -22,8 +22,9 @@ import (
 
 const (
 	poll      = time.Second
-	seenEvery = 3 * time.Second // well within the 10 s for which forge.host_present believes a link
-	// outage is how long hosts stay with a daemon that cannot reach PostgreSQL. Another one may.
+	seenEvery = 3 * time.Second // well within the 10 s for which forge.host_present counts a link as alive
+	// outage is how long a daemon keeps its hosts' links while it cannot reach PostgreSQL. The hosts then try another daemon,
+	// which may reach it.
 	outage = 5 * time.Second
 )
 
@@ -108,7 +109,7 @@ ON CONFLICT (name) DO UPDATE SET link = excluded.link, node = excluded.node, bui
    last_seen = CASE WHEN excluded.keeper_error = '' OR h.last_seen IS NULL THEN excluded.last_seen ELSE h.last_seen END
  WHERE h.link = excluded.link OR (SELECT g.new FROM given g WHERE g.name = h.name)`
 
-// reportsSQL makes no row for an environment that the host has nothing of, unless it has an order.
+// reportsSQL stores no report about an environment that the host does not run, unless the host has an order for it.
 const reportsSQL = `
 INSERT INTO forge.host_reports (environment, host, report)
 SELECT r.report->>'environment', r.host, r.report FROM jsonb_to_recordset($1) AS r(host text, link text, report jsonb, idle boolean)
@@ -149,7 +150,7 @@ func (x *exchanger) take() batch {
 	return b
 }
 
-// giveBack returns what was not stored, unless something newer has come.
+// giveBack puts the reports that could not be stored back into the queue, unless newer ones have arrived.
 func (x *exchanger) giveBack(b batch) {
 	x.mu.Lock()
 	defer x.mu.Unlock()
@@ -162,7 +163,7 @@ func (x *exchanger) giveBack(b batch) {
 	}
 }
 
-// exchange reports whether there is anything to come back for.
+// exchange runs one transaction, and reports whether another one is needed later.
 func (x *exchanger) exchange(ctx context.Context) (busy bool, err error) {
 	b := x.take()
 	if len(b.links) == 0 && b.ended == nil {
@@ -204,7 +205,7 @@ func (x *exchanger) exchange(ctx context.Context) (busy bool, err error) {
 		holder[h.Host] = h.Link
 	}
 	for _, l := range b.links {
-		// The host has a newer link, or the database is another one. On a new link the host reports everything again.
+		// The host has a newer link, or the database was replaced. The host sends all its reports again on a new link.
 		if l.registered = true; holder[l.host] != l.id {
 			l.end()
 		}
@@ -274,8 +275,8 @@ func (x *exchanger) deliver(links map[string]*link, orders []record.Order) {
 	}
 }
 
-// understands reports whether the link's keeper would carry out an order rightly. A host that was absent from a
-// rollout, or is labelled later, has not been checked by the claim.
+// understands reports whether the link's keeper has every capability that an order needs. The claim has not checked a host
+// that was absent during the rollout, or that got its labels later.
 func (l *link) understands(o *wire.Order) bool {
 	var needs []wire.Capability
 	if o.Live.Instance != nil {

@@ -31,7 +31,7 @@ import (
 
 const (
 	frameTimeout    = 10 * time.Second
-	maxEnvironments = 1024 // that one host may have something of
+	maxEnvironments = 1024 // for which one host may have reports
 	maxCapabilities = 64
 )
 
@@ -72,7 +72,7 @@ func New(cfg Config) *Gateway {
 	return g
 }
 
-// link is one host's session. The gateway's mutex guards the fields below end.
+// link is one host's session. The gateway's mutex guards the fields that follow the field end.
 type link struct {
 	id, host, build string
 	sending         *loop.Wake
@@ -85,8 +85,8 @@ type link struct {
 	capabilities []string
 	answered     bool                   // a keeper has answered on this link, so its capabilities are known
 	unsaved      map[string]wire.Report // by environment
-	reported     map[string]bool        // the environments that the host has something of
-	idle         map[string]bool        // those that it may forget once they have no order
+	reported     map[string]bool        // the environments that the host has reported
+	idle         map[string]bool        // the environments that the host may forget once they have no order
 	stamps       map[string]wire.Stamp  // of the orders that have been queued
 	queue        []wire.ToHost
 	greeted      bool
@@ -247,13 +247,13 @@ func (l *link) receiveReport(r wire.Report) error {
 	return nil
 }
 
-// Bounds of what a host may have stored.
+// Limits of what is stored for one host.
 const (
 	maxText     = 1000 // bytes
 	maxLogLines = 20
 )
 
-// storable bounds a report's texts and makes them fit for PostgreSQL. They quote a service's own output.
+// storable truncates a report's texts and removes the bytes that PostgreSQL refuses. The texts quote a service's own output.
 func storable(r wire.Report) wire.Report {
 	r.Log = r.Log[max(0, len(r.Log)-maxLogLines):]
 	texts := []*string{&r.Decision, &r.Serving, &r.Revision, &r.Version, &r.Problem, &r.Rejected, &r.Rollout, (*string)(&r.Step), &r.Failure, &r.Files, &r.Warning, &r.Before, &r.Processes, &r.Image}
@@ -266,7 +266,7 @@ func storable(r wire.Report) wire.Report {
 		*text = store.Text(*text, maxText)
 	}
 	r.NewerCertificates = store.Text(r.NewerCertificates, 32<<10) // a hundred names
-	r.Number = min(r.Number, 1<<53)                               // the next decision's must fit a column
+	r.Number = min(r.Number, 1<<53)                               // the next decision's number must still fit into its column
 	return r
 }
 

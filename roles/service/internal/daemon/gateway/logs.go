@@ -26,7 +26,7 @@ type logQuestion struct {
 	Query             *model.LogQuery     `cbor:",omitempty"`
 }
 
-// logReply is a model.HostLog to the daemons of earlier builds.
+// logReply is the answer between daemons. A daemon of an earlier build reads it as a model.HostLog.
 type logReply struct {
 	model.HostLog
 	Stream *wire.StreamAnswer `cbor:",omitempty"`

@@ -18,7 +18,7 @@ import (
 const (
 	// transferOpening is how long a link may take to open a transfer. The link of an earlier build never does.
 	transferOpening = 2 * time.Second
-	// transferPriority lets everything else on a connection go first.
+	// transferPriority is the lowest priority, so that a transfer delays no other stream of the connection.
 	transferPriority = 6
 )
 

@@ -64,7 +64,7 @@ func New(cfg Config) *Issuer {
 const (
 	// atOnce is how many names are worked on at a time.
 	atOnce = 16
-	// attemptLimit ends an attempt whose authority does not finish. The next one resumes the order.
+	// attemptLimit ends an attempt if the authority does not finish. The next attempt resumes the same order.
 	attemptLimit = 2 * time.Minute
 	// localDirectory stands for the fleet's own authority.
 	localDirectory = "localhost"
@@ -75,7 +75,7 @@ type attempt struct {
 	*Issuer
 	record.Domain
 	guard     cluster.RoleGuard
-	ahead     time.Duration // of the database's clock, by which all stored times go
+	ahead     time.Duration // the offset of the database's clock, which all stored times use
 	work      loop.Work
 	notBefore time.Time // what the authority's Retry-After has asked for
 	absent    []string  // hosts of the name
@@ -120,13 +120,13 @@ func (a *attempt) choose(answered bool) loop.Work {
 	return nil
 }
 
-// refusal is the authority's last word on an order.
+// refusal is an error with which the authority has rejected an order for good.
 type refusal struct{ error }
 
 func (r refusal) Unwrap() error { return r.error }
 
-// refusalPause keeps a name at four failed validations an hour, where Let's Encrypt allows five. After a day the
-// mistake is no longer fresh, and the authority suspends accounts that fail without end.
+// refusalPause limits a name to four failed validations an hour; Let's Encrypt allows five. After a day the pause grows,
+// because the authority suspends accounts that keep failing.
 func refusalPause(refusals int) time.Duration {
 	switch {
 	case refusals == 1:
@@ -137,7 +137,7 @@ func refusalPause(refusals int) time.Duration {
 	return 6 * time.Hour
 }
 
-// quietMishaps is how many failures that are no refusal pass without a notification. They take about ten minutes.
+// quietMishaps is how many failures other than refusals are retried without a notification. They take about ten minutes.
 const quietMishaps = 9
 
 func (a *attempt) run(ctx, calls context.Context) error {
@@ -196,7 +196,7 @@ func (a *attempt) save(ctx context.Context, next record.Issuance, secrets map[st
 	return a.Vault.Explain(ctx, err)
 }
 
-// ownKey returns one of the issuer's keys in PEM, and makes it first if there is none.
+// ownKey returns one of the issuer's keys in PEM, and generates the key if it does not exist.
 func (a *attempt) ownKey(ctx context.Context, name string, create func() (private, public string, err error)) (string, error) {
 	a.keys.Lock()
 	defer a.keys.Unlock()

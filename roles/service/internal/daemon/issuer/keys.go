@@ -41,7 +41,7 @@ func certificatePEM(der []byte) string {
 	return string(pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: der}))
 }
 
-// keep stores a certificate, which ends the order. info is nil if the authority gives no renewal information.
+// keep stores a certificate and finishes its order. info is nil if the authority gives no renewal information.
 func (a *attempt) keep(ctx context.Context, chain, key string, info *acme.RenewalInfo) error {
 	pair, err := tls.X509KeyPair([]byte(chain), []byte(key))
 	if err == nil {

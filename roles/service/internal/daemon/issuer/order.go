@@ -27,7 +27,7 @@ import (
 // orderKey is the stored secret with the key of the order in flight.
 const orderKey = "order"
 
-// RoundTrip lets no request out once the fence is lost or the authority has asked for a pause.
+// RoundTrip refuses to send a request once the fence is lost, or while the authority has asked for a pause.
 func (a *attempt) RoundTrip(req *http.Request) (*http.Response, error) {
 	if err := a.guard.Check(); err != nil {
 		return nil, err
@@ -63,7 +63,7 @@ func (a *attempt) client() *acme.Client {
 	}
 }
 
-// reasonOf prefers the authority's own words.
+// reasonOf returns the text of an error, and prefers the authority's own description.
 func reasonOf(err error) string {
 	if p := (acme.Problem{}); errors.As(err, &p) && p.Detail != "" {
 		return strings.TrimPrefix(p.Type, acme.ProblemTypeNamespace) + ": " + p.Detail
@@ -89,7 +89,8 @@ func (a *attempt) accountKey(ctx context.Context) (*ecdsa.PrivateKey, error) {
 	return parseKey(text)
 }
 
-// account registers once in a daemon's life. For a key that it knows, the authority answers with the existing account.
+// account returns the ACME account, and registers once for each start of the daemon. If the authority knows the key, it
+// returns the existing account.
 func (a *attempt) account(ctx, calls context.Context, c *acme.Client) (acme.Account, error) {
 	key, err := a.accountKey(ctx)
 	if err != nil {
@@ -164,7 +165,8 @@ func (s session) complete(ctx, calls context.Context) error {
 	}
 }
 
-// begin stores a new order with its key. Until then the order has cost neither a validation nor a certificate.
+// begin creates an order and stores it with its key. A crash before that loses nothing, because no validation has been
+// requested yet.
 func (s session) begin(ctx, calls context.Context) (key string, err error) {
 	wanted := acme.Order{Identifiers: []acme.Identifier{{Type: "dns", Value: s.Name}}}
 	if s.Issuance.IssuedBy == s.Directory {
@@ -199,7 +201,8 @@ func (s session) validate(ctx context.Context, o acme.Order) (posted string, err
 		case i < 0:
 			return posted, refusal{errors.New("the authority does not offer to validate this name over HTTP; use tls: own")}
 		case z.Challenges[i].Status == acme.StatusPending && z.Challenges[i].URL != posted:
-			// A refusal means that a predecessor's request has arrived. The order's state says how that has ended.
+			// A refusal means that the previous coordinator has already posted the challenge. The order's state shows the
+			// result.
 			if _, err := s.client.InitiateChallenge(ctx, s.account, z.Challenges[i]); err != nil && !isFinal(err) {
 				return posted, err
 			}
@@ -253,14 +256,14 @@ func (s session) download(ctx, calls context.Context, o acme.Order, key string) 
 // askEvery is how often the authority is asked when to renew, unless it says so itself.
 const askEvery = 6 * time.Hour
 
-// heed takes over renewal information, which may be empty.
+// heed applies the authority's renewal information, which may be empty.
 func (a *attempt) heed(s *record.Issuance, info acme.RenewalInfo) {
 	pause := askEvery
 	if info.RetryAfter != nil {
 		pause = min(max(time.Until(*info.RetryAfter), time.Minute), 24*time.Hour)
 	}
 	s.AskAt = a.now().Add(max(pause, time.Until(a.notBefore)))
-	// A new random time in the same window would move the renewal forward with each question.
+	// Choosing a new random time in the same window would move the renewal earlier each time the authority is asked.
 	if start := info.SuggestedWindow.Start; info.HasWindow() && !start.Equal(s.Window) {
 		s.Window, s.Replaces, s.RenewAt = start, info.UniqueIdentifier, info.SelectedTime
 		c := s.Certificate
@@ -270,7 +273,7 @@ func (a *attempt) heed(s *record.Issuance, info acme.RenewalInfo) {
 	}
 }
 
-// askForRenewal lets the authority move the renewal, as it does before it revokes certificates.
+// askForRenewal asks the authority when to renew. An authority moves that time forward before it revokes certificates.
 func (a *attempt) askForRenewal(ctx, calls context.Context) error {
 	stored, err := a.Vault.Newest(ctx, record.CertificateScope(a.Name), []string{string(model.TLSAuto)})
 	text := []byte(stored[string(model.TLSAuto)])
@@ -279,7 +282,7 @@ func (a *attempt) askForRenewal(ctx, calls context.Context) error {
 	if err = cmp.Or(err, malformed); err == nil {
 		info, err = a.client().GetRenewalInfo(calls, pair.Leaf)
 	}
-	if err != nil { // the time that is stored holds
+	if err != nil { // the stored time stays valid
 		a.Logger.Warn("cannot learn when to renew a certificate", "domain", a.Name, "err", err)
 	}
 	next := a.Issuance

@@ -33,10 +33,10 @@ type Issuance struct {
 	IssuedBy    string            `json:"issued_by,omitempty"` // the directory of Certificate's authority
 	RenewAt     time.Time         `json:"renew_at,omitzero"`
 	AskAt       time.Time         `json:"ask_at,omitzero"`    // for renewal information; zero: the authority has none
-	Window      time.Time         `json:"window,omitzero"`    // the start of the one in which RenewAt was chosen
+	Window      time.Time         `json:"window,omitzero"`    // the start of the renewal window in which RenewAt was chosen
 	Replaces    string            `json:"replaces,omitempty"` // Certificate's id in renewal information
 
-	// The rest is about the next certificate, from Directory.
+	// The remaining fields describe the order for the next certificate, at the authority of Directory.
 	Directory string    `json:"directory,omitempty"`
 	Order     string    `json:"order,omitempty"`    // its URL
 	Posted    string    `json:"posted,omitempty"`   // the URL of the challenge that the authority has been asked to validate
@@ -90,7 +90,7 @@ func QueueSecretExpiry(b *pgx.Batch) {
 	vault.QueuePrune(b)
 }
 
-// DigestOf changes with anything that a host must know of an environment's domains. It is "" without any.
+// DigestOf returns a digest of everything that a host must know about an environment's domains, or "" if it has none.
 func DigestOf(domains []Domain) string {
 	if len(domains) == 0 {
 		return ""

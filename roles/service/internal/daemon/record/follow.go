@@ -1,4 +1,5 @@
-// `follow` as a wanted state: whether an environment must request its channel's release now, and if not, why it is behind.
+// The setting `follow` as a desired state: whether an environment must request its channel's release now, and otherwise why
+// the environment is behind.
 
 package record
 
@@ -29,7 +30,8 @@ type Attempt struct {
 	EndedAt   time.Time   `json:"ended_at"`
 }
 
-// publicationSQL builds the Publication of an environment e with its channel c. A retry of a promotion does what that did.
+// publicationSQL builds the Publication of an environment e with its channel c. A retried promotion counts as the action of
+// the original promotion.
 const publicationSQL = `CASE WHEN c.version IS NULL THEN '{}' ELSE jsonb_build_object(
   'at', (SELECT finished_at FROM forge.promotions p WHERE (p.project, p.channel, p.seq, p.state) = (c.project, c.name, c.seq, 'Published')),
   'rollback', (SELECT p.action = 'rollback' FROM forge.promotions p WHERE (p.project, p.channel, p.version) = (c.project, c.name, c.version) AND p.action <> 'retry'
@@ -44,20 +46,21 @@ const publicationSQL = `CASE WHEN c.version IS NULL THEN '{}' ELSE jsonb_build_o
 const (
 	// The pause before follow tries again doubles from firstRetry to lastRetry.
 	firstRetry, lastRetry = 5 * time.Second, 30 * time.Minute
-	// quietAttempts may fail through the fleet before the environment no longer counts as on its way.
+	// quietAttempts is how many rollouts may fail through a fault of the fleet before the environment is reported as behind.
 	quietAttempts = 2
 	// requestTime is how long the coordinator may take to request what has been published.
 	requestTime = 30 * time.Second
 )
 
-// Stopped reports whether somebody has stopped this environment, and not only a deleted one of its name.
+// Stopped reports whether somebody has stopped this environment. A stop of a deleted environment with the same name does not
+// count.
 func (e *Environment) Stopped() bool {
 	stop := func(r Rollout) bool { return r.Action == model.Stop && r.Ordinal > e.Since }
 	return e.Live != nil && stop(*e.Live) || slices.ContainsFunc(e.Waiting, stop)
 }
 
-// Course says whether follow must request a rollout now. behind says why the environment neither runs what its channel
-// has published, nor is on its way there.
+// Course reports whether `follow` must request a rollout now. behind is the reason why the environment does not run its
+// channel's release and is not deploying it either.
 func (e *Environment) Course(now time.Time) (due bool, behind string) {
 	switch {
 	case e.Deleted || e.Settings.Follow == "":

@@ -49,7 +49,7 @@ const (
 	ByWatch  = "watch"
 )
 
-// Wins reports whether the rollout is decided at once, whatever else is in flight and whatever the hosts say.
+// Wins reports whether the rollout is decided at once, regardless of other rollouts and of the hosts' reports.
 func (r Rollout) Wins() bool { return r.Action == model.Rollback || r.Action == model.Stop }
 
 // Needs lists what the keepers of its hosts must be able to do.
@@ -68,7 +68,7 @@ type Progress struct {
 	Applying   int                `json:"applying,omitempty"` // so many of Hosts are to start the candidate
 	Reason     string             `json:"reason,omitempty"`
 	Log        []string           `json:"log,omitempty"`
-	// Blameless says that it reverts through no fault of its candidate, so follow tries it again.
+	// Blameless says that the rollout reverts through no fault of its candidate, so `follow` tries it again.
 	Blameless bool `json:"blameless,omitempty"`
 	// BeforeUntil ends the lease of `before` on the first host. It is zero unless that command may be running.
 	BeforeUntil time.Time `json:"before_until,omitzero"`
@@ -112,7 +112,7 @@ func (r Rollout) Document() model.Rollout {
 	return doc
 }
 
-// Wanted is a host's order with rollouts in place of their revisions.
+// Wanted is a host's order as it is stored: it has the ids of rollouts in place of their revisions.
 type Wanted struct {
 	Live    string     `json:"live,omitempty"` // the decided rollout
 	Number  uint64     `json:"number,omitempty"`
@@ -124,7 +124,7 @@ type Wanted struct {
 	Traffic bool       `json:"traffic,omitempty"`
 	Lease   string     `json:"lease,omitempty"`   // the rollout whose `before` may finish
 	Domains string     `json:"domains,omitempty"` // their digest
-	// These are lists with spaces, so that two orders can be compared.
+	// These lists are strings with spaces between the entries, so that two orders can be compared with ==.
 	Commands string `json:"commands,omitempty"`
 	Labels   string `json:"labels,omitempty"` // of the host, if they decide which processes it runs
 }
@@ -241,7 +241,8 @@ func Read(batch func(func(*pgx.Batch)) error, name string) (s Snapshot, err erro
 	var commands commandRows
 	var domains []Domain
 	err = batch(func(b *pgx.Batch) {
-		// Reports come first: one that is newer than its environment's row would look like a hold.
+		// Read the reports first. A report that is newer than its environment's row would look like a decision that the
+		// database has lost.
 		query.Structs(b, &reports, `SELECT host, report FROM forge.host_reports WHERE $1 IN ('', environment)`, name)
 		query.Rows(b, &s.Environments, pgx.RowToAddrOfStructByPos[Environment], environmentsSQL, name)
 		query.Structs(b, &rollouts, currentRolloutsSQL, name)
@@ -290,14 +291,15 @@ func Read(batch func(func(*pgx.Batch)) error, name string) (s Snapshot, err erro
 	return s, err
 }
 
-// EnvironmentsPerRead is how many environments of a read of all cost about as much as one that is read by its name.
+// EnvironmentsPerRead compares costs: reading one environment by name costs about as much as this many environments in a read
+// of all.
 const EnvironmentsPerRead = 50
 
 // ReadEach reads a snapshot of each of the named environments.
 func ReadEach(batch func(func(*pgx.Batch)) error, names []string) (snapshots []Snapshot, err error) {
 	byName := func(fill func(*pgx.Batch)) error {
 		return batch(func(b *pgx.Batch) {
-			b.Queue(`SELECT set_config('plan_cache_mode', 'force_custom_plan', true)`) // a plan that also serves for all reads every row
+			b.Queue(`SELECT set_config('plan_cache_mode', 'force_custom_plan', true)`) // a generic query plan would read every row
 			fill(b)
 		})
 	}

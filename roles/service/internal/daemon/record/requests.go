@@ -165,7 +165,7 @@ func Obstacle(selector, present, absent []string, allowed int) string {
 	return ""
 }
 
-// Incapable says which of the hosts have a keeper that lacks one of the needs; "" if none has.
+// Incapable returns a message that names the hosts whose keeper lacks a needed capability, or "" if there are none.
 func (s Snapshot) Incapable(hosts []string, needs []wire.Capability) string {
 	var old, lacking []string
 	for _, h := range s.Hosts {
@@ -181,7 +181,7 @@ func (s Snapshot) Incapable(hosts []string, needs []wire.Capability) string {
 		Names(old), strings.Join(slices.Compact(lacking), ", "))
 }
 
-// RequireFeature refuses needs that a daemon of an earlier build would drop from the orders that it carries.
+// RequireFeature refuses capabilities whose fields a daemon of an earlier build would drop from the orders that it forwards.
 func RequireFeature(view cluster.View, needs []wire.Capability) error {
 	var early []string
 	version := view.Feature

@@ -21,7 +21,7 @@ import (
 	"github.com/forgeyard/forgeyard/roles/service/internal/host/proxy"
 )
 
-// mark in its environment makes a program that links this package the proxy, before its main runs. So the proxy
+// If the variable mark is set, a program that links this package runs as the proxy, before its main function. So the proxy
 // reads no configuration, and a program that embeds the keeper needs no command for it.
 const mark = "FORGEYARD_PROXY"
 
@@ -39,9 +39,9 @@ func init() {
 const (
 	// idleGrace is how long a retired proxy leaves idle connections open, and drainLimit how long it serves at all.
 	idleGrace, drainLimit = 15 * time.Second, time.Hour
-	// lastWords is how long answers may take to be sent once the keeper is gone.
+	// lastWords is how long the proxy may go on sending answers after the keeper has exited.
 	lastWords = time.Second
-	// usageEvery is the least time between two counts.
+	// usageEvery is the shortest interval between two reports of usage to the keeper.
 	usageEvery = 20 * time.Millisecond
 )
 
@@ -63,7 +63,7 @@ func serve(text string) (err error) {
 	if err := json.Unmarshal([]byte(text), &c.settings); err != nil {
 		return err
 	}
-	if c.files.Root, err = os.OpenRoot(c.Files); err != nil { // first, because the way there may be closed to others
+	if c.files.Root, err = os.OpenRoot(c.Files); err != nil { // before changing the user, who may be unable to enter the parent folders
 		return err
 	}
 	if err := becomeUser(c.User); err != nil {
@@ -116,7 +116,7 @@ func packetConn(fd int) (*net.UnixConn, error) {
 	return conn.(*net.UnixConn), nil
 }
 
-// obey returns when the keeper is gone. It closes retired once no port is open for good.
+// obey applies the keeper's orders until the keeper exits. It closes retired once the proxy will open no more ports.
 func (c *child) obey(ctx context.Context, retired chan<- struct{}) error {
 	retire := sync.OnceFunc(func() { close(retired) })
 	defer retire()

@@ -46,7 +46,7 @@ type Front struct {
 
 // New returns a front without ports.
 func New(cfg Config) *Front {
-	f := &Front{cfg: cfg, seq: time.Now().UnixNano()} // above the last binary's, whose answers may still be on their way
+	f := &Front{cfg: cfg, seq: time.Now().UnixNano()} // higher than the numbers of the last binary, whose answers may still arrive
 	f.ctx, f.end = context.WithCancel(context.Background())
 	f.Hub = proxy.NewHub(cfg.Trust, f)
 	return f
@@ -198,7 +198,7 @@ func (f *Front) Busy(address string) bool {
 	return slices.ContainsFunc(f.processes(), func(p *process) bool { return slices.Contains(p.ask(order{Seq: f.seq}, nil).Busy, address) })
 }
 
-// Estate is what a front leaves to the keeper's next binary.
+// Estate is the state that a front passes to the keeper's next binary.
 type Estate struct {
 	Listeners map[string]int `json:"listeners"` // by address
 	Proxies   []Proxy        `json:"proxies"`
@@ -211,7 +211,7 @@ type Proxy struct {
 	Events int `json:"events"`
 }
 
-// Bequeath adds the front's descriptors to will, and calls leave while nothing changes.
+// Bequeath adds the front's descriptors to will, and calls leave while the front cannot change.
 func (f *Front) Bequeath(will *inherit.Will, leave func(Estate) error) error {
 	f.mu.Lock()
 	defer f.mu.Unlock()

@@ -72,7 +72,7 @@ func (p *process) read(hub *proxy.Hub) {
 	for buffer := make([]byte, maxEvent); ; {
 		var e event
 		if n, err := p.events.Read(buffer); err != nil || json.Unmarshal(buffer[:n], &e) != nil {
-			_ = p.Kill() // it has ended, or talks nonsense
+			_ = p.Kill() // the proxy has exited, or has sent a malformed event
 			return
 		}
 		if e.Usage != nil {
@@ -98,7 +98,7 @@ func (p *process) ask(o order, listeners []int) event {
 			_, _, _ = p.events.WriteMsgUnix([]byte{0}, syscall.UnixRights(fd), nil)
 		}
 	}()
-	// Seconds are counted one by one, so that a machine which was suspended does not blame its proxy.
+	// Count the seconds one by one, so that the proxy is not killed after the machine was suspended.
 	for range patience {
 		select {
 		case e := <-p.answers:

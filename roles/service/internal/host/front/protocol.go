@@ -15,7 +15,8 @@ const (
 	eventsFD = 4
 )
 
-// maxEvent is far above the addresses of 1024 environments.
+// maxEvent is the size limit of an event. It is far above the size of 1024 environments' addresses, and above that of one
+// proxy.Record.
 const maxEvent = 128 << 10
 
 // settings is the proxy's only argument.
@@ -26,7 +27,7 @@ type settings struct {
 	User       int    `json:"user,omitempty"` // 0: it stays the keeper's
 }
 
-// order without a Table only asks for an event.
+// order is a message from the keeper. One without a Table only asks for an event.
 type order struct {
 	Seq    int64       `json:"seq"`
 	Table  proxy.Table `json:"table,omitempty"`

@@ -45,7 +45,7 @@ func (w *Will) keep(fd int, err error) int {
 	return fd
 }
 
-// Close releases the copies of a will that was not executed.
+// Close releases the copied descriptors if Execute was not called, or has failed.
 func (w *Will) Close() {
 	for _, fd := range w.fds {
 		_ = syscall.Close(fd)

@@ -138,7 +138,7 @@ func (s *session) run(ctx context.Context) (served bool, err error) {
 	return true, err
 }
 
-// ping is a request for output, because the first keepers answer nothing else.
+// ping checks that the keeper is alive. It is a request for output, because the first keepers answer no other request.
 var ping = envelope{Logs: &wire.LogRequest{}}
 
 func (s *session) ping(ctx context.Context) error {
@@ -252,7 +252,7 @@ func (s *session) dialKeeper(ctx context.Context, opening local.Opening) (*local
 	return conn, end, nil
 }
 
-// connectKeeper tries once. Its error is about the daemon.
+// connectKeeper tries once to connect to the keeper. It returns an error only if the connection to the daemon has failed.
 func (s *session) connectKeeper(ctx context.Context) error {
 	conn, end, err := s.dialKeeper(ctx, local.Opening{Session: true, Cluster: s.cluster, Pings: true})
 	if err != nil {

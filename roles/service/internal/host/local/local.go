@@ -57,7 +57,7 @@ const (
 // PingEvery is how often the link asks whether its keeper is alive.
 const PingEvery = 2 * time.Second
 
-// staleAfter is well below a token's life.
+// staleAfter is much shorter than the lifetime of a token.
 const staleAfter = 12 * time.Second
 
 // Stale reports whether so much time has passed since last that what waits in a buffer may be outdated. It looks at the

@@ -16,10 +16,11 @@ import (
 	"github.com/forgeyard/forgeyard/roles/service/internal/host/keeper"
 )
 
-// estateFormat names what a binary can inherit. A later one must go on reading this format, and may add fields.
+// estateFormat names the format of the state that one binary passes to the next. Later releases must go on reading this
+// format, and may add fields.
 const estateFormat = "estate-1"
 
-// askFormats in its environment makes a program that links this package print the formats that it reads, and exit.
+// If the variable askFormats is set, a program that links this package prints the formats that it reads, and exits.
 const askFormats = "FORGEYARD_ASK_ESTATE"
 
 func init() {
@@ -29,7 +30,7 @@ func init() {
 	}
 }
 
-// estate is what one binary leaves to the next. The integers are descriptors.
+// estate is the state that one binary passes to the next. The integers are file descriptors.
 type estate struct {
 	Lock      int                `json:"lock"`
 	Front     front.Estate       `json:"front"`

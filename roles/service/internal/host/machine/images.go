@@ -1,4 +1,5 @@
-// Loading and removing images. Each revision gives its image a name of its own, so the runtime counts who needs one.
+// Loading and removing images. Each revision tags its image with a name of its own, so the runtime keeps an image for as long
+// as any revision needs it.
 
 package machine
 
@@ -102,7 +103,7 @@ func (m *Machine) RemoveImages(ctx context.Context, records string) error {
 		if err := r.RemoveImage(ctx, name); err != nil {
 			return err
 		}
-		// The image goes with its last revision, also if a registry's name still holds it.
+		// Remove the image with its last revision, even if it still has a registry's tag.
 		left, err := r.Inspect(ctx, facts.ID)
 		pulled := entry.Name() != layoutRecord
 		if err == nil && !slices.ContainsFunc(left.RepoTags, func(tag string) bool { return !pulled || strings.HasPrefix(tag, ownImages) }) {

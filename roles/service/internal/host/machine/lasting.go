@@ -18,7 +18,7 @@ import (
 	"github.com/forgeyard/forgeyard/roles/service/internal/host/process"
 )
 
-// running knows every call of Run.
+// running tracks every call of Run that has not returned.
 type running struct {
 	mu        sync.Mutex
 	runs      int

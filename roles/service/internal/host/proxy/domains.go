@@ -20,7 +20,7 @@ type site struct {
 	certificate *tls.Certificate // nil: it has none yet
 }
 
-// names never changes once it is published.
+// names maps each domain to its site. It never changes once it is published.
 type names map[string]*site
 
 func sameDomain(a, b wire.Domain) bool {

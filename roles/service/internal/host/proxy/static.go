@@ -31,7 +31,7 @@ type Mount struct {
 // Files is the folder that holds all revisions.
 type Files struct{ *os.Root }
 
-// isPrivate reports whether a file is one that gets into a folder by accident.
+// isPrivate reports whether a file must not be served because it is probably in the folder by accident, as .env would be.
 func (m Mount) isPrivate(name string) bool {
 	return m.Folder == "." && name == model.DefaultServiceFile || slices.ContainsFunc(strings.Split(name, "/"), func(part string) bool {
 		return strings.HasPrefix(part, ".") && part != ".well-known"

@@ -104,7 +104,8 @@ func adapt(in *tar.Reader, out *tar.Writer, outer map[string]string) error {
 	}
 }
 
-// linkOutwards comes after all files are written, so none can have been written through such a link.
+// linkOutwards creates the links that lead out of the tree. It runs after all files are written, so no file can have been
+// written through such a link.
 func linkOutwards(tree string, links map[string]string) error {
 	root, err := os.OpenRoot(tree)
 	if err != nil {

@@ -82,7 +82,8 @@ func (s Job) download(ctx context.Context, f model.File) error {
 	return errors.New("its content does not match its digest")
 }
 
-// copyFromPrior spares the download of a file that the last revision has too. If it fails, the download makes up for it.
+// copyFromPrior copies a file that the prior revision has too, instead of downloading it. If the copy fails, the file is
+// downloaded.
 func (s Job) copyFromPrior(out *os.File, f model.File) {
 	for _, have := range s.Prior.Files {
 		if have.Digest != f.Digest || s.Prior.ID == s.Revision.ID || mayChange(s.Prior, have.Name) {

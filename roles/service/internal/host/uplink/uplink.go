@@ -15,7 +15,7 @@ import (
 	"github.com/forgeyard/forgeyard/roles/service/internal/wire"
 )
 
-// Stall is how long a download may bring nothing.
+// Stall is how long a download may go without receiving a byte.
 const Stall = 30 * time.Second
 
 // Link is what the environments share of the link. None of its methods waits for the link to read.
