@@ -15,8 +15,8 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/forgeyard/forgeyard/cluster/access"
+	"github.com/forgeyard/forgeyard/roles/internal/masking"
 	"github.com/forgeyard/forgeyard/roles/internal/query"
-	"github.com/forgeyard/forgeyard/roles/internal/secrets"
 	"github.com/forgeyard/forgeyard/roles/internal/vault"
 	"github.com/forgeyard/forgeyard/roles/secret/model"
 	service "github.com/forgeyard/forgeyard/roles/service/model"
@@ -148,7 +148,7 @@ func (s *Secrets) set(w http.ResponseWriter, r *http.Request) (_ int, doc model.
 		return 0, doc, err
 	}
 	doc.Warnings, err = s.obstacles(ctx, scope)
-	doc.Warnings = append(doc.Warnings, secrets.Warnings(in.Values)...)
+	doc.Warnings = append(doc.Warnings, masking.Warnings(in.Values)...)
 	return http.StatusOK, doc, err
 }
 

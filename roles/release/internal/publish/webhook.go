@@ -16,6 +16,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/forgeyard/forgeyard/roles/internal/retryafter"
 	"github.com/forgeyard/forgeyard/roles/release/internal/signature"
 	"github.com/forgeyard/forgeyard/roles/release/model"
 	"github.com/forgeyard/forgeyard/transport/backoff"
@@ -186,12 +187,8 @@ func (w Sender) send(ctx context.Context, method, target, id string, body []byte
 
 // pauseOf returns how long a receiver wants to be left alone.
 func pauseOf(resp *http.Response) time.Duration {
-	after := resp.Header.Get("Retry-After")
-	if seconds, err := strconv.ParseUint(after, 10, 32); err == nil {
-		return min(time.Duration(seconds)*time.Second, maxPause)
-	}
-	if at, err := http.ParseTime(after); err == nil {
-		return min(max(time.Until(at), 0), maxPause)
+	if pause, found := retryafter.Pause(resp.Header, time.Now()); found {
+		return min(pause, maxPause)
 	}
 	switch resp.StatusCode {
 	case http.StatusTooManyRequests, http.StatusBadGateway, http.StatusGatewayTimeout:

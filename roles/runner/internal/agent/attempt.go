@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/forgeyard/forgeyard/fsm"
+	"github.com/forgeyard/forgeyard/roles/internal/tail"
 	"github.com/forgeyard/forgeyard/roles/runner/internal/executor"
 	"github.com/forgeyard/forgeyard/roles/runner/internal/journal"
 	"github.com/forgeyard/forgeyard/roles/runner/internal/spool"
@@ -42,7 +43,7 @@ type attempt struct {
 	reported bool         // sent at least once
 	silent   bool         // it has ended without output, so no log is being shipped
 	synced   atomic.Bool  // its start is durable; until then no heartbeat extends it, so that a hung disk holds no lease
-	tail     *executor.Tail
+	tail     *tail.Buffer
 	log      *spool.Spool // nil if an earlier process ran it
 	life     *executor.Lifeline
 	cancel   context.CancelCauseFunc // nil unless running
@@ -154,7 +155,7 @@ func (a *Agent) start(s wire.Start, ttl time.Duration) error {
 		return err
 	}
 	ctx, cancel := context.WithCancelCause(context.Background())
-	at.phase, at.cancel, at.tail, at.life = phaseRunning, cancel, executor.NewTail(wire.MaxTail), &executor.Lifeline{}
+	at.phase, at.cancel, at.tail, at.life = phaseRunning, cancel, tail.New(wire.MaxTail), &executor.Lifeline{}
 	at.life.SetDeadline(deadline)
 	at.kill = time.AfterFunc(time.Until(deadline), func() { cancel(executor.ErrDeadline) })
 	a.tasks.Add(1)

@@ -12,7 +12,7 @@ import (
 	"path/filepath"
 	"time"
 
-	"github.com/forgeyard/forgeyard/roles/internal/secrets"
+	"github.com/forgeyard/forgeyard/roles/internal/masking"
 	"github.com/forgeyard/forgeyard/roles/runner/internal/executor"
 	"github.com/forgeyard/forgeyard/roles/runner/internal/gitindex"
 	"github.com/forgeyard/forgeyard/roles/runner/internal/layers"
@@ -100,10 +100,10 @@ func (a *Agent) work(ctx context.Context, at *attempt, j job, w workspace, out i
 		return withCause(ctx, unfetched(err))
 	}
 	maps.Copy(j.env, values)
-	for _, warning := range secrets.Warnings(values) {
+	for _, warning := range masking.Warnings(values) {
 		_, _ = fmt.Fprintf(out, "== warning: %s\n", warning)
 	}
-	masked := secrets.NewMasker(out, values)
+	masked := masking.NewMasker(out, values)
 	out = masked
 	defer func() {
 		masked.Flush()

@@ -10,7 +10,7 @@ import (
 	"os"
 	"path/filepath"
 
-	"github.com/forgeyard/forgeyard/roles/internal/secrets"
+	"github.com/forgeyard/forgeyard/roles/internal/masking"
 	"github.com/forgeyard/forgeyard/roles/runner/internal/wire"
 	"github.com/forgeyard/forgeyard/roles/runner/model"
 )
@@ -31,7 +31,7 @@ func readSecrets(dir string, names []string) (map[string]string, error) {
 		}
 		value, err := "", fs.ErrNotExist
 		if dir != "" {
-			value, err = secrets.Read(filepath.Join(dir, name))
+			value, err = masking.Read(filepath.Join(dir, name))
 		}
 		switch {
 		case errors.Is(err, fs.ErrNotExist):

@@ -7,7 +7,6 @@ import (
 	"context"
 	"errors"
 	"io"
-	"sync"
 
 	"github.com/forgeyard/forgeyard/roles/runner/model"
 )
@@ -57,47 +56,6 @@ type ExecutorFunc func(ctx context.Context, t Task, output io.Writer) Exit
 // Run calls f.
 func (f ExecutorFunc) Run(ctx context.Context, t Task, output io.Writer) Exit {
 	return f(ctx, t, output)
-}
-
-// Tail keeps the last bytes written to it and counts all of them, so that a
-// flood of output costs neither memory nor a slow reader.
-type Tail struct {
-	mu    sync.Mutex
-	limit int
-	buf   []byte // at most 2*limit, so that trimming is rare
-	total int64
-}
-
-func NewTail(limit int) *Tail { return &Tail{limit: limit} }
-
-func (t *Tail) Write(p []byte) (int, error) {
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	n := len(p)
-	t.total += int64(n)
-	if n > t.limit {
-		p = p[n-t.limit:]
-	}
-	if len(t.buf)+len(p) > 2*t.limit {
-		keep := t.buf[max(0, len(t.buf)-t.limit):]
-		t.buf = append(t.buf[:0], keep...)
-	}
-	t.buf = append(t.buf, p...)
-	return n, nil
-}
-
-// Bytes returns a copy of the last limit bytes.
-func (t *Tail) Bytes() []byte {
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	return append([]byte(nil), t.buf[max(0, len(t.buf)-t.limit):]...)
-}
-
-// Total is how many bytes were ever written.
-func (t *Tail) Total() int64 {
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	return t.total
 }
 
 // Cancellation causes after which a task gets no grace period: its lease is lost or about to expire.

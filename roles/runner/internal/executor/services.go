@@ -19,6 +19,7 @@ import (
 
 	"github.com/forgeyard/forgeyard/roles/internal/container"
 	"github.com/forgeyard/forgeyard/roles/internal/supervisor"
+	"github.com/forgeyard/forgeyard/roles/internal/tail"
 	"github.com/forgeyard/forgeyard/roles/runner/model"
 	"github.com/forgeyard/forgeyard/transport/backoff"
 )
@@ -41,7 +42,7 @@ type service struct {
 	ended           chan struct{}
 	// These are valid once ended is closed.
 	exit Exit
-	log  lastBytes
+	log  *tail.Buffer
 }
 
 // RunWithServices starts the services, lets steps run the task once all of them listen, and then removes them and
@@ -60,7 +61,7 @@ func (c *Containers) RunWithServices(ctx context.Context, t Task, wanted map[str
 	}()
 	t.Env = maps.Clone(t.Env)
 	for _, name := range slices.Sorted(maps.Keys(wanted)) {
-		s := &service{Service: wanted[name], name: name, container: "forgeyard-" + t.Lease + "-" + name}
+		s := &service{Service: wanted[name], name: name, log: tail.New(keptServiceLog), container: "forgeyard-" + t.Lease + "-" + name}
 		if err := c.startService(ctx, t, s, wanted); err != nil {
 			return Exit{Err: fmt.Errorf("the service %s cannot be started: %w", name, err)}
 		}
@@ -126,7 +127,7 @@ func (c *Containers) startService(ctx context.Context, t Task, s *service, all m
 	go func() { // endService waits for it
 		defer close(s.ended)
 		defer unfollow()
-		s.exit = supervised.wait(running, p, Task{Lease: t.Lease, Dir: dir, Guard: t.Guard, Life: life}, work, &s.log, func() {})
+		s.exit = supervised.wait(running, p, Task{Lease: t.Lease, Dir: dir, Guard: t.Guard, Life: life}, work, s.log, func() {})
 	}()
 	return nil
 }
@@ -200,28 +201,12 @@ func (c *Containers) endService(s *service, output io.Writer) {
 	}
 	s.stop()
 	<-s.ended
-	if s.log.cut {
+	log := s.log.Bytes()
+	if s.log.Total() > int64(len(log)) {
 		note += "; its start is left out"
 	}
-	_, _ = fmt.Fprintf(output, "== log of the service %s%s\n%s", s.name, note, s.log.lines())
-}
-
-// lastBytes keeps the end of what is written to it.
-type lastBytes struct {
-	text []byte
-	cut  bool
-}
-
-func (l *lastBytes) Write(p []byte) (int, error) {
-	if l.text = append(l.text, p...); len(l.text) > 2*keptServiceLog {
-		l.text, l.cut = slices.Clone(l.text[len(l.text)-keptServiceLog:]), true
+	if len(log) > 0 && log[len(log)-1] != '\n' {
+		log = append(log, '\n')
 	}
-	return len(p), nil
-}
-
-func (l *lastBytes) lines() []byte {
-	if n := len(l.text); n > 0 && l.text[n-1] != '\n' {
-		return append(l.text, '\n')
-	}
-	return l.text
+	_, _ = fmt.Fprintf(output, "== log of the service %s%s\n%s", s.name, note, log)
 }

@@ -11,6 +11,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/forgeyard/forgeyard/roles/internal/retryafter"
 	"github.com/forgeyard/forgeyard/transport/backoff"
 )
 
@@ -99,8 +100,8 @@ func (l *rateLimiter) pauseOf(answer *http.Response) (pause time.Duration, limit
 		return 0, false
 	}
 	bounded := func(d time.Duration) time.Duration { return min(max(d, time.Second), maxPause) }
-	if seconds, err := strconv.ParseInt(answer.Header.Get("Retry-After"), 10, 32); err == nil {
-		return bounded(time.Duration(seconds) * time.Second), true
+	if pause, found := retryafter.Pause(answer.Header, l.now()); found {
+		return bounded(pause), true
 	}
 	if reset, err := strconv.ParseInt(answer.Header.Get("X-RateLimit-Reset"), 10, 64); err == nil && answer.Header.Get("X-RateLimit-Remaining") == "0" {
 		return bounded(time.Unix(reset, 0).Sub(l.now())), true

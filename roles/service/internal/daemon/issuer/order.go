@@ -13,12 +13,12 @@ import (
 	"fmt"
 	"net/http"
 	"slices"
-	"strconv"
 	"strings"
 	"time"
 
 	"github.com/mholt/acmez/v3/acme"
 
+	"github.com/forgeyard/forgeyard/roles/internal/retryafter"
 	"github.com/forgeyard/forgeyard/roles/service/internal/daemon/record"
 	"github.com/forgeyard/forgeyard/roles/service/model"
 	"github.com/forgeyard/forgeyard/transport/backoff"
@@ -45,12 +45,8 @@ func (a *attempt) RoundTrip(req *http.Request) (*http.Response, error) {
 // retryAfter is at most a week away, which is the longest period of Let's Encrypt's limits.
 func retryAfter(res *http.Response) time.Time {
 	const week = 7 * 24 * time.Hour
-	text, pause := res.Header.Get("Retry-After"), time.Duration(0)
-	if seconds, err := strconv.ParseUint(text, 10, 32); err == nil {
-		pause = time.Duration(seconds) * time.Second
-	} else if at, err := http.ParseTime(text); err == nil {
-		pause = time.Until(at)
-	} else if res.StatusCode == http.StatusTooManyRequests {
+	pause, found := retryafter.Pause(res.Header, time.Now())
+	if !found && res.StatusCode == http.StatusTooManyRequests {
 		pause = time.Hour
 	}
 	return time.Now().Add(min(pause, week))

@@ -11,7 +11,7 @@ import (
 	"sync"
 	"time"
 
-	masking "github.com/forgeyard/forgeyard/roles/internal/secrets"
+	"github.com/forgeyard/forgeyard/roles/internal/masking"
 	"github.com/forgeyard/forgeyard/roles/service/internal/host/folder"
 	"github.com/forgeyard/forgeyard/roles/service/internal/host/output"
 	"github.com/forgeyard/forgeyard/roles/service/model"

@@ -13,6 +13,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/forgeyard/forgeyard/roles/internal/tail"
 	"github.com/forgeyard/forgeyard/roles/service/internal/host/eventloop"
 	"github.com/forgeyard/forgeyard/roles/service/internal/host/output"
 	"github.com/forgeyard/forgeyard/roles/service/internal/host/process"
@@ -124,10 +125,10 @@ func (s *Set) run(id string, g wire.Grant, rev model.Revision, until time.Time) 
 	defer stop(nil)
 	s.stops.Store(id, stop)
 	defer s.stops.Delete(id)
-	var log commandLog
+	log := tail.New(wire.MaxCommandLog)
 	c := process.Command{
 		Purpose: process.Task, Name: g.Task, Argv: rev.Service.Tasks[g.Task].Run, Args: rev.Service.Tasks[g.Task].Args,
-		Until: until.Add(time.Duration(rev.Service.Drain)), Started: func() {}, Copy: &log,
+		Until: until.Add(time.Duration(rev.Service.Drain)), Started: func() {}, Copy: log,
 	}
 	if g.Task == "" {
 		stream := newStream(s.loop.Context(), g.ExecRequest, stop)
@@ -145,7 +146,7 @@ func (s *Set) run(id string, g wire.Grant, rev model.Revision, until time.Time) 
 	if err == nil {
 		err = s.runner.Run(ctx, rev, c, new(output.Tail))
 	}
-	end := wire.CommandReport{ID: id, Task: g.Task, State: model.CommandSucceeded, ExitCode: new(0), Log: log.String()}
+	end := wire.CommandReport{ID: id, Task: g.Task, State: model.CommandSucceeded, ExitCode: new(0), Log: string(log.Bytes())}
 	if exit := (process.ExitError{}); errors.As(err, &exit) {
 		end.ExitCode = &exit.Code
 	} else if err != nil {
@@ -198,24 +199,4 @@ func (s *Set) Revisions() (revisions []*model.Revision) {
 		}
 	}
 	return revisions
-}
-
-// commandLog keeps the end of a command's output.
-type commandLog struct {
-	mu   sync.Mutex
-	text []byte
-}
-
-func (l *commandLog) Write(p []byte) (int, error) {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	l.text = append(l.text, p...)
-	l.text = l.text[max(0, len(l.text)-wire.MaxCommandLog):]
-	return len(p), nil
-}
-
-func (l *commandLog) String() string {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	return string(l.text)
 }

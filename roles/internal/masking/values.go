@@ -1,5 +1,5 @@
-// Package secrets reads the secrets of jobs and services from files, and masks them in output.
-package secrets
+// Package masking masks the secrets of jobs and services in their output, and reads their values from files.
+package masking
 
 import (
 	"errors"

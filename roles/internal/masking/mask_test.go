@@ -1,6 +1,6 @@
 // Masking, however a job's output is split into writes.
 
-package secrets
+package masking
 
 import (
 	"slices"

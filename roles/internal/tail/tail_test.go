@@ -1,6 +1,6 @@
 // The bounded tail of the output of a task.
 
-package executor
+package tail
 
 import (
 	"testing"
@@ -13,7 +13,7 @@ import (
 func TestTail(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		const limit = 8
-		tl, all := NewTail(limit), ""
+		tl, all := New(limit), ""
 		for _, piece := range rapid.SliceOf(rapid.StringN(0, 30, 30)).Draw(t, "pieces") {
 			n, err := tl.Write([]byte(piece))
 			require.NoError(t, err)

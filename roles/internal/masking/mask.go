@@ -1,6 +1,6 @@
 // Masking secrets in a stream of output.
 
-package secrets
+package masking
 
 import (
 	"bytes"
