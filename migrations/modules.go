@@ -51,6 +51,7 @@ var moduleFolders = []string{
 	"99_domains",
 	"collection",
 	"images",
+	"traffic",
 }
 
 // Modules lists the modules of this build in the order in which they are applied.

@@ -9,18 +9,24 @@ type News string
 
 // The kinds of notification.
 const (
-	BranchBroken      News = "branch.broken" // the default branch, or one of its schedules
-	BranchMended      News = "branch.mended"
-	RolloutReverted   News = "rollout.reverted"
-	RolloutRolledBack News = "rollout.rolled_back"
-	EnvironmentMended News = "environment.mended"
-	ApprovalWanted    News = "approval.wanted"
-	GateHeld          News = "gate.held"   // by an absent host that has not reported the end of its watch
-	TaskFailed        News = "task.failed" // also lost and missed
-	TaskMended        News = "task.mended"
-	CertificateFailed News = "certificate.failed"
-	CertificateMended News = "certificate.mended"
-	TestNews          News = "test"
+	BranchBroken        News = "branch.broken" // the default branch, or one of its schedules
+	BranchMended        News = "branch.mended"
+	RolloutReverted     News = "rollout.reverted"
+	RolloutRolledBack   News = "rollout.rolled_back"
+	EnvironmentMended   News = "environment.mended"
+	ApprovalWanted      News = "approval.wanted"
+	GateHeld            News = "gate.held"   // by an absent host that has not reported the end of its watch
+	TaskFailed          News = "task.failed" // also lost and missed
+	TaskMended          News = "task.mended"
+	CertificateFailed   News = "certificate.failed"
+	CertificateMended   News = "certificate.mended"
+	CertificateExpiring News = "certificate.expiring" // one of tls: own
+	CertificateReplaced News = "certificate.replaced"
+	ServiceFailing      News = "service.failing" // after its watch it keeps crashing, is unhealthy, or answers mostly with errors
+	ServiceMended       News = "service.mended"
+	HostLost            News = "host.lost" // the subject is the environment
+	HostMended          News = "host.mended"
+	TestNews            News = "test"
 )
 
 // Notification is a change that people should hear of. Its texts are untrusted.

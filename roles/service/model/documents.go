@@ -126,6 +126,10 @@ type Rollout struct {
 	// The rest is only in the document of one rollout.
 	Hosts   []HostStatus `json:"hosts,omitempty"` // as they report now, while it is the environment's latest
 	Receipt *Receipt     `json:"receipt,omitempty"`
+	// UndoneBy is the id of the rollback that Undone speaks of.
+	UndoneBy string `json:"undone_by,omitempty"`
+	// WatchFailure says on which host and why it has failed its watch.
+	WatchFailure string `json:"watch_failure,omitempty"`
 }
 
 // HostStatus is what one host reports about one environment.
@@ -146,6 +150,8 @@ type HostStatus struct {
 	Warning  string `json:"warning,omitempty"` // about a service that counts as healthy
 	// Processes has the healthy and the wanted copies of each named process, like "web 1/1, worker 2/2".
 	Processes string `json:"processes,omitempty"`
+	// ProcessRestarts splits Restarts by the named processes that have any, like web or worker.2.
+	ProcessRestarts map[string]int `json:"process_restarts,omitempty"`
 }
 
 // Receipt is the immutable record of how a rollout ended.
@@ -199,6 +205,10 @@ type Environment struct {
 	NewerSecrets []string     `json:"newer_secrets,omitempty"`
 	Domains      []Domain     `json:"domains,omitempty"`
 	Tasks        []TaskStatus `json:"tasks,omitempty"` // of the live revision
+	// Secrets names the secrets that the live revision gets. A list of environments leaves it out.
+	Secrets []string `json:"secrets,omitempty"`
+	// LastHour is absent without a request in that time. A list of environments leaves it out.
+	LastHour *Traffic `json:"last_hour,omitempty"`
 }
 
 // EnvironmentList is the answer of GET /v1/environments.

@@ -25,18 +25,24 @@ func chatText(n model.Notification) string {
 		branch = "The schedule " + subject + " of " + branch
 	}
 	lines := []string{map[model.News]string{
-		model.BranchBroken:      "🔴 " + branch + " is broken",
-		model.BranchMended:      "🟢 " + branch + " is mended",
-		model.RolloutReverted:   fmt.Sprintf("🔴 %s did not go live in %s", version, subject),
-		model.RolloutRolledBack: fmt.Sprintf("🔴 %s was rolled back in %s", version, subject),
-		model.EnvironmentMended: fmt.Sprintf("🟢 %s is mended: %s is live", subject, version),
-		model.ApprovalWanted:    fmt.Sprintf("🟡 %s waits for approval to %s", version, subject),
-		model.GateHeld:          fmt.Sprintf("🟡 %s cannot pass the gate of %s while a host is absent", version, subject),
-		model.TaskFailed:        "🔴 The task " + subject + " has failed or was missed",
-		model.TaskMended:        "🟢 The task " + subject + " succeeds again",
-		model.CertificateFailed: "🔴 The certificate of " + subject + " cannot be issued or renewed",
-		model.CertificateMended: "🟢 The certificate of " + subject + " has been issued",
-		model.TestNews:          "Forgeyard can send notifications here",
+		model.BranchBroken:        "🔴 " + branch + " is broken",
+		model.BranchMended:        "🟢 " + branch + " is mended",
+		model.RolloutReverted:     fmt.Sprintf("🔴 %s did not go live in the environment %s", version, subject),
+		model.RolloutRolledBack:   fmt.Sprintf("🔴 %s was rolled back in the environment %s", version, subject),
+		model.EnvironmentMended:   fmt.Sprintf("🟢 The environment %s is mended: %s is live", subject, version),
+		model.ApprovalWanted:      fmt.Sprintf("🟡 %s waits for approval to the channel %s", version, subject),
+		model.GateHeld:            fmt.Sprintf("🟡 %s cannot pass the gate of the channel %s while a host is absent", version, subject),
+		model.TaskFailed:          "🔴 The task " + subject + " has failed or was missed",
+		model.TaskMended:          "🟢 The task " + subject + " succeeds again",
+		model.CertificateFailed:   "🔴 The certificate of " + subject + " cannot be issued or renewed",
+		model.CertificateMended:   "🟢 The certificate of " + subject + " has been issued",
+		model.CertificateExpiring: "🟡 The certificate of " + subject + " is about to expire",
+		model.CertificateReplaced: "🟢 The certificate of " + subject + " has been replaced",
+		model.ServiceFailing:      fmt.Sprintf("🔴 %s is failing in the environment %s", version, subject),
+		model.ServiceMended:       fmt.Sprintf("🟢 The environment %s has recovered, and runs %s", subject, version),
+		model.HostLost:            "🔴 The environment " + subject + " has lost a host",
+		model.HostMended:          "🟢 The environment " + subject + " has all its hosts again",
+		model.TestNews:            "Forgeyard can send notifications here",
 	}[n.Kind]}
 	if lines[0] == "" { // a newer build has stored it
 		lines[0] = inert(string(n.Kind), maxName) + " " + subject

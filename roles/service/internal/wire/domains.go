@@ -4,6 +4,7 @@ package wire
 
 import (
 	"fmt"
+	"slices"
 	"strconv"
 	"strings"
 	"time"
@@ -86,6 +87,12 @@ type Traffic struct {
 	Errors   uint64     `json:"errors,omitempty"` // answers of 500 and above
 	Seconds  float64    `json:"seconds"`          // until the answers' headers, summed
 	Within   [10]uint64 `json:"within"`           // each request counts under the first bound that it meets
+}
+
+// Plausible reports whether a host can have counted t. One host's wrong counts must not keep those of others from being stored.
+func (t Traffic) Plausible() bool {
+	const most = 1 << 40
+	return t.Requests > 0 && t.Requests < most && t.Errors <= t.Requests && slices.Max(t.Within[:]) <= t.Requests && t.Seconds >= 0 && t.Seconds < most
 }
 
 // Add adds other to t.

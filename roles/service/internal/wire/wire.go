@@ -208,6 +208,8 @@ type Report struct {
 	Switching bool            `json:"switching,omitempty"` // the workers of Serving have not all been steady yet
 	Commands  []CommandReport `json:"commands,omitempty"`
 
+	ProcessRestarts map[string]int `json:"process_restarts,omitempty"` // see model.HostStatus
+
 	Domains       string `json:"domains,omitempty"`        // the digest of those that it serves
 	DomainProblem string `json:"domain_problem,omitempty"` // why it does not serve those of the order
 	// NewerCertificates lists, with spaces, the names for which it keeps a certificate that a restored database lacks.

@@ -173,6 +173,9 @@ func environmentResult(e model.Environment) shell.Result {
 			facts = append(facts, [2]string{"latest", rolloutSummary(*r)}, [2]string{"reason", r.Reason})
 		}
 		facts = append(facts, [2]string{"behind", e.Behind})
+		if t := e.LastHour; t != nil {
+			facts = append(facts, [2]string{"last hour", t.Counts()}, [2]string{"latency", t.Latency()})
+		}
 		if len(e.NewerSecrets) > 0 {
 			facts = append(facts, [2]string{"secrets", "a newer value of " + strings.Join(e.NewerSecrets, ", ") + " waits for: forgeyard env restart " + e.Name})
 		}
@@ -213,7 +216,8 @@ func drawHostStatuses(p *shell.Painter, hosts []model.HostStatus, steps bool) {
 		case !h.Current && !steps:
 			state = p.Warn("behind")
 		}
-		row := append([]shell.Cell{shell.Plain(h.Name), state}, shell.Cells(h.Version, strconv.Itoa(h.Restarts), cmp.Or(h.Rejected, h.Problem, h.Failure, h.Warning, h.Processes))...)
+		restarts := cmp.Or(h.RestartsByProcess(), strconv.Itoa(h.Restarts))
+		row := append([]shell.Cell{shell.Plain(h.Name), state}, shell.Cells(h.Version, restarts, cmp.Or(h.Rejected, h.Problem, h.Failure, h.Warning, h.Processes))...)
 		if steps {
 			row[3] = shell.Plain(string(h.Step))
 		}

@@ -27,9 +27,6 @@ const (
 )
 
 const (
-	// expiryWarning is how long before its expiry a certificate becomes a finding. For a short-lived certificate, a sixth of
-	// its lifetime applies instead.
-	expiryWarning = 14 * 24 * time.Hour
 	// domainPatience is how long a new name may wait for its hosts before that is a finding.
 	domainPatience  = 2 * time.Minute
 	uniqueViolation = "23505"
@@ -177,7 +174,7 @@ func (p place) judge(d record.Domain) (model.DomainState, string) {
 		return model.DomainFailing, "its certificate has expired: " + renew
 	case stuck != "":
 		return model.DomainFailing, stuck
-	case c != nil && (d.Issuance.Alarm || c.NotAfter.Sub(p.Now) < min(expiryWarning, c.NotAfter.Sub(c.NotBefore)/6)):
+	case c != nil && (d.Issuance.Alarm || d.ExpiresSoon(p.Now)):
 		return model.DomainWarning, fmt.Sprintf("its certificate expires at %s: %s", c.NotAfter.UTC().Format(minute), renew)
 	case len(behind) > 0:
 		return model.DomainWaiting, "waiting for " + record.Names(behind)

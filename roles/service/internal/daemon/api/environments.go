@@ -10,6 +10,8 @@ import (
 	"slices"
 	"strconv"
 
+	"github.com/jackc/pgx/v5"
+
 	"github.com/forgeyard/forgeyard/cluster"
 	"github.com/forgeyard/forgeyard/cluster/access"
 	"github.com/forgeyard/forgeyard/fsm"
@@ -32,7 +34,7 @@ func (p place) hostStatuses(in *record.Rollout) []model.HostStatus {
 		s := model.HostStatus{
 			Name: h.Name, Present: h.Present, Version: r.Version, Revision: r.Revision, Healthy: r.Healthy, Restarts: r.Restarts, Watching: r.Watching,
 			Holds: p.Holds(r), Rejected: r.Rejected, Problem: r.Problem, Warning: r.Warning, Current: member && r.Decision == p.Live.ID && r.Serving == p.Live.Instance && !r.Switching,
-			Processes: r.Processes,
+			Processes: r.Processes, ProcessRestarts: r.ProcessRestarts,
 		}
 		if member && h.Present {
 			s.Problem = cmp.Or(p.Incapable([]string{h.Name}, p.Live.Needs()), s.Problem)
@@ -89,6 +91,17 @@ func (a API) environment(ctx context.Context, name string) (int, model.Environme
 	}
 	doc := p.document()
 	doc.Meta = meta("Environment")
+	if p.Serves() {
+		doc.Secrets = p.Live.Revision.Service.Secrets
+	}
+	var counts []record.RequestCount
+	err = a.Store.Batch(ctx, func(b *pgx.Batch) {
+		query.Structs(b, &counts, record.RequestCountsSQL+`AND environment = $1 ORDER BY minute`, p.Name)
+	})
+	if err != nil {
+		return 0, doc, err
+	}
+	doc.LastHour = record.LastHour(counts, p.Now)
 	doc.NewerSecrets, err = a.newerSecrets(ctx, p)
 	return http.StatusOK, doc, err
 }

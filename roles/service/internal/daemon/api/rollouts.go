@@ -196,10 +196,13 @@ func (a API) stop(_ context.Context, p place, version string) (record.Request, e
 func (a API) rollout(ctx context.Context, id string) (model.Rollout, error) {
 	var rows []record.Rollout
 	var receipts []model.Receipt
+	var undoneBy, watchFailure string
 	id = store.Text(id, 64)
 	err := a.Store.Batch(ctx, func(b *pgx.Batch) { // in this order, a rollout that has ended has its receipt
 		query.Structs(b, &rows, record.RolloutsSQL+`WHERE r.id = $1`, id)
 		query.Column(b, &receipts, `SELECT receipt FROM forge.rollout_receipts WHERE rollout_id = $1`, id)
+		query.Row(b, &undoneBy, `SELECT coalesce(min(id), '') FROM forge.rollouts WHERE undoes = $1 AND state IN ('waiting', 'running', 'live')`, id)
+		query.Row(b, &watchFailure, `SELECT coalesce(min(host || ': ' || reason), '') FROM forge.watch_failures WHERE rollout = $1`, id)
 	})
 	if err == nil && len(rows) == 0 && len(receipts) > 0 {
 		return fromReceipt(receipts[0]), nil
@@ -208,6 +211,7 @@ func (a API) rollout(ctx context.Context, id string) (model.Rollout, error) {
 		return model.Rollout{}, cmp.Or[error](err, access.ErrNotFound.Because("no rollout %s", id).Hinted("list them with: forgeyard env history NAME"))
 	}
 	r, doc := rows[0], rows[0].Document()
+	doc.UndoneBy, doc.WatchFailure = undoneBy, watchFailure
 	if doc.Meta = meta("Rollout"); r.State.Final() && len(receipts) > 0 {
 		doc.Receipt = &receipts[0]
 	}

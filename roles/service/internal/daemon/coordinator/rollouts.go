@@ -26,6 +26,7 @@ type run struct {
 	since    time.Time
 	prunedAt time.Time
 	focus    focus
+	alarms   alarms
 	used     bool // there has been an environment
 }
 
@@ -55,7 +56,7 @@ func (r *run) step(ctx context.Context, g cluster.RoleGuard) (next time.Duration
 	if !all { // the wake-up may have been for another environment
 		return min(next, busyPoll), nil
 	}
-	return next, r.prune(ctx, g, snapshots[0])
+	return next, errors.Join(r.raiseAlarms(ctx, g, snapshots[0]), r.prune(ctx, g, snapshots[0]))
 }
 
 // stepEach takes the next step of each environment of a snapshot.

@@ -33,6 +33,7 @@ type exchanger struct {
 	*Gateway
 	seenAt   time.Time
 	forgotAt time.Time
+	savedAt  time.Time          // of the counts of requests
 	rollouts map[string]rollout // that the last orders named
 }
 
@@ -57,8 +58,9 @@ func (g *Gateway) Run(ctx context.Context) error {
 			g.Logger.Debug("hosts' reports and orders were not exchanged", "err", err)
 			x.dropLinksInOutage()
 			wake = nil // wait for the timer
-		} else if x.forgetDeleted(ctx) {
-			busy = true
+		} else {
+			x.saveCounts(ctx)
+			busy = x.forgetDeleted(ctx) || busy
 		}
 		if timer.Stop(); busy {
 			timer.Reset(poll)

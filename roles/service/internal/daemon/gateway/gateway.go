@@ -249,8 +249,9 @@ func (l *link) receiveReport(r wire.Report) error {
 
 // Limits of what is stored for one host.
 const (
-	maxText     = 1000 // bytes
-	maxLogLines = 20
+	maxText      = 1000 // bytes
+	maxLogLines  = 20
+	maxRestarted = 64 // processes
 )
 
 // storable truncates a report's texts and removes the bytes that PostgreSQL refuses. The texts quote a service's own output.
@@ -259,6 +260,13 @@ func storable(r wire.Report) wire.Report {
 	texts := []*string{&r.Decision, &r.Serving, &r.Revision, &r.Version, &r.Problem, &r.Rejected, &r.Rollout, (*string)(&r.Step), &r.Failure, &r.Files, &r.Warning, &r.Before, &r.Processes, &r.Image}
 	texts = append(texts, &r.Domains, &r.DomainProblem, &r.WatchFailure, &r.CandidateWarning)
 	r.Commands = storableCommands(r.Commands)
+	restarts := map[string]int{}
+	for name, n := range r.ProcessRestarts {
+		if len(restarts) < maxRestarted {
+			restarts[store.Text(name, 80)] = n
+		}
+	}
+	r.ProcessRestarts = restarts
 	for i := range r.Log {
 		texts = append(texts, &r.Log[i])
 	}

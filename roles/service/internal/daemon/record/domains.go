@@ -58,6 +58,15 @@ type Domain struct {
 	StoredAt          time.Time // of Certificate
 }
 
+// expiryWarning is how long before its end people are warned of a certificate, if that is less than a sixth of its life.
+const expiryWarning = 14 * 24 * time.Hour
+
+// ExpiresSoon reports whether the domain has a certificate that is about to expire, or has expired.
+func (d Domain) ExpiresSoon(now time.Time) bool {
+	c := d.Certificate
+	return c != nil && c.NotAfter.Sub(now) < min(expiryWarning, c.NotAfter.Sub(c.NotBefore)/6)
+}
+
 // DomainsSQL selects the columns of Domain for the environment $1, or for all.
 const DomainsSQL = `
 SELECT d.name, d.environment, d.tls, d.since, coalesce(a.public, ''),

@@ -182,12 +182,22 @@ func (s *Set) ReportWorkers(r *wire.Report, serving *Unit, target *wire.Instance
 	if serving.Status().Healthy {
 		healthy[model.Web] = 1
 	}
+	countRestarts := func(u *Unit) {
+		if n := u.Restarts(); n > 0 && u.processName() != "" {
+			if r.ProcessRestarts == nil {
+				r.ProcessRestarts = map[string]int{}
+			}
+			r.ProcessRestarts[u.processName()] = n
+		}
+	}
+	countRestarts(serving)
 	for _, name := range slices.Sorted(maps.Keys(s.workers)) {
 		w := s.workers[name]
 		if process, _, _ := strings.Cut(name, "."); w.Status().Healthy {
 			healthy[process]++
 		}
 		if w.ID == serving.ID {
+			countRestarts(w)
 			r.Restarts += w.Restarts()
 			r.Problem = cmp.Or(r.Problem, w.Problem())
 		}
