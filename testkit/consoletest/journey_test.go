@@ -27,7 +27,10 @@ import (
 func TestMain(m *testing.M) {
 	if len(os.Args) > 1 && os.Args[1] == "service" {
 		fmt.Println("\x1b[32mlistening\x1b[0m", markup)
-		log.Fatal(http.ListenAndServe("127.0.0.1:"+os.Getenv("PORT"), http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
+		log.Fatal(http.ListenAndServe("127.0.0.1:"+os.Getenv("PORT"), http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+			if r.URL.Path == "/fail" {
+				w.WriteHeader(http.StatusInternalServerError)
+			}
 			fmt.Fprint(w, os.Getenv("FORGEYARD_VERSION"))
 		})))
 	}
@@ -86,10 +89,7 @@ func newTeam(t *testing.T) *team {
 	m.site = start(t, fleet.Options{Nodes: 1, Hosts: 3, Forges: []string{forge}, OIDC: app.Setting(groups)})
 	app.Allow(m.Nodes()[0].Endpoint())
 	m.api, m.home = m.socket(0), m.Nodes()[0].Endpoint()+"/console/"
-	l, err := net.Listen("tcp", "127.0.0.11:0")
-	require.NoError(t, err)
-	_, m.port, _ = net.SplitHostPort(l.Addr().String())
-	require.NoError(t, l.Close())
+	m.port = freePort(t)
 	for _, h := range m.Hosts() {
 		m.cli(m.api, "host", "label", h.Name, "env=production")
 	}
@@ -102,6 +102,14 @@ func newTeam(t *testing.T) *team {
 	m.commit("Open the shop", ".forgeyard.yaml", buildFile, "test.sh", fmt.Sprintf(testScript, m.broken), "prices.txt", "1",
 		"service.yaml", fmt.Sprintf("run: [%q, service]\n", exe))
 	return m
+}
+
+func freePort(t *testing.T) string {
+	l, err := net.Listen("tcp", "127.0.0.11:0")
+	require.NoError(t, err)
+	_, port, _ := net.SplitHostPort(l.Addr().String())
+	require.NoError(t, l.Close())
+	return port
 }
 
 func (m *team) git(args ...string) string {
@@ -265,7 +273,7 @@ func TestJourney(t *testing.T) {
 
 	t.Log("approve, having seen what changes")
 	b.open(m.home)
-	b.await("#waiting", "to stable")
+	b.await("#waiting", "to the channel stable")
 	b.inspect("home")
 	b.follow("#waiting a")
 	b.await("#commits", "Lower the prices")

@@ -43,12 +43,12 @@ func script(name, text string, needs ...string) runner.JobSpec {
 func (m *team) releaseByHand(b *browser) {
 	environment := m.home + "environments/shop/production"
 	b.open(environment)
-	b.follow(`#work a[href$="#output"]`)
-	b.await("#output", "listening "+markup)
+	b.follow(`#work a[href*="/log?host="]`)
+	b.await("#log", "listening "+markup)
 	b.noMarkup()
-	b.picture("environment-output")
+	b.open(environment)
 	b.click(`form[action$="/rollback"] button`)
-	b.await("form.card", "Roll shop/production back to main.1-")
+	b.await("form.card", "Roll the environment shop/production back to main.1-")
 	require.Regexp(b.t, `removed\s+Add coupons`, b.eval(`document.getElementById("commits").innerText`))
 	b.inspect("confirm-rollback")
 	b.confirm()
@@ -57,6 +57,7 @@ func (m *team) releaseByHand(b *browser) {
 	m.serves("main.1-")
 
 	// An answer to a question that is out of date does nothing.
+	b.eval(`document.querySelector("[name=version]").selectedIndex = 0`) // the version that was rolled back is not preselected
 	b.click(`form[action$="/deploy"] button`)
 	b.await("form.card", "Deploy main.3-")
 	m.cli(m.api, "env", "deploy", "shop/production", b.eval(`document.querySelector("[name=version]").value`), "--wait")
@@ -88,7 +89,7 @@ func (m *team) releaseByHand(b *browser) {
 	b.await("#reason", "rejected: "+markup)
 	b.noMarkup()
 	b.open(m.home + "releases")
-	b.act("rollback-channel", "Roll shop/stable back to main.1-")
+	b.act("rollback-channel", "Roll the channel shop/stable back to main.1-")
 	b.await("main", "rollback in shop/stable")
 
 	// A candidate that must be steady for long shows a rollout under way.

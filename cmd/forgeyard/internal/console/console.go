@@ -131,13 +131,15 @@ func (c *Console) Routes() []access.Route {
 		route.Stream = true
 		return route
 	}
+	environment := section{Title: "Environment", Path: "/console/environments", template: "environment", load: (*visit).environment}
 	routes := []access.Route{
 		stream("/console/live", c.live), stream("/console/runs/{id}/log", c.rawLog), stream("/console/runs/{id}/download", c.download),
 		get("/console/runs/{id}/output", c.page(section{Title: "Output", Path: "/console/runs", template: "output", load: (*visit).output})),
 		get("/console/repositories/{name...}", c.page(section{Title: "Repository", Path: "/console/repositories", template: "repository", load: (*visit).repository})),
 		get("/console/releases/{project}/{version}", c.page(section{Title: "Release", Path: "/console/releases", template: "release", load: (*visit).release})),
 		get("/console/promotions/{id}", c.page(section{Title: "Promotion", Path: "/console/releases", template: "promotion", load: (*visit).promotion})),
-		get("/console/environments/{project}/{name}", c.page(section{Title: "Environment", Path: "/console/environments", template: "environment", load: (*visit).environment})),
+		get("/console/environments/{project}/{name}", redirectOutput(c.page(environment))),
+		get("/console/environments/{project}/{name}/log", c.page(section{Title: "Log", Path: environment.Path, template: "servicelog", load: (*visit).serviceLog})),
 		get("/console/agents/{id}", c.page(section{Title: "Agent", Path: "/console/agents", template: "agent", load: (*visit).agent})),
 		get("/console/builds/{id}", c.page(section{Title: "Build", Path: "/console/builds", template: "build", load: (*visit).build})),
 		get("/console/runs/{id}", c.page(section{Title: "Run", Path: "/console/runs", template: "run", load: (*visit).run})),

@@ -8,9 +8,10 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/console/joblog"
+	"github.com/forgeyard/forgeyard/cluster/access"
 	"github.com/forgeyard/forgeyard/roles/client"
 	release "github.com/forgeyard/forgeyard/roles/release/model"
+	secret "github.com/forgeyard/forgeyard/roles/secret/model"
 	"github.com/forgeyard/forgeyard/roles/service/model"
 )
 
@@ -62,22 +63,34 @@ func hostState(h model.HostStatus) string {
 
 type environmentPage struct {
 	model.Environment
-	Rollout  *model.Rollout // the one that was asked for, else the latest
-	Steps    []model.Step
-	Rows     []hostRow
-	History  model.RolloutList
-	Releases []release.Release
-	Output   []model.HostLog
+	Rollout     *model.Rollout // the one that was asked for, else the latest
+	Steps       []model.Step
+	Rows        []hostRow
+	History     model.RolloutList
+	Rollback    *model.Rollout // that has undone Rollout
+	Choices     []versionChoice
+	Preselected string // "": the visitor must choose a version
+	Chart       *trafficChart
+	SecretRows  []secretRow
 	commandsPart
 }
 
 // StateOf is a rollout's state. The stored one stays "live" after a later rollout has taken its place.
 func (p environmentPage) StateOf(r model.Rollout) string {
-	if r.State == model.Live && p.Live != nil && p.Live.RequestedAt.After(r.RequestedAt) {
+	switch {
+	case r.Undone:
+		return "rolled back"
+	case r.State == model.Live && p.Live != nil && p.Live.RequestedAt.After(r.RequestedAt):
 		return "replaced"
 	}
 	return string(r.State)
 }
+
+// Serves reports whether the environment runs a service that could be restarted or stopped.
+func (p environmentPage) Serves() bool { return p.Live != nil && p.Live.Action != model.Stop }
+
+// afterwards is the last column of a rollout that has failed its watch or was rolled back.
+const afterwards model.Step = "afterwards"
 
 type hostRow struct {
 	Name, Outcome, Detail string
@@ -92,25 +105,81 @@ func (v *visit) environment() any {
 		return page
 	}
 	page.History = read(v, func(ctx context.Context) (model.RolloutList, error) { return api.Rollouts(ctx, page.Name, v.page()) })
-	page.Releases = readAllowed(v, func(ctx context.Context) (release.ReleaseList, error) {
-		return api.Releases(ctx, page.Settings.Project(), client.Page{Limit: 30})
-	}).Releases
+	if access.CallerOf(v.request.Context()).MayOn(access.EnvDeploy, page.Name) {
+		page.Choices, page.Preselected = v.versionChoices(page.Settings.Project())
+	}
+	newest := page.History
+	if v.page().After != "" && page.LastHour != nil {
+		newest = read(v, func(ctx context.Context) (model.RolloutList, error) {
+			return api.Rollouts(ctx, page.Name, client.Page{Limit: 30})
+		})
+	}
+	page.Chart = newTrafficChart(page.LastHour, newest.Rollouts)
+	page.SecretRows = secretRows(page.Environment, readAllowed(v, with(api.Secrets, secret.Scope{Environment: page.Name})).Secrets)
 	if id := cmp.Or(v.query("rollout"), cmp.Or(page.Latest, page.Live, &model.Rollout{}).ID); id != "" {
 		if r := readWith(v, api.Rollout, id); r.Environment == page.Name {
 			if page.Rollout = &r; r.Action != model.Rollback && r.Action != model.Stop { // those are decided without steps
 				page.Steps = model.Steps()[1:]
 			}
 			page.Rows = hostRows(r, page.Steps)
+			if r.UndoneBy != "" {
+				page.Rollback = new(readWith(v, api.Rollout, r.UndoneBy))
+			}
+			page.markUndone(r)
 		}
 	}
 	page.commandsPart = v.commands(page.Name)
-	if host := v.query("output"); host != "" {
-		page.Output = read(v, func(ctx context.Context) (model.Logs, error) { return api.ServiceLogs(ctx, page.Name, host, 200) }).Hosts
-		for i, o := range page.Output {
-			page.Output[i].Text = joblog.Plain(o.Text)
-		}
-	}
 	return page
+}
+
+// markUndone adds a failed step to the rows of a rollout that went live and did not last, so that it does not look like a success.
+func (p *environmentPage) markUndone(r model.Rollout) {
+	if len(p.Steps) == 0 || !r.Undone && r.WatchFailure == "" {
+		return
+	}
+	p.Steps = append(slices.Clone(p.Steps), afterwards)
+	for i := range p.Rows {
+		row, cell := &p.Rows[i], notReached
+		if row.Outcome == string(model.Committed) && (r.Undone || strings.HasPrefix(r.WatchFailure, row.Name+": ")) {
+			if cell, row.Outcome = stopped, "failed"; r.Undone {
+				row.Outcome = "rolled back"
+			}
+		}
+		row.Cells = append(row.Cells, cell)
+	}
+}
+
+// versionChoice is a release that can be deployed.
+type versionChoice struct{ Version, Trouble string }
+
+// judgedReleases bounds the releases whose outcomes one page reads.
+const judgedReleases = 5
+
+// versionChoices preselects the newest release that has failed in no environment of the project.
+func (v *visit) versionChoices(project string) (choices []versionChoice, preselected string) {
+	releases := readAllowed(v, func(ctx context.Context) (release.ReleaseList, error) {
+		return v.console.api.Releases(ctx, project, client.Page{Limit: 30})
+	}).Releases
+	for i, r := range releases {
+		choice := versionChoice{Version: r.Version}
+		if preselected == "" && i < judgedReleases {
+			if failures, known := v.failuresOf(project, r.Version); len(failures) > 0 {
+				choice.Trouble = fate(failures[0].Fate) + " in " + failures[0].Environment
+			} else if known {
+				preselected = r.Version
+			}
+		}
+		choices = append(choices, choice)
+	}
+	return choices, preselected
+}
+
+// failuresOf returns the environments in which a version has failed by its own fault.
+func (v *visit) failuresOf(project, version string) (failures []model.Outcome, known bool) {
+	r := readAllowed(v, func(ctx context.Context) (release.Release, error) {
+		return v.console.api.Release(ctx, project, version)
+	})
+	return slices.DeleteFunc(r.Outcomes, func(o model.Outcome) bool { return !o.Fate.Bad() || o.Retried }), r.Version != ""
 }
 
 // hostRows lays a rollout out as hosts by steps. Hosts report only about the latest rollout; of an older one the receipt remains.

@@ -6,6 +6,7 @@ import (
 	"net/http"
 	"net/http/httptest"
 	"slices"
+	"strings"
 	"testing"
 
 	"github.com/stretchr/testify/require"
@@ -22,6 +23,21 @@ func TestAFailedBeforeIsMarkedInItsOwnColumn(t *testing.T) {
 	rows := hostRows(r, []model.Step{model.Staged, model.Prepared, model.Ready, model.Applied})
 	require.Equal(t, []progress{passed, passed, stopped, notReached}, rows[0].Cells)
 	require.Equal(t, []progress{passed, passed, notReached, notReached}, rows[1].Cells)
+}
+
+func TestARolloutShowsItsWarningAndAFailedFirstWatch(t *testing.T) {
+	r := model.Rollout{State: model.Live, WatchFailure: "web1: exit status 7", Receipt: &model.Receipt{
+		Warning: "the VOLUME /data is not kept", Hosts: []model.HostOutcome{{Name: "web1", Outcome: "committed"}, {Name: "web2", Outcome: "committed"}},
+	}}
+	page := environmentPage{Environment: model.Environment{Name: "shop/staging"}, Rollout: &r, Steps: []model.Step{model.Committed}}
+	page.Rows = hostRows(r, page.Steps)
+	page.markUndone(r)
+	require.Equal(t, []progress{passed, stopped}, page.Rows[0].Cells)
+	require.Equal(t, []progress{passed, notReached}, page.Rows[1].Cells)
+	var html strings.Builder
+	require.NoError(t, templates()["environment"].ExecuteTemplate(&html, "content", view{Data: page}))
+	require.Contains(t, html.String(), "the VOLUME /data is not kept")
+	require.Contains(t, html.String(), "Failed its watch</strong> web1: exit status 7")
 }
 
 func TestAGreenRunOpensOnAJobThatRan(t *testing.T) {

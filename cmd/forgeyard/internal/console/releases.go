@@ -78,7 +78,7 @@ func (v *visit) promotion() any {
 	if page.Promotion = p; p.ID == "" {
 		return page
 	}
-	v.title, page.Environments = p.Project+" "+p.Version+" to "+p.Channel, v.followers(p.Project, p.Channel)
+	v.title, page.Environments = p.Project+" "+p.Version+" to the channel "+p.Channel, v.followers(p.Project, p.Channel)
 	if v.request.Header.Get(refreshHeader) == "" { // releases never change, and comparing them runs git
 		page.Changes = v.changes(p.Project, p.Previous, p.Version)
 	}

@@ -1,12 +1,15 @@
-// The page that lists and sets stored secrets.
+// Listing and setting stored secrets, on their own page and on that of an environment.
 
 package console
 
 import (
+	"maps"
+	"slices"
 	"strings"
 
 	"github.com/forgeyard/forgeyard/cluster/access"
 	"github.com/forgeyard/forgeyard/roles/secret/model"
+	service "github.com/forgeyard/forgeyard/roles/service/model"
 )
 
 func (v *visit) secrets() any {
@@ -14,6 +17,27 @@ func (v *visit) secrets() any {
 		Secrets []model.Secret
 		MaySet  bool
 	}{readWith(v, v.console.api.Secrets, model.Scope{}).Secrets, access.CallerOf(v.request.Context()).MaySomewhere(access.SecretManage)}
+}
+
+// secretRow is the name of one of an environment's secrets, and whether its service has it.
+type secretRow struct{ Name, State string }
+
+// secretRows joins the secrets that the live revision names with the stored ones, of which a visitor may see none.
+func secretRows(e service.Environment, stored []model.Secret) (rows []secretRow) {
+	states := map[string]string{}
+	for _, s := range stored {
+		states[s.Name] = "unused"
+	}
+	for _, name := range e.Secrets {
+		states[name] = "used"
+	}
+	for _, name := range e.NewerSecrets {
+		states[name] = "waiting"
+	}
+	for _, name := range slices.Sorted(maps.Keys(states)) {
+		rows = append(rows, secretRow{name, states[name]})
+	}
+	return rows
 }
 
 // setSecret asks no question, because the page of a question would hold the value.
@@ -30,5 +54,8 @@ func setSecret(v *visit, q *question, confirmed bool) *access.Problem {
 		in.Environment = scope
 	}
 	_, err := v.console.api.SetSecrets(v.request.Context(), in)
+	if err == nil && in.Environment != "" && len(readAllowed(v, with(v.console.api.Environment, in.Environment)).NewerSecrets) > 0 {
+		q.Next = pagePath("environments", in.Environment) // which offers the restart
+	}
 	return problemOf(err)
 }

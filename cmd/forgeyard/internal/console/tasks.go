@@ -1,10 +1,11 @@
-// The tasks of an environment: their starts, one's log, and starting one now.
+// The tasks of an environment: their starts, one's log, and starting or cancelling one.
 
 package console
 
 import (
 	"context"
 	"fmt"
+	"slices"
 
 	"github.com/forgeyard/forgeyard/cluster/access"
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/console/joblog"
@@ -34,12 +35,32 @@ func (v *visit) commands(environment string) (part commandsPart) {
 
 func runTask(v *visit, q *question, confirmed bool) *access.Problem {
 	name, task := q.Fields.Get("environment"), q.Fields.Get("task")
-	q.Back, q.Title = pagePath("environments", name), fmt.Sprintf("Run the task %s of %s now?", task, name)
+	q.Back, q.Title = pagePath("environments", name), fmt.Sprintf("Run the task %s of the environment %s now?", task, name)
 	q.Lines = []string{"It runs once, on one host, with the live version. Its schedule stays as it is."}
 	if !confirmed {
 		_, err := v.console.api.Environment(v.request.Context(), name)
 		return problemOf(err)
 	}
 	_, err := v.console.api.RunTask(v.request.Context(), q.key(), name, task)
+	return problemOf(err)
+}
+
+// cancelTask refuses the answer if the start that was asked about has ended, so that it cannot stop a later one.
+func cancelTask(v *visit, q *question, confirmed bool) *access.Problem {
+	name, task := q.Fields.Get("environment"), q.Fields.Get("task")
+	q.Back, q.Title = pagePath("environments", name), fmt.Sprintf("Cancel the task %s of the environment %s?", task, name)
+	e, err := v.console.api.Environment(v.request.Context(), name)
+	if err != nil {
+		return problemOf(err)
+	}
+	i := slices.IndexFunc(e.Tasks, func(t model.TaskStatus) bool { return t.Name == task && t.Open != nil })
+	if i < 0 {
+		return problemOf(model.ErrState.Because("the task %s is not running any more", task).Hinted("go back, and see how it has ended"))
+	}
+	q.Lines = []string{"Its process is stopped. What it has done so far stays, and so does its schedule."}
+	if problem := q.expect(confirmed, e.Tasks[i].Open.ID); problem != nil || !confirmed {
+		return problem
+	}
+	_, err = v.console.api.CancelTask(v.request.Context(), name, task)
 	return problemOf(err)
 }

@@ -27,6 +27,7 @@ func workActions() map[string]action {
 		"release-agent": changeAgent("End the quarantine of %s?", "It gets jobs again.", (*client.Client).ReleaseAgent),
 		"approve":       approve, "reject": reject, "promote": promote, "rollback-channel": rollBackChannel,
 		"deploy": rollOut(service.Deploy), "rollback": rollOut(service.Rollback), "abort": abortRollout, "run-task": runTask, "set-secret": setSecret,
+		"restart": restartOrStop(service.Restart), "stop": restartOrStop(service.Stop), "cancel-task": cancelTask,
 	}
 }
 
@@ -201,7 +202,7 @@ func promote(v *visit, q *question, confirmed bool) *access.Problem {
 		return problemOf(err)
 	}
 	q.Fields.Set("expect", h.Channel.Version)
-	q.Title = fmt.Sprintf("Promote %s %s to %s?", project, version, channel)
+	q.Title = fmt.Sprintf("Promote %s %s to the channel %s?", project, version, channel)
 	return q.askChannel(v, h.Channel, version)
 }
 
@@ -223,7 +224,7 @@ func rollBackChannel(v *visit, q *question, confirmed bool) *access.Problem {
 	if h.RollbackTo == "" {
 		return problemOf(release.ErrState.Because("the channel %s/%s has no earlier release to roll back to", project, channel))
 	}
-	q.Title = fmt.Sprintf("Roll %s/%s back to %s?", project, channel, h.RollbackTo)
+	q.Title = fmt.Sprintf("Roll the channel %s/%s back to %s?", project, channel, h.RollbackTo)
 	return q.askChannel(v, h.Channel, h.RollbackTo)
 }
 
@@ -237,10 +238,10 @@ func rollOut(what service.Action) action {
 		var err error
 		if what == service.Rollback {
 			plan, err = api.PlanRollback(ctx, name, in.Version)
-			q.Title = fmt.Sprintf("Roll %s back to %s?", name, plan.Version)
+			q.Title = fmt.Sprintf("Roll the environment %s back to %s?", name, plan.Version)
 		} else {
 			plan, err = api.PlanRollout(ctx, name, in)
-			q.Title = fmt.Sprintf("Deploy %s to %s?", plan.Version, name)
+			q.Title = fmt.Sprintf("Deploy %s to the environment %s?", plan.Version, name)
 		}
 		if err == nil && len(plan.Problems) > 0 {
 			err = service.ErrState.Because("%s", strings.Join(plan.Problems, "; ")).Hinted("mend that, then try again")
@@ -263,7 +264,48 @@ func rollOut(what service.Action) action {
 			q.Warning = []string{"Left out, because they are away: " + strings.Join(plan.Absent, ", ")}
 		}
 		project, _, _ := strings.Cut(name, "/")
+		failures, _ := v.failuresOf(project, plan.Version)
+		for _, o := range failures {
+			q.Warning = append(q.Warning, strings.TrimSuffix(fmt.Sprintf("In the environment %s: %s: %s", o.Environment, fate(o.Fate), o.Reason), ": "))
+		}
 		q.Changes = v.changes(project, plan.LiveVersion, plan.Version)
+		return nil
+	}
+}
+
+// restartOrStop acts only if the rollout that was live at the question still is.
+func restartOrStop(what service.Action) action {
+	return func(v *visit, q *question, confirmed bool) *access.Problem {
+		ctx, name := v.request.Context(), q.Fields.Get("environment")
+		q.Back = pagePath("environments", name)
+		e, err := v.console.api.Environment(ctx, name)
+		if err == nil && (e.Live == nil || e.Live.Action == service.Stop) {
+			err = service.ErrState.Because("the environment %s runs nothing", name).Hinted("deploy a version to start it")
+		}
+		if err != nil {
+			return problemOf(err)
+		}
+		if problem := q.expect(confirmed, e.Live.ID); problem != nil {
+			return problem
+		}
+		if confirmed {
+			_, err := v.console.api.RequestRollout(ctx, q.key(), name, what, service.RolloutRequest{})
+			return problemOf(err)
+		}
+		hosts := count(len(e.Hosts), "host")
+		if what == service.Stop {
+			q.Title = fmt.Sprintf("Stop the environment %s?", name)
+			q.Warning = []string{fmt.Sprintf("%s stops on %s, and answers no request until you deploy a version again. Its data stays.", e.Live.Version, hosts)}
+			return nil
+		}
+		q.Title = fmt.Sprintf("Restart the environment %s?", name)
+		q.Lines = []string{fmt.Sprintf("New processes of %s replace the running ones on %s, as in a deployment.", e.Live.Version, hosts)}
+		if len(e.NewerSecrets) > 0 {
+			q.Lines = append(q.Lines, "They get the newer value of "+strings.Join(e.NewerSecrets, ", ")+".")
+		}
+		if e.Changed {
+			q.Warning = []string{"A restart does not apply the changed settings. A deployment does."}
+		}
 		return nil
 	}
 }
@@ -274,7 +316,7 @@ func abortRollout(v *visit, q *question, confirmed bool) *access.Problem {
 		call = v.console.api.AbortRollout
 	}
 	r, err := call(v.request.Context(), q.Fields.Get("rollout"))
-	q.Back, q.Title = pagePath("environments", q.Fields.Get("environment")), fmt.Sprintf("Abort the rollout of %s in %s?", cmp.Or(r.Version, string(r.Action)), r.Environment)
+	q.Back, q.Title = pagePath("environments", q.Fields.Get("environment")), fmt.Sprintf("Abort the rollout of %s in the environment %s?", cmp.Or(r.Version, string(r.Action)), r.Environment)
 	q.Lines = []string{"Every host that has switched goes back to what it served before."}
 	return problemOf(err)
 }

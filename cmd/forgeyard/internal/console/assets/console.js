@@ -106,7 +106,7 @@ addEventListener("DOMContentLoaded", () => {
 
   function request() {
     const address = new URL(location.href), shown = $("log")?.dataset;
-    if (reading()) for (const [name, value] of [["job", shown.job], ["attempt", shown.attempt], ["from", shown.first]]) address.searchParams.set(name, value);
+    if (reading() && shown.job) for (const [name, value] of [["job", shown.job], ["attempt", shown.attempt], ["from", shown.first]]) address.searchParams.set(name, value);
     return fetch(address, { headers: { "Forgeyard-Refresh": "1", "Forgeyard-Have-Log": shown?.key ?? "" }, signal: AbortSignal.timeout(8000) });
   }
 
@@ -128,7 +128,8 @@ addEventListener("DOMContentLoaded", () => {
       if (answer.ok) {
         const page = new DOMParser().parseFromString(await answer.text(), "text/html");
         const before = $("log")?.dataset.key;
-        if (held || !reading()) patch($("main"), page.getElementById("main")); // else the answer has other lines than those being read
+        const sameLines = held && !$("log")?.hasAttribute("data-tail"); // a service's log always answers with its newest lines
+        if (sameLines || !reading()) patch($("main"), page.getElementById("main")); // else the answer has other lines than those being read
         if (!held && $("log")?.dataset.key !== before) openLog();
         fresh = Date.now();
       }

@@ -1,0 +1,93 @@
+// The page that shows and searches the logs of an environment's hosts.
+
+package console
+
+import (
+	"context"
+	"fmt"
+	"hash/fnv"
+	"net/http"
+	"net/url"
+	"time"
+
+	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/console/joblog"
+	"github.com/forgeyard/forgeyard/roles/client"
+	"github.com/forgeyard/forgeyard/roles/service/model"
+)
+
+const (
+	serviceLogLines = 500
+	serviceLineSize = 2000 // characters
+	// searchTimeout gives the hosts time to read their whole logs.
+	searchTimeout = 30 * time.Second
+)
+
+type serviceLogPage struct {
+	Environment string
+	Hosts       []model.HostStatus
+	Troubles    []model.HostLog // of absent hosts, and about lines that are no longer kept
+	Lines       []serviceLine
+	Older       string // the time up to which the page before this one goes; "" if there is none
+	Key         string // changes with the lines
+	Still       bool
+}
+
+type serviceLine struct{ Time, Source, Text string }
+
+func (v *visit) serviceLog() any {
+	name := v.request.PathValue("project") + "/" + v.request.PathValue("name")
+	v.title = "Log of the environment " + name
+	e := readWith(v, v.console.api.Environment, name)
+	page := serviceLogPage{Environment: e.Name, Hosts: e.Hosts}
+	q := model.LogQuery{Requests: v.query("log") == "requests", Grep: v.query("grep"), Process: v.query("process")}
+	if text := v.query("until"); text != "" && q.Until.UnmarshalText([]byte(text)) != nil {
+		v.note(model.ErrInvalid.Because("until: %.40q is not a time like 2026-03-01T14:00:00Z", text))
+		page.Environment = ""
+	}
+	if page.Environment == "" {
+		return page
+	}
+	// A search may read every log to its beginning, which must not be repeated each second.
+	v.still = q != model.LogQuery{Requests: q.Requests}
+	page.Still = v.still
+	ctx, cancel := context.WithTimeout(v.request.Context(), searchTimeout)
+	defer cancel()
+	var lines []model.LogLine
+	readers, err := v.console.api.LogReaders(ctx, client.LogSearch{Environment: name, Host: v.query("host"), Query: q, Lines: serviceLogLines + 1})
+	if err == nil {
+		err = client.MergeLogs(ctx, readers, func(h model.HostLog) { page.Troubles = append(page.Troubles, h) }, func(l model.LogLine) error {
+			if lines = append(lines, l); len(lines) > serviceLogLines {
+				page.Older, lines = lines[0].Time, lines[1:]
+			}
+			return nil
+		})
+	}
+	v.note(err)
+	key := fnv.New64a()
+	for _, l := range lines {
+		line := showServiceLine(l)
+		page.Lines = append(page.Lines, line)
+		fmt.Fprint(key, line)
+	}
+	page.Key = fmt.Sprint(key.Sum64())
+	return page
+}
+
+func showServiceLine(l model.LogLine) serviceLine {
+	text := l.Text
+	if r := l.Request; r != nil {
+		text = fmt.Sprintf("%d %s %s%s %s %.1f ms %s %s", r.Status, r.Method, r.Host, r.Path, size(r.Bytes), r.Millis, r.Client, r.ID)
+	}
+	return serviceLine{Time: l.Time, Source: joblog.Plain(l.Host + " " + l.Version + " " + l.Process), Text: clip(joblog.Plain(text), serviceLineSize)}
+}
+
+// redirectOutput keeps the links of earlier releases working, in which an environment's page had one host's output.
+func redirectOutput(page http.HandlerFunc) http.HandlerFunc {
+	return func(w http.ResponseWriter, r *http.Request) {
+		if host := r.URL.Query().Get("output"); host != "" {
+			http.Redirect(w, r, pagePath("environments", r.PathValue("project"), r.PathValue("name"), "log")+"?host="+url.QueryEscape(host), http.StatusSeeOther)
+			return
+		}
+		page(w, r)
+	}
+}

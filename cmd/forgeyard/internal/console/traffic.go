@@ -1,0 +1,73 @@
+// The chart of an environment's last hour: a bar for each minute, and a mark for each rollout.
+
+package console
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/forgeyard/forgeyard/roles/service/model"
+)
+
+// chartHeight is the height of the tallest bar in pixels. Horizontal positions are percentages, so the chart fits any width.
+const chartHeight = 80
+
+type trafficChart struct {
+	model.Traffic
+	Peak  int // the requests of the busiest minute
+	Bars  []trafficBar
+	Marks []rolloutMark
+}
+
+type trafficBar struct {
+	X                float64
+	Requests, Errors int // heights
+	Title            string
+}
+
+type rolloutMark struct {
+	X                    float64
+	Rollout, Tone, Title string
+}
+
+// newTrafficChart returns nil for nil.
+func newTrafficChart(t *model.Traffic, rollouts []model.Rollout) *trafficChart {
+	if t == nil {
+		return nil
+	}
+	c := &trafficChart{Traffic: *t}
+	position := func(at time.Time) float64 { return 100 * (1 - t.Until.Sub(at).Hours()) }
+	for _, m := range t.Minutes {
+		c.Peak = max(c.Peak, int(m.Requests))
+	}
+	height := func(n int64) int {
+		if n == 0 {
+			return 0
+		}
+		return max(2, int(n)*chartHeight/c.Peak) // a single error stays visible
+	}
+	for _, m := range t.Minutes {
+		title := fmt.Sprintf("%s UTC: %s, %s", m.Start.UTC().Format("15:04"), count(int(m.Requests), "request"), count(int(m.Errors), "error"))
+		c.Bars = append(c.Bars, trafficBar{X: position(m.Start), Requests: height(m.Requests), Errors: height(m.Errors), Title: title})
+	}
+	for _, r := range rollouts {
+		begun := r.State == model.Live || r.State == model.Reverted || r.State == model.Failed
+		if !begun || r.FinishedAt == nil || position(*r.FinishedAt) < 0 {
+			continue
+		}
+		state := string(r.State)
+		if r.Undone {
+			state = "rolled back"
+		}
+		title := fmt.Sprintf("%s UTC: %s, %s", r.FinishedAt.UTC().Format("15:04"), strings.TrimSpace(string(r.Action)+" "+r.Version), state)
+		mark := rolloutMark{X: min(100, position(*r.FinishedAt)), Rollout: r.ID, Tone: tone(state), Title: title}
+		if state == string(model.Live) { // drawn first, so that a rollback does not cover the failure that it follows
+			c.Marks = slices.Insert(c.Marks, 0, mark)
+		} else {
+			c.Marks = append(c.Marks, mark)
+		}
+	}
+	return c
+}
