@@ -57,7 +57,7 @@ func TestFailedStagingIsRedAtGitea(t *testing.T) {
 	require.Equal(t, 1, code, out)
 	require.Regexp(t, `(?s)shop/staging +reverted.*FY-SRC-030`, out)
 	m.shows(bad, "forgeyard/env/shop/staging", "failure")
-	hears("did not go live in `shop/staging`")
+	hears("did not go live in the environment `shop/staging`")
 	require.Contains(t, m.run("build", "logs", shop+"#1"), "packed")
 
 	good := repo.Commit(trunk, bad, pushes.Files{"service.yaml": worker})

@@ -193,7 +193,7 @@ func TestProductionWaitsForStaging(t *testing.T) {
 		text, n := s.hears(release.RolloutReverted)
 		require.Contains(t, text, "https://ci.test/console/environments/shop/staging?rollout=")
 		require.True(t, n.Commit != "" && n.Author != "" && n.Repository == shop && strings.Contains(n.Cause, "before"), "%+v", n)
-		require.Contains(t, s.why("main").Message, "is not live in shop/staging")
+		require.Contains(t, s.why("main").Message, "is not live in the environment shop/staging")
 		require.Len(t, s.why("main").Build.Rollouts, 2)
 		s.hearsNothingMore()
 
@@ -234,7 +234,7 @@ func TestProductionWaitsForStaging(t *testing.T) {
 		older := s.ship(healthy)
 		s.promotionOf(older, release.Pending, "shop/staging, which has been deleted")
 		s.setEnvironment("staging", "shop/tags")
-		s.promotionOf(older, release.Pending, "It follows shop/tags, so a tag must be promoted there too")
+		s.promotionOf(older, release.Pending, "It follows the channel shop/tags, so a tag must be promoted there too")
 		newer := s.ship(healthy)
 		s.promotionOf(older, release.Cancelled, "")
 		s.hearsNothingMore()
@@ -242,7 +242,7 @@ func TestProductionWaitsForStaging(t *testing.T) {
 		s.promotionOf(newer, release.Pending, "approval (0 of 1)")
 		s.hears(release.ApprovalWanted)
 
-		for after, want := range map[string]string{"shop/production": "follows shop/production", "blog/staging": "of the project shop", "stagin": "no environment shop/stagin"} {
+		for after, want := range map[string]string{"shop/production": "follows the channel shop/production", "blog/staging": "of the project shop", "stagin": "no environment shop/stagin"} {
 			_, err := s.via.Ask(t.Context(), http.MethodPost, "/v1/channels/shop/production", nil, release.ChannelRequest{After: &after}, nil)
 			require.ErrorContains(t, err, want)
 		}

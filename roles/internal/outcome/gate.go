@@ -53,7 +53,7 @@ func (g *Gate) Decide() Verdict {
 		return Verdict{State: Open}
 	}
 	say := func(state State, format string, args ...any) Verdict {
-		return Verdict{State: state, Why: g.After + fmt.Sprintf(format, args...)}
+		return Verdict{State: state, Why: "the environment " + g.After + fmt.Sprintf(format, args...)}
 	}
 	if g.Facts == nil {
 		return say(Waiting, ", which has been deleted; make it again, or cancel this promotion and change the channel's --after")
@@ -93,9 +93,9 @@ func (g *Gate) Decide() Verdict {
 	case f.Follows == "":
 		return say(Waiting, ", which has not got %s; to deploy it: %s", version, deploy)
 	case g.Promoted:
-		return say(Waiting, ", which has not got %s from %s yet; see: forgeyard env status %s", version, f.Follows, g.After)
+		return say(Waiting, ", which has not got %s from the channel %s yet; see: forgeyard env status %s", version, f.Follows, g.After)
 	}
 	project, channel, _ := strings.Cut(f.Follows, "/")
-	return say(Waiting, ", which has not got %s. It follows %s, so a tag must be promoted there too: forgeyard release promote %s %[1]s --to %[4]s",
+	return say(Waiting, ", which has not got %s. It follows the channel %s, so a tag must be promoted there too: forgeyard release promote %s %[1]s --to %[4]s",
 		version, f.Follows, project, channel)
 }

@@ -106,7 +106,7 @@ func TestGate(t *testing.T) {
 			[]change{rollout(func(r *Rollout) { r.State, r.Overruled = service.Superseded, true })}, Shut, service.FateSkipped, "skipped 2",
 		},
 		"its channel has moved on": {[]change{noRollout, func(_ *Gate, f *Facts) { f.ChannelVersion = "3" }}, Shut, service.FateSkipped, "skipped 2"},
-		"about to arrive":          {[]change{noRollout}, Waiting, service.FateNone, "from shop/beta yet"},
+		"about to arrive":          {[]change{noRollout}, Waiting, service.FateNone, "from the channel shop/beta yet"},
 		"a tag": {
 			[]change{noRollout, func(g *Gate, _ *Facts) { g.Promoted = false }}, Waiting, service.FateNone, "release promote shop 2 --to beta",
 		},
@@ -177,7 +177,7 @@ func TestGateWithoutAnEnvironment(t *testing.T) {
 	require.Equal(t, Verdict{State: Open}, (*Gate)(nil).Decide())
 	v := (&Gate{After: "shop/staging", Version: "2"}).Decide()
 	require.Equal(t, Waiting, v.State)
-	require.Contains(t, v.Why, "shop/staging, which has been deleted")
+	require.Contains(t, v.Why, "the environment shop/staging, which has been deleted")
 }
 
 func TestSilentHostIsOverdueAfterTenMinutes(t *testing.T) {

@@ -148,7 +148,8 @@ func (a API) explainBuild(ctx context.Context, id string) (model.Explanation, er
 	switch {
 	case b.State == model.Succeeded && undone >= 0:
 		r := b.Rollouts[undone]
-		return e.say(model.Cause(b.State), fmt.Sprintf("the build has succeeded, but is not live in %s: %s", r.Environment, r.Reason), "see: forgeyard env status "+r.Environment), nil
+		return e.say(model.Cause(b.State), fmt.Sprintf("the build has succeeded, but is not live in the environment %s: %s", r.Environment, r.Reason),
+			"see: forgeyard env status "+r.Environment), nil
 	case b.State.Final():
 		return e.say(model.Cause(b.State), cmp.Or(b.Reason, "the build has succeeded"), hintAfter(b, name)), nil
 	case isStalled:

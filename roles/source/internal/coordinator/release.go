@@ -42,7 +42,7 @@ func (c *Coordinator) release(ctx, calls context.Context, g cluster.RoleGuard, b
 
 // awaitChannel returns no error, so there is no backoff, and the build goes on as soon as the channel is free.
 func (c *Coordinator) awaitChannel(ctx context.Context, g cluster.RoleGuard, b build, spec model.ReleaseSpec) error {
-	reason := fmt.Sprintf("another promotion of %s/%s is in flight", spec.Project, spec.Promote)
+	reason := fmt.Sprintf("another promotion of the channel %s/%s is in flight", spec.Project, spec.Promote)
 	if b.Reason == reason {
 		return nil
 	}

@@ -143,7 +143,7 @@ func buildResult(b model.Build) shell.Result {
 		p.Line("%s  %s  %s at %s", buildStateCell(p, b.State), buildName(b), b.Ref.Short(), model.ShortCommit(b.Commit))
 		for _, r := range b.Rollouts {
 			if r.Fate.Bad() {
-				p.Line("%s  in %s", p.Bad("not live"), r.Environment)
+				p.Line("%s  in the environment %s", p.Bad("not live"), r.Environment)
 			}
 		}
 		event := strings.TrimSpace(string(b.Event) + " " + b.Schedule)
@@ -158,7 +158,7 @@ func buildResult(b model.Build) shell.Result {
 		for _, r := range b.Releases {
 			text := strings.TrimSpace(r.Project + " " + r.Version)
 			if r.Promotion != "" {
-				text += fmt.Sprintf(" to %s/%s, promotion %s", r.Project, r.Channel, r.Promotion)
+				text += fmt.Sprintf(" to the channel %s/%s, promotion %s", r.Project, r.Channel, r.Promotion)
 			}
 			facts = append(facts, [2]string{"release", strings.TrimSuffix(text+"; "+r.Note, "; ")})
 		}

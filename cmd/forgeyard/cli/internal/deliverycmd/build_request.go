@@ -33,7 +33,7 @@ func (a *app) printBuild(c *cobra.Command, b model.Build, wait bool) (err error)
 	}
 	awaited := func(b model.Build) string {
 		if r, open := rolloutToCome(b); live && open && b.State == model.Succeeded {
-			return fmt.Sprintf("on its way to %s  %s", r.Environment, r.Reason)
+			return fmt.Sprintf("on its way to the environment %s  %s", r.Environment, r.Reason)
 		}
 		return unfinished(b)
 	}

@@ -72,5 +72,5 @@ func requireLive(b model.Build) error {
 		return nil
 	}
 	r := b.Rollouts[i]
-	return errNotLive.Because("%s is not live in %s", r.Version, r.Environment).Hinted("see: forgeyard env status %s", r.Environment)
+	return errNotLive.Because("%s is not live in the environment %s", r.Version, r.Environment).Hinted("see: forgeyard env status %s", r.Environment)
 }

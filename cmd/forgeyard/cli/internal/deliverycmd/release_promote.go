@@ -53,7 +53,7 @@ func (a *app) sendPromotion(c *cobra.Command, f promotionFlags, send shell.Metho
 		err = a.Print(promotionResult(p))
 	}
 	if err == nil && p.State != model.Published {
-		err = errNotPromoted.Because("promotion %s is %s; %s/%s keeps %s", p.ID, p.State, p.Project, p.Channel, cmp.Or(p.Previous, "no release"))
+		err = errNotPromoted.Because("promotion %s is %s; the channel %s/%s keeps %s", p.ID, p.State, p.Project, p.Channel, cmp.Or(p.Previous, "no release"))
 	}
 	return err
 }

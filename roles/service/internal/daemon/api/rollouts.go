@@ -152,9 +152,9 @@ func (a API) rollbackTarget(ctx context.Context, p place, version string) (recor
 	if err := p.refuseHold(); err != nil && version == "" {
 		return record.Rollout{}, err
 	}
-	sql, missing := priorSQL, fmt.Sprintf("%s has no earlier revision to go back to", p.Name)
+	sql, missing := priorSQL, fmt.Sprintf("the environment %s has no earlier revision to go back to", p.Name)
 	if version != "" {
-		sql, missing = versionSQL, fmt.Sprintf("%.140s has never been live in %s", version, p.Name)
+		sql, missing = versionSQL, fmt.Sprintf("%.140s has never been live in the environment %s", version, p.Name)
 	}
 	var to []record.Rollout
 	switch err := a.Store.Batch(ctx, func(b *pgx.Batch) { query.Structs(b, &to, sql, p.Name, store.Text(version, 256)) }); {
@@ -165,7 +165,8 @@ func (a API) rollbackTarget(ctx context.Context, p place, version string) (recor
 	case len(to) == 0 || p.Live == nil:
 		return record.Rollout{}, model.ErrState.Because("%s", missing).Hinted("see: forgeyard env history %s", p.Name)
 	case to[0].Revision.ID == p.Live.Revision.ID && len(p.Open()) == 0:
-		return record.Rollout{}, model.ErrState.Because("%s is live in %s already", version, p.Name).Hinted("see: forgeyard env history %s", p.Name)
+		return record.Rollout{}, model.ErrState.Because("%s is live in the environment %s already", version, p.Name).
+			Hinted("see: forgeyard env history %s", p.Name)
 	}
 	return to[0], nil
 }

@@ -75,7 +75,7 @@ func (e *Environment) Course(now time.Time) (due bool, behind string) {
 	if due, behind = e.obstacle(now); arrives {
 		return due && e.Channel != e.Followed, ""
 	} else if behind != "" {
-		behind = fmt.Sprintf("%s has %s, but %s", e.Settings.Follow, e.Published, behind)
+		behind = fmt.Sprintf("the channel %s has %s, but %s", e.Settings.Follow, e.Published, behind)
 	}
 	return due, behind
 }
