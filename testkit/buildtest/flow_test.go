@@ -108,7 +108,9 @@ func TestNoOlderCommitIsPromotedOverANewer(t *testing.T) {
 		w.via.Call(http.MethodPost, "/v1/channels/shop/staging/promote", release.PromoteRequest{Version: "1.9.0"}, &byHand)
 		waits := w.push(trunk, nil)
 		w.shows(waits, "forgeyard/push", model.StatusSuccess)
-		w.Await("it waits for the channel", func() bool { return w.why("main").Message == "another promotion of the channel shop/staging is in flight" })
+		w.Await("it waits for the channel", func() bool {
+			return w.why("main").Message == "another promotion of the channel shop/staging is in flight"
+		})
 		w.via.Call(http.MethodPost, "/v1/promotions/"+byHand.ID+"/cancel", nil, nil)
 		require.NotEmpty(t, w.reaches(waits, model.Succeeded).Releases[0].Promotion)
 	})

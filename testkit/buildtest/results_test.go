@@ -242,7 +242,9 @@ func TestProductionWaitsForStaging(t *testing.T) {
 		s.promotionOf(newer, release.Pending, "approval (0 of 1)")
 		s.hears(release.ApprovalWanted)
 
-		for after, want := range map[string]string{"shop/production": "follows the channel shop/production", "blog/staging": "of the project shop", "stagin": "no environment shop/stagin"} {
+		for after, want := range map[string]string{
+			"shop/production": "follows the channel shop/production", "blog/staging": "of the project shop", "stagin": "no environment shop/stagin",
+		} {
 			_, err := s.via.Ask(t.Context(), http.MethodPost, "/v1/channels/shop/production", nil, release.ChannelRequest{After: &after}, nil)
 			require.ErrorContains(t, err, want)
 		}

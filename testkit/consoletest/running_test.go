@@ -24,7 +24,8 @@ func TestRunningService(t *testing.T) {
 	require.NoError(t, err)
 	crash, page := filepath.Join(m.Dir(), "crash"), m.home+"environments/shop/staging"
 	release := func(version, run, more string) {
-		m.cli(m.api, "release", "create", "shop", version, "--file", m.file("service.yaml", fmt.Appendf(nil, "run: %q\nhealth: {steady: 200ms}\ndrain: 1s\n%s", run, more)))
+		service := fmt.Appendf(nil, "run: %q\nhealth: {steady: 200ms}\ndrain: 1s\n%s", run, more)
+		m.cli(m.api, "release", "create", "shop", version, "--file", m.file("service.yaml", service))
 	}
 	setSecret := func(value string) {
 		b.follow("#secrets p a")

@@ -39,7 +39,8 @@ func functions() template.FuncMap {
 // tone is the class that colours a state's word. The word always says the same as the colour.
 func tone(state string) string {
 	for class, states := range map[string][]string{
-		"good": {"healthy", "yes", "ok", "succeeded", "published", "live", "accepted", "done", "committed", "active", "normal", "ready", "added", "present", "used"},
+		"good": {"healthy", "yes", "ok", "succeeded", "published", "live", "accepted", "done", "committed", "active", "normal", "ready",
+			"added", "present", "used"},
 		"bad": {"no quorum", "lost", "unreachable", "no", "failure", "failing", "broken", "failed", "refused", "rollback_unverified", "revoked", "invalid",
 			"timeout", "error", "unhealthy", "quarantined", "removed", "unconfirmed", "reverted", "rolled back", "behind", "lagging", "missed"},
 		"busy": {"running", "leased", "promoting", "publishing", "deploying", "rolling", "approved", "releasing", "next", "changed"},

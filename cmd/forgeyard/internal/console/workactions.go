@@ -316,7 +316,8 @@ func abortRollout(v *visit, q *question, confirmed bool) *access.Problem {
 		call = v.console.api.AbortRollout
 	}
 	r, err := call(v.request.Context(), q.Fields.Get("rollout"))
-	q.Back, q.Title = pagePath("environments", q.Fields.Get("environment")), fmt.Sprintf("Abort the rollout of %s in the environment %s?", cmp.Or(r.Version, string(r.Action)), r.Environment)
+	q.Back = pagePath("environments", q.Fields.Get("environment"))
+	q.Title = fmt.Sprintf("Abort the rollout of %s in the environment %s?", cmp.Or(r.Version, string(r.Action)), r.Environment)
 	q.Lines = []string{"Every host that has switched goes back to what it served before."}
 	return problemOf(err)
 }

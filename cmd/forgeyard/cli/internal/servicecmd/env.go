@@ -217,7 +217,8 @@ func drawHostStatuses(p *shell.Painter, hosts []model.HostStatus, steps bool) {
 			state = p.Warn("behind")
 		}
 		restarts := cmp.Or(h.RestartsByProcess(), strconv.Itoa(h.Restarts))
-		row := append([]shell.Cell{shell.Plain(h.Name), state}, shell.Cells(h.Version, restarts, cmp.Or(h.Rejected, h.Problem, h.Failure, h.Warning, h.Processes))...)
+		detail := cmp.Or(h.Rejected, h.Problem, h.Failure, h.Warning, h.Processes)
+		row := append([]shell.Cell{shell.Plain(h.Name), state}, shell.Cells(h.Version, restarts, detail)...)
 		if steps {
 			row[3] = shell.Plain(string(h.Step))
 		}

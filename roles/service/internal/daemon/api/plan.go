@@ -83,7 +83,8 @@ func (a API) plan(_ http.ResponseWriter, r *http.Request) (int, model.Plan, erro
 				WHERE (project, version, state) = (split_part($1, '/', 1), $2, 'Published') AND channel = split_part($1, '/', 2))`, p.Settings.Follow, plan.Version)
 		})
 		if !published {
-			plan.Notes = append(plan.Notes, fmt.Sprintf("the channel %s has never published %s, so this passes by its gate and approvals", p.Settings.Follow, plan.Version))
+			plan.Notes = append(plan.Notes,
+				fmt.Sprintf("the channel %s has never published %s, so this passes by its gate and approvals", p.Settings.Follow, plan.Version))
 		}
 	}
 	if !p.Serves() {

@@ -159,7 +159,8 @@ func judgeCertificate(d record.Domain, now time.Time) verdict {
 		return verdict{kind: certificateReplaced}
 	}
 	c := d.Certificate
-	cause := fmt.Sprintf("it is valid until %s; store a new one with: forgeyard domain set %s --cert FILE --key FILE", c.NotAfter.UTC().Format("2006-01-02 15:04 UTC"), c.Name)
+	cause := fmt.Sprintf("it is valid until %s; store a new one with: forgeyard domain set %s --cert FILE --key FILE",
+		c.NotAfter.UTC().Format("2006-01-02 15:04 UTC"), c.Name)
 	return verdict{kind: certificateExpiring, failing: true, cause: cause}
 }
 
@@ -194,7 +195,8 @@ const (
 	erringSQL = record.RequestCountsSQL + `AND environment IN (SELECT environment FROM forge.request_counts WHERE errors > 0) ORDER BY minute`
 	alarmSQL  = `
 SELECT forge.report_condition($1, 0, $2, forge.commit_facts(forge.release_build($3, $4)) || jsonb_build_object(
-         'kind', $5::text, 'project', $3::text, 'subject', $6::text, 'version', nullif($4, ''), 'cause', nullif($7, ''), 'link', '/console/environments/' || $8))`
+         'kind', $5::text, 'project', $3::text, 'subject', $6::text, 'version', nullif($4, ''), 'cause', nullif($7, ''),
+         'link', '/console/environments/' || $8))`
 )
 
 // raiseAlarms stores the notifications that are due, if it is time to look for them.

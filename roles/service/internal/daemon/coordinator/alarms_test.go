@@ -25,19 +25,19 @@ func TestJudgeService(t *testing.T) {
 		counts counts
 		want   newsKind
 	}{
-		"no requests":                      {healthy, nil, serviceMended},
-		"healthy between crashes":          {wire.Report{Healthy: true, Restarts: 3}, nil, serviceFailing},
-		"fewer crashes are no recovery":    {wire.Report{Healthy: true, Restarts: 2}, nil, undecided},
-		"three workers have crashed once":  {wire.Report{Healthy: true, Restarts: 3, ProcessRestarts: map[string]int{"w.1": 1, "w.2": 1, "w.3": 1}}, nil, undecided},
-		"one worker keeps crashing":        {wire.Report{Healthy: true, Restarts: 4, ProcessRestarts: map[string]int{"w.1": 1, "w.2": 3}}, nil, serviceFailing},
-		"it fails its probes":              {wire.Report{Problem: "no answer"}, nil, serviceFailing},
-		"the watch judges for itself":      {wire.Report{Watching: true, Restarts: 5}, nil, undecided},
-		"a busy hour hides no outage":      {healthy, counts{minute(2, 9000, 0), minute(1, 100, 90), minute(0, 50, 50)}, serviceFailing},
-		"few requests add up":              {healthy, counts{minute(20, 10, 10), minute(9, 5, 5), minute(3, 5, 1)}, serviceFailing},
-		"too few requests":                 {healthy, counts{minute(0, 19, 19)}, undecided},
-		"just below half is no recovery":   {healthy, counts{minute(0, 100, 49)}, undecided},
-		"the errors have ended":            {healthy, counts{minute(2, 900, 900), minute(1, 100, 1)}, serviceMended},
-		"errors of the earlier deployment": {healthy, counts{minute(40, 900, 900)}, serviceMended},
+		"no requests":                  {healthy, nil, serviceMended},
+		"healthy between crashes":      {wire.Report{Healthy: true, Restarts: 3}, nil, serviceFailing},
+		"fewer crashes":                {wire.Report{Healthy: true, Restarts: 2}, nil, undecided},
+		"each has crashed once":        {wire.Report{Healthy: true, Restarts: 3, ProcessRestarts: map[string]int{"w.1": 1, "w.2": 1, "w.3": 1}}, nil, undecided},
+		"one worker keeps crashing":    {wire.Report{Healthy: true, Restarts: 4, ProcessRestarts: map[string]int{"w.1": 1, "w.2": 3}}, nil, serviceFailing},
+		"it fails its probes":          {wire.Report{Problem: "no answer"}, nil, serviceFailing},
+		"the watch judges for itself":  {wire.Report{Watching: true, Restarts: 5}, nil, undecided},
+		"a busy hour hides no outage":  {healthy, counts{minute(2, 9000, 0), minute(1, 100, 90), minute(0, 50, 50)}, serviceFailing},
+		"few requests add up":          {healthy, counts{minute(20, 10, 10), minute(9, 5, 5), minute(3, 5, 1)}, serviceFailing},
+		"too few requests":             {healthy, counts{minute(0, 19, 19)}, undecided},
+		"just below half":              {healthy, counts{minute(0, 100, 49)}, undecided},
+		"the errors have ended":        {healthy, counts{minute(2, 900, 900), minute(1, 100, 1)}, serviceMended},
+		"errors of an earlier version": {healthy, counts{minute(40, 900, 900)}, serviceMended},
 	} {
 		e := &record.Environment{Live: &record.Rollout{FinishedAt: new(now.Add(-30 * time.Minute))}, Reports: map[string]wire.Report{"web1": c.report}}
 		require.Equal(t, c.want, judgeService(e, []string{"web1"}, c.counts, now).kind, name)
