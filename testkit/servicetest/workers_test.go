@@ -25,7 +25,9 @@ func TestWorkersAndTasksOfTheGuide(t *testing.T) {
 	for _, line := range lines {
 		shown += m.sh(line)
 	}
-	for _, want := range []string{"mailer 2/2", "1.0.0 mailer.2 waiting for mail", "succeeded  office/dev  report", "report of version 1.0.0, written on host-"} {
+	for _, want := range []string{
+		"mailer 2/2", "1.0.0 mailer.2 waiting for mail", "succeeded  office/dev  report", "report of version 1.0.0, written on host-",
+	} {
 		require.Contains(t, shown, want)
 	}
 	require.Contains(t, m.run("env", "status", "office/dev"), "mailer 4/4")

@@ -23,8 +23,10 @@ func newTestPlanner() *planner {
 	live := &record.Rollout{ID: "old", Instance: "old", Action: model.Deploy, State: model.Live, Number: 4, Selector: []string{"web"}}
 	live.Revision = model.Revision{ID: "revision-1", Version: "v1"}
 	p := &planner{
-		Environment: &record.Environment{Name: "shop/production", Live: live, LiveID: live.ID, Reports: map[string]wire.Report{}, Orders: map[string]record.Order{}},
-		snapshot:    record.Snapshot{Now: noon}, hosts: map[string]model.Host{},
+		Environment: &record.Environment{
+			Name: "shop/production", Live: live, LiveID: live.ID, Reports: map[string]wire.Report{}, Orders: map[string]record.Order{},
+		},
+		snapshot: record.Snapshot{Now: noon}, hosts: map[string]model.Host{},
 		generation: testGeneration, epoch: testEpoch, epochSince: noon.Add(-time.Hour), leases: true,
 	}
 	stamp := wire.Stamp{Generation: testGeneration, Epoch: testEpoch, Seq: 1}
@@ -50,7 +52,8 @@ func (p *planner) startIn(phase model.Phase) *record.Rollout {
 	r := p.request("new", model.Deploy)
 	r.State, p.Running, p.Waiting = model.Running, r, nil
 	r.Progress = record.Progress{
-		Phase: phase, Phases: []model.PhaseStart{{Phase: phase, At: noon}}, Since: noon, Generation: testGeneration, Epoch: testEpoch, Hosts: []string{"web1", "web2", "web3"},
+		Phase: phase, Phases: []model.PhaseStart{{Phase: phase, At: noon}}, Since: noon, Generation: testGeneration, Epoch: testEpoch,
+		Hosts: []string{"web1", "web2", "web3"},
 	}
 	return r
 }
@@ -177,12 +180,13 @@ func TestEndOfARevert(t *testing.T) {
 }
 
 func TestAdmissionOfARequest(t *testing.T) {
+	busy := func(p *planner, _ *record.Rollout) { waiting := p.Waiting; p.startIn(model.Stage); p.Waiting = waiting }
 	for name, c := range map[string]struct {
 		change func(*planner, *record.Rollout)
 		want   model.State
 	}{
 		"nothing is in the way":       {func(*planner, *record.Rollout) {}, model.Running},
-		"another rollout runs":        {func(p *planner, _ *record.Rollout) { waiting := p.Waiting; p.startIn(model.Stage); p.Waiting = waiting }, model.Waiting},
+		"another rollout runs":        {busy, model.Waiting},
 		"maintenance":                 {func(p *planner, _ *record.Rollout) { p.gated = true }, model.Waiting},
 		"a newer request":             {func(p *planner, _ *record.Rollout) { p.request("newer", model.Deploy) }, model.Superseded},
 		"aborted while it waited":     {func(_ *planner, r *record.Rollout) { r.AbortedBy = "operator" }, model.Aborted},
