@@ -1,4 +1,4 @@
-// Gate: how many strangers may be at the door. Incoming connections count from their first packet to their hello.
+// Gate: how many unauthenticated connections may wait. Incoming connections count from their first packet to their hello.
 
 package transport
 

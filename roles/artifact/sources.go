@@ -51,7 +51,7 @@ func (s Sources) Unpack(ctx context.Context, d Digest, dest string) (Contents, e
 	}
 	defer r.Close()
 	contents, err := UnpackZstd(ctx, r, dest, s.Limits)
-	if errors.Is(err, ErrArchive) { // it passed at the door: is it still what was stored?
+	if errors.Is(err, ErrArchive) { // it passed the check at its upload: is it still what was stored?
 		if _, damaged := io.Copy(io.Discard, r); errors.Is(damaged, ErrCorrupt) {
 			return Contents{}, damaged
 		}

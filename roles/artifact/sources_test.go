@@ -1,4 +1,4 @@
-// Trees from outside: judged at the door, whole on the way out.
+// Trees from outside: checked at the upload, whole on the way out.
 
 package artifact
 

@@ -116,17 +116,17 @@ func Open(ctx context.Context, cfg Config) (_ *System, err error) {
 		return nil, err
 	}
 	fleet := coordinator.Fleet{Call: s.call, View: cfg.Coordination.View, ExpectedSize: set.ExpectedFleetSize, Timeout: set.Timeout}
-	lane := rolling.New(rolling.Config{
+	strategy := rolling.New(rolling.Config{
 		DB: db, Blobs: cfg.Blobs, Fleet: fleet, Operator: func() rolling.Operator { return cfg.Operator() }, Provider: provider.Open(set.Provider),
 		DataDir: cfg.DataDir, StepTimeout: set.StepTimeout, Changed: changed, Stored: cfg.Stored, Ended: s.meter.ended, Logger: cfg.Logger, Now: cfg.Now,
 	})
 	s.coordinator = coordinator.New(coordinator.Config{
 		DB: db, Fleet: fleet, Scopes: cfg.Scopes, ABI: cfg.Loader.ABI(), Enabled: set.Enabled, StageTimeout: set.StageTimeout, TokenTTL: set.TokenTTL,
-		Roll: lane.Advance, Changed: changed, Stored: cfg.Stored, Took: s.meter.took, Ended: s.meter.ended, Logger: cfg.Logger,
+		Roll: strategy.Advance, Changed: changed, Stored: cfg.Stored, Took: s.meter.took, Ended: s.meter.ended, Logger: cfg.Logger,
 	})
 	s.api = api.New(api.Config{
 		DB: db, Blobs: cfg.Blobs, Node: s.node, Fleet: fleet, Loader: cfg.Loader, Enabled: set.Enabled,
-		CanRoll: lane.Check, Waiting: lane.Waiting, Changed: changed, Now: cfg.Now,
+		CanRoll: strategy.Check, Waiting: strategy.Waiting, Changed: changed, Now: cfg.Now,
 	})
 	s.modules = admission.Modules{Node: s.node, Meter: s.meter}
 	cfg.Bus.Subscribe(events.Deploys, s.coordinator.Wake)

@@ -1,4 +1,4 @@
-// The rolling lane as clients and the daemon see it: image bundles, and what a node reports of its image.
+// The rolling strategy as clients and the daemon see it: image bundles, and what a node reports of its image.
 
 package deploy
 
@@ -13,7 +13,7 @@ import (
 	"github.com/forgeyard/forgeyard/roles/deploy/model"
 )
 
-// The documents of the rolling lane.
+// The documents of the rolling strategy.
 type (
 	ImageDocument = model.ImageDocument // POST /v1/deploy/images
 	RollingStep   = model.RollingStep
@@ -56,7 +56,7 @@ func runningImage() bundle.Digest {
 	return digest
 }
 
-// describeProcess adds what the rolling lane asks of a node. A daemon without a provider never hashes itself.
+// describeProcess adds what the rolling strategy asks of a node. A daemon without a provider never hashes itself.
 func (s *System) describeProcess(ctx context.Context, r *model.Report) {
 	if s.cfg.Settings.Provider == "" {
 		return

@@ -1,6 +1,6 @@
 //go:build e2e
 
-// The rolling lane with real processes and both providers. An image is this test binary with a trailer that chooses its behaviour.
+// The rolling strategy with real processes and both providers. An image is this test binary with a trailer that chooses its behaviour.
 
 package deploy_test
 

@@ -170,7 +170,7 @@ func TestLeftoversAreKilled(t *testing.T) {
 	}
 }
 
-// TestProcessMayEndByItself: SIGTERM comes first, and a task that heeds it ends in its own way.
+// TestProcessMayEndByItself: SIGTERM comes first, and a task that handles the signal ends in its own way.
 func TestProcessMayEndByItself(t *testing.T) {
 	t.Parallel()
 	tk := task(t, `trap 'echo bye; exit 5' TERM; echo $$ > pids; while :; do sleep 0.01; done`)

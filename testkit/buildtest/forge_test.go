@@ -99,7 +99,7 @@ func TestLateStatusIsRepaired(t *testing.T) {
 	})
 }
 
-func TestRateLimitIsHeeded(t *testing.T) {
+func TestRateLimitIsRespected(t *testing.T) {
 	inWorld(t, options{}, func(t *testing.T, w *world) {
 		w.agent("agent", nil)
 		w.forge.with(func() { w.forge.limitedUntil = time.Now().Add(25 * time.Second) })

@@ -65,7 +65,7 @@ func TestFailedStagingIsRedAtGitea(t *testing.T) {
 	promotion := m.reaches("main", good, model.Succeeded).Releases[1].Promotion
 	m.await("two messages", func() bool { return len(messages) == 2 })
 	both := <-messages + <-messages
-	require.Contains(t, both, "is mended")
+	require.Contains(t, both, "is fixed")
 	require.Contains(t, both, "waits for approval")
 	out = m.run("release", "show", promotion)
 	t.Log(out)

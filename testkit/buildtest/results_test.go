@@ -197,7 +197,7 @@ func TestProductionWaitsForStaging(t *testing.T) {
 		require.Len(t, s.why("main").Build.Rollouts, 2)
 		s.hearsNothingMore()
 
-		t.Log("the mend passes the gate only after its watch")
+		t.Log("the fix passes the gate only after its watch")
 		good := s.ship(healthy)
 		s.promotionOf(good, release.Pending, "must stay healthy through its watch")
 		require.True(t, s.why("main").Build.Rollouts[0].Expected)
@@ -324,7 +324,7 @@ func TestResultsOutliveTheOwnerAndTheReceiver(t *testing.T) {
 		s.shows(good, onProduction, model.StatusSuccess)
 		s.hears(release.EnvironmentMended)
 
-		t.Log("the default branch breaks twice, and is mended; another branch is no news")
+		t.Log("the default branch breaks twice, and is fixed; another branch is no news")
 		const failing = "env: {SHARED: all, OWN: file}\njobs: {a: {argv: [fail]}, tell: {needs: [a], when: failure, env: {OWN: job}, argv: [tell]}}"
 		s.reaches(s.push("refs/heads/topic", pushes.Files{buildFile: failing}), model.Failed)
 		s.reaches(s.push(trunk, pushes.Files{buildFile: failing}), model.Failed)

@@ -130,12 +130,12 @@ func (f *Fleet) startAgent(name string) error {
 }
 
 // CutAgent cuts an agent off from all daemons.
-func (f *Fleet) CutAgent(name string) { f.eachDoor(name, f.relay.Cut) }
+func (f *Fleet) CutAgent(name string) { f.eachRoute(name, f.relay.Cut) }
 
 // HealAgent restores all links of an agent.
-func (f *Fleet) HealAgent(name string) { f.eachDoor(name, f.relay.Heal) }
+func (f *Fleet) HealAgent(name string) { f.eachRoute(name, f.relay.Heal) }
 
-func (f *Fleet) eachDoor(agent string, do func(a, b string)) {
+func (f *Fleet) eachRoute(agent string, do func(a, b string)) {
 	for _, n := range f.Nodes() {
 		do(n.Name, agent)
 	}

@@ -101,10 +101,10 @@ func (h *Host) Dir() string { return filepath.Join(h.dir, "data") }
 func (h *Host) SecretsDir() string { return filepath.Join(h.Dir(), "secrets") }
 
 // Partition cuts the host off from all daemons. Its public ports stay reachable.
-func (h *Host) Partition() { h.fleet.eachDoor(h.Name, h.fleet.relay.Cut) }
+func (h *Host) Partition() { h.fleet.eachRoute(h.Name, h.fleet.relay.Cut) }
 
 // Heal restores the host's links.
-func (h *Host) Heal() { h.fleet.eachDoor(h.Name, h.fleet.relay.Heal) }
+func (h *Host) Heal() { h.fleet.eachRoute(h.Name, h.fleet.relay.Heal) }
 
 // IsCut reports whether the host reaches no daemon.
 func (h *Host) IsCut() bool {

@@ -35,7 +35,7 @@ type Node struct {
 	http        netip.AddrPort
 	space       *namespace // its network; nil: this process's
 	proxy       *Proxy     // to PostgreSQL
-	door        *Proxy     // to its API, from outside its network
+	apiProxy    *Proxy     // to its API, from outside its network
 	disk        *disk      // of its data directory; nil: this machine's
 
 	mu     sync.Mutex
@@ -104,7 +104,7 @@ func (n *Node) open(f *Fleet) (err error) {
 	if n.proxy, err = listenProxy("unix", filepath.Join(n.dir, socketName), "unix", f.socket(), net.Dial, f.opts.LoseReplies); err != nil {
 		return err
 	}
-	n.door, err = listenProxy("tcp", n.http.String(), "tcp", n.http.String(), space.dial, false)
+	n.apiProxy, err = listenProxy("tcp", n.http.String(), "tcp", n.http.String(), space.dial, false)
 	return err
 }
 
@@ -345,7 +345,7 @@ func (n *Node) Resume(context.Context) error {
 
 // close gives back what the daemon had; it must have ended.
 func (n *Node) close() (err error) {
-	for _, p := range []*Proxy{n.proxy, n.door} {
+	for _, p := range []*Proxy{n.proxy, n.apiProxy} {
 		if p != nil {
 			err = errors.Join(err, p.Close())
 		}

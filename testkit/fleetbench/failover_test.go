@@ -122,7 +122,7 @@ type kind struct {
 }
 
 // failovers makes the trials.
-func failovers(b *testing.B, f *fleet.Fleet, k kind, fault func(*fleet.Fleet, *fleet.Node) error, mend func(context.Context, *fleet.Fleet, *fleet.Node) error) {
+func failovers(b *testing.B, f *fleet.Fleet, k kind, fault func(*fleet.Fleet, *fleet.Node) error, repair func(context.Context, *fleet.Fleet, *fleet.Node) error) {
 	var last time.Time
 	for range b.N {
 		var all []steps
@@ -130,7 +130,7 @@ func failovers(b *testing.B, f *fleet.Fleet, k kind, fault func(*fleet.Fleet, *f
 			if k.rest > 0 {
 				<-time.After(max(settle, k.rest-time.Since(last)))
 			}
-			s := trial(b, f, i, k, fault, mend)
+			s := trial(b, f, i, k, fault, repair)
 			all, last = append(all, s), s.fault
 		}
 		report(b, all)
@@ -146,7 +146,7 @@ type steps struct {
 	moved                                                                      time.Duration // the last agent that linked to another daemon; 0 if none had to
 }
 
-func trial(b *testing.B, f *fleet.Fleet, i int, k kind, fault func(*fleet.Fleet, *fleet.Node) error, mend func(context.Context, *fleet.Fleet, *fleet.Node) error) steps {
+func trial(b *testing.B, f *fleet.Fleet, i int, k kind, fault func(*fleet.Fleet, *fleet.Node) error, repair func(context.Context, *fleet.Fleet, *fleet.Node) error) steps {
 	ctx, cancel := context.WithTimeout(context.Background(), trialBound)
 	defer cancel()
 	submit := func(jobs, parts int) {
@@ -188,7 +188,7 @@ func trial(b *testing.B, f *fleet.Fleet, i int, k kind, fault func(*fleet.Fleet,
 		require.Positive(b, active, "%s is not active in the trace", role)
 		s.active = max(s.active, active)
 	}
-	require.NoError(b, mend(ctx, f, owner))
+	require.NoError(b, repair(ctx, f, owner))
 	_, err = owner.WaitStatus(ctx, "three healthy voters", func(s health.ClusterStatus) bool { return s.Quorum.VotersHealthy == 3 })
 	require.NoError(b, err)
 	require.NoError(b, f.WaitTerminal(ctx))

@@ -263,7 +263,7 @@ func TestCoordinatorLostAtEachStepOfAnOrder(t *testing.T) {
 	require.Regexp(t, `(?s)rateLimited:\s+too\s+many\s+certificates.*unreachable.test: .*connection: `, m.run("domain", "list"))
 	require.Greater(t, time.Until(m.domain(limited).NextOrder), time.Hour)
 	require.True(t, m.holds(`SELECT count(*) = 2 FROM forge.notifications WHERE message->>'kind' = 'certificate.failed'`))
-	for round, fault := range []func(*fleet.Node) (mend func() error){
+	for round, fault := range []func(*fleet.Node) (repair func() error){
 		func(n *fleet.Node) func() error {
 			require.NoError(t, n.Kill())
 			return func() error { return n.Resume(ctx) }
@@ -289,9 +289,9 @@ func TestCoordinatorLostAtEachStepOfAnOrder(t *testing.T) {
 		m.await("every step is held", func() (all bool) { m.with(func() { all = len(m.held) == 0 }); return all })
 		owner, epoch, err := m.RoleOwner(ctx, role, 0)
 		require.NoError(t, err)
-		mend := fault(owner)
+		repair := fault(owner)
 		_, _, err = m.RoleOwner(ctx, role, epoch)
-		require.NoError(t, errors.Join(err, mend()))
+		require.NoError(t, errors.Join(err, repair()))
 		close(release) // the old coordinator goes on beside its successor
 		require.NoError(t, m.WaitHealthy(ctx))
 		m.awaitReady(domains[2:]...)

@@ -214,7 +214,7 @@ func TestTaskThroughFaults(t *testing.T) {
 			w.Heal()
 		}
 		w.requireEachDueTimeOnce()
-		require.Equal(t, 2, w.count(`SELECT count(*) FROM forge.notifications WHERE message->>'kind' LIKE 'task.%'`), "one says that it failed, and one that it is mended")
+		require.Equal(t, 2, w.count(`SELECT count(*) FROM forge.notifications WHERE message->>'kind' LIKE 'task.%'`), "one says that it failed, and one that it is fixed")
 		var list model.CommandList
 		var last model.Command
 		w.via.Call(http.MethodGet, envPath+"/commands?task=bill", nil, &list)

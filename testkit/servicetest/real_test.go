@@ -107,7 +107,7 @@ func TestRealProcessesLoseNoRequest(t *testing.T) {
 	for _, c := range []struct {
 		name  string
 		phase model.Phase
-		fault func(owner *fleet.Node) (mend func() error)
+		fault func(owner *fleet.Node) (repair func() error)
 	}{
 		{"coordinator killed", model.Canary, func(n *fleet.Node) func() error {
 			require.NoError(t, n.Kill())
@@ -138,9 +138,9 @@ func TestRealProcessesLoseNoRequest(t *testing.T) {
 		r := m.rollout("deploy", live, "--idempotency-key", live)
 		m.awaitPhase(r, c.phase)
 		struck := time.Now()
-		mend := c.fault(owner)
+		repair := c.fault(owner)
 		m.await("the rollout ends", func() bool { return m.holds(`SELECT finished_at IS NOT NULL FROM forge.rollouts WHERE id = $1`, r.ID) })
-		require.NoError(t, errors.Join(mend(), m.WaitHealthy(ctx)))
+		require.NoError(t, errors.Join(repair(), m.WaitHealthy(ctx)))
 		ended := m.rollout("deploy", live, "--idempotency-key", live, "--wait")
 		require.Equal(t, r.ID, ended.Receipt.Rollout)
 		require.True(t, ended.Receipt.FinishedAt.After(struck), "the fault came too late")

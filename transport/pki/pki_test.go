@@ -132,7 +132,7 @@ func TestCertBindsNodeID(t *testing.T) {
 	require.NoError(t, err)
 }
 
-// TestCertPurposeSeparated: each kind opens its own door and no other.
+// TestCertPurposeSeparated: each kind is accepted only for its own purpose.
 func TestCertPurposeSeparated(t *testing.T) {
 	a := authority(t, "")
 	certs := map[pki.Kind]*pki.Issued{

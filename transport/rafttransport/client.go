@@ -13,13 +13,13 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// laneKind separates traffic, so that none waits behind another's.
-type laneKind uint8
+// streamKind separates traffic, so that none waits behind another's.
+type streamKind uint8
 
 const (
-	laneHeartbeat laneKind = iota
-	laneVote
-	laneAppend
+	heartbeatStream streamKind = iota
+	voteStream
+	appendStream
 )
 
 // Priorities of the streams: heartbeats and votes before entries before snapshots.
@@ -29,49 +29,49 @@ const (
 	prioritySnapshot = 6
 )
 
-func (k laneKind) priority() int8 {
-	if k == laneAppend {
+func (k streamKind) priority() int8 {
+	if k == appendStream {
 		return priorityAppend
 	}
 	return priorityUrgent
 }
 
-type laneKey struct {
+type streamKey struct {
 	node fsm.NodeID
-	kind laneKind
+	kind streamKind
 }
 
-// lane is the stream to one node for one kind of traffic. The token in turn is
+// peerStream is the stream to one node for one kind of traffic. The token in turn is
 // held by the request under way.
-type lane struct {
+type peerStream struct {
 	turn   chan struct{}
 	stream *transport.Stream // nil when it must be opened; owned by the holder of turn
 }
 
 // drop ends the stream; the next request opens another.
-func (l *lane) drop() {
+func (l *peerStream) drop() {
 	if l.stream != nil {
 		l.stream.Close()
 		l.stream = nil
 	}
 }
 
-// maxLanes bounds the lanes; a cluster has few voters, and a removed node's lane is cheap.
-const maxLanes = 1024
+// maxStreams bounds the streams; a cluster has few voters, and a removed node's stream is cheap.
+const maxStreams = 1024
 
-func (t *Transport) lane(k laneKey) (*lane, error) {
+func (t *Transport) peerStream(k streamKey) (*peerStream, error) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	if t.lanes == nil {
+	if t.peerStreams == nil {
 		return nil, errClosed
 	}
-	l := t.lanes[k]
+	l := t.peerStreams[k]
 	if l == nil {
-		if len(t.lanes) >= maxLanes {
-			return nil, fmt.Errorf("more than %d raft streams", maxLanes)
+		if len(t.peerStreams) >= maxStreams {
+			return nil, fmt.Errorf("more than %d raft streams", maxStreams)
 		}
-		l = &lane{turn: make(chan struct{}, 1)}
-		t.lanes[k] = l
+		l = &peerStream{turn: make(chan struct{}, 1)}
+		t.peerStreams[k] = l
 	}
 	return l, nil
 }
@@ -79,7 +79,7 @@ func (t *Transport) lane(k laneKey) (*lane, error) {
 // roundTrip sends a request and reads its answer within wait. sent is taken
 // before the first byte of the answered attempt leaves. Raft's requests are
 // harmless when repeated, so a stream that died unnoticed is replaced once.
-func (t *Transport) roundTrip(id raft.ServerID, kind laneKind, wait time.Duration, req []byte, decode func([]byte) (raft.RPCHeader, error)) (sent time.Time, err error) {
+func (t *Transport) roundTrip(id raft.ServerID, kind streamKind, wait time.Duration, req []byte, decode func([]byte) (raft.RPCHeader, error)) (sent time.Time, err error) {
 	if !t.work.Begin() {
 		return sent, errClosed
 	}
@@ -90,7 +90,7 @@ func (t *Transport) roundTrip(id raft.ServerID, kind laneKind, wait time.Duratio
 	}
 	ctx, cancel := context.WithTimeout(t.ctx, wait)
 	defer cancel()
-	l, err := t.lane(laneKey{node, kind})
+	l, err := t.peerStream(streamKey{node, kind})
 	if err != nil {
 		return sent, err
 	}
@@ -114,8 +114,8 @@ func (t *Transport) roundTrip(id raft.ServerID, kind laneKind, wait time.Duratio
 	}
 }
 
-// exchange makes one attempt on the lane's stream, opening it if needed.
-func (t *Transport) exchange(ctx context.Context, l *lane, node fsm.NodeID, kind laneKind, req []byte, decode func([]byte) (raft.RPCHeader, error)) (sent time.Time, err error) {
+// exchange makes one attempt on the stream, opening it if needed.
+func (t *Transport) exchange(ctx context.Context, l *peerStream, node fsm.NodeID, kind streamKind, req []byte, decode func([]byte) (raft.RPCHeader, error)) (sent time.Time, err error) {
 	if l.stream == nil {
 		if l.stream, err = t.cfg.Endpoint.OpenStream(ctx, node, transport.FamilyRaft); err != nil {
 			return sent, err

@@ -54,9 +54,9 @@ type Transport struct {
 	rpcs   chan raft.RPC
 	work   tasks.Group // calls and handlers under way
 
-	mu        sync.Mutex
-	heartbeat func(raft.RPC)
-	lanes     map[laneKey]*lane
+	mu          sync.Mutex
+	heartbeat   func(raft.RPC)
+	peerStreams map[streamKey]*peerStream
 
 	progress progress
 	heard    heard
@@ -84,7 +84,7 @@ func New(cfg Config) *Transport {
 	}
 	t := &Transport{
 		cfg: cfg, self: raft.ServerAddress(cfg.Self.String()), log: cfg.Logger,
-		rpcs: make(chan raft.RPC), lanes: map[laneKey]*lane{},
+		rpcs: make(chan raft.RPC), peerStreams: map[streamKey]*peerStream{},
 	}
 	t.progress.init()
 	t.heard.init()
@@ -127,9 +127,9 @@ func (t *Transport) AppendEntriesPipeline(raft.ServerID, raft.ServerAddress) (ra
 
 // AppendEntries sends entries, or a heartbeat on a stream of its own, and records what the follower confirmed.
 func (t *Transport) AppendEntries(id raft.ServerID, _ raft.ServerAddress, req *raft.AppendEntriesRequest, resp *raft.AppendEntriesResponse) error {
-	kind, wait := laneAppend, t.cfg.AppendTimeout
+	kind, wait := appendStream, t.cfg.AppendTimeout
 	if isHeartbeat(req) {
-		kind, wait = laneHeartbeat, t.cfg.HeartbeatTimeout
+		kind, wait = heartbeatStream, t.cfg.HeartbeatTimeout
 	} else {
 		t.repeats.wait(t.ctx.Done(), id, req)
 	}
@@ -147,7 +147,7 @@ func (t *Transport) AppendEntries(id raft.ServerID, _ raft.ServerAddress, req *r
 			return err
 		}
 		t.progress.acknowledged(node, req, sent, t.cfg.Now())
-		if kind == laneAppend {
+		if kind == appendStream {
 			t.repeats.acknowledged(id, req)
 		}
 	case !resp.NoRetryBackoff:
@@ -164,7 +164,7 @@ var errNotStored = errors.New("the follower could not store the entries: its log
 
 // RequestVote asks for a vote.
 func (t *Transport) RequestVote(id raft.ServerID, _ raft.ServerAddress, req *raft.RequestVoteRequest, resp *raft.RequestVoteResponse) error {
-	_, err := t.roundTrip(id, laneVote, t.cfg.ElectionTimeout, encodeVote(req), func(b []byte) (raft.RPCHeader, error) {
+	_, err := t.roundTrip(id, voteStream, t.cfg.ElectionTimeout, encodeVote(req), func(b []byte) (raft.RPCHeader, error) {
 		return decodeVoteResponse(b, resp)
 	})
 	return err
@@ -172,7 +172,7 @@ func (t *Transport) RequestVote(id raft.ServerID, _ raft.ServerAddress, req *raf
 
 // RequestPreVote asks whether a vote would be given, without raising the term.
 func (t *Transport) RequestPreVote(id raft.ServerID, _ raft.ServerAddress, req *raft.RequestPreVoteRequest, resp *raft.RequestPreVoteResponse) error {
-	_, err := t.roundTrip(id, laneVote, t.cfg.ElectionTimeout, encodePreVote(req), func(b []byte) (raft.RPCHeader, error) {
+	_, err := t.roundTrip(id, voteStream, t.cfg.ElectionTimeout, encodePreVote(req), func(b []byte) (raft.RPCHeader, error) {
 		return decodePreVoteResponse(b, resp)
 	})
 	return err
@@ -180,7 +180,7 @@ func (t *Transport) RequestPreVote(id raft.ServerID, _ raft.ServerAddress, req *
 
 // TimeoutNow tells a node to campaign at once (leadership transfer).
 func (t *Transport) TimeoutNow(id raft.ServerID, _ raft.ServerAddress, req *raft.TimeoutNowRequest, resp *raft.TimeoutNowResponse) error {
-	_, err := t.roundTrip(id, laneVote, t.cfg.ElectionTimeout/2, encodeTimeoutNow(req), func(b []byte) (raft.RPCHeader, error) {
+	_, err := t.roundTrip(id, voteStream, t.cfg.ElectionTimeout/2, encodeTimeoutNow(req), func(b []byte) (raft.RPCHeader, error) {
 		return decodeTimeoutNowResponse(b, resp)
 	})
 	return err
@@ -208,11 +208,11 @@ func (t *Transport) Peers() []Peer { return t.progress.peers() }
 func (t *Transport) Close() error {
 	t.cancel()
 	t.mu.Lock()
-	lanes := t.lanes
-	t.lanes = nil
+	peerStreams := t.peerStreams
+	t.peerStreams = nil
 	t.mu.Unlock()
 	t.work.Wait()
-	for _, l := range lanes {
+	for _, l := range peerStreams {
 		l.drop()
 	}
 	return nil

@@ -1,4 +1,4 @@
-// What an agent's process does beside running the agent: supervise one job, and heed a second signal.
+// What an agent's process does beside running the agent: supervise one job, and handle a second signal.
 
 package agent
 

@@ -28,7 +28,7 @@ func (d *Daemon) openArtifactStore(ctx context.Context) error {
 	return nil
 }
 
-// hungShare is how long a stopping daemon waits for a call to the store, which heeds no deadline while its share hangs.
+// hungShare is how long a stopping daemon waits for a call to the store, which ignores deadlines while its share hangs.
 const hungShare = time.Second
 
 // besideStore runs a loop that uses the store until Stop.

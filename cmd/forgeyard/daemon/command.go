@@ -33,7 +33,7 @@ import (
 )
 
 // stopBound is how long a daemon takes to stop in order before it gives up waiting. What
-// is told to stop ends within stopBound and stopGrace all the same, whatever heeds no
+// is told to stop ends within stopBound and stopGrace all the same, even if some part ignores its
 // deadline, as a store on a file system that hangs: until then it votes, and might lead
 // without its actors.
 const (

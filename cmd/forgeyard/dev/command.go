@@ -1,4 +1,4 @@
-// Package dev is `forgeyard dev`: a whole fleet on this machine, and the commands that break and mend it.
+// Package dev is `forgeyard dev`: a whole fleet on this machine, and the commands that break and fix it.
 package dev
 
 import (

@@ -1,4 +1,4 @@
-// The control socket of a running `forgeyard dev`: its sub-commands break and mend the fleet through it.
+// The control socket of a running `forgeyard dev`: its sub-commands break and fix the fleet through it.
 
 package dev
 

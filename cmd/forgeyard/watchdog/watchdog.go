@@ -1,4 +1,4 @@
-// Package watchdog ends a process that was told to end and does not, whatever in it heeds no deadline.
+// Package watchdog ends a process that was told to end and does not, even if some part of it ignores deadlines.
 package watchdog
 
 import (

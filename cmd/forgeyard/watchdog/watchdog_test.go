@@ -11,7 +11,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// What heeds no deadline, as a write to a file system that hangs, does not keep the process.
+// What ignores deadlines, as a write to a file system that hangs, does not keep the process.
 func TestProcessEndsInTime(t *testing.T) {
 	const bound = 20 * time.Second
 	for name, c := range map[string]struct {

@@ -45,7 +45,7 @@ type PlanDocument struct {
 	Header
 	bundle.Identity
 	Live     bundle.Digest `json:"live_revision"`
-	Image    bundle.Digest `json:"image,omitempty"` // set for the rolling lane only
+	Image    bundle.Digest `json:"image,omitempty"` // set for the rolling strategy only
 	Changed  []string      `json:"changed_modules"`
 	Nodes    int           `json:"nodes"`
 	Problems []string      `json:"problems"`

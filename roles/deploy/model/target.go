@@ -113,7 +113,7 @@ type Target struct {
 	State            State         `json:"state"`
 	Code             Code          `json:"code,omitempty"`
 	Cause            string        `json:"cause,omitempty"`
-	Image            bundle.Digest `json:"image,omitempty"` // set for the rolling lane only
+	Image            bundle.Digest `json:"image,omitempty"` // set for the rolling strategy only
 	PausedBy         string        `json:"paused_by,omitempty"`
 	Waiting          string        `json:"waiting,omitempty"` // why a rolling deployment stands still; not stored
 	RollingSteps     []RollingStep `json:"rolling_steps,omitempty"`

@@ -35,7 +35,7 @@ type deploymentPage struct {
 	Rows   []phaseRow
 }
 
-// deployment lays a deployment out as nodes by phases. Phases are stored for the whole fleet; a node's own fate is its
+// deployment lays a deployment out as nodes by phases. Phases are stored for the whole fleet; a node's own outcome is its
 // outcome in the receipt.
 func (v *visit) deployment() any {
 	page := deploymentPage{Target: readWith(v, v.console.api.Deployment, v.request.PathValue("id")).Target}

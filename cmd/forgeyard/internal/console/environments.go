@@ -214,8 +214,8 @@ func hostRows(r model.Rollout, steps []model.Step) (rows []hostRow) {
 	return rows
 }
 
-// fate is how a version has fared, in words.
-func fate(f model.Fate) string {
+// outcomeText says in words what has become of a version.
+func outcomeText(f model.Fate) string {
 	if f == model.FateNone {
 		return "not deployed"
 	}

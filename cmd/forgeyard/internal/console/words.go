@@ -20,7 +20,7 @@ func functions() template.FuncMap {
 	return template.FuncMap{
 		"tone": tone, "leads": leads, "jobState": jobState, "runState": runState, "verdict": verdict, "effect": maintenanceEffect,
 		"assetVersion": assetVersion, "duration": duration, "size": size, "count": count, "page": pagePath, "buildName": buildName, "attemptState": attemptState,
-		"environmentState": environmentState, "fate": fate, "hostState": hostState, "plain": joblog.Plain, "commit": source.ShortCommit,
+		"environmentState": environmentState, "outcomeText": outcomeText, "hostState": hostState, "plain": joblog.Plain, "commit": source.ShortCommit,
 		"waited": func(d runner.Duration) string { return duration(time.Duration(d)) },
 		"words":  func(s string) []string { return strings.Fields(s) },
 		"lower":  func(s fmt.Stringer) string { return strings.ToLower(s.String()) },

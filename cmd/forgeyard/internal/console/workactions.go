@@ -157,7 +157,7 @@ func approve(v *visit, q *question, confirmed bool) *access.Problem {
 		q.Lines = append(q.Lines, "It also waits for "+p.Gate+".")
 	}
 	for _, o := range p.Outcomes {
-		if text := strings.TrimSuffix(o.Environment+": "+fate(o.Fate)+": "+o.Reason, ": "); o.Fate.Bad() {
+		if text := strings.TrimSuffix(o.Environment+": "+outcomeText(o.Fate)+": "+o.Reason, ": "); o.Fate.Bad() {
 			q.Warning = append(q.Warning, text)
 		} else {
 			q.List = append(q.List, text)
@@ -244,7 +244,7 @@ func rollOut(what service.Action) action {
 			q.Title = fmt.Sprintf("Deploy %s to the environment %s?", plan.Version, name)
 		}
 		if err == nil && len(plan.Problems) > 0 {
-			err = service.ErrState.Because("%s", strings.Join(plan.Problems, "; ")).Hinted("mend that, then try again")
+			err = service.ErrState.Because("%s", strings.Join(plan.Problems, "; ")).Hinted("fix that, then try again")
 		}
 		if err != nil {
 			return problemOf(err)

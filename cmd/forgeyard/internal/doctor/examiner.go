@@ -132,7 +132,7 @@ func (e *Examiner) describe(ctx context.Context) diagnosis.NodeFacts {
 	})
 	if e.host.Blobs != nil {
 		answer := make(chan error, 1)
-		e.cfg.Go(func() { answer <- e.host.Blobs.Health(ctx) }) // a file system that hangs heeds no deadline
+		e.cfg.Go(func() { answer <- e.host.Blobs.Health(ctx) }) // a file system that hangs ignores deadlines
 		select {
 		case err := <-answer:
 			if err != nil {

@@ -22,11 +22,11 @@ import (
 var (
 	errBlocked = &cluster.Error{
 		Kind: cluster.MembershipConflict, Code: "FY-FLEET-002", Message: "the fleet cannot be changed now",
-		Hint: "repeat the command when that is mended; it goes on where it stopped",
+		Hint: "repeat the command when that is fixed; it goes on where it stopped",
 	}
 	errHost = &cluster.Error{
 		Kind: cluster.StorageFailure, Code: "FY-FLEET-003", Message: "a host has failed",
-		Hint: "mend the cause and repeat the command; the hosts after this one were not changed",
+		Hint: "fix the cause and repeat the command; the hosts after this one were not changed",
 	}
 )
 

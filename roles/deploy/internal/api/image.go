@@ -1,4 +1,4 @@
-// The routes of the rolling lane: uploading an image, pausing and resuming.
+// The routes of the rolling strategy: uploading an image, pausing and resuming.
 
 package api
 

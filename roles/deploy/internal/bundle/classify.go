@@ -1,4 +1,4 @@
-// The classifier, which picks a candidate's lane, and the allowlist.
+// The classifier, which picks a candidate's strategy, and the allowlist.
 
 package bundle
 
@@ -9,7 +9,7 @@ import (
 	"strings"
 )
 
-// Class is the lane that a candidate needs.
+// Class is the strategy that a candidate needs.
 type Class string
 
 // The classes.

@@ -18,7 +18,7 @@ const (
 	imageEntry = "image"
 )
 
-// IsImage reports whether the manifest is for the rolling lane.
+// IsImage reports whether the manifest is for the rolling strategy.
 func (m Manifest) IsImage() bool { return m.ABI == imageABI && m.Image != "" && len(m.Modules) == 0 }
 
 // ForImage returns the bundle that names an image. The image itself is a blob of its own.

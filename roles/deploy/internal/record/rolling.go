@@ -1,4 +1,4 @@
-// The rolling lane's rows and statements.
+// The rolling strategy's rows and statements.
 
 package record
 

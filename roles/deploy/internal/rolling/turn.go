@@ -46,7 +46,7 @@ type providerError struct{ error }
 type stoppedError struct{ error }
 
 type turn struct {
-	*Lane
+	*Strategy
 	guard  cluster.RoleGuard
 	target model.Target
 	step   model.RollingStep
@@ -164,7 +164,7 @@ func ofProvider(err error) error {
 	return nil
 }
 
-func (l *Lane) requestFor(node fsm.NodeID, name string, image bundle.Digest) provider.Request {
+func (l *Strategy) requestFor(node fsm.NodeID, name string, image bundle.Digest) provider.Request {
 	m, _ := l.cfg.Fleet.View().Member(node)
 	host, _, _ := net.SplitHostPort(string(m.Endpoint)) // Raft has validated it
 	return provider.Request{Node: node, Step: "plan", Name: name, Host: host, Image: image.Hex()}
@@ -177,7 +177,7 @@ func (t turn) request(image bundle.Digest) provider.Request {
 }
 
 // manages returns nil if the provider sees the image that the node says it runs.
-func (l *Lane) manages(ctx context.Context, r provider.Request, running bundle.Digest) error {
+func (l *Strategy) manages(ctx context.Context, r provider.Request, running bundle.Digest) error {
 	seen, err := l.cfg.Provider.Observe(ctx, r)
 	if err == nil && seen.Image != running.Hex() {
 		err = fmt.Errorf("the node runs image %s, but the provider sees a process that is %s %.12s", running.Short(), seen.State, seen.Image)
@@ -310,6 +310,6 @@ func serving(n model.NodeStatus) error {
 	return nil
 }
 
-func (l *Lane) canStop(ctx context.Context, node fsm.NodeID) error {
+func (l *Strategy) canStop(ctx context.Context, node fsm.NodeID) error {
 	return l.cfg.Operator().CheckStop(ctx, node)
 }

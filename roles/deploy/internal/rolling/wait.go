@@ -32,7 +32,7 @@ func errNoSpareVoter(s model.RollingStep, unsafe error) error {
 }
 
 // maintenance returns a waitError while no node may be drained or replaced.
-func (l *Lane) maintenance() error {
+func (l *Strategy) maintenance() error {
 	if m := l.cfg.Fleet.View().Maintenance; access.Deployment.BlockedBy(m) {
 		return waitError{fmt.Errorf("the cluster is in maintenance: %s; the deployment continues when that ends", m)}
 	}
@@ -40,7 +40,7 @@ func (l *Lane) maintenance() error {
 }
 
 // wait restarts the step's time, logs the reason once, and returns when to look again.
-func (l *Lane) wait(reason error) time.Duration {
+func (l *Strategy) wait(reason error) time.Duration {
 	if l.timer.began = l.cfg.Now(); !l.timer.waited {
 		l.timer.waited = true
 		l.cfg.Logger.Warn("the rolling deployment waits", "target", l.timer.target, "reason", reason)
@@ -49,7 +49,7 @@ func (l *Lane) wait(reason error) time.Duration {
 }
 
 // Waiting says why a target stands still, as this daemon sees it; "" when it does not. Any goroutine may call it.
-func (l *Lane) Waiting(ctx context.Context, t model.Target) string {
+func (l *Strategy) Waiting(ctx context.Context, t model.Target) string {
 	if t.State != model.Rolling {
 		return ""
 	}

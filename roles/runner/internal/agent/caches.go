@@ -99,7 +99,7 @@ func (a *Agent) restoreCaches(ctx context.Context, j job, w workspace, log io.Wr
 			continue
 		}
 		_, _ = fmt.Fprintf(log, "== cache %s: %s\n", name, state)
-		c.item = cache.Item{Key: j.cacheKey(j.CacheScope, name), Lane: j.place.lane, Derived: j.CacheFallback != ""}
+		c.item = cache.Item{Key: j.cacheKey(j.CacheScope, name), Slot: j.place.slot, Derived: j.CacheFallback != ""}
 		if all.held = append(all.held, c); memory != nil {
 			restored = append(restored, *memory)
 		}
@@ -115,7 +115,7 @@ func (a *Agent) restoreCaches(ctx context.Context, j job, w workspace, log io.Wr
 
 // stageCache makes the directory staged from the best that the store has, and says what that was. An empty one has no memory.
 func (a *Agent) stageCache(ctx context.Context, j job, name, staged string) (state string, _ *cache.Memory, err error) {
-	if taken, found := a.caches.Take(j.cacheKey(j.CacheScope, name), j.place.lane, staged); found {
+	if taken, found := a.caches.Take(j.cacheKey(j.CacheScope, name), j.place.slot, staged); found {
 		return "restored, " + sizeText(taken.Bytes), &taken.Memory, nil
 	}
 	// The job's own is still in the store if a pull request is copying it.
@@ -123,7 +123,7 @@ func (a *Agent) stageCache(ctx context.Context, j job, name, staged string) (sta
 		if from[0] == "" {
 			continue
 		}
-		copied, found, err := a.caches.Read(j.cacheKey(from[0], name), j.place.lane, func(dir string) error {
+		copied, found, err := a.caches.Read(j.cacheKey(from[0], name), j.place.slot, func(dir string) error {
 			return a.copyCache(ctx, dir, staged, j.holdsLayers(name))
 		})
 		if err != nil {

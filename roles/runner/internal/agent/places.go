@@ -26,7 +26,7 @@ const (
 type place struct {
 	lease string
 	root  string
-	lane  int      // among the attempts of one cache family that run at once
+	slot  int      // among the attempts of one cache family that run at once
 	temp  string   // TMPDIR
 	links []string // to remove at the end
 }
@@ -58,8 +58,8 @@ func (p *places) take(lease, family string) *place {
 	defer p.mu.Unlock()
 	at := &place{lease: lease, root: filepath.Join(p.dir, name)}
 	for p.taken[at.root] {
-		at.lane++
-		at.root = filepath.Join(p.dir, fmt.Sprintf("%s-%d", name, at.lane))
+		at.slot++
+		at.root = filepath.Join(p.dir, fmt.Sprintf("%s-%d", name, at.slot))
 	}
 	p.taken[at.root] = true
 	at.temp = at.root + "/" + tempPart

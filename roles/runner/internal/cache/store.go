@@ -32,7 +32,7 @@ const (
 // Item says whose a directory is.
 type Item struct {
 	Key     string
-	Lane    int  // tells the paths of jobs that run at once apart; a job prefers a directory that was at its path
+	Slot    int  // tells the paths of jobs that run at once apart; a job prefers a directory that was at its path
 	Derived bool // it may have begun as a copy of a default branch's
 }
 
@@ -46,7 +46,7 @@ type entry struct {
 }
 
 func (e *entry) name() string {
-	return fmt.Sprintf(nameFormat, e.Key, e.Lane, e.used, e.bytes, e.Derived)
+	return fmt.Sprintf(nameFormat, e.Key, e.Slot, e.used, e.bytes, e.Derived)
 }
 
 // rank orders evictions, lowest first, so that pull requests do not evict a default branch's caches.
@@ -94,7 +94,7 @@ func (s *Store) Load(trash string) error {
 	defer s.mu.Unlock()
 	for _, d := range found {
 		e := &entry{}
-		if _, err := fmt.Sscanf(d.Name(), nameFormat, &e.Key, &e.Lane, &e.used, &e.bytes, &e.Derived); err == nil && d.IsDir() && e.name() == d.Name() {
+		if _, err := fmt.Sscanf(d.Name(), nameFormat, &e.Key, &e.Slot, &e.used, &e.bytes, &e.Derived); err == nil && d.IsDir() && e.name() == d.Name() {
 			s.entries = append(s.entries, e)
 			if e.isTree() { // its seal has gone with the process
 				if err := s.discard(e, trash); err != nil {
@@ -111,12 +111,12 @@ func (s *Store) Load(trash string) error {
 	return s.evict(trash)
 }
 
-// best returns the entry of a key that was last used at the lane, or else last used at all; nil if there is none.
-func (s *Store) best(key string, lane int, unread bool) (best *entry) {
+// best returns the entry of a key that was last used at the slot, or else last used at all; nil if there is none.
+func (s *Store) best(key string, slot int, unread bool) (best *entry) {
 	for _, e := range s.entries {
 		switch {
 		case e.Key != key || unread && e.readers > 0:
-		case best == nil, e.Lane == lane && best.Lane != lane, (e.Lane == lane) == (best.Lane == lane) && e.used > best.used:
+		case best == nil, e.Slot == slot && best.Slot != slot, (e.Slot == slot) == (best.Slot == slot) && e.used > best.used:
 			best = e
 		}
 	}
@@ -131,10 +131,10 @@ type Found struct {
 }
 
 // Take moves a directory of the key to dest.
-func (s *Store) Take(key string, lane int, dest string) (_ Found, found bool) {
+func (s *Store) Take(key string, slot int, dest string) (_ Found, found bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	e := s.best(key, lane, true)
+	e := s.best(key, slot, true)
 	if e == nil {
 		return Found{}, false
 	}
@@ -144,9 +144,9 @@ func (s *Store) Take(key string, lane int, dest string) (_ Found, found bool) {
 }
 
 // Read calls f with a directory of the key, which f must not change.
-func (s *Store) Read(key string, lane int, f func(dir string) error) (_ Found, found bool, err error) {
+func (s *Store) Read(key string, slot int, f func(dir string) error) (_ Found, found bool, err error) {
 	s.mu.Lock()
-	e := s.best(key, lane, false)
+	e := s.best(key, slot, false)
 	if e == nil {
 		s.mu.Unlock()
 		return Found{}, false, nil

@@ -9,7 +9,7 @@ import (
 	"github.com/forgeyard/forgeyard/roles/service/model"
 )
 
-// claimPrefix begins the digest of a Fetch that asks for permission to start a command. The answer is a Grant.
+// claimPrefix begins the digest of a Fetch that asks for permission to start a command. The answer is a ClaimedCommand.
 const claimPrefix = "claim:"
 
 // Claim asks for permission to start a command with an instance. PostgreSQL grants the command to only one Nonce, so an order
@@ -30,16 +30,16 @@ func (f Fetch) ClaimOf() (Claim, bool) {
 	return Claim{}, false
 }
 
-// Grant says what a claimed command is.
-type Grant struct {
+// ClaimedCommand is what a host needs to run a command that it has claimed.
+type ClaimedCommand struct {
 	Task string `json:"task,omitempty"` // "" for `env exec`
 	model.ExecRequest
 }
 
 // Lease is how long after its claim the command may be running. The margin is for killed processes and their container to end.
-func (g Grant) Lease(r model.Revision) time.Duration {
+func (c ClaimedCommand) Lease(r model.Revision) time.Duration {
 	const margin = 25 * time.Second
-	return time.Duration(g.Timeout+r.Service.Drain) + margin
+	return time.Duration(c.Timeout+r.Service.Drain) + margin
 }
 
 // MaxCommandLog bounds the log of a CommandReport, in bytes.

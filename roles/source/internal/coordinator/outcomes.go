@@ -29,7 +29,7 @@ type unreported struct {
 	Facts                *outcome.Facts // nil if the environment is deleted
 }
 
-// result has no fate if the environment is deleted.
+// result has no outcome if the environment is deleted.
 func (u unreported) result() outcome.Result {
 	if u.Facts == nil {
 		return outcome.Result{Settled: true}

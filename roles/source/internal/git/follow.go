@@ -50,7 +50,7 @@ func (m *Mirror) Follow(ctx context.Context, r Remote, refs Refs) error {
 				return nil
 			}
 		}
-		// This also mends what a narrow fetch has failed at, or says why it cannot.
+		// This also fixes what a narrow fetch has failed at, or says why it cannot.
 		if err := m.fetchHeld(ctx, r, allBranches, allTags); err != nil || len(refs.Commits) <= ManyRefs {
 			return err
 		}

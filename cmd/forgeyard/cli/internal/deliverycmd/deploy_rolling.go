@@ -1,4 +1,4 @@
-// The rolling lane in forgeyard deploy: image bundles, pause and resume, progress and receipts.
+// The rolling strategy in forgeyard deploy: image bundles, pause and resume, progress and receipts.
 
 package deliverycmd
 

@@ -1,5 +1,5 @@
 # watch UNIT: fails with the last lines of the unit's process if that has exited. A unit that keeps crashing spends most
-# of its time so. The count of restarts says nothing: the last one may have been on the mended files.
+# of its time so. The count of restarts says nothing: the last one may have been on the fixed files.
 state=$(systemctl show --property SubState,ExecMainStatus,Job,InvocationID "$1")
 value() { echo "$state" | sed -n "s/^$1=//p"; }
 case $(value SubState):$(value Job) in

@@ -159,7 +159,7 @@ func (p *planner) schedule(name string, task model.Task) {
 	}
 	changed := s.Generation != p.generation
 	if p.restored(name) {
-		s.UnsureUntil = new(p.now().Add(wire.Grant{ExecRequest: model.ExecRequest{Timeout: task.Timeout}}.Lease(p.Live.Revision)))
+		s.UnsureUntil = new(p.now().Add(wire.ClaimedCommand{ExecRequest: model.ExecRequest{Timeout: task.Timeout}}.Lease(p.Live.Revision)))
 	}
 	for n := 0; s.NextAt != nil && !s.NextAt.After(p.now()); n++ {
 		if n == dueAtOnce {

@@ -45,21 +45,21 @@ func (g *Gateway) openGrant(ctx context.Context, host, environment string, claim
 		return nil, errNotAssigned
 	}
 	o := offers[0]
-	grant := wire.Grant{Task: o.Task, ExecRequest: o.Request}
+	claimed := wire.ClaimedCommand{Task: o.Task, ExecRequest: o.Request}
 	if o.Task != "" {
-		grant.Timeout = o.Revision.Service.Tasks[o.Task].Timeout
+		claimed.Timeout = o.Revision.Service.Tasks[o.Task].Timeout
 	}
-	if o.Instance != claim.Instance || grant.Timeout == 0 {
+	if o.Instance != claim.Instance || claimed.Timeout == 0 {
 		return nil, errNotLive
 	}
-	switch tag, err := g.Store.Exec(ctx, grantSQL, id, environment, host, nonce, o.Revision.Version, o.Revision.ID, grant.Lease(o.Revision)); {
+	switch tag, err := g.Store.Exec(ctx, grantSQL, id, environment, host, nonce, o.Revision.Version, o.Revision.ID, claimed.Lease(o.Revision)); {
 	case err != nil:
 		return nil, err
 	case tag.RowsAffected() == 0:
 		return nil, errNotAssigned
 	}
 	g.Bus.Notify(events.Rollouts)
-	text, err := json.Marshal(grant)
+	text, err := json.Marshal(claimed)
 	return io.NopCloser(bytes.NewReader(text)), err
 }
 

@@ -98,7 +98,7 @@ func (a *attempt) now() time.Time { return time.Now().Add(a.ahead) }
 
 func (a *attempt) clear() {
 	s := &a.Issuance
-	s.Order, s.Refusals, s.Mishaps, s.RetryAt, s.Error, s.Alarm = "", 0, 0, time.Time{}, "", false
+	s.Order, s.Refusals, s.Failures, s.RetryAt, s.Error, s.Alarm = "", 0, 0, time.Time{}, "", false
 }
 
 // choose returns the work that is due; nil if none is. answered says that the name's hosts answer its challenges.
@@ -137,8 +137,8 @@ func refusalPause(refusals int) time.Duration {
 	return 6 * time.Hour
 }
 
-// quietMishaps is how many failures other than refusals are retried without a notification. They take about ten minutes.
-const quietMishaps = 9
+// quietFailures is how many failures other than refusals are retried without a notification. They take about ten minutes.
+const quietFailures = 9
 
 func (a *attempt) run(ctx, calls context.Context) error {
 	defer a.Bus.Notify(events.Rollouts)
@@ -156,9 +156,9 @@ func (a *attempt) run(ctx, calls context.Context) error {
 // noteFailure decides when to try again, and whether people are notified.
 func (a *attempt) noteFailure(err error) {
 	s, reason := &a.Issuance, reasonOf(err)
-	pause := backoff.Delay(s.Mishaps, time.Second, 30*time.Minute)
-	if s.Mishaps++; errors.As(err, new(refusal)) {
-		s.Order, s.Posted, s.Mishaps, s.Refusals = "", "", 0, s.Refusals+1
+	pause := backoff.Delay(s.Failures, time.Second, 30*time.Minute)
+	if s.Failures++; errors.As(err, new(refusal)) {
+		s.Order, s.Posted, s.Failures, s.Refusals = "", "", 0, s.Refusals+1
 		pause = refusalPause(s.Refusals)
 		if len(a.absent) > 0 {
 			reason = fmt.Sprintf("%.700s; a validation fails if it reaches an absent host (%s), so bring that back or take it out of DNS",
@@ -171,7 +171,7 @@ func (a *attempt) noteFailure(err error) {
 	if a.Certificate != nil && a.now().Before(a.Certificate.NotAfter) { // a renewal has weeks left, and its next order comes in two minutes
 		quietRefusals = 1
 	}
-	s.Alarm = s.Alarm || s.Refusals > quietRefusals || s.Mishaps > quietMishaps || pause > time.Hour
+	s.Alarm = s.Alarm || s.Refusals > quietRefusals || s.Failures > quietFailures || pause > time.Hour
 }
 
 const saveSQL = `INSERT INTO forge.issuances VALUES ($1, $2) ON CONFLICT (name) DO UPDATE SET state = $2`

@@ -56,7 +56,7 @@ func (a *attempt) keep(ctx context.Context, chain, key string, info *acme.Renewa
 		RenewAt: leaf.NotAfter.Add(-leaf.NotAfter.Sub(leaf.NotBefore) / 3),
 	}
 	if info != nil {
-		a.heed(&next, *info)
+		a.applyRenewalInfo(&next, *info)
 	}
 	// A wrong clock or window must not use up the five certificates that a name may have in a week.
 	next.RetryAt = a.now().Add(leaf.NotAfter.Sub(leaf.NotBefore) / 100)

@@ -252,8 +252,8 @@ func (s session) download(ctx, calls context.Context, o acme.Order, key string) 
 // askEvery is how often the authority is asked when to renew, unless it says so itself.
 const askEvery = 6 * time.Hour
 
-// heed applies the authority's renewal information, which may be empty.
-func (a *attempt) heed(s *record.Issuance, info acme.RenewalInfo) {
+// applyRenewalInfo applies the authority's renewal information, which may be empty.
+func (a *attempt) applyRenewalInfo(s *record.Issuance, info acme.RenewalInfo) {
 	pause := askEvery
 	if info.RetryAfter != nil {
 		pause = min(max(time.Until(*info.RetryAfter), time.Minute), 24*time.Hour)
@@ -282,6 +282,6 @@ func (a *attempt) askForRenewal(ctx, calls context.Context) error {
 		a.Logger.Warn("cannot learn when to renew a certificate", "domain", a.Name, "err", err)
 	}
 	next := a.Issuance
-	a.heed(&next, info)
+	a.applyRenewalInfo(&next, info)
 	return a.save(ctx, next, nil)
 }

@@ -41,7 +41,7 @@ type Issuance struct {
 	Order     string    `json:"order,omitempty"`    // its URL
 	Posted    string    `json:"posted,omitempty"`   // the URL of the challenge that the authority has been asked to validate
 	Refusals  int       `json:"refusals,omitempty"` // orders in a row that the authority has refused
-	Mishaps   int       `json:"mishaps,omitempty"`  // other failures in a row
+	Failures  int       `json:"mishaps,omitempty"`  // other failures in a row
 	RetryAt   time.Time `json:"retry_at,omitzero"`
 	Error     string    `json:"error,omitempty"`
 	Alarm     bool      `json:"alarm,omitempty"` // people are notified

@@ -21,7 +21,7 @@ type Listeners struct {
 	Ports   wire.Ports
 
 	mu   sync.Mutex
-	open map[proxy.Door]ports.Port
+	open map[proxy.PortName]ports.Port
 }
 
 // sync keeps exactly those ports open that the proxy's domains need.
@@ -29,13 +29,13 @@ func (l *Listeners) sync() (err error) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if l.open == nil {
-		l.open = map[proxy.Door]ports.Port{}
+		l.open = map[proxy.PortName]ports.Port{}
 	}
-	needed := l.Proxy.Doors()
+	needed := l.Proxy.NeededPorts()
 	for _, listener := range []struct {
-		name proxy.Door
+		name proxy.PortName
 		port int
-	}{{proxy.HTTPSDoor, l.Ports.HTTPS}, {proxy.HTTPDoor, l.Ports.HTTP}} {
+	}{{proxy.HTTPSPort, l.Ports.HTTPS}, {proxy.HTTPPort, l.Ports.HTTP}} {
 		switch name, p := listener.name, l.open[listener.name]; {
 		case p != nil && !needed[name]:
 			p.Close()

@@ -159,9 +159,9 @@ func (c *child) open(ports []port) error {
 		if c.servers[p.ID] == nil {
 			listener, err := c.receiveListener()
 			if err != nil {
-				return fmt.Errorf("receive the listener of %s: %w", p.Door, err)
+				return fmt.Errorf("receive the listener of %s: %w", p.Name, err)
 			}
-			c.servers[p.ID] = c.hub.Serve(listener, p.Door, c.SecurePort)
+			c.servers[p.ID] = c.hub.Serve(listener, p.Name, c.SecurePort)
 		}
 	}
 	return nil

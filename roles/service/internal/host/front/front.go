@@ -80,7 +80,7 @@ type Port struct {
 }
 
 // Listen opens a port, and returns once the proxy serves it.
-func (f *Front) Listen(door proxy.Door, address string) (*Port, error) {
+func (f *Front) Listen(portName proxy.PortName, address string) (*Port, error) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	fd, found := f.inherited[address]
@@ -95,7 +95,7 @@ func (f *Front) Listen(door proxy.Door, address string) (*Port, error) {
 		}
 	}
 	f.seq++
-	p := &Port{port: port{ID: f.seq, Door: door}, front: f, address: address, fd: fd}
+	p := &Port{port: port{ID: f.seq, Name: portName}, front: f, address: address, fd: fd}
 	f.ports = append(f.ports, p)
 	if err := f.publish(); err != nil {
 		f.ports = f.ports[:len(f.ports)-1]

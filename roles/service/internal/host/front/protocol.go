@@ -36,8 +36,8 @@ type order struct {
 }
 
 type port struct {
-	ID   int64      `json:"id"`
-	Door proxy.Door `json:"door"`
+	ID   int64          `json:"id"`
+	Name proxy.PortName `json:"door"`
 }
 
 // event is the answer to an order, or a Usage.

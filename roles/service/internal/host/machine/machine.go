@@ -135,8 +135,8 @@ func (m *Machine) endLeftovers() error {
 func (m *Machine) Proxy() *proxy.Hub { return m.front.Hub }
 
 // Listen opens a public port, which the proxy's process serves.
-func (m *Machine) Listen(door, address string, _ http.Handler) (ports.Port, error) {
-	p, err := m.front.Listen(proxy.Door(door), address)
+func (m *Machine) Listen(portName, address string, _ http.Handler) (ports.Port, error) {
+	p, err := m.front.Listen(proxy.PortName(portName), address)
 	if err != nil {
 		return nil, err
 	}

@@ -59,16 +59,16 @@ func (n names) find(host string) *site {
 	return n[model.Wildcard(name)]
 }
 
-// Doors reports which of the two doors the present domains need.
-func (h *Hub) Doors() map[Door]bool {
-	doors := map[Door]bool{}
+// NeededPorts reports which of the two ports the present domains need.
+func (h *Hub) NeededPorts() map[PortName]bool {
+	needed := map[PortName]bool{}
 	for _, s := range *h.names.Load() {
-		doors[HTTPDoor], doors[HTTPSDoor] = true, doors[HTTPSDoor] || s.TLS != model.TLSNone
+		needed[HTTPPort], needed[HTTPSPort] = true, needed[HTTPSPort] || s.TLS != model.TLSNone
 	}
-	return doors
+	return needed
 }
 
-// TLS returns the configuration of HTTPSDoor. An unknown name gets the alert unrecognized_name.
+// TLS returns the configuration of HTTPSPort. An unknown name gets the alert unrecognized_name.
 func (h *Hub) TLS() *tls.Config {
 	return &tls.Config{MinVersion: tls.VersionTLS12, GetCertificate: func(hello *tls.ClientHelloInfo) (*tls.Certificate, error) {
 		if s := h.names.Load().find(hello.ServerName); s != nil {
@@ -118,7 +118,7 @@ func (h *Hub) serveDomain(w http.ResponseWriter, req *http.Request) {
 	}
 }
 
-// httpsPort is the key under which a server's context holds the port of HTTPSDoor.
+// httpsPort is the key under which a server's context holds the port of HTTPSPort.
 type httpsPort struct{}
 
 // redirect names a port only if the request did. Otherwise something in front maps the usual ports to this host's.

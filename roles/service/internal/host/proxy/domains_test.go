@@ -79,7 +79,7 @@ func TestARequestGetsOnlyItsOwn(t *testing.T) {
 		if req.Host = c.host; c.sni != "" {
 			req.TLS = &tls.ConnectionState{ServerName: c.sni}
 		}
-		h.Handler(HTTPDoor).ServeHTTP(w, req)
+		h.Handler(HTTPPort).ServeHTTP(w, req)
 		require.Equal(t, c.status, w.Code, "%+v", c)
 		if c.body != "" {
 			require.Equal(t, c.body, w.Body.String())
@@ -116,12 +116,12 @@ func (pipes) Addr() net.Addr { return &net.TCPAddr{} }
 
 func TestSlowAndOversizedHeadersAreCutOff(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		for door, sent := range map[Door]map[string]time.Duration{
-			HTTPDoor:  {"GET / HTTP/1.1\r\nHost: a": 10 * time.Second, "GET / HTTP/1.1\r\nA: " + strings.Repeat("a", 70<<10): 0},
-			HTTPSDoor: {"\x16\x03\x01": 10 * time.Second},
+		for portName, sent := range map[PortName]map[string]time.Duration{
+			HTTPPort:  {"GET / HTTP/1.1\r\nHost: a": 10 * time.Second, "GET / HTTP/1.1\r\nA: " + strings.Repeat("a", 70<<10): 0},
+			HTTPSPort: {"\x16\x03\x01": 10 * time.Second},
 		} {
 			listener := make(pipes)
-			s := NewHub(Trust{}, nil).Serve(listener, door, 443)
+			s := NewHub(Trust{}, nil).Serve(listener, portName, 443)
 			for text, limit := range sent {
 				ours, theirs := net.Pipe()
 				listener <- theirs

@@ -83,18 +83,18 @@ func (h *Hub) publish() {
 	}
 }
 
-// Door is what a public port serves: an environment's name, or one of the two below.
-type Door string
+// PortName is what a public port serves: an environment's name, or one of the two below.
+type PortName string
 
-// The doors of all domains.
+// The ports of all domains.
 const (
-	HTTPDoor  Door = "http"
-	HTTPSDoor Door = "https"
+	HTTPPort  PortName = "http"
+	HTTPSPort PortName = "https"
 )
 
-// Handler returns what answers at a door.
-func (h *Hub) Handler(d Door) http.Handler {
-	if d == HTTPDoor || d == HTTPSDoor {
+// Handler returns what answers at a port.
+func (h *Hub) Handler(d PortName) http.Handler {
+	if d == HTTPPort || d == HTTPSPort {
 		return http.HandlerFunc(h.serveDomain)
 	}
 	return h.Router(string(d))

@@ -214,7 +214,7 @@ func TestOtherDomainsRedirect(t *testing.T) {
 		h, _ := shopBehind(t, "", func(e *Entry) {
 			e.RedirectTo, e.Domains = c.to, []wire.Domain{{Name: "shop.test", TLS: model.TLSNone}, {Name: "www.shop.test", TLS: model.TLSNone}}
 		})
-		w := visitWith(h.Handler(HTTPDoor), c.method, c.url, nil)
+		w := visitWith(h.Handler(HTTPPort), c.method, c.url, nil)
 		require.Equal(t, c.want, w.Result().Status[:4]+w.Header().Get("Location"))
 	}
 }

@@ -13,13 +13,13 @@ import (
 	"time"
 )
 
-// The limits of the domains' doors. A `listen` keeps those that it has always had.
+// The limits of the domains' ports. A `listen` keeps those that it has always had.
 const (
 	headerTimeout  = 10 * time.Second // also of the TLS handshake
 	maxHeaderBytes = 64 << 10
 )
 
-// Server serves one door.
+// Server serves one port.
 type Server struct {
 	listener net.Listener
 	http     *http.Server
@@ -30,8 +30,8 @@ type Server struct {
 }
 
 // Serve starts a server. Redirects lead to securePort.
-func (h *Hub) Serve(listener net.Listener, door Door, securePort int) *Server {
-	s, handler := &Server{listener: listener, served: make(chan struct{})}, h.Handler(door)
+func (h *Hub) Serve(listener net.Listener, portName PortName, securePort int) *Server {
+	s, handler := &Server{listener: listener, served: make(chan struct{})}, h.Handler(portName)
 	s.http = &http.Server{
 		Handler: http.HandlerFunc(func(w http.ResponseWriter, req *http.Request) {
 			s.requests.Add(1)
@@ -49,17 +49,17 @@ func (h *Hub) Serve(listener net.Listener, door Door, securePort int) *Server {
 		DisableGeneralOptionsHandler: true,                       // the service answers OPTIONS *
 		IdleTimeout:                  15 * time.Minute,           // longer than balancers keep theirs, so that they are the ones who close
 	}
-	if door == HTTPDoor || door == HTTPSDoor {
+	if portName == HTTPPort || portName == HTTPSPort {
 		s.http.ReadHeaderTimeout, s.http.MaxHeaderBytes = headerTimeout, maxHeaderBytes
 	} else {
-		listener = sortingListener{listener, h.Router(string(door)), &s.requests}
+		listener = sortingListener{listener, h.Router(string(portName)), &s.requests}
 		s.http.Protocols = new(http.Protocols)
 		s.http.Protocols.SetHTTP1(true)
 		s.http.Protocols.SetUnencryptedHTTP2(true) // for clients of gRPC
 	}
 	go func() {
 		defer close(s.served)
-		if door != HTTPSDoor {
+		if portName != HTTPSPort {
 			_ = s.http.Serve(listener) // it returns when the listener is closed
 			return
 		}

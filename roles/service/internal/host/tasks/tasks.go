@@ -31,7 +31,7 @@ const (
 
 // Daemon grants a command to one claim.
 type Daemon interface {
-	Claim(ctx context.Context, environment string, c wire.Claim) (wire.Grant, error)
+	Claim(ctx context.Context, environment string, c wire.Claim) (wire.ClaimedCommand, error)
 }
 
 // Runner runs a command of a revision; see process.Runner.
@@ -56,7 +56,7 @@ type Set struct {
 type command struct {
 	nonce    string
 	revision *model.Revision // while a claim is under way or the command runs
-	granted  *wire.Grant
+	claimed  *wire.ClaimedCommand
 	failures int
 	retryAt  time.Time
 }
@@ -97,14 +97,14 @@ func (s *Set) Sync(named []string, live *wire.Instance) {
 func (s *Set) attempt(id string, c *command, i wire.Instance) {
 	asked := time.Now()
 	ctx, cancel := context.WithTimeout(s.loop.Context(), claimTimeout)
-	grant, err := s.daemon.Claim(ctx, s.environment, wire.Claim{Command: id, Instance: i.ID, Nonce: c.nonce})
+	claimed, err := s.daemon.Claim(ctx, s.environment, wire.Claim{Command: id, Instance: i.ID, Nonce: c.nonce})
 	cancel()
 	// A permanent refusal means that the command was started before, or is no longer this host's.
 	end := wire.CommandReport{ID: id, State: model.CommandLost, Reason: "the host or its keeper restarted while it ran"}
 	switch {
 	case err == nil:
-		s.loop.Post(func() { c.granted = &grant })
-		end = s.run(id, grant, i.Revision, asked.Add(time.Duration(grant.Timeout)))
+		s.loop.Post(func() { c.claimed = &claimed })
+		end = s.run(id, claimed, i.Revision, asked.Add(time.Duration(claimed.Timeout)))
 	case !uplink.IsPermanent(err):
 		s.loop.Post(func() {
 			c.revision, c.retryAt = nil, time.Now().Add(backoff.Delay(c.failures, 100*time.Millisecond, 2*time.Second))
@@ -118,7 +118,7 @@ func (s *Set) attempt(id string, c *command, i wire.Instance) {
 }
 
 // run runs a command, which gets SIGTERM at until.
-func (s *Set) run(id string, g wire.Grant, rev model.Revision, until time.Time) wire.CommandReport {
+func (s *Set) run(id string, g wire.ClaimedCommand, rev model.Revision, until time.Time) wire.CommandReport {
 	ctx, cancel := context.WithDeadlineCause(s.loop.Context(), until, fmt.Errorf("it did not end within %s", time.Duration(g.Timeout)))
 	defer cancel()
 	ctx, stop := context.WithCancelCause(ctx)

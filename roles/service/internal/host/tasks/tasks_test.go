@@ -28,11 +28,11 @@ type world struct {
 	runs   int
 }
 
-func (w *world) Claim(_ context.Context, _ string, c wire.Claim) (g wire.Grant, err error) {
+func (w *world) Claim(_ context.Context, _ string, c wire.Claim) (g wire.ClaimedCommand, err error) {
 	if w.nonces[c.Nonce] = true; len(w.claims) > 0 {
 		err, w.claims = w.claims[0], w.claims[1:]
 	}
-	return wire.Grant{Task: "dump", ExecRequest: model.ExecRequest{Timeout: model.Duration(time.Minute)}}, err
+	return wire.ClaimedCommand{Task: "dump", ExecRequest: model.ExecRequest{Timeout: model.Duration(time.Minute)}}, err
 }
 
 func (w *world) Run(ctx context.Context, _ model.Revision, _ process.Command, _ *output.Tail) error {

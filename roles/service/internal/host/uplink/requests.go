@@ -14,9 +14,9 @@ import (
 
 // The limits of the answers, in bytes of JSON.
 const (
-	maxSecrets = 32 << 20
-	maxDomains = 8 << 20
-	maxGrant   = 4 << 20
+	maxSecrets        = 32 << 20
+	maxDomains        = 8 << 20
+	maxClaimedCommand = 4 << 20
 )
 
 // Refusal is the daemon's answer to a request that it does not fulfil.
@@ -44,8 +44,8 @@ func (l *Link) Domains(ctx context.Context, environment string) (wire.Domains, e
 }
 
 // Claim asks for permission to start a command, and returns what the command is.
-func (l *Link) Claim(ctx context.Context, environment string, c wire.Claim) (wire.Grant, error) {
-	return request[wire.Grant](ctx, l, c.Fetch(environment), maxGrant)
+func (l *Link) Claim(ctx context.Context, environment string, c wire.Claim) (wire.ClaimedCommand, error) {
+	return request[wire.ClaimedCommand](ctx, l, c.Fetch(environment), maxClaimedCommand)
 }
 
 // request waits for a link, for as long as ctx allows.

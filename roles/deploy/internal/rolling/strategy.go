@@ -39,7 +39,7 @@ type Operator interface {
 	Undrain(context.Context, admin.Request) (admin.Change, error)
 }
 
-// Config is everything that the lane uses.
+// Config is everything that the strategy uses.
 type Config struct {
 	DB          record.DB
 	Blobs       artifact.Kept
@@ -56,17 +56,17 @@ type Config struct {
 	Now     func() time.Time
 }
 
-// Lane drives image targets. Only the coordinator's loop may call Advance.
-type Lane struct {
+// Strategy drives image targets. Only the coordinator's loop may call Advance.
+type Strategy struct {
 	cfg   Config
 	timer stepTimer
 }
 
-// New makes a lane.
-func New(cfg Config) *Lane { return &Lane{cfg: cfg} }
+// New makes a strategy.
+func New(cfg Config) *Strategy { return &Strategy{cfg: cfg} }
 
 // Preconditions lists every reason why a rolling deployment cannot start.
-func (l *Lane) Preconditions(ctx context.Context, nodes []model.NodeStatus) (problems []string) {
+func (l *Strategy) Preconditions(ctx context.Context, nodes []model.NodeStatus) (problems []string) {
 	if l.cfg.Provider == nil {
 		return []string{errNoProvider.Error()}
 	}
@@ -87,7 +87,7 @@ func (l *Lane) Preconditions(ctx context.Context, nodes []model.NodeStatus) (pro
 }
 
 // Check lists the preconditions that fail, and asks the provider about each node as a deployment would.
-func (l *Lane) Check(ctx context.Context, nodes []model.NodeStatus) []string {
+func (l *Strategy) Check(ctx context.Context, nodes []model.NodeStatus) []string {
 	problems := l.Preconditions(ctx, nodes)
 	if l.cfg.Provider == nil {
 		return problems
@@ -110,7 +110,7 @@ func (l *Lane) Check(ctx context.Context, nodes []model.NodeStatus) []string {
 }
 
 // Advance does the next piece of work on a built or rolling target, and returns when the one after it is due.
-func (l *Lane) Advance(ctx context.Context, g cluster.RoleGuard, t model.Target) (time.Duration, error) {
+func (l *Strategy) Advance(ctx context.Context, g cluster.RoleGuard, t model.Target) (time.Duration, error) {
 	if t.State == model.Built {
 		return l.claim(ctx, g, t)
 	}
@@ -138,7 +138,7 @@ func (l *Lane) Advance(ctx context.Context, g cluster.RoleGuard, t model.Target)
 	return 0, l.store(ctx, g, t, model.RollingStep{Node: next.Node, Name: next.Label(), Action: model.Stage, WasDrained: next.State == fsm.Draining})
 }
 
-func (l *Lane) claim(ctx context.Context, g cluster.RoleGuard, t model.Target) (time.Duration, error) {
+func (l *Strategy) claim(ctx context.Context, g cluster.RoleGuard, t model.Target) (time.Duration, error) {
 	nodes := l.cfg.Fleet.Inspect(ctx)
 	if problems := l.Preconditions(ctx, nodes); len(problems) > 0 {
 		// A node that has just started needs a moment.
@@ -161,7 +161,7 @@ func (l *Lane) claim(ctx context.Context, g cluster.RoleGuard, t model.Target) (
 }
 
 // nextNode picks among the members that have had no turn: followers first, then the coordinator, the leader last.
-func (l *Lane) nextNode(g cluster.RoleGuard, t model.Target) (fsm.Member, bool) {
+func (l *Strategy) nextNode(g cluster.RoleGuard, t model.Target) (fsm.Member, bool) {
 	v := l.cfg.Fleet.View()
 	left := slices.DeleteFunc(slices.Clone(v.Members), func(m fsm.Member) bool {
 		return m.State != fsm.Active && m.State != fsm.Draining ||
@@ -175,7 +175,7 @@ func (l *Lane) nextNode(g cluster.RoleGuard, t model.Target) (fsm.Member, bool) 
 	return slices.MinFunc(left, func(a, b fsm.Member) int { return cmp.Or(rank[a.Node]-rank[b.Node], strings.Compare(a.Name, b.Name)) }), true
 }
 
-func (l *Lane) store(ctx context.Context, g cluster.RoleGuard, t model.Target, s model.RollingStep) error {
+func (l *Strategy) store(ctx context.Context, g cluster.RoleGuard, t model.Target, s model.RollingStep) error {
 	if err := l.cfg.DB.AddStep(ctx, g, t, s); err != nil {
 		return err
 	}
@@ -186,7 +186,7 @@ func (l *Lane) store(ctx context.Context, g cluster.RoleGuard, t model.Target, s
 }
 
 // conclude writes the receipt; code "" means that every member runs the image.
-func (l *Lane) conclude(ctx context.Context, g cluster.RoleGuard, t model.Target, code model.Code, cause string) error {
+func (l *Strategy) conclude(ctx context.Context, g cluster.RoleGuard, t model.Target, code model.Code, cause string) error {
 	v := record.Verdict{Outcome: model.Live, Code: code, Cause: cause, Nodes: map[fsm.NodeID]model.NodeOutcome{}, Canary: model.CanaryNotRun, RollbackVerified: true}
 	if code != "" {
 		v.Outcome = model.Failed
@@ -216,7 +216,7 @@ func (l *Lane) conclude(ctx context.Context, g cluster.RoleGuard, t model.Target
 	return err
 }
 
-func (l *Lane) ended(t model.Target, state model.State, cause string) {
+func (l *Strategy) ended(t model.Target, state model.State, cause string) {
 	l.cfg.Changed()
 	l.cfg.Ended(state)
 	l.cfg.Logger.Info("target ended", "target", t.ID, "image", t.Image.Short(), "state", state, "cause", cause)
@@ -233,7 +233,7 @@ type stepTimer struct {
 	waited   bool      // this step has logged why it waits
 }
 
-func (l *Lane) elapsed(g cluster.RoleGuard, t model.Target) time.Duration {
+func (l *Strategy) elapsed(g cluster.RoleGuard, t model.Target) time.Duration {
 	if s := l.timer; s.target != t.ID || s.steps != len(t.RollingSteps) || s.epoch != g.Epoch() {
 		l.timer = stepTimer{target: t.ID, steps: len(t.RollingSteps), epoch: g.Epoch(), began: l.cfg.Now()}
 	}
