@@ -9,7 +9,8 @@ var (
 		Hint: "another forgeyard process runs on this directory; stop it or choose another directory"}
 	// ErrStoreEmptied: this node has run here before, but the store is gone.
 	ErrStoreEmptied = &Error{Kind: StorageFailure, Code: "FY-STORE-002", Message: "the store is missing or empty, though this node has run before",
-		Hint: "an emptied voter could vote twice and epochs would start again; restore the volume, or remove the node, run forgeyard node reset and join under a new identity"}
+		Hint: "an emptied voter could vote twice and epochs would start again; restore the volume, " +
+			"or remove the node, run forgeyard node reset and join under a new identity"}
 	// ErrStoreCorrupt: the store cannot be read.
 	ErrStoreCorrupt = &Error{Kind: StorageFailure, Code: "FY-STORE-003", Message: "the store is corrupt",
 		Hint: "the files were left as they are; remove the node, run forgeyard node reset and join under a new identity"}

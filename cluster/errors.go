@@ -119,7 +119,10 @@ var (
 	// ErrNotOwner: the committed view gives the role to someone else.
 	ErrNotOwner = &Error{Kind: NotLeader, Code: "FY-ROLE-001", Message: "the committed view does not give this role to this process"}
 	// ErrUnconfirmed: this node cannot confirm that its view is current, so its guards refuse.
-	ErrUnconfirmed = &Error{Kind: Fenced, Code: "FY-ROLE-002", Message: "the committed view could not be confirmed in time", Hint: "check that this node reaches a majority of the voters"}
+	ErrUnconfirmed = &Error{
+		Kind: Fenced, Code: "FY-ROLE-002", Message: "the committed view could not be confirmed in time",
+		Hint: "check that this node reaches a majority of the voters",
+	}
 	// ErrNotRenewed: the state machine refuses to renew this process's grant, so the role is released.
 	ErrNotRenewed = &Error{Kind: Fenced, Code: "FY-ROLE-003", Message: "the cluster refused to renew the grant of this process"}
 	// ErrNotRunnable: this process was given a role that it does not run.
@@ -133,5 +136,7 @@ var (
 	// ErrNotLeader: the call needs the leader and none is known or it moved.
 	ErrNotLeader = &Error{Kind: NotLeader, Code: "FY-RAFT-001", Message: "this node does not lead", Hint: "retry; the fleet elects a leader by itself"}
 	// ErrNoQuorum: a majority of the voters cannot be reached.
-	ErrNoQuorum = &Error{Kind: NoQuorum, Code: "FY-QUORUM-001", Message: "no majority of the voters can be reached", Hint: "bring voters back; running jobs go on meanwhile"}
+	ErrNoQuorum = &Error{
+		Kind: NoQuorum, Code: "FY-QUORUM-001", Message: "no majority of the voters can be reached", Hint: "bring voters back; running jobs go on meanwhile",
+	}
 )

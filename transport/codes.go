@@ -95,19 +95,27 @@ func (c Code) fact() codeFact {
 	case CodeRevoked:
 		return cert(pki.ErrRevoked)
 	case CodeGeneration:
-		return codeFact{"FY-NET-010", "the peer is of another recovery generation", "on the side with the older generation run forgeyard node reset, and join again", kindMembershipConflict, true}
+		return codeFact{
+			"FY-NET-010", "the peer is of another recovery generation",
+			"on the side with the older generation run forgeyard node reset, and join again", kindMembershipConflict, true,
+		}
 	case CodeProtocol:
 		return codeFact{"FY-NET-011", "the two builds speak no common protocol version", "upgrade the older build", kindIncompatibleVersion, true}
 	case CodeNotMember:
 		return codeFact{"FY-NET-012", "this node is not a member of the cluster", "join it: forgeyard cluster add", kindJoinRejected, true}
 	case CodeRemoved:
-		return codeFact{"FY-NET-013", "this node was removed from the cluster", "a removed id never returns; issue a new one: forgeyard pki issue", kindJoinRejected, true}
+		return codeFact{
+			"FY-NET-013", "this node was removed from the cluster", "a removed id never returns; issue a new one: forgeyard pki issue", kindJoinRejected, true,
+		}
 	case CodeRefused:
 		return codeFact{"FY-NET-014", "the peer refused", "", kindJoinRejected, true}
 	case CodeStarting:
 		return codeFact{"FY-NET-015", "the node is starting", "nothing to do: it is asked again by itself; if it stays so, see that node's log", tf, false}
 	case CodeDuplicate:
-		return codeFact{"FY-NET-016", "another process already runs under this node id", "stop the copy; a new node needs its own certificate: forgeyard pki issue node", tf, false}
+		return codeFact{
+			"FY-NET-016", "another process already runs under this node id",
+			"stop the copy; a new node needs its own certificate: forgeyard pki issue node", tf, false,
+		}
 	case CodeBusy:
 		return codeFact{"FY-NET-020", "the peer has no room for another connection", "", tf, false}
 	case CodeMalformed:
@@ -131,7 +139,9 @@ func (c Code) closes() bool { return c == CodeRemoved }
 
 // certCode translates a judgement of package pki.
 func certCode(e *pki.Error) Code {
-	for _, c := range []Code{CodeNoCertificate, CodeAuthority, CodeExpired, CodeWrongCluster, CodeWrongKind, CodeIDMismatch, CodeBadName, CodeWrongPurpose, CodeRevoked} {
+	for _, c := range []Code{
+		CodeNoCertificate, CodeAuthority, CodeExpired, CodeWrongCluster, CodeWrongKind, CodeIDMismatch, CodeBadName, CodeWrongPurpose, CodeRevoked,
+	} {
 		if c.fact().fy == e.Code {
 			return c
 		}

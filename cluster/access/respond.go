@@ -72,10 +72,12 @@ func (f *Fault) Hinted(format string, args ...any) *Fault {
 // every package that answers for them says the same when there is none.
 var (
 	ErrBadRequest = &Fault{Status: http.StatusBadRequest, Code: "FY-API-001", Message: "the request is malformed"}
-	ErrNotFound   = &Fault{Status: http.StatusNotFound, Code: "FY-API-002", Message: "no such thing", Hint: "list what exists; names, ids and unique prefixes are accepted"}
-	ErrNoRun      = ErrNotFound.Hinted("list them with: forgeyard run list")
-	ErrNoAgent    = ErrNotFound.Hinted("list them with: forgeyard agents list")
-	ErrTooLarge   = &Fault{Status: http.StatusRequestEntityTooLarge, Code: "FY-API-003", Message: "the body is too large"}
+	ErrNotFound   = &Fault{
+		Status: http.StatusNotFound, Code: "FY-API-002", Message: "no such thing", Hint: "list what exists; names, ids and unique prefixes are accepted",
+	}
+	ErrNoRun    = ErrNotFound.Hinted("list them with: forgeyard run list")
+	ErrNoAgent  = ErrNotFound.Hinted("list them with: forgeyard agents list")
+	ErrTooLarge = &Fault{Status: http.StatusRequestEntityTooLarge, Code: "FY-API-003", Message: "the body is too large"}
 )
 
 // RequestIDHeader carries the id under which the server logs a request.

@@ -116,7 +116,8 @@ type Route struct {
 	// when the server stops.
 	Stream bool
 
-	// Form marks a route that takes an HTML form. Another site can make a browser send one, so its handler must check a CSRF token or a credential that browsers do not add.
+	// Form marks a route that takes an HTML form. Another site can make a browser send one, so its handler must check a CSRF token or
+	// a credential that browsers do not add.
 	Form bool
 
 	// Activity is what the route starts. The server refuses the request in the maintenance states that forbid it.

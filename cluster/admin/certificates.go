@@ -69,7 +69,8 @@ func (o *Operator) ownCertificates() (n NodeCertificate) {
 	for _, c := range o.cfg.Agents() {
 		subject, _ := pki.SubjectOf(c) // it was verified at the handshake
 		n.Agents = append(n.Agents, AgentCertificate{
-			Name: subject.ID, Host: subject.Kind == pki.KindHost, Serial: pki.SerialOf(c), Expires: fsm.UnixMilli(c.NotAfter.UnixMilli()), Issuer: id.IssuerOf(c),
+			Name: subject.ID, Host: subject.Kind == pki.KindHost, Serial: pki.SerialOf(c),
+			Expires: fsm.UnixMilli(c.NotAfter.UnixMilli()), Issuer: id.IssuerOf(c),
 		})
 	}
 	return n

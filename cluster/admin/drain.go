@@ -38,7 +38,8 @@ func (o *Operator) Drain(ctx context.Context, req Request) (Change, error) {
 		}
 	}
 	if unfinished > 0 {
-		c.Verdict.Warnings = append(c.Verdict.Warnings, fmt.Sprintf("requests still in flight on %s: %d; repeat the drain to wait for them", c.Name, unfinished))
+		c.Verdict.Warnings = append(c.Verdict.Warnings,
+			fmt.Sprintf("requests still in flight on %s: %d; repeat the drain to wait for them", c.Name, unfinished))
 	}
 	c.TookMS += o.cfg.Now().Sub(begun).Milliseconds()
 	return c, nil

@@ -132,7 +132,8 @@ func (o *Operator) expireMaintenance(ctx context.Context, v fsm.View) error {
 	ctx, cancel := context.WithTimeout(ctx, time.Second)
 	defer cancel()
 	return o.cfg.Audit.Record(ctx, cluster.AuditRecord{
-		Actor: note.By, Action: "cluster.maintenance", Target: fsm.Normal.String(), Outcome: "accepted", Detail: fmt.Sprintf("%s -> Normal; expired", v.Maintenance),
+		Actor: note.By, Action: "cluster.maintenance", Target: fsm.Normal.String(), Outcome: "accepted",
+		Detail: fmt.Sprintf("%s -> Normal; expired", v.Maintenance),
 	})
 }
 

@@ -14,7 +14,9 @@ import (
 // Routes returns the routes of every command.
 func (o *Operator) Routes() []access.Route {
 	command := func(name string, p access.Permission, stepUp bool, h http.Handler, doc *access.Doc) access.Route {
-		return access.Route{Method: http.MethodPost, Pattern: "/v1/cluster/" + name, Permission: p, StepUp: stepUp, Audit: "cluster." + name, Handler: h, Doc: doc}
+		return access.Route{
+			Method: http.MethodPost, Pattern: "/v1/cluster/" + name, Permission: p, StepUp: stepUp, Audit: "cluster." + name, Handler: h, Doc: doc,
+		}
 	}
 	read := func(name string, get func(context.Context) any, doc *access.Doc) access.Route {
 		serve := func(w http.ResponseWriter, r *http.Request) { access.WriteJSON(w, http.StatusOK, get(r.Context())) }

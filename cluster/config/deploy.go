@@ -79,7 +79,9 @@ func (l *Loaded) applyAliases(environ []string) error {
 		}
 		if strings.HasSuffix(name, "_MS") {
 			if _, err := strconv.ParseUint(text, 10, 32); err != nil {
-				return &Error{Code: CodeInvalid, Path: s.Path, Hint: "for example 5000", Err: fmt.Errorf("%s: %.40q is not a number of milliseconds", name, text)}
+				return &Error{
+					Code: CodeInvalid, Path: s.Path, Hint: "for example 5000", Err: fmt.Errorf("%s: %.40q is not a number of milliseconds", name, text),
+				}
 			}
 			text += "ms"
 		} else if on, err := strconv.ParseBool(text); err == nil && strings.Contains(name, "_FEATURE_") {
@@ -119,7 +121,10 @@ func (c *checker) deploy() {
 	for _, s := range []struct {
 		path  string
 		value time.Duration
-	}{{"deploy.timeout", d.Timeout}, {"deploy.stage_timeout", d.StageTimeout}, {"deploy.boot_retry_min", d.BootRetryMin}, {"deploy.step_timeout", d.StepTimeout}} {
+	}{
+		{"deploy.timeout", d.Timeout}, {"deploy.stage_timeout", d.StageTimeout}, {"deploy.boot_retry_min", d.BootRetryMin},
+		{"deploy.step_timeout", d.StepTimeout},
+	} {
 		if s.value < time.Millisecond || s.value > time.Hour {
 			c.invalid(s.path, `for example "5s"`, "%s is not between 1ms and 1h", s.value)
 		}
@@ -129,6 +134,7 @@ func (c *checker) deploy() {
 			"%s is less than eight times deploy.timeout (%s)", d.TokenTTL, d.Timeout)
 	}
 	if d.BootRetryMax < d.BootRetryMin {
-		c.invalid("deploy.boot_retry_max", "raise it, or lower deploy.boot_retry_min", "%s is less than deploy.boot_retry_min (%s)", d.BootRetryMax, d.BootRetryMin)
+		c.invalid("deploy.boot_retry_max", "raise it, or lower deploy.boot_retry_min",
+			"%s is less than deploy.boot_retry_min (%s)", d.BootRetryMax, d.BootRetryMin)
 	}
 }

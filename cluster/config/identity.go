@@ -69,7 +69,8 @@ func CheckIdentity(dir string, want NodeState) error {
 func otherNode(dir string, have, want NodeState) error {
 	return &Error{
 		Code: CodeIdentity,
-		Err:  fmt.Errorf("%s belongs to node %s of cluster %s; the certificate names node %s of cluster %s", dir, have.Node, have.Cluster, want.Node, want.Cluster),
+		Err: fmt.Errorf("%s belongs to node %s of cluster %s; the certificate names node %s of cluster %s",
+			dir, have.Node, have.Cluster, want.Node, want.Cluster),
 		Hint: fmt.Sprintf("use this node's own certificate, or an empty data_dir for a new node; a standalone daemon keeps its data with "+
 			"`forgeyard pki init --cluster-id %s` and `forgeyard pki issue node NAME --id %s`", have.Cluster, have.Node),
 	}

@@ -100,7 +100,8 @@ func (c *checker) label(path, s string, mayBeEmpty bool) {
 	case strings.ContainsFunc(s, func(r rune) bool {
 		return r != '-' && r != '_' && r != '.' && (r < '0' || r > '9') && (r < 'a' || r > 'z') && (r < 'A' || r > 'Z')
 	}):
-		c.invalid(path, "a label names the node for people; the real id is minted once and kept in data_dir", "%q may have letters, digits, '-', '_' and '.' only", s)
+		c.invalid(path, "a label names the node for people; the real id is minted once and kept in data_dir",
+			"%q may have letters, digits, '-', '_' and '.' only", s)
 	}
 }
 
@@ -125,7 +126,8 @@ func (c *checker) timers() {
 	case lease > heartbeat:
 		c.invalid("cluster.timers.lease", hint, "%s must not exceed the heartbeat timeout %s: a deposed leader would still act", lease, heartbeat)
 	case lease < heartbeat/4:
-		c.invalid("cluster.timers.lease", hint, "%s must be at least a quarter of the heartbeat timeout %s, or two lost heartbeats depose the leader", lease, heartbeat)
+		c.invalid("cluster.timers.lease", hint,
+			"%s must be at least a quarter of the heartbeat timeout %s, or two lost heartbeats depose the leader", lease, heartbeat)
 	}
 	if heartbeat > election {
 		c.invalid("cluster.timers.election", hint, "%s must be at least the heartbeat timeout %s", election, heartbeat)

@@ -109,7 +109,9 @@ func (s ClusterStatus) quorumFindings() (found []Finding) {
 	case n == 2:
 		found = append(found, Finding{Code: CodeVoterCount, Severity: SeverityWarning, Summary: "two voters: losing either one stops the cluster", Fix: grow})
 	case n > 2 && n%2 == 0:
-		found = append(found, Finding{Code: CodeVoterCount, Severity: SeverityWarning, Summary: fmt.Sprintf("%d voters survive no more failures than %d", n, n-1), Fix: grow})
+		found = append(found, Finding{
+			Code: CodeVoterCount, Severity: SeverityWarning, Summary: fmt.Sprintf("%d voters survive no more failures than %d", n, n-1), Fix: grow,
+		})
 	}
 	return found
 }

@@ -41,6 +41,7 @@ var (
 	ErrNotMember = &cluster.Error{Kind: cluster.JoinRejected, Code: "FY-MEMBER-003", Message: "this node is not a member of the cluster",
 		Hint: "join it: forgeyard cluster add"}
 	// ErrUnconfirmedPeer: a peer this node does not know could not be confirmed by a majority of the voters it knows.
-	ErrUnconfirmedPeer = &cluster.Error{Kind: cluster.MembershipConflict, Code: "FY-MEMBER-004", Message: "an unknown node speaks Raft to this one and the known voters do not confirm it",
-		Hint: "if the peer is a member, run forgeyard cluster trust NODE-ID on this node's administration socket"}
+	ErrUnconfirmedPeer = &cluster.Error{Kind: cluster.MembershipConflict, Code: "FY-MEMBER-004",
+		Message: "an unknown node speaks Raft to this one and the known voters do not confirm it",
+		Hint:    "if the peer is a member, run forgeyard cluster trust NODE-ID on this node's administration socket"}
 )

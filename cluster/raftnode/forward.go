@@ -41,7 +41,8 @@ func (n *Node) forward(ctx context.Context, leader fsm.NodeID, data []byte) (clu
 	ctx, cancel := n.whileFollowing(ctx, leader)
 	defer cancel()
 	var reply proposeReply
-	if err := n.cfg.Control.Call(ctx, leader, transport.FamilyControl, methodPropose, proposeRequest{Proposal: data, Parent: spans.Parent(ctx)}, &reply); err != nil {
+	if err := n.cfg.Control.Call(ctx, leader, transport.FamilyControl, methodPropose,
+		proposeRequest{Proposal: data, Parent: spans.Parent(ctx)}, &reply); err != nil {
 		return cluster.Commit{}, CallError(err)
 	}
 	return reply.commit(), nil

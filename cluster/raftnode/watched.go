@@ -44,7 +44,9 @@ type watchedSnapshots struct {
 	log *logStore
 }
 
-func (s watchedSnapshots) Create(version raft.SnapshotVersion, index, term uint64, conf raft.Configuration, confIndex uint64, t raft.Transport) (raft.SnapshotSink, error) {
+func (s watchedSnapshots) Create(
+	version raft.SnapshotVersion, index, term uint64, conf raft.Configuration, confIndex uint64, t raft.Transport,
+) (raft.SnapshotSink, error) {
 	defer s.log.otherWrites.start(s.log.now())()
 	sink, err := s.SnapshotStore.Create(version, index, term, conf, confIndex, t)
 	if err != nil {

@@ -15,19 +15,36 @@ import (
 // The errors of a store, of kind StorageFailure unless said otherwise.
 var (
 	// ErrUnavailable (FY-CAS-001): the store did not answer, or not in time. Kind TransportFailure: try again.
-	ErrUnavailable = &cluster.Error{Kind: cluster.TransportFailure, Code: "FY-CAS-001", Message: "the artifact store cannot be reached", Hint: "check the store and the way to it; jobs that need it wait, coordination goes on"}
+	ErrUnavailable = &cluster.Error{
+		Kind: cluster.TransportFailure, Code: "FY-CAS-001", Message: "the artifact store cannot be reached",
+		Hint: "check the store and the way to it; jobs that need it wait, coordination goes on",
+	}
 	// ErrCorrupt (FY-CAS-002): stored bytes do not have the digest that names them.
-	ErrCorrupt = &cluster.Error{Kind: cluster.StorageFailure, Code: "FY-CAS-002", Message: "a stored blob is damaged", Hint: "restore the blob from a backup, or store the same bytes again; check the disk"}
+	ErrCorrupt = &cluster.Error{
+		Kind: cluster.StorageFailure, Code: "FY-CAS-002", Message: "a stored blob is damaged",
+		Hint: "restore the blob from a backup, or store the same bytes again; check the disk",
+	}
 	// ErrMissing (FY-CAS-003): no such blob.
 	ErrMissing = &cluster.Error{Kind: cluster.StorageFailure, Code: "FY-CAS-003", Message: "the artifact store has no such blob"}
 	// ErrOtherCluster (FY-CAS-004): the store belongs to another cluster, or its marker is gone.
-	ErrOtherCluster = &cluster.Error{Kind: cluster.StorageFailure, Code: "FY-CAS-004", Message: "this artifact store belongs to another cluster", Hint: "give each cluster a store of its own; check the store's URL and this node's certificate"}
+	ErrOtherCluster = &cluster.Error{
+		Kind: cluster.StorageFailure, Code: "FY-CAS-004", Message: "this artifact store belongs to another cluster",
+		Hint: "give each cluster a store of its own; check the store's URL and this node's certificate",
+	}
 	// ErrURL (FY-CAS-005): the store's URL or its credentials cannot be used.
-	ErrURL = &cluster.Error{Kind: cluster.StorageFailure, Code: "FY-CAS-005", Message: "the artifact store's URL cannot be used", Hint: "write file:///directory or s3://bucket/prefix?endpoint=host:port; credentials come from the environment or a file"}
+	ErrURL = &cluster.Error{
+		Kind: cluster.StorageFailure, Code: "FY-CAS-005", Message: "the artifact store's URL cannot be used",
+		Hint: "write file:///directory or s3://bucket/prefix?endpoint=host:port; credentials come from the environment or a file",
+	}
 	// ErrRefused (FY-CAS-006): the store refuses this node's credentials or the access.
-	ErrRefused = &cluster.Error{Kind: cluster.StorageFailure, Code: "FY-CAS-006", Message: "the artifact store refuses access", Hint: "check the credentials, the bucket's name and policy, or the directory's owner"}
+	ErrRefused = &cluster.Error{
+		Kind: cluster.StorageFailure, Code: "FY-CAS-006", Message: "the artifact store refuses access",
+		Hint: "check the credentials, the bucket's name and policy, or the directory's owner",
+	}
 	// ErrFull (FY-CAS-007): no space is left. Retryable, though only an operator or the collector can help.
-	ErrFull = &cluster.Error{Kind: cluster.StorageFailure, Code: "FY-CAS-007", Message: "the artifact store is full", Hint: "free or add space; what waits is stored then"}
+	ErrFull = &cluster.Error{
+		Kind: cluster.StorageFailure, Code: "FY-CAS-007", Message: "the artifact store is full", Hint: "free or add space; what waits is stored then",
+	}
 )
 
 // The faults of what is stored or read.
@@ -35,7 +52,9 @@ var (
 	// ErrTooLarge (FY-CAS-008): more bytes than allowed; nothing was stored.
 	ErrTooLarge = &access.Fault{Status: http.StatusRequestEntityTooLarge, Code: "FY-CAS-008", Message: "too many bytes"}
 	// ErrMismatch (FY-CAS-009): the bytes do not have the promised digest; nothing was stored.
-	ErrMismatch = &access.Fault{Status: http.StatusUnprocessableEntity, Code: "FY-CAS-009", Message: "the bytes do not have the promised digest", Hint: "send them again"}
+	ErrMismatch = &access.Fault{
+		Status: http.StatusUnprocessableEntity, Code: "FY-CAS-009", Message: "the bytes do not have the promised digest", Hint: "send them again",
+	}
 )
 
 // The reasons to refuse an archive; the message names the entry.
@@ -61,7 +80,9 @@ var (
 // The faults of a log.
 var (
 	// ErrGap (FY-LOG-001): a chunk starts after the log's end; see GapError.
-	ErrGap = &access.Fault{Status: http.StatusConflict, Code: "FY-LOG-001", Message: "bytes before this chunk are missing", Hint: "send the log from its stored end"}
+	ErrGap = &access.Fault{
+		Status: http.StatusConflict, Code: "FY-LOG-001", Message: "bytes before this chunk are missing", Hint: "send the log from its stored end",
+	}
 	// ErrChunk (FY-LOG-002): a chunk is empty or larger than MaxChunk, or its place is out of bounds.
 	ErrChunk = &access.Fault{Status: http.StatusUnprocessableEntity, Code: "FY-LOG-002", Message: "the log chunk is refused"}
 	// ErrNoLease (FY-LOG-003): no lease with this id, or none of this agent.

@@ -23,7 +23,8 @@ func (c *Collector) Routes() []access.Route {
 			Doc: &access.Doc{Summary: "The last garbage collection", Response: access.JSONOf[Collection]()},
 		},
 		{
-			Method: http.MethodPost, Pattern: "/v1/gc", Permission: access.ClusterManage, Activity: access.Write, Audit: "gc.collect", Stream: true, Handler: http.HandlerFunc(c.serveCollect),
+			Method: http.MethodPost, Pattern: "/v1/gc", Permission: access.ClusterManage, Activity: access.Write,
+			Audit: "gc.collect", Stream: true, Handler: http.HandlerFunc(c.serveCollect),
 			Doc: &access.Doc{
 				Summary: "Collect blobs that nothing names", Request: access.JSONOf[CollectRequest](), Response: access.JSONOf[Collection](),
 			},

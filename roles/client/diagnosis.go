@@ -103,7 +103,8 @@ type HistoryFilter struct {
 
 // History lists changes of leaders, owners and members.
 func (c *Client) History(ctx context.Context, f HistoryFilter) (diagnosis.History, error) {
-	return get[diagnosis.History](ctx, c, v1("cluster", "history"), query("subject", f.Subject, "role", f.Role, "since", instant(f.Since), "limit", number(f.Limit)))
+	return get[diagnosis.History](ctx, c, v1("cluster", "history"),
+		query("subject", f.Subject, "role", f.Role, "since", instant(f.Since), "limit", number(f.Limit)))
 }
 
 // AuditFilter selects audit entries. Its zero fields select all.

@@ -35,7 +35,9 @@ func (c *Client) Upload(ctx context.Context, u Upload, out any) error {
 		defer cancel(nil)
 		watch := time.AfterFunc(uploadPause, func() { cancel(errSilent) })
 		defer watch.Stop()
-		return e.call(ctx, request{method: http.MethodPost, path: u.Path, header: u.Header, stream: &watched{ReadCloser: r, watch: watch, left: u.Size, size: u.Size}, size: u.Size}, out)
+		return e.call(ctx, request{
+			method: http.MethodPost, path: u.Path, header: u.Header, stream: &watched{ReadCloser: r, watch: watch, left: u.Size, size: u.Size}, size: u.Size,
+		}, out)
 	})
 }
 

@@ -31,8 +31,9 @@ func newMeter() *meter {
 		return prometheus.HistogramOpts{Name: metricPrefix + name, Help: help, Buckets: prometheus.ExponentialBuckets(least, 3, 10)}
 	}
 	return &meter{
-		targets:   prometheus.NewCounterVec(counter("targets_total", "Targets that this daemon ended as coordinator, by final state."), []string{"state"}),
-		calls:     prometheus.NewCounterVec(counter("module_calls_total", "Module calls for outside requests, by module and result."), []string{"module", "result"}),
+		targets: prometheus.NewCounterVec(counter("targets_total", "Targets that this daemon ended as coordinator, by final state."), []string{"state"}),
+		calls: prometheus.NewCounterVec(counter("module_calls_total", "Module calls for outside requests, by module and result."),
+			[]string{"module", "result"}),
 		held:      prometheus.NewCounter(counter("held_requests_total", "Requests that waited for a deployment or for convergence.")),
 		phases:    prometheus.NewHistogramVec(seconds("phase_seconds", "Time of each phase on the coordinator.", 0.001), []string{"phase"}),
 		callTimes: prometheus.NewHistogramVec(seconds("module_call_seconds", "Time of a module call.", 0.0001), []string{"module"}),

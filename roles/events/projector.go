@@ -172,7 +172,9 @@ func facts(v cluster.View) []fact {
 	for _, m := range v.Members {
 		out = append(out, fact{
 			ID: fmt.Sprintf("%s%s/%s/%s", member(m.Node), m.Incarnation, m.Role, m.State), Kind: "member.changed", Member: member(m.Node),
-			Data: map[string]any{"node": m.Node, "name": m.Name, "incarnation": m.Incarnation, "role": m.Role.String(), "state": m.State.String(), "build": m.Build},
+			Data: map[string]any{
+				"node": m.Node, "name": m.Name, "incarnation": m.Incarnation, "role": m.Role.String(), "state": m.State.String(), "build": m.Build,
+			},
 		})
 	}
 	for _, x := range v.Exclusive {

@@ -73,7 +73,9 @@ func Routes(h *Hub) []access.Route {
 		{
 			Method: http.MethodGet, Pattern: "/v1/runs/{id}/events", Permission: access.RunRead, Stream: true, Handler: handler(h, Floor),
 			Doc: &access.Doc{
-				Summary: "Follow a run's events from its beginning", Response: access.Content{Media: "text/event-stream", Type: reflect.TypeFor[model.EventData]()},
+				Summary: "Follow a run's events from its beginning", Response: access.Content{
+					Media: "text/event-stream", Type: reflect.TypeFor[model.EventData](),
+				},
 				Parameters: []access.Parameter{cursorParameter, pastParameter, lastEventParameter, subjectParameter},
 			},
 		},

@@ -50,7 +50,8 @@ type records struct {
 }
 
 const recordsSQL = `
-SELECT (SELECT coalesce(jsonb_object_agg(name, s), '{}') FROM coordination.migration_steps s), EXISTS (SELECT FROM forge.deploy_targets WHERE state = 'rolling')`
+SELECT (SELECT coalesce(jsonb_object_agg(name, s), '{}') FROM coordination.migration_steps s), EXISTS (SELECT
+  FROM forge.deploy_targets WHERE state = 'rolling')`
 
 func (r *records) queue(b *pgx.Batch) {
 	b.Queue(recordsSQL).QueryRow(func(row pgx.Row) error { return row.Scan(&r.steps, &r.rolling) })
@@ -128,7 +129,8 @@ UPDATE coordination.migration_steps SET last_key = CASE WHEN last_key = $1::text
 // finishedSQL writes the event and the audit row of a step that this transaction has finished.
 const finishedSQL = `
 WITH step AS (SELECT * FROM coordination.migration_steps WHERE name = $1 AND finished_at IS NOT NULL),
-     event AS (INSERT INTO forge.outbox (kind, data) SELECT 'migration.finished', jsonb_build_object('subject', 'migration/' || name, 'rows', rows_done) FROM step)
+     event AS (INSERT INTO forge.outbox (kind, data) SELECT 'migration.finished',
+       jsonb_build_object('subject', 'migration/' || name, 'rows', rows_done) FROM step)
 INSERT INTO coordination.audit (at, actor, action, target, outcome, detail, node, epoch)
 SELECT finished_at, coalesce(requested_by, 'MigrationCoordinator'), 'migration.finish', 'migration/' || name, 'done', $2, $3, epoch FROM step`
 
@@ -162,7 +164,8 @@ func (s *System) contract(ctx context.Context, g cluster.RoleGuard, guard cluste
 		if _, err := tx.Exec(ctx, `SELECT coordination.fence($1, $2, $3)`, int16(g.Role()), int64(g.Generation()), int64(g.Epoch())); err != nil {
 			return err
 		}
-		claimed, err := tx.Exec(ctx, `UPDATE coordination.migration_steps SET finished_at = coordination.clock(), error = '', epoch = coordination.fenced_epoch()
+		claimed, err := tx.Exec(ctx,
+			`UPDATE coordination.migration_steps SET finished_at = coordination.clock(), error = '', epoch = coordination.fenced_epoch()
 			WHERE name = $1 AND finished_at IS NULL`, step.Name)
 		if err != nil || claimed.RowsAffected() == 0 {
 			return err

@@ -40,7 +40,8 @@ func (s *System) Routes() []access.Route {
 			Doc: &access.Doc{Summary: "Schema versions, backfills and contract steps", Response: access.JSONOf[Status]()},
 		},
 		{
-			Method: http.MethodPost, Pattern: "/v1/migrations/up", Permission: access.ClusterManage, Activity: access.Write, Audit: "migration.up", Handler: serve(s.up),
+			Method: http.MethodPost, Pattern: "/v1/migrations/up", Permission: access.ClusterManage,
+			Activity: access.Write, Audit: "migration.up", Handler: serve(s.up),
 			Doc: &access.Doc{Summary: "Request the unfinished migration steps", Response: access.JSONOf[Status]()},
 		},
 	}
@@ -54,7 +55,8 @@ func (s *System) status(ctx context.Context) (Status, error) {
 		if m.Name == core.Name {
 			table = migrations.VersionTable
 		}
-		err := s.cfg.Store.QueryRow(ctx, `SELECT max(version_id), coalesce((SELECT oldest_build FROM coordination.schema_floor WHERE module = $1), '') FROM `+table, m.Name).
+		err := s.cfg.Store.QueryRow(ctx,
+			`SELECT max(version_id), coalesce((SELECT oldest_build FROM coordination.schema_floor WHERE module = $1), '') FROM `+table, m.Name).
 			Scan(&schema.Database, &schema.OldestBuild)
 		if err != nil {
 			return status, err
@@ -133,7 +135,9 @@ func (s *System) Findings(ctx context.Context) []health.Finding {
 	}
 	steps, _ := s.steps(ctx) // doctor has its own check of PostgreSQL
 	for _, step := range steps {
-		f := health.Finding{Code: ErrBlocked.Code, Severity: health.SeverityNote, Subject: step.Name, Summary: fmt.Sprintf("migration step %s is %s", step.Name, step.State)}
+		f := health.Finding{
+			Code: ErrBlocked.Code, Severity: health.SeverityNote, Subject: step.Name, Summary: fmt.Sprintf("migration step %s is %s", step.Name, step.State),
+		}
 		switch step.State {
 		case Done:
 			continue

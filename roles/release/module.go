@@ -51,7 +51,8 @@ func Module(host module.Host, cfg ModuleConfig) (module.Module, Automation, erro
 		receiver, err := notify.Open(r, cmp.Or[http.RoundTripper](cfg.ToReceivers, transport))
 		if err != nil {
 			return module.Module{}, Automation{}, &config.Error{
-				Code: config.CodeInvalid, Path: "notify.receivers", Err: fmt.Errorf("notify.receivers: %s: %w", r.Name, err), Hint: "correct that receiver, or provide its secret",
+				Code: config.CodeInvalid, Path: "notify.receivers", Err: fmt.Errorf("notify.receivers: %s: %w", r.Name, err),
+				Hint: "correct that receiver, or provide its secret",
 			}
 		}
 		notifier.Receivers = append(notifier.Receivers, receiver)

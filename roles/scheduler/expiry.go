@@ -23,7 +23,8 @@ WITH moment AS MATERIALIZED (
   SELECT t.at, coordination.clock() AS now FROM forge.tick t FOR UPDATE), gap AS MATERIALIZED (
   SELECT now, CASE WHEN now - at > $1::interval THEN now - at ELSE interval '0' END AS lost,
          CASE WHEN at - now > interval '1 s' THEN at - now ELSE interval '0' END AS back FROM moment), held AS (
-  SELECT l.id FROM forge.leases l, gap WHERE l.state = 'active' AND (gap.lost + gap.back > interval '0' OR $1::interval = interval '0') ORDER BY l.id FOR NO KEY UPDATE OF l), moved AS (
+  SELECT l.id FROM forge.leases l, gap WHERE l.state = 'active' AND (gap.lost + gap.back > interval '0' OR $1::interval = interval '0')
+    ORDER BY l.id FOR NO KEY UPDATE OF l), moved AS (
   UPDATE forge.leases l SET expires_at = CASE WHEN gap.back > interval '0' THEN least(l.expires_at, gap.now + $2::interval) ELSE l.expires_at + gap.lost END
     FROM gap, held WHERE l.id = held.id), ticked AS (
   UPDATE forge.tick SET at = gap.now, epoch = coordination.fenced_epoch(), generation = coordination.fenced_generation() FROM gap)
@@ -105,7 +106,8 @@ WITH moment AS MATERIALIZED (SELECT coordination.clock() AS now), over AS MATERI
   SELECT a.id FROM forge.agents a, moment
    WHERE a.id IN (SELECT agent_id FROM lapsed WHERE ignored)
      AND a.link IS NOT NULL AND a.last_seen > moment.now - $2::interval
-     AND EXISTS (SELECT FROM lapsed o WHERE o.agent_id = a.id AND o.ignored AND o.leased_at < a.last_seen AND (a.doubted_at IS NULL OR o.leased_at > a.doubted_at))
+     AND EXISTS (SELECT FROM lapsed o
+       WHERE o.agent_id = a.id AND o.ignored AND o.leased_at < a.last_seen AND (a.doubted_at IS NULL OR o.leased_at > a.doubted_at))
    ORDER BY a.id FOR NO KEY UPDATE OF a SKIP LOCKED), counted AS (
   UPDATE forge.agents a SET unaccepted = least(a.unaccepted + 1, 1000), doubted_at = moment.now,
          quarantined_at = CASE WHEN a.unaccepted + 1 >= $3::int THEN coalesce(a.quarantined_at, moment.now) ELSE a.quarantined_at END,

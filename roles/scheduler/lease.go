@@ -31,7 +31,8 @@ WITH offered AS MATERIALIZED (
   SELECT j.place, o.agent, o.lease, o.n
     FROM offered o JOIN room r ON r.id = o.agent AND o.nth <= r.free CROSS JOIN LATERAL (
       SELECT j.ctid AS place FROM forge.jobs j
-       WHERE j.id = o.job AND j.state IS NOT DISTINCT FROM 'queued' AND j.attempt < j.attempt_limit AND j.cancel_requested_at IS NULL AND forge.fits(j.labels, r.labels)
+       WHERE j.id = o.job AND j.state IS NOT DISTINCT FROM 'queued' AND j.attempt < j.attempt_limit
+         AND j.cancel_requested_at IS NULL AND forge.fits(j.labels, r.labels)
          FOR NO KEY UPDATE SKIP LOCKED) j), taken AS (
   UPDATE forge.jobs j SET state = 'leased', attempt = j.attempt + 1
     FROM picked p WHERE j.ctid = p.place

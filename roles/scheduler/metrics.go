@@ -31,19 +31,23 @@ type meter struct {
 func newMeter() *meter {
 	const space, sub = "forgeyard", "scheduler"
 	return &meter{
-		leases:      prometheus.NewCounter(prometheus.CounterOpts{Namespace: space, Subsystem: sub, Name: "leases_total", Help: "Leases made by this daemon."}),
-		expirations: prometheus.NewCounter(prometheus.CounterOpts{Namespace: space, Subsystem: sub, Name: "lease_expirations_total", Help: "Leases that this daemon ended because their time was over."}),
+		leases: prometheus.NewCounter(prometheus.CounterOpts{Namespace: space, Subsystem: sub, Name: "leases_total", Help: "Leases made by this daemon."}),
+		expirations: prometheus.NewCounter(prometheus.CounterOpts{
+			Namespace: space, Subsystem: sub, Name: "lease_expirations_total", Help: "Leases that this daemon ended because their time was over.",
+		}),
 		sizes: prometheus.NewHistogram(prometheus.HistogramOpts{
 			Namespace: space, Subsystem: sub, Name: "batch_leases", Help: "Leases made in one transaction.", Buckets: prometheus.ExponentialBuckets(1, 4, 6),
 		}),
 		durations: prometheus.NewHistogram(prometheus.HistogramOpts{
-			Namespace: space, Subsystem: sub, Name: "batch_seconds", Help: "Time of one transaction that made leases.", Buckets: prometheus.ExponentialBuckets(0.001, 2, 12),
+			Namespace: space, Subsystem: sub, Name: "batch_seconds", Help: "Time of one transaction that made leases.",
+			Buckets: prometheus.ExponentialBuckets(0.001, 2, 12),
 		}),
 		pruned: prometheus.NewCounterVec(prometheus.CounterOpts{
 			Namespace: space, Subsystem: sub, Name: "pruned_rows_total", Help: "Rows that retention removed, by table.",
 		}, []string{"table"}),
-		depth:  prometheus.NewDesc("forgeyard_scheduler_queue_depth", "Jobs that wait for an agent, by queue.", []string{"queue"}, nil),
-		oldest: prometheus.NewDesc("forgeyard_scheduler_queue_oldest_wait_seconds", "How long the job that waits longest has waited, by queue.", []string{"queue"}, nil),
+		depth: prometheus.NewDesc("forgeyard_scheduler_queue_depth", "Jobs that wait for an agent, by queue.", []string{"queue"}, nil),
+		oldest: prometheus.NewDesc("forgeyard_scheduler_queue_oldest_wait_seconds",
+			"How long the job that waits longest has waited, by queue.", []string{"queue"}, nil),
 		active: prometheus.NewDesc("forgeyard_scheduler_active_leases", "Leases that are active.", nil, nil),
 	}
 }

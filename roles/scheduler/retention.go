@@ -122,7 +122,8 @@ DELETE FROM coordination.events e USING (
 
 const oldGarbageSQL = `
 DELETE FROM forge.collections c USING (
-  SELECT at FROM forge.collections WHERE at < (SELECT least(max(at), coordination.clock() - $1::interval) FROM forge.collections) ORDER BY at LIMIT $2::bigint) old
+  SELECT at FROM forge.collections WHERE at < (SELECT least(max(at), coordination.clock() - $1::interval) FROM forge.collections)
+    ORDER BY at LIMIT $2::bigint) old
  WHERE c.at = old.at`
 
 // oldContentSQL deletes old logs or artifacts, but only of finished runs: an unfinished job may need the outputs of

@@ -33,7 +33,8 @@ func (s *Scheduler) queueReady(b *pgx.Batch) {
 const dependentsSQL = `, hit AS MATERIALIZED (
   SELECT c.id AS cause, d.id FROM cause c JOIN forge.jobs d ON d.run_id = c.run_id AND c.name = ANY (d.needs)
    WHERE c.needed AND d.state = 'blocked' AND d.unmet >= 0 AND d.reuses IS NULL AND d.cancel_requested_at IS NULL), held AS MATERIALIZED (
-  SELECT d.id FROM forge.jobs d WHERE d.id IN (SELECT id FROM hit) AND d.state IS NOT DISTINCT FROM 'blocked' FOR NO KEY UPDATE SKIP LOCKED), free AS MATERIALIZED (
+  SELECT d.id FROM forge.jobs d
+    WHERE d.id IN (SELECT id FROM hit) AND d.state IS NOT DISTINCT FROM 'blocked' FOR NO KEY UPDATE SKIP LOCKED), free AS MATERIALIZED (
   SELECT c.id FROM cause c
    WHERE NOT EXISTS (SELECT FROM hit LEFT JOIN held ON held.id = hit.id WHERE hit.cause = c.id AND held.id IS NULL))`
 
@@ -66,7 +67,8 @@ WITH cause AS MATERIALIZED (
   SELECT id, run_id, name, needed FROM forge.jobs WHERE state = 'blocked' AND unmet < 0 AND cancel_requested_at IS NULL
    ORDER BY id LIMIT $1 FOR UPDATE SKIP LOCKED)` + dependentsSQL + `, ended AS (
   UPDATE forge.jobs j SET state = 'skipped', finished_at = coordination.clock(),
-         reason = coalesce(CASE j.condition WHEN 'failure' THEN 'it runs only after a failure' END, (SELECT 'needs ' || n.name || ', which is ' || n.state FROM forge.jobs n
+         reason = coalesce(CASE j.condition WHEN 'failure' THEN 'it runs only after a failure' END,
+           (SELECT 'needs ' || n.name || ', which is ' || n.state FROM forge.jobs n
             WHERE n.run_id = j.run_id AND n.name = ANY (j.needs) AND (n.state IN ('cancelled', 'skipped') OR n.state = 'failed' AND NOT n.allow_failure)
             ORDER BY n.seq LIMIT 1),
            'needs a job that did not succeed')

@@ -21,7 +21,8 @@ const Listed = 200
 // sets are matched against the agents.
 const surveySQL = `
 WITH free AS MATERIALIZED (
-  SELECT forge.placement_labels(a.labels, pool.pool, a.id IN (SELECT agent_id FROM forge.trusted_agents)) AS labels, greatest(0, CASE WHEN a.unaccepted > 0 THEN 1 ELSE a.slots END - held.n) AS free
+  SELECT forge.placement_labels(a.labels, pool.pool, a.id IN (SELECT agent_id
+    FROM forge.trusted_agents)) AS labels, greatest(0, CASE WHEN a.unaccepted > 0 THEN 1 ELSE a.slots END - held.n) AS free
     FROM forge.agents a LEFT JOIN forge.agent_pools pool ON pool.agent_id = a.id
    CROSS JOIN LATERAL (SELECT count(*)::int AS n FROM forge.leases l WHERE l.agent_id = a.id AND l.state = 'active') held
    WHERE ` + takesSQL + `), kind AS MATERIALIZED (
@@ -32,7 +33,8 @@ WITH free AS MATERIALIZED (
     FROM queues GROUP BY least(nth, $2::bigint + 1)
   UNION ALL
   SELECT 'labels', '', min(labels), sum(n), min(since), count(*), least(nth, $2::bigint + 1) FROM sets GROUP BY least(nth, $2::bigint + 1))
-SELECT f.what, f.queue, f.labels, f.n::bigint, greatest(0, extract(epoch FROM coordination.clock() - f.since))::float8, f.counted, f.nth > $2::bigint, coalesce(fit.agents, 0), coalesce(fit.free, 0)
+SELECT f.what, f.queue, f.labels, f.n::bigint, greatest(0, extract(epoch
+  FROM coordination.clock() - f.since))::float8, f.counted, f.nth > $2::bigint, coalesce(fit.agents, 0), coalesce(fit.free, 0)
   FROM found f LEFT JOIN LATERAL (
     SELECT count(*) AS agents, sum(free.free) AS free FROM free WHERE forge.fits(f.labels, free.labels)) fit ON f.what = 'labels' AND f.nth <= $2::bigint
  ORDER BY f.what, f.nth`

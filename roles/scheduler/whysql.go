@@ -22,7 +22,8 @@ WITH RECURSIVE mine AS MATERIALIZED (
   (SELECT j.queue, j.labels FROM forge.jobs j WHERE j.state = 'queued' AND j.queue = (SELECT queue FROM mine LIMIT 1) ORDER BY j.labels LIMIT 1)
   UNION ALL
   SELECT n.queue, n.labels FROM kind k CROSS JOIN LATERAL (
-    SELECT j.queue, j.labels FROM forge.jobs j WHERE j.state = 'queued' AND j.queue = k.queue AND j.labels > k.labels ORDER BY j.labels LIMIT 1) n), seen AS MATERIALIZED (
+    SELECT j.queue, j.labels FROM forge.jobs j WHERE j.state = 'queued' AND j.queue = k.queue AND j.labels > k.labels
+      ORDER BY j.labels LIMIT 1) n), seen AS MATERIALIZED (
   SELECT queue, labels FROM kind LIMIT $4::bigint + 1), known AS (
   (SELECT queue, labels FROM seen LIMIT $4) UNION SELECT queue, labels FROM mine), first AS MATERIALIZED (
   SELECT h.seq, row_number() OVER (ORDER BY h.priority DESC, h.seq) AS nth
@@ -41,7 +42,8 @@ SELECT coordination.clock(), r.queue, count(*) FILTER (WHERE j.finished_at IS NU
   FROM forge.runs r JOIN forge.jobs j ON j.run_id = r.id WHERE r.id = $1 GROUP BY r.queue`
 
 const whyAgentsSQL = `
-SELECT a.id, forge.placement_labels(a.labels, p.pool, a.id IN (SELECT agent_id FROM forge.trusted_agents)), a.slots, held.n, a.link IS NULL OR a.last_seen <= (SELECT coordination.clock()) - $1::interval,
+SELECT a.id, forge.placement_labels(a.labels, p.pool, a.id IN (SELECT agent_id FROM forge.trusted_agents)), a.slots, held.n, a.link IS NULL
+  OR a.last_seen <= (SELECT coordination.clock()) - $1::interval,
        a.drain_requested_at IS NOT NULL OR a.closing, a.quarantined_at IS NOT NULL, a.quarantine_reason, a.unaccepted > 0
   FROM forge.agents a LEFT JOIN forge.agent_pools p ON p.agent_id = a.id
  CROSS JOIN LATERAL (SELECT count(*)::int AS n FROM forge.leases l WHERE l.agent_id = a.id AND l.state = 'active') held
@@ -87,7 +89,8 @@ func Why(ctx context.Context, db Database, role RoleState, run string) (WhyDocum
 		})
 		b.Queue(whyJobsSQL, run, int64(jobsShown), int64(AheadShown), int64(kindsAhead)).Query(func(rows pgx.Rows) (err error) {
 			s.jobs, err = pgx.CollectRows(rows, func(row pgx.CollectableRow) (j waiting, err error) {
-				return j, row.Scan(&j.name, &j.state, &j.labels, &j.needs, &j.unmet, &j.notBefore, &j.cancel, &j.ahead, &j.more, &j.leasedTo, &j.accepted, &j.held, &j.reuses)
+				return j, row.Scan(&j.name, &j.state, &j.labels, &j.needs, &j.unmet, &j.notBefore, &j.cancel,
+					&j.ahead, &j.more, &j.leasedTo, &j.accepted, &j.held, &j.reuses)
 			})
 			return err
 		})

@@ -23,7 +23,8 @@ const takesSQL = `a.link IS NOT NULL AND a.last_seen > (SELECT coordination.cloc
 // BETWEEN and ORDER BY force the planner to use the index by agent. With "=" it may use the other index of active
 // leases, and then reads all of them once for each agent.
 const freeSQL = `
-SELECT a.id, forge.placement_labels(a.labels, pool.pool, a.id IN (SELECT agent_id FROM forge.trusted_agents)) AS labels, CASE WHEN a.unaccepted > 0 THEN 1 ELSE a.slots END - held.n AS free, a.unaccepted > 0 AS doubted
+SELECT a.id, forge.placement_labels(a.labels, pool.pool, a.id IN (SELECT agent_id
+  FROM forge.trusted_agents)) AS labels, CASE WHEN a.unaccepted > 0 THEN 1 ELSE a.slots END - held.n AS free, a.unaccepted > 0 AS doubted
   FROM forge.agents a LEFT JOIN forge.agent_pools pool ON pool.agent_id = a.id
  CROSS JOIN LATERAL (SELECT count(*)::int AS n FROM (
    SELECT FROM forge.leases l WHERE l.agent_id BETWEEN a.id AND a.id AND l.state = 'active' ORDER BY l.agent_id, l.id) own) held
@@ -59,7 +60,8 @@ SELECT 'agent', id, '', labels, free::int, 0::bigint, doubted, NULL::text[] FROM
 UNION ALL
 SELECT 'job', id, queue, labels, priority::int, seq, false, keeps FROM dealt WHERE nth = 1 OR card <= $2::bigint
 UNION ALL
-(SELECT 'more', '', queue, labels, 0, 0::bigint, false, NULL FROM seen WHERE (SELECT count(*) FROM seen) >= $5::bigint ORDER BY queue DESC, labels DESC LIMIT 1)`
+(SELECT 'more', '', queue, labels, 0, 0::bigint, false, NULL FROM seen WHERE (SELECT count(*) FROM seen) >= $5::bigint
+  ORDER BY queue DESC, labels DESC LIMIT 1)`
 
 // place is the kind after which a window starts. The zero value is before all kinds.
 type place struct {

@@ -69,7 +69,8 @@ func (s *Secrets) trust(w http.ResponseWriter, r *http.Request) (_ int, doc mode
 	warn(in.Trusted && state[0].Known, "it discards its caches, but Forgeyard cannot clean its images, its home folder or its key; "+
 		"if it has run jobs that you do not trust, install a new agent instead")
 	warn(in.Trusted && !state[0].Able, "it cannot take stored secrets before it is upgraded: forgeyard fleet upgrade")
-	warn(in.Trusted && state[0].RunsOthers, "it still runs jobs without a right to secrets, which can read what it gets; cancel them, or drain it until they end")
+	warn(in.Trusted && state[0].RunsOthers,
+		"it still runs jobs without a right to secrets, which can read what it gets; cancel them, or drain it until they end")
 	warn(in.Trusted && state[0].Known && !state[0].AnyPlain, "every agent is trusted now, so pull requests and runs that are submitted by hand wait")
 	return http.StatusOK, doc, nil
 }
@@ -107,7 +108,8 @@ func (s *Secrets) OfLease(ctx context.Context, agent, lease string) (map[string]
 	_, extras := runs.SplitExtras(job.Env)
 	_, may := job.Rights.SecretsOf(job.Ref, job.DefaultBranch)
 	if i := slices.IndexFunc(extras.Secrets, func(name string) bool { return !may(name) }); i >= 0 {
-		return nil, errWithheld.Because("%s has no right to the secret %s now; grant it with: forgeyard repo set %s --secrets", job.Ref.Short(), extras.Secrets[i], job.Repository)
+		return nil, errWithheld.Because("%s has no right to the secret %s now; grant it with: forgeyard repo set %s --secrets",
+			job.Ref.Short(), extras.Secrets[i], job.Repository)
 	}
 	return s.Vault.Newest(ctx, vault.Scope{Kind: vault.Repository, Name: job.Repository}, extras.Secrets)
 }

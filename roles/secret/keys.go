@@ -120,7 +120,8 @@ func (s *Secrets) keyFindings(ctx context.Context) (found []health.Finding, err 
 	if missing := usage.Missing(); err == nil && missing != "" {
 		found = append(found, health.Finding{
 			Code: codeKeyMissing, Severity: health.SeverityFailure, Subject: self, Summary: self + " lacks a key that stored secrets need",
-			Evidence: fmt.Sprintf("the key %s is not in %v", missing, s.Vault.Refs), Fix: "restore the key from your backup; see: forgeyard explain " + codeKeyMissing,
+			Evidence: fmt.Sprintf("the key %s is not in %v", missing,
+				s.Vault.Refs), Fix: "restore the key from your backup; see: forgeyard explain " + codeKeyMissing,
 		})
 	}
 	return found, err
@@ -133,9 +134,12 @@ func (s *Secrets) findings(ctx context.Context) []health.Finding {
 	}
 	found, _ := s.keyFindings(ctx)
 	var unserved bool
-	err := s.host.Store.QueryRow(ctx, `SELECT EXISTS (SELECT FROM forge.secrets WHERE kind = 'repository' AND NOT removed) AND NOT (`+anyTrustedSQL+`)`).Scan(&unserved)
+	err := s.host.Store.QueryRow(ctx, `SELECT EXISTS (SELECT FROM forge.secrets
+		WHERE kind = 'repository' AND NOT removed) AND NOT (`+anyTrustedSQL+`)`).Scan(&unserved)
 	if err == nil && unserved {
-		found = append(found, health.Finding{Code: codeNoneTrusted, Severity: health.SeverityWarning, Summary: "repositories have stored secrets, and no trusted agent exists", Fix: trustFix})
+		found = append(found, health.Finding{
+			Code: codeNoneTrusted, Severity: health.SeverityWarning, Summary: "repositories have stored secrets, and no trusted agent exists", Fix: trustFix,
+		})
 	}
 	return found
 }

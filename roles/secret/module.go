@@ -42,12 +42,14 @@ func (s *Secrets) routes() []access.Route {
 			}},
 		},
 		{
-			Method: http.MethodPost, Pattern: "/v1/secrets", Permission: access.SecretManage, Activity: access.Write, Audit: "secret.set", Handler: access.JSON(s.set),
+			Method: http.MethodPost, Pattern: "/v1/secrets", Permission: access.SecretManage,
+			Activity: access.Write, Audit: "secret.set", Handler: access.JSON(s.set),
 			Scope: scopeInBody(func(in model.SetRequest) model.Scope { return in.Scope }),
 			Doc:   &access.Doc{Summary: "Store secrets", Request: access.JSONOf[model.SetRequest](), Response: change},
 		},
 		{
-			Method: http.MethodPost, Pattern: "/v1/secret-removals", Permission: access.SecretManage, Activity: access.Write, Audit: "secret.remove", Handler: access.JSON(s.remove),
+			Method: http.MethodPost, Pattern: "/v1/secret-removals", Permission: access.SecretManage,
+			Activity: access.Write, Audit: "secret.remove", Handler: access.JSON(s.remove),
 			Scope: scopeInBody(func(in model.RemoveRequest) model.Scope { return in.Scope }),
 			Doc:   &access.Doc{Summary: "Remove secrets", Request: access.JSONOf[model.RemoveRequest](), Response: change},
 		},
@@ -61,16 +63,20 @@ func (s *Secrets) routes() []access.Route {
 			Doc: &access.Doc{Summary: "The ids of this daemon's keys for secrets, and of those in use", Response: keys},
 		},
 		{
-			Method: http.MethodPost, Pattern: "/v1/secret-keys/{id}/encrypt", Permission: access.ClusterManage, Audit: "secret.encrypt", Handler: access.JSON(s.encrypt),
+			Method: http.MethodPost, Pattern: "/v1/secret-keys/{id}/encrypt", Permission: access.ClusterManage,
+			Audit: "secret.encrypt", Handler: access.JSON(s.encrypt),
 			Doc: &access.Doc{Summary: "Encrypt every secret again under this key, which must be the daemon's first", Response: keys},
 		},
 		{
-			Method: http.MethodPost, Pattern: "/v1/secret-keys/{id}/forget", Permission: access.ClusterRecover, StepUp: true, Audit: "secret.forget", Handler: access.JSON(s.forget),
+			Method: http.MethodPost, Pattern: "/v1/secret-keys/{id}/forget", Permission: access.ClusterRecover,
+			StepUp: true, Audit: "secret.forget", Handler: access.JSON(s.forget),
 			Doc: &access.Doc{Summary: "Give up a lost key, and delete the secrets that need it", Response: keys},
 		},
 		{
 			Method: http.MethodPost, Pattern: "/v1/agents/{id}/trust", Permission: access.ClusterManage, Audit: "agent.trust", Handler: access.JSON(s.trust),
-			Doc: &access.Doc{Summary: "Let an agent have stored secrets, or stop that", Request: access.JSONOf[model.TrustRequest](), Response: access.JSONOf[model.Trust]()},
+			Doc: &access.Doc{
+				Summary: "Let an agent have stored secrets, or stop that", Request: access.JSONOf[model.TrustRequest](), Response: access.JSONOf[model.Trust](),
+			},
 		},
 	}
 }

@@ -143,7 +143,9 @@ func (s *Secrets) set(w http.ResponseWriter, r *http.Request) (_ int, doc model.
 	if err != nil {
 		return 0, doc, err
 	}
-	doc = model.Change{Meta: meta("SecretChange"), Unchanged: slices.DeleteFunc(slices.Clone(names), func(name string) bool { return slices.Contains(changed, name) })}
+	doc = model.Change{
+		Meta: meta("SecretChange"), Unchanged: slices.DeleteFunc(slices.Clone(names), func(name string) bool { return slices.Contains(changed, name) }),
+	}
 	if doc.Secrets, err = s.named(ctx, scope, names); err != nil {
 		return 0, doc, err
 	}
@@ -201,7 +203,8 @@ func (s *Secrets) remove(w http.ResponseWriter, r *http.Request) (_ int, doc mod
 	for _, name := range in.Names {
 		i := slices.IndexFunc(doc.Secrets, func(x model.Secret) bool { return x.Name == name })
 		if i < 0 {
-			return 0, doc, access.ErrNotFound.Because("%s %s has no secret %s; nothing was removed", scope.Kind, scope.Name, name).Hinted("see: forgeyard secret list")
+			return 0, doc, access.ErrNotFound.Because("%s %s has no secret %s; nothing was removed", scope.Kind, scope.Name, name).
+				Hinted("see: forgeyard secret list")
 		}
 		if users := strings.Join(doc.Secrets[i].UsedBy, ", "); users != "" {
 			doc.Warnings = append(doc.Warnings, fmt.Sprintf("%s is named by %s; what runs keeps its value, and the next start fails without it", name, users))

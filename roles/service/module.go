@@ -101,7 +101,9 @@ func New(host module.Host, cfg ModuleConfig) (m module.Module, coordinated Coord
 		Store: host.Store, Vault: cfg.Vault, View: view, Bus: host.Bus, Logger: host.Logger,
 		Email: cfg.ACME.Email, Directory: cfg.ACME.Directory, Transport: cfg.Authority,
 	})
-	links := gateway.New(gateway.Config{Store: host.Store, Files: releases.Files, Vault: cfg.Vault, View: view, Bus: host.Bus, Node: host.Self.Node, Peers: host.Endpoint, Logger: host.Logger})
+	links := gateway.New(gateway.Config{
+		Store: host.Store, Files: releases.Files, Vault: cfg.Vault, View: view, Bus: host.Bus, Node: host.Self.Node, Peers: host.Endpoint, Logger: host.Logger,
+	})
 	rollouts := coordinator.New(coordinator.Config{
 		Store: host.Store, View: view, Bus: host.Bus, Releases: releases, Retention: cfg.Retention, Before: cfg.Before, Logger: host.Logger,
 	})

@@ -75,7 +75,8 @@ func Module(host module.Host, cfg Config) (module.Module, error) {
 		var err error
 		if forges[f.Name], err = forge.New(f, cfg.Transport, host.Now); err != nil {
 			return module.Module{}, &config.Error{
-				Code: config.CodeInvalid, Path: "source.forges", Err: fmt.Errorf("source.forges: %s: %w", f.Name, err), Hint: "correct that forge, or provide its secret",
+				Code: config.CodeInvalid, Path: "source.forges", Err: fmt.Errorf("source.forges: %s: %w", f.Name, err),
+				Hint: "correct that forge, or provide its secret",
 			}
 		}
 	}
@@ -85,8 +86,10 @@ func Module(host module.Host, cfg Config) (module.Module, error) {
 	}
 	mirrors, public := git.New(dir, cfg.Transport), strings.TrimSuffix(cfg.PublicURL, "/")
 	c := coordinator.New(coordinator.Config{
-		Store: host.Store, View: host.Coordination.View, Bus: host.Bus, Forges: forges, Git: mirrors, Sources: artifact.Sources{Store: host.Blobs, Limits: cfg.Limits},
-		Runs: cfg.Runs, Releases: cfg.Releases, ReadFile: cfg.ReadFile, PublicURL: public, Retention: cfg.Retention, At: cfg.At, Logger: host.Logger, Now: host.Now,
+		Store: host.Store, View: host.Coordination.View, Bus: host.Bus, Forges: forges, Git: mirrors,
+		Sources: artifact.Sources{Store: host.Blobs, Limits: cfg.Limits},
+		Runs:    cfg.Runs, Releases: cfg.Releases, ReadFile: cfg.ReadFile, PublicURL: public, Retention: cfg.Retention,
+		At: cfg.At, Logger: host.Logger, Now: host.Now,
 	})
 	routes := api.API{Config: api.Config{
 		Store: host.Store, View: host.Coordination.View, Bus: host.Bus, Forges: forges, Git: mirrors, PublicURL: public, HasBlobs: host.Blobs != nil,

@@ -17,39 +17,84 @@ import (
 // None is retried blindly; Retryable tells which may be.
 var (
 	// ErrUnavailable (FY-DB-001): PostgreSQL did not answer, or not in time; nothing was written.
-	ErrUnavailable = &cluster.Error{Kind: cluster.TransportFailure, Code: "FY-DB-001", Message: "PostgreSQL cannot be reached", Hint: "check that it runs and that this node reaches it; Raft goes on meanwhile and roles resume by themselves"}
+	ErrUnavailable = &cluster.Error{
+		Kind: cluster.TransportFailure, Code: "FY-DB-001", Message: "PostgreSQL cannot be reached",
+		Hint: "check that it runs and that this node reaches it; Raft goes on meanwhile and roles resume by themselves",
+	}
 	// ErrNotMigrated (FY-DB-002): the database is not Forgeyard's, or was not migrated yet.
-	ErrNotMigrated = &cluster.Error{Kind: cluster.StorageFailure, Code: "FY-DB-002", Message: "this database has no Forgeyard schema", Hint: "check the database name in the DSN; a daemon that has the owner DSN migrates at start"}
+	ErrNotMigrated = &cluster.Error{
+		Kind: cluster.StorageFailure, Code: "FY-DB-002", Message: "this database has no Forgeyard schema",
+		Hint: "check the database name in the DSN; a daemon that has the owner DSN migrates at start",
+	}
 	// ErrOtherCluster (FY-DB-003): the database belongs to another cluster.
-	ErrOtherCluster = &cluster.Error{Kind: cluster.StorageFailure, Code: "FY-DB-003", Message: "this database belongs to another cluster", Hint: "give each cluster a database of its own; check the DSNs and this node's certificate"}
+	ErrOtherCluster = &cluster.Error{
+		Kind: cluster.StorageFailure, Code: "FY-DB-003", Message: "this database belongs to another cluster",
+		Hint: "give each cluster a database of its own; check the DSNs and this node's certificate",
+	}
 	// ErrNewerSchema (FY-DB-004): a newer binary migrated the database. Kind IncompatibleVersion.
-	ErrNewerSchema = &cluster.Error{Kind: cluster.IncompatibleVersion, Code: "FY-DB-004", Message: "the database schema is newer than this binary", Hint: "start a binary at least as new as the one that migrated the database"}
+	ErrNewerSchema = &cluster.Error{
+		Kind: cluster.IncompatibleVersion, Code: "FY-DB-004", Message: "the database schema is newer than this binary",
+		Hint: "start a binary at least as new as the one that migrated the database",
+	}
 	// ErrReadOnly (FY-DB-005): the server accepts no writes; the connection was dropped.
-	ErrReadOnly = &cluster.Error{Kind: cluster.StorageFailure, Code: "FY-DB-005", Message: "PostgreSQL accepts no writes", Hint: "the server is a standby or was demoted; list all servers in the DSN so that the writable one is found"}
+	ErrReadOnly = &cluster.Error{
+		Kind: cluster.StorageFailure, Code: "FY-DB-005", Message: "PostgreSQL accepts no writes",
+		Hint: "the server is a standby or was demoted; list all servers in the DSN so that the writable one is found",
+	}
 	// ErrDatabaseAhead (FY-DB-006): the fence is above the committed epoch at the same generation.
-	ErrDatabaseAhead = &cluster.Error{Kind: cluster.StorageFailure, Code: cluster.CodeDatabaseAhead, Message: "the database fence is above the committed epoch", Hint: "Raft state was lost or a second fleet uses this database: stop the other fleet, then run: forgeyard cluster recover database"}
+	ErrDatabaseAhead = &cluster.Error{
+		Kind: cluster.StorageFailure, Code: cluster.CodeDatabaseAhead, Message: "the database fence is above the committed epoch",
+		Hint: "Raft state was lost or a second fleet uses this database: stop the other fleet, then run: forgeyard cluster recover database",
+	}
 	// ErrDatabaseHistory (FY-DB-007): PostgreSQL's system identifier or timeline changed under the fence.
-	ErrDatabaseHistory = &cluster.Error{Kind: cluster.StorageFailure, Code: cluster.CodeDatabaseHistory, Message: "PostgreSQL is on another history than the fence", Hint: recoverHint}
+	ErrDatabaseHistory = &cluster.Error{
+		Kind: cluster.StorageFailure, Code: cluster.CodeDatabaseHistory, Message: "PostgreSQL is on another history than the fence", Hint: recoverHint,
+	}
 	// ErrUnknown (FY-DB-008): the write may or may not have happened.
-	ErrUnknown = &cluster.Error{Kind: cluster.StorageFailure, Code: "FY-DB-008", Message: "the outcome of a write is unknown", Hint: "read the truth before retrying", OutcomeUnknown: true}
+	ErrUnknown = &cluster.Error{
+		Kind: cluster.StorageFailure, Code: "FY-DB-008", Message: "the outcome of a write is unknown",
+		Hint: "read the truth before retrying", OutcomeUnknown: true,
+	}
 	// ErrMigrationLocked (FY-DB-009): another migrator kept the lock.
-	ErrMigrationLocked = &cluster.Error{Kind: cluster.StorageFailure, Code: "FY-DB-009", Message: "another migration is running", Hint: "wait for it, or end the session that is named"}
+	ErrMigrationLocked = &cluster.Error{
+		Kind: cluster.StorageFailure, Code: "FY-DB-009", Message: "another migration is running", Hint: "wait for it, or end the session that is named",
+	}
 	// ErrPooler (FY-DB-010): a transaction pooler sits between this node and PostgreSQL.
-	ErrPooler = &cluster.Error{Kind: cluster.StorageFailure, Code: "FY-DB-010", Message: "a transaction pooler sits between this node and PostgreSQL", Hint: "set postgres.direct to a connection string that reaches PostgreSQL itself; postgres.app may then use the pooler"}
+	ErrPooler = &cluster.Error{
+		Kind: cluster.StorageFailure, Code: "FY-DB-010", Message: "a transaction pooler sits between this node and PostgreSQL",
+		Hint: "set postgres.direct to a connection string that reaches PostgreSQL itself; postgres.app may then use the pooler",
+	}
 	// ErrAppPrivileges (FY-DB-011): the app DSN's user could switch the fence off.
-	ErrAppPrivileges = &cluster.Error{Kind: cluster.StorageFailure, Code: "FY-DB-011", Message: "the app DSN's user may change the schema", Hint: "connect as forgeyard_app; only the owner DSN uses forgeyard_owner"}
+	ErrAppPrivileges = &cluster.Error{
+		Kind: cluster.StorageFailure, Code: "FY-DB-011", Message: "the app DSN's user may change the schema",
+		Hint: "connect as forgeyard_app; only the owner DSN uses forgeyard_owner",
+	}
 	// ErrDSN (FY-DB-012): the server refused the DSN's user, password or database.
-	ErrDSN = &cluster.Error{Kind: cluster.StorageFailure, Code: "FY-DB-012", Message: "PostgreSQL refuses the DSN", Hint: "check user, password and database name; migrations/roles.sql makes the roles"}
+	ErrDSN = &cluster.Error{
+		Kind: cluster.StorageFailure, Code: "FY-DB-012", Message: "PostgreSQL refuses the DSN",
+		Hint: "check user, password and database name; migrations/roles.sql makes the roles",
+	}
 	// ErrRaiseBlocked (FY-DB-013): sessions of an older owner could not be ended in time.
-	ErrRaiseBlocked = &cluster.Error{Kind: cluster.StorageFailure, Code: "FY-DB-013", Message: "sessions under an older fence do not end", Hint: "find them in pg_locks (locktype advisory) and end them; the role is tried again by itself"}
+	ErrRaiseBlocked = &cluster.Error{
+		Kind: cluster.StorageFailure, Code: "FY-DB-013", Message: "sessions under an older fence do not end",
+		Hint: "find them in pg_locks (locktype advisory) and end them; the role is tried again by itself",
+	}
 	// ErrNotAdmitted (FY-DEPLOY-013): a run or promotion does not name the live revision of the admission modules. It may be retried.
-	ErrNotAdmitted = &cluster.Error{Kind: cluster.TransportFailure, Code: "FY-DEPLOY-013", Message: "the live admission modules changed while the request was admitted", Hint: "nothing was stored; try again"}
+	ErrNotAdmitted = &cluster.Error{
+		Kind: cluster.TransportFailure, Code: "FY-DEPLOY-013", Message: "the live admission modules changed while the request was admitted",
+		Hint: "nothing was stored; try again",
+	}
 	// ErrUnfenced (FY-DB-014): a write of leader-owned columns outside a fence, which is a defect. Kind Internal.
-	ErrUnfenced = &cluster.Error{Kind: cluster.Internal, Code: "FY-DB-014", Message: "leader-owned columns were written outside a fence", Hint: "report this with the log"}
+	ErrUnfenced = &cluster.Error{
+		Kind: cluster.Internal, Code: "FY-DB-014", Message: "leader-owned columns were written outside a fence", Hint: "report this with the log",
+	}
 	// ErrCommitsLost (FY-DB-030): the server lacks commits that PostgreSQL had acknowledged.
 	ErrCommitsLost = &cluster.Error{Kind: cluster.StorageFailure, Code: "FY-DB-030", Message: "the database lacks acknowledged commits", Hint: recoverHint}
 	// ErrOwnerPrivileges (FY-DB-031): the owner role could not end the sessions of the app role.
-	ErrOwnerPrivileges = &cluster.Error{Kind: cluster.StorageFailure, Code: "FY-DB-031", Message: "the owner role is not a member of the app role", Hint: "run the GRANT that the message names; the daemon continues by itself"}
+	ErrOwnerPrivileges = &cluster.Error{
+		Kind: cluster.StorageFailure, Code: "FY-DB-031", Message: "the owner role is not a member of the app role",
+		Hint: "run the GRANT that the message names; the daemon continues by itself",
+	}
 )
 
 const recoverHint = "point the daemons at the right server, or accept this one: forgeyard cluster recover database"

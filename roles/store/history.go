@@ -51,11 +51,13 @@ func (sv server) judge(known Witnessed) error {
 	case sv.System != sv.ClaimedSystem:
 		return ErrDatabaseHistory.Because("this is another PostgreSQL system (%d) than the one that held the cluster's data (%d)", sv.System, sv.ClaimedSystem)
 	case known.Generation != 0 && sv.Generation > known.Generation:
-		return ErrDatabaseHistory.Because("the database was recovered into generation %d, and this node knows only generation %d", sv.Generation, known.Generation)
+		return ErrDatabaseHistory.Because("the database was recovered into generation %d, and this node knows only generation %d",
+			sv.Generation, known.Generation)
 	case sv.Generation < known.Generation:
 		return ErrCommitsLost.Because("the database is from generation %d, before the recovery into generation %d", sv.Generation, known.Generation)
 	case sv.Timeline != sv.ClaimedTimeline && len(known.Values) == 0:
-		return ErrDatabaseHistory.Because("PostgreSQL moved from timeline %d to %d, and this node has no witness to check it by", sv.ClaimedTimeline, sv.Timeline)
+		return ErrDatabaseHistory.Because("PostgreSQL moved from timeline %d to %d, and this node has no witness to check it by",
+			sv.ClaimedTimeline, sv.Timeline)
 	}
 	if has, had, lost := sv.loss(known); lost && has.IsZero() {
 		return ErrCommitsLost.Because("the database lacks acknowledged commits up to %s", had.UTC().Format(time.RFC3339))

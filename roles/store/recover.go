@@ -108,7 +108,8 @@ func (s *Store) Inspect(ctx context.Context) (in Inspection, err error) {
 		}
 		in = Inspection{Server: c.PgConn().Conn().RemoteAddr().String(), SystemIdentifier: sv.System, Timeline: sv.Timeline, Generation: sv.Generation}
 		var foreignEvents bool
-		err = c.QueryRow(ctx, inspectSQL).Scan(&in.Name, &in.UnfinishedJobs, &in.SomeJobs, &in.HighestFence.Generation, &in.HighestFence.Epoch, &in.HighestEpoch, &foreignEvents)
+		err = c.QueryRow(ctx, inspectSQL).
+			Scan(&in.Name, &in.UnfinishedJobs, &in.SomeJobs, &in.HighestFence.Generation, &in.HighestFence.Epoch, &in.HighestEpoch, &foreignEvents)
 		if err == nil {
 			in.Channels, err = collectChannels(c.Query(ctx, channelsSQL))
 		}

@@ -16,10 +16,20 @@ import (
 
 // Why a token is refused. All are JoinRejected: final for that token.
 var (
-	ErrTokenUnknown = &cluster.Error{Kind: cluster.JoinRejected, Code: "FY-JOIN-101", Message: "the join token is unknown", Hint: "make one with `forgeyard cluster add`"}
-	ErrTokenExpired = &cluster.Error{Kind: cluster.JoinRejected, Code: "FY-JOIN-102", Message: "the join token has expired", Hint: "make another one with `forgeyard cluster add`"}
-	ErrTokenUsed    = &cluster.Error{Kind: cluster.JoinRejected, Code: "FY-JOIN-103", Message: "the join token was used with another certificate", Hint: "make another one with `forgeyard cluster add`"}
-	ErrTokenNode    = &cluster.Error{Kind: cluster.JoinRejected, Code: "FY-JOIN-104", Message: "the join token is for another node or cluster", Hint: "use the token that was made for this node's id"}
+	ErrTokenUnknown = &cluster.Error{
+		Kind: cluster.JoinRejected, Code: "FY-JOIN-101", Message: "the join token is unknown", Hint: "make one with `forgeyard cluster add`",
+	}
+	ErrTokenExpired = &cluster.Error{
+		Kind: cluster.JoinRejected, Code: "FY-JOIN-102", Message: "the join token has expired", Hint: "make another one with `forgeyard cluster add`",
+	}
+	ErrTokenUsed = &cluster.Error{
+		Kind: cluster.JoinRejected, Code: "FY-JOIN-103", Message: "the join token was used with another certificate",
+		Hint: "make another one with `forgeyard cluster add`",
+	}
+	ErrTokenNode = &cluster.Error{
+		Kind: cluster.JoinRejected, Code: "FY-JOIN-104", Message: "the join token is for another node or cluster",
+		Hint: "use the token that was made for this node's id",
+	}
 )
 
 type tokens struct{ s *Store }

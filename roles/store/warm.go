@@ -42,7 +42,8 @@ func (s *Store) warm(ctx context.Context, c *pgx.Conn) error {
 	ctx, cancel := context.WithTimeout(ctx, beginTimeout)
 	defer cancel()
 	begun := s.cfg.Now()
-	settings := fmt.Sprintf("SET statement_timeout = %s; SET lock_timeout = %s; SET plan_cache_mode = force_generic_plan", milliseconds(planTime), milliseconds(planLock))
+	settings := fmt.Sprintf("SET statement_timeout = %s; SET lock_timeout = %s; SET plan_cache_mode = force_generic_plan",
+		milliseconds(planTime), milliseconds(planLock))
 	if _, err := c.Exec(ctx, settings, pgx.QueryExecModeSimpleProtocol); err != nil {
 		return err
 	}

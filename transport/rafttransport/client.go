@@ -79,7 +79,9 @@ func (t *Transport) peerStream(k streamKey) (*peerStream, error) {
 // roundTrip sends a request and reads its answer within wait. sent is taken
 // before the first byte of the answered attempt leaves. Raft's requests are
 // harmless when repeated, so a stream that died unnoticed is replaced once.
-func (t *Transport) roundTrip(id raft.ServerID, kind streamKind, wait time.Duration, req []byte, decode func([]byte) (raft.RPCHeader, error)) (sent time.Time, err error) {
+func (t *Transport) roundTrip(
+	id raft.ServerID, kind streamKind, wait time.Duration, req []byte, decode func([]byte) (raft.RPCHeader, error),
+) (sent time.Time, err error) {
 	if !t.work.Begin() {
 		return sent, errClosed
 	}
@@ -115,7 +117,9 @@ func (t *Transport) roundTrip(id raft.ServerID, kind streamKind, wait time.Durat
 }
 
 // exchange makes one attempt on the stream, opening it if needed.
-func (t *Transport) exchange(ctx context.Context, l *peerStream, node fsm.NodeID, kind streamKind, req []byte, decode func([]byte) (raft.RPCHeader, error)) (sent time.Time, err error) {
+func (t *Transport) exchange(
+	ctx context.Context, l *peerStream, node fsm.NodeID, kind streamKind, req []byte, decode func([]byte) (raft.RPCHeader, error),
+) (sent time.Time, err error) {
 	if l.stream == nil {
 		if l.stream, err = t.cfg.Endpoint.OpenStream(ctx, node, transport.FamilyRaft); err != nil {
 			return sent, err

@@ -226,7 +226,9 @@ func parseNode(id raft.ServerID) (fsm.NodeID, error) { return fsm.ParseNodeID(st
 
 // InstallSnapshot streams a snapshot on a stream of its own, after all other
 // traffic in priority. It fails when no progress is made for SnapshotIdle.
-func (t *Transport) InstallSnapshot(id raft.ServerID, _ raft.ServerAddress, req *raft.InstallSnapshotRequest, resp *raft.InstallSnapshotResponse, data io.Reader) error {
+func (t *Transport) InstallSnapshot(
+	id raft.ServerID, _ raft.ServerAddress, req *raft.InstallSnapshotRequest, resp *raft.InstallSnapshotResponse, data io.Reader,
+) error {
 	if !t.work.Begin() {
 		return errClosed
 	}

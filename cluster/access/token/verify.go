@@ -19,10 +19,18 @@ const renew = "get a new one on a daemon's machine: forgeyard token issue"
 
 // The reasons for which a token is refused; all are 401.
 var (
-	ErrMalformed    = &access.Fault{Status: http.StatusUnauthorized, Code: "FY-AUTH-002", Message: "the token is malformed, or not signed by EdDSA with a known key", Hint: renew}
-	ErrUnknownKey   = &access.Fault{Status: http.StatusUnauthorized, Code: "FY-AUTH-003", Message: "the token is signed with a key that this daemon does not trust", Hint: "put the key's .pub file where api.tokens.keys points, on every daemon"}
-	ErrOtherCluster = &access.Fault{Status: http.StatusUnauthorized, Code: "FY-AUTH-004", Message: "the token is for another cluster", Hint: "check --endpoint, and which token is used"}
-	ErrTime         = &access.Fault{Status: http.StatusUnauthorized, Code: "FY-AUTH-005", Message: "the token is not valid at this time", Hint: renew + "; when it is new, check the clocks of both machines"}
+	ErrMalformed = &access.Fault{
+		Status: http.StatusUnauthorized, Code: "FY-AUTH-002", Message: "the token is malformed, or not signed by EdDSA with a known key", Hint: renew,
+	}
+	ErrUnknownKey = &access.Fault{
+		Status: http.StatusUnauthorized, Code: "FY-AUTH-003", Message: "the token is signed with a key that this daemon does not trust",
+		Hint: "put the key's .pub file where api.tokens.keys points, on every daemon",
+	}
+	ErrOtherCluster = &access.Fault{
+		Status: http.StatusUnauthorized, Code: "FY-AUTH-004", Message: "the token is for another cluster", Hint: "check --endpoint, and which token is used",
+	}
+	ErrTime = &access.Fault{Status: http.StatusUnauthorized, Code: "FY-AUTH-005", Message: "the token is not valid at this time", Hint: renew +
+		"; when it is new, check the clocks of both machines"}
 )
 
 // Verifier judges tokens for one cluster. Safe for concurrent use.

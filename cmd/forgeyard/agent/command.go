@@ -40,8 +40,9 @@ func Command(build string) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "agent",
 		Short: "Run an agent that executes jobs",
-		Long:  "Runs an agent until SIGINT or SIGTERM; then running jobs have --grace to end, a second signal ends them at once, a third one the agent. It needs a certificate from `forgeyard pki issue agent` and the agents' addresses of one or more daemons.",
-		Args:  cobra.NoArgs,
+		Long: "Runs an agent until SIGINT or SIGTERM; then running jobs have --grace to end, a second signal ends them at once, " +
+			"a third one the agent. It needs a certificate from `forgeyard pki issue agent` and the agents' addresses of one or more daemons.",
+		Args: cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) (err error) {
 			ctx := cmd.Context()
 			syscall.Umask(0o022) // sources keep their modes whatever started the agent; its own files are created private
@@ -124,7 +125,8 @@ func Command(build string) *cobra.Command {
 	f.IntVar(&limits.Processes, "max-processes", 1024, "processes that one job may have at a time")
 	f.Var((*size)(&limits.Disk), "max-disk", "bytes that one job may have in its directories, its caches included")
 	f.Var(&cacheSpace, "max-cache", "bytes of caches that are kept between jobs; 0 keeps none")
-	f.Var((*size)(&limits.DiskFree), "min-disk-free", "bytes that stay free on the disk of --dir: below them jobs that hold much of it are killed, below half of them logs pause")
+	f.Var((*size)(&limits.DiskFree), "min-disk-free",
+		"bytes that stay free on the disk of --dir: below them jobs that hold much of it are killed, below half of them logs pause")
 	containers.declare(cmd)
 	f.StringVar(&cert, "cert", "agent.crt", "the agent's certificate")
 	f.StringVar(&key, "key", "agent.key", "the agent's private key")

@@ -45,7 +45,8 @@ func (a *app) fleetCommand() *cobra.Command {
 	f := &fleetApp{app: a}
 	c := shell.Group(&cobra.Command{
 		Use: "fleet", Short: "Install, change, upgrade and remove the hosts of a fleet",
-		Long: "Bring the hosts to what the folder of forgeyard init describes. It logs in to each host with your ssh, as root or with sudo without a password. " +
+		Long: "Bring the hosts to what the folder of forgeyard init describes. It logs in to each host with your ssh, " +
+			"as root or with sudo without a password. " +
 			"A command that was interrupted goes on when you repeat it.",
 	})
 	c.PersistentFlags().StringVar(&f.dir, "dir", defaultFleetDir, "the `folder` that forgeyard init wrote")
@@ -73,7 +74,9 @@ func (f *fleetApp) open(named []string) (in installer.Installer, hosts []string,
 }
 
 func (f *fleetApp) done(hosts []string, text string) error {
-	return f.Print(shell.Result{Doc: fleetChangeDocument{shell.APIVersion, "FleetChange", hosts}, Names: machineNames(hosts), Draw: func(p *shell.Painter) { p.Prose("%s", text) }})
+	return f.Print(shell.Result{
+		Doc: fleetChangeDocument{shell.APIVersion, "FleetChange", hosts}, Names: machineNames(hosts), Draw: func(p *shell.Painter) { p.Prose("%s", text) },
+	})
 }
 
 func machineNames(hosts []string) (names []string) {
@@ -101,7 +104,11 @@ func (f *fleetApp) planCommand() *cobra.Command {
 			if err != nil {
 				return err
 			}
-			err = f.Print(shell.Result{Doc: fleetPlanDocument{shell.APIVersion, "FleetPlan", plan}, Names: machineNames(hosts), Draw: func(p *shell.Painter) { drawFleetPlan(p, plan) }})
+			err = f.Print(shell.Result{
+				Doc: fleetPlanDocument{shell.APIVersion, "FleetPlan", plan}, Names: machineNames(hosts), Draw: func(p *shell.Painter) {
+					drawFleetPlan(p, plan)
+				},
+			})
 			if err == nil && len(plan.Problems) > 0 {
 				return shell.Verdict{Code: shell.ExitRefused}
 			}
@@ -187,7 +194,8 @@ func (f *fleetApp) addCommand() *cobra.Command {
 	var trusted bool
 	c := &cobra.Command{
 		Use: "add daemon|agent|deploy-host HOST…", Short: "Add hosts to fleet.yaml, and apply it", Args: shell.Args(2, -1, "daemon|agent|deploy-host HOST…"),
-		Long:    "Add hosts to fleet.yaml, and apply the folder to the whole fleet. A new daemon changes what the others and the agents connect to, so they restart one at a time.",
+		Long: "Add hosts to fleet.yaml, and apply the folder to the whole fleet. " +
+			"A new daemon changes what the others and the agents connect to, so they restart one at a time.",
 		Example: "  forgeyard fleet add agent 10.0.0.22 10.0.0.23", ValidArgs: kinds,
 		RunE: func(c *cobra.Command, given []string) error {
 			kind := slices.Index(kinds, given[0])
@@ -241,10 +249,12 @@ func (f *fleetApp) upgradeCommand() *cobra.Command {
 			if err := in.Upgrade(c.Context(), hosts, image); err != nil {
 				return err
 			}
-			return f.done(hosts, fmt.Sprintf("image %.12s runs on %s. When you no longer need the way back: forgeyard cluster activate", setup.Digest(image), strings.Join(hosts, ", ")))
+			return f.done(hosts, fmt.Sprintf("image %.12s runs on %s. When you no longer need the way back: forgeyard cluster activate",
+				setup.Digest(image), strings.Join(hosts, ", ")))
 		},
 	}
-	c.Flags().BoolVar(&restartKeepers, "restart-keepers", false, "restart the keepers that cannot replace themselves or whose flags have changed; each host's services have a gap")
+	c.Flags().BoolVar(&restartKeepers, "restart-keepers", false,
+		"restart the keepers that cannot replace themselves or whose flags have changed; each host's services have a gap")
 	return c
 }
 
@@ -266,7 +276,8 @@ func (f *fleetApp) renewCommand() *cobra.Command {
 	var secrets bool
 	c := &cobra.Command{
 		Use: "renew [HOST…]", Short: "Issue and install new certificates, without a restart", Args: shell.Args(0, -1, "[HOST…]"),
-		Long: "Issue new certificates for the hosts, and install them. Without HOST the admin's certificate is renewed too. It also works after they have expired.",
+		Long: "Issue new certificates for the hosts, and install them. Without HOST the admin's certificate is renewed too. " +
+			"It also works after they have expired.",
 		RunE: func(c *cobra.Command, named []string) error {
 			if secrets {
 				return f.rotateSecretKey(c.Context(), named)

@@ -41,7 +41,8 @@ func (f *fleetApp) rotateSecretKey(ctx context.Context, named []string) error {
 	if err != nil {
 		return err
 	}
-	return f.done(in.Hosts, fmt.Sprintf("every secret is encrypted under the key %s. Back up %s now; its older keys are for older backups", keys.Keys[0].ID, in.SecretKeys()))
+	return f.done(in.Hosts, fmt.Sprintf("every secret is encrypted under the key %s. Back up %s now; its older keys are for older backups",
+		keys.Keys[0].ID, in.SecretKeys()))
 }
 
 // trustedAgent returns a command that runs standalone's second agent. It has the daemon trust the agent first, so the
@@ -67,7 +68,8 @@ func trustedAgent(agent *cobra.Command, dir string, cfg config.Config, slots int
 		return agent.RunE(agent, nil)
 	}}
 	return run, agent.ParseFlags([]string{
-		"--endpoints", cfg.Agents.Advertise, "--slots", strconv.Itoa(slots), "--dir", in("state"), "--cert", in("agent.crt"), "--key", in("agent.key"), "--ca", in("ca.crt"),
+		"--endpoints", cfg.Agents.Advertise, "--slots", strconv.Itoa(slots), "--dir", in("state"), "--cert",
+		in("agent.crt"), "--key", in("agent.key"), "--ca", in("ca.crt"),
 	})
 }
 

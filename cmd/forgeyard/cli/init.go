@@ -79,7 +79,9 @@ func (a *app) initCommand() *cobra.Command {
 				return setupError(err)
 			}
 			doc := initDocument{APIVersion: shell.APIVersion, Kind: "Setup", Result: written}
-			return a.Print(shell.Result{Doc: doc, Names: []string{"cluster/" + written.Cluster.String()}, Draw: func(p *shell.Painter) { drawInit(p, written, shown) }})
+			return a.Print(shell.Result{
+				Doc: doc, Names: []string{"cluster/" + written.Cluster.String()}, Draw: func(p *shell.Painter) { drawInit(p, written, shown) },
+			})
 		},
 	}
 	flags := c.Flags()

@@ -48,7 +48,8 @@ func (a *app) loginCommand() *cobra.Command {
 
 func (a *app) login(ctx context.Context, paste bool) error {
 	if len(a.LoginFiles()) == 0 {
-		return shell.Usagef("give an http(s) --endpoint, and set HOME", "a login is kept for an endpoint, in your home directory; the administration socket needs none")
+		return shell.Usagef("give an http(s) --endpoint, and set HOME",
+			"a login is kept for an endpoint, in your home directory; the administration socket needs none")
 	}
 	page, err := shell.Call(ctx, a.App, (*client.Client).LoginPage)
 	if err != nil {
@@ -140,7 +141,9 @@ func (a *app) codeFromBrowser(ctx context.Context, page, challenge string) (stri
 		return "", ctx.Err()
 	case q := <-answers:
 		if q.Has("error") {
-			return "", &client.Error{Status: http.StatusForbidden, Problem: access.Problem{Code: q.Get("error"), Kind: "Request", Message: q.Get("message"), Hint: q.Get("hint")}}
+			return "", &client.Error{
+				Status: http.StatusForbidden, Problem: access.Problem{Code: q.Get("error"), Kind: "Request", Message: q.Get("message"), Hint: q.Get("hint")},
+			}
 		}
 		return q.Get("code"), nil
 	}
@@ -171,7 +174,9 @@ func (a *app) logoutCommand() *cobra.Command {
 		RunE: func(c *cobra.Command, _ []string) error {
 			saved := a.SavedLogin()
 			if saved == "" {
-				return &shell.Refusal{Message: "there is no login for " + strings.Join(a.EndpointNames(), ", "), Hint: "name the endpoints that you gave forgeyard login"}
+				return &shell.Refusal{
+					Message: "there is no login for " + strings.Join(a.EndpointNames(), ", "), Hint: "name the endpoints that you gave forgeyard login",
+				}
 			}
 			doc, err := shell.Call1(c.Context(), a.App, (*client.Client).Logout, model.LogoutRequest{Token: string(saved)})
 			if refusal := (*client.Error)(nil); errors.As(err, &refusal) && refusal.Status == http.StatusUnauthorized { // it has ended already

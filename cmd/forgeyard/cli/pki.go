@@ -87,7 +87,8 @@ func (a *app) pkiIssueCommand() *cobra.Command {
 		Long: "Issue a certificate. For a node the permanent node id is minted here and NAME only names the files,\n" +
 			"unless --id gives the id of a node that gets a new certificate. For the others NAME is the id.\n" +
 			"issue api --host NAME makes a server certificate that curl, Prometheus and browsers can verify.",
-		Example: "  forgeyard pki issue node node-a --out /var/lib/forgeyard/identity\n  forgeyard pki issue agent agent-1\n  forgeyard pki issue host web-1\n  forgeyard pki issue api --host ci.example.org --host 10.0.0.11",
+		Example: "  forgeyard pki issue node node-a --out /var/lib/forgeyard/identity\n  forgeyard pki " +
+			"issue agent agent-1\n  forgeyard pki issue host web-1\n  forgeyard pki issue api --host ci.example.org --host 10.0.0.11",
 		RunE: func(c *cobra.Command, names []string) error {
 			validity, err := validFor(days)
 			if err != nil {

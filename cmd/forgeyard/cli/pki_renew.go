@@ -239,7 +239,8 @@ func toRevoke(dir, serial string, given []string) (req admin.RevokeRequest, err 
 			return req, err
 		}
 		if _, err := pki.SubjectOf(cert); err != nil {
-			return req, shell.Usagef("an authority is replaced with forgeyard pki rotate", "%s is not the certificate of a node, an agent, a host or an admin", given[0])
+			return req, shell.Usagef("an authority is replaced with forgeyard pki rotate",
+				"%s is not the certificate of a node, an agent, a host or an admin", given[0])
 		}
 		certs = append(certs, cert)
 	}

@@ -31,7 +31,8 @@ func (a *app) standaloneCommand(deps Deps) *cobra.Command {
 	c := &cobra.Command{
 		Use: "standalone", Short: "Set up and run a daemon and an agent on this machine", Args: shell.NoArguments,
 		Long: "Prepares the database and --dir the first time, then runs a daemon and an agent until SIGINT or SIGTERM. " +
-			"Jobs run as this user, so any of them can read the stored secrets. Settings are in standalone.ron in --dir. To grow into a cluster: forgeyard init --adopt.",
+			"Jobs run as this user, so any of them can read the stored secrets. Settings are in standalone.ron in --dir. " +
+			"To grow into a cluster: forgeyard init --adopt.",
 		Example: "  forgeyard standalone --postgres postgres://admin:PASSWORD@localhost/postgres",
 		RunE: func(c *cobra.Command, _ []string) error {
 			if err := a.checkDatabaseFlags(&db); err != nil {

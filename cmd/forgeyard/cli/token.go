@@ -134,7 +134,8 @@ func (a *app) tokenRequest(f issueFlags) (s token.Signer, req token.Request, err
 		return s, req, shell.Usagef("see: forgeyard token issue --help", "--key, --sub and --permission are needed")
 	}
 	if !slices.ContainsFunc(a.EndpointNames(), func(e string) bool { return strings.HasPrefix(e, "unix://") }) {
-		return s, req, shell.Usagef("on a daemon's machine add --endpoint unix:///var/lib/forgeyard/admin.sock", "tokens are granted over the administration socket only")
+		return s, req, shell.Usagef("on a daemon's machine add --endpoint unix:///var/lib/forgeyard/admin.sock",
+			"tokens are granted over the administration socket only")
 	}
 	if f.out != "" {
 		if _, err := os.Lstat(f.out); err == nil {
@@ -161,7 +162,8 @@ func (a *app) tokenRequest(f issueFlags) (s token.Signer, req token.Request, err
 // take it; what it is goes to standard error.
 func (a *app) printToken(doc IssuedToken) error {
 	if a.Format == shell.FormatTable || a.Format == shell.FormatWide {
-		if _, err := fmt.Fprintf(a.IO.Err, "token %s for %s, valid until %s\n", doc.ID, shell.Clean(doc.Subject), doc.Expires.Format(time.RFC3339)); err != nil {
+		if _, err := fmt.Fprintf(a.IO.Err, "token %s for %s, valid until %s\n", doc.ID, shell.Clean(doc.Subject),
+			doc.Expires.Format(time.RFC3339)); err != nil {
 			return err
 		}
 	}

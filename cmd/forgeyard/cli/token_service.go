@@ -129,7 +129,9 @@ func (a *app) tokenRevokeCommand() *cobra.Command {
 			if err != nil {
 				return err
 			}
-			return a.Print(shell.Result{Doc: doc, Names: []string{"token/" + doc.ID}, Draw: func(p *shell.Painter) { p.Line("revoked token %s of %s", doc.ID, doc.Name) }})
+			return a.Print(shell.Result{
+				Doc: doc, Names: []string{"token/" + doc.ID}, Draw: func(p *shell.Painter) { p.Line("revoked token %s of %s", doc.ID, doc.Name) },
+			})
 		},
 	}
 }

@@ -29,7 +29,8 @@ func (d *Daemon) serveAPI(context.Context) (err error) {
 	if err != nil {
 		return err
 	}
-	checks := append([]server.Check{{Name: "view", Ask: d.hasView}, {Name: "postgresql", Ask: d.hasDatabase}}, fromModules(d, func(m Module) []server.Check { return slices.Concat(m.Checks, m.UncachedChecks) })...)
+	checks := append([]server.Check{{Name: "view", Ask: d.hasView}, {Name: "postgresql", Ask: d.hasDatabase}},
+		fromModules(d, func(m Module) []server.Check { return slices.Concat(m.Checks, m.UncachedChecks) })...)
 	d.checks = server.NewChecks(d.out.Now, checks...)
 	for _, c := range fromModules(d, func(m Module) []server.Check { return m.UncachedChecks }) {
 		d.checks.Uncache(c.Name)
@@ -106,7 +107,9 @@ func (d *Daemon) addServiceTokens(host Host) {
 	if d.distributed() {
 		control = host.Endpoint
 	}
-	d.serviceTokens = credentials.Tokens{Backend: d.backend, Committer: credentials.NewCommitter(d.backend, control), Now: d.out.Now, Custom: d.customPermissions}
+	d.serviceTokens = credentials.Tokens{
+		Backend: d.backend, Committer: credentials.NewCommitter(d.backend, control), Now: d.out.Now, Custom: d.customPermissions,
+	}
 	d.add(d.serviceTokens.Module())
 }
 

@@ -59,8 +59,9 @@ func CommandWithOutside(version server.Version, adjust func(*Outside)) *cobra.Co
 	cmd := &cobra.Command{
 		Use:   "daemon",
 		Short: "Run a member of the fleet",
-		Long:  "Runs a daemon until SIGINT or SIGTERM; a second signal ends it at once. --bootstrap creates a new cluster, once; --join-token-file joins an existing one.",
-		Args:  cobra.NoArgs,
+		Long: "Runs a daemon until SIGINT or SIGTERM; a second signal ends it at once. --bootstrap creates a new cluster, " +
+			"once; --join-token-file joins an existing one.",
+		Args: cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			told, tell := context.WithCancel(cmd.Context())
 			defer tell()

@@ -13,9 +13,12 @@ import (
 )
 
 // listen opens an endpoint that accepts one kind of peer, and at most so many connections.
-func (d *Daemon) listen(conn net.PacketConn, accept pki.Kind, most int, admit func(transport.Peer, transport.Family, string) error) (*transport.Endpoint, error) {
+func (d *Daemon) listen(conn net.PacketConn, accept pki.Kind, most int, admit func(
+	transport.Peer, transport.Family, string,
+) error) (*transport.Endpoint, error) {
 	return transport.Listen(transport.Config{
-		Conn: conn, Identity: d.out.Identity, Accept: accept, AcceptHosts: accept == pki.KindAgent, Hello: d.hello, Admit: admit, Rejected: d.heardRefusal, Incumbent: d.incumbent,
+		Conn: conn, Identity: d.out.Identity, Accept: accept, AcceptHosts: accept == pki.KindAgent,
+		Hello: d.hello, Admit: admit, Rejected: d.heardRefusal, Incumbent: d.incumbent,
 		Limits: transport.Limits{Connections: most}, Logger: d.log, Now: d.out.Now,
 		Echo: accept == pki.KindNode && d.cfg.Cluster.EarlyElection,
 	})

@@ -59,7 +59,8 @@ func Command() *cobra.Command {
 	cmd.Flags().BoolVar(&opts.example, "example", false, "push an example service once the fleet is ready, and follow its build and release (needs git and go)")
 	opts.agents = 2
 	cmd.Flags().Var(&opts.agents, "agents", "number of agents")
-	cmd.Flags().IntVar(&opts.port, "port", fleet.DevPorts().Cluster, "the first node's port; the others follow from it, and taken ones are passed over; 0 picks any free ports")
+	cmd.Flags().IntVar(&opts.port, "port", fleet.DevPorts().
+		Cluster, "the first node's port; the others follow from it, and taken ones are passed over; 0 picks any free ports")
 	for _, verb := range []struct {
 		use, short, done string
 		meant            []string
@@ -212,12 +213,14 @@ func run(ctx context.Context, out io.Writer, o runOptions) (err error) {
 	if err != nil {
 		return err
 	}
-	fmt.Fprintf(out, "forgeyard dev: 3 daemons, %d agents and a trusted one, 3 hosts and a PostgreSQL on this machine\n%s\n", o.agents, keepText(temporary, dir))
+	fmt.Fprintf(out, "forgeyard dev: 3 daemons, %d agents and a trusted one, 3 hosts and a PostgreSQL on this machine\n%s\n",
+		o.agents, keepText(temporary, dir))
 	if left != "" {
 		fmt.Fprintf(out, "  - removed %s, which a killed fleet had left\n", left)
 	}
 	f, err := fleet.Start(ctx, fleet.Options{
-		Dir: dir, Binary: exe, Agents: int(o.agents), Hosts: 3, Ports: ports(o.port), Progress: progressPrinter(out), Downloads: true, Modules: true, Rolling: true, Git: true, Secrets: true,
+		Dir: dir, Binary: exe, Agents: int(o.agents), Hosts: 3, Ports: ports(o.port), Progress: progressPrinter(out),
+		Downloads: true, Modules: true, Rolling: true, Git: true, Secrets: true,
 		HTTPPort: freePort(8000), HTTPSPort: freePort(8443), Env: []string{fleet.CrashEnv},
 	})
 	switch {

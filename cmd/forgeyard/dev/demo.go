@@ -57,7 +57,9 @@ func demo(ctx context.Context, out io.Writer) (err error) {
 		return err
 	}
 	fmt.Fprintln(out, "forgeyard demo: three daemons; the leader is killed amid each kind of work")
-	f, err := fleet.Start(ctx, fleet.Options{Dir: dir, Binary: exe, Trace: true, Downloads: true, Modules: true, Git: true, Hosts: 3, Progress: progressPrinter(out)})
+	f, err := fleet.Start(ctx, fleet.Options{
+		Dir: dir, Binary: exe, Trace: true, Downloads: true, Modules: true, Git: true, Hosts: 3, Progress: progressPrinter(out),
+	})
 	if err != nil {
 		return errors.Join(err, fmt.Errorf("the logs are kept in %s", dir))
 	}

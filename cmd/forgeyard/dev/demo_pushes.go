@@ -40,7 +40,8 @@ func (d *demoRun) killAmidPushes(ctx context.Context, v victim, n int) (err erro
 		err = d.holds(ctx, `SELECT bool_and(finished_at IS NOT NULL) FROM forge.builds`)
 	}
 	if err == nil { // the build was open when the successor raised its fence
-		err = d.fleet.Query(ctx, `SELECT b.finished_at > f.raised_at AND b.created_at < f.raised_at FROM forge.builds b, coordination.fence f WHERE b.number = $1 AND f.role = 5`,
+		err = d.fleet.Query(ctx, `SELECT b.finished_at > f.raised_at AND b.created_at < f.raised_at
+			FROM forge.builds b, coordination.fence f WHERE b.number = $1 AND f.role = 5`,
 			[]any{second}, &interrupted)
 	}
 	if err == nil && !interrupted {

@@ -68,7 +68,8 @@ func (d *demoRun) killAmidRollout(ctx context.Context, v victim, n int) (err err
 		return errMissed
 	}
 	d.killed(v, "while the hosts started "+version)
-	d.print("failover", "epoch %d began the rollout and epoch %d finished it; all %d requests meanwhile were answered", v.epoch, d.rollout.Receipt.Epoch, requests)
+	d.print("failover", "epoch %d began the rollout and epoch %d finished it; all %d requests meanwhile were answered",
+		v.epoch, d.rollout.Receipt.Epoch, requests)
 	return nil
 }
 

@@ -99,7 +99,8 @@ func (d *demoRun) checkJobs(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	d.print("jobs", "%d submitted, %d succeeded, %d starts in the agents' journals, %d duplicates, %d overlaps", v.Submitted, v.Succeeded, v.Starts, v.Duplicates, v.Overlaps)
+	d.print("jobs", "%d submitted, %d succeeded, %d starts in the agents' journals, %d duplicates, %d overlaps",
+		v.Submitted, v.Succeeded, v.Starts, v.Duplicates, v.Overlaps)
 	problems := v.Problems()
 	if v.Starts != v.Submitted || v.Succeeded != v.Submitted {
 		problems = append(problems, "not every job started once and succeeded")
@@ -250,7 +251,8 @@ func (d *demoRun) redeploy(ctx context.Context) error {
 // converged waits until every daemon is ready, and returns the revision of the newest live receipt.
 // It fails if the code of a ready daemon answers under any other revision.
 func (d *demoRun) converged(ctx context.Context) (revision string, err error) {
-	err = d.fleet.Query(ctx, `SELECT coalesce((SELECT artifact_sha256 FROM forge.deploy_receipts WHERE outcome = 'live' ORDER BY completed_at DESC LIMIT 1), '')`, nil, &revision)
+	err = d.fleet.Query(ctx, `SELECT coalesce((SELECT artifact_sha256 FROM forge.deploy_receipts
+		WHERE outcome = 'live' ORDER BY completed_at DESC LIMIT 1), '')`, nil, &revision)
 	if err != nil {
 		return "", err
 	}

@@ -71,7 +71,8 @@ func runExample(ctx context.Context, out io.Writer, f *fleet.Fleet) error {
 		}
 		fmt.Fprintf(out, "    %s   %s\n", url, text)
 	}
-	fmt.Fprintf(out, "Push a change and watch it arrive, in the 2nd shell:\n  cd %s\n  sed -i s/Hello/Hi/ main.go && git commit -qam 'Say hi' && git push -q\n  forgeyard env status %s --watch\n  curl %s\n",
+	fmt.Fprintf(out, "Push a change and watch it arrive, in the 2nd shell:\n  cd %s\n  sed -i s/Hello/Hi/ "+
+		"main.go && git commit -qam 'Say hi' && git push -q\n  forgeyard env status %s --watch\n  curl %s\n",
 		e.checkout.dir, e.site.name, e.site.urls[0])
 	return nil
 }

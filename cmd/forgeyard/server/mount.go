@@ -41,7 +41,8 @@ func (s *Server) mount(routes []access.Route, web bool) (mux *http.ServeMux, err
 		mux.Handle(pattern, s.metrics.observe(other, wrongMethod(allowed)))
 	}
 	mux.Handle("/", s.metrics.observe(other, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		access.WriteError(w, access.ErrNotFound.Hinted("this daemon may be older or newer than its caller: compare forgeyard version and forgeyard cluster members").Because("no such path: %s", r.URL.Path))
+		access.WriteError(w, access.ErrNotFound.Hinted("this daemon may be older or newer than its caller: "+
+			"compare forgeyard version and forgeyard cluster members").Because("no such path: %s", r.URL.Path))
 	})))
 	return mux, nil
 }
@@ -60,7 +61,9 @@ func (s *Server) mountable(r access.Route) error {
 		return nil
 	case r.Method == http.MethodGet && slices.Contains([]string{"/{$}", "/console/signin", "/console/assets/{file}"}, r.Pattern):
 		return nil // the way to the sign-in; none says anything of the fleet
-	case slices.Contains([]string{"GET /console/signin/start", "GET /console/signin/callback", "GET /v1/login", "POST /v1/login", "POST /v1/logout"}, r.Method+" "+r.Pattern):
+	case slices.Contains([]string{
+		"GET /console/signin/start", "GET /console/signin/callback", "GET /v1/login", "POST /v1/login", "POST /v1/logout",
+	}, r.Method+" "+r.Pattern):
 		return nil // the sign-in at the provider; each step checks the proof of the step before
 	case r.Method == http.MethodGet && r.Pattern == "/metrics" && s.cfg.Access.PublicMetrics:
 		return nil
@@ -128,7 +131,8 @@ func (s *Server) deny(w http.ResponseWriter, r *http.Request, route access.Route
 	if status, _ := access.Explain(err); status == http.StatusUnauthorized {
 		w.Header().Set("WWW-Authenticate", `Bearer realm="forgeyard"`)
 	}
-	s.cfg.Logger.Debug("request refused", "request", w.Header().Get(access.RequestIDHeader), "method", r.Method, "path", r.URL.Path, "from", r.RemoteAddr, "reason", err)
+	s.cfg.Logger.Debug("request refused", "request", w.Header().Get(access.RequestIDHeader), "method",
+		r.Method, "path", r.URL.Path, "from", r.RemoteAddr, "reason", err)
 	if page, ok := route.Handler.(refuser); ok {
 		page.Refuse(w, r, err)
 		return

@@ -95,7 +95,8 @@ func (s *Server) audited(action string, next http.Handler) http.Handler {
 		}
 		// A caller that hangs up must not keep its act out of the record.
 		if err := s.cfg.Audit.Record(context.WithoutCancel(r.Context()), record); err != nil {
-			s.cfg.Logger.Error("audit record lost", "action", record.Action, "actor", record.Actor, "target", record.Target, "outcome", record.Outcome, "error", err)
+			s.cfg.Logger.Error("audit record lost", "action", record.Action, "actor", record.Actor, "target",
+				record.Target, "outcome", record.Outcome, "error", err)
 		}
 	})
 }

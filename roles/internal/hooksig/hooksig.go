@@ -23,8 +23,9 @@ type Proof struct {
 // Of reads a request's proof. Without a secret, Gitea sends the header with an empty signature.
 func Of(h http.Header) Proof {
 	return Proof{
-		Signature: cmp.Or(strings.TrimPrefix(strings.ToLower(h.Get("X-Hub-Signature-256")), "sha256="), h.Get("X-Gitea-Signature"), h.Get("X-Forgejo-Signature")),
-		Token:     h.Get("X-Gitlab-Token"),
+		Signature: cmp.Or(strings.TrimPrefix(strings.ToLower(h.Get("X-Hub-Signature-256")), "sha256="),
+			h.Get("X-Gitea-Signature"), h.Get("X-Forgejo-Signature")),
+		Token: h.Get("X-Gitlab-Token"),
 	}
 }
 

@@ -55,9 +55,11 @@ func Warnings(values map[string]string) (warnings []string) {
 	for _, name := range slices.Sorted(maps.Keys(values)) {
 		switch n := len(strings.TrimSpace(values[name])); {
 		case n < minMasked:
-			warnings = append(warnings, fmt.Sprintf("the secret %s has fewer than %d bytes and is not masked; if it is no secret, put it in env", name, minMasked))
+			warnings = append(warnings,
+				fmt.Sprintf("the secret %s has fewer than %d bytes and is not masked; if it is no secret, put it in env", name, minMasked))
 		case n < minMaskedLine:
-			warnings = append(warnings, fmt.Sprintf("the secret %s has fewer than %d bytes, so %s may also hide ordinary text; if it is no secret, put it in env", name, minMaskedLine, mask))
+			warnings = append(warnings, fmt.Sprintf(
+				"the secret %s has fewer than %d bytes, so %s may also hide ordinary text; if it is no secret, put it in env", name, minMaskedLine, mask))
 		}
 	}
 	return warnings

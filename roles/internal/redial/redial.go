@@ -22,7 +22,9 @@ type Resolver func(ctx context.Context, host string) ([]string, error)
 
 // Keep calls connect for one endpoint after the other until ctx ends. connect serves a link until it breaks, and
 // reports whether it had been established.
-func Keep(ctx context.Context, endpoints []string, resolve Resolver, log *slog.Logger, connect func(ctx context.Context, address string) (served bool, err error)) {
+func Keep(ctx context.Context, endpoints []string, resolve Resolver, log *slog.Logger, connect func(
+	ctx context.Context, address string,
+) (served bool, err error)) {
 	pause := backoff.Pause{First: backoffFirst, Limit: backoffMax}
 	for ctx.Err() == nil {
 		for _, endpoint := range Expand(ctx, endpoints, resolve) {

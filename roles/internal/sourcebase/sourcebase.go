@@ -50,12 +50,14 @@ func (h Header) Write(t *tar.Writer) error {
 
 // Compress returns a writer of the zstd that agents unpack. It favours speed, since a build waits for it.
 func Compress(w io.Writer) (*zstd.Encoder, error) {
-	return zstd.NewWriter(w, zstd.WithEncoderConcurrency(1), zstd.WithWindowSize(window), zstd.WithEncoderLevel(zstd.SpeedFastest), zstd.WithLowerEncoderMem(true))
+	return zstd.NewWriter(w, zstd.WithEncoderConcurrency(1), zstd.WithWindowSize(window),
+		zstd.WithEncoderLevel(zstd.SpeedFastest), zstd.WithLowerEncoderMem(true))
 }
 
 // Decompress returns a reader of what Compress wrote. The caller closes it.
 func Decompress(r io.Reader) (*zstd.Decoder, error) {
-	return zstd.NewReader(r, zstd.WithDecoderConcurrency(1), zstd.WithDecoderMaxWindow(window), zstd.WithDecoderMaxMemory(2*window), zstd.WithDecoderLowmem(false))
+	return zstd.NewReader(r, zstd.WithDecoderConcurrency(1), zstd.WithDecoderMaxWindow(window),
+		zstd.WithDecoderMaxMemory(2*window), zstd.WithDecoderLowmem(false))
 }
 
 // ErrWhole says that an archive does not begin with a Header.
@@ -157,7 +159,9 @@ func (c *Changes) copyEntries(to *tar.Writer, from *tar.Reader, rest io.Reader, 
 		if removed[strings.TrimSuffix(h.Name, "/")] {
 			continue
 		}
-		if err := to.WriteHeader(&tar.Header{Typeflag: h.Typeflag, Name: h.Name, Linkname: h.Linkname, Mode: h.Mode, Size: h.Size, ModTime: c.Time}); err != nil {
+		if err := to.WriteHeader(&tar.Header{
+			Typeflag: h.Typeflag, Name: h.Name, Linkname: h.Linkname, Mode: h.Mode, Size: h.Size, ModTime: c.Time,
+		}); err != nil {
 			return err
 		}
 		if _, err := io.CopyBuffer(to, from, buffer); err != nil {

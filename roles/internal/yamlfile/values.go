@@ -41,7 +41,9 @@ func Field(name string, v ron.Value) ron.Field {
 
 // AsBool takes the words that people write for true and false.
 func AsBool(v *ron.Value) {
-	if value, known := map[string]string{"true": "true", "yes": "true", "false": "false", "no": "false"}[strings.ToLower(v.Text)]; known && v.Kind == ron.String {
+	if value, known := map[string]string{
+		"true": "true", "yes": "true", "false": "false", "no": "false",
+	}[strings.ToLower(v.Text)]; known && v.Kind == ron.String {
 		v.Kind, v.Text = ron.Bool, value
 	}
 }

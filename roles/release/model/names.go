@@ -42,7 +42,8 @@ func CheckVersion(version string) error {
 		return ErrName.Because("%.140q is not a valid version", version).
 			Hinted("use 1 to 128 letters, digits, '.', '_', '+' and '-', starting with a letter or digit")
 	case lower == "channels" || strings.HasSuffix(lower, ".json"):
-		return ErrName.Because("version %q is reserved for channel pointers", version).Hinted("choose a version that is not \"channels\" and does not end in .json")
+		return ErrName.Because("version %q is reserved for channel pointers", version).
+			Hinted("choose a version that is not \"channels\" and does not end in .json")
 	}
 	return nil
 }
@@ -87,7 +88,8 @@ func CheckFiles(files []File) error {
 		case f.Size > MaxFileSize:
 			return ErrFiles.Because("file %q is larger than 2 GiB", f.Name).Hinted("split or compress it")
 		case names[f.Name]:
-			return ErrFiles.Because("two files are named %q", f.Name).Hinted("rename one with --file PATH=NAME, or give it a folder with --artifact JOB/NAME=DIR")
+			return ErrFiles.Because("two files are named %q", f.Name).
+				Hinted("rename one with --file PATH=NAME, or give it a folder with --artifact JOB/NAME=DIR")
 		}
 		names[f.Name] = true
 	}

@@ -47,7 +47,8 @@ func (s RunSpec) validateNeeds(at map[string]int) error {
 			}
 		}
 		if inputs > MaxInputs || size > MaxInputBytes {
-			return fmt.Errorf("jobs[%d].needs: together they leave %d outputs (%d bytes of names), more than %d (%d)", i, inputs, size, MaxInputs, MaxInputBytes)
+			return fmt.Errorf("jobs[%d].needs: together they leave %d outputs (%d bytes of names), more than %d (%d)",
+				i, inputs, size, MaxInputs, MaxInputBytes)
 		}
 	}
 	if c := cycle(s.Jobs, at); c != nil {

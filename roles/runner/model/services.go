@@ -47,7 +47,8 @@ func (j JobSpec) validateServices() error {
 		case s.Port < 1 || s.Port > 65535:
 			return fmt.Errorf("services.%s.port: give the TCP port on which it listens, such as 5432", name)
 		case ports[s.Port] != "":
-			return fmt.Errorf("services.%s.port: %s has %d too, and the services of a job share their ports; move one with its env or argv", name, ports[s.Port], s.Port)
+			return fmt.Errorf("services.%s.port: %s has %d too, and the services of a job share their ports; move one with its env or argv",
+				name, ports[s.Port], s.Port)
 		case variables[host] != "":
 			return fmt.Errorf("services.%s: it would set %s, as %s does; rename one", name, host, variables[host])
 		case setsHost || setsPort || slices.Contains(j.Secrets, host) || slices.Contains(j.Secrets, port):

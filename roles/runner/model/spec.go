@@ -268,7 +268,8 @@ func (j JobSpec) validateOutputs() error {
 			return fmt.Errorf("outputs[%d].name: %q is there already", i, o.Name)
 		case o.Image && o.Path != o.Name:
 			return fmt.Errorf("outputs[%d].path: an image has none; leave it out, and push the image to $%s", i, ImageVariable)
-		case o.Image && slices.ContainsFunc(j.Outputs[:i], func(other Output) bool { return other.Image && ImageVariableOf(other.Name) == ImageVariableOf(o.Name) }):
+		case o.Image && slices.ContainsFunc(j.Outputs[:i],
+			func(other Output) bool { return other.Image && ImageVariableOf(other.Name) == ImageVariableOf(o.Name) }):
 			return fmt.Errorf("outputs[%d].name: another image is in $%s too; rename one", i, ImageVariableOf(o.Name))
 		case len(o.Path) > MaxOutputPath:
 			return fmt.Errorf("outputs[%d].path: %d bytes are more than %d", i, len(o.Path), MaxOutputPath)

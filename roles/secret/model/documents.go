@@ -31,7 +31,8 @@ func CheckValue(name, value string) error {
 	case err != nil:
 		return err
 	case value == "":
-		return ErrInvalid.Because("the value of %s is empty", name).Hinted("check the command that was to write it; to take a secret away: forgeyard secret remove")
+		return ErrInvalid.Because("the value of %s is empty", name).
+			Hinted("check the command that was to write it; to take a secret away: forgeyard secret remove")
 	case len(value) > MaxValue:
 		return ErrInvalid.Because("the value of %s has more than %d bytes", name, MaxValue).Hinted("encrypt the file, and store only its key")
 	case !utf8.ValidString(value) || strings.ContainsRune(value, 0):

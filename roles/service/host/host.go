@@ -26,7 +26,9 @@ import (
 )
 
 var (
-	errInUse = &cluster.Error{Kind: cluster.StorageFailure, Code: "FY-KEEPER-001", Message: "another keeper uses this folder", Hint: "stop it first, or choose another --dir"}
+	errInUse = &cluster.Error{
+		Kind: cluster.StorageFailure, Code: "FY-KEEPER-001", Message: "another keeper uses this folder", Hint: "stop it first, or choose another --dir",
+	}
 	errSetup = &cluster.Error{Kind: cluster.StorageFailure, Code: "FY-KEEPER-002", Message: "the keeper cannot start"}
 )
 

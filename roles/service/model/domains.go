@@ -22,7 +22,10 @@ import (
 // The refusals about domains.
 var (
 	ErrDomain      = &access.Fault{Status: http.StatusConflict, Code: "FY-DOMAIN-001", Message: "the environment cannot have this domain"}
-	ErrCertificate = &access.Fault{Status: http.StatusUnprocessableEntity, Code: "FY-DOMAIN-002", Message: "the certificate cannot be used", Hint: "give the chain and its key in PEM, without a password"}
+	ErrCertificate = &access.Fault{
+		Status: http.StatusUnprocessableEntity, Code: "FY-DOMAIN-002", Message: "the certificate cannot be used",
+		Hint: "give the chain and its key in PEM, without a password",
+	}
 )
 
 // TLS says where the certificates of an environment's domains come from. The zero value is TLSAuto.
@@ -178,7 +181,8 @@ func (s Service) checkStatic() error {
 		_, twice := s.Static[bare]
 		ofImage, named := inImage(folder)
 		switch {
-		case prefix != "/" && (!strings.HasPrefix(bare, "/") || bare == "/" || path.Clean(bare) != bare || len(bare) > 256 || strings.ContainsAny(bare, "\x00*?#")):
+		case prefix != "/" && (!strings.HasPrefix(bare, "/") || bare == "/" || path.Clean(bare) != bare ||
+			len(bare) > 256 || strings.ContainsAny(bare, "\x00*?#")):
 			return fmt.Errorf("static: %.80q is no beginning of a path; write it like /assets/", prefix)
 		case twice && bare != prefix:
 			return fmt.Errorf("static: %s and %s are the same", bare, prefix)

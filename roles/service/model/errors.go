@@ -10,12 +10,19 @@ import (
 
 // The errors. `forgeyard explain CODE` has their long texts.
 var (
-	ErrInvalid      = &access.Fault{Status: http.StatusUnprocessableEntity, Code: "FY-SVC-001", Message: "a name or a setting is not valid", Hint: "correct the named field"}
-	ErrServiceFile  = &access.Fault{Status: http.StatusUnprocessableEntity, Code: "FY-SVC-002", Message: "the release's service.yaml is missing or invalid", Hint: "correct it and release a new version; nothing was changed"}
+	ErrInvalid = &access.Fault{
+		Status: http.StatusUnprocessableEntity, Code: "FY-SVC-001", Message: "a name or a setting is not valid", Hint: "correct the named field",
+	}
+	ErrServiceFile = &access.Fault{
+		Status: http.StatusUnprocessableEntity, Code: "FY-SVC-002", Message: "the release's service.yaml is missing or invalid",
+		Hint: "correct it and release a new version; nothing was changed",
+	}
 	ErrState        = &access.Fault{Status: http.StatusConflict, Code: "FY-SVC-003", Message: "the environment's state does not allow this"}
 	ErrNotAvailable = &access.Fault{Status: http.StatusConflict, Code: "FY-SVC-004", Message: "this fleet cannot deploy services"}
-	ErrKeyReused    = &access.Fault{Status: http.StatusConflict, Code: "FY-SVC-005", Message: "the idempotency key belongs to another rollout", Hint: "use a new key"}
-	ErrHostInUse    = &access.Fault{Status: http.StatusConflict, Code: "FY-SVC-006", Message: "the host is connected"}
+	ErrKeyReused    = &access.Fault{
+		Status: http.StatusConflict, Code: "FY-SVC-005", Message: "the idempotency key belongs to another rollout", Hint: "use a new key",
+	}
+	ErrHostInUse = &access.Fault{Status: http.StatusConflict, Code: "FY-SVC-006", Message: "the host is connected"}
 
 	ErrNoEnvironment = access.ErrNotFound.Hinted("list them with: forgeyard env list")
 	ErrNoHost        = access.ErrNotFound.Hinted("list them with: forgeyard host list")

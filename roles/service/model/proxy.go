@@ -33,7 +33,8 @@ func (s Service) checkProxy() error {
 	case p != (Proxy{}) && protocol == ProtocolTCP:
 		return fmt.Errorf("proxy: these settings are for HTTP, and the service's protocol is %s", protocol)
 	case p.ErrorPage != "" && (path.Clean(p.ErrorPage) != p.ErrorPage || !slices.ContainsFunc(s.Mounts(), holdsPage)):
-		return fmt.Errorf("proxy.error_page: %.80q is not a path that static serves; write it like /assets/502.html, with static: {/assets/: public/assets}", p.ErrorPage)
+		return fmt.Errorf("proxy.error_page: %.80q is not a path that static serves; write it like /assets/502.html, with static: {/assets/: public/assets}",
+			p.ErrorPage)
 	case p.SinglePage && len(s.Static) == 0:
 		return fmt.Errorf("proxy.single_page: it needs a folder with an index.html; add one like static: dist")
 	}
@@ -42,7 +43,8 @@ func (s Service) checkProxy() error {
 
 func (s Settings) checkRedirect() error {
 	if s.RedirectTo != "" && (!slices.Contains(s.Domains, s.RedirectTo) || strings.HasPrefix(s.RedirectTo, "*")) {
-		return fmt.Errorf("redirect_to: %.140q is not one of the environment's domains; name the one to which the others lead, without a wildcard", s.RedirectTo)
+		return fmt.Errorf("redirect_to: %.140q is not one of the environment's domains; name the one to which the others lead, without a wildcard",
+			s.RedirectTo)
 	}
 	return nil
 }

@@ -70,7 +70,8 @@ func (f Filter) allows(c Change) bool {
 	switch {
 	case len(f.Events) > 0 && !slices.Contains(f.Events, c.Event):
 		return false
-	case len(f.Branches)+len(f.Tags) > 0 && (c.Event == PullEvent || !f.Branches.matchRef(branchPrefix, c.Ref.Branch()) && !f.Tags.matchRef(tagPrefix, c.Ref.Tag())):
+	case len(f.Branches)+len(f.Tags) > 0 &&
+		(c.Event == PullEvent || !f.Branches.matchRef(branchPrefix, c.Ref.Branch()) && !f.Tags.matchRef(tagPrefix, c.Ref.Tag())):
 		return false
 	}
 	return len(f.Paths) == 0 || c.Paths == nil || slices.ContainsFunc(*c.Paths, f.Paths.matchPath)

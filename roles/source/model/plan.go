@@ -71,7 +71,8 @@ func NewPlan(b Build, describe string, f File, s Selection, rights Rights, defau
 		p.Run.Jobs = append(p.Run.Jobs, j)
 	}
 	if len(withheld) > 0 {
-		warnings = append(warnings, fmt.Sprintf("%s has no right to the secrets %.300s; its jobs run without them", b.Ref.Short(), strings.Join(slices.Sorted(maps.Keys(withheld)), ", ")))
+		warnings = append(warnings, fmt.Sprintf("%s has no right to the secrets %.300s; its jobs run without them",
+			b.Ref.Short(), strings.Join(slices.Sorted(maps.Keys(withheld)), ", ")))
 	}
 	for _, r := range s.Releases {
 		if rights.MayRelease(b.Ref, defaultBranch, r.Project, r.Promote) {
@@ -110,7 +111,8 @@ func checkGroup(c *runs.Concurrency) (err error) {
 
 // NoRight says that builds of the ref may not make the release.
 func (r ReleaseSpec) NoRight(ref Ref) string {
-	return fmt.Sprintf("%s has no right to release to %s; grant it with: forgeyard repo set --release", ref.Short(), strings.TrimSuffix(r.Project+"/"+r.Promote, "/"))
+	return fmt.Sprintf("%s has no right to release to %s; grant it with: forgeyard repo set --release",
+		ref.Short(), strings.TrimSuffix(r.Project+"/"+r.Promote, "/"))
 }
 
 // variables are the only way in which a ref's name reaches a job.

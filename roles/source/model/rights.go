@@ -133,7 +133,8 @@ var (
 func CheckRepositoryName(name string) error {
 	dots := slices.ContainsFunc(strings.Split(name, "/"), func(part string) bool { return part == "." || part == ".." })
 	if len(name) > 100 || !repositoryName.MatchString(name) || dots || strings.HasSuffix(name, ".git") {
-		return ErrInvalid.Because("%.120q is not a repository's name", name).Hinted("write it as the forge does, like acme/shop, without a URL and without .git")
+		return ErrInvalid.Because("%.120q is not a repository's name", name).
+			Hinted("write it as the forge does, like acme/shop, without a URL and without .git")
 	}
 	return nil
 }
@@ -165,7 +166,8 @@ func (r RightsRequest) Check() error {
 			return err
 		}
 		if slices.ContainsFunc(s.Names, func(name string) bool { return !runs.ValidSecretName(name) }) {
-			return ErrInvalid.Because("a secret of %s has no valid name", s.Refs).Hinted("give only names, such as NPM_TOKEN; the values belong in the agent's --secrets-dir")
+			return ErrInvalid.Because("a secret of %s has no valid name", s.Refs).
+				Hinted("give only names, such as NPM_TOKEN; the values belong in the agent's --secrets-dir")
 		}
 	}
 	for _, x := range releases {

@@ -115,7 +115,8 @@ func loosenBuild(name string, v *ron.Value) {
 		v.Kind, v.Fields, v.Items = ron.List, nil, []ron.Value{single}
 	}
 	for i := range v.Items {
-		if item := &v.Items[i]; name == "schedule" && item.Kind == ron.Map && !slices.ContainsFunc(item.Fields, func(f ron.Field) bool { return yamlfile.Key(f) == "name" }) {
+		if item := &v.Items[i]; name == "schedule" && item.Kind == ron.Map &&
+			!slices.ContainsFunc(item.Fields, func(f ron.Field) bool { return yamlfile.Key(f) == "name" }) {
 			unnamed := *item
 			unnamed.Kind, unnamed.Fields, unnamed.Text = ron.String, nil, fmt.Sprintf("schedule-%d", i+1)
 			item.Fields = append(item.Fields, yamlfile.Field("name", unnamed))

@@ -284,7 +284,8 @@ var matrixKey = regexp.MustCompile(`^[\w-]{1,64}$`)
 
 func settingOf(f ron.Field) (setting, error) {
 	if yamlfile.AsText(&f.Value); f.Value.Kind != ron.String && !yamlfile.IsNull(f.Value) || !matrixKey.MatchString(yamlfile.Key(f)) {
-		return setting{}, f.Value.Errorf("matrix: %.40q needs a key of letters and digits, and plain values; for values that belong together use include", yamlfile.Key(f))
+		return setting{}, f.Value.Errorf(
+			"matrix: %.40q needs a key of letters and digits, and plain values; for values that belong together use include", yamlfile.Key(f))
 	}
 	return setting{yamlfile.Key(f), f.Value.Text}, nil
 }
@@ -308,7 +309,8 @@ func (m matrices) resolve(jobs []runner.JobSpec) (notes []string) {
 				needs = append(needs, members...)
 			default:
 				j.After = append(j.After, members...)
-				note := fmt.Sprintf("the jobs of %s all leave an output at %s, so jobs that need them do not get their outputs; put ${{ matrix.KEY }} into the path, or write after", need, path)
+				note := fmt.Sprintf("the jobs of %s all leave an output at %s, so jobs that need them do not get their outputs; "+
+					"put ${{ matrix.KEY }} into the path, or write after", need, path)
 				if !slices.Contains(notes, note) {
 					notes = append(notes, note)
 				}

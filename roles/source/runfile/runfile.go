@@ -50,7 +50,8 @@ func Read(path string, r io.Reader) (File, error) {
 		return f, nil
 	}
 	if system := foreignSystem(text); system != "" {
-		return f, fmt.Errorf("%s: this is a file of %s, whose format Forgeyard does not read; docs/migrating.md maps its fields to those of a run", path, system)
+		return f, fmt.Errorf("%s: this is a file of %s, whose format Forgeyard does not read; docs/migrating.md maps its fields to those of a run",
+			path, system)
 	}
 	return f, err
 }
@@ -109,7 +110,8 @@ func decode(path string, v ron.Value) (f File, err error) {
 
 // ZeroTimeout tells somebody who set a timeout of 0 what that means.
 func ZeroTimeout(where string) string {
-	return fmt.Sprintf("%s: a timeout of 0 means the default of %dh, not unlimited; the longest is %dh", where, runner.DefaultTimeout/time.Hour, runner.MaxTimeout/time.Hour)
+	return fmt.Sprintf("%s: a timeout of 0 means the default of %dh, not unlimited; the longest is %dh",
+		where, runner.DefaultTimeout/time.Hour, runner.MaxTimeout/time.Hour)
 }
 
 // nameOf names a run after its file.

@@ -10,8 +10,9 @@ var (
 	ErrStoreBackwards = &cluster.Error{Kind: cluster.StorageFailure, Code: "FY-STORE-004", Message: "the log store went backwards",
 		Hint: "an old copy was put in its place; restore the newest one, or remove the node, run forgeyard node reset and join under a new identity"}
 	// ErrStoreUnmarked: the log store holds state but the identity marker is gone.
-	ErrStoreUnmarked = &cluster.Error{Kind: cluster.StorageFailure, Code: "FY-STORE-006", Message: "the log store holds state but the identity marker is missing",
-		Hint: "restore the identity directory that belongs to this log store"}
+	ErrStoreUnmarked = &cluster.Error{Kind: cluster.StorageFailure, Code: "FY-STORE-006",
+		Message: "the log store holds state but the identity marker is missing",
+		Hint:    "restore the identity directory that belongs to this log store"}
 	// ErrBootstrapTwice: bootstrap over existing state.
 	ErrBootstrapTwice = &cluster.Error{Kind: cluster.MembershipConflict, Code: "FY-BOOT-001", Message: "this node already belongs to a cluster",
 		Hint: "start without --bootstrap"}

@@ -62,7 +62,8 @@ func OpenSnapshots(dir string, logger *slog.Logger) (*Snapshots, error) {
 	if err != nil {
 		return nil, err
 	}
-	return &Snapshots{FileSnapshotStore: files, dir: filepath.Join(dir, SnapshotsDir), logger: logger, Completed: func(uint64, raft.Configuration) {}, Sealing: func() error { return nil }}, nil
+	return &Snapshots{FileSnapshotStore: files, dir: filepath.Join(dir,
+		SnapshotsDir), logger: logger, Completed: func(uint64, raft.Configuration) {}, Sealing: func() error { return nil }}, nil
 }
 
 // foundSnapshot is a snapshot on disk: intact, damaged, or unreadable because of an I/O error. An unreadable one may
@@ -190,7 +191,9 @@ func snapshotSeal(meta raft.SnapshotMeta, state []byte) (string, error) {
 }
 
 // Create implements raft.SnapshotStore.
-func (s *Snapshots) Create(version raft.SnapshotVersion, index, term uint64, conf raft.Configuration, confIndex uint64, t raft.Transport) (raft.SnapshotSink, error) {
+func (s *Snapshots) Create(
+	version raft.SnapshotVersion, index, term uint64, conf raft.Configuration, confIndex uint64, t raft.Transport,
+) (raft.SnapshotSink, error) {
 	sink, err := s.FileSnapshotStore.Create(version, index, term, conf, confIndex, t)
 	if err != nil {
 		// The file store leaves a partial directory after each attempt on a full disk. If another snapshot is being

@@ -23,7 +23,8 @@ var errCSRF = &access.Fault{
 }
 
 var errMoved = &access.Fault{
-	Status: http.StatusConflict, Code: "FY-API-030", Message: "what you confirmed has changed since the console asked", Hint: "go back, look again, and repeat the action if you still want it",
+	Status: http.StatusConflict, Code: "FY-API-030", Message: "what you confirmed has changed since the console asked",
+	Hint: "go back, look again, and repeat the action if you still want it",
 }
 
 // question is the page that asks before an action.
@@ -59,7 +60,8 @@ func (c *Console) act(w http.ResponseWriter, r *http.Request) {
 	name := r.PathValue("action")
 	q := &question{Action: name, Back: "/console/"}
 	do, known := map[string]action{
-		"drain": changeMember("Drain", "/console/members", (*client.Client).DrainMember), "undrain": changeMember("Undrain", "/console/members", (*client.Client).UndrainMember),
+		"drain": changeMember("Drain", "/console/members", (*client.Client).DrainMember), "undrain": changeMember("Undrain",
+			"/console/members", (*client.Client).UndrainMember),
 		"transfer-leader": changeMember("Transfer leadership to", "/console/leadership", (*client.Client).TransferLeader), "maintenance": setMaintenance,
 	}[name]
 	if !known {
@@ -109,7 +111,8 @@ func changeMember(verb, back string, method func(*client.Client, context.Context
 		q.Fields.Set("config", fmt.Sprint(plan.Config))
 		q.Title, q.Warning = verb+" "+plan.Name+"?", plan.Verdict.Warnings
 		if before, after := plan.Verdict.Before, plan.Verdict.After; after.Voters > 0 {
-			q.Lines = append(q.Lines, fmt.Sprintf("Available voters: %d now, %d afterwards. The quorum needs %d.", before.Available, after.Available, after.Needed))
+			q.Lines = append(q.Lines, fmt.Sprintf("Available voters: %d now, %d afterwards. The quorum needs %d.",
+				before.Available, after.Available, after.Needed))
 		}
 		if plan.Verdict.LeaderMoves || q.Action == "transfer-leader" {
 			q.Lines = append(q.Lines, "Leadership moves away from "+plan.Before.Leader+", and every role takes a new epoch. Running jobs go on.")

@@ -45,7 +45,8 @@ func (v *visit) home() any {
 	page.Forks = slices.DeleteFunc(readAllowed(v, with(api.Builds, client.BuildFilter{State: model.Waiting, Page: client.Page{Limit: few}})).Builds,
 		func(b model.Build) bool { return !me.MayOn(access.BuildApprove, b.Repository) })
 	page.Promotions = slices.DeleteFunc(v.inFlight(readAllowed(v, with(api.Channels, "")).Channels), func(p release.Promotion) bool {
-		return p.State != release.Pending || !me.MayOn(access.ReleaseApprove, p.Project+"/"+p.Channel) || p.RequestedBy == me.String() || slices.Contains(p.ApprovedBy, me.String())
+		return p.State != release.Pending || !me.MayOn(access.ReleaseApprove, p.Project+"/"+p.Channel) ||
+			p.RequestedBy == me.String() || slices.Contains(p.ApprovedBy, me.String())
 	})
 	return page
 }
@@ -66,7 +67,8 @@ func (v *visit) repository() any {
 
 func (v *visit) builds() any {
 	filter := client.BuildFilter{
-		Repository: v.query("repository"), Ref: strings.TrimSpace(v.query("ref")), State: model.State(v.query("state")), Text: strings.TrimSpace(v.query("text")), Page: v.page(),
+		Repository: v.query("repository"), Ref: strings.TrimSpace(v.query("ref")), State: model.State(v.query("state")),
+		Text: strings.TrimSpace(v.query("text")), Page: v.page(),
 	}
 	return struct {
 		model.BuildList

@@ -33,7 +33,8 @@ func (t Tokens) Module() module.Module {
 			Doc: &access.Doc{Summary: "List service tokens", Response: access.JSONOf[model.ServiceTokenList]()},
 		},
 		{ // With step-up, or a stolen token could make itself a successor with more permissions.
-			Method: http.MethodPost, Pattern: "/v1/tokens", Permission: access.ClusterManage, StepUp: true, Audit: "token.create", Handler: access.JSON(t.create),
+			Method: http.MethodPost, Pattern: "/v1/tokens", Permission: access.ClusterManage, StepUp: true,
+			Audit: "token.create", Handler: access.JSON(t.create),
 			Doc: &access.Doc{Summary: "Create a service token", Request: access.JSONOf[model.ServiceTokenRequest](), Response: one},
 		},
 		{
@@ -65,7 +66,8 @@ func Check(in model.ServiceTokenRequest, custom []access.Permission) error {
 	case in.TTLSeconds < signed.TTLSeconds || in.TTLSeconds > int64(MaxLifetime/time.Second):
 		return access.ErrBadRequest.Because("the lifetime must be between a minute and %d days", MaxLifetime/(24*time.Hour))
 	case size > fsm.MaxPermissions:
-		return access.ErrBadRequest.Because("the permissions have %d bytes, and the limit is %d; use prefixes such as shop/*, or several tokens", size, fsm.MaxPermissions)
+		return access.ErrBadRequest.Because("the permissions have %d bytes, and the limit is %d; use prefixes such as shop/*, or several tokens",
+			size, fsm.MaxPermissions)
 	}
 	return signed.CheckWith(custom)
 }
@@ -111,7 +113,8 @@ func (t Tokens) revoke(_ http.ResponseWriter, r *http.Request) (_ int, doc model
 	case len(ids) == 0:
 		return 0, doc, access.ErrNotFound.Because("no service token has that name or id").Hinted("list them with: forgeyard token list")
 	case len(ids) > 1:
-		return 0, doc, access.ErrBadRequest.Because("%d tokens have the name or id %s", len(ids), given).Hinted("give one of the ids: %.500s", strings.Join(ids, ", "))
+		return 0, doc, access.ErrBadRequest.Because("%d tokens have the name or id %s", len(ids), given).
+			Hinted("give one of the ids: %.500s", strings.Join(ids, ", "))
 	}
 	var id fsm.CredentialID
 	doc = t.described(r, doc)

@@ -75,7 +75,9 @@ func readEvents(ctx context.Context, db *store.Store) (events []event, err error
 
 func present(s health.ClusterStatus) (events []event) {
 	if !s.Leader.Node.IsZero() {
-		events = append(events, event{at: s.ObservedAt, kind: "cluster.leader", Node: s.Leader.Node.String(), Term: s.Leader.Epoch.Term, Epoch: s.Leader.Epoch.Epoch})
+		events = append(events, event{
+			at: s.ObservedAt, kind: "cluster.leader", Node: s.Leader.Node.String(), Term: s.Leader.Epoch.Term, Epoch: s.Leader.Epoch.Epoch,
+		})
 	}
 	for _, r := range s.RoleRows {
 		if !r.Owner.IsZero() {

@@ -99,10 +99,16 @@ func certificates(n diagnosis.NodeFacts, now time.Time) (found []health.Finding)
 func disk(n diagnosis.NodeFacts, _ time.Time) (found []health.Finding) {
 	m := n.Machine
 	if m.DiskError != "" {
-		return []health.Finding{{Code: codeDisk, Severity: failure, Summary: "the data directory cannot be written", Evidence: m.DiskError, Fix: "check the disk and the owner of " + m.DataDir}}
+		return []health.Finding{
+			{
+				Code: codeDisk, Severity: failure, Summary: "the data directory cannot be written",
+				Evidence: m.DiskError, Fix: "check the disk and the owner of " + m.DataDir,
+			},
+		}
 	}
 	if m.DiskFree < diskWarning {
-		f := health.Finding{Code: codeDisk, Severity: warning, Summary: fmt.Sprintf("only %d MiB are free", m.DiskFree>>20), Fix: "free space on the file system of " + m.DataDir}
+		f := health.Finding{Code: codeDisk, Severity: warning, Summary: fmt.Sprintf("only %d MiB are free",
+			m.DiskFree>>20), Fix: "free space on the file system of " + m.DataDir}
 		if m.DiskFree < diskFailure {
 			f.Severity = failure
 		}
@@ -167,7 +173,8 @@ func readiness(n diagnosis.NodeFacts, _ time.Time) (found []health.Finding) {
 		if u.Check == "postgresql" && n.PostgresError != "" {
 			continue // it has a finding of its own
 		}
-		found = append(found, health.Finding{Code: CodeUnready, Severity: warning, Summary: "not ready: the check " + u.Check + " fails", Evidence: u.Reason, Fix: "forgeyard explain " + CodeUnready})
+		found = append(found, health.Finding{Code: CodeUnready, Severity: warning, Summary: "not ready: the check " +
+			u.Check + " fails", Evidence: u.Reason, Fix: "forgeyard explain " + CodeUnready})
 	}
 	return found
 }

@@ -12,7 +12,9 @@ import (
 
 // Categories lists them in the order of a report without failures.
 func Categories() []diagnosis.Category {
-	return []diagnosis.Category{diagnosis.Quorum, diagnosis.Network, diagnosis.Roles, diagnosis.Postgres, diagnosis.Storage, diagnosis.Certificates, diagnosis.Nodes}
+	return []diagnosis.Category{
+		diagnosis.Quorum, diagnosis.Network, diagnosis.Roles, diagnosis.Postgres, diagnosis.Storage, diagnosis.Certificates, diagnosis.Nodes,
+	}
 }
 
 // check is one row of the table in checks.go.

@@ -102,12 +102,13 @@ func history(src Source, r *http.Request) (diagnosis.History, error) {
 }
 
 func get[T any](pattern string, p access.Permission, answer func(*http.Request) (T, error), doc *access.Doc) access.Route {
-	return access.Route{Method: http.MethodGet, Pattern: pattern, Permission: p, Doc: doc, Handler: http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		doc, err := answer(r)
-		if err != nil {
-			access.WriteError(w, err)
-			return
-		}
-		access.WriteJSON(w, http.StatusOK, doc)
-	})}
+	return access.Route{Method: http.MethodGet, Pattern: pattern, Permission: p, Doc: doc,
+		Handler: http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+			doc, err := answer(r)
+			if err != nil {
+				access.WriteError(w, err)
+				return
+			}
+			access.WriteJSON(w, http.StatusOK, doc)
+		})}
 }

@@ -118,7 +118,8 @@ func (e *Examiner) storeSymptoms(ctx context.Context) []health.Finding {
 	case !errors.As(err, &fault):
 	case errors.Is(fault, storesite.ErrOtherSite):
 		return []health.Finding{{
-			Code: health.CodeStoreSite, Severity: health.SeverityFailure, Summary: "the artifact store is not this site's", Evidence: fault.Message, Fix: fault.Hint,
+			Code: health.CodeStoreSite, Severity: health.SeverityFailure, Summary: "the artifact store is not this site's",
+			Evidence: fault.Message, Fix: fault.Hint,
 		}}
 	case strings.HasPrefix(fault.Code, "FY-CAS-"): // not the database's
 		n := e.viewFacts()

@@ -35,7 +35,8 @@ func Lose(s health.ClusterStatus, v fsm.View, refs []string) (diagnosis.WhatIf, 
 	w.QuorumHolds = w.After.Holds()
 	if w.Allowed && !w.After.Safe() { // also for a node that seems gone already: it may only be cut off, and is needed back
 		w.Allowed, w.Hint = false, "bring voters back first: forgeyard cluster status"
-		w.Reason = fmt.Sprintf("without %s, %d of %d voters are available and the quorum needs %d", strings.Join(w.Lose, " and "), w.After.Available, w.After.Voters, w.After.Needed)
+		w.Reason = fmt.Sprintf("without %s, %d of %d voters are available and the quorum needs %d",
+			strings.Join(w.Lose, " and "), w.After.Available, w.After.Voters, w.After.Needed)
 	}
 	if w.Allowed && s.Read != health.ReadQuorum && slices.ContainsFunc(nodes, func(n fsm.NodeID) bool { return up[n] }) {
 		w.Allowed, w.Hint = false, "ask again when forgeyard cluster status shows a leader"

@@ -48,7 +48,8 @@ func Explain(in Input, row health.RoleRow) diagnosis.Why {
 		return w
 	}
 	for _, f := range Examine(in).Findings() {
-		concerns := f.Subject == "" || f.Subject == row.Role.String() || f.Subject == row.OwnerName || row.Owner.IsZero() || w.Chain[0].State == diagnosis.LinkBroken
+		concerns := f.Subject == "" || f.Subject == row.Role.String() || f.Subject == row.OwnerName ||
+			row.Owner.IsZero() || w.Chain[0].State == diagnosis.LinkBroken
 		if concerns && f.Severity != note && f.Code != health.CodeRoleInactive {
 			w.Findings = append(w.Findings, f)
 		}
@@ -70,14 +71,17 @@ func grantLink(in Input, row health.RoleRow) diagnosis.Link {
 	case in.Status.Maintenance.State == fsm.FullMaintenance:
 		return diagnosis.Link{Name: "grant", State: diagnosis.LinkBroken, Detail: "no role is granted during FullMaintenance"}
 	case row.Unregistered:
-		return diagnosis.Link{Name: "grant", State: diagnosis.LinkBroken, Detail: fmt.Sprintf("no reachable node offers it: add %s to the setting roles", row.Role)}
+		return diagnosis.Link{
+			Name: "grant", State: diagnosis.LinkBroken, Detail: fmt.Sprintf("no reachable node offers it: add %s to the setting roles", row.Role),
+		}
 	}
 	return diagnosis.Link{Name: "grant", State: diagnosis.LinkBroken, Detail: "vacant: " + row.Why}
 }
 
 func epochLink(in Input, row health.RoleRow) diagnosis.Link {
 	if row.Epoch < in.View.LeaderEpoch.Epoch {
-		return diagnosis.Link{Name: "epoch", State: diagnosis.LinkBroken, Detail: fmt.Sprintf("epoch %d is from an earlier leader; the new one has not granted it again yet", row.Epoch)}
+		return diagnosis.Link{Name: "epoch", State: diagnosis.LinkBroken, Detail: fmt.Sprintf(
+			"epoch %d is from an earlier leader; the new one has not granted it again yet", row.Epoch)}
 	}
 	return diagnosis.Link{Name: "epoch", State: diagnosis.LinkOK, Detail: fmt.Sprintf("epoch %d of generation %d is committed", row.Epoch, in.View.Generation)}
 }

@@ -30,7 +30,8 @@ func (in Installer) upgradeKeeper(ctx context.Context, h HostPlan) error {
 	case state == "unable" && in.RestartKeepers:
 		return in.restartKeeper(ctx, h.Host)
 	case state == "unable":
-		in.Note("%s: the keeper stays as it is, since a release without hand-over is involved; --restart-keepers replaces it, with a gap in this host's services", h.Host)
+		in.Note("%s: the keeper stays as it is, since a release without hand-over is involved; "+
+			"--restart-keepers replaces it, with a gap in this host's services", h.Host)
 		return nil
 	}
 	in.Note("%s: replacing the keeper and the proxy, once no rollout, watch or command runs", h.Host)

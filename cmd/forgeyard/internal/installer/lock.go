@@ -27,7 +27,8 @@ func (in Installer) lock(ctx context.Context) (unlock func(), err error) {
 		}
 		if held = append(held, release); busy {
 			unlock()
-			return nil, errBlocked.Because("another command is changing this fleet, as %s says; no host was changed", host).Hinted("repeat the command when that one has ended")
+			return nil, errBlocked.Because("another command is changing this fleet, as %s says; no host was changed", host).
+				Hinted("repeat the command when that one has ended")
 		}
 	}
 	return unlock, nil

@@ -107,7 +107,8 @@ func parseState(out []byte) state {
 func (in Installer) Select(hosts []string) ([]string, error) {
 	for _, host := range hosts {
 		if !slices.Contains(in.Machines(), host) {
-			return nil, errBlocked.Because("fleet.yaml has no host %q; it has %s", host, strings.Join(in.Machines(), ", ")).Hinted("add one with: forgeyard fleet add")
+			return nil, errBlocked.Because("fleet.yaml has no host %q; it has %s", host, strings.Join(in.Machines(), ", ")).
+				Hinted("add one with: forgeyard fleet add")
 		}
 	}
 	return slices.DeleteFunc(in.Machines(), func(host string) bool { return len(hosts) > 0 && !slices.Contains(hosts, host) }), nil
@@ -170,13 +171,15 @@ func (in Installer) planHost(ctx context.Context, host string, overwrite bool) (
 	}
 	out, err := run(ctx, host, "inspect", nil, paths...)
 	if err != nil {
-		h.Problem = "cannot be inspected: " + strings.Join(strings.Fields(err.Error()), " ") + "; it needs ssh, as root or with sudo without a password. Name the other hosts to go on without it"
+		h.Problem = "cannot be inspected: " + strings.Join(strings.Fields(err.Error()),
+			" ") + "; it needs ssh, as root or with sudo without a password. Name the other hosts to go on without it"
 		return h, nil
 	}
 	h.state = parseState(out)
 	h.Image, h.New = h.state.image, h.state.image == ""
 	if h.state.owner != "" && h.state.owner != in.Owner(host) {
-		h.Problem = "this machine is installed already, as " + h.state.owner + "; give a machine one name in one fleet. This leaves it as it is: forgeyard fleet remove " + host
+		h.Problem = "this machine is installed already, as " + h.state.owner +
+			"; give a machine one name in one fleet. This leaves it as it is: forgeyard fleet remove " + host
 		return h, nil
 	}
 	if problem := in.foreignKeys(h); problem != "" && !overwrite {
@@ -194,7 +197,8 @@ func (in Installer) planHost(ctx context.Context, host string, overwrite bool) (
 			continue
 		}
 		if action == Conflict {
-			h.Problem = file.Path + " was edited on the host, and the folder has another change for it; put the edit into the folder, or drop it with --overwrite"
+			h.Problem = file.Path + " was edited on the host, and the folder has another change for it; " +
+				"put the edit into the folder, or drop it with --overwrite"
 		}
 		change := Change{Path: file.Path, Action: action}
 		if have, shown := h.state.texts[file.Path]; shown {
@@ -251,7 +255,8 @@ func (h *HostPlan) planUnits(units []setup.Unit, changed map[setup.Unit]bool) {
 		case !h.state.is("running", unit):
 			h.Start = append(h.Start, unit)
 		case outdated && unit == setup.KeeperUnit:
-			h.Notes = append(h.Notes, "the keeper gets its change at its next start; that restarts the services, so it is left to you: forgeyard fleet upgrade BINARY --restart-keepers")
+			h.Notes = append(h.Notes, "the keeper gets its change at its next start; that restarts the services, "+
+				"so it is left to you: forgeyard fleet upgrade BINARY --restart-keepers")
 		case outdated:
 			h.Restart = append(h.Restart, unit)
 		}

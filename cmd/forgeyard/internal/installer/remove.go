@@ -83,7 +83,8 @@ func (in Installer) leave(ctx context.Context, host string, r setup.Role, lost b
 	case r == setup.DeployHost && !lost:
 		link, err := in.link(ctx, host)
 		if err == nil && len(link.Environments) > 0 {
-			return errBlocked.Because("%s still serves %v", host, link.Environments).Hinted("remove its labels with forgeyard host label, so that it stops its services")
+			return errBlocked.Because("%s still serves %v", host, link.Environments).
+				Hinted("remove its labels with forgeyard host label, so that it stops its services")
 		}
 		return err
 	case r.IsAgent() && !lost:

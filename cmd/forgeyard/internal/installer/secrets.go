@@ -88,7 +88,8 @@ func (in Installer) RotateSecretKey(ctx context.Context) (secret.Keys, error) {
 		return secret.Keys{}, err
 	}
 	if !in.HasSecretKeys() {
-		return secret.Keys{}, errBlocked.Because("the folder has no %s", in.SecretKeys()).Hinted("restore it from your backup; a fleet without a key gets one from forgeyard fleet apply")
+		return secret.Keys{}, errBlocked.Because("the folder has no %s", in.SecretKeys()).
+			Hinted("restore it from your backup; a fleet without a key gets one from forgeyard fleet apply")
 	}
 	unlock, err := in.lock(ctx)
 	if err != nil {
@@ -135,7 +136,8 @@ func (in Installer) spreadKeys(ctx context.Context, p Plan, state string, confir
 			return errHost.Wrap(err, "%s does not say which keys it has", h.Host).Hinted("every daemon must run; then repeat the command")
 		}
 		if !slices.ContainsFunc(doc.Keys, confirms) {
-			return errHost.Because("the daemon on %s does not use %s", h.Host, setup.SecretKeysPath).Hinted("take secrets.keys out of settings.ron, or rotate those keys by hand")
+			return errHost.Because("the daemon on %s does not use %s", h.Host, setup.SecretKeysPath).
+				Hinted("take secrets.keys out of settings.ron, or rotate those keys by hand")
 		}
 		in.Note("%s: %s", h.Host, state)
 	}

@@ -78,7 +78,9 @@ func Covers(r access.Route) bool {
 
 // Describe builds the document. A route without a Doc, such as an embedder's, has no summary and no schemas.
 func Describe(routes []access.Route, version string) Document {
-	doc := Document{OpenAPI: "3.1.0", Info: map[string]string{"title": "Forgeyard", "version": cmp.Or(version, "dev")}, Paths: map[string]map[string]operation{}}
+	doc := Document{
+		OpenAPI: "3.1.0", Info: map[string]string{"title": "Forgeyard", "version": cmp.Or(version, "dev")}, Paths: map[string]map[string]operation{},
+	}
 	doc.Components.Schemas = schemas{}
 	doc.Components.Security = map[string]map[string]string{
 		"token": {"type": "http", "scheme": "bearer", "bearerFormat": "JWT"}, "certificate": {"type": "mutualTLS"},
@@ -107,9 +109,12 @@ func Describe(routes []access.Route, version string) Document {
 
 func operationOf(r access.Route, d access.Doc, requests, answers builder) operation {
 	op := operation{
-		ID: strings.Trim(nonWord.ReplaceAllString(strings.ToLower(r.Method)+r.Pattern, "_"), "_"), Summary: d.Summary, Permission: r.Permission, StepUp: r.StepUp,
-		Security:  []map[string][]string{},
-		Responses: map[string]*body{"2XX": answers.body("Success", d.Response), "default": answers.body("A refusal or a failure", access.JSONOf[access.Document]())},
+		ID:      strings.Trim(nonWord.ReplaceAllString(strings.ToLower(r.Method)+r.Pattern, "_"), "_"),
+		Summary: d.Summary, Permission: r.Permission, StepUp: r.StepUp,
+		Security: []map[string][]string{},
+		Responses: map[string]*body{
+			"2XX": answers.body("Success", d.Response), "default": answers.body("A refusal or a failure", access.JSONOf[access.Document]()),
+		},
 	}
 	if r.Scope != nil {
 		op.Scope = r.Scope.Of
@@ -137,7 +142,8 @@ func operationOf(r access.Route, d access.Doc, requests, answers builder) operat
 		if p.Header {
 			in = "header"
 		}
-		op.Parameters = append(op.Parameters, parameter{Name: p.Name, In: in, Description: p.Description, Schema: requests.of(cmp.Or(p.Type, reflect.TypeFor[string]()))})
+		op.Parameters = append(op.Parameters,
+			parameter{Name: p.Name, In: in, Description: p.Description, Schema: requests.of(cmp.Or(p.Type, reflect.TypeFor[string]()))})
 	}
 	if d.Request != (access.Content{}) {
 		op.Request = requests.body("The request", d.Request)
@@ -166,7 +172,8 @@ func (b builder) body(description string, c access.Content) *body {
 // Route serves the document of the routes that mounted returns.
 func Route(mounted func() []access.Route, version string) access.Route {
 	doc := &access.Doc{Summary: "This document", Response: access.JSONOf[map[string]any]()}
-	return access.Route{Method: http.MethodGet, Pattern: Path, Permission: access.ClusterRead, Doc: doc, Handler: http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
-		access.WriteJSON(w, http.StatusOK, Describe(mounted(), version))
-	})}
+	return access.Route{Method: http.MethodGet, Pattern: Path, Permission: access.ClusterRead, Doc: doc,
+		Handler: http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
+			access.WriteJSON(w, http.StatusOK, Describe(mounted(), version))
+		})}
 }

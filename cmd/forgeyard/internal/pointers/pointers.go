@@ -36,7 +36,9 @@ func Open(configured []config.Publisher, own Publishers) (Publishers, error) {
 			key, keyErr := secret(p.SecretKey)
 			bucket, err := release.S3(p.URL, artifact.Credentials{AccessKey: access, SecretKey: key}, transport)
 			if err := errors.Join(accessErr, keyErr, err); err != nil {
-				return nil, &config.Error{Code: config.CodeInvalid, Path: "release.publishers", Err: err, Hint: "correct the publisher " + p.Name + ", or provide its secret"}
+				return nil, &config.Error{
+					Code: config.CodeInvalid, Path: "release.publishers", Err: err, Hint: "correct the publisher " + p.Name + ", or provide its secret",
+				}
 			}
 			all[p.Name] = bucket
 		}

@@ -41,7 +41,8 @@ func keepFiles(dir, role, dsn string) (string, error) {
 			if filepath.Base(path) == filepath.Base(kept) && exists(kept) { // the folder has moved
 				return kept, nil
 			}
-			return "", errFolder.Wrap(err, "%s of the database URL cannot be read", option).Hinted("give the path of that file on this machine; it is copied to the hosts")
+			return "", errFolder.Wrap(err, "%s of the database URL cannot be read", option).
+				Hinted("give the path of that file on this machine; it is copied to the hosts")
 		}
 		return kept, replace(kept, content, 0o600)
 	})

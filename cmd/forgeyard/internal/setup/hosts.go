@@ -138,7 +138,8 @@ func (f Fleet) settingsOf(p page) (text []byte, store string, err error) {
 			seeds += `"` + net.JoinHostPort(other, "7443") + `", `
 		}
 	}
-	filled := strings.NewReplacer("${NAME}", p.Label, "${HOST}", bracketed(p.Host), "${LISTEN}", bracketed(p.Listen), "${SEEDS}", seeds).Replace(string(userinput.Text(text)))
+	filled := strings.NewReplacer("${NAME}", p.Label, "${HOST}", bracketed(p.Host), "${LISTEN}", bracketed(p.Listen), "${SEEDS}", seeds).
+		Replace(string(userinput.Text(text)))
 	trial := filepath.Join(f.HostDir(p.Host), "settings.ron")
 	if err := replace(trial, []byte(filled), 0o600); err != nil {
 		return nil, "", err
@@ -248,7 +249,8 @@ func (f Fleet) writeKeys(ca *pki.Authority, host string, r Role, life pki.Validi
 	if r == Daemon {
 		subject = pki.Node(ca.Cluster(), cluster.NewNodeID())
 	}
-	if err := errors.Join(issueMissing(ca, f.Dir, dir, subject, life), replace(filepath.Join(dir, pki.CAFile), ca.BundlePEM(), 0o600)); err != nil || r != Daemon {
+	if err := errors.Join(issueMissing(ca, f.Dir, dir, subject, life),
+		replace(filepath.Join(dir, pki.CAFile), ca.BundlePEM(), 0o600)); err != nil || r != Daemon {
 		return err
 	}
 	if !exists(filepath.Join(dir, "api.crt")) {

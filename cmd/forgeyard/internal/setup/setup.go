@@ -110,7 +110,8 @@ func (f Fleet) Write(ctx context.Context) (Result, error) {
 	if err := f.writeHosts(); err != nil {
 		return Result{}, err
 	}
-	r := Result{Cluster: ca.Cluster(), Dir: f.Dir, Hosts: f.Hosts, Agents: append([]string{}, f.Agents...), DeployHosts: f.DeployHosts, Voters: f.Voters(), Warnings: f.warnings(db, again)}
+	r := Result{Cluster: ca.Cluster(), Dir: f.Dir, Hosts: f.Hosts, Agents: append([]string{},
+		f.Agents...), DeployHosts: f.DeployHosts, Voters: f.Voters(), Warnings: f.warnings(db, again)}
 	r.Waiting, err = f.writeTickets(ctx, db, first)
 	return r, err
 }
@@ -174,7 +175,9 @@ func (f Fleet) writeOperator(ca *pki.Authority) error {
 	if err != nil {
 		return err
 	}
-	request := token.Request{Subject: "ci", Permissions: []access.Permission{access.RunSubmit, access.RunRead}, TTLSeconds: int64(token.MaxLifetime / time.Second)}
+	request := token.Request{
+		Subject: "ci", Permissions: []access.Permission{access.RunSubmit, access.RunRead}, TTLSeconds: int64(token.MaxLifetime / time.Second),
+	}
 	text, err := signer.Sign(request.Claims(ca.Cluster(), time.Now()))
 	if err != nil {
 		return err

@@ -160,7 +160,8 @@ func (f Fleet) writeTicket(ctx context.Context, db *database, first founder, hos
 // joining is nil for a node that has joined.
 func (db *database) joining(ctx context.Context, subject pki.Subject, voter bool) (*firststart.Joining, error) {
 	var joined bool
-	err := db.conn.QueryRow(ctx, "SELECT EXISTS (SELECT FROM coordination.join_tokens WHERE node_id = $1 AND redeemed_at IS NOT NULL)", subject.ID).Scan(&joined)
+	err := db.conn.QueryRow(ctx, "SELECT EXISTS (SELECT FROM coordination.join_tokens WHERE node_id = $1 AND redeemed_at IS NOT NULL)",
+		subject.ID).Scan(&joined)
 	if err != nil || joined {
 		return nil, err
 	}

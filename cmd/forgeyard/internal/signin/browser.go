@@ -140,7 +140,9 @@ func isConsolePage(target string) bool {
 
 // start sends the browser to the provider.
 func (s *Sessions) start(w http.ResponseWriter, r *http.Request) {
-	f := flow{State: rand.Text(), Nonce: rand.Text(), Verifier: oauth2.GenerateVerifier(), Redirect: s.origin(r) + callbackPath, Next: r.URL.Query().Get("next")}
+	f := flow{
+		State: rand.Text(), Nonce: rand.Text(), Verifier: oauth2.GenerateVerifier(), Redirect: s.origin(r) + callbackPath, Next: r.URL.Query().Get("next"),
+	}
 	if f.Next != "" && !isConsolePage(f.Next) {
 		s.refuse(w, "", access.ErrBadRequest.Because("a sign-in leads only to a page of this console"))
 		return

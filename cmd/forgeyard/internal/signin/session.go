@@ -111,7 +111,8 @@ func (s *Sessions) sign(c claims, audience string, expires time.Time) (string, e
 	}
 	text, err := token.SignedString(key)
 	if len(text) > maxSigned {
-		return "", access.ErrBadRequest.Because("so many groups or permissions do not fit into a session").Hinted("use fewer groups, and prefixes such as shop/*")
+		return "", access.ErrBadRequest.Because("so many groups or permissions do not fit into a session").
+			Hinted("use fewer groups, and prefixes such as shop/*")
 	}
 	return text, err
 }
@@ -196,9 +197,10 @@ func (s *Sessions) routes() []access.Route {
 		{Method: http.MethodPost, Pattern: "/v1/logout", Handler: access.JSON(s.logout), Doc: &access.Doc{
 			Summary: "Revoke the token of a login", Request: access.JSONOf[model.LogoutRequest](), Response: ended,
 		}},
-		{Method: http.MethodPost, Pattern: "/v1/sessions/revoke", Permission: access.ClusterManage, Audit: "session.revoke", Handler: access.JSON(s.revoke), Doc: &access.Doc{
-			Summary: "Revoke one session, or all of a person's", Request: access.JSONOf[model.SessionRevokeRequest](), Response: ended,
-		}},
+		{Method: http.MethodPost, Pattern: "/v1/sessions/revoke", Permission: access.ClusterManage,
+			Audit: "session.revoke", Handler: access.JSON(s.revoke), Doc: &access.Doc{
+				Summary: "Revoke one session, or all of a person's", Request: access.JSONOf[model.SessionRevokeRequest](), Response: ended,
+			}},
 	}
 }
 
@@ -213,7 +215,9 @@ func (s *Sessions) serveLink(w http.ResponseWriter, r *http.Request) {
 	c.ReadOnly = req.ReadOnly
 	// The list itself is cut as well, because a daemon of the previous release does not know ReadOnly.
 	c.Permissions = slices.DeleteFunc(c.Permissions, func(p access.Permission) bool { return p.Check(nil) != nil || req.ReadOnly && !reads(p) })
-	link := model.ConsoleLink{APIVersion: apiVersion, Kind: "ConsoleLink", Expires: s.cfg.Now().Add(linkLife).UTC(), SessionEnds: c.Until.UTC(), Permissions: s.permissions(c)}
+	link := model.ConsoleLink{
+		APIVersion: apiVersion, Kind: "ConsoleLink", Expires: s.cfg.Now().Add(linkLife).UTC(), SessionEnds: c.Until.UTC(), Permissions: s.permissions(c),
+	}
 	token, err := s.sign(c, linkAudience, link.Expires)
 	if err != nil {
 		access.WriteError(w, err)

@@ -91,9 +91,11 @@ func (k *Keeper) Routes() []access.Route {
 			Doc: &access.Doc{Summary: "Plan the recovery of the artifact store", Response: access.JSONOf[model.StoreRecovery]()},
 		},
 		{
-			Method: http.MethodPost, Pattern: Path, Permission: access.ClusterRecover, StepUp: true, Audit: "cluster.recover_store", Handler: http.HandlerFunc(k.serve),
+			Method: http.MethodPost, Pattern: Path, Permission: access.ClusterRecover, StepUp: true,
+			Audit: "cluster.recover_store", Handler: http.HandlerFunc(k.serve),
 			Doc: &access.Doc{
-				Summary: "Make the artifact store this site's", Request: access.JSONOf[model.StoreRecoveryRequest](), Response: access.JSONOf[model.StoreRecovery](),
+				Summary: "Make the artifact store this site's", Request: access.JSONOf[model.StoreRecoveryRequest](),
+				Response: access.JSONOf[model.StoreRecovery](),
 			},
 		},
 	}

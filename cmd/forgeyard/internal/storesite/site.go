@@ -147,7 +147,8 @@ func (k *Keeper) name(ctx context.Context, notes artifact.Notes, own model.Store
 
 // remember gives up the right to claim, or a dump of this database would carry it to another site.
 func (k *Keeper) remember(ctx context.Context, own model.StoreSite) error {
-	_, err := k.DB.Exec(ctx, "UPDATE coordination.content_store SET had_store = true, claim_generation = CASE WHEN claim_generation > $1 THEN claim_generation ELSE 0 END", int64(own.Generation))
+	_, err := k.DB.Exec(ctx, "UPDATE coordination.content_store SET had_store = true, "+
+		"claim_generation = CASE WHEN claim_generation > $1 THEN claim_generation ELSE 0 END", int64(own.Generation))
 	return err
 }
 

@@ -63,9 +63,11 @@ func (s Surveyor) Survey(ctx context.Context, db store.Inspection, patience time
 	wg.Wait()
 	switch {
 	case err != nil:
-		out.Notes = append(out.Notes, fmt.Sprintf("the artifact store cannot be read (%v). Once it can, or to begin an empty one: forgeyard cluster recover store", err))
+		out.Notes = append(out.Notes,
+			fmt.Sprintf("the artifact store cannot be read (%v). Once it can, or to begin an empty one: forgeyard cluster recover store", err))
 	case s.URL != "" && out.Site.Generation == 0:
-		out.Notes = append(out.Notes, "the artifact store names no site, so a site of an earlier release may use it. If none does, afterwards: forgeyard cluster recover store")
+		out.Notes = append(out.Notes,
+			"the artifact store names no site, so a site of an earlier release may use it. If none does, afterwards: forgeyard cluster recover store")
 	}
 	silent := map[string]bool{}
 	for _, p := range found {
@@ -73,7 +75,8 @@ func (s Surveyor) Survey(ctx context.Context, db store.Inspection, patience time
 			out.Highest = max(out.Highest, p.Found.Generation)
 		} else if p.Err != nil && !silent[p.Publisher] {
 			silent[p.Publisher] = true
-			out.Notes = append(out.Notes, fmt.Sprintf("publisher %s cannot be read (%v). If it has seen a later generation, name one above it with --generation", p.Publisher, p.Err))
+			out.Notes = append(out.Notes,
+				fmt.Sprintf("publisher %s cannot be read (%v). If it has seen a later generation, name one above it with --generation", p.Publisher, p.Err))
 		}
 	}
 	return out

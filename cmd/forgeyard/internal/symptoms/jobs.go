@@ -22,7 +22,8 @@ WITH RECURSIVE kind AS (
     SELECT j.queue, j.labels FROM forge.jobs j WHERE j.state = 'queued' AND (j.queue, j.labels) > (k.queue, k.labels) ORDER BY j.queue, j.labels LIMIT 1) n),
 moment AS MATERIALIZED (SELECT coordination.clock() AS now),
 alive AS MATERIALIZED (
-  SELECT forge.placement_labels(a.labels, p.pool, a.id IN (SELECT agent_id FROM forge.trusted_agents)) AS labels, a.drain_requested_at IS NULL AND NOT a.closing AND a.quarantined_at IS NULL AS works
+  SELECT forge.placement_labels(a.labels, p.pool, a.id IN (SELECT agent_id FROM forge.trusted_agents)) AS labels, a.drain_requested_at IS NULL
+    AND NOT a.closing AND a.quarantined_at IS NULL AS works
     FROM forge.agents a LEFT JOIN forge.agent_pools p ON p.agent_id = a.id, moment
    WHERE a.last_seen > moment.now - CASE WHEN a.link IS NULL THEN interval '5 s' ELSE interval '30 s' END)
 SELECT j.run_id, j.name, k.labels, extract(epoch FROM moment.now - j.queued_at)::float8,

@@ -158,7 +158,8 @@ func publicHeaders(header http.Header) map[string]string {
 	out := map[string]string{}
 	for name, values := range header {
 		name = strings.ToLower(name)
-		if !slices.ContainsFunc([]string{"authorization", "cookie", "signature", "token", "secret"}, func(word string) bool { return strings.Contains(name, word) }) {
+		if !slices.ContainsFunc([]string{"authorization", "cookie", "signature", "token", "secret"},
+			func(word string) bool { return strings.Contains(name, word) }) {
 			out[name] = strings.Join(values, ", ")
 		}
 	}

@@ -101,11 +101,13 @@ func (a *API) Routes() []access.Route {
 		{
 			Method: post, Pattern: "/v1/deploy/plan", Permission: apply, Upload: bundle.MaxArtifact, Handler: serve(a.plan),
 			Doc: &access.Doc{
-				Summary: "Check a bundle against the fleet", Request: access.Content{Media: "application/octet-stream"}, Response: access.JSONOf[model.PlanDocument](),
+				Summary: "Check a bundle against the fleet", Request: access.Content{Media: "application/octet-stream"},
+				Response: access.JSONOf[model.PlanDocument](),
 			},
 		},
 		{
-			Method: post, Pattern: "/v1/deployments", Permission: apply, Upload: bundle.MaxArtifact, Activity: access.Deployment, Audit: "deploy.apply", Handler: serve(a.apply),
+			Method: post, Pattern: "/v1/deployments", Permission: apply, Upload: bundle.MaxArtifact,
+			Activity: access.Deployment, Audit: "deploy.apply", Handler: serve(a.apply),
 			Doc: &access.Doc{
 				Summary: "Deploy a bundle", Request: access.Content{Media: "application/octet-stream"}, Response: access.JSONOf[model.TargetDocument](),
 				Parameters: []access.Parameter{keyParameter},
@@ -120,26 +122,31 @@ func (a *API) Routes() []access.Route {
 			Doc: &access.Doc{Summary: "Hold a rolling deployment before its next node", Response: access.JSONOf[model.TargetDocument]()},
 		},
 		{
-			Method: post, Pattern: "/v1/deployments/{id}/resume", Permission: apply, Activity: access.Deployment, Audit: "deploy.resume", Handler: serve(a.pause(false)),
+			Method: post, Pattern: "/v1/deployments/{id}/resume", Permission: apply, Activity: access.Deployment,
+			Audit: "deploy.resume", Handler: serve(a.pause(false)),
 			Doc: &access.Doc{Summary: "Continue a rolling deployment", Response: access.JSONOf[model.TargetDocument]()},
 		},
 		{
-			Method: post, Pattern: "/v1/deploy/images", Permission: apply, Upload: bundle.MaxImage, Activity: access.Deployment, Audit: "deploy.image", Handler: serve(a.uploadImage),
+			Method: post, Pattern: "/v1/deploy/images", Permission: apply, Upload: bundle.MaxImage,
+			Activity: access.Deployment, Audit: "deploy.image", Handler: serve(a.uploadImage),
 			Doc: &access.Doc{
 				Summary: "Upload a daemon image", Request: access.Content{Media: "application/octet-stream"}, Response: access.JSONOf[model.ImageDocument](),
 			},
 		},
 		{
-			Method: post, Pattern: "/v1/deploy/rollback", Permission: apply, Activity: access.Deployment, Audit: "deploy.rollback", Handler: serve(a.rollback(false)),
+			Method: post, Pattern: "/v1/deploy/rollback", Permission: apply, Activity: access.Deployment,
+			Audit: "deploy.rollback", Handler: serve(a.rollback(false)),
 			Doc: &access.Doc{
 				Summary: "Deploy the previous revision", Request: access.JSONOf[model.RollbackRequest](), Response: access.JSONOf[model.TargetDocument](),
 				Parameters: []access.Parameter{keyParameter},
 			},
 		},
 		{
-			Method: post, Pattern: "/v1/deploy/force-rollback", Permission: apply, Activity: access.Deployment, Audit: "deploy.force-rollback", StepUp: true, Handler: serve(a.rollback(true)),
+			Method: post, Pattern: "/v1/deploy/force-rollback", Permission: apply, Activity: access.Deployment,
+			Audit: "deploy.force-rollback", StepUp: true, Handler: serve(a.rollback(true)),
 			Doc: &access.Doc{
-				Summary: "Make the previous revision live without preconditions", Request: access.JSONOf[model.RollbackRequest](), Response: access.JSONOf[model.TargetDocument](),
+				Summary: "Make the previous revision live without preconditions",
+				Request: access.JSONOf[model.RollbackRequest](), Response: access.JSONOf[model.TargetDocument](),
 				Parameters: []access.Parameter{keyParameter},
 			},
 		},

@@ -91,7 +91,8 @@ func (a *API) plan(_ http.ResponseWriter, r *http.Request) (d model.PlanDocument
 	}
 	nodes := a.cfg.Fleet.Inspect(ctx)
 	d = model.PlanDocument{
-		Header: header("DeploymentPlan"), Identity: candidate.Identity, Changed: bundle.Changed(base, candidate.Manifest), Nodes: len(nodes), Problems: []string{},
+		Header: header("DeploymentPlan"), Identity: candidate.Identity, Changed: bundle.Changed(base, candidate.Manifest),
+		Nodes: len(nodes), Problems: []string{},
 	}
 	if live != nil {
 		d.Live = live.Revision

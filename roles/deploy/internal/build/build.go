@@ -166,7 +166,8 @@ func (o Options) compileGo(ctx context.Context, dir string) (code []byte, toolch
 	defer func() { err = errors.Join(err, os.RemoveAll(temp)) }()
 	out := filepath.Join(temp, "module.wasm")
 	env := append(slices.Clone(o.Environ), "GOOS=wasip1", "GOARCH=wasm", "CGO_ENABLED=0")
-	if _, err := command(ctx, dir, env, "go", "build", "-buildmode=c-shared", "-trimpath", "-buildvcs=false", "-ldflags=-s -w -buildid=", "-o", out, "."); err != nil {
+	if _, err := command(ctx, dir, env, "go", "build", "-buildmode=c-shared", "-trimpath", "-buildvcs=false",
+		"-ldflags=-s -w -buildid=", "-o", out, "."); err != nil {
 		return nil, "", err
 	}
 	version, err := command(ctx, dir, env, "go", "env", "GOVERSION")

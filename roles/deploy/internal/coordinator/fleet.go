@@ -68,7 +68,9 @@ type answer struct {
 }
 
 // fanOut calls the members in parallel under one deadline.
-func (f Fleet) fanOut(ctx context.Context, timeout time.Duration, to []model.Member, m participant.Method, request func(model.Member) participant.Request) []answer {
+func (f Fleet) fanOut(
+	ctx context.Context, timeout time.Duration, to []model.Member, m participant.Method, request func(model.Member) participant.Request,
+) []answer {
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
 	deadline, _ := ctx.Deadline()

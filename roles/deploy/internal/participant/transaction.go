@@ -161,7 +161,8 @@ func (n *Node) begin(b Binding) (*transaction, error) {
 	if err := candidate.Identity.Expect(b.Candidate); err != nil {
 		return nil, ErrRefused.Because("%v", err)
 	}
-	t := &transaction{binding: b, generation: n.cfg.Views.View().Generation, state: model.Prepared, candidate: candidate.retain(), prior: n.current.retain(), began: n.cfg.Now()}
+	t := &transaction{binding: b, generation: n.cfg.Views.View().
+		Generation, state: model.Prepared, candidate: candidate.retain(), prior: n.current.retain(), began: n.cfg.Now()}
 	n.open[b.Deployment] = t
 	return t, nil
 }

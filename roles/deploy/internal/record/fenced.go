@@ -106,7 +106,8 @@ func (db DB) Advance(ctx context.Context, g cluster.RoleGuard, deployment string
 }
 
 func queueStanding(b *pgx.Batch, deployment string, s *Standing) {
-	b.Queue(`SELECT t.state, coalesce(t.abort_requested_by, '') FROM forge.deploy_targets t JOIN forge.deployments d ON d.target_id = t.id WHERE d.id = $1`, deployment).
+	b.Queue(`SELECT t.state, coalesce(t.abort_requested_by, '') FROM forge.deploy_targets t JOIN forge.deployments d ON d.target_id = t.id
+		WHERE d.id = $1`, deployment).
 		QueryRow(func(row pgx.Row) error { return row.Scan(&s.State, &s.AbortedBy) })
 }
 

@@ -120,7 +120,8 @@ type Request struct {
 }
 
 const promoteSQL = `
-INSERT INTO forge.deploy_targets (id, revision, manifest_sha256, repository, source_sha, build_id, modules, manifest, rollback, forced, requested_by, idempotency_key, image, kind)
+INSERT INTO forge.deploy_targets (id, revision, manifest_sha256, repository, source_sha, build_id, modules,
+  manifest, rollback, forced, requested_by, idempotency_key, image, kind)
 VALUES ($1, $2, $3, $4, $5, $6, $7, $8, $9, $10, $11, nullif($12, ''), nullif($13, ''), CASE $13 WHEN '' THEN 'modules' ELSE 'image' END)
 ON CONFLICT (requested_by, idempotency_key) DO NOTHING`
 

@@ -39,8 +39,10 @@ func (db DB) AddStep(ctx context.Context, g cluster.RoleGuard, t model.Target, s
 	return db.Store.Fenced(ctx, g, func(b *pgx.Batch) {
 		b.Queue(`INSERT INTO forge.rolling_steps (deployment_id, seq, node, name, action, previous, was_drained, outcome, code, cause)
 			VALUES ($1, $2, $3, $4, $5, $6, $7, $8, $9, $10)`,
-			t.Deployment.ID, len(t.RollingSteps)+1, s.Node.String(), s.Name, s.Action, s.Previous, s.WasDrained, s.Outcome, s.Code, store.Text(s.Cause, maxCause))
-		b.Queue(`INSERT INTO forge.outbox (kind, data) VALUES ('deploy.step', jsonb_build_object('subject', 'deploy/' || $1, 'node', $2::text, 'action', $3::text))`,
+			t.Deployment.ID, len(t.RollingSteps)+1, s.Node.String(), s.Name, s.Action, s.Previous,
+			s.WasDrained, s.Outcome, s.Code, store.Text(s.Cause, maxCause))
+		b.Queue(`INSERT INTO forge.outbox (kind, data)
+			VALUES ('deploy.step', jsonb_build_object('subject', 'deploy/' || $1, 'node', $2::text, 'action', $3::text))`,
 			t.ID, s.Name, s.Action)
 	})
 }

@@ -187,7 +187,9 @@ func (l *Strategy) store(ctx context.Context, g cluster.RoleGuard, t model.Targe
 
 // conclude writes the receipt; code "" means that every member runs the image.
 func (l *Strategy) conclude(ctx context.Context, g cluster.RoleGuard, t model.Target, code model.Code, cause string) error {
-	v := record.Verdict{Outcome: model.Live, Code: code, Cause: cause, Nodes: map[fsm.NodeID]model.NodeOutcome{}, Canary: model.CanaryNotRun, RollbackVerified: true}
+	v := record.Verdict{
+		Outcome: model.Live, Code: code, Cause: cause, Nodes: map[fsm.NodeID]model.NodeOutcome{}, Canary: model.CanaryNotRun, RollbackVerified: true,
+	}
 	if code != "" {
 		v.Outcome = model.Failed
 	}

@@ -37,7 +37,8 @@ const (
 	inspectTimeout = time.Second
 )
 
-var errNoProvider = errors.New("no rolling provider is configured; upgrade a fleet of forgeyard init with forgeyard fleet upgrade, or set deploy.provider on every daemon")
+var errNoProvider = errors.New(
+	"no rolling provider is configured; upgrade a fleet of forgeyard init with forgeyard fleet upgrade, or set deploy.provider on every daemon")
 
 // providerError is a failed call of the provider. Every other error of a step is a reason to wait.
 type providerError struct{ error }
@@ -90,7 +91,9 @@ func (t turn) advance(ctx context.Context) (time.Duration, error) {
 		}
 		err = fmt.Errorf("not done after %s: %w", t.cfg.StepTimeout, err)
 	}
-	codes := map[model.Action]model.Code{model.Stage: model.CodePrepare, model.Drain: model.CodePrepare, model.Replace: model.CodeApply, model.Undrain: model.CodeCommit}
+	codes := map[model.Action]model.Code{
+		model.Stage: model.CodePrepare, model.Drain: model.CodePrepare, model.Replace: model.CodeApply, model.Undrain: model.CodeCommit,
+	}
 	code, named := codes[s.Action]
 	if !named {
 		code = model.CodeVerify

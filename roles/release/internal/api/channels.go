@@ -22,7 +22,8 @@ const maxApprovals = 16
 const inFlightSQL = `SELECT p.id FROM forge.promotions p WHERE (p.project, p.channel) = (c.project, c.name) AND p.state IN ('Pending', 'Approved', 'Promoting')`
 
 const channelSQL = `
-SELECT c.project, c.name, c.publishers, c.approvals, c.global, coalesce(c.after, ''), coalesce(c.version, ''), c.seq, coalesce((` + inFlightSQL + `), '') FROM forge.channels c `
+SELECT c.project, c.name, c.publishers, c.approvals, c.global, coalesce(c.after, ''), coalesce(c.version, ''), c.seq, coalesce((` +
+	inFlightSQL + `), '') FROM forge.channels c `
 
 // lockChannelSQL orders a request after every other change of the channel. The statements after it see those changes.
 const lockChannelSQL = `SELECT FROM forge.channels WHERE project = $1 AND name = $2 FOR NO KEY UPDATE`
@@ -80,18 +81,21 @@ func (a api) setChannel(w http.ResponseWriter, r *http.Request) (int, any, error
 			VALUES ($1, $2, coalesce($3::text[], '{}'), coalesce($4, 0), coalesce($5, false), nullif($6, '')) ON CONFLICT DO NOTHING`, args...)
 		b.Queue(lockChannelSQL, n.project, n.name)
 		b.Queue(`UPDATE forge.channels c SET (publishers, approvals, global, after) = `+wanted+`
-			WHERE c.project = $1 AND c.name = $2 AND (c.publishers, c.approvals, c.global, c.after) IS DISTINCT FROM `+wanted+` AND NOT EXISTS (`+inFlightSQL+`)`, args...)
+			WHERE c.project = $1 AND c.name = $2 AND (c.publishers, c.approvals, c.global, c.after) IS DISTINCT FROM `+
+			wanted+` AND NOT EXISTS (`+inFlightSQL+`)`, args...)
 		collect(b, &after, scanChannel, channelSQL+`WHERE c.project = $1 AND c.name = $2`, n.project, n.name)
 	})
 	if err != nil {
 		return 0, nil, err
 	}
 	c := after[0]
-	if in.Publishers != nil && !slices.Equal(*in.Publishers, c.Publishers) || in.Approvals != nil && *in.Approvals != c.Approvals || in.Global != nil && *in.Global != c.Global ||
+	if in.Publishers != nil && !slices.Equal(*in.Publishers, c.Publishers) || in.Approvals != nil && *in.Approvals != c.Approvals ||
+		in.Global != nil && *in.Global != c.Global ||
 		in.After != nil && *in.After != c.After {
 		return 0, nil, inFlight(c)
 	}
-	access.Describe(r.Context(), n.target(), fmt.Sprintf("publishers: %v, approvals: %d, global: %t", c.Publishers, c.Approvals, c.Global)+strings.TrimSuffix(", after: "+c.After, ", after: "))
+	access.Describe(r.Context(), n.target(),
+		fmt.Sprintf("publishers: %v, approvals: %d, global: %t", c.Publishers, c.Approvals, c.Global)+strings.TrimSuffix(", after: "+c.After, ", after: "))
 	c.Meta = meta("Channel")
 	if created {
 		return http.StatusCreated, c, nil

@@ -48,7 +48,8 @@ func (a api) delete(w http.ResponseWriter, r *http.Request) (int, any, error) {
 // pruneSQL takes the oldest first, so that two prunes lock their rows in one order.
 const pruneSQL = `
 SELECT version, coalesce(CASE WHEN $5 THEN forge.release_needed(project, version, true) ELSE forge.delete_release(project, version, true, $6) END, '')
-  FROM (SELECT * FROM (SELECT project, version, ordinal, created_at FROM forge.releases WHERE project = $1 AND deleted_at IS NULL ORDER BY ordinal DESC OFFSET $2) r
+  FROM (SELECT * FROM (SELECT project, version, ordinal, created_at FROM forge.releases
+    WHERE project = $1 AND deleted_at IS NULL ORDER BY ordinal DESC OFFSET $2) r
          WHERE created_at <= coordination.clock() - make_interval(secs => $3) AND ($4::text[] IS NULL OR version = ANY ($4))
          ORDER BY ordinal OFFSET 0) oldest`
 
@@ -70,7 +71,8 @@ func (a api) prune(w http.ResponseWriter, r *http.Request) (int, any, error) {
 	}
 	doc := deletion(in.Project, found)
 	doc.DryRun = in.DryRun
-	access.Describe(r.Context(), "release/"+in.Project, fmt.Sprintf("dry run: %t, releases: %d (%.500s)", in.DryRun, len(doc.Deleted), strings.Join(doc.Deleted, " ")))
+	access.Describe(r.Context(), "release/"+in.Project,
+		fmt.Sprintf("dry run: %t, releases: %d (%.500s)", in.DryRun, len(doc.Deleted), strings.Join(doc.Deleted, " ")))
 	return http.StatusOK, doc, nil
 }
 
@@ -117,7 +119,8 @@ func (a api) whoDeleted(ctx context.Context, project, version string) (string, e
 	err := a.DB.Batch(ctx, func(b *pgx.Batch) {
 		collect(b, &found, pgx.RowTo[string], `
 			SELECT format('release %s %s was deleted by %s', project, version, deleted_by) || coalesce((
-			         SELECT string_agg(format('; its files are still at %s: %s', publisher, coalesce(nullif(detail, ''), 'being removed')), '' ORDER BY publisher)
+			         SELECT string_agg(format('; its files are still at %s: %s', publisher, coalesce(nullif(detail, ''), 'being removed')), ''
+			         	ORDER BY publisher)
 			           FROM forge.removals x WHERE (x.project, x.version) = (r.project, r.version)), '')
 			  FROM forge.releases r WHERE project = $1 AND version = $2 AND deleted_at IS NOT NULL`, project, version)
 	})

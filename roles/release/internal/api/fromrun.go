@@ -134,9 +134,11 @@ func (a api) copyOutput(ctx context.Context, o output, files []model.File) ([]mo
 		case h.Typeflag == tar.TypeDir, h.Name != root && model.IsRepositoryData(strings.TrimPrefix(h.Name, root+"/")):
 			continue
 		case h.Typeflag != tar.TypeReg:
-			return nil, model.ErrFiles.Because("%.200q in output %s is a link; a release holds only regular files", h.Name, o).Hinted("pack the directory into an archive in the job")
+			return nil, model.ErrFiles.Because("%.200q in output %s is a link; a release holds only regular files", h.Name, o).
+				Hinted("pack the directory into an archive in the job")
 		case len(files) == model.MaxFiles:
-			return nil, model.ErrFiles.Because("the run has more than %d files", model.MaxFiles).Hinted("pack them into an archive in the job, or pick some with --artifact")
+			return nil, model.ErrFiles.Because("the run has more than %d files", model.MaxFiles).
+				Hinted("pack them into an archive in the job, or pick some with --artifact")
 		}
 		f := model.File{Name: strings.TrimPrefix(h.Name, root+"/"), Mode: model.Regular}
 		if h.Name == root {

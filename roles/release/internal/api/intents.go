@@ -61,7 +61,8 @@ func (a api) retry(_ http.ResponseWriter, r *http.Request) (int, any, error) {
 		case p.State == model.Published && slices.ContainsFunc(p.Publications, func(x model.Publication) bool { return !x.Open && x.State != model.Published }):
 			expected = p.Version // a webhook was refused or given up
 		case p.State != model.Failed:
-			return "", model.ErrState.Because("promotion %s is %s; only a failed one can be retried", p.ID, p.State).Hinted("see: forgeyard release show %s", p.ID)
+			return "", model.ErrState.Because("promotion %s is %s; only a failed one can be retried", p.ID, p.State).
+				Hinted("see: forgeyard release show %s", p.ID)
 		}
 		if c.Version != expected {
 			return "", moved(c, expected)

@@ -42,7 +42,8 @@ func (c *Coordinator) notify(ctx, calls context.Context, g cluster.RoleGuard, t 
 		})
 		const of = ` WHERE promotion_id = $1 AND publisher = $2 AND open`
 		if t.AbandonedBy != "" {
-			b.Queue(`UPDATE forge.publications SET open = false, detail = $3, retry_at = NULL, state = CASE state WHEN 'Pending' THEN state ELSE 'Unknown' END`+of,
+			b.Queue(`UPDATE forge.publications
+				SET open = false, detail = $3, retry_at = NULL, state = CASE state WHEN 'Pending' THEN state ELSE 'Unknown' END`+of,
 				t.ID, t.Webhook, "cancelled with --force by "+t.AbandonedBy)
 		} else {
 			b.Queue(`UPDATE forge.publications SET state = 'Publishing'`+of+` AND state = 'Pending'`, t.ID, t.Webhook)

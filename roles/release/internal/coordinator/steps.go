@@ -141,7 +141,8 @@ func (a attempt) readPointer(publisher model.Publisher) (model.Pointer, model.Re
 	known, err := a.recorded(a.ctx, a.guard, found, ours)
 	if err == nil && !known {
 		err = model.Refusef("%w: it names version %.128s by promotion %.64s, which this database does not have; PostgreSQL lost commits, "+
-			"or another cluster publishes here. To replace it, promote with --overwrite-pointer %.64s", errForeign, found.Version, found.Promotion, found.Promotion)
+			"or another cluster publishes here. To replace it, promote with --overwrite-pointer %.64s",
+			errForeign, found.Version, found.Promotion, found.Promotion)
 	}
 	return found, got.revision, err
 }

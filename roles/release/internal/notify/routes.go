@@ -74,7 +74,9 @@ func (n Notifier) test(w http.ResponseWriter, r *http.Request) (int, model.Notif
 		return 0, l, errNoReceiver.Because("this daemon has no receiver %.64q; it has: %s", in.Receiver, strings.Join(l.Receivers, ", "))
 	}
 	access.Describe(r.Context(), "receiver/"+cmp.Or(in.Receiver, "*"), "")
-	message := model.Notification{ID: rand.Text(), At: time.Now(), Kind: model.TestNews, Cause: "a test by " + access.CallerOf(r.Context()).String(), Link: "/console/"}
+	message := model.Notification{
+		ID: rand.Text(), At: time.Now(), Kind: model.TestNews, Cause: "a test by " + access.CallerOf(r.Context()).String(), Link: "/console/",
+	}
 	ctx, cancel := context.WithTimeout(r.Context(), testTimeout)
 	defer cancel()
 	results := make([]model.NotificationDelivery, len(chosen))
@@ -110,7 +112,8 @@ func (n Notifier) Findings(ctx context.Context) (findings []health.Finding) {
 	for _, f := range failing {
 		findings = append(findings, health.Finding{
 			Code: CodeUndelivered, Severity: health.SeverityWarning, Subject: "receiver/" + f.Receiver,
-			Summary: fmt.Sprintf("notifications do not reach %s", f.Receiver), Evidence: f.Detail, Fix: "correct the receiver, and try it: forgeyard notify test " + f.Receiver,
+			Summary: fmt.Sprintf("notifications do not reach %s",
+				f.Receiver), Evidence: f.Detail, Fix: "correct the receiver, and try it: forgeyard notify test " + f.Receiver,
 		})
 	}
 	return findings

@@ -94,5 +94,6 @@ func (s *S3) probeMatch(ctx context.Context, key string) (unquoted bool, err err
 	case after.ETag != before.ETag:
 		return false, errors.New("another probe wrote it meanwhile")
 	}
-	return false, model.Refusef("the server of bucket %s refuses a write whose If-Match is right, with and without quotes, so its pointers could not move", s.bucket)
+	return false, model.Refusef("the server of bucket %s refuses a write whose If-Match is right, with and without quotes, so its pointers could not move",
+		s.bucket)
 }

@@ -61,7 +61,8 @@ func (k *Keys) add(prefix string, key []byte) error {
 	case prefix == "whsec_":
 		k.symmetric = append(k.symmetric, key)
 		if len(key) < minKey || len(key) > maxKey {
-			k.Warning = fmt.Sprintf("the key after whsec_ has %d bytes, and Standard Webhooks asks for %d to %d; make one with: openssl rand -base64 32", len(key), minKey, maxKey)
+			k.Warning = fmt.Sprintf("the key after whsec_ has %d bytes, and Standard Webhooks asks for %d to %d; make one with: openssl rand -base64 32",
+				len(key), minKey, maxKey)
 		}
 	case len(key) == ed25519.SeedSize || len(key) == ed25519.PrivateKeySize:
 		k.private = append(k.private, ed25519.NewKeyFromSeed(key[:ed25519.SeedSize]))

@@ -154,7 +154,8 @@ func NewAgent(cfg AgentConfig) (*Agent, error) {
 		return nil, fmt.Errorf("agent: session id: %w", err)
 	}
 	return &Agent{
-		cfg: cfg, session: id.String(), log: cfg.Logger, attempts: map[string]*attempt{}, linkChanged: make(chan struct{}), space: spool.NewSpace(cfg.Dir, cfg.LogSpace, cfg.DiskFree),
+		cfg: cfg, session: id.String(), log: cfg.Logger, attempts: map[string]*attempt{},
+		linkChanged: make(chan struct{}), space: spool.NewSpace(cfg.Dir, cfg.LogSpace, cfg.DiskFree),
 		streams: make(chan struct{}, maxStreams), logStreams: make(chan struct{}, maxLogStreams), hurry: make(chan struct{}),
 		clear: workspace.remove, caches: newCacheStore(cfg), places: newPlaces(cfg.Dir),
 		preparations: preparations{idle: make(chan struct{}, 1)}, cleanups: newCleanups(cfg.Slots),
@@ -180,13 +181,16 @@ func advertised(cfg AgentConfig) ([]string, error) {
 			labels = append(labels, model.FeatureServices)
 		}
 	}
-	features := []string{model.FeatureOutputs, model.FeatureCaches, model.FeatureStoredSecrets, model.FeatureCacheTimes, model.FeatureBases, model.FeatureImages}
+	features := []string{
+		model.FeatureOutputs, model.FeatureCaches, model.FeatureStoredSecrets, model.FeatureCacheTimes, model.FeatureBases, model.FeatureImages,
+	}
 	if cfg.DockerAccess {
 		features = append(features, model.FeatureDocker)
 	}
 	for _, feature := range features {
 		if len(labels) == model.MaxLabels {
-			cfg.Logger.Warn("this agent has the most labels possible, so it takes no job that needs a further feature", "feature", feature, "labels", len(labels))
+			cfg.Logger.Warn("this agent has the most labels possible, so it takes no job that needs a further feature",
+				"feature", feature, "labels", len(labels))
 			continue
 		}
 		labels = append(labels, feature)

@@ -107,7 +107,9 @@ func (a *Agent) unpackOnKeptBase(ctx context.Context, at *attempt, w workspace, 
 }
 
 // unpackOnBase reports whether it has tried to fetch the base. After an error freshTree does not exist.
-func (a *Agent) unpackOnBase(ctx context.Context, at *attempt, w workspace, changes *sourcebase.Changes, most artifact.Limits, renew bool) (had artifact.Contents, fetched bool, err error) {
+func (a *Agent) unpackOnBase(
+	ctx context.Context, at *attempt, w workspace, changes *sourcebase.Changes, most artifact.Limits, renew bool,
+) (had artifact.Contents, fetched bool, err error) {
 	stage := filepath.Join(w.path(stagePart), "base")
 	if err := os.Mkdir(stage, 0o700); err != nil {
 		return had, false, err

@@ -118,7 +118,9 @@ func packImage(ctx context.Context, j job, o wire.Offer, out model.Output, file 
 		if j.Image != "" {
 			hint = "; a job with an image reaches its agent's loopback only with --network host"
 		}
-		return packed{}, &errNoOutput{fmt.Sprintf("the declared output %s is missing: no image was pushed to $%s%s", out.Name, model.ImageVariableOf(out.Name), hint)}
+		return packed{}, &errNoOutput{
+			fmt.Sprintf("the declared output %s is missing: no image was pushed to $%s%s", out.Name, model.ImageVariableOf(out.Name), hint),
+		}
 	}
 	blobs, err := j.images.Blobs(ctx, image)
 	if err != nil {

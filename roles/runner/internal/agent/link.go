@@ -40,7 +40,8 @@ func (a *Agent) connect(ctx context.Context, endpoint string) (served bool, err 
 	if err != nil {
 		return false, err
 	}
-	l := &agentLink{agent: a, endpoint: endpoint, link: link, welcome: w, reportWake: make(chan struct{}, 1), beatWake: make(chan struct{}, 1), answers: wire.NewOutbox(), beats: map[uint64]beat{}}
+	l := &agentLink{agent: a, endpoint: endpoint, link: link, welcome: w, reportWake: make(chan struct{},
+		1), beatWake: make(chan struct{}, 1), answers: wire.NewOutbox(), beats: map[uint64]beat{}}
 	a.resync(l, sent)
 	a.log.Info("linked to a daemon", "endpoint", endpoint, "node", w.Node, "link", w.Link)
 	err = l.serve(ctx)

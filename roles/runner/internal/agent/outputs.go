@@ -92,7 +92,10 @@ func packOutput(ctx context.Context, dir string, out model.Output, file string, 
 		return p, &errNoOutput{fmt.Sprintf("the output %s cannot be packed: %v", out.Name, err)}
 	}
 	if len(paths) == 1 && slices.Contains(tree.Skipped, paths[0]) {
-		return p, &errNoOutput{fmt.Sprintf("the output %s cannot be kept: %q is a special file, or a link that is absolute or leaves the working directory; copy the files there instead", out.Name, paths[0])}
+		return p, &errNoOutput{
+			fmt.Sprintf("the output %s cannot be kept: %q is a special file, "+
+				"or a link that is absolute or leaves the working directory; copy the files there instead", out.Name, paths[0]),
+		}
 	}
 	tell(log, out, "leaves out special files, and links that are absolute or leave the working directory", tree.Skipped)
 	tell(log, out, "has links whose targets are not part of it", tree.Dangling)

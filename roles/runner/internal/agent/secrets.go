@@ -35,7 +35,8 @@ func readSecrets(dir string, names []string) (map[string]string, error) {
 		}
 		switch {
 		case errors.Is(err, fs.ErrNotExist):
-			return nil, fmt.Errorf("this agent has no secret %s: add a file of that name to its --secrets-dir, or give the job a label of the agents that have it", name)
+			return nil, fmt.Errorf("this agent has no secret %s: add a file of that name to its --secrets-dir, "+
+				"or give the job a label of the agents that have it", name)
 		case err != nil:
 			return nil, fmt.Errorf("the secret %s cannot be used: %w", name, err)
 		}

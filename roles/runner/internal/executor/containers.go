@@ -129,7 +129,8 @@ func (c *Containers) runCommand(t Task, name, progress string, s script) []strin
 	spec.Interactive, spec.AsCaller = true, true
 	// Each is mounted by itself, so that the job cannot replace it with a link.
 	spec.Mounts = []container.Mount{
-		{Source: t.Dir, Target: insideDir}, {Source: t.Home, Target: insideHome}, {Source: t.Temp, Target: insideTemp}, {Source: progress, Target: insideProgress},
+		{Source: t.Dir, Target: insideDir}, {Source: t.Home, Target: insideHome}, {Source: t.Temp, Target: insideTemp},
+		{Source: progress, Target: insideProgress},
 	}
 	return c.runtime.RunCommand(spec)
 }

@@ -65,7 +65,8 @@ func NewSessions(cfg SessionsConfig) *Sessions {
 	if cfg.Logger == nil {
 		cfg.Logger = slog.New(slog.DiscardHandler)
 	}
-	return &Sessions{cfg: cfg, log: cfg.Logger, wake: make(chan struct{}, 1), batcher: newBatcher(), metrics: newSessionMetrics(), live: map[string]*session{}, ended: map[string][]string{}}
+	return &Sessions{cfg: cfg, log: cfg.Logger, wake: make(chan struct{},
+		1), batcher: newBatcher(), metrics: newSessionMetrics(), live: map[string]*session{}, ended: map[string][]string{}}
 }
 
 // Wake signals that dispatches for this daemon's agents may be waiting. It never blocks.

@@ -83,7 +83,8 @@ SELECT d.agent_id, d.lease_id::text, d.generation, d.epoch, j.run_id, j.id, l.at
   FROM waiting d CROSS JOIN LATERAL (
     SELECT l.job_id, l.attempt FROM forge.leases l
      WHERE l.id = d.lease_id AND l.state IS NOT DISTINCT FROM 'active' AND l.cancel_requested_at IS NULL OFFSET 0) l CROSS JOIN LATERAL (
-    SELECT j.id, j.run_id, j.steps, j.env, j.timeout_ms, j.outputs, j.needs, j.after, j.condition FROM forge.jobs j WHERE j.id = l.job_id OFFSET 0) j CROSS JOIN LATERAL (
+    SELECT j.id, j.run_id, j.steps, j.env, j.timeout_ms, j.outputs, j.needs, j.after, j.condition FROM forge.jobs j
+      WHERE j.id = l.job_id OFFSET 0) j CROSS JOIN LATERAL (
     SELECT r.source FROM forge.runs r WHERE r.id = j.run_id OFFSET 0) r LEFT JOIN LATERAL (
     SELECT c.digest, c.whole FROM forge.source_changes c
      WHERE c.digest = r.source AND (SELECT '` + model.FeatureBases + `' <> ALL (a.labels) FROM forge.agents a WHERE a.id = d.agent_id) OFFSET 0) changes ON true

@@ -75,7 +75,8 @@ func fill(root *os.Root, name string, entry []byte) {
 	}
 	mode := binary.BigEndian.Uint32(entry[modeAt:])
 	for i, field := range []uint32{
-		uint32(st.Ctim.Sec), uint32(st.Ctim.Nsec), uint32(st.Mtim.Sec), uint32(st.Mtim.Nsec), uint32(st.Dev), uint32(st.Ino), mode, st.Uid, st.Gid, uint32(st.Size),
+		uint32(st.Ctim.Sec), uint32(st.Ctim.Nsec), uint32(st.Mtim.Sec), uint32(st.Mtim.Nsec), uint32(st.Dev),
+		uint32(st.Ino), mode, st.Uid, st.Gid, uint32(st.Size),
 	} {
 		binary.BigEndian.PutUint32(entry[4*i:], field)
 	}

@@ -121,7 +121,10 @@ func Open(dir string, limit int) (*Journal, error) {
 	if limit <= 0 {
 		limit = defaultJournalLimit
 	}
-	j := &Journal{dir: dir, limit: limit, next: limit, high: map[fsm.Role]Watermark{}, started: map[string]bool{}, open: map[string]Entry{}, unsent: map[string]closedLease{}}
+	j := &Journal{
+		dir: dir, limit: limit, next: limit, high: map[fsm.Role]Watermark{}, started: map[string]bool{},
+		open: map[string]Entry{}, unsent: map[string]closedLease{},
+	}
 	j.SyncFile, j.synced.L = (*os.File).Sync, &j.mu
 	var err error
 	// Holding the lock proves that the previous process, whose leases this one releases, has exited.
@@ -258,7 +261,8 @@ func (j *Journal) readStarts() error {
 			return nil
 		}
 		if errors.Is(err, bufio.ErrBufferFull) {
-			return ErrDirDamaged.Because("the agent's journal %s holds something else from byte %d on: no entry is longer than %d bytes", f.Name(), whole, maxEntry)
+			return ErrDirDamaged.Because("the agent's journal %s holds something else from byte %d on: no entry is longer than %d bytes",
+				f.Name(), whole, maxEntry)
 		}
 		if err != nil {
 			return fmt.Errorf("agent journal: %w", err)

@@ -88,7 +88,10 @@ func (a *API) submitOnce(ctx context.Context, r request) (id string, created boo
 	return "", false, err
 }
 
-var errDenied = &access.Fault{Status: http.StatusForbidden, Code: "FY-AUTH-006", Message: "the caller lacks the permission", Hint: "leave cancel out, or get a token that has the permission"}
+var errDenied = &access.Fault{
+	Status: http.StatusForbidden, Code: "FY-AUTH-006", Message: "the caller lacks the permission",
+	Hint: "leave cancel out, or get a token that has the permission",
+}
 
 // allowFlow refuses what an older daemon would schedule wrongly, and cancelling others' runs without the permission.
 func (a *API) allowFlow(ctx context.Context, r request) error {

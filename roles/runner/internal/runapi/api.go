@@ -137,7 +137,8 @@ func (a *API) Routes() []access.Route {
 			Doc: &access.Doc{Summary: "List a run's outputs", Response: access.JSONOf[model.ArtifactListDocument]()},
 		},
 		{
-			Method: get, Pattern: "/v1/runs/{id}/jobs/{job}/artifacts/{name}", Permission: access.RunRead, Stream: true, Handler: access.HandlerFunc(a.download),
+			Method: get, Pattern: "/v1/runs/{id}/jobs/{job}/artifacts/{name}", Permission: access.RunRead,
+			Stream: true, Handler: access.HandlerFunc(a.download),
 			Doc: &access.Doc{Summary: "Download an output, a tar in zstd", Response: access.Content{Media: "application/x-tar+zstd"}},
 		},
 		{
@@ -148,9 +149,11 @@ func (a *API) Routes() []access.Route {
 			},
 		},
 		{
-			Method: post, Pattern: "/v1/sources", Permission: access.RunSubmit, Activity: access.Write, Upload: MaxSource, Handler: access.HandlerFunc(a.upload),
+			Method: post, Pattern: "/v1/sources", Permission: access.RunSubmit, Activity: access.Write,
+			Upload: MaxSource, Handler: access.HandlerFunc(a.upload),
 			Doc: &access.Doc{
-				Summary: "Upload a source tree, a tar in zstd", Request: access.Content{Media: "application/x-tar+zstd"}, Response: access.JSONOf[model.SourceDocument](),
+				Summary: "Upload a source tree, a tar in zstd", Request: access.Content{Media: "application/x-tar+zstd"},
+				Response:   access.JSONOf[model.SourceDocument](),
 				Parameters: []access.Parameter{contentDigestParameter},
 			},
 		},

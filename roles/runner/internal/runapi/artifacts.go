@@ -162,7 +162,8 @@ func (a *API) download(w http.ResponseWriter, r *http.Request) error {
 
 // noArtifact is the answer to a request for an artifact that a job of a run has not left.
 func noArtifact(run, job, what string) error {
-	return access.ErrNotFound.Hinted("list what it has left: forgeyard run artifacts %s", run).Because("job %.140q of run %s has left no artifact %.140q", job, run, what)
+	return access.ErrNotFound.Hinted("list what it has left: forgeyard run artifacts %s", run).
+		Because("job %.140q of run %s has left no artifact %.140q", job, run, what)
 }
 
 // copyHeld withholds the last bytes until the source has been verified. Otherwise a client that has

@@ -15,14 +15,16 @@ import (
 // The jobs follow the run only if this transaction inserted it. They are inserted in the order of the
 // specification, which so becomes the order of the queue. Arrays cost the server less than one JSON document.
 const insertJobsSQL = `
-INSERT INTO forge.jobs (id, run_id, queue, name, steps, env, outputs, labels, needs, unmet, state, needed, priority, timeout_ms, attempt_limit, retries, queued_at,
+INSERT INTO forge.jobs (id, run_id, queue, name, steps, env, outputs, labels, needs, unmet, state, needed,
+  priority, timeout_ms, attempt_limit, retries, queued_at,
                         condition, allow_failure, after, reuses, held)
 SELECT j.id, $1, $2, j.name, j.steps, coalesce(j.env, '{}'), coalesce(j.outputs, '[]'),
        CASE WHEN j.labels IS NULL THEN '{}' ELSE ARRAY(SELECT jsonb_array_elements_text(j.labels)) END,
        CASE WHEN j.needs IS NULL THEN '{}' ELSE ARRAY(SELECT jsonb_array_elements_text(j.needs)) END,
        j.unmet, CASE WHEN j.unmet = 0 THEN 'queued' ELSE 'blocked' END,
        j.needed, j.priority, j.timeout_ms, j.attempt_limit, j.retries, (SELECT coordination.clock()),
-       j.flow ->> 'condition', (j.flow ? 'allow_failure') IS TRUE, CASE WHEN j.flow ? 'after' THEN ARRAY(SELECT jsonb_array_elements_text(j.flow -> 'after')) END,
+       j.flow ->> 'condition', (j.flow ? 'allow_failure') IS TRUE,
+         CASE WHEN j.flow ? 'after' THEN ARRAY(SELECT jsonb_array_elements_text(j.flow -> 'after')) END,
        j.flow ->> 'reuses', (j.flow ? 'held') IS TRUE
   FROM (SELECT unnest($3::text[]) AS id, unnest($4::text[]) AS name, unnest($5::jsonb[]) AS steps, unnest($6::jsonb[]) AS env,
                unnest($7::jsonb[]) AS outputs, unnest($8::jsonb[]) AS labels, unnest($9::jsonb[]) AS needs, unnest($10::boolean[]) AS needed,

@@ -17,7 +17,9 @@ import (
 func (a *API) poolRoute() access.Route {
 	return access.Route{
 		Method: http.MethodPost, Pattern: "/v1/agents/{id}/pool", Permission: access.ClusterManage, Audit: "agent.pool", Handler: access.JSON(a.setPool),
-		Doc: &access.Doc{Summary: "Put an agent into a pool, or take it out", Request: access.JSONOf[model.PoolRequest](), Response: access.JSONOf[model.PoolDocument]()},
+		Doc: &access.Doc{
+			Summary: "Put an agent into a pool, or take it out", Request: access.JSONOf[model.PoolRequest](), Response: access.JSONOf[model.PoolDocument](),
+		},
 	}
 }
 

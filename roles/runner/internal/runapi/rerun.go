@@ -31,7 +31,9 @@ func (a *API) rerunRoute() access.Route {
 	return access.Route{
 		Method: http.MethodPost, Pattern: "/v1/runs/{id}/rerun", Permission: access.RunSubmit, Activity: access.Write, Handler: access.HandlerFunc(a.rerun),
 		Doc: &access.Doc{
-			Summary: "Repeat a finished run, or some of its jobs, as a new run", Parameters: []access.Parameter{access.Header(IdempotencyHeader, "A repeated request with this key returns the first rerun.")},
+			Summary: "Repeat a finished run, or some of its jobs, as a new run", Parameters: []access.Parameter{
+				access.Header(IdempotencyHeader, "A repeated request with this key returns the first rerun."),
+			},
 			Request: access.JSONOf[model.RerunRequest](), Response: access.JSONOf[model.RunDocument](),
 		},
 	}
@@ -85,7 +87,8 @@ func (a *API) storedSpec(ctx context.Context, id string) (spec model.RunSpec, by
 
 func scanJobSpec(row pgx.CollectableRow) (j model.JobSpec, err error) {
 	var timeout int64
-	err = row.Scan(&j.Name, &j.Steps, &j.Env, &j.Labels, &j.Needs, &j.After, &j.Outputs, &j.Priority, &timeout, &j.AttemptLimit, &j.Retries, &j.When, &j.AllowFailure)
+	err = row.Scan(&j.Name, &j.Steps, &j.Env, &j.Labels, &j.Needs, &j.After, &j.Outputs, &j.Priority,
+		&timeout, &j.AttemptLimit, &j.Retries, &j.When, &j.AllowFailure)
 	var x model.Extras
 	j.Env, x = model.SplitExtras(j.Env)
 	j.Secrets, j.Cache, j.Image, j.Services, j.Timeout = x.Secrets, x.Caches, x.Image, x.Services, milliseconds(timeout)

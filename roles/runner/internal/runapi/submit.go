@@ -103,10 +103,11 @@ func insertRun(ctx context.Context, db gateway.Database, r request, spec model.R
 	var stored []byte
 	err = db.Batch(ctx, func(b *pgx.Batch) {
 		store.QueueFence(ctx, b)
-		b.Queue(insertRunSQL, id, spec.Name, key, digest, spec.Queue, source, caller, revision, r.rerun.Of, spec.Concurrency).Exec(func(tag pgconn.CommandTag) error {
-			created = tag.RowsAffected() == 1
-			return nil
-		})
+		b.Queue(insertRunSQL, id, spec.Name, key, digest, spec.Queue, source, caller, revision, r.rerun.Of, spec.Concurrency).
+			Exec(func(tag pgconn.CommandTag) error {
+				created = tag.RowsAffected() == 1
+				return nil
+			})
 		jobs.queueInsert(b, id, spec.Queue)
 		r.queueGate(b, id, spec.Concurrency)
 		b.Queue(`SELECT id, request_digest FROM forge.runs WHERE id = $1 OR submitted_by = $3 AND idempotency_key = nullif($2, '')`, id, key, caller).

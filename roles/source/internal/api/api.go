@@ -58,37 +58,53 @@ func (a API) Routes() []access.Route {
 	post := func(pattern string, p access.Permission, audit string, h http.Handler, doc access.Doc) access.Route {
 		return access.Route{Method: http.MethodPost, Pattern: pattern, Permission: p, Activity: access.Write, Audit: audit, Handler: h, Doc: &doc}
 	}
-	cancel := post(build+"/cancel", access.BuildCancel, "build.cancel", access.JSON(a.cancel), access.Doc{Summary: "Cancel a build, or decline a fork's", Response: buildDoc})
+	cancel := post(build+"/cancel", access.BuildCancel, "build.cancel", access.JSON(a.cancel),
+		access.Doc{Summary: "Cancel a build, or decline a fork's", Response: buildDoc})
 	cancel.Activity = 0 // as with runs, maintenance does not forbid stopping work
 	routes := []access.Route{
-		get("/v1/repositories", access.JSON(a.listRepositories), access.Doc{Summary: "List repositories and forges", Response: access.JSONOf[model.RepositoryList]()}),
+		get("/v1/repositories", access.JSON(a.listRepositories),
+			access.Doc{Summary: "List repositories and forges", Response: access.JSONOf[model.RepositoryList]()}),
 		get(repository, access.JSON(a.showRepository), access.Doc{Summary: "A repository with its rights and schedules", Response: repositoryDoc}),
 		post("/v1/repositories", access.RepoManage, "repo.add", access.JSON(a.add),
 			access.Doc{Summary: "Add a repository and install its webhook", Request: access.JSONOf[model.AddRequest](), Response: repositoryDoc}),
 		post(repository, access.RepoManage, "repo.set", access.JSON(a.set),
 			access.Doc{Summary: "Change a repository's rights", Request: access.JSONOf[model.RightsRequest](), Response: repositoryDoc}),
 		post("/v1/repository-removals", access.RepoManage, "repo.remove", access.JSON(a.remove),
-			access.Doc{Summary: "Remove a repository and its webhook, and cancel its builds", Request: access.JSONOf[model.RemoveRequest](), Response: repositoryDoc}),
+			access.Doc{
+				Summary: "Remove a repository and its webhook, and cancel its builds", Request: access.JSONOf[model.RemoveRequest](), Response: repositoryDoc,
+			}),
 		{
 			Method: http.MethodPost, Pattern: hookPath + "{name...}", Permission: access.HookCall, LargeBody: maxHookBody, Form: true, Handler: webhook{a},
-			Doc: &access.Doc{Summary: "Say that a repository has changed, with a token or its forge's signature", Request: access.Content{Media: "*/*"}, Response: access.JSONOf[model.Meta]()},
+			Doc: &access.Doc{
+				Summary: "Say that a repository has changed, with a token or its forge's signature",
+				Request: access.Content{Media: "*/*"}, Response: access.JSONOf[model.Meta](),
+			},
 		},
-		get("/v1/builds", access.JSON(a.listBuilds), access.Doc{Summary: "List builds, newest first", Response: access.JSONOf[model.BuildList](), Parameters: []access.Parameter{
-			inRepository, ofRef, access.Query[model.State]("state", "Only builds in this state."), access.Query[int64]("number", "Only the build of this number."),
-			access.Query[string]("run", "Only the build of this run."), access.Query[string]("text", "Only builds whose title or author contains this, or whose commit starts with it."),
-			access.Query[int]("limit", "The size of a page, up to 500."), access.Query[string]("after", "The next of an earlier page."),
-		}}),
+		get("/v1/builds", access.JSON(a.listBuilds), access.Doc{Summary: "List builds, newest first",
+			Response: access.JSONOf[model.BuildList](), Parameters: []access.Parameter{
+				inRepository, ofRef, access.Query[model.State]("state", "Only builds in this state."), access.Query[int64]("number",
+					"Only the build of this number."),
+				access.Query[string]("run", "Only the build of this run."), access.Query[string]("text",
+					"Only builds whose title or author contains this, or whose commit starts with it."),
+				access.Query[int]("limit", "The size of a page, up to 500."), access.Query[string]("after", "The next of an earlier page."),
+			}}),
 		get(build, access.JSON(a.showBuild), access.Doc{Summary: "A build with its commit statuses", Response: buildDoc}),
-		get(build+"/why", access.JSON(a.whyBuild), access.Doc{Summary: "What a build waits for, or why it ended", Response: access.JSONOf[model.Explanation]()}),
+		get(build+"/why", access.JSON(a.whyBuild),
+			access.Doc{Summary: "What a build waits for, or why it ended", Response: access.JSONOf[model.Explanation]()}),
 		a.changesRoute(),
-		get("/v1/refs/why", access.JSON(a.whyRef), access.Doc{Summary: "What has become of the last push to a ref", Response: access.JSONOf[model.Explanation](), Parameters: []access.Parameter{
-			inRepository, ofRef, access.Query[string]("commit", "The commit that the ref should have."),
-		}}),
+		get("/v1/refs/why", access.JSON(a.whyRef), access.Doc{Summary: "What has become of the last push to a ref",
+			Response: access.JSONOf[model.Explanation](), Parameters: []access.Parameter{
+				inRepository, ofRef, access.Query[string]("commit", "The commit that the ref should have."),
+			}}),
 		post("/v1/builds", access.BuildStart, "build.start", access.JSON(a.start),
 			access.Doc{Summary: "Build the current commit of a ref", Parameters: key, Request: access.JSONOf[model.StartRequest](), Response: buildDoc}),
 		post(build+"/rerun", access.BuildStart, "build.rerun", access.JSON(a.rerun),
-			access.Doc{Summary: "Build a finished build's commit again: all its jobs, or some", Parameters: key, Request: access.JSONOf[runs.RerunRequest](), Response: buildDoc}),
-		post(build+"/approve", access.BuildApprove, "build.approve", access.JSON(a.approve), access.Doc{Summary: "Let the commit of a fork be built", Response: buildDoc}),
+			access.Doc{
+				Summary: "Build a finished build's commit again: all its jobs, or some", Parameters: key,
+				Request: access.JSONOf[runs.RerunRequest](), Response: buildDoc,
+			}),
+		post(build+"/approve", access.BuildApprove, "build.approve", access.JSON(a.approve),
+			access.Doc{Summary: "Let the commit of a fork be built", Response: buildDoc}),
 		cancel,
 	}
 	for i, r := range routes {

@@ -39,7 +39,8 @@ type listed struct {
 
 func (a API) scanBuild(row pgx.CollectableRow) (b listed, err error) {
 	var forge string
-	err = row.Scan(&b.ordinal, &b.ID, &b.Repository, &b.Number, &b.Event, &b.Ref, &b.Commit, &b.Title, &b.Author, &b.PullRequest, &b.Schedule, &b.DueAt, &b.RerunOf,
+	err = row.Scan(&b.ordinal, &b.ID, &b.Repository, &b.Number, &b.Event, &b.Ref, &b.Commit, &b.Title,
+		&b.Author, &b.PullRequest, &b.Schedule, &b.DueAt, &b.RerunOf,
 		&b.RequestedBy, &b.ApprovedBy, &b.CancelledBy, &b.State, &b.Reason, &b.Warnings, &b.Run, &b.Releases, &b.CreatedAt, &b.FinishedAt, &forge)
 	a.link(&b.Build, forge)
 	return b, err
@@ -108,7 +109,8 @@ func (a API) listBuilds(_ http.ResponseWriter, r *http.Request) (_ int, list mod
 	var rows []listed
 	mine := who.Scopes(access.BuildRead)
 	err = a.Store.Batch(ctx, func(b *pgx.Batch) {
-		query.Rows(b, &rows, a.scanBuild, buildsSQL+`WHERE r.removed_at IS NULL AND $1 IN ('', r.name) AND ($2::text[] IS NULL OR b.ref = ANY ($2)) AND $3 IN ('', b.state)
+		query.Rows(b, &rows, a.scanBuild,
+			buildsSQL+`WHERE r.removed_at IS NULL AND $1 IN ('', r.name) AND ($2::text[] IS NULL OR b.ref = ANY ($2)) AND $3 IN ('', b.state)
 			AND $4::bigint IN (0, b.number) AND ($5::bigint = 0 OR b.ordinal < $5) AND (r.name = ANY ($7::text[]) OR r.name ^@ ANY ($8::text[]))
 			AND ($9 = '' OR b.run_id = $9) AND ($10 = '' OR strpos(lower(b.title || ' ' || b.author), lower($10)) > 0 OR starts_with(b.commit, $10))
 			ORDER BY b.ordinal DESC LIMIT $6`, name, refsNamed(q.Get("ref")), state, number, after, limit+1, mine.Names, mine.Prefixes,

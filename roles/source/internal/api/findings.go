@@ -41,7 +41,8 @@ SELECT DISTINCT ON (code) code, name, detail, count(*) OVER (PARTITION BY code) 
   SELECT '` + CodeUndelivered + `', r.name, s.error, s.changed_at FROM forge.statuses s JOIN forge.repositories r ON r.id = s.repository_id
    WHERE r.removed_at IS NULL AND s.due_at IS NOT NULL AND s.sent <> s.version AND s.error <> '' AND s.changed_at < coordination.clock() - interval '90 s'
   UNION ALL
-  SELECT '` + CodeStuck + `', r.name, 'build ' || b.number || ': ' || b.reason, b.created_at FROM forge.builds b JOIN forge.repositories r ON r.id = b.repository_id
+  SELECT '` + CodeStuck + `', r.name, 'build ' || b.number || ':
+  	' || b.reason, b.created_at FROM forge.builds b JOIN forge.repositories r ON r.id = b.repository_id
    WHERE b.finished_at IS NULL AND b.state = 'pending' AND b.reason <> '' AND b.created_at < coordination.clock() - interval '5 min') p
  ORDER BY code, since`
 
@@ -69,18 +70,21 @@ func (a API) Findings(ctx context.Context) (found []health.Finding) {
 	problems, repositories, _ := a.problems(ctx) // a database that does not answer has a finding of its own
 	if repositories > 0 && !a.Runnable && a.View().Role(fsm.SourceCoordinator).Vacant() {
 		found = append(found, health.Finding{
-			Code: CodeNoOwner, Severity: health.SeverityFailure, Summary: "there are repositories, and no daemon runs the SourceCoordinator", Fix: "add it to the setting roles",
+			Code: CodeNoOwner, Severity: health.SeverityFailure, Summary: "there are repositories, and no daemon runs the SourceCoordinator",
+			Fix: "add it to the setting roles",
 		})
 	}
 	for _, p := range problems {
-		f := health.Finding{Code: p.Code, Severity: health.SeverityFailure, Evidence: fmt.Sprintf("%s: %.300s", p.Repository, p.Detail), Fix: "forgeyard build why " + p.Repository}
+		f := health.Finding{Code: p.Code, Severity: health.SeverityFailure, Evidence: fmt.Sprintf("%s: %.300s",
+			p.Repository, p.Detail), Fix: "forgeyard build why " + p.Repository}
 		switch p.Code {
 		case CodeUnreadable:
 			f.Summary = fmt.Sprintf("repositories that cannot be read: %d", p.Count)
 		case CodeStuck:
 			f.Summary = fmt.Sprintf("builds that cannot start: %d", p.Count)
 		default:
-			f.Summary, f.Fix = fmt.Sprintf("commit statuses that do not reach their forge: %d", p.Count), "check the forge, and that its token may write statuses"
+			f.Summary, f.Fix = fmt.Sprintf("commit statuses that do not reach their forge: %d", p.Count),
+				"check the forge, and that its token may write statuses"
 		}
 		found = append(found, f)
 	}
@@ -115,7 +119,8 @@ func (a API) exposedReleases(ctx context.Context) []health.Finding {
 		return nil
 	}
 	return []health.Finding{{
-		Code: model.CodeExposed, Severity: health.SeverityWarning, Summary: fmt.Sprintf("repositories whose releases other branches could change: %d", len(exposed)),
+		Code: model.CodeExposed, Severity: health.SeverityWarning,
+		Summary:  fmt.Sprintf("repositories whose releases other branches could change: %d", len(exposed)),
 		Evidence: fmt.Sprintf("%s: %.500s", exposed[0].Repository, exposed[0].Detail), Fix: "forgeyard explain " + model.CodeExposed,
 	}}
 }
@@ -123,7 +128,8 @@ func (a API) exposedReleases(ctx context.Context) []health.Finding {
 var (
 	repositoriesMetric = prometheus.NewDesc("forgeyard_source_repositories", "Repositories that the fleet builds; only on the coordinator.", nil, nil)
 	problemsMetric     = prometheus.NewDesc("forgeyard_source_problems",
-		"Repositories that cannot be read, statuses that are not delivered and builds that cannot start, by the code of their finding; only on the coordinator.", []string{"code"}, nil)
+		"Repositories that cannot be read, statuses that are not delivered and builds that cannot start, "+
+			"by the code of their finding; only on the coordinator.", []string{"code"}, nil)
 )
 
 // Gauges reads the metrics from PostgreSQL at a scrape of the daemon self, if that owns the role.

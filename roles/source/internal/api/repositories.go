@@ -123,9 +123,11 @@ func (a API) add(w http.ResponseWriter, r *http.Request) (status int, repo model
 	case err != nil:
 		return 0, repo, err
 	case repo.Forge != in.Forge:
-		return 0, repo, model.ErrExists.Because("the fleet builds a %s of the forge %s already", in.Name, repo.Forge).Hinted("remove that one first: forgeyard repo remove %s", in.Name)
+		return 0, repo, model.ErrExists.Because("the fleet builds a %s of the forge %s already", in.Name, repo.Forge).
+			Hinted("remove that one first: forgeyard repo remove %s", in.Name)
 	}
-	if _, err := a.Store.Exec(ctx, `UPDATE forge.repositories SET webhook = $2 WHERE name = $1 AND removed_at IS NULL`, in.Name, a.installHook(ctx, f, in.Name)); err != nil {
+	if _, err := a.Store.Exec(ctx, `UPDATE forge.repositories SET webhook = $2 WHERE name = $1 AND removed_at IS NULL`,
+		in.Name, a.installHook(ctx, f, in.Name)); err != nil {
 		return 0, repo, err
 	}
 	if status = http.StatusOK; added > 0 {
@@ -232,7 +234,8 @@ func (a API) remove(w http.ResponseWriter, r *http.Request) (_ int, repo model.R
 	if repo, err = a.repository(ctx, in.Name); err != nil {
 		return 0, repo, err
 	}
-	if _, err := a.Store.Exec(ctx, `UPDATE forge.repositories SET removed_at = coordination.clock() WHERE name = $1 AND removed_at IS NULL`, in.Name); err != nil {
+	if _, err := a.Store.Exec(ctx, `UPDATE forge.repositories SET removed_at = coordination.clock()
+		WHERE name = $1 AND removed_at IS NULL`, in.Name); err != nil {
 		return 0, repo, err
 	}
 	a.Bus.Notify(events.Sources)

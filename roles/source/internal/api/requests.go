@@ -31,8 +31,10 @@ ON CONFLICT (requested_by, idempotency_key) DO NOTHING`
 
 	// A rerun keeps the place of its commit among the ref's moves, and the approval of that commit.
 	rerunSQL = `
-INSERT INTO forge.builds (id, requested_by, idempotency_key, repository_id, cause, event, ref, commit, seq, since, pull, schedule, rerun_of, approved_by, rerun_request, state)
-SELECT $1, $2, nullif($3, ''), b.repository_id, 'rerun', b.event, b.ref, b.commit, b.seq, b.since, b.pull, b.schedule, b.id, b.approved_by, nullif($5::jsonb, '{}'),
+INSERT INTO forge.builds (id, requested_by, idempotency_key, repository_id, cause, event, ref, commit, seq,
+  since, pull, schedule, rerun_of, approved_by, rerun_request, state)
+SELECT $1, $2, nullif($3, ''), b.repository_id, 'rerun', b.event, b.ref, b.commit, b.seq, b.since, b.pull,
+  b.schedule, b.id, b.approved_by, nullif($5::jsonb, '{}'),
        CASE WHEN b.pull @> '{"fork": true}' AND b.approved_by IS NULL THEN 'waiting' ELSE 'pending' END
   FROM forge.builds b JOIN forge.repositories r ON r.id = b.repository_id WHERE b.id = $4 AND r.removed_at IS NULL
 ON CONFLICT (requested_by, idempotency_key) DO NOTHING`
@@ -165,7 +167,8 @@ func (a API) mark(r *http.Request, sql string) (model.Build, error) {
 }
 
 func (a API) approve(_ http.ResponseWriter, r *http.Request) (int, model.Build, error) {
-	b, err := a.mark(r, `UPDATE forge.builds SET approved_by = $2 WHERE id = $1 AND state = 'waiting' AND approved_by IS NULL AND cancelled_by IS NULL AND superseded = ''`)
+	b, err := a.mark(r, `UPDATE forge.builds SET approved_by = $2
+		WHERE id = $1 AND state = 'waiting' AND approved_by IS NULL AND cancelled_by IS NULL AND superseded = ''`)
 	if err == nil && b.ApprovedBy == "" {
 		err = wrongState(b, "only the build of a fork's newest commit waits for approval")
 	}

@@ -25,7 +25,8 @@ SELECT DISTINCT ON (e.name) forge.version_facts(e.name, made->>'version'), coale
   FROM forge.builds b CROSS JOIN jsonb_array_elements(b.releases) made
   JOIN forge.environments e ON split_part(e.name, '/', 1) = made->>'project' AND NOT e.deleted
   LEFT JOIN forge.channels c ON c.project = made->>'project' AND c.project || '/' || c.name = e.settings->>'follow' AND c.name = made->>'channel'
-  LEFT JOIN LATERAL (SELECT * FROM forge.promotions p WHERE (p.project, p.version, p.channel) = (c.project, made->>'version', c.name) ORDER BY ordinal DESC LIMIT 1) p ON true
+  LEFT JOIN LATERAL (SELECT * FROM forge.promotions p WHERE (p.project, p.version, p.channel) = (c.project, made->>'version', c.name)
+    ORDER BY ordinal DESC LIMIT 1) p ON true
  WHERE b.id = $1 AND made->>'version' <> '' ORDER BY e.name, p.id IS NULL`
 
 // rolloutsOf lists the rollouts of a build's releases, and those that are still to come because an environment

@@ -52,7 +52,8 @@ func (a API) mayGrant(ctx context.Context, in model.RightsRequest) error {
 		}
 	}
 	if !who.May(access.RepoManage) && (in.Pool != nil || in.ForkPool != nil || in.Secrets != nil) {
-		return model.ErrRight.Because("pools and secrets belong to the whole fleet, so changing them needs %s without a limit", access.RepoManage).Hinted("ask an admin")
+		return model.ErrRight.Because("pools and secrets belong to the whole fleet, so changing them needs %s without a limit",
+			access.RepoManage).Hinted("ask an admin")
 	}
 	for _, name := range *cmp.Or(in.Submodules, &[]string{}) { // the builds read their files
 		if err := who.Demand(access.RepoManage, name); err != nil {
@@ -62,7 +63,8 @@ func (a API) mayGrant(ctx context.Context, in model.RightsRequest) error {
 	for _, right := range *cmp.Or(in.Releases, &[]model.ReleaseRight{}) {
 		project := access.Project(right.Project)
 		if !who.MayOn(access.ReleaseCreate, project) || !who.MayOn(access.ReleasePromote, project+right.Channel) {
-			return model.ErrRight.Because("granting releases also needs the permissions %s and %s for %.80s", access.ReleaseCreate, access.ReleasePromote, strings.TrimSuffix(project+right.Channel, "/")).
+			return model.ErrRight.Because("granting releases also needs the permissions %s and %s for %.80s",
+				access.ReleaseCreate, access.ReleasePromote, strings.TrimSuffix(project+right.Channel, "/")).
 				Hinted("use a token that has them")
 		}
 	}

@@ -57,7 +57,8 @@ func (h webhook) hint(_ http.ResponseWriter, r *http.Request) (int, model.Meta, 
 	if err := model.CheckRepositoryName(name); err != nil {
 		return 0, model.Meta{}, err
 	}
-	tag, err := h.Store.Exec(r.Context(), `UPDATE forge.repositories SET hints = hints + 1, hinted_at = coordination.clock() WHERE name = $1 AND removed_at IS NULL`, name)
+	tag, err := h.Store.Exec(r.Context(), `UPDATE forge.repositories SET hints = hints + 1, hinted_at = coordination.clock()
+		WHERE name = $1 AND removed_at IS NULL`, name)
 	if err != nil || tag.RowsAffected() == 0 {
 		return 0, model.Meta{}, cmp.Or[error](err, model.ErrNoRepository.Because("no repository %s", name))
 	}

@@ -102,7 +102,8 @@ SELECT b.id, b.number, b.seq, b.event, b.ref, b.commit, b.since, b.pull, b.state
        WHEN 'pending' THEN b.oldest OR b.nth <= 4 AND (NOT b.grouped OR b.created_at < coordination.clock() - interval '5 min')
        WHEN 'running' THEN b.checked_rights <> ` + rightsDigestSQL + `
                         OR CASE WHEN $1::text IS NULL OR b.id = ANY ($2) OR b.run_id IN (` + stirredSQL + `)
-                           THEN (SELECT count(j.finished_at) <> b.jobs_reported OR count(j.finished_at) = count(*) FROM forge.jobs j WHERE j.run_id = b.run_id) END
+                           THEN (SELECT count(j.finished_at) <> b.jobs_reported OR count(j.finished_at) = count(*) FROM forge.jobs j
+                             WHERE j.run_id = b.run_id) END
        ELSE true END
  ORDER BY b.ordinal`
 
@@ -248,7 +249,8 @@ func (c *Coordinator) finish(ctx context.Context, g cluster.RoleGuard, b build, 
 			queueDamagedBase(q, b.Run)
 		}
 		if e.state == model.Succeeded && (b.Event == model.PushEvent || b.Event == model.ManualEvent) {
-			q.Queue(`UPDATE forge.refs SET passed = $3, passed_seq = $4 WHERE repository_id = $1 AND ref = $2 AND passed_seq <= $4`, b.RepositoryID, b.Ref, b.Commit, b.Seq)
+			q.Queue(`UPDATE forge.refs SET passed = $3, passed_seq = $4 WHERE repository_id = $1 AND ref = $2 AND passed_seq <= $4`,
+				b.RepositoryID, b.Ref, b.Commit, b.Seq)
 		}
 	})
 	if err == nil {

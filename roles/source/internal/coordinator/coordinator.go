@@ -103,7 +103,10 @@ type Coordinator struct {
 
 // New makes a coordinator. It works only under a guard.
 func New(cfg Config) *Coordinator {
-	c := &Coordinator{Config: cfg, observe: loop.NewWake(), build: loop.NewWake(), report: loop.NewWake(), outcomes: loop.NewWake(), turn: make(chan struct{}, 1), metrics: newMetrics()}
+	c := &Coordinator{
+		Config: cfg, observe: loop.NewWake(), build: loop.NewWake(), report: loop.NewWake(),
+		outcomes: loop.NewWake(), turn: make(chan struct{}, 1), metrics: newMetrics(),
+	}
 	cfg.Bus.Subscribe(events.Sources, c.observe.Notify)
 	cfg.Bus.Subscribe(events.Builds, c.build.Notify)
 	cfg.Bus.Subscribe(events.Happens, func() {
@@ -139,7 +142,8 @@ func (c *Coordinator) reconcile(ctx context.Context, g cluster.RoleGuard) (strin
 	var repositories, builds, statuses int
 	err := c.fenced(ctx, g, func(b *pgx.Batch) {
 		b.Queue(`WITH doubted AS (UPDATE forge.statuses SET checks = 0 WHERE due_at IS NOT NULL AND sent <> version RETURNING 1)
-			SELECT (SELECT count(*) FROM forge.repositories WHERE removed_at IS NULL), (SELECT count(*) FROM forge.builds WHERE finished_at IS NULL), count(*) FROM doubted`).
+			SELECT (SELECT count(*) FROM forge.repositories WHERE removed_at IS NULL), (SELECT count(*) FROM forge.builds
+				WHERE finished_at IS NULL), count(*) FROM doubted`).
 			QueryRow(func(row pgx.Row) error { return row.Scan(&repositories, &builds, &statuses) })
 	})
 	if err != nil {

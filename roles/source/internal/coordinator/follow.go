@@ -59,7 +59,8 @@ func (c *Coordinator) follow(ctx context.Context, g cluster.RoleGuard, b build) 
 	}
 	c.At(RunEnded)
 	if len(careless) > 0 {
-		warning := fmt.Sprintf("a cache may have made changed files look built, because an earlier release of Forgeyard runs on the agents %.200s; upgrade them", strings.Join(careless, ", "))
+		warning := fmt.Sprintf("a cache may have made changed files look built, "+
+			"because an earlier release of Forgeyard runs on the agents %.200s; upgrade them", strings.Join(careless, ", "))
 		err := c.fenced(ctx, g, func(q *pgx.Batch) {
 			q.Queue(`UPDATE forge.builds SET warnings = warnings || $2::text WHERE id = $1 AND $2 <> ALL (warnings)`, b.ID, warning)
 		})

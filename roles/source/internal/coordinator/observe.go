@@ -171,7 +171,8 @@ func (o *observer) noteOutcome(ctx context.Context, g cluster.RoleGuard, r obser
 		o.Logger.Warn("a repository cannot be read; polling goes on", "repository", r.Name, "err", failure)
 	}
 	err := o.write(ctx, g, func(b *pgx.Batch) {
-		b.Queue(`UPDATE forge.repositories SET error = $2, failing_since = CASE WHEN $2 <> '' THEN coalesce(failing_since, coordination.clock()) END WHERE id = $1`, r.ID, text)
+		b.Queue(`UPDATE forge.repositories SET error = $2, failing_since = CASE WHEN $2 <> '' THEN coalesce(failing_since, coordination.clock()) END
+			WHERE id = $1`, r.ID, text)
 	})
 	if err != nil && ctx.Err() == nil {
 		o.Logger.Warn("a repository's state was not stored", "repository", r.Name, "err", err)

@@ -86,7 +86,8 @@ func (c *Coordinator) identify(ctx context.Context, f *forge.Forge, r repository
 	if id, err = f.API.RepositoryID(ctx, r.Name); err != nil {
 		err = fmt.Errorf("the forge does not confirm which repository %s is: %w", r.Name, err)
 	} else if known != "" && id != known {
-		err = fmt.Errorf("%w (id %s, not %s); if that one is yours, run forgeyard repo remove %s, add it again and grant its rights", errOtherRepository, id, known, r.Name)
+		err = fmt.Errorf("%w (id %s, not %s); if that one is yours, run forgeyard repo remove %s, add it again and grant its rights",
+			errOtherRepository, id, known, r.Name)
 	}
 	c.identified.Store(r.ID, err == nil)
 	return id, err

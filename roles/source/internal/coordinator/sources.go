@@ -38,7 +38,9 @@ SELECT id, digest, listing, spent FROM (SELECT * FROM forge.source_bases WHERE r
  WHERE NOT damaged AND submodules <@ $2`
 
 // pack stores the commit's tree in the artifact store.
-func (c *Coordinator) pack(ctx, calls context.Context, g cluster.RoleGuard, b build, f *forge.Forge, commit git.Commit, plan model.Plan) (source artifact.Digest, warnings []string, err error) {
+func (c *Coordinator) pack(
+	ctx, calls context.Context, g cluster.RoleGuard, b build, f *forge.Forge, commit git.Commit, plan model.Plan,
+) (source artifact.Digest, warnings []string, err error) {
 	submodules := slices.DeleteFunc(append([]string{}, plan.Submodules...), func(name string) bool { return !slices.Contains(b.Rights.Submodules, name) })
 	var row storedBase
 	var base *git.Base
@@ -48,7 +50,8 @@ func (c *Coordinator) pack(ctx, calls context.Context, g cluster.RoleGuard, b bu
 			return source, nil, err
 		}
 	}
-	tree, err := commit.Tree(calls, git.PackOptions{Repository: b.Name, Limits: c.Sources.Limits, History: plan.Git, Submodule: c.submoduleFetcher(b, f, submodules)}, base)
+	tree, err := commit.Tree(calls,
+		git.PackOptions{Repository: b.Name, Limits: c.Sources.Limits, History: plan.Git, Submodule: c.submoduleFetcher(b, f, submodules)}, base)
 	if err != nil {
 		return source, nil, err
 	}
@@ -73,7 +76,8 @@ func (c *Coordinator) pack(ctx, calls context.Context, g cluster.RoleGuard, b bu
 	}
 	return source, tree.Warnings(), c.fenced(ctx, g, func(q *pgx.Batch) {
 		if row.ID == 0 {
-			q.Queue(`WITH base AS (INSERT INTO forge.source_bases (repository_id, digest, listing, submodules) VALUES ($2, $3, $4, $5) RETURNING id)`+changesSQL,
+			q.Queue(`WITH base AS (INSERT INTO forge.source_bases (repository_id, digest, listing, submodules)
+				VALUES ($2, $3, $4, $5) RETURNING id)`+changesSQL,
 				source.Bytes(), b.RepositoryID, row.Digest, row.Listing, tree.Submodules)
 			return
 		}
@@ -145,7 +149,9 @@ func (c *Coordinator) put(ctx context.Context, write func(io.Writer) error) (art
 	return blob.Digest, err
 }
 
-func (c *Coordinator) submoduleFetcher(b build, f *forge.Forge, allowed []string) func(ctx context.Context, parent, url, id string) (string, git.Commit, error) {
+func (c *Coordinator) submoduleFetcher(b build, f *forge.Forge, allowed []string) func(
+	ctx context.Context, parent, url, id string,
+) (string, git.Commit, error) {
 	return func(ctx context.Context, parent, url, id string) (string, git.Commit, error) {
 		name := f.SubmoduleName(parent, url)
 		if !slices.Contains(allowed, name) {

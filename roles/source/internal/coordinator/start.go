@@ -147,7 +147,8 @@ func (c *Coordinator) submit(ctx, calls context.Context, g cluster.RoleGuard, b 
 // unlessLasting turns a refusal that no retry can change into the build's ending. It returns other errors as they are.
 func unlessLasting(err error, state model.State, what string) error {
 	var fault *access.Fault
-	if !errors.As(err, &fault) || fault.Status >= http.StatusInternalServerError || fault.Status == http.StatusTooManyRequests || errors.Is(err, access.ErrMaintenance) {
+	if !errors.As(err, &fault) || fault.Status >= http.StatusInternalServerError ||
+		fault.Status == http.StatusTooManyRequests || errors.Is(err, access.ErrMaintenance) {
 		return err
 	}
 	reason := fmt.Sprintf("%s: %s (%s)", what, fault.Message, fault.Code)
@@ -188,7 +189,8 @@ func (c *Coordinator) resolve(ctx, calls context.Context, g cluster.RoleGuard, b
 	}
 	c.At(Resolved)
 	stored := c.write(ctx, g, func(q *pgx.Batch) {
-		q.Queue(`UPDATE forge.builds SET title = $2, author = $3 WHERE id = $1`, b.ID, store.Text(commit.Subject, maxTitle), store.Text(commit.Author, maxTitle))
+		q.Queue(`UPDATE forge.builds SET title = $2, author = $3 WHERE id = $1`, b.ID,
+			store.Text(commit.Subject, maxTitle), store.Text(commit.Author, maxTitle))
 		if err != nil {
 			return
 		}

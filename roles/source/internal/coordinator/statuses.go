@@ -126,5 +126,6 @@ func (c *Coordinator) queueFinalStatuses(q *pgx.Batch, b build, e ending, jobs [
 		c.queueStatuses(q, b, append(jobs, summary)...)
 	}
 	q.Queue(`UPDATE forge.statuses s SET state = 'error', description = $4, verdict = false, `+resendSQL+`
-		WHERE repository_id = $1 AND commit = $2 AND build = $3 AND state = 'pending' AND NOT context ^@ '`+environmentContext+`'`, b.RepositoryID, b.Commit, b.Number, b.describe(e.reason))
+		WHERE repository_id = $1 AND commit = $2 AND build = $3 AND state = 'pending' AND NOT context ^@ '`+environmentContext+`'`,
+		b.RepositoryID, b.Commit, b.Number, b.describe(e.reason))
 }

@@ -32,7 +32,8 @@ func (g gitea) open(ctx context.Context, repo string) (r giteaRepository, err er
 	}
 	r.owner, r.name = ownerAndName(repo)
 	// An empty version keeps the library from asking for the server's before each call.
-	r.Client, err = sdk.NewClient(g.url, sdk.SetHTTPClient(&http.Client{Transport: g.transport}), sdk.SetToken(token), sdk.SetContext(ctx), sdk.SetGiteaVersion(""))
+	r.Client, err = sdk.NewClient(g.url, sdk.SetHTTPClient(&http.Client{Transport: g.transport}),
+		sdk.SetToken(token), sdk.SetContext(ctx), sdk.SetGiteaVersion(""))
 	return r, err
 }
 
@@ -129,7 +130,9 @@ func (g gitea) Statuses(ctx context.Context, repo, commit string) (map[string]St
 	newest, ids := map[string]Status{}, map[string]int64{}
 	for _, s := range all {
 		if s != nil && s.ID > ids[s.Context] { // the list is sorted by time, in whole seconds
-			ids[s.Context], newest[s.Context] = s.ID, Status{Context: s.Context, State: model.StatusState(s.State), Description: s.Description, URL: s.TargetURL}
+			ids[s.Context], newest[s.Context] = s.ID, Status{
+				Context: s.Context, State: model.StatusState(s.State), Description: s.Description, URL: s.TargetURL,
+			}
 		}
 	}
 	return newest, err

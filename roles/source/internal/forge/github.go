@@ -31,7 +31,10 @@ type gitHub struct {
 }
 
 func newGitHub(cfg config.Forge, transport http.RoundTripper, now func() time.Time, token func(context.Context, string) (string, error)) (*gitHub, error) {
-	g := &gitHub{url: cfg.APIURL, transport: transport, now: now, token: token, installations: map[string]*ghinstallation.Transport{}, limiters: map[string]*rateLimiter{}}
+	g := &gitHub{
+		url: cfg.APIURL, transport: transport, now: now, token: token, installations: map[string]*ghinstallation.Transport{},
+		limiters: map[string]*rateLimiter{},
+	}
 	switch web := strings.TrimSuffix(cfg.URL, "/"); {
 	case g.url != "":
 	case web == "" || web == "https://github.com":

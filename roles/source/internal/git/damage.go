@@ -12,10 +12,12 @@ import (
 var (
 	// unusable is how a fetch speaks of a mirror that a killed process has left behind. A refused credential must not
 	// match: git then says "unable to read askpass response".
-	unusable = regexp.MustCompile(`\.lock': File exists|cannot lock ref|not a git repository: '|bad object|bad config|did not send all necessary objects|unresolved delta`)
+	unusable = regexp.MustCompile(
+		`\.lock': File exists|cannot lock ref|not a git repository: '|bad object|bad config|did not send all necessary objects|unresolved delta`)
 	// damagedObject is how any command speaks of an object that a power cut or a bad disk has spoilt.
 	damagedObject = regexp.MustCompile(`object file \S+ is empty|\) is corrupt|corrupt loose object|inflate: |unable to (read|unpack) (tree|[0-9a-f]{40})|` +
-		`not a tree object|bad tree object|Could not read [0-9a-f]{40}|(packfile|index file|packed-refs) \S+ (cannot be|does not match|is too small|claims)|too short to be a packfile`)
+		`not a tree object|bad tree object|Could not read [0-9a-f]{40}|` +
+		`(packfile|index file|packed-refs) \S+ (cannot be|does not match|is too small|claims)|too short to be a packfile`)
 
 	errLostObject = errors.New("the mirror is damaged, and will be fetched anew: it lacks the content of")
 )

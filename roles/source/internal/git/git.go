@@ -153,7 +153,8 @@ func exitStatus(err error) int {
 	return -1
 }
 
-var refusal = regexp.MustCompile(`(?i)not found|does not appear to be a git repository|authentication failed|could not read username|permission denied|returned error: 40[134]`)
+var refusal = regexp.MustCompile(
+	`(?i)not found|does not appear to be a git repository|authentication failed|could not read username|permission denied|returned error: 40[134]`)
 
 // Refused reports whether a forge has answered that it has no such repository for this credential.
 func Refused(err error) bool { return says(err, refusal) }

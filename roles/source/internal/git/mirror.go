@@ -93,7 +93,9 @@ func (m *Mirror) fetchHeld(ctx context.Context, r Remote, refspecs ...string) er
 	if len(refspecs) > 1 { // of all refs; a single one goes into no ref
 		m.followed.Store(nil)
 	}
-	c := m.command(append([]string{"fetch", "--quiet", "--prune", "--no-tags", "--no-write-fetch-head", "--no-recurse-submodules", "--", r.URL}, refspecs...)...)
+	c := m.command(append([]string{
+		"fetch", "--quiet", "--prune", "--no-tags", "--no-write-fetch-head", "--no-recurse-submodules", "--", r.URL,
+	}, refspecs...)...)
 	c.remote = r
 	attempt := func() error {
 		if m.isDamaged() {

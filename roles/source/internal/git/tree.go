@@ -85,7 +85,8 @@ func (t *Tree) add(ctx context.Context, c Commit, base *Base, repository, dir st
 		case err != nil:
 			return fmt.Errorf("submodule %.200q: %w", e.path, err)
 		case name == "":
-			t.warnings = append(t.warnings, fmt.Sprintf("submodule %.200q is empty: its repository is not among those of `forgeyard repo set --submodule`", e.path))
+			t.warnings = append(t.warnings,
+				fmt.Sprintf("submodule %.200q is empty: its repository is not among those of `forgeyard repo set --submodule`", e.path))
 		case depth == maxSubmoduleDepth:
 			t.warnings = append(t.warnings, fmt.Sprintf("submodule %.200q is empty: it is nested more than %d deep", e.path, maxSubmoduleDepth))
 		default:

@@ -45,7 +45,8 @@ func (a *app) actorsCommand() *cobra.Command {
 func (a *app) elsewhere(ctx context.Context, f actors.Forest) []string {
 	var idle []fsm.Role
 	for _, i := range f.Actors {
-		if i.Kind == actors.KindRoleSupervisor && !slices.ContainsFunc(f.Actors, func(x actors.ActorInfo) bool { return x.Kind == actors.KindRole && x.Role == i.Role }) {
+		if i.Kind == actors.KindRoleSupervisor && !slices.ContainsFunc(f.Actors,
+			func(x actors.ActorInfo) bool { return x.Kind == actors.KindRole && x.Role == i.Role }) {
 			idle = append(idle, i.Role)
 		}
 	}
@@ -88,7 +89,8 @@ func actorsResult(f actors.Forest, tree bool, hints []string) shell.Result {
 		} else {
 			drawActorTable(p, f)
 		}
-		p.Prose("as seen by %s, read: local; %d %s, %d dead letters, %d unhandled", f.NodeName, len(f.Actors), shell.Entries(len(f.Actors)), f.DeadLetters, f.Unhandled)
+		p.Prose("as seen by %s, read: local; %d %s, %d dead letters, %d unhandled", f.NodeName, len(f.Actors),
+			shell.Entries(len(f.Actors)), f.DeadLetters, f.Unhandled)
 		for _, h := range hints {
 			p.Prose("now: %s", h)
 		}

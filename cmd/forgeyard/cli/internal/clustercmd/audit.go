@@ -26,7 +26,8 @@ func (a *app) auditCommand() *cobra.Command {
 			if err != nil {
 				return err
 			}
-			l, err := shell.Call1(c.Context(), a.App, (*client.Client).Audit, client.AuditFilter{Actor: actor, Action: action, Target: target, Since: from, Before: before, Limit: limit})
+			l, err := shell.Call1(c.Context(), a.App, (*client.Client).Audit,
+				client.AuditFilter{Actor: actor, Action: action, Target: target, Since: from, Before: before, Limit: limit})
 			if err != nil {
 				return err
 			}

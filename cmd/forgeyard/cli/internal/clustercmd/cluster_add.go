@@ -131,7 +131,8 @@ func (a *app) promoteCommand() *cobra.Command {
 				return err
 			}
 			if before.Quorum.VotersTotal == 1 && !isVoter(before, given[0]) {
-				err := a.Confirm(c.Context(), yes, "with two voters, losing either one stops all writes; promote a third one soon", "Promote "+shell.Clean(given[0])+"?")
+				err := a.Confirm(c.Context(), yes, "with two voters, losing either one stops all writes; promote a third one soon",
+					"Promote "+shell.Clean(given[0])+"?")
 				if err != nil {
 					return err
 				}

@@ -92,7 +92,8 @@ func (a *app) examineLocal(ctx context.Context, file string) (diagnosis.Report, 
 		return diagnosis.Report{}, err
 	}
 	if _, err := os.Stat(l.DataDir); l.File == "" && errors.Is(err, fs.ErrNotExist) {
-		return diagnosis.Report{}, shell.Usagef("name the daemon's file with --config", "no configuration file and no data directory were found on this machine")
+		return diagnosis.Report{}, shell.Usagef("name the daemon's file with --config",
+			"no configuration file and no data directory were found on this machine")
 	}
 	tls := l.Cluster.TLS
 	id, certErr := pki.Load(tls.Cert.Name, tls.Key.Name, tls.CA.Name)
@@ -139,7 +140,8 @@ func doctorResult(r diagnosis.Report, short bool) shell.Result {
 		}
 		failed, warned := r.Count(diagnosis.Result(health.SeverityFailure)), r.Count(diagnosis.Result(health.SeverityWarning))
 		skipped := r.Count(diagnosis.Skipped)
-		p.Prose("%d checks from %s: %d failed, %d warned, %d passed, %d skipped", len(r.Checks), r.ObservedName, failed, warned, len(r.Checks)-failed-warned-skipped, skipped)
+		p.Prose("%d checks from %s: %d failed, %d warned, %d passed, %d skipped", len(r.Checks), r.ObservedName,
+			failed, warned, len(r.Checks)-failed-warned-skipped, skipped)
 		if failed+warned > 0 {
 			p.Prose("more on a code: forgeyard explain %s", r.Findings()[0].Code)
 		}

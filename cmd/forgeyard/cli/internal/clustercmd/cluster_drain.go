@@ -157,7 +157,8 @@ func movedRows(c admin.Change) (rows [][]shell.Cell) {
 // consequence is the plan in one sentence, for a prompt.
 func consequence(doing string, c admin.Change) string {
 	q := c.Verdict.After
-	text := fmt.Sprintf(doing+" moves %s and leaves %d of %d voters available; the quorum needs %d", c.Name, whatMoves(c.Verdict), q.Available, q.Voters, q.Needed)
+	text := fmt.Sprintf(doing+" moves %s and leaves %d of %d voters available; the quorum needs %d", c.Name,
+		whatMoves(c.Verdict), q.Available, q.Voters, q.Needed)
 	return strings.Join(append([]string{text}, c.Verdict.Warnings...), "; ")
 }
 

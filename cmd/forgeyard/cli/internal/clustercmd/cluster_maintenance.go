@@ -200,7 +200,8 @@ func (a *app) trustCommand() *cobra.Command {
 				return err
 			}
 			if names := a.EndpointNames(); len(names) != 1 || !strings.HasPrefix(names[0], "unix://") {
-				return shell.Usagef("add --endpoint unix://PATH with the admin.socket of the node that logs FY-MEMBER-004", "cluster trust acts on one node, through its administration socket")
+				return shell.Usagef("add --endpoint unix://PATH with the admin.socket of the node that logs FY-MEMBER-004",
+					"cluster trust acts on one node, through its administration socket")
 			}
 			doc, err := shell.Call1(c.Context(), a.App, (*client.Client).Trust, membership.TrustRequest{Node: node})
 			if err != nil {

@@ -47,8 +47,9 @@ func (a *app) recoverQuorumCommand() *cobra.Command {
 		Long: "Begin a new Raft history on this node, when most voters are lost for good. Stop every daemon first; PostgreSQL must run.\n" +
 			"The state comes from this node's store, an exported snapshot, or PostgreSQL alone. Every other member is removed\n" +
 			"and must join again. Running jobs are stopped and run again. No business row changes, and no file is deleted.",
-		Example: "  forgeyard cluster recover quorum --config forgeyard.ron --dry-run\n  forgeyard cluster recover quorum --config forgeyard.ron --from-database",
-		RunE:    func(c *cobra.Command, _ []string) error { return a.recoverQuorum(c.Context(), flags, from) },
+		Example: "  forgeyard cluster recover quorum --config forgeyard.ron --dry-run\n  forgeyard cluster " +
+			"recover quorum --config forgeyard.ron --from-database",
+		RunE: func(c *cobra.Command, _ []string) error { return a.recoverQuorum(c.Context(), flags, from) },
 	}
 	flags.register(c, "the cluster's `id`")
 	registerChoices(c, &from.StoreChoices)
@@ -71,10 +72,12 @@ func (a *app) recoverQuorum(ctx context.Context, flags offlineFlags, from raftre
 			if err != nil {
 				return err
 			}
-			if err := errors.Join(a.Print(quorumRecoveryResult(plan)), plan.Alive(), storesite.Refusal(plan.Store, from.StoreChoices)); err != nil || flags.dryRun {
+			if err := errors.Join(a.Print(quorumRecoveryResult(plan)), plan.Alive(),
+				storesite.Refusal(plan.Store, from.StoreChoices)); err != nil || flags.dryRun {
 				return err
 			}
-			if flags.confirm, err = a.askForName(ctx, "a recovery cannot be undone, and the old voters must stay stopped", plan.ClusterID.String()); err != nil {
+			if flags.confirm, err = a.askForName(ctx, "a recovery cannot be undone, and the old voters must stay stopped",
+				plan.ClusterID.String()); err != nil {
 				return err
 			}
 		}

@@ -16,7 +16,8 @@ import (
 const takeStoreUsage = "take the artifact store although another site may use it; that site's blobs are then deleted as garbage"
 
 func registerChoices(c *cobra.Command, choices *model.StoreChoices) {
-	c.Flags().Uint64Var((*uint64)(&choices.Generation), "generation", 0, "the new generation's `number` (default: above those in the database, the store and the publishers)")
+	c.Flags().Uint64Var((*uint64)(&choices.Generation), "generation", 0,
+		"the new generation's `number` (default: above those in the database, the store and the publishers)")
 	c.Flags().BoolVar(&choices.TakeStore, "take-store", false, takeStoreUsage)
 }
 

@@ -37,7 +37,8 @@ func drawRoleWhy(p *shell.Painter, w diagnosis.Why) {
 	}
 	p.Line("role/%s is %s", w.Role.String(), state)
 	marks := map[diagnosis.LinkState]shell.Cell{
-		diagnosis.LinkOK: p.Good("ok  "), diagnosis.LinkBroken: p.Bad("FAIL"), diagnosis.LinkUnknown: p.Warn("?   "), diagnosis.LinkWaiting: shell.Plain("--  "),
+		diagnosis.LinkOK: p.Good("ok  "), diagnosis.LinkBroken: p.Bad("FAIL"), diagnosis.LinkUnknown: p.Warn("?   "),
+		diagnosis.LinkWaiting: shell.Plain("--  "),
 	}
 	for _, l := range w.Chain {
 		p.Hanging(18, "  %s %-10s %s", marks[l.State], l.Name, l.Detail)

@@ -27,7 +27,9 @@ const (
 
 var (
 	errMigrationFails   = &access.Fault{Code: migration.CodeFailing, Hint: "the step is retried by itself; see: forgeyard migrate plan"}
-	errMigrationPending = &cluster.Error{Kind: cluster.TransportFailure, Code: "FY-MIGRATE-003", Hint: "it goes on; see: forgeyard migrate status", OutcomeUnknown: true}
+	errMigrationPending = &cluster.Error{
+		Kind: cluster.TransportFailure, Code: "FY-MIGRATE-003", Hint: "it goes on; see: forgeyard migrate status", OutcomeUnknown: true,
+	}
 )
 
 func (a *app) migrateCommand() *cobra.Command {

@@ -63,7 +63,8 @@ func (a *app) checkoutRepository(ctx context.Context) (string, error) {
 			}
 		}
 	}
-	return "", shell.Usagef("name one of `forgeyard repo list`, or add this one: forgeyard repo add FORGE NAME", "no remote of the working directory is a repository of the fleet")
+	return "", shell.Usagef("name one of `forgeyard repo list`, or add this one: forgeyard repo add FORGE NAME",
+		"no remote of the working directory is a repository of the fleet")
 }
 
 // buildCheck is the document of `build check`.
@@ -83,7 +84,8 @@ func (a *app) buildCheckCommand() *cobra.Command {
 	var branch, tag, target, base string
 	c := &cobra.Command{
 		Use: "check [DIRECTORY]", Short: "Validate a checkout's build file and list its jobs", Args: shell.Args(0, 1, "[DIRECTORY]"),
-		Long:    "Validate the .forgeyard.yaml of a checkout, as it is on disk, and list the jobs and releases that a push of its branch would get. A service.yaml beside it is validated too. It needs no fleet.",
+		Long: "Validate the .forgeyard.yaml of a checkout, as it is on disk, " +
+			"and list the jobs and releases that a push of its branch would get. A service.yaml beside it is validated too. It needs no fleet.",
 		Example: "  forgeyard build check\n  forgeyard build check --tag v1.4.0\n  forgeyard build check --pull-request main --since origin/main",
 		RunE: func(c *cobra.Command, given []string) error {
 			ctx, dir := c.Context(), append(given, ".")[0]
@@ -153,7 +155,8 @@ func scheduleWarnings(file model.File, own model.Ref) (warnings []string) {
 	}
 	for _, branch := range []string{"main", "master", cmp.Or(own.Branch(), "main")} {
 		for _, r := range file.Select(model.Change{Event: model.ScheduleEvent, Ref: model.BranchRef(branch)}).Releases {
-			text := fmt.Sprintf("each schedule releases %s again, also a commit that was rolled back; give the entry only: {events: [push]}, or name schedule there",
+			text := fmt.Sprintf("each schedule releases %s again, also a commit that was rolled back; "+
+				"give the entry only: {events: [push]}, or name schedule there",
 				strings.TrimSuffix(r.Project+"/"+r.Promote, "/"))
 			if len(r.Only.Events) == 0 && !slices.Contains(warnings, text) {
 				warnings = append(warnings, text)

@@ -30,7 +30,8 @@ func (a *app) deployCommand() *cobra.Command {
 	c := shell.Group(&cobra.Command{
 		Use: "deploy", Short: "Change the fleet's modules at once, or its binary node by node",
 		Long: "Modules are WebAssembly functions that admit runs and promotions, and turn webhooks into runs. " +
-			"A deployment makes one set of them live on every daemon, or on none, without a restart. A daemon image is deployed by replacing one node at a time.",
+			"A deployment makes one set of them live on every daemon, or on none, without a restart. " +
+			"A daemon image is deployed by replacing one node at a time.",
 		Example: "  forgeyard deploy build ./modules --out modules.tar\n  forgeyard deploy apply modules.tar",
 	})
 	c.AddCommand(a.deployBuildCommand(), a.deployPlanCommand(), a.deployApplyCommand(), a.deployStatusCommand(),

@@ -27,10 +27,14 @@ const (
 
 // The ends of a deployment that was followed and did not go live. The kinds choose the exit codes.
 var (
-	errDeployRefused = &cluster.Error{Kind: cluster.MembershipConflict, Code: "FY-DEPLOY-002", Hint: "nothing was changed; list every obstacle with: forgeyard deploy plan BUNDLE"}
+	errDeployRefused = &cluster.Error{
+		Kind: cluster.MembershipConflict, Code: "FY-DEPLOY-002", Hint: "nothing was changed; list every obstacle with: forgeyard deploy plan BUNDLE",
+	}
 	errDeployFailed  = &access.Fault{Code: "FY-DEPLOY-007", Hint: "the earlier revision stays live; see the nodes with: forgeyard deploy status"}
 	errRollingFailed = &access.Fault{Code: "FY-DEPLOY-015", Hint: "see which image each node runs with: forgeyard deploy status"}
-	errDeployPending = &cluster.Error{Kind: cluster.TransportFailure, Code: "FY-DEPLOY-014", Hint: "it goes on; see: forgeyard deploy status", OutcomeUnknown: true}
+	errDeployPending = &cluster.Error{
+		Kind: cluster.TransportFailure, Code: "FY-DEPLOY-014", Hint: "it goes on; see: forgeyard deploy status", OutcomeUnknown: true,
+	}
 )
 
 func (a *app) deployRollbackCommand() *cobra.Command {
@@ -46,7 +50,8 @@ func (a *app) deployRollbackCommand() *cobra.Command {
 			if force {
 				a.StepUp(c, nil)
 				send = (*client.Client).ForceRollback
-				if err := a.Confirm(c.Context(), yes, "a forced rollback asks no node, and one that cannot load the revision stays unready", "Force it?"); err != nil {
+				if err := a.Confirm(c.Context(), yes, "a forced rollback asks no node, and one that cannot load the revision stays unready",
+					"Force it?"); err != nil {
 					return err
 				}
 			}

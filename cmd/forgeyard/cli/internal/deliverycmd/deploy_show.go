@@ -137,7 +137,8 @@ func drawDeployments(p *shell.Painter, d deploy.ListDocument) {
 			note = strings.TrimSpace("image " + t.Image.Short() + " " + note)
 		}
 		rows = append(rows, append([]shell.Cell{shell.Plain(t.ID), deployState(p, t.State)},
-			shell.Cells(t.Revision.Short(), cmp.Or(note, "-"), shell.Stamp(t.RequestedAt), shell.Count(len(t.Modules)), t.RequestedBy, fmt.Sprintf("%.12s", cmp.Or(t.SourceSHA, "-")))...))
+			shell.Cells(t.Revision.Short(), cmp.Or(note, "-"), shell.Stamp(t.RequestedAt), shell.Count(len(t.Modules)),
+				t.RequestedBy, fmt.Sprintf("%.12s", cmp.Or(t.SourceSHA, "-")))...))
 	}
 	p.Table([]shell.Column{
 		{Head: "DEPLOYMENT"}, {Head: "STATE"}, {Head: "REVISION"}, {Head: "NOTE", Drop: 1}, {Head: "REQUESTED", Drop: 2}, {Head: "MODULES", Drop: 3},

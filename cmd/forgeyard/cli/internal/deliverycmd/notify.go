@@ -61,7 +61,9 @@ func notificationsResult(l model.NotificationList) shell.Result {
 				rows = append(rows, slices.Concat(facts, shell.Cells("none", "", "")))
 			}
 			for _, d := range n.Deliveries {
-				state := map[model.State]shell.Cell{model.Published: p.Good("delivered"), model.Pending: p.Warn("pending"), model.Failed: p.Bad("failed")}[d.State]
+				state := map[model.State]shell.Cell{
+					model.Published: p.Good("delivered"), model.Pending: p.Warn("pending"), model.Failed: p.Bad("failed"),
+				}[d.State]
 				rows = append(rows, slices.Concat(facts, []shell.Cell{shell.Plain(d.Receiver), state, shell.Plain(d.Detail)}))
 			}
 		}

@@ -22,7 +22,8 @@ func (a *app) releaseCommand() *cobra.Command {
 			"PROMOTION is the id of a promotion or a unique prefix of it.",
 	})
 	c.AddCommand(a.releaseCreateCommand(), a.releaseListCommand(), a.releaseShowCommand(), a.releaseChannelCommand(), a.releasePromoteCommand(),
-		a.releaseApproveCommand(), a.releaseRejectCommand(), a.releaseCancelCommand(), a.releaseRetryCommand(), a.releaseRollbackCommand(), a.releaseHistoryCommand(),
+		a.releaseApproveCommand(), a.releaseRejectCommand(), a.releaseCancelCommand(), a.releaseRetryCommand(),
+		a.releaseRollbackCommand(), a.releaseHistoryCommand(),
 		a.releaseDeleteCommand(), a.releasePruneCommand())
 	return c
 }
@@ -69,7 +70,8 @@ func (a *app) releaseListCommand() *cobra.Command {
 			var rows [][]shell.Cell
 			for _, r := range l.Releases {
 				names = append(names, "release/"+r.Project+"/"+r.Version)
-				rows = append(rows, shell.Cells(r.Project, r.Version, strings.Join(r.Channels, ","), shell.Count(r.FileCount), shell.BytesText(r.Size), Since(r.CreatedAt), r.CreatedBy, r.Run))
+				rows = append(rows, shell.Cells(r.Project, r.Version, strings.Join(r.Channels, ","),
+					shell.Count(r.FileCount), shell.BytesText(r.Size), Since(r.CreatedAt), r.CreatedBy, r.Run))
 			}
 			return a.Print(shell.Result{Doc: l, Names: names, Draw: func(p *shell.Painter) {
 				if len(rows) == 0 {
@@ -185,7 +187,8 @@ func drawChannelHistory(p *shell.Painter, h model.History) {
 			seq = fmt.Sprint(x.Seq)
 		}
 		rows = append(rows, append(append(shell.Cells(seq, x.ID, x.Version), promotionStateCell(p, x.State)),
-			shell.Cells(string(x.Action), Since(x.RequestedAt), x.RequestedBy, strings.Join(x.ApprovedBy, ","), fmt.Sprint(x.Epoch), cmp.Or(x.Reason, x.Waiting))...))
+			shell.Cells(string(x.Action), Since(x.RequestedAt), x.RequestedBy, strings.Join(x.ApprovedBy, ","),
+				fmt.Sprint(x.Epoch), cmp.Or(x.Reason, x.Waiting))...))
 	}
 	p.Line("")
 	p.Table([]shell.Column{{Head: "SEQ"}, {Head: "PROMOTION"}, {Head: "VERSION"}, {Head: "STATE"}, {Head: "ACTION", Drop: 1}, {Head: "REQUESTED", Drop: 2},

@@ -36,8 +36,9 @@ func (a *app) channelSetCommand() *cobra.Command {
 	var after string
 	c := &cobra.Command{
 		Use: "set PROJECT/CHANNEL", Short: "Create a channel or change its settings", Args: shell.Args(1, 1, "PROJECT/CHANNEL"),
-		Long:    "Create a channel or change its settings. A setting whose flag is left out keeps its value.",
-		Example: "  forgeyard release channel set app/stable --publish downloads --approvals 1\n  forgeyard release channel set shop/production --after shop/staging",
+		Long: "Create a channel or change its settings. A setting whose flag is left out keeps its value.",
+		Example: "  forgeyard release channel set app/stable --publish downloads --approvals 1\n  forgeyard " +
+			"release channel set shop/production --after shop/staging",
 		RunE: func(c *cobra.Command, given []string) error {
 			project, name, err := channelName(given[0])
 			if err != nil {
@@ -76,7 +77,8 @@ func channelsResult(doc any, channels []model.Channel, footer string) shell.Resu
 	var rows [][]shell.Cell
 	for _, c := range channels {
 		names = append(names, "channel/"+c.Project+"/"+c.Name)
-		rows = append(rows, shell.Cells(c.Project+"/"+c.Name, c.Version, shell.Amount(c.Seq), strings.Join(c.Publishers, ","), shell.Count(c.Approvals), shell.YesNo(&c.Global), c.InFlight, c.After))
+		rows = append(rows, shell.Cells(c.Project+"/"+c.Name, c.Version, shell.Amount(c.Seq),
+			strings.Join(c.Publishers, ","), shell.Count(c.Approvals), shell.YesNo(&c.Global), c.InFlight, c.After))
 	}
 	return shell.Result{Doc: doc, Names: names, Draw: func(p *shell.Painter) {
 		if len(rows) == 0 {

@@ -30,7 +30,8 @@ func (a *app) releaseDeleteCommand() *cobra.Command {
 			if err := cmp.Or(model.CheckName("project", project), model.CheckVersion(version)); err != nil {
 				return err
 			}
-			if err := a.Confirm(c.Context(), yes, fmt.Sprintf("this deletes release %s %s and its published files for good", project, version), "Delete it?"); err != nil {
+			if err := a.Confirm(c.Context(), yes, fmt.Sprintf("this deletes release %s %s and its published files for good", project, version),
+				"Delete it?"); err != nil {
 				return err
 			}
 			d, err := shell.Call3(c.Context(), a.App, (*client.Client).DeleteRelease, project, version, in)
@@ -40,7 +41,8 @@ func (a *app) releaseDeleteCommand() *cobra.Command {
 			return a.Print(deletionResult(d))
 		},
 	}
-	c.Flags().BoolVar(&in.GiveUpRollback, "give-up-rollback", false, "delete it although a rollback would return to it; a rollback then takes the release before")
+	c.Flags().BoolVar(&in.GiveUpRollback, "give-up-rollback", false,
+		"delete it although a rollback would return to it; a rollback then takes the release before")
 	c.Flags().BoolVar(&yes, "yes", false, "do not ask")
 	return c
 }

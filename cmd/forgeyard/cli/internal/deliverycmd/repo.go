@@ -96,7 +96,8 @@ func (a *app) repoListCommand() *cobra.Command {
 func drawRepositories(p *shell.Painter, l model.RepositoryList) {
 	var rows [][]shell.Cell
 	for _, r := range l.Repositories {
-		rows = append(rows, append(shell.Cells(r.Name, r.Forge, r.DefaultBranch, shell.Amount(r.LastBuild), sinceOr(r.PolledAt, "never"), sinceOr(r.HookedAt, "never")), repositoryStateCell(p, r), shell.Plain(r.URL)))
+		rows = append(rows, append(shell.Cells(r.Name, r.Forge, r.DefaultBranch, shell.Amount(r.LastBuild),
+			sinceOr(r.PolledAt, "never"), sinceOr(r.HookedAt, "never")), repositoryStateCell(p, r), shell.Plain(r.URL)))
 	}
 	if len(rows) == 0 {
 		p.Line("no repositories; add one with: forgeyard repo add FORGE NAME")
@@ -149,7 +150,8 @@ func repositoryResult(r model.Repository, footer string) shell.Result {
 		}
 		facts := [][2]string{{"error", r.Error}, {"url", r.URL}, {"default", r.DefaultBranch}, {"polled", sinceOr(r.PolledAt, "")}, {"webhook", webhook}}
 		if r.DefaultBranch == "" && r.PolledAt != nil {
-			facts = append(facts, [2]string{"warning", "no default branch, so no schedules and no secrets for it: HEAD names no branch that was pushed. Push it, or in the bare repository run: git symbolic-ref HEAD refs/heads/main"})
+			facts = append(facts, [2]string{"warning", "no default branch, so no schedules and no secrets for it: " +
+				"HEAD names no branch that was pushed. Push it, or in the bare repository run: git symbolic-ref HEAD refs/heads/main"})
 		}
 		facts = append(facts, rightsFacts(r.Rights)...)
 		for _, s := range r.Schedules {
@@ -166,7 +168,8 @@ func (a *app) repoSetCommand() *cobra.Command {
 	var rights rightsFlags
 	c := &cobra.Command{
 		Use: "set NAME", Short: "Change what a repository's builds may do", Args: shell.Args(1, 1, "NAME"),
-		Long:    "Change what a repository's builds may do. A flag replaces its whole list, \"\" empties it, and one that is left out keeps its value.\n\n" + rightsHelp,
+		Long: "Change what a repository's builds may do. A flag replaces its whole list, \"\" empties it, " +
+			"and one that is left out keeps its value.\n\n" + rightsHelp,
 		Example: "  forgeyard repo set acme/shop --release 'v*=shop/stable' --secrets main\n  forgeyard repo set acme/shop --fork-pool forks",
 		RunE: func(c *cobra.Command, given []string) error {
 			name, badName := repositoryName(given[0])
@@ -195,7 +198,8 @@ func (a *app) repoRemoveCommand() *cobra.Command {
 		RunE: func(c *cobra.Command, given []string) error {
 			r, err := a.repository(c.Context(), given[0])
 			if err == nil {
-				err = a.Confirm(c.Context(), yes, "removing "+r.Name+" cancels its open builds and forgets its rights; its runs and releases stay", "Remove it?")
+				err = a.Confirm(c.Context(), yes,
+					"removing "+r.Name+" cancels its open builds and forgets its rights; its runs and releases stay", "Remove it?")
 			}
 			if err == nil {
 				r, err = shell.Call1(c.Context(), a.App, (*client.Client).RemoveRepository, r.Name)

@@ -13,7 +13,8 @@ import (
 	"github.com/forgeyard/forgeyard/roles/source/model"
 )
 
-const rightsHelp = "REFS is branch:PATTERN, tag:PATTERN or default-branch. A bare pattern means tags if it begins like a version (v*, 2.*), and branches otherwise."
+const rightsHelp = "REFS is branch:PATTERN, tag:PATTERN or default-branch. A bare pattern means tags if it begins like a version (v*, " +
+	"2.*), and branches otherwise."
 
 type rightsFlags struct {
 	labels, submodules, secrets, releases []string
@@ -24,7 +25,8 @@ type rightsFlags struct {
 func (f *rightsFlags) add(c *cobra.Command) {
 	flags := c.Flags()
 	flags.StringArrayVar(&f.releases, "release", nil, "REFS=PROJECT/CHANNEL: their builds may release and promote there; repeat it for more")
-	flags.StringArrayVar(&f.secrets, "secrets", nil, "REFS or REFS=NAME,…: their builds may use all or these secrets; repeat it for more (at first: default-branch)")
+	flags.StringArrayVar(&f.secrets, "secrets", nil,
+		"REFS or REFS=NAME,…: their builds may use all or these secrets; repeat it for more (at first: default-branch)")
 	flags.StringSliceVar(&f.submodules, "submodule", nil, "a repository of the same forge that may be fetched as a submodule; repeat it for more")
 	flags.StringSliceVar(&f.labels, "label", nil, "a label that is added to every job; repeat it for more")
 	flags.StringVar(&f.queue, "queue", "", "the queue of its runs")
@@ -55,7 +57,8 @@ func (f *rightsFlags) request(c *cobra.Command) (r model.RightsRequest, err erro
 	}
 	r = model.RightsRequest{
 		Releases: ifGiven(c, "release", releases), Secrets: ifGiven(c, "secrets", secrets), Submodules: ifGiven(c, "submodule", nonEmpty(f.submodules)),
-		Labels: ifGiven(c, "label", nonEmpty(f.labels)), Queue: ifGiven(c, "queue", f.queue), Pool: ifGiven(c, "pool", f.pool), ForkPool: ifGiven(c, "fork-pool", f.forkPool),
+		Labels: ifGiven(c, "label", nonEmpty(f.labels)), Queue: ifGiven(c, "queue", f.queue),
+		Pool: ifGiven(c, "pool", f.pool), ForkPool: ifGiven(c, "fork-pool", f.forkPool),
 		RequireTrusted: ifGiven(c, "require-trusted", f.requireTrusted),
 	}
 	return r, r.Check()

@@ -46,7 +46,8 @@ func (a *app) agentsListCommand() *cobra.Command {
 func drawAgents(p *shell.Painter, agents []runner.AgentInfo, nodes map[string]string) {
 	cols := []shell.Column{
 		{Head: "AGENT"}, {Head: "STATE"}, {Head: "BUSY"}, {Head: "NODE", Drop: 3}, {Head: "LABELS", Drop: 2}, {Head: "LAST SEEN", Drop: 4},
-		{Head: "REASON", Drop: 1}, {Head: "BUILD", Wide: true}, {Head: "UNACCEPTED", Wide: true}, {Head: "FIRST SEEN", Wide: true}, {Head: "SESSION", Wide: true},
+		{Head: "REASON", Drop: 1}, {Head: "BUILD", Wide: true}, {Head: "UNACCEPTED", Wide: true},
+		{Head: "FIRST SEEN", Wide: true}, {Head: "SESSION", Wide: true},
 	}
 	var rows [][]shell.Cell
 	pools := slices.ContainsFunc(agents, func(x runner.AgentInfo) bool { return x.Pool != "" })
@@ -65,8 +66,9 @@ func drawAgents(p *shell.Painter, agents []runner.AgentInfo, nodes map[string]st
 		if pools {
 			row = append(row, shell.Plain(x.Pool))
 		}
-		rows = append(rows, append(row, shell.Cells(fmt.Sprintf("%d/%d", x.Held, x.Slots), shell.Named(nodes, x.Node), strings.Join(x.Labels, ", "), shell.Stamp(x.LastSeen),
-			x.QuarantineReason, x.Build, fmt.Sprint(x.Unaccepted), shell.Stamp(x.FirstSeen), x.Session)...))
+		rows = append(rows, append(row,
+			shell.Cells(fmt.Sprintf("%d/%d", x.Held, x.Slots), shell.Named(nodes, x.Node), strings.Join(x.Labels, ", "), shell.Stamp(x.LastSeen),
+				x.QuarantineReason, x.Build, fmt.Sprint(x.Unaccepted), shell.Stamp(x.FirstSeen), x.Session)...))
 	}
 	p.Table(cols, rows)
 }
@@ -91,7 +93,9 @@ func (a *app) agentShowCommand() *cobra.Command {
 			if err != nil {
 				return err
 			}
-			return a.Print(shell.Result{Doc: d, Names: []string{"agent/" + d.ID}, Draw: func(p *shell.Painter) { drawAgent(p, d.AgentInfo, a.NodeName(c.Context(), d.Node)) }})
+			return a.Print(shell.Result{
+				Doc: d, Names: []string{"agent/" + d.ID}, Draw: func(p *shell.Painter) { drawAgent(p, d.AgentInfo, a.NodeName(c.Context(), d.Node)) },
+			})
 		},
 	}
 }
@@ -112,11 +116,13 @@ func drawAgent(p *shell.Painter, x runner.AgentInfo, node string) {
 	}
 	var rows [][]shell.Cell
 	for _, l := range x.Leases {
-		rows = append(rows, shell.Cells(l.Run, l.Job, fmt.Sprint(l.Attempt), shell.StampOr(l.AcceptedAt, "not accepted yet"), shell.Stamp(l.ExpiresAt), l.Note, l.ID))
+		rows = append(rows, shell.Cells(l.Run, l.Job, fmt.Sprint(l.Attempt), shell.StampOr(l.AcceptedAt, "not accepted yet"),
+			shell.Stamp(l.ExpiresAt), l.Note, l.ID))
 	}
 	p.Line("")
 	p.Table([]shell.Column{
-		{Head: "RUN"}, {Head: "JOB"}, {Head: "ATTEMPT", Drop: 3}, {Head: "ACCEPTED", Drop: 2}, {Head: "LEASE UNTIL", Drop: 4}, {Head: "NOTE", Drop: 1}, {Head: "LEASE", Wide: true},
+		{Head: "RUN"}, {Head: "JOB"}, {Head: "ATTEMPT", Drop: 3}, {Head: "ACCEPTED", Drop: 2},
+		{Head: "LEASE UNTIL", Drop: 4}, {Head: "NOTE", Drop: 1}, {Head: "LEASE", Wide: true},
 	}, rows)
 }
 

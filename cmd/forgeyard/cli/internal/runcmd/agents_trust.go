@@ -30,7 +30,8 @@ func (a *app) agentTrustCommands() []*cobra.Command {
 	return []*cobra.Command{
 		command(true, "is trusted: it gets stored secrets, and only builds that have a right to secrets", &cobra.Command{
 			Use: "trust AGENT", Short: "Let an agent have stored secrets",
-			Long: "Let an agent have stored secrets. It then takes no pull request, no other build without a right to secrets, and no run that is submitted by hand.\n" +
+			Long: "Let an agent have stored secrets. It then takes no pull request, no other build without a right to secrets, " +
+				"and no run that is submitted by hand.\n" +
 				"It builds what is released, and first discards its caches. AGENT is the id in its certificate.\n" +
 				"Trust it before it first connects: an earlier job may have changed its images or copied its key.",
 			Example: "  forgeyard agents trust release-1",

@@ -134,7 +134,8 @@ func drawRuns(p *shell.Painter, runs []runner.Run) {
 	for _, r := range runs {
 		c := r.Counts
 		row := append(shell.Cells(r.ID, r.Name), runStateCell(p, shownState(r)))
-		row = append(row, shell.Cells(fmt.Sprintf("%d/%d", c.Total()-c.Open(), c.Total()), fmt.Sprint(c.Failed), r.Queue, shell.Stamp(r.SubmittedAt), runTook(r),
+		row = append(row, shell.Cells(fmt.Sprintf("%d/%d", c.Total()-c.Open(), c.Total()), fmt.Sprint(c.Failed),
+			r.Queue, shell.Stamp(r.SubmittedAt), runTook(r),
 			fmt.Sprint(c.Blocked+c.Queued+c.Backoff), fmt.Sprint(c.Leased), fmt.Sprint(c.Cancelled), fmt.Sprint(c.Skipped), r.SubmittedBy, r.Source)...)
 		rows = append(rows, row)
 	}

@@ -44,7 +44,8 @@ func (a *app) artifactsCommand() *cobra.Command {
 	c := &cobra.Command{
 		Use: "artifacts RUN [JOB [NAME]]", Short: "List or fetch what the jobs of a run left behind", Args: shell.Args(1, 3, "RUN [JOB [NAME]]"),
 		Long: "List what the jobs of a run left behind. With --out they are fetched, verified and unpacked: one output into the\n" +
-			"directory, those of a job into DIR/NAME, those of a run into DIR/JOB/NAME. --file keeps one as it is stored, a tar in zstd.\nAn image becomes an OCI layout.",
+			"directory, those of a job into DIR/NAME, those of a run into DIR/JOB/NAME. --file keeps one as it is stored, " +
+			"a tar in zstd.\nAn image becomes an OCI layout.",
 		Example:           "  forgeyard run artifacts 01JDVW\n  forgeyard run artifacts 01JDVW build binary --out bin",
 		ValidArgsFunction: a.completeRunJob,
 		RunE: func(c *cobra.Command, given []string) error {
@@ -121,7 +122,8 @@ func artifactsResult(l runner.ArtifactListDocument) shell.Result {
 	}
 	return shell.Result{Doc: l, Names: names, Draw: func(p *shell.Painter) {
 		cols := []shell.Column{
-			{Head: "JOB"}, {Head: "NAME"}, {Head: "PATH", Drop: 2}, {Head: "SIZE"}, {Head: "MADE", Drop: 1}, {Head: "ATTEMPT", Wide: true}, {Head: "DIGEST", Wide: true},
+			{Head: "JOB"}, {Head: "NAME"}, {Head: "PATH", Drop: 2}, {Head: "SIZE"}, {Head: "MADE", Drop: 1},
+			{Head: "ATTEMPT", Wide: true}, {Head: "DIGEST", Wide: true},
 		}
 		var rows [][]shell.Cell
 		for _, x := range l.Artifacts {

@@ -93,7 +93,9 @@ func (a *app) exec(ctx context.Context, spec runner.RunSpec, f runFlags) error {
 
 // submitUnlessPressed gives up packing, uploading and submitting at the first Ctrl-C;
 // pressed tells that one came when the run had been submitted all the same.
-func (a *app) submitUnlessPressed(work context.Context, c *client.Client, presses <-chan os.Signal, spec runner.RunSpec, f runFlags) (d runner.RunDocument, pressed bool, err error) {
+func (a *app) submitUnlessPressed(
+	work context.Context, c *client.Client, presses <-chan os.Signal, spec runner.RunSpec, f runFlags,
+) (d runner.RunDocument, pressed bool, err error) {
 	submitting, giveUp := context.WithCancel(work)
 	var wait sync.WaitGroup
 	wait.Go(func() {

@@ -103,7 +103,8 @@ func (a *app) tailStarts(ctx context.Context, run string, jobs []runner.Job, att
 	for _, j := range jobs {
 		for _, l := range j.Leases {
 			if l.Attempt == cmp.Or(attempt, j.Attempt) {
-				if starts[attemptOf{j.Name, l.Attempt}], err = lastLines(ctx, c, client.Log{Run: run, Job: j.Name, Attempt: l.Attempt}, l.LogBytes, lines); err != nil {
+				if starts[attemptOf{j.Name, l.Attempt}], err = lastLines(ctx, c,
+					client.Log{Run: run, Job: j.Name, Attempt: l.Attempt}, l.LogBytes, lines); err != nil {
 					return nil, err
 				}
 			}

@@ -183,7 +183,8 @@ func drawAttempts(p *shell.Painter, jobs []runner.Job) {
 				reason = l.Note
 			}
 			row := append(shell.Cells(j.Name, strconv.Itoa(l.Attempt), l.Agent), runStateCell(p, outcome))
-			rows = append(rows, append(row, shell.Cells(exitText(l), tookText(l), shell.StampOr(l.EndedAt, ""), reason, shell.BytesText(l.LogBytes), epochOf(l), l.ID)...))
+			rows = append(rows, append(row,
+				shell.Cells(exitText(l), tookText(l), shell.StampOr(l.EndedAt, ""), reason, shell.BytesText(l.LogBytes), epochOf(l), l.ID)...))
 		}
 	}
 	if len(rows) > 0 {

@@ -45,7 +45,8 @@ func (f *runFlags) register(fl *pflag.FlagSet) {
 	fl.StringArrayVar(&f.exclude, "exclude", nil, "leave what matches this `pattern` out of --source; repeatable")
 	fl.BoolVar(&f.gitignore, "gitignore", false, "leave what git ignores out of --source")
 	fl.StringArrayVar(&f.secrets, "secret", nil, "`name` of a secret on the agent, given to the command as a variable; repeatable")
-	fl.StringArrayVar(&f.env, "env", nil, "NAME=VALUE for the command, or for the jobs of a file that do not set it; NAME alone takes the value from here; repeatable")
+	fl.StringArrayVar(&f.env, "env", nil,
+		"NAME=VALUE for the command, or for the jobs of a file that do not set it; NAME alone takes the value from here; repeatable")
 	fl.StringVar(&f.key, "idempotency-key", "", "submitting again under the same key, as the same caller, returns the first run")
 	fl.StringVar(&f.name, "name", "", "name of the run (default: the command's)")
 	fl.StringArrayVar(&f.labels, "label", nil, "label that the agent must carry; repeatable")
@@ -76,7 +77,8 @@ func (a *app) submitCommand() *cobra.Command {
 		Long: "Submit a run. FILE is YAML, JSON or RON, - is standard input; what follows -- is the command of a run with one job.\n" +
 			"That command runs without a shell. With --wait or --follow the run is followed to its end: exit 0 when it succeeded, 1 when\n" +
 			"not; --follow also shows the logs as they come. Ctrl-C then leaves the run running.",
-		Example: "  forgeyard run submit -- go version\n  forgeyard run submit ci.yaml --source . --gitignore --follow\n  forgeyard run submit --label linux --env CI=1 --wait -- go build ./...\n\n" +
+		Example: "  forgeyard run submit -- go version\n  forgeyard run submit ci.yaml --source . " +
+			"--gitignore --follow\n  forgeyard run submit --label linux --env CI=1 --wait -- go build ./...\n\n" +
 			"One job uses the output of another (all fields: docs/reference/runs.md):\n" + sampleRun,
 		RunE: func(c *cobra.Command, given []string) error {
 			if err := after.check(); err != nil {

@@ -22,7 +22,8 @@ func (a *app) keysCommand() *cobra.Command {
 	var yes bool
 	forget := &cobra.Command{
 		Use: "forget KEY", Short: "Give up a lost key, and delete the secrets that need it", Args: shell.Args(1, 1, "KEY"), PreRun: a.StepUp,
-		Long: "Give up a key that no backup has. The secrets that need it are deleted and listed, and daemons store secrets again. Running services keep their values.",
+		Long: "Give up a key that no backup has. The secrets that need it are deleted and listed, " +
+			"and daemons store secrets again. Running services keep their values.",
 		RunE: func(c *cobra.Command, given []string) error {
 			if err := a.Confirm(c.Context(), yes, "this deletes every secret that is encrypted under "+given[0], "Delete them?"); err != nil {
 				return err

@@ -82,9 +82,12 @@ func (a *app) listCommand() *cobra.Command {
 					if s.Waits {
 						used = p.Warn(used.Text + ", after a restart")
 					}
-					rows = append(rows, append(shell.Cells(s.Name, strings.Replace(s.Scope.String(), "/", " ", 1), fmt.Sprint(s.Version), s.SetBy, shell.Stamp(s.SetAt)), used))
+					rows = append(rows, append(shell.Cells(s.Name, strings.Replace(s.Scope.String(), "/", " ", 1),
+						fmt.Sprint(s.Version), s.SetBy, shell.Stamp(s.SetAt)), used))
 				}
-				p.Table([]shell.Column{{Head: "NAME"}, {Head: "SCOPE"}, {Head: "VERSION"}, {Head: "BY", Drop: 2}, {Head: "SET", Drop: 3}, {Head: "USED BY", Drop: 1}}, rows)
+				p.Table([]shell.Column{
+					{Head: "NAME"}, {Head: "SCOPE"}, {Head: "VERSION"}, {Head: "BY", Drop: 2}, {Head: "SET", Drop: 3}, {Head: "USED BY", Drop: 1},
+				}, rows)
 			}})
 		},
 	}, &scope)

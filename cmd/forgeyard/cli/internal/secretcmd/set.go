@@ -49,10 +49,12 @@ func (a *app) setCommand() *cobra.Command {
 		Use: "set NAME", Short: "Store a secret from a prompt, standard input or a file",
 		Long: "Store a secret of at most 64 KiB of text. A value of one line loses its final line break, and one of several lines stays byte for byte. " +
 			"The next job gets it; a service gets it with its next rollout.",
-		Example: "  forgeyard secret set DATABASE_URL --env shop/production --restart\n  forgeyard secret set DEPLOY_KEY --repo acme/shop --from-file id_ed25519",
+		Example: "  forgeyard secret set DATABASE_URL --env shop/production --restart\n  forgeyard secret " +
+			"set DEPLOY_KEY --repo acme/shop --from-file id_ed25519",
 		Args: func(c *cobra.Command, given []string) error {
 			if len(given) > 1 || len(given) == 1 && strings.Contains(given[0], "=") {
-				return shell.Usagef("give only NAME; type the value at the prompt, pipe it in, or use --from-file", "a value is never an argument: other users and your shell's history would see it")
+				return shell.Usagef("give only NAME; type the value at the prompt, pipe it in, or use --from-file",
+					"a value is never an argument: other users and your shell's history would see it")
 			}
 			return shell.Args(1, 1, "NAME")(c, given)
 		},
@@ -85,7 +87,8 @@ func (a *app) importCommand() *cobra.Command {
 	var s storing
 	return s.flags(&cobra.Command{
 		Use: "import FILE", Short: "Store every variable of a .env file", Args: shell.Args(1, 1, "FILE"),
-		Long:    "Store every variable of a .env file, or none if a line is wrong. Secrets that the file lacks stay. No variable is expanded. - is standard input.",
+		Long: "Store every variable of a .env file, or none if a line is wrong. Secrets that the file lacks stay. " +
+			"No variable is expanded. - is standard input.",
 		Example: "  forgeyard secret import .env --env shop/production",
 		RunE: func(c *cobra.Command, given []string) error {
 			if err := s.check(); err != nil {
@@ -147,7 +150,8 @@ func (a *app) read(ctx context.Context, file string) ([]byte, error) {
 	case err != nil:
 		return nil, shell.Usagef("name a file that you can read, or - for standard input", "%s", err.Error())
 	case len(raw) > maxInput:
-		return nil, model.ErrInvalid.Because("the input has more than %d bytes", maxInput).Hinted("a value has at most %d bytes; split a file of many", model.MaxValue)
+		return nil, model.ErrInvalid.Because("the input has more than %d bytes", maxInput).
+			Hinted("a value has at most %d bytes; split a file of many", model.MaxValue)
 	}
 	return raw, nil
 }

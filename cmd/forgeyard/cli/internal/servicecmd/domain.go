@@ -46,7 +46,10 @@ func drawDomains(p *shell.Painter, domains []model.Domain, owners bool) {
 	if len(domains) == 0 {
 		return
 	}
-	columns := []shell.Column{{Head: "DOMAIN"}, {Head: "STATE"}, {Head: "TLS", Drop: 2}, {Head: "EXPIRES"}, {Head: "ENVIRONMENT", Wide: !owners, Drop: 1}, {Head: "ISSUER", Wide: true}}
+	columns := []shell.Column{
+		{Head: "DOMAIN"}, {Head: "STATE"}, {Head: "TLS", Drop: 2}, {Head: "EXPIRES"},
+		{Head: "ENVIRONMENT", Wide: !owners, Drop: 1}, {Head: "ISSUER", Wide: true},
+	}
 	var rows [][]shell.Cell
 	for _, d := range domains {
 		state, expires, issuer := shell.Plain(string(d.State)), "", ""
@@ -156,7 +159,9 @@ func (a *app) domainRemoveCommand() *cobra.Command {
 			if err != nil {
 				return err
 			}
-			return a.Print(shell.Result{Doc: l, Names: []string{"domain/" + name}, Draw: func(p *shell.Painter) { p.Line("the certificate of %s is removed", name) }})
+			return a.Print(shell.Result{
+				Doc: l, Names: []string{"domain/" + name}, Draw: func(p *shell.Painter) { p.Line("the certificate of %s is removed", name) },
+			})
 		},
 	}
 }

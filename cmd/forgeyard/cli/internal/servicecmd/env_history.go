@@ -31,7 +31,9 @@ func (a *app) envPlanCommand() *cobra.Command {
 			if err != nil {
 				return err
 			}
-			err = a.Print(shell.Result{Doc: plan, Names: []string{"environment/" + plan.Environment}, Draw: func(p *shell.Painter) { drawRolloutPlan(p, plan) }})
+			err = a.Print(shell.Result{
+				Doc: plan, Names: []string{"environment/" + plan.Environment}, Draw: func(p *shell.Painter) { drawRolloutPlan(p, plan) },
+			})
 			if err == nil && len(plan.Problems) > 0 {
 				err = errNotLive.Because("the deployment would not begin: %s", plan.Problems[0]).Hinted("nothing was changed")
 			}
@@ -48,7 +50,9 @@ func drawRolloutPlan(p *shell.Painter, plan model.Plan) {
 	if n := plan.Policy.Canary; n > 0 {
 		how = fmt.Sprintf("a canary of %d for %s, then batches of %d", n, time.Duration(plan.Policy.Soak), plan.Policy.BatchSize(len(plan.Hosts)))
 	}
-	facts := [][2]string{{"service", string(plan.Service)}, {"hosts", strings.Join(plan.Hosts, ", ")}, {"absent", strings.Join(plan.Absent, ", ")}, {"rollout", how}}
+	facts := [][2]string{
+		{"service", string(plan.Service)}, {"hosts", strings.Join(plan.Hosts, ", ")}, {"absent", strings.Join(plan.Absent, ", ")}, {"rollout", how},
+	}
 	if len(plan.Changes) == 0 && plan.Revision != "" {
 		facts = append(facts, [2]string{"change", "none: this revision is live"})
 	}
@@ -107,13 +111,15 @@ func (a *app) envHistoryCommand() *cobra.Command {
 			return a.Print(shell.Result{Doc: l, Names: names, Draw: func(p *shell.Painter) {
 				var rows [][]shell.Cell
 				for _, r := range l.Rollouts {
-					rows = append(rows, append([]shell.Cell{shell.Plain(r.ID), rolloutStateCell(p, r)}, shell.Cells(string(r.Action), r.Version, deliverycmd.Since(r.RequestedAt), rolloutTook(r), r.RequestedBy, r.Reason)...))
+					rows = append(rows, append([]shell.Cell{shell.Plain(r.ID), rolloutStateCell(p, r)},
+						shell.Cells(string(r.Action), r.Version, deliverycmd.Since(r.RequestedAt), rolloutTook(r), r.RequestedBy, r.Reason)...))
 				}
 				if rows == nil {
 					p.Line("no rollouts yet")
 					return
 				}
-				p.Table([]shell.Column{{Head: "ROLLOUT"}, {Head: "STATE"}, {Head: "ACTION"}, {Head: "VERSION"}, {Head: "REQUESTED", Drop: 1}, {Head: "TOOK", Drop: 3},
+				p.Table([]shell.Column{{Head: "ROLLOUT"}, {Head: "STATE"}, {Head: "ACTION"}, {Head: "VERSION"},
+					{Head: "REQUESTED", Drop: 1}, {Head: "TOOK", Drop: 3},
 					{Head: "BY", Drop: 2}, {Head: "REASON", Wide: true}}, rows)
 				deliverycmd.DrawNextPage(p, l.Next)
 			}})

@@ -185,7 +185,9 @@ func (a *app) printHostLogs(ctx context.Context, readers []*client.LogReader) er
 }
 
 // follow shows the readers' pages, and those of hosts that join, until ctx ends or show fails.
-func (p *logPrinter) follow(ctx context.Context, api *client.Client, search client.LogSearch, readers []*client.LogReader, show func(model.HostLog) error) error {
+func (p *logPrinter) follow(
+	ctx context.Context, api *client.Client, search client.LogSearch, readers []*client.LogReader, show func(model.HostLog) error,
+) error {
 	var following sync.WaitGroup
 	defer following.Wait()
 	ctx, stop := context.WithCancel(ctx)

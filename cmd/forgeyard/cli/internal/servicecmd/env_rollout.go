@@ -84,7 +84,8 @@ func (a *app) envRestartCommand() *cobra.Command {
 
 func (a *app) envStopCommand() *cobra.Command {
 	var yes bool
-	c := a.rolloutCommand(model.Stop, &cobra.Command{Use: "stop ENV", Short: "Stop the service on all its hosts", Args: shell.Args(1, 1, "ENV")}, &model.RolloutRequest{})
+	c := a.rolloutCommand(model.Stop,
+		&cobra.Command{Use: "stop ENV", Short: "Stop the service on all its hosts", Args: shell.Args(1, 1, "ENV")}, &model.RolloutRequest{})
 	request := c.RunE
 	c.RunE = func(c *cobra.Command, given []string) error {
 		if err := a.Confirm(c.Context(), yes, "the service stops on every host", "Stop "+given[0]+"?"); err != nil {
@@ -141,7 +142,8 @@ func (a *app) printRollout(c *cobra.Command, r model.Rollout, wait bool, wanted 
 	case r.Undone:
 		return errNotLive.Because("the rollout went live, and is being rolled back").Hinted("see: forgeyard env receipt %s", r.Environment)
 	case behind != nil:
-		return errNotSwitched.Because("the rollout is live, and these hosts have not switched: %s", strings.Join(behind, ", ")).Hinted("see: forgeyard env status %s", r.Environment)
+		return errNotSwitched.Because("the rollout is live, and these hosts have not switched: %s", strings.Join(behind, ", ")).
+			Hinted("see: forgeyard env status %s", r.Environment)
 	}
 	if i := slices.IndexFunc(r.Hosts, func(h model.HostStatus) bool { return h.Warning != "" }); i >= 0 {
 		a.Note("warning: %s: %s", r.Hosts[i].Name, r.Hosts[i].Warning)
@@ -204,7 +206,8 @@ func (a *app) awaitRollout(c *cobra.Command, r model.Rollout) (model.Rollout, er
 		case ctx.Err() != nil && c.Context().Err() == nil:
 			return r, &client.Error{Problem: access.Problem{
 				Code: client.CodeLost, Kind: "TransportFailure", OutcomeUnknown: true,
-				Message: fmt.Sprintf("rollout %s is still %s after %s", r.ID, r.State, a.Timeout), Hint: "it goes on; see: forgeyard env status " + r.Environment,
+				Message: fmt.Sprintf("rollout %s is still %s after %s", r.ID, r.State,
+					a.Timeout), Hint: "it goes on; see: forgeyard env status " + r.Environment,
 			}}
 		case c.Context().Err() != nil:
 			view.erase()
@@ -233,7 +236,8 @@ func (v *rolloutView) show(r model.Rollout) {
 	}
 	switch {
 	case v.Structured() || v.Format == shell.FormatName:
-	case v.IO.OutTTY && v.IO.Getenv("TERM") != "dumb" && r.State != model.Waiting && r.Action != model.Rollback && r.Action != model.Stop && len(r.Hosts) <= maxGridHosts:
+	case v.IO.OutTTY && v.IO.Getenv("TERM") != "dumb" && r.State != model.Waiting && r.Action != model.Rollback &&
+		r.Action != model.Stop && len(r.Hosts) <= maxGridHosts:
 		p := v.Painter()
 		p.Line("%s", string(r.Action)+": "+string(r.Phase))
 		drawStepGrid(p, r)

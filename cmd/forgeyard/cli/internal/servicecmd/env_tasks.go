@@ -104,10 +104,13 @@ func drawTasks(p *shell.Painter, tasks []model.TaskStatus) {
 		if c := cmp.Or(t.Open, t.Last); c != nil {
 			state, when, detail = commandStateCell(p, *c), deliverycmd.Since(c.RequestedAt), commandDetail(*c)
 		}
-		rows = append(rows, append([]shell.Cell{shell.Plain(t.Name), state}, shell.Cells(when, shell.StampOr(t.NextAt, "on request"), strings.TrimSpace(t.Cron+" "+t.Zone), detail)...))
+		rows = append(rows, append([]shell.Cell{shell.Plain(t.Name), state},
+			shell.Cells(when, shell.StampOr(t.NextAt, "on request"), strings.TrimSpace(t.Cron+" "+t.Zone), detail)...))
 	}
 	if rows != nil {
-		p.Table([]shell.Column{{Head: "TASK"}, {Head: "LAST"}, {Head: "WHEN", Drop: 3}, {Head: "NEXT"}, {Head: "CRON", Drop: 2}, {Head: "DETAIL", Drop: 1}}, rows)
+		p.Table([]shell.Column{
+			{Head: "TASK"}, {Head: "LAST"}, {Head: "WHEN", Drop: 3}, {Head: "NEXT"}, {Head: "CRON", Drop: 2}, {Head: "DETAIL", Drop: 1},
+		}, rows)
 	}
 }
 

@@ -30,13 +30,17 @@ func hostsResult(doc any, hosts ...model.Host) shell.Result {
 					detail = cmp.Or(h.KeeperError, "last seen "+deliverycmd.Since(*h.LastSeen))
 				}
 			}
-			rows = append(rows, append([]shell.Cell{shell.Plain(h.Name), state}, shell.Cells(strings.Join(h.Labels, ","), strings.Join(h.Environments, ","), detail, h.Build, h.Node)...))
+			rows = append(rows, append([]shell.Cell{shell.Plain(h.Name), state},
+				shell.Cells(strings.Join(h.Labels, ","), strings.Join(h.Environments, ","), detail, h.Build, h.Node)...))
 		}
 		if rows == nil {
 			p.Line("no hosts; a host appears once it runs: forgeyard host run")
 			return
 		}
-		p.Table([]shell.Column{{Head: "HOST"}, {Head: "STATE"}, {Head: "LABELS"}, {Head: "SERVES", Drop: 2}, {Head: "DETAIL", Drop: 1}, {Head: "BUILD", Wide: true}, {Head: "NODE", Wide: true}}, rows)
+		p.Table([]shell.Column{
+			{Head: "HOST"}, {Head: "STATE"}, {Head: "LABELS"}, {Head: "SERVES", Drop: 2}, {Head: "DETAIL", Drop: 1},
+			{Head: "BUILD", Wide: true}, {Head: "NODE", Wide: true},
+		}, rows)
 	}}
 }
 

@@ -38,7 +38,8 @@ func (a *App) Globals(root *cobra.Command) {
 	f.StringVar(&a.colour, "color", "auto", "colour: auto|always|never")
 	f.BoolVar(&a.noColour, "no-color", false, "same as --color=never")
 	f.BoolVar(&a.NoInput, "no-input", false, "never ask")
-	f.StringArrayVar(&a.endpoints, "endpoint", nil, "daemon to call: http(s)://host:port or unix:///path; repeat it to try more (default $FORGEYARD_ENDPOINTS, then "+client.DefaultEndpoint+")")
+	f.StringArrayVar(&a.endpoints, "endpoint", nil,
+		"daemon to call: http(s)://host:port or unix:///path; repeat it to try more (default $FORGEYARD_ENDPOINTS, then "+client.DefaultEndpoint+")")
 	f.DurationVar(&a.Timeout, "timeout", 10*time.Second, "total time limit of a call")
 	a.Shown.flags(f)
 	CompleteFlag(root, "output", formats())

@@ -104,7 +104,8 @@ func stripTimes(v any) any {
 	switch x := v.(type) {
 	case map[string]any:
 		for k, inner := range x {
-			if strings.HasSuffix(k, "_ms") || strings.HasSuffix(k, "_at") || k == "applied_index" || k == "lag_entries" || k == "observed_by" || k == "observed_by_name" || k == "observed_as" {
+			if strings.HasSuffix(k, "_ms") || strings.HasSuffix(k, "_at") || k == "applied_index" ||
+				k == "lag_entries" || k == "observed_by" || k == "observed_by_name" || k == "observed_as" {
 				delete(x, k)
 				continue
 			}

@@ -85,7 +85,9 @@ func (s *search) scan() {
 		if s.lastHit, s.Total = s.line, s.Total+1; s.Total > s.skip && len(s.List) < s.most {
 			from := start + bytes.Index(folded[start:end], []byte(s.text))
 			to := from + len(s.text)
-			s.List = append(s.List, Hit{s.line, printable(s.plain[max(start, from-before):from]), printable(s.plain[from:to]), printable(s.plain[to:min(end, to+after)])})
+			s.List = append(s.List, Hit{
+				s.line, printable(s.plain[max(start, from-before):from]), printable(s.plain[from:to]), printable(s.plain[to:min(end, to+after)]),
+			})
 		}
 		return true
 	})

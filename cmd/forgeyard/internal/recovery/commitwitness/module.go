@@ -51,7 +51,8 @@ func Module(host module.Host, cfg Config) module.Module {
 		},
 	}
 	if cfg.ContinueOnLoss {
-		m.Services = append(m.Services, actors.Service{Name: "on-loss", Run: func(ctx context.Context) error { return continueOnLoss(ctx, host, cfg.Recovery) }})
+		m.Services = append(m.Services,
+			actors.Service{Name: "on-loss", Run: func(ctx context.Context) error { return continueOnLoss(ctx, host, cfg.Recovery) }})
 	}
 	return m
 }

@@ -158,7 +158,8 @@ func (r Recovery) Routes(control membership.Control) []access.Route {
 				Summary: "Plan the recovery of the database", Response: access.JSONOf[model.DatabaseRecovery](),
 				Parameters: []access.Parameter{generationParameter},
 			},
-			Method: http.MethodGet, Pattern: Path, Permission: access.ClusterRecover, Handler: answer(func(_ http.ResponseWriter, req *http.Request) (model.DatabaseRecovery, error) {
+			Method: http.MethodGet, Pattern: Path, Permission: access.ClusterRecover,
+			Handler: answer(func(_ http.ResponseWriter, req *http.Request) (model.DatabaseRecovery, error) {
 				ctx, cancel := context.WithTimeout(req.Context(), time.Minute)
 				defer cancel()
 				r := r
@@ -175,7 +176,8 @@ func (r Recovery) Routes(control membership.Control) []access.Route {
 		{
 			Method: http.MethodPost, Pattern: Path, Permission: access.ClusterRecover, StepUp: true, Audit: Action, Handler: answer(serve),
 			Doc: &access.Doc{
-				Summary: "Accept the database under a new generation", Request: access.JSONOf[model.DatabaseRecoveryRequest](), Response: access.JSONOf[model.DatabaseRecovery](),
+				Summary: "Accept the database under a new generation", Request: access.JSONOf[model.DatabaseRecoveryRequest](),
+				Response: access.JSONOf[model.DatabaseRecovery](),
 			},
 		},
 	}

@@ -119,7 +119,9 @@ func (s *Stopped) survey(ctx context.Context, members []fsm.Member) ([]Peer, err
 	}
 	// The hello names no generation, so a cluster that was recovered already answers too.
 	endpoint, err := transport.Listen(transport.Config{Conn: conn, Identity: s.identity, Hello: func() transport.Hello {
-		return transport.Hello{Cluster: self.Cluster, ID: self.Node.String(), Incarnation: self.Incarnation, ProtocolMin: protocol.Min, ProtocolMax: protocol.Max}
+		return transport.Hello{
+			Cluster: self.Cluster, ID: self.Node.String(), Incarnation: self.Incarnation, ProtocolMin: protocol.Min, ProtocolMax: protocol.Max,
+		}
 	}})
 	if err != nil {
 		return nil, errors.Join(err, conn.Close())

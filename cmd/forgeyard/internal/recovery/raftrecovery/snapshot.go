@@ -75,12 +75,14 @@ func readExport(path, want string) (*fsm.State, error) {
 func Routes(files raftnode.Files, node *raftnode.Node) []access.Route {
 	return []access.Route{
 		{
-			Method: http.MethodGet, Pattern: ListPath, Permission: access.ClusterRead, Handler: respond(node, func() (model.SnapshotList, error) { return List(files) }),
-			Doc: &access.Doc{Summary: "List this node's Raft snapshots", Response: access.JSONOf[model.SnapshotList]()},
+			Method: http.MethodGet, Pattern: ListPath, Permission: access.ClusterRead,
+			Handler: respond(node, func() (model.SnapshotList, error) { return List(files) }),
+			Doc:     &access.Doc{Summary: "List this node's Raft snapshots", Response: access.JSONOf[model.SnapshotList]()},
 		},
 		{
 			Doc:    &access.Doc{Summary: "Export this node's coordination state", Response: access.JSONOf[model.SnapshotExport]()},
-			Method: http.MethodPost, Pattern: ExportPath, Permission: access.ClusterRecover, Audit: actionExport, Handler: respond(node, func() (model.SnapshotExport, error) {
+			Method: http.MethodPost, Pattern: ExportPath, Permission: access.ClusterRecover, Audit: actionExport,
+			Handler: respond(node, func() (model.SnapshotExport, error) {
 				return export(node.State())
 			}),
 		},

@@ -49,11 +49,14 @@ func (a API) Routes() []access.Route {
 		return access.Route{Method: http.MethodGet, Pattern: pattern, Permission: access.EnvRead, Handler: h, Doc: &doc}
 	}
 	manage := func(pattern, audit string, h http.Handler, doc access.Doc) access.Route {
-		return access.Route{Method: http.MethodPost, Pattern: pattern, Permission: access.EnvManage, Activity: access.Write, Audit: audit, Handler: h, Doc: &doc}
+		return access.Route{
+			Method: http.MethodPost, Pattern: pattern, Permission: access.EnvManage, Activity: access.Write, Audit: audit, Handler: h, Doc: &doc,
+		}
 	}
 	request := func(action model.Action, summary string, build builder) access.Route {
 		return access.Route{
-			Method: http.MethodPost, Pattern: environment + "/" + string(action), Permission: access.EnvDeploy, Activity: access.Deployment, Audit: "env." + string(action),
+			Method: http.MethodPost, Pattern: environment + "/" + string(action), Permission: access.EnvDeploy,
+			Activity: access.Deployment, Audit: "env." + string(action),
 			Handler: a.request(action, build), Doc: &access.Doc{
 				Summary: summary, Request: access.JSONOf[model.RolloutRequest](), Response: rolloutDoc,
 				Parameters: []access.Parameter{access.Header(access.IdempotencyHeader, "A repeated request with this key returns the first rollout.")},
@@ -66,14 +69,16 @@ func (a API) Routes() []access.Route {
 		manage("/v1/environments", "env.set", access.JSON(a.set),
 			access.Doc{Summary: "Store an environment's settings", Request: access.JSONOf[model.Settings](), Response: environmentDoc}),
 		manage(environment+"/delete", "env.delete", access.JSON(a.delete), access.Doc{Summary: "Delete a stopped environment", Response: environmentDoc}),
-		get(environment+"/plan", access.JSON(a.plan), access.Doc{Summary: "What a deployment would do now", Response: access.JSONOf[model.Plan](), Parameters: []access.Parameter{
-			access.Query[string]("version", "The release; by default the live one."), access.Query[int]("absent", "So many hosts may be left out."),
-			access.Query[bool]("rollback", "Plan a rollback instead."),
-		}}),
+		get(environment+"/plan", access.JSON(a.plan), access.Doc{Summary: "What a deployment would do now",
+			Response: access.JSONOf[model.Plan](), Parameters: []access.Parameter{
+				access.Query[string]("version", "The release; by default the live one."), access.Query[int]("absent", "So many hosts may be left out."),
+				access.Query[bool]("rollback", "Plan a rollback instead."),
+			}}),
 		get(environment+"/logs", access.JSON(a.logs), logsDoc()),
-		get(environment+"/rollouts", access.JSON(a.history), access.Doc{Summary: "List rollouts, newest first", Response: access.JSONOf[model.RolloutList](), Parameters: []access.Parameter{
-			access.Query[int]("limit", "The size of a page, up to 500."), access.Query[string]("after", "The next of an earlier page."),
-		}}),
+		get(environment+"/rollouts", access.JSON(a.history),
+			access.Doc{Summary: "List rollouts, newest first", Response: access.JSONOf[model.RolloutList](), Parameters: []access.Parameter{
+				access.Query[int]("limit", "The size of a page, up to 500."), access.Query[string]("after", "The next of an earlier page."),
+			}}),
 		request(model.Deploy, "Deploy a release", a.deploy),
 		request(model.Rollback, "Go back to an earlier revision", a.rollback),
 		request(model.Restart, "Replace the live processes by new ones", a.restart),
@@ -84,7 +89,8 @@ func (a API) Routes() []access.Route {
 			Doc: &access.Doc{Summary: "Abort a rollout, so that all its hosts switch back", Response: rolloutDoc},
 		},
 		get("/v1/hosts", access.JSON(a.listHosts), access.Doc{Summary: "List the hosts of services", Response: access.JSONOf[model.HostList]()}),
-		manage(host+"/labels", "host.label", access.JSON(a.label), access.Doc{Summary: "Change a host's labels", Request: access.JSONOf[model.LabelRequest](), Response: hostDoc}),
+		manage(host+"/labels", "host.label", access.JSON(a.label),
+			access.Doc{Summary: "Change a host's labels", Request: access.JSONOf[model.LabelRequest](), Response: hostDoc}),
 		manage(host+"/remove", "host.remove", access.JSON(a.remove), access.Doc{Summary: "Forget a host that is gone", Response: hostDoc}),
 	}
 	routes = append(routes, a.commandRoutes(environment)...)

@@ -45,12 +45,14 @@ func (a API) domainRoutes() []access.Route {
 			Doc: &access.Doc{Summary: "List domains and their certificates", Response: list},
 		},
 		{
-			Method: http.MethodPost, Pattern: "/v1/domains/{name}/certificate", Permission: access.EnvManage, Scope: owner, Activity: access.Write, Audit: "domain.set",
+			Method: http.MethodPost, Pattern: "/v1/domains/{name}/certificate", Permission: access.EnvManage,
+			Scope: owner, Activity: access.Write, Audit: "domain.set",
 			Handler: access.JSON(a.setCertificate),
 			Doc:     &access.Doc{Summary: "Store a certificate for tls: own", Request: access.JSONOf[model.CertificateRequest](), Response: list},
 		},
 		{
-			Method: http.MethodPost, Pattern: "/v1/domains/{name}/certificate/remove", Permission: access.EnvManage, Scope: owner, Activity: access.Write, Audit: "domain.remove",
+			Method: http.MethodPost, Pattern: "/v1/domains/{name}/certificate/remove", Permission: access.EnvManage,
+			Scope: owner, Activity: access.Write, Audit: "domain.remove",
 			Handler: access.JSON(a.removeCertificate), Doc: &access.Doc{Summary: "Remove a stored certificate that no domain needs", Response: list},
 		},
 	}
@@ -178,9 +180,11 @@ func readCertificate(name string, in model.CertificateRequest, now time.Time) (s
 		}
 		switch leaf := pair.Leaf; {
 		case !covers(leaf, name):
-			return "", model.Certificate{}, model.ErrCertificate.Because("the certificate is for %.300q, not for %s", leaf.DNSNames, name).Hinted("store it under one of its names")
+			return "", model.Certificate{}, model.ErrCertificate.Because("the certificate is for %.300q, not for %s", leaf.DNSNames, name).
+				Hinted("store it under one of its names")
 		case now.After(leaf.NotAfter) || now.Before(leaf.NotBefore):
-			return "", model.Certificate{}, model.ErrCertificate.Because("the certificate is valid from %s to %s", leaf.NotBefore.Format(minute), leaf.NotAfter.Format(minute)).Hinted("give one that is valid now")
+			return "", model.Certificate{}, model.ErrCertificate.Because("the certificate is valid from %s to %s",
+				leaf.NotBefore.Format(minute), leaf.NotAfter.Format(minute)).Hinted("give one that is valid now")
 		}
 		return text, record.Describe(name, pair.Leaf, pair.Certificate), nil
 	}
@@ -228,12 +232,14 @@ func (a API) removeCertificate(_ http.ResponseWriter, r *http.Request) (_ int, l
 		return slices.ContainsFunc(own, func(c model.Certificate) bool { return c.Name == name })
 	}
 	if !stored(name) {
-		return 0, list, access.ErrNotFound.Because("no certificate is stored under %s", name).Hinted("to remove a domain, take it out of its environment's domains and run: forgeyard env set")
+		return 0, list, access.ErrNotFound.Because("no certificate is stored under %s", name).
+			Hinted("to remove a domain, take it out of its environment's domains and run: forgeyard env set")
 	}
 	for _, e := range s.Environments {
 		for _, d := range (place{e, s}).domains() {
 			if wide := model.Wildcard(d.Name); usesOwn(d, name) && (wide == name || !stored(wide) || !access.CallerOf(ctx).May(access.EnvManage)) {
-				return 0, list, model.ErrState.Because("%s of %s has no other certificate", d.Name, nameFor(ctx, e.Name)).Hinted("first take it out of the domains, or change their tls")
+				return 0, list, model.ErrState.Because("%s of %s has no other certificate", d.Name, nameFor(ctx, e.Name)).
+					Hinted("first take it out of the domains, or change their tls")
 			}
 		}
 	}

@@ -37,27 +37,39 @@ func (a API) commandRoutes(environment string) []access.Route {
 	command, doc := environment+"/commands/{id}", access.JSONOf[model.Command]()
 	key := []access.Parameter{access.Header(access.IdempotencyHeader, "A repeated request with this key returns the first command.")}
 	return append([]access.Route{
-		{Method: http.MethodPost, Pattern: environment + "/exec", Permission: access.EnvExec, Activity: access.Write, Audit: "env.exec", Handler: access.JSON(a.exec),
-			Doc: &access.Doc{Summary: "Run a command with the live revision, on one host", Request: access.JSONOf[model.ExecRequest](), Response: doc, Parameters: key}},
-		{Method: http.MethodPost, Pattern: environment + "/tasks/{task}/run", Permission: access.EnvDeploy, Activity: access.Write, Audit: "env.task", Handler: access.JSON(a.runTask),
+		{Method: http.MethodPost, Pattern: environment + "/exec", Permission: access.EnvExec,
+			Activity: access.Write, Audit: "env.exec", Handler: access.JSON(a.exec),
+			Doc: &access.Doc{
+				Summary: "Run a command with the live revision, on one host", Request: access.JSONOf[model.ExecRequest](), Response: doc, Parameters: key,
+			}},
+		{Method: http.MethodPost, Pattern: environment + "/tasks/{task}/run", Permission: access.EnvDeploy,
+			Activity: access.Write, Audit: "env.task", Handler: access.JSON(a.runTask),
 			Doc: &access.Doc{Summary: "Start a task now", Response: doc, Parameters: key}},
 		{Method: http.MethodGet, Pattern: environment + "/commands", Permission: access.EnvRead, Handler: access.JSON(a.listCommands),
-			Doc: &access.Doc{Summary: "List the starts of tasks and the commands of exec, newest first", Response: access.JSONOf[model.CommandList](), Parameters: []access.Parameter{
-				access.Query[string]("task", "Only the starts of this task."), access.Query[int]("limit", "The size of a page, up to 500."), access.Query[string]("after", "The next of an earlier page."),
-			}}},
+			Doc: &access.Doc{Summary: "List the starts of tasks and the commands of exec, newest first",
+				Response: access.JSONOf[model.CommandList](), Parameters: []access.Parameter{
+					access.Query[string]("task", "Only the starts of this task."), access.Query[int]("limit",
+						"The size of a page, up to 500."), access.Query[string]("after", "The next of an earlier page."),
+				}}},
 		{Method: http.MethodGet, Pattern: command, Permission: access.EnvRead, Handler: access.JSON(a.showCommand),
 			Doc: &access.Doc{Summary: "A command, with its log once it has ended", Response: doc}},
 		{Method: http.MethodGet, Pattern: command + "/output", Permission: access.EnvExec, Handler: access.JSON(a.commandOutput),
-			Doc: &access.Doc{Summary: "The next output of one's own exec; it waits up to a second", Response: access.JSONOf[model.CommandOutput](), Parameters: []access.Parameter{
-				access.Query[int]("after", "The next of the last answer."),
-			}}},
-		{Method: http.MethodPost, Pattern: command + "/input", Permission: access.EnvExec, Handler: access.JSON(a.commandInput), // the exec itself is audited, so single keystrokes are not
-			Doc: &access.Doc{Summary: "Send input, a signal or a window size to one's own exec", Request: access.JSONOf[model.CommandInput](), Response: access.JSONOf[model.CommandInputResult]()}},
+			Doc: &access.Doc{Summary: "The next output of one's own exec; it waits up to a second",
+				Response: access.JSONOf[model.CommandOutput](), Parameters: []access.Parameter{
+					access.Query[int]("after", "The next of the last answer."),
+				}}},
+		// the exec itself is audited, so single keystrokes are not
+		{Method: http.MethodPost, Pattern: command + "/input", Permission: access.EnvExec, Handler: access.JSON(a.commandInput),
+			Doc: &access.Doc{
+				Summary: "Send input, a signal or a window size to one's own exec",
+				Request: access.JSONOf[model.CommandInput](), Response: access.JSONOf[model.CommandInputResult](),
+			}},
 	}, slices.Concat(a.transferRoutes(command), a.cancelRoutes(environment))...)
 }
 
 const requestCommandSQL = `
-INSERT INTO forge.commands (id, environment, task, request, host, requested_by, idempotency_key) VALUES ($1, $2, $3, $4, $5, $6, nullif($7, '')) ON CONFLICT DO NOTHING`
+INSERT INTO forge.commands (id, environment, task, request, host, requested_by, idempotency_key)
+  VALUES ($1, $2, $3, $4, $5, $6, nullif($7, '')) ON CONFLICT DO NOTHING`
 
 // requestCommand stores a command, or returns the command that was stored under the caller's idempotency key. choose returns
 // the host for the command, or an error that refuses it.
@@ -81,19 +93,22 @@ func (a API) requestCommand(r *http.Request, task string, in model.ExecRequest, 
 		if refusal == nil {
 			b.Queue(requestCommandSQL, id, p.Name, task, in, host, caller(r), key)
 		}
-		query.Column(b, &found, `SELECT `+record.CommandJSON+` FROM forge.commands c WHERE id = $1 OR (requested_by, idempotency_key) = ($2, $3)`, id, caller(r), key)
+		query.Column(b, &found, `SELECT `+record.CommandJSON+` FROM forge.commands c
+			WHERE id = $1 OR (requested_by, idempotency_key) = ($2, $3)`, id, caller(r), key)
 	})
 	switch {
 	case err != nil:
 		return 0, model.Command{}, err
 	case len(found) == 0:
-		return 0, model.Command{}, cmp.Or(refusal, error(model.ErrState.Because("the task %s has just been started", task).Hinted("see: forgeyard env tasks %s", p.Name)))
+		return 0, model.Command{}, cmp.Or(refusal,
+			error(model.ErrState.Because("the task %s has just been started", task).Hinted("see: forgeyard env tasks %s", p.Name)))
 	case found[0].Environment != p.Name || found[0].Task != task || !slices.Equal(found[0].Run, in.Run):
 		return 0, model.Command{}, model.ErrKeyReused.Because("idempotency key %q made command %s, which was another request", key, found[0].ID)
 	}
 	a.Bus.Notify(events.Rollouts)
 	found[0].Meta = meta("Command")
-	access.Describe(ctx, "environment/"+p.Name, store.Text(fmt.Sprintf("command %s: %s", found[0].ID, cmp.Or(task, fmt.Sprintf("%q on %s", in.Run, found[0].Host))), 1000))
+	access.Describe(ctx, "environment/"+p.Name,
+		store.Text(fmt.Sprintf("command %s: %s", found[0].ID, cmp.Or(task, fmt.Sprintf("%q on %s", in.Run, found[0].Host))), 1000))
 	if found[0].ID != id {
 		return http.StatusOK, found[0], nil
 	}
@@ -107,7 +122,8 @@ func (a API) runTask(_ http.ResponseWriter, r *http.Request) (int, model.Command
 			return "", access.ErrNotFound.Because("%s has no task %s", p.Live.Revision.Version, task).Hinted("list them with: forgeyard env tasks %s", p.Name)
 		}
 		if open := p.OpenStart(task); open != nil {
-			return "", model.ErrState.Because("the task %s is %s already, and never runs twice at once", task, open.State).Hinted("see: forgeyard env tasks %s", p.Name)
+			return "", model.ErrState.Because("the task %s is %s already, and never runs twice at once", task, open.State).
+				Hinted("see: forgeyard env tasks %s", p.Name)
 		}
 		return "", nil
 	})
@@ -130,9 +146,11 @@ func (a API) exec(w http.ResponseWriter, r *http.Request) (int, model.Command, e
 			}
 		}
 		able := slices.DeleteFunc(p.Runners(p.Environment, model.Task{}), func(h string) bool { return !slices.Contains(present, h) })
-		switch others := slices.DeleteFunc(slices.Clone(p.Commands), func(c record.Command) bool { return c.Task != "" || !slices.Contains(present, c.Host) }); {
+		switch others := slices.DeleteFunc(slices.Clone(p.Commands),
+			func(c record.Command) bool { return c.Task != "" || !slices.Contains(present, c.Host) }); {
 		case len(present) == 0 && in.Host != "":
-			return "", model.ErrState.Because("%s is absent, or does not serve what is live in %s", in.Host, p.Name).Hinted("see: forgeyard env status %s", p.Name)
+			return "", model.ErrState.Because("%s is absent, or does not serve what is live in %s", in.Host, p.Name).
+				Hinted("see: forgeyard env status %s", p.Name)
 		case len(present) == 0:
 			return "", model.ErrState.Because("no present host serves what is live in %s", p.Name).Hinted("see: forgeyard env status %s", p.Name)
 		case len(able) == 0:
@@ -164,7 +182,8 @@ func (a API) listCommands(_ http.ResponseWriter, r *http.Request) (int, model.Co
 	limit = cmp.Or(limit, 50)
 	var rows []record.Command
 	err = a.Store.Batch(r.Context(), func(b *pgx.Batch) {
-		query.Column(b, &rows, `SELECT `+record.CommandJSON+` FROM forge.commands c WHERE environment = $1 AND $2 IN ('', task) AND ordinal < $3 ORDER BY ordinal DESC LIMIT $4`,
+		query.Column(b, &rows, `SELECT `+record.CommandJSON+` FROM forge.commands c
+			WHERE environment = $1 AND $2 IN ('', task) AND ordinal < $3 ORDER BY ordinal DESC LIMIT $4`,
 			p.Name, store.Text(r.URL.Query().Get("task"), 64), before, limit+1)
 	})
 	if len(rows) > limit {
@@ -187,11 +206,13 @@ func (a API) commandByID(r *http.Request, id string) (model.Command, model.Host,
 		Log, Node string
 	}
 	err := a.Store.Batch(r.Context(), func(b *pgx.Batch) {
-		query.Structs(b, &rows, `SELECT `+record.CommandJSON+`, c.log, coalesce(h.node, '') FROM forge.commands c LEFT JOIN forge.hosts h ON h.name = c.host AND h.link IS NOT NULL
+		query.Structs(b, &rows, `SELECT `+record.CommandJSON+`, c.log, coalesce(h.node, '')
+			FROM forge.commands c LEFT JOIN forge.hosts h ON h.name = c.host AND h.link IS NOT NULL
 			WHERE (c.id, c.environment) = ($1, $2)`, id, store.Text(nameOf(r), 256))
 	})
 	if err != nil || len(rows) == 0 {
-		return model.Command{}, model.Host{}, cmp.Or[error](err, access.ErrNotFound.Because("no command %s", id).Hinted("list them with: forgeyard env tasks ENV --all"))
+		return model.Command{}, model.Host{}, cmp.Or[error](err,
+			access.ErrNotFound.Because("no command %s", id).Hinted("list them with: forgeyard env tasks ENV --all"))
 	}
 	c := rows[0].Command
 	c.Meta, c.Log = meta("Command"), rows[0].Log
@@ -241,7 +262,9 @@ func (a API) commandOutput(_ http.ResponseWriter, r *http.Request) (int, model.C
 		return 0, model.CommandOutput{}, err
 	}
 	c, answer, err := a.stream(r, wire.StreamRequest{After: int64(after)})
-	out := model.CommandOutput{Meta: meta("CommandOutput"), Chunks: append([]model.Chunk{}, answer.Chunks...), Next: max(answer.Next, int64(after)), Dropped: answer.Dropped}
+	out := model.CommandOutput{
+		Meta: meta("CommandOutput"), Chunks: append([]model.Chunk{}, answer.Chunks...), Next: max(answer.Next, int64(after)), Dropped: answer.Dropped,
+	}
 	if c.State.Final() && (answer.End || answer.Unknown) {
 		c.Log, out.Ended = "", &c
 		out.Dropped = out.Dropped || answer.Unknown && c.ExitCode != nil // the host has forgotten the rest

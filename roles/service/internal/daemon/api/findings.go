@@ -37,7 +37,10 @@ const patience = 30 * time.Second
 var kinds = []health.Finding{
 	{Code: CodeCrashing, Severity: health.SeverityFailure, Summary: "services that crash or are unhealthy", Fix: "forgeyard env logs"},
 	{Code: CodeNotSwitched, Severity: health.SeverityFailure, Summary: "hosts that do not serve what is live", Fix: "forgeyard env status"},
-	{Code: CodeHolds, Severity: health.SeverityFailure, Summary: "hosts that run a revision which the database lacks", Fix: "choose what is to run: forgeyard env deploy"},
+	{
+		Code: CodeHolds, Severity: health.SeverityFailure, Summary: "hosts that run a revision which the database lacks",
+		Fix: "choose what is to run: forgeyard env deploy",
+	},
 	{Code: CodeAbsent, Severity: health.SeverityWarning, Summary: "absent hosts of a service", Fix: "forgeyard env status"},
 	{Code: CodeWaiting, Severity: health.SeverityWarning, Summary: "rollouts that cannot begin", Fix: "forgeyard env status"},
 	{Code: CodeBehind, Severity: health.SeverityWarning, Summary: "environments that are behind their channel", Fix: "forgeyard env status"},
@@ -92,7 +95,8 @@ func problems(s record.Snapshot) map[string][]problem {
 					add(CodeAbsent, e.Name, "%s: %s", h.Name, cmp.Or(h.KeeperError, "not connected"))
 				}
 			case r.Serving != e.Live.Instance && settled:
-				add(CodeNotSwitched, e.Name, "%s serves %s: %s", h.Name, cmp.Or(r.Version, "nothing"), cmp.Or(s.Incapable([]string{h.Name}, e.Live.Needs()), r.Rejected, r.Problem, "it is converging"))
+				add(CodeNotSwitched, e.Name, "%s serves %s: %s", h.Name, cmp.Or(r.Version, "nothing"),
+					cmp.Or(s.Incapable([]string{h.Name}, e.Live.Needs()), r.Rejected, r.Problem, "it is converging"))
 			case r.WatchFailure != "" && r.Restarts == 0 && r.Healthy:
 				add(CodeTroubled, e.Name, "%s: %s has failed its watch, with nothing to switch back to: %s", h.Name, r.Version, r.WatchFailure)
 			case r.Serving != "" && (r.Restarts > 0 || !r.Healthy && r.Problem != ""):
@@ -149,7 +153,8 @@ func (a API) Findings(ctx context.Context) (found []health.Finding) {
 	for _, f := range kinds {
 		if cases := all[f.Code]; cases != nil {
 			first := cases[0]
-			f.Summary, f.Evidence, f.Fix = fmt.Sprintf("%s: %d", f.Summary, len(cases)), fmt.Sprintf("%s: %.300s", first.environment, first.detail), f.Fix+" "+first.environment
+			f.Summary, f.Evidence, f.Fix = fmt.Sprintf("%s: %d", f.Summary, len(cases)), fmt.Sprintf("%s: %.300s",
+				first.environment, first.detail), f.Fix+" "+first.environment
 			found = append(found, f)
 		}
 	}
@@ -157,8 +162,10 @@ func (a API) Findings(ctx context.Context) (found []health.Finding) {
 }
 
 var (
-	hostsMetric    = prometheus.NewDesc("forgeyard_service_hosts", "Hosts of services, by whether they are present; only on the coordinator.", []string{"present"}, nil)
-	problemsMetric = prometheus.NewDesc("forgeyard_service_problems", "Cases of each finding about services, by its code; only on the coordinator.", []string{"code"}, nil)
+	hostsMetric = prometheus.NewDesc("forgeyard_service_hosts", "Hosts of services, by whether they are present; only on the coordinator.",
+		[]string{"present"}, nil)
+	problemsMetric = prometheus.NewDesc("forgeyard_service_problems",
+		"Cases of each finding about services, by its code; only on the coordinator.", []string{"code"}, nil)
 )
 
 // Gauges reads the metrics from PostgreSQL at a scrape of the daemon self, if that owns the role.

@@ -64,17 +64,20 @@ func (a API) logs(_ http.ResponseWriter, r *http.Request) (int, model.Logs, erro
 }
 
 func logsDoc() access.Doc {
-	return access.Doc{Summary: "The last lines of a service's output, or a page of a search", Response: access.JSONOf[model.Logs](), Parameters: []access.Parameter{
-		access.Query[string]("host", "Only this host."),
-		access.Query[int]("lines", "The last so many lines of each host. Without paged: up to 2000, and as many as fit into 128 KiB. With paged, 0 means all."),
-		access.Query[string]("after", "With host: the lines that follow the answer which had this next."),
-		access.Query[bool]("paged", "Answer in pages; repeat the request with after while more is set. Without host, only list the hosts. The parameters below need it."),
-		access.Query[bool]("requests", "Read the request log, and not the output."),
-		access.Query[string]("since", "Only lines from this time on, in RFC 3339."),
-		access.Query[string]("until", "Only lines up to this time."),
-		access.Query[string]("grep", "Only lines whose text matches this regular expression."),
-		access.Query[string]("process", "Only the lines of this process or task."),
-	}}
+	return access.Doc{Summary: "The last lines of a service's output, or a page of a search",
+		Response: access.JSONOf[model.Logs](), Parameters: []access.Parameter{
+			access.Query[string]("host", "Only this host."),
+			access.Query[int]("lines",
+				"The last so many lines of each host. Without paged: up to 2000, and as many as fit into 128 KiB. With paged, 0 means all."),
+			access.Query[string]("after", "With host: the lines that follow the answer which had this next."),
+			access.Query[bool]("paged",
+				"Answer in pages; repeat the request with after while more is set. Without host, only list the hosts. The parameters below need it."),
+			access.Query[bool]("requests", "Read the request log, and not the output."),
+			access.Query[string]("since", "Only lines from this time on, in RFC 3339."),
+			access.Query[string]("until", "Only lines up to this time."),
+			access.Query[string]("grep", "Only lines whose text matches this regular expression."),
+			access.Query[string]("process", "Only the lines of this process or task."),
+		}}
 }
 
 // logQuery returns a nil query for a request that asks for no pages.

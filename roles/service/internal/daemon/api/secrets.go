@@ -22,7 +22,8 @@ func (a API) newestSecrets(ctx context.Context, environment string, r model.Revi
 		return nil, nil
 	}
 	err = a.Store.Batch(ctx, func(b *pgx.Batch) {
-		query.Row(b, &versions, `SELECT coalesce(jsonb_object_agg(name, version), '{}') FROM forge.secrets WHERE (kind, scope) = ('environment', $1) AND name = ANY ($2) AND NOT removed`,
+		query.Row(b, &versions, `SELECT coalesce(jsonb_object_agg(name, version), '{}') FROM forge.secrets
+			WHERE (kind, scope) = ('environment', $1) AND name = ANY ($2) AND NOT removed`,
 			environment, r.Service.Secrets)
 	})
 	return versions, err

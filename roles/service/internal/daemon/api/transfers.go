@@ -24,7 +24,8 @@ func (a API) transferRoutes(command string) []access.Route {
 		{
 			Method: http.MethodGet, Pattern: command + "/output/raw", Permission: access.EnvExec, Handler: access.HandlerFunc(a.rawOutput),
 			Doc: &access.Doc{
-				Summary:  "Up to 8 MiB of the output of one's own exec; each chunk has a byte (1: output, 2: errors), its length in 4 bytes, big-endian, and its data",
+				Summary: "Up to 8 MiB of the output of one's own exec; each chunk has a byte (1: output, " +
+					"2: errors), its length in 4 bytes, big-endian, and its data",
 				Response: raw, Parameters: []access.Parameter{access.Query[int]("after", "The number of chunks that have been read.")},
 			},
 		},

@@ -322,7 +322,8 @@ func (p *planner) finish(r *record.Rollout, state model.State, outcomeOf func(ho
 	}
 	p.store(r)
 	p.receipt = &model.Receipt{
-		Rollout: r.ID, Environment: p.Name, Action: r.Action, Outcome: state, Version: r.Revision.Version, Revision: r.Revision.ID, Hosts: []model.HostOutcome{},
+		Rollout: r.ID, Environment: p.Name, Action: r.Action, Outcome: state, Version: r.Revision.Version,
+		Revision: r.Revision.ID, Hosts: []model.HostOutcome{},
 		Reason: r.Progress.Reason, Log: r.Progress.Log, RequestedBy: r.RequestedBy, StartedAt: r.Progress.Phases[0].At, FinishedAt: p.now(), Epoch: p.epoch,
 	}
 	p.receipt.Image = r.Revision.PinnedImage()

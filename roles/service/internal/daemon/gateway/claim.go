@@ -25,7 +25,8 @@ const (
 SELECT c.task, c.request, coalesce(r.instance, ''), coalesce(r.revision - 'files', '{}')
   FROM forge.commands c JOIN forge.environments e ON e.name = c.environment LEFT JOIN forge.rollouts r ON r.id = e.live WHERE ` + claimable
 	grantSQL = `
-UPDATE forge.commands c SET (state, nonce, version, revision, started_at, lease_until) = ('running', $4, $5, $6, coordination.clock(), greatest(c.lease_until, coordination.clock() + $7::interval))
+UPDATE forge.commands c SET (state, nonce, version, revision, started_at, lease_until) =
+  ('running', $4, $5, $6, coordination.clock(), greatest(c.lease_until, coordination.clock() + $7::interval))
  WHERE ` + claimable
 )
 

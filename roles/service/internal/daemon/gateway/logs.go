@@ -94,7 +94,9 @@ func (g *Gateway) ask(ctx context.Context, q logQuestion) logReply {
 	l.lastAsk++
 	id := l.lastAsk
 	l.asked[id] = answers
-	l.send(wire.ToHost{Logs: &wire.LogRequest{ID: id, Environment: q.Environment, Lines: q.Lines, Secrets: q.Secrets, After: q.After, Stream: q.Stream, Query: q.Query}})
+	l.send(wire.ToHost{
+		Logs: &wire.LogRequest{ID: id, Environment: q.Environment, Lines: q.Lines, Secrets: q.Secrets, After: q.After, Stream: q.Stream, Query: q.Query},
+	})
 	g.mu.Unlock()
 	select {
 	case answer := <-answers:

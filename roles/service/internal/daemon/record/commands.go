@@ -27,7 +27,8 @@ type Command struct {
 }
 
 // CommandJSON makes a Command of a row c of forge.commands.
-const CommandJSON = `jsonb_build_object('id', c.id, 'ordinal', c.ordinal, 'environment', c.environment, 'task', c.task, 'due_at', c.due_at, 'run', c.request->'run',
+const CommandJSON = `jsonb_build_object('id', c.id, 'ordinal', c.ordinal, 'environment', c.environment,
+	'task', c.task, 'due_at', c.due_at, 'run', c.request->'run',
   'state', c.state, 'host', c.host, 'offered_at', c.offered_at, 'version', c.version, 'revision', c.revision, 'exit_code', c.exit_code, 'reason', c.reason,
   'requested_by', c.requested_by, 'requested_at', c.requested_at, 'started_at', c.started_at, 'lease_until', c.lease_until, 'finished_at', c.finished_at)`
 
@@ -42,7 +43,8 @@ type Schedule struct {
 
 const schedulesSQL = `
 SELECT s.environment, s.task, s.cron, s.zone, s.next_at, s.generation, s.unsure_until,
-       (SELECT ` + CommandJSON + ` FROM forge.commands c WHERE (c.environment, c.task) = (s.environment, s.task) AND c.finished_at IS NOT NULL ORDER BY c.ordinal DESC LIMIT 1)
+       (SELECT ` + CommandJSON + ` FROM forge.commands c
+       	WHERE (c.environment, c.task) = (s.environment, s.task) AND c.finished_at IS NOT NULL ORDER BY c.ordinal DESC LIMIT 1)
   FROM forge.task_schedules s WHERE $1 IN ('', s.environment) ORDER BY 1, 2`
 
 // commandRows is what Read reads of commands.
@@ -117,7 +119,8 @@ func (s Snapshot) Unplaced(hosts []string, service model.Service) string {
 	for _, what := range slices.Sorted(maps.Keys(labels)) {
 		fits := func(h model.Host) bool { return slices.Contains(hosts, h.Name) && h.Carries(labels[what]) }
 		if wanted := strings.Join(labels[what], " "); wanted != "" && !slices.ContainsFunc(s.Hosts, fits) {
-			return fmt.Sprintf("%s needs a host with %s, and none of the environment's present hosts has that; give it with: forgeyard host label HOST %s", what, wanted, wanted)
+			return fmt.Sprintf("%s needs a host with %s, and none of the environment's present hosts has that; give it with: forgeyard host label HOST %s",
+				what, wanted, wanted)
 		}
 	}
 	return ""

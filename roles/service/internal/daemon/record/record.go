@@ -89,7 +89,8 @@ const RevisionSQL = `(r.revision || jsonb_strip_nulls(jsonb_build_object('image_
 
 // RolloutsSQL selects the columns of Rollout from forge.rollouts r.
 const RolloutsSQL = `
-SELECT r.id, r.ordinal, r.environment, r.action, coalesce(r.instance, ''), coalesce(` + RevisionSQL + ` - 'files', '{}'), coalesce(r.revision->>'files_digest', ''),
+SELECT r.id, r.ordinal, r.environment, r.action, coalesce(r.instance, ''), coalesce(` + RevisionSQL +
+	` - 'files', '{}'), coalesce(r.revision->>'files_digest', ''),
        r.selector, r.policy, r.requested_by, r.requested_at, coalesce(r.aborted_by, ''), r.state, r.progress, coalesce(r.number, 0), r.finished_at,
        coalesce(r.undoes, ''), EXISTS (SELECT FROM forge.rollouts u WHERE u.undoes = r.id AND u.state IN ('waiting', 'running', 'live')),
        EXISTS (SELECT FROM forge.rollouts u WHERE u.undoes = r.id AND u.requested_by = 'watch' AND u.state IN ('refused', 'aborted')),
@@ -100,14 +101,16 @@ SELECT r.id, r.ordinal, r.environment, r.action, coalesce(r.instance, ''), coale
 func (r Rollout) Document() model.Rollout {
 	doc := model.Rollout{
 		ID: r.ID, Environment: r.Environment, Action: r.Action, Version: r.Revision.Version, Revision: r.Revision.ID, State: r.State, Phases: r.Progress.Phases,
-		Reason: r.Progress.Reason, Absent: r.Progress.Absent, RequestedBy: r.RequestedBy, RequestedAt: r.RequestedAt, AbortedBy: r.AbortedBy, FinishedAt: r.FinishedAt, Undone: r.Undone,
+		Reason: r.Progress.Reason, Absent: r.Progress.Absent, RequestedBy: r.RequestedBy, RequestedAt: r.RequestedAt,
+		AbortedBy: r.AbortedBy, FinishedAt: r.FinishedAt, Undone: r.Undone,
 		SkippedSecrets: r.Skipped,
 	}
 	if r.State == model.Running {
 		doc.Phase = r.Progress.Phase
 	}
 	if until := r.Progress.BeforeUntil; doc.Phase == model.Revert && !until.IsZero() {
-		doc.Reason += fmt.Sprintf("; it waits for before to end on %s, until %s at the latest", r.Progress.Hosts[0], until.UTC().Format("2006-01-02 15:04:05 UTC"))
+		doc.Reason += fmt.Sprintf("; it waits for before to end on %s, until %s at the latest",
+			r.Progress.Hosts[0], until.UTC().Format("2006-01-02 15:04:05 UTC"))
 	}
 	return doc
 }
@@ -213,7 +216,8 @@ type Snapshot struct {
 }
 
 const hostsSQL = `
-SELECT name, labels, forge.host_present(h), keeper_error, CASE WHEN link IS NULL THEN '' ELSE node END, build, last_seen, capabilities FROM forge.hosts h ORDER BY name`
+SELECT name, labels, forge.host_present(h), keeper_error, CASE WHEN link IS NULL THEN '' ELSE node END, build, last_seen, capabilities
+  FROM forge.hosts h ORDER BY name`
 
 // environmentsSQL leaves out, from a list of all, the deleted environments that no host has anything of.
 const environmentsSQL = `
@@ -222,14 +226,16 @@ SELECT e.name, e.settings, e.set_by, e.set_at, e.deleted, coalesce(e.live, ''), 
   FROM forge.environments e
   LEFT JOIN forge.channels c ON (c.project, c.name) = (split_part(e.settings->>'follow', '/', 1), split_part(e.settings->>'follow', '/', 2))
  WHERE e.name = $1 OR $1 = '' AND (NOT e.deleted OR e.name IN (
-         SELECT environment FROM forge.host_orders UNION SELECT environment FROM forge.host_reports UNION SELECT environment FROM forge.rollouts WHERE finished_at IS NULL
+         SELECT environment FROM forge.host_orders UNION SELECT environment FROM forge.host_reports UNION SELECT environment
+           FROM forge.rollouts WHERE finished_at IS NULL
          UNION SELECT environment FROM forge.commands WHERE finished_at IS NULL))
  ORDER BY e.name`
 
 const currentRolloutsSQL = RolloutsSQL + `WHERE r.id IN (
   SELECT id FROM forge.rollouts WHERE finished_at IS NULL AND $1 IN ('', environment)
   UNION ALL
-  SELECT unnest(ARRAY[e.live, (SELECT id FROM forge.rollouts WHERE environment = e.name ORDER BY ordinal DESC LIMIT 1)]) FROM forge.environments e WHERE $1 IN ('', e.name))
+  SELECT unnest(ARRAY[e.live, (SELECT id FROM forge.rollouts WHERE environment = e.name ORDER BY ordinal DESC LIMIT 1)])
+    FROM forge.environments e WHERE $1 IN ('', e.name))
  ORDER BY r.ordinal`
 
 // Read reads one environment, or all if name is "", in the transaction that batch runs. Each statement has its own
@@ -285,7 +291,8 @@ func Read(batch func(func(*pgx.Batch)) error, name string) (s Snapshot, err erro
 	for _, e := range s.Environments {
 		e.selected = map[string]bool{}
 		for _, h := range s.Hosts {
-			e.selected[h.Name] = h.Carries(e.Settings.Hosts) || e.Live != nil && h.Carries(e.Live.Selector) || e.Running != nil && slices.Contains(e.Running.Progress.Hosts, h.Name)
+			e.selected[h.Name] = h.Carries(e.Settings.Hosts) || e.Live != nil && h.Carries(e.Live.Selector) ||
+				e.Running != nil && slices.Contains(e.Running.Progress.Hosts, h.Name)
 		}
 	}
 	return s, err

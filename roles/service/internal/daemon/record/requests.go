@@ -113,8 +113,10 @@ type storedRevision struct {
 }
 
 const insertSQL = `
-INSERT INTO forge.rollouts (id, environment, action, project, version, instance, revision, selector, policy, undoes, requested_by, idempotency_key, request, state, progress, channel)
-SELECT $1, e.name, $3, split_part(e.name, '/', 1), x.revision->>'version', CASE WHEN x.revision IS NOT NULL THEN $6 END, x.revision, $7, $8, nullif($9, ''), $10, nullif($11, ''), $12,
+INSERT INTO forge.rollouts (id, environment, action, project, version, instance, revision, selector, policy,
+  undoes, requested_by, idempotency_key, request, state, progress, channel)
+SELECT $1, e.name, $3, split_part(e.name, '/', 1), x.revision->>'version', CASE WHEN x.revision IS NOT NULL THEN $6 END,
+  x.revision, $7, $8, nullif($9, ''), $10, nullif($11, ''), $12,
        CASE WHEN $13 = '' THEN 'waiting' ELSE 'refused' END, jsonb_strip_nulls(jsonb_build_object('reason', nullif($13, ''))), nullif($14, '')
   FROM forge.environments e, (SELECT coalesce($4, (SELECT ` + RevisionSQL + ` FROM forge.rollouts r WHERE id = $5)) AS revision) x
  WHERE e.name = $2 AND NOT e.deleted AND NOT EXISTS (SELECT FROM forge.rollouts WHERE environment = e.name AND ordinal > $15::bigint)`
@@ -129,7 +131,8 @@ func (r Request) Queue(b *pgx.Batch) {
 		revision = &storedRevision{Revision: model.Revision{Version: r.Version}}
 	}
 	b.Queue(`SELECT FROM forge.environments WHERE name = $1 FOR NO KEY UPDATE`, r.Environment)
-	b.Queue(insertSQL, r.ID, r.Environment, r.Action, revision, r.From, cmp.Or(r.Instance, r.ID), r.Selector, r.Policy, r.Undoes, r.By, r.Key, r.Summary, store.Text(r.Refusal, 2000), r.Channel, r.Unless)
+	b.Queue(insertSQL, r.ID, r.Environment, r.Action, revision, r.From, cmp.Or(r.Instance, r.ID), r.Selector,
+		r.Policy, r.Undoes, r.By, r.Key, r.Summary, store.Text(r.Refusal, 2000), r.Channel, r.Unless)
 }
 
 // DeployRequest returns the request that deploys a revision with the environment's settings. If that revision is live
@@ -145,7 +148,10 @@ func (e *Environment) DeployRequest(revision model.Revision) Request {
 // RollbackRequest returns the request that goes back to an earlier rollout: all at once, on the hosts that serve now,
 // and without a watch that could undo it again.
 func (e *Environment) RollbackRequest(to Rollout) Request {
-	r := Request{Environment: e.Name, Action: model.Rollback, From: to.ID, Instance: to.Instance, Selector: e.Live.Selector, Policy: model.Policy{Watch: new(model.Duration)}}
+	r := Request{
+		Environment: e.Name, Action: model.Rollback, From: to.ID, Instance: to.Instance, Selector: e.Live.Selector,
+		Policy: model.Policy{Watch: new(model.Duration)},
+	}
 	if e.Serves() && e.Live.Revision.ID != to.Revision.ID {
 		r.Undoes = e.Live.ID
 	}
@@ -177,7 +183,8 @@ func (s Snapshot) Incapable(hosts []string, needs []wire.Capability) string {
 		return ""
 	}
 	slices.Sort(lacking)
-	return fmt.Sprintf("the keeper of %s is too old for this service: it lacks %s; run forgeyard fleet upgrade --restart-keepers, or after an upgrade by hand, on one host at a time: systemctl restart forgeyard-keeper",
+	return fmt.Sprintf("the keeper of %s is too old for this service: it lacks %s; "+
+		"run forgeyard fleet upgrade --restart-keepers, or after an upgrade by hand, on one host at a time: systemctl restart forgeyard-keeper",
 		Names(old), strings.Join(slices.Compact(lacking), ", "))
 }
 

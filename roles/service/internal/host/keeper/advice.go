@@ -10,8 +10,9 @@ import (
 var (
 	cannotBind  = regexp.MustCompile(`(?i)(bind|listen).*(permission denied|EACCES)|EACCES.*(bind|listen)`)
 	cannotWrite = regexp.MustCompile(`(?i)permission denied|EACCES|read-only file system`)
-	noAccount   = regexp.MustCompile(`(?i)cannot find name for user|no user exists for uid|uid not found|unknown user|uv_os_get_passwd|getpwuid|does not exist in the passwd`)
-	contended   = regexp.MustCompile(`(?i)\block|flock|already in use|EADDRINUSE|resource temporarily unavailable|already running`)
+	noAccount   = regexp.MustCompile(
+		`(?i)cannot find name for user|no user exists for uid|uid not found|unknown user|uv_os_get_passwd|getpwuid|does not exist in the passwd`)
+	contended = regexp.MustCompile(`(?i)\block|flock|already in use|EADDRINUSE|resource temporarily unavailable|already running`)
 )
 
 // withAdvice adds a line to a failed command's last lines if they point to such a cause. beside says that an older
@@ -20,13 +21,17 @@ func withAdvice(lines []string, beside bool) []string {
 	has := func(pattern *regexp.Regexp) bool { return slices.ContainsFunc(lines, pattern.MatchString) }
 	switch {
 	case has(cannotBind):
-		return append(lines, "== advice: only root may listen on a port below 1024. Listen on $PORT, or for an image name that port in service.yaml, like `port: 80`")
+		return append(lines,
+			"== advice: only root may listen on a port below 1024. Listen on $PORT, or for an image name that port in service.yaml, like `port: 80`")
 	case has(noAccount):
-		return append(lines, "== advice: with --users, the service's user id has no account. Create one on the host and give it the data folder: chown -R NAME: $FORGEYARD_DATA")
+		return append(lines,
+			"== advice: with --users, the service's user id has no account. Create one on the host and give it the data folder: chown -R NAME: $FORGEYARD_DATA")
 	case has(cannotWrite):
-		return append(lines, "== advice: with --users, a service writes only to $FORGEYARD_DATA and to the folders that service.yaml names, like `writable: [tmp]`, or `volumes` for files that must last")
+		return append(lines, "== advice: with --users, a service writes only to $FORGEYARD_DATA and to the folders that service.yaml names, "+
+			"like `writable: [tmp]`, or `volumes` for files that must last")
 	case beside && has(contended):
-		return append(lines, "== advice: the old process still runs beside the new one. If they share a lock or a fixed port, add `switch: stop-first` to service.yaml")
+		return append(lines,
+			"== advice: the old process still runs beside the new one. If they share a lock or a fixed port, add `switch: stop-first` to service.yaml")
 	}
 	return lines
 }

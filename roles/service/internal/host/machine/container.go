@@ -160,7 +160,8 @@ func (m *Machine) CheckImage(ctx context.Context, i process.Image, s model.Servi
 	case err != nil:
 		return "", err
 	case !runsHere(image.Architecture):
-		return "", staging.BadRelease(fmt.Errorf("image: it was built for %s, and this host is %s; build it with --platform linux/%[2]s", image.Architecture, runtime.GOARCH))
+		return "", staging.BadRelease(fmt.Errorf("image: it was built for %s, and this host is %s; build it with --platform linux/%[2]s",
+			image.Architecture, runtime.GOARCH))
 	case limits.Memory != "" && !r.Enforces(container.Memory), limits.CPUs != "" && !r.Enforces(container.CPU):
 		return "", staging.BadRelease(fmt.Errorf("limits: this host's runtime would ignore them: %s", r.WhyUnenforced()))
 	}

@@ -95,7 +95,8 @@ func (m *Machine) inherit(e *estate) error {
 	m.lock, m.healthy = os.NewFile(uintptr(e.Lock), "keeper.lock"), append([]string{}, e.Healthy...)
 	for key, b := range e.Processes {
 		m.running.inherited[key] = &supervised{
-			identity: b.identity, orders: os.NewFile(uintptr(b.Orders), "orders"), reports: os.NewFile(uintptr(b.Reports), "reports"), output: os.NewFile(uintptr(b.Output), "output"),
+			identity: b.identity, orders: os.NewFile(uintptr(b.Orders), "orders"),
+			reports: os.NewFile(uintptr(b.Reports), "reports"), output: os.NewFile(uintptr(b.Output), "output"),
 		}
 	}
 	return m.front.Inherit(e.Front)

@@ -105,7 +105,8 @@ func (p *httpProbe) run(ctx context.Context) error {
 		return fmt.Errorf("GET %s answered %d", path, status)
 	case to != "" && !p.warned:
 		p.warned = true
-		p.observer.Warn(fmt.Sprintf("GET %s answers with a redirect (%d), which counts as healthy but proves little; choose a path that answers 200", path, status))
+		p.observer.Warn(fmt.Sprintf("GET %s answers with a redirect (%d), which counts as healthy but proves little; choose a path that answers 200",
+			path, status))
 	}
 	return nil
 }
