@@ -266,7 +266,7 @@ func rollOut(what service.Action) action {
 		project, _, _ := strings.Cut(name, "/")
 		failures, _ := v.failuresOf(project, plan.Version)
 		for _, o := range failures {
-			q.Warning = append(q.Warning, strings.TrimSuffix(fmt.Sprintf("In the environment %s: %s: %s", o.Environment, fate(o.Fate), o.Reason), ": "))
+			q.Warning = append(q.Warning, strings.TrimSuffix(fmt.Sprintf("In the environment %s: %s: %s", o.Environment, outcomeText(o.Fate), o.Reason), ": "))
 		}
 		q.Changes = v.changes(project, plan.LiveVersion, plan.Version)
 		return nil

@@ -26,10 +26,10 @@ func chatText(n model.Notification) string {
 	}
 	lines := []string{map[model.News]string{
 		model.BranchBroken:        "🔴 " + branch + " is broken",
-		model.BranchMended:        "🟢 " + branch + " is mended",
+		model.BranchMended:        "🟢 " + branch + " is fixed",
 		model.RolloutReverted:     fmt.Sprintf("🔴 %s did not go live in the environment %s", version, subject),
 		model.RolloutRolledBack:   fmt.Sprintf("🔴 %s was rolled back in the environment %s", version, subject),
-		model.EnvironmentMended:   fmt.Sprintf("🟢 The environment %s is mended: %s is live", subject, version),
+		model.EnvironmentMended:   fmt.Sprintf("🟢 The environment %s is fixed: %s is live", subject, version),
 		model.ApprovalWanted:      fmt.Sprintf("🟡 %s waits for approval to the channel %s", version, subject),
 		model.GateHeld:            fmt.Sprintf("🟡 %s cannot pass the gate of the channel %s while a host is absent", version, subject),
 		model.TaskFailed:          "🔴 The task " + subject + " has failed or was missed",
