@@ -135,7 +135,8 @@ func (c *Console) Routes() []access.Route {
 	routes := []access.Route{
 		stream("/console/live", c.live), stream("/console/runs/{id}/log", c.rawLog), stream("/console/runs/{id}/download", c.download),
 		get("/console/runs/{id}/output", c.page(section{Title: "Output", Path: "/console/runs", template: "output", load: (*visit).output})),
-		get("/console/repositories/{name...}", c.page(section{Title: "Repository", Path: "/console/repositories", template: "repository", load: (*visit).repository})),
+		get("/console/repositories/{name...}",
+			c.page(section{Title: "Repository", Path: "/console/repositories", template: "repository", load: (*visit).repository})),
 		get("/console/releases/{project}/{version}", c.page(section{Title: "Release", Path: "/console/releases", template: "release", load: (*visit).release})),
 		get("/console/promotions/{id}", c.page(section{Title: "Promotion", Path: "/console/releases", template: "promotion", load: (*visit).promotion})),
 		get("/console/environments/{project}/{name}", redirectOutput(c.page(environment))),

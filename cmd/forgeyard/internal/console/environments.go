@@ -164,7 +164,7 @@ func (v *visit) versionChoices(project string) (choices []versionChoice, presele
 		choice := versionChoice{Version: r.Version}
 		if preselected == "" && i < judgedReleases {
 			if failures, known := v.failuresOf(project, r.Version); len(failures) > 0 {
-				choice.Trouble = fate(failures[0].Fate) + " in " + failures[0].Environment
+				choice.Trouble = outcomeText(failures[0].Fate) + " in " + failures[0].Environment
 			} else if known {
 				preselected = r.Version
 			}

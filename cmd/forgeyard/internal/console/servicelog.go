@@ -85,7 +85,8 @@ func showServiceLine(l model.LogLine) serviceLine {
 func redirectOutput(page http.HandlerFunc) http.HandlerFunc {
 	return func(w http.ResponseWriter, r *http.Request) {
 		if host := r.URL.Query().Get("output"); host != "" {
-			http.Redirect(w, r, pagePath("environments", r.PathValue("project"), r.PathValue("name"), "log")+"?host="+url.QueryEscape(host), http.StatusSeeOther)
+			http.Redirect(w, r, pagePath("environments", r.PathValue("project"), r.PathValue("name"),
+				"log")+"?host="+url.QueryEscape(host), http.StatusSeeOther)
 			return
 		}
 		page(w, r)

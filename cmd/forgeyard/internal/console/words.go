@@ -19,7 +19,8 @@ import (
 func functions() template.FuncMap {
 	return template.FuncMap{
 		"tone": tone, "leads": leads, "jobState": jobState, "runState": runState, "verdict": verdict, "effect": maintenanceEffect,
-		"assetVersion": assetVersion, "duration": duration, "size": size, "count": count, "page": pagePath, "buildName": buildName, "attemptState": attemptState,
+		"assetVersion": assetVersion, "duration": duration, "size": size, "count": count, "page": pagePath,
+		"buildName": buildName, "attemptState": attemptState,
 		"environmentState": environmentState, "outcomeText": outcomeText, "hostState": hostState, "plain": joblog.Plain, "commit": source.ShortCommit,
 		"waited": func(d runner.Duration) string { return duration(time.Duration(d)) },
 		"words":  func(s string) []string { return strings.Fields(s) },
@@ -44,7 +45,10 @@ func tone(state string) string {
 		"bad": {"no quorum", "lost", "unreachable", "no", "failure", "failing", "broken", "failed", "refused", "rollback_unverified", "revoked", "invalid",
 			"timeout", "error", "unhealthy", "quarantined", "removed", "unconfirmed", "reverted", "rolled back", "behind", "lagging", "missed"},
 		"busy": {"running", "leased", "promoting", "publishing", "deploying", "rolling", "approved", "releasing", "next", "changed"},
-		"idle": {"note", "queued", "blocked", "skipped", "cancelled", "superseded", "waiting", "untouched", "built", "filtered", "no_file", "replaced", "stopped", "not deployed", ""},
+		"idle": {
+			"note", "queued", "blocked", "skipped", "cancelled", "superseded", "waiting", "untouched",
+			"built", "filtered", "no_file", "replaced", "stopped", "not deployed", "",
+		},
 	} {
 		if slices.Contains(states, strings.ToLower(state)) {
 			return class

@@ -20,8 +20,9 @@ import (
 func workActions() map[string]action {
 	return map[string]action{
 		"cancel-run": cancelRun, "rerun-run": rerunRun, "start-build": startBuild, "rerun-build": rerunBuild,
-		"cancel-build":  changeBuild("Cancel %s?", "Its running jobs are stopped, and it releases nothing.", (*client.Client).CancelBuild),
-		"approve-build": changeBuild("Build %s?", "This commit of a fork then runs on the agents of the fork pool. Read it first.", (*client.Client).ApproveBuild),
+		"cancel-build": changeBuild("Cancel %s?", "Its running jobs are stopped, and it releases nothing.", (*client.Client).CancelBuild),
+		"approve-build": changeBuild("Build %s?", "This commit of a fork then runs on the agents of the fork pool. Read it first.",
+			(*client.Client).ApproveBuild),
 		"drain-agent":   changeAgent("Drain %s?", "It finishes its jobs and gets no new one.", (*client.Client).DrainAgent),
 		"undrain-agent": changeAgent("Undrain %s?", "It gets jobs again.", (*client.Client).UndrainAgent),
 		"release-agent": changeAgent("End the quarantine of %s?", "It gets jobs again.", (*client.Client).ReleaseAgent),
@@ -152,7 +153,9 @@ func approve(v *visit, q *question, confirmed bool) *access.Problem {
 		return problemOf(err)
 	}
 	q.Title = fmt.Sprintf("Approve %s %s for the channel %s?", p.Project, p.Version, p.Channel)
-	q.Lines = []string{fmt.Sprintf("Requested by %s. It has %d of %d approvals, and is published with the last one.", p.RequestedBy, len(p.ApprovedBy), p.ApprovalsNeeded)}
+	q.Lines = []string{
+		fmt.Sprintf("Requested by %s. It has %d of %d approvals, and is published with the last one.", p.RequestedBy, len(p.ApprovedBy), p.ApprovalsNeeded),
+	}
 	if p.Gate != "" {
 		q.Lines = append(q.Lines, "It also waits for "+p.Gate+".")
 	}
@@ -183,7 +186,8 @@ func reject(v *visit, q *question, confirmed bool) *access.Problem {
 func (q *question) askChannel(v *visit, c release.Channel, version string) *access.Problem {
 	if c.InFlight != "" {
 		q.Back = pagePath("promotions", c.InFlight)
-		return problemOf(release.ErrState.Because("the channel %s/%s has a promotion that has not finished", c.Project, c.Name).Hinted("wait for it, or reject it"))
+		return problemOf(release.ErrState.Because("the channel %s/%s has a promotion that has not finished", c.Project, c.Name).
+			Hinted("wait for it, or reject it"))
 	}
 	q.Lines = []string{fmt.Sprintf("The channel has %s now, and needs %s.", cmp.Or(c.Version, "no release"), count(c.Approvals, "approval"))}
 	q.askPromotion(v, c.Project, c.Name, c.Version, version)

@@ -24,7 +24,8 @@ const (
 	ofRemoval   = ` WHERE project = $1 AND version = $2 AND publisher = $3`
 	// filesSQL also lists the project's channels that have had a pointer at the publisher.
 	filesSQL = `
-SELECT files, ARRAY(SELECT DISTINCT p.channel FROM forge.promotions p JOIN forge.publications x ON x.promotion_id = p.id WHERE p.project = $1 AND x.publisher = $3)
+SELECT files, ARRAY(SELECT DISTINCT p.channel FROM forge.promotions p JOIN forge.publications x ON x.promotion_id = p.id
+  WHERE p.project = $1 AND x.publisher = $3)
   FROM forge.releases WHERE project = $1 AND version = $2`
 )
 
@@ -47,11 +48,13 @@ func (c *Coordinator) remove(ctx context.Context, g cluster.RoleGuard, r removal
 		if failure == nil {
 			b.Queue(`DELETE FROM forge.removals`+ofRemoval, r.Project, r.Version, r.Publisher)
 		} else {
-			b.Queue(`UPDATE forge.removals SET open = $4, detail = $5`+ofRemoval, r.Project, r.Version, r.Publisher, again, store.Text(failure.Error(), maxDetail))
+			b.Queue(`UPDATE forge.removals SET open = $4, detail = $5`+ofRemoval, r.Project, r.Version,
+				r.Publisher, again, store.Text(failure.Error(), maxDetail))
 		}
 	})
 	if failure != nil {
-		c.cfg.Logger.Warn("the files of a deleted release were not removed", "release", r.Project+"/"+r.Version, "publisher", r.Publisher, "retried", again, "err", failure)
+		c.cfg.Logger.Warn("the files of a deleted release were not removed", "release", r.Project+"/"+r.Version,
+			"publisher", r.Publisher, "retried", again, "err", failure)
 	}
 	if again {
 		_ = backoff.Sleep(ctx, maxBackoff)

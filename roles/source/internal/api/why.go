@@ -43,7 +43,8 @@ type storedRef struct {
 }
 
 const storedRefsSQL = `
-SELECT f.ref, f.commit, coalesce((SELECT b.id FROM forge.builds b WHERE (b.repository_id, b.ref, b.seq) = (f.repository_id, f.ref, f.seq) AND b.event <> 'schedule'
+SELECT f.ref, f.commit, coalesce((SELECT b.id FROM forge.builds b
+  WHERE (b.repository_id, b.ref, b.seq) = (f.repository_id, f.ref, f.seq) AND b.event <> 'schedule'
                                    ORDER BY b.number DESC LIMIT 1), '')
   FROM forge.repositories r JOIN forge.refs f ON f.repository_id = r.id
  WHERE r.name = $1 AND r.removed_at IS NULL AND f.ref = ANY ($2::text[]) ORDER BY array_position($2::text[], f.ref::text) LIMIT 1`
@@ -87,19 +88,23 @@ func (a API) explainRef(ctx context.Context, repo model.Repository, name, commit
 	}
 	switch stalled, isStalled := a.stalled(e); {
 	case pushed == "" && e.Ref.Pull() == 0:
-		return e.say(model.CauseNoRef, fmt.Sprintf("%s has no branch or tag %.200q", repo.URL, cmp.Or(name, atForge.DefaultBranch, "HEAD")), "push it, or check the remote that you push to"), nil
+		return e.say(model.CauseNoRef, fmt.Sprintf("%s has no branch or tag %.200q", repo.URL, cmp.Or(name, atForge.DefaultBranch, "HEAD")),
+			"push it, or check the remote that you push to"), nil
 	case pushed != "" && !strings.HasPrefix(pushed, commit):
-		return e.say(model.CauseNotPushed, fmt.Sprintf("%s is at %s, not at %s", short, model.ShortCommit(pushed), model.ShortCommit(commit)), "push your commit"), nil
+		return e.say(model.CauseNotPushed,
+			fmt.Sprintf("%s is at %s, not at %s", short, model.ShortCommit(pushed), model.ShortCommit(commit)), "push your commit"), nil
 	case pushed != "" && pushed == stored.Commit:
 	case repo.Error != "":
 		return unreadable(repo.Error)
 	case isStalled:
 		return stalled, nil
 	default:
-		return e.say(model.CauseNotSeen, notSeen(short, pushed, repo), fmt.Sprintf("the next poll comes within %s; see: forgeyard repo show %s", f.Poll, repo.Name)), nil
+		return e.say(model.CauseNotSeen, notSeen(short, pushed, repo),
+			fmt.Sprintf("the next poll comes within %s; see: forgeyard repo show %s", f.Poll, repo.Name)), nil
 	}
 	if stored.Build == "" {
-		return e.say(model.CauseFirstScan, fmt.Sprintf("%s was at %s before the repository was added, or its build is past retention", short, model.ShortCommit(pushed)),
+		return e.say(model.CauseFirstScan,
+			fmt.Sprintf("%s was at %s before the repository was added, or its build is past retention", short, model.ShortCommit(pushed)),
 			fmt.Sprintf("push again, or run: forgeyard build start %s REF", repo.Name)), nil
 	}
 	if e.Explanation, err = a.explainBuild(ctx, stored.Build); err != nil || e.Cause != model.Cause(model.Filtered) {

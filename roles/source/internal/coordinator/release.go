@@ -63,7 +63,8 @@ UPDATE forge.promoted_refs m SET tag_rank = NULL WHERE (project, channel, reposi
 // markSQL fails, and so undoes the promotion of its transaction, if the order of the moves forbids it.
 const markSQL = `
 INSERT INTO forge.promoted_refs (project, channel, repository, ref, seq, tag_rank, build, promotion_id) VALUES ($1, $2, $3, $4, $5, nullif($6, ''), $7, $8)
-ON CONFLICT (project, channel, repository, ref) DO UPDATE SET seq = excluded.seq, tag_rank = excluded.tag_rank, build = excluded.build, promotion_id = excluded.promotion_id`
+ON CONFLICT (project, channel, repository, ref) DO UPDATE
+  SET seq = excluded.seq, tag_rank = excluded.tag_rank, build = excluded.build, promotion_id = excluded.promotion_id`
 
 func (c *Coordinator) releaseOne(ctx, calls context.Context, g cluster.RoleGuard, b build, spec model.ReleaseSpec, version, key string) error {
 	made := model.Release{Project: spec.Project, Version: version, Channel: spec.Promote}
@@ -79,7 +80,8 @@ func (c *Coordinator) releaseOne(ctx, calls context.Context, g cluster.RoleGuard
 	}
 	calls = b.repository().as(calls)
 	if err := c.Releases.Create(calls, spec.Project, made.Version, b.Run, spec.Files); versionIsTaken(err) && b.Ref.Tag() != "" {
-		return &ending{model.Failed, fmt.Sprintf("the tag %s was released before, as %s %s, and a version never changes; push a new tag", b.Ref.Tag(), spec.Project, version)}
+		return &ending{model.Failed, fmt.Sprintf("the tag %s was released before, as %s %s, and a version never changes; push a new tag",
+			b.Ref.Tag(), spec.Project, version)}
 	} else if err != nil {
 		return err
 	}
@@ -134,7 +136,8 @@ func notShipped(b build, made model.Release) string {
 	if made.Version == "" {
 		return made.Note
 	}
-	text := fmt.Sprintf("%s %s was %s. To promote it all the same: forgeyard release promote %[1]s %[2]s --to %[4]s", made.Project, made.Version, made.Note, made.Channel)
+	text := fmt.Sprintf("%s %s was %s. To promote it all the same: forgeyard release promote %[1]s %[2]s --to %[4]s",
+		made.Project, made.Version, made.Note, made.Channel)
 	if b.Ref.Tag() != "" {
 		text += ". If the higher tag is a mistake, delete it, and later tags are promoted again"
 	}
@@ -152,7 +155,8 @@ func (c *Coordinator) versionMovedTag(ctx context.Context, g cluster.RoleGuard, 
 	}
 	var taken bool
 	err := c.fenced(ctx, g, func(q *pgx.Batch) {
-		query.Row(q, &taken, `SELECT EXISTS (SELECT FROM forge.releases WHERE project = ANY ($1) AND version = $2)`, projects, b.Ref.Version(b.Number, b.Commit))
+		query.Row(q, &taken, `SELECT EXISTS (SELECT FROM forge.releases WHERE project = ANY ($1) AND version = $2)`,
+			projects, b.Ref.Version(b.Number, b.Commit))
 	})
 	if taken {
 		plan.Version = model.BranchRef(b.Ref.Tag()).Version(b.Number, b.Commit)

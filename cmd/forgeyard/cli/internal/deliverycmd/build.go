@@ -21,9 +21,11 @@ import (
 func (a *app) buildCommand() *cobra.Command {
 	c := shell.Group(&cobra.Command{
 		Use: "build", Short: "See, start and approve the builds of repositories",
-		Long: "A build is one commit of one ref: its run, its commit statuses and its release.\nBUILD is REPOSITORY#NUMBER, such as acme/shop#12, or a build's id.",
+		Long: "A build is one commit of one ref: its run, its commit statuses and its release.\nBUILD is REPOSITORY#NUMBER, " +
+			"such as acme/shop#12, or a build's id.",
 	})
-	c.AddCommand(a.buildListCommand(), a.buildShowCommand(), a.buildLogsCommand(runcmd.LogsCommand(a.App)), a.buildWhyCommand(), a.buildStartCommand(), a.buildRerunCommand(),
+	c.AddCommand(a.buildListCommand(), a.buildShowCommand(), a.buildLogsCommand(runcmd.LogsCommand(a.App)),
+		a.buildWhyCommand(), a.buildStartCommand(), a.buildRerunCommand(),
 		a.buildCancelCommand(), a.buildApproveCommand(), a.buildCheckCommand())
 	return c
 }
@@ -57,7 +59,8 @@ func (a *app) buildListCommand() *cobra.Command {
 	c := &cobra.Command{
 		Use: "list [REPOSITORY]", Short: "List builds, newest first", Args: shell.Args(0, 1, "[REPOSITORY]"),
 		RunE: func(c *cobra.Command, given []string) error {
-			l, err := shell.Call1(c.Context(), a.App, (*client.Client).Builds, client.BuildFilter{Repository: shell.First(given), Ref: ref, State: model.State(state), Page: list.Page()})
+			l, err := shell.Call1(c.Context(), a.App, (*client.Client).Builds,
+				client.BuildFilter{Repository: shell.First(given), Ref: ref, State: model.State(state), Page: list.Page()})
 			if err != nil {
 				return err
 			}
@@ -152,7 +155,8 @@ func buildResult(b model.Build) shell.Result {
 		}
 		facts := [][2]string{{"reason", b.Reason}, {"commit", b.Title}, {"author", b.Author}, {"event", event}}
 		if pr := b.PullRequest; pr != nil {
-			facts = append(facts, [2]string{"pull", fmt.Sprintf("%s, by %s, from %s into %s", pr.Title, pr.Author, pr.Branch, pr.Target)}, [2]string{"approved by", b.ApprovedBy})
+			facts = append(facts, [2]string{"pull", fmt.Sprintf("%s, by %s, from %s into %s", pr.Title, pr.Author, pr.Branch, pr.Target)},
+				[2]string{"approved by", b.ApprovedBy})
 		}
 		facts = append(facts, [2]string{"created", shell.Stamp(b.CreatedAt)}, [2]string{"took", buildTook(b)}, [2]string{"run", b.Run})
 		for _, r := range b.Releases {
@@ -184,7 +188,8 @@ func buildResult(b model.Build) shell.Result {
 func (a *app) buildWhyCommand() *cobra.Command {
 	var commit string
 	c := &cobra.Command{
-		Use: "why [REPOSITORY [REF] | BUILD]", Short: "Say what has become of a push, or what a build waits for", Args: shell.Args(0, 2, "[REPOSITORY [REF] | BUILD]"),
+		Use: "why [REPOSITORY [REF] | BUILD]", Short: "Say what has become of a push, or what a build waits for",
+		Args:    shell.Args(0, 2, "[REPOSITORY [REF] | BUILD]"),
 		Long:    "Say what has become of the last push to a ref: by default the default branch, or without arguments the branch and commit of this checkout.",
 		Example: "  forgeyard build why\n  forgeyard build why acme/shop fix/cart\n  forgeyard build why acme/shop#12",
 		RunE: func(c *cobra.Command, given []string) error {

@@ -83,7 +83,8 @@ func (a *app) awaitBuild(c *cobra.Command, b model.Build, awaited func(model.Bui
 		case ctx.Err() != nil && c.Context().Err() == nil:
 			return b, &client.Error{Problem: access.Problem{
 				Code: client.CodeLost, Kind: "TransportFailure", OutcomeUnknown: true,
-				Message: fmt.Sprintf("build %s is still %s after %s", buildName(b), strings.TrimSpace(awaited(b)), a.Timeout), Hint: "it goes on; see: forgeyard build why " + buildName(b),
+				Message: fmt.Sprintf("build %s is still %s after %s", buildName(b), strings.TrimSpace(awaited(b)),
+					a.Timeout), Hint: "it goes on; see: forgeyard build why " + buildName(b),
 			}}
 		case err != nil:
 			return b, err
@@ -97,7 +98,8 @@ func (a *app) buildStartCommand() *cobra.Command {
 	var key string
 	c := &cobra.Command{
 		Use: "start REPOSITORY [REF]", Short: "Build the current commit of a branch, a tag or pull/N", Args: shell.Args(1, 2, "REPOSITORY [REF]"),
-		Long: "Build the current commit of a ref, by default of the default branch. The file's `on` and its filters of paths do not apply to a branch or a tag.",
+		Long: "Build the current commit of a ref, by default of the default branch. " +
+			"The file's `on` and its filters of paths do not apply to a branch or a tag.",
 		RunE: func(c *cobra.Command, given []string) error {
 			b, err := shell.Call2(c.Context(), a.App, (*client.Client).StartBuild, key, model.StartRequest{Repository: given[0], Ref: append(given, "")[1]})
 			if err != nil {
@@ -135,9 +137,10 @@ func (a *app) buildRerunCommand() *cobra.Command {
 	var wait bool
 	var key string
 	var which runner.RerunRequest
-	c := a.buildVerb("rerun", "Build a finished build's commit again, or only its failed jobs", &wait, func(c *client.Client, ctx context.Context, id string) (model.Build, error) {
-		return c.RerunBuild(ctx, key, id, which)
-	})
+	c := a.buildVerb("rerun", "Build a finished build's commit again, or only its failed jobs", &wait,
+		func(c *client.Client, ctx context.Context, id string) (model.Build, error) {
+			return c.RerunBuild(ctx, key, id, which)
+		})
 	shell.RerunFlags(c, &which)
 	c.Flags().StringVar(&key, "idempotency-key", "", "repeating the command with this key returns the same build")
 	return waitForBuildFlag(c, &wait)

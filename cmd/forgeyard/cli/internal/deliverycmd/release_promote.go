@@ -103,7 +103,8 @@ func (a *app) releasePromoteCommand() *cobra.Command {
 	var f promotionFlags
 	var channel, expect, overwrite string
 	c := f.add(&cobra.Command{
-		Use: "promote PROJECT VERSION --to CHANNEL", Short: "Make a release the current one of a channel", Args: shell.Args(2, 2, "PROJECT VERSION --to CHANNEL"),
+		Use: "promote PROJECT VERSION --to CHANNEL", Short: "Make a release the current one of a channel", Args: shell.Args(2,
+			2, "PROJECT VERSION --to CHANNEL"),
 		Example: "  forgeyard release promote app 1.4.0 --to stable --wait\n  forgeyard release promote app 1.4.1 --to stable --expect 1.4.0",
 		RunE: func(c *cobra.Command, given []string) error {
 			if channel == "" {
@@ -129,7 +130,9 @@ func (a *app) releasePromoteCommand() *cobra.Command {
 }
 
 // promotionVerb returns a command that sends the request that its one argument gives.
-func (a *app) promotionVerb(f *promotionFlags, verb, takes string, request func(string) (shell.Method[model.Promotion], error), short, long string) *cobra.Command {
+func (a *app) promotionVerb(
+	f *promotionFlags, verb, takes string, request func(string) (shell.Method[model.Promotion], error), short, long string,
+) *cobra.Command {
 	return &cobra.Command{
 		Use: verb + " " + takes, Short: short, Long: long, Args: shell.Args(1, 1, takes),
 		RunE: func(c *cobra.Command, given []string) error {
@@ -189,7 +192,8 @@ func (a *app) releaseRollbackCommand() *cobra.Command {
 		}, err
 	}
 	return f.add(a.promotionVerb(f, "rollback", "PROJECT/CHANNEL", request, "Promote the channel's previous release",
-		"Promote the channel's previous release. After a promotion that failed with some pointers moved, it publishes the\nchannel's current release again. It needs the channel's approvals like any promotion."))
+		"Promote the channel's previous release. After a promotion that failed with some pointers moved, "+
+			"it publishes the\nchannel's current release again. It needs the channel's approvals like any promotion."))
 }
 
 func (a *app) releaseCancelCommand() *cobra.Command {
@@ -236,7 +240,8 @@ func promotionResult(x model.Promotion) shell.Result {
 			p.Line("\nnext: forgeyard release show %s", x.ID)
 		case model.Failed:
 			p.Line("\nnext: remove the cause, then forgeyard release retry %s", x.ID)
-			if x.Previous != "" && slices.ContainsFunc(x.Publications, func(y model.Publication) bool { return y.State == model.Published || y.State == model.Unknown }) {
+			if x.Previous != "" && slices.ContainsFunc(x.Publications,
+				func(y model.Publication) bool { return y.State == model.Published || y.State == model.Unknown }) {
 				p.Line("  or: forgeyard release rollback %s/%s publishes %s again", x.Project, x.Channel, x.Previous)
 			}
 		}
@@ -260,7 +265,9 @@ func drawPromotion(p *shell.Painter, x model.Promotion) {
 	}
 	var rows [][]shell.Cell
 	for _, y := range x.Publications {
-		rows = append(rows, []shell.Cell{shell.Plain(y.Publisher), shell.Plain(string(y.Delivery)), promotionStateCell(p, y.State), shell.Plain(shell.Count(y.Attempts))})
+		rows = append(rows, []shell.Cell{
+			shell.Plain(y.Publisher), shell.Plain(string(y.Delivery)), promotionStateCell(p, y.State), shell.Plain(shell.Count(y.Attempts)),
+		})
 	}
 	p.Line("")
 	p.Table([]shell.Column{{Head: "PUBLISHER"}, {Head: "DELIVERY"}, {Head: "STATE"}, {Head: "ATTEMPTS"}}, rows)

@@ -26,7 +26,8 @@ func (a *app) envCommand() *cobra.Command {
 		Long: "An environment is one project's service on the hosts that carry its labels.\nENV is PROJECT/NAME, such as shop/production.",
 	})
 	shell.Add(c, "Describe:", a.envSetCommand(), a.envDeleteCommand())
-	shell.Add(c, "Change what runs:", a.envPlanCommand(), a.envDeployCommand(), a.envAbortCommand(), a.envRollbackCommand(), a.envRestartCommand(), a.envStopCommand())
+	shell.Add(c, "Change what runs:", a.envPlanCommand(), a.envDeployCommand(), a.envAbortCommand(),
+		a.envRollbackCommand(), a.envRestartCommand(), a.envStopCommand())
 	shell.Add(c, "Run a command:", a.envExecCommand(), a.envTasksCommand())
 	shell.Add(c, "Look:", a.envListCommand(), a.envStatusCommand(), a.envHistoryCommand(), a.envReceiptCommand(), a.envLogsCommand())
 	return c
@@ -57,7 +58,8 @@ const environmentExample = `  name: shop/production
 func (a *app) envSetCommand() *cobra.Command {
 	return &cobra.Command{
 		Use: "set FILE", Short: "Create an environment, or change its settings", Args: shell.Args(1, 1, "FILE"), Example: environmentExample,
-		Long: "Store an environment's settings from a YAML file, or from standard input with -. A running service gets them with its next deployment, and its domains at once.",
+		Long: "Store an environment's settings from a YAML file, or from standard input with -. " +
+			"A running service gets them with its next deployment, and its domains at once.",
 		RunE: func(c *cobra.Command, given []string) error {
 			in := a.IO.In
 			if given[0] != "-" {
@@ -96,7 +98,9 @@ func (a *app) envDeleteCommand() *cobra.Command {
 			if e, err = shell.Call1(c.Context(), a.App, (*client.Client).DeleteEnvironment, name); err != nil {
 				return err
 			}
-			return a.Print(shell.Result{Doc: e, Names: []string{"environment/" + e.Name}, Draw: func(p *shell.Painter) { p.Line("%s is deleted; its history stays", e.Name) }})
+			return a.Print(shell.Result{
+				Doc: e, Names: []string{"environment/" + e.Name}, Draw: func(p *shell.Painter) { p.Line("%s is deleted; its history stays", e.Name) },
+			})
 		}),
 	}
 	c.Flags().BoolVarP(&yes, "yes", "y", false, "do not ask")
@@ -134,9 +138,12 @@ func drawEnvironments(p *shell.Painter, all []model.Environment) {
 		if e.Latest != nil {
 			latest = rolloutSummary(*e.Latest)
 		}
-		rows = append(rows, append([]shell.Cell{shell.Plain(e.Name), environmentStateCell(p, e)}, shell.Cells(version, fmt.Sprintf("%d/%d", hostsServing(e), len(e.Hosts)), e.Settings.Follow, latest)...))
+		rows = append(rows, append([]shell.Cell{shell.Plain(e.Name), environmentStateCell(p, e)},
+			shell.Cells(version, fmt.Sprintf("%d/%d", hostsServing(e), len(e.Hosts)), e.Settings.Follow, latest)...))
 	}
-	p.Table([]shell.Column{{Head: "ENVIRONMENT"}, {Head: "STATE"}, {Head: "VERSION"}, {Head: "HOSTS"}, {Head: "FOLLOWS", Drop: 2}, {Head: "LATEST", Drop: 1}}, rows)
+	p.Table([]shell.Column{
+		{Head: "ENVIRONMENT"}, {Head: "STATE"}, {Head: "VERSION"}, {Head: "HOSTS"}, {Head: "FOLLOWS", Drop: 2}, {Head: "LATEST", Drop: 1},
+	}, rows)
 }
 
 func hostsServing(e model.Environment) (n int) {
@@ -167,7 +174,9 @@ func environmentResult(e model.Environment) shell.Result {
 		p.Line("%s  %s", environmentStateCell(p, e), e.Name)
 		facts := [][2]string{{"labels", strings.Join(e.Settings.Hosts, ", ")}, {"listen", e.Settings.Listen}, {"follows", e.Settings.Follow}}
 		if r := e.Live; r != nil && r.Action != model.Stop {
-			facts = append(facts, [2]string{"live", fmt.Sprintf("%s, revision %.12s, %s by %s", r.Version, r.Revision, deliverycmd.Since(*r.FinishedAt), r.RequestedBy)})
+			facts = append(facts, [2]string{
+				"live", fmt.Sprintf("%s, revision %.12s, %s by %s", r.Version, r.Revision, deliverycmd.Since(*r.FinishedAt), r.RequestedBy),
+			})
 		}
 		if r := e.Latest; r != nil {
 			facts = append(facts, [2]string{"latest", rolloutSummary(*r)}, [2]string{"reason", r.Reason})
@@ -177,11 +186,15 @@ func environmentResult(e model.Environment) shell.Result {
 			facts = append(facts, [2]string{"last hour", t.Counts()}, [2]string{"latency", t.Latency()})
 		}
 		if len(e.NewerSecrets) > 0 {
-			facts = append(facts, [2]string{"secrets", "a newer value of " + strings.Join(e.NewerSecrets, ", ") + " waits for: forgeyard env restart " + e.Name})
+			facts = append(facts, [2]string{
+				"secrets", "a newer value of " + strings.Join(e.NewerSecrets, ", ") + " waits for: forgeyard env restart " + e.Name,
+			})
 		}
 		switch {
 		case len(e.Hosts) == 0:
-			facts = append(facts, [2]string{"next", "no host has these labels; give them with: forgeyard host label HOST " + strings.Join(e.Settings.Hosts, " ")})
+			facts = append(facts, [2]string{
+				"next", "no host has these labels; give them with: forgeyard host label HOST " + strings.Join(e.Settings.Hosts, " "),
+			})
 		case e.Changed:
 			facts = append(facts, [2]string{"next", "the settings have changed; apply them with: forgeyard env deploy " + e.Name})
 		case e.Live == nil && e.Latest == nil && e.Settings.Follow == "":

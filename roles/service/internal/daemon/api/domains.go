@@ -60,7 +60,9 @@ func (a API) checkDomains(ctx context.Context, settings model.Settings) error {
 	if cmp.Or(settings.TLS, model.TLSAuto) == model.TLSAuto {
 		if i := slices.IndexFunc(settings.Domains, func(name string) bool { return !model.IsLocal(name) }); i >= 0 && !a.ACME {
 			return model.ErrDomain.Because("%s needs a certificate, and the fleet has no ACME account", settings.Domains[i]).
-				Hinted(`add acme: (email: "you@example.org", directory: "https://acme-v02.api.letsencrypt.org/directory") to the daemons' settings, or write tls: own or tls: none`)
+				Hinted(
+					`add acme: (email: "you@example.org", directory: "https://acme-v02.api.letsencrypt.org/directory") ` +
+						`to the daemons' settings, or write tls: own or tls: none`)
 		}
 		if err := a.haveKey(); err != nil {
 			return err
@@ -95,7 +97,8 @@ func (a API) checkOwners(ctx context.Context, s record.Snapshot, settings model.
 			return model.ErrDomain.Because("%s belongs to %s", name, nameFor(ctx, had.Environment)).Hinted("take it out of that environment's domains first")
 		case who.May(access.EnvManage):
 		case getsKey, had.Environment == "" && wide != "" && !who.MayOn(access.EnvManage, wide):
-			return access.ErrDenied.Because("%s is covered by a stored certificate or by another environment's wildcard", name).Hinted("ask an admin to add the domain")
+			return access.ErrDenied.Because("%s is covered by a stored certificate or by another environment's wildcard", name).
+				Hinted("ask an admin to add the domain")
 		}
 	}
 	return err
@@ -209,7 +212,8 @@ func domainProblems(s record.Snapshot, add func(code, environment, format string
 	}
 }
 
-var expiryMetric = prometheus.NewDesc("forgeyard_certificate_expiry_timestamp_seconds", "When the certificate of a domain expires; only on the coordinator.", []string{"domain"}, nil)
+var expiryMetric = prometheus.NewDesc("forgeyard_certificate_expiry_timestamp_seconds",
+	"When the certificate of a domain expires; only on the coordinator.", []string{"domain"}, nil)
 
 func collectExpiry(s record.Snapshot, out chan<- prometheus.Metric) {
 	for _, e := range s.Environments {

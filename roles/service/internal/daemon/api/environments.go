@@ -33,7 +33,8 @@ func (p place) hostStatuses(in *record.Rollout) []model.HostStatus {
 		}
 		s := model.HostStatus{
 			Name: h.Name, Present: h.Present, Version: r.Version, Revision: r.Revision, Healthy: r.Healthy, Restarts: r.Restarts, Watching: r.Watching,
-			Holds: p.Holds(r), Rejected: r.Rejected, Problem: r.Problem, Warning: r.Warning, Current: member && r.Decision == p.Live.ID && r.Serving == p.Live.Instance && !r.Switching,
+			Holds: p.Holds(r), Rejected: r.Rejected, Problem: r.Problem, Warning: r.Warning,
+			Current:   member && r.Decision == p.Live.ID && r.Serving == p.Live.Instance && !r.Switching,
 			Processes: r.Processes, ProcessRestarts: r.ProcessRestarts,
 		}
 		if member && h.Present {

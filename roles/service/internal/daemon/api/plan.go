@@ -80,7 +80,8 @@ func (a API) plan(_ http.ResponseWriter, r *http.Request) (int, model.Plan, erro
 		var published bool
 		err = a.Store.Batch(r.Context(), func(b *pgx.Batch) {
 			query.Row(b, &published, `SELECT EXISTS (SELECT FROM forge.promotions
-				WHERE (project, version, state) = (split_part($1, '/', 1), $2, 'Published') AND channel = split_part($1, '/', 2))`, p.Settings.Follow, plan.Version)
+				WHERE (project, version, state) = (split_part($1, '/', 1), $2, 'Published') AND channel = split_part($1, '/', 2))`,
+				p.Settings.Follow, plan.Version)
 		})
 		if !published {
 			plan.Notes = append(plan.Notes,
@@ -108,7 +109,8 @@ func notesOn(revision model.Revision, declared map[string]struct{}, hosts int) (
 		notes = append(notes, fmt.Sprintf("each of the %d hosts has volumes of its own, so a file that is written on one host is not on the others", hosts))
 	}
 	if address, _, _ := net.SplitHostPort(revision.Listen); s.Protocol == model.ProtocolTCP && (address == "" || net.ParseIP(address).IsUnspecified()) {
-		notes = append(notes, fmt.Sprintf("listen: %s opens this tcp service on every address of its hosts; name a private one, like 10.0.0.31:5432", revision.Listen))
+		notes = append(notes,
+			fmt.Sprintf("listen: %s opens this tcp service on every address of its hosts; name a private one, like 10.0.0.31:5432", revision.Listen))
 	}
 	return notes
 }
@@ -135,7 +137,8 @@ func (a API) misfits(ctx context.Context, p place, revision model.Revision, host
 			owner = other.Name
 		}
 		if shared := slices.DeleteFunc(theirs, func(h string) bool { return !slices.Contains(hosts, h) }); len(shared) > 0 {
-			problems = append(problems, fmt.Sprintf("listen: %s has the port %s on %s; choose another port", owner, other.Live.Revision.Listen, record.Names(shared)))
+			problems = append(problems, fmt.Sprintf("listen: %s has the port %s on %s; choose another port",
+				owner, other.Live.Revision.Listen, record.Names(shared)))
 		}
 	}
 	return problems, err

@@ -69,7 +69,8 @@ func (a API) store(r *http.Request, build builder, in model.RolloutRequest, key,
 	request.Policy.Absent = *cmp.Or(in.Absent, &request.Policy.Absent)
 	err = a.Store.Batch(r.Context(), request.Queue)
 	if query.State(err) == record.ReleaseDeleted {
-		err = model.ErrState.Because("the release of that revision has been deleted").Hinted("deploy another one; see: forgeyard release list %s", p.Settings.Project())
+		err = model.ErrState.Because("the release of that revision has been deleted").
+			Hinted("deploy another one; see: forgeyard release list %s", p.Settings.Project())
 	}
 	a.Bus.Notify(events.Rollouts)
 	return request.ID, err
@@ -246,7 +247,8 @@ func (a API) showRollout(_ http.ResponseWriter, r *http.Request) (int, model.Rol
 
 func (a API) abort(_ http.ResponseWriter, r *http.Request) (int, model.Rollout, error) {
 	ctx, id := r.Context(), store.Text(r.PathValue("id"), 64)
-	if _, err := a.Store.Exec(ctx, `UPDATE forge.rollouts SET aborted_by = $2 WHERE id = $1 AND finished_at IS NULL AND aborted_by IS NULL`, id, caller(r)); err != nil {
+	if _, err := a.Store.Exec(ctx, `UPDATE forge.rollouts SET aborted_by = $2 WHERE id = $1 AND finished_at IS NULL AND aborted_by IS NULL`,
+		id, caller(r)); err != nil {
 		return 0, model.Rollout{}, err
 	}
 	a.Bus.Notify(events.Rollouts)
@@ -256,7 +258,8 @@ func (a API) abort(_ http.ResponseWriter, r *http.Request) (int, model.Rollout, 
 	}
 	access.Describe(ctx, "environment/"+doc.Environment, "rollout "+id)
 	if doc.AbortedBy == "" {
-		err = model.ErrState.Because("rollout %s has already ended as %s", id, doc.State).Hinted("to go back from what is live: forgeyard env rollback %s", doc.Environment)
+		err = model.ErrState.Because("rollout %s has already ended as %s", id, doc.State).
+			Hinted("to go back from what is live: forgeyard env rollback %s", doc.Environment)
 	}
 	return http.StatusOK, doc, err
 }

@@ -116,7 +116,8 @@ const reportsSQL = `
 INSERT INTO forge.host_reports (environment, host, report)
 SELECT r.report->>'environment', r.host, r.report FROM jsonb_to_recordset($1) AS r(host text, link text, report jsonb, idle boolean)
   JOIN forge.hosts h ON (h.name, h.link) = (r.host, r.link)
- WHERE NOT r.idle OR (r.host, r.report->>'environment') IN (SELECT host, environment FROM forge.host_orders UNION ALL SELECT host, environment FROM forge.host_reports)
+ WHERE NOT r.idle OR (r.host, r.report->>'environment') IN (SELECT host, environment
+   FROM forge.host_orders UNION ALL SELECT host, environment FROM forge.host_reports)
  ORDER BY 2, 1
 ON CONFLICT (host, environment) DO UPDATE SET report = excluded.report, reported_at = excluded.reported_at`
 
@@ -185,7 +186,8 @@ func (x *exchanger) exchange(ctx context.Context) (busy bool, err error) {
 			q.Queue(hostsSQL, b.hosts, x.Node.String())
 		}
 		if b.ended != nil {
-			q.Queue(`UPDATE forge.hosts SET link = NULL WHERE name IN (SELECT name FROM forge.hosts WHERE link = ANY ($1) FOR NO KEY UPDATE SKIP LOCKED)`, b.ended)
+			q.Queue(`UPDATE forge.hosts SET link = NULL
+				WHERE name IN (SELECT name FROM forge.hosts WHERE link = ANY ($1) FOR NO KEY UPDATE SKIP LOCKED)`, b.ended)
 		}
 		if b.reports != nil {
 			q.Queue(reportsSQL, b.reports)

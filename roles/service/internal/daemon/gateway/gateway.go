@@ -257,7 +257,10 @@ const (
 // storable truncates a report's texts and removes the bytes that PostgreSQL refuses. The texts quote a service's own output.
 func storable(r wire.Report) wire.Report {
 	r.Log = r.Log[max(0, len(r.Log)-maxLogLines):]
-	texts := []*string{&r.Decision, &r.Serving, &r.Revision, &r.Version, &r.Problem, &r.Rejected, &r.Rollout, (*string)(&r.Step), &r.Failure, &r.Files, &r.Warning, &r.Before, &r.Processes, &r.Image}
+	texts := []*string{
+		&r.Decision, &r.Serving, &r.Revision, &r.Version, &r.Problem, &r.Rejected, &r.Rollout, (*string)(&r.Step),
+		&r.Failure, &r.Files, &r.Warning, &r.Before, &r.Processes, &r.Image,
+	}
 	texts = append(texts, &r.Domains, &r.DomainProblem, &r.WatchFailure, &r.CandidateWarning)
 	r.Commands = storableCommands(r.Commands)
 	restarts := map[string]int{}

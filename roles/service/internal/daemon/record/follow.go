@@ -34,12 +34,14 @@ type Attempt struct {
 // the original promotion.
 const publicationSQL = `CASE WHEN c.version IS NULL THEN '{}' ELSE jsonb_build_object(
   'at', (SELECT finished_at FROM forge.promotions p WHERE (p.project, p.channel, p.seq, p.state) = (c.project, c.name, c.seq, 'Published')),
-  'rollback', (SELECT p.action = 'rollback' FROM forge.promotions p WHERE (p.project, p.channel, p.version) = (c.project, c.name, c.version) AND p.action <> 'retry'
+  'rollback', (SELECT p.action = 'rollback' FROM forge.promotions p
+    WHERE (p.project, p.channel, p.version) = (c.project, c.name, c.version) AND p.action <> 'retry'
                 ORDER BY p.ordinal DESC LIMIT 1),
   'by_hand', (SELECT r.action FROM forge.rollouts r WHERE (r.environment, r.channel) = (e.name, c.name || ':' || c.seq) AND r.ordinal > e.since
                  AND r.requested_by NOT IN ('follow', 'watch') AND r.action IN ('deploy', 'rollback') AND r.state IN ('waiting', 'running', 'live')
                ORDER BY r.ordinal DESC LIMIT 1),
-  'last', (SELECT jsonb_build_object('number', count(*) OVER (), 'state', r.state, 'reason', r.progress->'reason', 'blameless', r.progress->'blameless', 'ended_at', r.finished_at)
+  'last', (SELECT jsonb_build_object('number', count(*) OVER (), 'state', r.state, 'reason', r.progress->'reason',
+    'blameless', r.progress->'blameless', 'ended_at', r.finished_at)
              FROM forge.rollouts r WHERE (r.environment, r.channel) = (e.name, c.name || ':' || c.seq) AND r.ordinal > e.since AND r.requested_by = 'follow'
             ORDER BY r.ordinal DESC LIMIT 1)) END`
 
@@ -66,7 +68,8 @@ func (e *Environment) Course(now time.Time) (due bool, behind string) {
 	case e.Deleted || e.Settings.Follow == "":
 		return false, ""
 	case e.Channel == "":
-		return false, fmt.Sprintf("the channel %s does not exist, so nothing is deployed until a promotion creates it; see: forgeyard release channel list", e.Settings.Follow)
+		return false, fmt.Sprintf("the channel %s does not exist, so nothing is deployed until a promotion creates it; see: forgeyard release channel list",
+			e.Settings.Follow)
 	case e.Published == "":
 		return false, ""
 	}

@@ -184,7 +184,7 @@ func (s *Set) cancel(id, by string) bool {
 // Reports lists the commands that are running, and the first of those that have ended.
 func (s *Set) Reports() (reports []wire.CommandReport) {
 	for _, id := range slices.Sorted(maps.Keys(s.commands)) {
-		if g := s.commands[id].granted; g != nil {
+		if g := s.commands[id].claimed; g != nil {
 			reports = append(reports, wire.CommandReport{ID: id, Task: g.Task, State: model.CommandRunning})
 		}
 	}
