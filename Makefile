@@ -69,6 +69,7 @@ programs: git tutorial
 	@.ci/ensure-program iptables iptables
 	@.ci/ensure-program busybox busybox-static
 	@.ci/ensure-program skopeo skopeo
+	@.ci/ensure-program gunicorn gunicorn
 	@.ci/ensure-program rsyslogd rsyslog
 	@.ci/ensure-program docker-registry docker-registry
 	@.ci/ensure-promtool

@@ -31,10 +31,19 @@ import (
 
 const password = "postgres://shop:only-for-the-service@db/shop"
 
-// shop has the programs that the guide's application would have. Its user is not root.
+// withGunicorn adds Debian's gunicorn and its Python to the base image.
+const withGunicorn = `python=$(realpath /usr/bin/python3); library=/usr/lib/${python##*/}; packages=/usr/lib/python3/dist-packages
+	cp -L --parents /usr/bin/python3 /usr/bin/gunicorn $(ldd "$python" "$library"/lib-dynload/_ssl* "$library"/lib-dynload/_ctypes.* | grep -o '/lib[^ ]*\.so[^ :]* ') .
+	cp -a --parents "$library" "$packages"/gunicorn* "$packages/pkg_resources" .; rm -rf ".$library"/config-* ".$library/test"; chmod -R a+rX .; mkdir -m 1777 tmp`
+
+// shop is a small WSGI application in place of the guide's. Its user is not root.
 var shop = pushes.Files{
-	"Dockerfile": "FROM " + baseImage + "\nCOPY --chmod=755 gunicorn /bin/\nCOPY --chmod=755 manage.py index.html /app/\nCOPY --chmod=644 index.html /app/up\nWORKDIR /app\nUSER 1234\nCMD [\"gunicorn\"]\n",
-	"gunicorn":   "#!/bin/sh\nexec httpd -f -p \"$PORT\" -h /app\n",
+	"Dockerfile": "FROM " + baseImage + "\nCOPY --chmod=755 manage.py index.html /app/\nCOPY wsgi.py /app/shop/\nWORKDIR /app\nUSER 1234\n" +
+		"CMD gunicorn shop.wsgi --bind 0.0.0.0:$PORT\n",
+	"wsgi.py": `def application(environ, start_response):
+    start_response("200 OK", [])
+    return [environ["wsgi.url_scheme"].encode() if environ["PATH_INFO"] == "/scheme" else open("index.html", "rb").read()]
+`,
 	"manage.py": `#!/bin/sh -e
 case $1 in
 migrate) echo "$FORGEYARD_VERSION" >>"$FORGEYARD_DATA/migrations" ;;
@@ -103,7 +112,7 @@ func unusedPort(t testing.TB) uint16 {
 
 func TestApplicationOfTheGuide(t *testing.T) {
 	registry := startRegistry(t)
-	builder, hosts := newPodman(t, registry).importBase(t, ""), newPodman(t, registry).forHosts(t)
+	builder, hosts := newPodman(t, registry).importBase(t, withGunicorn), newPodman(t, registry).forHosts(t)
 	m := newTeam(t, fleet.Options{Git: true, Secrets: true, HTTPPort: unusedPort(t), HTTPSPort: unusedPort(t)}, "")
 	files, lines := guide(t, "application.md")
 	_, port, _ := net.SplitHostPort(m.addresses[0])
@@ -126,6 +135,7 @@ func TestApplicationOfTheGuide(t *testing.T) {
 		case strings.HasPrefix(line, "curl "): // the fleet signs a name below localhost itself
 			curl := fmt.Sprintf("forgeyard domain authority >ca.crt; curl -sS --retry 20 --retry-all-errors --retry-delay 1 --noproxy '*' --cacert ca.crt --connect-to ::%s:%d https://shop.localhost", m.Hosts()[2].Address, m.Hosts()[2].HTTPSPort())
 			require.True(t, strings.HasSuffix(m.sh(curl), "one"))
+			require.True(t, strings.HasSuffix(m.sh(curl+"/scheme"), "https"), "gunicorn must believe X-Forwarded-Proto")
 		case line == "git push":
 			push("one")
 			m.await("the build exists", func() bool { return m.holds(`SELECT count(*) > 0 FROM forge.builds`) })

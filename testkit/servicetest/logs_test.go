@@ -34,9 +34,13 @@ tasks:
 func peakMemory(t *testing.T, pid int) (bytes int) {
 	status, err := os.ReadFile(fmt.Sprintf("/proc/%d/status", pid))
 	require.NoError(t, err)
-	kib, err := strconv.Atoi(string(regexp.MustCompile(`VmHWM:\s+(\d+)`).FindSubmatch(status)[1]))
-	require.NoError(t, err)
-	return kib << 10
+	kib := func(field string) int {
+		n, err := strconv.Atoi(string(regexp.MustCompile(field + `:\s+(\d+)`).FindSubmatch(status)[1]))
+		require.NoError(t, err)
+		return n
+	}
+	// How much of the executable is resident depends on the machine's page cache.
+	return (kib("VmHWM") - kib("RssFile")) << 10
 }
 
 func TestLogsAreSearchedOnEachHost(t *testing.T) {
@@ -69,6 +73,7 @@ func TestLogsAreSearchedOnEachHost(t *testing.T) {
 	require.NotContains(t, found, "first line")
 	require.Contains(t, logs("host-1", "-n", "1", "--grep", "^needle", "--color", "always"), "needle\t\x1b[31m***?]0;title? <b>\x1b[0m\n")
 	for _, h := range m.Hosts() {
+		t.Log(h.Name, "used at most", peakMemory(t, h.Keeper.PID())>>20, "MiB")
 		require.Less(t, peakMemory(t, h.Keeper.PID()), 90<<20)
 	}
 	var lines []model.LogLine

@@ -73,7 +73,7 @@ func (p podman) run(t testing.TB, line string) string {
 func (p podman) importBase(t testing.TB, more string) podman {
 	p.run(t, fmt.Sprintf(`cd %s; mkdir bin; cp "$(command -v busybox)" bin; for name in $(busybox --list); do [ -e "bin/$name" ] || ln -s busybox "bin/$name"; done
 		%s
-		tar c bin | podman import --quiet - %s`, t.TempDir(), more, baseImage))
+		tar c ./* | podman import --quiet - %s`, t.TempDir(), more, baseImage))
 	return p
 }
 
