@@ -17,7 +17,7 @@ SLOWEST_FIRST := ./testkit/... ./roles/... ./...
 # Memory is cheaper than the garbage collector, in the compiler and the linker as in the tests.
 WITHPG := GOGC=400 FORGEYARD_BIN=$(CURDIR)/$(BIN) go run ./testkit/withpg --
 # What has files of these tags.
-CHAOS_TAGGED := ./testkit/chaos/... ./testkit/elections ./testkit/seeds ./testkit/fencemodel ./cluster/raftnode ./fsm
+CHAOS_TAGGED := ./testkit/chaos/... ./testkit/suites/elections ./testkit/seeds ./testkit/fencemodel ./cluster/raftnode ./fsm
 
 .DEFAULT_GOAL := help
 .PHONY: help run demo dogfood test race e2e ci hosttest check lint reference bench fuzz chaos soak mutants precommit build dist postgres git tutorial programs
@@ -97,7 +97,7 @@ hosttest: build postgres ## follow the manual on hosts with real systemd, sshd a
 	@.ci/ensure-program openssl openssl
 	@.ci/ensure-program pgrep procps
 	@.ci/ensure-conda gitea gitea
-	FORGEYARD_BIN=$(CURDIR)/$(BIN) go test -tags hosts -count 1 -timeout 30m -v ./testkit/hosttest
+	FORGEYARD_BIN=$(CURDIR)/$(BIN) go test -tags hosts -count 1 -timeout 30m -v ./testkit/suites/hosts
 
 check: build postgres git ## tests and lint of what differs from BASE (default: HEAD, or the last commit), and of what imports it
 	@$(WITHPG) .ci/check $(BASE)
@@ -111,7 +111,7 @@ lint: ## gofmt, vet, staticcheck, the mutants' patches, and the exported API aga
 	.ci/apidiff
 
 reference: ## rewrite docs/reference from the code: commands, settings, error codes, metrics and schemas
-	UPDATE_GOLDEN=1 go test -count=1 -run "TestReferenceIsCurrent|TestSchemasAreCurrent" ./testkit/manual
+	UPDATE_GOLDEN=1 go test -count=1 -run "TestReferenceIsCurrent|TestSchemasAreCurrent" ./testkit/suites/manual
 
 bench: build postgres programs ## the benchmarks, ending in one table (never asserted); ROWS="short-jobs idle" runs only those
 	@.ci/bench --check $(ROWS)

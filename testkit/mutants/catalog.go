@@ -60,23 +60,23 @@ func Catalog() []Case {
 		},
 		{
 			mutant.SecretRightOfThePlan, "a job gets a secret whose right was taken away",
-			Test{"testkit/buildtest", "^TestStoredSecretsReachOnlyTheirJobs$"},
+			Test{"testkit/suites/builds", "^TestStoredSecretsReachOnlyTheirJobs$"},
 		},
 		{
 			mutant.OrderNotResumed, "a failover gets a second certificate for one name",
-			Test{"testkit/servicetest", "^TestCoordinatorLostAtEachStepOfAnOrder$"},
+			Test{"testkit/suites/services", "^TestCoordinatorLostAtEachStepOfAnOrder$"},
 		},
 		{
 			mutant.BuildSubmittedTwice, "one push runs its jobs twice",
-			Test{"testkit/buildtest", "^TestOwnerLostAtEachStep$/^killed$"},
+			Test{"testkit/suites/builds", "^TestOwnerLostAtEachStep$/^killed$"},
 		},
 		{
 			mutant.LiveBeforeEveryCommit, "a receipt says live while a host has gone back to the old revision",
-			Test{"testkit/servicetest", "^TestHostCutOffBeforeItsCommit$"},
+			Test{"testkit/suites/services", "^TestHostCutOffBeforeItsCommit$"},
 		},
 		{
 			mutant.TaskLostBeforeLease, "a task runs on two hosts at once",
-			Test{"testkit/servicetest", "^TestTaskThroughFaults$"},
+			Test{"testkit/suites/services", "^TestTaskThroughFaults$"},
 		},
 		{
 			mutant.HeaderUnchecked, "a node votes and appends in the name of another",

@@ -17,7 +17,7 @@ import (
 const scopesFile = "testdata/authorization_scopes.txt"
 
 // nameFixed makes every request of a route one about shop/staging. Finding the name may need a database, so
-// testkit/apitest tests that.
+// testkit/suites/api tests that.
 func nameFixed(scope *access.Scope) *access.Scope {
 	if scope == nil || scope.Name == nil {
 		return scope

@@ -1,4 +1,4 @@
-// Pushes that go wrong, and what a job may see. The real clients are in testkit/servicetest.
+// Pushes that go wrong, and what a job may see. The real clients are in testkit/suites/services.
 
 package registry
 

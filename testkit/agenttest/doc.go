@@ -1,3 +1,0 @@
-// Package agenttest tests what agents give a job, from the CLI on real processes: caches, containers of a
-// real Podman, TMPDIR and secrets.
-package agenttest

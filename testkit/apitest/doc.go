@@ -1,3 +1,0 @@
-// Package apitest asks every route through the typed client, and checks each request and answer against the OpenAPI
-// document.
-package apitest

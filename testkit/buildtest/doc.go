@@ -1,3 +1,0 @@
-// Package buildtest tests builds from a push to a status and a release: against a real Gitea, and under faults
-// against a mock of GitHub in virtual time.
-package buildtest

@@ -1,3 +1,0 @@
-// Package hosttest follows the manual on hosts with real systemd, sshd and sudo. It needs root and takes minutes, so its
-// tests have the build tag hosts, and run with make hosttest.
-package hosttest

@@ -1,2 +1,0 @@
-// Package installtest runs the commands of docs/install.md with the real binary and a real PostgreSQL.
-package installtest

@@ -1,3 +1,0 @@
-// Package recoverytest destroys voters, data directories, the database and the artifact store of real fleets, and
-// recovers them with the commands of docs/recovery.md.
-package recoverytest

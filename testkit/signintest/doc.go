@@ -1,2 +1,0 @@
-// Package signintest tests sign-in, sessions and service tokens with real daemons, and Gitea as the provider.
-package signintest

@@ -1,0 +1,59 @@
+// The routes of environments, rollouts and hosts.
+
+package api
+
+import (
+	"github.com/stretchr/testify/require"
+
+	"github.com/forgeyard/forgeyard/roles/client"
+	"github.com/forgeyard/forgeyard/roles/service/model"
+	"github.com/forgeyard/forgeyard/testkit/internal/rollouts"
+)
+
+func askEnvironments(w *world) {
+	const name = "shop/production"
+	c, ctx := w.api, w.ctx
+	host := w.StartHost("web-1")
+	w.Await("the host is known", func() bool { return len(must(c.Hosts(ctx))(w).Hosts) == 1 })
+	w.ok(c.LabelHost(ctx, host.Name, model.LabelRequest{Add: []string{"web"}}))
+	w.ok(c.SetEnvironment(ctx, model.Settings{Name: name, Hosts: []string{"web"}, Listen: ":8080"}))
+	request := func(action model.Action, version string) string {
+		r, err := c.RequestRollout(ctx, "", name, action, model.RolloutRequest{Version: version})
+		require.NoError(w.t, err)
+		return r.ID
+	}
+	conclude := func(id string) {
+		w.Await("the rollout ends", func() bool {
+			w.ok(c.Environment(ctx, name))
+			return must(c.Rollout(ctx, id))(w).State.Final()
+		})
+	}
+	daemon := rollouts.Daemon{Client: w.Nodes[0].Client(), URL: "http://localhost"}
+	for _, version := range []string{"1", "2"} {
+		w.ok(daemon.Release(ctx, "shop", version, "run: [serve]\nhealth: {http: /up, steady: 500ms}\ntasks: {tidy: [true], stuck: [true, take=30m]}"))
+		w.ok(c.PlanRollout(ctx, name, model.RolloutRequest{Version: version, Absent: new(0)}))
+		conclude(request(model.Deploy, version))
+	}
+	w.ok(c.FollowServiceLog(ctx, name, host.Name, must(c.ServiceLogs(ctx, name, host.Name, 10))(w).Hosts[0].Next))
+	task := must(c.RunTask(ctx, "", name, "tidy"))(w)
+	w.Await("the task ends", func() bool { return must(c.Command(ctx, name, task.ID))(w).State == model.CommandSucceeded })
+	exec := must(c.Exec(ctx, "", name, model.ExecRequest{Run: []string{"true"}, Input: true}))(w)
+	w.ok(c.WriteCommandInput(ctx, name, exec.ID, 0, []byte("x")))
+	w.ok(c.ReadCommandOutput(ctx, name, exec.ID, 0, func(model.Chunk) error { return nil }))
+	w.ok(c.SendCommandInput(ctx, name, exec.ID, model.CommandInput{Data: []byte("x"), Close: true}))
+	w.Await("the exec ends", func() bool { return must(c.CommandOutput(ctx, name, exec.ID, 0))(w).Ended != nil })
+	w.ok(c.CancelCommand(ctx, name, exec.ID))
+	stuck := must(c.RunTask(ctx, "", name, "stuck"))(w)
+	w.Await("the task runs", func() bool { return must(c.Command(ctx, name, stuck.ID))(w).State == model.CommandRunning })
+	w.ok(c.CancelTask(ctx, name, "stuck"))
+	w.Await("the task is stopped", func() bool { return must(c.Command(ctx, name, stuck.ID))(w).State == model.CommandFailed })
+	w.ok(c.Commands(ctx, name, "", client.Page{Limit: 1}))
+	conclude(request(model.Rollback, ""))
+	conclude(must(c.AbortRollout(ctx, request(model.Restart, "")))(w).ID)
+	w.ok(c.Environments(ctx))
+	conclude(request(model.Stop, ""))
+	w.ok(c.Rollouts(ctx, name, client.Page{Limit: 4}))
+	w.ok(c.DeleteEnvironment(ctx, name))
+	host.Stop()
+	w.Await("the host can be removed", func() bool { _, err := c.RemoveHost(ctx, host.Name); return err == nil })
+}

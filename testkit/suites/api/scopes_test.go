@@ -1,0 +1,146 @@
+// Limited permissions against real data: every request of a route with a scope is made by an outsider, who must be
+// refused or see nothing, and then by an insider, whose answer the areas get.
+
+package api
+
+import (
+	"bytes"
+	"io"
+	"net/http"
+	"slices"
+	"strings"
+
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
+	"github.com/forgeyard/forgeyard/cluster/access"
+	"github.com/forgeyard/forgeyard/cluster/model"
+	"github.com/forgeyard/forgeyard/roles/client"
+	service "github.com/forgeyard/forgeyard/roles/service/model"
+	source "github.com/forgeyard/forgeyard/roles/source/model"
+)
+
+// token creates a service token.
+func (w *world) token(name string, permissions ...access.Permission) string {
+	return must(w.admin.CreateServiceToken(w.ctx, model.ServiceTokenRequest{Name: name, Permissions: permissions, TTLSeconds: 86400}))(w).Token
+}
+
+// limitedTo has every permission that can be limited, and run.read for releases of runs.
+func limitedTo(repository, project, environment string) []access.Permission {
+	scopes := map[string]string{"repo": repository, "build": repository, "release": project, "env": environment, "secret": "repo/" + repository}
+	limited := []access.Permission{access.RunRead}
+	for _, p := range access.Permissions() {
+		if area, _, _ := strings.Cut(string(p), "."); p.Limitable() {
+			limited = append(limited, p+access.Permission(":"+scopes[area]))
+		}
+	}
+	return limited
+}
+
+// bearer sends a token with each request.
+type bearer struct {
+	token string
+	next  http.RoundTripper
+}
+
+func (b bearer) RoundTrip(r *http.Request) (*http.Response, error) {
+	r = r.Clone(r.Context())
+	r.Header.Set("Authorization", "Bearer "+b.token)
+	return b.next.RoundTrip(r)
+}
+
+// scoped is a transport to a daemon.
+type scoped struct {
+	*checker
+	next, outsider, insider http.RoundTripper
+}
+
+func (w *world) scoped(c *checker, next http.RoundTripper) scoped {
+	return scoped{c, next,
+		bearer{w.token("outsider", limitedTo("acme/sho", "ap", "shop/prod")...), next}, // the beginnings of the insider's names
+		bearer{w.token("insider", limitedTo("acme/shop", "app/*", "shop/production")...), next},
+	}
+}
+
+func (s scoped) RoundTrip(r *http.Request) (_ *http.Response, err error) {
+	_, pattern := s.mux.Handler(r)
+	scope := s.routes[pattern].Operation.Extensions["x-scope"]
+	if scope == nil {
+		return s.next.RoundTrip(r)
+	}
+	var body []byte
+	if r.Body != nil {
+		body, err = io.ReadAll(r.Body)
+		require.NoError(s.t, err)
+		require.NoError(s.t, r.Body.Close())
+	}
+	again := func() *http.Request {
+		again := r.Clone(r.Context())
+		if len(body) > 0 {
+			again.Body = io.NopCloser(bytes.NewReader(body))
+		}
+		return again
+	}
+	answer, err := s.outsider.RoundTrip(again())
+	require.NoError(s.t, err)
+	defer answer.Body.Close()
+	text, err := io.ReadAll(answer.Body)
+	require.NoError(s.t, err)
+	if scope == "any" && answer.StatusCode < 300 {
+		assert.NotRegexp(s.t, `shop|"app"|web-1`, string(text), "%s shows it to an outsider", pattern)
+	} else {
+		assert.Contains(s.t, string(text), access.ErrDenied.Code, "%s lets an outsider in", pattern)
+	}
+	if pattern == "GET /v1/hosts" { // the areas also look for hosts that no environment has
+		return s.next.RoundTrip(again())
+	}
+	return s.insider.RoundTrip(again())
+}
+
+// askBeyondScopes tries the settings by which a limited caller could reach further, and reads whole lists.
+func askBeyondScopes(w *world) {
+	as := func(permissions ...access.Permission) *client.Client {
+		return must(client.NewWithTransport([]string{"http://localhost"}, bearer{w.token("limited", permissions...), w.Nodes[0].Client().Transport}))(w)
+	}
+	denied := func(why string) func(any, error) {
+		return func(_ any, err error) { w.t.Helper(); assert.ErrorContains(w.t, err, why) }
+	}
+	ctx := w.ctx
+	w.ok(w.admin.LabelHost(ctx, "bank-1", service.LabelRequest{Add: []string{"bank", "linux"}}))
+	w.ok(w.admin.LabelHost(ctx, "stage-1", service.LabelRequest{Add: []string{"stage", "linux"}}))
+	w.ok(w.admin.SetEnvironment(ctx, service.Settings{Name: "bank/production", Hosts: []string{"bank"}}))
+	team := as("env.manage:shop", "env.read:shop", "env.deploy:shop/staging")
+	w.ok(team.SetEnvironment(ctx, service.Settings{Name: "shop/staging", Hosts: []string{"stage"}, Follow: "shop/beta"}))
+	denied("follow deploys by itself")(team.SetEnvironment(ctx, service.Settings{Name: "shop/live", Hosts: []string{"stage"}, Follow: "shop/beta"}))
+	denied("host bank-1 belongs to")(team.SetEnvironment(ctx, service.Settings{Name: "shop/staging", Hosts: []string{"linux"}}))
+	denied("concerns the whole fleet")(team.LabelHost(ctx, "bank-1", service.LabelRequest{Add: []string{"stage"}}))
+	if hosts := must(team.Hosts(ctx))(w).Hosts; assert.Len(w.t, hosts, 1) {
+		assert.Equal(w.t, "stage-1", hosts[0].Name)
+	}
+	assert.Len(w.t, must(team.Environments(ctx))(w).Environments, 1)
+
+	const shop = "acme/shop"
+	owner := as("repo.manage:acme/*", "build.read:acme/*", "build.start:acme/shop", "release.read:app", "release.create:app", "release.promote:app/beta")
+	releases := func(project, channel string) source.RightsRequest {
+		return source.RightsRequest{Releases: &[]source.ReleaseRight{{Refs: source.DefaultBranch, Project: project, Channel: channel}}}
+	}
+	w.ok(owner.AddRepository(ctx, source.AddRequest{Forge: "work", Name: shop}))
+	w.ok(owner.SetRepositoryRights(ctx, shop, releases("app", "beta")))
+	denied("for app/stable")(owner.SetRepositoryRights(ctx, shop, releases("app", "stable")))
+	denied("for bank")(owner.SetRepositoryRights(ctx, shop, releases("bank", "")))
+	denied("without a limit")(owner.SetRepositoryRights(ctx, shop, source.RightsRequest{Pool: new("trusted")}))
+	denied("bank/keys")(owner.SetRepositoryRights(ctx, shop, source.RightsRequest{Submodules: &[]string{"bank/keys"}}))
+	w.Await("the first poll", func() bool { return must(owner.Repository(ctx, shop))(w).PolledAt != nil })
+	id := must(owner.StartBuild(ctx, "", source.StartRequest{Repository: shop, Ref: "main"}))(w).ID
+	assert.True(w.t, slices.ContainsFunc(must(owner.Builds(ctx, client.BuildFilter{}))(w).Builds, func(b source.Build) bool { return b.ID == id }))
+	assert.NotEmpty(w.t, must(owner.Releases(ctx, "", client.Page{}))(w).Releases)
+	assert.NotEmpty(w.t, must(owner.Channels(ctx, ""))(w).Channels)
+	w.ok(w.api.Builds(ctx, client.BuildFilter{})) // the outsider asks too
+	w.ok(w.api.Releases(ctx, "", client.Page{}))
+	w.ok(w.admin.SetRepositoryRights(ctx, shop, source.RightsRequest{Pool: new("sandbox"), Secrets: &[]source.SecretRight{}}))
+	w.ok(owner.RemoveRepository(ctx, shop))
+	again := must(owner.AddRepository(ctx, source.AddRequest{Forge: "work", Name: shop}))(w).Rights
+	assert.Equal(w.t, "sandbox", again.Pool, "removing and adding sheds no pool")
+	assert.Empty(w.t, again.Secrets, "and gains no secrets")
+	w.ok(w.api.RemoveRepository(ctx, shop))
+}

@@ -1,0 +1,306 @@
+//go:build e2e
+
+// Failover: from the fault to the first fenced lease of the new epoch, with the time of each step.
+
+package benchmarks
+
+import (
+	"context"
+	"fmt"
+	"os"
+	"regexp"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/forgeyard/forgeyard/cluster/health"
+	"github.com/forgeyard/forgeyard/cluster/raftnode/early"
+	"github.com/forgeyard/forgeyard/cluster/trace"
+	"github.com/forgeyard/forgeyard/fsm"
+	"github.com/forgeyard/forgeyard/testkit/fleet"
+	"github.com/forgeyard/forgeyard/testkit/internal/product"
+)
+
+const (
+	trials = 7
+	// Between two early elections there is a rest of ten seconds.
+	earlyTrials = 13
+	earlyRest   = early.Rest + 300*time.Millisecond
+	// settle lets every voter find its leader and hear an echo, without which there is no early election.
+	settle = 1500 * time.Millisecond
+	// undisturbed is how long nothing is asked after a fault: each query starts a PostgreSQL process.
+	undisturbed = 250 * time.Millisecond
+	trialBound  = time.Minute
+	// A trial needs work in the queue at the fault, or there is nothing to lease afterwards.
+	jobsPerTrial = 100
+	jobsArriving = 8
+	jobScript    = "sleep 0.05"
+	quickTimers  = `(heartbeat: "180ms", election: "180ms", lease: "150ms", max_rtt: "5ms")`
+)
+
+// startFleet runs a fleet with the shipped timers and no fsync in PostgreSQL.
+// Raft's own log is always synced.
+func startFleet(b *testing.B) *fleet.Fleet { return startFleetWith(b, fleet.Options{}) }
+
+// startFleetWith runs a fleet with the shipped timers and further options.
+func startFleetWith(b *testing.B, o fleet.Options) *fleet.Fleet {
+	b.Helper()
+	bin := product.Binary(b)
+	dir, err := os.MkdirTemp("", "fyb")
+	require.NoError(b, err)
+	ctx, cancel := context.WithTimeout(context.Background(), trialBound)
+	defer cancel()
+	o.Dir, o.Binary, o.Trace, o.Env = dir, bin, true, append(o.Env, fleet.CheapJobs)
+	f, err := fleet.Start(ctx, o)
+	require.NoError(b, err)
+	b.Cleanup(func() {
+		stop, cancel := context.WithTimeout(context.Background(), trialBound)
+		defer cancel()
+		require.NoError(b, f.Stop(stop))
+		require.NoError(b, os.RemoveAll(dir))
+	})
+	return f
+}
+
+// BenchmarkFailoverKill ends the scheduler's owner, which leads, with kill -9. The
+// relay between the daemons swallows what the kernel says of a dead process's port,
+// so the elections wait for the timers. Every agent is linked to that daemon.
+func BenchmarkFailoverKill(b *testing.B) {
+	failovers(b, startFleet(b), kind{trials: trials, queued: jobsPerTrial, crowded: true}, killed, resumed)
+}
+
+// BenchmarkFailoverKillQuick is the same with the timers that docs/operations.md gives for a quick failover.
+func BenchmarkFailoverKillQuick(b *testing.B) {
+	f := startFleetWith(b, fleet.Options{Timers: quickTimers})
+	failovers(b, f, kind{trials: trials, queued: jobsPerTrial, crowded: true}, killed, resumed)
+}
+
+func killed(_ *fleet.Fleet, n *fleet.Node) error { return n.Kill() }
+
+func resumed(ctx context.Context, _ *fleet.Fleet, n *fleet.Node) error { return n.Resume(ctx) }
+
+// BenchmarkFailoverEarly is the same with networks of the daemons' own, where a dead
+// process's port refuses: elections are early. PostgreSQL syncs, as in production. The
+// work arrives with the fault: starting jobs would take the processors from what is measured.
+func BenchmarkFailoverEarly(b *testing.B) {
+	if !fleet.Privileged() {
+		b.Skip("not privileged: a relay between the daemons swallows refusals, so the elections wait for the timers")
+	}
+	f := startFleetWith(b, fleet.Options{Namespaces: true, Fsync: true})
+	failovers(b, f, kind{trials: earlyTrials, rest: earlyRest, arriving: jobsArriving}, killed, resumed)
+	campaigns := 0
+	for _, n := range f.Nodes() {
+		text, err := os.ReadFile(n.LogFile())
+		require.NoError(b, err)
+		campaigns += strings.Count(string(text), "campaigning early")
+		for line := range strings.SplitSeq(string(text), "\n") {
+			if strings.Contains(line, "a silent leader has a successor") && !strings.Contains(line, string(early.Behind)) {
+				b.Log(n.Name, line) // why the timers were waited for
+			}
+		}
+	}
+	b.ReportMetric(float64(campaigns), "early-campaigns")
+	require.GreaterOrEqual(b, campaigns, b.N*earlyTrials*9/10, "the timers were measured, too")
+}
+
+// BenchmarkFailoverCut cuts the owner off from the other daemons; it still reaches PostgreSQL and the agents.
+func BenchmarkFailoverCut(b *testing.B) {
+	failovers(b, startFleet(b), kind{trials: trials, queued: jobsPerTrial}, func(f *fleet.Fleet, n *fleet.Node) error { return f.Partition(n.Name, false) },
+		func(_ context.Context, f *fleet.Fleet, n *fleet.Node) error { return f.Heal(n.Name) })
+}
+
+// kind is how the trials of a benchmark are made.
+type kind struct {
+	trials   int
+	rest     time.Duration // from one fault to the next
+	queued   int           // jobs that wait or run at the fault
+	arriving int           // jobs that are submitted right after it
+	crowded  bool          // every agent is linked to the scheduler's owner
+}
+
+// failovers makes the trials.
+func failovers(b *testing.B, f *fleet.Fleet, k kind, fault func(*fleet.Fleet, *fleet.Node) error, repair func(context.Context, *fleet.Fleet, *fleet.Node) error) {
+	var last time.Time
+	for range b.N {
+		var all []steps
+		for i := range k.trials {
+			if k.rest > 0 {
+				<-time.After(max(settle, k.rest-time.Since(last)))
+			}
+			s := trial(b, f, i, k, fault, repair)
+			all, last = append(all, s), s.fault
+		}
+		report(b, all)
+	}
+}
+
+// steps are the moments of one failover, each counted from the fault.
+type steps struct {
+	fault time.Time
+
+	noticed, campaigned, elected, barrier, granted, raised, reconciled, leased time.Duration
+	active                                                                     time.Duration // the last of the roles that the lost daemon held
+	moved                                                                      time.Duration // the last agent that linked to another daemon; 0 if none had to
+}
+
+func trial(b *testing.B, f *fleet.Fleet, i int, k kind, fault func(*fleet.Fleet, *fleet.Node) error, repair func(context.Context, *fleet.Fleet, *fleet.Node) error) steps {
+	ctx, cancel := context.WithTimeout(context.Background(), trialBound)
+	defer cancel()
+	submit := func(jobs, parts int) {
+		for part := range parts {
+			_, err := f.Submit(ctx, part, fleet.ShellRun(fmt.Sprintf("trial-%d", i), jobs/parts, jobScript))
+			require.NoError(b, err)
+		}
+	}
+	if k.crowded {
+		crowd(ctx, b, f)
+	}
+	if k.queued > 0 {
+		submit(k.queued, 4)
+	}
+	owner, before, err := f.RoleOwner(ctx, fsm.SchedulerLeader, 0)
+	require.NoError(b, err)
+	held := map[fsm.Role]fsm.Epoch{}
+	for _, role := range fsm.BuiltinRoles() {
+		n, epoch, err := f.RoleOwner(ctx, role, 0)
+		require.NoError(b, err)
+		if n == owner {
+			held[role] = epoch
+		}
+	}
+	at := time.Now()
+	require.NoError(b, fault(f, owner))
+	if k.arriving > 0 {
+		submit(k.arriving, 1)
+	}
+	<-time.After(undisturbed)
+	took, epoch, err := f.FirstLeaseAbove(ctx, before, at)
+	require.NoError(b, err)
+	s := dissect(b, f, owner, epoch, at)
+	s.fault, s.leased = at, took
+	for role, before := range held {
+		n, epoch, err := f.RoleOwner(ctx, role, before)
+		require.NoError(b, err)
+		active := moment(b, n, role, epoch, trace.Active, at)
+		require.Positive(b, active, "%s is not active in the trace", role)
+		s.active = max(s.active, active)
+	}
+	require.NoError(b, repair(ctx, f, owner))
+	_, err = owner.WaitStatus(ctx, "three healthy voters", func(s health.ClusterStatus) bool { return s.Quorum.VotersHealthy == 3 })
+	require.NoError(b, err)
+	require.NoError(b, f.WaitTerminal(ctx))
+	for _, a := range f.Agents() {
+		s.moved = max(s.moved, firstAfter(b, a, "linked to a daemon", at))
+	}
+	return s
+}
+
+// crowd restarts each agent until it has chosen the scheduler's owner.
+func crowd(ctx context.Context, b *testing.B, f *fleet.Fleet) {
+	owner, _, err := f.RoleOwner(ctx, fsm.SchedulerLeader, 0)
+	require.NoError(b, err)
+	awaitCount(ctx, b, f, len(f.Agents()), `SELECT count(*) FROM forge.agents`)
+	for _, a := range f.Agents() {
+		for {
+			var node, session string
+			require.NoError(b, f.Query(ctx, `SELECT coalesce(node, ''), session FROM forge.agents WHERE id = $1`, []any{a.Name}, &node, &session))
+			if node == owner.ID.String() {
+				break
+			}
+			require.NoError(b, a.Kill())
+			require.NoError(b, a.Start())
+			awaitCount(ctx, b, f, 1, fmt.Sprintf(`SELECT count(*) FROM forge.agents WHERE id = '%s' AND session <> '%s' AND link IS NOT NULL`, a.Name, session))
+		}
+	}
+}
+
+// dissect reads the steps from the new owner's log and trace.
+func dissect(b *testing.B, f *fleet.Fleet, old *fleet.Node, epoch fsm.Epoch, at time.Time) steps {
+	var s steps
+	for _, n := range f.Nodes() {
+		if n == old {
+			continue
+		}
+		step := func(kind trace.Kind) time.Duration { return moment(b, n, fsm.SchedulerLeader, epoch, kind, at) }
+		if granted := step(trace.Grant); granted != 0 {
+			s.granted, s.raised, s.reconciled = granted, step(trace.Fenced), step(trace.Active)
+			s.noticed = firstAfter(b, n, "the lifeline to the leader has ended", at)
+			s.campaigned = firstAfter(b, n, "entering candidate state", at)
+			s.elected = firstAfter(b, n, "entering leader state", at)
+			s.barrier = firstAfter(b, n, "leadership established", at)
+		}
+	}
+	return s
+}
+
+// moment is how long after at a daemon traced a step of a role's epoch; 0 when it did not.
+func moment(b *testing.B, n *fleet.Node, role fsm.Role, epoch fsm.Epoch, kind trace.Kind, at time.Time) time.Duration {
+	events, err := trace.Read(n.TraceFile())
+	require.NoError(b, err)
+	for _, e := range trace.Select(events, role, epoch) {
+		if e.Kind == kind {
+			return time.Duration(e.Mono - trace.Mono(at))
+		}
+	}
+	return 0
+}
+
+var stamp = regexp.MustCompile(`^\S+`)
+
+// firstAfter finds when a process first logged a message after a moment.
+func firstAfter(b *testing.B, n interface{ LogFile() string }, message string, at time.Time) time.Duration {
+	text, err := os.ReadFile(n.LogFile())
+	require.NoError(b, err)
+	for line := range strings.SplitSeq(string(text), "\n") {
+		if !strings.Contains(line, message) {
+			continue
+		}
+		if t, err := time.Parse(time.RFC3339Nano, stamp.FindString(line)); err == nil && t.After(at) {
+			return t.Sub(at)
+		}
+	}
+	return 0
+}
+
+func report(b *testing.B, all []steps) {
+	column := func(pick func(steps) time.Duration) []time.Duration {
+		var out []time.Duration
+		for _, s := range all {
+			out = append(out, pick(s))
+		}
+		slices.Sort(out)
+		return out
+	}
+	leased := column(func(s steps) time.Duration { return s.leased })
+	b.ReportMetric(0, "ns/op")
+	b.ReportMetric(leased[len(leased)/2].Seconds()*1000, "p50-ms")
+	b.ReportMetric(leased[len(leased)-1].Seconds()*1000, "max-ms")
+	waited := column(func(s steps) time.Duration { return s.leased - s.reconciled })
+	b.ReportMetric(waited[len(waited)/2].Seconds()*1000, "after-active-p50-ms")
+	b.ReportMetric(waited[len(waited)-1].Seconds()*1000, "after-active-max-ms")
+	active := column(func(s steps) time.Duration { return s.active })
+	b.ReportMetric(active[len(active)/2].Seconds()*1000, "all-roles-p50-ms")
+	b.ReportMetric(active[len(active)-1].Seconds()*1000, "all-roles-max-ms")
+	b.Logf("%d trials; moments after the fault, p50 / max in ms", len(all))
+	for _, row := range []struct {
+		name string
+		pick func(steps) time.Duration
+	}{
+		{"lifeline ended", func(s steps) time.Duration { return s.noticed }},
+		{"agents moved", func(s steps) time.Duration { return s.moved }},
+		{"campaign begun", func(s steps) time.Duration { return s.campaigned }},
+		{"leader elected", func(s steps) time.Duration { return s.elected }},
+		{"barrier passed", func(s steps) time.Duration { return s.barrier }},
+		{"role granted", func(s steps) time.Duration { return s.granted }},
+		{"fence raised", func(s steps) time.Duration { return s.raised }},
+		{"reconciled", func(s steps) time.Duration { return s.reconciled }},
+		{"first lease", func(s steps) time.Duration { return s.leased }},
+		{"all roles active", func(s steps) time.Duration { return s.active }},
+	} {
+		c := column(row.pick)
+		b.Logf("  %-16s %7.0f / %7.0f", row.name, c[len(c)/2].Seconds()*1000, c[len(c)-1].Seconds()*1000)
+	}
+}

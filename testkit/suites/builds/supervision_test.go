@@ -1,0 +1,109 @@
+// A build's worker that panics, and the fence of what other subsystems write for a build.
+
+package builds
+
+import (
+	"fmt"
+	"io"
+	"net/http"
+	"runtime/pprof"
+	"slices"
+	"strings"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/forgeyard/forgeyard/actors"
+	"github.com/forgeyard/forgeyard/cluster/diagnosis"
+	"github.com/forgeyard/forgeyard/cluster/health"
+	"github.com/forgeyard/forgeyard/cmd/forgeyard/daemon"
+	"github.com/forgeyard/forgeyard/roles/source"
+	"github.com/forgeyard/forgeyard/roles/source/model"
+	"github.com/forgeyard/forgeyard/testkit/internal/pushes"
+	"github.com/forgeyard/forgeyard/testkit/sample"
+)
+
+func TestBuildWhoseWorkerAlwaysPanics(t *testing.T) {
+	sample.Long(t)
+	var poisoned atomic.Bool
+	o := options{outside: func(out *daemon.Outside) {
+		out.Source.At = func(step source.Step) {
+			if step == "resolved" && poisoned.Load() && strings.Contains(labelOfGoroutine(), shop+"#1") {
+				panic("a poisoned build")
+			}
+		}
+	}}
+	inWorld(t, o, func(t *testing.T, w *world) {
+		w.agent("agent", nil)
+		poisoned.Store(true)
+		_, epoch := w.ActiveAbove(role, 0, w.via)
+		first := w.push("refs/heads/poisoned", pushes.Files{buildFile: releasing})
+		row := func() (found actors.ActorInfo) {
+			for _, row := range w.via.Actors().Tree() {
+				if row.Key == shop+"#1" {
+					found = row
+				}
+			}
+			return found
+		}
+		w.Await("the worker has panicked", func() bool { return row().Restarts > 0 })
+		w.reaches(w.push(trunk, pushes.Files{buildFile: releasing}), model.Succeeded)
+
+		<-time.After(80 * time.Second)
+		require.True(t, row().KeepsFailing)
+		require.Equal(t, "panic: a poisoned build", row().LastFailure)
+		require.Less(t, row().Failures, 12, "it backs off")
+		var report diagnosis.Report
+		w.via.Call(http.MethodGet, "/v1/cluster/doctor", nil, &report)
+		var findings []health.Finding
+		for _, check := range report.Checks {
+			findings = append(findings, check.Findings...)
+		}
+		require.True(t, slices.ContainsFunc(findings, func(f health.Finding) bool {
+			return f.Code == "FY-CHECK-031" && strings.Contains(f.Summary, shop+"#1 keeps failing") && strings.Contains(f.Evidence, "a poisoned build")
+		}), "%+v", findings)
+		answer, err := w.via.Client().Get("http://localhost/metrics")
+		require.NoError(t, err)
+		defer answer.Body.Close()
+		metrics, err := io.ReadAll(answer.Body)
+		require.NoError(t, err)
+		require.Contains(t, string(metrics), `forgeyard_actor_failing{role="SourceCoordinator"} 1`)
+
+		poisoned.Store(false)
+		w.reaches(first, model.Succeeded)
+		w.Await("the worker has left the tree", func() bool { return row().Path == "" })
+		_, now := w.ActiveAbove(role, 0, w.via)
+		require.Equal(t, epoch, now, "the role has gone on")
+	})
+}
+
+// labelOfGoroutine returns the profile's entry for the calling goroutine, which has its actor's path.
+func labelOfGoroutine() string {
+	var profile strings.Builder
+	_ = pprof.Lookup("goroutine").WriteTo(&profile, 1) // a Builder does not fail
+	for stack := range strings.SplitSeq(profile.String(), "\n\n") {
+		if strings.Contains(stack, "labelOfGoroutine") {
+			return stack
+		}
+	}
+	return ""
+}
+
+func TestRunAndReleaseAreWrittenUnderTheFence(t *testing.T) {
+	inWorld(t, options{}, func(t *testing.T, w *world) {
+		w.agent("agent", nil)
+		w.grantReleases("branch:main")
+		// These triggers refuse a transaction that has not passed the SourceCoordinator's fence.
+		for _, table := range []string{"runs", "releases"} {
+			_, err := w.sql.Exec(t.Context(), fmt.Sprintf(
+				`CREATE TRIGGER fenced BEFORE INSERT ON forge.%s FOR EACH STATEMENT EXECUTE FUNCTION coordination.require_fence('%d')`, table, role))
+			require.NoError(t, err)
+		}
+		require.Len(t, w.reaches(w.push(trunk, pushes.Files{buildFile: releasing}), model.Succeeded).Releases, 1)
+		run := map[string]any{"name": "r", "jobs": []any{map[string]any{"name": "j", "argv": []string{"true"}}}}
+		_, err := w.via.Ask(t.Context(), http.MethodPost, "/v1/runs", nil, run, nil)
+		require.ErrorContains(t, err, ": 5", "a client has no fence, so the triggers work")
+	})
+}

@@ -1,0 +1,112 @@
+//go:build e2e
+
+// The commands of the guides run word for word on `forgeyard dev`, beside the files that the guides show.
+
+package cli
+
+import (
+	"os"
+	"path/filepath"
+	"regexp"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+)
+
+// checkout is what the guides take for granted: a repository acme/shop with a Makefile, a program and its service.yaml.
+const checkout = `eval "$(bin/forgeyard dev env)"
+git init -q --bare -b main "$FORGEYARD_DEV/git/acme/shop.git"
+git init -q -b main shop && cd shop && ln -s ../bin bin && echo bin > .gitignore
+git remote add origin "$FORGEYARD_DEV/git/acme/shop.git"
+git config user.name You && git config user.email you@example.org && git config push.autoSetupRemote true
+printf '#!/bin/sh\nexec python3 -m http.server -b 127.0.0.1 $PORT\n' > shop && chmod +x shop && touch up
+printf 'dist:\n\tmkdir -p dist && cp shop dist/ && echo "run: ./shop" > dist/service.yaml\nlint:\ntest:\n\techo ok > junit-1.xml\n' > Makefile
+echo GREETING=hello > .env
+forgeyard repo add local acme/shop
+`
+
+var (
+	fenced    = regexp.MustCompile("(?ms)^```(sh|yaml)\n(.*?)^```$")
+	namedFile = regexp.MustCompile(`^# (\S+\.yaml)`)
+)
+
+// reader follows the guides in one shell.
+type reader struct {
+	t     *testing.T
+	shell terminal
+	dir   string
+}
+
+// run requires that a line succeeds. RUN and PROMOTION are the newest ones, and a prompt gets an answer.
+func (r reader) run(t require.TestingT, line string) string {
+	line = strings.NewReplacer(
+		" RUN", ` "$(forgeyard run list -o name | head -1)"`,
+		" PROMOTION", ` "$(forgeyard release history app/stable -o name | head -1)"`,
+		"forgeyard secret set", "echo value | forgeyard secret set",
+	).Replace(line)
+	out := r.shell.enter(t, line+"\necho \"status $?\"\n")
+	require.True(t, strings.HasSuffix(out, "status 0\n"), "%s\n%s", line, out)
+	return out
+}
+
+// follow writes a page's files and runs its commands. instead replaces the lines that begin with one of its keys.
+func (r reader) follow(page string, instead map[string]string) {
+	text, err := os.ReadFile("../../../docs/" + page + ".md")
+	require.NoError(r.t, err)
+	for _, block := range fenced.FindAllStringSubmatch(string(text), -1) {
+		if name := namedFile.FindStringSubmatch(block[2]); block[1] == "yaml" && name != nil {
+			require.NoError(r.t, os.WriteFile(filepath.Join(r.dir, name[1]), []byte(block[2]), 0o644))
+		}
+		for line := range strings.Lines(block[2]) {
+			if block[1] != "sh" {
+				break
+			}
+			for start, other := range instead {
+				if strings.HasPrefix(line, start) {
+					line = strings.ReplaceAll(other, "LINE", strings.TrimSpace(line))
+				}
+			}
+			r.run(r.t, strings.TrimSpace(line))
+		}
+	}
+}
+
+func TestGuides(t *testing.T) {
+	exe, temp := product(t), scratch(t)
+	startDev(t, exe, temp, filepath.Join(temp, "out"))
+	require.NoError(t, os.Symlink(filepath.Dir(exe), filepath.Join(temp, "bin")))
+	r := reader{t, openTerminal(t, temp, environment("TMPDIR="+temp, "GIT_CONFIG_GLOBAL="+os.DevNull, "no_proxy=*")), filepath.Join(temp, "shop")}
+	r.run(t, checkout+"true")
+	await := func(line string) {
+		require.EventuallyWithT(t, func(c *assert.CollectT) { r.run(c, line) }, commandBound, 300*time.Millisecond)
+	}
+
+	r.follow("services", map[string]string{"forgeyard host label": "forgeyard host label host-1 env=production", "forgeyard release create": "LINE --file up"})
+	require.Contains(t, r.run(t, "curl -s http://127.0.0.11:8080"), "service.yaml")
+
+	// Nobody else is there to approve, so the build is followed until it asks for that.
+	r.run(t, "forgeyard host label host-2 env=staging")
+	r.follow("staging", map[string]string{
+		"forgeyard env set production.yaml": "sed s/staging/production/ staging.yaml > production.yaml && LINE",
+		"git push":                          "git add . && git commit -qm 'Sell apples' && LINE",
+		"forgeyard build show":              "forgeyard build show acme/shop#1 --wait",
+	})
+	await("forgeyard env status shop/staging | grep '^live'")
+	await("forgeyard build show acme/shop#1 | grep -i 'waits\\|approv'")
+
+	r.follow("troubleshooting", nil)
+	r.follow("secrets", map[string]string{"forgeyard fleet": "true", "forgeyard agents trust": "forgeyard agents trust agent-2"})
+	r.follow("releases", map[string]string{
+		"forgeyard release channel set app/stable --approvals": "forgeyard release create app 1.5.0 --file shop && forgeyard release promote app 1.5.0 --to stable --wait && LINE",
+		"forgeyard release approve":                            "true",
+	})
+	r.follow("runs", map[string]string{
+		"forgeyard run rerun RUN --failed": "rm -r Makefile reports; forgeyard run submit ci.yaml --source . --gitignore --follow; forgeyard run rerun RUN --failed --follow; [ $? = 1 ]",
+		"forgeyard run rerun RUN --job":    "forgeyard run rerun RUN --job test --follow; [ $? = 1 ]",
+		"forgeyard build rerun":            "forgeyard build rerun acme/shop#1",
+	})
+	r.follow("doctor", nil)
+}

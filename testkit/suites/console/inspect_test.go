@@ -1,0 +1,74 @@
+//go:build e2e
+
+// Looking at a page: its accessibility, whether it fits a phone, and screenshots.
+
+package console
+
+import (
+	"os"
+	"path/filepath"
+
+	"github.com/chromedp/cdproto/emulation"
+	"github.com/chromedp/chromedp"
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+)
+
+// Widths of the window, in pixels.
+const wide, narrow = 1280, 390
+
+type look struct {
+	name, theme string
+	width       int64
+}
+
+// rulesOfLooks are the rules of axe-core whose result depends on the theme or the width. The others run once for a page.
+const rulesOfLooks = `["color-contrast", "link-in-text-block", "scrollable-region-focusable", "link-name", "button-name"]`
+
+// inspect checks the open page with axe-core, narrow and dark and then wide and light. With FORGEYARD_SCREENSHOTS, a
+// folder, it checks all four combinations and saves a picture of each.
+func (b *browser) inspect(page string) {
+	b.t.Helper()
+	cache, err := os.UserCacheDir()
+	require.NoError(b.t, err)
+	axe, err := os.ReadFile(filepath.Join(cache, "forgeyard", "axe.min.js"))
+	require.NoError(b.t, err, "make programs installs axe-core")
+	run(b, chromedp.Evaluate[bool](string(axe)+";true"))
+	looks, dir := []look{{"narrow", "dark", narrow}, {"wide", "light", wide}}, os.Getenv("FORGEYARD_SCREENSHOTS")
+	if dir != "" {
+		looks = []look{{"narrow", "light", narrow}, looks[0], {"wide", "dark", wide}, looks[1]}
+	}
+	for i, l := range looks {
+		name := page + "-" + l.name + "-" + l.theme
+		media := emulation.SetEmulatedMediaParams{Features: []*emulation.MediaFeature{{Name: "prefers-color-scheme", Value: l.theme}}}
+		_, err := chromedp.Call(b.ctx, emulation.SetEmulatedMedia, media)
+		require.NoError(b.t, err)
+		run(b, chromedp.EmulateViewport(l.width, 760))
+		assert.Equal(b.t, "true", b.eval("document.documentElement.scrollWidth <= innerWidth"), "%s is wider than the window", name)
+		if dir != "" {
+			require.NoError(b.t, os.WriteFile(filepath.Join(dir, name+".png"), run(b, chromedp.FullScreenshot(100)), 0o644))
+		}
+		only := rulesOfLooks
+		if i == len(looks)-1 {
+			only = "undefined"
+		}
+		// A log's lines are all alike, and checking the contrast of a thousand takes many seconds.
+		assert.Empty(b.t, b.eval(`axe.run({exclude: ["#log div:nth-of-type(n+12):not(.failure, .picked)", ".jobs tr:nth-child(n+12)"]}, {resultTypes: ["violations"], runOnly: `+only+`})
+			.then(r => r.violations.filter(v => /serious|critical/.test(v.impact)).map(v => v.id + " " + v.nodes[0].html))`), name)
+	}
+}
+
+// picture inspects a page whose markup another test checks, and so only when screenshots are asked for.
+func (b *browser) picture(page string) {
+	b.t.Helper()
+	if os.Getenv("FORGEYARD_SCREENSHOTS") != "" {
+		b.inspect(page)
+	}
+}
+
+// noMarkup demands that nothing of the text markup has become an element, and that no escape has reached the page.
+func (b *browser) noMarkup() {
+	b.t.Helper()
+	require.Equal(b.t, "0", b.eval(`document.querySelectorAll("main img, main script, main [onerror], main [style], main a[href^=javascript]").length`))
+	require.NotContains(b.t, b.eval(`document.documentElement.textContent`), "\x1b")
+}

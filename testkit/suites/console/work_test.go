@@ -1,0 +1,249 @@
+//go:build e2e
+
+// The rest of a developer's pages, on the fleet of the journey.
+
+package console
+
+import (
+	"encoding/json"
+	"fmt"
+	"io"
+	"net/http"
+	"os"
+	"path/filepath"
+	"strings"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/forgeyard/forgeyard/roles/runner"
+	"github.com/forgeyard/forgeyard/testkit/internal/giteatest"
+)
+
+// fetch returns "" when there is no answer.
+func fetch(url string) string {
+	answer, err := (&http.Client{Timeout: patience}).Get(url)
+	if err != nil {
+		return ""
+	}
+	defer answer.Body.Close()
+	body, _ := io.ReadAll(answer.Body)
+	return string(body)
+}
+
+func (s *site) submit(spec runner.RunSpec) (id string) {
+	text, err := json.Marshal(spec)
+	require.NoError(s.t, err)
+	return strings.TrimPrefix(s.cli(s.socket(0), "run", "submit", s.file("run.json", text), "-o", "name"), "run/")
+}
+
+func script(name, text string, needs ...string) runner.JobSpec {
+	return runner.JobSpec{Name: name, Run: text, Needs: needs}
+}
+
+func (m *team) releaseByHand(b *browser) {
+	environment := m.home + "environments/shop/production"
+	b.open(environment)
+	b.follow(`#work a[href*="/log?host="]`)
+	b.await("#log", "listening "+markup)
+	b.noMarkup()
+	b.open(environment)
+	b.click(`form[action$="/rollback"] button`)
+	b.await("form.card", "Roll the environment shop/production back to main.1-")
+	require.Regexp(b.t, `removed\s+Add coupons`, b.eval(`document.getElementById("commits").innerText`))
+	b.inspect("confirm-rollback")
+	b.confirm()
+	b.await("#live", "main.1-")
+	b.await("#rollout .title", "live")
+	m.serves("main.1-")
+
+	// An answer to a question that is out of date does nothing.
+	b.eval(`document.querySelector("[name=version]").selectedIndex = 0`) // the version that was rolled back is not preselected
+	b.click(`form[action$="/deploy"] button`)
+	b.await("form.card", "Deploy main.3-")
+	m.cli(m.api, "env", "deploy", "shop/production", b.eval(`document.querySelector("[name=version]").value`), "--wait")
+	b.confirm()
+	b.await("main", "FY-API-030")
+
+	b.open(m.home + "releases")
+	b.inspect("releases")
+	b.follow(`#work a[href*="/releases/shop/main.1-"]`)
+	b.inspect("release")
+	first := b.eval("location.href")
+	b.act("deploy", "Deploy main.1-")
+	m.serves("main.1-")
+
+	// The developer's permissions are limited to the channel stable.
+	m.cli(m.api, "release", "channel", "set", "shop/other")
+	b.open(first)
+	b.await("main", "other")
+	require.Equal(b.t, "stable", b.eval(`[...document.querySelectorAll("[name=channel]")].map(e => e.value)`))
+	require.Contains(b.t, b.eval(`(form => (form.set("channel", "other"), form.set("confirmed", "yes"), fetch("/console/act/promote", {method: "POST", body: form})))(
+		new URLSearchParams(new FormData(document.querySelector("[name=channel]").form))).then(r => r.text())`), "lacks the permission release.promote")
+
+	b.act("promote", "needs 1 approval")
+	b.await("main", "Waits for approval")
+	b.click(`form[action$="/reject"] button`)
+	b.await("form.card", "the channel keeps main.3-")
+	b.eval(fmt.Sprintf(`document.querySelector("[name=reason]").value = %q`, markup))
+	b.confirm()
+	b.await("#reason", "rejected: "+markup)
+	b.noMarkup()
+	b.open(m.home + "releases")
+	b.act("rollback-channel", "Roll the channel shop/stable back to main.1-")
+	b.await("main", "rollback in shop/stable")
+
+	// A candidate that must be steady for long shows a rollout under way.
+	exe, err := os.Executable()
+	require.NoError(b.t, err)
+	m.cli(m.api, "release", "create", "shop", "2.0.0", "--file", m.file("service.yaml", fmt.Appendf(nil, "run: [%q, service]\nhealth: {steady: 5m}\n", exe)))
+	b.open(environment)
+	b.act("deploy", "Deploy 2.0.0")
+	b.until(`document.querySelectorAll(".steps .busy").length == 3 && document.querySelector(".steps td:nth-child(5) .busy")`)
+	b.inspect("environment-rolling")
+	b.act("abort", "Abort the rollout of 2.0.0")
+	b.await("#rollout .title", "reverted")
+	b.picture("environment-reverted")
+
+	for page, want := range map[string]string{
+		"repositories": shop, "repositories/" + shop: "Add coupons", "environments": "host-3", "agents": "slots", "builds": "Open the shop",
+	} {
+		b.open(m.home + page)
+		b.await("main", want)
+		b.inspect(strings.ReplaceAll(page, "/", "-"))
+	}
+	for query, want := range map[string]string{"text=COUPONS": "2", "text=coupons&state=failed": "1", "ref=main": "3", "ref=other": "0"} {
+		b.open(m.home + "builds?" + query)
+		require.Equal(b.t, want, b.eval(`document.querySelectorAll("#builds li").length`), query)
+	}
+}
+
+func (m *team) untrustedText(b *browser) {
+	const branch = `"><img/src=x/onerror=alert(1)>`
+	m.commit("\x1b[2J\x1b]0;title\a"+markup, "test.sh",
+		`printf '%s\n\033]8;;javascript:alert(1)\033\\a link\033]8;;\033\\\n\033[2J\033[31m</span><script>alert(1)</script>\n' '`+markup+`'; exit 1`)
+	b.open(m.push(branch, "failure"))
+	for _, want := range []string{markup, "a link", "</span><script>alert(1)</script>"} {
+		b.await("#log", want)
+	}
+	b.await(".lead", "␛[2J")
+	b.await(".meta", branch)
+	b.noMarkup()
+	b.submit("[name=find]", markup)
+	b.await("#hits mark", markup)
+	b.noMarkup()
+	for _, page := range []string{"", "builds", "repositories/" + shop} {
+		b.open(m.home + page)
+		b.await("#builds", markup)
+		b.await("#builds", branch)
+		b.noMarkup()
+	}
+}
+
+func (m *team) buildByHand(b *browser) {
+	m.commit("Wait", "test.sh", "echo waiting; sleep 600")
+	b.open(m.push("slow", "pending"))
+	b.await("#log", "waiting")
+	b.act("cancel-build", "slow at")
+	b.await("#title", "cancelled")
+	b.open(m.home + "repositories/" + shop)
+	b.submit("[name=ref]", "slow")
+	b.await("form.card", "Build slow of "+shop)
+	b.confirm()
+	b.await(".meta", "manual")
+	b.await("#log", "waiting")
+	b.act("cancel-run", "Cancel the job test")
+	b.await("#job .title", "cancelled")
+}
+
+func (m *team) fork(b *browser) {
+	m.cli(m.api, "repo", "set", shop, "--fork-pool", "forks")
+	m.gitea.Call(developer, http.MethodPost, "/repos/"+shop+"/forks", giteatest.Object{}, nil)
+	m.commit("Try an idea", "idea.txt", "1")
+	m.git("push", "--quiet", m.gitea.PushURL(developer, developer+"/shop"), "HEAD:refs/heads/idea")
+	m.gitea.Call(developer, http.MethodPost, "/repos/"+shop+"/pulls", giteatest.Object{"title": "Idea", "head": developer + ":idea", "base": "main"}, nil)
+	b.open(m.home)
+	b.await("#waiting", shop+"#")
+	b.follow(`#waiting a[href*="/builds/"]`)
+	b.await("main", "from a fork")
+	b.picture("build-fork")
+	b.act("approve-build", "Read it first")
+	b.await("#title", "running")
+	b.picture("build-fork-approved")
+	b.act("cancel-build", "Try an idea") // the pool has no agent
+	b.await("#title", "cancelled")
+}
+
+func (m *team) liveLog(b *browser) {
+	gate := filepath.Join(m.Dir(), "gate")
+	job := script("count", fmt.Sprintf(`[ $FORGEYARD_ATTEMPT = 2 ] || { echo the first attempt; exit 1; }
+		seq 1200; until [ -e %[1]s1 ]; do sleep 0.1; done; seq 1201 1400; until [ -e %[1]s2 ]; do sleep 0.1; done; seq 1401 1600; sleep 600`, gate))
+	job.Retries = 1
+	stuck := script("train", "true")
+	stuck.Labels = []string{"gpu"}
+	page := m.home + "runs/" + m.submit(runner.RunSpec{Name: "live", Jobs: []runner.JobSpec{job, stuck}})
+	b.open(page + "?job=count")
+	b.await("#L1200", "1200")
+	require.NoError(b.t, os.WriteFile(gate+"1", nil, 0o600))
+	b.await("#L1400", "1400")
+	b.inSight(1400)
+
+	// A selection survives the refreshes, and picked lines a reload.
+	b.eval(`getSelection().selectAllChildren(document.querySelector("#L905 span"))`)
+	require.NoError(b.t, os.WriteFile(gate+"2", nil, 0o600))
+	b.await("#logbar", "1,600 lines")
+	require.Equal(b.t, "905", b.eval("getSelection()"))
+	b.click("#L1390 a")
+	b.eval(`document.querySelector("#L1392 a").dispatchEvent(new MouseEvent("click", {shiftKey: true, bubbles: true, cancelable: true}))`)
+	b.leave(func() { b.eval("setTimeout(() => location.reload())") })
+	require.Equal(b.t, "L1390,L1391,L1392", b.eval(`[...document.querySelectorAll(".picked")].map(e => e.id)`))
+	b.inSight(1390)
+	b.inspect("run-live")
+
+	b.follow("#attempts a")
+	b.await("#log", "the first attempt")
+	b.open(page + "?job=train")
+	b.await("#waits", "gpu")
+	b.open(m.home + "queues")
+	b.await("main", "no agent takes these")
+	b.inspect("queues")
+	b.open(m.home + "agents")
+	b.follow("main .list a")
+	b.await("main", "count")
+	b.inspect("agent")
+	b.open(page)
+	b.act("cancel-run", "2 of its 2 jobs have not ended")
+	b.await("#title", "cancelled")
+
+	b.open(m.home + "runs/" + m.submit(runner.RunSpec{Name: "twice", Jobs: []runner.JobSpec{script("one", "echo one"), script("two", "echo two")}}) + "?job=two")
+	b.click(`#job form[action$="/rerun-run"] button`)
+	b.await("form.card", "The job two is repeated")
+	b.confirm()
+	b.await("#log", "two")
+	b.await(".jobs", "reused")
+	b.open(m.home + "runs?name=wic")
+	require.Equal(b.t, "2", b.eval(`document.querySelectorAll("#runs li").length`))
+}
+
+// largeRun has 500 jobs, of which only the 400th can run, and fails.
+func (m *team) largeRun(b *browser) {
+	jobs := []runner.JobSpec{script("prepare", "true")}
+	for n := 2; n <= 500; n++ {
+		job := script(fmt.Sprint("shard-", n), "echo compiling; echo 'main.go:3:7: undefined: total'; seq 100; exit 1", "prepare")
+		if n != 400 {
+			job.Labels = []string{"elsewhere"}
+		}
+		jobs = append(jobs, job)
+	}
+	page := m.home + "runs/" + m.submit(runner.RunSpec{Name: "shards", Jobs: jobs})
+	b.open(page)
+	b.await("#failures", "shard-400")
+	b.open(page)
+	b.await("#log .failure", "undefined: total")
+	b.await(".jobs tbody tr", "shard-400")
+	require.Equal(b.t, "prepare,shard-400,498 jobs", b.eval(`[...document.querySelectorAll(".graph .name")].map(e => e.textContent)`))
+	b.inspect("run-large")
+	b.submit("[name=jobs]", "shard-49")
+	require.Equal(b.t, "11", b.eval(`document.querySelectorAll(".jobs tbody tr").length`))
+	b.open(page + "?page=9")
+	b.await(".jobs tbody tr:last-child", "prepare")
+}

@@ -1,0 +1,75 @@
+//go:build e2e
+
+// A fleet that starts on a released build, and whose binary a test replaces.
+
+package faults
+
+import (
+	"context"
+	"net/http"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/forgeyard/forgeyard/testkit/fleet"
+	"github.com/forgeyard/forgeyard/testkit/scenario"
+)
+
+// installation is operated with this build's CLI. Its processes start from a link, as they do on a host.
+type installation struct {
+	operator
+	link, previous, current string
+}
+
+func startReleased(t *testing.T, previous string, options fleet.Options) installation {
+	dir, err := os.MkdirTemp("", "fyt") // short, for the sockets in it
+	require.NoError(t, err)
+	t.Cleanup(func() {
+		if t.Failed() {
+			t.Logf("logs are kept in %s", dir)
+			return
+		}
+		require.NoError(t, os.RemoveAll(dir))
+	})
+	current := scenario.Binary(t)
+	o := installation{operator{t: t, exe: current}, filepath.Join(t.TempDir(), "forgeyard"), previous, current}
+	o.install(previous)
+	options.Dir, options.Binary = dir, o.link
+	o.Fleet, err = fleet.Start(t.Context(), options)
+	require.NoError(t, err)
+	t.Cleanup(func() { require.NoError(t, o.Stop(context.Background())) })
+	return o
+}
+
+func (o installation) oldCLI() operator { return operator{o.t, o.Fleet, o.previous} }
+
+func (o installation) install(binary string) {
+	require.NoError(o.t, os.RemoveAll(o.link))
+	require.NoError(o.t, os.Symlink(binary, o.link))
+}
+
+// replace restarts a daemon on a binary.
+func (o installation) replace(n *fleet.Node, binary string) {
+	o.t.Helper()
+	o.install(binary)
+	o.restart(n)
+	o.awaitReady(n)
+}
+
+func (o operator) awaitReady(n *fleet.Node) {
+	o.t.Helper()
+	o.await(n.Name+" is ready", func() bool { return n.Call(o.t.Context(), http.MethodGet, "/readyz", nil, nil) == nil })
+}
+
+// leaderLast returns the daemons in the order of an upgrade.
+func (o operator) leaderLast() []*fleet.Node {
+	leader := o.leader()
+	return append(slices.DeleteFunc(o.Nodes(), func(n *fleet.Node) bool { return n == leader }), leader)
+}
+
+// unwrapped undoes the CLI's line breaks.
+func unwrapped(text string) string { return strings.Join(strings.Fields(text), " ") }

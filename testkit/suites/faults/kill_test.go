@@ -1,0 +1,27 @@
+//go:build e2e
+
+// Daemons that end under load: by kill -9, and by SIGTERM while the artifact store hangs.
+
+package faults
+
+import (
+	"testing"
+
+	"github.com/forgeyard/forgeyard/testkit/fleet"
+	"github.com/forgeyard/forgeyard/testkit/scenario"
+)
+
+// leasesBeforeKill is the least traffic before a kill: less would prove nothing.
+const leasesBeforeKill = 500
+
+func TestKillLeaderFailover(t *testing.T) {
+	t.Parallel()
+	w := scenario.Start(t, fleet.Options{Agents: 4, Slots: 8, Env: []string{fleet.CheapJobs}})
+	stop := w.Traffic(t)
+	for range 3 {
+		scenario.KillOwner(t, w, leasesBeforeKill)
+	}
+	t.Run("DaemonEndsThoughItsStoreHangs", func(t *testing.T) { scenario.StopOnHungStore(t, w) })
+	stop()
+	w.Settle(t, 3*leasesBeforeKill)
+}

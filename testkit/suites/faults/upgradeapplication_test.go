@@ -1,0 +1,142 @@
+//go:build e2e
+
+// A fleet of the last release is upgraded while it has a container with a stored secret, a domain, a task, and a
+// promotion that waits at its gate.
+
+package faults
+
+import (
+	"context"
+	"crypto/tls"
+	"crypto/x509"
+	"errors"
+	"fmt"
+	"io"
+	"net"
+	"net/http"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"strings"
+	"sync"
+	"syscall"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/forgeyard/forgeyard/testkit/fleet"
+	"github.com/forgeyard/forgeyard/testkit/internal/released"
+	"github.com/forgeyard/forgeyard/testkit/internal/runtimes"
+)
+
+// The process keeps its first version in a file that only its own user can read.
+const (
+	upgradedImage   = "USER 1234\nCMD umask 077; cd $FORGEYARD_DATA; [ -e first ] || printf $FORGEYARD_VERSION >first; exec httpd -f -p $PORT"
+	upgradedService = `image: image
+health: {http: /first, steady: 200ms}
+drain: 1s
+secrets: [TOKEN]
+tasks: {check: 'test "$TOKEN" = stored-before-the-upgrade'}
+`
+)
+
+func TestUpgradeKeepsAnApplication(t *testing.T) {
+	previous := released.Binary(t) // it cannot be built without a network, so the first process builds it for the second
+	runtimes.Each(t, func(t *testing.T, rt *runtimes.Runtime) {
+		const staging, httpsPort = "shop/staging", 8443
+		o := startReleased(t, previous, fleet.Options{
+			Nodes: 1, Agents: 1, Hosts: 1, Secrets: true, HTTPPort: 8080, HTTPSPort: httpsPort, KeeperFlags: []string{"--users"},
+		})
+		old, h, dir, image := o.oldCLI(), o.Hosts()[0], t.TempDir(), rt.Build(t, "localhost/shop", upgradedImage)
+		write := func(name, text string) string {
+			require.NoError(t, os.WriteFile(filepath.Join(dir, name), []byte(text), 0o600))
+			return filepath.Join(dir, name)
+		}
+		old.insist("host", "label", h.Name, "staging")
+		old.run("env", "set", write("staging.yaml", "name: "+staging+"\nhosts: [staging]\ndomains: [shop.localhost]\nrollout: {watch: 1s}"))
+		set := exec.Command(previous, "secret", "set", "TOKEN", "--env", staging, "--endpoint", o.Nodes()[0].Endpoint())
+		set.Stdin = strings.NewReader("stored-before-the-upgrade")
+		out, err := set.CombinedOutput()
+		require.NoError(t, err, "%s", out)
+		for _, version := range []string{"1", "2"} {
+			old.run("release", "create", "shop", version, "--file", image, "--file", write("service.yaml", upgradedService))
+		}
+		old.run("env", "deploy", staging, "1", "--wait")
+		old.run("env", "tasks", staging, "--run", "check", "--wait")
+		old.run("release", "channel", "set", "shop/production", "--after", staging)
+		old.run("release", "promote", "shop", "2", "--to", "production")
+		promotion := func() (state string) {
+			require.NoError(t, o.Query(t.Context(), `SELECT state FROM forge.promotions WHERE channel = 'production'`, nil, &state))
+			return state
+		}
+		var authority string
+		o.await("the fleet has made its authority", func() bool {
+			authority, _ = old.try("domain", "authority")
+			return strings.Contains(authority, "BEGIN")
+		})
+		visit := newVisitor(authority, net.JoinHostPort(h.Address.String(), fmt.Sprint(httpsPort)))
+		o.await("the domain is served", func() bool { return visit() == nil })
+		stopVisiting, containers := keepVisiting(t, visit), rt.Containers(t)
+
+		o.replace(o.Nodes()[0], o.current)
+		require.NoError(t, errors.Join(h.Link.Kill(), h.Link.Start(), syscall.Kill(h.Keeper.PID(), syscall.SIGUSR2)))
+		o.await("the keeper has handed over", func() bool {
+			log, _ := os.ReadFile(h.Keeper.LogFile())
+			return strings.Contains(string(log), "took over from the last binary")
+		})
+		o.await("the new keeper has connected", func() bool {
+			hosts, _ := o.try("host", "list", "-o", "json")
+			return strings.Contains(hosts, `"volumes"`)
+		})
+		require.Equal(t, containers, rt.Containers(t), "the upgrade restarts no container")
+		o.run("env", "tasks", staging, "--run", "check", "--wait")
+		o.run("release", "create", "shop", "3", "--file", image, "--file", write("service.yaml", upgradedService+"volumes: {files: /files}"))
+		refusal, _ := o.try("env", "deploy", staging, "3")
+		require.Contains(t, unwrapped(refusal), "needs feature version 5")
+
+		o.activate(o.Nodes()[0])
+		require.Equal(t, "Pending", promotion())
+		o.run("env", "deploy", staging, "2", "--wait")
+		o.await("the gate opens", func() bool { return promotion() == "Published" })
+		o.run("env", "deploy", staging, "3", "--wait")
+		old.run("env", "tasks", staging, "--run", "check", "--wait")
+		stopVisiting()
+	}, runtimes.Podman)
+}
+
+// newVisitor returns a function that asks for the first version over HTTPS, on a new connection.
+func newVisitor(authority, address string) func() error {
+	roots := x509.NewCertPool()
+	roots.AppendCertsFromPEM([]byte(authority))
+	c := &http.Client{Transport: &http.Transport{
+		TLSClientConfig: &tls.Config{RootCAs: roots}, DisableKeepAlives: true,
+		DialContext: func(ctx context.Context, network, _ string) (net.Conn, error) {
+			return new(net.Dialer).DialContext(ctx, network, address)
+		},
+	}}
+	return func() error {
+		res, err := c.Get("https://shop.localhost/first")
+		if err != nil {
+			return err
+		}
+		defer res.Body.Close()
+		if text, err := io.ReadAll(res.Body); err != nil || string(text) != "1" {
+			return errors.Join(err, fmt.Errorf("%s: %q", res.Status, text))
+		}
+		return nil
+	}
+}
+
+// keepVisiting visits until the returned function is called. No visit may fail.
+func keepVisiting(t *testing.T, visit func() error) (stop func()) {
+	ctx, cancel := context.WithCancel(t.Context())
+	var visiting sync.WaitGroup
+	var failure error
+	visiting.Go(func() {
+		for ; ctx.Err() == nil && failure == nil; <-time.After(10 * time.Millisecond) {
+			failure = visit()
+		}
+	})
+	return func() { cancel(); visiting.Wait(); require.NoError(t, failure) }
+}

@@ -1,0 +1,165 @@
+// The lab: hosts that lab.sh boots, PostgreSQL with TLS beside them, and an operator's shell.
+
+//go:build hosts
+
+package hosts
+
+import (
+	"context"
+	"fmt"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"regexp"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
+	"github.com/forgeyard/forgeyard/testkit/postgres"
+	"github.com/forgeyard/forgeyard/testkit/scenario"
+)
+
+// operator is the host on which the manual's commands run, as the user installer.
+const operator = 2
+
+type lab struct {
+	t   *testing.T
+	dir string
+	env []string
+}
+
+// newLab makes a lab whose hosts have these Debian packages besides the usual ones.
+func newLab(t *testing.T, packages ...string) *lab {
+	require.Zero(t, os.Geteuid(), "the hosts are made of namespaces and mounts, which needs root")
+	cache, err := os.UserCacheDir()
+	require.NoError(t, err)
+	dir, err := os.MkdirTemp("", "forgeyard-lab-")
+	require.NoError(t, err)
+	require.NoError(t, os.Chmod(dir, 0o755))
+	base := filepath.Join(cache, "forgeyard", strings.Join(append([]string{"host-base"}, packages...), "-"))
+	l := &lab{t, dir, append(os.Environ(), "LAB="+dir, "BASE="+base, "PACKAGES="+strings.Join(packages, ","))}
+	l.must(l.script("base"))
+	l.must(l.script("net"))
+	t.Cleanup(func() {
+		out, err := l.script("end")
+		if assert.NoError(t, err, out) { // else something may still be mounted there
+			assert.NoError(t, os.RemoveAll(dir))
+		}
+	})
+	l.boot(operator)
+	l.copy(scenario.Binary(t), "/usr/local/bin/forgeyard")
+	l.startPostgres()
+	return l
+}
+
+func (l *lab) script(args ...string) (string, error) {
+	ctx, cancel := context.WithTimeout(context.Background(), 10*time.Minute)
+	defer cancel()
+	path, err := filepath.Abs("lab.sh")
+	require.NoError(l.t, err)
+	cmd := exec.CommandContext(ctx, "bash", append([]string{path}, args...)...)
+	cmd.Env, cmd.Dir, cmd.WaitDelay = l.env, "/", time.Second
+	out, err := cmd.CombinedOutput()
+	return string(out), err
+}
+
+func (l *lab) must(out string, err error) string {
+	l.t.Helper()
+	require.NoError(l.t, err, out)
+	return out
+}
+
+// root runs a script on a host.
+func (l *lab) root(host int, script string) string {
+	l.t.Helper()
+	return l.must(l.script("on", fmt.Sprint(host), "bash", "-euc", script))
+}
+
+// boot starts hosts, and waits for their sshd.
+func (l *lab) boot(hosts ...int) {
+	for _, host := range hosts {
+		l.must(l.script("boot", fmt.Sprint(host)))
+	}
+	for _, host := range hosts {
+		l.root(host, "until systemctl -q is-active ssh systemd-user-sessions 2>/dev/null && [ ! -e /run/nologin ]; do sleep .2; done")
+	}
+}
+
+func (l *lab) powerOff(host int) { l.must(l.script("off", fmt.Sprint(host))) }
+
+// copy puts a file of this machine on the operator's host, through the share.
+func (l *lab) copy(from, to string) {
+	content, err := os.ReadFile(from)
+	require.NoError(l.t, err)
+	require.NoError(l.t, os.WriteFile(filepath.Join(l.dir, "share", "transit"), content, 0o755))
+	l.root(operator, "install -D -m 755 /srv/share/transit "+to+"; rm /srv/share/transit")
+}
+
+// startPostgres starts a server that takes only TLS and passwords. The operator has its certificate as db.crt.
+func (l *lab) startPostgres() {
+	bin, err := postgres.Find()
+	require.NoError(l.t, err)
+	initdb, err := filepath.EvalSymlinks(bin.Initdb)
+	require.NoError(l.t, err)
+	programs := filepath.Dir(initdb)
+	const script = `cd $LAB; install -d -o postgres pg; cd pg; as="setpriv --reuid postgres --regid postgres --init-groups"
+		$as $1/initdb -D data -A trust >/dev/null
+		$as openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -subj /CN=db -addext subjectAltName=DNS:db.example.org -keyout data/server.key -out data/server.crt
+		printf 'local all all trust\nhostssl all all all scram-sha-256\n' >data/pg_hba.conf
+		$as $1/pg_ctl -D data -l log -w -o "-h 10.0.0.1 -k $PWD -c ssl=on -c fsync=off -c max_connections=200" start
+		$as $1/psql -h $PWD -c "CREATE ROLE admin LOGIN CREATEROLE CREATEDB PASSWORD 'PASSWORD'"`
+	l.t.Cleanup(func() {
+		out, err := l.script("hub", "runuser", "-u", "postgres", "--", filepath.Join(programs, "pg_ctl"), "-D", filepath.Join(l.dir, "pg", "data"), "-m", "immediate", "stop")
+		assert.NoError(l.t, err, out)
+	})
+	l.must(l.script("hub", "bash", "-euc", script, "-", programs))
+	l.copy(filepath.Join(l.dir, "pg", "data", "server.crt"), "/home/installer/db.crt")
+}
+
+// try runs a script in the operator's shell, which has read fleet/env once that exists.
+func (l *lab) try(script string) (string, error) {
+	l.t.Helper()
+	began := time.Now()
+	out, err := l.script("on", fmt.Sprint(operator), "runuser", "-u", "installer", "--", "bash", "-euc", "cd; [ ! -e fleet/env ] || . fleet/env\n"+script)
+	l.t.Logf("%s\n%s(%.0f s)", regexp.MustCompile(`(?m)^`).ReplaceAllString(strings.TrimSpace(script), "$ "), out, time.Since(began).Seconds())
+	return out, err
+}
+
+func (l *lab) run(script string) string {
+	l.t.Helper()
+	return l.must(l.try(script))
+}
+
+// refuses returns what a failing script has said, on one line.
+func (l *lab) refuses(script, want string) string {
+	l.t.Helper()
+	out, err := l.try(script)
+	require.Error(l.t, err)
+	out = strings.Join(strings.Fields(out), " ")
+	require.Contains(l.t, out, want)
+	return out
+}
+
+// await repeats a command of the operator for up to a minute, until it succeeds.
+func (l *lab) await(command string) {
+	l.t.Helper()
+	l.run("for _ in $(seq 120); do { " + command + "; } >/dev/null 2>&1 && exit; sleep .5; done; " + command)
+}
+
+// manual returns the first block in a language under a heading of a page.
+func (l *lab) manual(page, heading, language string) string {
+	text, err := os.ReadFile("../../../docs/" + page + ".md")
+	require.NoError(l.t, err)
+	m := regexp.MustCompile("(?s)## " + heading + "\n.*?```" + language + "\n(.*?)```").FindSubmatch(text)
+	require.NotNil(l.t, m, heading)
+	return string(m[1])
+}
+
+// process identifies the process of a unit, and the binary that it runs.
+func (l *lab) process(host int, unit string) (id, image string) {
+	out := l.root(host, "systemctl show --value -p InvocationID "+unit+"; sha256sum </proc/$(systemctl show --value -p MainPID "+unit+")/exe")
+	return strings.Fields(out)[0], strings.Fields(out)[1]
+}

@@ -1,0 +1,178 @@
+//go:build e2e
+
+// Pebble, its DNS and a relay in front of it, all on loopback. The relay counts, holds and refuses requests.
+
+package services
+
+import (
+	"bytes"
+	"crypto/x509"
+	"encoding/base64"
+	"encoding/json"
+	"encoding/pem"
+	"fmt"
+	"io"
+	"log"
+	"maps"
+	"net"
+	"net/http"
+	"net/http/httptest"
+	"os"
+	"path/filepath"
+	"strings"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/letsencrypt/pebble/v2/ca"
+	"github.com/letsencrypt/pebble/v2/db"
+	"github.com/letsencrypt/pebble/v2/va"
+	"github.com/letsencrypt/pebble/v2/wfe"
+	"github.com/miekg/dns"
+	"github.com/stretchr/testify/require"
+
+	"github.com/forgeyard/forgeyard/testkit/fleet"
+)
+
+// The steps of an order, by the beginning of Pebble's paths.
+const (
+	stepOrder     = "/order-plz"
+	stepChallenge = "/chalZ/"
+	stepFinalize  = "/finalize-order/"
+	stepDownload  = "/certZ/"
+)
+
+// The authority cannot validate the first name, and answers the orders of the second with 429.
+const unreachable, limited = "unreachable.test", "limited.test"
+
+type authority struct {
+	pebble  http.Handler
+	root    *x509.Certificate
+	options fleet.Options
+
+	mu       sync.Mutex
+	lookups  int
+	orders   map[string]int // by name
+	issued   int
+	began    time.Time       // the last order
+	took     time.Duration   // from then to the last download
+	held     map[string]bool // the steps whose next answer waits for resume
+	resume   chan struct{}
+	renewNow bool // the next renewal information is in the past
+}
+
+func freePort(t testing.TB) uint16 {
+	l, err := net.Listen("tcp", "127.0.0.11:0")
+	require.NoError(t, err)
+	defer l.Close()
+	return l.Addr().(*net.TCPAddr).AddrPort().Port()
+}
+
+func startAuthority(t testing.TB) *authority {
+	t.Setenv("PEBBLE_VA_NOSLEEP", "1")
+	t.Setenv("PEBBLE_WFE_NONCEREJECT", "0")
+	t.Setenv("PEBBLE_AUTHZREUSE", "0")
+	a := &authority{orders: map[string]int{}, options: fleet.Options{Secrets: true, HTTPPort: freePort(t), HTTPSPort: freePort(t)}}
+	l, err := net.Listen("tcp", "127.0.0.1:0")
+	require.NoError(t, err)
+	t.Cleanup(func() { _ = l.Close() })
+	go func() { _ = dns.ActivateAndServe(l, nil, a) }()
+
+	quiet, store := log.New(io.Discard, "", 0), db.NewMemoryStore()
+	signer := ca.New(quiet, store, "", "ecdsa", 0, 1, map[string]ca.Profile{"default": {ValidityPeriod: 1000}})
+	validator := va.New(quiet, int(a.options.HTTPPort), int(a.options.HTTPSPort), false, l.Addr().String(), store)
+	front := wfe.New(quiet, store, validator, signer, []string{"authority.test"}, false, false, 0, 0)
+	a.pebble, a.root = front.Handler(), signer.GetRootCert(0).Cert
+	relay := httptest.NewTLSServer(a)
+	t.Cleanup(relay.Close)
+	a.options.ACME = fmt.Sprintf(`(email: "ops@shop.test", directory: %q, ca: %q)`, relay.URL+wfe.DirectoryPath, writeCertificate(t, relay.Certificate()))
+	return a
+}
+
+func writeCertificate(t testing.TB, c *x509.Certificate) string {
+	file := filepath.Join(t.TempDir(), "root.crt")
+	require.NoError(t, os.WriteFile(file, pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: c.Raw}), 0o644))
+	return file
+}
+
+// with runs change under the authority's lock.
+func (a *authority) with(change func()) {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	change()
+}
+
+// ServeDNS names the three hosts in turn. Pebble validates three times, so every host is asked.
+func (a *authority) ServeDNS(w dns.ResponseWriter, question *dns.Msg) {
+	answer := new(dns.Msg).SetReply(question)
+	if q := question.Question[0]; q.Qtype == dns.TypeA && q.Name != unreachable+"." {
+		a.with(func() {
+			a.lookups++
+			answer.Answer = []dns.RR{&dns.A{Hdr: dns.RR_Header{Name: q.Name, Rrtype: dns.TypeA, Class: dns.ClassINET}, A: net.IPv4(127, 0, 0, byte(11+a.lookups%3))}}
+		})
+	}
+	_ = w.WriteMsg(answer)
+}
+
+func orderedName(req *http.Request) string {
+	body, _ := io.ReadAll(req.Body)
+	req.Body = io.NopCloser(bytes.NewReader(body))
+	var signed struct{ Payload string }
+	var order struct{ Identifiers []struct{ Value string } }
+	_ = json.Unmarshal(body, &signed)
+	payload, _ := base64.RawURLEncoding.DecodeString(signed.Payload)
+	if json.Unmarshal(payload, &order) != nil || len(order.Identifiers) != 1 {
+		return ""
+	}
+	return order.Identifiers[0].Value
+}
+
+// ServeHTTP holds an answer only after Pebble has acted on the request, which is the hard case for a successor.
+func (a *authority) ServeHTTP(w http.ResponseWriter, req *http.Request) {
+	path, name, answer := req.URL.Path, orderedName(req), httptest.NewRecorder()
+	renew := false
+	a.with(func() {
+		if path == stepOrder {
+			a.orders[name]++
+			a.began = time.Now()
+		}
+		if strings.Contains(path, "renewalInfo") {
+			renew, a.renewNow = a.renewNow, false
+		}
+	})
+	switch {
+	case name == limited:
+		answer.Header().Set("Content-Type", "application/problem+json")
+		answer.Header().Set("Retry-After", "7200")
+		answer.WriteHeader(http.StatusTooManyRequests)
+		fmt.Fprint(answer, `{"type": "urn:ietf:params:acme:error:rateLimited", "detail": "too many certificates"}`)
+	case renew:
+		answer.Header().Set("Content-Type", "application/json")
+		fmt.Fprint(answer, `{"suggestedWindow": {"start": "2020-01-01T00:00:00Z", "end": "2020-01-02T00:00:00Z"}}`)
+	default:
+		a.pebble.ServeHTTP(answer, req)
+	}
+	var held chan struct{}
+	a.with(func() {
+		if strings.HasPrefix(path, stepFinalize) && answer.Code == http.StatusOK {
+			a.issued++
+		} else if strings.HasPrefix(path, stepDownload) {
+			a.took = time.Since(a.began)
+		}
+		for step := range a.held {
+			if strings.HasPrefix(path, step) {
+				delete(a.held, step)
+				held = a.resume
+			}
+		}
+	})
+	if held != nil {
+		select {
+		case <-held:
+		case <-req.Context().Done():
+		}
+	}
+	maps.Copy(w.Header(), answer.Header())
+	w.WriteHeader(answer.Code)
+	_, _ = answer.Body.WriteTo(w)
+}

@@ -1,0 +1,101 @@
+// Hosts that reboot, return, join and leave, and a database that has lost what they run.
+
+package services
+
+import (
+	"net/http"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/forgeyard/forgeyard/cmd/forgeyard/daemon"
+	"github.com/forgeyard/forgeyard/roles/service/model"
+	"github.com/forgeyard/forgeyard/testkit/internal/rollouts"
+)
+
+func TestHostRebootsWithoutAControlPlane(t *testing.T) {
+	inWorld(t, 1, func(t *testing.T, w *world) {
+		version := w.deploy()
+		w.Nodes[0].Stop()
+		w.Hosts[0].Reboot()
+		w.serve(version, w.Hosts...)
+		require.NoError(t, w.Nodes[0].Start(daemon.Start{}))
+		w.ActiveAbove(role, 0, w.Nodes...)
+		w.deploy()
+	})
+}
+
+func TestHostsReturnJoinAndLeave(t *testing.T) {
+	inWorld(t, 1, func(t *testing.T, w *world) {
+		old, away := w.deploy(), w.Hosts[2]
+		require.Contains(t, w.refusal("/v1/hosts/web3/remove", struct{}{}), "FY-SVC-006")
+		away.KillLink()
+		w.awaitPresent(2)
+		require.Contains(t, w.try(good, model.Refused).Reason, "absent hosts: web3")
+		var last model.Rollout
+		for range 2 {
+			last = w.ends(w.request(model.Deploy, model.RolloutRequest{Version: w.release("before: [true]\n" + good), Absent: new(1)}), model.Live)
+			require.Equal(t, model.HostOutcome{Name: "web3", Outcome: "absent"}, last.Receipt.Hosts[2])
+		}
+		w.serve(old, away)
+		stop := w.visit()
+		away.StartLink()
+		w.serve(last.Version, away)
+		stop()
+		require.Empty(t, away.Ran(), "a host that catches up runs no before")
+
+		joined := w.StartHost("web4")
+		w.label("web4", model.LabelRequest{Add: []string{rollouts.Label}})
+		w.serve(last.Version, joined)
+		w.label("web4", model.LabelRequest{Remove: []string{"env"}})
+		w.Await("web4 has stopped it", func() bool { return joined.Running(production) == nil })
+		joined.Stop()
+		away.KillLink()
+		w.awaitPresent(2)
+		w.via.Call(http.MethodPost, "/v1/hosts/web4/remove", nil, nil)
+		require.Equal(t, []string{"web3"}, w.ends(w.request(model.Rollback, model.RolloutRequest{}), model.Live).Absent, "an absent host blocks no rollback")
+	})
+}
+
+// The order comes from a row, as one would that a daemon read before a failover and sent long after.
+func TestOrderOfAnOldEpochIsRefused(t *testing.T) {
+	inWorld(t, 1, func(t *testing.T, w *world) {
+		version := w.deploy()
+		_, epoch := w.ActiveAbove(role, 0, w.Nodes...)
+		require.NoError(t, w.Nodes[0].Actors().Crash("roles/"+role.String()))
+		_, epoch = w.ActiveAbove(role, epoch, w.Nodes...)
+		w.Await("the hosts know the new epoch", func() bool {
+			return w.count(`SELECT count(*) FROM forge.host_reports WHERE (report->'stamp'->>'epoch')::bigint = $1`, uint64(epoch)) == 3
+		})
+		r, resume := w.holdAt(model.Stage, w.release(good)) // so that the coordinator does not correct the rows
+		const leave = `BEGIN; SET LOCAL session_replication_role = replica;
+			UPDATE forge.host_orders SET wanted = wanted - 'runs' || '{"leave": true}', seq = nextval('forge.order_stamps'), epoch = epoch - (host <> 'web1')::int; COMMIT`
+		w.exec(leave)
+		w.Await("the same order of this epoch is obeyed", func() bool { return w.Hosts[0].Running(production) == nil })
+		<-time.After(2 * time.Second)
+		w.serve(version, w.Hosts[1:]...)
+		resume()
+		w.ends(r, model.Live)
+	})
+}
+
+func TestDatabaseRestoredToBeforeTheLiveRevision(t *testing.T) {
+	inWorld(t, 1, func(t *testing.T, w *world) {
+		first := w.deploy()
+		restore := w.backUp()
+		second := w.deploy()
+		restore()
+
+		require.Contains(t, w.finds("FY-SVC-022").Evidence, "runs "+second)
+		require.Equal(t, first, w.environment().Live.Version)
+		for _, action := range []string{"/restart", "/deploy", "/rollback"} {
+			require.Contains(t, w.refusal(envPath+action, model.RolloutRequest{}), "which the database lacks", action)
+		}
+		<-time.After(5 * time.Second)
+		w.runOnly(second)
+		w.ends(w.request(model.Deploy, model.RolloutRequest{Version: first}), model.Live)
+		w.serve(first, w.Hosts...)
+		w.Await("no host holds", func() bool { e := w.environment(); return !e.Hosts[0].Holds && e.Hosts[0].Current })
+	})
+}

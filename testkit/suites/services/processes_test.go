@@ -1,0 +1,246 @@
+// Several processes, tasks and a registry's image in one rollout.
+
+package services
+
+import (
+	"fmt"
+	"net/http"
+	"slices"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/forgeyard/forgeyard/cmd/forgeyard/daemon"
+	"github.com/forgeyard/forgeyard/roles/service/hosttest"
+	"github.com/forgeyard/forgeyard/roles/service/model"
+	"github.com/forgeyard/forgeyard/testkit/bubble"
+	"github.com/forgeyard/forgeyard/testkit/sample"
+)
+
+// application has web on every host, and two workers on those with role=worker. The arguments are more words for each.
+func application(web, worker string) string {
+	return fmt.Sprintf(`drain: 1s
+processes:
+  web: {run: [serve, %s], health: {http: /up, within: 3s, steady: 500ms}}
+  worker: {run: [serve, %s], health: {steady: 500ms}, count: 2, hosts: [role=worker]}
+`, web, worker)
+}
+
+func (w *world) runs(h *hosttest.Host, version string, names ...string) {
+	w.t.Helper()
+	var want []string
+	for _, name := range names {
+		want = append(want, name+" "+version)
+	}
+	w.Await(fmt.Sprint(h.Name, " runs only ", want), func() bool { return slices.Equal(h.Processes(production), want) })
+}
+
+func TestProcessesChangeAndGoBackTogether(t *testing.T) {
+	inWorld(t, 1, func(t *testing.T, w *world) {
+		first, second := w.Hosts[0], w.Hosts[1]
+		require.Contains(t, w.try(application("a", "a"), model.Refused).Reason, "the process worker needs a host with role=worker")
+		w.label(second.Name, model.LabelRequest{Add: []string{"role=worker"}})
+		whole := func(version string) {
+			t.Helper()
+			w.runs(first, version, "web")
+			w.runs(second, version, "web", "worker.1", "worker.2")
+		}
+		live := w.try(application("a", "a"), model.Live).Version
+		whole(live)
+		stop := w.visit()
+
+		r := w.try(application("a", "exit-at-start"), model.Reverted)
+		require.Regexp(t, `web2: worker.\d: run: exit status 1`, r.Reason)
+		require.Contains(t, r.Receipt.Log[0], "exit-at-start")
+		whole(live)
+		require.Contains(t, w.try(application("exit-at-start", "a"), model.Reverted).Reason, "web: run: exit status 1")
+		whole(live)
+
+		dying := w.try(application("a", "die-after=4s"), model.Live).Version
+		w.Await("the watch rolls it back", func() bool { return w.environment().Live.Version != dying })
+		whole(live)
+
+		next := w.try(application("a", "ignore-sigterm"), model.Live).Version
+		whole(next)
+		w.ends(w.request(model.Rollback, model.RolloutRequest{}), model.Live)
+		w.Await("the host has switched", func() bool { return w.environment().Hosts[1].Current })
+		require.Subset(t, second.Processes(production), []string{"worker.1 " + live, "worker.2 " + live}, "a host counts as switched only with its workers")
+		require.Equal(t, "web 1/1, worker 2/2", w.environment().Hosts[1].Processes)
+
+		w.label(first.Name, model.LabelRequest{Add: []string{"role=worker"}})
+		w.runs(first, live, "web", "worker.1", "worker.2")
+		w.set(func(s *model.Settings) { s.Count = map[string]int{"worker": 1} })
+		require.True(t, w.environment().Changed)
+		w.ends(w.request(model.Deploy, model.RolloutRequest{}), model.Live)
+		w.runs(second, live, "web", "worker.1")
+		stop()
+		w.Net.Isolate(second.Address())
+		second.Reboot()
+		w.runs(second, live, "web", "worker.1")
+		w.Heal()
+		w.awaitPresent(3)
+
+		apart := w.try("processes: {web: {run: [serve], hosts: [front]}, worker: [serve]}", model.Refused).Version
+		w.label(first.Name, model.LabelRequest{Add: []string{"front"}})
+		w.ends(w.request(model.Deploy, model.RolloutRequest{Version: apart}), model.Live)
+		w.runs(first, apart, "web", "worker.1")
+		w.runs(second, apart, "worker.1")
+		w.label(second.Name, model.LabelRequest{Add: []string{"front"}})
+		w.serve(apart, second)
+	})
+}
+
+func TestReleasedKeeperIsRefusedAnApplication(t *testing.T) {
+	inWorld(t, 1, func(t *testing.T, w *world) {
+		w.deploy()
+		w.Await("the hosts' reports of the decision are stored", func() bool {
+			return w.count(`SELECT count(*) FROM forge.host_reports r JOIN forge.environments e ON e.live = r.report->>'decision'`) == 3
+		})
+		w.exec(`CREATE FUNCTION released() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN NEW.capabilities := '{}'; RETURN NEW; END $$;
+			CREATE TRIGGER released BEFORE UPDATE ON forge.hosts FOR EACH ROW EXECUTE FUNCTION released(); UPDATE forge.hosts SET build = ''`)
+		var plan model.Plan
+		w.via.Call(http.MethodGet, envPath+"/plan?version="+w.release("image: registry.test/shop:1\nprocesses: {web: }\ntasks: {bill: [true]}"), nil, &plan)
+		require.Len(t, plan.Problems, 1)
+		require.Regexp(t, "lacks commands, images, processes.*forgeyard fleet upgrade", plan.Problems[0])
+		require.Contains(t, w.refusal(envPath+"/exec", model.ExecRequest{Run: []string{"true"}}), "forgeyard fleet upgrade")
+	})
+}
+
+func TestAllHostsRunTheDigestThatTheFirstResolved(t *testing.T) {
+	inWorld(t, 1, func(t *testing.T, w *world) {
+		pinned := w.try("image: registry.test/shop:1\n"+good, model.Live)
+		require.Regexp(t, `^registry.test/shop:1@sha256:[0-9a-f]{64}$`, pinned.Receipt.Image)
+		same := func() {
+			w.runOnly(pinned.Version)
+			for _, h := range w.Hosts {
+				require.Equal(t, pinned.Receipt.Image, "registry.test/shop:1@"+h.Variables(production, "IMAGE_DIGEST")[0])
+			}
+		}
+		same()
+		w.deploy()
+		w.runOnly(w.environment().Live.Version)
+		require.Equal(t, pinned.Receipt.Image, w.ends(w.request(model.Rollback, model.RolloutRequest{}), model.Live).Receipt.Image)
+		same()
+	})
+}
+
+// watchTasks fails the test if two tasks ever run at once.
+func (w *world) watchTasks() (stop func()) {
+	done, ended := make(chan struct{}), make(chan struct{})
+	go func() {
+		defer close(ended)
+		for {
+			if n := w.Hosts[0].RunsTasks(production) + w.Hosts[1].RunsTasks(production) + w.Hosts[2].RunsTasks(production); n > 1 {
+				w.t.Error("a task runs twice at once")
+				return
+			}
+			select {
+			case <-done:
+				return
+			case <-time.After(250 * time.Millisecond):
+			}
+		}
+	}()
+	return func() { close(done); <-ended }
+}
+
+// taskHost waits until a host runs the task.
+func (w *world) taskHost() (h *hosttest.Host) {
+	w.t.Helper()
+	require.True(w.t, within(4*time.Minute, func() bool {
+		i := slices.IndexFunc(w.Hosts, func(h *hosttest.Host) bool { return h.RunsTasks(production) > 0 })
+		h = w.Hosts[max(i, 0)]
+		return i >= 0
+	}), "the task starts")
+	return h
+}
+
+// requireEachDueTimeOnce holds the rows of a task that is due every minute against what the hosts have started.
+func (w *world) requireEachDueTimeOnce() {
+	w.t.Helper()
+	started := 0
+	for _, h := range w.Hosts {
+		started += len(slices.DeleteFunc(h.Ran(), func(c string) bool { return c[:4] != "task" }))
+	}
+	require.LessOrEqual(w.t, started, w.count(`SELECT count(started_at) FROM forge.commands`), "a due time was started twice")
+	require.Zero(w.t, w.count(`SELECT coalesce(extract(epoch FROM max(due_at) - min(due_at))::int / 60 + 1 - count(due_at), 0) FROM forge.commands`), "a due time has no record")
+}
+
+func TestTaskThroughFaults(t *testing.T) {
+	sample.Long(t)
+	inWorld(t, 3, func(t *testing.T, w *world) {
+		defer w.watchTasks()()
+		task := func(take string) string {
+			return good + "\ntasks: {bill: {run: [true, take=" + take + "], cron: '* * * * *', timeout: 75s}}"
+		}
+		ended := func(state model.CommandState, reason string) {
+			t.Helper()
+			require.True(t, within(3*time.Minute, func() bool {
+				return w.count(`SELECT count(*) FROM forge.commands WHERE state = $1 AND reason LIKE $2 || '%'`, string(state), reason) > 0
+			}), "%s: %s", state, reason)
+		}
+		w.try(task("70s"), model.Live)
+		w.Net.Isolate(w.taskHost().Address())
+		require.Contains(t, w.refusal(envPath+"/tasks/bill/run", struct{}{}), "never runs twice at once")
+		ended(model.CommandLost, "")
+		ended(model.CommandMissed, "its last start still ran")
+		require.Contains(t, w.finding("FY-SVC-040").Evidence, "bill: ")
+		w.Heal()
+		w.awaitPresent(3)
+
+		h := w.taskHost()
+		w.try(task("8s"), model.Live)
+		require.Equal(t, 1, h.RunsTasks(production), "a rollout has killed the task")
+		h.Reboot()
+		ended(model.CommandLost, "the host or its keeper restarted")
+
+		ended(model.CommandSucceeded, "")
+		for _, fault := range sample.Of("cut off", "killed") {
+			// The owner fails a moment before a due time, so its successor finds that time behind it.
+			<-time.After(time.Until(time.Now().Truncate(time.Minute).Add(time.Minute)) - 100*time.Millisecond)
+			succeeded := w.count(`SELECT count(*) FROM forge.commands WHERE state = 'succeeded'`)
+			owner, epoch := w.ActiveAbove(role, 0, w.Nodes...)
+			others := slices.DeleteFunc(slices.Clone(w.Nodes), func(n *bubble.Node) bool { return n == owner })
+			if w.via = others[0]; fault == "killed" {
+				owner.Kill()
+			} else {
+				w.Isolate(owner)
+			}
+			w.ActiveAbove(role, epoch, others...)
+			require.True(t, within(50*time.Second, func() bool {
+				return w.count(`SELECT count(*) FROM forge.commands WHERE state = 'succeeded'`) > succeeded
+			}), fault)
+			w.Heal()
+		}
+		w.requireEachDueTimeOnce()
+		require.Equal(t, 2, w.count(`SELECT count(*) FROM forge.notifications WHERE message->>'kind' LIKE 'task.%'`), "one says that it failed, and one that it is fixed")
+		var list model.CommandList
+		var last model.Command
+		w.via.Call(http.MethodGet, envPath+"/commands?task=bill", nil, &list)
+		w.via.Call(http.MethodGet, envPath+"/commands/"+list.Commands[0].ID, nil, &last)
+		require.Contains(t, last.Log, "true take=8s: started")
+	})
+}
+
+func TestCoordinatorRecordsWhatItMissedWhileItWasDown(t *testing.T) {
+	sample.Long(t)
+	inWorld(t, 1, func(t *testing.T, w *world) {
+		w.try(good+"\ntasks: {bill: {run: [false], cron: '* * * * *'}}", model.Live)
+		w.Await("the task is scheduled", func() bool { return w.count(`SELECT count(*) FROM forge.task_schedules`) == 1 })
+		w.Nodes[0].Stop()
+		<-time.After(time.Until(time.Now().Truncate(time.Minute).Add(3*time.Minute + 10*time.Second)))
+		require.NoError(t, w.Nodes[0].Start(daemon.Start{}))
+		w.Await("the last due time has run", func() bool { return w.count(`SELECT count(exit_code) FROM forge.commands`) == 1 })
+		require.Equal(t, 2, w.count(`SELECT count(*) FROM forge.commands WHERE state = 'missed' AND reason LIKE '%no coordinator%'`))
+		w.requireEachDueTimeOnce()
+
+		// A rollout that is held up does not keep tasks from being scheduled.
+		r, resume := w.holdAt(model.Stage, w.release(good+"\ntasks: {bill: {run: [true], cron: '* * * * *'}}"))
+		require.True(t, within(70*time.Second, func() bool { return w.count(`SELECT count(*) FROM forge.commands WHERE state = 'waiting'`) == 1 }))
+		resume()
+		w.Await("the rollout ends", func() bool { return w.count(`SELECT count(finished_at) FROM forge.rollouts WHERE id = $1`, r.ID) == 1 })
+		w.ends(w.request(model.Stop, model.RolloutRequest{}), model.Live)
+		w.Await("a stopped service has no tasks", func() bool { return w.environment().Tasks == nil })
+	})
+}

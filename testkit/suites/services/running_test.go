@@ -1,0 +1,115 @@
+// What a team learns of a service after its watch: notifications of failures, the last hour's requests, and restarts.
+
+package services
+
+import (
+	"maps"
+	"net/http"
+	"slices"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	release "github.com/forgeyard/forgeyard/roles/release/model"
+	"github.com/forgeyard/forgeyard/roles/service/model"
+	"github.com/forgeyard/forgeyard/testkit/sample"
+)
+
+// hears waits until the fleet's notifications are exactly those of the kinds, and returns the newest of each.
+func (w *world) hears(kinds ...release.News) map[release.News]release.Notification {
+	w.t.Helper()
+	var list release.NotificationList
+	within(4*time.Minute, func() bool {
+		<-time.After(5 * time.Second)
+		w.via.Call(http.MethodGet, "/v1/notifications", nil, &list)
+		return len(list.Notifications) >= len(kinds)
+	})
+	var heard []release.News
+	newest := map[release.News]release.Notification{}
+	for _, n := range slices.Backward(list.Notifications) {
+		heard, newest[n.Kind] = append(heard, n.Kind), n
+	}
+	require.ElementsMatch(w.t, kinds, heard)
+	return newest
+}
+
+func TestFailuresAfterTheWatchAreAnnouncedOnce(t *testing.T) {
+	sample.Long(t)
+	inWorld(t, 1, func(t *testing.T, w *world) {
+		w.writeSecretKey()
+		var today time.Time // the database's clock is years ahead of the test's
+		require.NoError(t, w.sql.QueryRow(t.Context(), `SELECT coordination.clock()`).Scan(&today))
+		w.storeCertificate(time.Until(today.AddDate(0, 0, 13)))
+		w.set(func(s *model.Settings) { s.Domains, s.TLS = []string{ownName}, model.TLSOwn })
+		bad := w.try("run: [serve, answer-500]"+probed, model.Live)
+		w.Net.Isolate(w.Hosts[2].Address())
+		<-time.After(time.Minute + time.Second) // the watch has ended, and so has the minute of the rollout
+		require.Equal(t, 50, load(w.Hosts[:2]...))
+		failures := []release.News{release.ServiceFailing, release.HostLost, release.CertificateExpiring}
+		heard := w.hears(failures...)
+		require.Equal(t, "50 of its last 50 requests were answered with 500 or above", heard[release.ServiceFailing].Cause)
+		require.Equal(t, bad.Version, heard[release.ServiceFailing].Version)
+		require.Equal(t, "absent: web3; present: 2 of 3 hosts", heard[release.HostLost].Cause)
+		require.Contains(t, heard[release.CertificateExpiring].Cause, "forgeyard domain set "+ownName)
+		require.Equal(t, bad.ID, w.environment().Live.ID, "nothing is rolled back after the watch")
+
+		w.Heal()
+		w.awaitPresent(3)
+		w.storeCertificate(time.Until(today.AddDate(0, 0, 15)))
+		w.deploy()
+		all := append(failures, release.ServiceMended, release.HostMended, release.CertificateReplaced)
+		version := w.hears(all...)[release.ServiceMended].Version
+
+		t.Log("a service that is healthy between its crashes")
+		for range 3 {
+			require.True(t, w.Hosts[1].KillProcess(production, version))
+			<-time.After(2 * time.Second)
+			w.serve(version, w.Hosts[1])
+		}
+		crashes := w.hears(append(all, release.ServiceFailing)...)[release.ServiceFailing]
+		require.Equal(t, "its process was restarted 3 times within ten minutes on web2", crashes.Cause)
+
+		t.Log("a stopped service has not recovered")
+		w.ends(w.request(model.Stop, model.RolloutRequest{}), model.Live)
+		w.Await("the failure is forgotten", func() bool { return w.count(`SELECT count(*) FROM forge.conditions WHERE trouble <> ''`) == 0 })
+		w.hears(append(all, release.ServiceFailing)...)
+	})
+}
+
+func TestEveryDaemonShowsTheSameLastHour(t *testing.T) {
+	inWorld(t, 3, func(t *testing.T, w *world) {
+		w.set(func(s *model.Settings) { s.Rollout.Watch = new(model.Duration(0)) })
+		w.label("web1", model.LabelRequest{Add: []string{"role=worker"}})
+		w.try(application("answer-500, only-on=web2", "die-after=8s"), model.Live)
+		w.Await("every host serves", func() bool {
+			return !slices.ContainsFunc(w.environment().Hosts, func(h model.HostStatus) bool { return !h.Current })
+		})
+		require.Nil(t, w.environment().LastHour)
+		require.Zero(t, w.count(`SELECT count(*) FROM forge.request_counts`), "nothing is stored without a request")
+
+		t.Log("the rows of an earlier hour do not count, and are reused")
+		w.exec(`INSERT INTO forge.request_counts SELECT 'shop/production', extract(minute FROM m), m, 1000, 1000, 1000, '{0,0,0,0,0,0,0,1000,0,0}'
+		          FROM generate_series(0, 59) n, LATERAL (SELECT date_trunc('minute', coordination.clock()) - (60 + n) * interval '1 min') t (m)`)
+		counted := func(n int64) func() bool {
+			return func() bool { hour := w.environment().LastHour; return hour != nil && hour.Requests >= n }
+		}
+		for round := range int64(2) {
+			require.Equal(t, 25, load(w.Hosts...))
+			w.Await("the requests are counted", counted(75*(round+1)))
+		}
+		for _, w.via = range w.Nodes {
+			hour := w.environment().LastHour
+			require.Equal(t, "150 requests, 50 errors (33.3%)", hour.Counts())
+			require.Equal(t, "mean 0.0 ms, p50 within 5 ms, p95 within 5 ms", hour.Latency())
+		}
+		require.Equal(t, 60, w.count(`SELECT count(*) FROM forge.request_counts`))
+
+		w.Await("each worker's restarts are shown", func() bool {
+			return slices.Equal(slices.Sorted(maps.Keys(w.environment().Hosts[0].ProcessRestarts)), []string{"worker.1", "worker.2"})
+		})
+		w.ends(w.request(model.Stop, model.RolloutRequest{}), model.Live)
+		w.via.Call(http.MethodPost, envPath+"/delete", struct{}{}, nil)
+		require.Zero(t, w.count(`SELECT count(*) FROM forge.request_counts`))
+	})
+}
