@@ -34,9 +34,13 @@ func (r *Runtime) EnsureNetwork(ctx context.Context, name, label, value string) 
 	return err
 }
 
-// RemoveNetworks removes the unused networks that have a label.
+// RemoveNetworks removes the networks that have a label. No container may be using them.
 func (r *Runtime) RemoveNetworks(ctx context.Context, label, value string) error {
-	_, err := r.ask(ctx, "network", "prune", "--force", "--filter", "label="+label+"="+value)
+	// Not network prune, which fails while another one runs, as when the two agents of a machine start together.
+	ids, err := r.ask(ctx, "network", "ls", "--quiet", "--filter", "label="+label+"="+value)
+	if err == nil && ids != "" {
+		_, err = r.ask(ctx, append([]string{"network", "rm"}, strings.Fields(ids)...)...)
+	}
 	return err
 }
 

@@ -80,7 +80,8 @@ func (m *team) storedBytes() int {
 func TestPushedImageGoesLive(t *testing.T) {
 	runtimes.Each(t, func(t *testing.T, rt *runtimes.Runtime) {
 		const baseSize = 4 << 20
-		check := "  check: {needs: [build], run: '" + rt.Program() + ` run --rm --network none "$FORGEYARD_IMAGE" sh -c "test ! -e /bin/vi && cat /www/index.html"'}` + "\n"
+		check := "  check: {needs: [build], run: '" + rt.Program() +
+			` run --rm --network none "$FORGEYARD_IMAGE" sh -c "test ! -e /bin/vi && cat /www/index.html"'}` + "\n"
 		s := newImageShop(t, rt, fleet.Options{}, fmt.Sprint("head -c ", baseSize, " /dev/urandom >bin/large"), check)
 		s.push("first")
 		s.awaitBuild(1)
@@ -105,7 +106,8 @@ func TestPushedImageGoesLive(t *testing.T) {
 		t.Log("of each branch and job, only the newest image stays on the agent")
 		count := `$RUNTIME images --format '{{.Repository}}:{{.Tag}}' | grep '/forgeyard/image:[0-9a-f]' | sort -u | wc -l`
 		if rt.Kind == runtimes.RootlessPodman { // the branch's store has those of main too
-			count = `cat ` + s.dir + `/*/*/cache/*/storage/overlay-images/images.json | grep -o '"names":[^]]*' | grep -o '/forgeyard/image:[0-9a-f-]*' | sort -u | wc -l`
+			count = `cat ` + s.dir + `/*/*/cache/*/storage/overlay-images/images.json | grep -o '"names":[^]]*' |
+				grep -o '/forgeyard/image:[0-9a-f-]*' | sort -u | wc -l`
 		}
 		s.await("the jobs' directories are removed", func() bool { left, _ := filepath.Glob(s.dir + "/*/*/work/*"); return len(left) == 0 })
 		s.await("the older images are removed", func() bool { return rt.Sh(t, count) == "4" })

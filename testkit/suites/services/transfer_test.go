@@ -39,7 +39,8 @@ func TestExecOutlastsItsDaemonsDuringATransfer(t *testing.T) {
 	const size = 96 << 20
 	m, nodes := newExecTeam(t, fleet.Options{})
 	data := func() io.Reader { return io.LimitReader(rand.NewChaCha8([32]byte{}), size) }
-	cmd := m.shell(fmt.Sprintf("FORGEYARD_ENDPOINTS=%s,%s,%s forgeyard env exec -i shop/production cat", nodes[1].Endpoint(), nodes[0].Endpoint(), nodes[2].Endpoint()))
+	cmd := m.shell(fmt.Sprintf("FORGEYARD_ENDPOINTS=%s,%s,%s forgeyard env exec -i shop/production cat",
+		nodes[1].Endpoint(), nodes[0].Endpoint(), nodes[2].Endpoint()))
 	var errs strings.Builder
 	cmd.Stdin, cmd.Stderr = data(), &errs
 	out, err := cmd.StdoutPipe()

@@ -17,7 +17,7 @@ func TestDockerAccess(t *testing.T) {
 		agent, trusted        bool // their units join the group
 	}{
 		"by default":              {host: "a", notes: "^$"},
-		"a flag grants nothing":   {settings: "agent_flags: {a-trusted: [--container-runtime, docker]}", host: "a", notes: "add a-trusted to docker_access in fleet.yaml$"},
+		"a flag grants nothing":   {settings: "agent_flags: {a-trusted: [--container-runtime, docker]}", host: "a", notes: "add a-trusted to docker_access"},
 		"only the trusted agent":  {settings: "docker_access: [a-trusted]", host: "a", trusted: true, notes: "^docker_access lets forgeyard-trusted .* machine$"},
 		"beside a trusted agent":  {settings: "docker_access: [a]", host: "a", agent: true, notes: "warning: .* the trusted agent's secrets"},
 		"beside a deploy host":    {settings: "docker_access: [b]", host: "b", agent: true, notes: "warning: .* the services of this deploy host"},

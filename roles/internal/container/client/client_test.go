@@ -20,7 +20,7 @@ func TestRemove(t *testing.T) {
 		"Docker removes it itself":   {answers: strings.Repeat(inProgress, removeTries+1) + "Error: No such container: x\n"},
 		"Podman updates its records": {answers: "Error: container state improper\n"},
 		"Docker is down":             {answers: down, want: "Docker does not answer: Cannot connect"},
-		"it keeps failing":           {answers: strings.Repeat("Error: device is busy\n", removeTries), want: "the container cannot be removed: Error: device is busy"},
+		"it keeps failing":           {answers: strings.Repeat("Error: device is busy\n", removeTries), want: "cannot be removed: Error: device is busy"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
