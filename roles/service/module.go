@@ -111,6 +111,7 @@ func New(host module.Host, cfg ModuleConfig) (m module.Module, coordinated Coord
 	routes := api.API{
 		Store: host.Store, View: view, Bus: host.Bus, Releases: releases, Runnable: cfg.Runnable, Logger: host.Logger,
 		ReadLog: links.Logs, CheckSecrets: links.CheckSecrets, Stream: links.Stream, Transfer: links.Transfer,
+		Node: host.Self.Node.String(),
 	}
 	routes.ACME, routes.Vault = cfg.ACME.Directory != "", cfg.Vault
 	return module.Module{

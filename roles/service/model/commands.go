@@ -123,8 +123,10 @@ type Chunk struct {
 // CommandOutput is the next part of the output of a command of `env exec`. Secrets are not masked in it.
 type CommandOutput struct {
 	Meta
-	Chunks  []Chunk  `json:"chunks"`
-	Next    int64    `json:"next"`              // give it as "after", which also lets the host forget these chunks
-	Dropped bool     `json:"dropped,omitempty"` // output is missing before these chunks
-	Ended   *Command `json:"ended,omitempty"`   // no more output follows
+	Chunks  []Chunk `json:"chunks"`
+	Next    int64   `json:"next"`              // give it as "after", which also lets the host forget these chunks
+	Dropped bool    `json:"dropped,omitempty"` // output is missing before these chunks
+	// Relayed says that another daemon holds the host's link. Large amounts of data go faster through that one.
+	Relayed bool     `json:"relayed,omitempty"`
+	Ended   *Command `json:"ended,omitempty"` // no more output follows
 }

@@ -48,7 +48,7 @@ func TestExecOutlastsItsDaemonsDuringATransfer(t *testing.T) {
 	require.NoError(t, cmd.Start())
 
 	got, want := sha256.New(), sha256.New()
-	for _, n := range []*fleet.Node{nodes[1], nodes[0]} { // the caller's daemon, and then the host's
+	for _, n := range []*fleet.Node{nodes[0], nodes[1]} { // the host's daemon, and then another that may have taken over
 		_, err = io.CopyN(got, out, size/4)
 		require.NoError(t, err)
 		require.NoError(t, n.Kill())

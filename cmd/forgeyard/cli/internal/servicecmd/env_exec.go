@@ -11,6 +11,7 @@ import (
 	"net/http"
 	"os"
 	"os/signal"
+	"sync/atomic"
 	"syscall"
 	"time"
 
@@ -77,6 +78,7 @@ type session struct {
 	*app
 	api *client.Client
 	model.Command
+	muchInput *atomic.Bool // transfers carry it
 }
 
 func (a *app) attach(ctx context.Context, command model.Command, in model.ExecRequest) error {
@@ -84,7 +86,7 @@ func (a *app) attach(ctx context.Context, command model.Command, in model.ExecRe
 	if err != nil {
 		return err
 	}
-	s := session{a, api, command}
+	s := session{a, api, command, new(atomic.Bool)}
 	var interrupts <-chan os.Signal
 	if a.IO.Interrupts != nil { // interrupts now go to the remote command, and no longer cancel this one
 		var stop func()
@@ -167,6 +169,7 @@ func (s session) copyOutput(ctx context.Context) (model.Command, error) {
 	var out model.CommandOutput
 	var dropped bool
 	var fast transfers
+	untried := s.api.Others()
 	err := retry(ctx, func() (bool, error) {
 		next, err := s.api.CommandOutput(ctx, s.Environment, s.ID, out.Next)
 		if err != nil {
@@ -180,7 +183,12 @@ func (s session) copyOutput(ctx context.Context) (model.Command, error) {
 			}
 			size += len(chunk.Data)
 		}
-		if size >= worthTransfer && out.Ended == nil {
+		switch {
+		case out.Ended != nil:
+		case out.Relayed && len(untried) > 0 && (size >= worthTransfer || s.muchInput.Load()): // look for the host's own daemon
+			s.api.Prefer(untried[0])
+			untried = untried[1:]
+		case size >= worthTransfer:
 			out.Next, err = s.transferOutput(ctx, &fast, out.Next)
 		}
 		return out.Ended != nil, err

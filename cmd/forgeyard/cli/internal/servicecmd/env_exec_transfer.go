@@ -135,6 +135,7 @@ func (s *inputSender) transfer(ctx context.Context, data []byte) (n int) {
 	if len(data) < worthTransfer {
 		return 0
 	}
+	s.muchInput.Store(true)
 	s.transfers.try(func() (bool, error) {
 		began := time.Now()
 		progress, err := s.api.WriteCommandInput(ctx, s.Environment, s.ID, s.offset, data)

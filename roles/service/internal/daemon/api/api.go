@@ -29,6 +29,7 @@ type API struct {
 	View     func() cluster.View
 	Bus      *events.Bus
 	Releases record.Releases
+	Node     string // this daemon's id
 	Logger   *slog.Logger
 	Runnable bool         // this daemon's configuration has the DeploymentCoordinator
 	ACME     bool         // it has an account too

@@ -233,13 +233,18 @@ func (a API) ownExec(r *http.Request) (model.Command, model.Host, error) {
 	return c, host, err
 }
 
+type streamAnswer struct {
+	wire.StreamAnswer
+	relayed bool // through another daemon
+}
+
 // stream sends a request to the host that runs the caller's exec. If the host cannot be reached, the answer is empty and not
 // an error, because the command keeps running.
-func (a API) stream(r *http.Request, question wire.StreamRequest) (model.Command, wire.StreamAnswer, error) {
+func (a API) stream(r *http.Request, question wire.StreamRequest) (model.Command, streamAnswer, error) {
 	const pause, limit = 25 * time.Millisecond, 2 * time.Second // a client tries another daemon after 3 s
 	c, host, err := a.ownExec(r)
 	if err != nil {
-		return c, wire.StreamAnswer{}, err
+		return c, streamAnswer{}, err
 	}
 	ctx, cancel := context.WithTimeout(r.Context(), limit)
 	defer cancel()
@@ -253,7 +258,7 @@ func (a API) stream(r *http.Request, question wire.StreamRequest) (model.Command
 	case !c.State.Final() && (answer.Unknown || answer.End && len(answer.Chunks) == 0):
 		_ = backoff.Sleep(ctx, pause)
 	}
-	return c, answer, nil
+	return c, streamAnswer{StreamAnswer: answer, relayed: err == nil && host.Node != a.Node}, nil
 }
 
 func (a API) commandOutput(_ http.ResponseWriter, r *http.Request) (int, model.CommandOutput, error) {
@@ -264,6 +269,7 @@ func (a API) commandOutput(_ http.ResponseWriter, r *http.Request) (int, model.C
 	c, answer, err := a.stream(r, wire.StreamRequest{After: int64(after)})
 	out := model.CommandOutput{
 		Meta: meta("CommandOutput"), Chunks: append([]model.Chunk{}, answer.Chunks...), Next: max(answer.Next, int64(after)), Dropped: answer.Dropped,
+		Relayed: answer.relayed,
 	}
 	if c.State.Final() && (answer.End || answer.Unknown) {
 		c.Log, out.Ended = "", &c
