@@ -126,6 +126,8 @@ var rows = []row{
 	{"HTTPS requests through a host's proxy", metric{"HTTPSBesideCaddy", "req/s"}, " req/s", goal{}},
 	{"  Caddy", metric{"HTTPSBesideCaddy", "caddy-req/s"}, " req/s", goal{}},
 	{"  ratio", metric{"HTTPSBesideCaddy", "req-x-caddy"}, "x", goal{least: 1}},
+	{"  nginx", metric{"HTTPSBesideCaddy", "nginx-req/s"}, " req/s", goal{}},
+	{"  ratio", metric{"HTTPSBesideCaddy", "req-x-nginx"}, "x", goal{least: 0.55}},
 	{"new TLS handshakes", metric{"HTTPSBesideCaddy", "handshakes/s"}, "/s", goal{}},
 	{"  Caddy", metric{"HTTPSBesideCaddy", "caddy-handshakes/s"}, "/s", goal{}},
 	{"  ratio", metric{"HTTPSBesideCaddy", "handshakes-x-caddy"}, "x", goal{least: 1}},

@@ -33,6 +33,9 @@ func ChangeUser(c UserChange) (user string, namespace bool, err error) {
 	switch info, err := machine.ChangeUser(c.Dir, c.Environment, c.Account, c.Namespace); {
 	case errors.Is(err, machine.ErrRunning):
 		return "", false, errUser.Because("%s is running on this host", c.Environment).Hinted("stop it first: forgeyard env stop %s --wait", c.Environment)
+	case errors.Is(err, machine.ErrHarmful):
+		return "", false, errUser.Wrap(err, "%s could not use its files afterwards", c.Environment).
+			Hinted("leave its user as it is; if the host has Podman and you want --namespace, run env restart once, and then try again")
 	case errors.Is(err, fs.ErrNotExist):
 		return "", false, errUser.Because("the keeper of %s has recorded no user for %s", c.Dir, c.Environment).
 			Hinted("check --dir; only a keeper of this release with --users records one, when the environment first runs")

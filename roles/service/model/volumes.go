@@ -58,8 +58,9 @@ func (s Service) InVolume(file string) bool {
 func (s Service) UnkeptVolumes(declared map[string]struct{}) string {
 	var lost []string
 	for _, folder := range names(declared) {
-		// Not overlap: the runtime mounts a declared volume over any that lies above it.
-		if at := path.Clean("/" + folder); !slices.ContainsFunc(names(s.Volumes), func(name string) bool { return isBelow(path.Clean(s.Volumes[name]), at) }) {
+		// Only the same path keeps it: the runtime mounts a declared volume over any that lies above it, and one below it keeps only a part.
+		at := path.Clean("/" + folder)
+		if !slices.ContainsFunc(names(s.Volumes), func(name string) bool { return path.Clean(s.Volumes[name]) == at }) {
 			lost = append(lost, at)
 		}
 	}

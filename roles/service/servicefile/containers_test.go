@@ -40,6 +40,7 @@ processes:
 	require.Equal(t, "/rails/public/assets", s.Mounts()[0].InImage)
 	require.Empty(t, s.UnkeptVolumes(map[string]struct{}{"/rails/storage/": {}}))
 	require.Contains(t, s.UnkeptVolumes(map[string]struct{}{"/rails/storage/below": {}}), "VOLUME /rails/storage/below")
+	require.Contains(t, s.UnkeptVolumes(map[string]struct{}{"/rails": {}}), "VOLUME /rails,")
 
 	for file, want := range map[string]model.Switch{
 		"protocol: tcp\nvolumes: {db: /db}":                     model.StopFirst,

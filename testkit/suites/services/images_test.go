@@ -152,6 +152,10 @@ func (m *team) checkContainersKeepTheirUser(rt *runtimes.Runtime, dir string) {
 	}
 	require.EqualValues(t, subordinate+1<<16, ownerOf(t, other+"/../third/data/root"))
 	require.Contains(t, out, "host user shop/third --namespace")
+	m.run("release", "create", "shop", "volume", "--file", root, "--file", m.write("service.yaml", "image: image\nvolumes: {kept: /kept}\n"+worker))
+	code, out = deploy("shop/third", "volume")
+	require.Zero(t, code, out)
+	m.run("env", "exec", "shop/third", "--", "touch", "/kept/file")
 
 	t.Log("an environment of the last release gets a user namespace only when it is converted")
 	change := "forgeyard host user shop/other --namespace --dir " + m.Hosts()[0].Dir()

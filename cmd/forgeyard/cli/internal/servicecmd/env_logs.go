@@ -37,7 +37,7 @@ func (a *app) envLogsCommand() *cobra.Command {
 		Use: "logs ENV [HOST]", Short: "Show, search or follow a service's output or its requests", Args: shell.Args(1, 2, "ENV [HOST]"),
 		Long: "Each host searches its own log, and the lines are merged by time. With a filter or --requests, -o json prints one object for each line.",
 		Example: "  forgeyard env logs -f shop/production\n" +
-			"  forgeyard env logs shop/production --since 2h --grep '(?i)timeout' --process worker\n" +
+			"  forgeyard env logs shop/production --since 2h --grep timeout --process worker\n" +
 			"  forgeyard env logs shop/production --requests --grep '\"status\":5' -o json",
 		RunE: withEnv(func(c *cobra.Command, name string, host []string) (err error) {
 			search.Environment, search.Host = name, shell.First(host)

@@ -49,7 +49,7 @@ func (r recorder) mask(lines []byte) []byte {
 	for line := range bytes.Lines(lines) {
 		var request model.Request
 		if json.Unmarshal(line, &request) == nil {
-			request.Path, request.ID = r.hide(request.Path), r.hide(request.ID)
+			request.Host, request.Path, request.ID = r.hide(request.Host), r.hide(request.Path), r.hide(request.ID)
 			masked := json.NewEncoder(&out)
 			masked.SetEscapeHTML(false)
 			_ = masked.Encode(request) // strings and numbers

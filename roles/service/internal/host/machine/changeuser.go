@@ -80,6 +80,9 @@ func (u *users) change(f folder.Folder, name string, namespace bool) (r userReco
 	if r, err = readUser(f); err == nil && r.Changing != nil {
 		r, err = finishChange(f, r)
 	}
+	if err == nil {
+		err = r.refusal(name != "", namespace)
+	}
 	r.Changing = &userChange{From: r.owner, Namespace: namespace}
 	switch {
 	case err != nil:
@@ -100,6 +103,19 @@ func (u *users) change(f folder.Folder, name string, namespace bool) (r userReco
 		return r, err
 	}
 	return finishChange(f, r)
+}
+
+// ErrHarmful is the refusal of a change after which the environment could not use its files.
+var ErrHarmful = errors.New("nothing was changed")
+
+func (r userRecord) refusal(account, namespace bool) error {
+	switch {
+	case namespace && r.Subordinate == 0 && !r.Mappable:
+		return fmt.Errorf("%w: only Podman as root gives containers a user namespace, and this keeper has not started the environment with it", ErrHarmful)
+	case account && r.isSubordinate(r.UID):
+		return fmt.Errorf("%w: the environment's containers have a user namespace, in which no account of the host exists", ErrHarmful)
+	}
+	return nil
 }
 
 func lookUp(name string) (owner, error) {

@@ -49,6 +49,8 @@ type userRecord struct {
 	HostIDs bool `json:"host_ids,omitempty"`
 	// Exposed says that such a container has had the data folder, whose owner therefore proves nothing.
 	Exposed bool `json:"exposed,omitempty"`
+	// Mappable says that the runtime of the last container could have given it a user namespace.
+	Mappable bool `json:"mappable,omitempty"`
 	// Changing is set until ChangeUser has converted all files.
 	Changing *userChange `json:"changing,omitempty"`
 }
@@ -231,7 +233,7 @@ func (u *users) prepare(f folder.Folder, how isolation) (account, error) {
 	case how == hostNamespace && r.Subordinate != 0:
 		err = errors.New("its files have the ids of a user namespace, which only Podman as root provides; start the keeper with --container-runtime podman")
 	case how == hostNamespace || r.HostIDs:
-		r.HostIDs, r.Exposed = true, true
+		r.HostIDs, r.Exposed, r.Mappable = true, true, how == ownNamespace
 	case r.Subordinate == 0:
 		r.Subordinate, err = u.freeNamespace()
 	}

@@ -3,6 +3,10 @@
 package machine
 
 import (
+	"errors"
+	"io/fs"
+	"os"
+	"path/filepath"
 	"syscall"
 	"testing"
 
@@ -70,5 +74,32 @@ func TestTheCommandOfAContainer(t *testing.T) {
 	}
 	for text, want := range map[string]syscall.Signal{"": 0, "SIGINT": 2, "quit": 3, "15": 15, "SIGRTMIN+3": 37, "SIGNONE": 0, "99": 0} {
 		require.Equal(t, want, parseSignal(text), text)
+	}
+}
+
+func TestAChangeThatWouldLockAnEnvironmentOutIsRefused(t *testing.T) {
+	own, root := owner{firstUser, firstUser}, owner{firstSubordinate, firstSubordinate}
+	for name, c := range map[string]struct {
+		record                      userRecord
+		account, namespace, refused bool
+	}{
+		"a namespace under Docker":          {userRecord{owner: own, HostIDs: true, Exposed: true}, false, true, true},
+		"a namespace under Podman":          {userRecord{owner: own, HostIDs: true, Exposed: true, Mappable: true}, false, true, false},
+		"files from before the image":       {userRecord{owner: own, Subordinate: firstSubordinate}, false, true, false},
+		"an account for a process":          {userRecord{owner: own}, true, false, false},
+		"an account for a namespace's root": {userRecord{owner: root, Subordinate: firstSubordinate}, true, false, true},
+	} {
+		require.Equal(t, c.refused, c.record.refusal(c.account, c.namespace) != nil, name)
+	}
+}
+
+func TestAnEmptyDiskBecomesAWritableVolume(t *testing.T) {
+	for entry, want := range map[string]fs.FileMode{"lost+found": 0o777, "files": 0o755} {
+		volume := t.TempDir()
+		require.NoError(t, errors.Join(os.Chmod(volume, 0o755), os.Mkdir(filepath.Join(volume, entry), 0o700)))
+		require.NoError(t, adoptEmptyVolume(volume, account{}, true))
+		info, err := os.Stat(volume)
+		require.NoError(t, err)
+		require.Equal(t, want, info.Mode().Perm(), entry)
 	}
 }

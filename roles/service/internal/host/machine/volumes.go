@@ -21,7 +21,7 @@ import (
 )
 
 // prepareVolumes creates the volumes that do not exist yet. Each is filled under another name and then renamed, so an
-// interrupted filling is repeated, and a volume that has its name is never touched again.
+// interrupted filling is repeated, and the files of a volume that has its name are never touched again.
 func (m *Machine) prepareVolumes(ctx context.Context, c process.Command, user account) error {
 	if len(c.Service.Volumes) == 0 {
 		return nil
@@ -31,12 +31,20 @@ func (m *Machine) prepareVolumes(ctx context.Context, c process.Command, user ac
 		return err
 	}
 	defer unlock()
-	if err := makePrivate(c.Folder.Volumes(), user.group()); err != nil {
+	// A runtime reaches a volume as the root of the user namespace. That id may own the folder only if no process of the service has it.
+	passer := os.Geteuid()
+	if user.subordinate != 0 && user.subordinate != user.credential.Uid {
+		passer = int(user.subordinate)
+	}
+	if err := errors.Join(makePrivate(c.Folder.Volumes(), user.group()), os.Chown(c.Folder.Volumes(), passer, -1)); err != nil {
 		return fmt.Errorf("volumes: %w", err)
 	}
 	for _, name := range slices.Sorted(maps.Keys(c.Service.Volumes)) {
 		volume, partial := c.Folder.Volumes(name), c.Folder.Volumes("."+name+".filling")
 		if exists(volume) {
+			if err := adoptEmptyVolume(volume, user, c.Image != nil); err != nil {
+				return fmt.Errorf("the volume %s cannot be given to the service: %w", name, err)
+			}
 			continue
 		}
 		if c.Image != nil {
@@ -50,6 +58,30 @@ func (m *Machine) prepareVolumes(ctx context.Context, c process.Command, user ac
 		if err != nil {
 			return fmt.Errorf("the volume %s cannot be filled: %w", name, err)
 		}
+	}
+	return nil
+}
+
+// adoptEmptyVolume lets the service write to an empty folder that an operator has made, such as the top of a new disk.
+func adoptEmptyVolume(volume string, user account, image bool) error {
+	info, err := os.Lstat(volume)
+	if err != nil || !info.IsDir() || int(ownerIn(info).UID) != os.Geteuid() || info.Mode().Perm() != 0o755 {
+		return err
+	}
+	dir, err := os.Open(volume)
+	if err != nil {
+		return err
+	}
+	defer dir.Close()
+	names, _ := dir.Readdirnames(2) // an empty folder is an error here
+	switch {
+	case len(names) > 1 || len(names) == 1 && names[0] != "lost+found":
+	case image && user.subordinate != 0:
+		return errors.Join(dir.Chmod(0o777), dir.Chown(int(user.subordinate), int(user.subordinate)))
+	case image:
+		return dir.Chmod(0o777) // the folder above it is private
+	case user.credential != nil:
+		return dir.Chown(int(user.credential.Uid), int(user.credential.Gid))
 	}
 	return nil
 }
