@@ -8,6 +8,7 @@ import (
 	"log"
 	"net"
 	"net/http"
+	"runtime"
 	"strconv"
 	"sync/atomic"
 	"time"
@@ -34,6 +35,9 @@ func (h *Hub) Serve(listener net.Listener, portName PortName, securePort int) *S
 	s, handler := &Server{listener: listener, served: make(chan struct{})}, h.Handler(portName)
 	s.http = &http.Server{
 		Handler: http.HandlerFunc(func(w http.ResponseWriter, req *http.Request) {
+			if req.ProtoMajor == 2 {
+				growStack()
+			}
 			s.requests.Add(1)
 			defer s.requests.Add(-1)
 			if s.leaving.Load() && req.Header.Get("Upgrade") == "" {
@@ -67,6 +71,15 @@ func (h *Hub) Serve(listener net.Listener, portName PortName, securePort int) *S
 		_ = s.http.ServeTLS(listener, "", "")
 	}()
 	return s
+}
+
+// growStack enlarges a new goroutine's stack once, while few frames have to be copied. HTTP/2 starts a goroutine for each
+// request, and growing its stack step by step took a tenth of the proxy's CPU time.
+//
+//go:noinline
+func growStack() {
+	var frame [8 << 10]byte
+	runtime.KeepAlive(&frame)
 }
 
 func (s *Server) countConnection(_ net.Conn, state http.ConnState) {
