@@ -31,6 +31,9 @@ const pushPhasesSQL = `
 SELECT b.created_at, l.accepted_at, l.ended_at, (SELECT max(requested_at) FROM forge.rollouts)
   FROM forge.builds b JOIN forge.jobs j ON j.run_id = b.run_id JOIN forge.leases l ON l.job_id = j.id WHERE b.commit = $1`
 
+const firstEndedSQL = `
+SELECT EXISTS (SELECT FROM forge.rollouts WHERE finished_at IS NOT NULL) OR EXISTS (SELECT FROM forge.builds WHERE state = 'failed')`
+
 func measureImagePush(b *testing.B, rt *runtimes.Runtime, megabytes int) {
 	const rounds, rest = 5, 4 * time.Second // the agent tidies its images meanwhile
 	// Files of 50 kB, which compress to a third as those of a Linux distribution do.
@@ -42,6 +45,10 @@ func measureImagePush(b *testing.B, rt *runtimes.Runtime, megabytes int) {
 		s.push(page)
 		pushed := time.Now()
 		if i == 0 {
+			// The whole base is pulled, pushed and loaded, which can take longer than a test waits.
+			for began := time.Now(); time.Since(began) < 10*time.Minute && !s.holds(firstEndedSQL); {
+				<-time.After(time.Second)
+			}
 			s.awaitBuild(1)
 		}
 		s.awaitServed(page)
