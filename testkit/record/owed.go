@@ -54,7 +54,7 @@ func Owed() (all Counts) {
 		"daemon stopped", "daemon killed", "agent killed", "disk lost", "log slow", "log failing", "log hung", "actor killed",
 		"token raced for", "token expired", "hand-over", "hand-over cut",
 		"takeover", "fenced refusal", "unknown outcome", "election", "leader elected early", "snapshot taken", "snapshot installed",
-		"hand-over failed")
+		"hand-over failed", "task run", "notification delivered")
 	// Seconds of each; without networks of the daemons' own none counts.
 	for _, line := range []string{
 		"probes are refused while QUIC passes", "ICMP is dropped, followers die", "ICMP is dropped, leaders die",

@@ -29,7 +29,8 @@ func TestEffectsAreHeard(t *testing.T) {
 	log.Info(saysCompacted, "index", uint64(9))
 	log.Info(saysInstalled)
 	log.Info(saysInstalled)
-	require.Contains(t, tally.effects(), "leader elected early: 1, snapshot taken: 1, snapshot installed: 2, hand-over failed: 0")
+	require.Contains(t, tally.effects(), "leader elected early: 1, snapshot taken: 1, ")
+	require.Contains(t, tally.effects(), "snapshot installed: 2, hand-over failed: 0")
 }
 
 // A daemon that is started again has an end on record that nobody answered, and no proposal.
