@@ -174,7 +174,7 @@ func TestSignedHookStartsOneRun(t *testing.T) {
 func TestGuestRunCarriesEveryFieldOfARun(t *testing.T) {
 	want := runner.RunSpec{Name: "r", Queue: "q", Source: "s", Concurrency: &runner.Concurrency{Group: "g", Cancel: true}, Jobs: []runner.JobSpec{{
 		Name: "j", Steps: []runner.Step{{Name: "s", Argv: []string{"a"}, Run: "b"}}, Env: map[string]string{"A": "b"}, Labels: []string{"l"}, Needs: []string{"n"},
-		Outputs: []runner.Output{{Name: "o", Path: "p", When: "always"}}, Secrets: []string{"S"}, Priority: 1, Timeout: runner.Duration(time.Minute), AttemptLimit: 2, Retries: 1,
+		Outputs: []runner.Output{{Name: "o", Path: "p", When: "always", Image: true}}, Secrets: []string{"S"}, Priority: 1, Timeout: runner.Duration(time.Minute), AttemptLimit: 2, Retries: 1,
 		After: []string{"a"}, When: runner.OnFailure, AllowFailure: true, Cache: []string{"c"}, Image: "i",
 		Services: map[string]runs.Service{"db": {Image: "i", Port: 1, Env: map[string]string{"A": "b"}, Argv: []string{"a"}}},
 	}}}
