@@ -150,8 +150,8 @@ type HostStatus struct {
 	Warning  string `json:"warning,omitempty"` // about a service that counts as healthy
 	// Processes has the healthy and the wanted copies of each named process, like "web 1/1, worker 2/2".
 	Processes string `json:"processes,omitempty"`
-	// ProcessRestarts splits Restarts by the named processes that have any, like web or worker.2.
-	ProcessRestarts map[string]int `json:"process_restarts,omitempty"`
+	// ProcessRestarts splits Restarts by the named processes that have any, like "web: 1, worker.2: 4".
+	ProcessRestarts string `json:"process_restarts,omitempty"`
 }
 
 // Receipt is the immutable record of how a rollout ended.

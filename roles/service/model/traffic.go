@@ -1,12 +1,9 @@
-// The last hour's requests and the restarts of processes, as the CLI and the console show them.
+// The last hour's requests, as the CLI and the console show them.
 
 package model
 
 import (
 	"fmt"
-	"maps"
-	"slices"
-	"strings"
 	"time"
 )
 
@@ -50,13 +47,4 @@ func counted(n int64, noun string) string {
 		noun += "s"
 	}
 	return fmt.Sprint(n, " ", noun)
-}
-
-// RestartsByProcess returns ProcessRestarts in words, like "web: 1, worker.2: 4".
-func (h HostStatus) RestartsByProcess() string {
-	var parts []string
-	for _, name := range slices.Sorted(maps.Keys(h.ProcessRestarts)) {
-		parts = append(parts, fmt.Sprintf("%s: %d", name, h.ProcessRestarts[name]))
-	}
-	return strings.Join(parts, ", ")
 }

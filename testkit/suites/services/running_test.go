@@ -3,8 +3,8 @@
 package services
 
 import (
-	"maps"
 	"net/http"
+	"regexp"
 	"slices"
 	"testing"
 	"time"
@@ -106,7 +106,7 @@ func TestEveryDaemonShowsTheSameLastHour(t *testing.T) {
 		require.Equal(t, 60, w.count(`SELECT count(*) FROM forge.request_counts`))
 
 		w.Await("each worker's restarts are shown", func() bool {
-			return slices.Equal(slices.Sorted(maps.Keys(w.environment().Hosts[0].ProcessRestarts)), []string{"worker.1", "worker.2"})
+			return regexp.MustCompile(`^worker\.1: \d+, worker\.2: \d+$`).MatchString(w.environment().Hosts[0].ProcessRestarts)
 		})
 		w.ends(w.request(model.Stop, model.RolloutRequest{}), model.Live)
 		w.via.Call(http.MethodPost, envPath+"/delete", struct{}{}, nil)

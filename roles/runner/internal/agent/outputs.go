@@ -56,7 +56,10 @@ func (a *Agent) storeOne(ctx context.Context, at *attempt, j job, w workspace, o
 		return err
 	}
 	what := fmt.Sprintf("storing the output %s", out.Name)
-	stored := wire.Store{Lease: at.offer.Lease, Name: out.Name, Path: out.Path, Size: p.size, Digest: p.digest.String(), Blobs: p.blobs}
+	stored := wire.Store{Lease: at.offer.Lease, Name: out.Name, Path: out.Path, Size: p.size, Digest: p.digest.String()}
+	if len(p.blobs) > 0 {
+		stored.Blobs = &p.blobs
+	}
 	err = a.retry(ctx, at, what, func() error { return a.upload(ctx, wire.Transfer{Store: &stored}, stored, file) })
 	if err != nil {
 		return fmt.Errorf("the output %s cannot be stored: %w", out.Name, err)

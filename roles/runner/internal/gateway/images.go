@@ -126,16 +126,16 @@ func (t *Transfers) storeBlob(ctx context.Context, agent string, o wire.Store, s
 
 // keepImage records an output that is an image, whose index has been stored.
 func (t *Transfers) keepImage(ctx context.Context, agent string, o wire.Store, index artifact.Blob) error {
-	slices.Sort(o.Blobs)
-	if len(o.Blobs) > model.MaxImageBlobs {
-		return artifact.ErrTooLarge.Because("the image has %d blobs, more than %d", len(o.Blobs), model.MaxImageBlobs)
+	slices.Sort(*o.Blobs)
+	if len(*o.Blobs) > model.MaxImageBlobs {
+		return artifact.ErrTooLarge.Because("the image has %d blobs, more than %d", len(*o.Blobs), model.MaxImageBlobs)
 	}
-	for _, digest := range o.Blobs {
+	for _, digest := range *o.Blobs {
 		if _, err := t.imageBlob(o.Lease, digest); err != nil {
 			return err
 		}
 	}
-	return t.allowed(ctx, keepImageSQL, o.Lease, agent, o.Name, o.Path, index.Digest.Bytes(), index.Size, o.Blobs)
+	return t.allowed(ctx, keepImageSQL, o.Lease, agent, o.Name, o.Path, index.Digest.Bytes(), index.Size, *o.Blobs)
 }
 
 // ImageBlob is a manifest, a configuration or a layer in the kept area.

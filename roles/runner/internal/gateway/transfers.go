@@ -314,11 +314,12 @@ func (t *Transfers) store(ctx context.Context, agent string, o wire.Store, s wir
 	if o.Size < 0 || o.Size > MaxStored {
 		return artifact.ErrTooLarge.Because("output %q has %d bytes, more than %d", store.Text(o.Name, model.MaxName), o.Size, int64(MaxStored))
 	}
-	if err := t.allowed(ctx, outputSQL, o.Lease, agent, o.Name, o.Path, len(o.Blobs) > 0); err != nil {
+	image := o.Blobs != nil && len(*o.Blobs) > 0
+	if err := t.allowed(ctx, outputSQL, o.Lease, agent, o.Name, o.Path, image); err != nil {
 		return err
 	}
 	b, err := t.receive(ctx, t.cfg.Blobs, want, o.Size, s)
-	if err == nil && len(o.Blobs) > 0 {
+	if err == nil && image {
 		err = t.keepImage(ctx, agent, o, b)
 	} else if err == nil {
 		err = t.allowed(ctx, keepArtifactSQL, o.Lease, agent, o.Name, o.Path, want.Bytes(), b.Size)

@@ -78,7 +78,8 @@ type Store struct {
 	Size   int64  `cbor:"4,keyasint"` // bytes of the archive that follows
 	Digest string `cbor:"5,keyasint"` // "sha256:<hex>" of it
 	// Blobs are the digests of all that an image consists of. Its index follows in place of an archive.
-	Blobs []string `cbor:"6,keyasint,omitempty"`
+	// The pointer keeps Store comparable, as released programs may expect.
+	Blobs *[]string `cbor:"6,keyasint,omitempty"`
 }
 
 // Log appends to the attempt's log. The lease is this agent's, active or ended

@@ -208,7 +208,7 @@ type Report struct {
 	Switching bool            `json:"switching,omitempty"` // the workers of Serving have not all been steady yet
 	Commands  []CommandReport `json:"commands,omitempty"`
 
-	ProcessRestarts map[string]int `json:"process_restarts,omitempty"` // see model.HostStatus
+	ProcessRestarts map[string]int `json:"process_restarts,omitempty"` // by the name of a process, like web or worker.2
 
 	Domains       string `json:"domains,omitempty"`        // the digest of those that it serves
 	DomainProblem string `json:"domain_problem,omitempty"` // why it does not serve those of the order

@@ -229,7 +229,7 @@ func drawHostStatuses(p *shell.Painter, hosts []model.HostStatus, steps bool) {
 		case !h.Current && !steps:
 			state = p.Warn("behind")
 		}
-		restarts := cmp.Or(h.RestartsByProcess(), strconv.Itoa(h.Restarts))
+		restarts := cmp.Or(h.ProcessRestarts, strconv.Itoa(h.Restarts))
 		detail := cmp.Or(h.Rejected, h.Problem, h.Failure, h.Warning, h.Processes)
 		row := append([]shell.Cell{shell.Plain(h.Name), state}, shell.Cells(h.Version, restarts, detail)...)
 		if steps {

@@ -5,10 +5,12 @@ package api
 import (
 	"cmp"
 	"context"
+	"fmt"
 	"maps"
 	"net/http"
 	"slices"
 	"strconv"
+	"strings"
 
 	"github.com/jackc/pgx/v5"
 
@@ -35,7 +37,7 @@ func (p place) hostStatuses(in *record.Rollout) []model.HostStatus {
 			Name: h.Name, Present: h.Present, Version: r.Version, Revision: r.Revision, Healthy: r.Healthy, Restarts: r.Restarts, Watching: r.Watching,
 			Holds: p.Holds(r), Rejected: r.Rejected, Problem: r.Problem, Warning: r.Warning,
 			Current:   member && r.Decision == p.Live.ID && r.Serving == p.Live.Instance && !r.Switching,
-			Processes: r.Processes, ProcessRestarts: r.ProcessRestarts,
+			Processes: r.Processes, ProcessRestarts: restartsInWords(r.ProcessRestarts),
 		}
 		if member && h.Present {
 			s.Problem = cmp.Or(p.Incapable([]string{h.Name}, p.Live.Needs()), s.Problem)
@@ -178,4 +180,12 @@ func number(r *http.Request, name string, usual, most int) (int, error) {
 		return 0, model.ErrInvalid.Because("%s: %.20q is not a number from 0 to %d", name, text, most)
 	}
 	return n, nil
+}
+
+func restartsInWords(byProcess map[string]int) string {
+	var parts []string
+	for _, name := range slices.Sorted(maps.Keys(byProcess)) {
+		parts = append(parts, fmt.Sprintf("%s: %d", name, byProcess[name]))
+	}
+	return strings.Join(parts, ", ")
 }
