@@ -73,6 +73,9 @@ func Remove(argv, env []string) error {
 	defer cancel()
 	for failures, pause := 0, removePause; ; pause = min(2*pause, time.Second) {
 		_, err := Command{Argv: argv, Env: env}.Output(ctx)
+		if err == nil && remains(ctx, argv, env) {
+			err = errors.New("its removal is already in progress")
+		}
 		if err == nil || errors.Is(err, ErrDockerDown) {
 			return err
 		}
@@ -88,4 +91,15 @@ func Remove(argv, env []string) error {
 		}
 		time.Sleep(pause)
 	}
+}
+
+// remains reports whether Podman still has the container of a removal. With --depend, Podman 4 reports success and leaves
+// the container running if another process removes one of its dependents at the same time.
+func remains(ctx context.Context, remove, env []string) bool {
+	verb := slices.Index(remove, "rm")
+	if verb < 0 || !slices.Contains(remove, "--depend") {
+		return false
+	}
+	_, err := Command{Argv: slices.Concat(remove[:verb], []string{"container", "exists", remove[len(remove)-1]}), Env: env}.Output(ctx)
+	return err == nil
 }

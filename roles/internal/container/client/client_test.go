@@ -38,3 +38,12 @@ func TestRemove(t *testing.T) {
 		})
 	}
 }
+
+func TestRemoveDoesNotBelieveASilentPodman(t *testing.T) {
+	calls := filepath.Join(t.TempDir(), "calls")
+	const podman = `echo "$1" >>"$0"; [ "$1" = rm ] || [ "$(grep -c rm "$0")" -lt 2 ]` // the second removal works
+	require.NoError(t, Remove([]string{"sh", "-c", podman, calls, "rm", "--depend", "x"}, nil))
+	text, err := os.ReadFile(calls)
+	require.NoError(t, err)
+	require.Equal(t, "rm\ncontainer\nrm\ncontainer\n", string(text))
+}
