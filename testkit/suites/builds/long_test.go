@@ -1,6 +1,6 @@
 //go:build e2e
 
-// The long seeded series, and a base's source on the agents of the previous release.
+// The long seeded series, and a base's source on the agents of a release that knows no bases.
 
 package builds
 
@@ -30,7 +30,7 @@ func TestReleasedAgentGetsTheWholeSource(t *testing.T) {
 	require.NoError(t, os.Symlink(scenario.Binary(t), binary))
 	m := newTeamWith(t, "1m", fleet.Options{Binary: binary, Agents: 1})
 	require.NoError(t, os.Remove(binary))
-	require.NoError(t, os.Symlink(released.Binary(t), binary))
+	require.NoError(t, os.Symlink(released.BinaryOf(t, released.Third), binary))
 	require.NoError(t, m.fleet.Agents()[0].Kill())
 	require.NoError(t, m.fleet.Agents()[0].Start())
 

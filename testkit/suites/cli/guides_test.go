@@ -84,11 +84,15 @@ func TestGuides(t *testing.T) {
 		require.EventuallyWithT(t, func(c *assert.CollectT) { r.run(c, line) }, commandBound, 300*time.Millisecond)
 	}
 
-	r.follow("services", map[string]string{"forgeyard host label": "forgeyard host label host-1 env=production", "forgeyard release create": "LINE --file up"})
+	r.follow("services", map[string]string{
+		"forgeyard release create": "LINE --file up",
+		"forgeyard env rollback": "forgeyard release create shop next --file shop --file service.yaml --file up && " +
+			"forgeyard env deploy shop/production next --wait && LINE",
+	})
 	require.Contains(t, r.run(t, "curl -s http://127.0.0.11:8080"), "service.yaml")
 
 	// Nobody else is there to approve, so the build is followed until it asks for that.
-	r.run(t, "forgeyard host label host-2 env=staging")
+	r.run(t, "forgeyard host label host-3 env=staging")
 	r.follow("staging", map[string]string{
 		"forgeyard env set production.yaml": "sed s/staging/production/ staging.yaml > production.yaml && LINE",
 		"git push":                          "git add . && git commit -qm 'Sell apples' && LINE",
@@ -97,8 +101,11 @@ func TestGuides(t *testing.T) {
 	await("forgeyard env status shop/staging | grep '^live'")
 	await("forgeyard build show acme/shop#1 | grep -i 'waits\\|approv'")
 
-	r.follow("troubleshooting", nil)
-	r.follow("secrets", map[string]string{"forgeyard fleet": "true", "forgeyard agents trust": "forgeyard agents trust agent-2"})
+	r.follow("troubleshooting", map[string]string{"forgeyard env tasks": "forgeyard env tasks shop/production"}) // this service has no task
+	r.follow("secrets", map[string]string{
+		"forgeyard fleet": "true", "forgeyard agents trust": "forgeyard agents trust agent-2",
+		"forgeyard secret revert": "echo mistake | bin/forgeyard secret 'set' DATABASE_URL --env shop/production && LINE",
+	})
 	r.follow("releases", map[string]string{
 		"forgeyard release channel set app/stable --approvals": "forgeyard release create app 1.5.0 --file shop && forgeyard release promote app 1.5.0 --to stable --wait && LINE",
 		"forgeyard release approve":                            "true",
