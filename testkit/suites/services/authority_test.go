@@ -79,7 +79,8 @@ func startAuthority(t testing.TB) *authority {
 	go func() { _ = dns.ActivateAndServe(l, nil, a) }()
 
 	quiet, store := log.New(io.Discard, "", 0), db.NewMemoryStore()
-	signer := ca.New(quiet, store, "", "ecdsa", 0, 1, map[string]ca.Profile{"default": {ValidityPeriod: 1000}})
+	// Pebble suggests any moment of a short certificate's life for its renewal, which could fall within the test.
+	signer := ca.New(quiet, store, "", "ecdsa", 0, 1, map[string]ca.Profile{"default": {ValidityPeriod: 90 * 24 * 60 * 60}})
 	validator := va.New(quiet, int(a.options.HTTPPort), int(a.options.HTTPSPort), false, l.Addr().String(), store)
 	front := wfe.New(quiet, store, validator, signer, []string{"authority.test"}, false, false, 0, 0)
 	a.pebble, a.root = front.Handler(), signer.GetRootCert(0).Cert
