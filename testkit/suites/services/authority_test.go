@@ -79,8 +79,8 @@ func startAuthority(t testing.TB) *authority {
 	go func() { _ = dns.ActivateAndServe(l, nil, a) }()
 
 	quiet, store := log.New(io.Discard, "", 0), db.NewMemoryStore()
-	// Pebble suggests any moment of a short certificate's life for its renewal, which could fall within the test.
-	signer := ca.New(quiet, store, "", "ecdsa", 0, 1, map[string]ca.Profile{"default": {ValidityPeriod: 90 * 24 * 60 * 60}})
+	// The issuer waits a hundredth of a certificate's life before it renews, so the life is short.
+	signer := ca.New(quiet, store, "", "ecdsa", 0, 1, map[string]ca.Profile{"default": {ValidityPeriod: 1000}})
 	validator := va.New(quiet, int(a.options.HTTPPort), int(a.options.HTTPSPort), false, l.Addr().String(), store)
 	front := wfe.New(quiet, store, validator, signer, []string{"authority.test"}, false, false, 0, 0)
 	a.pebble, a.root = front.Handler(), signer.GetRootCert(0).Cert
@@ -150,6 +150,9 @@ func (a *authority) ServeHTTP(w http.ResponseWriter, req *http.Request) {
 	case renew:
 		answer.Header().Set("Content-Type", "application/json")
 		fmt.Fprint(answer, `{"suggestedWindow": {"start": "2020-01-01T00:00:00Z", "end": "2020-01-02T00:00:00Z"}}`)
+	case strings.Contains(path, "renewalInfo"): // Pebble would suggest any moment of so short a life, possibly within the test
+		answer.Header().Set("Content-Type", "application/json")
+		fmt.Fprint(answer, `{"suggestedWindow": {"start": "2090-01-01T00:00:00Z", "end": "2090-01-02T00:00:00Z"}}`)
 	default:
 		a.pebble.ServeHTTP(answer, req)
 	}
