@@ -109,7 +109,10 @@ func TestPushedImageGoesLive(t *testing.T) {
 			count = `cat ` + s.dir + `/*/*/cache/*/storage/overlay-images/images.json | grep -o '"names":[^]]*' |
 				grep -o '/forgeyard/image:[0-9a-f-]*' | sort -u | wc -l`
 		}
-		s.await("the jobs' directories are removed", func() bool { left, _ := filepath.Glob(s.dir + "/*/*/work/*"); return len(left) == 0 })
+		s.await("the jobs' directories are removed", func() bool {
+			left, _ := filepath.Glob(filepath.Join(s.dir, "*", "*", "work", "*"))
+			return len(left) == 0
+		})
 		s.await("the older images are removed", func() bool { return rt.Sh(t, count) == "4" })
 	})
 }
