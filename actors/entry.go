@@ -67,6 +67,17 @@ func (e Entry) Protect(f func() error) error {
 	return err
 }
 
+// Handle serves one request of a peer on the calling goroutine, which carries the entry's label meanwhile. A request
+// gets no row of its own. Its panic is logged and returned as an error.
+func (e Entry) Handle(ctx context.Context, request func(context.Context) error) error {
+	if e.rec == nil {
+		return protect(func() error { return request(ctx) })
+	}
+	defer pprof.SetGoroutineLabels(ctx)
+	inner := e.enter(ctx)
+	return e.Protect(func() error { return request(inner) })
+}
+
 // Worker adds a row below the entry. The row stays until Remove, so a worker that has failed remains visible.
 func (e Entry) Worker(key string) Entry {
 	if e.rec == nil {

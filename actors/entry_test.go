@@ -42,6 +42,28 @@ func TestServiceThatAlwaysPanicsStaysInTheTree(t *testing.T) {
 	})
 }
 
+func TestPanicOfARequestLeavesItsServiceRunning(t *testing.T) {
+	entries := make(chan Entry, 1)
+	bubble(t, func(c *Config) {
+		c.Services = []Service{{Name: "probe", Run: func(ctx context.Context) error {
+			entries <- EntryOf(ctx)
+			<-ctx.Done()
+			return nil
+		}}}
+	}, func(t *testing.T, h *host) {
+		var label string
+		err := (<-entries).Handle(t.Context(), func(ctx context.Context) error {
+			label, _ = pprof.Label(ctx, Label)
+			panic("a bad request")
+		})
+		require.ErrorContains(t, err, "panic: a bad request")
+		require.Equal(t, "services/probe", label)
+		row, _ := h.entry("services/probe")
+		require.Equal(t, "running", row.State)
+		require.Zero(t, row.Restarts)
+	})
+}
+
 func TestPartsRestartTogether(t *testing.T) {
 	var starts atomic.Int32
 	part := func(ctx context.Context) error {

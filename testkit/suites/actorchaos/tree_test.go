@@ -190,7 +190,7 @@ const daemonLabel = "daemon"
 
 // outsideTheTree explains the daemon's goroutines that have no actor, by the beginning of their outermost function.
 var outsideTheTree = map[string]string{
-	"transport":             "connections and streams, over which Raft runs; a stream of an agent or a host enters the tree as a worker",
+	"transport":             "connections and streams, over which Raft runs; a stream of an agent or a host belongs to the service that handles it",
 	"cluster/raftnode":      "Raft, which the tree follows",
 	"cluster.(*Service)":    "revokes guards, and so must never wait for a mailbox",
 	"cluster/membership":    "admits and repairs members, also while there is no role",
@@ -231,7 +231,7 @@ func TestEveryGoroutineHasAnActor(t *testing.T) {
 			d.t.Errorf("%s has no actor. Make it a service, a loop or a worker:\n%s", name, stack)
 		}
 		for _, row := range d.node.Actors().Tree() {
-			if row.Kind == actors.KindLoop || row.Kind == actors.KindService || row.Kind == actors.KindWorker {
+			if row.Kind == actors.KindLoop || row.Kind == actors.KindService || row.Kind == actors.KindWorker && row.State == "running" {
 				assert.True(d.t, labelled[row.Path], "no goroutine has the label %s", row.Path)
 			}
 		}

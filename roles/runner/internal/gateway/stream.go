@@ -3,9 +3,11 @@
 package gateway
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 
+	"github.com/forgeyard/forgeyard/actors"
 	"github.com/forgeyard/forgeyard/roles/runner/internal/wire"
 	"github.com/forgeyard/forgeyard/transport"
 )
@@ -24,6 +26,10 @@ func Attach(e *transport.Endpoint, s *Sessions) {
 // first message says what it is: a link, a transfer or a doubt.
 func (s *Sessions) ServeStream(ctx context.Context, agent string, f wire.Frames) error {
 	defer f.Close()
+	return cmp.Or(s.entry.Load(), &actors.Entry{}).Handle(ctx, func(ctx context.Context) error { return s.dispatchStream(ctx, agent, f) })
+}
+
+func (s *Sessions) dispatchStream(ctx context.Context, agent string, f wire.Frames) error {
 	link := wire.NewLink(f)
 	first, done := context.WithTimeout(ctx, s.cfg.Timing.Request)
 	m, err := link.Receive(first)

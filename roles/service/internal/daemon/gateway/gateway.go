@@ -110,23 +110,30 @@ func (l *link) send(frame wire.ToHost) {
 // Serve handles one stream of a host until it ends. A panic ends only that stream.
 func (g *Gateway) Serve(ctx context.Context, from transport.Peer, s *transport.Stream) {
 	defer s.Close()
+	err := g.entry.Load().Handle(ctx, func(ctx context.Context) error { return g.dispatchStream(ctx, from.Subject.ID, s) })
+	g.Logger.Debug("a host's stream has ended", "host", from.Subject.ID, "err", err)
+}
+
+// dispatchStream reads a stream's first frame, which says whether the stream is a download, a transfer or the host's link.
+func (g *Gateway) dispatchStream(ctx context.Context, host string, s *transport.Stream) error {
 	first, cancel := context.WithTimeout(ctx, frameTimeout)
 	opening, err := read[wire.Opening](first, s)
 	cancel()
-	switch host := from.Subject.ID; {
+	switch {
 	case err != nil:
+		return err
 	case g.View().Feature < fsm.Feature3:
-		err = errors.New("hosts need feature version 3")
+		return errors.New("hosts need feature version 3")
 	case opening.Fetch != nil:
-		err = g.entry.Load().Protect(func() error { return g.serveFetch(ctx, host, *opening.Fetch, s) })
+		return g.serveFetch(ctx, host, *opening.Fetch, s)
 	case opening.Transfer != "":
-		err = g.serveTransfer(host, opening.Transfer, s)
+		return g.serveTransfer(host, opening.Transfer, s)
 	case opening.Link != nil:
 		worker := g.entry.Load().Worker("host:" + host)
 		defer worker.Remove()
-		err = worker.Run(ctx, func(ctx context.Context) error { return g.serveLink(ctx, host, *opening.Link, s) })
+		return worker.Run(ctx, func(ctx context.Context) error { return g.serveLink(ctx, host, *opening.Link, s) })
 	}
-	g.Logger.Debug("a host's stream has ended", "host", from.Subject.ID, "err", err)
+	return nil
 }
 
 func read[T any](ctx context.Context, s *transport.Stream) (frame T, err error) {

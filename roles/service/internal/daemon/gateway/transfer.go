@@ -58,19 +58,22 @@ func (g *Gateway) Transfer(ctx context.Context, host model.Host, t wire.Transfer
 }
 
 // servePeerTransfer relays another daemon's transfer to a host that is connected to this one.
-func (g *Gateway) servePeerTransfer(ctx context.Context, _ transport.Peer, s *transport.Stream) {
+func (g *Gateway) servePeerTransfer(ctx context.Context, from transport.Peer, s *transport.Stream) {
 	defer s.Close()
 	ctx, cancel := context.WithTimeout(ctx, wire.TransferTimeout)
 	defer cancel()
 	s.SetPriority(transferPriority)
-	asked, err := read[peerTransfer](ctx, s)
-	if err == nil && asked.Transfer != nil {
-		err = g.transferHere(ctx, asked.Host, *asked.Transfer, func(keeper io.ReadWriter) error {
+	err := g.entry.Load().Handle(ctx, func(ctx context.Context) error {
+		asked, err := read[peerTransfer](ctx, s)
+		if err != nil || asked.Transfer == nil {
+			return err
+		}
+		return g.transferHere(ctx, asked.Host, *asked.Transfer, func(keeper io.ReadWriter) error {
 			return wire.Relay(wire.NewByteStream(ctx, s), keeper, cancel)
 		})
-	}
+	})
 	if err != nil {
-		g.Logger.Debug("a transfer of another daemon has broken off", "host", asked.Host, "err", err)
+		g.Logger.Debug("a transfer of another daemon has broken off", "daemon", from.Subject.ID, "err", err)
 	}
 }
 
