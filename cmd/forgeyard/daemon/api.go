@@ -47,7 +47,7 @@ func (d *Daemon) serveAPI(context.Context) (err error) {
 	d.serving.Store(d.api)
 	d.bindExaminer()
 	d.api.Start()
-	d.onStop("the API", d.api.Close)
+	d.onStop("the API", d.closeAPI)
 	d.background("API", func(ctx context.Context) error {
 		select {
 		case err := <-d.api.Failed():
@@ -179,4 +179,15 @@ func (d *Daemon) servingButForDrain(ctx context.Context) error {
 		}
 	}
 	return nil
+}
+
+// closeAPI stops the API. A request that is too slow to finish is cut off, and its client tries another daemon. The
+// daemon has still stopped in order, so this must not turn its exit status into a failure.
+func (d *Daemon) closeAPI(ctx context.Context) error {
+	err := d.api.Close(ctx)
+	if errors.Is(err, server.ErrRequestsCut) {
+		d.log.Warn("requests were still running when the daemon stopped, and were cut off", "waited", server.StopTimeout, "err", err)
+		return nil
+	}
+	return err
 }

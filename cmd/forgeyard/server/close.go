@@ -11,21 +11,27 @@ import (
 	"time"
 )
 
+// ErrRequestsCut is part of the error of [Server.Close] if requests were still running when their time was over.
+var ErrRequestsCut = errors.New("requests were cut off")
+
 // Close stops accepting, ends streams at once, gives other requests until ctx
 // ends or StopTimeout, cuts the rest, and returns after every serving goroutine ended.
 func (s *Server) Close(ctx context.Context) error {
-	ctx, cancel := context.WithTimeout(ctx, StopTimeout)
+	requests, cancel := context.WithTimeout(ctx, StopTimeout)
 	defer cancel()
 	s.stop()
 	errs := make([]error, len(s.servers))
 	var stopping sync.WaitGroup
 	for i, srv := range s.servers {
-		stopping.Go(func() { errs[i] = s.shutdown(ctx, srv) })
+		stopping.Go(func() { errs[i] = s.shutdown(requests, srv) })
 	}
 	stopping.Wait()
 	s.wait.Wait()
 	s.cfg.Ready.Drain() // nobody asks from now on
-	return errors.Join(append(errs, s.cfg.Ready.settle(ctx), s.metrics.settle(ctx))...)
+	// The checks get a time of their own, because a slow request may have used up the first.
+	checks, cancel := context.WithTimeout(ctx, StopTimeout)
+	defer cancel()
+	return errors.Join(append(errs, s.cfg.Ready.settle(checks), s.metrics.settle(checks))...)
 }
 
 // shutdown waits for the requests and not for the connections: net/http gives an
@@ -52,7 +58,7 @@ func (s *Server) shutdown(ctx context.Context, srv *http.Server) error {
 		if ctx.Err() == nil {
 			return srv.Close()
 		}
-		return errors.Join(fmt.Errorf("requests were cut off: %w", err), srv.Close())
+		return errors.Join(fmt.Errorf("%w: %w", ErrRequestsCut, err), srv.Close())
 	}
 	return nil
 }
