@@ -39,9 +39,10 @@ func TestInputsAndOutputs(t *testing.T) {
 		require.NoError(t, err)
 		require.Equal(t, "of the need\nown\n", string(b), "a need's artifact takes the place of the source's file")
 	})
-	left, err := os.ReadDir(filepath.Join(c.dir, "work"))
-	require.NoError(t, err)
-	require.Empty(t, left, "the working directory is gone")
+	require.Eventually(t, func() bool {
+		left, err := os.ReadDir(filepath.Join(c.dir, "work"))
+		return err == nil && len(left) == 0
+	}, soon, time.Millisecond, "the working directory is removed after the result was reported")
 }
 
 // TestWhatCannotBeGivenOrKept ends the attempt with the reason.
