@@ -16,7 +16,7 @@ const (
 	Migrations = "migrations"  // migration steps were requested: the migration coordinator
 	Sources    = "sources"     // a repository was changed, or its forge sent a webhook: the source coordinator
 	Builds     = "builds"      // a build was requested, approved or cancelled: the source coordinator
-	Rollouts   = "rollouts"    // an environment, a rollout or a host has changed: the deployment coordinator
+	Rollouts   = "rollouts"    // an environment, its channel, a rollout or a host has changed: the deployment coordinator
 	HostOrders = "host_orders" // orders for hosts were stored: the daemons that hold their links
 	Happens    = "events"      // the outbox grew; every topic but Logs says so too
 )

@@ -77,6 +77,7 @@ func New(cfg Config) (Parts, error) {
 	c := coordinator.New(coordinator.Config{
 		Store: cfg.Store, Cluster: cfg.Cluster, Files: files, Publishers: cfg.Publishers, Notifiers: cfg.Notifiers,
 		Changed: func() { cfg.Bus.Notify(events.Happens) }, Logger: cfg.Logger, Now: cfg.Now,
+		Published: func() { cfg.Bus.Notify(events.Rollouts) }, // for the environments that follow the channel
 	})
 	cfg.Bus.Subscribe(events.Promotions, c.Wake)
 	served := api.Config{

@@ -178,8 +178,10 @@ func TestFollowDeploysEachPromotionOnce(t *testing.T) {
 		promote := func(version string, state model.State) model.Rollout {
 			before := w.count(`SELECT count(*) FROM forge.rollouts`)
 			w.via.Call(http.MethodPost, "/v1/channels/shop/stable/promote", release.PromoteRequest{Version: version}, nil)
+			<-time.After(100 * time.Millisecond)
 			var l model.RolloutList
-			w.Await("it is followed", func() bool { w.via.Call(http.MethodGet, envPath+"/rollouts", nil, &l); return len(l.Rollouts) > before })
+			w.via.Call(http.MethodGet, envPath+"/rollouts", nil, &l)
+			require.Len(t, l.Rollouts, before+1, "the publication wakes the coordinator, which does not wait for its next poll")
 			return w.ends(l.Rollouts[0], state)
 		}
 		promote(w.release(good), model.Live)

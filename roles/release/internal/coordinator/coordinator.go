@@ -42,6 +42,7 @@ type Config struct {
 	Publishers map[string]model.Publisher
 	Notifiers  map[string]model.Notifier
 	Changed    func() // called after a commit that wrote events
+	Published  func() // called after a commit that advanced a channel
 	Logger     *slog.Logger
 	Now        func() time.Time
 }

@@ -159,6 +159,9 @@ func (c *Coordinator) decide(ctx context.Context, g cluster.RoleGuard, p *promot
 	if err != nil {
 		return fmt.Errorf("end the promotion as %s: %w", state, err)
 	}
+	if state == model.Published {
+		c.cfg.Published()
+	}
 	c.metrics.promotions.WithLabelValues(string(state)).Inc()
 	c.metrics.duration.Observe(seconds)
 	c.cfg.Logger.Info("promotion finished", "promotion", p.pointer.Promotion, "channel", p.pointer.Project+"/"+p.pointer.Channel,
