@@ -25,7 +25,7 @@ const ContainAtInit = "--forgeyard-contain-at-init"
 // ContainedDir is where a container has the folder with these two files.
 const (
 	ContainedDir  = "/forgeyard/run"
-	ContainedFile = "command.json" // a Contained
+	ContainedFile = "command.json" // a Contained; the first process locks it, see HasFirstProcess
 	LifelineFile  = "lifeline"     // see Container.Lifeline
 )
 
@@ -42,9 +42,11 @@ type Contained struct {
 // contain returns the exit status of the container.
 func contain() (int, error) {
 	var c Contained
-	text, err := os.ReadFile(ContainedDir + "/" + ContainedFile)
+	command, err := os.Open(ContainedDir + "/" + ContainedFile)
 	if err == nil {
-		err = json.Unmarshal(text, &c)
+		defer command.Close()
+		_ = syscall.Flock(int(command.Fd()), syscall.LOCK_SH) // without the lock, the keeper only begins to probe later
+		err = json.NewDecoder(command).Decode(&c)
 	}
 	lifeline, noLifeline := os.Open(ContainedDir + "/" + LifelineFile)
 	if err = errors.Join(err, noLifeline); err != nil || len(c.Argv) == 0 && c.Copy == nil {

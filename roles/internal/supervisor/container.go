@@ -63,11 +63,21 @@ func newClient(c *Container) (*client, error) {
 }
 
 // HoldsLifeline reports whether the supervisor of a Container with that Lifeline is alive.
-func HoldsLifeline(file string) bool {
+func HoldsLifeline(file string) bool { return excludes(file, syscall.LOCK_SH) }
+
+// HasFirstProcess reports whether the first process of the container with that ContainedFile is running.
+func HasFirstProcess(file string) bool { return excludes(file, syscall.LOCK_EX) }
+
+// excludes reports whether another process has locked a file so that a lock of that kind cannot be taken.
+func excludes(file string, kind int) bool {
 	f, err := os.Open(file)
 	if err != nil {
 		return false
 	}
 	defer f.Close()
-	return syscall.Flock(int(f.Fd()), syscall.LOCK_SH|syscall.LOCK_NB) != nil
+	if syscall.Flock(int(f.Fd()), kind|syscall.LOCK_NB) != nil {
+		return true
+	}
+	_ = syscall.Flock(int(f.Fd()), syscall.LOCK_UN) // closing is not enough while a child that is being forked has a copy
+	return false
 }

@@ -17,12 +17,14 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"time"
 
 	"github.com/forgeyard/forgeyard/roles/internal/container"
 	"github.com/forgeyard/forgeyard/roles/internal/supervisor"
 	"github.com/forgeyard/forgeyard/roles/service/internal/host/process"
 	"github.com/forgeyard/forgeyard/roles/service/internal/host/staging"
 	"github.com/forgeyard/forgeyard/roles/service/model"
+	"github.com/forgeyard/forgeyard/transport/backoff"
 )
 
 const ownerLabel = "forgeyard.keeper"
@@ -106,6 +108,17 @@ func (c *containers) removeLeftovers() error {
 // supervised reports whether a container's supervisor is alive, as it is when a keeper replaces itself.
 func (c *containers) supervised(name string) bool {
 	return supervisor.HoldsLifeline(c.folder(name, supervisor.LifelineFile))
+}
+
+// awaitStart returns once a container's first process runs, or the container has failed to start. Docker publishes a port
+// before the container's network is up. A probe at that moment makes the kernel's lookup of the container's address fail,
+// and every connection then waits a second for the next lookup.
+func (c *containers) awaitStart(ctx context.Context, name string) {
+	const patience, interval = 3 * time.Second, 3 * time.Millisecond
+	ctx, cancel := context.WithTimeout(ctx, patience)
+	defer cancel()
+	for c.supervised(name) && !supervisor.HasFirstProcess(c.folder(name, supervisor.ContainedFile)) && backoff.Sleep(ctx, interval) == nil {
+	}
 }
 
 // runtime looks again after a failure, since an operator may install one while the keeper runs.

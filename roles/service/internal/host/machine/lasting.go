@@ -131,7 +131,13 @@ func (m *Machine) follow(ctx context.Context, c process.Command, s *supervised, 
 	ended := make(chan struct{})
 	defer close(ended)
 	defer stopWith(ctx, s.orders, p, c.Grace, ended)()
-	end := readReports(s.reports, func() { m.running.set(c.Key, s); c.Started() })
+	end := readReports(s.reports, func() {
+		m.running.set(c.Key, s)
+		if s.Container != "" {
+			m.containers.awaitStart(ctx, s.Container)
+		}
+		c.Started()
+	})
 	m.running.set(c.Key, nil)
 	return outcome(c, end, s.Mark, p, func() error {
 		state, err := p.Wait()
