@@ -62,7 +62,8 @@ func (r *Runtime) SecondStore(t testing.TB) *Runtime {
 		return second
 	}
 	conf := filepath.Join(dir, "storage.conf")
-	text := fmt.Appendf(nil, "[storage]\ndriver = \"overlay\"\ngraphroot = \"%s/root\"\nrunroot = \"%[1]s/run\"\n", dir)
+	// Without root, Podman 4.3 ignores graphroot.
+	text := fmt.Appendf(nil, "[storage]\ndriver = 'overlay'\ngraphroot = '%s/root'\nrootless_storage_path = '%[1]s/root'\nrunroot = '%[1]s/run'\n", dir)
 	require.NoError(t, os.WriteFile(conf, text, 0o644))
 	second.Env = []string{"CONTAINERS_STORAGE_CONF=" + conf}
 	return second

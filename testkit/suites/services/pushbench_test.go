@@ -7,6 +7,7 @@ package services
 import (
 	"fmt"
 	"net/http"
+	"os"
 	"slices"
 	"strings"
 	"testing"
@@ -51,6 +52,7 @@ func measureImagePush(b *testing.B, rt *runtimes.Runtime, megabytes int) {
 			}
 			s.awaitBuild(1)
 		}
+		s.awaitSwitches(i + 1)
 		s.awaitServed(page)
 		served := time.Now()
 		var built, began, ended, requested time.Time
@@ -58,10 +60,9 @@ func measureImagePush(b *testing.B, rt *runtimes.Runtime, megabytes int) {
 		s.awaitContainers(s.host, 1)
 		<-time.After(rest)
 		byHand := s.byHand(fmt.Sprint("by hand ", i))
-		if i == 0 { // both ways have moved the base
-			continue
+		if i > 0 { // the first round has moved the base, and counts in no figure
+			stored = max(stored, s.storedBytes()-before)
 		}
-		stored = max(stored, s.storedBytes()-before)
 		for name, took := range map[string]time.Duration{
 			"live-ms": served.Sub(pushed), "by-hand-ms": byHand,
 			"to-job-ms": began.Sub(pushed), "job-ms": ended.Sub(began), "to-rollout-ms": requested.Sub(ended), "rollout-ms": served.Sub(requested),
@@ -69,10 +70,20 @@ func measureImagePush(b *testing.B, rt *runtimes.Runtime, megabytes int) {
 			figures[name] = append(figures[name], took)
 		}
 	}
-	median := func(name string) float64 { return float64(slices.Sorted(slices.Values(figures[name]))[rounds/2]) }
+	median := func(name string) float64 { return float64(slices.Sorted(slices.Values(figures[name][1:]))[rounds/2]) }
 	reportMedians(b, figures)
 	b.ReportMetric(median("live-ms")/median("by-hand-ms"), "x-by-hand")
 	b.ReportMetric(float64(stored)/1e6, "stored-MB")
+}
+
+// awaitSwitches reads the keeper's log until the host has switched that often. Asking the service all the while would
+// slow every step by a quarter, because each request starts a process, and the steps by hand have no such load.
+func (s *imageShop) awaitSwitches(count int) {
+	s.await("the host has switched", func() bool {
+		log, err := os.ReadFile(s.Hosts()[0].Keeper.LogFile())
+		require.NoError(s.t, err)
+		return strings.Count(string(log), " switched ") >= count
+	})
 }
 
 // byHand builds, pushes to a registry, pulls and runs, and returns the time to the first answer.
