@@ -78,6 +78,7 @@ func TestGate(t *testing.T) {
 	newer := Next{Action: service.Deploy, Version: "3"}
 	noRollout := func(_ *Gate, f *Facts) { f.Rollout, f.Decisions = nil, nil }
 	first := rollout(func(r *Rollout) { r.Replaced = "" })
+	unwatched := func(_ *Gate, f *Facts) { f.Decisions[len(f.Decisions)-1].Policy.Watch = new(service.Duration) }
 	oldKeeperCrashes := hostB(func(h *Host) { h.Capabilities, h.Restarts = nil, 1 })
 	for name, c := range map[string]struct {
 		changes []change
@@ -137,9 +138,7 @@ func TestGate(t *testing.T) {
 		},
 		"cut off, and restarted without": {[]change{cutOff, again(service.Restart, time.Minute)}, Waiting, service.FateLive, "reported by b"},
 		"absent from the rollout":        {[]change{cutOff, func(_ *Gate, f *Facts) { f.Decisions[0].Hosts = []string{"a"} }}, Open, service.FateLive, ""},
-		"cut off without a watch": {
-			[]change{cutOff, func(_ *Gate, f *Facts) { f.Decisions[0].Policy.Watch = new(service.Duration) }}, Open, service.FateLive, "",
-		},
+		"cut off without a watch":        {[]change{cutOff, unwatched}, Open, service.FateLive, ""},
 
 		"a first deployment fails":          {[]change{first, watchFails(false)}, Shut, service.FateFailed, "during its watch: b: it exited"},
 		"it crashes on an older keeper":     {[]change{first, oldKeeperCrashes}, Waiting, service.FateLive, "must stay healthy"},
@@ -147,6 +146,7 @@ func TestGate(t *testing.T) {
 		"failed, and superseded":            {[]change{watchFails(false), replacedBy(newer, time.Minute)}, Shut, service.FateFailed, "it exited"},
 		"failed, and rolled back to":        {[]change{watchFails(false), again(service.Rollback, time.Hour)}, Shut, service.FateFailed, "it exited"},
 		"failed, and a restart passes":      {[]change{watchFails(false), again(service.Restart, time.Hour)}, Open, service.FateLive, ""},
+		"failed, and restarted unwatched":   {[]change{watchFails(false), again(service.Restart, time.Hour), unwatched}, Shut, service.FateFailed, "it exited"},
 		"its rollback is due":               {[]change{watchFails(true), removed}, Waiting, service.FateDeploying, "is deploying"},
 		"its rollback never comes":          {[]change{watchFails(true), removed, at(time.Hour)}, Shut, service.FateFailed, "it exited"},
 		"a later restart fails": {

@@ -173,12 +173,12 @@ func (f Facts) judgeReplaced(o *Result) {
 func (f Facts) lostDecision() bool { return f.Next != nil && f.Next.Number > f.Rollout.Number+1 }
 
 // failedWatch returns the decision whose failed watch still counts against the version, or nil. Only a later deployment
-// or restart clears it; a rollback to the version does not, since that is not watched.
+// or restart that is watched clears the failure. A rollback to the version is never watched.
 func (f Facts) failedWatch() (failed *Decision) {
 	var provenAt time.Time // when the last watch without a failure was to end
 	for i, d := range f.Decisions {
 		switch {
-		case d.Action == service.Rollback:
+		case d.Action == service.Rollback, failed != nil && d.Policy.WatchTime() == 0:
 		case d.Failure == "":
 			failed, provenAt = nil, d.FinishedAt.Add(d.Policy.WatchTime())
 		case d.Action == service.Restart && failed == nil && !d.FinishedAt.Before(provenAt):

@@ -70,6 +70,19 @@ func TestGateWaitsForAHostThatIsCutOffDuringItsWatch(t *testing.T) {
 	})
 }
 
+func TestGateHoldsAPromotionThatAnOlderDaemonHasApproved(t *testing.T) {
+	inWorld(t, 1, func(t *testing.T, w *world) {
+		w.gate()
+		p := w.pushToGate(good)
+		w.exec(`BEGIN; SET LOCAL session_replication_role = replica; UPDATE forge.promotions SET state = 'Approved' WHERE state = 'Pending'; COMMIT`)
+		<-time.After(gatedWatch / 2)
+		held := w.promotion(p.ID)
+		require.Equal(t, release.Approved, held.State)
+		require.Contains(t, held.Waiting, "must stay healthy through its watch")
+		w.promotionEnds(p, release.Published)
+	})
+}
+
 func TestFirstDeploymentIsWatched(t *testing.T) {
 	sample.Long(t)
 	inWorld(t, 1, func(t *testing.T, w *world) {

@@ -32,7 +32,7 @@ func (a api) scanPromotion(row pgx.CollectableRow) (n numbered[model.Promotion],
 	var gate *outcome.Gate
 	err = row.Scan(&n.ordinal, &p.ID, &p.Project, &p.Channel, &p.Version, &p.Previous, &p.Action, &p.State, &p.Reason, &p.Seq, &p.Epoch,
 		&p.RequestedBy, &p.RequestedAt, &p.AdmittedBy, &p.ApprovedBy, &p.ApprovalsNeeded, &p.CancelledBy, &p.FinishedAt, &global, &gate, &p.Publications)
-	if v := gate.Decide(); v.State == outcome.Waiting && (p.State == model.Pending || v.Silent != nil) {
+	if v := gate.Decide(); v.State == outcome.Waiting {
 		p.Gate = v.Why
 	}
 	p.Waiting = a.waiting(*p, global)

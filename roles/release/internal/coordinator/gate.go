@@ -36,7 +36,7 @@ func (c *Coordinator) applyGates(ctx context.Context, g cluster.RoleGuard, gated
 			held[p.ID], shut[p.ID] = true, v.Why
 		case v.State == outcome.Open && p.State == model.Pending && p.Approvals:
 			opened = append(opened, p.ID)
-		case v.Silent != nil: // an older daemon approves without waiting for absent hosts
+		case v.State == outcome.Waiting: // also if it is approved: an older daemon approves without waiting for absent hosts
 			held[p.ID] = true
 		}
 	}
