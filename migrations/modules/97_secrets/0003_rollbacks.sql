@@ -3,9 +3,11 @@
 -- +goose Up
 
 -- Whether a value has made a restart fail, and has never been live. A restart changes nothing but the values.
+-- It has failed as soon as it begins to revert, which can take long, and during which the operator may ask for a rollback.
 CREATE FUNCTION forge.secret_refused(p_environment text, p_name text, p_version bigint) RETURNS boolean LANGUAGE sql STABLE
 RETURN (SELECT coalesce(NOT bool_or(r.state = 'live')
-                        AND bool_or(r.action = 'restart' AND r.state IN ('reverted', 'failed') AND r.aborted_by IS NULL AND NOT r.progress ? 'blameless'
+                        AND bool_or(r.action = 'restart' AND (r.state IN ('reverted', 'failed') OR r.state = 'running' AND r.progress->>'phase' = 'revert')
+                                    AND r.aborted_by IS NULL AND NOT r.progress ? 'blameless'
                                     AND NOT starts_with(coalesce(r.progress->>'reason', ''), 'aborted by')), false)
           FROM forge.rollouts r WHERE r.environment = p_environment AND forge.runs_with(r, p_name, p_version));
 

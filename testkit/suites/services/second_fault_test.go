@@ -51,6 +51,27 @@ func TestRollbackSkipsAValueThatARestartHasRefused(t *testing.T) {
 	})
 }
 
+func TestRollbackSkipsAValueWhoseRestartIsStillReverting(t *testing.T) {
+	inWorld(t, 1, func(t *testing.T, w *world) {
+		w.writeSecretKey()
+		w.store("working")
+		first := w.try(withSecret, model.Live)
+		w.try(withSecret, model.Live)
+		w.store("wrong one")
+		receipt := &trap{resume: make(chan struct{})}
+		w.trap.Store(receipt)
+		w.request(model.Restart, model.RolloutRequest{})
+		w.Await("the restart is about to end", receipt.reached.Load)
+		require.Equal(t, 1, w.count(`SELECT count(*) FROM forge.rollouts WHERE state = 'running' AND progress->>'phase' = 'revert'`))
+
+		back := w.request(model.Rollback, model.RolloutRequest{})
+		close(receipt.resume)
+		require.Equal(t, []string{"PASSWORD"}, w.ends(back, model.Live).SkippedSecrets)
+		w.serve(first.Version, w.Hosts...)
+		w.runWith("working", w.Hosts...)
+	})
+}
+
 func TestRollbackReachesAKeeperWithoutStoredSecrets(t *testing.T) {
 	inWorld(t, 1, func(t *testing.T, w *world) {
 		w.writeSecretKey()
