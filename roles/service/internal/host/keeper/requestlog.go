@@ -7,6 +7,8 @@ import (
 	"context"
 	"encoding/json"
 	"fmt"
+	"net/url"
+	"strings"
 
 	"github.com/forgeyard/forgeyard/roles/service/internal/host/output"
 	"github.com/forgeyard/forgeyard/roles/service/internal/host/proxy"
@@ -42,18 +44,36 @@ func (r recorder) run(ctx context.Context) {
 
 // mask hides secrets in the fields that a client writes. Masking whole lines could spoil their JSON.
 func (r recorder) mask(lines []byte) []byte {
-	if text := string(lines); r.hide(text) == text {
+	if !r.mayHaveSecret(lines) {
 		return lines
 	}
 	var out bytes.Buffer
 	for line := range bytes.Lines(lines) {
 		var request model.Request
-		if json.Unmarshal(line, &request) == nil {
-			request.Host, request.Path, request.ID = r.hide(request.Host), r.hide(request.Path), r.hide(request.ID)
+		if !r.mayHaveSecret(line) {
+			out.Write(line)
+		} else if json.Unmarshal(line, &request) == nil {
+			request.Host, request.Path, request.ID = r.hide(request.Host), r.hideInPath(request.Path), r.hide(request.ID)
 			masked := json.NewEncoder(&out)
 			masked.SetEscapeHTML(false)
 			_ = masked.Encode(request) // strings and numbers
 		}
 	}
 	return out.Bytes()
+}
+
+// mayHaveSecret reports whether lines contain a secret, or an escape of a URL or of JSON that could be part of one.
+func (r recorder) mayHaveSecret(lines []byte) bool {
+	text := string(lines)
+	return strings.ContainsAny(text, `%\`) || r.hide(text) != text
+}
+
+// hideInPath also masks a secret that the client has percent-encoded, as it must for a base64 token with a slash.
+func (r recorder) hideInPath(path string) string {
+	path = r.hide(path)
+	decoded, err := url.PathUnescape(path)
+	if masked := r.hide(decoded); err == nil && masked != decoded {
+		return strings.ReplaceAll((&url.URL{Path: masked}).EscapedPath(), "%2A", "*")
+	}
+	return path
 }
