@@ -182,7 +182,7 @@ func (s *Secrets) obstacles(ctx context.Context, scope vault.Scope) ([]string, e
 	}
 	if len(oldKeepers) > 0 {
 		warnings = append(warnings, fmt.Sprintf("the keeper of %s is too old for stored secrets, so deployments and restarts that name one are refused, "+
-			"and a rollback uses that host's files; upgrade it: forgeyard fleet upgrade --restart-keepers", strings.Join(oldKeepers, ", ")))
+			"and a rollback uses that host's files; upgrade it: forgeyard fleet upgrade BINARY --restart-keepers", strings.Join(oldKeepers, ", ")))
 	}
 	return warnings, err
 }

@@ -184,7 +184,7 @@ func (s Snapshot) Incapable(hosts []string, needs []wire.Capability) string {
 	}
 	slices.Sort(lacking)
 	return fmt.Sprintf("the keeper of %s is too old for this service: it lacks %s; "+
-		"run forgeyard fleet upgrade --restart-keepers, or after an upgrade by hand, on one host at a time: systemctl restart forgeyard-keeper",
+		"run forgeyard fleet upgrade BINARY --restart-keepers, or after an upgrade by hand, on one host at a time: systemctl restart forgeyard-keeper",
 		Names(old), strings.Join(slices.Compact(lacking), ", "))
 }
 
