@@ -57,6 +57,7 @@ programs: git tutorial
 	@.ci/ensure-program certutil libnss3-tools
 	@.ci/ensure-program curl curl
 	@.ci/ensure-program nginx nginx-light
+	@.ci/ensure-program openssl openssl
 	@.ci/ensure-program systemd-analyze systemd
 	@.ci/ensure-program podman podman
 	@.ci/ensure-program runc runc

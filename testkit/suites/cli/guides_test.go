@@ -67,6 +67,7 @@ func (r reader) follow(page string, instead map[string]string) {
 			for start, other := range instead {
 				if strings.HasPrefix(line, start) {
 					line = strings.ReplaceAll(other, "LINE", strings.TrimSpace(line))
+					break // the replacement may begin with another key
 				}
 			}
 			r.run(r.t, strings.TrimSpace(line))
@@ -90,6 +91,14 @@ func TestGuides(t *testing.T) {
 			"forgeyard env deploy shop/production next --wait && LINE",
 	})
 	require.Contains(t, r.run(t, "curl -s http://127.0.0.11:8080"), "service.yaml")
+
+	// dev issues certificates only for names in .localhost, and the first one takes a moment.
+	r.follow("domains", map[string]string{
+		"forgeyard env set": "sed -i s/example.org/localhost/g production.yaml && LINE",
+		"curl":              "LINE --fail --silent --retry 30 --retry-all-errors --retry-delay 1 | grep service.yaml",
+		"forgeyard domain set": "openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -subj /CN=example.org " +
+			"-addext 'subjectAltName=DNS:*.example.org' -out fullchain.pem -keyout privkey.pem && LINE && rm *.pem",
+	})
 
 	// Nobody else is there to approve, so the build is followed until it asks for that.
 	r.run(t, "forgeyard host label host-3 env=staging")
