@@ -45,6 +45,7 @@ type environment struct {
 	rollout   *rollout
 	decision  *decision
 	serving   *serving
+	recorder  recorder
 
 	authority
 	order     *wire.Order // nil until the first one since the keeper's start
@@ -71,7 +72,7 @@ func newEnvironment(ctx context.Context, h *host, name string, dir folder.Folder
 		environment: name, folder: dir, loop: loop, log: log, output: out, router: router,
 		processes: e.processes, ports: h.ports.NewSet(name, loop, router),
 	}
-	loop.Go(func() { recorder{router, out, requests, runner.Hide}.run(loop.Context()) })
+	e.recorder = recorder{router: router, output: out, requests: requests, masks: runner}
 	return e
 }
 
@@ -88,8 +89,12 @@ func (e *environment) run(inherited bool) {
 		e.decision.resume(s.adopted)
 		e.tasks.Restore(s.Ended)
 		e.rollout.resume(s.Rollout)
+		if s.Base != nil { // after a hand-over, the proxy delivers requests before any process has been adopted
+			e.recorder.masks.LearnSecrets(s.Base.Revision)
+		}
 		e.reconcile()
 	}
+	e.loop.Go(func() { e.recorder.run(e.loop.Context()) })
 	for e.loop.Next() {
 		if e.order != nil || e.Stamp != (wire.Stamp{}) {
 			e.reconcile()

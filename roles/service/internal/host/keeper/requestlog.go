@@ -11,6 +11,7 @@ import (
 	"strings"
 
 	"github.com/forgeyard/forgeyard/roles/service/internal/host/output"
+	"github.com/forgeyard/forgeyard/roles/service/internal/host/process"
 	"github.com/forgeyard/forgeyard/roles/service/internal/host/proxy"
 	"github.com/forgeyard/forgeyard/roles/service/model"
 )
@@ -19,8 +20,10 @@ import (
 type recorder struct {
 	router           *proxy.Router
 	output, requests *output.Log
-	hide             func(text string) string // masks the environment's secrets
+	masks            *process.Runner // knows the environment's secrets
 }
+
+func (r recorder) hide(text string) string { return r.masks.Hide(text) }
 
 func (r recorder) run(ctx context.Context) {
 	for ctx.Err() == nil {

@@ -4,17 +4,21 @@ package keeper
 
 import (
 	"encoding/json"
-	"io"
 	"testing"
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/forgeyard/forgeyard/roles/internal/masking"
+	"github.com/forgeyard/forgeyard/roles/service/internal/host/process"
 	"github.com/forgeyard/forgeyard/roles/service/model"
 )
 
+type fixedSecrets map[string]string
+
+func (s fixedSecrets) Values(model.Revision) (map[string]string, error) { return s, nil }
+
 func TestSecretsInPathsAreMasked(t *testing.T) {
-	r := recorder{hide: masking.NewMasker(io.Discard, map[string]string{"TOKEN": "c2Vj/cmV0+==", "QUOTED": `say"when`}).Hide}
+	r := recorder{masks: &process.Runner{Secrets: fixedSecrets{"TOKEN": "c2Vj/cmV0+==", "QUOTED": `say"when`}}}
+	r.masks.LearnSecrets(model.Revision{})
 	for path, want := range map[string]string{
 		"/hooks/c2Vj/cmV0+==":               "/hooks/***",
 		"/hooks/c2Vj%2FcmV0%2B%3D%3D/a%0Ab": "/hooks/***/a%0Ab",

@@ -98,6 +98,13 @@ func (r *Runner) Hide(text string) string {
 	return text
 }
 
+// LearnSecrets makes Hide mask the secrets of a revision before any of its commands has run.
+func (r *Runner) LearnSecrets(rev model.Revision) {
+	if values, err := r.Secrets.Values(rev); err == nil { // the revision's first command reports the error
+		r.remember(values)
+	}
+}
+
 type recentMasker struct {
 	values map[string]string
 	masker *masking.Masker
