@@ -24,6 +24,7 @@ func TestHungKeeperIsAbsentAndSkipsWhatWaited(t *testing.T) {
 		<-time.After(time.Minute)
 		s.with(func() { require.Contains(t, s.keeperError, "does not answer") })
 		s.decide(s.rollout(s.v1), 0)
+		<-time.After(time.Second) // until this order has reached the link, the earlier one is the newest that the host can know
 		s.host.HangKeeper(false)
 		s.awaitServing(s.v1)
 		require.Equal(t, 1, strings.Count(s.output(100), "started 1"), "it has never left version 1")
