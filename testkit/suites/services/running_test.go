@@ -43,6 +43,9 @@ func TestFailuresAfterTheWatchAreAnnouncedOnce(t *testing.T) {
 		w.storeCertificate(time.Until(today.AddDate(0, 0, 13)))
 		w.set(func(s *model.Settings) { s.Domains, s.TLS = []string{ownName}, model.TLSOwn })
 		bad := w.try("run: [serve, answer-500]"+probed, model.Live)
+		w.Await("every host has reported that it serves", func() bool {
+			return !slices.ContainsFunc(w.environment().Hosts, func(h model.HostStatus) bool { return !h.Current })
+		})
 		w.Net.Isolate(w.Hosts[2].Address())
 		<-time.After(time.Minute + time.Second) // the watch has ended, and so has the minute of the rollout
 		require.Equal(t, 50, load(w.Hosts[:2]...))
@@ -74,6 +77,18 @@ func TestFailuresAfterTheWatchAreAnnouncedOnce(t *testing.T) {
 		w.ends(w.request(model.Stop, model.RolloutRequest{}), model.Live)
 		w.Await("the failure is forgotten", func() bool { return w.count(`SELECT count(*) FROM forge.conditions WHERE trouble <> ''`) == 0 })
 		w.hears(append(all, release.ServiceFailing)...)
+	})
+}
+
+func TestHostIsMissedThatWasLostBeforeItsFirstSwitch(t *testing.T) {
+	sample.Long(t)
+	inWorld(t, 1, func(t *testing.T, w *world) {
+		r, resume := w.holdAt("", w.release(good))
+		w.Net.Isolate(w.Hosts[2].Address())
+		resume()
+		w.ends(r, model.Live)
+		require.Zero(t, w.count(`SELECT count(*) FROM forge.host_reports WHERE host = 'web3' AND report->>'serving' <> ''`))
+		require.Equal(t, "absent: web3; present: 2 of 3 hosts", w.hears(release.HostLost)[release.HostLost].Cause)
 	})
 }
 

@@ -68,9 +68,11 @@ func verdicts(s record.Snapshot, counts []record.RequestCount) map[string]verdic
 		}
 		var present, lost []string
 		for _, h := range s.Hosts {
+			// A host of the first rollout can be lost before it has reported that it serves.
+			ranHere := e.Reports[h.Name].Serving != "" || slices.Contains(e.Live.Progress.Hosts, h.Name)
 			if member := h.Carries(e.Live.Selector); member && h.Present {
 				present = append(present, h.Name)
-			} else if member && e.Reports[h.Name].Serving != "" {
+			} else if member && ranHere {
 				lost = append(lost, h.Name)
 			}
 		}
