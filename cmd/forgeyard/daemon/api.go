@@ -181,8 +181,8 @@ func (d *Daemon) servingButForDrain(ctx context.Context) error {
 	return nil
 }
 
-// closeAPI stops the API. A request that is too slow to finish is cut off, and its client tries another daemon. The
-// daemon has still stopped in order, so this must not turn its exit status into a failure.
+// closeAPI stops the API. A request that is too slow to finish is cut off and logged. The daemon has still
+// stopped in order, so its exit status does not report a failure.
 func (d *Daemon) closeAPI(ctx context.Context) error {
 	err := d.api.Close(ctx)
 	if errors.Is(err, server.ErrRequestsCut) {

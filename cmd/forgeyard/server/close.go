@@ -11,7 +11,7 @@ import (
 	"time"
 )
 
-// ErrRequestsCut is part of the error of [Server.Close] if requests were still running when their time was over.
+// ErrRequestsCut is part of the error of [Server.Close] if requests were still running at its deadline.
 var ErrRequestsCut = errors.New("requests were cut off")
 
 // Close stops accepting, ends streams at once, gives other requests until ctx
@@ -28,7 +28,7 @@ func (s *Server) Close(ctx context.Context) error {
 	stopping.Wait()
 	s.wait.Wait()
 	s.cfg.Ready.Drain() // nobody asks from now on
-	// The checks get a time of their own, because a slow request may have used up the first.
+	// The checks get their own timeout, because a slow request may have used up that of the requests.
 	checks, cancel := context.WithTimeout(ctx, StopTimeout)
 	defer cancel()
 	return errors.Join(append(errs, s.cfg.Ready.settle(checks), s.metrics.settle(checks))...)

@@ -3,7 +3,7 @@
 -- +goose Up
 
 -- Whether a value has made a restart fail, and has never been live. A restart changes nothing but the values.
--- It has failed as soon as it begins to revert, which can take long, and during which the operator may ask for a rollback.
+-- A restart counts as failed once it begins to revert, because an operator may ask for a rollback before the revert ends.
 CREATE FUNCTION forge.secret_refused(p_environment text, p_name text, p_version bigint) RETURNS boolean LANGUAGE sql STABLE
 RETURN (SELECT coalesce(NOT bool_or(r.state = 'live')
                         AND bool_or(r.action = 'restart' AND (r.state IN ('reverted', 'failed') OR r.state = 'running' AND r.progress->>'phase' = 'revert')
