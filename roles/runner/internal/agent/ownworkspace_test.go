@@ -6,6 +6,7 @@ import (
 	"context"
 	"io"
 	"os"
+	"path/filepath"
 	"testing"
 	"time"
 
@@ -25,7 +26,9 @@ func TestProcessesShareNoDirectory(t *testing.T) {
 	var held []*os.Root
 	u.cfg.Executor = executor.ExecutorFunc(func(ctx context.Context, task executor.Task, out io.Writer) executor.Exit {
 		for _, earlier := range held {
-			assert.Error(t, earlier.WriteFile("left", nil, 0o600))
+			// The write succeeds if the earlier attempt's cleanup has not removed the directory yet.
+			_ = earlier.WriteFile("left", nil, 0o600)
+			assert.NoFileExists(t, filepath.Join(task.Home, "left"))
 		}
 		home, err := os.OpenRoot(task.Home)
 		assert.NoError(t, err)
@@ -38,8 +41,10 @@ func TestProcessesShareNoDirectory(t *testing.T) {
 		require.NoError(t, u.start(wire.Start{Lease: lease, Granted: true}, time.Minute))
 		u.tasks.Wait()
 	}
+	u.cleanups.running.Wait()
 	require.Len(t, held, 2)
 	for _, home := range held {
+		assert.Error(t, home.WriteFile("left", nil, 0o600), "the directory is removed")
 		require.NoError(t, home.Close())
 	}
 }

@@ -46,6 +46,7 @@ func newUnlinkedAgent(t *testing.T, output string) *unlinkedAgent {
 	u.stopped, u.fail = context.WithCancelCause(t.Context())
 	t.Cleanup(func() {
 		u.logs.Wait()
+		u.cleanups.running.Wait()
 		require.NoError(t, u.journal.Close())
 	})
 	return u
