@@ -29,20 +29,24 @@ type LogReader struct {
 	trouble string
 }
 
-// LogReaders returns a reader for each host that has run the environment.
-func (c *Client) LogReaders(ctx context.Context, s LogSearch) (readers []*LogReader, err error) {
+// LogReaders returns a reader for each host that has run the environment. A daemon of an earlier release lists only
+// ten hosts; omitted counts the others, which can be read by name.
+func (c *Client) LogReaders(ctx context.Context, s LogSearch) (readers []*LogReader, omitted int, err error) {
 	logs, err := c.SearchServiceLog(ctx, s.Environment, "", s.Query, 1, "")
 	for _, h := range logs.Hosts {
 		if s.Host == "" || s.Host == h.Host {
 			readers = append(readers, &LogReader{Host: h.Host, client: c, search: s})
 		}
 	}
-	if err == nil && s.Host != "" && readers == nil { // a daemon of an earlier release lists only ten, or else it says what is wrong
+	if s.Host == "" {
+		return readers, logs.Omitted, err
+	}
+	if err == nil && readers == nil { // either the host was omitted, or the daemon says what is wrong with its name
 		if _, err = c.ServiceLogs(ctx, s.Environment, s.Host, 1); err == nil {
 			readers = []*LogReader{{Host: s.Host, client: c, search: s}}
 		}
 	}
-	return readers, err
+	return readers, 0, err
 }
 
 // Trouble returns the Error of the last page.

@@ -53,7 +53,7 @@ func (v *visit) serviceLog() any {
 	ctx, cancel := context.WithTimeout(v.request.Context(), searchTimeout)
 	defer cancel()
 	var lines []model.LogLine
-	readers, err := v.console.api.LogReaders(ctx, client.LogSearch{Environment: name, Host: v.query("host"), Query: q, Lines: serviceLogLines + 1})
+	readers, _, err := v.console.api.LogReaders(ctx, client.LogSearch{Environment: name, Host: v.query("host"), Query: q, Lines: serviceLogLines + 1})
 	if err == nil {
 		err = client.MergeLogs(ctx, readers, func(h model.HostLog) { page.Troubles = append(page.Troubles, h) }, func(l model.LogLine) error {
 			if lines = append(lines, l); len(lines) > serviceLogLines {

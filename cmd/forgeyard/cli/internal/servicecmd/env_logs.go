@@ -119,16 +119,19 @@ func (a *app) showLogs(ctx context.Context, search client.LogSearch, follow, byD
 		return err
 	}
 	p := &logPrinter{app: a, out: bufio.NewWriter(a.IO.Out), colour: a.Painter().Colour}
-	readers, err := api.LogReaders(ctx, search)
+	readers, omitted, err := api.LogReaders(ctx, search)
 	if err != nil {
 		return err
+	}
+	if omitted > 0 {
+		a.Note("%d more hosts are left out, because the daemon is too old to list them; name a host to read its log", omitted)
 	}
 	filtered := search.Query != model.LogQuery{}
 	switch wholeHosts := a.Structured() && !filtered; { // the documents that programs of earlier releases read
 	case wholeHosts && follow:
 		return p.follow(ctx, api, search, readers, func(h model.HostLog) error { return json.NewEncoder(p.out).Encode(plainHostLog(h)) })
 	case wholeHosts:
-		return a.printHostLogs(ctx, readers)
+		return a.printHostLogs(ctx, readers, omitted)
 	}
 	counts := map[string]int{}
 	err = client.MergeLogs(ctx, readers, p.trouble, func(l model.LogLine) error { counts[l.Host]++; return p.line(l) })
@@ -167,8 +170,8 @@ func plainHostLog(h model.HostLog) model.HostLog {
 	return model.HostLog{Host: h.Host, Text: text.String(), Error: h.Error, Next: h.Next, Note: h.Note}
 }
 
-func (a *app) printHostLogs(ctx context.Context, readers []*client.LogReader) error {
-	logs := model.Logs{Meta: model.Meta{APIVersion: "forgeyard.dev/v1", Kind: "Logs"}, Hosts: []model.HostLog{}}
+func (a *app) printHostLogs(ctx context.Context, readers []*client.LogReader, omitted int) error {
+	logs := model.Logs{Meta: model.Meta{APIVersion: "forgeyard.dev/v1", Kind: "Logs"}, Hosts: []model.HostLog{}, Omitted: omitted}
 	for _, r := range readers {
 		var all model.HostLog
 		for more := true; more; {
@@ -209,7 +212,7 @@ func (p *logPrinter) follow(
 			})
 		}
 		if err = backoff.Sleep(ctx, hostsEvery); err == nil {
-			readers, err = api.LogReaders(ctx, search)
+			readers, _, err = api.LogReaders(ctx, search)
 		}
 		return false, err
 	})
