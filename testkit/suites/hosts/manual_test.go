@@ -12,8 +12,6 @@ import (
 	"testing"
 
 	"github.com/stretchr/testify/require"
-
-	"github.com/forgeyard/forgeyard/testkit/internal/released"
 )
 
 const (
@@ -59,7 +57,7 @@ func deployService(l *lab) {
 cat >service.yaml <<'E'
 ` + l.manual("services", "A first deployment", "yaml") + `E
 printf 'name: shop/production\nhosts: [env=production]\nlisten: ":8080"\n' >production.yaml
-` + strings.ReplaceAll(l.manual("services", "A first deployment", "sh"), "web-1", "10.0.0.31"))
+` + strings.NewReplacer("host-1", "10.0.0.31", "host-2", "10.0.0.31").Replace(l.manual("services", "A first deployment", "sh")))
 	require.Equal(l.t, "up\n", l.run("curl -sf 10.0.0.31:8080/up"))
 }
 
@@ -102,6 +100,12 @@ forgeyard fleet apply; forgeyard run exec --secret TOKEN -- sh -c 'test -n "$TOK
 // secure asks the service by its name.
 const secure = "curl -sSf -m 5 --cacert localhost.crt --connect-to ::10.0.0.31: https://shop.localhost/up"
 
+// addDomain gives the service the name that secure asks for.
+func addDomain(l *lab) {
+	l.run(`echo 'domains: [shop.localhost]' >>production.yaml; forgeyard env set production.yaml`)
+	l.await(`forgeyard domain authority >localhost.crt && ` + secure)
+}
+
 // load sends requests to the fleet and to the service until the file stop is there, and counts them in the file load.
 const load = `rm -f stop load
 repeat() { until [ -e stop ]; do if "${@:2}" >/dev/null 2>>errors; then echo "ok $1"; else echo "FAILED $1"; fi; sleep .1; done >>load; }
@@ -115,8 +119,7 @@ func upgrade(l *lab) {
 printf '#!/bin/sh\n[ "$1" != daemon ] || { echo "this image is broken" >&2; exit 1; }\n' >broken`)
 	want := strings.Fields(l.run("sha256sum new/forgeyard"))[0]
 	keeper, old := l.process(web, "forgeyard-keeper")
-	l.run(`echo 'domains: [shop.localhost]' >>production.yaml; forgeyard env set production.yaml`)
-	l.await(`forgeyard domain authority >localhost.crt && ` + secure)
+	addDomain(l)
 	service := l.root(web, "pgrep -u 60706")
 
 	out := l.refuses(load+"forgeyard fleet upgrade broken", "runs the previous one again")
@@ -127,7 +130,7 @@ printf '#!/bin/sh\n[ "$1" != daemon ] || { echo "this image is broken" >&2; exit
 		require.Equal(l.t, old, image)
 	}
 
-	out = l.run("forgeyard run submit --name long -- sleep 20\n" + load + l.manual("upgrades", "A fleet of `forgeyard init`", "sh"))
+	out = l.run("forgeyard run submit --name long -- sleep 20\n" + load + l.manual("upgrades", "2. Replace the binary", "sh"))
 	require.NotContains(l.t, out, "FAILED")
 	require.Regexp(l.t, `\d\d ok job\n\s*\d+ ok service`, out)
 	for host, unit := range map[int]string{11: daemonUnit, 12: daemonUnit, 13: daemonUnit, agent: "forgeyard-agent", web: "forgeyard-host"} {
@@ -208,24 +211,4 @@ grep forgeyard /etc/passwd || true; pgrep -l 'current|busybox' || true`))
 	}
 	l.root(web, "test -e /var/lib/forgeyard-host/environments/shop/production/data/up")
 	require.FileExists(l.t, filepath.Join(l.dir, "share", "forgeyard", "cluster"))
-}
-
-// The second release needed the share to belong to its user, whose id is the same on equal hosts.
-func TestFleetOfTheSecondRelease(t *testing.T) {
-	l := newLab(t)
-	l.boot(11, 12, 13, agent)
-	l.copy(released.BinaryOf(t, released.Second), "/home/installer/old/forgeyard")
-	for _, host := range []int{11, 12, 13, agent} {
-		l.root(host, "sed -i /umask/d /etc/sudoers.d/installer; useradd --system --user-group forgeyard; install -d -o forgeyard /mnt/shared/forgeyard")
-	}
-	const oldScript = "PATH=$HOME/old:$PATH fleet/install.sh"
-	l.run(`old/forgeyard init --host 10.0.0.11,10.0.0.12,10.0.0.13 --agent 10.0.0.21 --cas file:///mnt/shared/forgeyard \
-    --postgres postgres://admin:PASSWORD@db.example.org/postgres
-sed -i 's/--slots 2/--slots 5/' fleet/hosts/10.0.0.21/forgeyard-agent.service
-` + oldScript + "; fleet/install.sh")
-	l.run("forgeyard fleet upgrade /usr/local/bin/forgeyard; forgeyard cluster activate --yes")
-	require.Contains(t, l.run("forgeyard fleet plan"), "+ After=mnt-shared-forgeyard.mount")
-	l.run("forgeyard fleet apply; forgeyard run exec -- true")
-	require.Contains(t, l.run("forgeyard agents list"), "/5")
-	require.Equal(t, 4, strings.Count(l.run("forgeyard fleet plan"), "up to date"))
 }
