@@ -15,7 +15,10 @@ import (
 const labPodman = `cd /etc/containers
 printf '[storage]\ndriver = "vfs"\nrunroot = "/run/containers/storage"\ngraphroot = "/var/lib/containers/storage"\n' >storage.conf
 printf '[containers]\ncgroups = "disabled"\ndefault_ulimits = []\ndefault_sysctls = []\n[engine]\ncgroup_manager = "cgroupfs"\n' >containers.conf
-mkdir -p /tmp/tree/bin; cp /bin/busybox /tmp/tree/bin; cp --parents -L $(ldd /bin/busybox | grep -o '/[^ ]*') /tmp/tree
+` + packTree
+
+// packTree writes the files of a small image to /srv/tree.tar.
+const packTree = `mkdir -p /tmp/tree/bin; cp /bin/busybox /tmp/tree/bin; cp --parents -L $(ldd /bin/busybox | grep -o '/[^ ]*') /tmp/tree
 for name in sh cat httpd id ps sleep tr; do ln -s busybox /tmp/tree/bin/$name; done
 tar -C /tmp/tree -cf /srv/tree.tar .; chmod 644 /srv/tree.tar`
 
