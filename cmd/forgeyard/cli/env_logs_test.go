@@ -22,7 +22,7 @@ func TestEnvLogsCountsTheHostsThatAnOldDaemonOmits(t *testing.T) {
 
 	var printed model.Logs
 	s = invoke(t, endpoints, nil, "env", "logs", "shop/production", "-o", "json")
-	require.NoError(t, json.Unmarshal([]byte(s.out.String()), &printed))
+	require.NoError(t, json.Unmarshal(s.out.Bytes(), &printed))
 	require.Equal(t, 2, printed.Omitted)
 
 	s = invoke(t, endpoints, nil, "env", "logs", "shop/production", "host-1")
