@@ -4,6 +4,7 @@ package runner_test
 
 import (
 	"context"
+	"fmt"
 	"os"
 	"path/filepath"
 	"strings"
@@ -162,15 +163,19 @@ func TestExitStatusesAreTheShells(t *testing.T) {
 
 func TestWholeTreeGetsTheGracePeriod(t *testing.T) {
 	t.Parallel()
-	tk := task(t, `setsid sh tool detached & sh tool child; echo after`)
+	// With this many detached tools, one would miss its signal if the order of parent and child were left to chance.
+	const detached = 40
+	tk := task(t, fmt.Sprintf(`for i in $(seq %d); do setsid sh tool detached-$i & done; sh tool child; echo after`, detached))
 	tool := `trap 'sleep 0.3; touch $1; exit' TERM; sh -c 'echo $$ >> pids; exec sleep 300' & wait`
 	require.NoError(t, os.WriteFile(filepath.Join(tk.Dir, "tool"), []byte(tool), 0o600))
 	p := processes()
 	p.Grace = 2 * soon // the task ends when its last process does
 	end, exits := started(t, p, tk)
-	pids(t, tk.Dir, 2)
+	pids(t, tk.Dir, detached+1)
 	end(nil)
 	require.Equal(t, "terminated", exitSoon(t, exits).Signal)
 	require.FileExists(t, filepath.Join(tk.Dir, "child"))
-	require.FileExists(t, filepath.Join(tk.Dir, "detached"))
+	for i := range detached {
+		require.FileExists(t, filepath.Join(tk.Dir, fmt.Sprintf("detached-%d", i+1)))
+	}
 }

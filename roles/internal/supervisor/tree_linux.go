@@ -116,11 +116,13 @@ func killTree(spareShared bool) {
 
 // terminateTree sends one SIGTERM to every descendant, and continues those that are stopped so that
 // they can act on it. group is the current step's, which is signalled at once so that no fork escapes.
+// Parents are signalled before their children. Otherwise a parent that waits for a child could see
+// the child die, and exit before its own SIGTERM arrives and its handler runs.
 func terminateTree(group int) {
-	tree := descendants(os.Getpid(), math.MaxInt)
+	tree, parentsFirst := walkTree(os.Getpid(), math.MaxInt)
 	for _, sig := range []unix.Signal{unix.SIGTERM, unix.SIGCONT} {
 		_ = unix.Kill(-group, sig)
-		for pid := range tree {
+		for _, pid := range parentsFirst {
 			if in, err := unix.Getpgid(pid); err == nil && in != group {
 				signalIn(tree, pid, sig)
 			}
@@ -159,7 +161,13 @@ func parentOf(pid int) int {
 // descendants lists the processes below root, ended ones that were not reaped
 // among them. It may stop once it has found more than most.
 func descendants(root, most int) map[int]bool {
-	found := map[int]bool{}
+	found, _ := walkTree(root, most)
+	return found
+}
+
+// walkTree returns the same processes as descendants, and also lists them with every parent before its children.
+func walkTree(root, most int) (found map[int]bool, parentsFirst []int) {
+	found = map[int]bool{}
 	queue := []int{root}
 	for len(queue) > 0 && len(found) <= most {
 		pid := queue[len(queue)-1]
@@ -177,12 +185,13 @@ func descendants(root, most int) map[int]bool {
 			for _, f := range strings.Fields(string(b)) {
 				if child, err := strconv.Atoi(f); err == nil && !found[child] {
 					found[child] = true
+					parentsFirst = append(parentsFirst, child)
 					queue = append(queue, child)
 				}
 			}
 		}
 	}
-	return found
+	return found, parentsFirst
 }
 
 func childrenFile(pid, tid int) string {
