@@ -39,7 +39,7 @@ func lessons(t *testing.T) (all []lesson) {
 }
 
 // onlyReads matches a block that changes nothing. The page tells the reader to repeat such a block while work is under way.
-var onlyReads = regexp.MustCompile(`^((curl -s|forgeyard (build (why|show|list)|run logs|env (status|receipt)|cluster roles))\b.*\n)+$`)
+var onlyReads = regexp.MustCompile(`^((curl -s|echo|leader=\$\(forgeyard cluster status|forgeyard (build (why|show|list)|run logs|env (status|receipt)|cluster roles))\b.*\n)+$`)
 
 // varying matches what differs between two readers: ids, hashes, times, durations, and a daemon with its epoch.
 var varying = regexp.MustCompile(`\b([0-9A-Z]{26}|[0-9a-f]{12}|[0-9a-f]{7}|\d{4}-\S+Z|[\d.]+ (ms|s|min)( \d+ s)?|node-[abc]( \d+)?)\b`)
