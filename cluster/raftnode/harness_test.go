@@ -112,6 +112,7 @@ type fleet struct {
 	board   *switchboard
 	logs    slog.Handler
 	nodes   []*member
+	virtual bool // the fleet runs in a synctest bubble
 }
 
 // member is one node across its restarts.
@@ -235,6 +236,7 @@ func bubble(t *testing.T, voters int, run func(t *testing.T, f *fleet)) {
 	t.Helper()
 	synctest.Test(t, func(t *testing.T) {
 		f := newFleet(t)
+		f.virtual = true
 		if voters > 0 {
 			f.grow(voters)
 		}
@@ -282,9 +284,16 @@ func (f *fleet) propose(n *Node, c fsm.Command) cluster.Commit {
 	return commit
 }
 
+// eventually waits until ok holds. In virtual time it first lets the nodes finish the work of the current instant.
+// Otherwise ok could see half of a step, such as a snapshot that has been restored while the old log still exists.
 func (f *fleet) eventually(ok func() bool) {
 	f.t.Helper()
-	require.Eventually(f.t, ok, patience, 2*time.Millisecond)
+	require.Eventually(f.t, func() bool {
+		if f.virtual {
+			synctest.Wait()
+		}
+		return ok()
+	}, patience, 2*time.Millisecond)
 }
 
 // leader waits until exactly one running node leads and returns it.

@@ -50,7 +50,7 @@ func wired(t *testing.T, run func(t *testing.T, w *wires)) {
 				w.kill(m)
 			}
 		}()
-		w.cluster = ca.Cluster()
+		w.cluster, w.virtual = ca.Cluster(), true
 		w.sim.Delay(time.Millisecond, 3*time.Millisecond)
 		w.member().start(bootstrap, w.plug(w.nodes[0]))
 		for range 2 {
