@@ -62,15 +62,15 @@ func (p *plane) fleet(net *runnertest.Network, name string, n, slots int, daemon
 	return dirs
 }
 
-// starts counts, over the agents' own logs, how often each (job, attempt) was started.
-func (p *plane) starts(dirs []string) map[string]int {
+// entries counts the entries of one kind in the agents' journals, for each (job, attempt).
+func (p *plane) entries(dirs []string, kind runner.EntryKind) map[string]int {
 	p.Helper()
 	n := map[string]int{}
 	for _, dir := range dirs {
 		entries, err := journal.Read(dir)
 		require.NoError(p, err)
 		for _, e := range entries {
-			if e.What == runner.EntryStart {
+			if e.What == kind {
 				n[fmt.Sprintf("%s/%d", e.Job, e.Attempt)]++
 			}
 		}
@@ -110,7 +110,7 @@ func TestEveryJobStartsOnce(t *testing.T) {
 	defer stopLast()
 	require.Eventually(t, done(jobs), soon, 5*time.Millisecond)
 
-	starts := p.starts(dirs)
+	starts := p.entries(dirs, runner.EntryStart)
 	require.Len(t, starts, jobs)
 	for attempt, n := range starts {
 		require.Equal(t, 1, n, attempt)
@@ -134,6 +134,10 @@ func TestDispatchIdempotent(t *testing.T) {
 	finished := func() bool { return one[int](p, `SELECT count(*) FROM forge.jobs WHERE state = 'succeeded'`) == 20 }
 	require.Eventually(t, finished, soon, 5*time.Millisecond)
 	stop()
+	// The agent repeats a result until it is acknowledged. A repeat that arrived later would complete the first attempt
+	// again, so wait for all acknowledgements, and stop the daemon with whatever is still on its way.
+	require.Eventually(t, func() bool { return len(p.entries(dirs, runner.EntryClose)) == 20 }, soon, 5*time.Millisecond)
+	net.Stop("d1")
 
 	// As if no delivery and no completion had been recorded.
 	for _, table := range []string{"jobs", "leases", "dispatch"} {
@@ -146,10 +150,12 @@ func TestDispatchIdempotent(t *testing.T) {
 		p.exec(`ALTER TABLE forge.` + table + ` ENABLE TRIGGER USER`)
 	}
 	p.exec(`UPDATE forge.jobs SET attempt_limit = 2`)
+	p.daemon(net, "d1")
 	_, stop = p.leading()
 	defer stop()
 	require.Eventually(t, finished, soon, 5*time.Millisecond, "the agent gives each lease up, the second attempt runs")
-	starts := p.starts(dirs)
+	require.Equal(t, 20, one[int](p, `SELECT count(*) FROM forge.leases WHERE reason = 'this agent started it before'`), "each order was replayed")
+	starts := p.entries(dirs, runner.EntryStart)
 	require.Len(t, starts, 40)
 	for attempt, n := range starts {
 		require.Equal(t, 1, n, attempt)
