@@ -19,8 +19,12 @@ const Feature4 FeatureVersion = 4
 // protected jobs, pushed images and the volumes of services.
 const Feature5 FeatureVersion = 5
 
+// Feature6 adds nothing to Raft either. It guards what daemons of feature version 5 would ignore or delete, such as the
+// newer settings of containers and volumes.
+const Feature6 FeatureVersion = 6
+
 // LatestFeature returns the highest feature version that this build supports.
-func LatestFeature() FeatureVersion { return Feature5 }
+func LatestFeature() FeatureVersion { return Feature6 }
 
 // The commands of feature version 2.
 const (

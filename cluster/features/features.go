@@ -1,5 +1,5 @@
 // Package features declares which versions work together, and reports the skew of a cluster.
-// The rule is N/N-1: a build works with the release before it, which is commit 2f05907.
+// The rule is N/N-1: a build works with the release before it, which is commit 570f1911.
 package features
 
 import (
@@ -15,7 +15,7 @@ import (
 )
 
 // PreviousRelease is the build N-1.
-const PreviousRelease = "2f05907"
+const PreviousRelease = "570f1911"
 
 // Matrix lists the supported mixes of this build (N) and PreviousRelease (N-1). No other mix is supported.
 func Matrix() []Pair {

@@ -20,8 +20,11 @@ const Second = "aa5b62f"
 // Third is the commit of the third release, which supports feature version 3.
 const Third = "2bd2da6"
 
+// Fourth is the commit of the fourth release, which supports feature version 4.
+const Fourth = "2f05907"
+
 // Feature is the newest feature version that the last release supports.
-const Feature = 4
+const Feature = 5
 
 // Binary returns the path of the last release's forgeyard.
 func Binary(t testing.TB) string {

@@ -1,6 +1,6 @@
 //go:build e2e
 
-// A fleet of the last release is upgraded while it has a container with a stored secret, a domain, a task, and a
+// A fleet of the fourth release is upgraded while it has a container with a stored secret, a domain, a task, and a
 // promotion that waits at its gate.
 
 package faults
@@ -42,7 +42,7 @@ tasks: {check: 'test "$TOKEN" = stored-before-the-upgrade'}
 )
 
 func TestUpgradeKeepsAnApplication(t *testing.T) {
-	previous := released.Binary(t) // it cannot be built without a network, so the first process builds it for the second
+	previous := released.BinaryOf(t, released.Fourth) // it cannot be built without a network, so the first process builds it for the second
 	runtimes.Each(t, func(t *testing.T, rt *runtimes.Runtime) {
 		const staging, httpsPort = "shop/staging", 8443
 		o := startReleased(t, previous, fleet.Options{

@@ -14,11 +14,11 @@ import (
 	"github.com/forgeyard/forgeyard/testkit/scenario"
 )
 
-func TestFleetOfThePreviousRelease(t *testing.T) {
+func TestFleetOfTheFourthRelease(t *testing.T) {
 	l := newLab(t)
 	l.boot(11, 12, 13, agent, web)
 	l.run("mkdir new; cp /usr/local/bin/forgeyard new")
-	l.copy(released.Binary(t), "/usr/local/bin/forgeyard")
+	l.copy(released.BinaryOf(t, released.Fourth), "/usr/local/bin/forgeyard")
 	l.run(l.manual("install", "A fleet", "sh"))
 	deployService(l)
 	addDomain(l)

@@ -11,7 +11,7 @@ import (
 
 // Capability is something that the first keepers could not do. Its text is stored and shown, and never changes.
 //
-// A new one needs a constant, a place in Capabilities, and a line in Needs if revisions depend on it. The plan, the
+// A new one needs a constant, a place in the latest list below, and a line in Needs if revisions depend on it. The plan, the
 // claim and the gateway then keep such revisions from older keepers, and from a fleet below its feature version.
 type Capability string
 
@@ -46,17 +46,26 @@ var feature4 = []Capability{
 	CanLease, CanCheck, CanProbe, CanDeactivate, CanWritable, CanSignalMain, CanStopFirst, CanStore, CanProcesses, CanCommands, CanImage, CanDomains, CanStatic,
 }
 
+// feature5 lists what the keepers of feature version 5 can do besides.
+var feature5 = []Capability{CanWatchFirst, CanCancel, CanProxySettings, CanArgs, CanVolumes, CanLimits, CanProtocols, CanImageStatic}
+
+// feature6 lists what the keepers of feature version 6 can do besides.
+var feature6 = []Capability{}
+
 // Capabilities lists what the keeper of this build can do.
 func Capabilities() []Capability {
-	return slices.Concat(feature4, []Capability{CanWatchFirst, CanCancel, CanProxySettings, CanArgs, CanVolumes, CanLimits, CanProtocols, CanImageStatic})
+	return slices.Concat(feature4, feature5, feature6)
 }
 
 // Feature returns the feature version from which all daemons carry the fields of a capability.
 func (c Capability) Feature() fsm.FeatureVersion {
-	if slices.Contains(feature4, c) {
+	switch {
+	case slices.Contains(feature4, c):
 		return fsm.Feature4
+	case slices.Contains(feature5, c):
+		return fsm.Feature5
 	}
-	return fsm.Feature5
+	return fsm.Feature6
 }
 
 // Needs lists what a keeper must be able to do to run a revision.
