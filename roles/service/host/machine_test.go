@@ -36,6 +36,7 @@ type machine struct {
 	client    *http.Client
 	dialer    *transport.Endpoint
 	keeper    *fleet.Process
+	keeperLog string
 	stopLink  func()
 }
 
@@ -70,7 +71,7 @@ func (m *machine) startKeeper() {
 	log := filepath.Join(m.t.TempDir(), "keeper.log")
 	keeper, err := fleet.StartProcess("keeper", m.self, []string{"keeper", m.dir, m.option}, []string{"GORACE=atexit_sleep_ms=0"}, "/", log)
 	require.NoError(m.t, err)
-	m.keeper = keeper
+	m.keeper, m.keeperLog = keeper, log
 	m.t.Cleanup(func() {
 		ctx, cancel := context.WithTimeout(context.Background(), 20*time.Second)
 		defer cancel()

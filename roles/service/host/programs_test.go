@@ -27,6 +27,9 @@ func TestMain(m *testing.M) {
 		ctx, stop := signal.NotifyContext(context.Background(), syscall.SIGTERM)
 		defer stop()
 		cfg := host.KeeperConfig{Name: "web-1", Dir: args[1], Bind: "127.0.0.1", Users: args[2] == "users", Logger: slog.Default()}
+		replace := make(chan os.Signal, 1)
+		signal.Notify(replace, syscall.SIGUSR2)
+		cfg.Replace = replace
 		if err := host.Keep(ctx, cfg); err != nil {
 			log.Fatal(err)
 		}

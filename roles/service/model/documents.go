@@ -145,7 +145,8 @@ type HostStatus struct {
 	Holds    bool   `json:"holds,omitempty"`    // it runs a revision that the database has lost
 	Rejected string `json:"rejected,omitempty"` // why it has switched back from what is live
 	Problem  string `json:"problem,omitempty"`
-	Step     Step   `json:"step,omitempty"` // reached in the environment's latest rollout
+	GaveUp   bool   `json:"gave_up,omitempty"` // it no longer tries to switch to what is live; see Problem
+	Step     Step   `json:"step,omitempty"`    // reached in the environment's latest rollout
 	Failure  string `json:"failure,omitempty"`
 	Warning  string `json:"warning,omitempty"` // about a service that counts as healthy
 	// Processes has the healthy and the wanted copies of each named process, like "web 1/1, worker 2/2".

@@ -144,7 +144,8 @@ type Order struct {
 // rollout, and goes on taking part in rollouts.
 //
 // To adopt a decision whose instance is neither its candidate nor running, a host converges: it stages, starts, probes
-// and switches, without `before`, and retries with backoff while the old instance goes on serving.
+// and switches, without `before`, and retries with backoff while the old instance goes on serving. If a working instance
+// must be stopped for the attempt, the host tries once, and then reports GaveUp until the next decision.
 type Decision struct {
 	ID       string    `json:"id,omitempty"` // of the rollout that made it; "" with Number 0: nothing was ever live
 	Number   uint64    `json:"number"`
@@ -203,6 +204,8 @@ type Report struct {
 
 	// WatchFailure says why Decision has failed its watch although the host goes on serving it, having nothing to switch back to.
 	WatchFailure string `json:"watch_failure,omitempty"`
+	// GaveUp says that the host no longer tries to adopt the order's decision. Problem says why.
+	GaveUp bool `json:"gave_up,omitempty"`
 
 	Processes string          `json:"processes,omitempty"` // see model.HostStatus
 	Switching bool            `json:"switching,omitempty"` // the workers of Serving have not all been steady yet

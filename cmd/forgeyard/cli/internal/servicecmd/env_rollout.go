@@ -155,7 +155,7 @@ func (a *app) printRollout(c *cobra.Command, r model.Rollout, wait bool, wanted 
 func mayYetSwitch(r model.Rollout, live time.Duration) bool {
 	return r.State == model.Live && slices.ContainsFunc(r.Hosts, func(h model.HostStatus) bool {
 		switch {
-		case h.Current:
+		case h.Current, h.GaveUp && h.Healthy:
 			return false
 		case !h.Present:
 			return live < absentPatience

@@ -36,6 +36,7 @@ func (p place) hostStatuses(in *record.Rollout) []model.HostStatus {
 		s := model.HostStatus{
 			Name: h.Name, Present: h.Present, Version: r.Version, Revision: r.Revision, Healthy: r.Healthy, Restarts: r.Restarts, Watching: r.Watching,
 			Holds: p.Holds(r), Rejected: r.Rejected, Problem: r.Problem, Warning: r.Warning,
+			GaveUp:    r.GaveUp && p.Live != nil && p.Orders[h.Name].Wanted.Live == p.Live.ID && r.Stamp.Compare(p.Orders[h.Name].Stamp) >= 0,
 			Current:   member && r.Decision == p.Live.ID && r.Serving == p.Live.Instance && !r.Switching,
 			Processes: r.Processes, ProcessRestarts: restartsInWords(r.ProcessRestarts),
 		}

@@ -94,7 +94,7 @@ func problems(s record.Snapshot) map[string][]problem {
 				if e.Serves() && (h.LastSeen == nil || s.Now.Sub(*h.LastSeen) > patience) {
 					add(CodeAbsent, e.Name, "%s: %s", h.Name, cmp.Or(h.KeeperError, "not connected"))
 				}
-			case r.Serving != e.Live.Instance && settled:
+			case r.Serving != e.Live.Instance && (settled || r.GaveUp && quiet):
 				add(CodeNotSwitched, e.Name, "%s serves %s: %s", h.Name, cmp.Or(r.Version, "nothing"),
 					cmp.Or(s.Incapable([]string{h.Name}, e.Live.Needs()), r.Rejected, r.Problem, "it is converging"))
 			case r.WatchFailure != "" && r.Restarts == 0 && r.Healthy:

@@ -106,6 +106,8 @@ func judgeService(e *record.Environment, present []string, counts []record.Reque
 		r := e.Reports[host]
 		if process, restarts := mostRestarted(r); restarts >= crashLimit {
 			return failing("%s was restarted %d times within ten minutes on %s: %s", process, restarts, host, r.Problem)
+		} else if r.GaveUp {
+			return failing("%s does not serve what is live: %s", host, r.Problem)
 		} else if !r.Healthy && r.Problem != "" {
 			return failing("it is not healthy on %s: %s", host, r.Problem)
 		}

@@ -245,6 +245,9 @@ func timeout(r *record.Rollout) time.Duration {
 		return time.Duration(r.Policy.Soak) + stepTimeout
 	case model.Canary, model.Apply, model.Revert:
 		limit := time.Duration(s.Health.Within+*cmp.Or(s.Health.Steady, new(model.Duration))+2*s.Drain) + stepTimeout
+		if r.Progress.Phase != model.Revert {
+			limit += time.Duration(s.FirstStartWithin() - s.Health.Within)
+		}
 		var slowest model.Duration // of the workers, which start after web
 		for _, p := range s.Processes {
 			slowest = max(slowest, p.Health.Within+*cmp.Or(p.Health.Steady, new(model.Duration)))

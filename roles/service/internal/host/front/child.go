@@ -135,6 +135,8 @@ func (c *child) obey(ctx context.Context, retired chan<- struct{}) error {
 			if err := c.open(o.Ports); err != nil {
 				return err
 			}
+		} else {
+			c.flush() // see proxy.Hub.Flush
 		}
 		c.send(event{Seq: o.Seq, Busy: c.hub.Busy()})
 	}

@@ -52,8 +52,7 @@ type Succession interface {
 	Replace(healthy []string) error
 	// Inherited returns what the last binary gave to Replace; nil if there was none.
 	Inherited() (healthy []string)
-	// InheritedPort returns the private port of the process that the next Run with this key adopts.
-	InheritedPort(key string) (port int, found bool)
+	process.Predecessor
 	// Unclaimed reports whether an inherited process has not been adopted yet.
 	Unclaimed() bool
 	// Resume ends what was not adopted. Until then the last binary's proxy serves, by its last routes.

@@ -25,7 +25,10 @@ type decision struct {
 	loop      *eventloop.Loop
 	log       *slog.Logger
 	processes *process.Set
+	ports     *ports.Set
 	steps     *steps
+
+	environment string
 
 	adopted
 	convergence *convergence // towards a decision that is not adopted yet
@@ -43,6 +46,7 @@ type convergence struct {
 	retryAt  time.Time
 	problem  string
 	blocked  bool // its public port has been found taken
+	once     bool // the present attempt stops a working base, so it is the last one
 }
 
 // watch is the time after a finalization in which the host judges the base by itself.
@@ -83,6 +87,9 @@ func (d *decision) follow(live wire.Decision, finalize bool) {
 	if live.Number > d.Number {
 		d.convergence = &convergence{decision: live, finalize: finalize}
 		d.endWatch()
+		if d.Abandoned.is(live) {
+			d.convergence.failures, d.convergence.problem = 1, d.Abandoned.Problem
+		}
 	}
 }
 
@@ -102,7 +109,7 @@ func (d *decision) intend(in *intent) {
 		in.prior = d.watch.prior
 	}
 	c := d.convergence
-	if c == nil || c.decision.Instance == nil {
+	if c == nil || c.decision.Instance == nil || d.Abandoned.is(c.decision) {
 		return
 	}
 	in.move = &ports.Move{To: c.decision.Instance.Revision.Listen, Blocked: c.blocked}
@@ -145,12 +152,15 @@ func (d *decision) converge(p plan) {
 		}
 	}
 	switch {
-	case !d.loop.Due(c.retryAt):
+	case d.Abandoned.is(c.decision), !d.loop.Due(c.retryAt):
 	case u != nil:
 		if c.trial == nil || c.trial.unit != u {
 			c.trial, c.staged = newTrial(u), true
+			c.trial.exitsOnly = c.trial.exitsOnly && !c.once // the base would stay down for as long as this process hangs
 		}
-		if why := c.trial.failure(); why != "" {
+		if why := c.trial.failure(); why != "" && c.once {
+			d.abandon(why)
+		} else if why != "" {
 			c.blocked = u.Status().PortError != ""
 			d.retryLater(why)
 		}
@@ -160,7 +170,7 @@ func (d *decision) converge(p plan) {
 	case c.job.Done && c.job.Result.err != nil:
 		d.retryLater(c.job.Result.err.Error())
 	case c.job.Done:
-		c.staged = true
+		d.beginAttempt(p)
 	}
 }
 
@@ -187,6 +197,7 @@ func (d *decision) adopt(u *process.Unit) {
 		}
 	}
 	d.convergence, d.Decision, d.Number, d.Rejected, d.RejectedLog, d.WatchFailure = nil, live.ID, live.Number, "", nil, ""
+	d.Abandoned = abandoned{}
 	d.setBase(live.Instance)
 	d.log.Info("adopted a decision", "decision", live.ID, "number", live.Number)
 }
@@ -242,6 +253,6 @@ func (d *decision) report(r *wire.Report) {
 	r.Decision, r.Number, r.Watching, r.Rejected, r.Log = d.Decision, d.Number, d.watch != nil, d.Rejected, d.RejectedLog
 	r.WatchFailure = d.WatchFailure
 	if d.convergence != nil {
-		r.Problem = cmp.Or(r.Problem, d.convergence.problem)
+		r.Problem, r.GaveUp = cmp.Or(r.Problem, d.convergence.problem), d.Abandoned.is(d.convergence.decision)
 	}
 }

@@ -27,7 +27,7 @@ import (
 // awaitOrdersAtBoot is how long a keeper waits for orders before it starts the last finalized revisions.
 const awaitOrdersAtBoot = 5 * time.Second
 
-// environment's fields belong to its loop. Other goroutines use only loop, the two logs, and the Answer of tasks.
+// environment's fields belong to its loop. Other goroutines use only loop, released, the two logs, and the Answer of tasks.
 type environment struct {
 	name             string
 	folder           folder.Folder
@@ -36,6 +36,7 @@ type environment struct {
 	loop             *eventloop.Loop
 	output, requests *output.Log
 	file             stateFile
+	released         chan struct{} // closed once the environment has stopped needing the host's tcp services
 
 	processes *process.Set
 	revisions *revisions.Store
@@ -59,26 +60,27 @@ func newEnvironment(ctx context.Context, h *host, name string, dir folder.Folder
 	limits := output.Limits{Keep: h.LogSize, DiskFree: h.Machine.DiskFree}
 	out, requests := output.NewLog(dir.Output(), limits), output.NewLog(dir.Requests(), limits)
 	e := &environment{name: name, folder: dir, log: log, link: h.link, loop: loop, output: out, requests: requests, file: stateFile{folder: dir}}
+	e.released = make(chan struct{})
 	e.secrets = &secrets.Store{Environment: name, Folder: dir, Files: secrets.Files(h.Secrets), Daemon: h.link, Logger: log}
-	runner := &process.Runner{Host: h.Host, Environment: name, Folder: dir, Machine: h.Machine, Secrets: e.secrets, Output: out}
+	runner := &process.Runner{Host: h.Host, Environment: name, Folder: dir, Machine: h.Machine, Secrets: e.secrets, Output: out, Inherited: h.inherited}
 	e.processes = process.NewSet(process.Config{Loop: loop, Runner: runner, Inherited: h.inherited, Logger: log})
 	e.revisions = &revisions.Store{Environment: name, Folder: dir, Loop: loop, Link: h.link, Secrets: e.secrets, Machine: h.Machine, Logger: log}
 	e.domains = &domains.Set{Environment: name, Folder: dir, Loop: loop, Daemon: h.link, Listeners: h.listeners, Logger: log}
 	e.tasks = tasks.NewSet(name, loop, h.link, runner)
 	steps := &steps{revisions: e.revisions, runner: runner}
-	e.rollout = &rollout{loop: loop, log: log, processes: e.processes, steps: steps, save: e.save}
-	e.decision = &decision{loop: loop, log: log, processes: e.processes, steps: steps}
+	public := h.ports.NewSet(name, loop, router)
+	e.rollout = &rollout{loop: loop, log: log, processes: e.processes, ports: public, steps: steps, save: e.save}
+	e.decision = &decision{loop: loop, log: log, processes: e.processes, ports: public, steps: steps, environment: name}
 	e.serving = &serving{
 		environment: name, folder: dir, loop: loop, log: log, output: out, router: router,
-		processes: e.processes, ports: h.ports.NewSet(name, loop, router),
+		processes: e.processes, ports: public,
 	}
-	e.recorder = recorder{router: router, output: out, requests: requests, masks: runner}
+	e.recorder = recorder{hub: h.Proxy, router: router, output: out, requests: requests, masks: runner}
 	return e
 }
 
 // run is the loop. inherited says that the processes of the stored state are running already.
-func (e *environment) run(inherited bool) {
-	defer e.shutDown()
+func (e *environment) run(inherited bool, awaitClients func()) {
 	if s, found, err := e.file.load(); err != nil {
 		e.log.Error("the stored state cannot be read; waiting for an order", "err", err)
 	} else if found {
@@ -90,11 +92,11 @@ func (e *environment) run(inherited bool) {
 		e.tasks.Restore(s.Ended)
 		e.rollout.resume(s.Rollout)
 		if s.Base != nil { // after a hand-over, the proxy delivers requests before any process has been adopted
-			e.recorder.masks.LearnSecrets(s.Base.Revision)
+			e.recorder.masks.LearnSecrets(*s.Base)
 		}
 		e.reconcile()
 	}
-	e.loop.Go(func() { e.recorder.run(e.loop.Context()) })
+	defer e.shutDown(awaitClients, e.recorder.start())
 	for e.loop.Next() {
 		if e.order != nil || e.Stamp != (wire.Stamp{}) {
 			e.reconcile()
@@ -103,10 +105,17 @@ func (e *environment) run(inherited bool) {
 }
 
 // shutDown stops the processes and leaves the state as it is, so that the next keeper finds what a reboot would leave.
-func (e *environment) shutDown() {
+func (e *environment) shutDown(awaitClients, stopRecorder func()) {
+	if e.servesTCP() {
+		close(e.released)
+		awaitClients()
+	} else {
+		defer close(e.released)
+	}
 	e.serving.close()
 	e.domains.Close()
 	e.loop.Wait()
+	stopRecorder() // only now, so that the drained requests are logged
 	e.output.Close()
 	e.requests.Close()
 }

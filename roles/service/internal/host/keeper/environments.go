@@ -50,7 +50,7 @@ func (es *environments) start(name string) *environment {
 	if e == nil {
 		e = newEnvironment(es.life, es.host, name, folder.Folder(filepath.Join(es.dir(), name)))
 		es.byName[name] = e
-		es.loops.Go(func() { e.run(es.host.inherited != nil) })
+		es.loops.Go(func() { e.run(es.host.inherited != nil, es.awaitClients) })
 	}
 	return e
 }

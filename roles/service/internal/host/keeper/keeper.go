@@ -31,7 +31,7 @@ func Keep(ctx context.Context, cfg Config, listener net.Listener) error {
 		listeners: &domains.Listeners{Proxy: cfg.Proxy, Network: cfg.Machine, Bind: cfg.Bind, Ports: cfg.Ports},
 	}
 	if s := cfg.Succession; s != nil && s.Inherited() != nil {
-		h.inherited = process.NewInherited(s.Inherited(), s.InheritedPort)
+		h.inherited = process.NewInherited(s.Inherited(), s)
 	}
 	ctx, cancel := context.WithCancel(ctx)
 	all := &environments{life: ctx, host: h, byName: map[string]*environment{}}

@@ -4,7 +4,6 @@ package keeper
 
 import (
 	"bytes"
-	"context"
 	"encoding/json"
 	"fmt"
 	"net/url"
@@ -18,6 +17,7 @@ import (
 
 // recorder writes for one environment.
 type recorder struct {
+	hub              *proxy.Hub
 	router           *proxy.Router
 	output, requests *output.Log
 	masks            *process.Runner // knows the environment's secrets
@@ -25,11 +25,19 @@ type recorder struct {
 
 func (r recorder) hide(text string) string { return r.masks.Hide(text) }
 
-func (r recorder) run(ctx context.Context) {
-	for ctx.Err() == nil {
+// start begins to write. stop returns once all that the proxy has recorded is written.
+func (r recorder) start() (stop func()) {
+	stopping, stopped := make(chan struct{}), make(chan struct{})
+	go func() { defer close(stopped); r.run(stopping) }()
+	return func() { r.hub.Flush(); close(stopping); <-stopped }
+}
+
+func (r recorder) run(stopping <-chan struct{}) {
+	for last := false; !last; {
 		select {
 		case <-r.router.Recorded():
-		case <-ctx.Done():
+		case <-stopping:
+			last = true
 		}
 		for _, record := range r.router.TakeRecords() {
 			for _, note := range record.Notes {

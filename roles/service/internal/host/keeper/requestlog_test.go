@@ -9,6 +9,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/forgeyard/forgeyard/roles/service/internal/host/process"
+	"github.com/forgeyard/forgeyard/roles/service/internal/wire"
 	"github.com/forgeyard/forgeyard/roles/service/model"
 )
 
@@ -18,7 +19,7 @@ func (s fixedSecrets) Values(model.Revision) (map[string]string, error) { return
 
 func TestSecretsInPathsAreMasked(t *testing.T) {
 	r := recorder{masks: &process.Runner{Secrets: fixedSecrets{"TOKEN": "c2Vj/cmV0+==", "QUOTED": `say"when`}}}
-	r.masks.LearnSecrets(model.Revision{})
+	r.masks.LearnSecrets(wire.Instance{})
 	for path, want := range map[string]string{
 		"/hooks/c2Vj/cmV0+==":               "/hooks/***",
 		"/hooks/c2Vj%2FcmV0%2B%3D%3D/a%0Ab": "/hooks/***/a%0Ab",

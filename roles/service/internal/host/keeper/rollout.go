@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/forgeyard/forgeyard/roles/service/internal/host/eventloop"
+	"github.com/forgeyard/forgeyard/roles/service/internal/host/ports"
 	"github.com/forgeyard/forgeyard/roles/service/internal/host/process"
 	"github.com/forgeyard/forgeyard/roles/service/internal/wire"
 	"github.com/forgeyard/forgeyard/roles/service/model"
@@ -19,6 +20,7 @@ type rollout struct {
 	loop      *eventloop.Loop
 	log       *slog.Logger
 	processes *process.Set
+	ports     *ports.Set
 	steps     *steps
 	save      func() error // syncs the environment's state
 
@@ -198,6 +200,10 @@ func (r *rollout) advance(live adopted) {
 	case step == model.Staged:
 		r.reachBy(step, r.steps.stage(rev, live.Base, slices.Contains(live.Recent, rev.ID)))
 	case step == model.Prepared:
+		if why := checkPort(r.ports, &o.Candidate); why != "" {
+			r.fail(why, nil)
+			return
+		}
 		r.attempt.expires = time.Now().Add(o.TokenTTL)
 		r.reachDurably(step)
 	case step == model.Ready && o.Before && len(rev.Service.Before) > 0:
@@ -220,7 +226,11 @@ func (r *rollout) passesTrial(u *process.Unit) bool {
 	}
 	if why := r.attempt.trial.failure(); why != "" {
 		lines, ofWorker := u.LastLines()
-		r.fail(why, withAdvice(lines, r.processes.Len() > 1 && !ofWorker))
+		lines = withAdvice(lines, r.processes.Len() > 1 && !ofWorker)
+		if advice := u.FirstStartAdvice(); advice != "" {
+			lines = append(lines, "== advice: "+advice)
+		}
+		r.fail(why, lines)
 		return false
 	}
 	if r.ordered.Traffic {

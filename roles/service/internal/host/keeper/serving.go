@@ -3,7 +3,6 @@
 package keeper
 
 import (
-	"fmt"
 	"log/slog"
 	"os"
 	"time"
@@ -126,8 +125,7 @@ func (s *serving) openPorts(target *wire.Instance, move *ports.Move) {
 	for u := range s.processes.Units() {
 		problem := ""
 		if listens(&u.Instance) {
-			if err := s.ports.Open(u.Revision.Listen, time.Duration(u.Revision.Service.Drain)); err != nil {
-				problem = fmt.Sprintf("its public port cannot be opened: %v", err)
+			if problem = portProblem(s.ports.Open(u.Revision.Listen, time.Duration(u.Revision.Service.Drain))); problem != "" {
 				s.loop.WakeAt(time.Now().Add(time.Second))
 			}
 		}

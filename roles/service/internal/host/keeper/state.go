@@ -49,6 +49,8 @@ type adopted struct {
 	Watch watchPolicy `json:"watch,omitzero"`
 	// WatchFailure says why Base has failed a watch in which the host had nothing to switch back to.
 	WatchFailure string `json:"watch_failure,omitempty"`
+	// Abandoned is a newer decision that the host no longer tries to adopt.
+	Abandoned abandoned `json:"abandoned,omitzero"`
 }
 
 // watchPolicy is what a decision says about its watch.

@@ -43,6 +43,8 @@ type bequest struct {
 	Orders  int `json:"orders"`
 	Reports int `json:"reports"`
 	Output  int `json:"output"`
+	// Secrets are those that the process was started with. Releases before feature version 6 do not set them.
+	Secrets map[string]string `json:"secrets,omitempty"`
 }
 
 // program is the file that the keeper was started as. An upgrade replaces that file, or moves its link.
@@ -83,7 +85,7 @@ func (m *Machine) Replace(healthy []string) error {
 	defer will.Close()
 	e := estate{Lock: will.Add(m.lock), Processes: map[string]bequest{}, Healthy: healthy}
 	for key, s := range r.lasting {
-		e.Processes[key] = bequest{s.identity, will.Add(s.orders), will.Add(s.reports), will.Add(s.output)}
+		e.Processes[key] = bequest{s.identity, will.Add(s.orders), will.Add(s.reports), will.Add(s.output), s.secrets}
 	}
 	return m.front.Bequeath(will, func(left front.Estate) error {
 		e.Front = left
@@ -95,7 +97,7 @@ func (m *Machine) inherit(e *estate) error {
 	m.lock, m.healthy = os.NewFile(uintptr(e.Lock), "keeper.lock"), append([]string{}, e.Healthy...)
 	for key, b := range e.Processes {
 		m.running.inherited[key] = &supervised{
-			identity: b.identity, orders: os.NewFile(uintptr(b.Orders), "orders"),
+			identity: b.identity, secrets: b.Secrets, orders: os.NewFile(uintptr(b.Orders), "orders"),
 			reports: os.NewFile(uintptr(b.Reports), "reports"), output: os.NewFile(uintptr(b.Output), "output"),
 		}
 	}

@@ -37,8 +37,9 @@ type identity struct {
 type supervised struct {
 	identity
 	orders, reports, output *os.File
-	insidePort              int          // of a container
-	insidePID               atomic.Int64 // of a container's first process, once it is known
+	secrets                 map[string]string // that its command was started with
+	insidePort              int               // of a container
+	insidePID               atomic.Int64      // of a container's first process, once it is known
 }
 
 func (s *supervised) process() *os.Process {
@@ -94,13 +95,14 @@ func (m *Machine) runLasting(ctx context.Context, c process.Command, task superv
 	id.PID = cmd.Process.Pid
 	id.Port, _ = strconv.Atoi(c.Env["PORT"]) // the keeper has written it
 	s := &supervised{identity: id, orders: orders, reports: reports, output: output, insidePort: cmp.Or(c.ImagePort, c.Publish)}
+	s.secrets = secretsOf(c)
 	_ = json.NewEncoder(orders).Encode(supervisor.Order{Begin: &task}) // if the supervisor has died, Wait says how
 	return m.follow(ctx, c, s, cmd.Process)
 }
 
 // adopt goes on with a process that the keeper's last binary has started.
 func (m *Machine) adopt(ctx context.Context, c process.Command, s *supervised) error {
-	s.insidePort = cmp.Or(c.ImagePort, c.Publish)
+	s.insidePort, s.secrets = cmp.Or(c.ImagePort, c.Publish), secretsOf(c)
 	m.running.set(c.Key, s)
 	c.Started()
 	err := m.follow(ctx, c, s, s.process())

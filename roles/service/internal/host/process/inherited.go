@@ -7,18 +7,26 @@ import (
 	"sync"
 )
 
+// Predecessor knows the processes that the keeper's last binary has left. found says that the next Run with the key adopts one.
+type Predecessor interface {
+	// InheritedPort returns the process's private port.
+	InheritedPort(key string) (port int, found bool)
+	// InheritedSecrets returns the values that the process has for the named secrets. It leaves out those that it cannot find.
+	InheritedSecrets(key string, names []string) (values map[string]string, found bool)
+}
+
 // Inherited describes the processes that units adopt after the keeper has replaced its binary. A nil value has none.
 // It is safe for concurrent use.
 type Inherited struct {
-	port func(key string) (port int, found bool)
+	from Predecessor
 
 	mu      sync.Mutex
 	healthy []string
 }
 
-// NewInherited takes the keys of the units that were healthy, and a function that finds the private port of a unit's process.
-func NewInherited(healthy []string, port func(key string) (port int, found bool)) *Inherited {
-	return &Inherited{healthy: slices.Clone(healthy), port: port}
+// NewInherited takes the keys of the units that were healthy.
+func NewInherited(healthy []string, from Predecessor) *Inherited {
+	return &Inherited{healthy: slices.Clone(healthy), from: from}
 }
 
 // takeHealthy reports whether a unit was left healthy. It reports true only once, since a restarted process must be probed.
@@ -33,10 +41,18 @@ func (i *Inherited) takeHealthy(key string) bool {
 	return was
 }
 
+// secrets is Predecessor.InheritedSecrets.
+func (i *Inherited) secrets(key string, names []string) (values map[string]string, found bool) {
+	if i == nil {
+		return nil, false
+	}
+	return i.from.InheritedSecrets(key, names)
+}
+
 // reservePort returns the port of the process that a unit adopts, or else a free one.
 func (i *Inherited) reservePort(key string, m Machine) (port int, release func(), err error) {
 	if i != nil {
-		if port, found := i.port(key); found {
+		if port, found := i.from.InheritedPort(key); found {
 			return port, func() {}, nil
 		}
 	}

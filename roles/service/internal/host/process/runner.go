@@ -14,6 +14,7 @@ import (
 	"github.com/forgeyard/forgeyard/roles/internal/masking"
 	"github.com/forgeyard/forgeyard/roles/service/internal/host/folder"
 	"github.com/forgeyard/forgeyard/roles/service/internal/host/output"
+	"github.com/forgeyard/forgeyard/roles/service/internal/wire"
 	"github.com/forgeyard/forgeyard/roles/service/model"
 )
 
@@ -29,6 +30,7 @@ type Runner struct {
 	Machine           Machine
 	Secrets           Secrets
 	Output            *output.Log
+	Inherited         *Inherited // may be nil
 
 	mu      sync.Mutex
 	maskers []recentMasker // newest first
@@ -36,7 +38,7 @@ type Runner struct {
 
 // Run completes c from its revision and runs it. The output goes, masked, to the environment's log and to last.
 func (r *Runner) Run(ctx context.Context, rev model.Revision, c Command, last *output.Tail) error {
-	values, err := r.Secrets.Values(rev)
+	values, err := r.values(rev, c.Key)
 	if err != nil {
 		return err
 	}
@@ -98,11 +100,36 @@ func (r *Runner) Hide(text string) string {
 	return text
 }
 
-// LearnSecrets makes Hide mask the secrets of a revision before any of its commands has run.
-func (r *Runner) LearnSecrets(rev model.Revision) {
-	if values, err := r.Secrets.Values(rev); err == nil { // the revision's first command reports the error
+// LearnSecrets makes Hide mask the secrets of an instance before any of its commands has run, or has been adopted.
+func (r *Runner) LearnSecrets(i wire.Instance) {
+	if values, err := r.values(i.Revision, r.unitKey(i.ID, "")); err == nil { // the instance's first command reports the error
 		r.remember(values)
 	}
+}
+
+// unitKey names a unit in the same way for every binary of the keeper.
+func (r *Runner) unitKey(instance, worker string) string {
+	return r.Environment + " " + instance + " " + worker
+}
+
+// values returns the secrets of a command. For a process that is to be adopted it never fails, and returns the values that the
+// process was started with, because the secrets' files may have been changed or removed since.
+func (r *Runner) values(rev model.Revision, key string) (map[string]string, error) {
+	names := rev.Service.Secrets
+	has, adopted := r.Inherited.secrets(key, names)
+	if !adopted {
+		return r.Secrets.Values(rev)
+	}
+	values := map[string]string{}
+	for _, name := range names {
+		if has[name] == "" { // some servers overwrite their variables, so the present value is the best guess
+			rev.Service.Secrets = []string{name}
+			present, _ := r.Secrets.Values(rev) // the process runs without it
+			maps.Copy(values, present)
+		}
+	}
+	maps.Copy(values, has)
+	return values, nil
 }
 
 type recentMasker struct {

@@ -129,7 +129,7 @@ func (u *Unit) LastLines() (lines []string, ofWorker bool) {
 }
 
 // Key names the unit in the same way for every binary of the keeper.
-func (u *Unit) Key() string { return u.cfg.Runner.Environment + " " + u.ID + " " + u.worker }
+func (u *Unit) Key() string { return u.cfg.Runner.unitKey(u.ID, u.worker) }
 
 // processName names the unit's process in the output; "" for a service that has only one.
 func (u *Unit) processName() string {
@@ -279,7 +279,7 @@ func (u *Unit) runProcess(ctx context.Context) (finished bool) {
 		if listens {
 			check = probe.Port(r.Machine, target, observer{u, backend})
 		}
-		err = check.Monitor(alive, rev.Service.Health, observer{u, backend})
+		err = u.monitor(alive, check, observer{u, backend})
 	case <-alive.Done():
 	}
 	if err = cmp.Or(context.Cause(alive), err); errors.Is(err, errExitZero) && rev.Kind() == model.Worker && time.Since(began) >= finishedAfter {

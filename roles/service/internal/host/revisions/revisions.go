@@ -2,6 +2,7 @@
 package revisions
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"log/slog"
@@ -71,10 +72,16 @@ func (s *Store) Stage(ctx context.Context, job staging.Job) (Staged, error) {
 	if err := s.stageFiles(ctx, job); err != nil {
 		return Staged{}, err
 	}
+	var staged Staged
+	var err error
 	if image := process.ImageOf(s.Folder, rev); image != nil {
-		return s.stageImage(ctx, *image, rev)
+		staged, err = s.stageImage(ctx, *image, rev)
 	}
-	return Staged{}, nil
+	if err == nil && rev.Service.InitializesVolumes() {
+		err = s.Folder.MarkNewVolumes(rev.Service.Volumes)
+		staged.Warning = cmp.Or(process.FirstStartAdvice(s.Folder, rev.Service), staged.Warning)
+	}
+	return staged, err
 }
 
 func (s *Store) stageFiles(ctx context.Context, job staging.Job) error {

@@ -1,0 +1,71 @@
+// Records of the volumes on which no process has become healthy yet. A database initializes its files at its first start, and
+// cannot tell later that this was cut short.
+
+package folder
+
+import (
+	"errors"
+	"io"
+	"io/fs"
+	"maps"
+	"os"
+	"path/filepath"
+	"slices"
+)
+
+// firstStart has one file for each new volume. The file is empty until a process has started on the volume.
+func (f Folder) firstStart(volume ...string) string {
+	return f.path("first-start", filepath.Join(volume...))
+}
+
+// MarkNewVolumes records those of a service's volumes that do not exist yet, or all of them if none has any files. One
+// empty volume among others proves nothing, because a volume for dumps or sockets may stay empty.
+func (f Folder) MarkNewVolumes(volumes map[string]string) (err error) {
+	allEmpty := !slices.ContainsFunc(slices.Collect(maps.Keys(volumes)), f.hasFiles)
+	for name := range volumes {
+		if _, absent := os.Lstat(f.Volumes(name)); allEmpty || errors.Is(absent, fs.ErrNotExist) {
+			err = errors.Join(err, os.MkdirAll(f.firstStart(), 0o700), os.WriteFile(f.firstStart(name), nil, 0o600))
+		}
+	}
+	return err
+}
+
+// BeginFirstStart records that a process starts on the volumes, and reports whether any of them is new.
+func (f Folder) BeginFirstStart(volumes map[string]string) (first bool) {
+	for name := range volumes {
+		if _, err := os.Stat(f.firstStart(name)); err == nil {
+			first = true
+			_ = os.WriteFile(f.firstStart(name), []byte("started\n"), 0o600) // without it, only the advice after a failure is missing
+		}
+	}
+	return first
+}
+
+// FinishFirstStart records that a process has become healthy on the volumes.
+func (f Folder) FinishFirstStart(volumes map[string]string) {
+	for name := range volumes {
+		_ = os.Remove(f.firstStart(name)) // a record that stays only gives the next start more time
+	}
+	_ = os.Remove(f.firstStart()) // it stays while it has the records of other volumes
+}
+
+// UnfinishedVolumes returns the sorted paths of the volumes that have files, and whose first start has begun but not finished.
+func (f Folder) UnfinishedVolumes(volumes map[string]string) (paths []string) {
+	for _, name := range slices.Sorted(maps.Keys(volumes)) {
+		if info, err := os.Stat(f.firstStart(name)); err == nil && info.Size() > 0 && f.hasFiles(name) {
+			paths = append(paths, f.Volumes(name))
+		}
+	}
+	return paths
+}
+
+// hasFiles counts a volume that cannot be read as one with files, and overlooks the lost+found of a new disk.
+func (f Folder) hasFiles(volume string) bool {
+	dir, err := os.Open(f.Volumes(volume))
+	if err != nil {
+		return !errors.Is(err, fs.ErrNotExist)
+	}
+	defer dir.Close()
+	names, err := dir.Readdirnames(2)
+	return !errors.Is(err, io.EOF) && !slices.Equal(names, []string{"lost+found"})
+}

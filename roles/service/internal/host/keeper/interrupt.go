@@ -1,0 +1,79 @@
+// Protecting a working service from attempts that must stop it first: checking beforehand, and trying only once.
+
+package keeper
+
+import (
+	"fmt"
+	"slices"
+
+	"github.com/forgeyard/forgeyard/roles/service/internal/host/ports"
+	"github.com/forgeyard/forgeyard/roles/service/internal/host/process"
+	"github.com/forgeyard/forgeyard/roles/service/internal/wire"
+)
+
+// abandoned is a decision that the host has stopped its base for, in vain. It is part of the stored state, so that neither a
+// reboot nor an upgrade repeats the attempt.
+type abandoned struct {
+	Decision string `json:"decision"`
+	Number   uint64 `json:"number"`
+	Problem  string `json:"problem"`
+}
+
+func (a abandoned) is(d wire.Decision) bool { return a.Decision == d.ID && a.Number == d.Number }
+
+// checkPort says why an instance's public port cannot be opened; "" if it can. Staging has checked the files, the image and
+// the secrets.
+func checkPort(set *ports.Set, i *wire.Instance) string {
+	if !listens(i) {
+		return ""
+	}
+	return portProblem(set.Check(i.Revision.Listen))
+}
+
+func portProblem(err error) string {
+	if err == nil {
+		return ""
+	}
+	return fmt.Sprintf("its public port cannot be opened: %v", err)
+}
+
+// triesOnce reports whether the host makes only one attempt to replace its base by want. base is the status of the base's unit.
+//
+// A base that is crashing has nothing to lose. Workers and files that catch up with a deployment are retried too: their
+// revision runs on the other hosts, so a failure is likely to pass, as when the host boots before its database does.
+func (p plan) triesOnce(want *wire.Instance, base process.Status) bool {
+	if p.overlaps(want) || base.PortError != "" || !base.Healthy && base.Exits > 0 {
+		return false
+	}
+	return stopsFirst(want) || stopsFirst(p.base) || len(want.Revision.Service.Volumes) > 0 || slices.Contains(p.recent, want.Revision.ID)
+}
+
+// beginAttempt lets the convergence's staged instance start, unless that cannot work.
+func (d *decision) beginAttempt(p plan) {
+	c := d.convergence
+	want := c.decision.Instance
+	why := checkPort(d.ports, want)
+	if c.blocked = why != ""; c.blocked {
+		d.retryLater(why)
+		return
+	}
+	c.staged, c.once = true, false
+	if d.Base != nil {
+		base := d.processes.Unit(d.Base.ID)
+		c.once = base != nil && p.triesOnce(want, base.Status())
+	}
+}
+
+// abandon ends the attempts to reach the convergence's decision. The base serves until a person decides anew.
+func (d *decision) abandon(why string) {
+	c := d.convergence
+	d.retryLater(why)
+	working := d.Base.Revision.Version
+	keep := fmt.Sprintf("rollback %s --to %s", d.environment, working)
+	if working == c.decision.Instance.Revision.Version { // only the settings differ
+		keep = "deploy " + d.environment
+	}
+	c.problem += fmt.Sprintf("; the host went back to %s, and does not try again. To keep it: forgeyard env %s; to try again: forgeyard env restart %s",
+		working, keep, d.environment)
+	d.Abandoned = abandoned{Decision: c.decision.ID, Number: c.decision.Number, Problem: c.problem}
+}

@@ -1,0 +1,77 @@
+// Finding the secret values that an inherited process was started with, so that they stay masked.
+
+package machine
+
+import (
+	"encoding/json"
+	"maps"
+	"os"
+	"path/filepath"
+	"slices"
+	"strconv"
+	"strings"
+
+	"github.com/forgeyard/forgeyard/roles/internal/supervisor"
+	"github.com/forgeyard/forgeyard/roles/service/internal/host/process"
+)
+
+// secretsOf returns the secrets among a command's variables.
+func secretsOf(c process.Command) map[string]string {
+	values := maps.Clone(c.Env)
+	maps.DeleteFunc(values, func(name, _ string) bool { return !slices.Contains(c.Service.Secrets, name) })
+	return values
+}
+
+// InheritedSecrets returns the values of those named variables that can be found for the process which the next Run with this
+// key adopts.
+func (m *Machine) InheritedSecrets(key string, names []string) (values map[string]string, found bool) {
+	m.running.mu.Lock()
+	var id identity
+	if s := m.running.inherited[key]; s != nil {
+		id, values, found = s.identity, maps.Clone(s.secrets), true
+	}
+	m.running.mu.Unlock()
+	if !found || len(values) > 0 || len(names) == 0 {
+		return values, found
+	}
+	// An earlier release has started the process, and has not handed its secrets over.
+	variables := m.containers.variablesOf(id.Container)
+	if id.Container == "" {
+		variables = variablesBelow(id.PID, id.Mark)
+	}
+	values = map[string]string{}
+	for _, variable := range variables {
+		if name, value, _ := strings.Cut(variable, "="); slices.Contains(names, name) && values[name] == "" {
+			values[name] = value
+		}
+	}
+	return values, true
+}
+
+// variablesOf returns the variables that a running container's command has got; nil if they cannot be read.
+func (c *containers) variablesOf(name string) []string {
+	var inside supervisor.Contained
+	if text, err := os.ReadFile(c.folder(name, supervisor.ContainedFile)); err != nil || json.Unmarshal(text, &inside) != nil {
+		return nil
+	}
+	return inside.Env
+}
+
+// variablesBelow returns the variables of all processes that carry a mark. Those of the supervisor's own children come first,
+// because a script may have changed a variable for its children.
+func variablesBelow(supervisorPID int, mark string) (variables []string) {
+	dirs, _ := filepath.Glob("/proc/[0-9]*") // the pattern is valid
+	for _, dir := range dirs {
+		text, _ := os.ReadFile(filepath.Join(dir, "environ")) // the process may have ended, or belong to another user
+		own := strings.Split(string(text), "\x00")
+		if !slices.Contains(own, mark) {
+			continue
+		}
+		if status, _ := os.ReadFile(filepath.Join(dir, "status")); strings.Contains(string(status), "\nPPid:\t"+strconv.Itoa(supervisorPID)+"\n") {
+			variables = append(own, variables...)
+		} else {
+			variables = append(variables, own...)
+		}
+	}
+	return variables
+}
