@@ -7,6 +7,8 @@ import (
 	"errors"
 	"fmt"
 	"runtime/pprof"
+
+	"github.com/forgeyard/forgeyard/transport/tasks"
 )
 
 // Label is the pprof label that names a goroutine's actor, loop or worker by its path.
@@ -60,9 +62,9 @@ func (e Entry) CrashRequests() <-chan error {
 
 // Protect calls f. It logs a panic with its stack, and returns the panic as an error.
 func (e Entry) Protect(f func() error) error {
-	err := protect(f)
-	if p := (*panicError)(nil); e.rec != nil && errors.As(err, &p) && p.logged.CompareAndSwap(false, true) {
-		e.sys.log.Error(string(e.rec.kind)+" panicked", "actor", e.rec.path, "reason", p.value, "stack", string(p.stack))
+	err := tasks.Protect(f)
+	if p := (*tasks.Panic)(nil); e.rec != nil && errors.As(err, &p) && p.Unlogged() {
+		e.sys.log.Error(string(e.rec.kind)+" panicked", "actor", e.rec.path, "reason", p.Value, "stack", string(p.Stack))
 	}
 	return err
 }
@@ -71,7 +73,7 @@ func (e Entry) Protect(f func() error) error {
 // gets no row of its own. Its panic is logged and returned as an error.
 func (e Entry) Handle(ctx context.Context, request func(context.Context) error) error {
 	if e.rec == nil {
-		return protect(func() error { return request(ctx) })
+		return tasks.Protect(func() error { return request(ctx) })
 	}
 	defer pprof.SetGoroutineLabels(ctx)
 	inner := e.enter(ctx)
@@ -99,7 +101,7 @@ func (e Entry) Remove() {
 // error. It is also noted in the parent's row, which outlives the worker's.
 func (e Entry) Run(ctx context.Context, work func(context.Context) error) error {
 	if e.rec == nil {
-		return protect(func() error { return work(ctx) })
+		return tasks.Protect(func() error { return work(ctx) })
 	}
 	defer pprof.SetGoroutineLabels(ctx)
 	inner, interrupt := context.WithCancel(e.enter(ctx))
@@ -110,8 +112,8 @@ func (e Entry) Run(ctx context.Context, work func(context.Context) error) error 
 		defer e.rec.crashIfRequested()
 		return work(inner)
 	})
-	panicked := errors.As(err, new(*panicError))
-	e.rec.endRun()
+	panicked := errors.As(err, new(*tasks.Panic))
+	e.rec.endRun(err != nil)
 	if err == nil {
 		e.Succeeded()
 		return nil

@@ -69,7 +69,9 @@ func (r *record) info(now time.Time) ActorInfo {
 	}
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	switch {
+	switch info.StalledFor = r.progress.stalledFor(now); {
+	case info.StalledFor > 0:
+		info.State = "stalled"
 	case r.paused, r.kind == KindService && r.done.Load():
 		info.State = "waiting"
 	case r.leaving:
@@ -157,7 +159,7 @@ func (s *System) Collector() prometheus.Collector {
 		var samples []obs.ActorSample
 		for _, i := range s.Tree() {
 			sample := obs.ActorSample{Depth: i.MailboxDepth, Restarts: i.Restarts}
-			if i.KeepsFailing {
+			if i.KeepsFailing || i.StalledFor > 0 {
 				sample.Failing = 1
 			}
 			if i.Role != 0 {

@@ -15,6 +15,7 @@ import (
 	"github.com/forgeyard/forgeyard/cluster"
 	"github.com/forgeyard/forgeyard/cluster/trace"
 	"github.com/forgeyard/forgeyard/fsm"
+	"github.com/forgeyard/forgeyard/transport/tasks"
 )
 
 var (
@@ -81,11 +82,11 @@ func (t *roleInstance) path() string   { return instancePath(t.role(), t.epoch) 
 
 // begin acquires the guard, raises the fence, reconciles and starts the loops, in this order.
 func (t *roleInstance) begin() {
-	err := protect(t.becomeActive)
-	var p *panicError
+	err := tasks.Protect(t.becomeActive)
+	var p *tasks.Panic
 	switch {
 	case errors.As(err, &p):
-		t.sys.log.Error("role panicked while becoming active", "actor", t.rec.path, "reason", p.value, "stack", string(p.stack))
+		t.sys.log.Error("role panicked while becoming active", "actor", t.rec.path, "reason", p.Value, "stack", string(p.Stack))
 		if t.ctx.Err() == nil {
 			t.sys.send(t.path(), &failed{err})
 		}

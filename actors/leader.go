@@ -13,6 +13,7 @@ import (
 	"github.com/asynkron/protoactor-go/actor"
 
 	"github.com/forgeyard/forgeyard/cluster"
+	"github.com/forgeyard/forgeyard/transport/tasks"
 )
 
 // leaderState holds this process's current leadership, of which there is at most one. Like roleState,
@@ -166,10 +167,10 @@ func (l *leadership) ended() {
 }
 
 func (l *leadership) run() {
-	err := protect(l.leaderLoop)
-	var p *panicError
+	err := tasks.Protect(l.leaderLoop)
+	var p *tasks.Panic
 	if errors.As(err, &p) {
-		l.sys.log.Error("coordination leader panicked", "term", l.term, "reason", p.value, "stack", string(p.stack))
+		l.sys.log.Error("coordination leader panicked", "term", l.term, "reason", p.Value, "stack", string(p.Stack))
 		l.sys.send(l.path(), &failed{err})
 	}
 }

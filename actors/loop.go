@@ -21,6 +21,11 @@ func (t *roleInstance) runLoop(g cluster.RoleGuard, loop Loop) {
 	}
 	t.sys.registry.add(rec, t.sys.cfg.Now())
 	defer t.sys.registry.remove(rec)
+	defer func() {
+		if rec.retained != nil {
+			rec.retained.Close()
+		}
+	}()
 	crashes := failures{budget: t.sys.cfg.Budget}
 	for inARow := 0; g.CheckActive() == nil; inARow++ {
 		began := t.sys.cfg.Now()
@@ -54,11 +59,28 @@ func (t *roleInstance) runLoop(g cluster.RoleGuard, loop Loop) {
 	}
 }
 
+// Retained is state that outlives the restarts of a loop.
+type Retained interface{ Close() }
+
+// Retain returns what an earlier run of the loop has retained in this epoch, or else the result of create. A loop can
+// retain one value, which is closed when the loop ends for good. Call release when the run ends: it closes the value
+// if the entry is not a loop's.
+func (e Entry) Retain(create func() Retained) (value Retained, release func()) {
+	if e.rec == nil || e.rec.kind != KindLoop {
+		value = create()
+		return value, value.Close
+	}
+	if e.rec.retained == nil {
+		e.rec.retained = create()
+	}
+	return e.rec.retained, func() {}
+}
+
 func (t *roleInstance) runOnce(rec *record, g cluster.RoleGuard, loop Loop) error {
 	t.sys.trace(trace.LoopStart, t.role(), t.epoch, loop.Name)
 	defer t.sys.trace(trace.LoopEnd, t.role(), t.epoch, loop.Name)
 	rec.beginRun(t.sys.cfg.Now(), nil)
-	defer rec.endRun()
+	defer rec.endRun(true)
 	entry := Entry{t.sys, rec}
 	err := entry.Protect(func() error { return loop.Run(entry.enter(g.Context()), g) })
 	if err == nil {

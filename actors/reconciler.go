@@ -10,6 +10,7 @@ import (
 	"github.com/asynkron/protoactor-go/actor"
 
 	"github.com/forgeyard/forgeyard/cluster/reconcile"
+	"github.com/forgeyard/forgeyard/transport/tasks"
 )
 
 // Reconciler runs one sweep under the present leadership of this node; reconcile.Reconciler is one.
@@ -82,7 +83,7 @@ func (a *reconcilerActor) sweep() {
 	ctx, cancel := context.WithTimeout(a.ctx, sweepTimeout)
 	defer cancel()
 	out := &swept{from: a}
-	out.err = protect(func() (err error) {
+	out.err = tasks.Protect(func() (err error) {
 		out.report, err = a.sys.cfg.Reconciler.Sweep(ctx)
 		return err
 	})
@@ -93,10 +94,10 @@ func (a *reconcilerActor) note(m *swept) {
 	a.runs = false
 	now := a.sys.cfg.Now()
 	a.due = now.Add(recheck)
-	var p *panicError
+	var p *tasks.Panic
 	switch {
 	case errors.As(m.err, &p):
-		a.sys.log.Error("cluster reconciler panicked", "reason", p.value, "stack", string(p.stack))
+		a.sys.log.Error("cluster reconciler panicked", "reason", p.Value, "stack", string(p.Stack))
 		panic(m.err)
 	case m.err != nil:
 		a.rec.failed(m.err, false)

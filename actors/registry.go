@@ -57,6 +57,7 @@ type record struct {
 
 	labels        context.Context // for the goroutines that handle an actor's messages
 	crashRequests chan error      // of a loop
+	retained      Retained        // of a loop; only its goroutine uses this
 
 	onStopping func() // before the actor handles Stopping or Restarting, even if that panics
 	onStopped  func() // after the actor's last message
@@ -75,6 +76,7 @@ type record struct {
 	failure   string
 	scan      Scan
 	streak    streak
+	progress  progress
 	paused    bool   // a loop or a worker has failed, and has not started again
 	interrupt func() // ends the context of a worker that runs
 }
@@ -100,10 +102,10 @@ func (r *record) beginRun(now time.Time, interrupt func()) {
 	r.started, r.paused, r.interrupt = now, false, interrupt
 }
 
-func (r *record) endRun() {
+func (r *record) endRun(failed bool) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	r.paused, r.interrupt = true, nil
+	r.paused, r.interrupt, r.progress = failed, nil, progress{}
 }
 
 // successor returns the record for the next spawn of the same actor. A service keeps its history of failures.

@@ -3,7 +3,6 @@
 package actors
 
 import (
-	"runtime/debug"
 	"sync"
 )
 
@@ -47,14 +46,4 @@ func (l *waitGroup) done() {
 	if last {
 		l.ended()
 	}
-}
-
-// protect turns a panic of f into an error.
-func protect(f func() error) (err error) {
-	defer func() {
-		if p := recover(); p != nil {
-			err = &panicError{value: p, stack: debug.Stack()}
-		}
-	}()
-	return f()
 }

@@ -4,11 +4,11 @@ package actors
 
 import (
 	"context"
-	"fmt"
 	"sync/atomic"
 
 	"github.com/forgeyard/forgeyard/cluster"
 	"github.com/forgeyard/forgeyard/fsm"
+	"github.com/forgeyard/forgeyard/transport/tasks"
 )
 
 // MaxWork is how many pieces of work may wait in a role actor's mailbox, and
@@ -94,18 +94,9 @@ func (t *roleInstance) perform(w *work) {
 		t.working.Add(-1)
 	case !t.tasks.start(func() {
 		defer t.working.Add(-1)
-		w.answer <- protect(func() error { return w.do(g.Context(), g) })
+		w.answer <- tasks.Protect(func() error { return w.do(g.Context(), g) })
 	}):
 		t.working.Add(-1)
 		w.answer <- errRoleStopped
 	}
 }
-
-// panicError is a panic that was caught off a mailbox.
-type panicError struct {
-	value  any
-	stack  []byte
-	logged atomic.Bool // by the entry nearest to the panic
-}
-
-func (e *panicError) Error() string { return fmt.Sprintf("panic: %v", e.value) }

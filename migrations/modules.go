@@ -52,6 +52,7 @@ var moduleFolders = []string{
 	"collection",
 	"images",
 	"traffic",
+	"failures",
 }
 
 // Modules lists the modules of this build in the order in which they are applied.

@@ -51,6 +51,8 @@ type ActorFact struct {
 	LastFailure string        `json:"last_failure,omitempty"`
 	// Failures counts the failures in a row of a loop, a service or a worker. It is 0 unless that one keeps failing.
 	Failures int `json:"failures,omitempty"`
+	// StalledFor is how long a stalled loop or worker has made no progress.
+	StalledFor time.Duration `json:"stalled_for_ns,omitempty"`
 }
 
 // Change is one line of the history.

@@ -14,7 +14,7 @@ type ActorInfo struct {
 	Path       string             `json:"path"`
 	Parent     string             `json:"parent,omitempty"`
 	Kind       ActorKind          `json:"kind"`
-	State      string             `json:"state"` // running, stopping, or waiting to start again after a failure
+	State      string             `json:"state"` // running, stalled, stopping, or waiting to start again after a failure
 	Role       fsm.Role           `json:"role,omitzero"`
 	Epoch      fsm.Epoch          `json:"epoch,omitzero"` // of a role; the term of a coordination leader is in its path
 	GuardState cluster.GuardState `json:"guard_state,omitzero"`
@@ -31,6 +31,8 @@ type ActorInfo struct {
 	Failures         int           `json:"failures,omitempty"` // in a row, of a loop, a service or a worker
 	// KeepsFailing says that there have been at least five failures in a row, over at least a minute.
 	KeepsFailing bool `json:"keeps_failing,omitempty"`
+	// StalledFor is how long a loop or a worker has made no progress, in nanoseconds. It is 0 until that is longer than its work should take.
+	StalledFor time.Duration `json:"stalled_for_ns,omitempty"`
 }
 
 // ActorScan is what a role's reconciliation found.

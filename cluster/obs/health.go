@@ -81,7 +81,7 @@ func NewActors(read func() []ActorSample) prometheus.Collector {
 		read:     read,
 		depth:    desc("actor_mailbox_depth", "Messages queued at the actors of a role; the role is empty for the supervisors.", "role"),
 		restarts: desc("actor_restarts", "Restarts of the actors and loops of a role that live now.", "role"),
-		failing:  desc("actor_failing", "Loops and workers of a role that keep failing; the role is empty for services.", "role"),
+		failing:  desc("actor_failing", "Loops and workers of a role that keep failing or are stalled; the role is empty for services.", "role"),
 	}
 }
 

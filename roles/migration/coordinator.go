@@ -39,7 +39,10 @@ func (s *System) Role() actors.RoleSpec {
 	db := s.cfg.Store
 	return actors.RoleSpec{
 		Role: fsm.MigrationCoordinator, Raise: db.RaiseFence, Reconcile: s.reconcile,
-		Loops: []actors.Loop{loop.Config{Name: "migrate", Step: s.step, Wake: s.wake, Retry: time.Second, Writable: db.Writable, Logger: s.cfg.Logger}.Loop()},
+		Loops: []actors.Loop{loop.Config{
+			Name: "migrate", Step: s.step, Wake: s.wake, Writable: db.Writable, Logger: s.cfg.Logger,
+			Retry: time.Second, Patience: contractTimeout + time.Minute,
+		}.Loop()},
 	}
 }
 

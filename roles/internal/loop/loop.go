@@ -2,6 +2,7 @@
 package loop
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"log/slog"
@@ -19,6 +20,9 @@ const maxFailures = 5
 // unknown outcome nothing else would. A writable server that refuses one statement is no reason to move the role.
 const Outage = 5 * time.Second
 
+// stepPatience is how long a step may take before its loop counts as stalled, unless Config.Patience says otherwise.
+const stepPatience = 2 * time.Minute
+
 // A Step does one bounded piece of work and returns when the next one is due at the latest; 0 means at once.
 type Step func(context.Context, cluster.RoleGuard) (next time.Duration, err error)
 
@@ -29,6 +33,7 @@ type Config struct {
 	Wake     *Wake                                 // runs the step early; nil: only its time does
 	Rest     time.Duration                         // least time before the first step, and between a step and a wake-up
 	Retry    time.Duration                         // pause after a failed step
+	Patience time.Duration                         // a step that takes longer is reported as stalled; 0: two minutes
 	Writable func() (ok bool, since time.Duration) // as store.Store.Writable
 	Logger   *slog.Logger
 }
@@ -55,7 +60,9 @@ func (c Config) Run(ctx context.Context, g cluster.RoleGuard) error {
 			panic(reason)
 		default:
 		}
+		entry.Busy(cmp.Or(c.Patience, stepPatience))
 		next, err := c.Step(ctx, g)
+		entry.Idle()
 		switch {
 		case err == nil:
 			failed, next = 0, aligned(next)

@@ -6,13 +6,13 @@ import (
 	"cmp"
 	"context"
 	"fmt"
-	"sync"
 	"sync/atomic"
 	"time"
 
 	"github.com/forgeyard/forgeyard/actors"
 	"github.com/forgeyard/forgeyard/cluster"
 	"github.com/forgeyard/forgeyard/transport/backoff"
+	"github.com/forgeyard/forgeyard/transport/tasks"
 )
 
 // The pause after an error or a panic doubles from firstBackoff to maxBackoff.
@@ -24,21 +24,31 @@ const (
 // forgetAfter is how long after its pause a failed worker stays in the tree, if the loop does not start it again.
 const forgetAfter = 2 * time.Minute
 
-// Pool belongs to one run of a loop. Only the loop's goroutine calls its methods.
+// workerPatience is how long a worker may run before it counts as stalled, unless Pool.Patience says otherwise.
+const workerPatience = 15 * time.Minute
+
+// Pool belongs to one loop under one epoch. Only the loop's goroutine calls its methods.
 type Pool[K comparable] struct {
 	// MaxBackoff replaces the longest pause after a failure, if it is not zero.
 	MaxBackoff time.Duration
+	// Patience replaces workerPatience, if it is not zero.
+	Patience time.Duration
 
 	entry   actors.Entry // the loop's
 	wake    *Wake
-	workers map[K]*worker // those that run, and those that have failed
+	workers map[K]*worker // those that run, those that have failed, and those that Plan keeps in the tree
 	stepAt  time.Time     // one time for a whole step, so that a pause cannot end between two calls of Start
-	all     sync.WaitGroup
+	slots   slots
+	cancel  context.CancelFunc // ends the workers' transactions
+	ctx     context.Context    // for the loop's steps, and so for its workers
+	all     tasks.Children
 }
 
 type worker struct {
 	entry    actors.Entry
-	attempt  *attempt // nil after a failure
+	attempt  *attempt // nil between attempts
+	inFlight bool     // its row stays after a success
+	err      error    // of the last attempt
 	failures int
 	retryAt  time.Time
 }
@@ -55,26 +65,33 @@ type attempt struct {
 // ctx: a cancelled one has an unknown outcome and costs the epoch.
 type Work func(ctx, calls context.Context) error
 
-// WithPool returns a loop whose step hands work to a pool. The loop returns only when all its workers have ended.
-// newStep is called for each run of the loop. The keys of finished workers are freed before each step, so what the
-// step reads includes what they have committed.
+// WithPool returns a loop whose step hands work to a pool. newStep is called for each run of the loop. The keys of
+// finished workers are freed before each step, so what the step reads includes what they have committed.
+//
+// A restart of the loop interrupts the workers' outside calls. Their transactions go on, and their keys stay busy.
 func WithPool[K comparable](c Config, newStep func(*Pool[K]) Step) actors.Loop {
 	return actors.Loop{Name: c.Name, Run: func(ctx context.Context, g cluster.RoleGuard) error {
-		ctx, cancel := context.WithCancel(ctx)
-		p := newPool[K](actors.EntryOf(ctx), c.Wake)
-		defer p.close()
-		defer cancel()
+		retained, release := actors.EntryOf(ctx).Retain(func() actors.Retained { return newPool[K](ctx, c.Wake) })
+		defer release()
+		p := retained.(*Pool[K])
+		defer func() {
+			for key := range p.workers {
+				p.Interrupt(key)
+			}
+		}()
 		c, step := c, newStep(p)
 		c.Step = func(ctx context.Context, g cluster.RoleGuard) (time.Duration, error) {
 			p.reap()
 			return step(ctx, g)
 		}
-		return c.Run(ctx, g)
+		return c.Run(p.ctx, g)
 	}}
 }
 
-func newPool[K comparable](entry actors.Entry, wake *Wake) *Pool[K] {
-	return &Pool[K]{entry: entry, wake: wake, workers: map[K]*worker{}}
+func newPool[K comparable](ctx context.Context, wake *Wake) *Pool[K] {
+	p := &Pool[K]{entry: actors.EntryOf(ctx), wake: wake, workers: map[K]*worker{}, slots: newSlots()}
+	p.ctx, p.cancel = context.WithCancel(ctx)
+	return p
 }
 
 // Busy reports whether the key's worker runs.
@@ -90,46 +107,119 @@ func (p *Pool[K]) Running() (n int) {
 	return n
 }
 
-// Start runs work and reports true, unless the key is busy or pauses after a failure. If the key is busy, the loop is
-// woken when it becomes free.
+// Await reports whether the key is busy. If it is, the loop is woken when the key becomes free.
+func (p *Pool[K]) Await(key K) bool {
+	if !p.Busy(key) {
+		return false
+	}
+	a := p.workers[key].attempt
+	if a.awaited.Store(true); a.done.Load() {
+		p.wake.Notify()
+	}
+	return true
+}
+
+// ready reports whether the key is neither busy nor pauses after a failure.
+func (p *Pool[K]) ready(key K) bool {
+	w := p.workers[key]
+	return w == nil || !p.Await(key) && !p.stepAt.Before(w.retryAt)
+}
+
+// Start gives work to the key's worker and reports true, unless the key is busy or pauses after a failure. If the key is
+// busy, the loop is woken when it becomes free. A worker may have to wait for its turn; see slots.go.
 func (p *Pool[K]) Start(ctx context.Context, key K, work Work) bool {
 	return p.StartNamed(ctx, key, fmt.Sprint(key), work)
 }
 
 // StartNamed is Start for a key that means nothing to people. The tree shows the name instead.
 func (p *Pool[K]) StartNamed(ctx context.Context, key K, name string, work Work) bool {
-	w := p.workers[key]
-	switch {
-	case w == nil:
-		w = &worker{entry: p.entry.Worker(name)}
-		p.workers[key] = w
-	case w.attempt != nil:
-		if w.attempt.awaited.Store(true); w.attempt.done.Load() {
-			p.wake.Notify()
-		}
-		return false
-	case p.stepAt.Before(w.retryAt):
+	if !p.ready(key) {
 		return false
 	}
+	p.launch(ctx, p.worker(key, name), work)
+	return true
+}
+
+// Plan calls plan on the loop's goroutine, unless the key is busy or pauses, and starts the work that plan returns. A
+// key without work costs no goroutine, and has a row in the tree only while it is in flight. A panic of plan is a failure
+// of the key's worker.
+func (p *Pool[K]) Plan(ctx context.Context, key K, inFlight bool, plan func() Work) {
+	if !p.ready(key) {
+		return
+	}
+	var work Work
+	if err := tasks.Protect(func() error { work = plan(); return nil }); err != nil {
+		work = func(_, _ context.Context) error { return err }
+	}
+	if work == nil && !inFlight {
+		p.remove(key)
+		return
+	}
+	w := p.worker(key, fmt.Sprint(key))
+	if w.inFlight = inFlight; work != nil {
+		p.launch(ctx, w, work)
+		return
+	}
+	if w.err != nil { // what failed is no longer needed
+		_ = w.entry.Run(ctx, func(context.Context) error { return nil })
+	}
+	w.err, w.failures, w.retryAt = nil, 0, p.stepAt
+}
+
+func (p *Pool[K]) worker(key K, name string) *worker {
+	if p.workers[key] == nil {
+		p.workers[key] = &worker{entry: p.entry.Worker(name)}
+	}
+	return p.workers[key]
+}
+
+func (p *Pool[K]) remove(key K) {
+	if w := p.workers[key]; w != nil {
+		w.entry.Remove()
+		delete(p.workers, key)
+	}
+}
+
+func (p *Pool[K]) launch(ctx context.Context, w *worker, work Work) {
 	calls, interrupt := context.WithCancel(ctx)
-	a := &attempt{interrupt: interrupt}
+	a, entry, inFlight, patience := &attempt{interrupt: interrupt}, w.entry, w.inFlight, p.patience()
 	w.attempt = a
 	p.all.Go(func() {
 		defer interrupt()
-		a.err = w.entry.Run(calls, func(calls context.Context) error {
+		a.err = entry.Run(calls, func(calls context.Context) error {
+			release := p.slots.take(calls)
+			if release == nil {
+				return nil
+			}
+			defer release()
+			entry.Busy(patience)
 			if err := work(ctx, calls); calls.Err() == nil {
 				return err
 			}
 			return nil // the error of interrupted work is no failure
 		})
-		if a.err == nil {
-			w.entry.Remove()
+		if a.err == nil && !inFlight {
+			entry.Remove()
 		}
 		if a.done.Store(true); a.awaited.Load() {
 			p.wake.Notify()
 		}
 	})
-	return true
+}
+
+func (p *Pool[K]) patience() time.Duration { return cmp.Or(p.Patience, workerPatience) }
+
+// Failures returns why each stalled or failing key cannot go on.
+func (p *Pool[K]) Failures() map[K]error {
+	failures := map[K]error{}
+	for key, w := range p.workers {
+		if w.entry.Stalled() {
+			failures[key] = fmt.Errorf("no progress for more than %s", p.patience())
+		} else if w.err != nil {
+			failures[key] = w.err
+		}
+	}
+	return failures
 }
 
 // Interrupt ends the outside calls of the key's work, if any runs.
@@ -145,22 +235,24 @@ func (p *Pool[K]) reap() {
 	for key, w := range p.workers {
 		switch a := w.attempt; {
 		case a == nil && p.stepAt.Sub(w.retryAt) > forgetAfter: // its work has gone away
-			w.entry.Remove()
-			delete(p.workers, key)
+			p.remove(key)
 		case a == nil || !a.done.Load():
+		case a.err == nil && w.inFlight:
+			w.attempt, w.err, w.failures, w.retryAt = nil, nil, 0, p.stepAt
 		case a.err == nil:
-			delete(p.workers, key)
+			p.remove(key)
 		default:
-			w.attempt, w.retryAt = nil, p.stepAt.Add(backoff.Delay(w.failures, firstBackoff, cmp.Or(p.MaxBackoff, maxBackoff)))
+			w.attempt, w.err, w.retryAt = nil, a.err, p.stepAt.Add(backoff.Delay(w.failures, firstBackoff, cmp.Or(p.MaxBackoff, maxBackoff)))
 			w.failures++
 		}
 	}
 }
 
-// close waits for the workers, whose contexts must have ended, and takes them out of the tree.
-func (p *Pool[K]) close() {
+// Close ends the workers, waits for them and takes them out of the tree. WithPool arranges for the call.
+func (p *Pool[K]) Close() {
+	p.cancel()
 	p.all.Wait()
-	for _, w := range p.workers {
-		w.entry.Remove()
+	for key := range p.workers {
+		p.remove(key)
 	}
 }

@@ -10,14 +10,12 @@ import (
 	"time"
 
 	"github.com/stretchr/testify/require"
-
-	"github.com/forgeyard/forgeyard/actors"
 )
 
 func TestFailingKeysBackOff(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		p, starts := newPool[string](actors.Entry{}, NewWake()), map[string]int{}
-		defer p.close()
+		p, starts := newPool[string](t.Context(), NewWake()), map[string]int{}
+		defer p.Close()
 		work := map[string]Work{
 			"panics":   func(_, _ context.Context) error { panic("always") },
 			"fails":    func(_, _ context.Context) error { return errors.New("always") },
@@ -57,8 +55,8 @@ func TestFailingKeysBackOff(t *testing.T) {
 func TestInterruptedWorkDoesNotBackOff(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		wake := NewWake()
-		p := newPool[int](actors.Entry{}, wake)
-		defer p.close()
+		p := newPool[int](t.Context(), wake)
+		defer p.Close()
 		var transactions error
 		require.True(t, p.Start(t.Context(), 1, func(ctx, calls context.Context) error {
 			<-calls.Done()
@@ -79,8 +77,8 @@ func TestInterruptedWorkDoesNotBackOff(t *testing.T) {
 // The release coordinator relies on this: what it offers first for a key must not lose its turn to a later offer.
 func TestPauseDoesNotEndWithinAStep(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		p := newPool[int](actors.Entry{}, NewWake())
-		defer p.close()
+		p := newPool[int](t.Context(), NewWake())
+		defer p.Close()
 		fail := func(_, _ context.Context) error { return errors.New("always") }
 		p.Start(t.Context(), 1, fail)
 		synctest.Wait()

@@ -202,6 +202,8 @@ type Environment struct {
 	Latest   *Rollout     `json:"latest,omitempty"`  // a later one: the one in flight, or else the newest
 	Hosts    []HostStatus `json:"hosts"`
 	Behind   string       `json:"behind,omitempty"` // why it neither runs what its channel has published, nor is on its way there
+	// Failure is the last error of a rollout or of tasks that cannot go on. The coordinator keeps retrying. A list of environments leaves it out.
+	Failure string `json:"failure,omitempty"`
 	// NewerSecrets names the stored secrets whose newest value waits for a restart. A list of environments leaves it out.
 	NewerSecrets []string     `json:"newer_secrets,omitempty"`
 	Domains      []Domain     `json:"domains,omitempty"`

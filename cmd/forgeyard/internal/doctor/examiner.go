@@ -168,11 +168,11 @@ func (e *Examiner) viewFacts() diagnosis.NodeFacts {
 		}
 	}
 	for _, a := range e.parts().Actors.Tree() {
-		fact := diagnosis.ActorFact{Path: a.Path, Waiting: a.OldestMessageAge, Restarts: a.Restarts, LastFailure: a.LastFailure}
+		fact := diagnosis.ActorFact{Path: a.Path, Waiting: a.OldestMessageAge, Restarts: a.Restarts, LastFailure: a.LastFailure, StalledFor: a.StalledFor}
 		if a.KeepsFailing {
 			fact.Failures = a.Failures
 		}
-		if a.Restarts > 0 || a.OldestMessageAge >= StuckActor || a.KeepsFailing {
+		if a.Restarts > 0 || a.OldestMessageAge >= StuckActor || a.KeepsFailing || a.StalledFor > 0 {
 			n.Actors = append(n.Actors, fact)
 		}
 	}

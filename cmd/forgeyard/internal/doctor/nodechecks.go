@@ -156,6 +156,8 @@ func troubledActors(n diagnosis.NodeFacts, _ time.Time) (found []health.Finding)
 		switch {
 		case a.Waiting >= StuckActor:
 			f.Severity, f.Summary = failure, fmt.Sprintf("the actor %s has been busy with one message for %s", a.Path, a.Waiting.Round(time.Second))
+		case a.StalledFor > 0:
+			f.Summary = fmt.Sprintf("%s has made no progress for %s", a.Path, a.StalledFor.Round(time.Second))
 		case a.Failures > 0:
 			f.Summary = fmt.Sprintf("%s keeps failing: %d times in a row", a.Path, a.Failures)
 		case a.Restarts >= manyRestarts:

@@ -70,7 +70,10 @@ func (c *Coordinator) Spec() actors.RoleSpec {
 	return actors.RoleSpec{
 		Role: fsm.DeploymentCoordinator, Raise: store.RaiseFence, Reconcile: c.reconcile,
 		Loops: []actors.Loop{
-			loop.Config{Name: "deploy", Step: c.step, Wake: c.wake, Retry: scanEvery, Writable: store.Writable, Logger: c.cfg.Logger}.Loop(),
+			loop.Config{
+				Name: "deploy", Step: c.step, Wake: c.wake, Retry: scanEvery, Writable: store.Writable, Logger: c.cfg.Logger,
+				Patience: 15 * time.Minute, // one step is a whole deployment
+			}.Loop(),
 		},
 	}
 }

@@ -6,6 +6,8 @@ import (
 	"context"
 	"fmt"
 	"time"
+
+	"github.com/forgeyard/forgeyard/transport/tasks"
 )
 
 // firstBackoff is the pause after the first failed attempt.
@@ -15,30 +17,22 @@ const firstBackoff = 250 * time.Millisecond
 // call on a dead file server cannot be interrupted, and must not keep the role from ending. What such a call does
 // later is harmless: files are never replaced and the pointer is compared before it is swapped.
 func call[T any](ctx context.Context, timeout time.Duration, method func(context.Context) (T, error)) (T, error) {
-	type result struct {
-		value T
-		err   error
-	}
-	var zero T
+	var zero, value T
 	if err := ctx.Err(); err != nil {
 		return zero, err
 	}
 	ctx, cancel := context.WithTimeoutCause(ctx, timeout, fmt.Errorf("no answer within %s", timeout))
 	defer cancel()
-	done := make(chan result, 1)
-	go func() {
-		var r result
-		defer func() {
-			if p := recover(); p != nil {
-				r.err = fmt.Errorf("the publisher panicked: %v", p)
-			}
-			done <- r
-		}()
-		r.value, r.err = method(ctx)
-	}()
+	done := tasks.Async(func() (err error) {
+		value, err = method(ctx)
+		return err
+	})
 	select {
-	case r := <-done:
-		return r.value, r.err
+	case err := <-done:
+		if p, panicked := err.(*tasks.Panic); panicked { // it counts as a failed attempt of the publisher
+			return zero, fmt.Errorf("the publisher panicked: %v", p.Value)
+		}
+		return value, err
 	case <-ctx.Done():
 		return zero, context.Cause(ctx)
 	}

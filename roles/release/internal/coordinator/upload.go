@@ -9,6 +9,7 @@ import (
 	"math"
 	"time"
 
+	"github.com/forgeyard/forgeyard/actors"
 	"github.com/forgeyard/forgeyard/roles/release/model"
 )
 
@@ -18,13 +19,17 @@ func upload(ctx context.Context, patience time.Duration, open model.Opener, meth
 	defer cancel(nil)
 	stalled := time.AfterFunc(patience, func() { cancel(fmt.Errorf("no answer within %s", patience)) })
 	defer stalled.Stop()
+	worker := actors.EntryOf(ctx)
 	return do(ctx, math.MaxInt64, func(ctx context.Context) error {
 		return method(ctx, func(ctx context.Context) (io.ReadCloser, error) {
 			body, err := open(ctx)
 			if err != nil {
 				return nil, err
 			}
-			return watchedFile{body, func() { stalled.Reset(patience) }}, nil
+			return watchedFile{body, func() {
+				stalled.Reset(patience)
+				worker.Progressed()
+			}}, nil
 		})
 	})
 }

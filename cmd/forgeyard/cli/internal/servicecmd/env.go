@@ -181,7 +181,7 @@ func environmentResult(e model.Environment) shell.Result {
 		if r := e.Latest; r != nil {
 			facts = append(facts, [2]string{"latest", rolloutSummary(*r)}, [2]string{"reason", r.Reason})
 		}
-		facts = append(facts, [2]string{"behind", e.Behind})
+		facts = append(facts, [2]string{"failing", e.Failure}, [2]string{"behind", e.Behind})
 		if t := e.LastHour; t != nil {
 			facts = append(facts, [2]string{"last hour", t.Counts()}, [2]string{"latency", t.Latency()})
 		}

@@ -101,6 +101,7 @@ func (a API) environment(ctx context.Context, name string) (int, model.Environme
 	var counts []record.RequestCount
 	err = a.Store.Batch(ctx, func(b *pgx.Batch) {
 		query.Structs(b, &counts, record.RequestCountsSQL+`AND environment = $1 ORDER BY minute`, p.Name)
+		record.QueueFailure(b, &doc.Failure, a.View(), p.Name)
 	})
 	if err != nil {
 		return 0, doc, err

@@ -1,6 +1,6 @@
 // Package coordinator has the DeploymentCoordinator's loops for rollouts and for tasks. PostgreSQL is their only record:
-// each step reads the rows, plans (plan.go, commands.go), and stores the result in one fenced transaction for each
-// environment. roles/service/DESIGN.md has the flow.
+// each step reads the rows and plans (plan.go, commands.go). Each environment's worker then stores the result in one fenced
+// transaction (workers.go). roles/service/DESIGN.md has the flow.
 //
 // This file: what the loops share, and the reconciliation.
 package coordinator
@@ -73,14 +73,12 @@ func (c *Coordinator) Loops() []actors.Loop {
 		return loop.Config{Name: name, Wake: wake, Rest: rest, Retry: poll, Writable: c.Store.Writable, Logger: c.Logger}
 	}
 	return []actors.Loop{
-		loop.WithPool(config("rollouts", c.rolloutsWake, 2*time.Millisecond), func(follows *loop.Pool[string]) loop.Step {
-			return (&run{Coordinator: c, follows: follows}).step
+		loop.WithPool(config("rollouts", c.rolloutsWake, 2*time.Millisecond), func(pool *loop.Pool[key]) loop.Step {
+			return (&run{Coordinator: c, workers: newWorkers("rollouts", c.Store, pool)}).step
 		}),
-		{Name: "tasks", Run: func(ctx context.Context, g cluster.RoleGuard) error {
-			tasks := config("tasks", c.tasksWake, 20*time.Millisecond)
-			tasks.Step = (&taskRun{Coordinator: c}).step
-			return tasks.Run(ctx, g)
-		}},
+		loop.WithPool(config("tasks", c.tasksWake, 20*time.Millisecond), func(pool *loop.Pool[key]) loop.Step {
+			return (&taskRun{Coordinator: c, workers: newWorkers("tasks", c.Store, pool)}).step
+		}),
 	}
 }
 

@@ -4,7 +4,7 @@ package coordinator
 
 import (
 	"context"
-	"errors"
+	"fmt"
 	"slices"
 	"time"
 
@@ -15,19 +15,20 @@ import (
 	"github.com/forgeyard/forgeyard/roles/events"
 	"github.com/forgeyard/forgeyard/roles/internal/loop"
 	"github.com/forgeyard/forgeyard/roles/internal/query"
-	"github.com/forgeyard/forgeyard/roles/service/internal/daemon/record"
 	"github.com/forgeyard/forgeyard/roles/service/model"
 )
 
 // run is one run of the loop.
 type run struct {
 	*Coordinator
-	follows  *loop.Pool[string] // reading a release can be slow
-	since    time.Time
+	workers *workers
+	since   time.Time
+	focus   focus
+	used    bool // there has been an environment
+
+	// While their workers run, only those may use the following fields.
 	prunedAt time.Time
-	focus    focus
 	alarms   alarms
-	used     bool // there has been an environment
 }
 
 func (r *run) step(ctx context.Context, g cluster.RoleGuard) (next time.Duration, err error) {
@@ -47,40 +48,61 @@ func (r *run) step(ctx context.Context, g cluster.RoleGuard) (next time.Duration
 	}
 	next = poll
 	for _, s := range snapshots {
-		soon, err := r.stepEach(ctx, g, view, s)
-		if err != nil {
-			return 0, err
+		if r.since.IsZero() {
+			r.since = s.Now
 		}
-		next = min(next, soon)
+		for _, p := range planners(g, view, s, r.since) {
+			inFlight := p.Running != nil || p.Waiting != nil
+			if inFlight {
+				next = busyPoll
+			}
+			r.workers.Plan(ctx, key{environment: p.Name}, inFlight, func() loop.Work { return r.plan(ctx, g, p) })
+			if p.changed != nil { // the next phase may be due at once
+				r.workers.Await(key{environment: p.Name})
+			}
+		}
 	}
+	r.workers.storeFailures(ctx, g)
 	if !all { // the wake-up may have been for another environment
-		return min(next, busyPoll), nil
+		return busyPoll, nil
 	}
-	return next, errors.Join(r.raiseAlarms(ctx, g, snapshots[0]), r.prune(ctx, g, snapshots[0]))
-}
-
-// stepEach takes the next step of each environment of a snapshot.
-func (r *run) stepEach(ctx context.Context, g cluster.RoleGuard, view cluster.View, s record.Snapshot) (next time.Duration, err error) {
-	if r.since.IsZero() {
-		r.since = s.Now
+	s := snapshots[0]
+	if k := (key{job: "alarms"}); !r.workers.Busy(k) && view.Feature >= fsm.Feature4 && s.Now.Sub(r.alarms.judgedAt).Abs() >= judgeEvery {
+		r.workers.Start(ctx, k, func(ctx, _ context.Context) error { return r.raiseAlarms(ctx, g, s) })
 	}
-	next = poll
-	for _, p := range planners(g, view, s, r.since) {
-		e := p.Environment
-		if e.Running != nil || e.Waiting != nil {
-			next = min(next, busyPoll)
-		}
-		stored, err := r.advance(ctx, g, p)
-		switch {
-		case g.Check() != nil:
-			return 0, errors.Join(err, g.Check())
-		case err != nil: // an error in one environment must not stop the others
-			r.Logger.Warn("a step of a rollout was not stored, and will be retried", "environment", e.Name, "err", err)
-		case stored:
-			next = 0
-		}
+	if k := (key{job: "retention"}); !r.workers.Busy(k) && time.Since(r.prunedAt) >= pruneEvery {
+		r.workers.Start(ctx, k, func(ctx, _ context.Context) error { return r.prune(ctx, g, s) })
 	}
 	return next, nil
+}
+
+// plan returns the work that takes an environment's next step, or nil if there is nothing to store.
+func (r *run) plan(ctx context.Context, g cluster.RoleGuard, p *planner) loop.Work {
+	e := p.Environment
+	if p.wantsRollback() {
+		return func(ctx, _ context.Context) error {
+			defer r.rolloutsWake.Notify()
+			return r.rollBack(ctx, g, e)
+		}
+	}
+	due, _ := p.Course(p.now())
+	r.workers.Plan(ctx, key{environment: e.Name, job: "follow"}, false, func() loop.Work { // reading a release can be slow
+		if !due || p.gated {
+			return nil
+		}
+		return func(ctx, _ context.Context) error { return r.follow(ctx, g, *e, lastOrdinal(e)) }
+	})
+	// The planner changes its environment, and other workers read the snapshot.
+	p.Environment = new(*e)
+	if p.Waiting = slices.Clone(e.Waiting); e.Running != nil {
+		p.Running = new(*e.Running)
+	}
+	p.advance()
+	orders, done := p.orders()
+	if p.changed == nil && orders == nil && done == nil {
+		return nil
+	}
+	return func(ctx, _ context.Context) error { return r.storeStep(ctx, g, p, orders, done) }
 }
 
 const stampSQL = `
@@ -88,25 +110,8 @@ INSERT INTO forge.host_orders (environment, host, wanted) SELECT $1, o.host, o.w
 ON CONFLICT (host, environment) DO UPDATE
    SET (wanted, generation, epoch, seq, stamped_at) = (excluded.wanted, excluded.generation, excluded.epoch, excluded.seq, excluded.stamped_at)`
 
-// advance stores an environment's next step with the orders that follow from it, and reports whether a rollout changed.
-func (r *run) advance(ctx context.Context, g cluster.RoleGuard, p *planner) (bool, error) {
-	if p.wantsRollback() {
-		return true, r.rollBack(ctx, g, p.Environment)
-	}
-	if due, _ := p.Course(p.now()); due && !p.gated {
-		e := *p.Environment
-		e.Waiting = slices.Clone(e.Waiting) // the planner changes them
-		if e.Running != nil {
-			e.Running = new(*e.Running)
-		}
-		seen := lastOrdinal(&e)
-		r.follows.Start(ctx, e.Name, func(ctx, _ context.Context) error { return r.follow(ctx, g, e, seen) })
-	}
-	p.advance()
-	orders, done := p.orders()
-	if p.changed == nil && orders == nil && done == nil {
-		return false, nil
-	}
+// storeStep stores what was planned for an environment, with the orders that follow from it.
+func (r *run) storeStep(ctx context.Context, g cluster.RoleGuard, p *planner, orders []newOrder, done []string) error {
 	if p.receipt != nil {
 		r.Before(p.Name, "")
 	} else if p.changed != nil && p.Running != nil {
@@ -131,7 +136,7 @@ func (r *run) advance(ctx context.Context, g cluster.RoleGuard, p *planner) (boo
 		}
 	})
 	if err != nil {
-		return false, err
+		return fmt.Errorf("store a step of the rollout: %w", err)
 	}
 	r.Bus.Notify(events.HostOrders)
 	if p.receipt != nil {
@@ -144,5 +149,5 @@ func (r *run) advance(ctx context.Context, g cluster.RoleGuard, p *planner) (boo
 				"version", x.Revision.Version, "state", x.State, "reason", x.Progress.Reason)
 		}
 	}
-	return p.changed != nil, nil
+	return nil
 }

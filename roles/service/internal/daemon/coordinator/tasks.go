@@ -4,7 +4,7 @@ package coordinator
 
 import (
 	"context"
-	"errors"
+	"fmt"
 	"time"
 
 	"github.com/jackc/pgx/v5"
@@ -12,6 +12,7 @@ import (
 	"github.com/forgeyard/forgeyard/cluster"
 	"github.com/forgeyard/forgeyard/fsm"
 	"github.com/forgeyard/forgeyard/roles/events"
+	"github.com/forgeyard/forgeyard/roles/internal/loop"
 	"github.com/forgeyard/forgeyard/roles/internal/query"
 	"github.com/forgeyard/forgeyard/roles/service/internal/daemon/record"
 )
@@ -19,9 +20,10 @@ import (
 // taskRun is one run of the loop.
 type taskRun struct {
 	*Coordinator
+	workers  *workers
 	since    time.Time
 	prunedAt time.Time
-	planned  map[string]string // by environment: the live rollout whose tasks have their schedules
+	settled  map[string]string // by environment: the live rollout for which the last plan had nothing to store
 }
 
 // taskOutline has the few facts that tell whether a step must read the whole environment.
@@ -48,46 +50,59 @@ func (r *taskRun) step(ctx context.Context, g cluster.RoleGuard) (next time.Dura
 		if r.since.IsZero() {
 			query.Row(b, &r.since, `SELECT coordination.clock()`)
 		}
-		if time.Since(r.prunedAt) >= pruneEvery {
-			r.prunedAt = time.Now()
-			b.Queue(pruneCommandsSQL, r.Retention, keptCommands)
-		}
 		query.Structs(b, &outlines, taskOutlinesSQL)
 	})
-	if err != nil || len(outlines) == 0 {
-		return idlePoll, err
+	if err != nil {
+		return 0, err
+	}
+	if time.Since(r.prunedAt) >= pruneEvery {
+		r.prunedAt = time.Now()
+		r.workers.Start(ctx, key{job: "retention"}, func(ctx, _ context.Context) error {
+			return r.Store.Fenced(ctx, g, func(b *pgx.Batch) { b.Queue(pruneCommandsSQL, r.Retention, keptCommands) })
+		})
+	}
+	if len(outlines) == 0 {
+		return idlePoll, nil
 	}
 	var due []string
-	planned := make(map[string]string, len(outlines))
+	settled := make(map[string]string, len(outlines))
 	for _, o := range outlines {
-		if live, known := r.planned[o.Name]; o.Due || !known || live != o.Live {
+		if live, known := r.settled[o.Name]; o.Due || !known || live != o.Live {
 			due = append(due, o.Name)
+		} else {
+			settled[o.Name] = live
 		}
-		planned[o.Name] = o.Live
 	}
 	snapshots, err := record.ReadAtLeast(fenced, due, len(outlines))
 	if err != nil {
 		return 0, err
 	}
-	next = poll
 	for _, s := range snapshots {
 		for _, p := range planners(g, view, s, r.since) {
-			if p.planCommands(); p.commands.empty() {
-				continue
-			}
-			switch err := fenced(func(b *pgx.Batch) { p.commands.queue(b, p.Name) }); {
-			case g.Check() != nil:
-				return 0, errors.Join(err, g.Check())
-			case err != nil: // an error in one environment must not stop the others
-				r.Logger.Warn("a change to tasks was not stored, and will be retried", "environment", p.Name, "err", err)
-				delete(planned, p.Name)
-			default:
-				r.rolloutsWake.Notify()
-				r.Bus.Notify(events.Happens)
-				next = 0
-			}
+			delete(settled, p.Name)
+			k, inFlight := key{environment: p.Name}, len(p.Commands) > 0
+			r.workers.Plan(ctx, k, inFlight, func() loop.Work {
+				if p.planCommands(); !p.commands.empty() {
+					return func(ctx, _ context.Context) error { return r.storeCommands(ctx, g, p) }
+				}
+				if settled[p.Name] = p.LiveID; p.Deleted {
+					settled[p.Name] = ""
+				}
+				return nil
+			})
+			r.workers.Await(k)
 		}
 	}
-	r.planned = planned
-	return next, nil
+	r.settled = settled
+	r.workers.storeFailures(ctx, g)
+	return poll, nil
+}
+
+func (r *taskRun) storeCommands(ctx context.Context, g cluster.RoleGuard, p *planner) error {
+	if err := r.Store.Fenced(ctx, g, func(b *pgx.Batch) { p.commands.queue(b, p.Name) }); err != nil {
+		return fmt.Errorf("store a change to tasks: %w", err)
+	}
+	r.rolloutsWake.Notify()
+	r.Bus.Notify(events.Happens)
+	return nil
 }

@@ -1,0 +1,46 @@
+// The limit of a pool: how many of its workers may run at a time.
+
+package loop
+
+import (
+	"context"
+	"sync"
+	"time"
+)
+
+const (
+	// maxActive workers of a pool run at a time. The others wait for their turn, in order.
+	maxActive = 16
+	// A worker that has run for slowAfter no longer counts as active, so that a few slow keys cannot hold up the rest.
+	slowAfter = time.Second
+	// maxWorkers limits the active and the slow workers together.
+	maxWorkers = 256
+)
+
+type slots struct{ active, all chan struct{} }
+
+func newSlots() slots {
+	return slots{active: make(chan struct{}, maxActive), all: make(chan struct{}, maxWorkers)}
+}
+
+// take waits for a worker's turn. It returns nil if ctx ends first.
+func (s slots) take(ctx context.Context) (release func()) {
+	select {
+	case s.all <- struct{}{}:
+	case <-ctx.Done():
+		return nil
+	}
+	select {
+	case s.active <- struct{}{}:
+	case <-ctx.Done():
+		<-s.all
+		return nil
+	}
+	leave := sync.OnceFunc(func() { <-s.active })
+	slow := time.AfterFunc(slowAfter, leave)
+	return func() {
+		slow.Stop()
+		leave()
+		<-s.all
+	}
+}

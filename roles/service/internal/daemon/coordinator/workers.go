@@ -1,0 +1,70 @@
+// The workers of a loop: one for each environment, so that an environment fails alone. Their failures are stored for `env status`.
+
+package coordinator
+
+import (
+	"context"
+	"maps"
+	"strings"
+	"time"
+
+	"github.com/jackc/pgx/v5"
+
+	"github.com/forgeyard/forgeyard/cluster"
+	"github.com/forgeyard/forgeyard/roles/internal/loop"
+	"github.com/forgeyard/forgeyard/roles/store"
+)
+
+const (
+	// maxPause is the longest pause after a failure. It is shorter than renewEvery, so that a rollout whose writes work again still
+	// has its hosts.
+	maxPause = 4 * time.Second
+	// stalledAfter is far longer than the few transactions of a worker can take.
+	stalledAfter = time.Minute
+	// maxFailure limits the stored text of an error, in bytes.
+	maxFailure = 500
+)
+
+// key names a worker: that of an environment, of a side job of an environment, or of a job for all environments.
+type key struct{ environment, job string }
+
+func (k key) String() string { return strings.Trim(k.environment+":"+k.job, ":") }
+
+type workers struct {
+	*loop.Pool[key]
+	loop   string
+	store  *store.Store
+	stored map[key]string // the rows of forge.environment_failures; nil: unknown
+}
+
+func newWorkers(name string, db *store.Store, pool *loop.Pool[key]) *workers {
+	pool.MaxBackoff, pool.Patience = maxPause, stalledAfter
+	return &workers{Pool: pool, loop: name, store: db}
+}
+
+// storeFailures updates the loop's rows of forge.environment_failures, if the failures have changed.
+func (w *workers) storeFailures(ctx context.Context, g cluster.RoleGuard) {
+	w.Plan(ctx, key{job: "failures"}, false, func() loop.Work {
+		failures := map[key]string{}
+		for k, err := range w.Failures() {
+			if k.environment != "" {
+				failures[k] = store.Text(err.Error(), maxFailure)
+			}
+		}
+		if w.stored != nil && maps.Equal(failures, w.stored) {
+			return nil
+		}
+		return func(ctx, _ context.Context) error {
+			err := w.store.Fenced(ctx, g, func(b *pgx.Batch) {
+				b.Queue(`DELETE FROM forge.environment_failures WHERE loop = $1`, w.loop)
+				for k, text := range failures {
+					b.Queue(`INSERT INTO forge.environment_failures VALUES ($1, $2, $3, $4, $5)`, k.environment, w.loop, k.job, text, int64(g.Epoch()))
+				}
+			})
+			if err == nil {
+				w.stored = failures
+			}
+			return err
+		}
+	})
+}

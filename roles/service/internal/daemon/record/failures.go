@@ -1,0 +1,21 @@
+// Why the coordinator cannot go on with an environment.
+
+package record
+
+import (
+	"github.com/jackc/pgx/v5"
+
+	"github.com/forgeyard/forgeyard/cluster"
+	"github.com/forgeyard/forgeyard/fsm"
+	"github.com/forgeyard/forgeyard/roles/internal/query"
+)
+
+const failureSQL = `
+SELECT coalesce(string_agg(coalesce(nullif(job, ''), loop) || ': ' || error, '; ' ORDER BY loop, job), '')
+  FROM forge.environment_failures WHERE environment = $1 AND epoch = $2`
+
+// QueueFailure reads the last errors of an environment's workers, or "". It ignores those of earlier epochs, because a
+// coordinator of an earlier build does not delete them.
+func QueueFailure(b *pgx.Batch, failure *string, view cluster.View, environment string) {
+	query.Row(b, failure, failureSQL, environment, int64(view.Role(fsm.DeploymentCoordinator).Epoch))
+}

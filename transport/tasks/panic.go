@@ -1,0 +1,72 @@
+// Goroutines whose panic reaches the goroutine that waits for them, instead of ending the process.
+
+package tasks
+
+import (
+	"fmt"
+	"runtime/debug"
+	"sync"
+	"sync/atomic"
+)
+
+// Panic is a recovered panic.
+type Panic struct {
+	Value any
+	Stack []byte // of the goroutine that panicked first
+
+	logged atomic.Bool
+}
+
+func (p *Panic) Error() string { return fmt.Sprintf("panic: %v", p.Value) }
+
+// Unlogged returns true to its first caller only, so that a panic is logged once on its way through several owners.
+func (p *Panic) Unlogged() bool { return p.logged.CompareAndSwap(false, true) }
+
+// Protect calls f, and returns a panic of f as a *Panic.
+func Protect(f func() error) (err error) {
+	defer func() {
+		switch v := recover().(type) {
+		case nil:
+		case *Panic:
+			err = v
+		default:
+			err = &Panic{Value: v, Stack: debug.Stack()}
+		}
+	}()
+	return f()
+}
+
+// Children are the goroutines of one owner. They are used like a sync.WaitGroup, and Wait passes their first panic on to
+// the owner. The zero value is ready.
+type Children struct {
+	// Abort is called when a child panics. Set it if the owner or another child could otherwise wait for that child for ever.
+	Abort func(error)
+
+	wg    sync.WaitGroup
+	first atomic.Pointer[Panic]
+}
+
+// Go runs f on a new goroutine.
+func (c *Children) Go(f func()) {
+	c.wg.Go(func() {
+		p, panicked := Protect(func() error { f(); return nil }).(*Panic)
+		if panicked && c.first.CompareAndSwap(nil, p) && c.Abort != nil {
+			c.Abort(p)
+		}
+	})
+}
+
+// Wait returns when all children have ended. If one has panicked, Wait panics with its *Panic.
+func (c *Children) Wait() {
+	c.wg.Wait()
+	if p := c.first.Swap(nil); p != nil {
+		panic(p)
+	}
+}
+
+// Async runs f on a new goroutine, for an owner that may stop waiting. The channel receives f's error, or its panic as a *Panic.
+func Async(f func() error) <-chan error {
+	result := make(chan error, 1)
+	go func() { result <- Protect(f) }()
+	return result
+}
