@@ -53,6 +53,7 @@ var moduleFolders = []string{
 	"images",
 	"traffic",
 	"failures",
+	"identities",
 }
 
 // Modules lists the modules of this build in the order in which they are applied.

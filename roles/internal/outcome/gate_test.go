@@ -117,6 +117,9 @@ func TestGate(t *testing.T) {
 		"the channel rolled back": {
 			[]change{func(g *Gate, _ *Facts) { g.ChannelRolledBack = true }}, Shut, service.FateLive, "shop/beta has rolled 2 back",
 		},
+		"rolled back before the environment was set again": {
+			[]change{noRollout, func(_ *Gate, f *Facts) { f.Follows, f.WasRolledBack = "", true }}, Shut, service.FateRolledBack, "deleted and set again",
+		},
 		"a rollback passes":       {[]change{noRollout, func(g *Gate, _ *Facts) { g.Rollback = true }}, Open, service.FateNone, ""},
 		"the same version passes": {[]change{noRollout, func(g *Gate, _ *Facts) { g.ChannelVersion = "2" }}, Open, service.FateNone, ""},
 

@@ -27,9 +27,12 @@ type Facts struct {
 	Stopped        bool       `json:"stopped"`         // the environment is stopped now
 	RollingBack    bool       `json:"rolling_back"`    // a rollback has been requested and not decided
 	Rollout        *Rollout   `json:"rollout"`         // the version's live rollout, or else its newest
-	Next           *Next      `json:"next"`            // the decision after Rollout
+	Next           *Next      `json:"next"`            // the decision after Rollout, or the one that rolls it back after a stop
 	Decisions      []Decision `json:"decisions"`       // every rollout of the version that went live, the oldest first
 	Hosts          []Host     `json:"hosts"`           // the environment's hosts now, present or not
+
+	// WasRolledBack says that the version has no Rollout, and was rolled back in a deleted environment of this name.
+	WasRolledBack bool `json:"was_rolled_back"`
 }
 
 // Rollout is a rollout of the version.
@@ -96,7 +99,9 @@ func (f Facts) Outcome() Result {
 	o := Result{Outcome: service.Outcome{Environment: f.Environment, Follows: f.Follows}, Settled: true}
 	r := f.Rollout
 	if r == nil {
-		if o.Fate = service.FateNone; f.Published && f.ChannelVersion != f.Version {
+		if o.Fate = service.FateNone; f.WasRolledBack {
+			o.Fate, o.Reason = service.FateRolledBack, "before the environment was deleted and set again"
+		} else if f.Published && f.ChannelVersion != f.Version {
 			o.Fate = service.FateSkipped
 		}
 		return o

@@ -61,7 +61,7 @@ func (a *app) rolloutCommand(action model.Action, c *cobra.Command, in *model.Ro
 func (a *app) envDeployCommand() *cobra.Command {
 	return a.rolloutCommand(model.Deploy, &cobra.Command{
 		Use: "deploy ENV [VERSION]", Short: "Deploy a release to every host, or to none", Args: shell.Args(1, 2, "ENV [VERSION]"),
-		Long:    "Deploy a release of the environment's project. Without VERSION, deploy the live one with the current settings.",
+		Long:    "Deploy a release of the environment's project. Without VERSION, deploy the one that is live, or was until a stop, with the current settings.",
 		Example: "  forgeyard env deploy shop/production 1.4.0 --wait",
 	}, &model.RolloutRequest{})
 }

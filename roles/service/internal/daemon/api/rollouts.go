@@ -109,14 +109,18 @@ func (p place) version(given string) (string, error) {
 	if err := p.refuseHold(); err != nil && given == "" {
 		return "", err
 	}
-	if given == "" && p.Serves() {
+	if given == "" && p.Served != nil {
 		for _, r := range p.Open() { // deploying the live version would undo or supersede that rollout
-			if v := r.Revision.Version; v != "" && v != p.Live.Revision.Version {
+			if v := r.Revision.Version; v != "" && v != p.Served.Revision.Version {
 				return "", model.ErrState.Because("%s has a rollout of %s in flight, so a version must be named", p.Name, v).
 					Hinted("wait for it, or: forgeyard env deploy %s %s", p.Name, v)
 			}
 		}
-		return p.Live.Revision.Version, nil
+		return p.Served.Revision.Version, nil
+	}
+	if given == "" && p.Publication.RolledBack {
+		return "", model.ErrState.Because("%s runs nothing, and its channel has %s, which was rolled back, so a version must be named", p.Name, p.Published).
+			Hinted("see: forgeyard env history %s", p.Name)
 	}
 	if version := cmp.Or(given, p.Published); version != "" {
 		return version, nil
@@ -124,12 +128,16 @@ func (p place) version(given string) (string, error) {
 	return "", model.ErrState.Because("%s runs nothing, so a version must be named", p.Name).Hinted("see: forgeyard release list %s", p.Settings.Project())
 }
 
-func (a API) deploy(ctx context.Context, p place, version string) (record.Request, error) {
-	version, err := p.version(version)
+func (a API) deploy(ctx context.Context, p place, given string) (record.Request, error) {
+	version, err := p.version(given)
 	if err != nil {
 		return record.Request{}, err
 	}
 	revision, err := a.Releases.Revision(ctx, p.Settings, version)
+	if err == nil && given == "" && p.Served != nil && model.FilesDigest(revision.Files) != p.Served.FilesDigest {
+		err = model.ErrState.Because("the release %s was deleted since it ran in %s, and has been created again with other files", version, p.Name).
+			Hinted("name the version that is to run; see: forgeyard release list %s", p.Settings.Project())
+	}
 	if present, absent := p.Select(p.Settings.Hosts); err == nil && present == nil && absent == nil {
 		err = model.ErrState.Because("%s", record.Obstacle(p.Settings.Hosts, nil, nil, 0)).Hinted("see: forgeyard host list")
 	}
@@ -138,7 +146,8 @@ func (a API) deploy(ctx context.Context, p place, version string) (record.Reques
 
 const (
 	priorSQL   = record.RolloutsSQL + `WHERE r.id = forge.rollback_target($1) AND $2 = ''`
-	versionSQL = record.RolloutsSQL + `WHERE r.environment = $1 AND r.version = $2 AND r.state = 'live' ORDER BY r.number DESC LIMIT 1`
+	versionSQL = record.RolloutsSQL + `JOIN forge.environments e ON e.name = r.environment
+ WHERE e.name = $1 AND r.version = $2 AND r.state = 'live' AND r.ordinal > e.since ORDER BY ` + record.SameReleaseSQL + ` DESC, r.number DESC LIMIT 1`
 )
 
 func (a API) rollback(ctx context.Context, p place, version string) (record.Request, error) {
@@ -178,6 +187,9 @@ func (a API) restart(_ context.Context, p place, version string) (record.Request
 	switch {
 	case version != "":
 		return record.Request{}, errNoVersion
+	case !p.Serves() && p.Served != nil:
+		return record.Request{}, model.ErrState.Because("%s runs nothing", p.Name).
+			Hinted("start %s again with: forgeyard env deploy %s", p.Served.Revision.Version, p.Name)
 	case !p.Serves():
 		return record.Request{}, model.ErrState.Because("%s runs nothing", p.Name).Hinted("start it with: forgeyard env deploy %s VERSION", p.Name)
 	}

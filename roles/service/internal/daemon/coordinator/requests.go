@@ -56,12 +56,14 @@ SELECT coalesce((
   SELECT CASE WHEN r.state <> 'live' OR EXISTS (SELECT FROM forge.rollouts u WHERE u.undoes = r.id AND u.state = 'live') THEN r.version END
     FROM forge.rollouts r
    WHERE r.environment = $1 AND r.ordinal > $3 AND CASE
+           WHEN r.version = $2 AND NOT ` + record.SameReleaseSQL + ` THEN false
            WHEN r.state = 'live' THEN r.version = $2
              OR coalesce(r.commit, forge.release_commit(r.project, r.version)) = (SELECT forge.release_commit(split_part($1, '/', 1), $2))
            ELSE r.version = $2 AND r.state IN ('reverted', 'failed') AND NOT r.progress ? 'blameless' END
    ORDER BY r.ordinal DESC LIMIT 1), '')`
 
-const wasLiveSQL = record.RolloutsSQL + `WHERE r.environment = $1 AND r.version = $2 AND r.ordinal > $3 AND r.state = 'live' ORDER BY r.number DESC LIMIT 1`
+const wasLiveSQL = record.RolloutsSQL + `
+ WHERE r.environment = $1 AND r.version = $2 AND r.ordinal > $3 AND r.state = 'live' AND ` + record.SameReleaseSQL + ` ORDER BY r.number DESC LIMIT 1`
 
 // follow requests a rollout of the channel's release, in the same transaction that marks the publication as handled. seen is
 // the ordinal of the newest rollout in e.
@@ -106,12 +108,14 @@ func (r *run) followRequest(ctx context.Context, g cluster.RoleGuard, e *record.
 		request.Revision, request.Instance, request.Version, request.Refusal = nil, "", e.Published, fault.Message
 	case err != nil:
 		return request, err
+	case e.Publication.RolledBack:
+		request.Refusal = fmt.Sprintf("%s was rolled back before; %s", e.Published, e.AfterRollback())
 	case early != nil:
 		request.Refusal = fmt.Sprintf("%v; %s", early, again)
 	case bad == e.Published:
-		request.Refusal = fmt.Sprintf("%s was reverted or rolled back before; %s", bad, again)
+		request.Refusal = fmt.Sprintf("%s was reverted before; %s", bad, again)
 	case bad != "":
-		request.Refusal = fmt.Sprintf("%s is the same commit as %s, which was rolled back; %s", e.Published, bad, again)
+		request.Refusal = fmt.Sprintf("%s is the same commit as %s, which was rolled back; %s", e.Published, bad, e.AfterRollback())
 	}
 	return request, nil
 }

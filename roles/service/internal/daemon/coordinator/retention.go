@@ -36,7 +36,7 @@ WITH old AS (
            FROM forge.rollouts WHERE environment = e.name) r
    WHERE r.finished_at < coordination.clock() - $1::interval AND r.id IS DISTINCT FROM e.live
      AND (e.deleted OR r.place > $2 AND (r.state <> 'live' OR r.decisions > $3))
-     AND (e.deleted OR r.state <> 'live' OR r.id IS DISTINCT FROM forge.rollback_target(e.name))
+     AND (e.deleted OR r.state <> 'live' OR r.id <> ALL (forge.return_targets(e.name)))
      AND NOT EXISTS (SELECT FROM forge.host_orders o WHERE o.environment = e.name AND r.id IN (o.wanted->>'live', o.wanted->>'rollout'))
    LIMIT $4),
 gone AS (DELETE FROM forge.rollouts WHERE id IN (TABLE old) RETURNING 1)

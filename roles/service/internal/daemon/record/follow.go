@@ -16,6 +16,8 @@ import (
 type Publication struct {
 	At       time.Time `json:"at"`
 	Rollback bool      `json:"rollback"` // the channel was rolled back
+	// RolledBack says that the published release was rolled back here, or in a deleted environment of this name.
+	RolledBack bool `json:"rolled_back"`
 	// ByHand is the action of a deployment or rollback that somebody has requested since, unless that has failed.
 	ByHand model.Action `json:"by_hand"`
 	Last   Attempt      `json:"last"`
@@ -37,6 +39,7 @@ const publicationSQL = `CASE WHEN c.version IS NULL THEN '{}' ELSE jsonb_build_o
   'rollback', (SELECT p.action = 'rollback' FROM forge.promotions p
     WHERE (p.project, p.channel, p.version) = (c.project, c.name, c.version) AND p.action <> 'retry'
                 ORDER BY p.ordinal DESC LIMIT 1),
+  'rolled_back', forge.was_rolled_back(e.name, c.version),
   'by_hand', (SELECT r.action FROM forge.rollouts r WHERE (r.environment, r.channel) = (e.name, c.name || ':' || c.seq) AND r.ordinal > e.since
                  AND r.requested_by NOT IN ('follow', 'watch') AND r.action IN ('deploy', 'rollback') AND r.state IN ('waiting', 'running', 'live')
                ORDER BY r.ordinal DESC LIMIT 1),
@@ -83,19 +86,32 @@ func (e *Environment) Course(now time.Time) (due bool, behind string) {
 	return due, behind
 }
 
+// AfterRollback says what to do while the environment's channel has a release that was rolled back.
+func (e *Environment) AfterRollback() string {
+	return "promote a fixed version, or: forgeyard release rollback " + e.Settings.Follow
+}
+
 func (e *Environment) obstacle(now time.Time) (due bool, behind string) {
 	p, byName := e.Publication, fmt.Sprintf("forgeyard env deploy %s %s", e.Name, e.Published)
 	switch last := p.Last; {
+	case e.Stopped() && e.Served != nil:
+		return false, fmt.Sprintf("the environment is stopped; to start %s again: forgeyard env deploy %s", e.Served.Revision.Version, e.Name)
+	case e.Stopped() && p.RolledBack:
+		return false, fmt.Sprintf("that was rolled back, and the environment is stopped; to start another version: forgeyard env deploy %s VERSION", e.Name)
 	case e.Stopped():
 		return false, "the environment is stopped; to start it: " + byName
 	case e.Holder() != "":
 		return false, e.Holder() + " runs a revision which the database lacks"
+	case p.ByHand != "" && p.RolledBack:
+		return false, fmt.Sprintf("a %s by hand holds until it publishes again", p.ByHand)
 	case p.ByHand != "":
 		return false, fmt.Sprintf("a %s by hand holds until it publishes again; to end that: %s", p.ByHand, byName)
 	case e.Channel != e.Followed && now.Sub(p.At) > requestTime && now.Sub(e.SetAt) > requestTime:
 		return true, "no rollout has been requested: the cluster is in maintenance, no coordinator runs, or the release cannot be read"
 	case e.Channel != e.Followed:
 		return true, ""
+	case p.RolledBack && (last.Number == 0 || last.State == model.Live):
+		return false, "that was rolled back; " + e.AfterRollback()
 	case last.Number == 0, last.State == model.Live:
 		return false, "that was rolled back, or did not go live; to try it again: " + byName
 	case !last.State.Final():

@@ -37,7 +37,7 @@ type Rollout struct {
 	Progress     Progress
 	Number       uint64
 	FinishedAt   *time.Time
-	Undoes       string   // of a rollback: the rollout that was live at the request
+	Undoes       string   // of a rollback: the rollout that was served last at the request
 	Undone       bool     // a rollback of it is live, or on its way
 	Irreversible bool     // the watch's rollback of it was refused or aborted, and is not requested again
 	Skipped      []string // secrets; see model.Rollout
@@ -83,6 +83,9 @@ type Replaced struct {
 	Version  string `json:"version,omitempty"`
 	Revision string `json:"revision,omitempty"`
 }
+
+// SameReleaseSQL says that the version of a row r of forge.rollouts has not been created again with other files.
+const SameReleaseSQL = `forge.same_release(r.project, r.version, r.release_ordinal, r.revision)`
 
 // RevisionSQL is the revision of a row r of forge.rollouts.
 const RevisionSQL = `(r.revision || jsonb_strip_nulls(jsonb_build_object('image_digest', r.progress->>'image_digest')))`
@@ -158,6 +161,7 @@ type Environment struct {
 	Publication        Publication
 
 	Live      *Rollout               `db:"-"`
+	Served    *Rollout               `db:"-"` // Live, or the decision before the stop; never one of a deleted environment of this name
 	Running   *Rollout               `db:"-"`
 	Waiting   []Rollout              `db:"-"` // oldest first
 	Newest    *Rollout               `db:"-"`
@@ -234,7 +238,8 @@ SELECT e.name, e.settings, e.set_by, e.set_at, e.deleted, coalesce(e.live, ''), 
 const currentRolloutsSQL = RolloutsSQL + `WHERE r.id IN (
   SELECT id FROM forge.rollouts WHERE finished_at IS NULL AND $1 IN ('', environment)
   UNION ALL
-  SELECT unnest(ARRAY[e.live, (SELECT id FROM forge.rollouts WHERE environment = e.name ORDER BY ordinal DESC LIMIT 1)])
+  SELECT unnest(ARRAY[e.live, (SELECT id FROM forge.rollouts WHERE environment = e.name ORDER BY ordinal DESC LIMIT 1),
+                      (SELECT forge.last_served(e.name) FROM forge.rollouts WHERE id = e.live AND action = 'stop')])
     FROM forge.environments e WHERE $1 IN ('', e.name))
  ORDER BY r.ordinal`
 
@@ -333,6 +338,11 @@ func (e *Environment) add(r Rollout) {
 	switch e.Newest = &r; r.State {
 	case model.Live:
 		e.Live = &r // the last one in the order of requests was also decided last
+		if r.Ordinal <= e.Since {
+			r.Selector = e.Settings.Hosts // the hosts of the deleted environment may belong to others now
+		} else if r.Action != model.Stop {
+			e.Served = &r
+		}
 	case model.Running:
 		e.Running = &r
 	case model.Waiting:

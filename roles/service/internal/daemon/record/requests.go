@@ -136,11 +136,11 @@ func (r Request) Queue(b *pgx.Batch) {
 }
 
 // DeployRequest returns the request that deploys a revision with the environment's settings. If that revision is live
-// already, its processes stay.
+// already, its processes stay. If it was live until a stop, it keeps its image, although the image's tag may have moved.
 func (e *Environment) DeployRequest(revision model.Revision) Request {
 	r := Request{Environment: e.Name, Action: model.Deploy, Revision: &revision, Selector: e.Settings.Hosts, Policy: e.Settings.Rollout}
-	if e.Live != nil && e.Live.Revision.ID == revision.ID {
-		r.Instance, revision.ImageDigest = e.Live.Instance, e.Live.Revision.ImageDigest
+	if e.Served != nil && e.Served.Revision.ID == revision.ID {
+		r.Instance, revision.ImageDigest = e.Live.Instance, e.Served.Revision.ImageDigest // a stop has no instance
 	}
 	return r
 }
@@ -152,8 +152,8 @@ func (e *Environment) RollbackRequest(to Rollout) Request {
 		Environment: e.Name, Action: model.Rollback, From: to.ID, Instance: to.Instance, Selector: e.Live.Selector,
 		Policy: model.Policy{Watch: new(model.Duration)},
 	}
-	if e.Serves() && e.Live.Revision.ID != to.Revision.ID {
-		r.Undoes = e.Live.ID
+	if e.Served != nil && e.Served.Revision.ID != to.Revision.ID {
+		r.Undoes = e.Served.ID
 	}
 	return r
 }
