@@ -10,15 +10,14 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// labDocker fits Docker to the lab and imports an image. The settings below /proc/sys/net belong to the host's own network namespace.
-const labDocker = `mkdir /run/proc; mount -t proc proc /run/proc; mount --bind /run/proc/sys/net /proc/sys/net; umount /run/proc
-mkdir -p /etc/docker; echo '{"storage-driver": "vfs", "iptables": false, "exec-opts": ["native.cgroupdriver=cgroupfs"]}' >/etc/docker/daemon.json
+// labDocker fits Docker to the lab and imports an image.
+const labDocker = labProc + `mkdir -p /etc/docker; echo '{"storage-driver": "vfs", "iptables": false, "exec-opts": ["native.cgroupdriver=cgroupfs"]}' >/etc/docker/daemon.json
 systemctl stop docker.socket docker; systemctl reset-failed; systemctl start docker || { journalctl -n 30 -u docker -u containerd; exit 1; }
 ` + packTree + `
 docker import -c 'ENV PATH=/bin' /srv/tree.tar localhost/box`
 
 func TestDockerUnderTheUnits(t *testing.T) {
-	l := newLab(t, "docker.io")
+	l := newLab(t, dockerPackages)
 	const dockerAgent = 22
 	l.boot(11, 12, 13, agent, dockerAgent, web)
 	l.root(agent, labDocker)

@@ -1,7 +1,6 @@
 #!/bin/bash
 # Test hosts with real systemd, sshd and sudo. Each is a set of namespaces over an overlay of one Debian folder, on a
-# bridge in a network namespace that has no way out. It needs root. LAB is a scratch folder, BASE the Debian folder, and
-# PACKAGES what that has besides the usual ones.
+# bridge in a network namespace that has no way out. It needs root. LAB is a scratch folder, and BASE the Debian folder.
 set -eu
 cgroups=/sys/fs/cgroup
 [ ! -d $cgroups/unified ] || cgroups=$cgroups/unified
@@ -13,13 +12,16 @@ has_own_network() { [ "$(readlink "/proc/$1/ns/net")" != "$(readlink /proc/self/
 remove_cgroup() { [ ! -d "$1" ] || find "$1" -depth -type d -exec rmdir {} + 2>/dev/null; }
 
 case $1 in
-base) # takes minutes, so the folder is kept
-	[ ! -e "$BASE/ready" ] || [ ! -e "$BASE/usr/bin/git" ] || exit 0
+base) # makes BASE a minimal Debian 13. That takes minutes, so the folder is kept
+	mkdir -p "$(dirname "$BASE")"
+	exec 9>"$BASE.lock"
+	flock 9
+	[ ! -e "$BASE/ready" ] || exit 0
 	rm -rf "$BASE"
 	mkdir -p "$BASE"
 	mirror=$(apt-get indextargets --format '$(REPO_URI)' 'Origin: Debian' 'Label: Debian' | head -1)
-	debootstrap --variant=minbase --include=systemd,systemd-sysv,dbus,openssh-server,openssh-client,sudo,iproute2,procps,curl,ca-certificates,libpam-systemd,busybox,git${PACKAGES:+,$PACKAGES} \
-		bookworm "$BASE" $mirror >"$BASE.log"
+	debootstrap --variant=minbase --include=systemd,systemd-sysv,dbus,openssh-server,openssh-client,sudo,iproute2,procps,curl,ca-certificates,libpam-systemd,busybox,git \
+		trixie "$BASE" $mirror >"$BASE.log"
 	# These units would change the machine itself, or fail without its devices.
 	for unit in systemd-{sysctl,binfmt,modules-load,pstore,random-seed,remount-fs}.service proc-sys-fs-binfmt_misc.automount \
 		sys-kernel-{debug,tracing,config}.mount sys-fs-fuse-connections.mount dev-hugepages.mount systemd-journald-audit.socket \
@@ -36,7 +38,26 @@ base) # takes minutes, so the folder is kept
 		printf "installer ALL=(ALL) NOPASSWD:ALL\nDefaults umask=077\n" >/etc/sudoers.d/installer
 		mkdir /home/installer/.ssh; cd /home/installer/.ssh; ssh-keygen -q -t ed25519 -N "" -f id_ed25519; cp id_ed25519.pub authorized_keys
 		echo "10.0.0.* $(cat /etc/ssh/ssh_host_ed25519_key.pub)" >/etc/ssh/ssh_known_hosts; chown -R installer: .'
+	rm -f "$BASE"/var/cache/apt/archives/*.deb
 	touch "$BASE/ready"
+	;;
+extend) # extend FOLDER PACKAGE...: makes BASE a copy of the Debian FOLDER with further packages, and keeps it too
+	exec 9>"$BASE.lock"
+	flock 9
+	[ ! -e "$BASE/ready" ] || exit 0
+	rm -rf "$BASE"
+	mkdir "$BASE"
+	tar -C "$2" --exclude ./ready -c . | tar -C "$BASE" -xp
+	printf '#!/bin/sh\nexit 101\n' | install /dev/stdin "$BASE/usr/sbin/policy-rc.d" # no package may start its service here
+	unshare -m -p -f bash "$0" install "${@:3}" >"$BASE.log" 2>&1 || { tail -n 20 "$BASE.log"; exit 1; }
+	rm "$BASE/usr/sbin/policy-rc.d"
+	touch "$BASE/ready"
+	;;
+install) # runs in a mount namespace of its own, in which BASE borrows this machine's way to the Debian mirror
+	mount -t proc proc "$BASE/proc"
+	for file in resolv.conf nsswitch.conf hosts; do mount --bind "/etc/$file" "$BASE/etc/$file"; done
+	DEBIAN_FRONTEND=noninteractive LC_ALL=C chroot "$BASE" sh -ec 'apt-get update
+		apt-get install -y --no-install-recommends -o Dpkg::Options::=--force-unsafe-io "$@"; apt-get clean' - "${@:2}"
 	;;
 net)
 	mkdir -p "$LAB/run" "$LAB/share" "$cgroups"

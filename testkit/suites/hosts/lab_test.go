@@ -6,6 +6,7 @@ package hosts
 
 import (
 	"context"
+	"crypto/sha256"
 	"fmt"
 	"os"
 	"os/exec"
@@ -31,17 +32,19 @@ type lab struct {
 	env []string
 }
 
-// newLab makes a lab whose hosts have these Debian packages besides the usual ones.
+// The packages of Debian 13's container runtimes, with those that they recommend and that the tests need.
+const (
+	podmanPackages = "podman crun uidmap passt slirp4netns dbus-user-session netavark aardvark-dns nftables"
+	dockerPackages = "docker.io docker-cli"
+)
+
+// newLab makes a lab whose hosts run Debian 13, with these packages besides the usual ones.
 func newLab(t *testing.T, packages ...string) *lab {
 	require.Zero(t, os.Geteuid(), "the hosts are made of namespaces and mounts, which needs root")
-	cache, err := os.UserCacheDir()
-	require.NoError(t, err)
 	dir, err := os.MkdirTemp("", "forgeyard-lab-")
 	require.NoError(t, err)
 	require.NoError(t, os.Chmod(dir, 0o755))
-	base := filepath.Join(cache, "forgeyard", strings.Join(append([]string{"host-base"}, packages...), "-"))
-	l := &lab{t, dir, append(os.Environ(), "LAB="+dir, "BASE="+base, "PACKAGES="+strings.Join(packages, ","))}
-	l.must(l.script("base"))
+	l := &lab{t, dir, append(os.Environ(), "LAB="+dir, "BASE="+debian(t, packages...))}
 	l.must(l.script("net"))
 	t.Cleanup(func() {
 		out, err := l.script("end")
@@ -53,6 +56,23 @@ func newLab(t *testing.T, packages ...string) *lab {
 	l.copy(scenario.Binary(t), "/usr/local/bin/forgeyard")
 	l.startPostgres()
 	return l
+}
+
+// debian returns a folder with Debian 13 and further packages. It is made once, and kept in the user's cache.
+func debian(t *testing.T, packages ...string) string {
+	cache, err := os.UserCacheDir()
+	require.NoError(t, err)
+	build := func(dir string, args ...string) string {
+		l := &lab{t: t, env: append(os.Environ(), "BASE="+dir)}
+		l.must(l.script(args...))
+		return dir
+	}
+	plain, names := build(filepath.Join(cache, "forgeyard", "debian-13"), "base"), strings.Fields(strings.Join(packages, " "))
+	if len(names) == 0 {
+		return plain
+	}
+	dir := fmt.Sprintf("%s-%s-%.4x", plain, names[0], sha256.Sum256([]byte(strings.Join(names, " "))))
+	return build(dir, append([]string{"extend", plain}, names...)...)
 }
 
 func (l *lab) script(args ...string) (string, error) {

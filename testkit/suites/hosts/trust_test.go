@@ -11,10 +11,15 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
+// labProc lets a runtime change the settings below /proc/sys/net, which belong to the host's own network namespace. The
+// second /proc stays, because a user namespace may mount /proc only while one has nothing mounted on top of it.
+const labProc = `mkdir -m 700 /run/lab /run/lab/proc; mount -t proc proc /run/lab/proc; mount --bind /run/lab/proc/sys/net /proc/sys/net
+`
+
 // labPodman fits Podman to the lab, whose disks are overlays themselves and whose cgroups have no controllers.
-const labPodman = `cd /etc/containers
+const labPodman = labProc + `cd /etc/containers
 printf '[storage]\ndriver = "vfs"\nrunroot = "/run/containers/storage"\ngraphroot = "/var/lib/containers/storage"\n' >storage.conf
-printf '[containers]\ncgroups = "disabled"\ndefault_ulimits = []\ndefault_sysctls = []\n[engine]\ncgroup_manager = "cgroupfs"\n' >containers.conf
+printf '[containers]\ncgroups = "disabled"\ndefault_ulimits = []\ndefault_sysctls = []\npids_limit = 0\n[engine]\ncgroup_manager = "cgroupfs"\n' >containers.conf
 ` + packTree
 
 // packTree writes the files of a small image to /srv/tree.tar.
@@ -61,7 +66,7 @@ busybox find /var/lib/forgeyard-host/environments/*/* /var/lib/forgeyard-host/en
 for f in $2; do cat "$f" 2>/dev/null; done; true`
 
 func TestTrustBoundariesOnSharedMachines(t *testing.T) {
-	l := newLab(t, "podman", "crun", "uidmap", "slirp4netns", "dbus-user-session", "containernetworking-plugins", "iptables")
+	l := newLab(t, podmanPackages)
 	l.boot(11, agent, web)
 	l.root(agent, labPodman)
 	l.root(web, labPodman+"\nln -s busybox /bin/httpd")
