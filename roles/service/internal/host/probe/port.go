@@ -97,6 +97,8 @@ func (p *httpProbe) run(ctx context.Context) error {
 		status, to, err = p.get(ctx, true)
 	}
 	switch {
+	case err != nil && p.Protocol == model.ProtocolH2C && strings.Contains(err.Error(), "stream error"): // net/http exports no type for it
+		return fmt.Errorf("GET %s: %v; a gRPC server may refuse every GET, so remove health.http", path, err)
 	case err != nil:
 		return fmt.Errorf("GET %s: %w", path, err)
 	case status == http.StatusBadRequest && p.Health.Host == "":
@@ -111,10 +113,24 @@ func (p *httpProbe) run(ctx context.Context) error {
 	return nil
 }
 
+// request returns a GET, or for an h2c service without health.http the health call of gRPC, because some gRPC servers
+// reset the stream of any other request. A server without that method answers too.
+func (p *httpProbe) request(ctx context.Context) (*http.Request, error) {
+	if p.Protocol != model.ProtocolH2C || p.Health.HTTP != "" {
+		return http.NewRequestWithContext(ctx, http.MethodGet, "http://"+p.Address+p.Health.HTTP, nil)
+	}
+	const emptyMessage = "\x00\x00\x00\x00\x00"
+	req, err := http.NewRequestWithContext(ctx, http.MethodPost, "http://"+p.Address+"/grpc.health.v1.Health/Check", strings.NewReader(emptyMessage))
+	if err == nil {
+		req.Header = http.Header{"Content-Type": {"application/grpc"}, "Te": {"trailers"}}
+	}
+	return req, err
+}
+
 // get returns the status, and where a redirect leads. With secure it asks as a balancer that has ended TLS does.
 func (p *httpProbe) get(ctx context.Context, secure bool) (status int, to string, err error) {
 	health := p.Health
-	req, err := http.NewRequestWithContext(ctx, http.MethodGet, "http://"+p.Address+health.HTTP, nil)
+	req, err := p.request(ctx)
 	if err != nil {
 		return 0, "", err
 	}

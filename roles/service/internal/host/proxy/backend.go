@@ -60,8 +60,10 @@ func NewTransport(protocol model.Protocol) *http.Transport {
 func (r *Router) transportFor(route Route) http.RoundTripper {
 	t := NewTransport(route.Protocol)
 	t.ResponseHeaderTimeout = time.Duration(route.Settings.Timeout)
-	if keep := route.Settings.KeepAlive; keep != nil || route.Protocol == model.ProtocolH2C {
-		t.DisableKeepAlives = keep != nil && !*keep
+	keep := route.Settings.KeepAlive
+	if t.DisableKeepAlives = keep != nil && !*keep; route.Protocol == model.ProtocolH2C {
+		return newH2CTransport(t)
+	} else if keep != nil {
 		return t
 	}
 	return newReusingTransport(t, func() {
@@ -126,24 +128,38 @@ type counting struct{ *Backend }
 
 func (c counting) RoundTrip(req *http.Request) (*http.Response, error) {
 	res, err := c.transport.RoundTrip(req)
-	if req.Context().Err() == nil { // a client that gives up is no error of the service
-		count, errs := &c.answered, int64(0)
-		if err != nil || res.StatusCode >= 500 {
-			count, errs = &c.failed, 1
-		}
-		count.Add(1)
-		if t := c.tally.Load(); t != nil {
-			t.add(1, errs)
-		}
-	}
-	if err != nil {
+	switch {
+	case err != nil:
+		c.count(req, true)
 		return nil, unanswered{err}
+	case awaitsStatus(res):
+		res.Body = &grpcBody{res.Body, res, func(failed bool) {
+			c.count(req, failed)
+			c.hub.Load().markUsed() // the call may end long after its header was reported
+		}}
+	default:
+		c.count(req, res.StatusCode >= 500 || isServerFault(res.Header.Get(grpcStatus)))
 	}
 	return res, nil
 }
 
-// Tally counts a backend's requests, and those of them that got a 5xx or no answer.
+func (c counting) count(req *http.Request, failed bool) {
+	if req.Context().Err() != nil { // a client that gives up is no error of the service
+		return
+	}
+	count, errs := &c.answered, int64(0)
+	if failed {
+		count, errs = &c.failed, 1
+	}
+	count.Add(1)
+	if t := c.tally.Load(); t != nil {
+		t.add(1, errs)
+	}
+}
+
+// Tally counts a backend's requests, and those of them that got a 5xx, a server error of gRPC, or no answer.
 type Tally struct {
+	failure  string // what the verdict calls a failed request's answer
 	least    int64
 	share    float64
 	notify   func()
@@ -155,7 +171,10 @@ type Tally struct {
 // Count starts a new tally. notify is called once, and must not block, when more than share (0 to 1) of at least
 // least requests have failed.
 func (b *Backend) Count(share float64, least int, notify func()) *Tally {
-	t := &Tally{least: int64(least), share: share, notify: notify}
+	t := &Tally{failure: "a 5xx answer", least: int64(least), share: share, notify: notify}
+	if own, ok := b.transport.(*http.Transport); ok && own.Protocols != nil && own.Protocols.UnencryptedHTTP2() {
+		t.failure += " or a server error of gRPC"
+	}
 	b.tally.Store(t)
 	return t
 }
@@ -165,7 +184,7 @@ func (t *Tally) add(requests, errs int64) {
 	if requests < t.least || float64(errs) <= t.share*float64(requests) || t.verdict.Load() != nil {
 		return
 	}
-	verdict := fmt.Sprintf("%d of %d requests got a 5xx answer, and max_errors is %.4g%%", errs, requests, 100*t.share)
+	verdict := fmt.Sprintf("%d of %d requests got %s, and max_errors is %.4g%%", errs, requests, t.failure, 100*t.share)
 	if t.verdict.CompareAndSwap(nil, &verdict) {
 		t.notify()
 	}

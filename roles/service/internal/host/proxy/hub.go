@@ -205,7 +205,7 @@ func (h *Hub) TakeUsage() (list []Usage) {
 		if b := r.route.Load().backend; b != nil {
 			u.Backend, u.Answered, u.Failed = b.address, b.answered.Swap(0), b.failed.Swap(0)
 		}
-		if u.Traffic.Requests > 0 || u.Answered+u.Failed > 0 {
+		if u.Traffic.Requests+u.Traffic.Errors > 0 || u.Answered+u.Failed > 0 {
 			list = append(list, u)
 		}
 	}

@@ -96,6 +96,7 @@ func (r *Router) ServeHTTP(raw http.ResponseWriter, req *http.Request) {
 				continue
 			}
 			if err = b.serve(w, req); err == nil {
+				r.countFailedCall(w)
 				return
 			}
 			if again = neverSent(err); !again && !repeated && isSafe(req) && !timedOut(err) {
