@@ -29,6 +29,8 @@ type place struct {
 	slot  int      // among the attempts of one cache family that run at once
 	temp  string   // TMPDIR
 	links []string // to remove at the end
+
+	runtimeDir string // XDG_RUNTIME_DIR, if the agent has made one
 }
 
 // places hands out paths below the agent's work directory.

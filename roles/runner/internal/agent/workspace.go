@@ -163,6 +163,7 @@ func (a *Agent) clearLeftovers(ctx context.Context) error {
 		}
 	}
 	a.places.removeLinks()
+	a.warn("the XDG_RUNTIME_DIR of an earlier job could not be removed", a.removeOldRuntimeDirs())
 	if err := a.caches.Load(work.root); err != nil {
 		return fmt.Errorf("caches of an earlier agent: %w", err)
 	}

@@ -135,6 +135,13 @@ subordinate() { # USER
 	# A Podman that has run before keeps the ids that it had then.
 	[ -z "$added" ] || [ ! -e "/var/lib/$1/.local/share/containers" ] ||
 		echo "$1 has new subordinate ids; while it runs no job, run as that user: podman system migrate"
+	# SELinux lets containers use layers only with the labels that it gives them below /var/lib/containers.
+	if selinuxenabled 2>/dev/null && ! semanage fcontext -l -C 2>/dev/null | grep -q "^/var/lib/$1/"; then
+		semanage fcontext -a -t container_var_lib_t "/var/lib/$1(/.*)?" &&
+			semanage fcontext -a -t container_ro_file_t "/var/lib/$1/.*/storage/overlay(-images|-layers)?(/.*)?" &&
+			mkdir -p "/var/lib/$1" && restorecon -R "/var/lib/$1" ||
+			echo "Podman needs SELinux labels on /var/lib/$1; install container-selinux and policycoreutils-python-utils, and apply again"
+	fi
 	! command -v podman >/dev/null || command -v newuidmap >/dev/null || echo "Podman needs newuidmap; install the package uidmap"
 }
 {{- end}}
