@@ -44,6 +44,7 @@ type engine struct {
 	oldPodman       bool // before version 4
 	containerdStore bool // Docker keeps its images in containerd
 	oneUser         bool // it has no subordinate ids
+	stacksProfiles  bool // see Runtime.NeedsLauncher
 	unenforced      []Controller
 	why             string // they are not enforced
 }
@@ -70,12 +71,13 @@ func podmanEngine(text string, ownParent bool) engine {
 		Host struct {
 			CgroupVersion, CgroupManager string
 			CgroupControllers            *[]Controller // the first releases of Podman 3 do not list them
-			Security                     struct{ Rootless bool }
+			Security                     struct{ Rootless, AppArmorEnabled bool }
+			OCIRuntime                   struct{ Name string }
 			IDMappings                   struct{ UIDMap []struct{} }
 		}
 	}
 	if json.Unmarshal([]byte(text), &info) != nil || !info.Host.Security.Rootless {
-		return engine{}
+		return engine{stacksProfiles: info.Host.Security.AppArmorEnabled && isCrun(info.Host.OCIRuntime.Name)}
 	}
 	host := info.Host
 	e := engine{rootless: true, oneUser: len(host.IDMappings.UIDMap) < 2, unenforced: []Controller{Memory, CPU, CPUSet, Pids}}
@@ -97,14 +99,16 @@ func podmanEngine(text string, ownParent bool) engine {
 func dockerEngine(text string) engine {
 	var info struct {
 		SecurityOptions                             []string
+		DefaultRuntime                              string
 		MemoryLimit, CPUCfsQuota, CPUSet, PidsLimit *bool
 	}
 	if json.Unmarshal([]byte(text), &info) != nil {
 		return engine{}
 	}
 	e := engine{
-		rootless: slices.Contains(info.SecurityOptions, "name=rootless"),
-		why:      "docker info says that its engine cannot enforce that; it needs cgroups v2, and without root a delegation by systemd",
+		rootless:       slices.Contains(info.SecurityOptions, "name=rootless"),
+		stacksProfiles: slices.Contains(info.SecurityOptions, "name=apparmor") && isCrun(info.DefaultRuntime),
+		why:            "docker info says that its engine cannot enforce that; it needs cgroups v2, and without root a delegation by systemd",
 	}
 	for c, enforced := range map[Controller]*bool{Memory: info.MemoryLimit, CPU: info.CPUCfsQuota, CPUSet: info.CPUSet, Pids: info.PidsLimit} {
 		if enforced != nil && !*enforced {
@@ -113,6 +117,14 @@ func dockerEngine(text string) engine {
 	}
 	return e
 }
+
+func isCrun(ociRuntime string) bool { return strings.Contains(ociRuntime, "crun") }
+
+// NeedsLauncher reports whether a container must start with a Launcher for its processes to signal each other.
+//
+// With the option no-new-privileges, crun stacks its own AppArmor profile on the container's, and the container's
+// profile denies every signal to a peer with that stacked name. A Launcher sets the same restriction without the option.
+func (r *Runtime) NeedsLauncher() bool { return r.engine.stacksProfiles }
 
 // Enforces reports whether a kind of limit holds in this runtime's containers.
 func (r *Runtime) Enforces(c Controller) bool { return !slices.Contains(r.engine.unenforced, c) }

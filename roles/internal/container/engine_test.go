@@ -29,6 +29,8 @@ func TestRuntimesAndTheirLimits(t *testing.T) {
 		"Podman 3":           {version: "podman version 3.4.4", info: "{}", args: "--cpus 2", has: "--stop-timeout 0", lacks: "--time"},
 		"rootless Docker":    {version: docker, info: `{"SecurityOptions": ["name=rootless"], "PidsLimit": true}`, has: "--user 0:0"},
 		"Docker, a network":  {version: docker, info: "{}", args: "--net=host", has: "--net=host", lacks: "--network own"},
+		"a shared /dev/shm":  {version: podman, info: "{}", args: "--ipc host", has: "no-new-privileges", lacks: "--shm-size"},
+		"a shared host name": {version: docker, info: "{}", args: "--uts=host", has: "--shm-size 1073741824", lacks: "--hostname"},
 		"Docker, no cgroups": {version: docker, info: `{"MemoryLimit": false}`, args: "--memory 1g", refusal: "docker info"},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -44,7 +46,7 @@ func TestRuntimesAndTheirLimits(t *testing.T) {
 			warnings := strings.Join(runtime.Warnings(), " ")
 			require.Contains(t, warnings, c.warning)
 			require.Equal(t, c.warning == "", warnings == "")
-			spec := Spec{Name: "name", Image: "golang:1.26", AsCaller: true, Threads: 9, Network: "own"}
+			spec := Spec{Name: "name", Image: "golang:1.26", AsCaller: true, Threads: 9, Network: "own", Hostname: "shop"}
 			commands := strings.Join(append(runtime.RunCommand(spec), runtime.RemoveCommand("name")...), " ")
 			require.Contains(t, commands, " docker.io/library/golang:1.26 ")
 			require.Contains(t, commands, c.has)
@@ -57,4 +59,19 @@ func TestRuntimesAndTheirLimits(t *testing.T) {
 	for _, image := range []string{"localhost/tool", "registry:5000/tool", "images.example.org/a/b", "sha256:" + strings.Repeat("a", 64)} {
 		require.Equal(t, image, Qualified(image))
 	}
+}
+
+func TestOnlyCrunUnderAppArmorNeedsALauncher(t *testing.T) {
+	podman := func(apparmor bool, ociRuntime string) engine {
+		return podmanEngine(fmt.Sprintf(`{"host": {"security": {"apparmorEnabled": %t}, "ociRuntime": {"name": %q}}}`, apparmor, ociRuntime), false)
+	}
+	require.True(t, podman(true, "crun").stacksProfiles)
+	require.False(t, podman(true, "runc").stacksProfiles)
+	require.False(t, podman(false, "crun").stacksProfiles)
+	require.True(t, dockerEngine(`{"SecurityOptions": ["name=apparmor"], "DefaultRuntime": "crun"}`).stacksProfiles)
+	require.False(t, dockerEngine(`{"SecurityOptions": ["name=apparmor"], "DefaultRuntime": "runc"}`).stacksProfiles)
+
+	spec := Spec{Image: "localhost/shop"}
+	Launcher{argv: []string{"launcher"}}.Start(&spec)
+	require.NotContains(t, new(Runtime).RunCommand(spec), "no-new-privileges")
 }

@@ -149,6 +149,17 @@ func (r *Runtime) Pull(ctx context.Context, name, digest string) (Image, string,
 	return image, digest, err
 }
 
+// Configuration returns the configuration of an image, and pulls the image if the store lacks it.
+func (r *Runtime) Configuration(ctx context.Context, name string) (v1.ImageConfig, error) {
+	image, err := r.Inspect(ctx, Qualified(name))
+	if err != nil {
+		if _, err = r.call(ctx, client.Command{Argv: []string{"pull", "--quiet", Qualified(name)}}); err == nil {
+			image, err = r.Inspect(ctx, Qualified(name))
+		}
+	}
+	return image.Config, err
+}
+
 // repository returns a name without its tag and digest, as Docker writes it.
 func repository(name string) string {
 	name, _, _ = strings.Cut(name, "@")

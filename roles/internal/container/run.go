@@ -40,6 +40,13 @@ type Spec struct {
 	// Threads bounds the container's threads where the runtime can enforce that; 0: the runtime's default.
 	Threads int
 
+	// SharedMemory is the size of /dev/shm in bytes; 0: the operator's choice, or else Memory, but at least 1 GiB.
+	SharedMemory int64
+	// Hostname is left out where the operator's options give the container the name of the machine or of another container.
+	Hostname string
+	// HideVolumes leaves out the anonymous volumes for the image's VOLUME folders. Only Podman can do that.
+	HideVolumes bool
+
 	Memory  int64   // in bytes, swap included; 0: no limit
 	CPUs    float64 // 0: no limit
 	Publish []Port
@@ -50,7 +57,12 @@ type Spec struct {
 
 	Interactive bool // standard input stays connected
 	Terminal    bool
+
+	launched bool // its first process is a Launcher, which forbids new privileges itself
 }
+
+// minSharedMemory replaces the runtimes' 64 MB, which are too few for PostgreSQL and browsers. Only used pages take memory.
+const minSharedMemory = 1 << 30
 
 // UserNamespace maps each user and group id n of a container to First+n. It is one range, because with several Podman
 // copies the whole image, and Podman 4.3 then fails to mount the copy.
@@ -66,10 +78,7 @@ func (n UserNamespace) options() []string {
 // MapsUsers reports whether each container can have a UserNamespace of its own. Docker has at most one for all containers,
 // and an operator who passes such an option has decided otherwise.
 func (r *Runtime) MapsUsers() bool {
-	return !r.engine.docker && !r.engine.rootless && !slices.ContainsFunc(r.runArgs, func(arg string) bool {
-		flag, _, _ := strings.Cut(arg, "=")
-		return slices.Contains([]string{"--userns", "--uidmap", "--gidmap", "--subuidname", "--subgidname"}, flag)
-	})
+	return !r.engine.docker && !r.engine.rootless && !r.operatorSets("--userns", "--uidmap", "--gidmap", "--subuidname", "--subgidname")
 }
 
 // Mount makes a file or folder of this machine visible in a container.
@@ -110,7 +119,7 @@ const untypableKeys = "\xff,\xfe,\xc0,\xfd,\xc1,\xfc,\xf8,\xfb"
 // RunCommand returns the command that runs a container in the foreground.
 func (r *Runtime) RunCommand(s Spec) []string {
 	args := []string{
-		"run", "--rm", "--name", s.Name, "--security-opt", "no-new-privileges", "--cap-drop", "MKNOD",
+		"run", "--rm", "--name", s.Name, "--cap-drop", "MKNOD",
 		"--log-driver", "none", // the runtime's copy of the output would be unmasked and unbounded
 	}
 	add := func(wanted bool, more ...string) {
@@ -133,6 +142,10 @@ func (r *Runtime) RunCommand(s Spec) []string {
 	for _, p := range s.Publish {
 		args = append(args, "--publish", p.option())
 	}
+	add(!s.launched, "--security-opt", "no-new-privileges") // see NeedsLauncher
+	add(s.Hostname != "" && !r.operatorSets("--uts") && !r.operatorSharesNetwork(), "--hostname", s.Hostname)
+	add(s.HideVolumes, "--image-volume", "ignore")
+	add(s.SharedMemory == 0 && !r.operatorSets("--ipc", "--shm-size"), "--shm-size", strconv.FormatInt(max(s.Memory, minSharedMemory), 10))
 	add(s.Entrypoint != "", "--entrypoint", s.Entrypoint)
 	add(s.Workdir != "", "--workdir", s.Workdir)
 	add(s.Loaded, "--pull", "never")
@@ -155,6 +168,7 @@ func (r *Runtime) RunCommand(s Spec) []string {
 	args = append(args, r.operatorArgs(s)...)
 	// These come after the operator's options, which are then the defaults for containers without a limit.
 	add(s.Memory != 0, "--memory", strconv.FormatInt(s.Memory, 10), "--memory-swap", strconv.FormatInt(s.Memory, 10))
+	add(s.SharedMemory != 0 && !r.operatorSets("--ipc"), "--shm-size", strconv.FormatInt(s.SharedMemory, 10))
 	add(s.CPUs != 0, "--cpus", strconv.FormatFloat(min(s.CPUs, float64(runtime.NumCPU())), 'f', -1, 64)) // Docker refuses more
 	return slices.Concat(r.argv, args, []string{Qualified(s.Image)}, s.Args)
 }
@@ -186,14 +200,19 @@ func (r *Runtime) operatorArgs(s Spec) (args []string) {
 	return append(args, "--network", "container:"+s.Join)
 }
 
-func (r *Runtime) operatorNamesNetwork() bool {
+func (r *Runtime) operatorNamesNetwork() bool { return r.operatorSets("--network", "--net") }
+
+// operatorSets reports whether the operator's options of the run command have one of these flags.
+func (r *Runtime) operatorSets(flags ...string) bool {
 	return slices.ContainsFunc(r.runArgs, func(arg string) bool {
 		flag, _, _ := strings.Cut(arg, "=")
-		return flag == "--network" || flag == "--net"
+		return slices.Contains(flags, flag)
 	})
 }
 
-// operatorSharesNetwork reports whether containers use the machine's own network, whose settings they cannot change.
+// operatorSharesNetwork reports whether containers use the network of the machine or of another container, whose settings they cannot change.
 func (r *Runtime) operatorSharesNetwork() bool {
-	return r.operatorNamesNetwork() && slices.ContainsFunc(r.runArgs, func(arg string) bool { return arg == "host" || strings.HasSuffix(arg, "=host") })
+	return r.operatorNamesNetwork() && slices.ContainsFunc(r.runArgs, func(arg string) bool {
+		return arg == "host" || strings.HasSuffix(arg, "=host") || strings.Contains(arg, "container:")
+	})
 }

@@ -20,6 +20,14 @@ func init() {
 		}
 		os.Exit(status)
 	}
+	if len(os.Args) >= 2 && os.Args[1] == ExecAtInit && os.Getpid() == 1 {
+		err := forbidNewPrivileges()
+		if err == nil {
+			err = becomeCommand(os.Args[2:])
+		}
+		fmt.Fprintln(os.Stderr, err)
+		os.Exit(*startStatus(err))
+	}
 	// The environment shows that an agent started it, and not a user who passes the argument on to a job.
 	if len(os.Args) < 2 || os.Args[len(os.Args)-1] != AtInit || os.Getenv(markName) == "" {
 		return

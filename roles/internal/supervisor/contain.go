@@ -2,7 +2,7 @@
 //
 // It reads the variables from a file, which keeps secrets out of the runtime's arguments and records. It passes signals
 // on, which the kernel would drop for a first process without handlers. And it ends the container when its supervisor
-// is gone.
+// is gone. It also forbids new privileges, because the runtime's option for that breaks signals under AppArmor.
 
 package supervisor
 
@@ -15,12 +15,17 @@ import (
 	"os/signal"
 	"strings"
 	"syscall"
+	"time"
 
 	"golang.org/x/term"
 )
 
 // ContainAtInit, as the last argument, makes a program the first process of a container; see AtInit.
 const ContainAtInit = "--forgeyard-contain-at-init"
+
+// ExecAtInit, as the first argument of a container's first process, makes it forbid new privileges and then become the
+// command in the further arguments.
+const ExecAtInit = "--forgeyard-exec-at-init"
 
 // ContainedDir is where a container has the folder with these two files.
 const (
@@ -37,10 +42,17 @@ type Contained struct {
 	// StopSignal goes to the command's own process in place of SIGTERM; 0: SIGTERM, as SignalMain says.
 	StopSignal syscall.Signal `json:"stop_signal,omitempty"`
 	Copy       *ContainedCopy `json:"copy,omitempty"` // takes the place of the command
+	// Replace makes the command itself the first process. It then gets signals directly, and the lifeline does not end it.
+	Replace bool `json:"replace,omitempty"`
+	// Volumes has the paths of the service's volumes, whose owners are checked for the ContainedReport.
+	Volumes []string `json:"volumes,omitempty"`
 }
 
 // contain returns the exit status of the container.
 func contain() (int, error) {
+	if err := forbidNewPrivileges(); err != nil {
+		return runtimeFailed, err
+	}
 	var c Contained
 	command, err := os.Open(ContainedDir + "/" + ContainedFile)
 	if err == nil {
@@ -55,6 +67,12 @@ func contain() (int, error) {
 	for _, variable := range c.Env {
 		name, value, _ := strings.Cut(variable, "=")
 		_ = os.Setenv(name, value) // the names have been checked
+	}
+	reports := startReporting(c.Volumes)
+	if c.Replace {
+		_, _ = syscall.Dup(int(command.Fd())) // the command inherits this copy, and so the lock that HasFirstProcess looks for
+		err := becomeCommand(c.Argv)
+		return *startStatus(err), err
 	}
 	signals, children := make(chan os.Signal, 16), make(chan os.Signal, 1)
 	signal.Notify(signals, syscall.SIGTERM, syscall.SIGINT, syscall.SIGHUP, syscall.SIGQUIT, syscall.SIGUSR1, syscall.SIGUSR2)
@@ -87,8 +105,11 @@ func contain() (int, error) {
 	if os.Getpid() == 1 { // otherwise the container shares the machine's processes
 		everybody = -1
 	}
-	for status, stopping := -1, false; ; {
+	defer reports.end()
+	for status, stopping, poll := -1, false, time.Tick(ReportInterval); ; {
 		select {
+		case <-poll:
+			reports.update()
 		case <-orphaned:
 			_ = syscall.Kill(everybody, syscall.SIGKILL)
 			return 128 + int(syscall.SIGKILL), nil
@@ -110,13 +131,34 @@ func contain() (int, error) {
 	}
 }
 
-func startContained(argv []string) (int, error) {
+// findProgram looks for a command's program along the image's PATH.
+func findProgram(argv []string) (string, error) {
+	if len(argv) == 0 {
+		return "", errors.New("start: the image has neither ENTRYPOINT nor CMD")
+	}
 	path, err := exec.LookPath(argv[0])
 	if err != nil && !errors.Is(err, exec.ErrDot) {
 		if argv[0] == Shell {
 			err = fmt.Errorf("%w; for an image without a shell, write the command as a list, like [/app, serve]", err)
 		}
-		return 0, fmt.Errorf("start: %w", err)
+		return "", fmt.Errorf("start: %w", err)
+	}
+	return path, nil
+}
+
+// becomeCommand replaces this program by a command. It returns only if that fails.
+func becomeCommand(argv []string) error {
+	path, err := findProgram(argv)
+	if err != nil {
+		return err
+	}
+	return fmt.Errorf("start %s: %w", path, syscall.Exec(path, argv, os.Environ()))
+}
+
+func startContained(argv []string) (int, error) {
+	path, err := findProgram(argv)
+	if err != nil {
+		return 0, err
 	}
 	attr := &syscall.ProcAttr{Env: os.Environ(), Files: []uintptr{0, 1, 2}, Sys: &syscall.SysProcAttr{Setpgid: true, Foreground: term.IsTerminal(0)}}
 	pid, err := syscall.ForkExec(path, argv, attr)

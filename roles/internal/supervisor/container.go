@@ -21,6 +21,8 @@ type Container struct {
 	// Lifeline is a file that the supervisor locks, for a container whose first process is this program (contain.go).
 	// That container gets signals through the client, in place of Input and Stop.
 	Lifeline string `json:"lifeline,omitempty"`
+	// StopSignal goes to the client of such a container in place of SIGTERM; see Contained.Replace.
+	StopSignal syscall.Signal `json:"stop_signal,omitempty"`
 }
 
 const (

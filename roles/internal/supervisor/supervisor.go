@@ -80,6 +80,8 @@ type End struct {
 	Err    string         `json:"err,omitempty"`    // a step could not be started
 	Limit  string         `json:"limit,omitempty"`  // the bound that the tree broke
 	Late   bool           `json:"late,omitempty"`   // the deadline passed
+	// Forced: processes were still running at the end of the grace period of Order.Stop, and were killed.
+	Forced bool `json:"forced,omitempty"`
 	// Again: the supervisor stays. It waits for a new output pipe, and then for the next Begin.
 	Again bool `json:"again,omitempty"`
 	// Declined: nothing was run, because the supervisor's settings were changed while it waited.
@@ -258,6 +260,7 @@ func (s *supervisor) run(orders <-chan Order) {
 			s.end.Late = s.end.Late || !s.dying
 			s.kill("")
 		case <-s.grace.C:
+			s.end.Forced = !s.dying && (s.client == nil || s.pid != 0) // after a client has exited, only the runtime's helpers are left
 			s.kill("")
 		case <-s.named:
 			s.named = nil
@@ -279,6 +282,8 @@ func (s *supervisor) run(orders <-chan Order) {
 // terminate asks the tree to exit, and has it killed after the grace period.
 func (s *supervisor) terminate(grace time.Duration) {
 	switch {
+	case s.client != nil && s.client.StopSignal != 0:
+		_ = syscall.Kill(s.pid, s.client.StopSignal)
 	case s.client == nil && s.task.SignalMain, s.client != nil && s.client.Lifeline != "":
 		_, _ = syscall.Kill(s.pid, syscall.SIGTERM), syscall.Kill(s.pid, syscall.SIGCONT) // not reaped yet, so the id is its own
 	case s.client == nil:

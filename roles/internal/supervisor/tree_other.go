@@ -5,10 +5,13 @@
 package supervisor
 
 import (
+	"errors"
 	"os"
 	"syscall"
 	"time"
 )
+
+func forbidNewPrivileges() error { return errors.ErrUnsupported }
 
 func becomeSubreaper() error { return nil }
 

@@ -3,10 +3,12 @@
 package model
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"io/fs"
 	"path"
+	"regexp"
 	"strings"
 
 	runs "github.com/forgeyard/forgeyard/roles/runner/model"
@@ -26,7 +28,31 @@ func (s Service) checkImage() error {
 	case len(s.Writable) > 0:
 		return errors.New("writable: a container loses what it writes when it ends; to keep a folder, write it like volumes: {storage: /app/storage}")
 	}
-	return s.checkPort(s.Port)
+	return cmp.Or(s.checkPort(s.Port), s.checkContainerSettings())
+}
+
+// HasContainerSettings reports whether the service sets shm_size, hostname or init.
+func (s Service) HasContainerSettings() bool {
+	return s.ShmSize != "" || s.Hostname != "" || s.Init != nil
+}
+
+var validHostname = regexp.MustCompile(`^[A-Za-z0-9]([A-Za-z0-9.-]{0,61}[A-Za-z0-9])?$`)
+
+func (s Service) checkContainerSettings() error {
+	const needsImage = "%s: it is a setting of containers, and the service has no image"
+	switch {
+	case s.Image == "" && s.ShmSize != "":
+		return fmt.Errorf(needsImage, "shm_size")
+	case s.Image == "" && s.Hostname != "":
+		return fmt.Errorf(needsImage, "hostname")
+	case s.Image == "" && s.Init != nil:
+		return fmt.Errorf(needsImage, "init")
+	case s.ShmSize != "" && s.ShmSize.Bytes() == 0:
+		return fmt.Errorf("shm_size: %.40q is not a size; write it like 256MiB or 2GiB", string(s.ShmSize))
+	case s.Hostname != "" && !validHostname.MatchString(s.Hostname):
+		return fmt.Errorf("hostname: %.80q is not a host name; use up to 63 letters, digits, dots and hyphens, like rabbit-1", s.Hostname)
+	}
+	return nil
 }
 
 // HasArgs reports whether any command of the service has args.

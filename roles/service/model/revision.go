@@ -56,6 +56,14 @@ type Service struct {
 	Limits   Limits            `json:"limits,omitzero"`   // of each container that has none of its own
 	Protocol Protocol          `json:"protocol,omitempty"`
 	Proxy    Proxy             `json:"proxy,omitzero"`
+
+	// Keepers of feature version 5 do not know the following fields.
+	ShmSize  Memory `json:"shm_size,omitempty"` // of each container's /dev/shm; "": its memory limit, but at least 1GiB
+	Hostname string `json:"hostname,omitempty"` // of each container; "": with volumes, the environment's name
+	Init     *bool  `json:"init,omitempty"`     // false: each long-running command is process 1 of its container
+
+	// Ignored has a sentence for each entry of the file that has no effect. NewRevision moves them to the revision.
+	Ignored []string `json:"-"`
 }
 
 // Signal says which processes get SIGTERM. The zero value is SignalAll.
@@ -117,6 +125,9 @@ type Revision struct {
 	// ImageDigest is what that name has resolved to on the rollout's first host. It is no part of ID.
 	ImageDigest string `json:"image_digest,omitempty"`
 
+	// Ignored has a sentence for each entry of the service's file that has no effect. It is no part of ID.
+	Ignored []string `json:"ignored,omitempty"`
+
 	// Stored belongs to the instance that runs the revision, and is no part of ID. PostgreSQL fills it in when it stores a rollout.
 	Stored StoredSecrets `json:"stored_secrets,omitzero"`
 }
@@ -146,6 +157,7 @@ func (r Revision) Kind() Kind {
 func (r Revision) Seal() Revision {
 	bare := r
 	bare.ID, bare.Stored, bare.ImageDigest = "", StoredSecrets{}, ""
+	bare.Ignored = nil
 	r.ID = hashOf(bare)
 	return r
 }

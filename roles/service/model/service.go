@@ -37,6 +37,7 @@ func NewRevision(version string, files []File, s Service, settings Settings) Rev
 	r := Revision{Project: settings.Project(), Version: version, Files: files, Service: s, Listen: settings.Listen, Env: settings.Env}
 	r.Count, r.Limits, r.Pull = settings.Count, settings.Limits, s.Image != "" && !s.hasLayout(files)
 	r.Routed, r.RedirectTo = settings.Listen == "" && settings.Public(), settings.RedirectTo
+	r.Ignored, r.Service.Ignored = s.Ignored, nil
 	return r.Seal()
 }
 

@@ -58,15 +58,23 @@ func (s Service) InVolume(file string) bool {
 func (s Service) UnkeptVolumes(declared map[string]struct{}) string {
 	var lost []string
 	for _, folder := range names(declared) {
-		// Only the same path keeps it: the runtime mounts a declared volume over any that lies above it, and one below it keeps only a part.
-		at := path.Clean("/" + folder)
-		if !slices.ContainsFunc(names(s.Volumes), func(name string) bool { return path.Clean(s.Volumes[name]) == at }) {
+		if at := path.Clean("/" + folder); !s.InVolume(at) {
 			lost = append(lost, at)
 		}
 	}
 	if len(lost) == 0 {
 		return ""
 	}
-	return fmt.Sprintf("the image declares VOLUME %.300s, and what the service writes there is lost when its container ends; "+
-		"to keep it, add to service.yaml: volumes: {data: %.200s}", strings.Join(lost, " and "), lost[0])
+	name := "data"
+	for n := 2; s.Volumes[name] != ""; n++ {
+		name = fmt.Sprint("data", n)
+	}
+	advice := fmt.Sprintf("add to service.yaml: volumes: {%s: %.200s}", name, lost[0])
+	for _, inner := range names(s.Volumes) {
+		if isBelow(path.Clean(s.Volumes[inner]), lost[0]) { // volumes may not overlap
+			advice = fmt.Sprintf("replace the volume %s, which keeps only a part, by {%s: %.200s}, and copy its files over", inner, name, lost[0])
+		}
+	}
+	return fmt.Sprintf("the image declares VOLUME %.300s, and what the service writes there is lost when its container ends; to keep it, %s",
+		strings.Join(lost, " and "), advice)
 }

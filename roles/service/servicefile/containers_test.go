@@ -39,7 +39,9 @@ processes:
 	require.Equal(t, 0.5, s.Processes["worker"].Limits.CPUs.Count())
 	require.Equal(t, "/rails/public/assets", s.Mounts()[0].InImage)
 	require.Empty(t, s.UnkeptVolumes(map[string]struct{}{"/rails/storage/": {}}))
-	require.Contains(t, s.UnkeptVolumes(map[string]struct{}{"/rails/storage/below": {}}), "VOLUME /rails/storage/below")
+	require.Empty(t, s.UnkeptVolumes(map[string]struct{}{"/rails/storage/below": {}}))
+	require.Contains(t, s.UnkeptVolumes(map[string]struct{}{"/rails/storage2": {}}), "add to service.yaml: volumes: {data: /rails/storage2}")
+	require.Contains(t, s.UnkeptVolumes(map[string]struct{}{"/rails": {}}), "replace the volume storage")
 	require.Contains(t, s.UnkeptVolumes(map[string]struct{}{"/rails": {}}), "VOLUME /rails,")
 
 	for file, want := range map[string]model.Switch{
@@ -59,7 +61,18 @@ func TestWrongContainerFields(t *testing.T) {
 	for _, c := range []struct{ service, environment, says string }{
 		{"image: image\nvolumes: {db: storage}", "", "write an absolute path"},
 		{"image: image\nvolumes: {db: /forgeyard/data}", "", "not a folder of the image"},
-		{"image: image\nvolumes: [\"db:/db:ro\"]", "", "not a folder of the image"},
+		{"image: image\nvolumes: [\"db:/db:ro\"]", "", `the mount option "ro" is not supported`},
+		{"image: image\nvolumes: {db: {driver: local}}", "", "no driver or options"},
+		{"image: image\nvolumes: [{type: bind, source: db, target: /db}]", "", "type is not supported here"},
+		{"image: image\nvolumes: [/db]", "", "each needs a name and a path"},
+		{"image: image\nports: [\"80:80\", \"81:81\"]", "", "only one port"},
+		{"image: image\nport: [80, 81]", "", "only one port"},
+		{"image: image\nprocesses: {web: {port: \"80:8080\"}}", "", "only one port"},
+		{"image: image\nprocesses: {jobs: {command: work}}", "", "write args"},
+		{"image: image\nenvironment: {A: b}", "", "env of the environment"},
+		{"image: image\nshm_size: 64", "", "like 256MiB"},
+		{"image: image\nhostname: a_b", "", "not a host name"},
+		{"run: serve\ninit: false", "", "has no image"},
 		{"image: image\nvolumes: [./db:/db]", "", "a folder of the host cannot be mounted"},
 		{"image: image\nvolumes: {a: /db, b: /db/wal}", "", "overlap"},
 		{"image: image\nvolumes: {../up: /db}", "", "no name"},

@@ -17,15 +17,24 @@ import (
 
 // ReadService reads a service.yaml and lets check judge it. Errors name the file and, where there is one, the line.
 func ReadService(path string, r io.Reader, check func(model.Service) error) (model.Service, error) {
-	return readDocument(path, r, yamlfile.Document{Noun: "service", Needs: "a service needs run, or activate for one of files"}, check)
+	var ignored []string
+	kind := yamlfile.Document{Noun: "service", Needs: "a service needs run, or activate for one of files"}
+	s, err := readDocument(path, r, kind, func(v *ron.Value) (err error) {
+		ignored, err = readCompose(v)
+		return err
+	}, check)
+	s.Ignored = ignored
+	return s, err
 }
 
 // ReadEnvironment reads and checks an environment's settings; path is "-" for standard input.
 func ReadEnvironment(path string, r io.Reader) (model.Settings, error) {
-	return readDocument(path, r, yamlfile.Document{Noun: "environment", Needs: "an environment needs name and hosts"}, model.Settings.Validate)
+	kind := yamlfile.Document{Noun: "environment", Needs: "an environment needs name and hosts"}
+	return readDocument(path, r, kind, checkLimitsHaveProcesses, model.Settings.Validate)
 }
 
-func readDocument[T any](path string, r io.Reader, kind yamlfile.Document, check func(T) error) (out T, err error) {
+// readDocument lets prepare see the document as it is written, and check see it decoded.
+func readDocument[T any](path string, r io.Reader, kind yamlfile.Document, prepare func(*ron.Value) error, check func(T) error) (out T, err error) {
 	src, err := io.ReadAll(io.LimitReader(r, ron.MaxSize+1))
 	if err != nil {
 		return out, fmt.Errorf("%s cannot be read: %w", path, err)
@@ -39,10 +48,7 @@ func readDocument[T any](path string, r io.Reader, kind yamlfile.Document, check
 	}
 	v.Fields = slices.DeleteFunc(v.Fields, func(f ron.Field) bool { return strings.HasPrefix(yamlfile.Key(f), "x-") }) // room for YAML anchors
 	var places ron.Places
-	if kind.Noun == "environment" {
-		err = checkLimitsHaveProcesses(v)
-	}
-	if err = cmp.Or(err, loosenService("", &v)); err == nil {
+	if err = cmp.Or(prepare(&v), loosenService("", &v)); err == nil {
 		places, err = ron.Decode(v, &out)
 	}
 	if located := (*ron.Error)(nil); errors.As(err, &located) {
@@ -57,7 +63,7 @@ func readDocument[T any](path string, r io.Reader, kind yamlfile.Document, check
 }
 
 // checkLimitsHaveProcesses explains the mistake of writing an environment's limits as those of a service.
-func checkLimitsHaveProcesses(environment ron.Value) error {
+func checkLimitsHaveProcesses(environment *ron.Value) error {
 	for _, f := range environment.Fields {
 		for _, entry := range f.Value.Fields {
 			if key := yamlfile.Key(entry); yamlfile.Key(f) == "limits" && entry.Value.Kind == ron.String {
@@ -104,8 +110,8 @@ func loosenService(name string, v *ron.Value) error {
 			}
 			v.Kind, v.Items = ron.List, words
 		}
-	case "volumes":
-		return loosenVolumes(v)
+	case "volumes": // readVolumes has rewritten them, and their names are not fields
+		return nil
 	case "static":
 		if text { // static: public
 			v.Kind, v.Fields = ron.Map, []ron.Field{yamlfile.Field("/", *v)}
@@ -127,7 +133,7 @@ func loosenService(name string, v *ron.Value) error {
 		if text { // health: /up
 			v.Kind, v.Fields = ron.Map, []ron.Field{yamlfile.Field("http", *v)}
 		}
-	case "keep_alive", "single_page", "request_log":
+	case "keep_alive", "single_page", "request_log", "init":
 		yamlfile.AsBool(v)
 	case "listen":
 		if yamlfile.WholeNumber.MatchString(v.Text) {
@@ -147,26 +153,6 @@ func loosenService(name string, v *ron.Value) error {
 			return err
 		}
 	}
-	return nil
-}
-
-// loosenVolumes also takes the list of Compose and Kamal, whose entries are NAME:PATH.
-func loosenVolumes(v *ron.Value) error {
-	if v.Kind == ron.String {
-		v.Kind, v.Items = ron.List, []ron.Value{*v}
-	}
-	if v.Kind != ron.List {
-		return nil
-	}
-	for _, item := range v.Items {
-		name, path, found := strings.Cut(item.Text, ":")
-		if !found || strings.ContainsAny(name, "/.~") {
-			return item.Errorf("volumes: each needs a name and a path, like {storage: /app/storage}; a folder of the host cannot be mounted")
-		}
-		item.Text = path
-		v.Fields = append(v.Fields, yamlfile.Field(name, item))
-	}
-	v.Kind, v.Items = ron.Map, nil
 	return nil
 }
 

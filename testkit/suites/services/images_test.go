@@ -19,12 +19,14 @@ import (
 	"github.com/forgeyard/forgeyard/testkit/internal/runtimes"
 )
 
-// uploadsImage notes each start in its volume, serves that volume on port 80 as a user, and stops at SIGQUIT.
-const uploadsImage = `RUN mkdir -p /storage/private /public && echo from the image >/storage/starts && chown -R 1234:1234 /storage && chmod 700 /storage/private
+// uploadsImage notes each start in its volume, serves that volume on port 80 as a user, and stops at SIGQUIT. It notes
+// its host name in a second VOLUME, which lies inside the first.
+const uploadsImage = `RUN mkdir -p /storage/private /storage/a/inner /public && echo from the image >/storage/starts && chown -R 1234:1234 /storage && chmod 700 /storage/private
 RUN echo style >/style && ln -s /style /public/site.css
-RUN echo 'echo "$1 $FORGEYARD_VERSION" >>/storage/starts; trap "echo stopped by QUIT; exit" QUIT; httpd -f -p 80 -h /storage & wait' >/entry
+RUN echo 'hostname >>/storage/a/inner/names; echo "is process $$ with $(grep NoNewPrivs /proc/self/status | xargs)"' >/entry
+RUN echo 'echo "$1 $FORGEYARD_VERSION" >>/storage/starts; trap "echo stopped by QUIT; exit" QUIT; httpd -f -p 80 -h /storage & wait' >>/entry
 USER 1234:1234
-VOLUME /storage
+VOLUME /storage /storage/a/inner
 STOPSIGNAL SIGQUIT
 ENTRYPOINT ["sh", "/entry"]
 CMD ["default"]`
@@ -73,11 +75,16 @@ func TestImagesBehaveAsUnderDocker(t *testing.T) {
 		require.Equal(t, "1234 700\n", m.run("env", "exec", production, "--", "stat", "-c", "%u %a", "/storage/private"))
 
 		t.Log("the volume outlasts a deployment and a rollback")
-		m.rollout("deploy", release("3", kept+`static: {/assets/: "image:/public"}`), "--wait")
+		m.rollout("deploy", release("3", kept+`static: {/assets/: "image:/public"}`+"\ninit: false\nshm_size: 200m"), "--wait")
+		require.Contains(t, m.run("env", "exec", production, "--", "grep", "/dev/shm", "/proc/mounts"), "size=204800k")
 		require.Equal(t, "style\n", m.page("/assets/site.css"))
-		m.await("the old process has got its image's signal", func() bool { return strings.Contains(m.run("env", "logs", production), "2 stopped by QUIT") })
+		m.awaitOutput("logs", "2 stopped by QUIT")
 		m.rollout("rollback", "--wait")
 		require.Equal(t, "from the image\nkept 2\nkept 3\nkept 2\n", m.page("/starts"))
+		require.Equal(t, strings.Repeat("shop-production\n", 3), m.page("/a/inner/names"))
+		m.awaitOutput("logs", "3 stopped by QUIT")
+		require.Regexp(t, `(?s)2 is process \d\d? with NoNewPrivs: 1\n.*3 is process 1 with NoNewPrivs: 1\n`, m.run("env", "logs", production))
+		require.NotContains(t, m.run("env", "logs", production), "2 is process 1 ")
 
 		t.Log("limits")
 		m.run("release", "create", "shop", "4", "--file", archive, "--file", m.write("service.yaml",
@@ -91,7 +98,7 @@ func TestImagesBehaveAsUnderDocker(t *testing.T) {
 			m.checkContainersKeepTheirUser(rt, dir)
 		}
 
-		m.rollout("stop", "--yes", "--wait")
+		m.checkFailuresAreExplained(rt, archive)
 		m.run("env", "delete", production, "--yes")
 		m.await("the host has forgotten the environment", func() bool { _, err := os.Stat(filepath.Join(dir, "state.json")); return err != nil })
 		require.FileExists(t, filepath.Join(dir, "volumes/storage/starts"))

@@ -15,6 +15,7 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
+	"slices"
 	"strconv"
 	"strings"
 
@@ -34,9 +35,10 @@ const (
 
 // Containers runs each task in a container of its Image. A task needs its Root, Home and Temp.
 type Containers struct {
-	process  Process
-	runtime  *container.Runtime
-	networks networks
+	process   Process
+	runtime   *container.Runtime
+	networks  networks
+	launchers container.Launchers
 }
 
 // NewContainers returns an executor, or an error if the runtime does not answer or would ignore a limit of runArgs. runtime is podman or docker
@@ -77,8 +79,12 @@ func (c *Containers) Run(ctx context.Context, t Task, output io.Writer) Exit {
 	p := c.process
 	p.Limits = p.Limits.WithDefaults()
 	name, script := "forgeyard-"+t.Lease, scriptOf(t)
+	spec := c.stepsSpec(t, name, progress.Name(), script)
+	if err := c.addLauncher(ctx, t, &spec); err != nil {
+		return Exit{Err: err}
+	}
 	work := supervisor.Task{
-		Steps: []supervisor.Step{{Argv: c.runCommand(t, name, progress.Name(), script)}},
+		Steps: []supervisor.Step{{Argv: c.runtime.RunCommand(spec)}},
 		Env:   append(os.Environ(), "FORGEYARD_LEASE="+t.Lease), Dir: t.Root,
 		Container: &supervisor.Container{Input: script.text, Stop: stopLine, Remove: c.runtime.RemoveCommand(name), Processes: ownProcesses},
 	}
@@ -123,7 +129,8 @@ func (c *Containers) spec(t Task, name, image string) container.Spec {
 	}
 }
 
-func (c *Containers) runCommand(t Task, name, progress string, s script) []string {
+// stepsSpec returns the container that runs the steps.
+func (c *Containers) stepsSpec(t Task, name, progress string, s script) container.Spec {
 	spec := c.spec(t, name, t.Image)
 	spec.Entrypoint, spec.Args, spec.Workdir, spec.Env = supervisor.Shell, []string{"-c", bootstrap}, insideDir, s.unexported
 	spec.Interactive, spec.AsCaller = true, true
@@ -132,7 +139,30 @@ func (c *Containers) runCommand(t Task, name, progress string, s script) []strin
 		{Source: t.Dir, Target: insideDir}, {Source: t.Home, Target: insideHome}, {Source: t.Temp, Target: insideTemp},
 		{Source: progress, Target: insideProgress},
 	}
-	return c.runtime.RunCommand(spec)
+	return spec
+}
+
+// addLauncher starts a container's command through a launcher, if the runtime needs one.
+func (c *Containers) addLauncher(ctx context.Context, t Task, spec *container.Spec) error {
+	if !c.runtime.NeedsLauncher() {
+		return nil
+	}
+	launcher, err := c.launchers.Prepare(filepath.Dir(t.Root))
+	if err != nil {
+		return err
+	}
+	argv := slices.Concat([]string{spec.Entrypoint}, spec.Args)
+	if spec.Entrypoint == "" {
+		image, err := c.runtime.Configuration(ctx, spec.Image)
+		if err != nil {
+			return err
+		}
+		if argv = slices.Concat(image.Entrypoint, spec.Args); len(spec.Args) == 0 {
+			argv = append(argv, image.Cmd...)
+		}
+	}
+	launcher.Start(spec, append([]string{supervisor.ExecAtInit}, argv...)...)
+	return nil
 }
 
 // RemoveAll removes the containers and networks of all tasks whose Root lay in dir. It is for those whose supervisor

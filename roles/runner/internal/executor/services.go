@@ -109,6 +109,9 @@ func (c *Containers) startService(ctx context.Context, t Task, s *service, all m
 			spec.Publish = append(spec.Publish, container.Port{Inside: other.Port})
 		}
 	}
+	if err := c.addLauncher(ctx, t, &spec); err != nil {
+		return err
+	}
 	work := supervisor.Task{
 		Steps: []supervisor.Step{{Argv: c.runtime.RunCommand(spec)}},
 		Env:   append(os.Environ(), "FORGEYARD_LEASE="+t.Lease), Dir: dir,

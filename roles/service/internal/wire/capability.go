@@ -39,6 +39,8 @@ const (
 	CanLimits        Capability = "limits"
 	CanProtocols     Capability = "protocols"
 	CanImageStatic   Capability = "image-static"
+
+	CanContainerSettings Capability = "container-settings" // shm_size, hostname and init
 )
 
 // feature4 lists what the keepers of feature version 4 can do.
@@ -50,7 +52,7 @@ var feature4 = []Capability{
 var feature5 = []Capability{CanWatchFirst, CanCancel, CanProxySettings, CanArgs, CanVolumes, CanLimits, CanProtocols, CanImageStatic}
 
 // feature6 lists what the keepers of feature version 6 can do besides.
-var feature6 = []Capability{}
+var feature6 = []Capability{CanContainerSettings}
 
 // Capabilities lists what the keeper of this build can do.
 func Capabilities() []Capability {
@@ -93,6 +95,7 @@ func Needs(r model.Revision) (needs []Capability) {
 	need(CanImageStatic, slices.ContainsFunc(s.Mounts(), func(m model.Mount) bool { return m.InImage != "" }))
 	need(CanProxySettings, s.Proxy != model.Proxy{} || r.RedirectTo != "")
 	need(CanArgs, s.HasArgs())
+	need(CanContainerSettings, s.HasContainerSettings())
 	return needs
 }
 

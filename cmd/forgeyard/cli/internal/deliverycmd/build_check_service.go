@@ -17,17 +17,21 @@ import (
 // manifest matches a file of Kubernetes or Knative, which often has the same name.
 var manifest = regexp.MustCompile(`(?m)^apiVersion:`)
 
-// checkServiceFile finds what would refuse the file in every environment. A checkout need not have one.
-func checkServiceFile(root string) error {
+// checkServiceFile finds what would refuse the file in every environment, and notes its warnings. A checkout need not have one.
+func checkServiceFile(root string, note func(format string, args ...any)) error {
 	text, err := os.ReadFile(filepath.Join(root, service.DefaultServiceFile))
 	if errors.Is(err, fs.ErrNotExist) || manifest.Match(text) {
 		return nil
 	}
+	var s service.Service
 	if err == nil {
-		_, err = servicefile.ReadService(service.DefaultServiceFile, bytes.NewReader(text), service.Service.ValidateAlone)
+		s, err = servicefile.ReadService(service.DefaultServiceFile, bytes.NewReader(text), service.Service.ValidateAlone)
 	}
 	if err != nil {
 		return service.ErrServiceFile.Because("%v", err).Hinted("correct it before you push; docs/reference/services.md describes the file")
+	}
+	for _, warning := range (service.Revision{Service: s, Ignored: s.Ignored}).Warnings() {
+		note("warning: %s: %s", service.DefaultServiceFile, warning)
 	}
 	return nil
 }

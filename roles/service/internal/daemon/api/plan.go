@@ -101,7 +101,7 @@ func (a API) plan(_ http.ResponseWriter, r *http.Request) (int, model.Plan, erro
 
 // notesOn lists what may surprise the operator of a revision on so many hosts. declared has the volumes of its image.
 func notesOn(revision model.Revision, declared map[string]struct{}, hosts int) (notes []string) {
-	s := revision.Service
+	s, notes := revision.Service, revision.Warnings()
 	if warning := s.UnkeptVolumes(declared); warning != "" {
 		notes = append(notes, warning)
 	}

@@ -12,6 +12,7 @@ var (
 	cannotWrite = regexp.MustCompile(`(?i)permission denied|EACCES|read-only file system`)
 	noAccount   = regexp.MustCompile(
 		`(?i)cannot find name for user|no user exists for uid|uid not found|unknown user|uv_os_get_passwd|getpwuid|does not exist in the passwd`)
+	notFirst  = regexp.MustCompile(`(?i)\b(only|must|not)\b.*\b(pid|process) 1\b`)
 	contended = regexp.MustCompile(`(?i)\block|flock|already in use|EADDRINUSE|resource temporarily unavailable|already running`)
 )
 
@@ -20,6 +21,8 @@ var (
 func withAdvice(lines []string, beside bool) []string {
 	has := func(pattern *regexp.Regexp) bool { return slices.ContainsFunc(lines, pattern.MatchString) }
 	switch {
+	case has(notFirst):
+		return append(lines, "== advice: this image's init system must be process 1, which is Forgeyard's own by default. Add `init: false` to service.yaml")
 	case has(cannotBind):
 		return append(lines,
 			"== advice: only root may listen on a port below 1024. Listen on $PORT, or for an image name that port in service.yaml, like `port: 80`")

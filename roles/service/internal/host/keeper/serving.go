@@ -178,7 +178,7 @@ func (s *serving) servesTarget(in intent) bool {
 // report adds what serves to a report. A problem that the report already has wins.
 func (s *serving) report(r *wire.Report, in intent) {
 	p := s.plan(in)
-	r.Warning = s.warning
+	r.Warning = s.processes.AddForcedStop(s.warning)
 	if target := p.target(); target != nil && r.Problem == "" {
 		if u := s.processes.Unit(target.ID); u != nil && u != s.unit {
 			r.Problem = u.Problem()
@@ -189,7 +189,7 @@ func (s *serving) report(r *wire.Report, in intent) {
 		return
 	}
 	r.Serving, r.Revision, r.Version = u.ID, u.Revision.ID, u.Revision.Version
-	r.Healthy, r.Restarts, r.Warning = u.Status().Healthy, u.Restarts(), u.Status().Warning
+	r.Healthy, r.Restarts, r.Warning = u.Status().Healthy, u.Restarts(), s.processes.AddForcedStop(u.Status().Warning)
 	if r.Problem == "" {
 		r.Problem = u.Problem()
 	}

@@ -35,9 +35,10 @@ type containers struct {
 	command []string // the runtime with its global options; none: podman, or else docker
 	runArgs []string
 
-	mu       sync.Mutex
-	found    *container.Runtime
-	launches launcher
+	launchers container.Launchers
+
+	mu    sync.Mutex
+	found *container.Runtime
 }
 
 // UseRuntime names the container runtime and further options of its run command. It removes the containers that an
@@ -100,7 +101,7 @@ func (c *containers) removeLeftovers() error {
 		}
 	}
 	if !running {
-		err = errors.Join(err, c.removeOldLaunchers())
+		err = errors.Join(err, c.launchers.RemoveOld(c.dir))
 	}
 	return err
 }
@@ -205,7 +206,7 @@ func (c *containers) checkListens(ctx context.Context, s *supervised) error {
 func (m *Machine) contain(ctx context.Context, c process.Command, owner account, copying *imageCopy, task *supervisor.Task) (finish func(error), err error) {
 	image, err := m.describe(ctx, *c.Image)
 	r, noRuntime := m.containers.runtime()
-	first, noLauncher := m.containers.launcher()
+	first, noLauncher := m.containers.launchers.Prepare(m.dir)
 	if err = cmp.Or(err, noRuntime, noLauncher); err != nil {
 		return nil, err
 	}
@@ -213,19 +214,20 @@ func (m *Machine) contain(ctx context.Context, c process.Command, owner account,
 	dir := m.containers.folder(name)
 	spec := container.Spec{
 		Name: name, Labels: map[string]string{ownerLabel: m.dir, "forgeyard.environment": c.Folder.Environment()},
-		Image: image.ID, Loaded: true, NoHealthcheck: true, Entrypoint: first.argv[0], Args: first.argv[1:],
+		Image: image.ID, Loaded: true, NoHealthcheck: true,
 		Mounts: []container.Mount{
-			{Source: first.dir, Target: insideLauncher, ReadOnly: true, Shared: true},
 			{Source: dir, Target: supervisor.ContainedDir, ReadOnly: true, Shared: true},
+			{Source: filepath.Join(dir, reportFile), Target: supervisor.ReportPath, Shared: true},
 		},
 	}
+	first.Start(&spec, supervisor.ContainAtInit)
 	addUser(&spec, owner, r.Rootless())
 	var inside supervisor.Contained
 	if copying != nil {
 		inside = copying.addTo(&spec)
 	} else if inside, err = addCommand(&spec, c, image.Config); err == nil {
 		// With this group the image's user, whoever that is, can write to the data folder, and the folder keeps its owner.
-		err = errors.Join(os.Chown(c.Folder.Data(), -1, owner.containerGroup()), os.Chmod(c.Folder.Data(), 0o770|fs.ModeSetgid))
+		err = errors.Join(os.Chown(c.Folder.Data(), -1, owner.containerGroup()), os.Chmod(c.Folder.Data(), 0o770|fs.ModeSetgid), keepInnerVolumes(&spec, c, image.Config, r.Docker()))
 	}
 	if err != nil {
 		return nil, err
@@ -237,11 +239,17 @@ func (m *Machine) contain(ctx context.Context, c process.Command, owner account,
 	text, _ := json.Marshal(inside) // only strings
 	lifeline, file := filepath.Join(dir, supervisor.LifelineFile), filepath.Join(dir, supervisor.ContainedFile)
 	err = errors.Join(m.containers.openFolder(), makePrivate(dir, owner.containerGroup()), os.WriteFile(lifeline, nil, 0o644), os.WriteFile(file, text, 0o644))
+	if report := filepath.Join(dir, reportFile); err == nil { // the image's user is unknown here, and the folder is private
+		err = errors.Join(os.WriteFile(report, nil, 0o666), os.Chmod(report, 0o666))
+	}
 	if err != nil {
 		return nil, errors.Join(err, os.RemoveAll(dir))
 	}
 	task.Steps = []supervisor.Step{{Argv: r.RunCommand(spec)}}
 	task.Env, task.User, task.Container = os.Environ(), nil, &supervisor.Container{Remove: r.RemoveCommand(name), Lifeline: lifeline}
+	if inside.Replace {
+		task.Container.StopSignal = inside.StopSignal
+	}
 	return func(result error) {
 		var exit process.ExitError
 		if exited := errors.As(result, &exit); ctx.Err() != nil || result != nil && !exited { // the client may have ended before it could

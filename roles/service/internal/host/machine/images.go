@@ -58,7 +58,7 @@ func neighbours(records string) (images []container.Image) {
 func (m *Machine) LoadImage(ctx context.Context, i process.Image) (digest string, err error) {
 	r, err := m.containers.runtime()
 	if err == nil {
-		_, err = m.containers.launcher()
+		_, err = m.containers.launchers.Prepare(m.dir)
 	}
 	if err != nil {
 		return "", fmt.Errorf("image: %w", err)

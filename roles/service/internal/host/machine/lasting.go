@@ -101,21 +101,23 @@ func (m *Machine) runLasting(ctx context.Context, c process.Command, task superv
 }
 
 // adopt goes on with a process that the keeper's last binary has started.
-func (m *Machine) adopt(ctx context.Context, c process.Command, s *supervised) error {
+func (m *Machine) adopt(ctx context.Context, c process.Command, user account, s *supervised) error {
 	s.insidePort, s.secrets = cmp.Or(c.ImagePort, c.Publish), secretsOf(c)
 	m.running.set(c.Key, s)
 	c.Started()
-	err := m.follow(ctx, c, s, s.process())
-	if s.Container != "" {
-		r, failed := m.containers.runtime()
-		if failed == nil {
-			failed = r.Remove(s.Container)
-		}
-		if failed != nil {
-			m.log.Warn("cannot remove a container", "name", s.Container, "err", failed)
-		}
-		_ = os.RemoveAll(m.containers.folder(s.Container)) // the next keeper tries again
+	if s.Container == "" {
+		return m.follow(ctx, c, s, s.process())
 	}
+	explain := m.diagnose(c, user, s.Container)
+	err := explain(m.follow(ctx, c, s, s.process()))
+	r, failed := m.containers.runtime()
+	if failed == nil {
+		failed = r.Remove(s.Container)
+	}
+	if failed != nil {
+		m.log.Warn("cannot remove a container", "name", s.Container, "err", failed)
+	}
+	_ = os.RemoveAll(m.containers.folder(s.Container)) // the next keeper tries again
 	return err
 }
 

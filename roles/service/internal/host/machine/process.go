@@ -34,7 +34,7 @@ func (m *Machine) Run(ctx context.Context, c process.Command) error {
 		if err != nil { // the process is running, and nothing here is a reason to end it
 			m.log.Warn("cannot check the folders of a running process", "process", c.Key, "err", err)
 		}
-		return m.adopt(ctx, c, inherited)
+		return m.adopt(ctx, c, user, inherited)
 	}
 	if err != nil {
 		return err
@@ -109,16 +109,14 @@ func (m *Machine) start(ctx context.Context, c process.Command, owner account, c
 		if failed != nil {
 			return failed
 		}
-		defer func() { finish(err) }()
+		explain := m.diagnose(c, owner, containerName(task))
+		defer func() { err = explain(err); finish(err) }()
 	}
 	if task.Env = append(task.Env, m.mark(), mark); !c.Until.IsZero() {
 		task.Deadline = supervisor.DeadlineIn(time.Until(c.Until))
 	}
-	if id := (identity{Mark: mark}); c.Key != "" {
-		if task.Container != nil {
-			id.Container = filepath.Base(filepath.Dir(task.Container.Lifeline))
-		}
-		return m.runLasting(ctx, c, task, id)
+	if c.Key != "" {
+		return m.runLasting(ctx, c, task, identity{Mark: mark, Container: containerName(task)})
 	}
 	attached, err := attach(c, task.User)
 	if err != nil {
@@ -140,6 +138,14 @@ func (m *Machine) start(ctx context.Context, c process.Command, owner account, c
 	attached.forward(ended, send)
 	defer stopWith(ctx, orders, cmd.Process, c.Grace, ended)()
 	return outcome(c, readReports(reports, c.Started), mark, cmd.Process, cmd.Wait)
+}
+
+// containerName returns "" for a task without a container.
+func containerName(task supervisor.Task) string {
+	if task.Container == nil {
+		return ""
+	}
+	return filepath.Base(filepath.Dir(task.Container.Lifeline))
 }
 
 func notSupervised(err error) error { return fmt.Errorf("start its supervisor: %w", err) }
@@ -164,6 +170,9 @@ func outcome(c process.Command, end *supervisor.End, mark string, p *os.Process,
 	}
 	_ = p.Kill() // its tree is gone; do not wait for its own exit
 	_ = wait()   // for the rest of the output
+	if end.Forced && c.Killed != nil {
+		c.Killed()
+	}
 	switch {
 	case end.Err != "" && end.Code != nil && c.Image == nil:
 		return explained{end.Err, process.ExitError{Code: *end.Code}}
@@ -173,8 +182,6 @@ func outcome(c process.Command, end *supervisor.End, mark string, p *os.Process,
 		return errors.New("it was killed after its timeout and drain")
 	case end.Code == nil:
 		return process.ExitError{Code: 128 + int(end.Number), Signal: cmp.Or(end.Signal, "killed")}
-	case *end.Code == 128+int(syscall.SIGKILL) && c.Limits.Memory != "":
-		return explained{fmt.Sprintf("it was killed for lack of memory; limits.memory is %s", c.Limits.Memory), process.ExitError{Code: *end.Code}}
 	case *end.Code != 0:
 		return process.ExitError{Code: *end.Code}
 	}

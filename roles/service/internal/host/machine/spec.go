@@ -7,6 +7,7 @@ import (
 	"errors"
 	"maps"
 	"path"
+	"regexp"
 	"slices"
 	"strconv"
 	"strings"
@@ -43,6 +44,7 @@ func addCommand(spec *container.Spec, c process.Command, image v1.ImageConfig) (
 		}
 		inside.StopSignal = parseSignal(image.StopSignal)
 	}
+	inside.Replace = c.Purpose == process.Run && c.Service.Init != nil && !*c.Service.Init
 	if len(inside.Argv) == 0 {
 		return inside, errors.New("the image has neither ENTRYPOINT nor CMD; add run to service.yaml")
 	}
@@ -56,13 +58,32 @@ func addCommand(spec *container.Spec, c process.Command, image v1.ImageConfig) (
 	spec.Mounts = append(spec.Mounts, container.Mount{Source: c.Folder.Data(), Target: insideData, Shared: true})
 	for _, name := range slices.Sorted(maps.Keys(c.Service.Volumes)) {
 		spec.Mounts = append(spec.Mounts, container.Mount{Source: c.Folder.Volumes(name), Target: path.Clean(c.Service.Volumes[name]), Shared: true})
+		inside.Volumes = append(inside.Volumes, path.Clean(c.Service.Volumes[name]))
 	}
+	spec.Hostname, spec.SharedMemory = hostname(c), c.Service.ShmSize.Bytes()
 	if c.Publish != 0 {
 		spec.Publish = []container.Port{{Outside: c.Publish, Inside: cmp.Or(c.ImagePort, c.Publish)}}
 	}
 	spec.Memory, spec.CPUs = c.Limits.Memory.Bytes(), c.Limits.CPUs.Count()
 	spec.Interactive, spec.Terminal = c.Attached != nil, c.Attached != nil && c.Attached.Terminal != nil
 	return inside, nil
+}
+
+var notInHostname = regexp.MustCompile(`[^a-z0-9]+`)
+
+// hostname returns a container's host name; "" lets the runtime invent one. Servers such as RabbitMQ keep their files
+// under that name, so with volumes it depends neither on the revision nor on the host, to which the volumes may move.
+func hostname(c process.Command) string {
+	if c.Service.Hostname != "" || len(c.Service.Volumes) == 0 {
+		return c.Service.Hostname
+	}
+	name := c.Folder.Environment()
+	if c.Purpose == process.Run && c.Name != "" && c.Name != model.Web { // workers often identify themselves by their host name
+		name += "-" + c.Name
+	}
+	const maxLabel = 63
+	name = notInHostname.ReplaceAllString(strings.ToLower(name), "-")
+	return strings.Trim(name[max(0, len(name)-maxLabel):], "-")
 }
 
 // parseSignal reads a STOPSIGNAL, such as SIGQUIT, quit, 3 or SIGRTMIN+3. It returns 0 for one that it does not know.

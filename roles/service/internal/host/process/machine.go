@@ -53,6 +53,8 @@ type Command struct {
 	Until   time.Time
 	Warn    func(string) // receives what the operator should know about a long-running process; it may be nil
 	Started func()       // called once the process exists
+	Note    func(string) // adds a line to the environment's log; it may be nil
+	Killed  func()       // called if processes were still running after Grace, and were killed; it may be nil
 
 	Key       string       // names a long-running process, so that the keeper's next binary can adopt it
 	Name      string       // of its process or task, such as worker.2; "" if it has none

@@ -33,7 +33,8 @@ type Runner struct {
 	Inherited         *Inherited // may be nil
 
 	mu      sync.Mutex
-	maskers []recentMasker // newest first
+	maskers []recentMasker        // newest first
+	kills   map[string]forcedStop // by Command.Name: the long-running processes whose last stop needed SIGKILL
 }
 
 // Run completes c from its revision and runs it. The output goes, masked, to the environment's log and to last.
@@ -71,7 +72,14 @@ func (r *Runner) Run(ctx context.Context, rev model.Revision, c Command, last *o
 		defer errs.Flush()
 		a.Output, a.Errors = io.MultiWriter(a.Output, out), io.MultiWriter(a.Errors, errs)
 	}
-	return r.Machine.Run(ctx, c)
+	c.Note = func(text string) { r.Output.Note(output.Source(rev.Version, c.Name), text) }
+	killed := false
+	c.Killed = func() { killed = true }
+	err = r.Machine.Run(ctx, c)
+	if killed || ctx.Err() != nil {
+		r.recordStop(rev, c, killed)
+	}
+	return err
 }
 
 // RunToEnd runs a command that must end within timeout.

@@ -145,6 +145,11 @@ func (u *Unit) idle() bool {
 }
 
 func (u *Unit) keep(ctx context.Context) {
+	if u.worker == "" {
+		for _, warning := range u.Revision.Warnings() {
+			observer{u, nil}.Warn(warning)
+		}
+	}
 	if u.idle() {
 		u.assumeSteady(nil)
 		<-ctx.Done()

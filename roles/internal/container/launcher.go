@@ -1,6 +1,6 @@
-// The copy of this program that is the first process of every container.
+// The copy of this program that is the first process of a container.
 
-package machine
+package container
 
 import (
 	"crypto/sha256"
@@ -14,8 +14,8 @@ import (
 	"regexp"
 	"slices"
 	"strings"
+	"sync"
 
-	"github.com/forgeyard/forgeyard/roles/internal/supervisor"
 	"github.com/forgeyard/forgeyard/transport/atomicfile"
 )
 
@@ -24,39 +24,53 @@ const (
 	self           = "/proc/self/exe"
 )
 
-// launcher is a folder with this program and all that it needs, and the command that starts it in a container.
-type launcher struct {
+// Launcher is a folder with this program and all that it needs, and the command that starts it in a container.
+type Launcher struct {
 	dir  string
 	argv []string
 }
 
+// Start makes the launcher the first process of a container. args begin with supervisor.ContainAtInit or supervisor.ExecAtInit.
+func (l Launcher) Start(spec *Spec, args ...string) {
+	spec.Entrypoint, spec.Args, spec.launched = l.argv[0], slices.Concat(l.argv[1:], args), true
+	spec.Mounts = append(spec.Mounts, Mount{Source: l.dir, Target: insideLauncher, ReadOnly: true, Shared: true})
+}
+
+// Launchers keeps the launchers in the folder of a keeper or an agent. The zero value is ready, and is safe for concurrent use.
+type Launchers struct {
+	mu       sync.Mutex
+	prepared Launcher
+}
+
 // launcherDir is a folder of its own for each build, since the containers of an earlier one may still run.
-func (c *containers) launcherDir() (string, error) {
+func launcherDir(parent string) (string, error) {
 	info, err := os.Stat(self)
 	if err != nil {
 		return "", err
 	}
-	return filepath.Join(c.dir, "launchers", fmt.Sprintf("%.8x", sha256.Sum256(fmt.Append(nil, info.Size(), info.ModTime().UnixNano())))), nil
+	return filepath.Join(parent, "launchers", fmt.Sprintf("%.8x", sha256.Sum256(fmt.Append(nil, info.Size(), info.ModTime().UnixNano())))), nil
 }
 
-func (c *containers) removeOldLaunchers() error {
-	own, err := c.launcherDir()
-	entries, _ := os.ReadDir(filepath.Join(c.dir, "launchers")) // it may not exist
+// RemoveOld removes the launchers of other builds below parent. No container may be using them.
+func (*Launchers) RemoveOld(parent string) error {
+	own, err := launcherDir(parent)
+	entries, _ := os.ReadDir(filepath.Dir(own)) // it may not exist
 	for _, entry := range entries {
 		if err == nil && entry.Name() != filepath.Base(own) {
-			err = os.RemoveAll(filepath.Join(c.dir, "launchers", entry.Name()))
+			err = os.RemoveAll(filepath.Join(filepath.Dir(own), entry.Name()))
 		}
 	}
 	return err
 }
 
-func (c *containers) launcher() (launcher, error) {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	if c.launches.dir != "" {
-		return c.launches, nil
+// Prepare returns the launcher of this build, and copies it below parent if it is not there.
+func (l *Launchers) Prepare(parent string) (Launcher, error) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if l.prepared.dir != "" {
+		return l.prepared, nil
 	}
-	dir, err := c.launcherDir()
+	dir, err := launcherDir(parent)
 	files, argv, unknown := launcherFiles()
 	if err = errors.Join(err, unknown); err == nil {
 		if _, absent := os.Stat(dir); absent != nil {
@@ -64,13 +78,13 @@ func (c *containers) launcher() (launcher, error) {
 		}
 	}
 	if err != nil {
-		return launcher{}, fmt.Errorf("the first process of containers cannot be prepared: %w", err)
+		return Launcher{}, fmt.Errorf("the first process of containers cannot be prepared: %w", err)
 	}
-	c.launches = launcher{dir, argv}
+	l.prepared = Launcher{dir, argv}
 	if err := trimLaunchers(dir); err != nil {
 		slog.Warn("cannot remove old copies of the launcher", "err", err)
 	}
-	return c.launches, nil
+	return l.prepared, nil
 }
 
 // trimLaunchers removes the folders beside own, except the newest. A keeper that only ever replaces itself always has
@@ -95,7 +109,7 @@ var mappedLibrary = regexp.MustCompile(`(?m)\s(/\S+\.so[.0-9]*)( \(deleted\))?$`
 // launcherFiles returns the sources of the launcher's files by their names, and its command. A build that uses the C
 // library takes that along, since an image may have another one or none.
 func launcherFiles() (files map[string]string, argv []string, err error) {
-	files, argv = map[string]string{"forgeyard": self}, []string{insideLauncher + "/forgeyard", supervisor.ContainAtInit}
+	files, argv = map[string]string{"forgeyard": self}, []string{insideLauncher + "/forgeyard"}
 	program, err := elf.Open(self)
 	if err != nil {
 		return nil, nil, err

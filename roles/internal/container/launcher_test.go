@@ -1,6 +1,6 @@
 // Old copies of the launcher do not pile up.
 
-package machine
+package container
 
 import (
 	"os"

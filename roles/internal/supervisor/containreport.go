@@ -1,0 +1,159 @@
+// What the first process of a container tells the keeper, through a file: the facts that only show from inside.
+
+package supervisor
+
+import (
+	"encoding/json"
+	"errors"
+	"io"
+	"os"
+	"path/filepath"
+	"strconv"
+	"strings"
+	"syscall"
+	"time"
+
+	"golang.org/x/sys/unix"
+)
+
+// ReportPath is where a container has the file with its ContainedReport.
+const ReportPath = "/forgeyard/report"
+
+const (
+	// ReportInterval is how often the report is brought up to date, and so how often reading it is worthwhile.
+	ReportInterval = 2 * time.Second
+	// RecentKill is how soon after a kill a command must fail for that kill to count as the cause.
+	RecentKill = 10 * time.Second
+	// maxReport bounds what is read of a report, since every process of the container can write to its file.
+	maxReport = 4096
+)
+
+// ContainedReport is the content of the file at ReportPath.
+type ContainedReport struct {
+	// MemoryKills is how many of the container's processes the kernel has killed for lack of memory.
+	MemoryKills int `json:"memory_kills"`
+	// Final says that the command has ended, and that the kernel's count could be read afterwards.
+	Final bool `json:"final"`
+	// RecentlyKilled says that the last of MemoryKills was within RecentKill of the command's end.
+	RecentlyKilled bool `json:"recently_killed"`
+	// Unwritable is the first volume that belongs to another user than the command's, if there is one.
+	Unwritable *UnwritableVolume `json:"unwritable,omitempty"`
+}
+
+// UnwritableVolume is a volume that a container's user cannot write to. The ids are those inside the container.
+type UnwritableVolume struct {
+	Path  string `json:"path"`
+	Owner uint32 `json:"owner"`
+	User  uint32 `json:"user"`
+	Group uint32 `json:"group"`
+}
+
+// ReadContainedReport returns the zero value if the file has no report.
+func ReadContainedReport(file string) (r ContainedReport) {
+	f, err := os.Open(file)
+	if err != nil {
+		return r
+	}
+	defer f.Close()
+	if json.NewDecoder(io.LimitReader(f, maxReport)).Decode(&r) != nil {
+		return ContainedReport{}
+	}
+	return r
+}
+
+// reporter keeps the report of the container in which it runs.
+type reporter struct {
+	report   ContainedReport
+	earlier  int // the kernel's count at the start, which is not 0 if the container has no cgroup of its own
+	lastKill time.Time
+}
+
+func startReporting(volumes []string) *reporter {
+	r := new(reporter)
+	r.earlier, _ = containerMemoryKills() // end notices if there is no count
+	for _, volume := range volumes {
+		if owner, found := foreignOwner(volume); found {
+			r.report.Unwritable = &UnwritableVolume{Path: volume, Owner: owner, User: uint32(os.Geteuid()), Group: uint32(os.Getegid())}
+			r.write()
+			break
+		}
+	}
+	return r
+}
+
+// update reports whether the kernel's count could be read.
+func (r *reporter) update() bool {
+	count, known := containerMemoryKills()
+	if count-r.earlier > r.report.MemoryKills {
+		r.report.MemoryKills, r.lastKill = count-r.earlier, time.Now()
+		r.write()
+	}
+	return known
+}
+
+func (r *reporter) end() {
+	r.report.Final = r.update()
+	r.report.RecentlyKilled = time.Since(r.lastKill) < RecentKill
+	r.write()
+}
+
+// write does not truncate the file, so that a reader never finds it empty. Readers ignore what follows the report.
+func (r *reporter) write() {
+	if f, err := os.OpenFile(ReportPath, os.O_WRONLY, 0); err == nil {
+		_ = json.NewEncoder(f).Encode(r.report) // without a report, the keeper only explains less
+		_ = f.Close()
+	}
+}
+
+// foreignOwner returns the other user who keeps this process from writing to a volume, or to one of its first entries.
+// Entries of root do not count, because an image may seed a volume with files that its user is only meant to read.
+func foreignOwner(volume string) (owner uint32, found bool) {
+	const checkedEntries = 100
+	paths := []string{volume}
+	if dir, err := os.Open(volume); err == nil {
+		names, _ := dir.Readdirnames(checkedEntries) // an empty folder is an error here
+		for _, name := range names {
+			paths = append(paths, filepath.Join(volume, name))
+		}
+		_ = dir.Close()
+	}
+	for _, path := range paths {
+		info, err := os.Lstat(path)
+		if err != nil || info.Mode()&os.ModeSymlink != 0 || info.Name() == "lost+found" {
+			continue
+		}
+		owner = info.Sys().(*syscall.Stat_t).Uid
+		if int(owner) != os.Geteuid() && (owner != 0 || path == volume) && errors.Is(unix.Access(path, unix.W_OK), unix.EACCES) {
+			return owner, true
+		}
+	}
+	return 0, false
+}
+
+// containerMemoryKills returns the count of this process's cgroup, under cgroups v2 or v1.
+func containerMemoryKills() (count int, known bool) {
+	own, _ := os.ReadFile("/proc/self/cgroup") // without it, the container's cgroup is taken to be the top one
+	_, path, _ := strings.Cut("\n"+string(own), "\n0::")
+	path, _, _ = strings.Cut(path, "\n")
+	if count, known = readMemoryKills(filepath.Join("/sys/fs/cgroup", path, "memory.events")); known {
+		return count, true
+	}
+	return readMemoryKills("/sys/fs/cgroup/memory/memory.oom_control")
+}
+
+// MachineMemoryKills returns how many processes of the whole machine the kernel has killed for lack of memory.
+func MachineMemoryKills() int {
+	count, _ := readMemoryKills("/proc/vmstat") // Linux has had this count since 4.13
+	return count
+}
+
+func readMemoryKills(file string) (count int, known bool) {
+	text, _ := os.ReadFile(file) // a missing file has no count
+	for line := range strings.Lines(string(text)) {
+		if number, found := strings.CutPrefix(line, "oom_kill "); found {
+			count, err := strconv.Atoi(strings.TrimSpace(number))
+			return count, err == nil
+		}
+	}
+	return 0, false
+}

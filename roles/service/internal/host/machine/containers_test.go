@@ -1,0 +1,86 @@
+// The decisions about a container: its host name, its inner volumes, and the cause of its failure.
+
+package machine
+
+import (
+	"os"
+	"testing"
+	"time"
+
+	v1 "github.com/opencontainers/image-spec/specs-go/v1"
+	"github.com/stretchr/testify/require"
+
+	"github.com/forgeyard/forgeyard/roles/internal/container"
+	"github.com/forgeyard/forgeyard/roles/internal/supervisor"
+	"github.com/forgeyard/forgeyard/roles/service/internal/host/folder"
+	"github.com/forgeyard/forgeyard/roles/service/internal/host/process"
+	"github.com/forgeyard/forgeyard/roles/service/model"
+)
+
+func TestHostname(t *testing.T) {
+	kept := model.Service{Volumes: map[string]string{"db": "/db"}}
+	for _, c := range []struct {
+		command process.Command
+		want    string
+	}{
+		{process.Command{Purpose: process.Run}, ""},
+		{process.Command{Purpose: process.Run, Service: model.Service{Hostname: "rabbit"}}, "rabbit"},
+		{process.Command{Purpose: process.Run, Service: kept, Name: model.Web}, "my-shop-production"},
+		{process.Command{Purpose: process.Task, Service: kept, Name: "dump"}, "my-shop-production"},
+		{process.Command{Purpose: process.Run, Service: kept, Name: "jobs.2"}, "my-shop-production-jobs-2"},
+	} {
+		c.command.Folder = "/host/environments/my_shop/production"
+		require.Equal(t, c.want, hostname(c.command))
+	}
+}
+
+func TestDockerMountsNoInnerVolumeThroughALink(t *testing.T) {
+	c := process.Command{Folder: folder.Folder(t.TempDir()), Service: model.Service{Volumes: map[string]string{"db": "/db/"}}}
+	volume, outside := c.Folder.Volumes("db"), t.TempDir()
+	require.NoError(t, os.MkdirAll(volume, 0o700))
+	require.NoError(t, os.Symlink(outside, volume+"/link"))
+	keep := func(declared string, docker bool) (spec container.Spec, err error) {
+		err = keepInnerVolumes(&spec, c, v1.ImageConfig{Volumes: map[string]struct{}{declared: {}, "/db": {}, "/db2": {}}}, docker)
+		return spec, err
+	}
+	spec, err := keep("/db/a/b", true)
+	require.NoError(t, err)
+	require.Equal(t, []container.Mount{{Source: volume + "/a/b", Target: "/db/a/b", Shared: true}, {Source: volume + "/a", Target: "/db/a", Shared: true}}, spec.Mounts)
+	require.DirExists(t, volume+"/a/b")
+	for _, declared := range []string{"/db/link", "/db/link/below"} {
+		_, err = keep(declared, true)
+		require.ErrorIs(t, err, folder.ErrLink)
+		spec, err = keep(declared, false)
+		require.NoError(t, err)
+		require.Equal(t, container.Spec{HideVolumes: true}, spec)
+	}
+	require.NoDirExists(t, outside+"/below")
+}
+
+func TestMemoryIsBlamedByTheKernelsCount(t *testing.T) {
+	const killed = "it was killed for lack of memory; limits.memory is 1GiB"
+	type report = supervisor.ContainedReport
+	for name, c := range map[string]struct {
+		code        int
+		report      report
+		machineKill bool
+		want        string
+	}{
+		"killed at the limit":          {137, report{MemoryKills: 1, RecentlyKilled: true, Final: true}, true, killed},
+		"killed by its own timeout":    {137, report{Final: true}, false, "exit status 137"},
+		"another container was killed": {137, report{Final: true}, true, "exit status 137"},
+		"the first process was killed": {137, report{}, true, killed},
+		"killed by an operator":        {137, report{}, false, "exit status 137"},
+		"a child was killed long ago":  {1, report{MemoryKills: 1, Final: true}, false, "exit status 1"},
+		"a child was killed just now": {1, report{MemoryKills: 1, RecentlyKilled: true, Final: true}, true,
+			"exit status 1, after one of its processes was killed for lack of memory; limits.memory is 1GiB"},
+	} {
+		d := diagnosis{command: process.Command{Key: "web", Limits: model.Limits{Memory: "1GiB"}}, report: c.report}
+		if c.machineKill {
+			d.lastMachineKill = time.Now()
+		}
+		err := d.explain(process.ExitError{Code: c.code})
+		require.EqualError(t, err, c.want, name)
+		require.ErrorIs(t, err, process.ExitError{Code: c.code})
+	}
+}

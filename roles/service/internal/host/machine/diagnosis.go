@@ -1,0 +1,127 @@
+// Explaining what happens in a container: processes that the kernel kills for lack of memory, and volumes of another user.
+
+package machine
+
+import (
+	"errors"
+	"fmt"
+	"path"
+	"sync"
+	"syscall"
+	"time"
+
+	"github.com/forgeyard/forgeyard/roles/internal/supervisor"
+	"github.com/forgeyard/forgeyard/roles/service/internal/host/process"
+)
+
+// reportFile is in a container's folder, and has its supervisor.ContainedReport.
+const reportFile = "report.json"
+
+// diagnosis follows the reports of one container.
+type diagnosis struct {
+	command  process.Command
+	user     account
+	rootless bool
+
+	report          supervisor.ContainedReport
+	machineKills    int
+	lastMachineKill time.Time
+}
+
+// diagnose follows a container's reports until the returned function is called. That function takes the command's
+// result, and adds the cause to it if one is known.
+func (m *Machine) diagnose(c process.Command, user account, name string) (explain func(error) error) {
+	d := &diagnosis{command: c, user: user, machineKills: supervisor.MachineMemoryKills()}
+	if r, err := m.containers.runtime(); err == nil {
+		d.rootless = r.Rootless()
+	}
+	update := func() {
+		d.update(supervisor.ReadContainedReport(m.containers.folder(name, reportFile)))
+		if count := supervisor.MachineMemoryKills(); count > d.machineKills {
+			d.machineKills, d.lastMachineKill = count, time.Now()
+		}
+	}
+	ended := make(chan struct{})
+	var polling sync.WaitGroup
+	polling.Go(func() {
+		for tick := time.Tick(supervisor.ReportInterval); ; update() {
+			select {
+			case <-tick:
+			case <-ended:
+				return
+			}
+		}
+	})
+	return func(result error) error {
+		close(ended)
+		polling.Wait()
+		update()
+		return d.explain(result)
+	}
+}
+
+// update passes on what is new in a report.
+func (d *diagnosis) update(next supervisor.ContainedReport) {
+	c, last := d.command, d.report
+	if next == (supervisor.ContainedReport{}) {
+		return
+	}
+	if d.report = next; next.MemoryKills > last.MemoryKills {
+		text := fmt.Sprintf("the kernel has killed a process of the container for lack of memory (%d so far); %s", next.MemoryKills, d.memoryLimit())
+		if last.MemoryKills == 0 && c.Warn != nil && !next.Final {
+			c.Warn(text) // only the first warning of a kind reaches the log
+		} else if c.Note != nil {
+			c.Note(text)
+		}
+	}
+	if text := d.unwritableVolume(); last.Unwritable == nil && text != "" && c.Warn != nil {
+		c.Warn(text)
+	}
+}
+
+func (d *diagnosis) explain(result error) error {
+	var exit process.ExitError
+	if !errors.As(result, &exit) {
+		return result
+	}
+	recent := d.report.RecentlyKilled
+	killed := exit.Code == 128+int(syscall.SIGKILL) && exit.Signal == ""
+	if killed && !d.report.Final { // the first process was killed itself, and the container's count is gone with its cgroup
+		recent = time.Since(d.lastMachineKill) < supervisor.RecentKill
+	}
+	switch {
+	case recent && killed:
+		return explained{"it was killed for lack of memory; " + d.memoryLimit(), exit}
+	case recent, d.report.MemoryKills > 0 && d.command.Key == "":
+		return explained{fmt.Sprintf("%v, after one of its processes was killed for lack of memory; %s", result, d.memoryLimit()), exit}
+	case d.unwritableVolume() != "":
+		return explained{fmt.Sprintf("%v; %s", result, d.unwritableVolume()), exit}
+	}
+	return result
+}
+
+func (d *diagnosis) memoryLimit() string {
+	if limit := d.command.Limits.Memory; limit != "" {
+		return "limits.memory is " + string(limit)
+	}
+	return "it has no limits.memory, so the host's memory or a limit in the keeper's --container-args has run out"
+}
+
+// unwritableVolume returns "" unless the report names a volume of the service.
+func (d *diagnosis) unwritableVolume() string {
+	v, c := d.report.Unwritable, d.command
+	for name, at := range c.Service.Volumes {
+		if v == nil || path.Clean(at) != v.Path {
+			continue
+		}
+		chown := "sudo chown"
+		if d.rootless {
+			chown = "podman unshare chown"
+		}
+		first := uint64(d.user.subordinate)
+		return fmt.Sprintf("the volume %s has files that belong to user %d, and the image runs as user %d, who cannot change them; "+
+			"build the image with USER %[2]d, or stop the environment and run on the host: %[4]s -hR %d:%d %s",
+			name, v.Owner, v.User, chown, first+uint64(v.User), first+uint64(v.Group), c.Folder.Volumes(name))
+	}
+	return ""
+}

@@ -1,0 +1,87 @@
+// Keeping what a service writes to a VOLUME of its image that lies inside one of the service's own volumes. A runtime
+// would mount an anonymous volume there, and delete it with the container.
+
+package machine
+
+import (
+	"errors"
+	"fmt"
+	"io/fs"
+	"maps"
+	"os"
+	"path"
+	"slices"
+	"strings"
+
+	v1 "github.com/opencontainers/image-spec/specs-go/v1"
+
+	"github.com/forgeyard/forgeyard/roles/internal/container"
+	"github.com/forgeyard/forgeyard/roles/service/internal/host/folder"
+	"github.com/forgeyard/forgeyard/roles/service/internal/host/process"
+)
+
+// keepInnerVolumes tells Podman to ignore the image's volumes. Docker cannot do that, so it gets the inner folder as a
+// further mount. The folders on the way are mounted too, because a container cannot replace a mount point by a link
+// that would lead the next container's mount out of the volume.
+func keepInnerVolumes(spec *container.Spec, c process.Command, image v1.ImageConfig, docker bool) error {
+	for _, declared := range slices.Sorted(maps.Keys(image.Volumes)) {
+		for name, at := range c.Service.Volumes {
+			inner, inside := strings.CutPrefix(path.Clean("/"+declared), path.Clean(at)+"/")
+			if !inside {
+				continue
+			}
+			err := makeInnerFolder(c.Folder.Volumes(name), inner)
+			if !docker { // nothing is mounted, so the service may have anything at that path
+				spec.HideVolumes = true
+				continue
+			} else if err != nil {
+				return fmt.Errorf("the image declares VOLUME %.200s inside the volume %s, and Docker cannot be given that folder: %w; "+
+					"make it a plain folder, or use Podman", declared, name, err)
+			}
+			for ; inner != "."; inner = path.Dir(inner) {
+				mount := container.Mount{Source: path.Join(c.Folder.Volumes(name), inner), Target: path.Join(at, inner), Shared: true}
+				if !slices.Contains(spec.Mounts, mount) {
+					spec.Mounts = append(spec.Mounts, mount)
+				}
+			}
+		}
+	}
+	return nil
+}
+
+// makeInnerFolder makes sure that a path below a volume is a folder, and follows no link. A folder that it creates gets
+// the owner and the mode of its parent.
+func makeInnerFolder(volume, inner string) error {
+	if inner == "." {
+		return nil
+	} else if err := makeInnerFolder(volume, path.Dir(inner)); err != nil {
+		return err
+	}
+	parent, err := folder.OpenWithoutLinks(volume, path.Dir(inner))
+	if err != nil {
+		return err
+	}
+	defer parent.Close()
+	name := path.Base(inner)
+	switch info, err := parent.Lstat(name); {
+	case err == nil && info.Mode()&fs.ModeSymlink != 0:
+		return folder.ErrLink
+	case err == nil && !info.IsDir():
+		return errors.New("it is a file")
+	case !errors.Is(err, fs.ErrNotExist):
+		return err
+	}
+	like, err := parent.Stat(".")
+	if err == nil {
+		err = parent.Mkdir(name, 0o700)
+	}
+	if errors.Is(err, fs.ErrExist) { // another container of the service is starting too
+		return makeInnerFolder(volume, inner)
+	} else if err != nil {
+		return err
+	}
+	if os.Geteuid() == 0 {
+		err = parent.Lchown(name, int(ownerIn(like).UID), int(ownerIn(like).GID))
+	}
+	return errors.Join(err, parent.Chmod(name, like.Mode()&(fs.ModePerm|fs.ModeSetgid|fs.ModeSticky)))
+}

@@ -1,0 +1,55 @@
+// Reporting the processes that did not stop by themselves, and were killed.
+
+package process
+
+import (
+	"cmp"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/forgeyard/forgeyard/roles/service/model"
+)
+
+// forcedStopShown is how long the status names a killed process, unless a successor of that process stops by itself.
+const forcedStopShown = 24 * time.Hour
+
+// forcedStop is a stop that needed SIGKILL.
+type forcedStop struct {
+	at      time.Time
+	warning string
+}
+
+// recordStop notes how a command has ended after it was told to stop.
+func (r *Runner) recordStop(rev model.Revision, c Command, killed bool) {
+	text := fmt.Sprintf("was killed, because it still ran %s after the signal to stop; make it handle that signal, or raise drain", c.Grace)
+	if killed {
+		c.Note(fmt.Sprintf("%s: it %s", c.Purpose, text))
+	}
+	if c.Purpose != Run {
+		return
+	}
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if r.kills == nil {
+		r.kills = map[string]forcedStop{}
+	}
+	if delete(r.kills, c.Name); killed {
+		r.kills[c.Name] = forcedStop{time.Now(), fmt.Sprintf("%s of %s %s", cmp.Or(c.Name, "the process"), rev.Version, text)}
+	}
+}
+
+// AddForcedStop adds to a status's warning that a process had to be killed, if one had to. It names only the first of several.
+func (s *Set) AddForcedStop(warning string) string {
+	r := s.cfg.Runner
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	for _, name := range slices.Sorted(maps.Keys(r.kills)) {
+		if stop := r.kills[name]; time.Since(stop.at) < forcedStopShown {
+			return strings.TrimPrefix(warning+"; "+stop.warning, "; ")
+		}
+	}
+	return warning
+}

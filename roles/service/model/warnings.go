@@ -1,0 +1,55 @@
+// The parts of a valid service file that probably do not do what their author meant. Files with them are in use, so
+// they are warnings and not errors.
+
+package model
+
+import (
+	"fmt"
+	"path"
+	"regexp"
+	"slices"
+	"strings"
+)
+
+var variableReference = regexp.MustCompile(`\$\{?([A-Za-z_][A-Za-z0-9_]*)`)
+
+// Warnings lists the entries of the service's file that have no effect, and the variables that no shell expands.
+func (r Revision) Warnings() []string {
+	s, warnings := r.Service, slices.Clone(r.Ignored)
+	check := func(field string, argv []string) error {
+		if name := r.unexpandedVariable(argv); name != "" {
+			warnings = append(warnings, fmt.Sprintf("%s: the program gets $%s as it is written, because no shell reads a list; "+
+				"for the value, write the whole command as one line, like run: 'exec PROGRAM \"$%[2]s\"'", field, name))
+		}
+		return nil
+	}
+	if len(s.Processes) > 0 { // the service's own fields repeat those of web
+		s.Run, s.Args = nil, nil
+	}
+	_ = s.eachCommand(check) // check returns no error
+	_ = check("args", s.Args)
+	for _, name := range names(s.Processes) {
+		_ = check("processes."+name+".args", s.Processes[name].Args)
+	}
+	for _, name := range names(s.Tasks) {
+		_ = check("tasks."+name+".args", s.Tasks[name].Args)
+	}
+	return warnings
+}
+
+// unexpandedVariable returns the first of the service's variables that a command names outside of a shell's script.
+func (r Revision) unexpandedVariable(argv []string) string {
+	for i, arg := range argv {
+		isScript := i > 0 && argv[i-1] == "-c" && strings.Contains(arg, " ") // for an ENTRYPOINT that is a shell
+		if isScript || slices.Contains([]string{"sh", "ash", "bash", "dash", "ksh", "zsh"}, path.Base(arg)) {
+			return ""
+		}
+		for _, match := range variableReference.FindAllStringSubmatch(arg, -1) {
+			name := match[1]
+			if _, set := r.Env[name]; set || name == "PORT" || strings.HasPrefix(name, "FORGEYARD_") || slices.Contains(r.Service.Secrets, name) {
+				return name
+			}
+		}
+	}
+	return ""
+}
