@@ -73,6 +73,7 @@ programs: git tutorial
 	@.ci/ensure-program gunicorn gunicorn
 	@.ci/ensure-program rsyslogd rsyslog
 	@.ci/ensure-program docker-registry docker-registry
+	@.ci/ensure-program /usr/lib/python3/dist-packages/grpc/__init__.py python3-grpcio
 	@.ci/ensure-promtool
 	@.ci/ensure-axe
 	@.ci/ensure-conda minio minio-server
@@ -92,13 +93,15 @@ e2e: build postgres programs ## real processes, servers, a browser and released 
 ci: ## what continuous integration runs: lint, test, race, e2e and demo
 	@.ci/tiers lint test race e2e demo
 
-hosttest: build postgres ## follow the manual on hosts with real systemd, sshd and sudo; needs root
+hosttest: build postgres ## follow the manual on hosts with Debian 13, one of them under QEMU (alone: TESTFLAGS='-run Kernel'); needs root
 	@.ci/ensure-program debootstrap debootstrap
 	@.ci/ensure-program ip iproute2
 	@.ci/ensure-program openssl openssl
 	@.ci/ensure-program pgrep procps
+	@.ci/ensure-program mke2fs e2fsprogs
+	@.ci/ensure-program qemu-system-x86_64 qemu-system-x86
 	@.ci/ensure-conda gitea gitea
-	FORGEYARD_BIN=$(CURDIR)/$(BIN) go test -tags hosts -count 1 -timeout 30m -v ./testkit/suites/hosts
+	FORGEYARD_BIN=$(CURDIR)/$(BIN) go test -tags hosts -count 1 -timeout 60m -v $(TESTFLAGS) ./testkit/suites/hosts
 
 check: build postgres git ## tests and lint of what differs from BASE (default: HEAD, or the last commit), and of what imports it
 	@$(WITHPG) .ci/check $(BASE)

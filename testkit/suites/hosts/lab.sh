@@ -106,6 +106,31 @@ inside)
 	mount --make-rshared /
 	exec env -i container=lab /usr/bin/setpriv --bounding-set -sys_module,-sys_time,-sys_rawio /lib/systemd/systemd
 	;;
+emulate) # emulate N FOLDER: the host 10.0.0.N is a virtual machine, which boots the kernel of the Debian FOLDER
+	mkdir -p "$LAB/hosts/$2"/{upper,work,root} "$cgroups/$2"
+	unshare -m bash "$0" disk "$2" "$3"
+	hub sh -ec "ip tuntap add v$2 mode tap; ip link set v$2 master br0 up"
+	# Software emulation works on every machine. The parent shell is there because init_of looks for a child.
+	setsid bash -c 'echo $$ >"$0"; "$@"; exit' "$cgroups/$2/cgroup.procs" bash "$0" hub qemu-system-x86_64 -accel tcg -smp 1 -m 2048 \
+		-nodefaults -display none -serial "file:$LAB/run/$2.console" -kernel "$3/vmlinuz" \
+		-append 'root=/dev/nvme0n1 rw rootwait console=ttyS0 net.ifnames=0 mitigations=off log_buf_len=4M' \
+		-drive "file=$LAB/hosts/$2/disk,format=raw,if=none,id=disk,cache=unsafe" -device nvme,drive=disk,serial=lab -device virtio-rng-pci \
+		-netdev "tap,id=net,ifname=v$2,script=no,downscript=no" -device "virtio-net-pci,netdev=net,romfile=,mac=02:00:00:00:01:$2" \
+		</dev/null >"$LAB/run/$2.log" 2>&1 &
+	echo $! >"$LAB/run/$2.pid"
+	;;
+disk) # runs in a mount namespace of its own. The disk has the Debian folder, and the files that the share has now
+	disk=$LAB/hosts/$2
+	mount -t overlay overlay -o "lowerdir=$3,upperdir=$disk/upper,workdir=$disk/work" "$disk/root"
+	cd "$disk/root"
+	rm etc/systemd/system/systemd-{sysctl,modules-load}.service # this machine has a kernel of its own to set up
+	: >etc/fstab
+	echo "h$2" >etc/hostname
+	printf '[Match]\nName=eth0\n[Network]\nAddress=10.0.0.%s/24\nGateway=10.0.0.1\n' "$2" >etc/systemd/network/eth0.network
+	ln -sf /usr/lib/systemd/system/systemd-networkd.service etc/systemd/system/multi-user.target.wants/
+	cp -r "$LAB/share" srv/
+	mke2fs -q -t ext4 -E lazy_itable_init=0 -d . "$disk/disk" 6G
+	;;
 on) # on N COMMAND...
 	exec nsenter -t "$(init_of "$2")" -a env -i PATH=/usr/local/bin:/usr/sbin:/usr/bin HOME=/root "${@:3}"
 	;;
