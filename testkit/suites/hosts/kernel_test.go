@@ -131,6 +131,8 @@ forgeyard release create db 1 --file release; forgeyard host label 10.0.0.40 db;
 // compiling them is most of the first boot.
 func (l *lab) bootKernel(base string) {
 	l.must(l.script("emulate", fmt.Sprint(emulated), base))
+	// A login takes seconds there, so one connection serves all commands.
+	l.run(`printf 'Host 10.0.0.40\nControlMaster auto\nControlPath ~/.ssh/emulated\nControlPersist yes\n' >.ssh/config`)
 	const ready = "ssh -o ConnectTimeout=20 10.0.0.40 'systemctl is-system-running --wait; systemctl -q is-active apparmor'"
 	for began := time.Now(); ; <-time.After(5 * time.Second) {
 		out, err := l.script("on", fmt.Sprint(operator), "runuser", "-u", "installer", "--", "sh", "-c", ready)
