@@ -104,8 +104,8 @@ func readVolumes(v *ron.Value) (ignored []string, err error) {
 		}
 		if i := slices.IndexFunc(kept, func(other ron.Field) bool { return yamlfile.Key(other) == name }); i >= 0 {
 			if lost := kept[i].Value.Text; lost != f.Value.Text {
-				ignored = append(ignored, fmt.Sprintf("volumes: %.200s is not kept, because its name %.40s is used again for %.200s; give each folder its own name",
-					lost, name, f.Value.Text))
+				ignored = append(ignored, fmt.Sprintf(
+					"volumes: %.200s is not kept, because its name %.40s is used again for %.200s; give each folder its own name", lost, name, f.Value.Text))
 			}
 			kept = slices.Delete(kept, i, i+1)
 		}
@@ -126,7 +126,7 @@ func readVolumeItem(item ron.Value) (ron.Field, error) {
 			path = f.Value.Text
 		case key == "type" && f.Value.Text == "volume", key == "read_only" && f.Value.Text == "false":
 		default:
-			return ron.Field{}, f.Key.Errorf("volumes: %.40s is not supported here; an entry of the list is NAME:PATH, or has source, target and type: volume", key)
+			return ron.Field{}, f.Key.Errorf("volumes: %.40s is not supported here; write NAME:PATH, or source and target with type: volume", key)
 		}
 	}
 	if name == "" || path == "" || strings.ContainsAny(name, "/.~") {

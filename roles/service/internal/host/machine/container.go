@@ -227,7 +227,8 @@ func (m *Machine) contain(ctx context.Context, c process.Command, owner account,
 		inside = copying.addTo(&spec)
 	} else if inside, err = addCommand(&spec, c, image.Config); err == nil {
 		// With this group the image's user, whoever that is, can write to the data folder, and the folder keeps its owner.
-		err = errors.Join(os.Chown(c.Folder.Data(), -1, owner.containerGroup()), os.Chmod(c.Folder.Data(), 0o770|fs.ModeSetgid), keepInnerVolumes(&spec, c, image.Config, r.Docker()))
+		err = errors.Join(os.Chown(c.Folder.Data(), -1, owner.containerGroup()), os.Chmod(c.Folder.Data(), 0o770|fs.ModeSetgid))
+		err = errors.Join(err, keepInnerVolumes(&spec, c, image.Config, r.Docker()))
 	}
 	if err != nil {
 		return nil, err
