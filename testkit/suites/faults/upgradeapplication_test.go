@@ -1,7 +1,7 @@
 //go:build e2e
 
-// A fleet of the fourth release is upgraded while it has a container with a stored secret, a domain, a task, and a
-// promotion that waits at its gate.
+// A fleet of the last release is upgraded while it has a container with a stored secret, a domain, a task, and a
+// promotion that waits at its gate. It also has a tcp service with a volume, whose image a job has pushed.
 
 package faults
 
@@ -41,8 +41,25 @@ tasks: {check: 'test "$TOKEN" = stored-before-the-upgrade'}
 `
 )
 
+// The database notes each start in its volume. Its file uses the volume's name twice, which the last release has accepted.
+const (
+	upgradedDatabase = "db/production"
+	pushDatabase     = `jobs:
+  build:
+    run: |
+      podman push ` + runtimes.BaseImage + ` "$FORGEYARD_IMAGE"
+      cat >service.yaml <<'E'
+      image: image
+      run: printf started, >>/db/rows; exec httpd -f -p $PORT -h /db
+      protocol: tcp
+      volumes: ["db:/cache", "db:/db"]
+      health: {steady: 200ms}
+      E
+    outputs: [{name: image, image: true}, {name: service, path: service.yaml}]`
+)
+
 func TestUpgradeKeepsAnApplication(t *testing.T) {
-	previous := released.BinaryOf(t, released.Fourth) // it cannot be built without a network, so the first process builds it for the second
+	previous := released.Binary(t) // it cannot be built without a network, so the first process builds it for the second
 	runtimes.Each(t, func(t *testing.T, rt *runtimes.Runtime) {
 		const staging, httpsPort = "shop/staging", 8443
 		o := startReleased(t, previous, fleet.Options{
@@ -70,6 +87,12 @@ func TestUpgradeKeepsAnApplication(t *testing.T) {
 			require.NoError(t, o.Query(t.Context(), `SELECT state FROM forge.promotions WHERE channel = 'production'`, nil, &state))
 			return state
 		}
+		database := net.JoinHostPort(h.Address.String(), "5432")
+		old.run("env", "set", write("db.yaml", "name: "+upgradedDatabase+"\nhosts: [staging]\nlisten: "+database+"\nrollout: {watch: 0s}"))
+		old.run("run", "submit", "--wait", write("push.yaml", pushDatabase))
+		old.run("release", "create", "db", "1", "--from-run", strings.TrimSpace(old.run("run", "list", "-o", "name")))
+		old.run("env", "deploy", upgradedDatabase, "1", "--wait")
+		rows := func() string { return rt.Sh(t, "curl -sSf --noproxy '*' http://"+database+"/rows") }
 		var authority string
 		o.await("the fleet has made its authority", func() bool {
 			authority, _ = old.try("domain", "authority")
@@ -87,13 +110,15 @@ func TestUpgradeKeepsAnApplication(t *testing.T) {
 		})
 		o.await("the new keeper has connected", func() bool {
 			hosts, _ := o.try("host", "list", "-o", "json")
-			return strings.Contains(hosts, `"volumes"`)
+			return strings.Contains(hosts, `"container-settings"`)
 		})
+		o.run("env", "deploy", upgradedDatabase, "1", "--wait") // the file still makes the revision that is live
+		require.Equal(t, "started,", rows())
 		require.Equal(t, containers, rt.Containers(t), "the upgrade restarts no container")
 		o.run("env", "tasks", staging, "--run", "check", "--wait")
-		o.run("release", "create", "shop", "3", "--file", image, "--file", write("service.yaml", upgradedService+"volumes: {files: /files}"))
+		o.run("release", "create", "shop", "3", "--file", image, "--file", write("service.yaml", upgradedService+"shm_size: 2GiB"))
 		refusal, _ := o.try("env", "deploy", staging, "3")
-		require.Contains(t, unwrapped(refusal), "needs feature version 5")
+		require.Contains(t, unwrapped(refusal), "needs feature version 6")
 
 		o.activate(o.Nodes()[0])
 		require.Equal(t, "Pending", promotion())
@@ -102,6 +127,8 @@ func TestUpgradeKeepsAnApplication(t *testing.T) {
 		o.run("env", "deploy", staging, "3", "--wait")
 		old.run("env", "tasks", staging, "--run", "check", "--wait")
 		stopVisiting()
+		o.run("env", "restart", upgradedDatabase, "--wait")
+		require.Equal(t, "started,started,", rows())
 	}, runtimes.Podman)
 }
 
