@@ -47,6 +47,7 @@ type engine struct {
 	stacksProfiles  bool // see Runtime.NeedsLauncher
 	unenforced      []Controller
 	why             string // they are not enforced
+	store           string // the folder of its images
 }
 
 var oldPodman = regexp.MustCompile(`^\S+ version [0-3]\.`)
@@ -57,11 +58,12 @@ func (r *Runtime) examine(ctx context.Context, version string) engine {
 		info, _ := r.ask(ctx, "info", "--format", "{{json .}}")
 		e := dockerEngine(info)
 		e.docker, e.containerdStore = true, strings.Contains(info, "io.containerd.snapshotter")
+		e.store = storeIn(info)
 		return e
 	}
 	info, _ := r.ask(ctx, "info", "--format", "json")
 	e := podmanEngine(info, slices.ContainsFunc(r.runArgs, func(arg string) bool { return strings.HasPrefix(arg, "--cgroup-parent") }))
-	e.oldPodman = oldPodman.MatchString(version)
+	e.oldPodman, e.store = oldPodman.MatchString(version), storeIn(info)
 	return e
 }
 

@@ -3,7 +3,9 @@
 package container
 
 import (
+	"cmp"
 	"context"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"os"
@@ -14,6 +16,19 @@ import (
 
 	"github.com/forgeyard/forgeyard/roles/internal/container/client"
 )
+
+// Store returns the folder in which the runtime keeps its images; "" if the runtime has not said.
+func (r *Runtime) Store() string { return r.engine.store }
+
+// storeIn reads that folder from podman info or docker info.
+func storeIn(text string) string {
+	var info struct {
+		DockerRootDir string
+		Store         struct{ GraphRoot string }
+	}
+	_ = json.Unmarshal([]byte(text), &info) // the folder is then unknown
+	return cmp.Or(info.Store.GraphRoot, info.DockerRootDir)
+}
 
 // Tags returns the tags that the store has in a repository, each with the size of its image. Shared layers count in each.
 func (r *Runtime) Tags(ctx context.Context, repository string) (map[string]int64, error) {

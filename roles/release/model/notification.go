@@ -26,6 +26,8 @@ const (
 	ServiceMended       News = "service.mended"
 	HostLost            News = "host.lost" // the subject is the environment
 	HostMended          News = "host.mended"
+	DiskLow             News = "disk.low" // the subject is the environment
+	DiskMended          News = "disk.mended"
 	TestNews            News = "test"
 )
 

@@ -26,6 +26,8 @@ type Host struct {
 	Environments []string   `json:"environments"`        // that it serves
 	// Capabilities say what its keeper can do beyond what the first keepers could.
 	Capabilities []string `json:"capabilities,omitempty"`
+	// Disks are known while it is present, unless its keeper or its daemon is too old to report them.
+	Disks []Disk `json:"disks,omitempty"`
 }
 
 // Carries reports whether the host has all the labels.
@@ -153,6 +155,8 @@ type HostStatus struct {
 	Processes string `json:"processes,omitempty"`
 	// ProcessRestarts splits Restarts by the named processes that have any, like "web: 1, worker.2: 4".
 	ProcessRestarts string `json:"process_restarts,omitempty"`
+	// Disk is the fullest of the disks that the environment depends on.
+	Disk *Disk `json:"disk,omitempty"`
 }
 
 // Receipt is the immutable record of how a rollout ended.

@@ -41,7 +41,7 @@ func environmentState(e model.Environment) string {
 		return "behind"
 	case e.Live == nil || e.Live.Action == model.Stop:
 		return "stopped"
-	case slices.ContainsFunc(e.Hosts, func(h model.HostStatus) bool { return hostState(h) != "healthy" }):
+	case len(e.Hosts) == 0, slices.ContainsFunc(e.Hosts, func(h model.HostStatus) bool { return hostState(h) != "healthy" }):
 		return "degraded"
 	}
 	return "live"

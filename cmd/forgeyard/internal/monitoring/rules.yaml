@@ -148,6 +148,27 @@ groups:
         annotations:
           summary: "Builds cannot start."
           runbook: forgeyard explain FY-SRC-024
+      - alert: ForgeyardServiceDown
+        expr: max by (job) (forgeyard_service_problems{code="FY-SVC-028"}) > 0
+        for: 5m
+        labels: {severity: critical}
+        annotations:
+          summary: "A live environment has no host."
+          runbook: forgeyard explain FY-SVC-028
+      - alert: ForgeyardHostDiskLow
+        expr: max by (job) (forgeyard_service_problems{code="FY-SVC-030"}) > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "A disk of a host is nearly full."
+          runbook: forgeyard explain FY-SVC-030
+      - alert: ForgeyardHostDiskFull
+        expr: max by (job) (forgeyard_service_problems{code="FY-SVC-031"}) > 0
+        for: 5m
+        labels: {severity: critical}
+        annotations:
+          summary: "A disk of a host is full."
+          runbook: forgeyard explain FY-SVC-031
       - alert: ForgeyardServiceCrashing
         expr: max by (job) (forgeyard_service_problems{code="FY-SVC-020"}) > 0
         for: 5m

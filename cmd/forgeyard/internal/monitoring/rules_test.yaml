@@ -267,6 +267,36 @@ tests:
             exp_annotations: {summary: "Builds cannot start.", runbook: forgeyard explain FY-SRC-024}
   - interval: 1m
     input_series:
+      - {series: 'forgeyard_service_problems{job="f",instance="a",code="FY-SVC-028"}', values: '0x5 1x60'}
+    alert_rule_test:
+      - {alertname: ForgeyardServiceDown, eval_time: 8m}
+      - alertname: ForgeyardServiceDown
+        eval_time: 30m
+        exp_alerts:
+          - exp_labels: {job: f, severity: critical}
+            exp_annotations: {summary: "A live environment has no host.", runbook: forgeyard explain FY-SVC-028}
+  - interval: 1m
+    input_series:
+      - {series: 'forgeyard_service_problems{job="f",instance="a",code="FY-SVC-030"}', values: '0x5 1x60'}
+    alert_rule_test:
+      - {alertname: ForgeyardHostDiskLow, eval_time: 8m}
+      - alertname: ForgeyardHostDiskLow
+        eval_time: 30m
+        exp_alerts:
+          - exp_labels: {job: f, severity: warning}
+            exp_annotations: {summary: "A disk of a host is nearly full.", runbook: forgeyard explain FY-SVC-030}
+  - interval: 1m
+    input_series:
+      - {series: 'forgeyard_service_problems{job="f",instance="a",code="FY-SVC-031"}', values: '0x5 1x60'}
+    alert_rule_test:
+      - {alertname: ForgeyardHostDiskFull, eval_time: 8m}
+      - alertname: ForgeyardHostDiskFull
+        eval_time: 30m
+        exp_alerts:
+          - exp_labels: {job: f, severity: critical}
+            exp_annotations: {summary: "A disk of a host is full.", runbook: forgeyard explain FY-SVC-031}
+  - interval: 1m
+    input_series:
       - {series: 'forgeyard_service_problems{job="f",instance="a",code="FY-SVC-020"}', values: '0x5 1x60'}
     alert_rule_test:
       - {alertname: ForgeyardServiceCrashing, eval_time: 8m}

@@ -42,6 +42,8 @@ func chatText(n model.Notification) string {
 		model.ServiceMended:       fmt.Sprintf("🟢 The environment %s has recovered, and runs %s", subject, version),
 		model.HostLost:            "🔴 The environment " + subject + " has lost a host",
 		model.HostMended:          "🟢 The environment " + subject + " has all its hosts again",
+		model.DiskLow:             "🟡 A host of the environment " + subject + " is running out of disk space",
+		model.DiskMended:          "🟢 The hosts of the environment " + subject + " have enough disk space again",
 		model.TestNews:            "Forgeyard can send notifications here",
 	}[n.Kind]}
 	if lines[0] == "" { // a newer build has stored it

@@ -63,6 +63,8 @@ type FromHost struct {
 	// KeeperError says that the keeper cannot be reached; a pointer to "" that it can again. The host counts as absent meanwhile.
 	KeeperError *string            `json:"keeper_error,omitempty"`
 	Traffic     map[string]Traffic `json:"traffic,omitempty"` // by environment
+	// Disks replaces the last list. A keeper sends it when its session begins, and after each change.
+	Disks []model.Disk `json:"disks,omitempty"`
 }
 
 // LogRequest asks for the last lines of an environment's output, at most MaxLogBytes of them. The ID 0 is the link's
@@ -160,6 +162,9 @@ type Decision struct {
 
 // FewUsers begins the warning of a host that is running out of user ids.
 const FewUsers = "the host is running out of user ids for environments"
+
+// SharedUser begins the warning of an environment that runs with the ids of another one.
+const SharedUser = "it runs with the same user id"
 
 // MinRequests is the number of requests below which a share of errors means nothing.
 const MinRequests = 20

@@ -230,8 +230,9 @@ func drawHostStatuses(p *shell.Painter, hosts []model.HostStatus, steps bool) {
 			state = p.Warn("behind")
 		}
 		restarts := cmp.Or(h.ProcessRestarts, strconv.Itoa(h.Restarts))
-		detail := cmp.Or(h.Rejected, h.Problem, h.Failure, h.Warning, h.Processes)
-		row := append([]shell.Cell{shell.Plain(h.Name), state}, shell.Cells(h.Version, restarts, detail)...)
+		detail := cmp.Or(h.Rejected, h.Problem, h.Failure, diskTrouble(h.Disk), h.Warning, h.Processes)
+		row := append([]shell.Cell{shell.Plain(h.Name), state}, shell.Cells(h.Version, restarts)...)
+		row = append(row, freeCell(p, h.Disk), shell.Plain(detail))
 		if steps {
 			row[3] = shell.Plain(string(h.Step))
 		}
@@ -243,7 +244,7 @@ func drawHostStatuses(p *shell.Painter, hosts []model.HostStatus, steps bool) {
 	}
 	if rows != nil {
 		p.Line("")
-		p.Table([]shell.Column{{Head: "HOST"}, {Head: "STATE"}, {Head: "SERVES"}, fourth, {Head: "DETAIL", Drop: 1}}, rows)
+		p.Table([]shell.Column{{Head: "HOST"}, {Head: "STATE"}, {Head: "SERVES"}, fourth, {Head: "FREE", Drop: 3}, {Head: "DETAIL", Drop: 1}}, rows)
 	}
 }
 

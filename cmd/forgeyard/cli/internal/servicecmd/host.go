@@ -9,6 +9,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/cli/internal/deliverycmd"
+	"github.com/forgeyard/forgeyard/cmd/forgeyard/cli/internal/render"
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/cli/internal/shell"
 	"github.com/forgeyard/forgeyard/roles/client"
 	"github.com/forgeyard/forgeyard/roles/service/model"
@@ -30,18 +31,41 @@ func hostsResult(doc any, hosts ...model.Host) shell.Result {
 					detail = cmp.Or(h.KeeperError, "last seen "+deliverycmd.Since(*h.LastSeen))
 				}
 			}
-			rows = append(rows, append([]shell.Cell{shell.Plain(h.Name), state},
-				shell.Cells(strings.Join(h.Labels, ","), strings.Join(h.Environments, ","), detail, h.Build, h.Node)...))
+			disk := model.FullestDisk(h.Disks)
+			detail = cmp.Or(detail, diskTrouble(disk))
+			row := append([]shell.Cell{shell.Plain(h.Name), state}, shell.Cells(strings.Join(h.Labels, ","), strings.Join(h.Environments, ","))...)
+			rows = append(rows, append(append(row, freeCell(p, disk)), shell.Cells(detail, h.Build, h.Node)...))
 		}
 		if rows == nil {
 			p.Line("no hosts; a host appears once it runs: forgeyard host run")
 			return
 		}
 		p.Table([]shell.Column{
-			{Head: "HOST"}, {Head: "STATE"}, {Head: "LABELS"}, {Head: "SERVES", Drop: 2}, {Head: "DETAIL", Drop: 1},
+			{Head: "HOST"}, {Head: "STATE"}, {Head: "LABELS"}, {Head: "SERVES", Drop: 2}, {Head: "FREE", Drop: 3}, {Head: "DETAIL", Drop: 1},
 			{Head: "BUILD", Wide: true}, {Head: "NODE", Wide: true},
 		}, rows)
 	}}
+}
+
+// freeCell shows the free space of a disk, which may be nil.
+func freeCell(p *shell.Painter, d *model.Disk) shell.Cell {
+	switch {
+	case d == nil:
+		return shell.Plain("")
+	case d.Full():
+		return p.Bad(render.Bytes(d.Free))
+	case d.Low():
+		return p.Warn(render.Bytes(d.Free))
+	}
+	return shell.Plain(render.Bytes(d.Free))
+}
+
+// diskTrouble describes a disk that is nearly full; "" for any other, and for nil.
+func diskTrouble(d *model.Disk) string {
+	if d == nil || !d.Low() {
+		return ""
+	}
+	return d.String()
 }
 
 func (a *app) hostListCommand() *cobra.Command {

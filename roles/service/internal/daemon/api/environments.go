@@ -40,6 +40,7 @@ func (p place) hostStatuses(in *record.Rollout) []model.HostStatus {
 			Current:   member && r.Decision == p.Live.ID && r.Serving == p.Live.Instance && !r.Switching,
 			Processes: r.Processes, ProcessRestarts: restartsInWords(r.ProcessRestarts),
 		}
+		s.Disk = model.FullestDisk(h.DisksOf(p.Name))
 		if member && h.Present {
 			s.Problem = cmp.Or(p.Incapable([]string{h.Name}, p.Live.Needs()), s.Problem)
 		}

@@ -35,6 +35,9 @@ const (
 const patience = 30 * time.Second
 
 var kinds = []health.Finding{
+	{Code: CodeDown, Severity: health.SeverityFailure, Summary: "live environments without a host", Fix: "forgeyard env status"},
+	{Code: CodeDiskFull, Severity: health.SeverityFailure, Summary: "full disks of hosts", Fix: "free space on the host"},
+	{Code: CodeDiskLow, Severity: health.SeverityWarning, Summary: "disks of hosts that are nearly full", Fix: "free space on the host"},
 	{Code: CodeCrashing, Severity: health.SeverityFailure, Summary: "services that crash or are unhealthy", Fix: "forgeyard env logs"},
 	{Code: CodeNotSwitched, Severity: health.SeverityFailure, Summary: "hosts that do not serve what is live", Fix: "forgeyard env status"},
 	{
@@ -51,21 +54,29 @@ var kinds = []health.Finding{
 }
 
 // problem is one case of a finding.
-type problem struct{ environment, detail string }
+type problem struct {
+	subject, detail string // the subject is an environment, or the host of a disk
+	recovered       bool   // a finding with only such cases is a warning
+}
 
 // problems returns the cases by the code of their finding.
 func problems(s record.Snapshot) map[string][]problem {
 	found := map[string][]problem{}
-	add := func(code, environment, format string, args ...any) {
-		found[code] = append(found[code], problem{environment, fmt.Sprintf(format, args...)})
+	add := func(code, subject, format string, args ...any) {
+		found[code] = append(found[code], problem{subject: subject, detail: fmt.Sprintf(format, args...)})
 	}
 	domainProblems(s, add)
+	diskProblems(s, add)
+	var recovered []problem
 	for _, stray := range s.Strays {
 		if r := stray.Report; r.Serving != "" {
 			add(CodeHolds, r.Environment, "%s runs %s, and the database does not have the environment", stray.Host, r.Version)
 		}
 	}
 	for _, e := range s.Environments {
+		if why := whyDown(s, e); why != "" {
+			add(CodeDown, e.Name, "%s", why)
+		}
 		for _, r := range e.Waiting {
 			if r.Progress.Reason != "" && s.Now.Sub(r.RequestedAt) > patience {
 				add(CodeWaiting, e.Name, "%s", r.Progress.Reason)
@@ -83,6 +94,7 @@ func problems(s record.Snapshot) map[string][]problem {
 		settled := e.Live != nil && quiet && s.Now.Sub(*e.Live.FinishedAt) > patience
 		for _, h := range s.Hosts {
 			r, member := e.Reports[h.Name], !e.Deleted && e.Live != nil && h.Carries(e.Live.Selector)
+			_, restarts := r.MostRestarted()
 			switch {
 			case e.Holds(r) && (e.Selects(h.Name) || e.Orders[h.Name].Host != ""):
 				add(CodeHolds, e.Name, "%s runs %s", h.Name, cmp.Or(r.Version, "nothing"))
@@ -99,15 +111,20 @@ func problems(s record.Snapshot) map[string][]problem {
 					cmp.Or(s.Incapable([]string{h.Name}, e.Live.Needs()), r.Rejected, r.Problem, "it is converging"))
 			case r.WatchFailure != "" && r.Restarts == 0 && r.Healthy:
 				add(CodeTroubled, e.Name, "%s: %s has failed its watch, with nothing to switch back to: %s", h.Name, r.Version, r.WatchFailure)
-			case r.Serving != "" && (r.Restarts > 0 || !r.Healthy && r.Problem != ""):
+			case r.Serving != "" && (restarts >= wire.CrashLimit || !r.Healthy && (r.Restarts > 0 || r.Problem != "")):
 				add(CodeCrashing, e.Name, "%s: restarts within ten minutes: %d; %s", h.Name, r.Restarts, cmp.Or(r.Problem, "it is healthy now"))
+			case strings.Contains(r.Warning, wire.SharedUser):
+				add(CodeTroubled, e.Name, "%s: %s", h.Name, r.Warning[strings.Index(r.Warning, wire.SharedUser):])
 			case strings.Contains(r.Warning, wire.FewUsers):
 				add(CodeTroubled, e.Name, "%s: %s", h.Name, r.Warning[strings.Index(r.Warning, wire.FewUsers):])
 			case r.Problem != "" && settled:
 				add(CodeTroubled, e.Name, "%s: %s", h.Name, r.Problem)
+			case r.Serving != "" && r.Restarts > 0:
+				recovered = append(recovered, problem{e.Name, fmt.Sprintf("%s: restarts within ten minutes: %d; it is healthy now", h.Name, r.Restarts), true})
 			}
 		}
 	}
+	found[CodeCrashing] = append(found[CodeCrashing], recovered...) // after the failures, because the first case is the evidence
 	return found
 }
 
@@ -153,8 +170,11 @@ func (a API) Findings(ctx context.Context) (found []health.Finding) {
 	for _, f := range kinds {
 		if cases := all[f.Code]; cases != nil {
 			first := cases[0]
+			if first.recovered {
+				f.Severity, f.Summary = health.SeverityWarning, "services that were restarted, and are healthy again"
+			}
 			f.Summary, f.Evidence, f.Fix = fmt.Sprintf("%s: %d", f.Summary, len(cases)), fmt.Sprintf("%s: %.300s",
-				first.environment, first.detail), f.Fix+" "+first.environment
+				first.subject, first.detail), f.Fix+" "+first.subject
 			found = append(found, f)
 		}
 	}
@@ -179,6 +199,8 @@ func (Gauges) Describe(out chan<- *prometheus.Desc) {
 	out <- hostsMetric
 	out <- problemsMetric
 	out <- expiryMetric
+	out <- diskFreeMetric
+	out <- diskSizeMetric
 }
 
 // Collect implements prometheus.Collector.
@@ -193,6 +215,7 @@ func (g Gauges) Collect(out chan<- prometheus.Metric) {
 		return
 	}
 	collectExpiry(s, out)
+	collectDisks(s, out)
 	all, present := problems(s), 0
 	for _, f := range kinds {
 		out <- prometheus.MustNewConstMetric(problemsMetric, prometheus.GaugeValue, float64(len(all[f.Code])), f.Code)

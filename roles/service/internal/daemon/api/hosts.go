@@ -23,6 +23,10 @@ import (
 func (a API) hosts(ctx context.Context, p access.Permission) ([]model.Host, error) {
 	s, err := a.read(ctx, "")
 	if who := access.CallerOf(ctx); !who.May(p) {
+		foreign := func(environment string) bool { return !who.MayOn(p, environment) }
+		for i, h := range s.Hosts { // the path of a volume names its environment
+			s.Hosts[i].Disks = slices.DeleteFunc(h.Disks, func(d model.Disk) bool { return slices.ContainsFunc(d.Environments, foreign) })
+		}
 		s.Environments = slices.DeleteFunc(s.Environments, func(e *record.Environment) bool { return !who.MayOn(p, e.Name) })
 		s.Hosts = slices.DeleteFunc(s.Hosts, func(h model.Host) bool {
 			return !slices.ContainsFunc(s.Environments, func(e *record.Environment) bool { return uses(e, h) })

@@ -6,7 +6,6 @@ import (
 	"cmp"
 	"context"
 	"fmt"
-	"maps"
 	"slices"
 	"strings"
 	"time"
@@ -25,8 +24,6 @@ const (
 	judgeEvery = 10 * time.Second
 	// newsAfter is how long a failure or a recovery must last to be news. Hosts reconnect sooner after a failover.
 	newsAfter = time.Minute
-	// crashLimit is how many restarts of one process within ten minutes are a failure.
-	crashLimit = 3
 	// alarmPrefix begins the subjects in forge.conditions that this file keeps.
 	alarmPrefix = "running/"
 )
@@ -39,6 +36,8 @@ const (
 	serviceMended       newsKind = "service.mended"
 	hostLost            newsKind = "host.lost"
 	hostMended          newsKind = "host.mended"
+	diskLow             newsKind = "disk.low"
+	diskMended          newsKind = "disk.mended"
 	certificateExpiring newsKind = "certificate.expiring"
 	certificateReplaced newsKind = "certificate.replaced"
 )
@@ -78,6 +77,7 @@ func verdicts(s record.Snapshot, counts []record.RequestCount) map[string]verdic
 		}
 		add("service", e.Name, judgeService(e, present, countsOf[e.Name], s.Now))
 		add("hosts", e.Name, judgeHosts(present, lost))
+		add("disks", e.Name, judgeDisks(e, s.Hosts))
 		for _, d := range e.Domains {
 			if d.TLS == model.TLSOwn && d.Certificate != nil { // the domains of one wildcard share a verdict
 				add("certificate "+d.Certificate.Name, d.Certificate.Name, judgeCertificate(d, s.Now))
@@ -104,7 +104,7 @@ func judgeService(e *record.Environment, present []string, counts []record.Reque
 	sound := len(present) > 0
 	for _, host := range present {
 		r := e.Reports[host]
-		if process, restarts := mostRestarted(r); restarts >= crashLimit {
+		if process, restarts := r.MostRestarted(); restarts >= wire.CrashLimit {
 			return failing("%s was restarted %d times within ten minutes on %s: %s", process, restarts, host, r.Problem)
 		} else if r.GaveUp {
 			return failing("%s does not serve what is live: %s", host, r.Problem)
@@ -120,19 +120,6 @@ func judgeService(e *record.Environment, present []string, counts []record.Reque
 		return verdict{kind: serviceMended}
 	}
 	return verdict{}
-}
-
-// mostRestarted returns the process with the most restarts. Several that have each crashed once are no crash loop.
-func mostRestarted(r wire.Report) (process string, restarts int) {
-	if len(r.ProcessRestarts) == 0 { // it has one process, or an earlier keeper
-		return "its process", r.Restarts
-	}
-	for _, name := range slices.Sorted(maps.Keys(r.ProcessRestarts)) {
-		if n := r.ProcessRestarts[name]; n > restarts {
-			process, restarts = name, n
-		}
-	}
-	return process, restarts
 }
 
 // latestRequests sums the present minute and the one before, and as many earlier ones as it takes to have
@@ -154,6 +141,28 @@ func judgeHosts(present, lost []string) verdict {
 		return verdict{kind: hostLost, failing: true, cause: cause}
 	case len(present) > 0:
 		return verdict{kind: hostMended}
+	}
+	return verdict{kind: hostLost, failing: true, cause: "no host that has its labels is present, so nothing serves it"}
+}
+
+// judgeDisks takes a disk for recovered only well above the limit, so that one near the limit sends no stream of messages.
+func judgeDisks(e *record.Environment, hosts []model.Host) verdict {
+	roomy := true
+	for _, h := range hosts {
+		if !h.Carries(e.Live.Selector) {
+			continue
+		}
+		roomy = roomy && h.Present
+		for _, d := range h.DisksOf(e.Name) {
+			if d.Low() {
+				return verdict{kind: diskLow, failing: true, cause: fmt.Sprintf("on %s, %s", h.Name, d)}
+			}
+			d.Free, d.FreeInodes = d.Free/3*2, d.FreeInodes/3*2
+			roomy = roomy && !d.Low()
+		}
+	}
+	if roomy {
+		return verdict{kind: diskMended}
 	}
 	return verdict{}
 }

@@ -83,6 +83,7 @@ type link struct {
 	keeperNews   bool
 	introduced   bool // the keeper's present session has begun with its capabilities
 	capabilities []string
+	disks        []model.Disk
 	answered     bool                   // a keeper has answered on this link, so its capabilities are known
 	unsaved      map[string]wire.Report // by environment
 	reported     map[string]bool        // the environments that the host has reported
@@ -183,7 +184,7 @@ func (g *Gateway) serveLink(ctx context.Context, host string, hello wire.Hello, 
 	}()
 	for {
 		frame, err := read[wire.FromHost](ctx, s)
-		if err == nil && (frame.Logs != nil || frame.Traffic != nil) && frame.Report == nil { // PostgreSQL has no part in it
+		if err == nil && (frame.Logs != nil || frame.Traffic != nil || frame.Disks != nil) && frame.Report == nil { // it needs no exchange now
 			err = g.receiveInMemory(l, frame)
 		} else if err == nil {
 			g.update(func() { err = l.receive(frame) })
@@ -215,6 +216,9 @@ func (l *link) receive(frame wire.FromHost) error {
 		for _, c := range frame.Keeper.Capabilities[:min(len(frame.Keeper.Capabilities), maxCapabilities)] {
 			l.capabilities = append(l.capabilities, store.Text(string(c), 64))
 		}
+	}
+	if frame.Disks != nil || frame.Keeper != nil { // they are stored with the next renewal of the link
+		l.disks = storableDisks(frame.Disks)
 	}
 	if frame.KeeperError != nil {
 		l.keeperError, l.keeperNews = store.Text(*frame.KeeperError, maxText), true

@@ -220,7 +220,8 @@ type Snapshot struct {
 }
 
 const hostsSQL = `
-SELECT name, labels, forge.host_present(h), keeper_error, CASE WHEN link IS NULL THEN '' ELSE node END, build, last_seen, capabilities
+SELECT name, labels, forge.host_present(h), keeper_error, CASE WHEN link IS NULL THEN '' ELSE node END, build, last_seen, capabilities,
+       CASE WHEN disks_link = link AND forge.host_present(h) THEN disks END
   FROM forge.hosts h ORDER BY name`
 
 // environmentsSQL leaves out, from a list of all, the deleted environments that no host has anything of.
@@ -260,7 +261,7 @@ func Read(batch func(func(*pgx.Batch)) error, name string) (s Snapshot, err erro
 		query.Structs(b, &orders, OrdersSQL+`WHERE $1 IN ('', environment)`, name)
 		commands.queue(b, name)
 		query.Rows(b, &s.Hosts, func(row pgx.CollectableRow) (h model.Host, err error) {
-			err = row.Scan(&h.Name, &h.Labels, &h.Present, &h.KeeperError, &h.Node, &h.Build, &h.LastSeen, &h.Capabilities)
+			err = row.Scan(&h.Name, &h.Labels, &h.Present, &h.KeeperError, &h.Node, &h.Build, &h.LastSeen, &h.Capabilities, &h.Disks)
 			return h, err
 		}, hostsSQL)
 		query.Structs(b, &domains, DomainsSQL, name)

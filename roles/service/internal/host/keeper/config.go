@@ -39,6 +39,7 @@ type Machine interface {
 	process.Machine
 	ports.Network
 	revisions.Machine
+	Disks
 }
 
 // ErrBusy says that a command runs, or that a process is just starting or ending.

@@ -55,6 +55,7 @@ func (s server) serveSession(ctx context.Context, conn *local.Conn, opening loca
 	session := s.link.Begin(ctx, cancel, wire.FromHost{Keeper: &wire.Keeper{Capabilities: append(wire.Capabilities(), s.Ports.Capabilities()...)}})
 	defer s.link.Finish(session)
 	work.Go(func() { s.link.Write(session, conn) })
+	work.Go(func() { s.sendDisks(ctx, session) })
 	work.Go(func() { s.sendTraffic(ctx, session) })
 	searching := make(chan struct{}, maxSearches)
 	for heard := time.Now(); ; heard = time.Now() {

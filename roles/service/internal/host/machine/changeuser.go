@@ -19,6 +19,10 @@ import (
 type userChange struct {
 	From      owner `json:"from"`
 	Namespace bool  `json:"namespace,omitempty"` // the files have the host's ids, and get those of the user namespace
+	// Separates says that the keeper is replacing ids which another environment has, and finishes the change by itself.
+	Separates bool `json:"separates,omitempty"`
+	// FromSubordinate is the user namespace whose ids the files have; 0: the namespace stays.
+	FromSubordinate uint32 `json:"from_subordinate,omitempty"`
 }
 
 // convert returns the owner that a file has after the record's change.
@@ -27,6 +31,8 @@ func (r userRecord) convert(file owner) owner {
 		switch {
 		case old == from && from != to:
 			return to
+		case userRecord{Subordinate: r.Changing.FromSubordinate}.isSubordinate(old):
+			return r.Subordinate + old - r.Changing.FromSubordinate
 		case old < namespaceSize && r.Changing.Namespace:
 			return r.Subordinate + old
 		}

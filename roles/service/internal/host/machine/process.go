@@ -28,6 +28,15 @@ import (
 func (m *Machine) Run(ctx context.Context, c process.Command) error {
 	inherited, leave := m.running.enter(c.Key)
 	defer leave()
+	// An inherited process holds no lock on its folder until it is adopted. Checks repeat, and follow another command anyway.
+	if m.users != nil && inherited == nil && c.Purpose != process.Check && !m.Unclaimed() {
+		if err := m.users.separate(ctx, c.Folder); err != nil {
+			return err
+		}
+	}
+	if c.Image != nil {
+		m.useReserve(c.Purpose)
+	}
 	user, release, err := m.prepare(ctx, c)
 	defer release()
 	if inherited != nil {
@@ -53,6 +62,9 @@ func (m *Machine) prepare(ctx context.Context, c process.Command) (user account,
 		if release = unlock; c.Warn != nil {
 			if shortage := m.users.shortage(); shortage != "" {
 				c.Warn(shortage)
+			}
+			if sharing := m.users.sharing(c.Folder); sharing != "" {
+				c.Warn(sharing)
 			}
 		}
 	}

@@ -19,6 +19,7 @@ import (
 	"sync"
 	"syscall"
 
+	"github.com/forgeyard/forgeyard/roles/service/internal/host/eventloop"
 	"github.com/forgeyard/forgeyard/roles/service/internal/host/folder"
 	"github.com/forgeyard/forgeyard/roles/service/internal/wire"
 	"github.com/forgeyard/forgeyard/transport/atomicfile"
@@ -62,6 +63,10 @@ func (r userRecord) isSubordinate(id uint32) bool {
 // follow returns the record after a look at the owner of the data folder. An operator may give that folder to a real
 // account; a change that a container could have made is ignored.
 func (r userRecord) follow(found owner) userRecord {
+	if r.UID == 0 && found.UID >= firstSubordinate && !isKnown(strconv.Itoa(int(found.UID))) { // the data was copied from another host without user.json
+		r.Subordinate = found.UID - found.UID%namespaceSize
+		r.owner = owner{r.Subordinate, r.Subordinate}
+	}
 	if !r.Exposed && found.UID != 0 && !r.isSubordinate(found.UID) && !r.isSubordinate(found.GID) {
 		r.owner = found
 	}
@@ -102,6 +107,8 @@ const (
 type users struct {
 	dir string // holds PROJECT/NAME
 	mu  sync.Mutex
+
+	separating eventloop.Locks // by folder
 }
 
 func readUser(f folder.Folder) (r userRecord, err error) {
@@ -144,7 +151,8 @@ func isEmpty(dir string) bool {
 func (u *users) recordExisting() (err error) {
 	for _, f := range u.folders() {
 		found, absent := ownerOf(f.Data())
-		if absent == nil && found.UID != 0 && !exists(f.User()) && (exists(f.Revisions()) || !isEmpty(f.Data())) {
+		copied := userRecord{}.follow(found).Subordinate != 0 // those releases gave containers no user namespace
+		if absent == nil && found.UID != 0 && !copied && !exists(f.User()) && (exists(f.Revisions()) || !isEmpty(f.Data())) {
 			err = errors.Join(err, writeUser(f, userRecord{owner: found, HostIDs: true, Exposed: exists(f.Images())}))
 		}
 	}
@@ -164,7 +172,7 @@ func (u *users) inUse() (ids map[uint32]bool, err error) {
 			ids[r.UID], ids[r.Subordinate] = true, true
 		default:
 			if found, absent := ownerOf(f.Data()); absent == nil {
-				ids[found.UID] = true
+				ids[found.UID], ids[userRecord{}.follow(found).Subordinate] = true, true
 			}
 		}
 	}

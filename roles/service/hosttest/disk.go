@@ -1,0 +1,12 @@
+// The simulated machine's only file system.
+
+package hosttest
+
+import "github.com/forgeyard/forgeyard/roles/service/model"
+
+func (m *machine) Disk(dir string) (model.Disk, uint64, error) {
+	free, err := m.DiskFree(dir)
+	return model.Disk{Path: dir, Free: free, Size: 200 << 30}, 1, err
+}
+
+func (m *machine) ImageStore() string { return "" }

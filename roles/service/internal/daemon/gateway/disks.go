@@ -1,0 +1,25 @@
+// What is stored of a host's report about its disks.
+
+package gateway
+
+import (
+	"github.com/forgeyard/forgeyard/roles/service/model"
+	"github.com/forgeyard/forgeyard/roles/store"
+)
+
+const maxDisks = 64
+
+// storableDisks bounds a host's list, and drops the values that cannot be true. A metric must not have one path twice.
+func storableDisks(reported []model.Disk) (disks []model.Disk) {
+	seen := map[string]bool{}
+	for _, d := range reported[:min(len(reported), maxDisks)] {
+		d.Path, d.Environments = store.Text(d.Path, maxText), d.Environments[:min(len(d.Environments), maxEnvironments)]
+		for i, name := range d.Environments {
+			d.Environments[i] = store.Text(name, 129)
+		}
+		if d.Free >= 0 && d.Size > 0 && d.FreeInodes >= 0 && !seen[d.Path] {
+			disks, seen[d.Path] = append(disks, d), true
+		}
+	}
+	return disks
+}

@@ -1,0 +1,64 @@
+// The machine's file systems: their free space, and a reserve that lets `env exec` start a container on a full disk.
+
+package machine
+
+import (
+	"crypto/rand"
+	"os"
+	"path/filepath"
+
+	"golang.org/x/sys/unix"
+
+	"github.com/forgeyard/forgeyard/roles/service/internal/host/process"
+	"github.com/forgeyard/forgeyard/roles/service/model"
+)
+
+// Disk measures the file system that holds dir. device is the same for all folders of one file system.
+func (m *Machine) Disk(dir string) (d model.Disk, device uint64, err error) {
+	var file unix.Stat_t
+	var system unix.Statfs_t
+	if err = unix.Stat(dir, &file); err == nil {
+		err = unix.Statfs(dir, &system)
+	}
+	// Services cannot use the blocks that a file system reserves for root, so those count as neither free nor present.
+	block := int64(system.Bsize)
+	d = model.Disk{Path: dir, Free: int64(system.Bavail) * block, Size: int64(system.Blocks-system.Bfree+system.Bavail) * block}
+	d.FreeInodes, d.Inodes = int64(system.Ffree), int64(system.Files)
+	return d, uint64(file.Dev), err
+}
+
+// ImageStore returns the folder of the container runtime's images; "" until the keeper has used a runtime.
+func (m *Machine) ImageStore() string {
+	c := &m.containers
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if c.found == nil {
+		return ""
+	}
+	return c.found.Store()
+}
+
+// reserveSize is enough for the files of a container, and for what its runtime writes to start it.
+const reserveSize = 16 << 20
+
+// useReserve is called before a container starts. A container needs some space, unlike a plain process, and `env exec` is how a
+// person frees space. So the keeper holds a file while there is room, and deletes the file for `env exec` on a full disk.
+func (m *Machine) useReserve(purpose process.Purpose) {
+	file := filepath.Join(m.dir, "reserve")
+	switch free, err := m.DiskFree(m.dir); {
+	case err != nil:
+	case free < reserveSize && purpose == process.Exec:
+		_ = os.Remove(file) // an earlier command may have used it
+	case free > 8*reserveSize && !exists(file):
+		if err := os.WriteFile(file, incompressible(reserveSize), 0o600); err != nil {
+			m.log.Warn("cannot reserve space for env exec", "err", err)
+		}
+	}
+}
+
+// incompressible returns bytes that take their space also on a file system that compresses.
+func incompressible(size int) []byte {
+	data := make([]byte, size)
+	rand.Read(data)
+	return data
+}

@@ -1,0 +1,133 @@
+// Giving an environment ids of its own when its folder was copied from another host, where the same ids meant other environments.
+
+package machine
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"syscall"
+
+	"golang.org/x/sys/unix"
+
+	"github.com/forgeyard/forgeyard/roles/service/internal/host/folder"
+	"github.com/forgeyard/forgeyard/roles/service/internal/wire"
+)
+
+// sharesUser reports whether the processes of r run under an id that a keeper has also given to other. An operator may give
+// one real account to several environments.
+func (r userRecord) sharesUser(other userRecord) bool {
+	return (isAssigned(r.UID) || r.isSubordinate(r.UID)) && (r.UID == other.UID || other.isSubordinate(r.UID))
+}
+
+func (r userRecord) sharesNamespace(other userRecord) bool {
+	return r.Subordinate != 0 && r.Subordinate == other.Subordinate
+}
+
+// claim is the ids that an environment's next command would get, and since when the environment has had them.
+type claim struct {
+	userRecord
+	since int64 // in nanoseconds
+}
+
+// claimOf goes by the ctime of user.json, which a copy cannot preserve. Ids that the file does not have yet are the newest claim.
+func claimOf(f folder.Folder) claim {
+	const newest = 1<<63 - 1
+	stored, _ := readUser(f) // prepare reports a damaged record
+	c := claim{userRecord: stored, since: newest}
+	if found, err := ownerOf(f.Data()); err == nil && stored.Changing == nil {
+		c.userRecord = stored.follow(found)
+	}
+	var stat unix.Stat_t
+	if c.UID == stored.UID && unix.Stat(f.User(), &stat) == nil {
+		c.since = stat.Ctim.Nano()
+	}
+	return c
+}
+
+// overlap says which of an environment's ids belong to another environment.
+type overlap struct {
+	with            folder.Folder // "": none does
+	user, namespace bool
+}
+
+// overlapOf compares an environment's claim with the earlier ones. The environment that had an id first keeps it.
+func (u *users) overlapOf(f folder.Folder, own claim) (o overlap) {
+	for _, other := range u.folders() {
+		theirs := claimOf(other)
+		if other == f || theirs.since > own.since || theirs.since == own.since && other > f {
+			continue
+		}
+		if user, namespace := own.sharesUser(theirs.userRecord), own.sharesNamespace(theirs.userRecord); user || namespace {
+			o = overlap{with: other, user: o.user || user, namespace: o.namespace || namespace}
+		}
+	}
+	return o
+}
+
+// sharing returns a warning if an environment has the ids of another one. That lasts only while processes run that an earlier
+// release has started, because separate cannot convert the files under them.
+func (u *users) sharing(f folder.Folder) string {
+	o := u.overlapOf(f, claimOf(f))
+	if o.with == "" {
+		return ""
+	}
+	return fmt.Sprintf("%s as %s, so each can read the other's files; to give it its own, run forgeyard env stop %s, and deploy it again",
+		wire.SharedUser, o.with.Environment(), f.Environment())
+}
+
+// separate gives an environment free ids in place of those that another one has, and converts its files. It also finishes such
+// a conversion that was interrupted. It does nothing while the environment has a process.
+func (u *users) separate(ctx context.Context, f folder.Folder) error {
+	done, err := u.separating.Lock(ctx, string(f)) // the environment's other commands wait for the conversion
+	if err != nil {
+		return err
+	}
+	defer done()
+	own := claimOf(f)
+	o := u.overlapOf(f, own)
+	if interrupted := own.Changing != nil; interrupted && !own.Changing.Separates || !interrupted && o.with == "" {
+		return nil
+	}
+	unlock, err := lockFolder(f, syscall.LOCK_EX)
+	if errors.Is(err, ErrRunning) {
+		return nil
+	} else if err != nil {
+		return err
+	}
+	defer unlock()
+	r := own.userRecord
+	if r.Changing == nil {
+		r, err = u.reassign(f, r, o)
+	}
+	if err == nil {
+		_, err = finishChange(f, r)
+	}
+	if err != nil {
+		return fmt.Errorf("it needs a user of its own, and its files cannot be converted: %w", err)
+	}
+	return nil
+}
+
+// reassign records free ids for an environment, with the conversion that its files need.
+func (u *users) reassign(f folder.Folder, r userRecord, o overlap) (_ userRecord, err error) {
+	u.mu.Lock()
+	defer u.mu.Unlock()
+	r.Changing = &userChange{From: r.owner, Separates: true}
+	inNamespace := r.isSubordinate(r.UID)
+	if o.namespace || o.user && inNamespace {
+		r.Changing.FromSubordinate = r.Subordinate
+		r.Subordinate, err = u.freeNamespace()
+	}
+	switch {
+	case err != nil:
+	case inNamespace:
+		r.owner = owner{r.Subordinate, r.Subordinate}
+	case o.user:
+		r.owner, err = u.freeUser()
+	}
+	if err != nil {
+		return r, err
+	}
+	return r, writeUser(f, r)
+}

@@ -1,0 +1,49 @@
+// What doctor and the notifications say of a full disk, of an environment without a host, and of a restart.
+
+package services
+
+import (
+	"net/http"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/forgeyard/forgeyard/cluster/health"
+	release "github.com/forgeyard/forgeyard/roles/release/model"
+	"github.com/forgeyard/forgeyard/roles/service/model"
+	"github.com/forgeyard/forgeyard/testkit/internal/rollouts"
+)
+
+func TestDoctorFailsForOutagesAndFullDisks(t *testing.T) {
+	inWorld(t, 1, func(t *testing.T, w *world) {
+		w.set(unwatched)
+		version := w.deploy()
+		for _, severity := range []health.Severity{health.SeverityWarning, health.SeverityWarning, health.SeverityFailure} {
+			before := w.environment().Hosts[0].Restarts
+			require.True(t, w.Hosts[0].KillProcess(production, version))
+			w.Await("it is healthy again", func() bool { h := w.environment().Hosts[0]; return h.Healthy && h.Restarts > before })
+			require.Equal(t, severity, w.finding("FY-SVC-020").Severity)
+		}
+		w.decide(model.Restart, "")
+
+		w.Hosts[1].FillDisk(true)
+		full := w.finds("FY-SVC-031")
+		require.Equal(t, health.SeverityFailure, full.Severity)
+		require.Contains(t, full.Evidence, "web2: the disk of "+w.Hosts[1].Dir()+" is full")
+		require.True(t, w.environment().Hosts[1].Disk.Full())
+		var list model.HostList
+		w.via.Call(http.MethodGet, "/v1/hosts", nil, &list)
+		require.EqualValues(t, 100<<30, list.Hosts[0].Disks[0].Free)
+		require.Contains(t, w.hears(release.DiskLow)[release.DiskLow].Cause, "on web2")
+
+		for _, h := range w.Hosts {
+			require.Empty(t, w.finding("FY-SVC-028").Code)
+			w.label(h.Name, model.LabelRequest{Remove: []string{rollouts.Label}})
+		}
+		down := w.finding("FY-SVC-028")
+		require.Equal(t, health.SeverityFailure, down.Severity)
+		require.Contains(t, down.Evidence, production+": no host has the labels")
+		w.decide(model.Stop, "")
+		require.Empty(t, w.finding("FY-SVC-028").Code)
+	})
+}
