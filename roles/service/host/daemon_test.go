@@ -46,6 +46,7 @@ type received struct {
 	orders      map[string]wire.Order
 	reports     map[string]wire.Report
 	keeperError string
+	disks       []model.Disk
 	logs        *wire.LogAnswer
 	blobs       map[string][]byte
 	offsets     []int64 // of the fetches
@@ -129,6 +130,8 @@ func (r *received) serve(ctx context.Context, _ transport.Peer, s *transport.Str
 				r.reports[m.Report.Environment] = *m.Report
 			case m.KeeperError != nil:
 				r.keeperError = *m.KeeperError
+			case m.Disks != nil:
+				r.disks = m.Disks
 			case m.Logs != nil:
 				r.logs = m.Logs
 			}

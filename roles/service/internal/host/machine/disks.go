@@ -38,10 +38,14 @@ func (m *Machine) ImageStore() string {
 	return c.found.Store()
 }
 
-// reserveSize is enough for the files of a container, and for what its runtime writes to start it.
-const reserveSize = 16 << 20
+const (
+	// reserveSize is enough for the files of a container, and for what its runtime writes to start it.
+	reserveSize = 16 << 20
+	// roomForReserve is the free space above which the reserve and a copy of this program take nothing that a service needs.
+	roomForReserve = 192 << 20
+)
 
-// useReserve is called before a container starts. A container needs some space, unlike a plain process, and `env exec` is how a
+// useReserve is called before a container starts or is adopted. A container needs some space, unlike a plain process, and `env exec` is how a
 // person frees space. So the keeper holds a file while there is room, and deletes the file for `env exec` on a full disk.
 func (m *Machine) useReserve(purpose process.Purpose) {
 	file := filepath.Join(m.dir, "reserve")
@@ -49,8 +53,12 @@ func (m *Machine) useReserve(purpose process.Purpose) {
 	case err != nil:
 	case free < reserveSize && purpose == process.Exec:
 		_ = os.Remove(file) // an earlier command may have used it
-	case free > 8*reserveSize && !exists(file):
-		if err := os.WriteFile(file, incompressible(reserveSize), 0o600); err != nil {
+	case free > roomForReserve:
+		// After an upgrade all containers may be adopted ones, so that none has needed this binary's launcher yet.
+		if _, err = m.containers.launchers.Prepare(m.dir); err == nil && !exists(file) {
+			err = os.WriteFile(file, incompressible(reserveSize), 0o600)
+		}
+		if err != nil {
 			m.log.Warn("cannot reserve space for env exec", "err", err)
 		}
 	}
