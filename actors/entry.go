@@ -7,6 +7,7 @@ import (
 	"errors"
 	"fmt"
 	"runtime/pprof"
+	"time"
 
 	"github.com/forgeyard/forgeyard/transport/tasks"
 )
@@ -48,6 +49,24 @@ func (e Entry) Failed(err error) {
 func (e Entry) Succeeded() {
 	if e.rec != nil {
 		e.rec.endStreak()
+	}
+}
+
+// Report records the result of one attempt in the row of ctx, for code that retries by itself. It logs the first failure of a
+// streak. An error after the end of ctx is no failure, and a streak ends by itself a minute after its last failure.
+func Report(ctx context.Context, err error) { ReportEvery(ctx, 0, err) }
+
+// ReportEvery is Report for work that is tried once in each period.
+func ReportEvery(ctx context.Context, period time.Duration, err error) {
+	switch e := EntryOf(ctx); {
+	case e.rec == nil || ctx.Err() != nil:
+	case err == nil:
+		e.Succeeded()
+	default:
+		e.rec.failed(err, false)
+		if e.rec.extendStreakFor(e.sys.cfg.Now(), streakExpiry+2*period) == 1 {
+			e.sys.log.Warn("work failed and will be retried", "actor", e.rec.path, "error", err)
+		}
 	}
 }
 

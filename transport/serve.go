@@ -10,10 +10,13 @@ import (
 	"time"
 
 	"github.com/quic-go/quic-go"
+
+	"github.com/forgeyard/forgeyard/transport/tasks"
 )
 
 // Handler answers a call. body is CBOR; resp is encoded as CBOR. An error that
 // has a WireFields method keeps its fields on the wire. ctx ends when the caller gives up.
+// A panic is logged, and the caller gets an error whose outcome is unknown.
 type Handler func(ctx context.Context, from Peer, body []byte) (resp any, err error)
 
 // StreamHandler owns an incoming stream until it returns. ctx ends when the
@@ -134,7 +137,20 @@ func (e *Endpoint) serveStream(c *conn, qs *quic.Stream) {
 	if err := s.WriteFrame(qs.Context(), []byte{statusOK}); err != nil {
 		return
 	}
-	h(qs.Context(), c.peer, s)
+	if s.fam == FamilyRaft { // Raft panics when it cannot store a term or a vote, and the node must not go on then
+		h(qs.Context(), c.peer, s)
+	} else if e.protect(s, "", func() { h(qs.Context(), c.peer, s) }) != nil {
+		s.cancel(CodeNetwork)
+	}
+}
+
+// protect runs a handler. It logs a panic with its stack and returns it, so that the panic ends only one call or stream.
+func (e *Endpoint) protect(s *Stream, method string, handler func()) error {
+	err := tasks.Protect(func() error { handler(); return nil })
+	if p, panicked := err.(*tasks.Panic); panicked {
+		e.log.Error("handler panicked", "peer", s.c.peer.Subject, "family", s.fam, "method", method, "reason", p.Value, "stack", string(p.Stack))
+	}
+	return err
 }
 
 // open reads the first frame and applies the rules of family, version and kind.
@@ -273,10 +289,14 @@ func (e *Endpoint) serveCall(s *Stream, open opening) (again bool) {
 		}
 		return false
 	}
-	resp, err := h.handle(ctx, s.c.peer, body)
 	status, out := byte(statusOK), []byte(nil)
-	if err == nil {
-		out, err = e.encodeAnswer(s.fam, resp)
+	if panicked := e.protect(s, open.Method, func() {
+		var resp any
+		if resp, err = h.handle(ctx, s.c.peer, body); err == nil {
+			out, err = e.encodeAnswer(s.fam, resp)
+		}
+	}); panicked != nil {
+		err = panicked // the caller learns that the outcome is unknown
 	}
 	if err != nil {
 		status = statusError

@@ -5,7 +5,6 @@ package admin
 import (
 	"context"
 	"slices"
-	"sync"
 	"time"
 
 	"github.com/forgeyard/forgeyard/cluster/access"
@@ -13,6 +12,7 @@ import (
 	"github.com/forgeyard/forgeyard/fsm"
 	"github.com/forgeyard/forgeyard/transport"
 	"github.com/forgeyard/forgeyard/transport/pki"
+	"github.com/forgeyard/forgeyard/transport/tasks"
 )
 
 const (
@@ -28,7 +28,7 @@ func (o *Operator) Certificates(ctx context.Context) Certificates {
 	out.Nodes = make([]NodeCertificate, len(v.Members))
 	ctx, cancel := context.WithTimeout(ctx, 2*time.Second)
 	defer cancel()
-	var calls sync.WaitGroup
+	var calls tasks.Children
 	for i, m := range v.Members {
 		calls.Go(func() {
 			n := &out.Nodes[i]

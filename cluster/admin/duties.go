@@ -23,7 +23,11 @@ func (o *Operator) Run(ctx context.Context) error {
 	failure := ""
 	for {
 		wake := changed
-		if err := o.duties(ctx); err == nil {
+		err := o.duties(ctx)
+		if o.cfg.Report != nil {
+			o.cfg.Report(ctx, err)
+		}
+		if err == nil {
 			failure = ""
 		} else {
 			wake = nil // a rejected command changes the view too, and would wake this loop at once

@@ -50,6 +50,8 @@ type Config struct {
 	Audit  cluster.Audit
 	Logger *slog.Logger
 	Now    func() time.Time
+	// Report is told the result of each round of the leader's own tasks, with the context of Run; may be nil.
+	Report func(context.Context, error)
 }
 
 // Operator serves the commands on one node. It is safe for concurrent use.

@@ -71,8 +71,10 @@ func New(cfg Config) *Observer {
 // Run dates changes of the leader and probes the other members until ctx ends;
 // it returns after the last probe has ended.
 func (o *Observer) Run(ctx context.Context) {
-	var probing sync.WaitGroup
+	ctx, cancel := context.WithCancelCause(ctx)
+	probing := tasks.Children{Abort: cancel}
 	defer probing.Wait()
+	defer cancel(nil)
 	probing.Go(func() { o.every(ctx, ProbeInterval, o.probeAll) })
 	o.every(ctx, watchInterval, func(context.Context) { o.logQuorum(o.look()) })
 }
@@ -127,7 +129,7 @@ func (o *Observer) probeAll(ctx context.Context) {
 	}
 	ctx, cancel := context.WithTimeout(ctx, ProbeInterval)
 	defer cancel()
-	var wg sync.WaitGroup
+	var wg tasks.Children
 	self := o.cfg.Coordination.Self().Node
 	for _, m := range o.cfg.Coordination.View().Members {
 		if m.Node != self {

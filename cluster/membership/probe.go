@@ -4,10 +4,10 @@ package membership
 
 import (
 	"context"
-	"sync"
 
 	"github.com/forgeyard/forgeyard/fsm"
 	"github.com/forgeyard/forgeyard/transport"
+	"github.com/forgeyard/forgeyard/transport/tasks"
 )
 
 // Probe asks all members at once and returns those that answer within a second.
@@ -17,7 +17,7 @@ func Probe(ctx context.Context, control Control, v fsm.View, self fsm.NodeID) Re
 	ctx, cancel := context.WithTimeout(ctx, reachBound)
 	defer cancel()
 	answered := make([]bool, len(v.Members))
-	var calls sync.WaitGroup
+	var calls tasks.Children
 	for i, m := range v.Members {
 		if m.Node == self {
 			answered[i] = true

@@ -5,7 +5,6 @@ package membership
 import (
 	"context"
 	"slices"
-	"sync"
 	"time"
 
 	"github.com/forgeyard/forgeyard/fsm"
@@ -83,7 +82,7 @@ func (r *Registrar) activate(ctx context.Context, m fsm.Member) {
 // timeout. The transport verifies that the expected certificate answers.
 func (r *Registrar) listening(ctx context.Context, members []fsm.Member) []fsm.Member {
 	answered := make([]bool, len(members))
-	var calls sync.WaitGroup
+	var calls tasks.Children
 	for i, m := range members {
 		calls.Go(func() {
 			ctx, cancel := context.WithTimeout(ctx, reachBound)

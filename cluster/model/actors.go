@@ -29,7 +29,7 @@ type ActorInfo struct {
 	LastScan         ActorScan     `json:"last_scan,omitzero"`
 	Key              string        `json:"key,omitempty"`      // what a worker works on
 	Failures         int           `json:"failures,omitempty"` // in a row, of a loop, a service or a worker
-	// KeepsFailing says that there have been at least five failures in a row, over at least a minute.
+	// KeepsFailing says that there have been at least five failures in a row, over at least a minute, or fewer over half an hour.
 	KeepsFailing bool `json:"keeps_failing,omitempty"`
 	// StalledFor is how long a loop or a worker has made no progress, in nanoseconds. It is 0 until that is longer than its work should take.
 	StalledFor time.Duration `json:"stalled_for_ns,omitempty"`

@@ -33,6 +33,9 @@ const (
 	SecretRightOfThePlan Name = "secret-right-of-the-plan" // a job gets its secrets although the right was taken away while it waited
 
 	OrderNotResumed Name = "order-not-resumed" // a successor orders a certificate anew instead of resuming the stored order
+
+	ErrorSwallowed Name = "error-swallowed" // a step of a rollout that was not stored counts as a success
+	GuardMissing   Name = "guard-missing"   // a build's run is submitted without the role's fence
 )
 
 // Names lists all faults.
@@ -44,5 +47,6 @@ func Names() []Name {
 		PointerNotFenced, ContractUngated,
 		BuildSubmittedTwice, LiveBeforeEveryCommit, TaskLostBeforeLease,
 		GenerationReused, SecretRightOfThePlan, OrderNotResumed,
+		ErrorSwallowed, GuardMissing,
 	}
 }

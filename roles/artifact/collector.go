@@ -10,6 +10,8 @@ import (
 	"time"
 
 	"github.com/jackc/pgx/v5"
+
+	"github.com/forgeyard/forgeyard/actors"
 )
 
 // Grace periods of collection. A Put protects for Fresh, so twice that is the
@@ -68,6 +70,9 @@ func (c *Collector) Loop(ctx context.Context) {
 		case <-t.C:
 		}
 		r, err := c.Collect(ctx, false)
+		if !heldElsewhere(err) {
+			actors.ReportEvery(ctx, c.cfg.Every, err)
+		}
 		switch {
 		case err == nil:
 			c.cfg.Logger.Info("collected garbage", "blobs", r.Blobs, "deleted", r.Deleted, "reclaimed", r.Reclaimed)

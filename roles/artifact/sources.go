@@ -6,6 +6,8 @@ import (
 	"context"
 	"errors"
 	"io"
+
+	"github.com/forgeyard/forgeyard/transport/tasks"
 )
 
 // Source is a stored tree: a tar in one zstd frame.
@@ -63,19 +65,21 @@ func (s Sources) Unpack(ctx context.Context, d Digest, dest string) (Contents, e
 type judged struct {
 	r        io.Reader
 	pipe     *io.PipeWriter
-	done     chan struct{} // closed when the scan has ended; contents and verdict are set then
+	scan     tasks.Children // sets contents and verdict
 	contents Contents
 	verdict  error
 }
 
 func judge(ctx context.Context, r io.Reader, limits Limits) *judged {
 	pr, pw := io.Pipe()
-	j := &judged{r: r, pipe: pw, done: make(chan struct{})}
-	go func() { // ended by end, which waits for it
-		defer close(j.done)
-		j.contents, j.verdict = InspectZstd(ctx, pr, limits)
-		pr.CloseWithError(errJudged)
-	}()
+	j := &judged{r: r, pipe: pw}
+	j.scan.Go(func() { // ended by end, which waits for it
+		defer pr.CloseWithError(errJudged)
+		j.verdict = tasks.Protect(func() (err error) { // the store may call Read on a goroutine of its own
+			j.contents, err = InspectZstd(ctx, pr, limits)
+			return err
+		})
+	})
 	return j
 }
 
@@ -100,7 +104,7 @@ func (j *judged) Read(p []byte) (int, error) {
 
 // conclude waits for the verdict. Bytes after a complete archive are its last possible reason.
 func (j *judged) conclude() error {
-	<-j.done
+	j.scan.Wait()
 	if j.verdict != nil {
 		return j.verdict
 	}
@@ -110,6 +114,6 @@ func (j *judged) conclude() error {
 // end stops the scan, if the upload ended early, and returns its verdict.
 func (j *judged) end() (Contents, error) {
 	j.pipe.CloseWithError(io.ErrUnexpectedEOF)
-	<-j.done
+	j.scan.Wait()
 	return j.contents, j.verdict
 }

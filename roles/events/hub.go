@@ -13,6 +13,8 @@ import (
 	"sync"
 	"sync/atomic"
 	"time"
+
+	"github.com/forgeyard/forgeyard/actors"
 )
 
 // Bounds of the hub.
@@ -95,10 +97,7 @@ func (h *Hub) look(ctx context.Context) time.Duration {
 		if errors.Is(err, ErrRestored) { // without a ring each client reads for itself, and finds it
 			page, err = Page{Gap: true}, nil
 		}
-		if err != nil {
-			if ctx.Err() == nil {
-				h.log.Debug("the outbox cannot be read", "err", err)
-			}
+		if actors.Report(ctx, err); err != nil {
 			return failedIn
 		}
 		h.mu.Lock()

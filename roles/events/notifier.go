@@ -79,6 +79,7 @@ func (n *Notifier) Run(ctx context.Context) error {
 			pause.Reset()
 			quiet = false
 		}
+		actors.Report(ctx, err)
 		if !quiet { // said once, not at every try
 			n.log.Info("wake-ups from other daemons are not heard; polling covers for them", "err", err)
 			quiet = true
@@ -104,6 +105,7 @@ func (n *Notifier) session(ctx context.Context) error {
 	if _, err := in.Exec(ctx, "LISTEN "+channel); err != nil {
 		return fmt.Errorf("listen: %w", err)
 	}
+	actors.Report(ctx, nil)
 	n.hear()
 	n.bus.wake(Topics()...)
 	return actors.Together(ctx,

@@ -13,6 +13,7 @@ import (
 
 	"github.com/jackc/pgx/v5"
 
+	"github.com/forgeyard/forgeyard/actors"
 	"github.com/forgeyard/forgeyard/cluster"
 	"github.com/forgeyard/forgeyard/fsm"
 	"github.com/forgeyard/forgeyard/transport/tasks"
@@ -61,7 +62,8 @@ func (p *Projector) Run(ctx context.Context) error {
 	defer t.Stop()
 	for {
 		if _, leads := p.views.Leadership(); leads {
-			if err := p.project(ctx, p.views.View()); err != nil && ctx.Err() == nil {
+			err := p.project(ctx, p.views.View())
+			if actors.Report(ctx, err); err != nil && ctx.Err() == nil {
 				p.log.Debug("coordination events wait for PostgreSQL", "err", err)
 			}
 		} else {

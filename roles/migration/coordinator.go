@@ -111,11 +111,12 @@ func (s *System) step(ctx context.Context, g cluster.RoleGuard) (time.Duration, 
 	}
 	// A faulty step must not move the role from node to node.
 	s.cfg.Logger.Warn("a migration step failed and will be retried", "step", step.Name, "error", err)
-	return failedPause, errors.Join(s.cfg.Store.Fenced(ctx, g, func(b *pgx.Batch) {
+	unstored := errors.Join(s.cfg.Store.Fenced(ctx, g, func(b *pgx.Batch) {
 		b.Queue(ensureSQL, step.Name)
 		b.Queue(`UPDATE coordination.migration_steps SET error = $2, epoch = coordination.fenced_epoch() WHERE name = $1 AND finished_at IS NULL`,
 			step.Name, store.Text(err.Error(), maxError))
 	}), s.scope().Release(ctx, g))
+	return failedPause, cmp.Or(unstored, loop.Tolerated(fmt.Errorf("step %s: %w", step.Name, err)))
 }
 
 const ensureSQL = `INSERT INTO coordination.migration_steps (name) VALUES ($1) ON CONFLICT DO NOTHING`

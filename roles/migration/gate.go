@@ -7,12 +7,12 @@ import (
 	"errors"
 	"fmt"
 	"slices"
-	"sync"
 	"time"
 
 	"github.com/forgeyard/forgeyard/cluster/access"
 	"github.com/forgeyard/forgeyard/fsm"
 	"github.com/forgeyard/forgeyard/transport"
+	"github.com/forgeyard/forgeyard/transport/tasks"
 )
 
 const (
@@ -37,7 +37,7 @@ func (s *System) askMembers(ctx context.Context) []memberSteps {
 			answers = append(answers, memberSteps{Member: m})
 		}
 	}
-	var calls sync.WaitGroup
+	var calls tasks.Children
 	for i := range answers {
 		calls.Go(func() {
 			a := &answers[i]

@@ -5,11 +5,13 @@ package scheduler
 
 import (
 	"context"
+	"fmt"
 	"time"
 
 	"github.com/jackc/pgx/v5"
 
 	"github.com/forgeyard/forgeyard/cluster"
+	"github.com/forgeyard/forgeyard/roles/internal/loop"
 	"github.com/forgeyard/forgeyard/roles/runner"
 )
 
@@ -93,8 +95,8 @@ func (s *Scheduler) survey(ctx context.Context, g cluster.RoleGuard) (time.Durat
 	err := s.cfg.Store.Batch(ctx, func(b *pgx.Batch) { queueSurvey(b, s.cfg.AgentTTL, &found) })
 	if err == nil {
 		s.meter.survey.Store(&owned{Survey: found, guard: g})
-	} else if ctx.Err() == nil {
-		s.cfg.Logger.Warn("the queues could not be counted", "err", err)
+	} else {
+		err = fmt.Errorf("count the queues: %w", err)
 	}
-	return max(s.cfg.Survey, surveyShare*time.Since(began)), nil
+	return max(s.cfg.Survey, surveyShare*time.Since(began)), loop.Tolerated(err)
 }

@@ -20,13 +20,14 @@ import (
 	"github.com/forgeyard/forgeyard/roles/source/internal/coordinator"
 	"github.com/forgeyard/forgeyard/roles/source/internal/forge"
 	"github.com/forgeyard/forgeyard/roles/source/internal/git"
+	"github.com/forgeyard/forgeyard/roles/source/internal/guarded"
 	"github.com/forgeyard/forgeyard/roles/source/model"
 	"github.com/forgeyard/forgeyard/roles/source/runfile"
 )
 
 type (
 	// Releases is the release subsystem as builds use it.
-	Releases = coordinator.Releases
+	Releases = guarded.ReleaseAPI
 	// Step names a point of the flow.
 	Step = coordinator.Step
 )
@@ -88,7 +89,7 @@ func Module(host module.Host, cfg Config) (module.Module, error) {
 	c := coordinator.New(coordinator.Config{
 		Store: host.Store, View: host.Coordination.View, Bus: host.Bus, Forges: forges, Git: mirrors,
 		Sources: artifact.Sources{Store: host.Blobs, Limits: cfg.Limits},
-		Runs:    cfg.Runs, Releases: cfg.Releases, ReadFile: cfg.ReadFile, PublicURL: public, Retention: cfg.Retention,
+		Others:  guarded.New(host.Store, cfg.Runs, cfg.Releases), ReadFile: cfg.ReadFile, PublicURL: public, Retention: cfg.Retention,
 		At: cfg.At, Logger: host.Logger, Now: host.Now,
 	})
 	routes := api.API{Config: api.Config{

@@ -3,6 +3,7 @@
 package store
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -38,7 +39,8 @@ func (a authority) queueFence(b *pgx.Batch) {
 type guardKey struct{}
 
 // WithGuard returns the context for a role's call into another subsystem that also serves clients. That subsystem
-// begins its writes with QueueFence.
+// begins its writes with QueueFence. Call it in a function that takes the guard as an argument and makes that one call,
+// so that the compiler notices a missing guard.
 func WithGuard(ctx context.Context, g cluster.RoleGuard) context.Context {
 	return context.WithValue(ctx, guardKey{}, authorityOf(g))
 }
@@ -74,11 +76,18 @@ func (s *Store) Fenced(ctx context.Context, g cluster.RoleGuard, fill func(*pgx.
 	}
 	ctx, cancel := underGuard(ctx, g)
 	defer cancel()
+	wait, enough := s.bounded(ctx)
+	release, err := s.shares.take(wait, g.Role())
+	if enough(); err != nil {
+		return cmp.Or(g.Check(), explain(err))
+	}
+	defer release()
 	err = s.sendFenced(ctx, s.fenced, authorityOf(g), op.sending(g), fill)
 	switch Classify(err) {
 	case Lost, Unknown:
 		g.Lost(err)
 	}
+	passOnPanic(err)
 	return err
 }
 

@@ -20,11 +20,11 @@ const probeRest = 100 * time.Millisecond
 
 // prober runs write probes on its own goroutine, on a timer and when kicked.
 type prober struct {
-	cfg    Config
-	write  func(context.Context) error
-	hint   chan struct{}
-	cancel context.CancelFunc
-	ended  chan struct{}
+	cfg     Config
+	write   func(context.Context) error
+	hint    chan struct{}
+	cancel  context.CancelFunc
+	running tasks.Children
 
 	mu    sync.Mutex
 	ok    bool
@@ -34,7 +34,7 @@ type prober struct {
 }
 
 func newProber(cfg Config, write func(context.Context) error) *prober {
-	return &prober{cfg: cfg, write: write, hint: make(chan struct{}, 1), ended: make(chan struct{}), since: cfg.Now()}
+	return &prober{cfg: cfg, write: write, hint: make(chan struct{}, 1), since: cfg.Now()}
 }
 
 // start runs the probe until stop. The probe itself uses what it is part of, so
@@ -42,11 +42,10 @@ func newProber(cfg Config, write func(context.Context) error) *prober {
 func (p *prober) start() {
 	var ctx context.Context
 	ctx, p.cancel = context.WithCancel(context.Background())
-	go p.run(ctx)
+	p.running.Go(func() { p.run(ctx) })
 }
 
 func (p *prober) run(ctx context.Context) {
-	defer close(p.ended)
 	interval := p.cfg.ProbeInterval
 	rest := min(interval/10, probeRest)
 	due := time.NewTimer(interval)
@@ -83,7 +82,7 @@ func (p *prober) run(ctx context.Context) {
 // answer read after a pause must not look fresh.
 func (p *prober) once(ctx context.Context) {
 	begun := p.cfg.Now()
-	err := p.write(ctx)
+	err := tasks.Protect(func() error { return p.write(ctx) })
 	if ctx.Err() != nil {
 		return
 	}
@@ -139,7 +138,7 @@ func (p *prober) kick() {
 
 func (p *prober) stop() {
 	p.cancel()
-	<-p.ended
+	p.running.Wait()
 }
 
 // writeProbe really writes: a full disk or a demoted server fails it, though both still answer reads. It also goes the

@@ -11,6 +11,8 @@ import (
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgconn"
 	"github.com/jackc/pgx/v5/pgxpool"
+
+	"github.com/forgeyard/forgeyard/transport/tasks"
 )
 
 // bounded gives a context the store's deadline where it has no earlier one.
@@ -124,9 +126,11 @@ func (s *Store) Batch(ctx context.Context, fill func(*pgx.Batch)) error {
 func (s *Store) batch(ctx context.Context, p *pgxpool.Pool, fill func(*pgx.Batch)) error {
 	b := &pgx.Batch{}
 	fill(b)
-	return s.use(ctx, p, func(ctx context.Context, c *pgx.Conn) error {
+	err := s.use(ctx, p, func(ctx context.Context, c *pgx.Conn) error {
 		return s.sendBatch(ctx, p, c, b)
 	})
+	passOnPanic(err)
+	return err
 }
 
 // LeaseWork is the Store for what agents say of their leases, over connections of its own.
@@ -143,8 +147,22 @@ func (w LeaseWork) Batch(ctx context.Context, fill func(*pgx.Batch)) error {
 // send runs a batch as one implicit transaction. An error that is not the
 // server's (the reply was lost, or a callback failed while the statements went
 // on) hides whether the commit came: it is marked unknown.
+//
+// A callback's panic is passed on only once the transaction has ended. Otherwise
+// the transaction could commit after its caller's retry has read the rows. If the
+// end cannot be learnt, the error is unknown and holds the panic for passOnPanic.
 func send(ctx context.Context, c *pgx.Conn, b *pgx.Batch) error {
-	err := c.SendBatch(ctx, b).Close()
+	results := c.SendBatch(ctx, b)
+	err := tasks.Protect(results.Close)
+	if p, panicked := err.(*tasks.Panic); panicked {
+		for _, q := range b.QueuedQueries {
+			q.Fn = nil
+		}
+		if err = results.Close(); Classify(err) != Unknown {
+			panic(p)
+		}
+		return ErrUnknown.Wrap(errors.Join(p, err), "")
+	}
 	var planning pgx.ErrPreprocessingBatch
 	switch {
 	case err == nil || state(err) != "" || pgconn.SafeToRetry(err):
@@ -153,6 +171,13 @@ func send(ctx context.Context, c *pgx.Conn, b *pgx.Batch) error {
 		return &notSent{err}
 	}
 	return ErrUnknown.Wrap(err, "")
+}
+
+// passOnPanic resumes a panic that send has turned into an unknown outcome.
+func passOnPanic(err error) {
+	if p := (*tasks.Panic)(nil); errors.As(err, &p) {
+		panic(p)
+	}
 }
 
 // Tx runs f in one READ COMMITTED transaction. It commits when f returns nil

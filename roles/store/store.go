@@ -29,7 +29,7 @@ type Config struct {
 	Name    string        // label of this node in pg_stat_activity
 
 	MaxConns    int // connections for unfenced work; 0 = 8
-	FencedConns int // connections for fenced writes; 0 = 4: few with large batches beat many
+	FencedConns int // connections for fenced writes; 0 = 6, of which a third is kept for the scheduler
 
 	// Warm are the statements that a role which comes to this node begins with;
 	// each session for fenced writes has planned them before it is used.
@@ -74,6 +74,7 @@ type Store struct {
 	leases   *pgxpool.Pool // agents' leases
 	appProbe *pgxpool.Pool // probes the way of the app DSN; nil where that is the direct one
 	probe    *prober
+	shares   *shares // of fenced
 
 	settings       map[*pgxpool.Pool]settings
 	behindPooler   atomic.Bool // of the app DSN
@@ -91,7 +92,7 @@ func Open(ctx context.Context, cfg Config) (*Store, error) {
 	}
 	cfg.Direct = cmp.Or(cfg.Direct, cfg.App)
 	cfg.MaxConns = cmp.Or(cfg.MaxConns, 8)
-	cfg.FencedConns = cmp.Or(cfg.FencedConns, 4)
+	cfg.FencedConns = cmp.Or(cfg.FencedConns, 6)
 	cfg.Timeout = cmp.Or(cfg.Timeout, 5*time.Second)
 	cfg.ProbeInterval = cmp.Or(cfg.ProbeInterval, time.Second)
 	if cfg.Logger == nil {
@@ -103,7 +104,7 @@ func Open(ctx context.Context, cfg Config) (*Store, error) {
 	if cfg.Observe == nil {
 		cfg.Observe = func(context.Context, Operation) {}
 	}
-	s := &Store{cfg: cfg, settings: map[*pgxpool.Pool]settings{}}
+	s := &Store{cfg: cfg, shares: newShares(cfg.FencedConns), settings: map[*pgxpool.Pool]settings{}}
 	pools := []poolSpec{
 		{is: &s.app, kind: "app", size: cfg.MaxConns, idle: 1},
 		// After a failover all roles reconcile at once, and a new session takes longer to warm than the failover lasts.

@@ -79,6 +79,14 @@ func Catalog() []Case {
 			Test{"testkit/suites/services", "^TestTaskThroughFaults$"},
 		},
 		{
+			mutant.ErrorSwallowed, "a rollout cannot go on, and neither its status nor doctor says so",
+			Test{"testkit/suites/services", "^TestEnvironmentsFailAlone$"},
+		},
+		{
+			mutant.GuardMissing, "a coordinator whose epoch is over still starts a build's jobs",
+			Test{"testkit/suites/builds", "^TestRunAndReleaseAreWrittenUnderTheFence$"},
+		},
+		{
 			mutant.HeaderUnchecked, "a node votes and appends in the name of another",
 			Test{"transport/rafttransport", "^TestSenderImpersonation$/^vote_id$"},
 		},

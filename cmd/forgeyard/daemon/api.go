@@ -48,7 +48,7 @@ func (d *Daemon) serveAPI(context.Context) (err error) {
 	d.bindExaminer()
 	d.api.Start()
 	d.onStop("the API", d.closeAPI)
-	d.background("API", func(ctx context.Context) error {
+	d.vital("API", func(ctx context.Context) error {
 		select {
 		case err := <-d.api.Failed():
 			return err

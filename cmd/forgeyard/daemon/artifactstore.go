@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/forgeyard/forgeyard/roles/artifact"
+	"github.com/forgeyard/forgeyard/transport/tasks"
 )
 
 // openArtifactStore opens the store that all daemons share. One that cannot be
@@ -33,11 +34,9 @@ const hungShare = time.Second
 
 // besideStore runs a loop that uses the store until Stop.
 func (d *Daemon) besideStore(name string, loop func(context.Context)) {
-	ended := make(chan struct{})
-	go func() {
-		defer close(ended)
-		loop(d.ctx)
-	}()
+	ended := tasks.Async(func() error {
+		return d.restarting(name, func(ctx context.Context) error { loop(ctx); return nil })(d.ctx)
+	})
 	d.onStop(name, func(context.Context) error {
 		select {
 		case <-ended:

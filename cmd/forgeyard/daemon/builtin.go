@@ -134,7 +134,7 @@ func (d *Daemon) addRoles(ctx context.Context, host Host, secrets *secret.Secret
 // addInspection adds what shows the fleet to people: doctor, the audit log, the console and the API's description.
 func (d *Daemon) addInspection(host Host) {
 	cfg := doctor.Config{
-		Identity: d.out.Identity, AuthorityFile: d.cfg.Cluster.TLS.CA.Name, Site: d.site, Publishers: d.publishers(), Running: d.ctx, Go: d.work.Go,
+		Identity: d.out.Identity, AuthorityFile: d.cfg.Cluster.TLS.CA.Name, Site: d.site, Publishers: d.publishers(), Running: d.ctx, Go: d.aside,
 	}
 	if d.distributed() {
 		cfg.SnapshotEvery = uint64(d.cfg.Cluster.Snapshots.Entries)
@@ -146,7 +146,7 @@ func (d *Daemon) addInspection(host Host) {
 
 	api := http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) { d.api.ServeInternal(w, r) }) // the server is made later
 	m, d.console = console.Module(host, console.Config{
-		API: api, Identity: d.out.Identity, Go: d.work.Go,
+		API: api, Identity: d.out.Identity, Go: d.aside,
 		Committer: d.serviceTokens.Committer, OIDC: d.cfg.API.OIDC, PublicURL: d.cfg.API.PublicURL, TrustsKey: d.trustsKey,
 	})
 	d.add(m)

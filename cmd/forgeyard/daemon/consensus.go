@@ -195,5 +195,5 @@ func (d *Daemon) watchBoots(node *raftnode.Node) {
 	d.raft = node
 	w := d.boots.Load()
 	w.Bind(node)
-	d.background("boot witness", w.Run)
+	d.vital("boot witness", w.Run)
 }

@@ -247,15 +247,6 @@ func (d *Daemon) onStop(name string, down func(context.Context) error) {
 	d.undo = append(d.undo, part{name, down})
 }
 
-// background runs f until Stop; an error ends the daemon.
-func (d *Daemon) background(name string, f func(context.Context) error) {
-	d.work.Go(func() {
-		if err := f(d.ctx); err != nil && d.ctx.Err() == nil {
-			d.fail(fmt.Errorf("%s: %w", name, err))
-		}
-	})
-}
-
 func (d *Daemon) fail(err error) {
 	select {
 	case d.failed <- err:

@@ -106,7 +106,6 @@ func final(err error) bool {
 
 func (d *Daemon) openAudit() {
 	d.audit = audit.New(audit.Config{Store: d.store, Dir: d.cfg.DataDir, Signer: d.signs, Now: d.out.Now, Logger: d.log})
-	d.background("audit", d.audit.Run)
 }
 
 // recovery is the recovery of the database. A reason makes it needed whatever the database looks like.

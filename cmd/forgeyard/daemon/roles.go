@@ -33,6 +33,7 @@ func (d *Daemon) startRoles(context.Context) error {
 	cfg.Trees, cfg.Backend, cfg.Roles, cfg.NewPlanner = d.service, d.backend, specs, d.planner.Begin
 	cfg.Reconciler = d.reconciler
 	cfg.Services = fromModules(d, func(m Module) []actors.Service { return m.Services })
+	cfg.Services = append(cfg.Services, actors.Service{Name: "audit-backlog", Run: d.audit.Run})
 	cfg.Tracer, cfg.Logger, cfg.Now, cfg.Exit = d.meters.guards, d.log, d.out.Now, d.out.Exit
 	system, err := actors.Start(cfg)
 	if err != nil {

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/forgeyard/forgeyard/cluster/access"
+	"github.com/forgeyard/forgeyard/transport/tasks"
 )
 
 // recheckInterval bounds how long a stream outlives its caller's credential.
@@ -26,13 +27,12 @@ func (s *Server) whileTrusted(route access.Route, web bool, next http.Handler) h
 			return
 		}
 		ctx, cancel := context.WithCancel(r.Context())
-		watched := make(chan struct{})
-		go func() {
-			defer close(watched)
+		var watch tasks.Children
+		watch.Go(func() {
 			defer cancel()
 			s.awaitDistrust(ctx, r, route, web)
-		}()
-		defer func() { cancel(); <-watched }()
+		})
+		defer func() { cancel(); watch.Wait() }()
 		next.ServeHTTP(w, r.WithContext(ctx))
 	})
 }

@@ -15,6 +15,7 @@ import (
 	"github.com/oklog/ulid/v2"
 
 	"github.com/forgeyard/forgeyard/cluster/access"
+	"github.com/forgeyard/forgeyard/transport/tasks"
 )
 
 // The faults of a request's form.
@@ -82,7 +83,11 @@ func (s *Server) recovered(w http.ResponseWriter, r *http.Request, id string) {
 	if err, ok := cause.(error); ok && errors.Is(err, http.ErrAbortHandler) {
 		panic(cause)
 	}
-	s.cfg.Logger.Error("handler panicked", "request", id, "method", r.Method, "path", r.URL.Path, "panic", cause, "stack", string(debug.Stack()))
+	stack := debug.Stack()
+	if p, passedOn := cause.(*tasks.Panic); passedOn {
+		cause, stack = p.Value, p.Stack
+	}
+	s.cfg.Logger.Error("handler panicked", "request", id, "method", r.Method, "path", r.URL.Path, "panic", cause, "stack", string(stack))
 	access.WriteError(w, errors.New("panic"))
 }
 

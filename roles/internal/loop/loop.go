@@ -4,6 +4,7 @@ package loop
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"log/slog"
 	"time"
@@ -25,6 +26,19 @@ const stepPatience = 2 * time.Minute
 
 // A Step does one bounded piece of work and returns when the next one is due at the latest; 0 means at once.
 type Step func(context.Context, cluster.RoleGuard) (next time.Duration, err error)
+
+// Tolerated marks a step's error as no reason to restart the loop or to move the role. The error is reported to the loop's row,
+// and the next step is due when the step says.
+func Tolerated(err error) error {
+	if err == nil {
+		return nil
+	}
+	return toleratedError{err}
+}
+
+type toleratedError struct{ error }
+
+func (e toleratedError) Unwrap() error { return e.error }
 
 // Config describes one loop.
 type Config struct {
@@ -69,6 +83,9 @@ func (c Config) Run(ctx context.Context, g cluster.RoleGuard) error {
 			entry.Succeeded()
 		case ctx.Err() != nil:
 			return nil
+		case errors.As(err, new(toleratedError)):
+			failed = 0
+			actors.ReportEvery(ctx, next, err)
 		default:
 			if ok, since := c.Writable(); !ok && since >= Outage {
 				return actors.Stuck(fmt.Errorf("PostgreSQL could not be written to for %s: %w", since.Round(time.Second), err))

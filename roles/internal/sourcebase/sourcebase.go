@@ -18,6 +18,7 @@ import (
 	"github.com/klauspost/compress/zstd"
 
 	"github.com/forgeyard/forgeyard/roles/artifact"
+	"github.com/forgeyard/forgeyard/transport/tasks"
 )
 
 const (
@@ -174,15 +175,16 @@ func (c *Changes) copyEntries(to *tar.Writer, from *tar.Reader, rest io.Reader, 
 // stream that breaks off.
 func Pipe(write func(io.Writer) error, read func(io.Reader) error) error {
 	r, w := io.Pipe()
-	written := make(chan error, 1)
-	go func() { // ends when the pipe is closed; awaited below
-		err := write(w)
-		w.CloseWithError(err)
-		written <- err
-	}()
+	var failed error
+	writer := tasks.Children{Abort: func(err error) { w.CloseWithError(err) }}
+	writer.Go(func() { // ends when the pipe is closed
+		failed = write(w)
+		w.CloseWithError(failed)
+	})
+	defer r.Close() // also after a panic of read
 	err := read(bufio.NewReaderSize(r, chunk))
 	r.Close()
-	if failed := <-written; failed != nil && !errors.Is(failed, io.ErrClosedPipe) {
+	if writer.Wait(); failed != nil && !errors.Is(failed, io.ErrClosedPipe) {
 		return failed
 	}
 	return err

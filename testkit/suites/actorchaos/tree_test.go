@@ -38,7 +38,7 @@ import (
 	"github.com/forgeyard/forgeyard/testkit/sample"
 )
 
-// busyDaemon is a fleet of one daemon that builds, promotes, deploys, issues certificates, runs tasks and notifies.
+// busyDaemon is a fleet whose first daemon builds, promotes, deploys, issues certificates, runs tasks and notifies.
 type busyDaemon struct {
 	*bubble.Fleet
 	t    *testing.T
@@ -47,6 +47,10 @@ type busyDaemon struct {
 
 // withBusyDaemon runs a test under traffic, and then lets the traffic end and checks its invariants.
 func withBusyDaemon(t *testing.T, test func(busyDaemon), afterwards func(busyDaemon)) {
+	withBusyFleet(t, 1, func(*daemon.Outside) {}, test, afterwards)
+}
+
+func withBusyFleet(t *testing.T, size int, equip func(*daemon.Outside), test func(busyDaemon), afterwards func(busyDaemon)) {
 	db, dir := pgtest.New(t), t.TempDir()
 	builds, app := pushes.NewTraffic(t, filepath.Join(dir, "git"), "[test]"), application.New(t, dir)
 	synctest.Test(t, func(t *testing.T) {
@@ -61,11 +65,12 @@ func withBusyDaemon(t *testing.T, test func(busyDaemon), afterwards func(busyDae
 		d := busyDaemon{t: t}
 		pprof.Do(ctx, pprof.Labels(daemonLabel, t.Name()), func(context.Context) {
 			d.Fleet = bubble.NewWith(t, db, bubble.Options{
-				Size: 1, Seed: 1, Log: io.Discard,
+				Size: size, Seed: 1, Log: io.Discard,
 				Config: func(cfg *config.Config) { builds.Configure(cfg); releases.Configure(cfg); app.Configure(cfg) },
 				Outside: func(_ *bubble.Node, out *daemon.Outside) {
 					releases.Equip(out)
 					app.Equip(out)
+					equip(out)
 					out.Source.At = func(source.Step) { <-time.After(100 * time.Millisecond) } // so that its workers can be seen
 				},
 			})
@@ -83,7 +88,9 @@ func withBusyDaemon(t *testing.T, test func(busyDaemon), afterwards func(busyDae
 		app.Start(ctx, client, d.Hosts, 2*time.Second)
 		t.Cleanup(func() { builds.Wait(); releases.Wait(); deployments.Wait(); app.Wait() })
 		for _, pattern := range []string{"services/host-links/*", "services/agent-sessions/agent:*", "roles/DeploymentCoordinator/*/certificates/*"} {
-			d.await(pattern)
+			if size == 1 { // otherwise the links may be to any daemon
+				d.await(pattern)
+			}
 		}
 
 		test(d)
@@ -197,7 +204,7 @@ var outsideTheTree = map[string]string{
 	"cluster/health":        "probes the other members, for the placement of roles",
 	"roles/store.(*prober)": "tells whether PostgreSQL is writable, which decides whether roles may run here",
 	"cmd/forgeyard/server":  "the API, which outlives the tree so that an operator can watch it stop; it recovers from a handler's panic",
-	"cmd/forgeyard/daemon":  "starts before the tree or ends after it: the API's listener, the audit log's writer, the observer and the boot witness",
+	"cmd/forgeyard/daemon":  "starts before the tree or ends after it: the API's listener, the observer and the boot witness",
 
 	"cmd/forgeyard/internal/recovery/bootwitness": "notices a copied data directory, and ends the daemon then",
 	"testkit": "the simulated network and PostgreSQL's line",
@@ -231,7 +238,7 @@ func TestEveryGoroutineHasAnActor(t *testing.T) {
 			d.t.Errorf("%s has no actor. Make it a service, a loop or a worker:\n%s", name, stack)
 		}
 		for _, row := range d.node.Actors().Tree() {
-			if row.Kind == actors.KindLoop || row.Kind == actors.KindService || row.Kind == actors.KindWorker && row.State == "running" {
+			if row.Kind == actors.KindLoop || row.Kind == actors.KindService || row.Kind == actors.KindWorker && row.Role == 0 && row.State == "running" {
 				assert.True(d.t, labelled[row.Path], "no goroutine has the label %s", row.Path)
 			}
 		}

@@ -79,6 +79,24 @@ func TestBuildWhoseWorkerAlwaysPanics(t *testing.T) {
 	})
 }
 
+func TestReporterThatPanicsSendsItsStatusLater(t *testing.T) {
+	var panicked atomic.Bool
+	o := options{outside: func(out *daemon.Outside) {
+		out.Source.At = func(step source.Step) {
+			if step == "sent" && panicked.CompareAndSwap(false, true) {
+				panic("after a status was sent")
+			}
+		}
+	}}
+	inWorld(t, o, func(t *testing.T, w *world) { // at its end, no status may be pending
+		w.agent("agent", nil)
+		w.reaches(w.push(trunk, pushes.Files{buildFile: releasing}), model.Succeeded)
+		require.True(t, slices.ContainsFunc(w.via.Actors().Tree(), func(row actors.ActorInfo) bool {
+			return strings.HasSuffix(row.Path, "/report") && row.Restarts == 0 && row.LastFailure == "worker "+shop+": panic: after a status was sent"
+		}))
+	})
+}
+
 // labelOfGoroutine returns the profile's entry for the calling goroutine, which has its actor's path.
 func labelOfGoroutine() string {
 	var profile strings.Builder

@@ -123,7 +123,7 @@ func (w *world) bringForward() {
 	require.NoError(w.t, err)
 }
 
-// The submission is not fenced: the old owner's can arrive after its build has been superseded.
+// A submission whose outcome is unknown can arrive after its build has been superseded.
 func TestLateRunIsCancelled(t *testing.T) {
 	inWorld(t, options{}, func(t *testing.T, w *world) {
 		trap := &trap{step: "packed", resume: make(chan struct{})}
@@ -137,7 +137,11 @@ func TestLateRunIsCancelled(t *testing.T) {
 		b := w.reaches(old, model.Superseded)
 		require.Empty(t, b.Run)
 
-		_, err := w.sql.Exec(t.Context(), `
+		// The trigger refuses a cancellation that has not passed the SourceCoordinator's fence.
+		_, err := w.sql.Exec(t.Context(), fmt.Sprintf(`CREATE TRIGGER fenced BEFORE UPDATE OF cancel_requested_at ON forge.jobs
+			FOR EACH ROW WHEN (OLD.cancel_requested_at IS NULL) EXECUTE FUNCTION coordination.require_fence('%d')`, role))
+		require.NoError(t, err)
+		_, err = w.sql.Exec(t.Context(), `
 			WITH run AS (INSERT INTO forge.runs (id, name, idempotency_key, request_digest, submitted_by) VALUES ($1, 'late', 'build:' || $1, sha256(''), $2))
 			INSERT INTO forge.jobs (id, run_id, name, steps, timeout_ms) VALUES ($1, $1, 'test', '[{"argv":["test"]}]', 1000)`, b.ID, "repository:"+shop)
 		require.NoError(t, err)

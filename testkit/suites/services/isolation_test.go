@@ -133,3 +133,22 @@ func TestEnvironmentsFailAlone(t *testing.T) {
 		require.Equal(t, epoch, now)
 	})
 }
+
+func TestRefusedReportsHoldUpOnlyTheirEnvironment(t *testing.T) {
+	sample.Long(t)
+	inWorld(t, 1, func(t *testing.T, w *world) {
+		const refused = "shop/refused"
+		w.addEnvironment(refused, 8081)
+		allow := w.refuseWrites("INSERT", "forge.host_reports", "NEW.environment = 'shop/refused'")
+		waiting := w.deployTo(refused, w.release(good))
+		w.Await("the failure reaches the row", func() bool { return w.row("services/host-links").Failures > 0 })
+		w.deploy()
+		<-time.After(time.Minute)
+		require.Regexp(t, `^node-a: services/host-links keeps failing.*reports about shop/refused: .*the test refuses this write`, w.troubledRows())
+		w.awaitPresent(3)
+
+		allow()
+		w.ends(waiting, model.Live)
+		require.Empty(t, w.troubledRows())
+	})
+}

@@ -17,6 +17,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/forgeyard/forgeyard/actors"
 	"github.com/forgeyard/forgeyard/cluster"
 	"github.com/forgeyard/forgeyard/cluster/model"
 	"github.com/forgeyard/forgeyard/fsm"
@@ -146,8 +147,8 @@ func (l *Log) pending() (entries []model.AuditEntry, size int, err error) {
 func (l *Log) Run(ctx context.Context) error {
 	for {
 		var retry <-chan time.Time
-		if err := l.flush(ctx); err != nil {
-			l.cfg.Logger.Debug("audit records wait for PostgreSQL", "error", err)
+		err := l.flush(ctx)
+		if actors.Report(ctx, err); err != nil {
 			retry = time.After(retryEvery)
 		}
 		select {

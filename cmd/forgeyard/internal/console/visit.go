@@ -71,11 +71,14 @@ func (v *visit) report() diagnosis.Report {
 		done, ctx := make(chan struct{}), context.WithoutCancel(v.request.Context())
 		cache.running = done
 		c.cfg.Go(func() {
-			report, _ := c.api.Doctor(ctx) // without it the page has the findings of the status
-			cache.mu.Lock()
-			defer cache.mu.Unlock()
-			cache.report, cache.made, cache.running = report, c.cfg.Now(), nil
-			close(done)
+			var report diagnosis.Report
+			defer func() { // also after a panic, which Go logs
+				cache.mu.Lock()
+				defer cache.mu.Unlock()
+				cache.report, cache.made, cache.running = report, c.cfg.Now(), nil
+				close(done)
+			}()
+			report, _ = c.api.Doctor(ctx) // without it the page has the findings of the status
 		})
 	}
 	running := cache.running

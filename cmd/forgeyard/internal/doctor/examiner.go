@@ -16,6 +16,7 @@ import (
 	"github.com/forgeyard/forgeyard/cluster/reconcile"
 	"github.com/forgeyard/forgeyard/fsm"
 	"github.com/forgeyard/forgeyard/transport"
+	"github.com/forgeyard/forgeyard/transport/tasks"
 )
 
 // methodDescribe asks a node for its NodeFacts.
@@ -57,7 +58,7 @@ func (e *Examiner) Gather(ctx context.Context) Input {
 	ask, cancel := context.WithTimeout(ctx, AskTimeout)
 	defer cancel()
 	in := Input{Silent: map[string]string{}}
-	var wg sync.WaitGroup
+	var wg tasks.Children
 	var mu sync.Mutex
 	note := func(name string, facts diagnosis.NodeFacts, err error) {
 		mu.Lock()
@@ -112,7 +113,7 @@ func (e *Examiner) describe(ctx context.Context) diagnosis.NodeFacts {
 	ctx, cancel := context.WithTimeout(ctx, describeTimeout)
 	defer cancel()
 	n := e.viewFacts()
-	var wg sync.WaitGroup
+	var wg tasks.Children
 	wg.Go(func() { n.Machine = e.machine(ctx) })
 	wg.Go(func() {
 		n.Unready = e.parts().Unready(ctx)
@@ -185,11 +186,13 @@ func (e *Examiner) machine(ctx context.Context) diagnosis.MachineFacts {
 		i := &inspection{done: make(chan struct{})}
 		e.inspection = i
 		e.cfg.Go(func() {
+			defer func() { // also after a panic, which Go logs
+				e.mu.Lock()
+				defer e.mu.Unlock()
+				e.inspection = nil
+				close(i.done)
+			}()
 			i.facts = Inspect(e.host.DataDir, e.cfg.Identity, e.cfg.AuthorityFile)
-			e.mu.Lock()
-			defer e.mu.Unlock()
-			e.inspection = nil
-			close(i.done)
 		})
 	}
 	current := e.inspection

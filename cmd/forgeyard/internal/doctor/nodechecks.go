@@ -158,7 +158,7 @@ func troubledActors(n diagnosis.NodeFacts, _ time.Time) (found []health.Finding)
 			f.Severity, f.Summary = failure, fmt.Sprintf("the actor %s has been busy with one message for %s", a.Path, a.Waiting.Round(time.Second))
 		case a.StalledFor > 0:
 			f.Summary = fmt.Sprintf("%s has made no progress for %s", a.Path, a.StalledFor.Round(time.Second))
-		case a.Failures > 0:
+		case a.Failures > 0 && n.PostgresError == "": // without PostgreSQL most work fails, and that has a finding of its own
 			f.Summary = fmt.Sprintf("%s keeps failing: %d times in a row", a.Path, a.Failures)
 		case a.Restarts >= manyRestarts:
 			f.Severity, f.Summary = note, fmt.Sprintf("the actor %s was restarted %d times", a.Path, a.Restarts)

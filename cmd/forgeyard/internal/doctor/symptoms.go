@@ -8,7 +8,6 @@ import (
 	"errors"
 	"slices"
 	"strings"
-	"sync"
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
@@ -20,6 +19,7 @@ import (
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/symptoms"
 	"github.com/forgeyard/forgeyard/fsm"
 	"github.com/forgeyard/forgeyard/transport"
+	"github.com/forgeyard/forgeyard/transport/tasks"
 )
 
 // methodSymptoms asks a node for the findings that only it can see. The previous release has none to give.
@@ -87,7 +87,7 @@ func (e *Examiner) askSymptoms(ctx context.Context) []health.Finding {
 	defer cancel()
 	probes := e.parts().Observer.Local().Probes
 	found := make([][]health.Finding, len(probes))
-	var wg sync.WaitGroup
+	var wg tasks.Children
 	for i, p := range probes {
 		if p.Err == "" { // an unreachable member is a finding already
 			wg.Go(func() {

@@ -223,7 +223,7 @@ groups:
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: "A loop or a worker of a daemon keeps failing."
+          summary: "A loop or a worker of a daemon keeps failing or makes no progress."
           runbook: forgeyard explain FY-CHECK-031
       - alert: ForgeyardNodeUnready
         expr: max by (job, instance) (forgeyard_finding_active{code="FY-CHECK-032"}) == 1

@@ -374,4 +374,4 @@ tests:
         eval_time: 30m
         exp_alerts:
           - exp_labels: {job: f, instance: a, severity: warning}
-            exp_annotations: {summary: "A loop or a worker of a daemon keeps failing.", runbook: forgeyard explain FY-CHECK-031}
+            exp_annotations: {summary: "A loop or a worker of a daemon keeps failing or makes no progress.", runbook: forgeyard explain FY-CHECK-031}

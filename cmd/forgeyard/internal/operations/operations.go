@@ -44,6 +44,7 @@ type Node struct {
 func Module(host module.Host, cfg Config) (module.Module, *Node) {
 	n := &Node{host: host, cfg: cfg}
 	operator := admin.Config{
+		Report:  actors.Report,
 		Backend: host.Coordination, Identity: cfg.Identity, Agents: n.agentCertificates, AwaitRequests: cfg.AwaitRequests,
 		Audit: host.Audit, Logger: host.Logger, Now: host.Now,
 	}

@@ -14,6 +14,7 @@ import (
 	"github.com/forgeyard/forgeyard/roles/release"
 	"github.com/forgeyard/forgeyard/roles/release/model"
 	"github.com/forgeyard/forgeyard/roles/store"
+	"github.com/forgeyard/forgeyard/transport/tasks"
 )
 
 // readers is how many pointers are read at a time.
@@ -83,7 +84,10 @@ func (all Publishers) Read(ctx context.Context, channels []store.Channel) (list 
 	for range min(readers, len(list)) {
 		go func() {
 			for r := range work {
-				r.Found, _, r.Err = all[r.Publisher].ReadPointer(ctx, r.Channel.Project, r.Channel.Name)
+				r.Err = tasks.Protect(func() (err error) {
+					r.Found, _, err = all[r.Publisher].ReadPointer(ctx, r.Channel.Project, r.Channel.Name)
+					return err
+				})
 				results <- r
 			}
 		}()

@@ -7,7 +7,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"sync"
 	"time"
 
 	"github.com/forgeyard/forgeyard/cluster"
@@ -16,6 +15,7 @@ import (
 	"github.com/forgeyard/forgeyard/fsm"
 	"github.com/forgeyard/forgeyard/roles/artifact"
 	"github.com/forgeyard/forgeyard/roles/store"
+	"github.com/forgeyard/forgeyard/transport/tasks"
 )
 
 // maxGeneration leaves room for later recoveries, and is exact in every JSON reader.
@@ -57,7 +57,7 @@ func (s Surveyor) Survey(ctx context.Context, db store.Inspection, patience time
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
 	var found []pointers.Pointer
-	var wg sync.WaitGroup
+	var wg tasks.Children
 	wg.Go(func() { found = s.Publishers.Read(ctx, db.Channels) })
 	out, err := s.lookAtStore(ctx, db, patience)
 	wg.Wait()

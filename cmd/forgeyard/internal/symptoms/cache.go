@@ -72,11 +72,14 @@ func (a Asker) refresh(l *Look, maxAge func() time.Duration) {
 	a.Go(func() {
 		ctx, cancel := context.WithTimeout(a.Ctx, lookTimeout)
 		defer cancel()
-		found := l.Find(ctx)
-		l.mu.Lock()
-		defer l.mu.Unlock()
-		l.found, l.running = found, nil
-		close(done)
+		var found []health.Finding
+		defer func() { // also after a panic, which Go logs
+			l.mu.Lock()
+			defer l.mu.Unlock()
+			l.found, l.running = found, nil
+			close(done)
+		}()
+		found = l.Find(ctx)
 	})
 }
 

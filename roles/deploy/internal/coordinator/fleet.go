@@ -8,7 +8,6 @@ import (
 	"fmt"
 	"slices"
 	"strings"
-	"sync"
 	"time"
 
 	"github.com/forgeyard/forgeyard/cluster"
@@ -16,6 +15,7 @@ import (
 	"github.com/forgeyard/forgeyard/roles/deploy/internal/bundle"
 	"github.com/forgeyard/forgeyard/roles/deploy/internal/participant"
 	"github.com/forgeyard/forgeyard/roles/deploy/model"
+	"github.com/forgeyard/forgeyard/transport/tasks"
 )
 
 // ErrNoParticipant is what Call returns for a daemon that does not serve the deploy family.
@@ -75,7 +75,7 @@ func (f Fleet) fanOut(
 	defer cancel()
 	deadline, _ := ctx.Deadline()
 	answers := make([]answer, len(to))
-	var calls sync.WaitGroup
+	var calls tasks.Children
 	for i, member := range to {
 		r := request(member)
 		calls.Go(func() {

@@ -10,6 +10,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/forgeyard/forgeyard/actors"
 	"github.com/forgeyard/forgeyard/fsm"
 	"github.com/forgeyard/forgeyard/roles/deploy/internal/record"
 	"github.com/forgeyard/forgeyard/roles/deploy/model"
@@ -63,7 +64,7 @@ func (n *Node) Converge(ctx context.Context) error {
 		if now := (cacheState{a.Live.ID, n.downloads.Load()}); err == nil && !inFlight && now != tidied && n.tidy(ctx, a.Live) {
 			tidied = now
 		}
-		if err != nil {
+		if actors.ReportEvery(ctx, retryIn, err); err != nil {
 			wait, failures = retryIn, failures+1
 		} else {
 			failures = 0

@@ -21,6 +21,7 @@ import (
 	"github.com/forgeyard/forgeyard/roles/deploy/loader"
 	"github.com/forgeyard/forgeyard/roles/deploy/model"
 	"github.com/forgeyard/forgeyard/roles/internal/loop"
+	"github.com/forgeyard/forgeyard/transport/tasks"
 )
 
 // Views is the node's committed view of the cluster.
@@ -60,7 +61,7 @@ type Node struct {
 
 	ctx    context.Context // of staging, which outlives the call that began it
 	cancel context.CancelFunc
-	work   sync.WaitGroup
+	work   tasks.Children
 
 	downloads atomic.Int64 // bundles written to the cache
 	included  atomic.Bool  // it has read the live target as a member, so it takes part in every later deployment

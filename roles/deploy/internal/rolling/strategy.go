@@ -11,7 +11,6 @@ import (
 	"log/slog"
 	"slices"
 	"strings"
-	"sync"
 	"time"
 
 	"github.com/oklog/ulid/v2"
@@ -24,6 +23,7 @@ import (
 	"github.com/forgeyard/forgeyard/roles/deploy/internal/record"
 	"github.com/forgeyard/forgeyard/roles/deploy/model"
 	"github.com/forgeyard/forgeyard/roles/deploy/provider"
+	"github.com/forgeyard/forgeyard/transport/tasks"
 )
 
 const (
@@ -95,7 +95,7 @@ func (l *Strategy) Check(ctx context.Context, nodes []model.NodeStatus) []string
 	ctx, cancel := context.WithTimeout(ctx, checkTimeout)
 	defer cancel()
 	answers := make([]string, len(nodes))
-	var asking sync.WaitGroup
+	var asking tasks.Children
 	for i, n := range nodes {
 		if serving(n) == nil {
 			asking.Go(func() {

@@ -10,7 +10,6 @@ import (
 	"net/http"
 	"slices"
 	"strings"
-	"sync"
 	"time"
 
 	"github.com/jackc/pgx/v5"
@@ -20,6 +19,7 @@ import (
 	"github.com/forgeyard/forgeyard/roles/internal/query"
 	"github.com/forgeyard/forgeyard/roles/release/model"
 	"github.com/forgeyard/forgeyard/roles/store"
+	"github.com/forgeyard/forgeyard/transport/tasks"
 )
 
 // CodeUndelivered is the finding of a receiver that has failed for minutes.
@@ -80,7 +80,7 @@ func (n Notifier) test(w http.ResponseWriter, r *http.Request) (int, model.Notif
 	ctx, cancel := context.WithTimeout(r.Context(), testTimeout)
 	defer cancel()
 	results := make([]model.NotificationDelivery, len(chosen))
-	var sending sync.WaitGroup
+	var sending tasks.Children
 	for i, receiver := range chosen {
 		sending.Go(func() {
 			results[i] = model.NotificationDelivery{Receiver: receiver.Name, State: model.Published, Attempts: 1}

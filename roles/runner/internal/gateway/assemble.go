@@ -16,6 +16,7 @@ import (
 	"github.com/forgeyard/forgeyard/roles/internal/sourcebase"
 	"github.com/forgeyard/forgeyard/roles/runner/internal/wire"
 	"github.com/forgeyard/forgeyard/transport/backoff"
+	"github.com/forgeyard/forgeyard/transport/tasks"
 )
 
 const (
@@ -25,7 +26,7 @@ const (
 
 // assemblies are the sources that this daemon assembles, by the digest of their changes.
 type assemblies struct {
-	workers sync.WaitGroup
+	workers tasks.Children
 	mu      sync.Mutex
 	running map[string]bool
 	lost    map[string]artifact.Digest // the blob that is missing or damaged; kept until an offer has taken it
@@ -60,6 +61,7 @@ func (s *Sessions) assembled(ctx context.Context, o *wire.Offer) bool {
 			return err
 		})
 		if err != nil && ctx.Err() == nil {
+			actors.EntryOf(ctx).Failed(err)
 			s.log.Warn("a source was not assembled for an agent of an earlier release", "source", source, "err", err)
 			_ = backoff.Sleep(ctx, assemblyPause)
 		}

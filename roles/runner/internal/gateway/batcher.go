@@ -13,6 +13,7 @@ import (
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgconn"
 
+	"github.com/forgeyard/forgeyard/actors"
 	"github.com/forgeyard/forgeyard/roles/runner/internal/wire"
 )
 
@@ -87,7 +88,7 @@ func (s *Sessions) handle(ctx context.Context, batch []inbound) {
 		return
 	}
 	err := s.apply(ctx, batch)
-	if err == nil || ctx.Err() != nil {
+	if actors.Report(ctx, err); err == nil || ctx.Err() != nil {
 		return
 	}
 	agents := map[*session][]inbound{}

@@ -6,10 +6,10 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"sync"
 
 	"github.com/forgeyard/forgeyard/actors"
 	"github.com/forgeyard/forgeyard/roles/runner/internal/wire"
+	"github.com/forgeyard/forgeyard/transport/tasks"
 )
 
 type session struct {
@@ -47,7 +47,7 @@ func (l *session) post(m wire.Message) {
 func (l *session) serve(ctx context.Context) error {
 	stop := context.AfterFunc(ctx, func() { l.disconnect(fmt.Errorf("the connection or the daemon ended: %w", context.Cause(ctx))) })
 	defer stop()
-	var parts sync.WaitGroup
+	var parts tasks.Children
 	parts.Go(func() { l.disconnect(actors.EntryOf(ctx).Protect(l.read)) })
 	parts.Go(func() { l.disconnect(actors.EntryOf(ctx).Protect(l.write)) })
 	<-l.ctx.Done()

@@ -114,6 +114,7 @@ func (s *Sessions) dispatch(ctx context.Context) error {
 	var blind time.Time // since when orders cannot be read; zero: they can, or nobody waits for one
 	for {
 		idle, err := s.deliver(ctx)
+		actors.Report(ctx, err)
 		poll := tick.C
 		if idle {
 			poll = nil

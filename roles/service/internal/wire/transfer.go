@@ -9,10 +9,10 @@ package wire
 import (
 	"context"
 	"io"
-	"sync"
 	"time"
 
 	"github.com/forgeyard/forgeyard/transport"
+	"github.com/forgeyard/forgeyard/transport/tasks"
 )
 
 // Transfer asks for a command's output, or gives it input.
@@ -76,12 +76,12 @@ func Copy(to io.Writer, from io.Reader) (int64, error) {
 // Relay passes a transfer's input towards the keeper and its answer back. It calls abort, which must make the reads and
 // writes of both sides fail, when the answer has ended or the input has broken off.
 func Relay(caller, keeper io.ReadWriter, abort func()) error {
-	var input sync.WaitGroup
+	var input tasks.Children
 	defer input.Wait()
 	defer abort()
 	input.Go(func() {
+		defer abort()
 		_, _ = Copy(keeper, caller) // the caller keeps its side open for as long as it wants the answer
-		abort()
 	})
 	_, err := Copy(caller, keeper)
 	return err

@@ -121,6 +121,7 @@ type buildKey struct {
 }
 
 func (c *Coordinator) newBuilder(pool *loop.Pool[buildKey]) loop.Step {
+	pool.Patience = workerPatience
 	var snapshot *string // of the previous scan; nil makes the next one count the jobs of all running builds
 	var recheck []string
 	var fullAt time.Time
@@ -169,8 +170,6 @@ func (c *Coordinator) held(b build) bool {
 
 // advance takes the build's next step. An error that is no ending is stored as the reason, and the step is retried.
 func (c *Coordinator) advance(ctx, calls context.Context, g cluster.RoleGuard, b build) error {
-	// The guard also fences what other subsystems write for the build: its run, the run's cancellation, and its releases.
-	ctx, calls = store.WithGuard(ctx, g), store.WithGuard(calls, g)
 	var err error
 	switch stop := b.stop(); {
 	case stop != nil:
@@ -230,7 +229,7 @@ func (c *Coordinator) end(ctx context.Context, g cluster.RoleGuard, b build, e e
 		}
 	}
 	if b.Run != "" && b.State != model.Releasing {
-		if err := c.cancelRun(ctx, b.repository(), b.Run, e.reason); err != nil {
+		if err := c.cancelRun(ctx, g, b.repository(), b.Run, e.reason); err != nil {
 			return err
 		}
 	}

@@ -22,9 +22,9 @@ import (
 	"github.com/forgeyard/forgeyard/roles/artifact"
 	"github.com/forgeyard/forgeyard/roles/events"
 	"github.com/forgeyard/forgeyard/roles/internal/loop"
-	"github.com/forgeyard/forgeyard/roles/runner"
 	"github.com/forgeyard/forgeyard/roles/source/internal/forge"
 	"github.com/forgeyard/forgeyard/roles/source/internal/git"
+	"github.com/forgeyard/forgeyard/roles/source/internal/guarded"
 	"github.com/forgeyard/forgeyard/roles/source/model"
 	"github.com/forgeyard/forgeyard/roles/store"
 )
@@ -38,16 +38,8 @@ const (
 // callTimeout bounds one call to a forge's API.
 const callTimeout = 30 * time.Second
 
-// Releases is the release subsystem as builds use it. Its methods act in the name of the context's caller.
-type Releases interface {
-	// Create makes a release of a run's outputs (JOB/NAME). It does nothing if that run has made it already.
-	Create(ctx context.Context, project, version, run string, outputs []string) error
-	// Prepare admits a promotion and returns its id, and the statements that store it. They first cancel the channel's
-	// promotion if that is among replaces and waits for approval. queue is nil while any other one is in flight.
-	Prepare(ctx context.Context, project, channel, version, key string, replaces []string) (id string, queue func(*pgx.Batch), err error)
-	// EnsureChannel creates a channel without publishers and approvals, unless it exists.
-	EnsureChannel(ctx context.Context, project, channel string) error
-}
+// workerPatience is longer than the fetch of a large repository may take.
+const workerPatience = 35 * time.Minute
 
 // Step names a point of the flow, for harnesses.
 type Step string
@@ -79,8 +71,7 @@ type Config struct {
 	Forges    map[string]*forge.Forge
 	Git       *git.Git
 	Sources   artifact.Sources
-	Runs      *runner.API
-	Releases  Releases
+	Others    guarded.Subsystems
 	ReadFile  func(name string, r io.Reader) (model.File, error)
 	PublicURL string
 	Retention time.Duration
@@ -153,8 +144,7 @@ func (c *Coordinator) reconcile(ctx context.Context, g cluster.RoleGuard) (strin
 	return fmt.Sprintf("repositories: %d; open builds: %d; statuses to send and read back: %d", repositories, builds, statuses), nil
 }
 
-// fenced runs one transaction at a time. So the workers cannot deadlock with each other, nor take the connections
-// that the scheduler needs.
+// fenced runs one transaction at a time, so that the workers cannot deadlock with each other.
 func (c *Coordinator) fenced(ctx context.Context, g cluster.RoleGuard, fill func(*pgx.Batch)) error {
 	select {
 	case c.turn <- struct{}{}:

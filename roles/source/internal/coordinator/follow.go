@@ -102,8 +102,8 @@ func resultOf(jobs []job) ending {
 // maxCancelReason is below what a run's cancellation takes, in bytes.
 const maxCancelReason = 200
 
-func (c *Coordinator) cancelRun(ctx context.Context, r repository, run, reason string) error {
-	marked, err := runner.CancelRun(r.as(ctx), c.Store, run, "", store.Text(reason, maxCancelReason))
+func (c *Coordinator) cancelRun(ctx context.Context, g cluster.RoleGuard, r repository, run, reason string) error {
+	marked, err := c.Others.CancelRun(r.as(ctx), g, run, store.Text(reason, maxCancelReason))
 	if marked > 0 {
 		c.Bus.Notify(events.Cancels)
 	}

@@ -50,7 +50,7 @@ func (c *Coordinator) cancelLateRuns(ctx context.Context, g cluster.RoleGuard) e
 		return err
 	}
 	for _, l := range late {
-		if err := c.cancelRun(ctx, repository{Name: l.Repository}, l.Run, l.Reason); err != nil {
+		if err := c.cancelRun(ctx, g, repository{Name: l.Repository}, l.Run, l.Reason); err != nil {
 			return err
 		}
 		if err := c.fenced(ctx, g, func(b *pgx.Batch) { b.Queue(`UPDATE forge.builds SET run_id = $2 WHERE id = $1`, l.Build, l.Run) }); err != nil {

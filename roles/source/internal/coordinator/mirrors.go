@@ -4,10 +4,12 @@ package coordinator
 
 import (
 	"context"
+	"errors"
 	"slices"
 
 	"github.com/jackc/pgx/v5"
 
+	"github.com/forgeyard/forgeyard/actors"
 	"github.com/forgeyard/forgeyard/roles/internal/query"
 	"github.com/forgeyard/forgeyard/transport/backoff"
 )
@@ -20,12 +22,11 @@ func (c *Coordinator) TidyMirrors(ctx context.Context) error {
 			continue
 		}
 		var gone []int64 // none while PostgreSQL is away
-		_ = c.Store.Batch(ctx, func(b *pgx.Batch) {
+		unread := c.Store.Batch(ctx, func(b *pgx.Batch) {
 			query.Column(b, &gone, `SELECT unnest($1::bigint[]) EXCEPT SELECT id FROM forge.repositories WHERE removed_at IS NULL`, held)
 		})
-		if err := c.Git.Tidy(ctx, func(id int64) bool { return slices.Contains(gone, id) }); err != nil && ctx.Err() == nil {
-			c.Logger.Warn("the mirrors of repositories were not tidied", "err", err)
-		}
+		err := c.Git.Tidy(ctx, func(id int64) bool { return slices.Contains(gone, id) })
+		actors.ReportEvery(ctx, pruneEvery, errors.Join(unread, err))
 	}
 	return nil
 }

@@ -57,6 +57,7 @@ type observer struct {
 }
 
 func (c *Coordinator) newObserver(pool *loop.Pool[int64]) loop.Step {
+	pool.Patience = workerPatience
 	return (&observer{Coordinator: c, pool: pool, polls: map[int64]*pollState{}}).step
 }
 
@@ -140,9 +141,9 @@ func (o *observer) start(ctx context.Context, g cluster.RoleGuard, r observed) t
 	started := o.pool.StartNamed(ctx, r.ID, r.Name, func(ctx, calls context.Context) error {
 		err := o.poll(ctx, calls, g, r, p, hinted)
 		if p.unstamped = err == nil; calls.Err() == nil {
-			o.noteOutcome(ctx, g, r, err)
+			return o.noteOutcome(ctx, g, r, err) // a failed poll is the repository's state, and the interval is the pause after it
 		}
-		return nil // the interval is the pause after a failure
+		return nil
 	})
 	if started {
 		wait := every
@@ -155,26 +156,23 @@ func (o *observer) start(ctx context.Context, g cluster.RoleGuard, r observed) t
 }
 
 // noteOutcome stores why a repository cannot be read, or that it can again.
-func (o *observer) noteOutcome(ctx context.Context, g cluster.RoleGuard, r observed, failure error) {
+func (o *observer) noteOutcome(ctx context.Context, g cluster.RoleGuard, r observed, failure error) error {
 	text := ""
 	if failure != nil {
 		if g.Check() != nil {
-			return
+			return nil
 		}
 		text = store.Text(failure.Error(), maxReason)
 		o.metrics.pollFailures.Inc()
 	}
 	if text == r.Error {
-		return
+		return nil
 	}
 	if r.Error == "" {
 		o.Logger.Warn("a repository cannot be read; polling goes on", "repository", r.Name, "err", failure)
 	}
-	err := o.write(ctx, g, func(b *pgx.Batch) {
+	return o.write(ctx, g, func(b *pgx.Batch) {
 		b.Queue(`UPDATE forge.repositories SET error = $2, failing_since = CASE WHEN $2 <> '' THEN coalesce(failing_since, coordination.clock()) END
 			WHERE id = $1`, r.ID, text)
 	})
-	if err != nil && ctx.Err() == nil {
-		o.Logger.Warn("a repository's state was not stored", "repository", r.Name, "err", err)
-	}
 }

@@ -33,7 +33,7 @@ func (c *Coordinator) exposureWarnings(ctx context.Context, g cluster.RoleGuard,
 	if len(plan.Releases) == 0 && !slices.ContainsFunc(plan.Run.Jobs, func(j runs.JobSpec) bool { return len(j.Secrets) > 0 }) {
 		return nil, nil
 	}
-	exposed, err := c.Runs.ExposedJobs(ctx, b.Run, protectionOf(plan, b.Rights).Released)
+	exposed, err := c.Others.ExposedJobs(ctx, b.Run, protectionOf(plan, b.Rights).Released)
 	if err != nil || len(exposed) == 0 {
 		return nil, err
 	}

@@ -79,7 +79,7 @@ func (c *Coordinator) releaseOne(ctx, calls context.Context, g cluster.RoleGuard
 		return c.write(ctx, g, record)
 	}
 	calls = b.repository().as(calls)
-	if err := c.Releases.Create(calls, spec.Project, made.Version, b.Run, spec.Files); versionIsTaken(err) && b.Ref.Tag() != "" {
+	if err := c.Others.CreateRelease(calls, g, spec.Project, made.Version, b.Run, spec.Files); versionIsTaken(err) && b.Ref.Tag() != "" {
 		return &ending{model.Failed, fmt.Sprintf("the tag %s was released before, as %s %s, and a version never changes; push a new tag",
 			b.Ref.Tag(), spec.Project, version)}
 	} else if err != nil {
@@ -104,7 +104,7 @@ func (c *Coordinator) releaseOne(ctx, calls context.Context, g cluster.RoleGuard
 		made.Note = fmt.Sprintf("not promoted: build %d, of a later push or a higher tag, came first", *overtaking)
 		return c.write(ctx, g, record)
 	}
-	id, queuePromotion, err := c.Releases.Prepare(calls, spec.Project, spec.Promote, made.Version, key, replaces)
+	id, queuePromotion, err := c.Others.PreparePromotion(calls, g, spec.Project, spec.Promote, made.Version, key, replaces)
 	if err != nil || queuePromotion == nil {
 		return cmp.Or(err, errChannelBusy)
 	}

@@ -133,7 +133,7 @@ func (c *Coordinator) submit(ctx, calls context.Context, g cluster.RoleGuard, b 
 		return "", nil, err
 	}
 	plan.Run.Source = source.String()
-	run, err = c.Runs.SubmitProtected(b.repository().as(ctx), plan.Run, b.key(), plan.Confinement, b.Rerun, protectionOf(plan, b.Rights))
+	run, err = c.Others.SubmitRun(b.repository().as(ctx), g, plan.Run, b.key(), plan.Confinement, b.Rerun, protectionOf(plan, b.Rights))
 	switch {
 	case errors.Is(err, runner.ErrKeyReused): // a predecessor has submitted it, packed by another build of the daemon
 		run, err = c.findRun(ctx, b)

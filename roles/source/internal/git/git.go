@@ -22,6 +22,7 @@ import (
 	"time"
 
 	"github.com/forgeyard/forgeyard/cluster/config/userinput"
+	"github.com/forgeyard/forgeyard/transport/tasks"
 )
 
 // Remote is a repository at its forge.
@@ -211,8 +212,7 @@ func (c command) stream(ctx context.Context, read func(io.Reader) error) error {
 	if readErr != nil {
 		kill()
 	}
-	ended := make(chan error, 1)
-	go func() { ended <- cmd.Wait() }() // awaited, unless the kernel holds the process
+	ended := tasks.Async(cmd.Wait) // awaited, unless the kernel holds the process
 	select {
 	case err = <-ended:
 	case <-ctx.Done():

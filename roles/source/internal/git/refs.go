@@ -20,6 +20,7 @@ import (
 	"unicode/utf8"
 
 	"github.com/forgeyard/forgeyard/roles/source/model"
+	"github.com/forgeyard/forgeyard/transport/tasks"
 )
 
 // Refs is what a remote has at one moment.
@@ -187,19 +188,22 @@ func (g *Git) readFolder(ctx context.Context, dir string) (Fingerprint, error) {
 	if g.reading[dir] == nil {
 		g.reading[dir] = make(chan struct{}, 1)
 	}
-	turn, read := g.reading[dir], make(chan Fingerprint, 1)
+	turn := g.reading[dir]
 	g.mu.Unlock()
+	var f Fingerprint
+	var read <-chan error
 	select {
 	case turn <- struct{}{}:
-		go func() {
+		read = tasks.Async(func() error {
 			defer func() { <-turn }()
-			read <- folderFingerprint(dir)
-		}()
+			f = folderFingerprint(dir)
+			return nil
+		})
 	case <-ctx.Done():
 	}
 	select {
-	case f := <-read:
-		return f, nil
+	case err := <-read:
+		return f, err
 	case <-ctx.Done():
 		return Fingerprint{}, fmt.Errorf("read the folder %s: %w", dir, context.Cause(ctx))
 	}

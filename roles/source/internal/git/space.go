@@ -14,6 +14,8 @@ import (
 	"time"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/forgeyard/forgeyard/transport/tasks"
 )
 
 const (
@@ -61,9 +63,8 @@ func (g *Git) withinReserve(ctx context.Context, write func(context.Context) err
 		return err
 	}
 	ctx, stop := context.WithCancelCause(ctx)
-	watched := make(chan struct{})
-	go func() {
-		defer close(watched)
+	watch := tasks.Children{Abort: stop}
+	watch.Go(func() {
 		tick := time.NewTicker(reserveEvery)
 		defer tick.Stop()
 		for ctx.Err() == nil {
@@ -75,8 +76,8 @@ func (g *Git) withinReserve(ctx context.Context, write func(context.Context) err
 				}
 			}
 		}
-	}()
-	defer func() { stop(nil); <-watched }()
+	})
+	defer func() { stop(nil); watch.Wait() }()
 	return write(ctx)
 }
 

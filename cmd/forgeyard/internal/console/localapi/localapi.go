@@ -9,12 +9,12 @@ import (
 	"errors"
 	"io"
 	"net/http"
-	"sync"
 
 	"github.com/klauspost/compress/zstd"
 
 	"github.com/forgeyard/forgeyard/cluster/access"
 	"github.com/forgeyard/forgeyard/roles/client"
+	"github.com/forgeyard/forgeyard/transport/tasks"
 )
 
 // inProcess hands requests to the API's handler. Their context names the caller.
@@ -97,7 +97,7 @@ const maxWindow = 64 << 20
 // EachFile reads the regular files of an output. It reads on to the end, where the API checks the digest.
 func EachFile(ctx context.Context, api http.Handler, route string, each func(*tar.Header, io.Reader) error) error {
 	stored, to := io.Pipe()
-	var copying sync.WaitGroup
+	copying := tasks.Children{Abort: func(err error) { to.CloseWithError(err) }}
 	copying.Go(func() { to.CloseWithError(Copy(ctx, api, route, to)) })
 	defer copying.Wait()
 	defer stored.Close()

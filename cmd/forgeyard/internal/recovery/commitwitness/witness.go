@@ -7,14 +7,15 @@ import (
 	"context"
 	"encoding/json"
 	"log/slog"
-	"sync"
 	"sync/atomic"
 	"time"
 
+	"github.com/forgeyard/forgeyard/actors"
 	"github.com/forgeyard/forgeyard/fsm"
 	"github.com/forgeyard/forgeyard/roles/module"
 	"github.com/forgeyard/forgeyard/roles/store"
 	"github.com/forgeyard/forgeyard/transport"
+	"github.com/forgeyard/forgeyard/transport/tasks"
 )
 
 // methodWitness asks a node for its store.Witnessed. Every echo also carries the sender's.
@@ -50,7 +51,7 @@ func (w *Witness) askPeers(ctx context.Context) {
 	}
 	ctx, cancel := context.WithTimeout(ctx, askPeersTimeout)
 	defer cancel()
-	var wg sync.WaitGroup
+	var wg tasks.Children
 	for _, m := range host.Coordination.View().Members {
 		if m.Node != host.Self.Node {
 			wg.Go(func() {
@@ -108,7 +109,7 @@ func (w *Witness) saveLoop(ctx context.Context) error {
 		}
 		saved = time.Now()
 		err := save(host.DataDir, w.Known())
-		if err != nil && !failing {
+		if actors.Report(ctx, err); err != nil && !failing {
 			host.Logger.Warn("the commit witness could not be saved", "error", err)
 		}
 		failing = err != nil

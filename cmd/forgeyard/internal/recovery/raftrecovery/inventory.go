@@ -8,7 +8,6 @@ import (
 	"fmt"
 	"net"
 	"slices"
-	"sync"
 	"time"
 
 	"github.com/forgeyard/forgeyard/cluster/membership"
@@ -18,6 +17,7 @@ import (
 	"github.com/forgeyard/forgeyard/fsm"
 	"github.com/forgeyard/forgeyard/roles/store"
 	"github.com/forgeyard/forgeyard/transport"
+	"github.com/forgeyard/forgeyard/transport/tasks"
 )
 
 // surveyTime is how long peers have to answer. A running daemon advances its witness in PostgreSQL twice in it.
@@ -128,7 +128,7 @@ func (s *Stopped) survey(ctx context.Context, members []fsm.Member) ([]Peer, err
 	}
 	asking, cancel := context.WithTimeout(ctx, surveyTime)
 	defer cancel()
-	var wg sync.WaitGroup
+	var wg tasks.Children
 	for i := range peers {
 		wg.Go(func() { peers[i].Presence = membership.Survey(asking, endpoint, peers[i].Address) })
 	}

@@ -6,13 +6,13 @@ import (
 	"context"
 	"fmt"
 	"slices"
-	"sync"
 	"time"
 
 	"github.com/forgeyard/forgeyard/cluster/health"
 	"github.com/forgeyard/forgeyard/cluster/raftnode"
 	"github.com/forgeyard/forgeyard/fsm"
 	"github.com/forgeyard/forgeyard/transport"
+	"github.com/forgeyard/forgeyard/transport/tasks"
 )
 
 const (
@@ -51,7 +51,7 @@ func (r Replicas) Findings(ctx context.Context) []health.Finding {
 	own, v := hashOf(state), state.View()
 	self, _ := v.Member(r.Self)
 	found := make([]health.Finding, len(v.Members))
-	var wg sync.WaitGroup
+	var wg tasks.Children
 	for i, m := range v.Members {
 		if m.Node == r.Self || m.Role == fsm.Observer {
 			continue

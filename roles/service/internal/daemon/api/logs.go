@@ -8,12 +8,12 @@ import (
 	"math"
 	"net/http"
 	"slices"
-	"sync"
 	"time"
 
 	"github.com/forgeyard/forgeyard/cluster/access"
 	"github.com/forgeyard/forgeyard/roles/service/model"
 	"github.com/forgeyard/forgeyard/roles/store"
+	"github.com/forgeyard/forgeyard/transport/tasks"
 )
 
 // Bounds of one request for logs.
@@ -55,7 +55,7 @@ func (a API) logs(_ http.ResponseWriter, r *http.Request) (int, model.Logs, erro
 	logs.Hosts = make([]model.HostLog, len(hosts)-logs.Omitted)
 	ctx, cancel := context.WithTimeout(r.Context(), logTimeout)
 	defer cancel()
-	var asking sync.WaitGroup
+	var asking tasks.Children
 	for i := range logs.Hosts {
 		asking.Go(func() { logs.Hosts[i] = a.ReadLog(ctx, hosts[i], p.Name, query, lines, after) })
 	}

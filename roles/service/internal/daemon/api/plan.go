@@ -14,7 +14,6 @@ import (
 	"reflect"
 	"slices"
 	"strings"
-	"sync"
 
 	"github.com/forgeyard/forgeyard/cluster/access"
 	"github.com/forgeyard/forgeyard/fsm"
@@ -22,6 +21,7 @@ import (
 	"github.com/forgeyard/forgeyard/roles/service/internal/daemon/record"
 	"github.com/forgeyard/forgeyard/roles/service/internal/wire"
 	"github.com/forgeyard/forgeyard/roles/service/model"
+	"github.com/forgeyard/forgeyard/transport/tasks"
 	"github.com/jackc/pgx/v5"
 )
 
@@ -154,7 +154,7 @@ func (a API) missingSecrets(ctx context.Context, p place, revision model.Revisio
 	ctx, cancel := context.WithTimeout(ctx, logTimeout)
 	defer cancel()
 	answers := make([]model.HostLog, len(p.Hosts))
-	var asking sync.WaitGroup
+	var asking tasks.Children
 	for i, h := range p.Hosts {
 		if slices.Contains(hosts, h.Name) && wire.Can(h, wire.CanCheck) {
 			asking.Go(func() { answers[i] = a.CheckSecrets(ctx, h, p.Name, names) })

@@ -5,6 +5,7 @@ package gateway
 import (
 	"cmp"
 	"context"
+	"fmt"
 	"maps"
 	"slices"
 	"strings"
@@ -35,6 +36,9 @@ type exchanger struct {
 	forgotAt time.Time
 	savedAt  time.Time          // of the counts of requests
 	rollouts map[string]rollout // that the last orders named
+	suspects suspects
+	// The last errors of the parts that do not hold up the exchange.
+	refused, unsavedCounts error
 }
 
 // rollout is the part of a rollout's row that never changes, once its image is resolved.
@@ -48,18 +52,19 @@ type rollout struct {
 // Run keeps PostgreSQL and the links in step until ctx ends. Without a host it does nothing.
 func (g *Gateway) Run(ctx context.Context) error {
 	g.entry.Store(new(actors.EntryOf(ctx)))
-	x := &exchanger{Gateway: g}
+	x := &exchanger{Gateway: g, suspects: suspects{}}
 	timer := time.NewTimer(poll)
 	defer timer.Stop()
 	for {
 		wake := g.wake.C()
 		busy, err := x.exchange(ctx)
 		if err != nil && ctx.Err() == nil {
-			g.Logger.Debug("hosts' reports and orders were not exchanged", "err", err)
+			actors.Report(ctx, fmt.Errorf("exchange the hosts' reports and orders: %w", err))
 			x.dropLinksInOutage()
 			wake = nil // wait for the timer
 		} else {
 			x.saveCounts(ctx)
+			actors.Report(ctx, cmp.Or(x.refused, x.unsavedCounts))
 			busy = x.forgetDeleted(ctx) || busy
 		}
 		if timer.Stop(); busy {
@@ -173,6 +178,7 @@ func (x *exchanger) giveBack(b batch) {
 func (x *exchanger) exchange(ctx context.Context) (busy bool, err error) {
 	b := x.take()
 	if len(b.links) == 0 && b.ended == nil {
+		x.refused = nil
 		return false, nil
 	}
 	stored := false
@@ -182,6 +188,7 @@ func (x *exchanger) exchange(ctx context.Context) (busy bool, err error) {
 		}
 	}()
 	names := slices.Collect(maps.Keys(b.links))
+	shared, apart := x.suspects.split(b.reports)
 	var orders []record.Order
 	var holders []struct{ Host, Link string }
 	err = x.Store.Batch(ctx, func(q *pgx.Batch) {
@@ -192,15 +199,17 @@ func (x *exchanger) exchange(ctx context.Context) (busy bool, err error) {
 			q.Queue(`UPDATE forge.hosts SET link = NULL
 				WHERE name IN (SELECT name FROM forge.hosts WHERE link = ANY ($1) FOR NO KEY UPDATE SKIP LOCKED)`, b.ended)
 		}
-		if b.reports != nil {
-			q.Queue(reportsSQL, b.reports)
+		if shared != nil {
+			q.Queue(reportsSQL, shared)
 		}
 		query.Structs(q, &holders, `SELECT name, coalesce(link, '') FROM forge.hosts WHERE name = ANY ($1)`, names)
 		query.Structs(q, &orders, record.OrdersSQL+`WHERE host = ANY ($1)`, names)
 	})
 	if err != nil {
+		x.suspects.add(shared, err)
 		return true, err
 	}
+	x.refused = x.storeApart(ctx, b.links, apart)
 	if stored = true; b.news {
 		x.Bus.Notify(events.Rollouts)
 	}

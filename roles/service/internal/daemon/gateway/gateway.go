@@ -27,6 +27,7 @@ import (
 	"github.com/forgeyard/forgeyard/roles/service/model"
 	"github.com/forgeyard/forgeyard/roles/store"
 	"github.com/forgeyard/forgeyard/transport"
+	"github.com/forgeyard/forgeyard/transport/tasks"
 )
 
 const (
@@ -168,14 +169,14 @@ func (g *Gateway) serveLink(ctx context.Context, host string, hello wire.Hello, 
 		}
 		g.links[host] = l
 	})
-	var sender sync.WaitGroup
+	var sender tasks.Children
 	sender.Go(func() {
 		defer end()
-		_ = actors.EntryOf(ctx).Protect(func() error { g.sendQueue(ctx, l, s); return nil }) // Protect logs the only error, a panic
+		g.sendQueue(ctx, l, s)
 	})
 	defer func() {
 		end()
-		sender.Wait()
+		defer sender.Wait()
 		g.update(func() {
 			if g.ended = append(g.ended, l.id); g.links[host] == l {
 				delete(g.links, host)

@@ -4,6 +4,7 @@ package gateway
 
 import (
 	"context"
+	"fmt"
 	"maps"
 	"slices"
 	"sync"
@@ -64,6 +65,9 @@ func (x *exchanger) saveCounts(ctx context.Context) {
 	if time.Since(x.savedAt) < saveCountsEvery {
 		return
 	}
+	if time.Since(x.savedAt) > time.Minute { // nothing has been counted since the failure
+		x.unsavedCounts = nil
+	}
 	t := &x.Traffic
 	t.mu.Lock()
 	counts := t.unsaved
@@ -75,14 +79,14 @@ func (x *exchanger) saveCounts(ctx context.Context) {
 	}
 	x.savedAt = time.Now()
 	err := x.Store.Batch(ctx, func(b *pgx.Batch) { record.QueueRequestCounts(b, counts) })
-	if query.State(err) == lockNotAvailable {
+	if x.unsavedCounts = nil; query.State(err) == lockNotAvailable {
 		t.mu.Lock()
 		defer t.mu.Unlock()
 		for environment, more := range counts {
 			t.unsaved = addCount(t.unsaved, environment, more)
 		}
-	} else if err != nil && ctx.Err() == nil {
-		x.Logger.Warn("the last hour's figures may lack some requests", "err", err)
+	} else if err != nil {
+		x.unsavedCounts = fmt.Errorf("store the counts of requests: %w", err)
 	}
 }
 

@@ -1,0 +1,63 @@
+// When failures in a row are worth an operator's attention, and when a row counts as stalled.
+
+package actors
+
+import (
+	"context"
+	"errors"
+	"log/slog"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+)
+
+// entryAt returns the entry of a row whose clock is now.
+func entryAt(kind Kind, now *time.Time) (context.Context, Entry) {
+	sys := &System{log: slog.New(slog.DiscardHandler)}
+	sys.cfg.Now = func() time.Time { return *now }
+	e := Entry{sys, &record{kind: kind}}
+	return context.WithValue(context.Background(), entryKey{}, e), e
+}
+
+func TestReportedFailures(t *testing.T) {
+	for name, c := range map[string]struct {
+		kind   Kind
+		period time.Duration
+		needed int // failures until the row keeps failing
+	}{
+		"a service that retries often": {KindService, time.Second, 61},
+		"a part of a service":          {KindWorker, 30 * time.Second, 5},
+		"work that is done daily":      {KindService, 24 * time.Hour, 2},
+	} {
+		t.Run(name, func(t *testing.T) {
+			now := time.Unix(0, 0)
+			ctx, e := entryAt(c.kind, &now)
+			for range c.needed {
+				require.False(t, e.rec.info(now).KeepsFailing)
+				now = now.Add(c.period)
+				ReportEvery(ctx, c.period, errors.New("refused"))
+			}
+			require.True(t, e.rec.info(now.Add(c.period)).KeepsFailing)
+			require.False(t, e.rec.info(now.Add(2*c.period+2*time.Minute)).KeepsFailing, "the work is no longer tried")
+			Report(ctx, nil)
+			require.Zero(t, e.rec.info(now).Failures)
+			require.Equal(t, "refused", e.rec.info(now).LastFailure)
+		})
+	}
+}
+
+func TestProgressPostponesAStall(t *testing.T) {
+	now := time.Unix(0, 0)
+	_, e := entryAt(KindLoop, &now)
+	e.Busy(time.Minute)
+	now = now.Add(59 * time.Second)
+	e.Progressed()
+	now = now.Add(59 * time.Second)
+	require.Equal(t, "running", e.rec.info(now).State)
+	now = now.Add(time.Second)
+	require.Equal(t, "stalled", e.rec.info(now).State)
+	require.Equal(t, time.Minute, e.rec.info(now).StalledFor)
+	e.Idle()
+	require.False(t, e.Stalled())
+}

@@ -1,0 +1,66 @@
+// Package guarded is the SourceCoordinator's only way into other subsystems. Those also serve clients, who have no fence. Every
+// method here that writes takes the role's guard, so a write without the fence does not compile.
+package guarded
+
+import (
+	"context"
+
+	"github.com/jackc/pgx/v5"
+
+	"github.com/forgeyard/forgeyard/cluster"
+	"github.com/forgeyard/forgeyard/roles/runner"
+	"github.com/forgeyard/forgeyard/roles/runner/model"
+	"github.com/forgeyard/forgeyard/roles/store"
+)
+
+// ReleaseAPI is the release subsystem as builds use it. Its methods act in the name of the context's caller.
+type ReleaseAPI interface {
+	// Create makes a release of a run's outputs (JOB/NAME). It does nothing if that run has made it already.
+	Create(ctx context.Context, project, version, run string, outputs []string) error
+	// Prepare admits a promotion and returns its id, and the statements that store it. They first cancel the channel's
+	// promotion if that is among replaces and waits for approval. queue is nil while any other one is in flight.
+	Prepare(ctx context.Context, project, channel, version, key string, replaces []string) (id string, queue func(*pgx.Batch), err error)
+	// EnsureChannel creates a channel without publishers and approvals, unless it exists.
+	EnsureChannel(ctx context.Context, project, channel string) error
+}
+
+// Subsystems are the runs and the releases. A write fails with cluster.ErrFenced if the guard's epoch is over.
+type Subsystems struct {
+	db       *store.Store
+	runs     *runner.API
+	releases ReleaseAPI
+}
+
+// New wraps the subsystems.
+func New(db *store.Store, runs *runner.API, releases ReleaseAPI) Subsystems {
+	return Subsystems{db: db, runs: runs, releases: releases}
+}
+
+// SubmitRun is runner.API.SubmitProtected.
+func (s Subsystems) SubmitRun(
+	ctx context.Context, g cluster.RoleGuard, spec model.RunSpec, key string, c model.Confinement, rerun model.Rerun, p model.Protection,
+) (id string, err error) {
+	return s.runs.SubmitProtected(store.WithGuard(ctx, g), spec, key, c, rerun, p)
+}
+
+// CancelRun is runner.CancelRun for a whole run.
+func (s Subsystems) CancelRun(ctx context.Context, g cluster.RoleGuard, run, reason string) (marked int, err error) {
+	return runner.CancelRun(store.WithGuard(ctx, g), s.db, run, "", reason)
+}
+
+// ExposedJobs is runner.API.ExposedJobs, which only reads.
+func (s Subsystems) ExposedJobs(ctx context.Context, run string, released []string) ([]string, error) {
+	return s.runs.ExposedJobs(ctx, run, released)
+}
+
+// CreateRelease is ReleaseAPI.Create.
+func (s Subsystems) CreateRelease(ctx context.Context, g cluster.RoleGuard, project, version, run string, outputs []string) error {
+	return s.releases.Create(store.WithGuard(ctx, g), project, version, run, outputs)
+}
+
+// PreparePromotion is ReleaseAPI.Prepare.
+func (s Subsystems) PreparePromotion(
+	ctx context.Context, g cluster.RoleGuard, project, channel, version, key string, replaces []string,
+) (id string, queue func(*pgx.Batch), err error) {
+	return s.releases.Prepare(store.WithGuard(ctx, g), project, channel, version, key, replaces)
+}

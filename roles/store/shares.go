@@ -1,0 +1,54 @@
+// Shares of the fenced connections, so that a burst of one role's work leaves connections to the scheduler and the other roles.
+
+package store
+
+import (
+	"context"
+	"fmt"
+	"sync"
+
+	"github.com/forgeyard/forgeyard/fsm"
+)
+
+// shares keeps a third of the connections for the scheduler, which may use all of them. The other roles share the rest, and
+// none of them may take the last of those.
+type shares struct {
+	others  chan struct{}
+	perRole int
+
+	mu    sync.Mutex
+	roles map[fsm.Role]chan struct{}
+}
+
+func newShares(connections int) *shares {
+	others := connections - connections/3
+	return &shares{others: make(chan struct{}, others), perRole: max(1, others-1), roles: map[fsm.Role]chan struct{}{}}
+}
+
+func (s *shares) of(role fsm.Role) chan struct{} {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.roles[role] == nil {
+		s.roles[role] = make(chan struct{}, s.perRole)
+	}
+	return s.roles[role]
+}
+
+// take waits until the role may use one more connection.
+func (s *shares) take(ctx context.Context, role fsm.Role) (release func(), err error) {
+	if role == fsm.SchedulerLeader {
+		return func() {}, nil
+	}
+	own := s.of(role)
+	select {
+	case own <- struct{}{}:
+		select {
+		case s.others <- struct{}{}:
+			return func() { <-s.others; <-own }, nil
+		case <-ctx.Done():
+			<-own
+		}
+	case <-ctx.Done():
+	}
+	return nil, &notSent{fmt.Errorf("all connections that %s may use are busy: %w", role, ctx.Err())}
+}

@@ -1,0 +1,62 @@
+// One role's burst leaves connections to the others, and a panic in a transaction leaves no doubt about its outcome.
+
+package store
+
+import (
+	"context"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/jackc/pgx/v5"
+	"github.com/stretchr/testify/require"
+
+	"github.com/forgeyard/forgeyard/fsm"
+)
+
+func TestSharesOfConnections(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := newShares(6)
+		var held []func()
+		takeAll := func(role fsm.Role) (n int) {
+			ctx, cancel := context.WithTimeout(t.Context(), time.Second)
+			defer cancel()
+			for ; n < 6; n++ {
+				release, err := s.take(ctx, role)
+				if err != nil {
+					require.Equal(t, NotApplied, Classify(err), "waiting in vain must not cost the epoch")
+					require.True(t, Retryable(err))
+					break
+				}
+				held = append(held, release)
+			}
+			return n
+		}
+		require.Equal(t, 3, takeAll(fsm.DeploymentCoordinator))
+		require.Equal(t, 1, takeAll(fsm.ReleaseCoordinator))
+		require.Zero(t, takeAll(fsm.SourceCoordinator), "the last two connections are the scheduler's")
+		require.Equal(t, 6, takeAll(fsm.SchedulerLeader))
+		for _, release := range held {
+			release()
+		}
+		require.Equal(t, 3, takeAll(fsm.SourceCoordinator))
+	})
+}
+
+func TestPanicWaitsForTheEndOfItsTransaction(t *testing.T) {
+	db := newDatabase(t)
+	s := open(t, db)
+	g := newHolder(t).fenced(t, s, 5)
+	require.PanicsWithError(t, "panic: in a callback", func() {
+		_ = s.Fenced(t.Context(), g, func(b *pgx.Batch) {
+			// The large result makes the server send the first answer while the transaction goes on.
+			b.Queue(`SELECT 1`).QueryRow(func(pgx.Row) error { panic("in a callback") })
+			b.Queue(`SELECT repeat('x', 100000)`)
+			b.Queue(`SELECT pg_sleep(0.2)`)
+			insert("late")(b)
+		})
+	})
+	require.Zero(t, one[int](t, db, `SELECT count(*) FROM pg_stat_activity
+		WHERE datname = current_database() AND wait_event = 'PgSleep'`), "the transaction could still commit")
+	require.NoError(t, s.Fenced(t.Context(), g, insert("next")), "the epoch goes on")
+}
