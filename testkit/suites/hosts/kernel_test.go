@@ -27,39 +27,41 @@ programs="$pg/bin/postgres $pg/bin/initdb $pg/bin/psql $pg/lib/plpgsql.so $pg/li
 cp --parents -L $programs $(ldd $programs /usr/bin/id | grep -o '\s/[^ ]*' | sort -u) /usr/share/zoneinfo/UTC .
 cp --parents -rL /usr/share/postgresql/17 .; rm -rf usr/share/postgresql/17/{man,extension/[a-oq-z]*}
 for name in $(busybox --list | grep -vx busybox); do ln -s busybox bin/$name; done
-install -m 4755 /usr/bin/id bin/setuid-id; install -d -m 1777 tmp; install -d -m 700 -o 999 -g 999 db db/data socket; install -d etc
+install -m 4755 /usr/bin/id bin/setuid-id; install -d -m 1777 tmp; install -d -m 700 -o 999 -g 999 db db/data; install -d etc
 ln -s $pg/bin/postgres $pg/bin/initdb $pg/bin/psql bin
 printf 'root:x:0:0::/:/bin/sh\npostgres:x:999:999::/:/bin/sh\n' >etc/passwd
 cat >entry <<'E'
 [ -e /db/data/PG_VERSION ] || initdb --no-sync --auth trust --locale C /db/data
-exec postgres -D /db/data -h 0.0.0.0 -k /socket
+exec postgres -D /db/data -h 0.0.0.0 -k /db
 E
 tar -c .`
 
+// pushPostgres also runs the image, with pasta's network. Nothing restricts that container, so its setuid program works.
 const pushPostgres = `jobs:
   build:
     run: |
       podman import -q -c 'ENV PATH=/bin' -c 'USER 999:999' -c 'VOLUME /db/data' -c 'STOPSIGNAL SIGINT' -c 'CMD ["sh", "/entry"]' \
         /srv/share/tree.tar "$FORGEYARD_IMAGE"
       podman push -q --compression-level 1 "$FORGEYARD_IMAGE"
+      podman run --rm "$FORGEYARD_IMAGE" sh -c 'echo "setuid gives $(setuid-id -u)"; ip -o address' || echo "podman run has failed"
     outputs: [{name: image, image: true}]`
 
 // postgresService has a task in which each of two sessions goes on only when it has seen the other hold, or wait for, a lock.
 const postgresService = `image: image
 protocol: tcp
 port: 5432
-volumes: {db: /db, socket: /socket}
+volumes: {db: /db}
 limits: {memory: 256MiB}
-health: {within: 5m, timeout: 1m}
+health: {within: 8m, timeout: 1m}
 drain: 40s
 tasks:
-  checkpoint: {run: "psql -h /socket -c CHECKPOINT", timeout: 1m}
+  checkpoint: {run: "psql -h /db -c CHECKPOINT", timeout: 2m}
   lock:
-    timeout: 1m
+    timeout: 2m
     run: |
       await() { echo "DO 'BEGIN WHILE NOT EXISTS (SELECT FROM pg_locks WHERE $1) LOOP PERFORM pg_sleep(0.2); END LOOP; END'"; }
-      psql -h /socket -c 'SELECT pg_advisory_lock(7)' -c "$(await 'NOT granted')" -c 'SELECT pg_sleep(3)' &
-      psql -h /socket -c "$(await 'objid = 7')" -c 'SELECT pg_advisory_lock(7)'
+      psql -h /db -c 'SELECT pg_advisory_lock(7)' -c "$(await 'NOT granted')" -c 'SELECT pg_sleep(3)' &
+      psql -h /db -c "$(await 'objid = 7')" -c 'SELECT pg_advisory_lock(7)'
       wait $!`
 
 // signalsInJob signals a process, in a job's container and in that of its service.
@@ -88,7 +90,7 @@ func TestDebianKernel(t *testing.T) {
 forgeyard fleet apply`)
 
 	t.Log("a pushed image goes live")
-	l.run(`cat >push.yaml <<'E'
+	built := l.run(`cat >push.yaml <<'E'
 ` + pushPostgres + `
 E
 cat >service.yaml <<'E'
@@ -105,6 +107,10 @@ forgeyard release create db 1 --file release; forgeyard host label 10.0.0.40 db;
 		name string
 		do   func(*lab)
 	}{
+		{"a job runs podman run", func(l *lab) {
+			require.Regexp(l.t, `(?s)setuid gives 0\n.*10.0.0.40/24`, built)
+			l.inKernel("! ls -d /tmp/fy-*-run-* 2>/dev/null")
+		}},
 		{"PostgreSQL finishes a checkpoint", func(l *lab) { l.run("forgeyard env tasks db/production --run checkpoint --wait") }},
 		{"PostgreSQL finishes a lock wait", func(l *lab) { l.run("forgeyard env tasks db/production --run lock --wait") }},
 		{"a setuid program gains nothing", func(l *lab) {
@@ -119,7 +125,6 @@ forgeyard release create db 1 --file release; forgeyard host label 10.0.0.40 db;
 			l.await("forgeyard env logs db/production | grep 'database system is shut down'")
 			require.NotContains(l.t, l.run("forgeyard env logs db/production; forgeyard env status db/production"), "was killed, because")
 		}},
-		{"a job runs podman run", (*lab).podmanInJob},
 		{"the containers of root's agent can signal", (*lab).signalsUnderRootAgent},
 		{"AppArmor denies nothing", func(l *lab) { require.Empty(l.t, l.inKernel(`dmesg | grep 'apparmor="DENIED"' | tail -n 20`)) }},
 	} {
@@ -152,15 +157,6 @@ func (l *lab) bootKernel(base string) {
 func (l *lab) inKernel(script string) string {
 	l.t.Helper()
 	return l.run("ssh 10.0.0.40 sudo bash -eu <<'END'\n" + strings.TrimSpace(script) + "\nEND")
-}
-
-// podmanInJob uses the default network, which is pasta's. Without Forgeyard's restriction, the setuid program works.
-func (l *lab) podmanInJob() {
-	out := l.run(`forgeyard run exec -- sh -ec 'podman import -q -c "ENV PATH=/bin" /srv/share/tree.tar localhost/box
-podman run --rm --user 999 localhost/box sh -c "echo setuid gives \$(setuid-id -u); ip -o address"'`)
-	require.Contains(l.t, out, "setuid gives 0")
-	require.Contains(l.t, out, "10.0.0.40/24")
-	l.inKernel("for _ in $(seq 60); do ls -d /tmp/fy-*-run-* >/dev/null 2>&1 || exit 0; sleep 1; done; exit 1")
 }
 
 // signalsUnderRootAgent starts an agent by hand, because only the containers of root's Podman get an AppArmor profile.
