@@ -46,7 +46,7 @@ if [ "$FORGEYARD_TEST_RUNTIME" = rootless ]; then
 	# slirp4netns needs this device with the mode that udev gives it.
 	mount -t tmpfs -o mode=755 net /dev/net
 	mknod -m 666 /dev/net/tun c 10 200
-	# There is no /run/user/ID, as for an installed agent that does not linger, so the Podman of a job uses its TMPDIR.
+	# There is no /run/user/ID, as for an installed agent that does not linger, so each job gets a runtime folder below /tmp.
 	export XDG_RUNTIME_DIR=/run/tester USER=tester LOGNAME=tester XDG_CACHE_HOME="$HOME/.cache"
 	mkdir -p "$XDG_RUNTIME_DIR"
 	chmod 700 "$XDG_RUNTIME_DIR"

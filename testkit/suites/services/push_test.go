@@ -80,7 +80,7 @@ func (m *team) storedBytes() int {
 func TestPushedImageGoesLive(t *testing.T) {
 	runtimes.Each(t, func(t *testing.T, rt *runtimes.Runtime) {
 		const baseSize = 4 << 20
-		check := "  check: {needs: [build], run: '" + rt.Program() +
+		check := "  check: {needs: [build], run: 'echo \"runtime folder: $XDG_RUNTIME_DIR\"; " + rt.Program() +
 			` run --rm --network none "$FORGEYARD_IMAGE" sh -c "test ! -e /bin/vi && cat /www/index.html"'}` + "\n"
 		s := newImageShop(t, rt, fleet.Options{}, fmt.Sprint("head -c ", baseSize, " /dev/urandom >bin/large"), check)
 		s.push("first")
@@ -95,6 +95,7 @@ func TestPushedImageGoesLive(t *testing.T) {
 		require.Less(t, s.storedBytes()-before, 100_000)
 		require.Regexp(t, `(?s)Using cache.*second`, log)
 		require.NotContains(t, log, "warning: the cache")
+		require.Equal(t, rt.Kind == runtimes.RootlessPodman, strings.Contains(log, "runtime folder: /tmp/fy-"), "AppArmor confines pasta to /tmp")
 
 		t.Log("a branch starts from the layers of the default branch")
 		s.files["index.html"] = "of a branch"
@@ -111,7 +112,9 @@ func TestPushedImageGoesLive(t *testing.T) {
 		}
 		s.await("the jobs' directories are removed", func() bool {
 			left, _ := filepath.Glob(filepath.Join(s.dir, "*", "*", "work", "*"))
-			return len(left) == 0
+			_, runtimeDir, _ := strings.Cut(log, "runtime folder: ")
+			_, err := os.Stat(strings.SplitN(runtimeDir, "\n", 2)[0])
+			return len(left) == 0 && err != nil
 		})
 		s.await("the older images are removed", func() bool { return rt.Sh(t, count) == "4" })
 	})

@@ -93,7 +93,9 @@ func (a *Agent) cleanUp(j job, w workspace, layers *heldCache, done func()) {
 		defer func() { <-a.cleanups.room }()
 		defer done()
 		defer release()
-		a.warn("a job's XDG_RUNTIME_DIR could not be removed", a.removeRuntimeDir(j.place))
+		if dir := j.place.runtimeDir; dir != "" {
+			a.warn("a job's XDG_RUNTIME_DIR could not be removed", a.workspaceAt(dir).remove())
+		}
 		if layers != nil {
 			select {
 			case <-wanted:

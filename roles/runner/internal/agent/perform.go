@@ -86,7 +86,10 @@ func (a *Agent) perform(ctx context.Context, at *attempt) (res result) {
 	if ctx.Err() != nil { // while its start was being synced; the lease may be over by now
 		return withCause(ctx, result{})
 	}
-	a.warn("a job gets no XDG_RUNTIME_DIR, so its Podman may have no network", a.addRuntimeDir(j))
+	if j.Image == "" {
+		j.place.runtimeDir, err = a.places.runtimeDirs().Add(j.env)
+		a.warn("a job gets no XDG_RUNTIME_DIR, so its Podman may have no network", err)
+	}
 	// The job can run after a failure: the daemon has renamed its caches, and bases are checked against their digests.
 	a.warn("the caches from before this agent was trusted could not be removed", a.trust.adopt(at.offer.Trust, a.cfg.Dir, a.caches, w))
 	return a.work(ctx, at, j, w, io.MultiWriter(at.tail, log))

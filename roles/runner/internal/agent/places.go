@@ -14,6 +14,8 @@ import (
 	"path/filepath"
 	"strings"
 	"sync"
+
+	"github.com/forgeyard/forgeyard/roles/runner/internal/layers"
 )
 
 const (
@@ -45,6 +47,8 @@ type places struct {
 func newPlaces(agentDir string) *places {
 	return &places{dir: filepath.Join(agentDir, workDir), linkPrefix: linkDir + "/fy-" + shortHash(agentDir) + "-", taken: map[string]bool{}}
 }
+
+func (p *places) runtimeDirs() layers.RuntimeDirs { return layers.RuntimeDirs(p.linkPrefix + "run-") }
 
 func shortHash(text string) string {
 	return fmt.Sprintf("%x", sha256.Sum256([]byte(text)))[:nameLength]

@@ -163,7 +163,9 @@ func (a *Agent) clearLeftovers(ctx context.Context) error {
 		}
 	}
 	a.places.removeLinks()
-	a.warn("the XDG_RUNTIME_DIR of an earlier job could not be removed", a.removeOldRuntimeDirs())
+	for _, left := range a.places.runtimeDirs().List() {
+		a.warn("the XDG_RUNTIME_DIR of an earlier job could not be removed", a.workspaceAt(left).remove())
+	}
 	if err := a.caches.Load(work.root); err != nil {
 		return fmt.Errorf("caches of an earlier agent: %w", err)
 	}

@@ -1,0 +1,46 @@
+// The XDG_RUNTIME_DIR of a job that may run Podman without root.
+//
+// Without that variable and without /run/user/ID, Podman keeps its network namespaces below the job's TMPDIR. AppArmor
+// lets pasta open a namespace only below /run/user or /tmp, and it resolves links.
+
+package layers
+
+import (
+	"crypto/rand"
+	"fmt"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"slices"
+	"syscall"
+)
+
+// RuntimeDirs is how the paths of one agent's folders begin. They must lie below /tmp.
+type RuntimeDirs string
+
+// Add creates a private folder and names it in a job's variables, if the job's Podman would need one. Otherwise it returns "".
+func (prefix RuntimeDirs) Add(env map[string]string) (dir string, err error) {
+	const variable = "XDG_RUNTIME_DIR"
+	if _, set := env[variable]; set || os.Getuid() == 0 {
+		return "", nil
+	} else if _, err := os.Stat(fmt.Sprint("/run/user/", os.Getuid())); err == nil {
+		return "", nil
+	} else if _, err := exec.LookPath("podman"); err != nil {
+		return "", nil
+	}
+	dir = string(prefix) + rand.Text()[:8]
+	if err := os.Mkdir(dir, 0o700); err != nil {
+		return "", err
+	}
+	env[variable] = dir
+	return dir, nil
+}
+
+// List returns the folders that exist. Any user can create such a name, so it leaves out those of others.
+func (prefix RuntimeDirs) List() []string {
+	dirs, _ := filepath.Glob(string(prefix) + "*") // the pattern is valid
+	return slices.DeleteFunc(dirs, func(dir string) bool {
+		info, err := os.Lstat(dir)
+		return err != nil || !info.IsDir() || int(info.Sys().(*syscall.Stat_t).Uid) != os.Getuid()
+	})
+}
