@@ -95,10 +95,10 @@ func readVolumes(v *ron.Value) (ignored []string, err error) {
 	for _, f := range v.Fields {
 		name := yamlfile.Key(f)
 		if yamlfile.IsNull(f.Value) {
-			ignored = append(ignored, fmt.Sprintf("volumes.%.40s has no path, so nothing is kept in it; write it like volumes: {%[1].40s: /app/storage}", name))
+			ignored = append(ignored, fmt.Sprintf("volumes.%.40s has no path, so nothing is kept in it; write it like volumes: {%.40[1]s: /app/storage}", name))
 			continue
 		} else if f.Value.Kind != ron.String {
-			return nil, f.Value.Errorf("volumes.%.40s: a volume has only a path, and no driver or options; write it like {%[1].40s: /app/storage}", name)
+			return nil, f.Value.Errorf("volumes.%.40s: a volume has only a path, and no driver or options; write it like {%.40[1]s: /app/storage}", name)
 		} else if err := removeMountOptions(&f.Value); err != nil {
 			return nil, err
 		}

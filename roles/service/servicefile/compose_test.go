@@ -16,8 +16,8 @@ func TestComposeSpellings(t *testing.T) {
 		{"volumes: [{type: volume, source: db, target: /db}]", "volumes: {db: /db}", ""},
 		{`volumes: ["db:/db", "db:/db"]`, "volumes: {db: /db}", ""},
 		{`volumes: ["db:/uploads", "db:/cache"]`, "volumes: {db: /cache}", "/uploads is not kept"},
-		{"volumes: {db: /db, storage: }", "volumes: {db: /db}", "volumes.storage has no path"},
-		{"volumes:\n  storage:", "", "volumes.storage has no path"},
+		{"volumes: {db: /db, storage: }", "volumes: {db: /db}", "volumes.storage has no path, so nothing is kept in it; write it like volumes: {storage: /app/storage}"},
+		{"volumes:\n  storage:", "", "volumes.storage has no path, so nothing is kept in it; write it like volumes: {storage: /app/storage}"},
 		{"volumes:\nports:", "", ""},
 		{"init: no", "init: false", ""},
 	} {

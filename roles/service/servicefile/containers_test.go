@@ -62,7 +62,7 @@ func TestWrongContainerFields(t *testing.T) {
 		{"image: image\nvolumes: {db: storage}", "", "write an absolute path"},
 		{"image: image\nvolumes: {db: /forgeyard/data}", "", "not a folder of the image"},
 		{"image: image\nvolumes: [\"db:/db:ro\"]", "", `the mount option "ro" is not supported`},
-		{"image: image\nvolumes: {db: {driver: local}}", "", "no driver or options"},
+		{"image: image\nvolumes: {db: {driver: local}}", "", "no driver or options; write it like {db: /app/storage}"},
 		{"image: image\nvolumes: [{type: bind, source: db, target: /db}]", "", "type is not supported here"},
 		{"image: image\nvolumes: [/db]", "", "each needs a name and a path"},
 		{"image: image\nports: [\"80:80\", \"81:81\"]", "", "only one port"},
