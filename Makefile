@@ -51,7 +51,7 @@ tutorial:
 	@.ci/ensure-program python3 python3
 
 programs: git tutorial
-	@echo "These tests need PgBouncer, Chromium, nginx, systemd, Podman, Docker, BusyBox, promtool, axe-core, MinIO and Gitea. What is missing is installed now."
+	@echo "These tests need PgBouncer, Chromium, nginx, systemd, Podman, Docker, BusyBox, promtool, axe-core, restic, MinIO and Gitea. What is missing is installed now."
 	@.ci/ensure-program pgbouncer pgbouncer
 	@.ci/ensure-program chromium chromium fonts-dejavu-core
 	@.ci/ensure-program certutil libnss3-tools
@@ -74,6 +74,8 @@ programs: git tutorial
 	@.ci/ensure-program rsyslogd rsyslog
 	@.ci/ensure-program docker-registry docker-registry
 	@.ci/ensure-program /usr/lib/python3/dist-packages/grpc/__init__.py python3-grpcio
+	@.ci/ensure-program restic restic
+	@.ci/ensure-conda restic restic also
 	@.ci/ensure-promtool
 	@.ci/ensure-axe
 	@.ci/ensure-conda minio minio-server
@@ -101,6 +103,7 @@ hosttest: build postgres ## follow the manual on hosts with Debian 13, one of th
 	@.ci/ensure-program mke2fs e2fsprogs
 	@.ci/ensure-program qemu-system-x86_64 qemu-system-x86
 	@.ci/ensure-conda gitea gitea
+	@.ci/ensure-conda minio minio-server
 	FORGEYARD_BIN=$(CURDIR)/$(BIN) go test -tags hosts -count 1 -timeout 60m -v $(TESTFLAGS) ./testkit/suites/hosts
 
 check: build postgres git ## tests and lint of what differs from BASE (default: HEAD, or the last commit), and of what imports it

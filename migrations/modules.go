@@ -54,6 +54,7 @@ var moduleFolders = []string{
 	"traffic",
 	"failures",
 	"identities",
+	"homes",
 }
 
 // Modules lists the modules of this build in the order in which they are applied.

@@ -24,6 +24,7 @@ import (
 	"github.com/forgeyard/forgeyard/roles/release/model"
 	"github.com/forgeyard/forgeyard/roles/runner"
 	secret "github.com/forgeyard/forgeyard/roles/secret/model"
+	service "github.com/forgeyard/forgeyard/roles/service/model"
 	"github.com/forgeyard/forgeyard/testkit/corpus"
 )
 
@@ -33,7 +34,8 @@ func bodies() []any {
 		&admin.Request{}, &admin.RevokeRequest{}, &admin.RotateRequest{}, &membership.TrustRequest{},
 		&model.CreateRequest{}, &model.ChannelRequest{}, &model.PromoteRequest{}, &model.DeleteRequest{}, &model.PruneRequest{},
 		&documents.ServiceTokenRequest{}, &documents.LoginRequest{}, &documents.LogoutRequest{}, &documents.SessionRevokeRequest{},
-		&secret.SetRequest{}, &secret.RemoveRequest{}, &secret.RevertRequest{}, &secret.TrustRequest{}}
+		&secret.SetRequest{}, &secret.RemoveRequest{}, &secret.RevertRequest{}, &secret.TrustRequest{},
+		&service.RestoreRequest{}, &service.MoveRequest{}, &service.HomeRequest{}}
 }
 
 // A body means one thing or is refused as a bad request, whichever route reads it.

@@ -10,6 +10,7 @@ import (
 	"github.com/forgeyard/forgeyard/cluster/access"
 	"github.com/forgeyard/forgeyard/cluster/admin"
 	"github.com/forgeyard/forgeyard/cluster/config"
+	"github.com/forgeyard/forgeyard/cluster/health"
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/console"
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/doctor"
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/modules"
@@ -96,6 +97,10 @@ func (d *Daemon) addRoles(ctx context.Context, host Host, secrets *secret.Secret
 	})
 	if err != nil {
 		return err
+	}
+	aboutServices := m.Findings
+	m.Findings = func(ctx context.Context) []health.Finding {
+		return append(aboutServices(ctx), d.revokedHosts.findings()...)
 	}
 	d.add(m)
 

@@ -126,6 +126,7 @@ type Daemon struct {
 	members       *membership.Registrar           // nil in standalone mode
 	operations    *operations.Node
 	removal       operations.Removal
+	revokedHosts  revokedHosts
 	observing     atomic.Bool // this observer follows the view
 	admission     *membership.Admission
 	directory     *membership.Directory

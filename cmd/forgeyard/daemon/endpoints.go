@@ -80,6 +80,9 @@ func (d *Daemon) heardRefusal(_ net.Addr, peer pki.Subject, err *transport.Error
 	if w := d.boots.Load(); w != nil && err.Remote && err.Code == transport.CodeDuplicate {
 		w.Refused(err)
 	}
+	if !err.Remote && err.Code == transport.CodeRevoked && peer.Kind == pki.KindHost {
+		d.revokedHosts.refused(peer.ID)
+	}
 	if b := d.known.Load(); b != nil {
 		d.removal.Refused(*b, peer, err)
 	}

@@ -2,6 +2,7 @@
 package host
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -55,7 +56,7 @@ func KeepCommand() *cobra.Command {
 			replace := make(chan os.Signal, 1)
 			signal.Notify(replace, syscall.SIGUSR2)
 			defer signal.Stop(replace)
-			cfg.Replace = replace
+			cfg.Replace, cfg.PrivateAddress = replace, cmp.Or(cfg.PrivateAddress, os.Getenv("FORGEYARD_PRIVATE_ADDRESS"))
 			return host.Keep(cmd.Context(), cfg)
 		},
 	}
@@ -63,6 +64,9 @@ func KeepCommand() *cobra.Command {
 	f.StringVar(&cfg.Dir, "dir", defaultDir, "`directory` for revisions, data, output and state")
 	f.StringVar(&cfg.Secrets, "secrets-dir", "", "`directory` with the files PROJECT/NAME/SECRET (default DIR/secrets)")
 	f.StringVar(&cfg.Bind, "bind", "", "IP `address` for public ports whose listen names none (default: all)")
+	// The installed unit sets the variable, because an earlier release, which a downgrade starts with that unit, lacks the flag.
+	f.StringVar(&cfg.PrivateAddress, "private-address", "",
+		"IP `address` for listen: private:PORT and for uses (default: $FORGEYARD_PRIVATE_ADDRESS, or --bind if that is private)")
 	f.StringVar(&cfg.Name, "name", "", "what services get as FORGEYARD_HOST (default: the machine's name)")
 	f.BoolVar(&cfg.Users, "users", false, "run each environment as a user of its own; needs root")
 	f.StringVar(&cfg.TrustedProxies, "trusted-proxies", "",

@@ -50,6 +50,8 @@ type Spec struct {
 	Memory  int64   // in bytes, swap included; 0: no limit
 	CPUs    float64 // 0: no limit
 	Publish []Port
+	// Hosts has further names that the container resolves, with their IP addresses.
+	Hosts map[string]string
 	// Network is a network's name. The operator's own choice of a network wins.
 	Network string
 	// Join names a container whose network this one shares. The operator's options about networks are then left out.
@@ -136,6 +138,9 @@ func (r *Runtime) RunCommand(s Spec) []string {
 	for _, m := range s.Mounts {
 		args = append(args, "--volume", m.option())
 	}
+	for _, name := range slices.Sorted(maps.Keys(s.Hosts)) {
+		args = append(args, "--add-host", name+":"+s.Hosts[name])
+	}
 	for _, group := range s.Groups {
 		args = append(args, "--group-add", strconv.Itoa(group))
 	}
@@ -171,6 +176,15 @@ func (r *Runtime) RunCommand(s Spec) []string {
 	add(s.SharedMemory != 0 && !r.operatorSets("--ipc"), "--shm-size", strconv.FormatInt(s.SharedMemory, 10))
 	add(s.CPUs != 0, "--cpus", strconv.FormatFloat(min(s.CPUs, float64(runtime.NumCPU())), 'f', -1, 64)) // Docker refuses more
 	return slices.Concat(r.argv, args, []string{Qualified(s.Image)}, s.Args)
+}
+
+// AsRootOfContainers returns the command that runs a program of this machine with the ids that containers see, or nil if
+// that needs no command. Only rootless Podman has one.
+func (r *Runtime) AsRootOfContainers() []string {
+	if r.engine.docker || !r.engine.rootless {
+		return nil
+	}
+	return slices.Concat(r.argv, []string{"unshare"})
 }
 
 // callerInside returns this process's user as a container sees it. That is root with Podman and with rootless Docker.

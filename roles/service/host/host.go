@@ -41,6 +41,8 @@ type KeeperConfig struct {
 	Users    bool   // run each environment as a user of its own; needs root
 	LinkUser string // the account of the link, if it is not the keeper's
 	Logger   *slog.Logger
+	// PrivateAddress is the IP address at which other hosts reach this one. `listen: private:PORT` and `uses` need it; default: Bind.
+	PrivateAddress string
 	// TrustedProxies lists addresses, CIDR ranges, "private" or "none", separated by commas.
 	// By default private addresses are trusted, but over HTTPS only for X-Forwarded-For and X-Real-IP.
 	TrustedProxies string
@@ -61,6 +63,10 @@ type KeeperConfig struct {
 func Keep(ctx context.Context, cfg KeeperConfig) error {
 	if _, err := netip.ParseAddr(cfg.Bind); cfg.Bind != "" && err != nil {
 		return errSetup.Because("--bind: %q is not an IP address", cfg.Bind).Hinted("give one without a port, such as 10.0.0.31")
+	}
+	private, err := privateAddress(cfg)
+	if err != nil {
+		return err
 	}
 	trust, err := proxy.ParseTrust(cfg.TrustedProxies)
 	if err != nil {
@@ -109,9 +115,22 @@ func Keep(ctx context.Context, cfg KeeperConfig) error {
 	}
 	cfg.Logger.Info("keeper started", "host", cfg.Name, "dir", dir)
 	return keeper.Keep(ctx, keeper.Config{
-		Host: cfg.Name, Dir: dir, Secrets: secrets, Bind: cfg.Bind, Ports: ports, LogSize: logSize,
+		Host: cfg.Name, Dir: dir, Secrets: secrets, Bind: cfg.Bind, Private: private, Ports: ports, LogSize: logSize,
 		Proxy: m.Proxy(), Machine: m, Succession: m, Replace: cfg.Replace, Logger: cfg.Logger,
 	}, listener)
+}
+
+// privateAddress returns "" if the host has none. It takes Bind only if that address is not a public one.
+func privateAddress(cfg KeeperConfig) (string, error) {
+	address, err := netip.ParseAddr(cmp.Or(cfg.PrivateAddress, cfg.Bind))
+	switch {
+	case cfg.PrivateAddress != "" && (err != nil || address.IsUnspecified()):
+		return "", errSetup.Because("--private-address: %q is not an IP address of one interface", cfg.PrivateAddress).
+			Hinted("give one without a port, such as 10.0.0.31")
+	case cfg.PrivateAddress != "" || address.IsPrivate() || address.IsLoopback():
+		return address.String(), nil
+	}
+	return "", nil
 }
 
 // socketFolder decides by its permissions who may give orders to the keeper.

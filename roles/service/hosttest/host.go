@@ -17,6 +17,7 @@
 //	ignore-sigterm   ends only by SIGKILL
 //	print=NAME       prints that variable
 //	reject=NAME      exits with 1 before it listens, if that variable begins with "wrong"
+//	copy=FROM:TO     replaces the content of one volume by that of another
 //	only-on=HOST     on other hosts the words above have no effect, and false exits with 0
 //
 // Other words are ignored.
@@ -139,6 +140,7 @@ func (h *Host) StartKeeper() {
 	go func() {
 		done <- keeper.Keep(ctx, keeper.Config{
 			Host: h.Name, Dir: h.cfg.Dir, Secrets: filepath.Join(h.cfg.Dir, "secrets"), Machine: m, Logger: h.cfg.Logger,
+			Private: privateAddress(h.cfg.Address),
 		}, m.socket)
 	}()
 	h.stopKeeper = func() {
@@ -146,6 +148,14 @@ func (h *Host) StartKeeper() {
 		close(m.off)
 		require.NoError(h.t, <-done)
 	}
+}
+
+// privateAddress returns the IP address of the link's socket, or "" if that has a name.
+func privateAddress(socket string) string {
+	if ip, _, _ := net.SplitHostPort(socket); net.ParseIP(ip) != nil {
+		return ip
+	}
+	return ""
 }
 
 // KillKeeper ends the keeper and all its processes at once.

@@ -106,6 +106,9 @@ func (m *machine) Run(ctx context.Context, c hostprocess.Command) error {
 	if p.has("exit-at-start") || strings.HasPrefix(c.Env[p.program["reject"]], "wrong") {
 		return errExit1
 	}
+	if err := prepareVolumes(c, p.program); err != nil {
+		return err
+	}
 	if c.Purpose == hostprocess.Run {
 		defer m.add("127.0.0.1:"+c.Env["PORT"], p)()
 	} else {

@@ -44,6 +44,8 @@ type Command struct {
 	LeaseUntil  *time.Time   `json:"lease_until,omitempty"` // by then it has ended, even if its host is silent
 	FinishedAt  *time.Time   `json:"finished_at,omitempty"`
 	Log         string       `json:"log,omitempty"` // the end of its output; only in the document of one command
+	// HostNote is what the caller of a new exec should know about the choice of its host.
+	HostNote string `json:"host_note,omitempty"`
 }
 
 // CommandList is an environment's commands, newest first.
@@ -66,7 +68,7 @@ type TaskStatus struct {
 // ExecRequest is the body of `env exec`.
 type ExecRequest struct {
 	Run      []string `json:"run"`
-	Host     string   `json:"host,omitempty"`    // "": any that serves what is live
+	Host     string   `json:"host,omitempty"`    // "": the home, or the host with the oldest volumes, or any
 	Timeout  Duration `json:"timeout,omitempty"` // 0: DefaultCommandTimeout
 	Input    bool     `json:"input,omitempty"`   // without it, standard input is empty
 	Terminal *Window  `json:"terminal,omitempty"`

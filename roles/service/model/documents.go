@@ -28,6 +28,8 @@ type Host struct {
 	Capabilities []string `json:"capabilities,omitempty"`
 	// Disks are known while it is present, unless its keeper or its daemon is too old to report them.
 	Disks []Disk `json:"disks,omitempty"`
+	// Notes say what a change of its labels means for the data of environments. Only the answer to that change has them.
+	Notes []string `json:"notes,omitempty"`
 }
 
 // Carries reports whether the host has all the labels.
@@ -56,6 +58,8 @@ const (
 	Rollback Action = "rollback"
 	Restart  Action = "restart"
 	Stop     Action = "stop"
+	Restore  Action = "restore"
+	Move     Action = "move"
 )
 
 // State is where a rollout stands.
@@ -92,6 +96,13 @@ const (
 	Revert  Phase = "revert"
 )
 
+// The phases that restores and moves have between Prepare and Apply.
+const (
+	Copy     Phase = "copy"     // the old home backs up its volumes while it serves
+	Handover Phase = "handover" // the old home stops, and for a move backs up what has changed
+	Fetch    Phase = "fetch"    // the new home writes the snapshot beside its volumes
+)
+
 // PhaseStart says when a phase began.
 type PhaseStart struct {
 	Phase Phase     `json:"phase"`
@@ -125,6 +136,9 @@ type Rollout struct {
 	Undone      bool         `json:"undone,omitempty"` // a rollback has followed it, or is about to
 	// SkippedSecrets names the secrets whose newest value a rollback has not taken, because that has made a restart fail.
 	SkippedSecrets []string `json:"skipped_secrets,omitempty"`
+	// To is the host to which a restore or a move takes the data, and Snapshot what that host has restored.
+	To       string `json:"to,omitempty"`
+	Snapshot string `json:"snapshot,omitempty"`
 	// The rest is only in the document of one rollout.
 	Hosts   []HostStatus `json:"hosts,omitempty"` // as they report now, while it is the environment's latest
 	Receipt *Receipt     `json:"receipt,omitempty"`
@@ -167,7 +181,8 @@ type Receipt struct {
 	Outcome       State         `json:"outcome"`
 	Version       string        `json:"version,omitempty"`
 	Revision      string        `json:"revision,omitempty"`
-	Image         string        `json:"image,omitempty"` // a registry's name, with the digest that it has resolved to
+	Image         string        `json:"image,omitempty"`    // a registry's name, with the digest that it has resolved to
+	Snapshot      string        `json:"snapshot,omitempty"` // that a restore or a move has used
 	PriorVersion  string        `json:"prior_version,omitempty"`
 	PriorRevision string        `json:"prior_revision,omitempty"`
 	Hosts         []HostOutcome `json:"hosts"`
@@ -216,6 +231,8 @@ type Environment struct {
 	Secrets []string `json:"secrets,omitempty"`
 	// LastHour is absent without a request in that time. A list of environments leaves it out.
 	LastHour *Traffic `json:"last_hour,omitempty"`
+	// Data is absent if the environment has no volumes, no home and no backup.
+	Data *Data `json:"data,omitempty"`
 }
 
 // EnvironmentList is the answer of GET /v1/environments.

@@ -47,7 +47,7 @@ func (s Service) checkProtocol() error {
 // checkProtocolFits checks the protocol against an environment's settings.
 func (s Service) checkProtocolFits(settings Settings) error {
 	if protocol, _ := s.web(); protocol == ProtocolTCP && (settings.Listen == "" || len(settings.Domains) > 0) {
-		return fmt.Errorf("protocol: a tcp service is reached only by its port, so give %s a listen like \"10.0.0.31:5432\", and no domains", settings.Name)
+		return fmt.Errorf("protocol: a tcp service is reached only by its port, so give %s a listen like private:5432, and no domains", settings.Name)
 	}
 	return nil
 }

@@ -58,9 +58,10 @@ type Service struct {
 	Proxy    Proxy             `json:"proxy,omitzero"`
 
 	// Keepers of feature version 5 do not know the following fields.
-	ShmSize  Memory `json:"shm_size,omitempty"` // of each container's /dev/shm; "": its memory limit, but at least 1GiB
-	Hostname string `json:"hostname,omitempty"` // of each container; "": with volumes, the environment's name
-	Init     *bool  `json:"init,omitempty"`     // false: each long-running command is process 1 of its container
+	ShmSize  Memory      `json:"shm_size,omitempty"` // of each container's /dev/shm; "": its memory limit, but at least 1GiB
+	Hostname string      `json:"hostname,omitempty"` // of each container; "": with volumes, the environment's name
+	Init     *bool       `json:"init,omitempty"`     // false: each long-running command is process 1 of its container
+	Backup   BackupSteps `json:"backup,omitzero"`
 
 	// Ignored has a sentence for each entry of the file that has no effect. NewRevision moves them to the revision.
 	Ignored []string `json:"-"`
@@ -122,6 +123,10 @@ type Revision struct {
 	// RedirectTo is the domain to which the environment's other domains lead.
 	RedirectTo string `json:"redirect_to,omitempty"`
 
+	// Uses names other environments. Addresses has the IP address and the port of each when the rollout began, and is no part of ID.
+	Uses      map[string]string `json:"uses,omitempty"`
+	Addresses map[string]string `json:"addresses,omitempty"`
+
 	// ImageDigest is what that name has resolved to on the rollout's first host. It is no part of ID.
 	ImageDigest string `json:"image_digest,omitempty"`
 
@@ -157,7 +162,7 @@ func (r Revision) Kind() Kind {
 func (r Revision) Seal() Revision {
 	bare := r
 	bare.ID, bare.Stored, bare.ImageDigest = "", StoredSecrets{}, ""
-	bare.Ignored = nil
+	bare.Ignored, bare.Addresses = nil, nil
 	r.ID = hashOf(bare)
 	return r
 }

@@ -36,7 +36,7 @@ func NewRevision(version string, files []File, s Service, settings Settings) Rev
 	s.Timeout, s.Drain = cmp.Or(s.Timeout, Duration(DefaultTimeout)), cmp.Or(s.Drain, Duration(DefaultDrain))
 	r := Revision{Project: settings.Project(), Version: version, Files: files, Service: s, Listen: settings.Listen, Env: settings.Env}
 	r.Count, r.Limits, r.Pull = settings.Count, settings.Limits, s.Image != "" && !s.hasLayout(files)
-	r.Routed, r.RedirectTo = settings.Listen == "" && settings.Public(), settings.RedirectTo
+	r.Routed, r.RedirectTo, r.Uses = settings.Listen == "" && settings.Public(), settings.RedirectTo, settings.Uses
 	r.Ignored, r.Service.Ignored = s.Ignored, nil
 	return r.Seal()
 }
@@ -51,7 +51,7 @@ func (h Health) withDefaults() Health {
 func (s Service) Validate(files []File, settings Settings) error {
 	err := cmp.Or(
 		s.ValidateAlone(), s.checkPlacement(settings), s.checkOverridesFit(settings), s.checkProtocolFits(settings),
-		s.checkImageSource(files), s.checkStaticFiles(files, settings),
+		s.checkImageSource(files), s.checkStaticFiles(files, settings), s.CheckBackupFits(settings),
 	)
 	switch {
 	case err != nil:
@@ -110,7 +110,7 @@ func (s Service) ValidateAlone() error {
 	}
 	return cmp.Or(
 		s.Health.check(), s.checkProcesses(), s.checkTasks(), s.checkImage(), s.checkArgs(s.Run, s.Args), s.checkLimits(s.Limits), s.checkProtocol(),
-		s.checkWritable(), s.checkVolumes(), s.checkStatic(), s.checkProxy(), s.eachCommand(checkArguments),
+		s.checkWritable(), s.checkVolumes(), s.checkStatic(), s.checkProxy(), s.checkBackupSteps(), s.eachCommand(checkArguments),
 		within("timeout", s.Timeout, 24*time.Hour), within("drain", s.Drain, time.Hour),
 	)
 }
@@ -163,7 +163,10 @@ func (s Service) eachCommand(check func(field string, argv []string) error) (err
 	for _, c := range []struct {
 		field string
 		argv  []string
-	}{{"run", s.Run}, {"before", s.Before}, {"activate", s.Activate}, {"deactivate", s.Deactivate}, {"check", s.Check}} {
+	}{
+		{"run", s.Run}, {"before", s.Before}, {"activate", s.Activate}, {"deactivate", s.Deactivate}, {"check", s.Check},
+		{"backup.dump", s.Backup.Dump}, {"backup.load", s.Backup.Load},
+	} {
 		if err == nil && len(c.argv) > 0 {
 			err = check(c.field, c.argv)
 		}

@@ -18,7 +18,7 @@ import (
 )
 
 // Settings say where and how a project's service runs. A change takes effect with the next rollout, except that a change of
-// the domains takes effect at once.
+// the domains, the home or the backup takes effect at once.
 type Settings struct {
 	Name       string            `json:"name"`             // PROJECT/NAME
 	Hosts      []string          `json:"hosts"`            // a host must carry all these labels
@@ -32,6 +32,9 @@ type Settings struct {
 	Domains    []string          `json:"domains,omitempty"`
 	RedirectTo string            `json:"redirect_to,omitempty"` // one of Domains, to which the others redirect
 	TLS        TLS               `json:"tls,omitempty"`
+	Uses       map[string]string `json:"uses,omitempty"` // other environments, by the name under which the service reaches each
+	Home       *bool             `json:"home,omitempty"` // false: every host runs the service, on volumes of its own
+	Backup     *Backup           `json:"backup,omitempty"`
 }
 
 // DefaultServiceFile describes the service of a release.
@@ -137,8 +140,11 @@ func (s Settings) Validate() error {
 	}
 	if s.Listen != "" {
 		host, port, err := net.SplitHostPort(s.Listen)
+		if host == PrivateAddress {
+			host = ""
+		}
 		if n, _ := strconv.ParseUint(port, 10, 16); err != nil || n == 0 || port != strconv.FormatUint(n, 10) || host != "" && net.ParseIP(host) == nil {
-			return fmt.Errorf("listen: %.80q is not a port or an address with a port, like \":8080\" or \"127.0.0.1:8080\"", s.Listen)
+			return fmt.Errorf("listen: %.80q is not a port or an address with a port, like \":8080\", private:5432 or \"127.0.0.1:8080\"", s.Listen)
 		}
 	}
 	size := 0
@@ -157,7 +163,7 @@ func (s Settings) Validate() error {
 	if err := s.Rollout.validate(); err != nil {
 		return fmt.Errorf("rollout.%w", err)
 	}
-	return cmp.Or(checkCounts(s.Count), checkOverrides(s.Limits), s.checkDomains(), s.checkRedirect())
+	return cmp.Or(checkCounts(s.Count), checkOverrides(s.Limits), s.checkDomains(), s.checkRedirect(), s.checkUses(), s.checkBackup())
 }
 
 func (p Policy) validate() error {
@@ -165,9 +171,9 @@ func (p Policy) validate() error {
 	batch, batchPercent, batchOK := p.Batch.parse()
 	switch {
 	case p.Canary < 0:
-		return errors.New("canary: it is a number of hosts, and not negative")
+		return errors.New("canary: it must be 0 or more")
 	case p.Absent < 0:
-		return errors.New("absent: it is a number of hosts, and not negative")
+		return errors.New("absent: it must be 0 or more")
 	case p.Soak != 0 && p.Canary == 0:
 		return errors.New("soak: only a canary soaks; add canary: 1")
 	case p.MaxErrors != "" && (!ok || !percent):

@@ -79,7 +79,10 @@ func loosenService(name string, v *ron.Value) error {
 	if name == "processes" || name == "tasks" || name == "count" && v.Kind == ron.Map {
 		return loosenNamed(name, v)
 	}
-	if name == "limits" { // its keys may be the names of processes, and its values need no loosening
+	if name == "backup" {
+		return loosenBackup(v)
+	}
+	if name == "limits" || name == "uses" { // the user chooses their keys, and their values need no loosening
 		return nil
 	}
 	v.Fields = slices.DeleteFunc(v.Fields, func(f ron.Field) bool { return name != "env" && f.Value.Kind == ron.Variant && f.Value.Name == "null" })
@@ -133,13 +136,13 @@ func loosenService(name string, v *ron.Value) error {
 		if text { // health: /up
 			v.Kind, v.Fields = ron.Map, []ron.Field{yamlfile.Field("http", *v)}
 		}
-	case "keep_alive", "single_page", "request_log", "init":
+	case "keep_alive", "single_page", "request_log", "init", "home", "stop":
 		yamlfile.AsBool(v)
 	case "listen":
 		if yamlfile.WholeNumber.MatchString(v.Text) {
 			v.Text = ":" + v.Text
 		}
-	case "canary", "absent", "count", "port":
+	case "canary", "absent", "count", "port", "last", "hourly", "daily", "weekly", "monthly", "yearly":
 		if yamlfile.WholeNumber.MatchString(v.Text) {
 			v.Kind, v.Text = ron.Number, strings.TrimSuffix(v.Text, ".0")
 		}
@@ -170,6 +173,18 @@ func loosenNamed(name string, v *ron.Value) error {
 			entry.Kind, entry.Items, entry.Fields = ron.Map, nil, []ron.Field{run}
 		}
 		if err := loosenService(field, entry); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// loosenBackup reads the keys of `backup` in both files as their namesakes elsewhere are read.
+func loosenBackup(v *ron.Value) error {
+	v.Fields = slices.DeleteFunc(v.Fields, func(f ron.Field) bool { return f.Value.Kind == ron.Variant && f.Value.Name == "null" })
+	for i, f := range v.Fields {
+		like := map[string]string{"dump": "run", "load": "run", "volumes": "secrets"}[yamlfile.Key(f)]
+		if err := loosenService(cmp.Or(like, yamlfile.Key(f)), &v.Fields[i].Value); err != nil {
 			return err
 		}
 	}

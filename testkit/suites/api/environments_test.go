@@ -53,7 +53,28 @@ func askEnvironments(w *world) {
 	w.ok(c.Environments(ctx))
 	conclude(request(model.Stop, ""))
 	w.ok(c.Rollouts(ctx, name, client.Page{Limit: 4}))
+
+	spare := w.StartHost("web-2")
+	backup := &model.Backup{Repository: "rest:" + w.t.TempDir(), Secrets: []string{"RESTIC_PASSWORD"}}
+	host.SetSecret(name, "RESTIC_PASSWORD", "the password")
+	spare.SetSecret(name, "RESTIC_PASSWORD", "the password")
+	w.ok(c.SetEnvironment(ctx, model.Settings{Name: name, Hosts: []string{"web"}, Listen: ":8080", Backup: backup}))
+	w.ok(daemon.Release(ctx, "shop", "3", "run: [serve]\nhealth: {steady: 500ms}\nvolumes: {uploads: uploads}"))
+	conclude(request(model.Deploy, "3"))
+	for _, task := range []string{model.BackupInitTask, model.BackupTask} {
+		started := must(c.RunTask(ctx, "", name, task))(w)
+		w.Await(task+" ends", func() bool { return must(c.Command(ctx, name, started.ID))(w).State == model.CommandSucceeded })
+	}
+	require.Len(w.t, must(c.BackupSnapshots(ctx, name))(w).Snapshots, 1)
+	w.ok(c.LabelHost(ctx, spare.Name, model.LabelRequest{Add: []string{"web"}}))
+	conclude(must(c.RestoreEnvironment(ctx, "", name, model.RestoreRequest{}))(w).ID)
+	conclude(must(c.MoveEnvironment(ctx, "", name, model.MoveRequest{To: spare.Name}))(w).ID)
+	w.ok(c.SetHome(ctx, name, model.HomeRequest{Host: host.Name}))
+	conclude(request(model.Stop, ""))
 	w.ok(c.DeleteEnvironment(ctx, name))
 	host.Stop()
-	w.Await("the host can be removed", func() bool { _, err := c.RemoveHost(ctx, host.Name); return err == nil })
+	spare.Stop()
+	for _, gone := range []string{host.Name, spare.Name} {
+		w.Await("the host can be removed", func() bool { _, err := c.RemoveHost(ctx, gone); return err == nil })
+	}
 }

@@ -127,6 +127,12 @@ func TestUpgradeKeepsAnApplication(t *testing.T) {
 		o.run("env", "deploy", staging, "3", "--wait")
 		old.run("env", "tasks", staging, "--run", "check", "--wait")
 		stopVisiting()
+		o.await("the database's host has become its home", func() bool {
+			status, _ := o.try("env", "status", upgradedDatabase, "-o", "json")
+			_, absent := os.Stat(filepath.Join(h.Dir(), "environments", upgradedDatabase, "home.json"))
+			return strings.Contains(status, `"home": "`+h.Name) && absent == nil
+		})
+		require.Equal(t, "started,", rows(), "that has not restarted it")
 		o.run("env", "restart", upgradedDatabase, "--wait")
 		require.Equal(t, "started,started,", rows())
 	}, runtimes.Podman)

@@ -188,7 +188,7 @@ func serviceGenerator(t *testing.T) generator {
 		"run": orScalar, "before": orScalar, "activate": orScalar, "deactivate": orScalar, "check": orScalar, "health": orScalar,
 		"secrets": orSingle, "writable": orSingle, "domains": orSingle, "static": orScalar, "env": as(variables),
 		"args": orScalar, "volumes": as(anyOf(scalar, listOf(anyOf(scalar, mapOf(scalar))), mapOf(scalar))), "protocol": as(schema{Enum: []string{"http", "h2c", "tcp"}}),
-		"processes": orCommand, "tasks": orCommand,
+		"processes": orCommand, "tasks": orCommand, "dump": orScalar, "load": orScalar,
 		"hosts":  as(anyOf(scalar, listOf(scalar), mapOf(scalar))),
 		"signal": as(schema{Enum: []string{"all", "main"}}),
 		"tls":    as(schema{Enum: []string{"auto", "own", "none"}}),

@@ -22,13 +22,14 @@ import (
 
 	"github.com/forgeyard/forgeyard/testkit/fleet"
 	"github.com/forgeyard/forgeyard/testkit/internal/runtimes"
+	"github.com/forgeyard/forgeyard/testkit/scenario"
 )
 
 // startPostgres reads the variables that the published image reads. Its lock is inherited by all of the server's
 // processes, so the file overlap appears if two servers ever run at once.
 const startPostgres = `#!/bin/sh -e
 if [ "$(id -u)" = 0 ]; then
-	chown postgres: "$PGDATA" /run/postgresql; chmod 700 "$PGDATA"
+	mkdir -p "$PGDATA"; chown postgres: "$PGDATA" /run/postgresql; chmod 700 "$PGDATA"
 	exec 9>/dumps/lock; /usr/bin/flock -n 9 || { touch /dumps/overlap; exit 1; }
 	exec /usr/bin/setpriv --reuid 999 --regid 999 --clear-groups "$0" "$@"
 fi
@@ -49,9 +50,9 @@ func postgresImage(t *testing.T, rt *runtimes.Runtime) string {
 	rt.ImportBase(t, fmt.Sprintf(`
 		programs="$(cd %s; realpath postgres initdb psql pg_dump pg_restore ../lib/plpgsql.so ../lib/dict_snowball.so) /usr/bin/flock /usr/bin/setpriv"
 		cp --parents -rL $programs $(ldd $programs | grep -o '/[^ ]* (' | cut -d' ' -f1 | sort -u) /usr/share/postgresql/[0-9]* /usr/share/zoneinfo/UTC .
-		cp %s start; mkdir -p etc run/postgresql var/lib/postgresql/data; ln -s /run var/run
+		cp %s start; mkdir -p etc run/postgresql var/lib/postgresql; ln -s /run var/run
 		printf 'root:x:0:0::/:/bin/sh\npostgres:x:999:999::/tmp:/bin/sh\n' >etc/passwd; printf 'root:x:0:\npostgres:x:999:\n' >etc/group`, bin, script))
-	return rt.Build(t, "localhost/postgres", "ENV PATH="+bin+":/bin PGDATA=/var/lib/postgresql/data\nVOLUME /var/lib/postgresql/data\nSTOPSIGNAL SIGINT\n"+
+	return rt.Build(t, "localhost/postgres", "ENV PATH="+bin+":/bin PGDATA=/var/lib/postgresql/18/docker\nVOLUME /var/lib/postgresql\nSTOPSIGNAL SIGINT\n"+
 		`ENTRYPOINT ["/start"]`+"\n"+`CMD ["postgres"]`)
 }
 
@@ -62,13 +63,14 @@ type orderWriter struct {
 	stop      func()
 }
 
-func writeOrders(t *testing.T, url string) *orderWriter {
+// writeOrders numbers its rows from first on.
+func writeOrders(t *testing.T, first int64, url string) *orderWriter {
 	ctx, cancel := context.WithCancel(t.Context())
 	var writing sync.WaitGroup
 	w := &orderWriter{stop: func() { cancel(); writing.Wait() }}
 	t.Cleanup(w.stop)
 	writing.Go(func() {
-		for id := int64(0); ctx.Err() == nil; <-time.After(50 * time.Millisecond) {
+		for id := first; ctx.Err() == nil; <-time.After(50 * time.Millisecond) {
 			conn, err := pgx.Connect(ctx, url)
 			for ; err == nil; <-time.After(20 * time.Millisecond) {
 				id++
@@ -89,22 +91,25 @@ func TestDatabaseOfTheGuide(t *testing.T) {
 	runtimes.Each(t, func(t *testing.T, rt *runtimes.Runtime) {
 		files, lines := guide(t, "database.md")
 		const database = "db/production"
-		m := newSoloTeam(t, rt, fleet.Options{Secrets: true, KeeperFlags: []string{"--users"}}, "")
+		m := newTeam(t, fleet.Options{Nodes: 1, Hosts: 2, Secrets: true, KeeperFlags: []string{"--users", "--container-runtime", rt.Program()}}, "")
 		image, address, h := postgresImage(t, rt), m.addresses[0], m.Hosts()[0]
-		service := strings.Replace(files["service.yaml"], "postgres:17", "image", 1) + "health: {steady: 500ms}\n"
+		service := strings.Replace(files["service.yaml"], "postgres:18", "image", 1) + "health: {steady: 500ms}\n"
 		m.write("service.yaml", service)
-		m.write("database.yaml", strings.Replace(files["database.yaml"], "10.0.0.31:5432", address, 1)+"rollout: {watch: 0s}\n")
+		bucket := m.newBucket()
+		_, port, _ := strings.Cut(address, ":")
+		m.write("database.yaml", strings.NewReplacer(":5432", ":"+port, exampleBucket, bucket).Replace(files["database.yaml"])+"rollout: {watch: 0s}\n")
 		m.write("password.txt", "only-for-the-shop")
 		restore := lines[len(lines)-1]
 		for _, line := range lines[:len(lines)-1] {
 			m.sh(strings.Replace(line, "--file service.yaml", "--file service.yaml --file "+image, 1))
 		}
 		require.NotContains(t, m.run("env", "status", database), "VOLUME")
+		firstBackups := strings.Fields(m.run("env", "backup", database, "--list", "-o", "name"))
 		_, err := pgx.Connect(t.Context(), "postgres://postgres@"+address+"/postgres")
 		require.ErrorContains(t, err, "password authentication failed")
 
 		url := "postgres://postgres:only-for-the-shop@" + address + "/postgres"
-		writer := writeOrders(t, url)
+		writer := writeOrders(t, 0, url)
 		goesOn := func(after string) {
 			before := writer.count.Load()
 			m.await("rows are committed after "+after, func() bool { return writer.count.Load() > before+3 })
@@ -116,11 +121,11 @@ func TestDatabaseOfTheGuide(t *testing.T) {
 		goesOn("the start")
 		idle, err := pgx.Connect(t.Context(), url)
 		require.NoError(t, err)
-		code, out := deploy("17.2", "args: postgres -c work_mem=8MB")
+		code, out := deploy("18.2", "args: postgres -c work_mem=8MB")
 		require.Zero(t, code, out)
 		require.Error(t, idle.Ping(t.Context()), "an idle connection did not hold the old server up")
 		goesOn("a deployment")
-		code, out = deploy("17.3", "args: postgres -c no_such_setting=1")
+		code, out = deploy("18.3", "args: postgres -c no_such_setting=1")
 		require.Equal(t, 1, code, out)
 		require.Contains(t, out, "unrecognized configuration parameter")
 		goesOn("a failed deployment")
@@ -151,9 +156,48 @@ func TestDatabaseOfTheGuide(t *testing.T) {
 		require.NoFileExists(t, filepath.Join(h.Dir(), "environments", database, "volumes/dumps/overlap"))
 
 		m.await("the host has reported again", func() bool { return strings.Contains(m.run("env", "status", database), "healthy") })
+		require.NoError(t, conn.Close(t.Context()))
+		if rt.Kind == runtimes.Podman {
+			m.checkMoveToDocker(rt, port, writer.committed)
+			url = strings.Replace(url, "127.0.0.11", "127.0.0.12", 1)
+			restore += " " + firstBackups[0]
+		}
 		m.sh(restore)
+		conn, err = pgx.Connect(t.Context(), url)
+		require.NoError(t, err)
 		require.NoError(t, conn.QueryRow(t.Context(), `SELECT count(*) FROM orders`).Scan(&kept))
 		require.Zero(t, kept, "the dump was taken before the first row")
 		require.NoError(t, conn.Close(t.Context()))
 	}, runtimes.Podman, runtimes.Docker)
+}
+
+// checkMoveToDocker moves the database under writes from the first host, which has Podman, to the second one with Docker.
+func (m *team) checkMoveToDocker(rt *runtimes.Runtime, port string, committed []int64) {
+	t, to := m.t.(*testing.T), m.Hosts()[1]
+	require.NoError(t, to.Keeper.Kill())
+	rt.StartEngine(t)
+	args := []string{"host", "keep", "--dir", to.Dir(), "--name", to.Name, "--bind", to.Address.String(), "--users", "--container-runtime", "docker"}
+	keeper, err := fleet.StartProcess("keeper", scenario.Binary(t), args, nil, "/", to.Keeper.LogFile())
+	require.NoError(t, err)
+	t.Cleanup(func() { require.NoError(t, keeper.Stop(context.Background())) })
+	require.Contains(t, m.run("host", "label", to.Name, "role=db"), "waits")
+	m.await("the host is present", func() bool { return !strings.Contains(m.run("host", "list"), "absent") })
+
+	url := fmt.Sprintf("postgres://postgres:only-for-the-shop@127.0.0.11:%s,127.0.0.12:%[1]s/postgres", port)
+	writer := writeOrders(t, 1_000_000, url)
+	m.await("rows are committed", func() bool { return writer.count.Load() > 3 })
+	t.Log(m.run("env", "move", "db/production", "--to", to.Name))
+	moved := writer.count.Load()
+	m.await("rows are committed on the new home", func() bool { return writer.count.Load() > moved+3 })
+	writer.stop()
+	conn, err := pgx.Connect(t.Context(), url)
+	require.NoError(t, err)
+	defer conn.Close(t.Context())
+	var kept int
+	committed = append(committed, writer.committed...)
+	require.NoError(t, conn.QueryRow(t.Context(), `SELECT count(*) FROM orders WHERE id = ANY ($1)`, committed).Scan(&kept))
+	require.Equal(t, len(committed), kept)
+	require.Len(t, strings.Fields(rt.Sh(t, "docker ps --quiet")), 1)
+	m.await("the status names the old volumes", func() bool { return strings.Contains(m.run("env", "status", "db/production"), "set aside") })
+	t.Log(m.run("env", "status", "db/production"))
 }

@@ -41,6 +41,9 @@ const (
 	CanImageStatic   Capability = "image-static"
 
 	CanContainerSettings Capability = "container-settings" // shm_size, hostname and init
+	CanBackups           Capability = "backups"            // it runs restic, and takes part in restores and moves
+	CanAddresses         Capability = "addresses"          // `uses`, and a listen on the private address
+	CanDormant           Capability = "stopped-commands"   // it obeys Order.Dormant
 )
 
 // feature4 lists what the keepers of feature version 4 can do.
@@ -52,7 +55,7 @@ var feature4 = []Capability{
 var feature5 = []Capability{CanWatchFirst, CanCancel, CanProxySettings, CanArgs, CanVolumes, CanLimits, CanProtocols, CanImageStatic}
 
 // feature6 lists what the keepers of feature version 6 can do besides.
-var feature6 = []Capability{CanContainerSettings}
+var feature6 = []Capability{CanContainerSettings, CanBackups, CanAddresses, CanDormant}
 
 // Capabilities lists what the keeper of this build can do.
 func Capabilities() []Capability {
@@ -96,6 +99,8 @@ func Needs(r model.Revision) (needs []Capability) {
 	need(CanProxySettings, s.Proxy != model.Proxy{} || r.RedirectTo != "")
 	need(CanArgs, s.HasArgs())
 	need(CanContainerSettings, s.HasContainerSettings())
+	need(CanBackups, !s.Backup.IsZero())
+	need(CanAddresses, len(r.Uses) > 0 || model.ListensPrivately(r.Listen))
 	return needs
 }
 

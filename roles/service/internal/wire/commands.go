@@ -34,6 +34,7 @@ func (f Fetch) ClaimOf() (Claim, bool) {
 type ClaimedCommand struct {
 	Task string `json:"task,omitempty"` // "" for `env exec`
 	model.ExecRequest
+	Repository *Repository `json:"repository,omitempty"` // of a task that runs restic
 }
 
 // Lease is how long after its claim the command may be running. The margin is for killed processes and their container to end.
@@ -53,6 +54,7 @@ type CommandReport struct {
 	ExitCode *int               `json:"exit_code,omitempty"`
 	Reason   string             `json:"reason,omitempty"`
 	Log      string             `json:"log,omitempty"` // masked
+	Backup   *BackupResult      `json:"backup,omitempty"`
 }
 
 // StreamRequest gives a command of `env exec` some input, or else waits briefly for its output.

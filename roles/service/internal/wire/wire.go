@@ -137,6 +137,11 @@ type Order struct {
 	// Commands are offered to the host, or run on it. It starts one only once it has claimed it, and reports its end
 	// until the order no longer names it.
 	Commands []string `json:"commands,omitempty"`
+	// Dormant is the instance that was live last. It is set while a stopped environment has Commands, which run with it.
+	Dormant *Instance `json:"dormant,omitempty"`
+
+	Home     *Home     `json:"home,omitempty"` // nil: the environment has never had one
+	Handover *Handover `json:"handover,omitempty"`
 }
 
 // Decision is what PostgreSQL has stored as live.
@@ -184,6 +189,7 @@ type Rollout struct {
 	// TokenTTL runs on the host's monotonic clock from Prepared until Committed. Each order with a higher Stamp starts
 	// it again; a repeated order does not.
 	TokenTTL time.Duration `json:"token_ttl"`
+	Restore  *Restore      `json:"restore,omitempty"`
 }
 
 // Report is the state of one environment on a host. The host sends it whenever it differs from the last one.
@@ -223,6 +229,11 @@ type Report struct {
 	// NewerCertificates lists, with spaces, the names for which it keeps a certificate that a restored database lacks.
 	NewerCertificates string `json:"newer_certificates,omitempty"`
 
+	Home         *Home            `json:"home,omitempty"` // as the host has synced it
+	Handover     *HandoverReport  `json:"handover,omitempty"`
+	VolumesSince time.Time        `json:"volumes_since,omitzero"` // when the host first had volumes of the environment
+	SetAside     []model.SetAside `json:"set_aside,omitempty"`
+
 	// The last rollout that the host has heard of. These fields stay after it has ended.
 	Rollout string     `json:"rollout,omitempty"`
 	Step    model.Step `json:"step,omitempty"`    // reached; NoStep once the host has reverted and the prior instance serves again
@@ -232,6 +243,8 @@ type Report struct {
 	Image   string     `json:"image,omitempty"`   // the digest of the candidate's image in its registry, from Staged on
 	// CandidateWarning is what the host has found out about the candidate, from Staged on.
 	CandidateWarning string `json:"candidate_warning,omitempty"`
+	// Snapshot describes what a restore has fetched, from Ready on.
+	Snapshot string `json:"snapshot,omitempty"`
 	// Blameless says that Failure lies with the host and not with the candidate.
 	Blameless bool `json:"blameless,omitempty"`
 }

@@ -29,6 +29,7 @@ func (a *app) envCommand() *cobra.Command {
 	shell.Add(c, "Change what runs:", a.envPlanCommand(), a.envDeployCommand(), a.envAbortCommand(),
 		a.envRollbackCommand(), a.envRestartCommand(), a.envStopCommand())
 	shell.Add(c, "Run a command:", a.envExecCommand(), a.envTasksCommand())
+	shell.Add(c, "Protect its data:", a.envBackupCommand(), a.envRestoreCommand(), a.envMoveCommand(), a.envHomeCommand())
 	shell.Add(c, "Look:", a.envListCommand(), a.envStatusCommand(), a.envHistoryCommand(), a.envReceiptCommand(), a.envLogsCommand())
 	return c
 }
@@ -53,13 +54,18 @@ const environmentExample = `  name: shop/production
   listen: ":8080"                    # or a port of its own, or both
   env: {LOG_LEVEL: info}
   follow: shop/stable                # deploy what this channel publishes
-  rollout: {canary: 1, soak: 2m}     # the default is all at once`
+  rollout: {canary: 1, soak: 2m}     # the default is all at once
+  uses: {db: db/production}          # sets DB_HOST and DB_PORT
+  backup:                            # of its volumes, with restic
+    repository: s3:https://s3.example.org/backups/shop
+    keep: {daily: 30}
+    secrets: [RESTIC_PASSWORD, AWS_ACCESS_KEY_ID, AWS_SECRET_ACCESS_KEY]`
 
 func (a *app) envSetCommand() *cobra.Command {
 	return &cobra.Command{
 		Use: "set FILE", Short: "Create an environment, or change its settings", Args: shell.Args(1, 1, "FILE"), Example: environmentExample,
 		Long: "Store an environment's settings from a YAML file, or from standard input with -. " +
-			"A running service gets them with its next deployment, and its domains at once.",
+			"A running service gets them with its next deployment, and its domains and its backup at once.",
 		RunE: func(c *cobra.Command, given []string) error {
 			in := a.IO.In
 			if given[0] != "-" {
@@ -86,21 +92,25 @@ func (a *app) envSetCommand() *cobra.Command {
 func (a *app) envDeleteCommand() *cobra.Command {
 	var yes bool
 	c := &cobra.Command{
-		Use: "delete ENV", Short: "Delete a stopped environment, and its files on the hosts", Args: shell.Args(1, 1, "ENV"),
+		Use: "delete ENV", Short: "Delete a stopped environment; its volumes stay on the hosts", Args: shell.Args(1, 1, "ENV"),
 		RunE: withEnv(func(c *cobra.Command, name string, _ []string) error {
 			e, err := shell.Call1(c.Context(), a.App, (*client.Client).Environment, name)
 			if err != nil {
 				return err
 			}
-			if err := a.Confirm(c.Context(), yes, "the hosts delete its revisions and its output", "Delete "+e.Name+"?"); err != nil {
+			stay := volumesStay(e)
+			warning := strings.TrimSuffix("the hosts delete its revisions and its output; "+stay, "; ")
+			if err := a.Confirm(c.Context(), yes, warning, "Delete "+e.Name+"?"); err != nil {
 				return err
 			}
 			if e, err = shell.Call1(c.Context(), a.App, (*client.Client).DeleteEnvironment, name); err != nil {
 				return err
 			}
-			return a.Print(shell.Result{
-				Doc: e, Names: []string{"environment/" + e.Name}, Draw: func(p *shell.Painter) { p.Line("%s is deleted; its history stays", e.Name) },
-			})
+			return a.Print(shell.Result{Doc: e, Names: []string{"environment/" + e.Name}, Draw: func(p *shell.Painter) {
+				if p.Line("%s is deleted; its history stays", e.Name); stay != "" {
+					p.Prose("%s", stay)
+				}
+			}})
 		}),
 	}
 	c.Flags().BoolVarP(&yes, "yes", "y", false, "do not ask")
@@ -190,8 +200,9 @@ func environmentResult(e model.Environment) shell.Result {
 				"secrets", "a newer value of " + strings.Join(e.NewerSecrets, ", ") + " waits for: forgeyard env restart " + e.Name,
 			})
 		}
+		facts = append(facts, dataFacts(e.Data)...)
 		switch {
-		case len(e.Hosts) == 0:
+		case len(e.Hosts) == 0 && (e.Data == nil || e.Data.Home == ""):
 			facts = append(facts, [2]string{
 				"next", "no host has these labels; give them with: forgeyard host label HOST " + strings.Join(e.Settings.Hosts, " "),
 			})

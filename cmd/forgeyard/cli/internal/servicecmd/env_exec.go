@@ -34,6 +34,7 @@ func (a *app) envExecCommand() *cobra.Command {
 	c := &cobra.Command{
 		Use: "exec ENV -- COMMAND...", Short: "Run a command with the live revision and its secrets", Args: shell.Args(2, -1, "ENV -- COMMAND..."),
 		Long: "Run a command on one host, in a new process or container, and exit with its status. Ctrl-C and SIGTERM reach the command.\n" +
+			"In a stopped environment the command runs with the revision that was live last, so it can read and fill the volumes.\n" +
 			"A second Ctrl-C kills it, and a third leaves without waiting. If the reader of the output goes away, as head does, the command is stopped.",
 		Example: "  forgeyard env exec shop/production -- ./manage.py showmigrations\n" +
 			"  forgeyard env exec -it shop/production -- ./manage.py shell\n" +
@@ -54,12 +55,15 @@ func (a *app) envExecCommand() *cobra.Command {
 			if err != nil {
 				return err
 			}
+			if command.HostNote != "" {
+				a.Note("%s", command.HostNote)
+			}
 			return a.attach(c.Context(), command, in)
 		}),
 	}
 	c.Flags().BoolVarP(&in.Input, "interactive", "i", false, "pass standard input on")
 	c.Flags().BoolVarP(&terminal, "tty", "t", false, "give the command a terminal")
-	c.Flags().StringVar(&in.Host, "host", "", "run it on this host (default: any that serves what is live)")
+	c.Flags().StringVar(&in.Host, "host", "", "run it on this host (default: the home, or the host with the oldest volumes, or any)")
 	c.Flags().DurationVar(&limit, "limit", model.DefaultCommandTimeout, "stop the command after this time, up to 24h")
 	return c
 }

@@ -157,6 +157,7 @@ func rolloutResult(r model.Rollout) shell.Result {
 	return shell.Result{Doc: r, Names: []string{"rollout/" + r.ID}, Draw: func(p *shell.Painter) {
 		p.Line("%s  %s  %s %s", rolloutStateCell(p, r), r.Environment, string(r.Action), r.Version)
 		facts := [][2]string{{"reason", r.Reason}, {"rollout", r.ID}, {"revision", fmt.Sprintf("%.12s", r.Revision)}, {"phase", string(r.Phase)},
+			{"to", r.To}, {"snapshot", r.Snapshot},
 			{"requested", shell.Stamp(r.RequestedAt) + " by " + r.RequestedBy}, {"took", rolloutTook(r)}}
 		if len(r.SkippedSecrets) > 0 {
 			facts = append(facts, [2]string{"secrets", "the newest value of " + strings.Join(r.SkippedSecrets, ", ") +

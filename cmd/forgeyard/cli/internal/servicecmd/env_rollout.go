@@ -229,15 +229,26 @@ type rolloutView struct {
 // maxGridHosts keeps the grid within a terminal's height.
 const maxGridHosts = 15
 
+// restoreSteps explains the phases of a restore or a move, each of which may take long.
+var restoreSteps = map[model.Phase]string{
+	model.Stage:    ", the new home gets the release and opens the repository",
+	model.Copy:     ", the old home backs up its volumes while it serves",
+	model.Handover: ", the old home stops the service",
+	model.Fetch:    ", the new home downloads the snapshot",
+	model.Apply:    ", the service starts on the new volumes with its port closed",
+}
+
 func (v *rolloutView) show(r model.Rollout) {
 	headline := rolloutSummary(r)
 	if r.State == model.Live {
 		headline += ", hosts are switching"
+	} else if r.Action.MovesData() {
+		headline += restoreSteps[r.Phase]
 	}
 	switch {
 	case v.Structured() || v.Format == shell.FormatName:
 	case v.IO.OutTTY && v.IO.Getenv("TERM") != "dumb" && r.State != model.Waiting && r.Action != model.Rollback &&
-		r.Action != model.Stop && len(r.Hosts) <= maxGridHosts:
+		r.Action != model.Stop && !r.Action.MovesData() && len(r.Hosts) <= maxGridHosts:
 		p := v.Painter()
 		p.Line("%s", string(r.Action)+": "+string(r.Phase))
 		drawStepGrid(p, r)

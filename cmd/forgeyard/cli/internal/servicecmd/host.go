@@ -99,6 +99,9 @@ func (a *app) hostLabelCommand() *cobra.Command {
 			if err != nil {
 				return err
 			}
+			for _, note := range h.Notes {
+				a.Note("note: %s", note)
+			}
 			return a.Print(hostsResult(h, h))
 		},
 	}
@@ -113,7 +116,7 @@ func (a *app) hostRemoveCommand() *cobra.Command {
 				return err
 			}
 			return a.Print(shell.Result{Doc: h, Names: []string{"host/" + h.Name}, Draw: func(p *shell.Painter) {
-				p.Prose("%s is removed. If it connects again, it has no labels and goes on with what it ran.", h.Name)
+				p.Prose("%s is removed. If it connects again, it has no labels, and stops only the services whose home has moved.", h.Name)
 			}})
 		},
 	}

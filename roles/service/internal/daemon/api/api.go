@@ -95,6 +95,7 @@ func (a API) Routes() []access.Route {
 		manage(host+"/remove", "host.remove", access.JSON(a.remove), access.Doc{Summary: "Forget a host that is gone", Response: hostDoc}),
 	}
 	routes = append(routes, a.commandRoutes(environment)...)
+	routes = append(routes, a.dataRoutes(environment)...)
 	for i, r := range routes {
 		routes[i].Scope = a.scopeOf(r.Method, r.Pattern)
 	}
@@ -122,7 +123,9 @@ func (a API) available() error {
 
 // read reads one environment, or all if name is "".
 func (a API) read(ctx context.Context, name string) (record.Snapshot, error) {
-	return record.Read(func(fill func(*pgx.Batch)) error { return a.Store.Batch(ctx, fill) }, name)
+	s, err := record.Read(func(fill func(*pgx.Batch)) error { return a.Store.Batch(ctx, fill) }, name)
+	s.Generation = uint64(a.View().Generation)
+	return s, err
 }
 
 // place is one environment together with the state of the fleet's hosts.

@@ -8,7 +8,6 @@ import (
 	"fmt"
 	"maps"
 	"math"
-	"math/rand/v2"
 	"net/http"
 	"slices"
 	"strconv"
@@ -85,7 +84,10 @@ func (a API) requestCommand(r *http.Request, task string, in model.ExecRequest, 
 	}
 	var host string
 	refusal := error(model.ErrState.Because("%s runs nothing", p.Name).Hinted("start it with: forgeyard env deploy %s VERSION", p.Name))
-	if p.Serves() {
+	switch {
+	case p.Restoring():
+		refusal = model.ErrState.Because("%s is in the middle of a %s", p.Name, p.Running.Action).Hinted("wait for it: forgeyard env status %s --watch", p.Name)
+	case p.Serves(), p.Served != nil && a.View().Feature >= fsm.Feature6:
 		host, refusal = choose(p)
 	}
 	var found []model.Command
@@ -118,12 +120,22 @@ func (a API) requestCommand(r *http.Request, task string, in model.ExecRequest, 
 func (a API) runTask(_ http.ResponseWriter, r *http.Request) (int, model.Command, error) {
 	task := store.Text(r.PathValue("task"), 64)
 	return a.requestCommand(r, task, model.ExecRequest{}, func(p place) (string, error) {
+		if model.IsBackupTask(task) && p.Settings.Backup == nil {
+			return "", errNoBackup(p.Name)
+		}
 		if _, has := p.Tasks()[task]; !has {
-			return "", access.ErrNotFound.Because("%s has no task %s", p.Live.Revision.Version, task).Hinted("list them with: forgeyard env tasks %s", p.Name)
+			return "", access.ErrNotFound.Because("%s has no task %s", p.Served.Revision.Version, task).Hinted("list them with: forgeyard env tasks %s", p.Name)
 		}
 		if open := p.OpenStart(task); open != nil {
 			return "", model.ErrState.Because("the task %s is %s already, and never runs twice at once", task, open.State).
 				Hinted("see: forgeyard env tasks %s", p.Name)
+		}
+		present, _ := p.Place(p.Environment, p.Live.Selector)
+		if old := p.Incapable(present, p.CommandNeeds(task)); old != "" && (model.IsBackupTask(task) || !p.Serves()) {
+			return "", model.ErrState.Because("%s", old)
+		}
+		if model.IsBackupTask(task) && len(present) != 1 {
+			return "", model.ErrState.Because("%s has no home that is present", p.Name).Hinted("see: forgeyard env status %s", p.Name)
 		}
 		return "", nil
 	})
@@ -138,14 +150,15 @@ func (a API) exec(w http.ResponseWriter, r *http.Request) (int, model.Command, e
 		return 0, model.Command{}, model.ErrInvalid.Because("%v", err)
 	}
 	in.Timeout, in.Host = cmp.Or(in.Timeout, model.Duration(model.DefaultCommandTimeout)), store.Text(in.Host, 64)
-	return a.requestCommand(r, "", in, func(p place) (string, error) {
+	var note string
+	status, command, err := a.requestCommand(r, "", in, func(p place) (string, error) {
 		var present []string
 		for _, h := range p.Adopted(p.Environment) {
 			if in.Host == "" || in.Host == h.Name {
 				present = append(present, h.Name)
 			}
 		}
-		able := slices.DeleteFunc(p.Runners(p.Environment, model.Task{}), func(h string) bool { return !slices.Contains(present, h) })
+		able := slices.DeleteFunc(p.Runners(p.Environment, ""), func(h string) bool { return !slices.Contains(present, h) })
 		switch others := slices.DeleteFunc(slices.Clone(p.Commands),
 			func(c record.Command) bool { return c.Task != "" || !slices.Contains(present, c.Host) }); {
 		case len(present) == 0 && in.Host != "":
@@ -154,13 +167,23 @@ func (a API) exec(w http.ResponseWriter, r *http.Request) (int, model.Command, e
 		case len(present) == 0:
 			return "", model.ErrState.Because("no present host serves what is live in %s", p.Name).Hinted("see: forgeyard env status %s", p.Name)
 		case len(able) == 0:
-			return "", model.ErrState.Because("%s", p.Incapable(present, []wire.Capability{wire.CanCommands}))
+			return "", model.ErrState.Because("%s", p.Incapable(present, p.CommandNeeds("")))
 		case len(others) >= maxExecs:
 			return "", model.ErrState.Because("%s runs %d commands already", p.Name, maxExecs).
 				Hinted("list them with: forgeyard env tasks %s --all; end one with: forgeyard env tasks %[1]s --cancel ID", p.Name)
 		}
-		return able[rand.IntN(len(able))], nil
+		if in.Host != "" {
+			return in.Host, nil
+		}
+		var host string
+		if host, note = p.execHost(able); !slices.Contains(able, host) { // another host would show other files
+			return "", model.ErrState.Because("%s has had the volumes of %s longest, and cannot run a command now", host, p.Name).
+				Hinted("wait for it, or name another host with --host")
+		}
+		return host, nil
 	})
+	command.HostNote = note
+	return status, command, err
 }
 
 // visible removes the arguments and the output of an exec unless the caller has the permission env.exec.
@@ -298,6 +321,9 @@ func (a API) commandInput(w http.ResponseWriter, r *http.Request) (int, model.Co
 func (p place) taskStatuses() (tasks []model.TaskStatus) {
 	live := p.Tasks()
 	for _, name := range slices.Sorted(maps.Keys(live)) {
+		if name == model.BackupInitTask { // it is needed only once
+			continue
+		}
 		var s record.Schedule
 		if i := slices.IndexFunc(p.Schedules, func(s record.Schedule) bool { return s.Task == name }); i >= 0 {
 			s = p.Schedules[i]

@@ -29,13 +29,13 @@ func (p place) hostStatuses(in *record.Rollout) []model.HostStatus {
 	statuses := []model.HostStatus{}
 	for _, h := range p.Hosts {
 		r, reported := p.Reports[h.Name]
-		member := p.Live != nil && h.Carries(p.Live.Selector)
-		if !member && !h.Carries(p.Settings.Hosts) && (!reported || r.Left) {
+		member, takesPart := p.Member(h), in != nil && in.State == model.Running && slices.Contains(in.Progress.Hosts, h.Name)
+		if p.Waits(h.Name) && !takesPart && r.Serving == "" || !member && !h.Carries(p.Settings.Hosts) && !takesPart && (!reported || r.Left) {
 			continue
 		}
 		s := model.HostStatus{
 			Name: h.Name, Present: h.Present, Version: r.Version, Revision: r.Revision, Healthy: r.Healthy, Restarts: r.Restarts, Watching: r.Watching,
-			Holds: p.Holds(r), Rejected: r.Rejected, Problem: r.Problem, Warning: r.Warning,
+			Holds: p.Holds(r), Rejected: r.Rejected, Problem: r.Problem, Warning: cmp.Or(r.Warning, p.newVolumesWarning(h)),
 			GaveUp:    r.GaveUp && p.Live != nil && p.Orders[h.Name].Wanted.Live == p.Live.ID && r.Stamp.Compare(p.Orders[h.Name].Stamp) >= 0,
 			Current:   member && r.Decision == p.Live.ID && r.Serving == p.Live.Instance && !r.Switching,
 			Processes: r.Processes, ProcessRestarts: restartsInWords(r.ProcessRestarts),
@@ -58,14 +58,15 @@ func (p place) document() model.Environment {
 		latest = p.Newest
 	}
 	doc := model.Environment{Name: p.Name, Settings: p.Settings, SetBy: p.SetBy, SetAt: p.SetAt, Hosts: p.hostStatuses(latest)}
-	doc.Tasks, doc.Domains = p.taskStatuses(), p.domains()
+	doc.Tasks, doc.Domains, doc.Data = p.taskStatuses(), p.domains(), p.data()
 	_, doc.Behind = p.Course(p.Now)
 	if live := p.Live; live != nil && live.Ordinal > p.Since {
 		doc.Live = new(live.Document())
 		doc.Changed = p.Serves() && (live.Revision.Listen != p.Settings.Listen || !maps.Equal(live.Revision.Env, p.Settings.Env) ||
 			live.Revision.Routed != (p.Settings.Listen == "" && p.Settings.Public()) ||
 			!maps.Equal(live.Revision.Count, p.Settings.Count) || !maps.Equal(live.Revision.Limits, p.Settings.Limits) ||
-			live.Revision.RedirectTo != p.Settings.RedirectTo || !sameLabels(live.Selector, p.Settings.Hosts))
+			live.Revision.RedirectTo != p.Settings.RedirectTo || !maps.Equal(live.Revision.Uses, p.Settings.Uses) ||
+			!sameLabels(live.Selector, p.Settings.Hosts))
 	}
 	if latest != nil && latest != p.Live && latest.Ordinal > p.Since {
 		doc.Latest = new(latest.Document())
@@ -141,7 +142,7 @@ func (a API) set(w http.ResponseWriter, r *http.Request) (int, model.Environment
 	if err := a.maySet(r.Context(), settings); err != nil {
 		return 0, model.Environment{}, err
 	}
-	if err := a.checkDomains(r.Context(), settings); err != nil {
+	if err := cmp.Or(a.checkDomains(r.Context(), settings), a.checkDataSettings(r.Context(), settings)); err != nil {
 		return 0, model.Environment{}, err
 	}
 	if _, err := a.Store.Exec(r.Context(), setSQL, settings.Name, settings, caller(r)); query.State(err) == uniqueViolation {

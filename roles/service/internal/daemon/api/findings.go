@@ -34,7 +34,7 @@ const (
 // patience is how long a host may be absent or outdated, or a rollout may wait, before doctor reports it.
 const patience = 30 * time.Second
 
-var kinds = []health.Finding{
+var kinds = append([]health.Finding{
 	{Code: CodeDown, Severity: health.SeverityFailure, Summary: "live environments without a host", Fix: "forgeyard env status"},
 	{Code: CodeDiskFull, Severity: health.SeverityFailure, Summary: "full disks of hosts", Fix: "free space on the host"},
 	{Code: CodeDiskLow, Severity: health.SeverityWarning, Summary: "disks of hosts that are nearly full", Fix: "free space on the host"},
@@ -51,7 +51,7 @@ var kinds = []health.Finding{
 	{Code: CodeTask, Severity: health.SeverityWarning, Summary: "tasks whose last start failed, or was lost or missed", Fix: "forgeyard env tasks"},
 	{Code: CodeDomainFailing, Severity: health.SeverityFailure, Summary: "domains whose visitors get an error", Fix: "forgeyard env status"},
 	{Code: CodeDomainWarning, Severity: health.SeverityWarning, Summary: "certificates that expire soon or cannot be renewed", Fix: "forgeyard env status"},
-}
+}, dataKinds...)
 
 // problem is one case of a finding.
 type problem struct {
@@ -66,6 +66,7 @@ func problems(s record.Snapshot) map[string][]problem {
 		found[code] = append(found[code], problem{subject: subject, detail: fmt.Sprintf(format, args...)})
 	}
 	domainProblems(s, add)
+	dataProblems(s, add)
 	diskProblems(s, add)
 	var recovered []problem
 	for _, stray := range s.Strays {
@@ -93,7 +94,7 @@ func problems(s record.Snapshot) map[string][]problem {
 		quiet := e.Running == nil || e.Live != nil && e.Running.Ordinal < e.Live.Ordinal
 		settled := e.Live != nil && quiet && s.Now.Sub(*e.Live.FinishedAt) > patience
 		for _, h := range s.Hosts {
-			r, member := e.Reports[h.Name], !e.Deleted && e.Live != nil && h.Carries(e.Live.Selector)
+			r, member := e.Reports[h.Name], !e.Deleted && e.Member(h)
 			_, restarts := r.MostRestarted()
 			switch {
 			case e.Holds(r) && (e.Selects(h.Name) || e.Orders[h.Name].Host != ""):

@@ -85,11 +85,16 @@ func (a API) label(w http.ResponseWriter, r *http.Request) (int, model.Host, err
 		}
 	}
 	access.Describe(ctx, "host/"+name, "add ["+strings.Join(add, " ")+"], remove ["+strings.Join(in.Remove, " ")+"]")
-	if err := a.Store.Batch(ctx, func(b *pgx.Batch) { b.Queue(labelSQL, name, add, drop) }); err != nil {
+	before, err := a.read(ctx, "")
+	if err == nil {
+		err = a.Store.Batch(ctx, func(b *pgx.Batch) { b.Queue(labelSQL, name, add, drop) })
+	}
+	if err != nil {
 		return 0, model.Host{}, err
 	}
 	a.Bus.Notify(events.Rollouts)
 	h, err := a.host(ctx, name)
+	h.Notes = labelNotes(ctx, before, h)
 	return http.StatusOK, h, err
 }
 

@@ -25,7 +25,7 @@ func whyDown(s record.Snapshot, e *record.Environment) string {
 	var reachable, lost []string
 	for _, h := range s.Hosts {
 		switch {
-		case !h.Carries(e.Live.Selector):
+		case !e.Member(h):
 		case h.Present || h.LastSeen != nil && s.Now.Sub(*h.LastSeen) <= patience:
 			reachable = append(reachable, h.Name)
 		default:

@@ -47,10 +47,10 @@ func (a API) plan(_ http.ResponseWriter, r *http.Request) (int, model.Plan, erro
 	if plan.Policy.Absent, err = number(r, "absent", plan.Policy.Absent, math.MaxInt32); cmp.Or(err, badVersion) != nil {
 		return 0, plan, cmp.Or(err, badVersion)
 	}
-	present, absent := p.Select(selector)
+	present, absent := p.Place(p.Environment, selector)
 	plan.Hosts, plan.Absent = append([]string{}, present...), absent
 	if obstacle := record.Obstacle(selector, present, absent, plan.Policy.Absent); obstacle != "" && back == nil { // no host holds up a rollback
-		plan.Problems = append(plan.Problems, obstacle)
+		plan.Problems = append(plan.Problems, cmp.Or(p.HomeObstacle(p.Environment, selector), obstacle))
 	}
 	if access.Deployment.BlockedBy(a.View().Maintenance) {
 		plan.Problems = append(plan.Problems, "the cluster is in maintenance")
@@ -75,6 +75,8 @@ func (a API) plan(_ http.ResponseWriter, r *http.Request) (int, model.Plan, erro
 		misfits, err = a.misfits(r.Context(), p, revision, present)
 		plan.Problems = append(append(plan.Problems, misfits...), missing...)
 		plan.Notes = append(plan.Notes, notesOn(revision, a.Releases.ImageVolumes(r.Context(), revision), len(present)+len(absent))...)
+		problems, notes := p.planData(revision, selector, present)
+		plan.Problems, plan.Notes = slices.Compact(append(problems, plan.Problems...)), append(plan.Notes, notes...)
 	}
 	if err == nil && back == nil && p.Settings.Follow != "" {
 		var published bool
@@ -110,7 +112,7 @@ func notesOn(revision model.Revision, declared map[string]struct{}, hosts int) (
 	}
 	if address, _, _ := net.SplitHostPort(revision.Listen); s.Protocol == model.ProtocolTCP && (address == "" || net.ParseIP(address).IsUnspecified()) {
 		notes = append(notes,
-			fmt.Sprintf("listen: %s opens this tcp service on every address of its hosts; name a private one, like 10.0.0.31:5432", revision.Listen))
+			fmt.Sprintf("listen: %s opens this tcp service on every address of its hosts; name a private one, like private:5432", revision.Listen))
 	}
 	return notes
 }
@@ -131,7 +133,7 @@ func (a API) misfits(ctx context.Context, p place, revision model.Revision, host
 		if other.Name == p.Name || !other.Serves() || !wire.PortsClash(other.Live.Revision.Listen, revision.Listen) {
 			continue
 		}
-		theirs, _ := all.Select(other.Live.Selector)
+		theirs, _ := all.Place(other, other.Live.Selector)
 		owner := "another environment"
 		if access.CallerOf(ctx).MayOn(access.EnvRead, other.Name) {
 			owner = other.Name
@@ -184,6 +186,9 @@ func changes(from, to model.Revision) []string {
 		list = append(list, "the limits of its processes differ")
 	} else if !reflect.DeepEqual(from.Service, to.Service) {
 		list = append(list, "the service's file differs")
+	}
+	if !maps.Equal(from.Uses, to.Uses) {
+		list = append(list, "uses: the environments that it uses differ")
 	}
 	all := map[string]string{}
 	maps.Copy(all, from.Env)

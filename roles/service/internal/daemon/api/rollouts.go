@@ -26,34 +26,42 @@ import (
 // A builder makes the rollout request for one action. version is "" if the caller has named none.
 type builder func(ctx context.Context, p place, version string) (record.Request, error)
 
-// request returns a handler that stores the rollout which build makes. If the caller's idempotency key was used before, the
-// handler returns that earlier rollout.
+// request returns a handler that stores the rollout which build makes.
 func (a API) request(action model.Action, build builder) http.Handler {
 	return access.JSON(func(w http.ResponseWriter, r *http.Request) (int, model.Rollout, error) {
 		var in model.RolloutRequest
-		key, err := access.IdempotencyKey(r)
-		if err = cmp.Or(err, access.ReadJSON(w, r, &in), a.available()); err != nil {
+		if err := access.ReadJSON(w, r, &in); err != nil {
 			return 0, model.Rollout{}, err
 		}
 		if in.Absent != nil && *in.Absent < 0 {
-			return 0, model.Rollout{}, model.ErrInvalid.Because("absent: it is a number of hosts, and not negative")
+			return 0, model.Rollout{}, model.ErrInvalid.Because("absent must be 0 or more")
 		}
-		ctx, summary := r.Context(), store.Text(fmt.Sprintf("%s %s %s", action, nameOf(r), in.Version), 500)
-		// The lookup comes first: after a rollback, the same request would go back one revision further.
-		if doc, found, err := a.repeated(ctx, caller(r), key, summary); found || err != nil {
-			return http.StatusOK, doc, err
-		}
-		id, err := a.store(r, build, in, key, summary)
-		if err != nil { // a repetition may have overtaken this request
-			if doc, found, again := a.repeated(ctx, caller(r), key, summary); found {
-				return http.StatusOK, doc, again
-			}
-			return 0, model.Rollout{}, err
-		}
-		doc, err := a.rollout(ctx, id)
-		access.Describe(ctx, "environment/"+nameOf(r), fmt.Sprintf("rollout %s %s", id, doc.Version))
-		return http.StatusCreated, doc, err
+		return a.requestOnce(r, fmt.Sprintf("%s %s %s", action, nameOf(r), in.Version), in, build)
 	})
+}
+
+// requestOnce stores the rollout that build makes. If the caller's idempotency key was used before for a request with the same
+// summary, it returns that earlier rollout.
+func (a API) requestOnce(r *http.Request, summary string, in model.RolloutRequest, build builder) (int, model.Rollout, error) {
+	key, err := access.IdempotencyKey(r)
+	if err = cmp.Or(err, a.available()); err != nil {
+		return 0, model.Rollout{}, err
+	}
+	ctx, summary := r.Context(), store.Text(summary, 500)
+	// The lookup comes first: after a rollback, the same request would go back one revision further.
+	if doc, found, err := a.repeated(ctx, caller(r), key, summary); found || err != nil {
+		return http.StatusOK, doc, err
+	}
+	id, err := a.store(r, build, in, key, summary)
+	if err != nil { // a repetition may have overtaken this request
+		if doc, found, again := a.repeated(ctx, caller(r), key, summary); found {
+			return http.StatusOK, doc, again
+		}
+		return 0, model.Rollout{}, err
+	}
+	doc, err := a.rollout(ctx, id)
+	access.Describe(ctx, "environment/"+nameOf(r), fmt.Sprintf("rollout %s %s", id, doc.Version))
+	return http.StatusCreated, doc, err
 }
 
 func (a API) store(r *http.Request, build builder, in model.RolloutRequest, key, summary string) (id string, err error) {
@@ -235,7 +243,7 @@ func (a API) rollout(ctx context.Context, id string) (model.Rollout, error) {
 	}
 	p := place{s.Environments[0], s}
 	if slices.ContainsFunc([]*record.Rollout{p.Running, p.Live, p.Newest}, func(x *record.Rollout) bool { return x != nil && x.ID == id }) {
-		_, absent := p.Select(r.Selector)
+		_, absent := p.Place(p.Environment, r.Selector)
 		doc.Hosts = slices.DeleteFunc(p.hostStatuses(&r), func(h model.HostStatus) bool {
 			leftOut := slices.Contains(r.Progress.Absent, h.Name) || slices.Contains(absent, h.Name)
 			return !slices.Contains(r.Progress.Hosts, h.Name) && !(r.Wins() && leftOut) // a rollback or a stop is for every host
@@ -248,7 +256,7 @@ func (a API) rollout(ctx context.Context, id string) (model.Rollout, error) {
 func fromReceipt(r model.Receipt) model.Rollout {
 	return model.Rollout{
 		Meta: meta("Rollout"), ID: r.Rollout, Environment: r.Environment, Action: r.Action, Version: r.Version, Revision: r.Revision, State: r.Outcome,
-		Reason: r.Reason, RequestedBy: r.RequestedBy, RequestedAt: r.StartedAt, FinishedAt: &r.FinishedAt, Receipt: &r,
+		Reason: r.Reason, RequestedBy: r.RequestedBy, RequestedAt: r.StartedAt, FinishedAt: &r.FinishedAt, Snapshot: r.Snapshot, Receipt: &r,
 	}
 }
 

@@ -34,6 +34,8 @@ type newsKind string
 const (
 	serviceFailing      newsKind = "service.failing"
 	serviceMended       newsKind = "service.mended"
+	taskFailed          newsKind = "task.failed"
+	taskMended          newsKind = "task.mended"
 	hostLost            newsKind = "host.lost"
 	hostMended          newsKind = "host.mended"
 	diskLow             newsKind = "disk.low"
@@ -69,7 +71,7 @@ func verdicts(s record.Snapshot, counts []record.RequestCount) map[string]verdic
 		for _, h := range s.Hosts {
 			// A host of the first rollout can be lost before it has reported that it serves.
 			ranHere := e.Reports[h.Name].Serving != "" || slices.Contains(e.Live.Progress.Hosts, h.Name)
-			if member := h.Carries(e.Live.Selector); member && h.Present {
+			if member := e.Member(h); member && h.Present {
 				present = append(present, h.Name)
 			} else if member && ranHere {
 				lost = append(lost, h.Name)
@@ -78,6 +80,9 @@ func verdicts(s record.Snapshot, counts []record.RequestCount) map[string]verdic
 		add("service", e.Name, judgeService(e, present, countsOf[e.Name], s.Now))
 		add("hosts", e.Name, judgeHosts(present, lost))
 		add("disks", e.Name, judgeDisks(e, s.Hosts))
+		if e.Settings.Backup != nil {
+			add("backup", "the backup of "+e.Name, judgeBackup(e, s.Now))
+		}
 		for _, d := range e.Domains {
 			if d.TLS == model.TLSOwn && d.Certificate != nil { // the domains of one wildcard share a verdict
 				add("certificate "+d.Certificate.Name, d.Certificate.Name, judgeCertificate(d, s.Now))
@@ -149,7 +154,7 @@ func judgeHosts(present, lost []string) verdict {
 func judgeDisks(e *record.Environment, hosts []model.Host) verdict {
 	roomy := true
 	for _, h := range hosts {
-		if !h.Carries(e.Live.Selector) {
+		if !e.Member(h) {
 			continue
 		}
 		roomy = roomy && h.Present
@@ -165,6 +170,14 @@ func judgeDisks(e *record.Environment, hosts []model.Host) verdict {
 		return verdict{kind: diskMended}
 	}
 	return verdict{}
+}
+
+// judgeBackup also covers a backup that never starts, for which no task fails.
+func judgeBackup(e *record.Environment, now time.Time) verdict {
+	if overdue := e.BackupOverdue(now); overdue != "" {
+		return verdict{kind: taskFailed, failing: true, cause: "it is overdue: " + overdue}
+	}
+	return verdict{kind: taskMended}
 }
 
 func judgeCertificate(d record.Domain, now time.Time) verdict {

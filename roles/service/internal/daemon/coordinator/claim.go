@@ -32,38 +32,61 @@ func (p *planner) begin() bool {
 				p.overrule(r)
 				return true
 			}
+		case r.Restore != nil && !slices.ContainsFunc(newer, (*record.Rollout).Wins): // a newer deployment waits for it
+			return p.start(r)
 		case len(newer) > 0:
 			p.drop(r, model.Superseded, "a newer request came")
-		case p.Running == nil && p.admit(r):
-			p.claim(r)
-			p.enter(r, model.Stage)
-			p.Running = r
-			return true
+		default:
+			return p.start(r)
 		}
 	}
 	return false
 }
 
+// start begins a request that is not decided at once, if it may begin now.
+func (p *planner) start(r *record.Rollout) bool {
+	if p.Running != nil || !p.admit(r) {
+		return false
+	}
+	p.claim(r)
+	p.enter(r, model.Stage)
+	p.Running = r
+	return true
+}
+
+// obstacle says why a request that is not decided at once cannot begin; "" if it can. absent says that a host may be the reason.
+func (p *planner) obstacle(r *record.Rollout) (obstacle string, absent bool) {
+	_, unknownAddress := p.snapshot.Addresses(r.Revision.Uses)
+	if t := r.Restore; t != nil {
+		obstacle = cmp.Or(p.snapshot.RestoreObstacle(p.Environment, *t, r.Selector, r.Needs()), unknownAddress)
+		return obstacle, !p.hosts[t.To].Present || p.HasHome() && !p.hosts[p.Home.Host].Present
+	}
+	present, away := p.snapshot.Place(p.Environment, r.Selector)
+	return cmp.Or(
+		p.Doubt(p.generation), p.snapshot.HomeObstacle(p.Environment, r.Selector), record.Obstacle(r.Selector, present, away, r.Policy.Absent),
+		p.snapshot.Incapable(present, r.Needs()), p.snapshot.Unplaced(present, r.Revision.Service), unknownAddress,
+	), len(away) > 0
+}
+
 // admit reports whether a request may begin now. Otherwise it refuses the request, or records what the request is waiting for.
 func (p *planner) admit(r *record.Rollout) bool {
-	present, absent := p.snapshot.Select(r.Selector)
-	obstacle := ""
+	obstacle, absent := "", false
 	if !r.Wins() {
-		if obstacle = record.Obstacle(r.Selector, present, absent, r.Policy.Absent); obstacle == "" {
-			obstacle = cmp.Or(p.snapshot.Incapable(present, r.Needs()), p.snapshot.Unplaced(present, r.Revision.Service))
-		}
+		obstacle, absent = p.obstacle(r)
 	}
-	patient := absent != nil && p.now().Sub(later(r.RequestedAt, p.epochSince)) < reconnectTime
+	patient := absent && p.now().Sub(later(r.RequestedAt, p.epochSince)) < reconnectTime
 	switch {
 	case p.gated:
 		obstacle = "the cluster is in maintenance"
 	case r.Action == model.Restart && (p.Live == nil || p.Live.Revision.ID != r.Revision.ID), r.RequestedBy == record.ByWatch && r.Undoes != p.LiveID,
-		r.RequestedBy == record.ByFollow && p.Stopped():
+		r.RequestedBy == record.ByFollow && p.Stopped(), p.outdated(r.Restore):
 		p.drop(r, model.Refused, "another rollout has gone live since the request")
 		return false
 	case r.Wins() && !p.chosen(r) && p.Holder() != "":
 		p.drop(r, model.Refused, p.describeHold(p.Holder()))
 		return false
+	case obstacle == "" && p.Home.Pending && !r.Wins():
+		obstacle = "it waits for the old home to stop: " + record.Names(p.Home.Former)
 	case obstacle != "" && !patient && r.RequestedBy != record.ByFollow: // nobody would repeat the request of a promotion
 		p.drop(r, model.Refused, obstacle)
 		return false
@@ -76,11 +99,14 @@ func (p *planner) admit(r *record.Rollout) bool {
 
 // claim begins a rollout, and records its hosts and the prior revision.
 func (p *planner) claim(r *record.Rollout) {
-	present, absent := p.snapshot.Select(r.Selector)
+	present, absent := p.snapshot.Place(p.Environment, r.Selector)
 	r.State = model.Running
 	r.Progress = record.Progress{Generation: p.generation, Epoch: p.epoch, Prior: p.LiveID, Hosts: present, Absent: absent, Replaces: &record.Replaced{}}
 	if p.Live != nil {
 		r.Progress.Replaces = &record.Replaced{Version: p.Live.Revision.Version, Revision: p.Live.Revision.ID}
+	}
+	if r.Progress.Addresses, _ = p.snapshot.Addresses(r.Revision.Uses); r.Restore != nil { // only a rollback can lack an address here
+		p.claimRestore(r)
 	}
 	if r.RequestedBy == record.ByWatch {
 		r.Progress.Reason, r.Progress.Log = p.rejection()
@@ -115,7 +141,7 @@ func (p *planner) wantsRollback() bool {
 // rejection returns the reason why a host of the live rollout has switched back during the watch, or "" if no host has.
 func (p *planner) rejection() (reason string, log []string) {
 	for _, h := range p.snapshot.Hosts {
-		if r := p.Reports[h.Name]; r.Rejected != "" && p.Live != nil && r.Decision == p.Live.ID && h.Carries(p.Live.Selector) {
+		if r := p.Reports[h.Name]; r.Rejected != "" && p.Live != nil && r.Decision == p.Live.ID && p.Member(h) {
 			return fmt.Sprintf("%s switched back from %s: %s", h.Name, p.Live.Revision.Version, r.Rejected), r.Log
 		}
 	}

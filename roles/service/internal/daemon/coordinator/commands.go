@@ -36,6 +36,7 @@ type commandChanges struct {
 	added     []record.Command
 	schedules []record.Schedule
 	removed   []string // tasks
+	backup    *wire.BackupResult
 }
 
 // commandUpdate applies only if the row is still as the planner has seen it. A claim may have come since.
@@ -58,6 +59,9 @@ func (p *planner) planCommands() {
 		}
 	}
 	tasks := p.Tasks()
+	if !p.Serves() { // its tasks run only on request
+		tasks = nil
+	}
 	for _, s := range p.Schedules {
 		if _, has := tasks[s.Task]; !has {
 			p.commands.removed = append(p.commands.removed, s.Task)
@@ -86,6 +90,11 @@ func (p *planner) judgeCommand(c *record.Command) bool {
 	switch {
 	case report.State == model.CommandSucceeded, report.State == model.CommandFailed, report.State == model.CommandLost && running:
 		c.State, c.ExitCode, c.Reason, c.Log = report.State, report.ExitCode, report.Reason, report.Log
+		if report.Backup != nil && c.Task == model.BackupTask {
+			p.commands.backup = report.Backup
+		}
+	case running && model.IsBackupTask(c.Task) && p.Waits(c.Host) && !p.hosts[c.Host].Present: // the new home must not wait for the lease
+		c.State, c.Reason = model.CommandLost, c.Host+" is absent, and is no longer the home"
 	case running && p.leaseEnded(c):
 		c.State, c.Reason = model.CommandLost, c.Host+" has not reported its end, and its lease is over"
 	case running:
@@ -96,6 +105,8 @@ func (p *planner) judgeCommand(c *record.Command) bool {
 		return false
 	case !live:
 		c.State, c.Reason = model.CommandMissed, "the live revision no longer has the task"
+	case c.DueAt != nil && !p.Serves():
+		c.State, c.Reason = model.CommandMissed, "the environment was stopped"
 	case p.restored(c.Task):
 		c.State, c.Reason = model.CommandMissed, mayHaveRun
 	case waited > taskPatience && p.mayRunUnrecorded(c.Task, task) != "":
@@ -116,7 +127,7 @@ func (p *planner) leaseEnded(c *record.Command) bool {
 
 // offer chooses a host for a task that waits, and reports whether that is a new one. The hosts take turns.
 func (p *planner) offer(c *record.Command, task model.Task) bool {
-	hosts := p.snapshot.Runners(p.Environment, task)
+	hosts := p.snapshot.Runners(p.Environment, c.Task)
 	i := slices.Index(hosts, c.Host)
 	if len(hosts) == 0 || p.mayRunUnrecorded(c.Task, task) != "" || i >= 0 && p.now().Sub(*c.OfferedAt) < offerTime {
 		return false
@@ -137,7 +148,7 @@ func (p *planner) mayRunUnrecorded(name string, task model.Task) string {
 	for _, h := range p.snapshot.Hosts {
 		report := p.Reports[h.Name]
 		running := slices.ContainsFunc(report.Commands, func(r wire.CommandReport) bool { return r.Task == name && r.State == model.CommandRunning })
-		silent := report.Stamp.Generation != p.generation && h.Carries(p.Live.Selector) && task.RunsOn(h) && wire.Can(h, wire.CanCommands)
+		silent := report.Stamp.Generation != p.generation && p.Member(h) && task.RunsOn(h) && wire.Can(h, wire.CanCommands)
 		if p.Selects(h.Name) && (running && (h.Present || unsure) || silent && unsure) {
 			return h.Name
 		}
@@ -239,6 +250,10 @@ func (c commandChanges) queue(b *pgx.Batch, environment string) {
 	}
 	for _, s := range c.schedules {
 		b.Queue(scheduleSQL, environment, s.Task, s.Cron, s.Zone, s.NextAt, s.Generation, s.UnsureUntil)
+	}
+	if r := c.backup; r != nil {
+		b.Queue(`UPDATE forge.environments SET last_backup = $2, snapshots = coalesce($3, snapshots) WHERE name = $1`,
+			environment, record.LastBackup{Repository: r.Repository, Taken: r.Taken}, r.Snapshots)
 	}
 	if c.removed != nil {
 		b.Queue(`DELETE FROM forge.task_schedules WHERE environment = $1 AND task = ANY ($2)`, environment, c.removed)

@@ -19,6 +19,7 @@ const hourly = "0 * * * *"
 func newTaskPlanner(due time.Time) *planner {
 	p := newTestPlanner()
 	p.Live.Revision.Service.Tasks = map[string]model.Task{"report": {Cron: hourly, Timeout: model.Duration(time.Minute)}}
+	p.Served = p.Live
 	p.Schedules = []record.Schedule{{Task: "report", Cron: hourly, NextAt: &due, Generation: testGeneration}}
 	return p
 }

@@ -108,7 +108,7 @@ func planners(g cluster.RoleGuard, view cluster.View, s record.Snapshot, since t
 	for i, e := range s.Environments {
 		all[i] = &planner{
 			Environment: e, snapshot: s, hosts: hosts, generation: uint64(g.Generation()), epoch: uint64(g.Epoch()), epochSince: since,
-			leases: view.Feature >= fsm.Feature4, gated: access.Deployment.BlockedBy(view.Maintenance),
+			leases: view.Feature >= fsm.Feature4, homes: view.Feature >= fsm.Feature6, gated: access.Deployment.BlockedBy(view.Maintenance),
 		}
 	}
 	return all

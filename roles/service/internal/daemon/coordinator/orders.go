@@ -30,8 +30,8 @@ func (p *planner) orders() (stamp []newOrder, done []string) {
 		report := p.Reports[h.Name]
 		current := old.Wanted == wanted && old.Generation == p.generation && old.Epoch == p.epoch
 		switch {
-		case !member && !ordered:
-		case !member && current && report.Left && report.Stamp.Compare(old.Stamp) >= 0:
+		case !member && !ordered && !p.mustYield(h.Name):
+		case !member && current && report.Left && report.Stamp.Compare(old.Stamp) >= 0 && !p.keepsOrder(h.Name):
 			done = append(done, h.Name)
 		case !current, wanted.Rollout != "" && p.now().Sub(old.StampedAt) >= renewEvery:
 			stamp = append(stamp, newOrder{h.Name, wanted})
@@ -48,15 +48,24 @@ func (p *planner) orders() (stamp []newOrder, done []string) {
 // wanted returns a host's order, and whether the host belongs to the environment or its rollout.
 func (p *planner) wanted(h model.Host) (w record.Wanted, member bool) {
 	w.Commands, w.Labels = p.commandsOf(h.Name), p.labelsOf(h)
+	if w.Handover = p.handoverFor(h.Name); p.Home.Number > 0 {
+		w.Home = p.HomeFor(h.Name)
+	}
+	if w.Commands != "" && !p.Serves() && p.Served != nil && !p.Deleted {
+		w.Dormant = p.Served.ID
+	}
 	if p.Live != nil {
 		w.Live, w.Number = p.Live.ID, p.Live.Number
-		member = !p.Deleted && h.Carries(p.Live.Selector)
-		w.Runs = member
+		member = !p.Deleted && p.Member(h)
+		w.Runs = member && !p.mustNotStart(h.Name)
 	}
 	if r := p.Running; r != nil {
 		if i := slices.Index(r.Progress.Hosts, h.Name); i >= 0 {
 			if member = true; r.Progress.Phase != model.Revert {
 				w.Rollout, w.Step, w.Before, w.Traffic = r.ID, p.stepOf(r, i), i == 0 && runsBefore(r), r.Policy.Canary > 0
+				if r.Progress.Phase == model.Fetch {
+					w.Snapshot = r.Progress.Snapshot
+				}
 			}
 			if i == 0 && p.leases && r.AbortedBy == "" && !r.Progress.BeforeUntil.IsZero() {
 				w.Lease = r.ID
@@ -66,7 +75,7 @@ func (p *planner) wanted(h model.Host) (w record.Wanted, member bool) {
 	// A host stays in the environment after a failed first rollout, because leaving would delete the output that explains the
 	// failure.
 	if old, ordered := p.Orders[h.Name]; ordered && !old.Wanted.Leave && !p.Deleted && h.Carries(p.Settings.Hosts) && p.Reports[h.Name].Number == 0 {
-		member = true
+		member = member || !p.mustYield(h.Name) && p.Reports[h.Name].SetAside == nil
 	}
 	if w.Leave = !member; member && !w.Runs {
 		// The host is new to the environment. If it were sent the live decision without an instance, it would adopt that

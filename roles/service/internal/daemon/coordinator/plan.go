@@ -5,6 +5,7 @@
 //
 // A rollout goes live only when every one of its hosts reports, under this epoch, that it has committed. One that has
 // begun to revert never goes forward again. A rollback or a stop has no phases: it is decided at once (claim.go).
+// A restore or a move has further phases (restore.go).
 
 package coordinator
 
@@ -39,10 +40,12 @@ type planner struct {
 	epochSince        time.Time // when this coordinator first read the database
 	gated             bool      // maintenance forbids a new rollout
 	leases            bool      // every daemon knows the lease of `before`
+	homes             bool      // every daemon knows homes
 
-	changed  []record.Rollout // to be stored, in order
-	receipt  *model.Receipt
-	commands commandChanges
+	changed     []record.Rollout // to be stored, in order
+	receipt     *model.Receipt
+	homeChanged bool
+	commands    commandChanges
 }
 
 func (p *planner) now() time.Time { return p.snapshot.Now }
@@ -51,6 +54,8 @@ func (p *planner) store(r *record.Rollout) { p.changed = append(p.changed, *r) }
 
 // advance takes at most one step, so each phase is stored, with its orders, before the next is considered.
 func (p *planner) advance() {
+	p.planHome()
+	defer p.chooseFirstHome() // a first rollout and the choice of its host are stored together
 	if p.begin() {
 		return
 	}
@@ -106,8 +111,11 @@ func (p *planner) forward(r *record.Rollout) {
 			behind = append(behind, h)
 		}
 	}
+	if p.awaitsOldHome(r) {
+		behind = append(behind, r.Progress.OldHome)
+	}
 	f := p.failure(r)
-	waited, limit := p.now().Sub(r.Progress.Since), timeout(r)
+	waited, limit := p.now().Sub(r.Progress.Since), timeout(r)+restoreTime(r)
 	switch {
 	case f.reason != "":
 	case r.Progress.Epoch != p.epoch: // time without a coordinator does not count towards a timeout
@@ -132,7 +140,7 @@ type failure struct {
 }
 
 func (p *planner) revert(r *record.Rollout, f failure) {
-	r.Progress.Reason, r.Progress.Log, r.Progress.Blameless = f.reason, f.log, f.blameless
+	r.Progress.Reason, r.Progress.Log, r.Progress.Blameless = f.reason, f.log, f.blameless || r.Restore != nil
 	p.enter(r, model.Revert)
 }
 
@@ -145,7 +153,7 @@ func (p *planner) failure(r *record.Rollout) failure {
 	case r.Progress.Generation != p.generation:
 		return failure{reason: "the database was recovered while it ran, so its rows may be behind the hosts", blameless: true}
 	}
-	ofFleet := ""
+	ofFleet := p.oldHomeFailure(r)
 	for _, h := range r.Progress.Hosts {
 		switch report := p.Reports[h]; {
 		case report.Rollout == r.ID && report.BlamesCandidate():
@@ -194,6 +202,8 @@ func (p *planner) next(r *record.Rollout) {
 		p.enter(r, model.Stage)
 	case phase == model.Stage:
 		p.enter(r, model.Prepare)
+	case nextRestorePhase(r) != "":
+		p.enterRestorePhase(r, nextRestorePhase(r))
 	case phase == model.Prepare && runsBefore(r):
 		progress.BeforeUntil = p.now().Add(lease(r))
 		p.enter(r, model.Before)
@@ -227,7 +237,7 @@ func (p *planner) stepOf(r *record.Rollout, i int) model.Step {
 		return model.Committed
 	case i < r.Progress.Applying:
 		return model.Applied
-	case phase == model.Before && i == 0:
+	case phase == model.Before && i == 0, phase == model.Fetch:
 		return model.Ready
 	}
 	return model.Prepared
@@ -277,7 +287,13 @@ func (p *planner) decide(r *record.Rollout) {
 		outcome = "ordered"
 	}
 	p.finish(r, model.Live, func(string) (string, string) { return outcome, "" })
-	p.Live, p.LiveID = r, r.ID
+	if p.Live, p.LiveID = r, r.ID; r.Action != model.Stop {
+		p.Served = r
+	}
+	if r.Restore != nil {
+		p.setHome(r.Restore.To)
+		p.Home.Rollout = r.ID
+	}
 }
 
 // answered reports whether a host's report takes this coordinator's last order into account.
@@ -298,6 +314,9 @@ func (p *planner) awaitRevert(r *record.Rollout) {
 		if held := p.Holds(report) && report.Serving == r.Instance; !answered || report.Rollout == r.ID && report.Step != model.NoStep || held {
 			unconfirmed, expected = append(unconfirmed, h), expected || !p.lost(h) && !(answered && held)
 		}
+	}
+	if old := r.Progress.OldHome; p.oldHomeIsDown(r) {
+		unconfirmed, expected = append(unconfirmed, old), expected || !p.lost(old)
 	}
 	if expected && p.now().Sub(later(r.Progress.Since, p.epochSince)) <= timeout(r) {
 		return
@@ -329,7 +348,7 @@ func (p *planner) finish(r *record.Rollout, state model.State, outcomeOf func(ho
 		Revision: r.Revision.ID, Hosts: []model.HostOutcome{},
 		Reason: r.Progress.Reason, Log: r.Progress.Log, RequestedBy: r.RequestedBy, StartedAt: r.Progress.Phases[0].At, FinishedAt: p.now(), Epoch: p.epoch,
 	}
-	p.receipt.Image = r.Revision.PinnedImage()
+	p.receipt.Image, p.receipt.Snapshot = r.Revision.PinnedImage(), r.Progress.Snapshot
 	if prior := r.Progress.Replaces; prior != nil {
 		p.receipt.PriorVersion, p.receipt.PriorRevision = prior.Version, prior.Revision
 	} else if p.Live != nil { // a coordinator of an earlier build has claimed it
@@ -341,6 +360,13 @@ func (p *planner) finish(r *record.Rollout, state model.State, outcomeOf func(ho
 		}
 		outcome, detail := outcomeOf(h)
 		p.receipt.Hosts = append(p.receipt.Hosts, model.HostOutcome{Name: h, Outcome: outcome, Detail: detail})
+	}
+	if old := r.Progress.OldHome; old != "" {
+		outcome, detail := outcomeOf(old)
+		if state == model.Live {
+			outcome, detail = "ordered", "the old home stops, and keeps its volumes"
+		}
+		p.receipt.Hosts = append(p.receipt.Hosts, model.HostOutcome{Name: old, Outcome: outcome, Detail: detail})
 	}
 	for _, h := range r.Progress.Absent {
 		p.receipt.Hosts = append(p.receipt.Hosts, model.HostOutcome{Name: h, Outcome: "absent"})

@@ -5,6 +5,7 @@ package coordinator
 import (
 	"context"
 	"fmt"
+	"reflect"
 	"slices"
 	"time"
 
@@ -85,6 +86,9 @@ func (r *run) plan(ctx context.Context, g cluster.RoleGuard, p *planner) loop.Wo
 			return r.rollBack(ctx, g, e)
 		}
 	}
+	if p.wantsNewAddresses() {
+		return func(ctx, _ context.Context) error { return r.restartWithNewAddresses(ctx, g, e, len(p.hosts)) }
+	}
 	due, _ := p.Course(p.now())
 	r.workers.Plan(ctx, key{environment: e.Name, job: "follow"}, false, func() loop.Work { // reading a release can be slow
 		if !due || p.gated {
@@ -99,7 +103,8 @@ func (r *run) plan(ctx context.Context, g cluster.RoleGuard, p *planner) loop.Wo
 	}
 	p.advance()
 	orders, done := p.orders()
-	if p.changed == nil && orders == nil && done == nil {
+	p.homeChanged = !reflect.DeepEqual(p.Home, e.Home)
+	if p.changed == nil && orders == nil && done == nil && !p.homeChanged {
 		return nil
 	}
 	return func(ctx, _ context.Context) error { return r.storeStep(ctx, g, p, orders, done) }
@@ -121,6 +126,9 @@ func (r *run) storeStep(ctx context.Context, g cluster.RoleGuard, p *planner, or
 		if p.receipt != nil && p.receipt.Outcome == model.Live { // lock this row first, in the same order as a request does
 			b.Queue(`UPDATE forge.environments SET live = $2 WHERE name = $1`, p.Name, p.LiveID)
 		}
+		if p.homeChanged {
+			b.Queue(`UPDATE forge.environments SET home = $2 WHERE name = $1`, p.Name, p.Home)
+		}
 		for _, x := range p.changed {
 			b.Queue(`UPDATE forge.rollouts SET state = $2, progress = $3, number = nullif($4::bigint, 0) WHERE id = $1`, x.ID, x.State, x.Progress, x.Number)
 		}
@@ -139,6 +147,9 @@ func (r *run) storeStep(ctx context.Context, g cluster.RoleGuard, p *planner, or
 		return fmt.Errorf("store a step of the rollout: %w", err)
 	}
 	r.Bus.Notify(events.HostOrders)
+	if p.homeChanged {
+		r.rolloutsWake.Notify() // other environments may use its address
+	}
 	if p.receipt != nil {
 		r.tasksWake.Notify() // the live revision may have other tasks
 	}

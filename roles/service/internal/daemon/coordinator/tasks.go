@@ -23,17 +23,18 @@ type taskRun struct {
 	workers  *workers
 	since    time.Time
 	prunedAt time.Time
-	settled  map[string]string // by environment: the live rollout for which the last plan had nothing to store
+	settled  map[string]string // by environment: the taskOutline.Version for which the last plan had nothing to store
 }
 
 // taskOutline has the few facts that tell whether a step must read the whole environment.
 type taskOutline struct {
-	Name, Live string
-	Due        bool // a command is open, or a task's time has come
+	Name    string
+	Version string // of what decides its tasks: the live rollout and the backup
+	Due     bool   // a command is open, or a task's time has come
 }
 
 const taskOutlinesSQL = `
-SELECT name, CASE WHEN deleted THEN '' ELSE coalesce(live, '') END,
+SELECT name, CASE WHEN deleted THEN '' ELSE coalesce(live, '') || coalesce(settings->>'backup', '') END,
        name IN (SELECT environment FROM forge.commands WHERE finished_at IS NULL
                 UNION ALL SELECT environment FROM forge.task_schedules WHERE next_at <= (SELECT coordination.clock()))
   FROM forge.environments WHERE NOT deleted OR name IN (
@@ -65,12 +66,13 @@ func (r *taskRun) step(ctx context.Context, g cluster.RoleGuard) (next time.Dura
 		return idlePoll, nil
 	}
 	var due []string
-	settled := make(map[string]string, len(outlines))
+	settled, versions := make(map[string]string, len(outlines)), make(map[string]string, len(outlines))
 	for _, o := range outlines {
-		if live, known := r.settled[o.Name]; o.Due || !known || live != o.Live {
+		versions[o.Name] = o.Version
+		if version, known := r.settled[o.Name]; o.Due || !known || version != o.Version {
 			due = append(due, o.Name)
 		} else {
-			settled[o.Name] = live
+			settled[o.Name] = version
 		}
 	}
 	snapshots, err := record.ReadAtLeast(fenced, due, len(outlines))
@@ -85,9 +87,7 @@ func (r *taskRun) step(ctx context.Context, g cluster.RoleGuard) (next time.Dura
 				if p.planCommands(); !p.commands.empty() {
 					return func(ctx, _ context.Context) error { return r.storeCommands(ctx, g, p) }
 				}
-				if settled[p.Name] = p.LiveID; p.Deleted {
-					settled[p.Name] = ""
-				}
+				settled[p.Name] = versions[p.Name]
 				return nil
 			})
 			r.workers.Await(k)

@@ -22,8 +22,11 @@ import (
 const (
 	claimable = `(c.id, c.environment, c.host) = ($1, $2, $3) AND (c.state = 'waiting' OR c.state = 'running' AND c.nonce = $4)`
 	offerSQL  = `
-SELECT c.task, c.request, coalesce(r.instance, ''), coalesce(r.revision - 'files', '{}')
-  FROM forge.commands c JOIN forge.environments e ON e.name = c.environment LEFT JOIN forge.rollouts r ON r.id = e.live WHERE ` + claimable
+SELECT c.task, c.request, coalesce(r.instance, ''), coalesce(r.revision - 'files', '{}'), e.settings->'backup'
+  FROM forge.commands c JOIN forge.environments e ON e.name = c.environment
+  LEFT JOIN forge.host_orders o ON (o.host, o.environment) = (c.host, c.environment)
+  LEFT JOIN forge.rollouts r ON r.id = coalesce(o.wanted->>'dormant', e.live)
+ WHERE coalesce(e.home->>'host', c.host) = c.host AND ` + claimable
 	grantSQL = `
 UPDATE forge.commands c SET (state, nonce, version, revision, started_at, lease_until) =
   ('running', $4, $5, $6, coordination.clock(), greatest(c.lease_until, coordination.clock() + $7::interval))
@@ -38,6 +41,7 @@ func (g *Gateway) openGrant(ctx context.Context, host, environment string, claim
 		Request  model.ExecRequest
 		Instance string
 		Revision model.Revision
+		Backup   *model.Backup
 	}
 	id, environment, nonce := store.Text(claim.Command, 64), store.Text(environment, 256), store.Text(claim.Nonce, 64)
 	if err := g.Store.Batch(ctx, func(b *pgx.Batch) { query.Structs(b, &offers, offerSQL, id, environment, host, nonce) }); err != nil {
@@ -47,7 +51,13 @@ func (g *Gateway) openGrant(ctx context.Context, host, environment string, claim
 	}
 	o := offers[0]
 	claimed := wire.ClaimedCommand{Task: o.Task, ExecRequest: o.Request}
-	if o.Task != "" {
+	if model.IsBackupTask(o.Task) && o.Backup != nil {
+		var err error
+		if claimed.Repository, err = g.repository(ctx, environment, *o.Backup); err != nil {
+			return nil, err
+		}
+		claimed.Timeout = o.Backup.Tasks()[o.Task].Timeout
+	} else if o.Task != "" {
 		claimed.Timeout = o.Revision.Service.Tasks[o.Task].Timeout
 	}
 	if o.Instance != claim.Instance || claimed.Timeout == 0 {

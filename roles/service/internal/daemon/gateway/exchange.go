@@ -47,6 +47,7 @@ type rollout struct {
 	Instance string
 	Revision *model.Revision
 	Policy   model.Policy
+	Restore  *record.Restore
 }
 
 // Run keeps PostgreSQL and the links in step until ctx ends. Without a host it does nothing.
@@ -236,7 +237,7 @@ func (x *exchanger) exchange(ctx context.Context) (busy bool, err error) {
 func (x *exchanger) readRollouts(ctx context.Context, orders []record.Order) error {
 	needed, missing := map[string]rollout{}, []string(nil)
 	for _, o := range orders {
-		for _, id := range []string{o.Wanted.Live, o.Wanted.Rollout} {
+		for _, id := range []string{o.Wanted.Live, o.Wanted.Rollout, o.Wanted.Dormant} {
 			if _, seen := needed[id]; id != "" && !seen {
 				if needed[id] = x.rollouts[id]; needed[id].ID == "" || needed[id].Revision != nil && needed[id].Revision.Unresolved() {
 					missing = append(missing, id)
@@ -247,7 +248,8 @@ func (x *exchanger) readRollouts(ctx context.Context, orders []record.Order) err
 	var found []rollout
 	if missing != nil {
 		err := x.Store.Batch(ctx, func(b *pgx.Batch) {
-			query.Structs(b, &found, `SELECT id, coalesce(instance, ''), `+record.RevisionSQL+`, policy FROM forge.rollouts r WHERE id = ANY ($1)`, missing)
+			query.Structs(b, &found, `SELECT id, coalesce(instance, ''), `+record.RevisionSQL+`, policy, restore
+				FROM forge.rollouts r WHERE id = ANY ($1)`, missing)
 		})
 		if err != nil || len(found) != len(missing) {
 			return cmp.Or(err, pgx.ErrNoRows)
@@ -301,6 +303,9 @@ func (l *link) understands(o *wire.Order) bool {
 	if o.Rollout != nil {
 		needs = append(needs, wire.Needs(o.Rollout.Candidate.Revision)...)
 	}
+	if o.Handover != nil || o.Rollout != nil && o.Rollout.Restore != nil { // an earlier keeper would start the candidate on the volumes that it has
+		needs = append(needs, wire.CanBackups)
+	}
 	return wire.Missing(l.capabilities, needs...) == nil
 }
 
@@ -318,6 +323,18 @@ func (x *exchanger) order(o record.Order) *wire.Order {
 			ID: r.ID, Candidate: wire.Instance{ID: r.Instance, Revision: r.Revision.On(host)}, Step: w.Step, Before: w.Before, Traffic: w.Traffic,
 			MaxErrors: r.Policy.ErrorShare(), TokenTTL: record.TokenTTL,
 		}
+		if t := r.Restore; t != nil {
+			order.Rollout.Restore = &wire.Restore{Snapshot: cmp.Or(w.Snapshot, t.Snapshot), Move: t.Action == model.Move}
+		}
+	}
+	if last := x.rollouts[w.Dormant]; last.Revision != nil {
+		order.Dormant = &wire.Instance{ID: last.Instance, Revision: *last.Revision}
+	}
+	if w.Home.Number > 0 {
+		order.Home = &w.Home
+	}
+	if w.Handover.Rollout != "" {
+		order.Handover = &w.Handover
 	}
 	return order
 }

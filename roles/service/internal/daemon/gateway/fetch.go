@@ -18,9 +18,13 @@ import (
 
 const chunkSize = 256 << 10
 
+// orderedRolloutsSQL joins each order o with the rollouts r whose instances it names.
+const orderedRolloutsSQL = `
+forge.host_orders o JOIN forge.rollouts r ON r.id IN (o.wanted->>'rollout', o.wanted->>'dormant') OR r.id = o.wanted->>'live' AND o.wanted ? 'runs'`
+
 const assignedSQL = `
 SELECT EXISTS (
-  SELECT FROM forge.host_orders o JOIN forge.rollouts r ON r.id = o.wanted->>'rollout' OR r.id = o.wanted->>'live' AND o.wanted ? 'runs'
+  SELECT FROM ` + orderedRolloutsSQL + `
    WHERE (o.host, o.environment) = ($1, $2) AND r.revision->'files' @> jsonb_build_array(jsonb_build_object('digest', $3::text)))`
 
 var errNotAssigned = errors.New("no order of this host names that file")
@@ -55,6 +59,9 @@ func (g *Gateway) open(ctx context.Context, host string, f wire.Fetch) (io.ReadC
 	}
 	if claim, ok := f.ClaimOf(); ok {
 		return g.openGrant(ctx, host, f.Environment, claim)
+	}
+	if rollout, ok := f.RepositoryOf(); ok {
+		return g.openRepository(ctx, host, f.Environment, rollout)
 	}
 	if f.AsksForDomains() {
 		return g.openDomains(ctx, host, f.Environment)

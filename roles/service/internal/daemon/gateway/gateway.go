@@ -275,6 +275,7 @@ func storable(r wire.Report) wire.Report {
 	}
 	texts = append(texts, &r.Domains, &r.DomainProblem, &r.WatchFailure, &r.CandidateWarning)
 	r.Commands = storableCommands(r.Commands)
+	texts = append(texts, storableData(&r)...)
 	restarts := map[string]int{}
 	for name, n := range r.ProcessRestarts {
 		if len(restarts) < maxRestarted {

@@ -14,7 +14,7 @@ import (
 
 const instanceAssignedSQL = `
 SELECT EXISTS (
-  SELECT FROM forge.host_orders o JOIN forge.rollouts r ON r.id = o.wanted->>'rollout' OR r.id = o.wanted->>'live' AND o.wanted ? 'runs'
+  SELECT FROM ` + orderedRolloutsSQL + `
    WHERE (o.host, o.environment, r.environment, r.instance) = ($1, $2, $2, $3))`
 
 func (g *Gateway) openSecrets(ctx context.Context, host, environment, instance string) (io.ReadCloser, error) {

@@ -71,12 +71,39 @@ func (r *commandRows) addTo(environments map[string]*Environment) {
 	}
 }
 
-// Tasks returns the tasks of the live revision.
+// Tasks returns the tasks of the revision that is live or was live last, and those of the backup. In a stopped environment they
+// have no schedule.
 func (e *Environment) Tasks() map[string]model.Task {
-	if e.Deleted || !e.Serves() {
+	if e.Deleted || e.Served == nil {
 		return nil
 	}
-	return e.Live.Revision.Service.Tasks
+	tasks := map[string]model.Task{}
+	maps.Copy(tasks, e.Served.Revision.Service.Tasks)
+	if e.Settings.Backup != nil {
+		maps.Copy(tasks, e.Settings.Backup.Tasks())
+	}
+	for name, t := range tasks {
+		if !e.Serves() {
+			t.Cron, t.Zone = "", ""
+			tasks[name] = t
+		}
+	}
+	return tasks
+}
+
+// Restoring reports whether a restore or a move is running. No command starts meanwhile.
+func (e *Environment) Restoring() bool { return e.Running != nil && e.Running.Restore != nil }
+
+// CommandNeeds lists what a keeper must be able to do to run a task, or with "" a command of `env exec`.
+func (e *Environment) CommandNeeds(task string) []wire.Capability {
+	needs := []wire.Capability{wire.CanCommands}
+	if !e.Serves() {
+		needs = append(needs, wire.CanDormant)
+	}
+	if model.IsBackupTask(task) {
+		needs = append(needs, wire.CanBackups)
+	}
+	return needs
 }
 
 // OpenStart returns the start of a task that waits or runs, or nil.
@@ -91,14 +118,18 @@ func (e *Environment) OpenStart(task string) *Command {
 func (s Snapshot) Adopted(e *Environment) []model.Host {
 	return slices.DeleteFunc(slices.Clone(s.Hosts), func(h model.Host) bool {
 		r := e.Reports[h.Name]
-		return !e.Serves() || !h.Present || !h.Carries(e.Live.Selector) || r.Decision != e.Live.ID || r.Rejected != ""
+		return e.Served == nil || !h.Present || !e.Member(h) || r.Decision != e.Live.ID || r.Rejected != ""
 	})
 }
 
-// Runners lists the hosts that could start a task now.
-func (s Snapshot) Runners(e *Environment, t model.Task) (names []string) {
+// Runners lists the hosts that could start a task now, or with "" a command of `env exec`.
+func (s Snapshot) Runners(e *Environment, task string) (names []string) {
+	if e.Restoring() || model.IsBackupTask(task) && !e.HasHome() {
+		return nil
+	}
+	t := e.Tasks()[task]
 	for _, h := range s.Adopted(e) {
-		if t.RunsOn(h) && wire.Can(h, wire.CanCommands) {
+		if t.RunsOn(h) && wire.Missing(h.Capabilities, e.CommandNeeds(task)...) == nil {
 			names = append(names, h.Name)
 		}
 	}

@@ -41,6 +41,7 @@ type Rollout struct {
 	Undone       bool     // a rollback of it is live, or on its way
 	Irreversible bool     // the watch's rollback of it was refused or aborted, and is not requested again
 	Skipped      []string // secrets; see model.Rollout
+	Restore      *Restore // of a restore or a move
 }
 
 // ByFollow and ByWatch request the rollouts that no person has asked for.
@@ -76,6 +77,13 @@ type Progress struct {
 	Replaces *Replaced `json:"replaces,omitempty"`
 	// ImageDigest is what the first host has resolved a registry's name to. RevisionSQL adds it to the revision.
 	ImageDigest string `json:"image_digest,omitempty"`
+	// Addresses are those of the used environments at the claim. RevisionSQL adds them to the revision.
+	Addresses map[string]string `json:"addresses,omitempty"`
+
+	// A restore or a move has the following. OldHome is "" unless the data leaves a host that runs the service.
+	OldHome     string            `json:"old_home,omitempty"`
+	OldHomeStep wire.HandoverStep `json:"old_home_step,omitempty"` // that it is to reach
+	Snapshot    string            `json:"snapshot,omitempty"`
 }
 
 // Replaced names the prior revision of a receipt.
@@ -88,16 +96,16 @@ type Replaced struct {
 const SameReleaseSQL = `forge.same_release(r.project, r.version, r.release_ordinal, r.revision)`
 
 // RevisionSQL is the revision of a row r of forge.rollouts.
-const RevisionSQL = `(r.revision || jsonb_strip_nulls(jsonb_build_object('image_digest', r.progress->>'image_digest')))`
+const RevisionSQL = `(r.revision || jsonb_strip_nulls(jsonb_build_object('image_digest', r.progress->>'image_digest', 'addresses', r.progress->'addresses')))`
 
 // RolloutsSQL selects the columns of Rollout from forge.rollouts r.
 const RolloutsSQL = `
-SELECT r.id, r.ordinal, r.environment, r.action, coalesce(r.instance, ''), coalesce(` + RevisionSQL +
+SELECT r.id, r.ordinal, r.environment, coalesce(r.restore->>'action', r.action), coalesce(r.instance, ''), coalesce(` + RevisionSQL +
 	` - 'files', '{}'), coalesce(r.revision->>'files_digest', ''),
        r.selector, r.policy, r.requested_by, r.requested_at, coalesce(r.aborted_by, ''), r.state, r.progress, coalesce(r.number, 0), r.finished_at,
        coalesce(r.undoes, ''), EXISTS (SELECT FROM forge.rollouts u WHERE u.undoes = r.id AND u.state IN ('waiting', 'running', 'live')),
        EXISTS (SELECT FROM forge.rollouts u WHERE u.undoes = r.id AND u.requested_by = 'watch' AND u.state IN ('refused', 'aborted')),
-       coalesce(r.revision->'skipped_secrets', 'null')
+       coalesce(r.revision->'skipped_secrets', 'null'), r.restore
   FROM forge.rollouts r `
 
 // Document returns the rollout as the API lists it.
@@ -107,6 +115,9 @@ func (r Rollout) Document() model.Rollout {
 		Reason: r.Progress.Reason, Absent: r.Progress.Absent, RequestedBy: r.RequestedBy, RequestedAt: r.RequestedAt,
 		AbortedBy: r.AbortedBy, FinishedAt: r.FinishedAt, Undone: r.Undone,
 		SkippedSecrets: r.Skipped,
+	}
+	if r.Restore != nil {
+		doc.To, doc.Snapshot = r.Restore.To, r.Progress.Snapshot
 	}
 	if r.State == model.Running {
 		doc.Phase = r.Progress.Phase
@@ -133,6 +144,11 @@ type Wanted struct {
 	// These lists are strings with spaces between the entries, so that two orders can be compared with ==.
 	Commands string `json:"commands,omitempty"`
 	Labels   string `json:"labels,omitempty"` // of the host, if they decide which processes it runs
+
+	Dormant  string        `json:"dormant,omitempty"` // the rollout with whose instance the commands of a stopped environment run
+	Home     wire.Home     `json:"home,omitzero"`
+	Handover wire.Handover `json:"handover,omitzero"`
+	Snapshot string        `json:"snapshot,omitempty"` // that the old home has taken for a move
 }
 
 // Order is a row of forge.host_orders.
@@ -159,6 +175,9 @@ type Environment struct {
 	Channel, Published string
 	Since              int64 // the rollouts up to this ordinal belonged to a deleted environment of this name
 	Publication        Publication
+	Home               Home
+	HomeRequest        HomeRequest
+	LastBackup         LastBackup
 
 	Live      *Rollout               `db:"-"`
 	Served    *Rollout               `db:"-"` // Live, or the decision before the stop; never one of a deleted environment of this name
@@ -170,7 +189,7 @@ type Environment struct {
 	Commands  []Command              `db:"-"` // that have not ended, oldest first
 	Schedules []Schedule             `db:"-"`
 	Domains   []Domain               `db:"-"`
-	// selected has the hosts that the settings, the live rollout or the running one select.
+	// selected has the home, and the hosts that the settings, the live rollout or the running one select.
 	selected map[string]bool
 }
 
@@ -217,6 +236,10 @@ type Snapshot struct {
 	Hosts        []model.Host
 	Environments []*Environment // by name, with the deleted ones that some host still has
 	Strays       []Report       // about environments that the database does not have
+	// Generation is the present one. Read leaves it to its caller.
+	Generation uint64
+
+	used []usedEnvironment
 }
 
 const hostsSQL = `
@@ -227,7 +250,7 @@ SELECT name, labels, forge.host_present(h), keeper_error, CASE WHEN link IS NULL
 // environmentsSQL leaves out, from a list of all, the deleted environments that no host has anything of.
 const environmentsSQL = `
 SELECT e.name, e.settings, e.set_by, e.set_at, e.deleted, coalesce(e.live, ''), e.followed, coalesce(c.name || ':' || c.seq, ''), coalesce(c.version, ''),
-       e.since, ` + publicationSQL + `
+       e.since, ` + publicationSQL + `, coalesce(e.home, '{}'), coalesce(e.home_request, '{}'), coalesce(e.last_backup, '{}')
   FROM forge.environments e
   LEFT JOIN forge.channels c ON (c.project, c.name) = (split_part(e.settings->>'follow', '/', 1), split_part(e.settings->>'follow', '/', 2))
  WHERE e.name = $1 OR $1 = '' AND (NOT e.deleted OR e.name IN (
@@ -297,9 +320,12 @@ func Read(batch func(func(*pgx.Batch)) error, name string) (s Snapshot, err erro
 	for _, e := range s.Environments {
 		e.selected = map[string]bool{}
 		for _, h := range s.Hosts {
-			e.selected[h.Name] = h.Carries(e.Settings.Hosts) || e.Live != nil && h.Carries(e.Live.Selector) ||
+			e.selected[h.Name] = h.Name == e.Home.Host || h.Carries(e.Settings.Hosts) || e.Live != nil && h.Carries(e.Live.Selector) ||
 				e.Running != nil && slices.Contains(e.Running.Progress.Hosts, h.Name)
 		}
+	}
+	if err == nil {
+		err = s.readUsed(batch)
 	}
 	return s, err
 }

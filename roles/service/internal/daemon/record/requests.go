@@ -98,6 +98,7 @@ type Request struct {
 	Selector         []string
 	Policy           model.Policy
 	Undoes           string
+	Restore          *Restore
 	By, Key, Summary string
 	Refusal          string // why it is stored as refused; only the coordinator may set it
 	Version          string // of a request that is refused and has no revision
@@ -114,11 +115,11 @@ type storedRevision struct {
 
 const insertSQL = `
 INSERT INTO forge.rollouts (id, environment, action, project, version, instance, revision, selector, policy,
-  undoes, requested_by, idempotency_key, request, state, progress, channel)
+  undoes, requested_by, idempotency_key, request, state, progress, channel, restore)
 SELECT $1, e.name, $3, split_part(e.name, '/', 1), x.revision->>'version', CASE WHEN x.revision IS NOT NULL THEN $6 END,
   x.revision, $7, $8, nullif($9, ''), $10, nullif($11, ''), $12,
-       CASE WHEN $13 = '' THEN 'waiting' ELSE 'refused' END, jsonb_strip_nulls(jsonb_build_object('reason', nullif($13, ''))), nullif($14, '')
-  FROM forge.environments e, (SELECT coalesce($4, (SELECT ` + RevisionSQL + ` FROM forge.rollouts r WHERE id = $5)) AS revision) x
+       CASE WHEN $13 = '' THEN 'waiting' ELSE 'refused' END, jsonb_strip_nulls(jsonb_build_object('reason', nullif($13, ''))), nullif($14, ''), $16
+  FROM forge.environments e, (SELECT coalesce($4, (SELECT ` + RevisionSQL + ` - 'addresses' FROM forge.rollouts r WHERE id = $5)) AS revision) x
  WHERE e.name = $2 AND NOT e.deleted AND NOT EXISTS (SELECT FROM forge.rollouts WHERE environment = e.name AND ordinal > $15::bigint)`
 
 // Queue inserts the request, unless its environment is deleted. Requests of one environment commit in the order of
@@ -132,7 +133,7 @@ func (r Request) Queue(b *pgx.Batch) {
 	}
 	b.Queue(`SELECT FROM forge.environments WHERE name = $1 FOR NO KEY UPDATE`, r.Environment)
 	b.Queue(insertSQL, r.ID, r.Environment, r.Action, revision, r.From, cmp.Or(r.Instance, r.ID), r.Selector,
-		r.Policy, r.Undoes, r.By, r.Key, r.Summary, store.Text(r.Refusal, 2000), r.Channel, r.Unless)
+		r.Policy, r.Undoes, r.By, r.Key, r.Summary, store.Text(r.Refusal, 2000), r.Channel, r.Unless, r.Restore)
 }
 
 // DeployRequest returns the request that deploys a revision with the environment's settings. If that revision is live

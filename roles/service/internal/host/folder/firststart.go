@@ -49,6 +49,9 @@ func (f Folder) FinishFirstStart(volumes map[string]string) {
 	_ = os.Remove(f.firstStart()) // it stays while it has the records of other volumes
 }
 
+// ForgetFirstStarts deletes all records, because the volumes that they speak of have been replaced.
+func (f Folder) ForgetFirstStarts() error { return os.RemoveAll(f.firstStart()) }
+
 // UnfinishedVolumes returns the sorted paths of the volumes that have files, and whose first start has begun but not finished.
 func (f Folder) UnfinishedVolumes(volumes map[string]string) (paths []string) {
 	for _, name := range slices.Sorted(maps.Keys(volumes)) {

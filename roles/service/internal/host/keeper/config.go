@@ -12,6 +12,7 @@ import (
 	"github.com/forgeyard/forgeyard/roles/service/internal/host/ports"
 	"github.com/forgeyard/forgeyard/roles/service/internal/host/process"
 	"github.com/forgeyard/forgeyard/roles/service/internal/host/proxy"
+	"github.com/forgeyard/forgeyard/roles/service/internal/host/restic"
 	"github.com/forgeyard/forgeyard/roles/service/internal/host/revisions"
 	"github.com/forgeyard/forgeyard/roles/service/internal/host/uplink"
 	"github.com/forgeyard/forgeyard/roles/service/internal/wire"
@@ -23,6 +24,7 @@ type Config struct {
 	Dir     string     // absolute
 	Secrets string     // holds PROJECT/NAME/SECRET
 	Bind    string     // the IP address of public ports whose `listen` names none
+	Private string     // the IP address of public ports whose `listen` says private; "": there is none
 	Ports   wire.Ports // of domains; zero: the usual ones
 	Proxy   *proxy.Hub // nil: one that serves in this process
 	LogSize int64      // in bytes, of each log of each environment; 0: the default
@@ -40,6 +42,7 @@ type Machine interface {
 	ports.Network
 	revisions.Machine
 	Disks
+	restic.Machine
 }
 
 // ErrBusy says that a command runs, or that a process is just starting or ending.

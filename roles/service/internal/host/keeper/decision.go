@@ -6,6 +6,7 @@ import (
 	"cmp"
 	"fmt"
 	"log/slog"
+	"maps"
 	"reflect"
 	"slices"
 	"time"
@@ -93,9 +94,13 @@ func (d *decision) follow(live wire.Decision, finalize bool) {
 	}
 }
 
-// followPlacement follows a change of the host's labels, which gives the base other processes. It reports whether there was one.
+// followPlacement follows a change of the host's labels, which gives the base other processes, and one of the addresses that the
+// base uses. It reports whether there was one.
 func (d *decision) followPlacement(live *wire.Instance) bool {
-	if live == nil || d.Base == nil || live.ID != d.Base.ID || reflect.DeepEqual(live.Revision.Service.Processes, d.Base.Revision.Service.Processes) {
+	if live == nil || d.Base == nil || live.ID != d.Base.ID {
+		return false
+	}
+	if reflect.DeepEqual(live.Revision.Service.Processes, d.Base.Revision.Service.Processes) && maps.Equal(live.Revision.Addresses, d.Base.Revision.Addresses) {
 		return false
 	}
 	d.Base = live

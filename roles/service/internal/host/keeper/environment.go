@@ -7,6 +7,7 @@ import (
 	"context"
 	"errors"
 	"log/slog"
+	"maps"
 	"os"
 	"slices"
 	"time"
@@ -47,6 +48,10 @@ type environment struct {
 	decision  *decision
 	serving   *serving
 	recorder  recorder
+	home      *home
+	swap      *swap
+	handover  *handover
+	backups   *backups
 
 	authority
 	order     *wire.Order // nil until the first one since the keeper's start
@@ -66,8 +71,13 @@ func newEnvironment(ctx context.Context, h *host, name string, dir folder.Folder
 	e.processes = process.NewSet(process.Config{Loop: loop, Runner: runner, Inherited: h.inherited, Logger: log})
 	e.revisions = &revisions.Store{Environment: name, Folder: dir, Loop: loop, Link: h.link, Secrets: e.secrets, Machine: h.Machine, Logger: log}
 	e.domains = &domains.Set{Environment: name, Folder: dir, Loop: loop, Daemon: h.link, Listeners: h.listeners, Logger: log}
-	e.tasks = tasks.NewSet(name, loop, h.link, runner)
-	steps := &steps{revisions: e.revisions, runner: runner}
+	repositories := &repositories{environment: name, folder: dir, machine: h.Machine, link: h.link, files: secrets.Files(h.Secrets), output: out}
+	steps := &steps{revisions: e.revisions, runner: runner, repositories: repositories}
+	e.backups = &backups{loop: loop, runner: runner, repositories: repositories}
+	e.tasks = tasks.NewSet(tasks.Config{
+		Environment: name, Loop: loop, Daemon: h.link, Runner: runner, Backups: e.backups,
+		Stage: func(ctx context.Context, rev model.Revision) error { return steps.stage(rev, nil, true)(ctx).err },
+	})
 	public := h.ports.NewSet(name, loop, router)
 	e.rollout = &rollout{loop: loop, log: log, processes: e.processes, ports: public, steps: steps, save: e.save}
 	e.decision = &decision{loop: loop, log: log, processes: e.processes, ports: public, steps: steps, environment: name}
@@ -75,19 +85,26 @@ func newEnvironment(ctx context.Context, h *host, name string, dir folder.Folder
 		environment: name, folder: dir, loop: loop, log: log, output: out, router: router,
 		processes: e.processes, ports: public,
 	}
+	e.home = &home{folder: dir, loop: loop}
+	e.swap = &swap{folder: dir, loop: loop, rollout: e.rollout, decision: e.decision, home: e.home}
+	e.handover = &handover{folder: dir, loop: loop, repositories: repositories, save: e.save}
 	e.recorder = recorder{hub: h.Proxy, router: router, output: out, requests: requests, masks: runner}
 	return e
 }
 
 // run is the loop. inherited says that the processes of the stored state are running already.
 func (e *environment) run(inherited bool, awaitClients func()) {
+	if err := e.home.load(); err != nil {
+		e.log.Error("the record of the home cannot be read", "err", err)
+	}
+	e.swap.load()
 	if s, found, err := e.file.load(); err != nil {
 		e.log.Error("the stored state cannot be read; waiting for an order", "err", err)
 	} else if found {
 		if !inherited {
 			e.bootUntil = time.Now().Add(awaitOrdersAtBoot)
 		}
-		e.authority, e.serving.activated = s.authority, s.Activated
+		e.authority, e.serving.activated, e.handover.stoppedFor = s.authority, s.Activated, s.StoppedFor
 		e.decision.resume(s.adopted)
 		e.tasks.Restore(s.Ended)
 		e.rollout.resume(s.Rollout)
@@ -123,6 +140,7 @@ func (e *environment) shutDown(awaitClients, stopRecorder func()) {
 func (e *environment) save() error {
 	return e.file.save(state{
 		authority: e.authority, adopted: e.decision.adopted, Activated: e.serving.activated, Rollout: e.rollout.progress, Ended: e.tasks.Ended(),
+		StoppedFor: e.handover.stoppedFor,
 	})
 }
 
@@ -134,7 +152,8 @@ func (e *environment) accept(o wire.Order, cluster string) {
 		return
 	}
 	e.rollout.checkToken() // a keeper that was paused may see the order before its timer
-	holds := e.decision.outdates(o.Live)
+	e.followData(&o, cmp.Or(cluster, e.Cluster))
+	holds := e.decision.outdates(o.Live) || e.decision.Number > 0 && e.home.record.outdates(o.Home)
 	e.authority = authority{Stamp: o.Stamp, Cluster: cmp.Or(cluster, e.Cluster), Holds: holds, Leaving: o.Leave && !holds}
 	if e.order, e.heard = &o, true; e.Leaving {
 		o.Live, o.Rollout = wire.Decision{}, nil
@@ -143,9 +162,11 @@ func (e *environment) accept(o wire.Order, cluster string) {
 	if age > 0 {
 		e.revisions.Rescan()
 	}
-	if live := o.Live.Instance; e.decision.followPlacement(live) {
+	if live := o.Live.Instance; live != nil {
+		moved := e.decision.followPlacement(live)
 		e.serving.stop(e.intent(), func(u *process.Unit) bool {
-			return u.ID == live.ID && u.Revision.Service.HasWeb() != live.Revision.Service.HasWeb()
+			otherWeb := moved && u.Revision.Service.HasWeb() != live.Revision.Service.HasWeb()
+			return u.ID == live.ID && (otherWeb || !maps.Equal(u.Revision.Addresses, live.Revision.Addresses))
 		})
 	}
 	e.decision.follow(o.Live, e.rollout.committed(o.Live.Instance)) // first, because the order may end that rollout
@@ -164,6 +185,7 @@ func (e *environment) join(cluster string) {
 		e.decision.follow(wire.Decision{}, false)
 		e.decision.reset()
 		e.tasks.Restore(nil)
+		e.handover.follow(nil)
 		e.authority, e.order, e.heard = authority{Leaving: true}, &wire.Order{Environment: e.name, Leave: true}, true
 	}
 	e.Cluster = cluster
@@ -173,8 +195,10 @@ func (e *environment) join(cluster string) {
 func (e *environment) reconcile() {
 	e.loop.Settle(e.pass)
 	r := wire.Report{Environment: e.name}
+	e.home.survey()
+	unsaved := e.home.save()
 	// The switch comes before the sync, which may be slow. A crash between the two leaves the prior instance serving.
-	if err := e.save(); err != nil {
+	if err := cmp.Or(e.save(), unsaved); err != nil {
 		if e.rollout.canRevert() {
 			e.rollout.failBlamelessly(err.Error())
 			e.loop.Settle(e.pass)
@@ -189,10 +213,11 @@ func (e *environment) reconcile() {
 		e.prune()
 	}
 	r.Stamp, r.Holds, r.Commands = e.Stamp, e.Holds, e.tasks.Reports()
-	r.Left = e.Leaving && e.revisions.Empty() && !e.busy() && len(e.tasks.Ended()) == 0
+	r.Left = e.Leaving && e.revisions.Empty() && !e.busy() && len(e.tasks.Ended()) == 0 && unsaved == nil && e.swap.pending == ""
 	e.decision.report(&r)
 	e.rollout.report(&r)
 	e.serving.report(&r, e.intent())
+	e.reportData(&r)
 	r.Domains, r.DomainProblem = e.domains.Report()
 	r.NewerCertificates = e.domains.Newer()
 	e.link.Report(r, e.resend)
@@ -203,6 +228,7 @@ func (e *environment) pass() {
 	e.decision.judgeWatch()
 	e.rollout.advance(e.decision.adopted)
 	e.rollout.judgeBefore()
+	e.advanceData()
 	e.decision.converge(e.serving.plan(e.intent()))
 	if e.booting() && (e.heard && !e.decision.converging() || e.loop.Due(e.bootUntil)) {
 		e.bootUntil = time.Time{}
@@ -211,15 +237,20 @@ func (e *environment) pass() {
 	if e.serving.arrange(in) {
 		e.rollout.noteSwitch()
 	}
-	e.rollout.confirmRevert(e.serving.servesTarget(in))
+	e.rollout.confirmRevert(e.serving.servesTarget(in) && e.swap.action == swapNothing)
 	if e.order != nil {
-		e.tasks.Sync(e.order.Commands, e.decision.Base)
+		instance, stopped := e.commandInstance()
+		e.tasks.Sync(e.order.Commands, instance, stopped)
 	}
 }
 
 func (e *environment) booting() bool { return !e.bootUntil.IsZero() }
 
-func (e *environment) intent() intent {
+// intent returns what is to run now.
+func (e *environment) intent() intent { return e.restrict(e.wishes()) }
+
+// wishes returns what the rollout and the decision ask for, although the data may not allow that for the moment.
+func (e *environment) wishes() intent {
 	in := intent{booting: e.booting()}
 	e.rollout.intend(&in)
 	e.decision.intend(&in)
@@ -236,8 +267,9 @@ func (e *environment) prune() {
 	if e.loop.Jobs() > 0 || e.processes.Stopping() {
 		return
 	}
-	in := e.intent()
-	instances := []*wire.Instance{in.base, in.prior, e.order.Live.Instance}
+	e.swap.sweep()
+	in := e.wishes()
+	instances := []*wire.Instance{in.base, in.prior, e.order.Live.Instance, e.order.Dormant}
 	if r := e.order.Rollout; r != nil {
 		instances = append(instances, &r.Candidate)
 	}
@@ -264,21 +296,21 @@ func (e *environment) prune() {
 
 // erase deletes all but the data of an environment that the host has left, and reports whether it has done so.
 func (e *environment) erase() bool {
-	if !e.Leaving || e.serving.activated != nil || e.processes.Len() > 0 || e.busy() {
+	if !e.Leaving || e.serving.activated != nil || e.processes.Len() > 0 || e.busy() || e.swap.pending != "" {
 		return false
 	}
 	e.output.Remove()
 	e.requests.Remove()
 	var err error
-	for _, path := range []string{e.folder.Revisions(), e.folder.Staging(), e.folder.Secrets(), e.folder.Domains(), e.folder.State()} {
+	for _, path := range []string{e.folder.Revisions(), e.folder.Staging(), e.folder.Secrets(), e.folder.Domains(), e.folder.Restic(), e.folder.State()} {
 		err = errors.Join(err, os.RemoveAll(path))
 	}
 	if err != nil {
 		e.log.Warn("cannot delete the environment's state", "err", err)
 		return false
 	}
-	_ = os.Remove(e.folder.Images()) // pruning has emptied it
-	_ = os.Remove(string(e.folder))  // it stays if it has data, or if an operator has put something there
+	_, _ = os.Remove(e.folder.Images()), os.Remove(e.folder.Restoring()) // pruning has emptied them
+	_ = os.Remove(string(e.folder))                                      // it stays if it has data, or if an operator has put something there
 	e.link.Forget(e.name)
 	return true
 }

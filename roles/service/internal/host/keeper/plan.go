@@ -26,6 +26,7 @@ type intent struct {
 	move       *ports.Move    // towards a newer decision's port
 	prior      *wire.Instance // to which the watch would switch back
 
+	closed  bool // no request may reach the instance that runs
 	booting bool // the base waits for the daemon's first orders
 }
 

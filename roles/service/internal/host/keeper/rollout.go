@@ -197,6 +197,8 @@ func (r *rollout) advance(live adopted) {
 	}
 	rev := o.Candidate.Revision
 	switch step := nextStep(r.progress.Step, o.Step, candidate, r.processes.WorkersAre(&o.Candidate, process.IsSteady)); {
+	case step == model.Staged && o.Restore != nil:
+		r.reachBy(step, r.steps.stageRestore(*o, r.steps.stage(rev, live.Base, true)))
 	case step == model.Staged:
 		r.reachBy(step, r.steps.stage(rev, live.Base, slices.Contains(live.Recent, rev.ID)))
 	case step == model.Prepared:
@@ -210,6 +212,10 @@ func (r *rollout) advance(live adopted) {
 		if r.reachBy(step, r.steps.before(rev)); r.attempt.job != nil {
 			r.before = &beforeRun{rollout: o.ID, job: r.attempt.job}
 		}
+	case step == model.Ready && o.Restore != nil:
+		r.reachBy(step, r.steps.fetch(*o, r.progress.Snapshot))
+	case step == model.Applied && r.progress.Snapshot.Dump:
+		r.reachBy(step, r.steps.load(rev))
 	case step == model.Ready, step == model.Applied:
 		r.reach(step)
 	case step == model.Verified:
@@ -227,7 +233,7 @@ func (r *rollout) passesTrial(u *process.Unit) bool {
 	if why := r.attempt.trial.failure(); why != "" {
 		lines, ofWorker := u.LastLines()
 		lines = withAdvice(lines, r.processes.Len() > 1 && !ofWorker)
-		if advice := u.FirstStartAdvice(); advice != "" {
+		if advice := u.FirstStartAdvice(); advice != "" && r.ordered.Restore == nil { // a restore deletes its new volumes
 			lines = append(lines, "== advice: "+advice)
 		}
 		r.fail(why, lines)
@@ -263,7 +269,7 @@ func (r *rollout) reachBy(step model.Step, w work) {
 		r.progress.Blameless = j.Result.blameless
 	case j.Done:
 		r.attempt.job, r.progress.Files, r.progress.Image = nil, j.Result.files, cmp.Or(j.Result.image, r.progress.Image)
-		r.progress.Warning = cmp.Or(j.Result.warning, r.progress.Warning)
+		r.progress.Warning, r.progress.Snapshot = cmp.Or(j.Result.warning, r.progress.Warning), cmp.Or(j.Result.snapshot, r.progress.Snapshot)
 		r.reach(step)
 	}
 }
@@ -281,7 +287,11 @@ func (r *rollout) confirmRevert(restored bool) {
 func (r *rollout) report(to *wire.Report) {
 	p := r.progress
 	to.Rollout, to.Step, to.Failure, to.Files, to.Image, to.Blameless = p.ID, p.Step, p.Failure, p.Files, p.Image, p.Blameless
-	to.CandidateWarning = p.Warning
+	if to.CandidateWarning = p.Warning; !p.Snapshot.Time.IsZero() {
+		to.Snapshot = p.Snapshot.Summary()
+	} else {
+		to.Snapshot = p.Snapshot.ID
+	}
 	if r.before != nil {
 		to.Before = r.before.rollout
 	}

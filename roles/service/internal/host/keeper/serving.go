@@ -62,7 +62,11 @@ func (s *serving) arrange(in intent) (switched bool) {
 			s.processes.Start(*i)
 		}
 	}
-	s.openPorts(target, in.move)
+	if in.closed {
+		s.ports.Retain(nil, nil)
+	} else {
+		s.openPorts(target, in.move)
+	}
 	if target != nil {
 		if u := s.processes.Unit(target.ID); u != nil && (s.unit == nil || u.Status().Healthy) {
 			s.unit = u
@@ -102,6 +106,8 @@ func (s *serving) close() {
 
 func (s *serving) route(in intent) {
 	switch u, target := s.unit, s.plan(in).target(); {
+	case in.closed:
+		s.router.Route(nil)
 	case u == nil && answers(target): // its predecessor is still stopping
 		s.router.Set(nil, in.route(s.environment, target, true))
 	case u == nil:

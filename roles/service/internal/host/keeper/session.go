@@ -38,6 +38,9 @@ func (s server) serve(ctx context.Context, raw net.Conn) {
 	switch {
 	case err == nil && opening.Session:
 		s.serveSession(ctx, conn, opening)
+	case err == nil && opening.Revoked:
+		s.environments.dismiss(true)
+		_ = conn.Close()
 	case err == nil && opening.Transfer != nil:
 		s.serveTransfer(ctx, conn, opening.Transfer)
 	case err != nil || opening.Download == nil || !s.link.Deliver(*opening.Download, conn):
@@ -52,11 +55,13 @@ func (s server) serveSession(ctx context.Context, conn *local.Conn, opening loca
 	defer cancel()
 	context.AfterFunc(ctx, func() { _ = conn.Close() })
 	s.environments.join(opening.Cluster)
-	session := s.link.Begin(ctx, cancel, wire.FromHost{Keeper: &wire.Keeper{Capabilities: append(wire.Capabilities(), s.Ports.Capabilities()...)}})
+	capabilities := s.capabilities()
+	session := s.link.Begin(ctx, cancel, wire.FromHost{Keeper: &wire.Keeper{Capabilities: capabilities}})
 	defer s.link.Finish(session)
 	work.Go(func() { s.link.Write(session, conn) })
 	work.Go(func() { s.sendDisks(ctx, session) })
 	work.Go(func() { s.sendTraffic(ctx, session) })
+	work.Go(func() { s.sendNewCapabilities(ctx, session, capabilities) })
 	searching := make(chan struct{}, maxSearches)
 	for heard := time.Now(); ; heard = time.Now() {
 		m, err := local.Receive[wire.ToHost](conn)
@@ -77,6 +82,7 @@ func (s server) serveSession(ctx context.Context, conn *local.Conn, opening loca
 		}
 		if m.Complete {
 			s.environments.ordersComplete()
+			s.environments.dismiss(false)
 		}
 		if r := m.Logs; r != nil && r.Stream != nil {
 			work.Go(func() { s.link.Send(session, wire.FromHost{Logs: s.answerStream(ctx, *r)}) })

@@ -26,6 +26,8 @@ type state struct {
 	Rollout   progress        `json:"rollout,omitzero"`
 	// Ended has the commands whose end the coordinator has not stored yet.
 	Ended []wire.CommandReport `json:"ended_commands,omitempty"`
+	// StoppedFor is the restore or the move for which the host has stopped the service, so that another host can take it over.
+	StoppedFor string `json:"stopped_for,omitempty"`
 }
 
 // authority says which orders the host obeys.
@@ -73,6 +75,8 @@ type progress struct {
 	Image     string     `json:"image,omitempty"`
 	Warning   string     `json:"warning,omitempty"`
 	Log       []string   `json:"log,omitempty"`
+
+	Snapshot model.Snapshot `json:"snapshot,omitzero"` // of a restore or a move
 }
 
 // stateFile reads and writes an environment's state.

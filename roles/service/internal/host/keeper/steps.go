@@ -22,6 +22,7 @@ type result struct {
 	files     string
 	image     string // the digest in its registry
 	warning   string
+	snapshot  model.Snapshot
 	blameless bool // err lies with the host
 }
 
@@ -32,9 +33,10 @@ type (
 
 // steps is safe for concurrent use.
 type steps struct {
-	revisions *revisions.Store
-	runner    *process.Runner
-	locks     eventloop.Locks
+	revisions    *revisions.Store
+	runner       *process.Runner
+	repositories *repositories
+	locks        eventloop.Locks
 }
 
 // stage reuses the files of base, which may be nil. wasLive says that the revision is live, or has been.

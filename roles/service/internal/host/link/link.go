@@ -16,6 +16,7 @@ import (
 	"github.com/forgeyard/forgeyard/roles/service/internal/host/local"
 	"github.com/forgeyard/forgeyard/roles/service/internal/wire"
 	"github.com/forgeyard/forgeyard/transport"
+	"github.com/forgeyard/forgeyard/transport/pki"
 )
 
 // Config is what a link needs. Only Resolve may be left out.
@@ -98,6 +99,9 @@ func write[T any](ctx context.Context, stream *transport.Stream, v T) error {
 func (s *session) run(ctx context.Context) (served bool, err error) {
 	var first []byte
 	if s.daemon, first, s.cluster, err = s.open(ctx, s.address, linkPriority, wire.Opening{Link: &wire.Hello{Build: s.Build}}); err != nil {
+		if errors.Is(err, pki.ErrRevoked) {
+			s.tellRevoked(ctx)
+		}
 		return false, err
 	}
 	s.Logger.Info("linked to a daemon", "endpoint", s.address)
@@ -136,6 +140,13 @@ func (s *session) run(ctx context.Context) (served bool, err error) {
 		awake, err = time.Now(), handle()
 	}
 	return true, err
+}
+
+// tellRevoked lets the keeper stop the services that have a home, since no order could tell it of a new one.
+func (s *session) tellRevoked(ctx context.Context) {
+	if _, end, err := s.dialKeeper(ctx, local.Opening{Revoked: true}); err == nil { // the next refusal tries again
+		end()
+	}
 }
 
 // ping checks that the keeper is alive. It is a request for output, because the first keepers answer no other request.

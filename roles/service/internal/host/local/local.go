@@ -28,6 +28,8 @@ type Opening struct {
 	Download *Download `json:"download,omitempty"`
 	// Transfer is a wire.Transfer. Its bytes follow in both directions.
 	Transfer json.RawMessage `json:"transfer,omitempty"`
+	// Revoked says that a daemon has refused the host's certificate as revoked. Nothing follows.
+	Revoked bool `json:"revoked,omitempty"`
 }
 
 // Download precedes the bytes of a file.

@@ -65,6 +65,7 @@ func addCommand(spec *container.Spec, c process.Command, image v1.ImageConfig) (
 		spec.Publish = []container.Port{{Outside: c.Publish, Inside: cmp.Or(c.ImagePort, c.Publish)}}
 	}
 	spec.Memory, spec.CPUs = c.Limits.Memory.Bytes(), c.Limits.CPUs.Count()
+	spec.Hosts = c.Hosts
 	spec.Interactive, spec.Terminal = c.Attached != nil, c.Attached != nil && c.Attached.Terminal != nil
 	return inside, nil
 }

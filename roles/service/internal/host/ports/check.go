@@ -19,7 +19,7 @@ func (s *Set) Check(listen string) error {
 			address = net.JoinHostPort(host, "0") // the environment holds the port itself, so only the IP address is in doubt
 		}
 	}
-	p, err := s.host.Network.Listen(s.environment, address, s.handler)
+	p, err := s.listen(address)
 	if err == nil {
 		p.Close()
 	}

@@ -11,6 +11,7 @@ import (
 
 	"github.com/forgeyard/forgeyard/roles/service/internal/host/eventloop"
 	"github.com/forgeyard/forgeyard/roles/service/internal/wire"
+	"github.com/forgeyard/forgeyard/roles/service/model"
 )
 
 // Network opens public ports.
@@ -32,6 +33,7 @@ type Port interface {
 type Host struct {
 	Network Network
 	Bind    string // the IP address of a `listen` that names none
+	Private string // the host's private IP address; "": it has none
 
 	mu      sync.Mutex
 	awaited map[*Set]string // for every set, the address that it is waiting for, or ""
@@ -95,7 +97,7 @@ func (s *Set) Open(listen string, drain time.Duration) error {
 	if s.mustYield(listen) {
 		return errors.New("it belongs to another environment now")
 	}
-	p, err := s.host.Network.Listen(s.environment, s.address(listen), s.handler)
+	p, err := s.listen(s.address(listen))
 	if err == nil {
 		s.open[listen] = openPort{Port: p, drain: drain}
 	}
@@ -143,8 +145,18 @@ func (s *Set) mustYield(listen string) bool {
 }
 
 func (s *Set) address(listen string) string {
-	if host, port, err := net.SplitHostPort(listen); err == nil && host == "" {
+	switch host, port, err := net.SplitHostPort(listen); {
+	case err == nil && host == "":
 		return net.JoinHostPort(s.host.Bind, port)
+	case host == model.PrivateAddress && s.host.Private != "":
+		return net.JoinHostPort(s.host.Private, port)
 	}
 	return listen
+}
+
+func (s *Set) listen(address string) (Port, error) {
+	if model.ListensPrivately(address) { // it must be neither looked up as a name nor taken for every address
+		return nil, errors.New("this host has no private address; start its keeper with --private-address")
+	}
+	return s.host.Network.Listen(s.environment, address, s.handler)
 }

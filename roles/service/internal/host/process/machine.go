@@ -37,6 +37,7 @@ const (
 	Check      Purpose = "check"
 	Task       Purpose = "task"
 	Exec       Purpose = "exec"
+	Load       Purpose = "load"
 )
 
 // Command is a process to run.
@@ -56,14 +57,15 @@ type Command struct {
 	Note    func(string) // adds a line to the environment's log; it may be nil
 	Killed  func()       // called if processes were still running after Grace, and were killed; it may be nil
 
-	Key       string       // names a long-running process, so that the keeper's next binary can adopt it
-	Name      string       // of its process or task, such as worker.2; "" if it has none
-	Attached  *Attachment  // takes the place of Output
-	Image     *Image       // it runs in a container of this; without Argv, the image's command does
-	Args      []string     // for the image's ENTRYPOINT, if there is no Argv
-	Limits    model.Limits // of the container
-	ImagePort int          // on which it listens in the container; 0: on $PORT
-	Publish   int          // the private port that leads to that one; 0: none
+	Key       string            // names a long-running process, so that the keeper's next binary can adopt it
+	Name      string            // of its process or task, such as worker.2; "" if it has none
+	Attached  *Attachment       // takes the place of Output
+	Image     *Image            // it runs in a container of this; without Argv, the image's command does
+	Args      []string          // for the image's ENTRYPOINT, if there is no Argv
+	Limits    model.Limits      // of the container
+	ImagePort int               // on which it listens in the container; 0: on $PORT
+	Hosts     map[string]string // further names that the container resolves, with their IP addresses
+	Publish   int               // the private port that leads to that one; 0: none
 
 	Copy io.Writer // also gets the masked output; Runner takes care of it
 }

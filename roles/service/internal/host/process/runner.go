@@ -45,7 +45,7 @@ func (r *Runner) Run(ctx context.Context, rev model.Revision, c Command, last *o
 	}
 	r.remember(values)
 	env := map[string]string{}
-	for _, part := range []map[string]string{rev.Env, values, c.Env, {
+	for _, part := range []map[string]string{rev.Env, rev.UsedVariables(), values, c.Env, {
 		"FORGEYARD_ENVIRONMENT": r.Environment, "FORGEYARD_VERSION": rev.Version, "FORGEYARD_REVISION": rev.ID,
 		"FORGEYARD_HOST": r.Host, "FORGEYARD_DATA": r.Folder.Data(),
 	}} {
@@ -66,6 +66,7 @@ func (r *Runner) Run(ctx context.Context, rev model.Revision, c Command, last *o
 	defer masker.Flush()
 	c.Env, c.Dir, c.Folder, c.Output, c.Grace = env, r.Folder.Revision(rev.ID), r.Folder, masker, time.Duration(rev.Service.Drain)
 	c.Service, c.Image, c.Limits = rev.Service, ImageOf(r.Folder, rev), c.Limits.Or(rev.Service.Limits)
+	c.Hosts = rev.UsedHosts()
 	if a := c.Attached; a != nil { // the output belongs to the caller, and stays out of the environment's log
 		out, errs := masking.NewMasker(c.Copy, values), masking.NewMasker(c.Copy, values)
 		defer out.Flush()

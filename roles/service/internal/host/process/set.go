@@ -108,7 +108,7 @@ func (s *Set) ArrangeWorkers(target *wire.Instance, overlap bool) (switched bool
 		s.cfg.Loop.Again()
 	}
 	for name, w := range s.workers {
-		if w.ID != id || wanted[name] == "" {
+		if w.ID != id || wanted[name] == "" || !maps.Equal(w.Revision.Addresses, target.Revision.Addresses) {
 			delete(s.workers, name)
 			s.stopping++
 			s.stoppingWorkers++

@@ -49,6 +49,15 @@ func (f Files) Read(environment, name string) (string, error) {
 	return value, nil
 }
 
+// ReadOr returns the value in the operator's file, or else stored unless that is "".
+func (f Files) ReadOr(environment, name, stored string) (string, error) {
+	value, err := f.Read(environment, name)
+	if stored != "" && errors.As(err, new(missingFile)) {
+		return stored, nil
+	}
+	return value, err
+}
+
 // Daemon supplies stored secrets.
 type Daemon interface {
 	Secrets(ctx context.Context, environment, instance string) (map[string]string, error)

@@ -58,3 +58,6 @@ func onOpen(path string, do func(*os.File) error) error {
 	defer f.Close()
 	return do(f)
 }
+
+// SyncFileSystem syncs all files of the file system that holds a path.
+func SyncFileSystem(path string) error { return onOpen(path, syncFileSystem) }

@@ -8,6 +8,7 @@ import (
 	"crypto/rand"
 	"errors"
 	"fmt"
+	"io"
 	"maps"
 	"slices"
 	"sync"
@@ -39,12 +40,35 @@ type Runner interface {
 	Run(ctx context.Context, rev model.Revision, c process.Command, last *output.Tail) error
 }
 
+// Backups runs the tasks of model.Backup. Only a backup has a result.
+type Backups interface {
+	Run(ctx context.Context, job BackupJob) (*wire.BackupResult, error)
+}
+
+// BackupJob is one start of such a task.
+type BackupJob struct {
+	Task       string
+	Repository wire.Repository
+	Revision   model.Revision
+	Stopped    bool      // the environment is stopped
+	Until      time.Time // see process.Command
+	Log        io.Writer
+}
+
+// Config is what the commands of one environment use.
+type Config struct {
+	Environment string
+	Loop        *eventloop.Loop
+	Daemon      Daemon
+	Runner      Runner
+	Backups     Backups
+	// Stage puts the revision of a stopped environment on the host again, with its secrets.
+	Stage func(context.Context, model.Revision) error
+}
+
 // Set is the commands of one environment. Only the environment's loop calls its methods, except Answer.
 type Set struct {
-	environment string
-	loop        *eventloop.Loop
-	daemon      Daemon
-	runner      Runner
+	cfg Config
 
 	commands map[string]*command  // by id
 	ended    []wire.CommandReport // the ends that the coordinator has not stored yet
@@ -62,9 +86,7 @@ type command struct {
 }
 
 // NewSet returns a set without commands.
-func NewSet(environment string, loop *eventloop.Loop, daemon Daemon, runner Runner) *Set {
-	return &Set{environment: environment, loop: loop, daemon: daemon, runner: runner, commands: map[string]*command{}}
-}
+func NewSet(cfg Config) *Set { return &Set{cfg: cfg, commands: map[string]*command{}} }
 
 // Ended returns the ends that the coordinator has not stored yet. They must survive a reboot.
 func (s *Set) Ended() []wire.CommandReport { return s.ended }
@@ -76,8 +98,8 @@ func (s *Set) Restore(ended []wire.CommandReport) { s.ended = ended }
 func (s *Set) Len() int { return len(s.commands) }
 
 // Sync claims the commands that an order names, to run them with the live instance, and forgets those that the
-// coordinator is done with.
-func (s *Set) Sync(named []string, live *wire.Instance) {
+// coordinator is done with. stopped says that the instance is only the one that was live last.
+func (s *Set) Sync(named []string, live *wire.Instance, stopped bool) {
 	s.ended = slices.DeleteFunc(s.ended, func(r wire.CommandReport) bool { return !slices.Contains(named, r.ID) })
 	maps.DeleteFunc(s.commands, func(id string, c *command) bool { return c.revision == nil && !slices.Contains(named, id) })
 	for _, id := range named {
@@ -87,39 +109,39 @@ func (s *Set) Sync(named []string, live *wire.Instance) {
 		if s.commands[id] == nil {
 			s.commands[id] = &command{nonce: rand.Text()}
 		}
-		if c, instance := s.commands[id], *live; c.revision == nil && s.loop.Due(c.retryAt) {
+		if c, instance := s.commands[id], *live; c.revision == nil && s.cfg.Loop.Due(c.retryAt) {
 			c.revision = &instance.Revision
-			s.loop.Go(func() { s.attempt(id, c, instance) })
+			s.cfg.Loop.Go(func() { s.attempt(id, c, instance, stopped) })
 		}
 	}
 }
 
-func (s *Set) attempt(id string, c *command, i wire.Instance) {
+func (s *Set) attempt(id string, c *command, i wire.Instance, stopped bool) {
 	asked := time.Now()
-	ctx, cancel := context.WithTimeout(s.loop.Context(), claimTimeout)
-	claimed, err := s.daemon.Claim(ctx, s.environment, wire.Claim{Command: id, Instance: i.ID, Nonce: c.nonce})
+	ctx, cancel := context.WithTimeout(s.cfg.Loop.Context(), claimTimeout)
+	claimed, err := s.cfg.Daemon.Claim(ctx, s.cfg.Environment, wire.Claim{Command: id, Instance: i.ID, Nonce: c.nonce})
 	cancel()
 	// A permanent refusal means that the command was started before, or is no longer this host's.
 	end := wire.CommandReport{ID: id, State: model.CommandLost, Reason: "the host or its keeper restarted while it ran"}
 	switch {
 	case err == nil:
-		s.loop.Post(func() { c.claimed = &claimed })
-		end = s.run(id, claimed, i.Revision, asked.Add(time.Duration(claimed.Timeout)))
+		s.cfg.Loop.Post(func() { c.claimed = &wire.ClaimedCommand{Task: claimed.Task} }) // without the secrets of a backup
+		end = s.run(id, claimed, i.Revision, stopped, asked.Add(time.Duration(claimed.Timeout)))
 	case !uplink.IsPermanent(err):
-		s.loop.Post(func() {
+		s.cfg.Loop.Post(func() {
 			c.revision, c.retryAt = nil, time.Now().Add(backoff.Delay(c.failures, 100*time.Millisecond, 2*time.Second))
 			c.failures++
 		})
 		return
 	}
-	if s.loop.Context().Err() == nil { // otherwise the next keeper reports the command as lost
-		s.loop.Post(func() { delete(s.commands, id); s.ended = append(s.ended, end) })
+	if s.cfg.Loop.Context().Err() == nil { // otherwise the next keeper reports the command as lost
+		s.cfg.Loop.Post(func() { delete(s.commands, id); s.ended = append(s.ended, end) })
 	}
 }
 
 // run runs a command, which gets SIGTERM at until.
-func (s *Set) run(id string, g wire.ClaimedCommand, rev model.Revision, until time.Time) wire.CommandReport {
-	ctx, cancel := context.WithDeadlineCause(s.loop.Context(), until, fmt.Errorf("it did not end within %s", time.Duration(g.Timeout)))
+func (s *Set) run(id string, g wire.ClaimedCommand, rev model.Revision, stopped bool, until time.Time) wire.CommandReport {
+	ctx, cancel := context.WithDeadlineCause(s.cfg.Loop.Context(), until, fmt.Errorf("it did not end within %s", time.Duration(g.Timeout)))
 	defer cancel()
 	ctx, stop := context.WithCancelCause(ctx)
 	defer stop(nil)
@@ -131,11 +153,11 @@ func (s *Set) run(id string, g wire.ClaimedCommand, rev model.Revision, until ti
 		Until: until.Add(time.Duration(rev.Service.Drain)), Started: func() {}, Copy: log,
 	}
 	if g.Task == "" {
-		stream := newStream(s.loop.Context(), g.ExecRequest, stop)
+		stream := newStream(s.cfg.Loop.Context(), g.ExecRequest, stop)
 		s.streams.Store(id, stream)
 		defer func() {
 			stream.end()
-			s.loop.Go(func() { stream.linger(); s.streams.Delete(id) })
+			s.cfg.Loop.Go(func() { stream.linger(); s.streams.Delete(id) })
 		}()
 		c.Purpose, c.Argv, c.Attached = process.Exec, g.Run, stream.attachment()
 		if g.Terminal != nil {
@@ -143,16 +165,27 @@ func (s *Set) run(id string, g wire.ClaimedCommand, rev model.Revision, until ti
 		}
 	}
 	err := ctx.Err()
-	if err == nil {
-		err = s.runner.Run(ctx, rev, c, new(output.Tail))
+	if err == nil && stopped {
+		err = s.cfg.Stage(ctx, rev)
 	}
-	end := wire.CommandReport{ID: id, Task: g.Task, State: model.CommandSucceeded, ExitCode: new(0), Log: string(log.Bytes())}
+	var backup *wire.BackupResult
+	switch {
+	case err != nil:
+	case g.Repository != nil:
+		backup, err = s.cfg.Backups.Run(ctx, BackupJob{Task: g.Task, Repository: *g.Repository, Revision: rev, Stopped: stopped, Until: c.Until, Log: log})
+	default:
+		err = s.cfg.Runner.Run(ctx, rev, c, new(output.Tail))
+	}
+	end := wire.CommandReport{ID: id, Task: g.Task, State: model.CommandSucceeded, ExitCode: new(0), Log: string(log.Bytes()), Backup: backup}
 	if exit := (process.ExitError{}); errors.As(err, &exit) {
 		end.ExitCode = &exit.Code
 	} else if err != nil {
 		end.ExitCode = nil
 	}
-	if err = cmp.Or(context.Cause(ctx), err); err != nil {
+	if cause := context.Cause(ctx); cause != nil && !errors.Is(err, cause) {
+		err = cause
+	}
+	if err != nil {
 		end.State, end.Reason = model.CommandFailed, err.Error()
 	}
 	return end
@@ -179,6 +212,22 @@ func (s *Set) cancel(id, by string) bool {
 		found.(*stream).stopWaiting()
 	}
 	return running
+}
+
+// StopAll stops the commands that are running, as cancel does. The caller repeats it in each pass.
+func (s *Set) StopAll(why error) {
+	for _, c := range s.commands {
+		if c.revision != nil {
+			s.cfg.Loop.WakeAt(time.Now().Add(100 * time.Millisecond)) // it may be between its claim and its start
+		}
+	}
+	s.stops.Range(func(id, stop any) bool {
+		stop.(context.CancelCauseFunc)(why)
+		if found, ok := s.streams.Load(id); ok {
+			found.(*stream).stopWaiting()
+		}
+		return true
+	})
 }
 
 // Reports lists the commands that are running, and the first of those that have ended.

@@ -62,8 +62,8 @@ func TestEndOfACommand(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				w, loop := &c.world, eventloop.New(t.Context())
 				w.nonces = map[string]bool{}
-				s := NewSet("shop/prod", loop, w, w)
-				pass := func() { s.Sync([]string{"1"}, &wire.Instance{}) }
+				s := NewSet(Config{Environment: "shop/prod", Loop: loop, Daemon: w, Runner: w})
+				pass := func() { s.Sync([]string{"1"}, &wire.Instance{}, false) }
 				for loop.Settle(pass); len(s.Ended()) == 0; loop.Settle(pass) {
 					loop.Next()
 				}
@@ -73,7 +73,7 @@ func TestEndOfACommand(t *testing.T) {
 				require.Equal(t, c.reason, s.Reports()[0].Reason)
 				require.Equal(t, c.runs, w.runs)
 				require.Len(t, w.nonces, 1, "a repeated claim is the same claim")
-				s.Sync(nil, &wire.Instance{})
+				s.Sync(nil, &wire.Instance{}, false)
 				require.Empty(t, s.Reports())
 			})
 		})
@@ -83,9 +83,9 @@ func TestEndOfACommand(t *testing.T) {
 func TestCancel(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w, loop := &world{takes: time.Hour, nonces: map[string]bool{}}, eventloop.New(t.Context())
-		s, cancel := NewSet("shop/prod", loop, w, w), wire.StreamRequest{Command: "1", CancelBy: "an operator"}
+		s, cancel := NewSet(Config{Environment: "shop/prod", Loop: loop, Daemon: w, Runner: w}), wire.StreamRequest{Command: "1", CancelBy: "an operator"}
 		require.False(t, s.Answer(t.Context(), cancel).Cancelled, "it has not started")
-		s.Sync([]string{"1"}, &wire.Instance{})
+		s.Sync([]string{"1"}, &wire.Instance{}, false)
 		loop.Next()
 		synctest.Wait()
 		require.True(t, s.Answer(t.Context(), cancel).Cancelled)

@@ -48,6 +48,11 @@ func (l *Link) Claim(ctx context.Context, environment string, c wire.Claim) (wir
 	return request[wire.ClaimedCommand](ctx, l, c.Fetch(environment), maxClaimedCommand)
 }
 
+// Repository returns the repository of a restore or a move, with its secrets.
+func (l *Link) Repository(ctx context.Context, environment, rollout string) (wire.Repository, error) {
+	return request[wire.Repository](ctx, l, wire.FetchRepository(environment, rollout), maxSecrets)
+}
+
 // request waits for a link, for as long as ctx allows.
 func request[T any](ctx context.Context, l *Link, f wire.Fetch, limit int64) (T, error) {
 	var answer, none T

@@ -1,0 +1,263 @@
+// forgeyard env backup, restore, move and home, and what the status says about an environment's data.
+
+package servicecmd
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"github.com/forgeyard/forgeyard/cmd/forgeyard/cli/internal/deliverycmd"
+	"github.com/forgeyard/forgeyard/cmd/forgeyard/cli/internal/render"
+	"github.com/forgeyard/forgeyard/cmd/forgeyard/cli/internal/shell"
+	"github.com/forgeyard/forgeyard/roles/client"
+	"github.com/forgeyard/forgeyard/roles/service/model"
+	"github.com/forgeyard/forgeyard/transport/backoff"
+)
+
+func (a *app) envBackupCommand() *cobra.Command {
+	var create, list, check, detach bool
+	c := &cobra.Command{
+		Use: "backup ENV", Short: "Back up the volumes now, or list the snapshots", Args: shell.Args(1, 1, "ENV"),
+		Long: "Back up an environment to the repository that its file names under backup, and wait for the result. " +
+			"The backup is the task " + model.BackupTask + ", so forgeyard env tasks shows its history and cancels it.",
+		Example: "  forgeyard env backup db/production --init\n  forgeyard env backup db/production\n  forgeyard env backup db/production --list",
+		RunE: withEnv(func(c *cobra.Command, name string, _ []string) error {
+			switch {
+			case list:
+				return a.listSnapshots(c.Context(), name)
+			case check:
+				return a.runTask(c.Context(), name, model.BackupCheckTask, !detach)
+			case create:
+				if err := a.createRepository(c.Context(), name); err != nil {
+					return err
+				}
+			}
+			return a.runTask(c.Context(), name, model.BackupTask, !detach)
+		}),
+	}
+	c.Flags().BoolVar(&create, "init", false, "create the repository first, unless it exists")
+	c.Flags().BoolVar(&list, "list", false, "only list the snapshots")
+	c.Flags().BoolVar(&check, "check", false, "only check the repository and free unused space, as happens once a week")
+	c.Flags().BoolVar(&detach, "detach", false, "do not wait for the result")
+	c.MarkFlagsMutuallyExclusive("init", "list", "check")
+	return c
+}
+
+func (a *app) createRepository(ctx context.Context, name string) error {
+	c, err := shell.Call3(ctx, a.App, (*client.Client).RunTask, "", name, model.BackupInitTask)
+	if err == nil {
+		c, err = a.awaitCommand(ctx, c)
+	}
+	if err != nil {
+		return err
+	}
+	if c.State != model.CommandSucceeded {
+		return errCommand.Because("the repository was not created: %s", c.Reason).Hinted("restic's output: forgeyard env tasks %s --log %s", name, c.ID)
+	}
+	a.Note("the repository is ready; keep a copy of RESTIC_PASSWORD outside of the fleet, because no backup can be read without it")
+	return nil
+}
+
+func (a *app) listSnapshots(ctx context.Context, name string) error {
+	l, err := shell.Call1(ctx, a.App, (*client.Client).BackupSnapshots, name)
+	if err != nil {
+		return err
+	}
+	var names []string
+	var rows [][]shell.Cell
+	for _, s := range l.Snapshots {
+		holds, size := "files", ""
+		if s.Dump {
+			holds = "dump"
+		}
+		if s.Bytes > 0 {
+			size = render.Bytes(s.Bytes)
+		}
+		names, rows = append(names, s.ID), append(rows, shell.Cells(s.ID, shell.Stamp(s.Time), deliverycmd.Since(s.Time), holds, s.Version, size))
+	}
+	return a.Print(shell.Result{Doc: l, Names: names, Draw: func(p *shell.Painter) {
+		if rows == nil {
+			p.Prose("This fleet has not backed up %s yet. forgeyard env restore still finds the newest snapshot that the repository has.", name)
+			return
+		}
+		p.Table([]shell.Column{
+			{Head: "SNAPSHOT"}, {Head: "TAKEN"}, {Head: "AGE", Drop: 3}, {Head: "HOLDS"}, {Head: "VERSION", Drop: 1}, {Head: "SIZE", Drop: 2},
+		}, rows)
+	}})
+}
+
+// restoreFlags are those of restore and move.
+type restoreFlags struct {
+	detach bool
+	key    string
+}
+
+func (f *restoreFlags) add(c *cobra.Command) {
+	c.Flags().BoolVar(&f.detach, "detach", false, "do not wait for the end; the rollout goes on without this command anyway")
+	c.Flags().StringVar(&f.key, "idempotency-key", "", "repeating the command with this key returns the same rollout")
+}
+
+// confirmingOldHome makes a request, and repeats it with the confirmation if the old home is absent.
+func confirmingOldHome[T any](ctx context.Context, a *app, yes bool, request func(off bool) (T, error)) (T, error) {
+	answer, err := request(false)
+	if refusal := (*client.Error)(nil); errors.As(err, &refusal) && refusal.Problem.Code == model.ErrOldHome.Code {
+		warning := refusal.Problem.Message + "; if it is on and cut off from the fleet, it goes on taking writes, and those are lost"
+		if err := a.Confirm(ctx, yes, warning, "Is it switched off, or gone for good?"); err != nil {
+			return answer, err
+		}
+		return request(true)
+	}
+	return answer, err
+}
+
+func (a *app) envRestoreCommand() *cobra.Command {
+	var in model.RestoreRequest
+	var flags restoreFlags
+	var yes bool
+	c := &cobra.Command{
+		Use: "restore ENV [SNAPSHOT]", Short: "Replace the volumes by a backup, also on another host", Args: shell.Args(1, 2, "ENV [SNAPSHOT]"),
+		Long: "Fill new volumes from a snapshot, by default the newest, start the service on them with its port closed, load a dump, and open the port. " +
+			"The old volumes are set aside. If a step fails, they serve again.",
+		Example: "  forgeyard env restore db/production --to 10.0.0.32\n  forgeyard env restore db/staging --from db/production",
+		RunE: withEnv(func(c *cobra.Command, name string, snapshot []string) error {
+			in.Snapshot, in.To = shell.First(snapshot), hostName(in.To)
+			if err := in.Validate(); err != nil {
+				return err
+			}
+			warning := fmt.Sprintf("the data goes back to the snapshot %s of %s; the present volumes are set aside",
+				cmp.Or(in.Snapshot, "latest"), cmp.Or(in.From, name))
+			if err := a.Confirm(c.Context(), yes, warning, "Restore "+name+"?"); err != nil {
+				return err
+			}
+			r, err := confirmingOldHome(c.Context(), a, yes, func(off bool) (model.Rollout, error) {
+				in.OldHomeIsOff = off
+				return shell.Call3(c.Context(), a.App, (*client.Client).RestoreEnvironment, flags.key, name, in)
+			})
+			if err != nil {
+				return err
+			}
+			return a.printRollout(c, r, !flags.detach, model.Live)
+		}),
+	}
+	c.Flags().StringVar(&in.To, "to", "", "restore on this `host`, which becomes the home (default: the home)")
+	c.Flags().StringVar(&in.From, "from", "", "take the backup of this `environment`")
+	c.Flags().StringVar(&in.Version, "version", "", "start this release (default: the one that is live, or was live last)")
+	c.Flags().BoolVarP(&yes, "yes", "y", false, "do not ask; this also confirms that a home which is absent is switched off")
+	flags.add(c)
+	return c
+}
+
+func (a *app) envMoveCommand() *cobra.Command {
+	var in model.MoveRequest
+	var flags restoreFlags
+	c := &cobra.Command{
+		Use: "move ENV --to HOST", Short: "Take the service and its volumes to another host", Args: shell.Args(1, 1, "ENV"),
+		Long: "Back up all volumes while the service runs, stop it, back up what has changed, and restore that on the other host. No write is lost. " +
+			"The service is down from its stop until it has started there. If a step fails, the old host serves again.",
+		Example: "  forgeyard env move db/production --to 10.0.0.32",
+		RunE: withEnv(func(c *cobra.Command, name string, _ []string) error {
+			if in.To = hostName(in.To); in.To == "" {
+				return shell.Usagef("see: forgeyard host list", "name the host with --to")
+			}
+			r, err := shell.Call3(c.Context(), a.App, (*client.Client).MoveEnvironment, flags.key, name, in)
+			if err != nil {
+				return err
+			}
+			return a.printRollout(c, r, !flags.detach, model.Live)
+		}),
+	}
+	c.Flags().StringVar(&in.To, "to", "", "the `host` that becomes the home")
+	flags.add(c)
+	return c
+}
+
+func (a *app) envHomeCommand() *cobra.Command {
+	var yes bool
+	c := &cobra.Command{
+		Use: "home ENV HOST", Short: "Make a host the home, and copy nothing", Args: shell.Args(2, 2, "ENV HOST"),
+		Long: "Let a host run the service on the volumes that it has, which may be empty or outdated. The old home stops first, and keeps its volumes. " +
+			"To take the data along, use forgeyard env move or forgeyard env restore.",
+		Example: "  forgeyard env home db/production 10.0.0.32",
+		RunE: withEnv(func(c *cobra.Command, name string, host []string) error {
+			ctx, in := c.Context(), model.HomeRequest{Host: hostName(host[0])}
+			warning := "nothing is copied, so the service starts on what " + in.Host + " has, or on empty volumes"
+			if err := a.Confirm(ctx, yes, warning, fmt.Sprintf("Make %s the home of %s?", in.Host, name)); err != nil {
+				return err
+			}
+			e, err := confirmingOldHome(ctx, a, yes, func(off bool) (model.Environment, error) {
+				in.OldHomeIsOff = off
+				return shell.Call2(ctx, a.App, (*client.Client).SetHome, name, in)
+			})
+			if err == nil {
+				e, err = a.awaitHome(ctx, e, in.Host)
+			}
+			if err != nil {
+				return err
+			}
+			return a.Print(environmentResult(e))
+		}),
+	}
+	c.Flags().BoolVarP(&yes, "yes", "y", false, "do not ask; this also confirms that a home which is absent is switched off")
+	return c
+}
+
+// awaitHome returns the environment once the coordinator has stored its new home.
+func (a *app) awaitHome(ctx context.Context, e model.Environment, host string) (model.Environment, error) {
+	const patience = 30 * time.Second // outlasts a failover
+	for began, name := time.Now(), e.Name; e.Data == nil || e.Data.Home != host; {
+		if time.Since(began) > patience {
+			return e, model.ErrState.Because("%s has not become the home within %s", host, patience).Hinted("see: forgeyard env status %s", name)
+		}
+		err := retry(ctx, func() (_ bool, err error) {
+			e, err = shell.Call1(ctx, a.App, (*client.Client).Environment, name)
+			return err == nil, err
+		})
+		if err = cmp.Or(err, backoff.Sleep(ctx, 50*time.Millisecond)); err != nil {
+			return e, err
+		}
+	}
+	return e, nil
+}
+
+// dataFacts returns the lines of the status about volumes, the home and backups. d may be nil.
+func dataFacts(d *model.Data) (facts [][2]string) {
+	if d == nil {
+		return nil
+	}
+	facts = [][2]string{{"home", d.Home}, {"volumes", strings.Join(d.Volumes, ", ")}}
+	if b := d.Backup; b != nil && b.Last != nil {
+		facts = append(facts, [2]string{"backup", fmt.Sprintf("%s, %s, snapshot %s", deliverycmd.Since(b.Last.Time), render.Bytes(b.Last.Bytes), b.Last.ID)})
+	} else if b != nil {
+		facts = append(facts, [2]string{"backup", "none yet in " + b.Repository})
+	}
+	for _, aside := range d.SetAside {
+		facts = append(facts, [2]string{"set aside", fmt.Sprintf("%s on %s: %s", render.Bytes(aside.Bytes), aside.Host, aside.Path)})
+	}
+	for _, note := range d.Notes {
+		facts = append(facts, [2]string{"note", note})
+	}
+	return facts
+}
+
+// volumesStay says what deleting an environment leaves behind; "" if it has no volumes.
+func volumesStay(e model.Environment) string {
+	if e.Data == nil || len(e.Data.Volumes) == 0 {
+		return ""
+	}
+	hosts := []string{e.Data.Home}
+	if e.Data.Home == "" {
+		hosts = nil
+		for _, h := range e.Hosts {
+			hosts = append(hosts, h.Name)
+		}
+	}
+	return fmt.Sprintf("its volumes (%s) stay on %s below environments/%s, and only an environment of this name uses them",
+		strings.Join(e.Data.Volumes, ", "), cmp.Or(strings.Join(slices.Compact(hosts), ", "), "its hosts"), e.Name)
+}

@@ -1,0 +1,29 @@
+// The routes of an environment's data: its snapshots, restores, moves, and its home.
+
+package client
+
+import (
+	"context"
+
+	service "github.com/forgeyard/forgeyard/roles/service/model"
+)
+
+// BackupSnapshots lists what an environment's repository held after its last backup. RunTask with service.BackupTask starts a backup.
+func (c *Client) BackupSnapshots(ctx context.Context, environment string) (service.SnapshotList, error) {
+	return get[service.SnapshotList](ctx, c, below("environments", environment)+"/snapshots", nil)
+}
+
+// RestoreEnvironment asks to replace an environment's volumes by a backup.
+func (c *Client) RestoreEnvironment(ctx context.Context, key, environment string, in service.RestoreRequest) (service.Rollout, error) {
+	return post[service.Rollout](ctx, c, below("environments", environment)+"/restore", key, in)
+}
+
+// MoveEnvironment asks to take a service and its volumes to another host.
+func (c *Client) MoveEnvironment(ctx context.Context, key, environment string, in service.MoveRequest) (service.Rollout, error) {
+	return post[service.Rollout](ctx, c, below("environments", environment)+"/move", key, in)
+}
+
+// SetHome asks to make a host an environment's home without copying anything. It returns before the home has changed.
+func (c *Client) SetHome(ctx context.Context, environment string, in service.HomeRequest) (service.Environment, error) {
+	return post[service.Environment](ctx, c, below("environments", environment)+"/home", "", in)
+}

@@ -1,0 +1,284 @@
+// What the status, a plan, a change of labels and doctor say about an environment's volumes, its home and its backups.
+
+package api
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"maps"
+	"math/rand/v2"
+	"reflect"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/forgeyard/forgeyard/cluster"
+	"github.com/forgeyard/forgeyard/cluster/access"
+	"github.com/forgeyard/forgeyard/cluster/health"
+	"github.com/forgeyard/forgeyard/fsm"
+	"github.com/forgeyard/forgeyard/roles/service/internal/daemon/record"
+	"github.com/forgeyard/forgeyard/roles/service/internal/wire"
+	"github.com/forgeyard/forgeyard/roles/service/model"
+)
+
+// The codes of the findings about data.
+const (
+	CodeHomeBlocked = "FY-SVC-050"
+	CodeHostWaits   = "FY-SVC-051"
+	CodeNoBackup    = "FY-SVC-052"
+)
+
+var dataKinds = []health.Finding{
+	{Code: CodeHomeBlocked, Severity: health.SeverityFailure, Summary: "environments whose home is lost or in doubt", Fix: "forgeyard env status"},
+	{Code: CodeHostWaits, Severity: health.SeverityWarning, Summary: "hosts that wait, because another one is the home", Fix: "forgeyard env status"},
+	{Code: CodeNoBackup, Severity: health.SeverityWarning, Summary: "backups that are overdue or cannot run", Fix: "forgeyard env status"},
+}
+
+func labelWords(labels []string) string { return strings.Join(labels, " ") }
+
+// labels returns those of the hosts that are to run the environment now.
+func (p place) labels() []string {
+	if p.Serves() {
+		return p.Live.Selector
+	}
+	return p.Settings.Hosts
+}
+
+// homeProblem says why the home runs nothing, or may not be the right one.
+func (p place) homeProblem() string {
+	if !p.HasHome() || p.Served == nil {
+		return ""
+	}
+	return cmp.Or(p.Doubt(p.Generation), p.HomeObstacle(p.Environment, p.labels()))
+}
+
+// waitingNote says that a host with the environment's labels does not run the service; "" if that is not so.
+func (p place) waitingNote(h model.Host) string {
+	moving := slices.ContainsFunc(p.Open(), func(r record.Rollout) bool { return r.Restore != nil && r.Restore.To == h.Name })
+	if !h.Carries(p.labels()) || !p.Waits(h.Name) || moving {
+		return ""
+	}
+	note := fmt.Sprintf("%s waits, because the volumes of %s are on its home %s; %s", h.Name, p.Name, p.Home.Host, p.ChangeHome(h.Name))
+	if p.Settings.Backup == nil {
+		note += "; to give each host volumes of its own, set home: false"
+	}
+	return note
+}
+
+// backupProblems lists the reasons why the environment's backups do not happen. service is the one that is to be backed up.
+func (p place) backupProblems(service model.Service, hosts []string) (problems []string) {
+	if p.Settings.Backup == nil {
+		return nil
+	}
+	if err := service.CheckCopyIsSafe(); err != nil {
+		problems = append(problems, "backups fail: "+strings.TrimPrefix(err.Error(), "protocol: "))
+	}
+	for _, name := range hosts {
+		if old := p.Incapable([]string{name}, []wire.Capability{wire.CanBackups}); old != "" {
+			problems = append(problems, old)
+		} else if !wire.Can(p.Host(name), wire.HasRestic) {
+			problems = append(problems, name+" has no restic, so backups and restores fail there; install it, for example with: apt install restic")
+		}
+	}
+	return problems
+}
+
+// liveBackupProblems also has an overdue backup.
+func (p place) liveBackupProblems() (problems []string) {
+	if !p.Serves() || p.Settings.Backup == nil {
+		return nil
+	}
+	hosts, _ := p.Place(p.Environment, p.labels())
+	problems = p.backupProblems(p.Live.Revision.Service, hosts)
+	if !p.HasHome() && len(hosts) > 1 {
+		problems = append(problems, p.HomeObstacle(p.Environment, p.labels()))
+	}
+	if overdue := p.BackupOverdue(p.Now); overdue != "" {
+		problems = append(problems, "the backup is overdue: "+overdue)
+	}
+	return problems
+}
+
+func noBackupNote(s model.Service) string {
+	return fmt.Sprintf("the volumes (%s) have no backup, and would be lost with their host; add backup to the environment's file",
+		strings.Join(s.VolumeNames(), ", "))
+}
+
+// data returns nil for an environment without volumes, a home and a backup.
+func (p place) data() *model.Data {
+	d := &model.Data{Home: p.Home.Host}
+	if p.Served != nil {
+		d.Volumes = p.Served.Revision.Service.VolumeNames()
+	}
+	for _, host := range slices.Sorted(maps.Keys(p.Reports)) {
+		for _, aside := range p.Reports[host].SetAside {
+			if aside.Host = host; p.Orders[host].Host != "" {
+				d.SetAside = append(d.SetAside, aside)
+			}
+		}
+	}
+	if problem := p.homeProblem(); problem != "" {
+		d.Notes = append(d.Notes, problem)
+	} else {
+		for _, h := range p.Hosts {
+			d.Notes = append(d.Notes, p.waitingNote(h))
+		}
+	}
+	d.Notes = append(d.Notes, p.liveBackupProblems()...)
+	if b := p.Settings.Backup; b != nil {
+		d.Backup = &model.BackupStatus{Repository: b.Repository, Last: p.NewestBackup(), Overdue: p.BackupOverdue(p.Now) != ""}
+		if next, err := b.Tasks()[model.BackupTask].Next(p.Now); err == nil && p.Serves() {
+			d.Backup.NextAt = &next
+		}
+	} else if len(d.Volumes) > 0 && !p.Settings.HomeIsOff() {
+		d.Notes = append(d.Notes, noBackupNote(p.Served.Revision.Service))
+	}
+	if d.Notes = slices.DeleteFunc(d.Notes, func(note string) bool { return note == "" }); d.Home == "" && d.Backup == nil && len(d.Volumes) == 0 {
+		return nil
+	}
+	return d
+}
+
+// oldestVolumes returns the host that has had its volumes longest. An earlier keeper reports no time, and counts as the oldest.
+func (p place) oldestVolumes(hosts []string) string {
+	return slices.MinFunc(hosts, func(a, b string) int {
+		since := func(host string) time.Time {
+			if at := p.Reports[host].VolumesSince; !at.IsZero() || !wire.Can(p.Host(host), wire.CanBackups) {
+				return at
+			}
+			return p.Now.AddDate(1, 0, 0) // it has no volumes yet
+		}
+		return cmp.Or(since(a).Compare(since(b)), strings.Compare(a, b))
+	})
+}
+
+// newVolumesWarning says that a host has started later than another one, on volumes of its own; "" if it has not.
+func (p place) newVolumesWarning(h model.Host) string {
+	const sameRollout = 10 * time.Minute
+	if !p.Serves() || p.HasHome() || p.Settings.HomeIsOff() || len(p.Live.Revision.Service.Volumes) == 0 || !p.Member(h) {
+		return ""
+	}
+	oldest, since := p.oldestVolumes(slices.Concat(p.Select(p.Live.Selector))), p.Reports[h.Name].VolumesSince
+	together := slices.Contains(p.Live.Progress.Hosts, h.Name) && since.Sub(p.Reports[oldest].VolumesSince) < sameRollout
+	if oldest == h.Name || since.IsZero() || together {
+		return ""
+	}
+	return fmt.Sprintf("it started on new volumes, which lack the files that were written on %s", oldest)
+}
+
+// execHost chooses among the hosts that could run a command of `env exec`. note is for a caller who has named none.
+func (p place) execHost(able []string) (host, note string) {
+	all := slices.Concat(p.Place(p.Environment, p.Live.Selector))
+	if len(p.Served.Revision.Service.Volumes) == 0 || len(all) < 2 {
+		return able[rand.IntN(len(able))], ""
+	}
+	host = p.oldestVolumes(all)
+	return host, fmt.Sprintf("running on %s, which has had its volumes longest; each host has volumes of its own, and --host chooses another", host)
+}
+
+// labelNotes says what a host's new labels mean for the data of the environments that the caller may read. s is the state
+// before the change.
+func labelNotes(ctx context.Context, s record.Snapshot, now model.Host) (notes []string) {
+	before := s.Host(now.Name)
+	for _, e := range s.Environments {
+		p := place{e, s}
+		if e.Deleted || e.Served == nil || before.Carries(p.labels()) == now.Carries(p.labels()) || !access.CallerOf(ctx).MayOn(access.EnvRead, e.Name) {
+			continue
+		}
+		volumes := strings.Join(e.Served.Revision.Service.VolumeNames(), ", ")
+		switch gained := now.Carries(p.labels()); {
+		case gained && e.Waits(now.Name):
+			notes = append(notes, p.waitingNote(now))
+		case !gained && e.Home.Host == now.Name:
+			notes = append(notes, fmt.Sprintf("%s is the home of %s, which now stops; its volumes stay there, and no other host starts it until you %s",
+				now.Name, e.Name, e.ChangeHome("HOST")))
+		case e.HasHome() || volumes == "" || e.Settings.HomeIsOff():
+		case gained:
+			notes = append(notes, fmt.Sprintf("%s runs %s on volumes of its own (%s), which lack the files of other hosts", now.Name, e.Name, volumes))
+		default:
+			notes = append(notes, fmt.Sprintf("the volumes of %s (%s) stay on %s, and no other host gets their files", e.Name, volumes, now.Name))
+		}
+	}
+	return notes
+}
+
+// planData returns what a plan says about the data and the addresses of a revision on some hosts.
+func (p place) planData(revision model.Revision, labels, hosts []string) (problems, notes []string) {
+	_, unknown := p.Addresses(revision.Uses)
+	problems = []string{cmp.Or(p.Doubt(p.Generation), p.HomeObstacle(p.Environment, labels)), unknown}
+	for _, name := range hosts {
+		if model.ListensPrivately(revision.Listen) && wire.PrivateAddressOf(p.Host(name)) == "" {
+			problems = append(problems, fmt.Sprintf("listen: %s has no private address; start its keeper with --private-address", name))
+		}
+	}
+	s := revision.Service
+	fresh := slices.DeleteFunc(s.VolumeNames(), func(name string) bool { return p.Served != nil && p.Served.Revision.Service.Volumes[name] != "" })
+	if len(fresh) > 0 {
+		notes = append(notes, fmt.Sprintf("these volumes are new, unless a host has them under the name %s already: %s", p.Name, strings.Join(fresh, ", ")))
+	}
+	if len(s.Volumes) > 0 && p.Settings.Backup == nil && !p.Settings.HomeIsOff() {
+		notes = append(notes, noBackupNote(s))
+	}
+	return slices.DeleteFunc(problems, func(problem string) bool { return problem == "" }), append(notes, p.backupProblems(s, hosts)...)
+}
+
+// dataProblems adds the cases of dataKinds.
+func dataProblems(s record.Snapshot, add func(code, environment, format string, args ...any)) {
+	for _, e := range s.Environments {
+		p := place{e, s}
+		if e.Deleted || !e.Serves() {
+			continue
+		}
+		for _, problem := range p.liveBackupProblems() {
+			add(CodeNoBackup, e.Name, "%s", problem)
+		}
+		if problem := p.homeProblem(); problem != "" {
+			add(CodeHomeBlocked, e.Name, "%s", problem)
+			continue
+		}
+		for _, h := range s.Hosts {
+			if note := p.waitingNote(h); note != "" {
+				add(CodeHostWaits, e.Name, "%s", note)
+			}
+		}
+	}
+}
+
+// checkDataSettings checks the settings uses, home and backup, and a listen on the private address.
+func (a API) checkDataSettings(ctx context.Context, settings model.Settings) error {
+	if settings.Backup == nil && settings.Home == nil && len(settings.Uses) == 0 && !model.ListensPrivately(settings.Listen) {
+		return nil
+	}
+	if err := cluster.RequireFeature(a.View().View, fsm.Feature6, "backup, home, uses or a private listen"); err != nil {
+		return err
+	}
+	s, err := a.read(ctx, settings.Name)
+	if err != nil {
+		return err
+	}
+	var old record.Environment
+	if len(s.Environments) > 0 && !s.Environments[0].Deleted {
+		old = *s.Environments[0]
+	}
+	who := access.CallerOf(ctx)
+	for name, used := range settings.Uses {
+		if old.Settings.Uses[name] != used && !who.MayOn(access.EnvRead, used) {
+			return access.ErrDenied.Because("uses.%s: it needs the permission %s for %s", name, access.EnvRead, used)
+		}
+	}
+	if settings.Backup == nil || reflect.DeepEqual(settings.Backup, old.Settings.Backup) {
+		return nil
+	}
+	if !who.MayOn(access.EnvExec, settings.Name) {
+		return access.ErrDenied.Because("backup sends the data to a repository, so it also needs the permission %s for %s", access.EnvExec, settings.Name)
+	}
+	if !old.Serves() || old.HasHome() {
+		return nil
+	}
+	if hosts := slices.Concat(s.Select(old.Live.Selector)); len(hosts) > 1 {
+		return model.ErrState.Because("an environment with a backup runs on one host, and %s runs on %s", settings.Name, record.Names(hosts)).
+			Hinted("choose the host whose volumes count; the others then stop: forgeyard env home %s HOST", settings.Name)
+	}
+	return nil
+}

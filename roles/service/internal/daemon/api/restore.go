@@ -1,0 +1,238 @@
+// The routes that change where an environment's data is: restores, moves, and the choice of a home.
+
+package api
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"net/http"
+	"slices"
+
+	"github.com/jackc/pgx/v5"
+	"github.com/oklog/ulid/v2"
+
+	"github.com/forgeyard/forgeyard/cluster"
+	"github.com/forgeyard/forgeyard/cluster/access"
+	"github.com/forgeyard/forgeyard/fsm"
+	"github.com/forgeyard/forgeyard/roles/events"
+	"github.com/forgeyard/forgeyard/roles/internal/query"
+	"github.com/forgeyard/forgeyard/roles/service/internal/daemon/record"
+	"github.com/forgeyard/forgeyard/roles/service/internal/wire"
+	"github.com/forgeyard/forgeyard/roles/service/model"
+)
+
+// dataRoutes need env.exec, the permission to read and change an environment's data. A token that may only deploy lacks it.
+func (a API) dataRoutes(environment string) []access.Route {
+	post := func(verb string, h http.Handler, doc access.Doc) access.Route {
+		return access.Route{
+			Method: http.MethodPost, Pattern: environment + "/" + verb, Permission: access.EnvExec, Activity: access.Deployment, Audit: "env." + verb,
+			Handler: h, Doc: &doc,
+		}
+	}
+	key := []access.Parameter{access.Header(access.IdempotencyHeader, "A repeated request with this key returns the first rollout.")}
+	return []access.Route{
+		post("restore", access.JSON(a.restore), access.Doc{
+			Summary: "Replace the volumes by a backup",
+			Request: access.JSONOf[model.RestoreRequest](), Response: access.JSONOf[model.Rollout](), Parameters: key,
+		}),
+		post("move", access.JSON(a.move), access.Doc{
+			Summary: "Take the service and its volumes to another host",
+			Request: access.JSONOf[model.MoveRequest](), Response: access.JSONOf[model.Rollout](), Parameters: key,
+		}),
+		post("home", access.JSON(a.setHome), access.Doc{
+			Summary: "Make a host the home, and copy nothing", Request: access.JSONOf[model.HomeRequest](), Response: access.JSONOf[model.Environment](),
+		}),
+		{
+			Method: http.MethodGet, Pattern: environment + "/snapshots", Permission: access.EnvRead, Handler: access.JSON(a.snapshots),
+			Doc: &access.Doc{Summary: "The snapshots that the repository held after the last backup", Response: access.JSONOf[model.SnapshotList]()},
+		},
+	}
+}
+
+func (a API) restore(w http.ResponseWriter, r *http.Request) (int, model.Rollout, error) {
+	var in model.RestoreRequest
+	if err := access.ReadJSON(w, r, &in); err != nil {
+		return 0, model.Rollout{}, err
+	}
+	if err := in.Validate(); err != nil {
+		return 0, model.Rollout{}, err
+	}
+	if in.Snapshot == "latest" {
+		in.Snapshot = ""
+	}
+	summary := fmt.Sprintf("restore %s %s to %s from %s %s", nameOf(r), in.Snapshot, in.To, in.From, in.Version)
+	return a.requestOnce(r, summary, model.RolloutRequest{Version: in.Version}, func(ctx context.Context, p place, version string) (record.Request, error) {
+		source, err := a.backupSource(ctx, p, in.From)
+		if err != nil {
+			return record.Request{}, err
+		}
+		return a.restoreRequest(ctx, p, version, record.Restore{
+			Action: model.Restore, To: in.To, Of: source.Name, Backup: *source.Backup, Snapshot: in.Snapshot, OldHomeIsOff: in.OldHomeIsOff,
+		})
+	})
+}
+
+func (a API) move(w http.ResponseWriter, r *http.Request) (int, model.Rollout, error) {
+	var in model.MoveRequest
+	if err := access.ReadJSON(w, r, &in); err != nil {
+		return 0, model.Rollout{}, err
+	}
+	summary := fmt.Sprintf("move %s to %s", nameOf(r), in.To)
+	return a.requestOnce(r, summary, model.RolloutRequest{}, func(ctx context.Context, p place, _ string) (record.Request, error) {
+		source, err := a.backupSource(ctx, p, "")
+		switch {
+		case err != nil:
+		case in.To == "":
+			err = model.ErrInvalid.Because("to: name the host that is to be the home").Hinted("see: forgeyard host list")
+		case !p.Serves() || !p.HasHome():
+			err = model.ErrState.Because("%s runs nothing, or has no home to move from", p.Name).Hinted("start it first: forgeyard env deploy %s", p.Name)
+		case in.To == p.Home.Host:
+			err = model.ErrState.Because("%s is the home of %s already", in.To, p.Name).Hinted("see: forgeyard env status %s", p.Name)
+		default:
+			return a.restoreRequest(ctx, p, "", record.Restore{Action: model.Move, To: in.To, Of: p.Name, Backup: *source.Backup})
+		}
+		return record.Request{}, err
+	})
+}
+
+// backupSource returns the settings of the environment whose repository a request uses. They have a backup.
+func (a API) backupSource(ctx context.Context, p place, from string) (_ model.Settings, err error) {
+	if from != "" && from != p.Name {
+		if !access.CallerOf(ctx).MayOn(access.EnvExec, from) {
+			return model.Settings{}, access.ErrDenied.Because("restoring the data of %s needs the permission %s for that environment too", from, access.EnvExec)
+		}
+		if p, err = a.find(ctx, from); err != nil {
+			return model.Settings{}, err
+		}
+	}
+	if p.Settings.Backup == nil {
+		return model.Settings{}, errNoBackup(p.Name)
+	}
+	return p.Settings, nil
+}
+
+func errNoBackup(environment string) error {
+	return model.ErrNoBackup.Because("%s has no backup", environment)
+}
+
+// mayChangeHome refuses a change while the environment is changing anyway, or cannot have a home.
+func (a API) mayChangeHome(p place, what string) error {
+	switch err := cmp.Or(a.available(), cluster.RequireFeature(a.View().View, fsm.Feature6, what)); {
+	case err != nil:
+		return err
+	case p.Settings.HomeIsOff():
+		return model.ErrState.Because("%s has home: false, so each host has volumes of its own", p.Name).
+			Hinted("remove that line, and set the environment again")
+	case p.Running != nil || slices.ContainsFunc(p.Waiting, func(r record.Rollout) bool { return r.Restore != nil }):
+		return model.ErrState.Because("%s has a rollout in flight", p.Name).Hinted("wait for it, or: forgeyard env abort %s", p.Name)
+	}
+	return nil
+}
+
+// restoreRequest completes a restore or a move, and makes its request.
+func (a API) restoreRequest(ctx context.Context, p place, version string, t record.Restore) (request record.Request, err error) {
+	if err := a.mayChangeHome(p, "a "+string(t.Action)); err != nil {
+		return request, err
+	}
+	request = record.Request{Environment: p.Name, Action: model.Restart, Policy: model.Policy{Watch: new(model.Duration)}, Restore: &t}
+	var revision model.Revision
+	switch {
+	case version != "" && !access.CallerOf(ctx).MayOn(access.EnvDeploy, p.Name):
+		err = access.ErrDenied.Because("starting another version also needs the permission %s", access.EnvDeploy)
+	case version != "":
+		revision, err = a.Releases.Revision(ctx, p.Settings, version)
+		request.Revision, request.Selector = &revision, p.Settings.Hosts
+	case p.Served == nil:
+		err = model.ErrState.Because("%s has never run, so a version must be named", p.Name).
+			Hinted("add --version; see: forgeyard release list %s", p.Settings.Project())
+	default:
+		revision, request.From, request.Selector, err = p.Served.Revision, p.Served.ID, p.Live.Selector, p.refuseHold()
+	}
+	if err != nil {
+		return request, err
+	}
+	t.Live, t.Home, t.Generation = p.LiveID, p.Home.Number, uint64(a.View().Generation)
+	if t.To, err = p.chooseTarget(cmp.Or(t.To, p.Home.Host), request.Selector); err != nil {
+		return request, err
+	}
+	confirmed := t
+	confirmed.OldHomeIsOff = true
+	if obstacle := p.RestoreObstacle(p.Environment, confirmed, request.Selector, wire.Needs(revision)); obstacle != "" {
+		return request, model.ErrState.Because("%s", obstacle).Hinted("nothing was changed; see: forgeyard host list")
+	}
+	return request, p.requireOldHomeOff(t.To, t.OldHomeIsOff)
+}
+
+// chooseTarget returns the host of a restore or a move. named is "" if there is no home, and the caller has named no host.
+func (p place) chooseTarget(named string, labels []string) (string, error) {
+	hosts := slices.Concat(p.Select(labels))
+	if named == "" && len(hosts) != 1 {
+		return "", model.ErrState.Because("%s has no home, and %d hosts have its labels", p.Name, len(hosts)).Hinted("name one with --to")
+	}
+	target := cmp.Or(named, append(hosts, "")[0])
+	if !slices.ContainsFunc(p.Hosts, func(h model.Host) bool { return h.Name == target }) {
+		return "", model.ErrNoHost.Because("no host %.80s", target).Hinted("name another one with --to; list them with: forgeyard host list")
+	}
+	for _, host := range hosts {
+		if !p.HasHome() && host != target && p.Reports[host].Serving != "" {
+			return "", model.ErrState.Because("%s also runs on %s, with other volumes", p.Name, host).
+				Hinted("make one host its home first: forgeyard env home %s %s", p.Name, target)
+		}
+	}
+	return target, nil
+}
+
+// requireOldHomeOff refuses a new home while the old one is absent, unless the caller has confirmed that it is off.
+func (p place) requireOldHomeOff(to string, confirmed bool) error {
+	if old := p.Home.Host; p.Waits(to) && !p.Host(old).Present && !confirmed {
+		return model.ErrOldHome.Because("%s is absent, and may still run %s", old, p.Name)
+	}
+	return nil
+}
+
+func (a API) setHome(w http.ResponseWriter, r *http.Request) (int, model.Environment, error) {
+	var in model.HomeRequest
+	if err := access.ReadJSON(w, r, &in); err != nil {
+		return 0, model.Environment{}, err
+	}
+	p, err := a.find(r.Context(), nameOf(r))
+	if err = cmp.Or(err, model.CheckHostName(in.Host)); err != nil {
+		return 0, model.Environment{}, err
+	}
+	if host := p.Host(in.Host); !host.Carries(p.Settings.Hosts) && (p.Live == nil || !host.Carries(p.Live.Selector)) {
+		return 0, model.Environment{}, model.ErrState.Because("there is no host %s with the labels of %s", in.Host, p.Name).
+			Hinted("give them first: forgeyard host label %s %s", in.Host, labelWords(p.Settings.Hosts))
+	}
+	if err := cmp.Or(a.mayChangeHome(p, "a home"), p.requireOldHomeOff(in.Host, in.OldHomeIsOff)); err != nil {
+		return 0, model.Environment{}, err
+	}
+	access.Describe(r.Context(), "environment/"+p.Name, fmt.Sprintf("from %s to %s", cmp.Or(p.Home.Host, "no host"), in.Host))
+	request := record.HomeRequest{ID: ulid.Make().String(), Host: in.Host, Replaces: p.Home.Number, Generation: uint64(a.View().Generation)}
+	if _, err := a.Store.Exec(r.Context(), `UPDATE forge.environments SET home_request = $2 WHERE name = $1`, p.Name, request); err != nil {
+		return 0, model.Environment{}, err
+	}
+	a.Bus.Notify(events.Rollouts)
+	_, doc, err := a.environment(r.Context(), p.Name)
+	return http.StatusAccepted, doc, err
+}
+
+func (a API) snapshots(_ http.ResponseWriter, r *http.Request) (int, model.SnapshotList, error) {
+	list := model.SnapshotList{Meta: meta("SnapshotList"), Snapshots: []model.Snapshot{}}
+	p, err := a.find(r.Context(), nameOf(r))
+	switch {
+	case err != nil:
+	case p.Settings.Backup == nil:
+		err = errNoBackup(p.Name)
+	case p.NewestBackup() != nil:
+		err = a.Store.Batch(r.Context(), func(b *pgx.Batch) {
+			query.Row(b, &list.Snapshots, `SELECT coalesce(snapshots, '[]') FROM forge.environments WHERE name = $1`, p.Name)
+		})
+		for i, s := range list.Snapshots {
+			if s.ID == p.LastBackup.Taken.ID { // restic 0.14 lists no sizes
+				list.Snapshots[i].Bytes = p.LastBackup.Taken.Bytes
+			}
+		}
+	}
+	return http.StatusOK, list, err
+}

@@ -1,0 +1,76 @@
+// The repository of a backup with its secrets. A host gets it only for a backup that it has claimed, or for a restore or a
+// move that its own order names.
+
+package gateway
+
+import (
+	"bytes"
+	"context"
+	"encoding/json"
+	"io"
+
+	"github.com/jackc/pgx/v5"
+
+	"github.com/forgeyard/forgeyard/roles/internal/query"
+	"github.com/forgeyard/forgeyard/roles/internal/vault"
+	"github.com/forgeyard/forgeyard/roles/service/internal/daemon/record"
+	"github.com/forgeyard/forgeyard/roles/service/internal/wire"
+	"github.com/forgeyard/forgeyard/roles/service/model"
+	"github.com/forgeyard/forgeyard/roles/store"
+)
+
+const assignedRestoreSQL = `
+SELECT r.restore FROM forge.host_orders o JOIN forge.rollouts r ON r.id IN (o.wanted->>'rollout', o.wanted->'handover'->>'rollout')
+ WHERE (o.host, o.environment, r.environment, r.id) = ($1, $2, $2, $3) AND r.restore IS NOT NULL`
+
+func (g *Gateway) openRepository(ctx context.Context, host, environment, rollout string) (io.ReadCloser, error) {
+	var restores []record.Restore
+	err := g.Store.Batch(ctx, func(b *pgx.Batch) {
+		query.Column(b, &restores, assignedRestoreSQL, host, store.Text(environment, 256), store.Text(rollout, 64))
+	})
+	if err != nil {
+		return nil, err
+	}
+	if len(restores) == 0 {
+		return nil, errNotAssigned
+	}
+	repository, err := g.repository(ctx, restores[0].Of, restores[0].Backup)
+	if err != nil {
+		return nil, err
+	}
+	text, err := json.Marshal(repository)
+	return io.NopCloser(bytes.NewReader(text)), err
+}
+
+// repository has the newest values of the secrets. The host says which are missing, because it may have them as files.
+func (g *Gateway) repository(ctx context.Context, environment string, backup model.Backup) (r *wire.Repository, err error) {
+	r = &wire.Repository{Backup: backup, Of: environment}
+	if g.Vault != nil {
+		r.Values, err = g.Vault.Newest(ctx, vault.Scope{Kind: vault.Environment, Name: environment}, backup.Secrets)
+	}
+	return r, err
+}
+
+// storableData limits the parts of a report that concern the data, and returns their texts.
+func storableData(r *wire.Report) (texts []*string) {
+	if h := r.Home; h != nil {
+		h.Number, texts = min(h.Number, 1<<53), append(texts, &h.Host, &h.Rollout)
+	}
+	if h := r.Handover; h != nil {
+		texts = append(texts, &h.Rollout, (*string)(&h.Step), &h.Snapshot, &h.Failure)
+	}
+	r.SetAside = r.SetAside[:min(len(r.SetAside), wire.MaxSetAside)]
+	for i := range r.SetAside {
+		texts = append(texts, &r.SetAside[i].Host, &r.SetAside[i].Path)
+	}
+	for _, c := range r.Commands {
+		if b := c.Backup; b != nil {
+			b.Snapshots = b.Snapshots[:min(len(b.Snapshots), wire.MaxSnapshots)]
+			texts = append(texts, &b.Repository, &b.Taken.ID, &b.Taken.Version)
+			for i := range b.Snapshots {
+				texts = append(texts, &b.Snapshots[i].ID, &b.Snapshots[i].Version)
+			}
+		}
+	}
+	return append(texts, &r.Snapshot)
+}

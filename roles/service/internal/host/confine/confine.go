@@ -1,0 +1,62 @@
+// Package confine runs a program of the host as the root of a user namespace, in a file system that has only the folders
+// that it is given. The keeper runs restic this way, so that restic sees the owners of files as a container does, and so
+// that a link in a volume leads to nothing of the host.
+//
+// This file: the description, which the keeper passes to a copy of its own binary.
+package confine
+
+import (
+	"encoding/json"
+	"fmt"
+	"os"
+)
+
+// Spec describes one run. The program gets the caller's variables and standard streams.
+type Spec struct {
+	Program  string   `json:"program"` // its path on the host
+	Args     []string `json:"args"`
+	Hostname string   `json:"hostname"`
+	Scratch  string   `json:"scratch"` // an empty folder, over which the new root is mounted
+	Mounts   []Mount  `json:"mounts"`
+	// Users and Groups begin with the range that has the id 0.
+	Users  []Range `json:"users"`
+	Groups []Range `json:"groups"`
+}
+
+// Mount makes a folder of the host visible.
+type Mount struct {
+	Source   string `json:"source"`
+	Target   string `json:"target"`
+	Writable bool   `json:"writable,omitempty"`
+}
+
+// Range maps Size ids that begin at Inside to those that begin at Outside.
+type Range struct {
+	Inside  int `json:"inside"`
+	Outside int `json:"outside"`
+	Size    int `json:"size"`
+}
+
+const atInit = "--forgeyard-confine-at-init"
+
+// Command returns the arguments of a process that runs the program, and exits with its status. It must be started as root.
+func (s Spec) Command() []string {
+	text, _ := json.Marshal(s) // strings and numbers
+	return []string{"/proc/self/exe", atInit, string(text)}
+}
+
+// Go runs init on the main thread, whose namespaces are the ones that run changes.
+func init() {
+	if len(os.Args) != 3 || os.Args[1] != atInit {
+		return
+	}
+	var s Spec
+	status, err := 1, json.Unmarshal([]byte(os.Args[2]), &s)
+	if err == nil {
+		status, err = s.run()
+	}
+	if err != nil {
+		fmt.Fprintln(os.Stderr, "Fatal: the program cannot be confined:", err)
+	}
+	os.Exit(status)
+}

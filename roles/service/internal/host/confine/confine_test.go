@@ -1,0 +1,45 @@
+//go:build e2e
+
+// What a confined program can see.
+
+package confine
+
+import (
+	"os"
+	"os/exec"
+	"path/filepath"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/forgeyard/forgeyard/testkit/sample"
+)
+
+func TestLinksLeadToNothingOfTheHost(t *testing.T) {
+	cat, err := exec.LookPath("cat")
+	require.NoError(t, err)
+	if os.Geteuid() != 0 {
+		sample.Unavailable(t, "only root can confine a program")
+	}
+	volume, outside := t.TempDir(), filepath.Join(t.TempDir(), "secret")
+	require.NoError(t, os.WriteFile(outside, []byte("of the host"), 0o644))
+	require.NoError(t, os.WriteFile(filepath.Join(volume, "own"), []byte("of the service"), 0o600))
+	hostIDs := []Range{{Size: 1 << 16}} // as with Docker, the program is the host's root
+	read := func(name string) (string, error) {
+		argv := Spec{
+			Program: cat, Args: []string{"/volumes/v/" + name}, Hostname: "test", Scratch: t.TempDir(),
+			Mounts: []Mount{{Source: volume, Target: "/volumes/v"}}, Users: hostIDs, Groups: hostIDs,
+		}.Command()
+		out, err := exec.Command(argv[0], argv[1:]...).CombinedOutput()
+		return string(out), err
+	}
+	own, err := read("own")
+	require.NoError(t, err, own)
+	require.Equal(t, "of the service", own)
+	for name, target := range map[string]string{"absolute": outside, "relative": "../../../../../.." + outside, "passwords": "/etc/shadow"} {
+		require.NoError(t, os.Symlink(target, filepath.Join(volume, name)))
+		out, err := read(name)
+		require.Error(t, err)
+		require.Contains(t, out, "No such file")
+	}
+}

@@ -1,0 +1,37 @@
+// What the keeper tells a daemon about itself and its host.
+
+package keeper
+
+import (
+	"context"
+	"slices"
+	"time"
+
+	"github.com/forgeyard/forgeyard/roles/service/internal/host/uplink"
+	"github.com/forgeyard/forgeyard/roles/service/internal/wire"
+	"github.com/forgeyard/forgeyard/transport/backoff"
+)
+
+// lookForResticEvery is how soon the fleet learns that an operator has installed restic.
+const lookForResticEvery = 5 * time.Second
+
+func (h *host) capabilities() []wire.Capability {
+	all := append(wire.Capabilities(), h.Ports.Capabilities()...)
+	if h.Private != "" {
+		all = append(all, wire.PrivateAddress(h.Private))
+	}
+	if h.Machine.HasRestic() {
+		all = append(all, wire.HasRestic)
+	}
+	return all
+}
+
+// sendNewCapabilities reports each change until ctx ends. sent is what the session began with.
+func (h *host) sendNewCapabilities(ctx context.Context, session *uplink.Session, sent []wire.Capability) {
+	for backoff.Sleep(ctx, lookForResticEvery) == nil {
+		if now := h.capabilities(); !slices.Equal(now, sent) {
+			sent = now
+			h.link.Send(session, wire.FromHost{Keeper: &wire.Keeper{Capabilities: now}})
+		}
+	}
+}

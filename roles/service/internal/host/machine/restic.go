@@ -1,0 +1,209 @@
+// Running restic with the rights of a service. The keeper opens none of the service's files.
+
+package machine
+
+import (
+	"cmp"
+	"context"
+	"crypto/sha256"
+	"errors"
+	"fmt"
+	"io/fs"
+	"maps"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/forgeyard/forgeyard/roles/service/internal/host/confine"
+	"github.com/forgeyard/forgeyard/roles/service/internal/host/folder"
+	"github.com/forgeyard/forgeyard/roles/service/internal/host/process"
+	"github.com/forgeyard/forgeyard/roles/service/internal/host/restic"
+	"github.com/forgeyard/forgeyard/roles/service/internal/host/staging"
+	"github.com/forgeyard/forgeyard/roles/service/internal/host/volumes"
+	"github.com/forgeyard/forgeyard/roles/service/model"
+)
+
+const (
+	// resticGrace is how long restic may take to remove its lock.
+	resticGrace = 10 * time.Second
+	// firstSpare begins the ids to which a restore maps the owners that a service without an image cannot have. The keeper then
+	// gives those files to the service's user.
+	firstSpare = firstSubordinate - namespaceSize
+	// The paths that a confined restic has besides those of its snapshot.
+	insideCache, insideTarget = "/cache", "/target"
+)
+
+// HasRestic implements restic.Machine.
+func (m *Machine) HasRestic() bool {
+	_, err := exec.LookPath("restic")
+	return err == nil
+}
+
+// Repository implements restic.Machine.
+func (m *Machine) Repository(a restic.Access) restic.Repository {
+	c := restic.Client{Access: a, Run: func(ctx context.Context, call restic.Call) error { return m.runRestic(ctx, a, call) }}
+	if m.confines(a) {
+		c.Hostname = resticHostname(a.Folder)
+	}
+	return c
+}
+
+// confines reports whether the keeper has more rights than the service. If it has not, restic simply runs as the keeper does.
+func (m *Machine) confines(a restic.Access) bool {
+	return m.users != nil || a.Image != nil && os.Geteuid() == 0
+}
+
+// resticHostname is the same on every host, and fits into the 64 bytes of a host name.
+func resticHostname(f folder.Folder) string {
+	return fmt.Sprintf("%.50s-%.4x", strings.ReplaceAll(f.Environment(), "/", "."), sha256.Sum256([]byte(f.Environment())))
+}
+
+// resticIDs returns the user namespace in which files have the owners that the service sees. A service without an image sees
+// only itself, and is stored as root, so that its snapshots fit whichever id another host gives it.
+func resticIDs(user account, image bool) (users, groups []confine.Range) {
+	c := user.credential
+	switch whole := []confine.Range{{Outside: int(user.subordinate), Size: namespaceSize}}; {
+	case image, user.subordinate != 0 && user.subordinate == c.Uid: // without a subordinate range, containers use the host's ids
+		return whole, whole
+	case isMapped(firstSpare):
+		spare := confine.Range{Inside: 1, Outside: firstSpare, Size: namespaceSize - 1}
+		return []confine.Range{{Outside: int(c.Uid), Size: 1}, spare}, []confine.Range{{Outside: int(c.Gid), Size: 1}, spare}
+	}
+	return []confine.Range{{Outside: int(c.Uid), Size: 1}}, []confine.Range{{Outside: int(c.Gid), Size: 1}}
+}
+
+func (m *Machine) runRestic(ctx context.Context, a restic.Access, call restic.Call) error {
+	_, leave := m.running.enter("")
+	defer leave()
+	program, err := exec.LookPath("restic")
+	if err != nil {
+		return errors.New("this host has no restic; install it, for example with: apt install restic")
+	}
+	user, release, err := m.prepare(ctx, process.Command{Folder: a.Folder, Image: a.Image})
+	defer release()
+	if err != nil {
+		return err
+	}
+	cache := a.Folder.Restic("cache")
+	if err := os.MkdirAll(cache, 0o700); err != nil {
+		return fmt.Errorf("restic's cache cannot be created: %w", err)
+	}
+	if call.Target != "" {
+		if err := os.MkdirAll(call.Target, 0o700); err != nil {
+			return err
+		}
+	}
+	c := process.Command{
+		Dir: string(a.Folder), Folder: a.Folder, Grace: resticGrace, Started: func() {}, Service: model.Service{Signal: model.SignalMain},
+		Attached: &process.Attachment{Input: strings.NewReader(""), Output: call.Output, Errors: call.Errors},
+	}
+	if m.confines(a) {
+		cache = insideCache
+		c.Argv, err = confinedRestic(program, a, call, user)
+	} else {
+		c.Argv, err = m.plainRestic(program, a, call)
+	}
+	if err != nil {
+		return err
+	}
+	c.Env = resticVariables(a, cache, m.confines(a))
+	if err := m.start(ctx, c, account{name: "forgeyard"}, nil); err != nil || call.Target == "" {
+		return err
+	}
+	if err := m.adoptRestored(call.Target, user, a.Image != nil); err != nil {
+		return err
+	}
+	return staging.SyncFileSystem(call.Target)
+}
+
+func resticVariables(a restic.Access, cache string, confined bool) map[string]string {
+	variables := maps.Clone(a.Variables)
+	variables["RESTIC_REPOSITORY"], variables["RESTIC_CACHE_DIR"], variables["TMPDIR"] = a.Address, cache, cache
+	if confined {
+		variables["HOME"] = cache
+	} else if home := os.Getenv("HOME"); home != "" { // rootless Podman needs it
+		variables["HOME"] = home
+	}
+	for _, name := range []string{"HTTPS_PROXY", "HTTP_PROXY", "NO_PROXY", "XDG_RUNTIME_DIR"} {
+		if value := os.Getenv(name); value != "" {
+			variables[name] = value
+		}
+	}
+	return variables
+}
+
+// confinedRestic returns a command that sees only the folders of this call.
+func confinedRestic(program string, a restic.Access, call restic.Call, user account) ([]string, error) {
+	spec := confine.Spec{
+		Program: program, Args: call.Args, Hostname: resticHostname(a.Folder), Scratch: a.Folder.Restic("root"),
+		Mounts: []confine.Mount{{Source: a.Folder.Restic("cache"), Target: insideCache, Writable: true}},
+	}
+	spec.Users, spec.Groups = resticIDs(user, a.Image != nil)
+	root := owner{uint32(spec.Users[0].Outside), uint32(spec.Groups[0].Outside)}
+	for _, path := range call.Read {
+		spec.Mounts = append(spec.Mounts, confine.Mount{Source: filepath.Join(string(a.Folder), path), Target: "/" + path})
+	}
+	err := os.MkdirAll(spec.Scratch, 0o700)
+	if found, _ := ownerOf(a.Folder.Restic("cache")); found != root { // it is new, or the environment's user has changed
+		err = errors.Join(err, giveData(a.Folder.Restic("cache"), root))
+	}
+	if call.Target != "" {
+		spec.Mounts = append(spec.Mounts, confine.Mount{Source: call.Target, Target: insideTarget, Writable: true})
+		spec.Args = slices.Concat(spec.Args, []string{"--target", insideTarget})
+		err = errors.Join(err, os.Chown(call.Target, int(root.UID), int(root.GID)))
+	}
+	return spec.Command(), err
+}
+
+// plainRestic returns a command for a keeper that has the same rights as its services.
+func (m *Machine) plainRestic(program string, a restic.Access, call restic.Call) (argv []string, err error) {
+	for _, path := range call.Read {
+		if info, err := os.Lstat(filepath.Join(string(a.Folder), path)); err != nil || !info.IsDir() { // restic would store only a link
+			return nil, cmp.Or(err, fmt.Errorf("%s is not a folder; use a bind mount in place of a link", path))
+		}
+	}
+	if a.Image != nil {
+		r, err := m.runtimeFor(*a.Image)
+		if err != nil {
+			return nil, err
+		}
+		argv = r.AsRootOfContainers()
+	}
+	if argv = slices.Concat(argv, []string{program}, call.Args); call.Target != "" {
+		argv = append(argv, "--target", call.Target)
+	}
+	return argv, nil
+}
+
+// adoptRestored gives restored folders the owners that the keeper expects. The snapshot may come from another host, where the
+// environment had other ids, or from another container runtime.
+func (m *Machine) adoptRestored(dir string, user account, image bool) error {
+	names, err := volumes.CheckFetched(dir)
+	if err != nil || user.credential == nil {
+		return err
+	}
+	service, data := owner{user.credential.Uid, user.credential.Gid}, filepath.Join(dir, folder.DataName)
+	ownIDs := image || user.subordinate == service.UID
+	for _, name := range names {
+		volume := filepath.Join(dir, folder.VolumesName, name)
+		if info, unread := os.Lstat(volume); !ownIDs {
+			err = errors.Join(err, giveData(volume, service))
+		} else if unread == nil && info.Mode()&fs.ModeSetgid != 0 && info.Mode().Perm() == 0o770 { // see supervisor.ContainedCopy.Group
+			err = errors.Join(err, os.Chown(volume, -1, user.containerGroup()))
+		}
+	}
+	if names != nil { // the service must not be able to replace a volume by a link
+		err = errors.Join(err, os.Chown(filepath.Join(dir, folder.VolumesName), os.Geteuid(), -1))
+	}
+	switch {
+	case !exists(data):
+	case ownIDs:
+		err = errors.Join(err, os.Chown(data, int(service.UID), int(service.GID)))
+	default:
+		err = errors.Join(err, giveData(data, service))
+	}
+	return err
+}

@@ -1,0 +1,78 @@
+// Looking at volumes: their names, their sizes, and their recent changes. No link leads outside of them.
+
+package volumes
+
+import (
+	"errors"
+	"io/fs"
+	"os"
+	"strings"
+	"time"
+
+	"github.com/forgeyard/forgeyard/roles/service/internal/host/folder"
+)
+
+// Names returns the volumes on the disk, including those that only an earlier revision has.
+func Names(f folder.Folder) (names []string) {
+	entries, _ := os.ReadDir(f.Volumes()) // it may not exist
+	for _, entry := range entries {
+		if !strings.HasPrefix(entry.Name(), ".") && entry.Name() != "lost+found" && !entry.Type().IsRegular() {
+			names = append(names, entry.Name())
+		}
+	}
+	return names
+}
+
+// SetAside returns the folders that restores have replaced. With all it also returns the present volumes and data
+// folder, unless they are empty, as on a host that is no longer the home.
+func SetAside(f folder.Folder, all bool) (paths []string) {
+	for _, dir := range []string{f.Volumes(), f.Data()} {
+		if entries, _ := os.ReadDir(dir); all && len(entries) > 0 {
+			paths = append(paths, dir)
+		}
+	}
+	entries, _ := os.ReadDir(f.SetAside()) // it may not exist
+	for _, entry := range entries {
+		paths = append(paths, f.SetAside(entry.Name()))
+	}
+	return paths
+}
+
+// Size adds up the sizes of the files below a folder. It leaves out what it cannot see.
+func Size(dir string) (bytes int64) {
+	_ = eachFile(dir, func(_ *os.Root, _ string, info fs.FileInfo) error { bytes += info.Size(); return nil })
+	return bytes
+}
+
+// MarkRecent makes restic read again each file below a folder that was modified after a time. restic skips a file whose
+// times are those of the last snapshot, but a write through mmap, or within one tick of the clock, does not change them.
+func MarkRecent(dir string, after time.Time) error {
+	return eachFile(dir, func(root *os.Root, path string, info fs.FileInfo) error {
+		if info.ModTime().Before(after) {
+			return nil
+		}
+		return root.Chtimes(path, time.Time{}, info.ModTime()) // this changes only the inode's ctime
+	})
+}
+
+// eachFile visits all regular files that it can reach, and returns the first error.
+func eachFile(dir string, visit func(root *os.Root, path string, info fs.FileInfo) error) (first error) {
+	root, err := os.OpenRoot(dir)
+	if err != nil {
+		return err
+	}
+	defer root.Close()
+	err = fs.WalkDir(root.FS(), ".", func(path string, entry fs.DirEntry, err error) error {
+		if err == nil && entry.Type().IsRegular() {
+			var info fs.FileInfo
+			if info, err = entry.Info(); err == nil {
+				err = visit(root, path, info)
+			}
+		}
+		if first == nil {
+			first = err
+		}
+		return nil
+	})
+	return errors.Join(first, err)
+}

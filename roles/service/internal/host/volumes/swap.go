@@ -1,0 +1,169 @@
+// Package volumes replaces an environment's volumes and data folder as a whole, and looks at them without opening a file.
+//
+// This file: the swap of a restore. It takes several renames, so a journal says how far it has come, and Undo can be
+// repeated after a crash at any point.
+package volumes
+
+import (
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"syscall"
+
+	"github.com/forgeyard/forgeyard/roles/service/internal/host/folder"
+	"github.com/forgeyard/forgeyard/transport/atomicfile"
+)
+
+// parts are the folders that are swapped together.
+var parts = []string{folder.VolumesName, folder.DataName}
+
+// journal is the content of swap.json, which is a stored format.
+type journal struct {
+	Rollout string `json:"rollout"`
+	// Aside says that all old folders are set aside, so whatever is in their place is new.
+	Aside bool `json:"aside,omitempty"`
+}
+
+func readJournal(f folder.Folder) (j journal, err error) {
+	text, err := os.ReadFile(f.Swap())
+	if errors.Is(err, fs.ErrNotExist) {
+		return j, nil
+	}
+	if err == nil && (json.Unmarshal(text, &j) != nil || j.Rollout == "") {
+		err = fmt.Errorf("%s is damaged, so the host cannot tell which volumes are in place; the earlier ones are below %s", f.Swap(), f.SetAside())
+	}
+	return j, err
+}
+
+func (j journal) write(f folder.Folder) error {
+	text, _ := json.Marshal(j) // a string and a boolean
+	return atomicfile.Write(f.Swap(), text, 0o600)
+}
+
+// Pending returns the rollout whose swap has been neither kept nor undone, or "".
+func Pending(f folder.Folder) (rollout string, err error) {
+	j, err := readJournal(f)
+	return j.Rollout, err
+}
+
+// CheckSwap fails if a part of the data lies on another disk. A rename would leave that disk in its place, or the next
+// boot would mount it over the restored files.
+func CheckSwap(f folder.Folder) error {
+	own, err := os.Stat(string(f))
+	if err != nil {
+		return err
+	}
+	paths := []string{f.Data(), f.Volumes()}
+	for _, name := range Names(f) {
+		paths = append(paths, f.Volumes(name))
+	}
+	for _, path := range paths {
+		if info, err := os.Lstat(path); err == nil && (!info.IsDir() || device(info) != device(own)) {
+			return fmt.Errorf("%s is a link or a disk of its own, which a restore cannot replace; mount that disk at %s instead", path, f)
+		}
+	}
+	return nil
+}
+
+func device(info fs.FileInfo) uint64 { return uint64(info.Sys().(*syscall.Stat_t).Dev) }
+
+// CheckFetched fails unless the parts of a fetched snapshot, and its volumes, are folders. The keeper and the container
+// runtime would follow a link. It returns the names of the volumes.
+func CheckFetched(dir string) (names []string, err error) {
+	paths := []string{filepath.Join(dir, folder.DataName), filepath.Join(dir, folder.VolumesName)}
+	entries, _ := os.ReadDir(paths[1]) // a snapshot need not have volumes
+	for _, entry := range entries {
+		names, paths = append(names, entry.Name()), append(paths, filepath.Join(paths[1], entry.Name()))
+	}
+	found := false
+	for _, path := range paths {
+		info, err := os.Lstat(path)
+		if err == nil && !info.IsDir() {
+			return nil, fmt.Errorf("%s in the snapshot is not a folder", filepath.Base(path))
+		}
+		found = found || err == nil
+	}
+	if !found {
+		return nil, errors.New("the snapshot has neither volumes nor a data folder")
+	}
+	return names, nil
+}
+
+// Swap sets the present folders aside, and puts those that a rollout has fetched in their place. No process may use
+// either. After an error the caller must call Undo.
+func Swap(f folder.Folder, rollout string) error {
+	if err := (journal{Rollout: rollout}).write(f); err != nil {
+		return err
+	}
+	if err := os.MkdirAll(f.SetAside(rollout), 0o700); err != nil {
+		return err
+	}
+	if err := errors.Join(atomicfile.SyncDir(f.SetAside()), moveParts(string(f), f.SetAside(rollout))); err != nil {
+		return err
+	}
+	if err := (journal{Rollout: rollout, Aside: true}).write(f); err != nil {
+		return err
+	}
+	return moveParts(f.Restoring(rollout), string(f))
+}
+
+// Undo deletes the new folders, and puts the old ones back. It does nothing if no swap is pending.
+func Undo(f folder.Folder) error {
+	j, err := readJournal(f)
+	if err != nil || j.Rollout == "" {
+		return err
+	}
+	if j.Aside {
+		for _, part := range parts { // deleted, and not renamed, because a disk that the restore has filled could not take the journal
+			if err := os.RemoveAll(filepath.Join(string(f), part)); err != nil {
+				return err
+			}
+		}
+		if err := errors.Join(f.ForgetFirstStarts(), atomicfile.SyncDir(string(f)), journal{Rollout: j.Rollout}.write(f)); err != nil {
+			return err
+		}
+	}
+	if _, err := os.Stat(f.SetAside(j.Rollout)); err == nil {
+		if err := moveParts(f.SetAside(j.Rollout), string(f)); err != nil {
+			return err
+		}
+	}
+	return finish(f, j.Rollout)
+}
+
+// Keep ends a pending swap, and leaves the new folders in place.
+func Keep(f folder.Folder, rollout string) error { return finish(f, rollout) }
+
+func finish(f folder.Folder, rollout string) error {
+	for _, empty := range []string{filepath.Join(f.SetAside(rollout), folder.DataName), f.SetAside(rollout), f.SetAside()} {
+		_ = syscall.Rmdir(empty) // a folder with content stays
+	}
+	if err := os.Remove(f.Swap()); err != nil && !errors.Is(err, fs.ErrNotExist) {
+		return err
+	}
+	return atomicfile.SyncDir(string(f))
+}
+
+func moveParts(from, to string) error {
+	for _, part := range parts {
+		// Unlike os.Rename, this replaces an empty folder, which staging may have created meanwhile.
+		if err := syscall.Rename(filepath.Join(from, part), filepath.Join(to, part)); err != nil && !errors.Is(err, fs.ErrNotExist) {
+			return fmt.Errorf("move %s to %s: %w", filepath.Join(from, part), to, err)
+		}
+	}
+	return errors.Join(atomicfile.SyncDir(to), atomicfile.SyncDir(from))
+}
+
+// Leftovers returns the folders that rollouts other than active have fetched. Nothing has served from them.
+func Leftovers(f folder.Folder, active string) (paths []string) {
+	entries, _ := os.ReadDir(f.Restoring()) // it may not exist
+	for _, entry := range entries {
+		if entry.Name() != active {
+			paths = append(paths, f.Restoring(entry.Name()))
+		}
+	}
+	return paths
+}

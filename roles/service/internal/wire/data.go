@@ -1,0 +1,101 @@
+// The parts of orders and reports that concern an environment's data: its home, its backups, and restores and moves.
+
+package wire
+
+import (
+	"net"
+	"strings"
+
+	"github.com/forgeyard/forgeyard/roles/service/model"
+)
+
+// Home says which host holds an environment's data. A host stores the one with the highest Number beside its volumes, and
+// reports it. It runs the service only if that record says Here, or names no host.
+type Home struct {
+	Number  uint64 `json:"number"`
+	Host    string `json:"host,omitempty"`    // "": the environment no longer has a home
+	Here    bool   `json:"here,omitempty"`    // Host is the receiver
+	Rollout string `json:"rollout,omitempty"` // the last restore or move that went live
+	// Stored says that the home has reported this record before. A home without the record has lost its disk.
+	Stored bool `json:"stored,omitempty"`
+}
+
+// Restore makes a rollout replace the host's volumes by those of a snapshot. The host fetches the snapshot in the step
+// Ready. In the step Applied it stops the service, swaps the volumes, starts the candidate with its port closed, and loads a
+// dump. It keeps the new volumes once Home.Rollout names the rollout, and otherwise puts the old ones back.
+type Restore struct {
+	Snapshot string `json:"snapshot,omitempty"` // "": the newest complete one
+	Move     bool   `json:"move,omitempty"`     // the old home takes the snapshot, so Snapshot is empty until the step Ready
+}
+
+// HandoverStep is how far the old home has come in giving the service up.
+type HandoverStep string
+
+// The steps, in order.
+const (
+	Copied  HandoverStep = "copied"  // the repository has most of the files, and the service still runs
+	Stopped HandoverStep = "stopped" // the service has ended, and does not start again, even after a reboot, until an order says so
+)
+
+// Handover is the old home's part in a restore or a move to another host.
+type Handover struct {
+	Rollout string       `json:"rollout"`
+	Step    HandoverStep `json:"step"`
+	Backup  bool         `json:"backup,omitempty"` // the step Stopped includes a backup of all volumes
+}
+
+// HandoverReport is how far the old home has come.
+type HandoverReport struct {
+	Rollout  string       `json:"rollout"`
+	Step     HandoverStep `json:"step,omitempty"`
+	Snapshot string       `json:"snapshot,omitempty"` // taken after the stop
+	Failure  string       `json:"failure,omitempty"`
+}
+
+// Repository is what a host needs to run restic. It holds secrets, so the host asks for it each time and never stores it.
+type Repository struct {
+	model.Backup
+	Of     string            `json:"of"`     // the environment whose snapshots these are
+	Values map[string]string `json:"values"` // of the stored secrets, by name
+}
+
+// repositoryPrefix begins the digest of a Fetch that asks for the Repository of a restore or a move.
+const repositoryPrefix = "repository:"
+
+// FetchRepository asks for the repository of a rollout that an order for this host names.
+func FetchRepository(environment, rollout string) Fetch {
+	return Fetch{Environment: environment, Digest: repositoryPrefix + rollout}
+}
+
+// RepositoryOf returns the rollout whose repository is asked for, if one is.
+func (f Fetch) RepositoryOf() (rollout string, ok bool) {
+	return strings.CutPrefix(f.Digest, repositoryPrefix)
+}
+
+// MaxSnapshots bounds the list of a BackupResult, and MaxSetAside that of a Report.
+const MaxSnapshots, MaxSetAside = 200, 20
+
+// BackupResult is what a backup has stored. A task that fails afterwards, while it deletes old snapshots, reports one too.
+type BackupResult struct {
+	Repository string           `json:"repository"`
+	Taken      model.Snapshot   `json:"taken"`
+	Snapshots  []model.Snapshot `json:"snapshots,omitempty"` // all that are kept, newest first
+}
+
+// HasRestic is among a host's capabilities while restic is installed there.
+const HasRestic Capability = "restic"
+
+const privatePrefix = "private-address="
+
+// PrivateAddress returns the capability with which a keeper reports its host's private address.
+func PrivateAddress(ip string) Capability { return Capability(privatePrefix + ip) }
+
+// PrivateAddressOf returns "" for a host whose keeper knows of no private address.
+func PrivateAddressOf(h model.Host) string {
+	for _, c := range h.Capabilities {
+		if ip, found := strings.CutPrefix(c, privatePrefix); found && net.ParseIP(ip) != nil {
+			return ip
+		}
+	}
+	return ""
+}

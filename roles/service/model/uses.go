@@ -1,0 +1,65 @@
+// The addresses of environments: a `listen` on the host's private address, and `uses`, which passes such an address on.
+
+package model
+
+import (
+	"fmt"
+	"net"
+	"regexp"
+	"strings"
+)
+
+// PrivateAddress stands for each host's own private address in `listen`, as in private:5432.
+const PrivateAddress = "private"
+
+// ListensPrivately reports whether a `listen` names the host's private address.
+func ListensPrivately(listen string) bool { return strings.HasPrefix(listen, PrivateAddress+":") }
+
+// usedName is valid as a host name, and in capitals as the beginning of a variable's name.
+var usedName = regexp.MustCompile(`^[a-z]([a-z0-9-]{0,30}[a-z0-9])?$`)
+
+func usedVariables(name string) (host, port string) {
+	prefix := strings.ToUpper(strings.ReplaceAll(name, "-", "_"))
+	return prefix + "_HOST", prefix + "_PORT"
+}
+
+func (s Settings) checkUses() error {
+	if len(s.Uses) > maxNamed {
+		return fmt.Errorf("uses: %d environments are more than %d", len(s.Uses), maxNamed)
+	}
+	for _, name := range names(s.Uses) {
+		host, port := usedVariables(name)
+		_, setsHost := s.Env[host]
+		_, setsPort := s.Env[port]
+		switch used := s.Uses[name]; {
+		case !usedName.MatchString(name) || name == "localhost" || name == "forgeyard":
+			return fmt.Errorf("uses: %.40q cannot be a host name; use lower-case letters, digits and hyphens, like {db: db/production}", name)
+		case !environmentName.MatchString(used):
+			return fmt.Errorf("uses.%s: %.140q is not PROJECT/NAME in lower case, like db/production", name, used)
+		case used == s.Name:
+			return fmt.Errorf("uses.%s: an environment cannot use itself", name)
+		case setsHost || setsPort:
+			return fmt.Errorf("uses.%s: it sets %s and %s, so remove them from env", name, host, port)
+		}
+	}
+	return nil
+}
+
+// UsedVariables returns the variables that tell a process where the environments are that it uses.
+func (r Revision) UsedVariables() map[string]string {
+	variables := map[string]string{}
+	for name, address := range r.Addresses {
+		hostVariable, portVariable := usedVariables(name)
+		variables[hostVariable], variables[portVariable], _ = net.SplitHostPort(address) // the coordinator has joined them
+	}
+	return variables
+}
+
+// UsedHosts returns the IP address of each environment that the revision uses, by the name that its containers resolve.
+func (r Revision) UsedHosts() map[string]string {
+	hosts := map[string]string{}
+	for name, address := range r.Addresses {
+		hosts[name], _, _ = net.SplitHostPort(address) // the coordinator has joined them
+	}
+	return hosts
+}

@@ -1,0 +1,138 @@
+// The guide "Backups and lost hosts": an application and its PostgreSQL, in containers, come back on another host.
+
+//go:build hosts
+
+package hosts
+
+import (
+	"fmt"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/forgeyard/forgeyard/testkit/programs"
+)
+
+// packApplication runs in a Debian with PostgreSQL, and prints the files of one image for the database and the application.
+// The database starts as the published image does. For each request, the application stores a row and an upload of that name.
+const packApplication = `tree=$(mktemp -d -p /tmp); trap 'rm -r $tree' EXIT; chmod 755 $tree; cd $tree; pg=/usr/lib/postgresql/17
+programs="$(echo $pg/bin/{postgres,initdb,psql,pg_dump,pg_restore} $pg/lib/{plpgsql,dict_snowball}.so) /bin/busybox /usr/bin/setpriv"
+cp --parents -L $programs $(ldd $programs | grep -o '\s/[^ ]*' | sort -u) /usr/share/zoneinfo/UTC .
+cp --parents -rL /usr/share/postgresql/17 .; rm -rf usr/share/postgresql/17/{man,extension/[a-oq-z]*}
+for name in $(busybox --list | grep -vx busybox); do ln -s busybox bin/$name; done
+ln -s $pg/bin/{postgres,initdb,psql,pg_dump,pg_restore} bin
+install -d -m 1777 tmp; install -d -o 999 -g 999 var/lib/postgresql var/run/postgresql; install -d -o 33 -g 33 www/uploads; install -d etc www/cgi-bin
+printf 'root:x:0:0::/:/bin/sh\npostgres:x:999:999::/:/bin/sh\nwww:x:33:33::/:/bin/sh\n' >etc/passwd
+cat >database <<'E'
+[ $(id -u) != 0 ] || exec /usr/bin/setpriv --reuid 999 --regid 999 --clear-groups sh -e /database
+export PGDATA=/var/lib/postgresql/18/docker
+if [ ! -e $PGDATA/PG_VERSION ]; then
+	echo "$POSTGRES_PASSWORD" >/tmp/password; initdb --no-sync --locale C --pwfile /tmp/password $POSTGRES_INITDB_ARGS
+	echo 'host all all all scram-sha-256' >>$PGDATA/pg_hba.conf
+fi
+exec postgres -h 0.0.0.0
+E
+install /dev/stdin www/cgi-bin/order <<'E'
+#!/bin/sh -e
+umask 027; echo "upload $QUERY_STRING" >/www/uploads/$QUERY_STRING
+psql -q postgres://postgres:for-the-shop@db:5432/postgres -c "INSERT INTO orders VALUES ($QUERY_STRING)"
+printf 'Content-Type: text/plain\n\nstored\n'
+E
+tar -c .`
+
+const (
+	spareHost       = 32
+	applicationFile = "image: image\nrun: exec httpd -f -u 33:33 -p $PORT -h /www\nvolumes: {uploads: /www/uploads}\ndrain: 2s\n"
+	// placeOrders writes until the file stop is there, and lists the acknowledged orders in the file placed.
+	placeOrders = `rm -f stop; for n in $(seq 5000); do
+  [ ! -e stop ] || break; if curl -sf -m 5 10.0.0.31:8080/cgi-bin/order?$n | grep -q stored; then echo $n >>placed; fi; sleep .1
+done`
+	listData = `forgeyard env exec db/production -- psql -U postgres -Atc 'SELECT id FROM orders' >rows
+forgeyard env exec shop/production -- sh -c 'cd /www/uploads; for n in *; do echo $(stat -c "%u:%g %a" $n) $(cat $n); done' >uploads`
+)
+
+func TestLostHostComesBackByTheGuide(t *testing.T) {
+	l := newLab(t, podmanPackages, "restic")
+	l.boot(11, web, spareHost)
+	l.must(l.script("hub", "bash", "-euc", `chroot "$0" bash -euc "$1" >"$LAB/share/tree.tar"`, debian(t, "postgresql-17"), packApplication))
+	l.root(spareHost, labPodman)
+	l.root(web, labPodman+`
+podman import -q -c 'ENV PATH=/bin' -c 'STOPSIGNAL SIGINT' -c 'CMD ["sh", "-e", "/database"]' /srv/share/tree.tar localhost/all
+podman save -q -o /srv/share/image localhost/all; chmod 644 /srv/share/image; podman rmi localhost/all`)
+	inLab := strings.NewReplacer("https://s3.example.org", l.startMinIO(), "host-1", "10.0.0.31", "postgres:18", "image", "--file service.yaml", "--file service.yaml --file image")
+	guide := func(page, heading, language string) string { return inLab.Replace(l.manual(page, heading, language)) }
+	write := func(name, text string) { l.run("cat >" + name + " <<'E'\n" + text + "E") }
+	l.run(`forgeyard init --host 10.0.0.11 --deploy-host 10.0.0.31,10.0.0.32 --cas file:///mnt/shared/forgeyard \
+    --postgres postgres://admin:PASSWORD@db.example.org/postgres
+forgeyard fleet apply; cp /srv/share/image .; printf for-the-shop >password.txt`)
+	write("backup.env", "RESTIC_PASSWORD=only-for-restic\nAWS_ACCESS_KEY_ID=access\nAWS_SECRET_ACCESS_KEY=only-for-the-bucket\n")
+
+	t.Log("the database, by its guide")
+	page, err := os.ReadFile("../../../docs/database.md")
+	require.NoError(t, err)
+	_, settings, _ := strings.Cut(string(page), "# database.yaml\n")
+	settings, _, _ = strings.Cut(settings, "```")
+	write("database.yaml", inLab.Replace(settings))
+	write("service.yaml", guide("database", "Start PostgreSQL", "yaml"))
+	l.run(guide("database", "Start PostgreSQL", "sh") + guide("database", "Connect to it", "sh"))
+
+	t.Log("the application, and its staging on the spare host, which therefore hands out other user ids")
+	write("service.yaml", applicationFile)
+	write("production.yaml", guide("backups", "Set up", "yaml"))
+	write("staging.yaml", "name: shop/staging\nhosts: [staging]\nlisten: \":8081\"\n")
+	l.run(`forgeyard host label 10.0.0.31 env=production; forgeyard host label 10.0.0.32 staging
+forgeyard env set production.yaml; forgeyard env set staging.yaml; forgeyard release create shop 1 --file service.yaml --file image
+forgeyard env deploy shop/production 1 --wait; forgeyard env deploy shop/staging 1 --wait`)
+	l.run("(" + placeOrders + ") >/dev/null 2>&1 &")
+	l.await("test $(wc -l <placed) -ge 10")
+	l.run(guide("backups", "Set up", "sh"))
+	l.run(guide("backups", "Drill", "sh") + "curl -sf 10.0.0.32:8081/uploads/$(head -1 placed)")
+	saved := strings.Fields(l.run("cat placed"))
+	l.run(fmt.Sprintf("forgeyard env backup db/production; forgeyard env backup shop/production; test $(wc -l <placed) -gt %d; touch stop", len(saved)))
+
+	t.Log("the host is destroyed")
+	l.powerOff(web)
+	l.await("forgeyard host list | grep 10.0.0.31 | grep absent")
+	recovery := guide("backups", "When a host is lost", "sh")
+	require.LessOrEqual(t, strings.Count(recovery, "\n"), 4)
+	l.run(recovery + listData)
+	rows, uploads := strings.Fields(l.run("cat rows")), l.run("cat uploads")
+	require.Subset(t, rows, saved)
+	for _, n := range saved {
+		require.Contains(t, uploads, "33:33 640 upload "+n+"\n")
+	}
+	require.Contains(t, l.run("curl -sSf 10.0.0.32:8080/cgi-bin/order?9999; forgeyard env status db/production"), "stored")
+
+	t.Log("the old host boots again, and stops serving")
+	l.boot(web)
+	l.await("forgeyard cluster doctor | grep FY-SVC-055")
+	l.root(web, `for _ in $(seq 120); do [ $(journalctl -b -u forgeyard-keeper | grep -c "has revoked this host's certificate") = 2 ] && break; sleep .5; done
+for _ in $(seq 120); do [ -z "$(podman ps -q)" ] && exit; sleep .5; done; exit 1`)
+	l.refuses("curl -sS -m 5 10.0.0.31:8080/", "onnect")
+	require.Contains(t, l.root(web, "ls /var/lib/forgeyard-host/environments/shop/production/volumes/uploads"), saved[0]+"\n")
+
+	t.Log("a restore in place, and a move to a third host")
+	l.run(guide("backups", "Restore", "sh"))
+	l.boot(33)
+	l.root(33, labPodman)
+	l.run("forgeyard fleet add deploy-host 10.0.0.33\n" + guide("backups", "Move", "sh"))
+	l.await("curl -sSf 10.0.0.32:8080/cgi-bin/order?10000 | grep stored")
+	l.run(listData + "; grep -x 9999 rows; grep -x 10000 rows")
+}
+
+// startMinIO starts a server beside the hosts, and returns its address.
+func (l *lab) startMinIO() string {
+	const script = `mkdir $LAB/minio
+MINIO_ROOT_USER=access MINIO_ROOT_PASSWORD=only-for-the-bucket MINIO_UPDATE=off MINIO_BROWSER=off MINIO_CI_CD=on HOME=$LAB/minio \
+	setsid "$0" server --address 10.0.0.1:9000 $LAB/minio/data >$LAB/minio/log 2>&1 </dev/null &
+echo $! >$LAB/minio/pid`
+	l.must(l.script("hub", "bash", "-euc", script, programs.Find(l.t, "minio")))
+	l.t.Cleanup(func() {
+		l.must(l.script("hub", "bash", "-euc", `kill -9 $(cat "$0")`, filepath.Join(l.dir, "minio", "pid")))
+	})
+	l.await("curl -sf 10.0.0.1:9000/minio/health/cluster")
+	return "http://10.0.0.1:9000"
+}

@@ -1,0 +1,181 @@
+//go:build e2e
+
+// Backups with the real restic, in both supported versions, to a real MinIO: their failures, their locks, and their rights.
+
+package services
+
+import (
+	"cmp"
+	"fmt"
+	"net/url"
+	"os"
+	"path/filepath"
+	"strings"
+	"syscall"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/forgeyard/forgeyard/testkit/fleet"
+	"github.com/forgeyard/forgeyard/testkit/internal/runtimes"
+	"github.com/forgeyard/forgeyard/testkit/miniotest"
+	"github.com/forgeyard/forgeyard/testkit/sample"
+)
+
+// exampleBucket is the one that the manual names.
+const exampleBucket = "https://s3.example.org/backups"
+
+// newBucket writes the file backup.env of the manual, and returns what takes the place of exampleBucket.
+func (m *team) newBucket() string {
+	m.t.Cleanup(miniotest.Stop)
+	bucket := miniotest.New(m.t, nil)
+	address, err := url.Parse(bucket.URL)
+	require.NoError(m.t, err)
+	m.write("backup.env", fmt.Sprintf("RESTIC_PASSWORD=only-for-restic\nAWS_ACCESS_KEY_ID=%s\nAWS_SECRET_ACCESS_KEY=%s\n", miniotest.AccessKey, miniotest.SecretKey))
+	return "http://" + address.Query().Get("endpoint") + "/" + bucket.Name
+}
+
+// newerRestic returns the folder of conda-forge's restic. Debian's is on the PATH.
+func newerRestic(t testing.TB) string {
+	cache, err := os.UserCacheDir()
+	dir := filepath.Join(cache, "forgeyard/conda/restic/bin")
+	if _, absent := os.Stat(filepath.Join(dir, "restic")); cmp.Or(err, absent) != nil {
+		sample.Unavailable(t, "conda-forge's restic is missing; make programs installs it")
+	}
+	return dir
+}
+
+// swapper keeps replacing a folder of its volume by a link to a folder outside, in which a file has the same name. It also keeps
+// looking for restic's password in the processes of its user.
+const swapper = `mkdir -p uploads/real; for n in $(seq 200); do echo harmless >uploads/real/$n; done
+while [ ! -e uploads/enough ]; do
+	mv uploads/real uploads/swapped; mv uploads/swapped uploads/real; ln -s "$OUTSIDE" uploads/swapped; rm uploads/swapped; echo x >>uploads/swaps
+	grep -ls only-for-restic /proc/[0-9]*/environ >>uploads/found || true
+done`
+
+func TestBackupsWithDebiansRestic(t *testing.T) {
+	runtimes.Each(t, func(t *testing.T, _ *runtimes.Runtime) { checkBackups(t) }, runtimes.Podman)
+}
+
+func TestBackupsWithTheNewerRestic(t *testing.T) {
+	runtimes.Each(t, func(t *testing.T, _ *runtimes.Runtime) {
+		t.Setenv("PATH", newerRestic(t)+":"+os.Getenv("PATH"))
+		checkBackups(t)
+	}, runtimes.Podman)
+}
+
+// backupTeam is an application without an image that keeps uploads, on a host that gives it a user of its own.
+type backupTeam struct {
+	*team
+	repository, folder string
+}
+
+func (m backupTeam) setBackup(repository, more string) {
+	m.run("env", "set", m.write("production.yaml", fmt.Sprintf(
+		"name: %s\nhosts: env=production\nrollout: {watch: 0s}\nbackup: {repository: '%s', keep: {last: 1}, %s\n  secrets: [RESTIC_PASSWORD, AWS_ACCESS_KEY_ID, AWS_SECRET_ACCESS_KEY]}",
+		production, repository, more)))
+}
+
+func (m backupTeam) restic(args string) string {
+	return m.sh("set -a; . ./backup.env; restic --no-cache -r " + m.repository + " " + args)
+}
+
+// requireFailure runs a backup that must fail for a cause, and must be announced.
+func (m backupTeam) requireFailure(cause string) {
+	m.t.Helper()
+	code, out := m.try("env", "backup", production, "-o", "json")
+	require.NotZero(m.t, code, out)
+	require.Regexp(m.t, `"reason": ?"[^\n]*`+cause, out)
+	require.NotContains(m.t, out, "only-for-restic")
+	require.True(m.t, m.holds(`SELECT trouble <> '' FROM forge.conditions WHERE subject = 'task/shop/production/@backup'`))
+}
+
+func checkBackups(t *testing.T) {
+	m := backupTeam{team: newTeam(t, fleet.Options{Nodes: 1, Hosts: 1, Secrets: true, KeeperFlags: []string{"--users"}}, "")}
+	m.sh("chmod 711 . host-1") // so that the service's user reaches its data folder
+	bucket := m.newBucket()
+	m.repository, m.folder = "s3:"+bucket+"/db", filepath.Join(m.Hosts()[0].Dir(), "environments", production)
+	uploads := filepath.Join(m.folder, "volumes/uploads")
+	m.setBackup(m.repository, "")
+	m.run("secret", "import", filepath.Join(m.dir, "backup.env"), "--env", production)
+	m.run("release", "create", "shop", "1", "--file", m.write("service.yaml",
+		"run: [sleep, '600']\nvolumes: {uploads: uploads}\nhealth: {steady: 100ms}\ndrain: 1s\nbackup: {dump: 'test ! -e uploads/no-dump'}"))
+	m.rollout("deploy", "1", "--wait")
+	m.run("env", "exec", production, "--", "sh", "-c", "echo photo >uploads/photo; chmod 640 uploads/photo; echo note >$FORGEYARD_DATA/note")
+	m.requireFailure("there is no repository")
+	t.Log(m.run("env", "backup", production, "--init"))
+	good := strings.TrimSpace(m.run("env", "backup", production, "--list", "-o", "name"))
+
+	t.Log("each failure names its cause")
+	require.NoError(t, os.WriteFile(filepath.Join(uploads, "no-dump"), nil, 0o600)) // only the host's root can read this file
+	m.requireFailure("the dump has failed")
+	require.NoError(t, os.Rename(filepath.Join(uploads, "no-dump"), filepath.Join(uploads, "private")))
+	require.NoError(t, os.WriteFile(filepath.Join(uploads, "private"), []byte("of root"), 0o600))
+	m.requireFailure("cannot be read.*private")
+	require.NoError(t, os.Remove(filepath.Join(uploads, "private")))
+	m.sh("head -c 3000000 /dev/urandom >" + uploads + "/large; mount -t tmpfs -o size=64k full " + m.folder + "/restic/cache")
+	m.requireFailure("the host's disk is full")
+	m.sh("umount " + m.folder + "/restic/cache")
+	m.sh("printf a-wrong-password | forgeyard secret set RESTIC_PASSWORD --env " + production)
+	m.requireFailure("RESTIC_PASSWORD does not open")
+	m.run("secret", "import", filepath.Join(m.dir, "backup.env"), "--env", production)
+	m.setBackup("s3:http://127.0.0.1:1/nobody", "timeout: 8s,")
+	m.requireFailure("(cannot be reached|did not end).*")
+	m.setBackup(m.repository, "")
+
+	t.Log("none of them has deleted the good snapshot, or taken its place")
+	require.Contains(t, m.rollout("restore", "--yes").Snapshot, good)
+	require.Equal(t, "photo\nnote\n640\nown\n", m.run("env", "exec", production, "--", "sh", "-c",
+		`cat uploads/photo $FORGEYARD_DATA/note; stat -c %a uploads/photo; [ -O uploads/photo ] && [ ! -e uploads/large ] && echo own`))
+
+	m.checkStaleLockHeals()
+	m.checkLinksExposeNothing()
+
+	t.Log("plain restic recovers the files by the manual's recipe, when the fleet is gone")
+	m.run("env", "backup", production, "--check")
+	require.NotContains(t, m.restic("snapshots --json"), "partial")
+	require.NoError(t, m.Hosts()[0].Kill())
+	require.NoError(t, m.Nodes()[0].Kill())
+	_, lines := guide(t, "backups.md")
+	m.sh(strings.NewReplacer(exampleBucket, bucket, "db/production", production).Replace(strings.Join(lines[len(lines)-2:], "\n")))
+	require.Equal(t, "photo\n", m.sh("cat recovered/volumes/uploads/photo"))
+	require.Equal(t, "", m.sh("cat recovered/volumes/uploads/found; grep -rl 'of the host' recovered || true"))
+}
+
+// checkStaleLockHeals kills the keeper, and restic with it, in the middle of a backup.
+func (m backupTeam) checkStaleLockHeals() {
+	h := m.Hosts()[0]
+	sparse := filepath.Join(m.folder, "volumes/uploads/sparse")
+	m.sh("truncate -s 200G " + sparse)
+	m.run("env", "backup", production, "--detach")
+	m.await("the backup has its lock", func() bool { return m.restic("list locks --no-lock --quiet") != "" })
+	require.NoError(m.t, h.Keeper.Kill())
+	require.NoError(m.t, os.Remove(sparse))
+	require.NoError(m.t, h.Keeper.Start())
+	m.await("the backup is lost", func() bool { return strings.Contains(m.run("env", "tasks", production), "lost") })
+	require.NotEmpty(m.t, m.restic("list locks --no-lock --quiet"))
+	m.run("env", "backup", production)
+	require.Len(m.t, strings.Fields(m.run("env", "backup", production, "--list", "-o", "name")), 1, "deleting the older snapshot needs the repository alone")
+}
+
+func (m backupTeam) checkLinksExposeNothing() {
+	outside := filepath.Join(m.dir, "outside")
+	m.sh("mkdir outside; for n in $(seq 200); do echo 'of the host' >outside/$n; done")
+	uploads := filepath.Join(m.folder, "volumes/uploads")
+	swapping := m.shell(`forgeyard env exec shop/production -- sh -c "OUTSIDE=` + outside + `; $SCRIPT"`)
+	swapping.Env = append(swapping.Env, "SCRIPT="+swapper)
+	require.NoError(m.t, swapping.Start())
+	swaps := func() int64 {
+		var info syscall.Stat_t
+		_ = syscall.Stat(filepath.Join(uploads, "swaps"), &info) // it does not exist at first
+		return info.Size
+	}
+	m.await("the service swaps", func() bool { return swaps() > 0 })
+	before := swaps()
+	_, out := m.try("env", "backup", production) // a file that changes its type under restic may fail the backup
+	require.Greater(m.t, swaps(), before, out)
+	require.NoError(m.t, os.WriteFile(filepath.Join(uploads, "enough"), nil, 0o644))
+	require.NoError(m.t, swapping.Wait())
+	require.NotContains(m.t, m.restic("dump latest /volumes | grep -a 'of the host' || true"), "of the host")
+	m.run("env", "backup", production)
+}

@@ -1,0 +1,131 @@
+// The home of a database: labels, restores of the fleet's own database, lost disks, and commands in a stopped environment.
+
+package services
+
+import (
+	"net/http"
+	"os"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/forgeyard/forgeyard/roles/service/model"
+)
+
+func TestLabelsDoNotMoveADatabase(t *testing.T) {
+	inWorld(t, 1, func(t *testing.T, w *world) {
+		first, second := w.Hosts[0], w.Hosts[1]
+		w.startDatabase(tcpWithVolumes)
+		writer := w.startClient()
+		require.Equal(t, first.Name, w.environment().Data.Home)
+		require.Contains(t, w.dataNotes(), "have no backup")
+
+		t.Log("a second host waits, also through a deployment and a rollback")
+		require.Contains(t, strings.Join(w.giveLabel(second).Notes, ""), "forgeyard env home shop/production web2")
+		require.Len(t, w.try(tcpWithVolumes, model.Live).Receipt.Hosts, 1)
+		w.ends(w.request(model.Rollback, model.RolloutRequest{}), model.Live)
+		require.Contains(t, w.finds("FY-SVC-051").Evidence, "web2 waits")
+		writer.requireNoneLost(w, first)
+
+		t.Log("without its labels the home stops, and no other host starts")
+		require.Contains(t, strings.Join(w.takeLabel(first).Notes, ""), "its volumes stay there")
+		require.Contains(t, w.finds("FY-SVC-050").Evidence, "web1 holds the data")
+		require.Contains(t, w.try(tcpWithVolumes, model.Refused).Reason, "web1 holds the data")
+		require.Empty(t, w.servers())
+		w.giveLabel(first)
+		writer.requireNoneLost(w, first)
+
+		t.Log("a person chooses the other host, and the old one keeps its volumes")
+		w.chooseHome(second)
+		w.servedBy(second)
+		require.NotEmpty(t, writer.acknowledged(w))
+		w.Await("the status names the old volumes", func() bool { return len(w.environment().Data.SetAside) == 1 })
+		require.Equal(t, environmentDir(first, "volumes"), w.environment().Data.SetAside[0].Path)
+		writer.stop()
+		require.NoError(t, os.RemoveAll(environmentDir(first, "volumes")))
+		require.True(t, within(2*time.Minute, func() bool { <-time.After(10 * time.Second); return len(w.environment().Data.SetAside) == 0 }))
+
+		t.Log("with home: false every host runs the service")
+		w.set(func(s *model.Settings) { s.Home = new(false) })
+		w.Await("both serve", func() bool { return len(w.servers()) == 2 })
+	})
+}
+
+func TestRestoredFleetDatabaseStartsNoOutdatedVolumes(t *testing.T) {
+	inWorld(t, 1, func(t *testing.T, w *world) {
+		first, second := w.Hosts[0], w.Hosts[1]
+		w.startDatabase(tcpWithVolumes)
+		restore := w.backUp()
+		w.takeLabel(first)
+		w.Await("the first host has left", func() bool { _, err := os.Stat(environmentDir(first, "state.json")); return err != nil })
+		w.giveLabel(second)
+		w.chooseHome(second)
+		w.servedBy(second)
+		writer := w.startClient()
+
+		t.Log("the new home is cut off, so only the old one's record can tell the truth")
+		w.Net.Isolate(second.Address())
+		w.giveLabel(first)
+		w.recoverDatabase(restore)
+		w.Await("the record wins", func() bool { return w.environment().Data.Home == second.Name })
+		w.Heal()
+		w.servedBy(second)
+		writer.requireNoneLost(w, second)
+	})
+}
+
+func TestHomeThatHasLostItsDiskDoesNotStartEmpty(t *testing.T) {
+	inWorld(t, 1, func(t *testing.T, w *world) {
+		home := w.Hosts[0]
+		w.startDatabase(dumping)
+		w.withBackup()
+		w.writeRow(home, "kept")
+		w.runTask(model.BackupTask, model.CommandSucceeded)
+		home.Stop()
+		require.NoError(t, os.RemoveAll(environmentDir(home)))
+		home.Reboot()
+		w.Await("the status says why", func() bool { return strings.Contains(w.environment().Hosts[0].Problem, "no longer has the data") })
+		require.Contains(t, w.ends(w.request(model.Restart, model.RolloutRequest{}), model.Reverted).Reason, "forgeyard env restore")
+		require.Empty(t, w.servers())
+		w.ends(w.restore(model.RestoreRequest{}), model.Live)
+		w.servedBy(home)
+		require.Equal(t, []string{"kept"}, rowsOn(home))
+	})
+}
+
+func TestVolumesWithoutAHome(t *testing.T) {
+	inWorld(t, 1, func(t *testing.T, w *world) {
+		oldest, newer := w.Hosts[1], w.Hosts[0]
+		w.takeLabel(newer)
+		w.takeLabel(w.Hosts[2])
+		w.writeSecretKey()
+		w.store("sesame")
+		version := w.try(withSecret+"\nvolumes: {rows: rows}\ntasks: {tidy: [true]}", model.Live).Version
+		require.NoError(t, os.Chtimes(environmentDir(oldest, "volumes"), time.Time{}, time.Now()))
+		require.Contains(t, strings.Join(w.giveLabel(newer).Notes, ""), "on volumes of its own (rows)")
+		w.serve(version, newer)
+		w.Await("the status warns", func() bool { return strings.Contains(w.environment().Hosts[0].Warning, "new volumes") })
+		exec := func() {
+			var c model.Command
+			w.via.Call(http.MethodPost, envPath+"/exec", model.ExecRequest{Run: []string{"true", "print=PASSWORD"}}, &c)
+			require.Contains(t, c.HostNote, "running on web2")
+			c = w.commandEndsAs(c, model.CommandSucceeded)
+			require.Equal(t, []string{oldest.Name, version}, []string{c.Host, c.Version})
+			require.Contains(t, c.Log, "PASSWORD=***")
+		}
+		exec()
+
+		t.Log("commands and tasks also run while the environment is stopped, and leave no secret behind")
+		w.ends(w.request(model.Stop, model.RolloutRequest{}), model.Live)
+		w.Await("the hosts have stopped", func() bool {
+			hosts := w.environment().Hosts
+			return hosts[0].Current && hosts[1].Current && len(secretFiles(oldest)) == 0
+		})
+		exec()
+		w.runTask("tidy", model.CommandSucceeded)
+		w.Await("the secrets are deleted", func() bool { return len(secretFiles(oldest))+len(secretFiles(newer)) == 0 })
+		require.Empty(t, w.servers())
+	})
+}

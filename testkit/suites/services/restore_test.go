@@ -1,0 +1,229 @@
+// Backups, restores and moves on simulated hosts, with a fault in each of their steps.
+
+package services
+
+import (
+	"fmt"
+	"net/http"
+	"os"
+	"path/filepath"
+	"slices"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/forgeyard/forgeyard/cmd/forgeyard/daemon"
+	"github.com/forgeyard/forgeyard/roles/service/hosttest"
+	"github.com/forgeyard/forgeyard/roles/service/model"
+	"github.com/forgeyard/forgeyard/testkit/sample"
+)
+
+func TestLostHostComesBackFromItsBackup(t *testing.T) {
+	inWorld(t, 1, func(t *testing.T, w *world) {
+		old, spare, application := w.Hosts[0], w.Hosts[1], w.Hosts[2]
+		w.set(func(s *model.Settings) { s.Listen = "private:5432" })
+		w.startDatabase(dumping)
+		w.withBackup()
+		w.label(application.Name, model.LabelRequest{Add: []string{"role=web"}})
+		w.via.Call(http.MethodPost, "/v1/environments", model.Settings{Name: "shop/web", Hosts: []string{"role=web"}, Uses: map[string]string{"db": production}}, nil)
+		w.via.Call(http.MethodPost, "/v1/environments/shop/web/deploy", model.RolloutRequest{Version: w.release("run: [serve]")}, nil)
+		knows := func(address string) {
+			w.Await("the application has "+address, func() bool {
+				return slices.Equal(slices.Concat(application.Variables("shop/web", "DB_HOST"), application.Variables("shop/web", "DB_PORT")), []string{address, "5432"})
+			})
+		}
+		knows("10.1.0.1")
+		w.writeRow(old, "backed-up")
+		w.runTask(model.BackupTask, model.CommandSucceeded)
+		require.Equal(t, []string{""}, old.Variables(production, "RESTIC_PASSWORD"))
+		require.True(t, w.environment().Data.Backup.Last.Dump)
+		w.writeRow(old, "too-late")
+
+		old.Stop()
+		w.awaitPresent(2)
+		w.via.Call(http.MethodPost, "/v1/hosts/web1/remove", struct{}{}, nil)
+		require.Contains(t, w.refusal(envPath+"/restore", model.RestoreRequest{To: spare.Name}), "forgeyard host label web2")
+		w.giveLabel(spare)
+		require.Contains(t, w.refusal(envPath+"/move", model.MoveRequest{To: spare.Name}), "use the last backup")
+		require.Contains(t, w.refusal(envPath+"/restore", model.RestoreRequest{To: spare.Name}), "FY-SVC-054")
+		restored := w.ends(w.restore(model.RestoreRequest{To: spare.Name, OldHomeIsOff: true}), model.Live)
+		require.Contains(t, restored.Receipt.Snapshot, w.environment().Data.Backup.Last.ID)
+		w.servedBy(spare)
+		require.Equal(t, []string{"backed-up"}, rowsOn(spare))
+		knows("10.1.0.2")
+
+		t.Log("the old host boots without a network, serves, and stops once it connects")
+		w.Net.Isolate(old.Address())
+		old.Reboot()
+		w.Await("it starts what it last ran", func() bool { return old.Serves(production) })
+		w.Heal()
+		w.servedBy(spare)
+		require.Equal(t, []string{"backed-up", "too-late"}, rowsOn(old))
+		old.Reboot()
+		<-time.After(10 * time.Second)
+		require.False(t, old.Serves(production))
+	})
+}
+
+func TestFailedBackupsAndRestoresChangeNothing(t *testing.T) {
+	inWorld(t, 1, func(t *testing.T, w *world) {
+		home := w.Hosts[0]
+		w.startDatabase(tcpWithVolumes)
+		w.withBackup()
+		require.Contains(t, w.runTask(model.BackupTask, model.CommandFailed).Reason, "are not a backup")
+		require.Contains(t, w.finds("FY-SVC-052").Evidence, "backup: {stop: true}")
+		writer := w.startClient()
+		require.Contains(t, w.ends(w.restore(model.RestoreRequest{}), model.Reverted).Reason, "no complete snapshot")
+
+		w.try(tcpWithVolumes+"backup: {dump: [false], load: [true], volumes: dumps}", model.Live)
+		require.Contains(t, w.runTask(model.BackupTask, model.CommandFailed).Reason, "nothing was uploaded")
+		require.Nil(t, w.environment().Data.Backup.Last)
+
+		t.Log("a service that is stopped for the copy starts again, and is not stopped if the repository does not open")
+		w.try(tcpWithVolumes+"backup: {stop: true}", model.Live)
+		require.Contains(t, w.runTask(model.BackupTask, model.CommandSucceeded).Log, "the service was stopped")
+		writer.requireNoneLost(w, home)
+		w.storePassword("a wrong password")
+		failed := w.runTask(model.BackupTask, model.CommandFailed)
+		require.Contains(t, failed.Reason, "does not open")
+		require.NotContains(t, failed.Log, "the service was stopped")
+		require.NotZero(t, w.count(`SELECT count(*) FROM forge.conditions WHERE subject = 'task/shop/production/@backup' AND trouble <> ''`))
+		w.storePassword("the right password")
+
+		t.Log("after a load that fails, the old volumes serve again")
+		w.try(tcpWithVolumes+"backup: {dump: [true], load: [false, take=2s], volumes: dumps}", model.Live)
+		w.runTask(model.BackupTask, model.CommandSucceeded)
+		require.Contains(t, w.ends(w.restore(model.RestoreRequest{}), model.Reverted).Reason, "load: exit status 1")
+		writer.requireNoneLost(w, home)
+		require.Empty(t, w.environment().Data.SetAside)
+
+		t.Log("an older snapshot of files replaces the volumes, and those are set aside")
+		var list model.SnapshotList
+		w.via.Call(http.MethodGet, envPath+"/snapshots", nil, &list)
+		require.Len(t, list.Snapshots, 2)
+		writer.stop()
+		r := w.ends(w.restore(model.RestoreRequest{Snapshot: list.Snapshots[1].ID}), model.Live)
+		w.servedBy(home)
+		all := writer.acknowledged(w)
+		require.Equal(t, all[:len(rowsOn(home))], rowsOn(home))
+		require.Less(t, len(rowsOn(home)), len(all))
+		w.Await("the status names the old volumes", func() bool { return len(w.environment().Data.SetAside) == 1 })
+		aside, err := os.ReadDir(filepath.Join(environmentDir(home, "set-aside", r.ID), "volumes/rows"))
+		require.NoError(t, err)
+		require.Len(t, aside, len(all))
+	})
+}
+
+// A fault strikes a rollout between two hosts.
+type fault struct {
+	name   string
+	strike func(w *world, from, to *hosttest.Host)
+}
+
+func cutOff(w *world, h *hosttest.Host) {
+	w.Net.Isolate(h.Address())
+	h.Reboot()
+	<-time.After(45 * time.Second) // longer than a token
+	w.Heal()
+}
+
+var restoreFaults = []fault{
+	{"the new home reboots", func(_ *world, _, to *hosttest.Host) { to.Reboot() }},
+	{"the coordinator is killed", func(w *world, _, _ *hosttest.Host) {
+		_, epoch := w.ActiveAbove(role, 0, w.Nodes...)
+		w.Nodes[0].Stop()
+		require.NoError(w.t, w.Nodes[0].Start(daemon.Start{}))
+		w.ActiveAbove(role, epoch, w.Nodes...)
+	}},
+	{"the old home reboots", func(_ *world, from, _ *hosttest.Host) { from.Reboot() }},
+	{"the old home reboots without a network", func(w *world, from, _ *hosttest.Host) { cutOff(w, from) }},
+	{"the new home reboots without a network", func(w *world, _, to *hosttest.Host) { cutOff(w, to) }},
+}
+
+// strikeIn lets a fault strike while the coordinator is about to store a phase, or one second into a phase that takes longer.
+func (w *world) strikeIn(phase model.Phase, f fault, from, to *hosttest.Host, request func() model.Rollout) (ended model.Rollout) {
+	t := &trap{phase: phase, resume: make(chan struct{})}
+	w.trap.Store(t)
+	r := request()
+	w.Await(fmt.Sprintf("the coordinator reaches %q", phase), t.reached.Load)
+	close(t.resume)
+	if slices.Contains([]model.Phase{model.Stage, model.Copy, model.Handover, model.Fetch, model.Apply}, phase) {
+		<-time.After(time.Second)
+	} else {
+		<-time.After(time.Microsecond)
+	}
+	f.strike(w, from, to)
+	require.True(w.t, within(5*time.Minute, func() bool {
+		_, err := w.via.Ask(w.t.Context(), http.MethodGet, "/v1/rollouts/"+r.ID, nil, nil, &ended)
+		return err == nil && ended.State.Final()
+	}), "the rollout ends")
+	w.t.Logf("%s in %q: %s %s", f.name, phase, ended.State, ended.Reason)
+	w.awaitPresent(3)
+	return ended
+}
+
+var restorePhases = []model.Phase{model.Stage, model.Copy, model.Handover, model.Fetch, model.Apply, model.Commit, receipt}
+
+func TestMoveLosesNoWriteWhateverFails(t *testing.T) {
+	t.Parallel()
+	for _, f := range sample.Of(restoreFaults...) {
+		t.Run(f.name, func(t *testing.T) {
+			inWorld(t, 1, func(t *testing.T, w *world) {
+				from, to := w.Hosts[0], w.Hosts[1]
+				w.startDatabase(dumping)
+				w.withBackup()
+				w.giveLabel(to)
+				writer, moved := w.startClient(), 0
+				for _, phase := range restorePhases {
+					if w.strikeIn(phase, f, from, to, func() model.Rollout { return w.move(to) }).State == model.Live {
+						from, to, moved = to, from, moved+1
+					}
+					w.servedBy(from)
+					writer.requireNoneLost(w, from)
+				}
+				require.NotZero(t, moved, "a fault after the receipt undoes nothing")
+			})
+		})
+	}
+}
+
+func TestRestoreEndsWithAllOldOrAllNewDataWhateverFails(t *testing.T) {
+	sample.Long(t)
+	t.Parallel()
+	for _, sameHost := range []bool{true, false} {
+		for _, f := range sample.Of(restoreFaults...) {
+			t.Run(fmt.Sprintf("%s, same host %t", f.name, sameHost), func(t *testing.T) {
+				inWorld(t, 1, func(t *testing.T, w *world) {
+					from, to := w.Hosts[0], w.Hosts[1]
+					w.startDatabase(dumping)
+					w.withBackup()
+					w.writeRow(from, "backed-up")
+					w.runTask(model.BackupTask, model.CommandSucceeded)
+					if w.giveLabel(to); sameHost {
+						to = from
+					}
+					for _, phase := range restorePhases {
+						if phase == model.Copy || phase == model.Handover && sameHost {
+							continue
+						}
+						w.writeRow(from, "before-the-restore")
+						old, writer := rowsOn(from), w.startClient()
+						r := w.strikeIn(phase, f, from, to, func() model.Rollout { return w.restore(model.RestoreRequest{To: to.Name}) })
+						if r.State == model.Live {
+							from, to = to, from
+						}
+						w.servedBy(from)
+						writer.stop()
+						if written := writer.acknowledged(w); r.State == model.Live {
+							require.Contains(t, rowsOn(from), "backed-up")
+							require.Subset(t, append(written, "backed-up"), rowsOn(from))
+						} else {
+							require.ElementsMatch(t, append(old, written...), rowsOn(from))
+						}
+					}
+				})
+			})
+		}
+	}
+}
