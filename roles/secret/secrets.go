@@ -27,6 +27,9 @@ import (
 // maxAtOnce limits the secrets of one request.
 const maxAtOnce = 500
 
+// usedByBackup is the entry of UsedBy for a secret that restic gets.
+const usedByBackup = "the backup"
+
 func checkScope(s model.Scope) (vault.Scope, error) {
 	switch {
 	case (s.Repository == "") == (s.Environment == ""):
@@ -69,7 +72,8 @@ func withoutQuotes(err error) error {
 // none.
 const listSQL = `
 SELECT CASE s.kind WHEN 'repository' THEN s.scope ELSE '' END, CASE s.kind WHEN 'environment' THEN s.scope ELSE '' END, s.name, s.version, s.set_by, s.set_at,
-       CASE WHEN live.id IS NOT NULL THEN ARRAY['release ' || live.version] ELSE coalesce(used.jobs, '{}') END,
+       CASE WHEN live.id IS NOT NULL THEN ARRAY['release ' || live.version] ELSE coalesce(used.jobs, '{}') END ||
+       CASE WHEN e.settings->'backup'->'secrets' ? s.name THEN ARRAY['` + usedByBackup + `'] END,
        live.id IS NOT NULL AND NOT forge.runs_with(live.*, s.name, s.version)
   FROM forge.secrets s
   LEFT JOIN forge.environments e ON s.kind = 'environment' AND e.name = s.scope AND NOT e.deleted
@@ -206,7 +210,11 @@ func (s *Secrets) remove(w http.ResponseWriter, r *http.Request) (_ int, doc mod
 			return 0, doc, access.ErrNotFound.Because("%s %s has no secret %s; nothing was removed", scope.Kind, scope.Name, name).
 				Hinted("see: forgeyard secret list")
 		}
-		if users := strings.Join(doc.Secrets[i].UsedBy, ", "); users != "" {
+		switch users := strings.Join(doc.Secrets[i].UsedBy, ", "); users {
+		case "":
+		case usedByBackup:
+			doc.Warnings = append(doc.Warnings, fmt.Sprintf("%s is named by %s; backups and restores fail without it", name, users))
+		default:
 			doc.Warnings = append(doc.Warnings, fmt.Sprintf("%s is named by %s; what runs keeps its value, and the next start fails without it", name, users))
 		}
 	}

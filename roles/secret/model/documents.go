@@ -76,7 +76,7 @@ type Secret struct {
 	Version int64     `json:"version"`
 	SetBy   string    `json:"set_by"`
 	SetAt   time.Time `json:"set_at"`
-	// UsedBy has the jobs of the last 50 builds that name it, or the live release of the environment if that does.
+	// UsedBy has the jobs of the last 50 builds that name the secret, or the environment's live release and its backup if they do.
 	UsedBy []string `json:"used_by"`
 	// Waits is true if the live instance of the service runs with an older version, or without this secret.
 	Waits bool `json:"waits,omitempty"`

@@ -138,3 +138,15 @@ CREATE TRIGGER released BEFORE UPDATE ON forge.hosts FOR EACH ROW WHEN (NEW.name
 SELECT count(*) FROM pg_tables WHERE schemaname = 'forge' AND query_to_xml(format('SELECT t::text FROM forge.%I t', tablename), true, false, '')::text ~ 'sesame|736573616d65'`))
 	})
 }
+
+func TestSecretsOfABackupCountAsUsed(t *testing.T) {
+	inWorld(t, 1, func(t *testing.T, w *world) {
+		w.startDatabase(dumping)
+		w.withBackup()
+		var change stored.Change
+		request := stored.RemoveRequest{Scope: stored.Scope{Environment: production}, Names: []string{"RESTIC_PASSWORD"}}
+		w.via.Call(http.MethodPost, "/v1/secret-removals", request, &change)
+		require.Equal(t, []string{"the backup"}, change.Secrets[0].UsedBy)
+		require.Equal(t, []string{"RESTIC_PASSWORD is named by the backup; backups and restores fail without it"}, change.Warnings)
+	})
+}

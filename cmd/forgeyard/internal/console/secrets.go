@@ -19,14 +19,16 @@ func (v *visit) secrets() any {
 	}{readWith(v, v.console.api.Secrets, model.Scope{}).Secrets, access.CallerOf(v.request.Context()).MaySomewhere(access.SecretManage)}
 }
 
-// secretRow is the name of one of an environment's secrets, and whether its service has it.
+// secretRow is the name of one of an environment's secrets, and whether its service or its backup has it.
 type secretRow struct{ Name, State string }
 
 // secretRows joins the secrets that the live revision names with the stored ones, of which a visitor may see none.
 func secretRows(e service.Environment, stored []model.Secret) (rows []secretRow) {
 	states := map[string]string{}
 	for _, s := range stored {
-		states[s.Name] = "unused"
+		if states[s.Name] = "unused"; len(s.UsedBy) > 0 {
+			states[s.Name] = "used" // perhaps only by the backup
+		}
 	}
 	for _, name := range e.Secrets {
 		states[name] = "used"
