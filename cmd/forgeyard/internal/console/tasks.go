@@ -37,6 +37,13 @@ func runTask(v *visit, q *question, confirmed bool) *access.Problem {
 	name, task := q.Fields.Get("environment"), q.Fields.Get("task")
 	q.Back, q.Title = pagePath("environments", name), fmt.Sprintf("Run the task %s of the environment %s now?", task, name)
 	q.Lines = []string{"It runs once, on one host, with the live version. Its schedule stays as it is."}
+	if task == model.BackupTask {
+		q.Title = fmt.Sprintf("Back up the environment %s now?", name)
+		q.Lines = []string{
+			"If its service.yaml has backup: {stop: true}, the service is down during the copy.",
+			"Afterwards the snapshots that keep does not cover are deleted. The schedule stays as it is.",
+		}
+	}
 	if !confirmed {
 		_, err := v.console.api.Environment(v.request.Context(), name)
 		return problemOf(err)

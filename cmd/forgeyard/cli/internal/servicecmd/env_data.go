@@ -131,8 +131,11 @@ func (a *app) envRestoreCommand() *cobra.Command {
 			if err := in.Validate(); err != nil {
 				return err
 			}
-			warning := fmt.Sprintf("the data goes back to the snapshot %s of %s; the present volumes are set aside",
-				cmp.Or(in.Snapshot, "latest"), cmp.Or(in.From, name))
+			which := "the newest snapshot"
+			if in.Snapshot != "" {
+				which = "the snapshot " + in.Snapshot
+			}
+			warning := fmt.Sprintf("the data goes back to %s of %s; the present volumes are set aside", which, cmp.Or(in.From, name))
 			if err := a.Confirm(c.Context(), yes, warning, "Restore "+name+"?"); err != nil {
 				return err
 			}
