@@ -42,9 +42,10 @@ func TestLostHostComesBackFromItsBackup(t *testing.T) {
 
 		old.Stop()
 		w.awaitPresent(2)
+		require.Contains(t, w.refusal(envPath+"/restore", model.RestoreRequest{}), "forgeyard env restore shop/production --to HOST")
 		w.via.Call(http.MethodPost, "/v1/hosts/web1/remove", struct{}{}, nil)
 		require.Contains(t, w.refusal(envPath+"/restore", model.RestoreRequest{To: spare.Name}), "forgeyard host label web2")
-		w.giveLabel(spare)
+		require.Contains(t, w.giveLabel(spare).Notes[0], "use the last backup: forgeyard env restore shop/production --to web2")
 		require.Contains(t, w.refusal(envPath+"/move", model.MoveRequest{To: spare.Name}), "use the last backup")
 		require.Contains(t, w.refusal(envPath+"/restore", model.RestoreRequest{To: spare.Name}), "FY-SVC-054")
 		restored := w.ends(w.restore(model.RestoreRequest{To: spare.Name, OldHomeIsOff: true}), model.Live)

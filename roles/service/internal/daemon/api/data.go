@@ -59,7 +59,11 @@ func (p place) waitingNote(h model.Host) string {
 	if !h.Carries(p.labels()) || !p.Waits(h.Name) || moving {
 		return ""
 	}
-	note := fmt.Sprintf("%s waits, because the volumes of %s are on its home %s; %s", h.Name, p.Name, p.Home.Host, p.ChangeHome(h.Name))
+	advice := p.ChangeHome(h.Name)
+	if p.Settings.Backup != nil && !p.Host(p.Home.Host).Present { // a move needs the home
+		advice = fmt.Sprintf("the home is absent, so if it is lost, use the last backup: forgeyard env restore %s --to %s", p.Name, h.Name)
+	}
+	note := fmt.Sprintf("%s waits, because the volumes of %s are on its home %s; %s", h.Name, p.Name, p.Home.Host, advice)
 	if p.Settings.Backup == nil {
 		note += "; to give each host volumes of its own, set home: false"
 	}

@@ -130,6 +130,8 @@ func (s Snapshot) RestoreObstacle(e *Environment, t Restore, labels []string, ne
 	switch leaves := e.HasHome() && old.Name != t.To; {
 	case !to.Carries(labels):
 		return fmt.Sprintf("%s lacks the environment's labels; give them with: forgeyard host label %[1]s %s", t.To, strings.Join(labels, " "))
+	case !to.Present && t.To == e.Home.Host:
+		return fmt.Sprintf("the home %s is absent; if it is lost, name another host: forgeyard env restore %s --to HOST", t.To, e.Name)
 	case !to.Present:
 		return t.To + " is absent"
 	case t.Action == model.Move && (!old.Present || !e.Member(old)):
