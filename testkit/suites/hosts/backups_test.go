@@ -35,13 +35,13 @@ if [ ! -e $PGDATA/PG_VERSION ]; then
 fi
 exec postgres -h 0.0.0.0
 E
-install /dev/stdin www/cgi-bin/order <<'E'
+cat >www/cgi-bin/order <<'E'
 #!/bin/sh -e
 umask 027; echo "upload $QUERY_STRING" >/www/uploads/$QUERY_STRING
 psql -q postgres://postgres:for-the-shop@db:5432/postgres -c "INSERT INTO orders VALUES ($QUERY_STRING)"
 printf 'Content-Type: text/plain\n\nstored\n'
 E
-tar -c .`
+chmod 755 www/cgi-bin/order; tar -c .`
 
 const (
 	spareHost       = 32
@@ -62,13 +62,16 @@ func TestLostHostComesBackByTheGuide(t *testing.T) {
 	l.root(web, labPodman+`
 podman import -q -c 'ENV PATH=/bin' -c 'STOPSIGNAL SIGINT' -c 'CMD ["sh", "-e", "/database"]' /srv/share/tree.tar localhost/all
 podman save -q -o /srv/share/image localhost/all; chmod 644 /srv/share/image; podman rmi localhost/all`)
-	inLab := strings.NewReplacer("https://s3.example.org", l.startMinIO(), "host-1", "10.0.0.31", "postgres:18", "image", "--file service.yaml", "--file service.yaml --file image")
+	inLab := strings.NewReplacer(
+		"https://s3.example.org", l.startMinIO(), "host-1", "10.0.0.31", "postgres:18", "image", "--file service.yaml", "--file service.yaml --file image",
+		` * * * *"`, ` 0 1 1 *"`, // so that no scheduled backup is in the way of a requested one
+	)
 	guide := func(page, heading, language string) string { return inLab.Replace(l.manual(page, heading, language)) }
 	write := func(name, text string) { l.run("cat >" + name + " <<'E'\n" + text + "E") }
 	l.run(`forgeyard init --host 10.0.0.11 --deploy-host 10.0.0.31,10.0.0.32 --cas file:///mnt/shared/forgeyard \
     --postgres postgres://admin:PASSWORD@db.example.org/postgres
 forgeyard fleet apply; cp /srv/share/image .; printf for-the-shop >password.txt`)
-	write("backup.env", "RESTIC_PASSWORD=only-for-restic\nAWS_ACCESS_KEY_ID=access\nAWS_SECRET_ACCESS_KEY=only-for-the-bucket\n")
+	write("backup.env", "RESTIC_PASSWORD=only-for-restic\nAWS_ACCESS_KEY_ID=key-of-the-lab\nAWS_SECRET_ACCESS_KEY=only-for-the-bucket\n")
 
 	t.Log("the database, by its guide")
 	page, err := os.ReadFile("../../../docs/database.md")
@@ -111,7 +114,7 @@ forgeyard env deploy shop/production 1 --wait; forgeyard env deploy shop/staging
 	l.await("forgeyard cluster doctor | grep FY-SVC-055")
 	l.root(web, `for _ in $(seq 120); do [ $(journalctl -b -u forgeyard-keeper | grep -c "has revoked this host's certificate") = 2 ] && break; sleep .5; done
 for _ in $(seq 120); do [ -z "$(podman ps -q)" ] && exit; sleep .5; done; exit 1`)
-	l.refuses("curl -sS -m 5 10.0.0.31:8080/", "onnect")
+	l.refuses("curl -sSf -m 5 10.0.0.31:8080/uploads/"+saved[0], "503")
 	require.Contains(t, l.root(web, "ls /var/lib/forgeyard-host/environments/shop/production/volumes/uploads"), saved[0]+"\n")
 
 	t.Log("a restore in place, and a move to a third host")
@@ -126,7 +129,7 @@ for _ in $(seq 120); do [ -z "$(podman ps -q)" ] && exit; sleep .5; done; exit 1
 // startMinIO starts a server beside the hosts, and returns its address.
 func (l *lab) startMinIO() string {
 	const script = `mkdir $LAB/minio
-MINIO_ROOT_USER=access MINIO_ROOT_PASSWORD=only-for-the-bucket MINIO_UPDATE=off MINIO_BROWSER=off MINIO_CI_CD=on HOME=$LAB/minio \
+MINIO_ROOT_USER=key-of-the-lab MINIO_ROOT_PASSWORD=only-for-the-bucket MINIO_UPDATE=off MINIO_BROWSER=off MINIO_CI_CD=on HOME=$LAB/minio \
 	setsid "$0" server --address 10.0.0.1:9000 $LAB/minio/data >$LAB/minio/log 2>&1 </dev/null &
 echo $! >$LAB/minio/pid`
 	l.must(l.script("hub", "bash", "-euc", script, programs.Find(l.t, "minio")))
