@@ -28,7 +28,7 @@ help: ## list the targets
 run: build postgres git ## start a three-daemon fleet, push an example service to it and follow it until it is live (Ctrl-C stops it)
 	@exec $(BIN) dev --example
 
-demo: build postgres git ## kill -9 each coordinator in the middle of its work; the exit code is the verdict
+demo: build postgres git ## kill -9 the leader amid jobs, pushes, a promotion, a deployment and a rollout; the exit code is the verdict
 	@$(BIN) demo
 
 dogfood: build postgres git ## a fleet builds a push of this repository, releases and promotes the binary, and upgrades itself to it under load

@@ -44,8 +44,8 @@ type fleetChangeDocument struct {
 func (a *app) fleetCommand() *cobra.Command {
 	f := &fleetApp{app: a}
 	c := shell.Group(&cobra.Command{
-		Use: "fleet", Short: "Install, change, upgrade and remove the hosts of a fleet",
-		Long: "Bring the hosts to what the folder of forgeyard init describes. It logs in to each host with your ssh, " +
+		Use: "fleet", Short: "Install, change, upgrade and remove the machines of a fleet",
+		Long: "Bring the machines to what the folder of forgeyard init describes. It logs in to each machine with your ssh, " +
 			"as root or with sudo without a password. " +
 			"A command that was interrupted goes on when you repeat it.",
 	})
@@ -87,14 +87,14 @@ func machineNames(hosts []string) (names []string) {
 }
 
 func (f *fleetApp) overwriteFlag(c *cobra.Command) *cobra.Command {
-	c.Flags().BoolVar(&f.overwrite, "overwrite", false, "replace files that were edited on a host")
+	c.Flags().BoolVar(&f.overwrite, "overwrite", false, "replace files that were edited on a machine")
 	return c
 }
 
 func (f *fleetApp) planCommand() *cobra.Command {
 	return f.overwriteFlag(&cobra.Command{
-		Use: "plan [HOST…]", Short: "Show how the hosts differ from the folder", Args: shell.Args(0, -1, "[HOST…]"),
-		Long: "Show the files that apply would change and the units that it would restart. It changes no host, and exits 5 if apply would refuse.",
+		Use: "plan [HOST…]", Short: "Show how the machines differ from the folder", Args: shell.Args(0, -1, "[HOST…]"),
+		Long: "Show the files that apply would change and the units that it would restart. It changes no machine, and exits 5 if apply would refuse.",
 		RunE: func(c *cobra.Command, named []string) error {
 			in, hosts, err := f.open(named)
 			if err != nil {
@@ -153,9 +153,9 @@ func drawFleetPlan(p *shell.Painter, plan installer.Plan) {
 
 func (f *fleetApp) applyCommand() *cobra.Command {
 	return f.overwriteFlag(&cobra.Command{
-		Use: "apply [HOST…]", Short: "Install what differs, and restart one host at a time", Args: shell.Args(0, -1, "[HOST…]"),
+		Use: "apply [HOST…]", Short: "Install what differs, and restart one machine at a time", Args: shell.Args(0, -1, "[HOST…]"),
 		Long: "Install what differs from the folder. A daemon is restarted when the quorum can spare it, and an agent when its jobs have ended. " +
-			"The next host is changed only when this one is ready. A new host gets the binary that the daemons run.",
+			"The next machine is changed only when this one is ready. A new machine gets the binary that the daemons run.",
 		Example: "  forgeyard fleet apply\n  forgeyard fleet apply 10.0.0.21",
 		RunE:    func(c *cobra.Command, named []string) error { return f.apply(c.Context(), named) },
 	})
@@ -193,14 +193,14 @@ func (f *fleetApp) addCommand() *cobra.Command {
 	kinds := []string{"daemon", "agent", "deploy-host"}
 	var trusted bool
 	c := &cobra.Command{
-		Use: "add daemon|agent|deploy-host HOST…", Short: "Add hosts to fleet.yaml, and apply it", Args: shell.Args(2, -1, "daemon|agent|deploy-host HOST…"),
-		Long: "Add hosts to fleet.yaml, and apply the folder to the whole fleet. " +
+		Use: "add daemon|agent|deploy-host HOST…", Short: "Add machines to fleet.yaml, and apply it", Args: shell.Args(2, -1, "daemon|agent|deploy-host HOST…"),
+		Long: "Add machines to fleet.yaml, and apply the folder to the whole fleet. " +
 			"A new daemon changes what the others and the agents connect to, so they restart one at a time.",
 		Example: "  forgeyard fleet add agent 10.0.0.22 10.0.0.23", ValidArgs: kinds,
 		RunE: func(c *cobra.Command, given []string) error {
 			kind := slices.Index(kinds, given[0])
 			if kind < 0 {
-				return shell.Usagef("choose one of "+strings.Join(kinds, ", "), "unknown kind of host %q", given[0])
+				return shell.Usagef("choose one of "+strings.Join(kinds, ", "), "unknown kind of machine %q", given[0])
 			}
 			if err := setup.CheckHosts(given[1:]); err != nil {
 				return shell.Usagef("give each name or address once, without user, scheme or port", "%s", err.Error())
@@ -233,8 +233,8 @@ func (f *fleetApp) upgradeCommand() *cobra.Command {
 	var restartKeepers bool
 	c := &cobra.Command{
 		Use: "upgrade BINARY [HOST…]", Short: "Replace the binary of every daemon, agent and host, one at a time", Args: shell.Args(1, -1, "BINARY [HOST…]"),
-		Long: "Replace the binary on the daemons, the leader last, then on the agents and the hosts of services. No job, request or service is interrupted. " +
-			"A host on which it does not get ready goes back to its previous binary, and the upgrade stops. To go back, upgrade to the old binary.",
+		Long: "Replace the binary on the daemons, the leader last, then on the agents and the hosts of services. No job or service is restarted. " +
+			"A machine on which it does not get ready goes back to its previous binary, and the upgrade stops. To go back, upgrade to the old binary.",
 		Example: "  forgeyard fleet upgrade forgeyard-1.4.0-linux-amd64/forgeyard",
 		RunE: func(c *cobra.Command, given []string) error {
 			image, err := shell.UntilInterrupted(c.Context(), func() ([]byte, error) { return readImage(userinput.Path(given[0])) })
@@ -276,7 +276,7 @@ func (f *fleetApp) renewCommand() *cobra.Command {
 	var secrets bool
 	c := &cobra.Command{
 		Use: "renew [HOST…]", Short: "Issue and install new certificates, without a restart", Args: shell.Args(0, -1, "[HOST…]"),
-		Long: "Issue new certificates for the hosts, and install them. Without HOST the admin's certificate is renewed too. " +
+		Long: "Issue new certificates for the machines, and install them. Without HOST the admin's certificate is renewed too. " +
 			"It also works after they have expired.",
 		RunE: func(c *cobra.Command, named []string) error {
 			if secrets {
@@ -299,8 +299,8 @@ func (f *fleetApp) renewCommand() *cobra.Command {
 func (f *fleetApp) removeCommand() *cobra.Command {
 	var lost, all, yes bool
 	c := &cobra.Command{
-		Use: "remove HOST | remove --all", Short: "Take a host out of the fleet, and uninstall it", Args: shell.Args(0, 1, "HOST"),
-		Long: "Take a host out of the cluster, revoke its certificates, and delete Forgeyard's units, users, keys and data there. " +
+		Use: "remove HOST | remove --all", Short: "Take a machine out of the fleet, and uninstall it", Args: shell.Args(0, 1, "HOST"),
+		Long: "Take a machine out of the cluster, revoke its certificates, and delete Forgeyard's units, users, keys and data there. " +
 			"The database, the artifact store and the data of services stay.",
 		Example: "  forgeyard fleet remove 10.0.0.22 --yes\n  forgeyard fleet remove 10.0.0.13 --lost --yes",
 		RunE: func(c *cobra.Command, named []string) error {
@@ -338,8 +338,8 @@ func (f *fleetApp) removeCommand() *cobra.Command {
 			return f.done(hosts, text)
 		},
 	}
-	c.Flags().BoolVar(&lost, "lost", false, "the host is gone for good; do not contact it")
-	c.Flags().BoolVar(&all, "all", false, "uninstall every host, which ends the fleet")
+	c.Flags().BoolVar(&lost, "lost", false, "the machine is gone for good; do not contact it")
+	c.Flags().BoolVar(&all, "all", false, "uninstall every machine, which ends the fleet")
 	c.Flags().BoolVar(&yes, "yes", false, "do not ask")
 	return c
 }

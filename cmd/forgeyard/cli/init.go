@@ -1,4 +1,4 @@
-// forgeyard init: the database, the authority and a folder for each host, in one command.
+// forgeyard init: the database, the authority and a folder for each machine, in one command.
 
 package cli
 
@@ -53,10 +53,10 @@ func (a *app) initCommand() *cobra.Command {
 	var f setup.Fleet
 	var printSQL bool
 	c := &cobra.Command{
-		Use: "init", Short: "Prepare the database and a folder for each host of a fleet", Args: shell.NoArguments,
+		Use: "init", Short: "Prepare the database and a folder for each machine of a fleet", Args: shell.NoArguments,
 		Long: "Creates the database roles and the database, the cluster's authority, and the folder that describes the fleet. " +
-			"Install it on the hosts with forgeyard fleet apply. Running init again replaces no key, password or setting; give more hosts to add them.",
-		Example: "  forgeyard init --host 10.0.0.11,10.0.0.12,10.0.0.13 --agent 10.0.0.21 \\\n" +
+			"Install it on the machines with forgeyard fleet apply. Running init again replaces no key, password or setting; give more machines to add them.",
+		Example: "  forgeyard init --daemon 10.0.0.11,10.0.0.12,10.0.0.13 --agent 10.0.0.21 \\\n" +
 			"      --postgres postgres://admin:PASSWORD@db.example.org/postgres \\\n      --cas s3://bucket/forgeyard",
 		RunE: func(c *cobra.Command, _ []string) (err error) {
 			shown := filepath.Clean(f.Dir)
@@ -72,7 +72,7 @@ func (a *app) initCommand() *cobra.Command {
 				return a.Print(shell.Result{Doc: doc, Names: []string{"sql/setup"}, Draw: func(p *shell.Painter) { p.WriteString(text) }})
 			}
 			if len(f.Hosts) == 0 {
-				return shell.Usagef("for one machine alone, use: forgeyard standalone", "--host is needed: the addresses of the daemons, usually three")
+				return shell.Usagef("for one machine alone, use: forgeyard standalone", "--daemon is needed: the addresses of the daemons, usually three")
 			}
 			written, err := f.Write(c.Context())
 			if err != nil {
@@ -85,14 +85,20 @@ func (a *app) initCommand() *cobra.Command {
 		},
 	}
 	flags := c.Flags()
-	flags.StringSliceVar(&f.Hosts, "host", nil, "`address` or name of a daemon's machine, without a port; repeat it or use commas")
+	flags.StringSliceVar(&f.Hosts, "daemon", nil, "`address` or name of a daemon's machine, without a port; repeat it or use commas. --host is its older name")
+	flags.SetNormalizeFunc(func(_ *pflag.FlagSet, name string) pflag.NormalizedName {
+		if name == "host" {
+			name = "daemon"
+		}
+		return pflag.NormalizedName(name)
+	})
 	flags.StringSliceVar(&f.Agents, "agent", nil, "`address` or name of an agent's machine")
 	flags.StringSliceVar(&f.DeployHosts, "deploy-host", nil, "`address` or name of a machine that runs your services")
 	databaseFlags(flags, &f.Database)
 	flags.StringVar(&f.CAS, "cas", "", "`URL` of the artifact store that all daemons share: s3://bucket/dir or file:///directory")
 	flags.StringVar(&f.Dir, "out", defaultFleetDir, "`directory` to write")
 	flags.StringVar(&f.Name, "name", "forgeyard", "name of the cluster")
-	flags.StringVar(&f.Binary, "binary", "", "`file` with the hosts' Linux binary (default: this one)")
+	flags.StringVar(&f.Binary, "binary", "", "`file` with the Linux binary for the machines (default: this one)")
 	flags.BoolVar(&f.Adopt, "adopt", false, "take over the database of a stopped standalone daemon")
 	flags.BoolVar(&printSQL, "print-sql", false, "print the statements for a DBA and stop")
 	return c
@@ -117,7 +123,7 @@ func (a *app) checkInit(f *setup.Fleet) (err error) {
 			return shell.Usagef("give the binary from a Linux archive", "--binary: %s", err.Error())
 		}
 	case runtime.GOOS != "linux":
-		return shell.Usagef("give the binary from a Linux archive", "--binary is needed: this program does not run on the hosts")
+		return shell.Usagef("give the binary from a Linux archive", "--binary is needed: this program does not run on the fleet's machines")
 	default:
 		if f.Binary, err = os.Executable(); err != nil {
 			return err
@@ -132,7 +138,7 @@ func drawInit(p *shell.Painter, r setup.Result, dir string) {
 		p.Prose("warning: %s", w)
 	}
 	p.Line("cluster %s: the database is ready", r.Cluster.String())
-	p.Line("  %s/fleet.yaml    the hosts", dir)
+	p.Line("  %s/fleet.yaml    the machines", dir)
 	p.Line("  %s/settings.ron  the daemons' settings", dir)
 	p.Line("  %s/pki           the authority; keep it private, and keep a backup", dir)
 	if _, err := os.Stat(setup.Fleet{Dir: r.Dir}.SecretKeys()); err == nil {

@@ -129,7 +129,7 @@ func (f Fleet) Machines() (all []string) {
 func (f Fleet) warnings(db *database, again bool) []string {
 	w := []string{}
 	if f.Voters() < 3 {
-		w = append(w, "with fewer than three hosts the fleet does not survive the loss of one")
+		w = append(w, "with fewer than three daemons the fleet does not survive the loss of one")
 	}
 	if settings, _ := os.ReadFile(settingsFile(f.Dir)); !strings.Contains(string(settings), f.CAS) {
 		w = append(w, "--cas is ignored, because settings.ron exists; change cas.url there")

@@ -107,7 +107,7 @@ func (rs *Runtimes) TidyShared(ctx context.Context, keep Retention, log *slog.Lo
 		if program == "podman" && os.Getuid() != 0 {
 			continue
 		}
-		level := slog.LevelDebug // a runtime that does not answer has served no job
+		level := slog.LevelDebug // an unreachable runtime is unused, so do not warn
 		err := rs.use(ctx, program, func(ctx context.Context, r *container.Runtime) error {
 			level = slog.LevelWarn
 			return keep.apply(ctx, r)
