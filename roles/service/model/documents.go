@@ -248,6 +248,7 @@ type Plan struct {
 	Version     string   `json:"version"`
 	Revision    string   `json:"revision,omitempty"`
 	Service     Kind     `json:"service,omitempty"`
+	Protocol    Protocol `json:"protocol,omitempty"` // only of a service behind the proxy, whose Service is http for every protocol
 	LiveVersion string   `json:"live_version,omitempty"`
 	Changes     []string `json:"changes"`
 	Hosts       []string `json:"hosts"`

@@ -6,6 +6,7 @@ import (
 	"encoding/json"
 	"fmt"
 	"regexp"
+	"slices"
 	"strings"
 	"time"
 )
@@ -35,6 +36,33 @@ func (q LogQuery) Validate() error {
 		return fmt.Errorf("process: the request log has no processes; leave one of the two out")
 	}
 	return nil
+}
+
+// CheckLogProcess returns an error that lists the names in the live revision's log, if process is not one of them. It
+// returns nil while no host runs the environment, because the names are then unknown.
+func (e Environment) CheckLogProcess(process string) error {
+	var names []string
+	for _, h := range e.Hosts {
+		if h.Version != "" && h.Processes == "" {
+			names = append(names, Web)
+		}
+		for entry := range strings.SplitSeq(h.Processes, ", ") {
+			if name, _, found := strings.Cut(entry, " "); found {
+				names = append(names, name)
+			}
+		}
+	}
+	if len(names) == 0 {
+		return nil
+	}
+	for _, task := range e.Tasks {
+		names = append(names, task.Name)
+	}
+	names = slices.Compact(slices.Sorted(slices.Values(append(names, "proxy"))))
+	if name, _, _ := strings.Cut(process, "."); process == "" || slices.Contains(names, name) {
+		return nil
+	}
+	return fmt.Errorf("%s has no process or task %q; it has %s", e.Name, process, strings.Join(names, ", "))
 }
 
 // LogLine is one line of either log.

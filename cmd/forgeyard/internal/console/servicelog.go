@@ -8,6 +8,7 @@ import (
 	"hash/fnv"
 	"net/http"
 	"net/url"
+	"strings"
 	"time"
 
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/console/joblog"
@@ -30,6 +31,7 @@ type serviceLogPage struct {
 	Older       string // the time up to which the page before this one goes; "" if there is none
 	Key         string // changes with the lines
 	Still       bool
+	Unknown     error // about a process that the environment does not have
 }
 
 type serviceLine struct{ Time, Source, Text string }
@@ -40,11 +42,9 @@ func (v *visit) serviceLog() any {
 	e := readWith(v, v.console.api.Environment, name)
 	page := serviceLogPage{Environment: e.Name, Hosts: e.Hosts}
 	q := model.LogQuery{Requests: v.query("log") == "requests", Grep: v.query("grep"), Process: v.query("process")}
-	if text := v.query("until"); text != "" && q.Until.UnmarshalText([]byte(text)) != nil {
-		v.note(model.ErrInvalid.Because("until: %.40q is not a time like 2026-03-01T14:00:00Z", text))
-		page.Environment = ""
-	}
-	if page.Environment == "" {
+	var err error
+	if q.Until, err = parseUntil(v.query("until")); err != nil || page.Environment == "" {
+		v.note(err)
 		return page
 	}
 	// A search may read every log to its beginning, which must not be repeated each second.
@@ -63,6 +63,7 @@ func (v *visit) serviceLog() any {
 		})
 	}
 	v.note(err)
+	page.Unknown = e.CheckLogProcess(q.Process)
 	key := fnv.New64a()
 	for _, l := range lines {
 		line := showServiceLine(l)
@@ -71,6 +72,22 @@ func (v *visit) serviceLog() any {
 	}
 	page.Key = fmt.Sprint(key.Sum64())
 	return page
+}
+
+// parseUntil reads the time up to which lines are shown, in UTC unless it names a zone. A date includes its whole day.
+func parseUntil(text string) (time.Time, error) {
+	if text = strings.TrimSpace(text); text == "" {
+		return time.Time{}, nil
+	}
+	if day, err := time.Parse(time.DateOnly, text); err == nil {
+		return day.Add(24*time.Hour - time.Millisecond), nil
+	}
+	for _, layout := range []string{time.RFC3339, "2006-01-02T15:04:05", "2006-01-02T15:04"} {
+		if at, err := time.Parse(layout, strings.Replace(text, " ", "T", 1)); err == nil {
+			return at, nil
+		}
+	}
+	return time.Time{}, model.ErrInvalid.Because("until: %.40q is not a time like 2026-03-01 14:00", text)
 }
 
 func showServiceLine(l model.LogLine) serviceLine {

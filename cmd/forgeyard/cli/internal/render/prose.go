@@ -47,10 +47,14 @@ func Prose(text string, width int) string { return Wrap(text, width, len(label.F
 // SGR matches an escape sequence that sets a colour or a style.
 var SGR = regexp.MustCompile("\x1b\\[[0-9;:]*m")
 
-// CleanLog cleans a line that a service has written. It keeps tabs, and with colour the sequences that set a colour or a
+// colourCompanions removes the sequences that grep, gcc and tput send with each colour, and that change no text.
+var colourCompanions = strings.NewReplacer("\x1b[K", "", "\x1b[0K", "", "\x1b(B", "")
+
+// CleanLog cleans a line that a job or a service has written. It keeps tabs, and with colour the sequences that set a colour or a
 // style, which then end with the line.
 func CleanLog(line string, colour bool) string {
 	var out strings.Builder
+	line = colourCompanions.Replace(line)
 	styles := SGR.FindAllString(line, -1)
 	for i, text := range SGR.Split(line, -1) {
 		cells := strings.Split(text, "\t")

@@ -78,7 +78,7 @@ func (l *logLines) Write(b []byte) (int, error) {
 			break
 		}
 		if i < 0 {
-			i = len(l.rest) - 1
+			i = lastWholeByte(l.rest)
 		}
 		if err := l.line(l.rest[:i+1]); err != nil {
 			return 0, err
@@ -152,32 +152,19 @@ func (a *app) document(doc any) error {
 // tame lets a job colour its lines, if colour is welcome, and nothing else:
 // it cannot move the cursor, set a title or overwrite what was said.
 func tame(text string, colour bool) string {
-	text = strings.ReplaceAll(text, "\r", "\n")
-	var b strings.Builder
-	put := func(s string) {
-		for i, part := range strings.Split(s, "\n") {
-			if i > 0 {
-				b.WriteByte('\n')
-			}
-			b.WriteString(shell.CleanKeepingTabs(part))
+	lines := strings.Split(strings.ReplaceAll(text, "\r", "\n"), "\n")
+	for i, line := range lines {
+		lines[i] = render.CleanLog(line, colour)
+	}
+	return strings.Join(lines, "\n")
+}
+
+// lastWholeByte returns the index of the last byte of text that is not part of an unfinished character.
+func lastWholeByte(text []byte) int {
+	for i := len(text) - 1; i >= max(0, len(text)-utf8.UTFMax); i-- {
+		if utf8.RuneStart(text[i]) && !utf8.FullRune(text[i:]) {
+			return i - 1
 		}
 	}
-	coloured := false
-	for {
-		at := render.SGR.FindStringIndex(text)
-		if at == nil {
-			put(text)
-			break
-		}
-		put(text[:at[0]])
-		if colour {
-			b.WriteString(text[at[0]:at[1]])
-			coloured = true
-		}
-		text = text[at[1]:]
-	}
-	if coloured {
-		b.WriteString("\x1b[0m")
-	}
-	return b.String()
+	return len(text) - 1
 }

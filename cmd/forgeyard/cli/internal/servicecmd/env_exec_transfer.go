@@ -18,6 +18,9 @@ const (
 	// transferPause is how long no transfer is tried after one has failed. In a fleet of an earlier release, every transfer
 	// fails.
 	transferPause = 5 * time.Second
+	// confirmEvery is how long one transfer of output may last. The host hears from its caller only when a transfer
+	// begins, and drops output after a minute of silence, while a slow reader may need much longer for one transfer.
+	confirmEvery = 10 * time.Second
 )
 
 // transfers decides when to try a transfer, for one direction.
@@ -41,14 +44,30 @@ func (s session) transferOutput(ctx context.Context, t *transfers, after int64) 
 	for more := true; more && unwritten == nil; {
 		more = t.try(func() (_ bool, err error) {
 			size := 0
-			after, err = s.api.ReadCommandOutput(ctx, s.Environment, s.ID, after, func(chunk model.Chunk) error {
+			after, err = s.api.ReadCommandOutput(ctx, s.Environment, s.ID, after, untilConfirmationIsDue(func(chunk model.Chunk) error {
 				size, unwritten = size+len(chunk.Data), s.write(chunk)
 				return unwritten
-			})
+			}))
+			if errors.Is(err, errConfirmationDue) { // the next request confirms what was written, and gets the rest again
+				err = nil
+			}
 			return size >= worthTransfer, err
 		})
 	}
 	return after, unwritten
+}
+
+var errConfirmationDue = errors.New("the output must be confirmed")
+
+// untilConfirmationIsDue returns a function that passes chunks to write, and refuses them once confirmEvery has passed.
+func untilConfirmationIsDue(write func(model.Chunk) error) func(model.Chunk) error {
+	began := time.Now()
+	return func(chunk model.Chunk) error {
+		if time.Since(began) >= confirmEvery {
+			return errConfirmationDue
+		}
+		return write(chunk)
+	}
 }
 
 // readAhead reads standard input while earlier input is being sent.

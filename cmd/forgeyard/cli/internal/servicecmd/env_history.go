@@ -51,7 +51,8 @@ func drawRolloutPlan(p *shell.Painter, plan model.Plan) {
 		how = fmt.Sprintf("a canary of %d for %s, then batches of %d", n, time.Duration(plan.Policy.Soak), plan.Policy.BatchSize(len(plan.Hosts)))
 	}
 	facts := [][2]string{
-		{"service", string(plan.Service)}, {"hosts", strings.Join(plan.Hosts, ", ")}, {"absent", strings.Join(plan.Absent, ", ")}, {"rollout", how},
+		{"service", cmp.Or(string(plan.Protocol), string(plan.Service))}, {"hosts", strings.Join(plan.Hosts, ", ")},
+		{"absent", strings.Join(plan.Absent, ", ")}, {"rollout", how},
 	}
 	if len(plan.Changes) == 0 && plan.Revision != "" {
 		facts = append(facts, [2]string{"change", "none: this revision is live"})
@@ -184,7 +185,7 @@ func rolloutResult(r model.Rollout) shell.Result {
 			p.Line("the candidate's last lines:")
 		}
 		for _, line := range receipt.Log {
-			p.Line("  %s", line)
+			p.LogLine("  ", line)
 		}
 	}}
 }

@@ -41,12 +41,10 @@ func (a *app) envLogsCommand() *cobra.Command {
 			"  forgeyard env logs shop/production --requests --grep '\"status\":5' -o json",
 		RunE: withEnv(func(c *cobra.Command, name string, host []string) (err error) {
 			search.Environment, search.Host = name, shell.First(host)
-			var badSince, badUntil error
-			search.Query.Since, badSince = parseMoment("--since", since, time.Now())
-			search.Query.Until, badUntil = parseMoment("--until", until, time.Now())
+			search.Query.Since, search.Query.Until, err = parsePeriod(since, until, time.Now())
 			switch counted := c.Flags().Changed("lines"); {
-			case cmp.Or(badSince, badUntil) != nil:
-				return cmp.Or(badSince, badUntil)
+			case err != nil:
+				return err
 			case search.Lines < 1:
 				return shell.Usagef("for all lines of a time, use --since", "--lines is at least 1")
 			case follow && until != "":
@@ -61,11 +59,22 @@ func (a *app) envLogsCommand() *cobra.Command {
 	f.IntVarP(&search.Lines, "lines", "n", 100, "the last so many lines of each host; with --since, all by default")
 	f.BoolVarP(&follow, "follow", "f", false, "go on with new lines until Ctrl-C")
 	f.StringVar(&since, "since", "", "only lines from this `time` on: 2h for two hours ago, 2026-03-01, or \"2026-03-01 14:00\" in local time")
-	f.StringVar(&until, "until", "", "only lines up to this `time`")
+	f.StringVar(&until, "until", "", "only lines up to this `time`; the same date as --since means that whole day")
 	f.StringVar(&search.Query.Grep, "grep", "", "only lines whose text matches this regular `expression`")
 	f.StringVar(&search.Query.Process, "process", "", "only the lines of this process or task: a `name` such as web, worker, worker.2 or proxy")
 	f.BoolVar(&search.Query.Requests, "requests", false, "read the proxy's request log, and not the output")
 	return c
+}
+
+// parsePeriod reads --since and --until. A date is the start of its day, except in an --until of the day on which the
+// period begins, where it is the end.
+func parsePeriod(sinceText, untilText string, now time.Time) (since, until time.Time, err error) {
+	since, badSince := parseMoment("--since", sinceText, now)
+	until, badUntil := parseMoment("--until", untilText, now)
+	if !since.IsZero() && untilText == since.In(now.Location()).Format(time.DateOnly) {
+		until = time.Date(until.Year(), until.Month(), until.Day(), 23, 59, 59, int(999*time.Millisecond), now.Location())
+	}
+	return since, until, cmp.Or(badSince, badUntil)
 }
 
 // parseMoment reads a time, or a duration before now. It returns the zero time for "".
@@ -135,9 +144,13 @@ func (a *app) showLogs(ctx context.Context, search client.LogSearch, follow, byD
 	}
 	counts := map[string]int{}
 	err = client.MergeLogs(ctx, readers, p.trouble, func(l model.LogLine) error { counts[l.Host]++; return p.line(l) })
-	switch err = cmp.Or(err, p.out.Flush()); {
-	case err != nil:
+	if err = cmp.Or(err, p.out.Flush()); err != nil {
 		return err
+	}
+	if filtered && len(counts) == 0 && len(readers) > 0 {
+		a.explainNoMatch(ctx, api, search, follow)
+	}
+	switch {
 	case follow:
 		return p.follow(ctx, api, search, readers, p.page)
 	case len(readers) == 0:
@@ -149,6 +162,22 @@ func (a *app) showLogs(ctx context.Context, search client.LogSearch, follow, byD
 		}
 	}
 	return nil
+}
+
+// explainNoMatch keeps a filter that has matched nothing from looking like a quiet service.
+func (a *app) explainNoMatch(ctx context.Context, api *client.Client, search client.LogSearch, follow bool) {
+	var unknown error
+	if search.Query.Process != "" {
+		if e, err := api.Environment(ctx, search.Environment); err == nil { // the search itself has succeeded
+			unknown = e.CheckLogProcess(search.Query.Process)
+		}
+	}
+	switch {
+	case unknown != nil:
+		a.Note("no line matches: %s", unknown.Error())
+	case !follow:
+		a.Note("no line matches")
+	}
 }
 
 func (p *logPrinter) page(h model.HostLog) error {

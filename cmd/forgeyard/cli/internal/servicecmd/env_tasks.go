@@ -155,7 +155,7 @@ func commandResult(c model.Command) shell.Result {
 			p.Line("")
 		}
 		for line := range strings.Lines(c.Log) {
-			p.Line("%s", strings.TrimRight(line, "\r\n"))
+			p.LogLine("", line)
 		}
 	}}
 }

@@ -112,6 +112,11 @@ func Cells(texts ...string) []Cell {
 	return out
 }
 
+// LogLine writes a line of a job's or a service's output, with its tabs, and with its colours if colour is on.
+func (p *Painter) LogLine(indent, line string) {
+	p.WriteString(indent + render.CleanLog(strings.TrimRight(line, "\r\n"), p.Colour) + "\n")
+}
+
 // Prose writes a line as line does, and folds it.
 func (p *Painter) Prose(format string, args ...any) {
 	text := p.text(format, args...)

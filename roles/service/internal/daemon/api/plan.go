@@ -65,7 +65,7 @@ func (a API) plan(_ http.ResponseWriter, r *http.Request) (int, model.Plan, erro
 		plan.Problems = append(plan.Problems, fault.Message)
 		return http.StatusOK, plan, nil
 	}
-	plan.Revision, plan.Service = revision.ID, revision.Kind()
+	plan.Revision, plan.Service, plan.Protocol = revision.ID, revision.Kind(), protocolOf(revision)
 	if err == nil && back == nil {
 		revision, err = a.withStoredSecrets(r.Context(), p, revision)
 	}
@@ -170,10 +170,21 @@ func (a API) missingSecrets(ctx context.Context, p place, revision model.Revisio
 	return problems, notes
 }
 
+// protocolOf returns the protocol of a service behind the proxy, and "" for any other service.
+func protocolOf(r model.Revision) model.Protocol {
+	if r.Kind() != model.HTTP {
+		return ""
+	}
+	return cmp.Or(r.Service.Processes[model.Web].Protocol, r.Service.Protocol, model.ProtocolHTTP)
+}
+
+// kindOf names the kind of a service for a person.
+func kindOf(r model.Revision) string { return cmp.Or(string(protocolOf(r)), string(r.Kind())) }
+
 func changes(from, to model.Revision) []string {
 	list := []string{}
 	for _, field := range [][3]string{
-		{"version", from.Version, to.Version}, {"listen", from.Listen, to.Listen}, {"kind", string(from.Kind()), string(to.Kind())},
+		{"version", from.Version, to.Version}, {"listen", from.Listen, to.Listen}, {"kind", kindOf(from), kindOf(to)},
 		{"redirect_to", from.RedirectTo, to.RedirectTo},
 	} {
 		if field[1] != field[2] {

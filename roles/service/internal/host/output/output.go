@@ -7,10 +7,12 @@ import (
 	"bytes"
 	"cmp"
 	"fmt"
+	"regexp"
 	"slices"
 	"strings"
 	"sync"
 	"time"
+	"unicode/utf8"
 
 	"github.com/forgeyard/forgeyard/roles/service/model"
 )
@@ -19,7 +21,37 @@ const (
 	maxLine   = 16 << 10
 	tailLines = 20
 	tailWidth = 1000
+	// partialWait is how long a line without a line break is held back.
+	partialWait = 2 * time.Second
+	// A program that buffers its output writes whole blocks of bufferSize, and the rest of a line only with the next block.
+	// Such a line is held back for bufferedWait, so that it is rarely split.
+	bufferSize, bufferedWait = 4 << 10, time.Minute
 )
+
+var (
+	// colours matches the escape sequences that set a colour or a style, and those that grep, gcc and tput send with them.
+	colours = regexp.MustCompile(`\x1b(\[[0-9;:]*m|\[0?K|\(B)`)
+	// unfinishedColour matches the start of such a sequence at the end of a text.
+	unfinishedColour = regexp.MustCompile(`\x1b(\[[0-9;:]{0,64}|\()?$`)
+)
+
+// withoutColours returns the text that a reader of the line sees.
+func withoutColours(line string) string {
+	if !strings.Contains(line, "\x1b") {
+		return line
+	}
+	return colours.ReplaceAllString(line, "")
+}
+
+// wholeLength returns the length of text without an unfinished character or colour at its end.
+func wholeLength(text []byte) int {
+	for i := len(text) - 1; i >= max(0, len(text)-utf8.UTFMax); i-- {
+		if utf8.RuneStart(text[i]) && !utf8.FullRune(text[i:]) {
+			return i
+		}
+	}
+	return len(text) - len(unfinishedColour.Find(text[max(0, len(text)-80):]))
+}
 
 // Source names where a line comes from: a version, and the name of a process or a task if it has one.
 func Source(version, name string) string { return strings.TrimSpace(cmp.Or(version, "-") + " " + name) }
@@ -49,7 +81,10 @@ type Tail struct {
 func (t *Tail) add(line []byte) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	t.last = append(t.last[max(0, len(t.last)-tailLines+1):], string(line[:min(len(line), tailWidth)]))
+	if len(line) > tailWidth {
+		line = line[:wholeLength(line[:tailWidth])]
+	}
+	t.last = append(t.last[max(0, len(t.last)-tailLines+1):], string(line))
 }
 
 // Lines returns a copy of the lines.
@@ -61,10 +96,14 @@ func (t *Tail) Lines() []string {
 
 // Writer cuts one process's output into lines, so that the lines of two processes do not mix.
 type Writer struct {
-	log     *Log
-	source  string
-	tail    *Tail
-	partial []byte
+	log    *Log
+	source string
+	tail   *Tail
+
+	mu      sync.Mutex
+	partial []byte      // the start of a line whose line break has not come
+	timer   *time.Timer // calls logPartial
+	logged  bool        // logPartial has logged the start of the current line
 }
 
 // Writer returns a writer whose lines come from a Source, and go to last too.
@@ -73,30 +112,78 @@ func (l *Log) Writer(source string, last *Tail) *Writer {
 }
 
 func (w *Writer) Write(p []byte) (int, error) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	waiting := len(w.partial) > 0 && w.timer != nil
+	ended := w.addLines(p)
+	if waiting && !ended { // a row of dots must not put off its own appearance
+		return len(p), nil
+	}
+	w.stopTimer()
+	if wait := partialWait; len(w.partial) > 0 {
+		if len(p)%bufferSize == 0 {
+			wait = bufferedWait
+		}
+		w.timer = time.AfterFunc(wait, w.logPartial)
+	}
+	return len(p), nil
+}
+
+// addLines logs the lines that p completes, and reports whether there were any.
+func (w *Writer) addLines(p []byte) (ended bool) {
 	rest, prefix := append(w.partial, p...), linePrefix(w.source)
 	var out []byte
 	for {
 		line, after, whole := bytes.Cut(rest, []byte("\n"))
 		if len(line) > maxLine {
-			line, after = rest[:maxLine], rest[maxLine:]
+			n := wholeLength(rest[:maxLine])
+			line, after = rest[:n], rest[n:]
 		} else if !whole {
 			break
 		}
 		// PostgreSQL, which stores the last lines in receipts, takes no NUL.
 		line = bytes.ReplaceAll(bytes.TrimSuffix(line, []byte("\r")), []byte{0}, []byte("?"))
-		w.tail.add(line)
-		out, rest = append(append(append(out, prefix...), line...), '\n'), after
+		if len(line) > 0 || !w.logged {
+			w.tail.add(line)
+			out = append(append(append(out, prefix...), line...), '\n')
+		}
+		rest, ended, w.logged = after, true, false
 	}
 	w.partial = append(w.partial[:0], rest...)
 	if len(out) > 0 {
 		w.log.add(w.source, out, bytes.Count(out, []byte("\n")))
 	}
-	return len(p), nil
+	return ended
+}
+
+func (w *Writer) stopTimer() {
+	if w.timer != nil {
+		w.timer.Stop()
+		w.timer = nil
+	}
+}
+
+// logPartial logs the start of a line, such as a prompt, whose line break is late. The rest becomes a line of its own.
+func (w *Writer) logPartial() {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	w.stopTimer()
+	n := wholeLength(w.partial)
+	if strings.TrimSpace(withoutColours(string(w.partial[:n]))) == "" {
+		return
+	}
+	unfinished := bytes.Clone(w.partial[n:])
+	w.partial = w.partial[:n]
+	w.addLines([]byte("\n"))
+	w.partial, w.logged = unfinished, true
 }
 
 // Flush ends a last line that has no line break.
 func (w *Writer) Flush() {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	w.stopTimer()
 	if len(w.partial) > 0 {
-		_, _ = w.Write([]byte("\n"))
+		w.addLines([]byte("\n"))
 	}
 }

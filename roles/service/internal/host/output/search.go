@@ -80,7 +80,7 @@ func (f filter) matches(line string) bool {
 	if name, _, _ := strings.Cut(process, "."); f.Process != "" && f.Process != process && f.Process != name && (process != "" || f.Process != model.Web) {
 		return false
 	}
-	return f.grep == nil || f.grep.MatchString(text)
+	return f.grep == nil || f.grep.MatchString(withoutColours(text))
 }
 
 // Search returns the next page of the last n lines that a query selects; of all of them if n is 0. after is "", or the

@@ -1,0 +1,23 @@
+// Which names a search of the log can select.
+
+package model
+
+import (
+	"testing"
+
+	"github.com/stretchr/testify/require"
+)
+
+func TestCheckLogProcess(t *testing.T) {
+	e := Environment{Name: "shop/dev", Tasks: []TaskStatus{{Name: "report"}}}
+	require.NoError(t, e.CheckLogProcess("anything"), "no host runs the environment")
+
+	e.Hosts = []HostStatus{{Version: "1"}}
+	require.NoError(t, e.CheckLogProcess("web"), "the only process")
+
+	e.Hosts = []HostStatus{{Version: "1", Processes: "web 1/1"}, {Version: "1", Processes: "web 1/1, worker 2/2"}}
+	for _, name := range []string{"", "web", "worker", "worker.2", "report", "proxy"} {
+		require.NoError(t, e.CheckLogProcess(name), name)
+	}
+	require.EqualError(t, e.CheckLogProcess("workers"), `shop/dev has no process or task "workers"; it has proxy, report, web, worker`)
+}
