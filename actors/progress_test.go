@@ -20,7 +20,7 @@ func entryAt(kind Kind, now *time.Time) (context.Context, Entry) {
 	return context.WithValue(context.Background(), entryKey{}, e), e
 }
 
-func TestReportedFailures(t *testing.T) {
+func TestRepeatedFailuresMarkARowAsFailing(t *testing.T) {
 	for name, c := range map[string]struct {
 		kind   Kind
 		period time.Duration

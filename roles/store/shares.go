@@ -1,4 +1,4 @@
-// Shares of the fenced connections, so that a burst of one role's work leaves connections to the scheduler and the other roles.
+// Limiting each role's share of the fenced connections, so that a busy role cannot starve the scheduler or the other roles.
 
 package store
 

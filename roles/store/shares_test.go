@@ -14,7 +14,7 @@ import (
 	"github.com/forgeyard/forgeyard/fsm"
 )
 
-func TestSharesOfConnections(t *testing.T) {
+func TestEachRoleGetsALimitedShareOfConnections(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := newShares(6)
 		var held []func()

@@ -80,7 +80,7 @@ func Catalog() []Case {
 		},
 		{
 			mutant.ErrorSwallowed, "a rollout cannot go on, and neither its status nor doctor says so",
-			Test{"testkit/suites/services", "^TestEnvironmentsFailAlone$"},
+			Test{"testkit/suites/services", "^TestFailingEnvironmentDoesNotBlockOthers$"},
 		},
 		{
 			mutant.GuardMissing, "a coordinator whose epoch is over still starts a build's jobs",

@@ -13,7 +13,7 @@ import (
 
 func explode() { panic("boom") }
 
-func TestPanicPassesThroughItsOwners(t *testing.T) {
+func TestChildPanicPropagatesToItsParents(t *testing.T) {
 	ctx, cancel := context.WithCancelCause(t.Context())
 	siblingEnded := false
 	err := <-tasks.Async(func() error {

@@ -22,7 +22,7 @@ const ReportPath = "/forgeyard/report"
 const (
 	// ReportInterval is how often the report is brought up to date, and so how often reading it is worthwhile.
 	ReportInterval = 2 * time.Second
-	// RecentKill is how soon after a kill a command must fail for that kill to count as the cause.
+	// RecentKill is the time after an out-of-memory kill within which a command's failure is blamed on the kill.
 	RecentKill = 10 * time.Second
 	// maxReport bounds what is read of a report, since every process of the container can write to its file.
 	maxReport = 4096
@@ -36,7 +36,7 @@ type ContainedReport struct {
 	Final bool `json:"final"`
 	// RecentlyKilled says that the last of MemoryKills was within RecentKill of the command's end.
 	RecentlyKilled bool `json:"recently_killed"`
-	// Unwritable is the first volume that belongs to another user than the command's, if there is one.
+	// Unwritable is the first volume that is owned by a user other than the command's, or nil.
 	Unwritable *UnwritableVolume `json:"unwritable,omitempty"`
 }
 

@@ -120,7 +120,7 @@ func Keep(ctx context.Context, cfg KeeperConfig) error {
 	}, listener)
 }
 
-// privateAddress returns "" if the host has none. It takes Bind only if that address is not a public one.
+// privateAddress returns the host's private address, or "" if there is none. It falls back to Bind unless Bind is public.
 func privateAddress(cfg KeeperConfig) (string, error) {
 	address, err := netip.ParseAddr(cmp.Or(cfg.PrivateAddress, cfg.Bind))
 	switch {

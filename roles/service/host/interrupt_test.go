@@ -103,7 +103,7 @@ func TestFirstStartOnNewVolumes(t *testing.T) {
 	require.NoDirExists(t, m.path("first-start"), "later starts get health.within")
 }
 
-func TestUpgradeAdoptsWhateverHappenedToSecrets(t *testing.T) {
+func TestUpgradeAdoptsProcessesWhoseSecretsChanged(t *testing.T) {
 	m := startMachine(t)
 	m.setSecret(shop, "CHANGED", "the-first-password")
 	removed := m.setSecret(shop, "REMOVED", "the-removed-password")

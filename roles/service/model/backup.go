@@ -149,7 +149,7 @@ func (s Service) checkBackupSteps() error {
 	case len(b.Dump) > 0 && b.Stop:
 		return errors.New("backup.stop: a dump needs the running service; remove either dump or stop")
 	case len(b.Load) > 0 && len(b.Dump) == 0:
-		return errors.New("backup.load: it reads what dump has written; add dump")
+		return errors.New("backup.load: there is no dump to load; add dump")
 	case len(b.Volumes) == 0 && len(b.Dump) > 0 && (len(b.Load) > 0 || protocol == ProtocolTCP):
 		return errors.New("backup.dump: name the volume that it writes to, like volumes: [dumps], so that the running server's files are left out")
 	case b.Stop && !s.HasProcess():

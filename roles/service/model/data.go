@@ -36,8 +36,8 @@ type BackupStatus struct {
 type Snapshot struct {
 	ID      string    `json:"id"` // restic's short id
 	Time    time.Time `json:"time"`
-	Dump    bool      `json:"dump,omitempty"`    // it holds a dump, which a restore loads
-	Version string    `json:"version,omitempty"` // that was live
+	Dump    bool      `json:"dump,omitempty"`    // the snapshot holds a dump, which a restore loads
+	Version string    `json:"version,omitempty"` // the version that was live at the time
 	Bytes   int64     `json:"bytes,omitempty"`   // of its files; 0: unknown
 }
 

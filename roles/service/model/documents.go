@@ -161,7 +161,7 @@ type HostStatus struct {
 	Holds    bool   `json:"holds,omitempty"`    // it runs a revision that the database has lost
 	Rejected string `json:"rejected,omitempty"` // why it has switched back from what is live
 	Problem  string `json:"problem,omitempty"`
-	GaveUp   bool   `json:"gave_up,omitempty"` // it no longer tries to switch to what is live; see Problem
+	GaveUp   bool   `json:"gave_up,omitempty"` // the host has stopped trying to start the live revision; see Problem
 	Step     Step   `json:"step,omitempty"`    // reached in the environment's latest rollout
 	Failure  string `json:"failure,omitempty"`
 	Warning  string `json:"warning,omitempty"` // about a service that counts as healthy
@@ -182,7 +182,7 @@ type Receipt struct {
 	Version       string        `json:"version,omitempty"`
 	Revision      string        `json:"revision,omitempty"`
 	Image         string        `json:"image,omitempty"`    // a registry's name, with the digest that it has resolved to
-	Snapshot      string        `json:"snapshot,omitempty"` // that a restore or a move has used
+	Snapshot      string        `json:"snapshot,omitempty"` // the snapshot that a restore or a move has used
 	PriorVersion  string        `json:"prior_version,omitempty"`
 	PriorRevision string        `json:"prior_revision,omitempty"`
 	Hosts         []HostOutcome `json:"hosts"`

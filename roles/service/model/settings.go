@@ -171,9 +171,9 @@ func (p Policy) validate() error {
 	batch, batchPercent, batchOK := p.Batch.parse()
 	switch {
 	case p.Canary < 0:
-		return errors.New("canary must be 0 or more")
+		return errors.New("canary: must be 0 or more")
 	case p.Absent < 0:
-		return errors.New("absent must be 0 or more")
+		return errors.New("absent: must be 0 or more")
 	case p.Soak != 0 && p.Canary == 0:
 		return errors.New("soak: only a canary soaks; add canary: 1")
 	case p.MaxErrors != "" && (!ok || !percent):

@@ -39,7 +39,7 @@ func (s Settings) checkUses() error {
 		case used == s.Name:
 			return fmt.Errorf("uses.%s: an environment cannot use itself", name)
 		case setsHost || setsPort:
-			return fmt.Errorf("uses.%s: it sets %s and %s, so remove them from env", name, host, port)
+			return fmt.Errorf("uses.%s: this entry already sets %s and %s; remove them from env", name, host, port)
 		}
 	}
 	return nil

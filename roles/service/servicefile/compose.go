@@ -1,4 +1,4 @@
-// The spellings of Compose and Kamal in a service.yaml: those with one meaning are read, and the others are explained.
+// Compose and Kamal syntax in service.yaml. Unambiguous forms are accepted, and the others get an error that says what to write.
 
 package servicefile
 

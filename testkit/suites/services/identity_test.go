@@ -21,7 +21,7 @@ func (w *world) decide(action model.Action, version string) model.Rollout {
 	return w.ends(w.request(action, model.RolloutRequest{Version: version}), model.Live)
 }
 
-func TestReleaseIsItsFilesAndAStopDecidesNothing(t *testing.T) {
+func TestGateComparesFilesAndIgnoresStops(t *testing.T) {
 	inWorld(t, 1, func(t *testing.T, w *world) {
 		w.set(unwatched)
 		w.via.Call(http.MethodPost, "/v1/channels/shop/gated", release.ChannelRequest{After: new(production)}, nil)
@@ -60,7 +60,7 @@ func TestReleaseIsItsFilesAndAStopDecidesNothing(t *testing.T) {
 	})
 }
 
-func TestEnvironmentThatIsSetAgainIsNew(t *testing.T) {
+func TestRecreatedEnvironmentStartsWithoutHistory(t *testing.T) {
 	inWorld(t, 1, func(t *testing.T, w *world) {
 		w.follow(unwatched)
 		first := w.push(good)

@@ -66,7 +66,7 @@ func (w *world) refuseWrites(events, table, condition string) (allow func()) {
 	return func() { w.exec(`DROP FUNCTION public.refuse CASCADE`) }
 }
 
-func TestEnvironmentsFailAlone(t *testing.T) {
+func TestFailingEnvironmentDoesNotBlockOthers(t *testing.T) {
 	sample.Long(t)
 	inWorld(t, 1, func(t *testing.T, w *world) {
 		const panics, refused, sound, idle = "shop/panics", "shop/refused", "shop/sound", "shop/idle"

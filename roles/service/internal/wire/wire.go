@@ -168,7 +168,7 @@ type Decision struct {
 // FewUsers begins the warning of a host that is running out of user ids.
 const FewUsers = "the host is running out of user ids for environments"
 
-// SharedUser begins the warning of an environment that runs with the ids of another one.
+// SharedUser is the prefix of the warning that two environments share user ids.
 const SharedUser = "it runs with the same user id"
 
 // MinRequests is the number of requests below which a share of errors means nothing.

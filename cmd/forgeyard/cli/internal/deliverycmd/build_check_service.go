@@ -17,7 +17,7 @@ import (
 // manifest matches a file of Kubernetes or Knative, which often has the same name.
 var manifest = regexp.MustCompile(`(?m)^apiVersion:`)
 
-// checkServiceFile finds what would refuse the file in every environment, and notes its warnings. A checkout need not have one.
+// checkServiceFile reports the errors of service.yaml that apply to every environment, and prints its warnings. The file is optional.
 func checkServiceFile(root string, note func(format string, args ...any)) error {
 	text, err := os.ReadFile(filepath.Join(root, service.DefaultServiceFile))
 	if errors.Is(err, fs.ErrNotExist) || manifest.Match(text) {

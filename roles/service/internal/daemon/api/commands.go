@@ -321,7 +321,7 @@ func (a API) commandInput(w http.ResponseWriter, r *http.Request) (int, model.Co
 func (p place) taskStatuses() (tasks []model.TaskStatus) {
 	live := p.Tasks()
 	for _, name := range slices.Sorted(maps.Keys(live)) {
-		if name == model.BackupInitTask { // it is needed only once
+		if name == model.BackupInitTask { // internal task that only creates the repository
 			continue
 		}
 		var s record.Schedule

@@ -45,7 +45,7 @@ func (p place) labels() []string {
 	return p.Settings.Hosts
 }
 
-// homeProblem says why the home runs nothing, or may not be the right one.
+// homeProblem explains why the home host cannot run the service, or why its data may be outdated.
 func (p place) homeProblem() string {
 	if !p.HasHome() || p.Served == nil {
 		return ""
@@ -151,7 +151,7 @@ func (p place) oldestVolumes(hosts []string) string {
 			if at := p.Reports[host].VolumesSince; !at.IsZero() || !wire.Can(p.Host(host), wire.CanBackups) {
 				return at
 			}
-			return p.Now.AddDate(1, 0, 0) // it has no volumes yet
+			return p.Now.AddDate(1, 0, 0) // a host without volumes sorts last
 		}
 		return cmp.Or(since(a).Compare(since(b)), strings.Compare(a, b))
 	})
@@ -268,7 +268,7 @@ func (a API) checkDataSettings(ctx context.Context, settings model.Settings) err
 	who := access.CallerOf(ctx)
 	for name, used := range settings.Uses {
 		if old.Settings.Uses[name] != used && !who.MayOn(access.EnvRead, used) {
-			return access.ErrDenied.Because("uses.%s: it needs the permission %s for %s", name, access.EnvRead, used)
+			return access.ErrDenied.Because("uses.%s requires the permission %s for %s", name, access.EnvRead, used)
 		}
 	}
 	if settings.Backup == nil || reflect.DeepEqual(settings.Backup, old.Settings.Backup) {

@@ -16,8 +16,8 @@ const (
 	CodeDiskFull = "FY-SVC-031"
 )
 
-// whyDown says why a live environment, or one of its processes, has no host; "" if it has one. A host that has only just left
-// may be moving to another daemon.
+// whyDown explains why no host runs a live environment or one of its processes, and returns "" if all of them have a host.
+// A host that has just disconnected still counts, because it may be reconnecting to another daemon.
 func whyDown(s record.Snapshot, e *record.Environment) string {
 	if e.Deleted || !e.Serves() {
 		return ""

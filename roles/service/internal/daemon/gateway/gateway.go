@@ -185,7 +185,7 @@ func (g *Gateway) serveLink(ctx context.Context, host string, hello wire.Hello, 
 	}()
 	for {
 		frame, err := read[wire.FromHost](ctx, s)
-		if err == nil && (frame.Logs != nil || frame.Traffic != nil || frame.Disks != nil) && frame.Report == nil { // it needs no exchange now
+		if err == nil && (frame.Logs != nil || frame.Traffic != nil || frame.Disks != nil) && frame.Report == nil { // only reports must be stored at once
 			err = g.receiveInMemory(l, frame)
 		} else if err == nil {
 			g.update(func() { err = l.receive(frame) })

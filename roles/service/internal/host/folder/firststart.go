@@ -46,7 +46,7 @@ func (f Folder) FinishFirstStart(volumes map[string]string) {
 	for name := range volumes {
 		_ = os.Remove(f.firstStart(name)) // a record that stays only gives the next start more time
 	}
-	_ = os.Remove(f.firstStart()) // it stays while it has the records of other volumes
+	_ = os.Remove(f.firstStart()) // fails while the folder still has records of other volumes
 }
 
 // ForgetFirstStarts deletes all records, because the volumes that they speak of have been replaced.

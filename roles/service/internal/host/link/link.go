@@ -142,7 +142,7 @@ func (s *session) run(ctx context.Context) (served bool, err error) {
 	return true, err
 }
 
-// tellRevoked lets the keeper stop the services that have a home, since no order could tell it of a new one.
+// tellRevoked tells the keeper that this host is revoked. The keeper stops services with a home, since it cannot learn that a home has moved.
 func (s *session) tellRevoked(ctx context.Context) {
 	if _, end, err := s.dialKeeper(ctx, local.Opening{Revoked: true}); err == nil { // the next refusal tries again
 		end()

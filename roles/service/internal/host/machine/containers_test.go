@@ -57,7 +57,7 @@ func TestDockerMountsNoInnerVolumeThroughALink(t *testing.T) {
 	require.NoDirExists(t, outside+"/below")
 }
 
-func TestMemoryIsBlamedByTheKernelsCount(t *testing.T) {
+func TestOutOfMemoryIsReportedOnlyIfTheKernelCountsAKill(t *testing.T) {
 	const killed = "it was killed for lack of memory; limits.memory is 1GiB"
 	type report = supervisor.ContainedReport
 	for name, c := range map[string]struct {

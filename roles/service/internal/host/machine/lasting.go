@@ -37,7 +37,7 @@ type identity struct {
 type supervised struct {
 	identity
 	orders, reports, output *os.File
-	secrets                 map[string]string // that its command was started with
+	secrets                 map[string]string // the values with which the command was started
 	insidePort              int               // of a container
 	insidePID               atomic.Int64      // of a container's first process, once it is known
 }

@@ -147,7 +147,7 @@ func confinedRestic(program string, a restic.Access, call restic.Call, user acco
 		spec.Mounts = append(spec.Mounts, confine.Mount{Source: filepath.Join(string(a.Folder), path), Target: "/" + path})
 	}
 	err := os.MkdirAll(spec.Scratch, 0o700)
-	if found, _ := ownerOf(a.Folder.Restic("cache")); found != root { // it is new, or the environment's user has changed
+	if found, _ := ownerOf(a.Folder.Restic("cache")); found != root { // the cache is new, or the environment's user has changed
 		err = errors.Join(err, giveData(a.Folder.Restic("cache"), root))
 	}
 	if call.Target != "" {

@@ -65,8 +65,8 @@ func (u *users) overlapOf(f folder.Folder, own claim) (o overlap) {
 	return o
 }
 
-// sharing returns a warning if an environment has the ids of another one. That lasts only while processes run that an earlier
-// release has started, because separate cannot convert the files under them.
+// sharing returns a warning if two environments share user ids. They do so only while processes started by an earlier
+// release are running, because separate cannot change the owner of files that are in use.
 func (u *users) sharing(f folder.Folder) string {
 	o := u.overlapOf(f, claimOf(f))
 	if o.with == "" {

@@ -155,7 +155,7 @@ func (s *Set) address(listen string) string {
 }
 
 func (s *Set) listen(address string) (Port, error) {
-	if model.ListensPrivately(address) { // it must be neither looked up as a name nor taken for every address
+	if model.ListensPrivately(address) { // "private" is neither a DNS name nor a wildcard address
 		return nil, errors.New("this host has no private address; start its keeper with --private-address")
 	}
 	return s.host.Network.Listen(s.environment, address, s.handler)

@@ -42,7 +42,7 @@ func FirstStartAdvice(f folder.Folder, s model.Service) string {
 		"Unless you have put data there, move these folders away on the host, and deploy again: " + strings.Join(paths, " ")
 }
 
-// FirstStartAdvice is the function of that name for the unit's service.
+// FirstStartAdvice calls the package's FirstStartAdvice with the unit's folder and service.
 func (u *Unit) FirstStartAdvice() string {
 	return FirstStartAdvice(u.cfg.Runner.Folder, u.Revision.Service)
 }

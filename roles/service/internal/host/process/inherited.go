@@ -7,7 +7,7 @@ import (
 	"sync"
 )
 
-// Predecessor knows the processes that the keeper's last binary has left. found says that the next Run with the key adopts one.
+// Predecessor describes the processes inherited from the keeper's previous binary. found reports whether Run will adopt a process for key.
 type Predecessor interface {
 	// InheritedPort returns the process's private port.
 	InheritedPort(key string) (port int, found bool)

@@ -60,12 +60,12 @@ type Command struct {
 	Key       string            // names a long-running process, so that the keeper's next binary can adopt it
 	Name      string            // of its process or task, such as worker.2; "" if it has none
 	Attached  *Attachment       // takes the place of Output
-	Image     *Image            // it runs in a container of this; without Argv, the image's command does
+	Image     *Image            // run in a container of this image; without Argv, run the image's command
 	Args      []string          // for the image's ENTRYPOINT, if there is no Argv
 	Limits    model.Limits      // of the container
 	ImagePort int               // on which it listens in the container; 0: on $PORT
 	Hosts     map[string]string // further names that the container resolves, with their IP addresses
-	Publish   int               // the private port that leads to that one; 0: none
+	Publish   int               // the host's private port that is forwarded to the container; 0: none
 
 	Copy io.Writer // also gets the masked output; Runner takes care of it
 }
