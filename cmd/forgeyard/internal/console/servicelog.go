@@ -3,6 +3,7 @@
 package console
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"hash/fnv"
@@ -43,7 +44,8 @@ func (v *visit) serviceLog() any {
 	page := serviceLogPage{Environment: e.Name, Hosts: e.Hosts}
 	q := model.LogQuery{Requests: v.query("log") == "requests", Grep: v.query("grep"), Process: v.query("process")}
 	var err error
-	if q.Until, err = parseUntil(v.query("until")); err != nil || page.Environment == "" {
+	// "Older lines" has a parameter of its own, so that a new search does not inherit the position of that page.
+	if q.Until, err = parseUntil(cmp.Or(v.query("older"), v.query("until"))); err != nil || page.Environment == "" {
 		v.note(err)
 		return page
 	}
