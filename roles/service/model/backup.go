@@ -152,11 +152,16 @@ func (s Service) checkBackupSteps() error {
 		return errors.New("backup.load: there is no dump to load; add dump")
 	case len(b.Volumes) == 0 && len(b.Dump) > 0 && (len(b.Load) > 0 || protocol == ProtocolTCP):
 		return errors.New("backup.dump: name the volume that it writes to, like volumes: [dumps], so that the running server's files are left out")
+	case len(b.Dump) > 0 && len(b.Load) == 0 && protocol == ProtocolTCP && slices.ContainsFunc(s.VolumeNames(), b.leavesOut):
+		return errors.New("backup.dump: a restore would start the server on empty volumes; add load, the command that reads the dump, " +
+			"or list all volumes if the server reads the dump when it starts")
 	case b.Stop && !s.HasProcess():
 		return errors.New("backup.stop: the service has no process to stop")
 	}
 	return nil
 }
+
+func (b BackupSteps) leavesOut(volume string) bool { return !slices.Contains(b.Volumes, volume) }
 
 // CheckBackupFits says why the service cannot be backed up as an environment's settings ask. The error begins with the
 // field's path.
@@ -164,19 +169,24 @@ func (s Service) CheckBackupFits(settings Settings) error {
 	if settings.Backup == nil {
 		return nil
 	}
+	return cmp.Or(s.CheckSecretsApart(settings), s.CheckCopyIsSafe())
+}
+
+// CheckSecretsApart fails if the service names a secret of the environment's backup. settings must have a backup.
+func (s Service) CheckSecretsApart(settings Settings) error {
 	for i, name := range s.Secrets {
 		if slices.Contains(settings.Backup.Secrets, name) {
 			return fmt.Errorf("secrets[%d]: %s belongs to the backup of %s, and must not reach the service; name the backup's secret BACKUP_%s",
 				i, name, settings.Name, ResticVariable(name))
 		}
 	}
-	return s.CheckCopyIsSafe()
+	return nil
 }
 
 // CheckCopyIsSafe fails for a service whose files cannot be copied while it runs, and which does not say what to do instead.
 func (s Service) CheckCopyIsSafe() error {
 	if protocol, _ := s.web(); protocol == ProtocolTCP && len(s.Backup.Dump) == 0 && !s.Backup.Stop {
-		return errors.New("protocol: the files of a running tcp service are not a backup; add backup: {dump: COMMAND, volumes: [NAME]} " +
+		return errors.New("protocol: the files of a running tcp service are not a backup; add backup: {dump: COMMAND, load: COMMAND, volumes: [NAME]} " +
 			"or backup: {stop: true} to service.yaml")
 	}
 	return nil

@@ -49,6 +49,8 @@ func TestBackupStepsOfAService(t *testing.T) {
 		"":                        "are not a backup",
 		"backup: {dump: pg_dump}": "name the volume that it writes to",
 		"backup: {dump: pg_dump, volumes: [/dumps]}":       "not a path",
+		"backup: {dump: pg_dump, volumes: dumps}":          "add load",
+		"backup: {dump: save, volumes: [data, dumps]}":     "",
 		"backup: {load: psql, stop: true}":                 "add dump",
 		"backup: {dump: pg_dump, stop: true}":              "remove either dump or stop",
 		"backup: {stop: true}\nsecrets: [RESTIC_PASSWORD]": "must not reach the service",

@@ -5,12 +5,14 @@ package services
 import (
 	"net/http"
 	"os"
+	"path/filepath"
 	"strings"
 	"testing"
 	"time"
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/forgeyard/forgeyard/roles/service/hosttest"
 	"github.com/forgeyard/forgeyard/roles/service/model"
 )
 
@@ -92,6 +94,49 @@ func TestHomeThatHasLostItsDiskDoesNotStartEmpty(t *testing.T) {
 		w.ends(w.restore(model.RestoreRequest{}), model.Live)
 		w.servedBy(home)
 		require.Equal(t, []string{"kept"}, rowsOn(home))
+
+		t.Log("the disk of the volumes is not mounted for two boots, and then is again")
+		volumes, unmounted := environmentDir(home, "volumes"), filepath.Join(filepath.Dir(environmentDir(home)), ".unmounted")
+		home.Stop()
+		require.NoError(t, os.Rename(volumes, unmounted))
+		for range 2 {
+			home.Reboot()
+			<-time.After(20 * time.Second)
+			require.Contains(t, w.environment().Hosts[0].Problem, "no longer has the data")
+			require.Empty(t, w.servers())
+		}
+		home.Stop()
+		require.NoError(t, os.Rename(unmounted, volumes))
+		home.Reboot()
+		w.servedBy(home)
+	})
+}
+
+func TestOldHomeStaysStoppedWhenTheFleetDatabaseLosesAMove(t *testing.T) {
+	inWorld(t, 1, func(t *testing.T, w *world) {
+		from, to := w.Hosts[0], w.Hosts[1]
+		w.startDatabase(dumping)
+		w.withBackup()
+		w.giveLabel(to)
+		restore := w.backUp()
+		reached := &trap{phase: model.Fetch, resume: make(chan struct{})}
+		w.trap.Store(reached)
+		move := w.move(to)
+		w.Await("the old home has handed over", reached.reached.Load)
+		w.Net.Isolate(from.Address())
+		close(reached.resume)
+		w.ends(move, model.Live)
+		w.servedBy(to)
+
+		to.Stop()
+		w.recoverDatabase(restore)
+		w.Heal()
+		w.Await("the status says why", func() bool { return strings.Contains(w.environment().Hosts[0].Problem, "has lost how that ended") })
+		require.False(t, from.Serves(production))
+		to.Reboot()
+		w.Await("the record wins", func() bool { return w.environment().Data.Home == to.Name && to.Serves(production) })
+		<-time.After(10 * time.Second)
+		require.Equal(t, []*hosttest.Host{to}, w.servers())
 	})
 }
 

@@ -82,8 +82,12 @@ func TestFailedBackupsAndRestoresChangeNothing(t *testing.T) {
 		require.Nil(t, w.environment().Data.Backup.Last)
 
 		t.Log("a service that is stopped for the copy starts again, and is not stopped if the repository does not open")
-		w.try(tcpWithVolumes+"backup: {stop: true}", model.Live)
-		require.Contains(t, w.runTask(model.BackupTask, model.CommandSucceeded).Log, "the service was stopped")
+		w.try(tcpWithVolumes+"backup: {stop: true}\ntasks: {slow: [true, take=5s]}", model.Live)
+		var slow model.Command
+		w.via.Call(http.MethodPost, envPath+"/tasks/slow/run", struct{}{}, &slow)
+		stopping := w.runTask(model.BackupTask, model.CommandSucceeded)
+		require.Contains(t, stopping.Log, "the service was stopped")
+		require.False(t, stopping.FinishedAt.Before(*w.commandEndsAs(slow, model.CommandSucceeded).FinishedAt), "the copy waits for a task")
 		writer.requireNoneLost(w, home)
 		w.storePassword("a wrong password")
 		failed := w.runTask(model.BackupTask, model.CommandFailed)
@@ -94,6 +98,7 @@ func TestFailedBackupsAndRestoresChangeNothing(t *testing.T) {
 
 		t.Log("after a load that fails, the old volumes serve again")
 		w.try(tcpWithVolumes+"backup: {dump: [true], load: [false, take=2s], volumes: dumps}", model.Live)
+		require.Contains(t, w.ends(w.restore(model.RestoreRequest{}), model.Reverted).Reason, "is not a dump")
 		w.runTask(model.BackupTask, model.CommandSucceeded)
 		require.Contains(t, w.ends(w.restore(model.RestoreRequest{}), model.Reverted).Reason, "load: exit status 1")
 		writer.requireNoneLost(w, home)

@@ -137,7 +137,7 @@ func (a API) runTask(_ http.ResponseWriter, r *http.Request) (int, model.Command
 		if model.IsBackupTask(task) && len(present) != 1 {
 			return "", model.ErrState.Because("%s has no home that is present", p.Name).Hinted("see: forgeyard env status %s", p.Name)
 		}
-		return "", nil
+		return "", p.refuseAbandoned()
 	})
 }
 

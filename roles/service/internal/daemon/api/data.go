@@ -98,6 +98,9 @@ func (p place) liveBackupProblems() (problems []string) {
 	if !p.HasHome() && len(hosts) > 1 {
 		problems = append(problems, p.HomeObstacle(p.Environment, p.labels()))
 	}
+	if err := p.refuseAbandoned(); err != nil {
+		problems = append(problems, "backups cannot run until you keep the version that serves: forgeyard env rollback "+p.Name+" --to "+p.Reports[p.Home.Host].Version)
+	}
 	if overdue := p.BackupOverdue(p.Now); overdue != "" {
 		problems = append(problems, "the backup is overdue: "+overdue)
 	}
@@ -128,6 +131,10 @@ func (p place) data() *model.Data {
 		for _, h := range p.Hosts {
 			d.Notes = append(d.Notes, p.waitingNote(h))
 		}
+	}
+	if p.Home.Pending {
+		d.Notes = append(d.Notes, fmt.Sprintf("%s starts once %s has stopped the service; if the disk there is failing, switch that host off",
+			p.Home.Host, record.Names(p.Home.Former)))
 	}
 	d.Notes = append(d.Notes, p.liveBackupProblems()...)
 	if b := p.Settings.Backup; b != nil {
@@ -251,10 +258,10 @@ func dataProblems(s record.Snapshot, add func(code, environment, format string, 
 
 // checkDataSettings checks the settings uses, home and backup, and a listen on the private address.
 func (a API) checkDataSettings(ctx context.Context, settings model.Settings) error {
-	if settings.Backup == nil && settings.Home == nil && len(settings.Uses) == 0 && !model.ListensPrivately(settings.Listen) {
-		return nil
-	}
 	if err := cluster.RequireFeature(a.View().View, fsm.Feature6, "backup, home, uses or a private listen"); err != nil {
+		if settings.Backup == nil && settings.Home == nil && len(settings.Uses) == 0 && !model.ListensPrivately(settings.Listen) {
+			return nil
+		}
 		return err
 	}
 	s, err := a.read(ctx, settings.Name)
@@ -271,11 +278,17 @@ func (a API) checkDataSettings(ctx context.Context, settings model.Settings) err
 			return access.ErrDenied.Because("uses.%s requires the permission %s for %s", name, access.EnvRead, used)
 		}
 	}
-	if settings.Backup == nil || reflect.DeepEqual(settings.Backup, old.Settings.Backup) {
+	if reflect.DeepEqual(settings.Backup, old.Settings.Backup) {
 		return nil
 	}
 	if !who.MayOn(access.EnvExec, settings.Name) {
-		return access.ErrDenied.Because("backup sends the data to a repository, so it also needs the permission %s for %s", access.EnvExec, settings.Name)
+		return access.ErrDenied.Because("backup decides where the data goes, so a change of it also needs the permission %s for %s", access.EnvExec, settings.Name)
+	}
+	if settings.Backup == nil || old.Served == nil {
+		return nil
+	}
+	if err := old.Served.Revision.Service.CheckSecretsApart(settings); err != nil {
+		return model.ErrState.Because("version %s: %v", old.Served.Revision.Version, err).Hinted("nothing was changed")
 	}
 	if !old.Serves() || old.HasHome() {
 		return nil

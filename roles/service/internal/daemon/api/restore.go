@@ -6,6 +6,7 @@ import (
 	"cmp"
 	"context"
 	"fmt"
+	"net"
 	"net/http"
 	"slices"
 
@@ -147,7 +148,7 @@ func (a API) restoreRequest(ctx context.Context, p place, version string, t reco
 		err = model.ErrState.Because("%s has never run, so a version must be named", p.Name).
 			Hinted("add --version; see: forgeyard release list %s", p.Settings.Project())
 	default:
-		revision, request.From, request.Selector, err = p.Served.Revision, p.Served.ID, p.Live.Selector, p.refuseHold()
+		revision, request.From, request.Selector, err = p.Served.Revision, p.Served.ID, p.Live.Selector, cmp.Or(p.refuseHold(), p.refuseAbandoned())
 	}
 	if err != nil {
 		return request, err
@@ -156,12 +157,35 @@ func (a API) restoreRequest(ctx context.Context, p place, version string, t reco
 	if t.To, err = p.chooseTarget(cmp.Or(t.To, p.Home.Host), request.Selector); err != nil {
 		return request, err
 	}
+	if ip, port, _ := net.SplitHostPort(revision.Listen); version == "" && p.Waits(t.To) && p.lacksAddress(t.To, ip) {
+		next := "add --version " + revision.Version
+		if t.Action == model.Move {
+			next = "deploy"
+		}
+		return request, model.ErrState.Because("%s listens on %s, which is not the address of %s", p.Name, ip, t.To).
+			Hinted("write listen: %s:%s in the environment's file, run env set, and then %s", model.PrivateAddress, port, next)
+	}
 	confirmed := t
 	confirmed.OldHomeIsOff = true
 	if obstacle := p.RestoreObstacle(p.Environment, confirmed, request.Selector, wire.Needs(revision)); obstacle != "" {
 		return request, model.ErrState.Because("%s", obstacle).Hinted("nothing was changed; see: forgeyard host list")
 	}
 	return request, p.requireOldHomeOff(t.To, t.OldHomeIsOff)
+}
+
+// lacksAddress reports whether ip is the address of one machine, and a host has another private address.
+func (p place) lacksAddress(host, ip string) bool {
+	parsed, own := net.ParseIP(ip), wire.PrivateAddressOf(p.Host(host))
+	return parsed != nil && !parsed.IsUnspecified() && !parsed.IsLoopback() && own != "" && own != ip
+}
+
+// refuseAbandoned fails while the home serves another version than the live one, because it has given up on a rollback.
+func (p place) refuseAbandoned() error {
+	if r := p.Reports[p.Home.Host]; r.GaveUp && r.Version != "" && p.Serves() {
+		return model.ErrState.Because("%s could not start %s, and serves %s", p.Home.Host, p.Live.Revision.Version, r.Version).
+			Hinted("keep that version first: forgeyard env rollback %s --to %s", p.Name, r.Version)
+	}
+	return nil
 }
 
 // chooseTarget returns the host of a restore or a move. named is "" if there is no home, and the caller has named no host.

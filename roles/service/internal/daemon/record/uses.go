@@ -24,9 +24,13 @@ type usedEnvironment struct {
 	Selector           []string
 }
 
-// usedSQL takes the settings of an environment that runs nothing, so that its users can be deployed first.
+// usedSQL takes the settings of an environment that runs nothing, so that its users can be deployed first. A rollback is live
+// at once, and its listen may be one that the home cannot open, so until the home has adopted a rollback its last decision counts.
 const usedSQL = `
-SELECT e.name, coalesce(e.home->>'host', ''), coalesce(CASE WHEN r.id IS NULL THEN e.settings ELSE r.revision END->>'listen', ''),
+SELECT e.name, coalesce(e.home->>'host', ''),
+       coalesce(CASE WHEN r.id IS NULL THEN e.settings WHEN r.action = 'rollback' THEN coalesce((
+         SELECT a.revision FROM forge.host_reports h JOIN forge.rollouts a ON a.id = h.report->>'decision' AND a.environment = e.name
+          WHERE h.environment = e.name AND h.host = e.home->>'host' AND a.action <> 'stop'), r.revision) ELSE r.revision END->>'listen', ''),
        coalesce(r.selector, ARRAY(SELECT jsonb_array_elements_text(e.settings->'hosts')))
   FROM forge.environments e LEFT JOIN forge.rollouts r ON r.id = e.live AND r.action <> 'stop' WHERE e.name = ANY ($1) AND NOT e.deleted`
 

@@ -35,6 +35,7 @@ type backups struct {
 type pause struct {
 	cancel  context.CancelCauseFunc // ends the backup
 	granted chan struct{}           // closed once no process of the service is left
+	began   time.Time               // when the service was told to stop
 	halts   bool
 	idle    bool
 }
@@ -115,12 +116,16 @@ func (b *backups) take(ctx context.Context, repository restic.Repository, job ta
 // resume is called.
 func (b *backups) stopService(ctx context.Context, log io.Writer) (_ context.Context, resume func(), err error) {
 	ctx, cancel := context.WithCancelCause(ctx)
-	p, began := &pause{cancel: cancel, granted: make(chan struct{})}, time.Now()
+	p := &pause{cancel: cancel, granted: make(chan struct{})}
 	b.loop.Post(func() { b.pause = p })
 	resume = func() {
 		cancel(nil)
 		b.loop.Post(func() { b.pause = nil })
-		_, _ = fmt.Fprintf(log, "the service was stopped for %s\n", time.Since(began).Round(time.Millisecond))
+		select {
+		case <-p.granted:
+			_, _ = fmt.Fprintf(log, "the service was stopped for %s\n", time.Since(p.began).Round(time.Millisecond))
+		default:
+		}
 	}
 	select {
 	case <-p.granted:
@@ -129,15 +134,16 @@ func (b *backups) stopService(ctx context.Context, log io.Writer) (_ context.Con
 	return ctx, resume, context.Cause(ctx)
 }
 
-// advance grants a pause. changing says that a rollout or its watch needs the service, and idle that no process of it is left.
-func (b *backups) advance(changing, idle bool) {
+// advance grants a pause. changing says that a rollout or its watch needs the service, writing that a task or a command
+// may be writing to the volumes, and idle that no process of the service is left.
+func (b *backups) advance(changing, writing, idle bool) {
 	switch p := b.pause; {
 	case p == nil:
 	case changing && p.halts:
 		p.cancel(errors.New("a rollout needed the service, which was stopped for the copy"))
-	case changing:
+	case changing, writing:
 	case !p.halts:
-		p.halts = true
+		p.halts, p.began = true, time.Now()
 		b.loop.Again()
 	case idle && !p.idle:
 		p.idle = true

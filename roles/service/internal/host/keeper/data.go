@@ -15,7 +15,7 @@ var errVolumesChange = errors.New("it was stopped for a restore or a move")
 // decision from the order.
 func (e *environment) followData(o *wire.Order, cluster string) {
 	e.home.follow(o.Home, cluster)
-	e.handover.follow(o.Handover)
+	e.handover.follow(o)
 	if e.home.barred() != "" {
 		o.Live, o.Dormant = wire.Decision{}, nil
 		e.decision.reset()
@@ -31,7 +31,7 @@ func (e *environment) advanceData() {
 	idle := stopped && len(e.tasks.Revisions()) == 0 && e.rollout.before == nil
 	e.swap.advance(e.order != nil, idle && e.loop.Jobs() == 0) // a cancelled `load` may still be running
 	e.handover.advance(e.decision.Base, idle)
-	e.backups.advance(e.rollout.applying() || e.decision.converging() || e.decision.watch != nil, stopped)
+	e.backups.advance(e.rollout.applying() || e.decision.converging() || e.decision.watch != nil, e.tasks.MayWrite(), stopped)
 	if e.swap.halts() || e.handover.halts() || e.home.halts() {
 		e.tasks.StopAll(errVolumesChange)
 	}
@@ -50,7 +50,7 @@ func (e *environment) restrict(in intent) intent {
 
 // commandInstance returns the instance with which commands may start now, or nil. stopped says that the environment is stopped.
 func (e *environment) commandInstance() (i *wire.Instance, stopped bool) {
-	if e.swap.action != swapNothing || e.handover.halts() || e.home.halts() {
+	if e.swap.action != swapNothing || e.handover.halts() || e.home.halts() || e.backups.halts() {
 		return nil, false
 	}
 	return cmp.Or(e.decision.Base, e.order.Dormant), e.decision.Base == nil

@@ -105,6 +105,9 @@ func (e *environment) run(inherited bool, awaitClients func()) {
 			e.bootUntil = time.Now().Add(awaitOrdersAtBoot)
 		}
 		e.authority, e.serving.activated, e.handover.stoppedFor = s.authority, s.Activated, s.StoppedFor
+		if e.swap.pending == "" {
+			e.home.checkVolumes(s.Base)
+		}
 		e.decision.resume(s.adopted)
 		e.tasks.Restore(s.Ended)
 		e.rollout.resume(s.Rollout)
@@ -185,7 +188,8 @@ func (e *environment) join(cluster string) {
 		e.decision.follow(wire.Decision{}, false)
 		e.decision.reset()
 		e.tasks.Restore(nil)
-		e.handover.follow(nil)
+		e.handover.stoppedFor = stoppedFor{}
+		e.handover.follow(&wire.Order{})
 		e.authority, e.order, e.heard = authority{Leaving: true}, &wire.Order{Environment: e.name, Leave: true}, true
 	}
 	e.Cluster = cluster

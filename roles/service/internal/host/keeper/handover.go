@@ -5,6 +5,7 @@ package keeper
 import (
 	"context"
 	"errors"
+	"fmt"
 	"path/filepath"
 	"time"
 
@@ -20,6 +21,30 @@ import (
 // changes a file's times.
 const writebackTime = 2 * time.Minute
 
+// stoppedFor is the restore or the move for which the host has stopped the service. It is stored, and has no timeout: the
+// coordinator may start the new home at any moment, so only an order can say that it is safe to serve again.
+type stoppedFor struct {
+	Rollout    string `json:"rollout"`
+	Generation uint64 `json:"generation"`
+	Home       uint64 `json:"home"` // the number of the home at that time
+}
+
+// follow returns the state after an order. A database that was restored meanwhile does not know whether the new home has
+// started, so the stop then lasts until a host's record or a person has chosen a home.
+func (s stoppedFor) follow(o *wire.Order) stoppedFor {
+	var home uint64
+	if o.Home != nil {
+		home = o.Home.Number
+	}
+	switch {
+	case s.Rollout != "" && o.Stamp.Generation != s.Generation && home <= s.Home:
+		return s
+	case o.Handover != nil && o.Handover.Step == wire.Stopped:
+		return stoppedFor{Rollout: o.Handover.Rollout, Generation: o.Stamp.Generation, Home: home}
+	}
+	return stoppedFor{}
+}
+
 // handover stops nothing itself. It says whether the service must be stopped.
 type handover struct {
 	folder       folder.Folder
@@ -27,9 +52,7 @@ type handover struct {
 	repositories *repositories
 	save         func() error // syncs the environment's state
 
-	// stoppedFor is the rollout for which the service is stopped. It is stored, and has no timeout: the coordinator may start
-	// the new home at any moment, so only an order can say that it is safe to serve again.
-	stoppedFor string
+	stoppedFor stoppedFor
 
 	ordered  *wire.Handover
 	state    wire.HandoverReport
@@ -38,21 +61,19 @@ type handover struct {
 	copiedAt time.Time // when the first copy began; zero after a reboot
 }
 
-func (h *handover) follow(ordered *wire.Handover) {
+func (h *handover) follow(o *wire.Order) {
+	ordered := o.Handover
 	if h.ordered = ordered; ordered == nil || ordered.Rollout != h.state.Rollout {
 		h.job.Cancel()
 		h.state, h.job, h.copiedAt = wire.HandoverReport{}, nil, time.Time{}
 	}
-	if h.stoppedFor = ""; ordered == nil {
-		return
-	}
-	if h.state.Rollout = ordered.Rollout; ordered.Step == wire.Stopped {
-		h.stoppedFor = ordered.Rollout
+	if h.stoppedFor = h.stoppedFor.follow(o); ordered != nil {
+		h.state.Rollout = ordered.Rollout
 	}
 }
 
 // halts reports whether nothing may run.
-func (h *handover) halts() bool { return h.stoppedFor != "" }
+func (h *handover) halts() bool { return h.stoppedFor.Rollout != "" }
 
 // advance takes the ordered step. base is what the host runs, and idle says that no process uses the volumes.
 func (h *handover) advance(base *wire.Instance, idle bool) {
@@ -63,7 +84,11 @@ func (h *handover) advance(base *wire.Instance, idle bool) {
 		h.finish(h.jobStep, h.job.Result.snapshot.ID, h.job.Result.err)
 	case h.job != nil, o.Step == wire.Stopped && !idle:
 	case o.Step == wire.Stopped && (h.save() != nil || !o.Backup):
-		h.finish(o.Step, "", h.save())
+		err := h.save()
+		if err != nil {
+			err = fmt.Errorf("%w; if the disk of the old home is failing, switch that host off, and restore again", err)
+		}
+		h.finish(o.Step, "", err)
 	case base == nil:
 		h.finish(o.Step, "", errors.New("the host does not run the service, so it has nothing to hand over"))
 	default:
@@ -110,5 +135,9 @@ func (h *handover) backUp(o wire.Handover, rev model.Revision) work {
 func (h *handover) report(r *wire.Report) {
 	if h.ordered != nil {
 		r.Handover = new(h.state)
+	}
+	if h.halts() && h.stoppedFor.Generation != r.Stamp.Generation {
+		r.Problem = fmt.Sprintf("it was handing its data over to another host, and a restore of the database has lost how that ended; "+
+			"bring that host back, or choose: forgeyard env home %s HOST", h.folder.Environment())
 	}
 }

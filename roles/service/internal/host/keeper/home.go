@@ -29,12 +29,13 @@ type homeRecord struct {
 	wire.Home
 	Cluster      string    `json:"cluster,omitempty"`
 	VolumesSince time.Time `json:"volumes_since,omitzero"` // when the host first had volumes of the environment
+	Emptied      bool      `json:"emptied,omitempty"`      // the home's volumes were gone when its keeper started
 }
 
 // follow returns the record after an order, and whether the order shows that the host has lost its data.
 func (r homeRecord) follow(ordered *wire.Home, cluster string) (_ homeRecord, lost bool) {
 	if r.Cluster != "" && cluster != "" && r.Cluster != cluster { // another fleet counts from the beginning
-		r.Home, r.Cluster = wire.Home{}, ""
+		r.Home, r.Cluster, r.Emptied = wire.Home{}, "", false
 	}
 	switch {
 	case ordered == nil || ordered.Number <= r.Number:
@@ -42,7 +43,7 @@ func (r homeRecord) follow(ordered *wire.Home, cluster string) (_ homeRecord, lo
 		return r, true
 	default:
 		r.Home, r.Cluster = *ordered, cluster
-		r.Stored = false
+		r.Stored, r.Emptied = false, false
 	}
 	return r, false
 }
@@ -80,6 +81,16 @@ func (h *home) load() error {
 	return err
 }
 
+// checkVolumes notices at the keeper's start that the volumes of the home are gone, as when their disk is not mounted, or that
+// they are back. base is what the host ran last, or nil.
+func (h *home) checkVolumes(base *wire.Instance) {
+	if h.record.Emptied {
+		h.record.Emptied = !volumes.HaveContent(h.folder)
+	} else if h.record.Here && base != nil && len(base.Revision.Service.Volumes) > 0 {
+		h.record.Emptied = len(volumes.Names(h.folder)) == 0
+	}
+}
+
 func (h *home) follow(ordered *wire.Home, cluster string) {
 	h.record, h.lost = h.record.follow(ordered, cluster)
 }
@@ -100,7 +111,7 @@ func (h *home) save() error {
 // barred says why the host must not run the service on the volumes that it has; "" if it may.
 func (h *home) barred() string {
 	switch name := h.folder.Environment(); {
-	case h.lost:
+	case h.lost, h.record.Emptied:
 		return fmt.Sprintf("this host is the home, but its disk no longer has the data; bring it back with: forgeyard env restore %s; "+
 			"or start with what is there: forgeyard env home %[1]s HOST", name)
 	case h.record.elsewhere():
@@ -145,7 +156,7 @@ func (h *home) report(r *wire.Report, cluster string) {
 	if r.VolumesSince = h.record.VolumesSince; h.asideSizes != nil {
 		r.SetAside = h.asideSizes.Result
 	}
-	if h.lost {
+	if h.lost || h.record.Emptied {
 		r.Problem = cmp.Or(r.Problem, h.barred())
 	}
 }

@@ -149,7 +149,8 @@ func (s *swap) sweep() {
 }
 
 // chooseSnapshot returns the snapshot of a list, which is newest first, that an id or the beginning of one names.
-func chooseSnapshot(list []model.Snapshot, id string, repository wire.Repository, s model.Service) (model.Snapshot, error) {
+func chooseSnapshot(list []model.Snapshot, id string, repository wire.Repository, rev model.Revision) (model.Snapshot, error) {
+	s := rev.Service
 	i := slices.IndexFunc(list, func(s model.Snapshot) bool { return id == "" || strings.HasPrefix(id, s.ID) })
 	switch {
 	case i < 0 && id == "":
@@ -159,6 +160,9 @@ func chooseSnapshot(list []model.Snapshot, id string, repository wire.Repository
 	case list[i].Dump && len(s.Backup.Load) == 0:
 		return model.Snapshot{}, fmt.Errorf("the snapshot %s is a dump, and this version's service.yaml has no backup.load; restore it with --version %s",
 			list[i].ID, list[i].Version)
+	case !list[i].Dump && len(s.Backup.Load) > 0 && list[i].Version != rev.Version && id == "":
+		return model.Snapshot{}, fmt.Errorf("the newest snapshot, %s, is not a dump: it holds the files of version %s, which %s may not read; "+
+			"add --version %[2]s, or name the snapshot to restore it anyway", list[i].ID, list[i].Version, rev.Version)
 	}
 	return list[i], nil
 }
@@ -174,7 +178,7 @@ func (s *steps) stageRestore(o wire.Rollout, stage work) work {
 			r.err = s.repositories.ofRollout(ctx, o.ID, rev, func(ctx context.Context, repository restic.Repository, settings wire.Repository) error {
 				list, err := repository.List(ctx)
 				if err == nil && !o.Restore.Move {
-					r.snapshot, err = chooseSnapshot(list, o.Restore.Snapshot, settings, rev.Service)
+					r.snapshot, err = chooseSnapshot(list, o.Restore.Snapshot, settings, rev)
 				}
 				return err
 			})
@@ -191,7 +195,7 @@ func (s *steps) fetch(o wire.Rollout, chosen model.Snapshot) work {
 	if o.Restore.Move {
 		chosen = model.Snapshot{ID: o.Restore.Snapshot, Version: rev.Version}
 	}
-	if o.Restore.Move || len(needed) == 0 {
+	if o.Restore.Move || len(needed) == 0 || !chosen.Dump && len(rev.Service.Backup.Load) > 0 {
 		needed = rev.Service.VolumeNames()
 	}
 	return func(ctx context.Context) result {

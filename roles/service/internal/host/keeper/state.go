@@ -25,9 +25,8 @@ type state struct {
 	Activated *model.Revision `json:"activated,omitempty"`
 	Rollout   progress        `json:"rollout,omitzero"`
 	// Ended has the commands whose end the coordinator has not stored yet.
-	Ended []wire.CommandReport `json:"ended_commands,omitempty"`
-	// StoppedFor is the restore or the move for which the host has stopped the service, so that another host can take it over.
-	StoppedFor string `json:"stopped_for,omitempty"`
+	Ended      []wire.CommandReport `json:"ended_commands,omitempty"`
+	StoppedFor stoppedFor           `json:"stopped_for,omitzero"`
 }
 
 // authority says which orders the host obeys.

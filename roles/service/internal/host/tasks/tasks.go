@@ -97,6 +97,16 @@ func (s *Set) Restore(ended []wire.CommandReport) { s.ended = ended }
 // Len returns the number of commands that are being claimed or are running.
 func (s *Set) Len() int { return len(s.commands) }
 
+// MayWrite reports whether a command other than a backup's task is being claimed or is running.
+func (s *Set) MayWrite() bool {
+	for _, c := range s.commands {
+		if c.revision != nil && (c.claimed == nil || !model.IsBackupTask(c.claimed.Task)) {
+			return true
+		}
+	}
+	return false
+}
+
 // Sync claims the commands that an order names, to run them with the live instance, and forgets those that the
 // coordinator is done with. stopped says that the instance is only the one that was live last.
 func (s *Set) Sync(named []string, live *wire.Instance, stopped bool) {

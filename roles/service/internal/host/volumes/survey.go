@@ -6,6 +6,7 @@ import (
 	"errors"
 	"io/fs"
 	"os"
+	"slices"
 	"strings"
 	"time"
 
@@ -21,6 +22,14 @@ func Names(f folder.Folder) (names []string) {
 		}
 	}
 	return names
+}
+
+// HaveContent reports whether a volume has an entry, or cannot be looked into.
+func HaveContent(f folder.Folder) bool {
+	return slices.ContainsFunc(Names(f), func(name string) bool {
+		entries, err := os.ReadDir(f.Volumes(name))
+		return err != nil || len(entries) > 0
+	})
 }
 
 // SetAside returns the folders that restores have replaced. With all it also returns the present volumes and data

@@ -117,10 +117,8 @@ func Undo(f folder.Folder) error {
 		return err
 	}
 	if j.Aside {
-		for _, part := range parts { // deleted, and not renamed, because a disk that the restore has filled could not take the journal
-			if err := os.RemoveAll(filepath.Join(string(f), part)); err != nil {
-				return err
-			}
+		if err := discard(f, j.Rollout); err != nil {
+			return err
 		}
 		if err := errors.Join(f.ForgetFirstStarts(), atomicfile.SyncDir(string(f)), journal{Rollout: j.Rollout}.write(f)); err != nil {
 			return err
@@ -132,6 +130,18 @@ func Undo(f folder.Folder) error {
 		}
 	}
 	return finish(f, j.Rollout)
+}
+
+// discard deletes the new folders, because a disk that the restore has filled could not take the journal. A keeper that is not
+// root may be unable to delete a container's files, so what remains goes back to the folder into which it was fetched.
+func discard(f folder.Folder, rollout string) (err error) {
+	for _, part := range parts {
+		err = errors.Join(err, os.RemoveAll(filepath.Join(string(f), part)))
+	}
+	if err == nil {
+		return nil
+	}
+	return errors.Join(os.MkdirAll(f.Restoring(rollout), 0o700), moveParts(string(f), f.Restoring(rollout)))
 }
 
 // Keep ends a pending swap, and leaves the new folders in place.
