@@ -7,6 +7,7 @@ import (
 	"log/slog"
 	"math/rand/v2"
 	"os"
+	"slices"
 	"strconv"
 	"strings"
 	"sync"
@@ -207,7 +208,7 @@ func (p *panics) WithAttrs([]slog.Attr) slog.Handler           { return p }
 func (p *panics) WithGroup(string) slog.Handler                { return p }
 
 func (p *panics) Handle(_ context.Context, r slog.Record) error {
-	if r.Message != "actor panicked" && r.Message != "loop panicked" {
+	if !strings.HasSuffix(r.Message, " panicked") || strings.HasPrefix(r.Message, "role") {
 		return nil
 	}
 	r.Attrs(func(a slog.Attr) bool {
@@ -220,6 +221,12 @@ func (p *panics) Handle(_ context.Context, r slog.Record) error {
 		return true
 	})
 	return nil
+}
+
+func (p *panics) all() []string {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	return slices.Clone(p.paths)
 }
 
 // count says how many panics there were of actors whose path begins with prefix

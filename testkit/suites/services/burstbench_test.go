@@ -1,0 +1,116 @@
+//go:build e2e
+
+// Whether a burst of builds and rollouts delays the scheduler.
+
+package services
+
+import (
+	"context"
+	"fmt"
+	"net/http"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"regexp"
+	"slices"
+	"strconv"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
+	"github.com/forgeyard/forgeyard/roles/runner"
+	"github.com/forgeyard/forgeyard/roles/service/model"
+	"github.com/forgeyard/forgeyard/testkit/fleet"
+	"github.com/forgeyard/forgeyard/testkit/internal/pushes"
+	"github.com/forgeyard/forgeyard/testkit/internal/rollouts"
+)
+
+const burstPushes, burstRollouts = 200, 50
+
+// BenchmarkLeaseInBurst measures from a job's submission to its lease: in an idle fleet, and during 200 pushes and 50
+// rollouts at once. The wait for a core is what the idle fleet loses beside as many spinning processes as were runnable
+// during the burst.
+func BenchmarkLeaseInBurst(b *testing.B) {
+	m := newTeam(b, fleet.Options{Fsync: true, Git: true, Hosts: 1}, "")
+	repo := pushes.NewRepo(b, filepath.Join(m.GitDir(), "shop.git"))
+	repo.Commit("refs/heads/main", "", pushes.Files{"README": ""})
+	m.run("repo", "add", "local", "shop")
+	m.run("release", "create", "shop", "1.0.0", "--file", m.write(model.DefaultServiceFile, "processes: {worker: {run: [sleep, '3600']}}"))
+	for i := range burstRollouts {
+		m.run("env", "set", m.write("burst.yaml", fmt.Sprintf("name: shop/e%d\nhosts: %s", i, rollouts.Label)))
+	}
+	// The commits are made ahead, under refs that are not built. Their jobs wait for an agent that does not exist.
+	for i := range burstPushes {
+		repo.Commit(fmt.Sprint("refs/ahead/", i), "", pushes.Files{".forgeyard.yaml": "jobs: {wait: {labels: [nobody], run: 'true'}}"})
+	}
+	m.await("the repository is read", func() bool { return m.holds(`SELECT bool_and(polled_at IS NOT NULL) FROM forge.repositories`) })
+	thirty := func(done int) bool { return done < 30 }
+	idle, _ := m.leases(thirty)
+
+	repo.Git("fetch", "--quiet", ".", "refs/ahead/*:refs/heads/*")
+	m.await("the pushes are noticed", func() bool { return m.holds(`SELECT count(*) > $1 FROM forge.builds`, burstPushes/10) })
+	var deploying sync.WaitGroup
+	for i := range burstRollouts {
+		deploying.Go(func() {
+			path := fmt.Sprintf("/v1/environments/shop/e%d/deploy", i)
+			assert.NoError(b, m.Nodes()[i%len(m.Nodes())].Call(b.Context(), http.MethodPost, path, model.RolloutRequest{Version: "1.0.0"}, &model.Rollout{}))
+		})
+	}
+	began := time.Now()
+	burst, runnable := m.leases(func(int) bool {
+		require.Less(b, time.Since(began), 5*time.Minute, "the burst does not end")
+		return !m.holds(`SELECT (SELECT count(*) FROM forge.builds WHERE state = 'running') = $1
+			OR (SELECT count(*) FROM forge.rollouts WHERE finished_at IS NOT NULL) = $2`, burstPushes, burstRollouts)
+	})
+	deploying.Wait()
+	m.await("the burst has ended", func() bool {
+		return m.holds(`SELECT (SELECT count(*) FROM forge.builds WHERE state = 'running') = $1
+			AND (SELECT count(*) FROM forge.rollouts WHERE state = 'live') = $2`, burstPushes, burstRollouts)
+	})
+	require.NotEmpty(b, burst)
+
+	spinning, stop := context.WithCancel(b.Context())
+	defer stop()
+	for range runnable {
+		spin := exec.CommandContext(spinning, "sh", "-c", "while :; do :; done")
+		require.NoError(b, spin.Start())
+		b.Cleanup(func() { _ = spin.Wait() }) // it has been killed
+	}
+	starved, _ := m.leases(thirty)
+
+	median := func(all []float64) float64 { return slices.Sorted(slices.Values(all))[len(all)/2] }
+	forCore := max(0, median(starved)-median(idle))
+	b.Logf("%d jobs during the burst, the slowest after %.1f ms; %d processes were runnable", len(burst), slices.Max(burst), runnable)
+	b.ReportMetric(median(idle), "idle-ms")
+	b.ReportMetric(median(burst), "burst-ms")
+	b.ReportMetric(forCore, "core-ms")
+	b.ReportMetric((median(burst)-forCore)/median(idle), "x-idle")
+	b.ReportMetric(0, "ns/op")
+}
+
+var procsRunning = regexp.MustCompile(`procs_running (\d+)`)
+
+// leases runs jobs one after the other while more says so. It returns the milliseconds from the insertion of each to its
+// lease, and the mean number of other threads that were runnable.
+func (m *team) leases(more func(done int) bool) (waits []float64, runnable int) {
+	spec := runner.RunSpec{Name: "probe", Jobs: []runner.JobSpec{{Name: "probe", Argv: []string{"true"}}}}
+	for more(len(waits)) {
+		run, err := m.Submit(m.t.Context(), len(waits), spec)
+		require.NoError(m.t, err)
+		<-time.After(50 * time.Millisecond) // asking earlier would take a core from what is measured
+		stat, err := os.ReadFile("/proc/stat")
+		require.NoError(m.t, err)
+		now, err := strconv.Atoi(string(procsRunning.FindSubmatch(stat)[1]))
+		require.NoError(m.t, err)
+		var wait float64
+		m.await("the job has ended", func() bool {
+			return m.Query(m.t.Context(), `SELECT extract(epoch FROM l.leased_at - j.queued_at)::float8 * 1000
+				FROM forge.jobs j JOIN forge.leases l ON l.job_id = j.id WHERE j.run_id = $1 AND l.outcome = 'succeeded'`, []any{run.ID}, &wait) == nil
+		})
+		waits, runnable = append(waits, wait), runnable+now-1
+	}
+	return waits, runnable / max(1, len(waits))
+}
