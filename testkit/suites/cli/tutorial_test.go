@@ -41,8 +41,8 @@ func lessons(t *testing.T) (all []lesson) {
 // onlyReads matches a block that changes nothing. The page tells the reader to repeat such a block while work is under way.
 var onlyReads = regexp.MustCompile(`^((curl -s|echo|leader=\$\(forgeyard cluster status|forgeyard (build (why|show|list)|run logs|env (status|receipt)|cluster roles))\b.*\n)+$`)
 
-// varying matches what differs between two readers: ids, hashes, times, durations, and a daemon with its epoch.
-var varying = regexp.MustCompile(`\b([0-9A-Z]{26}|[0-9a-f]{12}|[0-9a-f]{7}|\d{4}-\S+Z|[\d.]+ (ms|s|min)( \d+ s)?|node-[abc]( \d+)?)\b`)
+// varying matches what differs between two readers: ids, hashes, times, durations, sizes, and a daemon with its epoch.
+var varying = regexp.MustCompile(`\b([0-9A-Z]{26}|[0-9a-f]{12}|[0-9a-f]{7}|\d{4}-\S+Z|[\d.]+ (ms|s|min|[KMGT]iB)( \d+ s)?|node-[abc]( \d+)?)\b`)
 
 func normalized(text string) string {
 	return varying.ReplaceAllString(strings.Join(strings.Fields(text), " "), "_")
