@@ -99,7 +99,8 @@ func (p place) liveBackupProblems() (problems []string) {
 		problems = append(problems, p.HomeObstacle(p.Environment, p.labels()))
 	}
 	if err := p.refuseAbandoned(); err != nil {
-		problems = append(problems, "backups cannot run until you keep the version that serves: forgeyard env rollback "+p.Name+" --to "+p.Reports[p.Home.Host].Version)
+		problems = append(problems, fmt.Sprintf("backups cannot run until you keep the version that serves: forgeyard env rollback %s --to %s",
+			p.Name, p.Reports[p.Home.Host].Version))
 	}
 	if overdue := p.BackupOverdue(p.Now); overdue != "" {
 		problems = append(problems, "the backup is overdue: "+overdue)
@@ -282,7 +283,7 @@ func (a API) checkDataSettings(ctx context.Context, settings model.Settings) err
 		return nil
 	}
 	if !who.MayOn(access.EnvExec, settings.Name) {
-		return access.ErrDenied.Because("backup decides where the data goes, so a change of it also needs the permission %s for %s", access.EnvExec, settings.Name)
+		return access.ErrDenied.Because("a change of backup also needs the permission %s for %s", access.EnvExec, settings.Name)
 	}
 	if settings.Backup == nil || old.Served == nil {
 		return nil
