@@ -3,7 +3,8 @@ SHELL := /bin/sh
 # Without data for debuggers each of the many test binaries links a third sooner. Stack traces and profiles need none.
 export GOFLAGS := -trimpath -buildvcs=false -gcflags=all=-dwarf=false
 BIN := bin/forgeyard
-VERSION ?= dev$(addprefix +,$(shell git rev-parse --short=12 HEAD 2>/dev/null))
+# The minor number is the newest feature version.
+VERSION ?= 0.6.0$(addprefix +,$(shell git rev-parse --short=12 HEAD 2>/dev/null))
 CHAOS_MINUTES ?= 50
 SOAK_MINUTES ?= 60
 SEED ?=
@@ -51,7 +52,7 @@ tutorial:
 	@.ci/ensure-program python3 python3
 
 programs: git tutorial
-	@echo "These tests need PgBouncer, Chromium, nginx, systemd, Podman, Docker, BusyBox, promtool, axe-core, restic, MinIO and Gitea. What is missing is installed now."
+	@echo "These tests need PgBouncer, Chromium, nginx, systemd, Podman, Docker, BusyBox, promtool, axe-core, restic, MinIO, Gitea and actionlint. What is missing is installed now."
 	@.ci/ensure-program pgbouncer pgbouncer
 	@.ci/ensure-program chromium chromium fonts-dejavu-core
 	@.ci/ensure-program certutil libnss3-tools
@@ -80,6 +81,7 @@ programs: git tutorial
 	@.ci/ensure-axe
 	@.ci/ensure-conda minio minio-server
 	@.ci/ensure-conda gitea gitea
+	@.ci/ensure-conda actionlint actionlint
 
 test: build postgres git tutorial ## the tests that run in one process, but for the longest, and the tutorial; needs neither root nor Git history
 	FORGEYARD_TEST_QUICK=1 $(WITHPG) go test -short -vet=off -p $(PACKAGES_AT_ONCE) -timeout 20m $(TESTFLAGS) $(SLOWEST_FIRST)

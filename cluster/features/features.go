@@ -1,5 +1,5 @@
 // Package features declares which versions work together, and reports the skew of a cluster.
-// The rule is N/N-1: a build works with the release before it, which is commit 570f1911.
+// The rule is N/N-1: a build works with the release before it.
 package features
 
 import (
@@ -14,8 +14,11 @@ import (
 	"github.com/forgeyard/forgeyard/fsm"
 )
 
-// PreviousRelease is the build N-1.
+// PreviousRelease is the commit of the release N-1.
 const PreviousRelease = "570f1911"
+
+// Release returns the version number of the release that brought a feature version, such as "0.6.0".
+func Release(feature fsm.FeatureVersion) string { return fmt.Sprintf("0.%d.0", feature) }
 
 // Matrix lists the supported mixes of this build (N) and PreviousRelease (N-1). No other mix is supported.
 func Matrix() []Pair {
@@ -54,7 +57,7 @@ func Of(v fsm.View) Report {
 	case len(v.Members) == 0 || r.Active >= r.Latest:
 	case older != nil:
 		r.Findings = append(r.Findings, health.Finding{
-			Code: CodeHeldBack, Severity: health.SeverityNote, Fix: "upgrade them, then run: forgeyard cluster activate",
+			Code: CodeHeldBack, Severity: health.SeverityNote, Fix: "upgrade them to " + Release(r.Latest) + ", then run: forgeyard cluster activate",
 			Summary: fmt.Sprintf("feature version %d is held back by %s", r.Latest, strings.Join(older, ", ")),
 		})
 	default:

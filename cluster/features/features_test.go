@@ -23,6 +23,17 @@ func TestDeclaredMatrix(t *testing.T) {
 	require.Contains(t, string(script), "commit="+PreviousRelease, "the upgrade test must start from the declared release")
 }
 
+func TestReleasesHaveNumbers(t *testing.T) {
+	latest := fsm.LatestFeature()
+	makefile, err := os.ReadFile("../../Makefile")
+	require.NoError(t, err)
+	require.Contains(t, string(makefile), "VERSION ?= "+Release(latest)+"$(")
+	manual, err := os.ReadFile("../../docs/upgrades.md")
+	require.NoError(t, err)
+	require.Contains(t, string(manual), fmt.Sprintf("| %s | `%s` | %d |", Release(latest-1), PreviousRelease, latest-1))
+	require.Contains(t, string(manual), fmt.Sprintf("| %s | this build | %d |", Release(latest), latest))
+}
+
 func TestFindingsFollowAnUpgrade(t *testing.T) {
 	latest := fsm.VersionRange{Min: 1, Max: uint32(fsm.LatestFeature())}
 	v := fsm.View{Members: []fsm.Member{{Name: "a", Protocol: latest}, {Name: "b", Build: "old", Protocol: fsm.VersionRange{Min: 1, Max: 1}}}}

@@ -7,6 +7,7 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"net/http"
 
 	"github.com/spf13/cobra"
 
@@ -30,8 +31,10 @@ type Deps struct {
 	HostKeep, HostRun *cobra.Command
 	// HostUser changes the user of an environment on its host.
 	HostUser *cobra.Command
-	// Version is the build's version, "dev" when empty.
+	// Version is the build's version. When it is empty, see BuildVersion.
 	Version string
+	// Transport carries the calls of the API in place of the network, and sees to TLS and credentials itself. It may be nil.
+	Transport http.RoundTripper
 }
 
 // app lets this package add methods to the invocation.
@@ -40,7 +43,7 @@ type app struct{ *shell.App }
 // Run executes one command line and returns its exit code. It is everything
 // main does: args are without the program's name.
 func Run(ctx context.Context, io shell.IO, deps Deps, args []string) int {
-	a := &app{&shell.App{IO: io}}
+	a := &app{&shell.App{IO: io, Transport: deps.Transport}}
 	root := a.tree(deps)
 	root.SetArgs(append([]string{}, args...)) // for nil, cobra would take the process's own
 	defer a.Close()
@@ -73,7 +76,7 @@ func (a *app) tree(deps Deps) *cobra.Command {
 	root.SetFlagErrorFunc(shell.FlagError)
 	a.Globals(root)
 	shell.Add(root, "Processes:", deps.Dev, deps.Demo, a.standaloneCommand(deps), deps.Daemon, deps.Agent)
-	shell.Add(root, "Use the fleet:", a.loginCommand(), a.logoutCommand(), deliverycmd.RepoCommand(a.App),
+	shell.Add(root, "Use the fleet:", a.loginCommand(), a.logoutCommand(), servicecmd.ShipCommand(a.App), deliverycmd.RepoCommand(a.App),
 		deliverycmd.BuildCommand(a.App), runcmd.RunCommand(a.App), deliverycmd.ReleaseCommand(a.App), servicecmd.EnvCommand(a.App), secretcmd.Command(a.App),
 		servicecmd.DomainCommand(a.App), deliverycmd.DeployCommand(a.App), runcmd.QueuesCommand(a.App), runcmd.EventsCommand(a.App))
 	shell.Add(root, "Operate the fleet:", clustercmd.ClusterCommand(a.App), clustercmd.NodeCommand(a.App), runcmd.AgentsCommand(a.App),

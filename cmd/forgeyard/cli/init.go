@@ -5,6 +5,7 @@ package cli
 import (
 	"cmp"
 	"errors"
+	"net/mail"
 	"os"
 	"path/filepath"
 	"runtime"
@@ -79,8 +80,9 @@ func (a *app) initCommand() *cobra.Command {
 				return setupError(err)
 			}
 			doc := initDocument{APIVersion: shell.APIVersion, Kind: "Setup", Result: written}
+			onlyServices := len(f.Agents) == 0 && len(f.DeployHosts) > 0
 			return a.Print(shell.Result{
-				Doc: doc, Names: []string{"cluster/" + written.Cluster.String()}, Draw: func(p *shell.Painter) { drawInit(p, written, shown) },
+				Doc: doc, Names: []string{"cluster/" + written.Cluster.String()}, Draw: func(p *shell.Painter) { drawInit(p, written, shown, onlyServices) },
 			})
 		},
 	}
@@ -96,6 +98,7 @@ func (a *app) initCommand() *cobra.Command {
 	flags.StringSliceVar(&f.DeployHosts, "deploy-host", nil, "`address` or name of a machine that runs your services")
 	databaseFlags(flags, &f.Database)
 	flags.StringVar(&f.CAS, "cas", "", "`URL` of the artifact store that all daemons share: s3://bucket/dir or file:///directory")
+	flags.StringVar(&f.ACMEEmail, "acme-email", "", "get the certificates of domains from Let's Encrypt with this mail `address`, and accept its terms")
 	flags.StringVar(&f.Dir, "out", defaultFleetDir, "`directory` to write")
 	flags.StringVar(&f.Name, "name", "forgeyard", "name of the cluster")
 	flags.StringVar(&f.Binary, "binary", "", "`file` with the Linux binary for the machines (default: this one)")
@@ -117,6 +120,9 @@ func (a *app) checkInit(f *setup.Fleet) (err error) {
 	if _, err := config.Load(config.Options{Flags: map[string]string{"cas.url": f.CAS, "cluster.name": f.Name}}); err != nil {
 		return err
 	}
+	if address, err := mail.ParseAddress(f.ACMEEmail); f.ACMEEmail != "" && (err != nil || address.Address != f.ACMEEmail) {
+		return shell.Usagef("for example --acme-email ops@example.org", "--acme-email: %q is no mail address", f.ACMEEmail)
+	}
 	switch {
 	case f.Binary != "":
 		if _, err := os.Stat(f.Binary); err != nil {
@@ -133,7 +139,7 @@ func (a *app) checkInit(f *setup.Fleet) (err error) {
 	return err
 }
 
-func drawInit(p *shell.Painter, r setup.Result, dir string) {
+func drawInit(p *shell.Painter, r setup.Result, dir string, onlyServices bool) {
 	for _, w := range r.Warnings {
 		p.Prose("warning: %s", w)
 	}
@@ -155,5 +161,9 @@ func drawInit(p *shell.Painter, r setup.Result, dir string) {
 		p.Line("  forgeyard fleet apply --dir %s", dir)
 	}
 	p.Line("  . %s/env", dir)
-	p.Line("  forgeyard run exec -- uname -a")
+	if onlyServices { // no agent would run a job
+		p.Line("  forgeyard host list")
+	} else {
+		p.Line("  forgeyard run exec -- uname -a")
+	}
 }

@@ -14,6 +14,7 @@ import (
 
 	"github.com/forgeyard/forgeyard/cluster/access"
 	"github.com/forgeyard/forgeyard/cluster/model"
+	"github.com/forgeyard/forgeyard/cmd/forgeyard/cli/internal/servicecmd"
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/cli/internal/shell"
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/credentials"
 	"github.com/forgeyard/forgeyard/roles/client"
@@ -21,18 +22,28 @@ import (
 
 func (a *app) tokenCreateCommand() *cobra.Command {
 	var f issueFlags
+	var ship []string
 	c := &cobra.Command{
 		Use: "create NAME", Short: "Create a service token, for CI or Prometheus", Args: shell.Args(1, 1, "NAME"), PreRun: a.StepUp,
 		Long: "Create a token that lasts up to a year and can be revoked. It needs an admin certificate or the administration socket.\n" +
 			"The token is printed once. To replace one, create another of the same name, and then revoke the old one by its id.",
 		Example: "  forgeyard token create prometheus --permission cluster.read --ttl 365d\n" +
+			"  forgeyard token create shop-ci --ship shop/production\n" +
 			"  forgeyard token create shop-ci --out ci.token \\\n      --permission env.read:shop,env.deploy:shop/staging",
 		RunE: func(c *cobra.Command, args []string) error {
 			f.subject = args[0]
+			for _, environment := range ship {
+				needed, err := servicecmd.ShipPermissions(c.Context(), a.App, environment)
+				if err != nil {
+					return err
+				}
+				f.permissions = append(f.permissions, slices.DeleteFunc(needed, func(p string) bool { return slices.Contains(f.permissions, p) })...)
+			}
 			return a.createToken(c.Context(), f)
 		},
 	}
 	c.Flags().StringSliceVar(&f.permissions, "permission", nil, "what it may do, with :NAME or :PREFIX* only there: "+access.PermissionNames())
+	c.Flags().StringSliceVar(&ship, "ship", nil, "give it exactly the permissions that forgeyard ship needs for this `environment`")
 	c.Flags().DurationVar(&f.ttl, "ttl", 90*24*time.Hour, "how long it is valid, up to 366d")
 	c.Flags().StringVar(&f.out, "out", "", "`file` to write it to (0600) instead of printing it")
 	return c

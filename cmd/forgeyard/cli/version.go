@@ -12,8 +12,10 @@ import (
 	"github.com/spf13/cobra"
 	"golang.org/x/mod/module"
 
+	"github.com/forgeyard/forgeyard/cluster/features"
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/cli/internal/shell"
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/server"
+	"github.com/forgeyard/forgeyard/fsm"
 )
 
 func (a *app) versionCommand(version string) *cobra.Command {
@@ -30,7 +32,7 @@ func (a *app) versionCommand(version string) *cobra.Command {
 }
 
 // BuildVersion describes this binary. A version set by the linker may end in "+COMMIT". Without one it is the
-// module's version, as `go install` and `go build` record it, else "dev".
+// module's tag, or else the number of this release with the commit that `go install` or `go build` has recorded.
 func BuildVersion(version string) server.Version {
 	info, _ := debug.ReadBuildInfo()
 	return describeBuild(version, info)
@@ -42,7 +44,7 @@ func describeBuild(version string, info *debug.BuildInfo) server.Version {
 		v.Commit = commit
 	}
 	if info != nil {
-		if v.Version == "" && info.Main.Version != "(devel)" {
+		if v.Version == "" && info.Main.Version != "(devel)" && !module.IsPseudoVersion(info.Main.Version) {
 			v.Version = info.Main.Version
 		}
 		if commit, err := module.PseudoVersionRev(info.Main.Version); err == nil {
@@ -54,7 +56,10 @@ func describeBuild(version string, info *debug.BuildInfo) server.Version {
 			}
 		}
 	}
-	v.Version, v.Commit = cmp.Or(v.Version, "dev"), cmp.Or(v.Commit, "unknown commit")
+	if v.Version == "" {
+		v.Version = strings.TrimSuffix(fmt.Sprintf("%s+%.12s", features.Release(fsm.LatestFeature()), v.Commit), "+")
+	}
+	v.Commit = cmp.Or(v.Commit, "unknown commit")
 	return v
 }
 

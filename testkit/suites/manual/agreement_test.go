@@ -72,7 +72,7 @@ func examples(t *testing.T) map[string][]string {
 		require.NoError(t, err)
 		for _, m := range yamlBlock.FindAllStringSubmatch(string(text), -1) {
 			for kind, sign := range map[string]string{"build": `(?m)^jobs:`, "service": `^# service\.yaml`, "environment": `(?m)^name: \w+/\w+`} {
-				if regexp.MustCompile(sign).MatchString(m[1]) {
+				if regexp.MustCompile(sign).MatchString(m[1]) && !strings.HasPrefix(m[1], "# .github/") {
 					byKind[kind] = append(byKind[kind], m[1])
 				}
 			}

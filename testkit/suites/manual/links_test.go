@@ -68,7 +68,8 @@ func TestLinksResolve(t *testing.T) {
 		}
 	}
 	for _, page := range pages[1:] {
-		assert.True(t, linked[page], "no page links to %s", page)
+		moved := strings.HasPrefix(prose(t, page), "# Moved: ") // it is there for the links of released pages
+		assert.True(t, linked[page] || moved, "no page links to %s", page)
 	}
 }
 

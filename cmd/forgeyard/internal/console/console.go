@@ -111,7 +111,7 @@ func sections() []section {
 		{"Fleet", "Quorum", "/console/quorum", "q", "quorum", (*visit).quorum},
 		{"Fleet", "Replication lag", "/console/lag", "p", "lag", (*visit).lag},
 		{"Fleet", "Actors", "/console/actors", "t", "actors", (*visit).actors},
-		{"Operate", "Deployments", "/console/deployments", "d", "deployments", (*visit).deployments},
+		{"Operate", "Policy modules", "/console/deployments", "d", "deployments", (*visit).deployments},
 		{"Operate", "Maintenance", "/console/maintenance", "n", "maintenance", (*visit).maintenance},
 		{"Operate", "Recovery", "/console/recovery", "c", "recovery", (*visit).recovery},
 		{"Operate", "Audit", "/console/audit", "a", "audit", (*visit).audit},
@@ -145,7 +145,9 @@ func (c *Console) Routes() []access.Route {
 		get("/console/agents/{id}", c.page(section{Title: "Agent", Path: "/console/agents", template: "agent", load: (*visit).agent})),
 		get("/console/builds/{id}", c.page(section{Title: "Build", Path: "/console/builds", template: "build", load: (*visit).build})),
 		get("/console/runs/{id}", c.page(section{Title: "Run", Path: "/console/runs", template: "run", load: (*visit).run})),
-		get("/console/deployments/{id}", c.page(section{Title: "Deployment", Path: "/console/deployments", template: "deployment", load: (*visit).deployment})),
+		get("/console/deployments/{id}", c.page(section{
+			Title: "Deployment of policy modules", Path: "/console/deployments", template: "deployment", load: (*visit).deployment,
+		})),
 		// The API behind each action demands that action's own permission.
 		{Method: http.MethodPost, Pattern: "/console/act/{action}", Permission: access.ClusterRead, Form: true, Handler: c.sessions.Accept(c.act)},
 		public("/console/assets/{file}", http.HandlerFunc(asset)),

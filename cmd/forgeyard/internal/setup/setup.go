@@ -45,6 +45,7 @@ type Fleet struct {
 	DeployHosts []string // machines that run services
 	Database    Database
 	CAS         string
+	ACMEEmail   string // of an account with Let's Encrypt; "": none
 	Binary      string // the Linux binary for the hosts
 	Adopt       bool   // take over the database of a standalone daemon
 
@@ -131,14 +132,19 @@ func (f Fleet) warnings(db *database, again bool) []string {
 	if f.Voters() < 3 {
 		w = append(w, "with fewer than three daemons the fleet does not survive the loss of one")
 	}
-	if settings, _ := os.ReadFile(settingsFile(f.Dir)); !strings.Contains(string(settings), f.CAS) {
+	settings, _ := os.ReadFile(settingsFile(f.Dir))
+	if !strings.Contains(string(settings), f.CAS) {
 		w = append(w, "--cas is ignored, because settings.ron exists; change cas.url there")
+	}
+	if !strings.Contains(string(settings), f.ACMEEmail) {
+		w = append(w, "--acme-email is ignored, because settings.ron exists; set acme there")
 	}
 	if f.CAS == "" && !again {
 		w = append(w, "without --cas, sources and outputs are refused and only the tail of a log is kept")
 	}
 	if isLocal(db.conn.Config().Host) && !isLocal(f.Hosts[0]) {
-		w = append(w, "the database URL names this machine; correct it in postgres/owner.url and postgres/app.url")
+		w = append(w, "the database URL names this machine; unless PostgreSQL runs beside the only daemon, "+
+			"correct it in postgres/owner.url and postgres/app.url")
 	}
 	return w
 }

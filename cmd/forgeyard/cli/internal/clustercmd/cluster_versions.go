@@ -25,7 +25,7 @@ func (a *app) versionsCommand() *cobra.Command {
 			var members, matrix [][]shell.Cell
 			for _, m := range r.Members {
 				names = append(names, "member/"+m.Name)
-				members = append(members, shell.Cells(m.Name, m.Build, fmt.Sprint(m.Supports)))
+				members = append(members, shell.Cells(m.Name, m.Build, fmt.Sprint(m.Supports), features.Release(m.Supports)))
 			}
 			for _, pair := range r.Matrix {
 				matrix = append(matrix, shell.Cells(pair.Part, pair.With, string(pair.Support)))
@@ -34,9 +34,9 @@ func (a *app) versionsCommand() *cobra.Command {
 				p.Line("feature version %d is active; this build supports %d", r.Active, r.Latest)
 				drawSkew(p, r)
 				p.Line("")
-				p.Table([]shell.Column{{Head: "NAME"}, {Head: "BUILD"}, {Head: "FEATURE VERSION"}}, members)
+				p.Table([]shell.Column{{Head: "NAME"}, {Head: "BUILD"}, {Head: "FEATURE VERSION"}, {Head: "RELEASE"}}, members)
 				p.Line("")
-				p.Line("N is this build, and N-1 is release %s:", r.Previous)
+				p.Line("N is release %s, and N-1 is release %s:", features.Release(r.Latest), features.Release(r.Latest-1))
 				p.Table([]shell.Column{{Head: "PART"}, {Head: "WITH"}, {Head: "SUPPORT"}}, matrix)
 			}})
 		},

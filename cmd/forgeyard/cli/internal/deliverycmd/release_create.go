@@ -5,20 +5,13 @@ package deliverycmd
 import (
 	"cmp"
 	"context"
-	"crypto/sha256"
-	"fmt"
-	"io"
-	"io/fs"
-	"os"
-	"path"
-	"path/filepath"
 	"strings"
 	"time"
 
 	"github.com/spf13/cobra"
 
+	"github.com/forgeyard/forgeyard/cmd/forgeyard/cli/internal/releasefiles"
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/cli/internal/shell"
-	"github.com/forgeyard/forgeyard/roles/artifact"
 	"github.com/forgeyard/forgeyard/roles/client"
 	"github.com/forgeyard/forgeyard/roles/release/model"
 )
@@ -85,108 +78,23 @@ func selections(flags []string) (picks []model.Selection) {
 	return picks
 }
 
-// localFile is a file of this machine and its entry in the release.
-type localFile struct {
-	path string
-	model.File
-}
-
 // uploadReleaseFiles checks all the files before it sends the first.
 func (a *app) uploadReleaseFiles(ctx context.Context, flags []string) ([]model.File, error) {
-	var found []localFile
-	for _, flag := range flags {
-		more, leftOut, err := findReleaseFiles(flag)
-		a.NoteNames("left out: %s", leftOut)
-		if err != nil {
-			return nil, shell.Usagef("--file takes a file or a directory of regular files", "%v", err)
-		}
-		found = append(found, more...)
-	}
 	if len(flags) == 0 {
 		return nil, nil
 	}
-	files := make([]model.File, len(found))
-	for i, f := range found {
-		files[i] = f.File
-	}
-	if err := model.CheckFiles(files); err != nil {
+	found, err := releasefiles.FromFlags(a.App, flags)
+	if err != nil {
 		return nil, err
 	}
 	c, err := a.Client(ctx)
 	if err != nil {
 		return nil, err
 	}
-	for i, f := range found {
-		if files[i].Digest, err = fileDigest(f.path); err != nil {
-			return nil, shell.Usagef("check the file's permissions", "%v", err)
-		}
-		if err := uploadReleaseFile(ctx, c, files[i].Digest, f.path, f.Size); err != nil {
+	for _, f := range found {
+		if err := f.Upload(ctx, c, func(int64) {}); err != nil {
 			return nil, err
 		}
 	}
-	return files, nil
-}
-
-// findReleaseFiles lists the files of one PATH[=NAME]. A link to a file counts as that file.
-func findReleaseFiles(flag string) (found []localFile, leftOut []string, err error) {
-	root, name := flag, ""
-	if _, err := os.Lstat(flag); err != nil {
-		if i := strings.LastIndexByte(flag, '='); i > 0 {
-			root, name = flag[:i], flag[i+1:]
-		}
-	}
-	add := func(file, name string) error {
-		info, err := os.Stat(file)
-		if err != nil {
-			return err
-		}
-		if !info.Mode().IsRegular() {
-			return fmt.Errorf("%s is not a regular file", file)
-		}
-		f := localFile{file, model.File{Name: name, Size: info.Size(), Mode: model.Regular}}
-		if info.Mode()&0o100 != 0 {
-			f.Mode = model.Executable
-		}
-		found = append(found, f)
-		return nil
-	}
-	if info, err := os.Stat(root); err != nil || !info.IsDir() {
-		err = add(root, cmp.Or(name, filepath.Base(root)))
-		return found, leftOut, err
-	}
-	err = fs.WalkDir(os.DirFS(root), ".", func(relative string, d fs.DirEntry, err error) error {
-		if model.IsRepositoryData(relative) {
-			leftOut = append(leftOut, filepath.Join(root, relative))
-			if d.IsDir() {
-				return fs.SkipDir
-			}
-			return nil
-		}
-		if err != nil || d.IsDir() {
-			return err
-		}
-		return add(filepath.Join(root, relative), path.Join(name, relative))
-	})
-	return found, leftOut, err
-}
-
-func fileDigest(path string) (artifact.Digest, error) {
-	f, err := os.Open(path)
-	if err != nil {
-		return artifact.Digest{}, err
-	}
-	defer f.Close()
-	sum := sha256.New()
-	_, err = io.Copy(sum, f)
-	return artifact.Digest(sum.Sum(nil)), err
-}
-
-func uploadReleaseFile(ctx context.Context, c *client.Client, digest artifact.Digest, path string, size int64) error {
-	f, err := os.Open(path)
-	if err != nil {
-		return err
-	}
-	defer f.Close()
-	_, err = c.UploadReleaseFile(ctx, digest, io.NewSectionReader(f, 0, size))
-	return err
+	return releasefiles.Entries(found), nil
 }

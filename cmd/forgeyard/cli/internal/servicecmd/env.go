@@ -209,7 +209,7 @@ func environmentResult(e model.Environment) shell.Result {
 		case e.Changed:
 			facts = append(facts, [2]string{"next", "the settings have changed; apply them with: forgeyard env deploy " + e.Name})
 		case e.Live == nil && e.Latest == nil && e.Settings.Follow == "":
-			facts = append(facts, [2]string{"next", "forgeyard env deploy " + e.Name + " VERSION --wait"})
+			facts = append(facts, [2]string{"next", "forgeyard ship " + e.Name + ", or for a release: forgeyard env deploy " + e.Name + " VERSION --wait"})
 		}
 		p.Labelled(facts)
 		drawHostStatuses(p, e.Hosts, e.Latest != nil && e.Latest.State == model.Running)

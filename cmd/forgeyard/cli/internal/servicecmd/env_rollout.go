@@ -30,9 +30,11 @@ const (
 	switchPatience  = 5 * time.Minute // a worker's drain and start may take that long
 )
 
+const absentUsage = "so many absent hosts may be left out; they catch up when they return"
+
 // rolloutCommand returns a command that requests a rollout. in may have been filled by flags.
 func (a *app) rolloutCommand(action model.Action, c *cobra.Command, in *model.RolloutRequest) *cobra.Command {
-	var wait bool
+	var wait, watched bool
 	var key string
 	var absent int
 	c.RunE = withEnv(func(c *cobra.Command, name string, version []string) error {
@@ -48,12 +50,19 @@ func (a *app) rolloutCommand(action model.Action, c *cobra.Command, in *model.Ro
 		if err != nil {
 			return err
 		}
-		return a.printRollout(c, r, wait, model.Live)
+		if watched {
+			return a.withinTimeout(c, r.Environment, func() error { return a.printWatched(c, r, nil) })
+		}
+		if err = a.printRollout(c, r, wait, model.Live); err == nil && wait && action == model.Deploy {
+			a.noteWatch(c.Context(), name)
+		}
+		return err
 	})
 	c.Flags().BoolVar(&wait, "wait", false, "wait until every host has switched, and exit with 1 if not; --timeout limits the wait")
 	c.Flags().StringVar(&key, "idempotency-key", "", "repeating the command with this key returns the same rollout")
 	if action == model.Deploy || action == model.Restart {
-		c.Flags().IntVar(&absent, "absent", 0, "so many absent hosts may be left out; they catch up when they return")
+		c.Flags().IntVar(&absent, "absent", 0, absentUsage)
+		c.Flags().BoolVar(&watched, "wait-for-watch", false, "like --wait, but also wait for the end of the watch, and exit with 1 if it fails")
 	}
 	return c
 }
@@ -179,6 +188,10 @@ func hostsBehind(r model.Rollout) (names []string) {
 // awaitRollout polls until the rollout has ended and its hosts have switched. It outlasts a failover; only an
 // explicit --timeout ends it early.
 func (a *app) awaitRollout(c *cobra.Command, r model.Rollout) (model.Rollout, error) {
+	return a.awaitRolloutAt(c, r, shell.NewPace())
+}
+
+func (a *app) awaitRolloutAt(c *cobra.Command, r model.Rollout, pace *shell.Pace) (model.Rollout, error) {
 	ctx := c.Context()
 	if c.Flags().Changed("timeout") {
 		var cancel context.CancelFunc
@@ -188,7 +201,7 @@ func (a *app) awaitRollout(c *cobra.Command, r model.Rollout) (model.Rollout, er
 	view := rolloutView{app: a}
 	defer view.erase()
 	undecided := time.Now()
-	for pace := shell.NewPace(); ; {
+	for {
 		if !r.State.Final() {
 			undecided = time.Now()
 		} else if r.Undone || !mayYetSwitch(r, time.Since(undecided)) {

@@ -15,6 +15,9 @@ type app struct{ *shell.App }
 // EnvCommand returns "forgeyard env".
 func EnvCommand(a *shell.App) *cobra.Command { return (&app{a}).envCommand() }
 
+// ShipCommand returns "forgeyard ship".
+func ShipCommand(a *shell.App) *cobra.Command { return (&app{a}).shipCommand() }
+
 // HostCommand returns "forgeyard host". keep and run are the two processes of a host; a nil one is left out.
 func HostCommand(invocation *shell.App, onHost ...*cobra.Command) *cobra.Command {
 	a := &app{invocation}

@@ -5,6 +5,7 @@ package shell
 
 import (
 	"context"
+	"net/http"
 	"os"
 	"slices"
 	"strings"
@@ -26,6 +27,7 @@ type App struct {
 	endpoints []string
 	Timeout   time.Duration
 	Shown     credentials
+	Transport http.RoundTripper // nil: the network
 
 	calling sync.Mutex
 	api     *client.Client // once it is needed
@@ -73,6 +75,11 @@ func (a *App) Client(ctx context.Context) (*client.Client, error) {
 	defer a.calling.Unlock()
 	if a.api != nil {
 		return a.api, nil
+	}
+	if a.Transport != nil {
+		var err error
+		a.api, err = client.NewWithTransport(a.EndpointNames(), a.Transport)
+		return a.api, err
 	}
 	security, err := UntilInterrupted(ctx, func() (client.Security, error) { return a.Shown.read(a.IO) })
 	if err != nil {

@@ -12,6 +12,7 @@ import (
 
 const (
 	pollInterval = 300 * time.Millisecond
+	firstPause   = 10 * time.Millisecond
 	// PollPatience is how long a command that follows goes on when no daemon answers: longer than a failover.
 	PollPatience = time.Minute
 	// SilentFor is how long a run may stand still before people are told why.
@@ -22,9 +23,20 @@ const (
 type Pace struct {
 	Next     time.Duration // until the next look
 	answered time.Time
+	began    time.Time // only of a quick pace
 }
 
 func NewPace() *Pace { return &Pace{Next: pollInterval, answered: time.Now()} }
+
+// NewQuickPace begins with short pauses, so that a wait of a second is not made a third longer by its last pause.
+func NewQuickPace() *Pace { return &Pace{Next: firstPause, answered: time.Now(), began: time.Now()} }
+
+func (p *Pace) interval() time.Duration {
+	if p.began.IsZero() {
+		return pollInterval
+	}
+	return min(pollInterval, firstPause+time.Since(p.began)/20)
+}
 
 // Look reads once. A read that failed is not ok, and an error only when waiting will not help.
 func (p *Pace) Look(ctx context.Context, read func() error) (ok bool, err error) {
@@ -32,18 +44,19 @@ func (p *Pace) Look(ctx context.Context, read func() error) (ok bool, err error)
 	err = read()
 	switch {
 	case err == nil:
-		p.answered, p.Next = time.Now(), max(pollInterval, 5*time.Since(began))
+		p.answered, p.Next = time.Now(), max(p.interval(), 5*time.Since(began))
 		return true, nil
 	case ctx.Err() != nil:
 		return false, ctx.Err()
-	case !worthWaiting(err) || time.Since(p.answered) > PollPatience:
+	case !WorthWaiting(err) || time.Since(p.answered) > PollPatience:
 		return false, err
 	}
+	p.Next = max(p.Next, pollInterval)
 	return false, nil
 }
 
-// worthWaiting tells an outage, which ends, from an answer, which does not change.
-func worthWaiting(err error) bool {
+// WorthWaiting tells an outage, which ends, from an answer, which does not change.
+func WorthWaiting(err error) bool {
 	var failed *client.Error
 	return errors.As(err, &failed) && (failed.Status == 0 || failed.Status >= 500)
 }

@@ -1,0 +1,143 @@
+// Package releasefiles gathers the files of a release on this machine, and uploads them.
+//
+// This file: plain files and folders.
+package releasefiles
+
+import (
+	"cmp"
+	"context"
+	"crypto/sha256"
+	"fmt"
+	"io"
+	"io/fs"
+	"os"
+	"path"
+	"path/filepath"
+	"strings"
+
+	"github.com/forgeyard/forgeyard/cmd/forgeyard/cli/internal/shell"
+	artifact "github.com/forgeyard/forgeyard/roles/artifact/model"
+	"github.com/forgeyard/forgeyard/roles/client"
+	"github.com/forgeyard/forgeyard/roles/release/model"
+)
+
+// File is an entry of a release, with the place of its bytes.
+type File struct {
+	model.File
+	path    string      // of a file on this machine
+	content io.ReaderAt // if there is no path
+}
+
+// Entries returns the files as a release lists them.
+func Entries(files []File) []model.File {
+	entries := make([]model.File, len(files))
+	for i, f := range files {
+		entries[i] = f.File
+	}
+	return entries
+}
+
+// FromFlags returns the files that the values of --file name, with their digests.
+func FromFlags(a *shell.App, flags []string) (files []File, err error) {
+	for _, flag := range flags {
+		more, leftOut, err := find(flag)
+		a.NoteNames("left out: %s", leftOut)
+		if err != nil {
+			return nil, shell.Usagef("--file takes a file or a directory of regular files", "%v", err)
+		}
+		files = append(files, more...)
+	}
+	if len(flags) == 0 {
+		return nil, nil
+	}
+	if err := model.CheckFiles(Entries(files)); err != nil {
+		return nil, err
+	}
+	for i, f := range files {
+		if files[i].Digest, err = digestOf(f.path); err != nil {
+			return nil, shell.Usagef("check the file's permissions", "%v", err)
+		}
+	}
+	return files, nil
+}
+
+// find lists the files of one PATH[=NAME]. A link to a file counts as that file.
+func find(flag string) (found []File, leftOut []string, err error) {
+	root, name := flag, ""
+	if _, err := os.Lstat(flag); err != nil {
+		if i := strings.LastIndexByte(flag, '='); i > 0 {
+			root, name = flag[:i], flag[i+1:]
+		}
+	}
+	add := func(file, name string) error {
+		info, err := os.Stat(file)
+		if err != nil {
+			return err
+		}
+		if !info.Mode().IsRegular() {
+			return fmt.Errorf("%s is not a regular file", file)
+		}
+		f := File{File: model.File{Name: name, Size: info.Size(), Mode: model.Regular}, path: file}
+		if info.Mode()&0o100 != 0 {
+			f.Mode = model.Executable
+		}
+		found = append(found, f)
+		return nil
+	}
+	if info, err := os.Stat(root); err != nil || !info.IsDir() {
+		err = add(root, cmp.Or(name, filepath.Base(root)))
+		return found, leftOut, err
+	}
+	err = fs.WalkDir(os.DirFS(root), ".", func(relative string, d fs.DirEntry, err error) error {
+		if model.IsRepositoryData(relative) {
+			leftOut = append(leftOut, filepath.Join(root, relative))
+			if d.IsDir() {
+				return fs.SkipDir
+			}
+			return nil
+		}
+		if err != nil || d.IsDir() {
+			return err
+		}
+		return add(filepath.Join(root, relative), path.Join(name, relative))
+	})
+	return found, leftOut, err
+}
+
+func digestOf(path string) (artifact.Digest, error) {
+	f, err := os.Open(path)
+	if err != nil {
+		return artifact.Digest{}, err
+	}
+	defer f.Close()
+	sum := sha256.New()
+	_, err = io.Copy(sum, f)
+	return artifact.Digest(sum.Sum(nil)), err
+}
+
+// Upload sends the file's bytes. progress gets the number of bytes that have been read, and may be called from another
+// goroutine, even after Upload has returned.
+func (f File) Upload(ctx context.Context, c *client.Client, progress func(sent int64)) error {
+	content := f.content
+	if f.path != "" {
+		opened, err := os.Open(f.path)
+		if err != nil {
+			return err
+		}
+		defer opened.Close()
+		content = opened
+	}
+	_, err := c.UploadReleaseFile(ctx, f.Digest, io.NewSectionReader(reportingReader{content, progress}, 0, f.Size))
+	return err
+}
+
+type reportingReader struct {
+	from     io.ReaderAt
+	progress func(int64)
+}
+
+func (r reportingReader) ReadAt(p []byte, offset int64) (int, error) {
+	n, err := r.from.ReadAt(p, offset)
+	r.progress(offset + int64(n))
+	return n, err
+}

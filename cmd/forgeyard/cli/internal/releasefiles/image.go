@@ -1,0 +1,214 @@
+// An image as the files of an OCI layout: from a folder, an archive, or the store of Podman or Docker.
+
+package releasefiles
+
+import (
+	"bufio"
+	"cmp"
+	"context"
+	"crypto/sha256"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"os"
+	"os/exec"
+	"path"
+	"path/filepath"
+	"slices"
+	"strings"
+
+	v1 "github.com/opencontainers/image-spec/specs-go/v1"
+
+	artifact "github.com/forgeyard/forgeyard/roles/artifact/model"
+	"github.com/forgeyard/forgeyard/roles/release"
+	"github.com/forgeyard/forgeyard/roles/release/model"
+)
+
+const maxManifestSize = 4 << 20
+
+// layout collects the files of an OCI layout that its index leads to. A folder that is written again and again also has
+// the blobs of earlier images.
+type layout struct {
+	dir   string
+	files []File
+}
+
+// readLayout takes the digests of layers from their manifest, and does not read them. The daemon verifies each upload.
+func readLayout(dir string) ([]File, error) {
+	l := layout{dir: dir}
+	for _, name := range []string{v1.ImageLayoutFile, v1.ImageIndexFile} {
+		found, _, err := find(filepath.Join(dir, name))
+		if err != nil || len(found) != 1 {
+			return nil, fmt.Errorf("%s is no OCI layout: it lacks the file %s", dir, name)
+		}
+		f := found[0]
+		if f.Digest, err = digestOf(f.path); err != nil {
+			return nil, err
+		}
+		f.Mode = model.Regular
+		l.files = append(l.files, f)
+	}
+	err := l.visit(l.files[1])
+	return l.files, err
+}
+
+// visit adds the blobs that an index or a manifest names.
+func (l *layout) visit(f File) error {
+	var doc struct {
+		Manifests, Layers []v1.Descriptor
+		Config            *v1.Descriptor
+	}
+	if f.Size > maxManifestSize {
+		return fmt.Errorf("%s is too large for a manifest", f.path)
+	}
+	text, err := os.ReadFile(f.path)
+	if err = cmp.Or(err, json.Unmarshal(text, &doc)); err != nil {
+		return fmt.Errorf("%s: %w", f.path, err)
+	}
+	if doc.Config != nil {
+		for _, d := range append(doc.Layers, *doc.Config) {
+			if _, err := l.add(d); err != nil {
+				return err
+			}
+		}
+		return nil
+	}
+	// A host runs the first image that fits its architecture, which among several tags may be an old one.
+	other := func(d v1.Descriptor) bool { return d.Platform == nil && d.Digest != doc.Manifests[0].Digest }
+	if len(doc.Manifests) == 0 || slices.ContainsFunc(doc.Manifests, other) {
+		return fmt.Errorf("%s names %d images, and must name one", f.path, len(doc.Manifests))
+	}
+	for _, d := range doc.Manifests {
+		added, err := l.add(d)
+		if added {
+			err = l.visit(l.files[len(l.files)-1])
+		}
+		unsaved := errors.Is(err, os.ErrNotExist) && !added && d.Platform != nil && len(doc.Manifests) > 1 // Docker saves only its own platform
+		if err != nil && !unsaved {
+			return err
+		}
+	}
+	return nil
+}
+
+// add reports whether the blob is new.
+func (l *layout) add(d v1.Descriptor) (bool, error) {
+	digest, err := artifact.ParseDigest(string(d.Digest))
+	if err != nil {
+		return false, fmt.Errorf("%s: %w", l.dir, err)
+	}
+	name := path.Join(v1.ImageBlobsDir, "sha256", digest.Hex())
+	if slices.ContainsFunc(l.files, func(f File) bool { return f.Name == name }) {
+		return false, nil
+	}
+	f := File{File: model.File{Name: name, Size: d.Size, Digest: digest, Mode: model.Regular}, path: filepath.Join(l.dir, name)}
+	info, err := os.Stat(f.path)
+	if err != nil {
+		return false, fmt.Errorf("the layout is incomplete: %w", err)
+	}
+	if info.Size() != d.Size {
+		return false, fmt.Errorf("the layout is damaged: %s has %d bytes, and should have %d", f.path, info.Size(), d.Size)
+	}
+	l.files = append(l.files, f)
+	return true, nil
+}
+
+// spool holds the blobs of an archive. Its file has no name, so a process that is killed leaves nothing behind.
+type spool struct {
+	file  *os.File
+	size  int64
+	blobs map[artifact.Digest]io.ReaderAt
+}
+
+func (s *spool) close() {
+	if s.file != nil {
+		_ = s.file.Close() // nothing in it is needed any more
+	}
+}
+
+func (s *spool) put(r io.Reader) (model.File, error) {
+	sum := sha256.New()
+	size, err := io.Copy(io.MultiWriter(s.file, sum), r)
+	digest := artifact.Digest(sum.Sum(nil))
+	s.blobs[digest] = io.NewSectionReader(s.file, s.size, size)
+	s.size += size
+	return model.File{Digest: digest, Size: size, Mode: model.Regular}, err
+}
+
+func (s *spool) expand(archive io.Reader) (files []File, err error) {
+	if s.file, err = os.CreateTemp("", "forgeyard-image"); err != nil {
+		return nil, err
+	}
+	if err := os.Remove(s.file.Name()); err != nil {
+		return nil, err
+	}
+	s.blobs = map[artifact.Digest]io.ReaderAt{}
+	entries, err := release.ExpandImage(bufio.NewReaderSize(archive, 1<<20), s.put)
+	for _, entry := range entries {
+		files = append(files, File{File: entry, content: s.blobs[entry.Digest]})
+	}
+	return files, err
+}
+
+// readPath reads a layout or an archive.
+func (s *spool) readPath(name string) ([]File, error) {
+	f, err := os.Open(name)
+	if err != nil {
+		return nil, err
+	}
+	defer f.Close()
+	if info, err := f.Stat(); err == nil && info.IsDir() {
+		return readLayout(name)
+	}
+	files, err := s.expand(f)
+	if err != nil {
+		return nil, fmt.Errorf("%s: %w", name, err)
+	}
+	return files, nil
+}
+
+// readLocal reads an image of the one program among programs that has it.
+func (s *spool) readLocal(ctx context.Context, programs []string, name string) ([]File, error) {
+	var program, id string
+	var refusals []string
+	for _, p := range programs {
+		// An image is saved by its id, because Docker would save every tag of a name that has none.
+		out, err := exec.CommandContext(ctx, p, "image", "inspect", "--format", "{{.Id}}", "--", name).Output()
+		found := strings.TrimPrefix(strings.TrimSpace(string(out)), "sha256:")
+		switch failed := (*exec.ExitError)(nil); {
+		case errors.As(err, &failed):
+			refusals = append(refusals, p+" says: "+lastLine(string(failed.Stderr)))
+		case err != nil:
+			refusals = append(refusals, p+" is not installed")
+		case id == "":
+			program, id = p, found
+		case id != found:
+			return nil, fmt.Errorf("%s and %s have different images named %s; choose one with --from", program, p, name)
+		}
+	}
+	if id == "" {
+		return nil, fmt.Errorf("%s is neither a file nor a local image: %s", name, strings.Join(refusals, "; "))
+	}
+	var stderr strings.Builder
+	save := exec.CommandContext(ctx, program, "save", id)
+	save.Stderr = &stderr
+	archive, err := save.StdoutPipe()
+	if err == nil {
+		err = save.Start()
+	}
+	if err != nil {
+		return nil, err
+	}
+	files, err := s.expand(archive)
+	_, _ = io.Copy(io.Discard, archive) // the padding, or what follows an error; Wait reports whether the program has failed
+	if failed := save.Wait(); failed != nil {
+		return nil, fmt.Errorf("%s save: %w: %s", program, failed, lastLine(stderr.String()))
+	}
+	return files, err
+}
+
+func lastLine(text string) string {
+	text = strings.TrimSpace(text)
+	return text[strings.LastIndexByte(text, '\n')+1:]
+}

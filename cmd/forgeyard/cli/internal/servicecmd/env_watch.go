@@ -1,0 +1,277 @@
+// Waiting for the end of a rollout's watch, for forgeyard ship and --wait-for-watch.
+
+package servicecmd
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"github.com/forgeyard/forgeyard/cluster"
+	"github.com/forgeyard/forgeyard/cluster/access"
+	"github.com/forgeyard/forgeyard/cmd/forgeyard/cli/internal/shell"
+	"github.com/forgeyard/forgeyard/roles/client"
+	"github.com/forgeyard/forgeyard/roles/service/model"
+	"github.com/forgeyard/forgeyard/transport/backoff"
+)
+
+var errWatch = &access.Fault{Code: "FY-SVC-013", Message: "the version has not passed its watch"}
+
+const (
+	// reportPatience is how long after the watch time a host may take to report the end of its watch.
+	reportPatience = 2 * time.Minute
+	// rollbackPatience is how long the rollback after a failed watch may take to be decided.
+	rollbackPatience = 30 * time.Second
+	lastLineCount    = 20
+)
+
+// withinTimeout limits all of do by an explicit --timeout. Its error says when the outcome is unknown.
+func (a *app) withinTimeout(c *cobra.Command, environment string, do func() error) error {
+	if !c.Flags().Changed("timeout") {
+		return do()
+	}
+	ctx, cancel := context.WithTimeout(c.Context(), a.Timeout)
+	defer cancel()
+	c.SetContext(ctx)
+	err := do()
+	if err != nil && errors.Is(ctx.Err(), context.DeadlineExceeded) {
+		return unknownOutcome(client.CodeLost, environment, fmt.Sprintf("there is no result after %s", a.Timeout))
+	}
+	return err
+}
+
+func unknownOutcome(code, environment, message string) error {
+	return &cluster.Error{
+		Code: code, Kind: cluster.TransportFailure, OutcomeUnknown: true, Message: message,
+		Hint: "what was requested goes on; see: forgeyard env status " + environment,
+	}
+}
+
+// poll calls look until that reports done, and outlasts a failover. look says what it waits for, which is shown when it changes.
+func (a *app) poll(ctx context.Context, environment string, look func() (done bool, status string, err error)) error {
+	shown := ""
+	for pace := shell.NewQuickPace(); ; {
+		var done bool
+		var status string
+		ok, err := pace.Look(ctx, func() (err error) { done, status, err = look(); return err })
+		switch {
+		case shell.WorthWaiting(err):
+			return unknownOutcome(client.CodeLost, environment, fmt.Sprintf("the daemons have failed for %s: %v", shell.PollPatience, err))
+		case err != nil || ok && done:
+			return err
+		case ok && status != "" && status != shown:
+			a.progress("%s", status)
+			shown = status
+		}
+		if err := backoff.Sleep(ctx, pace.Next); err != nil {
+			return err
+		}
+	}
+}
+
+// progress writes a line for people, unless the output is for a program.
+func (a *app) progress(format string, args ...any) {
+	if !a.Structured() && a.Format != shell.FormatName {
+		a.Note(format, args...)
+	}
+}
+
+// noteWatch says, after --wait, that a watch goes on.
+func (a *app) noteWatch(ctx context.Context, name string) {
+	if a.Structured() {
+		return
+	}
+	e, err := shell.Call1(ctx, a.App, (*client.Client).Environment, name)
+	if err == nil && slices.ContainsFunc(e.Hosts, func(h model.HostStatus) bool { return h.Watching }) {
+		a.progress("the watch goes on for up to %s, and the version may still fail it; to wait for that too, use --wait-for-watch",
+			e.Settings.Rollout.WatchTime())
+	}
+}
+
+// printWatched waits for the end of a rollout and of its watch, and prints the rollout. It returns an error unless the
+// version went live and passed its watch. confirm may be nil; it can object to a watch that has passed.
+func (a *app) printWatched(c *cobra.Command, r model.Rollout, confirm func() error) error {
+	r, err := a.awaitRolloutAt(c, r, shell.NewQuickPace())
+	if shell.WorthWaiting(err) {
+		return unknownOutcome(client.CodeLost, r.Environment, fmt.Sprintf("rollout %s cannot be read: %v", r.ID, err))
+	} else if err != nil {
+		return err
+	}
+	var failure error
+	if r.State != model.Live {
+		failure = errNotLive.Because("the rollout has ended as %s: %s", r.State, r.Reason).Hinted("see: forgeyard env status %s", r.Environment)
+	} else {
+		w := watcher{app: a, rollout: r, began: time.Now()}
+		failure = w.await(c.Context())
+		r = w.rollout
+	}
+	if failure == nil && confirm != nil {
+		failure = confirm()
+	}
+	if err := cmp.Or(c.Context().Err(), a.Print(rolloutResult(r)), failure); err != nil {
+		return err
+	}
+	a.progress("%s has passed its watch in %s", r.Version, r.Environment)
+	return nil
+}
+
+// watcher follows the watch of a rollout that is live.
+type watcher struct {
+	*app
+	rollout model.Rollout
+	began   time.Time
+	passed  bool // at the last look
+}
+
+func (w *watcher) await(ctx context.Context) error {
+	err := w.poll(ctx, w.rollout.Environment, func() (bool, string, error) { return w.look(ctx) })
+	if err != nil || !watchHasFailed(w.rollout) {
+		return err
+	}
+	return w.explainFailure(ctx)
+}
+
+func watchHasFailed(r model.Rollout) bool {
+	return r.Undone || r.WatchFailure != "" || slices.ContainsFunc(r.Hosts, func(h model.HostStatus) bool { return h.Rejected != "" && !h.Current })
+}
+
+func (w *watcher) look(ctx context.Context) (done bool, status string, err error) {
+	// The environment is read first. If a rollback has replaced the rollout, the rollout then says so.
+	e, err := shell.Call1(ctx, w.App, (*client.Client).Environment, w.rollout.Environment)
+	if err != nil {
+		return false, "", err
+	}
+	r, err := shell.Call1(ctx, w.App, (*client.Client).Rollout, w.rollout.ID)
+	if err != nil {
+		return false, "", err
+	}
+	if w.rollout = r; watchHasFailed(r) {
+		return true, "", nil
+	}
+	if e.Live == nil || e.Live.ID != r.ID {
+		return w.judgeReplaced(ctx, e)
+	}
+	watch, waited := e.Settings.Rollout.WatchTime(), time.Since(w.began)
+	// The hosts' reports decide. The time covers a host that has caught up by itself and so watches nothing.
+	pending, over := pendingHosts(r), max(waited, time.Since(*r.FinishedAt)) >= watch
+	passedBefore := w.passed
+	switch w.passed = over && pending == nil; {
+	case w.passed: // one answer may have a host's report that its watch is over, and not yet the failure that has ended it
+		return passedBefore || watch == 0, "", nil
+	case waited < watch+reportPatience && over:
+		return false, "", nil
+	case waited < watch+reportPatience:
+		return false, fmt.Sprintf("%s is live, and must stay healthy through its watch of %s", r.Version, watch), nil
+	case hostsBehind(r) != nil:
+		return false, "", errNotSwitched.Because("the rollout is live, and these hosts have not switched: %s", strings.Join(hostsBehind(r), ", ")).
+			Hinted("see: forgeyard env status %s", r.Environment)
+	}
+	return false, "", unknownOutcome(errWatch.Code, r.Environment,
+		fmt.Sprintf("%s is live, but the end of its watch is not confirmed: %s", r.Version, strings.Join(pending, ", ")))
+}
+
+// pendingHosts describes the hosts that have not reported a healthy end of their watch.
+func pendingHosts(r model.Rollout) (pending []string) {
+	if len(r.Hosts) == 0 {
+		return []string{"it has no host"}
+	}
+	for _, h := range r.Hosts {
+		switch {
+		case h.Current && h.Healthy && !h.Watching:
+		case !h.Present:
+			pending = append(pending, h.Name+" is absent")
+		case h.Watching:
+			pending = append(pending, h.Name+" still watches")
+		default:
+			pending = append(pending, h.Name+" is not healthy")
+		}
+	}
+	return pending
+}
+
+// judgeReplaced judges a rollout that another one has followed.
+func (w *watcher) judgeReplaced(ctx context.Context, e model.Environment) (done bool, status string, err error) {
+	r := w.rollout
+	history, err := shell.Call2(ctx, w.App, (*client.Client).Rollouts, r.Environment, client.Page{})
+	if err != nil {
+		return false, "", err
+	}
+	var next *model.Rollout
+	for _, x := range history.Rollouts {
+		if x.State == model.Live && x.FinishedAt.After(*r.FinishedAt) && (next == nil || x.FinishedAt.Before(*next.FinishedAt)) {
+			next = &x
+		}
+	}
+	if next == nil {
+		return false, "", errWatch.Because("%s went live, and is not live any more", r.Version).Hinted("see: forgeyard env status %s", r.Environment)
+	}
+	if next.Version == r.Version { // a restart, or the same deployment again, whose watch now counts
+		w.rollout, w.began, w.passed = *next, time.Now(), false
+		return false, "", nil
+	}
+	successor := fmt.Sprintf("%s by %s", strings.TrimSpace(string(next.Action)+" "+next.Version), next.RequestedBy)
+	watch := e.Settings.Rollout.WatchTime()
+	silent := watch > 0 && slices.ContainsFunc(e.Hosts, func(h model.HostStatus) bool { return !h.Present && !slices.Contains(r.Absent, h.Name) })
+	if silent || next.FinishedAt.Sub(*r.FinishedAt) < watch {
+		return false, "", errWatch.Because("%s went live, but was replaced before it had passed its watch: %s", r.Version, successor).
+			Hinted("see: forgeyard env history %s", r.Environment)
+	}
+	w.Note("%s has been replaced since: %s", r.Version, successor)
+	return true, "", nil
+}
+
+// explainFailure waits for the rollback, whose receipt has the reason and the last lines. A first deployment has no rollback.
+func (w *watcher) explainFailure(ctx context.Context) error {
+	var rollback model.Rollout
+	began := time.Now()
+	err := w.poll(ctx, w.rollout.Environment, func() (bool, string, error) {
+		r, err := shell.Call1(ctx, w.App, (*client.Client).Rollout, w.rollout.ID)
+		if err != nil {
+			return false, "", err
+		}
+		if w.rollout = r; r.UndoneBy != "" {
+			rollback, err = shell.Call1(ctx, w.App, (*client.Client).Rollout, r.UndoneBy)
+		}
+		first := !r.Undone && r.Receipt != nil && r.Receipt.PriorVersion == ""
+		return first || rollback.State == model.Live || time.Since(began) > rollbackPatience, "", err
+	})
+	r := w.rollout
+	reason := cmp.Or(rollback.Reason, r.WatchFailure)
+	for _, h := range r.Hosts {
+		if reason == "" && h.Rejected != "" {
+			reason = h.Name + ": " + h.Rejected
+		}
+	}
+	message := fmt.Sprintf("%s has failed its watch, and was not rolled back: %s", r.Version, reason)
+	switch {
+	case reason == "":
+		message = fmt.Sprintf("%s went live, and was rolled back by %s", r.Version, cmp.Or(rollback.RequestedBy, "a later request"))
+	case rollback.State == model.Live:
+		message = fmt.Sprintf("%s has failed its watch, and was rolled back to %s: %s", r.Version, cmp.Or(rollback.Version, "a stop"), reason)
+	case err != nil:
+		message = fmt.Sprintf("%s has failed its watch: %s", r.Version, reason)
+	}
+	if lines := w.lastLines(ctx, rollback); len(lines) > 0 && reason != "" {
+		message += "\nthe candidate's last lines:\n  " + strings.Join(lines, "\n  ")
+	}
+	return errWatch.Because("%s", message).Hinted("see: forgeyard env logs %s", r.Environment)
+}
+
+// lastLines returns nothing if the host does not answer. The failure is reported all the same.
+func (w *watcher) lastLines(ctx context.Context, rollback model.Rollout) []string {
+	if rollback.Receipt != nil {
+		return rollback.Receipt.Log
+	}
+	host, _, _ := strings.Cut(w.rollout.WatchFailure, ": ")
+	logs, err := shell.Call3(ctx, w.App, (*client.Client).ServiceLogs, w.rollout.Environment, host, lastLineCount)
+	if err != nil || len(logs.Hosts) == 0 || logs.Hosts[0].Text == "" {
+		return nil
+	}
+	return strings.Split(strings.TrimSuffix(logs.Hosts[0].Text, "\n"), "\n")
+}

@@ -1,0 +1,229 @@
+// forgeyard ship: the command, and the request for its rollout.
+
+package servicecmd
+
+import (
+	"cmp"
+	"context"
+	"crypto/sha256"
+	"errors"
+	"fmt"
+	"path"
+	"slices"
+	"strings"
+
+	"github.com/spf13/cobra"
+
+	"github.com/forgeyard/forgeyard/cmd/forgeyard/cli/internal/releasefiles"
+	"github.com/forgeyard/forgeyard/cmd/forgeyard/cli/internal/shell"
+	"github.com/forgeyard/forgeyard/roles/client"
+	release "github.com/forgeyard/forgeyard/roles/release/model"
+	"github.com/forgeyard/forgeyard/roles/service/model"
+	"github.com/forgeyard/forgeyard/transport/backoff"
+)
+
+// shipper takes one version to one environment. It stores nothing itself: each step first reads what the fleet has, so a
+// repeated command goes on where the last one was killed.
+type shipper struct {
+	*app
+	environment      string
+	project, channel string // channel is the one that the environment follows, without its project, or ""
+	version          string
+	absent           *int
+}
+
+func (a *app) shipCommand() *cobra.Command {
+	s := shipper{app: a}
+	var sources releasefiles.Sources
+	var absent int
+	origins := []string{string(releasefiles.Podman), string(releasefiles.Docker), string(releasefiles.Registry)}
+	c := &cobra.Command{
+		Use: "ship ENV", Short: "Release an image or files, deploy them, and wait for the watch", Args: shell.Args(1, -1, "ENV"),
+		Long: "Create a release of service.yaml and an image or files, and deploy it. " +
+			"If the environment follows a channel, promote the release to that channel. " +
+			"The exit code is 0 only if this version went live and passed its watch. --timeout limits the whole command.\n\n" +
+			"Repeating the command with the same content makes no second release, and joins the rollout that exists. " +
+			"For a CI system, create a token with: forgeyard token create NAME --ship ENV",
+		Example: "  forgeyard ship shop/production --image shop:latest    # of Podman or Docker\n" +
+			"  forgeyard ship shop/production --image shop.tar\n" +
+			"  forgeyard ship shop/production --image ghcr.io/acme/shop:1.4\n" +
+			"  forgeyard ship shop/production --file dist --version 1.4.0",
+		RunE: withEnv(func(c *cobra.Command, name string, rest []string) error {
+			switch {
+			case len(rest) > 0 && len(sources.Files) == 0:
+				return shell.Usagef("name an image with --image, files with --file, and a version with --version",
+					"%s takes ENV, %d given", c.CommandPath(), len(rest)+1)
+			case sources.From != "" && !slices.Contains(origins, string(sources.From)):
+				return shell.Usagef("choose one of "+strings.Join(origins, ", "), "--from: unknown origin %q", sources.From)
+			case c.Flags().Changed("image") && sources.Image == "": // an unset variable of the CI job must not ship another image
+				return shell.Usagef("name the image, or leave the flag out", "--image is empty")
+			case absent < 0:
+				return shell.Usagef("for example --absent 1", "--absent must not be negative")
+			case c.Flags().Changed("version"):
+				if err := release.CheckVersion(s.version); err != nil {
+					return err
+				}
+			}
+			if c.Flags().Changed("absent") {
+				s.absent = &absent
+			}
+			s.environment, sources.Files = name, append(sources.Files, rest...) // a shell expands --file dist/* into arguments
+			return a.withinTimeout(c, name, func() error { return s.ship(c, sources) })
+		}),
+	}
+	f := c.Flags()
+	f.StringVar(&sources.Image, "image", "", "an archive, an OCI layout, an image of Podman or Docker, or a name that begins with its registry")
+	f.StringVar((*string)(&sources.From), "from", "", "where the image is, if its name does not tell: "+strings.Join(origins, "|"))
+	f.StringArrayVar(&sources.Files, "file", nil, "add a file or a directory's contents: PATH[=NAME]; repeat it for more")
+	f.StringVar(&sources.Service, "service", "", "the service's `file` (default: service.yaml, or what the environment names)")
+	f.StringVar(&s.version, "version", "", "the release's version (default: derived from its content)")
+	f.IntVar(&absent, "absent", 0, absentUsage)
+	shell.CompleteFlag(c, "from", origins)
+	return c
+}
+
+func (s *shipper) ship(c *cobra.Command, sources releasefiles.Sources) error {
+	ctx := c.Context()
+	e, err := s.readEnvironment(ctx)
+	if failed := (*client.Error)(nil); errors.As(err, &failed) && failed.Status >= 500 { // an endpoint that does not answer at all is more likely a mistake
+		err = s.persist(ctx, func() (err error) { e, err = s.readEnvironment(ctx); return err })
+	}
+	if err != nil {
+		return s.explainDenial(err)
+	}
+	s.project, s.channel = e.Settings.Project(), followedChannel(e)
+	if s.channel != "" && s.absent != nil {
+		return shell.Usagef("set rollout.absent in the environment's file", "--absent has no effect, because %s follows a channel", e.Name)
+	}
+	var shipment releasefiles.Shipment
+	defer shipment.Close()
+	if err := shipment.Gather(ctx, s.App, sources, e.Settings); err != nil {
+		return err
+	}
+	if s.version == "" && strings.HasSuffix(path.Base(shipment.Pulled), ":latest") {
+		return shell.Usagef("use a tag for each build or a digest, or give each build a --version",
+			"the name %s does not change with its image, so no version can be derived from it", shipment.Pulled)
+	}
+	s.version = cmp.Or(s.version, shipment.Version())
+	created, err := s.release(ctx, &shipment)
+	if err != nil {
+		return s.explainDenial(err)
+	}
+	shipment.Close()
+	var r model.Rollout
+	if s.channel != "" {
+		r, err = s.promote(ctx)
+	} else {
+		r, err = s.deploy(ctx, created)
+	}
+	if err != nil {
+		return s.explainDenial(err)
+	}
+	return s.printWatched(c, r, func() error { return s.confirm(ctx) })
+}
+
+func (s *shipper) readEnvironment(ctx context.Context) (model.Environment, error) {
+	return shell.Call1(ctx, s.App, (*client.Client).Environment, s.environment)
+}
+
+func followedChannel(e model.Environment) string {
+	_, channel, _ := strings.Cut(e.Settings.Follow, "/")
+	return channel
+}
+
+// persist repeats a step that is safe to repeat while the daemons fail, for longer than a failover takes.
+func (s *shipper) persist(ctx context.Context, step func() error) error {
+	err := step()
+	if !shell.WorthWaiting(err) {
+		return err
+	}
+	s.progress("trying again after: %v", err)
+	for pace := shell.NewPace(); ; {
+		if err := backoff.Sleep(ctx, pace.Next); err != nil {
+			return err
+		}
+		_, _ = s.readEnvironment(ctx) // a read moves the client on from a daemon that hangs, which a change without a key does not
+		if ok, err := pace.Look(ctx, step); ok || err != nil {
+			return err
+		}
+	}
+}
+
+// requestKey is the same for all commands that ship this version after the same rollout or promotion, so that two which
+// run at once make one request.
+func (s *shipper) requestKey(after string) string {
+	return fmt.Sprintf("ship-%.16x", sha256.Sum256([]byte(s.environment+" "+s.version+" "+after)))
+}
+
+// deploy returns the version's rollout, and requests one if there is none to join.
+func (s *shipper) deploy(ctx context.Context, created release.Release) (r model.Rollout, err error) {
+	var e model.Environment
+	var history model.RolloutList
+	err = s.persist(ctx, func() (err error) {
+		// In this order, a rollout that goes live between the two reads is seen in one of them.
+		if history, err = shell.Call2(ctx, s.App, (*client.Client).Rollouts, s.environment, client.Page{}); err == nil {
+			e, err = s.readEnvironment(ctx)
+		}
+		return err
+	})
+	if err != nil {
+		return r, err
+	}
+	if existing := rolloutToJoin(e, history.Rollouts, created); existing != nil {
+		s.progress("%s has a rollout already, which %s requested at %s", s.version, existing.RequestedBy, shell.Stamp(existing.RequestedAt))
+		if existing.Undone {
+			s.progress("that was rolled back; to try it again: forgeyard env deploy %s %s --wait-for-watch", s.environment, s.version)
+		}
+		err = s.persist(ctx, func() (err error) {
+			r, err = shell.Call1(ctx, s.App, (*client.Client).Rollout, existing.ID)
+			return err
+		})
+		return r, err
+	}
+	key := s.requestKey("")
+	if len(history.Rollouts) > 0 {
+		key = s.requestKey(history.Rollouts[0].ID)
+	}
+	err = s.persist(ctx, func() (err error) {
+		r, err = shell.Call(ctx, s.App, func(c *client.Client, ctx context.Context) (model.Rollout, error) {
+			return c.RequestRollout(ctx, key, s.environment, model.Deploy, model.RolloutRequest{Version: s.version, Absent: s.absent})
+		})
+		return err
+	})
+	return r, err
+}
+
+// rolloutToJoin returns the rollout whose result counts for a release, or nil if it needs a new one. history has the
+// newest first. A release that never went live is tried again, and one that was rolled back is not.
+func rolloutToJoin(e model.Environment, history []model.Rollout, of release.Release) *model.Rollout {
+	ofRelease := func(r model.Rollout) bool { return r.Version == of.Version && !r.RequestedAt.Before(of.CreatedAt) }
+	inFlight := slices.IndexFunc(history, func(r model.Rollout) bool { return !r.State.Final() })
+	wentLive := slices.IndexFunc(history, func(r model.Rollout) bool { return ofRelease(r) && r.State == model.Live })
+	switch {
+	case inFlight >= 0 && ofRelease(history[inFlight]) && history[inFlight].AbortedBy == "":
+		return &history[inFlight]
+	case wentLive >= 0 && history[wentLive].Undone:
+		return &history[wentLive]
+	case inFlight < 0 && e.Live != nil && ofRelease(*e.Live) && !e.Changed:
+		return e.Live
+	}
+	return nil
+}
+
+// confirm asks for the outcome that a gate would use. That also knows of a watch which the version has failed in an
+// earlier rollout, if the hosts have come back to the version by a rollback.
+func (s *shipper) confirm(ctx context.Context) error {
+	var o model.Outcome
+	if err := s.persist(ctx, func() (err error) { o, err = s.outcome(ctx); return err }); err != nil || o.Fate != model.FateFailed {
+		return err
+	}
+	return errWatch.Because("%s has failed its watch: %s", s.version, o.Reason).Hinted("see: forgeyard env logs %s", s.environment)
+}
+
+func (s *shipper) outcome(ctx context.Context) (model.Outcome, error) {
+	r, err := shell.Call2(ctx, s.App, (*client.Client).Release, s.project, s.version)
+	if i := slices.IndexFunc(r.Outcomes, func(o model.Outcome) bool { return o.Environment == s.environment }); i >= 0 {
+		return r.Outcomes[i], err
+	}
+	return model.Outcome{}, err
+}

@@ -1,0 +1,98 @@
+// The permissions that forgeyard ship needs: listing them for a token, and checking them before an upload.
+
+package servicecmd
+
+import (
+	"context"
+	"errors"
+	"net/http"
+	"strings"
+
+	"github.com/forgeyard/forgeyard/cluster/access"
+	"github.com/forgeyard/forgeyard/cmd/forgeyard/cli/internal/shell"
+	"github.com/forgeyard/forgeyard/roles/client"
+	release "github.com/forgeyard/forgeyard/roles/release/model"
+	"github.com/forgeyard/forgeyard/roles/service/model"
+)
+
+func limited(p access.Permission, name string) string { return string(p) + ":" + name }
+
+// ShipPermissions returns what forgeyard ship needs for an environment as it is set now. For one that follows a channel
+// they leave out env.deploy, with which a token could bypass the channel's gate and approvals.
+func ShipPermissions(ctx context.Context, a *shell.App, environment string) ([]string, error) {
+	if model.CheckName(environment) != nil {
+		return nil, shell.Usagef("for example shop/production; see: forgeyard env list", "--ship: %.140q is not PROJECT/NAME in lower case", environment)
+	}
+	e, err := shell.Call1(ctx, a, (*client.Client).Environment, environment)
+	if err != nil {
+		return nil, err
+	}
+	project := e.Settings.Project()
+	needed := []string{limited(access.EnvRead, e.Name), limited(access.ReleaseRead, project), limited(access.ReleaseCreate, project)}
+	if e.Settings.Follow == "" {
+		return append(needed, limited(access.EnvDeploy, e.Name)), nil
+	}
+	all, err := shell.Call(ctx, a, (*client.Client).Environments)
+	var others []string
+	for _, other := range all.Environments {
+		if other.Name != e.Name && other.Settings.Follow == e.Settings.Follow {
+			others = append(others, other.Name)
+		}
+	}
+	a.NoteNames("warning: what the token ships also reaches the other environments that follow the same channel: %s", others)
+	return append(needed, limited(access.ReleasePromote, e.Settings.Follow)), err
+}
+
+// probeVersion is no valid version, so a request for it changes nothing. The audit log shows it in the refusal.
+const probeVersion = "(permission check)"
+
+// checkPermissions names all the permissions that the caller lacks. No route lists a caller's permissions, so it sends
+// each request that will follow with probeVersion. A daemon checks the permission before the version.
+func (s *shipper) checkPermissions(ctx context.Context) error {
+	type probe struct {
+		permission string
+		send       func(context.Context, *client.Client) error
+	}
+	probes := []probe{{limited(access.ReleaseCreate, s.project), func(ctx context.Context, c *client.Client) error {
+		_, err := c.CreateRelease(ctx, release.CreateRequest{Project: s.project, Version: probeVersion})
+		return err
+	}}, {limited(access.EnvDeploy, s.environment), func(ctx context.Context, c *client.Client) error {
+		_, err := c.RequestRollout(ctx, "", s.environment, model.Deploy, model.RolloutRequest{Version: probeVersion})
+		return err
+	}}}
+	if s.channel != "" {
+		probes[1] = probe{limited(access.ReleasePromote, s.project+"/"+s.channel), func(ctx context.Context, c *client.Client) error {
+			_, err := c.Promote(ctx, "", s.project, s.channel, release.PromoteRequest{Version: probeVersion})
+			return err
+		}}
+	}
+	var missing []string
+	for _, p := range probes {
+		switch err := s.persist(ctx, func() error { return s.Call(ctx, p.send) }); {
+		case refusedAs(err, access.ErrDenied):
+			missing = append(missing, p.permission)
+		case err != nil && !refusedAs(err, release.ErrName) && !refusedAs(err, access.ErrNotFound): // such as maintenance
+			return err
+		}
+	}
+	if missing == nil {
+		return nil
+	}
+	return &client.Error{Status: http.StatusForbidden, Problem: access.Problem{
+		Code: access.ErrDenied.Code, Kind: "Request", Message: "nothing was uploaded, because the caller lacks " + strings.Join(missing, " and "),
+	}}
+}
+
+func refusedAs(err error, fault *access.Fault) bool {
+	var refused *client.Error
+	return errors.As(err, &refused) && refused.Problem.Code == fault.Code
+}
+
+// explainDenial adds the command that creates a fitting token, unless the daemon has more specific advice.
+func (s *shipper) explainDenial(err error) error {
+	var refused *client.Error
+	if errors.As(err, &refused) && refusedAs(err, access.ErrDenied) && (refused.Problem.Hint == "" || refused.Problem.Hint == access.ErrDenied.Hint) {
+		refused.Problem.Hint = "an admin creates a token with all that ship needs: forgeyard token create NAME --ship " + s.environment
+	}
+	return err
+}

@@ -1,0 +1,30 @@
+// The wrong command lines of somebody who wants to deploy an application.
+
+package cli
+
+import (
+	"strings"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+)
+
+func TestNewcomerIsSentToShip(t *testing.T) {
+	for args, want := range map[string]string{
+		"deploy shop/production":                 "forgeyard ship shop/production; to deploy a release: forgeyard env deploy shop/production VERSION",
+		"deploy shop/production 1.4.0 --wait":    "forgeyard env deploy shop/production 1.4.0",
+		"deploy production --image shop":         "forgeyard ship PROJECT/NAME",
+		"deploy aply":                            "did you mean: forgeyard deploy apply",
+		"deploy apply shop.tar --bogus":          "unknown flag: --bogus",
+		"ship production":                        "is not PROJECT/NAME",
+		"ship shop/production shop:1":            "name an image with --image",
+		"ship shop/production --image=":          "--image is empty",
+		"ship shop/production --from buildah":    "choose one of podman, docker, registry",
+		"init --acme-email ops":                  "is no mail address",
+		"token create ci --ship shop.production": "is not PROJECT/NAME",
+	} {
+		s := invoke(t, nil, nil, strings.Fields(args)...)
+		require.Equal(t, ExitUsage, s.code, args)
+		require.Contains(t, s.err.String(), want, args)
+	}
+}
