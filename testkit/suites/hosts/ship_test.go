@@ -26,9 +26,9 @@ func TestEmptyServerShipsByTheGuide(t *testing.T) {
 	const runner = 21
 	l := newLab(t, "postgresql", podmanPackages)
 	l.boot(runner)
-	const importImage = `podman import -q -c 'ENV PATH=/bin' -c 'CMD ["sh", "-c", "echo %s >/up; exec httpd -f -p $PORT -h /"]' /srv/tree.tar localhost/shop` + "\n"
+	const importImage = `podman import -q -c 'ENV PATH=/bin' -c 'CMD ["sh", "-c", "echo %s >/up; exec httpd -f -p $PORT -h /"]' /srv/tree.tar localhost/shop:ci` + "\n"
 	l.root(operator, names+labPodman+"\nuntil pg_isready -q; do sleep .2; done")
-	l.root(runner, names+labPodman+"\n"+fmt.Sprintf(importImage, "first")+"podman save -q -o /srv/share/shop.tar shop; chmod 644 /srv/share/shop.tar")
+	l.root(runner, names+labPodman+"\n"+fmt.Sprintf(importImage, "first")+"podman save -q -o /srv/share/shop.tar shop:ci; chmod 644 /srv/share/shop.tar")
 	page, err := os.ReadFile("../../../docs/ci.md")
 	require.NoError(t, err)
 	for _, file := range regexp.MustCompile("(?s)```yaml\n# (\\w+\\.yaml)\n(.*?)```").FindAllStringSubmatch(string(page), -1) {
@@ -45,7 +45,7 @@ func TestEmptyServerShipsByTheGuide(t *testing.T) {
 
 	t.Log("the jobs run on another machine, with Podman, and have only the token")
 	l.run(l.manual("ci", "A token for the job", "sh") + `echo 'rollout: {watch: 2s}' >>production.yaml; forgeyard env set production.yaml
-sudo install -m 644 ci.token fleet/admin/ca.crt service.yaml /srv/share; sudo install /usr/local/bin/forgeyard /srv/share/binary`)
+sudo install -m 644 shop-ci.token fleet/admin/ca.crt service.yaml /srv/share; sudo install /usr/local/bin/forgeyard /srv/share/binary`)
 	var github struct {
 		Jobs map[string]struct{ Steps []struct{ Run string } }
 	}
@@ -56,7 +56,7 @@ sudo install -m 644 ci.token fleet/admin/ca.crt service.yaml /srv/share; sudo in
 	runJob := func(page, endpoints, script string) {
 		t.Log(l.root(runner, fmt.Sprintf(importImage, page)+`cd $(mktemp -d); cp /srv/share/service.yaml .
 export FORGEYARD_ENDPOINTS=`+endpoints+` FORGEYARD_URL=http://127.0.0.1:8000/binary
-export FORGEYARD_TOKEN=$(cat /srv/share/ci.token) FORGEYARD_CA_PEM=$(cat /srv/share/ca.crt)
+export FORGEYARD_TOKEN=$(cat /srv/share/shop-ci.token) FORGEYARD_CA_PEM=$(cat /srv/share/ca.crt)
 `+script))
 		require.Equal(t, page+"\n", l.run(visit))
 	}

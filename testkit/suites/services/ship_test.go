@@ -200,7 +200,10 @@ func TestShipTokenKeepsToItsEnvironmentAndItsGate(t *testing.T) {
 		t.Log("without a gate, the version fails in the environment that follows")
 		w.via.Call(http.MethodPost, "/v1/channels/shop/stable", release.ChannelRequest{After: new(""), Approvals: new(0)}, nil)
 		ci.exits(1, "was rolled back to 2", w.shipping(diesLate)...)
+		job = w.shipping(good)
+		ci.exits(0, passed, job...)
 		w.ends(w.request(model.Stop, model.RolloutRequest{}), model.Live)
+		ci.exits(cli.ExitUnknown, "was replaced before this command had seen", job...)
 		ci.exits(1, "the environment is stopped", w.shipping(good)...)
 	})
 }

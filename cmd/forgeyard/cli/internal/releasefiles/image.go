@@ -75,7 +75,9 @@ func (l *layout) visit(f File) error {
 		return nil
 	}
 	// A host runs the first image that fits its architecture, which among several tags may be an old one.
-	other := func(d v1.Descriptor) bool { return d.Platform == nil && d.Digest != doc.Manifests[0].Digest }
+	other := func(d v1.Descriptor) bool {
+		return slices.ContainsFunc(doc.Manifests, func(e v1.Descriptor) bool { return compete(d, e) })
+	}
 	if len(doc.Manifests) == 0 || slices.ContainsFunc(doc.Manifests, other) {
 		return fmt.Errorf("%s names %d images, and must name one", f.path, len(doc.Manifests))
 	}
@@ -90,6 +92,18 @@ func (l *layout) visit(f File) error {
 		}
 	}
 	return nil
+}
+
+// compete reports whether a host could take either of two different images. An attestation has the architecture "unknown".
+func compete(a, b v1.Descriptor) bool {
+	switch p, q := a.Platform, b.Platform; {
+	case a.Digest == b.Digest, p != nil && p.Architecture == "unknown", q != nil && q.Architecture == "unknown":
+		return false
+	case p == nil || q == nil:
+		return true
+	default:
+		return p.OS == q.OS && p.Architecture == q.Architecture && p.Variant == q.Variant
+	}
 }
 
 // add reports whether the blob is new.

@@ -128,6 +128,7 @@ func TestMistakesAreRefusedBeforeAnUpload(t *testing.T) {
 		"is no OCI layout":                         {files, Sources{Image: "layout/blobs"}},
 		"the layout is damaged":                    {files.with(blobName("layer"), "lay"), layout},
 		"the layout is incomplete":                 {files.with("layout/index.json", `{"manifests": [`+descriptor("gone")+`]}`), layout},
+		"must name one":                            {files.with("layout/index.json", `{"manifests": [`+forAMD64("a")+`, `+forAMD64("b")+`]}`), layout},
 		"names 2 images":                           {files.with("layout/index.json", `{"manifests": [`+descriptor("a")+`, `+descriptor("b")+`]}`), layout},
 		"--from needs --image":                     {files, Sources{From: Docker}},
 		"the release has no file \"./shop\"":       {files.with("service.yaml", "run: [./shop]"), Sources{}},
@@ -152,4 +153,8 @@ func TestVersionFollowsTheContent(t *testing.T) {
 	require.Equal(t, first, version(files.with("renamed.tar", files["shop.tar"]), "renamed.tar"))
 	require.NotEqual(t, first, version(files.with("service.yaml", "port: 81"), "shop.tar"))
 	require.NotEqual(t, version(files, "a.example.org/shop:1"), version(files, "a.example.org/shop:2"))
+}
+
+func forAMD64(manifest string) string {
+	return `{"platform": {"os": "linux", "architecture": "amd64"}, ` + descriptor(manifest)[1:]
 }

@@ -222,6 +222,10 @@ func (w *watcher) judgeReplaced(ctx context.Context, e model.Environment) (done 
 		return false, "", errWatch.Because("%s went live, but was replaced before it had passed its watch: %s", r.Version, successor).
 			Hinted("see: forgeyard env history %s", r.Environment)
 	}
+	if !w.passed { // the hosts report only about what is live, so a host may never have run the version
+		return false, "", unknownOutcome(errWatch.Code, r.Environment,
+			fmt.Sprintf("%s went live, but was replaced before this command had seen the end of its watch: %s", r.Version, successor))
+	}
 	w.Note("%s has been replaced since: %s", r.Version, successor)
 	return true, "", nil
 }
