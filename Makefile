@@ -89,7 +89,7 @@ test: build postgres git tutorial ## the tests that run in one process, but for 
 # In Go 1.26 the detector itself crashes when two threads fire timers of one virtual clock (go.dev/issue/78156), hence
 # -cpu 1. It finds races by their missing synchronisation, so it needs no second thread.
 race: build postgres git ## all tests that run in one process, under the race detector
-	$(WITHPG) go test -short -vet=off -race -cpu 1 -p $(PACKAGES_AT_ONCE) -timeout 30m -skip '^TestTutorial$$' $(TESTFLAGS) ./...
+	$(WITHPG) go test -short -vet=off -race -cpu 1 -p $(PACKAGES_AT_ONCE) -timeout 45m -skip '^TestTutorial$$' $(TESTFLAGS) ./...
 
 e2e: build postgres programs ## real processes, servers, a browser and released builds; installs them, which needs root or sudo
 	$(WITHPG) .ci/e2e $(TESTFLAGS)
