@@ -112,7 +112,7 @@ func (d *dataDay) requireServerHasEveryRow(writer *client) {
 	}
 }
 
-// recover ends the faults, and does only what the messages advise: it gives the labels back, and names a version.
+// recover ends the faults, and does only what the messages advise: it gives the labels back, confirms the home, and names a version.
 func (d *dataDay) recover() (home *hosttest.Host) {
 	d.Heal()
 	d.awaitPresent(len(d.Hosts))
@@ -123,6 +123,11 @@ func (d *dataDay) recover() (home *hosttest.Host) {
 		d.giveLabel(h)
 	}
 	<-time.After(5 * time.Second)
+	// All hosts are connected, so no other one has become the home unnoticed.
+	if e := d.environment(); slices.ContainsFunc(e.Hosts, func(h model.HostStatus) bool { return strings.Contains(h.Problem, "has lost how that ended") }) {
+		d.via.Call(http.MethodPost, envPath+"/home", model.HomeRequest{Host: e.Data.Home}, nil)
+		<-time.After(5 * time.Second)
+	}
 	var r model.Rollout
 	d.via.Call(http.MethodPost, envPath+"/deploy", model.RolloutRequest{Version: d.release(dumping)}, &r)
 	name := d.ends(r, model.Live).Receipt.Hosts[0].Name

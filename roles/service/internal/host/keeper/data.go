@@ -24,7 +24,8 @@ func (e *environment) followData(o *wire.Order, cluster string) {
 
 // advanceData decides what may run, so it comes before the parts of a pass that read the intent.
 func (e *environment) advanceData() {
-	if why := e.home.barred(); why != "" && e.rollout.canRevert() && e.rollout.ordered.Restore == nil {
+	why := cmp.Or(e.home.barred(), e.handover.doubt(e.Stamp.Generation))
+	if why != "" && e.rollout.canRevert() && e.rollout.ordered.Restore == nil {
 		e.rollout.failBlamelessly(why)
 	}
 	stopped := e.processes.Len() == 0 && !e.processes.Stopping() && e.processes.WorkersOf() == ""

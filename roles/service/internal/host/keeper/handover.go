@@ -3,6 +3,7 @@
 package keeper
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -75,6 +76,15 @@ func (h *handover) follow(o *wire.Order) {
 // halts reports whether nothing may run.
 func (h *handover) halts() bool { return h.stoppedFor.Rollout != "" }
 
+// doubt says why the host stays stopped under the orders of a generation; "" unless the database was restored during the stop.
+func (h *handover) doubt(generation uint64) string {
+	if !h.halts() || h.stoppedFor.Generation == generation {
+		return ""
+	}
+	return fmt.Sprintf("it was handing its data over to another host, and a restore of the database has lost how that ended; "+
+		"bring that host back, or choose: forgeyard env home %s HOST", h.folder.Environment())
+}
+
 // advance takes the ordered step. base is what the host runs, and idle says that no process uses the volumes.
 func (h *handover) advance(base *wire.Instance, idle bool) {
 	o := h.ordered
@@ -89,7 +99,7 @@ func (h *handover) advance(base *wire.Instance, idle bool) {
 			err = fmt.Errorf("%w; if the disk of the old home is failing, switch that host off, and restore again", err)
 		}
 		h.finish(o.Step, "", err)
-	case base == nil:
+	case base == nil, o.Step == wire.Copied && h.halts(): // see doubt
 		h.finish(o.Step, "", errors.New("the host does not run the service, so it has nothing to hand over"))
 	default:
 		h.job, h.jobStep = eventloop.Start(h.loop, h.backUp(*o, base.Revision)), o.Step
@@ -136,8 +146,5 @@ func (h *handover) report(r *wire.Report) {
 	if h.ordered != nil {
 		r.Handover = new(h.state)
 	}
-	if h.halts() && h.stoppedFor.Generation != r.Stamp.Generation {
-		r.Problem = fmt.Sprintf("it was handing its data over to another host, and a restore of the database has lost how that ended; "+
-			"bring that host back, or choose: forgeyard env home %s HOST", h.folder.Environment())
-	}
+	r.Problem = cmp.Or(h.doubt(r.Stamp.Generation), r.Problem)
 }
