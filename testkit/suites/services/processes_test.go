@@ -241,6 +241,9 @@ func TestCoordinatorRecordsWhatItMissedWhileItWasDown(t *testing.T) {
 		resume()
 		w.Await("the rollout ends", func() bool { return w.count(`SELECT count(finished_at) FROM forge.rollouts WHERE id = $1`, r.ID) == 1 })
 		w.ends(w.request(model.Stop, model.RolloutRequest{}), model.Live)
-		w.Await("a stopped service has no tasks", func() bool { return w.environment().Tasks == nil })
+		w.Await("the tasks of a stopped service are not scheduled", func() bool {
+			tasks := w.environment().Tasks
+			return len(tasks) == 1 && tasks[0].NextAt == nil
+		})
 	})
 }
