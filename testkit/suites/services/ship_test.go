@@ -138,7 +138,7 @@ func TestShipExitsWithZeroOnlyAfterTheWatch(t *testing.T) {
 
 		ci.exits(1, "exit-at-start: started", w.shipping("run: [serve, exit-at-start]"+probed)...)
 		ci.exits(1, "exists with other files", w.shipping(good, "--version", live.Live.Version)...)
-		ci.exits(cli.ExitUsage, "no version can be derived", w.shipping(good, "--image", "registry.example.org/shop:latest")...)
+		ci.exits(cli.ExitUsage, "no version can be derived", w.shipping(good, "--image", "127.0.0.1:5000/shop:latest")...)
 
 		t.Log("env deploy")
 		ci.exits(0, "the watch goes on", "env", "deploy", production, w.release(good), "--wait")

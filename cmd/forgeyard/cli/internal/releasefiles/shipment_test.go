@@ -70,7 +70,7 @@ func gather(t *testing.T, files tree, from Sources) (*Shipment, error) {
 }
 
 func TestImageIsFoundWhereverItIsNamed(t *testing.T) {
-	const pulled = "registry.example.org/shop:1"
+	const pulled = "127.0.0.1:5000/shop:1"
 	for name, c := range map[string]struct {
 		service string
 		from    Sources
