@@ -46,7 +46,7 @@ func (a *app) shipCommand() *cobra.Command {
 			"For a CI system, create a token with: forgeyard token create NAME --ship ENV",
 		Example: "  forgeyard ship shop/production --image shop:latest    # of Podman or Docker\n" +
 			"  forgeyard ship shop/production --image shop.tar\n" +
-			"  forgeyard ship shop/production --image ghcr.io/acme/shop:1.4\n" +
+			"  forgeyard ship shop/production --image REGISTRY/shop:1.4\n" +
 			"  forgeyard ship shop/production --file dist --version 1.4.0",
 		RunE: withEnv(func(c *cobra.Command, name string, rest []string) error {
 			switch {
