@@ -20,7 +20,8 @@ const (
 // Kept stores blobs under the prefix kept/ of a Store, which the collector of an older daemon never lists.
 // A blob there is collected unless the SQL function forge.kept_blobs lists it, or CollectorConfig.SpareKept is set.
 //
-// The methods behave as those of Store. A blob in one area is not visible in the other.
+// The methods behave as those of Store, except that Stat returns ErrMissing for a blob that is known to be damaged.
+// A blob in one area is not visible in the other.
 type Kept interface {
 	Put(ctx context.Context, r io.Reader, want Want) (Blob, error)
 	Get(ctx context.Context, d Digest) (io.ReadCloser, int64, error)
@@ -28,7 +29,14 @@ type Kept interface {
 }
 
 // KeptIn returns the kept area of a store that Open returned. It is usable until the store is closed.
-func KeptIn(s Store) (Kept, error) { return keptArea(s) }
+func KeptIn(s Store) (Kept, error) {
+	k, err := keptArea(s)
+	if err != nil {
+		return nil, err
+	}
+	notes, err := NotesIn(s)
+	return damageNoting{Store: k, notes: notes}, err
+}
 
 func keptArea(s Store) (Store, error) {
 	switch s := s.(type) {

@@ -39,3 +39,30 @@ func TestKeptBlobsAreOutOfTheCollectorsReach(t *testing.T) {
 		require.ErrorIs(t, err, ErrMissing)
 	})
 }
+
+func TestDamagedKeptBlobIsMissingUntilItIsRepaired(t *testing.T) {
+	eachStore(t, func(t *testing.T, r *rig) {
+		ctx, data := t.Context(), content(1, 3000)
+		k, err := KeptIn(r.Store)
+		require.NoError(t, err)
+		ofOtherDaemon, err := KeptIn(r.Store)
+		require.NoError(t, err)
+		area := k.(damageNoting)
+		r.Store = area.Store // so that rot damages the kept copy
+		d := put(t, area, data)
+		for name, repairer := range map[string]Store{"by a build": area, "by a backup or an older daemon, which leave the note": area.Store} {
+			r.rot(d)
+			require.ErrorIs(t, readThrough(ctx, area, d), ErrCorrupt)
+			_, err = ofOtherDaemon.Stat(ctx, d)
+			require.ErrorIs(t, err, ErrMissing)
+
+			put(t, repairer, data)
+			_, err = ofOtherDaemon.Stat(ctx, d)
+			require.NoError(t, err, name)
+			require.NoError(t, readThrough(ctx, area, d), name)
+			note, err := area.notes.ReadNote(ctx, damageNote(d))
+			require.NoError(t, err)
+			require.Nil(t, note, name)
+		}
+	})
+}

@@ -89,13 +89,18 @@ func (s *s3Store) Put(ctx context.Context, r io.Reader, want Want) (Blob, error)
 	if err != nil {
 		return Blob{}, err
 	}
-	if found && old.Size == in.size {
+	damaged := found && old.Size != in.size
+	if found && !damaged {
 		now, err := s.Now(ctx)
 		if err != nil {
 			return Blob{}, err
 		}
 		if now.Sub(old.Modified) < Fresh {
-			return old.Blob, nil
+			err := readThrough(ctx, s, d)
+			if err == nil {
+				return old.Blob, nil
+			}
+			damaged = errors.Is(err, ErrCorrupt)
 		}
 	}
 	key := s.folder(d) + rand.Text()
@@ -117,6 +122,11 @@ func (s *s3Store) Put(ctx context.Context, r io.Reader, want Want) (Blob, error)
 	}
 	if info.Size != in.size {
 		return Blob{}, errors.Join(ErrUnavailable.Because("the artifact store kept %d of %d bytes", info.Size, in.size), s.remove(ctx, key))
+	}
+	if damaged { // a reader could not tell which of two copies from the same second is the newer one
+		if err := s.remove(ctx, old.key); err != nil {
+			return Blob{}, err
+		}
 	}
 	return Blob{Digest: d, Size: in.size, Modified: info.LastModified}, nil
 }

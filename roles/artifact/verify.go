@@ -93,6 +93,18 @@ func (v *verifier) Read(p []byte) (int, error) {
 	return n, err
 }
 
+// readThrough verifies a stored blob.
+func readThrough(ctx context.Context, s Store, d Digest) error {
+	r, _, err := s.Get(ctx, d)
+	if err != nil {
+		return err
+	}
+	defer r.Close()
+	defer context.AfterFunc(ctx, func() { _ = r.Close() })() // reading a file ignores ctx
+	_, err = io.Copy(io.Discard, r)
+	return err
+}
+
 // ReadAll reads a blob of at most limit bytes whole, verified.
 func ReadAll(ctx context.Context, s Store, d Digest, limit int64) ([]byte, error) {
 	r, size, err := s.Get(ctx, d)

@@ -83,8 +83,8 @@ func (t *Transfers) claimBlob(ctx context.Context, agent string, f wire.Fetch, s
 			return err
 		}
 	}
-	b, err := t.cfg.Images.Stat(ctx, d)
-	if err != nil && !errors.Is(err, artifact.ErrMissing) { // the job sends again what the store has lost
+	b, err := t.verified.stat(ctx, t.cfg.Images, d)
+	if err != nil && !errors.Is(err, artifact.ErrMissing) && !errors.Is(err, artifact.ErrCorrupt) { // the job sends such a blob again
 		return err
 	}
 	return sendWithTimeout(ctx, s, wire.Frame{Ready: &wire.Ready{Size: b.Size, Absent: err != nil}})
@@ -116,6 +116,7 @@ func (t *Transfers) storeBlob(ctx context.Context, agent string, o wire.Store, s
 	}
 	b, err := t.receive(ctx, t.cfg.Images, d, o.Size, s)
 	if err == nil {
+		t.verified.add(b)
 		err = t.allowed(ctx, reserveSQL, o.Lease, agent, d.String(), b.Size)
 	}
 	if err != nil {

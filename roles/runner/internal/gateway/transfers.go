@@ -67,14 +67,15 @@ type TransfersConfig struct {
 	Secrets   LeaseSecrets // nil refuses them
 }
 
-// Transfers serves the agents' transfer streams. Its only state is a count, so an agent can resume on
+// Transfers serves the agents' transfer streams. It keeps no state of a transfer, so an agent can resume on
 // another daemon. While the artifact store is down it refuses with Retry; links and leases are not
 // affected.
 type Transfers struct {
-	cfg     TransfersConfig
-	metrics *transferMetrics
-	mu      sync.Mutex
-	active  map[string]int // streams by agent
+	cfg      TransfersConfig
+	metrics  *transferMetrics
+	verified verifiedBlobs
+	mu       sync.Mutex
+	active   map[string]int // streams by agent
 }
 
 // NewTransfers makes a daemon's end of transfer streams.

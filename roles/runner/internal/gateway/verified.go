@@ -1,0 +1,70 @@
+// Verifying a stored layer before a job is told that it need not send the layer.
+
+package gateway
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"io"
+	"sync"
+	"time"
+
+	"github.com/forgeyard/forgeyard/roles/artifact"
+	"github.com/forgeyard/forgeyard/roles/runner/internal/wire"
+)
+
+const (
+	// verifyTimeout limits how long a push waits for the verification. A layer that takes longer counts as intact.
+	verifyTimeout = 10 * time.Second
+	maxVerified   = 20_000
+)
+
+// verifiedBlobs remembers the copies that this daemon has stored or read, so that an ordinary push reads no layer.
+// Later damage that changes neither size nor time is found by the next download. The zero value is ready.
+type verifiedBlobs struct {
+	mu    sync.Mutex
+	blobs map[artifact.Digest]artifact.Blob
+}
+
+func (v *verifiedBlobs) add(b artifact.Blob) {
+	v.mu.Lock()
+	defer v.mu.Unlock()
+	if v.blobs == nil || len(v.blobs) >= maxVerified {
+		v.blobs = map[artifact.Digest]artifact.Blob{}
+	}
+	v.blobs[b.Digest] = b
+}
+
+func (v *verifiedBlobs) has(b artifact.Blob) bool {
+	v.mu.Lock()
+	defer v.mu.Unlock()
+	known, ok := v.blobs[b.Digest]
+	// S3 answers an upload with whole seconds, and a listing with milliseconds.
+	return ok && known.Size == b.Size && (known.Modified.Equal(b.Modified) || known.Modified.Equal(b.Modified.Truncate(time.Second)))
+}
+
+// stat describes a blob, and reads it unless this copy is verified already.
+func (v *verifiedBlobs) stat(ctx context.Context, area artifact.Kept, d artifact.Digest) (artifact.Blob, error) {
+	b, err := area.Stat(ctx, d)
+	if err != nil || v.has(b) {
+		return b, err
+	}
+	reading, cancel := context.WithTimeout(ctx, verifyTimeout)
+	defer cancel()
+	r, _, err := area.Get(reading, d)
+	if err != nil {
+		return b, err
+	}
+	defer r.Close()
+	buf := make([]byte, wire.MaxData)
+	for err == nil && reading.Err() == nil {
+		_, err = r.Read(buf)
+	}
+	timedOut := reading.Err() != nil && ctx.Err() == nil && !errors.Is(err, artifact.ErrCorrupt)
+	if !errors.Is(err, io.EOF) && !timedOut {
+		return b, cmp.Or(err, ctx.Err())
+	}
+	v.add(b)
+	return b, nil
+}
