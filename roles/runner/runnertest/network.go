@@ -7,6 +7,7 @@ import (
 	"sync"
 
 	"github.com/forgeyard/forgeyard/roles/runner"
+	"github.com/forgeyard/forgeyard/roles/runner/internal/wiretest"
 )
 
 // Network stands for the agents' sockets of some daemons. It is safe for concurrent use.
@@ -74,7 +75,7 @@ func (d dialer) Dial(_ context.Context, addr string) (runner.Uplink, error) {
 	if err != nil {
 		return nil, err
 	}
-	return uplink{Link: runner.NewLink(f), open: func() (runner.Frames, error) { return d.open(addr) }}, nil
+	return wiretest.Uplink{Link: runner.NewLink(f), OpenStream: func() (runner.Frames, error) { return d.open(addr) }}, nil
 }
 
 // open opens a stream to the daemon and lets it serve the other end.
@@ -85,10 +86,16 @@ func (d dialer) open(addr string) (runner.Frames, error) {
 	if to == nil {
 		return nil, fmt.Errorf("dial %s: connection refused", addr)
 	}
-	a, b := framePipe()
+	a, b := wiretest.FramePipe()
 	to.serving.Go(func() {
 		defer context.AfterFunc(to.ctx, b.Close)()      // as a connection's end would
 		_ = to.sessions.ServeStream(to.ctx, d.agent, b) // the agent sees the stream end
 	})
 	return a, nil
+}
+
+// Pipe returns the two ends of a link; the first one is the agent's. Closing one
+// ends both. Every transfer stream that the agent opens is given to serve; nil refuses them.
+func Pipe(serve func(runner.Frames)) (agent runner.Uplink, daemon runner.Link) {
+	return wiretest.Pipe(serve)
 }

@@ -6,15 +6,18 @@ import (
 	"context"
 	"errors"
 	"io"
+	"os"
 	"testing"
 	"testing/synctest"
 	"time"
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/forgeyard/forgeyard/roles/runner/internal/attempt"
 	"github.com/forgeyard/forgeyard/roles/runner/internal/executor"
 	"github.com/forgeyard/forgeyard/roles/runner/internal/journal"
 	"github.com/forgeyard/forgeyard/roles/runner/internal/wire"
+	"github.com/forgeyard/forgeyard/roles/runner/internal/workspace"
 	"github.com/forgeyard/forgeyard/roles/runner/model"
 )
 
@@ -42,63 +45,67 @@ func TestEndedWorkKeepsItsResult(t *testing.T) {
 		code := 0
 		return executor.Exit{Code: &code}
 	}
-	why := func(cause error) func(*Agent) {
-		return func(a *Agent) {
+	why := func(cause error) func(*leaseTable) {
+		return func(a *leaseTable) {
 			a.mu.Lock()
 			defer a.mu.Unlock()
-			a.attempts[lease].end(cause)
+			a.held[lease].end(cause)
 		}
 	}
 	for name, c := range map[string]struct {
 		run      executor.ExecutorFunc
-		early    func(*Agent)  // a minute after the start
-		removing func(*Agent)  // while the directories are removed
-		lost     time.Duration // the lease's end, as its agent counts; 0: never
-		outcome  model.Outcome // empty: given up
+		early    func(*leaseTable) // a minute after the start
+		removing func(*leaseTable) // while the directories are removed
+		lost     time.Duration     // the lease's end, as its agent counts; 0: never
+		outcome  model.Outcome     // empty: given up
 	}{
 		"succeeded, time limit":        {run: ended(0), outcome: model.Succeeded},
 		"failed, time limit":           {run: ended(3), outcome: model.Failed},
-		"succeeded, agent stops":       {run: ended(0), removing: (*Agent).stop, outcome: model.Succeeded},
-		"succeeded, cancelled":         {run: ended(0), removing: why(errCancelled), outcome: model.Succeeded},
+		"succeeded, agent stops":       {run: ended(0), removing: (*leaseTable).stop, outcome: model.Succeeded},
+		"succeeded, cancelled":         {run: ended(0), removing: why(attempt.ErrCancelled), outcome: model.Succeeded},
 		"succeeded, dropped":           {run: ended(0), removing: why(executor.ErrDropped), outcome: model.Succeeded},
 		"succeeded, lease ends":        {run: ended(0), lost: limit - time.Second, outcome: model.Succeeded},
 		"ends because of its limit":    {run: polite, outcome: model.TimedOut},
-		"ends because the agent stops": {run: polite, early: (*Agent).stop},
-		"ends because it is cancelled": {run: polite, early: why(errCancelled), outcome: model.Cancelled},
+		"ends because the agent stops": {run: polite, early: (*leaseTable).stop},
+		"ends because it is cancelled": {run: polite, early: why(attempt.ErrCancelled), outcome: model.Cancelled},
 		"ends because its lease ends":  {run: polite, lost: limit - time.Second},
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				a, err := NewAgent(AgentConfig{Endpoints: []string{"d:1"}, Dialer: undialled{}, Dir: t.TempDir(), Slots: 1, Executor: c.run})
+				cfg, err := complete(AgentConfig{Endpoints: []string{"d:1"}, Dialer: undialled{}, Dir: t.TempDir(), Slots: 1, Executor: c.run})
 				require.NoError(t, err)
-				a.journal, err = journal.Open(a.cfg.Dir, 0)
+				j, err := journal.Open(cfg.Dir, 0)
 				require.NoError(t, err)
 				transfers, end := context.WithCancel(t.Context())
-				a.transfers = transfers
-				a.clear = func(w workspace) error {
+				p := newParts(transfers, cfg, "session", j, nil)
+				a := p.leases
+				p.runner.Workspaces = workspace.NewManager(cfg.Dir, 1, func(dir string) error {
+					if _, err := os.Stat(dir); err != nil { // before the attempt
+						return nil
+					}
 					if c.removing != nil {
 						c.removing(a)
 					}
 					<-time.After(5 * time.Second) // past the time limit
-					return w.remove()
-				}
-				answer, err := a.answerOffer(wire.Offer{Lease: lease, Role: 1, Generation: 1, Epoch: 1, Job: "j", Attempt: 1, Timeout: limit, Steps: []model.Step{{Argv: []string{"x"}}}})
+					return os.RemoveAll(dir)
+				}, cfg.Logger)
+				answer, err := a.Answer(wire.Offer{Lease: lease, Role: 1, Generation: 1, Epoch: 1, Job: "j", Attempt: 1, Timeout: limit, Steps: []model.Step{{Argv: []string{"x"}}}})
 				require.NoError(t, err)
 				require.Equal(t, wire.Accepted, answer.Answer.Verdict)
 				ttl := 2 * limit
 				if c.lost > 0 {
-					ttl = c.lost + a.cfg.Timing.Margin
+					ttl = c.lost + cfg.Timing.Margin
 				}
-				require.NoError(t, a.start(wire.Start{Lease: lease, Granted: true}, ttl))
+				require.NoError(t, a.Start(wire.Start{Lease: lease, Granted: true}, ttl))
 				if c.early != nil {
 					<-time.After(time.Minute)
 					c.early(a)
 				}
-				a.tasks.Wait()
-				a.cleanups.running.Wait()
+				a.attempts.Wait()
+				p.runner.Workspaces.Wait()
 				end()
 				a.logs.Wait()
-				report := a.attempts[lease].report
+				report := a.held[lease].report
 				require.NoError(t, a.journal.Close())
 				if c.outcome == "" {
 					require.Nil(t, report.Complete)

@@ -24,7 +24,7 @@ func TestProcessesShareNoDirectory(t *testing.T) {
 	u := newUnlinkedAgent(t, "")
 	close(u.syncs)
 	var held []*os.Root
-	u.cfg.Executor = executor.ExecutorFunc(func(ctx context.Context, task executor.Task, out io.Writer) executor.Exit {
+	u.runner.Executor = executor.ExecutorFunc(func(ctx context.Context, task executor.Task, out io.Writer) executor.Exit {
 		for _, earlier := range held {
 			// The write succeeds if the earlier attempt's cleanup has not removed the directory yet.
 			_ = earlier.WriteFile("left", nil, 0o600)
@@ -36,12 +36,12 @@ func TestProcessesShareNoDirectory(t *testing.T) {
 		return executor.Process{Supervisor: []string{os.Args[0], supervisor.AtInit}}.Run(ctx, task, out)
 	})
 	for _, lease := range []string{"l1", "l2"} {
-		_, err := u.answerOffer(wire.Offer{Lease: lease, Role: 1, Generation: 1, Epoch: 1, Timeout: time.Hour, Steps: []model.Step{{Argv: []string{"true"}}}})
+		_, err := u.Answer(wire.Offer{Lease: lease, Role: 1, Generation: 1, Epoch: 1, Timeout: time.Hour, Steps: []model.Step{{Argv: []string{"true"}}}})
 		require.NoError(t, err)
-		require.NoError(t, u.start(wire.Start{Lease: lease, Granted: true}, time.Minute))
-		u.tasks.Wait()
+		require.NoError(t, u.Start(wire.Start{Lease: lease, Granted: true}, time.Minute))
+		u.attempts.Wait()
 	}
-	u.cleanups.running.Wait()
+	u.runner.Workspaces.Wait()
 	require.Len(t, held, 2)
 	for _, home := range held {
 		assert.Error(t, home.WriteFile("left", nil, 0o600), "the directory is removed")

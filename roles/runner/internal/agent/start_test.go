@@ -16,6 +16,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/forgeyard/forgeyard/roles/runner/internal/attempt"
 	"github.com/forgeyard/forgeyard/roles/runner/internal/executor"
 	"github.com/forgeyard/forgeyard/roles/runner/internal/journal"
 	"github.com/forgeyard/forgeyard/roles/runner/internal/spool"
@@ -25,7 +26,9 @@ import (
 
 // unlinkedAgent is an agent without a daemon, whose jobs succeed at once and whose syncs the test answers.
 type unlinkedAgent struct {
-	*Agent
+	*leaseTable
+	cfg     AgentConfig
+	runner  *attempt.Runner
 	syncs   chan error
 	ran     atomic.Int32
 	stopped context.Context
@@ -39,37 +42,37 @@ func newUnlinkedAgent(t *testing.T, output string) *unlinkedAgent {
 		return executor.Exit{Code: new(0)}
 	})
 	var err error
-	u.Agent, err = NewAgent(AgentConfig{Endpoints: []string{"d:1"}, Dialer: undialled{}, Dir: t.TempDir(), Slots: 100, Executor: run})
+	u.cfg, err = complete(AgentConfig{Endpoints: []string{"d:1"}, Dialer: undialled{}, Dir: t.TempDir(), Slots: 100, Executor: run})
 	require.NoError(t, err)
 	u.openJournal(t, 0)
-	u.transfers = t.Context()
-	u.stopped, u.fail = context.WithCancelCause(t.Context())
 	t.Cleanup(func() {
 		u.logs.Wait()
-		u.cleanups.running.Wait()
+		u.runner.Workspaces.Wait()
 		require.NoError(t, u.journal.Close())
 	})
 	return u
 }
 
 func (u *unlinkedAgent) openJournal(t *testing.T, limit int) {
-	var err error
-	u.journal, err = journal.Open(u.cfg.Dir, limit)
+	j, err := journal.Open(u.cfg.Dir, limit)
 	require.NoError(t, err)
+	stopped, fail := context.WithCancelCause(t.Context())
+	p := newParts(t.Context(), u.cfg, "session", j, fail)
+	u.leaseTable, u.runner, u.stopped = p.leases, p.runner, stopped
 	u.journal.SyncFile = func(*os.File) error { return <-u.syncs }
 }
 
 func (u *unlinkedAgent) begin(t *testing.T, lease string) {
-	_, err := u.answerOffer(wire.Offer{Lease: lease, Role: 1, Generation: 1, Epoch: 1, Timeout: time.Hour, Steps: []model.Step{{Argv: []string{"x"}}}})
+	_, err := u.Answer(wire.Offer{Lease: lease, Role: 1, Generation: 1, Epoch: 1, Timeout: time.Hour, Steps: []model.Step{{Argv: []string{"x"}}}})
 	require.NoError(t, err)
-	require.NoError(t, u.start(wire.Start{Lease: lease, Granted: true}, time.Minute))
+	require.NoError(t, u.Start(wire.Start{Lease: lease, Granted: true}, time.Minute))
 	synctest.Wait()
 }
 
 // finish lets every further sync succeed and waits for the attempts.
 func (u *unlinkedAgent) finish() {
 	close(u.syncs)
-	u.tasks.Wait()
+	u.attempts.Wait()
 }
 
 // TestStartsShareASync: a job runs only after a sync that began after its entry was written, and one
@@ -100,33 +103,20 @@ func TestFailedSyncStartsNothing(t *testing.T) {
 		u.finish()
 		require.Zero(t, u.ran.Load())
 		require.ErrorIs(t, context.Cause(u.stopped), syscall.EIO)
-		require.Empty(t, u.attempts)
+		require.Empty(t, u.held)
 	})
-}
-
-// sentMessages is a link that records what is sent on it.
-type sentMessages struct {
-	wire.Uplink
-	all []wire.Message
-}
-
-func (s *sentMessages) Send(_ context.Context, m wire.Message) error {
-	s.all = append(s.all, m)
-	return nil
 }
 
 // TestHungSyncHoldsNoLease: no heartbeat extends the lease, and the job does not start once it is over.
 func TestHungSyncHoldsNoLease(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		u, sent := newUnlinkedAgent(t, ""), &sentMessages{}
+		u := newUnlinkedAgent(t, "")
 		u.begin(t, "l1")
-		link := &agentLink{agent: u.Agent, link: sent, answers: wire.NewOutbox(), beats: map[uint64]beat{}}
-		require.NoError(t, link.beat(t.Context()))
-		require.Empty(t, sent.all[0].Beat.Leases)
+		require.Empty(t, u.Heartbeat().Leases)
 		<-time.After(time.Minute)
 		u.finish()
 		require.Zero(t, u.ran.Load())
-		require.False(t, u.attempts["l1"].report.Release.Started)
+		require.False(t, u.held["l1"].report.Release.Started)
 	})
 }
 
@@ -162,12 +152,12 @@ func TestLogIsShippedOnlyIfNeeded(t *testing.T) {
 				u := newUnlinkedAgent(t, c.output)
 				u.begin(t, "l1")
 				u.finish()
-				require.NoError(t, u.settle(wire.Completed{Lease: "l1", Accepted: c.accepted}))
+				require.NoError(t, u.Settle(wire.Completed{Lease: "l1", Accepted: c.accepted}))
 				synctest.Wait()
 				files, err := filepath.Glob(spool.Path(u.cfg.Dir, "*"))
 				require.NoError(t, err)
 				require.Len(t, files, c.files)
-				require.Equal(t, c.shipping, u.shipping)
+				require.Equal(t, c.shipping, u.logs.Pending())
 			})
 		})
 	}

@@ -17,6 +17,7 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
+	"sync"
 	"time"
 
 	"github.com/opencontainers/go-digest"
@@ -57,34 +58,83 @@ func parseManifest(text []byte) (manifest, error) {
 	return manifest{mediaType: cmp.Or(image.MediaType, v1.MediaTypeImageManifest), blobs: append(image.Layers, image.Config)}, nil
 }
 
+// Push is an image that the job has pushed under a tag.
+type Push struct {
+	Repository, Tag string
+	Image           v1.Descriptor
+}
+
+// manifestSet is the manifests and tags of one job.
+type manifestSet struct {
+	dir   string
+	blobs *blobSet
+
+	mu        sync.Mutex
+	manifests map[digest.Digest]manifest
+	tags      map[string]v1.Descriptor // under any repository
+	pushes    []Push
+}
+
+// Tag lets the job pull an image under a tag.
+func (s *manifestSet) Tag(tag string, image v1.Descriptor) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.tags[tag] = image
+}
+
+// Tagged returns the manifest or the index that a tag names.
+func (s *manifestSet) Tagged(tag string) (v1.Descriptor, bool) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	image, ok := s.tags[tag]
+	return image, ok
+}
+
+// Pushes lists what the job has pushed under tags, oldest first.
+func (s *manifestSet) Pushes() []Push {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return slices.Clone(s.pushes)
+}
+
 // readManifest returns the text of a manifest that find has found.
-func (s *Session) readManifest(ctx context.Context, d digest.Digest, size int64) ([]byte, error) {
+func (s *manifestSet) readManifest(ctx context.Context, d digest.Digest, size int64) ([]byte, error) {
 	if size > maxManifest {
 		return nil, invalidManifest("%s is no manifest", d)
 	}
-	f, err := s.open(ctx, d)
-	if err != nil {
-		return nil, err
-	}
-	defer f.Close()
-	return io.ReadAll(f)
+	var text bytes.Buffer
+	err := s.blobs.copyTo(ctx, d, &text)
+	return text.Bytes(), err
 }
 
-// Blobs lists all that an image consists of, its own manifest included. It fails if the job may not use one of them.
-func (s *Session) Blobs(ctx context.Context, image v1.Descriptor) ([]digest.Digest, error) {
+// parts lists all blobs of an image, its own manifest included. It fails if the job may not use one of them.
+func (s *manifestSet) parts(ctx context.Context, image v1.Descriptor) ([]digest.Digest, error) {
 	found := map[digest.Digest]bool{}
 	err := s.collect(ctx, manifest{children: []v1.Descriptor{image}}, found)
 	return slices.Sorted(maps.Keys(found)), err
 }
 
+// complete tells a pushing client whether it may skip a manifest. Such a client skips the layers too, so a layer that the
+// store has lost or damaged makes the answer no. So does a fleet that fails or is slow.
+func (s *manifestSet) complete(ctx context.Context, d digest.Digest) bool {
+	ctx, cancel := context.WithTimeout(ctx, answerWithin)
+	defer cancel()
+	size, present := s.blobs.has(ctx, d)
+	if !present {
+		return false
+	}
+	_, err := s.parts(ctx, v1.Descriptor{Digest: d, Size: size})
+	return err == nil
+}
+
 // collect adds what a manifest names, directly or not, to found. An entry is true once its manifest has been followed.
-func (s *Session) collect(ctx context.Context, m manifest, found map[digest.Digest]bool) error {
+func (s *manifestSet) collect(ctx context.Context, m manifest, found map[digest.Digest]bool) error {
 	for _, part := range slices.Concat(m.blobs, m.children) {
 		d, err := parseDigest(part.Digest.String())
 		if err != nil {
 			return err
 		}
-		switch size, present, err := s.find(ctx, d); {
+		switch size, present, err := s.blobs.find(ctx, d); {
 		case err != nil:
 			return err
 		case !present:
@@ -116,7 +166,7 @@ func (s *Session) collect(ctx context.Context, m manifest, found map[digest.Dige
 }
 
 // manifestOf reads a manifest from the store if the job has not pushed it, because an earlier image has it.
-func (s *Session) manifestOf(ctx context.Context, d v1.Descriptor) (manifest, error) {
+func (s *manifestSet) manifestOf(ctx context.Context, d v1.Descriptor) (manifest, error) {
 	s.mu.Lock()
 	m, pushed := s.manifests[d.Digest]
 	s.mu.Unlock()
@@ -130,7 +180,7 @@ func (s *Session) manifestOf(ctx context.Context, d v1.Descriptor) (manifest, er
 	return parseManifest(text)
 }
 
-func (s *Session) putManifest(r request) error {
+func (s *manifestSet) putManifest(r request) error {
 	text, err := io.ReadAll(io.LimitReader(r.Body, maxManifest+1))
 	if err != nil {
 		return err
@@ -144,7 +194,7 @@ func (s *Session) putManifest(r request) error {
 		return &refusal{http.StatusBadRequest, "DIGEST_INVALID", "the manifest has the digest " + d.String()}
 	}
 	s.mu.Lock()
-	full := len(s.manifests)+len(s.tags) >= maxTags
+	full := len(s.manifests)+len(s.pushes) >= maxTags
 	s.mu.Unlock()
 	if full {
 		return invalidManifest("this job has pushed %d manifests and tags already", maxTags)
@@ -153,30 +203,29 @@ func (s *Session) putManifest(r request) error {
 		return err
 	}
 	file := filepath.Join(s.dir, rand.Text())
-	defer os.Remove(file)
 	if err := os.WriteFile(file, text, 0o600); err != nil {
 		return err
 	}
-	if err := s.put(r.Context(), d, int64(len(text)), file); err != nil {
-		return err
-	}
+	s.blobs.add(r.Context(), d, int64(len(text)), file)
 	s.mu.Lock()
 	s.manifests[d] = m
-	s.mu.Unlock()
 	if !byDigest {
-		s.Tag(r.reference, v1.Descriptor{MediaType: m.mediaType, Digest: d, Size: int64(len(text))})
+		image := v1.Descriptor{MediaType: m.mediaType, Digest: d, Size: int64(len(text))}
+		s.tags[r.reference] = image
+		s.pushes = append(s.pushes, Push{Repository: strings.TrimPrefix(r.repository, "/v2/"), Tag: r.reference, Image: image})
 	}
+	s.mu.Unlock()
 	return created(r, "manifests", d)
 }
 
-func (s *Session) getManifest(r request) error {
+func (s *manifestSet) getManifest(r request) error {
 	unknown := &refusal{http.StatusNotFound, "MANIFEST_UNKNOWN", fmt.Sprintf("this job has neither pushed nor needs an image %.140q", r.reference)}
-	image, _ := s.Tagged(r.reference)
+	image, tagged := s.Tagged(r.reference)
 	d, err := parseDigest(cmp.Or(image.Digest.String(), r.reference))
-	if err != nil {
+	if err != nil || r.Method == http.MethodHead && !tagged && !s.complete(r.Context(), d) {
 		return unknown
 	}
-	size, present, err := s.find(r.Context(), d)
+	size, present, err := s.blobs.find(r.Context(), d)
 	if err != nil || !present {
 		return cmp.Or[error](err, unknown)
 	}

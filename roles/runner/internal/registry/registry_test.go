@@ -44,15 +44,17 @@ func (m *memoryStore) Put(_ context.Context, d digest.Digest, _ int64, file stri
 	return err
 }
 
-func (m *memoryStore) Get(_ context.Context, d digest.Digest, file string) error {
+func (m *memoryStore) Get(_ context.Context, d digest.Digest, w io.Writer) error {
 	text, _ := m.blobs.Load(d)
-	return os.WriteFile(file, text.([]byte), 0o600)
+	_, err := w.Write(text.([]byte))
+	return err
 }
 
 type job struct {
 	*Session
-	t     *testing.T
-	store *memoryStore
+	t      *testing.T
+	store  *memoryStore
+	client *http.Client
 }
 
 func newJob(t *testing.T) job {
@@ -60,7 +62,7 @@ func newJob(t *testing.T) job {
 	session, err := server.Open(t.Context(), store, t.TempDir())
 	require.NoError(t, err)
 	t.Cleanup(func() { session.Close(); require.NoError(t, server.Close()) })
-	return job{session, t, store}
+	return job{session, t, store, http.DefaultClient}
 }
 
 // ask returns the answer's status and body in one text, and its Location.
@@ -69,7 +71,7 @@ func (j job) ask(method, path, body string) (answer, location string) {
 	require.NoError(j.t, err)
 	r.SetBasicAuth(User, j.Password)
 	r.Close = true
-	resp, err := http.DefaultClient.Do(r)
+	resp, err := j.client.Do(r)
 	require.NoError(j.t, err)
 	defer resp.Body.Close()
 	text, err := io.ReadAll(resp.Body)
@@ -110,7 +112,9 @@ func TestUploads(t *testing.T) {
 	j.expect("404 .*begin it again", "PUT", upload+"?digest="+d, "er")
 
 	j.store.full = true
-	j.expect("409 .*the artifact store is full", "POST", uploads+"?digest="+d, "layer")
+	j.expect("201", "POST", uploads+"?digest="+d, "layer")
+	require.Error(t, j.blobs.awaitStored(t.Context(), digest.Digest(d)))
+	j.expect("409 .*the artifact store is full", "PUT", "/v2/a/manifests/tag", `{"schemaVersion": 2, "config": `+describe("layer")+`}`)
 	j.expect("404", "HEAD", "/v2/a/b/blobs/"+d, "")
 	j.store.full = false
 
@@ -124,6 +128,7 @@ func TestUploads(t *testing.T) {
 	j.expect("201", "PUT", j.expect("202", "PATCH", upload, "lay")+"?digest="+d, "er")
 	j.expect("200 layer", "GET", "/v2/a/b/blobs/"+d, "")
 	j.expect("201", "POST", uploads+"?mount="+d, "")
+	require.NoError(t, j.blobs.awaitStored(t.Context(), digest.Digest(d)))
 	left, err := os.ReadDir(j.dir)
 	require.NoError(t, err)
 	require.Empty(t, left)
@@ -141,7 +146,10 @@ func TestAnImageIsCompleteOrRefused(t *testing.T) {
 	j.expect("400 .*has not pushed", "PUT", "/v2/a/manifests/tag", image)
 	has(image)
 	j.expect("400 .*has not pushed", "PUT", "/v2/a/manifests/tag", index)
+	byDigest := "/v2/a/manifests/" + digest.FromString(image).String()
+	j.expect("404", "HEAD", byDigest, "") // or the client would not send the layer
 	has("layer")
+	j.expect("200", "HEAD", byDigest, "")
 	j.expect("400 .*has 5 bytes, not 6", "PUT", "/v2/a/manifests/tag", strings.Replace(image, `"size": 5`, `"size": 6`, 1))
 	j.expect("400 .*has the digest", "PUT", "/v2/a/manifests/"+digest.FromString("other").String(), image)
 	j.expect("400 .*neither an image nor an index", "PUT", "/v2/a/manifests/tag", `{"schemaVersion": 1}`)

@@ -12,7 +12,6 @@ import (
 	"crypto/rand"
 	"crypto/sha256"
 	"encoding/binary"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"log/slog"
@@ -23,9 +22,6 @@ import (
 	"sync"
 	"time"
 )
-
-// User is the user name of every credential.
-const User = "forgeyard"
 
 // The ports lie below those that Linux hands out by itself, so an agent finds its own free again after a restart.
 const firstPort, ports, portTries = 21000, 9000, 100
@@ -85,7 +81,7 @@ func (s *Server) Close() (err error) {
 	return err
 }
 
-// Open begins a job's session, which keeps its files in the existing folder dir. Its credential ends with ctx or at Close.
+// Open begins a job's session, which keeps its files in the existing folder dir. Its credential ends with ctx or at Revoke.
 func (s *Server) Open(ctx context.Context, store Store, dir string) (*Session, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -121,14 +117,6 @@ func (s *Server) enter(r *http.Request) *Session {
 // A session has one repository, under any name.
 var route = regexp.MustCompile(`^(/v2/.+)/(blobs/uploads|blobs|manifests)/([^/]*)$`)
 
-// request is one call of a client.
-type request struct {
-	*http.Request
-	w          http.ResponseWriter
-	repository string // the path up to its name
-	reference  string // a digest, a tag or an upload's id
-}
-
 func (s *Server) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	w.Header().Set("Docker-Distribution-API-Version", "registry/2.0")
 	session := s.enter(r)
@@ -159,37 +147,4 @@ func (s *Server) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	} else if err := serve(request{Request: r.WithContext(ctx), w: w, repository: parts[1], reference: parts[3]}); err != nil {
 		refuse(w, err)
 	}
-}
-
-func (s *Session) handler(call string) func(request) error {
-	switch call {
-	case "HEAD blobs", "GET blobs":
-		return s.getBlob
-	case "POST blobs/uploads":
-		return s.beginUpload
-	case "GET blobs/uploads", "PATCH blobs/uploads", "PUT blobs/uploads", "DELETE blobs/uploads":
-		return s.continueUpload
-	case "HEAD manifests", "GET manifests":
-		return s.getManifest
-	case "PUT manifests":
-		return s.putManifest
-	}
-	return nil
-}
-
-// refusal is an error of the distribution API.
-type refusal struct {
-	status        int
-	code, message string
-}
-
-func (r *refusal) Error() string { return r.message }
-
-// refuse gives a failure of the disk or the store a status below 500, since clients show the message only then.
-func refuse(w http.ResponseWriter, err error) {
-	r := &refusal{http.StatusConflict, "DENIED", "the agent cannot serve this: " + err.Error()}
-	errors.As(err, &r)
-	w.Header().Set("Content-Type", "application/json")
-	w.WriteHeader(r.status)
-	_ = json.NewEncoder(w).Encode(map[string][]map[string]string{"errors": {{"code": r.code, "message": r.message}}}) // the client may be gone
 }

@@ -29,19 +29,19 @@ type upload struct {
 
 var errNoUpload = &refusal{http.StatusNotFound, "BLOB_UPLOAD_UNKNOWN", "the upload has ended or has broken off; begin it again"}
 
-func created(r request, kind string, d digest.Digest) error {
-	r.w.Header().Set("Location", r.repository+"/"+kind+"/"+d.String())
-	r.w.Header().Set("Docker-Content-Digest", d.String())
-	r.w.WriteHeader(http.StatusCreated)
-	return nil
+// uploadSet is the unfinished uploads of one job.
+type uploadSet struct {
+	dir   string
+	blobs *blobSet
+
+	mu      sync.Mutex
+	uploads map[string]*upload
 }
 
-func (s *Session) beginUpload(r request) error {
+func (s *uploadSet) beginUpload(r request) error {
 	// A mount gives no more than HEAD does, whichever repository it names.
 	if d, err := parseDigest(r.URL.Query().Get("mount")); err == nil {
-		if _, present, err := s.find(r.Context(), d); err != nil {
-			return err
-		} else if present {
+		if _, present := s.blobs.has(r.Context(), d); present {
 			return created(r, "blobs", d)
 		}
 	}
@@ -58,7 +58,7 @@ func (s *Session) beginUpload(r request) error {
 	return s.continueUpload(r)
 }
 
-func (s *Session) continueUpload(r request) error {
+func (s *uploadSet) continueUpload(r request) error {
 	s.mu.Lock()
 	u := s.uploads[r.reference]
 	s.mu.Unlock()
@@ -95,13 +95,15 @@ func (s *Session) continueUpload(r request) error {
 	if got := u.digester.Digest(); got != d {
 		return &refusal{http.StatusBadRequest, "DIGEST_INVALID", fmt.Sprintf("the %d bytes that were sent have the digest %s, not %s", u.size, got, d)}
 	}
-	if err := s.put(r.Context(), d, u.size, u.file); err != nil {
+	verified := u.file + ".verified" // drop removes the upload's own name
+	if err := os.Rename(u.file, verified); err != nil {
 		return err
 	}
+	s.blobs.add(r.Context(), d, u.size, verified)
 	return created(r, "blobs", d)
 }
 
-func (s *Session) drop(id string, u *upload) {
+func (s *uploadSet) drop(id string, u *upload) {
 	s.mu.Lock()
 	delete(s.uploads, id)
 	s.mu.Unlock()

@@ -1,0 +1,151 @@
+// The agent's configuration, its defaults, and the labels that follow from it.
+
+package agent
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/forgeyard/forgeyard/roles/runner/internal/executor"
+	"github.com/forgeyard/forgeyard/roles/runner/internal/wire"
+	"github.com/forgeyard/forgeyard/roles/runner/model"
+)
+
+const defaultCacheSpace = 10 << 30
+
+// spareLogs is how many full logs may wait for a daemon beside those of attempts that run.
+const spareLogs = 16
+
+// AgentConfig holds an agent's settings and dependencies.
+type AgentConfig struct {
+	Endpoints []string // host:port of daemons' agent sockets, tried in turn; names may resolve to several
+	Dialer    wire.Dialer
+	Resolve   func(ctx context.Context, host string) ([]string, error) // nil: the system's resolver
+	Dir       string                                                   // the agent's own; one process at a time
+	Slots     int                                                      // leases held at once, 1 to MaxSlots
+	Labels    []string
+	// SecretsDir holds one file for each secret that jobs may name; with "" the agent gets only stored secrets, if it is trusted.
+	SecretsDir string
+	Build      string
+	Executor   executor.Executor
+	Disk       int64 // most bytes that what one attempt is given unpacks to; 0 means 10 GiB, as Limits.Disk
+	// Containers runs the jobs that name an image; nil means that the agent takes none.
+	Containers *executor.Containers
+	// DockerAccess says that jobs can become root through Docker. Doctor warns if that exposes anything.
+	DockerAccess bool
+	// DefaultImage is the image of jobs that name none. With it, no job runs outside a container.
+	DefaultImage string
+	// CacheSpace limits the total bytes in Dir of caches that no job holds; 0 means 10 GiB, and a negative
+	// value that none is kept.
+	CacheSpace int64
+	// LogSpace limits the total bytes in Dir of logs that are not fully stored yet; 0 means MaxLog for
+	// each slot plus 16 more. Output beyond it is dropped, and the log ends with a line that says so.
+	LogSpace int64
+	// DiskFree equals the executor's Limits.DiskFree; 0 means 256 MiB. Logs stop growing when less than
+	// half of it is free on the disk of Dir.
+	DiskFree int64
+	// Grace is how long Run waits for running attempts at shutdown; 0 kills them at once.
+	Grace time.Duration
+	// JournalLimit is the number of journal entries above which closed leases with no log left to send are
+	// archived; 0 means 50,000.
+	JournalLimit int
+	Timing       wire.Timing // LeaseTTL and Heartbeat come from the daemon instead
+	Logger       *slog.Logger
+	Phase        func(part string) // is told what Run does next; may be nil
+}
+
+// complete checks a configuration and fills in its defaults.
+func complete(cfg AgentConfig) (AgentConfig, error) {
+	cfg.Timing = cfg.Timing.WithDefaults()
+	if cfg.Logger == nil {
+		cfg.Logger = slog.New(slog.DiscardHandler)
+	}
+	if cfg.Phase == nil {
+		cfg.Phase = func(string) {}
+	}
+	switch {
+	case len(cfg.Endpoints) == 0:
+		return cfg, errors.New("agent: no daemon endpoint is given")
+	case cfg.Dialer == nil || cfg.Executor == nil || cfg.Dir == "":
+		return cfg, errors.New("agent: dialer, executor and directory are required")
+	case cfg.DefaultImage != "" && cfg.Containers == nil:
+		return cfg, errors.New("agent: a default image needs a container runtime")
+	case cfg.DefaultImage != "" && !model.ValidImage(cfg.DefaultImage):
+		return cfg, fmt.Errorf("agent: the default image %q is not the name of an image, such as debian:13", cfg.DefaultImage)
+	case cfg.Slots < 1 || cfg.Slots > wire.MaxSlots:
+		return cfg, fmt.Errorf("agent: %d slots are not within 1 and %d", cfg.Slots, wire.MaxSlots)
+	}
+	if cfg.Disk <= 0 {
+		cfg.Disk = executor.Limits{}.WithDefaults().Disk
+	}
+	if cfg.CacheSpace == 0 {
+		cfg.CacheSpace = defaultCacheSpace
+	}
+	if cfg.LogSpace <= 0 {
+		cfg.LogSpace = int64(cfg.Slots+spareLogs) * wire.MaxLog
+	}
+	if cfg.DiskFree <= 0 {
+		cfg.DiskFree = executor.Limits{}.WithDefaults().DiskFree
+	}
+	if err := model.ValidateLabels(cfg.Labels); err != nil {
+		return cfg, fmt.Errorf("agent: %w", err)
+	}
+	labels, err := advertised(cfg)
+	if err != nil {
+		return cfg, fmt.Errorf("agent: %w", err)
+	}
+	cfg.Labels = labels
+	// HOME and TMPDIR lie below it, and must hold wherever a job changes to.
+	if cfg.Dir, err = filepath.Abs(cfg.Dir); err != nil {
+		return cfg, fmt.Errorf("agent: %w", err)
+	}
+	if cfg.Containers != nil && strings.Contains(cfg.Dir, ":") {
+		return cfg, fmt.Errorf("agent: a container cannot mount from %s: choose a directory without a colon", cfg.Dir)
+	}
+	return cfg, nil
+}
+
+// advertised returns the agent's labels and those of its features.
+func advertised(cfg AgentConfig) ([]string, error) {
+	labels := slices.Clone(cfg.Labels)
+	if cfg.SecretsDir != "" {
+		if _, err := os.ReadDir(cfg.SecretsDir); err != nil {
+			return nil, fmt.Errorf("the directory of secrets cannot be read: %w", err)
+		}
+		labels = append(labels, model.FeatureSecrets)
+		if len(labels) > model.MaxLabels {
+			return nil, fmt.Errorf("an agent with secrets has at most %d labels", model.MaxLabels-1)
+		}
+	}
+	if cfg.Containers != nil {
+		labels = append(labels, model.FeatureContainers)
+		if len(labels) > model.MaxLabels {
+			return nil, fmt.Errorf("an agent with containers has at most %d labels, and one fewer with secrets", model.MaxLabels-1)
+		}
+		if len(labels) < model.MaxLabels { // an agent that has no room for it worked before services did
+			labels = append(labels, model.FeatureServices)
+		}
+	}
+	features := []string{
+		model.FeatureOutputs, model.FeatureCaches, model.FeatureStoredSecrets, model.FeatureCacheTimes, model.FeatureBases, model.FeatureImages,
+	}
+	if cfg.DockerAccess {
+		features = append(features, model.FeatureDocker)
+	}
+	for _, feature := range features {
+		if len(labels) == model.MaxLabels {
+			cfg.Logger.Warn("this agent has the most labels possible, so it takes no job that needs a further feature",
+				"feature", feature, "labels", len(labels))
+			continue
+		}
+		labels = append(labels, feature)
+	}
+	return labels, nil
+}

@@ -1,0 +1,79 @@
+// One lease on its agent: accepted → running → ended → acknowledged.
+
+package agent
+
+import (
+	"context"
+	"sync/atomic"
+	"time"
+
+	"github.com/forgeyard/forgeyard/roles/runner/internal/attempt"
+	"github.com/forgeyard/forgeyard/roles/runner/internal/journal"
+	"github.com/forgeyard/forgeyard/roles/runner/internal/wire"
+)
+
+// phase is the state of a lease. An accepted lease whose link broke before Start is forgotten:
+// nothing has run, and it will be offered again.
+type phase uint8
+
+const (
+	phaseAccepted phase = iota // the acceptance is repeated until Start arrives
+	phaseRunning
+	phaseEnded // the report is repeated until a daemon answers
+)
+
+// lease is guarded by the mutex of its table.
+type lease struct {
+	attempt.Job // only Offer is set unless this process has started the lease
+
+	phase    phase
+	answered time.Time               // when the acceptance was first sent: the lease ends no earlier than TTL after it
+	report   wire.Message            // Complete or Release
+	reported bool                    // the report was sent at least once
+	silent   bool                    // the attempt has ended without output, so no log is being shipped
+	synced   atomic.Bool             // the start is durable; until then no heartbeat extends the lease, so that a hung disk holds none
+	cancel   context.CancelCauseFunc // nil until the lease runs
+	dropped  bool                    // the agent lost the lease while it ran
+	kill     *time.Timer             // fires Margin before the agent's own lease deadline
+}
+
+// end cancels a running lease with a cause. It ignores leases in other phases.
+func (l *lease) end(cause error) {
+	if l.phase == phaseRunning {
+		l.cancel(cause)
+	}
+}
+
+func answer(id string, v wire.Verdict) wire.Message {
+	return wire.Message{Answer: &wire.Answer{Lease: id, Verdict: v}}
+}
+
+func entryOf(what journal.EntryKind, o wire.Offer) journal.Entry {
+	return journal.Entry{What: what, Lease: o.Lease, Job: o.Job, Attempt: o.Attempt, Epoch: o.Epoch, Generation: o.Generation}
+}
+
+// finishEntry records a report, so that the agent's next process can repeat it.
+func finishEntry(o wire.Offer, report wire.Message, logBytes int64) journal.Entry {
+	e := entryOf(journal.EntryFinish, o)
+	e.LogBytes = logBytes
+	if c := report.Complete; c != nil {
+		e.Outcome, e.ExitCode, e.Duration, e.Reason = c.Outcome, c.ExitCode, c.Duration, c.Reason
+	} else {
+		e.Reason = report.Release.Reason
+	}
+	return e
+}
+
+// adopted returns the lease of which e is the last entry by an earlier process. A lease without a result is released.
+func adopted(e journal.Entry) *lease {
+	l := &lease{phase: phaseEnded, silent: e.LogBytes == 0}
+	l.Offer = wire.Offer{Lease: e.Lease, Job: e.Job, Attempt: e.Attempt, Epoch: e.Epoch, Generation: e.Generation}
+	if e.What == journal.EntryFinish && e.Outcome != "" {
+		l.report.Complete = &wire.Complete{
+			Lease: e.Lease, Outcome: e.Outcome, ExitCode: e.ExitCode, Duration: e.Duration, Reason: e.Reason, LogBytes: e.LogBytes,
+		}
+	} else {
+		l.report.Release = &wire.Release{Lease: e.Lease, Reason: "the agent process that ran it ended", Started: true}
+	}
+	return l
+}

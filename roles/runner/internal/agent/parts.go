@@ -1,0 +1,104 @@
+// The parts of a running agent, and how they are connected.
+
+package agent
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"path/filepath"
+	"time"
+
+	"github.com/forgeyard/forgeyard/roles/runner/internal/attempt"
+	"github.com/forgeyard/forgeyard/roles/runner/internal/cache"
+	"github.com/forgeyard/forgeyard/roles/runner/internal/images"
+	"github.com/forgeyard/forgeyard/roles/runner/internal/inputs"
+	"github.com/forgeyard/forgeyard/roles/runner/internal/jobcache"
+	"github.com/forgeyard/forgeyard/roles/runner/internal/journal"
+	"github.com/forgeyard/forgeyard/roles/runner/internal/layers"
+	"github.com/forgeyard/forgeyard/roles/runner/internal/link"
+	"github.com/forgeyard/forgeyard/roles/runner/internal/shipping"
+	"github.com/forgeyard/forgeyard/roles/runner/internal/spool"
+	"github.com/forgeyard/forgeyard/roles/runner/internal/transfer"
+	"github.com/forgeyard/forgeyard/roles/runner/internal/wire"
+	"github.com/forgeyard/forgeyard/roles/runner/internal/workspace"
+)
+
+type parts struct {
+	link   *link.Link
+	logs   *shipping.Shipper
+	store  *cache.Store
+	runner *attempt.Runner
+	leases *leaseTable
+}
+
+// newParts starts nothing. Logs are shipped until serving ends, and fail is called if the journal cannot be written.
+func newParts(serving context.Context, cfg AgentConfig, session string, j *journal.Journal, fail func(error)) *parts {
+	runtimes := &layers.Runtimes{}
+	reclaim := workspace.Reclaimer(runtimes.Reclaim)
+	if cfg.Containers != nil && !cfg.Containers.UsesRootDocker() {
+		reclaim = cfg.Containers.Reclaim // it has the operator's options
+	}
+	toDaemon := link.New(link.Config{
+		Endpoints: cfg.Endpoints, Resolve: cfg.Resolve, Dialer: cfg.Dialer, Timing: cfg.Timing, Logger: cfg.Logger,
+		Hello: wire.Hello{Session: session, Slots: cfg.Slots, Labels: cfg.Labels, Build: cfg.Build},
+	})
+	streams := transfer.NewStreams(toDaemon.Await)
+	logs := shipping.New(serving, shipping.Config{
+		Dir: cfg.Dir, Space: spool.NewSpace(cfg.Dir, cfg.LogSpace, cfg.DiskFree), Streams: streams, Journal: j, Logger: cfg.Logger,
+	})
+	// The caches leave twice as much of the disk free as the amount below which jobs are killed.
+	caches := cache.NewStore(filepath.Join(cfg.Dir, "cache"), cfg.CacheSpace, 2*cfg.DiskFree)
+	runner := &attempt.Runner{
+		Executor: cfg.Executor, Containers: cfg.Containers, DefaultImage: cfg.DefaultImage, SecretsDir: cfg.SecretsDir,
+		TransferTimeout: cfg.Timing.Transfer, Streams: streams, Logger: cfg.Logger,
+	}
+	leases := &leaseTable{
+		slots: cfg.Slots, timing: cfg.Timing, log: cfg.Logger, journal: j, fail: fail, logs: logs,
+		run: runner.Run, reportNow: toDaemon.ReportNow, held: map[string]*lease{},
+	}
+	runner.Workspaces = workspace.NewManager(cfg.Dir, cfg.Slots, reclaim.Remove, cfg.Logger)
+	runner.Inputs = inputs.New(inputs.Config{Dir: cfg.Dir, Store: caches, Disk: cfg.Disk, Slots: cfg.Slots, Remove: reclaim.Remove, Logger: cfg.Logger})
+	runner.Images = images.New(images.Config{Dir: cfg.Dir, Space: cfg.CacheSpace, Runtimes: runtimes, Running: leases.isRunning, Logger: cfg.Logger})
+	runner.Caches = jobcache.New(jobcache.Config{
+		Dir: cfg.Dir, Store: caches, Space: cfg.CacheSpace, Runtimes: runtimes, Retention: runner.Images.Retention, Remove: reclaim.Remove, Logger: cfg.Logger,
+	})
+	return &parts{link: toDaemon, logs: logs, store: caches, runner: runner, leases: leases}
+}
+
+// clearLeftovers ends what the previous process left running and removes its directories. Releasing the leases before
+// that could let a job's next attempt overlap the previous one.
+func (p *parts) clearLeftovers(ctx context.Context) error {
+	workspaces := p.runner.Workspaces
+	if err := workspaces.EndLeftovers(ctx); err != nil {
+		return err
+	}
+	if p.runner.Containers != nil {
+		if err := p.runner.Containers.RemoveAll(ctx, workspaces.Dir()); err != nil {
+			return fmt.Errorf("containers of an earlier agent: %w", err)
+		}
+	}
+	if err := p.store.Load(workspaces.Dir()); err != nil {
+		return fmt.Errorf("caches of an earlier agent: %w", err)
+	}
+	if err := errors.Join(workspaces.RemoveLeftovers(), p.runner.Inputs.RemoveLeftovers()); err != nil {
+		return fmt.Errorf("working directories of an earlier agent: %w", err)
+	}
+	return nil
+}
+
+// flush waits, up to a timeout, until a daemon has acknowledged every finished attempt and stored its log.
+func (p *parts) flush(timeout time.Duration) {
+	deadline := time.NewTimer(timeout)
+	defer deadline.Stop()
+	tick := time.NewTicker(10 * time.Millisecond)
+	defer tick.Stop()
+	// The leases come first, because settling a lease may begin to ship its log.
+	for (p.leases.hasReports() || p.logs.Pending() > 0) && p.link.Up() {
+		select {
+		case <-tick.C:
+		case <-deadline.C:
+			return
+		}
+	}
+}

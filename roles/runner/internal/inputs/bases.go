@@ -1,0 +1,166 @@
+// Unpacking an archive. A source may be the changes to a base, which the agent keeps and verifies at each use.
+
+package inputs
+
+import (
+	"context"
+	"crypto/sha256"
+	"errors"
+	"fmt"
+	"io"
+	"os"
+	"path/filepath"
+	"time"
+
+	"github.com/forgeyard/forgeyard/roles/artifact"
+	"github.com/forgeyard/forgeyard/roles/internal/sourcebase"
+	"github.com/forgeyard/forgeyard/roles/runner/internal/cache"
+	"github.com/forgeyard/forgeyard/roles/runner/internal/transfer"
+	"github.com/forgeyard/forgeyard/roles/runner/internal/workspace"
+)
+
+// Fetch writes a verified blob to a file. name describes the blob to people.
+type Fetch func(ctx context.Context, name string, d artifact.Digest, file string) error
+
+// The places of an archive in a workspace, before its files join the working directory.
+const (
+	archiveFile = workspace.Stage + "/archive"
+	freshTree   = workspace.Stage + "/tree"
+	changedTree = workspace.Stage + "/changed" // the changes, before they join a prepared tree
+)
+
+// unpacking turns archiveFile into freshTree.
+type unpacking struct {
+	*Unpacker
+	lease  string
+	w      *workspace.Workspace
+	fetch  Fetch
+	limits artifact.Limits
+}
+
+func (u unpacking) unpackWhole(ctx context.Context) (artifact.Contents, error) {
+	f, err := os.Open(u.w.Path(archiveFile))
+	if err != nil {
+		return artifact.Contents{}, err
+	}
+	defer f.Close()
+	return artifact.UnpackZstd(ctx, f, u.w.Path(freshTree), u.limits)
+}
+
+// unpackSource unpacks a whole source into freshTree, or changes together with their base.
+func (u unpacking) unpackSource(ctx context.Context) (artifact.Contents, error) {
+	var base artifact.Digest
+	had, err := u.withChanges(func(changes *sourcebase.Changes) (artifact.Contents, error) {
+		base = changes.Base
+		return u.unpackOnPrepared(ctx, changes)
+	})
+	if errors.Is(err, sourcebase.ErrWhole) {
+		return u.unpackWhole(ctx)
+	}
+	if err != nil {
+		if !errors.Is(err, errNotPrepared) && ctx.Err() == nil {
+			u.cfg.Logger.Warn("a prepared tree cannot be used, so the source is unpacked anew", "lease", u.lease, "err", err)
+		}
+		if err = errors.Join(workspace.RemoveAll(u.w.Path(freshTree)), workspace.RemoveAll(u.w.Path(changedTree))); err == nil {
+			had, err = u.unpackOnKeptBase(ctx)
+		}
+	}
+	if err == nil {
+		u.preparations.want(wantedTree{base, had.Bytes + int64(had.Entries)*cache.BlockSize}, u.cfg.Slots)
+	}
+	return had, err
+}
+
+func (u unpacking) withChanges(use func(*sourcebase.Changes) (artifact.Contents, error)) (artifact.Contents, error) {
+	f, err := os.Open(u.w.Path(archiveFile))
+	if err != nil {
+		return artifact.Contents{}, err
+	}
+	defer f.Close()
+	changes, err := sourcebase.Open(f)
+	if err != nil {
+		return artifact.Contents{}, err
+	}
+	defer changes.Close()
+	return use(changes)
+}
+
+var errNotPrepared = errors.New("no tree is prepared")
+
+// unpackOnPrepared gives the tree that unpackOnBase would. After an error, the caller falls back to unpackOnBase.
+func (u unpacking) unpackOnPrepared(ctx context.Context, changes *sourcebase.Changes) (had artifact.Contents, err error) {
+	seal := u.cfg.Store.TakeTree(changes.Base, u.w.Path(freshTree))
+	if seal == nil {
+		return had, errNotPrepared
+	}
+	// Unpack gives the present to a file without a time or of the future, and both parts must get the same.
+	if now := time.Now(); changes.Time.Unix() <= 0 || changes.Time.After(now) {
+		changes.Time = now.Add(-time.Second).Truncate(time.Second)
+	}
+	if had, err = seal.Claim(ctx, u.w.Path(freshTree), changes.Header); err != nil {
+		return had, err
+	}
+	var added artifact.Contents
+	err = sourcebase.Pipe(changes.Alone, func(plain io.Reader) (err error) {
+		added, err = artifact.Unpack(ctx, plain, u.w.Path(changedTree), u.limits)
+		return err
+	})
+	if err != nil {
+		return had, err
+	}
+	had.Bytes, had.Entries = had.Bytes+added.Bytes, had.Entries+added.Entries
+	if most := u.limits.WithDefaults(); had.Bytes > most.Bytes || had.Entries > most.Entries {
+		return had, artifact.ErrLimit
+	}
+	return had, errors.Join(u.w.Merge(changedTree, freshTree), os.RemoveAll(u.w.Path(changedTree)))
+}
+
+func (u unpacking) unpackOnKeptBase(ctx context.Context) (artifact.Contents, error) {
+	renew, fetched := false, false
+	unpack := func(changes *sourcebase.Changes) (had artifact.Contents, err error) {
+		had, fetched, err = u.unpackOnBase(ctx, changes, renew)
+		return had, err
+	}
+	had, err := u.withChanges(unpack)
+	if err != nil && !fetched && ctx.Err() == nil {
+		// A damaged base can fail in any way before its digest is known.
+		u.cfg.Logger.Warn("a source cannot be unpacked on the kept base, so that is fetched anew", "lease", u.lease, "err", err)
+		renew = true
+		return u.withChanges(unpack)
+	}
+	return had, err
+}
+
+// unpackOnBase reports whether it has tried to fetch the base. After an error freshTree does not exist.
+func (u unpacking) unpackOnBase(ctx context.Context, changes *sourcebase.Changes, renew bool) (had artifact.Contents, fetched bool, err error) {
+	stage := filepath.Join(u.w.Path(workspace.Stage), "base")
+	if err := os.Mkdir(stage, 0o700); err != nil {
+		return had, false, err
+	}
+	base, err := u.cfg.Store.Open(ctx, baseKey(changes.Base), stage, renew, func(path string) error {
+		fetched = true
+		return u.fetch(ctx, "its source", changes.Base, path)
+	})
+	u.discard(stage) // evicted caches would count as the job's disk usage
+	if err != nil {
+		if ctx.Err() != nil && !transfer.IsTemporary(err) {
+			err = &transfer.TemporaryError{Err: err} // it has waited for another job's download
+		}
+		return had, fetched, fmt.Errorf("its base cannot be fetched: %w", err)
+	}
+	defer base.Close()
+	err = sourcebase.Pipe(func(whole io.Writer) error {
+		hash := sha256.New() // of the very bytes that are unpacked, since a running job may write to the file
+		if err := changes.Assemble(io.TeeReader(base, hash), whole); err != nil {
+			return err
+		}
+		if artifact.Digest(hash.Sum(nil)) != changes.Base {
+			return errors.New("its base does not have the promised digest")
+		}
+		return nil
+	}, func(whole io.Reader) (err error) {
+		had, err = artifact.Unpack(ctx, whole, u.w.Path(freshTree), u.limits)
+		return err
+	})
+	return had, fetched, err
+}

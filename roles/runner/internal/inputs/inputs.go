@@ -1,0 +1,74 @@
+// Package inputs fills an attempt's working directory with its run's source and the outputs of the jobs that it needs.
+//
+// This file: the archives of an offer, in order.
+package inputs
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"os"
+
+	"github.com/forgeyard/forgeyard/roles/artifact"
+	"github.com/forgeyard/forgeyard/roles/runner/internal/transfer"
+	"github.com/forgeyard/forgeyard/roles/runner/internal/wire"
+	"github.com/forgeyard/forgeyard/roles/runner/internal/workspace"
+)
+
+// inputArchive is one archive that an attempt receives.
+type inputArchive struct {
+	name   string // for people
+	digest string
+	source bool
+}
+
+func inputsOf(o wire.Offer) []inputArchive {
+	var all []inputArchive
+	if o.Source != "" {
+		all = append(all, inputArchive{"its source", o.Source, true})
+	}
+	for _, in := range o.Inputs {
+		if !in.Image { // the job pulls it
+			all = append(all, inputArchive{fmt.Sprintf("the output %s of %s", in.Name, in.Job), in.Digest, false})
+		}
+	}
+	return all
+}
+
+// Fill fetches and unpacks the inputs of an offer. It limits their total size itself, because the disk is
+// not watched before the steps and a small archive can expand enormously.
+func (u *Unpacker) Fill(ctx context.Context, w *workspace.Workspace, o wire.Offer, fetch Fetch) error {
+	left := u.cfg.Disk
+	for _, in := range inputsOf(o) {
+		d, err := artifact.ParseDigest(in.digest)
+		if err == nil {
+			err = fetch(ctx, in.name, d, w.Path(archiveFile))
+		}
+		if err != nil {
+			return fmt.Errorf("%s cannot be fetched: %w", in.name, err)
+		}
+		limits := artifact.Limits{Bytes: max(1, min(left, transfer.MaxBytes))} // 0 would be the default
+		size, err := unpacking{Unpacker: u, lease: o.Lease, w: w, fetch: fetch, limits: limits}.add(ctx, in)
+		if err != nil {
+			return fmt.Errorf("%s cannot be unpacked: %w", in.name, err)
+		}
+		left -= size
+	}
+	return nil
+}
+
+// add unpacks an archive beside the working directory, moves its files in, and returns their size.
+func (u unpacking) add(ctx context.Context, in inputArchive) (int64, error) {
+	unpack := u.unpackWhole
+	if in.source {
+		unpack = u.unpackSource
+	}
+	contents, err := unpack(ctx)
+	if err != nil {
+		return 0, err
+	}
+	if err := u.w.Merge(freshTree, workspace.Job); err != nil {
+		return 0, err
+	}
+	return contents.Bytes, errors.Join(os.RemoveAll(u.w.Path(freshTree)), os.Remove(u.w.Path(archiveFile)))
+}

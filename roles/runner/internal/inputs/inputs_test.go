@@ -1,0 +1,62 @@
+// How a source and an input are combined.
+
+package inputs
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"os"
+	"path/filepath"
+	"testing"
+	"testing/fstest"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/forgeyard/forgeyard/roles/artifact"
+	"github.com/forgeyard/forgeyard/roles/runner/internal/wire"
+	"github.com/forgeyard/forgeyard/roles/runner/internal/workspace"
+)
+
+func TestInputJoinsTheSource(t *testing.T) {
+	for name, c := range map[string]struct {
+		source, input string // the path of each one's file, which has the text "source" or "input"
+		disk          int64
+		atSource      string // what the source's path then has
+		failure       string
+	}{
+		"one directory":          {source: "d/a", input: "d/b", atSource: "source"},
+		"one file":               {source: "a", input: "a", atSource: "input"},
+		"a file and a directory": {source: "a", input: "a/b", failure: "a directory in one archive and none in another"},
+		"too large together":     {source: "a", input: "b", disk: 8, failure: "the output bin of build cannot be unpacked"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			archives := map[artifact.Digest][]byte{}
+			pack := func(path, text string) string {
+				var archive bytes.Buffer
+				dir := t.TempDir()
+				require.NoError(t, os.CopyFS(dir, fstest.MapFS{path: {Data: []byte(text)}}))
+				_, err := artifact.PackZstd(t.Context(), dir, nil, artifact.Limits{}, &archive)
+				require.NoError(t, err)
+				d := artifact.DigestOf(archive.Bytes())
+				archives[d] = archive.Bytes()
+				return d.String()
+			}
+			offer := wire.Offer{Source: pack(c.source, "source"), Inputs: []wire.Input{{Job: "build", Name: "bin", Digest: pack(c.input, "input")}, {Image: true}}}
+			w, err := workspace.NewManager(t.TempDir(), 1, os.RemoveAll, nil).Create(t.Context(), "l", "", false)
+			require.NoError(t, err)
+			err = New(Config{Disk: cmp.Or(c.disk, 1<<20)}).Fill(t.Context(), w, offer, func(_ context.Context, _ string, d artifact.Digest, file string) error {
+				return os.WriteFile(file, archives[d], 0o600)
+			})
+			if c.failure != "" {
+				require.ErrorContains(t, err, c.failure)
+				return
+			}
+			require.NoError(t, err)
+			require.FileExists(t, filepath.Join(w.Path(workspace.Job), c.input))
+			text, err := os.ReadFile(filepath.Join(w.Path(workspace.Job), c.source))
+			require.NoError(t, err)
+			require.Equal(t, c.atSource, string(text))
+		})
+	}
+}

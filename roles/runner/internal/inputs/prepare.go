@@ -1,0 +1,107 @@
+// While no job runs, the agent unpacks a base again for each job that has lately used it.
+
+package inputs
+
+import (
+	"context"
+	"errors"
+	"log/slog"
+	"os"
+	"path/filepath"
+	"time"
+
+	"github.com/forgeyard/forgeyard/roles/artifact"
+	"github.com/forgeyard/forgeyard/roles/runner/internal/cache"
+	"github.com/forgeyard/forgeyard/roles/runner/internal/prepared"
+	"github.com/forgeyard/forgeyard/roles/runner/internal/transfer"
+	"github.com/forgeyard/forgeyard/transport/backoff"
+)
+
+// spareDir is where a tree is prepared, below the agent's directory.
+const spareDir = "spare"
+
+// prepareAfter is how long the agent must have been idle. The next job of a run comes sooner.
+const prepareAfter = time.Second
+
+func baseKey(base artifact.Digest) string { return base.Hex()[:32] }
+
+// Config holds the settings of an Unpacker.
+type Config struct {
+	Dir    string       // the agent's
+	Store  *cache.Store // has the bases and the prepared trees
+	Disk   int64        // the most bytes to which the inputs of one attempt may unpack
+	Slots  int
+	Remove func(dir string) error
+	Logger *slog.Logger
+}
+
+// Unpacker unpacks the inputs of an agent's attempts.
+type Unpacker struct {
+	cfg          Config
+	preparations preparations
+}
+
+// New returns an Unpacker, which prepares trees only while PrepareTrees runs.
+func New(cfg Config) *Unpacker {
+	return &Unpacker{cfg: cfg, preparations: preparations{idle: make(chan struct{}, 1)}}
+}
+
+// RemoveLeftovers removes the tree that an earlier agent was preparing.
+func (u *Unpacker) RemoveLeftovers() error { return u.cfg.Remove(filepath.Join(u.cfg.Dir, spareDir)) }
+
+// Pause ends a preparation, and lets none begin until resume is called. A job could change a tree before it is sealed.
+func (u *Unpacker) Pause() (resume func()) { return u.preparations.pause() }
+
+// PrepareTrees uses the idle times of the agent until ctx ends.
+func (u *Unpacker) PrepareTrees(ctx context.Context) {
+	for {
+		select {
+		case <-u.preparations.idle:
+		case <-ctx.Done():
+			return
+		}
+		for more := backoff.Sleep(ctx, prepareAfter) == nil; more; {
+			more = u.prepareNext(ctx)
+		}
+	}
+}
+
+func (u *Unpacker) prepareNext(ctx context.Context) (more bool) {
+	ctx, interrupt := context.WithCancel(ctx)
+	defer interrupt()
+	tree, found := u.preparations.next(interrupt)
+	if found {
+		if err := u.prepare(ctx, tree); err != nil && ctx.Err() == nil {
+			u.cfg.Logger.Debug("a tree was not prepared, so the next job unpacks its own", "base", tree.base, "err", err)
+		}
+	}
+	return found && ctx.Err() == nil
+}
+
+func (u *Unpacker) prepare(ctx context.Context, tree wantedTree) error {
+	stage := filepath.Join(u.cfg.Dir, spareDir)
+	defer u.discard(stage)
+	if err := errors.Join(u.cfg.Remove(stage), os.Mkdir(stage, 0o700)); err != nil {
+		return err
+	}
+	if made, err := u.cfg.Store.MakeRoomForTree(tree.base, tree.bytes, stage); !made {
+		return err
+	}
+	base, err := u.cfg.Store.Open(ctx, baseKey(tree.base), stage, false, func(string) error { return errors.New("its base is no longer kept") })
+	if err != nil {
+		return err
+	}
+	defer base.Close()
+	dir := filepath.Join(stage, "tree")
+	seal, err := prepared.Unpack(ctx, base, tree.base, dir, artifact.Limits{Bytes: min(u.cfg.Disk, transfer.MaxBytes)})
+	if err = errors.Join(err, ctx.Err()); err != nil {
+		return err
+	}
+	return u.cfg.Store.PutTree(tree.base, seal, dir, stage, u.cfg.Slots)
+}
+
+func (u *Unpacker) discard(stage string) {
+	if err := u.cfg.Remove(stage); err != nil {
+		u.cfg.Logger.Warn("unused trees or evicted caches could not be removed", "err", err)
+	}
+}

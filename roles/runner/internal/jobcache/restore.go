@@ -1,0 +1,179 @@
+// Putting a job's caches in place, after its inputs.
+
+package jobcache
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+
+	"github.com/dustin/go-humanize"
+
+	"github.com/forgeyard/forgeyard/roles/runner/internal/cache"
+	"github.com/forgeyard/forgeyard/roles/runner/internal/layers"
+	"github.com/forgeyard/forgeyard/roles/runner/internal/workspace"
+	"github.com/forgeyard/forgeyard/roles/runner/model"
+)
+
+// heldCache is a cache in a job's directories.
+type heldCache struct {
+	name      string // as the job wrote it
+	base, rel string // HOME or the working directory, and the path below it
+	item      cache.Item
+	inputs    []string     // names in it that came with the source or a need
+	layers    bool         // it has the store of rootless Podman
+	memory    cache.Memory // is kept with it
+}
+
+// Held is the caches that are to be kept, and the files that they are used with.
+type Held struct {
+	held   []heldCache
+	inputs *cache.Inputs
+}
+
+// Restore gives the job a directory for each cache, and its files such times that no changed one looks built.
+// After an error the job must not run.
+func (m *Manager) Restore(ctx context.Context, j model.Extras, w *workspace.Workspace, log io.Writer) (all Held, err error) {
+	if len(j.Caches) == 0 {
+		return all, nil
+	}
+	if !slices.Equal(j.Caches, []string{layers.Cache}) { // Podman goes by the content of files, and not by their times
+		if all.inputs, err = cache.ReadInputs(ctx, w.Path(workspace.Job)); err != nil {
+			return all, fmt.Errorf("the job's files cannot be read: %w", err)
+		}
+	}
+	var restored []cache.Memory
+	for i, name := range j.Caches {
+		c := heldCache{name: name, base: w.Path(workspace.Job), rel: name, layers: holdsLayers(j, name)}
+		if rel, inHome := strings.CutPrefix(name, "~/"); inHome {
+			c.base, c.rel = w.Path(workspace.Home), rel
+		}
+		dest, err := realDir(c.base, c.rel, true)
+		if err == nil && (j.CacheScope == "" || m.cfg.Space < 0) {
+			_, _ = fmt.Fprintf(log, "== cache %s: empty, and will not be kept\n", name)
+			continue
+		}
+		staged, state := fmt.Sprintf("%s/cache-%d", w.Path(workspace.Stage), i), ""
+		var memory *cache.Memory
+		if err == nil {
+			state, memory, err = m.stageCache(ctx, j, w.Slot, name, staged)
+		}
+		if err == nil {
+			c.inputs, err = underlay(staged, dest)
+		}
+		if err != nil {
+			_, _ = fmt.Fprintf(log, "== warning: the cache %s is not used: %v\n", name, err)
+			continue
+		}
+		_, _ = fmt.Fprintf(log, "== cache %s: %s\n", name, state)
+		c.item = cache.Item{Key: cacheKey(j, j.CacheScope, name), Slot: w.Slot, Derived: j.CacheFallback != ""}
+		all.held = append(all.held, c)
+		if memory != nil {
+			restored = append(restored, *memory)
+		}
+	}
+	if all.inputs == nil {
+		return all, nil
+	}
+	if err := all.inputs.SetTimes(ctx, restored); err != nil {
+		return all, fmt.Errorf("the times of the job's files cannot be set: %w", err)
+	}
+	return all, nil
+}
+
+// stageCache makes the directory staged from the best that the store has, and says what that was. An empty one has no memory.
+func (m *Manager) stageCache(ctx context.Context, j model.Extras, slot int, name, staged string) (state string, _ *cache.Memory, err error) {
+	if taken, found := m.cfg.Store.Take(cacheKey(j, j.CacheScope, name), slot, staged); found {
+		return "restored, " + sizeText(taken.Bytes), &taken.Memory, nil
+	}
+	// The job's own is still in the store if a pull request is copying it.
+	for _, from := range []struct{ scope, state string }{{j.CacheScope, "restored, "}, {j.CacheFallback, "copied from the default branch, "}} {
+		if from.scope == "" {
+			continue
+		}
+		copied, found, err := m.cfg.Store.Read(cacheKey(j, from.scope, name), slot, func(dir string) error {
+			return m.copyCache(ctx, dir, staged, holdsLayers(j, name))
+		})
+		if err != nil {
+			return fmt.Sprintf("empty, because copying failed: %v", err), nil, cmp.Or(m.cfg.Remove(staged), os.Mkdir(staged, 0o755))
+		}
+		if found {
+			return from.state + sizeText(copied.Bytes), &copied.Memory, nil
+		}
+	}
+	return "empty", nil, os.Mkdir(staged, 0o755)
+}
+
+func (m *Manager) copyCache(ctx context.Context, from, to string, hasLayers bool) error {
+	if !hasLayers {
+		if err := cache.Copy(ctx, from, to); !errors.Is(err, fs.ErrPermission) {
+			return err
+		}
+		if err := m.cfg.Remove(to); err != nil {
+			return err
+		}
+	}
+	return m.cfg.Runtimes.Copy(ctx, from, to)
+}
+
+// underlay replaces the directory dest with staged. What dest held stays, over the cache's entries of the same names.
+func underlay(staged, dest string) (inputs []string, err error) {
+	there, err := os.ReadDir(dest)
+	if err != nil {
+		return nil, err
+	}
+	for _, e := range there {
+		inputs = append(inputs, e.Name())
+		if err := workspace.RemoveAll(filepath.Join(staged, e.Name())); err != nil {
+			return nil, err
+		}
+	}
+	for i, name := range inputs {
+		if err := os.Rename(filepath.Join(dest, name), filepath.Join(staged, name)); err != nil {
+			for _, moved := range inputs[:i] { // the job needs its inputs more than its cache
+				err = errors.Join(err, os.Rename(filepath.Join(staged, moved), filepath.Join(dest, moved)))
+			}
+			return nil, err
+		}
+	}
+	if err := os.Remove(dest); err != nil {
+		return nil, err
+	}
+	return inputs, os.Rename(staged, dest)
+}
+
+// realDir returns base/rel if every part of it is a directory and no link, and makes each writable, as a rename needs.
+func realDir(base, rel string, create bool) (string, error) {
+	if !filepath.IsLocal(rel) || filepath.Clean(rel) == "." {
+		return "", errors.New("its path is not below the job's directories")
+	}
+	dir, shown := base, ""
+	for part := range strings.SplitSeq("./"+filepath.Clean(rel), "/") {
+		dir, shown = filepath.Join(dir, part), filepath.Join(shown, part)
+		info, err := os.Lstat(dir)
+		switch {
+		case errors.Is(err, fs.ErrNotExist) && create:
+			err = os.Mkdir(dir, 0o755)
+		case errors.Is(err, fs.ErrNotExist):
+			err = fmt.Errorf("the job has removed %s", shown)
+		case err != nil:
+		case !info.IsDir():
+			err = fmt.Errorf("%s is a link or a file, not a directory", shown)
+		case info.Mode().Perm()&0o700 != 0o700:
+			err = os.Chmod(dir, info.Mode().Perm()|0o700)
+		}
+		if err != nil {
+			return "", err
+		}
+	}
+	return dir, nil
+}
+
+func sizeText(bytes int64) string { return humanize.IBytes(uint64(bytes)) }

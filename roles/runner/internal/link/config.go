@@ -1,0 +1,48 @@
+// What a link needs from the rest of the agent.
+
+package link
+
+import (
+	"log/slog"
+	"time"
+
+	"github.com/forgeyard/forgeyard/roles/internal/redial"
+	"github.com/forgeyard/forgeyard/roles/runner/internal/wire"
+)
+
+// Config holds a link's settings.
+type Config struct {
+	Endpoints []string
+	Resolve   redial.Resolver // nil means the system's resolver
+	Dialer    wire.Dialer
+	Hello     wire.Hello // the link adds Protocol and Known
+	Timing    wire.Timing
+	Logger    *slog.Logger
+}
+
+// Leases is the agent's record of its leases. An error from a method closes the connection.
+type Leases interface {
+	// Known lists the leases in any phase.
+	Known() []string
+	// Heartbeat returns the next heartbeat, without its number.
+	Heartbeat() wire.Beat
+	// Reports returns the reports that were never sent or, with repeat, every message that is still unanswered.
+	Reports(repeat bool) []wire.Message
+
+	// Answer answers an offer. It never starts anything.
+	Answer(wire.Offer) (wire.Message, error)
+	// Start starts an accepted lease, which lasts for ttl from its acceptance.
+	Start(s wire.Start, ttl time.Duration) error
+	// Settle forgets a lease whose report a daemon has accepted or refused.
+	Settle(wire.Completed) error
+	// Cancel stops a lease's job at a client's request.
+	Cancel(lease string)
+	// Extend moves the time at which the jobs of running leases are killed.
+	Extend(leases []string, deadline time.Time)
+	// Drop stops the jobs of leases that the agent no longer owns.
+	Drop(leases []string)
+	// SetDraining sets whether the daemon wants new offers to be refused.
+	SetDraining(on bool)
+	// Disconnected forgets the accepted leases, whose Start can no longer arrive. They will be offered again.
+	Disconnected()
+}

@@ -1,0 +1,111 @@
+// Leaving a daemon that has died silently, before the connection times out.
+//
+// Silence alone is weak evidence: the agent or the daemon may only be busy. So the agent asks other
+// daemons, and moves as soon as one of them has lost that daemon as its leader.
+
+package link
+
+import (
+	"context"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/forgeyard/forgeyard/roles/internal/redial"
+	"github.com/forgeyard/forgeyard/roles/runner/internal/wire"
+)
+
+const (
+	// keepAlive is how long QUIC lets an agent's connection be silent before it probes the daemon.
+	keepAlive = 500 * time.Millisecond
+	// silentLooks is how many looks at the connection fit into the time between two probes.
+	silentLooks = 5
+	// maxWitnesses is how many daemons are asked at once.
+	maxWitnesses = 2
+)
+
+// movedError ends a link whose daemon is gone, and names the daemon that said so.
+type movedError struct{ to string }
+
+func (e *movedError) Error() string {
+	return "the daemon is silent, and " + e.to + " has lost it too"
+}
+
+// silenceWatch watches the connection to one daemon.
+type silenceWatch struct {
+	cfg      Config
+	endpoint string
+	welcome  wire.Welcome
+	outbox   *wire.Outbox // takes the probes
+}
+
+// run returns a *movedError once the daemon is gone, or the cause of ctx.
+func (w silenceWatch) run(ctx context.Context, conn wire.Connection) error {
+	// A fleet whose daemons give up on a leader sooner than QUIC probes needs probes of the agent's own.
+	period := min(w.welcome.Patience, keepAlive)
+	look := time.NewTicker(period / silentLooks)
+	defer look.Stop()
+	var asking sync.WaitGroup
+	defer asking.Wait()
+	stopAsking := func() {}
+	defer func() { stopAsking() }()
+	gone := make(chan string, 1)
+	var seen uint64
+	for silent, doubted := 0, false; ; {
+		select {
+		case <-ctx.Done():
+			return context.Cause(ctx)
+		case witness := <-gone:
+			return &movedError{to: witness}
+		case <-look.C:
+		}
+		packets, roundTrip := conn.Received()
+		silent++
+		if packets != seen {
+			stopAsking()
+			seen, silent, doubted = packets, 0, false
+		}
+		switch {
+		case silent == silentLooks-2 && period < keepAlive:
+			w.outbox.Post(wire.Message{Probe: true})
+		case !doubted && time.Duration(silent)*period/silentLooks > period+2*roundTrip:
+			doubt, cancel := context.WithCancel(ctx)
+			stopAsking, doubted = cancel, true
+			asking.Go(func() { w.askWitnesses(doubt, gone) })
+		}
+	}
+}
+
+// askWitnesses sends to gone the address of each daemon that has lost the link's daemon.
+func (w silenceWatch) askWitnesses(ctx context.Context, gone chan<- string) {
+	cfg := w.cfg
+	others := slices.DeleteFunc(redial.Expand(ctx, cfg.Endpoints, cfg.Resolve), func(e string) bool { return e == w.endpoint })
+	var asking sync.WaitGroup
+	defer asking.Wait()
+	var first sync.Once
+	for _, witness := range others[:min(len(others), maxWitnesses)] {
+		asking.Go(func() {
+			link, err := cfg.Dialer.Dial(ctx, witness)
+			if err != nil {
+				return
+			}
+			defer link.Close()
+			chosen := false
+			if link.Send(ctx, wire.Message{Doubt: &wire.Doubt{Node: w.welcome.Node}}) == nil {
+				if m, err := link.Receive(ctx); err == nil && m.Gone {
+					first.Do(func() {
+						select {
+						case gone <- witness:
+							chosen = true
+						default: // an earlier doubt was answered
+						}
+					})
+				}
+			}
+			// A connection that is kept would cost its daemon a keep-alive twice a second.
+			if conn, ok := link.(wire.Connection); ok && !chosen {
+				conn.Disconnect()
+			}
+		})
+	}
+}

@@ -1,0 +1,216 @@
+// The blobs that one job may use. A pushed blob is usable at once, and is stored in the background.
+
+package registry
+
+import (
+	"cmp"
+	"context"
+	"io"
+	"net/http"
+	"os"
+	"strconv"
+	"sync"
+	"time"
+
+	"github.com/opencontainers/go-digest"
+)
+
+const (
+	// maxStoring limits the blobs of one job that are sent at once, so that other jobs get transfer streams too.
+	maxStoring = 4
+	// maxBacklog is how many bytes may wait for the fleet before uploads are slowed. They count towards the job's disk limit.
+	maxBacklog = 1 << 30
+)
+
+// Store is the fleet's blobs as one job may use them.
+type Store interface {
+	// Claim reports whether the job may use a blob that it has not sent. The blob then stays while the job runs.
+	Claim(ctx context.Context, d digest.Digest) (size int64, present bool, err error)
+	// Put stores a file whose digest has been verified.
+	Put(ctx context.Context, d digest.Digest, size int64, file string) error
+	// Get writes a blob that has been claimed or put to w as it arrives, and verifies it at the end.
+	Get(ctx context.Context, d digest.Digest, w io.Writer) error
+}
+
+// blob is a blob that the job has pushed or claimed.
+type blob struct {
+	size int64
+	file string        // has the bytes of a pushed blob until done is closed
+	done chan struct{} // closed when storing has ended; nil for a claimed blob
+	err  error         // why storing failed; guarded by the set's mutex
+}
+
+type blobSet struct {
+	store   Store
+	dir     string
+	life    context.Context // of the background work
+	cancel  context.CancelFunc
+	storing sync.WaitGroup
+	turns   chan struct{}
+
+	mu             sync.Mutex
+	known          map[digest.Digest]*blob
+	backlog        int64 // bytes
+	brokenDownload error
+}
+
+func newBlobSet(ctx context.Context, store Store, dir string) *blobSet {
+	s := &blobSet{store: store, dir: dir, turns: make(chan struct{}, maxStoring), known: map[digest.Digest]*blob{}}
+	s.life, s.cancel = context.WithCancel(ctx)
+	return s
+}
+
+// close abandons the blobs that are not stored yet.
+func (s *blobSet) close() {
+	s.cancel()
+	s.storing.Wait()
+}
+
+// lookup returns a copy of what is known of a blob.
+func (s *blobSet) lookup(d digest.Digest) (blob, bool) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if b := s.known[d]; b != nil {
+		return *b, true
+	}
+	return blob{}, false
+}
+
+// find returns the size of a blob that the job may use. For a pushed blob that could not be stored, it returns the reason.
+func (s *blobSet) find(ctx context.Context, d digest.Digest) (size int64, present bool, err error) {
+	if b, ok := s.lookup(d); ok {
+		return b.size, b.err == nil, b.err
+	}
+	size, present, err = s.store.Claim(ctx, d)
+	if err != nil || !present {
+		return 0, false, err
+	}
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.known[d] = cmp.Or(s.known[d], &blob{size: size})
+	return size, true, nil
+}
+
+// has tells a pushing client whether it may skip a blob. If the fleet fails or is slow the answer is no, because
+// sending a blob again is always safe.
+func (s *blobSet) has(ctx context.Context, d digest.Digest) (size int64, present bool) {
+	ctx, cancel := context.WithTimeout(ctx, answerWithin)
+	defer cancel()
+	size, present, _ = s.find(ctx, d)
+	return size, present
+}
+
+// add takes over a verified file, and stores it in the background.
+func (s *blobSet) add(ctx context.Context, d digest.Digest, size int64, file string) {
+	s.mu.Lock()
+	if earlier := s.known[d]; earlier != nil && earlier.err == nil {
+		s.mu.Unlock()
+		_ = os.Remove(file) // what stays is removed with the job's directories
+		return
+	}
+	b := &blob{size: size, file: file, done: make(chan struct{})}
+	behind := s.backlog > maxBacklog
+	s.known[d] = b
+	s.backlog += size
+	s.mu.Unlock()
+
+	s.storing.Go(func() {
+		defer close(b.done)
+		err := s.send(d, size, file)
+		s.mu.Lock()
+		b.err = err
+		s.backlog -= size
+		s.mu.Unlock()
+		_ = os.Remove(file) // as above
+	})
+	if behind {
+		select {
+		case <-b.done:
+		case <-ctx.Done():
+		case <-time.After(answerWithin):
+		}
+	}
+}
+
+// send asks for the blob first, because a client that compresses a layer while it pushes could not ask.
+func (s *blobSet) send(d digest.Digest, size int64, file string) error {
+	s.turns <- struct{}{}
+	defer func() { <-s.turns }()
+	if _, present, err := s.store.Claim(s.life, d); err != nil || present {
+		return err
+	}
+	return s.store.Put(s.life, d, size, file)
+}
+
+// awaitStored returns nil when the fleet has a blob that find has found. If ctx ends first, all storing is abandoned, so
+// that the store's own error says what it was waiting for.
+func (s *blobSet) awaitStored(ctx context.Context, d digest.Digest) error {
+	if b, _ := s.lookup(d); b.done != nil {
+		defer context.AfterFunc(ctx, s.cancel)()
+		<-b.done
+	}
+	b, _ := s.lookup(d)
+	return b.err
+}
+
+// copyTo writes a blob that find has found, from the agent's disk if the blob is still waiting there.
+func (s *blobSet) copyTo(ctx context.Context, d digest.Digest, w io.Writer) error {
+	b, _ := s.lookup(d)
+	f, err := os.Open(b.file)
+	if err != nil {
+		return s.store.Get(ctx, d, w)
+	}
+	defer f.Close()
+	_, err = io.Copy(w, f)
+	return err
+}
+
+func unknownBlob(d digest.Digest) error {
+	return &refusal{
+		http.StatusNotFound, "BLOB_UNKNOWN",
+		"no image that this job may use has the blob " + d.String() + "; if the artifact store has lost or damaged it, build the image again",
+	}
+}
+
+func describeBlob(r request, d digest.Digest) {
+	r.w.Header().Set("Docker-Content-Digest", d.String())
+	r.w.Header().Set("Content-Type", "application/octet-stream")
+}
+
+func (s *blobSet) head(r request) error {
+	d, err := parseDigest(r.reference)
+	if err != nil {
+		return err
+	}
+	size, present := s.has(r.Context(), d)
+	if !present {
+		return unknownBlob(d)
+	}
+	describeBlob(r, d)
+	r.w.Header().Set("Content-Length", strconv.FormatInt(size, 10))
+	return nil
+}
+
+func (s *blobSet) get(r request) error {
+	d, err := parseDigest(r.reference)
+	if err != nil {
+		return err
+	}
+	size, present, err := s.find(r.Context(), d)
+	if !present {
+		return cmp.Or(err, unknownBlob(d))
+	}
+	body, err := startDownload(r.Context(), s.dir, size, func(ctx context.Context, w io.Writer) error { return s.copyTo(ctx, d, w) })
+	if err != nil {
+		return err
+	}
+	defer body.close()
+	describeBlob(r, d)
+	http.ServeContent(flushingWriter{r.w}, r.Request, "", time.Time{}, io.NewSectionReader(body, 0, size))
+	if err := body.failure(); err != nil && r.Context().Err() == nil {
+		s.mu.Lock()
+		defer s.mu.Unlock()
+		s.brokenDownload = err
+	}
+	return nil
+}

@@ -1,0 +1,56 @@
+// Requests, answers and errors of the distribution API.
+
+package registry
+
+import (
+	"encoding/json"
+	"errors"
+	"fmt"
+	"net/http"
+	"time"
+
+	"github.com/opencontainers/go-digest"
+)
+
+// answerWithin is how long a request waits for the fleet if it can do without. Docker gives up after 30 s without an answer.
+const answerWithin = 20 * time.Second
+
+// request is one call of a client.
+type request struct {
+	*http.Request
+	w          http.ResponseWriter
+	repository string // the path up to its name
+	reference  string // a digest, a tag or an upload's id
+}
+
+// refusal is an error of the distribution API.
+type refusal struct {
+	status        int
+	code, message string
+}
+
+func (r *refusal) Error() string { return r.message }
+
+// refuse gives a failure of the disk or the store a status below 500, since clients show the message only then.
+func refuse(w http.ResponseWriter, err error) {
+	r := &refusal{http.StatusConflict, "DENIED", "the agent cannot serve this: " + err.Error()}
+	errors.As(err, &r)
+	w.Header().Set("Content-Type", "application/json")
+	w.WriteHeader(r.status)
+	_ = json.NewEncoder(w).Encode(map[string][]map[string]string{"errors": {{"code": r.code, "message": r.message}}}) // the client may be gone
+}
+
+func created(r request, kind string, d digest.Digest) error {
+	r.w.Header().Set("Location", r.repository+"/"+kind+"/"+d.String())
+	r.w.Header().Set("Docker-Content-Digest", d.String())
+	r.w.WriteHeader(http.StatusCreated)
+	return nil
+}
+
+func parseDigest(text string) (digest.Digest, error) {
+	d, err := digest.Parse(text)
+	if err != nil || d.Algorithm() != digest.SHA256 {
+		return "", &refusal{http.StatusBadRequest, "DIGEST_INVALID", fmt.Sprintf("%.100q is not a digest like sha256:…", text)}
+	}
+	return d, nil
+}

@@ -1,0 +1,171 @@
+// One stream of one log: chunks, their acknowledgements, and the end of the log.
+
+package shipping
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/forgeyard/forgeyard/roles/runner/internal/spool"
+	"github.com/forgeyard/forgeyard/roles/runner/internal/transfer"
+	"github.com/forgeyard/forgeyard/roles/runner/internal/wire"
+)
+
+const (
+	// logLinger is how long an idle stream stays open.
+	logLinger = 5 * time.Second
+	// logTurn is how long a log keeps its stream while others wait for one. It is long enough to send what
+	// was pending when the turn began.
+	logTurn = 2 * wire.LogFlushInterval
+)
+
+// shipped is how far one stream came.
+type shipped uint8
+
+const (
+	logStuck   shipped = iota // nowhere
+	logMoved                  // something was stored
+	logYielded                // its turn was over, and there is more
+	logStored                 // all of it, and the log has ended
+)
+
+// send sends the pending output of a spool. It also returns nil when the stream went idle or its turn is over.
+func send(ctx context.Context, stream transfer.Stream, s *spool.Spool, othersWait func() bool) (shipped, error) {
+	if err := s.Resume(stream.Ready.Offset); err != nil {
+		return logStuck, err
+	}
+	l := &logStream{TransferStream: stream.TransferStream, spool: s, sent: stream.Ready.Offset, acked: stream.Ready.Offset}
+	opened := time.Now()
+	l.active = opened
+	if stream.Ready.Offset == 0 {
+		l.first = s.Began
+	}
+	for {
+		size, ended := s.State()
+		over := othersWait() && time.Since(opened) >= logTurn
+		var err error
+		switch {
+		case l.acked > size:
+			return l.moved(), &wire.Refused{Reason: fmt.Sprintf("%d bytes of it are stored, which is more than there are", l.acked)}
+		case !over && l.flying < wire.LogWindow && (size-l.sent >= wire.MaxData || ended && size > l.sent || l.sent < size && l.due()):
+			err = l.chunk(ctx, min(size-l.sent, wire.MaxData))
+		case l.flying > 0:
+			err = l.ack(ctx)
+		case ended && l.acked == size:
+			if err := l.finish(ctx, size); err != nil {
+				return l.moved(), err
+			}
+			return logStored, nil
+		case over && l.acked < size:
+			return logYielded, nil
+		case over, l.sent == size && time.Since(l.active) >= logLinger:
+			return l.moved(), nil
+		default:
+			err = l.more(ctx)
+		}
+		if err != nil {
+			return l.moved(), err
+		}
+	}
+}
+
+// logStream is one stream of one log.
+type logStream struct {
+	wire.TransferStream
+	spool       *spool.Spool
+	buf         []byte
+	sent, acked int64
+	flying      int // chunks sent and not acknowledged
+	stored      bool
+	first       time.Time // when what is unsent was first seen
+	active      time.Time // when something was last sent
+}
+
+func (l *logStream) moved() shipped {
+	if l.stored {
+		return logMoved
+	}
+	return logStuck
+}
+
+// due reports whether a partial chunk has waited long enough to be sent.
+func (l *logStream) due() bool {
+	if l.first.IsZero() {
+		l.first = time.Now()
+	}
+	return time.Since(l.first) >= wire.LogFlushInterval
+}
+
+func (l *logStream) chunk(ctx context.Context, n int64) error {
+	l.buf = slices.Grow(l.buf[:0], int(n)) // most logs are far shorter than a chunk
+	p := l.buf[:n]
+	if err := l.spool.Read(p, l.sent); err != nil {
+		return fmt.Errorf("read the log: %w", err)
+	}
+	if err := l.bounded(ctx, func(ctx context.Context) error {
+		return l.Send(ctx, wire.Frame{Chunk: &wire.Chunk{Offset: l.sent, Data: p}})
+	}); err != nil {
+		return err
+	}
+	l.sent += n
+	l.flying++
+	l.first, l.active = time.Time{}, time.Now()
+	return nil
+}
+
+func (l *logStream) ack(ctx context.Context) error {
+	return l.bounded(ctx, func(ctx context.Context) error {
+		f, err := l.Receive(ctx)
+		if err != nil {
+			return err
+		}
+		if f.Ack == nil || f.Ack.Offset <= l.acked || f.Ack.Offset > l.sent {
+			return errors.New("the daemon acknowledges what was not sent")
+		}
+		l.acked = f.Ack.Offset
+		l.flying--
+		l.stored = true
+		return nil
+	})
+}
+
+// finish makes the stored log final.
+func (l *logStream) finish(ctx context.Context, size int64) error {
+	return l.bounded(ctx, func(ctx context.Context) error {
+		if err := l.Send(ctx, wire.Frame{End: &wire.End{Size: size}}); err != nil {
+			return err
+		}
+		f, err := l.Receive(ctx)
+		if err == nil && f.Done == nil {
+			err = errors.New("the daemon does not say that the log is final")
+		}
+		return err
+	})
+}
+
+func (l *logStream) bounded(ctx context.Context, f func(context.Context) error) error {
+	ctx, done := context.WithTimeout(ctx, transfer.StallTimeout)
+	defer done()
+	return f(ctx)
+}
+
+// more waits for new output, or for a partial chunk to become due. It always returns soon, because
+// another log may need the stream.
+func (l *logStream) more(ctx context.Context) error {
+	wait := wire.LogFlushInterval
+	if !l.first.IsZero() {
+		wait = max(0, wait-time.Since(l.first))
+	}
+	t := time.NewTimer(wait)
+	defer t.Stop()
+	select {
+	case <-l.spool.Grew:
+	case <-t.C:
+	case <-ctx.Done():
+		return context.Cause(ctx)
+	}
+	return nil
+}

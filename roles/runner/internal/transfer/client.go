@@ -1,0 +1,136 @@
+// The transfers of one lease, with their retries.
+
+package transfer
+
+import (
+	"cmp"
+	"context"
+	"crypto/sha256"
+	"errors"
+	"io"
+	"log/slog"
+	"os"
+	"time"
+
+	"github.com/opencontainers/go-digest"
+
+	"github.com/forgeyard/forgeyard/roles/artifact"
+	"github.com/forgeyard/forgeyard/roles/runner/internal/wire"
+)
+
+// maxStall limits how far the timeout of a stalled transfer grows.
+const maxStall = 8 * time.Minute
+
+// Client makes the transfers of one lease. Each method retries until it succeeds, fails permanently, ctx ends or Timeout
+// passes. In the last two cases it returns a TemporaryError. It is safe for concurrent use.
+type Client struct {
+	Streams *Streams
+	Lease   string
+	Timeout time.Duration
+	SetNote func(string) // tells the lease's heartbeats what the attempt waits for, and why
+	Logger  *slog.Logger
+}
+
+// WithTimeout returns a context in which several transfers share one Timeout.
+func (c Client) WithTimeout(ctx context.Context) (context.Context, context.CancelFunc) {
+	return context.WithTimeoutCause(ctx, c.Timeout, errors.New("the time limit for inputs and outputs has passed"))
+}
+
+// exchange is what follows the daemon's acceptance of a transfer.
+type exchange func(ctx context.Context, stream Stream, stall time.Duration) error
+
+func (c Client) retry(ctx context.Context, note string, request wire.Transfer, f exchange) error {
+	ctx, cancel := c.WithTimeout(ctx)
+	defer cancel()
+	c.SetNote(note)
+	defer c.SetNote("")
+	var last error
+	pause, stall := Backoff(), StallTimeout
+	for {
+		stream, err := c.Streams.Open(ctx, request, stall)
+		if err == nil {
+			err = f(ctx, stream, stall)
+			stream.Close()
+		}
+		switch {
+		case err == nil || IsFinal(err):
+			return err
+		case ctx.Err() != nil:
+			return &TemporaryError{cmp.Or(last, err)}
+		case errors.Is(err, errStalled):
+			stall = min(4*stall, maxStall) // otherwise a store that is always slow would never finish
+		}
+		last = err
+		c.SetNote(note + ": " + err.Error())
+		c.Logger.Debug(note, "lease", c.Lease, "err", err)
+		_ = pause.Sleep(ctx) // the next try notices the end of ctx
+	}
+}
+
+// Fetch writes a source or an input to a file, and verifies it. name describes the blob to people.
+func (c Client) Fetch(ctx context.Context, name string, d artifact.Digest, file string) error {
+	request := wire.Transfer{Fetch: &wire.Fetch{Lease: c.Lease, Digest: d.String()}}
+	return c.retry(ctx, "waiting for "+name, request, func(ctx context.Context, stream Stream, stall time.Duration) error {
+		f, err := os.OpenFile(file, os.O_CREATE|os.O_WRONLY|os.O_TRUNC, 0o600)
+		if err != nil {
+			return &finalError{err}
+		}
+		hash := sha256.New()
+		err = download(ctx, stream, stall, io.MultiWriter(f, hash))
+		if err == nil && artifact.Digest(hash.Sum(nil)) != d {
+			err = errDigest
+		}
+		return errors.Join(err, f.Close())
+	})
+}
+
+// Store keeps a file as a declared output of the lease.
+func (c Client) Store(ctx context.Context, output wire.Store, file string) error {
+	output.Lease = c.Lease
+	return c.retry(ctx, "storing the output "+output.Name, wire.Transfer{Store: &output}, func(ctx context.Context, stream Stream, stall time.Duration) error {
+		return upload(ctx, stream, stall, output, file)
+	})
+}
+
+// Secrets returns the stored secrets that the lease's job names.
+func (c Client) Secrets(ctx context.Context) (values map[string]string, err error) {
+	request := wire.Transfer{Secrets: &wire.Secrets{Lease: c.Lease}}
+	err = c.retry(ctx, "waiting for its secrets", request, func(ctx context.Context, stream Stream, stall time.Duration) (err error) {
+		values, err = receiveSecrets(ctx, stream, stall)
+		return err
+	})
+	return values, err
+}
+
+// Claim reports whether the lease may use a blob of an image without sending it.
+func (c Client) Claim(ctx context.Context, d digest.Digest) (size int64, present bool, err error) {
+	request := wire.Transfer{ClaimBlob: &wire.Fetch{Lease: c.Lease, Digest: d.String()}}
+	err = c.retry(ctx, "asking for a layer", request, func(_ context.Context, stream Stream, _ time.Duration) error {
+		size, present = stream.Ready.Size, !stream.Ready.Absent
+		return nil
+	})
+	return size, present, err
+}
+
+// Put stores a file as a blob of an image.
+func (c Client) Put(ctx context.Context, d digest.Digest, size int64, file string) error {
+	blob := wire.Store{Lease: c.Lease, Size: size, Digest: d.String()}
+	return c.retry(ctx, "storing a layer", wire.Transfer{StoreBlob: &blob}, func(ctx context.Context, stream Stream, stall time.Duration) error {
+		return upload(ctx, stream, stall, blob, file)
+	})
+}
+
+// Get writes a blob of an image to w as it arrives. The bytes are verified only when Get has returned nil.
+func (c Client) Get(ctx context.Context, d digest.Digest, w io.Writer) error {
+	verifier := d.Verifier()
+	resuming := &resumingWriter{w: io.MultiWriter(w, verifier)}
+	request := wire.Transfer{FetchBlob: &wire.Fetch{Lease: c.Lease, Digest: d.String()}}
+	err := c.retry(ctx, "waiting for a layer", request, func(ctx context.Context, stream Stream, stall time.Duration) error {
+		resuming.restart()
+		return download(ctx, stream, stall, resuming)
+	})
+	if err == nil && !verifier.Verified() {
+		return errDigest
+	}
+	return err
+}

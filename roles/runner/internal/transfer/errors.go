@@ -1,0 +1,36 @@
+// Which failures of a transfer are worth another try.
+
+package transfer
+
+import (
+	"errors"
+
+	"github.com/forgeyard/forgeyard/roles/runner/internal/wire"
+)
+
+// TemporaryError is a failure that had not passed when the time for retries ran out. It is not the job's fault.
+type TemporaryError struct{ Err error }
+
+func (e *TemporaryError) Error() string { return e.Err.Error() }
+func (e *TemporaryError) Unwrap() error { return e.Err }
+
+// IsTemporary reports whether err wraps a TemporaryError.
+func IsTemporary(err error) bool {
+	_, ok := errors.AsType[*TemporaryError](err)
+	return ok
+}
+
+// finalError is a local failure that a retry cannot fix.
+type finalError struct{ err error }
+
+func (e *finalError) Error() string { return e.err.Error() }
+func (e *finalError) Unwrap() error { return e.err }
+
+// IsFinal reports whether a retry would fail in the same way.
+func IsFinal(err error) bool {
+	if _, ok := errors.AsType[*finalError](err); ok {
+		return true
+	}
+	refused, ok := errors.AsType[*wire.Refused](err)
+	return ok && !refused.Retry
+}

@@ -1,0 +1,132 @@
+// One try of a download, an upload or a request for secrets. Each is given up after stall without progress.
+
+package transfer
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"os"
+	"time"
+
+	"github.com/forgeyard/forgeyard/cluster/access"
+	"github.com/forgeyard/forgeyard/roles/runner/internal/wire"
+	"github.com/forgeyard/forgeyard/roles/runner/model"
+)
+
+// MaxBytes limits one fetched or stored blob.
+const MaxBytes = 4 << 30
+
+var errDigest = errors.New("what arrived does not have the promised digest")
+
+// download writes a blob to w. The caller verifies it.
+func download(ctx context.Context, stream Stream, stall time.Duration, w io.Writer) error {
+	if stream.Ready.Size > MaxBytes {
+		return &finalError{fmt.Errorf("%d bytes are more than %d", stream.Ready.Size, int64(MaxBytes))}
+	}
+	ctx, cancel := context.WithCancelCause(ctx)
+	defer cancel(nil)
+	idle := time.AfterFunc(stall, func() { cancel(errStalled) })
+	defer idle.Stop()
+	r := &progressReader{r: io.LimitReader(stream.Reader(ctx), MaxBytes+1), tick: func() { idle.Reset(stall) }}
+	n, err := io.Copy(diskWriter{w}, r)
+	if err != nil {
+		return cmp.Or(context.Cause(ctx), err)
+	}
+	if n > MaxBytes {
+		return &finalError{fmt.Errorf("it has more than %d bytes", int64(MaxBytes))}
+	}
+	return nil
+}
+
+// upload sends the file that blob describes.
+func upload(ctx context.Context, stream Stream, stall time.Duration, blob wire.Store, file string) error {
+	f, err := os.Open(file)
+	if err != nil {
+		return &finalError{err}
+	}
+	defer f.Close()
+	ctx, cancel := context.WithCancelCause(ctx)
+	defer cancel(nil)
+	idle := time.AfterFunc(stall, func() { cancel(errStalled) })
+	defer idle.Stop()
+	sent, sendErr := stream.SendAll(ctx, &progressReader{r: f, tick: func() { idle.Reset(stall) }})
+	if sendErr == nil {
+		sendErr = stream.Send(ctx, wire.Frame{End: &wire.End{Size: blob.Size, Digest: blob.Digest}})
+	}
+	idle.Reset(stall + access.StoreTime(sent)) // a store does much of its work after the last byte
+	// Read even after a failed write: a daemon that refuses mid-transfer sends its reason before it closes.
+	answer, err := stream.Receive(ctx)
+	_, refused := errors.AsType[*wire.Refused](err)
+	switch {
+	case refused:
+		return err
+	case sendErr != nil || err != nil:
+		return cmp.Or(context.Cause(ctx), sendErr, err)
+	case answer.Done == nil:
+		return errors.New("the daemon does not say that it is stored")
+	}
+	return nil
+}
+
+func receiveSecrets(ctx context.Context, stream Stream, stall time.Duration) (map[string]string, error) {
+	ctx, cancel := context.WithTimeout(ctx, stall)
+	defer cancel()
+	values := map[string]string{}
+	for len(values) <= model.MaxSecrets {
+		f, err := stream.Receive(ctx)
+		switch {
+		case err != nil:
+			return nil, err
+		case f.End != nil:
+			return values, nil
+		case f.Secret != nil:
+			values[f.Secret.Name] = string(f.Secret.Value)
+		}
+	}
+	return nil, &finalError{errors.New("the daemon sends more secrets than a job can name")}
+}
+
+// progressReader calls tick whenever something was read.
+type progressReader struct {
+	r    io.Reader
+	tick func()
+}
+
+func (t *progressReader) Read(p []byte) (int, error) {
+	n, err := t.r.Read(p)
+	if n > 0 {
+		t.tick()
+	}
+	return n, err
+}
+
+// diskWriter marks the errors of a write to this machine's disk as final.
+type diskWriter struct{ w io.Writer }
+
+func (d diskWriter) Write(p []byte) (int, error) {
+	n, err := d.w.Write(p)
+	if err != nil {
+		err = &finalError{err}
+	}
+	return n, err
+}
+
+// resumingWriter passes each byte of a blob on once, although every try of the download begins at the first byte.
+type resumingWriter struct {
+	w       io.Writer
+	written int64
+	skip    int64 // bytes of this try that an earlier try has written
+}
+
+func (r *resumingWriter) restart() { r.skip = r.written }
+
+func (r *resumingWriter) Write(p []byte) (int, error) {
+	skipped := min(r.skip, int64(len(p)))
+	r.skip -= skipped
+	n, err := r.w.Write(p[skipped:])
+	r.written += int64(n)
+	return int(skipped) + n, err
+}

@@ -1,0 +1,77 @@
+// Package transfer moves inputs, outputs, secrets and the blobs of images between an agent and whichever daemon is
+// connected. A [Client] repeats a transfer that fails, so a job survives the loss of a daemon.
+//
+// This file: opening streams, a limited number at a time.
+package transfer
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"time"
+
+	"github.com/forgeyard/forgeyard/roles/runner/internal/wire"
+	"github.com/forgeyard/forgeyard/transport/backoff"
+)
+
+const (
+	// MaxStreams limits the open streams of one agent to what a daemon allows one peer.
+	MaxStreams = 64
+	// StallTimeout is how long a transfer may make no progress before it is restarted.
+	StallTimeout = 30 * time.Second
+)
+
+var errStalled = errors.New("the daemon does not answer")
+
+// Backoff returns the pauses between the tries of one transfer.
+func Backoff() backoff.Pause {
+	return backoff.Pause{First: 200 * time.Millisecond, Limit: 5 * time.Second}
+}
+
+// Streams opens the transfer streams of one agent.
+type Streams struct {
+	awaitUplink func(context.Context) (wire.Uplink, error)
+	tokens      chan struct{} // one for each open stream
+}
+
+// NewStreams opens streams on the connection that awaitUplink returns.
+func NewStreams(awaitUplink func(context.Context) (wire.Uplink, error)) *Streams {
+	return &Streams{awaitUplink: awaitUplink, tokens: make(chan struct{}, MaxStreams)}
+}
+
+// Stream is a transfer that the daemon has accepted. The caller must call Close.
+type Stream struct {
+	wire.TransferStream
+	Ready wire.Ready
+	Close func()
+}
+
+// Open waits for a free stream and for a daemon, which then has timeout to accept the transfer.
+func (s *Streams) Open(ctx context.Context, request wire.Transfer, timeout time.Duration) (_ Stream, err error) {
+	select {
+	case s.tokens <- struct{}{}:
+	case <-ctx.Done():
+		return Stream{}, context.Cause(ctx)
+	}
+	defer func() {
+		if err != nil {
+			<-s.tokens
+		}
+	}()
+	uplink, err := s.awaitUplink(ctx)
+	if err != nil {
+		return Stream{}, err
+	}
+	ctx, cancel := context.WithTimeoutCause(ctx, timeout, errStalled)
+	defer cancel()
+	frames, err := uplink.Open(ctx)
+	if err != nil {
+		return Stream{}, err
+	}
+	stream, ready, err := wire.OpenTransfer(ctx, frames, request)
+	if err != nil {
+		frames.Close()
+		return Stream{}, cmp.Or(context.Cause(ctx), err)
+	}
+	return Stream{TransferStream: stream, Ready: ready, Close: func() { frames.Close(); <-s.tokens }}, nil
+}

@@ -1,0 +1,73 @@
+// Ending the processes that the agent's previous process left running.
+
+package workspace
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"syscall"
+	"time"
+
+	"github.com/forgeyard/forgeyard/roles/internal/supervisor"
+	"github.com/forgeyard/forgeyard/roles/runner/internal/executor"
+)
+
+// guardFile is the file on which every supervisor holds a shared lock.
+const guardFile = "work.lock"
+
+// leftoverTimeout is how long a new process waits for the previous one's supervisors to exit. A
+// supervisor kills its job as soon as its agent is gone.
+const leftoverTimeout = 30 * time.Second
+
+// awaitLeftovers waits until the previous process's supervisors have exited, then kills any processes
+// that they left.
+func awaitLeftovers(ctx context.Context, dir string) error {
+	f, err := os.OpenFile(filepath.Join(dir, guardFile), os.O_CREATE|os.O_RDWR, 0o600)
+	if err != nil {
+		return fmt.Errorf("agent directory: %w", err)
+	}
+	defer f.Close() // and with it the lock
+	deadline := time.NewTimer(leftoverTimeout)
+	defer deadline.Stop()
+	for {
+		err := syscall.Flock(int(f.Fd()), syscall.LOCK_EX|syscall.LOCK_NB)
+		if err == nil {
+			break
+		}
+		again := time.NewTimer(20 * time.Millisecond)
+		select {
+		case <-again.C:
+		case <-ctx.Done():
+			again.Stop()
+			return context.Cause(ctx)
+		case <-deadline.C:
+			again.Stop()
+			return fmt.Errorf("processes of an earlier agent still run below %s: %w", filepath.Join(dir, workDir), err)
+		}
+	}
+	if err := killOrphans(dir); err != nil {
+		return fmt.Errorf("processes of an earlier agent below %s: %w", filepath.Join(dir, workDir), err)
+	}
+	return nil
+}
+
+// killOrphans kills the surviving processes of attempts whose directories still exist. A supervisor
+// that was killed together with its agent takes only the step's first process with it.
+func killOrphans(dir string) error {
+	left, err := os.ReadDir(filepath.Join(dir, workDir))
+	if errors.Is(err, fs.ErrNotExist) {
+		return nil
+	}
+	if err != nil || len(left) == 0 {
+		return err
+	}
+	var leases []string
+	for _, e := range left {
+		leases = append(leases, e.Name())
+	}
+	return supervisor.KillByLease(leases, executor.KillTimeout)
+}

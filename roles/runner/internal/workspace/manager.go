@@ -1,0 +1,128 @@
+// Creating workspaces, and removing them without delaying the attempt's result.
+
+package workspace
+
+import (
+	"context"
+	"fmt"
+	"log/slog"
+	"os"
+	"path/filepath"
+	"time"
+)
+
+const (
+	// cleanupWait is how long a result waits for the cleanup. The cleanup of most jobs is over by then.
+	cleanupWait = 10 * time.Millisecond
+	// TidyDelay leaves the machine to a job's result, and to the rollout that follows, before a store of layers is tidied.
+	TidyDelay = 2 * time.Second
+)
+
+// Manager owns the workspaces of one agent.
+type Manager struct {
+	dir      string
+	remove   func(dir string) error
+	log      *slog.Logger
+	places   *places
+	cleanups *cleanups
+}
+
+// NewManager returns the manager of the agent's directory dir. remove removes a tree, which may take long.
+func NewManager(dir string, slots int, remove func(dir string) error, log *slog.Logger) *Manager {
+	return &Manager{dir: dir, remove: remove, log: log, places: newPlaces(dir), cleanups: newCleanups(slots)}
+}
+
+// Dir returns the directory that has all workspaces.
+func (m *Manager) Dir() string { return m.places.dir }
+
+// Guard returns the file on which a supervisor must hold a shared lock while its job runs.
+func (m *Manager) Guard() string { return filepath.Join(m.dir, guardFile) }
+
+// EndLeftovers returns when no process of an earlier agent's jobs runs.
+func (m *Manager) EndLeftovers(ctx context.Context) error { return awaitLeftovers(ctx, m.dir) }
+
+// RemoveLeftovers removes the workspaces of an earlier agent, with the caches that its jobs held.
+func (m *Manager) RemoveLeftovers() error {
+	m.places.removeLinks()
+	for _, dir := range m.places.runtimeDirs().List() {
+		m.discard(dir)
+	}
+	return m.remove(m.Dir())
+}
+
+// Create makes the directories of an attempt. family names the jobs that share its caches, or is empty. shortTemp asks for
+// a TMPDIR that is short enough for sockets. The caller must release the workspace, also after an error.
+func (m *Manager) Create(ctx context.Context, lease, family string, shortTemp bool) (*Workspace, error) {
+	m.cleanups.await(ctx, family)
+	w := m.places.take(lease, family)
+	err := m.remove(w.Root) // what a dead process left under the name
+	if err == nil {
+		err = w.create()
+	}
+	if err == nil {
+		err = m.places.link(w, shortTemp)
+	}
+	if err != nil {
+		return w, fmt.Errorf("working directory: %w", err)
+	}
+	return w, nil
+}
+
+// AddRuntimeDir adds an XDG_RUNTIME_DIR to a job's variables, if rootless Podman would need one.
+func (m *Manager) AddRuntimeDir(w *Workspace, env map[string]string) {
+	dir, err := m.places.runtimeDirs().Add(env)
+	if err != nil {
+		m.log.Warn("a job gets no XDG_RUNTIME_DIR, so its Podman may have no network", "err", err)
+	}
+	w.runtimeDir = dir
+}
+
+// Release removes a workspace in which no process runs, in the background. If keep is not nil, it is called before the
+// removal, after TidyDelay or as soon as the next job of the family waits. done is called after the removal.
+func (m *Manager) Release(w *Workspace, keep, done func()) {
+	wanted, release := m.cleanups.hold(w.family)
+	ended := m.cleanups.start(func() {
+		defer done()
+		defer release()
+		if w.runtimeDir != "" {
+			m.discard(w.runtimeDir)
+		}
+		if keep != nil {
+			select {
+			case <-wanted:
+			case <-time.After(TidyDelay):
+			}
+			keep()
+		}
+		// The next job of the family gets the same path, and must not wait for a large tree to be removed.
+		moved := filepath.Join(m.Dir(), w.lease+".ended")
+		if w.family != "" && os.Rename(w.Root, moved) == nil {
+			m.places.release(w, true)
+			release()
+			m.discard(moved)
+			return
+		}
+		removed := m.discard(w.Root)
+		m.places.release(w, removed)
+	})
+	if keep == nil {
+		select {
+		case <-ended:
+		case <-time.After(cleanupWait):
+		}
+	}
+}
+
+func (m *Manager) discard(dir string) (removed bool) {
+	err := m.remove(dir)
+	if err != nil {
+		m.log.Warn("a job's directory could not be removed", "err", err)
+	}
+	return err == nil
+}
+
+// Hurry ends the TidyDelay of all released workspaces.
+func (m *Manager) Hurry() { m.cleanups.hurry("") }
+
+// Wait returns when all released workspaces are removed.
+func (m *Manager) Wait() { m.cleanups.running.Wait() }

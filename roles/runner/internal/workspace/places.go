@@ -1,0 +1,102 @@
+// Where an attempt's directories lie: at a short path, and for jobs with caches at a recurring one.
+//
+// The path of a Unix socket has at most 107 bytes, and tests create sockets below TMPDIR. Compilers and
+// package managers put absolute paths into their caches, so a cache is warm only at the same path. The
+// directories themselves are always new.
+
+package workspace
+
+import (
+	"crypto/rand"
+	"crypto/sha256"
+	"fmt"
+	"os"
+	"path/filepath"
+	"strings"
+	"sync"
+
+	"github.com/forgeyard/forgeyard/roles/runner/internal/layers"
+)
+
+const (
+	workDir    = "work" // has one directory for each attempt that runs
+	nameLength = 6      // of a directory that is named after its lease
+	maxTemp    = 48     // bytes of TMPDIR; a longer one is reached through a link in linkDir
+	linkDir    = "/tmp"
+)
+
+// places hands out paths below the agent's work directory.
+type places struct {
+	dir        string
+	linkPrefix string // of this agent's links in linkDir
+
+	mu    sync.Mutex
+	taken map[string]bool
+}
+
+func newPlaces(agentDir string) *places {
+	return &places{dir: filepath.Join(agentDir, workDir), linkPrefix: linkDir + "/fy-" + shortHash(agentDir) + "-", taken: map[string]bool{}}
+}
+
+func (p *places) runtimeDirs() layers.RuntimeDirs { return layers.RuntimeDirs(p.linkPrefix + "run-") }
+
+func shortHash(text string) string {
+	return fmt.Sprintf("%x", sha256.Sum256([]byte(text)))[:nameLength]
+}
+
+// take reserves a path. Attempts of one family get the same, unless they run at once; "" is no family.
+func (p *places) take(lease, family string) *Workspace {
+	name := lease[max(0, len(lease)-nameLength):] // an id begins with its time
+	if family != "" {
+		name = shortHash(family)
+	}
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	w := &Workspace{lease: lease, family: family, Root: filepath.Join(p.dir, name)}
+	for p.taken[w.Root] {
+		w.Slot++
+		w.Root = filepath.Join(p.dir, fmt.Sprintf("%s-%d", name, w.Slot))
+	}
+	p.taken[w.Root] = true
+	w.Temp = w.Root + "/" + temp
+	return w
+}
+
+// link names the lease in the work directory, where killOrphans looks for it, and shortens TMPDIR if asked to.
+func (p *places) link(w *Workspace, shortTemp bool) error {
+	if byLease := filepath.Join(p.dir, w.lease); byLease != w.Root {
+		if err := os.Symlink(filepath.Base(w.Root), byLease); err != nil {
+			return err
+		}
+		w.links = append(w.links, byLease)
+	}
+	if shortTemp && len(w.Temp) > maxTemp {
+		// The link leads to the parent, so that TMPDIR itself is a directory. Without it the long path serves.
+		if short := p.linkPrefix + rand.Text()[:8]; os.Symlink(w.Root, short) == nil {
+			w.links, w.Temp = append(w.links, short), short+"/"+temp
+		}
+	}
+	return nil
+}
+
+// release removes the links. A path that could not be cleared is not handed out again.
+func (p *places) release(w *Workspace, cleared bool) {
+	for _, link := range w.links {
+		_ = os.Remove(link) // the next process tries again
+	}
+	if cleared {
+		p.mu.Lock()
+		defer p.mu.Unlock()
+		delete(p.taken, w.Root)
+	}
+}
+
+// removeLinks removes the links that an earlier process left in linkDir.
+func (p *places) removeLinks() {
+	links, _ := filepath.Glob(p.linkPrefix + "*") // the pattern is valid
+	for _, link := range links {
+		if target, err := os.Readlink(link); err == nil && strings.HasPrefix(target, p.dir+"/") {
+			_ = os.Remove(link) // it may be another user's
+		}
+	}
+}

@@ -1,0 +1,54 @@
+// Package workspace gives each attempt new directories, and removes them at its end or after a crash of the agent.
+//
+// This file: the directories of one attempt.
+package workspace
+
+import (
+	"os"
+)
+
+// The parts of a workspace, as paths below its root.
+const (
+	Job   = "job"   // the working directory
+	Home  = "home"  // HOME
+	Stage = "stage" // archives on their way in and out; not the job's
+	temp  = "tmp"
+)
+
+// Workspace is the directories of one attempt.
+type Workspace struct {
+	Root string // the attempt's limits count everything below it
+	Temp string // TMPDIR
+	Slot int    // tells apart the attempts of one cache family that run at once
+
+	lease, family string
+	links         []string // to remove at the end
+	runtimeDir    string   // XDG_RUNTIME_DIR, if the agent has made one
+}
+
+// Path returns the full path of a part, or of something below a part.
+func (w *Workspace) Path(part string) string { return w.Root + "/" + part }
+
+func (w *Workspace) create() error {
+	if err := os.MkdirAll(w.Root, 0o700); err != nil {
+		return err
+	}
+	for _, part := range []string{Job, Home, temp, Stage} {
+		if err := os.Mkdir(w.Path(part), 0o700); err != nil {
+			return err
+		}
+	}
+	// A container that mounts the working directory often runs as another user. The parent stays private.
+	return os.Chmod(w.Path(Job), 0o755)
+}
+
+// Merge moves the unpacked tree at from into to. Directories are merged and files replace files.
+// Anything else is refused, so that a symlink from another archive is never followed.
+func (w *Workspace) Merge(from, to string) error {
+	root, err := os.OpenRoot(w.Root)
+	if err != nil {
+		return err
+	}
+	defer root.Close()
+	return mergeIn(root, from, to)
+}
