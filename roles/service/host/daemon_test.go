@@ -47,7 +47,7 @@ type received struct {
 	reports     map[string]wire.Report
 	keeperError string
 	disks       []model.Disk
-	logs        *wire.LogAnswer
+	logs        *wire.Answer
 	blobs       map[string][]byte
 	offsets     []int64 // of the fetches
 	breakAfter  int     // a fetch ends after so many bytes; 0: never
@@ -132,8 +132,8 @@ func (r *received) serve(ctx context.Context, _ transport.Peer, s *transport.Str
 				r.keeperError = *m.KeeperError
 			case m.Disks != nil:
 				r.disks = m.Disks
-			case m.Logs != nil:
-				r.logs = m.Logs
+			case m.Answer != nil:
+				r.logs = m.Answer
 			}
 		})
 	}
@@ -262,7 +262,7 @@ func (d *daemon) output(lines int) (text string) {
 	d.t.Helper()
 	var link *transport.Stream
 	d.with(func() { d.logs, link = nil, d.link })
-	send(link, wire.ToHost{Logs: &wire.LogRequest{ID: 1, Environment: d.name, Lines: lines}})
+	send(link, wire.ToHost{Question: &wire.Question{ID: 1, EncodedRequest: wire.LogRequest{Lines: lines}.Encode(d.name)}})
 	d.until("the output", func() (done bool) {
 		d.with(func() {
 			if done = d.logs != nil; done {

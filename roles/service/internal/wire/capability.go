@@ -18,7 +18,7 @@ type Capability string
 // The capabilities.
 const (
 	CanLease      Capability = "before-lease" // it obeys Order.Lease, and reports Before
-	CanCheck      Capability = "secret-check" // it answers LogRequest.Secrets
+	CanCheck      Capability = "secret-check" // it answers a SecretCheck
 	CanProbe      Capability = "probe-settings"
 	CanDeactivate Capability = "deactivate"
 	CanWritable   Capability = "writable"

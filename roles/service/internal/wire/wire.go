@@ -47,8 +47,8 @@ type FetchAnswer struct {
 type ToHost struct {
 	Order *Order `json:"order,omitempty"`
 	// Complete follows the orders that the daemon has at the start of the link. An environment without an order goes on as it is.
-	Complete bool        `json:"complete,omitempty"`
-	Logs     *LogRequest `json:"logs,omitempty"`
+	Complete bool      `json:"complete,omitempty"`
+	Question *Question `json:"logs,omitempty"`
 	// Forget names an environment that has no order for this host any more. A host that has left it deletes its state.
 	Forget string `json:"forget,omitempty"`
 	// Transfer asks the link to open a stream with this id.
@@ -57,47 +57,14 @@ type ToHost struct {
 
 // FromHost is a frame of a link.
 type FromHost struct {
-	Keeper *Keeper    `json:"keeper,omitempty"`
-	Report *Report    `json:"report,omitempty"`
-	Logs   *LogAnswer `json:"logs,omitempty"`
+	Keeper *Keeper `json:"keeper,omitempty"`
+	Report *Report `json:"report,omitempty"`
+	Answer *Answer `json:"logs,omitempty"`
 	// KeeperError says that the keeper cannot be reached; a pointer to "" that it can again. The host counts as absent meanwhile.
 	KeeperError *string            `json:"keeper_error,omitempty"`
 	Traffic     map[string]Traffic `json:"traffic,omitempty"` // by environment
 	// Disks replaces the last list. A keeper sends it when its session begins, and after each change.
 	Disks []model.Disk `json:"disks,omitempty"`
-}
-
-// LogRequest asks for the last lines of an environment's output, at most MaxLogBytes of them. The ID 0 is the link's
-// own: every keeper answers it, which shows that it is alive.
-type LogRequest struct {
-	ID          uint64 `json:"id"`
-	Environment string `json:"environment"`
-	Lines       int    `json:"lines"`
-	// Secrets asks for a check instead of output: the answer has one line for each of these secrets that the host could not
-	// give to the service.
-	Secrets []string `json:"secrets,omitempty"`
-	// After asks for the lines that follow the answer which had this Next.
-	After string `json:"after,omitempty"`
-	// Query asks for a page of the last Lines lines that it selects, or of all of them if Lines is 0.
-	Query *model.LogQuery `json:"query,omitempty"`
-	// Stream asks for the input or the output of a command instead.
-	Stream *StreamRequest `json:"stream,omitempty"`
-}
-
-// MaxLogBytes bounds the text of a LogAnswer.
-const MaxLogBytes = 128 << 10
-
-// LogAnswer answers a LogRequest. Secrets are masked in the text.
-type LogAnswer struct {
-	ID     uint64        `json:"id"`
-	Text   string        `json:"text"`
-	Error  string        `json:"error,omitempty"`
-	Next   string        `json:"next,omitempty"`
-	Stream *StreamAnswer `json:"stream,omitempty"`
-	// See model.HostLog for these.
-	Paged bool   `json:"paged,omitempty"`
-	More  bool   `json:"more,omitempty"`
-	Note  string `json:"note,omitempty"`
 }
 
 // Stamp orders the orders of one environment. A host syncs the highest that it has accepted, and refuses lower ones.

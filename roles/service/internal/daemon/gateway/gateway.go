@@ -93,7 +93,7 @@ type link struct {
 	queue        []wire.ToHost
 	greeted      bool
 	complete     bool
-	asked        map[uint64]chan wire.LogAnswer
+	asked        map[uint64]chan wire.Answer
 	lastAsk      uint64
 }
 
@@ -161,7 +161,7 @@ func (g *Gateway) serveLink(ctx context.Context, host string, hello wire.Hello, 
 	l := &link{
 		id: ulid.Make().String(), host: host, build: store.Text(hello.Build, 128), sending: loop.NewWake(), end: end,
 		keeperError: "its keeper has not answered yet", capabilities: []string{}, idle: map[string]bool{},
-		unsaved: map[string]wire.Report{}, reported: map[string]bool{}, stamps: map[string]wire.Stamp{}, asked: map[uint64]chan wire.LogAnswer{},
+		unsaved: map[string]wire.Report{}, reported: map[string]bool{}, stamps: map[string]wire.Stamp{}, asked: map[uint64]chan wire.Answer{},
 	}
 	g.update(func() {
 		if old := g.links[host]; old != nil {
@@ -185,7 +185,7 @@ func (g *Gateway) serveLink(ctx context.Context, host string, hello wire.Hello, 
 	}()
 	for {
 		frame, err := read[wire.FromHost](ctx, s)
-		if err == nil && (frame.Logs != nil || frame.Traffic != nil || frame.Disks != nil) && frame.Report == nil { // only reports must be stored at once
+		if err == nil && (frame.Answer != nil || frame.Traffic != nil || frame.Disks != nil) && frame.Report == nil { // only reports must be stored at once
 			err = g.receiveInMemory(l, frame)
 		} else if err == nil {
 			g.update(func() { err = l.receive(frame) })
@@ -228,7 +228,7 @@ func (l *link) receive(frame wire.FromHost) error {
 		}
 		l.answered, l.introduced = l.answered || l.keeperError == "", l.introduced && l.keeperError == ""
 	}
-	if answer := frame.Logs; answer != nil && l.asked[answer.ID] != nil {
+	if answer := frame.Answer; answer != nil && l.asked[answer.ID] != nil {
 		l.asked[answer.ID] <- *answer // it has room for one
 		delete(l.asked, answer.ID)
 	}

@@ -1,4 +1,4 @@
-// Reading a service's output from its host, through whichever daemon holds that host's link.
+// Asking a host for logs, a check of secrets or a command's streams, through whichever daemon holds that host's link.
 
 package gateway
 
@@ -17,17 +17,14 @@ import (
 
 const methodLogs = "service.logs"
 
-type logQuestion struct {
-	Host, Environment string
-	Lines             int
-	Secrets           []string            `cbor:",omitempty"`
-	After             string              `cbor:",omitempty"`
-	Stream            *wire.StreamRequest `cbor:",omitempty"`
-	Query             *model.LogQuery     `cbor:",omitempty"`
+// hostRequest is the request between daemons.
+type hostRequest struct {
+	Host string
+	wire.EncodedRequest
 }
 
-// logReply is the answer between daemons. A daemon of an earlier build reads it as a model.HostLog.
-type logReply struct {
+// hostReply is the answer between daemons. A daemon of an earlier build reads it as a model.HostLog.
+type hostReply struct {
 	model.HostLog
 	Stream *wire.StreamAnswer `cbor:",omitempty"`
 }
@@ -37,12 +34,12 @@ var errNotConnected = errors.New("the host is not connected")
 // Logs returns the last lines of an environment's output on a host, or those after an earlier answer's Next. With a
 // query it returns a page of that search.
 func (g *Gateway) Logs(ctx context.Context, host model.Host, environment string, query *model.LogQuery, lines int, after string) model.HostLog {
-	return g.route(ctx, host, logQuestion{Host: host.Name, Environment: environment, Query: query, Lines: lines, After: after}).HostLog
+	return g.route(ctx, host, environment, wire.LogRequest{Query: query, Lines: lines, After: after}).HostLog
 }
 
 // Stream exchanges input or output with a command of `env exec`.
 func (g *Gateway) Stream(ctx context.Context, host model.Host, environment string, r wire.StreamRequest) (wire.StreamAnswer, error) {
-	reply := g.route(ctx, host, logQuestion{Host: host.Name, Environment: environment, Stream: &r})
+	reply := g.route(ctx, host, environment, r)
 	if reply.Stream == nil {
 		return wire.StreamAnswer{}, errors.New(reply.Error)
 	}
@@ -52,12 +49,13 @@ func (g *Gateway) Stream(ctx context.Context, host model.Host, environment strin
 // CheckSecrets returns a line for each of the secrets that a host could not give to an environment. The host must have
 // the capability wire.CanCheck.
 func (g *Gateway) CheckSecrets(ctx context.Context, host model.Host, environment string, names []string) model.HostLog {
-	return g.route(ctx, host, logQuestion{Host: host.Name, Environment: environment, Secrets: names}).HostLog
+	return g.route(ctx, host, environment, wire.SecretCheck{Names: names}).HostLog
 }
 
 // route asks a host through the daemon that holds its link.
-func (g *Gateway) route(ctx context.Context, host model.Host, question logQuestion) logReply {
-	log := logReply{HostLog: model.HostLog{Host: host.Name}}
+func (g *Gateway) route(ctx context.Context, host model.Host, environment string, r wire.Request) hostReply {
+	question := hostRequest{host.Name, r.Encode(environment)}
+	log := hostReply{HostLog: model.HostLog{Host: host.Name}}
 	node, err := fsm.ParseNodeID(host.Node)
 	switch {
 	case err != nil:
@@ -74,7 +72,7 @@ func (g *Gateway) route(ctx context.Context, host model.Host, question logQuesti
 }
 
 func (g *Gateway) serveLogs(ctx context.Context, _ transport.Peer, body []byte) (any, error) {
-	var question logQuestion
+	var question hostRequest
 	if err := cbor.Unmarshal(body, &question); err != nil {
 		return nil, err
 	}
@@ -83,20 +81,18 @@ func (g *Gateway) serveLogs(ctx context.Context, _ transport.Peer, body []byte) 
 	return g.ask(ctx, question), nil
 }
 
-func (g *Gateway) ask(ctx context.Context, q logQuestion) logReply {
-	answers := make(chan wire.LogAnswer, 1)
+func (g *Gateway) ask(ctx context.Context, q hostRequest) hostReply {
+	answers := make(chan wire.Answer, 1)
 	g.mu.Lock()
 	l := g.links[q.Host]
 	if l == nil {
 		g.mu.Unlock()
-		return logReply{HostLog: model.HostLog{Host: q.Host, Error: errNotConnected.Error()}}
+		return hostReply{HostLog: model.HostLog{Host: q.Host, Error: errNotConnected.Error()}}
 	}
 	l.lastAsk++
 	id := l.lastAsk
 	l.asked[id] = answers
-	l.send(wire.ToHost{
-		Logs: &wire.LogRequest{ID: id, Environment: q.Environment, Lines: q.Lines, Secrets: q.Secrets, After: q.After, Stream: q.Stream, Query: q.Query},
-	})
+	l.send(wire.ToHost{Question: &wire.Question{ID: id, EncodedRequest: q.EncodedRequest}})
 	g.mu.Unlock()
 	select {
 	case answer := <-answers:
@@ -104,11 +100,11 @@ func (g *Gateway) ask(ctx context.Context, q logQuestion) logReply {
 			Host: q.Host, Text: store.Text(answer.Text, 2*wire.MaxLogBytes), Error: store.Text(answer.Error, maxText), Next: store.Text(answer.Next, 64),
 			Paged: answer.Paged, More: answer.More, Note: store.Text(answer.Note, maxText),
 		}
-		return logReply{log, answer.Stream}
+		return hostReply{log, answer.Stream}
 	case <-ctx.Done():
 		g.mu.Lock()
 		defer g.mu.Unlock()
 		delete(l.asked, id)
-		return logReply{HostLog: model.HostLog{Host: q.Host, Error: "the host did not answer in time"}}
+		return hostReply{HostLog: model.HostLog{Host: q.Host, Error: "the host did not answer in time"}}
 	}
 }

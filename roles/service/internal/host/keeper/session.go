@@ -84,27 +84,43 @@ func (s server) serveSession(ctx context.Context, conn *local.Conn, opening loca
 			s.environments.ordersComplete()
 			s.environments.dismiss(false)
 		}
-		if r := m.Logs; r != nil && r.Stream != nil {
-			work.Go(func() { s.link.Send(session, wire.FromHost{Logs: s.answerStream(ctx, *r)}) })
-		} else if r != nil && r.Query != nil { // a search must hold up neither the orders nor the link's pings
-			work.Go(func() {
-				searching <- struct{}{}
-				defer func() { <-searching }()
-				if ctx.Err() == nil {
-					s.link.Send(session, wire.FromHost{Logs: s.logs(*r)})
-				}
-			})
-		} else if r != nil {
-			s.link.Send(session, wire.FromHost{Logs: s.logs(*r)})
+		if m.Question != nil {
+			s.answer(ctx, session, *m.Question, &work, searching)
 		}
 	}
 }
 
-func (s server) answerStream(ctx context.Context, r wire.LogRequest) *wire.LogAnswer {
-	if e := s.environments.find(r.Environment); e != nil {
-		return &wire.LogAnswer{ID: r.ID, Stream: e.tasks.Answer(ctx, *r.Stream)}
+// answer answers a question. Streams and searches run in work, so that they hold up neither the orders nor the link's pings.
+func (s server) answer(ctx context.Context, session *uplink.Session, q wire.Question, work *sync.WaitGroup, searching chan struct{}) {
+	send := func(a wire.Answer) {
+		a.ID = q.ID
+		s.link.Send(session, wire.FromHost{Answer: &a})
 	}
-	return &wire.LogAnswer{ID: r.ID, Stream: &wire.StreamAnswer{Unknown: true}}
+	switch r := q.Decode().(type) {
+	case wire.StreamRequest:
+		work.Go(func() { send(s.stream(ctx, q.Environment, r)) })
+	case wire.SecretCheck:
+		send(s.checkSecrets(q.Environment, r))
+	case wire.LogRequest:
+		if r.Query == nil {
+			send(s.logs(q.Environment, r))
+			return
+		}
+		work.Go(func() {
+			searching <- struct{}{}
+			defer func() { <-searching }()
+			if ctx.Err() == nil {
+				send(s.logs(q.Environment, r))
+			}
+		})
+	}
+}
+
+func (s server) stream(ctx context.Context, environment string, r wire.StreamRequest) wire.Answer {
+	if e := s.environments.find(environment); e != nil {
+		return wire.Answer{Stream: e.tasks.Answer(ctx, r)}
+	}
+	return wire.Answer{Stream: &wire.StreamAnswer{Unknown: true}}
 }
 
 func (s server) serveTransfer(ctx context.Context, conn *local.Conn, request json.RawMessage) {
@@ -122,19 +138,26 @@ func (s server) serveTransfer(ctx context.Context, conn *local.Conn, request jso
 	}
 }
 
-func (s server) logs(r wire.LogRequest) *wire.LogAnswer {
-	if len(r.Secrets) > 0 && environmentName.MatchString(r.Environment) {
-		answer := &wire.LogAnswer{ID: r.ID}
-		for _, name := range r.Secrets {
-			if _, err := secrets.Files(s.Secrets).Read(r.Environment, name); err != nil {
-				answer.Text += err.Error() + "\n"
-			}
-		}
-		return answer
+func unknownEnvironment(name string) wire.Answer {
+	return wire.Answer{Error: "this host has never run " + name}
+}
+
+func (s server) checkSecrets(environment string, r wire.SecretCheck) (answer wire.Answer) {
+	if !environmentName.MatchString(environment) { // the name becomes part of a path
+		return unknownEnvironment(environment)
 	}
-	e := s.environments.find(r.Environment)
+	for _, name := range r.Names {
+		if _, err := secrets.Files(s.Secrets).Read(environment, name); err != nil {
+			answer.Text += err.Error() + "\n"
+		}
+	}
+	return answer
+}
+
+func (s server) logs(environment string, r wire.LogRequest) wire.Answer {
+	e := s.environments.find(environment)
 	if e == nil {
-		return &wire.LogAnswer{ID: r.ID, Error: "this host has never run " + r.Environment}
+		return unknownEnvironment(environment)
 	}
 	var page output.Page
 	var err error
@@ -147,9 +170,9 @@ func (s server) logs(r wire.LogRequest) *wire.LogAnswer {
 		page, err = e.output.Search(*r.Query, r.Lines, r.After)
 	}
 	if err != nil {
-		return &wire.LogAnswer{ID: r.ID, Error: err.Error()}
+		return wire.Answer{Error: err.Error()}
 	}
-	return &wire.LogAnswer{ID: r.ID, Text: page.Text, Next: page.Next, Paged: r.Query != nil, More: page.More, Note: page.Note}
+	return wire.Answer{Text: page.Text, Next: page.Next, Paged: r.Query != nil, More: page.More, Note: page.Note}
 }
 
 // sendTraffic passes the counts of requests to the daemon. Without a link they add up.

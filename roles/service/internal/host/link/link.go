@@ -150,7 +150,7 @@ func (s *session) tellRevoked(ctx context.Context) {
 }
 
 // ping checks that the keeper is alive. It is a request for output, because the first keepers answer no other request.
-var ping = envelope{Logs: &wire.LogRequest{}}
+var ping = envelope{Question: &wire.Question{}}
 
 func (s *session) ping(ctx context.Context) error {
 	switch {
@@ -179,11 +179,11 @@ func (s *session) handleKeeper(ctx context.Context, m local.FromKeeper, open boo
 		return s.tellKeeperError(ctx, "the keeper has closed its connection")
 	}
 	s.heard = time.Now()
-	var answer struct{ Logs *wire.LogAnswer }
+	var answer struct{ Logs *wire.Answer }
 	switch {
 	case m.Need != nil:
 		s.tasks.Go(func() { s.download(ctx, *m.Need) })
-	case m.Daemon == nil, json.Unmarshal(m.Daemon, &answer) == nil && answer.Logs != nil && answer.Logs.ID == ping.Logs.ID:
+	case m.Daemon == nil, json.Unmarshal(m.Daemon, &answer) == nil && answer.Logs != nil && answer.Logs.ID == ping.Question.ID:
 	default:
 		if err := write(ctx, s.daemon, m.Daemon); err != nil {
 			return err
@@ -216,11 +216,11 @@ func (s *session) readDaemon(ctx context.Context, frames chan<- []byte) error {
 
 // envelope is the part of a wire.ToHost that the link reads.
 type envelope struct {
-	Order    json.RawMessage  `json:"order,omitempty"`
-	Complete bool             `json:"complete,omitempty"`
-	Logs     *wire.LogRequest `json:"logs,omitempty"`
-	Forget   string           `json:"forget,omitempty"`
-	Transfer string           `json:"transfer,omitempty"`
+	Order    json.RawMessage `json:"order,omitempty"`
+	Complete bool            `json:"complete,omitempty"`
+	Question *wire.Question  `json:"logs,omitempty"`
+	Forget   string          `json:"forget,omitempty"`
+	Transfer string          `json:"transfer,omitempty"`
 }
 
 func (s *session) handleDaemon(ctx context.Context, frame []byte) error {
@@ -241,8 +241,8 @@ func (s *session) handleDaemon(ctx context.Context, frame []byte) error {
 		s.tasks.Go(func() { s.transfer(ctx, m.Transfer) })
 	case s.answers:
 		toKeeper(s, json.RawMessage(frame))
-	case m.Logs != nil:
-		return write(ctx, s.daemon, wire.FromHost{Logs: &wire.LogAnswer{ID: m.Logs.ID, Error: "the host's keeper does not answer"}})
+	case m.Question != nil:
+		return write(ctx, s.daemon, wire.FromHost{Answer: &wire.Answer{ID: m.Question.ID, Error: "the host's keeper does not answer"}})
 	}
 	return nil
 }

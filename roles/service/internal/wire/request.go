@@ -1,0 +1,85 @@
+// The requests that a daemon sends to a host, and their answers. The first release had only requests for logs, so all
+// kinds share one encoding, under the key "logs".
+
+package wire
+
+import "github.com/forgeyard/forgeyard/roles/service/model"
+
+// Request is a LogRequest, a SecretCheck or a StreamRequest.
+type Request interface {
+	// Encode returns the request for an environment in the form in which it is sent.
+	Encode(environment string) EncodedRequest
+}
+
+// LogRequest asks for the last lines of an environment's output, at most MaxLogBytes of them.
+type LogRequest struct {
+	Lines int
+	// After asks for the lines that follow the answer which had this Next.
+	After string
+	// Query asks for a page of the last Lines lines that it selects, or of all of them if Lines is 0.
+	Query *model.LogQuery
+}
+
+// Encode implements Request.
+func (r LogRequest) Encode(environment string) EncodedRequest {
+	return EncodedRequest{Environment: environment, Lines: r.Lines, After: r.After, Query: r.Query}
+}
+
+// SecretCheck asks which secrets the host could not give to the service. The answer's text has one line for each.
+type SecretCheck struct {
+	Names []string // at least one
+}
+
+// Encode implements Request.
+func (r SecretCheck) Encode(environment string) EncodedRequest {
+	return EncodedRequest{Environment: environment, Secrets: r.Names}
+}
+
+// Encode implements Request.
+func (r StreamRequest) Encode(environment string) EncodedRequest {
+	return EncodedRequest{Environment: environment, Stream: &r}
+}
+
+// EncodedRequest is the released form of a Request: JSON for a host, and CBOR between daemons.
+type EncodedRequest struct {
+	Environment string          `json:"environment" cbor:"Environment"`
+	Lines       int             `json:"lines" cbor:"Lines"`
+	Secrets     []string        `json:"secrets,omitempty" cbor:"Secrets,omitempty"`
+	After       string          `json:"after,omitempty" cbor:"After,omitempty"`
+	Query       *model.LogQuery `json:"query,omitempty" cbor:"Query,omitempty"`
+	Stream      *StreamRequest  `json:"stream,omitempty" cbor:"Stream,omitempty"`
+}
+
+// Decode returns the request that was encoded.
+func (e EncodedRequest) Decode() Request {
+	switch {
+	case e.Stream != nil:
+		return *e.Stream
+	case len(e.Secrets) > 0:
+		return SecretCheck{Names: e.Secrets}
+	}
+	return LogRequest{Lines: e.Lines, After: e.After, Query: e.Query}
+}
+
+// Question is a request with the ID that its Answer repeats. The ID 0 is the link's own: every keeper answers it, which
+// shows that it is alive.
+type Question struct {
+	ID uint64 `json:"id"`
+	EncodedRequest
+}
+
+// MaxLogBytes bounds the text of an Answer.
+const MaxLogBytes = 128 << 10
+
+// Answer answers a Question. Secrets are masked in the text.
+type Answer struct {
+	ID     uint64        `json:"id"`
+	Text   string        `json:"text"`
+	Error  string        `json:"error,omitempty"`
+	Next   string        `json:"next,omitempty"`
+	Stream *StreamAnswer `json:"stream,omitempty"`
+	// See model.HostLog for these.
+	Paged bool   `json:"paged,omitempty"`
+	More  bool   `json:"more,omitempty"`
+	Note  string `json:"note,omitempty"`
+}
