@@ -202,7 +202,10 @@ func TestProductionWaitsForStaging(t *testing.T) {
 		s.promotionOf(good, release.Pending, "must stay healthy through its watch")
 		require.True(t, s.why("main").Build.Rollouts[0].Expected)
 		s.shows(good, onProduction, model.StatusSuccess)
-		s.hears(release.EnvironmentMended)
+		text, n = s.hears(release.EnvironmentMended)
+		require.Contains(t, text, "The environment `shop/staging` is fixed")
+		require.Equal(t, "https://ci.test/console/environments/shop/staging", n.Link)
+		require.True(t, n.Project == "shop" && n.Version != "" && n.Commit != "" && n.Cause == "", "%+v", n)
 
 		t.Log("the watch rolls two versions back")
 		for range 2 {
@@ -239,8 +242,11 @@ func TestProductionWaitsForStaging(t *testing.T) {
 		s.promotionOf(older, release.Cancelled, "")
 		s.hearsNothingMore()
 		s.setEnvironment("staging", "shop/staging")
-		s.promotionOf(newer, release.Pending, "approval (0 of 1)")
-		s.hears(release.ApprovalWanted)
+		p := s.promotionOf(newer, release.Pending, "approval (0 of 1)")
+		_, n = s.hears(release.ApprovalWanted)
+		require.Equal(t, []string{"shop", "shop/production", p.Version, shop}, []string{n.Project, n.Subject, n.Version, n.Repository})
+		require.Equal(t, "promote requested by "+p.RequestedBy, n.Cause)
+		require.Equal(t, "https://ci.test/console/promotions/"+p.ID, n.Link)
 
 		for after, want := range map[string]string{
 			"shop/production": "follows the channel shop/production", "blog/staging": "of the project shop", "stagin": "no environment shop/stagin",

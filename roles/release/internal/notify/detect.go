@@ -3,6 +3,8 @@
 package notify
 
 import (
+	"encoding/json"
+
 	"github.com/jackc/pgx/v5"
 
 	"github.com/forgeyard/forgeyard/roles/internal/outcome"
@@ -12,16 +14,14 @@ import (
 
 // troubledSQL selects the environments that were last reported as broken, and have had a deployment since.
 const troubledSQL = `
-SELECT r.id, forge.version_facts(e.name, r.version)
+SELECT r.id, r.environment, r.project, r.version, forge.version_facts(e.name, r.version)
   FROM (SELECT subject, position FROM forge.conditions WHERE trouble <> '' AND subject ^@ 'environment/') c
   JOIN forge.environments e ON e.name = substr(c.subject, length('environment/') + 1) AND NOT e.deleted
   JOIN forge.rollouts r ON r.id = e.live AND r.ordinal > c.position AND r.action = 'deploy'`
 
 // recoveredSQL skips a condition that a rollout holds, or the two could deadlock.
 const recoveredSQL = `
-SELECT forge.report_condition('environment/' || r.environment, r.ordinal, false,
-       forge.commit_facts(forge.release_build(r.project, r.version)) || jsonb_build_object(
-         'kind', 'environment.mended', 'project', r.project, 'subject', r.environment, 'version', r.version, 'link', '/console/environments/' || r.environment))
+SELECT forge.report_condition('environment/' || r.environment, r.ordinal, false, forge.commit_facts(forge.release_build(r.project, r.version)) || $2::jsonb)
   FROM forge.rollouts r
  WHERE r.id = $1 AND EXISTS (SELECT FROM forge.conditions l WHERE l.subject = 'environment/' || r.environment FOR UPDATE SKIP LOCKED)`
 
@@ -29,7 +29,7 @@ SELECT forge.report_condition('environment/' || r.environment, r.ordinal, false,
 const gateSuffix = "-gate"
 
 const waitingSQL = `
-SELECT p.id, p.action || ' requested by ' || p.requested_by, ` + outcome.GateSQL + `,
+SELECT p.id, p.project, p.channel, p.version, p.action, p.requested_by, ` + outcome.GateSQL + `,
        p.state = 'Pending' AND (SELECT count(*) FROM forge.approvals a WHERE a.promotion_id = p.id) < c.approvals
          AND NOT EXISTS (SELECT FROM forge.notifications n WHERE n.id = p.id),
        EXISTS (SELECT FROM forge.notifications n WHERE n.id = p.id || '` + gateSuffix + `')
@@ -37,23 +37,46 @@ SELECT p.id, p.action || ' requested by ' || p.requested_by, ` + outcome.GateSQL
 
 const promotionNewsSQL = `
 INSERT INTO forge.notifications (id, message)
-SELECT $2, forge.commit_facts(forge.release_build(p.project, p.version)) || jsonb_build_object(
-         'kind', $3::text, 'project', p.project, 'subject', p.project || '/' || p.channel, 'version', p.version,
-         'cause', $4::text, 'link', '/console/promotions/' || p.id)
+SELECT $2, forge.commit_facts(forge.release_build(p.project, p.version)) || $3::jsonb
   FROM forge.promotions p WHERE p.id = $1 AND p.state IN ('Pending', 'Approved') ON CONFLICT DO NOTHING`
+
+// message is the part of a model.Notification that is written here. The statements add the facts of the version's commit.
+type message struct {
+	Kind    model.News `json:"kind"`
+	Project string     `json:"project"`
+	Subject string     `json:"subject"`
+	Version string     `json:"version"`
+	Cause   string     `json:"cause,omitempty"`
+	Link    string     `json:"link"`
+}
+
+// troubledEnvironment is a row of troubledSQL.
+type troubledEnvironment struct {
+	Rollout, Name, Project, Version string
+	Facts                           outcome.Facts
+}
+
+func (e troubledEnvironment) recovered() message {
+	return message{Kind: model.EnvironmentMended, Project: e.Project, Subject: e.Name, Version: e.Version, Link: "/console/environments/" + e.Name}
+}
+
+// waitingPromotion is a row of waitingSQL.
+type waitingPromotion struct {
+	ID, Project, Channel, Version string
+	Action, RequestedBy           string
+	Gate                          *outcome.Gate
+	WantsApproval                 bool // and that has not been announced
+	GateAnnounced                 bool
+}
+
+func (p waitingPromotion) message(kind model.News, cause string) message {
+	return message{Kind: kind, Project: p.Project, Subject: p.Project + "/" + p.Channel, Version: p.Version, Cause: cause, Link: "/console/promotions/" + p.ID}
+}
 
 // candidates is what may have become news.
 type candidates struct {
-	troubled []struct {
-		Rollout string
-		Facts   outcome.Facts
-	}
-	waiting []struct {
-		ID, Request   string
-		Gate          *outcome.Gate
-		WantsApproval bool // and that has not been announced
-		GateAnnounced bool
-	}
+	troubled []troubledEnvironment
+	waiting  []waitingPromotion
 }
 
 func (c *candidates) queueRead(b *pgx.Batch) {
@@ -63,20 +86,22 @@ func (c *candidates) queueRead(b *pgx.Batch) {
 
 // news returns the statements that store the notifications which are due.
 func (c *candidates) news() (queue []func(*pgx.Batch)) {
+	add := func(sql string, m message, ids ...any) {
+		text, _ := json.Marshal(m) // it has only strings
+		queue = append(queue, func(b *pgx.Batch) { b.Queue(sql, append(ids, string(text))...) })
+	}
 	for _, e := range c.troubled {
 		// An environment has recovered only after a watch, so ten versions that the watch rolls back make one message.
 		if e.Facts.Outcome().Watched {
-			queue = append(queue, func(b *pgx.Batch) { b.Queue(recoveredSQL, e.Rollout) })
+			add(recoveredSQL, e.recovered(), e.Rollout)
 		}
 	}
 	for _, p := range c.waiting {
 		switch v := p.Gate.Decide(); {
 		case v.State == outcome.Open && p.WantsApproval:
-			queue = append(queue, func(b *pgx.Batch) { b.Queue(promotionNewsSQL, p.ID, p.ID, model.ApprovalWanted, p.Request) })
+			add(promotionNewsSQL, p.message(model.ApprovalWanted, p.Action+" requested by "+p.RequestedBy), p.ID, p.ID)
 		case v.Overdue && !p.GateAnnounced:
-			queue = append(queue, func(b *pgx.Batch) {
-				b.Queue(promotionNewsSQL, p.ID, p.ID+gateSuffix, model.GateHeld, "it waits for "+v.Why)
-			})
+			add(promotionNewsSQL, p.message(model.GateHeld, "it waits for "+v.Why), p.ID, p.ID+gateSuffix)
 		}
 	}
 	return queue
