@@ -95,8 +95,8 @@ func (s Service) checkImageSource(files []File) error {
 	switch {
 	case s.Image == "" || s.hasLayout(files):
 	case fileNamed(files, path.Clean(s.Image)) != nil:
-		return fmt.Errorf("image: the release has %s as a plain file; release it again, "+
-			"with this file's name containing \"service\", or save the image with --format oci-dir", s.Image)
+		return fmt.Errorf("image: the release has %s as a plain file; make it with podman save or docker save, "+
+			"and release it again with this file's name ending in .yaml, .yml or .json", s.Image)
 	case !runs.ValidImage(s.Image) || !strings.Contains(path.Base(s.Image), ":"):
 		return fmt.Errorf("image: the release has no OCI layout or archive %.140q; it has %s. A registry's name needs a tag, like ghcr.io/acme/shop:1.4",
 			s.Image, FileNames(files))

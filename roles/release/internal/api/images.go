@@ -3,6 +3,7 @@
 package api
 
 import (
+	"bytes"
 	"cmp"
 	"context"
 	"errors"
@@ -16,11 +17,14 @@ import (
 	"gopkg.in/yaml.v3"
 
 	"github.com/forgeyard/forgeyard/cluster/access"
+	"github.com/forgeyard/forgeyard/cluster/config/ron"
 	"github.com/forgeyard/forgeyard/cluster/config/userinput"
 	"github.com/forgeyard/forgeyard/roles/artifact"
 	"github.com/forgeyard/forgeyard/roles/internal/container"
 	"github.com/forgeyard/forgeyard/roles/release/internal/imagefile"
 	"github.com/forgeyard/forgeyard/roles/release/model"
+	service "github.com/forgeyard/forgeyard/roles/service/model"
+	"github.com/forgeyard/forgeyard/roles/service/servicefile"
 )
 
 // pushedLayout returns the files of an output that is an image, in a folder of its name. Its blobs are in the kept area
@@ -59,16 +63,16 @@ func (a api) pushedLayout(ctx context.Context, o output, index io.Reader) (files
 
 var errRunDeleted = access.ErrNoRun.Because("the run was deleted while its release was being made")
 
-// isServiceFile goes by the name, so that other programs' YAML, which may have a field image too, changes no release.
-func isServiceFile(f model.File) bool {
-	return strings.Contains(path.Base(f.Name), "service") && slices.Contains([]string{".yaml", ".yml", ".json"}, path.Ext(f.Name)) && f.Size <= 1<<20
+// mayDescribeService limits the files that are read to YAML and JSON documents of a size that a service's file can have.
+func mayDescribeService(f model.File) bool {
+	return slices.Contains([]string{".yaml", ".yml", ".json"}, path.Ext(f.Name)) && f.Size <= ron.MaxSize
 }
 
 // expandImages replaces each archive that a service's file names as its image by a folder of the same name. Any other
 // archive stays as it is, since a release may exist to publish it.
 func (a api) expandImages(ctx context.Context, files []model.File) ([]model.File, error) {
 	for _, f := range slices.Clone(files) {
-		if !isServiceFile(f) {
+		if !mayDescribeService(f) {
 			continue
 		}
 		name, err := a.imageOf(ctx, f)
@@ -80,17 +84,19 @@ func (a api) expandImages(ctx context.Context, files []model.File) ([]model.File
 			continue
 		}
 		layout, err := a.expand(ctx, files[i])
-		if errors.Is(err, imagefile.ErrNoImage) {
-			return nil, model.ErrFiles.Because("%s names %s as its image, but %v", f.Name, name, err).Hinted("make it with: podman save -o %s IMAGE", name)
-		} else if err != nil {
+		switch {
+		case err == nil:
+			files = slices.Replace(files, i, i+1, layout...)
+		case !errors.Is(err, imagefile.ErrNoImage):
 			return nil, err
+		case f.Name == service.DefaultServiceFile: // another file may mean a picture or a disk
+			return nil, model.ErrFiles.Because("%s names %s as its image, but %v", f.Name, name, err).Hinted("make it with: podman save -o %s IMAGE", name)
 		}
-		files = slices.Replace(files, i, i+1, layout...)
 	}
 	return files, model.CheckFiles(files)
 }
 
-// imageOf returns the field image of a service's file. A file that cannot be parsed is refused when it is deployed.
+// imageOf returns the field image of a service's file, or "" for any other file.
 func (a api) imageOf(ctx context.Context, f model.File) (string, error) {
 	body, _, err := a.Files.Get(ctx, f.Digest)
 	if err != nil {
@@ -98,9 +104,24 @@ func (a api) imageOf(ctx context.Context, f model.File) (string, error) {
 	}
 	defer body.Close()
 	text, err := io.ReadAll(body)
-	var service struct{ Image string }
-	_ = yaml.Unmarshal(userinput.Text(text), &service)
-	return path.Clean(service.Image), err
+	if err != nil {
+		return "", err
+	}
+	if f.Name != service.DefaultServiceFile && !describesService(userinput.Text(text)) {
+		return "", nil
+	}
+	var fields struct{ Image string }
+	_ = yaml.Unmarshal(userinput.Text(text), &fields) // a file that cannot be parsed is refused when it is deployed
+	return path.Clean(fields.Image), nil
+}
+
+// describesService tells the file of a service with an image from other programs' documents, which may have a field image too.
+func describesService(text []byte) bool {
+	if !bytes.Contains(text, []byte("image")) { // a site may have many large documents, which are not worth parsing
+		return false
+	}
+	_, err := servicefile.ReadService("", bytes.NewReader(text), func(service.Service) error { return nil })
+	return err == nil
 }
 
 func (a api) expand(ctx context.Context, archive model.File) ([]model.File, error) {
