@@ -28,7 +28,8 @@ type Module struct {
 	RoleName string           // what tables and role_name call an embedder's role, such as "Counter"
 	Services []actors.Service // run on every node
 	// Background is work that starts as soon as the module is made and runs until the daemon stops. Unlike a service it
-	// is not restarted and has no row in the actor tree: its error ends the daemon. Forgeyard's own modules use Services.
+	// has no row in the actor tree, and an error that it returns ends the daemon. After a panic it is started again.
+	// Forgeyard's own modules use Services.
 	Background     []actors.Service
 	Routes         []access.Route // on the API's listener and the administration socket
 	PrivateRoutes  []access.Route // on the administration socket alone

@@ -87,7 +87,7 @@ func (d *Daemon) add(m Module) {
 		d.onStop("module "+m.Name, m.Close)
 	}
 	for _, work := range m.Background {
-		d.vital(work.Name, work.Run)
+		d.background(work.Name, work.Run)
 	}
 	d.modules = append(d.modules, m)
 }

@@ -1,4 +1,4 @@
-// What the daemon refuses of an embedder's module.
+// What the daemon refuses of an embedder's module, and how it runs the module's background work.
 
 package daemon
 
@@ -6,7 +6,9 @@ import (
 	"context"
 	"errors"
 	"log/slog"
+	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/stretchr/testify/require"
@@ -40,4 +42,28 @@ func TestFailedBackgroundWorkEndsTheDaemon(t *testing.T) {
 	d.add(Module{Name: "m", Background: []actors.Service{{Name: "work", Run: func(context.Context) error { return broken }}}})
 	require.ErrorIs(t, <-d.Failed(), broken)
 	require.NoError(t, d.Stop(t.Context()))
+}
+
+func TestBackgroundWorkRestartsAfterAPanic(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var log strings.Builder
+		d := New(config.Config{}, Start{}, Outside{Logger: slog.New(slog.NewTextHandler(&log, nil)), Now: time.Now})
+		starts, running := 0, make(chan struct{})
+		d.add(Module{Name: "m", Background: []actors.Service{{Name: "count", Run: func(ctx context.Context) error {
+			starts++
+			if starts <= 5 {
+				panic("boom")
+			}
+			close(running)
+			<-ctx.Done()
+			return nil
+		}}}})
+		select {
+		case <-running:
+		case err := <-d.Failed():
+			t.Errorf("the daemon has ended: %v", err)
+		}
+		require.NoError(t, d.Stop(t.Context()))
+		require.Equal(t, 5, strings.Count(log.String(), "work=count reason=boom"))
+	})
 }

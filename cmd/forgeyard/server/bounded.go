@@ -3,6 +3,7 @@
 package server
 
 import (
+	"cmp"
 	"fmt"
 	"log/slog"
 	"sync"
@@ -110,12 +111,14 @@ type value struct {
 }
 
 func read(m prometheus.Metric) (v value) {
-	v = value{desc: m.Desc(), text: &dto.Metric{}}
+	v = value{text: &dto.Metric{}}
 	defer func() {
 		if r := recover(); r != nil {
 			v.err = fmt.Errorf("panicked: %v", r)
+			v.desc = cmp.Or(v.desc, prometheus.NewInvalidDesc(v.err))
 		}
 	}()
+	v.desc = m.Desc()
 	v.err = m.Write(v.text)
 	return v
 }

@@ -111,3 +111,12 @@ func TestScrapeIsBounded(t *testing.T) {
 		require.Contains(t, names, "forgeyard_lazy")
 	})
 }
+
+// Metrics are read on a goroutine of their own, where a panic would end the daemon.
+func TestNilMetricIsAnError(t *testing.T) {
+	metrics, err := gather(prometheus.CollectorFunc(func(ch chan<- prometheus.Metric) { ch <- nil }))
+	require.NoError(t, err)
+	require.Len(t, metrics, 1)
+	require.NotNil(t, metrics[0].Desc())
+	require.ErrorContains(t, metrics[0].Write(nil), "panicked")
+}
