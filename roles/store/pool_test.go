@@ -4,6 +4,7 @@ package store
 
 import (
 	"context"
+	"database/sql/driver"
 	"errors"
 	"sync"
 	"testing"
@@ -195,4 +196,17 @@ func TestBatchIsOneTransaction(t *testing.T) {
 		return err
 	}))
 	require.Equal(t, 1, one[int](t, db, "SELECT count(*) FROM work"))
+}
+
+type panickingArgument struct{}
+
+func (panickingArgument) Value() (driver.Value, error) { panic("boom") }
+
+// The caller has no rows to close yet. A connection that stayed acquired would also make Close wait for ever.
+func TestPanicAtTheStartOfAQueryFreesItsConnection(t *testing.T) {
+	s := open(t, newDatabase(t), func(c *Config) { c.MaxConns = 2; c.Timeout = 2 * time.Second })
+	for range 3 {
+		require.PanicsWithValue(t, "boom", func() { s.QueryRow(t.Context(), "SELECT $1::text", panickingArgument{}) })
+	}
+	require.NoError(t, s.QueryRow(t.Context(), "SELECT 1").Scan(new(int)))
 }

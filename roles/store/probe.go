@@ -170,8 +170,8 @@ const probeSQL = "UPDATE coordination.probe SET at = coordination.clock()"
 func (s *Store) probeOn(ctx context.Context, p *pgxpool.Pool, f func(*pgx.Conn) error) error {
 	c, err := acquire(ctx, p)
 	if err == nil {
+		defer func() { s.release(p, c, err) }() // also after a panic, which the probe survives
 		err = f(c.Conn())
-		s.release(p, c, err)
 	}
 	return explain(err)
 }

@@ -225,9 +225,17 @@ func (s *Store) Query(ctx context.Context, sql string, args ...any) (pgx.Rows, e
 		r.Rows, r.batch, err = s.startQuery(ctx, c.Conn(), sql, args)
 		return err
 	}
+	panicked := true
+	defer func() {
+		if panicked { // the caller has no rows to close; the pool destroys a session that is in the middle of a query
+			c.Release()
+			cancel()
+		}
+	}()
 	if err = r.again(); stalePlan(err) {
 		err = r.again()
 	}
+	panicked = false
 	if err != nil {
 		r.end(err)
 		return nil, explain(err)

@@ -144,9 +144,9 @@ func TestPanicsInsideWorkEndNoDaemon(t *testing.T) {
 		require.Empty(t, w.clock.left(), "no call between daemons has panicked")
 		require.Contains(t, evidenceOf(report), injected, "the caller learns of the panic")
 
-		w.clock.arm("doctor.ReadDatabase")
+		w.postgres.arm("(*Store).startQuery", "doctor.ReadDatabase")
 		_, status := doctor()
-		require.Empty(t, w.clock.left(), "no fan-out has panicked")
+		require.Empty(t, w.postgres.left(), "no fan-out has panicked")
 		require.Equal(t, http.StatusInternalServerError, status, "the panic of a fan-out fails its request")
 		report, status = doctor()
 		require.Equal(t, http.StatusOK, status)
