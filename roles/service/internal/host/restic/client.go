@@ -129,9 +129,7 @@ func (c Client) Backup(ctx context.Context, contents Contents) (model.Snapshot, 
 	switch leftOut := errors.As(err, &exit) && exit.Code == incomplete && id != ""; {
 	case leftOut && (contents.Partial || r.errors.onlyVanished()):
 	case leftOut:
-		// The snapshot must count neither as the newest one nor towards those that are kept.
-		_, untagged := c.run(context.WithoutCancel(ctx), Call{Args: []string{"tag", "--set", partialTag, id}}, false)
-		return model.Snapshot{}, errors.Join(err, untagged)
+		return model.Snapshot{}, errors.Join(err, c.markIncomplete(context.WithoutCancel(ctx), id))
 	case err != nil:
 		return model.Snapshot{}, err
 	case id == "":
@@ -141,7 +139,14 @@ func (c Client) Backup(ctx context.Context, contents Contents) (model.Snapshot, 
 }
 
 // List implements Repository.
-func (c Client) List(ctx context.Context) ([]model.Snapshot, error) { return c.list(ctx, completeTag) }
+func (c Client) List(ctx context.Context) ([]model.Snapshot, error) {
+	tagged, err := c.list(ctx, completeTag)
+	if err != nil {
+		return nil, err
+	}
+	ids, err := c.incompleteIDs()
+	return slices.DeleteFunc(tagged, func(s model.Snapshot) bool { return slices.Contains(ids, s.ID) }), err
+}
 
 func (c Client) list(ctx context.Context, tag string) ([]model.Snapshot, error) {
 	ctx, cancel := context.WithTimeoutCause(ctx, 5*openPatience, errSilent)
@@ -155,6 +160,9 @@ func (c Client) list(ctx context.Context, tag string) ([]model.Snapshot, error) 
 func (c Client) Retain(ctx context.Context, keep model.Keep) ([]model.Snapshot, error) {
 	if keep == (model.Keep{}) {
 		return c.List(ctx)
+	}
+	if err := c.retagIncomplete(ctx); err != nil { // restic would keep an incomplete snapshot in place of a complete one
+		return nil, err
 	}
 	args := []string{"forget", "--host", c.Of, "--tag", completeTag, "--group-by", "host"}
 	for period, n := range map[string]int{
@@ -183,6 +191,7 @@ func (c Client) decode(ctx context.Context, args []string, answer any) error {
 
 // Check implements Repository.
 func (c Client) Check(ctx context.Context) error {
+	retagErr := c.retagIncomplete(ctx) // the repository is checked all the same
 	partial, err := c.list(ctx, partialTag)
 	if err != nil {
 		return err
@@ -200,7 +209,7 @@ func (c Client) Check(ctx context.Context) error {
 			return err
 		}
 	}
-	return nil
+	return retagErr
 }
 
 // Restore implements Repository. It takes no lock, so the lock of a host that has died cannot delay it.
