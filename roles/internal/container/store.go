@@ -79,6 +79,12 @@ func ForgetPlace(store string) error {
 	return errors.Join(os.RemoveAll(filepath.Join(store, "libpod")), os.RemoveAll(filepath.Join(store, "db.sql")))
 }
 
+// RemoveTree deletes a tree that has files of rootless Podman's subordinate users.
+func (r *Runtime) RemoveTree(ctx context.Context, dir string) error {
+	_, err := r.call(ctx, client.Command{Argv: []string{"unshare", "rm", "-rf", "--", dir}})
+	return err
+}
+
 // Reclaim gives a tree back to this process's user, who cannot remove the files of subordinate users.
 func (r *Runtime) Reclaim(ctx context.Context, dir string) error {
 	if r.engine.docker || os.Getuid() == 0 {

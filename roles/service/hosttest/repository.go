@@ -41,6 +41,8 @@ func prepareVolumes(c hostprocess.Command, p program) (err error) {
 
 func (m *machine) HasRestic() bool { return true }
 
+func (m *machine) RemoveRestored(_ context.Context, dir string) error { return os.RemoveAll(dir) }
+
 func (m *machine) Repository(a restic.Access) restic.Repository {
 	return repository{Access: a, dir: strings.TrimPrefix(a.Address, "rest:")}
 }

@@ -6,7 +6,11 @@ package services
 
 import (
 	"cmp"
+	"encoding/json"
 	"fmt"
+	"io"
+	"net/http"
+	"net/http/httptest"
 	"net/url"
 	"os"
 	"path/filepath"
@@ -178,4 +182,59 @@ func (m backupTeam) checkLinksExposeNothing() {
 	require.NoError(m.t, swapping.Wait())
 	require.NotContains(m.t, m.restic("dump latest /volumes | grep -a 'of the host' || true"), "of the host")
 	m.run("env", "backup", production)
+}
+
+// newRESTRepository serves restic's REST protocol, for a test whose user cannot run the MinIO in root's cache.
+func newRESTRepository(t *testing.T) string {
+	dir := t.TempDir()
+	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		var err error
+		switch file := filepath.Join(dir, r.URL.Path); {
+		case strings.HasSuffix(r.URL.Path, "/"):
+			entries, _ := os.ReadDir(file) // a folder is created with its first file
+			names := []string{}
+			for _, entry := range entries {
+				names = append(names, entry.Name())
+			}
+			err = json.NewEncoder(w).Encode(names)
+		case r.Method == http.MethodPost:
+			body, unread := io.ReadAll(r.Body)
+			err = cmp.Or(unread, os.MkdirAll(filepath.Dir(file), 0o700), os.WriteFile(file, body, 0o600))
+		case r.Method == http.MethodDelete:
+			err = os.Remove(file)
+		default:
+			http.ServeFile(w, r, file)
+		}
+		if err != nil {
+			http.Error(w, err.Error(), http.StatusInternalServerError)
+		}
+	}))
+	t.Cleanup(server.Close)
+	return "rest:" + server.URL + "/db/"
+}
+
+// Under rootless Podman the fetched files belong to a subordinate user, so the keeper cannot simply delete them.
+func TestFailedRestoreLeavesNoFiles(t *testing.T) {
+	runtimes.Each(t, func(t *testing.T, rt *runtimes.Runtime) {
+		m := backupTeam{team: newSoloTeam(t, rt, fleet.Options{Secrets: true}, "")}
+		m.setBackup(newRESTRepository(t), "")
+		m.run("secret", "import", m.write("backup.env", "RESTIC_PASSWORD=only-for-restic\nAWS_ACCESS_KEY_ID=not-used\nAWS_SECRET_ACCESS_KEY=not-used\n"),
+			"--env", production)
+		archive := rt.Build(t, "localhost/shop", "RUN mkdir -p /storage/private && touch /storage/private/photo && chown -R 1234 /storage\nUSER 1234")
+		m.run("release", "create", "shop", "1", "--file", archive, "--file", m.write("service.yaml",
+			"image: image\nrun: [sleep, '600']\nvolumes: {storage: /storage}\nhealth: {steady: 100ms}\ndrain: 1s\n"+
+				"backup: {volumes: [storage], dump: 'exit 0', load: 'exit 7'}"))
+		m.rollout("deploy", "1", "--wait")
+		m.run("env", "backup", production, "--init")
+
+		code, out := m.try("env", "restore", production, "--yes", "-o", "json")
+		require.NotZero(t, code, out)
+		require.Contains(t, out, "exit status 7")
+		dir := filepath.Join(m.Hosts()[0].Dir(), "environments", production)
+		m.await("the fetched files are deleted", func() bool {
+			left, err := os.ReadDir(filepath.Join(dir, "restoring"))
+			return err == nil && len(left) == 0
+		})
+		m.run("env", "exec", production, "--", "test", "-e", "/storage/private/photo")
+	}, runtimes.RootlessPodman)
 }

@@ -86,7 +86,7 @@ func newEnvironment(ctx context.Context, h *host, name string, dir folder.Folder
 		processes: e.processes, ports: public,
 	}
 	e.home = &home{folder: dir, loop: loop}
-	e.swap = &swap{folder: dir, loop: loop, rollout: e.rollout, decision: e.decision, home: e.home}
+	e.swap = &swap{machine: h.Machine, folder: dir, loop: loop, rollout: e.rollout, decision: e.decision, home: e.home}
 	e.handover = &handover{folder: dir, loop: loop, repositories: repositories, save: e.save}
 	e.recorder = recorder{hub: h.Proxy, router: router, output: out, requests: requests, masks: runner}
 	return e

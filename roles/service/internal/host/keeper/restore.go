@@ -63,6 +63,7 @@ func (f swapFacts) next() swapAction {
 
 // swap replaces the volumes for a rollout, and keeps or undoes that when the rollout ends.
 type swap struct {
+	machine  restic.Machine
 	folder   folder.Folder
 	loop     *eventloop.Loop
 	rollout  *rollout
@@ -138,8 +139,8 @@ func (s *swap) sweep() {
 	}
 	s.swept = last
 	for _, path := range volumes.Leftovers(s.folder, active) {
-		eventloop.Start(s.loop, func(context.Context) error {
-			err := os.RemoveAll(path)
+		eventloop.Start(s.loop, func(ctx context.Context) error {
+			err := s.machine.RemoveRestored(ctx, path)
 			if err != nil {
 				s.rollout.log.Warn("cannot delete the files of a failed restore", "err", err)
 			}
@@ -200,7 +201,7 @@ func (s *steps) fetch(o wire.Rollout, chosen model.Snapshot) work {
 	}
 	return func(ctx context.Context) result {
 		err := s.repositories.ofRollout(ctx, o.ID, rev, func(ctx context.Context, repository restic.Repository, _ wire.Repository) error {
-			if err := errors.Join(os.RemoveAll(dir), os.MkdirAll(s.runner.Folder.Restoring(), 0o700)); err != nil {
+			if err := errors.Join(s.repositories.machine.RemoveRestored(ctx, dir), os.MkdirAll(s.runner.Folder.Restoring(), 0o700)); err != nil {
 				return err
 			}
 			return repository.Restore(ctx, chosen.ID, dir)

@@ -51,6 +51,19 @@ func (m *Machine) Repository(a restic.Access) restic.Repository {
 	return c
 }
 
+// RemoveRestored implements restic.Machine. Under rootless Podman the files may belong to subordinate users.
+func (m *Machine) RemoveRestored(ctx context.Context, dir string) error {
+	err := os.RemoveAll(dir)
+	if !errors.Is(err, fs.ErrPermission) {
+		return err
+	}
+	r, missing := m.containers.runtime()
+	if missing != nil || r.AsRootOfContainers() == nil {
+		return err
+	}
+	return r.RemoveTree(ctx, dir)
+}
+
 // confines reports whether the keeper has more rights than the service. If it has not, restic simply runs as the keeper does.
 func (m *Machine) confines(a restic.Access) bool {
 	return m.users != nil || a.Image != nil && os.Geteuid() == 0

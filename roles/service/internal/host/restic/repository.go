@@ -21,6 +21,8 @@ type Machine interface {
 	// HasRestic reports whether the program is installed.
 	HasRestic() bool
 	Repository(Access) Repository
+	// RemoveRestored deletes a folder that Repository.Restore has written, whichever users of a container own its files.
+	RemoveRestored(ctx context.Context, dir string) error
 }
 
 // Access says which repository is meant, and for whose files.
