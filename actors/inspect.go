@@ -69,7 +69,8 @@ func (r *record) info(now time.Time) ActorInfo {
 	}
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	switch info.StalledFor = r.progress.stalledFor(now); {
+	info.StalledFor = r.progress.stalledFor(now)
+	switch {
 	case info.StalledFor > 0:
 		info.State = "stalled"
 	case r.paused, r.kind == KindService && r.done.Load():

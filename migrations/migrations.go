@@ -99,7 +99,8 @@ func UpWith(ctx context.Context, c Config, extra ...Module) (ran int, err error)
 	ran = len(done)
 	for _, m := range append(Modules(), extra...) {
 		n, err := m.up(ctx, db)
-		if ran += n; err != nil {
+		ran += n
+		if err != nil {
 			return ran, err
 		}
 	}

@@ -70,14 +70,16 @@ func (p Publisher) problem() string {
 	own := Publisher{Kind: p.Kind, Name: p.Name}
 	switch p.Kind {
 	case DirectoryPublisher:
-		if own.Path = p.Path; own != p {
+		own.Path = p.Path
+		if own != p {
 			return "a Directory has only name and path"
 		}
 		if !filepath.IsAbs(p.Path) {
 			return "path must be absolute"
 		}
 	case S3Publisher:
-		if own.URL, own.AccessKey, own.SecretKey = p.URL, p.AccessKey, p.SecretKey; own != p {
+		own.URL, own.AccessKey, own.SecretKey = p.URL, p.AccessKey, p.SecretKey
+		if own != p {
 			return "an S3 has only name, url, access_key and secret_key"
 		}
 		if !bucketURL(p.URL) {
@@ -87,7 +89,8 @@ func (p Publisher) problem() string {
 			return "give both access_key and secret_key, or neither"
 		}
 	case WebhookPublisher:
-		if own.URL, own.Secret, own.StatusURL = p.URL, p.Secret, p.StatusURL; own != p {
+		own.URL, own.Secret, own.StatusURL = p.URL, p.Secret, p.StatusURL
+		if own != p {
 			return "a Webhook has only name, url, secret and status_url"
 		}
 		switch {

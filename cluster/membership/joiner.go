@@ -116,8 +116,11 @@ func (j *Joiner) repeat(ctx context.Context, req joinRequest, done func(fsm.View
 		wait := joinPauseMin
 		if err == nil {
 			pause.Reset()
-		} else if wait = pause.Next(); j.Logger != nil {
-			j.Logger.Info("joining: no success yet", "error", err, "again_in", wait)
+		} else {
+			wait = pause.Next()
+			if j.Logger != nil {
+				j.Logger.Info("joining: no success yet", "error", err, "again_in", wait)
+			}
 		}
 		if ended := backoff.Sleep(ctx, wait); ended != nil {
 			return fsm.View{}, errors.Join(err, ended)

@@ -102,7 +102,8 @@ func MergeLogs(ctx context.Context, readers []*LogReader, trouble func(service.H
 			for _, page := range h.troubles {
 				trouble(page)
 			}
-			if h.troubles = nil; len(h.lines) > 0 && (oldest == nil || h.lines[0].Time < oldest.lines[0].Time) {
+			h.troubles = nil
+			if len(h.lines) > 0 && (oldest == nil || h.lines[0].Time < oldest.lines[0].Time) {
 				oldest = h
 			}
 		}
@@ -130,7 +131,8 @@ func (h *mergedHost) fill(ctx context.Context) error {
 		if err != nil {
 			return err
 		}
-		if h.lines, h.more = page.Lines(), page.More; page.Error != "" || page.Note != "" {
+		h.lines, h.more = page.Lines(), page.More
+		if page.Error != "" || page.Note != "" {
 			h.troubles = append(h.troubles, page)
 		}
 	}

@@ -209,7 +209,8 @@ func (s situation) placement(j waiting) (Reason, bool) {
 		return r, true
 	}
 	if others == nil {
-		if r.Message = "every agent is in a pool, and the job is in none"; pool != "" {
+		r.Message = "every agent is in a pool, and the job is in none"
+		if pool != "" {
 			r.Message = "no agent is in the pool " + pool
 		}
 		return r, true

@@ -72,7 +72,8 @@ func (sv server) judge(known Witnessed) error {
 func (sv server) loss(known Witnessed) (has, had time.Time, lost bool) {
 	for node, v := range known.Values {
 		if sv.Values[node].Value < v.Value {
-			if lost = true; v.At.After(had) {
+			lost = true
+			if v.At.After(had) {
 				had = v.At
 			}
 		}

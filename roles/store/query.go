@@ -281,7 +281,8 @@ type rows struct {
 
 func (r *rows) Next() bool {
 	more, again := r.Rows.Next(), r.again
-	if r.again = nil; !more && again != nil && r.batch == nil && stalePlan(r.Rows.Err()) && again() == nil {
+	r.again = nil
+	if !more && again != nil && r.batch == nil && stalePlan(r.Rows.Err()) && again() == nil {
 		more = r.Rows.Next()
 	}
 	if !more {

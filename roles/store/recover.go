@@ -120,7 +120,8 @@ func (s *Store) Inspect(ctx context.Context) (in Inspection, err error) {
 			err = nil
 		}
 		refusal := sv.judge(known)
-		if sv.ClaimedSystem = sv.System; refusal != nil && !errors.Is(refusal, ErrCommitsLost) {
+		sv.ClaimedSystem = sv.System
+		if refusal != nil && !errors.Is(refusal, ErrCommitsLost) {
 			if lost := sv.judge(known); errors.Is(lost, ErrCommitsLost) { // another system may lack commits as well
 				refusal = fmt.Errorf("%w; %w", refusal, lost)
 			}

@@ -109,8 +109,8 @@ func Open(ctx context.Context, cfg Config) (*Store, error) {
 		{is: &s.app, kind: "app", size: cfg.MaxConns, idle: 1},
 		// After a failover all roles reconcile at once, and a new session takes longer to warm than the failover lasts.
 		// The server must report a lock that it waited for in vain before the client gives up, which would cost the epoch.
-		{is: &s.fenced, kind: "fenced", size: cfg.FencedConns, idle: min(len(fsm.Roles()),
-			cfg.FencedConns), warm: true, queues: true, lockTimeout: cfg.Timeout * 4 / 5},
+		{is: &s.fenced, kind: "fenced", size: cfg.FencedConns, idle: min(len(fsm.Roles()), cfg.FencedConns),
+			warm: true, queues: true, lockTimeout: cfg.Timeout * 4 / 5},
 		{is: &s.reserved, kind: "reserved", size: reservedConns, idle: 1, direct: true},
 		{is: &s.leases, kind: "leases", size: leaseConns, idle: 1, queues: true, planOnce: true},
 	}

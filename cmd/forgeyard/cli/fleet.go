@@ -212,7 +212,8 @@ func (f *fleetApp) addCommand() *cobra.Command {
 			more := setup.Fleet{Dir: in.Dir}
 			*[]*[]string{&more.Hosts, &more.Agents, &more.DeployHosts}[kind] = given[1:]
 			if trusted {
-				if more.TrustedAgents = more.Agents; more.Agents == nil {
+				more.TrustedAgents = more.Agents
+				if more.Agents == nil {
 					return shell.Usagef("leave it out", "--trusted is for agents")
 				}
 				if err := in.SecretsActive(c.Context()); err != nil {

@@ -162,7 +162,8 @@ func (a *app) finishRotation(ctx context.Context, dir string, dry, force, yes bo
 	if err != nil {
 		return err
 	}
-	if req.DryRun = dry; !dry {
+	req.DryRun = dry
+	if !dry {
 		danger := "every certificate of the old authority stops working, also those of admins and of agents and hosts that are not connected"
 		if err := a.Confirm(ctx, yes, danger, "Go on?"); err != nil {
 			return err

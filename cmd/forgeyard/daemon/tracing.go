@@ -47,8 +47,9 @@ func startTracing(cfg config.Config, version string, log *slog.Logger) (stop fun
 		return nil, fmt.Errorf("start the OTLP exporter: %w", err)
 	}
 	service, err := resource.New(ctx, resource.WithAttributes(
-		attribute.String("service.name", "forgeyard"), attribute.String("service.version",
-			version), attribute.String("service.instance.id", cfg.Cluster.NodeID),
+		attribute.String("service.name", "forgeyard"),
+		attribute.String("service.version", version),
+		attribute.String("service.instance.id", cfg.Cluster.NodeID),
 	), resource.WithFromEnv())
 	if err != nil {
 		log.Warn("OTEL_RESOURCE_ATTRIBUTES is partly malformed", "error", err)

@@ -109,7 +109,8 @@ const hostPrefix = "host-"
 func actOnHost(ctx context.Context, f *fleet.Fleet, what, name string) error {
 	var known []string
 	for _, h := range f.Hosts() {
-		if known = append(known, h.Name); h.Name != name {
+		known = append(known, h.Name)
+		if h.Name != name {
 			continue
 		}
 		switch what {

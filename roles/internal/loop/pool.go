@@ -156,7 +156,8 @@ func (p *Pool[K]) Plan(ctx context.Context, key K, inFlight bool, plan func() Wo
 		return
 	}
 	w := p.worker(key, fmt.Sprint(key))
-	if w.inFlight = inFlight; work != nil {
+	w.inFlight = inFlight
+	if work != nil {
 		p.launch(ctx, w, work)
 		return
 	}

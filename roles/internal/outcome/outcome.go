@@ -99,7 +99,8 @@ func (f Facts) Outcome() Result {
 	o := Result{Outcome: service.Outcome{Environment: f.Environment, Follows: f.Follows}, Settled: true}
 	r := f.Rollout
 	if r == nil {
-		if o.Fate = service.FateNone; f.WasRolledBack {
+		o.Fate = service.FateNone
+		if f.WasRolledBack {
 			o.Fate, o.Reason = service.FateRolledBack, "before the environment was deleted and set again"
 		} else if f.Published && f.ChannelVersion != f.Version {
 			o.Fate = service.FateSkipped
@@ -204,7 +205,8 @@ func (f Facts) pendingWatches(o *Result) (pending bool) {
 			return d.Policy.WatchTime() > 0 && slices.Contains(d.Hosts, h.Name) && (h.Number < d.Number || h.Number == d.Number && h.Watching || lost)
 		}
 		if slices.ContainsFunc(f.Decisions, unreported) {
-			if pending = true; !h.Present {
+			pending = true
+			if !h.Present {
 				o.Silent = append(o.Silent, h.Name)
 			}
 		}

@@ -75,7 +75,8 @@ func (w *watch) again(d time.Duration) { w.count.Reset(d) }
 func (w *watch) check() string {
 	began := time.Now()
 	n := len(descendants(os.Getpid(), w.limits.Processes+w.exempt)) - w.exempt
-	if w.every = min(2*w.every, countMax); n != w.last {
+	w.every = min(2*w.every, countMax)
+	if n != w.last {
 		w.every, w.last = countEvery, n
 	}
 	w.count.Reset(max(w.every, watchShare*time.Since(began)))

@@ -356,7 +356,8 @@ func startStep(argv []string, task Task, input *os.File) (int, error) {
 	}
 	defer input.Close()
 	attr := &syscall.ProcAttr{Env: task.Env, Files: []uintptr{input.Fd(), os.Stdout.Fd(), os.Stdout.Fd()}, Sys: stepAttributes()}
-	if attr.Sys.Credential, attr.Sys.Setctty = task.User, task.Terminal; task.Attached {
+	attr.Sys.Credential, attr.Sys.Setctty = task.User, task.Terminal
+	if task.Attached {
 		attr.Files[2] = os.Stderr.Fd()
 	}
 	pid, err := fork(func() (int, error) {

@@ -36,7 +36,8 @@ func (j JobSpec) Expanded() JobSpec {
 	}
 	for i := range j.Outputs {
 		o := &j.Outputs[i]
-		if o.Path = o.cleanPath(); o.When == OnSuccess {
+		o.Path = o.cleanPath()
+		if o.When == OnSuccess {
 			o.When = ""
 		}
 	}

@@ -108,7 +108,8 @@ func (s Service) withProcesses(settings Settings) Service {
 			p.Count = &n
 		}
 		p.Limits = settings.Limits[name].Or(p.Limits)
-		if p.Health = p.Health.withDefaults(); name == Web {
+		p.Health = p.Health.withDefaults()
+		if name == Web {
 			s.Run, s.Args, s.Health, s.Port, s.Protocol = p.Run, p.Args, p.Health, p.Port, cmp.Or(p.Protocol, s.Protocol)
 		}
 		s.Processes[name] = p

@@ -149,7 +149,8 @@ func (s Settings) Validate() error {
 	}
 	size := 0
 	for name, value := range s.Env {
-		switch size += len(name) + len(value); {
+		size += len(name) + len(value)
+		switch {
 		case !runs.ValidSecretName(name):
 			return fmt.Errorf("env: %.80q is no variable's name", name)
 		case name == "PORT" && s.Public() || strings.HasPrefix(name, "FORGEYARD_"):

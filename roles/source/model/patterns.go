@@ -58,7 +58,8 @@ func (p Patterns) matchPath(name string) bool {
 	for _, written := range p {
 		mark, rest := cutMark(written)
 		pattern := mark + strings.Trim(strings.TrimPrefix(rest, "./"), "/")
-		if both = append(both, pattern); !strings.ContainsAny(pattern, "*?[{") || strings.HasSuffix(rest, "/") {
+		both = append(both, pattern)
+		if !strings.ContainsAny(pattern, "*?[{") || strings.HasSuffix(rest, "/") {
 			both = append(both, pattern+"/**")
 		}
 	}

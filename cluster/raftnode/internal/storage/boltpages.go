@@ -145,7 +145,8 @@ func elements(page []byte, flags uint16, count int) (keys, children [][]byte, er
 			return nil, nil, fmt.Errorf("%w: key %d is not where it belongs", errBoltPage, i)
 		}
 		keys = append(keys, page[pos:pos+keySize])
-		switch data += keySize + valueSize; {
+		data += keySize + valueSize
+		switch {
 		case flags == boltBranchPage:
 			children = append(children, e[8:16])
 		case bucket:

@@ -87,7 +87,8 @@ func unsealEntry(index uint64, entry *raft.Log) error {
 		return fmt.Errorf("entry %d: %w", index, errUnsealed)
 	}
 	sum := binary.BigEndian.Uint32(entry.Extensions[n:])
-	if entry.Extensions = entry.Extensions[:n:n]; n == 0 {
+	entry.Extensions = entry.Extensions[:n:n]
+	if n == 0 {
 		entry.Extensions = nil
 	}
 	if entry.Index != index || sum != entrySum(entry) {

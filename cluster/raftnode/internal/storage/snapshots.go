@@ -62,8 +62,10 @@ func OpenSnapshots(dir string, logger *slog.Logger) (*Snapshots, error) {
 	if err != nil {
 		return nil, err
 	}
-	return &Snapshots{FileSnapshotStore: files, dir: filepath.Join(dir,
-		SnapshotsDir), logger: logger, Completed: func(uint64, raft.Configuration) {}, Sealing: func() error { return nil }}, nil
+	return &Snapshots{
+		FileSnapshotStore: files, dir: filepath.Join(dir, SnapshotsDir), logger: logger,
+		Completed: func(uint64, raft.Configuration) {}, Sealing: func() error { return nil },
+	}, nil
 }
 
 // foundSnapshot is a snapshot on disk: intact, damaged, or unreadable because of an I/O error. An unreadable one may

@@ -373,7 +373,8 @@ func Guarded(path string, f func() error) (err error) {
 			err = cluster.ErrStoreCorrupt.Wrap(fmt.Errorf("%v", r), "%s", path)
 		}
 	}()
-	switch err = f(); {
+	err = f()
+	switch {
 	case err == nil:
 		return nil
 	case errors.Is(err, bolterrors.ErrTimeout):

@@ -100,7 +100,8 @@ func (l *Log) serve(w http.ResponseWriter, r *http.Request) {
 	values := r.URL.Query()
 	q := Query{Actor: values.Get("actor"), Action: values.Get("action"), Target: values.Get("target")}
 	before, err := access.QueryInt(values, "before", 0, math.MaxInt)
-	if q.Before = int64(before); err == nil {
+	q.Before = int64(before)
+	if err == nil {
 		q.Limit, err = access.QueryInt(values, "limit", 50, 1000)
 	}
 	if err == nil {

@@ -60,15 +60,16 @@ func (c *Console) act(w http.ResponseWriter, r *http.Request) {
 	name := r.PathValue("action")
 	q := &question{Action: name, Back: "/console/"}
 	do, known := map[string]action{
-		"drain": changeMember("Drain", "/console/members", (*client.Client).DrainMember), "undrain": changeMember("Undrain",
-			"/console/members", (*client.Client).UndrainMember),
+		"drain":           changeMember("Drain", "/console/members", (*client.Client).DrainMember),
+		"undrain":         changeMember("Undrain", "/console/members", (*client.Client).UndrainMember),
 		"transfer-leader": changeMember("Transfer leadership to", "/console/leadership", (*client.Client).TransferLeader), "maintenance": setMaintenance,
 	}[name]
 	if !known {
 		do, known = workActions()[name]
 	}
 	v, confirmed := c.visit(r), r.PostFormValue("confirmed") != ""
-	if q.Fields = r.PostForm; !confirmed {
+	q.Fields = r.PostForm
+	if !confirmed {
 		q.Fields.Set("key", rand.Text())
 	}
 	var problem *access.Problem

@@ -95,7 +95,8 @@ func (v *visit) build() any {
 	if b == nil {
 		return page
 	}
-	if v.title = buildName(*b); b.Run != "" {
+	v.title = buildName(*b)
+	if b.Run != "" {
 		page.Run = v.runOf(b.Run)
 		page.Run.Build = b
 	}
@@ -126,7 +127,8 @@ func (v *visit) deliveries(releases []model.Release) (all []delivery) {
 		} else {
 			d.Request = readAllowed(v, with(v.console.api.Promotion, r.Promotion))
 		}
-		if all = append(all, d); others.Environments != nil {
+		all = append(all, d)
+		if others.Environments != nil {
 			all = append(all, others)
 		}
 	}

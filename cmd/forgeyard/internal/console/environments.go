@@ -118,7 +118,8 @@ func (v *visit) environment() any {
 	page.SecretRows = secretRows(page.Environment, readAllowed(v, with(api.Secrets, secret.Scope{Environment: page.Name})).Secrets)
 	if id := cmp.Or(v.query("rollout"), cmp.Or(page.Latest, page.Live, &model.Rollout{}).ID); id != "" {
 		if r := readWith(v, api.Rollout, id); r.Environment == page.Name {
-			if page.Rollout = &r; r.Action != model.Rollback && r.Action != model.Stop { // those are decided without steps
+			page.Rollout = &r
+			if r.Action != model.Rollback && r.Action != model.Stop { // those are decided without steps
 				page.Steps = model.Steps()[1:]
 			}
 			page.Rows = hostRows(r, page.Steps)
@@ -141,7 +142,8 @@ func (p *environmentPage) markUndone(r model.Rollout) {
 	for i := range p.Rows {
 		row, cell := &p.Rows[i], notReached
 		if row.Outcome == string(model.Committed) && (r.Undone || strings.HasPrefix(r.WatchFailure, row.Name+": ")) {
-			if cell, row.Outcome = stopped, "failed"; r.Undone {
+			cell, row.Outcome = stopped, "failed"
+			if r.Undone {
 				row.Outcome = "rolled back"
 			}
 		}
@@ -186,7 +188,8 @@ func (v *visit) failuresOf(project, version string) (failures []model.Outcome, k
 func hostRows(r model.Rollout, steps []model.Step) (rows []hostRow) {
 	hosts, outcomes := slices.Clone(r.Hosts), map[string]model.HostOutcome{}
 	for _, o := range cmp.Or(r.Receipt, &model.Receipt{}).Hosts {
-		if outcomes[o.Name] = o; len(r.Hosts) == 0 {
+		outcomes[o.Name] = o
+		if len(r.Hosts) == 0 {
 			hosts = append(hosts, model.HostStatus{Name: o.Name})
 		}
 	}

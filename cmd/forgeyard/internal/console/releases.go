@@ -75,7 +75,8 @@ func (v *visit) promotion() any {
 		Environments []service.Environment // that follow the channel
 	}
 	p := readWith(v, v.console.api.Promotion, v.request.PathValue("id"))
-	if page.Promotion = p; p.ID == "" {
+	page.Promotion = p
+	if p.ID == "" {
 		return page
 	}
 	v.title, page.Environments = p.Project+" "+p.Version+" to the channel "+p.Channel, v.followers(p.Project, p.Channel)

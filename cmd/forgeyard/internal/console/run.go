@@ -98,7 +98,8 @@ func (v *visit) runOf(id string) runPage {
 	var jobs []*runner.Job
 	for i := range page.Jobs {
 		j := &page.Jobs[i]
-		if jobs = append(jobs, j); cmp.Or(j.FinishedAt, &now).After(end) {
+		jobs = append(jobs, j)
+		if cmp.Or(j.FinishedAt, &now).After(end) {
 			end = *cmp.Or(j.FinishedAt, &now)
 		}
 	}

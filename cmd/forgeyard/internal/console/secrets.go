@@ -26,7 +26,8 @@ type secretRow struct{ Name, State string }
 func secretRows(e service.Environment, stored []model.Secret) (rows []secretRow) {
 	states := map[string]string{}
 	for _, s := range stored {
-		if states[s.Name] = "unused"; len(s.UsedBy) > 0 {
+		states[s.Name] = "unused"
+		if len(s.UsedBy) > 0 {
 			states[s.Name] = "used" // perhaps only by the backup
 		}
 	}
@@ -46,7 +47,8 @@ func secretRows(e service.Environment, stored []model.Secret) (rows []secretRow)
 func setSecret(v *visit, q *question, confirmed bool) *access.Problem {
 	value := strings.ReplaceAll(q.Fields.Get("value"), "\r\n", "\n") // a browser sends every line break so
 	q.Fields.Del("value")
-	if q.Back = "/console/secrets"; !confirmed {
+	q.Back = "/console/secrets"
+	if !confirmed {
 		return problemOf(access.ErrBadRequest.Because("use the form of the page"))
 	}
 	in := model.SetRequest{Values: map[string]string{strings.TrimSpace(q.Fields.Get("name")): model.Entered(value)}}

@@ -44,7 +44,8 @@ func pagePath(collection string, names ...string) string {
 
 func cancelRun(v *visit, q *question, confirmed bool) *access.Problem {
 	id, job := q.Fields.Get("run"), q.Fields.Get("job")
-	if q.Back = pagePath("runs", id); job != "" {
+	q.Back = pagePath("runs", id)
+	if job != "" {
 		q.Back += "?job=" + url.QueryEscape(job)
 	}
 	if confirmed {
@@ -100,7 +101,8 @@ func rerunBuild(v *visit, q *question, confirmed bool) *access.Problem {
 func rerunRun(v *visit, q *question, confirmed bool) *access.Problem {
 	id := q.Fields.Get("run")
 	in, effect := q.rerunRequest()
-	if q.Back = pagePath("runs", id); confirmed {
+	q.Back = pagePath("runs", id)
+	if confirmed {
 		run, err := v.console.api.RerunRun(v.request.Context(), q.key(), id, in)
 		q.Next = pagePath("runs", run.ID)
 		return problemOf(err)
@@ -113,7 +115,8 @@ func rerunRun(v *visit, q *question, confirmed bool) *access.Problem {
 func startBuild(v *visit, q *question, confirmed bool) *access.Problem {
 	in := source.StartRequest{Repository: q.Fields.Get("repository"), Ref: strings.TrimSpace(q.Fields.Get("ref"))}
 	q.Back, q.Title = pagePath("repositories", in.Repository), fmt.Sprintf("Build %s of %s?", cmp.Or(in.Ref, "the default branch"), in.Repository)
-	if q.Lines = []string{"Its current commit is built, with the secrets and releases that the repository's rights give this ref."}; !confirmed {
+	q.Lines = []string{"Its current commit is built, with the secrets and releases that the repository's rights give this ref."}
+	if !confirmed {
 		return nil
 	}
 	b, err := v.console.api.StartBuild(v.request.Context(), q.key(), in)
@@ -124,7 +127,8 @@ func startBuild(v *visit, q *question, confirmed bool) *access.Problem {
 func changeAgent(title, effect string, method func(*client.Client, context.Context, string, runner.AgentRequest) (runner.AgentDocument, error)) action {
 	return func(v *visit, q *question, confirmed bool) *access.Problem {
 		id := q.Fields.Get("agent")
-		if q.Back = pagePath("agents", id); confirmed {
+		q.Back = pagePath("agents", id)
+		if confirmed {
 			_, err := method(v.console.api, v.request.Context(), id, runner.AgentRequest{})
 			return problemOf(err)
 		}
@@ -144,7 +148,8 @@ func (q *question) askPromotion(v *visit, project, channel, from, to string) {
 
 func approve(v *visit, q *question, confirmed bool) *access.Problem {
 	id := q.Fields.Get("promotion")
-	if q.Back = pagePath("promotions", id); confirmed {
+	q.Back = pagePath("promotions", id)
+	if confirmed {
 		_, err := v.console.api.ApprovePromotion(v.request.Context(), id)
 		return problemOf(err)
 	}
@@ -172,7 +177,8 @@ func approve(v *visit, q *question, confirmed bool) *access.Problem {
 
 func reject(v *visit, q *question, confirmed bool) *access.Problem {
 	id := q.Fields.Get("promotion")
-	if q.Back = pagePath("promotions", id); confirmed {
+	q.Back = pagePath("promotions", id)
+	if confirmed {
 		_, err := v.console.api.RejectPromotion(v.request.Context(), id, release.RejectRequest{Reason: q.Fields.Get("reason")})
 		return problemOf(err)
 	}
@@ -196,7 +202,8 @@ func (q *question) askChannel(v *visit, c release.Channel, version string) *acce
 
 func promote(v *visit, q *question, confirmed bool) *access.Problem {
 	ctx, project, channel, version := v.request.Context(), q.Fields.Get("project"), q.Fields.Get("channel"), q.Fields.Get("version")
-	if q.Back = pagePath("releases", project, version); confirmed {
+	q.Back = pagePath("releases", project, version)
+	if confirmed {
 		p, err := v.console.api.Promote(ctx, q.key(), project, channel, release.PromoteRequest{Version: version, Expect: new(q.Fields.Get("expect"))})
 		q.Next = pagePath("promotions", p.ID)
 		return problemOf(err)

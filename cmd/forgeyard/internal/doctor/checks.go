@@ -59,8 +59,8 @@ func checks() []check {
 		{id: "role-owners", category: diagnosis.Roles, find: disputes(reconcile.RoleOwner)},
 		{id: "exclusive-operations", category: diagnosis.Roles, find: disputes(reconcile.Exclusive)},
 		{id: "maintenance", category: diagnosis.Roles, find: fromStatus(health.CodeMaintenanceOn)},
-		{id: "jobs", category: diagnosis.Roles, skip: noDatabaseOrQuorum, find: fromStatus(health.CodeNoAgent,
-			health.CodeNoAgentFits, health.CodeSchedulerRefused)},
+		{id: "jobs", category: diagnosis.Roles, skip: noDatabaseOrQuorum,
+			find: fromStatus(health.CodeNoAgent, health.CodeNoAgentFits, health.CodeSchedulerRefused)},
 		{id: "channels", category: diagnosis.Roles, skip: noDatabaseOrQuorum, find: fromStatus(health.CodeChannel)},
 		{id: "actors", category: diagnosis.Roles, find: eachNode(troubledActors)},
 
@@ -68,8 +68,8 @@ func checks() []check {
 		{id: "postgres-version", category: diagnosis.Postgres, skip: noDatabase, find: postgresVersion},
 		{id: "schema", category: diagnosis.Postgres, skip: noDatabase, find: schema},
 		{id: "durability", category: diagnosis.Postgres, skip: noDatabase, find: durability},
-		{id: "epochs", category: diagnosis.Postgres, skip: noDatabaseOrQuorum, find: disputes(reconcile.Epochs,
-			reconcile.Lock, reconcile.Dispatch, reconcile.Maintenance)},
+		{id: "epochs", category: diagnosis.Postgres, skip: noDatabaseOrQuorum,
+			find: disputes(reconcile.Epochs, reconcile.Lock, reconcile.Dispatch, reconcile.Maintenance)},
 
 		{id: "disk", category: diagnosis.Storage, local: true, find: eachNode(disk)},
 		{id: "snapshots", category: diagnosis.Storage, local: true, find: eachNode(snapshots)},

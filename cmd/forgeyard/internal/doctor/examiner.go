@@ -83,7 +83,8 @@ func (e *Examiner) Gather(ctx context.Context) Input {
 	var stored *reconcile.Facts
 	wg.Go(func() {
 		database, facts := ReadDatabase(ask, e.host.Store, e.host.Now)
-		if in.Database = database; database.Error == "" {
+		in.Database = database
+		if database.Error == "" {
 			stored = &facts
 		}
 	})

@@ -107,8 +107,8 @@ func disk(n diagnosis.NodeFacts, _ time.Time) (found []health.Finding) {
 		}
 	}
 	if m.DiskFree < diskWarning {
-		f := health.Finding{Code: codeDisk, Severity: warning, Summary: fmt.Sprintf("only %d MiB are free",
-			m.DiskFree>>20), Fix: "free space on the file system of " + m.DataDir}
+		summary := fmt.Sprintf("only %d MiB are free", m.DiskFree>>20)
+		f := health.Finding{Code: codeDisk, Severity: warning, Summary: summary, Fix: "free space on the file system of " + m.DataDir}
 		if m.DiskFree < diskFailure {
 			f.Severity = failure
 		}

@@ -23,7 +23,8 @@ func FindRole(s health.ClusterStatus, ref string) (health.RoleRow, error) {
 			return r, nil
 		}
 		begins := func(s string) bool { return want != "" && strings.HasPrefix(strings.ToLower(s), want) }
-		if names = append(names, name); begins(name) || begins(r.Role.String()) {
+		names = append(names, name)
+		if begins(name) || begins(r.Role.String()) {
 			found = append(found, r)
 		}
 	}

@@ -25,7 +25,8 @@ func (in Installer) lock(ctx context.Context) (unlock func(), err error) {
 		if err != nil {
 			continue // a command that needs this host reports the error itself
 		}
-		if held = append(held, release); busy {
+		held = append(held, release)
+		if busy {
 			unlock()
 			return nil, errBlocked.Because("another command is changing this fleet, as %s says; no host was changed", host).
 				Hinted("repeat the command when that one has ended")

@@ -33,7 +33,8 @@ func (in Installer) link(ctx context.Context, host string) (service.Host, error)
 // Remove takes a host out of the fleet and uninstalls it. A lost host is not contacted.
 func (in Installer) Remove(ctx context.Context, host string, lost bool) error {
 	roles := in.Installed(host)
-	if in.Hosts = slices.DeleteFunc(slices.Clone(in.Hosts), func(other string) bool { return other == host }); len(roles) == 0 {
+	in.Hosts = slices.DeleteFunc(slices.Clone(in.Hosts), func(other string) bool { return other == host })
+	if len(roles) == 0 {
 		return errBlocked.Because("the fleet has no host %q", host).Hinted("see fleet.yaml")
 	} else if len(in.Hosts) == 0 {
 		return errBlocked.Because("%s is the last daemon", host).Hinted("to end the fleet: forgeyard fleet remove --all")

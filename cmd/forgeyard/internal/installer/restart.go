@@ -161,12 +161,14 @@ func (in Installer) restartNow(ctx context.Context, host string, r setup.Role, b
 func (in Installer) spareDaemon(ctx context.Context, host string) (before process, err error) {
 	err = poll(ctx, spareWithin, func() (bool, error) {
 		row, all, err := in.member(ctx, host, in.Hosts)
-		if before.id = row.Incarnation.String(); err != nil || row.Node.IsZero() || countVoters(all) == 1 {
+		before.id = row.Incarnation.String()
+		if err != nil || row.Node.IsZero() || countVoters(all) == 1 {
 			return false, err
 		}
 		answer, err := call1(ctx, in, (*client.Client).WhatIf, []string{row.Node.String()})
 		if err == nil && !answer.Allowed {
-			if err = errors.New(answer.Reason); len(all) == 2 {
+			err = errors.New(answer.Reason)
+			if len(all) == 2 {
 				err = fmt.Errorf("%w; add a third with forgeyard fleet add daemon HOST", err)
 			}
 		}
@@ -194,7 +196,8 @@ func (in Installer) spareAgent(ctx context.Context, host string, r setup.Role) (
 	} else if err != nil {
 		return before, undrain, err
 	}
-	if before.id = agent.Session; agent.DrainRequestedAt == nil {
+	before.id = agent.Session
+	if agent.DrainRequestedAt == nil {
 		undrain = func() error { return send(context.WithoutCancel(ctx), (*client.Client).UndrainAgent) }
 		if err := send(ctx, (*client.Client).DrainAgent); err != nil {
 			return before, undrain, err
@@ -246,7 +249,8 @@ func (in Installer) await(ctx context.Context, host string, r setup.Role, before
 				return true, err
 			}
 		}
-		if watched = time.Now(); unready != nil && time.Since(began) > 5*time.Second && time.Since(told) > 15*time.Second {
+		watched = time.Now()
+		if unready != nil && time.Since(began) > 5*time.Second && time.Since(told) > 15*time.Second {
 			told = time.Now()
 			in.Note("%s: waiting: %v", host, unready)
 		}

@@ -24,7 +24,8 @@ func (f Fleet) agentFlag(host, name string) (value string, given bool) {
 func lastFlag(args []string, name string) (value string, given bool) {
 	for i, arg := range args {
 		if flag, own, joined := strings.Cut(arg, "="); flag == name {
-			if value, given = own, true; !joined && i+1 < len(args) {
+			value, given = own, true
+			if !joined && i+1 < len(args) {
 				value = args[i+1]
 			}
 		}

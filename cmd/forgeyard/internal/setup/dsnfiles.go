@@ -24,7 +24,8 @@ func moveFiles(dsn string, move func(option, path string) (string, error)) (move
 		if path == "system" || path == "" || err != nil {
 			return text
 		}
-		if path, err = move(m[2], path); isURL {
+		path, err = move(m[2], path)
+		if isURL {
 			return m[1] + m[2] + "=" + strings.NewReplacer("%2F", "/", "+", "%20").Replace(url.QueryEscape(path))
 		}
 		return m[1] + m[2] + "='" + path + "'"

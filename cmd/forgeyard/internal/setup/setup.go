@@ -111,8 +111,10 @@ func (f Fleet) Write(ctx context.Context) (Result, error) {
 	if err := f.writeHosts(); err != nil {
 		return Result{}, err
 	}
-	r := Result{Cluster: ca.Cluster(), Dir: f.Dir, Hosts: f.Hosts, Agents: append([]string{},
-		f.Agents...), DeployHosts: f.DeployHosts, Voters: f.Voters(), Warnings: f.warnings(db, again)}
+	r := Result{
+		Cluster: ca.Cluster(), Dir: f.Dir, Hosts: f.Hosts, Agents: append([]string{}, f.Agents...), DeployHosts: f.DeployHosts,
+		Voters: f.Voters(), Warnings: f.warnings(db, again),
+	}
 	r.Waiting, err = f.writeTickets(ctx, db, first)
 	return r, err
 }

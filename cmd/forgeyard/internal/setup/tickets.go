@@ -42,7 +42,8 @@ func (f Fleet) founder(ctx context.Context, db *database) (first founder, err er
 		return first, errDatabase.Wrap(err, "")
 	}
 	file := filepath.Join(f.Dir, "founder.json")
-	if first = (founder{Host: f.Hosts[0], Adopt: epoch > 0, Generation: generation}); exists(file) {
+	first = founder{Host: f.Hosts[0], Adopt: epoch > 0, Generation: generation}
+	if exists(file) {
 		text, err := os.ReadFile(file)
 		if err == nil {
 			err = json.Unmarshal(text, &first)

@@ -40,7 +40,8 @@ func terminalOf(q url.Values) (t terminal, err error) {
 // answerTerminal hands over the code of a session, or the refusal, so that the command does not wait in vain.
 func (s *Sessions) answerTerminal(w http.ResponseWriter, r *http.Request, t terminal, session claims, err error) error {
 	var code string
-	if session.Challenge = t.Challenge; err == nil {
+	session.Challenge = t.Challenge
+	if err == nil {
 		code, err = s.sign(session, codeAudience, s.cfg.Now().Add(linkLife))
 	}
 	if t.Port == 0 {

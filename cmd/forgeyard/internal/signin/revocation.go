@@ -35,7 +35,8 @@ type parent struct {
 func (s *Sessions) inherit(c *claims, r *http.Request, caller access.Caller) (err error) {
 	var ends time.Time
 	_, text, _ := strings.Cut(r.Header.Get("Authorization"), " ")
-	switch c.Permissions = caller.Permissions(); caller.Means {
+	c.Permissions = caller.Permissions()
+	switch caller.Means {
 	case access.ByCertificate:
 		leaf := r.TLS.PeerCertificates[0]
 		c.Parent.Certificate, c.Parent.Authority, ends = pki.SerialOf(leaf), s.cfg.Identity.IssuerOf(leaf), leaf.NotAfter
@@ -143,7 +144,8 @@ func (s *Sessions) revoke(w http.ResponseWriter, r *http.Request) (_ int, doc mo
 	if err := access.ReadJSON(w, r, &in); err != nil {
 		return 0, doc, err
 	}
-	switch doc = s.revocation(strings.ToUpper(strings.TrimPrefix(in.ID, "session/")), holderOf(in.Name)); {
+	doc = s.revocation(strings.ToUpper(strings.TrimPrefix(in.ID, "session/")), holderOf(in.Name))
+	switch {
 	case (in.ID == "") == (doc.Name == "") || doc.Name != fsm.Clip(doc.Name, maxPersonName):
 		return 0, doc, access.ErrBadRequest.Because("give either a person's name or a session's id")
 	case doc.Name != "":

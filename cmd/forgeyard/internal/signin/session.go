@@ -223,7 +223,8 @@ func (s *Sessions) serveLink(w http.ResponseWriter, r *http.Request) {
 		access.WriteError(w, err)
 		return
 	}
-	if link.URL = signInPath + "?token=" + token; caller.Means != access.BySocket { // the socket has no address for a browser
+	link.URL = signInPath + "?token=" + token
+	if caller.Means != access.BySocket { // the socket has no address for a browser
 		link.URL = map[bool]string{false: "http://", true: "https://"}[r.TLS != nil] + r.Host + link.URL
 	}
 	access.Describe(r.Context(), "console", "session "+c.ID+" until "+link.SessionEnds.Format(time.RFC3339))

@@ -70,7 +70,8 @@ func (a *attempt) run(ctx context.Context) (err error) {
 		if failed == nil {
 			failed = a.callAll(ctx, p.nodes, p.methods, p.code)
 			if p.phase == model.PhaseCanary {
-				if a.canary = model.CanaryPassed; failed != nil {
+				a.canary = model.CanaryPassed
+				if failed != nil {
 					a.canary = model.CanaryFailed
 				}
 			}

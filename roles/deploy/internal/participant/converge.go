@@ -197,7 +197,8 @@ func (n *Node) install(ctx context.Context, live model.Target, run executor) err
 			return err
 		}
 		n.update(func() {
-			if n.unverified = false; trusted {
+			n.unverified = false
+			if trusted {
 				replace(&n.predecessor, prior)
 			}
 		})

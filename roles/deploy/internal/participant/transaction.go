@@ -232,7 +232,8 @@ func (n *Node) rollback(ctx context.Context, t *transaction) model.NodeOutcome {
 	outcome := model.Untouched
 	if t.applied() {
 		n.setState(t, model.RollingBack)
-		if outcome = model.Restored; n.restore(ctx, t.prior) != nil {
+		outcome = model.Restored
+		if n.restore(ctx, t.prior) != nil {
 			outcome = model.Unverified
 		}
 	}

@@ -153,7 +153,8 @@ func (t turn) try(ctx context.Context) (next model.RollingStep, err error) {
 	case model.VerifyRestore:
 		next.Action, next.Outcome, err = model.Undrain, model.Restored, t.verify(ctx, next.Previous)
 	case model.Undrain:
-		if next.Action = model.Done; !next.WasDrained {
+		next.Action = model.Done
+		if !next.WasDrained {
 			_, err = t.cfg.Operator().Undrain(ctx, request)
 		}
 	}

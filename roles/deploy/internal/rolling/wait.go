@@ -41,7 +41,8 @@ func (l *Strategy) maintenance() error {
 
 // wait restarts the step's time, logs the reason once, and returns when to look again.
 func (l *Strategy) wait(reason error) time.Duration {
-	if l.timer.began = l.cfg.Now(); !l.timer.waited {
+	l.timer.began = l.cfg.Now()
+	if !l.timer.waited {
 		l.timer.waited = true
 		l.cfg.Logger.Warn("the rolling deployment waits", "target", l.timer.target, "reason", reason)
 	}

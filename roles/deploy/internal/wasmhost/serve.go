@@ -99,7 +99,8 @@ func answer(ctx context.Context, programs map[moduleKey]*program, q request) (r 
 	case opCall:
 		r.Output, err = p.call(ctx, q.Data)
 	}
-	if r.Stage = p.stage(); err != nil {
+	r.Stage = p.stage()
+	if err != nil {
 		r.Failure = err.Error()
 	}
 	return r

@@ -97,7 +97,8 @@ func (w *worker) ask(ctx context.Context, q request, deadline time.Duration) (r 
 		}
 		return reply{}, fmt.Errorf("%w: %s", errWorkerEnded, w.cmd.ProcessState)
 	}
-	if w.holds[q.Key] = r.Stage; r.Failure != "" {
+	w.holds[q.Key] = r.Stage
+	if r.Failure != "" {
 		return r, errors.New(r.Failure)
 	}
 	return r, nil
@@ -147,7 +148,8 @@ func (p *pipes) Read(b []byte) (int, error) {
 func (p *pipes) Write(b []byte) (written int, err error) {
 	for {
 		n, err := p.requests.Write(b[written:])
-		if written += n; !p.extended(err) {
+		written += n
+		if !p.extended(err) {
 			return written, err
 		}
 	}

@@ -77,7 +77,8 @@ func compressionOf(r *bufio.Reader) string {
 // read stores every file, because the manifest that names them usually comes last.
 func read(archive io.Reader, put Put) (entries map[string]entry, manifest []byte, err error) {
 	in := bufio.NewReader(archive)
-	switch archive = in; compressionOf(in) {
+	archive = in
+	switch compressionOf(in) {
 	case "+gzip":
 		archive, err = gzip.NewReader(in)
 	case "+zstd":
@@ -126,7 +127,8 @@ func fromDocker(entries map[string]entry, manifest []byte, put Put) (files []mod
 		return nil, fmt.Errorf("%w for one image: it has %d", ErrNoImage, len(images))
 	}
 	blob := func(f model.File, mediaType string) v1.Descriptor {
-		if f.Name = container.BlobPath(f.Digest.String()); !slices.Contains(files, f) {
+		f.Name = container.BlobPath(f.Digest.String())
+		if !slices.Contains(files, f) {
 			files = append(files, f)
 		}
 		return v1.Descriptor{MediaType: mediaType, Digest: digest.Digest(f.Digest.String()), Size: f.Size}

@@ -68,7 +68,8 @@ func (r Receiver) wants(n model.Notification) bool {
 }
 
 func (r Receiver) send(ctx context.Context, n model.Notification, publicURL string) error {
-	if n.Link = publicURL + n.Link; publicURL == "" {
+	n.Link = publicURL + n.Link
+	if publicURL == "" {
 		n.Link = ""
 	}
 	body, err := json.Marshal(struct {

@@ -38,7 +38,8 @@ func (s *Store) MakeRoomForTree(base artifact.Digest, bytes int64, trash string)
 		if !e.isTree() {
 			continue
 		}
-		if room -= e.bytes; e.Key != treeKey(base) {
+		room -= e.bytes
+		if e.Key != treeKey(base) {
 			others, ofOthers = append(others, e), ofOthers+e.bytes
 		}
 	}

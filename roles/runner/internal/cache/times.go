@@ -159,7 +159,8 @@ func (in *Inputs) present(ctx context.Context, restored []Memory) (time.Time, er
 			return ended, err
 		}
 		info, err := probe.Stat()
-		switch err = cmp.Or(err, probe.Close(), os.Remove(probe.Name()), context.Cause(ctx)); {
+		err = cmp.Or(err, probe.Close(), os.Remove(probe.Name()), context.Cause(ctx))
+		switch {
 		case err != nil:
 			return ended, err
 		case info.ModTime().After(ended):

@@ -87,7 +87,8 @@ func copyEntry(ctx context.Context, from, to string, copied map[inode]string) er
 	case shared && copied[id] != "":
 		return os.Link(copied[id], to)
 	default:
-		if err = copyFile(from, to); shared {
+		err = copyFile(from, to)
+		if shared {
 			copied[id] = to
 		}
 	}

@@ -157,7 +157,8 @@ func (c *Containers) addLauncher(ctx context.Context, t Task, spec *container.Sp
 		if err != nil {
 			return err
 		}
-		if argv = slices.Concat(image.Entrypoint, spec.Args); len(spec.Args) == 0 {
+		argv = slices.Concat(image.Entrypoint, spec.Args)
+		if len(spec.Args) == 0 {
 			argv = append(argv, image.Cmd...)
 		}
 	}

@@ -66,7 +66,8 @@ func (l *Lifeline) follower() (f *Lifeline, stop func()) {
 	}
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if f = NewLifeline(l.deadline); l.followers == nil {
+	f = NewLifeline(l.deadline)
+	if l.followers == nil {
 		l.followers = &sync.Map{}
 	}
 	l.followers.Store(f, true)

@@ -179,7 +179,8 @@ func (s *supervised) wait(ctx context.Context, p Process, t Task, work superviso
 	case <-stays:
 		s.ready = true
 	case <-s.ended:
-		if s.ready = false; s.err != nil {
+		s.ready = false
+		if s.err != nil {
 			// Its descendants were reparented, so only their environment still identifies them.
 			left = supervisor.KillByLease([]string{t.Lease}, KillTimeout)
 			if work.Container != nil {

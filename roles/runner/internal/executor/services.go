@@ -65,7 +65,8 @@ func (c *Containers) RunWithServices(ctx context.Context, t Task, wanted map[str
 		if err := c.startService(ctx, t, s, wanted); err != nil {
 			return Exit{Err: fmt.Errorf("the service %s cannot be started: %w", name, err)}
 		}
-		if started = append(started, s); t.firstService == "" {
+		started = append(started, s)
+		if t.firstService == "" {
 			t.firstService = s.container
 		}
 		if err := s.await(ctx, func() bool { s.pid = c.runtime.PID(ctx, s.container); return s.pid != 0 }); err != nil {

@@ -65,8 +65,10 @@ func NewSessions(cfg SessionsConfig) *Sessions {
 	if cfg.Logger == nil {
 		cfg.Logger = slog.New(slog.DiscardHandler)
 	}
-	return &Sessions{cfg: cfg, log: cfg.Logger, wake: make(chan struct{},
-		1), batcher: newBatcher(), metrics: newSessionMetrics(), live: map[string]*session{}, ended: map[string][]string{}}
+	return &Sessions{
+		cfg: cfg, log: cfg.Logger, wake: make(chan struct{}, 1), batcher: newBatcher(), metrics: newSessionMetrics(),
+		live: map[string]*session{}, ended: map[string][]string{},
+	}
 }
 
 // Wake signals that dispatches for this daemon's agents may be waiting. It never blocks.
@@ -317,7 +319,8 @@ func (s *Sessions) recorded(ended map[string][]string) {
 	defer s.mu.Unlock()
 	for agent, told := range ended {
 		left := slices.DeleteFunc(s.ended[agent], func(link string) bool { return slices.Contains(told, link) })
-		if s.ended[agent] = left; len(left) == 0 {
+		s.ended[agent] = left
+		if len(left) == 0 {
 			delete(s.ended, agent)
 		}
 	}

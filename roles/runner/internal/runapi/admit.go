@@ -72,7 +72,8 @@ func (a *API) submitOnce(ctx context.Context, r request) (id string, created boo
 			return err
 		}
 		id, created, err = insertRun(ctx, a.cfg.Store, r, admitted, revision)
-		if attempted = true; created {
+		attempted = true
+		if created {
 			a.quota.took(admitted.Queue, len(admitted.Jobs))
 			a.cfg.Notify(events.Work)
 		}

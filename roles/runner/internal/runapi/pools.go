@@ -29,7 +29,8 @@ func (a *API) setPool(w http.ResponseWriter, r *http.Request) (int, model.PoolDo
 	doc := model.PoolDocument{APIVersion: apiVersion, Kind: "AgentPool", Agent: r.PathValue("id")}
 	err := access.ReadJSON(w, r, &in)
 	access.Describe(r.Context(), "agent/"+doc.Agent, "pool: "+cmp.Or(in.Pool, "none"))
-	switch doc.Pool = in.Pool; {
+	doc.Pool = in.Pool
+	switch {
 	case err != nil:
 	case !validAgent(doc.Agent):
 		err = access.ErrNoAgent.Because("no agent %.64q", doc.Agent)

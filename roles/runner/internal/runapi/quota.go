@@ -113,7 +113,8 @@ func (q *quota) refresh(ctx context.Context) error {
 	}
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	if q.failure = err; err != nil { // asking again at once would not help a database in trouble
+	q.failure = err
+	if err != nil { // asking again at once would not help a database in trouble
 		q.until = time.Now().Add(quotaFresh)
 		return err
 	}

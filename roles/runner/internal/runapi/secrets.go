@@ -65,7 +65,8 @@ func (f trustFacts) label(jobs []model.JobSpec, p model.Protection) []model.JobS
 		case f.usesStored(j):
 			labels = append(labels, model.TrustedLabel)
 		case protected[j.Name] && (p.Require || p.Prefer && f.canRun(j)):
-			if labels = append(labels, model.TrustedLabel); len(j.Secrets) > 0 {
+			labels = append(labels, model.TrustedLabel)
+			if len(j.Secrets) > 0 {
 				labels = append(labels, model.FeatureSecrets) // its secrets are files
 			}
 		}

@@ -75,8 +75,8 @@ func (a API) Findings(ctx context.Context) (found []health.Finding) {
 		})
 	}
 	for _, p := range problems {
-		f := health.Finding{Code: p.Code, Severity: health.SeverityFailure, Evidence: fmt.Sprintf("%s: %.300s",
-			p.Repository, p.Detail), Fix: "forgeyard build why " + p.Repository}
+		evidence := fmt.Sprintf("%s: %.300s", p.Repository, p.Detail)
+		f := health.Finding{Code: p.Code, Severity: health.SeverityFailure, Evidence: evidence, Fix: "forgeyard build why " + p.Repository}
 		switch p.Code {
 		case CodeUnreadable:
 			f.Summary = fmt.Sprintf("repositories that cannot be read: %d", p.Count)

@@ -130,7 +130,8 @@ func (a API) add(w http.ResponseWriter, r *http.Request) (status int, repo model
 		in.Name, a.installHook(ctx, f, in.Name)); err != nil {
 		return 0, repo, err
 	}
-	if status = http.StatusOK; added > 0 {
+	status = http.StatusOK
+	if added > 0 {
 		status = http.StatusCreated
 	}
 	repo, err = a.grant(ctx, in.Name, in.Rights)

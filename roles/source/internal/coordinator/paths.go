@@ -64,6 +64,6 @@ func (c *Coordinator) changedPaths(ctx, calls context.Context, g cluster.RoleGua
 
 // isTopic reports whether the default branch's builds can stand for those that this branch has not had.
 func (b build) isTopic() bool {
-	return b.Ref.Branch() != b.DefaultBranch && !slices.ContainsFunc(b.Rights.Releases,
-		func(r model.ReleaseRight) bool { return r.Refs.Matches(b.Ref, b.DefaultBranch) })
+	coversRef := func(r model.ReleaseRight) bool { return r.Refs.Matches(b.Ref, b.DefaultBranch) }
+	return b.Ref.Branch() != b.DefaultBranch && !slices.ContainsFunc(b.Rights.Releases, coversRef)
 }

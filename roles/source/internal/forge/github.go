@@ -83,7 +83,8 @@ func (g *gitHub) installationToken(ctx context.Context, repo string) (string, er
 	token, err := installation.Token(ctx)
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	if g.installations[owner] = installation; err != nil {
+	g.installations[owner] = installation
+	if err != nil {
 		delete(g.installations, owner) // the App may have been installed anew
 	}
 	return token, err
@@ -105,7 +106,8 @@ func (g *gitHub) open(ctx context.Context, repo string) (r gitHubRepository, err
 }
 
 func (g *gitHub) limiterOf(owner string) *rateLimiter {
-	if owner = strings.ToLower(owner); g.app == nil {
+	owner = strings.ToLower(owner)
+	if g.app == nil {
 		owner = ""
 	}
 	g.mu.Lock()

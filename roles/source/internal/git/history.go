@@ -55,9 +55,9 @@ func (c Commit) writeHistory(ctx context.Context, dir string) error {
 	write := func(name, text string) error { return os.WriteFile(filepath.Join(dir, name), []byte(text), 0o600) }
 	err = errors.Join(
 		os.MkdirAll(filepath.Join(dir, "objects", "pack"), 0o700), os.MkdirAll(filepath.Join(dir, "refs"), 0o700),
-		write("HEAD", c.ID+"\n"), write("packed-refs", string(tags)), write("config",
-			"[core]\n\trepositoryformatversion = 0\n\tfilemode = true\n\tbare = false\n"+
-				"\tcheckstat = minimal\n"), // a container sees other owners than the agent, which fills in the index
+		write("HEAD", c.ID+"\n"), write("packed-refs", string(tags)),
+		write("config", "[core]\n\trepositoryformatversion = 0\n\tfilemode = true\n\tbare = false\n"+
+			"\tcheckstat = minimal\n"), // a container sees other owners than the agent, which fills in the index
 	)
 	if err != nil {
 		return err

@@ -154,7 +154,8 @@ func (t *Tree) admitPath(e entry) error {
 
 func (t *Tree) admitSize(e entry) error {
 	limits := t.options.Limits
-	switch t.contents.Bytes += e.size; {
+	t.contents.Bytes += e.size
+	switch {
 	case t.contents.Bytes > limits.Bytes:
 		return artifact.ErrLimit.Because("the commit's files have more than %d bytes", limits.Bytes)
 	case e.size > limits.File:

@@ -45,8 +45,8 @@ func (a *app) actorsCommand() *cobra.Command {
 func (a *app) elsewhere(ctx context.Context, f actors.Forest) []string {
 	var idle []fsm.Role
 	for _, i := range f.Actors {
-		if i.Kind == actors.KindRoleSupervisor && !slices.ContainsFunc(f.Actors,
-			func(x actors.ActorInfo) bool { return x.Kind == actors.KindRole && x.Role == i.Role }) {
+		runsRole := func(x actors.ActorInfo) bool { return x.Kind == actors.KindRole && x.Role == i.Role }
+		if i.Kind == actors.KindRoleSupervisor && !slices.ContainsFunc(f.Actors, runsRole) {
 			idle = append(idle, i.Role)
 		}
 	}

@@ -106,7 +106,8 @@ func (a *app) buildCheckCommand() *cobra.Command {
 			case branch != "":
 				change.Ref = model.BranchRef(branch)
 			}
-			if change.Event = change.Ref.Event(); change.Ref.MergeQueue() != nil {
+			change.Event = change.Ref.Event()
+			if change.Ref.MergeQueue() != nil {
 				change.Target = change.Ref.MergeQueue().Target
 			}
 			if base != "" {

@@ -169,12 +169,14 @@ func (r *rollingProgress) note(a *app, t deploy.Target) {
 		a.Note("  %s  %-14s +%s", s.Name, stepText(s), shell.Span(s.At.Sub(t.RequestedAt).Milliseconds()))
 	}
 	if t.Waiting != r.waiting {
-		if r.waiting = t.Waiting; t.Waiting != "" {
+		r.waiting = t.Waiting
+		if t.Waiting != "" {
 			a.Note("  waiting: %s", t.Waiting)
 		}
 	}
 	if paused := t.PausedBy != "" && !t.State.Final(); paused != r.paused {
-		if r.paused = paused; paused {
+		r.paused = paused
+		if paused {
 			a.Note("  paused by %s; continue with: forgeyard deploy resume", t.PausedBy)
 		}
 	}

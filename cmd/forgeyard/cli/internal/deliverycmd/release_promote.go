@@ -103,8 +103,8 @@ func (a *app) releasePromoteCommand() *cobra.Command {
 	var f promotionFlags
 	var channel, expect, overwrite string
 	c := f.add(&cobra.Command{
-		Use: "promote PROJECT VERSION --to CHANNEL", Short: "Make a release the current one of a channel", Args: shell.Args(2,
-			2, "PROJECT VERSION --to CHANNEL"),
+		Use: "promote PROJECT VERSION --to CHANNEL", Short: "Make a release the current one of a channel",
+		Args:    shell.Args(2, 2, "PROJECT VERSION --to CHANNEL"),
 		Example: "  forgeyard release promote app 1.4.0 --to stable --wait\n  forgeyard release promote app 1.4.1 --to stable --expect 1.4.0",
 		RunE: func(c *cobra.Command, given []string) error {
 			if channel == "" {

@@ -157,7 +157,8 @@ func (s *Shipment) addImage(ctx context.Context, from Sources, written string) (
 	default:
 		files, err = s.spool.readLocal(ctx, []string{string(from.From)}, source)
 	}
-	if field = written; isFolder {
+	field = written
+	if isFolder {
 		s.remove(folder)
 	} else {
 		field, folder = imageFolder, imageFolder

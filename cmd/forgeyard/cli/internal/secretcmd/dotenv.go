@@ -129,7 +129,8 @@ func cutValue(text string) (value string, quote byte, rest, problem string) {
 	if after = strings.TrimSpace(after); after != "" && after[0] != '#' {
 		return "", quote, "", "goes on after its closing quote"
 	}
-	if value = quoted[1:end]; quote == '"' {
+	value = quoted[1:end]
+	if quote == '"' {
 		value = escapes.Replace(value)
 	}
 	return value, quote, rest, ""

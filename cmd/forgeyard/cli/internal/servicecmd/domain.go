@@ -124,7 +124,8 @@ func (a *app) domainSetCommand() *cobra.Command {
 			if err == nil {
 				in.Chain, err = readPEM(chain)
 			}
-			if in.Key = in.Chain; err == nil && cmp.Or(key, chain) != chain {
+			in.Key = in.Chain
+			if err == nil && cmp.Or(key, chain) != chain {
 				in.Key, err = readPEM(key)
 			}
 			if err != nil {

@@ -126,7 +126,8 @@ func (s session) sendInput(ctx context.Context, leave func(error)) {
 		err = sender.sendAll(ctx, data)
 	}
 	if err == nil {
-		if err = ended; errors.Is(ended, io.EOF) {
+		err = ended
+		if errors.Is(ended, io.EOF) {
 			err = s.send(ctx, model.CommandInput{Offset: sender.offset, Close: true})
 		}
 	}

@@ -151,7 +151,8 @@ func (w *watcher) look(ctx context.Context) (done bool, status string, err error
 	if err != nil {
 		return false, "", err
 	}
-	if w.rollout = r; watchHasFailed(r) {
+	w.rollout = r
+	if watchHasFailed(r) {
 		return true, "", nil
 	}
 	if e.Live == nil || e.Live.ID != r.ID {
@@ -161,7 +162,8 @@ func (w *watcher) look(ctx context.Context) (done bool, status string, err error
 	// The hosts' reports decide. The time covers a host that has caught up by itself and so watches nothing.
 	pending, over := pendingHosts(r), max(waited, time.Since(*r.FinishedAt)) >= watch
 	passedBefore := w.passed
-	switch w.passed = over && pending == nil; {
+	w.passed = over && pending == nil
+	switch {
 	case w.passed: // one answer may have a host's report that its watch is over, and not yet the failure that has ended it
 		return passedBefore || watch == 0, "", nil
 	case waited < watch+reportPatience && over:
@@ -239,7 +241,8 @@ func (w *watcher) explainFailure(ctx context.Context) error {
 		if err != nil {
 			return false, "", err
 		}
-		if w.rollout = r; r.UndoneBy != "" {
+		w.rollout = r
+		if r.UndoneBy != "" {
 			rollback, err = shell.Call1(ctx, w.App, (*client.Client).Rollout, r.UndoneBy)
 		}
 		first := !r.Undone && r.Receipt != nil && r.Receipt.PriorVersion == ""

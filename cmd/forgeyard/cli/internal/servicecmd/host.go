@@ -27,7 +27,8 @@ func hostsResult(doc any, hosts ...model.Host) shell.Result {
 		for _, h := range hosts {
 			state, detail := p.Good("present"), ""
 			if !h.Present {
-				if state, detail = p.Bad("absent"), "it has never connected"; h.LastSeen != nil {
+				state, detail = p.Bad("absent"), "it has never connected"
+				if h.LastSeen != nil {
 					detail = cmp.Or(h.KeeperError, "last seen "+deliverycmd.Since(*h.LastSeen))
 				}
 			}

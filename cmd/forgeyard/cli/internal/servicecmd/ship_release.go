@@ -153,7 +153,8 @@ func (m *uploadMeter) show(sent int64) {
 func (m *uploadMeter) close() {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	if m.closed = true; !m.shownAt.IsZero() {
+	m.closed = true
+	if !m.shownAt.IsZero() {
 		_, _ = fmt.Fprint(m.IO.Err, "\r", shell.EraseBelow)
 	}
 }

@@ -133,7 +133,8 @@ func eachLineWith(lines []byte, text string, found func(start, end int) bool) {
 		if n := bytes.IndexByte(lines[at+i:], '\n'); n >= 0 {
 			end = at + i + n
 		}
-		if at = end + 1; !found(start, end) {
+		at = end + 1
+		if !found(start, end) {
 			return
 		}
 	}

@@ -37,7 +37,8 @@ type search struct {
 // Search counts the lines that contain text, and lists at most so many of them after the first skip.
 func Search(read Source, text string, skip, most int) (Hits, error) {
 	s := &search{skip: skip, most: most, line: 1, ascii: len(text) == utf8.RuneCountInString(text)}
-	if s.text = string(s.fold([]byte(text))); text == "" || strings.Contains(text, "\n") {
+	s.text = string(s.fold([]byte(text)))
+	if text == "" || strings.Contains(text, "\n") {
 		return Hits{}, nil
 	}
 	err := read(0, writerFunc(func(p []byte) error {

@@ -80,7 +80,8 @@ func (t *terminal) line(raw []byte) (spans []Span, cut bool) {
 	}
 	var text []byte
 	for i, c := range t.cells {
-		if text = utf8.AppendRune(text, c.char); i+1 == len(t.cells) || t.cells[i+1].style != c.style {
+		text = utf8.AppendRune(text, c.char)
+		if i+1 == len(t.cells) || t.cells[i+1].style != c.style {
 			spans, text = append(spans, Span{string(text), c.style.class()}), text[:0]
 		}
 	}

@@ -73,7 +73,8 @@ func (w *Witness) count() bool {
 	defer w.file.Unlock()
 	if !w.counted && !w.stopped.Load() {
 		err := w.cfg.Files.SetBoots(raftnode.Boots{Count: w.boots.Count + 1})
-		if w.counted = err == nil; err != nil {
+		w.counted = err == nil
+		if err != nil {
 			w.cfg.Logger.Warn("the boot count could not be written", "error", err)
 		}
 	}

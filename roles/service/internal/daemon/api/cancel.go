@@ -57,7 +57,8 @@ func (a API) cancel(r *http.Request, p place, id string) (int, model.Command, er
 	access.Describe(r.Context(), "environment/"+p.Name, "command "+id)
 	for {
 		c, host, err := a.commandByID(r, id)
-		if c.Log = ""; err != nil || c.State.Final() {
+		c.Log = ""
+		if err != nil || c.State.Final() {
 			return http.StatusOK, c, err
 		}
 		if slices.ContainsFunc(p.Hosts, func(h model.Host) bool { return h.Name == c.Host && h.Present && !wire.Can(h, wire.CanCancel) }) {

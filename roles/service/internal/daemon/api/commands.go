@@ -47,8 +47,9 @@ func (a API) commandRoutes(environment string) []access.Route {
 		{Method: http.MethodGet, Pattern: environment + "/commands", Permission: access.EnvRead, Handler: access.JSON(a.listCommands),
 			Doc: &access.Doc{Summary: "List the starts of tasks and the commands of exec, newest first",
 				Response: access.JSONOf[model.CommandList](), Parameters: []access.Parameter{
-					access.Query[string]("task", "Only the starts of this task."), access.Query[int]("limit",
-						"The size of a page, up to 500."), access.Query[string]("after", "The next of an earlier page."),
+					access.Query[string]("task", "Only the starts of this task."),
+					access.Query[int]("limit", "The size of a page, up to 500."),
+					access.Query[string]("after", "The next of an earlier page."),
 				}}},
 		{Method: http.MethodGet, Pattern: command, Permission: access.EnvRead, Handler: access.JSON(a.showCommand),
 			Doc: &access.Doc{Summary: "A command, with its log once it has ended", Response: doc}},

@@ -174,8 +174,9 @@ func (a API) Findings(ctx context.Context) (found []health.Finding) {
 			if first.recovered {
 				f.Severity, f.Summary = health.SeverityWarning, "services that were restarted, and are healthy again"
 			}
-			f.Summary, f.Evidence, f.Fix = fmt.Sprintf("%s: %d", f.Summary, len(cases)), fmt.Sprintf("%s: %.300s",
-				first.subject, first.detail), f.Fix+" "+first.subject
+			f.Summary = fmt.Sprintf("%s: %d", f.Summary, len(cases))
+			f.Evidence = fmt.Sprintf("%s: %.300s", first.subject, first.detail)
+			f.Fix += " " + first.subject
 			found = append(found, f)
 		}
 	}

@@ -234,7 +234,8 @@ func (a API) rollout(ctx context.Context, id string) (model.Rollout, error) {
 	}
 	r, doc := rows[0], rows[0].Document()
 	doc.UndoneBy, doc.WatchFailure = undoneBy, watchFailure
-	if doc.Meta = meta("Rollout"); r.State.Final() && len(receipts) > 0 {
+	doc.Meta = meta("Rollout")
+	if r.State.Final() && len(receipts) > 0 {
 		doc.Receipt = &receipts[0]
 	}
 	s, err := a.read(ctx, r.Environment)

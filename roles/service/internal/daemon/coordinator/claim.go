@@ -105,7 +105,8 @@ func (p *planner) claim(r *record.Rollout) {
 	if p.Live != nil {
 		r.Progress.Replaces = &record.Replaced{Version: p.Live.Revision.Version, Revision: p.Live.Revision.ID}
 	}
-	if r.Progress.Addresses, _ = p.snapshot.Addresses(r.Revision.Uses); r.Restore != nil { // only a rollback can lack an address here
+	r.Progress.Addresses, _ = p.snapshot.Addresses(r.Revision.Uses) // only a rollback can lack an address here
+	if r.Restore != nil {
 		p.claimRestore(r)
 	}
 	if r.RequestedBy == record.ByWatch {

@@ -196,7 +196,8 @@ func (p *planner) schedule(name string, task model.Task) {
 	if s.Task == "" || s.Cron != task.Cron || s.Zone != task.Zone {
 		s, changed = record.Schedule{Task: name, Cron: task.Cron, Zone: task.Zone, NextAt: next(task, p.now()), UnsureUntil: s.UnsureUntil}, true
 	}
-	if s.Generation = p.generation; changed {
+	s.Generation = p.generation
+	if changed {
 		p.commands.schedules = append(p.commands.schedules, s)
 	}
 }

@@ -26,7 +26,8 @@ func (p *planner) planHome() {
 	case p.HasHome() && p.Running == nil && (p.Settings.HomeIsOff() || p.startsWithoutData()):
 		p.setHome("")
 	case request.ID != p.Home.Request && p.Running == nil:
-		if p.Home.Request = request.ID; request.Generation == p.generation && request.Replaces == p.Home.Number {
+		p.Home.Request = request.ID
+		if request.Generation == p.generation && request.Replaces == p.Home.Number {
 			p.setHome(request.Host)
 			p.Home.Pending = true
 		}

@@ -48,7 +48,8 @@ func (p *planner) orders() (stamp []newOrder, done []string) {
 // wanted returns a host's order, and whether the host belongs to the environment or its rollout.
 func (p *planner) wanted(h model.Host) (w record.Wanted, member bool) {
 	w.Commands, w.Labels = p.commandsOf(h.Name), p.labelsOf(h)
-	if w.Handover = p.handoverFor(h.Name); p.Home.Number > 0 {
+	w.Handover = p.handoverFor(h.Name)
+	if p.Home.Number > 0 {
 		w.Home = p.HomeFor(h.Name)
 	}
 	if w.Commands != "" && !p.Serves() && p.Served != nil && !p.Deleted {
@@ -61,7 +62,8 @@ func (p *planner) wanted(h model.Host) (w record.Wanted, member bool) {
 	}
 	if r := p.Running; r != nil {
 		if i := slices.Index(r.Progress.Hosts, h.Name); i >= 0 {
-			if member = true; r.Progress.Phase != model.Revert {
+			member = true
+			if r.Progress.Phase != model.Revert {
 				w.Rollout, w.Step, w.Before, w.Traffic = r.ID, p.stepOf(r, i), i == 0 && runsBefore(r), r.Policy.Canary > 0
 				if r.Progress.Phase == model.Fetch {
 					w.Snapshot = r.Progress.Snapshot
@@ -77,7 +79,8 @@ func (p *planner) wanted(h model.Host) (w record.Wanted, member bool) {
 	if old, ordered := p.Orders[h.Name]; ordered && !old.Wanted.Leave && !p.Deleted && h.Carries(p.Settings.Hosts) && p.Reports[h.Name].Number == 0 {
 		member = member || !p.mustYield(h.Name) && p.Reports[h.Name].SetAside == nil
 	}
-	if w.Leave = !member; member && !w.Runs {
+	w.Leave = !member
+	if member && !w.Runs {
 		// The host is new to the environment. If it were sent the live decision without an instance, it would adopt that
 		// decision as "stopped", and would not start the service when it gets the labels later.
 		w.Live, w.Number = "", 0

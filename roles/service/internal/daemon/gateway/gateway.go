@@ -178,7 +178,8 @@ func (g *Gateway) serveLink(ctx context.Context, host string, hello wire.Hello, 
 		end()
 		defer sender.Wait()
 		g.update(func() {
-			if g.ended = append(g.ended, l.id); g.links[host] == l {
+			g.ended = append(g.ended, l.id)
+			if g.links[host] == l {
 				delete(g.links, host)
 			}
 		})
@@ -247,7 +248,8 @@ func (l *link) receiveReport(r wire.Report) error {
 	delete(l.idle, r.Environment)
 	switch {
 	case !r.Idle():
-		if l.reported[r.Environment] = true; len(l.reported) > maxEnvironments {
+		l.reported[r.Environment] = true
+		if len(l.reported) > maxEnvironments {
 			return fmt.Errorf("the host reports more than %d environments", maxEnvironments)
 		}
 	case !ordered && len(l.idle) >= maxEnvironments: // the first keepers report every environment that they have ever had

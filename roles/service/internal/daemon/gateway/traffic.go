@@ -79,7 +79,8 @@ func (x *exchanger) saveCounts(ctx context.Context) {
 	}
 	x.savedAt = time.Now()
 	err := x.Store.Batch(ctx, func(b *pgx.Batch) { record.QueueRequestCounts(b, counts) })
-	if x.unsavedCounts = nil; query.State(err) == lockNotAvailable {
+	x.unsavedCounts = nil
+	if query.State(err) == lockNotAvailable {
 		t.mu.Lock()
 		defer t.mu.Unlock()
 		for environment, more := range counts {

@@ -78,7 +78,8 @@ func (e *Environment) Course(now time.Time) (due bool, behind string) {
 	}
 	published := func(r Rollout) bool { return r.Revision.Version == e.Published }
 	arrives := e.Serves() && published(*e.Live) || slices.ContainsFunc(e.Open(), published)
-	if due, behind = e.obstacle(now); arrives {
+	due, behind = e.obstacle(now)
+	if arrives {
 		return due && e.Channel != e.Followed, ""
 	} else if behind != "" {
 		behind = fmt.Sprintf("the channel %s has %s, but %s", e.Settings.Follow, e.Published, behind)

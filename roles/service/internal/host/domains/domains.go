@@ -88,7 +88,8 @@ func (s *Set) Sync(o *Order) {
 	}
 	switch decide(o, s.served.Digest, s.fetch) {
 	case remove:
-		if s.fetch.problem = ""; s.served.Digest != "" {
+		s.fetch.problem = ""
+		if s.served.Digest != "" {
 			s.store(wire.Domains{})
 		}
 	case fetchNew:

@@ -147,7 +147,8 @@ func (f *Front) publish() error {
 		had := p.has
 		p.has = map[int64]bool{}
 		for _, open := range f.ports {
-			if o.Ports, p.has[open.ID] = append(o.Ports, open.port), true; !had[open.ID] {
+			o.Ports, p.has[open.ID] = append(o.Ports, open.port), true
+			if !had[open.ID] {
 				listeners = append(listeners, open.fd)
 			}
 		}

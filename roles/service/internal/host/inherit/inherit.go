@@ -39,7 +39,8 @@ func (w *Will) Add(c syscall.Conn) int { return w.keep(Copy(c)) }
 func (w *Will) AddFD(fd int) int { return w.keep(unix.FcntlInt(uintptr(fd), unix.F_DUPFD_CLOEXEC, 3)) }
 
 func (w *Will) keep(fd int, err error) int {
-	if w.err = cmp.Or(w.err, err); err == nil {
+	w.err = cmp.Or(w.err, err)
+	if err == nil {
 		w.fds = append(w.fds, fd)
 	}
 	return fd

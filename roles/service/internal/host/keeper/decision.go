@@ -68,7 +68,8 @@ func (d *decision) reset() { d.adopted, d.watch = adopted{}, nil }
 // resume takes over the stored state. A watch begins again, but cannot switch back: the host may have been off for
 // days, and a service that fails once while its machine boots must not roll back the whole environment.
 func (d *decision) resume(stored adopted) {
-	if d.adopted = stored; d.Watch.Length > 0 && d.Base != nil {
+	d.adopted = stored
+	if d.Watch.Length > 0 && d.Base != nil {
 		d.watch = &watch{until: time.Now().Add(awaitOrdersAtBoot + d.Watch.Length)}
 	}
 }

@@ -158,7 +158,8 @@ func (e *environment) accept(o wire.Order, cluster string) {
 	e.followData(&o, cmp.Or(cluster, e.Cluster))
 	holds := e.decision.outdates(o.Live) || e.decision.Number > 0 && e.home.record.outdates(o.Home)
 	e.authority = authority{Stamp: o.Stamp, Cluster: cmp.Or(cluster, e.Cluster), Holds: holds, Leaving: o.Leave && !holds}
-	if e.order, e.heard = &o, true; e.Leaving {
+	e.order, e.heard = &o, true
+	if e.Leaving {
 		o.Live, o.Rollout = wire.Decision{}, nil
 		e.decision.reset()
 	}

@@ -64,11 +64,13 @@ type handover struct {
 
 func (h *handover) follow(o *wire.Order) {
 	ordered := o.Handover
-	if h.ordered = ordered; ordered == nil || ordered.Rollout != h.state.Rollout {
+	h.ordered = ordered
+	if ordered == nil || ordered.Rollout != h.state.Rollout {
 		h.job.Cancel()
 		h.state, h.job, h.copiedAt = wire.HandoverReport{}, nil, time.Time{}
 	}
-	if h.stoppedFor = h.stoppedFor.follow(o); ordered != nil {
+	h.stoppedFor = h.stoppedFor.follow(o)
+	if ordered != nil {
 		h.state.Rollout = ordered.Rollout
 	}
 }
@@ -107,7 +109,8 @@ func (h *handover) advance(base *wire.Instance, idle bool) {
 }
 
 func (h *handover) finish(step wire.HandoverStep, snapshot string, err error) {
-	if h.job = nil; err != nil {
+	h.job = nil
+	if err != nil {
 		h.state.Failure = err.Error()
 	} else {
 		h.state.Step, h.state.Snapshot = step, snapshot

@@ -153,7 +153,8 @@ func (h *home) report(r *wire.Report, cluster string) {
 	if stored, _ := h.stored.follow(nil, cluster); stored.Number > 0 {
 		r.Home = &stored.Home
 	}
-	if r.VolumesSince = h.record.VolumesSince; h.asideSizes != nil {
+	r.VolumesSince = h.record.VolumesSince
+	if h.asideSizes != nil {
 		r.SetAside = h.asideSizes.Result
 	}
 	if h.lost || h.record.Emptied {

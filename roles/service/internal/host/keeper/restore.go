@@ -97,7 +97,8 @@ func (s *swap) advance(ordered, idle bool) {
 		s.rollout.noteSwitch()
 	}
 	var err error
-	switch s.action, s.problem = facts.next(), ""; s.action {
+	s.action, s.problem = facts.next(), ""
+	switch s.action {
 	case swapBegin:
 		s.pending = facts.wanted
 		if err := volumes.Swap(s.folder, s.pending); err != nil {

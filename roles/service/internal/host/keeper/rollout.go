@@ -47,7 +47,8 @@ type beforeRun struct {
 
 // resume takes over the stored progress after a boot.
 func (r *rollout) resume(p progress) {
-	switch r.progress = p; {
+	r.progress = p
+	switch {
 	case p.Ended || p.Failure != "":
 	case p.Step == model.Committed:
 		r.attempt.suspended = true
@@ -287,7 +288,8 @@ func (r *rollout) confirmRevert(restored bool) {
 func (r *rollout) report(to *wire.Report) {
 	p := r.progress
 	to.Rollout, to.Step, to.Failure, to.Files, to.Image, to.Blameless = p.ID, p.Step, p.Failure, p.Files, p.Image, p.Blameless
-	if to.CandidateWarning = p.Warning; !p.Snapshot.Time.IsZero() {
+	to.CandidateWarning = p.Warning
+	if !p.Snapshot.Time.IsZero() {
 		to.Snapshot = p.Snapshot.Summary()
 	} else {
 		to.Snapshot = p.Snapshot.ID

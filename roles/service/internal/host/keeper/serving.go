@@ -145,7 +145,8 @@ func (s *serving) servesFiles() bool { return s.unit != nil && isFiles(&s.unit.I
 func (s *serving) deactivate(in intent, target *wire.Instance) {
 	switch rev := s.activated; {
 	case isFiles(target):
-		if s.activated, s.warning = nil, ""; len(target.Revision.Service.Deactivate) > 0 {
+		s.activated, s.warning = nil, ""
+		if len(target.Revision.Service.Deactivate) > 0 {
 			s.activated = &target.Revision
 		}
 	case rev != nil && !s.processes.Stopping() && !in.booting && !s.servesFiles():

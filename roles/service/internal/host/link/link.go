@@ -294,7 +294,8 @@ func (s *session) tellKeeperError(ctx context.Context, text string) error {
 	if s.keeperError != nil && *s.keeperError == text {
 		return nil
 	}
-	if s.keeperError = &text; text != "" {
+	s.keeperError = &text
+	if text != "" {
 		s.Logger.Warn("no connection to the keeper; is `forgeyard host keep` running?", "err", text)
 	}
 	return write(ctx, s.daemon, wire.FromHost{KeeperError: &text})
@@ -304,7 +305,8 @@ func (s *session) tellKeeperError(ctx context.Context, text string) error {
 func (s *session) download(ctx context.Context, need local.Need) {
 	answer := local.Download{ID: need.ID}
 	var stream *transport.Stream
-	if stream, answer.FetchAnswer = s.fetch(ctx, s.address, need.Fetch); answer.NoKey {
+	stream, answer.FetchAnswer = s.fetch(ctx, s.address, need.Fetch)
+	if answer.NoKey {
 		stream, answer.FetchAnswer = s.fetchElsewhere(ctx, need.Fetch, answer.FetchAnswer)
 	}
 	if stream != nil {

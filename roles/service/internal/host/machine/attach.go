@@ -46,7 +46,8 @@ func attach(c process.Command, user *syscall.Credential) (a *attachment, err err
 		_ = a.theirs.Chown(int(user.Uid), int(user.Gid))
 	}
 	go func() { // Input ends with the command
-		if _, _ = io.Copy(a.ours, a.Input); a.Terminal == nil {
+		_, _ = io.Copy(a.ours, a.Input)
+		if a.Terminal == nil {
 			_ = a.ours.Close()
 		} else {
 			_, _ = a.ours.WriteString("\x04") // a terminal's end of input

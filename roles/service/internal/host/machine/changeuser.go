@@ -93,7 +93,8 @@ func (u *users) change(f folder.Folder, name string, namespace bool) (r userReco
 	switch {
 	case err != nil:
 	case namespace:
-		if r.HostIDs, r.Exposed = false, false; r.Subordinate == 0 {
+		r.HostIDs, r.Exposed = false, false
+		if r.Subordinate == 0 {
 			r.Subordinate, err = u.freeNamespace()
 		}
 		if isAssigned(r.UID) {

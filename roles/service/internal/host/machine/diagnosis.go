@@ -66,7 +66,8 @@ func (d *diagnosis) update(next supervisor.ContainedReport) {
 	if next == (supervisor.ContainedReport{}) {
 		return
 	}
-	if d.report = next; next.MemoryKills > last.MemoryKills {
+	d.report = next
+	if next.MemoryKills > last.MemoryKills {
 		text := fmt.Sprintf("the kernel has killed a process of the container for lack of memory (%d so far); %s", next.MemoryKills, d.memoryLimit())
 		if last.MemoryKills == 0 && c.Warn != nil && !next.Final {
 			c.Warn(text) // only the first warning of a kind reaches the log

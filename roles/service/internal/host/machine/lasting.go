@@ -76,7 +76,8 @@ func (r *running) containerAt(address string) *supervised {
 func (r *running) set(key string, s *supervised) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if r.lasting[key] = s; s == nil {
+	r.lasting[key] = s
+	if s == nil {
 		delete(r.lasting, key)
 	}
 }
@@ -88,7 +89,8 @@ func (m *Machine) runLasting(ctx context.Context, c process.Command, task superv
 		return err
 	}
 	cmd, orders, reports, err := startSupervisor(theirs, nil)
-	if _ = theirs.Close(); err != nil {
+	_ = theirs.Close()
+	if err != nil {
 		_ = output.Close()
 		return notSupervised(err)
 	}

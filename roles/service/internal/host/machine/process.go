@@ -59,7 +59,8 @@ func (m *Machine) prepare(ctx context.Context, c process.Command) (user account,
 		if err != nil {
 			return user, release, fmt.Errorf("its user is being changed: %w", err)
 		}
-		if release = unlock; c.Warn != nil {
+		release = unlock
+		if c.Warn != nil {
 			if shortage := m.users.shortage(); shortage != "" {
 				c.Warn(shortage)
 			}
@@ -94,7 +95,8 @@ func (m *Machine) prepareUser(f folder.Folder, image *process.Image) (user accou
 		if err != nil {
 			return user, err
 		}
-		if how = hostNamespace; r.MapsUsers() && isMapped(firstSubordinate) {
+		how = hostNamespace
+		if r.MapsUsers() && isMapped(firstSubordinate) {
 			how = ownNamespace
 		}
 	}
@@ -124,7 +126,8 @@ func (m *Machine) start(ctx context.Context, c process.Command, owner account, c
 		explain := m.diagnose(c, owner, containerName(task))
 		defer func() { err = explain(err); finish(err) }()
 	}
-	if task.Env = append(task.Env, m.mark(), mark); !c.Until.IsZero() {
+	task.Env = append(task.Env, m.mark(), mark)
+	if !c.Until.IsZero() {
 		task.Deadline = supervisor.DeadlineIn(time.Until(c.Until))
 	}
 	if c.Key != "" {

@@ -185,7 +185,8 @@ func (m *Machine) plainRestic(program string, a restic.Access, call restic.Call)
 		}
 		argv = r.AsRootOfContainers()
 	}
-	if argv = slices.Concat(argv, []string{program}, call.Args); call.Target != "" {
+	argv = slices.Concat(argv, []string{program}, call.Args)
+	if call.Target != "" {
 		argv = append(argv, "--target", call.Target)
 	}
 	return argv, nil

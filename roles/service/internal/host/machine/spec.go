@@ -39,7 +39,8 @@ func addUser(spec *container.Spec, user account, rootless bool) {
 func addCommand(spec *container.Spec, c process.Command, image v1.ImageConfig) (supervisor.Contained, error) {
 	inside := supervisor.Contained{Argv: c.Argv, SignalMain: c.Service.Signal == model.SignalMain}
 	if len(c.Argv) == 0 {
-		if inside.Argv = slices.Concat(image.Entrypoint, c.Args); len(c.Args) == 0 {
+		inside.Argv = slices.Concat(image.Entrypoint, c.Args)
+		if len(c.Args) == 0 {
 			inside.Argv = append(inside.Argv, image.Cmd...)
 		}
 		inside.StopSignal = parseSignal(image.StopSignal)
@@ -49,7 +50,8 @@ func addCommand(spec *container.Spec, c process.Command, image v1.ImageConfig) (
 		return inside, errors.New("the image has neither ENTRYPOINT nor CMD; add run to service.yaml")
 	}
 	env := maps.Clone(c.Env)
-	if env["FORGEYARD_DATA"] = insideData; c.ImagePort != 0 {
+	env["FORGEYARD_DATA"] = insideData
+	if c.ImagePort != 0 {
 		env["PORT"] = strconv.Itoa(c.ImagePort)
 	}
 	for _, name := range slices.Sorted(maps.Keys(env)) {

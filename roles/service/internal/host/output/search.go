@@ -52,7 +52,8 @@ type filter struct {
 }
 
 func newFilter(q model.LogQuery) (f filter, err error) {
-	if f.LogQuery = q; !q.Since.IsZero() {
+	f.LogQuery = q
+	if !q.Since.IsZero() {
 		f.since, f.stopAt = q.Since.UTC().Format(model.LogTime), q.Since.Add(-disorder).UTC().Format(model.LogTime)
 	}
 	if !q.Until.IsZero() {

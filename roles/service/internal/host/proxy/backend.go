@@ -61,7 +61,8 @@ func (r *Router) transportFor(route Route) http.RoundTripper {
 	t := NewTransport(route.Protocol)
 	t.ResponseHeaderTimeout = time.Duration(route.Settings.Timeout)
 	keep := route.Settings.KeepAlive
-	if t.DisableKeepAlives = keep != nil && !*keep; route.Protocol == model.ProtocolH2C {
+	t.DisableKeepAlives = keep != nil && !*keep
+	if route.Protocol == model.ProtocolH2C {
 		return newH2CTransport(t)
 	} else if keep != nil {
 		return t

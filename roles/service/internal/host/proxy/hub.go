@@ -71,7 +71,8 @@ func (h *Hub) setDomains(environment string, list []wire.Domain) {
 	if slices.EqualFunc(h.domains[environment], list, sameDomain) {
 		return
 	}
-	if h.domains[environment] = list; len(list) == 0 {
+	h.domains[environment] = list
+	if len(list) == 0 {
 		delete(h.domains, environment)
 	}
 	h.names.Store(h.index())

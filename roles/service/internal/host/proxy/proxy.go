@@ -77,7 +77,8 @@ func (r *Router) ServeHTTP(raw http.ResponseWriter, req *http.Request) {
 		now := r.route.Load()
 		w.route = now
 		if files := r.files.Load(); files != nil && now.Static != nil {
-			if w.own = true; serveStatic(w, req, *files, now.Route) {
+			w.own = true
+			if serveStatic(w, req, *files, now.Route) {
 				return
 			}
 			w.own = false

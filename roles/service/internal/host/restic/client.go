@@ -57,7 +57,8 @@ type result struct {
 // once runs restic. It logs the standard output too, unless that is data.
 func (c Client) once(ctx context.Context, call Call, data bool) (result, error) {
 	output, errs := tail.New(maxOutput), &messages{}
-	if call.Output, call.Errors = output, io.MultiWriter(errs, c.Log); !data {
+	call.Output, call.Errors = output, io.MultiWriter(errs, c.Log)
+	if !data {
 		call.Output = io.MultiWriter(output, c.Log)
 	}
 	err := c.Run(ctx, call)

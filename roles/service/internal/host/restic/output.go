@@ -44,7 +44,8 @@ func (m *messages) Write(p []byte) (int, error) {
 
 func (m *messages) flush() {
 	line := strings.TrimSpace(string(m.line))
-	if m.line = m.line[:0]; line == "" {
+	m.line = m.line[:0]
+	if line == "" {
 		return
 	}
 	m.last = line

@@ -89,7 +89,8 @@ func adapt(in *tar.Reader, out *tar.Writer, outer map[string]string) error {
 			plain.Typeflag, plain.Size = tar.TypeReg, h.Size
 		case tar.TypeSymlink:
 			if !artifact.LinkStaysInside(name, plain.Linkname) {
-				if outer[name] = plain.Linkname; len(outer) > maxOuterLinks || len(name)+len(plain.Linkname) > 8192 {
+				outer[name] = plain.Linkname
+				if len(outer) > maxOuterLinks || len(name)+len(plain.Linkname) > 8192 {
 					return fmt.Errorf("it has more than %d links that lead out of it, or one that is too long", maxOuterLinks)
 				}
 				continue

@@ -29,7 +29,8 @@ func publish(ctx context.Context, tree string) error {
 		if mode&0o100 != 0 {
 			mode |= 0o111
 		}
-		if paths = append(paths, path); mode != info.Mode().Perm() {
+		paths = append(paths, path)
+		if mode != info.Mode().Perm() {
 			return os.Chmod(path, mode)
 		}
 		return nil

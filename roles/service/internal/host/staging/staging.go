@@ -201,7 +201,8 @@ func damaged(ctx context.Context, dir string, rev model.Revision) (files []model
 		if ctx.Err() == nil {
 			found, _ = hashFile(dir, f.Name) // one that cannot be read differs too
 		}
-		if found.Name = f.Name; found != f {
+		found.Name = f.Name
+		if found != f {
 			files = append(files, f)
 		}
 	}

@@ -159,7 +159,8 @@ func (s *stream) forget(below int64) {
 
 // hear notes that the caller is still there.
 func (s *stream) hear() {
-	if s.heard = time.Now(); !s.ended {
+	s.heard = time.Now()
+	if !s.ended {
 		s.gone.Reset(callerPatience)
 	}
 }
