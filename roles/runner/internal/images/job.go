@@ -66,6 +66,9 @@ func (m *Manager) Open(ctx context.Context, o wire.Offer, extras model.Extras, w
 			j.name(out.Name, tag)
 		}
 	}
+	if len(j.declared) == 0 {
+		session.WaitForStore()
+	}
 	for _, in := range o.Inputs {
 		if !in.Image {
 			continue

@@ -51,6 +51,7 @@ type blobSet struct {
 	mu             sync.Mutex
 	known          map[digest.Digest]*blob
 	backlog        int64 // bytes
+	waitForStore   bool  // also without a backlog
 	brokenDownload error
 }
 
@@ -100,16 +101,16 @@ func (s *blobSet) has(ctx context.Context, d digest.Digest) (size int64, present
 	return size, present
 }
 
-// add takes over a verified file, and stores it in the background.
-func (s *blobSet) add(ctx context.Context, d digest.Digest, size int64, file string) {
+// add takes over a verified file, and stores it in the background. It can fail only if it has waited.
+func (s *blobSet) add(ctx context.Context, d digest.Digest, size int64, file string) error {
 	s.mu.Lock()
 	if earlier := s.known[d]; earlier != nil && earlier.err == nil {
 		s.mu.Unlock()
 		_ = os.Remove(file) // what stays is removed with the job's directories
-		return
+		return nil
 	}
 	b := &blob{size: size, file: file, done: make(chan struct{})}
-	behind := s.backlog > maxBacklog
+	wait := s.waitForStore || s.backlog > maxBacklog
 	s.known[d] = b
 	s.backlog += size
 	s.mu.Unlock()
@@ -123,13 +124,15 @@ func (s *blobSet) add(ctx context.Context, d digest.Digest, size int64, file str
 		s.mu.Unlock()
 		_ = os.Remove(file) // as above
 	})
-	if behind {
+	if wait {
 		select {
 		case <-b.done:
+			return b.err
 		case <-ctx.Done():
 		case <-time.After(answerWithin):
 		}
 	}
+	return nil
 }
 
 // send asks for the blob first, because a client that compresses a layer while it pushes could not ask.

@@ -206,7 +206,9 @@ func (s *manifestSet) putManifest(r request) error {
 	if err := os.WriteFile(file, text, 0o600); err != nil {
 		return err
 	}
-	s.blobs.add(r.Context(), d, int64(len(text)), file)
+	if err := s.blobs.add(r.Context(), d, int64(len(text)), file); err != nil {
+		return err
+	}
 	s.mu.Lock()
 	s.manifests[d] = m
 	if !byDigest {

@@ -115,6 +115,8 @@ func TestUploads(t *testing.T) {
 	j.expect("201", "POST", uploads+"?digest="+d, "layer")
 	require.Error(t, j.blobs.awaitStored(t.Context(), digest.Digest(d)))
 	j.expect("409 .*the artifact store is full", "PUT", "/v2/a/manifests/tag", `{"schemaVersion": 2, "config": `+describe("layer")+`}`)
+	j.WaitForStore()
+	j.expect("409 .*the artifact store is full", "POST", uploads+"?digest="+d, "layer")
 	j.expect("404", "HEAD", "/v2/a/b/blobs/"+d, "")
 	j.store.full = false
 
@@ -128,7 +130,6 @@ func TestUploads(t *testing.T) {
 	j.expect("201", "PUT", j.expect("202", "PATCH", upload, "lay")+"?digest="+d, "er")
 	j.expect("200 layer", "GET", "/v2/a/b/blobs/"+d, "")
 	j.expect("201", "POST", uploads+"?mount="+d, "")
-	require.NoError(t, j.blobs.awaitStored(t.Context(), digest.Digest(d)))
 	left, err := os.ReadDir(j.dir)
 	require.NoError(t, err)
 	require.Empty(t, left)

@@ -53,6 +53,14 @@ func (s *Session) handler(call string) func(request) error {
 	return nil
 }
 
+// WaitForStore makes each upload wait for the fleet's answer, for as long as a client allows. It is for a job at whose end
+// nobody calls Blobs, and which would otherwise never learn of a refusal.
+func (s *Session) WaitForStore() {
+	s.blobs.mu.Lock()
+	defer s.blobs.mu.Unlock()
+	s.blobs.waitForStore = true
+}
+
 // Revoke ends the credential, and returns when no request is being served. Pushed blobs are still being stored.
 func (s *Session) Revoke() {
 	s.forget()

@@ -99,7 +99,9 @@ func (s *uploadSet) continueUpload(r request) error {
 	if err := os.Rename(u.file, verified); err != nil {
 		return err
 	}
-	s.blobs.add(r.Context(), d, u.size, verified)
+	if err := s.blobs.add(r.Context(), d, u.size, verified); err != nil {
+		return err
+	}
 	return created(r, "blobs", d)
 }
 
