@@ -27,7 +27,7 @@ import (
 
 // Bounds of a call.
 const (
-	DialTimeout = 500 * time.Millisecond // of one endpoint
+	DialTimeout = 500 * time.Millisecond // of one endpoint among several
 	ReadTimeout = 3 * time.Second        // for one endpoint's answer to a read, so that a hung one is passed over
 	TryTimeout  = 5 * time.Second        // for one endpoint's answer to a change that may be repeated at another one
 	maxAnswer   = 16 << 20               // bytes
@@ -94,9 +94,13 @@ func New(endpoints []string) (*Client, error) { return NewSecured(endpoints, Sec
 // "https://10.0.0.11:7480", "127.0.0.1:7480" (https when an authority is given)
 // or "unix:///run/forgeyard/admin.sock", tried in this order.
 func NewSecured(endpoints []string, s Security) (*Client, error) {
-	c := &Client{}
+	c, dialer := &Client{}, &net.Dialer{Timeout: DialTimeout}
+	if len(endpoints) == 1 {
+		// There is no other endpoint to try, so a busy machine or one lost packet must not fail the call.
+		dialer.Timeout = TryTimeout
+	}
 	for _, name := range endpoints {
-		e, err := parse(name, s)
+		e, err := parse(name, s, dialer)
 		if err != nil {
 			return nil, err
 		}
@@ -128,7 +132,7 @@ func withoutRedirects(rt http.RoundTripper) *http.Client {
 	return &http.Client{Transport: rt, CheckRedirect: func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse }}
 }
 
-func parse(name string, s Security) (*endpoint, error) {
+func parse(name string, s Security, dialer *net.Dialer) (*endpoint, error) {
 	full := name
 	switch {
 	case strings.Contains(full, "://"):
@@ -141,7 +145,6 @@ func parse(name string, s Security) (*endpoint, error) {
 	if err != nil {
 		return nil, fmt.Errorf("endpoint %q: %w", name, err)
 	}
-	dialer := &net.Dialer{Timeout: DialTimeout}
 	tr := &http.Transport{
 		DialContext: dialer.DialContext, MaxIdleConns: 2, IdleConnTimeout: 30 * time.Second,
 		ExpectContinueTimeout: time.Second, // for uploads: a refusal comes before the bytes
