@@ -42,11 +42,15 @@ func (d *Daemon) openDatabase(ctx context.Context) error {
 		}
 	}
 	d.witness = commitwitness.Open(d.cfg.DataDir, d.self.Node, d.log)
+	var warm []string
+	if !d.out.Polling { // planning takes no virtual time, so there it would not shorten a failover
+		warm = scheduler.Statements()
+	}
 	var err error
 	d.store, err = store.Open(ctx, store.Config{
 		Owner: dsn[0], App: dsn[1], Direct: dsn[2],
 		Cluster: d.self.Cluster, Name: d.self.Name, Logger: d.log, Now: d.out.Now, Observe: d.meters.fenced,
-		Warm: scheduler.Statements(), Dial: d.out.Postgres, Witness: d.witness.Witness,
+		Warm: warm, Dial: d.out.Postgres, Witness: d.witness.Witness,
 	})
 	if err != nil {
 		return err

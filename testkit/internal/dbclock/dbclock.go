@@ -14,12 +14,14 @@ import (
 const Step = 500 * time.Millisecond
 
 // clockSQL makes coordination.clock() read a sequence, which every session and
-// every snapshot sees at once.
+// every snapshot sees at once. The function has no FROM clause, so that PostgreSQL
+// inlines it like the real one, instead of planning it again in each statement.
 const clockSQL = `
 CREATE SEQUENCE public.harness_clock MINVALUE 0;
+SELECT setval('public.harness_clock', 0);
 GRANT SELECT ON public.harness_clock TO forgeyard_app, forgeyard_owner;
 CREATE OR REPLACE FUNCTION coordination.clock() RETURNS timestamptz LANGUAGE sql VOLATILE PARALLEL SAFE
-AS 'SELECT pg_catalog.timestamptz ''2026-01-01 00:00:00+00'' + last_value * interval ''1 microsecond'' FROM public.harness_clock'`
+AS 'SELECT pg_catalog.timestamptz ''2026-01-01 00:00:00+00'' + pg_catalog.pg_sequence_last_value(''public.harness_clock'') * interval ''1 microsecond'''`
 
 // Clock keeps the database's clock.
 type Clock struct {

@@ -3,6 +3,8 @@
 package api
 
 import (
+	"net/http"
+
 	"github.com/stretchr/testify/require"
 
 	"github.com/forgeyard/forgeyard/roles/client"
@@ -23,7 +25,15 @@ func askEnvironments(w *world) {
 		return r.ID
 	}
 	conclude := func(id string) {
+		var validated model.Rollout
 		w.Await("the rollout ends", func() bool {
+			// Validation is slow, so it is done once in each state and phase.
+			var now model.Rollout
+			w.Nodes[0].Call(http.MethodGet, "/v1/rollouts/"+id, nil, &now)
+			if now.State == validated.State && now.Phase == validated.Phase {
+				return false
+			}
+			validated = now
 			w.ok(c.Environment(ctx, name))
 			return must(c.Rollout(ctx, id))(w).State.Final()
 		})

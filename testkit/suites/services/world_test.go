@@ -158,6 +158,10 @@ func (w *world) refusal(path string, in any) string {
 func (w *world) ends(r model.Rollout, state model.State) (now model.Rollout) {
 	w.t.Helper()
 	w.Await("the rollout ends", func() bool {
+		// The route reads the whole environment, so polling it would double the database's work.
+		if w.count(`SELECT count(*) FROM forge.rollouts WHERE id = $1 AND state IN ('waiting', 'running')`, r.ID) > 0 {
+			return false
+		}
 		now = model.Rollout{}
 		_, err := w.via.Ask(w.t.Context(), http.MethodGet, "/v1/rollouts/"+r.ID, nil, nil, &now)
 		return err == nil && now.State.Final()
