@@ -13,8 +13,8 @@ FUZZ_TIME ?= 60s
 TESTFLAGS ?=
 # Many tests wait for timers, so more packages than cores keep the machine busy.
 PACKAGES_AT_ONCE ?= $(shell echo $$(($$(nproc) + 2)))
-# The quick packages come last, so that no core is idle at the end.
-SLOWEST_FIRST := ./testkit/... ./roles/... ./...
+# The packages that take longest start first and the quick ones last, so that no core is idle at the end.
+SLOWEST_FIRST := ./testkit/suites/services ./testkit/suites/builds ./testkit/... ./roles/... ./...
 # Memory is cheaper than the garbage collector, in the compiler and the linker as in the tests.
 WITHPG := GOGC=400 FORGEYARD_BIN=$(CURDIR)/$(BIN) go run ./testkit/withpg --
 # What has files of these tags.
@@ -36,7 +36,7 @@ dogfood: build postgres git ## a fleet builds a push of this repository, release
 	@go run ./testkit/dogfood $(BIN)
 
 build: ## compile bin/forgeyard
-	@GOGC=400 go build -ldflags "-w -X main.version=$(VERSION)" -o $(BIN) ./cmd/forgeyard
+	@GOGC=400 go build -p $(PACKAGES_AT_ONCE) -ldflags "-w -X main.version=$(VERSION)" -o $(BIN) ./cmd/forgeyard
 
 dist: ## static archives for Linux and the CLI for macOS, with checksums, in bin/dist
 	@.ci/dist $(VERSION)
@@ -89,7 +89,7 @@ test: build postgres git tutorial ## the tests that run in one process, but for 
 # In Go 1.26 the detector itself crashes when two threads fire timers of one virtual clock (go.dev/issue/78156), hence
 # -cpu 1. It finds races by their missing synchronisation, so it needs no second thread.
 race: build postgres git ## all tests that run in one process, under the race detector
-	$(WITHPG) go test -short -vet=off -race -cpu 1 -p $(PACKAGES_AT_ONCE) -timeout 45m -skip '^TestTutorial$$' $(TESTFLAGS) ./...
+	$(WITHPG) go test -short -vet=off -race -cpu 1 -p $(PACKAGES_AT_ONCE) -timeout 45m -skip '^TestTutorial$$' $(TESTFLAGS) $(SLOWEST_FIRST)
 
 e2e: build postgres programs ## real processes, servers, a browser and released builds; installs them, which needs root or sudo
 	$(WITHPG) .ci/e2e $(TESTFLAGS)
