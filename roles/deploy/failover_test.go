@@ -103,6 +103,7 @@ func TestCoordinatorLostInEachPhase(t *testing.T) {
 
 // These cases share a fleet. Virtual time allows no subtests, so a failure's trace names the case.
 func TestFaultsOnOneFleet(t *testing.T) {
+	sample.Long(t)
 	inFleetStaging(t, 2*time.Minute, func(t *testing.T, f *fleet) {
 		stageOutlastsACall(t, f)
 		recoveredDatabaseEndsALostTransaction(t, f)

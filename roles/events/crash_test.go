@@ -15,10 +15,12 @@ import (
 	"github.com/forgeyard/forgeyard/roles/events"
 	"github.com/forgeyard/forgeyard/testkit/pgtest"
 	"github.com/forgeyard/forgeyard/testkit/postgres"
+	"github.com/forgeyard/forgeyard/testkit/sample"
 )
 
 // TestCursorOutlivesACrash: neither the head nor the end of a page lies beyond an event that is still to come.
 func TestCursorOutlivesACrash(t *testing.T) {
+	sample.Long(t)
 	p := planeOn(t, privateDatabase(t))
 	at, err := events.Floor(t.Context(), p.store)
 	require.NoError(t, err)

@@ -21,6 +21,7 @@ import (
 	"github.com/forgeyard/forgeyard/roles/migration"
 	"github.com/forgeyard/forgeyard/testkit/bubble"
 	"github.com/forgeyard/forgeyard/testkit/pgtest"
+	"github.com/forgeyard/forgeyard/testkit/sample"
 )
 
 const (
@@ -101,6 +102,7 @@ func (f *fleet) step(n *bubble.Node, i int) migration.StepStatus {
 }
 
 func TestBackfillResumesAfterKills(t *testing.T) {
+	sample.Long(t)
 	inFleet(t, []migration.Step{backfill}, func(t *testing.T, f *fleet) {
 		f.upgrade(f.Nodes...)
 		visited := func() int { return f.count("count(*) FROM forge.widgets WHERE visits > 0") }
@@ -131,6 +133,7 @@ func TestBackfillResumesAfterKills(t *testing.T) {
 }
 
 func TestContractWaitsForOlderMembers(t *testing.T) {
+	sample.Long(t)
 	inFleet(t, []migration.Step{contract}, func(t *testing.T, f *fleet) {
 		const oldColumn = "count(*) FROM pg_attribute WHERE attrelid = 'forge.widgets'::regclass AND attname = 'old'"
 		waits := func() {

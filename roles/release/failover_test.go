@@ -215,6 +215,11 @@ func TestTakeoverAtEachStep(t *testing.T) {
 	}
 }
 
+// This is the one case of TestTakeoverAtEachStep that make test runs.
+func TestPromotionIsPublishedOnceWhenItsCoordinatorIsKilled(t *testing.T) {
+	inFleet(t, func(_ *testing.T, f *fleet) { f.takeOver("killed", "after swap") })
+}
+
 func (f *fleet) takeOver(fault, step string) {
 	t := f.t
 	owner, epoch, others := f.settled()

@@ -12,6 +12,8 @@ import (
 
 	"github.com/jackc/pgx/v5"
 	"github.com/stretchr/testify/require"
+
+	"github.com/forgeyard/forgeyard/testkit/sample"
 )
 
 // While every connection for unfenced work is held, fence work goes on and the
@@ -115,6 +117,7 @@ func TestPgLocksTxCancelledRequestsLeakNothing(t *testing.T) {
 
 // The server gets back the sessions that a burst has opened, though single requests go on.
 func TestPgConnectionBurstIsGivenBack(t *testing.T) {
+	sample.Long(t)
 	const burst = 8
 	s := open(t, newDatabase(t), func(c *Config) { c.MaxConns = burst })
 	var held [burst]pgx.Rows

@@ -89,6 +89,7 @@ func TestMaintenanceOutlivesRestartsAndExpires(t *testing.T) {
 }
 
 func TestRevokedLeaderIsCutOff(t *testing.T) {
+	sample.Long(t)
 	operate(t, 3, 1, func(t *testing.T, f *Fleet) {
 		old, epoch := f.ActiveAbove(fsm.SchedulerLeader, 0, f.Nodes...)
 		others := f.except(old)

@@ -73,6 +73,7 @@ func TestGrowAndShrinkUnderFaults(t *testing.T) {
 }
 
 func TestRemovedNodeIsRefusedAndRaisesNoTerm(t *testing.T) {
+	sample.Long(t)
 	operate(t, 3, 1, func(t *testing.T, f *Fleet) {
 		leader := f.Leader()
 		lost, other := f.except(leader)[0], f.except(leader)[1]
@@ -102,6 +103,7 @@ func TestRemovedNodeIsRefusedAndRaisesNoTerm(t *testing.T) {
 
 // TestTwoLostVotersCanBeRemoved: the next leader has never heard from either, so each would block the other.
 func TestTwoLostVotersCanBeRemoved(t *testing.T) {
+	sample.Long(t)
 	operate(t, 5, 1, func(t *testing.T, f *Fleet) {
 		first := f.Leader()
 		second := f.except(first)[0]
@@ -114,6 +116,7 @@ func TestTwoLostVotersCanBeRemoved(t *testing.T) {
 }
 
 func TestTwoOperatorsAtOnce(t *testing.T) {
+	sample.Long(t)
 	operate(t, 5, 1, func(t *testing.T, f *Fleet) {
 		// Either change alone is safe, and so are both: only the plan that each operator saw is outdated.
 		for _, name := range []string{"drain", "remove"} {
@@ -177,6 +180,7 @@ func TestDrainLastsThroughRestartsAndElections(t *testing.T) {
 }
 
 func TestRestartedNodeIsNotReadyBeforeItKnowsOfItsDrain(t *testing.T) {
+	sample.Long(t)
 	operate(t, 3, 1, func(t *testing.T, f *Fleet) {
 		drained := f.except(f.Leader())[0]
 		drained.Stop()
@@ -195,6 +199,7 @@ func TestRestartedNodeIsNotReadyBeforeItKnowsOfItsDrain(t *testing.T) {
 }
 
 func TestObserverServesTheAPIWithoutALog(t *testing.T) {
+	sample.Long(t)
 	operate(t, 3, 1, func(t *testing.T, f *Fleet) {
 		observer := f.start(true)
 		f.awaitMember(observer)
@@ -220,6 +225,7 @@ func TestObserverServesTheAPIWithoutALog(t *testing.T) {
 
 // TestTrustAdmitsAnUnknownLeader: a learner sleeps while the only voter that it knows is replaced.
 func TestTrustAdmitsAnUnknownLeader(t *testing.T) {
+	sample.Long(t)
 	operate(t, 1, 1, func(t *testing.T, f *Fleet) {
 		founder, sleeper := f.Nodes[0], f.start(false)
 		f.awaitMember(sleeper)
@@ -240,6 +246,7 @@ func TestTrustAdmitsAnUnknownLeader(t *testing.T) {
 }
 
 func TestDrainWaitsForRequestsInFlight(t *testing.T) {
+	sample.Long(t)
 	operate(t, 3, 1, func(t *testing.T, f *Fleet) {
 		busy := f.except(f.Leader())[0]
 		body, upload := io.Pipe()

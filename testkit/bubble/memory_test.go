@@ -18,12 +18,14 @@ import (
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/daemon"
 	"github.com/forgeyard/forgeyard/fsm"
 	"github.com/forgeyard/forgeyard/testkit/pgtest"
+	"github.com/forgeyard/forgeyard/testkit/sample"
 )
 
 // TestEmptiedMember: a voter starts again under its own identity on an empty
 // disk. It has forgotten how it voted and what it acknowledged, so it must take
 // no part any more; it ends and says what to do, and the others go on.
 func TestEmptiedMember(t *testing.T) {
+	sample.Long(t)
 	db := pgtest.New(t)
 	synctest.Test(t, func(t *testing.T) {
 		f := New(t, db, 3, 21)

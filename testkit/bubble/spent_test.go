@@ -16,12 +16,14 @@ import (
 	"github.com/forgeyard/forgeyard/cluster/trace"
 	"github.com/forgeyard/forgeyard/fsm"
 	"github.com/forgeyard/forgeyard/testkit/pgtest"
+	"github.com/forgeyard/forgeyard/testkit/sample"
 )
 
 const role = fsm.SchedulerLeader
 
 // TestSpentEpochs goes through the causes on one fleet, with jobs running all the time.
 func TestSpentEpochs(t *testing.T) {
+	sample.Long(t)
 	db := pgtest.New(t)
 	synctest.Test(t, func(t *testing.T) {
 		f := New(t, db, 3, 7)

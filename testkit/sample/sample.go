@@ -8,8 +8,8 @@ import (
 	"testing"
 )
 
-// Long marks a test that keeps a core busy for several seconds. make test leaves it out, unless -run asks
-// for it, to end within its ten minutes on a fresh machine. make race and make check run it.
+// Long marks a test that takes seconds. make test leaves it out, unless -run asks
+// for it, to end within its eight minutes on a fresh machine. make race and make check run it.
 func Long(t *testing.T) {
 	if os.Getenv("FORGEYARD_TEST_QUICK") != "" && flag.Lookup("test.run").Value.String() == "" {
 		t.Skip("a long test; make race runs it")

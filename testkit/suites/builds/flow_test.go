@@ -17,6 +17,7 @@ import (
 )
 
 func TestEveryBuildEndsWithAReason(t *testing.T) {
+	sample.Long(t)
 	inWorld(t, options{}, func(t *testing.T, w *world) {
 		require.Equal(t, model.CauseNoRef, w.why("main").Cause)
 		for _, c := range []struct {
@@ -117,6 +118,7 @@ func TestNoOlderCommitIsPromotedOverANewer(t *testing.T) {
 }
 
 func TestEachDueTimeMakesOneBuild(t *testing.T) {
+	sample.Long(t)
 	inWorld(t, options{}, func(t *testing.T, w *world) {
 		w.agent("agent", nil)
 		commit := w.push(trunk, pushes.Files{buildFile: "on:\n  schedule: [{name: nightly, cron: '30 2 * * *', zone: Europe/Berlin}]\n" + oneJob})

@@ -15,6 +15,7 @@ import (
 	release "github.com/forgeyard/forgeyard/roles/release/model"
 	"github.com/forgeyard/forgeyard/roles/service/model"
 	"github.com/forgeyard/forgeyard/testkit/internal/rollouts"
+	"github.com/forgeyard/forgeyard/testkit/sample"
 )
 
 // backUp copies the rows of services and their secrets, and more tables. restore puts them back while the only daemon is stopped.
@@ -49,6 +50,7 @@ func (w *world) recoverDatabase(restore func()) {
 }
 
 func TestRequestFromABackupDowngradesNothing(t *testing.T) {
+	sample.Long(t)
 	inWorld(t, 1, func(t *testing.T, w *world) {
 		w.deploy()
 		waiting, resume := w.holdAt(model.Stage, w.release(good))

@@ -20,6 +20,7 @@ import (
 	release "github.com/forgeyard/forgeyard/roles/release/model"
 	"github.com/forgeyard/forgeyard/roles/service/hosttest"
 	"github.com/forgeyard/forgeyard/roles/service/model"
+	"github.com/forgeyard/forgeyard/testkit/sample"
 )
 
 var badDays = flag.Int("bad-days", 1, "how many seeds TestBadDay tries")
@@ -86,6 +87,7 @@ type day struct {
 }
 
 func TestBadDay(t *testing.T) {
+	sample.Long(t)
 	t.Parallel()
 	for seed := uint64(firstSeed); seed < firstSeed+uint64(*badDays); seed++ {
 		t.Run(fmt.Sprint("seed ", seed), func(t *testing.T) {

@@ -15,6 +15,7 @@ import (
 	release "github.com/forgeyard/forgeyard/roles/release/model"
 	"github.com/forgeyard/forgeyard/roles/service/hosttest"
 	"github.com/forgeyard/forgeyard/roles/service/model"
+	"github.com/forgeyard/forgeyard/testkit/sample"
 )
 
 func TestBadCandidatesLoseNoRequest(t *testing.T) {
@@ -144,6 +145,7 @@ func TestWorkersAndFiles(t *testing.T) {
 }
 
 func TestTwoOperatorsAtOnce(t *testing.T) {
+	sample.Long(t)
 	inWorld(t, 3, func(t *testing.T, w *world) {
 		w.deploy()
 		stop := w.visit()

@@ -21,6 +21,7 @@ import (
 	"github.com/forgeyard/forgeyard/roles/secret"
 	"github.com/forgeyard/forgeyard/roles/service/hosttest"
 	"github.com/forgeyard/forgeyard/roles/service/model"
+	"github.com/forgeyard/forgeyard/testkit/sample"
 )
 
 func (w *world) writeSecretKey() {
@@ -100,6 +101,7 @@ func haveCertificate(text string, hosts ...*hosttest.Host) bool {
 }
 
 func TestRestoreBringsBackNoOldCertificate(t *testing.T) {
+	sample.Long(t)
 	inWorld(t, 1, func(t *testing.T, w *world) {
 		w.writeSecretKey()
 		w.storeCertificate(20 * time.Second)

@@ -70,6 +70,18 @@ func TestFaultInEachPhase(t *testing.T) {
 	}
 }
 
+// This is the one case of TestFaultInEachPhase that make test runs.
+func TestRolloutIsDecidedOnceWhenItsCoordinatorIsReplaced(t *testing.T) {
+	inWorld(t, 3, func(t *testing.T, w *world) {
+		w.awaitHealthy()
+		version := w.release(good)
+		r, resume := w.holdAt(receipt, version)
+		w.loseCoordinator("paused", r, resume)
+		w.serve(version, w.Hosts...)
+		require.Equal(t, 1, w.count(`SELECT count(*) FROM forge.rollout_receipts`))
+	})
+}
+
 func (w *world) awaitHealthy() {
 	for _, n := range w.Nodes {
 		n.Await("all are healthy", func(s health.ClusterStatus) bool {
@@ -110,6 +122,7 @@ func (w *world) loseCoordinator(fault string, r model.Rollout, resume func()) {
 
 // The host reverts by its own clock, so the rollout must not go live without it.
 func TestHostCutOffBeforeItsCommit(t *testing.T) {
+	sample.Long(t)
 	inWorld(t, 1, func(t *testing.T, w *world) {
 		old, lost := w.deploy(), w.Hosts[2]
 		stop := w.visit()

@@ -71,6 +71,7 @@ func TestGateWaitsForAHostThatIsCutOffDuringItsWatch(t *testing.T) {
 }
 
 func TestGateHoldsAPromotionThatAnOlderDaemonHasApproved(t *testing.T) {
+	sample.Long(t)
 	inWorld(t, 1, func(t *testing.T, w *world) {
 		w.gate()
 		p := w.pushToGate(good)

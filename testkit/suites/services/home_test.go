@@ -14,6 +14,7 @@ import (
 
 	"github.com/forgeyard/forgeyard/roles/service/hosttest"
 	"github.com/forgeyard/forgeyard/roles/service/model"
+	"github.com/forgeyard/forgeyard/testkit/sample"
 )
 
 func TestLabelsDoNotMoveADatabase(t *testing.T) {
@@ -56,6 +57,7 @@ func TestLabelsDoNotMoveADatabase(t *testing.T) {
 }
 
 func TestRestoredFleetDatabaseStartsNoOutdatedVolumes(t *testing.T) {
+	sample.Long(t)
 	inWorld(t, 1, func(t *testing.T, w *world) {
 		first, second := w.Hosts[0], w.Hosts[1]
 		w.startDatabase(tcpWithVolumes)
@@ -79,6 +81,7 @@ func TestRestoredFleetDatabaseStartsNoOutdatedVolumes(t *testing.T) {
 }
 
 func TestHomeThatHasLostItsDiskDoesNotStartEmpty(t *testing.T) {
+	sample.Long(t)
 	inWorld(t, 1, func(t *testing.T, w *world) {
 		home := w.Hosts[0]
 		w.startDatabase(dumping)
@@ -113,6 +116,7 @@ func TestHomeThatHasLostItsDiskDoesNotStartEmpty(t *testing.T) {
 }
 
 func TestOldHomeStaysStoppedWhenTheFleetDatabaseLosesAMove(t *testing.T) {
+	sample.Long(t)
 	inWorld(t, 1, func(t *testing.T, w *world) {
 		from, to := w.Hosts[0], w.Hosts[1]
 		w.startDatabase(dumping)

@@ -12,6 +12,7 @@ import (
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/daemon"
 	"github.com/forgeyard/forgeyard/roles/service/model"
 	"github.com/forgeyard/forgeyard/testkit/internal/rollouts"
+	"github.com/forgeyard/forgeyard/testkit/sample"
 )
 
 func TestHostRebootsWithoutAControlPlane(t *testing.T) {
@@ -81,6 +82,7 @@ func TestOrderOfAnOldEpochIsRefused(t *testing.T) {
 }
 
 func TestDatabaseRestoredToBeforeTheLiveRevision(t *testing.T) {
+	sample.Long(t)
 	inWorld(t, 1, func(t *testing.T, w *world) {
 		first := w.deploy()
 		restore := w.backUp()

@@ -11,6 +11,7 @@ import (
 	release "github.com/forgeyard/forgeyard/roles/release/model"
 	"github.com/forgeyard/forgeyard/roles/service/model"
 	"github.com/forgeyard/forgeyard/testkit/internal/rollouts"
+	"github.com/forgeyard/forgeyard/testkit/sample"
 )
 
 func unwatched(s *model.Settings) { s.Rollout.Watch = new(model.Duration) }
@@ -22,6 +23,7 @@ func (w *world) decide(action model.Action, version string) model.Rollout {
 }
 
 func TestGateComparesFilesAndIgnoresStops(t *testing.T) {
+	sample.Long(t)
 	inWorld(t, 1, func(t *testing.T, w *world) {
 		w.set(unwatched)
 		w.via.Call(http.MethodPost, "/v1/channels/shop/gated", release.ChannelRequest{After: new(production)}, nil)

@@ -12,9 +12,11 @@ import (
 	release "github.com/forgeyard/forgeyard/roles/release/model"
 	"github.com/forgeyard/forgeyard/roles/service/model"
 	"github.com/forgeyard/forgeyard/testkit/internal/rollouts"
+	"github.com/forgeyard/forgeyard/testkit/sample"
 )
 
 func TestDoctorFailsForOutagesAndFullDisks(t *testing.T) {
+	sample.Long(t)
 	inWorld(t, 1, func(t *testing.T, w *world) {
 		w.set(unwatched)
 		version := w.deploy()

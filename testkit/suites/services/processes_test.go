@@ -37,6 +37,7 @@ func (w *world) runs(h *hosttest.Host, version string, names ...string) {
 }
 
 func TestProcessesChangeAndGoBackTogether(t *testing.T) {
+	sample.Long(t)
 	inWorld(t, 1, func(t *testing.T, w *world) {
 		first, second := w.Hosts[0], w.Hosts[1]
 		require.Contains(t, w.try(application("a", "a"), model.Refused).Reason, "the process worker needs a host with role=worker")

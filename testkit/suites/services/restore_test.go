@@ -68,6 +68,7 @@ func TestLostHostComesBackFromItsBackup(t *testing.T) {
 }
 
 func TestFailedBackupsAndRestoresChangeNothing(t *testing.T) {
+	sample.Long(t)
 	inWorld(t, 1, func(t *testing.T, w *world) {
 		home := w.Hosts[0]
 		w.startDatabase(tcpWithVolumes)
@@ -172,6 +173,7 @@ func (w *world) strikeIn(phase model.Phase, f fault, from, to *hosttest.Host, re
 var restorePhases = []model.Phase{model.Stage, model.Copy, model.Handover, model.Fetch, model.Apply, model.Commit, receipt}
 
 func TestMoveLosesNoWriteWhateverFails(t *testing.T) {
+	sample.Long(t)
 	t.Parallel()
 	for _, f := range sample.Of(restoreFaults...) {
 		t.Run(f.name, func(t *testing.T) {

@@ -43,6 +43,7 @@ func behind(r model.Rollout) (hosts []string) {
 }
 
 func TestRollbackWins(t *testing.T) {
+	sample.Long(t)
 	inWorld(t, 1, func(t *testing.T, w *world) {
 		w.follow(func(s *model.Settings) { s.Rollout.Watch = new(model.Duration(time.Minute)) })
 		first, second := w.deploy(), w.deploy()
@@ -120,6 +121,7 @@ func TestBeforeNeverRunsTwiceAtOnce(t *testing.T) {
 }
 
 func TestFollowIsAWantedState(t *testing.T) {
+	sample.Long(t)
 	inWorld(t, 1, func(t *testing.T, w *world) {
 		w.set(func(s *model.Settings) { s.Follow = "shop/stabel" })
 		require.Contains(t, w.environment().Behind, "shop/stabel does not exist")
@@ -172,6 +174,7 @@ func TestFollowIsAWantedState(t *testing.T) {
 }
 
 func TestPlanLogsAndRetention(t *testing.T) {
+	sample.Long(t)
 	inWorld(t, 1, func(t *testing.T, w *world) {
 		crashed := w.try(crashes, model.Reverted)
 		<-time.After(2 * time.Second)

@@ -93,6 +93,7 @@ func TestHostIsMissedThatWasLostBeforeItsFirstSwitch(t *testing.T) {
 }
 
 func TestEveryDaemonShowsTheSameLastHour(t *testing.T) {
+	sample.Long(t)
 	inWorld(t, 3, func(t *testing.T, w *world) {
 		w.set(func(s *model.Settings) { s.Rollout.Watch = new(model.Duration(0)) })
 		w.label("web1", model.LabelRequest{Add: []string{"role=worker"}})

@@ -52,6 +52,7 @@ func TestRollbackSkipsAValueThatARestartHasRefused(t *testing.T) {
 }
 
 func TestRollbackSkipsAValueWhoseRestartIsStillReverting(t *testing.T) {
+	sample.Long(t)
 	inWorld(t, 1, func(t *testing.T, w *world) {
 		w.writeSecretKey()
 		w.store("working")

@@ -23,6 +23,7 @@ import (
 	"github.com/forgeyard/forgeyard/fsm"
 	"github.com/forgeyard/forgeyard/testkit/bubble"
 	"github.com/forgeyard/forgeyard/testkit/pgtest"
+	"github.com/forgeyard/forgeyard/testkit/sample"
 )
 
 // get asks a node, which must answer within 2 s of virtual time.
@@ -87,6 +88,7 @@ func TestDoctorOnAFleet(t *testing.T) {
 }
 
 func TestWhatIfAgreesWithRaft(t *testing.T) {
+	sample.Long(t)
 	db := pgtest.New(t)
 	synctest.Test(t, func(t *testing.T) {
 		f := bubble.NewWith(t, db, bubble.Options{Size: 4, Seed: 2, Log: io.Discard})

@@ -129,6 +129,7 @@ func TestASecondSiteNeitherRecoversNorDeletes(t *testing.T) {
 }
 
 func TestTwoRecoveriesFromOneDump(t *testing.T) {
+	sample.Long(t)
 	t.Parallel()
 	ctx, id, url := t.Context(), cluster.NewClusterID(), "file://"+t.TempDir()
 	require.NoError(t, newSite(t, id, url, false).open().Owns(ctx))

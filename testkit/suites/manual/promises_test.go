@@ -1,0 +1,37 @@
+// The tests that contributing.md names for the README's promises are part of make test.
+
+package manual
+
+import (
+	"os"
+	"path/filepath"
+	"regexp"
+	"strings"
+	"testing"
+
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+)
+
+func TestMakeTestRunsTheTestOfEachPromise(t *testing.T) {
+	page := prose(t, filepath.Join(root, "docs/contributing.md"))
+	rows := regexp.MustCompile("(?m)^\\| .+ \\| `(Test\\w+)` \\| `(\\S+)` \\|$").FindAllStringSubmatch(page, -1)
+	require.NotEmpty(t, rows)
+	for _, row := range rows {
+		name, folder := row[1], row[2]
+		files, err := filepath.Glob(filepath.Join(root, folder, "*_test.go"))
+		require.NoError(t, err)
+		found := false
+		for _, file := range files {
+			source, err := os.ReadFile(file)
+			require.NoError(t, err)
+			if before, after, ok := strings.Cut(string(source), "\nfunc "+name+"("); ok {
+				found = true
+				body, _, _ := strings.Cut(after, "\n}\n")
+				assert.False(t, strings.HasPrefix(before, "//go:build"), "%s needs a build tag", name)
+				assert.False(t, strings.Contains(body, "sample.Long("), "%s is marked as long", name)
+			}
+		}
+		assert.True(t, found, "%s has no %s", folder, name)
+	}
+}
