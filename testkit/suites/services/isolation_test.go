@@ -134,6 +134,43 @@ func TestFailingEnvironmentDoesNotBlockOthers(t *testing.T) {
 	})
 }
 
+func TestUndecodableRowFailsOnlyItsEnvironment(t *testing.T) {
+	inWorld(t, 1, func(t *testing.T, w *world) {
+		const settings, rollout = "shop/bad-settings", "shop/bad-rollout"
+		w.addEnvironment(settings, 8081)
+		w.addEnvironment(rollout, 8082)
+		_, epoch := w.ActiveAbove(role, 0, w.Nodes...)
+		w.exec(`SET session_replication_role = replica;
+			UPDATE forge.environments SET settings = settings || '{"env": 7}' WHERE name = 'shop/bad-settings';
+			INSERT INTO forge.rollouts (id, environment, action, project, selector, policy, requested_by, state, progress)
+			VALUES (repeat('0', 26), 'shop/bad-rollout', 'deploy', 'shop', '{}', '{}', 'test', 'running', '{"since": "yesterday"}');
+			RESET session_replication_role`)
+		w.deploy()
+		<-time.After(75 * time.Second)
+
+		found := w.troubledRows()
+		require.Regexp(t, `/rollouts/shop/bad-settings keeps failing.*the environment cannot be read`, found)
+		require.Regexp(t, `/rollouts/shop/bad-rollout keeps failing.*a rollout cannot be read.*yesterday`, found)
+		require.Equal(t, 2, strings.Count(found, "\n"), found)
+		_, err := w.via.Ask(t.Context(), http.MethodGet, "/v1/environments/"+settings, nil, nil, nil)
+		require.ErrorContains(t, err, settings+": the environment cannot be read")
+		var list model.EnvironmentList
+		w.via.Call(http.MethodGet, "/v1/environments", nil, &list)
+		require.Len(t, list.Environments, 3)
+		for _, e := range list.Environments {
+			require.Equal(t, e.Name != production, e.Failure != "", e.Name)
+		}
+
+		t.Log("each environment goes on once its row is repaired")
+		w.addEnvironment(settings, 8081)
+		w.exec(`SET session_replication_role = replica; DELETE FROM forge.rollouts WHERE environment = 'shop/bad-rollout'; RESET session_replication_role`)
+		w.ends(w.deployTo(settings, w.release(good)), model.Live)
+		w.Await("the failures are gone", func() bool { return w.failureOf(settings)+w.failureOf(rollout)+w.troubledRows() == "" })
+		_, now := w.ActiveAbove(role, 0, w.Nodes...)
+		require.Equal(t, epoch, now)
+	})
+}
+
 func TestRefusedReportsHoldUpOnlyTheirEnvironment(t *testing.T) {
 	sample.Long(t)
 	inWorld(t, 1, func(t *testing.T, w *world) {

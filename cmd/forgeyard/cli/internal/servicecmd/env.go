@@ -169,6 +169,8 @@ func environmentStateCell(p *shell.Painter, e model.Environment) shell.Cell {
 	switch {
 	case e.Latest != nil && !e.Latest.State.Final():
 		return p.Warn("changing")
+	case e.Live == nil && e.Failure != "":
+		return p.Bad("failing")
 	case e.Live == nil:
 		return shell.Plain("new")
 	case e.Live.Action == model.Stop:

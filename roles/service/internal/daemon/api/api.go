@@ -121,11 +121,25 @@ func (a API) available() error {
 	return nil
 }
 
-// read reads one environment, or all if name is "".
+// read reads one environment, or all that can be decoded if name is "".
 func (a API) read(ctx context.Context, name string) (record.Snapshot, error) {
 	s, err := record.Read(func(fill func(*pgx.Batch)) error { return a.Store.Batch(ctx, fill) }, name)
 	s.Generation = uint64(a.View().Generation)
+	if cause := s.Unreadable[name]; err == nil && cause != nil {
+		err = model.ErrState.Because("%s: %v", name, cause).Hinted("store its settings again with forgeyard env set, or correct the row in PostgreSQL")
+	}
 	return s, err
+}
+
+// requireReadable is for the checks that must see every environment, apart from the one named by except.
+func requireReadable(ctx context.Context, s record.Snapshot, except string) error {
+	for name := range s.Unreadable {
+		if name != except {
+			return model.ErrState.Because("this cannot be checked while %s cannot be read from the database", nameFor(ctx, name)).
+				Hinted("see: forgeyard cluster doctor")
+		}
+	}
+	return nil
 }
 
 // place is one environment together with the state of the fleet's hosts.

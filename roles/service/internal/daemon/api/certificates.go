@@ -225,7 +225,7 @@ func (a API) removeCertificate(_ http.ResponseWriter, r *http.Request) (_ int, l
 	ctx := r.Context()
 	s, unread := a.read(ctx, "")
 	own, err := a.ownCertificates(ctx)
-	if err = cmp.Or(unread, err); err != nil {
+	if err = cmp.Or(unread, err, requireReadable(ctx, s, "")); err != nil {
 		return 0, list, err
 	}
 	stored := func(name string) bool {

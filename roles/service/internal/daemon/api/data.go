@@ -266,14 +266,14 @@ func (a API) checkDataSettings(ctx context.Context, settings model.Settings) err
 		return err
 	}
 	s, err := a.read(ctx, settings.Name)
-	if err != nil {
+	who := access.CallerOf(ctx)
+	if repairs := s.Unreadable[settings.Name] != nil && who.MayOn(access.EnvExec, settings.Name); err != nil && !repairs {
 		return err
 	}
 	var old record.Environment
 	if len(s.Environments) > 0 && !s.Environments[0].Deleted {
 		old = *s.Environments[0]
 	}
-	who := access.CallerOf(ctx)
 	for name, used := range settings.Uses {
 		if old.Settings.Uses[name] != used && !who.MayOn(access.EnvRead, used) {
 			return access.ErrDenied.Because("uses.%s requires the permission %s for %s", name, access.EnvRead, used)

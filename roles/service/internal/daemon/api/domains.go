@@ -68,7 +68,7 @@ func (a API) checkDomains(ctx context.Context, settings model.Settings) error {
 			return err
 		}
 	}
-	return cmp.Or(a.checkOwners(ctx, s, settings), checkPorts(ctx, s, settings))
+	return cmp.Or(requireReadable(ctx, s, settings.Name), a.checkOwners(ctx, s, settings), checkPorts(ctx, s, settings))
 }
 
 func (a API) haveKey() error {

@@ -87,6 +87,13 @@ func (a API) listEnvironments(_ http.ResponseWriter, r *http.Request) (int, mode
 			list.Environments = append(list.Environments, place{e, s}.document())
 		}
 	}
+	for _, name := range slices.Sorted(maps.Keys(s.Unreadable)) {
+		if mine.Cover(name) {
+			settings := model.Settings{Name: name, Hosts: []string{}}
+			list.Environments = append(list.Environments,
+				model.Environment{Name: name, Settings: settings, Hosts: []model.HostStatus{}, Failure: s.Unreadable[name].Error()})
+		}
+	}
 	return http.StatusOK, list, err
 }
 

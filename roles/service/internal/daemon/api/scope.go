@@ -60,5 +60,5 @@ func (a API) maySet(ctx context.Context, settings model.Settings) error {
 				Hinted("choose other hosts, or ask an admin to set the environment's hosts")
 		}
 	}
-	return nil
+	return requireReadable(ctx, s, settings.Name)
 }

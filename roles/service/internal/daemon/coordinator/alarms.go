@@ -242,7 +242,10 @@ func (r *run) raiseAlarms(ctx context.Context, g cluster.RoleGuard, s record.Sna
 	all := verdicts(s, counts)
 	news := r.alarms.news(all, told, s.Now)
 	// What was stopped or taken away has not recovered, so it ends without a message.
-	gone := slices.DeleteFunc(told, func(subject string) bool { return all[subject].of != nil })
+	gone := slices.DeleteFunc(told, func(subject string) bool {
+		environment, _, _ := strings.Cut(strings.TrimPrefix(subject, alarmPrefix), " ")
+		return all[subject].of != nil || s.Unreadable[environment] != nil
+	})
 	if len(news)+len(gone) == 0 {
 		return nil
 	}

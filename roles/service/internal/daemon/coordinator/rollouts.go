@@ -52,6 +52,7 @@ func (r *run) step(ctx context.Context, g cluster.RoleGuard) (next time.Duration
 		if r.since.IsZero() {
 			r.since = s.Now
 		}
+		r.workers.failUnreadable(ctx, s)
 		for _, p := range planners(g, view, s, r.since) {
 			inFlight := p.Running != nil || p.Waiting != nil
 			if inFlight {

@@ -12,6 +12,7 @@ import (
 
 	"github.com/forgeyard/forgeyard/cluster"
 	"github.com/forgeyard/forgeyard/roles/internal/loop"
+	"github.com/forgeyard/forgeyard/roles/service/internal/daemon/record"
 	"github.com/forgeyard/forgeyard/roles/store"
 )
 
@@ -40,6 +41,13 @@ type workers struct {
 func newWorkers(name string, db *store.Store, pool *loop.Pool[key]) *workers {
 	pool.MaxBackoff, pool.Patience = maxPause, stalledAfter
 	return &workers{Pool: pool, loop: name, store: db}
+}
+
+// failUnreadable fails the workers of the environments whose rows could not be decoded.
+func (w *workers) failUnreadable(ctx context.Context, s record.Snapshot) {
+	for name, err := range s.Unreadable {
+		w.Start(ctx, key{environment: name}, func(_, _ context.Context) error { return err })
+	}
 }
 
 // storeFailures updates the loop's rows of forge.environment_failures, if the failures have changed.

@@ -11,7 +11,6 @@ import (
 
 	"github.com/jackc/pgx/v5"
 
-	"github.com/forgeyard/forgeyard/roles/internal/query"
 	"github.com/forgeyard/forgeyard/roles/service/internal/wire"
 	"github.com/forgeyard/forgeyard/roles/service/model"
 )
@@ -53,9 +52,10 @@ type commandRows struct {
 	schedules []Schedule
 }
 
-func (r *commandRows) queue(b *pgx.Batch, environment string) {
-	query.Column(b, &r.open, `SELECT `+CommandJSON+` FROM forge.commands c WHERE finished_at IS NULL AND $1 IN ('', environment) ORDER BY ordinal`, environment)
-	query.Structs(b, &r.schedules, schedulesSQL, environment)
+func (r *commandRows) queue(from reader) {
+	const openSQL = `SELECT ` + CommandJSON + `, environment FROM forge.commands c WHERE finished_at IS NULL AND $1 IN ('', environment) ORDER BY ordinal`
+	queueRows(from, "a command", &r.open, pgx.RowTo[Command], openSQL)
+	queueRows(from, "a task's schedule", &r.schedules, pgx.RowToStructByPos[Schedule], schedulesSQL)
 }
 
 func (r *commandRows) addTo(environments map[string]*Environment) {

@@ -236,6 +236,8 @@ type Snapshot struct {
 	Hosts        []model.Host
 	Environments []*Environment // by name, with the deleted ones that some host still has
 	Strays       []Report       // about environments that the database does not have
+	// Unreadable has the errors of the environments with a row that cannot be decoded. Environments lacks those.
+	Unreadable map[string]error
 	// Generation is the present one. Read leaves it to its caller.
 	Generation uint64
 
@@ -249,11 +251,12 @@ SELECT name, labels, forge.host_present(h), keeper_error, CASE WHEN link IS NULL
 
 // environmentsSQL leaves out, from a list of all, the deleted environments that no host has anything of.
 const environmentsSQL = `
-SELECT e.name, e.settings, e.set_by, e.set_at, e.deleted, coalesce(e.live, ''), e.followed, coalesce(c.name || ':' || c.seq, ''), coalesce(c.version, ''),
+SELECT e.name AS environment, e.settings, e.set_by, e.set_at, e.deleted, coalesce(e.live, ''), e.followed,
+       coalesce(c.name || ':' || c.seq, ''), coalesce(c.version, ''),
        e.since, ` + publicationSQL + `, coalesce(e.home, '{}'), coalesce(e.home_request, '{}'), coalesce(e.last_backup, '{}')
   FROM forge.environments e
   LEFT JOIN forge.channels c ON (c.project, c.name) = (split_part(e.settings->>'follow', '/', 1), split_part(e.settings->>'follow', '/', 2))
- WHERE e.name = $1 OR $1 = '' AND (NOT e.deleted OR e.name IN (
+ WHERE $1 IN ('', e.name) AND ($1 <> '' OR NOT e.deleted OR e.name IN (
          SELECT environment FROM forge.host_orders UNION SELECT environment FROM forge.host_reports UNION SELECT environment
            FROM forge.rollouts WHERE finished_at IS NULL
          UNION SELECT environment FROM forge.commands WHERE finished_at IS NULL))
@@ -276,20 +279,27 @@ func Read(batch func(func(*pgx.Batch)) error, name string) (s Snapshot, err erro
 	var commands commandRows
 	var domains []Domain
 	err = batch(func(b *pgx.Batch) {
+		s.Unreadable = map[string]error{}
+		r := reader{b, name, s.Unreadable}
+		b.Queue(`SELECT set_config('plan_cache_mode', 'force_generic_plan', true)`) // planning takes longer than these queries
 		// Read the reports first. A report that is newer than its environment's row would look like a decision that the
 		// database has lost.
-		query.Structs(b, &reports, `SELECT host, report FROM forge.host_reports WHERE $1 IN ('', environment)`, name)
-		query.Rows(b, &s.Environments, pgx.RowToAddrOfStructByPos[Environment], environmentsSQL, name)
-		query.Structs(b, &rollouts, currentRolloutsSQL, name)
-		query.Structs(b, &orders, OrdersSQL+`WHERE $1 IN ('', environment)`, name)
-		commands.queue(b, name)
+		queueRows(r, "a host's report", &reports, func(row pgx.CollectableRow) (report Report, err error) {
+			err = row.Scan(&report.Host, &report.Report)
+			return report, err
+		}, `SELECT host, report, environment FROM forge.host_reports WHERE $1 IN ('', environment)`)
+		queueRows(r, "the environment", &s.Environments, pgx.RowToAddrOfStructByPos[Environment], environmentsSQL)
+		queueRows(r, "a rollout", &rollouts, pgx.RowToStructByPos[Rollout], currentRolloutsSQL)
+		queueRows(r, "a host's order", &orders, pgx.RowToStructByPos[Order], OrdersSQL+`WHERE $1 IN ('', environment)`)
+		commands.queue(r)
 		query.Rows(b, &s.Hosts, func(row pgx.CollectableRow) (h model.Host, err error) {
 			err = row.Scan(&h.Name, &h.Labels, &h.Present, &h.KeeperError, &h.Node, &h.Build, &h.LastSeen, &h.Capabilities, &h.Disks)
 			return h, err
 		}, hostsSQL)
-		query.Structs(b, &domains, DomainsSQL, name)
+		queueRows(r, "a domain", &domains, pgx.RowToStructByPos[Domain], DomainsSQL)
 		query.Row(b, &s.Now, `SELECT coordination.clock()`)
 	})
+	s.Environments = slices.DeleteFunc(s.Environments, func(e *Environment) bool { return s.Unreadable[e.Name] != nil })
 	byName := map[string]*Environment{}
 	for _, e := range s.Environments {
 		byName[e.Name], e.Orders, e.Reports = e, map[string]Order{}, map[string]wire.Report{}
@@ -313,7 +323,7 @@ func Read(batch func(func(*pgx.Batch)) error, name string) (s Snapshot, err erro
 	for _, r := range reports {
 		if e := byName[r.Report.Environment]; e != nil {
 			e.Reports[r.Host] = r.Report
-		} else {
+		} else if s.Unreadable[r.Report.Environment] == nil {
 			s.Strays = append(s.Strays, r)
 		}
 	}
@@ -336,14 +346,8 @@ const EnvironmentsPerRead = 50
 
 // ReadEach reads a snapshot of each of the named environments.
 func ReadEach(batch func(func(*pgx.Batch)) error, names []string) (snapshots []Snapshot, err error) {
-	byName := func(fill func(*pgx.Batch)) error {
-		return batch(func(b *pgx.Batch) {
-			b.Queue(`SELECT set_config('plan_cache_mode', 'force_custom_plan', true)`) // a generic query plan would read every row
-			fill(b)
-		})
-	}
 	for _, name := range names {
-		s, err := Read(byName, name)
+		s, err := Read(batch, name)
 		if err != nil {
 			return nil, err
 		}

@@ -31,7 +31,7 @@ SELECT e.name, coalesce(e.home->>'host', ''),
        coalesce(CASE WHEN r.id IS NULL THEN e.settings WHEN r.action = 'rollback' THEN coalesce((
          SELECT a.revision FROM forge.host_reports h JOIN forge.rollouts a ON a.id = h.report->>'decision' AND a.environment = e.name
           WHERE h.environment = e.name AND h.host = e.home->>'host' AND a.action <> 'stop'), r.revision) ELSE r.revision END->>'listen', ''),
-       coalesce(r.selector, ARRAY(SELECT jsonb_array_elements_text(e.settings->'hosts')))
+       coalesce(r.selector, ARRAY(SELECT jsonb_path_query(e.settings, '$.hosts[*] ? (@ != null)') #>> '{}'))
   FROM forge.environments e LEFT JOIN forge.rollouts r ON r.id = e.live AND r.action <> 'stop' WHERE e.name = ANY ($1) AND NOT e.deleted`
 
 // readUsed costs nothing in a fleet without `uses`.

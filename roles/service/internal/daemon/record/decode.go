@@ -1,0 +1,65 @@
+// Decoding the rows of a snapshot, so that a row which cannot be decoded fails only its own environment.
+
+package record
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/jackc/pgx/v5"
+	"github.com/jackc/pgx/v5/pgconn"
+	"github.com/jackc/pgx/v5/pgtype"
+)
+
+// reader queues the queries of one snapshot.
+type reader struct {
+	batch       *pgx.Batch
+	environment string           // "" for all
+	unreadable  map[string]error // by environment
+}
+
+// queueRows queues a query that has a column named environment, and that selects the environment $1, or all. It leaves out
+// the rows that cannot be decoded, and records their errors. what names such a row in the error.
+func queueRows[T any](r reader, what string, list *[]T, scan pgx.RowToFunc[T], sql string) {
+	if r.environment != "" { // a statement of its own, whose cached plan can look the name up in an index
+		sql = strings.ReplaceAll(sql, "$1 IN ('', ", "$1 IN (")
+	}
+	r.batch.Queue(sql, r.environment).Query(func(rows pgx.Rows) error {
+		*list = nil
+		for row := (&tolerantRow{Rows: rows}); rows.Next(); {
+			value, err := scan(row)
+			if err == nil {
+				*list = append(*list, value)
+			} else if name := row.environment(); r.unreadable[name] == nil {
+				r.unreadable[name] = fmt.Errorf("%s cannot be read from the database: %w", what, err)
+			}
+		}
+		return rows.Err()
+	})
+}
+
+// tolerantRow scans as pgx does, but an error does not close the rows. Every call of Scan must pass the same types.
+type tolerantRow struct {
+	pgx.Rows
+	plans []pgtype.ScanPlan
+}
+
+// Scan reads the first len(targets) columns.
+func (r *tolerantRow) Scan(targets ...any) error {
+	columns, values := r.FieldDescriptions(), r.RawValues()
+	for i, target := range targets {
+		if i == len(r.plans) {
+			r.plans = append(r.plans, r.Conn().TypeMap().PlanScan(columns[i].DataTypeOID, columns[i].Format, target))
+		}
+		if err := r.plans[i].Scan(values[i], target); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+func (r *tolerantRow) environment() string {
+	i := slices.IndexFunc(r.FieldDescriptions(), func(c pgconn.FieldDescription) bool { return c.Name == "environment" })
+	return string(r.RawValues()[i])
+}
