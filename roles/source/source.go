@@ -8,6 +8,7 @@ import (
 	"io"
 	"net/http"
 	"path/filepath"
+	"slices"
 	"strings"
 	"time"
 
@@ -49,6 +50,7 @@ type Config struct {
 	PublicURL string
 	Retention time.Duration // of finished builds
 	Runnable  bool          // this daemon's configuration has the role
+	PollOnly  bool          // local folders are not watched, because virtual time would stand still during that wait
 	Runs      *runner.API
 	Releases  Releases
 	// ReadFile replaces the parser of build files; nil is runfile.ReadBuild.
@@ -96,9 +98,14 @@ func Module(host module.Host, cfg Config) (module.Module, error) {
 		Store: host.Store, View: host.Coordination.View, Bus: host.Bus, Forges: forges, Git: mirrors, PublicURL: public, HasBlobs: host.Blobs != nil,
 		Runnable: cfg.Runnable, EnsureChannel: cfg.Releases.EnsureChannel, WhyWaiting: cfg.WhyWaiting, Logger: host.Logger,
 	}}
+	services := []actors.Service{{Name: "git-mirrors", Run: c.TidyMirrors}}
+	isFolder := func(f config.Forge) bool { _, ok := git.Folder(f.URL); return ok }
+	if !cfg.PollOnly && slices.ContainsFunc(cfg.Forges, isFolder) {
+		services = append(services, actors.Service{Name: "git-folders", Run: c.WatchFolders})
+	}
 	return module.Module{
 		Name: "source-coordinator", Role: new(c.Spec()), Routes: routes.Routes(), Findings: routes.Findings,
-		Services:   []actors.Service{{Name: "git-mirrors", Run: c.TidyMirrors}},
+		Services:   services,
 		Collectors: append(c.Collectors(), api.Gauges{API: routes, Self: host.Self.Node}),
 		Close:      func(context.Context) error { own.CloseIdleConnections(); return nil },
 	}, nil

@@ -17,7 +17,7 @@ func (f *Fleet) GitDir() string {
 	return f.path("git")
 }
 
-// forges are the entries of source.forges. Polling a folder starts no process, so it can stand in for a webhook.
+// forges are the entries of source.forges. Polling a folder starts no process, so it can be frequent.
 func (f *Fleet) forges() []string {
 	if !f.opts.Git {
 		return f.opts.Forges

@@ -116,7 +116,7 @@ func (d *Daemon) addRoles(ctx context.Context, host Host, secrets *secret.Secret
 
 	m, err = source.Module(host, source.Config{
 		Options: d.out.Source, Forges: d.cfg.Source.Forges, PublicURL: d.cfg.API.PublicURL, Retention: d.cfg.Retention.Runs,
-		Runnable: runnable(fsm.SourceCoordinator), Runs: runs, Releases: releases,
+		Runnable: runnable(fsm.SourceCoordinator), PollOnly: d.out.Polling, Runs: runs, Releases: releases,
 		WhyWaiting: func(ctx context.Context, run string) (string, bool, error) {
 			why, err := scheduler.Why(ctx, d.store, d.Scheduler(), run)
 			reason, noAgent := why.Summary()

@@ -123,16 +123,28 @@ func (o *observer) unstamped() (ids []int64) {
 	return ids
 }
 
-// start polls a repository if its time or a webhook has come, and returns its forge's interval.
-func (o *observer) start(ctx context.Context, g cluster.RoleGuard, r observed) time.Duration {
-	every := time.Minute
-	if f := o.Forges[r.Forge]; f != nil {
-		every = f.Poll
+// WatchFolders wakes the observer after each push to a repository in a local folder, until ctx ends.
+func (c *Coordinator) WatchFolders(ctx context.Context) error {
+	if err := c.Git.Watch(ctx, c.observe.Notify); err != nil { // such as at the user's limit of inotify instances
+		c.Logger.Warn("local repositories cannot be watched, and are only polled", "err", err)
+		<-ctx.Done()
 	}
+	return nil
+}
+
+// start polls a repository if it is due or is known to have changed, and returns its forge's interval.
+func (o *observer) start(ctx context.Context, g cluster.RoleGuard, r observed) time.Duration {
 	p, now := o.polls[r.ID], o.Now()
 	if p == nil {
 		p = &pollState{}
 		o.polls[r.ID] = p
+	}
+	every := time.Minute
+	if f := o.Forges[r.Forge]; f != nil {
+		every = f.Poll
+		if o.Git.TakeChange(f.URL(r.Name)) {
+			p.due = now
+		}
 	}
 	hinted := p.hints != r.Hints
 	if !hinted && now.Before(p.due) {

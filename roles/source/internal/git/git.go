@@ -54,6 +54,7 @@ type Git struct {
 	gates   map[string]gate          // by forge
 	reading map[string]chan struct{} // by folder; held while its refs are read
 	usable  atomic.Bool
+	watcher watcher
 }
 
 // New returns a Git whose mirrors are in dir. It starts nothing.

@@ -61,7 +61,7 @@ func (g *Git) List(ctx context.Context, r Remote, known Fingerprint) (Refs, erro
 	limited := func() (context.Context, context.CancelFunc) {
 		return context.WithTimeoutCause(ctx, listTimeout, fmt.Errorf("no answer within %s", listTimeout))
 	}
-	if path := strings.TrimPrefix(r.URL, "file://"); filepath.IsAbs(path) {
+	if path, local := Folder(r.URL); local {
 		reading, cancel := limited()
 		defer cancel()
 		var err error
@@ -196,7 +196,7 @@ func (g *Git) readFolder(ctx context.Context, dir string) (Fingerprint, error) {
 	case turn <- struct{}{}:
 		read = tasks.Async(func() error {
 			defer func() { <-turn }()
-			f = folderFingerprint(dir)
+			f = g.folderFingerprint(dir)
 			return nil
 		})
 	case <-ctx.Done():
@@ -210,7 +210,8 @@ func (g *Git) readFolder(ctx context.Context, dir string) (Fingerprint, error) {
 }
 
 // folderFingerprint covers the files in which a bare repository keeps its refs. It is zero if one cannot be read.
-func folderFingerprint(dir string) Fingerprint {
+// It watches each folder before reading it, so that no change falls between the two.
+func (g *Git) folderFingerprint(dir string) Fingerprint {
 	h := sha256.New()
 	add := func(path string) error {
 		text, err := os.ReadFile(path)
@@ -218,8 +219,11 @@ func folderFingerprint(dir string) Fingerprint {
 		return err
 	}
 	err := errors.Join(add(filepath.Join(dir, "HEAD")), filepath.WalkDir(filepath.Join(dir, "refs"), func(path string, e fs.DirEntry, err error) error {
-		if err != nil || e.IsDir() {
+		if err != nil {
 			return err
+		} else if e.IsDir() {
+			g.watcher.add(dir, path)
+			return nil
 		}
 		return add(path)
 	}))

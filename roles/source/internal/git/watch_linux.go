@@ -1,0 +1,78 @@
+// Watching the folders of refs with inotify.
+
+package git
+
+import (
+	"bytes"
+	"context"
+	"encoding/binary"
+	"os"
+
+	"golang.org/x/sys/unix"
+)
+
+// Watch calls wake when a ref changes in a local repository that List has read since Watch began. It returns nil when ctx ends.
+func (g *Git) Watch(ctx context.Context, wake func()) error {
+	fd, err := unix.InotifyInit1(unix.IN_CLOEXEC | unix.IN_NONBLOCK)
+	if err != nil {
+		return os.NewSyscallError("inotify_init1", err)
+	}
+	w, events := &g.watcher, os.NewFile(uintptr(fd), "inotify")
+	defer events.Close()
+	defer context.AfterFunc(ctx, func() { _ = events.Close() })()
+	w.mu.Lock()
+	w.events, w.repositories, w.changed = events, map[int]string{}, map[string]bool{}
+	w.mu.Unlock()
+	for buffer := make([]byte, 4096); ; {
+		n, err := events.Read(buffer)
+		if ctx.Err() != nil {
+			return nil
+		} else if err != nil {
+			return err
+		}
+		if w.record(buffer[:n]) {
+			wake()
+		}
+	}
+}
+
+// record reports whether one of the events is a change of a ref.
+func (w *watcher) record(events []byte) (changed bool) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	for {
+		var e unix.InotifyEvent
+		n, err := binary.Decode(events, binary.NativeEndian, &e)
+		if err != nil { // no event is left
+			return changed
+		}
+		name := bytes.TrimRight(events[n:n+int(e.Len)], "\x00")
+		events = events[n+int(e.Len):]
+		if e.Mask&unix.IN_IGNORED != 0 {
+			delete(w.repositories, int(e.Wd))
+		} else if repository, known := w.repositories[int(e.Wd)]; known && !bytes.HasSuffix(name, []byte(".lock")) {
+			w.changed[repository], changed = true, true
+		}
+	}
+}
+
+// add watches one folder of a repository's refs. After a failure the folder is only polled.
+func (w *watcher) add(repository, folder string) {
+	// The call can hang on a share, so it holds no lock, and uses a descriptor of its own that Close does not wait for.
+	fd := -1
+	w.mu.Lock()
+	events := w.events
+	w.mu.Unlock()
+	if raw, err := events.SyscallConn(); err == nil {
+		_ = raw.Control(func(shared uintptr) { fd, _ = unix.FcntlInt(shared, unix.F_DUPFD_CLOEXEC, 0) })
+	}
+	if fd < 0 {
+		return
+	}
+	defer unix.Close(fd)
+	if id, err := unix.InotifyAddWatch(fd, folder, unix.IN_CREATE|unix.IN_MOVED_TO|unix.IN_DELETE); err == nil {
+		w.mu.Lock()
+		defer w.mu.Unlock()
+		w.repositories[id] = repository
+	}
+}

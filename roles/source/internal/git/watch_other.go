@@ -1,0 +1,15 @@
+//go:build !linux
+
+// Other systems only poll local folders.
+
+package git
+
+import "context"
+
+// Watch waits until ctx ends.
+func (g *Git) Watch(ctx context.Context, _ func()) error {
+	<-ctx.Done()
+	return nil
+}
+
+func (w *watcher) add(_, _ string) {}
