@@ -3,8 +3,10 @@
 package container
 
 import (
+	"crypto/sha256"
 	"encoding/json"
 	"errors"
+	"fmt"
 	"io/fs"
 
 	v1 "github.com/opencontainers/image-spec/specs-go/v1"
@@ -21,14 +23,22 @@ func (FileReader) Open(string) (fs.File, error) { return nil, errors.ErrUnsuppor
 
 // ReadConfig returns the configuration of a layout's image for this machine's architecture.
 func ReadConfig(layout FileReader) (v1.ImageConfig, error) {
-	var image v1.Image
+	image, err := describeLayout(layout)
+	return image.Config, err
+}
+
+// describeLayout returns what Inspect would say of a layout's image, except for its names, digests and size.
+func describeLayout(layout fs.FS) (Image, error) {
 	manifest, err := findManifest(layout)
 	if err != nil {
-		return image.Config, err
+		return Image{}, err
 	}
-	text, err := layout(BlobPath(manifest.Config.Digest))
+	var config v1.Image
+	text, err := fs.ReadFile(layout, BlobPath(manifest.Config.Digest))
 	if err == nil {
-		err = json.Unmarshal(text, &image)
+		err = json.Unmarshal(text, &config)
 	}
-	return image.Config, err
+	image := Image{ID: fmt.Sprintf("sha256:%x", sha256.Sum256(text)), Architecture: config.Architecture, Config: config.Config}
+	image.RootFS.Layers = config.RootFS.DiffIDs
+	return image, err
 }

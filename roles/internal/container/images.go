@@ -13,7 +13,9 @@ import (
 	"path"
 	"path/filepath"
 	"regexp"
+	"slices"
 	"strings"
+	"sync/atomic"
 	"time"
 
 	"github.com/opencontainers/go-digest"
@@ -24,7 +26,8 @@ import (
 )
 
 // Image is what `image inspect` says, in Podman and in Docker. Keepers store it as JSON, and what an earlier release
-// has stored has only Entrypoint, Cmd and Env in its Config, and no Architecture, Size or RootFS.
+// has stored has only Entrypoint, Cmd and Env in its Config, and no Architecture, Size or RootFS. Load may leave out
+// the size and the digests.
 type Image struct {
 	ID                    string
 	Digest                string // only Podman has it
@@ -84,6 +87,7 @@ func (r *Runtime) RemoveImage(ctx context.Context, name string) error {
 
 // Load loads the image of an OCI layout for this machine's architecture, under a name like localhost/NAME. Layers that
 // the store has are not read. Docker can tell that only of the images that earlier names.
+// Podman does not always give the name, so the caller must tag an image whose RepoTags lack it.
 func (r *Runtime) Load(ctx context.Context, layout, name string, earlier []Image) (Image, error) {
 	if r.engine.docker {
 		// Leaving layers out fails if those images have been removed. The image store of containerd needs all of them.
@@ -91,6 +95,10 @@ func (r *Runtime) Load(ctx context.Context, layout, name string, earlier []Image
 			if err := r.loadArchive(ctx, layout, name, nil); err != nil {
 				return Image{}, err
 			}
+		}
+		if image, err := describeLayout(os.DirFS(layout)); err == nil && !r.engine.containerdStore { // whose ids are those of manifests
+			image.RepoTags = []string{name + ":latest"}
+			return image, nil
 		}
 		return r.Inspect(ctx, name)
 	}
@@ -103,11 +111,27 @@ func (r *Runtime) Load(ctx context.Context, layout, name string, earlier []Image
 	if err := os.Symlink(layout, filepath.Join(dir, path.Base(name))); err != nil {
 		return Image{}, err
 	}
+	alone := r.loads.running.Add(1) == 1
+	defer r.loads.running.Add(-1)
 	id, err := r.call(ctx, client.Command{Argv: []string{"pull", "--quiet", "oci:" + path.Base(name)}, Dir: dir})
 	if err != nil {
 		return Image{}, err
 	}
-	return r.Inspect(ctx, id)
+	image, err := describeLayout(os.DirFS(layout))
+	alone = alone && r.loads.running.Load() == 1 // of two names that an image gets at once, one can be lost
+	if err == nil && image.ID == "sha256:"+id && alone && r.loads.named.Load() {
+		image.ID, image.RepoTags = id, []string{name + ":latest"}
+		return image, nil
+	}
+	image, err = r.Inspect(ctx, id)
+	r.loads.named.Store(slices.Contains(image.RepoTags, name+":latest"))
+	return image, err
+}
+
+// loads tells Load when it need not ask Podman for an image's names.
+type loads struct {
+	running atomic.Int32
+	named   atomic.Bool // the last image that was inspected had the name of its layout
 }
 
 func (r *Runtime) loadArchive(ctx context.Context, layout, name string, earlier []Image) error {

@@ -25,11 +25,12 @@ const askTimeout = time.Minute
 // ErrNotInstalled says that the runtime's program was not found.
 var ErrNotInstalled = errors.New("it is not installed")
 
-// Runtime is a Podman or a Docker that has answered. It does not change, and may be used by many goroutines.
+// Runtime is a Podman or a Docker that has answered. It may be used by many goroutines.
 type Runtime struct {
 	argv    []string // the program and its global options
 	runArgs []string
 	engine  engine
+	loads   *loads
 }
 
 // Default returns the name of the runtime to use when the operator has named none: Podman, or else Docker.
@@ -55,7 +56,7 @@ func Open(ctx context.Context, command, runArgs []string) (*Runtime, error) {
 	if err != nil {
 		return nil, fmt.Errorf("%w: %w", ErrNotInstalled, err)
 	}
-	r := &Runtime{argv: append([]string{program}, command[1:]...), runArgs: runArgs}
+	r := &Runtime{argv: append([]string{program}, command[1:]...), runArgs: runArgs, loads: &loads{}}
 	version, err := r.ask(ctx, "--version")
 	if err == nil {
 		_, err = r.ask(ctx, "ps", "--quiet") // docker info succeeds without an engine
