@@ -9,6 +9,8 @@ import (
 	"log/slog"
 	"time"
 
+	"golang.org/x/time/rate"
+
 	"github.com/forgeyard/forgeyard/actors"
 	"github.com/forgeyard/forgeyard/cluster"
 	"github.com/forgeyard/forgeyard/transport/tasks"
@@ -23,6 +25,9 @@ const Outage = 5 * time.Second
 
 // stepPatience is how long a step may take before its loop counts as stalled, unless Config.Patience says otherwise.
 const stepPatience = 2 * time.Minute
+
+// burstRefill is how many times Config.Rest it takes to earn one step of Config.Burst back.
+const burstRefill = 10
 
 // A Step does one bounded piece of work and returns when the next one is due at the latest; 0 means at once.
 type Step func(context.Context, cluster.RoleGuard) (next time.Duration, err error)
@@ -46,10 +51,13 @@ type Config struct {
 	Step     Step
 	Wake     *Wake                                 // runs the step early; nil: only its time does
 	Rest     time.Duration                         // least time before the first step, and between a step and a wake-up
+	Burst    int                                   // this many wake-ups after a quiet time do not wait for Rest
 	Retry    time.Duration                         // pause after a failed step
 	Patience time.Duration                         // a step that takes longer is reported as stalled; 0: two minutes
 	Writable func() (ok bool, since time.Duration) // as store.Store.Writable
 	Logger   *slog.Logger
+
+	burst *rate.Limiter // set by Run
 }
 
 // Loop returns the loop for an actors.RoleSpec.
@@ -65,6 +73,7 @@ func (c Config) Run(ctx context.Context, g cluster.RoleGuard) error {
 	case <-t.C:
 	}
 	entry, failed := actors.EntryOf(ctx), 0
+	c.burst = c.newBurst()
 	for ctx.Err() == nil {
 		if err := g.CheckActive(); err != nil {
 			return err
@@ -104,6 +113,10 @@ func (c Config) Run(ctx context.Context, g cluster.RoleGuard) error {
 	return nil
 }
 
+func (c Config) newBurst() *rate.Limiter {
+	return rate.NewLimiter(rate.Every(burstRefill*c.Rest), c.Burst)
+}
+
 // aligned shortens a pause of whole seconds so that it ends on a second, when the daemon's other timers wake it anyway.
 func aligned(next time.Duration) time.Duration {
 	if next <= 0 || next%time.Second != 0 {
@@ -123,7 +136,7 @@ func (c Config) wait(ctx context.Context, t *time.Timer, next time.Duration) {
 		case reason := <-actors.EntryOf(ctx).CrashRequests():
 			panic(reason)
 		case <-c.Wake.C():
-			if rest := time.Until(rested); rest > 0 {
+			if rest := time.Until(rested); rest > 0 && (c.Burst == 0 || !c.burst.Allow()) {
 				t.Reset(rest)
 				select {
 				case <-ctx.Done():

@@ -31,3 +31,20 @@ func TestAWakeUpWaitsForTheRest(t *testing.T) {
 		})
 	}
 }
+
+func TestOnlyABurstOfWakeUpsSkipsTheRest(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const rest = 100 * time.Millisecond
+		c := Config{Wake: NewWake(), Rest: rest, Burst: 2}
+		c.burst = c.newBurst()
+		for range 2 {
+			for _, want := range []time.Duration{0, 0, rest, rest} {
+				begun := time.Now()
+				c.Wake.Notify()
+				c.wait(t.Context(), time.NewTimer(time.Hour), time.Second)
+				require.Equal(t, want, time.Since(begun))
+			}
+			<-time.After(time.Minute)
+		}
+	})
+}

@@ -40,6 +40,12 @@ func Affected(b *pgx.Batch, n *int64, sql string, args ...any) {
 	})
 }
 
+// PlanOnce makes the rest of a batch use the session's cached plans. It suits frequent statements that take longer to plan than
+// to run, and whose best plan does not depend on their arguments.
+func PlanOnce(b *pgx.Batch) {
+	b.Queue(`SELECT set_config('plan_cache_mode', 'force_generic_plan', true)`)
+}
+
 // UniqueViolation is the SQLSTATE of a duplicate key.
 const UniqueViolation = "23505"
 

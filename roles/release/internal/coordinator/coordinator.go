@@ -192,6 +192,7 @@ UNION ALL
 func (c *Coordinator) scan(ctx context.Context, g cluster.RoleGuard) (found []task, removals []removal, err error) {
 	var gated []gatedPromotion
 	err = c.cfg.Store.Fenced(ctx, g, func(b *pgx.Batch) {
+		query.PlanOnce(b)
 		query.Structs(b, &gated, gatedSQL, "")
 		b.Queue(scanSQL).Query(func(rows pgx.Rows) (err error) {
 			found, err = pgx.CollectRows(rows, pgx.RowToStructByPos[task])

@@ -135,6 +135,7 @@ func (c *Coordinator) newBuilder(pool *loop.Pool[buildKey]) loop.Step {
 		var awaits bool
 		c.awaitsOthers.Store(true) // a run that ends during the scan must wake the loop
 		err := c.fenced(ctx, g, func(b *pgx.Batch) {
+			query.PlanOnce(b)
 			query.Row(b, &before, `SELECT pg_current_snapshot()::text`)
 			query.Structs(b, &movable, movableSQL, since, recheck)
 			query.Row(b, &awaits, `SELECT EXISTS (SELECT FROM forge.builds WHERE finished_at IS NULL AND state IN ('running', 'releasing'))`)

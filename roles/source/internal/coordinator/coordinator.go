@@ -113,6 +113,8 @@ func (c *Coordinator) Spec() actors.RoleSpec {
 	config := func(name string, wake *loop.Wake, rest time.Duration) loop.Config {
 		return loop.Config{Name: name, Wake: wake, Rest: rest, Retry: poll, Writable: c.Store.Writable, Logger: c.Logger}
 	}
+	build := config("build", c.build, 10*time.Millisecond)
+	build.Burst = 8 // the steps of one build follow each other closely
 	outcomes := config("outcomes", c.outcomes, 100*time.Millisecond)
 	outcomes.Step = c.reportOutcomes
 	housekeeping := config("housekeeping", nil, 0)
@@ -121,7 +123,7 @@ func (c *Coordinator) Spec() actors.RoleSpec {
 		Role: fsm.SourceCoordinator, Raise: c.Store.RaiseFence, Reconcile: c.reconcile,
 		Loops: []actors.Loop{
 			loop.WithPool(config("observe", c.observe, 10*time.Millisecond), c.newObserver),
-			loop.WithPool(config("build", c.build, 10*time.Millisecond), c.newBuilder),
+			loop.WithPool(build, c.newBuilder),
 			loop.WithPool(config("report", c.report, 0), c.newReporter),
 			outcomes.Loop(), housekeeping.Loop(),
 		},

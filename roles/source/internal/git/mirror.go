@@ -189,11 +189,16 @@ func (m *Mirror) Commit(ctx context.Context, r Remote, id string, pull int64) (C
 func (m *Mirror) local(ctx context.Context, id string) (Commit, error) {
 	// A fetch that was cut short can leave a commit without its files, so everything that no ref vouches for is checked.
 	c := Commit{ID: id, mirror: m, generation: m.generation.Load()}
-	out, err := c.run(ctx, m.command("log", "-1", "--format=%ct%x00%<(100,trunc)%an%x00%<(200,trunc)%s%x00%B", id+"^{commit}", "--"))
-	if err == nil && !m.hasJustFetched(id) {
+	complete, refs := m.hasJustFetched(id), "%D"
+	if complete { // naming the commit's refs would read all of them
+		refs = ""
+	}
+	out, err := c.run(ctx, m.command("log", "-1", "--format="+refs+"%x00%ct%x00%<(100,trunc)%an%x00%<(200,trunc)%s%x00%B", id+"^{commit}", "--"))
+	refs, facts, _ := strings.Cut(string(out), "\x00")
+	if err == nil && !complete && refs == "" {
 		_, err = c.run(ctx, m.command("rev-list", "--objects", "--quiet", id, "--not", "--all"))
 	}
-	fields := strings.SplitN(string(out), "\x00", 4)
+	fields := strings.SplitN(facts, "\x00", 4)
 	if err != nil || len(fields) < 4 {
 		return Commit{}, errors.Join(err, ErrNoCommit)
 	}
