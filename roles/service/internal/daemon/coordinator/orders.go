@@ -64,7 +64,7 @@ func (p *planner) wanted(h model.Host) (w record.Wanted, member bool) {
 		if i := slices.Index(r.Progress.Hosts, h.Name); i >= 0 {
 			member = true
 			if r.Progress.Phase != model.Revert {
-				w.Rollout, w.Step, w.Before, w.Traffic = r.ID, p.stepOf(r, i), i == 0 && runsBefore(r), r.Policy.Canary > 0
+				w.Rollout, w.Step, w.Before, w.Traffic = r.ID, p.orderedStep(r, i), i == 0 && runsBefore(r), r.Policy.Canary > 0
 				if r.Progress.Phase == model.Fetch {
 					w.Snapshot = r.Progress.Snapshot
 				}

@@ -45,6 +45,7 @@ type planner struct {
 	changed     []record.Rollout // to be stored, in order
 	receipt     *model.Receipt
 	homeChanged bool
+	awaitsHosts bool // the rollout's hosts get new orders, and their reports will wake the loop
 	commands    commandChanges
 }
 
@@ -52,7 +53,8 @@ func (p *planner) now() time.Time { return p.snapshot.Now }
 
 func (p *planner) store(r *record.Rollout) { p.changed = append(p.changed, *r) }
 
-// advance takes at most one step, so each phase is stored, with its orders, before the next is considered.
+// advance takes at most one step, so each phase is stored, with its orders, before the next is considered. The exception is
+// a phase that the only host has already passed; see orderedStep.
 func (p *planner) advance() {
 	p.planHome()
 	defer p.chooseFirstHome() // a first rollout and the choice of its host are stored together
@@ -127,6 +129,9 @@ func (p *planner) forward(r *record.Rollout) {
 		return
 	default:
 		p.next(r)
+		if p.passedAhead(r) {
+			p.forward(r)
+		}
 		return
 	}
 	p.revert(r, f)
@@ -241,6 +246,27 @@ func (p *planner) stepOf(r *record.Rollout, i int) model.Step {
 		return model.Ready
 	}
 	return model.Prepared
+}
+
+// orderedStep is stepOf, or one step more where a rollout's only host would wait for no other. That saves two round trips.
+// Both of these steps only check: the host starts the candidate, and commits to it, only after that phase is stored.
+func (p *planner) orderedStep(r *record.Rollout, i int) model.Step {
+	switch phase := r.Progress.Phase; {
+	case !goesAhead(r):
+	case phase == model.Stage && !r.Revision.Unresolved():
+		return model.Prepared
+	case phase == model.Canary && r.Policy.Soak == 0:
+		return model.Verified
+	}
+	return p.stepOf(r, i)
+}
+
+func goesAhead(r *record.Rollout) bool { return len(r.Progress.Hosts) == 1 && r.Restore == nil }
+
+// passedAhead reports whether the only host has already taken the step of the phase that has just begun.
+func (p *planner) passedAhead(r *record.Rollout) bool {
+	phase := r.Progress.Phase
+	return goesAhead(r) && (phase == model.Prepare || phase == model.Verify) && p.Reports[r.Progress.Hosts[0]].Step.Reaches(p.stepOf(r, 0))
 }
 
 // timeout limits the current phase. Each host has shorter timeouts of its own, and reports why they expired.

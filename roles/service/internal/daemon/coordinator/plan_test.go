@@ -111,6 +111,47 @@ func TestPhasesOfARollout(t *testing.T) {
 	}
 }
 
+func TestOnlyHostChecksAhead(t *testing.T) {
+	for name, c := range map[string]struct {
+		change         func(*record.Rollout)
+		orders, stored string
+	}{
+		"the default": {func(*record.Rollout) {}, "[prepared verified committed]", "[prepare canary verify commit]"},
+		"a migration": {
+			func(r *record.Rollout) { r.Revision.Service.Before = []string{"./migrate"} },
+			"[prepared ready verified committed]", "[prepare before canary verify commit]",
+		},
+		"a soak": {
+			func(r *record.Rollout) { r.Policy.Soak = model.Duration(time.Second) },
+			"[prepared applied applied verified committed]", "[prepare canary soak verify commit]",
+		},
+		"changed files": {func(r *record.Rollout) { r.FilesDigest = "other" }, "[prepared verified]", "[prepare canary revert]"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			p := newTestPlanner()
+			r := p.startIn(model.Stage)
+			r.Progress.Hosts = []string{"web1"}
+			c.change(r)
+			var orders []model.Step
+			for p.Running != nil && r.Progress.Phase != model.Revert && len(orders) < 20 {
+				order, _ := p.wanted(p.hosts["web1"])
+				orders = append(orders, order.Step)
+				p.changeReport("web1", func(report *wire.Report) { report.Rollout, report.Step = r.ID, order.Step })
+				p.snapshot.Now = p.now().Add(time.Second)
+				p.advance()
+			}
+			var stored []model.Phase
+			for _, row := range p.changed {
+				if row.State == model.Running {
+					stored = append(stored, row.Progress.Phase)
+				}
+			}
+			require.Equal(t, c.orders, fmt.Sprint(orders))
+			require.Equal(t, c.stored, fmt.Sprint(stored))
+		})
+	}
+}
+
 func TestWhatKeepsARolloutFromGoingLive(t *testing.T) {
 	reports := func(change func(*wire.Report)) func(*planner) {
 		return func(p *planner) { p.changeReport("web2", change) }

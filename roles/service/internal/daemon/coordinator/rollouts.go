@@ -59,7 +59,7 @@ func (r *run) step(ctx context.Context, g cluster.RoleGuard) (next time.Duration
 				next = busyPoll
 			}
 			r.workers.Plan(ctx, key{environment: p.Name}, inFlight, func() loop.Work { return r.plan(ctx, g, p) })
-			if p.changed != nil { // the next phase may be due at once
+			if p.changed != nil && !p.awaitsHosts { // the next phase may be due at once
 				r.workers.Await(key{environment: p.Name})
 			}
 		}
@@ -104,6 +104,7 @@ func (r *run) plan(ctx context.Context, g cluster.RoleGuard, p *planner) loop.Wo
 	}
 	p.advance()
 	orders, done := p.orders()
+	p.awaitsHosts = orders != nil && p.Running != nil && p.Running.Progress.Phase != model.Revert
 	p.homeChanged = !reflect.DeepEqual(p.Home, e.Home)
 	if p.changed == nil && orders == nil && done == nil && !p.homeChanged {
 		return nil
@@ -121,9 +122,15 @@ func (r *run) storeStep(ctx context.Context, g cluster.RoleGuard, p *planner, or
 	if p.receipt != nil {
 		r.Before(p.Name, "")
 	} else if p.changed != nil && p.Running != nil {
+		for _, x := range p.changed {
+			if x.ID == p.Running.ID && x.Progress.Phase != p.Running.Progress.Phase {
+				r.Before(p.Name, x.Progress.Phase)
+			}
+		}
 		r.Before(p.Name, p.Running.Progress.Phase)
 	}
 	err := r.Store.Fenced(ctx, g, func(b *pgx.Batch) {
+		query.PlanOnce(b)
 		if p.receipt != nil && p.receipt.Outcome == model.Live { // lock this row first, in the same order as a request does
 			b.Queue(`UPDATE forge.environments SET live = $2 WHERE name = $1`, p.Name, p.LiveID)
 		}

@@ -193,6 +193,7 @@ func (x *exchanger) exchange(ctx context.Context) (busy bool, err error) {
 	var orders []record.Order
 	var holders []struct{ Host, Link string }
 	err = x.Store.Batch(ctx, func(q *pgx.Batch) {
+		query.PlanOnce(q)
 		if b.hosts != nil {
 			q.Queue(hostsSQL, b.hosts, x.Node.String())
 		}

@@ -41,6 +41,7 @@ func (i *Issuer) step(ctx context.Context, g cluster.RoleGuard, pool *loop.Pool[
 	var environments int
 	var now time.Time
 	err := fenced(func(b *pgx.Batch) {
+		query.PlanOnce(b)
 		query.Structs(b, &domains, record.DomainsSQL, "")
 		b.Queue(`SELECT count(*), coordination.clock() FROM forge.environments WHERE NOT deleted`).
 			QueryRow(func(row pgx.Row) error { return row.Scan(&environments, &now) })

@@ -281,7 +281,7 @@ func Read(batch func(func(*pgx.Batch)) error, name string) (s Snapshot, err erro
 	err = batch(func(b *pgx.Batch) {
 		s.Unreadable = map[string]error{}
 		r := reader{b, name, s.Unreadable}
-		b.Queue(`SELECT set_config('plan_cache_mode', 'force_generic_plan', true)`) // planning takes longer than these queries
+		query.PlanOnce(b)
 		// Read the reports first. A report that is newer than its environment's row would look like a decision that the
 		// database has lost.
 		queueRows(r, "a host's report", &reports, func(row pgx.CollectableRow) (report Report, err error) {

@@ -217,6 +217,8 @@ func (r *rollout) advance(live adopted) {
 		r.reachBy(step, r.steps.fetch(*o, r.progress.Snapshot))
 	case step == model.Applied && r.progress.Snapshot.Dump:
 		r.reachBy(step, r.steps.load(rev))
+	case step == model.Applied && o.Step == model.Verified && !o.Traffic: // nothing waits for Applied, so save its sync and its report
+		r.reachBy(model.Verified, r.steps.verify(rev))
 	case step == model.Ready, step == model.Applied:
 		r.reach(step)
 	case step == model.Verified:
