@@ -52,7 +52,7 @@ tutorial:
 	@.ci/ensure-program python3 python3
 
 programs: git tutorial
-	@echo "These tests need PgBouncer, Chromium, nginx, systemd, Podman, Docker, BusyBox, promtool, axe-core, restic, MinIO, Gitea and actionlint. What is missing is installed now."
+	@echo "These tests need PgBouncer, Chromium, nginx, systemd, Podman, Docker, BusyBox, promtool, axe-core, restic, crane, ko, MinIO, Gitea and actionlint. What is missing is installed now."
 	@.ci/ensure-program pgbouncer pgbouncer
 	@.ci/ensure-program chromium chromium fonts-dejavu-core
 	@.ci/ensure-program certutil libnss3-tools
@@ -77,6 +77,8 @@ programs: git tutorial
 	@.ci/ensure-program /usr/lib/python3/dist-packages/grpc/__init__.py python3-grpcio
 	@.ci/ensure-program restic restic
 	@.ci/ensure-conda restic restic also
+	@.ci/ensure-conda crane crane
+	@.ci/ensure-conda ko ko
 	@.ci/ensure-promtool
 	@.ci/ensure-axe
 	@.ci/ensure-conda minio minio-server
