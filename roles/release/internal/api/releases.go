@@ -109,6 +109,8 @@ func (a api) filesOf(ctx context.Context, in model.CreateRequest) ([]model.File,
 		switch {
 		case errors.Is(err, artifact.ErrMissing):
 			return nil, model.ErrFiles.Because("file %q has not been uploaded", f.Name).Hinted("send its bytes to POST /v1/release-files first")
+		case errors.Is(err, artifact.ErrCorrupt):
+			return nil, model.ErrFiles.Because("the stored copy of file %q is damaged", f.Name).Hinted("send its bytes to POST /v1/release-files again")
 		case err != nil:
 			return nil, err
 		case f.Size != 0 && f.Size != blob.Size:
