@@ -10,6 +10,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"syscall"
 
 	"github.com/jackc/pgx/v5"
 
@@ -46,6 +47,8 @@ const (
 	pushesSQL     = ownJobSQL + ` SELECT EXISTS (SELECT FROM own WHERE outputs @> '[{"image": true}]')`
 )
 
+const confirmClaimSQL = claimableSQL + ` SELECT EXISTS (SELECT FROM claimable WHERE size = $4)`
+
 // keepImageSQL makes the reserved blobs $7 the image $5, in the same statement as its output. It does nothing unless all are reserved.
 // An index that is known must have the same blobs, or a copy of its bytes would give access to those of the original.
 const keepImageSQL = `
@@ -74,20 +77,23 @@ func (t *Transfers) claimBlob(ctx context.Context, agent string, f wire.Fetch, s
 	if err != nil {
 		return err
 	}
-	// The second time is after the reservation's commit. If the earlier image is still there then, no collection can
-	// have seen the blob without either of the two.
-	for range 2 {
-		if err := t.allowed(ctx, claimBlobSQL, f.Lease, agent, d.String()); errors.Is(err, ErrTransferDenied) {
-			return sendWithTimeout(ctx, s, wire.Frame{Ready: &wire.Ready{Absent: true}})
-		} else if err != nil {
-			return err
-		}
+	var b artifact.Blob
+	err = t.allowed(ctx, claimBlobSQL, f.Lease, agent, d.String())
+	if err == nil {
+		b, err = t.verified.stat(ctx, t.cfg.Images, d)
 	}
-	b, err := t.verified.stat(ctx, t.cfg.Images, d)
-	if err != nil && !errors.Is(err, artifact.ErrMissing) && !errors.Is(err, artifact.ErrCorrupt) { // the job sends such a blob again
+	// If the earlier image is still there after the reservation's commit, no collection can have seen the blob without
+	// either of the two. The stored copy must also have the size that the image recorded.
+	if err == nil {
+		err = t.allowed(ctx, confirmClaimSQL, f.Lease, agent, d.String(), b.Size)
+	}
+	switch {
+	case errors.Is(err, ErrTransferDenied), errors.Is(err, artifact.ErrMissing), errors.Is(err, artifact.ErrCorrupt), errors.Is(err, syscall.EIO):
+		return sendWithTimeout(ctx, s, wire.Frame{Ready: &wire.Ready{Absent: true}}) // so the job sends the blob
+	case err != nil:
 		return err
 	}
-	return sendWithTimeout(ctx, s, wire.Frame{Ready: &wire.Ready{Size: b.Size, Absent: err != nil}})
+	return sendWithTimeout(ctx, s, wire.Frame{Ready: &wire.Ready{Size: b.Size}})
 }
 
 // fetchBlob sends a blob that the lease has reserved.

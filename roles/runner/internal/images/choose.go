@@ -36,74 +36,90 @@ type declared struct{ name, tag string }
 // koSuffix is the hash of the import path that ko appends to a program's name by default.
 var koSuffix = regexp.MustCompile(`-[0-9a-f]{32}$`)
 
-// programOf returns the program's name if the push went below the job's repository, as those of ko do. Otherwise it returns "".
-func programOf(p registry.Push) string {
-	if !strings.HasPrefix(p.Repository, repository+"/") {
-		return ""
-	}
-	return koSuffix.ReplaceAllString(path.Base(p.Repository), "")
+// push is a push of an image.
+type push struct {
+	registry.Push
+	program string // set in the repositories that ko makes, one for each program
 }
 
-// candidates returns the pushes that are meant for the output all[i], oldest first. The first rule that finds any decides.
-func candidates(pushes []registry.Push, all []declared, i int) []registry.Push {
-	isFor := func(p registry.Push, out declared) bool { return strings.EqualFold(programOf(p), out.name) }
-	isNamed := func(p registry.Push) bool {
-		return slices.ContainsFunc(all, func(out declared) bool { return isFor(p, out) })
-	}
-	hasTag := func(p registry.Push) bool { return p.Tag == all[i].tag }
-	// A client that is given only the repository uses the tag latest.
-	isDefault := func(p registry.Push) bool { return i == 0 && p.Tag == "latest" }
-	for _, rule := range []func(registry.Push) bool{
-		func(p registry.Push) bool { return hasTag(p) && p.Repository == repository },
-		func(p registry.Push) bool { return hasTag(p) && isFor(p, all[i]) },
-		hasTag,
-		func(p registry.Push) bool { return isDefault(p) && p.Repository == repository },
-		func(p registry.Push) bool { return (p.Tag == "latest" || p.Tag == all[0].tag) && isFor(p, all[i]) },
-		func(p registry.Push) bool { return isDefault(p) && !isNamed(p) && programOf(p) != "" },
-		func(p registry.Push) bool { return isDefault(p) && !slices.ContainsFunc(pushes, isNamed) },
-	} {
-		if found := slices.DeleteFunc(slices.Clone(pushes), func(p registry.Push) bool { return !rule(p) }); len(found) > 0 {
-			return found
+func byKo(p registry.Push) bool {
+	return strings.HasPrefix(p.UserAgent, "ko/") || strings.HasPrefix(p.UserAgent, "ko ")
+}
+
+// classify names the programs, and leaves out SBOMs and signatures. The repositories of other clients mean nothing,
+// because a job may push a base or a cache anywhere before its image.
+func classify(all []registry.Push) (pushes []push) {
+	programs := map[string]string{}
+	for _, p := range all {
+		if byKo(p) && p.Repository != repository {
+			programs[p.Repository] = koSuffix.ReplaceAllString(path.Base(p.Repository), "")
+		}
+		if !strings.HasPrefix(p.Tag, "sha256-") {
+			pushes = append(pushes, push{p, programs[p.Repository]})
 		}
 	}
-	return nil
+	return pushes
 }
 
-// choose returns the image of an output from its candidates, of which there is at least one. As in any registry, a push
-// replaces an earlier push of the same name. Different images under different names are an error.
-func choose(output string, candidates []registry.Push) (image v1.Descriptor, replaced bool, err error) {
-	image = candidates[len(candidates)-1].Image
-	newest := map[string]digest.Digest{}
+func filter(pushes []push, keep func(push) bool) []push {
+	return slices.DeleteFunc(slices.Clone(pushes), func(p push) bool { return !keep(p) })
+}
+
+func (out declared) isProgramOf(p push) bool { return strings.EqualFold(p.program, out.name) }
+
+// candidates returns the pushes that are meant for the output all[i], oldest first.
+func candidates(pushes []push, all []declared, i int) []push {
+	tagged := filter(pushes, func(p push) bool { return p.Tag == all[i].tag })
+	hasOwnTag := len(tagged) > 0
+	if !hasOwnTag && i == 0 { // a client that is given only the repository uses this tag
+		tagged = filter(pushes, func(p push) bool { return p.Tag == "latest" })
+	}
+	if len(tagged) > 0 && tagged[len(tagged)-1].program == "" {
+		return filter(tagged, func(p push) bool { return p.program == "" })
+	}
+	if hasOwnTag {
+		pushes = tagged
+	}
+	for _, out := range all {
+		if slices.ContainsFunc(pushes, out.isProgramOf) && (!hasOwnTag || out == all[i]) { // the outputs are named like the programs
+			return filter(pushes, all[i].isProgramOf)
+		}
+	}
+	return filter(tagged, func(p push) bool { return p.program != "" })
+}
+
+// choose returns the image of an output, which is the last of its candidates. Several programs are an error. replaced
+// reports that ko has pushed several images under one name, where they cannot be told apart.
+func choose(output string, candidates []push) (image v1.Descriptor, replaced bool, err error) {
+	last := candidates[len(candidates)-1]
 	for _, p := range candidates {
-		newest[p.Repository] = p.Image.Digest
-		replaced = replaced || p.Image.Digest != image.Digest
-	}
-	for _, d := range newest {
-		if d != image.Digest {
-			return image, false, &outputs.JobError{Reason: fmt.Sprintf(
-				"the output %s holds one image, but %d were pushed: declare an output for each program, named like the program (%s)",
-				output, len(newest), strings.Join(namesOf(candidates), ", "))}
+		if p.Image.Digest == last.Image.Digest {
+			continue
 		}
+		if p.program != "" && p.Repository != last.Repository {
+			return image, false, &outputs.JobError{Reason: fmt.Sprintf(
+				"the output %s holds one image, but ko pushed several: declare an output for each program, named like the program (%s)",
+				output, strings.Join(namesOf(candidates), ", "))}
+		}
+		replaced = replaced || byKo(p.Push) && byKo(last.Push)
 	}
-	return image, replaced, nil
+	return last.Image, replaced, nil
 }
 
-// unkept returns the programs whose images no output has. A tag that begins with sha256- is an SBOM or a signature.
-func unkept(pushes []registry.Push, all []declared) []string {
+// unkept returns the programs whose images no output has.
+func unkept(pushes []push, all []declared) []string {
 	kept := map[digest.Digest]bool{}
 	for i := range all {
 		for _, p := range candidates(pushes, all, i) {
 			kept[p.Image.Digest] = true
 		}
 	}
-	return namesOf(slices.DeleteFunc(slices.Clone(pushes), func(p registry.Push) bool {
-		return kept[p.Image.Digest] || programOf(p) == "" || strings.HasPrefix(p.Tag, "sha256-")
-	}))
+	return namesOf(filter(pushes, func(p push) bool { return p.program != "" && !kept[p.Image.Digest] }))
 }
 
-func namesOf(pushes []registry.Push) (names []string) {
+func namesOf(pushes []push) (names []string) {
 	for _, p := range pushes {
-		names = append(names, cmp.Or(programOf(p), p.Repository))
+		names = append(names, cmp.Or(p.program, p.Repository+":"+p.Tag))
 	}
 	slices.Sort(names)
 	return slices.Compact(names)

@@ -26,12 +26,17 @@ func TestPushesBecomeOutputs(t *testing.T) {
 		"the tag wins over latest":         {outputs: "web", pushes: "~:web:a ~:latest:b", want: "a"},
 		"another repository":               {outputs: "web", pushes: "shop:latest:a", want: "a"},
 		"a base beside the image":          {outputs: "web", pushes: "base:latest:b ~:latest:a", want: "a"},
+		"an image below its base":          {outputs: "web", pushes: "~:latest:b ~/base:latest:c ~/app:latest:a", want: "a"},
+		"an image is changed":              {outputs: "web", pushes: "~:web:b ~:web:a", want: "a"},
+		"ko with a tag of its own":         {outputs: "web", pushes: "~/web:v1:a", want: "a"},
+		"ko once for each output's tag":    {outputs: "x y", pushes: "~/web:x:a ~/worker:y:b", want: "a b"},
+		"ko with the wrong program":        {outputs: "web worker", pushes: "~/migrate:latest:c ~/worker:latest:b", want: "missing b", unkept: []string{"migrate"}},
 		"one image under two names":        {outputs: "web", pushes: "x:latest:a y:latest:a", want: "a"},
 		"the same push twice":              {outputs: "web", pushes: "~:web:a ~:web:a", want: "a"},
 		"ko with one program":              {outputs: "image", pushes: "~/web" + hash + ":sha256-a.sbom:s ~/web" + hash + ":latest:a", want: "a"},
 		"ko with an output for each":       {outputs: "web worker", pushes: "~/worker" + hash + ":latest:b ~/web" + hash + ":latest:a", want: "a b"},
 		"ko with the first output's tag":   {outputs: "web worker", pushes: "~/web:web:a ~/worker:web:b", want: "a b"},
-		"ko with whole import paths":       {outputs: "image worker", pushes: "~/shop/web:latest:a ~/shop/worker:latest:b", want: "a b"},
+		"ko with whole import paths":       {outputs: "web worker", pushes: "~/shop/web:latest:a ~/shop/worker:latest:b", want: "a b"},
 		"ko without the first program":     {outputs: "web worker", pushes: "~/worker:latest:b", want: "missing b"},
 		"ko with one output for both":      {outputs: "image", pushes: "~/web:latest:a ~/worker:latest:b", want: "ambiguous"},
 		"ko with two programs of one name": {outputs: "web", pushes: "~/a/web:latest:a ~/b/web:latest:b", want: "ambiguous"},
@@ -43,14 +48,16 @@ func TestPushesBecomeOutputs(t *testing.T) {
 			for name := range strings.FieldsSeq(c.outputs) {
 				all = append(all, declared{name, name})
 			}
-			var pushes []registry.Push
+			var pushed []registry.Push
+			client := strings.Fields(name)[0] + "/1" // the cases of ko begin with its name
 			for push := range strings.FieldsSeq(strings.ReplaceAll(c.pushes, "~", repository)) {
 				parts := strings.Split(push, ":")
-				pushes = append(pushes, registry.Push{Repository: parts[0], Tag: parts[1], Image: v1.Descriptor{Digest: digest.Digest(parts[2])}})
+				pushed = append(pushed, registry.Push{Repository: parts[0], Tag: parts[1], UserAgent: client, Image: v1.Descriptor{Digest: digest.Digest(parts[2])}})
 			}
+			pushes := classify(pushed)
 			for i, want := range strings.Fields(c.want) {
 				got := "missing"
-				if found := candidates(pushes, all, i); found != nil {
+				if found := candidates(pushes, all, i); len(found) > 0 {
 					image, replaced, err := choose(all[i].name, found)
 					got = image.Digest.String()
 					if err != nil {

@@ -132,19 +132,21 @@ func (j *Job) EndSteps(output []byte, log io.Writer) {
 	if err := j.session.BrokenDownload(); err != nil {
 		_, _ = fmt.Fprintf(log, "== warning: the download of a layer broke off: %v\n", err)
 	}
-	if names := unkept(j.session.Pushes(), j.declared); len(names) > 0 {
-		_, _ = fmt.Fprintf(log, "== warning: no output keeps the images of %s: declare an output named like each program, and push it with the tag latest\n",
-			strings.Join(names, ", "))
+	if names := unkept(classify(j.session.Pushes()), j.declared); len(names) > 0 {
+		_, _ = fmt.Fprintf(log, "== warning: no output keeps the images of %s: declare an output named like each program\n", strings.Join(names, ", "))
 	}
 }
 
 // Pack waits until the fleet has stored every blob of an output's image. It then writes the image's index, which is the
 // output itself, to file and describes it.
 func (j *Job) Pack(ctx context.Context, out model.Output, file string, log io.Writer) (wire.Store, error) {
-	pushes := candidates(j.session.Pushes(), j.declared, slices.IndexFunc(j.declared, func(d declared) bool { return d.name == out.Name }))
+	all := classify(j.session.Pushes())
+	pushes := candidates(all, j.declared, slices.IndexFunc(j.declared, func(d declared) bool { return d.name == out.Name }))
 	if len(pushes) == 0 {
 		reason := fmt.Sprintf("the declared output %s is missing: no image was pushed to $%s", out.Name, model.ImageVariableOf(out.Name))
-		if j.inContainer {
+		if len(all) > 0 {
+			reason += "; the job pushed " + strings.Join(namesOf(all), ", ")
+		} else if j.inContainer {
 			reason += "; a job with an image reaches its agent's loopback only with --network host"
 		}
 		return wire.Store{}, &outputs.JobError{Reason: reason}
@@ -154,8 +156,8 @@ func (j *Job) Pack(ctx context.Context, out model.Output, file string, log io.Wr
 		return wire.Store{}, err
 	}
 	if replaced {
-		_, _ = fmt.Fprintf(log, "== warning: several images were pushed under one name, and the output %s keeps only the last; "+
-			"to keep several programs of ko, leave out --bare and declare an output named like each\n", out.Name)
+		_, _ = fmt.Fprintf(log, "== warning: ko pushed several images under one name, and the output %s keeps only the last; "+
+			"to keep several programs, leave out --bare and declare an output named like each\n", out.Name)
 	}
 	stored, err := j.session.Blobs(ctx, image)
 	if err != nil {

@@ -10,6 +10,7 @@ import (
 	"os"
 	"strconv"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/opencontainers/go-digest"
@@ -41,17 +42,17 @@ type blob struct {
 }
 
 type blobSet struct {
-	store   Store
-	dir     string
-	life    context.Context // of the background work
-	cancel  context.CancelFunc
-	storing sync.WaitGroup
-	turns   chan struct{}
+	store        Store
+	dir          string
+	life         context.Context // of the background work
+	cancel       context.CancelFunc
+	storing      sync.WaitGroup
+	turns        chan struct{}
+	waitForStore atomic.Bool // see Session.WaitForStore
 
 	mu             sync.Mutex
 	known          map[digest.Digest]*blob
 	backlog        int64 // bytes
-	waitForStore   bool  // also without a backlog
 	brokenDownload error
 }
 
@@ -92,10 +93,18 @@ func (s *blobSet) find(ctx context.Context, d digest.Digest) (size int64, presen
 	return size, true, nil
 }
 
+// limitWait ends a wait for the fleet before a pushing client gives up.
+func (s *blobSet) limitWait(ctx context.Context) (context.Context, context.CancelFunc) {
+	if s.waitForStore.Load() {
+		return context.WithCancel(ctx)
+	}
+	return context.WithTimeout(ctx, answerWithin)
+}
+
 // has tells a pushing client whether it may skip a blob. If the fleet fails or is slow the answer is no, because
 // sending a blob again is always safe.
 func (s *blobSet) has(ctx context.Context, d digest.Digest) (size int64, present bool) {
-	ctx, cancel := context.WithTimeout(ctx, answerWithin)
+	ctx, cancel := s.limitWait(ctx)
 	defer cancel()
 	size, present, _ = s.find(ctx, d)
 	return size, present
@@ -110,7 +119,7 @@ func (s *blobSet) add(ctx context.Context, d digest.Digest, size int64, file str
 		return nil
 	}
 	b := &blob{size: size, file: file, done: make(chan struct{})}
-	wait := s.waitForStore || s.backlog > maxBacklog
+	wait := s.waitForStore.Load() || s.backlog > maxBacklog
 	s.known[d] = b
 	s.backlog += size
 	s.mu.Unlock()
@@ -125,11 +134,12 @@ func (s *blobSet) add(ctx context.Context, d digest.Digest, size int64, file str
 		_ = os.Remove(file) // as above
 	})
 	if wait {
+		ctx, cancel := s.limitWait(ctx)
+		defer cancel()
 		select {
 		case <-b.done:
 			return b.err
 		case <-ctx.Done():
-		case <-time.After(answerWithin):
 		}
 	}
 	return nil
@@ -159,12 +169,19 @@ func (s *blobSet) awaitStored(ctx context.Context, d digest.Digest) error {
 // copyTo writes a blob that find has found, from the agent's disk if the blob is still waiting there.
 func (s *blobSet) copyTo(ctx context.Context, d digest.Digest, w io.Writer) error {
 	b, _ := s.lookup(d)
-	f, err := os.Open(b.file)
-	if err != nil {
-		return s.store.Get(ctx, d, w)
+	if f, err := os.Open(b.file); err == nil {
+		defer f.Close()
+		_, err = io.Copy(w, f)
+		return err
 	}
-	defer f.Close()
-	_, err = io.Copy(w, f)
+	err := s.store.Get(ctx, d, w)
+	if err != nil && ctx.Err() == nil { // the stored copy may be damaged, so the fleet must be asked again
+		s.mu.Lock()
+		defer s.mu.Unlock()
+		if now := s.known[d]; now != nil && now.file == b.file {
+			delete(s.known, d)
+		}
+	}
 	return err
 }
 

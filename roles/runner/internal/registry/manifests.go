@@ -61,6 +61,7 @@ func parseManifest(text []byte) (manifest, error) {
 // Push is an image that the job has pushed under a tag.
 type Push struct {
 	Repository, Tag string
+	UserAgent       string
 	Image           v1.Descriptor
 }
 
@@ -90,6 +91,17 @@ func (s *manifestSet) Tagged(tag string) (v1.Descriptor, bool) {
 	return image, ok
 }
 
+// resolve is Tagged, but prefers what was pushed to the same repository. needed reports an image of another job.
+func (s *manifestSet) resolve(repository, tag string) (image v1.Descriptor, needed bool) {
+	image, needed = s.Tagged(tag)
+	for _, p := range s.Pushes() {
+		if p.Tag == tag && p.Repository == repository {
+			image, needed = p.Image, false
+		}
+	}
+	return image, needed
+}
+
 // Pushes lists what the job has pushed under tags, oldest first.
 func (s *manifestSet) Pushes() []Push {
 	s.mu.Lock()
@@ -117,7 +129,7 @@ func (s *manifestSet) parts(ctx context.Context, image v1.Descriptor) ([]digest.
 // complete tells a pushing client whether it may skip a manifest. Such a client skips the layers too, so a layer that the
 // store has lost or damaged makes the answer no. So does a fleet that fails or is slow.
 func (s *manifestSet) complete(ctx context.Context, d digest.Digest) bool {
-	ctx, cancel := context.WithTimeout(ctx, answerWithin)
+	ctx, cancel := s.blobs.limitWait(ctx)
 	defer cancel()
 	size, present := s.blobs.has(ctx, d)
 	if !present {
@@ -214,7 +226,7 @@ func (s *manifestSet) putManifest(r request) error {
 	if !byDigest {
 		image := v1.Descriptor{MediaType: m.mediaType, Digest: d, Size: int64(len(text))}
 		s.tags[r.reference] = image
-		s.pushes = append(s.pushes, Push{Repository: strings.TrimPrefix(r.repository, "/v2/"), Tag: r.reference, Image: image})
+		s.pushes = append(s.pushes, Push{Repository: r.repositoryName(), Tag: r.reference, UserAgent: r.UserAgent(), Image: image})
 	}
 	s.mu.Unlock()
 	return created(r, "manifests", d)
@@ -222,9 +234,9 @@ func (s *manifestSet) putManifest(r request) error {
 
 func (s *manifestSet) getManifest(r request) error {
 	unknown := &refusal{http.StatusNotFound, "MANIFEST_UNKNOWN", fmt.Sprintf("this job has neither pushed nor needs an image %.140q", r.reference)}
-	image, tagged := s.Tagged(r.reference)
+	image, needed := s.resolve(r.repositoryName(), r.reference)
 	d, err := parseDigest(cmp.Or(image.Digest.String(), r.reference))
-	if err != nil || r.Method == http.MethodHead && !tagged && !s.complete(r.Context(), d) {
+	if err != nil || r.Method == http.MethodHead && !needed && !s.complete(r.Context(), d) {
 		return unknown
 	}
 	size, present, err := s.blobs.find(r.Context(), d)

@@ -7,6 +7,7 @@ import (
 	"errors"
 	"fmt"
 	"net/http"
+	"strings"
 	"time"
 
 	"github.com/opencontainers/go-digest"
@@ -22,6 +23,8 @@ type request struct {
 	repository string // the path up to its name
 	reference  string // a digest, a tag or an upload's id
 }
+
+func (r request) repositoryName() string { return strings.TrimPrefix(r.repository, "/v2/") }
 
 // refusal is an error of the distribution API.
 type refusal struct {

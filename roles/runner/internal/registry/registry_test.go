@@ -45,7 +45,10 @@ func (m *memoryStore) Put(_ context.Context, d digest.Digest, _ int64, file stri
 }
 
 func (m *memoryStore) Get(_ context.Context, d digest.Digest, w io.Writer) error {
-	text, _ := m.blobs.Load(d)
+	text, present := m.blobs.Load(d)
+	if !present {
+		return errors.New("damaged")
+	}
 	_, err := w.Write(text.([]byte))
 	return err
 }
@@ -161,6 +164,33 @@ func TestAnImageIsCompleteOrRefused(t *testing.T) {
 	blobs, err := j.Blobs(t.Context(), root)
 	require.NoError(t, err)
 	require.ElementsMatch(t, []digest.Digest{digest.FromString(index), digest.FromString(image), digest.FromString("config"), digest.FromString("layer")}, blobs)
+}
+
+func TestLayerThatFailsToDownloadMustBePushedAgain(t *testing.T) {
+	j, d := newJob(t), digest.FromString("layer")
+	j.store.blobs.Store(d, []byte("layer"))
+	j.expect("201", "PUT", "/v2/a/manifests/tag", `{"schemaVersion": 2, "config": `+describe("layer")+`}`)
+	j.store.blobs.Delete(d)
+	require.Error(t, j.blobs.copyTo(t.Context(), d, io.Discard))
+	_, err := j.Blobs(t.Context(), j.Pushes()[0].Image)
+	require.ErrorContains(t, err, d.String())
+	j.expect("404", "HEAD", "/v2/a/manifests/tag", "")
+
+	j.expect("201", "POST", uploads+"?digest="+d.String(), "layer")
+	_, err = j.Blobs(t.Context(), j.Pushes()[0].Image)
+	require.NoError(t, err)
+	j.expect("200 layer", "GET", "/v2/a/blobs/"+d.String(), "")
+}
+
+func TestRepositoriesKeepTheirOwnTags(t *testing.T) {
+	j := newJob(t)
+	for _, name := range []string{"web", "worker"} {
+		j.store.blobs.Store(digest.FromString(name), []byte(name))
+		j.expect("201", "PUT", "/v2/"+name+"/manifests/latest", `{"schemaVersion": 2, "config": `+describe(name)+`}`)
+	}
+	for repository, want := range map[string]string{"web": "web", "worker": "worker", "other": "worker"} {
+		j.expect("200 .*"+digest.FromString(want).String(), "GET", "/v2/"+repository+"/manifests/latest", "")
+	}
 }
 
 func FuzzManifest(f *testing.F) {

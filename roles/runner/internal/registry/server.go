@@ -114,7 +114,7 @@ func (s *Server) enter(r *http.Request) *Session {
 	return session
 }
 
-// A session has one repository, under any name.
+// The repositories of a session may have any name, and share their blobs.
 var route = regexp.MustCompile(`^(/v2/.+)/(blobs/uploads|blobs|manifests)/([^/]*)$`)
 
 func (s *Server) ServeHTTP(w http.ResponseWriter, r *http.Request) {

@@ -53,13 +53,9 @@ func (s *Session) handler(call string) func(request) error {
 	return nil
 }
 
-// WaitForStore makes each upload wait for the fleet's answer, for as long as a client allows. It is for a job at whose end
-// nobody calls Blobs, and which would otherwise never learn of a refusal.
-func (s *Session) WaitForStore() {
-	s.blobs.mu.Lock()
-	defer s.blobs.mu.Unlock()
-	s.blobs.waitForStore = true
-}
+// WaitForStore makes each request wait for the fleet's answer. It is for a job that declares no image: its client cannot
+// send a blob in place of a slow answer, and nobody would learn of an upload that is refused later.
+func (s *Session) WaitForStore() { s.blobs.waitForStore.Store(true) }
 
 // Revoke ends the credential, and returns when no request is being served. Pushed blobs are still being stored.
 func (s *Session) Revoke() {
