@@ -2,7 +2,10 @@
 SHELL := /bin/sh
 # Without data for debuggers each of the many test binaries links a third sooner. Stack traces and profiles need none.
 export GOFLAGS := -trimpath -buildvcs=false -gcflags=all=-dwarf=false
+# Without inlining, this module's packages compile a quarter sooner. Tests and lint use that; bin/forgeyard is always optimized.
+NO_INLINING := GOFLAGS="$(GOFLAGS) '-gcflags=github.com/forgeyard/forgeyard/...=-dwarf=false -l'"
 BIN := bin/forgeyard
+TEST_BIN := bin/test/forgeyard
 # The minor number is the newest feature version.
 VERSION ?= 0.6.0$(addprefix +,$(shell git rev-parse --short=12 HEAD 2>/dev/null))
 CHAOS_MINUTES ?= 50
@@ -17,11 +20,13 @@ PACKAGES_AT_ONCE ?= $(shell echo $$(($$(nproc) + 2)))
 SLOWEST_FIRST := ./testkit/suites/services ./testkit/suites/builds ./testkit/... ./roles/... ./...
 # Memory is cheaper than the garbage collector, in the compiler and the linker as in the tests.
 WITHPG := GOGC=400 FORGEYARD_BIN=$(CURDIR)/$(BIN) go run ./testkit/withpg --
+WITHPG_AND_TEST_BIN := $(NO_INLINING) GOGC=400 FORGEYARD_BIN=$(CURDIR)/$(TEST_BIN) go run ./testkit/withpg --
+BUILD = GOGC=400 go build -p $(PACKAGES_AT_ONCE) -ldflags "-w -X main.version=$(VERSION)"
 # What has files of these tags.
 CHAOS_TAGGED := ./testkit/chaos/... ./testkit/suites/elections ./testkit/seeds ./testkit/fencemodel ./cluster/raftnode ./fsm
 
 .DEFAULT_GOAL := help
-.PHONY: help run demo dogfood test race e2e ci hosttest check lint reference bench fuzz chaos soak mutants precommit build dist postgres git tutorial programs
+.PHONY: help run demo dogfood test race e2e ci hosttest check lint reference bench fuzz chaos soak mutants precommit build testbuild dist postgres git tutorial programs
 
 help: ## list the targets
 	@grep -hE '^[a-z0-9]+:.*##' $(MAKEFILE_LIST) | awk -F':.*## ' '{printf "  make %-10s %s\n", $$1, $$2}'
@@ -36,7 +41,10 @@ dogfood: build postgres git ## a fleet builds a push of this repository, release
 	@go run ./testkit/dogfood $(BIN)
 
 build: ## compile bin/forgeyard
-	@GOGC=400 go build -p $(PACKAGES_AT_ONCE) -ldflags "-w -X main.version=$(VERSION)" -o $(BIN) ./cmd/forgeyard
+	@$(BUILD) -o $(BIN) ./cmd/forgeyard
+
+testbuild:
+	@$(NO_INLINING) $(BUILD) -o $(TEST_BIN) ./cmd/forgeyard
 
 dist: ## static archives for Linux and the CLI for macOS, with checksums, in bin/dist
 	@.ci/dist $(VERSION)
@@ -85,8 +93,8 @@ programs: git tutorial
 	@.ci/ensure-conda gitea gitea
 	@.ci/ensure-conda actionlint actionlint
 
-test: build postgres git tutorial ## the tests that run in one process, but for the longest, and the tutorial; needs neither root nor Git history
-	FORGEYARD_TEST_QUICK=1 $(WITHPG) go test -short -vet=off -p $(PACKAGES_AT_ONCE) -timeout 20m $(TESTFLAGS) $(SLOWEST_FIRST)
+test: testbuild postgres git tutorial ## the tests that run in one process, but for the longest, and the tutorial; needs neither root nor Git history
+	FORGEYARD_TEST_QUICK=1 $(WITHPG_AND_TEST_BIN) go test -short -vet=off -p $(PACKAGES_AT_ONCE) -timeout 20m $(TESTFLAGS) $(SLOWEST_FIRST)
 
 # In Go 1.26 the detector itself crashes when two threads fire timers of one virtual clock (go.dev/issue/78156), hence
 # -cpu 1. It finds races by their missing synchronisation, so it needs no second thread.
@@ -94,7 +102,7 @@ race: build postgres git ## all tests that run in one process, under the race de
 	$(WITHPG) go test -short -vet=off -race -cpu 1 -p $(PACKAGES_AT_ONCE) -timeout 45m -skip '^TestTutorial$$' $(TESTFLAGS) $(SLOWEST_FIRST)
 
 e2e: build postgres programs ## real processes, servers, a browser and released builds; installs them, which needs root or sudo
-	$(WITHPG) .ci/e2e $(TESTFLAGS)
+	$(NO_INLINING) $(WITHPG) .ci/e2e $(TESTFLAGS)
 
 ci: ## what continuous integration runs: lint, test, race, e2e and demo
 	@.ci/tiers lint test race e2e demo
@@ -110,15 +118,15 @@ hosttest: build postgres ## follow the manual on hosts with Debian 13, one of th
 	@.ci/ensure-conda minio minio-server
 	FORGEYARD_BIN=$(CURDIR)/$(BIN) go test -tags hosts -count 1 -timeout 60m -v $(TESTFLAGS) ./testkit/suites/hosts
 
-check: build postgres git ## tests and lint of what differs from BASE (default: HEAD, or the last commit), and of what imports it
-	@$(WITHPG) .ci/check $(BASE)
+check: testbuild postgres git ## tests and lint of what differs from BASE (default: HEAD, or the last commit), and of what imports it
+	@$(WITHPG_AND_TEST_BIN) .ci/check $(BASE)
 
 lint: ## gofmt, vet, staticcheck, the mutants' patches, and the exported API against the released commits
-	@.ci/lint ./...
-	go vet -tags=chaos $(CHAOS_TAGGED)
-	go test -count=1 -run '^TestPatchesApply$$' ./testkit/mutants
-	cd testkit/peers && go vet ./...
-	go tool staticcheck -tags=chaos $(CHAOS_TAGGED)
+	@$(NO_INLINING) .ci/lint ./...
+	$(NO_INLINING) go vet -tags=chaos $(CHAOS_TAGGED)
+	$(NO_INLINING) go test -count=1 -run '^TestPatchesApply$$' ./testkit/mutants
+	cd testkit/peers && $(NO_INLINING) go vet ./...
+	$(NO_INLINING) go tool staticcheck -tags=chaos $(CHAOS_TAGGED)
 	.ci/apidiff
 
 reference: ## rewrite docs/reference from the code: commands, settings, error codes, metrics and schemas
