@@ -159,7 +159,8 @@ func (loopback) Unplug(string) {}
 // BenchmarkManyHosts measures from the request until 300 hosts serve the version. Their keepers, links and disks are
 // real, and share this process; only the service's processes are simulated.
 func BenchmarkManyHosts(b *testing.B) {
-	m := newTeam(b, fleet.Options{Fsync: true}, "")
+	// The relay would share this process with the hosts, and on a busy machine its delays cause elections.
+	m := newTeam(b, fleet.Options{Fsync: true, Unrelayed: true}, "")
 	var hosts []*hosttest.Host
 	for i := range 300 {
 		name := fmt.Sprint("web", i)
