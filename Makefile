@@ -18,6 +18,8 @@ TESTFLAGS ?=
 PACKAGES_AT_ONCE ?= $(shell echo $$(($$(nproc) + 2)))
 # The packages that take longest start first and the quick ones last, so that no core is idle at the end.
 SLOWEST_FIRST := ./testkit/suites/services ./testkit/suites/builds ./testkit/... ./roles/... ./...
+# make test leaves the packages of .ci/long-packages to make race, unless -run asks for a test. Unlike sample.Long, that saves their compilation too.
+QUICK_PACKAGES = $(if $(findstring -run,$(TESTFLAGS)),$(SLOWEST_FIRST),$$(go list -find $(SLOWEST_FIRST) | grep -Evf .ci/long-packages))
 # Memory is cheaper than the garbage collector, in the compiler and the linker as in the tests.
 WITHPG := GOGC=400 FORGEYARD_BIN=$(CURDIR)/$(BIN) go run ./testkit/withpg --
 WITHPG_AND_TEST_BIN := $(NO_INLINING) GOGC=400 FORGEYARD_BIN=$(CURDIR)/$(TEST_BIN) go run ./testkit/withpg --
@@ -94,7 +96,7 @@ programs: git tutorial
 	@.ci/ensure-conda actionlint actionlint
 
 test: testbuild postgres git tutorial ## the tests that run in one process, but for the longest, and the tutorial; needs neither root nor Git history
-	FORGEYARD_TEST_QUICK=1 $(WITHPG_AND_TEST_BIN) go test -short -vet=off -p $(PACKAGES_AT_ONCE) -timeout 20m $(TESTFLAGS) $(SLOWEST_FIRST)
+	FORGEYARD_TEST_QUICK=1 $(WITHPG_AND_TEST_BIN) go test -short -vet=off -p $(PACKAGES_AT_ONCE) -timeout 20m $(TESTFLAGS) $(QUICK_PACKAGES)
 
 # In Go 1.26 the detector itself crashes when two threads fire timers of one virtual clock (go.dev/issue/78156), hence
 # -cpu 1. It finds races by their missing synchronisation, so it needs no second thread.

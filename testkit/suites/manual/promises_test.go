@@ -17,8 +17,13 @@ func TestMakeTestRunsTheTestOfEachPromise(t *testing.T) {
 	page := prose(t, filepath.Join(root, "docs/contributing.md"))
 	rows := regexp.MustCompile("(?m)^\\| .+ \\| `(Test\\w+)` \\| `(\\S+)` \\|$").FindAllStringSubmatch(page, -1)
 	require.NotEmpty(t, rows)
+	longPackages, err := os.ReadFile(filepath.Join(root, ".ci/long-packages"))
+	require.NoError(t, err)
 	for _, row := range rows {
 		name, folder := row[1], row[2]
+		for pattern := range strings.FieldsSeq(string(longPackages)) {
+			assert.NotRegexp(t, pattern, folder, "make test leaves out the package of %s", name)
+		}
 		files, err := filepath.Glob(filepath.Join(root, folder, "*_test.go"))
 		require.NoError(t, err)
 		found := false
