@@ -12,6 +12,8 @@ import (
 	"time"
 
 	"github.com/stretchr/testify/require"
+
+	"github.com/forgeyard/forgeyard/testkit/sample"
 )
 
 func (s *standalone) versions() string {
@@ -50,6 +52,7 @@ func (s *standalone) collect() (left []string) {
 }
 
 func TestDeleteSparesWhatAChannelNeeds(t *testing.T) {
+	sample.Long(t)
 	s := newStandalone(t, "")
 	s.create("1", "2", "3", "4", "5", "6", "7")
 	s.ok("channel set app/stable --publish downloads,bucket")
@@ -101,6 +104,7 @@ func TestDeleteSparesWhatAChannelNeeds(t *testing.T) {
 }
 
 func TestFilesStayWhileAPointerNamesThem(t *testing.T) {
+	sample.Long(t)
 	s := newStandalone(t, "")
 	s.create("1", "2")
 	s.ok("channel set app/stable --publish downloads")
@@ -121,6 +125,7 @@ func TestFilesStayWhileAPointerNamesThem(t *testing.T) {
 }
 
 func TestPrune(t *testing.T) {
+	sample.Long(t)
 	s := newStandalone(t, "")
 	s.create("1", "2", "3", "4", "5", "6", "7")
 	s.ok("create other 1 --file " + s.write("build/app", "content of 1"))

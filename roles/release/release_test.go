@@ -18,9 +18,11 @@ import (
 	"github.com/forgeyard/forgeyard/roles/artifact"
 	"github.com/forgeyard/forgeyard/roles/release/model"
 	"github.com/forgeyard/forgeyard/testkit/channels"
+	"github.com/forgeyard/forgeyard/testkit/sample"
 )
 
 func TestPromoteApproveAndRollBack(t *testing.T) {
+	sample.Long(t)
 	s := newStandalone(t, "")
 	require.NoError(t, os.Chmod(s.write("dist/bin/app", "binary"), 0o755))
 	s.write("dist/empty", "")

@@ -11,6 +11,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/forgeyard/forgeyard/roles/release/model"
+	"github.com/forgeyard/forgeyard/testkit/sample"
 )
 
 // notification waits until the only publication of a promotion is as wanted.
@@ -26,6 +27,7 @@ func (s *standalone) notification(p model.Promotion, wanted func(model.Publicati
 func closed(x model.Publication) bool { return !x.Open }
 
 func TestWebhookRetries(t *testing.T) {
+	sample.Long(t)
 	s := newStandalone(t, "")
 	s.create("1", "2", "3", "4", "5")
 	s.ok("channel set app/stable --publish notify")

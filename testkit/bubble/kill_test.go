@@ -13,9 +13,11 @@ import (
 
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/daemon"
 	"github.com/forgeyard/forgeyard/testkit/pgtest"
+	"github.com/forgeyard/forgeyard/testkit/sample"
 )
 
 func TestKilledDaemonCommitsNothing(t *testing.T) {
+	sample.Long(t)
 	db := pgtest.New(t)
 	synctest.Test(t, func(t *testing.T) {
 		f := New(t, db, 3, 5)

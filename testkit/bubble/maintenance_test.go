@@ -110,6 +110,7 @@ func TestRevokedLeaderIsCutOff(t *testing.T) {
 
 // TestUnfitLeaderHandsOver: only the leader itself finds its certificate invalid, so no connection breaks and no election would help.
 func TestUnfitLeaderHandsOver(t *testing.T) {
+	sample.Long(t)
 	operate(t, 3, 1, func(t *testing.T, f *Fleet) {
 		old, epoch := f.ActiveAbove(fsm.SchedulerLeader, 0, f.Nodes...)
 		f.Await("another node leads", func() bool {

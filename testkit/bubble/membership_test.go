@@ -147,6 +147,7 @@ func TestTwoOperatorsAtOnce(t *testing.T) {
 }
 
 func TestDrainLastsThroughRestartsAndElections(t *testing.T) {
+	sample.Long(t)
 	operate(t, 3, 1, func(t *testing.T, f *Fleet) {
 		drained := f.Leader()
 		_, epoch := f.ActiveAbove(fsm.SchedulerLeader, 0, drained)

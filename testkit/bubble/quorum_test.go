@@ -15,11 +15,13 @@ import (
 	"github.com/forgeyard/forgeyard/cluster/trace"
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/daemon"
 	"github.com/forgeyard/forgeyard/testkit/pgtest"
+	"github.com/forgeyard/forgeyard/testkit/sample"
 )
 
 // TestNoQuorum: all daemons are cut off from each other. Nothing is granted,
 // running jobs complete, every daemon says why; healed, the work goes on by itself.
 func TestNoQuorum(t *testing.T) {
+	sample.Long(t)
 	db := pgtest.New(t)
 	synctest.Test(t, func(t *testing.T) {
 		f := New(t, db, 3, 2)
@@ -62,6 +64,7 @@ func TestNoQuorum(t *testing.T) {
 // TestFollowerRestarts: a member that comes back is a new incarnation and owns
 // nothing that it was not given again; nothing moves because of it.
 func TestFollowerRestarts(t *testing.T) {
+	sample.Long(t)
 	db := pgtest.New(t)
 	synctest.Test(t, func(t *testing.T) {
 		f := New(t, db, 3, 3)

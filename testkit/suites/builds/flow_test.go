@@ -61,6 +61,7 @@ func TestEveryBuildEndsWithAReason(t *testing.T) {
 }
 
 func TestPathsAreChangedSinceTheLastSuccess(t *testing.T) {
+	sample.Long(t)
 	const file = "jobs:\n  docs: {argv: [docs], only: {paths: docs}}\n  code: {needs: docs, argv: [%s, code], only: {paths: ['**.go', '**/*.go']}}"
 	inWorld(t, options{}, func(t *testing.T, w *world) {
 		w.agent("agent", nil)

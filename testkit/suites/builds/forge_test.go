@@ -26,6 +26,7 @@ import (
 const oneJob = "jobs: {test: {argv: [test]}}"
 
 func TestWebhooksAreOnlyHints(t *testing.T) {
+	sample.Long(t)
 	inWorld(t, options{}, func(t *testing.T, w *world) {
 		w.agent("agent", nil)
 		require.Len(t, w.forge.hooks, 1)
@@ -89,6 +90,7 @@ func TestForgeIsDown(t *testing.T) {
 }
 
 func TestLateStatusIsRepaired(t *testing.T) {
+	sample.Long(t)
 	inWorld(t, options{}, func(t *testing.T, w *world) {
 		w.agent("agent", nil)
 		w.forge.with(func() { w.forge.delay = 36 * time.Second }) // beyond the sender's timeout
@@ -100,6 +102,7 @@ func TestLateStatusIsRepaired(t *testing.T) {
 }
 
 func TestRateLimitIsRespected(t *testing.T) {
+	sample.Long(t)
 	inWorld(t, options{}, func(t *testing.T, w *world) {
 		w.agent("agent", nil)
 		w.forge.with(func() { w.forge.limitedUntil = time.Now().Add(25 * time.Second) })

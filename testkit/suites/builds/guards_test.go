@@ -16,6 +16,7 @@ import (
 )
 
 func TestRightThatIsTakenAwayServesNoPlannedBuild(t *testing.T) {
+	sample.Long(t)
 	inWorld(t, options{}, func(t *testing.T, w *world) {
 		waits := w.push(trunk, pushes.Files{buildFile: greedy}) // no agent has secrets
 		w.reaches(waits, model.Running)
@@ -44,6 +45,7 @@ func TestRightThatIsTakenAwayServesNoPlannedBuild(t *testing.T) {
 }
 
 func TestAnotherRepositoryOfTheSameNameGetsNoRights(t *testing.T) {
+	sample.Long(t)
 	inWorld(t, options{}, func(t *testing.T, w *world) {
 		w.agent("agent", nil)
 		w.grantReleases("branch:main")

@@ -206,6 +206,7 @@ func TestRefWithoutRightsLeavesTheGroupsOfOthersAlone(t *testing.T) {
 }
 
 func TestDamagedMirrorIsRebuilt(t *testing.T) {
+	sample.Long(t)
 	inWorld(t, options{}, func(t *testing.T, w *world) {
 		w.agent("agent", nil)
 		b := w.reaches(w.push(trunk, pushes.Files{buildFile: oneJob, "code": "1"}), model.Succeeded)

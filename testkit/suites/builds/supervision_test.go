@@ -80,6 +80,7 @@ func TestBuildWhoseWorkerAlwaysPanics(t *testing.T) {
 }
 
 func TestReporterThatPanicsSendsItsStatusLater(t *testing.T) {
+	sample.Long(t)
 	var panicked atomic.Bool
 	o := options{outside: func(out *daemon.Outside) {
 		out.Source.At = func(step source.Step) {

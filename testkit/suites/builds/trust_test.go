@@ -15,6 +15,7 @@ import (
 	runs "github.com/forgeyard/forgeyard/roles/runner/model"
 	"github.com/forgeyard/forgeyard/roles/source/model"
 	"github.com/forgeyard/forgeyard/testkit/internal/pushes"
+	"github.com/forgeyard/forgeyard/testkit/sample"
 )
 
 const greedy = `
@@ -25,6 +26,7 @@ release: {project: shop, files: build/app, promote: staging}
 `
 
 func TestOnlyRightsGiveSecretsReleasesAndAgents(t *testing.T) {
+	sample.Long(t)
 	inWorld(t, options{}, func(t *testing.T, w *world) {
 		secrets := filepath.Dir(w.secret("secrets/TOKEN", "the secret value").Name)
 		w.agent("trusted", func(cfg *runner.AgentConfig) { cfg.SecretsDir = secrets })
@@ -92,6 +94,7 @@ func TestOnlyRightsGiveSecretsReleasesAndAgents(t *testing.T) {
 }
 
 func TestRepositoryBeyondTheLimitsFailsAlone(t *testing.T) {
+	sample.Long(t)
 	inWorld(t, options{}, func(t *testing.T, w *world) {
 		w.agent("agent", nil)
 		files := pushes.Files{buildFile: oneJob}

@@ -65,6 +65,7 @@ func TestRequestFromABackupDowngradesNothing(t *testing.T) {
 }
 
 func TestDeployWithoutAVersionUndoesNoRollout(t *testing.T) {
+	sample.Long(t)
 	inWorld(t, 1, func(t *testing.T, w *world) {
 		w.deploy()
 		r, resume := w.holdAt(model.Apply, w.release(good))
@@ -91,6 +92,7 @@ func TestPromotionDoesNotSupersedeAStop(t *testing.T) {
 }
 
 func TestRemovedHostThatReturnsIsAFinding(t *testing.T) {
+	sample.Long(t)
 	inWorld(t, 1, func(t *testing.T, w *world) {
 		old, away := w.deploy(), w.Hosts[2]
 		away.KillLink()

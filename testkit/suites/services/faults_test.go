@@ -139,6 +139,7 @@ func TestHostCutOffBeforeItsCommit(t *testing.T) {
 }
 
 func TestHostCutOffAfterItsCommit(t *testing.T) {
+	sample.Long(t)
 	inWorld(t, 1, func(t *testing.T, w *world) {
 		old, lost := w.deploy(), w.Hosts[2]
 		r, resume := w.holdAt(receipt, w.release(good))

@@ -18,6 +18,7 @@ import (
 )
 
 func TestLabelsDoNotMoveADatabase(t *testing.T) {
+	sample.Long(t)
 	inWorld(t, 1, func(t *testing.T, w *world) {
 		first, second := w.Hosts[0], w.Hosts[1]
 		w.startDatabase(tcpWithVolumes)
@@ -145,6 +146,7 @@ func TestOldHomeStaysStoppedWhenTheFleetDatabaseLosesAMove(t *testing.T) {
 }
 
 func TestVolumesWithoutAHome(t *testing.T) {
+	sample.Long(t)
 	inWorld(t, 1, func(t *testing.T, w *world) {
 		oldest, newer := w.Hosts[1], w.Hosts[0]
 		w.takeLabel(newer)

@@ -16,6 +16,7 @@ import (
 )
 
 func TestHostRebootsWithoutAControlPlane(t *testing.T) {
+	sample.Long(t)
 	inWorld(t, 1, func(t *testing.T, w *world) {
 		version := w.deploy()
 		w.Nodes[0].Stop()
@@ -61,6 +62,7 @@ func TestHostsReturnJoinAndLeave(t *testing.T) {
 
 // The order comes from a row, as one would that a daemon read before a failover and sent long after.
 func TestOrderOfAnOldEpochIsRefused(t *testing.T) {
+	sample.Long(t)
 	inWorld(t, 1, func(t *testing.T, w *world) {
 		version := w.deploy()
 		_, epoch := w.ActiveAbove(role, 0, w.Nodes...)

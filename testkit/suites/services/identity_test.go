@@ -63,6 +63,7 @@ func TestGateComparesFilesAndIgnoresStops(t *testing.T) {
 }
 
 func TestRecreatedEnvironmentStartsWithoutHistory(t *testing.T) {
+	sample.Long(t)
 	inWorld(t, 1, func(t *testing.T, w *world) {
 		w.follow(unwatched)
 		first := w.push(good)

@@ -135,6 +135,7 @@ func TestFailingEnvironmentDoesNotBlockOthers(t *testing.T) {
 }
 
 func TestUndecodableRowFailsOnlyItsEnvironment(t *testing.T) {
+	sample.Long(t)
 	inWorld(t, 1, func(t *testing.T, w *world) {
 		const settings, rollout = "shop/bad-settings", "shop/bad-rollout"
 		w.addEnvironment(settings, 8081)

@@ -93,6 +93,7 @@ func TestProcessesChangeAndGoBackTogether(t *testing.T) {
 }
 
 func TestReleasedKeeperIsRefusedAnApplication(t *testing.T) {
+	sample.Long(t)
 	inWorld(t, 1, func(t *testing.T, w *world) {
 		w.deploy()
 		w.Await("the hosts' reports of the decision are stored", func() bool {

@@ -74,6 +74,7 @@ func TestRollbackSkipsAValueWhoseRestartIsStillReverting(t *testing.T) {
 }
 
 func TestRollbackReachesAKeeperWithoutStoredSecrets(t *testing.T) {
+	sample.Long(t)
 	inWorld(t, 1, func(t *testing.T, w *world) {
 		w.writeSecretKey()
 		for _, h := range w.Hosts {
@@ -141,6 +142,7 @@ func TestHostFetchesSecretsFromADaemonThatHasTheKey(t *testing.T) {
 }
 
 func TestMetricsOfADeletedEnvironmentGo(t *testing.T) {
+	sample.Long(t)
 	inWorld(t, 1, func(t *testing.T, w *world) {
 		counted := func() bool {
 			answer, err := w.via.Client().Get("http://localhost/metrics")

@@ -140,6 +140,7 @@ SELECT count(*) FROM pg_tables WHERE schemaname = 'forge' AND query_to_xml(forma
 }
 
 func TestSecretsOfABackupCountAsUsed(t *testing.T) {
+	sample.Long(t)
 	inWorld(t, 1, func(t *testing.T, w *world) {
 		w.startDatabase(dumping)
 		w.withBackup()

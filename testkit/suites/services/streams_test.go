@@ -11,6 +11,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/forgeyard/forgeyard/roles/service/model"
+	"github.com/forgeyard/forgeyard/testkit/sample"
 	"github.com/forgeyard/forgeyard/transport"
 	"github.com/forgeyard/forgeyard/transport/pki"
 )
@@ -67,6 +68,7 @@ func TestOnlyAHostFetchesAndOnlyItsOwnReleases(t *testing.T) {
 
 // The host speaks as the first keepers do: it names no capability, and reports every environment that it has ever had.
 func TestAnOldHostIsBelievedOnlyAboutItsOwnEnvironments(t *testing.T) {
+	sample.Long(t)
 	inWorld(t, 1, func(t *testing.T, w *world) {
 		w.deploy()
 		live := w.try("switch: stop-first\n"+good, model.Live)
