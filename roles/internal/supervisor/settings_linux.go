@@ -38,20 +38,23 @@ func readSettings() (s settings) {
 	return s
 }
 
-// unchanged reports whether the settings still hold, and no thread has lost priority.
-func (s settings) unchanged() bool {
-	threads, err := os.ReadDir("/proc/self/task")
-	if err != nil || !s.complete || s != readSettings() {
+// readable reports whether changed can notice a change.
+func (s settings) readable() bool { return s.complete }
+
+// changed reports whether the settings no longer hold, or a thread has lost priority.
+func (s settings) changed() bool {
+	if !s.complete {
 		return false
+	}
+	threads, err := os.ReadDir("/proc/self/task")
+	if err != nil || s != readSettings() {
+		return true
 	}
 	for _, t := range threads {
 		tid, _ := strconv.Atoi(t.Name())
 		if a, err := unix.SchedGetAttr(tid, 0); err == nil && (a.Policy != s.sched.Policy || a.Nice > max(0, niceness())) {
-			return false
+			return true
 		}
 	}
-	return true
+	return false
 }
-
-// changed is not the opposite of unchanged: settings that could never be read are neither.
-func (s settings) changed() bool { return s.complete && !s.unchanged() }

@@ -84,7 +84,7 @@ type End struct {
 	Forced bool `json:"forced,omitempty"`
 	// Again: the supervisor stays. It waits for a new output pipe, and then for the next Begin.
 	Again bool `json:"again,omitempty"`
-	// Declined: nothing was run, because the supervisor's settings were changed while it waited.
+	// Declined: nothing was run, because the supervisor's settings were changed by an earlier task, or while it waited.
 	Declined bool `json:"declined,omitempty"`
 }
 
@@ -133,7 +133,7 @@ func Supervise() error {
 				s.end.Err = err.Error()
 			}
 		}
-		s.end.Again = served < maxTasks && s.release() && initial.unchanged()
+		s.end.Again = served < maxTasks && s.release() && initial.readable() // the next task begins with the comparison
 		if err := s.report(Report{End: &s.end}); err != nil || !s.end.Again {
 			return err
 		}

@@ -30,7 +30,7 @@ type settings struct{}
 
 func readSettings() settings { return settings{} }
 
-func (settings) unchanged() bool { return false }
+func (settings) readable() bool { return false }
 
 func (settings) changed() bool { return false }
 
