@@ -18,6 +18,7 @@ import (
 	"github.com/forgeyard/forgeyard/cluster"
 	"github.com/forgeyard/forgeyard/cluster/access"
 	"github.com/forgeyard/forgeyard/roles/artifact"
+	"github.com/forgeyard/forgeyard/roles/internal/query"
 	"github.com/forgeyard/forgeyard/roles/runner/internal/wire"
 	"github.com/forgeyard/forgeyard/roles/runner/model"
 	"github.com/forgeyard/forgeyard/roles/store"
@@ -278,7 +279,8 @@ func (t *Transfers) allowed(ctx context.Context, sql string, args ...any) error 
 	defer done()
 	var ok bool
 	err := t.cfg.Store.Batch(ctx, func(b *pgx.Batch) {
-		b.Queue(sql, args...).QueryRow(func(row pgx.Row) error { return row.Scan(&ok) })
+		query.PlanOnce(b) // a push asks about each layer, and planning takes longer than the lookup
+		query.Row(b, &ok, sql, args...)
 	})
 	switch {
 	case err != nil:
