@@ -150,7 +150,7 @@ func (s *fileStore) intact(path string, b Blob) (*Blob, error) {
 	if info.Size() != b.Size {
 		return nil, nil
 	}
-	if _, err := io.Copy(io.Discard, verify(f, b, passError)); errors.Is(err, ErrCorrupt) || errors.Is(err, syscall.EIO) {
+	if _, err := io.Copy(io.Discard, verify(f, b, passError)); isDamage(err) {
 		return nil, nil
 	} else if err != nil {
 		return nil, err

@@ -4,8 +4,13 @@ package artifact
 
 import (
 	"bytes"
+	"context"
 	"io"
+	"os"
+	"syscall"
 	"testing"
+	"testing/iotest"
+	"testing/synctest"
 	"time"
 
 	"github.com/stretchr/testify/require"
@@ -65,4 +70,73 @@ func TestDamagedKeptBlobIsMissingUntilItIsRepaired(t *testing.T) {
 			require.Nil(t, note, name)
 		}
 	})
+}
+
+func TestDownloadThatOutlastsARepairLeavesNoNote(t *testing.T) {
+	eachStore(t, func(t *testing.T, r *rig) {
+		ctx, data := t.Context(), content(1, 3000)
+		k, err := KeptIn(r.Store)
+		require.NoError(t, err)
+		area := k.(damageNoting)
+		r.Store = area.Store
+		d := put(t, area, data)
+		r.rot(d)
+		r.pass(time.Minute)
+		slow, _, err := area.Get(ctx, d)
+		require.NoError(t, err)
+		defer slow.Close()
+
+		put(t, area, data)
+		_, err = io.ReadAll(slow)
+		require.ErrorIs(t, err, ErrCorrupt)
+		note, err := area.notes.ReadNote(ctx, damageNote(d))
+		require.NoError(t, err)
+		require.Empty(t, string(note))
+	})
+}
+
+// faultyReads is a store whose blobs are read from body.
+type faultyReads struct {
+	Store
+	body func() io.ReadCloser
+}
+
+func (s *faultyReads) Get(ctx context.Context, d Digest) (io.ReadCloser, int64, error) {
+	b, err := s.Stat(ctx, d)
+	return verify(s.body(), b, explainFile), b.Size, err
+}
+
+func TestUnreadableKeptBlobIsMissingOnlyWhileReadsFail(t *testing.T) {
+	data := content(1, 3000)
+	eio := func() io.ReadCloser {
+		return io.NopCloser(iotest.ErrReader(&os.PathError{Op: "read", Err: syscall.EIO}))
+	}
+	intact := func() io.ReadCloser { return io.NopCloser(bytes.NewReader(data)) }
+	corrupt := func() io.ReadCloser { return io.NopCloser(bytes.NewReader(data[1:])) }
+	slow := func() io.ReadCloser { r, _ := io.Pipe(); return r }
+	for name, c := range map[string]struct {
+		download, recheck func() io.ReadCloser
+		want              error
+	}{
+		"EIO again":                       {eio, eio, ErrMissing},
+		"EIO, then readable":              {eio, intact, nil},
+		"EIO, then too slow to check":     {eio, slow, nil},
+		"corrupt, then too slow to check": {corrupt, slow, ErrMissing},
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				k, err := KeptIn(newFileRig(t).Store)
+				require.NoError(t, err)
+				area := k.(damageNoting)
+				d := put(t, area, data)
+				disk := &faultyReads{area.Store, c.download}
+				area.Store = disk
+				require.Error(t, readThrough(t.Context(), area, d))
+
+				disk.body = c.recheck
+				_, err = area.Stat(t.Context(), d)
+				require.ErrorIs(t, err, c.want)
+			})
+		})
+	}
 }

@@ -194,7 +194,7 @@ func (s *s3Store) Get(ctx context.Context, d Digest) (io.ReadCloser, int64, erro
 			}
 			return nil, 0, explainS3(err)
 		}
-		return verify(body, Blob{Digest: d, Size: info.Size}, explainS3), info.Size, nil
+		return verify(body, c.Blob, explainS3), info.Size, nil
 	}
 	return nil, 0, ErrMissing.Because("the artifact store has no blob %s", d)
 }

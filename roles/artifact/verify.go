@@ -67,15 +67,14 @@ func unmark(err error) error {
 // when they were not the blob's.
 type verifier struct {
 	io.ReadCloser
-	digest  Digest
-	size    int64 // that the store claims
+	stored  Blob // the copy that is read, as the store describes it
 	hash    hash.Hash
 	read    int64
 	explain func(error) error // of errors while reading
 }
 
 func verify(r io.ReadCloser, b Blob, explain func(error) error) *verifier {
-	return &verifier{ReadCloser: r, digest: b.Digest, size: b.Size, hash: sha256.New(), explain: explain}
+	return &verifier{ReadCloser: r, stored: b, hash: sha256.New(), explain: explain}
 }
 
 func (v *verifier) Read(p []byte) (int, error) {
@@ -84,8 +83,8 @@ func (v *verifier) Read(p []byte) (int, error) {
 	v.hash.Write(p[:n])
 	switch {
 	case errors.Is(err, io.EOF):
-		if Digest(v.hash.Sum(nil)) != v.digest {
-			return n, ErrCorrupt.Because("blob %s is damaged: its %d bytes have another digest", v.digest, v.read)
+		if Digest(v.hash.Sum(nil)) != v.stored.Digest {
+			return n, ErrCorrupt.Because("blob %s is damaged: its %d bytes have another digest", v.stored.Digest, v.read)
 		}
 	case err != nil:
 		return n, v.explain(err)
