@@ -15,6 +15,7 @@ import (
 
 	"github.com/forgeyard/forgeyard/cluster"
 	"github.com/forgeyard/forgeyard/cluster/access"
+	"github.com/forgeyard/forgeyard/cmd/forgeyard/cli/internal/render"
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/cli/internal/shell"
 	"github.com/forgeyard/forgeyard/roles/client"
 	"github.com/forgeyard/forgeyard/roles/service/model"
@@ -265,9 +266,18 @@ func (w *watcher) explainFailure(ctx context.Context) error {
 		message = fmt.Sprintf("%s has failed its watch: %s", r.Version, reason)
 	}
 	if lines := w.lastLines(ctx, rollback); len(lines) > 0 && reason != "" {
-		message += "\nthe candidate's last lines:\n  " + strings.Join(lines, "\n  ")
+		message += quoteLastLines(lines)
 	}
 	return errWatch.Because("%s", message).Hinted("see: forgeyard env logs %s", r.Environment)
+}
+
+// quoteLastLines formats a candidate's output for an error message, which is printed without colours.
+func quoteLastLines(lines []string) string {
+	text := "\nthe candidate's last lines:"
+	for _, line := range lines {
+		text += "\n  " + render.CleanLog(strings.TrimRight(line, "\r"), false)
+	}
+	return text
 }
 
 // lastLines returns nothing if the host does not answer. The failure is reported all the same.
