@@ -26,7 +26,7 @@ var errWithheld = &access.Fault{Status: http.StatusForbidden, Code: "FY-SECRET-0
 
 const (
 	anyTrustedSQL = `SELECT EXISTS (SELECT FROM forge.trusted_agents t JOIN forge.agents a ON a.id = t.agent_id)`
-	trustFix      = "add one with forgeyard fleet add agent HOST --trusted, or choose one with forgeyard agents trust AGENT"
+	trustFix      = "add one with forgeyard fleet add agent MACHINE --trusted, or choose one with forgeyard agents trust AGENT"
 )
 
 const trustStateSQL = `

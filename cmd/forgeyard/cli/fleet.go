@@ -1,4 +1,4 @@
-// forgeyard fleet: install, change, upgrade and remove the hosts that the folder of forgeyard init describes.
+// forgeyard fleet: install, change, upgrade and remove the machines that the folder of forgeyard init describes.
 
 package cli
 
@@ -55,7 +55,7 @@ func (a *app) fleetCommand() *cobra.Command {
 	return c
 }
 
-// open reads the folder, and checks the hosts that were named; none means all.
+// open reads the folder, and checks the machines that were named; none means all.
 func (f *fleetApp) open(named []string) (in installer.Installer, hosts []string, err error) {
 	dir, err := filepath.Abs(userinput.Path(f.dir))
 	if err != nil {
@@ -93,7 +93,7 @@ func (f *fleetApp) overwriteFlag(c *cobra.Command) *cobra.Command {
 
 func (f *fleetApp) planCommand() *cobra.Command {
 	return f.overwriteFlag(&cobra.Command{
-		Use: "plan [HOST…]", Short: "Show how the machines differ from the folder", Args: shell.Args(0, -1, "[HOST…]"),
+		Use: "plan [MACHINE…]", Short: "Show how the machines differ from the folder", Args: shell.Args(0, -1, "[MACHINE…]"),
 		Long: "Show the files that apply would change and the units that it would restart. It changes no machine, and exits 5 if apply would refuse.",
 		RunE: func(c *cobra.Command, named []string) error {
 			in, hosts, err := f.open(named)
@@ -131,7 +131,7 @@ func drawFleetPlan(p *shell.Painter, plan installer.Plan) {
 			p.Line("%s  %s", h.Host, p.Warn("change"))
 		}
 		for _, c := range h.Changes {
-			p.Line("  %-8s %s%s", string(c.Action), c.Path, map[installer.Action]string{installer.Keep: " (edited on the host)"}[c.Action])
+			p.Line("  %-8s %s%s", string(c.Action), c.Path, map[installer.Action]string{installer.Keep: " (edited on the machine)"}[c.Action])
 			for _, line := range c.Lines {
 				p.Line("    %s", line)
 			}
@@ -153,7 +153,7 @@ func drawFleetPlan(p *shell.Painter, plan installer.Plan) {
 
 func (f *fleetApp) applyCommand() *cobra.Command {
 	return f.overwriteFlag(&cobra.Command{
-		Use: "apply [HOST…]", Short: "Install what differs, and restart one machine at a time", Args: shell.Args(0, -1, "[HOST…]"),
+		Use: "apply [MACHINE…]", Short: "Install what differs, and restart one machine at a time", Args: shell.Args(0, -1, "[MACHINE…]"),
 		Long: "Install what differs from the folder. A daemon is restarted when the quorum can spare it, and an agent when its jobs have ended. " +
 			"The next machine is changed only when this one is ready. A new machine gets the binary that the daemons run.",
 		Example: "  forgeyard fleet apply\n  forgeyard fleet apply 10.0.0.21",
@@ -193,7 +193,8 @@ func (f *fleetApp) addCommand() *cobra.Command {
 	kinds := []string{"daemon", "agent", "deploy-host"}
 	var trusted bool
 	c := &cobra.Command{
-		Use: "add daemon|agent|deploy-host HOST…", Short: "Add machines to fleet.yaml, and apply it", Args: shell.Args(2, -1, "daemon|agent|deploy-host HOST…"),
+		Use: "add daemon|agent|deploy-host MACHINE…", Short: "Add machines to fleet.yaml, and apply it",
+		Args: shell.Args(2, -1, "daemon|agent|deploy-host MACHINE…"),
 		Long: "Add machines to fleet.yaml, and apply the folder to the whole fleet. " +
 			"A new daemon changes what the others and the agents connect to, so they restart one at a time.",
 		Example: "  forgeyard fleet add agent 10.0.0.22 10.0.0.23", ValidArgs: kinds,
@@ -233,7 +234,8 @@ func (f *fleetApp) addCommand() *cobra.Command {
 func (f *fleetApp) upgradeCommand() *cobra.Command {
 	var restartKeepers bool
 	c := &cobra.Command{
-		Use: "upgrade BINARY [HOST…]", Short: "Replace the binary of every daemon, agent and host, one at a time", Args: shell.Args(1, -1, "BINARY [HOST…]"),
+		Use: "upgrade BINARY [MACHINE…]", Short: "Replace the binary of every daemon, agent and host, one at a time",
+		Args: shell.Args(1, -1, "BINARY [MACHINE…]"),
 		Long: "Replace the binary on the daemons, the leader last, then on the agents and the hosts of services. No job or service is restarted. " +
 			"A machine on which it does not get ready goes back to its previous binary, and the upgrade stops. To go back, upgrade to the old binary.",
 		Example: "  forgeyard fleet upgrade forgeyard-1.4.0-linux-amd64/forgeyard",
@@ -276,8 +278,8 @@ func readImage(path string) ([]byte, error) {
 func (f *fleetApp) renewCommand() *cobra.Command {
 	var secrets bool
 	c := &cobra.Command{
-		Use: "renew [HOST…]", Short: "Issue and install new certificates, without a restart", Args: shell.Args(0, -1, "[HOST…]"),
-		Long: "Issue new certificates for the machines, and install them. Without HOST the admin's certificate is renewed too. " +
+		Use: "renew [MACHINE…]", Short: "Issue and install new certificates, without a restart", Args: shell.Args(0, -1, "[MACHINE…]"),
+		Long: "Issue new certificates for the machines, and install them. Without MACHINE the admin's certificate is renewed too. " +
 			"It also works after they have expired.",
 		RunE: func(c *cobra.Command, named []string) error {
 			if secrets {
@@ -300,13 +302,13 @@ func (f *fleetApp) renewCommand() *cobra.Command {
 func (f *fleetApp) removeCommand() *cobra.Command {
 	var lost, all, yes bool
 	c := &cobra.Command{
-		Use: "remove HOST | remove --all", Short: "Take a machine out of the fleet, and uninstall it", Args: shell.Args(0, 1, "HOST"),
+		Use: "remove MACHINE | remove --all", Short: "Take a machine out of the fleet, and uninstall it", Args: shell.Args(0, 1, "MACHINE"),
 		Long: "Take a machine out of the cluster, revoke its certificates, and delete Forgeyard's units, users, keys and data there. " +
 			"The database, the artifact store and the data of services stay.",
 		Example: "  forgeyard fleet remove 10.0.0.22 --yes\n  forgeyard fleet remove 10.0.0.13 --lost --yes",
 		RunE: func(c *cobra.Command, named []string) error {
 			if all == (len(named) == 1) || all && lost {
-				return shell.Usagef("usage: forgeyard fleet remove HOST [--lost], or forgeyard fleet remove --all", "name one HOST, or give --all")
+				return shell.Usagef("usage: forgeyard fleet remove MACHINE [--lost], or forgeyard fleet remove --all", "name one MACHINE, or give --all")
 			}
 			if err := setup.CheckHosts(named); err != nil {
 				return shell.Usagef("name it as fleet.yaml does", "%s", err.Error())
@@ -332,9 +334,9 @@ func (f *fleetApp) removeCommand() *cobra.Command {
 			}
 			text := "removed " + hosts[0]
 			if in.Has(hosts[0], setup.Daemon) && len(in.Hosts) == 3 {
-				text += "; the quorum needs both daemons that are left, so neither can restart until you run forgeyard fleet add daemon HOST"
+				text += "; the quorum needs both daemons that are left, so neither can restart until you run forgeyard fleet add daemon MACHINE"
 			} else if in.Has(hosts[0], setup.Daemon) {
-				text += "; the other hosts still try to reach it until you run forgeyard fleet apply, or forgeyard fleet add daemon HOST"
+				text += "; the other machines still try to reach it until you run forgeyard fleet apply, or forgeyard fleet add daemon MACHINE"
 			}
 			return f.done(hosts, text)
 		},

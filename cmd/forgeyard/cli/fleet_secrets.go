@@ -31,7 +31,7 @@ func (f *fleetApp) offerSecrets(ctx context.Context, named []string) error {
 
 func (f *fleetApp) rotateSecretKey(ctx context.Context, named []string) error {
 	if len(named) > 0 {
-		return shell.Usagef("leave HOST out", "--secrets concerns every daemon")
+		return shell.Usagef("leave MACHINE out", "--secrets concerns every daemon")
 	}
 	in, _, err := f.open(nil)
 	if err != nil {

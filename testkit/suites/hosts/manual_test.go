@@ -72,7 +72,7 @@ func changeSetting(l *lab) {
 	l.t.Log("an edit on a host is not overwritten unasked")
 	l.root(13, "echo '// ours' >>/etc/forgeyard/forgeyard.ron")
 	require.Contains(l.t, l.run("forgeyard fleet apply"), "edited there")
-	l.refuses("sed -i 's/level: Debug/level: Info/' fleet/settings.ron; forgeyard fleet apply", "was edited on the host")
+	l.refuses("sed -i 's/level: Debug/level: Info/' fleet/settings.ron; forgeyard fleet apply", "was edited on the machine")
 	l.root(13, "grep -q ours /etc/forgeyard/forgeyard.ron")
 
 	l.t.Log("a wrong setting stops at one daemon at most, with its error")

@@ -116,7 +116,7 @@ func (in Installer) prepareTickets(ctx context.Context, p Plan) error {
 	}
 	for _, h := range empty {
 		if !slices.Contains(waiting, h.Host) && h.state.files["/var/lib/forgeyard/identity/node.key"] == "" {
-			return errBlocked.Because("%s has been a member, and has lost its data; no host was changed", h.Host).
+			return errBlocked.Because("%s has been a member, and has lost its data; no machine was changed", h.Host).
 				Hinted("replace it: forgeyard fleet remove %s --lost --yes, then forgeyard fleet add daemon %[1]s", h.Host)
 		}
 	}

@@ -28,7 +28,7 @@ func (in Installer) lock(ctx context.Context) (unlock func(), err error) {
 		held = append(held, release)
 		if busy {
 			unlock()
-			return nil, errBlocked.Because("another command is changing this fleet, as %s says; no host was changed", host).
+			return nil, errBlocked.Because("another command is changing this fleet, as %s says; no machine was changed", host).
 				Hinted("repeat the command when that one has ended")
 		}
 	}

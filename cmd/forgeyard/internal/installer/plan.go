@@ -28,8 +28,8 @@ const (
 	Add      Action = "add"
 	Update   Action = "update"
 	Delete   Action = "delete"
-	Keep     Action = "keep"     // it was edited on the host, and the folder has no change for it
-	Conflict Action = "conflict" // it was edited on the host, and in the folder too
+	Keep     Action = "keep"     // it was edited on the machine, and the folder has no change for it
+	Conflict Action = "conflict" // it was edited on the machine, and in the folder too
 )
 
 // Change is a file that differs.
@@ -107,7 +107,7 @@ func parseState(out []byte) state {
 func (in Installer) Select(hosts []string) ([]string, error) {
 	for _, host := range hosts {
 		if !slices.Contains(in.Machines(), host) {
-			return nil, errBlocked.Because("fleet.yaml has no host %q; it has %s", host, strings.Join(in.Machines(), ", ")).
+			return nil, errBlocked.Because("fleet.yaml has no machine %q; it has %s", host, strings.Join(in.Machines(), ", ")).
 				Hinted("add one with: forgeyard fleet add")
 		}
 	}
@@ -172,7 +172,7 @@ func (in Installer) planHost(ctx context.Context, host string, overwrite bool) (
 	out, err := run(ctx, host, "inspect", nil, paths...)
 	if err != nil {
 		h.Problem = "cannot be inspected: " + strings.Join(strings.Fields(err.Error()),
-			" ") + "; it needs ssh, as root or with sudo without a password. Name the other hosts to go on without it"
+			" ") + "; it needs ssh, as root or with sudo without a password. Name the other machines to go on without it"
 		return h, nil
 	}
 	h.state = parseState(out)
@@ -197,7 +197,7 @@ func (in Installer) planHost(ctx context.Context, host string, overwrite bool) (
 			continue
 		}
 		if action == Conflict {
-			h.Problem = file.Path + " was edited on the host, and the folder has another change for it; " +
+			h.Problem = file.Path + " was edited on the machine, and the folder has another change for it; " +
 				"put the edit into the folder, or drop it with --overwrite"
 		}
 		change := Change{Path: file.Path, Action: action}
@@ -299,5 +299,5 @@ func (p Plan) refusal() error {
 	if len(p.Problems) == 0 {
 		return nil
 	}
-	return errBlocked.Because("no host was changed: %s", strings.Join(p.Problems, "; "))
+	return errBlocked.Because("no machine was changed: %s", strings.Join(p.Problems, "; "))
 }

@@ -25,8 +25,8 @@ var (
 		Hint: "repeat the command when that is fixed; it goes on where it stopped",
 	}
 	errHost = &cluster.Error{
-		Kind: cluster.StorageFailure, Code: "FY-FLEET-003", Message: "a host has failed",
-		Hint: "fix the cause and repeat the command; the hosts after this one were not changed",
+		Kind: cluster.StorageFailure, Code: "FY-FLEET-003", Message: "a machine has failed",
+		Hint: "fix the cause and repeat the command; the machines after this one were not changed",
 	}
 )
 

@@ -35,7 +35,7 @@ func (in Installer) Remove(ctx context.Context, host string, lost bool) error {
 	roles := in.Installed(host)
 	in.Hosts = slices.DeleteFunc(slices.Clone(in.Hosts), func(other string) bool { return other == host })
 	if len(roles) == 0 {
-		return errBlocked.Because("the fleet has no host %q", host).Hinted("see fleet.yaml")
+		return errBlocked.Because("the fleet has no machine %q", host).Hinted("see fleet.yaml")
 	} else if len(in.Hosts) == 0 {
 		return errBlocked.Because("%s is the last daemon", host).Hinted("to end the fleet: forgeyard fleet remove --all")
 	}

@@ -169,7 +169,7 @@ func (in Installer) spareDaemon(ctx context.Context, host string) (before proces
 		if err == nil && !answer.Allowed {
 			err = errors.New(answer.Reason)
 			if len(all) == 2 {
-				err = fmt.Errorf("%w; add a third with forgeyard fleet add daemon HOST", err)
+				err = fmt.Errorf("%w; add a third with forgeyard fleet add daemon MACHINE", err)
 			}
 		}
 		return false, err

@@ -53,7 +53,7 @@ func (in Installer) foreignKeys(h HostPlan) string {
 func (in Installer) keepKeys(p Plan) error {
 	for _, h := range p.Hosts {
 		if problem := in.foreignKeys(h); problem != "" {
-			return errBlocked.Because("no host was changed: %s: %s", h.Host, problem)
+			return errBlocked.Because("no machine was changed: %s: %s", h.Host, problem)
 		}
 	}
 	return nil

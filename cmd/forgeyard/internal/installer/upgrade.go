@@ -28,7 +28,8 @@ func (in Installer) Upgrade(ctx context.Context, hosts []string, image []byte) e
 	digest, switched := setup.Digest(image), map[string]bool{}
 	for _, h := range p.Hosts {
 		if h.New || !in.owns(h.Host, h.state) {
-			return errBlocked.Because("this folder has installed nothing on %s; no host was changed", h.Host).Hinted("install it first: forgeyard fleet apply")
+			return errBlocked.Because("this folder has installed nothing on %s; no machine was changed", h.Host).
+				Hinted("install it first: forgeyard fleet apply")
 		}
 	}
 	for _, r := range setup.Roles() {
@@ -95,5 +96,5 @@ func (in Installer) upgradeOne(ctx context.Context, h HostPlan, r setup.Role, im
 		return failure
 	}
 	return errHost.Because("the new binary did not get ready on %s, which runs the previous one again", h.Host).
-		Hinted("the lines above say why; hosts that were upgraded before this one keep the new binary")
+		Hinted("the lines above say why; machines that were upgraded before this one keep the new binary")
 }

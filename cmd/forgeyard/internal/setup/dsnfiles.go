@@ -43,7 +43,7 @@ func keepFiles(dir, role, dsn string) (string, error) {
 				return kept, nil
 			}
 			return "", errFolder.Wrap(err, "%s of the database URL cannot be read", option).
-				Hinted("give the path of that file on this machine; it is copied to the hosts")
+				Hinted("give the path of that file on this machine; it is copied to the other machines")
 		}
 		return kept, replace(kept, content, 0o600)
 	})

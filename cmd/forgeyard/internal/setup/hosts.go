@@ -158,7 +158,8 @@ func (f Fleet) settingsOf(p page) (text []byte, store string, err error) {
 	defer os.Remove(trial)
 	loaded, err := config.Load(config.Options{File: trial})
 	if err != nil {
-		return nil, "", errFolder.Because("%s", strings.ReplaceAll(err.Error(), trial, settingsFile(f.Dir))).Hinted("correct settings.ron; no host was changed")
+		return nil, "", errFolder.Because("%s", strings.ReplaceAll(err.Error(), trial, settingsFile(f.Dir))).
+			Hinted("correct settings.ron; no machine was changed")
 	}
 	if u, err := url.Parse(loaded.CAS.URL); err == nil && u.Scheme == "file" && len(u.Path) > 1 {
 		store = filepath.Clean(u.Path)

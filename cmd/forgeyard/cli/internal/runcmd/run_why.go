@@ -216,7 +216,7 @@ func fixes(j scheduler.JobWhy) []string {
 				add("its build has no right to secrets: it needs an agent without --secrets-dir that is not trusted")
 			}
 			if slices.Contains(features, model.TrustedLabel) {
-				add("the job needs a trusted agent: forgeyard fleet add agent HOST --trusted, or forgeyard agents trust AGENT")
+				add("the job needs a trusted agent: forgeyard fleet add agent MACHINE --trusted, or forgeyard agents trust AGENT")
 			}
 			if slices.Contains(features, model.FeatureSecrets) {
 				add("the job names secrets: start an agent with --secrets-dir")

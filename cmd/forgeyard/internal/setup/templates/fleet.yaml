@@ -1,5 +1,5 @@
 # The fleet's hosts. After a change, run: forgeyard fleet apply
-# To take a host out, run: forgeyard fleet remove HOST
+# To take a machine out, run: forgeyard fleet remove MACHINE
 daemons: []
 agents: []
 # These run a second agent, as the user forgeyard-trusted. It alone gets stored secrets.
@@ -14,5 +14,5 @@ agent_flags:
 # Flags of forgeyard host keep, such as [--trusted-proxies, "private,100.64.0.0/10"].
 keeper_flags: []
 
-# The agents that may use Docker, as HOST or HOST-trusted. Their jobs can become root on that machine.
+# The agents that may use Docker, as MACHINE or MACHINE-trusted. Their jobs can become root on that machine.
 docker_access: []
