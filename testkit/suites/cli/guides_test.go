@@ -5,10 +5,15 @@
 package cli
 
 import (
+	"crypto/rand"
+	"net/http"
+	"net/http/httptest"
 	"os"
 	"path/filepath"
 	"regexp"
+	"slices"
 	"strings"
+	"sync"
 	"testing"
 	"time"
 
@@ -75,8 +80,36 @@ func (r reader) follow(page string, instead map[string]string) {
 	}
 }
 
+// receiveNotifications configures the receivers of notifications.md for daemons that start later, with a local server in
+// place of theirs. The result lists the paths that were called.
+func receiveNotifications(t *testing.T, dir string) func() []string {
+	var mu sync.Mutex
+	var paths []string
+	server := httptest.NewServer(http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) {
+		mu.Lock()
+		defer mu.Unlock()
+		paths = append(paths, r.URL.Path)
+	}))
+	t.Cleanup(server.Close)
+	require.NoError(t, os.WriteFile(filepath.Join(dir, "slack.url"), []byte(server.URL+"/slack\n"), 0o600))
+	require.NoError(t, os.WriteFile(filepath.Join(dir, "pager.secret"), []byte(rand.Text()+"\n"), 0o600))
+	page, err := os.ReadFile("../../../docs/notifications.md")
+	require.NoError(t, err)
+	receivers := regexp.MustCompile(`(?s)receivers: (\[.*?\n\])`).FindSubmatch(page)
+	require.NotNil(t, receivers)
+	local := strings.NewReplacer("/etc/forgeyard", dir, "https://pager.example.org", server.URL).Replace(string(receivers[1]))
+	require.NotContains(t, local, "https://", "every receiver must be the local server")
+	t.Setenv("FORGEYARD_NOTIFY_RECEIVERS", local)
+	return func() []string {
+		mu.Lock()
+		defer mu.Unlock()
+		return slices.Clone(paths)
+	}
+}
+
 func TestGuides(t *testing.T) {
 	exe, temp := product(t), scratch(t)
+	received := receiveNotifications(t, temp)
 	startDev(t, exe, temp, filepath.Join(temp, "out"))
 	require.NoError(t, os.Symlink(filepath.Dir(exe), filepath.Join(temp, "bin")))
 	r := reader{t, openTerminal(t, temp, environment("TMPDIR="+temp, "GIT_CONFIG_GLOBAL="+os.DevNull, "no_proxy=*")), filepath.Join(temp, "shop")}
@@ -91,6 +124,12 @@ func TestGuides(t *testing.T) {
 			"forgeyard env deploy shop/production next --wait && LINE",
 	})
 	require.Contains(t, r.run(t, "curl -s http://127.0.0.11:8080"), "service.yaml")
+
+	r.follow("logs", map[string]string{"forgeyard env logs -f": "timeout --preserve-status -s INT 1 LINE"})
+	require.Contains(t, r.run(t, "forgeyard env logs shop/production --since 2h --grep 'GET /'"), "host-1 | ")
+
+	r.follow("notifications", nil)
+	require.Subset(t, received(), []string{"/slack", "/forgeyard"})
 
 	// dev issues certificates only for names in .localhost, and the first one takes a moment.
 	r.follow("domains", map[string]string{
