@@ -84,7 +84,7 @@ func TestPromoteApproveAndRollBack(t *testing.T) {
 	require.Contains(t, metrics, `forgeyard_release_promotions_total{state="Published"} 3`)
 }
 
-func TestNamesOfOnePersonAndRejection(t *testing.T) {
+func TestApproverNamesIgnoreCaseAndRejectionIsFinal(t *testing.T) {
 	s := newStandalone(t, "")
 	as := func(name string) string {
 		file := t.TempDir() + "/token"

@@ -21,10 +21,9 @@ import (
 	"github.com/forgeyard/forgeyard/testkit/sample"
 )
 
-// TestEmptiedMember: a voter starts again under its own identity on an empty
-// disk. It has forgotten how it voted and what it acknowledged, so it must take
-// no part any more; it ends and says what to do, and the others go on.
-func TestEmptiedMember(t *testing.T) {
+// A voter that restarts on an empty disk has lost its votes and the entries that it acknowledged. It must exit with an
+// explanation, while the other members go on.
+func TestVoterWithAnEmptyDiskExitsInsteadOfRejoining(t *testing.T) {
 	sample.Long(t)
 	db := pgtest.New(t)
 	synctest.Test(t, func(t *testing.T) {

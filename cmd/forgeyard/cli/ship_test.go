@@ -9,7 +9,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-func TestNewcomerIsSentToShip(t *testing.T) {
+func TestMisusedDeployAndShipCommandsSuggestTheFix(t *testing.T) {
 	for args, want := range map[string]string{
 		"deploy shop/production":                 "forgeyard ship shop/production; to deploy a release: forgeyard env deploy shop/production VERSION",
 		"deploy shop/production 1.4.0 --wait":    "forgeyard env deploy shop/production 1.4.0",

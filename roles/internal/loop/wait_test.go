@@ -20,7 +20,7 @@ func TestPausesOfWholeSecondsEndOnASecond(t *testing.T) {
 	})
 }
 
-func TestAWakeUpWaitsForTheRest(t *testing.T) {
+func TestWakeUpEndsAWaitOnlyAfterTheMinimumPause(t *testing.T) {
 	const ms = time.Millisecond
 	for woken, want := range map[time.Duration]time.Duration{10 * ms: 100 * ms, 400 * ms: 400 * ms, time.Hour: time.Second} {
 		synctest.Test(t, func(t *testing.T) {

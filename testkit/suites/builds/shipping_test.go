@@ -119,7 +119,7 @@ func makeWithACache(t *testing.T, pushCount int) {
 	})
 }
 
-func TestFilterHidesNoDifferenceFromWhatTheRefHasBuilt(t *testing.T) {
+func TestPathFilterComparesWithTheLastBuiltCommitOfTheRef(t *testing.T) {
 	sample.Long(t)
 	const file = "on: {push: {paths: [api]}}\n" + oneJob
 	inWorld(t, options{}, func(t *testing.T, w *world) {

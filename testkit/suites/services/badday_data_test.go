@@ -29,7 +29,7 @@ type dataDay struct {
 	restoreRows func() // of Forgeyard's database, to the last backup
 }
 
-func TestBadDayOfADatabase(t *testing.T) {
+func TestDatabaseServiceLosesNoRowUnderRandomFaults(t *testing.T) {
 	sample.Long(t)
 	t.Parallel()
 	for seed := range uint64(max(*badDays, sample.Count(1, 3))) {

@@ -80,7 +80,7 @@ func TestFailuresAfterTheWatchAreAnnouncedOnce(t *testing.T) {
 	})
 }
 
-func TestHostIsMissedThatWasLostBeforeItsFirstSwitch(t *testing.T) {
+func TestHostLostBeforeItsFirstSwitchIsReportedAbsent(t *testing.T) {
 	sample.Long(t)
 	inWorld(t, 1, func(t *testing.T, w *world) {
 		r, resume := w.holdAt("", w.release(good))

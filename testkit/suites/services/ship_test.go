@@ -274,7 +274,7 @@ func TestShipOutlastsTheLeader(t *testing.T) {
 	})
 }
 
-func TestTwoShipsAtOnceEachTellTheTruth(t *testing.T) {
+func TestConcurrentShipsSucceedOnlyIfTheirVersionStaysLive(t *testing.T) {
 	sample.Long(t)
 	inWorld(t, 1, func(t *testing.T, w *world) {
 		together := func(delay time.Duration, jobs ...[]string) (codes [2]int, outs [2]string) {

@@ -15,7 +15,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-func TestOnlyOneFamilyReusesAPath(t *testing.T) {
+func TestPathIsReusedOnlyByTheNextJobOfTheSameCacheFamily(t *testing.T) {
 	for name, c := range map[string]struct {
 		first, second string // families
 		overlap, same bool
