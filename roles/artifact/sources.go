@@ -1,4 +1,4 @@
-// Trees that come from outside: judged while they are stored, refused before they are.
+// Storing uploaded file trees. An archive is validated during its upload, and an invalid one is not stored.
 
 package artifact
 

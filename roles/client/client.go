@@ -227,9 +227,9 @@ type request struct {
 	size              int64
 }
 
-// each calls the endpoints, beginning with the one that answered last, until one's answer counts. The first one
-// that answered at all explains a failure better than the last that did not.
-// repeatable says that asking twice does no harm.
+// each tries the endpoints in turn, starting with the one that answered last, and moves on while they are unreachable or unavailable.
+// After an unknown outcome it moves on only if the request is repeatable, that is, safe to send twice.
+// If all fail, it prefers an unknown outcome, then the first HTTP error, to a connection error.
 func (c *Client) each(ctx context.Context, repeatable bool, call func(*endpoint) error) error {
 	var answered, lost *Error
 	var unreached []string

@@ -1,4 +1,4 @@
-// The process tree where nothing adopts orphans: a step's group is killed, what left it is not found.
+// Process cleanup on systems without a subreaper. It kills a step's process group, and cannot find processes that have left the group.
 
 //go:build !linux
 

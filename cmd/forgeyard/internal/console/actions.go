@@ -44,7 +44,7 @@ type question struct {
 // key makes an answer that is sent twice act once.
 func (q *question) key() string { return q.Fields.Get("key") }
 
-// expect notes what the question rests on, and refuses the answer if that has changed meanwhile.
+// expect stores basis, the state that the user is shown, in the form. It rejects a confirmation if that state has changed since.
 func (q *question) expect(confirmed bool, basis string) *access.Problem {
 	if confirmed && q.Fields.Get("expect") != basis {
 		return problemOf(errMoved)

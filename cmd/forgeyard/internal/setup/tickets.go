@@ -64,7 +64,7 @@ func (f Fleet) founder(ctx context.Context, db *database) (first founder, err er
 	return first, create(file, append(text, '\n'))
 }
 
-// forgetFounder lets a new host of the founder's name join like any other.
+// forgetFounder clears the name in founder.json if it is host. A new machine with that name then joins the cluster instead of creating one.
 func (f Fleet) forgetFounder(host string) error {
 	var first founder
 	file := filepath.Join(f.Dir, "founder.json")

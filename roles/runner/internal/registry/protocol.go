@@ -13,7 +13,7 @@ import (
 	"github.com/opencontainers/go-digest"
 )
 
-// answerWithin is how long a request waits for the fleet if it can do without. Docker gives up after 30 s without an answer.
+// answerWithin is the timeout of a pushing client's optional waits for the fleet. It is below the 30 s after which Docker gives up.
 const answerWithin = 20 * time.Second
 
 // request is one call of a client.

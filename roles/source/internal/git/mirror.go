@@ -246,7 +246,7 @@ func (c Commit) MergeBase(ctx context.Context, branch string) (string, error) {
 	return strings.TrimSpace(string(out)), unlessRefused(err)
 }
 
-// unlessRefused drops the error of a git that ran and had no usable answer.
+// unlessRefused returns nil if git exited with a failure status or printed too much, and any other error unchanged.
 func unlessRefused(err error) error {
 	if exitStatus(err) > 0 || errors.Is(err, errTooMuch) {
 		return nil

@@ -212,7 +212,8 @@ type Proxy struct {
 	Events int `json:"events"`
 }
 
-// Bequeath adds the front's descriptors to will, and calls leave while the front cannot change.
+// Bequeath prepares a keeper upgrade. It adds the descriptors of the listeners and proxies to will, and passes their numbers to leave.
+// The front stays locked until leave returns, so the numbers stay valid.
 func (f *Front) Bequeath(will *inherit.Will, leave func(Estate) error) error {
 	f.mu.Lock()
 	defer f.mu.Unlock()

@@ -1,4 +1,4 @@
-// How the parts that protect the data restrict what an environment runs: the home, a swap, a hand-over and a backup.
+// Restricting what an environment may run in order to protect its data: the home check, a swap, a hand-over and a backup.
 
 package keeper
 

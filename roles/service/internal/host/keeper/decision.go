@@ -36,7 +36,7 @@ type decision struct {
 	watch       *watch
 }
 
-// convergence is the way to a decision's instance. For a candidate that is already healthy it takes no time.
+// convergence tracks the staging and start of a decision's instance. It ends at once if that instance already runs as a healthy candidate.
 type convergence struct {
 	decision wire.Decision
 	finalize bool // the instance was this host's candidate, so the watch applies

@@ -254,7 +254,7 @@ func (e *environment) booting() bool { return !e.bootUntil.IsZero() }
 // intent returns what is to run now.
 func (e *environment) intent() intent { return e.restrict(e.wishes()) }
 
-// wishes returns what the rollout and the decision ask for, although the data may not allow that for the moment.
+// wishes returns what the rollout and the decision want to run, before the restrictions that protect the data are applied.
 func (e *environment) wishes() intent {
 	in := intent{booting: e.booting()}
 	e.rollout.intend(&in)
@@ -320,7 +320,8 @@ func (e *environment) erase() bool {
 	return true
 }
 
-// quiet reports whether the keeper's next binary would find all that it needs in the stored state.
+// quiet reports whether the keeper can replace its binary now: no work is in progress, and at most the base is running.
+// If so it saves the state for the new binary, and returns false if that fails.
 func (e *environment) quiet() bool {
 	u, base := e.serving.unit, e.decision.Base
 	return e.rollout.idle() && e.decision.idle() && !e.booting() && !e.busy() &&

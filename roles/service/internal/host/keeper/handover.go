@@ -46,7 +46,7 @@ func (s stoppedFor) follow(o *wire.Order) stoppedFor {
 	return stoppedFor{}
 }
 
-// handover stops nothing itself. It says whether the service must be stopped.
+// handover decides whether the service must be stopped for a restore or a move. It stops no process itself.
 type handover struct {
 	folder       folder.Folder
 	loop         *eventloop.Loop

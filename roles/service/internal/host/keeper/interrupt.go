@@ -11,8 +11,8 @@ import (
 	"github.com/forgeyard/forgeyard/roles/service/internal/wire"
 )
 
-// abandoned is a decision that the host has stopped its base for, in vain. It is part of the stored state, so that neither a
-// reboot nor an upgrade repeats the attempt.
+// abandoned is a decision whose instance failed after the host had stopped its base for it. It is part of the stored state, so that
+// neither a reboot nor an upgrade repeats the attempt.
 type abandoned struct {
 	Decision string `json:"decision"`
 	Number   uint64 `json:"number"`

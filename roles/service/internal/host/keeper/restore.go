@@ -128,7 +128,7 @@ func (s *swap) advance(ordered, idle bool) {
 // halts reports whether nothing may run.
 func (s *swap) halts() bool { return s.action != swapNothing && s.action != swapTry }
 
-// sweep deletes what earlier rollouts have fetched in vain. No job may be running.
+// sweep deletes the unused snapshot files that earlier rollouts have fetched. No job may be running.
 func (s *swap) sweep() {
 	active := s.pending
 	if r := s.rollout.active(); r != nil {

@@ -111,7 +111,7 @@ func (m *Machine) prepareUser(f folder.Folder, image *process.Image) (user accou
 	return user, nil
 }
 
-// start runs a command whose folders are prepared. With a copy, its container does that instead.
+// start runs a command whose folders are prepared. If copying is not nil, the container copies files out of the image instead of running the command.
 func (m *Machine) start(ctx context.Context, c process.Command, owner account, copying *imageCopy) (err error) {
 	mark := "FORGEYARD_PROCESS=" + rand.Text()
 	task := supervisor.Task{

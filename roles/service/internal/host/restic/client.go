@@ -23,7 +23,7 @@ import (
 const completeTag, partialTag, dumpTag, versionTag = "forgeyard", "forgeyard-partial", "dump", "version="
 
 const (
-	// lockPatience outlasts the 30 minutes after which restic takes a lock for stale that nobody has renewed.
+	// lockPatience is longer than the 30 minutes after which restic treats an unrenewed lock as stale.
 	lockPatience = 35 * time.Minute
 	// openPatience bounds a command that only opens the repository. restic 0.17 and later retry for 15 minutes.
 	openPatience = time.Minute
@@ -78,9 +78,8 @@ func (c Client) run(ctx context.Context, call Call, data bool) (result, error) {
 	}
 }
 
-// removeStaleLocks removes the locks that restic takes for stale, and those of this environment. An environment runs one
-// restic at a time, so a lock with its name was left by one that was killed, perhaps with its host. A failure here only
-// means that the caller finds the repository still locked.
+// removeStaleLocks removes the locks that restic considers stale, and this environment's own. An environment runs one restic
+// at a time, so a lock with its name was left by a killed process. If the removal fails, the caller finds the repository still locked.
 func (c Client) removeStaleLocks(ctx context.Context) {
 	unlock := []string{"unlock"}
 	if c.Hostname != "" && c.ownsAllLocks(ctx) {

@@ -77,7 +77,7 @@ func messageOf(line string) string {
 // onlyVanished reports whether all files that a backup has left out had been deleted. Such a snapshot is complete.
 func (m messages) onlyVanished() bool { return m.deleted > 0 && m.problem == "" && m.fatal == "" }
 
-// failure has the cause in words, and unwraps to restic's exit status.
+// failure is an error with a readable cause. It unwraps to restic's exit status.
 type failure struct {
 	cause string
 	error

@@ -1,4 +1,4 @@
-// Looking at volumes: their names, their sizes, and their recent changes. No link leads outside of them.
+// Listing volumes, measuring their sizes and finding recent changes, without following a link out of them.
 
 package volumes
 
