@@ -138,33 +138,63 @@ func TestUndecodableRowFailsOnlyItsEnvironment(t *testing.T) {
 	sample.Long(t)
 	inWorld(t, 1, func(t *testing.T, w *world) {
 		const settings, rollout = "shop/bad-settings", "shop/bad-rollout"
-		w.addEnvironment(settings, 8081)
-		w.addEnvironment(rollout, 8082)
+		const order, live, domain = "shop/bad-order", "shop/bad-live", "shop/bad-domain"
+		for i, name := range []string{settings, rollout, order, live} {
+			w.addEnvironment(name, 8081+i)
+		}
+		version := w.release(good)
+		w.ends(w.deployTo(order, version), model.Live)
+		w.ends(w.deployTo(live, version), model.Live)
+		w.writeSecretKey()
+		w.set(func(s *model.Settings) { s.Name, s.Listen, s.Domains = domain, "", []string{"bad.localhost"} })
+		w.certificateOf("bad.localhost")
 		_, epoch := w.ActiveAbove(role, 0, w.Nodes...)
 		w.exec(`SET session_replication_role = replica;
 			UPDATE forge.environments SET settings = settings || '{"env": 7}' WHERE name = 'shop/bad-settings';
 			INSERT INTO forge.rollouts (id, environment, action, project, selector, policy, requested_by, state, progress)
 			VALUES (repeat('0', 26), 'shop/bad-rollout', 'deploy', 'shop', '{}', '{}', 'test', 'running', '{"since": "yesterday"}');
+			UPDATE forge.host_orders SET wanted = wanted || '{"leave": 7}' WHERE environment = 'shop/bad-order';
+			UPDATE forge.rollouts SET restore = '{"to": 7}' WHERE environment = 'shop/bad-live';
+			UPDATE forge.issuances SET state = state || '{"refusals": "many"}';
 			RESET session_replication_role`)
+		// The gateway reads the live rollout again after its restart, and a new link gets all its orders again.
+		require.NoError(t, w.via.Actors().Crash("services/host-links"))
+		w.Hosts[0].KillLink()
+		w.Hosts[0].StartLink()
 		w.deploy()
+		w.set(func(s *model.Settings) { s.Domains = []string{"sound.localhost"} })
+		w.certificateOf("sound.localhost")
 		<-time.After(75 * time.Second)
+		for _, h := range w.Hosts {
+			require.Equal(t, []string{version}, h.Running(order), h.Name)
+			require.Equal(t, []string{version}, h.Running(live), h.Name)
+		}
 
 		found := w.troubledRows()
 		require.Regexp(t, `/rollouts/shop/bad-settings keeps failing.*the environment cannot be read`, found)
 		require.Regexp(t, `/rollouts/shop/bad-rollout keeps failing.*a rollout cannot be read.*yesterday`, found)
-		require.Equal(t, 2, strings.Count(found, "\n"), found)
+		require.Regexp(t, `/rollouts/shop/bad-order keeps failing.*a host's order cannot be read`, found)
+		require.Regexp(t, `/rollouts/shop/bad-live keeps failing.*a rollout cannot be read`, found)
+		require.Regexp(t, `/rollouts/shop/bad-domain keeps failing.*a domain cannot be read`, found)
+		require.Regexp(t, `services/host-links keeps failing.*shop/bad-live: a rollout cannot be read`, found)
+		require.Equal(t, 6, strings.Count(found, "\n"), found)
 		_, err := w.via.Ask(t.Context(), http.MethodGet, "/v1/environments/"+settings, nil, nil, nil)
 		require.ErrorContains(t, err, settings+": the environment cannot be read")
 		var list model.EnvironmentList
 		w.via.Call(http.MethodGet, "/v1/environments", nil, &list)
-		require.Len(t, list.Environments, 3)
+		require.Len(t, list.Environments, 6)
 		for _, e := range list.Environments {
 			require.Equal(t, e.Name != production, e.Failure != "", e.Name)
 		}
 
 		t.Log("each environment goes on once its row is repaired")
 		w.addEnvironment(settings, 8081)
-		w.exec(`SET session_replication_role = replica; DELETE FROM forge.rollouts WHERE environment = 'shop/bad-rollout'; RESET session_replication_role`)
+		w.exec(`SET session_replication_role = replica; DELETE FROM forge.rollouts WHERE environment = 'shop/bad-rollout';
+			UPDATE forge.rollouts SET restore = NULL; UPDATE forge.issuances SET state = state - 'refusals'; RESET session_replication_role`)
+		w.Await("the gateway names the order", func() bool {
+			return strings.Contains(w.row("services/host-links").LastFailure, order+": a host's order cannot be read")
+		})
+		w.exec(`SET session_replication_role = replica; UPDATE forge.host_orders SET wanted = wanted - 'leave'; RESET session_replication_role`)
 		w.ends(w.deployTo(settings, w.release(good)), model.Live)
 		w.Await("the failures are gone", func() bool { return w.failureOf(settings)+w.failureOf(rollout)+w.troubledRows() == "" })
 		_, now := w.ActiveAbove(role, 0, w.Nodes...)

@@ -38,16 +38,17 @@ type exchanger struct {
 	rollouts map[string]rollout // that the last orders named
 	suspects suspects
 	// The last errors of the parts that do not hold up the exchange.
-	refused, unsavedCounts error
+	refused, withheld, unsavedCounts error
 }
 
 // rollout is the part of a rollout's row that never changes, once its image is resolved.
 type rollout struct {
-	ID       string
-	Instance string
-	Revision *model.Revision
-	Policy   model.Policy
-	Restore  *record.Restore
+	ID          string
+	Environment string
+	Instance    string
+	Revision    *model.Revision
+	Policy      model.Policy
+	Restore     *record.Restore
 }
 
 // Run keeps PostgreSQL and the links in step until ctx ends. Without a host it does nothing.
@@ -65,7 +66,7 @@ func (g *Gateway) Run(ctx context.Context) error {
 			wake = nil // wait for the timer
 		} else {
 			x.saveCounts(ctx)
-			actors.Report(ctx, cmp.Or(x.refused, x.unsavedCounts))
+			actors.Report(ctx, cmp.Or(x.refused, x.withheld, x.unsavedCounts))
 			busy = x.forgetDeleted(ctx) || busy
 		}
 		if timer.Stop(); busy {
@@ -179,7 +180,7 @@ func (x *exchanger) giveBack(b batch) {
 func (x *exchanger) exchange(ctx context.Context) (busy bool, err error) {
 	b := x.take()
 	if len(b.links) == 0 && b.ended == nil {
-		x.refused = nil
+		x.refused, x.withheld = nil, nil
 		return false, nil
 	}
 	stored := false
@@ -192,6 +193,7 @@ func (x *exchanger) exchange(ctx context.Context) (busy bool, err error) {
 	shared, apart := x.suspects.split(b.reports)
 	var orders []record.Order
 	var holders []struct{ Host, Link string }
+	unreadable := map[string]error{} // by environment
 	err = x.Store.Batch(ctx, func(q *pgx.Batch) {
 		query.PlanOnce(q)
 		if b.hosts != nil {
@@ -205,7 +207,7 @@ func (x *exchanger) exchange(ctx context.Context) (busy bool, err error) {
 			q.Queue(reportsSQL, shared)
 		}
 		query.Structs(q, &holders, `SELECT name, coalesce(link, '') FROM forge.hosts WHERE name = ANY ($1)`, names)
-		query.Structs(q, &orders, record.OrdersSQL+`WHERE host = ANY ($1)`, names)
+		record.QueueReadable(q, unreadable, "a host's order", &orders, record.OrdersSQL+`WHERE host = ANY ($1)`, names)
 	})
 	if err != nil {
 		x.suspects.add(shared, err)
@@ -215,7 +217,11 @@ func (x *exchanger) exchange(ctx context.Context) (busy bool, err error) {
 	if stored = true; b.news {
 		x.Bus.Notify(events.Rollouts)
 	}
-	err = x.readRollouts(ctx, orders)
+	err = x.readRollouts(ctx, orders, unreadable)
+	if x.withheld = nil; len(unreadable) > 0 {
+		name := slices.Min(slices.Collect(maps.Keys(unreadable)))
+		x.withheld = fmt.Errorf("send the orders of %s: %w", name, unreadable[name])
+	}
 	x.mu.Lock()
 	defer x.mu.Unlock()
 	holder := map[string]string{}
@@ -229,46 +235,55 @@ func (x *exchanger) exchange(ctx context.Context) (busy bool, err error) {
 		}
 	}
 	if err == nil {
-		x.deliver(b.links, orders)
+		x.deliver(b.links, orders, unreadable)
 	}
 	return true, err
 }
 
-// readRollouts reads the rollouts that the orders name and that are not in memory, and forgets the others.
-func (x *exchanger) readRollouts(ctx context.Context, orders []record.Order) error {
-	needed, missing := map[string]rollout{}, []string(nil)
+// readRollouts reads the rollouts that the orders name and that are not in memory, and forgets the others. It adds the
+// environments of the rollouts that cannot be decoded to unreadable.
+func (x *exchanger) readRollouts(ctx context.Context, orders []record.Order, unreadable map[string]error) error {
+	needed, missing := map[string]rollout{}, map[string]string{} // missing has the environment of each id
 	for _, o := range orders {
 		for _, id := range []string{o.Wanted.Live, o.Wanted.Rollout, o.Wanted.Dormant} {
 			if _, seen := needed[id]; id != "" && !seen {
 				if needed[id] = x.rollouts[id]; needed[id].ID == "" || needed[id].Revision != nil && needed[id].Revision.Unresolved() {
-					missing = append(missing, id)
+					missing[id] = o.Environment
 				}
 			}
 		}
 	}
 	var found []rollout
-	if missing != nil {
+	if len(missing) > 0 {
 		err := x.Store.Batch(ctx, func(b *pgx.Batch) {
-			query.Structs(b, &found, `SELECT id, coalesce(instance, ''), `+record.RevisionSQL+`, policy, restore
-				FROM forge.rollouts r WHERE id = ANY ($1)`, missing)
+			record.QueueReadable(b, unreadable, "a rollout", &found, `SELECT id, environment, coalesce(instance, ''), `+record.RevisionSQL+`, policy, restore
+				FROM forge.rollouts r WHERE id = ANY ($1)`, slices.Collect(maps.Keys(missing)))
 		})
-		if err != nil || len(found) != len(missing) {
-			return cmp.Or(err, pgx.ErrNoRows)
+		if err != nil {
+			return err
 		}
 	}
 	for _, r := range found {
 		needed[r.ID] = r
+		delete(missing, r.ID)
+	}
+	for _, environment := range missing {
+		if unreadable[environment] == nil {
+			return pgx.ErrNoRows
+		}
 	}
 	x.rollouts = needed
 	return nil
 }
 
 // deliver queues the orders that their hosts have not been sent. The caller holds the mutex.
-func (x *exchanger) deliver(links map[string]*link, orders []record.Order) {
+//
+// It sends nothing about an unreadable environment, which then goes on as it is. An order without its rollout would stop the service.
+func (x *exchanger) deliver(links map[string]*link, orders []record.Order, unreadable map[string]error) {
 	ordered := map[[2]string]bool{}
 	for _, o := range orders {
 		ordered[[2]string{o.Host, o.Environment}] = true
-		if l := links[o.Host]; l.answered && l.stamps[o.Environment] != o.Stamp {
+		if l := links[o.Host]; l.answered && l.stamps[o.Environment] != o.Stamp && unreadable[o.Environment] == nil {
 			if order := x.order(o); l.understands(order) {
 				l.stamps[o.Environment] = o.Stamp
 				l.send(wire.ToHost{Order: order})
@@ -285,7 +300,7 @@ func (x *exchanger) deliver(links map[string]*link, orders []record.Order) {
 			l.send(wire.ToHost{Complete: true})
 		}
 		for name := range l.idle {
-			if !ordered[[2]string{l.host, name}] {
+			if !ordered[[2]string{l.host, name}] && unreadable[name] == nil {
 				delete(l.idle, name)
 				delete(l.stamps, name)
 				l.send(wire.ToHost{Forget: name})

@@ -42,7 +42,8 @@ func (i *Issuer) step(ctx context.Context, g cluster.RoleGuard, pool *loop.Pool[
 	var now time.Time
 	err := fenced(func(b *pgx.Batch) {
 		query.PlanOnce(b)
-		query.Structs(b, &domains, record.DomainsSQL, "")
+		// The loop of rollouts reads the same rows, and reports one that cannot be decoded as a failure of its environment.
+		record.QueueReadable(b, map[string]error{}, "a domain", &domains, record.DomainsSQL, "")
 		b.Queue(`SELECT count(*), coordination.clock() FROM forge.environments WHERE NOT deleted`).
 			QueryRow(func(row pgx.Row) error { return row.Scan(&environments, &now) })
 	})

@@ -25,18 +25,28 @@ func queueRows[T any](r reader, what string, list *[]T, scan pgx.RowToFunc[T], s
 	if r.environment != "" { // a statement of its own, whose cached plan can look the name up in an index
 		sql = strings.ReplaceAll(sql, "$1 IN ('', ", "$1 IN (")
 	}
-	r.batch.Queue(sql, r.environment).Query(func(rows pgx.Rows) error {
+	r.batch.Queue(sql, r.environment).Query(decodeRows(r.unreadable, what, list, scan))
+}
+
+// QueueReadable is query.Structs for a query that has a column named environment. It leaves out the rows that cannot be
+// decoded, and records their errors in unreadable, by environment. what names such a row in the error.
+func QueueReadable[T any](b *pgx.Batch, unreadable map[string]error, what string, list *[]T, sql string, args ...any) {
+	b.Queue(sql, args...).Query(decodeRows(unreadable, what, list, pgx.RowToStructByPos[T]))
+}
+
+func decodeRows[T any](unreadable map[string]error, what string, list *[]T, scan pgx.RowToFunc[T]) func(pgx.Rows) error {
+	return func(rows pgx.Rows) error {
 		*list = nil
 		for row := (&tolerantRow{Rows: rows}); rows.Next(); {
 			value, err := scan(row)
 			if err == nil {
 				*list = append(*list, value)
-			} else if name := row.environment(); r.unreadable[name] == nil {
-				r.unreadable[name] = fmt.Errorf("%s cannot be read from the database: %w", what, err)
+			} else if name := row.environment(); unreadable[name] == nil {
+				unreadable[name] = fmt.Errorf("%s cannot be read from the database: %w", what, err)
 			}
 		}
 		return rows.Err()
-	})
+	}
 }
 
 // tolerantRow scans as pgx does, but an error does not close the rows. Every call of Scan must pass the same types.
