@@ -6,7 +6,6 @@ import (
 	"context"
 	"errors"
 	"log/slog"
-	"sync"
 	"time"
 
 	"github.com/forgeyard/forgeyard/cluster"
@@ -14,6 +13,7 @@ import (
 	"github.com/forgeyard/forgeyard/fsm"
 	"github.com/forgeyard/forgeyard/transport"
 	"github.com/forgeyard/forgeyard/transport/backoff"
+	"github.com/forgeyard/forgeyard/transport/tasks"
 )
 
 // Joiner is a node on its way into the cluster.
@@ -63,7 +63,7 @@ func (j *Joiner) CheckNoCluster(ctx context.Context) error {
 	call, cancel := context.WithTimeout(ctx, joinCall)
 	defer cancel()
 	found := make(chan error, len(j.Seeds))
-	var asked sync.WaitGroup
+	var asked tasks.Children
 	for _, seed := range j.Seeds {
 		asked.Go(func() {
 			if err := j.look(call, seed); err != nil {

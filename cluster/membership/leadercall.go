@@ -4,13 +4,13 @@ package membership
 
 import (
 	"context"
-	"sync"
 	"time"
 
 	"github.com/forgeyard/forgeyard/cluster"
 	"github.com/forgeyard/forgeyard/cluster/raftnode"
 	"github.com/forgeyard/forgeyard/fsm"
 	"github.com/forgeyard/forgeyard/transport"
+	"github.com/forgeyard/forgeyard/transport/tasks"
 )
 
 const (
@@ -88,12 +88,12 @@ func (c *LeaderCall[Req, Resp]) attempt(ctx context.Context, req Req) (resp Resp
 		return resp, cluster.ErrNotLeader // its barrier has not passed yet
 	}
 	ctx, cancel := context.WithCancel(ctx)
-	var watch sync.WaitGroup
+	var watch tasks.Children
 	defer watch.Wait()
 	defer cancel()
 	watch.Go(func() {
+		defer cancel()
 		c.awaitOtherLeader(ctx, leader)
-		cancel()
 	})
 	err = c.control.Call(ctx, leader, transport.FamilyControl, c.method, req, &resp)
 	return resp, raftnode.CallError(err)

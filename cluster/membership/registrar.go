@@ -14,6 +14,8 @@ import (
 	"github.com/forgeyard/forgeyard/cluster/raftnode"
 	"github.com/forgeyard/forgeyard/fsm"
 	"github.com/forgeyard/forgeyard/transport"
+	"github.com/forgeyard/forgeyard/transport/backoff"
+	"github.com/forgeyard/forgeyard/transport/tasks"
 )
 
 // Engine is what this package needs of the Raft engine. raftnode.Node implements it.
@@ -78,8 +80,24 @@ func Start(cfg Config) *Registrar {
 	cfg.Control.Handle(transport.FamilyControl, methodVouch, r.handleVouch)
 	cfg.Control.Handle(transport.FamilyControl, methodObserve, r.handleObserve)
 	r.promotion = NewLeaderCall(cfg.Engine, cfg.Control, methodPromote, r.promote)
-	r.done.Go(func() { r.repairLoop(ctx) })
+	r.done.Go(func() {
+		pause := backoff.Pause{First: repairInterval, Limit: repairRestartMax}
+		for panics(cfg.Logger, "membership repair", func() { r.repairLoop(ctx) }) {
+			if pause.Sleep(ctx) != nil {
+				return
+			}
+		}
+	})
 	return r
+}
+
+// panics runs f and reports whether it has panicked. It logs the panic, for work that has no caller to pass it on to.
+func panics(log *slog.Logger, work string, f func()) bool {
+	p, panicked := tasks.Protect(func() error { f(); return nil }).(*tasks.Panic)
+	if panicked {
+		log.Error("background work panicked", "work", work, "reason", p.Value, "stack", string(p.Stack))
+	}
+	return panicked
 }
 
 // Close ends the repair loop and waits for it.

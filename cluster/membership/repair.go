@@ -18,6 +18,9 @@ const (
 	repairReload   = 2 * time.Second        // otherwise, in case a notification is lost
 )
 
+// repairRestartMax is the longest pause before the repair loop starts again after a panic.
+const repairRestartMax = 30 * time.Second
+
 // repairLoop runs when the view changes, when a joiner requests the log, and on a timer. The timer is short only while
 // this node leads and has unfinished steps. Every step follows from a member's committed role and state:
 //

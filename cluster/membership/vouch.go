@@ -11,6 +11,7 @@ import (
 	"github.com/forgeyard/forgeyard/cluster/raftnode"
 	"github.com/forgeyard/forgeyard/fsm"
 	"github.com/forgeyard/forgeyard/transport"
+	"github.com/forgeyard/forgeyard/transport/tasks"
 )
 
 const (
@@ -97,8 +98,12 @@ func (v *vouching) forget(now time.Time) {
 // yes if it is a voter. The voters come from the last committed configuration, because an uncommitted entry may still
 // be overwritten.
 func (a *Admission) inquire(e *engine, node fsm.NodeID, q *inquiry) {
-	voters := e.knowledge.CommittedSuffrage().Voters
-	yes := a.poll(e, voters, node)
+	var voters []fsm.NodeID
+	var yes int
+	panics(a.logger, "check of an unknown peer", func() { // after a panic the peer stays unconfirmed until the next round
+		voters = e.knowledge.CommittedSuffrage().Voters
+		yes = a.poll(e, voters, node)
+	})
 	confirmed := len(voters) > 0 && yes > len(voters)/2
 
 	a.vouched.mu.Lock()
@@ -118,7 +123,7 @@ func (a *Admission) inquire(e *engine, node fsm.NodeID, q *inquiry) {
 
 func (a *Admission) poll(e *engine, voters []fsm.NodeID, node fsm.NodeID) (yes int) {
 	answers := make(chan bool, len(voters))
-	var calls sync.WaitGroup
+	var calls tasks.Children
 	ctx, cancel := context.WithTimeout(a.vouched.ctx, vouchBound)
 	defer cancel()
 	for _, voter := range voters {
