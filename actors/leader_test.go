@@ -148,6 +148,31 @@ func TestLeaderRestsAfterARefusal(t *testing.T) {
 	}, &probe{role: role})
 }
 
+func TestLeaderWhoseProposalsKeepFailingIsReported(t *testing.T) {
+	var plans atomic.Bool
+	plan := func(v cluster.View) []fsm.Command {
+		if !plans.Load() {
+			return nil
+		}
+		return grantHere(v)
+	}
+	bubble(t, planWith(plan), func(t *testing.T, h *host) {
+		term := h.backend.lead()
+		h.eventually("the leadership", func() bool { return h.backend.view().LeaderEpoch.Term == term })
+		h.backend.refuseWith(&cluster.Error{Kind: cluster.Fenced, Code: "FY-TEST-004"})
+		plans.Store(true)
+		h.settle(failingFor + time.Second)
+		path := h.sys.leader.current().path()
+		info, _ := h.entry(path)
+		require.True(t, info.KeepsFailing)
+
+		h.backend.refuseWith(nil)
+		h.active(role)
+		info, _ = h.entry(path)
+		require.Zero(t, info.Failures, "a commit ends the streak")
+	}, &probe{role: role})
+}
+
 // An attempt with an unknown outcome is retried under its request id: one leadership, one epoch.
 func TestLeaderRetriesItsBeginning(t *testing.T) {
 	bubble(t, planWith(grantHere), func(t *testing.T, h *host) {

@@ -119,8 +119,10 @@ func (l *leadership) propose(p fsm.Proposal) (cluster.Commit, bool) {
 	ctx, cancel := context.WithTimeout(l.ctx, cluster.DefaultRequestTimeout)
 	defer cancel()
 	commit, err := l.sys.cfg.Backend.Propose(ctx, p)
-	if err != nil && l.ctx.Err() == nil {
-		l.rec.failed(err, false)
+	if err == nil {
+		l.rec.endStreak()
+	} else if l.ctx.Err() == nil {
+		Entry{l.sys, l.rec}.Failed(err)
 		l.sys.log.Warn("proposal of the coordination leader failed", "term", l.term, "command", typeName(p.Command), "error", err)
 		// A refused command is an entry too: it changes the view, which wakes this loop.
 		rest := time.NewTimer(min(proposalBackoff, l.sys.cfg.Tick))

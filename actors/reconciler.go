@@ -100,9 +100,10 @@ func (a *reconcilerActor) note(m *swept) {
 		a.sys.log.Error("cluster reconciler panicked", "reason", p.Value, "stack", string(p.Stack))
 		panic(m.err)
 	case m.err != nil:
-		a.rec.failed(m.err, false)
+		Entry{a.sys, a.rec}.Failed(m.err)
 		a.sys.log.Warn("cluster reconciler could not sweep", "term", a.term, "error", m.err)
 	default:
+		a.rec.endStreak()
 		a.rec.scanned(now, m.report.String())
 		if len(m.report.Findings) == 0 {
 			a.due = now.Add(a.sys.cfg.Sweep)

@@ -143,3 +143,19 @@ func TestReconcilerCrashes(t *testing.T) {
 		require.Equal(t, 1, info.Restarts)
 	})
 }
+
+func TestReconcilerThatKeepsFailingIsReported(t *testing.T) {
+	s := &sweeper{answer: func(context.Context) (reconcile.Report, error) { return reconcile.Report{}, errors.New("no quorum") }}
+	bubble(t, sweepWith(s), func(t *testing.T, h *host) {
+		h.backend.lead()
+		h.settle(failingFor + 2*recheck)
+		info, _ := h.entry(pathReconciler)
+		require.True(t, info.KeepsFailing)
+		require.Equal(t, "no quorum", info.LastFailure)
+
+		s.will(nil)
+		h.settle(2 * recheck)
+		info, _ = h.entry(pathReconciler)
+		require.Zero(t, info.Failures, "a sweep that succeeds ends the streak")
+	})
+}
