@@ -20,8 +20,9 @@ import (
 )
 
 const (
-	reloadEvery = 5 * time.Second // covers lost hints of view changes
-	seenEvery   = time.Hour       // how often what the view still shows is noted, so that retention keeps it
+	reloadEvery  = 5 * time.Second // covers lost hints of view changes
+	stalledAfter = 2 * time.Minute // for one pass
+	seenEvery    = time.Hour       // how often what the view still shows is noted, so that retention keeps it
 )
 
 // Views is what the projector needs of the coordination backend.
@@ -105,6 +106,9 @@ type fact struct {
 }
 
 func (p *Projector) project(ctx context.Context, v cluster.View) error {
+	entry := actors.EntryOf(ctx)
+	entry.Busy(stalledAfter)
+	defer entry.Idle()
 	current := facts(v)
 	var fresh []fact
 	told := make(map[string]bool, len(current))

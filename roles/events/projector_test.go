@@ -13,6 +13,7 @@ import (
 	"github.com/forgeyard/forgeyard/cluster"
 	"github.com/forgeyard/forgeyard/fsm"
 	"github.com/forgeyard/forgeyard/roles/events"
+	"github.com/forgeyard/forgeyard/roles/internal/treetest"
 )
 
 // views is a backend that shows what it is told to.
@@ -115,4 +116,9 @@ func TestStillShown(t *testing.T) {
 	shown.Roles[0].Epoch = 9
 	run(is(`SELECT count(*) = 2 AND count(DISTINCT seen_at) = 1 FROM coordination.events WHERE seen_at > coordination.clock() - interval '1 h'`))
 	is(`SELECT count(*) = 3 AND min(id) FILTER (WHERE seen_at < coordination.clock() - interval '1 h') = 'grant/1/8' FROM coordination.events`)()
+}
+
+func TestHangingProjectorIsStalled(t *testing.T) {
+	db := make(treetest.HangingDatabase)
+	treetest.RequireStall(t, events.NewProjector(&views{}, db, events.NewBus(), nil).Run, "", func() { close(db) })
 }

@@ -22,6 +22,9 @@ const (
 	maxBatch     = 512 // messages handled in one transaction
 )
 
+// stalledAfter is how long a batch or a delivery may go without progress before its row counts as stalled.
+const stalledAfter = 2 * time.Minute
+
 // batcher routes all messages of an agent to the same worker, which keeps them in order.
 type batcher struct {
 	in [batchWorkers]chan inbound
@@ -110,6 +113,9 @@ func (s *Sessions) handle(ctx context.Context, batch []inbound) {
 
 // apply handles messages in one transaction and answers after it committed.
 func (s *Sessions) apply(ctx context.Context, batch []inbound) error {
+	entry := actors.EntryOf(ctx)
+	entry.Busy(stalledAfter)
+	defer entry.Idle()
 	ctx, done := context.WithTimeout(ctx, s.cfg.Timing.Request)
 	defer done()
 	w := newTransaction(batch, s.cfg.Timing.LeaseTTL, time.Now(), s.cfg.Timing.Still)

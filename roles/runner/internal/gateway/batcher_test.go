@@ -10,6 +10,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/forgeyard/forgeyard/roles/internal/treetest"
 	"github.com/forgeyard/forgeyard/roles/runner/internal/wire"
 	"github.com/forgeyard/forgeyard/roles/runner/model"
 )
@@ -62,4 +63,17 @@ func TestLocksArePerAgent(t *testing.T) {
 	leave()
 	(<-in)()
 	require.Empty(t, d.byAgent, "nothing is remembered")
+}
+
+func TestHangingBatcherIsStalled(t *testing.T) {
+	db := make(treetest.HangingDatabase)
+	s := NewSessions(SessionsConfig{Store: db})
+	s.batcher.in[0] <- inbound{from: &session{}, message: wire.Message{Release: &wire.Release{Lease: "00000000-0000-0000-0000-00000000000a"}}}
+	treetest.RequireStall(t, s.Run, "/batcher-1", func() { close(db) })
+}
+
+func TestHangingDispatchIsStalled(t *testing.T) {
+	s := NewSessions(SessionsConfig{})
+	s.mu.Lock()
+	treetest.RequireStall(t, s.Run, "/dispatch", s.mu.Unlock)
 }

@@ -152,6 +152,9 @@ func (s *Sessions) disconnectAll(why error) {
 // deliver sends open dispatches, cancellations and drain state to the linked agents. It also records
 // disconnects that could not be recorded earlier. idle reports that there was nothing to do.
 func (s *Sessions) deliver(ctx context.Context) (idle bool, err error) {
+	entry := actors.EntryOf(ctx)
+	entry.Busy(stalledAfter)
+	defer entry.Idle()
 	s.mu.Lock()
 	byAgent := make(map[string]*session, len(s.live))
 	agents, links := make([]string, 0, len(s.live)), make([]string, 0, len(s.live))

@@ -27,6 +27,8 @@ const (
 	// outage is how long a daemon keeps its hosts' links while it cannot reach PostgreSQL. The hosts then try another daemon,
 	// which may reach it.
 	outage = 5 * time.Second
+	// stalledAfter is how long one pass of Run may take before its row counts as stalled.
+	stalledAfter = 2 * time.Minute
 )
 
 // exchanger is the state of one Run.
@@ -53,12 +55,15 @@ type rollout struct {
 
 // Run keeps PostgreSQL and the links in step until ctx ends. Without a host it does nothing.
 func (g *Gateway) Run(ctx context.Context) error {
-	g.entry.Store(new(actors.EntryOf(ctx)))
+	entry := actors.EntryOf(ctx)
+	g.entry.Store(&entry)
+	defer entry.Idle() // after a panic
 	x := &exchanger{Gateway: g, suspects: suspects{}}
 	timer := time.NewTimer(poll)
 	defer timer.Stop()
 	for {
 		wake := g.wake.C()
+		entry.Busy(stalledAfter)
 		busy, err := x.exchange(ctx)
 		if err != nil && ctx.Err() == nil {
 			actors.Report(ctx, fmt.Errorf("exchange the hosts' reports and orders: %w", err))
@@ -69,6 +74,7 @@ func (g *Gateway) Run(ctx context.Context) error {
 			actors.Report(ctx, cmp.Or(x.refused, x.withheld, x.unsavedCounts))
 			busy = x.forgetDeleted(ctx) || busy
 		}
+		entry.Idle()
 		if timer.Stop(); busy {
 			timer.Reset(poll)
 		}

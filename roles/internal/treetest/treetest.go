@@ -1,0 +1,55 @@
+// Package treetest runs a service in an actor tree of its own, for tests of what the service reports to its rows.
+package treetest
+
+import (
+	"context"
+	"slices"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/jackc/pgx/v5"
+	"github.com/stretchr/testify/require"
+
+	"github.com/forgeyard/forgeyard/actors"
+	"github.com/forgeyard/forgeyard/cluster"
+	"github.com/forgeyard/forgeyard/cluster/local"
+)
+
+// RequireStall runs a service whose work hangs until resume is called. The row at services/test, followed by suffix, must
+// become stalled, and must not be stalled once the work is done.
+func RequireStall(t *testing.T, run func(context.Context) error, suffix string, resume func()) {
+	t.Helper()
+	backend, err := local.Open(local.Config{})
+	require.NoError(t, err)
+	defer backend.Close()
+	trees := cluster.NewService(cluster.ServiceConfig{Backend: backend})
+	var ahead atomic.Int64
+	system, err := actors.Start(actors.Config{
+		Trees: trees, Backend: backend, Services: []actors.Service{{Name: "test", Run: run}},
+		NewPlanner: actors.NewPlacement(backend.Self().Node, time.Now).Begin,
+		Now:        func() time.Time { return time.Now().Add(time.Duration(ahead.Load())) },
+	})
+	require.NoError(t, err)
+	defer func() { require.NoError(t, system.Stop(context.Background())) }()
+
+	// stalled moves the tree's clock beyond every limit first.
+	stalled := func() bool {
+		ahead.Add(int64(time.Hour))
+		return slices.ContainsFunc(system.Tree(), func(row actors.ActorInfo) bool { return row.Path == "services/test"+suffix && row.StalledFor > 0 })
+	}
+	func() {
+		defer resume()
+		require.Eventually(t, stalled, 10*time.Second, time.Millisecond, "work that hangs is not reported")
+	}()
+	require.Eventually(t, func() bool { return !stalled() }, 10*time.Second, time.Millisecond, "an idle service is reported as stalled")
+}
+
+// HangingDatabase blocks every batch until it is closed, whatever the batch's context says.
+type HangingDatabase chan struct{}
+
+// Batch fails once the database is closed.
+func (d HangingDatabase) Batch(context.Context, func(*pgx.Batch)) error {
+	<-d
+	return context.DeadlineExceeded
+}
