@@ -9,6 +9,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/forgeyard/forgeyard/actors"
 	"github.com/forgeyard/forgeyard/cluster/access"
 	"github.com/forgeyard/forgeyard/cluster/health"
 	"github.com/forgeyard/forgeyard/roles/internal/vault"
@@ -148,7 +149,11 @@ func (s *Secrets) findings(ctx context.Context) []health.Finding {
 func (s *Secrets) checkAtStart(ctx context.Context) error {
 	for {
 		if writable, _ := s.host.Store.Writable(); writable {
-			if found, err := s.keyFindings(ctx); err == nil {
+			found, err := s.keyFindings(ctx)
+			if s.active("") == nil { // before that feature version, the tables may be missing
+				actors.Report(ctx, err)
+			}
+			if err == nil {
 				for _, f := range found {
 					s.host.Logger.Error(f.Summary, "code", f.Code, "evidence", f.Evidence, "fix", f.Fix)
 				}

@@ -40,7 +40,7 @@ type exchanger struct {
 	rollouts map[string]rollout // that the last orders named
 	suspects suspects
 	// The last errors of the parts that do not hold up the exchange.
-	refused, withheld, unsavedCounts error
+	refused, withheld, unsavedCounts, staleCounts error
 }
 
 // rollout is the part of a rollout's row that never changes, once its image is resolved.
@@ -71,8 +71,8 @@ func (g *Gateway) Run(ctx context.Context) error {
 			wake = nil // wait for the timer
 		} else {
 			x.saveCounts(ctx)
-			actors.Report(ctx, cmp.Or(x.refused, x.withheld, x.unsavedCounts))
 			busy = x.forgetDeleted(ctx) || busy
+			actors.Report(ctx, cmp.Or(x.refused, x.withheld, x.unsavedCounts, x.staleCounts))
 		}
 		entry.Idle()
 		if timer.Stop(); busy {

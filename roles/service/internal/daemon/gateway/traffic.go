@@ -103,13 +103,13 @@ func (x *exchanger) forgetDeleted(ctx context.Context) (left bool) {
 	if len(counted) == 0 || time.Since(x.forgotAt) < forgetEvery {
 		return len(counted) > 0
 	}
-	x.forgotAt = time.Now()
+	x.forgotAt, x.staleCounts = time.Now(), nil
 	var deleted []string
 	err := x.Store.Batch(ctx, func(b *pgx.Batch) {
 		query.Column(b, &deleted, `SELECT unnest($1::text[]) EXCEPT SELECT name FROM forge.environments WHERE NOT deleted`, counted)
 	})
 	if err != nil {
-		x.Logger.Debug("cannot read which environments are deleted", "err", err)
+		x.staleCounts = fmt.Errorf("read which environments are deleted: %w", err)
 		return true
 	}
 	t.mu.Lock()
