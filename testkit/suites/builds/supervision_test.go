@@ -124,5 +124,17 @@ func TestRunAndReleaseAreWrittenUnderTheFence(t *testing.T) {
 		run := map[string]any{"name": "r", "jobs": []any{map[string]any{"name": "j", "argv": []string{"true"}}}}
 		_, err := w.via.Ask(t.Context(), http.MethodPost, "/v1/runs", nil, run, nil)
 		require.ErrorContains(t, err, ": 5", "a client has no fence, so the triggers work")
+
+		t.Log("the run of a superseded build is cancelled under the fence")
+		_, err = w.sql.Exec(t.Context(), fmt.Sprintf(`CREATE TRIGGER fenced BEFORE UPDATE OF cancel_requested_at ON forge.jobs
+			FOR EACH ROW WHEN (OLD.cancel_requested_at IS NULL) EXECUTE FUNCTION coordination.require_fence('%d')`, role))
+		require.NoError(t, err)
+		old := w.push("refs/heads/topic", pushes.Files{buildFile: "jobs: {waits: {argv: [test], labels: [absent]}}"})
+		b := w.reaches(old, model.Running)
+		_, err = w.via.Ask(t.Context(), http.MethodPost, "/v1/runs/"+b.Run+"/cancel", nil, nil, nil)
+		require.ErrorContains(t, err, ": 5", "the trigger refuses a client")
+		w.push("refs/heads/topic", pushes.Files{"no": "build file"})
+		w.reaches(old, model.Superseded)
+		w.Await("the run is cancelled", func() bool { return w.count(`SELECT count(*) FROM forge.jobs WHERE state = 'cancelled'`) == 1 })
 	})
 }
