@@ -13,7 +13,6 @@ import (
 	"path/filepath"
 	"strings"
 	"sync"
-	"syscall"
 	"testing"
 	"time"
 
@@ -22,6 +21,7 @@ import (
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
+	"github.com/forgeyard/forgeyard/testkit/internal/child"
 	"github.com/forgeyard/forgeyard/testkit/programs"
 )
 
@@ -34,6 +34,7 @@ const (
 var server struct {
 	sync.Mutex
 	cmd          *exec.Cmd
+	ended        <-chan struct{}
 	dir, address string
 }
 
@@ -91,8 +92,9 @@ func start(t testing.TB) string {
 	defer log.Close()
 	cmd := exec.Command(program, "server", "--address", server.address, filepath.Join(server.dir, "data"))
 	cmd.Env = []string{"HOME=" + server.dir, "MINIO_ROOT_USER=" + AccessKey, "MINIO_ROOT_PASSWORD=" + SecretKey, "MINIO_UPDATE=off", "MINIO_BROWSER=off", "MINIO_CI_CD=on"}
-	cmd.Stdout, cmd.Stderr, cmd.SysProcAttr = log, log, &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL}
-	require.NoError(t, cmd.Start())
+	cmd.Stdout, cmd.Stderr = log, log
+	server.ended, err = child.Start(cmd)
+	require.NoError(t, err)
 	server.cmd = cmd
 	client := http.Client{Transport: &http.Transport{DisableKeepAlives: true}, Timeout: 5 * time.Second}
 	require.EventuallyWithT(t, func(c *assert.CollectT) {
@@ -111,8 +113,8 @@ func Stop() {
 	defer server.Unlock()
 	if server.cmd != nil {
 		_ = server.cmd.Process.Kill() // it may have ended
-		_ = server.cmd.Wait()         // it reports the kill
-		_ = os.RemoveAll(server.dir)  // only a temporary directory would be left
+		<-server.ended
+		_ = os.RemoveAll(server.dir) // only a temporary directory would be left
 		server.cmd = nil
 	}
 }

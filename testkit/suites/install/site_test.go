@@ -26,6 +26,7 @@ import (
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
+	"github.com/forgeyard/forgeyard/testkit/internal/child"
 	"github.com/forgeyard/forgeyard/testkit/postgres"
 	"github.com/forgeyard/forgeyard/testkit/scenario"
 )
@@ -147,19 +148,16 @@ func manual(t *testing.T, heading string) string {
 type process struct {
 	cmd  *exec.Cmd
 	log  bytes.Buffer // complete once done is closed
-	done chan struct{}
+	done <-chan struct{}
 }
 
 func (s *site) start(cmd *exec.Cmd) *process {
-	p := &process{cmd: cmd, done: make(chan struct{})}
-	cmd.Stdout, cmd.Stderr, cmd.SysProcAttr = &p.log, &p.log, &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL}
-	if !assert.NoError(s.t, cmd.Start()) {
+	p := &process{cmd: cmd}
+	cmd.Stdout, cmd.Stderr = &p.log, &p.log
+	var err error
+	if p.done, err = child.Start(cmd); !assert.NoError(s.t, err) {
 		return nil
 	}
-	go func() {
-		defer close(p.done)
-		_ = cmd.Wait() // ProcessState has the result
-	}()
 	s.t.Cleanup(func() {
 		_ = cmd.Process.Kill() // it may have ended
 		if <-p.done; s.t.Failed() {
