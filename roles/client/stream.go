@@ -74,7 +74,8 @@ func (c *Client) Follow(ctx context.Context, s Stream) error {
 				return neverWhole(err)
 			}
 		}
-		if failures++; progress {
+		failures++
+		if progress {
 			served, failures = time.Now(), 0
 			pause.Reset()
 		}

@@ -97,7 +97,8 @@ func (h *Hub) look(ctx context.Context) time.Duration {
 		if errors.Is(err, ErrRestored) { // without a ring each client reads for itself, and finds it
 			page, err = Page{Gap: true}, nil
 		}
-		if actors.Report(ctx, err); err != nil {
+		actors.Report(ctx, err)
+		if err != nil {
 			return failedIn
 		}
 		h.mu.Lock()

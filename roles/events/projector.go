@@ -64,7 +64,8 @@ func (p *Projector) Run(ctx context.Context) error {
 	for {
 		if _, leads := p.views.Leadership(); leads {
 			err := p.project(ctx, p.views.View())
-			if actors.Report(ctx, err); err != nil && ctx.Err() == nil {
+			actors.Report(ctx, err)
+			if err != nil && ctx.Err() == nil {
 				p.log.Debug("coordination events wait for PostgreSQL", "err", err)
 			}
 		} else {

@@ -78,7 +78,8 @@ func (s *Store) Fenced(ctx context.Context, g cluster.RoleGuard, fill func(*pgx.
 	defer cancel()
 	wait, enough := s.bounded(ctx)
 	release, err := s.shares.take(wait, g.Role())
-	if enough(); err != nil {
+	enough()
+	if err != nil {
 		return cmp.Or(g.Check(), explain(err))
 	}
 	defer release()

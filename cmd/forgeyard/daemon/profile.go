@@ -25,7 +25,8 @@ func profileRoute() access.Route {
 				return access.ErrBadRequest.Because("%v", err).Hinted("wait until the other profile has ended")
 			}
 			err := backoff.Sleep(r.Context(), profileFor)
-			if pprof.StopCPUProfile(); err != nil {
+			pprof.StopCPUProfile()
+			if err != nil {
 				return err
 			}
 			w.Header().Set("Content-Type", "application/octet-stream")

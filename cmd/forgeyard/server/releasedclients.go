@@ -41,7 +41,8 @@ func (f roleFilter) Write(text []byte) (int, error) {
 	}
 	var doc any
 	d := json.NewDecoder(bytes.NewReader(text))
-	if d.UseNumber(); d.Decode(&doc) != nil {
+	d.UseNumber()
+	if d.Decode(&doc) != nil {
 		return f.ResponseWriter.Write(text)
 	}
 	e := json.NewEncoder(f.ResponseWriter)

@@ -150,7 +150,8 @@ func (r *Runtime) Pull(ctx context.Context, name, digest string) (Image, string,
 	if digest != "" {
 		name = repository(name) + "@" + digest
 	}
-	if name = Qualified(name); digest != "" {
+	name = Qualified(name)
+	if digest != "" {
 		if image, err := r.Inspect(ctx, name); err == nil {
 			return image, digest, nil
 		}

@@ -113,7 +113,8 @@ func (p *Pool[K]) Await(key K) bool {
 		return false
 	}
 	a := p.workers[key].attempt
-	if a.awaited.Store(true); a.done.Load() {
+	a.awaited.Store(true)
+	if a.done.Load() {
 		p.wake.Notify()
 	}
 	return true
@@ -202,7 +203,8 @@ func (p *Pool[K]) launch(ctx context.Context, w *worker, work Work) {
 		if a.err == nil && !inFlight {
 			entry.Remove()
 		}
-		if a.done.Store(true); a.awaited.Load() {
+		a.done.Store(true)
+		if a.awaited.Load() {
 			p.wake.Notify()
 		}
 	})

@@ -135,7 +135,8 @@ func (f Facts) judgeLive(o *Result) {
 		if !h.Present {
 			continue
 		}
-		if present++; h.Serving != r.Instance || h.Rejected != "" {
+		present++
+		if h.Serving != r.Instance || h.Rejected != "" {
 			behind = append(behind, h.Name)
 		}
 		calm = calm && h.Number >= r.Number && h.Healthy && !h.Watching && !f.crashesUnwatched(h)

@@ -184,7 +184,8 @@ func Pipe(write func(io.Writer) error, read func(io.Reader) error) error {
 	defer r.Close() // also after a panic of read
 	err := read(bufio.NewReaderSize(r, chunk))
 	r.Close()
-	if writer.Wait(); failed != nil && !errors.Is(failed, io.ErrClosedPipe) {
+	writer.Wait()
+	if failed != nil && !errors.Is(failed, io.ErrClosedPipe) {
 		return failed
 	}
 	return err

@@ -56,7 +56,8 @@ func loosenEnv(v *ron.Value) {
 		v.Kind, v.Items = ron.Map, nil
 	}
 	for i, f := range v.Fields {
-		if yamlfile.AsText(&v.Fields[i].Value); yamlfile.IsNull(f.Value) {
+		yamlfile.AsText(&v.Fields[i].Value)
+		if yamlfile.IsNull(f.Value) {
 			v.Fields[i].Value = yamlfile.Like(f.Value, ron.String, "")
 		}
 	}
@@ -76,7 +77,8 @@ func checkStep(step ron.Value) error {
 func loosenJobField(name string, v *ron.Value) error {
 	switch name {
 	case "timeout":
-		if yamlfile.AsText(v); v.Text != "0" && yamlfile.BareNumber.MatchString(v.Text) {
+		yamlfile.AsText(v)
+		if v.Text != "0" && yamlfile.BareNumber.MatchString(v.Text) {
 			return v.Errorf("timeout: a duration needs a unit: write %q or %q", v.Text+"s", v.Text+"m")
 		}
 	case "priority", "attempt_limit", "retries", "port":
@@ -86,7 +88,8 @@ func loosenJobField(name string, v *ron.Value) error {
 	case "env":
 		loosenEnv(v)
 	case "allow_failure":
-		if yamlfile.AsBool(v); v.Kind == ron.String && v.Text == "" { // a key of the matrix that this job lacks
+		yamlfile.AsBool(v)
+		if v.Kind == ron.String && v.Text == "" { // a key of the matrix that this job lacks
 			*v = yamlfile.Like(*v, ron.Bool, "false")
 		}
 	case "outputs":

@@ -155,7 +155,8 @@ func addVariables(job *ron.Value, c combination) {
 		at, job.Fields = len(job.Fields), append(job.Fields, yamlfile.Field("env", yamlfile.Like(*job, ron.Map, "")))
 	}
 	env := &job.Fields[at].Value
-	if loosenEnv(env); yamlfile.IsNull(*env) {
+	loosenEnv(env)
+	if yamlfile.IsNull(*env) {
 		*env = yamlfile.Like(*env, ron.Map, "")
 	}
 	for _, s := range c.settings {
@@ -283,7 +284,8 @@ func entriesOf(given []ron.Field) (entries [][]setting, err error) {
 var matrixKey = regexp.MustCompile(`^[\w-]{1,64}$`)
 
 func settingOf(f ron.Field) (setting, error) {
-	if yamlfile.AsText(&f.Value); f.Value.Kind != ron.String && !yamlfile.IsNull(f.Value) || !matrixKey.MatchString(yamlfile.Key(f)) {
+	yamlfile.AsText(&f.Value)
+	if f.Value.Kind != ron.String && !yamlfile.IsNull(f.Value) || !matrixKey.MatchString(yamlfile.Key(f)) {
 		return setting{}, f.Value.Errorf(
 			"matrix: %.40q needs a key of letters and digits, and plain values; for values that belong together use include", yamlfile.Key(f))
 	}

@@ -13,7 +13,8 @@ import (
 // shareEnv gives every job the file's own env. A job's variable of the same name wins.
 func shareEnv(run *ron.Value) error {
 	for _, shared := range take(run, "env") {
-		if loosenEnv(&shared.Value); yamlfile.IsNull(shared.Value) {
+		loosenEnv(&shared.Value)
+		if yamlfile.IsNull(shared.Value) {
 			continue
 		} else if shared.Value.Kind != ron.Map {
 			return shared.Value.Errorf("env: write it like env: {NODE_ENV: test}")

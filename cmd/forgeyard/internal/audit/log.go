@@ -148,7 +148,8 @@ func (l *Log) Run(ctx context.Context) error {
 	for {
 		var retry <-chan time.Time
 		err := l.flush(ctx)
-		if actors.Report(ctx, err); err != nil {
+		actors.Report(ctx, err)
+		if err != nil {
 			retry = time.After(retryEvery)
 		}
 		select {

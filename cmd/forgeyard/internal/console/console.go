@@ -176,7 +176,8 @@ var assetVersion = sync.OnceValue(func() string {
 
 func asset(w http.ResponseWriter, r *http.Request) {
 	// During an upgrade, a page of another daemon may ask for a version that this one does not have.
-	if w.Header().Set("Cache-Control", "no-cache"); r.URL.Query().Get("v") == assetVersion() {
+	w.Header().Set("Cache-Control", "no-cache")
+	if r.URL.Query().Get("v") == assetVersion() {
 		w.Header().Set("Cache-Control", "max-age=31536000, immutable")
 	}
 	http.ServeFileFS(w, r, files, path.Join("assets", path.Base(r.PathValue("file"))))

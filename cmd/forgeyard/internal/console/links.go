@@ -45,7 +45,8 @@ func (v view) With(pairs ...string) string {
 	q := url.Values{}
 	maps.Copy(q, v.Query)
 	for i := 0; i+1 < len(pairs); i += 2 {
-		if q.Set(pairs[i], pairs[i+1]); pairs[i+1] == "" {
+		q.Set(pairs[i], pairs[i+1])
+		if pairs[i+1] == "" {
 			q.Del(pairs[i])
 		}
 	}

@@ -86,7 +86,8 @@ func (v *visit) log(run string, job *runner.Job, attempt *runner.Lease) (l logVi
 	read := v.console.logSource(ctx, run, job.Name, attempt.Attempt)
 	var err error
 	l.Outline, err = v.console.logs.of(job, attempt.ID).Update(read, attempt.LogBytes)
-	if v.note(err); l.Lines == 0 {
+	v.note(err)
+	if l.Lines == 0 {
 		l.Tail = joblog.Plain(attempt.OutputTail)
 		return l
 	}
@@ -96,7 +97,8 @@ func (v *visit) log(run string, job *runner.Job, attempt *runner.Lease) (l logVi
 	if l.Query = v.query("find"); l.Query != "" {
 		l.Skipped, v.still = number(v.query("skip")), true // a refresh would read the whole log again
 		l.Hits, err = joblog.Search(read, l.Query, l.Skipped, hitsListed)
-		if v.note(err); l.PickFrom == 0 && len(l.Hits.List) > 0 {
+		v.note(err)
+		if l.PickFrom == 0 && len(l.Hits.List) > 0 {
 			l.PickFrom, l.PickTo = l.Hits.List[0].Line, l.Hits.List[0].Line
 		}
 	}
@@ -124,7 +126,8 @@ func (v *visit) log(run string, job *runner.Job, attempt *runner.Lease) (l logVi
 		return l
 	}
 	lines, err := l.Read(read, l.First, l.Last)
-	if v.note(err); err != nil {
+	v.note(err)
+	if err != nil {
 		l.Key = ""
 	} else if len(lines) == 0 { // the log has expired since it was indexed
 		return logView{Tail: joblog.Plain(attempt.OutputTail)}

@@ -64,7 +64,8 @@ func (n *Node) Converge(ctx context.Context) error {
 		if now := (cacheState{a.Live.ID, n.downloads.Load()}); err == nil && !inFlight && now != tidied && n.tidy(ctx, a.Live) {
 			tidied = now
 		}
-		if actors.ReportEvery(ctx, retryIn, err); err != nil {
+		actors.ReportEvery(ctx, retryIn, err)
+		if err != nil {
 			wait, failures = retryIn, failures+1
 		} else {
 			failures = 0

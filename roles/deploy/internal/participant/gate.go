@@ -138,7 +138,8 @@ func (n *Node) refreshUntilIncluded(ctx context.Context) {
 	}
 	m, _ := n.cfg.Views.View().Member(n.cfg.Views.Self().Node)
 	before := n.Checked()
-	if n.Refresh(ctx); n.Checked().After(before) && (m.State == fsm.Active || m.State == fsm.Draining) {
+	n.Refresh(ctx)
+	if n.Checked().After(before) && (m.State == fsm.Active || m.State == fsm.Draining) {
 		n.included.Store(true)
 	}
 }

@@ -115,7 +115,8 @@ func (e cacheEntry) digest(key moduleKey) (string, error) {
 	sum, files := sha256.New(), os.DirFS(e.codeDir())
 	fmt.Fprintf(sum, "%x %d\n", key.Digest, key.Memory)
 	err := fs.WalkDir(files, ".", func(name string, d fs.DirEntry, err error) error {
-		if fmt.Fprintf(sum, "%q\n", name); err != nil || d.IsDir() {
+		fmt.Fprintf(sum, "%q\n", name)
+		if err != nil || d.IsDir() {
 			return err
 		}
 		if !d.Type().IsRegular() {

@@ -67,7 +67,8 @@ func (s *Sessions) assembled(ctx context.Context, o *wire.Offer) bool {
 		}
 		a.mu.Lock()
 		defer a.mu.Unlock()
-		if delete(a.running, source); !lost.IsZero() {
+		delete(a.running, source)
+		if !lost.IsZero() {
 			a.lost[source] = lost
 		}
 		s.Wake()

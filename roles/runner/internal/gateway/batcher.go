@@ -91,7 +91,8 @@ func (s *Sessions) handle(ctx context.Context, batch []inbound) {
 		return
 	}
 	err := s.apply(ctx, batch)
-	if actors.Report(ctx, err); err == nil || ctx.Err() != nil {
+	actors.Report(ctx, err)
+	if err == nil || ctx.Err() != nil {
 		return
 	}
 	agents := map[*session][]inbound{}

@@ -127,7 +127,8 @@ func (c *Coordinator) newBuilder(pool *loop.Pool[buildKey]) loop.Step {
 	var fullAt time.Time
 	return func(ctx context.Context, g cluster.RoleGuard) (time.Duration, error) {
 		since := snapshot
-		if snapshot = nil; since == nil || c.Now().Sub(fullAt) >= poll {
+		snapshot = nil
+		if since == nil || c.Now().Sub(fullAt) >= poll {
 			since, fullAt = nil, c.Now()
 		}
 		var before string

@@ -102,7 +102,8 @@ func (o *observer) step(ctx context.Context, g cluster.RoleGuard) (time.Duration
 		return !listed[id]
 	})
 	for _, s := range due {
-		if next = 0; err == nil {
+		next = 0
+		if err == nil {
 			err = o.fire(ctx, g, s)
 		}
 	}
@@ -152,7 +153,8 @@ func (o *observer) start(ctx context.Context, g cluster.RoleGuard, r observed) t
 	}
 	started := o.pool.StartNamed(ctx, r.ID, r.Name, func(ctx, calls context.Context) error {
 		err := o.poll(ctx, calls, g, r, p, hinted)
-		if p.unstamped = err == nil; calls.Err() == nil {
+		p.unstamped = err == nil
+		if calls.Err() == nil {
 			return o.noteOutcome(ctx, g, r, err) // a failed poll is the repository's state, and the interval is the pause after it
 		}
 		return nil

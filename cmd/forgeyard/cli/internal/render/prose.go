@@ -61,7 +61,8 @@ func CleanLog(line string, colour bool) string {
 		for j := range cells {
 			cells[j] = Clean(cells[j])
 		}
-		if out.WriteString(strings.Join(cells, "\t")); colour && i < len(styles) {
+		out.WriteString(strings.Join(cells, "\t"))
+		if colour && i < len(styles) {
 			out.WriteString(styles[i])
 		}
 	}

@@ -102,7 +102,8 @@ func (a *app) importCommand() *cobra.Command {
 			if err != nil {
 				return err
 			}
-			if a.warn(env.warnings); len(env.values) == 0 {
+			a.warn(env.warnings)
+			if len(env.values) == 0 {
 				return model.ErrInvalid.Because("%s sets no variable", given[0]).Hinted("write one NAME=value on each line")
 			}
 			return a.store(c, s, env.values)

@@ -35,7 +35,8 @@ func domainsResult(l model.DomainList) shell.Result {
 		names = append(names, "domain/"+d.Name)
 	}
 	return shell.Result{Doc: l, Names: names, Draw: func(p *shell.Painter) {
-		if drawDomains(p, l.Domains, true); names == nil {
+		drawDomains(p, l.Domains, true)
+		if names == nil {
 			p.Line("no domains; add them to an environment's file, like domains: [shop.example.org]")
 		}
 	}}

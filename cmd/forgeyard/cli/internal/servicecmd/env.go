@@ -107,7 +107,8 @@ func (a *app) envDeleteCommand() *cobra.Command {
 				return err
 			}
 			return a.Print(shell.Result{Doc: e, Names: []string{"environment/" + e.Name}, Draw: func(p *shell.Painter) {
-				if p.Line("%s is deleted; its history stays", e.Name); stay != "" {
+				p.Line("%s is deleted; its history stays", e.Name)
+				if stay != "" {
 					p.Prose("%s", stay)
 				}
 			}})

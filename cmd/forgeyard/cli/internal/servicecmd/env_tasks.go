@@ -57,7 +57,8 @@ func (a *app) envTasksCommand() *cobra.Command {
 				names = append(names, t.Name)
 			}
 			return a.Print(shell.Result{Doc: doc, Names: names, Draw: func(p *shell.Painter) {
-				if drawTasks(p, e.Tasks); len(e.Tasks) == 0 {
+				drawTasks(p, e.Tasks)
+				if len(e.Tasks) == 0 {
 					p.Line("what is live in %s has no tasks; add them to service.yaml", name)
 				}
 			}})
@@ -151,7 +152,8 @@ func commandResult(c model.Command) shell.Result {
 		if !c.State.Final() {
 			facts = append(facts, [2]string{"next", "its output so far: forgeyard env logs -f " + c.Environment})
 		}
-		if p.Labelled(facts); c.Log != "" {
+		p.Labelled(facts)
+		if c.Log != "" {
 			p.Line("")
 		}
 		for line := range strings.Lines(c.Log) {

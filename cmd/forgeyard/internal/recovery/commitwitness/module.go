@@ -76,7 +76,8 @@ func continueOnLoss(ctx context.Context, host module.Host, recovery dbrecovery.R
 		before = false
 		plan, err := recovery.Run(ctx)
 		record := cluster.AuditRecord{Actor: "postgres.on_loss", Action: dbrecovery.Action, Target: "postgresql", Outcome: "accepted", Detail: plan.Detail()}
-		if actors.ReportEvery(ctx, 2*lossPatience, err); err != nil {
+		actors.ReportEvery(ctx, 2*lossPatience, err)
+		if err != nil {
 			host.Logger.Error("the database lacks commits and could not be recovered", "error", err)
 			continue
 		}

@@ -109,7 +109,8 @@ func (w *Witness) saveLoop(ctx context.Context) error {
 		}
 		saved = time.Now()
 		err := save(host.DataDir, w.Known())
-		if actors.Report(ctx, err); err != nil && !failing {
+		actors.Report(ctx, err)
+		if err != nil && !failing {
 			host.Logger.Warn("the commit witness could not be saved", "error", err)
 		}
 		failing = err != nil

@@ -121,7 +121,8 @@ func (p place) data() *model.Data {
 	}
 	for _, host := range slices.Sorted(maps.Keys(p.Reports)) {
 		for _, aside := range p.Reports[host].SetAside {
-			if aside.Host = host; p.Orders[host].Host != "" {
+			aside.Host = host
+			if p.Orders[host].Host != "" {
 				d.SetAside = append(d.SetAside, aside)
 			}
 		}
@@ -146,7 +147,8 @@ func (p place) data() *model.Data {
 	} else if len(d.Volumes) > 0 && !p.Settings.HomeIsOff() {
 		d.Notes = append(d.Notes, noBackupNote(p.Served.Revision.Service))
 	}
-	if d.Notes = slices.DeleteFunc(d.Notes, func(note string) bool { return note == "" }); d.Home == "" && d.Backup == nil && len(d.Volumes) == 0 {
+	d.Notes = slices.DeleteFunc(d.Notes, func(note string) bool { return note == "" })
+	if d.Home == "" && d.Backup == nil && len(d.Volumes) == 0 {
 		return nil
 	}
 	return d

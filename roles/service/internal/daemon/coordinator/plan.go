@@ -288,7 +288,8 @@ func timeout(r *record.Rollout) time.Duration {
 		for _, p := range s.Processes {
 			slowest = max(slowest, p.Health.Within+*cmp.Or(p.Health.Steady, new(model.Duration)))
 		}
-		if limit += time.Duration(slowest); len(s.Activate) > 0 {
+		limit += time.Duration(slowest)
+		if len(s.Activate) > 0 {
 			limit += time.Duration(s.Timeout)
 		}
 		return limit
@@ -313,7 +314,8 @@ func (p *planner) decide(r *record.Rollout) {
 		outcome = "ordered"
 	}
 	p.finish(r, model.Live, func(string) (string, string) { return outcome, "" })
-	if p.Live, p.LiveID = r, r.ID; r.Action != model.Stop {
+	p.Live, p.LiveID = r, r.ID
+	if r.Action != model.Stop {
 		p.Served = r
 	}
 	if r.Restore != nil {
@@ -365,7 +367,8 @@ func (p *planner) awaitRevert(r *record.Rollout) {
 }
 
 func (p *planner) finish(r *record.Rollout, state model.State, outcomeOf func(host string) (outcome, detail string)) {
-	if r.State = state; p.Running == r {
+	r.State = state
+	if p.Running == r {
 		p.Running = nil
 	}
 	p.store(r)

@@ -99,7 +99,8 @@ func (r *run) plan(ctx context.Context, g cluster.RoleGuard, p *planner) loop.Wo
 	})
 	// The planner changes its environment, and other workers read the snapshot.
 	p.Environment = new(*e)
-	if p.Waiting = slices.Clone(e.Waiting); e.Running != nil {
+	p.Waiting = slices.Clone(e.Waiting)
+	if e.Running != nil {
 		p.Running = new(*e.Running)
 	}
 	p.advance()

@@ -84,7 +84,8 @@ func (r *taskRun) step(ctx context.Context, g cluster.RoleGuard) (next time.Dura
 			delete(settled, p.Name)
 			k, inFlight := key{environment: p.Name}, len(p.Commands) > 0
 			r.workers.Plan(ctx, k, inFlight, func() loop.Work {
-				if p.planCommands(); !p.commands.empty() {
+				p.planCommands()
+				if !p.commands.empty() {
 					return func(ctx, _ context.Context) error { return r.storeCommands(ctx, g, p) }
 				}
 				settled[p.Name] = versions[p.Name]

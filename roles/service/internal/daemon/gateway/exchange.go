@@ -75,7 +75,8 @@ func (g *Gateway) Run(ctx context.Context) error {
 			actors.Report(ctx, cmp.Or(x.refused, x.withheld, x.unsavedCounts, x.staleCounts))
 		}
 		entry.Idle()
-		if timer.Stop(); busy {
+		timer.Stop()
+		if busy {
 			timer.Reset(poll)
 		}
 		select {
@@ -220,11 +221,13 @@ func (x *exchanger) exchange(ctx context.Context) (busy bool, err error) {
 		return true, err
 	}
 	x.refused = x.storeApart(ctx, b.links, apart)
-	if stored = true; b.news {
+	stored = true
+	if b.news {
 		x.Bus.Notify(events.Rollouts)
 	}
 	err = x.readRollouts(ctx, orders, unreadable)
-	if x.withheld = nil; len(unreadable) > 0 {
+	x.withheld = nil
+	if len(unreadable) > 0 {
 		name := slices.Min(slices.Collect(maps.Keys(unreadable)))
 		x.withheld = fmt.Errorf("send the orders of %s: %w", name, unreadable[name])
 	}
@@ -236,7 +239,8 @@ func (x *exchanger) exchange(ctx context.Context) (busy bool, err error) {
 	}
 	for _, l := range b.links {
 		// The host has a newer link, or the database was replaced. The host sends all its reports again on a new link.
-		if l.registered = true; holder[l.host] != l.id {
+		l.registered = true
+		if holder[l.host] != l.id {
 			l.end()
 		}
 	}

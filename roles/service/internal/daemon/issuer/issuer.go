@@ -157,7 +157,8 @@ func (a *attempt) run(ctx, calls context.Context) error {
 func (a *attempt) noteFailure(err error) {
 	s, reason := &a.Issuance, reasonOf(err)
 	pause := backoff.Delay(s.Failures, time.Second, 30*time.Minute)
-	if s.Failures++; errors.As(err, new(refusal)) {
+	s.Failures++
+	if errors.As(err, new(refusal)) {
 		s.Order, s.Posted, s.Failures, s.Refusals = "", "", 0, s.Refusals+1
 		pause = refusalPause(s.Refusals)
 		if len(a.absent) > 0 {

@@ -154,7 +154,8 @@ func (s *Set) startFetch() {
 		fetched, err := s.Daemon.Domains(s.Loop.Context(), s.Environment)
 		s.Loop.Post(func() {
 			f.running, f.problem, f.retryAt = false, "", time.Now().Add(backoff.Delay(f.failures, 100*time.Millisecond, 30*time.Second))
-			if f.failures++; err != nil {
+			f.failures++
+			if err != nil {
 				f.problem = "its domains cannot be fetched: " + err.Error()
 			} else {
 				s.store(merge(s.served, fetched, time.Now()))

@@ -84,7 +84,8 @@ func (f *Front) Listen(portName proxy.PortName, address string) (*Port, error) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	fd, found := f.inherited[address]
-	if delete(f.inherited, address); !found {
+	delete(f.inherited, address)
+	if !found {
 		listener, err := net.Listen("tcp", address)
 		if err != nil {
 			return nil, err

@@ -185,7 +185,8 @@ func nextStep(reached, ordered model.Step, candidate process.Status, workersStea
 
 // advance judges the candidate, and takes the next step if the order asks for it.
 func (r *rollout) advance(live adopted) {
-	if r.checkToken(); !r.canRevert() {
+	r.checkToken()
+	if !r.canRevert() {
 		return
 	}
 	o, candidate := r.active(), process.Status{}
@@ -210,7 +211,8 @@ func (r *rollout) advance(live adopted) {
 		r.attempt.expires = time.Now().Add(o.TokenTTL)
 		r.reachDurably(step)
 	case step == model.Ready && o.Before && len(rev.Service.Before) > 0:
-		if r.reachBy(step, r.steps.before(rev)); r.attempt.job != nil {
+		r.reachBy(step, r.steps.before(rev))
+		if r.attempt.job != nil {
 			r.before = &beforeRun{rollout: o.ID, job: r.attempt.job}
 		}
 	case step == model.Ready && o.Restore != nil:

@@ -115,7 +115,8 @@ func (l *Log) Read(n int, after string) (Page, error) {
 		s := search{snapshot: l.snapshot(), deadline: time.Now().Add(time.Hour), fit: true}
 		s.begin(n)
 		err := s.backwards()
-		if s.close(); err != nil {
+		s.close()
+		if err != nil {
 			return Page{}, err
 		}
 		after = s.cursor.String()
@@ -162,7 +163,8 @@ func (s *search) backwards() error {
 	first := "" // the time of the oldest line that it has seen
 	for i := len(s.segments) - 1; s.wanted > 0 && !s.spent(); {
 		if i < 0 {
-			if s.turn(); s.start() > 1 {
+			s.turn()
+			if s.start() > 1 {
 				s.page.Note = "the lines before " + cmp.Or(first, "these") + " are no longer kept"
 			}
 			break

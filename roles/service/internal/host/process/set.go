@@ -54,7 +54,8 @@ func (s *Set) StoppingExclusive() bool { return s.stoppingExclusive > 0 }
 // Start starts the own unit of an instance that has none.
 func (s *Set) Start(i wire.Instance) {
 	s.units[i.ID] = startUnit(s.cfg, i, "", func() {
-		if s.stopping--; i.Revision.Service.Switch == model.StopFirst {
+		s.stopping--
+		if i.Revision.Service.Switch == model.StopFirst {
 			s.stoppingExclusive--
 		}
 	})
@@ -64,7 +65,8 @@ func (s *Set) Start(i wire.Instance) {
 // Stop drains and stops an instance's own unit. The proxy must already send its requests elsewhere.
 func (s *Set) Stop(u *Unit) {
 	delete(s.units, u.ID)
-	if s.stopping++; u.Revision.Service.Switch == model.StopFirst {
+	s.stopping++
+	if u.Revision.Service.Switch == model.StopFirst {
 		s.stoppingExclusive++
 	}
 	u.stop()

@@ -36,7 +36,8 @@ func (r *Runner) recordStop(rev model.Revision, c Command, killed bool) {
 	if r.kills == nil {
 		r.kills = map[string]forcedStop{}
 	}
-	if delete(r.kills, c.Name); killed {
+	delete(r.kills, c.Name)
+	if killed {
 		r.kills[c.Name] = forcedStop{time.Now(), fmt.Sprintf("%s of %s %s", cmp.Or(c.Name, "the process"), rev.Version, text)}
 	}
 }

@@ -45,7 +45,8 @@ func (t *reusingTransport) RoundTrip(req *http.Request) (*http.Response, error) 
 	// The transport repeats this request by itself if a used connection fails.
 	var connections, reused atomic.Int32
 	trace := &httptrace.ClientTrace{GotConn: func(info httptrace.GotConnInfo) {
-		if connections.Add(1); info.Reused {
+		connections.Add(1)
+		if info.Reused {
 			reused.Add(1)
 		}
 	}}

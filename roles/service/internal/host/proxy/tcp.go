@@ -77,7 +77,8 @@ func (r *Router) join(client, service net.Conn, b *Backend) {
 	go func() { copying.Wait(); close(ended) }()
 	for now := r.route.Load(); ; now = r.route.Load() {
 		var idle <-chan time.Time
-		if moved.Store(false); now.backend != b {
+		moved.Store(false)
+		if now.backend != b {
 			idle = time.After(idleAfterSwitch)
 		}
 		select {

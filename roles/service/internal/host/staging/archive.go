@@ -60,7 +60,8 @@ func unpackFile(ctx context.Context, file, tree string, limits artifact.Limits) 
 	}()
 	_, err = artifact.Unpack(ctx, bufio.NewReaderSize(adapted, pipeBuffer), tree, limits)
 	_ = adapted.Close()
-	if <-done; err != nil {
+	<-done
+	if err != nil {
 		return err
 	}
 	return linkOutwards(tree, outer)
