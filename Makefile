@@ -95,7 +95,7 @@ programs: git tutorial
 	@.ci/ensure-conda gitea gitea
 	@.ci/ensure-conda actionlint actionlint
 
-test: testbuild postgres git tutorial ## the tests that run in one process, but for the longest, and the tutorial; needs neither root nor Git history
+test: testbuild postgres git tutorial ## the quicker tests that run in one process, and the tutorial; needs neither root nor Git history
 	FORGEYARD_TEST_QUICK=1 $(WITHPG_AND_TEST_BIN) go test -short -vet=off -p $(PACKAGES_AT_ONCE) -timeout 20m $(TESTFLAGS) $(QUICK_PACKAGES)
 
 # In Go 1.26 the detector itself crashes when two threads fire timers of one virtual clock (go.dev/issue/78156), hence

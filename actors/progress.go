@@ -4,7 +4,7 @@ package actors
 
 import "time"
 
-// progress is since when an entry has been busy without a sign of progress. The zero value is an idle entry.
+// progress records when a busy entry last made progress, and how long it may go without any. The zero value is an idle entry.
 type progress struct {
 	since time.Time
 	limit time.Duration

@@ -278,7 +278,7 @@ func (o *orders) change(f func()) {
 	}
 }
 
-// begin sends a task, and drops what was not sent for the one before.
+// begin queues a new task, and discards the orders of the previous task that were not sent yet.
 func (o *orders) begin(t *supervisor.Task) {
 	o.change(func() { o.queue, o.deadline, o.asking = []supervisor.Order{{Begin: t}}, 0, false })
 }

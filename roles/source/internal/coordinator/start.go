@@ -165,7 +165,7 @@ func (c *Coordinator) storedPlan(ctx context.Context, g cluster.RoleGuard, b bui
 	return plan, made, err
 }
 
-// readFile reads a commit's build file. A missing or invalid one is an ending.
+// readFile reads a commit's build file. If the file is missing or invalid, the error is an ending, which ends the build.
 func (c *Coordinator) readFile(ctx context.Context, commit git.Commit) (model.File, error) {
 	name, text, err := commit.ReadFile(ctx, model.FileNames(), ron.MaxSize)
 	switch {

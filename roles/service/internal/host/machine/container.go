@@ -187,7 +187,8 @@ func runsHere(architecture string) bool {
 	return architecture == "" || architecture == runtime.GOARCH || architecture == map[string]string{"amd64": "386", "arm64": "arm"}[runtime.GOARCH]
 }
 
-// checkListens looks into a container, because its runtime accepts connections before the process does.
+// checkListens fails unless a process in the container listens on the service's port. Connecting would prove nothing,
+// because the runtime accepts connections to a published port before the process does.
 func (c *containers) checkListens(ctx context.Context, s *supervised) error {
 	r, err := c.runtime()
 	if err != nil {
