@@ -148,6 +148,9 @@ func TestUndecodableRowFailsOnlyItsEnvironment(t *testing.T) {
 		w.writeSecretKey()
 		w.set(func(s *model.Settings) { s.Name, s.Listen, s.Domains = domain, "", []string{"bad.localhost"} })
 		w.certificateOf("bad.localhost")
+		// No domain can be added while an environment is unreadable, so this one loses its certificate and needs a new one.
+		w.set(func(s *model.Settings) { s.Domains = []string{"sound.localhost"} })
+		lost := w.certificateOf("sound.localhost")
 		_, epoch := w.ActiveAbove(role, 0, w.Nodes...)
 		w.exec(`SET session_replication_role = replica;
 			UPDATE forge.environments SET settings = settings || '{"env": 7}' WHERE name = 'shop/bad-settings';
@@ -155,15 +158,15 @@ func TestUndecodableRowFailsOnlyItsEnvironment(t *testing.T) {
 			VALUES (repeat('0', 26), 'shop/bad-rollout', 'deploy', 'shop', '{}', '{}', 'test', 'running', '{"since": "yesterday"}');
 			UPDATE forge.host_orders SET wanted = wanted || '{"leave": 7}' WHERE environment = 'shop/bad-order';
 			UPDATE forge.rollouts SET restore = '{"to": 7}' WHERE environment = 'shop/bad-live';
-			UPDATE forge.issuances SET state = state || '{"refusals": "many"}';
+			UPDATE forge.issuances SET state = state || '{"refusals": "many"}' WHERE name = 'bad.localhost';
+			UPDATE forge.issuances SET state = '{}' WHERE name = 'sound.localhost';
 			RESET session_replication_role`)
 		// The gateway reads the live rollout again after its restart, and a new link gets all its orders again.
 		require.NoError(t, w.via.Actors().Crash("services/host-links"))
 		w.Hosts[0].KillLink()
 		w.Hosts[0].StartLink()
 		w.deploy()
-		w.set(func(s *model.Settings) { s.Domains = []string{"sound.localhost"} })
-		w.certificateOf("sound.localhost")
+		require.NotEqual(t, lost, w.certificateOf("sound.localhost"))
 		<-time.After(75 * time.Second)
 		for _, h := range w.Hosts {
 			require.Equal(t, []string{version}, h.Running(order), h.Name)
