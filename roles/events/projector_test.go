@@ -11,6 +11,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/forgeyard/forgeyard/cluster"
+	"github.com/forgeyard/forgeyard/cluster/local"
 	"github.com/forgeyard/forgeyard/fsm"
 	"github.com/forgeyard/forgeyard/roles/events"
 	"github.com/forgeyard/forgeyard/roles/internal/treetest"
@@ -120,5 +121,8 @@ func TestStillShown(t *testing.T) {
 
 func TestHangingProjectorIsStalled(t *testing.T) {
 	db := make(treetest.HangingDatabase)
-	treetest.RequireStall(t, events.NewProjector(&views{}, db, events.NewBus(), nil).Run, "", func() { close(db) })
+	backend, err := local.Open(local.Config{})
+	require.NoError(t, err)
+	defer backend.Close()
+	treetest.RequireStall(t, backend, events.NewProjector(&views{}, db, events.NewBus(), nil).Run, "", func() { close(db) })
 }

@@ -13,16 +13,13 @@ import (
 
 	"github.com/forgeyard/forgeyard/actors"
 	"github.com/forgeyard/forgeyard/cluster"
-	"github.com/forgeyard/forgeyard/cluster/local"
 )
 
 // RequireStall runs a service whose work hangs until resume is called. The row at services/test, followed by suffix, must
-// become stalled, and must not be stalled once the work is done.
-func RequireStall(t *testing.T, run func(context.Context) error, suffix string, resume func()) {
+// become stalled, and must not be stalled once the work is done. The caller opens the backend, because only tests in
+// roles may import one.
+func RequireStall(t *testing.T, backend cluster.Backend, run func(context.Context) error, suffix string, resume func()) {
 	t.Helper()
-	backend, err := local.Open(local.Config{})
-	require.NoError(t, err)
-	defer backend.Close()
 	trees := cluster.NewService(cluster.ServiceConfig{Backend: backend})
 	var ahead atomic.Int64
 	system, err := actors.Start(actors.Config{

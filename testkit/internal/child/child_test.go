@@ -1,3 +1,5 @@
+// A started process lives on, whichever threads of the test binary end.
+
 package child
 
 import (

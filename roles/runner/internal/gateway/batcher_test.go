@@ -10,6 +10,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/forgeyard/forgeyard/cluster/local"
 	"github.com/forgeyard/forgeyard/roles/internal/treetest"
 	"github.com/forgeyard/forgeyard/roles/runner/internal/wire"
 	"github.com/forgeyard/forgeyard/roles/runner/model"
@@ -69,11 +70,17 @@ func TestHangingBatcherIsStalled(t *testing.T) {
 	db := make(treetest.HangingDatabase)
 	s := NewSessions(SessionsConfig{Store: db})
 	s.batcher.in[0] <- inbound{from: &session{}, message: wire.Message{Release: &wire.Release{Lease: "00000000-0000-0000-0000-00000000000a"}}}
-	treetest.RequireStall(t, s.Run, "/batcher-1", func() { close(db) })
+	backend, err := local.Open(local.Config{})
+	require.NoError(t, err)
+	defer backend.Close()
+	treetest.RequireStall(t, backend, s.Run, "/batcher-1", func() { close(db) })
 }
 
 func TestHangingDispatchIsStalled(t *testing.T) {
 	s := NewSessions(SessionsConfig{})
 	s.mu.Lock()
-	treetest.RequireStall(t, s.Run, "/dispatch", s.mu.Unlock)
+	backend, err := local.Open(local.Config{})
+	require.NoError(t, err)
+	defer backend.Close()
+	treetest.RequireStall(t, backend, s.Run, "/dispatch", s.mu.Unlock)
 }

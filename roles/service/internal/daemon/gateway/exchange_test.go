@@ -5,6 +5,9 @@ package gateway
 import (
 	"testing"
 
+	"github.com/stretchr/testify/require"
+
+	"github.com/forgeyard/forgeyard/cluster/local"
 	"github.com/forgeyard/forgeyard/roles/events"
 	"github.com/forgeyard/forgeyard/roles/internal/treetest"
 )
@@ -12,5 +15,8 @@ import (
 func TestHangingExchangeIsStalled(t *testing.T) {
 	g := New(Config{Bus: events.NewBus()})
 	g.mu.Lock()
-	treetest.RequireStall(t, g.Run, "", g.mu.Unlock)
+	backend, err := local.Open(local.Config{})
+	require.NoError(t, err)
+	defer backend.Close()
+	treetest.RequireStall(t, backend, g.Run, "", g.mu.Unlock)
 }
