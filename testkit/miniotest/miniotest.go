@@ -3,6 +3,7 @@ package miniotest
 
 import (
 	"crypto/rand"
+	"io"
 	"net"
 	"net/http"
 	"net/http/httptest"
@@ -21,7 +22,6 @@ import (
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
-	"github.com/forgeyard/forgeyard/testkit/internal/child"
 	"github.com/forgeyard/forgeyard/testkit/programs"
 )
 
@@ -31,10 +31,14 @@ const (
 	SecretKey = "hunter2-never-shown"
 )
 
+// untilInputCloses runs a program, and kills it when standard input is closed by Stop or by the end of the test binary.
+// Pdeathsig would kill it too early, because that signal is sent when the thread that forked ends.
+const untilInputCloses = `trap '' INT TERM HUP; "$@" & read -r _; kill -9 $!; wait`
+
 var server struct {
 	sync.Mutex
 	cmd          *exec.Cmd
-	ended        <-chan struct{}
+	input        io.Closer
 	dir, address string
 }
 
@@ -90,11 +94,12 @@ func start(t testing.TB) string {
 	log, err := os.Create(filepath.Join(server.dir, "log"))
 	require.NoError(t, err)
 	defer log.Close()
-	cmd := exec.Command(program, "server", "--address", server.address, filepath.Join(server.dir, "data"))
+	cmd := exec.Command("/bin/sh", "-c", untilInputCloses, "sh", program, "server", "--address", server.address, filepath.Join(server.dir, "data"))
 	cmd.Env = []string{"HOME=" + server.dir, "MINIO_ROOT_USER=" + AccessKey, "MINIO_ROOT_PASSWORD=" + SecretKey, "MINIO_UPDATE=off", "MINIO_BROWSER=off", "MINIO_CI_CD=on"}
 	cmd.Stdout, cmd.Stderr = log, log
-	server.ended, err = child.Start(cmd)
+	server.input, err = cmd.StdinPipe()
 	require.NoError(t, err)
+	require.NoError(t, cmd.Start())
 	server.cmd = cmd
 	client := http.Client{Transport: &http.Transport{DisableKeepAlives: true}, Timeout: 5 * time.Second}
 	require.EventuallyWithT(t, func(c *assert.CollectT) {
@@ -112,8 +117,8 @@ func Stop() {
 	server.Lock()
 	defer server.Unlock()
 	if server.cmd != nil {
-		_ = server.cmd.Process.Kill() // it may have ended
-		<-server.ended
+		_ = server.input.Close()     // the shell may have ended
+		_ = server.cmd.Wait()        // the shell waits for MinIO
 		_ = os.RemoveAll(server.dir) // only a temporary directory would be left
 		server.cmd = nil
 	}

@@ -15,6 +15,7 @@ import (
 	"os/exec"
 	"path/filepath"
 	"regexp"
+	"runtime"
 	"slices"
 	"strings"
 	"sync"
@@ -26,7 +27,6 @@ import (
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
-	"github.com/forgeyard/forgeyard/testkit/internal/child"
 	"github.com/forgeyard/forgeyard/testkit/postgres"
 	"github.com/forgeyard/forgeyard/testkit/scenario"
 )
@@ -148,14 +148,21 @@ func manual(t *testing.T, heading string) string {
 type process struct {
 	cmd  *exec.Cmd
 	log  bytes.Buffer // complete once done is closed
-	done <-chan struct{}
+	done chan struct{}
 }
 
 func (s *site) start(cmd *exec.Cmd) *process {
-	p := &process{cmd: cmd}
-	cmd.Stdout, cmd.Stderr = &p.log, &p.log
-	var err error
-	if p.done, err = child.Start(cmd); !assert.NoError(s.t, err) {
+	p := &process{cmd: cmd, done: make(chan struct{})}
+	cmd.Stdout, cmd.Stderr, cmd.SysProcAttr = &p.log, &p.log, &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL}
+	started := make(chan error)
+	go func() {
+		defer close(p.done)
+		runtime.LockOSThread() // Pdeathsig fires when the thread that forked ends, so no other goroutine may end this one
+		defer runtime.UnlockOSThread()
+		started <- cmd.Start()
+		_ = cmd.Wait() // ProcessState has the result
+	}()
+	if !assert.NoError(s.t, <-started) {
 		return nil
 	}
 	s.t.Cleanup(func() {

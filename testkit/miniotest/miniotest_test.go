@@ -1,0 +1,47 @@
+//go:build e2e
+
+// The server lives until Stop, whichever threads of the test binary end.
+
+package miniotest
+
+import (
+	"net"
+	"runtime"
+	"sync"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+)
+
+// endThreads ends the threads that are free for goroutines. The runtime discards a thread whose goroutine returns while
+// locked to it, as happens in package fleet whenever a process exits.
+func endThreads() {
+	for range 10 {
+		var locked, returned sync.WaitGroup
+		locked.Add(20)
+		for range 20 {
+			returned.Go(func() {
+				runtime.LockOSThread()
+				locked.Done()
+				locked.Wait()
+			})
+		}
+		returned.Wait()
+	}
+}
+
+func TestServerSurvivesTheEndOfThreadsUntilStop(t *testing.T) {
+	t.Cleanup(Stop)
+	for range 3 { // the main thread never ends, so one start could pass by chance
+		bucket := New(t, nil)
+		endThreads()
+		exists, err := bucket.Client.BucketExists(t.Context(), bucket.Name)
+		require.NoError(t, err)
+		require.True(t, exists)
+
+		address := start(t)
+		Stop()
+		_, err = net.Dial("tcp", address)
+		require.ErrorContains(t, err, "connection refused")
+	}
+}
