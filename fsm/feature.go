@@ -23,8 +23,12 @@ const Feature5 FeatureVersion = 5
 // newer settings of containers and volumes.
 const Feature6 FeatureVersion = 6
 
+// Feature7 adds nothing to Raft either. It guards what daemons of feature version 6 would ignore or misread, such as
+// the sequence of snapshots and the fleet's own notifications.
+const Feature7 FeatureVersion = 7
+
 // LatestFeature returns the highest feature version that this build supports.
-func LatestFeature() FeatureVersion { return Feature6 }
+func LatestFeature() FeatureVersion { return Feature7 }
 
 // The commands of feature version 2.
 const (

@@ -23,8 +23,11 @@ const Third = "2bd2da6"
 // Fourth is the commit of the fourth release, which supports feature version 4.
 const Fourth = "2f05907"
 
+// Fifth is the commit of the fifth release, which supports feature version 5.
+const Fifth = "570f1911"
+
 // Feature is the newest feature version that the last release supports.
-const Feature = 5
+const Feature = 6
 
 // Binary returns the path of the last release's forgeyard.
 func Binary(t testing.TB) string {

@@ -59,7 +59,7 @@ const (
 )
 
 func TestUpgradeKeepsAnApplication(t *testing.T) {
-	previous := released.Binary(t) // it cannot be built without a network, so the first process builds it for the second
+	previous := released.BinaryOf(t, released.Fifth) // it cannot be built without a network, so the first process builds it for the second
 	runtimes.Each(t, func(t *testing.T, rt *runtimes.Runtime) {
 		const staging, httpsPort = "shop/staging", 8443
 		o := startReleased(t, previous, fleet.Options{
