@@ -7,37 +7,54 @@ import (
 	"path/filepath"
 	"time"
 
+	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/pointers"
+	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/recovery/dbrecovery"
+	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/storesite"
 	"github.com/forgeyard/forgeyard/roles/artifact"
 	"github.com/forgeyard/forgeyard/transport/tasks"
 )
 
+// site ties the database to the data outside it: the artifact store and the published channels.
+type site struct {
+	keeper     *storesite.Keeper // decides whether this daemon may claim the artifact store and delete in it
+	publishers pointers.Publishers
+	recovery   dbrecovery.Recovery
+}
+
+func newSite(p *process, db *database, c *consensus) site {
+	keeper := &storesite.Keeper{DB: db.store, Self: p.self, View: c.backend.View, URL: p.cfg.CAS.URL}
+	publishers, _ := pointers.Open(p.cfg.Release.Publishers, p.out.Release.Publishers) // the release module refuses a wrong publisher
+	return site{keeper: keeper, publishers: publishers, recovery: dbrecovery.Recovery{
+		Store: db.store, Backend: c.backend, Migrate: db.migrate,
+		Surveyor: storesite.Surveyor{Cluster: p.self.Cluster, URL: p.cfg.CAS.URL, Publishers: publishers, Processes: keeper.Processes},
+	}}
+}
+
 // openArtifactStore opens the store that all daemons share. One that cannot be
 // reached is tried at each use; coordination goes on without it.
-func (d *Daemon) openArtifactStore(ctx context.Context) error {
-	site := d.site
+func openArtifactStore(ctx context.Context, p *process, site *storesite.Keeper) (artifact.Store, error) {
 	if site.URL == "" {
-		return nil
+		return nil, nil
 	}
-	store, err := site.Open(ctx, artifact.Options{Spool: filepath.Join(d.cfg.DataDir, "cache"), Logger: d.log})
+	blobs, err := site.Open(ctx, artifact.Options{Spool: filepath.Join(p.cfg.DataDir, "cache"), Logger: p.log})
 	if err != nil {
-		return err
+		return nil, err
 	}
-	d.onStop("the artifact store", func(context.Context) error { return store.Close() })
-	d.blobs = store
-	d.besideStore("the store's site", site.Follow)
-	d.besideStore("answers to other sites", site.Answer)
-	return nil
+	p.life.onStop("the artifact store", func(context.Context) error { return blobs.Close() })
+	besideStore(p, "the store's site", site.Follow)
+	besideStore(p, "answers to other sites", site.Answer)
+	return blobs, nil
 }
 
 // hungShare is how long a stopping daemon waits for a call to the store, which ignores deadlines while its share hangs.
 const hungShare = time.Second
 
 // besideStore runs a loop that uses the store until Stop.
-func (d *Daemon) besideStore(name string, loop func(context.Context)) {
+func besideStore(p *process, name string, loop func(context.Context)) {
 	ended := tasks.Async(func() error {
-		return d.restarting(name, func(ctx context.Context) error { loop(ctx); return nil })(d.ctx)
+		return p.life.restarting(name, func(ctx context.Context) error { loop(ctx); return nil })(p.life.ctx)
 	})
-	d.onStop(name, func(context.Context) error {
+	p.life.onStop(name, func(context.Context) error {
 		select {
 		case <-ended:
 		case <-time.After(hungShare):

@@ -67,15 +67,19 @@ func started(t *testing.T, c *servertest.Cluster) *Daemon {
 func mounted(t *testing.T) (*server.Server, visitors) {
 	t.Helper()
 	c := servertest.New(t)
-	shared, private := started(t, c).routes()
+	shared, private := started(t, c).api.Routes()
+	l, err := net.Listen("tcp", "127.0.0.1:0")
+	require.NoError(t, err)
+	bare, err := server.New(server.Config{Listen: l})
+	require.NoError(t, err)
+	probes, _ := bare.Routes()
+	shared = shared[len(probes):] // every server mounts its own probes first
 	reached := http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { w.WriteHeader(http.StatusNoContent) })
 	for _, list := range [][]access.Route{shared, private} {
 		for i := range list {
 			list[i].Handler, list[i].Scope = reached, nameFixed(list[i].Scope)
 		}
 	}
-	l, err := net.Listen("tcp", "127.0.0.1:0")
-	require.NoError(t, err)
 	s, err := server.New(server.Config{
 		Listen: l, Routes: shared, Private: private,
 		Access: server.Access{Identity: c.Identity, Tokens: c.Tokens},

@@ -10,8 +10,11 @@ import (
 	"github.com/forgeyard/forgeyard/cluster/access"
 	"github.com/forgeyard/forgeyard/cluster/admin"
 	"github.com/forgeyard/forgeyard/cluster/config"
+	"github.com/forgeyard/forgeyard/cluster/exclusive"
 	"github.com/forgeyard/forgeyard/cluster/health"
+	"github.com/forgeyard/forgeyard/cluster/membership"
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/console"
+	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/credentials"
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/doctor"
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/modules"
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/openapi"
@@ -19,8 +22,10 @@ import (
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/recovery/commitwitness"
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/recovery/raftrecovery"
 	"github.com/forgeyard/forgeyard/fsm"
+	"github.com/forgeyard/forgeyard/roles/artifact"
 	"github.com/forgeyard/forgeyard/roles/deploy"
 	"github.com/forgeyard/forgeyard/roles/deploy/guest"
+	"github.com/forgeyard/forgeyard/roles/events"
 	"github.com/forgeyard/forgeyard/roles/migration"
 	"github.com/forgeyard/forgeyard/roles/release"
 	"github.com/forgeyard/forgeyard/roles/release/model"
@@ -31,147 +36,220 @@ import (
 	"github.com/forgeyard/forgeyard/roles/source"
 )
 
-// addBuiltinModules adds them in order. A name with a hyphen cannot be one that an embedder uses.
-func (d *Daemon) addBuiltinModules(ctx context.Context) error {
-	host := d.host()
-	d.add(modules.EventHub(host))
-	d.add(modules.Projector(host))
-	if !d.out.Polling {
-		d.add(modules.Notifier(host))
+// moduleInputs are the parts from which the modules are made.
+type moduleInputs struct {
+	*process
+	db        *database
+	consensus *consensus
+	site      site
+	blobs     artifact.Store // nil without an artifact store
+	auth      authentication
+	later     *laterParts
+}
+
+// builtins is the list of all modules, with what the later parts need of the built-in ones.
+type builtins struct {
+	all            []Module // an embedder's come last
+	serviceTokens  credentials.Tokens
+	examiner       *doctor.Examiner
+	console        *console.Console
+	operations     *operations.Node
+	deploys        *deploy.System
+	configWarnings []string // for doctor
+}
+
+// moduleBuilder makes the built-in modules. A module's name with a hyphen cannot be one that an embedder uses.
+type moduleBuilder struct {
+	moduleInputs
+	set      moduleSet
+	warnings []string
+}
+
+// makeModules makes Forgeyard's modules and then an embedder's, before any actor starts.
+func makeModules(ctx context.Context, in moduleInputs) (builtins, error) {
+	c := in.consensus
+	host := Host{
+		Self: in.self, Store: in.db.store, Coordination: c.backend, Blobs: in.blobs, Bus: events.NewBus(), DataDir: in.cfg.DataDir,
+		Logger: in.log, Now: in.out.Now, Endpoint: c.nodes, Scopes: exclusive.New(c.backend, in.out.Now), Audit: c.audit,
 	}
-	collector, err := modules.Collector(host, modules.CollectorConfig{Grace: d.cfg.CAS.Grace, Every: d.cfg.CAS.Every, SpareKept: len(d.out.Modules) > 0})
+	b := &moduleBuilder{moduleInputs: in, set: moduleSet{life: in.life}, warnings: slices.Clone(in.out.ConfigWarnings)}
+	if !in.cfg.Postgres.Owner.IsZero() {
+		b.set.migrator = in.db.store
+	}
+	if err := b.addHousekeeping(host); err != nil {
+		return builtins{}, err
+	}
+	tokens := b.addServiceTokens(host)
+	examiner := b.addDoctor(host)
+	pages := b.addConsole(host, tokens)
+	m, secrets := secret.Module(host, b.cfg.Secrets.Keys)
+	b.set.add(m)
+	b.addRecovery(host, secrets)
+	node := b.addOperations(host)
+	deploys, err := b.addRoles(ctx, host, secrets, node.Operator)
+	if err != nil {
+		return builtins{}, err
+	}
+	if err := b.set.addEmbedded(host, in.out.Modules); err != nil {
+		return builtins{}, err
+	}
+	return builtins{
+		all: b.set.modules, serviceTokens: tokens, examiner: examiner, console: pages, operations: node, deploys: deploys, configWarnings: b.warnings,
+	}, nil
+}
+
+// addHousekeeping adds the delivery of events and the artifact store's garbage collection.
+func (b *moduleBuilder) addHousekeeping(host Host) error {
+	b.set.add(modules.EventHub(host))
+	b.set.add(modules.Projector(host))
+	if !b.out.Polling {
+		b.set.add(modules.Notifier(host))
+	}
+	collector, err := modules.Collector(host, modules.CollectorConfig{Grace: b.cfg.CAS.Grace, Every: b.cfg.CAS.Every, SpareKept: len(b.out.Modules) > 0})
 	if err != nil {
 		return err
 	}
-	d.add(collector)
-	d.addServiceTokens(host)
-	d.addInspection(host)
-	m, secrets := secret.Module(host, d.cfg.Secrets.Keys)
-	d.add(m)
-	d.addRecovery(host, secrets)
-	if err := d.addRoles(ctx, host, secrets); err != nil {
-		return err
-	}
-	raft, _ := d.engine.(admin.Raft)
-	m, node := operations.Module(host, operations.Config{
-		Identity: d.out.Identity, Raft: raft, Admission: d.admission, Removal: &d.removal, AwaitRequests: d.awaitRequests,
-	})
-	d.operations = node
-	d.add(m)
+	b.set.add(collector)
 	return nil
 }
 
-// addRoles adds the job plane and the coordinators. They do not import each other: this is where they meet.
-func (d *Daemon) addRoles(ctx context.Context, host Host, secrets *secret.Secrets) error {
-	runnable := func(r fsm.Role) bool { return slices.Contains(d.cfg.Roles, r) }
+func (b *moduleBuilder) addServiceTokens(host Host) credentials.Tokens {
+	var control membership.Control
+	if b.distributed() {
+		control = host.Endpoint
+	}
+	tokens := credentials.Tokens{
+		Backend: host.Coordination, Committer: credentials.NewCommitter(host.Coordination, control), Now: host.Now, Custom: b.later.permissions,
+	}
+	b.set.add(tokens.Module())
+	return tokens
+}
 
-	// Admission: runs and promotions pass the live policy modules. Deploy is made later, because its hooks submit runs.
+func (b *moduleBuilder) addOperations(host Host) *operations.Node {
+	c := b.consensus
+	raft, _ := c.engine.(admin.Raft)
+	m, node := operations.Module(host, operations.Config{
+		Identity: b.out.Identity, Raft: raft, Admission: c.admission, Removal: &c.endpoints.removal, AwaitRequests: b.later.awaitRequests,
+	})
+	b.set.add(m)
+	return node
+}
+
+// addRoles adds the job plane and the coordinators. They do not import each other: this is where they meet.
+func (b *moduleBuilder) addRoles(ctx context.Context, host Host, secrets *secret.Secrets, operator *admin.Operator) (*deploy.System, error) {
+	runnable := func(r fsm.Role) bool { return slices.Contains(b.cfg.Roles, r) }
+
+	// The admission cycle: runs and promotions pass deploy's policy modules, and deploy's hooks submit runs.
+	var deploys *deploy.System
 	admitRun := func(ctx context.Context, spec runner.RunSpec, store func(runner.RunSpec, string) error) error {
-		return d.deploys.AdmitRun(ctx, spec, store)
+		return deploys.AdmitRun(ctx, spec, store)
 	}
 	admitPromotion := func(ctx context.Context, i model.Intent) (revision string, err error) {
-		return d.deploys.AdmitPromotion(ctx, guest.Promotion{
+		return deploys.AdmitPromotion(ctx, guest.Promotion{
 			Project: i.Project, Version: i.Version, Channel: i.Channel, Previous: i.Previous, Action: string(i.Action), Global: i.Global, Run: i.Run,
 		})
 	}
 
-	patience, _, _ := d.cfg.Cluster.Timers.Scaled()
-	m, runs, err := runner.Module(host, runner.ModuleConfig{Admit: admitRun, LeaseTTL: d.out.Scheduler.LeaseTTL, Patience: patience, Secrets: secrets.OfLease})
+	patience, _, _ := b.cfg.Cluster.Timers.Scaled()
+	m, runs, err := runner.Module(host, runner.ModuleConfig{Admit: admitRun, LeaseTTL: b.out.Scheduler.LeaseTTL, Patience: patience, Secrets: secrets.OfLease})
 	if err != nil {
-		return err
+		return nil, err
 	}
-	d.add(m)
-	d.add(scheduler.Module(host, scheduler.ModuleConfig{Tuning: d.out.Scheduler, Retention: d.cfg.Retention, Authority: d}))
+	b.set.add(m)
+	b.set.add(scheduler.Module(host, scheduler.ModuleConfig{Tuning: b.out.Scheduler, Retention: b.cfg.Retention, Authority: b.later}))
 
 	m, releases, err := release.Module(host, release.ModuleConfig{
-		Configured: d.cfg.Release.Publishers, Own: d.out.Release, Runnable: runnable(fsm.ReleaseCoordinator), Admit: admitPromotion, Warn: d.warnOfConfig,
-		Receivers: d.cfg.Notify.Receivers, PublicURL: d.cfg.API.PublicURL, ToReceivers: d.out.Receivers, Retention: d.cfg.Retention.Releases,
+		Configured: b.cfg.Release.Publishers, Own: b.out.Release, Runnable: runnable(fsm.ReleaseCoordinator), Admit: admitPromotion, Warn: b.warnOfConfig,
+		Receivers: b.cfg.Notify.Receivers, PublicURL: b.cfg.API.PublicURL, ToReceivers: b.out.Receivers, Retention: b.cfg.Retention.Releases,
 	})
 	if err != nil {
-		return err
+		return nil, err
 	}
-	d.add(m)
+	b.set.add(m)
 
 	m, rollouts, err := service.New(host, service.ModuleConfig{
-		Options: d.out.Service, Vault: secrets.Vault, ACME: d.cfg.ACME, Retention: d.cfg.Retention.Runs, Runnable: runnable(fsm.DeploymentCoordinator),
+		Options: b.out.Service, Vault: secrets.Vault, ACME: b.cfg.ACME, Retention: b.cfg.Retention.Runs, Runnable: runnable(fsm.DeploymentCoordinator),
 	})
 	if err != nil {
-		return err
+		return nil, err
 	}
 	aboutServices := m.Findings
 	m.Findings = func(ctx context.Context) []health.Finding {
-		return append(aboutServices(ctx), d.revokedHosts.findings()...)
+		return append(aboutServices(ctx), b.consensus.endpoints.revokedHosts.findings()...)
 	}
-	d.add(m)
+	b.set.add(m)
 
-	m, d.deploys, err = deploy.Module(ctx, host, deploy.Config{
-		Options: d.out.Deploy, Settings: d.cfg.Deploy, Coordinates: runnable(fsm.DeploymentCoordinator), Build: d.out.Version.Version,
-		Submit: runs.Submit, Operator: d.Operator, Serving: d.servingButForDrain,
+	m, deploys, err = deploy.Module(ctx, host, deploy.Config{
+		Options: b.out.Deploy, Settings: b.cfg.Deploy, Coordinates: runnable(fsm.DeploymentCoordinator), Build: b.out.Version.Version,
+		Submit: runs.Submit, Operator: func() *admin.Operator { return operator }, Serving: b.later.servingButForDrain,
 	})
 	if err != nil {
-		return err
+		return nil, err
 	}
 	rollouts.AddTo(m.Role)
-	d.add(m)
+	b.set.add(m)
 
 	m, err = source.Module(host, source.Config{
-		Options: d.out.Source, Forges: d.cfg.Source.Forges, PublicURL: d.cfg.API.PublicURL, Retention: d.cfg.Retention.Runs,
-		Runnable: runnable(fsm.SourceCoordinator), PollOnly: d.out.Polling, Runs: runs, Releases: releases,
+		Options: b.out.Source, Forges: b.cfg.Source.Forges, PublicURL: b.cfg.API.PublicURL, Retention: b.cfg.Retention.Runs,
+		Runnable: runnable(fsm.SourceCoordinator), PollOnly: b.out.Polling, Runs: runs, Releases: releases,
 		WhyWaiting: func(ctx context.Context, run string) (string, bool, error) {
-			why, err := scheduler.Why(ctx, d.store, d.Scheduler(), run)
+			why, err := scheduler.Why(ctx, host.Store, b.later.Scheduler(), run)
 			reason, noAgent := why.Summary()
 			return reason, noAgent, err
 		},
 	})
 	if err != nil {
-		return err
+		return nil, err
 	}
-	d.add(m)
+	b.set.add(m)
 
-	m, err = migration.Module(host, migration.ModuleConfig{Steps: d.out.MigrationSteps, Owner: d.cfg.Postgres.Owner})
+	m, err = migration.Module(host, migration.ModuleConfig{Steps: b.out.MigrationSteps, Owner: b.cfg.Postgres.Owner})
 	if err != nil {
-		return err
+		return nil, err
 	}
-	d.add(m)
-	return nil
+	b.set.add(m)
+	return deploys, nil
 }
 
-// addInspection adds what shows the fleet to people: doctor, the audit log, the console and the API's description.
-func (d *Daemon) addInspection(host Host) {
+// addDoctor adds doctor and the routes of the audit log.
+func (b *moduleBuilder) addDoctor(host Host) *doctor.Examiner {
 	cfg := doctor.Config{
-		Identity: d.out.Identity, AuthorityFile: d.cfg.Cluster.TLS.CA.Name, Site: d.site, Publishers: d.publishers(), Running: d.ctx, Go: d.aside,
+		Identity: b.out.Identity, AuthorityFile: b.cfg.Cluster.TLS.CA.Name, Site: b.site.keeper, Publishers: b.site.publishers,
+		Running: b.life.ctx, Go: b.life.aside,
 	}
-	if d.distributed() {
-		cfg.SnapshotEvery = uint64(d.cfg.Cluster.Snapshots.Entries)
+	if b.distributed() {
+		cfg.SnapshotEvery = uint64(b.cfg.Cluster.Snapshots.Entries)
 	}
 	m, examiner := doctor.Module(host, cfg)
-	d.examiner = examiner
-	d.add(m)
-	d.add(Module{Name: "audit-log", Routes: d.audit.Routes()})
+	b.set.add(m)
+	b.set.add(Module{Name: "audit-log", Routes: b.consensus.audit.Routes()})
+	return examiner
+}
 
-	api := http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) { d.api.ServeInternal(w, r) }) // the server is made later
-	m, d.console = console.Module(host, console.Config{
-		API: api, Identity: d.out.Identity, Go: d.aside,
-		Committer: d.serviceTokens.Committer, OIDC: d.cfg.API.OIDC, PublicURL: d.cfg.API.PublicURL, TrustsKey: d.trustsKey,
+// addConsole adds the console and the API's description.
+func (b *moduleBuilder) addConsole(host Host, tokens credentials.Tokens) *console.Console {
+	m, pages := console.Module(host, console.Config{
+		API: http.HandlerFunc(b.later.serveInternal), Identity: b.out.Identity, Go: b.life.aside,
+		Committer: tokens.Committer, OIDC: b.cfg.API.OIDC, PublicURL: b.cfg.API.PublicURL, TrustsKey: b.auth.trustsKey,
 	})
-	d.add(m)
-	mounted := func() []access.Route { shared, _ := d.api.Routes(); return shared }
-	d.add(Module{Name: "api-description", Routes: []access.Route{openapi.Route(mounted, d.out.Version.Version)}})
+	b.set.add(m)
+	b.set.add(Module{Name: "api-description", Routes: []access.Route{openapi.Route(b.later.mountedRoutes, b.out.Version.Version)}})
+	return pages
 }
 
 // addRecovery adds what guards and recovers the database, the artifact store and Raft's state.
-func (d *Daemon) addRecovery(host Host, secrets *secret.Secrets) {
-	recovery := d.recovery("")
+func (b *moduleBuilder) addRecovery(host Host, secrets *secret.Secrets) {
+	recovery := b.site.recovery
 	recovery.LackedKeys = secrets.Lacks
-	d.add(commitwitness.Module(host, commitwitness.Config{
-		Witness: d.witness, Recovery: recovery, ContinueOnLoss: d.cfg.Postgres.OnLoss == config.Continue,
+	b.set.add(commitwitness.Module(host, commitwitness.Config{
+		Witness: b.db.witness, Recovery: recovery, ContinueOnLoss: b.cfg.Postgres.OnLoss == config.Continue,
 	}))
-	d.add(Module{Name: "store-site", Routes: d.site.Routes()})
-	d.add(raftrecovery.Module(host, raftrecovery.Config{Files: raftrecovery.FilesOf(d.cfg, d.self), Node: d.raft}))
+	b.set.add(Module{Name: "store-site", Routes: b.site.keeper.Routes()})
+	b.set.add(raftrecovery.Module(host, raftrecovery.Config{Files: raftrecovery.FilesOf(b.cfg, b.self), Node: b.consensus.raft}))
 }
 
 // warnOfConfig logs a warning, and keeps it for doctor.
-func (d *Daemon) warnOfConfig(warning string) {
-	d.log.Warn(warning)
-	d.out.ConfigWarnings = append(slices.Clip(d.out.ConfigWarnings), warning)
+func (b *moduleBuilder) warnOfConfig(warning string) {
+	b.log.Warn(warning)
+	b.warnings = append(b.warnings, warning)
 }

@@ -1,4 +1,4 @@
-// Identity and coordination engine: who this process is, and Raft over QUIC or the standalone backend.
+// The coordination engine: Raft over QUIC with its membership, or the standalone backend.
 
 package daemon
 
@@ -6,159 +6,151 @@ import (
 	"context"
 	"errors"
 	"path/filepath"
+	"sync/atomic"
 
 	"github.com/forgeyard/forgeyard/cluster"
-	"github.com/forgeyard/forgeyard/cluster/config"
 	"github.com/forgeyard/forgeyard/cluster/local"
 	"github.com/forgeyard/forgeyard/cluster/membership"
 	"github.com/forgeyard/forgeyard/cluster/raftnode"
 	"github.com/forgeyard/forgeyard/cluster/raftnode/early"
+	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/audit"
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/recovery/bootwitness"
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/recovery/raftrecovery"
-	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/storesite"
 	"github.com/forgeyard/forgeyard/fsm"
-	"github.com/forgeyard/forgeyard/transport/echo"
-	"github.com/forgeyard/forgeyard/transport/pki"
+	"github.com/forgeyard/forgeyard/transport"
 	"github.com/forgeyard/forgeyard/transport/rafttransport"
 )
 
-// protocol is what this build speaks; Max is also the highest feature version that it supports.
-var protocol = fsm.VersionRange{Min: 1, Max: uint32(fsm.LatestFeature())}
+// consensus is the open coordination engine, with the parts that are built directly on it.
+type consensus struct {
+	*process
+	engine    cluster.Backend // as it was opened
+	backend   cluster.Backend // the engine with metrics, which the other parts use
+	audit     *audit.Log      // here, because each record names the current epoch
+	endpoints *endpoints
 
-// identify binds the data directory to the certificate's node, or in standalone
-// mode without a certificate to ids minted once, and takes a new incarnation.
-func (d *Daemon) identify(context.Context) error {
-	want, mustMatch := config.NodeState{Cluster: cluster.NewClusterID(), Node: cluster.NewNodeID()}, false
-	if d.out.Identity != nil {
-		subject := d.out.Identity.Subject()
-		node, ok := subject.NodeID()
-		if !ok {
-			return pki.ErrKind
-		}
-		want, mustMatch = config.NodeState{Cluster: subject.Cluster, Node: node}, true
-	}
-	bound, err := config.Persist(d.cfg.IdentityDir(), want, mustMatch)
-	if err != nil {
-		return err
-	}
-	d.self = cluster.Identity{Cluster: bound.Cluster, Node: bound.Node, Incarnation: cluster.NewIncarnationID(), Name: d.cfg.Cluster.NodeID}
-	return nil
+	// These are nil in standalone mode.
+	raft      *raftnode.Node
+	nodes     *transport.Endpoint
+	admission *membership.Admission
+	members   *membership.Registrar
 }
 
-// use makes the engine known to the parts that were made before it.
-func (d *Daemon) use(b cluster.Backend) {
-	d.engine, d.backend = b, d.meters.proposals.Wrap(b)
-	if d.out.Watch != nil {
-		d.backend = d.out.Watch(d.backend)
+// newConsensus takes over an open engine, and lets the handshakes of the endpoints read its view.
+func newConsensus(p *process, db *database, e *endpoints, engine cluster.Backend) *consensus {
+	p.life.onStop("the coordination engine", func(context.Context) error { return engine.Close() })
+	backend := p.meters.proposals.Wrap(engine)
+	if p.out.Watch != nil {
+		backend = p.out.Watch(backend)
 	}
-	d.known.Store(&d.backend)
-	d.site = &storesite.Keeper{DB: d.store, Self: d.self, View: d.backend.View, URL: d.cfg.CAS.URL}
+	e.later.backend.Store(&backend)
+	signer := func() (fsm.NodeID, fsm.Epoch) { return p.self.Node, backend.View().Epoch }
+	return &consensus{
+		process: p, engine: engine, backend: backend, endpoints: e,
+		audit: audit.New(audit.Config{Store: db.store, Dir: p.cfg.DataDir, Signer: signer, Now: p.out.Now, Logger: p.log}),
+	}
 }
 
-func (d *Daemon) distributed() bool { return d.cfg.Cluster.Mode == config.Distributed }
-
-func (d *Daemon) openConsensus(ctx context.Context) error {
-	if d.distributed() {
-		return d.openRaft(ctx)
+func openConsensus(ctx context.Context, p *process, db *database, start Start) (*consensus, error) {
+	if p.distributed() {
+		return openRaft(ctx, p, db, start)
 	}
 	b, err := local.Open(local.Config{
-		Dir: filepath.Join(d.cfg.DataDir, "standalone"), Self: d.self, Name: d.cfg.Cluster.Name, Protocol: protocol, Logger: d.log, Now: d.out.Now,
+		Dir: filepath.Join(p.cfg.DataDir, "standalone"), Self: p.self, Name: p.cfg.Cluster.Name, Protocol: protocol, Logger: p.log, Now: p.out.Now,
 	})
 	if err != nil {
-		return err
+		return nil, err
 	}
-	d.use(b)
-	d.onStop("the coordination engine", func(context.Context) error { return b.Close() })
-	return nil
+	return newConsensus(p, db, newEndpoints(p), b), nil
 }
 
 // openRaft opens the nodes' endpoint, the Raft engine over it, and membership.
-func (d *Daemon) openRaft(ctx context.Context) (err error) {
-	d.directory = membership.NewDirectory()
-	d.admission = membership.NewAdmission(d.self, d.log, d.out.Now)
-	d.onStop("admission", func(context.Context) error { d.admission.Close(); return nil })
-	if d.endpoint, err = d.listen(d.out.Cluster, pki.KindNode, d.cfg.Cluster.Limits.Connections, d.admitNode); err != nil {
-		return err
+func openRaft(ctx context.Context, p *process, db *database, start Start) (*consensus, error) {
+	e, directory := newEndpoints(p), membership.NewDirectory()
+	admission := membership.NewAdmission(p.self, p.log, p.out.Now)
+	p.life.onStop("admission", func(context.Context) error { admission.Close(); return nil })
+	nodes, err := e.serveNodes(admission, directory)
+	if err != nil {
+		return nil, err
 	}
-	d.endpoint.SetResolver(d.directory.Resolve)
-	release := closeFirst(d.out.Cluster)
-	d.onStop("the nodes' endpoint", func(context.Context) error { release(); return d.endpoint.Close() })
-	if l := d.out.Lifelines; l != nil {
-		d.work.Go(func() { echo.ServeLifelines(l, d.self.Incarnation) })
-		d.onStop("the lifelines", func(context.Context) error { return l.Close() })
-	}
-	joiner := &membership.Joiner{Control: d.endpoint, Seeds: d.cfg.Cluster.Seeds, Member: d.member(), Logger: d.log}
-	if d.start.Bootstrap {
+	joiner := &membership.Joiner{Control: nodes, Seeds: p.cfg.Cluster.Seeds, Member: p.member(), Logger: p.log}
+	if start.Bootstrap {
 		if err := joiner.CheckNoCluster(ctx); err != nil {
-			return err
+			return nil, err
 		}
 	}
-	if err := d.openBootWitness(); err != nil {
-		return err
-	}
-	node, err := d.openNode()
-	if err != nil {
-		return err
-	}
-	d.use(node)
-	d.directory.Bind(func() fsm.View { return node.View().View })
-	d.members = membership.Start(membership.Config{
-		Engine: node, Control: d.endpoint, Tokens: d.store.Tokens(), Audit: d.audit,
-		Protocol: protocol, Logger: d.log, Now: d.out.Now,
+	boots, err := bootwitness.Open(bootwitness.Config{
+		Files: raftrecovery.FilesOf(p.cfg, p.self), Store: db.store, Endpoint: nodes, Logger: p.log, Stop: p.life.fail,
 	})
-	d.onStop("membership", func(context.Context) error { d.members.Close(); return nil })
-	d.watchBoots(node)
-	d.admission.Bind(node, d.endpoint) // last: until all is served that peers may ask for, they are told to ask again
-	if node.Fresh() && !d.start.Bootstrap {
-		d.join(joiner, node)
+	if err != nil {
+		return nil, err
 	}
-	return nil
+	e.later.boots.Store(boots)
+	node, err := openNode(p, nodes, directory, start)
+	if err != nil {
+		return nil, err
+	}
+	c := newConsensus(p, db, e, node)
+	directory.Bind(func() fsm.View { return node.View().View })
+	members := membership.Start(membership.Config{
+		Engine: node, Control: nodes, Tokens: db.store.Tokens(), Audit: c.audit,
+		Protocol: protocol, Logger: p.log, Now: p.out.Now,
+	})
+	p.life.onStop("membership", func(context.Context) error { members.Close(); return nil })
+	c.raft, c.nodes, c.admission, c.members = node, nodes, admission, members
+
+	boots.Bind(node)
+	p.life.vital("boot witness", boots.Run) // not a service, because the first Raft message waits for the witness
+	admission.Bind(node, nodes)             // last, so that peers are told to retry until every handler above is registered
+	if node.Fresh() && !start.Bootstrap {
+		join(p, joiner, node, start, func(v fsm.View) { // the members in a join reply may connect before this node's log names them
+			directory.Learn(v)
+			admission.Trust(v)
+		})
+	}
+	return c, nil
 }
 
 // openNode starts the Raft engine.
-func (d *Daemon) openNode() (*raftnode.Node, error) {
-	heartbeat, election, lease := d.cfg.Cluster.Timers.Scaled()
+func openNode(p *process, nodes *transport.Endpoint, directory *membership.Directory, start Start) (*raftnode.Node, error) {
+	heartbeat, election, lease := p.cfg.Cluster.Timers.Scaled()
 	timers := raftnode.DefaultTimers()
 	timers.HeartbeatTimeout, timers.ElectionTimeout, timers.LeaderLeaseTimeout = heartbeat, election, lease
 	carrier := rafttransport.New(rafttransport.Config{
-		Endpoint: d.endpoint, Self: d.self.Node, HeartbeatTimeout: heartbeat, ElectionTimeout: election, Logger: d.log, Now: d.out.Now,
+		Endpoint: nodes, Self: p.self.Node, HeartbeatTimeout: heartbeat, ElectionTimeout: election, Logger: p.log, Now: p.out.Now,
 	})
+	var earlyElection *early.Outside
+	if p.cfg.Cluster.EarlyElection && p.out.Probe != nil {
+		earlyElection = &early.Outside{Dial: p.out.Probe, Resolve: directory.Resolve, Lifeline: p.out.Lifeline}
+	}
 	node, err := raftnode.Open(raftnode.Config{
-		Self: d.self, Member: d.member(), Dir: filepath.Join(d.cfg.DataDir, "raft"), IdentityDir: d.cfg.IdentityDir(),
-		Transport: carrier, Control: d.endpoint, Timers: timers, Bootstrap: d.start.Bootstrap, ClusterName: d.cfg.Cluster.Name,
+		Self: p.self, Member: p.member(), Dir: filepath.Join(p.cfg.DataDir, "raft"), IdentityDir: p.cfg.IdentityDir(),
+		Transport: carrier, Control: nodes, Timers: timers, Bootstrap: start.Bootstrap, ClusterName: p.cfg.Cluster.Name,
 		Snapshots: raftnode.SnapshotPolicy{
-			Entries: uint64(d.cfg.Cluster.Snapshots.Entries), Bytes: uint64(d.cfg.Cluster.Snapshots.Bytes), Trailing: d.out.Trailing,
+			Entries: uint64(p.cfg.Cluster.Snapshots.Entries), Bytes: uint64(p.cfg.Cluster.Snapshots.Bytes), Trailing: p.out.Trailing,
 		},
-		Logger: d.log, Now: d.out.Now, Exit: d.out.Exit, Applied: d.out.Applied, Early: d.early(),
-		WrapLog: d.out.Disk.Log, WrapStable: d.out.Disk.Stable, WrapSnapshots: d.out.Disk.Snapshots,
+		Logger: p.log, Now: p.out.Now, Exit: p.out.Exit, Applied: p.out.Applied, Early: earlyElection,
+		WrapLog: p.out.Disk.Log, WrapStable: p.out.Disk.Stable, WrapSnapshots: p.out.Disk.Snapshots,
 	})
 	if err != nil {
 		return nil, errors.Join(err, carrier.Close())
 	}
-	d.onStop("the coordination engine", func(context.Context) error { return node.Close() })
 	return node, nil
-}
-
-// early is what early election uses; nil when it is off.
-func (d *Daemon) early() *early.Outside {
-	if !d.cfg.Cluster.EarlyElection || d.out.Probe == nil {
-		return nil
-	}
-	return &early.Outside{Dial: d.out.Probe, Resolve: d.directory.Resolve, Lifeline: d.out.Lifeline}
 }
 
 // join redeems the token, if this start has one, and asks for the log until it comes. An
 // observer has no log, so it comes here at every start and fetches the view instead.
-func (d *Daemon) join(joiner *membership.Joiner, node *raftnode.Node) {
+func join(p *process, joiner *membership.Joiner, node *raftnode.Node, start Start, trust func(fsm.View)) {
+	var observing atomic.Bool
 	admitted := func(v fsm.View) {
-		d.trust(v)
-		if m, _ := v.Member(d.self.Node); m.Role == fsm.Observer && !d.observing.Swap(true) {
-			d.background("observer", func(ctx context.Context) error { return joiner.Observe(ctx, v, d.out.Now, node.Observe) })
+		trust(v)
+		if m, _ := v.Member(p.self.Node); m.Role == fsm.Observer && !observing.Swap(true) {
+			p.life.background("view-observer", func(ctx context.Context) error { return joiner.Observe(ctx, v, p.out.Now, node.Observe) })
 		}
 	}
-	d.background("join", func(ctx context.Context) error {
-		if d.start.Token != "" {
-			v, err := joiner.Join(ctx, d.start.Token)
+	p.life.background("join", func(ctx context.Context) error {
+		if start.Token != "" {
+			v, err := joiner.Join(ctx, start.Token)
 			if err != nil {
 				return err
 			}
@@ -168,32 +160,11 @@ func (d *Daemon) join(joiner *membership.Joiner, node *raftnode.Node) {
 	})
 }
 
-// trust lets the members of a join reply speak to this node before its own log names them.
-func (d *Daemon) trust(v fsm.View) {
-	d.directory.Learn(v)
-	d.admission.Trust(v)
-}
+var errNoView = errors.New("no committed view has arrived yet")
 
-// member is what this node says of itself.
-func (d *Daemon) member() fsm.Member {
-	return fsm.Member{
-		Node: d.self.Node, Incarnation: d.self.Incarnation, Name: d.self.Name, Endpoint: fsm.Endpoint(d.cfg.Cluster.Advertise),
-		Agents: fsm.Endpoint(d.cfg.Agents.Advertise), Protocol: protocol, Build: d.out.Version.Version,
+func (c *consensus) hasView(context.Context) error {
+	if !c.backend.View().Initialised() {
+		return errNoView
 	}
-}
-
-func (d *Daemon) openBootWitness() error {
-	w, err := bootwitness.Open(bootwitness.Config{
-		Files: raftrecovery.FilesOf(d.cfg, d.self), Store: d.store, Endpoint: d.endpoint, Logger: d.log, Stop: d.fail,
-	})
-	d.boots.Store(w)
-	return err
-}
-
-// watchBoots starts at once and not as a service, because the first Raft message waits for it.
-func (d *Daemon) watchBoots(node *raftnode.Node) {
-	d.raft = node
-	w := d.boots.Load()
-	w.Bind(node)
-	d.vital("boot witness", w.Run)
+	return nil
 }

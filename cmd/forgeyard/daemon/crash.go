@@ -5,6 +5,7 @@ package daemon
 import (
 	"net/http"
 
+	"github.com/forgeyard/forgeyard/actors"
 	"github.com/forgeyard/forgeyard/cluster/access"
 )
 
@@ -14,14 +15,14 @@ import (
 const crashEnv = "FORGEYARD_CRASH"
 
 // crashRoutes are for the administration socket; none unless crashes are allowed.
-func (d *Daemon) crashRoutes() []access.Route {
-	if !d.out.Actors.AllowCrash {
+func crashRoutes(cfg actors.Config, system *actors.System) []access.Route {
+	if !cfg.AllowCrash {
 		return nil
 	}
 	return []access.Route{{
 		Method: http.MethodPost, Pattern: "/v1/debug/crash", Permission: access.ClusterManage,
 		Handler: http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-			if err := d.system.Crash(r.URL.Query().Get("path")); err != nil {
+			if err := system.Crash(r.URL.Query().Get("path")); err != nil {
 				access.WriteError(w, access.ErrNotFound.Because("%v", err))
 				return
 			}

@@ -3,18 +3,14 @@
 package daemon
 
 import (
-	"log/slog"
 	"testing"
 
 	"github.com/stretchr/testify/require"
 
 	"github.com/forgeyard/forgeyard/actors"
-	"github.com/forgeyard/forgeyard/cluster/config"
 )
 
 func TestCrashRoutesNeedPermission(t *testing.T) {
-	out := Outside{Logger: slog.New(slog.DiscardHandler)}
-	require.Empty(t, New(config.Config{}, Start{}, out).crashRoutes())
-	out.Actors = actors.Config{AllowCrash: true}
-	require.Len(t, New(config.Config{}, Start{}, out).crashRoutes(), 1)
+	require.Empty(t, crashRoutes(actors.Config{}, nil))
+	require.Len(t, crashRoutes(actors.Config{AllowCrash: true}, nil), 1)
 }

@@ -5,14 +5,11 @@ package daemon
 import (
 	"context"
 	"errors"
+	"sync/atomic"
 	"time"
 
 	"github.com/forgeyard/forgeyard/cluster"
-	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/audit"
-	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/pointers"
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/recovery/commitwitness"
-	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/recovery/dbrecovery"
-	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/storesite"
 	"github.com/forgeyard/forgeyard/roles/scheduler"
 	"github.com/forgeyard/forgeyard/roles/store"
 )
@@ -26,63 +23,71 @@ const (
 	laterTry   = time.Minute
 )
 
+// database is the daemon's connection to PostgreSQL, which may be down.
+type database struct {
+	*process
+	store     *store.Store
+	witness   *commitwitness.Witness
+	reached   atomic.Bool // a readiness check has seen PostgreSQL writable
+	migrating atomic.Bool // the schema may lack migrations of this build
+}
+
 // openDatabase opens the pools and brings the schema up. A server that is down
 // is tried again in the background; a database that is not ours ends the daemon.
-func (d *Daemon) openDatabase(ctx context.Context) error {
+func openDatabase(ctx context.Context, p *process) (*database, error) {
 	var dsn [3]string
-	for i, ref := range []interface{ Read() (string, error) }{d.cfg.Postgres.Owner, d.cfg.Postgres.App, d.cfg.Postgres.Direct} {
+	for i, ref := range []interface{ Read() (string, error) }{p.cfg.Postgres.Owner, p.cfg.Postgres.App, p.cfg.Postgres.Direct} {
 		var err error
 		if dsn[i], err = ref.Read(); err != nil {
-			return err
+			return nil, err
 		}
 	}
 	if dsn[0] != "" {
 		if err := store.CheckDSN(dsn[0]); err != nil {
-			return store.ErrDSN.Wrap(err, "postgres.owner cannot be read")
+			return nil, store.ErrDSN.Wrap(err, "postgres.owner cannot be read")
 		}
 	}
-	d.witness = commitwitness.Open(d.cfg.DataDir, d.self.Node, d.log)
+	witness := commitwitness.Open(p.cfg.DataDir, p.self.Node, p.log)
 	var warm []string
-	if !d.out.Polling { // planning takes no virtual time, so there it would not shorten a failover
+	if !p.out.Polling { // planning takes no virtual time, so there it would not shorten a failover
 		warm = scheduler.Statements()
 	}
-	var err error
-	d.store, err = store.Open(ctx, store.Config{
+	pools, err := store.Open(ctx, store.Config{
 		Owner: dsn[0], App: dsn[1], Direct: dsn[2],
-		Cluster: d.self.Cluster, Name: d.self.Name, Logger: d.log, Now: d.out.Now, Observe: d.meters.fenced,
-		Warm: warm, Dial: d.out.Postgres, Witness: d.witness.Witness,
+		Cluster: p.self.Cluster, Name: p.self.Name, Logger: p.log, Now: p.out.Now, Observe: p.meters.fenced,
+		Warm: warm, Dial: p.out.Postgres, Witness: witness.Witness,
 	})
 	if err != nil {
-		return err
+		return nil, err
 	}
-	d.onStop("the database", func(context.Context) error { d.store.Close(); return nil })
-	d.openAudit()
+	p.life.onStop("the database", func(context.Context) error { pools.Close(); return nil })
+	db := &database{process: p, store: pools, witness: witness}
 	try, cancel := context.WithTimeout(ctx, firstTry)
 	defer cancel()
-	if err := d.migrate(try); err == nil {
-		return nil
+	if err := db.migrate(try); err == nil {
+		return db, nil
 	} else if final(err) {
-		return err
+		return nil, err
 	}
-	d.background("database", d.migrateLater)
-	return nil
+	p.life.background("database", db.migrateLater)
+	return db, nil
 }
 
-func (d *Daemon) migrate(ctx context.Context) error {
-	if d.cfg.Postgres.Owner.IsZero() {
+func (db *database) migrate(ctx context.Context) error {
+	if db.cfg.Postgres.Owner.IsZero() {
 		return nil // somebody else migrates; the pools check the schema's owner at every connect
 	}
-	err := d.store.Migrate(ctx)
+	err := db.store.Migrate(ctx)
 	// An owner that may not log in will never migrate, and another daemon may have done it.
-	d.migrating.Store(err != nil && !errors.Is(err, store.ErrDSN))
+	db.migrating.Store(err != nil && !errors.Is(err, store.ErrDSN))
 	if err != nil && !final(err) {
-		d.log.Warn("PostgreSQL is not ready; roles stay off until it is", "error", err)
+		db.log.Warn("PostgreSQL is not ready; roles stay off until it is", "error", err)
 	}
 	return err
 }
 
 // migrateLater tries until it succeeds, ctx ends, or trying is pointless.
-func (d *Daemon) migrateLater(ctx context.Context) error {
+func (db *database) migrateLater(ctx context.Context) error {
 	for {
 		select {
 		case <-ctx.Done():
@@ -90,7 +95,7 @@ func (d *Daemon) migrateLater(ctx context.Context) error {
 		case <-time.After(retryEvery):
 		}
 		try, cancel := context.WithTimeout(ctx, laterTry)
-		err := d.migrate(try)
+		err := db.migrate(try)
 		cancel()
 		if err == nil || final(err) {
 			return err
@@ -108,19 +113,25 @@ func final(err error) bool {
 	return false
 }
 
-func (d *Daemon) openAudit() {
-	d.audit = audit.New(audit.Config{Store: d.store, Dir: d.cfg.DataDir, Signer: d.signs, Now: d.out.Now, Logger: d.log})
-}
+// readyGrace is how long PostgreSQL may be away before a ready daemon becomes unready.
+const readyGrace = 5 * time.Second
 
-// recovery is the recovery of the database. A reason makes it needed whatever the database looks like.
-func (d *Daemon) recovery(reason string) dbrecovery.Recovery {
-	return dbrecovery.Recovery{Store: d.store, Backend: d.backend, Migrate: d.migrate, Reason: reason, Surveyor: storesite.Surveyor{
-		Cluster: d.self.Cluster, URL: d.cfg.CAS.URL, Publishers: d.publishers(), Processes: d.site.Processes,
-	}}
-}
-
-// publishers are for reading pointers. One that is configured wrongly ends the start in the release module.
-func (d *Daemon) publishers() pointers.Publishers {
-	all, _ := pointers.Open(d.cfg.Release.Publishers, d.out.Release.Publishers)
-	return all
+// ready forgives a short outage: a blip must not take the whole fleet out
+// of a load balancer. A daemon that never reached PostgreSQL is not ready.
+func (db *database) ready(context.Context) error {
+	if refusal := db.store.Refusal(); refusal != nil {
+		return refusal
+	}
+	ok, since := db.store.Writable()
+	if ok && db.migrating.Load() {
+		return store.ErrNotMigrated.Because("this build's migrations have not finished")
+	}
+	if ok {
+		db.reached.Store(true)
+		return nil
+	}
+	if since > readyGrace || !db.reached.Load() {
+		return store.ErrUnavailable
+	}
+	return nil
 }

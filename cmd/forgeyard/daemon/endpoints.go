@@ -7,30 +7,45 @@ import (
 	"fmt"
 	"net"
 
+	"github.com/forgeyard/forgeyard/cluster/membership"
+	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/operations"
 	"github.com/forgeyard/forgeyard/fsm"
 	"github.com/forgeyard/forgeyard/transport"
+	"github.com/forgeyard/forgeyard/transport/echo"
 	"github.com/forgeyard/forgeyard/transport/pki"
 )
 
+// endpoints opens both sockets, answers their handshakes, and keeps what refused handshakes have shown.
+type endpoints struct {
+	*process
+	later        laterConsensus
+	removal      operations.Removal
+	revokedHosts revokedHosts
+}
+
+func newEndpoints(p *process) *endpoints {
+	return &endpoints{process: p, removal: operations.Removal{End: p.life.fail}}
+}
+
 // listen opens an endpoint that accepts one kind of peer, and at most so many connections.
-func (d *Daemon) listen(conn net.PacketConn, accept pki.Kind, most int, admit func(
+func (e *endpoints) listen(conn net.PacketConn, accept pki.Kind, most int, admit func(
 	transport.Peer, transport.Family, string,
 ) error) (*transport.Endpoint, error) {
 	return transport.Listen(transport.Config{
-		Conn: conn, Identity: d.out.Identity, Accept: accept, AcceptHosts: accept == pki.KindAgent,
-		Hello: d.hello, Admit: admit, Rejected: d.heardRefusal, Incumbent: d.incumbent,
-		Limits: transport.Limits{Connections: most}, Logger: d.log, Now: d.out.Now,
-		Echo: accept == pki.KindNode && d.cfg.Cluster.EarlyElection,
+		Conn: conn, Identity: e.out.Identity, Accept: accept, AcceptHosts: accept == pki.KindAgent,
+		Hello: e.hello, Admit: admit, Rejected: e.heardRefusal, Incumbent: e.incumbent,
+		Limits: transport.Limits{Connections: most}, Logger: e.log, Now: e.out.Now,
+		Echo: accept == pki.KindNode && e.cfg.Cluster.EarlyElection,
 	})
 }
 
 // hello is what this process says of itself on every new connection.
-func (d *Daemon) hello() transport.Hello {
+func (e *endpoints) hello() transport.Hello {
 	h := transport.Hello{
-		Cluster: d.self.Cluster, ID: d.self.Node.String(), Incarnation: d.self.Incarnation,
-		ProtocolMin: protocol.Min, ProtocolMax: protocol.Max, Endpoint: d.cfg.Cluster.Advertise,
+		Cluster: e.self.Cluster, ID: e.self.Node.String(), Incarnation: e.self.Incarnation,
+		ProtocolMin: protocol.Min, ProtocolMax: protocol.Max, Endpoint: e.cfg.Cluster.Advertise,
 	}
-	if b := d.known.Load(); b != nil {
+	if b := e.later.backend.Load(); b != nil {
 		h.Generation = (*b).View().FoundedGeneration() // a follower that missed a raised generation must still catch up
 	}
 	return h
@@ -38,37 +53,52 @@ func (d *Daemon) hello() transport.Hello {
 
 // serveAgents opens the agents' socket. Agents demand a node's certificate of
 // their cluster, so a standalone daemon without one takes submissions only.
-func (d *Daemon) serveAgents(context.Context) (err error) {
-	if d.out.Identity == nil {
-		d.log.Warn("no node certificate: agents cannot connect", "hint", fmt.Sprintf(
+func (e *endpoints) serveAgents(modules []Module) error {
+	if e.out.Identity == nil {
+		e.log.Warn("no node certificate: agents cannot connect", "hint", fmt.Sprintf(
 			"run `forgeyard pki init --cluster-id %s` and `forgeyard pki issue node NAME --id %s --out %s`, then restart",
-			d.self.Cluster, d.self.Node, d.cfg.IdentityDir()))
+			e.self.Cluster, e.self.Node, e.cfg.IdentityDir()))
 		return nil
 	}
 	anyAgent := func(transport.Peer, transport.Family, string) error { return nil } // kind and family were checked
-	if d.agents, err = d.listen(d.out.Agents, pki.KindAgent, d.cfg.Cluster.Limits.Agents, anyAgent); err != nil {
+	agents, err := e.listen(e.out.Agents, pki.KindAgent, e.cfg.Cluster.Limits.Agents, anyAgent)
+	if err != nil {
 		return err
 	}
-	for _, m := range d.modules {
+	for _, m := range modules {
 		if m.ServeAgents != nil {
-			m.ServeAgents(d.agents)
+			m.ServeAgents(agents)
 		}
 	}
-	d.onStop("the agents' endpoint", func(context.Context) error { return d.agents.Close() })
+	e.life.onStop("the agents' endpoint", func(context.Context) error { return agents.Close() })
 	return nil
 }
 
-// admitNode is the admission policy of the nodes' socket.
-func (d *Daemon) admitNode(p transport.Peer, family transport.Family, method string) error {
-	if err := d.admission.Admit(p, family, method); err != nil || family != transport.FamilyRaft {
-		return err
+// serveNodes opens the nodes' socket, and the TCP port on which other voters notice the end of this process.
+func (e *endpoints) serveNodes(admission *membership.Admission, directory *membership.Directory) (*transport.Endpoint, error) {
+	admit := func(peer transport.Peer, family transport.Family, method string) error {
+		if err := admission.Admit(peer, family, method); err != nil || family != transport.FamilyRaft {
+			return err
+		}
+		return e.later.boots.Load().Admit(e.life.ctx, peer.Node()) // admission refuses every peer until the witness exists
 	}
-	return d.boots.Load().Admit(d.ctx, p.Node())
+	nodes, err := e.listen(e.out.Cluster, pki.KindNode, e.cfg.Cluster.Limits.Connections, admit)
+	if err != nil {
+		return nil, err
+	}
+	nodes.SetResolver(directory.Resolve)
+	release := closeFirst(e.out.Cluster)
+	e.life.onStop("the nodes' endpoint", func(context.Context) error { release(); return nodes.Close() })
+	if l := e.out.Lifelines; l != nil {
+		e.life.work.Go(func() { echo.ServeLifelines(l, e.self.Incarnation) })
+		e.life.onStop("the lifelines", func(context.Context) error { return l.Close() })
+	}
+	return nodes, nil
 }
 
 // incumbent is the committed process of a node.
-func (d *Daemon) incumbent(node fsm.NodeID) (committed fsm.IncarnationID) {
-	if b := d.known.Load(); b != nil {
+func (e *endpoints) incumbent(node fsm.NodeID) (committed fsm.IncarnationID) {
+	if b := e.later.backend.Load(); b != nil {
 		m, _ := (*b).View().Member(node)
 		committed = m.Incarnation
 	}
@@ -76,14 +106,14 @@ func (d *Daemon) incumbent(node fsm.NodeID) (committed fsm.IncarnationID) {
 }
 
 // heardRefusal is how a node learns that it is a duplicate or was removed.
-func (d *Daemon) heardRefusal(_ net.Addr, peer pki.Subject, err *transport.Error) {
-	if w := d.boots.Load(); w != nil && err.Remote && err.Code == transport.CodeDuplicate {
+func (e *endpoints) heardRefusal(_ net.Addr, peer pki.Subject, err *transport.Error) {
+	if w := e.later.boots.Load(); w != nil && err.Remote && err.Code == transport.CodeDuplicate {
 		w.Refused(err)
 	}
 	if !err.Remote && err.Code == transport.CodeRevoked && peer.Kind == pki.KindHost {
-		d.revokedHosts.refused(peer.ID)
+		e.revokedHosts.refused(peer.ID)
 	}
-	if b := d.known.Load(); b != nil {
-		d.removal.Refused(*b, peer, err)
+	if b := e.later.backend.Load(); b != nil {
+		e.removal.Refused(*b, peer, err)
 	}
 }

@@ -5,6 +5,7 @@ package daemon
 import (
 	"context"
 	"errors"
+	"log/slog"
 	"time"
 
 	"github.com/forgeyard/forgeyard/cluster"
@@ -27,92 +28,95 @@ var errTicketUsed = &cluster.Error{
 	Hint: "if the cluster exists, add this machine as a new node; if a standalone daemon ran again, stop it and repeat forgeyard init --adopt",
 }
 
-// readTicket turns a ticket into the flags it stands for. Flags that were given win.
-func (d *Daemon) readTicket(ctx context.Context) (err error) {
-	if !d.distributed() || d.start != (Start{}) {
-		return nil
+// readTicket returns the ticket and the flags that it stands for. Flags that were given win, and the ticket is then ignored.
+func readTicket(ctx context.Context, p *process, db *database, start Start) (firststart.Ticket, Start, error) {
+	if !p.distributed() || start != (Start{}) {
+		return firststart.Ticket{}, start, nil
 	}
-	if d.ticket, err = firststart.Read(d.cfg.DataDir); err != nil {
-		return err
+	ticket, err := firststart.Read(p.cfg.DataDir)
+	if err != nil {
+		return ticket, start, err
 	}
-	if d.ticket.Join != nil {
-		d.start.Token = d.ticket.Join.Token
+	if ticket.Join != nil {
+		start.Token = ticket.Join.Token
 	}
-	found := d.ticket.Found
-	if found == nil || raftnode.HadState(d.cfg.IdentityDir()) {
-		return nil
+	found := ticket.Found
+	if found == nil || raftnode.HadState(p.cfg.IdentityDir()) {
+		return ticket, start, nil
 	}
 	ctx, cancel := context.WithTimeout(ctx, foundingTimeout)
 	defer cancel()
-	db, err := d.store.Inspect(ctx)
+	state, err := db.store.Inspect(ctx)
 	if err != nil {
-		return err
+		return ticket, start, err
 	}
-	if db.Generation != found.Generation || db.HighestEpoch != found.Epoch {
-		return errTicketUsed
+	if state.Generation != found.Generation || state.HighestEpoch != found.Epoch {
+		return ticket, start, errTicketUsed
 	}
-	d.start.Bootstrap = true
-	return nil
+	start.Bootstrap = true
+	return ticket, start, nil
 }
 
 // useTicket finishes what the ticket asks for. An adoption ends before any role starts: the new Raft group
 // counts its epochs from 1, and none of them may meet the standalone daemon's in the same generation.
-func (d *Daemon) useTicket(ctx context.Context) error {
-	if join := d.ticket.Join; join != nil {
-		d.background("first start", func(ctx context.Context) error {
-			if err := d.retryFirstStart(ctx, func() error { return d.takeSeat(ctx, join.Voter) }); err != nil {
+func useTicket(ctx context.Context, c *consensus, recovery dbrecovery.Recovery, ticket firststart.Ticket) error {
+	if join := ticket.Join; join != nil {
+		c.life.background("first start", func(ctx context.Context) error {
+			if err := retryFirstStart(ctx, c.log, func() error { return finishJoining(ctx, c, join.Voter) }); err != nil {
 				return err
 			}
-			return firststart.Remove(d.cfg.DataDir)
+			return firststart.Remove(c.cfg.DataDir)
 		})
 	}
-	found := d.ticket.Found
+	found := ticket.Found
 	if found == nil {
 		return nil
 	}
 	ctx, cancel := context.WithTimeout(ctx, foundingTimeout)
 	defer cancel()
-	err := d.retryFirstStart(ctx, func() error {
-		if err := d.hasView(ctx); err != nil || !found.Adopt || d.backend.View().Generation > found.Generation {
+	err := retryFirstStart(ctx, c.log, func() error {
+		if err := c.hasView(ctx); err != nil || !found.Adopt || c.backend.View().Generation > found.Generation {
 			return err
 		}
-		plan, err := d.recovery("adopted from a standalone daemon").Run(ctx)
+		recovery.Reason = "adopted from a standalone daemon"
+		plan, err := recovery.Run(ctx)
 		if err != nil {
 			return err
 		}
-		return d.audit.Record(ctx, cluster.AuditRecord{
+		return c.audit.Record(ctx, cluster.AuditRecord{
 			Actor: firstStartActor, Action: dbrecovery.Action, Target: "postgresql", Outcome: "accepted", Detail: plan.Detail(),
 		})
 	})
 	if err != nil {
 		return err
 	}
-	return firststart.Remove(d.cfg.DataDir)
+	return firststart.Remove(c.cfg.DataDir)
 }
 
 var errNotJoined = errors.New("this node has not joined yet")
 
-func (d *Daemon) takeSeat(ctx context.Context, voter bool) error {
-	m, known := d.backend.View().Member(d.self.Node)
+// finishJoining promotes this node once it has joined, if it is to be a voter.
+func finishJoining(ctx context.Context, c *consensus, voter bool) error {
+	m, known := c.backend.View().Member(c.self.Node)
 	switch {
 	case !known || m.State == fsm.Joining:
 		return errNotJoined
 	case !voter || m.Role != fsm.Learner:
 		return nil
 	}
-	_, err := d.members.Promote(ctx, membership.PromoteRequest{Node: d.self.Node.String()}, firstStartActor)
+	_, err := c.members.Promote(ctx, membership.PromoteRequest{Node: c.self.Node.String()}, firstStartActor)
 	return err
 }
 
 // retryFirstStart repeats step until it succeeds. It waits longer after each refusal, since each is audited.
-func (d *Daemon) retryFirstStart(ctx context.Context, step func() error) error {
+func retryFirstStart(ctx context.Context, log *slog.Logger, step func() error) error {
 	for refusals := 0; ; {
 		err := step()
 		if err == nil {
 			return nil
 		}
 		if !errors.Is(err, errNotJoined) && !errors.Is(err, errNoView) {
-			d.log.Info("first start: not done yet", "error", err)
+			log.Info("first start: not done yet", "error", err)
 			refusals++
 		}
 		if ended := backoff.Sleep(ctx, backoff.Delay(refusals, firstStartRetry, 30*time.Second)); ended != nil {

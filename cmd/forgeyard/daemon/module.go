@@ -13,11 +13,11 @@ import (
 
 	"github.com/forgeyard/forgeyard/cluster"
 	"github.com/forgeyard/forgeyard/cluster/access"
-	"github.com/forgeyard/forgeyard/cluster/exclusive"
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/server"
 	"github.com/forgeyard/forgeyard/fsm"
 	"github.com/forgeyard/forgeyard/migrations"
 	"github.com/forgeyard/forgeyard/roles/module"
+	"github.com/forgeyard/forgeyard/roles/store"
 )
 
 // The seam is in package module.
@@ -27,23 +27,24 @@ type (
 	NewModule = module.New
 )
 
-// makeModules runs once the database, consensus and the artifact store are open, and before any actor starts.
-func (d *Daemon) makeModules(ctx context.Context) error {
-	if err := d.addBuiltinModules(ctx); err != nil {
-		return err
-	}
-	if err := d.loadAPICertificate(); err != nil {
-		return err
-	}
-	for _, newModule := range d.out.Modules {
-		m, err := newModule(d.host())
+// moduleSet collects the modules of a starting daemon.
+type moduleSet struct {
+	life     *lifetime
+	migrator *store.Store // nil without postgres.owner: migrations are then skipped
+	modules  []Module
+}
+
+// addEmbedded makes and checks an embedder's modules.
+func (s *moduleSet) addEmbedded(host Host, constructors []NewModule) error {
+	for _, newModule := range constructors {
+		m, err := newModule(host)
 		if err != nil {
 			return err
 		}
-		if err := d.checkModule(m); err != nil {
+		if err := s.checkModule(m); err != nil {
 			return err
 		}
-		d.add(m)
+		s.add(m)
 	}
 	return nil
 }
@@ -51,8 +52,8 @@ func (d *Daemon) makeModules(ctx context.Context) error {
 var roleName = regexp.MustCompile(`^[A-Za-z][A-Za-z0-9]{0,31}$`)
 
 // checkModule refuses an embedder's module whose names are malformed or taken.
-func (d *Daemon) checkModule(m Module) error {
-	if m.Name == "" || slices.ContainsFunc(d.modules, func(other Module) bool { return other.Name == m.Name }) {
+func (s *moduleSet) checkModule(m Module) error {
+	if m.Name == "" || slices.ContainsFunc(s.modules, func(other Module) bool { return other.Name == m.Name }) {
 		return fmt.Errorf("module %q needs a name of its own", m.Name)
 	}
 	for _, p := range m.Permissions {
@@ -66,7 +67,7 @@ func (d *Daemon) checkModule(m Module) error {
 	if m.Role == nil || !m.Role.Role.Custom() || !roleName.MatchString(m.RoleName) {
 		return fmt.Errorf("module %s: the role name %q needs a role from %d up, and must match %s", m.Name, m.RoleName, fsm.FirstCustomRole, roleName)
 	}
-	names := d.roleNames()
+	names := roleNames(s.modules)
 	for r := range fsm.FirstCustomRole {
 		names[r] = r.String()
 	}
@@ -79,43 +80,36 @@ func (d *Daemon) checkModule(m Module) error {
 }
 
 // add makes a module part of the daemon and starts its background work.
-func (d *Daemon) add(m Module) {
-	if m.Migrations != nil && !d.cfg.Postgres.Owner.IsZero() {
-		m = d.withMigrations(m)
+func (s *moduleSet) add(m Module) {
+	if m.Migrations != nil && s.migrator != nil {
+		m = s.withMigrations(m)
 	}
 	if m.Close != nil {
-		d.onStop("module "+m.Name, m.Close)
+		s.life.onStop("module "+m.Name, m.Close)
 	}
 	for _, work := range m.Background {
-		d.background(work.Name, work.Run)
+		s.life.background(work.Name, work.Run)
 	}
-	d.modules = append(d.modules, m)
-}
-
-func (d *Daemon) host() Host {
-	return Host{
-		Self: d.self, Store: d.store, Coordination: d.backend, Blobs: d.blobs, Bus: d.bus, DataDir: d.cfg.DataDir, Logger: d.log, Now: d.out.Now,
-		Endpoint: d.endpoint, Scopes: exclusive.New(d.backend, d.out.Now), Audit: d.audit,
-	}
+	s.modules = append(s.modules, m)
 }
 
 var errNotMigrated = errors.New("the module's migrations have not been applied yet")
 
 // withMigrations applies a module's migrations in the background, for PostgreSQL may be away. Until then the daemon is
 // unready and the module's role waits.
-func (d *Daemon) withMigrations(m Module) Module {
+func (s *moduleSet) withMigrations(m Module) Module {
 	applied := make(chan struct{})
 	set := migrations.Module{Name: m.Name, Files: m.Migrations}
-	d.background("migrations of "+m.Name, func(ctx context.Context) error {
+	s.life.background("migrations of "+m.Name, func(ctx context.Context) error {
 		for {
 			try, cancel := context.WithTimeout(ctx, laterTry)
-			err := d.store.MigrateWith(try, set)
+			err := s.migrator.MigrateWith(try, set)
 			cancel()
 			if err == nil {
 				close(applied)
 				return nil
 			}
-			d.log.Warn("a module's migrations failed and will be retried", "module", set.Name, "error", err)
+			s.life.log.Warn("a module's migrations failed and will be retried", "module", set.Name, "error", err)
 			select {
 			case <-ctx.Done():
 				return nil
@@ -147,18 +141,18 @@ func (d *Daemon) withMigrations(m Module) Module {
 }
 
 // fromModules concatenates one list of every module.
-func fromModules[T any](d *Daemon, list func(Module) []T) []T {
+func fromModules[T any](modules []Module, list func(Module) []T) []T {
 	var all []T
-	for _, m := range d.modules {
+	for _, m := range modules {
 		all = append(all, list(m)...)
 	}
 	return all
 }
 
 // roleNames are the names that embedders gave their roles.
-func (d *Daemon) roleNames() map[fsm.Role]string {
+func roleNames(modules []Module) map[fsm.Role]string {
 	names := map[fsm.Role]string{}
-	for _, m := range d.modules {
+	for _, m := range modules {
 		if m.RoleName != "" {
 			names[m.Role.Role] = m.RoleName
 		}
@@ -167,6 +161,6 @@ func (d *Daemon) roleNames() map[fsm.Role]string {
 }
 
 // customPermissions are those that modules have added.
-func (d *Daemon) customPermissions() []access.Permission {
-	return fromModules(d, func(m Module) []access.Permission { return m.Permissions })
+func customPermissions(modules []Module) []access.Permission {
+	return fromModules(modules, func(m Module) []access.Permission { return m.Permissions })
 }

@@ -21,8 +21,8 @@ import (
 
 func TestModulesWithBadNamesAreRefused(t *testing.T) {
 	role := func(r fsm.Role) *actors.RoleSpec { return &actors.RoleSpec{Role: r} }
-	d := &Daemon{modules: []Module{{Name: "first", Role: role(128), RoleName: "First"}}}
-	require.NoError(t, d.checkModule(Module{Name: "m", Role: role(129), RoleName: "Second", Permissions: []access.Permission{"m.read"}}))
+	set := &moduleSet{modules: []Module{{Name: "first", Role: role(128), RoleName: "First"}}}
+	require.NoError(t, set.checkModule(Module{Name: "m", Role: role(129), RoleName: "Second", Permissions: []access.Permission{"m.read"}}))
 	for want, m := range map[string]Module{
 		"needs a name of its own":               {Name: "first"},
 		`"run.everything" must be AREA.VERB`:    {Name: "m", Permissions: []access.Permission{"run.everything"}},
@@ -32,14 +32,15 @@ func TestModulesWithBadNamesAreRefused(t *testing.T) {
 		"another role is named First":           {Name: "m", Role: role(129), RoleName: "first"},
 		"another role is named SchedulerLeader": {Name: "m", Role: role(129), RoleName: "SchedulerLeader"},
 	} {
-		require.ErrorContains(t, d.checkModule(m), want)
+		require.ErrorContains(t, set.checkModule(m), want)
 	}
 }
 
 func TestFailedBackgroundWorkEndsTheDaemon(t *testing.T) {
 	d := New(config.Config{}, Start{}, Outside{Logger: slog.New(slog.DiscardHandler), Now: time.Now})
 	broken := errors.New("broken")
-	d.add(Module{Name: "m", Background: []actors.Service{{Name: "work", Run: func(context.Context) error { return broken }}}})
+	set := moduleSet{life: d.life}
+	set.add(Module{Name: "m", Background: []actors.Service{{Name: "work", Run: func(context.Context) error { return broken }}}})
 	require.ErrorIs(t, <-d.Failed(), broken)
 	require.NoError(t, d.Stop(t.Context()))
 }
@@ -49,7 +50,8 @@ func TestBackgroundWorkRestartsAfterAPanic(t *testing.T) {
 		var log strings.Builder
 		d := New(config.Config{}, Start{}, Outside{Logger: slog.New(slog.NewTextHandler(&log, nil)), Now: time.Now})
 		starts, running := 0, make(chan struct{})
-		d.add(Module{Name: "m", Background: []actors.Service{{Name: "count", Run: func(ctx context.Context) error {
+		set := moduleSet{life: d.life}
+		set.add(Module{Name: "m", Background: []actors.Service{{Name: "count", Run: func(ctx context.Context) error {
 			starts++
 			if starts <= 5 {
 				panic("boom")

@@ -4,44 +4,59 @@ package daemon
 
 import (
 	"context"
+	"log/slog"
 	"slices"
+	"sync/atomic"
 	"time"
 
 	"github.com/forgeyard/forgeyard/actors"
 	"github.com/forgeyard/forgeyard/cluster"
+	"github.com/forgeyard/forgeyard/cluster/health"
 	"github.com/forgeyard/forgeyard/cluster/reconcile"
+	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/operations"
 	"github.com/forgeyard/forgeyard/fsm"
+	"github.com/forgeyard/forgeyard/roles/store"
 )
 
-// startRoles begins to follow the committed views. The reporter is set before
-// the backend's first ping can carry a report.
-func (d *Daemon) startRoles(context.Context) error {
-	specs := d.runnable()
+// roleRuntime runs the modules' roles and services.
+type roleRuntime struct {
+	log        *slog.Logger
+	backend    cluster.Backend
+	service    *cluster.Service
+	reporter   *healthReporter
+	status     *fleetStatus
+	reconciler *reconcile.Reconciler
+	system     *actors.System
+}
+
+// startRoles begins to follow the committed views. The reporter is set before the backend's first ping can carry a report.
+func startRoles(p *process, db *database, c *consensus, modules builtins, later *laterParts) (*roleRuntime, error) {
+	specs := runnable(modules.all, p.cfg.Roles)
 	roles := make([]fsm.Role, len(specs))
 	for i, s := range specs {
 		roles[i] = s.Role
 	}
-	d.service = cluster.NewService(cluster.ServiceConfig{
-		Backend: d.backend, Tracer: d.meters.guards, Logger: d.log, Now: d.out.Now, Exit: d.out.Exit, Roles: roles,
+	trees := cluster.NewService(cluster.ServiceConfig{
+		Backend: c.backend, Tracer: p.meters.guards, Logger: p.log, Now: p.out.Now, Exit: p.out.Exit, Roles: roles,
 	})
-	report := func() cluster.HealthReport { return d.report(roles) }
-	d.backend.SetReporter(report)
-	d.planner = actors.NewPlacement(d.self.Node, d.out.Now)
-	d.observe(report)
-	d.reconciler = reconcile.New(reconcile.Config{Coordination: d.backend, Database: d.store, Logger: d.log, Now: d.out.Now})
-	cfg := d.out.Actors
-	cfg.Trees, cfg.Backend, cfg.Roles, cfg.NewPlanner = d.service, d.backend, specs, d.planner.Begin
-	cfg.Reconciler = d.reconciler
-	cfg.Services = fromModules(d, func(m Module) []actors.Service { return m.Services })
-	cfg.Services = append(cfg.Services, actors.Service{Name: "audit-backlog", Run: d.audit.Run})
-	cfg.Tracer, cfg.Logger, cfg.Now, cfg.Exit = d.meters.guards, d.log, d.out.Now, d.out.Exit
+	reporter := &healthReporter{self: p.self, store: db.store, backend: c.backend, service: trees, operations: modules.operations, roles: roles}
+	c.backend.SetReporter(reporter.report)
+	planner := actors.NewPlacement(p.self.Node, p.out.Now)
+	status := observe(c, db.witness, health.Config{Own: reporter.report, Backoff: planner.Delays, RoleNames: roleNames(modules.all)})
+	later.Authority = status
+	reconciler := reconcile.New(reconcile.Config{Coordination: c.backend, Database: db.store, Logger: p.log, Now: p.out.Now})
+
+	cfg := p.out.Actors
+	cfg.Trees, cfg.Backend, cfg.Roles, cfg.NewPlanner, cfg.Reconciler = trees, c.backend, specs, planner.Begin, reconciler
+	cfg.Services = fromModules(modules.all, func(m Module) []actors.Service { return m.Services })
+	cfg.Services = append(cfg.Services, actors.Service{Name: "audit-backlog", Run: c.audit.Run})
+	cfg.Tracer, cfg.Logger, cfg.Now, cfg.Exit = p.meters.guards, p.log, p.out.Now, p.out.Exit
 	system, err := actors.Start(cfg)
 	if err != nil {
-		return err
+		return nil, err
 	}
-	d.system = system
-	d.service.Start()
-	return nil
+	trees.Start()
+	return &roleRuntime{log: p.log, backend: c.backend, service: trees, reporter: reporter, status: status, reconciler: reconciler, system: system}, nil
 }
 
 // releaseBound is how long a stopping daemon tries to release its roles and to
@@ -49,48 +64,57 @@ func (d *Daemon) startRoles(context.Context) error {
 // vacates the roles of a silent node anyway.
 const releaseBound = 2 * time.Second
 
-// stopRoles revokes every guard, ends the trees and the actor system, and hands
+// stop revokes every guard, ends the trees and the actor system, and hands
 // leadership over. It runs before everything else stops, so that roles are
 // released and not lost.
-func (d *Daemon) stopRoles(ctx context.Context) error {
-	if d.system == nil {
-		return nil
-	}
-	d.leaving.Store(true)
+func (r *roleRuntime) stop(ctx context.Context) error {
+	r.reporter.leaving.Store(true)
 	release, cancel := context.WithTimeout(ctx, releaseBound)
 	defer cancel()
-	if err := d.service.Close(release); err != nil {
-		d.log.Warn("roles were not released; the fleet vacates them", "error", err)
+	if err := r.service.Close(release); err != nil {
+		r.log.Warn("roles were not released; the fleet vacates them", "error", err)
 	}
-	if _, leads := d.backend.Leadership(); leads {
-		if err := d.backend.StepDown(release, "the daemon stops"); err != nil {
-			d.log.Info("leadership was not handed over", "error", err)
+	if _, leads := r.backend.Leadership(); leads {
+		if err := r.backend.StepDown(release, "the daemon stops"); err != nil {
+			r.log.Info("leadership was not handed over", "error", err)
 		}
 	}
-	return d.system.Stop(ctx)
+	return r.system.Stop(ctx)
 }
 
 // runnable lists the modules' roles that this daemon may run. The setting roles chooses among Forgeyard's own; an
 // embedder's role runs wherever its module is.
-func (d *Daemon) runnable() []actors.RoleSpec {
+func runnable(modules []Module, allowed []fsm.Role) []actors.RoleSpec {
 	var specs []actors.RoleSpec
-	for _, m := range d.modules {
-		if m.Role != nil && (slices.Contains(d.cfg.Roles, m.Role.Role) || m.Role.Role.Custom()) {
+	for _, m := range modules {
+		if m.Role != nil && (slices.Contains(allowed, m.Role.Role) || m.Role.Role.Custom()) {
 			specs = append(specs, *m.Role)
 		}
 	}
 	return specs
 }
 
+// healthReporter collects this node's health report.
+type healthReporter struct {
+	self       cluster.Identity
+	store      *store.Store
+	backend    cluster.Backend
+	service    *cluster.Service
+	operations *operations.Node
+	roles      []fsm.Role
+	leaving    atomic.Bool // the roles are being given up for good
+}
+
 // report is what this node tells the leader with every ping. A node that stops
 // runs no role any more, or the leader would hand it back what it has released.
-func (d *Daemon) report(roles []fsm.Role) cluster.HealthReport {
-	writable, since := d.store.Writable()
-	if d.leaving.Load() {
+func (r *healthReporter) report() cluster.HealthReport {
+	roles := r.roles
+	writable, since := r.store.Writable()
+	if r.leaving.Load() {
 		roles = nil
 	}
 	return cluster.HealthReport{
-		Node: d.self.Node, Incarnation: d.self.Incarnation, PGWritable: writable, PGWritableFor: since,
-		RunnableRoles: roles, AppliedIndex: d.backend.View().Index, Roles: d.service.Status(), Unfit: d.operations.Unfit(),
+		Node: r.self.Node, Incarnation: r.self.Incarnation, PGWritable: writable, PGWritableFor: since,
+		RunnableRoles: roles, AppliedIndex: r.backend.View().Index, Roles: r.service.Status(), Unfit: r.operations.Unfit(),
 	}
 }

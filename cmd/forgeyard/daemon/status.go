@@ -9,10 +9,8 @@ import (
 
 	"github.com/fxamacker/cbor/v2"
 
-	"github.com/forgeyard/forgeyard/cluster"
-	"github.com/forgeyard/forgeyard/cluster/diagnosis"
 	"github.com/forgeyard/forgeyard/cluster/health"
-	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/doctor"
+	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/recovery/commitwitness"
 	"github.com/forgeyard/forgeyard/fsm"
 	"github.com/forgeyard/forgeyard/roles/scheduler"
 	"github.com/forgeyard/forgeyard/transport"
@@ -25,41 +23,43 @@ const (
 	methodEcho  = "echo"
 )
 
-// observe starts to watch leader and members.
-func (d *Daemon) observe(report func() cluster.HealthReport) {
-	_, election, _ := d.cfg.Cluster.Timers.Scaled()
-	cfg := health.Config{
-		Coordination: d.backend, Own: report, Backoff: d.planner.Delays, Election: election, Now: d.out.Now, Logger: d.log,
-		RoleNames: d.roleNames(),
+// fleetStatus is this node's knowledge of the leader and the members.
+type fleetStatus struct {
+	ctx      context.Context // ends when the daemon stops
+	observer *health.Observer
+}
+
+// observe starts to watch the leader and the members. The caller sets the fields of cfg that describe the roles.
+func observe(c *consensus, commits *commitwitness.Witness, cfg health.Config) *fleetStatus {
+	_, cfg.Election, _ = c.cfg.Cluster.Timers.Scaled()
+	cfg.Coordination, cfg.Now, cfg.Logger = c.backend, c.out.Now, c.log
+	if c.nodes != nil {
+		calls := statusCalls{nodes: c.nodes, commits: commits}
+		cfg.Ask, cfg.Probe = calls.askFacts, calls.echo
 	}
-	if d.endpoint != nil {
-		cfg.Ask, cfg.Probe = d.askFacts, d.echo
-	}
-	d.observer = health.New(cfg)
-	if d.endpoint != nil {
-		d.endpoint.Handle(transport.FamilyControl, methodFacts, func(context.Context, transport.Peer, []byte) (any, error) {
-			return json.Marshal(d.observer.Facts())
+	observer := health.New(cfg)
+	if c.nodes != nil {
+		c.nodes.Handle(transport.FamilyControl, methodFacts, func(context.Context, transport.Peer, []byte) (any, error) {
+			return json.Marshal(observer.Facts())
 		})
-		d.endpoint.Handle(transport.FamilyControl, methodEcho, func(_ context.Context, _ transport.Peer, body []byte) (any, error) {
+		c.nodes.Handle(transport.FamilyControl, methodEcho, func(_ context.Context, _ transport.Peer, body []byte) (any, error) {
 			var witness []byte
 			if cbor.Unmarshal(body, &witness) == nil { // the first release sends "true"
-				d.witness.Learn(witness)
+				commits.Learn(witness)
 			}
 			return true, nil
 		})
 	}
-	d.background("observer", func(ctx context.Context) error {
-		d.observer.Run(ctx)
+	c.life.background("observer", func(ctx context.Context) error {
+		observer.Run(ctx)
 		return nil
 	})
+	return &fleetStatus{ctx: c.life.ctx, observer: observer}
 }
 
-// signs is what audit records name: this node, under the epoch it knows.
-func (d *Daemon) signs() (fsm.NodeID, fsm.Epoch) { return d.self.Node, d.backend.View().Epoch }
-
 // Scheduler tells whether somebody schedules now, and why not when nobody does.
-func (d *Daemon) Scheduler() scheduler.RoleState {
-	status := health.Build(d.observer.Observe(d.ctx))
+func (s *fleetStatus) Scheduler() scheduler.RoleState {
+	status := health.Build(s.observer.Observe(s.ctx))
 	for _, row := range status.RoleRows {
 		if row.Role != fsm.SchedulerLeader {
 			continue
@@ -73,40 +73,27 @@ func (d *Daemon) Scheduler() scheduler.RoleState {
 	return scheduler.RoleState{Reason: "no node has ever been given the role"}
 }
 
-func (d *Daemon) askFacts(ctx context.Context, leader fsm.NodeID) (health.Facts, error) {
+// statusCalls are the observer's requests to other daemons.
+type statusCalls struct {
+	nodes   *transport.Endpoint
+	commits *commitwitness.Witness
+}
+
+func (s *statusCalls) askFacts(ctx context.Context, leader fsm.NodeID) (health.Facts, error) {
 	var text []byte
 	var f health.Facts
-	if err := d.endpoint.Call(ctx, leader, transport.FamilyControl, methodFacts, true, &text); err != nil {
+	if err := s.nodes.Call(ctx, leader, transport.FamilyControl, methodFacts, true, &text); err != nil {
 		return f, err
 	}
 	return f, json.Unmarshal(text, &f)
 }
 
 // echo probes a member, and tells it what PostgreSQL has acknowledged.
-func (d *Daemon) echo(ctx context.Context, n fsm.NodeID) error {
-	witness, err := json.Marshal(d.witness.Known())
+func (s *statusCalls) echo(ctx context.Context, n fsm.NodeID) error {
+	witness, err := json.Marshal(s.commits.Known())
 	if err != nil {
 		return err
 	}
 	var yes bool
-	return d.endpoint.Call(ctx, n, transport.FamilyControl, methodEcho, witness, &yes)
-}
-
-// bindExaminer gives doctor the parts that were made after it.
-func (d *Daemon) bindExaminer() {
-	parts := doctor.Parts{Observer: d.observer, Actors: d.system, ConfigWarnings: d.out.ConfigWarnings}
-	for _, m := range d.modules {
-		if m.Findings != nil {
-			parts.Findings = append(parts.Findings, m.Findings)
-		}
-	}
-	parts.Unready = func(ctx context.Context) (failed []diagnosis.Unready) {
-		for _, r := range d.checks.Run(ctx) {
-			if r.Err != nil {
-				failed = append(failed, diagnosis.Unready{Check: r.Name, Reason: r.Err.Error()})
-			}
-		}
-		return failed
-	}
-	d.examiner.Bind(parts)
+	return s.nodes.Call(ctx, n, transport.FamilyControl, methodEcho, witness, &yes)
 }

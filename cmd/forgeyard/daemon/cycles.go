@@ -1,0 +1,76 @@
+// The references from a part of the daemon to a part that is built after it.
+//
+// Two more cycles are closed where they arise: admission in addRoles, and doctor, which examines every part, in bindExaminer.
+
+package daemon
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net/http"
+	"sync/atomic"
+
+	"github.com/forgeyard/forgeyard/cluster"
+	"github.com/forgeyard/forgeyard/cluster/access"
+	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/recovery/bootwitness"
+	"github.com/forgeyard/forgeyard/cmd/forgeyard/server"
+	"github.com/forgeyard/forgeyard/roles/scheduler"
+)
+
+// laterConsensus closes the handshake cycle: Raft and the boot witness run over the nodes' endpoint, and that endpoint's
+// handshakes consult both. A peer may connect while they are still nil.
+type laterConsensus struct {
+	backend atomic.Pointer[cluster.Backend]
+	boots   atomic.Pointer[bootwitness.Witness] // always nil in standalone mode
+}
+
+// laterParts closes the two cycles of the modules.
+type laterParts struct {
+	// The status cycle: the fleet's status includes the modules' roles, and modules use the status to explain why a run waits.
+	// The field is set before any role starts or any route is served.
+	scheduler.Authority
+
+	// The API cycle: the API serves the modules' routes, while the console calls the API, and a drain waits for its requests.
+	// The field is set before any route is served, but roles and peers may find it nil.
+	api atomic.Pointer[apiServer]
+}
+
+// apiServer is the running API.
+type apiServer struct {
+	*server.Server
+	checks      *server.Checks
+	permissions []access.Permission // those that modules have added
+}
+
+func (l *laterParts) serveInternal(w http.ResponseWriter, r *http.Request) {
+	l.api.Load().ServeInternal(w, r)
+}
+
+func (l *laterParts) permissions() []access.Permission { return l.api.Load().permissions }
+
+func (l *laterParts) mountedRoutes() []access.Route {
+	shared, _ := l.api.Load().Routes()
+	return shared
+}
+
+func (l *laterParts) awaitRequests(ctx context.Context) (unfinished int) {
+	if api := l.api.Load(); api != nil {
+		return api.AwaitRequests(ctx)
+	}
+	return 0
+}
+
+// servingButForDrain runs the readiness checks, except the one that a drained node fails.
+func (l *laterParts) servingButForDrain(ctx context.Context) error {
+	api := l.api.Load()
+	if api == nil {
+		return errors.New("it is still starting")
+	}
+	for _, r := range api.checks.Run(ctx) {
+		if r.Err != nil && r.Name != "membership" {
+			return fmt.Errorf("%s: %w", r.Name, r.Err)
+		}
+	}
+	return nil
+}

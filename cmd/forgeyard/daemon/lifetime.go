@@ -1,0 +1,103 @@
+// The lifetime of a daemon: its goroutines outside the actor tree, and the list of parts to stop.
+
+package daemon
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/forgeyard/forgeyard/transport/backoff"
+	"github.com/forgeyard/forgeyard/transport/tasks"
+)
+
+// lifetime owns everything that must end when the daemon stops.
+type lifetime struct {
+	log     *slog.Logger
+	ctx     context.Context // of background work; cancelled before the parts are stopped
+	cancel  context.CancelFunc
+	work    sync.WaitGroup
+	failed  chan error
+	started []startedPart
+}
+
+type startedPart struct {
+	name string
+	stop func(context.Context) error
+}
+
+func newLifetime(out Outside) *lifetime {
+	ctx, cancel := context.WithCancel(context.Background())
+	return &lifetime{log: out.Logger, ctx: ctx, cancel: cancel, failed: make(chan error, 4)}
+}
+
+// onStop registers how to stop a part that has just started.
+func (l *lifetime) onStop(name string, stop func(context.Context) error) {
+	l.started = append(l.started, startedPart{name, stop})
+}
+
+// end stops the parts in reverse order, and waits for the background work.
+func (l *lifetime) end(ctx context.Context, phase func(string)) error {
+	l.cancel()
+	var errs []error
+	for _, part := range slices.Backward(l.started) {
+		phase("end of " + part.name)
+		errs = append(errs, part.stop(ctx))
+	}
+	phase("end of background work")
+	l.work.Wait()
+	return errors.Join(errs...)
+}
+
+// fail asks the daemon's owner to stop the daemon because of err.
+func (l *lifetime) fail(err error) {
+	select {
+	case l.failed <- err:
+	default: // the daemon is ending already
+	}
+}
+
+// background runs f until Stop, and starts it again after a panic. An error ends the daemon.
+func (l *lifetime) background(name string, f func(context.Context) error) {
+	l.vital(name, l.restarting(name, f))
+}
+
+// vital runs f once, until Stop. It is for work that cannot be started again: an error or a panic stops the daemon in order.
+func (l *lifetime) vital(name string, f func(context.Context) error) {
+	l.work.Go(func() {
+		if err := l.protect(name, func() error { return f(l.ctx) }); err != nil && l.ctx.Err() == nil {
+			l.fail(fmt.Errorf("%s: %w", name, err))
+		}
+	})
+}
+
+// aside runs a short piece of work that outlives its request. A panic is logged.
+func (l *lifetime) aside(f func()) {
+	l.work.Go(func() { _ = l.protect("diagnosis", func() error { f(); return nil }) })
+}
+
+// restarting returns a function that calls f until f returns without a panic.
+func (l *lifetime) restarting(name string, f func(context.Context) error) func(context.Context) error {
+	return func(ctx context.Context) error {
+		pause := backoff.Pause{First: 250 * time.Millisecond, Limit: 30 * time.Second}
+		for {
+			err := l.protect(name, func() error { return f(ctx) })
+			if !errors.As(err, new(*tasks.Panic)) || pause.Sleep(ctx) != nil {
+				return err
+			}
+		}
+	}
+}
+
+// protect logs a panic of f with its stack, and returns it as an error.
+func (l *lifetime) protect(name string, f func() error) error {
+	err := tasks.Protect(f)
+	if p := (*tasks.Panic)(nil); errors.As(err, &p) && p.Unlogged() {
+		l.log.Error("background work panicked", "work", name, "reason", p.Value, "stack", string(p.Stack))
+	}
+	return err
+}

@@ -1,0 +1,55 @@
+// The first part of a daemon: its identity and settings, which every other part uses.
+
+package daemon
+
+import (
+	"log/slog"
+
+	"github.com/forgeyard/forgeyard/cluster"
+	"github.com/forgeyard/forgeyard/cluster/config"
+	"github.com/forgeyard/forgeyard/fsm"
+	"github.com/forgeyard/forgeyard/transport/pki"
+)
+
+// protocol is what this build speaks; Max is also the highest feature version that it supports.
+var protocol = fsm.VersionRange{Min: 1, Max: uint32(fsm.LatestFeature())}
+
+// process is what all parts of a daemon share. Its fields never change.
+type process struct {
+	cfg    config.Config
+	out    Outside
+	log    *slog.Logger
+	self   cluster.Identity
+	life   *lifetime
+	meters meters
+}
+
+// newProcess binds the data directory to the certificate's node, or in standalone
+// mode without a certificate to ids minted once, and takes a new incarnation.
+func newProcess(cfg config.Config, out Outside, life *lifetime) (*process, error) {
+	want, mustMatch := config.NodeState{Cluster: cluster.NewClusterID(), Node: cluster.NewNodeID()}, false
+	if out.Identity != nil {
+		subject := out.Identity.Subject()
+		node, ok := subject.NodeID()
+		if !ok {
+			return nil, pki.ErrKind
+		}
+		want, mustMatch = config.NodeState{Cluster: subject.Cluster, Node: node}, true
+	}
+	bound, err := config.Persist(cfg.IdentityDir(), want, mustMatch)
+	if err != nil {
+		return nil, err
+	}
+	self := cluster.Identity{Cluster: bound.Cluster, Node: bound.Node, Incarnation: cluster.NewIncarnationID(), Name: cfg.Cluster.NodeID}
+	return &process{cfg: cfg, out: out, log: out.Logger, self: self, life: life, meters: newMeters(out)}, nil
+}
+
+func (p *process) distributed() bool { return p.cfg.Cluster.Mode == config.Distributed }
+
+// member is what this node says of itself.
+func (p *process) member() fsm.Member {
+	return fsm.Member{
+		Node: p.self.Node, Incarnation: p.self.Incarnation, Name: p.self.Name, Endpoint: fsm.Endpoint(p.cfg.Cluster.Advertise),
+		Agents: fsm.Endpoint(p.cfg.Agents.Advertise), Protocol: protocol, Build: p.out.Version.Version,
+	}
+}
