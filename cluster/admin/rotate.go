@@ -3,6 +3,7 @@
 package admin
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"slices"
@@ -35,30 +36,50 @@ func (o *Operator) serveRotate(ctx context.Context, v fsm.View, req RotateReques
 	if revoked(v, req.Rotation.From) && v.Rotation != req.Rotation { // finished before
 		return out, nil
 	}
-	if err := readyToRotate(o.Certificates(ctx), req); err != nil || req.DryRun {
+	if err := readyToRotate(o.Certificates(ctx), req); err != nil {
+		return out, err
+	}
+	expiredBefore, err := pruneRevokedBefore(v.Revoked, req, o.now())
+	if err != nil || req.DryRun {
 		return out, err
 	}
 	op, held := o.scopes.Current(fsm.TrustRootRotation)
 	if !held {
 		// A step is one command, so an abandoned scope leaves nothing half done to inspect.
 		_, abandoned := exclusive.StateOf(v, fsm.TrustRootRotation)
-		var err error
 		if op, err = o.scopes.Begin(ctx, exclusive.Request{Scope: fsm.TrustRootRotation, Abandoned: abandoned.Epoch}); err != nil {
 			return out, err
 		}
 	}
-	err := op.Inspect(ctx, func(context.Context) error { return nil })
+	err = op.Inspect(ctx, func(context.Context) error { return nil })
 	var guard cluster.MaintenanceGuard
 	if err == nil {
 		guard, err = cluster.AwaitMaintenanceGuard(ctx, o.cfg.Backend, o.cfg.Now, cluster.RotateTrust, fsm.NodeID{})
 	}
 	if err == nil {
-		err = o.propose(ctx, fsm.RotateAuthority{Epoch: guard.Epoch(), Rotation: req.Rotation, Retire: req.Retire, Now: o.now()})
+		err = o.propose(ctx, fsm.RotateAuthority{Epoch: guard.Epoch(), Rotation: req.Rotation, Retire: req.Retire, Now: expiredBefore})
 	}
 	// Release the scope even if the caller has left: nobody else can while this process lives.
 	release, cancel := context.WithTimeout(context.WithoutCancel(ctx), cluster.DefaultRequestTimeout)
 	defer cancel()
 	return out, errors.Join(err, op.Complete(release))
+}
+
+// pruneRevokedBefore returns the time before which the entries of a full list of revocations count as expired. Retiring an
+// authority needs an entry, and makes those of its certificates unnecessary; none of them expires later than the authority.
+// Entries do not name their issuer, so those of the new authority may be dropped too, and the operator must agree.
+func pruneRevokedBefore(list []fsm.Revocation, req RotateRequest, now fsm.UnixMilli) (fsm.UnixMilli, error) {
+	hasRoom := len(list) < fsm.MaxRevoked || slices.ContainsFunc(list, func(r fsm.Revocation) bool { return r.Expires < now })
+	if req.Retire == 0 || hasRoom {
+		return now, nil
+	}
+	if !req.Force {
+		return 0, ErrRotation.Because("the list of revoked certificates is full, and the old authority needs an entry").
+			Hinted("add --force to drop the entries that expire no later than the old authority; then repeat any revocation made since pki rotate switch")
+	}
+	// Certificates that were revoked by serial number are listed for longer than any authority lasts.
+	first := slices.MinFunc(list, func(a, b fsm.Revocation) int { return cmp.Compare(a.Expires, b.Expires) })
+	return max(req.Retire, first.Expires) + 1, nil
 }
 
 func readyToRotate(fleet Certificates, req RotateRequest) error {

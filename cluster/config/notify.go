@@ -11,7 +11,8 @@ import (
 
 // Notify says who hears when a branch breaks, a rollout is undone or an approval is wanted.
 type Notify struct {
-	Receivers []Receiver `ron:"receivers" doc:"Slack(name, url) or Webhook(name, url, secret), each with optional repositories and projects; the same on every daemon"`
+	Receivers []Receiver `ron:"receivers" doc:"Slack(name, url) or Webhook(name, url, secret), with optional repositories, projects and fleet; the same on every daemon"`
+	Heartbeat SecretRef  `ron:"heartbeat" doc:"URL that the fleet calls each minute while it has a quorum and can write: File(\"…\") or Env(\"…\")"`
 }
 
 // ReceiverKind is Slack or Webhook.
@@ -35,9 +36,10 @@ type Receiver struct {
 	URL     string       `ron:"url"`
 	URLFrom SecretRef    `ron:"url_from"` // in place of URL, which is a chat's only credential
 	Secret  SecretRef    `ron:"secret"`   // Webhook
-	// With neither filter the receiver gets everything; else what matches a pattern of either.
+	// Without a filter the receiver gets everything. Otherwise it gets what matches at least one filter.
 	Repositories []string `ron:"repositories"`
 	Projects     []string `ron:"projects"`
+	Fleet        bool     `ron:"fleet"` // matches the findings about the fleet itself
 }
 
 // UnmarshalRON reads one receiver and checks it, so that an error points at it.
@@ -95,6 +97,9 @@ func (r Receiver) String() string {
 		if f.value != `""` && f.value != "None" && f.value != "[]" {
 			fields = append(fields, f.name+": "+f.value)
 		}
+	}
+	if r.Fleet {
+		fields = append(fields, "fleet: true")
 	}
 	return string(r.Kind) + "(" + strings.Join(fields, ", ") + ")"
 }

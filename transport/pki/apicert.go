@@ -126,7 +126,12 @@ func IssueAPI(dir string, hosts []string, v Validity) (*Issued, error) {
 	if template.NotAfter.After(ca.Leaf.NotAfter) {
 		template.NotAfter = ca.Leaf.NotAfter
 	}
-	return issueECDSA(template, ca.Leaf, ca.PrivateKey.(crypto.Signer))
+	issued, err := issueECDSA(template, ca.Leaf, ca.PrivateKey.(crypto.Signer))
+	if err != nil {
+		return nil, err
+	}
+	issued.CertPEM = append(issued.CertPEM, encodeCert(ca.Leaf)...) // a daemon has no other way to learn when this authority expires
+	return issued, nil
 }
 
 func apiAuthority(dir string) (tls.Certificate, error) {

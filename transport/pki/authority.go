@@ -136,6 +136,9 @@ func LoadAuthority(dir string) (*Authority, error) {
 // Cluster is the cluster whose certificates this authority signs.
 func (a *Authority) Cluster() fsm.ClusterID { return a.cluster }
 
+// Expires is when the signing authority expires. No certificate that it issues is valid for longer.
+func (a *Authority) Expires() time.Time { return a.cert.NotAfter }
+
 // CertPEM is the authority's certificate, which every peer trusts.
 func (a *Authority) CertPEM() []byte { return encodeCert(a.cert) }
 

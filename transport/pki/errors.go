@@ -58,7 +58,7 @@ var (
 	}
 	ErrExpired = &Error{
 		Code: "FY-CERT-004", Message: "the certificate is not valid at this time",
-		Hint: "check the clocks of both machines, then issue a new certificate: forgeyard pki issue",
+		Hint: "check the clocks of both machines, then renew the certificate: forgeyard fleet renew, or forgeyard pki renew",
 	}
 	ErrCluster = &Error{
 		Code: "FY-CERT-005", Message: "the certificate belongs to another cluster", Hint: "check the address: it leads to a machine of another cluster",

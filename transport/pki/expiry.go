@@ -30,7 +30,7 @@ func (i *Identity) WarnOfExpiry(ctx context.Context, log *slog.Logger, now func(
 			if left < 30*day && now().Sub(warned[e]) >= repeat {
 				warned[e] = now()
 				log.Log(ctx, level, "the "+e.What+" expires soon", "code", ExpiryCode, "expires", e.At.UTC().Format(time.RFC3339),
-					"days_left", int(left/day), "hint", "replace it with forgeyard pki renew, or an authority with forgeyard pki rotate")
+					"days_left", int(left/day), "hint", "run forgeyard fleet renew or forgeyard pki renew; for an authority, forgeyard pki extend first")
 			}
 		}
 		if current := SerialOf(i.Leaf()); current != serial {

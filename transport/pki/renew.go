@@ -11,6 +11,7 @@ import (
 	"slices"
 	"strings"
 	"syscall"
+	"time"
 
 	"github.com/forgeyard/forgeyard/transport/atomicfile"
 )
@@ -77,7 +78,7 @@ func Renew(dir, certFile string, v Validity) (*Issued, error) {
 		return nil, err
 	}
 	if old.IsCA {
-		return nil, ErrFiles.Because("%s is an authority; replace it with forgeyard pki rotate", certFile)
+		return nil, ErrFiles.Because("%s is an authority; extend it with forgeyard pki extend, or replace it with forgeyard pki rotate", certFile)
 	}
 	var issued *Issued
 	var files []replacement
@@ -94,6 +95,10 @@ func Renew(dir, certFile string, v Validity) (*Issued, error) {
 	}
 	if err != nil {
 		return nil, err
+	}
+	if end := issued.Certificate.NotAfter; time.Until(end) <= 0 && time.Until(v.or(CertificateLifetime).NotAfter) > 0 {
+		return nil, ErrExpired.Because("%s cannot be renewed, because its authority expired on %s", certFile, end.Format(time.DateOnly)).
+			Hinted("run forgeyard pki extend --dir %s, and then renew every certificate", dir)
 	}
 	// The authority file goes first, so that the holder trusts its own new certificate.
 	return issued, replaceFiles(append(files, replacement{KeyFileOf(certFile), issued.KeyPEM}, replacement{certFile, issued.CertPEM})...)

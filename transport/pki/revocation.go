@@ -109,11 +109,12 @@ func (i *Identity) IssuerOf(c *x509.Certificate) fsm.CertificateID {
 
 // Expiry is when one of the certificates that a process depends on expires.
 type Expiry struct {
-	What string // "node certificate", "authority" or "API certificate"
+	What string // "node certificate", "authority", "API certificate" or "API authority"
 	At   time.Time
 }
 
 // Expiries lists this process's certificate, its authority and, if there is one, the API certificate.
+// The API's authority is listed if the API certificate's file contains it.
 func (i *Identity) Expiries() []Expiry {
 	m := i.fresh()
 	out := []Expiry{{string(m.subject.Kind) + " certificate", m.cert.Leaf.NotAfter}}
@@ -124,7 +125,14 @@ func (i *Identity) Expiries() []Expiry {
 		}
 	}
 	if api := i.api.Load(); api != nil {
-		out = append(out, Expiry{"API certificate", api.current().Leaf.NotAfter})
+		chain := api.current()
+		out = append(out, Expiry{"API certificate", chain.Leaf.NotAfter})
+		for _, der := range chain.Certificate[1:] {
+			// An intermediate of a public authority is left out: it changes with the certificate, and the user cannot extend it.
+			if ca, err := x509.ParseCertificate(der); err == nil && ca.CheckSignatureFrom(ca) == nil && chain.Leaf.CheckSignatureFrom(ca) == nil {
+				out = append(out, Expiry{"API authority", ca.NotAfter})
+			}
+		}
 	}
 	return out
 }

@@ -69,6 +69,7 @@ func startFaults(cfg config.Config, now time.Time) (faults config.Errors) {
 		secret("notify.receivers", r.URLFrom)
 		secret("notify.receivers", r.Secret)
 	}
+	secret("notify.heartbeat", cfg.Notify.Heartbeat)
 	secret("api.oidc.client_secret", cfg.API.OIDC.ClientSecret)
 	secret("api.oidc.ca", cfg.API.OIDC.CA)
 	for _, f := range cfg.Source.Forges {

@@ -136,6 +136,7 @@ func drawFleetPlan(p *shell.Painter, plan installer.Plan) {
 				p.Line("    %s", line)
 			}
 		}
+		drawRenewals(p, h.Renew)
 		for _, unit := range h.Start {
 			p.Line("  start    %s", string(unit))
 		}
@@ -146,8 +147,21 @@ func drawFleetPlan(p *shell.Painter, plan installer.Plan) {
 			p.Hanging(11, "  note     %s", note)
 		}
 	}
+	if len(plan.Renew) > 0 {
+		p.Line("this folder  %s", p.Warn("change"))
+		drawRenewals(p, plan.Renew)
+	}
+	for _, note := range plan.Notes {
+		p.Prose("note: %s", note)
+	}
 	for _, problem := range plan.Problems {
 		p.Prose("%s: %s", p.Bad("problem"), problem)
+	}
+}
+
+func drawRenewals(p *shell.Painter, renewals []installer.Renewal) {
+	for _, r := range renewals {
+		p.Line("  renew    %s (valid until %s)", r.Path, r.Expires.Format(time.DateOnly))
 	}
 }
 
@@ -155,7 +169,8 @@ func (f *fleetApp) applyCommand() *cobra.Command {
 	return f.overwriteFlag(&cobra.Command{
 		Use: "apply [MACHINE…]", Short: "Install what differs, and restart one machine at a time", Args: shell.Args(0, -1, "[MACHINE…]"),
 		Long: "Install what differs from the folder. A daemon is restarted when the quorum can spare it, and an agent when its jobs have ended. " +
-			"The next machine is changed only when this one is ready. A new machine gets the binary that the daemons run.",
+			"The next machine is changed only when this one is ready. A new machine gets the binary that the daemons run. " +
+			"Certificates that are past half of their life are renewed.",
 		Example: "  forgeyard fleet apply\n  forgeyard fleet apply 10.0.0.21",
 		RunE:    func(c *cobra.Command, named []string) error { return f.apply(c.Context(), named) },
 	})
@@ -237,7 +252,8 @@ func (f *fleetApp) upgradeCommand() *cobra.Command {
 		Use: "upgrade BINARY [MACHINE…]", Short: "Replace the binary of every daemon, agent and host, one at a time",
 		Args: shell.Args(1, -1, "BINARY [MACHINE…]"),
 		Long: "Replace the binary on the daemons, the leader last, then on the agents and the hosts of services. No job or service is restarted. " +
-			"A machine on which it does not get ready goes back to its previous binary, and the upgrade stops. To go back, upgrade to the old binary.",
+			"A machine on which it does not get ready goes back to its previous binary, and the upgrade stops. To go back, upgrade to the old binary. " +
+			"Certificates that are past half of their life are renewed first.",
 		Example: "  forgeyard fleet upgrade forgeyard-1.4.0-linux-amd64/forgeyard",
 		RunE: func(c *cobra.Command, given []string) error {
 			image, err := shell.UntilInterrupted(c.Context(), func() ([]byte, error) { return readImage(userinput.Path(given[0])) })
@@ -292,7 +308,7 @@ func (f *fleetApp) renewCommand() *cobra.Command {
 			if err := in.Renew(c.Context(), hosts, len(named) == 0); err != nil {
 				return err
 			}
-			return f.done(hosts, "the certificates last at least a year from now; see: forgeyard pki status")
+			return f.done(hosts, "the certificates are renewed; to see when they expire: forgeyard pki status")
 		},
 	}
 	c.Flags().BoolVar(&secrets, "secrets", false, "instead, replace the key of stored secrets, and encrypt them again")

@@ -6,9 +6,11 @@ import (
 	"cmp"
 	"errors"
 	"net/mail"
+	"net/url"
 	"os"
 	"path/filepath"
 	"runtime"
+	"slices"
 	"strings"
 
 	"github.com/spf13/cobra"
@@ -19,8 +21,12 @@ import (
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/setup"
 )
 
-// adminURLVariable keeps the administrator's password out of the process list and the shell's history.
-const adminURLVariable = "FORGEYARD_INIT_POSTGRES"
+// These variables keep secret URLs out of the process list and the shell's history.
+const (
+	adminURLVariable     = "FORGEYARD_INIT_POSTGRES"
+	chatURLVariable      = "FORGEYARD_INIT_CHAT_URL"
+	heartbeatURLVariable = "FORGEYARD_INIT_HEARTBEAT_URL"
+)
 
 func databaseFlags(f *pflag.FlagSet, d *setup.Database) {
 	f.StringVar(&d.Admin, "postgres", "", "`URL` of a PostgreSQL user with CREATEROLE and CREATEDB; it is not stored (default $"+adminURLVariable+")")
@@ -99,6 +105,8 @@ func (a *app) initCommand() *cobra.Command {
 	databaseFlags(flags, &f.Database)
 	flags.StringVar(&f.CAS, "cas", "", "`URL` of the artifact store that all daemons share: s3://bucket/dir or file:///directory")
 	flags.StringVar(&f.ACMEEmail, "acme-email", "", "get the certificates of domains from Let's Encrypt with this mail `address`, and accept its terms")
+	flags.StringVar(&f.ChatURL, "chat-url", "", "`URL` of an incoming webhook of Slack, Mattermost or Discord, for notifications (default $"+chatURLVariable+")")
+	flags.StringVar(&f.HeartbeatURL, "heartbeat-url", "", "`URL` that the fleet calls each minute while it works (default $"+heartbeatURLVariable+")")
 	flags.StringVar(&f.Dir, "out", defaultFleetDir, "`directory` to write")
 	flags.StringVar(&f.Name, "name", "forgeyard", "name of the cluster")
 	flags.StringVar(&f.Binary, "binary", "", "`file` with the Linux binary for the machines (default: this one)")
@@ -123,6 +131,11 @@ func (a *app) checkInit(f *setup.Fleet) (err error) {
 	if address, err := mail.ParseAddress(f.ACMEEmail); f.ACMEEmail != "" && (err != nil || address.Address != f.ACMEEmail) {
 		return shell.Usagef("for example --acme-email ops@example.org", "--acme-email: %q is no mail address", f.ACMEEmail)
 	}
+	f.ChatURL = strings.TrimSpace(cmp.Or(f.ChatURL, a.IO.Getenv(chatURLVariable)))
+	f.HeartbeatURL = strings.TrimSpace(cmp.Or(f.HeartbeatURL, a.IO.Getenv(heartbeatURLVariable)))
+	if err := cmp.Or(checkSecretURL("--chat-url", f.ChatURL), checkSecretURL("--heartbeat-url", f.HeartbeatURL)); err != nil {
+		return err
+	}
 	switch {
 	case f.Binary != "":
 		if _, err := os.Stat(f.Binary); err != nil {
@@ -137,6 +150,16 @@ func (a *app) checkInit(f *setup.Fleet) (err error) {
 	}
 	f.Dir, err = filepath.Abs(f.Dir)
 	return err
+}
+
+// checkSecretURL checks the value of an optional flag. The error does not quote the value.
+func checkSecretURL(flag, value string) error {
+	u, err := url.Parse(value)
+	isWeb := err == nil && u.Host != "" && slices.Contains([]string{"http", "https"}, u.Scheme)
+	if value != "" && !isWeb {
+		return shell.Usagef("copy the whole URL, and put it in quotes", "%s must be an http:// or https:// URL", flag)
+	}
+	return nil
 }
 
 func drawInit(p *shell.Painter, r setup.Result, dir string, onlyServices bool) {

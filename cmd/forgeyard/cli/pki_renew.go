@@ -1,4 +1,4 @@
-// forgeyard pki renew, revoke and issue api.
+// forgeyard pki renew, extend, revoke and issue api.
 
 package cli
 
@@ -120,6 +120,39 @@ func (a *app) pkiRenewCommand() *cobra.Command {
 	c.Flags().StringVar(&dir, "dir", "pki", "directory of the authority")
 	c.Flags().IntVar(&days, "days", 365, "days until it expires")
 	return c
+}
+
+func (a *app) pkiExtendCommand() *cobra.Command {
+	var dir string
+	c := &cobra.Command{
+		Use: "extend", Short: "Make the authorities valid for ten years from now", Args: shell.NoArguments,
+		Long: "Replace ca.crt and api-ca.crt by certificates for the same keys that last ten years. It needs no running fleet,\n" +
+			"and also works after they have expired. To replace the key of the cluster's authority, use pki rotate.",
+		Example: "  forgeyard pki extend --dir fleet/pki",
+		RunE: func(c *cobra.Command, _ []string) error {
+			v := pki.Validity{NotAfter: time.Now().Add(pki.AuthorityLifetime).Truncate(time.Second).UTC()}
+			files, err := shell.UntilInterrupted(c.Context(), func() ([]string, error) { return pki.ExtendAuthorities(dir, v) })
+			if err != nil {
+				return err
+			}
+			return a.Print(shell.Result{Doc: extension{shell.APIVersion, "Extension", files, v.NotAfter}, Names: files, Draw: func(p *shell.Painter) {
+				for _, file := range files {
+					p.Line("extended until %s: %s", v.NotAfter.Format(time.DateOnly), file)
+				}
+				p.Prose("next: renew every certificate with forgeyard fleet renew or forgeyard pki renew, and give these files to CI jobs and other clients")
+			}})
+		},
+	}
+	c.Flags().StringVar(&dir, "dir", "pki", "directory of the authority")
+	return c
+}
+
+// extension is what pki extend answers.
+type extension struct {
+	APIVersion string    `json:"apiVersion"`
+	Kind       string    `json:"kind"`
+	Files      []string  `json:"files"`
+	Expires    time.Time `json:"expires"`
 }
 
 func (doc renewal) result() shell.Result {

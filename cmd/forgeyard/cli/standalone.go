@@ -46,6 +46,9 @@ func (a *app) standaloneCommand(deps Deps) *cobra.Command {
 			if err != nil {
 				return setupError(err)
 			}
+			if err := setup.RenewStandalone(dir); err != nil {
+				a.Note("warning: the certificates were not renewed: %v", err)
+			}
 			cfg, err := config.Load(config.Options{File: files.Config, Environ: a.IO.Environ})
 			if err != nil {
 				return err

@@ -41,6 +41,7 @@ var standIns = map[string]string{
 	"journalctl": ``,
 	"systemctl": `for unit; do :; done; case $1 in
 		enable) echo "$DESTDIR $unit" >"$SITE/units"; touch "$DESTDIR/$unit.running" ;;
+		restart) echo "$DESTDIR $unit restart" >"$SITE/units" ;;
 		show) case $3 in SubState*) [ ! -e "$DESTDIR/$unit.running" ] || echo SubState=running ;; esac ;;
 		esac`,
 }
@@ -89,8 +90,14 @@ func newSite(t *testing.T) *site {
 	return s
 }
 
-func (s *site) sql(user, statement string) {
-	conn, err := pgx.Connect(s.t.Context(), s.pg.DSN(user, "postgres"))
+func (s *site) sql(user, statement string) { s.exec(s.pg.DSN(user, "postgres"), statement) }
+
+func (s *site) sqlIn(database, statement string) {
+	s.exec(s.pg.DSN(postgres.Superuser, database), statement)
+}
+
+func (s *site) exec(dsn, statement string) {
+	conn, err := pgx.Connect(s.t.Context(), dsn)
 	require.NoError(s.t, err)
 	defer conn.Close(s.t.Context())
 	_, err = conn.Exec(s.t.Context(), statement)
@@ -137,8 +144,10 @@ func (s *site) await(script string) {
 }
 
 // manual returns the commands under a heading of the install page.
-func manual(t *testing.T, heading string) string {
-	page, err := os.ReadFile("../../../docs/install.md")
+func manual(t *testing.T, heading string) string { return manualPage(t, "install", heading) }
+
+func manualPage(t *testing.T, name, heading string) string {
+	page, err := os.ReadFile("../../../docs/" + name + ".md")
 	require.NoError(t, err)
 	m := regexp.MustCompile("(?s)## " + heading + "\n.*?```sh\n(.*?)```").FindSubmatch(page)
 	require.NotNil(t, m, heading)
@@ -191,6 +200,10 @@ func (s *site) serveUnits() {
 	served.Go(func() {
 		for lines := bufio.NewScanner(requests); lines.Scan(); {
 			root, unit, _ := strings.Cut(lines.Text(), " ")
+			unit, restart := strings.CutSuffix(unit, " restart")
+			if restart {
+				s.stopUnit(root, unit)
+			}
 			s.startUnit(root, unit, env)
 		}
 	})
@@ -231,15 +244,20 @@ func (s *site) startUnit(root, unit string, env []string) {
 	}
 }
 
+func (s *site) stopUnit(root, unit string) *process {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	p := s.running[root+" "+unit]
+	delete(s.running, root+" "+unit)
+	p.stop()
+	return p
+}
+
 func (s *site) root(host int) string { return filepath.Join(s.dir, fmt.Sprint(s.subnet, host)) }
 
 // stopDaemon returns the ended process; systemctl would start the unit again.
 func (s *site) stopDaemon(host int) *process {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	p := s.running[s.root(host)+" forgeyard.service"]
-	delete(s.running, s.root(host)+" forgeyard.service")
-	p.stop()
+	p := s.stopUnit(s.root(host), "forgeyard.service")
 	require.NoError(s.t, os.Remove(filepath.Join(s.root(host), "forgeyard.service.running")))
 	return p
 }

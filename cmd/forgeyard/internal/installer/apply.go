@@ -1,4 +1,4 @@
-// Applying a plan, and renewing certificates.
+// Applying a plan.
 
 package installer
 
@@ -17,8 +17,8 @@ import (
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/setup"
 )
 
-// Apply starts the daemons that do not run, and then changes one host at a time: daemons with the leader last, agents,
-// and the hosts of services. It stops at the first host that fails.
+// Apply renews the certificates that are due, starts the daemons that do not run, and then changes one host at a time:
+// daemons with the leader last, agents, and the hosts of services. It stops at the first host that fails.
 func (in Installer) Apply(ctx context.Context, p Plan, overwrite bool) error {
 	if err := cmp.Or(p.refusal(), in.keepKeys(p)); err != nil {
 		return err
@@ -28,6 +28,9 @@ func (in Installer) Apply(ctx context.Context, p Plan, overwrite bool) error {
 		return err
 	}
 	defer unlock()
+	if err := in.renewDue(ctx, p); err != nil {
+		return err
+	}
 	if err := errors.Join(in.prepareTickets(ctx, p), in.prepareImage(ctx, p)); err != nil {
 		return err
 	}
@@ -184,33 +187,4 @@ func (in Installer) push(ctx context.Context, h HostPlan, options ...string) err
 		}
 	}
 	return err
-}
-
-// Renew issues new certificates and installs them. Their holders load them without a restart. It needs no running daemon.
-func (in Installer) Renew(ctx context.Context, hosts []string, admin bool) error {
-	unlock, err := in.lock(ctx)
-	if err != nil {
-		return err
-	}
-	defer unlock()
-	p, err := in.Plan(ctx, hosts, true)
-	if err != nil {
-		return err
-	}
-	if err := p.refusal(); err != nil {
-		return err
-	}
-	if err := in.Fleet.Renew(hosts, admin); err != nil {
-		return err
-	}
-	for _, h := range p.Hosts {
-		if h.New || !in.owns(h.Host, h.state) {
-			continue
-		}
-		if err := in.push(ctx, h, "--certificates"); err != nil {
-			return err
-		}
-		in.Note("%s: renewed", h.Host)
-	}
-	return nil
 }

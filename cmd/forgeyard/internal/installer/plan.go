@@ -12,12 +12,10 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
-	"time"
 
 	"golang.org/x/sync/errgroup"
 
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/setup"
-	"github.com/forgeyard/forgeyard/transport/pki"
 )
 
 // Action is what happens to a file.
@@ -47,10 +45,12 @@ type HostPlan struct {
 	Changes []Change     `json:"changes"`
 	Start   []setup.Unit `json:"start"`
 	Restart []setup.Unit `json:"restart"`
+	Renew   []Renewal    `json:"renew,omitempty"`
 	Notes   []string     `json:"notes"`
 	Problem string       `json:"problem,omitempty"` // why apply would refuse
 
-	state state
+	state             state
+	renewalUnfinished bool // the folder has a certificate that an interrupted command has not installed
 }
 
 // writes reports whether apply must copy files to the host.
@@ -59,12 +59,16 @@ func (h HostPlan) writes() bool {
 }
 
 // Current reports whether apply has nothing to do on the host.
-func (h HostPlan) Current() bool { return !h.writes() && len(h.Restart) == 0 && h.Problem == "" }
+func (h HostPlan) Current() bool {
+	return !h.writes() && len(h.Restart)+len(h.Renew) == 0 && h.Problem == ""
+}
 
 // Plan is what apply would do.
 type Plan struct {
 	Hosts    []HostPlan `json:"hosts"`
-	Problems []string   `json:"problems"` // of the fleet, and of every host
+	Problems []string   `json:"problems"`        // of the fleet, and of every host
+	Renew    []Renewal  `json:"renew,omitempty"` // the folder's admin certificate, if it is due
+	Notes    []string   `json:"notes,omitempty"`
 }
 
 // state is what inspect.sh has printed.
@@ -119,7 +123,10 @@ const parallelLogins = 8
 
 // Plan compares the hosts with the folder. With overwrite, the folder's files replace files that were edited on a host.
 func (in Installer) Plan(ctx context.Context, hosts []string, overwrite bool) (Plan, error) {
-	p := Plan{Hosts: make([]HostPlan, len(hosts)), Problems: []string{}}
+	p := Plan{Hosts: make([]HostPlan, len(hosts)), Problems: []string{}, Notes: in.AuthorityNotes()}
+	if admin, err := in.AdminCertificate(); err == nil && admin.Due { // the first call of the fleet reports an unreadable file
+		p.Renew = []Renewal{{admin.File, admin.Expires, admin}}
+	}
 	var looks errgroup.Group
 	looks.SetLimit(parallelLogins)
 	for i, host := range hosts {
@@ -218,7 +225,8 @@ func (in Installer) planHost(ctx context.Context, host string, overwrite bool) (
 			h.planUnits(r.Units(), changed)
 		}
 	}
-	return h, nil
+	err = in.planRenewals(&h)
+	return h, err
 }
 
 // owns reports whether this folder has installed a machine under this name. Earlier releases did not record that on the
@@ -263,18 +271,10 @@ func (h *HostPlan) planUnits(units []setup.Unit, changed map[setup.Unit]bool) {
 	}
 }
 
-// renewWithin is how long before their expiry certificates are renewed. Daemons begin to warn at the same time.
-const renewWithin = 30 * 24 * time.Hour
-
 func (in Installer) notesOn(host string) []string {
 	notes := append([]string{}, in.DockerNotes(host)...)
 	for _, path := range in.Overrides(host) {
 		notes = append(notes, path+" was edited, so it no longer follows the fleet's description; delete it to have it generated")
-	}
-	for _, r := range in.Installed(host) {
-		if cert, err := pki.ReadCertificate(in.Certificate(host, r)); err == nil && time.Until(cert.NotAfter) < renewWithin {
-			return append(notes, "its certificate expires on "+cert.NotAfter.Format(time.DateOnly)+"; run: forgeyard fleet renew")
-		}
 	}
 	return notes
 }

@@ -112,6 +112,9 @@ func (in Installer) leave(ctx context.Context, host string, r setup.Role, lost b
 
 func (in Installer) revoke(ctx context.Context, host string, r setup.Role) error {
 	subject, err := in.Subject(host, r)
+	if err == nil {
+		err = in.Record(in.Certificate(host, r))
+	}
 	if err != nil {
 		return err
 	}

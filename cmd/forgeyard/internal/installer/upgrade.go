@@ -6,6 +6,7 @@ import (
 	"bytes"
 	"context"
 	"errors"
+	"slices"
 
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/setup"
 )
@@ -31,6 +32,14 @@ func (in Installer) Upgrade(ctx context.Context, hosts []string, image []byte) e
 			return errBlocked.Because("this folder has installed nothing on %s; no machine was changed", h.Host).
 				Hinted("install it first: forgeyard fleet apply")
 		}
+	}
+	for _, h := range p.Hosts {
+		if slices.Contains(h.Notes, skippedRenewal) {
+			in.Note("%s: %s", h.Host, skippedRenewal)
+		}
+	}
+	if err := in.renewDue(ctx, p); err != nil {
+		return err
 	}
 	for _, r := range setup.Roles() {
 		unit := r.Units()[len(r.Units())-1]

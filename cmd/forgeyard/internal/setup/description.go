@@ -67,6 +67,8 @@ type description struct {
 	AgentFlags   map[string][]string `yaml:"agent_flags"`
 	KeeperFlags  []string            `yaml:"keeper_flags"`
 	DockerAccess []string            `yaml:"docker_access"`
+
+	CertificateDays *int `yaml:"certificate_days"`
 }
 
 func descriptionFile(dir string) string { return filepath.Join(dir, "fleet.yaml") }
@@ -114,9 +116,9 @@ func (f *Fleet) readDescription() error {
 		if wrong := (*yaml.TypeError)(nil); !errors.As(err, &wrong) {
 			return errFolder.Because("%v", yamlsyntax.Explain(file, text, err))
 		}
-		const fields = "; it has daemons, agents, trusted_agents, deploy_hosts, agent_flags, keeper_flags and docker_access"
+		const fields = "; it has daemons, agents, trusted_agents, deploy_hosts, agent_flags, keeper_flags, certificate_days and docker_access"
 		cause := strings.NewReplacer("yaml: ", "", "unmarshal errors:\n  ", "", " in type setup.description", fields,
-			"into []string", "into a list").Replace(err.Error())
+			"into []string", "into a list", "into int", "into a whole number").Replace(err.Error())
 		if bytes.ContainsRune(text, '\u00a0') {
 			cause += "; the file has a no-break space (U+00A0), which YAML does not take for a space"
 		}
@@ -125,6 +127,10 @@ func (f *Fleet) readDescription() error {
 	if err := errors.Join(CheckHosts(d.Daemons), CheckHosts(d.Agents), CheckHosts(d.Trusted), CheckHosts(d.DeployHosts)); err != nil {
 		return errFolder.Because("%s: %v", file, err).Hinted("give each name or address once, without user, scheme or port")
 	}
+	if err := checkCertificateDays(d.CertificateDays); err != nil {
+		return errFolder.Because("%s: %v", file, err)
+	}
+	f.certificateDays = d.CertificateDays
 	if len(d.Daemons) == 0 {
 		return errFolder.Because("%s lists no daemons", file)
 	}

@@ -17,7 +17,6 @@ import (
 	"strconv"
 	"strings"
 	"text/template"
-	"time"
 
 	"github.com/forgeyard/forgeyard/cluster"
 	"github.com/forgeyard/forgeyard/cluster/access/token"
@@ -48,6 +47,7 @@ type page struct {
 	AgentFlags    []string
 	Docker        dockerUse // of the agent whose unit is rendered
 	Store         string    // the directory of a file:// artifact store
+	NewFleet      bool      // it has no releases yet, so its settings can get a retention without deleting anything
 }
 
 func (f Fleet) page(host string) page {
@@ -173,8 +173,8 @@ func (f Fleet) writeHosts() error {
 	if err != nil {
 		return err
 	}
-	for i, host := range f.Machines() {
-		if err := f.writeHost(ca, host, lifetime(i)); err != nil {
+	for _, host := range f.Machines() {
+		if err := f.writeHost(ca, host); err != nil {
 			return err
 		}
 	}
@@ -185,19 +185,14 @@ func (f Fleet) writeHosts() error {
 	)
 }
 
-// lifetime is a year and up to eleven weeks, by the host's place. So a missed renewal stops one host, not the fleet.
-func lifetime(place int) pki.Validity {
-	return pki.Validity{NotAfter: time.Now().AddDate(1, 0, 7*(place%12))}
-}
-
-func (f Fleet) writeHost(ca *pki.Authority, host string, life pki.Validity) error {
+func (f Fleet) writeHost(ca *pki.Authority, host string) error {
 	dir, p := f.HostDir(host), f.page(host)
 	manifest, generated := f.standardFiles(host), map[string][]byte{}
 	for _, r := range Roles() {
 		if !f.Has(host, r) {
 			continue
 		}
-		if err := f.writeKeys(ca, host, r, life); err != nil {
+		if err := f.writeKeys(ca, host, r); err != nil {
 			return err
 		}
 		files, err := f.ownFiles(r)
@@ -256,17 +251,17 @@ func (f Fleet) addDaemonFiles(p *page, files map[string][]byte) (err error) {
 }
 
 // writeKeys issues the certificates that a role lacks, and updates the authorities that it trusts.
-func (f Fleet) writeKeys(ca *pki.Authority, host string, r Role, life pki.Validity) error {
+func (f Fleet) writeKeys(ca *pki.Authority, host string, r Role) error {
 	dir, subject := filepath.Dir(f.Certificate(host, r)), pki.Subject{Cluster: ca.Cluster(), Kind: r.Kind(), ID: r.ID(host)}
 	if r == Daemon {
 		subject = pki.Node(ca.Cluster(), cluster.NewNodeID())
 	}
-	if err := errors.Join(issueMissing(ca, f.Dir, dir, subject, life),
+	if err := errors.Join(issueMissing(ca, f.Dir, dir, subject, f.validity(host, machineDays)),
 		replace(filepath.Join(dir, pki.CAFile), ca.BundlePEM(), 0o600)); err != nil || r != Daemon {
 		return err
 	}
 	if !exists(filepath.Join(dir, "api.crt")) {
-		issued, err := pki.IssueAPI(pkiDir(f.Dir), []string{host}, life)
+		issued, err := pki.IssueAPI(pkiDir(f.Dir), []string{host}, f.validity(host, apiDays))
 		if err != nil {
 			return err
 		}
@@ -321,37 +316,6 @@ func (f Fleet) linkBinary(hostDir string) error {
 		return err
 	}
 	return replace(own, content, 0o700)
-}
-
-// Renew replaces certificates in the folder by new ones for the same holders: those of the hosts, and with admin the operator's.
-func (f Fleet) Renew(hosts []string, admin bool) error {
-	if admin {
-		if _, err := pki.Renew(pkiDir(f.Dir), filepath.Join(f.Dir, "admin", "admin.crt"), pki.Validity{}); err != nil {
-			return err
-		}
-	}
-	for _, host := range hosts {
-		for _, file := range f.standardFiles(host) {
-			if filepath.Ext(file.Source) != ".crt" || filepath.Base(file.Source) == pki.CAFile {
-				continue
-			}
-			path := filepath.Join(f.HostDir(host), file.Source)
-			if filepath.Base(path) == "api.crt" && f.isForeign(path) {
-				continue
-			}
-			if _, err := pki.Renew(pkiDir(f.Dir), path, lifetime(slices.Index(f.Machines(), host))); err != nil {
-				return err
-			}
-		}
-	}
-	return nil
-}
-
-// isForeign reports whether an API certificate comes from the user's own authority.
-func (f Fleet) isForeign(path string) bool {
-	cert, err := pki.ReadCertificate(path)
-	ca, missing := pki.ReadCertificate(filepath.Join(pkiDir(f.Dir), pki.APICAFile))
-	return err == nil && missing == nil && cert.CheckSignatureFrom(ca) != nil
 }
 
 // Store is the directory of the daemons' artifact store; "" if they have a bucket or none.

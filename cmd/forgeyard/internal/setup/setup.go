@@ -7,6 +7,7 @@ import (
 	"context"
 	"errors"
 	"io/fs"
+	"maps"
 	"os"
 	"path/filepath"
 	"slices"
@@ -50,6 +51,11 @@ type Fleet struct {
 	Adopt       bool   // take over the database of a standalone daemon
 
 	TrustedAgents []string // machines that run a second agent for stored secrets
+
+	// These are secrets, so the settings name files that hold them.
+	ChatURL, HeartbeatURL string
+
+	certificateDays *int // nil: the default
 
 	KeeperFlags  []string
 	agentFlags   map[string][]string // by host, or for "all"
@@ -97,7 +103,7 @@ func (f Fleet) Write(ctx context.Context) (Result, error) {
 		return Result{}, err
 	}
 	again := exists(settingsFile(f.Dir))
-	if err := errors.Join(f.writeOperator(ca), f.Describe()); err != nil {
+	if err := errors.Join(f.writeOperator(ca, !first.Adopt && !exists(filepath.Join(f.Dir, "hosts"))), f.Describe()); err != nil {
 		return Result{}, err
 	}
 	if !again { // an older folder gets them from fleet apply, which can ask the daemons
@@ -141,6 +147,11 @@ func (f Fleet) warnings(db *database, again bool) []string {
 	if !strings.Contains(string(settings), f.ACMEEmail) {
 		w = append(w, "--acme-email is ignored, because settings.ron exists; set acme there")
 	}
+	for _, name := range slices.Sorted(maps.Keys(f.urlFiles())) {
+		if have, _ := os.ReadFile(filepath.Join(f.Dir, "files", "daemon", name)); strings.TrimSpace(string(have)) != f.urlFiles()[name] {
+			w = append(w, "--"+strings.ReplaceAll(name, ".", "-")+" is ignored, because settings.ron exists; set notify there")
+		}
+	}
 	if f.CAS == "" && !again {
 		w = append(w, "without --cas, sources and outputs are refused and only the tail of a log is kept")
 	}
@@ -169,8 +180,9 @@ func authority(ctx context.Context, dir string, db *database, adopt bool) (*pki.
 }
 
 // writeOperator writes what stays with the operator: an admin certificate, a signing key, a token, the settings and the binary.
-func (f Fleet) writeOperator(ca *pki.Authority) error {
-	if _, err := certificate(ca, f.Dir, filepath.Join(f.Dir, "admin"), pki.Subject{Cluster: ca.Cluster(), Kind: pki.KindAdmin, ID: "admin"}); err != nil {
+func (f Fleet) writeOperator(ca *pki.Authority, newFleet bool) error {
+	admin := pki.Subject{Cluster: ca.Cluster(), Kind: pki.KindAdmin, ID: "admin"}
+	if _, err := certificate(ca, f.Dir, filepath.Join(f.Dir, "admin"), admin, adminDays); err != nil {
 		return err
 	}
 	keyFile := filepath.Join(f.Dir, "token", token.PrivateFile)
@@ -201,17 +213,37 @@ func (f Fleet) writeOperator(ca *pki.Authority) error {
 	}
 	return errors.Join(
 		replace(filepath.Join(f.Dir, "ci.token"), []byte(text+"\n"), 0o600),
-		create(settingsFile(f.Dir), render("settings.ron", f.page(""))),
+		f.writeSettings(newFleet),
 		create(filepath.Join(f.Dir, "files", "daemon", "environment"), render("environment", page{})),
 		create(filepath.Join(f.Dir, ".gitignore"), []byte("# Keys and passwords: keep them out of version control.\n*\n")),
 	)
 }
 
+// urlFiles returns the URLs that init was given, by the name of their file in files/daemon.
+func (f Fleet) urlFiles() map[string]string {
+	files := map[string]string{"chat.url": f.ChatURL, "heartbeat.url": f.HeartbeatURL}
+	maps.DeleteFunc(files, func(_, url string) bool { return url == "" })
+	return files
+}
+
+// writeSettings writes settings.ron and the files that it names, unless it exists.
+func (f Fleet) writeSettings(newFleet bool) error {
+	if exists(settingsFile(f.Dir)) {
+		return nil
+	}
+	for name, url := range f.urlFiles() {
+		if err := replace(filepath.Join(f.Dir, "files", "daemon", name), []byte(url+"\n"), 0o600); err != nil {
+			return err
+		}
+	}
+	return create(settingsFile(f.Dir), render("settings.ron", page{Fleet: f, NewFleet: newFleet}))
+}
+
 // certificate makes sure that out holds KIND.crt, KIND.key and ca.crt, and returns whom the certificate names.
-func certificate(ca *pki.Authority, dir, out string, subject pki.Subject) (pki.Subject, error) {
+func certificate(ca *pki.Authority, dir, out string, subject pki.Subject, days int) (pki.Subject, error) {
 	name := string(subject.Kind)
 	cert, key, bundle := filepath.Join(out, name+".crt"), filepath.Join(out, name+".key"), filepath.Join(out, pki.CAFile)
-	if err := issueMissing(ca, dir, out, subject, pki.Validity{}); err != nil {
+	if err := issueMissing(ca, dir, out, subject, Fleet{}.validity("", days)); err != nil {
 		return subject, err
 	}
 	if err := create(bundle, ca.BundlePEM()); err != nil {

@@ -4,6 +4,8 @@ package setup
 
 import (
 	"context"
+	"errors"
+	"io/fs"
 	"net/url"
 	"path/filepath"
 
@@ -34,6 +36,7 @@ func WriteStandalone(ctx context.Context, dir string, d Database) (Standalone, e
 		return s, err
 	}
 	defer db.close(ctx)
+	newFleet := !exists(pkiDir(dir))
 	ca, err := authority(ctx, dir, db, false)
 	if err != nil {
 		return s, err
@@ -42,11 +45,29 @@ func WriteStandalone(ctx context.Context, dir string, d Database) (Standalone, e
 		filepath.Join(dir, "data", "identity"): pki.Node(ca.Cluster(), cluster.NewNodeID()),
 		s.AgentDir:                             {Cluster: ca.Cluster(), Kind: pki.KindAgent, ID: StandaloneName},
 	} {
-		if _, err := certificate(ca, dir, out, subject); err != nil {
+		if _, err := certificate(ca, dir, out, subject, machineDays); err != nil {
 			return s, err
 		}
 	}
-	return s, create(s.Config, render("standalone.ron", page{Fleet: Fleet{Dir: dir, CAS: fileURL(filepath.Join(dir, "cas"))}}))
+	return s, create(s.Config, render("standalone.ron", page{NewFleet: newFleet, Fleet: Fleet{Dir: dir, CAS: fileURL(filepath.Join(dir, "cas"))}}))
+}
+
+// RenewStandalone renews the certificates of a prepared machine that are past half of their life.
+func RenewStandalone(dir string) error {
+	if !exists(filepath.Join(pkiDir(dir), pki.CAKeyFile)) {
+		return nil // the key has been moved to a safe place; doctor warns before an expiry
+	}
+	f := Fleet{Dir: dir}
+	for _, name := range []string{"data/identity/node.crt", "agent/agent.crt", "trusted/agent.crt", "host/host.crt"} {
+		c, err := f.readCertificate(filepath.Join(dir, name), f.validity("", machineDays))
+		if c.Due {
+			err = f.Renew(c)
+		}
+		if err != nil && !errors.Is(err, fs.ErrNotExist) {
+			return err
+		}
+	}
+	return nil
 }
 
 // WriteStandaloneHost makes a prepared machine a host for services too. It returns the folder with host.crt, host.key
@@ -71,7 +92,7 @@ func standaloneRole(dir string, r Role) (string, error) {
 	}
 	ca, err := pki.LoadAuthority(pkiDir(dir))
 	if err == nil {
-		_, err = certificate(ca, dir, out, pki.Subject{Cluster: ca.Cluster(), Kind: r.Kind(), ID: r.ID(StandaloneName)})
+		_, err = certificate(ca, dir, out, pki.Subject{Cluster: ca.Cluster(), Kind: r.Kind(), ID: r.ID(StandaloneName)}, machineDays)
 	}
 	return out, err
 }

@@ -14,5 +14,8 @@ agent_flags:
 # Flags of forgeyard host keep, such as [--trusted-proxies, "private,100.64.0.0/10"].
 keeper_flags: []
 
+# How long new certificates last, from 90 days to five years. fleet apply and fleet upgrade renew those past half of their life.
+# certificate_days: 1826
+
 # The agents that may use Docker, as MACHINE or MACHINE-trusted. Their jobs can become root on that machine.
 docker_access: []
