@@ -48,3 +48,17 @@ func TestRevokeTakesEveryStep(t *testing.T) {
 	require.LessOrEqual(t, events[0].Mono, events[1].Mono)
 	require.LessOrEqual(t, events[1].Mono, events[2].Mono)
 }
+
+// This test does not depend on the trace: it reads the cell from inside the cancellation.
+func TestContextIsCancelledBetweenMarkingAndInvalidating(t *testing.T) {
+	cell := activeCell()
+	cancel := cell.cancel
+	cell.cancel = func(why error) {
+		require.Equal(t, GuardRevoked, RoleGuard{cell}.State(), "code that the cancellation wakes could still write")
+		require.True(t, cell.valid.Load(), "the epoch was invalidated before its work was cancelled")
+		cancel(why)
+	}
+	service := &Service{tracer: trace.Discard, log: slog.New(slog.DiscardHandler), now: time.Now}
+	(&roleState{service: service, role: fsm.SchedulerLeader, cell: cell}).revoke(causeFenced, ErrFenced)
+	require.Error(t, cell.ctx.Err())
+}

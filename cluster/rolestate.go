@@ -144,21 +144,49 @@ func (s *roleState) mint() {
 	s.trace(trace.Grant, g.epoch, "")
 }
 
-// revoke invalidates the cell that all copies of the guard share: mark it inactive, cancel its
-// context, invalidate its epoch. Tracing comes last, so that a slow disk cannot delay it.
+// revoke invalidates the cell that all copies of the guard share: mark it inactive, cancel its context, invalidate its
+// epoch. Marking comes first, so that code which the cancellation wakes can never pass a check. The cell is read back
+// after each step, and those observations are traced at the end, so that a slow disk cannot delay a step.
 func (s *roleState) revoke(c cause, why error) {
 	cell := s.cell
+	seen := revocation{cell: cell, now: s.service.now}
 	cell.state.Store(int32(GuardRevoked))
-	inactive := s.service.now()
+	seen.observe()
 	cell.cancel(why)
-	cancelled := s.service.now()
+	seen.observe()
 	cell.valid.Store(false)
-	invalidated := s.service.now()
+	seen.observe()
 
-	s.traceAt(inactive, trace.Inactive, cell.epoch, c.String())
-	s.traceAt(cancelled, trace.Cancel, cell.epoch, c.String())
-	s.traceAt(invalidated, trace.Invalidate, cell.epoch, c.String())
+	for _, step := range seen.steps {
+		s.traceAt(step.at, step.kind, cell.epoch, c.String())
+	}
 	s.service.log.Info("role revoked", "role", s.role, "epoch", cell.epoch, "cause", c, "err", why)
+}
+
+// revocation records the order in which the steps of revoke became visible in a cell.
+type revocation struct {
+	cell  *guardCell
+	now   func() time.Time
+	steps []observedStep
+}
+
+type observedStep struct {
+	kind trace.Kind
+	at   time.Time
+}
+
+// observe records the steps that have taken effect since its last call. It looks for the last step first, so two steps
+// without an observation between them are recorded in the wrong order, and no test takes their order for granted.
+func (r *revocation) observe() {
+	at := r.now()
+	record := func(kind trace.Kind, done bool) {
+		if done && !slices.ContainsFunc(r.steps, func(s observedStep) bool { return s.kind == kind }) {
+			r.steps = append(r.steps, observedStep{kind, at})
+		}
+	}
+	record(trace.Invalidate, !r.cell.valid.Load())
+	record(trace.Cancel, r.cell.ctx.Err() != nil)
+	record(trace.Inactive, GuardState(r.cell.state.Load()) == GuardRevoked)
 }
 
 func (s *roleState) refused(c *guardCell, err error) {

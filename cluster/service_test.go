@@ -58,14 +58,15 @@ func TestStopOrderForEveryCause(t *testing.T) {
 				require.ErrorIs(t, g.Check(), cluster.ErrFenced)
 
 				owed := map[int]trace.Kind{bump: trace.Bump, release: trace.Release}
-				want := []trace.Kind{trace.Grant, trace.Fenced, trace.Active, trace.Inactive, trace.Cancel, trace.Invalidate, trace.Poison, trace.LoopEnd, trace.Terminated}
+				want := []trace.Kind{trace.Grant, trace.Fenced, trace.Active, trace.Inactive, trace.Cancel, trace.Invalidate, trace.Poison}
 				r.eventually(func() bool {
 					done := slices.Contains(trace.Kinds(r.rec.Of(scheduler, g.Epoch())), trace.Terminated)
 					return done && (tc.owed == nothing || len(r.engine.committed()) == 1)
 				})
 				events := r.rec.Of(scheduler, g.Epoch())
 				got := slices.DeleteFunc(trace.Kinds(events), func(k trace.Kind) bool {
-					return k == trace.Spent || k == trace.Bump || k == trace.Release || k == trace.CheckRefused
+					// The test's own trees write LoopEnd and Terminated. Package actors tests the real ones.
+					return slices.Contains([]trace.Kind{trace.Spent, trace.Bump, trace.Release, trace.CheckRefused, trace.LoopEnd, trace.Terminated}, k)
 				})
 				require.Equal(t, want, got)
 				for _, e := range events {

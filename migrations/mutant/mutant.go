@@ -20,6 +20,9 @@ const (
 	CommittedTokenExpires Name = "committed-token-expires"    // a node rolls back by itself after it has committed its token
 	CursorBySeq           Name = "cursor-by-seq"              // the outbox is read by its bigserial alone
 
+	CancelBeforeInactive   Name = "cancel-before-inactive"   // a revocation cancels the context of a guard that is still active
+	InvalidateBeforeCancel Name = "invalidate-before-cancel" // a revocation invalidates the epoch before it cancels the context
+
 	PointerNotFenced Name = "pointer-not-fenced" // a successor reads a channel's pointer without raising its epoch
 	ContractUngated  Name = "contract-ungated"   // a requested contract step runs although something holds it back
 
@@ -44,6 +47,7 @@ func Names() []Name {
 		CommittedTokenExpires,
 		PlainReadFence, KeyShareFence, FenceInsideStatement, NoBarrier, GuardOutlivesLease,
 		LoopNotJoined, AgentIgnoresEpochs, AckBeforeCommit, HeaderUnchecked, CursorBySeq,
+		CancelBeforeInactive, InvalidateBeforeCancel,
 		PointerNotFenced, ContractUngated,
 		BuildSubmittedTwice, LiveBeforeEveryCommit, TaskLostBeforeLease,
 		GenerationReused, SecretRightOfThePlan, OrderNotResumed,

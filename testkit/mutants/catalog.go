@@ -51,6 +51,14 @@ func Catalog() []Case {
 			Test{"cluster", "^TestStopOrderForEveryCause$/^link_cut_for_a_second$"},
 		},
 		{
+			mutant.CancelBeforeInactive, "work that a revocation wakes still passes the guard's check",
+			Test{"cluster", "^TestStopOrderForEveryCause$/^vacated$"},
+		},
+		{
+			mutant.InvalidateBeforeCancel, "an epoch is invalid while its work has not been told to stop",
+			Test{"cluster", "^TestStopOrderForEveryCause$/^vacated$"},
+		},
+		{
 			mutant.LoopNotJoined, "loops of two epochs of a role run at a time",
 			Test{"actors", "^TestLoopIgnoresContext$"},
 		},
@@ -115,7 +123,7 @@ func Quick() []Case {
 	var quick []Case
 	for _, c := range Catalog() {
 		switch c.Mutant {
-		case mutant.GuardOutlivesLease, mutant.LoopNotJoined, mutant.HeaderUnchecked:
+		case mutant.GuardOutlivesLease, mutant.CancelBeforeInactive, mutant.InvalidateBeforeCancel, mutant.LoopNotJoined, mutant.HeaderUnchecked:
 			quick = append(quick, c)
 		}
 	}

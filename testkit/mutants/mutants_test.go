@@ -25,7 +25,7 @@ func TestCatalogIsWhole(t *testing.T) {
 	}
 	require.ElementsMatch(t, mutant.Names(), names)
 	require.GreaterOrEqual(t, len(names), 10)
-	require.Len(t, Quick(), 3)
+	require.Len(t, Quick(), 5)
 }
 
 // make lint runs this test too.

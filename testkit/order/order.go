@@ -3,6 +3,7 @@
 package order
 
 import (
+	"slices"
 	"testing"
 
 	"github.com/stretchr/testify/require"
@@ -15,7 +16,13 @@ import (
 // loops of two epochs never overlap, and every epoch ended in the right order.
 func Require(t testing.TB, events []trace.Event) {
 	t.Helper()
-	for _, role := range fsm.BuiltinRoles() {
+	var roles []fsm.Role // from the trace, so that an embedder's roles are checked too
+	for _, e := range events {
+		if e.Role != 0 && !slices.Contains(roles, e.Role) {
+			roles = append(roles, e.Role)
+		}
+	}
+	for _, role := range roles {
 		last, open := fsm.Epoch(0), map[fsm.Epoch]int{}
 		granted := []fsm.Epoch{}
 		for _, e := range events {
