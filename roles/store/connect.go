@@ -190,6 +190,9 @@ SELECT pg_backend_pid(), current_user, n.nspowner::regrole::text, pg_has_role(cu
 // checkDatabase wants the right database, of this cluster, and a user that cannot switch the fence off. It returns the
 // backend's process id.
 func (s *Store) checkDatabase(ctx context.Context, c *pgx.Conn) (pid uint32, err error) {
+	if err := checkEncoding(c); err != nil {
+		return 0, err
+	}
 	var user, schemaOwner string
 	var mighty, endable, witnessed bool
 	var owner *string
@@ -213,6 +216,20 @@ func (s *Store) checkDatabase(ctx context.Context, c *pgx.Conn) (pid uint32, err
 			pgx.Identifier{user}.Sanitize(), schemaOwner)
 	}
 	return pid, err
+}
+
+// checkEncoding returns ErrEncoding for a session that does not exchange text as UTF-8, which the driver needs.
+// A session has its database's encoding unless client_encoding is set.
+func checkEncoding(c *pgx.Conn) error {
+	session, database := c.PgConn().ParameterStatus("client_encoding"), c.PgConn().ParameterStatus("server_encoding")
+	switch {
+	case session == "UTF8":
+		return nil
+	case database == "UTF8":
+		return ErrEncoding.Because("sessions of the user %q have the client_encoding %s, not UTF8", c.Config().User, session).
+			Hinted("add client_encoding=UTF8 to the connection string, or remove that setting from the role, the database or the server")
+	}
+	return ErrEncoding.Because("the database %q has the encoding %s, not UTF8", c.Config().Database, database)
 }
 
 // rejectPooler decides about a session whose backend id is not the one that the
@@ -293,7 +310,7 @@ func (s *Store) claimed(ctx context.Context, claim bool) error {
 	} else {
 		err = conn.QueryRow(ctx, "SELECT cluster_id FROM coordination.cluster").Scan(&owner)
 		if code := state(err); code == "42P01" || code == "3F000" || errors.Is(err, pgx.ErrNoRows) {
-			return nil // nobody's yet
+			return checkEncoding(conn) // nobody's yet, so nothing has been written in a wrong encoding
 		}
 	}
 	if err != nil {

@@ -31,6 +31,11 @@ var (
 		Kind: cluster.StorageFailure, Code: "FY-DB-003", Message: "this database belongs to another cluster",
 		Hint: "give each cluster a database of its own; check the DSNs and this node's certificate",
 	}
+	// ErrEncoding (FY-DB-016): the database or its sessions do not use UTF-8.
+	ErrEncoding = &cluster.Error{
+		Kind: cluster.StorageFailure, Code: "FY-DB-016", Message: "the database's encoding is not UTF-8",
+		Hint: "use a database made with: CREATE DATABASE NAME OWNER forgeyard_owner ENCODING 'UTF8' LOCALE 'C' TEMPLATE template0",
+	}
 	// ErrNewerSchema (FY-DB-004): a newer binary migrated the database. Kind IncompatibleVersion.
 	ErrNewerSchema = &cluster.Error{
 		Kind: cluster.IncompatibleVersion, Code: "FY-DB-004", Message: "the database schema is newer than this binary",

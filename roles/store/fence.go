@@ -57,6 +57,7 @@ func QueueFence(ctx context.Context, b *pgx.Batch) {
 // Fenced runs what fill queues in one transaction and one round trip, admitted
 // by the guard's fence: if the fence row is not exactly at the guard's
 // generation and epoch, nothing happens and the error is cluster.ErrFenced.
+// The method's name means "protected by the fence", and the error's name "refused by it".
 //
 // nil means committed, and only then may anything be acknowledged, dispatched
 // or woken: the results that callbacks of the queued queries saw before are not

@@ -105,7 +105,7 @@ func (db *database) migrateLater(ctx context.Context) error {
 
 // final reports whether an error of the database will not go away by waiting.
 func final(err error) bool {
-	for _, never := range []*cluster.Error{store.ErrOtherCluster, store.ErrNewerSchema} {
+	for _, never := range []*cluster.Error{store.ErrOtherCluster, store.ErrNewerSchema, store.ErrEncoding} {
 		if errors.Is(err, never) {
 			return true
 		}

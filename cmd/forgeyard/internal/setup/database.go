@@ -142,7 +142,8 @@ func (db *database) statements() ([]statement, error) {
 		{sql: "GRANT " + app + " TO " + owner, done: "SELECT pg_has_role('" + owner + "', '" + app + "', 'USAGE')"},
 		// Only a member of a role may create a database for it.
 		{sql: "GRANT " + owner + " TO CURRENT_USER", done: created + " OR pg_has_role('" + owner + "', 'USAGE')"},
-		{sql: "CREATE DATABASE " + pgx.Identifier{cfg.Database}.Sanitize() + " OWNER " + owner, done: created},
+		// The server's default encoding may be another one, and only template0 can be copied into any encoding.
+		{sql: "CREATE DATABASE " + pgx.Identifier{cfg.Database}.Sanitize() + " OWNER " + owner + " ENCODING 'UTF8' TEMPLATE template0", done: created},
 	}, nil
 }
 
@@ -248,6 +249,9 @@ func (db *database) administer(ctx context.Context, adminURL string) error {
 		if err = admin.QueryRow(ctx, s.done).Scan(&done); err == nil && !done {
 			if _, err = admin.Exec(ctx, s.sql); s.plain != "" && refusesHashes(err) {
 				_, err = admin.Exec(ctx, s.plain)
+			}
+			if strings.HasPrefix(s.sql, "CREATE DATABASE") && sqlState(err) == "22023" { // the server's locale demands another encoding
+				_, err = admin.Exec(ctx, s.sql+" LOCALE 'C'")
 			}
 		}
 		if err != nil {
