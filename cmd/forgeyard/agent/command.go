@@ -18,6 +18,7 @@ import (
 
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/asynclog"
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/dialing"
+	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/hangup"
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/watchdog"
 	"github.com/forgeyard/forgeyard/roles/runner"
 	"github.com/forgeyard/forgeyard/transport/pki"
@@ -44,13 +45,15 @@ func Command(build string) *cobra.Command {
 			"a third one the agent. It needs a certificate from `forgeyard pki issue agent` and the agents' addresses of one or more daemons.",
 		Args: cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) (err error) {
-			ctx := cmd.Context()
+			ctx, shutDown := context.WithCancel(cmd.Context())
+			defer shutDown()
 			syscall.Umask(0o022) // sources keep their modes whatever started the agent; its own files are created private
 			lines := asynclog.New(cmd.ErrOrStderr(), func(lost uint64) {
 				cfg.Logger.Warn("lines of this log are missing: nobody took them", "lines", lost)
 			})
 			defer lines.Close(logBound)
 			cfg.Logger = slog.New(charm.NewWithOptions(lines, charm.Options{ReportTimestamp: true, TimeFormat: time.RFC3339Nano}))
+			defer hangup.Handle(cfg.Logger, shutDown)()
 			exit := watchdog.Exit(func(code int, reason string) {
 				cfg.Logger.Error("ending this process", "reason", reason, "exit", code)
 				lines.Flush(logBound)
@@ -105,7 +108,7 @@ func Command(build string) *cobra.Command {
 				return err
 			}
 			cfg.Logger.Info("agent started", "agent", identity.Subject().ID, "session", a.Session(), "slots", cfg.Slots)
-			defer onSecondSignal(func() { a.Hurry(); hurry() })()
+			defer onSignals(shutDown, func() { a.Hurry(); hurry() })()
 			var warnings sync.WaitGroup
 			defer warnings.Wait()
 			running, stopWarnings := context.WithCancel(ctx)

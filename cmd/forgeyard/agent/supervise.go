@@ -1,4 +1,4 @@
-// What an agent's process does beside running the agent: supervise one job, and handle a second signal.
+// What an agent's process does beside running the agent: supervise one job, and handle signals.
 
 package agent
 
@@ -23,9 +23,9 @@ func supervise() *cobra.Command {
 	}
 }
 
-// onSecondSignal calls hurry when the process is told to end once more; the first signal
-// ends the command's context, and the third one, which nobody takes, the process.
-func onSecondSignal(hurry func()) (stop func()) {
+// onSignals calls shutDown at the first SIGINT or SIGTERM, because an embedder's context may not end then, and hurry at
+// the second. The third signal is not caught, and ends the process.
+func onSignals(shutDown, hurry func()) (stop func()) {
 	signals, quit, ended := make(chan os.Signal, 2), make(chan struct{}), make(chan struct{})
 	signal.Notify(signals, os.Interrupt, syscall.SIGTERM)
 	go func() {
@@ -33,6 +33,7 @@ func onSecondSignal(hurry func()) (stop func()) {
 		for range 2 {
 			select {
 			case <-signals:
+				shutDown()
 			case <-quit:
 				return
 			}

@@ -1,5 +1,7 @@
 // Package daemon is `forgeyard daemon`: a member of the fleet, put together from constructors that the harness shares.
 //
+// Read Daemon.Start in daemon.go first. To run a daemon with modules of your own, see package cmd/forgeyard/program.
+//
 // This file: the command. It turns configuration into the things of the outside
 // world (sockets, files, clock, exit) that a Daemon is made of.
 package daemon
@@ -26,6 +28,7 @@ import (
 	"github.com/forgeyard/forgeyard/cluster/membership"
 	"github.com/forgeyard/forgeyard/cluster/trace"
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/asynclog"
+	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/hangup"
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/server"
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/watchdog"
 	"github.com/forgeyard/forgeyard/transport/echo"
@@ -86,6 +89,7 @@ func CommandWithOutside(version server.Version, adjust func(*Outside)) *cobra.Co
 			}
 			logger := newLogger(lines, loaded.Log)
 			words.Store(logger)
+			defer hangup.Handle(logger, tell)()
 			for _, w := range loaded.Warnings {
 				logger.Warn(w)
 			}

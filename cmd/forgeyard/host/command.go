@@ -21,6 +21,7 @@ import (
 
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/asynclog"
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/dialing"
+	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/hangup"
 	"github.com/forgeyard/forgeyard/roles/service/host"
 	"github.com/forgeyard/forgeyard/transport/pki"
 )
@@ -57,7 +58,10 @@ func KeepCommand() *cobra.Command {
 			signal.Notify(replace, syscall.SIGUSR2)
 			defer signal.Stop(replace)
 			cfg.Replace, cfg.PrivateAddress = replace, cmp.Or(cfg.PrivateAddress, os.Getenv("FORGEYARD_PRIVATE_ADDRESS"))
-			return host.Keep(cmd.Context(), cfg)
+			ctx, stop := context.WithCancel(cmd.Context())
+			defer stop()
+			defer hangup.Handle(cfg.Logger, stop)()
+			return host.Keep(ctx, cfg)
 		},
 	}
 	f := cmd.Flags()
@@ -138,6 +142,7 @@ func RunCommand(build string) *cobra.Command {
 			var warnings sync.WaitGroup
 			defer warnings.Wait()
 			defer stop()
+			defer hangup.Handle(logger, stop)()
 			warnings.Go(func() { identity.WarnOfExpiry(ctx, logger, time.Now) })
 			order := slices.Clone(daemons)
 			rand.Shuffle(len(order), func(i, j int) { order[i], order[j] = order[j], order[i] }) // spreads hosts over daemons

@@ -1,0 +1,39 @@
+// Package hangup keeps SIGHUP, which reload scripts and log rotation send, from killing a long-running process.
+package hangup
+
+import (
+	"log/slog"
+	"os"
+	"os/signal"
+	"sync"
+	"syscall"
+
+	"golang.org/x/term"
+)
+
+// Handle logs each SIGHUP, and lets the process go on. If the process logs to a terminal, the signal means that the terminal
+// was closed, and Handle calls stop instead. Under nohup the signal stays ignored. release ends the handling.
+func Handle(log *slog.Logger, stop func()) (release func()) {
+	if signal.Ignored(syscall.SIGHUP) {
+		return func() {}
+	}
+	inTerminal := term.IsTerminal(int(os.Stderr.Fd()))
+	signals := make(chan os.Signal, 1)
+	signal.Notify(signals, syscall.SIGHUP)
+	var handler sync.WaitGroup
+	handler.Go(func() {
+		for range signals {
+			if inTerminal {
+				log.Info("SIGHUP in a terminal: shutting down")
+				stop()
+			} else {
+				log.Info("SIGHUP is ignored: restart this process to apply new settings")
+			}
+		}
+	})
+	return func() {
+		signal.Stop(signals)
+		close(signals)
+		handler.Wait()
+	}
+}
