@@ -2,9 +2,7 @@
 
 package model
 
-import (
-	"github.com/forgeyard/forgeyard/fsm"
-)
+import "github.com/forgeyard/forgeyard/fsm"
 
 // SnapshotList is the snapshots in one node's store.
 type SnapshotList struct {
@@ -25,4 +23,6 @@ type SnapshotExport struct {
 	Position
 	SHA256  string `json:"sha256"`
 	Content []byte `json:"content,omitempty"`
+	// Current says that a leader with a quorum confirmed the state after the request arrived. Otherwise it may lack recent changes.
+	Current bool `json:"current"`
 }

@@ -195,22 +195,45 @@ func (c *Client) Get(ctx context.Context, path string, query url.Values, out any
 // Post sends in and reads the answer into out. Without an idempotency key it
 // goes on to the next endpoint only when the request certainly did nothing; else
 // the error has Problem.OutcomeUnknown. With a key a repetition is harmless, so
-// it goes on then too.
+// it goes on then too. Among several endpoints, a request without a key is sent only to one that has just answered a probe.
 func (c *Client) Post(ctx context.Context, path, key string, in, out any) error {
+	return c.postTo(ctx, path, key, key != "", in, out)
+}
+
+// postTo is Post for a request that may also be repeatable without a key, because it changes nothing.
+func (c *Client) postTo(ctx context.Context, path, key string, repeatable bool, in, out any) error {
 	body, err := json.Marshal(in)
 	if err != nil {
 		return fmt.Errorf("encode the request: %w", err)
 	}
 	tried := 0
-	return c.each(ctx, key != "", func(e *endpoint) error {
+	return c.each(ctx, repeatable, func(e *endpoint) error {
+		tried++
+		if key == "" && len(c.endpoints) > 1 {
+			if err := e.probe(ctx); err != nil {
+				return err
+			}
+		}
 		ctx := ctx
-		if tried++; key != "" && tried < len(c.endpoints) {
+		if repeatable && tried < len(c.endpoints) {
 			var cancel context.CancelFunc
 			ctx, cancel = context.WithTimeout(ctx, TryTimeout)
 			defer cancel()
 		}
 		return e.call(ctx, request{method: http.MethodPost, path: path, key: key, body: body}, out)
 	})
+}
+
+// probe returns an error if the endpoint is down or hangs. The kernel accepts a request for a process that hangs, and
+// the process may carry the request out much later, so a change that was sent there cannot go to another endpoint.
+func (e *endpoint) probe(ctx context.Context) error {
+	ctx, cancel := context.WithTimeout(ctx, ReadTimeout)
+	defer cancel()
+	err := e.call(ctx, request{method: http.MethodGet, path: "/livez"}, nil)
+	if refusal := (*Error)(nil); errors.As(err, &refusal) && !passOn(refusal, true) {
+		return nil // such as the 404 of a proxy that forwards only the API
+	}
+	return err
 }
 
 // IdempotencyHeader carries the key under which a repeated request is recognised.

@@ -3,6 +3,7 @@
 package client
 
 import (
+	"cmp"
 	"context"
 
 	"github.com/forgeyard/forgeyard/cluster/access/token"
@@ -22,22 +23,22 @@ func (c *Client) PromoteMember(ctx context.Context, in cluster.PromoteRequest) (
 
 // DrainMember moves leadership and roles off a member.
 func (c *Client) DrainMember(ctx context.Context, in cluster.MemberRequest) (cluster.Change, error) {
-	return postOnce[cluster.Change](ctx, c, v1("cluster", "drain"), in)
+	return postChange[cluster.Change](ctx, c, v1("cluster", "drain"), in.DryRun, in)
 }
 
 // UndrainMember ends a member's drain.
 func (c *Client) UndrainMember(ctx context.Context, in cluster.MemberRequest) (cluster.Change, error) {
-	return postOnce[cluster.Change](ctx, c, v1("cluster", "undrain"), in)
+	return postChange[cluster.Change](ctx, c, v1("cluster", "undrain"), in.DryRun, in)
 }
 
 // RemoveMember removes a member for good.
 func (c *Client) RemoveMember(ctx context.Context, in cluster.MemberRequest) (cluster.Change, error) {
-	return postOnce[cluster.Change](ctx, c, v1("cluster", "remove"), in)
+	return postChange[cluster.Change](ctx, c, v1("cluster", "remove"), in.DryRun, in)
 }
 
 // TransferLeader moves leadership.
 func (c *Client) TransferLeader(ctx context.Context, in cluster.MemberRequest) (cluster.Change, error) {
-	return postOnce[cluster.Change](ctx, c, v1("cluster", "transfer-leader"), in)
+	return postChange[cluster.Change](ctx, c, v1("cluster", "transfer-leader"), in.DryRun, in)
 }
 
 // Trust lets one node accept a leader that it has never heard of. Only its administration socket serves this.
@@ -52,7 +53,7 @@ func (c *Client) Maintenance(ctx context.Context) (cluster.Maintenance, error) {
 
 // SetMaintenance sets the maintenance state.
 func (c *Client) SetMaintenance(ctx context.Context, in cluster.MaintenanceRequest) (cluster.MaintenanceChange, error) {
-	return postOnce[cluster.MaintenanceChange](ctx, c, v1("cluster", "maintenance"), in)
+	return postChange[cluster.MaintenanceChange](ctx, c, v1("cluster", "maintenance"), in.DryRun, in)
 }
 
 // Activate activates the newest feature version.
@@ -110,7 +111,28 @@ func (c *Client) Snapshots(ctx context.Context) (cluster.SnapshotList, error) {
 	return get[cluster.SnapshotList](ctx, c, v1("cluster", "snapshots"), nil)
 }
 
-// ExportSnapshot exports a node's coordination state.
+// ExportSnapshot exports the coordination state. It asks one endpoint after the other until a state is Current.
+// If none is, it returns the newest state that it has received.
 func (c *Client) ExportSnapshot(ctx context.Context) (cluster.SnapshotExport, error) {
-	return postOnce[cluster.SnapshotExport](ctx, c, v1("cluster", "snapshots", "export"), noFields{})
+	path := v1("cluster", "snapshots", "export")
+	var best cluster.SnapshotExport
+	err := c.postTo(ctx, path, "", true, noFields{}, &best)
+	for _, other := range c.Others() {
+		if best.Current || ctx.Err() != nil {
+			break
+		}
+		try, cancel := context.WithTimeout(ctx, TryTimeout)
+		e, failure := postOnce[cluster.SnapshotExport](try, other, path, noFields{})
+		cancel()
+		if failure == nil && (err != nil || supersedes(e, best)) { // the first endpoint may have no state, as an observer has none
+			best, err = e, nil
+		}
+	}
+	return best, err
+}
+
+// supersedes reports whether e is a better export of the same cluster than old.
+func supersedes(e, old cluster.SnapshotExport) bool {
+	newer := cmp.Or(cmp.Compare(e.Generation, old.Generation), cmp.Compare(e.Index, old.Index)) > 0
+	return e.ClusterID == old.ClusterID && (e.Current || newer)
 }

@@ -15,7 +15,10 @@ import (
 func TestChangeIsRepeatedAfterAProxyErrorOnlyWithAKey(t *testing.T) {
 	for _, status := range []int{http.StatusBadGateway, http.StatusServiceUnavailable, http.StatusGatewayTimeout} {
 		var sent atomic.Int32
-		proxy := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
+		proxy := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+			if r.URL.Path == "/livez" {
+				return // the daemon dies after the probe
+			}
 			sent.Add(1)
 			http.Error(w, "the upstream connection was closed", status)
 		}))

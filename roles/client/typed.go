@@ -80,6 +80,12 @@ func postOnce[T, In any](ctx context.Context, c *Client, path string, in In) (do
 	return doc, err
 }
 
+// postChange is postOnce, except that a dry run may be repeated at another daemon.
+func postChange[T, In any](ctx context.Context, c *Client, path string, dryRun bool, in In) (doc T, err error) {
+	err = c.postTo(ctx, path, "", dryRun, in, &doc)
+	return doc, err
+}
+
 // post is for a change that may be repeated at another daemon.
 func post[T, In any](ctx context.Context, c *Client, path, key string, in In) (doc T, err error) {
 	err = c.Post(ctx, path, cmp.Or(key, rand.Text()), in, &doc)

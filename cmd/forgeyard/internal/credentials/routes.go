@@ -10,6 +10,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/forgeyard/forgeyard/cluster"
 	"github.com/forgeyard/forgeyard/cluster/access"
 	"github.com/forgeyard/forgeyard/cluster/access/token"
 	"github.com/forgeyard/forgeyard/cluster/model"
@@ -110,6 +111,8 @@ func (t Tokens) revoke(_ http.ResponseWriter, r *http.Request) (_ int, doc model
 		}
 	}
 	switch {
+	case len(ids) != 1 && t.Backend.View().Stale(t.Now()): // the client then asks the next daemon
+		return 0, doc, cluster.ErrNoQuorum.Because("this node is cut off from the quorum, so its list of tokens may be outdated")
 	case len(ids) == 0:
 		return 0, doc, access.ErrNotFound.Because("no service token has that name or id").Hinted("list them with: forgeyard token list")
 	case len(ids) > 1:

@@ -37,7 +37,7 @@ func (a *app) snapshotListCommand() *cobra.Command {
 				names = append(names, "snapshot/"+s.ID)
 			}
 			return a.Print(shell.Result{Doc: list, Names: names, Draw: func(p *shell.Painter) {
-				p.Line("%s has %d %s; an export always holds its current state", list.Node, len(list.Items), shell.Plural(len(list.Items), "snapshot"))
+				p.Line("%s has %d %s; an export does not depend on them", list.Node, len(list.Items), shell.Plural(len(list.Items), "snapshot"))
 				for _, s := range list.Items {
 					state := p.Good("whole")
 					if s.Problem != "" {
@@ -64,11 +64,16 @@ func (a *app) listSnapshots(ctx context.Context, file string) (list model.Snapsh
 	return raftrecovery.List(raftrecovery.FilesOf(l.Config, cluster.Identity{}))
 }
 
+const outdatedExport = `warning: no leader has confirmed this state, so it may be outdated.
+  A token or certificate that was revoked later would work again after an import.
+  Keep your earlier exports, and export again when the cluster has a quorum.`
+
 func (a *app) snapshotExportCommand() *cobra.Command {
 	var file string
 	c := &cobra.Command{
 		Use: "export FILE", Short: "Write a node's current coordination state to a new file", Args: shell.Args(1, 1, "FILE"),
-		Long:    "Export members, roles, maintenance and revocations; the state holds no secret. This needs neither a quorum nor PostgreSQL.",
+		Long: "Export members, roles, maintenance and revocations; the state holds no secret. This needs neither a quorum nor PostgreSQL. " +
+			"The command prefers an endpoint whose state a leader confirms. If there is none, it exports the newest state and prints a warning.",
 		Example: "  forgeyard cluster snapshot export raft.snapshot\n  forgeyard cluster snapshot export raft.snapshot --config forgeyard.ron",
 		RunE: func(c *cobra.Command, paths []string) (err error) {
 			var e model.SnapshotExport
@@ -87,6 +92,9 @@ func (a *app) snapshotExportCommand() *cobra.Command {
 				return &shell.Refusal{Message: fmt.Sprintf("the snapshot was not written: %v", err), Hint: "name a new file in a directory that exists"}
 			}
 			e.Content = nil
+			if !e.Current {
+				fmt.Fprintln(a.IO.Err, outdatedExport)
+			}
 			return a.Print(shell.Result{Doc: e, Names: []string{"snapshot/" + paths[0]}, Draw: func(p *shell.Painter) {
 				p.Line("%s %s", p.Good("exported"), paths[0])
 				p.Line("  cluster  %s", e.ClusterID.String())

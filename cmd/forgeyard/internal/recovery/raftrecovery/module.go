@@ -15,7 +15,7 @@ type Config struct {
 
 // Module serves the snapshot routes, and reports replicas that differ as a finding.
 func Module(host module.Host, cfg Config) module.Module {
-	m := module.Module{Name: "raft_state", Routes: Routes(cfg.Files, cfg.Node)}
+	m := module.Module{Name: "raft_state", Routes: Routes(cfg.Files, cfg.Node, host.Now)}
 	if cfg.Node != nil {
 		replicas := Replicas{Self: host.Self.Node, State: cfg.Node.State, Control: host.Endpoint}
 		replicas.Serve()

@@ -3,17 +3,20 @@
 package raftrecovery
 
 import (
+	"context"
 	"crypto/sha256"
 	"encoding/hex"
 	"io"
 	"net/http"
 	"os"
 	"strings"
+	"time"
 
 	"github.com/forgeyard/forgeyard/cluster/access"
 	"github.com/forgeyard/forgeyard/cluster/model"
 	"github.com/forgeyard/forgeyard/cluster/raftnode"
 	"github.com/forgeyard/forgeyard/fsm"
+	"github.com/forgeyard/forgeyard/transport/backoff"
 )
 
 // The routes of a running daemon.
@@ -28,6 +31,26 @@ const actionExport = "cluster.snapshot_export"
 func List(files raftnode.Files) (model.SnapshotList, error) {
 	items, err := files.Snapshots()
 	return model.SnapshotList{APIVersion: apiVersion, Kind: "SnapshotList", Node: files.Self.Name, Items: items}, err
+}
+
+// An export waits confirmationTimeout for the leader, which is long enough for an election, and looks every confirmationPoll.
+const (
+	confirmationTimeout = 2 * time.Second
+	confirmationPoll    = 20 * time.Millisecond
+)
+
+// Export exports the state of a running node. The result is Current if it holds everything that was committed before the call.
+// now must be the node's clock.
+func Export(ctx context.Context, node *raftnode.Node, now func() time.Time) (model.SnapshotExport, error) {
+	ctx, cancel := context.WithTimeout(ctx, confirmationTimeout)
+	defer cancel()
+	asked, current := now(), false
+	for !current && backoff.Sleep(ctx, confirmationPoll) == nil {
+		current = node.Confirmed().After(asked)
+	}
+	e, err := export(node.State())
+	e.Current = current
+	return e, err
 }
 
 func export(state *fsm.State) (model.SnapshotExport, error) {
@@ -72,28 +95,28 @@ func readExport(path, want string) (*fsm.State, error) {
 }
 
 // Routes returns the routes of a daemon. node is nil in standalone mode.
-func Routes(files raftnode.Files, node *raftnode.Node) []access.Route {
+func Routes(files raftnode.Files, node *raftnode.Node, now func() time.Time) []access.Route {
 	return []access.Route{
 		{
 			Method: http.MethodGet, Pattern: ListPath, Permission: access.ClusterRead,
-			Handler: respond(node, func() (model.SnapshotList, error) { return List(files) }),
+			Handler: respond(node, func(context.Context) (model.SnapshotList, error) { return List(files) }),
 			Doc:     &access.Doc{Summary: "List this node's Raft snapshots", Response: access.JSONOf[model.SnapshotList]()},
 		},
 		{
 			Doc:    &access.Doc{Summary: "Export this node's coordination state", Response: access.JSONOf[model.SnapshotExport]()},
 			Method: http.MethodPost, Pattern: ExportPath, Permission: access.ClusterRecover, Audit: actionExport,
-			Handler: respond(node, func() (model.SnapshotExport, error) {
-				return export(node.State())
+			Handler: respond(node, func(ctx context.Context) (model.SnapshotExport, error) {
+				return Export(ctx, node, now)
 			}),
 		},
 	}
 }
 
-func respond[T any](node *raftnode.Node, get func() (T, error)) http.HandlerFunc {
-	return func(w http.ResponseWriter, _ *http.Request) {
+func respond[T any](node *raftnode.Node, get func(context.Context) (T, error)) http.HandlerFunc {
+	return func(w http.ResponseWriter, r *http.Request) {
 		if node == nil {
 			access.WriteError(w, errStandalone)
-		} else if doc, err := get(); err != nil {
+		} else if doc, err := get(r.Context()); err != nil {
 			access.WriteError(w, err)
 		} else {
 			access.WriteJSON(w, http.StatusOK, doc)
