@@ -4,6 +4,7 @@ package actors
 
 import (
 	"cmp"
+	"fmt"
 	"net/http"
 	"slices"
 	"strconv"
@@ -14,6 +15,7 @@ import (
 
 	"github.com/forgeyard/forgeyard/cluster/access"
 	"github.com/forgeyard/forgeyard/cluster/obs"
+	"github.com/forgeyard/forgeyard/fsm"
 )
 
 // Tree returns every living actor, loop and worker, the root first and parents before
@@ -32,9 +34,13 @@ func (s *System) Tree() []ActorInfo {
 	return infos
 }
 
-// rows lists the registry's entries and the services that pause. It leaves out a worker that has outlived its parent.
+// rows lists the registry's entries, the services that pause and the background work that has failed.
+// It leaves out a worker that has outlived its parent.
 func (s *System) rows() []*record {
 	records := s.registry.all()
+	if _, running := s.registry.get(pathCoordination); running && s.cfg.Background != nil {
+		records = append(records, s.cfg.Background.failedRows()...)
+	}
 	present := map[string]bool{}
 	for _, r := range records {
 		present[r.path] = true
@@ -45,6 +51,26 @@ func (s *System) rows() []*record {
 		}
 	}
 	return slices.DeleteFunc(records, func(r *record) bool { return r.kind == KindWorker && !present[r.parent] })
+}
+
+// RoleFailure describes in one line why a role that is active here gets no work done; "" if nothing is wrong. It names a loop
+// that has failed five times in a row, or a loop or worker that keeps failing or is stalled. Like Tree, it asks no actor.
+func (s *System) RoleFailure(role fsm.Role, epoch fsm.Epoch) string {
+	var failures []string
+	now := s.cfg.Now()
+	for _, r := range s.registry.ofInstance(role, epoch) {
+		name := func() string { return string(r.kind) + " " + strings.TrimPrefix(r.path, instancePath(role, epoch)+"/") }
+		switch info := r.info(now); {
+		case info.StalledFor > 0:
+			failures = append(failures, fmt.Sprintf("%s has made no progress for %s", name(), info.StalledFor.Round(time.Second)))
+		case info.KeepsFailing, r.kind == KindLoop && info.Failures >= failingCount:
+			failures = append(failures, fmt.Sprintf("%s has failed %d times in a row: %s", name(), info.Failures, info.LastFailure))
+		}
+	}
+	if len(failures) == 0 {
+		return ""
+	}
+	return fsm.Clip(slices.Min(failures), 2*maxFailure) // a loop sorts before a worker
 }
 
 // kindRank sorts the root and the coordination supervisor first, since their names are not part of their

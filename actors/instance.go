@@ -120,6 +120,9 @@ func (t *roleInstance) becomeActive() error {
 		return err
 	}
 	if err := t.attempt("reconcile", func() error {
+		if spec.Reconcile == nil {
+			return nil
+		}
 		found, err := spec.Reconcile(g.Context(), g)
 		if err == nil {
 			t.rec.scanned(t.sys.cfg.Now(), found)

@@ -370,7 +370,6 @@ func TestStartRefusesBadSpecs(t *testing.T) {
 	for name, specs := range map[string][]RoleSpec{
 		"no role":       {{Raise: good.Raise, Reconcile: good.Reconcile}},
 		"no raise":      {{Role: role, Reconcile: good.Reconcile}},
-		"no reconcile":  {{Role: role, Raise: good.Raise}},
 		"twice":         {good, good},
 		"nameless loop": {{Role: role, Raise: good.Raise, Reconcile: good.Reconcile, Loops: []Loop{{Run: good.Loops[0].Run}}}},
 		"loop twice":    {{Role: role, Raise: good.Raise, Reconcile: good.Reconcile, Loops: []Loop{good.Loops[0], good.Loops[0]}}},

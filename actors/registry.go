@@ -175,6 +175,18 @@ func (g *registry) all() []*record {
 	return all
 }
 
+// ofInstance returns the entries of one epoch of a role.
+func (g *registry) ofInstance(role fsm.Role, epoch fsm.Epoch) (found []*record) {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	for _, r := range g.entries {
+		if r.role == role && r.epoch == epoch {
+			found = append(found, r)
+		}
+	}
+	return found
+}
+
 func (g *registry) paths() []string {
 	var paths []string
 	for _, r := range g.all() {

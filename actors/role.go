@@ -19,7 +19,7 @@ type RoleSpec struct {
 	// Raise moves the database fence to the guard's epoch before anything is read.
 	Raise func(ctx context.Context, g cluster.RoleGuard) error
 	// Reconcile scans the authoritative state before any loop starts and
-	// returns one line that says what it found.
+	// returns one line that says what it found. It may be nil.
 	Reconcile func(ctx context.Context, g cluster.RoleGuard) (string, error)
 	// Loops run while the guard is active.
 	Loops []Loop
@@ -29,8 +29,8 @@ func (s RoleSpec) check() error {
 	if !s.Role.Valid() {
 		return fmt.Errorf("actors: %d is not a role number; an embedder's roles are %d to 255", s.Role, fsm.FirstCustomRole)
 	}
-	if s.Raise == nil || s.Reconcile == nil {
-		return fmt.Errorf("actors: role %s needs Raise and Reconcile", s.Role)
+	if s.Raise == nil {
+		return fmt.Errorf("actors: role %s needs Raise", s.Role)
 	}
 	seen := map[string]bool{}
 	for _, l := range s.Loops {

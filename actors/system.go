@@ -1,8 +1,5 @@
 // The actor system of a daemon: what it is made of, how it starts, how it stops.
 
-// Package actors turns committed leadership into running work: one supervised
-// actor tree per owned role and epoch, and one coordination-leader actor while
-// this node leads. DESIGN.md tells the flow.
 package actors
 
 import (
@@ -32,6 +29,8 @@ type Config struct {
 	Roles   []RoleSpec      // the roles this build can run
 
 	Services []Service // run on this node whatever it owns
+
+	Background *Background // work outside the tree whose failures Tree shows; may be nil
 
 	// NewPlanner makes the planner of one leadership, as Placement.Begin does.
 	NewPlanner func() Planner

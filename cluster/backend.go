@@ -53,6 +53,8 @@ type RoleStatus struct {
 	Role  fsm.Role   `json:"role"`
 	Epoch fsm.Epoch  `json:"epoch"`
 	State GuardState `json:"state"`
+	// Failure says which work of an active role fails or is stalled. Only a health report has it.
+	Failure string `json:"failure,omitempty"`
 }
 
 // HealthReport is what a node tells the leader with every control ping.

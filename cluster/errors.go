@@ -14,7 +14,7 @@ type Kind uint8
 const (
 	NotLeader           Kind = 1 // refresh the view and retry with bounded back-off
 	NoQuorum            Kind = 2 // wait and alert
-	Fenced              Kind = 3 // stop the role; never retry with the same guard
+	Fenced              Kind = 3 // the write was refused: stop the role, and never retry with the same guard
 	MembershipConflict  Kind = 4 // re-read the configuration, then decide
 	JoinRejected        Kind = 5 // final for that token
 	IncompatibleVersion Kind = 6 // do not retry; upgrade
@@ -115,6 +115,7 @@ const CodeDatabaseHistory = "FY-DB-007"
 // The errors of guards and of the service. Packages add their own beside the code that returns them.
 var (
 	// ErrFenced (FENCED): the epoch is no longer, or not yet, the current one.
+	// Here "fenced" means "was refused". In GuardFenced it means "may write".
 	ErrFenced = &Error{Kind: Fenced, Code: "FENCED", Message: "this epoch may not write", Hint: "the role stops and the current owner goes on; nothing to do"}
 	// ErrNotOwner: the committed view gives the role to someone else.
 	ErrNotOwner = &Error{Kind: NotLeader, Code: "FY-ROLE-001", Message: "the committed view does not give this role to this process"}

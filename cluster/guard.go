@@ -19,7 +19,7 @@ type GuardState int32
 const (
 	GuardNone    GuardState = 0
 	GuardGranted GuardState = 1
-	GuardFenced  GuardState = 2
+	GuardFenced  GuardState = 2 // may write: its own fence is raised. ErrFenced means the opposite
 	GuardActive  GuardState = 3
 	GuardRevoked GuardState = 4
 )

@@ -104,7 +104,7 @@ const (
 	causeMoved       cause = iota + 1 // the view gave the role away
 	causeRegenerated                  // the cluster was recovered into another generation
 	causeUnconfirmed
-	causeFenced
+	causeFenced // the database refused the epoch
 	causeUnknown
 	causeGaveUp
 	causeDied // the tree ended without being told to

@@ -170,13 +170,15 @@ type RoleRow struct {
 	Incarnation fsm.IncarnationID `json:"incarnation"`
 	Epoch       fsm.Epoch         `json:"epoch"`
 	Owned       Fact              `json:"owned"`  // the committed view names an owner
-	Fenced      Fact              `json:"fenced"` // the owner raised the database fence to this epoch
+	Fenced      Fact              `json:"fenced"` // the owner raised the database fence to this epoch, and may write
 	Active      Fact              `json:"active"` // the owner's loops run
 	Why         string            `json:"why"`
 	LastRelease *fsm.Release      `json:"last_release"`
 	Backoff     []BackoffRow      `json:"backoff"`
 	// Unregistered: no node that reports can run it, and it was never granted.
 	Unregistered bool `json:"unregistered"`
+	// Failure says which work of an active role fails or is stalled, with its last error.
+	Failure string `json:"failure,omitempty"`
 }
 
 // Name is the role's name for people.

@@ -165,11 +165,13 @@ func (row *RoleRow) owned(in Input, g fsm.RoleGrant) {
 	at := cluster.GuardNone
 	for _, s := range r.Roles {
 		if s.Role == g.Role && s.Epoch == g.Epoch {
-			at = s.State
+			at, row.Failure = s.State, s.Failure
 		}
 	}
 	row.Fenced, row.Active = guardReached(at, cluster.GuardFenced), guardReached(at, cluster.GuardActive)
 	switch {
+	case row.Failure != "":
+		row.Why = "failing: " + row.Failure
 	case at == cluster.GuardActive:
 		row.Why = "active"
 	case g.Epoch < in.View.LeaderEpoch.Epoch:

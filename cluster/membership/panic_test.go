@@ -71,10 +71,11 @@ func (silentControl) Call(ctx context.Context, _ fsm.NodeID, _ transport.Family,
 
 func TestRepairLoopRestartsAfterAPanic(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		engine := &brokenEngine{}
-		defer Start(Config{Engine: engine, Control: voters{}}).Close()
+		engine, results := &brokenEngine{}, &lastRepair{}
+		defer Start(Config{Engine: engine, Control: voters{}, Repairs: results}).Close()
 		<-time.After(time.Minute)
 		require.InDelta(t, 10, engine.asked.Load(), 6, "it restarts, with a pause that grows")
+		require.Equal(t, "panic: test panic", results.Load())
 	})
 }
 

@@ -52,6 +52,13 @@ type Config struct {
 	Protocol fsm.VersionRange // what this build speaks
 	Logger   *slog.Logger
 	Now      func() time.Time
+	Repairs  RepairObserver // may be nil
+}
+
+// RepairObserver receives the result of each round of the repair loop. actors.Entry implements it.
+type RepairObserver interface {
+	Failed(error)
+	Succeeded()
 }
 
 // Registrar serves membership requests on one node. Every node accepts them, and forwards those that need the leader.
@@ -82,8 +89,10 @@ func Start(cfg Config) *Registrar {
 	r.promotion = NewLeaderCall(cfg.Engine, cfg.Control, methodPromote, r.promote)
 	r.done.Go(func() {
 		pause := backoff.Pause{First: repairInterval, Limit: repairRestartMax}
-		for panics(cfg.Logger, "membership repair", func() { r.repairLoop(ctx) }) {
-			if pause.Sleep(ctx) != nil {
+		for {
+			err := protect(cfg.Logger, "membership repair", func() { r.repairLoop(ctx) })
+			r.reportRepair(ctx, err)
+			if err == nil || pause.Sleep(ctx) != nil {
 				return
 			}
 		}
@@ -91,13 +100,13 @@ func Start(cfg Config) *Registrar {
 	return r
 }
 
-// panics runs f and reports whether it has panicked. It logs the panic, for work that has no caller to pass it on to.
-func panics(log *slog.Logger, work string, f func()) bool {
-	p, panicked := tasks.Protect(func() error { f(); return nil }).(*tasks.Panic)
-	if panicked {
+// protect runs f and returns its panic as an error. It logs the panic, for work that has no caller to pass it on to.
+func protect(log *slog.Logger, work string, f func()) error {
+	err := tasks.Protect(func() error { f(); return nil })
+	if p, panicked := err.(*tasks.Panic); panicked {
 		log.Error("background work panicked", "work", work, "reason", p.Value, "stack", string(p.Stack))
 	}
-	return panicked
+	return err
 }
 
 // Close ends the repair loop and waits for it.

@@ -4,6 +4,8 @@ package membership
 
 import (
 	"context"
+	"errors"
+	"fmt"
 	"slices"
 	"time"
 
@@ -53,32 +55,44 @@ func (r *Registrar) repairLoop(ctx context.Context) {
 func (r *Registrar) repair(ctx context.Context) (unfinished bool) {
 	suffrage := r.cfg.Engine.Suffrage()
 	var absent []fsm.Member
+	var failures []error
 	for _, m := range r.cfg.Engine.View().Members {
 		switch {
 		case m.Role == fsm.Voter && slices.Contains(suffrage.Nonvoters, m.Node):
-			r.try(m, "give the vote", r.cfg.Engine.AddVoter(ctx, m.Node))
+			failures = append(failures, r.try(m, "give the vote", r.cfg.Engine.AddVoter(ctx, m.Node)))
 		case m.Role == fsm.Learner && m.State == fsm.Joining && !suffrage.Contains(m.Node):
 			absent = append(absent, m)
 		case m.Role == fsm.Learner && m.State == fsm.Joining:
-			r.activate(ctx, m)
+			failures = append(failures, r.activate(ctx, m))
 		default:
 			continue
 		}
 		unfinished = true
 	}
 	for _, m := range r.listening(ctx, absent) {
-		r.try(m, "send the log", r.cfg.Engine.AddNonvoter(ctx, m.Node))
+		failures = append(failures, r.try(m, "send the log", r.cfg.Engine.AddNonvoter(ctx, m.Node)))
 	}
+	r.reportRepair(ctx, errors.Join(failures...))
 	return unfinished
 }
 
+func (r *Registrar) reportRepair(ctx context.Context, err error) {
+	switch {
+	case r.cfg.Repairs == nil || ctx.Err() != nil:
+	case err != nil:
+		r.cfg.Repairs.Failed(err)
+	default:
+		r.cfg.Repairs.Succeeded()
+	}
+}
+
 // activate makes a joiner Active once it has caught up and reports its health.
-func (r *Registrar) activate(ctx context.Context, m fsm.Member) {
+func (r *Registrar) activate(ctx context.Context, m fsm.Member) error {
 	if CaughtUp(r.progress(m)) != nil {
-		return
+		return nil
 	}
 	_, err := r.propose(ctx, fsm.UpdateMember{Node: m.Node, ExpectedIncarnation: m.Incarnation, State: fsm.Active})
-	r.try(m, "make active", err)
+	return r.try(m, "make active", err)
 }
 
 // listening returns the members that are reachable. It dials them concurrently, so all silent ones together cost one
@@ -105,7 +119,8 @@ func (r *Registrar) listening(ctx context.Context, members []fsm.Member) []fsm.M
 	return out
 }
 
-func (r *Registrar) try(m fsm.Member, step string, err error) {
+// try logs the result of a step, and returns an error if the step has failed. A conflict is no failure.
+func (r *Registrar) try(m fsm.Member, step string, err error) error {
 	switch {
 	case err == nil:
 		r.cfg.Logger.Info("membership step done", "step", step, "node", m.Node, "name", m.Name)
@@ -113,5 +128,7 @@ func (r *Registrar) try(m fsm.Member, step string, err error) {
 		r.cfg.Logger.Debug("membership step waits", "step", step, "node", m.Node, "error", err)
 	default:
 		r.cfg.Logger.Warn("membership step failed", "step", step, "node", m.Node, "name", m.Name, "error", err)
+		return fmt.Errorf("member %s: %s: %w", label(m), step, err)
 	}
+	return nil
 }

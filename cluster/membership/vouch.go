@@ -100,7 +100,7 @@ func (v *vouching) forget(now time.Time) {
 func (a *Admission) inquire(e *engine, node fsm.NodeID, q *inquiry) {
 	var voters []fsm.NodeID
 	var yes int
-	panics(a.logger, "check of an unknown peer", func() { // after a panic the peer stays unconfirmed until the next round
+	_ = protect(a.logger, "check of an unknown peer", func() { // after a panic the peer stays unconfirmed until the next round
 		voters = e.knowledge.CommittedSuffrage().Voters
 		yes = a.poll(e, voters, node)
 	})

@@ -2,9 +2,7 @@
 // tests can assert the order from the outside: one JSON object a line.
 package trace
 
-import (
-	"github.com/forgeyard/forgeyard/fsm"
-)
+import "github.com/forgeyard/forgeyard/fsm"
 
 // Kind names a traced step.
 type Kind string
@@ -15,7 +13,7 @@ type Kind string
 // stand before the Service's three lines of the revocation: Mono tells.
 const (
 	Grant        Kind = "grant"         // a guard was minted
-	Fenced       Kind = "fenced"        // the database fence is raised
+	Fenced       Kind = "fenced"        // the database fence is raised, so the epoch may write
 	Active       Kind = "active"        // loops may run
 	CheckRefused Kind = "check_refused" // the first refusal of a guard, once per grant
 	Inactive     Kind = "inactive"      // revoking, step 1

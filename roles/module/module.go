@@ -24,12 +24,12 @@ import (
 // Module is one subsystem of the daemon. Only Name is required.
 type Module struct {
 	Name     string           // lower-case letters, digits and underscores
-	Role     *actors.RoleSpec // runs on the one node that owns the role
+	Role     *actors.RoleSpec // runs on the one node that owns the role; an embedder's Raise defaults to Store.RaiseFence
 	RoleName string           // what tables and role_name call an embedder's role, such as "Counter"
 	Services []actors.Service // run on every node
 	// Background is work that starts as soon as the module is made and runs until the daemon stops. Unlike a service it
-	// has no row in the actor tree, and an error that it returns ends the daemon. After a panic it is started again.
-	// Forgeyard's own modules use Services.
+	// runs outside the actor tree, and an error that it returns ends the daemon. After a panic it is started again.
+	// Its panics, and the failures that it passes to actors.Report, reach doctor. Forgeyard's own modules use Services.
 	Background     []actors.Service
 	Routes         []access.Route // on the API's listener and the administration socket
 	PrivateRoutes  []access.Route // on the administration socket alone

@@ -41,8 +41,8 @@ func openArtifactStore(ctx context.Context, p *process, site *storesite.Keeper) 
 		return nil, err
 	}
 	p.life.onStop("the artifact store", func(context.Context) error { return blobs.Close() })
-	besideStore(p, "the store's site", site.Follow)
-	besideStore(p, "answers to other sites", site.Answer)
+	besideStore(p, "store-site", site.Follow)
+	besideStore(p, "store-site-answers", site.Answer)
 	return blobs, nil
 }
 
@@ -52,7 +52,7 @@ const hungShare = time.Second
 // besideStore runs a loop that uses the store until Stop.
 func besideStore(p *process, name string, loop func(context.Context)) {
 	ended := tasks.Async(func() error {
-		return p.life.restarting(name, func(ctx context.Context) error { loop(ctx); return nil })(p.life.ctx)
+		return p.life.supervised.Run(p.life.ctx, name, func(ctx context.Context) error { loop(ctx); return nil })
 	})
 	p.life.onStop(name, func(context.Context) error {
 		select {

@@ -94,7 +94,7 @@ func openRaft(ctx context.Context, p *process, db *database, start Start) (*cons
 	directory.Bind(func() fsm.View { return node.View().View })
 	members := membership.Start(membership.Config{
 		Engine: node, Control: nodes, Tokens: db.store.Tokens(), Audit: c.audit,
-		Protocol: protocol, Logger: p.log, Now: p.out.Now,
+		Protocol: protocol, Logger: p.log, Now: p.out.Now, Repairs: p.life.supervised.Entry("membership-repair"),
 	})
 	p.life.onStop("membership", func(context.Context) error { members.Close(); return nil })
 	c.raft, c.nodes, c.admission, c.members = node, nodes, admission, members

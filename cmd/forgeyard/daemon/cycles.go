@@ -1,6 +1,7 @@
 // The references from a part of the daemon to a part that is built after it.
 //
-// Two more cycles are closed where they arise: admission in addRoles, and doctor, which examines every part, in bindExaminer.
+// Three more cycles are closed where they arise: admission in addRoles, the health report in healthReporter, and doctor,
+// which examines every part, in bindExaminer.
 
 package daemon
 

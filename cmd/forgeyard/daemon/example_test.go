@@ -30,9 +30,7 @@ func ExampleCommandWith() {
 	var once sync.Once
 	greeter := func(h daemon.Host) (daemon.Module, error) {
 		return daemon.Module{Name: "greeter", Role: &actors.RoleSpec{
-			Role:      fsm.FirstCustomRole,
-			Raise:     h.Store.RaiseFence,
-			Reconcile: func(context.Context, cluster.RoleGuard) (string, error) { return "nothing to recover", nil },
+			Role: fsm.FirstCustomRole,
 			Loops: []actors.Loop{{Name: "greet", Run: func(ctx context.Context, g cluster.RoleGuard) error {
 				if err := h.Store.AssertFence(ctx, g); err != nil {
 					return err

@@ -61,7 +61,7 @@ func readTicket(ctx context.Context, p *process, db *database, start Start) (fir
 // counts its epochs from 1, and none of them may meet the standalone daemon's in the same generation.
 func useTicket(ctx context.Context, c *consensus, recovery dbrecovery.Recovery, ticket firststart.Ticket) error {
 	if join := ticket.Join; join != nil {
-		c.life.background("first start", func(ctx context.Context) error {
+		c.life.background("first-start", func(ctx context.Context) error {
 			if err := retryFirstStart(ctx, c.log, func() error { return finishJoining(ctx, c, join.Voter) }); err != nil {
 				return err
 			}

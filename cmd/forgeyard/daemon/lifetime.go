@@ -9,20 +9,20 @@ import (
 	"log/slog"
 	"slices"
 	"sync"
-	"time"
 
-	"github.com/forgeyard/forgeyard/transport/backoff"
+	"github.com/forgeyard/forgeyard/actors"
 	"github.com/forgeyard/forgeyard/transport/tasks"
 )
 
 // lifetime owns everything that must end when the daemon stops.
 type lifetime struct {
-	log     *slog.Logger
-	ctx     context.Context // of background work; cancelled before the parts are stopped
-	cancel  context.CancelFunc
-	work    sync.WaitGroup
-	failed  chan error
-	started []startedPart
+	log        *slog.Logger
+	ctx        context.Context // of background work; cancelled before the parts are stopped
+	cancel     context.CancelFunc
+	work       sync.WaitGroup
+	failed     chan error
+	started    []startedPart
+	supervised *actors.Background // restarts background work, and shows its failures to doctor
 }
 
 type startedPart struct {
@@ -32,7 +32,7 @@ type startedPart struct {
 
 func newLifetime(out Outside) *lifetime {
 	ctx, cancel := context.WithCancel(context.Background())
-	return &lifetime{log: out.Logger, ctx: ctx, cancel: cancel, failed: make(chan error, 4)}
+	return &lifetime{log: out.Logger, ctx: ctx, cancel: cancel, failed: make(chan error, 4), supervised: actors.NewBackground(out.Logger, out.Now)}
 }
 
 // onStop registers how to stop a part that has just started.
@@ -63,7 +63,7 @@ func (l *lifetime) fail(err error) {
 
 // background runs f until Stop, and starts it again after a panic. An error ends the daemon.
 func (l *lifetime) background(name string, f func(context.Context) error) {
-	l.vital(name, l.restarting(name, f))
+	l.vital(name, func(ctx context.Context) error { return l.supervised.Run(ctx, name, f) })
 }
 
 // vital runs f once, until Stop. It is for work that cannot be started again: an error or a panic stops the daemon in order.
@@ -78,19 +78,6 @@ func (l *lifetime) vital(name string, f func(context.Context) error) {
 // aside runs a short piece of work that outlives its request. A panic is logged.
 func (l *lifetime) aside(f func()) {
 	l.work.Go(func() { _ = l.protect("diagnosis", func() error { f(); return nil }) })
-}
-
-// restarting returns a function that calls f until f returns without a panic.
-func (l *lifetime) restarting(name string, f func(context.Context) error) func(context.Context) error {
-	return func(ctx context.Context) error {
-		pause := backoff.Pause{First: 250 * time.Millisecond, Limit: 30 * time.Second}
-		for {
-			err := l.protect(name, func() error { return f(ctx) })
-			if !errors.As(err, new(*tasks.Panic)) || pause.Sleep(ctx) != nil {
-				return err
-			}
-		}
-	}
 }
 
 // protect logs a panic of f with its stack, and returns it as an error.

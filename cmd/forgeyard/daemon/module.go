@@ -11,6 +11,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/forgeyard/forgeyard/actors"
 	"github.com/forgeyard/forgeyard/cluster"
 	"github.com/forgeyard/forgeyard/cluster/access"
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/server"
@@ -43,6 +44,11 @@ func (s *moduleSet) addEmbedded(host Host, constructors []NewModule) error {
 		}
 		if err := s.checkModule(m); err != nil {
 			return err
+		}
+		if m.Role != nil && m.Role.Raise == nil {
+			role := *m.Role
+			role.Raise = host.Store.RaiseFence
+			m.Role = &role
 		}
 		s.add(m)
 	}
@@ -88,7 +94,7 @@ func (s *moduleSet) add(m Module) {
 		s.life.onStop("module "+m.Name, m.Close)
 	}
 	for _, work := range m.Background {
-		s.life.background(work.Name, work.Run)
+		s.life.background(m.Name+"."+work.Name, work.Run)
 	}
 	s.modules = append(s.modules, m)
 }
@@ -100,11 +106,12 @@ var errNotMigrated = errors.New("the module's migrations have not been applied y
 func (s *moduleSet) withMigrations(m Module) Module {
 	applied := make(chan struct{})
 	set := migrations.Module{Name: m.Name, Files: m.Migrations}
-	s.life.background("migrations of "+m.Name, func(ctx context.Context) error {
+	s.life.background(m.Name+"-migrations", func(ctx context.Context) error {
 		for {
 			try, cancel := context.WithTimeout(ctx, laterTry)
 			err := s.migrator.MigrateWith(try, set)
 			cancel()
+			actors.Report(ctx, err)
 			if err == nil {
 				close(applied)
 				return nil

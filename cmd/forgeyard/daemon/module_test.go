@@ -66,6 +66,6 @@ func TestBackgroundWorkRestartsAfterAPanic(t *testing.T) {
 			t.Errorf("the daemon has ended: %v", err)
 		}
 		require.NoError(t, d.Stop(t.Context()))
-		require.Equal(t, 5, strings.Count(log.String(), "work=count reason=boom"))
+		require.Equal(t, 5, strings.Count(log.String(), "actor=background/m.count reason=boom"))
 	})
 }

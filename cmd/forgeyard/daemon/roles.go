@@ -51,10 +51,12 @@ func startRoles(p *process, db *database, c *consensus, modules builtins, later 
 	cfg.Services = fromModules(modules.all, func(m Module) []actors.Service { return m.Services })
 	cfg.Services = append(cfg.Services, actors.Service{Name: "audit-backlog", Run: c.audit.Run})
 	cfg.Tracer, cfg.Logger, cfg.Now, cfg.Exit = p.meters.guards, p.log, p.out.Now, p.out.Exit
+	cfg.Background = p.life.supervised
 	system, err := actors.Start(cfg)
 	if err != nil {
 		return nil, err
 	}
+	reporter.system.Store(system)
 	trees.Start()
 	return &roleRuntime{log: p.log, backend: c.backend, service: trees, reporter: reporter, status: status, reconciler: reconciler, system: system}, nil
 }
@@ -103,6 +105,9 @@ type healthReporter struct {
 	operations *operations.Node
 	roles      []fsm.Role
 	leaving    atomic.Bool // the roles are being given up for good
+	// system closes the report cycle: the actors place roles by the reports, and a report names the actors that fail.
+	// It is set before any role can become active.
+	system atomic.Pointer[actors.System]
 }
 
 // report is what this node tells the leader with every ping. A node that stops
@@ -113,8 +118,14 @@ func (r *healthReporter) report() cluster.HealthReport {
 	if r.leaving.Load() {
 		roles = nil
 	}
+	statuses := r.service.Status()
+	for i, s := range statuses {
+		if s.State == cluster.GuardActive {
+			statuses[i].Failure = r.system.Load().RoleFailure(s.Role, s.Epoch)
+		}
+	}
 	return cluster.HealthReport{
 		Node: r.self.Node, Incarnation: r.self.Incarnation, PGWritable: writable, PGWritableFor: since,
-		RunnableRoles: roles, AppliedIndex: r.backend.View().Index, Roles: r.service.Status(), Unfit: r.operations.Unfit(),
+		RunnableRoles: roles, AppliedIndex: r.backend.View().Index, Roles: statuses, Unfit: r.operations.Unfit(),
 	}
 }

@@ -107,5 +107,9 @@ func actorLink(row health.RoleRow) diagnosis.Link {
 	if row.Active != health.Yes {
 		return diagnosis.Link{Name: "actor", State: diagnosis.LinkBroken, Detail: row.Why}
 	}
-	return diagnosis.Link{Name: "actor", State: diagnosis.LinkOK, Detail: fmt.Sprintf("roles/%s/%d runs on %s", row.Role, row.Epoch, row.OwnerName)}
+	detail := fmt.Sprintf("roles/%s/%d runs on %s", row.Role, row.Epoch, row.OwnerName)
+	if row.Failure != "" {
+		detail += ", but its " + row.Failure
+	}
+	return diagnosis.Link{Name: "actor", State: diagnosis.LinkOK, Detail: detail}
 }

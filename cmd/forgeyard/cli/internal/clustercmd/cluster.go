@@ -351,7 +351,7 @@ func drawRoles(p *shell.Painter, rows []health.RoleRow) {
 		return
 	}
 	for _, r := range rows { // a narrow terminal must not hide why a role does nothing
-		if r.Active != health.Yes && r.Why != "" {
+		if r.Failure != "" || r.Active != health.Yes && r.Why != "" {
 			p.Hanging(2, "%s: %s", r.Name(), r.Why)
 		}
 	}

@@ -1,0 +1,63 @@
+// Background: work that runs outside the tree, and still reports its failures there.
+
+package actors
+
+import (
+	"context"
+	"errors"
+	"log/slog"
+	"slices"
+	"time"
+
+	"github.com/forgeyard/forgeyard/transport/backoff"
+	"github.com/forgeyard/forgeyard/transport/tasks"
+)
+
+// Background keeps the failures of work that starts before the actor system or ends after it. [System.Tree] shows such
+// work as background/NAME while it fails, and for good after a panic. It is safe for concurrent use.
+type Background struct {
+	sys *System // never started: it gives the entries their clock, logger and registry
+}
+
+// NewBackground makes a Background for [Config]. A nil logger logs nothing, and a nil now means time.Now.
+func NewBackground(logger *slog.Logger, now func() time.Time) *Background {
+	cfg := Config{Logger: logger, Now: now}.withDefaults()
+	return &Background{sys: &System{cfg: cfg, log: cfg.Logger}}
+}
+
+// Entry adds the row for a piece of work. Each piece needs a name of its own.
+func (b *Background) Entry(name string) Entry {
+	rec := &record{path: "background/" + name, parent: pathCoordination, kind: KindService}
+	b.sys.registry.add(rec, b.sys.cfg.Now())
+	return Entry{b.sys, rec}
+}
+
+// Run calls work on the calling goroutine until work returns without a panic, or ctx ends. The pause after a panic
+// doubles from 250 ms to 30 s. The context of work carries a new entry, for [Report].
+func (b *Background) Run(ctx context.Context, name string, work func(context.Context) error) error {
+	entry := b.Entry(name)
+	ctx = context.WithValue(ctx, entryKey{}, entry)
+	pause := backoff.Pause{First: 250 * time.Millisecond, Limit: 30 * time.Second}
+	for {
+		err := entry.Protect(func() error { return work(ctx) })
+		if !errors.As(err, new(*tasks.Panic)) {
+			return err
+		}
+		entry.rec.failed(err, true)
+		entry.rec.extendStreak(b.sys.cfg.Now())
+		if pause.Sleep(ctx) != nil {
+			return err
+		}
+	}
+}
+
+// failedRows returns the rows that fail or have been restarted, with their parents.
+func (b *Background) failedRows() []*record {
+	rows, shown := b.sys.registry.all(), map[string]bool{}
+	for _, r := range rows {
+		if info := r.info(b.sys.cfg.Now()); info.Failures > 0 || info.Restarts > 0 {
+			shown[r.path], shown[r.parent] = true, true
+		}
+	}
+	return slices.DeleteFunc(rows, func(r *record) bool { return !shown[r.path] })
+}

@@ -1,0 +1,69 @@
+// A runnable example of a supervised role. Package cluster has the examples of the fence.
+
+package actors_test
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"time"
+
+	"github.com/forgeyard/forgeyard/actors"
+	"github.com/forgeyard/forgeyard/cluster"
+	"github.com/forgeyard/forgeyard/cluster/local"
+	"github.com/forgeyard/forgeyard/fsm"
+)
+
+// A loop that panics starts again under the same guard, so the fence is raised only once.
+func Example_restartedLoop() {
+	ctx, done := context.Background(), make(chan struct{})
+	var first fsm.Epoch
+	spec := actors.RoleSpec{
+		Role: fsm.SchedulerLeader,
+		Raise: func(context.Context, cluster.RoleGuard) error { // Store.RaiseFence in a daemon
+			fmt.Println("raising the fence")
+			return nil
+		},
+		Loops: []actors.Loop{{Name: "work", Run: func(ctx context.Context, guard cluster.RoleGuard) error {
+			if first == 0 {
+				first = guard.Epoch()
+				fmt.Println("the first run panics")
+				panic("a bug")
+			}
+			fmt.Println("the second run has the same epoch:", guard.Epoch() == first)
+			close(done)
+			<-ctx.Done()
+			fmt.Println("it is cancelled, and its guard is", guard.State())
+			return nil
+		}}},
+	}
+
+	backend, err := local.Open(local.Config{})
+	if err != nil {
+		panic(err)
+	}
+	self, roles := backend.Self(), []fsm.Role{spec.Role}
+	service := cluster.NewService(cluster.ServiceConfig{Backend: backend, Roles: roles})
+	backend.SetReporter(func() cluster.HealthReport { // the leader assigns roles only to nodes that can run them
+		return cluster.HealthReport{
+			Node: self.Node, Incarnation: self.Incarnation, PGWritable: true, PGWritableFor: time.Hour,
+			RunnableRoles: roles, AppliedIndex: backend.View().Index, Roles: service.Status(),
+		}
+	})
+	service.Start()
+	system, err := actors.Start(actors.Config{
+		Trees: service, Backend: backend, Roles: []actors.RoleSpec{spec}, NewPlanner: actors.NewPlacement(self.Node, time.Now).Begin,
+	})
+	if err != nil {
+		panic(err)
+	}
+	<-done
+	if err := errors.Join(service.Close(ctx), system.Stop(ctx), backend.Close()); err != nil {
+		panic(err)
+	}
+	// Output:
+	// raising the fence
+	// the first run panics
+	// the second run has the same epoch: true
+	// it is cancelled, and its guard is revoked
+}
