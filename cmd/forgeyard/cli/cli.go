@@ -40,8 +40,8 @@ type Deps struct {
 // app lets this package add methods to the invocation.
 type app struct{ *shell.App }
 
-// Run executes one command line and returns its exit code. It is everything
-// main does: args are without the program's name.
+// Run executes one command line and returns its exit code. args are without the program's name.
+// The caller must end ctx on SIGINT and SIGTERM; program.Main does that, and fills in deps.
 func Run(ctx context.Context, io shell.IO, deps Deps, args []string) int {
 	a := &app{&shell.App{IO: io, Transport: deps.Transport}}
 	root := a.tree(deps)
@@ -62,8 +62,9 @@ func New(deps Deps) *cobra.Command { return (&app{&shell.App{IO: shell.System()}
 func (a *app) tree(deps Deps) *cobra.Command {
 	root := &cobra.Command{
 		Use:   "forgeyard",
-		Short: "A CI/CD control plane that keeps its own quorum",
-		Long:  "Forgeyard runs jobs on agents through a fleet of identical daemons that elect an owner for every responsibility.",
+		Short: "Take a git push to a running application on your own machines",
+		Long: "Forgeyard takes a git push to a running application on your own machines. " +
+			"It builds and tests the code, keeps releases, rolls them out to hosts, and backs up their data.",
 	}
 	root.Version = versionLine(BuildVersion(deps.Version))
 	root.SetVersionTemplate("{{.Version}}\n")

@@ -1,17 +1,21 @@
 //go:build e2e
 
-// The embedding example, built as a module of its own: its role fails over between processes.
+// The embedding guide and example, each built as a module of its own: their role fails over between processes.
 
 package faults
 
 import (
+	"bytes"
 	"context"
 	"fmt"
 	"net/http"
 	"os"
 	"os/exec"
 	"path/filepath"
+	"regexp"
 	"slices"
+	"strings"
+	"syscall"
 	"testing"
 	"time"
 
@@ -22,28 +26,69 @@ import (
 	"github.com/forgeyard/forgeyard/testkit/fleet"
 )
 
-// buildEmbedder copies the example into another module, where internal packages are out of reach, and builds it.
-func buildEmbedder(t *testing.T) string {
+// buildEmbedder makes dir a module of its own, where internal packages are out of reach, and builds it.
+func buildEmbedder(t *testing.T, dir string) string {
 	root, err := filepath.Abs("../../..")
 	require.NoError(t, err)
-	dir := t.TempDir()
-	require.NoError(t, os.CopyFS(dir, os.DirFS(filepath.Join(root, "cmd/forgeyard/examples/embedding"))))
-	for _, args := range [][]string{
-		{"mod", "init", "example.com/embedder"},
-		{"work", "init", ".", root}, // unlike a replace directive, a workspace shares this module's build cache
-		{"build", "-buildvcs=false", "-o", "embedder", "."},
-	} {
-		cmd := exec.CommandContext(t.Context(), "go", args...)
-		cmd.Dir = dir
-		out, err := cmd.CombinedOutput()
-		require.NoError(t, err, "go %v: %s", args, out)
-	}
+	runGo(t, dir, "mod", "init", "example.com/embedder")
+	runGo(t, dir, "work", "init", ".", root) // unlike a replace directive, a workspace shares this module's build cache
+	runGo(t, dir, "build", "-buildvcs=false", "-o", "embedder", ".")
 	return filepath.Join(dir, "embedder")
+}
+
+func runGo(t *testing.T, dir string, args ...string) {
+	cmd := exec.CommandContext(t.Context(), "go", args...)
+	cmd.Dir = dir
+	out, err := cmd.CombinedOutput()
+	require.NoError(t, err, "go %v: %s", args, out)
+}
+
+// guideFile matches a file's name at the end of a paragraph, and the block with its content.
+var guideFile = regexp.MustCompile("(?s)`([\\w.]+)`:\n\n```(?:go|sql)\n(.*?)```")
+
+func TestProgramOfTheEmbeddingGuide(t *testing.T) {
+	t.Parallel()
+	guide, err := os.ReadFile("../../../docs/embedding.md")
+	require.NoError(t, err)
+	dir, err := os.MkdirTemp("", "guide") // another user must reach it
+	require.NoError(t, err)
+	defer os.RemoveAll(dir)
+	require.NoError(t, os.Chmod(dir, 0o755))
+	files, lines := guideFile.FindAllSubmatch(guide, -1), 0
+	require.Len(t, files, 3)
+	for _, file := range files {
+		lines += bytes.Count(file[2], []byte("\n"))
+		require.NoError(t, os.WriteFile(filepath.Join(dir, string(file[1])), file[2], 0o644))
+	}
+	require.LessOrEqual(t, lines, 70)
+
+	binary := buildEmbedder(t, dir)
+	for _, command := range []string{"host keep", "host run", "host user", "standalone", "agent", "fleet apply"} {
+		help, err := exec.CommandContext(t.Context(), binary, strings.Fields(command+" --help")...).CombinedOutput()
+		require.NoError(t, err)
+		require.Contains(t, string(help), "Usage:\n  forgeyard "+command)
+	}
+
+	runGo(t, dir, "test", "-c", "-vet=off", "-o", "guide.test", ".")
+	passes := func(user *syscall.Credential, env ...string) {
+		test := exec.CommandContext(t.Context(), filepath.Join(dir, "guide.test"), "-test.v")
+		test.Dir, test.Env, test.SysProcAttr = dir, append(os.Environ(), append(env, "PWD="+dir)...), &syscall.SysProcAttr{Credential: user}
+		out, err := test.CombinedOutput()
+		require.NoError(t, err, "%s", out)
+		require.Contains(t, string(out), "--- PASS: TestFailover")
+	}
+	passes(nil)
+	if os.Geteuid() == 0 {
+		const nobody = 65534 // who has no build cache, and so gets the binary
+		passes(&syscall.Credential{Uid: nobody, Gid: nobody}, "FORGEYARD_EMBEDDER_BIN="+binary, "HOME="+dir)
+	}
 }
 
 func TestEmbeddedRoleFailsOver(t *testing.T) {
 	t.Parallel()
-	binary := buildEmbedder(t)
+	source := t.TempDir()
+	require.NoError(t, os.CopyFS(source, os.DirFS("../../../cmd/forgeyard/examples/embedding")))
+	binary := buildEmbedder(t, source)
 	ctx, cancel := context.WithTimeout(t.Context(), 2*time.Minute)
 	defer cancel()
 	dir, err := os.MkdirTemp("", "embed") // short, for the sockets in it

@@ -38,7 +38,6 @@ func counterModule(h daemon.Host) (daemon.Module, error) {
 		RoleName:   "Counter",
 		Role: &actors.RoleSpec{
 			Role:      fsm.FirstCustomRole,
-			Raise:     h.Store.RaiseFence,
 			Reconcile: c.reconcile,
 			Loops:     []actors.Loop{h.Loop("count", wake, c.count)},
 		},
