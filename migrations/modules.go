@@ -55,6 +55,7 @@ var moduleFolders = []string{
 	"failures",
 	"identities",
 	"homes",
+	"shipments",
 }
 
 // Modules lists the modules of this build in the order in which they are applied.

@@ -136,7 +136,7 @@ func parse(name string, s Security, dialer *net.Dialer) (*endpoint, error) {
 	full := name
 	switch {
 	case strings.Contains(full, "://"):
-	case s.Authorities != nil:
+	case s.Authorities != nil, s.Roots != nil:
 		full = "https://" + full
 	default:
 		full = "http://" + full
@@ -163,7 +163,10 @@ func parse(name string, s Security, dialer *net.Dialer) (*endpoint, error) {
 		e.base = "http://localhost"
 	case (u.Scheme == "http" || u.Scheme == "https") && u.Host != "":
 		if u.Port() == "" {
-			u.Host = net.JoinHostPort(u.Hostname(), "7480")
+			u.Host = net.JoinHostPort(u.Hostname(), s.defaultPort(name))
+		}
+		if err := useProxy(tr, u); err != nil {
+			return nil, fmt.Errorf("endpoint %q: %w", name, err)
 		}
 		e.base = strings.TrimSuffix(u.String(), "/")
 	default:
@@ -403,6 +406,9 @@ func refused(resp *http.Response, answer []byte) error {
 			Code: CodeAnswer, Kind: "Internal",
 			Message: fmt.Sprintf("the endpoint answered %s without saying why", resp.Status),
 			Hint:    "is this a Forgeyard daemon? check --endpoint, and whether it wants https://",
+		}
+		if resp.StatusCode == http.StatusRequestEntityTooLarge {
+			doc.Error.Hint = "a proxy in front of the daemon limits the size of requests; for nginx, set client_max_body_size 0"
 		}
 	}
 	return &Error{Status: resp.StatusCode, Problem: doc.Error}

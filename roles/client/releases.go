@@ -4,7 +4,9 @@ package client
 
 import (
 	"context"
+	"io"
 	"net/http"
+	"net/url"
 
 	artifact "github.com/forgeyard/forgeyard/roles/artifact/model"
 	release "github.com/forgeyard/forgeyard/roles/release/model"
@@ -14,6 +16,30 @@ import (
 func (c *Client) UploadReleaseFile(ctx context.Context, digest artifact.Digest, file Content) (release.Upload, error) {
 	header := http.Header{"Content-Type": {octetStream}, "Expect": {"100-continue"}}
 	return upload[release.Upload](ctx, c, v1("release-files")+"?digest="+digest.String(), header, file)
+}
+
+// StreamReleaseFile is UploadReleaseFile for bytes that are still being produced. It tries only the endpoint that answered last.
+func (c *Client) StreamReleaseFile(ctx context.Context, file io.ReadCloser) (stored release.Upload, err error) {
+	err = (&Client{endpoints: c.from()[:1]}).Upload(ctx, Upload{
+		Path: v1("release-files"), Header: http.Header{"Content-Type": {octetStream}}, Size: -1,
+		Open: func() (io.ReadCloser, error) { return file, nil },
+	}, &stored)
+	return stored, err
+}
+
+// PlanShipment returns what a client needs to know before it ships to an environment. channel and commit may be "".
+func (c *Client) PlanShipment(ctx context.Context, environment, channel, commit string) (release.ShipmentPlan, error) {
+	return get[release.ShipmentPlan](ctx, c, below("shipments", environment), query("channel", channel, "commit", commit))
+}
+
+// DownloadCLI writes the program of the daemon that answered last to w. It fails unless that daemon has the given architecture.
+func (c *Client) DownloadCLI(ctx context.Context, architecture string, w io.Writer) error {
+	_, err := Stream{
+		Quiet:   uploadPause,
+		Request: func() (string, url.Values, http.Header) { return v1("cli"), query("arch", architecture), nil },
+		Read:    func(_ *http.Response, body io.Reader) error { _, err := io.Copy(w, body); return err },
+	}.once(ctx, c.from()[0])
+	return err
 }
 
 // CreateRelease creates a release.

@@ -4,10 +4,12 @@ package client
 
 import (
 	"crypto/tls"
+	"crypto/x509"
 	"errors"
 	"fmt"
 	"net"
 	"net/http"
+	"strings"
 	"time"
 
 	"github.com/forgeyard/forgeyard/transport/pki"
@@ -23,11 +25,12 @@ func (t Token) String() string { return "(hidden)" }
 func (t Token) GoString() string { return "(hidden)" }
 
 // Security is how calls are protected. The zero value calls without a
-// credential, in plain text or over a unix socket.
+// credential, and trusts the system's authorities.
 type Security struct {
 	Token       Token            // sent with every request, but never in plain text to another machine
-	Authorities *pki.Authorities // whose nodes https endpoints must be; nil allows no https
+	Authorities *pki.Authorities // whose nodes https endpoints must be; nil: they need an ordinary certificate for their host name
 	Certificate *tls.Certificate // shown to https endpoints; nil for none
+	Roots       *x509.CertPool   // the issuers of an ordinary certificate; nil: those of the system. Ignored with Authorities
 }
 
 // bearer adds the token to each request.
@@ -46,10 +49,7 @@ func (b bearer) RoundTrip(r *http.Request) (*http.Response, error) {
 // protect applies the security to one endpoint.
 func (s Security) protect(name, scheme, host string, tr *http.Transport) (http.RoundTripper, error) {
 	if scheme == "https" {
-		if s.Authorities == nil {
-			return nil, fmt.Errorf("endpoint %q: https needs the cluster's ca.crt: give it with --ca or FORGEYARD_CA", name)
-		}
-		tr.TLSClientConfig = s.Authorities.ClientTLS(s.Certificate, time.Now)
+		tr.TLSClientConfig = s.tlsConfig()
 		tr.TLSHandshakeTimeout, tr.ForceAttemptHTTP2 = ReadTimeout, true
 	}
 	switch {
@@ -59,6 +59,25 @@ func (s Security) protect(name, scheme, host string, tr *http.Transport) (http.R
 		return nil, fmt.Errorf("endpoint %q: the token would travel in plain text; write https://", name)
 	}
 	return bearer{tr, s.Token}, nil
+}
+
+func (s Security) tlsConfig() *tls.Config {
+	if s.Authorities != nil {
+		return s.Authorities.ClientTLS(s.Certificate, time.Now)
+	}
+	config := &tls.Config{MinVersion: tls.VersionTLS12, RootCAs: s.Roots}
+	if s.Certificate != nil {
+		config.Certificates = []tls.Certificate{*s.Certificate}
+	}
+	return config
+}
+
+// defaultPort is the daemon's port, except that an https URL with an ordinary certificate means what it means to curl.
+func (s Security) defaultPort(endpoint string) string {
+	if s.Authorities == nil && strings.HasPrefix(endpoint, "https://") {
+		return "443"
+	}
+	return "7480"
 }
 
 func loopback(host string) bool {
@@ -71,9 +90,15 @@ func loopback(host string) bool {
 func handshake(err error) string {
 	var refused *pki.Error
 	var plain tls.RecordHeaderError
+	var unverified *tls.CertificateVerificationError
+	var op *net.OpError
 	switch {
+	case errors.As(err, &op) && op.Op == proxyConnect:
+		return "the proxy of HTTPS_PROXY has failed: " + op.Err.Error() + "; to bypass the proxy, add the endpoint to NO_PROXY"
+	case errors.As(err, &unverified):
+		return "it is not trusted: " + unverified.Err.Error() + "; give the cluster's ca.crt, or the authority of a proxy, with --ca or FORGEYARD_CA"
 	case errors.As(err, &refused):
-		return "it is not trusted: " + refused.Code + ": " + refused.Message
+		return "it is not trusted: " + refused.Code + ": " + refused.Message + " (with the cluster's ca.crt, only a daemon itself is accepted, and no proxy)"
 	case errors.As(err, &plain):
 		return "it does not speak TLS; write http://"
 	}

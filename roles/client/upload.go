@@ -16,11 +16,11 @@ import (
 // one, a daemon is given up.
 const uploadPause = 30 * time.Second
 
-// Upload is a body of a known size.
+// Upload is the body of a request.
 type Upload struct {
 	Path   string
 	Header http.Header
-	Size   int64
+	Size   int64                         // -1 if it is not known
 	Open   func() (io.ReadCloser, error) // called again for each endpoint that is tried
 }
 
@@ -36,7 +36,7 @@ func (c *Client) Upload(ctx context.Context, u Upload, out any) error {
 		watch := time.AfterFunc(uploadPause, func() { cancel(errSilent) })
 		defer watch.Stop()
 		return e.call(ctx, request{
-			method: http.MethodPost, path: u.Path, header: u.Header, stream: &watched{ReadCloser: r, watch: watch, left: u.Size, size: u.Size}, size: u.Size,
+			method: http.MethodPost, path: u.Path, header: u.Header, stream: &watched{ReadCloser: r, watch: watch, size: u.Size}, size: u.Size,
 		}, out)
 	})
 }
@@ -47,15 +47,15 @@ var errSilent = errors.New("the daemon is silent")
 // watched puts the end of an upload off for as long as bytes are taken.
 type watched struct {
 	io.ReadCloser
-	watch      *time.Timer
-	left, size int64 // bytes not taken yet, and of all
+	watch       *time.Timer
+	taken, size int64 // bytes
 }
 
 func (w *watched) Read(p []byte) (int, error) {
 	w.watch.Reset(uploadPause)
 	n, err := w.ReadCloser.Read(p)
-	if w.left -= int64(n); w.left <= 0 {
-		w.watch.Reset(uploadPause + access.StoreTime(w.size))
+	if w.taken += int64(n); w.taken == w.size || err != nil {
+		w.watch.Reset(uploadPause + access.StoreTime(w.taken))
 	}
 	return n, err
 }

@@ -1,4 +1,4 @@
-// Expanding the archive of an image, for a client that uploads it layer by layer.
+// Reading the archive or the layout of an image, for a client that uploads it layer by layer.
 
 package release
 
@@ -13,4 +13,12 @@ import (
 // make of it. put stores the bytes of one file, and returns their digest and size.
 func ExpandImage(archive io.Reader, put func(io.Reader) (model.File, error)) ([]model.File, error) {
 	return imagefile.Expand(archive, put)
+}
+
+// ImagePlatforms is an image for one or more architectures.
+type ImagePlatforms = imagefile.Platforms
+
+// ReadImage returns the image of an OCI layout. It calls read for the manifests and configurations, and not for the layers.
+func ReadImage(layout []model.File, read func(model.File) ([]byte, error)) (ImagePlatforms, error) {
+	return imagefile.ReadPlatforms(layout, read)
 }

@@ -169,15 +169,14 @@ func TestWrongCredentials(t *testing.T) {
 		args     []string
 		want     string
 	}{
-		"https without authority": {"https://127.0.0.1:1", nil, nil, "https needs the cluster's ca.crt"},
-		"token in plain text":     {"http://10.0.0.1:7480", []string{"FORGEYARD_TOKEN=" + secret}, nil, "would travel in plain text"},
-		"no token file":           {"", nil, []string{"--token-file", filepath.Join(dir, "none")}, "no such file"},
-		"empty token file":        {"", nil, []string{"--token-file", file("empty", "\n")}, "is empty"},
-		"two lines":               {"", nil, []string{"--token-file", file("two", secret+"\n"+secret)}, "is none"},
-		"endless":                 {"", nil, []string{"--token-file", "/dev/zero"}, "is none"},
-		"no authority":            {"", nil, []string{"--ca", file("ca", "x")}, "FY-CERT-010"},
-		"certificate alone":       {"", nil, []string{"--cert", "x"}, "belong together"},
-		"no certificate":          {"", nil, []string{"--cert", "x", "--cert-key", "y"}, "--cert: "},
+		"token in plain text": {"http://10.0.0.1:7480", []string{"FORGEYARD_TOKEN=" + secret}, nil, "would travel in plain text"},
+		"no token file":       {"", nil, []string{"--token-file", filepath.Join(dir, "none")}, "no such file"},
+		"empty token file":    {"", nil, []string{"--token-file", file("empty", "\n")}, "is empty"},
+		"two lines":           {"", nil, []string{"--token-file", file("two", secret+"\n"+secret)}, "is none"},
+		"endless":             {"", nil, []string{"--token-file", "/dev/zero"}, "is none"},
+		"no authority":        {"", nil, []string{"--ca", file("ca", "x")}, "FY-CERT-010"},
+		"certificate alone":   {"", nil, []string{"--cert", "x"}, "belong together"},
+		"no certificate":      {"", nil, []string{"--cert", "x", "--cert-key", "y"}, "--cert: "},
 	} {
 		t.Run(name, func(t *testing.T) {
 			endpoint := c.endpoint

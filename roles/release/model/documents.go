@@ -45,7 +45,9 @@ type Release struct {
 	Run       string    `json:"run,omitempty"`
 	CreatedBy string    `json:"created_by"`
 	CreatedAt time.Time `json:"created_at"`
-	Channels  []string  `json:"channels"` // whose current release it is
+	Channels  []string  `json:"channels"`         // whose current release it is
+	Commit    *Commit   `json:"commit,omitempty"` // of a shipped release
+	Image     *Image    `json:"image,omitempty"`  // of a shipped release; left out in lists
 
 	Promotions []Promotion       `json:"promotions,omitempty"` // the latest to each channel; left out in lists
 	Outcomes   []service.Outcome `json:"outcomes,omitempty"`   // in each environment of the project; left out in lists
@@ -181,6 +183,8 @@ type CreateRequest struct {
 	Files     []File      `json:"files,omitempty"`
 	Run       string      `json:"run,omitempty"`
 	Artifacts []Selection `json:"artifacts,omitempty"` // of the run; none means all
+	Commit    *Commit     `json:"commit,omitempty"`    // needs feature version 7
+	Image     string      `json:"image,omitempty"`     // the folder of an OCI layout to verify and describe; needs feature version 7
 }
 
 // Selection picks outputs of a run.

@@ -134,6 +134,8 @@ type Rollout struct {
 	AbortedBy   string       `json:"aborted_by,omitempty"`
 	FinishedAt  *time.Time   `json:"finished_at,omitempty"`
 	Undone      bool         `json:"undone,omitempty"` // a rollback has followed it, or is about to
+	// Commit is the hash of the commit that its release was built from, if that is known.
+	Commit string `json:"commit,omitempty"`
 	// SkippedSecrets names the secrets whose newest value a rollback has not taken, because that has made a restart fail.
 	SkippedSecrets []string `json:"skipped_secrets,omitempty"`
 	// To is the host to which a restore or a move takes the data, and Snapshot what that host has restored.

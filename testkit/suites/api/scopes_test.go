@@ -86,7 +86,9 @@ func (s scoped) RoundTrip(r *http.Request) (_ *http.Response, err error) {
 	defer answer.Body.Close()
 	text, err := io.ReadAll(answer.Body)
 	require.NoError(s.t, err)
-	if scope == "any" && answer.StatusCode < 300 {
+	if pattern == "GET /v1/cli" { // the program is the same for every project
+		assert.True(s.t, bytes.HasPrefix(text, []byte("\x7fELF")))
+	} else if scope == "any" && answer.StatusCode < 300 {
 		assert.NotRegexp(s.t, `shop|"app"|web-1`, string(text), "%s shows it to an outsider", pattern)
 	} else {
 		assert.Contains(s.t, string(text), access.ErrDenied.Code, "%s lets an outsider in", pattern)

@@ -77,6 +77,8 @@ func askReleases(w *world) {
 	}
 	w.ok(c.Releases(ctx, "app", client.Page{Limit: 2}))
 	w.ok(c.Release(ctx, "app", "1"))
+	w.ok(c.PlanShipment(ctx, "app/production", "stable", strings.Repeat("a", 40)))
+	w.ok(nil, c.DownloadCLI(ctx, "", io.Discard))
 	w.ok(c.Notifications(ctx))
 	w.refused(c.TestNotification(ctx, release.NotificationTest{}))
 	w.ok(c.SetChannel(ctx, "app", "stable", release.ChannelRequest{Approvals: new(1)}))

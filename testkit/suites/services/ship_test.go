@@ -36,6 +36,8 @@ type pipeline struct {
 	answered func(r *http.Request) error
 	uploaded int64
 	columns  int // of the terminal; 0: there is none
+	environ  []string
+	mu       sync.Mutex // files are uploaded concurrently
 }
 
 func (p *pipeline) RoundTrip(r *http.Request) (*http.Response, error) {
@@ -52,7 +54,9 @@ func (p *pipeline) RoundTrip(r *http.Request) (*http.Response, error) {
 		r.Header.Set("Authorization", "Bearer "+p.token)
 	}
 	if r.URL.Path == "/v1/release-files" {
+		p.mu.Lock()
 		p.uploaded += r.ContentLength
+		p.mu.Unlock()
 	}
 	answer, err := through.Transport.RoundTrip(r)
 	if err == nil && p.answered != nil {
@@ -68,7 +72,7 @@ func (p *pipeline) try(ctx context.Context, args ...string) (code int, out strin
 	for _, n := range p.w.Nodes {
 		args = append(args, "--endpoint", "http://"+n.Name)
 	}
-	code = cli.Run(ctx, cli.IO{In: strings.NewReader(""), Out: &text, Err: &text, ErrWidth: p.columns}, cli.Deps{Transport: p}, args)
+	code = cli.Run(ctx, cli.IO{In: strings.NewReader(""), Out: &text, Err: &text, ErrWidth: p.columns, Environ: p.environ}, cli.Deps{Transport: p}, args)
 	p.w.t.Logf("forgeyard %s: %d\n%s", strings.Join(args[:2], " "), code, &text)
 	return code, text.String()
 }
@@ -119,7 +123,7 @@ func TestShipExitsWithZeroOnlyAfterTheWatch(t *testing.T) {
 		require.NoError(t, os.WriteFile(large, make([]byte, 1<<20), 0o600))
 		job := w.shipping(good, "--file", large)
 		ci.columns = 200
-		require.Regexp(t, `\r[\d.]+ KiB of 1.0 MiB \(\d+%\)`, ci.exits(0, passed, job...))
+		require.Regexp(t, `\ruploading: [\d.]+ (Ki)?B of 1.0 MiB \(\d+%\)`, ci.exits(0, passed, job...))
 		ci.columns = 0
 		live := w.environment()
 		require.False(t, slices.ContainsFunc(live.Hosts, func(h model.HostStatus) bool { return h.Watching }))
@@ -216,10 +220,10 @@ type step struct {
 }
 
 var shipSteps = []step{
-	{http.MethodPost, "/releases", 1, false}, // the check of permissions
+	{http.MethodGet, "/shipments/" + production, 1, false},
 	{http.MethodPost, "/release-files", 1, false},
-	{http.MethodPost, "/releases", 2, false},
-	{http.MethodPost, "/deploy", 2, false},
+	{http.MethodPost, "/releases", 1, false},
+	{http.MethodPost, "/deploy", 1, false},
 	{http.MethodGet, production, 1, true},
 }
 
@@ -259,7 +263,7 @@ func TestShipThatIsKilledAndRepeatedMakesOneRollout(t *testing.T) {
 func TestShipOutlastsTheLeader(t *testing.T) {
 	sample.Long(t)
 	inWorld(t, 3, func(t *testing.T, w *world) {
-		for i, s := range append(slices.Clone(shipSteps), step{http.MethodPost, "/promote", 2, false}) {
+		for i, s := range append(slices.Clone(shipSteps), step{http.MethodPost, "/promote", 1, false}) {
 			if s.path == "/promote" {
 				w.follow(func(*model.Settings) {})
 			}

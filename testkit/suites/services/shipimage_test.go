@@ -86,7 +86,7 @@ func TestShipTakesAnImageFromEverywhere(t *testing.T) {
 		s := newShipShop(t, rt, fleet.Options{}, "")
 		s.build("shop", "local")
 		out, _ := s.ship("local", "--image", "shop")
-		require.Regexp(t, `uploading [\d.]+ MiB`, out)
+		require.Regexp(t, `uploaded [\d.]+ MiB`, out)
 		archive := filepath.Join(s.dir, "shop.tar")
 		rt.Sh(t, "$RUNTIME save -o "+archive+" shop")
 		out, _ = s.ship("local", "--image", archive)
@@ -94,7 +94,7 @@ func TestShipTakesAnImageFromEverywhere(t *testing.T) {
 
 		s.build("shop", "one layer")
 		out, _ = s.ship("one layer", "--image", "shop:latest", "--from", rt.Program())
-		require.Regexp(t, `uploading [\d.]+ KiB`, out)
+		require.Regexp(t, `uploaded [\d.]+ KiB`, out)
 		if rt.Kind == runtimes.Podman {
 			s.build("shop", "layout")
 			s.ship("layout", "--image", s.saveLayout("shop"))
@@ -103,7 +103,7 @@ func TestShipTakesAnImageFromEverywhere(t *testing.T) {
 		s.build(pushed, "registry")
 		rt.Sh(t, "$RUNTIME push "+pushed)
 		out, _ = s.ship("registry", "--image", pushed)
-		require.Regexp(t, `uploading \d+ B`, out)
+		require.Regexp(t, `uploaded \d+ B`, out)
 
 		code, out := s.try("ship", production, "--service", s.service, "--image", "never-built:1")
 		require.Equal(t, 2, code)

@@ -131,7 +131,7 @@ func Routes(cfg Config) []access.Route {
 	for i, r := range routes {
 		routes[i].Scope = a.scopeOf(r.Method, r.Pattern)
 	}
-	return routes
+	return append(routes, a.shipmentRoutes()...)
 }
 
 func (a api) serve(h handler) http.Handler {

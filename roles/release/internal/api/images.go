@@ -98,12 +98,7 @@ func (a api) expandImages(ctx context.Context, files []model.File) ([]model.File
 
 // imageOf returns the field image of a service's file, or "" for any other file.
 func (a api) imageOf(ctx context.Context, f model.File) (string, error) {
-	body, _, err := a.Files.Get(ctx, f.Digest)
-	if err != nil {
-		return "", err
-	}
-	defer body.Close()
-	text, err := io.ReadAll(body)
+	text, err := a.readFile(ctx, f)
 	if err != nil {
 		return "", err
 	}

@@ -13,8 +13,11 @@ import (
 
 	"github.com/jackc/pgx/v5"
 
+	"github.com/forgeyard/forgeyard/cluster"
 	"github.com/forgeyard/forgeyard/cluster/access"
+	"github.com/forgeyard/forgeyard/fsm"
 	"github.com/forgeyard/forgeyard/roles/artifact"
+	"github.com/forgeyard/forgeyard/roles/internal/query"
 	"github.com/forgeyard/forgeyard/roles/release/model"
 )
 
@@ -45,32 +48,29 @@ func (a api) create(w http.ResponseWriter, r *http.Request) (int, any, error) {
 func (a api) store(ctx context.Context, in model.CreateRequest) (int, any, error) {
 	target := "release/" + in.Project + "/" + in.Version
 	access.Describe(ctx, target, "")
-	if err := cmp.Or(model.CheckName("project", in.Project), model.CheckVersion(in.Version)); err != nil {
+	if err := cmp.Or(model.CheckName("project", in.Project), model.CheckVersion(in.Version), in.Commit.Check()); err != nil {
 		return 0, nil, err
+	}
+	if in.Commit != nil || in.Image != "" {
+		if err := cluster.RequireFeature(a.View().View, fsm.Feature7, "the commit or the image of a release"); err != nil {
+			return 0, nil, err
+		}
 	}
 	if deleted, err := a.whoDeleted(ctx, in.Project, in.Version); err != nil || deleted != "" {
 		return 0, nil, cmp.Or[error](err, model.ErrDeleted.Because("%s", deleted).Hinted("a version that was promoted is never used again; choose a new one"))
 	}
-	files, err := a.filesOf(ctx, in)
+	recent, err := a.recentFiles(ctx, in.Project)
+	if err != nil {
+		return 0, nil, err
+	}
+	files, created, err := a.insertRelease(ctx, in, recent)
+	if errors.Is(err, errHolderDeleted) {
+		files, created, err = a.insertRelease(ctx, in, recentFiles{})
+	}
 	if err != nil {
 		return 0, nil, err
 	}
 	access.Describe(ctx, target, fmt.Sprintf("files: %d, run: %s", len(files), cmp.Or(in.Run, "none")))
-	var created bool
-	var runs []string
-	err = a.write(ctx, func(b *pgx.Batch) {
-		// The run keeps the layers of its images from garbage collection, so it must last until the release names them.
-		collect(b, &runs, pgx.RowTo[string], `SELECT id FROM forge.runs WHERE id = $1 FOR KEY SHARE`, in.Run)
-		affected(b, &created, `INSERT INTO forge.releases (project, version, files, run_id, created_by)
-			SELECT $1, $2, $3, nullif($4, ''), $5 WHERE $4 = '' OR EXISTS (SELECT FROM forge.runs WHERE id = $4)
-			ON CONFLICT DO NOTHING`, in.Project, in.Version, files, in.Run, access.CallerOf(ctx).String())
-	})
-	if err == nil && in.Run != "" && len(runs) == 0 {
-		err = errRunDeleted
-	}
-	if err != nil {
-		return 0, nil, err
-	}
 	stored, err := a.release(ctx, in.Project, in.Version)
 	switch {
 	case err != nil || created:
@@ -82,8 +82,45 @@ func (a api) store(ctx context.Context, in model.CreateRequest) (int, any, error
 	return http.StatusOK, stored, nil
 }
 
+var errHolderDeleted = errors.New("a release that has some of the files is being deleted")
+
+// insertRelease checks the request's files, and writes the release unless its version exists.
+func (a api) insertRelease(ctx context.Context, in model.CreateRequest, recent recentFiles) (files []model.File, created bool, err error) {
+	var image *model.Image
+	if files, err = a.filesOf(ctx, in, recent); err == nil && in.Image != "" {
+		image, err = a.describeImage(ctx, files, in.Image, recent)
+	}
+	if err != nil {
+		return nil, false, err
+	}
+	var runs []string
+	var held bool
+	err = a.write(ctx, func(b *pgx.Batch) {
+		// The run keeps the layers of its images from garbage collection, so it must last until the release names them.
+		collect(b, &runs, pgx.RowTo[string], `SELECT id FROM forge.runs WHERE id = $1 FOR KEY SHARE`, in.Run)
+		b.Queue(insertReleaseSQL, in.Project, in.Version, files, in.Run, access.CallerOf(ctx).String(), in.Commit, image, recent.holdersOf(in.Files)).
+			QueryRow(func(row pgx.Row) error { return row.Scan(&held, &created) })
+	})
+	switch {
+	case err != nil:
+	case in.Run != "" && len(runs) == 0:
+		err = errRunDeleted
+	case !held:
+		err = errHolderDeleted
+	}
+	return files, created, err
+}
+
+const insertReleaseSQL = `
+WITH holders AS MATERIALIZED (SELECT forge.hold_releases($8) AS held),
+inserted AS (
+  INSERT INTO forge.releases (project, version, files, run_id, created_by, commit, image)
+  SELECT $1, $2, $3, nullif($4, ''), $5, $6, $7 FROM holders WHERE held AND ($4 = '' OR EXISTS (SELECT FROM forge.runs WHERE id = $4))
+  ON CONFLICT DO NOTHING RETURNING 1)
+SELECT held, EXISTS (TABLE inserted) FROM holders`
+
 // filesOf returns the request's files, checked, stored and sorted by name.
-func (a api) filesOf(ctx context.Context, in model.CreateRequest) ([]model.File, error) {
+func (a api) filesOf(ctx context.Context, in model.CreateRequest, recent recentFiles) ([]model.File, error) {
 	if a.Files == nil {
 		return nil, model.ErrNoStore
 	}
@@ -105,7 +142,7 @@ func (a api) filesOf(ctx context.Context, in model.CreateRequest) ([]model.File,
 		return nil, err
 	}
 	for i, f := range in.Files {
-		blob, err := artifact.Renew(ctx, renewable{a.Files, a.Blobs}, f.Digest) // an old upload may be collected before the row names it
+		blob, err := a.protect(ctx, f.Digest, recent)
 		switch {
 		case errors.Is(err, artifact.ErrMissing):
 			return nil, model.ErrFiles.Because("file %q has not been uploaded", f.Name).Hinted("send its bytes to POST /v1/release-files first")
@@ -143,13 +180,13 @@ func difference(stored, given []model.File) string {
 
 const releaseSQL = `
 SELECT r.ordinal, r.project, r.version, jsonb_array_length(r.files), (SELECT sum((f->>'size')::bigint) FROM jsonb_array_elements(r.files) f)::bigint,
-       coalesce(r.run_id, ''), r.created_by, r.created_at,
+       coalesce(r.run_id, ''), r.created_by, r.created_at, r.commit,
        ARRAY(SELECT c.name FROM forge.channels c WHERE (c.project, c.version) = (r.project, r.version) ORDER BY c.name)
   FROM forge.releases r `
 
 func scanRelease(row pgx.CollectableRow) (n numbered[model.Release], err error) {
 	r := &n.item
-	err = row.Scan(&n.ordinal, &r.Project, &r.Version, &r.FileCount, &r.Size, &r.Run, &r.CreatedBy, &r.CreatedAt, &r.Channels)
+	err = row.Scan(&n.ordinal, &r.Project, &r.Version, &r.FileCount, &r.Size, &r.Run, &r.CreatedBy, &r.CreatedAt, &r.Commit, &r.Channels)
 	return n, err
 }
 
@@ -158,19 +195,22 @@ func (a api) release(ctx context.Context, project, version string) (model.Releas
 		return model.Release{}, err
 	}
 	var rows []numbered[model.Release]
-	var files [][]model.File
+	var contents []struct {
+		Files []model.File
+		Image *model.Image
+	}
 	var latest []numbered[model.Promotion]
 	err := a.DB.Batch(ctx, func(b *pgx.Batch) {
 		const of = `WHERE project = $1 AND version = $2`
 		collect(b, &rows, scanRelease, releaseSQL+of+` AND deleted_at IS NULL`, project, version)
-		collect(b, &files, pgx.RowTo[[]model.File], `SELECT files FROM forge.releases `+of, project, version)
+		query.Structs(b, &contents, `SELECT files, image FROM forge.releases `+of, project, version)
 		collect(b, &latest, a.scanPromotion, promotionSQL+`WHERE p.id IN (SELECT DISTINCT ON (channel) id FROM forge.promotions `+of+`
 			ORDER BY channel, ordinal DESC) ORDER BY p.channel`, project, version)
 	})
 	if err != nil {
 		return model.Release{}, err
 	}
-	if len(rows) == 0 {
+	if len(rows) == 0 || len(contents) == 0 {
 		deleted, err := a.whoDeleted(ctx, project, version)
 		if deleted != "" {
 			return model.Release{}, access.ErrNotFound.Because("%s", deleted).Hinted("list the others with: forgeyard release list %s", project)
@@ -178,7 +218,7 @@ func (a api) release(ctx context.Context, project, version string) (model.Releas
 		return model.Release{}, cmp.Or[error](err, noRelease(project, version))
 	}
 	r := rows[0].item
-	r.Meta, r.Files = meta("Release"), files[0]
+	r.Meta, r.Files, r.Image = meta("Release"), contents[0].Files, contents[0].Image
 	r.Promotions, _ = cut(latest, len(latest))
 	return r, nil
 }

@@ -49,7 +49,9 @@ func chatText(n model.Notification) string {
 	if lines[0] == "" { // a newer build has stored it
 		lines[0] = inert(string(n.Kind), maxName) + " " + subject
 	}
-	if n.Commit != "" {
+	if n.Commit != "" && n.Author+n.Title == "" { // a CI job may know only the hash
+		lines = append(lines, fmt.Sprintf("Commit %.7s", n.Commit))
+	} else if n.Commit != "" {
 		lines = append(lines, fmt.Sprintf("Commit %.7s by %s: %s", n.Commit, inert(n.Author, maxName), inert(n.Title, maxName)))
 	}
 	if n.Cause != "" {

@@ -4,6 +4,7 @@ package registry
 
 import (
 	"context"
+	"io"
 	"sync"
 
 	"github.com/opencontainers/go-digest"
@@ -56,6 +57,14 @@ func (s *Session) handler(call string) func(request) error {
 // WaitForStore makes each request wait for the fleet's answer. It is for a job that declares no image: its client cannot
 // send a blob in place of a slow answer, and nobody would learn of an upload that is refused later.
 func (s *Session) WaitForStore() { s.blobs.waitForStore.Store(true) }
+
+// Tee copies each blob, while it arrives, to a writer that open returns, unless that is nil. The writer is closed only if
+// the blob has arrived whole.
+func (s *Session) Tee(open func() io.WriteCloser) {
+	s.uploads.mu.Lock()
+	defer s.uploads.mu.Unlock()
+	s.uploads.tee = open
+}
 
 // Revoke ends the credential, and returns when no request is being served. Pushed blobs are still being stored.
 func (s *Session) Revoke() {

@@ -25,6 +25,7 @@ type upload struct {
 	file     string
 	size     int64
 	digester digest.Digester
+	copy     io.WriteCloser // see Session.Tee; may be nil
 }
 
 var errNoUpload = &refusal{http.StatusNotFound, "BLOB_UPLOAD_UNKNOWN", "the upload has ended or has broken off; begin it again"}
@@ -36,6 +37,7 @@ type uploadSet struct {
 
 	mu      sync.Mutex
 	uploads map[string]*upload
+	tee     func() io.WriteCloser // may be nil
 }
 
 func (s *uploadSet) beginUpload(r request) error {
@@ -60,7 +62,7 @@ func (s *uploadSet) beginUpload(r request) error {
 
 func (s *uploadSet) continueUpload(r request) error {
 	s.mu.Lock()
-	u := s.uploads[r.reference]
+	u, tee := s.uploads[r.reference], s.tee
 	s.mu.Unlock()
 	if u == nil {
 		return errNoUpload
@@ -80,6 +82,9 @@ func (s *uploadSet) continueUpload(r request) error {
 	case ranged && first != fmt.Sprint(u.size):
 		return &refusal{http.StatusRequestedRangeNotSatisfiable, "BLOB_UPLOAD_INVALID", fmt.Sprintf("the next chunk begins at %d", u.size)}
 	}
+	if tee != nil && u.size == 0 && r.ContentLength != 0 {
+		u.copy = tee()
+	}
 	err := u.append(r.Body)
 	if err == nil && r.Method != http.MethodPut && !r.URL.Query().Has("digest") {
 		return u.progress(r, http.StatusAccepted)
@@ -94,6 +99,11 @@ func (s *uploadSet) continueUpload(r request) error {
 	}
 	if got := u.digester.Digest(); got != d {
 		return &refusal{http.StatusBadRequest, "DIGEST_INVALID", fmt.Sprintf("the %d bytes that were sent have the digest %s, not %s", u.size, got, d)}
+	}
+	if u.copy != nil {
+		if err := u.copy.Close(); err != nil {
+			return err
+		}
 	}
 	verified := u.file + ".verified" // drop removes the upload's own name
 	if err := os.Rename(u.file, verified); err != nil {
@@ -117,6 +127,9 @@ func (u *upload) append(body io.Reader) error {
 	f, err := os.OpenFile(u.file, os.O_CREATE|os.O_WRONLY|os.O_APPEND, 0o600)
 	if err != nil {
 		return err
+	}
+	if u.copy != nil {
+		body = io.TeeReader(body, u.copy)
 	}
 	n, err := io.CopyBuffer(io.MultiWriter(f, u.digester.Hash()), body, make([]byte, 256<<10))
 	u.size += n

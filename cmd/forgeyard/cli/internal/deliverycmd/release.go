@@ -128,6 +128,9 @@ func releaseResult(r model.Release) shell.Result {
 		if r.Run != "" {
 			p.Line("  run       %s", r.Run)
 		}
+		if r.Commit != nil {
+			p.Line("  commit    %s", strings.TrimSpace(r.Commit.ID+" "+r.Commit.Title))
+		}
 		p.Line("  channels  %s", cmp.Or(strings.Join(r.Channels, ", "), "none"))
 		var rows [][]shell.Cell
 		for _, f := range r.Files {

@@ -4,6 +4,7 @@
 package releasefiles
 
 import (
+	"bytes"
 	"cmp"
 	"context"
 	"crypto/sha256"
@@ -25,7 +26,31 @@ import (
 type File struct {
 	model.File
 	path    string      // of a file on this machine
-	content io.ReaderAt // if there is no path
+	content io.ReaderAt // if there is no path; nil for a layer that only the fleet has
+}
+
+func inMemory(name string, text []byte) File {
+	return File{File: model.File{Name: name, Size: int64(len(text)), Digest: artifact.DigestOf(text), Mode: model.Regular}, content: bytes.NewReader(text)}
+}
+
+func (f File) withContent(use func(io.ReaderAt) error) error {
+	if f.content != nil {
+		return use(f.content)
+	}
+	opened, err := os.Open(f.path)
+	if err != nil {
+		return err
+	}
+	defer opened.Close()
+	return use(opened)
+}
+
+func (f File) read() (text []byte, err error) {
+	err = f.withContent(func(content io.ReaderAt) error {
+		text, err = io.ReadAll(io.NewSectionReader(content, 0, f.Size))
+		return err
+	})
+	return text, err
 }
 
 // Entries returns the files as a release lists them.
@@ -118,17 +143,10 @@ func digestOf(path string) (artifact.Digest, error) {
 // Upload sends the file's bytes. progress gets the number of bytes that have been read, and may be called from another
 // goroutine, even after Upload has returned.
 func (f File) Upload(ctx context.Context, c *client.Client, progress func(sent int64)) error {
-	content := f.content
-	if f.path != "" {
-		opened, err := os.Open(f.path)
-		if err != nil {
-			return err
-		}
-		defer opened.Close()
-		content = opened
-	}
-	_, err := c.UploadReleaseFile(ctx, f.Digest, io.NewSectionReader(reportingReader{content, progress}, 0, f.Size))
-	return err
+	return f.withContent(func(content io.ReaderAt) error {
+		_, err := c.UploadReleaseFile(ctx, f.Digest, io.NewSectionReader(reportingReader{content, progress}, 0, f.Size))
+		return err
+	})
 }
 
 type reportingReader struct {

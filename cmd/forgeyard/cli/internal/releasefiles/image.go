@@ -1,4 +1,4 @@
-// An image as the files of an OCI layout: from a folder, an archive, or the store of Podman or Docker.
+// An image as the files of an OCI layout: from a folder or an archive.
 
 package releasefiles
 
@@ -12,11 +12,8 @@ import (
 	"fmt"
 	"io"
 	"os"
-	"os/exec"
-	"path"
 	"path/filepath"
 	"slices"
-	"strings"
 
 	v1 "github.com/opencontainers/image-spec/specs-go/v1"
 
@@ -112,11 +109,11 @@ func (l *layout) add(d v1.Descriptor) (bool, error) {
 	if err != nil {
 		return false, fmt.Errorf("%s: %w", l.dir, err)
 	}
-	name := path.Join(v1.ImageBlobsDir, "sha256", digest.Hex())
-	if slices.ContainsFunc(l.files, func(f File) bool { return f.Name == name }) {
+	f := File{File: blobEntry(digest, d.Size)}
+	if slices.ContainsFunc(l.files, func(other File) bool { return other.Name == f.Name }) {
 		return false, nil
 	}
-	f := File{File: model.File{Name: name, Size: d.Size, Digest: digest, Mode: model.Regular}, path: filepath.Join(l.dir, name)}
+	f.path = filepath.Join(l.dir, f.Name)
 	info, err := os.Stat(f.path)
 	if err != nil {
 		return false, fmt.Errorf("the layout is incomplete: %w", err)
@@ -128,7 +125,7 @@ func (l *layout) add(d v1.Descriptor) (bool, error) {
 	return true, nil
 }
 
-// spool holds the blobs of an archive. Its file has no name, so a process that is killed leaves nothing behind.
+// spool holds the blobs of an archive, and compressed layers. Its file has no name, so a process that is killed leaves nothing behind.
 type spool struct {
 	file  *os.File
 	size  int64
@@ -141,32 +138,45 @@ func (s *spool) close() {
 	}
 }
 
-func (s *spool) put(r io.Reader) (model.File, error) {
-	sum := sha256.New()
-	size, err := io.Copy(io.MultiWriter(s.file, sum), r)
-	digest := artifact.Digest(sum.Sum(nil))
-	s.blobs[digest] = io.NewSectionReader(s.file, s.size, size)
-	s.size += size
-	return model.File{Digest: digest, Size: size, Mode: model.Regular}, err
+// write adds the blob that produce writes.
+func (s *spool) write(produce func(io.Writer) error) (f model.File, err error) {
+	if s.file == nil {
+		if s.file, err = os.CreateTemp("", "forgeyard-image"); err != nil {
+			return f, err
+		}
+		s.blobs = map[artifact.Digest]io.ReaderAt{}
+		if err := os.Remove(s.file.Name()); err != nil {
+			return f, err
+		}
+	}
+	sum, out := sha256.New(), io.NewOffsetWriter(s.file, s.size)
+	err = produce(io.MultiWriter(out, sum))
+	f = model.File{Digest: artifact.Digest(sum.Sum(nil)), Mode: model.Regular}
+	f.Size, _ = out.Seek(0, io.SeekCurrent) // it only reads a counter
+	s.blobs[f.Digest] = io.NewSectionReader(s.file, s.size, f.Size)
+	s.size += f.Size
+	return f, err
 }
 
-func (s *spool) expand(archive io.Reader) (files []File, err error) {
-	if s.file, err = os.CreateTemp("", "forgeyard-image"); err != nil {
-		return nil, err
-	}
-	if err := os.Remove(s.file.Name()); err != nil {
-		return nil, err
-	}
-	s.blobs = map[artifact.Digest]io.ReaderAt{}
-	entries, err := release.ExpandImage(bufio.NewReaderSize(archive, 1<<20), s.put)
+func (s *spool) put(r io.Reader) (model.File, error) {
+	return s.write(func(w io.Writer) error { _, err := io.Copy(w, r); return err })
+}
+
+// files adds to each entry the content that the spool has of it.
+func (s *spool) files(entries []model.File) (files []File) {
 	for _, entry := range entries {
 		files = append(files, File{File: entry, content: s.blobs[entry.Digest]})
 	}
-	return files, err
+	return files
+}
+
+func (s *spool) expand(archive io.Reader) ([]File, error) {
+	entries, err := release.ExpandImage(bufio.NewReaderSize(archive, 1<<20), s.put)
+	return s.files(entries), err
 }
 
 // readPath reads a layout or an archive.
-func (s *spool) readPath(name string) ([]File, error) {
+func (s *spool) readPath(ctx context.Context, name string) ([]File, error) {
 	f, err := os.Open(name)
 	if err != nil {
 		return nil, err
@@ -175,54 +185,9 @@ func (s *spool) readPath(name string) ([]File, error) {
 	if info, err := f.Stat(); err == nil && info.IsDir() {
 		return readLayout(name)
 	}
-	files, err := s.expand(f)
+	files, err := s.expand(interruptible{ctx, f})
 	if err != nil {
 		return nil, fmt.Errorf("%s: %w", name, err)
 	}
 	return files, nil
-}
-
-// readLocal reads an image of the one program among programs that has it.
-func (s *spool) readLocal(ctx context.Context, programs []string, name string) ([]File, error) {
-	var program, id string
-	var refusals []string
-	for _, p := range programs {
-		// An image is saved by its id, because Docker would save every tag of a name that has none.
-		out, err := exec.CommandContext(ctx, p, "image", "inspect", "--format", "{{.Id}}", "--", name).Output()
-		found := strings.TrimPrefix(strings.TrimSpace(string(out)), "sha256:")
-		switch failed := (*exec.ExitError)(nil); {
-		case errors.As(err, &failed):
-			refusals = append(refusals, p+" says: "+lastLine(string(failed.Stderr)))
-		case err != nil:
-			refusals = append(refusals, p+" is not installed")
-		case id == "":
-			program, id = p, found
-		case id != found:
-			return nil, fmt.Errorf("%s and %s have different images named %s; choose one with --from", program, p, name)
-		}
-	}
-	if id == "" {
-		return nil, fmt.Errorf("%s is neither a file nor a local image: %s", name, strings.Join(refusals, "; "))
-	}
-	var stderr strings.Builder
-	save := exec.CommandContext(ctx, program, "save", id)
-	save.Stderr = &stderr
-	archive, err := save.StdoutPipe()
-	if err == nil {
-		err = save.Start()
-	}
-	if err != nil {
-		return nil, err
-	}
-	files, err := s.expand(archive)
-	_, _ = io.Copy(io.Discard, archive) // the padding, or what follows an error; Wait reports whether the program has failed
-	if failed := save.Wait(); failed != nil {
-		return nil, fmt.Errorf("%s save: %w: %s", program, failed, lastLine(stderr.String()))
-	}
-	return files, err
-}
-
-func lastLine(text string) string {
-	text = strings.TrimSpace(text)
-	return text[strings.LastIndexByte(text, '\n')+1:]
 }

@@ -19,7 +19,7 @@ import (
 
 	"github.com/forgeyard/forgeyard/cluster/config/userinput"
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/cli/internal/shell"
-	artifact "github.com/forgeyard/forgeyard/roles/artifact/model"
+	"github.com/forgeyard/forgeyard/roles/release"
 	"github.com/forgeyard/forgeyard/roles/release/model"
 	service "github.com/forgeyard/forgeyard/roles/service/model"
 	"github.com/forgeyard/forgeyard/roles/service/servicefile"
@@ -46,24 +46,54 @@ type Sources struct {
 	Files   []string // the values of --file
 }
 
-// Shipment is the content of a release. Close it after the upload.
+// Shipment is the content of a release. Set To, call Gather and Pack, upload Files, and then call Close.
 type Shipment struct {
+	To    *Uploader
 	Files []File // sorted by name
 	// Pulled is the name of an image that the hosts pull from a registry, or "".
 	Pulled string
-	spool  spool
+	// ImageFolder has the layout of the image that was read, or is "".
+	ImageFolder string
+
+	platforms release.ImagePlatforms // nil without such an image, and for a fleet that cannot describe images yet
+	pushedBy  Origin
+	received  []*os.File // the blobs that were pushed
+	spool     spool
 }
 
-// Close frees the space of an expanded archive.
-func (s *Shipment) Close() { s.spool.close() }
+// Close frees the space of the image's blobs.
+func (s *Shipment) Close() {
+	s.spool.close()
+	for _, f := range s.received {
+		_ = f.Close() // it was only read
+	}
+}
 
-// Version is derived from the names, modes and bytes of the files.
+// Version is derived from the names, modes and bytes of the files. An image counts by its ID, so that its format does not matter.
 func (s *Shipment) Version() string {
-	sum := sha256.New()
-	for _, f := range s.Files {
+	sum, files := sha256.New(), Entries(s.Files)
+	if s.platforms != nil {
+		files = s.besideImage(files)
+		fmt.Fprintf(sum, "%s image\n", s.platforms.ID())
+	}
+	for _, f := range files {
 		fmt.Fprintf(sum, "%s %s %s\n", f.Digest, f.Mode, f.Name)
 	}
 	return fmt.Sprintf("%.6x", sum.Sum(nil))
+}
+
+// Matches reports whether a release has the same content, apart from the format of its image.
+func (s *Shipment) Matches(r model.Release) bool {
+	own := Entries(s.Files)
+	if s.platforms == nil || r.Image == nil {
+		return slices.Equal(r.Files, own)
+	}
+	sameImage := r.Image.Folder == s.ImageFolder && r.Image.ID == s.platforms.ID()
+	return sameImage && slices.Equal(s.besideImage(r.Files), s.besideImage(own))
+}
+
+func (s *Shipment) besideImage(files []model.File) []model.File {
+	return slices.DeleteFunc(slices.Clone(files), func(f model.File) bool { return strings.HasPrefix(f.Name, s.ImageFolder+"/") })
 }
 
 // Gather reads the sources, and checks that an environment with these settings could run them.
@@ -89,20 +119,23 @@ func (s *Shipment) Gather(ctx context.Context, a *shell.App, from Sources, setti
 		return err
 	}
 	s.remove(name) // a folder of --file may have it too
-	image, err := s.addImage(ctx, from, described.Image)
+	image, source, err := s.locateImage(from, described.Image)
 	if err != nil {
-		return cmp.Or(ctx.Err(), shell.Usagef(
-			"--image takes an archive, an OCI layout, an image of Podman or Docker, or a name that begins with its registry", "%v", err))
+		return imageError(err)
 	}
 	if image != described.Image {
 		if text, err = withImage(text, image); err != nil {
 			return shell.Usagef("correct the file; nothing was uploaded", "%s: %v", from.Service, err)
 		}
 	}
-	s.Files = append(s.Files, File{
-		File: model.File{Name: name, Size: int64(len(text)), Digest: artifact.DigestOf(text), Mode: model.Regular}, content: bytes.NewReader(text),
-	})
-	slices.SortFunc(s.Files, func(x, y File) int { return cmp.Compare(x.Name, y.Name) })
+	s.Files = append(s.Files, inMemory(name, text))
+	s.sort()
+	if source != "" {
+		if i := slices.IndexFunc(s.Files, func(f File) bool { return strings.HasPrefix(f.Name+"/", s.ImageFolder+"/") }); i >= 0 {
+			return shell.Usagef("name another folder in the field image of "+from.Service, "the file %s is in the place of the image", s.Files[i].Name)
+		}
+		s.setImage([]File{inMemory("index.json", nil)}) // a placeholder for the checks, because reading a local image begins its upload
+	}
 	if err := model.CheckFiles(Entries(s.Files)); err != nil {
 		return err
 	}
@@ -111,7 +144,21 @@ func (s *Shipment) Gather(ctx context.Context, a *shell.App, from Sources, setti
 		files = append(files, service.File{Name: f.Name, Size: f.Size, Digest: f.Digest.String(), Executable: f.Mode == model.Executable})
 	}
 	_, err = read(func(described service.Service) error { return described.Validate(files, settings) })
-	return err
+	if err != nil || source == "" {
+		return err
+	}
+	if err := s.readImage(ctx, a, from.From, source); err != nil {
+		return cmp.Or(ctx.Err(), imageError(err))
+	}
+	return nil
+}
+
+func imageError(cause error) error {
+	return shell.Usagef("--image takes an archive, an OCI layout, an image of Podman or Docker, or a name that begins with its registry", "%v", cause)
+}
+
+func (s *Shipment) sort() {
+	slices.SortFunc(s.Files, func(x, y File) int { return cmp.Compare(x.Name, y.Name) })
 }
 
 func (s *Shipment) index(name string) int {
@@ -123,51 +170,66 @@ func (s *Shipment) remove(name string) {
 	s.Files = slices.DeleteFunc(s.Files, func(f File) bool { return f.Name == name || strings.HasPrefix(f.Name, name+"/") })
 }
 
-// addImage adds the files of the image, unless the hosts pull it. written is the field image of the service's file, and
-// the result is the value which that field must have.
-func (s *Shipment) addImage(ctx context.Context, from Sources, written string) (field string, err error) {
+// locateImage returns the value that the field image of the service's file must have in place of written, and the path or
+// the local name from which the image must be read, if any.
+func (s *Shipment) locateImage(from Sources, written string) (field, source string, err error) {
 	folder, source := path.Clean(written), from.Image
 	isFolder := fs.ValidPath(folder) && folder != "." && !strings.ContainsAny(folder, ":@")
 	beside := filepath.Join(filepath.Dir(from.Service), folder)
 	switch {
 	case source != "":
 	case written == "" && from.From != "":
-		return "", fmt.Errorf("--from needs --image, or an image in %s", from.Service)
+		return "", "", fmt.Errorf("--from needs --image, or an image in %s", from.Service)
 	case from.From != "":
 		source = written
 	case written == "", s.index(path.Join(folder, "index.json")) >= 0:
-		return written, nil
+		return written, "", nil
 	case s.index(folder) >= 0:
 		source = s.Files[s.index(folder)].path
 	case exists(beside):
 		source = beside
 	default:
 		s.Pulled = written
-		return written, nil
+		return written, "", nil
 	}
-	var files []File
 	switch {
-	case from.From == "" && exists(source):
-		files, err = s.spool.readPath(source)
-	case from.From == Registry, from.From == "" && namesRegistry(source):
+	case from.From == Registry, from.From == "" && !exists(source) && namesRegistry(source):
 		s.Pulled = source
-		return source, nil
-	case from.From == "":
-		files, err = s.spool.readLocal(ctx, []string{string(Podman), string(Docker)}, source)
-	default:
-		files, err = s.spool.readLocal(ctx, []string{string(from.From)}, source)
-	}
-	field = written
-	if isFolder {
+		return source, "", nil
+	case isFolder:
 		s.remove(folder)
-	} else {
-		field, folder = imageFolder, imageFolder
+		s.ImageFolder = folder
+		return written, source, nil
 	}
-	for _, f := range files {
-		f.Name = path.Join(folder, f.Name)
+	s.ImageFolder = imageFolder
+	return imageFolder, source, nil
+}
+
+func (s *Shipment) readImage(ctx context.Context, a *shell.App, from Origin, source string) (err error) {
+	var layout []File
+	switch {
+	case from != "":
+		layout, err = s.readLocal(ctx, a, source, from)
+	case exists(source):
+		layout, err = s.spool.readPath(ctx, source)
+	default:
+		layout, err = s.readLocal(ctx, a, source, Podman, Docker)
+	}
+	if err == nil && s.To.Plan.Detailed {
+		s.platforms, err = release.ReadImage(Entries(layout), func(f model.File) ([]byte, error) { return withDigest(layout, f.Digest).read() })
+	}
+	s.setImage(layout)
+	return err
+}
+
+// setImage replaces the files of the image's folder.
+func (s *Shipment) setImage(layout []File) {
+	s.remove(s.ImageFolder)
+	for _, f := range layout {
+		f.Name = path.Join(s.ImageFolder, f.Name)
 		s.Files = append(s.Files, f)
 	}
-	return field, err
+	s.sort()
 }
 
 func exists(name string) bool {

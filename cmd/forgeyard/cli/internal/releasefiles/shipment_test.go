@@ -64,7 +64,7 @@ func gather(t *testing.T, files tree, from Sources) (*Shipment, error) {
 		require.NoError(t, os.MkdirAll(filepath.Dir(name), 0o700))
 		require.NoError(t, os.WriteFile(name, []byte(text), 0o600))
 	}
-	s := &Shipment{}
+	s := &Shipment{To: &Uploader{}}
 	t.Cleanup(s.Close)
 	return s, s.Gather(t.Context(), &shell.App{IO: shell.IO{Err: io.Discard}}, from, service.Settings{Name: "shop/production", Listen: ":80"})
 }

@@ -89,6 +89,14 @@ func rolloutStateCell(p *shell.Painter, r model.Rollout) shell.Cell {
 	return p.Warn(string(r.State))
 }
 
+// versionWithCommit adds the commit to a version that does not contain it already.
+func versionWithCommit(r model.Rollout) string {
+	if short := fmt.Sprintf("%.7s", r.Commit); !strings.Contains(r.Version, short) {
+		return r.Version + " (" + short + ")"
+	}
+	return r.Version
+}
+
 func rolloutTook(r model.Rollout) string {
 	if r.FinishedAt == nil {
 		return ""
@@ -113,7 +121,7 @@ func (a *app) envHistoryCommand() *cobra.Command {
 				var rows [][]shell.Cell
 				for _, r := range l.Rollouts {
 					rows = append(rows, append([]shell.Cell{shell.Plain(r.ID), rolloutStateCell(p, r)},
-						shell.Cells(string(r.Action), r.Version, deliverycmd.Since(r.RequestedAt), rolloutTook(r), r.RequestedBy, r.Reason)...))
+						shell.Cells(string(r.Action), versionWithCommit(r), deliverycmd.Since(r.RequestedAt), rolloutTook(r), r.RequestedBy, r.Reason)...))
 				}
 				if rows == nil {
 					p.Line("no rollouts yet")
@@ -158,7 +166,7 @@ func rolloutResult(r model.Rollout) shell.Result {
 	return shell.Result{Doc: r, Names: []string{"rollout/" + r.ID}, Draw: func(p *shell.Painter) {
 		p.Line("%s  %s  %s %s", rolloutStateCell(p, r), r.Environment, string(r.Action), r.Version)
 		facts := [][2]string{{"reason", r.Reason}, {"rollout", r.ID}, {"revision", fmt.Sprintf("%.12s", r.Revision)}, {"phase", string(r.Phase)},
-			{"to", r.To}, {"snapshot", r.Snapshot},
+			{"commit", r.Commit}, {"to", r.To}, {"snapshot", r.Snapshot},
 			{"requested", shell.Stamp(r.RequestedAt) + " by " + r.RequestedBy}, {"took", rolloutTook(r)}}
 		if len(r.SkippedSecrets) > 0 {
 			facts = append(facts, [2]string{"secrets", "the newest value of " + strings.Join(r.SkippedSecrets, ", ") +

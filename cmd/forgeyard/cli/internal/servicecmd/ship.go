@@ -3,12 +3,10 @@
 package servicecmd
 
 import (
-	"cmp"
 	"context"
 	"crypto/sha256"
 	"errors"
 	"fmt"
-	"path"
 	"slices"
 	"strings"
 
@@ -28,7 +26,10 @@ type shipper struct {
 	*app
 	environment      string
 	project, channel string // channel is the one that the environment follows, without its project, or ""
+	givenVersion     string // by --version
 	version          string
+	commit           *release.Commit // nil if it is not known
+	noDeploy         bool
 	absent           *int
 }
 
@@ -36,6 +37,7 @@ func (a *app) shipCommand() *cobra.Command {
 	s := shipper{app: a}
 	var sources releasefiles.Sources
 	var absent int
+	var commit string
 	origins := []string{string(releasefiles.Podman), string(releasefiles.Docker), string(releasefiles.Registry)}
 	c := &cobra.Command{
 		Use: "ship ENV", Short: "Release an image or files, deploy them, and wait for the watch", Args: shell.Args(1, -1, "ENV"),
@@ -43,12 +45,13 @@ func (a *app) shipCommand() *cobra.Command {
 			"If the environment follows a channel, promote the release to that channel. " +
 			"The exit code is 0 only if this version went live and passed its watch. --timeout limits the whole command.\n\n" +
 			"Repeating the command with the same content makes no second release, and joins the rollout that exists. " +
+			"A commit that was rolled back is refused, and so is a pipeline that a newer one has overtaken. " +
 			"For a CI system, create a token with: forgeyard token create NAME --ship ENV",
 		Example: "  forgeyard ship shop/production --image shop:latest    # of Podman or Docker\n" +
 			"  forgeyard ship shop/production --image shop.tar\n" +
 			"  forgeyard ship shop/production --image REGISTRY/shop:1.4\n" +
 			"  forgeyard ship shop/production --file dist --version 1.4.0",
-		RunE: withEnv(func(c *cobra.Command, name string, rest []string) error {
+		RunE: withEnv(func(c *cobra.Command, name string, rest []string) (err error) {
 			switch {
 			case len(rest) > 0 && len(sources.Files) == 0:
 				return shell.Usagef("name an image with --image, files with --file, and a version with --version",
@@ -57,15 +60,20 @@ func (a *app) shipCommand() *cobra.Command {
 				return shell.Usagef("choose one of "+strings.Join(origins, ", "), "--from: unknown origin %q", sources.From)
 			case c.Flags().Changed("image") && sources.Image == "": // an unset variable of the CI job must not ship another image
 				return shell.Usagef("name the image, or leave the flag out", "--image is empty")
+			case c.Flags().Changed("commit") && commit == "":
+				return shell.Usagef("name the commit, or write --commit "+noCommit, "--commit is empty")
 			case absent < 0:
 				return shell.Usagef("for example --absent 1", "--absent must not be negative")
 			case c.Flags().Changed("version"):
-				if err := release.CheckVersion(s.version); err != nil {
+				if err := release.CheckVersion(s.givenVersion); err != nil {
 					return err
 				}
 			}
 			if c.Flags().Changed("absent") {
 				s.absent = &absent
+			}
+			if s.commit, err = commitOf(commit, a.IO.Getenv); err != nil {
+				return err
 			}
 			s.environment, sources.Files = name, append(sources.Files, rest...) // a shell expands --file dist/* into arguments
 			return a.withinTimeout(c, name, func() error { return s.ship(c, sources) })
@@ -76,7 +84,9 @@ func (a *app) shipCommand() *cobra.Command {
 	f.StringVar((*string)(&sources.From), "from", "", "where the image is, if its name does not tell: "+strings.Join(origins, "|"))
 	f.StringArrayVar(&sources.Files, "file", nil, "add a file or a directory's contents: PATH[=NAME]; repeat it for more")
 	f.StringVar(&sources.Service, "service", "", "the service's `file` (default: service.yaml, or what the environment names)")
-	f.StringVar(&s.version, "version", "", "the release's version (default: derived from its content)")
+	f.StringVar(&s.givenVersion, "version", "", "the release's version (default: derived from its content)")
+	f.StringVar(&commit, "commit", "", "the full `hash` of the commit that was built, or "+noCommit+" (default $CI_COMMIT_SHA or $GITHUB_SHA)")
+	f.BoolVar(&s.noDeploy, "no-deploy", false, "only create the release, for example before env restore")
 	f.IntVar(&absent, "absent", 0, absentUsage)
 	shell.CompleteFlag(c, "from", origins)
 	return c
@@ -95,21 +105,13 @@ func (s *shipper) ship(c *cobra.Command, sources releasefiles.Sources) error {
 	if s.channel != "" && s.absent != nil {
 		return shell.Usagef("set rollout.absent in the environment's file", "--absent has no effect, because %s follows a channel", e.Name)
 	}
-	var shipment releasefiles.Shipment
-	defer shipment.Close()
-	if err := shipment.Gather(ctx, s.App, sources, e.Settings); err != nil {
-		return err
-	}
-	if s.version == "" && strings.HasSuffix(path.Base(shipment.Pulled), ":latest") {
-		return shell.Usagef("use a tag for each build or a digest, or give each build a --version",
-			"the name %s does not change with its image, so no version can be derived from it", shipment.Pulled)
-	}
-	s.version = cmp.Or(s.version, shipment.Version())
-	created, err := s.release(ctx, &shipment)
+	created, err := s.release(ctx, sources, e.Settings)
 	if err != nil {
 		return s.explainDenial(err)
 	}
-	shipment.Close()
+	if s.noDeploy {
+		return s.printRelease(created)
+	}
 	var r model.Rollout
 	if s.channel != "" {
 		r, err = s.promote(ctx)
@@ -178,6 +180,9 @@ func (s *shipper) deploy(ctx context.Context, created release.Release) (r model.
 			r, err = shell.Call1(ctx, s.App, (*client.Client).Rollout, existing.ID)
 			return err
 		})
+		return r, err
+	}
+	if err := s.recheckCommit(ctx); err != nil {
 		return r, err
 	}
 	key := s.requestKey("")

@@ -6,6 +6,7 @@ import (
 	"context"
 	"errors"
 	"net/http"
+	"slices"
 	"strings"
 
 	"github.com/forgeyard/forgeyard/cluster/access"
@@ -43,37 +44,24 @@ func ShipPermissions(ctx context.Context, a *shell.App, environment string) ([]s
 	return append(needed, limited(access.ReleasePromote, e.Settings.Follow)), err
 }
 
-// probeVersion is no valid version, so a request for it changes nothing. The audit log shows it in the refusal.
-const probeVersion = "(permission check)"
-
-// checkPermissions names all the permissions that the caller lacks. No route lists a caller's permissions, so it sends
-// each request that will follow with probeVersion. A daemon checks the permission before the version.
-func (s *shipper) checkPermissions(ctx context.Context) error {
-	type probe struct {
-		permission string
-		send       func(context.Context, *client.Client) error
-	}
-	probes := []probe{{limited(access.ReleaseCreate, s.project), func(ctx context.Context, c *client.Client) error {
-		_, err := c.CreateRelease(ctx, release.CreateRequest{Project: s.project, Version: probeVersion})
-		return err
-	}}, {limited(access.EnvDeploy, s.environment), func(ctx context.Context, c *client.Client) error {
-		_, err := c.RequestRollout(ctx, "", s.environment, model.Deploy, model.RolloutRequest{Version: probeVersion})
-		return err
-	}}}
-	if s.channel != "" {
-		probes[1] = probe{limited(access.ReleasePromote, s.project+"/"+s.channel), func(ctx context.Context, c *client.Client) error {
-			_, err := c.Promote(ctx, "", s.project, s.channel, release.PromoteRequest{Version: probeVersion})
-			return err
-		}}
+// checkPermissions names all the permissions that the caller lacks.
+func (s *shipper) checkPermissions(plan release.ShipmentPlan) error {
+	if plan.Permissions == nil { // an older daemon does not list them
+		return nil
 	}
 	var missing []string
-	for _, p := range probes {
-		switch err := s.persist(ctx, func() error { return s.Call(ctx, p.send) }); {
-		case refusedAs(err, access.ErrDenied):
-			missing = append(missing, p.permission)
-		case err != nil && !refusedAs(err, release.ErrName) && !refusedAs(err, access.ErrNotFound): // such as maintenance
-			return err
+	need := func(p access.Permission, name string) {
+		if !slices.Contains(plan.Permissions, string(p)) {
+			missing = append(missing, limited(p, name))
 		}
+	}
+	need(access.ReleaseCreate, s.project)
+	switch {
+	case s.noDeploy:
+	case s.channel != "":
+		need(access.ReleasePromote, s.project+"/"+s.channel)
+	default:
+		need(access.EnvDeploy, s.environment)
 	}
 	if missing == nil {
 		return nil

@@ -83,6 +83,9 @@ func (s *shipper) requestPromotion(ctx context.Context) (p release.Promotion, er
 		case inFlight != "" && inFlight == refusedBehind:
 			return false, fmt.Sprintf("the channel %s/%s must first finish the promotion %s", s.project, s.channel, inFlight), nil
 		}
+		if err := s.recheckCommit(ctx); err != nil {
+			return false, "", err
+		}
 		key := s.requestKey("")
 		if len(h.Promotions) > 0 {
 			key = s.requestKey(h.Promotions[0].ID)

@@ -3,158 +3,144 @@
 package servicecmd
 
 import (
+	"cmp"
 	"context"
-	"fmt"
-	"slices"
-	"sync"
+	"path"
+	"strings"
 	"time"
 
 	"github.com/forgeyard/forgeyard/cluster/access"
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/cli/internal/releasefiles"
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/cli/internal/shell"
-	artifact "github.com/forgeyard/forgeyard/roles/artifact/model"
 	"github.com/forgeyard/forgeyard/roles/client"
 	release "github.com/forgeyard/forgeyard/roles/release/model"
+	"github.com/forgeyard/forgeyard/roles/service/model"
 )
 
-const (
-	// comparedReleases is how many of the project's newest releases are searched for the files of a new one.
-	comparedReleases = 20
-	// smallUpload is a number of bytes that is sent sooner than more releases are searched.
-	smallUpload = 256 << 10
-)
+// readPlan asks the fleet about the shipment, and fails if the commit must not be deployed.
+func (s *shipper) readPlan(ctx context.Context) (plan release.ShipmentPlan, err error) {
+	commit := ""
+	if s.commit != nil && !s.noDeploy {
+		commit = s.commit.ID
+	}
+	err = s.persist(ctx, func() (err error) {
+		plan, err = shell.Call3(ctx, s.App, (*client.Client).PlanShipment, s.environment, s.channel, commit)
+		return err
+	})
+	if refusedAs(err, access.ErrNotFound) { // an older daemon lacks the route
+		return release.ShipmentPlan{}, nil
+	}
+	return plan, cmp.Or(err, checkCommit(s.commit, s.environment, plan))
+}
 
-// release returns the version's release, and creates it if it does not exist.
-func (s *shipper) release(ctx context.Context, shipment *releasefiles.Shipment) (r release.Release, err error) {
-	entries := releasefiles.Entries(shipment.Files)
+// release returns the release of the sources, and creates it if it does not exist. It sets the version.
+func (s *shipper) release(ctx context.Context, sources releasefiles.Sources, settings model.Settings) (release.Release, error) {
+	plan, err := s.readPlan(ctx)
+	if err != nil {
+		return release.Release{}, err
+	}
+	if s.commit != nil && !plan.Detailed {
+		s.progress("warning: the commit is not recorded until the fleet has feature version 7, so a repeated job can undo a rollback")
+	}
+	r, err := s.releaseWith(ctx, plan, sources, settings)
+	if refusedAs(err, release.ErrFiles) && len(plan.Files) > 0 { // the store has lost a file, or its release was deleted meanwhile
+		s.progress("uploading all files after: %v", err)
+		plan.Files, plan.Layers = nil, nil
+		return s.releaseWith(ctx, plan, sources, settings)
+	}
+	return r, err
+}
+
+func (s *shipper) releaseWith(ctx context.Context, plan release.ShipmentPlan, from releasefiles.Sources, to model.Settings) (r release.Release, err error) {
+	shipment := releasefiles.Shipment{To: &releasefiles.Uploader{Plan: plan, Meter: &releasefiles.Meter{App: s.App}}}
+	defer shipment.Close()
+	obstacle := s.uploadObstacle(ctx, plan) // it does not concern a job that only joins a rollout
+	if obstacle == nil {
+		shipment.To.Client, obstacle = s.Client(ctx)
+	}
+	if err := shipment.Gather(ctx, s.App, from, to); err != nil {
+		return r, err
+	}
+	if s.givenVersion == "" && strings.HasSuffix(path.Base(shipment.Pulled), ":latest") {
+		return r, shell.Usagef("use a tag for each build or a digest, or give each build a --version",
+			"the name %s does not change with its image, so no version can be derived from it", shipment.Pulled)
+	}
+	s.version = cmp.Or(s.givenVersion, shipment.Version())
+	if r, err = s.existingRelease(ctx, &shipment); !refusedAs(err, access.ErrNotFound) {
+		return r, err
+	}
+	if obstacle != nil {
+		return r, obstacle
+	}
+	if r, err = s.create(ctx, &shipment); refusedAs(err, release.ErrExists) { // another job may have compressed the same image differently
+		return s.existingRelease(ctx, &shipment)
+	}
+	return r, err
+}
+
+// uploadObstacle returns why a new release could not be created or deployed, or nil.
+func (s *shipper) uploadObstacle(ctx context.Context, plan release.ShipmentPlan) error {
+	switch err := s.checkPermissions(plan); {
+	case err != nil || s.noDeploy:
+		return err
+	case plan.Maintenance != "":
+		return access.ErrMaintenance.Because("nothing was uploaded, because the cluster is in maintenance (%s)", plan.Maintenance)
+	case s.channel != "":
+		return s.persist(ctx, func() error { _, err := s.readChannel(ctx); return err })
+	}
+	return nil
+}
+
+// existingRelease returns the version's release, if that has the shipment's content.
+func (s *shipper) existingRelease(ctx context.Context, shipment *releasefiles.Shipment) (r release.Release, err error) {
 	err = s.persist(ctx, func() (err error) {
 		r, err = shell.Call2(ctx, s.App, (*client.Client).Release, s.project, s.version)
 		return err
 	})
-	switch {
-	case err == nil && slices.Equal(r.Files, entries):
-		s.progress("release %s %s exists already", s.project, s.version)
-		if shipment.Pulled != "" {
-			s.progress("if the tag of %s has moved since, ship it with another --version", shipment.Pulled)
-		}
-		return r, nil
-	case err == nil:
-		return r, release.ErrExists.Because("release %s %s exists with other files", s.project, s.version).
-			Hinted("a release never changes; choose a new --version, or leave the flag out")
-	case !refusedAs(err, access.ErrNotFound):
-		return r, err
-	}
-	if err := s.checkPermissions(ctx); err != nil {
-		return r, err
-	}
-	if s.channel != "" {
-		if err := s.persist(ctx, func() error { _, err := s.readChannel(ctx); return err }); err != nil {
-			return r, err
-		}
-	}
-	all := distinct(shipment.Files)
-	var missing []releasefiles.File
-	if err := s.persist(ctx, func() (err error) { missing, err = s.missingFiles(ctx, all); return err }); err != nil {
-		return r, err
-	}
-	s.progress("release %s %s has %s; uploading %s", s.project, s.version, shell.BytesText(totalSize(all)), shell.BytesText(totalSize(missing)))
-	r, err = s.uploadAndCreate(ctx, missing, entries, totalSize(all))
-	if refusedAs(err, release.ErrFiles) && len(missing) < len(all) { // the store has lost a file, or its release was deleted meanwhile
-		s.progress("uploading all files after: %v", err)
-		r, err = s.uploadAndCreate(ctx, all, entries, totalSize(all))
-	}
-	return r, err
-}
-
-// distinct returns one file for each digest.
-func distinct(files []releasefiles.File) []releasefiles.File {
-	seen := map[artifact.Digest]bool{}
-	return slices.DeleteFunc(slices.Clone(files), func(f releasefiles.File) bool {
-		repeated := seen[f.Digest]
-		seen[f.Digest] = true
-		return repeated
-	})
-}
-
-func totalSize(files []releasefiles.File) (size int64) {
-	for _, f := range files {
-		size += f.Size
-	}
-	return size
-}
-
-// missingFiles returns the files that none of the project's newest releases has.
-func (s *shipper) missingFiles(ctx context.Context, files []releasefiles.File) ([]releasefiles.File, error) {
-	files = slices.Clone(files)
-	list, err := shell.Call2(ctx, s.App, (*client.Client).Releases, s.project, client.Page{Limit: comparedReleases})
-	for _, listed := range list.Releases {
-		earlier, err := shell.Call2(ctx, s.App, (*client.Client).Release, s.project, listed.Version)
-		if err != nil && !refusedAs(err, access.ErrNotFound) {
-			return nil, err
-		}
-		files = slices.DeleteFunc(files, func(f releasefiles.File) bool {
-			return slices.ContainsFunc(earlier.Files, func(stored release.File) bool { return stored.Digest == f.Digest })
-		})
-		if totalSize(files) <= smallUpload {
-			break
-		}
-	}
-	return files, err
-}
-
-// uploadAndCreate uploads files, and creates the release of entries, which have size bytes.
-func (s *shipper) uploadAndCreate(ctx context.Context, files []releasefiles.File, entries []release.File, size int64) (r release.Release, err error) {
-	c, err := s.Client(ctx)
 	if err != nil {
 		return r, err
 	}
-	total, done := totalSize(files), int64(0)
-	for _, f := range files {
-		err := s.persist(ctx, func() error {
-			meter := uploadMeter{app: s.app, before: done, total: total}
-			defer meter.close()
-			return f.Upload(ctx, c, meter.show)
-		})
-		if err != nil {
-			return r, err
-		}
-		done += f.Size
+	if !shipment.Matches(r) {
+		return r, release.ErrExists.Because("release %s %s exists with other files", s.project, s.version).
+			Hinted("a release never changes; choose a new --version, or leave the flag out")
 	}
+	s.progress("release %s %s exists already", s.project, s.version)
+	if shipment.Pulled != "" {
+		s.progress("if the tag of %s has moved since, ship it with another --version", shipment.Pulled)
+	}
+	return r, nil
+}
+
+func (s *shipper) create(ctx context.Context, shipment *releasefiles.Shipment) (r release.Release, err error) {
+	if err := shipment.Pack(ctx); err != nil {
+		return r, err
+	}
+	if err := s.persist(ctx, func() error { return shipment.To.Upload(ctx, shipment.Files) }); err != nil {
+		return r, err
+	}
+	in := release.CreateRequest{Project: s.project, Version: s.version, Files: releasefiles.Entries(shipment.Files)}
+	if shipment.To.Plan.Detailed {
+		describeCommit(ctx, s.commit)
+		in.Commit, in.Image = s.commit, shipment.ImageFolder
+	}
+	var size int64
+	for _, f := range in.Files {
+		size += f.Size
+	}
+	s.progress("release %s %s has %s; uploaded %s", s.project, s.version, shell.BytesText(size), shell.BytesText(shipment.To.Meter.Sent()))
 	err = s.persist(ctx, func() (err error) { // creating a release again with the same files succeeds
-		ctx, cancel := context.WithTimeout(ctx, 30*time.Second+access.StoreTime(size)) // the daemon reads old files again to renew them
+		ctx, cancel := context.WithTimeout(ctx, time.Minute+access.StoreTime(size)) // the daemon reads new layers to verify them
 		defer cancel()
-		r, err = c.CreateRelease(ctx, release.CreateRequest{Project: s.project, Version: s.version, Files: entries})
+		r, err = shipment.To.Client.CreateRelease(ctx, in)
 		return err
 	})
 	return r, err
 }
 
-// uploadMeter shows the progress of one file among all in one line of a terminal.
-type uploadMeter struct {
-	*app
-	before, total int64 // the bytes of the earlier files, and of all
-
-	mu      sync.Mutex
-	shownAt time.Time
-	closed  bool
-}
-
-func (m *uploadMeter) show(sent int64) {
-	const interval = 100 * time.Millisecond
-	m.mu.Lock()
-	defer m.mu.Unlock()
-	if m.closed || m.IO.ErrWidth == 0 || m.Structured() || m.IO.Getenv("TERM") == "dumb" || time.Since(m.shownAt) < interval {
-		return
-	}
-	m.shownAt, sent = time.Now(), m.before+sent
-	_, _ = fmt.Fprintf(m.IO.Err, "\r%s of %s (%d%%)%s", shell.BytesText(sent), shell.BytesText(m.total), 100*sent/max(m.total, 1), shell.EraseBelow)
-}
-
-func (m *uploadMeter) close() {
-	m.mu.Lock()
-	defer m.mu.Unlock()
-	m.closed = true
-	if !m.shownAt.IsZero() {
-		_, _ = fmt.Fprint(m.IO.Err, "\r", shell.EraseBelow)
-	}
+// printRelease is the output of --no-deploy.
+func (s *shipper) printRelease(r release.Release) error {
+	return s.Print(shell.Result{Doc: r, Names: []string{"release/" + r.Project + "/" + r.Version}, Draw: func(p *shell.Painter) {
+		p.Line("release %s %s is ready; nothing was deployed", r.Project, r.Version)
+		p.Line("next: forgeyard env plan %s %s", s.environment, r.Version)
+	}})
 }

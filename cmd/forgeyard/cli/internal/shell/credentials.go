@@ -4,6 +4,8 @@ package shell
 
 import (
 	"crypto/tls"
+	"crypto/x509"
+	"encoding/pem"
 	"errors"
 	"io"
 	"io/fs"
@@ -23,7 +25,7 @@ type credentials struct{ TokenFile, ca, cert, certKey string }
 
 func (c *credentials) flags(f *pflag.FlagSet) {
 	f.StringVar(&c.TokenFile, "token-file", "", "`file` with an API token (default $FORGEYARD_TOKEN_FILE, or the token itself in $FORGEYARD_TOKEN)")
-	f.StringVar(&c.ca, "ca", "", "`file` with the cluster's ca.crt, for https endpoints (default $FORGEYARD_CA)")
+	f.StringVar(&c.ca, "ca", "", "`file` with the cluster's ca.crt, or the authority of an ordinary certificate (default $FORGEYARD_CA, then the system's)")
 	f.StringVar(&c.cert, "cert", "", "`file` with an admin certificate (default $FORGEYARD_CERT)")
 	f.StringVar(&c.certKey, "cert-key", "", "`file` with its key (default $FORGEYARD_CERT_KEY)")
 }
@@ -40,12 +42,13 @@ func (c *credentials) read(in IO) (s client.Security, err error) {
 		return s, err
 	}
 	if file := or(c.ca, "FORGEYARD_CA"); file != "" {
-		pem, err := os.ReadFile(file)
+		text, err := os.ReadFile(file)
 		if err != nil {
 			return s, Usagef(Readable(err, "give the cluster's ca.crt"), "--ca: %s", err.Error())
 		}
-		if s.Authorities, err = pki.ParseAuthorities(userinput.Text(pem)); err != nil {
-			return s, err
+		if s.Authorities, s.Roots, err = parseAuthorities(userinput.Text(text)); err != nil {
+			return s, Usagef("give either the cluster's ca.crt or ordinary authorities; in a CI job, check the variable from which the file is written",
+				"--ca: %s: %v", file, err)
 		}
 	}
 	cert, key := or(c.cert, "FORGEYARD_CERT"), or(c.certKey, "FORGEYARD_CERT_KEY")
@@ -61,6 +64,21 @@ func (c *credentials) read(in IO) (s client.Security, err error) {
 	}
 	s.Certificate = &pair
 	return s, nil
+}
+
+// parseAuthorities returns the authorities of a cluster, or else ordinary ones. A file with any authority of a cluster
+// gets the strict check, so appending a certificate to ca.crt cannot weaken that check.
+func parseAuthorities(text []byte) (*pki.Authorities, *x509.CertPool, error) {
+	ofCluster := false
+	for block, rest := pem.Decode(text); block != nil && !ofCluster; block, rest = pem.Decode(rest) {
+		_, err := pki.ParseAuthorities(pem.EncodeToMemory(block))
+		ofCluster = err == nil
+	}
+	if roots := x509.NewCertPool(); !ofCluster && roots.AppendCertsFromPEM(text) {
+		return nil, roots, nil
+	}
+	authorities, err := pki.ParseAuthorities(text)
+	return authorities, nil, err
 }
 
 // Readable is what to do about a file that was not read: one that is there needs no other one made.

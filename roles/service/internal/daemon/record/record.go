@@ -42,6 +42,7 @@ type Rollout struct {
 	Irreversible bool     // the watch's rollback of it was refused or aborted, and is not requested again
 	Skipped      []string // secrets; see model.Rollout
 	Restore      *Restore // of a restore or a move
+	Commit       string
 }
 
 // ByFollow and ByWatch request the rollouts that no person has asked for.
@@ -105,7 +106,7 @@ SELECT r.id, r.ordinal, r.environment, coalesce(r.restore->>'action', r.action),
        r.selector, r.policy, r.requested_by, r.requested_at, coalesce(r.aborted_by, ''), r.state, r.progress, coalesce(r.number, 0), r.finished_at,
        coalesce(r.undoes, ''), EXISTS (SELECT FROM forge.rollouts u WHERE u.undoes = r.id AND u.state IN ('waiting', 'running', 'live')),
        EXISTS (SELECT FROM forge.rollouts u WHERE u.undoes = r.id AND u.requested_by = 'watch' AND u.state IN ('refused', 'aborted')),
-       coalesce(r.revision->'skipped_secrets', 'null'), r.restore
+       coalesce(r.revision->'skipped_secrets', 'null'), r.restore, coalesce(r.commit, '')
   FROM forge.rollouts r `
 
 // Document returns the rollout as the API lists it.
@@ -114,7 +115,7 @@ func (r Rollout) Document() model.Rollout {
 		ID: r.ID, Environment: r.Environment, Action: r.Action, Version: r.Revision.Version, Revision: r.Revision.ID, State: r.State, Phases: r.Progress.Phases,
 		Reason: r.Progress.Reason, Absent: r.Progress.Absent, RequestedBy: r.RequestedBy, RequestedAt: r.RequestedAt,
 		AbortedBy: r.AbortedBy, FinishedAt: r.FinishedAt, Undone: r.Undone,
-		SkippedSecrets: r.Skipped,
+		SkippedSecrets: r.Skipped, Commit: r.Commit,
 	}
 	if r.Restore != nil {
 		doc.To, doc.Snapshot = r.Restore.To, r.Progress.Snapshot

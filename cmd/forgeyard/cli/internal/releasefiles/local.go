@@ -1,0 +1,119 @@
+// Finding an image in the store of Podman or Docker, and reading it from there.
+
+package releasefiles
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"os/exec"
+	"strings"
+	"sync"
+
+	"github.com/forgeyard/forgeyard/cmd/forgeyard/cli/internal/shell"
+	artifact "github.com/forgeyard/forgeyard/roles/artifact/model"
+)
+
+// localImage is what `image inspect` says. Commands name the image by its ID, because its name may move meanwhile.
+type localImage struct {
+	ID       string
+	RepoTags []string
+	RootFS   struct{ Layers []artifact.Digest }
+
+	program Origin
+}
+
+// run returns the output of Podman or Docker.
+func run(ctx context.Context, program Origin, args ...string) ([]byte, error) {
+	out, err := exec.CommandContext(ctx, string(program), args...).Output()
+	switch failed := (*exec.ExitError)(nil); {
+	case errors.As(err, &failed):
+		err = fmt.Errorf("%s says: %s", program, lastLine(failed.Error()+"\n"+string(failed.Stderr)))
+	case errors.Is(err, exec.ErrNotFound):
+		err = fmt.Errorf("%s is not installed", program)
+	}
+	return out, err
+}
+
+func lastLine(text string) string {
+	text = strings.TrimSpace(text)
+	return text[strings.LastIndexByte(text, '\n')+1:]
+}
+
+func inspect(ctx context.Context, program Origin, name string) (localImage, error) {
+	out, err := run(ctx, program, "image", "inspect", "--", name)
+	if err != nil {
+		return localImage{}, err
+	}
+	var found []localImage
+	if json.Unmarshal(out, &found) != nil || len(found) != 1 || found[0].ID == "" {
+		return localImage{}, fmt.Errorf("%s has not described one image", program)
+	}
+	found[0].ID, found[0].program = strings.TrimPrefix(found[0].ID, "sha256:"), program
+	return found[0], nil
+}
+
+// findLocal returns the image of the one program among programs that has it.
+func findLocal(ctx context.Context, name string, programs []Origin) (image localImage, err error) {
+	found, failures := make([]localImage, len(programs)), make([]error, len(programs))
+	var asking sync.WaitGroup
+	for i, program := range programs {
+		asking.Go(func() { found[i], failures[i] = inspect(ctx, program, name) })
+	}
+	asking.Wait()
+	var refusals []string
+	for i, other := range found {
+		switch {
+		case failures[i] != nil:
+			refusals = append(refusals, failures[i].Error())
+		case image.ID == "":
+			image = other
+		case image.ID != other.ID:
+			return image, fmt.Errorf("%s and %s have different images named %s; choose one with --from", image.program, other.program, name)
+		}
+	}
+	if image.ID == "" {
+		return image, fmt.Errorf("%s is neither a file nor a local image: %s", name, strings.Join(refusals, "; "))
+	}
+	return image, nil
+}
+
+// readLocal has the runtime push the image, which skips the layers that the fleet has. If that fails, the runtime saves the image.
+func (s *Shipment) readLocal(ctx context.Context, a *shell.App, name string, programs ...Origin) ([]File, error) {
+	image, err := findLocal(ctx, name, programs)
+	if err != nil {
+		return nil, err
+	}
+	if s.To.Plan.Detailed {
+		files, err := s.receive(ctx, image)
+		if err == nil || ctx.Err() != nil {
+			s.pushedBy = image.program
+			return files, err
+		}
+		if !a.Structured() {
+			a.Note("reading the whole image with %s save, because it cannot be pushed to this command: %v", image.program, err)
+		}
+	}
+	return s.spool.save(ctx, image)
+}
+
+func (s *spool) save(ctx context.Context, image localImage) ([]File, error) {
+	var stderr strings.Builder
+	save := exec.CommandContext(ctx, string(image.program), "save", image.ID)
+	save.Stderr = &stderr
+	archive, err := save.StdoutPipe()
+	if err == nil {
+		err = save.Start()
+	}
+	if err != nil {
+		return nil, err
+	}
+	files, err := s.expand(archive)
+	_, _ = io.Copy(io.Discard, archive) // the padding, or what follows an error; Wait reports whether the program has failed
+	if failed := save.Wait(); failed != nil {
+		return nil, fmt.Errorf("%s save: %w: %s", image.program, failed, lastLine(stderr.String()))
+	}
+	return files, err
+}

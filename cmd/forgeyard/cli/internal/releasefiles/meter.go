@@ -1,0 +1,78 @@
+// The progress of uploads: one line that is redrawn on a terminal, and a line every few seconds in the log of a CI job.
+
+package releasefiles
+
+import (
+	"fmt"
+	"sync"
+	"time"
+
+	"github.com/forgeyard/forgeyard/cmd/forgeyard/cli/internal/shell"
+)
+
+const (
+	redrawInterval = 100 * time.Millisecond
+	logInterval    = 5 * time.Second
+)
+
+// Meter counts the bytes of concurrent uploads, and shows them between expect and erase.
+type Meter struct {
+	App *shell.App
+
+	mu          sync.Mutex
+	sent, total int64 // total is 0 while layers are being compressed
+	visible     bool
+	drawn       bool
+	nextAt      time.Time
+}
+
+// Sent returns the number of bytes that have been uploaded.
+func (m *Meter) Sent() int64 {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	return m.sent
+}
+
+func (m *Meter) onTerminal() bool { return m.App.IO.ErrWidth > 0 && m.App.IO.Getenv("TERM") != "dumb" }
+
+// expect announces so many more bytes, or an unknown number for 0.
+func (m *Meter) expect(more int64) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	m.total, m.visible, m.nextAt = 0, !m.App.Structured(), time.Now()
+	if more > 0 {
+		m.total = m.sent + more
+	}
+	if !m.onTerminal() {
+		m.nextAt = m.nextAt.Add(logInterval)
+	}
+}
+
+func (m *Meter) add(n int64) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	m.sent += n
+	if !m.visible || time.Now().Before(m.nextAt) {
+		return
+	}
+	text := "uploading: " + shell.BytesText(m.sent)
+	if m.total > 0 {
+		text += fmt.Sprintf(" of %s (%d%%)", shell.BytesText(m.total), 100*m.sent/m.total)
+	}
+	if m.drawn = m.onTerminal(); m.drawn {
+		m.nextAt = time.Now().Add(redrawInterval)
+		_, _ = fmt.Fprint(m.App.IO.Err, "\r", text, shell.EraseBelow)
+	} else {
+		m.nextAt = time.Now().Add(logInterval)
+		m.App.Note("%s", text)
+	}
+}
+
+func (m *Meter) erase() {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	if m.drawn {
+		_, _ = fmt.Fprint(m.App.IO.Err, "\r", shell.EraseBelow)
+	}
+	m.visible, m.drawn = false, false
+}

@@ -1,0 +1,141 @@
+// Receiving a local image through a registry on loopback.
+
+package releasefiles
+
+import (
+	"cmp"
+	"context"
+	"encoding/json"
+	"errors"
+	"io"
+	"os"
+	"path/filepath"
+	"runtime"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/opencontainers/go-digest"
+	v1 "github.com/opencontainers/image-spec/specs-go/v1"
+
+	artifact "github.com/forgeyard/forgeyard/roles/artifact/model"
+	"github.com/forgeyard/forgeyard/roles/release/model"
+	"github.com/forgeyard/forgeyard/roles/runner"
+)
+
+// contactTimeout ends a push that has not reached the registry. An engine in another network may try for minutes.
+const contactTimeout = 15 * time.Second
+
+// pushObstacle returns why a push is not worth trying, or nil.
+func (image localImage) pushObstacle() error {
+	engine := os.Getenv(map[Origin]string{Docker: "DOCKER_HOST", Podman: "CONTAINER_HOST"}[image.program])
+	switch {
+	case runtime.GOOS != "linux", engine != "" && !strings.HasPrefix(engine, "unix:"):
+		return errors.New("the engine runs on another machine")
+	case image.program == Docker && len(image.RepoTags) == 0: // removing the temporary tag would remove the image
+		return errors.New("the image has no tag")
+	}
+	return nil
+}
+
+func (image localImage) push(ctx context.Context, name, configDir string) error {
+	if image.program == Podman {
+		_, err := run(ctx, Podman, "push", "--quiet", "--tls-verify=false", "--remove-signatures",
+			"--authfile", filepath.Join(configDir, "config.json"), image.ID, name)
+		return err
+	}
+	if _, err := run(ctx, Docker, "--config", configDir, "tag", image.ID, name); err != nil {
+		return err
+	}
+	_, err := run(ctx, Docker, "--config", configDir, "push", name)
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), contactTimeout)
+	defer cancel()
+	_, _ = run(ctx, Docker, "--config", configDir, "rmi", "--no-prune", name) // the next ship reuses a tag that stays
+	return err
+}
+
+// receive returns the layout of a pushed image. The layers that the fleet has are listed without content.
+func (s *Shipment) receive(ctx context.Context, image localImage) ([]File, error) {
+	if err := image.pushObstacle(); err != nil {
+		return nil, err
+	}
+	s.To.Meter.expect(0)
+	defer s.To.Meter.erase()
+	defer s.To.endStreams()
+	pushing, cancel := context.WithCancelCause(ctx)
+	defer cancel(nil)
+	r := &receiver{life: ctx, to: s.To, image: image}
+	r.silence = time.AfterFunc(contactTimeout, func() { cancel(errors.New("the engine has not reached this machine's loopback")) })
+	defer r.silence.Stop()
+	top, err := runner.ReceiveImage(pushing, r, func(name, configDir string) error { return image.push(pushing, name, configDir) })
+	s.received = r.opened
+	if err != nil {
+		return nil, cmp.Or(context.Cause(pushing), err)
+	}
+	index, err := json.Marshal(v1.Index{Manifests: []v1.Descriptor{top}})
+	return append(r.files, inMemory(v1.ImageIndexFile, index)), err
+}
+
+// receiver implements runner.ImageReceiver.
+type receiver struct {
+	life    context.Context // of the uploads
+	to      *Uploader
+	image   localImage
+	silence *time.Timer
+
+	mu     sync.Mutex
+	files  []File
+	opened []*os.File
+}
+
+func blobEntry(d artifact.Digest, size int64) model.File {
+	return model.File{Name: v1.ImageBlobsDir + "/sha256/" + d.Hex(), Size: size, Digest: d, Mode: model.Regular}
+}
+
+// Claim accepts the fleet's layers. Podman first asks for the uncompressed digest, so it skips a layer even on a new
+// runner, where it remembers no push. Pack then names the stored layer in its place.
+func (r *receiver) Claim(_ context.Context, asked digest.Digest) (int64, bool, error) {
+	r.silence.Stop()
+	d, err := artifact.ParseDigest(asked.String())
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	for _, layer := range r.to.Plan.Layers {
+		if layer.Digest == d || r.image.program == Podman && layer.DiffID == d {
+			r.files = append(r.files, File{File: blobEntry(d, layer.Size)})
+			return layer.Size, true, err
+		}
+	}
+	return 0, false, err
+}
+
+// Put keeps the file open, because the registry removes its name.
+func (r *receiver) Put(_ context.Context, pushed digest.Digest, size int64, file string) error {
+	d, err := artifact.ParseDigest(pushed.String())
+	if err != nil {
+		return err
+	}
+	opened, err := os.Open(file)
+	if err != nil {
+		return err
+	}
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.opened, r.files = append(r.opened, opened), append(r.files, File{File: blobEntry(d, size), content: opened})
+	return nil
+}
+
+// Get fails, because a push downloads nothing.
+func (r *receiver) Get(context.Context, digest.Digest, io.Writer) error { return errors.ErrUnsupported }
+
+// Tee uploads a blob while the runtime compresses it, unless the fleet may have the blob. On a new runner Docker pushes
+// every layer, and a layer can be recognised only at its end.
+func (r *receiver) Tee() io.WriteCloser {
+	r.silence.Stop()
+	if r.to.Client == nil || len(r.image.RootFS.Layers) == 0 {
+		return nil
+	}
+	if _, baseKnown := r.to.layerWith(r.image.RootFS.Layers[0]); baseKnown && r.image.program == Docker {
+		return nil
+	}
+	return r.to.stream(r.life)
+}

@@ -1,0 +1,116 @@
+// Sending files to the fleet, and knowing which ones need not be sent.
+
+package releasefiles
+
+import (
+	"context"
+	"errors"
+	"io"
+	"slices"
+	"sync"
+	"sync/atomic"
+
+	"golang.org/x/sync/errgroup"
+
+	artifact "github.com/forgeyard/forgeyard/roles/artifact/model"
+	"github.com/forgeyard/forgeyard/roles/client"
+	"github.com/forgeyard/forgeyard/roles/release/model"
+)
+
+// parallelUploads hides the round trips of small files, and leaves most of a daemon's places to others.
+const parallelUploads = 4
+
+// Uploader sends the files of one shipment.
+type Uploader struct {
+	Client *client.Client // nil: nothing may be sent
+	Plan   model.ShipmentPlan
+	Meter  *Meter
+
+	streaming sync.WaitGroup
+	mu        sync.Mutex
+	streams   []*io.PipeWriter
+	sent      []artifact.Digest
+}
+
+func (u *Uploader) has(d artifact.Digest) bool {
+	u.mu.Lock()
+	defer u.mu.Unlock()
+	return slices.Contains(u.Plan.Files, d) || slices.Contains(u.sent, d)
+}
+
+func (u *Uploader) markSent(d artifact.Digest) {
+	u.mu.Lock()
+	defer u.mu.Unlock()
+	u.sent = append(u.sent, d)
+}
+
+// layerWith returns the fleet's newest layer with this uncompressed content.
+func (u *Uploader) layerWith(diffID artifact.Digest) (model.Layer, bool) {
+	if i := slices.IndexFunc(u.Plan.Layers, func(l model.Layer) bool { return l.DiffID == diffID }); i >= 0 {
+		return u.Plan.Layers[i], true
+	}
+	return model.Layer{}, false
+}
+
+// stream uploads a layer while it is being compressed. A stream that fails does no harm, because Upload then sends the file.
+func (u *Uploader) stream(ctx context.Context) io.WriteCloser {
+	r, w := io.Pipe()
+	u.mu.Lock()
+	defer u.mu.Unlock()
+	u.streams = append(u.streams, w)
+	u.streaming.Go(func() {
+		defer r.Close()
+		if stored, err := u.Client.StreamReleaseFile(ctx, r); err == nil {
+			u.markSent(stored.Digest)
+		}
+	})
+	return streamWriter{w, u.Meter}
+}
+
+// streamWriter counts the bytes of a stream, and discards them once the stream has failed.
+type streamWriter struct {
+	*io.PipeWriter
+	meter *Meter
+}
+
+func (w streamWriter) Write(p []byte) (int, error) {
+	n, _ := w.PipeWriter.Write(p)
+	w.meter.add(int64(n))
+	return len(p), nil
+}
+
+// endStreams aborts the streams that were not closed, and waits for the others.
+func (u *Uploader) endStreams() {
+	u.mu.Lock()
+	for _, w := range u.streams {
+		w.CloseWithError(errors.New("the layer is incomplete"))
+	}
+	u.mu.Unlock()
+	u.streaming.Wait()
+}
+
+// Upload sends the files that the fleet lacks, several at a time. After an error, another call sends the rest.
+func (u *Uploader) Upload(ctx context.Context, files []File) error {
+	defer u.Meter.erase()
+	missing, size := map[artifact.Digest]File{}, int64(0)
+	for _, f := range files {
+		if _, repeated := missing[f.Digest]; !repeated && !u.has(f.Digest) {
+			missing[f.Digest] = f
+			size += f.Size
+		}
+	}
+	u.Meter.expect(size)
+	uploads, ctx := errgroup.WithContext(ctx)
+	uploads.SetLimit(parallelUploads)
+	for _, f := range missing {
+		uploads.Go(func() error {
+			var counted atomic.Int64
+			err := f.Upload(ctx, u.Client, func(sent int64) { u.Meter.add(sent - counted.Swap(sent)) })
+			if err == nil {
+				u.markSent(f.Digest)
+			}
+			return err
+		})
+	}
+	return uploads.Wait()
+}

@@ -1,0 +1,92 @@
+// The commit of forgeyard ship: finding it in a CI job, and refusing one that was rolled back or has been overtaken.
+
+package servicecmd
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"os/exec"
+	"strconv"
+	"strings"
+	"unicode"
+
+	"github.com/forgeyard/forgeyard/cluster/access"
+	"github.com/forgeyard/forgeyard/cmd/forgeyard/cli/internal/shell"
+	release "github.com/forgeyard/forgeyard/roles/release/model"
+)
+
+var errOutdated = &access.Fault{Code: "FY-REL-016", Message: "the commit was rolled back, or a newer pipeline has shipped"}
+
+// noCommit is the value of --commit that ignores the CI system's variables.
+const noCommit = "none"
+
+// commitOf returns the commit that the flag or else the CI system names, or nil.
+func commitOf(flag string, getenv func(string) string) (*release.Commit, error) {
+	var c release.Commit
+	var pipeline string
+	if id := getenv("CI_COMMIT_SHA"); id != "" {
+		author, _, _ := strings.Cut(getenv("CI_COMMIT_AUTHOR"), " <")
+		c = release.Commit{ID: id, Title: oneLine(getenv("CI_COMMIT_TITLE")), Author: oneLine(author), Repository: getenv("CI_PROJECT_URL")}
+		pipeline = getenv("CI_PIPELINE_ID")
+	} else if id := getenv("GITHUB_SHA"); id != "" {
+		c = release.Commit{ID: id, Repository: strings.Trim(getenv("GITHUB_SERVER_URL")+"/"+getenv("GITHUB_REPOSITORY"), "/")}
+		pipeline = getenv("GITHUB_RUN_ID") // a repeated job keeps its number
+	}
+	c.Pipeline, _ = strconv.ParseInt(pipeline, 10, 64) // without a number the order is not checked
+	if flag != "" && flag != c.ID {
+		c.ID, c.Title, c.Author = flag, "", ""
+	}
+	if c.ID == "" || flag == noCommit {
+		return nil, nil
+	}
+	c.ID, c.Repository = strings.ToLower(strings.TrimSpace(c.ID)), oneLine(c.Repository)
+	if c.Check() != nil {
+		return nil, shell.Usagef("give --commit the output of git rev-parse HEAD, or "+noCommit, "%.80q is not the full hash of a commit", c.ID)
+	}
+	return &c, nil
+}
+
+// describeCommit adds the title and the author, if the working directory is a checkout that has the commit.
+func describeCommit(ctx context.Context, c *release.Commit) {
+	if c == nil || c.Title != "" {
+		return
+	}
+	if out, err := exec.CommandContext(ctx, "git", "log", "-1", "--no-show-signature", "--format=%an%n%s", c.ID, "--").Output(); err == nil {
+		author, title, _ := strings.Cut(string(out), "\n")
+		c.Author, c.Title = oneLine(author), oneLine(title)
+	}
+}
+
+func oneLine(text string) string {
+	return fmt.Sprintf("%.200s", strings.Join(strings.FieldsFunc(strings.ToValidUTF8(text, "?"), unicode.IsControl), " "))
+}
+
+// checkCommit refuses a commit that must not replace what the environment has.
+func checkCommit(c *release.Commit, environment string, plan release.ShipmentPlan) error {
+	if c == nil {
+		return nil
+	}
+	if bad := plan.RolledBack; bad != nil {
+		return errOutdated.Because("commit %.7s was rolled back in %s, as version %s: %s", c.ID, environment, bad.Version, bad.Reason).
+			Hinted("push a fix; to try that version again: forgeyard env deploy %s %s --wait-for-watch", environment, bad.Version)
+	}
+	for _, current := range plan.Current {
+		other := current.Commit
+		ordered := c.Pipeline > 0 && other.Repository == c.Repository
+		if ordered && other.Pipeline > c.Pipeline && other.ID != c.ID {
+			return errOutdated.Because("pipeline %d of %s is older than pipeline %d, which has shipped commit %.7s to %s as version %s",
+				c.Pipeline, cmp.Or(c.Repository, "this repository"), other.Pipeline, other.ID, environment, current.Version).
+				Hinted("nothing was deployed; to go back on purpose: forgeyard env rollback %s", environment)
+		}
+	}
+	return nil
+}
+
+// recheckCommit notices a rollback or a newer pipeline that has come during the upload, or during the wait for a channel.
+func (s *shipper) recheckCommit(ctx context.Context) (err error) {
+	if s.commit != nil {
+		_, err = s.readPlan(ctx)
+	}
+	return err
+}

@@ -1,0 +1,43 @@
+// Reaching an https endpoint through the proxy that HTTPS_PROXY names.
+
+package client
+
+import (
+	"cmp"
+	"context"
+	"crypto/tls"
+	"errors"
+	"net"
+	"net/http"
+	"net/url"
+
+	"golang.org/x/net/http/httpproxy"
+)
+
+// useProxy makes tr tunnel through the environment's proxy, unless the endpoint is on loopback or in NO_PROXY.
+func useProxy(tr *http.Transport, endpoint *url.URL) error {
+	if endpoint.Scheme != "https" {
+		return nil
+	}
+	found, err := httpproxy.FromEnvironment().ProxyFunc()(endpoint)
+	if err != nil || found == nil {
+		return err
+	}
+	proxy, dialer := *found, &net.Dialer{Timeout: TryTimeout}
+	tr.DialContext = dialer.DialContext
+	if proxy.Scheme == "https" { // net/http would check the proxy's certificate by the endpoint's rules
+		proxy.Scheme, proxy.Host = "http", net.JoinHostPort(proxy.Hostname(), cmp.Or(proxy.Port(), "443"))
+		tr.DialContext = (&tls.Dialer{NetDialer: dialer}).DialContext
+	}
+	tr.Proxy = http.ProxyURL(&proxy)
+	tr.OnProxyConnectResponse = func(_ context.Context, _ *url.URL, _ *http.Request, answer *http.Response) error {
+		if answer.StatusCode == http.StatusOK {
+			return nil
+		}
+		return &net.OpError{Op: proxyConnect, Err: errors.New(proxy.Host + " answered " + answer.Status)}
+	}
+	return nil
+}
+
+// proxyConnect is the operation that net/http names in an error of the connection to a proxy.
+const proxyConnect = "proxyconnect"

@@ -1,0 +1,126 @@
+// What a new release takes over from the project's newest releases, so that its cost follows what has changed.
+
+package api
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"slices"
+	"strings"
+
+	"github.com/jackc/pgx/v5"
+
+	"github.com/forgeyard/forgeyard/cluster"
+	"github.com/forgeyard/forgeyard/roles/artifact"
+	"github.com/forgeyard/forgeyard/roles/internal/query"
+	"github.com/forgeyard/forgeyard/roles/release/internal/imagefile"
+	"github.com/forgeyard/forgeyard/roles/release/model"
+)
+
+// recentFiles is the content of a project's 20 newest releases. The zero value has nothing.
+type recentFiles struct {
+	holders map[artifact.Digest]int64 // the ordinal of the newest release that has each file
+	layers  []model.Layer             // newest first
+}
+
+func (a api) recentFiles(ctx context.Context, project string) (recentFiles, error) {
+	var rows []struct {
+		Ordinal int64
+		Digests []artifact.Digest
+		Layers  []model.Layer
+	}
+	err := a.DB.Batch(ctx, func(b *pgx.Batch) {
+		query.Structs(b, &rows, `SELECT ordinal, jsonb_path_query_array(files, '$[*].digest'), coalesce(image->'layers', '[]')
+			FROM forge.releases WHERE project = $1 AND deleted_at IS NULL ORDER BY ordinal DESC LIMIT 20`, project)
+	})
+	recent := recentFiles{holders: map[artifact.Digest]int64{}}
+	for _, row := range rows {
+		for _, d := range row.Digests {
+			recent.holders[d] = max(recent.holders[d], row.Ordinal)
+		}
+		for _, layer := range row.Layers {
+			if !slices.Contains(recent.layers, layer) {
+				recent.layers = append(recent.layers, layer)
+			}
+		}
+	}
+	return recent, err
+}
+
+// holdersOf returns the releases that keep any of these files from garbage collection.
+func (r recentFiles) holdersOf(files []model.File) (ordinals []int64) {
+	for _, f := range files {
+		if ordinal, held := r.holders[f.Digest]; held && !slices.Contains(ordinals, ordinal) {
+			ordinals = append(ordinals, ordinal)
+		}
+	}
+	return ordinals
+}
+
+// protect keeps an old upload from being collected before a release names it. That means writing the file again, unless
+// a recent release has it. The caller must then hold that release while it inserts the new one.
+func (a api) protect(ctx context.Context, d artifact.Digest, recent recentFiles) (artifact.Blob, error) {
+	if _, held := recent.holders[d]; held {
+		return a.Files.Stat(ctx, d)
+	}
+	return artifact.Renew(ctx, renewable{a.Files, a.Blobs}, d)
+}
+
+// describeImage verifies the layout in a folder of a new release. Later releases use its layers in place of their own,
+// so a client's word is not enough.
+func (a api) describeImage(ctx context.Context, files []model.File, folder string, recent recentFiles) (*model.Image, error) {
+	var layout []model.File
+	for _, f := range files {
+		if name, inside := strings.CutPrefix(f.Name, folder+"/"); inside {
+			f.Name = name
+			layout = append(layout, f)
+		}
+	}
+	platforms, err := imagefile.ReadPlatforms(layout, func(f model.File) ([]byte, error) { return a.readFile(ctx, f) })
+	if err != nil {
+		return nil, refuseImage(err)
+	}
+	image := &model.Image{Folder: folder, ID: platforms.ID(), Layers: []model.Layer{}}
+	for _, p := range platforms {
+		for _, layer := range p.Layers {
+			if slices.Contains(image.Layers, layer) {
+				continue
+			}
+			if layer.Digest != layer.DiffID && !slices.Contains(recent.layers, layer) {
+				if err := a.verifyLayer(ctx, layer); err != nil {
+					return nil, refuseImage(fmt.Errorf("layer %s: %w", layer.Digest, err))
+				}
+			}
+			image.Layers = append(image.Layers, layer)
+		}
+	}
+	return image, nil
+}
+
+// refuseImage blames the request for an error, unless the artifact store has failed.
+func refuseImage(err error) error {
+	if failure := (*cluster.Error)(nil); errors.As(err, &failure) && !errors.Is(err, artifact.ErrCorrupt) {
+		return err
+	}
+	return model.ErrFiles.Because("the image cannot be used: %v", err).Hinted("build or save the image again")
+}
+
+func (a api) verifyLayer(ctx context.Context, layer model.Layer) error {
+	body, _, err := a.Files.Get(ctx, layer.Digest)
+	if err != nil {
+		return err
+	}
+	defer body.Close()
+	return imagefile.VerifyLayer(layer, body)
+}
+
+func (a api) readFile(ctx context.Context, f model.File) ([]byte, error) {
+	body, _, err := a.Files.Get(ctx, f.Digest)
+	if err != nil {
+		return nil, err
+	}
+	defer body.Close()
+	return io.ReadAll(body)
+}

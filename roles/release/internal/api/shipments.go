@@ -1,0 +1,138 @@
+// The routes of a CI job that ships: the program itself, and the facts that the job needs before its upload.
+
+package api
+
+import (
+	"cmp"
+	"io"
+	"maps"
+	"net/http"
+	"os"
+	"runtime"
+	"slices"
+	"strconv"
+
+	"github.com/jackc/pgx/v5"
+	"github.com/klauspost/compress/gzhttp"
+
+	"github.com/forgeyard/forgeyard/cluster/access"
+	"github.com/forgeyard/forgeyard/fsm"
+	"github.com/forgeyard/forgeyard/roles/internal/outcome"
+	"github.com/forgeyard/forgeyard/roles/internal/query"
+	"github.com/forgeyard/forgeyard/roles/release/model"
+	service "github.com/forgeyard/forgeyard/roles/service/model"
+)
+
+func (a api) shipmentRoutes() []access.Route {
+	return []access.Route{{
+		Method: http.MethodGet, Pattern: "/v1/shipments/{project}/{environment}", Permission: access.ReleaseRead, Handler: a.serve(a.planShipment),
+		Scope: access.ScopeIn("project", func(r *http.Request) string { return access.Project(r.PathValue("project")) }),
+		Doc: &access.Doc{
+			Summary: "What a client needs to know before it ships to an environment", Response: access.JSONOf[model.ShipmentPlan](),
+			Parameters: []access.Parameter{
+				access.Query[string]("channel", "The channel to which the client will promote, without its project."),
+				access.Query[string]("commit", "The full hash of the commit that the client will ship."),
+			},
+		},
+	}, {
+		Method: http.MethodGet, Pattern: "/v1/cli", Permission: access.ReleaseCreate, Scope: access.AnyScope(), Stream: true,
+		Handler: gzhttp.GzipHandler(access.HandlerFunc(sendProgram)),
+		Doc: &access.Doc{
+			Summary: "Download the program that this daemon runs, for Linux", Response: access.Content{Media: "application/octet-stream"},
+			Parameters: []access.Parameter{access.Query[string]("arch", "The output of uname -m. Another architecture than the daemon's is refused.")},
+		},
+	}}
+}
+
+func sendProgram(w http.ResponseWriter, r *http.Request) error {
+	asked := r.URL.Query().Get("arch")
+	if cmp.Or(map[string]string{"x86_64": "amd64", "aarch64": "arm64"}[asked], asked, runtime.GOARCH) != runtime.GOARCH {
+		return access.ErrNotFound.Because("this daemon has its program only for %s, and not for %.40q", runtime.GOARCH, asked).
+			Hinted("use a runner of that architecture, or install the program on the runner")
+	}
+	program, err := os.Open("/proc/self/exe") // the running build, even after an upgrade has replaced its file
+	if err != nil {
+		return err
+	}
+	defer program.Close()
+	info, err := program.Stat()
+	if err != nil {
+		return err
+	}
+	w.Header().Set("Content-Type", "application/octet-stream")
+	w.Header().Set("Cache-Control", "no-store")
+	w.Header().Set("Content-Length", strconv.FormatInt(info.Size(), 10))
+	if _, err := io.Copy(w, program); err != nil {
+		return access.Abort(err)
+	}
+	return nil
+}
+
+// lastOfCommitSQL selects the last rollout of commit $2 that went live in environment $1.
+const lastOfCommitSQL = `
+SELECT r.version, forge.version_facts(e.name, r.version),
+       EXISTS (SELECT FROM forge.rollouts u WHERE u.undoes = r.id AND u.state IN ('waiting', 'running', 'live'))
+  FROM forge.environments e, LATERAL (
+         SELECT id, version FROM forge.rollouts
+          WHERE environment = e.name AND commit = $2 AND state = 'live' AND ordinal > e.since ORDER BY number DESC LIMIT 1) r
+ WHERE e.name = $1 AND NOT e.deleted`
+
+// currentSQL selects what environment $1 has served last, and what is on its way there, directly or through channel $3 of project $2.
+const currentSQL = `
+SELECT version, commit FROM forge.releases WHERE project = $2 AND commit IS NOT NULL AND version IN (
+  SELECT version FROM forge.rollouts WHERE id = forge.last_served($1)
+  UNION ALL SELECT version FROM forge.rollouts WHERE environment = $1 AND state IN ('waiting', 'running') AND aborted_by IS NULL
+  UNION ALL SELECT version FROM forge.promotions WHERE project = $2 AND channel = $3 AND state IN ('Pending', 'Approved', 'Promoting')
+  UNION ALL SELECT version FROM forge.channels WHERE project = $2 AND name = $3)
+ ORDER BY ordinal DESC`
+
+func (a api) planShipment(_ http.ResponseWriter, r *http.Request) (int, any, error) {
+	ctx, view := r.Context(), a.View()
+	project, channel, commit := r.PathValue("project"), r.URL.Query().Get("channel"), r.URL.Query().Get("commit")
+	environment := project + "/" + r.PathValue("environment")
+	err := service.CheckName(environment)
+	if err != nil {
+		err = model.ErrName.Because("%.140q is not the name of an environment", environment)
+	}
+	permission, target, activity := access.EnvDeploy, environment, access.Deployment
+	if channel != "" {
+		permission, target, activity = access.ReleasePromote, project+"/"+channel, access.Promotion
+		err = cmp.Or(err, model.CheckName("channel", channel))
+	}
+	if commit != "" {
+		err = cmp.Or(err, (&model.Commit{ID: commit}).Check())
+	}
+	if err != nil {
+		return 0, nil, err
+	}
+	plan := model.ShipmentPlan{Meta: meta("ShipmentPlan"), Permissions: []string{}, Detailed: view.Feature >= fsm.Feature7}
+	if access.CallerOf(ctx).MayOn(access.ReleaseCreate, access.Project(project)) {
+		plan.Permissions = append(plan.Permissions, string(access.ReleaseCreate))
+	}
+	if access.CallerOf(ctx).MayOn(permission, target) {
+		plan.Permissions = append(plan.Permissions, string(permission))
+	}
+	if access.Write.BlockedBy(view.Maintenance) || activity.BlockedBy(view.Maintenance) {
+		plan.Maintenance = view.Maintenance.String()
+	}
+	recent, err := a.recentFiles(ctx, project)
+	plan.Files, plan.Layers = slices.Collect(maps.Keys(recent.holders)), recent.layers
+	if err != nil || commit == "" {
+		return http.StatusOK, plan, err
+	}
+	var last []struct {
+		Version string
+		Facts   outcome.Facts
+		Undone  bool
+	}
+	err = a.DB.Batch(ctx, func(b *pgx.Batch) {
+		query.Structs(b, &last, lastOfCommitSQL, environment, commit)
+		query.Structs(b, &plan.Current, currentSQL, environment, project, channel)
+	})
+	for _, rollout := range last {
+		if o := rollout.Facts.Outcome(); rollout.Undone || o.Fate == service.FateRolledBack {
+			plan.RolledBack = &model.RolledBackVersion{Version: rollout.Version, Reason: cmp.Or(o.Reason, "a rollback was requested")}
+		}
+	}
+	return http.StatusOK, plan, err
+}

@@ -1,0 +1,83 @@
+// The compression of archives and layers.
+
+package imagefile
+
+import (
+	"bufio"
+	"compress/bzip2"
+	"crypto/sha256"
+	"errors"
+	"fmt"
+	"io"
+	"strings"
+
+	"github.com/klauspost/compress/gzip"
+	"github.com/klauspost/compress/zstd"
+
+	artifact "github.com/forgeyard/forgeyard/roles/artifact/model"
+	"github.com/forgeyard/forgeyard/roles/release/model"
+)
+
+// compressionOf returns the suffix of a media type, such as "+gzip", or "" for uncompressed bytes.
+func compressionOf(r *bufio.Reader) string {
+	head, _ := r.Peek(10) // a read that fails is repeated by the caller
+	for suffix, magic := range map[string]string{"+gzip": "\x1f\x8b", "+zstd": "\x28\xb5\x2f\xfd", "+xz": "\xfd7zXZ\x00", "+zip": "PK\x03\x04"} {
+		if strings.HasPrefix(string(head), magic) {
+			return suffix
+		}
+	}
+	if strings.HasPrefix(string(head), "BZh") && strings.HasSuffix(string(head), "1AY&SY") { // a tar file may begin with a name like BZh
+		return "+bzip2"
+	}
+	return ""
+}
+
+// compressionOfType is compressionOf for a layer's media type, in the spelling of OCI or of Docker.
+func compressionOfType(mediaType string) string {
+	for _, name := range []string{"gzip", "zstd"} {
+		if strings.HasSuffix(mediaType, name) {
+			return "+" + name
+		}
+	}
+	return ""
+}
+
+func decompress(in *bufio.Reader) (io.ReadCloser, error) {
+	switch suffix := compressionOf(in); suffix {
+	case "":
+		return io.NopCloser(in), nil
+	case "+gzip":
+		return gzip.NewReader(in)
+	case "+bzip2":
+		return io.NopCloser(bzip2.NewReader(in)), nil
+	case "+zstd":
+		z, err := zstd.NewReader(in, zstd.WithDecoderConcurrency(1))
+		if err != nil {
+			return nil, err
+		}
+		return z.IOReadCloser(), nil
+	default:
+		return nil, fmt.Errorf("it is compressed with %s; unpack it first, or use gzip, zstd or bzip2", suffix[1:])
+	}
+}
+
+// VerifyLayer checks that a layer's stored bytes have its compression, and decompress to its DiffID.
+func VerifyLayer(layer model.Layer, stored io.Reader) error {
+	const maxUncompressed = 64 << 30
+	in, sum := bufio.NewReaderSize(stored, 256<<10), sha256.New()
+	compression := compressionOf(in)
+	plain, err := decompress(in)
+	if err != nil {
+		return err
+	}
+	defer plain.Close()
+	switch _, err := io.Copy(sum, io.LimitReader(plain, maxUncompressed)); {
+	case err != nil:
+		return err
+	case compression != compressionOfType(layer.MediaType):
+		return errors.New("its compression is not the one that its manifest states")
+	case artifact.Digest(sum.Sum(nil)) != layer.DiffID:
+		return errors.New("its content is not what the image's configuration names")
+	}
+	return nil
+}

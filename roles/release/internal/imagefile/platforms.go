@@ -1,0 +1,210 @@
+// The platforms of an OCI layout: reading them, identifying them, and writing a layout of them.
+
+package imagefile
+
+import (
+	"bytes"
+	"cmp"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"path"
+	"slices"
+
+	"github.com/opencontainers/go-digest"
+	"github.com/opencontainers/image-spec/specs-go"
+	v1 "github.com/opencontainers/image-spec/specs-go/v1"
+
+	artifact "github.com/forgeyard/forgeyard/roles/artifact/model"
+	"github.com/forgeyard/forgeyard/roles/internal/container"
+	"github.com/forgeyard/forgeyard/roles/release/model"
+)
+
+const (
+	maxDocument  = 4 << 20 // bytes of an index, a manifest or a configuration
+	maxDocuments = 200
+)
+
+// Platform is an image for one architecture.
+type Platform struct {
+	Layers []model.Layer
+
+	config     v1.Image
+	configFile model.File
+}
+
+func (p Platform) name() string {
+	return path.Join(p.config.OS, p.config.Architecture, p.config.Variant)
+}
+
+// Platforms is an image for one or more architectures.
+type Platforms []Platform
+
+// layoutReader follows a layout's indexes.
+type layoutReader struct {
+	files     []model.File
+	read      func(model.File) ([]byte, error)
+	documents int
+	found     Platforms
+}
+
+var errIncomplete = errors.New("the layout is incomplete")
+
+// ReadPlatforms returns the images of a layout, without attestations and without the platforms that were not saved. It reads no layer.
+func ReadPlatforms(layout []model.File, read func(model.File) ([]byte, error)) (Platforms, error) {
+	r := layoutReader{files: layout, read: read}
+	if err := r.visit(v1.ImageIndexFile); err != nil {
+		return nil, err
+	}
+	if len(r.found) == 0 {
+		return nil, errors.New("the layout has no complete image")
+	}
+	return r.found, nil
+}
+
+func (r *layoutReader) file(name string) (model.File, error) {
+	i := slices.IndexFunc(r.files, func(f model.File) bool { return f.Name == name })
+	switch {
+	case i < 0:
+		return model.File{}, fmt.Errorf("%w: it lacks %.200q", errIncomplete, name)
+	case name != v1.ImageIndexFile && name != container.BlobPath(r.files[i].Digest.String()):
+		return model.File{}, fmt.Errorf("the layout is damaged: %.200q has the digest %s", name, r.files[i].Digest)
+	}
+	return r.files[i], nil
+}
+
+func decode[T any](r *layoutReader, name string) (doc T, f model.File, err error) {
+	if f, err = r.file(name); err != nil {
+		return doc, f, err
+	}
+	if r.documents++; r.documents > maxDocuments || f.Size > maxDocument {
+		return doc, f, fmt.Errorf("a layout may have %d manifests and configurations of %d bytes each", maxDocuments, maxDocument)
+	}
+	text, err := r.read(f)
+	if err == nil && artifact.DigestOf(text) != f.Digest {
+		err = errors.New("the file is damaged")
+	}
+	if err = cmp.Or(err, json.Unmarshal(text, &doc)); err != nil {
+		return doc, f, fmt.Errorf("%s: %w", name, err)
+	}
+	return doc, f, nil
+}
+
+// manifestOrIndex has the fields of both documents. Docker's formats have the same ones.
+type manifestOrIndex struct {
+	Manifests, Layers []v1.Descriptor
+	Config            *v1.Descriptor
+}
+
+func (r *layoutReader) visit(name string) error {
+	doc, _, err := decode[manifestOrIndex](r, name)
+	if err == nil && doc.Config != nil {
+		err = r.addPlatform(doc)
+	}
+	if err != nil {
+		return err
+	}
+	for _, d := range doc.Manifests {
+		if d.Platform != nil && d.Platform.Architecture == "unknown" { // an attestation
+			continue
+		}
+		err := r.visit(container.BlobPath(d.Digest))
+		unsaved := errors.Is(err, errIncomplete) && d.Platform != nil && len(doc.Manifests) > 1 // Docker saves only the platforms that it has pulled
+		if err != nil && !unsaved {
+			return err
+		}
+	}
+	return nil
+}
+
+func (r *layoutReader) addPlatform(manifest manifestOrIndex) (err error) {
+	var p Platform
+	if p.config, p.configFile, err = decode[v1.Image](r, container.BlobPath(manifest.Config.Digest)); err != nil {
+		return err
+	}
+	diffIDs := p.config.RootFS.DiffIDs
+	if len(diffIDs) != len(manifest.Layers) {
+		return fmt.Errorf("the image's manifest has %d layers, and its configuration has %d", len(manifest.Layers), len(diffIDs))
+	}
+	for i, d := range manifest.Layers {
+		f, err := r.file(container.BlobPath(d.Digest))
+		if err != nil {
+			return err
+		}
+		diffID, err := artifact.ParseDigest(string(diffIDs[i]))
+		if err != nil {
+			return fmt.Errorf("the image's configuration: %w", err)
+		}
+		layer := model.Layer{DiffID: diffID, Digest: f.Digest, Size: f.Size, MediaType: v1.MediaTypeImageLayer}
+		if layer.Digest != diffID {
+			suffix := compressionOfType(d.MediaType)
+			if suffix == "" {
+				return fmt.Errorf("the image is damaged: layer %d has the digest %s, and should have %s", i+1, f.Digest, diffID)
+			}
+			layer.MediaType += suffix
+		}
+		p.Layers = append(p.Layers, layer)
+	}
+	i := slices.IndexFunc(r.found, func(other Platform) bool { return other.name() == p.name() })
+	if i < 0 {
+		r.found = append(r.found, p)
+	} else if r.found[i].configFile != p.configFile || !slices.Equal(r.found[i].Layers, p.Layers) {
+		return fmt.Errorf("the layout has several images for %.100q, and must have one", p.name())
+	}
+	return nil
+}
+
+// ID identifies the image by its configurations, which name the uncompressed layers. They are encoded anew, because
+// Podman rewrites a configuration when it converts an image from Docker's format.
+func (all Platforms) ID() artifact.Digest {
+	var configs [][]byte
+	for _, p := range all {
+		p.config.Config.ArgsEscaped = false //lint:ignore SA1019 only Windows reads the field, and older converters drop it
+		text, _ := json.Marshal(p.config)   // it has been JSON
+		configs = append(configs, text)
+	}
+	slices.SortFunc(configs, bytes.Compare)
+	return artifact.DigestOf(bytes.Join(configs, nil))
+}
+
+// Layout stores new manifests with put, and returns all files of the image's layout.
+func (all Platforms) Layout(put Put) (files []model.File, err error) {
+	blob := func(f model.File, mediaType string) v1.Descriptor {
+		f.Name, f.Mode = container.BlobPath(f.Digest.String()), model.Regular
+		if !slices.Contains(files, f) {
+			files = append(files, f)
+		}
+		return v1.Descriptor{MediaType: mediaType, Digest: digest.Digest(f.Digest.String()), Size: f.Size}
+	}
+	store := func(name string, text []byte) (f model.File) {
+		if err == nil {
+			f, err = put(bytes.NewReader(text))
+		}
+		f.Name = name
+		return f
+	}
+	version := specs.Versioned{SchemaVersion: 2}
+	index := func(manifests ...v1.Descriptor) []byte {
+		text, _ := json.Marshal(v1.Index{Versioned: version, MediaType: v1.MediaTypeImageIndex, Manifests: manifests}) // only strings and numbers
+		return text
+	}
+	var manifests []v1.Descriptor
+	for _, p := range all {
+		image := v1.Manifest{Versioned: version, MediaType: v1.MediaTypeImageManifest, Config: blob(p.configFile, v1.MediaTypeImageConfig)}
+		for _, layer := range p.Layers {
+			image.Layers = append(image.Layers, blob(model.File{Digest: layer.Digest, Size: layer.Size}, layer.MediaType))
+		}
+		text, _ := json.Marshal(image) // only strings and numbers
+		d := blob(store("", text), v1.MediaTypeImageManifest)
+		if len(all) > 1 {
+			d.Platform = &p.config.Platform
+		}
+		manifests = append(manifests, d)
+	}
+	top := index(manifests...)
+	if len(all) > 1 { // Podman refuses an index.json with several entries
+		top = index(blob(store("", top), v1.MediaTypeImageIndex))
+	}
+	files = append(files, store(v1.ImageIndexFile, top), store(v1.ImageLayoutFile, []byte(container.LayoutMarker)))
+	return files, err
+}

@@ -1,0 +1,79 @@
+// The documents with which forgeyard ship recognises commits, images and layers.
+
+package model
+
+import (
+	"regexp"
+	"strings"
+	"unicode"
+
+	artifact "github.com/forgeyard/forgeyard/roles/artifact/model"
+)
+
+// Commit is the source of a release, as its creator has stated it.
+type Commit struct {
+	ID     string `json:"id"` // 40 or 64 hexadecimal digits in lower case
+	Title  string `json:"title,omitempty"`
+	Author string `json:"author,omitempty"`
+	// Pipeline is the number of the CI pipeline. Among those of one Repository, a later pipeline has a higher number.
+	Pipeline   int64  `json:"pipeline,omitempty"`
+	Repository string `json:"repository,omitempty"`
+}
+
+var commitID = regexp.MustCompile(`^([0-9a-f]{40}|[0-9a-f]{64})$`)
+
+// Check returns ErrName if a field is not valid. A nil Commit is valid.
+func (c *Commit) Check() error {
+	const maxText = 4096
+	if c == nil {
+		return nil
+	}
+	if !commitID.MatchString(c.ID) {
+		return ErrName.Because("%.80q is not the full hash of a commit", c.ID).Hinted("use the output of: git rev-parse HEAD")
+	}
+	if text := c.Title + c.Author + c.Repository; len(text) > maxText || strings.ContainsFunc(text, unicode.IsControl) {
+		return ErrName.Because("a commit's title, author and repository may have %d bytes together, and no control characters", maxText)
+	}
+	return nil
+}
+
+// Image describes the OCI layout of a release. A daemon has verified it against the stored bytes.
+type Image struct {
+	Folder string          `json:"folder"`
+	ID     artifact.Digest `json:"id"` // depends neither on the format of the manifests nor on the compression of the layers
+	Layers []Layer         `json:"layers"`
+}
+
+// Layer is a stored layer of an image.
+type Layer struct {
+	DiffID    artifact.Digest `json:"diff_id"` // the digest of its uncompressed bytes
+	Digest    artifact.Digest `json:"digest"`
+	Size      int64           `json:"size"`
+	MediaType string          `json:"media_type"`
+}
+
+// ShipmentPlan is what a client needs to know before it ships a release to an environment.
+type ShipmentPlan struct {
+	Meta
+	Permissions []string `json:"permissions"`           // those of release.create, env.deploy and release.promote that the caller has for this shipment
+	Maintenance string   `json:"maintenance,omitempty"` // the state of maintenance, if it forbids the shipment
+	Detailed    bool     `json:"detailed"`              // every daemon accepts a new release's commit and image
+
+	Files  []artifact.Digest `json:"files,omitempty"`  // of the project's 20 newest releases; they need no upload
+	Layers []Layer           `json:"layers,omitempty"` // of the same releases, newest first
+
+	RolledBack *RolledBackVersion `json:"rolled_back,omitempty"` // set if the environment has rolled the given commit back
+	Current    []CommittedVersion `json:"current,omitempty"`     // the versions that are live or on their way, if they have a commit
+}
+
+// RolledBackVersion is the last version of a commit that was live.
+type RolledBackVersion struct {
+	Version string `json:"version"`
+	Reason  string `json:"reason"`
+}
+
+// CommittedVersion is a version with its commit.
+type CommittedVersion struct {
+	Version string `json:"version"`
+	Commit  Commit `json:"commit"`
+}

@@ -1,0 +1,55 @@
+// The agent's registry on loopback, for a program that takes one image from the runtime on its own machine.
+
+package runner
+
+import (
+	"context"
+	"errors"
+	"io"
+	"log/slog"
+	"os"
+	"path/filepath"
+
+	v1 "github.com/opencontainers/image-spec/specs-go/v1"
+
+	"github.com/forgeyard/forgeyard/roles/runner/internal/registry"
+)
+
+// ImageReceiver takes the blobs of a pushed image. Its methods are called concurrently.
+type ImageReceiver interface {
+	registry.Store
+	// Tee returns a writer that gets a copy of one blob while that arrives, or nil. The writer is closed only if the blob
+	// has arrived whole.
+	Tee() io.WriteCloser
+}
+
+// ReceiveImage serves a registry while push runs, and returns the manifest or index that was pushed. push gets the name
+// to push to, and a folder with Docker's config.json, which has the credential.
+func ReceiveImage(ctx context.Context, to ImageReceiver, push func(name, configDir string) error) (image v1.Descriptor, err error) {
+	const repository, tag = "forgeyard/ship", "latest" // Docker remembers by the address and the repository which layers it has pushed
+	dir, err := os.MkdirTemp("", "forgeyard-push")
+	if err != nil {
+		return image, err
+	}
+	defer os.RemoveAll(dir)
+	server := registry.NewServer(repository, slog.New(slog.DiscardHandler))
+	defer server.Close()
+	session, err := server.Open(ctx, to, dir)
+	if err != nil {
+		return image, err
+	}
+	defer session.Close()
+	session.Tee(to.Tee)
+	if err := session.Configure(dir); err != nil {
+		return image, err
+	}
+	if err := push(session.Address+"/"+repository+":"+tag, filepath.Join(dir, ".docker")); err != nil {
+		return image, err
+	}
+	image, pushed := session.Tagged(tag)
+	if !pushed {
+		return image, errors.New("the push has ended without an image")
+	}
+	_, err = session.Blobs(ctx, image)
+	return image, err
+}
