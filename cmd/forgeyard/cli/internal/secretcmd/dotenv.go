@@ -5,7 +5,9 @@ package secretcmd
 import (
 	"bytes"
 	"fmt"
+	"maps"
 	"regexp"
+	"slices"
 	"strings"
 
 	"github.com/forgeyard/forgeyard/cluster/config/userinput"
@@ -134,4 +136,31 @@ func cutValue(text string) (value string, quote byte, rest, problem string) {
 		value = escapes.Replace(value)
 	}
 	return value, quote, rest, ""
+}
+
+var plainInShell = regexp.MustCompile(`^[\w@%+=:,./-]*$`)
+
+// shellWarnings checks a file with the password of a backup. The manual's recipe for plain restic lets a shell read that file, and a
+// difference would show only on the day when the fleet is gone.
+func shellWarnings(raw []byte, values map[string]string) []string {
+	if values["RESTIC_PASSWORD"]+values["BACKUP_RESTIC_PASSWORD"] == "" {
+		return nil
+	}
+	var differing []string
+	for _, name := range slices.Sorted(maps.Keys(values)) {
+		value := values[name]
+		written := func(quote string) bool {
+			found, _ := regexp.Match(`(?m)^[ \t]*(export +)?`+regexp.QuoteMeta(name+"="+quote+value+quote)+`([ \t]+(#.*)?)?$`, raw)
+			return found
+		}
+		bare, doubleQuoted := plainInShell.MatchString(value) && written(""), !strings.ContainsAny(value, "$`\\") && written(`"`)
+		if !bare && !doubleQuoted && !written("'") {
+			differing = append(differing, name)
+		}
+	}
+	if differing == nil {
+		return nil
+	}
+	return []string{fmt.Sprintf("a shell would read %s differently, so plain restic could not open the backups with this file; "+
+		"keep a copy with lines like NAME='value', in UTF-8 without a byte order mark, and with LF instead of CRLF", strings.Join(differing, ", "))}
 }

@@ -116,3 +116,19 @@ func FuzzDotenv(f *testing.F) {
 		}
 	})
 }
+
+func TestImportWarnsIfAShellWouldMisreadTheBackupsPassword(t *testing.T) {
+	for text, warns := range map[string]bool{
+		"RESTIC_PASSWORD=a/b+c\nexport KEY='x $y' # a note\n": false,
+		"RESTIC_PASSWORD=\"two words\"":                       false,
+		"OTHER=abc\r\n":                                       false,
+		"RESTIC_PASSWORD=abc\r\n":                             true,
+		"\ufeffRESTIC_PASSWORD=abc\n":                         true,
+		"BACKUP_RESTIC_PASSWORD=a$b\n":                        true,
+		"RESTIC_PASSWORD=abc\nKEY = value\n":                  true,
+	} {
+		env, err := parseDotenv("backup.env", []byte(text))
+		require.NoError(t, err)
+		require.Equal(t, warns, shellWarnings([]byte(text), env.values) != nil, "%q", text)
+	}
+}

@@ -102,7 +102,7 @@ func (a *app) importCommand() *cobra.Command {
 			if err != nil {
 				return err
 			}
-			a.warn(env.warnings)
+			a.warn(append(env.warnings, shellWarnings(raw, env.values)...))
 			if len(env.values) == 0 {
 				return model.ErrInvalid.Because("%s sets no variable", given[0]).Hinted("write one NAME=value on each line")
 			}
