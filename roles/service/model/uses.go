@@ -12,6 +12,10 @@ import (
 // PrivateAddress stands for each host's own private address in `listen`, as in private:5432.
 const PrivateAddress = "private"
 
+// LocalAddress is the private address of a host that is in no private network. The host has it on its loopback device, so its
+// containers reach it and other hosts do not. The address is from a range that is not routed (RFC 2544).
+const LocalAddress = "198.18.0.1"
+
 // ListensPrivately reports whether a `listen` names the host's private address.
 func ListensPrivately(listen string) bool { return strings.HasPrefix(listen, PrivateAddress+":") }
 

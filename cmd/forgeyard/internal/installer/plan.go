@@ -123,7 +123,7 @@ const parallelLogins = 8
 
 // Plan compares the hosts with the folder. With overwrite, the folder's files replace files that were edited on a host.
 func (in Installer) Plan(ctx context.Context, hosts []string, overwrite bool) (Plan, error) {
-	p := Plan{Hosts: make([]HostPlan, len(hosts)), Problems: []string{}, Notes: in.AuthorityNotes()}
+	p := Plan{Hosts: make([]HostPlan, len(hosts)), Problems: []string{}, Notes: append(in.AuthorityNotes(), in.AddressNotes()...)}
 	if admin, err := in.AdminCertificate(); err == nil && admin.Due { // the first call of the fleet reports an unreadable file
 		p.Renew = []Renewal{{admin.File, admin.Expires, admin}}
 	}

@@ -4,6 +4,7 @@ package setup
 
 import (
 	"bytes"
+	"cmp"
 	"errors"
 	"fmt"
 	"io"
@@ -68,7 +69,8 @@ type description struct {
 	KeeperFlags  []string            `yaml:"keeper_flags"`
 	DockerAccess []string            `yaml:"docker_access"`
 
-	CertificateDays *int `yaml:"certificate_days"`
+	PrivateAddresses map[string]string `yaml:"private_addresses"`
+	CertificateDays  *int              `yaml:"certificate_days"`
 }
 
 func descriptionFile(dir string) string { return filepath.Join(dir, "fleet.yaml") }
@@ -116,9 +118,9 @@ func (f *Fleet) readDescription() error {
 		if wrong := (*yaml.TypeError)(nil); !errors.As(err, &wrong) {
 			return errFolder.Because("%v", yamlsyntax.Explain(file, text, err))
 		}
-		const fields = "; it has daemons, agents, trusted_agents, deploy_hosts, agent_flags, keeper_flags, certificate_days and docker_access"
+		const fields = "; it has daemons, agents, trusted_agents, deploy_hosts, agent_flags, keeper_flags, private_addresses, certificate_days and docker_access"
 		cause := strings.NewReplacer("yaml: ", "", "unmarshal errors:\n  ", "", " in type setup.description", fields,
-			"into []string", "into a list", "into int", "into a whole number").Replace(err.Error())
+			"into []string", "into a list", "into map[string]string", "into pairs like {HOST: ADDRESS}", "into int", "into a whole number").Replace(err.Error())
 		if bytes.ContainsRune(text, '\u00a0') {
 			cause += "; the file has a no-break space (U+00A0), which YAML does not take for a space"
 		}
@@ -127,10 +129,10 @@ func (f *Fleet) readDescription() error {
 	if err := errors.Join(CheckHosts(d.Daemons), CheckHosts(d.Agents), CheckHosts(d.Trusted), CheckHosts(d.DeployHosts)); err != nil {
 		return errFolder.Because("%s: %v", file, err).Hinted("give each name or address once, without user, scheme or port")
 	}
-	if err := checkCertificateDays(d.CertificateDays); err != nil {
+	if err := cmp.Or(checkCertificateDays(d.CertificateDays), d.checkPrivateAddresses()); err != nil {
 		return errFolder.Because("%s: %v", file, err)
 	}
-	f.certificateDays = d.CertificateDays
+	f.certificateDays, f.privateAddresses = d.CertificateDays, d.PrivateAddresses
 	if len(d.Daemons) == 0 {
 		return errFolder.Because("%s lists no daemons", file)
 	}
@@ -187,6 +189,11 @@ func valueOf(mapping *yaml.Node, key string, kind yaml.Kind) *yaml.Node {
 	return value
 }
 
+func deleteKeys(mapping *yaml.Node, keys ...string) {
+	pairs := slices.Collect(slices.Chunk(mapping.Content, 2))
+	mapping.Content = slices.Concat(slices.DeleteFunc(pairs, func(pair []*yaml.Node) bool { return slices.Contains(keys, pair[0].Value) })...)
+}
+
 // Describe adds the fleet's hosts to fleet.yaml, behind those that it has.
 func (f Fleet) Describe() error {
 	return editDescription(f.Dir, func(top *yaml.Node) {
@@ -210,12 +217,9 @@ func (f Fleet) Forget(host string) error {
 		}
 		access := valueOf(top, "docker_access", yaml.SequenceNode)
 		access.Content = slices.DeleteFunc(access.Content, func(n *yaml.Node) bool { return n.Value == host || n.Value == host+trustedSuffix })
-		flags := valueOf(top, "agent_flags", yaml.MappingNode)
-		for i := 0; i+1 < len(flags.Content); i += 2 {
-			if strings.TrimSuffix(flags.Content[i].Value, trustedSuffix) == host || flags.Content[i].Value == host {
-				flags.Content = slices.Delete(flags.Content, i, i+2)
-				i -= 2
-			}
+		deleteKeys(valueOf(top, "agent_flags", yaml.MappingNode), host, host+trustedSuffix)
+		if f.privateAddresses[host] != "" { // otherwise the field is not added, because an earlier release would refuse it
+			deleteKeys(valueOf(top, "private_addresses", yaml.MappingNode), host)
 		}
 	})
 	if err != nil {

@@ -9,7 +9,6 @@ import (
 	"fmt"
 	"maps"
 	"net"
-	"net/netip"
 	"net/url"
 	"os"
 	"path/filepath"
@@ -67,16 +66,6 @@ func (f Fleet) page(host string) page {
 	p.AgentFlags = slices.Concat(f.agentFlags["all"], f.agentFlags[host])
 	p.Docker = f.dockerUseOf(host, Agent)
 	return p
-}
-
-// PrivateAddress returns the address by which the fleet knows the machine, if that is a private IP address. Otherwise it
-// returns "", so that a database never listens on a public address by accident.
-func (p page) PrivateAddress() string {
-	sharedRange := netip.MustParsePrefix("100.64.0.0/10") // VPNs use it
-	if address, err := netip.ParseAddr(p.Host); err == nil && (address.IsPrivate() || sharedRange.Contains(address)) {
-		return address.String()
-	}
-	return ""
 }
 
 // MountUnits names the systemd units of every mount that the store could be on. systemd ignores those that do not exist.

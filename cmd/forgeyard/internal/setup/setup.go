@@ -55,7 +55,8 @@ type Fleet struct {
 	// These are secrets, so the settings name files that hold them.
 	ChatURL, HeartbeatURL string
 
-	certificateDays *int // nil: the default
+	privateAddresses map[string]string // by host
+	certificateDays  *int              // nil: the default
 
 	KeeperFlags  []string
 	agentFlags   map[string][]string // by host, or for "all"
@@ -107,7 +108,7 @@ func (f Fleet) Write(ctx context.Context) (Result, error) {
 		return Result{}, err
 	}
 	if !again { // an older folder gets them from fleet apply, which can ask the daemons
-		if err := f.EnableSecrets(); err != nil {
+		if err := errors.Join(f.EnableSecrets(), f.giveLocalAddress()); err != nil {
 			return Result{}, err
 		}
 	}
@@ -136,7 +137,7 @@ func (f Fleet) Machines() (all []string) {
 }
 
 func (f Fleet) warnings(db *database, again bool) []string {
-	w := []string{}
+	w := append([]string{}, f.AddressNotes()...)
 	if f.Voters() < 3 {
 		w = append(w, "with fewer than three daemons the fleet does not survive the loss of one")
 	}

@@ -14,6 +14,10 @@ agent_flags:
 # Flags of forgeyard host keep, such as [--trusted-proxies, "private,100.64.0.0/10"].
 keeper_flags: []
 
+# Where listen: private:PORT opens a port, for each of deploy_hosts that is not listed by a private IP address, such as
+# {db.example.org: 10.0.0.31}. With the word local, only that machine and its containers reach the port.
+private_addresses: {}
+
 # How long new certificates last, from 90 days to five years. fleet apply and fleet upgrade renew those past half of their life.
 # certificate_days: 1826
 

@@ -1,0 +1,78 @@
+// The private address of each host, on which `listen: private:PORT` opens a port.
+
+package setup
+
+import (
+	"cmp"
+	"fmt"
+	"maps"
+	"net/netip"
+	"slices"
+	"strings"
+
+	"gopkg.in/yaml.v3"
+
+	services "github.com/forgeyard/forgeyard/roles/service/model"
+)
+
+// localAddress stands in private_addresses for an address that only the machine and its containers reach.
+const localAddress = "local"
+
+// privateAddress returns the host's entry in private_addresses, or else the address by which the fleet knows the machine if that is
+// a private IP address. Otherwise it returns "", so that a database never listens on a public address by accident.
+func (f Fleet) privateAddress(host string) string {
+	sharedRange := netip.MustParsePrefix("100.64.0.0/10") // VPNs use it
+	switch address, err := netip.ParseAddr(host); {
+	case f.privateAddresses[host] == localAddress:
+		return services.LocalAddress
+	case f.privateAddresses[host] != "":
+		return f.privateAddresses[host]
+	case err == nil && (address.IsPrivate() || sharedRange.Contains(address)):
+		return address.String()
+	}
+	return ""
+}
+
+// PrivateAddress returns the address that the machine's keeper gets, or "".
+func (p page) PrivateAddress() string { return p.privateAddress(p.Host) }
+
+// HasLocalAddress reports whether the keeper's unit must create its private address.
+func (p page) HasLocalAddress() bool { return p.PrivateAddress() == services.LocalAddress }
+
+// giveLocalAddress lets the only host of a new fleet use `listen: private:` although it is in no private network.
+func (f Fleet) giveLocalAddress() error {
+	if len(f.DeployHosts) != 1 || f.privateAddress(f.DeployHosts[0]) != "" {
+		return nil
+	}
+	return editDescription(f.Dir, func(top *yaml.Node) {
+		entry := valueOf(valueOf(top, "private_addresses", yaml.MappingNode), f.DeployHosts[0], yaml.ScalarNode)
+		entry.Value = cmp.Or(entry.Value, localAddress)
+	})
+}
+
+func (d description) checkPrivateAddresses() error {
+	owners := map[netip.Addr]string{}
+	for _, host := range slices.Sorted(maps.Keys(d.PrivateAddresses)) {
+		switch address, err := netip.ParseAddr(d.PrivateAddresses[host]); {
+		case !slices.Contains(d.DeployHosts, host):
+			return fmt.Errorf("private_addresses names %q, which is not one of deploy_hosts", host)
+		case d.PrivateAddresses[host] == localAddress:
+		case err != nil || address.IsUnspecified():
+			return fmt.Errorf("private_addresses: give %s one IP address without a port or a prefix length, or the word %s", host, localAddress)
+		case owners[address] != "":
+			return fmt.Errorf("private_addresses: %s and %s have the same address", owners[address], host)
+		default:
+			owners[address] = host
+		}
+	}
+	return nil
+}
+
+// AddressNotes warns of a flag that gives several hosts the same private address.
+func (f Fleet) AddressNotes() []string {
+	shared := slices.ContainsFunc(f.KeeperFlags, func(flag string) bool { return strings.HasPrefix(flag, "--private-address") })
+	if !shared || len(f.DeployHosts) < 2 {
+		return nil
+	}
+	return []string{"keeper_flags in fleet.yaml gives every host the same --private-address; remove the flag, and list each host under private_addresses"}
+}
