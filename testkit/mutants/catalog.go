@@ -87,6 +87,18 @@ func Catalog() []Case {
 			Test{"testkit/suites/services", "^TestTaskThroughFaults$"},
 		},
 		{
+			mutant.MoveIgnoresStop, "a move loses writes, and two hosts serve",
+			Test{"roles/service/internal/daemon/plan", "^TestHomesRestoresAndMovesExplored$"},
+		},
+		{
+			mutant.EmptiedHomeStarts, "a database serves from empty volumes",
+			Test{"roles/service/internal/daemon/plan", "^TestHomesRestoresAndMovesExplored$"},
+		},
+		{
+			mutant.StopEndsWithDatabase, "two hosts serve after a restore of the database",
+			Test{"roles/service/internal/daemon/plan", "^TestHomesRestoresAndMovesExplored$"},
+		},
+		{
 			mutant.ErrorSwallowed, "a rollout cannot go on, and neither its status nor doctor says so",
 			Test{"testkit/suites/services", "^TestFailingEnvironmentDoesNotBlockOthers$"},
 		},

@@ -146,6 +146,9 @@ func (m *machine) Run(ctx context.Context, c hostprocess.Command) error {
 		case <-dies:
 			return errExit1
 		case <-grace:
+			if c.Killed != nil {
+				c.Killed()
+			}
 		case <-killed.Done():
 		case <-m.off:
 		}

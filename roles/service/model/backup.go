@@ -6,7 +6,6 @@ import (
 	"cmp"
 	"errors"
 	"fmt"
-	"net/url"
 	"regexp"
 	"slices"
 	"strings"
@@ -53,6 +52,8 @@ const (
 	BackupTask      = "@backup"
 	BackupCheckTask = "@backup-check" // frees the space of deleted snapshots, and checks the repository
 	BackupInitTask  = "@backup-init"  // creates the repository, and runs only on request
+	// BackupAcceptTask lets old snapshots be deleted again after a much smaller one or a failed check. It runs only on request.
+	BackupAcceptTask = "@backup-accept"
 )
 
 // IsBackupTask reports whether a task is one of those that run restic.
@@ -68,9 +69,10 @@ func (b Backup) Tasks() map[string]Task {
 	const checkCron, initTimeout = "37 4 * * 0", 5 * time.Minute
 	limit := Duration(b.TimeLimit())
 	return map[string]Task{
-		BackupTask:      {Cron: cmp.Or(b.Cron, DefaultBackupCron), Zone: b.Zone, Timeout: limit},
-		BackupCheckTask: {Cron: checkCron, Zone: b.Zone, Timeout: limit},
-		BackupInitTask:  {Timeout: Duration(initTimeout)},
+		BackupTask:       {Cron: cmp.Or(b.Cron, DefaultBackupCron), Zone: b.Zone, Timeout: limit},
+		BackupCheckTask:  {Cron: checkCron, Zone: b.Zone, Timeout: limit},
+		BackupInitTask:   {Timeout: Duration(initTimeout)},
+		BackupAcceptTask: {},
 	}
 }
 
@@ -80,15 +82,24 @@ func ResticVariable(secret string) string { return strings.TrimPrefix(secret, "B
 
 var (
 	// resticVariables leaves out the variables that make restic run a command or read a file of the host.
-	resticVariables = regexp.MustCompile(`^(RESTIC_(PASSWORD|REST_USERNAME|REST_PASSWORD)|AWS_(ACCESS_KEY_ID|SECRET_ACCESS_KEY|SESSION_TOKEN|DEFAULT_REGION)|` +
+	resticVariables = regexp.MustCompile(`^(RESTIC_(PASSWORD|REST_USERNAME|REST_PASSWORD)|AWS_(ACCESS_KEY_ID|SECRET_ACCESS_KEY|SESSION_TOKEN|(DEFAULT_)?REGION)|` +
 		`B2_ACCOUNT_(ID|KEY)|AZURE_(ACCOUNT_(NAME|KEY|SAS)|ENDPOINT_SUFFIX)|(OS|ST)_[A-Z_]{1,40})$`)
 	repositoryPattern = regexp.MustCompile(`^(s3|rest|b2|azure|swift):[[:graph:]]{1,500}$`)
+	// loginInAddress also finds a password with a slash, which a parser of URLs takes for a path.
+	loginInAddress = regexp.MustCompile(`^((?:s3|rest):(?:https?:)?(?://)?)(?:[^/@]*:[^/].*|[^/@]*:/[^/].*|[^/]*)@`)
+	// bucketAsServer is how other tools name a bucket. restic takes its first part for a server.
+	bucketAsServer = regexp.MustCompile(`^s3://[^./:]+(/|$)`)
+	placeholder    = regexp.MustCompile(`\$[{(A-Za-z_]|\{\{|[<>]`)
 )
+
+// ShownRepository returns the address without a login, which earlier releases did not always refuse.
+func (b Backup) ShownRepository() string {
+	return loginInAddress.ReplaceAllString(b.Repository, "${1}***@")
+}
 
 func (b Backup) check() error {
 	const example = "s3:https://s3.example.org/backups/shop"
-	kind, address, hasKind := strings.Cut(b.Repository, ":")
-	parsed, _ := url.Parse(address) // several kinds of address are not URLs
+	kind, _, hasKind := strings.Cut(b.Repository, ":")
 	switch {
 	case b.Repository == "":
 		return errors.New("repository: name a repository of restic, like " + example)
@@ -99,7 +110,11 @@ func (b Backup) check() error {
 			"use a bucket or restic's rest-server, like " + example)
 	case !repositoryPattern.MatchString(b.Repository):
 		return fmt.Errorf("repository: %.20q is not one of s3, rest, b2, azure and swift followed by an address; write it like %s", kind, example)
-	case parsed != nil && parsed.User != nil:
+	case placeholder.MatchString(b.ShownRepository()):
+		return errors.New("repository: variables and placeholders are not expanded; write the address out, like " + example)
+	case bucketAsServer.MatchString(b.Repository):
+		return errors.New("repository: restic needs the server before the bucket, and s3://BUCKET names none; write it like " + example)
+	case loginInAddress.MatchString(b.Repository):
 		return errors.New("repository: everybody who may read the environment would see the password in this address; " +
 			"use the secrets RESTIC_REST_USERNAME and RESTIC_REST_PASSWORD")
 	case min(b.Keep.Last, b.Keep.Hourly, b.Keep.Daily, b.Keep.Weekly, b.Keep.Monthly, b.Keep.Yearly) < 0:

@@ -45,6 +45,7 @@ type Snapshot struct {
 type SnapshotList struct {
 	Meta
 	Snapshots []Snapshot `json:"snapshots"`
+	Older     int        `json:"older,omitempty"` // how many older snapshots the list leaves out
 }
 
 // RestoreRequest is the body of `env restore`.

@@ -103,7 +103,7 @@ func checkBackups(t *testing.T) {
 	m.setBackup(m.repository, "")
 	m.run("secret", "import", filepath.Join(m.dir, "backup.env"), "--env", production)
 	m.run("release", "create", "shop", "1", "--file", m.write("service.yaml",
-		"run: [sleep, '600']\nvolumes: {uploads: uploads}\nhealth: {steady: 100ms}\ndrain: 1s\nbackup: {dump: 'test ! -e uploads/no-dump'}"))
+		"run: [sleep, '600']\nvolumes: {uploads: uploads}\nhealth: {steady: 100ms}\ndrain: 1s\nbackup: {dump: 'test ! -e uploads/no-dump; date >uploads/dump'}"))
 	m.rollout("deploy", "1", "--wait")
 	m.run("env", "exec", production, "--", "sh", "-c", "echo photo >uploads/photo; chmod 640 uploads/photo; echo note >$FORGEYARD_DATA/note")
 	m.requireFailure("there is no repository")
@@ -223,7 +223,7 @@ func TestFailedRestoreLeavesNoFiles(t *testing.T) {
 		archive := rt.Build(t, "localhost/shop", "RUN mkdir -p /storage/private && touch /storage/private/photo && chown -R 1234 /storage\nUSER 1234")
 		m.run("release", "create", "shop", "1", "--file", archive, "--file", m.write("service.yaml",
 			"image: image\nrun: [sleep, '600']\nvolumes: {storage: /storage}\nhealth: {steady: 100ms}\ndrain: 1s\n"+
-				"backup: {volumes: [storage], dump: 'exit 0', load: 'exit 7'}"))
+				"backup: {volumes: [storage], dump: 'echo rows >/storage/dump', load: 'exit 7'}"))
 		m.rollout("deploy", "1", "--wait")
 		m.run("env", "backup", production, "--init")
 

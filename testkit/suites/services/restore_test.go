@@ -98,7 +98,7 @@ func TestFailedBackupsAndRestoresChangeNothing(t *testing.T) {
 		w.storePassword("the right password")
 
 		t.Log("after a load that fails, the old volumes serve again")
-		w.try(tcpWithVolumes+"backup: {dump: [true], load: [false, take=2s], volumes: dumps}", model.Live)
+		w.try(tcpWithVolumes+"backup: {dump: [true, 'copy=rows:dumps'], load: [false, take=2s], volumes: dumps}", model.Live)
 		require.Contains(t, w.ends(w.restore(model.RestoreRequest{}), model.Reverted).Reason, "is not a dump")
 		w.runTask(model.BackupTask, model.CommandSucceeded)
 		require.Contains(t, w.ends(w.restore(model.RestoreRequest{}), model.Reverted).Reason, "load: exit status 1")

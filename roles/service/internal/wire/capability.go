@@ -44,6 +44,8 @@ const (
 	CanBackups           Capability = "backups"            // it runs restic, and takes part in restores and moves
 	CanAddresses         Capability = "addresses"          // `uses`, and a listen on the private address
 	CanDormant           Capability = "stopped-commands"   // it obeys Order.Dormant
+
+	CanVerifyBackups Capability = "verified-backups" // it obeys Repository.Origin and Repository.Doubts
 )
 
 // feature4 lists what the keepers of feature version 4 can do.
@@ -57,9 +59,12 @@ var feature5 = []Capability{CanWatchFirst, CanCancel, CanProxySettings, CanArgs,
 // feature6 lists what the keepers of feature version 6 can do besides.
 var feature6 = []Capability{CanContainerSettings, CanBackups, CanAddresses, CanDormant}
 
+// feature7 lists what the keepers of feature version 7 can do besides.
+var feature7 = []Capability{CanVerifyBackups}
+
 // Capabilities lists what the keeper of this build can do.
 func Capabilities() []Capability {
-	return slices.Concat(feature4, feature5, feature6)
+	return slices.Concat(feature4, feature5, feature6, feature7)
 }
 
 // Feature returns the feature version from which all daemons carry the fields of a capability.
@@ -69,8 +74,10 @@ func (c Capability) Feature() fsm.FeatureVersion {
 		return fsm.Feature4
 	case slices.Contains(feature5, c):
 		return fsm.Feature5
+	case slices.Contains(feature6, c):
+		return fsm.Feature6
 	}
-	return fsm.Feature6
+	return fsm.Feature7
 }
 
 // Needs lists what a keeper must be able to do to run a revision.

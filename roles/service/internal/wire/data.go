@@ -3,9 +3,12 @@
 package wire
 
 import (
+	"fmt"
 	"net"
 	"strings"
+	"time"
 
+	"github.com/forgeyard/forgeyard/roles/internal/restic"
 	"github.com/forgeyard/forgeyard/roles/service/model"
 )
 
@@ -18,6 +21,9 @@ type Home struct {
 	Rollout string `json:"rollout,omitempty"` // the last restore or move that went live
 	// Stored says that the home has reported this record before. A home without the record has lost its disk.
 	Stored bool `json:"stored,omitempty"`
+	// Restored says that Rollout has made Host the home. A home with neither this record nor that rollout's volumes has lost its
+	// disk. It is set from feature version 7 on.
+	Restored bool `json:"restored,omitempty"`
 }
 
 // Restore makes a rollout replace the host's volumes by those of a snapshot. The host fetches the snapshot in the step
@@ -50,6 +56,7 @@ type HandoverReport struct {
 	Step     HandoverStep `json:"step,omitempty"`
 	Snapshot string       `json:"snapshot,omitempty"` // taken after the stop
 	Failure  string       `json:"failure,omitempty"`
+	Bytes    int64        `json:"bytes,omitempty"` // the disk space of the volumes at the first copy
 }
 
 // Repository is what a host needs to run restic. It holds secrets, so the host asks for it each time and never stores it.
@@ -57,6 +64,31 @@ type Repository struct {
 	model.Backup
 	Of     string            `json:"of"`     // the environment whose snapshots these are
 	Values map[string]string `json:"values"` // of the stored secrets, by name
+
+	Origin   restic.Origin  `json:"origin,omitzero"`    // of a new snapshot
+	Extra    bool           `json:"extra,omitempty"`    // see restic.Snapshot
+	Last     model.Snapshot `json:"last,omitzero"`      // the last snapshot that the fleet has recorded
+	Restored bool           `json:"restored,omitempty"` // the fleet's database was restored since then
+	Doubts
+}
+
+// Doubts are the reasons for which no snapshot is deleted until a person has looked.
+type Doubts struct {
+	Sound  model.Snapshot `json:"sound,omitzero"`   // the last snapshot whose size was not in doubt
+	Shrunk string         `json:"shrunk,omitempty"` // describes a snapshot that was less than half as large
+	Damage string         `json:"damage,omitempty"` // why the last check has failed
+}
+
+// Problem says what is in doubt about an environment's backups, and what to do; "" if nothing is.
+func (d Doubts) Problem(environment string) string {
+	switch {
+	case d.Damage != "":
+		return fmt.Sprintf("the repository may be damaged, so snapshots may not be restorable, and none is deleted (%s); "+
+			"repair it with restic, and run: forgeyard env backup %s --check", d.Damage, environment)
+	case d.Shrunk != "":
+		return fmt.Sprintf("%s, so no snapshot is deleted; if the smaller size is right, run: forgeyard env backup %s --accept", d.Shrunk, environment)
+	}
+	return ""
 }
 
 // repositoryPrefix begins the digest of a Fetch that asks for the Repository of a restore or a move.
@@ -79,11 +111,20 @@ const MaxSnapshots, MaxSetAside = 200, 20
 type BackupResult struct {
 	Repository string           `json:"repository"`
 	Taken      model.Snapshot   `json:"taken"`
-	Snapshots  []model.Snapshot `json:"snapshots,omitempty"` // all that are kept, newest first
+	Snapshots  []model.Snapshot `json:"snapshots,omitempty"` // the newest of those that are kept, newest first
+	Older      int              `json:"older,omitempty"`     // how many more are kept
+	Took       time.Duration    `json:"took,omitempty"`
+	Shrunk     string           `json:"shrunk,omitempty"` // see Doubts
+	// Oversized says that the snapshot has volumes which other backups leave out, so later ones are not compared with it.
+	Oversized bool `json:"oversized,omitempty"`
+
+	// The result of a check has only Repository and the following.
+	Checked bool   `json:"checked,omitempty"`
+	Damage  string `json:"damage,omitempty"`
 }
 
-// HasRestic is among a host's capabilities while restic is installed there.
-const HasRestic Capability = "restic"
+// HasRestic is among a host's capabilities while restic is installed there, and HasOldRestic instead if it is too old.
+const HasRestic, HasOldRestic Capability = "restic", "old-restic"
 
 const privatePrefix = "private-address="
 

@@ -109,6 +109,8 @@ type Order struct {
 
 	Home     *Home     `json:"home,omitempty"` // nil: the environment has never had one
 	Handover *Handover `json:"handover,omitempty"`
+	// TrackVolumes lets the home record which of its volumes have had files.
+	TrackVolumes bool `json:"track_volumes,omitempty"`
 }
 
 // Decision is what PostgreSQL has stored as live.
@@ -157,6 +159,8 @@ type Rollout struct {
 	// it again; a repeated order does not.
 	TokenTTL time.Duration `json:"token_ttl"`
 	Restore  *Restore      `json:"restore,omitempty"`
+	// OtherPorts fail the step Staged if the candidate's variables or secrets name one of them.
+	OtherPorts []OtherPort `json:"other_ports,omitempty"`
 }
 
 // Report is the state of one environment on a host. The host sends it whenever it differs from the last one.
@@ -212,6 +216,8 @@ type Report struct {
 	CandidateWarning string `json:"candidate_warning,omitempty"`
 	// Snapshot describes what a restore has fetched, from Ready on.
 	Snapshot string `json:"snapshot,omitempty"`
+	// Refusal says why the host may not use its volumes until a person decides.
+	Refusal string `json:"refusal,omitempty"`
 	// Blameless says that Failure lies with the host and not with the candidate.
 	Blameless bool `json:"blameless,omitempty"`
 }

@@ -22,7 +22,7 @@ import (
 )
 
 func (a *app) envBackupCommand() *cobra.Command {
-	var create, list, check, detach bool
+	var create, list, check, accept, detach bool
 	c := &cobra.Command{
 		Use: "backup ENV", Short: "Back up the volumes now, or list the snapshots", Args: shell.Args(1, 1, "ENV"),
 		Long: "Back up an environment to the repository that its file names under backup, and wait for the result. " +
@@ -35,23 +35,31 @@ func (a *app) envBackupCommand() *cobra.Command {
 			case check:
 				return a.runTask(c.Context(), name, model.BackupCheckTask, !detach)
 			case create:
-				if err := a.createRepository(c.Context(), name); err != nil {
+				if err := a.prepareBackup(c.Context(), name, model.BackupInitTask, "the repository was not created"); err != nil {
 					return err
 				}
+				a.Note("the repository is ready; keep a copy of RESTIC_PASSWORD outside of the fleet, because no backup can be read without it")
+			case accept:
+				if err := a.prepareBackup(c.Context(), name, model.BackupAcceptTask, "nothing was accepted"); err != nil {
+					return err
+				}
+				a.Note("the present state is accepted, so backups delete old snapshots again")
 			}
 			return a.runTask(c.Context(), name, model.BackupTask, !detach)
 		}),
 	}
 	c.Flags().BoolVar(&create, "init", false, "create the repository first, unless it exists")
+	c.Flags().BoolVar(&accept, "accept", false, "first accept a much smaller snapshot or a failed check, so that old snapshots are deleted again")
 	c.Flags().BoolVar(&list, "list", false, "only list the snapshots")
 	c.Flags().BoolVar(&check, "check", false, "only check the repository and free unused space, as happens once a week")
 	c.Flags().BoolVar(&detach, "detach", false, "do not wait for the result")
-	c.MarkFlagsMutuallyExclusive("init", "list", "check")
+	c.MarkFlagsMutuallyExclusive("init", "list", "check", "accept")
 	return c
 }
 
-func (a *app) createRepository(ctx context.Context, name string) error {
-	c, err := shell.Call3(ctx, a.App, (*client.Client).RunTask, "", name, model.BackupInitTask)
+// prepareBackup runs a task that comes before the backup. failure begins the error if the task fails.
+func (a *app) prepareBackup(ctx context.Context, name, task, failure string) error {
+	c, err := shell.Call3(ctx, a.App, (*client.Client).RunTask, "", name, task)
 	if err == nil {
 		c, err = a.awaitCommand(ctx, c)
 	}
@@ -59,9 +67,8 @@ func (a *app) createRepository(ctx context.Context, name string) error {
 		return err
 	}
 	if c.State != model.CommandSucceeded {
-		return errCommand.Because("the repository was not created: %s", c.Reason).Hinted("restic's output: forgeyard env tasks %s --log %s", name, c.ID)
+		return errCommand.Because("%s: %s", failure, c.Reason).Hinted("the task's output: forgeyard env tasks %s --log %s", name, c.ID)
 	}
-	a.Note("the repository is ready; keep a copy of RESTIC_PASSWORD outside of the fleet, because no backup can be read without it")
 	return nil
 }
 
@@ -69,6 +76,9 @@ func (a *app) listSnapshots(ctx context.Context, name string) error {
 	l, err := shell.Call1(ctx, a.App, (*client.Client).BackupSnapshots, name)
 	if err != nil {
 		return err
+	}
+	if l.Older > 0 {
+		defer a.Note("%d older snapshots are not shown; list them with: restic -r REPOSITORY snapshots --host %s --tag forgeyard", l.Older, name)
 	}
 	var names []string
 	var rows [][]shell.Cell

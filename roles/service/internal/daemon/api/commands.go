@@ -73,7 +73,7 @@ INSERT INTO forge.commands (id, environment, task, request, host, requested_by, 
 
 // requestCommand stores a command, or returns the command that was stored under the caller's idempotency key. choose returns
 // the host for the command, or an error that refuses it.
-func (a API) requestCommand(r *http.Request, task string, in model.ExecRequest, choose func(place) (string, error)) (int, model.Command, error) {
+func (a API) requestCommand(r *http.Request, task string, in record.CommandRequest, choose func(place) (string, error)) (int, model.Command, error) {
 	ctx, id := r.Context(), ulid.Make().String()
 	key, err := access.IdempotencyKey(r)
 	if err = cmp.Or(err, a.available(), cluster.RequireFeature(a.View().View, fsm.Feature4, "running a command")); err != nil {
@@ -120,7 +120,11 @@ func (a API) requestCommand(r *http.Request, task string, in model.ExecRequest, 
 
 func (a API) runTask(_ http.ResponseWriter, r *http.Request) (int, model.Command, error) {
 	task := store.Text(r.PathValue("task"), 64)
-	return a.requestCommand(r, task, model.ExecRequest{}, func(p place) (string, error) {
+	mayDelete := access.CallerOf(r.Context()).MayOn(access.EnvExec, nameOf(r))
+	if deletes := task == model.BackupCheckTask || task == model.BackupAcceptTask; deletes && !mayDelete {
+		return 0, model.Command{}, access.ErrDenied.Because("%s lets the fleet delete backups, so it also needs the permission %s", task, access.EnvExec)
+	}
+	return a.requestCommand(r, task, record.CommandRequest{Extra: task == model.BackupTask && !mayDelete}, func(p place) (string, error) {
 		if model.IsBackupTask(task) && p.Settings.Backup == nil {
 			return "", errNoBackup(p.Name)
 		}
@@ -130,6 +134,12 @@ func (a API) runTask(_ http.ResponseWriter, r *http.Request) (int, model.Command
 		if open := p.OpenStart(task); open != nil {
 			return "", model.ErrState.Because("the task %s is %s already, and never runs twice at once", task, open.State).
 				Hinted("see: forgeyard env tasks %s", p.Name)
+		}
+		if task == model.BackupAcceptTask {
+			return "", cluster.RequireFeature(a.View().View, fsm.Feature7, "accepting a backup")
+		}
+		if refusal := p.Reports[p.Home.Host].Refusal; refusal != "" {
+			return "", model.ErrState.Because("%s starts nothing: %s", p.Home.Host, refusal).Hinted("see: forgeyard env status %s", p.Name)
 		}
 		present, _ := p.Place(p.Environment, p.Live.Selector)
 		if old := p.Incapable(present, p.CommandNeeds(task)); old != "" && (model.IsBackupTask(task) || !p.Serves()) {
@@ -152,7 +162,7 @@ func (a API) exec(w http.ResponseWriter, r *http.Request) (int, model.Command, e
 	}
 	in.Timeout, in.Host = cmp.Or(in.Timeout, model.Duration(model.DefaultCommandTimeout)), store.Text(in.Host, 64)
 	var note string
-	status, command, err := a.requestCommand(r, "", in, func(p place) (string, error) {
+	status, command, err := a.requestCommand(r, "", record.CommandRequest{ExecRequest: in}, func(p place) (string, error) {
 		var present []string
 		for _, h := range p.Adopted(p.Environment) {
 			if in.Host == "" || in.Host == h.Name {
@@ -322,7 +332,7 @@ func (a API) commandInput(w http.ResponseWriter, r *http.Request) (int, model.Co
 func (p place) taskStatuses() (tasks []model.TaskStatus) {
 	live := p.Tasks()
 	for _, name := range slices.Sorted(maps.Keys(live)) {
-		if name == model.BackupInitTask { // internal task that only creates the repository
+		if name == model.BackupInitTask || name == model.BackupAcceptTask { // only the flags of `env backup` start these
 			continue
 		}
 		var s record.Schedule

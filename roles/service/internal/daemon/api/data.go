@@ -18,6 +18,7 @@ import (
 	"github.com/forgeyard/forgeyard/cluster/health"
 	"github.com/forgeyard/forgeyard/fsm"
 	"github.com/forgeyard/forgeyard/roles/service/internal/daemon/record"
+	"github.com/forgeyard/forgeyard/roles/service/internal/pipes"
 	"github.com/forgeyard/forgeyard/roles/service/internal/wire"
 	"github.com/forgeyard/forgeyard/roles/service/model"
 )
@@ -32,7 +33,7 @@ const (
 var dataKinds = []health.Finding{
 	{Code: CodeHomeBlocked, Severity: health.SeverityFailure, Summary: "environments whose home is lost or in doubt", Fix: "forgeyard env status"},
 	{Code: CodeHostWaits, Severity: health.SeverityWarning, Summary: "hosts that wait, because another one is the home", Fix: "forgeyard env status"},
-	{Code: CodeNoBackup, Severity: health.SeverityWarning, Summary: "backups that are overdue or cannot run", Fix: "forgeyard env status"},
+	{Code: CodeNoBackup, Severity: health.SeverityWarning, Summary: "backups that are overdue, in doubt or cannot run", Fix: "forgeyard env status"},
 }
 
 func labelWords(labels []string) string { return strings.Join(labels, " ") }
@@ -81,8 +82,12 @@ func (p place) backupProblems(service model.Service, hosts []string) (problems [
 	for _, name := range hosts {
 		if old := p.Incapable([]string{name}, []wire.Capability{wire.CanBackups}); old != "" {
 			problems = append(problems, old)
+		} else if wire.Can(p.Host(name), wire.HasOldRestic) {
+			problems = append(problems, name+" has a restic that is too old, so backups and restores fail there; install restic 0.14 or later")
 		} else if !wire.Can(p.Host(name), wire.HasRestic) {
 			problems = append(problems, name+" has no restic, so backups and restores fail there; install it, for example with: apt install restic")
+		} else if !wire.Can(p.Host(name), wire.CanVerifyBackups) {
+			problems = append(problems, "the keeper of "+name+" is too old to verify its backups; run: forgeyard fleet upgrade BINARY")
 		}
 	}
 	return problems
@@ -94,7 +99,16 @@ func (p place) liveBackupProblems() (problems []string) {
 		return nil
 	}
 	hosts, _ := p.Place(p.Environment, p.labels())
-	problems = p.backupProblems(p.Live.Revision.Service, hosts)
+	possibleHomes, _ := p.Select(p.labels())
+	for _, h := range p.Hosts { // a spare host gets its labels only when it is needed
+		if h.Present && wire.Can(h, wire.HasOldRestic) && !slices.Contains(possibleHomes, h.Name) {
+			possibleHomes = append(possibleHomes, h.Name)
+		}
+	}
+	problems = p.backupProblems(p.Live.Revision.Service, possibleHomes)
+	if doubt := p.LastBackup.In(p.Settings.Backup.Repository).Problem(p.Name); doubt != "" {
+		problems = append(problems, doubt)
+	}
 	if !p.HasHome() && len(hosts) > 1 {
 		problems = append(problems, p.HomeObstacle(p.Environment, p.labels()))
 	}
@@ -113,7 +127,16 @@ func noBackupNote(s model.Service) string {
 		strings.Join(s.VolumeNames(), ", "))
 }
 
-// data returns nil for an environment without volumes, a home and a backup.
+// portNotes warns of the ports with which the names under `uses` would reach other environments.
+func (p place) portNotes(uses map[string]string) (notes []string) {
+	_, likely := p.OtherPorts(p.Name, uses)
+	for _, port := range likely {
+		notes = append(notes, "check the port: "+port.String())
+	}
+	return notes
+}
+
+// data describes the environment's volumes, home and backup. It returns nil if there is nothing to say.
 func (p place) data() *model.Data {
 	d := &model.Data{Home: p.Home.Host}
 	if p.Served != nil {
@@ -138,9 +161,11 @@ func (p place) data() *model.Data {
 		d.Notes = append(d.Notes, fmt.Sprintf("%s starts once %s has stopped the service; if the disk there is failing, switch that host off",
 			p.Home.Host, record.Names(p.Home.Former)))
 	}
-	d.Notes = append(d.Notes, p.liveBackupProblems()...)
+	present, _ := p.Place(p.Environment, p.labels())
+	d.Notes = append(d.Notes, p.Unreachable(p.Settings.Uses, present))
+	d.Notes = slices.Concat(d.Notes, p.liveBackupProblems(), p.portNotes(p.Settings.Uses))
 	if b := p.Settings.Backup; b != nil {
-		d.Backup = &model.BackupStatus{Repository: b.Repository, Last: p.NewestBackup(), Overdue: p.BackupOverdue(p.Now) != ""}
+		d.Backup = &model.BackupStatus{Repository: b.ShownRepository(), Last: p.NewestBackup(), Overdue: p.BackupOverdue(p.Now) != ""}
 		if next, err := b.Tasks()[model.BackupTask].Next(p.Now); err == nil && p.Serves() {
 			d.Backup.NextAt = &next
 		}
@@ -148,7 +173,7 @@ func (p place) data() *model.Data {
 		d.Notes = append(d.Notes, noBackupNote(p.Served.Revision.Service))
 	}
 	d.Notes = slices.DeleteFunc(d.Notes, func(note string) bool { return note == "" })
-	if d.Home == "" && d.Backup == nil && len(d.Volumes) == 0 {
+	if d.Home == "" && d.Backup == nil && len(d.Volumes)+len(d.Notes) == 0 {
 		return nil
 	}
 	return d
@@ -205,7 +230,8 @@ func labelNotes(ctx context.Context, s record.Snapshot, now model.Host) (notes [
 		case gained && e.Waits(now.Name):
 			notes = append(notes, p.waitingNote(now))
 		case !gained && e.Home.Host == now.Name:
-			notes = append(notes, fmt.Sprintf("%s is the home of %s, which now stops; its volumes stay there, and no other host starts it until you %s",
+			notes = append(notes, fmt.Sprintf("%s is the home of %s, which now stops; its volumes stay there, and no other host starts it. "+
+				"Give the labels back first if you want to %s",
 				now.Name, e.Name, e.ChangeHome("HOST")))
 		case e.HasHome() || volumes == "" || e.Settings.HomeIsOff():
 		case gained:
@@ -220,10 +246,10 @@ func labelNotes(ctx context.Context, s record.Snapshot, now model.Host) (notes [
 // planData returns what a plan says about the data and the addresses of a revision on some hosts.
 func (p place) planData(revision model.Revision, labels, hosts []string) (problems, notes []string) {
 	_, unknown := p.Addresses(revision.Uses)
-	problems = []string{cmp.Or(p.Doubt(p.Generation), p.HomeObstacle(p.Environment, labels)), unknown}
+	problems = []string{cmp.Or(p.Doubt(p.Generation), p.HomeObstacle(p.Environment, labels)), unknown, p.Unreachable(revision.Uses, hosts)}
 	for _, name := range hosts {
 		if model.ListensPrivately(revision.Listen) && wire.PrivateAddressOf(p.Host(name)) == "" {
-			problems = append(problems, fmt.Sprintf("listen: %s has no private address; start its keeper with --private-address", name))
+			problems = append(problems, fmt.Sprintf("listen: %s has no private address; %s", name, record.SetPrivateAddress))
 		}
 	}
 	s := revision.Service
@@ -234,7 +260,11 @@ func (p place) planData(revision model.Revision, labels, hosts []string) (proble
 	if len(s.Volumes) > 0 && p.Settings.Backup == nil && !p.Settings.HomeIsOff() {
 		notes = append(notes, noBackupNote(s))
 	}
-	return slices.DeleteFunc(problems, func(problem string) bool { return problem == "" }), append(notes, p.backupProblems(s, hosts)...)
+	if b := p.Settings.Backup; b != nil && b.Keep == (model.Keep{}) {
+		notes = append(notes, "the backup has no keep, so its repository grows without end; add keep: {last: 10, hourly: 24, daily: 30}")
+	}
+	notes = slices.Concat(notes, p.backupProblems(s, hosts), pipes.Notes(s), p.portNotes(revision.Uses))
+	return slices.DeleteFunc(problems, func(problem string) bool { return problem == "" }), notes
 }
 
 // dataProblems adds the cases of dataKinds.
@@ -290,8 +320,10 @@ func (a API) checkDataSettings(ctx context.Context, settings model.Settings) err
 	if settings.Backup == nil || old.Served == nil {
 		return nil
 	}
-	if err := old.Served.Revision.Service.CheckSecretsApart(settings); err != nil {
-		return model.ErrState.Because("version %s: %v", old.Served.Revision.Version, err).Hinted("nothing was changed")
+	for _, r := range append(old.Open(), *old.Served) {
+		if err := r.Revision.Service.CheckSecretsApart(settings); err != nil {
+			return model.ErrState.Because("version %s: %v", r.Revision.Version, err).Hinted("nothing was changed")
+		}
 	}
 	if !old.Serves() || old.HasHome() {
 		return nil

@@ -15,14 +15,16 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/jackc/pgx/v5"
+
 	"github.com/forgeyard/forgeyard/cluster/access"
 	"github.com/forgeyard/forgeyard/fsm"
 	"github.com/forgeyard/forgeyard/roles/internal/query"
+	"github.com/forgeyard/forgeyard/roles/internal/vault"
 	"github.com/forgeyard/forgeyard/roles/service/internal/daemon/record"
 	"github.com/forgeyard/forgeyard/roles/service/internal/wire"
 	"github.com/forgeyard/forgeyard/roles/service/model"
 	"github.com/forgeyard/forgeyard/transport/tasks"
-	"github.com/jackc/pgx/v5"
 )
 
 func (a API) plan(_ http.ResponseWriter, r *http.Request) (int, model.Plan, error) {
@@ -127,6 +129,16 @@ func (a API) misfits(ctx context.Context, p place, revision model.Revision, host
 	}
 	if unplaced := p.Unplaced(hosts, revision.Service); unplaced != "" {
 		problems = append(problems, unplaced)
+	}
+	if others, _ := p.OtherPorts(p.Name, revision.Uses); others != nil {
+		var secrets map[string]string
+		if a.Vault != nil { // if they cannot be read here, the hosts still check them
+			secrets, _ = a.Vault.Newest(ctx, vault.Scope{Kind: vault.Environment, Name: p.Name}, revision.Service.Secrets)
+		}
+		revision.Addresses, _ = p.Addresses(revision.Uses) // planData reports a missing one
+		if err := wire.CheckPorts(others, revision, secrets); err != nil {
+			problems = append(problems, err.Error())
+		}
 	}
 	all, err := a.read(ctx, "")
 	for _, other := range all.Environments {

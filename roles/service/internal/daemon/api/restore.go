@@ -125,7 +125,8 @@ func (a API) mayChangeHome(p place, what string) error {
 	case p.Settings.HomeIsOff():
 		return model.ErrState.Because("%s has home: false, so each host has volumes of its own", p.Name).
 			Hinted("remove that line, and set the environment again")
-	case p.Running != nil || slices.ContainsFunc(p.Waiting, func(r record.Rollout) bool { return r.Restore != nil }):
+	case p.Running != nil && p.Running.RequestedBy != record.ByAddress, // the change waits for a restart that nobody has asked for
+		slices.ContainsFunc(p.Waiting, func(r record.Rollout) bool { return r.Restore != nil }):
 		return model.ErrState.Because("%s has a rollout in flight", p.Name).Hinted("wait for it, or: forgeyard env abort %s", p.Name)
 	}
 	return nil
@@ -249,6 +250,7 @@ func (a API) snapshots(_ http.ResponseWriter, r *http.Request) (int, model.Snaps
 	case p.Settings.Backup == nil:
 		err = errNoBackup(p.Name)
 	case p.NewestBackup() != nil:
+		list.Older = p.LastBackup.Older
 		err = a.Store.Batch(r.Context(), func(b *pgx.Batch) {
 			query.Row(b, &list.Snapshots, `SELECT coalesce(snapshots, '[]') FROM forge.environments WHERE name = $1`, p.Name)
 		})

@@ -1,5 +1,5 @@
 // Package coordinator has the DeploymentCoordinator's loops for rollouts and for tasks. PostgreSQL is their only record:
-// each step reads the rows and plans (plan.go, commands.go). Each environment's worker then stores the result in one fenced
+// each step reads the rows and plans with package plan. Each environment's worker then stores the result in one fenced
 // transaction (workers.go). roles/service/DESIGN.md has the flow.
 //
 // This file: what the loops share, and the reconciliation.
@@ -21,6 +21,7 @@ import (
 	"github.com/forgeyard/forgeyard/roles/events"
 	"github.com/forgeyard/forgeyard/roles/internal/loop"
 	"github.com/forgeyard/forgeyard/roles/internal/query"
+	"github.com/forgeyard/forgeyard/roles/service/internal/daemon/plan"
 	"github.com/forgeyard/forgeyard/roles/service/internal/daemon/record"
 	"github.com/forgeyard/forgeyard/roles/service/model"
 	"github.com/forgeyard/forgeyard/roles/store"
@@ -99,17 +100,8 @@ func (c *Coordinator) Reconcile(ctx context.Context, g cluster.RoleGuard) (found
 }
 
 // planners returns a planner for each environment of a snapshot. since is when the loop first read the database.
-func planners(g cluster.RoleGuard, view cluster.View, s record.Snapshot, since time.Time) []*planner {
-	hosts := map[string]model.Host{}
-	for _, h := range s.Hosts {
-		hosts[h.Name] = h
-	}
-	all := make([]*planner, len(s.Environments))
-	for i, e := range s.Environments {
-		all[i] = &planner{
-			Environment: e, snapshot: s, hosts: hosts, generation: uint64(g.Generation()), epoch: uint64(g.Epoch()), epochSince: since,
-			leases: view.Feature >= fsm.Feature4, homes: view.Feature >= fsm.Feature6, gated: access.Deployment.BlockedBy(view.Maintenance),
-		}
-	}
-	return all
+func planners(g cluster.RoleGuard, view cluster.View, s record.Snapshot, since time.Time) []*plan.Planner {
+	return plan.Each(s, plan.Term{
+		Generation: uint64(g.Generation()), Epoch: uint64(g.Epoch()), Since: since, Feature: view.Feature, Gated: access.Deployment.BlockedBy(view.Maintenance),
+	})
 }

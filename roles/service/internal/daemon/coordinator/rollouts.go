@@ -5,17 +5,17 @@ package coordinator
 import (
 	"context"
 	"fmt"
-	"reflect"
-	"slices"
 	"time"
 
 	"github.com/jackc/pgx/v5"
+	"github.com/oklog/ulid/v2"
 
 	"github.com/forgeyard/forgeyard/cluster"
 	"github.com/forgeyard/forgeyard/fsm"
 	"github.com/forgeyard/forgeyard/roles/events"
 	"github.com/forgeyard/forgeyard/roles/internal/loop"
 	"github.com/forgeyard/forgeyard/roles/internal/query"
+	"github.com/forgeyard/forgeyard/roles/service/internal/daemon/plan"
 	"github.com/forgeyard/forgeyard/roles/service/model"
 )
 
@@ -58,8 +58,12 @@ func (r *run) step(ctx context.Context, g cluster.RoleGuard) (next time.Duration
 			if inFlight {
 				next = busyPoll
 			}
-			r.workers.Plan(ctx, key{environment: p.Name}, inFlight, func() loop.Work { return r.plan(ctx, g, p) })
-			if p.changed != nil && !p.awaitsHosts { // the next phase may be due at once
+			mayContinue := false
+			r.workers.Plan(ctx, key{environment: p.Name}, inFlight, func() (work loop.Work) {
+				work, mayContinue = r.plan(ctx, g, p)
+				return work
+			})
+			if mayContinue {
 				r.workers.Await(key{environment: p.Name})
 			}
 		}
@@ -78,39 +82,33 @@ func (r *run) step(ctx context.Context, g cluster.RoleGuard) (next time.Duration
 	return next, nil
 }
 
-// plan returns the work that takes an environment's next step, or nil if there is nothing to store.
-func (r *run) plan(ctx context.Context, g cluster.RoleGuard, p *planner) loop.Work {
+// plan returns the work that takes an environment's next step, or nil if there is nothing to store. See plan.Step.MayContinue.
+func (r *run) plan(ctx context.Context, g cluster.RoleGuard, p *plan.Planner) (_ loop.Work, mayContinue bool) {
 	e := p.Environment
-	if p.wantsRollback() {
+	if p.WantsRollback() {
 		return func(ctx, _ context.Context) error {
 			defer r.rolloutsWake.Notify()
 			return r.rollBack(ctx, g, e)
-		}
+		}, false
 	}
-	if p.wantsNewAddresses() {
-		return func(ctx, _ context.Context) error { return r.restartWithNewAddresses(ctx, g, e, len(p.hosts)) }
+	if restart, due := p.AddressRestart(); due {
+		return func(ctx, _ context.Context) error {
+			defer r.rolloutsWake.Notify()
+			restart.ID = ulid.Make().String()
+			return r.Store.Fenced(ctx, g, restart.Queue)
+		}, false
 	}
-	due, _ := p.Course(p.now())
 	r.workers.Plan(ctx, key{environment: e.Name, job: "follow"}, false, func() loop.Work { // reading a release can be slow
-		if !due || p.gated {
+		if !p.WantsToFollow() {
 			return nil
 		}
 		return func(ctx, _ context.Context) error { return r.follow(ctx, g, *e, lastOrdinal(e)) }
 	})
-	// The planner changes its environment, and other workers read the snapshot.
-	p.Environment = new(*e)
-	p.Waiting = slices.Clone(e.Waiting)
-	if e.Running != nil {
-		p.Running = new(*e.Running)
+	step := p.Step()
+	if step.Empty() {
+		return nil, false
 	}
-	p.advance()
-	orders, done := p.orders()
-	p.awaitsHosts = orders != nil && p.Running != nil && p.Running.Progress.Phase != model.Revert
-	p.homeChanged = !reflect.DeepEqual(p.Home, e.Home)
-	if p.changed == nil && orders == nil && done == nil && !p.homeChanged {
-		return nil
-	}
-	return func(ctx, _ context.Context) error { return r.storeStep(ctx, g, p, orders, done) }
+	return func(ctx, _ context.Context) error { return r.storeStep(ctx, g, step) }, step.MayContinue()
 }
 
 const stampSQL = `
@@ -119,53 +117,54 @@ ON CONFLICT (host, environment) DO UPDATE
    SET (wanted, generation, epoch, seq, stamped_at) = (excluded.wanted, excluded.generation, excluded.epoch, excluded.seq, excluded.stamped_at)`
 
 // storeStep stores what was planned for an environment, with the orders that follow from it.
-func (r *run) storeStep(ctx context.Context, g cluster.RoleGuard, p *planner, orders []newOrder, done []string) error {
-	if p.receipt != nil {
-		r.Before(p.Name, "")
-	} else if p.changed != nil && p.Running != nil {
-		for _, x := range p.changed {
-			if x.ID == p.Running.ID && x.Progress.Phase != p.Running.Progress.Phase {
-				r.Before(p.Name, x.Progress.Phase)
+func (r *run) storeStep(ctx context.Context, g cluster.RoleGuard, step plan.Step) error {
+	e := step.After
+	if step.Receipt != nil {
+		r.Before(e.Name, "")
+	} else if step.Rollouts != nil && e.Running != nil {
+		for _, x := range step.Rollouts {
+			if x.ID == e.Running.ID && x.Progress.Phase != e.Running.Progress.Phase {
+				r.Before(e.Name, x.Progress.Phase)
 			}
 		}
-		r.Before(p.Name, p.Running.Progress.Phase)
+		r.Before(e.Name, e.Running.Progress.Phase)
 	}
 	err := r.Store.Fenced(ctx, g, func(b *pgx.Batch) {
 		query.PlanOnce(b)
-		if p.receipt != nil && p.receipt.Outcome == model.Live { // lock this row first, in the same order as a request does
-			b.Queue(`UPDATE forge.environments SET live = $2 WHERE name = $1`, p.Name, p.LiveID)
+		if step.Receipt != nil && step.Receipt.Outcome == model.Live { // lock this row first, in the same order as a request does
+			b.Queue(`UPDATE forge.environments SET live = $2 WHERE name = $1`, e.Name, e.LiveID)
 		}
-		if p.homeChanged {
-			b.Queue(`UPDATE forge.environments SET home = $2 WHERE name = $1`, p.Name, p.Home)
+		if step.HomeChanged {
+			b.Queue(`UPDATE forge.environments SET home = $2 WHERE name = $1`, e.Name, e.Home)
 		}
-		for _, x := range p.changed {
+		for _, x := range step.Rollouts {
 			b.Queue(`UPDATE forge.rollouts SET state = $2, progress = $3, number = nullif($4::bigint, 0) WHERE id = $1`, x.ID, x.State, x.Progress, x.Number)
 		}
-		if p.receipt != nil {
-			b.Queue(`INSERT INTO forge.rollout_receipts VALUES ($1, $2)`, p.receipt.Rollout, p.receipt)
+		if step.Receipt != nil {
+			b.Queue(`INSERT INTO forge.rollout_receipts VALUES ($1, $2)`, step.Receipt.Rollout, step.Receipt)
 		}
-		if orders != nil {
-			b.Queue(stampSQL, p.Name, orders)
+		if step.Orders != nil {
+			b.Queue(stampSQL, e.Name, step.Orders)
 		}
-		if done != nil {
-			b.Queue(`DELETE FROM forge.host_orders WHERE environment = $1 AND host = ANY ($2)`, p.Name, done)
-			b.Queue(forgetSQL, p.Name, done)
+		if step.Done != nil {
+			b.Queue(`DELETE FROM forge.host_orders WHERE environment = $1 AND host = ANY ($2)`, e.Name, step.Done)
+			b.Queue(forgetSQL, e.Name, step.Done)
 		}
 	})
 	if err != nil {
 		return fmt.Errorf("store a step of the rollout: %w", err)
 	}
 	r.Bus.Notify(events.HostOrders)
-	if p.homeChanged {
+	if step.HomeChanged {
 		r.rolloutsWake.Notify() // other environments may use its address
 	}
-	if p.receipt != nil {
+	if step.Receipt != nil {
 		r.tasksWake.Notify() // the live revision may have other tasks
 	}
-	for _, x := range p.changed {
+	for _, x := range step.Rollouts {
 		if x.State.Final() {
 			r.rollouts.WithLabelValues(string(x.State)).Inc()
-			r.Logger.Info("a rollout has ended", "environment", p.Name, "rollout", x.ID,
+			r.Logger.Info("a rollout has ended", "environment", e.Name, "rollout", x.ID,
 				"version", x.Revision.Version, "state", x.State, "reason", x.Progress.Reason)
 		}
 	}

@@ -1,4 +1,4 @@
-// The loop of tasks. It stores what commands.go plans, and the loop of rollouts then names the commands in the hosts' orders.
+// The loop of tasks. It stores what package plan decides, and the loop of rollouts then names the commands in the hosts' orders.
 
 package coordinator
 
@@ -14,6 +14,7 @@ import (
 	"github.com/forgeyard/forgeyard/roles/events"
 	"github.com/forgeyard/forgeyard/roles/internal/loop"
 	"github.com/forgeyard/forgeyard/roles/internal/query"
+	"github.com/forgeyard/forgeyard/roles/service/internal/daemon/plan"
 	"github.com/forgeyard/forgeyard/roles/service/internal/daemon/record"
 )
 
@@ -84,9 +85,8 @@ func (r *taskRun) step(ctx context.Context, g cluster.RoleGuard) (next time.Dura
 			delete(settled, p.Name)
 			k, inFlight := key{environment: p.Name}, len(p.Commands) > 0
 			r.workers.Plan(ctx, k, inFlight, func() loop.Work {
-				p.planCommands()
-				if !p.commands.empty() {
-					return func(ctx, _ context.Context) error { return r.storeCommands(ctx, g, p) }
+				if changes := p.CommandChanges(); !changes.Empty() {
+					return func(ctx, _ context.Context) error { return r.storeCommands(ctx, g, p.Name, changes) }
 				}
 				settled[p.Name] = versions[p.Name]
 				return nil
@@ -99,11 +99,49 @@ func (r *taskRun) step(ctx context.Context, g cluster.RoleGuard) (next time.Dura
 	return poll, nil
 }
 
-func (r *taskRun) storeCommands(ctx context.Context, g cluster.RoleGuard, p *planner) error {
-	if err := r.Store.Fenced(ctx, g, func(b *pgx.Batch) { p.commands.queue(b, p.Name) }); err != nil {
+func (r *taskRun) storeCommands(ctx context.Context, g cluster.RoleGuard, environment string, changes plan.CommandChanges) error {
+	if err := r.Store.Fenced(ctx, g, func(b *pgx.Batch) { queueCommands(b, environment, changes) }); err != nil {
 		return fmt.Errorf("store a change to tasks: %w", err)
 	}
 	r.rolloutsWake.Notify()
 	r.Bus.Notify(events.Happens)
 	return nil
+}
+
+const (
+	updateCommandSQL = `
+UPDATE forge.commands SET (state, host, offered_at, exit_code, reason, log) = ($4, $5, $6, $7, $8, $9),
+       finished_at = CASE WHEN $4 NOT IN ('waiting', 'running') THEN coordination.clock() END
+ WHERE id = $1 AND state = $2 AND lease_until IS NOT DISTINCT FROM $3`
+	addCommandSQL = `
+INSERT INTO forge.commands (id, environment, task, due_at, requested_by, state, reason, finished_at)
+VALUES ($1, $2, $3, $4, $5, $6, $7, CASE WHEN $6 = 'missed' THEN coordination.clock() END) ON CONFLICT ON CONSTRAINT commands_due_once DO NOTHING`
+	scheduleSQL = `
+INSERT INTO forge.task_schedules VALUES ($1, $2, $3, $4, $5, $6, $7)
+ON CONFLICT (environment, task) DO UPDATE SET (cron, zone, next_at, generation, unsure_until) = ($3, $4, $5, $6, $7)`
+	// pruneCommandsSQL always keeps the last start of each task, because doctor reports its result.
+	pruneCommandsSQL = `
+DELETE FROM forge.commands WHERE id IN (
+  SELECT id FROM (SELECT id, finished_at, row_number() OVER (PARTITION BY environment, task ORDER BY ordinal DESC) AS place FROM forge.commands) c
+   WHERE finished_at IS NOT NULL
+     AND (place > $2 OR place > 1 AND $1::interval > interval '0' AND finished_at < coordination.clock() - $1::interval) LIMIT 5000)`
+	keptCommands = 200 // of each task
+)
+
+func queueCommands(b *pgx.Batch, environment string, c plan.CommandChanges) {
+	for _, u := range c.Updated {
+		b.Queue(updateCommandSQL, u.ID, u.Was, u.Lease, u.State, u.Host, u.OfferedAt, u.ExitCode, u.Reason, u.Log)
+	}
+	for _, a := range c.Added {
+		b.Queue(addCommandSQL, a.ID, environment, a.Task, a.DueAt, record.BySchedule, a.State, a.Reason)
+	}
+	for _, s := range c.Schedules {
+		b.Queue(scheduleSQL, environment, s.Task, s.Cron, s.Zone, s.NextAt, s.Generation, s.UnsureUntil)
+	}
+	if c.Backup != nil {
+		b.Queue(`UPDATE forge.environments SET last_backup = $2, snapshots = coalesce($3, snapshots) WHERE name = $1`, environment, c.Backup, c.Snapshots)
+	}
+	if c.Removed != nil {
+		b.Queue(`DELETE FROM forge.task_schedules WHERE environment = $1 AND task = ANY ($2)`, environment, c.Removed)
+	}
 }

@@ -13,6 +13,7 @@ import (
 
 	"github.com/forgeyard/forgeyard/roles/events"
 	"github.com/forgeyard/forgeyard/roles/internal/query"
+	"github.com/forgeyard/forgeyard/roles/service/internal/daemon/record"
 	"github.com/forgeyard/forgeyard/roles/service/internal/wire"
 	"github.com/forgeyard/forgeyard/roles/service/model"
 	"github.com/forgeyard/forgeyard/roles/store"
@@ -38,7 +39,7 @@ var errNotLive = errors.New("the host does not serve the live revision with that
 func (g *Gateway) openGrant(ctx context.Context, host, environment string, claim wire.Claim) (io.ReadCloser, error) {
 	var offers []struct {
 		Task     string
-		Request  model.ExecRequest
+		Request  record.CommandRequest
 		Instance string
 		Revision model.Revision
 		Backup   *model.Backup
@@ -50,11 +51,15 @@ func (g *Gateway) openGrant(ctx context.Context, host, environment string, claim
 		return nil, errNotAssigned
 	}
 	o := offers[0]
-	claimed := wire.ClaimedCommand{Task: o.Task, ExecRequest: o.Request}
+	claimed := wire.ClaimedCommand{Task: o.Task, ExecRequest: o.Request.ExecRequest}
 	if model.IsBackupTask(o.Task) && o.Backup != nil {
 		var err error
 		if claimed.Repository, err = g.repository(ctx, environment, *o.Backup); err != nil {
 			return nil, err
+		}
+		claimed.Repository.Extra = o.Request.Extra
+		if o.Request.Extra || claimed.Repository.Problem(environment) != "" { // an earlier keeper knows neither reason
+			claimed.Repository.Keep = model.Keep{}
 		}
 		claimed.Timeout = o.Backup.Tasks()[o.Task].Timeout
 	} else if o.Task != "" {

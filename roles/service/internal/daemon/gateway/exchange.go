@@ -8,7 +8,6 @@ import (
 	"fmt"
 	"maps"
 	"slices"
-	"strings"
 	"time"
 
 	"github.com/jackc/pgx/v5"
@@ -36,21 +35,11 @@ type exchanger struct {
 	*Gateway
 	seenAt   time.Time
 	forgotAt time.Time
-	savedAt  time.Time          // of the counts of requests
-	rollouts map[string]rollout // that the last orders named
+	savedAt  time.Time                        // of the counts of requests
+	rollouts map[string]record.OrderedRollout // that the last orders named
 	suspects suspects
 	// The last errors of the parts that do not hold up the exchange.
 	refused, withheld, unsavedCounts, staleCounts error
-}
-
-// rollout is the part of a rollout's row that never changes, once its image is resolved.
-type rollout struct {
-	ID          string
-	Environment string
-	Instance    string
-	Revision    *model.Revision
-	Policy      model.Policy
-	Restore     *record.Restore
 }
 
 // Run keeps PostgreSQL and the links in step until ctx ends. Without a host it does nothing.
@@ -253,7 +242,7 @@ func (x *exchanger) exchange(ctx context.Context) (busy bool, err error) {
 // readRollouts reads the rollouts that the orders name and that are not in memory, and forgets the others. It adds the
 // environments of the rollouts that cannot be decoded to unreadable.
 func (x *exchanger) readRollouts(ctx context.Context, orders []record.Order, unreadable map[string]error) error {
-	needed, missing := map[string]rollout{}, map[string]string{} // missing has the environment of each id
+	needed, missing := map[string]record.OrderedRollout{}, map[string]string{} // missing has the environment of each id
 	for _, o := range orders {
 		for _, id := range []string{o.Wanted.Live, o.Wanted.Rollout, o.Wanted.Dormant} {
 			if _, seen := needed[id]; id != "" && !seen {
@@ -263,11 +252,11 @@ func (x *exchanger) readRollouts(ctx context.Context, orders []record.Order, unr
 			}
 		}
 	}
-	var found []rollout
+	var found []record.OrderedRollout
 	if len(missing) > 0 {
 		err := x.Store.Batch(ctx, func(b *pgx.Batch) {
-			record.QueueReadable(b, unreadable, "a rollout", &found, `SELECT id, environment, coalesce(instance, ''), `+record.RevisionSQL+`, policy, restore
-				FROM forge.rollouts r WHERE id = ANY ($1)`, slices.Collect(maps.Keys(missing)))
+			record.QueueReadable(b, unreadable, "a rollout", &found, `SELECT id, environment, coalesce(instance, ''), `+record.RevisionSQL+`, policy, restore,
+				progress->'other_ports' FROM forge.rollouts r WHERE id = ANY ($1)`, slices.Collect(maps.Keys(missing)))
 		})
 		if err != nil {
 			return err
@@ -294,7 +283,7 @@ func (x *exchanger) deliver(links map[string]*link, orders []record.Order, unrea
 	for _, o := range orders {
 		ordered[[2]string{o.Host, o.Environment}] = true
 		if l := links[o.Host]; l.answered && l.stamps[o.Environment] != o.Stamp && unreadable[o.Environment] == nil {
-			if order := x.order(o); l.understands(order) {
+			if order := o.Wire(x.rollouts); l.understands(order) {
 				l.stamps[o.Environment] = o.Stamp
 				l.send(wire.ToHost{Order: order})
 			}
@@ -333,34 +322,4 @@ func (l *link) understands(o *wire.Order) bool {
 		needs = append(needs, wire.CanBackups)
 	}
 	return wire.Missing(l.capabilities, needs...) == nil
-}
-
-func (x *exchanger) order(o record.Order) *wire.Order {
-	w := o.Wanted
-	order := &wire.Order{Environment: o.Environment, Stamp: o.Stamp, Leave: w.Leave, Lease: w.Lease, Live: wire.Decision{ID: w.Live, Number: w.Number}}
-	order.Commands, order.Domains = strings.Fields(w.Commands), w.Domains
-	host := model.Host{Labels: strings.Fields(w.Labels)}
-	if live := x.rollouts[w.Live]; w.Runs && live.Revision != nil {
-		order.Live.Instance = &wire.Instance{ID: live.Instance, Revision: live.Revision.On(host)}
-		order.Live.Watch, order.Live.MaxErrors = live.Policy.WatchTime(), live.Policy.ErrorShare()
-	}
-	if r := x.rollouts[w.Rollout]; r.Revision != nil {
-		order.Rollout = &wire.Rollout{
-			ID: r.ID, Candidate: wire.Instance{ID: r.Instance, Revision: r.Revision.On(host)}, Step: w.Step, Before: w.Before, Traffic: w.Traffic,
-			MaxErrors: r.Policy.ErrorShare(), TokenTTL: record.TokenTTL,
-		}
-		if t := r.Restore; t != nil {
-			order.Rollout.Restore = &wire.Restore{Snapshot: cmp.Or(w.Snapshot, t.Snapshot), Move: t.Action == model.Move}
-		}
-	}
-	if last := x.rollouts[w.Dormant]; last.Revision != nil {
-		order.Dormant = &wire.Instance{ID: last.Instance, Revision: *last.Revision}
-	}
-	if w.Home.Number > 0 {
-		order.Home = &w.Home
-	}
-	if w.Handover.Rollout != "" {
-		order.Handover = &w.Handover
-	}
-	return order
 }

@@ -11,7 +11,9 @@ import (
 
 	"github.com/jackc/pgx/v5"
 
+	"github.com/forgeyard/forgeyard/fsm"
 	"github.com/forgeyard/forgeyard/roles/internal/query"
+	"github.com/forgeyard/forgeyard/roles/internal/restic"
 	"github.com/forgeyard/forgeyard/roles/internal/vault"
 	"github.com/forgeyard/forgeyard/roles/service/internal/daemon/record"
 	"github.com/forgeyard/forgeyard/roles/service/internal/wire"
@@ -45,10 +47,32 @@ func (g *Gateway) openRepository(ctx context.Context, host, environment, rollout
 // repository has the newest values of the secrets. The host says which are missing, because it may have them as files.
 func (g *Gateway) repository(ctx context.Context, environment string, backup model.Backup) (r *wire.Repository, err error) {
 	r = &wire.Repository{Backup: backup, Of: environment}
+	if err := g.addHistory(ctx, r); err != nil {
+		return nil, err
+	}
 	if g.Vault != nil {
 		r.Values, err = g.Vault.Newest(ctx, vault.Scope{Kind: vault.Environment, Name: environment}, backup.Secrets)
 	}
 	return r, err
+}
+
+// historySQL draws a snapshot's number from the sequence of the orders' stamps, which only rises within a generation.
+const historySQL = `SELECT coalesce((SELECT last_backup FROM forge.environments WHERE name = $1), '{}'), nextval('forge.order_stamps')`
+
+// addHistory adds what the fleet knows about its snapshots, and the place of the next one.
+func (g *Gateway) addHistory(ctx context.Context, r *wire.Repository) error {
+	var last record.LastBackup
+	view := g.View()
+	origin := restic.Origin{Fleet: view.ClusterID.String(), Generation: uint64(view.Generation)}
+	if err := g.Store.QueryRow(ctx, historySQL, r.Of).Scan(&last, &origin.Number); err != nil {
+		return err
+	}
+	last = last.In(r.Repository)
+	r.Last, r.Doubts, r.Restored = last.Taken, last.Doubts, max(last.Generation, uint64(fsm.FirstGeneration)) != origin.Generation
+	if view.Feature >= fsm.Feature7 {
+		r.Origin = origin
+	}
+	return nil
 }
 
 // storableData limits the parts of a report that concern the data, and returns their texts.
@@ -66,11 +90,11 @@ func storableData(r *wire.Report) (texts []*string) {
 	for _, c := range r.Commands {
 		if b := c.Backup; b != nil {
 			b.Snapshots = b.Snapshots[:min(len(b.Snapshots), wire.MaxSnapshots)]
-			texts = append(texts, &b.Repository, &b.Taken.ID, &b.Taken.Version)
+			texts = append(texts, &b.Repository, &b.Taken.ID, &b.Taken.Version, &b.Shrunk, &b.Damage)
 			for i := range b.Snapshots {
 				texts = append(texts, &b.Snapshots[i].ID, &b.Snapshots[i].Version)
 			}
 		}
 	}
-	return append(texts, &r.Snapshot)
+	return append(texts, &r.Snapshot, &r.Refusal)
 }

@@ -25,6 +25,12 @@ type Command struct {
 	OfferedAt *time.Time `json:"offered_at"`
 }
 
+// CommandRequest is the column request of forge.commands.
+type CommandRequest struct {
+	model.ExecRequest
+	Extra bool `json:"extra,omitempty"` // of a backup whose caller may not delete snapshots
+}
+
 // CommandJSON makes a Command of a row c of forge.commands.
 const CommandJSON = `jsonb_build_object('id', c.id, 'ordinal', c.ordinal, 'environment', c.environment,
 	'task', c.task, 'due_at', c.due_at, 'run', c.request->'run',

@@ -4,28 +4,13 @@ package record
 
 import (
 	"fmt"
-	"maps"
 	"slices"
 	"strings"
-	"time"
 
+	"github.com/forgeyard/forgeyard/roles/service/internal/home"
 	"github.com/forgeyard/forgeyard/roles/service/internal/wire"
 	"github.com/forgeyard/forgeyard/roles/service/model"
 )
-
-// Home is the column home of forge.environments. It outlasts the deletion of the environment, as the volumes do.
-type Home struct {
-	Host       string `json:"host,omitempty"`       // "": there is no home
-	Number     uint64 `json:"number,omitempty"`     // only rises
-	Generation uint64 `json:"generation,omitempty"` // in which the coordinator chose the host
-	Rollout    string `json:"rollout,omitempty"`    // the last restore or move that went live
-	Request    string `json:"request,omitempty"`    // the id of the last HomeRequest that was handled
-	Stored     bool   `json:"stored,omitempty"`     // the host has reported that it has synced this number
-	// Former lists the hosts that may have run the service, and have not confirmed that they have stopped and synced this number.
-	Former []string `json:"former,omitempty"`
-	// Pending says that the home does not start the service yet, because one of Former is connected.
-	Pending bool `json:"pending,omitempty"`
-}
 
 // HomeRequest is the column home_request of forge.environments: a person's choice of a home, for which nothing is copied.
 type HomeRequest struct {
@@ -61,25 +46,16 @@ func (e *Environment) Member(h model.Host) bool {
 	return e.Live != nil && h.Carries(e.Live.Selector) && !e.Waits(h.Name)
 }
 
-// HomeFor returns the home as a host is told of it.
-func (e *Environment) HomeFor(host string) wire.Home {
-	h := e.Home
-	return wire.Home{Number: h.Number, Host: h.Host, Here: h.Host == host, Rollout: h.Rollout, Stored: h.Stored && h.Host == host}
-}
-
-// Trusts reports whether a host's record of the home may overrule the database. A host can know better only if the database
-// has been restored, or has chosen its first home without knowing of an earlier one.
-func (e *Environment) Trusts(host string, generation uint64) bool {
-	return e.Home.Number > 0 && e.Home.Generation != generation || e.Home.Number <= 1 && e.Selects(host)
+// Fleet returns what the rules of the home need to know about the hosts.
+func (e *Environment) Fleet(generation uint64) home.Fleet {
+	return home.Fleet{Generation: generation, Reports: e.Reports, Selects: e.Selects}
 }
 
 // Doubt says why nobody can tell which host holds the newest data; "" if that is clear.
 func (e *Environment) Doubt(generation uint64) string {
-	for _, host := range slices.Sorted(maps.Keys(e.Reports)) {
-		if r := e.Reports[host].Home; r != nil && e.HasHome() && r.Number == e.Home.Number && r.Host != e.Home.Host && e.Trusts(host, generation) {
-			return fmt.Sprintf("both %s and %s have been the home, and a restore of the database has lost which came last, so nothing new starts; "+
-				"look at their data, and choose: forgeyard env home %s HOST", e.Home.Host, r.Host, e.Name)
-		}
+	if rival, found := e.Home.Rival(e.Fleet(generation)); found {
+		return fmt.Sprintf("both %s and %s have been the home, and a restore of the database has lost which came last, so nothing new starts; "+
+			"look at their data, and choose: forgeyard env home %s HOST", e.Home.Host, rival, e.Name)
 	}
 	return ""
 }
@@ -114,6 +90,9 @@ func (s Snapshot) HomeObstacle(e *Environment, labels []string) string {
 	switch hosts := append(present, absent...); {
 	case !e.HasHome() && e.Settings.Backup != nil && len(hosts) > 1:
 		return fmt.Sprintf("an environment with a backup runs on one host, and %s have its labels; choose: forgeyard env home %s HOST", Names(hosts), e.Name)
+	case s.Host(e.Home.Host).Present && !slices.Contains(hosts, e.Home.Host):
+		return fmt.Sprintf("%s holds the data, and lacks the labels; give them back with: forgeyard host label %[1]s %s; afterwards you can %s",
+			e.Home.Host, strings.Join(labels, " "), e.ChangeHome(append(hosts, "HOST")[0]))
 	case e.HasHome() && !slices.Contains(hosts, e.Home.Host):
 		return fmt.Sprintf("%s holds the data, and is gone or lacks the labels %s; give them to it, or %s",
 			e.Home.Host, strings.Join(labels, ", "), e.ChangeHome(append(hosts, "HOST")[0]))
@@ -134,46 +113,14 @@ func (s Snapshot) RestoreObstacle(e *Environment, t Restore, labels []string, ne
 		return fmt.Sprintf("the home %s is absent; if it is lost, name another host: forgeyard env restore %s --to HOST", t.To, e.Name)
 	case !to.Present:
 		return t.To + " is absent"
-	case t.Action == model.Move && (!old.Present || !e.Member(old)):
-		return fmt.Sprintf("%s is absent or does not run the service, so its files cannot be copied; use the last backup: forgeyard env restore %s --to %s",
+	case t.Action == model.Move && old.Present && !old.Carries(labels):
+		return fmt.Sprintf("%s has the newest data, but lacks the environment's labels; give them back, and then move: forgeyard host label %[1]s %s",
+			old.Name, strings.Join(labels, " "))
+	case t.Action == model.Move && !old.Present:
+		return fmt.Sprintf("%s is absent, so its files cannot be copied; if it is lost, use the last backup: forgeyard env restore %s --to %s",
 			old.Name, e.Name, t.To)
 	case leaves && !old.Present && !t.OldHomeIsOff:
 		return fmt.Sprintf("%s is absent, and may still run the service; switch it off, and confirm that", old.Name)
 	}
 	return s.Incapable(hosts, append(needs, wire.CanBackups))
-}
-
-// LastBackup is the column last_backup of forge.environments.
-type LastBackup struct {
-	Repository string         `json:"repository,omitempty"`
-	Taken      model.Snapshot `json:"taken,omitzero"`
-}
-
-// overdueAfter is how long after a due time a backup may be missing. One that is still running is not missing.
-const overdueAfter = time.Hour
-
-// NewestBackup returns the newest complete snapshot in the environment's present repository, or nil.
-func (e *Environment) NewestBackup() *model.Snapshot {
-	if b := e.Settings.Backup; b != nil && b.Repository == e.LastBackup.Repository {
-		return &e.LastBackup.Taken
-	}
-	return nil
-}
-
-// BackupOverdue says how an environment that serves has missed its schedule; "" if it has not.
-func (e *Environment) BackupOverdue(now time.Time) string {
-	if e.Settings.Backup == nil || e.Deleted || !e.Serves() {
-		return ""
-	}
-	since, what := e.SetAt, "no backup has succeeded yet"
-	if last := e.NewestBackup(); last != nil {
-		since, what = last.Time, "the last complete backup is "+last.Summary()
-	}
-	due, err := e.Settings.Backup.Tasks()[model.BackupTask].Next(since)
-	open := e.OpenStart(model.BackupTask)
-	stillRuns := open != nil && open.State == model.CommandRunning && open.RequestedAt.Before(due.Add(overdueAfter))
-	if err != nil || now.Sub(due) < overdueAfter || stillRuns {
-		return ""
-	}
-	return fmt.Sprintf("%s, and one was due at %s", what, due.UTC().Format("2006-01-02 15:04 UTC"))
 }

@@ -12,6 +12,7 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/forgeyard/forgeyard/roles/internal/query"
+	"github.com/forgeyard/forgeyard/roles/service/internal/home"
 	"github.com/forgeyard/forgeyard/roles/service/internal/wire"
 	"github.com/forgeyard/forgeyard/roles/service/model"
 )
@@ -80,6 +81,8 @@ type Progress struct {
 	ImageDigest string `json:"image_digest,omitempty"`
 	// Addresses are those of the used environments at the claim. RevisionSQL adds them to the revision.
 	Addresses map[string]string `json:"addresses,omitempty"`
+	// OtherPorts are those that the variables and secrets must not name; from feature version 7.
+	OtherPorts []wire.OtherPort `json:"other_ports,omitempty"`
 
 	// A restore or a move has the following. OldHome is "" unless the data leaves a host that runs the service.
 	OldHome     string            `json:"old_home,omitempty"`
@@ -150,6 +153,10 @@ type Wanted struct {
 	Home     wire.Home     `json:"home,omitzero"`
 	Handover wire.Handover `json:"handover,omitzero"`
 	Snapshot string        `json:"snapshot,omitempty"` // that the old home has taken for a move
+
+	// The following are set from feature version 7 on.
+	TrackVolumes bool   `json:"track_volumes,omitempty"`
+	Addresses    string `json:"addresses,omitempty"` // pairs NAME=ADDRESS, which replace those of the live instance
 }
 
 // Order is a row of forge.host_orders.
@@ -176,7 +183,7 @@ type Environment struct {
 	Channel, Published string
 	Since              int64 // the rollouts up to this ordinal belonged to a deleted environment of this name
 	Publication        Publication
-	Home               Home
+	Home               home.Choice
 	HomeRequest        HomeRequest
 	LastBackup         LastBackup
 
@@ -192,6 +199,15 @@ type Environment struct {
 	Domains   []Domain               `db:"-"`
 	// selected has the home, and the hosts that the settings, the live rollout or the running one select.
 	selected map[string]bool
+}
+
+// NoteSelected works out the answers of Selects.
+func (e *Environment) NoteSelected(hosts []model.Host) {
+	e.selected = map[string]bool{}
+	for _, h := range hosts {
+		e.selected[h.Name] = h.Name == e.Home.Host || h.Carries(e.Settings.Hosts) || e.Live != nil && h.Carries(e.Live.Selector) ||
+			e.Running != nil && slices.Contains(e.Running.Progress.Hosts, h.Name)
+	}
 }
 
 // Selects reports whether a host's report may influence the environment. Any host can report about any name.
@@ -242,7 +258,7 @@ type Snapshot struct {
 	// Generation is the present one. Read leaves it to its caller.
 	Generation uint64
 
-	used []usedEnvironment
+	Used []UsedEnvironment // see readUsed
 }
 
 const hostsSQL = `
@@ -329,11 +345,7 @@ func Read(batch func(func(*pgx.Batch)) error, name string) (s Snapshot, err erro
 		}
 	}
 	for _, e := range s.Environments {
-		e.selected = map[string]bool{}
-		for _, h := range s.Hosts {
-			e.selected[h.Name] = h.Name == e.Home.Host || h.Carries(e.Settings.Hosts) || e.Live != nil && h.Carries(e.Live.Selector) ||
-				e.Running != nil && slices.Contains(e.Running.Progress.Hosts, h.Name)
-		}
+		e.NoteSelected(s.Hosts)
 	}
 	if err == nil {
 		err = s.readUsed(batch)

@@ -6,7 +6,9 @@ import (
 	"fmt"
 	"maps"
 	"net"
+	"path"
 	"slices"
+	"strings"
 
 	"github.com/jackc/pgx/v5"
 
@@ -18,10 +20,14 @@ import (
 // ByAddress requests the restart of an environment when one that it uses has a new address.
 const ByAddress = "address"
 
-// usedEnvironment is what decides the address of an environment.
-type usedEnvironment struct {
+// SetPrivateAddress says how a host gets a private address.
+const SetPrivateAddress = "add it to private_addresses in fleet.yaml, or start its keeper with --private-address"
+
+// UsedEnvironment is what decides the address of an environment.
+type UsedEnvironment struct {
 	Name, Home, Listen string
 	Selector           []string
+	TCP                bool
 }
 
 // usedSQL takes the settings of an environment that runs nothing, so that its users can be deployed first. A rollback is live
@@ -31,10 +37,13 @@ SELECT e.name, coalesce(e.home->>'host', ''),
        coalesce(CASE WHEN r.id IS NULL THEN e.settings WHEN r.action = 'rollback' THEN coalesce((
          SELECT a.revision FROM forge.host_reports h JOIN forge.rollouts a ON a.id = h.report->>'decision' AND a.environment = e.name
           WHERE h.environment = e.name AND h.host = e.home->>'host' AND a.action <> 'stop'), r.revision) ELSE r.revision END->>'listen', ''),
-       coalesce(r.selector, ARRAY(SELECT jsonb_path_query(e.settings, '$.hosts[*] ? (@ != null)') #>> '{}'))
-  FROM forge.environments e LEFT JOIN forge.rollouts r ON r.id = e.live AND r.action <> 'stop' WHERE e.name = ANY ($1) AND NOT e.deleted`
+       coalesce(r.selector, ARRAY(SELECT jsonb_path_query(e.settings, '$.hosts[*] ? (@ != null)') #>> '{}')),
+       coalesce(r.revision->'service'->>'protocol' = 'tcp', false)
+  FROM forge.environments e LEFT JOIN forge.rollouts r ON r.id = e.live AND r.action <> 'stop'
+ WHERE NOT e.deleted AND (e.home ? 'host' OR split_part(e.name, '/', 1) IN (SELECT split_part(unnest($1::text[]), '/', 1))) ORDER BY e.name`
 
-// readUsed costs nothing in a fleet without `uses`.
+// readUsed loads the environments that `uses` names, and those with which they could be mixed up: the others of their projects,
+// and all that have a home. It costs nothing in a fleet without `uses`.
 func (s *Snapshot) readUsed(batch func(func(*pgx.Batch)) error) error {
 	var names []string
 	for _, e := range s.Environments {
@@ -49,7 +58,7 @@ func (s *Snapshot) readUsed(batch func(func(*pgx.Batch)) error) error {
 	if names == nil {
 		return nil
 	}
-	return batch(func(b *pgx.Batch) { query.Structs(b, &s.used, usedSQL, names) })
+	return batch(func(b *pgx.Batch) { query.Structs(b, &s.Used, usedSQL, names) })
 }
 
 // Addresses returns the address of each used environment by its name under `uses`. problem says why one of them is missing.
@@ -69,11 +78,42 @@ func (s Snapshot) Addresses(uses map[string]string) (addresses map[string]string
 }
 
 func (s Snapshot) addressOf(environment string) (string, error) {
-	i := slices.IndexFunc(s.used, func(u usedEnvironment) bool { return u.Name == environment })
+	i := slices.IndexFunc(s.Used, func(u UsedEnvironment) bool { return u.Name == environment })
 	if i < 0 {
 		return "", fmt.Errorf("there is no environment %s; create it first", environment)
 	}
-	used := s.used[i]
+	return s.address(s.Used[i])
+}
+
+// OtherPorts lists the ports of other environments to which the names under an environment's `uses` also lead. likely has those
+// that are easily mixed up: the ports of the used environment's project, and those of tcp services.
+func (s Snapshot) OtherPorts(environment string, uses map[string]string) (all, likely []wire.OtherPort) {
+	addresses, _ := s.Addresses(uses) // a name without an address leads nowhere
+	intended := append(slices.Collect(maps.Values(uses)), environment)
+	for _, name := range slices.Sorted(maps.Keys(addresses)) {
+		ip, usedPort, _ := net.SplitHostPort(addresses[name])
+		for _, other := range s.Used {
+			address, _ := s.address(other)
+			otherIP, port, _ := net.SplitHostPort(address)
+			if otherIP != ip || port == usedPort || slices.Contains(intended, other.Name) {
+				continue
+			}
+			found := wire.OtherPort{Name: name, Used: uses[name], UsedPort: usedPort, Other: "an environment of another project", Port: port}
+			sameProject := path.Dir(other.Name) == path.Dir(uses[name])
+			if sameProject { // the reader may have no right to know the names of other projects
+				found.Other = other.Name
+			}
+			all = append(all, found)
+			if sameProject || other.TCP {
+				likely = append(likely, found)
+			}
+		}
+	}
+	return all, likely
+}
+
+func (s Snapshot) address(used UsedEnvironment) (string, error) {
+	environment := used.Name
 	ip, port, err := net.SplitHostPort(used.Listen)
 	if err != nil {
 		return "", fmt.Errorf("%s has no listen; give it one like %s:5432, and deploy it", environment, model.PrivateAddress)
@@ -81,15 +121,37 @@ func (s Snapshot) addressOf(environment string) (string, error) {
 	if parsed := net.ParseIP(ip); parsed != nil && !parsed.IsUnspecified() {
 		return used.Listen, nil
 	}
-	hosts := []string{used.Home}
-	if used.Home == "" {
-		hosts = slices.Concat(s.Select(used.Selector))
-	}
+	hosts := s.hostsOf(used)
 	if len(hosts) != 1 {
 		return "", fmt.Errorf("%s has no home and %d hosts, so it has no single address", environment, len(hosts))
 	}
 	if ip = wire.PrivateAddressOf(s.Host(hosts[0])); ip == "" {
-		return "", fmt.Errorf("%s runs on %s, which is gone or has no private address; start its keeper with --private-address", environment, hosts[0])
+		return "", fmt.Errorf("%s runs on %s, which is gone or has no private address; %s", environment, hosts[0], SetPrivateAddress)
 	}
 	return net.JoinHostPort(ip, port), nil
+}
+
+func (s Snapshot) hostsOf(used UsedEnvironment) []string {
+	if used.Home != "" {
+		return []string{used.Home}
+	}
+	return slices.Concat(s.Select(used.Selector))
+}
+
+// Unreachable says that one of the hosts could not reach a used environment, whose address is local to another host; "" if all can.
+func (s Snapshot) Unreachable(uses map[string]string, hosts []string) string {
+	names := slices.Collect(maps.Values(uses))
+	for _, used := range s.Used {
+		if !slices.Contains(names, used.Name) {
+			continue
+		}
+		address, _ := s.address(used) // Addresses reports the error
+		for _, host := range hosts {
+			if theirs := s.hostsOf(used); strings.HasPrefix(address, model.LocalAddress+":") && !slices.Contains(theirs, host) {
+				return fmt.Sprintf("%s cannot reach %s, because %s has only a local address; give it one of a private network under private_addresses in fleet.yaml",
+					host, used.Name, Names(theirs))
+			}
+		}
+	}
+	return ""
 }

@@ -21,7 +21,7 @@ func (f Folder) firstStart(volume ...string) string {
 // MarkNewVolumes records those of a service's volumes that do not exist yet, or all of them if none has any files. One
 // empty volume among others proves nothing, because a volume for dumps or sockets may stay empty.
 func (f Folder) MarkNewVolumes(volumes map[string]string) (err error) {
-	allEmpty := !slices.ContainsFunc(slices.Collect(maps.Keys(volumes)), f.hasFiles)
+	allEmpty := !slices.ContainsFunc(slices.Collect(maps.Keys(volumes)), f.HasFiles)
 	for name := range volumes {
 		if _, absent := os.Lstat(f.Volumes(name)); allEmpty || errors.Is(absent, fs.ErrNotExist) {
 			err = errors.Join(err, os.MkdirAll(f.firstStart(), 0o700), os.WriteFile(f.firstStart(name), nil, 0o600))
@@ -55,15 +55,16 @@ func (f Folder) ForgetFirstStarts() error { return os.RemoveAll(f.firstStart()) 
 // UnfinishedVolumes returns the sorted paths of the volumes that have files, and whose first start has begun but not finished.
 func (f Folder) UnfinishedVolumes(volumes map[string]string) (paths []string) {
 	for _, name := range slices.Sorted(maps.Keys(volumes)) {
-		if info, err := os.Stat(f.firstStart(name)); err == nil && info.Size() > 0 && f.hasFiles(name) {
+		if info, err := os.Stat(f.firstStart(name)); err == nil && info.Size() > 0 && f.HasFiles(name) {
 			paths = append(paths, f.Volumes(name))
 		}
 	}
 	return paths
 }
 
-// hasFiles counts a volume that cannot be read as one with files, and overlooks the lost+found of a new disk.
-func (f Folder) hasFiles(volume string) bool {
+// HasFiles reports whether a volume has an entry. It counts a volume that cannot be read as one with files, and overlooks
+// the lost+found of a new disk.
+func (f Folder) HasFiles(volume string) bool {
 	dir, err := os.Open(f.Volumes(volume))
 	if err != nil {
 		return !errors.Is(err, fs.ErrNotExist)

@@ -7,6 +7,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/forgeyard/forgeyard/roles/internal/restic"
 	"github.com/forgeyard/forgeyard/roles/service/internal/host/uplink"
 	"github.com/forgeyard/forgeyard/roles/service/internal/wire"
 	"github.com/forgeyard/forgeyard/transport/backoff"
@@ -20,8 +21,10 @@ func (h *host) capabilities() []wire.Capability {
 	if h.Private != "" {
 		all = append(all, wire.PrivateAddress(h.Private))
 	}
-	if h.Machine.HasRestic() {
+	if version, err := h.Machine.ResticVersion(); err == nil {
 		all = append(all, wire.HasRestic)
+	} else if version != (restic.Version{}) {
+		all = append(all, wire.HasOldRestic)
 	}
 	return all
 }

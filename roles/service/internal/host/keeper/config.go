@@ -8,11 +8,12 @@ import (
 	"log/slog"
 	"os"
 
+	"github.com/forgeyard/forgeyard/roles/internal/restic"
+	"github.com/forgeyard/forgeyard/roles/service/internal/host/data"
 	"github.com/forgeyard/forgeyard/roles/service/internal/host/domains"
 	"github.com/forgeyard/forgeyard/roles/service/internal/host/ports"
 	"github.com/forgeyard/forgeyard/roles/service/internal/host/process"
 	"github.com/forgeyard/forgeyard/roles/service/internal/host/proxy"
-	"github.com/forgeyard/forgeyard/roles/service/internal/host/restic"
 	"github.com/forgeyard/forgeyard/roles/service/internal/host/revisions"
 	"github.com/forgeyard/forgeyard/roles/service/internal/host/uplink"
 	"github.com/forgeyard/forgeyard/roles/service/internal/wire"
@@ -42,7 +43,9 @@ type Machine interface {
 	ports.Network
 	revisions.Machine
 	Disks
-	restic.Machine
+	data.Machine
+	// ResticVersion fails if restic is missing or too old. In the latter case it returns the version too.
+	ResticVersion() (restic.Version, error)
 }
 
 // ErrBusy says that a command runs, or that a process is just starting or ending.

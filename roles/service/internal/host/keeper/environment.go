@@ -12,6 +12,8 @@ import (
 	"slices"
 	"time"
 
+	"github.com/forgeyard/forgeyard/roles/service/internal/home"
+	"github.com/forgeyard/forgeyard/roles/service/internal/host/data"
 	"github.com/forgeyard/forgeyard/roles/service/internal/host/domains"
 	"github.com/forgeyard/forgeyard/roles/service/internal/host/eventloop"
 	"github.com/forgeyard/forgeyard/roles/service/internal/host/folder"
@@ -48,10 +50,7 @@ type environment struct {
 	decision  *decision
 	serving   *serving
 	recorder  recorder
-	home      *home
-	swap      *swap
-	handover  *handover
-	backups   *backups
+	data      *data.Guard
 
 	authority
 	order     *wire.Order // nil until the first one since the keeper's start
@@ -71,11 +70,12 @@ func newEnvironment(ctx context.Context, h *host, name string, dir folder.Folder
 	e.processes = process.NewSet(process.Config{Loop: loop, Runner: runner, Inherited: h.inherited, Logger: log})
 	e.revisions = &revisions.Store{Environment: name, Folder: dir, Loop: loop, Link: h.link, Secrets: e.secrets, Machine: h.Machine, Logger: log}
 	e.domains = &domains.Set{Environment: name, Folder: dir, Loop: loop, Daemon: h.link, Listeners: h.listeners, Logger: log}
-	repositories := &repositories{environment: name, folder: dir, machine: h.Machine, link: h.link, files: secrets.Files(h.Secrets), output: out}
-	steps := &steps{revisions: e.revisions, runner: runner, repositories: repositories}
-	e.backups = &backups{loop: loop, runner: runner, repositories: repositories}
+	e.data = data.New(data.Config{
+		Folder: dir, Loop: loop, Machine: h.Machine, Daemon: h.link, Runner: runner, Files: secrets.Files(h.Secrets), Output: out, Logger: log, Save: e.save,
+	})
+	steps := &steps{revisions: e.revisions, runner: runner, restores: e.data.Restores}
 	e.tasks = tasks.NewSet(tasks.Config{
-		Environment: name, Loop: loop, Daemon: h.link, Runner: runner, Backups: e.backups,
+		Environment: name, Loop: loop, Daemon: h.link, Runner: runner, Backups: e.data.Backups,
 		Stage: func(ctx context.Context, rev model.Revision) error { return steps.stage(rev, nil, true)(ctx).err },
 	})
 	public := h.ports.NewSet(name, loop, router)
@@ -85,29 +85,21 @@ func newEnvironment(ctx context.Context, h *host, name string, dir folder.Folder
 		environment: name, folder: dir, loop: loop, log: log, output: out, router: router,
 		processes: e.processes, ports: public,
 	}
-	e.home = &home{folder: dir, loop: loop}
-	e.swap = &swap{machine: h.Machine, folder: dir, loop: loop, rollout: e.rollout, decision: e.decision, home: e.home}
-	e.handover = &handover{folder: dir, loop: loop, repositories: repositories, save: e.save}
 	e.recorder = recorder{hub: h.Proxy, router: router, output: out, requests: requests, masks: runner}
 	return e
 }
 
 // run is the loop. inherited says that the processes of the stored state are running already.
 func (e *environment) run(inherited bool, awaitClients func()) {
-	if err := e.home.load(); err != nil {
-		e.log.Error("the record of the home cannot be read", "err", err)
-	}
-	e.swap.load()
-	if s, found, err := e.file.load(); err != nil {
+	s, found, err := e.file.load()
+	e.data.Load(data.Stored{Stop: s.StoppedFor, Generation: s.Stamp.Generation, Base: s.Base}, inherited)
+	if err != nil {
 		e.log.Error("the stored state cannot be read; waiting for an order", "err", err)
 	} else if found {
 		if !inherited {
 			e.bootUntil = time.Now().Add(awaitOrdersAtBoot)
 		}
-		e.authority, e.serving.activated, e.handover.stoppedFor = s.authority, s.Activated, s.StoppedFor
-		if e.swap.pending == "" {
-			e.home.checkVolumes(s.Base)
-		}
+		e.authority, e.serving.activated = s.authority, s.Activated
 		e.decision.resume(s.adopted)
 		e.tasks.Restore(s.Ended)
 		e.rollout.resume(s.Rollout)
@@ -135,6 +127,7 @@ func (e *environment) shutDown(awaitClients, stopRecorder func()) {
 	e.serving.close()
 	e.domains.Close()
 	e.loop.Wait()
+	e.data.Close(e.decision.Base)
 	stopRecorder() // only now, so that the drained requests are logged
 	e.output.Close()
 	e.requests.Close()
@@ -143,7 +136,7 @@ func (e *environment) shutDown(awaitClients, stopRecorder func()) {
 func (e *environment) save() error {
 	return e.file.save(state{
 		authority: e.authority, adopted: e.decision.adopted, Activated: e.serving.activated, Rollout: e.rollout.progress, Ended: e.tasks.Ended(),
-		StoppedFor: e.handover.stoppedFor,
+		StoppedFor: e.data.Host().Stop,
 	})
 }
 
@@ -155,8 +148,10 @@ func (e *environment) accept(o wire.Order, cluster string) {
 		return
 	}
 	e.rollout.checkToken() // a keeper that was paused may see the order before its timer
-	e.followData(&o, cmp.Or(cluster, e.Cluster))
-	holds := e.decision.outdates(o.Live) || e.decision.Number > 0 && e.home.record.outdates(o.Home)
+	if barred := e.data.Follow(&o, cmp.Or(cluster, e.Cluster)); barred {
+		e.decision.reset()
+	}
+	holds := e.decision.outdates(o.Live) || e.decision.Number > 0 && e.data.Host().Record.Outdates(o.Home)
 	e.authority = authority{Stamp: o.Stamp, Cluster: cmp.Or(cluster, e.Cluster), Holds: holds, Leaving: o.Leave && !holds}
 	e.order, e.heard = &o, true
 	if e.Leaving {
@@ -189,8 +184,7 @@ func (e *environment) join(cluster string) {
 		e.decision.follow(wire.Decision{}, false)
 		e.decision.reset()
 		e.tasks.Restore(nil)
-		e.handover.stoppedFor = stoppedFor{}
-		e.handover.follow(&wire.Order{})
+		e.data.LeaveFleet()
 		e.authority, e.order, e.heard = authority{Leaving: true}, &wire.Order{Environment: e.name, Leave: true}, true
 	}
 	e.Cluster = cluster
@@ -200,8 +194,7 @@ func (e *environment) join(cluster string) {
 func (e *environment) reconcile() {
 	e.loop.Settle(e.pass)
 	r := wire.Report{Environment: e.name}
-	e.home.survey()
-	unsaved := e.home.save()
+	unsaved := e.data.Save()
 	// The switch comes before the sync, which may be slow. A crash between the two leaves the prior instance serving.
 	if err := cmp.Or(e.save(), unsaved); err != nil {
 		if e.rollout.canRevert() {
@@ -218,11 +211,11 @@ func (e *environment) reconcile() {
 		e.prune()
 	}
 	r.Stamp, r.Holds, r.Commands = e.Stamp, e.Holds, e.tasks.Reports()
-	r.Left = e.Leaving && e.revisions.Empty() && !e.busy() && len(e.tasks.Ended()) == 0 && unsaved == nil && e.swap.pending == ""
+	r.Left = e.Leaving && e.revisions.Empty() && !e.busy() && len(e.tasks.Ended()) == 0 && unsaved == nil && e.data.Host().Swap == ""
 	e.decision.report(&r)
 	e.rollout.report(&r)
 	e.serving.report(&r, e.intent())
-	e.reportData(&r)
+	e.data.Report(&r, e.Cluster, e.decision.Base)
 	r.Domains, r.DomainProblem = e.domains.Report()
 	r.NewerCertificates = e.domains.Newer()
 	e.link.Report(r, e.resend)
@@ -231,7 +224,7 @@ func (e *environment) reconcile() {
 
 func (e *environment) pass() {
 	e.decision.judgeWatch()
-	e.rollout.advance(e.decision.adopted)
+	e.rollout.advance(e.decision.adopted, e.data.Permit())
 	e.rollout.judgeBefore()
 	e.advanceData()
 	e.decision.converge(e.serving.plan(e.intent()))
@@ -242,7 +235,7 @@ func (e *environment) pass() {
 	if e.serving.arrange(in) {
 		e.rollout.noteSwitch()
 	}
-	e.rollout.confirmRevert(e.serving.servesTarget(in) && e.swap.action == swapNothing)
+	e.rollout.confirmRevert(e.serving.servesTarget(in) && e.data.Permit().Swap == home.SwapNothing)
 	if e.order != nil {
 		instance, stopped := e.commandInstance()
 		e.tasks.Sync(e.order.Commands, instance, stopped)
@@ -252,7 +245,7 @@ func (e *environment) pass() {
 func (e *environment) booting() bool { return !e.bootUntil.IsZero() }
 
 // intent returns what is to run now.
-func (e *environment) intent() intent { return e.restrict(e.wishes()) }
+func (e *environment) intent() intent { return e.wishes().within(e.data.Permit()) }
 
 // wishes returns what the rollout and the decision want to run, before the restrictions that protect the data are applied.
 func (e *environment) wishes() intent {
@@ -272,7 +265,7 @@ func (e *environment) prune() {
 	if e.loop.Jobs() > 0 || e.processes.Stopping() {
 		return
 	}
-	e.swap.sweep()
+	e.data.Sweep(e.rollout.progress.ID, e.rollout.active() != nil)
 	in := e.wishes()
 	instances := []*wire.Instance{in.base, in.prior, e.order.Live.Instance, e.order.Dormant}
 	if r := e.order.Rollout; r != nil {
@@ -301,7 +294,7 @@ func (e *environment) prune() {
 
 // erase deletes all but the data of an environment that the host has left, and reports whether it has done so.
 func (e *environment) erase() bool {
-	if !e.Leaving || e.serving.activated != nil || e.processes.Len() > 0 || e.busy() || e.swap.pending != "" {
+	if !e.Leaving || e.serving.activated != nil || e.processes.Len() > 0 || e.busy() || e.data.Host().Swap != "" {
 		return false
 	}
 	e.output.Remove()

@@ -8,6 +8,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/forgeyard/forgeyard/roles/service/internal/home"
 	"github.com/forgeyard/forgeyard/roles/service/internal/host/eventloop"
 	"github.com/forgeyard/forgeyard/roles/service/internal/host/ports"
 	"github.com/forgeyard/forgeyard/roles/service/internal/host/process"
@@ -99,6 +100,13 @@ func (r *rollout) applying() bool {
 	return a != nil && (reached.Reaches(model.Applied) || reached == model.Ready && a.Step.Reaches(model.Applied))
 }
 
+// needsVolumes reports whether the candidate or its `before` is to use the volumes, or has done so.
+func (r *rollout) needsVolumes() bool {
+	a := r.active()
+	migrates := a != nil && a.Before && a.Step.Reaches(model.Ready)
+	return migrates || r.applying()
+}
+
 // intend adds the candidate to an intent.
 func (r *rollout) intend(in *intent) {
 	a, reached := r.active(), r.progress.Step
@@ -184,7 +192,7 @@ func nextStep(reached, ordered model.Step, candidate process.Status, workersStea
 }
 
 // advance judges the candidate, and takes the next step if the order asks for it.
-func (r *rollout) advance(live adopted) {
+func (r *rollout) advance(live adopted, permit home.Permit) {
 	r.checkToken()
 	if !r.canRevert() {
 		return
@@ -199,10 +207,8 @@ func (r *rollout) advance(live adopted) {
 	}
 	rev := o.Candidate.Revision
 	switch step := nextStep(r.progress.Step, o.Step, candidate, r.processes.WorkersAre(&o.Candidate, process.IsSteady)); {
-	case step == model.Staged && o.Restore != nil:
-		r.reachBy(step, r.steps.stageRestore(*o, r.steps.stage(rev, live.Base, true)))
 	case step == model.Staged:
-		r.reachBy(step, r.steps.stage(rev, live.Base, slices.Contains(live.Recent, rev.ID)))
+		r.reachBy(step, r.steps.stageCandidate(*o, live.Base, o.Restore != nil || slices.Contains(live.Recent, rev.ID)))
 	case step == model.Prepared:
 		if why := checkPort(r.ports, &o.Candidate); why != "" {
 			r.fail(why, nil)
@@ -211,6 +217,9 @@ func (r *rollout) advance(live adopted) {
 		r.attempt.expires = time.Now().Add(o.TokenTTL)
 		r.reachDurably(step)
 	case step == model.Ready && o.Before && len(rev.Service.Before) > 0:
+		if r.attempt.job == nil && permit.Runs != home.Service { // a backup is still reading the volumes
+			return
+		}
 		r.reachBy(step, r.steps.before(rev))
 		if r.attempt.job != nil {
 			r.before = &beforeRun{rollout: o.ID, job: r.attempt.job}
@@ -294,7 +303,7 @@ func (r *rollout) report(to *wire.Report) {
 	to.Rollout, to.Step, to.Failure, to.Files, to.Image, to.Blameless = p.ID, p.Step, p.Failure, p.Files, p.Image, p.Blameless
 	to.CandidateWarning = p.Warning
 	if !p.Snapshot.Time.IsZero() {
-		to.Snapshot = p.Snapshot.Summary()
+		to.Snapshot = p.Snapshot.Summary() + ", version " + cmp.Or(p.Snapshot.Version, "unknown")
 	} else {
 		to.Snapshot = p.Snapshot.ID
 	}

@@ -11,6 +11,7 @@ import (
 	"os"
 	"time"
 
+	"github.com/forgeyard/forgeyard/roles/service/internal/home"
 	"github.com/forgeyard/forgeyard/roles/service/internal/host/folder"
 	"github.com/forgeyard/forgeyard/roles/service/internal/wire"
 	"github.com/forgeyard/forgeyard/roles/service/model"
@@ -26,7 +27,7 @@ type state struct {
 	Rollout   progress        `json:"rollout,omitzero"`
 	// Ended has the commands whose end the coordinator has not stored yet.
 	Ended      []wire.CommandReport `json:"ended_commands,omitempty"`
-	StoppedFor stoppedFor           `json:"stopped_for,omitzero"`
+	StoppedFor home.Stop            `json:"stopped_for,omitzero"`
 }
 
 // authority says which orders the host obeys.

@@ -3,14 +3,17 @@
 package keeper
 
 import (
+	"cmp"
 	"context"
 	"time"
 
+	"github.com/forgeyard/forgeyard/roles/service/internal/host/data"
 	"github.com/forgeyard/forgeyard/roles/service/internal/host/eventloop"
 	"github.com/forgeyard/forgeyard/roles/service/internal/host/output"
 	"github.com/forgeyard/forgeyard/roles/service/internal/host/process"
 	"github.com/forgeyard/forgeyard/roles/service/internal/host/revisions"
 	"github.com/forgeyard/forgeyard/roles/service/internal/host/staging"
+	"github.com/forgeyard/forgeyard/roles/service/internal/pipes"
 	"github.com/forgeyard/forgeyard/roles/service/internal/wire"
 	"github.com/forgeyard/forgeyard/roles/service/model"
 )
@@ -33,10 +36,10 @@ type (
 
 // steps is safe for concurrent use.
 type steps struct {
-	revisions    *revisions.Store
-	runner       *process.Runner
-	repositories *repositories
-	locks        eventloop.Locks
+	revisions *revisions.Store
+	runner    *process.Runner
+	restores  data.Restores
+	locks     eventloop.Locks
 }
 
 // stage reuses the files of base, which may be nil. wasLive says that the revision is live, or has been.
@@ -48,6 +51,40 @@ func (s *steps) stage(rev model.Revision, base *wire.Instance, wasLive bool) wor
 	return func(ctx context.Context) result {
 		staged, err := s.revisions.Stage(ctx, job)
 		return result{err: err, image: staged.ImageDigest, warning: staged.Warning, blameless: !staging.IsBadRelease(err)}
+	}
+}
+
+// stageCandidate stages a rollout's candidate, and checks all else that can be checked while the base still serves.
+func (s *steps) stageCandidate(o wire.Rollout, base *wire.Instance, wasLive bool) work {
+	rev := o.Candidate.Revision
+	stage := s.stage(rev, base, wasLive)
+	return func(ctx context.Context) result {
+		r := stage(ctx)
+		if r.err == nil && o.OtherPorts != nil {
+			values, err := s.runner.Secrets.Values(rev)
+			r.err, r.blameless = cmp.Or(err, wire.CheckPorts(o.OtherPorts, rev, values)), false
+		}
+		if r.err == nil && o.Restore != nil {
+			r.snapshot, r.err = s.restores.Prepare(ctx, o)
+		}
+		r.blameless = r.blameless || o.Restore != nil
+		return r
+	}
+}
+
+func (s *steps) fetch(o wire.Rollout, chosen model.Snapshot) work {
+	return func(ctx context.Context) result {
+		fetched, err := s.restores.Fetch(ctx, o, chosen)
+		return result{err: err, snapshot: fetched, blameless: true}
+	}
+}
+
+// load reads a dump into the candidate, whose port is still closed. The coordinator limits its time.
+func (s *steps) load(rev model.Revision) work {
+	return func(ctx context.Context) result {
+		var last output.Tail
+		err := s.runner.RunToEnd(ctx, rev, process.Load, pipes.Strict(rev.Service.Backup.Load), 24*time.Hour, &last)
+		return result{err: err, log: last.Lines(), blameless: true}
 	}
 }
 

@@ -11,6 +11,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/forgeyard/forgeyard/roles/internal/container"
+	"github.com/forgeyard/forgeyard/roles/internal/restic"
 	"github.com/forgeyard/forgeyard/roles/internal/supervisor"
 	"github.com/forgeyard/forgeyard/roles/service/internal/host/folder"
 	"github.com/forgeyard/forgeyard/roles/service/internal/host/process"
@@ -83,4 +84,19 @@ func TestOutOfMemoryIsReportedOnlyIfTheKernelCountsAKill(t *testing.T) {
 		require.EqualError(t, err, c.want, name)
 		require.ErrorIs(t, err, process.ExitError{Code: c.code})
 	}
+}
+
+func TestKillForLackOfMemoryFailsATaskThatExitsWithZero(t *testing.T) {
+	for purpose, fails := range map[process.Purpose]bool{process.Task: true, process.Load: true, process.Before: true, process.Exec: false} {
+		d := diagnosis{command: process.Command{Purpose: purpose}, report: supervisor.ContainedReport{MemoryKills: 1, Final: true}}
+		require.Equal(t, fails, d.explain(nil) != nil, purpose)
+	}
+}
+
+func TestLocksOfTwoFleetsHaveDifferentNames(t *testing.T) {
+	name := func(o restic.Origin) string { return resticHostname("environments/db/production", o) }
+	own := name(restic.Origin{Fleet: "a", Generation: 1, Number: 1})
+	require.Equal(t, own, name(restic.Origin{Fleet: "a", Generation: 1, Number: 2}))
+	require.NotEqual(t, own, name(restic.Origin{Fleet: "b", Generation: 1, Number: 1}))
+	require.NotEqual(t, own, name(restic.Origin{Fleet: "a", Generation: 2, Number: 1}))
 }

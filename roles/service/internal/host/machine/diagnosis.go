@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"path"
+	"slices"
 	"sync"
 	"syscall"
 	"time"
@@ -81,6 +82,10 @@ func (d *diagnosis) update(next supervisor.ContainedReport) {
 }
 
 func (d *diagnosis) explain(result error) error {
+	mustFinish := slices.Contains([]process.Purpose{process.Task, process.Load, process.Before}, d.command.Purpose)
+	if result == nil && mustFinish && d.report.MemoryKills > 0 { // as when the process was a stage of a pipe
+		return errors.New("it has exited with 0, but one of its processes was killed for lack of memory; " + d.memoryLimit())
+	}
 	var exit process.ExitError
 	if !errors.As(result, &exit) {
 		return result

@@ -17,6 +17,7 @@ import (
 	"syscall"
 	"time"
 
+	"github.com/forgeyard/forgeyard/roles/internal/restic"
 	"github.com/forgeyard/forgeyard/roles/internal/supervisor"
 	"github.com/forgeyard/forgeyard/roles/service/internal/host/eventloop"
 	"github.com/forgeyard/forgeyard/roles/service/internal/host/front"
@@ -41,6 +42,7 @@ type Machine struct {
 	lock   *os.File
 
 	filling    eventloop.Locks // of volumes, by environment
+	restic     restic.Program
 	containers containers
 	front      *front.Front
 	running    running

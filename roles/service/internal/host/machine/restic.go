@@ -11,16 +11,15 @@ import (
 	"io/fs"
 	"maps"
 	"os"
-	"os/exec"
 	"path/filepath"
 	"slices"
 	"strings"
 	"time"
 
+	"github.com/forgeyard/forgeyard/roles/internal/restic"
 	"github.com/forgeyard/forgeyard/roles/service/internal/host/confine"
 	"github.com/forgeyard/forgeyard/roles/service/internal/host/folder"
 	"github.com/forgeyard/forgeyard/roles/service/internal/host/process"
-	"github.com/forgeyard/forgeyard/roles/service/internal/host/restic"
 	"github.com/forgeyard/forgeyard/roles/service/internal/host/staging"
 	"github.com/forgeyard/forgeyard/roles/service/internal/host/volumes"
 	"github.com/forgeyard/forgeyard/roles/service/model"
@@ -36,22 +35,32 @@ const (
 	insideCache, insideTarget = "/cache", "/target"
 )
 
-// HasRestic implements restic.Machine.
-func (m *Machine) HasRestic() bool {
-	_, err := exec.LookPath("restic")
-	return err == nil
+// ResticVersion implements keeper.Machine.
+func (m *Machine) ResticVersion() (restic.Version, error) {
+	_, version, err := m.restic.Find()
+	return version, err
 }
 
-// Repository implements restic.Machine.
-func (m *Machine) Repository(a restic.Access) restic.Repository {
-	c := restic.Client{Access: a, Run: func(ctx context.Context, call restic.Call) error { return m.runRestic(ctx, a, call) }}
-	if m.confines(a) {
-		c.Hostname = resticHostname(a.Folder)
+// resticAccess says whose files restic reads and writes.
+type resticAccess struct {
+	Folder   folder.Folder
+	Image    *process.Image // decides, with Folder, who owns those files; it may be nil
+	Hostname string         // of a confined restic
+}
+
+// Repository implements data.Machine.
+func (m *Machine) Repository(repository restic.Access, f folder.Folder, image *process.Image) (restic.Repository, error) {
+	program, version, err := m.restic.Find()
+	a := resticAccess{Folder: f, Image: image, Hostname: resticHostname(f, repository.Origin)}
+	c := restic.Client{Access: repository, Version: version, Dir: f.Restic()}
+	c.Run = func(ctx context.Context, call restic.Call) error { return m.runRestic(ctx, program, a, call) }
+	if m.confines(a) && repository.Origin.Fleet != "" {
+		c.Hostname = a.Hostname
 	}
-	return c
+	return c, err
 }
 
-// RemoveRestored implements restic.Machine. Under rootless Podman the files may belong to subordinate users.
+// RemoveRestored implements data.Machine. Under rootless Podman the files may belong to subordinate users.
 func (m *Machine) RemoveRestored(ctx context.Context, dir string) error {
 	err := os.RemoveAll(dir)
 	if !errors.Is(err, fs.ErrPermission) {
@@ -65,13 +74,15 @@ func (m *Machine) RemoveRestored(ctx context.Context, dir string) error {
 }
 
 // confines reports whether the keeper has more rights than the service. If it has not, restic simply runs as the keeper does.
-func (m *Machine) confines(a restic.Access) bool {
+func (m *Machine) confines(a resticAccess) bool {
 	return m.users != nil || a.Image != nil && os.Geteuid() == 0
 }
 
-// resticHostname is the same on every host, and fits into the 64 bytes of a host name.
-func resticHostname(f folder.Folder) string {
-	return fmt.Sprintf("%.50s-%.4x", strings.ReplaceAll(f.Environment(), "/", "."), sha256.Sum256([]byte(f.Environment())))
+// resticHostname names the locks of one environment in one fleet. It is the same on every host, differs in a restored copy of the
+// fleet, and fits into the 64 bytes of a host name.
+func resticHostname(f folder.Folder, o restic.Origin) string {
+	owner := fmt.Sprint(f.Environment(), " ", o.Fleet, " ", o.Generation)
+	return fmt.Sprintf("%.50s-%.6x", strings.ReplaceAll(f.Environment(), "/", "."), sha256.Sum256([]byte(owner)))
 }
 
 // resticIDs returns the user namespace in which files have the owners that the service sees. A service without an image sees
@@ -88,13 +99,9 @@ func resticIDs(user account, image bool) (users, groups []confine.Range) {
 	return []confine.Range{{Outside: int(c.Uid), Size: 1}}, []confine.Range{{Outside: int(c.Gid), Size: 1}}
 }
 
-func (m *Machine) runRestic(ctx context.Context, a restic.Access, call restic.Call) error {
+func (m *Machine) runRestic(ctx context.Context, program string, a resticAccess, call restic.Call) error {
 	_, leave := m.running.enter("")
 	defer leave()
-	program, err := exec.LookPath("restic")
-	if err != nil {
-		return errors.New("this host has no restic; install it, for example with: apt install restic")
-	}
 	user, release, err := m.prepare(ctx, process.Command{Folder: a.Folder, Image: a.Image})
 	defer release()
 	if err != nil {
@@ -122,8 +129,8 @@ func (m *Machine) runRestic(ctx context.Context, a restic.Access, call restic.Ca
 	if err != nil {
 		return err
 	}
-	c.Env = resticVariables(a, cache, m.confines(a))
-	if err := m.start(ctx, c, account{name: "forgeyard"}, nil); err != nil || call.Target == "" {
+	c.Env = resticVariables(call, cache, m.confines(a))
+	if err := call.Judge(m.start(ctx, c, account{name: "forgeyard"}, nil)); err != nil || call.Target == "" {
 		return err
 	}
 	if err := m.adoptRestored(call.Target, user, a.Image != nil); err != nil {
@@ -132,26 +139,24 @@ func (m *Machine) runRestic(ctx context.Context, a restic.Access, call restic.Ca
 	return staging.SyncFileSystem(call.Target)
 }
 
-func resticVariables(a restic.Access, cache string, confined bool) map[string]string {
-	variables := maps.Clone(a.Variables)
-	variables["RESTIC_REPOSITORY"], variables["RESTIC_CACHE_DIR"], variables["TMPDIR"] = a.Address, cache, cache
+func resticVariables(call restic.Call, cache string, confined bool) map[string]string {
+	variables := maps.Clone(call.Env)
+	variables["RESTIC_CACHE_DIR"], variables["TMPDIR"] = cache, cache
 	if confined {
 		variables["HOME"] = cache
 	} else if home := os.Getenv("HOME"); home != "" { // rootless Podman needs it
 		variables["HOME"] = home
 	}
-	for _, name := range []string{"HTTPS_PROXY", "HTTP_PROXY", "NO_PROXY", "XDG_RUNTIME_DIR"} {
-		if value := os.Getenv(name); value != "" {
-			variables[name] = value
-		}
+	if dir := os.Getenv("XDG_RUNTIME_DIR"); dir != "" {
+		variables["XDG_RUNTIME_DIR"] = dir
 	}
 	return variables
 }
 
 // confinedRestic returns a command that sees only the folders of this call.
-func confinedRestic(program string, a restic.Access, call restic.Call, user account) ([]string, error) {
+func confinedRestic(program string, a resticAccess, call restic.Call, user account) ([]string, error) {
 	spec := confine.Spec{
-		Program: program, Args: call.Args, Hostname: resticHostname(a.Folder), Scratch: a.Folder.Restic("root"),
+		Program: program, Args: call.Args, Hostname: a.Hostname, Scratch: a.Folder.Restic("root"),
 		Mounts: []confine.Mount{{Source: a.Folder.Restic("cache"), Target: insideCache, Writable: true}},
 	}
 	spec.Users, spec.Groups = resticIDs(user, a.Image != nil)
@@ -172,7 +177,7 @@ func confinedRestic(program string, a restic.Access, call restic.Call, user acco
 }
 
 // plainRestic returns a command for a keeper that has the same rights as its services.
-func (m *Machine) plainRestic(program string, a restic.Access, call restic.Call) (argv []string, err error) {
+func (m *Machine) plainRestic(program string, a resticAccess, call restic.Call) (argv []string, err error) {
 	for _, path := range call.Read {
 		if info, err := os.Lstat(filepath.Join(string(a.Folder), path)); err != nil || !info.IsDir() { // restic would store only a link
 			return nil, cmp.Or(err, fmt.Errorf("%s is not a folder; use a bind mount in place of a link", path))

@@ -90,6 +90,9 @@ type ExitError struct {
 	Signal string // that ended it
 }
 
+// ExitCode returns Code, as the method of exec.ExitError does.
+func (e ExitError) ExitCode() int { return e.Code }
+
 func (e ExitError) Error() string {
 	if e.Signal != "" {
 		return fmt.Sprintf("ended by a signal (%s)", e.Signal)

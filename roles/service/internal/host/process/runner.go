@@ -78,7 +78,7 @@ func (r *Runner) Run(ctx context.Context, rev model.Revision, c Command, last *o
 	c.Killed = func() { killed = true }
 	err = r.Machine.Run(ctx, c)
 	if killed || ctx.Err() != nil {
-		r.recordStop(rev, c, killed)
+		r.recordStop(rev, c, killed, err)
 	}
 	return err
 }

@@ -4,10 +4,12 @@ package process
 
 import (
 	"cmp"
+	"errors"
 	"fmt"
 	"maps"
 	"slices"
 	"strings"
+	"syscall"
 	"time"
 
 	"github.com/forgeyard/forgeyard/roles/service/model"
@@ -23,8 +25,11 @@ type forcedStop struct {
 }
 
 // recordStop notes how a command has ended after it was told to stop.
-func (r *Runner) recordStop(rev model.Revision, c Command, killed bool) {
+func (r *Runner) recordStop(rev model.Revision, c Command, killed bool, result error) {
 	text := fmt.Sprintf("was killed, because it still ran %s after the signal to stop; make it handle that signal, or raise drain", c.Grace)
+	if exit, _ := errors.AsType[ExitError](result); !killed && exit.Code == 128+int(syscall.SIGKILL) { // as for lack of memory
+		killed, text = true, fmt.Sprintf("was killed while it stopped: %v", result)
+	}
 	if killed {
 		c.Note(fmt.Sprintf("%s: it %s", c.Purpose, text))
 	}
@@ -42,15 +47,23 @@ func (r *Runner) recordStop(rev model.Revision, c Command, killed bool) {
 	}
 }
 
-// AddForcedStop adds to a status's warning that a process had to be killed, if one had to. It names only the first of several.
-func (s *Set) AddForcedStop(warning string) string {
-	r := s.cfg.Runner
+// KilledSince says that a long-running process had to be killed at its last stop, if that was at t or later. It names only the
+// first of several, and returns "" if there is none.
+func (r *Runner) KilledSince(t time.Time) string {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	for _, name := range slices.Sorted(maps.Keys(r.kills)) {
-		if stop := r.kills[name]; time.Since(stop.at) < forcedStopShown {
-			return strings.TrimPrefix(warning+"; "+stop.warning, "; ")
+		if stop := r.kills[name]; !stop.at.Before(t) {
+			return stop.warning
 		}
+	}
+	return ""
+}
+
+// AddForcedStop adds to a status's warning that a process had to be killed, if one had to.
+func (s *Set) AddForcedStop(warning string) string {
+	if killed := s.cfg.Runner.KilledSince(time.Now().Add(-forcedStopShown)); killed != "" {
+		return strings.TrimPrefix(warning+"; "+killed, "; ")
 	}
 	return warning
 }

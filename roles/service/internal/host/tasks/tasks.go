@@ -40,7 +40,7 @@ type Runner interface {
 	Run(ctx context.Context, rev model.Revision, c process.Command, last *output.Tail) error
 }
 
-// Backups runs the tasks of model.Backup. Only a backup has a result.
+// Backups runs the tasks of model.Backup. Only a backup and a check have a result.
 type Backups interface {
 	Run(ctx context.Context, job BackupJob) (*wire.BackupResult, error)
 }

@@ -6,8 +6,9 @@ import (
 	"errors"
 	"io/fs"
 	"os"
-	"slices"
+	"path/filepath"
 	"strings"
+	"syscall"
 	"time"
 
 	"github.com/forgeyard/forgeyard/roles/service/internal/host/folder"
@@ -24,12 +25,60 @@ func Names(f folder.Folder) (names []string) {
 	return names
 }
 
-// HaveContent reports whether a volume has an entry, or cannot be looked into.
-func HaveContent(f folder.Folder) bool {
-	return slices.ContainsFunc(Names(f), func(name string) bool {
-		entries, err := os.ReadDir(f.Volumes(name))
-		return err != nil || len(entries) > 0
+// Inode returns the number of a folder's inode, or 0 if the folder is missing.
+func Inode(dir string) uint64 {
+	info, err := os.Stat(dir)
+	if err != nil {
+		return 0
+	}
+	return info.Sys().(*syscall.Stat_t).Ino
+}
+
+// Inventory identifies the present contents of the files that are not empty.
+type Inventory struct {
+	Incomplete bool // a folder may not be read
+	files      map[fileState]bool
+}
+
+type fileState struct {
+	inode          uint64
+	size, modified int64
+	changed        int64 // `cp -p` keeps the other fields
+}
+
+// TakeInventory looks at the files below some folders, which are relative to the environment's folder.
+func TakeInventory(f folder.Folder, paths []string) Inventory {
+	inventory := Inventory{files: map[fileState]bool{}}
+	for _, path := range paths {
+		err := eachFile(filepath.Join(string(f), path), func(_ *os.Root, _ string, info fs.FileInfo) error {
+			if stat := info.Sys().(*syscall.Stat_t); info.Size() > 0 {
+				inventory.files[fileState{stat.Ino, info.Size(), info.ModTime().UnixNano(), changeTime(stat)}] = true
+			}
+			return nil
+		})
+		inventory.Incomplete = inventory.Incomplete || errors.Is(err, fs.ErrPermission)
+	}
+	return inventory
+}
+
+// HasNewContent reports whether a file has been written since an earlier inventory.
+func (i Inventory) HasNewContent(earlier Inventory) bool {
+	for file := range i.files {
+		if !earlier.files[file] {
+			return true
+		}
+	}
+	return false
+}
+
+// Space returns a lower bound of the disk space that a copy of a folder needs. Holes and further links to a file take none.
+func Space(dir string) (bytes int64) {
+	_ = eachFile(dir, func(_ *os.Root, _ string, info fs.FileInfo) error {
+		stat := info.Sys().(*syscall.Stat_t)
+		bytes += min(info.Size(), stat.Blocks*512) / max(1, int64(stat.Nlink))
+		return nil
 	})
+	return bytes
 }
 
 // SetAside returns the folders that restores have replaced. With all it also returns the present volumes and data

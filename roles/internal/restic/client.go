@@ -1,0 +1,230 @@
+// The command lines of restic.
+
+package restic
+
+import (
+	"cmp"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/forgeyard/forgeyard/transport/tasks"
+)
+
+const (
+	// openPatience bounds a command that only opens the repository. restic 0.17 and later retry for 15 minutes.
+	openPatience = time.Minute
+	// listPatience bounds the listing of years of snapshots without a cache. After an error, failingListPatience applies.
+	listPatience, failingListPatience = time.Hour, 5 * time.Minute
+	// stallPatience is how long an urgent backup may make no progress.
+	stallPatience = time.Minute
+	// incomplete is the exit status of a backup that has left files out.
+	incomplete = 3
+	// idsPerCall keeps a command line short enough to be passed on as one argument.
+	idsPerCall = 1000
+)
+
+var errStalled = errors.New("the copy has made no progress for a minute")
+
+// Access says which repository is meant, and whose snapshots.
+type Access struct {
+	Address     string
+	Secrets     map[string]string // restic's variables, such as RESTIC_PASSWORD
+	Of          string            // the name whose snapshots are meant
+	Origin      Origin            // of new snapshots
+	InitCommand string            // the command with which an operator creates the repository
+	Log         io.Writer         // gets restic's output; it must be safe for concurrent use
+}
+
+// Client implements Repository.
+type Client struct {
+	Access
+	Version Version
+	Dir     string // an existing folder for the client's own records
+	// Run starts restic and waits for its end. If restic fails, the error has the method ExitCode, as exec.ExitError does.
+	Run func(context.Context, Call) error
+	// Hostname is the name in the locks that Run leaves, if no other client has that name. Otherwise it is "".
+	Hostname string
+}
+
+// Init implements Repository.
+func (c Client) Init(ctx context.Context) error {
+	opening, cancel := context.WithTimeoutCause(ctx, openPatience, errSilent)
+	defer cancel()
+	said, err := c.run(opening, Call{Args: []string{"init"}})
+	if err != nil && strings.Contains(said.fatal, "already") {
+		_, _ = io.WriteString(c.Log, "the repository exists, so it is only opened\n")
+		_, err = c.List(ctx)
+	}
+	return err
+}
+
+// Backup implements Repository.
+func (c Client) Backup(ctx context.Context, contents Contents) (Snapshot, error) {
+	args := []string{"backup", "--host", c.Of, "--tag", contents.tags(c.Origin)}
+	if contents.Reread {
+		args = append(args, "--force")
+	} else if contents.Parent != "" {
+		args = append(args, "--parent", contents.Parent)
+	}
+	ctx, cancel := context.WithCancelCause(ctx)
+	defer cancel(nil)
+	output := &backupOutput{log: c.Log, progressed: func() {}}
+	call, run := Call{Args: append(args, contents.Paths...), Read: contents.Paths, Output: &lineWriter{each: output.add}}, c.run
+	if contents.Urgent {
+		stall := time.AfterFunc(stallPatience, func() { cancel(errStalled) })
+		defer stall.Stop()
+		output.progressed = func() { stall.Reset(stallPatience) }
+		call.Env, run = map[string]string{"RESTIC_PROGRESS_FPS": "0.5"}, c.once
+	}
+	began := time.Now()
+	said, err := run(ctx, call)
+	if err == nil && said.problem != "" {
+		err = fmt.Errorf("restic has left a file out: %s", said.problem)
+	}
+	switch leftOut := output.id != "" && (exitCode(err) == incomplete || said.problem != ""); {
+	case leftOut && (contents.Partial || said.onlyVanished()):
+	case leftOut:
+		if !contents.Urgent { // an urgent backup may only record the snapshot, and leave its tag to the next one
+			ctx = context.WithoutCancel(ctx)
+		}
+		return Snapshot{}, errors.Join(err, c.markIncomplete(ctx, output.id))
+	case err != nil:
+		return Snapshot{}, err
+	case output.id == "":
+		return Snapshot{}, errors.New("restic has succeeded, but names no snapshot")
+	}
+	return Snapshot{
+		ID: output.id, Time: began.UTC(), Origin: c.Origin, Version: contents.Version, Dump: contents.Dump, Extra: contents.Extra, Bytes: output.bytes,
+	}, nil
+}
+
+// List implements Repository.
+func (c Client) List(ctx context.Context) (Listing, error) {
+	l, err := c.listByTags(ctx)
+	if err == nil && l.Unreadable != "" { // the listing takes no lock, so the snapshot may just have been deleted
+		l, err = c.listByTags(ctx)
+	}
+	if err != nil {
+		return l, err
+	}
+	ids, err := c.incompleteIDs()
+	l.Complete = slices.DeleteFunc(l.Complete, func(s Snapshot) bool { return slices.ContainsFunc(ids, s.Is) })
+	return l, err
+}
+
+// listByTags takes every snapshot for what its tags say.
+func (c Client) listByTags(ctx context.Context) (l Listing, err error) {
+	ctx, cancel := context.WithCancelCause(ctx)
+	defer cancel(nil)
+	limit := time.AfterFunc(listPatience, func() { cancel(errSilent) })
+	defer limit.Stop()
+	shorten := sync.OnceFunc(func() { limit.Reset(failingListPatience) })
+
+	answer, output := io.Pipe()
+	var unread error
+	var reading tasks.Children
+	reading.Go(func() {
+		defer answer.Close()
+		l, unread = readListing(answer)
+		_, _ = io.Copy(io.Discard, answer) // restic must be able to finish
+	})
+	said, err := c.once(ctx, Call{
+		Args:   []string{"snapshots", "--no-lock", "--host", c.Of, "--tag", completeTag, "--tag", partialTag, "--json", "--quiet"},
+		Output: output, Errors: &lineWriter{each: func(string) { shorten() }},
+	})
+	_ = output.Close() // it never fails
+	reading.Wait()
+	if err == nil && unread != nil {
+		err = fmt.Errorf("restic's list of snapshots cannot be read: %w", unread)
+	}
+	l.Unreadable = said.unreadable
+	return l, err
+}
+
+// Size implements Repository.
+func (c Client) Size(ctx context.Context, id string) (int64, error) {
+	return c.measure(ctx, id, "restore-size")
+}
+
+// LeastSpace implements Repository. A snapshot does not say how much of a file is holes, but holes take no space in the repository.
+func (c Client) LeastSpace(ctx context.Context, id string, size int64) (int64, error) {
+	if !c.Version.has(sparseRestores) {
+		return size, nil
+	}
+	return c.measure(ctx, id, "raw-data")
+}
+
+func (c Client) measure(ctx context.Context, id, mode string) (int64, error) {
+	var stats struct {
+		Bytes int64 `json:"total_size"`
+	}
+	answer, err := c.ask(ctx, "stats", id, "--mode", mode, "--json")
+	if err == nil && json.Unmarshal(answer, &stats) != nil {
+		err = fmt.Errorf("restic does not tell the size of the snapshot %.8s", id)
+	}
+	return stats.Bytes, err
+}
+
+// Forget implements Repository.
+func (c Client) Forget(ctx context.Context, snapshots []Snapshot) error {
+	if err := c.retagIncomplete(ctx); err != nil { // another host would take an incomplete snapshot for the deleted one's successor
+		return err
+	}
+	for batch := range slices.Chunk(snapshots, idsPerCall) {
+		args := []string{"forget"}
+		for _, s := range batch {
+			args = append(args, s.ID)
+		}
+		if _, err := c.run(ctx, Call{Args: args}); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// Check implements Repository.
+func (c Client) Check(ctx context.Context, readAll bool) error {
+	retagErr := c.retagIncomplete(ctx) // the repository is checked all the same
+	listing, err := c.List(ctx)
+	if err != nil {
+		return err
+	}
+	args := []string{"check", "--read-data-subset", "5%"}
+	if readAll {
+		args = []string{"check", "--read-data"}
+	}
+	// The check comes first, because pruning a damaged repository could make the damage worse.
+	if _, err = c.run(ctx, Call{Args: args}); exitCode(err) != 0 && !errors.Is(err, ErrLocked) {
+		return fmt.Errorf("%w: %w", ErrDamaged, err)
+	}
+	if err = cmp.Or(err, retagErr); err == nil {
+		err = c.Forget(ctx, c.Origin.own(listing.Partial))
+	}
+	if err == nil {
+		_, err = c.run(ctx, Call{Args: []string{"prune"}})
+	}
+	return err
+}
+
+// Restore implements Repository. It takes no lock, so the lock of a machine that has died cannot delay it.
+func (c Client) Restore(ctx context.Context, id, dir string) error {
+	args := []string{"restore", id, "--no-lock"}
+	if c.Version.has(sparseRestores) {
+		args = append(args, "--sparse")
+	}
+	if c.Version.has(xattrFilters) { // labels, such as those of SELinux, belong to the machine that had the files
+		args = append(args, "--exclude-xattr", "security.*", "--exclude-xattr", "!security.capability", "--exclude-xattr", "trusted.*")
+	}
+	said, err := c.run(ctx, Call{Args: args, Target: dir})
+	if err == nil && said.problem != "" {
+		return fmt.Errorf("restic has not restored every file: %s", said.problem)
+	}
+	return err
+}

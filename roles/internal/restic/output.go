@@ -1,0 +1,184 @@
+// Reading what restic writes. Version 0.14 exits with 1 for most failures, so only its messages tell the causes apart.
+
+package restic
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"regexp"
+	"strconv"
+	"strings"
+)
+
+var errSilent = errors.New("the repository does not answer")
+
+// lineWriter passes on the beginning of each line that is not empty.
+type lineWriter struct {
+	each func(line string)
+	line []byte // that has not ended yet
+}
+
+func (w *lineWriter) Write(p []byte) (int, error) {
+	const maxLine = 2000
+	for _, b := range p {
+		if b == '\n' {
+			w.flush()
+		} else if len(w.line) < maxLine {
+			w.line = append(w.line, b)
+		}
+	}
+	return len(p), nil
+}
+
+func (w *lineWriter) flush() {
+	if line := strings.TrimSpace(string(w.line)); line != "" {
+		w.each(line)
+	}
+	w.line = w.line[:0]
+}
+
+// messages keeps the few lines of restic's standard error that say why it has failed.
+type messages struct {
+	fatal      string // the first line that begins with "Fatal:"
+	last       string
+	problem    string // the first file that could not be read or written, apart from the next two kinds
+	deleted    int    // files that were deleted between the listing of their folder and their reading
+	labels     int    // extended attributes that only the machine's root may set
+	unreadable string // the first snapshot that restic has passed over
+	undeleted  string // the first file that the repository did not delete
+	locked     bool
+	full       bool
+}
+
+var (
+	labelRefused = regexp.MustCompile(`xattr\.L?(Set|Remove) .* (security|trusted)\.\S+: (operation not permitted|permission denied)$`)
+	passedOver   = regexp.MustCompile(`^(Ignoring "|could not load snapshot)`)
+)
+
+func (m *messages) add(line string) {
+	m.last = line
+	m.full = m.full || strings.Contains(line, "no space left on device") || strings.Contains(line, "disk quota exceeded")
+	switch reading, writing := strings.HasPrefix(line, "error: "), strings.HasPrefix(line, "ignoring error"); {
+	case reading && strings.HasSuffix(line, "no such file or directory"):
+		m.deleted++
+	case writing && labelRefused.MatchString(line):
+		m.labels++
+	case reading, writing:
+		m.problem = cmp.Or(m.problem, strings.TrimPrefix(line, "error: "))
+	case passedOver.MatchString(line):
+		m.unreadable = cmp.Or(m.unreadable, line)
+	case strings.HasPrefix(line, "unable to remove "):
+		m.undeleted = cmp.Or(m.undeleted, line)
+	case strings.Contains(line, "repository is already locked"):
+		m.locked, m.fatal = true, strings.TrimPrefix(line, "Fatal: ")
+	case strings.HasPrefix(line, "Fatal: "):
+		m.fatal = cmp.Or(m.fatal, strings.TrimPrefix(line, "Fatal: "))
+	case strings.HasPrefix(line, `{"message_type":"exit_error"`): // with --json, from version 0.18 on
+		m.fatal = cmp.Or(m.fatal, messageOf(line))
+	}
+}
+
+// failure is an error with a readable cause. It unwraps to restic's exit status.
+type failure struct {
+	cause string
+	error
+}
+
+func (f failure) Error() string { return f.cause }
+func (f failure) Unwrap() error { return f.error }
+
+var jsonMessage = regexp.MustCompile(`"message":"(?:Fatal: )?((?:[^"\\]|\\[^n])*)`)
+
+// messageOf returns the first line of a JSON message, which may have been cut off.
+func messageOf(line string) string {
+	if m := jsonMessage.FindStringSubmatch(line); m != nil {
+		return strings.ReplaceAll(m[1], `\"`, `"`)
+	}
+	return line
+}
+
+// onlyLabels reports whether a restore has failed only to set labels, which restic 0.17 cannot leave out.
+func (m messages) onlyLabels() bool {
+	return m.labels > 0 && m.fatal == fmt.Sprintf("There were %d errors", m.labels)
+}
+
+// onlyVanished reports whether all files that a backup has left out had been deleted. Such a snapshot is complete.
+func (m messages) onlyVanished() bool { return m.deleted > 0 && m.problem == "" && m.fatal == "" }
+
+var (
+	noRepository = regexp.MustCompile(`(?i)(specified (key|bucket)|repository|<config/>) does not exist|NoSuch(Key|Bucket)`)
+	unreachable  = regexp.MustCompile(`(?i)connection refused|no such host|no route to host|network is unreachable|timeout|connection reset|server misbehaving`)
+	refused      = regexp.MustCompile(`(?i)access denied|access key|signature|unauthorized|forbidden|\b40[13]\b`)
+)
+
+// explain turns restic's failure into a message for operators.
+func (c Client) explain(ctx context.Context, m messages, err error) error {
+	said := cmp.Or(m.problem, m.fatal, m.last)
+	because := func(format string, args ...any) error { return failure{fmt.Sprintf(format, args...), err} }
+	switch {
+	case m.undeleted != "": // restic 0.17 and 0.18 exit with 0 then, and 0.19 with 3
+		return because("the repository refuses to delete files; if it is append-only, remove keep, and delete old snapshots on its server: %s", m.undeleted)
+	case err == nil:
+		return nil
+	case ctx.Err() != nil && said != "":
+		return fmt.Errorf("%w; restic said: %s", context.Cause(ctx), said)
+	case ctx.Err() != nil:
+		return context.Cause(ctx)
+	case exitCode(err) == 0 || said == "":
+		return fmt.Errorf("restic: %w", err)
+	case m.full:
+		return because("the host's disk is full: %s", said)
+	case exitCode(err) == incomplete && m.problem != "":
+		return because("some files cannot be read, so the snapshot is incomplete: %s", said)
+	case strings.Contains(m.fatal, "wrong password"):
+		return because("RESTIC_PASSWORD does not open the repository %s: %s", c.Address, m.fatal)
+	case m.locked:
+		return fmt.Errorf("%w: %w", ErrLocked, because("%s", m.fatal))
+	case unreachable.MatchString(m.fatal):
+		return because("the repository %s cannot be reached: %s", c.Address, m.fatal)
+	case noRepository.MatchString(m.fatal):
+		return because("there is no repository at %s; correct the address, or create it with: %s", c.Address, c.InitCommand)
+	case refused.MatchString(m.fatal):
+		return because("the repository %s refuses the credentials: %s", c.Address, m.fatal)
+	}
+	return because("restic: %s", said)
+}
+
+var (
+	savedLine     = regexp.MustCompile(`^snapshot ([0-9a-f]{8}) saved`)
+	processedLine = regexp.MustCompile(`^processed \d+ files, ([0-9.]+) ([KMGT]i)?B in`)
+	progressLine  = regexp.MustCompile(`^\[[\d:]+\] +(?:[\d.]+% +)?(\d+ files,? [^,]+)`)
+)
+
+// backupOutput reads the standard output of a backup. It is text, because the JSON of restic 0.14 omits the causes of errors.
+type backupOutput struct {
+	log        io.Writer
+	progressed func()
+
+	progress string
+	id       string // of the snapshot that was saved
+	bytes    int64  // of its files
+}
+
+func (o *backupOutput) add(line string) {
+	if m := progressLine.FindStringSubmatch(line); m != nil {
+		if m[1] != o.progress {
+			o.progress = m[1]
+			o.progressed()
+		}
+		return
+	}
+	if m := savedLine.FindStringSubmatch(line); m != nil {
+		o.id = m[1]
+	}
+	if m := processedLine.FindStringSubmatch(line); m != nil {
+		n, _ := strconv.ParseFloat(m[1], 64) // the pattern admits only numbers
+		o.bytes = int64(n * map[string]float64{"": 1, "Ki": 1 << 10, "Mi": 1 << 20, "Gi": 1 << 30, "Ti": 1 << 40}[m[2]])
+	}
+	if !strings.HasPrefix(line, "/") { // the files that are being read follow each line of progress
+		_, _ = fmt.Fprintln(o.log, line)
+	}
+}

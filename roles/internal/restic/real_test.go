@@ -1,0 +1,104 @@
+//go:build e2e
+
+// The client with the real restic of Debian and of conda-forge.
+
+package restic
+
+import (
+	"cmp"
+	"context"
+	"crypto/sha256"
+	"errors"
+	"fmt"
+	"io"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"strings"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/forgeyard/forgeyard/testkit/sample"
+)
+
+func withEachRestic(t *testing.T, test func(t *testing.T, c Client)) {
+	cache, err := os.UserCacheDir()
+	require.NoError(t, err)
+	for name, path := range map[string]string{"Debian": os.Getenv("PATH"), "conda-forge": filepath.Join(cache, "forgeyard/conda/restic/bin")} {
+		t.Run(name, func(t *testing.T) {
+			t.Setenv("PATH", path)
+			program, version, err := new(Program).Find()
+			if err != nil {
+				sample.Unavailable(t, "restic is missing; make programs installs it")
+			}
+			access := Access{Address: t.TempDir(), Of: "shop/production", Origin: ours, Secrets: map[string]string{"RESTIC_PASSWORD": "test"}, Log: io.Discard}
+			c := Client{Access: access, Version: version, Dir: t.TempDir()}
+			c.Run = func(ctx context.Context, call Call) error {
+				cmd := exec.CommandContext(ctx, program, append(call.Args, "--no-cache")...)
+				for name, value := range call.Env {
+					cmd.Env = append(cmd.Env, name+"="+value)
+				}
+				cmd.Dir, cmd.Stdout, cmd.Stderr = c.Dir, call.Output, call.Errors
+				return cmd.Run()
+			}
+			require.NoError(t, errors.Join(c.Init(t.Context()), os.WriteFile(filepath.Join(c.Dir, "rows"), make([]byte, 1<<20), 0o600)))
+			test(t, c)
+		})
+	}
+}
+
+func TestIncompleteSnapshotNeverReplacesACompleteOne(t *testing.T) {
+	withEachRestic(t, func(t *testing.T, c Client) {
+		ctx, contents := t.Context(), Contents{Paths: []string{"rows"}, Version: "1"}
+		complete, err := c.Backup(ctx, contents)
+		require.NoError(t, err)
+		failing := c
+		failing.Run = func(ctx context.Context, call Call) error {
+			switch call.Args[0] {
+			case "tag":
+				return nil
+			case "backup":
+				return cmp.Or[error](c.Run(ctx, call), exit(incomplete))
+			}
+			return c.Run(ctx, call)
+		}
+		_, err = failing.Backup(ctx, contents)
+		require.ErrorContains(t, err, "restic has not changed its tag")
+		outcome, err := Conclude(ctx, failing, complete, Retention{Keep: Keep{Last: 1}})
+		require.ErrorContains(t, err, "may still be tagged as complete")
+		require.Equal(t, []Snapshot{complete}, outcome.Snapshots)
+
+		require.NoError(t, c.markIncomplete(ctx, "0123abcd"), "a snapshot that is gone must not block the others")
+		require.NoFileExists(t, c.incompleteFile())
+		l, err := c.List(ctx)
+		require.NoError(t, err)
+		require.Len(t, l.Complete, 1)
+		require.Equal(t, ours, l.Partial[0].Origin)
+	})
+}
+
+func TestProgressSizesAndDamageOfTheRealRestic(t *testing.T) {
+	withEachRestic(t, func(t *testing.T, c Client) {
+		ctx, steps := t.Context(), 0
+		require.NoError(t, os.Truncate(filepath.Join(c.Dir, "rows"), 200<<20))
+		output := &backupOutput{log: t.Output(), progressed: func() { steps++ }}
+		_, err := c.once(ctx, Call{Args: []string{"backup", "rows"}, Env: map[string]string{"RESTIC_PROGRESS_FPS": "60"}, Output: &lineWriter{each: output.add}})
+		require.NoError(t, err)
+		require.NotZero(t, steps)
+
+		size, err := c.Size(ctx, output.id)
+		require.NoError(t, err)
+		require.Equal(t, []int64{200 << 20, 200 << 20}, []int64{size, output.bytes})
+		least, err := c.LeastSpace(ctx, output.id, size)
+		require.NoError(t, err)
+		require.Equal(t, c.Version.has(sparseRestores), least < 1<<20, "holes need no space")
+
+		junk := []byte(strings.Repeat("not a snapshot", 10))
+		require.NoError(t, os.WriteFile(fmt.Sprintf("%s/snapshots/%x", c.Address, sha256.Sum256(junk)), junk, 0o600))
+		l, err := c.List(ctx)
+		require.NoError(t, err)
+		require.NotEmpty(t, l.Unreadable)
+		require.ErrorIs(t, c.Check(ctx, false), ErrDamaged)
+	})
+}

@@ -1,0 +1,64 @@
+// Package restic keeps snapshots in a repository by running the program restic, version 0.14 or later.
+//
+// [Client] runs the program, and does not trust its exit code alone. [Conclude] decides whether a backup has succeeded and
+// which snapshots may then be deleted, and [Listing.Choose] decides which snapshot a restore takes.
+//
+// A snapshot's host is the name of what is backed up, such as an environment. Its tags are a stored format, on which the
+// manual's recipe for plain restic relies:
+//
+//	forgeyard          the snapshot is complete
+//	forgeyard-partial  the snapshot is incomplete, or only makes the next one quicker
+//	dump               a restore must load the snapshot
+//	version=VERSION    the version that was live
+//	fleet=ID           the cluster that took the snapshot (from feature version 7)
+//	sequence=G.N       its place among that cluster's snapshots (from feature version 7)
+//	extra              a caller who may not delete snapshots asked for it (from feature version 7)
+//
+// This file: the operations on a repository.
+package restic
+
+import (
+	"context"
+	"errors"
+)
+
+// Repository holds the snapshots of one name. The errors of its methods state the cause in words for an operator.
+type Repository interface {
+	// Init creates the repository, unless one exists that the password opens.
+	Init(ctx context.Context) error
+	// Backup returns a snapshot only if the snapshot is complete, or if the contents are Partial.
+	Backup(ctx context.Context, c Contents) (Snapshot, error)
+	// List returns the snapshots of all fleets under the name.
+	List(ctx context.Context) (Listing, error)
+	// Size returns the total size of a snapshot's files.
+	Size(ctx context.Context, id string) (int64, error)
+	// LeastSpace returns a lower bound of the disk space that a restore needs, given the Size of the snapshot.
+	LeastSpace(ctx context.Context, id string, size int64) (int64, error)
+	// Forget deletes snapshots, and fails if the repository refuses to delete one.
+	Forget(ctx context.Context, snapshots []Snapshot) error
+	// Check verifies the repository, and then deletes this fleet's partial snapshots and frees unused space. It reads a sample
+	// of the data, or with readAll all of it. If the verification fails, the error is an [ErrDamaged].
+	Check(ctx context.Context, readAll bool) error
+	// Restore writes a snapshot's folders into dir.
+	Restore(ctx context.Context, id, dir string) error
+}
+
+// Errors that callers tell apart.
+var (
+	ErrDamaged = errors.New("the check of the repository has failed")
+	ErrLocked  = errors.New("another restic keeps the repository locked")
+)
+
+// Contents is what a backup copies, and how.
+type Contents struct {
+	Paths   []string // relative to the folder in which restic runs, such as volumes/uploads
+	Version string
+	Dump    bool   // a restore must load the snapshot
+	Partial bool   // the files may be changing, so the snapshot only makes the next one quicker
+	Extra   bool   // see Snapshot.Extra
+	Reread  bool   // the files' times cannot be trusted, so every file is read
+	Parent  string // the snapshot with which the files' times are compared; "": restic chooses one
+	// Urgent says that a service is down during the copy. The backup then waits for no lock, and fails after a minute
+	// without progress.
+	Urgent bool
+}

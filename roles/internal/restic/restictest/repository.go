@@ -1,0 +1,118 @@
+// Package restictest simulates a repository for tests in virtual time, which cannot run restic. The repository is a real folder:
+// the one that follows "rest:" in its address. Opening it takes two seconds.
+package restictest
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"strings"
+	"time"
+
+	"github.com/forgeyard/forgeyard/roles/internal/restic"
+	"github.com/forgeyard/forgeyard/transport/backoff"
+)
+
+// Repository implements restic.Repository.
+type Repository struct {
+	restic.Access
+	Source string // the folder to which the paths of a backup are relative
+}
+
+func (r Repository) path(elem ...string) string {
+	return filepath.Join(strings.TrimPrefix(r.Address, "rest:"), filepath.Join(elem...))
+}
+
+func (r Repository) open(ctx context.Context) error {
+	if backoff.Sleep(ctx, 2*time.Second) != nil {
+		return context.Cause(ctx)
+	}
+	password, err := os.ReadFile(r.path("password"))
+	if err != nil {
+		return fmt.Errorf("there is no repository at %s", r.Address)
+	} else if string(password) != r.Secrets["RESTIC_PASSWORD"] {
+		return errors.New("RESTIC_PASSWORD does not open the repository")
+	}
+	return nil
+}
+
+// Init stores the password.
+func (r Repository) Init(context.Context) error {
+	return os.WriteFile(r.path("password"), []byte(r.Secrets["RESTIC_PASSWORD"]), 0o600)
+}
+
+// Backup copies the files before the time passes, so that a write during the backup is missing from it.
+func (r Repository) Backup(ctx context.Context, c restic.Contents) (restic.Snapshot, error) {
+	now := time.Now().UTC()
+	s := restic.Snapshot{ID: fmt.Sprintf("%08x", uint32(now.UnixMilli())), Time: now, Origin: r.Origin, Dump: c.Dump, Extra: c.Extra, Version: c.Version}
+	var err error
+	for _, path := range c.Paths {
+		err = errors.Join(err, os.CopyFS(r.path(r.Of, s.ID, path), os.DirFS(filepath.Join(r.Source, path))))
+	}
+	if err = errors.Join(err, r.open(ctx)); err != nil || c.Partial {
+		return s, err
+	}
+	s.Bytes, err = r.Size(ctx, s.ID)
+	text, _ := json.Marshal(s) // strings and numbers
+	return s, errors.Join(err, os.WriteFile(r.path(r.Of, s.ID+".json"), text, 0o600))
+}
+
+// List leaves out partial snapshots.
+func (r Repository) List(ctx context.Context) (l restic.Listing, err error) {
+	err = r.open(ctx)
+	files, _ := filepath.Glob(r.path(r.Of, "*.json")) // the pattern is well-formed
+	for _, file := range files {
+		var s restic.Snapshot
+		if text, err := os.ReadFile(file); err != nil || json.Unmarshal(text, &s) != nil {
+			l.Unreadable = filepath.Base(file)
+		} else {
+			l.Complete = append(l.Complete, s)
+		}
+	}
+	return l, err
+}
+
+// Size counts one byte besides those of the files.
+func (r Repository) Size(_ context.Context, id string) (int64, error) {
+	size := int64(1)
+	err := filepath.Walk(r.path(r.Of, id), func(_ string, info fs.FileInfo, err error) error {
+		if err == nil && !info.IsDir() {
+			size += info.Size()
+		}
+		return err
+	})
+	return size, err
+}
+
+// LeastSpace knows no holes.
+func (Repository) LeastSpace(_ context.Context, _ string, size int64) (int64, error) {
+	return size, nil
+}
+
+// Forget deletes the snapshots with their files.
+func (r Repository) Forget(_ context.Context, snapshots []restic.Snapshot) (err error) {
+	for _, s := range snapshots {
+		err = errors.Join(err, os.Remove(r.path(r.Of, s.ID+".json")), os.RemoveAll(r.path(r.Of, s.ID)))
+	}
+	return err
+}
+
+// Check finds a snapshot whose folder has been deleted.
+func (r Repository) Check(ctx context.Context, _ bool) error {
+	l, err := r.List(ctx)
+	for _, s := range l.Complete {
+		if _, err := r.Size(ctx, s.ID); err != nil {
+			return fmt.Errorf("%w: %w", restic.ErrDamaged, err)
+		}
+	}
+	return err
+}
+
+// Restore copies the files back.
+func (r Repository) Restore(ctx context.Context, id, dir string) error {
+	return errors.Join(os.CopyFS(dir, os.DirFS(r.path(r.Of, id))), r.open(ctx))
+}

@@ -1,0 +1,120 @@
+// What follows a backup: confirming its snapshot, and deleting old ones unless anything is in doubt.
+//
+// The options --keep-* of restic are not used. They order snapshots by the clock, so they delete the newest one after the clock
+// was set back, and they cannot leave out the snapshots of another fleet.
+
+package restic
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/dustin/go-humanize"
+)
+
+// Keep is how many snapshots stay: the last ones, and the last one of each of so many periods in UTC. The zero value keeps all.
+type Keep struct{ Last, Hourly, Daily, Weekly, Monthly, Yearly int }
+
+// Retention says which snapshots a backup may delete.
+type Retention struct {
+	Keep Keep
+	// Baseline is the size of the last snapshot that was not in doubt. If it is nil, the previous snapshot is measured.
+	Baseline *int64
+	Wait     bool // something is in doubt already, so nothing is deleted
+}
+
+// Outcome is the state of a fleet's snapshots after a backup.
+type Outcome struct {
+	Snapshots []Snapshot // newest first; empty if the new snapshot was not found in the repository
+	Shrunk    string     // says that the new snapshot is suspiciously small, in which case nothing was deleted
+}
+
+// Conclude confirms that the repository has a snapshot which Backup has returned, and then applies the retention. The outcome
+// is valid even if there is an error.
+func Conclude(ctx context.Context, r Repository, taken Snapshot, policy Retention) (Outcome, error) {
+	listing, err := r.List(ctx)
+	if err != nil {
+		return Outcome{}, fmt.Errorf("the snapshot %s cannot be confirmed: %w", taken.ShortID(), err)
+	}
+	if _, found := listing.Find(taken.ID); !found {
+		return Outcome{}, fmt.Errorf("restic has reported the snapshot %s, but the repository does not have it", taken.ShortID())
+	}
+	earlier := slices.DeleteFunc(taken.Origin.own(listing.Complete), func(s Snapshot) bool { return s.Is(taken.ID) })
+	outcome := Outcome{Snapshots: append([]Snapshot{taken}, earlier...)}
+	if outcome.Shrunk, err = compareSize(ctx, r, taken, earlier, policy.Baseline); err == nil && listing.Unreadable != "" {
+		err = fmt.Errorf("a snapshot cannot be read (%s)", listing.Unreadable)
+	}
+	if deletes := policy.Keep != (Keep{}) && !taken.Extra && !policy.Wait; deletes && err == nil && outcome.Shrunk == "" {
+		kept, expired := policy.Keep.split(outcome.Snapshots)
+		if err = r.Forget(ctx, append(expired, taken.Origin.own(listing.Partial)...)); err == nil {
+			outcome.Snapshots = kept
+		}
+	}
+	if err != nil {
+		return outcome, fmt.Errorf("the snapshot %s is complete, but old ones could not be deleted: %w", taken.ShortID(), err)
+	}
+	return outcome, nil
+}
+
+// compareSize describes a snapshot that is less than half as large as the one before, and returns "" for any other.
+func compareSize(ctx context.Context, r Repository, taken Snapshot, earlier []Snapshot, baseline *int64) (shrunk string, err error) {
+	var before int64
+	if baseline != nil {
+		before = *baseline
+	} else if i := slices.IndexFunc(earlier, func(s Snapshot) bool { return s.Dump == taken.Dump }); i >= 0 {
+		if before = earlier[i].Bytes; before == 0 {
+			before, err = r.Size(ctx, earlier[i].ID)
+		}
+	}
+	if err != nil || 2*taken.Bytes >= before {
+		return "", err
+	}
+	return fmt.Sprintf("the snapshot %s has %s, which is less than half of the %s before it",
+		taken.ShortID(), humanize.IBytes(uint64(taken.Bytes)), humanize.IBytes(uint64(before))), nil
+}
+
+// rule keeps the last snapshot of each of a number of periods.
+type rule struct {
+	left   int
+	period func(Snapshot) string
+	last   string
+}
+
+func (k Keep) rules() []*rule {
+	byTime := func(layout string) func(Snapshot) string {
+		return func(s Snapshot) string { return s.Time.Format(layout) }
+	}
+	return []*rule{
+		{left: k.Last, period: func(s Snapshot) string { return s.ID }},
+		{left: k.Hourly, period: byTime("2006-01-02 15")},
+		{left: k.Daily, period: byTime(time.DateOnly)},
+		{left: k.Weekly, period: func(s Snapshot) string { return fmt.Sprint(s.Time.ISOWeek()) }},
+		{left: k.Monthly, period: byTime("2006-01")},
+		{left: k.Yearly, period: byTime("2006")},
+	}
+}
+
+// split divides snapshots, which are newest first. The first one always stays. So does the oldest one while a rule has
+// periods left, as with restic 0.16 and later.
+func (k Keep) split(snapshots []Snapshot) (kept, expired []Snapshot) {
+	ordinary, extra := k.rules(), k.rules()
+	for i, s := range snapshots {
+		rules, stays := ordinary, i == 0
+		if s.Extra {
+			rules = extra
+		}
+		for _, r := range rules {
+			if period := r.period(s); r.left > 0 && (period != r.last || i == len(snapshots)-1) {
+				r.left, r.last, stays = r.left-1, period, true
+			}
+		}
+		if stays {
+			kept = append(kept, s)
+		} else {
+			expired = append(expired, s)
+		}
+	}
+	return kept, expired
+}

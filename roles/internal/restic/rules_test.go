@@ -1,0 +1,123 @@
+// Which snapshots are deleted, and which one a restore takes.
+
+package restic
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"io/fs"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+)
+
+var (
+	noon = time.Date(2030, time.March, 4, 12, 0, 0, 0, time.UTC)
+	ours = Origin{Fleet: "ours", Generation: 2}
+)
+
+// at returns a snapshot of 100 bytes, with a number in its fleet's sequence, taken so many hours after noon.
+func at(id, fleet string, number uint64, hours time.Duration) Snapshot {
+	s := Snapshot{ID: id, Time: noon.Add(hours * time.Hour), Bytes: 100}
+	if fleet != "" {
+		s.Origin = Origin{Fleet: fleet, Generation: 2, Number: number}
+	}
+	return s
+}
+
+func TestSnapshotOfARestoreWithoutAnID(t *testing.T) {
+	a, b, foreign := at("a", "ours", 1, 0), at("b", "ours", 2, -5), at("x", "theirs", 1, 1)
+	copied := at("c", "ours", 1, -9)
+	copied.Origin.Generation++
+	for name, c := range map[string]struct {
+		has      []Snapshot
+		last     string
+		restored bool
+		want     string
+	}{
+		"the clock was set back":          {[]Snapshot{a, b}, "b", false, "^b"},
+		"a move has left a newer one":     {[]Snapshot{a, b}, "a", false, "^b"},
+		"an earlier release":              {[]Snapshot{at("a", "", 0, 0), at("b", "", 0, 1)}, "a", false, "^b"},
+		"an earlier keeper took the last": {[]Snapshot{a, at("b", "", 0, 1)}, "b", false, "^b"},
+		"the last one is missing":         {[]Snapshot{a}, "b", false, "b, is missing"},
+		"another fleet's is newer":        {[]Snapshot{a, foreign}, "a", false, "x, was taken by another fleet.* is a"},
+		"an unknown one without a fleet":  {[]Snapshot{a, at("x", "", 0, 1)}, "a", false, "another fleet"},
+		"a restored copy of the fleet":    {[]Snapshot{a, copied}, "a", false, "another fleet"},
+		"another fleet's is older":        {[]Snapshot{a, at("x", "theirs", 9, -1)}, "a", false, "^a"},
+		"a new fleet":                     {[]Snapshot{at("a", "", 0, 0), foreign}, "", false, "^x"},
+		"a restored database":             {[]Snapshot{a, foreign}, "gone", true, "^x"},
+		"an empty repository":             {nil, "", false, "no complete snapshot"},
+	} {
+		s, err := Listing{Complete: c.has}.Choose(Expectation{Origin: ours, Last: c.last, Restored: c.restored})
+		require.Regexp(t, c.want, fmt.Sprint(s.ID, " ", err), name)
+	}
+	_, err := Listing{Complete: []Snapshot{a}, Unreadable: "forbidden"}.Choose(Expectation{Origin: ours})
+	require.ErrorContains(t, err, "cannot be read")
+}
+
+// listed is a repository that only lists and deletes.
+type listed struct {
+	Repository
+	Listing
+	deleted string
+	refusal error
+}
+
+func (r *listed) List(context.Context) (Listing, error)       { return r.Listing, nil }
+func (r *listed) Size(context.Context, string) (int64, error) { return 1000, nil }
+
+func (r *listed) Forget(_ context.Context, snapshots []Snapshot) error {
+	for _, s := range snapshots {
+		r.deleted += s.ID
+	}
+	return r.refusal
+}
+
+func TestWhatABackupDeletes(t *testing.T) {
+	type change = func(r *listed, taken *Snapshot, policy *Retention)
+	for name, c := range map[string]struct {
+		change       change
+		deleted, say string
+		kept         int
+	}{
+		"nothing is in doubt":       {func(*listed, *Snapshot, *Retention) {}, "bap", "", 2},
+		"the clock was set back":    {func(_ *listed, s *Snapshot, _ *Retention) { s.Time = time.Time{} }, "bap", "", 2},
+		"half as large":             {func(_ *listed, s *Snapshot, _ *Retention) { s.Bytes = 50 }, "bap", "", 2},
+		"less than half":            {func(_ *listed, s *Snapshot, _ *Retention) { s.Bytes = 49 }, "", "less than half", 4},
+		"a second small one":        {func(_ *listed, _ *Snapshot, p *Retention) { p.Baseline = new(int64(1000)) }, "", "less than half", 4},
+		"restic lists no sizes":     {func(r *listed, _ *Snapshot, _ *Retention) { r.Complete[1].Bytes = 0 }, "", "less than half", 4},
+		"an earlier doubt":          {func(_ *listed, _ *Snapshot, p *Retention) { p.Wait = true }, "", "", 4},
+		"no keep":                   {func(_ *listed, _ *Snapshot, p *Retention) { p.Keep = Keep{} }, "", "", 4},
+		"a token that only ships":   {func(_ *listed, s *Snapshot, _ *Retention) { s.Extra = true }, "", "", 4},
+		"after that token's backup": {func(r *listed, _ *Snapshot, _ *Retention) { r.Complete[1].Extra = true }, "ap", "", 3},
+		"the new one is not there":  {func(r *listed, _ *Snapshot, _ *Retention) { r.Complete = r.Complete[1:] }, "", "does not have it", 0},
+		"one cannot be read":        {func(r *listed, _ *Snapshot, _ *Retention) { r.Unreadable = "forbidden" }, "", "cannot be read", 4},
+		"the deletion is refused":   {func(r *listed, _ *Snapshot, _ *Retention) { r.refusal = fs.ErrPermission }, "bap", "could not be deleted", 4},
+	} {
+		taken, policy := at("d", "ours", 3, 3), Retention{Keep: Keep{Last: 2}}
+		r := &listed{Listing: Listing{
+			Complete: []Snapshot{taken, at("c", "ours", 2, 2), at("b", "ours", 1, 9000), at("a", "", 0, 0), at("x", "theirs", 1, -1)},
+			Partial:  []Snapshot{at("p", "ours", 3, 3), at("q", "theirs", 2, 3)},
+		}}
+		c.change(r, &taken, &policy)
+		outcome, err := Conclude(t.Context(), r, taken, policy)
+		require.Equal(t, c.deleted, r.deleted, name)
+		require.Len(t, outcome.Snapshots, c.kept, name)
+		require.Regexp(t, cmp.Or(c.say, "^<nil>$"), fmt.Sprint(outcome.Shrunk, err), name)
+	}
+}
+
+func TestPeriodsOfThreeYears(t *testing.T) {
+	var all []Snapshot
+	for hour := range time.Duration(3 * 365 * 24) {
+		all = append(all, at(fmt.Sprint(hour), "", 0, -hour))
+	}
+	for keep, want := range map[Keep]int{{Last: 10, Hourly: 24}: 24, {Hourly: 24, Daily: 30}: 52, {Weekly: 4}: 4, {Monthly: 12}: 12, {Yearly: 9}: 5} {
+		kept, _ := keep.split(all)
+		require.Len(t, kept, want, "%+v", keep)
+		_, expired := keep.split(kept)
+		require.Empty(t, expired, "a second run deletes nothing")
+	}
+}

@@ -1,0 +1,97 @@
+// Giving an environment the new address of one that it uses.
+//
+// A restart does that without an outage, but would end the watch of the live rollout. So during a watch the orders carry the new
+// address, the hosts start the watched processes again in place, and the restart follows the watch.
+
+package plan
+
+import (
+	"maps"
+	"slices"
+	"time"
+
+	"github.com/forgeyard/forgeyard/fsm"
+	"github.com/forgeyard/forgeyard/roles/service/internal/daemon/record"
+	"github.com/forgeyard/forgeyard/roles/service/model"
+)
+
+// readdressPause is how long after a failed restart the next one is requested.
+const readdressPause = 2 * time.Minute
+
+// addresses returns the addresses for a rollout. A restore or a rollback keeps the last address of an environment that has
+// none now, because two environments that use each other may have lost their host together.
+func (p *Planner) addresses(r *record.Rollout) (addresses map[string]string, problem string) {
+	addresses, problem = p.snapshot.Addresses(r.Revision.Uses)
+	if recovers := r.Restore != nil || r.Wins(); problem == "" || !recovers || p.Served == nil {
+		return addresses, problem
+	}
+	known := map[string]string{}
+	for name, address := range p.Served.Progress.Addresses {
+		if p.Served.Revision.Uses[name] == r.Revision.Uses[name] {
+			known[name] = address
+		}
+	}
+	maps.Copy(known, addresses)
+	if len(known) == len(r.Revision.Uses) {
+		problem = ""
+	}
+	return known, problem
+}
+
+// newAddresses returns the present addresses if the live rollout has others, and otherwise nil.
+func (p *Planner) newAddresses() map[string]string {
+	if !p.Serves() || len(p.Live.Revision.Uses) == 0 {
+		return nil
+	}
+	if addresses, problem := p.snapshot.Addresses(p.Live.Revision.Uses); problem == "" && !maps.Equal(addresses, p.Live.Progress.Addresses) {
+		return addresses
+	}
+	return nil
+}
+
+// watched reports whether the watch of the live rollout is still running. Before feature version 7 a daemon might drop the
+// addresses from an order, so no watch counts.
+func (p *Planner) watched() bool {
+	length := p.Live.Policy.WatchTime()
+	if p.term.Feature < fsm.Feature7 || length == 0 {
+		return false
+	}
+	watches := func(h model.Host) bool { return h.Present && p.Member(h) && p.Reports[h.Name].Watching }
+	return p.Live.FinishedAt == nil || p.now().Sub(*p.Live.FinishedAt) < length || slices.ContainsFunc(p.snapshot.Hosts, watches)
+}
+
+// addressesInPlace returns record.Wanted.Addresses for a host. A host that has got new addresses keeps them until the restart.
+func (p *Planner) addressesInPlace(host string) string {
+	if !p.Serves() || len(p.Live.Revision.Uses) == 0 {
+		return ""
+	}
+	var sent string
+	if old := p.Orders[host].Wanted; old.Live == p.Live.ID {
+		sent = old.Addresses
+	}
+	if sent == "" && (p.newAddresses() == nil || !p.watched()) {
+		return ""
+	}
+	if addresses, problem := p.snapshot.Addresses(p.Live.Revision.Uses); problem == "" {
+		return record.JoinAddresses(addresses)
+	}
+	return sent
+}
+
+// AddressRestart returns the restart that gives the live processes new addresses, if one is due. The restart leaves out absent
+// hosts, and has no canary and no watch: the old processes cannot reach what they use, so there is nothing to go back to.
+func (p *Planner) AddressRestart() (_ record.Request, due bool) {
+	if p.newAddresses() == nil || p.term.Gated || p.Deleted {
+		return record.Request{}, false
+	}
+	if len(p.Open()) > 0 || p.Holder() != "" || p.watched() {
+		return record.Request{}, false
+	}
+	last := p.Newest
+	justFailed := last.RequestedBy == record.ByAddress && last.State != model.Live && p.now().Sub(*last.FinishedAt) < readdressPause
+	present, _ := p.snapshot.Place(p.Environment, p.Live.Selector)
+	return record.Request{
+		Environment: p.Name, Action: model.Restart, From: p.Live.ID, Selector: p.Live.Selector,
+		Policy: model.Policy{Absent: len(p.hosts), Watch: new(model.Duration)}, By: record.ByAddress, Unless: new(last.Ordinal),
+	}, !justFailed && len(present) > 0
+}

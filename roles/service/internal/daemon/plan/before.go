@@ -1,0 +1,56 @@
+// The lease of `before`. A rollout does not end while that command may be running, so the next one cannot start a second.
+
+package plan
+
+import (
+	"strings"
+	"time"
+
+	"github.com/forgeyard/forgeyard/roles/service/internal/daemon/record"
+	"github.com/forgeyard/forgeyard/roles/service/internal/wire"
+	"github.com/forgeyard/forgeyard/roles/service/model"
+)
+
+// leaseMargin allows for the time that an order takes to reach its keeper, and that killed processes take to exit.
+const leaseMargin = 25 * time.Second
+
+// runsBefore reports whether the rollout runs the service's `before`, which happens only when it deploys a revision that is
+// not live.
+func runsBefore(r *record.Rollout) bool {
+	return r.Action == model.Deploy && r.Instance == r.ID && len(r.Revision.Service.Before) > 0
+}
+
+// lease is how long `before` may run after its order was stored. A host that receives the order late can still start the
+// command until its token expires.
+func lease(r *record.Rollout) time.Duration {
+	return record.TokenTTL + time.Duration(r.Revision.Service.Timeout+r.Revision.Service.Drain) + leaseMargin
+}
+
+// awaitBefore reports whether the `before` of a rollout that reverts may still be running.
+func (p *rolloutPlanner) awaitBefore(r *record.Rollout) bool {
+	until := r.Progress.BeforeUntil
+	if until.IsZero() {
+		return false
+	}
+	host := r.Progress.Hosts[0]
+	report := p.Reports[host]
+	mine := report.Rollout == r.ID
+	willNotStart := p.answered(host) || mine && report.Failure != ""
+	switch {
+	case !p.now().Before(until), mine && report.Step.Reaches(model.Ready), mine && strings.HasPrefix(report.Failure, wire.FailedInBefore):
+		until = time.Time{}
+	case !willNotStart || report.Before != "":
+	case wire.Can(p.hosts[host], wire.CanLease) && p.leases():
+		until = time.Time{}
+	default:
+		// The keeper has sent SIGTERM, but the keeper or its daemon is too old to report when the command exits.
+		if killed := p.now().Add(time.Duration(r.Revision.Service.Drain) + leaseMargin); killed.Before(until) {
+			until = killed
+		}
+	}
+	if !until.Equal(r.Progress.BeforeUntil) {
+		r.Progress.BeforeUntil = until
+		p.store(r)
+	}
+	return !until.IsZero()
+}

@@ -1,0 +1,188 @@
+// Choosing the waiting request that begins next. A rollback or a stop has priority: it is decided at once, and each host
+// converges by itself.
+
+package plan
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+
+	"github.com/forgeyard/forgeyard/fsm"
+	"github.com/forgeyard/forgeyard/roles/service/internal/daemon/record"
+	"github.com/forgeyard/forgeyard/roles/service/model"
+)
+
+// admission lets waiting requests begin.
+type admission struct{ *rolloutPlanner }
+
+// begin starts or refuses waiting requests, and reports whether it has changed one.
+func (p admission) begin() bool {
+	var open []*record.Rollout
+	for i := range p.Waiting {
+		switch r := &p.Waiting[i]; {
+		case r.AbortedBy != "":
+			p.drop(r, model.Aborted, "aborted by "+r.AbortedBy)
+		case p.Deleted:
+			p.drop(r, model.Refused, "the environment was deleted")
+		default:
+			open = append(open, r)
+		}
+	}
+	for i, r := range open {
+		switch newer := open[i+1:]; {
+		case r.Wins() && !slices.ContainsFunc(newer, (*record.Rollout).Wins):
+			if p.admit(r) {
+				p.overrule(r)
+				return true
+			}
+		case r.Restore != nil && !slices.ContainsFunc(newer, (*record.Rollout).Wins): // a newer deployment waits for it
+			return p.start(r)
+		case len(newer) > 0:
+			p.drop(r, model.Superseded, "a newer request came")
+		default:
+			return p.start(r)
+		}
+	}
+	return false
+}
+
+// start begins a request that is not decided at once, if it may begin now.
+func (p admission) start(r *record.Rollout) bool {
+	if p.Running != nil || !p.admit(r) {
+		return false
+	}
+	p.claim(r)
+	p.enter(r, model.Stage)
+	p.Running = r
+	return true
+}
+
+// obstacle says why a request that is not decided at once cannot begin; "" if it can. absent says that a host may be the reason.
+func (p admission) obstacle(r *record.Rollout) (obstacle string, absent bool) {
+	_, unknownAddress := p.addresses(r)
+	if t := r.Restore; t != nil {
+		obstacle = cmp.Or(p.snapshot.RestoreObstacle(p.Environment, *t, r.Selector, r.Needs()), unknownAddress)
+		return obstacle, !p.hosts[t.To].Present || p.HasHome() && !p.hosts[p.Home.Host].Present
+	}
+	present, away := p.snapshot.Place(p.Environment, r.Selector)
+	return cmp.Or(
+		p.Doubt(p.term.Generation), p.snapshot.HomeObstacle(p.Environment, r.Selector), record.Obstacle(r.Selector, present, away, r.Policy.Absent),
+		p.snapshot.Incapable(present, r.Needs()), p.snapshot.Unplaced(present, r.Revision.Service), unknownAddress,
+		p.snapshot.Unreachable(r.Revision.Uses, present),
+	), len(away) > 0
+}
+
+// admit reports whether a request may begin now. Otherwise it refuses the request, or records what the request is waiting for.
+func (p admission) admit(r *record.Rollout) bool {
+	obstacle, absent := "", false
+	if !r.Wins() {
+		obstacle, absent = p.obstacle(r)
+	}
+	patient := absent && p.now().Sub(later(r.RequestedAt, p.term.Since)) < reconnectTime
+	switch {
+	case p.term.Gated:
+		obstacle = "the cluster is in maintenance"
+	case p.exposedSecret(r) != nil:
+		p.drop(r, model.Refused, fmt.Sprintf("version %s: %v", r.Revision.Version, p.exposedSecret(r)))
+		return false
+	case p.outdated(r):
+		p.drop(r, model.Refused, "another rollout has gone live since the request")
+		return false
+	case r.Wins() && !p.chosen(r) && p.Holder() != "":
+		p.drop(r, model.Refused, p.describeHold(p.Holder()))
+		return false
+	case obstacle == "" && p.Home.Pending && !r.Wins():
+		obstacle = "it waits for the old home to stop: " + record.Names(p.Home.Former)
+	case obstacle != "" && !patient && r.RequestedBy != record.ByFollow: // nobody would repeat the request of a promotion
+		p.drop(r, model.Refused, obstacle)
+		return false
+	}
+	if obstacle != "" && r.Progress.Reason != obstacle {
+		p.drop(r, model.Waiting, obstacle)
+	}
+	return obstacle == ""
+}
+
+// exposedSecret fails for a revision that would get a secret of the backup. Such a revision is older than the backup's settings.
+func (p admission) exposedSecret(r *record.Rollout) error {
+	if p.Settings.Backup == nil {
+		return nil
+	}
+	return r.Revision.Service.CheckSecretsApart(p.Settings)
+}
+
+// outdated reports whether the environment has changed since the request in a way that its author could not have meant.
+func (p admission) outdated(r *record.Rollout) bool {
+	switch t := r.Restore; {
+	case t != nil:
+		onlyReaddressed := p.Live != nil && p.Live.RequestedBy == record.ByAddress && p.Live.Progress.Prior == t.Live
+		sameLive := t.Live == p.LiveID || onlyReaddressed
+		return !sameLive || t.Home != p.Home.Number || t.Generation != p.term.Generation
+	case r.Action == model.Restart:
+		return p.Live == nil || p.Live.Revision.ID != r.Revision.ID
+	case r.RequestedBy == record.ByWatch:
+		return r.Undoes != p.LiveID
+	}
+	return r.RequestedBy == record.ByFollow && p.Stopped()
+}
+
+// claim begins a rollout, and records its hosts and the prior revision.
+func (p admission) claim(r *record.Rollout) {
+	present, absent := p.snapshot.Place(p.Environment, r.Selector)
+	r.State = model.Running
+	r.Progress = record.Progress{Generation: p.term.Generation, Epoch: p.term.Epoch, Prior: p.LiveID, Hosts: present, Absent: absent, Replaces: &record.Replaced{}}
+	if p.Live != nil {
+		r.Progress.Replaces = &record.Replaced{Version: p.Live.Revision.Version, Revision: p.Live.Revision.ID}
+	}
+	r.Progress.Addresses, _ = p.addresses(r) // only a rollback can lack an address here
+	if p.term.Feature >= fsm.Feature7 {
+		r.Progress.OtherPorts, _ = p.snapshot.OtherPorts(p.Name, r.Revision.Uses)
+	}
+	if t := r.Restore; t != nil {
+		r.Progress.Hosts, r.Progress.Absent = []string{t.To}, nil
+		if old := p.hosts[p.Home.Host]; p.Waits(t.To) && p.Member(old) {
+			r.Progress.OldHome = old.Name
+		}
+	}
+	if r.RequestedBy == record.ByWatch {
+		r.Progress.Reason, r.Progress.Log = p.rejection()
+	}
+}
+
+// overrule decides a rollback or a stop at once. A running rollout then reverts to that new decision, and ends afterwards.
+func (p admission) overrule(r *record.Rollout) {
+	p.claim(r)
+	if running := p.Running; running == nil {
+		p.enter(r, model.Stage)
+	} else {
+		r.Progress.Phases = []model.PhaseStart{{Phase: model.Stage, At: p.now()}} // only one rollout can be stored as running
+		if running.Progress.Phase != model.Revert {
+			f := p.failure(running)
+			if f.blameless {
+				f.reason = fmt.Sprintf("aborted by the %s of %s", r.Action, r.RequestedBy)
+			}
+			p.revert(running, f)
+		}
+	}
+	p.decide(r)
+}
+
+// WantsRollback reports whether the watch's rollback must be requested now.
+func (p *Planner) WantsRollback() bool {
+	if reason, _ := p.rejection(); reason == "" || p.term.Gated || p.Deleted {
+		return false
+	}
+	reversible := !p.Live.Undone && !p.Live.Irreversible && p.Live.Progress.Prior != ""
+	return reversible && !slices.ContainsFunc(p.Waiting, record.Rollout.Wins)
+}
+
+// rejection returns the reason why a host of the live rollout has switched back during the watch, or "" if no host has.
+func (p *Planner) rejection() (reason string, log []string) {
+	for _, h := range p.snapshot.Hosts {
+		if r := p.Reports[h.Name]; r.Rejected != "" && p.Live != nil && r.Decision == p.Live.ID && p.Member(h) {
+			return fmt.Sprintf("%s switched back from %s: %s", h.Name, p.Live.Revision.Version, r.Rejected), r.Log
+		}
+	}
+	return "", nil
+}

@@ -1,0 +1,233 @@
+// Commands that run once: which are due, which host is offered each, and how they end.
+//
+// The coordinator never starts one. A host claims it, and PostgreSQL grants one claim (gateway/claim.go). So a command
+// that still waits can safely be offered to another host, and one that runs ends only by its report or its lease.
+
+package plan
+
+import (
+	"fmt"
+	"maps"
+	"slices"
+	"time"
+
+	"github.com/oklog/ulid/v2"
+
+	"github.com/forgeyard/forgeyard/fsm"
+	"github.com/forgeyard/forgeyard/roles/service/internal/daemon/record"
+	"github.com/forgeyard/forgeyard/roles/service/internal/wire"
+	"github.com/forgeyard/forgeyard/roles/service/model"
+)
+
+const (
+	// taskPatience and execPatience are how long after its request a task or an exec may still start.
+	taskPatience, execPatience = 10 * time.Minute, 30 * time.Second
+	// offerTime is how long a host may take to claim a task before the next one is asked.
+	offerTime = 10 * time.Second
+	// dueAtOnce limits how many due times of one task a single step records.
+	dueAtOnce = 200
+)
+
+// CommandChanges is what a step stores about commands.
+type CommandChanges struct {
+	Updated   []CommandUpdate
+	Added     []record.Command
+	Schedules []record.Schedule
+	Removed   []string // tasks
+	Backup    *record.LastBackup
+	Snapshots []model.Snapshot // replace the stored list, unless they are nil
+}
+
+// CommandUpdate applies only if the row is still as the planner has seen it. A claim may have come since.
+type CommandUpdate struct {
+	record.Command
+	Was   model.CommandState
+	Lease *time.Time
+}
+
+// Empty reports whether there is nothing to store.
+func (c CommandChanges) Empty() bool {
+	return len(c.Updated)+len(c.Added)+len(c.Schedules)+len(c.Removed) == 0
+}
+
+// commandPlanner collects the changes to commands.
+type commandPlanner struct {
+	*Planner
+	commands CommandChanges
+}
+
+// CommandChanges plans the next step of tasks and commands. It changes the environment's commands in place.
+func (p *Planner) CommandChanges() CommandChanges {
+	commands := commandPlanner{Planner: p}
+	commands.plan()
+	return commands.commands
+}
+
+// recordBackup stores the result of a backup or of a check. Before feature version 7 only the snapshot is stored.
+func (p *commandPlanner) recordBackup(result wire.BackupResult, requested time.Time) {
+	switch {
+	case p.term.Feature >= fsm.Feature7:
+		p.LastBackup = p.LastBackup.After(result, p.term.Generation, requested)
+	case !result.Checked:
+		p.LastBackup = record.LastBackup{Repository: result.Repository, Taken: result.Taken}
+	}
+	p.commands.Backup = &p.LastBackup
+	if !result.Checked {
+		p.commands.Snapshots = result.Snapshots
+	}
+}
+
+func (p *commandPlanner) plan() {
+	for i := range p.Commands {
+		c := &p.Commands[i]
+		if u := (CommandUpdate{Was: c.State, Lease: c.LeaseUntil}); p.judgeCommand(c) {
+			u.Command = *c
+			p.commands.Updated = append(p.commands.Updated, u)
+		}
+	}
+	tasks := p.Tasks()
+	if !p.Serves() { // its tasks run only on request
+		tasks = nil
+	}
+	for _, s := range p.Schedules {
+		if _, has := tasks[s.Task]; !has {
+			p.commands.Removed = append(p.commands.Removed, s.Task)
+		}
+	}
+	for _, name := range slices.Sorted(maps.Keys(tasks)) {
+		p.schedule(name, tasks[name])
+	}
+}
+
+// restored reports whether the database has been restored since the task's schedule was stored. Starts may be missing then.
+func (p *commandPlanner) restored(task string) bool {
+	return slices.ContainsFunc(p.Schedules, func(s record.Schedule) bool { return s.Task == task && s.Generation != p.term.Generation })
+}
+
+const mayHaveRun = "the database was restored, so it may have run already"
+
+// judgeCommand reports whether it has changed the command.
+func (p *commandPlanner) judgeCommand(c *record.Command) bool {
+	var report wire.CommandReport
+	if i := slices.IndexFunc(p.Reports[c.Host].Commands, func(r wire.CommandReport) bool { return r.ID == c.ID }); i >= 0 {
+		report = p.Reports[c.Host].Commands[i]
+	}
+	task, live := p.Tasks()[c.Task]
+	running, waited := c.State == model.CommandRunning, p.now().Sub(c.RequestedAt)
+	switch {
+	case report.State == model.CommandSucceeded, report.State == model.CommandFailed, report.State == model.CommandLost && running:
+		c.State, c.ExitCode, c.Reason, c.Log = report.State, report.ExitCode, report.Reason, report.Log
+		if report.Backup != nil && model.IsBackupTask(c.Task) {
+			p.recordBackup(*report.Backup, c.RequestedAt)
+		}
+	case running && model.IsBackupTask(c.Task) && p.Waits(c.Host) && !p.hosts[c.Host].Present: // the new home must not wait for the lease
+		c.State, c.Reason = model.CommandLost, c.Host+" is absent, and is no longer the home"
+	case running && p.leaseEnded(c):
+		c.State, c.Reason = model.CommandLost, c.Host+" has not reported its end, and its lease is over"
+	case running:
+		return false
+	case c.Task == "" && waited > execPatience:
+		c.State, c.Reason = model.CommandMissed, fmt.Sprintf("%s did not start it within %s", c.Host, execPatience)
+	case c.Task == "":
+		return false
+	case !live:
+		c.State, c.Reason = model.CommandMissed, "the live revision no longer has the task"
+	case c.DueAt != nil && !p.Serves():
+		c.State, c.Reason = model.CommandMissed, "the environment was stopped"
+	case p.restored(c.Task):
+		c.State, c.Reason = model.CommandMissed, mayHaveRun
+	case c.Task == model.BackupAcceptTask: // it needs no host
+		c.State, p.LastBackup = model.CommandSucceeded, p.LastBackup.Accepted()
+		p.commands.Backup = &p.LastBackup
+	case waited > taskPatience && p.mayRunUnrecorded(c.Task, task) != "":
+		c.State, c.Reason = model.CommandMissed, "the database was restored, and "+p.mayRunUnrecorded(c.Task, task)+" may still run an earlier start"
+	case waited > taskPatience:
+		c.State, c.Reason = model.CommandMissed, fmt.Sprintf("no host could start it within %s", taskPatience)
+	default:
+		return p.offer(c, task)
+	}
+	return true
+}
+
+// leaseEnded reports whether a command's lease has expired. It first gives the hosts time to report to a new coordinator,
+// since the command may have succeeded long ago.
+func (p *commandPlanner) leaseEnded(c *record.Command) bool {
+	return p.now().After(later(*c.LeaseUntil, p.term.Since.Add(2*reconnectTime)))
+}
+
+// offer chooses a host for a task that waits, and reports whether that is a new one. The hosts take turns.
+func (p *commandPlanner) offer(c *record.Command, task model.Task) bool {
+	hosts := p.snapshot.Runners(p.Environment, c.Task)
+	i := slices.Index(hosts, c.Host)
+	if len(hosts) == 0 || p.mayRunUnrecorded(c.Task, task) != "" || i >= 0 && p.now().Sub(*c.OfferedAt) < offerTime {
+		return false
+	}
+	if i < 0 {
+		i = int(c.Ordinal % int64(len(hosts)))
+	}
+	c.Host, c.OfferedAt = hosts[(i+1)%len(hosts)], new(p.now())
+	return true
+}
+
+// mayRunUnrecorded returns a host that may be running a task although no row says so, or "". For one lease after a
+// change of generation, that is every host which has not reported the opposite in the new generation.
+func (p *commandPlanner) mayRunUnrecorded(name string, task model.Task) string {
+	unsure := slices.ContainsFunc(p.Schedules, func(s record.Schedule) bool {
+		return s.Task == name && s.UnsureUntil != nil && p.now().Before(*s.UnsureUntil)
+	})
+	for _, h := range p.snapshot.Hosts {
+		report := p.Reports[h.Name]
+		running := slices.ContainsFunc(report.Commands, func(r wire.CommandReport) bool { return r.Task == name && r.State == model.CommandRunning })
+		silent := report.Stamp.Generation != p.term.Generation && p.Member(h) && task.RunsOn(h) && wire.Can(h, wire.CanCommands)
+		if p.Selects(h.Name) && (running && (h.Present || unsure) || silent && unsure) {
+			return h.Name
+		}
+	}
+	return ""
+}
+
+// schedule records each due time that has passed, either as a waiting start of the task or as a missed one.
+func (p *commandPlanner) schedule(name string, task model.Task) {
+	var s record.Schedule
+	if i := slices.IndexFunc(p.Schedules, func(s record.Schedule) bool { return s.Task == name }); i >= 0 {
+		s = p.Schedules[i]
+	}
+	next := func(t model.Task, after time.Time) *time.Time {
+		if at, err := t.Next(after); err == nil {
+			return &at
+		}
+		return nil // it has no cron
+	}
+	changed := s.Generation != p.term.Generation
+	if p.restored(name) {
+		s.UnsureUntil = new(p.now().Add(wire.ClaimedCommand{ExecRequest: model.ExecRequest{Timeout: task.Timeout}}.Lease(p.Live.Revision)))
+	}
+	for n := 0; s.NextAt != nil && !s.NextAt.After(p.now()); n++ {
+		if n == dueAtOnce {
+			p.commands.Schedules = append(p.commands.Schedules, s)
+			return
+		}
+		c := record.Command{Command: model.Command{ID: ulid.Make().String(), Task: name, DueAt: s.NextAt, State: model.CommandMissed}}
+		s.NextAt, changed = next(model.Task{Cron: s.Cron, Zone: s.Zone}, *s.NextAt), true
+		switch open := p.OpenStart(name); {
+		case p.restored(name):
+			c.Reason = mayHaveRun
+		case p.now().Sub(*c.DueAt) > taskPatience, s.NextAt != nil && !s.NextAt.After(p.now()):
+			c.Reason = "the fleet had no coordinator or no database at its time"
+		case open != nil && open.State == model.CommandRunning:
+			c.Reason = fmt.Sprintf("its last start still ran on %s", open.Host)
+		case open != nil:
+			c.Reason = "its last start still waited for a host"
+		default:
+			c.State = model.CommandWaiting
+		}
+		p.commands.Added = append(p.commands.Added, c)
+	}
+	if s.Task == "" || s.Cron != task.Cron || s.Zone != task.Zone {
+		s, changed = record.Schedule{Task: name, Cron: task.Cron, Zone: task.Zone, NextAt: next(task, p.now()), UnsureUntil: s.UnsureUntil}, true
+	}
+	s.Generation = p.term.Generation
+	if changed {
+		p.commands.Schedules = append(p.commands.Schedules, s)
+	}
+}

@@ -1,0 +1,140 @@
+// The planner's decisions about backups, homes and addresses.
+
+package plan
+
+import (
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/forgeyard/forgeyard/roles/service/internal/daemon/record"
+	"github.com/forgeyard/forgeyard/roles/service/internal/wire"
+	"github.com/forgeyard/forgeyard/roles/service/model"
+)
+
+// newUserPlanner returns a planner whose live rollout has used db/production at 10.0.0.1. The database is now at listen.
+func newUserPlanner(listen string) *planner {
+	p := newTestPlanner()
+	p.Served, p.Newest, p.Live.FinishedAt, p.Live.Policy.Watch = p.Live, p.Live, &noon, new(model.Duration(time.Minute))
+	p.Live.Revision.Uses, p.Live.Progress.Addresses = map[string]string{"db": "db/production"}, map[string]string{"db": "10.0.0.1:5432"}
+	p.snapshot.Used = []record.UsedEnvironment{{Name: "db/production", Home: "other", Listen: listen}}
+	return p
+}
+
+func TestNewAddressDoesNotEndAWatch(t *testing.T) {
+	p := newUserPlanner("10.0.0.2:5432")
+	_, due := p.AddressRestart()
+	require.False(t, due)
+	order := record.Order{Wanted: p.Step().Orders[0].Wanted}
+	sent := order.Wire(map[string]record.OrderedRollout{"old": {Revision: &p.Live.Revision}})
+	require.Equal(t, map[string]string{"db": "10.0.0.2:5432"}, sent.Live.Instance.Revision.Addresses)
+
+	p.Orders["web1"], p.snapshot.Now = order, noon.Add(time.Minute)
+	_, due = p.AddressRestart()
+	require.True(t, due)
+	require.Equal(t, order.Wanted, p.Step().Orders[0].Wanted, "the host does not go back to the old address meanwhile")
+}
+
+func TestAdmissionOfRequestsThatConcernData(t *testing.T) {
+	restore := func(p *planner, r *record.Rollout) {
+		r.Action, r.Restore = model.Restore, &record.Restore{Action: model.Restore, To: "web2", Live: "old", Generation: testGeneration}
+	}
+	for name, c := range map[string]struct {
+		listen string
+		change func(*planner, *record.Rollout)
+		want   string
+	}{
+		"a deployment while the used host is gone": {"private:5432", func(*planner, *record.Rollout) {}, "refused uses.db"},
+		"a restore while the used host is gone":    {"private:5432", restore, "running"},
+		"an address that is local to another host": {model.LocalAddress + ":5432", func(*planner, *record.Rollout) {}, "refused web1 cannot reach"},
+		"a restore after another rollout": {"10.0.0.2:5432", func(p *planner, r *record.Rollout) {
+			restore(p, r)
+			p.LiveID = "newer"
+		}, "refused another rollout"},
+		"a restore after the fleet's own restart": {"10.0.0.2:5432", func(p *planner, r *record.Rollout) {
+			restore(p, r)
+			p.LiveID, p.Live.RequestedBy, p.Live.Progress.Prior = "newer", record.ByAddress, "old"
+		}, "running"},
+		"a move from a home without labels": {"10.0.0.2:5432", func(p *planner, r *record.Rollout) {
+			restore(p, r)
+			r.Action, r.Restore.Action, p.Home.Host, p.snapshot.Hosts[0].Labels = model.Move, model.Move, "web1", nil
+		}, "give them back, and then move: forgeyard host label web1 web"},
+		"a rollback to a version with a secret of the backup": {"10.0.0.2:5432", func(p *planner, r *record.Rollout) {
+			r.Action, r.Revision.Service.Secrets = model.Rollback, []string{"AWS_SECRET_ACCESS_KEY"}
+			p.Settings.Backup = &model.Backup{Secrets: r.Revision.Service.Secrets}
+		}, "refused version v2: secrets[0]"},
+	} {
+		p := newUserPlanner(c.listen)
+		for i := range p.snapshot.Hosts {
+			p.snapshot.Hosts[i].Capabilities = []string{string(wire.CanBackups), string(wire.CanAddresses)}
+		}
+		r := p.request("request", model.Deploy)
+		r.Revision.Uses = p.Live.Revision.Uses
+		c.change(p, r)
+		p.step()
+		require.Contains(t, string(r.State)+" "+r.Progress.Reason, c.want, name)
+	}
+}
+
+func TestMoveEndsBeforeTheStopIfTheVolumesDoNotFit(t *testing.T) {
+	for free, want := range map[int64]model.Phase{1 << 30: model.Revert, 3 << 30: model.Handover} {
+		p := newTestPlanner()
+		r := p.startIn(model.Copy)
+		r.Action, r.Restore = model.Move, &record.Restore{To: "web2"}
+		r.Progress.Hosts, r.Progress.OldHome, r.Progress.OldHomeStep = []string{"web2"}, "web1", wire.Copied
+		p.hosts["web2"] = model.Host{Present: true, Disks: []model.Disk{{Free: free, Size: 4 << 30}}}
+		p.changeReport("web1", func(report *wire.Report) {
+			report.Handover = &wire.HandoverReport{Rollout: r.ID, Step: wire.Copied, Bytes: 2 << 30}
+		})
+		p.obey(r)
+		p.step()
+		require.Equal(t, want, r.Progress.Phase, r.Progress.Reason)
+	}
+}
+
+func TestFailedLoadKeepsItsOutput(t *testing.T) {
+	p := newTestPlanner()
+	r := p.startIn(model.Apply)
+	p.Reports["web1"] = wire.Report{Rollout: r.ID, Failure: "load: exit status 3", Blameless: true, Log: []string{"no such role"}}
+	p.step()
+	require.Equal(t, []string{"no such role"}, r.Progress.Log)
+}
+
+func TestOnlyHostOfABackupBecomesItsHome(t *testing.T) {
+	p := newTestPlanner()
+	p.Served, p.Settings.Backup = p.Live, &model.Backup{}
+	require.False(t, p.Step().HomeChanged, "three hosts have volumes")
+	p.snapshot.Hosts = p.snapshot.Hosts[:1]
+	require.Equal(t, "web1", p.Step().After.Home.Host)
+}
+
+func TestDoubtsLastUntilAPersonAcceptsThem(t *testing.T) {
+	p := newTaskPlanner(noon.Add(time.Hour))
+	p.Settings.Backup = &model.Backup{}
+	after := func(result wire.BackupResult) wire.Doubts {
+		p.Commands = nil
+		p.addStart(model.CommandRunning).Task = model.BackupTask
+		p.Reports["web1"] = wire.Report{Commands: []wire.CommandReport{{ID: "start", State: model.CommandFailed, Backup: &result}}}
+		return p.CommandChanges().Backup.Doubts
+	}
+	good, small := model.Snapshot{ID: "good", Bytes: 100}, model.Snapshot{ID: "small", Bytes: 1}
+	require.Equal(t, wire.Doubts{Sound: good}, after(wire.BackupResult{Taken: good}))
+	require.Equal(t, wire.Doubts{Sound: good}, after(wire.BackupResult{Taken: model.Snapshot{ID: "all"}, Oversized: true}))
+	require.Equal(t, wire.Doubts{Sound: good, Damage: "errors"}, after(wire.BackupResult{Checked: true, Damage: "errors"}))
+	after(wire.BackupResult{Taken: small, Shrunk: "smaller"})
+	after(wire.BackupResult{Checked: true})
+	require.Equal(t, wire.Doubts{Sound: good, Shrunk: "smaller"}, after(wire.BackupResult{Taken: small}))
+	p.Commands = nil
+	p.addStart(model.CommandWaiting).Task = model.BackupAcceptTask
+	require.Equal(t, wire.Doubts{Sound: small}, p.CommandChanges().Backup.Doubts)
+}
+
+func TestBackupThatHangsIsOverdueWhateverTheHostsClockSays(t *testing.T) {
+	p := newTaskPlanner(noon)
+	p.Settings.Backup = &model.Backup{Cron: hourly}
+	p.LastBackup = record.LastBackup{Taken: model.Snapshot{ID: "last", Time: noon.AddDate(1, 0, 0)}, At: noon.Add(-time.Hour), Took: 10 * time.Minute}
+	p.addStart(model.CommandRunning).Task = model.BackupTask
+	require.Empty(t, p.BackupOverdue(noon.Add(79*time.Minute)))
+	require.NotEmpty(t, p.BackupOverdue(noon.Add(80*time.Minute)))
+}

@@ -1,0 +1,74 @@
+// When an environment's home changes. Package home has the rules of such a change.
+
+package plan
+
+import (
+	"slices"
+
+	"github.com/forgeyard/forgeyard/fsm"
+	"github.com/forgeyard/forgeyard/roles/service/internal/daemon/record"
+	"github.com/forgeyard/forgeyard/roles/service/model"
+)
+
+// homePlanner changes the home of its planner's environment in place.
+type homePlanner struct{ *Planner }
+
+// update follows the hosts' reports and the operator's request.
+func (p homePlanner) update() {
+	if p.term.Feature < fsm.Feature6 {
+		return
+	}
+	fleet := p.Fleet(p.term.Generation)
+	p.Home = p.Home.Adopt(fleet)
+	switch request := p.HomeRequest; {
+	case p.Running != nil:
+	case p.HasHome() && (p.Settings.HomeIsOff() || p.startsWithoutData()):
+		p.Home = p.Home.Assign("", fleet)
+	case request.ID != p.Home.Request:
+		p.Home.Request = request.ID
+		if request.Generation == p.term.Generation && request.Replaces == p.Home.Number {
+			p.Home = p.Home.Assign(request.Host, fleet)
+			p.Home.Pending = true
+		}
+	default:
+		p.chooseFirst()
+	}
+	p.Home = p.Home.Confirm(fleet, p.hasYielded, p.connected)
+	if p.Deleted { // its operator may now delete its files
+		p.Home.Stored, p.Home.Restored = false, false
+	}
+}
+
+// startsWithoutData reports whether a new environment under an old name is about to run a service that needs no home.
+func (p homePlanner) startsWithoutData() bool {
+	isNew := !p.Deleted && (p.Live == nil || p.Live.Ordinal <= p.Since)
+	return isNew && p.Settings.Backup == nil && slices.ContainsFunc(p.Waiting, func(r record.Rollout) bool {
+		return r.Action == model.Deploy && len(r.Revision.Service.Volumes) == 0
+	})
+}
+
+// chooseFirst makes the only host that has run a service its home, if the service needs one.
+func (p homePlanner) chooseFirst() {
+	last := p.Served
+	allowed := p.term.Feature >= fsm.Feature6 && !p.Deleted && !p.Settings.HomeIsOff()
+	if settled := last != nil && p.Running == nil; !allowed || !settled || p.HasHome() {
+		return
+	}
+	if p.Settings.Backup == nil && !last.Revision.Service.IsDatabase() {
+		return
+	}
+	hosts := slices.DeleteFunc(slices.Clone(p.snapshot.Hosts), func(h model.Host) bool {
+		report := p.Reports[h.Name]
+		tookPart := slices.Contains(last.Progress.Hosts, h.Name) || slices.Contains(last.Progress.Absent, h.Name)
+		return !p.Member(h) || report.Number == 0 && !tookPart
+	})
+	if len(hosts) == 1 {
+		p.Home = p.Home.AssignFirst(hosts[0].Name, p.Fleet(p.term.Generation))
+	}
+}
+
+// hasYielded reports whether a host has stopped the service on an order that names the present home.
+func (p homePlanner) hasYielded(host string) bool {
+	order, report := p.Orders[host], p.Reports[host]
+	return order.Wanted.Leave && order.Wanted.Home.Number == p.Home.Number && report.Left && report.Stamp.Compare(order.Stamp) >= 0
+}

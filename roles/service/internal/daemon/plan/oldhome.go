@@ -1,0 +1,91 @@
+// The old home's part in a restore or a move to another host.
+
+package plan
+
+import (
+	"fmt"
+	"slices"
+
+	"github.com/dustin/go-humanize"
+
+	"github.com/forgeyard/forgeyard/roles/service/internal/daemon/record"
+	"github.com/forgeyard/forgeyard/roles/service/internal/wire"
+	"github.com/forgeyard/forgeyard/roles/service/model"
+)
+
+// oldHome judges the host that a rollout takes the data from. Its methods also accept a rollout without such a host.
+type oldHome struct {
+	p *Planner
+	r *record.Rollout
+}
+
+// said returns what the old home has reported about the rollout.
+func (o oldHome) said() wire.HandoverReport {
+	if h := o.p.Reports[o.r.Progress.OldHome].Handover; h != nil && h.Rollout == o.r.ID {
+		return *h
+	}
+	return wire.HandoverReport{}
+}
+
+// order returns what the old home is to do, or the zero value.
+func (o oldHome) order() wire.Handover {
+	if o.r.Progress.OldHomeStep == "" || o.r.Progress.Phase == model.Revert {
+		return wire.Handover{}
+	}
+	return wire.Handover{Rollout: o.r.ID, Step: o.r.Progress.OldHomeStep, Backup: o.takesSnapshot()}
+}
+
+func (o oldHome) takesSnapshot() bool {
+	return o.r.Action == model.Move && o.r.Progress.Phase == model.Handover
+}
+
+// behind reports whether the old home has not taken its step. Once it has stopped, it may be lost, because the stop outlasts a
+// reboot. One that was confirmed to be off counts only while it is connected after all.
+func (o oldHome) behind() bool {
+	progress, report := o.r.Progress, o.said()
+	switch present, _ := phasesOf(o.r); {
+	case progress.OldHomeStep == "":
+		return false
+	case o.r.Restore.OldHomeIsOff && o.r.Action == model.Restore:
+		return o.p.hosts[progress.OldHome].Present && report.Step != wire.Stopped
+	case o.takesSnapshot():
+		return report.Step != wire.Stopped || report.Snapshot == ""
+	default:
+		return present.oldHome != "" && report.Step != present.oldHome
+	}
+}
+
+// failure says why the old home makes the rollout revert; "" if it does not.
+func (o oldHome) failure() string {
+	switch old := o.r.Progress.OldHome; {
+	case !o.behind():
+		return o.lackOfSpace()
+	case o.said().Failure != "":
+		return old + ": " + o.said().Failure
+	case o.p.lost(old):
+		return fmt.Sprintf("%s has been absent for %s", old, record.TokenTTL)
+	}
+	return ""
+}
+
+// lackOfSpace ends a move before the service is stopped, if the volumes fit on no disk of the new home.
+func (o oldHome) lackOfSpace() string {
+	if o.r.Progress.Phase != model.Copy {
+		return ""
+	}
+	needed, disks := o.said().Bytes, o.p.hosts[o.r.Restore.To].DisksOf(o.p.Name)
+	if len(disks) == 0 || slices.ContainsFunc(disks, func(d model.Disk) bool { return d.Free >= needed }) {
+		return ""
+	}
+	return fmt.Sprintf("the volumes take %s, and on %s %s; free space there, and move again", humanize.IBytes(uint64(needed)), o.r.Restore.To, disks[0])
+}
+
+// down reports whether the old home was stopped for a rollout that reverts, and has not confirmed that it serves again.
+func (o oldHome) down() bool {
+	p, old := o.p, o.r.Progress.OldHome
+	if o.r.Progress.OldHomeStep != wire.Stopped || o.r.Restore.OldHomeIsOff && !p.hosts[old].Present {
+		return false
+	}
+	released := p.answered(old) && o.said().Rollout == ""
+	return !released || p.Serves() && !p.Reports[old].Healthy
+}

@@ -1,0 +1,137 @@
+// What each host is to do about an environment. It follows from the environment's rows alone.
+
+package plan
+
+import (
+	"cmp"
+	"slices"
+	"strings"
+
+	"github.com/forgeyard/forgeyard/fsm"
+	"github.com/forgeyard/forgeyard/roles/service/internal/daemon/record"
+	"github.com/forgeyard/forgeyard/roles/service/model"
+)
+
+// renewEvery is how often the hosts' tokens are renewed. It is short, so that most of a token's lifetime is left for a
+// failover.
+const renewEvery = record.TokenTTL / 6
+
+// orderPlanner derives the orders.
+type orderPlanner struct{ *Planner }
+
+// Order is the new order of a host.
+type Order struct {
+	Host   string        `json:"host"`
+	Wanted record.Wanted `json:"wanted"`
+}
+
+// orders returns the orders that need a new stamp, and the hosts whose order is no longer needed.
+func (p orderPlanner) orders() (stamp []Order, done []string) {
+	domains := record.DigestOf(p.Domains)
+	for _, h := range p.snapshot.Hosts {
+		wanted, member := p.wanted(h)
+		if member {
+			wanted.Domains = domains
+		}
+		old, ordered := p.Orders[h.Name]
+		report := p.Reports[h.Name]
+		current := old.Wanted == wanted && old.Generation == p.term.Generation && old.Epoch == p.term.Epoch
+		switch {
+		case !member && !ordered && !p.mustYield(h.Name):
+		case !member && current && report.Left && report.Stamp.Compare(old.Stamp) >= 0 && !p.keepsOrder(h.Name):
+			done = append(done, h.Name)
+		case !current, wanted.Rollout != "" && p.now().Sub(old.StampedAt) >= renewEvery:
+			stamp = append(stamp, Order{h.Name, wanted})
+		}
+	}
+	for name := range p.Orders {
+		if _, known := p.hosts[name]; !known {
+			done = append(done, name)
+		}
+	}
+	return stamp, done
+}
+
+// wanted returns a host's order, and whether the host belongs to the environment or its rollout.
+func (p orderPlanner) wanted(h model.Host) (w record.Wanted, member bool) {
+	w.Commands, w.Labels = p.commandsOf(h.Name), p.labelsOf(h)
+	if r := p.Running; r != nil && r.Progress.OldHome == h.Name {
+		w.Handover = oldHome{p.Planner, r}.order()
+	}
+	if p.Home.Number > 0 {
+		w.Home = p.Home.For(h.Name)
+		w.TrackVolumes = w.Home.Here && p.term.Feature >= fsm.Feature7
+	}
+	if w.Commands != "" && !p.Serves() && p.Served != nil && !p.Deleted {
+		w.Dormant = p.Served.ID
+	}
+	if p.Live != nil {
+		w.Live, w.Number = p.Live.ID, p.Live.Number
+		member = !p.Deleted && p.Member(h)
+		w.Runs = member && !p.mustNotStart(h.Name)
+	}
+	if w.Runs {
+		w.Addresses = p.addressesInPlace(h.Name)
+	}
+	if r := p.Running; r != nil {
+		if i := slices.Index(r.Progress.Hosts, h.Name); i >= 0 {
+			member = true
+			if r.Progress.Phase != model.Revert {
+				w.Rollout, w.Step, w.Before, w.Traffic = r.ID, orderedStep(r, i), i == 0 && runsBefore(r), r.Policy.Canary > 0
+				if r.Progress.Phase == model.Fetch && r.Action == model.Move {
+					w.Snapshot = r.Progress.Snapshot
+				}
+			}
+			if i == 0 && p.leases() && r.AbortedBy == "" && !r.Progress.BeforeUntil.IsZero() {
+				w.Lease = r.ID
+			}
+		}
+	}
+	// A host stays in the environment after a failed first rollout, because leaving would delete the output that explains the
+	// failure.
+	if old, ordered := p.Orders[h.Name]; ordered && !old.Wanted.Leave && !p.Deleted && h.Carries(p.Settings.Hosts) && p.Reports[h.Name].Number == 0 {
+		member = member || !p.mustYield(h.Name) && p.Reports[h.Name].SetAside == nil
+	}
+	w.Leave = !member
+	if member && !w.Runs {
+		// The host is new to the environment. If it were sent the live decision without an instance, it would adopt that
+		// decision as "stopped", and would not start the service when it gets the labels later.
+		w.Live, w.Number = "", 0
+	}
+	return w, member
+}
+
+// mustYield reports whether a host needs an order to stop, whether or not it has the environment's labels.
+func (p orderPlanner) mustYield(host string) bool {
+	return slices.Contains(p.Home.Former, host) || p.Waits(host) && p.Reports[host].Serving != ""
+}
+
+// mustNotStart reports whether a home that does not run the service yet has to wait.
+func (p orderPlanner) mustNotStart(host string) bool {
+	return p.HasHome() && p.Reports[host].Number == 0 && (p.Home.Pending || p.Doubt(p.term.Generation) != "")
+}
+
+// keepsOrder reports whether a host that has left stays in view, so that `env status` can name the data that it still has.
+func (p orderPlanner) keepsOrder(host string) bool {
+	return !p.Deleted && len(p.Reports[host].SetAside) > 0 || slices.Contains(p.Home.Former, host)
+}
+
+// commandsOf returns the ids that a host's order names.
+func (p orderPlanner) commandsOf(host string) string {
+	var ids []string
+	for _, c := range p.Commands {
+		if c.Host == host && !c.State.Final() {
+			ids = append(ids, c.ID)
+		}
+	}
+	return strings.Join(ids, " ")
+}
+
+// labelsOf returns a host's labels if they decide which processes it runs.
+func (p orderPlanner) labelsOf(h model.Host) string {
+	none := &record.Rollout{}
+	if cmp.Or(p.Live, none).Revision.Service.Narrowed() || cmp.Or(p.Running, none).Revision.Service.Narrowed() {
+		return strings.Join(h.Labels, " ")
+	}
+	return ""
+}

@@ -1,0 +1,189 @@
+// The phases of a deployment, a restore and a move.
+//
+// The only host of a restore or a move is the new home. The old home, if it is another host, takes part as oldhome.go says. The
+// home changes in the transaction that makes the rollout live, and only that opens the new home's port.
+
+package plan
+
+import (
+	"cmp"
+	"slices"
+	"time"
+
+	"github.com/forgeyard/forgeyard/roles/service/internal/daemon/record"
+	"github.com/forgeyard/forgeyard/roles/service/internal/wire"
+	"github.com/forgeyard/forgeyard/roles/service/model"
+)
+
+const (
+	stageTimeout = 15 * time.Minute
+	stepTimeout  = time.Minute // beyond what the service's own settings allow
+)
+
+// phase is one row of a table of phases.
+type phase struct {
+	name    model.Phase
+	step    model.Step                  // that the hosts are to reach
+	hosts   func(r *record.Rollout) int // only so many hosts reach step, and the others stay prepared; nil: all
+	oldHome wire.HandoverStep           // that the old home is to reach
+	slow    bool                        // restic or `load` runs, so the backup's time limit is added
+
+	needed  func(r *record.Rollout) bool // nil: always
+	repeats bool                         // for as long as it is needed
+	begin   func(p *Planner, r *record.Rollout)
+}
+
+var deploymentPhases = []phase{
+	{name: model.Stage, step: model.Staged},
+	{name: model.Prepare, step: model.Prepared},
+	{name: model.Before, step: model.Ready, hosts: firstHost, needed: runsBefore, begin: grantLease},
+	{name: model.Canary, step: model.Applied, hosts: applyingHosts, begin: startCanaries},
+	{name: model.Soak, step: model.Applied, hosts: applyingHosts, needed: soaks},
+	{name: model.Apply, step: model.Applied, hosts: applyingHosts, needed: hasHostsLeft, repeats: true, begin: startBatch},
+	{name: model.Verify, step: model.Verified},
+	{name: model.Commit, step: model.Committed},
+}
+
+var restorePhases = []phase{
+	{name: model.Stage, step: model.Staged, slow: true},
+	{name: model.Prepare, step: model.Prepared},
+	{name: model.Fetch, step: model.Ready, slow: true, begin: noteChosenSnapshot},
+	{name: model.Handover, step: model.Prepared, oldHome: wire.Stopped, slow: true, needed: leavesHost},
+	{name: model.Apply, step: model.Applied, slow: true, begin: startNewHome},
+	{name: model.Verify, step: model.Verified},
+	{name: model.Commit, step: model.Committed},
+}
+
+var movePhases = []phase{
+	{name: model.Stage, step: model.Staged, slow: true},
+	{name: model.Prepare, step: model.Prepared},
+	{name: model.Copy, step: model.Prepared, oldHome: wire.Copied, slow: true},
+	{name: model.Handover, step: model.Prepared, oldHome: wire.Stopped, slow: true},
+	{name: model.Fetch, step: model.Ready, slow: true, begin: noteFinalSnapshot},
+	{name: model.Apply, step: model.Applied, slow: true, begin: startNewHome},
+	{name: model.Verify, step: model.Verified},
+	{name: model.Commit, step: model.Committed},
+}
+
+func firstHost(*record.Rollout) int       { return 1 }
+func applyingHosts(r *record.Rollout) int { return r.Progress.Applying }
+
+func soaks(r *record.Rollout) bool        { return r.Policy.Soak > 0 }
+func hasHostsLeft(r *record.Rollout) bool { return r.Progress.Applying < len(r.Progress.Hosts) }
+func leavesHost(r *record.Rollout) bool   { return r.Progress.OldHome != "" }
+
+func grantLease(p *Planner, r *record.Rollout) { r.Progress.BeforeUntil = p.now().Add(lease(r)) }
+
+func startCanaries(_ *Planner, r *record.Rollout) {
+	r.Progress.Applying = min(len(r.Progress.Hosts), max(1, r.Policy.Canary))
+}
+
+func startBatch(_ *Planner, r *record.Rollout) {
+	hosts := len(r.Progress.Hosts)
+	r.Progress.Applying = min(hosts, r.Progress.Applying+r.Policy.BatchSize(hosts))
+}
+
+func noteChosenSnapshot(p *Planner, r *record.Rollout) {
+	r.Progress.Snapshot = p.Reports[r.Restore.To].Snapshot
+}
+
+func noteFinalSnapshot(p *Planner, r *record.Rollout) {
+	r.Progress.Snapshot = oldHome{p, r}.said().Snapshot
+}
+
+func startNewHome(p *Planner, r *record.Rollout) {
+	r.Progress.Applying = 1
+	noteChosenSnapshot(p, r)
+}
+
+// phasesOf returns the rollout's present phase and those after it. A rollout that reverts has neither.
+func phasesOf(r *record.Rollout) (present phase, following []phase) {
+	table := deploymentPhases
+	switch r.Action {
+	case model.Restore:
+		table = restorePhases
+	case model.Move:
+		table = movePhases
+	}
+	if i := slices.IndexFunc(table, func(p phase) bool { return p.name == r.Progress.Phase }); i >= 0 {
+		return table[i], table[i+1:]
+	}
+	return phase{}, nil
+}
+
+// nextPhase returns the phase that follows the present one, if one does.
+func nextPhase(r *record.Rollout) (phase, bool) {
+	present, following := phasesOf(r)
+	if present.repeats && present.needed(r) {
+		return present, true
+	}
+	for _, next := range following {
+		if next.needed == nil || next.needed(r) {
+			return next, true
+		}
+	}
+	return phase{}, false
+}
+
+// stepOf is the step that the rollout's i-th host is to reach in the present phase.
+func stepOf(r *record.Rollout, i int) model.Step {
+	switch present, _ := phasesOf(r); {
+	case present.name == model.Stage && i > 0 && r.Revision.Unresolved(): // a tag may move, so the others pull the first host's digest
+		return model.NoStep
+	case present.hosts != nil && i >= present.hosts(r):
+		return model.Prepared
+	default:
+		return present.step
+	}
+}
+
+// restoreTime is how much longer a phase may take because restic or `load` runs in it.
+func restoreTime(r *record.Rollout) time.Duration {
+	if present, _ := phasesOf(r); !present.slow {
+		return 0
+	}
+	return r.Restore.Backup.TimeLimit() + time.Duration(2*r.Revision.Service.Drain)
+}
+
+// orderedStep is stepOf, or one step more where a rollout's only host would wait for no other. That saves two round trips.
+// Both of these steps only check: the host starts the candidate, and commits to it, only after that phase is stored.
+func orderedStep(r *record.Rollout, i int) model.Step {
+	switch phase := r.Progress.Phase; {
+	case !goesAhead(r):
+	case phase == model.Stage && !r.Revision.Unresolved():
+		return model.Prepared
+	case phase == model.Canary && r.Policy.Soak == 0:
+		return model.Verified
+	}
+	return stepOf(r, i)
+}
+
+func goesAhead(r *record.Rollout) bool { return len(r.Progress.Hosts) == 1 && r.Restore == nil }
+
+// timeout limits the current phase. Each host has shorter timeouts of its own, and reports why they expired.
+func timeout(r *record.Rollout) time.Duration {
+	s := r.Revision.Service
+	switch r.Progress.Phase {
+	case model.Stage:
+		return stageTimeout
+	case model.Before:
+		return time.Duration(s.Timeout+s.Drain) + stepTimeout
+	case model.Soak:
+		return time.Duration(r.Policy.Soak) + stepTimeout
+	case model.Canary, model.Apply, model.Revert:
+		limit := time.Duration(s.Health.Within+*cmp.Or(s.Health.Steady, new(model.Duration))+2*s.Drain) + stepTimeout
+		if r.Progress.Phase != model.Revert {
+			limit += time.Duration(s.FirstStartWithin() - s.Health.Within)
+		}
+		var slowest model.Duration // of the workers, which start after web
+		for _, p := range s.Processes {
+			slowest = max(slowest, p.Health.Within+*cmp.Or(p.Health.Steady, new(model.Duration)))
+		}
+		limit += time.Duration(slowest)
+		if len(s.Activate) > 0 {
+			limit += time.Duration(s.Timeout)
+		}
+		return limit
+	}
+	return stepTimeout
+}

@@ -1,0 +1,131 @@
+// Package plan decides what the coordinator stores next about an environment. It is pure: it reads the rows of one moment, and
+// uses neither SQL nor a clock.
+//
+// [Planner.Step] advances the home and the rollouts, and derives each host's order. phases.go has one table of phases each for a
+// deployment, a restore and a move. [Planner.CommandChanges] does the same for tasks.
+//
+// This file: the planner's input and output, and what its parts ask about hosts.
+package plan
+
+import (
+	"reflect"
+	"slices"
+	"time"
+
+	"github.com/forgeyard/forgeyard/fsm"
+	"github.com/forgeyard/forgeyard/roles/service/internal/daemon/record"
+	"github.com/forgeyard/forgeyard/roles/service/internal/wire"
+	"github.com/forgeyard/forgeyard/roles/service/model"
+)
+
+// reconnectTime is how long a host may be absent before a rollout is refused. The host may only be moving to another daemon.
+const reconnectTime = 5 * time.Second
+
+// Term describes the coordinator that plans.
+type Term struct {
+	Generation, Epoch uint64
+	Since             time.Time // when this coordinator first read the database
+	Feature           fsm.FeatureVersion
+	Gated             bool // maintenance forbids a new rollout
+}
+
+// Planner plans one step of one environment.
+type Planner struct {
+	*record.Environment
+	term     Term
+	snapshot record.Snapshot
+	hosts    map[string]model.Host
+}
+
+// Each returns a planner for each environment of a snapshot.
+func Each(s record.Snapshot, term Term) []*Planner {
+	hosts := map[string]model.Host{}
+	for _, h := range s.Hosts {
+		hosts[h.Name] = h
+	}
+	all := make([]*Planner, len(s.Environments))
+	for i, e := range s.Environments {
+		all[i] = &Planner{Environment: e, term: term, snapshot: s, hosts: hosts}
+	}
+	return all
+}
+
+// Step is what the coordinator must store in one transaction.
+type Step struct {
+	After       *record.Environment // as it is once the step is stored, apart from its orders
+	Rollouts    []record.Rollout    // the rows that change, in order
+	Receipt     *model.Receipt
+	HomeChanged bool
+	Orders      []Order  // that need a new stamp
+	Done        []string // the hosts whose order is no longer needed
+}
+
+// Empty reports whether there is nothing to store.
+func (s Step) Empty() bool { return len(s.Rollouts)+len(s.Orders)+len(s.Done) == 0 && !s.HomeChanged }
+
+// MayContinue reports whether the next step may be due at once. Otherwise the hosts' reports will wake the coordinator.
+func (s Step) MayContinue() bool {
+	awaitsHosts := s.Orders != nil && s.After.Running != nil && s.After.Running.Progress.Phase != model.Revert
+	return s.Rollouts != nil && !awaitsHosts
+}
+
+// Step plans the next step of the home and the rollouts. It works on a copy, because other workers read the snapshot.
+func (p *Planner) Step() Step {
+	next := &rolloutPlanner{Planner: new(*p)}
+	next.Environment = new(*p.Environment)
+	next.Waiting = slices.Clone(p.Waiting)
+	if p.Running != nil {
+		next.Running = new(*p.Running)
+	}
+	homes := homePlanner{next.Planner}
+	homes.update()
+	if !(admission{next}).begin() {
+		next.advance()
+	}
+	homes.chooseFirst() // a first rollout and the choice of its host are stored together
+	step := Step{After: next.Environment, Rollouts: next.changed, Receipt: next.receipt, HomeChanged: !reflect.DeepEqual(next.Home, p.Home)}
+	step.Orders, step.Done = orderPlanner{next.Planner}.orders()
+	return step
+}
+
+// WantsToFollow reports whether the release of the followed channel must be requested now.
+func (p *Planner) WantsToFollow() bool {
+	due, _ := p.Course(p.now())
+	return due && !p.term.Gated
+}
+
+// leases reports whether every daemon knows the lease of `before`.
+func (p *Planner) leases() bool { return p.term.Feature >= fsm.Feature4 }
+
+func (p *Planner) now() time.Time { return p.snapshot.Now }
+
+// report returns what a host has said about a rollout under this epoch. An older report may be outdated.
+func (p *Planner) report(r *record.Rollout, host string) (wire.Report, bool) {
+	report := p.Reports[host]
+	return report, report.Rollout == r.ID && report.Stamp.Generation == p.term.Generation && report.Stamp.Epoch == p.term.Epoch
+}
+
+// lost reports whether this coordinator has seen a host absent for the whole lifetime of its token.
+func (p *Planner) lost(host string) bool {
+	h, known := p.hosts[host]
+	return !known || !h.Present && h.LastSeen != nil && p.now().Sub(later(*h.LastSeen, p.term.Since)) > record.TokenTTL
+}
+
+// answered reports whether a host's report takes this coordinator's last order into account.
+func (p *Planner) answered(host string) bool {
+	order := p.Orders[host]
+	return order.Epoch == p.term.Epoch && order.Generation == p.term.Generation && p.Reports[host].Stamp.Compare(order.Stamp) >= 0
+}
+
+// connected also counts a host that may only be moving to another daemon.
+func (p *Planner) connected(host string) bool {
+	h := p.hosts[host]
+	return h.Present || h.LastSeen != nil && p.now().Sub(*h.LastSeen) < reconnectTime
+}
+
+func later(a, b time.Time) time.Time {
+	if a.After(b) {
+		return a
+	}
+	return b
+}

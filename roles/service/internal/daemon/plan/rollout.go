@@ -1,0 +1,279 @@
+// Taking the running rollout through its phases. A failure, a deadline, a lost host or an abort makes it revert.
+//
+// A rollout goes live only when every one of its hosts reports, under this epoch, that it has committed. One that has
+// begun to revert never goes forward again. A rollback or a stop has no phases: it is decided at once (claim.go).
+
+package plan
+
+import (
+	"cmp"
+	"fmt"
+	"regexp"
+	"slices"
+	"time"
+
+	"github.com/forgeyard/forgeyard/fsm"
+	"github.com/forgeyard/forgeyard/roles/service/internal/daemon/record"
+	"github.com/forgeyard/forgeyard/roles/service/model"
+)
+
+var imageDigest = regexp.MustCompile(`^sha(256|512):[0-9a-f]{64,128}$`)
+
+// rolloutPlanner advances the rollouts of its planner's environment in place, and collects what is to be stored.
+type rolloutPlanner struct {
+	*Planner
+	changed []record.Rollout
+	receipt *model.Receipt
+}
+
+func (p *rolloutPlanner) store(r *record.Rollout) { p.changed = append(p.changed, *r) }
+
+// advance takes at most one step, so each phase is stored, with its orders, before the next is considered. The exception is
+// a phase that the only host has already passed; see orderedStep.
+func (p *rolloutPlanner) advance() {
+	switch r := p.Running; {
+	case r == nil:
+	case r.Progress.Phase == model.Revert:
+		p.awaitRevert(r)
+	case r.Wins() && r.AbortedBy == "" && r.Progress.Generation == p.term.Generation: // a coordinator of an earlier build has begun it
+		p.decide(r)
+	default:
+		p.forward(r)
+	}
+}
+
+func (p *rolloutPlanner) drop(r *record.Rollout, state model.State, reason string) {
+	r.State, r.Progress.Reason = state, reason
+	p.store(r)
+}
+
+func (p *rolloutPlanner) enter(r *record.Rollout, phase model.Phase) {
+	if r.Progress.Phase != phase {
+		r.Progress.Phase, r.Progress.Phases = phase, append(r.Progress.Phases, model.PhaseStart{Phase: phase, At: p.now()})
+	}
+	r.Progress.Since, r.Progress.Epoch = p.now(), p.term.Epoch
+	p.store(r)
+}
+
+func (p *rolloutPlanner) forward(r *record.Rollout) {
+	var behind []string
+	for i, h := range r.Progress.Hosts {
+		if report, fresh := p.report(r, h); !fresh || !report.Step.Reaches(stepOf(r, i)) {
+			behind = append(behind, h)
+		} else if r.Progress.Phase == model.Prepare && runsBefore(r) && report.Before != "" { // a restored database knows of no lease
+			behind = append(behind, h)
+		}
+	}
+	if (oldHome{p.Planner, r}).behind() {
+		behind = append(behind, r.Progress.OldHome)
+	}
+	f := p.failure(r)
+	waited, limit := p.now().Sub(r.Progress.Since), timeout(r)+restoreTime(r)
+	switch {
+	case f.reason != "":
+	case r.Progress.Epoch != p.term.Epoch: // time without a coordinator does not count towards a timeout
+		p.enter(r, r.Progress.Phase)
+		return
+	case behind != nil && waited > limit:
+		f = failure{reason: fmt.Sprintf("%s did not finish the phase %s within %s", record.Names(behind), r.Progress.Phase, limit), blameless: true}
+	case behind != nil, r.Progress.Phase == model.Soak && waited < time.Duration(r.Policy.Soak):
+		return
+	default:
+		p.next(r)
+		if p.passedAhead(r) {
+			p.forward(r)
+		}
+		return
+	}
+	p.revert(r, f)
+}
+
+// failure is why a rollout reverts.
+type failure struct {
+	reason    string
+	log       []string
+	blameless bool // the cause lies with the fleet and not with the candidate
+}
+
+func (p *rolloutPlanner) revert(r *record.Rollout, f failure) {
+	r.Progress.Reason, r.Progress.Log, r.Progress.Blameless = f.reason, f.log, f.blameless || r.Restore != nil
+	p.enter(r, model.Revert)
+}
+
+// failure returns why the rollout must revert, or the zero value. A fault of the candidate takes precedence over a fault of
+// the fleet.
+func (p *rolloutPlanner) failure(r *record.Rollout) failure {
+	switch {
+	case r.AbortedBy != "":
+		return failure{reason: "aborted by " + r.AbortedBy}
+	case r.Progress.Generation != p.term.Generation:
+		return failure{reason: "the database was recovered while it ran, so its rows may be behind the hosts", blameless: true}
+	}
+	ofFleet := failure{reason: oldHome{p.Planner, r}.failure(), blameless: true}
+	for _, h := range r.Progress.Hosts {
+		switch report := p.Reports[h]; {
+		case report.Rollout == r.ID && report.BlamesCandidate():
+			return failure{reason: h + ": " + report.Failure, log: report.Log}
+		case report.Rollout == r.ID && report.Step.Reaches(model.Verified) && report.Files != r.FilesDigest:
+			return failure{reason: h + ": its files differ from the release's"}
+		case report.Rollout == r.ID && report.Step.Reaches(model.Staged) && r.Revision.Unresolved() && !imageDigest.MatchString(report.Image):
+			return failure{reason: h + ": it names no digest of the image"}
+		case ofFleet.reason != "":
+		case report.Rollout == r.ID && report.Failure != "":
+			ofFleet.reason, ofFleet.log = h+": "+report.Failure, report.Log
+		case p.downgrades(r, h):
+			ofFleet.reason = p.describeHold(h)
+		case p.lost(h):
+			ofFleet.reason = fmt.Sprintf("%s has been absent for %s", h, record.TokenTTL)
+		}
+	}
+	return ofFleet
+}
+
+func (p *rolloutPlanner) describeHold(host string) string {
+	return fmt.Sprintf("%s runs %s, which the database lacks; choose what is to run: forgeyard env deploy %s VERSION",
+		host, cmp.Or(p.Reports[host].Version, "nothing"), p.Name)
+}
+
+// chosen reports whether a person has requested this version, and the request did not come back with a restored database.
+func (p *rolloutPlanner) chosen(r *record.Rollout) bool {
+	automatic := r.RequestedBy == record.ByFollow || r.RequestedBy == record.ByWatch
+	return !automatic && r.Action != model.Restart && !r.RequestedAt.Before(p.term.Since)
+}
+
+// downgrades reports whether the rollout would replace a newer revision on a host although nobody has asked for that. A
+// restored database has old requests, and also old reports, which hide the newer revision until the hosts answer in the first
+// phase.
+func (p *rolloutPlanner) downgrades(r *record.Rollout, host string) bool {
+	report, fresh := p.report(r, host)
+	runsNewer := p.Holds(report) && report.Decision != p.LiveID && report.Revision != r.Revision.ID
+	hasJustAnswered := fresh && r.Progress.Phase == model.Stage
+	return hasJustAnswered && runsNewer && !p.chosen(r)
+}
+
+// next ends the present phase.
+func (p *rolloutPlanner) next(r *record.Rollout) {
+	progress := &r.Progress
+	progress.BeforeUntil = time.Time{} // if it ran, its host has reported its success
+	switch next, found := nextPhase(r); {
+	case progress.Phase == model.Stage && r.Revision.Unresolved():
+		progress.ImageDigest = p.Reports[progress.Hosts[0]].Image
+		r.Revision.ImageDigest = progress.ImageDigest
+		p.enter(r, model.Stage)
+	case progress.Phase == model.Commit:
+		p.decide(r)
+	case !found:
+		p.revert(r, failure{reason: fmt.Sprintf("this build does not know the phase %q", progress.Phase), blameless: true})
+	default:
+		progress.OldHomeStep = cmp.Or(next.oldHome, progress.OldHomeStep)
+		if next.begin != nil {
+			next.begin(p.Planner, r)
+		}
+		p.enter(r, next.name)
+	}
+}
+
+// passedAhead reports whether the only host has already taken the step of the phase that has just begun.
+func (p *rolloutPlanner) passedAhead(r *record.Rollout) bool {
+	phase := r.Progress.Phase
+	return goesAhead(r) && (phase == model.Prepare || phase == model.Verify) && p.Reports[r.Progress.Hosts[0]].Step.Reaches(stepOf(r, 0))
+}
+
+// decide makes the rollout live. The decision's number is higher than any that the hosts have seen, so a host that holds a
+// lost revision adopts it too.
+func (p *rolloutPlanner) decide(r *record.Rollout) {
+	if p.Live != nil {
+		r.Number = p.Live.Number
+	}
+	for host, report := range p.Reports {
+		if p.Selects(host) || p.hosts[host].Carries(r.Selector) {
+			r.Number = max(r.Number, report.Number)
+		}
+	}
+	r.Number++
+	outcome := "committed"
+	if r.Wins() {
+		outcome = "ordered"
+	}
+	p.finish(r, model.Live, func(string) (string, string) { return outcome, "" })
+	p.Live, p.LiveID = r, r.ID
+	if r.Action != model.Stop {
+		p.Served = r
+	}
+	if r.Restore != nil {
+		p.Home = p.Home.Assign(r.Restore.To, p.Fleet(p.term.Generation))
+		p.Home.Rollout, p.Home.Restored = r.ID, p.term.Feature >= fsm.Feature7
+	}
+}
+
+// awaitRevert ends the rollout once every host has confirmed the revert, or once no further confirmation can be expected.
+func (p *rolloutPlanner) awaitRevert(r *record.Rollout) {
+	if p.awaitBefore(r) {
+		return
+	}
+	var unconfirmed []string
+	expected := false
+	for _, h := range r.Progress.Hosts {
+		report, answered := p.Reports[h], p.answered(h)
+		if held := p.Holds(report) && report.Serving == r.Instance; !answered || report.Rollout == r.ID && report.Step != model.NoStep || held {
+			unconfirmed, expected = append(unconfirmed, h), expected || !p.lost(h) && !(answered && held)
+		}
+	}
+	if old := r.Progress.OldHome; (oldHome{p.Planner, r}).down() {
+		unconfirmed, expected = append(unconfirmed, old), expected || !p.lost(old)
+	}
+	if expected && p.now().Sub(later(r.Progress.Since, p.term.Since)) <= timeout(r) {
+		return
+	}
+	state := model.Reverted
+	if unconfirmed != nil {
+		state = model.Failed
+		r.Progress.Reason += "; no confirmation that the prior revision serves from " + record.Names(unconfirmed)
+	}
+	p.finish(r, state, func(host string) (outcome, detail string) {
+		report := p.Reports[host]
+		if report.Rollout == r.ID {
+			detail = report.Failure
+		}
+		if slices.Contains(unconfirmed, host) {
+			return "unconfirmed", cmp.Or(report.Problem, detail)
+		}
+		return "reverted", detail
+	})
+}
+
+func (p *rolloutPlanner) finish(r *record.Rollout, state model.State, outcomeOf func(host string) (outcome, detail string)) {
+	r.State = state
+	if p.Running == r {
+		p.Running = nil
+	}
+	p.store(r)
+	p.receipt = &model.Receipt{
+		Rollout: r.ID, Environment: p.Name, Action: r.Action, Outcome: state, Version: r.Revision.Version,
+		Revision: r.Revision.ID, Hosts: []model.HostOutcome{},
+		Reason: r.Progress.Reason, Log: r.Progress.Log, RequestedBy: r.RequestedBy, StartedAt: r.Progress.Phases[0].At, FinishedAt: p.now(), Epoch: p.term.Epoch,
+	}
+	p.receipt.Image, p.receipt.Snapshot = r.Revision.PinnedImage(), r.Progress.Snapshot
+	if prior := r.Progress.Replaces; prior != nil {
+		p.receipt.PriorVersion, p.receipt.PriorRevision = prior.Version, prior.Revision
+	} else if p.Live != nil { // a coordinator of an earlier build has claimed it
+		p.receipt.PriorVersion, p.receipt.PriorRevision = p.Live.Revision.Version, p.Live.Revision.ID
+	}
+	for _, h := range r.Progress.Hosts {
+		if report := p.Reports[h]; report.Rollout == r.ID {
+			p.receipt.Warning = cmp.Or(p.receipt.Warning, report.CandidateWarning)
+		}
+		outcome, detail := outcomeOf(h)
+		p.receipt.Hosts = append(p.receipt.Hosts, model.HostOutcome{Name: h, Outcome: outcome, Detail: detail})
+	}
+	if old := r.Progress.OldHome; old != "" {
+		outcome, detail := outcomeOf(old)
+		if state == model.Live {
+			outcome, detail = "ordered", "the old home stops, and keeps its volumes"
+		}
+		p.receipt.Hosts = append(p.receipt.Hosts, model.HostOutcome{Name: old, Outcome: outcome, Detail: detail})
+	}
+	for _, h := range r.Progress.Absent {
+		p.receipt.Hosts = append(p.receipt.Hosts, model.HostOutcome{Name: h, Outcome: "absent"})
+	}
+}

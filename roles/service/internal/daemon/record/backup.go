@@ -1,0 +1,88 @@
+// What the fleet knows about an environment's backups.
+
+package record
+
+import (
+	"cmp"
+	"fmt"
+	"time"
+
+	"github.com/forgeyard/forgeyard/roles/service/internal/wire"
+	"github.com/forgeyard/forgeyard/roles/service/model"
+)
+
+// LastBackup is the column last_backup of forge.environments.
+type LastBackup struct {
+	Repository string         `json:"repository,omitempty"`
+	Taken      model.Snapshot `json:"taken,omitzero"`
+
+	// The following are stored from feature version 7 on.
+	wire.Doubts
+	Generation uint64        `json:"generation,omitempty"` // in which Taken was recorded
+	At         time.Time     `json:"at,omitzero"`          // when Taken was requested, by the database's clock; the host's may be wrong
+	Took       time.Duration `json:"took,omitempty"`
+	Older      int           `json:"older,omitempty"` // the number of snapshots that the column snapshots leaves out
+}
+
+// In returns what is known about one repository.
+func (b LastBackup) In(repository string) LastBackup {
+	if b.Repository != repository {
+		return LastBackup{Repository: repository}
+	}
+	return b
+}
+
+// After adds the result of a backup or of a check.
+func (b LastBackup) After(r wire.BackupResult, generation uint64, requested time.Time) LastBackup {
+	b = b.In(r.Repository)
+	if r.Checked {
+		b.Damage = r.Damage
+		return b
+	}
+	b.Taken, b.Generation, b.Took, b.Older, b.Shrunk = r.Taken, generation, r.Took, r.Older, cmp.Or(b.Shrunk, r.Shrunk)
+	b.At = requested
+	if b.Shrunk == "" && !r.Oversized {
+		b.Sound = r.Taken
+	}
+	return b
+}
+
+// Accepted ends all doubts, and makes the last snapshot the one with which the next is compared.
+func (b LastBackup) Accepted() LastBackup {
+	if b.Shrunk != "" {
+		b.Sound = b.Taken
+	}
+	b.Shrunk, b.Damage = "", ""
+	return b
+}
+
+// overdueAfter is how long after a due time a backup may be missing.
+const overdueAfter = time.Hour
+
+// NewestBackup returns the newest complete snapshot in the environment's present repository, or nil.
+func (e *Environment) NewestBackup() *model.Snapshot {
+	if b := e.Settings.Backup; b != nil && e.LastBackup.In(b.Repository).Taken.ID != "" {
+		return &e.LastBackup.Taken
+	}
+	return nil
+}
+
+// BackupOverdue says how an environment that serves has missed its schedule; "" if it has not.
+func (e *Environment) BackupOverdue(now time.Time) string {
+	if e.Settings.Backup == nil || e.Deleted || !e.Serves() {
+		return ""
+	}
+	since, what := e.SetAt, "no backup has succeeded yet"
+	if last := e.NewestBackup(); last != nil {
+		since, what = cmp.Or(e.LastBackup.At, last.Time), "the last complete backup is "+last.Summary()
+	}
+	due, err := e.Settings.Backup.Tasks()[model.BackupTask].Next(since)
+	patience := overdueAfter
+	if open := e.OpenStart(model.BackupTask); open != nil && open.State == model.CommandRunning { // it may be large, or it may hang
+		patience += 2 * e.LastBackup.Took
+	}
+	if err != nil || now.Sub(due) < patience {
+		return ""
+	}
+	return fmt.Sprintf("%s, and one was due at %s", what, due.UTC().Format("2006-01-02 15:04 UTC"))
+}

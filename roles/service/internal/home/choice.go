@@ -1,0 +1,123 @@
+// The coordinator's side: which host is the home. That changes only when a person asks for it, or when a host's record shows that
+// the database has lost such a change.
+
+package home
+
+import (
+	"maps"
+	"slices"
+
+	"github.com/forgeyard/forgeyard/roles/service/internal/wire"
+)
+
+// numbersPerGeneration makes a choice after a restore of the database outrank those that the database has lost.
+const numbersPerGeneration = 1000
+
+// Choice is the column home of forge.environments. It outlasts the deletion of the environment, as the volumes do.
+type Choice struct {
+	Host       string `json:"host,omitempty"`       // "": there is no home
+	Number     uint64 `json:"number,omitempty"`     // only rises
+	Generation uint64 `json:"generation,omitempty"` // in which the coordinator chose the host
+	Rollout    string `json:"rollout,omitempty"`    // the last restore or move that went live
+	Request    string `json:"request,omitempty"`    // the id of the last request of `env home` that was handled
+	Stored     bool   `json:"stored,omitempty"`     // the host has reported that it has synced this number
+	// Former lists the hosts that may have run the service, and have not confirmed that they have stopped and synced this number.
+	Former []string `json:"former,omitempty"`
+	// Pending says that the home does not start the service yet, because one of Former is connected.
+	Pending  bool `json:"pending,omitempty"`
+	Restored bool `json:"restored,omitempty"` // see wire.Home
+}
+
+// Fleet is what the coordinator knows about the hosts.
+type Fleet struct {
+	Generation uint64
+	Reports    map[string]wire.Report // by host
+	Selects    func(host string) bool // whether the environment has chosen a host; any host can report about any name
+}
+
+// For returns the choice as a host is told of it.
+func (c Choice) For(host string) wire.Home {
+	here := c.Host == host
+	return wire.Home{Number: c.Number, Host: c.Host, Here: here, Rollout: c.Rollout, Stored: c.Stored && here, Restored: c.Restored}
+}
+
+// trusts reports whether a host's record may overrule the database. A host can know better only if the database has been
+// restored, or has chosen its first home without knowing of an earlier one.
+func (c Choice) trusts(host string, f Fleet) bool {
+	restored := c.Number > 0 && c.Generation != f.Generation
+	return restored || c.Number <= 1 && f.Selects(host)
+}
+
+// Rival returns another home that a host has recorded under the same number. Nobody can then tell which has the newest data.
+func (c Choice) Rival(f Fleet) (rival string, found bool) {
+	for _, host := range slices.Sorted(maps.Keys(f.Reports)) {
+		r := f.Reports[host].Home
+		contradicts := r != nil && r.Number == c.Number && r.Host != c.Host
+		if contradicts && c.Host != "" && c.trusts(host, f) {
+			return r.Host, true
+		}
+	}
+	return "", false
+}
+
+// Adopt lets the hosts' records win over a restored database.
+func (c Choice) Adopt(f Fleet) Choice {
+	for _, host := range slices.Sorted(maps.Keys(f.Reports)) {
+		if r := f.Reports[host].Home; r != nil && r.Number > c.Number && c.trusts(host, f) {
+			c = Choice{
+				Host: r.Host, Number: r.Number, Generation: c.Generation, Rollout: r.Rollout, Request: c.Request, Former: c.former(r.Host, f),
+				Restored: r.Restored, Pending: true, // the old home may have stored the record, and still be stopping
+			}
+		}
+	}
+	return c
+}
+
+// Assign makes a host the home. host is "" if the environment no longer has a home.
+func (c Choice) Assign(host string, f Fleet) Choice {
+	number := c.Number
+	for name, report := range f.Reports {
+		if report.Home != nil && (f.Selects(name) || c.trusts(name, f)) {
+			number = max(number, report.Home.Number)
+		}
+	}
+	return Choice{
+		Host: host, Number: max(number+1, f.Generation*numbersPerGeneration), Generation: f.Generation,
+		Rollout: c.Rollout, Request: c.Request, Former: c.former(host, f),
+	}
+}
+
+// AssignFirst is Assign for a home that no person has chosen. The very first one gets the lowest number, which any record that
+// the database has lost outranks.
+func (c Choice) AssignFirst(host string, f Fleet) Choice {
+	if c.Number > 0 {
+		return c.Assign(host, f)
+	}
+	return Choice{Host: host, Number: 1, Generation: f.Generation, Request: c.Request}
+}
+
+// former lists the hosts that must hear that another one is the home.
+func (c Choice) former(home string, f Fleet) []string {
+	if home == "" {
+		return nil
+	}
+	hosts := append(slices.Clone(c.Former), c.Host)
+	for name, report := range f.Reports {
+		runs, wasHome := report.Number > 0 && f.Selects(name), report.Home != nil && report.Home.Here
+		if runs || wasHome {
+			hosts = append(hosts, name)
+		}
+	}
+	slices.Sort(hosts)
+	return slices.DeleteFunc(slices.Compact(hosts), func(name string) bool { return name == "" || name == home })
+}
+
+// Confirm notes which former homes have yielded, and whether the home has stored its record.
+func (c Choice) Confirm(f Fleet, yielded, connected func(host string) bool) Choice {
+	c.Former = slices.DeleteFunc(slices.Clone(c.Former), yielded)
+	c.Pending = c.Pending && slices.ContainsFunc(c.Former, connected)
+	if r := f.Reports[c.Host].Home; r != nil && r.Number == c.Number && r.Here {
+		c.Stored = true
+	}
+	return c
+}

@@ -1,0 +1,152 @@
+// Package home has the rules that keep a service from running on the wrong volumes. They are pure functions, which the
+// coordinator and the hosts share.
+//
+// The home is the one host that holds an environment's data. The coordinator stores its [Choice] of that host with a number
+// that only rises, and sends the choice with each order. Each host stores the highest choice that it has seen as a [Record]
+// beside its volumes. After a restore of the database, those records win.
+//
+// A restore or a move changes the home in three stored steps. The old home stores a [Stop] and ends the service. The new home
+// swaps its volumes under a journal, and starts the service with its port closed. The coordinator then stores the new choice,
+// which lets the new home keep its volumes and open the port. Until that last step, any failure brings the old state back.
+//
+// [Host.Permit] is the only place that decides what a host may do with its volumes.
+//
+// This file: that decision.
+package home
+
+import (
+	"cmp"
+	"fmt"
+	"strings"
+
+	"github.com/forgeyard/forgeyard/roles/service/internal/wire"
+)
+
+// Host is what one host knows about an environment's data.
+type Host struct {
+	Environment string
+	Generation  uint64 // of the last order
+
+	Record Record // stored in home.json
+	Stop   Stop   // stored in state.json
+	Swap   string // stored in swap.json: the rollout whose volumes are in place, and may yet be taken back
+
+	Lost        bool // the host was the home, and no longer has what it had stored
+	Dismissed   bool // the fleet has revoked the host's certificate, so the host would not hear of a new home
+	SwapUnknown bool // swap.json is damaged
+	Paused      bool // a backup is copying the volumes at rest
+}
+
+// Activity is what the host is doing. Restore and Undecided are ids of rollouts, or "".
+type Activity struct {
+	Restore string // whose candidate is to run on restored volumes
+	// Undecided is a rollout to which the host has committed without hearing how it ended. The old volumes must not serve then,
+	// because their writes would be set aside if the rollout went live.
+	Undecided string
+	Idle      bool // no process uses the volumes
+}
+
+// Runs says which processes may use the volumes.
+type Runs int
+
+// The values of Runs.
+const (
+	Nothing   Runs = iota
+	Candidate      // only the candidate of a restore, with its port closed
+	Service        // the service, and new tasks and commands
+)
+
+// Permit is what a host may do with its volumes.
+type Permit struct {
+	Runs         Runs
+	StopCommands bool       // running tasks and commands must end
+	Swap         SwapAction // the next step of a restore
+	// Refusal says why the service may not run, if only a person or a new home can change that. Rollouts other than restores fail.
+	Refusal string
+}
+
+// SwapAction is what the host must do next about the volumes of a restore.
+type SwapAction int
+
+// The actions.
+const (
+	SwapNothing SwapAction = iota
+	SwapWait               // for processes to end, or for the rollout's outcome
+	SwapBegin              // put the fetched volumes in place
+	SwapTry                // let the candidate run on them
+	SwapKeep               // store the record, and then delete the journal
+	SwapUndo               // put the old volumes back
+)
+
+// Permit returns what the host may do now.
+func (h Host) Permit(a Activity) Permit {
+	p := Permit{Swap: h.nextSwap(a), Refusal: cmp.Or(h.barred(), h.Doubt())}
+	mayBeReplaced := h.Stop.Rollout != "" || h.Dismissed && h.Record.Here
+	swapping := p.Swap != SwapNothing && p.Swap != SwapTry
+	p.StopCommands = p.Refusal != "" || mayBeReplaced || swapping
+	switch {
+	case p.Swap == SwapTry:
+		p.Runs = Candidate
+	case !p.StopCommands && !h.Paused:
+		p.Runs = Service
+	}
+	return p
+}
+
+func (h Host) nextSwap(a Activity) SwapAction {
+	switch pending := h.Swap != ""; {
+	case h.SwapUnknown:
+		return SwapWait
+	case !pending && a.Restore == "":
+		return SwapNothing
+	case pending && h.Swap == h.Record.Rollout:
+		return SwapKeep
+	case h.Swap == a.Restore:
+		return SwapTry
+	case !a.Idle, pending && h.Swap == a.Undecided:
+		return SwapWait
+	case pending:
+		return SwapUndo
+	}
+	return SwapBegin
+}
+
+// Follow takes over the part of an order that concerns the data. If the host must not run the service on the volumes that it has,
+// Follow removes the decision from the order and reports true.
+func (h *Host) Follow(o *wire.Order, cluster string) (barred bool) {
+	h.Generation, h.Stop = o.Stamp.Generation, h.Stop.follow(o)
+	h.Record, h.Lost = h.Record.In(cluster).follow(o.Home, cluster, h.Swap)
+	if barred = h.barred() != ""; barred {
+		o.Live, o.Dormant = wire.Decision{}, nil
+	}
+	return barred
+}
+
+func (h Host) barred() string {
+	if h.Record.Elsewhere() && !h.Lost {
+		return fmt.Sprintf("%s holds the data, so this host's volumes are outdated", h.Record.Host)
+	}
+	return h.Loss()
+}
+
+// Loss says that the home no longer has its data, and what to do; "" if nothing is lost.
+func (h Host) Loss() string {
+	if !h.Lost && !h.Record.Emptied {
+		return ""
+	}
+	what := "the data"
+	if names := h.Record.LostVolumes(); names != nil {
+		what += " of the volume " + strings.Join(names, " and ")
+	}
+	return fmt.Sprintf("this host is the home, but its disk no longer has %s; bring it back with: forgeyard env restore %s; "+
+		"or start with what is there: forgeyard env home %[2]s HOST", what, h.Environment)
+}
+
+// Doubt says why the host stays stopped after a restore of the database; "" unless that happened during a hand-over.
+func (h Host) Doubt() string {
+	if h.Stop.Rollout == "" || h.Stop.Generation == h.Generation {
+		return ""
+	}
+	return fmt.Sprintf("it was handing its data over to another host, and a restore of the database has lost how that ended; "+
+		"bring that host back, or choose: forgeyard env home %s HOST", h.Environment)
+}

@@ -1,0 +1,76 @@
+// What a host stores about the home, and how an order changes that.
+
+package home
+
+import (
+	"time"
+
+	"github.com/forgeyard/forgeyard/roles/service/internal/wire"
+)
+
+// Record is the content of home.json, which is a stored format. It outlasts state.json.
+type Record struct {
+	wire.Home
+	Cluster      string            `json:"cluster,omitempty"`
+	VolumesSince time.Time         `json:"volumes_since,omitzero"` // when the host first had volumes of the environment
+	Emptied      bool              `json:"emptied,omitempty"`      // the home has found that volumes are gone
+	Volumes      map[string]Volume `json:"volumes,omitempty"`      // those that have had files; from feature version 7
+}
+
+// In returns the record as far as it holds in a cluster. Another fleet counts from the beginning.
+func (r Record) In(cluster string) Record {
+	if r.Cluster != "" && cluster != "" && r.Cluster != cluster {
+		return Record{VolumesSince: r.VolumesSince}
+	}
+	return r
+}
+
+// follow returns the record after an order, and whether the order shows that the host has lost its data. swap is Host.Swap.
+func (r Record) follow(ordered *wire.Home, cluster, swap string) (_ Record, lost bool) {
+	switch {
+	case ordered == nil || ordered.Number <= r.Number:
+		return r, false
+	case ordered.Here && ordered.Stored: // the host has had this record before
+		return r, true
+	case ordered.Here && ordered.Restored && swap != ordered.Rollout: // the host has had the restored volumes
+		return r, true
+	}
+	r = Record{Home: *ordered, Cluster: cluster, VolumesSince: r.VolumesSince}
+	r.Stored = false
+	return r, false
+}
+
+// Elsewhere reports whether another host holds the data.
+func (r Record) Elsewhere() bool { return r.Host != "" && !r.Here }
+
+// Outdates reports whether this host is the home, and an order does not know that, as after a restore of the database.
+func (r Record) Outdates(ordered *wire.Home) bool {
+	if !r.Here {
+		return false
+	}
+	return ordered == nil || ordered.Number < r.Number || ordered.Number == r.Number && !ordered.Here
+}
+
+// Stop is the restore or the move for which the host has stopped the service. It is stored, and has no timeout: the
+// coordinator may start the new home at any moment, so only an order can say that it is safe to serve again.
+type Stop struct {
+	Rollout    string `json:"rollout"`
+	Generation uint64 `json:"generation"`
+	Home       uint64 `json:"home"` // the number of the home at that time
+}
+
+// follow returns the state after an order. A database that was restored meanwhile does not know whether the new home has
+// started, so the stop then lasts until a host's record or a person has chosen a home.
+func (s Stop) follow(o *wire.Order) Stop {
+	var home uint64
+	if o.Home != nil {
+		home = o.Home.Number
+	}
+	switch {
+	case s.Rollout != "" && o.Stamp.Generation != s.Generation && home <= s.Home:
+		return s
+	case o.Handover != nil && o.Handover.Step == wire.Stopped:
+		return Stop{Rollout: o.Handover.Rollout, Generation: o.Stamp.Generation, Home: home}
+	}
+	return Stop{}
+}

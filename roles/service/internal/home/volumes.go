@@ -1,0 +1,86 @@
+// Telling a volume that was lost from one that the service itself has emptied. A marker in the volume cannot do that, because
+// databases refuse to initialize a folder that is not empty.
+
+package home
+
+import (
+	"maps"
+	"slices"
+)
+
+// Volume is what the home knows about a volume that has had files.
+type Volume struct {
+	Inode   uint64 `json:"inode"`             // of its folder; a disk that is not mounted shows another one
+	Filled  bool   `json:"filled,omitempty"`  // it had files when the host last looked
+	Scratch bool   `json:"scratch,omitempty"` // the service has emptied it before, and may have done so again just before a crash
+	Lost    bool   `json:"lost,omitempty"`
+}
+
+// Folder is a volume as the host finds it now. The zero value is a folder that is missing.
+type Folder struct {
+	Inode  uint64
+	Filled bool
+}
+
+// Survey is one look at the volumes.
+type Survey struct {
+	Look   func(volume string) Folder
+	Track  []string // the volumes that are recorded once they have files
+	Needed []string // the volumes without which the service must not start
+	Used   bool     // a process of the service has run since the last survey
+}
+
+// After returns the record after a survey. A loss stays until Recheck, so that nothing starts while files are being copied back.
+func (r Record) After(s Survey) Record {
+	if !r.Here || r.Emptied {
+		return r
+	}
+	known := map[string]Volume{}
+	for _, name := range s.Track {
+		known[name] = Volume{}
+	}
+	maps.Copy(known, r.Volumes)
+	for name, v := range known {
+		switch now := s.Look(name); {
+		case now.Filled:
+			known[name] = Volume{Inode: now.Inode, Filled: true, Scratch: v.Scratch}
+		case v == Volume{}:
+			delete(known, name)
+		case !v.Filled:
+		case now.Inode == v.Inode && (s.Used || v.Scratch):
+			known[name] = Volume{Inode: now.Inode, Scratch: true}
+		case slices.Contains(s.Needed, name):
+			v.Lost, r.Emptied = true, true
+			known[name] = v
+		}
+	}
+	if len(known) > 0 {
+		r.Volumes = known
+	}
+	return r
+}
+
+// Recheck returns the record at the keeper's start, when a disk may be missing or may be back. present has the volumes on the
+// disk, and needed those of the instance that the host ran last.
+func (r Record) Recheck(look func(volume string) Folder, present, needed []string) Record {
+	filled := func(name string) bool { return look(name).Filled }
+	switch lost := r.LostVolumes(); {
+	case lost != nil:
+		r.Emptied = len(slices.DeleteFunc(lost, filled)) > 0
+	case r.Emptied:
+		r.Emptied = !slices.ContainsFunc(present, filled)
+	case r.Here && len(needed) > 0 && len(r.Volumes) == 0: // before feature version 7 only a loss of all volumes shows
+		r.Emptied = len(present) == 0
+	}
+	return r
+}
+
+// LostVolumes returns the sorted names of the volumes that were found missing or empty.
+func (r Record) LostVolumes() (names []string) {
+	for _, name := range slices.Sorted(maps.Keys(r.Volumes)) {
+		if r.Volumes[name].Lost {
+			names = append(names, name)
+		}
+	}
+	return names
+}

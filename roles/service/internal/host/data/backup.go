@@ -1,0 +1,187 @@
+// The tasks that run restic.
+
+package data
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"strings"
+	"time"
+
+	"github.com/forgeyard/forgeyard/roles/internal/restic"
+	"github.com/forgeyard/forgeyard/roles/service/internal/host/folder"
+	"github.com/forgeyard/forgeyard/roles/service/internal/host/output"
+	"github.com/forgeyard/forgeyard/roles/service/internal/host/process"
+	"github.com/forgeyard/forgeyard/roles/service/internal/host/tasks"
+	"github.com/forgeyard/forgeyard/roles/service/internal/host/volumes"
+	"github.com/forgeyard/forgeyard/roles/service/internal/pipes"
+	"github.com/forgeyard/forgeyard/roles/service/internal/wire"
+	"github.com/forgeyard/forgeyard/roles/service/model"
+)
+
+const (
+	// rereadEvery is how often a backup reads every file, because a write through mmap need not change a file's times. It is
+	// less than a day, so that a daily backup always does.
+	rereadEvery = 23 * time.Hour
+	// maxStops is how often one backup stops the service only to find that another restic has just locked the repository.
+	maxStops = 3
+)
+
+// Backups implements tasks.Backups.
+type Backups struct {
+	*repositories
+	pause *pause // belongs to the loop
+
+	// The repositories' lock protects the following.
+	rereadAt  time.Time
+	damage    string // found by the last check
+	checkedAt time.Time
+}
+
+// Run runs one of the tasks of model.Backup. It is safe for concurrent use.
+func (b *Backups) Run(ctx context.Context, job tasks.BackupJob) (result *wire.BackupResult, err error) {
+	began := time.Now()
+	unlock, err := b.lock(ctx)
+	if err != nil {
+		return nil, err
+	}
+	defer unlock()
+	if b.checkedAt.After(began) { // the daemon did not know this result when it granted the task
+		job.Repository.Damage = b.damage
+	}
+	err = b.use(job.Repository, job.Revision, job.Task, job.Log, func(repository restic.Repository) (err error) {
+		switch job.Task {
+		case model.BackupInitTask:
+			return repository.Init(ctx)
+		case model.BackupCheckTask: // a sample could miss what the last check has found
+			return repository.Check(ctx, job.Repository.Damage != "")
+		}
+		result, err = b.backUp(ctx, repository, job)
+		return err
+	})
+	if job.Task == model.BackupCheckTask && (err == nil || errors.Is(err, restic.ErrDamaged)) {
+		b.damage, b.checkedAt = "", time.Now()
+		if err != nil {
+			b.damage = err.Error()
+		}
+		result = &wire.BackupResult{Repository: job.Repository.Repository, Checked: true, Damage: b.damage}
+	}
+	return result, err
+}
+
+// backUp returns a result if the repository has the new snapshot, and an error unless all is well.
+func (b *Backups) backUp(ctx context.Context, repository restic.Repository, job tasks.BackupJob) (*wire.BackupResult, error) {
+	settings, began := job.Repository, time.Now()
+	reread := time.Since(b.rereadAt) >= rereadEvery || settings.Damage != ""
+	c, err := b.take(ctx, repository, job, reread)
+	if err != nil {
+		b.rereadAt = time.Time{} // the next backup may be compared with a partial snapshot
+		return nil, err
+	}
+	if reread {
+		b.rereadAt = began
+	}
+	policy := restic.Retention{Keep: restic.Keep(settings.Keep), Wait: settings.Problem(settings.Of) != "" || c.killed != ""}
+	if settings.Sound.ID != "" {
+		policy.Baseline = &settings.Sound.Bytes
+	}
+	outcome, err := restic.Conclude(ctx, repository, c.snapshot, policy)
+	if len(outcome.Snapshots) == 0 {
+		return nil, err
+	}
+	result := &wire.BackupResult{
+		Repository: settings.Repository, Taken: describe(c.snapshot), Older: max(0, len(outcome.Snapshots)-wire.MaxSnapshots), Took: time.Since(began),
+		Shrunk: outcome.Shrunk, Oversized: job.Stopped,
+	}
+	for _, s := range outcome.Snapshots[:len(outcome.Snapshots)-result.Older] {
+		result.Snapshots = append(result.Snapshots, describe(s))
+	}
+	settings.Shrunk = cmp.Or(settings.Shrunk, outcome.Shrunk)
+	if problem := settings.Problem(settings.Of); problem != "" {
+		return result, errors.New("the backup was stored, but " + problem)
+	}
+	if c.killed != "" {
+		return result, fmt.Errorf("the snapshot %s may lack the last writes, so no snapshot is deleted: %s", result.Taken.ID, c.killed)
+	}
+	return result, err
+}
+
+// taken is a new snapshot.
+type taken struct {
+	snapshot restic.Snapshot
+	killed   string // says that the service did not stop by itself
+}
+
+// take makes the files consistent, as service.yaml says, and copies them.
+func (b *Backups) take(ctx context.Context, repository restic.Repository, job tasks.BackupJob, reread bool) (t taken, err error) {
+	s := job.Revision.Service
+	contents := restic.Contents{
+		Version: job.Revision.Version, Paths: append(volumePaths(s.VolumeNames()), folder.DataName), Extra: job.Repository.Extra, Reread: reread,
+	}
+	if len(s.Backup.Volumes) > 0 {
+		contents.Paths, contents.Dump = volumePaths(s.Backup.Volumes), len(s.Backup.Load) > 0
+	}
+	switch {
+	case job.Stopped: // no server could answer a dump, but all files are at rest
+		contents.Paths, contents.Dump, contents.Reread = allPaths(b.Folder), false, true
+		if killed := b.Runner.KilledSince(time.Time{}); killed != "" {
+			_, _ = fmt.Fprintf(job.Log, "== warning: the files may lack the last writes: %s\n", killed)
+		}
+		t, err = b.whilePaused(ctx, job, func(ctx context.Context) (restic.Snapshot, error) { return repository.Backup(ctx, contents) })
+	case s.Backup.Stop:
+		t, err = b.copyWithStop(ctx, repository, job, contents)
+	default:
+		if err = s.CheckCopyIsSafe(); err == nil && len(s.Backup.Dump) > 0 {
+			err = b.dump(ctx, job, contents.Paths)
+		}
+		if err == nil {
+			t.snapshot, err = repository.Backup(ctx, contents)
+		}
+	}
+	if now, changed := errors.AsType[otherRevision](err); changed {
+		job.Revision, job.Stopped = now.Revision, false
+		return b.take(ctx, repository, job, reread)
+	}
+	return t, err
+}
+
+// copyWithStop waits for locks and uploads what it can while the service runs, and stops the service only for the rest.
+func (b *Backups) copyWithStop(ctx context.Context, repository restic.Repository, job tasks.BackupJob, contents restic.Contents) (taken, error) {
+	contents.Partial = true
+	for stops := 1; ; stops++ {
+		first, err := repository.Backup(ctx, contents)
+		if err != nil {
+			return taken{}, err
+		}
+		t, err := b.whilePaused(ctx, job, func(ctx context.Context) (restic.Snapshot, error) {
+			return repository.Backup(ctx, finalCopy(b.Folder, contents, first))
+		})
+		if !errors.Is(err, restic.ErrLocked) || stops == maxStops {
+			return t, err
+		}
+	}
+}
+
+// dump runs the service's dump, and fails unless that has written into one of the folders that are copied.
+func (b *Backups) dump(ctx context.Context, job tasks.BackupJob, paths []string) error {
+	steps := job.Revision.Service.Backup
+	for _, warning := range pipes.Warnings(steps) {
+		_, _ = fmt.Fprintf(job.Log, "== warning: %s\n", warning)
+	}
+	before := volumes.TakeInventory(b.Folder, paths)
+	dump := process.Command{Purpose: process.Task, Name: job.Task, Argv: pipes.Strict(steps.Dump), Until: job.Until, Started: func() {}, Copy: job.Log}
+	if err := b.Runner.Run(ctx, job.Revision, dump, new(output.Tail)); err != nil {
+		return fmt.Errorf("the dump has failed, so nothing was uploaded: %w", err)
+	}
+	switch after := volumes.TakeInventory(b.Folder, paths); {
+	case after.HasNewContent(before):
+	case after.Incomplete:
+		_, _ = fmt.Fprintln(job.Log, "== warning: the keeper may not look into the volumes, so it cannot tell whether the dump has written anything")
+	default:
+		return fmt.Errorf("the dump has written nothing new into %s, so nothing was uploaded; let it write to a file there, and not to its output",
+			strings.Join(paths, " or "))
+	}
+	return nil
+}

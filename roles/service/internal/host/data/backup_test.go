@@ -1,0 +1,122 @@
+// When a backup succeeds, and for how long it stops the service.
+
+package data
+
+import (
+	"fmt"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/forgeyard/forgeyard/roles/internal/restic"
+	"github.com/forgeyard/forgeyard/roles/service/internal/home"
+	"github.com/forgeyard/forgeyard/roles/service/internal/host/process"
+	"github.com/forgeyard/forgeyard/roles/service/internal/wire"
+	"github.com/forgeyard/forgeyard/roles/service/model"
+)
+
+func TestDumpMustWriteSomethingNew(t *testing.T) {
+	withHome(t, model.BackupSteps{Dump: []string{"dump"}, Load: []string{"load"}, Volumes: []string{"dumps"}}, func(t *testing.T, f *fixture) {
+		f.onDump = func() error { f.write("dumps/all", "rows"); return nil }
+		require.True(t, f.backUp().Taken.Dump)
+		for _, dump := range []func() error{
+			func() error { return nil },
+			func() error { f.write("rows/elsewhere", "rows"); return nil },
+			func() error { f.write("dumps/all", ""); return nil },
+			func() error { f.write("dumps/all", "half"); return process.ExitError{Code: 1} },
+		} {
+			f.onDump = dump
+			_, err := f.task(model.BackupTask, false)
+			require.ErrorContains(t, err, "so nothing was uploaded")
+		}
+		require.Len(t, f.copies, 1)
+	})
+}
+
+func TestStoppedEnvironmentHasAllVolumesCopied(t *testing.T) {
+	withHome(t, model.BackupSteps{Volumes: []string{"dumps"}}, func(t *testing.T, f *fixture) {
+		var paths []string
+		f.onBackup = func(c restic.Contents) error { paths = c.Paths; return nil }
+		_, err := f.task(model.BackupTask, true)
+		require.NoError(t, err)
+		require.Equal(t, []string{"volumes/dumps", "volumes/rows", "data"}, paths)
+	})
+}
+
+func TestOneBackupADayReadsEveryFile(t *testing.T) {
+	withHome(t, model.BackupSteps{}, func(t *testing.T, f *fixture) {
+		for range 4 {
+			require.Len(t, f.backUp().Snapshots, 1)
+			time.Sleep(12 * time.Hour)
+		}
+		require.Equal(t, []string{"reread", "", "reread", ""}, f.copies)
+	})
+}
+
+func TestLongListSaysHowManySnapshotsItLeavesOut(t *testing.T) {
+	withHome(t, model.BackupSteps{}, func(t *testing.T, f *fixture) {
+		f.settings.Keep = model.Keep{}
+		f.backUp()
+		for n := range wire.MaxSnapshots {
+			file := fmt.Sprintf("%s/db/production/%d.json", strings.TrimPrefix(f.settings.Repository, "rest:"), n)
+			require.NoError(t, os.WriteFile(file, fmt.Appendf(nil, `{"ID": "%08d"}`, n), 0o600))
+		}
+		require.Equal(t, 2, f.backUp().Older)
+	})
+}
+
+func TestBackupAfterAFailedCheckFailsAndDeletesNothing(t *testing.T) {
+	withHome(t, model.BackupSteps{}, func(t *testing.T, f *fixture) {
+		require.NoError(t, os.RemoveAll(filepath.Join(strings.TrimPrefix(f.settings.Repository, "rest:"), "db/production", f.backUp().Taken.ID)))
+		checked, err := f.task(model.BackupCheckTask, false)
+		require.ErrorIs(t, err, restic.ErrDamaged)
+		f.settings.Damage = checked.Damage
+		result, err := f.task(model.BackupTask, false)
+		require.ErrorContains(t, err, "may not be restorable")
+		require.Len(t, result.Snapshots, 2)
+	})
+}
+
+func TestServiceIsStoppedOnlyForTheSecondCopy(t *testing.T) {
+	withHome(t, model.BackupSteps{Stop: true}, func(t *testing.T, f *fixture) {
+		f.onBackup = func(restic.Contents) error { return map[int]error{2: restic.ErrLocked}[len(f.copies)] }
+		f.backUp()
+		require.Equal(t, []string{"partial reread", "stopped urgent", "partial reread", "stopped urgent"}, f.copies, "the service runs while a lock is held")
+		require.Equal(t, home.Service, f.Permit().Runs)
+
+		f.killed = "the process was killed"
+		result, err := f.task(model.BackupTask, false)
+		require.ErrorContains(t, err, f.killed)
+		require.Len(t, result.Snapshots, 2)
+	})
+}
+
+func TestStopWaitsForAMigrationAndNamesItsVersion(t *testing.T) {
+	withHome(t, model.BackupSteps{Stop: true}, func(t *testing.T, f *fixture) {
+		next := *f.facts.Base
+		f.facts.Writing, next.Revision.ID, next.Revision.Version = true, "2", "2"
+		time.AfterFunc(time.Hour, func() { f.loop.Post(func() { f.facts.Writing, f.facts.Base = false, &next }) })
+		require.Equal(t, "2", f.backUp().Taken.Version)
+	})
+}
+
+func TestLongStopIsAProblemAndARolloutEndsIt(t *testing.T) {
+	withHome(t, model.BackupSteps{Stop: true}, func(t *testing.T, f *fixture) {
+		var problem string
+		f.onBackup = func(c restic.Contents) error {
+			if c.Urgent {
+				time.Sleep(longPause)
+				f.loop.Post(func() { problem, f.facts.Changing = f.pass().Problem, true })
+			}
+			return nil
+		}
+		_, err := f.task(model.BackupTask, false)
+		require.ErrorContains(t, err, "a rollout needed the service")
+		require.Contains(t, problem, "stopped for a backup for more than 5m")
+		require.Equal(t, home.Service, f.Permit().Runs)
+	})
+}

@@ -1,0 +1,45 @@
+// Copying volumes in two passes, so that a service is stopped only for what has changed during the first one.
+
+package data
+
+import (
+	"path"
+	"path/filepath"
+	"time"
+
+	"github.com/forgeyard/forgeyard/roles/internal/restic"
+	"github.com/forgeyard/forgeyard/roles/service/internal/host/folder"
+	"github.com/forgeyard/forgeyard/roles/service/internal/host/volumes"
+	"github.com/forgeyard/forgeyard/roles/service/model"
+)
+
+// writebackTime is longer than Linux keeps a changed page before it writes the page. Only the first write to such a page
+// changes a file's times.
+const writebackTime = 2 * time.Minute
+
+// volumePaths returns the folders of volumes, relative to the environment's folder.
+func volumePaths(names []string) (paths []string) {
+	for _, name := range names {
+		paths = append(paths, path.Join(folder.VolumesName, name))
+	}
+	return paths
+}
+
+// allPaths returns the data folder and all volumes on the disk, because a rollback may need one that the live revision lacks.
+func allPaths(f folder.Folder) []string {
+	return append(volumePaths(volumes.Names(f)), folder.DataName)
+}
+
+// finalCopy returns the contents of the second pass. first is the snapshot of the first pass, or zero if a reboot has lost it.
+func finalCopy(f folder.Folder, c restic.Contents, first restic.Snapshot) restic.Contents {
+	c.Partial, c.Urgent, c.Parent, c.Reread = false, true, first.ID, first.ID == ""
+	for _, path := range c.Paths {
+		c.Reread = c.Reread || volumes.MarkRecent(filepath.Join(string(f), path), first.Time.Add(-writebackTime)) != nil
+	}
+	return c
+}
+
+// describe returns a snapshot as the API shows it.
+func describe(s restic.Snapshot) model.Snapshot {
+	return model.Snapshot{ID: s.ShortID(), Time: s.Time, Dump: s.Dump, Version: s.Version, Bytes: s.Bytes}
+}

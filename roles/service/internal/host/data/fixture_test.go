@@ -1,0 +1,170 @@
+// A guard with real folders and a simulated repository, in a loop that stands in for the keeper's.
+
+package data
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"io"
+	"log/slog"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/forgeyard/forgeyard/roles/internal/restic"
+	"github.com/forgeyard/forgeyard/roles/internal/restic/restictest"
+	"github.com/forgeyard/forgeyard/roles/service/internal/home"
+	"github.com/forgeyard/forgeyard/roles/service/internal/host/eventloop"
+	"github.com/forgeyard/forgeyard/roles/service/internal/host/folder"
+	"github.com/forgeyard/forgeyard/roles/service/internal/host/output"
+	"github.com/forgeyard/forgeyard/roles/service/internal/host/process"
+	"github.com/forgeyard/forgeyard/roles/service/internal/host/secrets"
+	"github.com/forgeyard/forgeyard/roles/service/internal/host/tasks"
+	"github.com/forgeyard/forgeyard/roles/service/internal/wire"
+	"github.com/forgeyard/forgeyard/roles/service/model"
+)
+
+type fixture struct {
+	*Guard
+	t        *testing.T
+	dir      folder.Folder
+	loop     *eventloop.Loop
+	facts    Facts
+	effects  Effects
+	settings wire.Repository
+
+	free     int64
+	killed   string
+	onDump   func() error
+	onBackup func(restic.Contents) error
+	copies   []string // what each run of restic's backup was asked for, and what ran meanwhile
+}
+
+// withHome runs a test on a home that serves, with one file in its volume rows.
+func withHome(t *testing.T, steps model.BackupSteps, test func(*testing.T, *fixture)) {
+	synctest.Test(t, func(t *testing.T) {
+		f := &fixture{t: t, dir: folder.Folder(filepath.Join(t.TempDir(), "db/production")), loop: eventloop.New(t.Context()), free: 1 << 40}
+		f.onBackup = func(restic.Contents) error { return nil }
+		service := model.Service{Volumes: map[string]string{"rows": "rows", "dumps": "dumps"}, Backup: steps}
+		f.facts.Base = &wire.Instance{ID: "base", Revision: model.Revision{ID: "1", Version: "1", Service: service}}
+		f.settings = wire.Repository{
+			Backup: model.Backup{Repository: "rest:" + t.TempDir(), Secrets: []string{"RESTIC_PASSWORD"}, Keep: model.Keep{Last: 1}},
+			Of:     "db/production", Values: map[string]string{"RESTIC_PASSWORD": "only-for-restic"},
+		}
+		require.NoError(t, errors.Join(os.MkdirAll(f.dir.Data(), 0o700), os.MkdirAll(f.dir.Volumes("rows"), 0o700), os.Mkdir(f.dir.Volumes("dumps"), 0o700)))
+		f.write("rows/table", "many rows")
+		log := output.NewLog(f.dir.Output(), output.Limits{DiskFree: func(string) (int64, error) { return 1 << 40, nil }})
+		t.Cleanup(func() { f.loop.Wait(); log.Close() })
+		f.Guard = New(Config{
+			Folder: f.dir, Loop: f.loop, Machine: f, Daemon: daemon{f}, Runner: f, Files: secrets.Files(t.TempDir()), Output: log,
+			Logger: slog.New(slog.DiscardHandler), Save: func() error { return nil },
+		})
+		f.Load(Stored{}, false)
+		f.Follow(&wire.Order{Home: &wire.Home{Number: 1, Host: "a", Here: true}, TrackVolumes: true}, "")
+		_, err := f.task(model.BackupInitTask, false)
+		require.NoError(t, err)
+		test(t, f)
+	})
+}
+
+func (f *fixture) write(path, text string) {
+	require.NoError(f.t, os.WriteFile(f.dir.Volumes(path), []byte(text), 0o600))
+}
+
+func (f *fixture) table() string {
+	text, _ := os.ReadFile(f.dir.Volumes("rows/table"))
+	return string(text)
+}
+
+// pass obeys the permit at once, and returns the report.
+func (f *fixture) pass() (r wire.Report) {
+	f.loop.Settle(func() {
+		permit, effects := f.Advance(f.facts)
+		f.effects = cmp.Or(effects, f.effects)
+		if stopped := permit.Runs == home.Nothing; stopped != f.facts.Stopped {
+			f.facts.Stopped, f.facts.Idle = stopped, stopped
+			f.loop.Again()
+		}
+	})
+	require.NoError(f.t, f.Save())
+	f.Report(&r, "", f.facts.Base)
+	return r
+}
+
+// settle runs the loop until no job is left.
+func (f *fixture) settle() wire.Report {
+	for f.pass(); f.loop.Jobs() > 0; f.pass() {
+		f.loop.Next()
+	}
+	return f.pass()
+}
+
+func (f *fixture) reboot() {
+	f.Guard = New(f.cfg)
+	f.facts.Stopped, f.facts.Idle = true, true
+	f.Load(Stored{Base: f.facts.Base}, false)
+}
+
+func (f *fixture) task(name string, stopped bool) (result *wire.BackupResult, _ error) {
+	base := f.facts.Base
+	if stopped {
+		f.facts.Base = nil
+	}
+	job := eventloop.Start(f.loop, func(ctx context.Context) (err error) {
+		result, err = f.Backups.Run(ctx, tasks.BackupJob{Task: name, Repository: f.settings, Revision: base.Revision, Stopped: stopped, Log: io.Discard})
+		return err
+	})
+	f.settle()
+	return result, job.Result
+}
+
+func (f *fixture) backUp() *wire.BackupResult {
+	result, err := f.task(model.BackupTask, false)
+	require.NoError(f.t, err)
+	return result
+}
+
+func (f *fixture) Run(context.Context, model.Revision, process.Command, *output.Tail) error {
+	return f.onDump()
+}
+func (f *fixture) KilledSince(time.Time) string                       { return f.killed }
+func (f *fixture) DiskFree(string) (int64, error)                     { return f.free, nil }
+func (f *fixture) RemoveRestored(_ context.Context, dir string) error { return os.RemoveAll(dir) }
+
+func (f *fixture) Repository(a restic.Access, dir folder.Folder, _ *process.Image) (restic.Repository, error) {
+	return watched{restictest.Repository{Access: a, Source: string(dir)}, f}, nil
+}
+
+type daemon struct{ *fixture }
+
+func (d daemon) Repository(context.Context, string, string) (wire.Repository, error) {
+	return d.settings, nil
+}
+
+type watched struct {
+	restictest.Repository
+	f *fixture
+}
+
+func (w watched) Backup(ctx context.Context, c restic.Contents) (restic.Snapshot, error) {
+	stopped := w.f.loop.Ask(func() bool { return w.f.facts.Stopped })
+	var words []string
+	for word, holds := range map[string]bool{"partial": c.Partial, "reread": c.Reread, "urgent": c.Urgent, "stopped": stopped} {
+		if holds {
+			words = append(words, word)
+		}
+	}
+	slices.Sort(words)
+	w.f.copies = append(w.f.copies, strings.Join(words, " "))
+	if err := w.f.onBackup(c); err != nil {
+		return restic.Snapshot{}, err
+	}
+	return w.Repository.Backup(ctx, c)
+}

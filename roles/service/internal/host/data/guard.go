@@ -1,0 +1,280 @@
+// Package data protects an environment's volumes on a host. It stores the record of the home, swaps the volumes of a restore, hands
+// them over in a move, and backs them up. Package home has the rules.
+//
+// The keeper's loop gives a [Guard] the [Facts] about its processes and its rollout, and gets [Effects] and one permit back. The
+// guard starts and stops no process of the service. [Backups] and [Restores] are the slow work, which runs outside of the loop.
+//
+// This file: the guard.
+package data
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"log/slog"
+	"os"
+	"time"
+
+	"github.com/forgeyard/forgeyard/roles/internal/restic"
+	"github.com/forgeyard/forgeyard/roles/service/internal/home"
+	"github.com/forgeyard/forgeyard/roles/service/internal/host/eventloop"
+	"github.com/forgeyard/forgeyard/roles/service/internal/host/folder"
+	"github.com/forgeyard/forgeyard/roles/service/internal/host/output"
+	"github.com/forgeyard/forgeyard/roles/service/internal/host/process"
+	"github.com/forgeyard/forgeyard/roles/service/internal/host/secrets"
+	"github.com/forgeyard/forgeyard/roles/service/internal/host/volumes"
+	"github.com/forgeyard/forgeyard/roles/service/internal/wire"
+	"github.com/forgeyard/forgeyard/roles/service/model"
+)
+
+// Config is what the parts of this package use.
+type Config struct {
+	Folder  folder.Folder
+	Loop    *eventloop.Loop
+	Machine Machine
+	Daemon  Daemon
+	Runner  Runner
+	Files   secrets.Files
+	Output  *output.Log
+	Logger  *slog.Logger
+	Save    func() error // syncs state.json, which includes home.Host.Stop
+}
+
+// Machine gives access to repositories. Package machine runs restic, and hosttest simulates a repository.
+type Machine interface {
+	// Repository reads and writes the files of an environment's folder with the rights of its service. image may be nil.
+	// Restored folders are synced, and belong to the environment's user.
+	Repository(a restic.Access, f folder.Folder, image *process.Image) (restic.Repository, error)
+	// RemoveRestored deletes a folder that a restore has written, whichever users of a container own its files.
+	RemoveRestored(ctx context.Context, dir string) error
+	DiskFree(dir string) (int64, error)
+}
+
+// Daemon supplies the repository of a restore or a move.
+type Daemon interface {
+	Repository(ctx context.Context, environment, rollout string) (wire.Repository, error)
+}
+
+// Runner runs dumps, and knows how the service's processes have ended; see process.Runner.
+type Runner interface {
+	Run(ctx context.Context, rev model.Revision, c process.Command, last *output.Tail) error
+	KilledSince(t time.Time) string
+}
+
+// Facts are what the other parts of the keeper are doing.
+type Facts struct {
+	home.Activity
+	Base     *wire.Instance // the last finalized instance, or nil
+	Next     *wire.Instance // without a base: the instance that is about to use the volumes, or nil
+	Stopped  bool           // no process of the service is left, apart from commands
+	Changing bool           // a rollout or its watch needs the service
+	Writing  bool           // a task, a command or `before` may be writing to the volumes
+}
+
+// Effects are what the keeper must do besides obeying the permit.
+type Effects struct {
+	FailRestore string // why the running restore has failed
+	DropBase    bool   // the base belongs to volumes that have been replaced
+}
+
+// Guard holds the state of an environment's data. Only the environment's loop calls its methods.
+type Guard struct {
+	Backups  *Backups
+	Restores Restores
+
+	cfg      Config
+	host     home.Host
+	permit   home.Permit
+	file     recordFile
+	aside    setAside
+	handover handover
+
+	tracks      bool // see wire.Order.TrackVolumes
+	used        bool // a process has run since the last survey of the volumes
+	swapProblem string
+	swept       string // the rollouts after which fetched files were last deleted
+}
+
+// New returns a guard that permits nothing until its first Advance.
+func New(cfg Config) *Guard {
+	r := &repositories{Config: cfg}
+	return &Guard{
+		Backups: &Backups{repositories: r}, Restores: Restores{r}, handover: handover{repositories: r},
+		cfg: cfg, host: home.Host{Environment: cfg.Folder.Environment()}, file: recordFile{folder: cfg.Folder},
+	}
+}
+
+// Stored is the guard's part of state.json.
+type Stored struct {
+	Stop       home.Stop
+	Generation uint64
+	Base       *wire.Instance
+}
+
+// Load reads home.json and swap.json at the keeper's start. running says that the service's processes were inherited.
+func (g *Guard) Load(s Stored, running bool) {
+	h := &g.host
+	h.Stop, h.Generation, g.used = s.Stop, s.Generation, running
+	var err error
+	if h.Record, err = g.file.load(); err != nil {
+		g.cfg.Logger.Error("the record of the home cannot be read", "err", err)
+	}
+	if h.Swap, err = volumes.Pending(g.cfg.Folder); err != nil {
+		h.SwapUnknown, g.swapProblem = true, err.Error()
+	} else if h.Swap == "" {
+		h.Record = h.Record.Recheck(g.look, volumes.Names(g.cfg.Folder), volumesOf(s.Base))
+	}
+}
+
+// Host returns what the host knows about the data.
+func (g *Guard) Host() home.Host { return g.host }
+
+// Permit returns the permit of the last Advance.
+func (g *Guard) Permit() home.Permit { return g.permit }
+
+// Follow takes over an order; see home.Host.Follow.
+func (g *Guard) Follow(o *wire.Order, cluster string) (barred bool) {
+	g.tracks = o.TrackVolumes
+	g.handover.follow(o.Handover)
+	return g.host.Follow(o, cluster)
+}
+
+// LeaveFleet ends a hand-over that an earlier fleet has ordered.
+func (g *Guard) LeaveFleet() {
+	g.host.Stop = home.Stop{}
+	g.handover.follow(nil)
+}
+
+// Dismiss notes whether the fleet refuses this host's certificate as revoked.
+func (g *Guard) Dismiss(dismissed bool) {
+	if dismissed && !g.host.Dismissed && g.host.Record.Here {
+		g.cfg.Logger.Warn("the fleet has revoked this host's certificate, so another host may be the home; the service stops, and its volumes stay")
+	}
+	g.host.Dismissed = dismissed
+}
+
+// Advance takes the next steps of a swap, a hand-over and a backup.
+func (g *Guard) Advance(f Facts) (home.Permit, Effects) {
+	g.surveyVolumes(f)
+	activity := f.Activity
+	activity.Idle = f.Idle && g.cfg.Loop.Jobs() == 0 // a cancelled `load` may still be running
+	effects := g.swap(activity)
+	if effects.FailRestore != "" {
+		activity.Restore = ""
+	}
+	g.host.Paused = g.Backups.advance(f)
+	g.permit = g.host.Permit(activity)
+	g.handover.advance(f, g.permit.Refusal)
+	return g.permit, effects
+}
+
+// swap carries out the permit's action on the volumes of a restore.
+func (g *Guard) swap(a home.Activity) (effects Effects) {
+	var err error
+	switch g.host.Permit(a).Swap {
+	case home.SwapBegin:
+		g.host.Swap = a.Restore
+		if err := volumes.Swap(g.cfg.Folder, a.Restore); err != nil {
+			effects.FailRestore = fmt.Sprintf("the volumes cannot be swapped: %v", err)
+		}
+		g.cfg.Loop.Again()
+		return effects
+	case home.SwapKeep:
+		if err = g.file.save(g.host.Record); err == nil {
+			effects.DropBase, err = true, volumes.Keep(g.cfg.Folder, g.host.Swap)
+		}
+	case home.SwapUndo:
+		err = volumes.Undo(g.cfg.Folder)
+	default:
+		return effects
+	}
+	if err != nil {
+		g.swapProblem = fmt.Sprintf("the restore cannot be finished or taken back: %v", err)
+		g.cfg.Loop.WakeAt(time.Now().Add(time.Second))
+		return effects
+	}
+	g.host.Swap, g.swapProblem = "", ""
+	g.cfg.Loop.Again()
+	return effects
+}
+
+func volumesOf(i *wire.Instance) []string {
+	if i == nil {
+		return nil
+	}
+	return i.Revision.Service.VolumeNames()
+}
+
+func (g *Guard) look(volume string) home.Folder {
+	return home.Folder{Inode: volumes.Inode(g.cfg.Folder.Volumes(volume)), Filled: g.cfg.Folder.HasFiles(volume)}
+}
+
+// surveyVolumes notes which volumes have files, and notices the loss of one.
+func (g *Guard) surveyVolumes(f Facts) {
+	if g.host.Swap != "" || g.host.SwapUnknown { // the volumes in place may not be the recorded ones
+		return
+	}
+	s := home.Survey{Look: g.look, Needed: volumesOf(cmp.Or(f.Base, f.Next)), Used: g.used || !f.Idle}
+	if g.tracks {
+		s.Track = volumesOf(f.Base)
+	}
+	g.host.Record, g.used = g.host.Record.After(s), !f.Idle
+	if g.host.Record.Here && len(s.Needed) > 0 {
+		g.cfg.Loop.WakeAt(time.Now().Add(surveyEvery))
+	}
+}
+
+// Save syncs home.json if it has changed.
+func (g *Guard) Save() error {
+	r := &g.host.Record
+	if info, err := os.Stat(g.cfg.Folder.Volumes()); err != nil {
+		r.VolumesSince = time.Time{}
+	} else if r.VolumesSince.IsZero() {
+		r.VolumesSince = info.ModTime().UTC()
+	}
+	if r.Number > 0 {
+		g.aside.survey(g.cfg.Loop, volumes.SetAside(g.cfg.Folder, r.Elsewhere()))
+	}
+	return g.file.save(*r)
+}
+
+// Close records the volumes as the service has left them. All processes must have ended.
+func (g *Guard) Close(base *wire.Instance) {
+	g.surveyVolumes(Facts{Base: base, Activity: home.Activity{Idle: true}})
+	if err := g.file.save(g.host.Record); err != nil {
+		g.cfg.Logger.Warn("cannot record the state of the volumes", "err", err)
+	}
+}
+
+// Sweep deletes the files that failed restores have fetched. last is the last rollout, and active says that it is still going
+// forward. No job may be running.
+func (g *Guard) Sweep(last string, active bool) {
+	spared := g.host.Swap
+	if active {
+		spared = last
+	}
+	if g.swept == last+" "+spared {
+		return
+	}
+	g.swept = last + " " + spared
+	for _, path := range volumes.Leftovers(g.cfg.Folder, spared) {
+		eventloop.Start(g.cfg.Loop, func(ctx context.Context) error {
+			err := g.cfg.Machine.RemoveRestored(ctx, path)
+			if err != nil {
+				g.cfg.Logger.Warn("cannot delete the files of a failed restore", "err", err)
+			}
+			return err
+		})
+	}
+}
+
+// Report adds the data's part to a report. cluster is the one whose orders the host obeys.
+func (g *Guard) Report(r *wire.Report, cluster string, base *wire.Instance) {
+	if stored := g.file.stored.In(cluster); stored.Number > 0 {
+		r.Home = &stored.Home
+	}
+	r.VolumesSince, r.SetAside, r.Handover = g.host.Record.VolumesSince, g.aside.sizes(), g.handover.report()
+	r.Refusal = cmp.Or(g.host.Doubt(), g.host.Loss())
+	r.Problem = cmp.Or(g.host.Doubt(), r.Problem, g.swapProblem, g.host.Loss())
+	g.Backups.report(r, base)
+}

@@ -1,0 +1,119 @@
+// Lost volumes, hand-overs and restores on one host.
+
+package data
+
+import (
+	"os"
+	"path/filepath"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/forgeyard/forgeyard/roles/service/internal/home"
+	"github.com/forgeyard/forgeyard/roles/service/internal/wire"
+	"github.com/forgeyard/forgeyard/roles/service/model"
+)
+
+func TestHomeWithoutOneVolumeStartsNothing(t *testing.T) {
+	withHome(t, model.BackupSteps{}, func(t *testing.T, f *fixture) {
+		f.write("dumps/socket", "")
+		f.settle()
+		require.NoError(t, os.Remove(f.dir.Volumes("dumps/socket")))
+		f.Close(f.facts.Base)
+		f.reboot()
+		require.Empty(t, f.settle().Problem, "the service has emptied that volume while it stopped")
+
+		elsewhere := filepath.Join(string(f.dir), "unmounted")
+		require.NoError(t, os.Rename(f.dir.Volumes("rows"), elsewhere))
+		f.reboot()
+		require.Contains(t, f.settle().Refusal, "of the volume rows")
+		require.Equal(t, home.Nothing, f.Permit().Runs)
+		f.Follow(&wire.Order{Handover: &wire.Handover{Rollout: "move", Step: wire.Copied}}, "")
+		require.Contains(t, f.settle().Handover.Failure, "nothing to hand over")
+
+		require.NoError(t, os.Rename(elsewhere, f.dir.Volumes("rows")))
+		f.reboot()
+		require.Empty(t, f.settle().Problem)
+		require.Equal(t, home.Service, f.Permit().Runs)
+	})
+}
+
+func TestMoveReadsEveryFileAndNoticesAKill(t *testing.T) {
+	withHome(t, model.BackupSteps{}, func(t *testing.T, f *fixture) {
+		step := func(h wire.Handover) *wire.HandoverReport {
+			f.Follow(&wire.Order{Handover: &h}, "")
+			return f.settle().Handover
+		}
+		require.EqualValues(t, len("many rows"), step(wire.Handover{Rollout: "A", Step: wire.Copied}).Bytes)
+		require.NotEmpty(t, step(wire.Handover{Rollout: "A", Step: wire.Stopped, Backup: true}).Snapshot)
+		require.Equal(t, []string{"partial reread", "stopped urgent"}, f.copies)
+
+		f.killed = "the process was killed"
+		require.Contains(t, step(wire.Handover{Rollout: "B", Step: wire.Stopped, Backup: true}).Failure, f.killed)
+		require.Equal(t, wire.Stopped, step(wire.Handover{Rollout: "C", Step: wire.Stopped}).Step, "a restore does not need the last writes")
+		f.LeaveFleet()
+		require.Nil(t, f.settle().Handover)
+		require.Equal(t, home.Service, f.Permit().Runs)
+	})
+}
+
+func TestRestoredVolumesStayOnlyIfTheRestoreGoesLive(t *testing.T) {
+	withHome(t, model.BackupSteps{}, func(t *testing.T, f *fixture) {
+		f.backUp()
+		f.write("rows/table", "a mistake")
+		try := func(id string) {
+			o := wire.Rollout{ID: id, Candidate: *f.facts.Base, Restore: &wire.Restore{}}
+			chosen, err := f.Restores.Prepare(t.Context(), o)
+			require.NoError(t, err)
+			_, err = f.Restores.Fetch(t.Context(), o, chosen)
+			require.NoError(t, err)
+			f.facts.Restore = id
+			f.settle()
+			require.Equal(t, home.Candidate, f.Permit().Runs)
+			f.facts.Restore = ""
+		}
+		try("A")
+		f.reboot()
+		f.Sweep("A", false)
+		f.settle()
+		require.Equal(t, "a mistake", f.table())
+
+		try("B")
+		f.Follow(&wire.Order{Home: &wire.Home{Number: 2, Host: "a", Here: true, Rollout: "B", Restored: true}}, "")
+		f.Sweep("B", false)
+		require.Equal(t, []model.SetAside{{Path: f.dir.SetAside("B"), Bytes: int64(len("a mistake"))}}, f.settle().SetAside)
+		require.Equal(t, "many rows", f.table())
+		require.True(t, f.effects.DropBase)
+		require.NoDirExists(t, f.dir.Restoring("A"))
+	})
+}
+
+func TestRestoresThatAreRefused(t *testing.T) {
+	for want, change := range map[string]func(*fixture, *wire.Rollout){
+		"has only 1.0 MiB free":          func(f *fixture, _ *wire.Rollout) { f.free = 1 << 20 },
+		"is not a complete snapshot":     func(_ *fixture, o *wire.Rollout) { o.Restore.Snapshot = "0000aaaa" },
+		"is missing from the repository": func(f *fixture, _ *wire.Rollout) { f.settings.Last.ID = "0000aaaa" },
+		"such as 0000aaaa": func(f *fixture, _ *wire.Rollout) {
+			f.settings.Shrunk, f.settings.Sound.ID = "it has shrunk", "0000aaaa"
+		},
+		"no complete snapshot of db/new": func(f *fixture, _ *wire.Rollout) { f.settings.Of = "db/new" },
+		"has no volume index":            func(_ *fixture, o *wire.Rollout) { o.Candidate.Revision.Service.Volumes["index"] = "index" },
+		"does not fit on the disk": func(f *fixture, o *wire.Rollout) {
+			f.free, o.Restore.Move, o.Restore.Snapshot = 0, true, f.settings.Last.ID
+		},
+		"holds the files of version 1": func(_ *fixture, o *wire.Rollout) {
+			o.Candidate.Revision.Version, o.Candidate.Revision.Service.Backup.Load = "2", []string{"load"}
+		},
+	} {
+		withHome(t, model.BackupSteps{}, func(t *testing.T, f *fixture) {
+			f.settings.Last = f.backUp().Taken
+			o := wire.Rollout{ID: "A", Candidate: *f.facts.Base, Restore: &wire.Restore{}}
+			change(f, &o)
+			chosen, err := f.Restores.Prepare(t.Context(), o)
+			if err == nil {
+				_, err = f.Restores.Fetch(t.Context(), o, chosen)
+			}
+			require.ErrorContains(t, err, want)
+		})
+	}
+}

@@ -1,0 +1,127 @@
+// The old home's part in a restore or a move to another host: copying its volumes, and confirming that the service has stopped.
+
+package data
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"strings"
+	"time"
+
+	"github.com/forgeyard/forgeyard/roles/internal/restic"
+	"github.com/forgeyard/forgeyard/roles/service/internal/host/eventloop"
+	"github.com/forgeyard/forgeyard/roles/service/internal/host/volumes"
+	"github.com/forgeyard/forgeyard/roles/service/internal/wire"
+	"github.com/forgeyard/forgeyard/roles/service/model"
+)
+
+// handover takes the steps that an order asks of the old home. home.Host.Stop keeps the service stopped.
+type handover struct {
+	*repositories
+
+	ordered  *wire.Handover
+	state    wire.HandoverReport
+	job      *eventloop.Job[copied]
+	first    restic.Snapshot // zero after a reboot
+	stopping time.Time       // when the order to stop came
+}
+
+// copied is the result of a step.
+type copied struct {
+	step     wire.HandoverStep
+	snapshot restic.Snapshot
+	space    int64
+	err      error
+}
+
+func (h *handover) follow(ordered *wire.Handover) {
+	if ordered == nil || ordered.Rollout != h.state.Rollout {
+		h.job.Cancel()
+		*h = handover{repositories: h.repositories}
+	}
+	if ordered == nil {
+		return
+	}
+	h.ordered, h.state.Rollout = ordered, ordered.Rollout
+	if ordered.Step == wire.Stopped && h.stopping.IsZero() {
+		h.stopping = time.Now()
+	}
+}
+
+// advance takes the ordered step. refusal is that of the permit.
+func (h *handover) advance(f Facts, refusal string) {
+	o := h.ordered
+	switch {
+	case o == nil || h.state.Failure != "" || h.state.Step == o.Step:
+	case h.job != nil && h.job.Done:
+		h.finish(h.job.Result)
+	case h.job != nil, o.Step == wire.Stopped && !f.Idle:
+	default:
+		if err := h.obstacle(*o, f.Base, refusal); err != nil || o.Step == wire.Stopped && !o.Backup {
+			h.finish(copied{step: o.Step, err: err})
+			return
+		}
+		h.job = eventloop.Start(h.Loop, h.copy(*o, f.Base.Revision, h.first))
+	}
+}
+
+// obstacle stores the stop, and says why the step cannot be taken.
+func (h *handover) obstacle(o wire.Handover, base *wire.Instance, refusal string) error {
+	if o.Step == wire.Stopped {
+		if err := h.Save(); err != nil {
+			return fmt.Errorf("%w; if the disk of the old home is failing, switch that host off, and restore again", err)
+		}
+		if !o.Backup {
+			return nil
+		}
+		if killed := h.Runner.KilledSince(h.stopping); killed != "" {
+			return errors.New("the files may lack the last writes: " + killed)
+		}
+	}
+	if base == nil || refusal != "" {
+		return errors.New(strings.TrimSuffix("the host does not run the service, so it has nothing to hand over: "+refusal, ": "))
+	}
+	return nil
+}
+
+func (h *handover) finish(c copied) {
+	h.job = nil
+	if c.err != nil {
+		h.state.Failure = c.err.Error()
+	} else {
+		h.state.Step, h.state.Snapshot, h.state.Bytes, h.first = c.step, c.snapshot.ShortID(), c.space, c.snapshot
+	}
+	h.Loop.Again()
+}
+
+// copy returns the work of one pass. The first pass reads every file, because a write through mmap need not have changed the
+// file's times since the last backup.
+func (h *handover) copy(o wire.Handover, rev model.Revision, first restic.Snapshot) func(context.Context) copied {
+	r := h.repositories
+	return func(ctx context.Context) copied {
+		unlock, err := r.lock(ctx)
+		if err != nil {
+			return copied{err: err}
+		}
+		defer unlock()
+		c, contents := copied{step: o.Step}, restic.Contents{Paths: allPaths(r.Folder), Version: rev.Version, Partial: true, Reread: true}
+		if o.Step == wire.Stopped {
+			contents = finalCopy(r.Folder, contents, first)
+		} else {
+			c.space = volumes.Space(r.Folder.Volumes()) + volumes.Space(r.Folder.Data())
+		}
+		c.err = r.ofRollout(ctx, o.Rollout, rev, func(ctx context.Context, repository restic.Repository, _ wire.Repository) (err error) {
+			c.snapshot, err = repository.Backup(ctx, contents)
+			return err
+		})
+		return c
+	}
+}
+
+func (h *handover) report() *wire.HandoverReport {
+	if h.ordered == nil {
+		return nil
+	}
+	return new(h.state)
+}

@@ -1,0 +1,91 @@
+// Stopping the service for the time of a copy.
+
+package data
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"time"
+
+	"github.com/forgeyard/forgeyard/roles/internal/restic"
+	"github.com/forgeyard/forgeyard/roles/service/internal/host/tasks"
+	"github.com/forgeyard/forgeyard/roles/service/internal/wire"
+	"github.com/forgeyard/forgeyard/roles/service/model"
+)
+
+// longPause is how long a service may be stopped for a backup before that is reported as a problem.
+const longPause = 5 * time.Minute
+
+// pause is a backup's request to stop the service. It is not stored, so the service starts again even if the keeper dies.
+type pause struct {
+	revision string                  // that the backup expects to run; "": the environment is stopped
+	cancel   context.CancelCauseFunc // ends the copy
+	granted  chan struct{}           // closed once no process of the service is left
+	began    time.Time               // when the service was told to stop
+	atRest   bool
+}
+
+// otherRevision says that a rollout has gone live while the backup waited, so the backup must begin again.
+type otherRevision struct{ model.Revision }
+
+func (r otherRevision) Error() string { return r.Version + " has gone live during the backup" }
+
+// whilePaused calls backUp once nothing uses the volumes. The context of backUp ends if a rollout needs the service.
+func (b *Backups) whilePaused(ctx context.Context, job tasks.BackupJob, backUp func(context.Context) (restic.Snapshot, error)) (t taken, err error) {
+	ctx, cancel := context.WithCancelCause(ctx)
+	defer cancel(nil)
+	p := &pause{cancel: cancel, granted: make(chan struct{})}
+	if !job.Stopped {
+		p.revision = job.Revision.ID
+	}
+	b.Loop.Post(func() { b.pause = p })
+	defer b.Loop.Post(func() { b.pause = nil })
+	select {
+	case <-p.granted:
+	case <-ctx.Done():
+		return t, context.Cause(ctx)
+	}
+	t.killed = b.Runner.KilledSince(p.began)
+	t.snapshot, err = backUp(ctx)
+	if !job.Stopped {
+		_, _ = fmt.Fprintf(job.Log, "the service was stopped for %s\n", time.Since(p.began).Round(time.Millisecond))
+	}
+	return t, err
+}
+
+// advance grants a pause, and reports whether nothing may run. That lasts until restic has ended, so a snapshot never has files
+// of a running service.
+func (b *Backups) advance(f Facts) (paused bool) {
+	switch p := b.pause; {
+	case p == nil:
+	case f.Changing && b.paused():
+		p.cancel(errors.New("a rollout needed the service, which was stopped for the copy"))
+	case f.Changing, f.Writing:
+	case !b.paused() && f.Base != nil && f.Base.Revision.ID != p.revision:
+		p.cancel(otherRevision{f.Base.Revision})
+	case !b.paused():
+		p.began = time.Now()
+		b.Loop.Again()
+	case f.Stopped && !p.atRest:
+		p.atRest = true
+		close(p.granted)
+	}
+	return b.paused()
+}
+
+func (b *Backups) paused() bool { return b.pause != nil && !b.pause.began.IsZero() }
+
+// report keeps a service that is briefly stopped for a backup from looking like one that has failed.
+func (b *Backups) report(r *wire.Report, base *wire.Instance) {
+	if !b.paused() || base == nil {
+		return
+	}
+	r.Serving, r.Revision, r.Version = base.ID, base.Revision.ID, base.Revision.Version
+	r.Warning = cmp.Or(r.Warning, "it is stopped for a backup")
+	if b.Loop.Due(b.pause.began.Add(longPause)) {
+		r.Problem = cmp.Or(r.Problem, fmt.Sprintf("it has been stopped for a backup for more than %s; to start it: forgeyard env tasks %s --cancel %s",
+			longPause, b.Folder.Environment(), model.BackupTask))
+	}
+}

@@ -1,0 +1,84 @@
+// The file home.json, and the sizes of the folders that no longer serve.
+
+package data
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"reflect"
+	"slices"
+	"time"
+
+	"github.com/forgeyard/forgeyard/roles/service/internal/home"
+	"github.com/forgeyard/forgeyard/roles/service/internal/host/eventloop"
+	"github.com/forgeyard/forgeyard/roles/service/internal/host/folder"
+	"github.com/forgeyard/forgeyard/roles/service/internal/host/volumes"
+	"github.com/forgeyard/forgeyard/roles/service/internal/wire"
+	"github.com/forgeyard/forgeyard/roles/service/model"
+	"github.com/forgeyard/forgeyard/transport/atomicfile"
+)
+
+// surveyEvery is how soon the host notices that a volume has files, or that an operator has deleted volumes.
+const surveyEvery = time.Minute
+
+// recordFile reads and writes home.json.
+type recordFile struct {
+	folder folder.Folder
+	stored home.Record
+}
+
+func (f *recordFile) load() (home.Record, error) {
+	text, err := os.ReadFile(f.folder.Home())
+	if errors.Is(err, fs.ErrNotExist) {
+		return home.Record{}, nil
+	}
+	if err == nil {
+		err = json.Unmarshal(text, &f.stored)
+	}
+	return f.stored, err
+}
+
+// save syncs the record if it has changed.
+func (f *recordFile) save(r home.Record) error {
+	if reflect.DeepEqual(r, f.stored) {
+		return nil
+	}
+	text, _ := json.Marshal(r) // strings, numbers and a time
+	if err := errors.Join(f.folder.Create(), atomicfile.WriteOwned(f.folder.Home(), text)); err != nil {
+		return fmt.Errorf("the host cannot store which host is the home: %w", err)
+	}
+	f.stored = r
+	return nil
+}
+
+// setAside measures the folders that no longer serve, whenever their list changes.
+type setAside struct {
+	paths []string
+	job   *eventloop.Job[[]model.SetAside]
+}
+
+func (a *setAside) survey(loop *eventloop.Loop, paths []string) {
+	if paths = paths[:min(len(paths), wire.MaxSetAside)]; !slices.Equal(paths, a.paths) {
+		a.paths = paths
+		a.job = eventloop.Start(loop, func(context.Context) (sizes []model.SetAside) {
+			for _, path := range paths {
+				sizes = append(sizes, model.SetAside{Path: path, Bytes: volumes.Size(path)})
+			}
+			return sizes
+		})
+	}
+	if len(paths) > 0 {
+		loop.WakeAt(time.Now().Add(surveyEvery))
+	}
+}
+
+func (a *setAside) sizes() []model.SetAside {
+	if a.job == nil {
+		return nil
+	}
+	return a.job.Result
+}

@@ -1,0 +1,84 @@
+// Opening the repository of a backup with its secrets, which only restic gets.
+
+package data
+
+import (
+	"context"
+	"fmt"
+	"io"
+	"time"
+
+	"github.com/forgeyard/forgeyard/roles/internal/masking"
+	"github.com/forgeyard/forgeyard/roles/internal/restic"
+	"github.com/forgeyard/forgeyard/roles/service/internal/host/eventloop"
+	"github.com/forgeyard/forgeyard/roles/service/internal/host/output"
+	"github.com/forgeyard/forgeyard/roles/service/internal/host/process"
+	"github.com/forgeyard/forgeyard/roles/service/internal/host/uplink"
+	"github.com/forgeyard/forgeyard/roles/service/internal/wire"
+	"github.com/forgeyard/forgeyard/roles/service/model"
+	"github.com/forgeyard/forgeyard/transport/backoff"
+)
+
+// repositories is safe for concurrent use.
+type repositories struct {
+	Config
+	locks eventloop.Locks
+}
+
+// lock must be held by whoever writes to a repository. restic.Client relies on that when it removes the environment's locks.
+func (r *repositories) lock(ctx context.Context) (unlock func(), err error) {
+	return r.locks.Lock(ctx, "")
+}
+
+// use calls f with a repository. restic's output goes, masked, to the environment's log under a name, and to log.
+func (r *repositories) use(settings wire.Repository, rev model.Revision, name string, log io.Writer, f func(restic.Repository) error) error {
+	variables := map[string]string{}
+	for _, secret := range settings.Secrets {
+		value, err := r.Files.ReadOr(settings.Of, secret, settings.Values[secret])
+		if err != nil {
+			return err
+		}
+		variables[model.ResticVariable(secret)] = value
+	}
+	lines := r.Output.Writer(output.Source(rev.Version, name), new(output.Tail))
+	masker := masking.NewMasker(io.MultiWriter(lines, log), variables)
+	defer lines.Flush()
+	defer masker.Flush()
+	repository, err := r.Machine.Repository(restic.Access{
+		Address: settings.Repository, Secrets: variables, Of: settings.Of, Origin: settings.Origin, Log: masker,
+		InitCommand: "forgeyard env backup " + settings.Of + " --init",
+	}, r.Folder, process.ImageOf(r.Folder, rev))
+	if err == nil {
+		err = f(repository)
+	}
+	if err != nil {
+		return maskedError{masker.Hide(err.Error()), err}
+	}
+	return nil
+}
+
+type maskedError struct {
+	text  string
+	cause error
+}
+
+func (e maskedError) Error() string { return e.text }
+func (e maskedError) Unwrap() error { return e.cause }
+
+// ofRollout calls f with the repository of a restore or a move, and with a context that has the backup's time limit.
+func (r *repositories) ofRollout(ctx context.Context, id string, rev model.Revision, f func(context.Context, restic.Repository, wire.Repository) error) error {
+	for pause := (backoff.Pause{First: 25 * time.Millisecond, Limit: 2 * time.Second}); ; {
+		settings, err := r.Daemon.Repository(ctx, r.Folder.Environment(), id)
+		if uplink.IsPermanent(err) {
+			return fmt.Errorf("the secrets of the backup cannot be fetched: %w", err)
+		}
+		if err == nil {
+			ctx, cancel := context.WithTimeoutCause(ctx, settings.TimeLimit(), fmt.Errorf("restic did not end within backup.timeout, %s", settings.TimeLimit()))
+			defer cancel()
+			return r.use(settings, rev, model.BackupTask, io.Discard, func(repository restic.Repository) error { return f(ctx, repository, settings) })
+		}
+		if err := pause.Sleep(ctx); err != nil {
+			return err
+		}
+	}
+}

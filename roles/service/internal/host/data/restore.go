@@ -1,0 +1,146 @@
+// The new home's part in a restore or a move: choosing the snapshot, and fetching it beside the volumes that serve.
+
+package data
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"os"
+	"slices"
+	"time"
+
+	"github.com/dustin/go-humanize"
+
+	"github.com/forgeyard/forgeyard/roles/internal/restic"
+	"github.com/forgeyard/forgeyard/roles/service/internal/host/volumes"
+	"github.com/forgeyard/forgeyard/roles/service/internal/wire"
+	"github.com/forgeyard/forgeyard/roles/service/model"
+	"github.com/forgeyard/forgeyard/transport/backoff"
+)
+
+const (
+	// spareSpace is what a download leaves free for the services that run meanwhile.
+	spareSpace = 64 << 20
+	// watchSpaceEvery is how often the free space is measured during a download.
+	watchSpaceEvery = 200 * time.Millisecond
+)
+
+// Restores is safe for concurrent use.
+type Restores struct{ *repositories }
+
+// Prepare checks all that can be checked while the old volumes still serve. It returns the snapshot of a restore; that of a move
+// does not exist yet.
+func (r Restores) Prepare(ctx context.Context, o wire.Rollout) (model.Snapshot, error) {
+	if err := volumes.CheckSwap(r.Folder); err != nil {
+		return model.Snapshot{}, err
+	}
+	var chosen restic.Snapshot
+	err := r.ofRollout(ctx, o.ID, o.Candidate.Revision, func(ctx context.Context, repository restic.Repository, settings wire.Repository) error {
+		listing, err := repository.List(ctx)
+		if err != nil || o.Restore.Move {
+			return err
+		}
+		if chosen, err = chooseSnapshot(listing, o.Restore.Snapshot, settings); err != nil {
+			return err
+		}
+		if err := checkFits(describe(chosen), o.Candidate.Revision, o.Restore.Snapshot != ""); err != nil {
+			return err
+		}
+		if chosen.Is(settings.Last.ID) { // restic 0.14 lists no sizes, and this saves asking for one
+			chosen.Bytes = cmp.Or(chosen.Bytes, settings.Last.Bytes)
+		}
+		return r.checkSpace(ctx, repository, chosen)
+	})
+	return describe(chosen), err
+}
+
+// chooseSnapshot returns the snapshot that an id names, or with "" the newest one.
+func chooseSnapshot(listing restic.Listing, id string, settings wire.Repository) (restic.Snapshot, error) {
+	howToList := fmt.Sprintf("list them with: forgeyard env backup %s --list", settings.Of)
+	if s, found := listing.Find(id); found {
+		return s, nil
+	} else if id != "" && listing.Unreadable != "" {
+		return s, fmt.Errorf("%s is not among the snapshots of %s that can be read (%s)", id, settings.Of, listing.Unreadable)
+	} else if id != "" {
+		return s, fmt.Errorf("%s is not a complete snapshot of %s; %s", id, settings.Of, howToList)
+	}
+	s, err := listing.Choose(restic.Expectation{Origin: settings.Origin, Last: settings.Last.ID, Restored: settings.Restored})
+	switch {
+	case errors.Is(err, restic.ErrNoSnapshot):
+		return s, fmt.Errorf("the repository %s has no complete snapshot of %s", settings.ShownRepository(), settings.Of)
+	case err != nil:
+		return s, fmt.Errorf("%w; name the snapshot that you want, and %s", err, howToList)
+	case settings.Shrunk != "":
+		return s, fmt.Errorf("%s; name the snapshot that you want, such as %s, and %s", settings.Shrunk, cmp.Or(settings.Sound.ID, "an earlier one"), howToList)
+	}
+	return s, nil
+}
+
+// checkFits fails if a revision may be unable to use a snapshot. named says that a person has chosen the snapshot.
+func checkFits(s model.Snapshot, rev model.Revision, named bool) error {
+	switch loads, otherFiles := len(rev.Service.Backup.Load) > 0, !s.Dump && s.Version != rev.Version; {
+	case s.Dump && !loads:
+		return fmt.Errorf("the snapshot %s is a dump, and this version's service.yaml has no backup.load; restore it with --version %s", s.ID, s.Version)
+	case otherFiles && loads && !named:
+		return fmt.Errorf("the newest snapshot, %s, is not a dump: it holds the files of version %s, which %s may not read; "+
+			"add --version %[2]s, or name the snapshot to restore it anyway", s.ID, s.Version, rev.Version)
+	}
+	return nil
+}
+
+// checkSpace fails if the snapshot cannot fit beside the present volumes.
+func (r Restores) checkSpace(ctx context.Context, repository restic.Repository, s restic.Snapshot) error {
+	free, err := r.Machine.DiskFree(string(r.Folder))
+	if err == nil && s.Bytes == 0 {
+		s.Bytes, err = repository.Size(ctx, s.ID)
+	}
+	if err != nil || s.Bytes+spareSpace <= free {
+		return err
+	}
+	if least, err := repository.LeastSpace(ctx, s.ID, s.Bytes); err != nil || least+spareSpace <= free {
+		return err
+	}
+	return fmt.Errorf("the snapshot %s has %s, and the disk of %s has only %s free; free some space, or restore on another host",
+		s.ShortID(), humanize.IBytes(uint64(s.Bytes)), r.Folder, humanize.IBytes(uint64(free)))
+}
+
+// Fetch writes the snapshot's files beside the volumes that serve, and returns the snapshot. chosen is what Prepare has returned.
+func (r Restores) Fetch(ctx context.Context, o wire.Rollout, chosen model.Snapshot) (model.Snapshot, error) {
+	rev, dir := o.Candidate.Revision, r.Folder.Restoring(o.ID)
+	needed := rev.Service.Backup.Volumes
+	if o.Restore.Move {
+		chosen = model.Snapshot{ID: o.Restore.Snapshot, Version: rev.Version}
+	}
+	if replacesDump := !chosen.Dump && len(rev.Service.Backup.Load) > 0; o.Restore.Move || replacesDump || len(needed) == 0 {
+		needed = rev.Service.VolumeNames()
+	}
+	err := r.ofRollout(ctx, o.ID, rev, func(ctx context.Context, repository restic.Repository, _ wire.Repository) error {
+		if err := errors.Join(r.Machine.RemoveRestored(ctx, dir), os.MkdirAll(r.Folder.Restoring(), 0o700)); err != nil {
+			return err
+		}
+		ctx, cancel := context.WithCancelCause(ctx)
+		defer cancel(nil)
+		r.Loop.Go(func() { r.watchSpace(ctx, cancel) })
+		return repository.Restore(ctx, chosen.ID, dir)
+	})
+	var fetched []string
+	if err == nil {
+		fetched, err = volumes.CheckFetched(dir)
+	}
+	if i := slices.IndexFunc(needed, func(name string) bool { return !slices.Contains(fetched, name) }); err == nil && i >= 0 {
+		err = fmt.Errorf("the snapshot %s has no volume %s, so the service would start on an empty one; restore it with --version %s",
+			chosen.ID, needed[i], cmp.Or(chosen.Version, "VERSION"))
+	}
+	return chosen, err
+}
+
+// watchSpace ends a download before it fills the disk under the running services. checkSpace knows only a lower bound.
+func (r Restores) watchSpace(ctx context.Context, cancel context.CancelCauseFunc) {
+	for backoff.Sleep(ctx, watchSpaceEvery) == nil {
+		if free, err := r.Machine.DiskFree(string(r.Folder)); err == nil && free < spareSpace {
+			cancel(fmt.Errorf("the snapshot does not fit on the disk of %s; free some space, or choose another host", r.Folder))
+		}
+	}
+}

@@ -1,0 +1,75 @@
+//go:build e2e
+
+// A fleet of the last release is upgraded while it has a home and snapshots.
+
+package faults
+
+import (
+	"errors"
+	"fmt"
+	"net/url"
+	"os"
+	"path/filepath"
+	"strings"
+	"syscall"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/forgeyard/forgeyard/testkit/fleet"
+	"github.com/forgeyard/forgeyard/testkit/internal/released"
+	"github.com/forgeyard/forgeyard/testkit/miniotest"
+)
+
+func TestUpgradeKeepsAHomeAndItsSnapshots(t *testing.T) {
+	const name = "notes/production"
+	o := startReleased(t, released.Binary(t), fleet.Options{Nodes: 1, Agents: 1, Hosts: 1, Secrets: true})
+	old, h, dir := o.oldCLI(), o.Hosts()[0], t.TempDir()
+	write := func(name, text string) string {
+		require.NoError(t, os.WriteFile(filepath.Join(dir, name), []byte(text), 0o600))
+		return filepath.Join(dir, name)
+	}
+	t.Cleanup(miniotest.Stop)
+	bucket := miniotest.New(t, nil)
+	address, err := url.Parse(bucket.URL)
+	require.NoError(t, err)
+	old.insist("host", "label", h.Name, "notes")
+	old.run("env", "set", write("notes.yaml", fmt.Sprintf("name: %s\nhosts: [notes]\nrollout: {watch: 0s}\nbackup: {repository: 's3:http://%s/%s', "+
+		"cron: '0 0 29 2 *', keep: {last: 3}, secrets: [RESTIC_PASSWORD, AWS_ACCESS_KEY_ID, AWS_SECRET_ACCESS_KEY]}", name, address.Query().Get("endpoint"), bucket.Name)))
+	old.run("secret", "import", "--env", name, write("backup.env",
+		fmt.Sprintf("RESTIC_PASSWORD=only-for-restic\nAWS_ACCESS_KEY_ID=%s\nAWS_SECRET_ACCESS_KEY=%s\n", miniotest.AccessKey, miniotest.SecretKey)))
+	old.run("release", "create", "notes", "1", "--file", write("service.yaml", "run: [sleep, '600']\nvolumes: {files: files}\nhealth: {steady: 100ms}"))
+	old.run("env", "deploy", name, "1", "--wait")
+	backUp := func(note string, flags ...string) (snapshots []string) {
+		old.run("env", "exec", name, "--", "sh", "-c", "echo "+note+" >files/note")
+		old.run(append([]string{"env", "backup", name}, flags...)...)
+		return strings.Fields(old.run("env", "backup", name, "--list", "-o", "name"))
+	}
+	restores := func(note string, snapshot ...string) {
+		o.run(append([]string{"env", "restore", "--yes", name}, snapshot...)...)
+		o.expect(0, note, "env", "exec", name, "--", "cat", "files/note")
+	}
+	record := func() string {
+		text, _ := os.ReadFile(filepath.Join(h.Dir(), "environments", name, "home.json"))
+		return string(text)
+	}
+	backUp("first", "--init")
+	before, stored := backUp("second"), record()
+	require.Contains(t, stored, `"here":true`)
+
+	o.replace(o.Nodes()[0], o.current)
+	require.NoError(t, errors.Join(h.Link.Kill(), h.Link.Start(), syscall.Kill(h.Keeper.PID(), syscall.SIGUSR2)))
+	o.await("the new keeper has connected", func() bool {
+		hosts, _ := o.try("host", "list", "-o", "json")
+		return strings.Contains(hosts, `"verified-backups"`)
+	})
+	require.Equal(t, before, backUp("third")[1:])
+	require.Equal(t, stored, record(), "nothing new is stored before the activation")
+
+	o.activate(o.Nodes()[0])
+	o.await("the home knows its volume", func() bool { return strings.Contains(record(), `"files"`) })
+	restores("first", before[1])
+	restores("third")
+	require.Equal(t, before[:1], backUp("fourth")[2:], "the snapshots of the last release count as the fleet's own")
+	restores("fourth")
+}

@@ -1,0 +1,88 @@
+// What a team sees when a backup is in doubt, when a server is killed in a move, and when two databases share a host.
+
+package services
+
+import (
+	"fmt"
+	"net/http"
+	"os"
+	"strings"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/forgeyard/forgeyard/cmd/forgeyard/cli"
+	release "github.com/forgeyard/forgeyard/roles/release/model"
+	stored "github.com/forgeyard/forgeyard/roles/secret/model"
+	"github.com/forgeyard/forgeyard/roles/service/model"
+	"github.com/forgeyard/forgeyard/testkit/sample"
+)
+
+func TestShrunkBackupDeletesNothingUntilAPersonAccepts(t *testing.T) {
+	inWorld(t, 1, func(t *testing.T, w *world) {
+		w.startDatabase(dumping)
+		withBackup := w.withBackup()
+		w.set(func(s *model.Settings) { withBackup(s); s.Backup.Keep.Last, s.Backup.Cron = 1, "0 0 29 2 *" })
+		person, ci := w.withToken("person", "--permission", "env.read:shop,env.deploy:shop,env.exec:shop"), w.withToken("ci", "--ship", production)
+		table := environmentDir(w.Hosts[0], "volumes/rows/table")
+		require.NoError(t, os.WriteFile(table, make([]byte, 1000), 0o600))
+		w.runTask(model.BackupTask, model.CommandSucceeded)
+		good, list := w.environment().Data.Backup.Last.ID, []string{"env", "backup", production, "--list"}
+		ci.exits(0, "", "env", "backup", production)
+		ci.exits(cli.ExitDenied, "env.exec", "env", "backup", production, "--check")
+
+		require.NoError(t, os.Truncate(table, 10))
+		for range 2 {
+			require.Contains(t, w.runTask(model.BackupTask, model.CommandFailed).Reason, "less than half")
+		}
+		require.Contains(t, w.hears(release.TaskFailed)[release.TaskFailed].Cause, "--accept")
+		require.Contains(t, w.finds("FY-SVC-052").Evidence, "less than half")
+		require.Contains(t, w.ends(w.restore(model.RestoreRequest{}), model.Reverted).Reason, "name the snapshot that you want")
+		ci.exits(cli.ExitDenied, "env.exec", "env", "backup", production, "--accept")
+		person.exits(0, good, list...)
+
+		person.exits(0, "is accepted", "env", "backup", production, "--accept")
+		require.NotContains(t, person.exits(0, "dump", list...), good)
+		require.Empty(t, w.dataNotes())
+		require.Contains(t, w.ends(w.restore(model.RestoreRequest{}), model.Live).Snapshot, "version 1.0.1")
+	})
+}
+
+func TestMoveGoesBackIfTheServerWasKilled(t *testing.T) {
+	sample.Long(t)
+	inWorld(t, 1, func(t *testing.T, w *world) {
+		w.startDatabase(strings.Replace(dumping, "[serve]", "[serve, ignore-sigterm]", 1))
+		w.withBackup()
+		w.giveLabel(w.Hosts[1])
+		require.Contains(t, w.ends(w.move(w.Hosts[1]), model.Reverted).Reason, "raise drain")
+		w.servedBy(w.Hosts[0])
+	})
+}
+
+func TestStagingIsKeptFromThePortOfProduction(t *testing.T) {
+	sample.Long(t)
+	inWorld(t, 1, func(t *testing.T, w *world) {
+		w.writeSecretKey()
+		w.set(func(s *model.Settings) { s.Listen = "private:5432" })
+		w.startDatabase(dumping)
+		w.set(func(s *model.Settings) { s.Name, s.Listen = "shop/staging", "private:5433" })
+		w.set(func(s *model.Settings) { s.Name, s.Uses = "shop/web", map[string]string{"db": "shop/staging"} })
+		version := w.release(good + "\nsecrets: [URL]")
+		for _, c := range []struct {
+			port  string
+			state model.State
+		}{{"5432", model.Reverted}, {"5433", model.Live}} {
+			values := map[string]string{"URL": "postgres://shop:hidden@db:" + c.port + "/shop"}
+			w.via.Call(http.MethodPost, "/v1/secrets", stored.SetRequest{Scope: stored.Scope{Environment: "shop/web"}, Values: values}, nil)
+			var plan model.Plan
+			var r model.Rollout
+			w.via.Call(http.MethodGet, "/v1/environments/shop/web/plan?version="+version, nil, &plan)
+			w.via.Call(http.MethodPost, "/v1/environments/shop/web/deploy", model.RolloutRequest{Version: version}, &r)
+			require.Contains(t, fmt.Sprint(plan.Notes), "db:5432 leads to shop/production")
+			for _, said := range []string{fmt.Sprint(plan.Problems), w.ends(r, c.state).Reason} {
+				require.Equal(t, c.state == model.Reverted, strings.Contains(said, "URL names the wrong port"), said)
+				require.NotContains(t, said, "hidden")
+			}
+		}
+	})
+}
