@@ -45,18 +45,17 @@ func TestEmptyServerShipsByTheGuide(t *testing.T) {
 
 	t.Log("the jobs run on another machine, with Podman, and have only the token")
 	l.run(l.manual("ci", "A token for the job", "sh") + `echo 'rollout: {watch: 2s}' >>production.yaml; forgeyard env set production.yaml
-sudo install -m 644 shop-ci.token fleet/admin/ca.crt service.yaml /srv/share; sudo install /usr/local/bin/forgeyard /srv/share/binary`)
+sudo install -m 644 shop-ci.token fleet/pki/api-ca.crt service.yaml /srv/share`)
 	var github struct {
 		Jobs map[string]struct{ Steps []struct{ Run string } }
 	}
 	var gitlab map[string]struct{ Script []string }
 	require.NoError(t, yaml.Unmarshal([]byte(l.manual("ci", "GitHub Actions", "yaml")), &github))
 	require.NoError(t, yaml.Unmarshal([]byte(l.manual("ci", "GitLab CI", "yaml")), &gitlab))
-	l.root(runner, "ln -s /bin/busybox /usr/local/bin/wget; systemd-run -q busybox httpd -f -p 127.0.0.1:8000 -h /srv/share")
 	runJob := func(page, endpoints, script string) {
 		t.Log(l.root(runner, fmt.Sprintf(importImage, page)+`cd $(mktemp -d); cp /srv/share/service.yaml .
-export FORGEYARD_ENDPOINTS=`+endpoints+` FORGEYARD_URL=http://127.0.0.1:8000/binary
-export FORGEYARD_TOKEN=$(cat /srv/share/shop-ci.token) FORGEYARD_CA_PEM=$(cat /srv/share/ca.crt)
+export FORGEYARD_ENDPOINTS=`+endpoints+`
+export FORGEYARD_TOKEN=$(cat /srv/share/shop-ci.token) FORGEYARD_CA_BASE64=$(base64 -w0 /srv/share/api-ca.crt)
 `+script))
 		require.Equal(t, page+"\n", l.run(visit))
 	}

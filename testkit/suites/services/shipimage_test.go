@@ -1,26 +1,27 @@
 //go:build e2e
 
-// forgeyard ship with real images, what that costs beside doing it by hand, and the workflow of its guide.
+// forgeyard ship with real images, and the jobs of its guide.
 
 package services
 
 import (
 	"fmt"
-	"net/http"
 	"os"
 	"os/exec"
 	"path/filepath"
 	"regexp"
-	"slices"
 	"strings"
 	"testing"
 	"time"
 
 	"github.com/stretchr/testify/require"
+	"gopkg.in/yaml.v3"
 
 	"github.com/forgeyard/forgeyard/testkit/fleet"
+	"github.com/forgeyard/forgeyard/testkit/internal/released"
 	"github.com/forgeyard/forgeyard/testkit/internal/runtimes"
 	"github.com/forgeyard/forgeyard/testkit/programs"
+	"github.com/forgeyard/forgeyard/transport/pki"
 )
 
 func TestActionlintAcceptsTheWorkflow(t *testing.T) {
@@ -45,6 +46,7 @@ type shipShop struct {
 	*team
 	builder, host *runtimes.Runtime
 	base, service string
+	prelude       string // shell code before each ship
 }
 
 // newShipShop starts a fleet. more is a script that adds files to the base image.
@@ -67,7 +69,7 @@ func (s *shipShop) build(name, page string) {
 func (s *shipShop) ship(page string, flags ...string) (string, time.Duration) {
 	s.t.Helper()
 	began := time.Now()
-	out := s.run(append([]string{"ship", production, "--service", s.service}, flags...)...)
+	out := s.sh(s.prelude + "forgeyard ship " + production + " --commit none --timeout 10m " + strings.Join(flags, " "))
 	took := time.Since(began)
 	s.t.Logf("ship %s took %s", flags[1], took)
 	s.requireServed(page)
@@ -81,12 +83,23 @@ func (s *shipShop) saveLayout(name string) string {
 	return layout
 }
 
+// breakPush makes the runtime's push do nothing but exit with a code, until the prelude is cleared.
+func (s *shipShop) breakPush(code int) {
+	program, err := exec.LookPath(s.builder.Program())
+	require.NoError(s.t, err)
+	s.write("wrapper", fmt.Sprintf("#!/bin/sh\ncase \" $* \" in *' push '*) exit %d ;; esac\nexec %s \"$@\"\n", code, program))
+	s.sh("install -D wrapper broken/" + s.builder.Program())
+	s.prelude = "PATH=$PWD/broken:$PATH; "
+}
+
 func TestShipTakesAnImageFromEverywhere(t *testing.T) {
 	runtimes.Each(t, func(t *testing.T, rt *runtimes.Runtime) {
 		s := newShipShop(t, rt, fleet.Options{}, "")
 		s.build("shop", "local")
 		out, _ := s.ship("local", "--image", "shop")
 		require.Regexp(t, `uploaded [\d.]+ MiB`, out)
+		require.NotContains(t, out, " save")
+		require.NotContains(t, rt.Sh(t, "$RUNTIME images"), "forgeyard/ship")
 		archive := filepath.Join(s.dir, "shop.tar")
 		rt.Sh(t, "$RUNTIME save -o "+archive+" shop")
 		out, _ = s.ship("local", "--image", archive)
@@ -96,9 +109,26 @@ func TestShipTakesAnImageFromEverywhere(t *testing.T) {
 		out, _ = s.ship("one layer", "--image", "shop:latest", "--from", rt.Program())
 		require.Regexp(t, `uploaded [\d.]+ KiB`, out)
 		if rt.Kind == runtimes.Podman {
+			out, _ = s.ship("one layer", "--image", s.saveLayout("shop"))
+			require.Contains(t, out, "exists already")
 			s.build("shop", "layout")
 			s.ship("layout", "--image", s.saveLayout("shop"))
 		}
+		s.build("shop", "saved")
+		s.breakPush(0)
+		out, _ = s.ship("saved", "--image", "shop")
+		require.Regexp(t, `(?s) save, because.*uploaded \d\.\d KiB`, out)
+		s.prelude = ""
+		out, _ = s.ship("saved", "--image", "shop")
+		require.Contains(t, out, "exists already")
+
+		t.Log("the store has lost the base")
+		require.NotEmpty(t, s.sh("find cas -type f -size +500k -print -delete"))
+		s.build("shop", "lost")
+		out, _ = s.ship("lost", "--image", "shop")
+		require.Contains(t, out, "uploading all files after")
+
+		s.checkJobsOfTheGuide()
 		const pushed = runtimes.Registry + "/shop:1"
 		s.build(pushed, "registry")
 		rt.Sh(t, "$RUNTIME push "+pushed)
@@ -111,40 +141,64 @@ func TestShipTakesAnImageFromEverywhere(t *testing.T) {
 	}, runtimes.Podman, runtimes.Docker)
 }
 
-func BenchmarkShip(b *testing.B) {
-	runtimes.EachBenchmark(b, func(b *testing.B, rt *runtimes.Runtime) {
-		const rounds = 5
-		// Files of 50 kB, which compress to a third as those of a Linux distribution do.
-		const base = "mkdir lib; { head -c 69MB /dev/urandom; head -c 162MB /dev/zero; } | split -a 5 -b 50kB - lib/"
-		s := newShipShop(b, rt, fleet.Options{Fsync: true, Unrelayed: true}, base)
-		figures := map[string][]time.Duration{}
-		for i := range rounds + 1 { // the first round moves the base, and counts in no figure
-			for _, figure := range []string{"layout-ms", "local-ms"} {
-				page, image := fmt.Sprint(figure, i), "shop"
-				if s.build(image, page); figure == "layout-ms" {
-					image = s.saveLayout(image)
-				}
-				_, took := s.ship(page, "--image", image, "--timeout", "10m")
-				figures[figure] = append(figures[figure], took)
-				s.awaitContainers(s.host, 1)
-			}
-			figures["by-hand-ms"] = append(figures["by-hand-ms"], s.byHand(fmt.Sprint("by hand ", i)))
-		}
-		median := func(name string) float64 { return float64(slices.Sorted(slices.Values(figures[name][1:]))[rounds/2]) }
-		reportMedians(b, figures)
-		b.ReportMetric(median("layout-ms")/median("by-hand-ms"), "x-by-hand")
-	}, runtimes.Podman)
+// startNginx ends TLS at port 443 with an ordinary certificate, whose authority is in the folder front.
+func (s *shipShop) startNginx() {
+	dir := filepath.Join(s.dir, "front")
+	require.NoError(s.t, os.Mkdir(dir, 0o700))
+	issued, err := pki.IssueAPI(dir, []string{"127.0.0.1"}, pki.Validity{})
+	require.NoError(s.t, err)
+	s.write("front/pair.pem", string(issued.CertPEM)+string(issued.KeyPEM))
+	s.write("front/nginx.conf", `daemon off; master_process off; pid nginx.pid; events {}
+		http { access_log off; client_body_temp_path t; proxy_temp_path t; fastcgi_temp_path t; uwsgi_temp_path t; scgi_temp_path t;
+		server { listen 127.0.0.1:443 ssl; ssl_certificate pair.pem; ssl_certificate_key pair.pem; client_max_body_size 0; proxy_request_buffering off;
+		location / { if ($http_authorization = "") { return 401; } proxy_pass `+s.Nodes()[0].Endpoint()+`; } } }`)
+	nginx, err := fleet.StartProcess("nginx", "nginx", []string{"-e", "stderr", "-p", dir, "-c", "nginx.conf"}, nil, dir, filepath.Join(dir, "log"))
+	require.NoError(s.t, err)
+	s.t.Cleanup(func() { require.NoError(s.t, nginx.Kill()) })
+	s.await("nginx answers", func() bool {
+		return s.shell("curl --noproxy '*' --cacert front/api-ca.crt https://127.0.0.1").Run() == nil
+	})
 }
 
-// byHand pushes to a registry, pulls and runs, and returns the time to the first answer.
-func (s *shipShop) byHand(page string) time.Duration {
-	const image, address = runtimes.Registry + "/shop", "127.0.0.1:8099"
-	s.build(image, page)
-	began := time.Now()
-	s.builder.Sh(s.t, "$RUNTIME push "+image)
-	out := s.host.Sh(s.t, fmt.Sprintf("$RUNTIME pull %s && $RUNTIME run --detach --env PORT=80 --publish %s:80 %[1]s", image, address))
-	s.await("it answers", func() bool { got, _ := get(http.DefaultClient, "http://"+address); return got == page })
-	took := time.Since(began)
-	s.host.Sh(s.t, "id="+out[strings.LastIndexByte(out, '\n')+1:]+"; $RUNTIME kill $id; $RUNTIME rm --force $id")
-	return took
+// checkJobsOfTheGuide runs what follows the build in both jobs, through nginx, with a first endpoint that is down.
+func (s *shipShop) checkJobsOfTheGuide() {
+	page, err := os.ReadFile("../../../docs/ci.md")
+	require.NoError(s.t, err)
+	blocks := regexp.MustCompile("(?s)```yaml\n(# \\.git.*?)```").FindAllSubmatch(page, -1)
+	var github struct {
+		Jobs map[string]struct{ Steps []struct{ Run string } }
+	}
+	var gitlab map[string]struct{ Script []string }
+	require.NoError(s.t, yaml.Unmarshal(blocks[0][1], &github))
+	require.NoError(s.t, yaml.Unmarshal(blocks[1][1], &gitlab))
+	s.startNginx()
+	s.sh("forgeyard token create ci --ship " + production + " --out ci.token --endpoint unix://" + s.Nodes()[0].Socket())
+	token, authority := strings.TrimSpace(s.sh("cat ci.token")), s.sh("base64 -w0 front/api-ca.crt")
+	require.Regexp(s.t, `^[\w+/=]+$`, token+authority, "GitLab can mask both")
+	for _, job := range []struct{ variable, commit, script string }{
+		{"GITHUB_SHA", commitA, github.Jobs["ship"].Steps[2].Run}, {"CI_COMMIT_SHA", commitB, gitlab["ship"].Script[1]},
+	} {
+		s.build("shop:ci", job.commit)
+		cmd := exec.CommandContext(s.t.Context(), "sh", "-ec", "cp "+s.service+" .\n"+job.script)
+		cmd.Dir, cmd.Env = s.t.TempDir(), []string{
+			"PATH=" + os.Getenv("PATH"), "HOME=" + os.Getenv("HOME"), job.variable + "=" + job.commit,
+			"FORGEYARD_ENDPOINTS=https://127.0.0.1:1,https://127.0.0.1", "FORGEYARD_TOKEN=" + token, "FORGEYARD_CA_BASE64=" + authority,
+		}
+		out, err := cmd.CombinedOutput()
+		require.NoError(s.t, err, "%s", out)
+		s.requireServed(job.commit)
+		require.Contains(s.t, s.run("env", "history", production), "("+job.commit[:7]+")")
+	}
+}
+
+func TestCLIOfThePreviousReleaseShips(t *testing.T) {
+	previous := released.Binary(t) // built outside the namespaces, and found in the cache inside them
+	runtimes.Each(t, func(t *testing.T, rt *runtimes.Runtime) {
+		s := newShipShop(t, rt, fleet.Options{}, "")
+		s.build("shop", "old")
+		s.sh("'" + previous + "' ship " + production + " --image shop")
+		s.requireServed("old")
+		s.build("shop", "new")
+		s.ship("new", "--image", "shop")
+	}, runtimes.Podman)
 }

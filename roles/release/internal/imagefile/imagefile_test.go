@@ -8,6 +8,7 @@ import (
 	"compress/gzip"
 	"crypto/sha256"
 	"io"
+	"os"
 	"strings"
 	"testing"
 
@@ -67,11 +68,21 @@ func TestBothFormatsBecomeALayout(t *testing.T) {
 	require.Equal(t, map[string]string{"oci-layout": "{}", "index.json": "[]", "blobs/sha256/1": "one"}, layout)
 }
 
+func TestArchiveMayBeCompressedWithBzip2(t *testing.T) {
+	packed, err := os.ReadFile("testdata/layout.tar.bz2")
+	require.NoError(t, err)
+	layout, err := expand(packed)
+	require.NoError(t, err)
+	require.Equal(t, map[string]string{"oci-layout": "{}", "index.json": "{}"}, layout)
+}
+
 func TestOtherArchivesAreRefused(t *testing.T) {
 	for want, text := range map[string][]byte{
 		"neither manifest.json": archive("bin/sh", "a file system, as podman export writes it"),
 		"it has 2":              archive("manifest.json", "[{},{}]"),
 		`it lacks "gone.tar"`:   archive("c", "{}", "manifest.json", `[{"Config":"c","Layers":["gone.tar"]}]`),
+		"compressed with xz":    []byte("\xfd7zXZ\x00\x00"),
+		"compressed with zip":   []byte("PK\x03\x04"),
 		"unexpected EOF":        docker[:514],
 		"invalid tar header":    bytes.Repeat([]byte("text "), 200),
 	} {
