@@ -38,7 +38,7 @@ func (image localImage) pushObstacle() error {
 	return nil
 }
 
-func (image localImage) push(ctx context.Context, name, configDir string) error {
+func (s *Shipment) push(ctx context.Context, image localImage, name, configDir string) error {
 	if image.program == Podman {
 		_, err := run(ctx, Podman, "push", "--quiet", "--tls-verify=false", "--remove-signatures",
 			"--authfile", filepath.Join(configDir, "config.json"), image.ID, name)
@@ -48,9 +48,11 @@ func (image localImage) push(ctx context.Context, name, configDir string) error 
 		return err
 	}
 	_, err := run(ctx, Docker, "--config", configDir, "push", name)
-	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), contactTimeout)
-	defer cancel()
-	_, _ = run(ctx, Docker, "--config", configDir, "rmi", "--no-prune", name) // the next ship reuses a tag that stays
+	s.untagging.Go(func() { // during the upload; Docker does not mind that configDir is gone by then
+		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), contactTimeout)
+		defer cancel()
+		_, _ = run(ctx, Docker, "--config", configDir, "rmi", "--no-prune", name) // the next ship reuses a tag that stays
+	})
 	return err
 }
 
@@ -67,7 +69,7 @@ func (s *Shipment) receive(ctx context.Context, image localImage) ([]File, error
 	r := &receiver{life: ctx, to: s.To, image: image}
 	r.silence = time.AfterFunc(contactTimeout, func() { cancel(errors.New("the engine has not reached this machine's loopback")) })
 	defer r.silence.Stop()
-	top, err := runner.ReceiveImage(pushing, r, func(name, configDir string) error { return image.push(pushing, name, configDir) })
+	top, err := runner.ReceiveImage(pushing, r, func(name, configDir string) error { return s.push(pushing, image, name, configDir) })
 	s.received = r.opened
 	if err != nil {
 		return nil, cmp.Or(context.Cause(pushing), err)

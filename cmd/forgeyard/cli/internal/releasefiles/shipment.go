@@ -14,6 +14,7 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
+	"sync"
 
 	"gopkg.in/yaml.v3"
 
@@ -58,11 +59,13 @@ type Shipment struct {
 	platforms release.ImagePlatforms // nil without such an image, and for a fleet that cannot describe images yet
 	pushedBy  Origin
 	received  []*os.File // the blobs that were pushed
+	untagging sync.WaitGroup
 	spool     spool
 }
 
-// Close frees the space of the image's blobs.
+// Close frees the space of the image's blobs, and waits until its temporary tag is removed.
 func (s *Shipment) Close() {
+	s.untagging.Wait()
 	s.spool.close()
 	for _, f := range s.received {
 		_ = f.Close() // it was only read
