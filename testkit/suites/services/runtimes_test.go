@@ -25,7 +25,7 @@ import (
 // newSoloTeam starts the smallest fleet, whose one host uses a runtime. keeperArgs are further options of its run command.
 func newSoloTeam(t testing.TB, rt *runtimes.Runtime, opts fleet.Options, keeperArgs string) *team {
 	opts.Nodes, opts.Hosts = 1, 1
-	opts.KeeperFlags = append(opts.KeeperFlags, "--container-runtime", rt.Program(), "--container-args", keeperArgs)
+	opts.KeeperFlags = append([]string{"--container-runtime", rt.Program(), "--container-args", keeperArgs}, opts.KeeperFlags...)
 	return newTeam(t, opts, "rollout: {watch: 0s}")
 }
 
@@ -94,6 +94,45 @@ func TestEachRuntime(t *testing.T) {
 		require.NoError(t, err)
 		require.NotContains(t, string(log), "cannot be removed")
 	})
+}
+
+// dyingPodman is Podman, except that the next "run" after the file "armed" appears leaves what a client leaves that is killed
+// between creating the volumes and recording the container. That moment lasts only about 10 ms.
+const dyingPodman = `#!/bin/sh
+if [ "$1" = run ] && rm "$(dirname "$0")/armed" 2>/dev/null; then
+	shift 2
+	for word; do shift; case $word in --detach-keys=*) ;; *) set -- "$@" "$word" ;; esac; done
+	podman rm "$(podman create "$@")" && podman volume ls --quiet >"$(dirname "$0")/orphaned"
+	kill -KILL $$
+fi
+exec podman "$@"
+`
+
+func TestKilledPodmanClientLeavesNoVolume(t *testing.T) {
+	runtimes.Each(t, func(t *testing.T, rt *runtimes.Runtime) {
+		dir := t.TempDir()
+		require.NoError(t, os.WriteFile(dir+"/podman", []byte(dyingPodman), 0o755))
+		m := newSoloTeam(t, rt, fleet.Options{KeeperFlags: []string{"--container-runtime", dir + "/podman"}}, "")
+		archive := rt.Build(t, "localhost/shop", "RUN mkdir /www && printf 1 >/www/seed && chown 1234 /www\nVOLUME /www\nUSER 1234\n"+
+			"CMD cp /www/seed /www/index.html && httpd -f -p $PORT -h /www")
+		m.run("release", "create", "shop", "1", "--file", archive, "--file", m.write("service.yaml", "image: image\nhealth: {steady: 100ms}\ndrain: 1s"))
+		m.rollout("deploy", "1", "--wait")
+		m.requireServed("1")
+		awaitOneVolume := func() {
+			m.await("only the service's volume is left", func() bool { return len(strings.Fields(rt.Sh(t, "podman volume ls --quiet"))) == 1 })
+		}
+
+		rt.Sh(t, "touch "+dir+"/armed")
+		m.try("env", "exec", production, "--", "true")
+		require.Len(t, strings.Fields(rt.Sh(t, "cat "+dir+"/orphaned")), 2)
+		awaitOneVolume()
+
+		require.NoError(t, m.Hosts()[0].Keeper.Kill())
+		m.awaitContainers(rt, 0)
+		require.NoError(t, m.Hosts()[0].Keeper.Start())
+		m.awaitServed("1")
+		awaitOneVolume()
+	}, runtimes.Podman, runtimes.RootlessPodman)
 }
 
 // slowStart first listens on its own loopback, as database images do while they initialize.

@@ -97,13 +97,32 @@ func (c *containers) removeLeftovers() error {
 		if c.supervised(entry.Name()) {
 			running = true
 		} else {
-			err = errors.Join(err, os.RemoveAll(c.folder(entry.Name())))
+			err = errors.Join(err, c.discard(entry.Name()))
 		}
 	}
 	if !running {
 		err = errors.Join(err, c.launchers.RemoveOld(c.dir))
 	}
 	return err
+}
+
+// volumesFile, in a container's folder, lists the runtime's volumes that end with the container.
+const volumesFile = "temporary-volumes"
+
+// discard removes the temporary volumes and the folder of a container that has ended. If a volume stays, so does their list.
+func (c *containers) discard(name string) error {
+	if list, err := os.ReadFile(c.folder(name, volumesFile)); err == nil {
+		ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
+		defer cancel()
+		r, err := c.runtime()
+		if err == nil {
+			err = r.RemoveVolumes(ctx, strings.Fields(string(list)))
+		}
+		if err != nil {
+			return errors.Join(err, os.RemoveAll(c.folder(name, supervisor.ContainedFile))) // that file holds the secrets
+		}
+	}
+	return os.RemoveAll(c.folder(name))
 }
 
 // supervised reports whether a container's supervisor is alive, as it is when a keeper replaces itself.
@@ -244,6 +263,9 @@ func (m *Machine) contain(ctx context.Context, c process.Command, owner account,
 	if report := filepath.Join(dir, reportFile); err == nil { // the image's user is unknown here, and the folder is private
 		err = errors.Join(os.WriteFile(report, nil, 0o666), os.Chmod(report, 0o666))
 	}
+	if volumes := r.NameVolumes(&spec, image.Config.Volumes); err == nil && volumes != nil {
+		err = os.WriteFile(filepath.Join(dir, volumesFile), []byte(strings.Join(volumes, "\n")), 0o600)
+	}
 	if err != nil {
 		return nil, errors.Join(err, os.RemoveAll(dir))
 	}
@@ -261,6 +283,6 @@ func (m *Machine) contain(ctx context.Context, c process.Command, owner account,
 		} else if exit.Code == container.RunFailed { // somebody may have pruned the image
 			_, _ = m.LoadImage(ctx, *c.Image)
 		}
-		_ = os.RemoveAll(dir) // the next keeper tries again
+		_ = m.containers.discard(name) // the next keeper tries again
 	}, nil
 }

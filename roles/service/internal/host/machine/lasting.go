@@ -119,7 +119,7 @@ func (m *Machine) adopt(ctx context.Context, c process.Command, user account, s 
 	if failed != nil {
 		m.log.Warn("cannot remove a container", "name", s.Container, "err", failed)
 	}
-	_ = os.RemoveAll(m.containers.folder(s.Container)) // the next keeper tries again
+	_ = m.containers.discard(s.Container) // the next keeper tries again
 	return err
 }
 
