@@ -56,6 +56,7 @@ var moduleFolders = []string{
 	"identities",
 	"homes",
 	"shipments",
+	"unattended",
 }
 
 // Modules lists the modules of this build in the order in which they are applied.

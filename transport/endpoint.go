@@ -25,6 +25,7 @@ type Peer struct {
 	Certificate [32]byte // SHA-256 of the certificate
 	Hello       Hello
 	Remote      net.Addr
+	Expires     time.Time // of the certificate
 }
 
 // Node is the peer's node id; zero unless it is a node.
@@ -251,5 +252,5 @@ func (e *Endpoint) judge(qc *quic.Conn, want pki.Expect) (Peer, time.Time, *Erro
 		errors.As(classify(err), &out)
 		return Peer{Subject: s, Remote: qc.RemoteAddr()}, time.Time{}, out
 	}
-	return Peer{Subject: s, Certificate: pki.Fingerprint(chain[0]), Remote: qc.RemoteAddr()}, chain[0].NotAfter, nil
+	return Peer{Subject: s, Certificate: pki.Fingerprint(chain[0]), Remote: qc.RemoteAddr(), Expires: chain[0].NotAfter}, chain[0].NotAfter, nil
 }

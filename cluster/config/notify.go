@@ -42,6 +42,9 @@ type Receiver struct {
 	Fleet        bool     `ron:"fleet"` // matches the findings about the fleet itself
 }
 
+// WantsFleet reports whether the receiver gets the findings about the fleet itself.
+func (r Receiver) WantsFleet() bool { return r.Fleet || len(r.Repositories)+len(r.Projects) == 0 }
+
 // UnmarshalRON reads one receiver and checks it, so that an error points at it.
 func (r *Receiver) UnmarshalRON(v ron.Value) error {
 	type fields Receiver // without this method

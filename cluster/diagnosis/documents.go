@@ -33,8 +33,19 @@ type NodeFacts struct {
 	Actors         []ActorFact  `json:"actors,omitempty"` // only those that are stuck or have failed
 	ContentError   string       `json:"content_error,omitempty"`
 	PostgresError  string       `json:"postgres_error,omitempty"`
+	// Connected has the expiry of the certificate of each agent and host that is connected to the node, by agent/NAME or host/NAME.
+	Connected  map[string]time.Time `json:"connected,omitempty"`
+	StoreSpace Space                `json:"store_space,omitzero"` // absent unless the artifact store is a directory
 	// Findings are those of the node's modules, such as a deployment that could not be rolled back.
 	Findings []health.Finding `json:"findings,omitempty"`
+}
+
+// Space is the size of a file system and what is free of it. Inodes is 0 if the file system has no fixed number of them.
+type Space struct {
+	Size       uint64 `json:"size"` // bytes
+	Free       uint64 `json:"free"` // bytes
+	Inodes     uint64 `json:"inodes"`
+	FreeInodes uint64 `json:"free_inodes"`
 }
 
 // Unready is a readiness check that fails.
@@ -84,9 +95,11 @@ func (h History) Filter(subject string, since time.Time, limit int) History {
 
 // MachineFacts is what Inspect found.
 type MachineFacts struct {
-	CertExpires      time.Time `json:"cert_expires,omitzero"` // zero without a certificate
-	AuthorityExpires time.Time `json:"authority_expires,omitzero"`
-	CertError        string    `json:"cert_error,omitempty"`
+	CertExpires         time.Time `json:"cert_expires,omitzero"` // zero without a certificate
+	AuthorityExpires    time.Time `json:"authority_expires,omitzero"`
+	APICertExpires      time.Time `json:"api_cert_expires,omitzero"`
+	APIAuthorityExpires time.Time `json:"api_authority_expires,omitzero"`
+	CertError           string    `json:"cert_error,omitempty"`
 
 	DataDir   string        `json:"data_dir"`
 	DiskFree  uint64        `json:"disk_free"` // bytes

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/forgeyard/forgeyard/fsm"
 )
@@ -33,6 +34,8 @@ type Finding struct {
 	Summary  string   `json:"summary"`
 	Evidence string   `json:"evidence,omitempty"`
 	Fix      string   `json:"fix,omitempty"`
+	// Expires is set if the finding is about something that expires, such as a certificate.
+	Expires time.Time `json:"expires,omitzero"`
 }
 
 // The codes of the findings that a status alone shows.

@@ -260,6 +260,7 @@ func (c *Client) each(ctx context.Context, repeatable bool, call func(*endpoint)
 	var answered, lost *Error
 	var unreached []string
 	var last error
+	var failures []error
 	for _, e := range c.from() {
 		err := call(e)
 		var failed *Error
@@ -267,7 +268,7 @@ func (c *Client) each(ctx context.Context, repeatable bool, call func(*endpoint)
 			c.answered(e)
 			return err
 		}
-		last = err
+		last, failures = err, append(failures, err)
 		if failed.Status != 0 && answered == nil {
 			answered = failed
 		}
@@ -288,7 +289,7 @@ func (c *Client) each(ctx context.Context, repeatable bool, call func(*endpoint)
 	return &Error{Err: last, Problem: access.Problem{
 		Code: CodeUnreachable, Kind: "TransportFailure", Retryable: true,
 		Message: "no daemon answered: " + strings.Join(unreached, "; "),
-		Hint:    "is a daemon running? name one with --endpoint or FORGEYARD_ENDPOINTS; on its machine, unix:///path of its admin socket works too",
+		Hint:    unreachableHint(failures...),
 	}}
 }
 

@@ -85,6 +85,14 @@ func loopback(host string) bool {
 	return host == "localhost" || ip != nil && ip.IsLoopback()
 }
 
+// unreachableHint returns the advice for endpoints that gave no answer, from their errors.
+func unreachableHint(failures ...error) string {
+	if errors.Is(errors.Join(failures...), pki.ErrExpired) {
+		return "renew the fleet's certificates: forgeyard fleet renew; see: forgeyard explain " + pki.ErrExpired.Code
+	}
+	return "is a daemon running? name one with --endpoint or FORGEYARD_ENDPOINTS; on its machine, unix:///path of its admin socket works too"
+}
+
 // handshake says why no TLS connection came about; "" when the error is another.
 // Nothing of a request has been sent then.
 func handshake(err error) string {
@@ -97,6 +105,8 @@ func handshake(err error) string {
 		return "the proxy of HTTPS_PROXY has failed: " + op.Err.Error() + "; to bypass the proxy, add the endpoint to NO_PROXY"
 	case errors.As(err, &unverified):
 		return "it is not trusted: " + unverified.Err.Error() + "; give the cluster's ca.crt, or the authority of a proxy, with --ca or FORGEYARD_CA"
+	case errors.As(err, &refused) && errors.Is(refused, pki.ErrExpired):
+		return "a certificate has expired, or a clock is wrong: " + refused.Code + ": " + refused.Message
 	case errors.As(err, &refused):
 		return "it is not trusted: " + refused.Code + ": " + refused.Message + " (with the cluster's ca.crt, only a daemon itself is accepted, and no proxy)"
 	case errors.As(err, &plain):

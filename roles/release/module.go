@@ -11,8 +11,10 @@ import (
 	"strings"
 	"time"
 
+	"github.com/forgeyard/forgeyard/actors"
 	"github.com/forgeyard/forgeyard/cluster/config"
 	"github.com/forgeyard/forgeyard/cluster/config/userinput"
+	"github.com/forgeyard/forgeyard/cluster/diagnosis"
 	"github.com/forgeyard/forgeyard/roles/artifact"
 	"github.com/forgeyard/forgeyard/roles/module"
 	"github.com/forgeyard/forgeyard/roles/release/internal/notify"
@@ -30,6 +32,9 @@ type ModuleConfig struct {
 	Admit       func(context.Context, model.Intent) (revision string, err error) // as Config.Admit
 	Warn        func(string)                                                     // hears what is unwise in the configuration
 	Retention   time.Duration                                                    // as Config.Retention
+
+	Doctor    diagnosis.AlarmSource // nil: receivers are not told of the fleet's own failures
+	Heartbeat config.SecretRef      // the URL that is called each minute; may be zero
 }
 
 // Module opens the publishers, and makes the role and its routes.
@@ -57,15 +62,39 @@ func Module(host module.Host, cfg ModuleConfig) (module.Module, Automation, erro
 		}
 		notifier.Receivers = append(notifier.Receivers, receiver)
 	}
+	loops, services, err := cfg.fleetReports(host, notifier, transport)
+	if err != nil {
+		return module.Module{}, Automation{}, err
+	}
 	parts, err := New(Config{
 		Destinations: all, Store: host.Store, Cluster: host.Coordination, Blobs: host.Blobs, Bus: host.Bus, Logger: host.Logger, Now: host.Now,
 		Runnable: cfg.Runnable, Admit: cfg.Admit, Retention: cfg.Retention,
 	})
-	parts.Role.Loops = append(parts.Role.Loops, notifier.Loop())
+	parts.Role.Loops = append(append(parts.Role.Loops, notifier.Loop()), loops...)
 	return module.Module{
 		Name: "release", Role: &parts.Role, Routes: append(parts.Routes, notifier.Routes()...), Findings: notifier.Findings, Collectors: parts.Collectors,
-		Close: func(context.Context) error { transport.CloseIdleConnections(); return nil },
+		Services: services, Close: func(context.Context) error { transport.CloseIdleConnections(); return nil },
 	}, parts.Automation, err
+}
+
+// fleetReports returns the work that reports the fleet's own state. A fleet without a receiver or a heartbeat has none.
+func (cfg ModuleConfig) fleetReports(host module.Host, n notify.Notifier, network http.RoundTripper) (loops []actors.Loop, services []actors.Service, _ error) {
+	fleet := notify.Fleet{Host: host, Doctor: cfg.Doctor, PublicURL: n.PublicURL}
+	for _, r := range n.Receivers {
+		if cfg.Doctor != nil && r.WantsFleet() {
+			loops, services = []actors.Loop{fleet.Loop()}, append(services, fleet.OutageService(r))
+		}
+	}
+	if cfg.Heartbeat.IsZero() {
+		return loops, services, nil
+	}
+	heartbeat, err := notify.Heartbeat(host, cfg.Heartbeat, cmp.Or(cfg.ToReceivers, network))
+	if err != nil {
+		return nil, nil, &config.Error{
+			Code: config.CodeInvalid, Path: "notify.heartbeat", Err: fmt.Errorf("notify.heartbeat: %w", err), Hint: "put the URL of your monitor there",
+		}
+	}
+	return loops, append(services, heartbeat), nil
 }
 
 func (all Destinations) add(p config.Publisher, transport http.RoundTripper, warn func(string)) (err error) {

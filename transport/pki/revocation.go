@@ -113,6 +113,12 @@ type Expiry struct {
 	At   time.Time
 }
 
+// The values of Expiry.What for the API.
+const (
+	APICertificate = "API certificate"
+	APIAuthority   = "API authority"
+)
+
 // Expiries lists this process's certificate, its authority and, if there is one, the API certificate.
 // The API's authority is listed if the API certificate's file contains it.
 func (i *Identity) Expiries() []Expiry {
@@ -126,11 +132,11 @@ func (i *Identity) Expiries() []Expiry {
 	}
 	if api := i.api.Load(); api != nil {
 		chain := api.current()
-		out = append(out, Expiry{"API certificate", chain.Leaf.NotAfter})
+		out = append(out, Expiry{APICertificate, chain.Leaf.NotAfter})
 		for _, der := range chain.Certificate[1:] {
 			// An intermediate of a public authority is left out: it changes with the certificate, and the user cannot extend it.
 			if ca, err := x509.ParseCertificate(der); err == nil && ca.CheckSignatureFrom(ca) == nil && chain.Leaf.CheckSignatureFrom(ca) == nil {
-				out = append(out, Expiry{"API authority", ca.NotAfter})
+				out = append(out, Expiry{APIAuthority, ca.NotAfter})
 			}
 		}
 	}

@@ -105,7 +105,8 @@ func (a *app) initCommand() *cobra.Command {
 	databaseFlags(flags, &f.Database)
 	flags.StringVar(&f.CAS, "cas", "", "`URL` of the artifact store that all daemons share: s3://bucket/dir or file:///directory")
 	flags.StringVar(&f.ACMEEmail, "acme-email", "", "get the certificates of domains from Let's Encrypt with this mail `address`, and accept its terms")
-	flags.StringVar(&f.ChatURL, "chat-url", "", "`URL` of an incoming webhook of Slack, Mattermost or Discord, for notifications (default $"+chatURLVariable+")")
+	flags.StringVar(&f.ChatURL, "chat-url", "",
+		"`URL` of an incoming webhook of Slack, Mattermost or Discord, for notifications (default $"+chatURLVariable+")")
 	flags.StringVar(&f.HeartbeatURL, "heartbeat-url", "", "`URL` that the fleet calls each minute while it works (default $"+heartbeatURLVariable+")")
 	flags.StringVar(&f.Dir, "out", defaultFleetDir, "`directory` to write")
 	flags.StringVar(&f.Name, "name", "forgeyard", "name of the cluster")

@@ -20,7 +20,8 @@ import (
 
 func (a *app) pkiCommand() *cobra.Command {
 	c := shell.Group(&cobra.Command{Use: "pki", Short: "Issue, renew and revoke the cluster's certificates"})
-	c.AddCommand(a.pkiInitCommand(), a.pkiIssueCommand(), a.pkiRenewCommand(), a.pkiExtendCommand(), a.pkiRevokeCommand(), a.pkiRotateCommand(), a.pkiStatusCommand())
+	c.AddCommand(a.pkiInitCommand(), a.pkiIssueCommand(), a.pkiRenewCommand(), a.pkiExtendCommand(),
+		a.pkiRevokeCommand(), a.pkiRotateCommand(), a.pkiStatusCommand())
 	return c
 }
 

@@ -86,7 +86,7 @@ func makeModules(ctx context.Context, in moduleInputs) (builtins, error) {
 	b.set.add(m)
 	b.addRecovery(host, secrets)
 	node := b.addOperations(host)
-	deploys, err := b.addRoles(ctx, host, secrets, node.Operator)
+	deploys, err := b.addRoles(ctx, host, secrets, node.Operator, examiner)
 	if err != nil {
 		return builtins{}, err
 	}
@@ -136,7 +136,9 @@ func (b *moduleBuilder) addOperations(host Host) *operations.Node {
 }
 
 // addRoles adds the job plane and the coordinators. They do not import each other: this is where they meet.
-func (b *moduleBuilder) addRoles(ctx context.Context, host Host, secrets *secret.Secrets, operator *admin.Operator) (*deploy.System, error) {
+func (b *moduleBuilder) addRoles(
+	ctx context.Context, host Host, secrets *secret.Secrets, operator *admin.Operator, examiner *doctor.Examiner,
+) (*deploy.System, error) {
 	runnable := func(r fsm.Role) bool { return slices.Contains(b.cfg.Roles, r) }
 
 	// The admission cycle: runs and promotions pass deploy's policy modules, and deploy's hooks submit runs.
@@ -161,6 +163,7 @@ func (b *moduleBuilder) addRoles(ctx context.Context, host Host, secrets *secret
 	m, releases, err := release.Module(host, release.ModuleConfig{
 		Configured: b.cfg.Release.Publishers, Own: b.out.Release, Runnable: runnable(fsm.ReleaseCoordinator), Admit: admitPromotion, Warn: b.warnOfConfig,
 		Receivers: b.cfg.Notify.Receivers, PublicURL: b.cfg.API.PublicURL, ToReceivers: b.out.Receivers, Retention: b.cfg.Retention.Releases,
+		Doctor: examiner, Heartbeat: b.cfg.Notify.Heartbeat,
 	})
 	if err != nil {
 		return nil, err
@@ -215,7 +218,7 @@ func (b *moduleBuilder) addRoles(ctx context.Context, host Host, secrets *secret
 func (b *moduleBuilder) addDoctor(host Host) *doctor.Examiner {
 	cfg := doctor.Config{
 		Identity: b.out.Identity, AuthorityFile: b.cfg.Cluster.TLS.CA.Name, Site: b.site.keeper, Publishers: b.site.publishers,
-		Running: b.life.ctx, Go: b.life.aside,
+		Settings: doctor.SettingsOf(b.cfg), Running: b.life.ctx, Go: b.life.aside,
 	}
 	if b.distributed() {
 		cfg.SnapshotEvery = uint64(b.cfg.Cluster.Snapshots.Entries)

@@ -28,6 +28,9 @@ const (
 	HostMended          News = "host.mended"
 	DiskLow             News = "disk.low" // the subject is the environment
 	DiskMended          News = "disk.mended"
+	FleetFailing        News = "fleet.failing" // doctor has found a failure of the fleet itself
+	FleetWarning        News = "fleet.warning" // doctor warns of a coming failure
+	FleetMended         News = "fleet.mended"
 	TestNews            News = "test"
 )
 
@@ -41,6 +44,11 @@ type Notification struct {
 	Version string    `json:"version,omitempty"`
 	Cause   string    `json:"cause,omitempty"`
 	Link    string    `json:"link,omitempty"` // to the console; receivers get it only if api.public_url is set
+
+	// These are present if the notification is about the fleet itself.
+	Code    string `json:"code,omitempty"` // of doctor's finding
+	Summary string `json:"summary,omitempty"`
+	Fix     string `json:"fix,omitempty"`
 
 	// These are absent if no build has made the version.
 	Repository string `json:"repository,omitempty"`

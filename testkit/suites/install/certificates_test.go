@@ -60,6 +60,8 @@ func TestFleetRecoversFromAnExpiredAuthority(t *testing.T) {
 	s.age(end)
 	s.refuses(". fleet/env; forgeyard run list", "FY-CERT-004")
 	s.stopDaemon(13) // after a reboot it would not start
+	s.refuses(". fleet/env; forgeyard run list", "now: renew the fleet's certificates")
+	s.refuses(". fleet/env; forgeyard cluster doctor", "now: renew the fleet's certificates")
 	s.refuses("forgeyard fleet renew", "pki extend")
 	s.refuses("forgeyard fleet apply", "pki extend")
 

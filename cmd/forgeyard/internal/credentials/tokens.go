@@ -93,11 +93,15 @@ const CodeExpires = "FY-AUTH-012"
 // warnBefore is how long before a token's expiry doctor warns, but at most for a quarter of the token's life.
 const warnBefore = 30 * 24 * time.Hour
 
+// warnAfter is the least time for which doctor warns after an expiry. It is long enough for a notification.
+const warnAfter = 5 * time.Minute
+
 // Findings warns of tokens near their expiry, before and after it, unless a later one has the same name.
 func (t Tokens) Findings(context.Context) (found []health.Finding) {
 	all := t.all()
 	for _, doc := range all {
-		near := doc.ExpiresAt.Sub(t.Now()).Abs() < min(warnBefore, doc.ExpiresAt.Sub(doc.CreatedAt)/4)
+		left, notice := doc.ExpiresAt.Sub(t.Now()), min(warnBefore, doc.ExpiresAt.Sub(doc.CreatedAt)/4)
+		near := left < notice && -left < max(notice, warnAfter)
 		replaced := slices.ContainsFunc(all, func(o model.ServiceToken) bool { return o.Name == doc.Name && o.ExpiresAt.After(doc.ExpiresAt) })
 		if !near || replaced {
 			continue
@@ -111,6 +115,7 @@ func (t Tokens) Findings(context.Context) (found []health.Finding) {
 			Summary:  fmt.Sprintf("the service token %s %s at %s", doc.Name, verb, doc.ExpiresAt.Format(time.RFC3339)),
 			Evidence: fmt.Sprintf("id %s, created by %s", doc.ID, doc.CreatedBy),
 			Fix:      fmt.Sprintf("forgeyard token create %s --permission '%s'", doc.Name, join(doc.Permissions, ",")),
+			Expires:  doc.ExpiresAt,
 		})
 	}
 	return found

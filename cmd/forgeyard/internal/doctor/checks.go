@@ -33,6 +33,9 @@ const (
 	codePostgresVersion = "FY-CHECK-034"
 	codeSchema          = "FY-CHECK-035"
 	codeDurability      = "FY-CHECK-036"
+	codeStoreSpace      = "FY-CHECK-050"
+	codeNoRetention     = "FY-CHECK-051"
+	codeNobodyTold      = "FY-CHECK-052"
 )
 
 const (
@@ -74,14 +77,16 @@ func checks() []check {
 		{id: "disk", category: diagnosis.Storage, local: true, find: eachNode(disk)},
 		{id: "snapshots", category: diagnosis.Storage, local: true, find: eachNode(snapshots)},
 		{id: "content-store", category: diagnosis.Storage, find: eachNode(artifactStore)},
+		{id: "store-space", category: diagnosis.Storage, find: storeSpace},
 		{id: "store-site", category: diagnosis.Storage, skip: noDatabaseOrQuorum, find: fromStatus(health.CodeStoreSite)},
 
-		{id: "certificates", category: diagnosis.Certificates, local: true, find: eachNode(certificates)},
+		{id: "certificates", category: diagnosis.Certificates, local: true, find: certificates},
 
 		{id: "configuration", category: diagnosis.Nodes, local: true, find: eachNode(configuration)},
 		{id: "answers", category: diagnosis.Nodes, find: answers},
 		{id: "readiness", category: diagnosis.Nodes, find: eachNode(readiness)},
 		{id: "versions", category: diagnosis.Nodes, find: versions},
+		{id: "receivers", category: diagnosis.Nodes, find: receivers},
 		{id: "modules", category: diagnosis.Nodes, find: moduleFindings},
 	}
 }

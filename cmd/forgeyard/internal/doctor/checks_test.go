@@ -93,12 +93,14 @@ func TestEachCheckFiresOnItsFault(t *testing.T) {
 		"readiness": func(w *world) {
 			w.Nodes[0].Unready = []diagnosis.Unready{{Check: "deployment", Reason: "not converged"}}
 		},
-		"elections":  func(w *world) { w.health.Elections = 18 },
-		"jobs":       func(w *world) { w.health.Found = []health.Finding{{Code: health.CodeNoAgent, Severity: failure}} },
-		"channels":   func(w *world) { w.health.Found = []health.Finding{{Code: health.CodeChannel, Severity: failure}} },
-		"store-site": func(w *world) { w.health.Found = []health.Finding{{Code: health.CodeStoreSite, Severity: failure}} },
-		"versions":   func(w *world) { w.health.View.Members[1].Build = "v2" },
-		"modules":    func(w *world) { w.Nodes[0].Findings = []health.Finding{{Code: codeActor, Severity: warning}} },
+		"elections":   func(w *world) { w.health.Elections = 18 },
+		"jobs":        func(w *world) { w.health.Found = []health.Finding{{Code: health.CodeNoAgent, Severity: failure}} },
+		"channels":    func(w *world) { w.health.Found = []health.Finding{{Code: health.CodeChannel, Severity: failure}} },
+		"store-site":  func(w *world) { w.health.Found = []health.Finding{{Code: health.CodeStoreSite, Severity: failure}} },
+		"store-space": func(w *world) { w.Nodes[1].StoreSpace = diagnosis.Space{Size: 100 << 30, Free: 9 << 30} },
+		"receivers":   func(w *world) { w.Settings.Installed = true },
+		"versions":    func(w *world) { w.health.View.Members[1].Build = "v2" },
+		"modules":     func(w *world) { w.Nodes[0].Findings = []health.Finding{{Code: codeActor, Severity: warning}} },
 	}
 	sound := Examine(healthy().input())
 	require.Empty(t, sound.Findings())

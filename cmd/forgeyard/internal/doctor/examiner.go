@@ -8,7 +8,6 @@ import (
 	"slices"
 	"strings"
 	"sync"
-	"time"
 
 	"github.com/forgeyard/forgeyard/cluster/diagnosis"
 	"github.com/forgeyard/forgeyard/cluster/health"
@@ -24,11 +23,6 @@ const methodDescribe = "describe"
 
 // describeTimeout is how long a node looks at itself; it leaves the asker time for the round trip.
 const describeTimeout = AskTimeout * 7 / 10
-
-type inspection struct {
-	done  chan struct{}
-	facts diagnosis.MachineFacts
-}
 
 // Status is the status and the view that it was built from.
 func (e *Examiner) Status(ctx context.Context) (health.ClusterStatus, fsm.View) {
@@ -57,7 +51,7 @@ func (e *Examiner) History(ctx context.Context) diagnosis.History {
 func (e *Examiner) Gather(ctx context.Context) Input {
 	ask, cancel := context.WithTimeout(ctx, AskTimeout)
 	defer cancel()
-	in := Input{Silent: map[string]string{}}
+	in := Input{Silent: map[string]string{}, Settings: e.cfg.Settings}
 	var wg tasks.Children
 	var mu sync.Mutex
 	note := func(name string, facts diagnosis.NodeFacts, err error) {
@@ -133,17 +127,10 @@ func (e *Examiner) describe(ctx context.Context) diagnosis.NodeFacts {
 		}
 	})
 	if e.host.Blobs != nil {
-		answer := make(chan error, 1)
-		e.cfg.Go(func() { answer <- e.host.Blobs.Health(ctx) }) // a file system that hangs ignores deadlines
-		select {
-		case err := <-answer:
-			if err != nil {
-				n.ContentError = err.Error()
-			}
-		case <-ctx.Done():
-			n.ContentError = "no answer within " + describeTimeout.String()
-		}
+		store := e.inspectStore(ctx)
+		n.StoreSpace, n.ContentError = store.space, store.problem
 	}
+	n.Connected = e.connected()
 	wg.Wait()
 	return n
 }
@@ -179,29 +166,4 @@ func (e *Examiner) viewFacts() diagnosis.NodeFacts {
 		}
 	}
 	return n
-}
-
-func (e *Examiner) machine(ctx context.Context) diagnosis.MachineFacts {
-	e.mu.Lock()
-	if e.inspection == nil {
-		i := &inspection{done: make(chan struct{})}
-		e.inspection = i
-		e.cfg.Go(func() {
-			defer func() { // also after a panic, which Go logs
-				e.mu.Lock()
-				defer e.mu.Unlock()
-				e.inspection = nil
-				close(i.done)
-			}()
-			i.facts = Inspect(e.host.DataDir, e.cfg.Identity, e.cfg.AuthorityFile)
-		})
-	}
-	current := e.inspection
-	e.mu.Unlock()
-	select {
-	case <-current.done:
-		return current.facts
-	case <-ctx.Done():
-		return diagnosis.MachineFacts{DataDir: e.host.DataDir, DiskError: "the disk did not answer within " + describeTimeout.Round(time.Millisecond).String()}
-	}
 }

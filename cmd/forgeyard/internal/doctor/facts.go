@@ -22,6 +22,7 @@ type Input struct {
 	Silent   map[string]string     // why the others did not, by name
 	Database DatabaseFacts
 	Disputes []reconcile.Finding // where the committed view and the database disagree
+	Settings Settings
 	Now      time.Time
 }
 
@@ -33,5 +34,6 @@ type DatabaseFacts struct {
 	Synchronous  bool // commits wait for a standby
 	Fsync        bool
 	MissingParts []string // modules of which the database lacks a migration that this build has
+	StoredBytes  int64    // in the artifact store, after the last garbage collection
 	Epochs       map[fsm.Role]health.StoredEpochs
 }

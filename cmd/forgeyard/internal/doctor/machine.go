@@ -25,6 +25,14 @@ import (
 func Inspect(dataDir string, id *pki.Identity, caFile string) diagnosis.MachineFacts {
 	m := diagnosis.MachineFacts{DataDir: dataDir, Snapshot: newestSnapshot(filepath.Join(dataDir, "raft"))}
 	if id != nil {
+		for _, e := range id.Expiries() { // first, because it loads replaced files
+			switch e.What {
+			case pki.APICertificate:
+				m.APICertExpires = e.At
+			case pki.APIAuthority:
+				m.APIAuthorityExpires = e.At
+			}
+		}
 		m.CertExpires, m.AuthorityExpires = id.Leaf().NotAfter, authorityExpiry(caFile)
 		if err := id.LastError(); err != nil {
 			m.CertError = err.Error()

@@ -6,7 +6,6 @@ import (
 	"context"
 	"encoding/json"
 	"errors"
-	"sync"
 	"sync/atomic"
 
 	"github.com/prometheus/client_golang/prometheus"
@@ -26,6 +25,7 @@ type Config struct {
 	Identity      *pki.Identity // nil without a certificate
 	AuthorityFile string
 	SnapshotEvery uint64 // log entries; 0 in standalone mode
+	Settings      Settings
 	Site          *storesite.Keeper
 	Publishers    pointers.Publishers
 
@@ -49,8 +49,10 @@ type Examiner struct {
 	bound   atomic.Pointer[Parts]
 	sources sources
 
-	mu         sync.Mutex
-	inspection *inspection // under way; at most one, for a disk that hangs would collect a goroutine for each question
+	agents atomic.Pointer[transport.Endpoint] // opened after the module is made
+
+	ownDisk inspector[diagnosis.MachineFacts]
+	store   inspector[storeFacts]
 }
 
 var errStarting = errors.New("no committed view has arrived yet")
@@ -67,7 +69,9 @@ func Module(host module.Host, cfg Config) (module.Module, *Examiner) {
 			return json.Marshal(e.describe(ctx))
 		})
 	}
-	return module.Module{Name: "doctor", Routes: append(Routes(e), health.Routes(e)...), Collectors: []prometheus.Collector{e}}, e
+	return module.Module{
+		Name: "doctor", Routes: append(Routes(e), health.Routes(e)...), Collectors: []prometheus.Collector{e}, ServeAgents: e.agents.Store,
+	}, e
 }
 
 // Bind completes the examiner. Until then it refuses the questions of other nodes.

@@ -72,30 +72,6 @@ func udpBuffer(in Input) []health.Finding {
 	}}
 }
 
-func certificates(n diagnosis.NodeFacts, now time.Time) (found []health.Finding) {
-	if n.Machine.CertError != "" {
-		found = append(found, health.Finding{
-			Code: codeCertUnusable, Severity: failure, Summary: "the certificate files cannot be used", Evidence: n.Machine.CertError,
-			Fix: "put back a matching certificate, key and authority before the daemon restarts",
-		})
-	}
-	expiry := func(what string, at time.Time, warn time.Duration, fix string) {
-		f := health.Finding{Code: codeCertExpiry, Severity: warning, Evidence: "not valid after " + at.UTC().Format(time.RFC3339), Fix: fix}
-		switch left := at.Sub(now); {
-		case at.IsZero() || left > warn:
-			return
-		case left <= 0:
-			f.Severity, f.Summary = failure, what+" has expired"
-		default:
-			f.Summary = fmt.Sprintf("%s expires in %.1f days", what, left.Hours()/24)
-		}
-		found = append(found, f)
-	}
-	expiry("the certificate", n.Machine.CertExpires, certWarning, "renew it, without a restart: forgeyard pki renew --help")
-	expiry("the authority", n.Machine.AuthorityExpires, authorityWarning, "rotate it: forgeyard pki --help")
-	return found
-}
-
 func disk(n diagnosis.NodeFacts, _ time.Time) (found []health.Finding) {
 	m := n.Machine
 	if m.DiskError != "" {

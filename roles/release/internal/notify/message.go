@@ -24,6 +24,7 @@ func chatText(n model.Notification) string {
 	if n.Subject != "" {
 		branch = "The schedule " + subject + " of " + branch
 	}
+	finding := inert(n.Summary, maxCause) + " " + inert(n.Code, maxName)
 	lines := []string{map[model.News]string{
 		model.BranchBroken:        "🔴 " + branch + " is broken",
 		model.BranchMended:        "🟢 " + branch + " is fixed",
@@ -44,6 +45,9 @@ func chatText(n model.Notification) string {
 		model.HostMended:          "🟢 The environment " + subject + " has all its hosts again",
 		model.DiskLow:             "🟡 A host of the environment " + subject + " is running out of disk space",
 		model.DiskMended:          "🟢 The hosts of the environment " + subject + " have enough disk space again",
+		model.FleetFailing:        "🔴 The fleet has a failure: " + finding,
+		model.FleetWarning:        "🟡 The fleet needs attention: " + finding,
+		model.FleetMended:         "🟢 The fleet no longer reports: " + finding,
 		model.TestNews:            "Forgeyard can send notifications here",
 	}[n.Kind]}
 	if lines[0] == "" { // a newer build has stored it
@@ -56,6 +60,9 @@ func chatText(n model.Notification) string {
 	}
 	if n.Cause != "" {
 		lines = append(lines, "Cause: "+inert(n.Cause, maxCause))
+	}
+	if n.Fix != "" {
+		lines = append(lines, "Fix: "+inert(n.Fix, maxCause))
 	}
 	if n.Link != "" {
 		lines = append(lines, n.Link)

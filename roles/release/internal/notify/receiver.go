@@ -33,23 +33,35 @@ func Open(cfg config.Receiver, transport http.RoundTripper) (Receiver, error) {
 		if ref.IsZero() {
 			continue
 		}
-		text, err := ref.Read()
-		if err != nil {
+		var err error
+		if *value, err = readSecret(ref); err != nil {
 			return Receiver{}, err
 		}
-		if *value = strings.TrimSpace(string(userinput.Text(text))); *value == "" {
-			return Receiver{}, fmt.Errorf("%s is empty", ref)
-		}
 	}
-	u, err := url.Parse(target)
-	if err != nil || u.Host == "" || u.Scheme != "http" && u.Scheme != "https" {
-		return Receiver{}, errors.New("url_from must hold one http:// or https:// URL") // the parser's error would quote it
+	u, ok := parseWebURL(target)
+	if !ok {
+		return Receiver{}, errors.New("url_from must hold one http:// or https:// URL")
 	}
 	if cfg.Kind == config.SlackReceiver && isPlainDiscord(u) {
 		u = u.JoinPath("slack")
 	}
 	sender, err := publish.NewSender(u.String(), secret, transport)
 	return Receiver{cfg, sender}, err
+}
+
+func readSecret(ref config.SecretRef) (string, error) {
+	text, err := ref.Read()
+	value := strings.TrimSpace(string(userinput.Text(text)))
+	if err == nil && value == "" {
+		err = fmt.Errorf("%s is empty", ref)
+	}
+	return value, err
+}
+
+// parseWebURL returns no error, because the parser's error would quote the URL, which is a secret.
+func parseWebURL(text string) (_ *url.URL, ok bool) {
+	u, err := url.Parse(text)
+	return u, err == nil && u.Host != "" && slices.Contains([]string{"http", "https"}, u.Scheme)
 }
 
 // isPlainDiscord recognises the URL that Discord shows, which takes Slack's format only with a suffix.
@@ -64,7 +76,11 @@ func (r Receiver) wants(n model.Notification) bool {
 			return ok || pattern == "*"
 		})
 	}
-	return len(r.Repositories)+len(r.Projects) == 0 || matches(r.Repositories, n.Repository) || matches(r.Projects, n.Project)
+	if slices.Contains([]model.News{model.FleetFailing, model.FleetWarning, model.FleetMended}, n.Kind) {
+		return r.WantsFleet()
+	}
+	unfiltered := len(r.Repositories)+len(r.Projects) == 0 && !r.Fleet
+	return unfiltered || matches(r.Repositories, n.Repository) || matches(r.Projects, n.Project)
 }
 
 func (r Receiver) send(ctx context.Context, n model.Notification, publicURL string) error {

@@ -130,6 +130,15 @@ func (w Sender) Post(ctx context.Context, key string, body []byte) error {
 	return a.failure("the receiver")
 }
 
+// Get calls the URL once, without a body.
+func (w Sender) Get(ctx context.Context) error {
+	a, err := w.send(ctx, http.MethodGet, w.url, "", nil)
+	if err != nil || a.status/100 == 2 {
+		return err
+	}
+	return a.failure("the server")
+}
+
 // Received implements model.Inspector.
 func (w inspectedWebhook) Received(ctx context.Context, key string) (bool, error) {
 	id := webhookID(key)

@@ -56,7 +56,7 @@ func notificationsResult(l model.NotificationList) shell.Result {
 	return shell.Result{Doc: l, Names: names, Draw: func(p *shell.Painter) {
 		var rows [][]shell.Cell
 		for _, n := range l.Notifications {
-			facts := shell.Cells(Since(n.At), string(n.Kind), strings.TrimSpace(cmp.Or(n.Subject, n.Repository)+" "+n.Version))
+			facts := shell.Cells(Since(n.At), string(n.Kind), strings.TrimSpace(n.Code+" "+cmp.Or(n.Subject, n.Repository)+" "+n.Version))
 			if len(n.Deliveries) == 0 {
 				rows = append(rows, slices.Concat(facts, shell.Cells("none", "", "")))
 			}

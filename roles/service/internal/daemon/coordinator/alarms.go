@@ -74,7 +74,7 @@ func verdicts(s record.Snapshot, counts []record.RequestCount) map[string]verdic
 			if member := e.Member(h); member && h.Present {
 				present = append(present, h.Name)
 			} else if member && ranHere {
-				lost = append(lost, h.Name)
+				lost = append(lost, describeLost(h))
 			}
 		}
 		add("service", e.Name, judgeService(e, present, countsOf[e.Name], s.Now))
@@ -137,6 +137,14 @@ func latestRequests(counts []record.RequestCount, since, now time.Time) (request
 		requests, errors = requests+c.Requests, errors+c.Errors
 	}
 	return requests, errors
+}
+
+// describeLost names an absent host, with the cause if that is known.
+func describeLost(h model.Host) string {
+	if strings.HasPrefix(h.KeeperError, record.CertificateExpired) {
+		return h.Name + " (" + h.KeeperError + ")"
+	}
+	return h.Name
 }
 
 func judgeHosts(present, lost []string) verdict {

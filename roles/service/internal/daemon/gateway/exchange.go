@@ -96,7 +96,8 @@ type hostRow struct {
 	New          bool     `json:"new"`
 	Capabilities []string `json:"capabilities"`
 
-	Disks []model.Disk `json:"disks"`
+	Disks   []model.Disk `json:"disks"`
+	Expires time.Time    `json:"expires,omitzero"`
 }
 
 type reportRow struct {
@@ -108,11 +109,12 @@ type reportRow struct {
 
 // A new link takes the row over. An older one, which a paused daemon may still hold, changes nothing.
 const hostsSQL = `
-WITH given AS (SELECT * FROM jsonb_to_recordset($1) AS g(name text, link text, build text, keeper_error text, new boolean, capabilities text[], disks jsonb))
-INSERT INTO forge.hosts AS h (name, link, node, build, keeper_error, last_seen, capabilities, disks, disks_link)
-SELECT g.name, g.link, $2, g.build, g.keeper_error, coordination.clock(), g.capabilities, g.disks, g.link FROM given g ORDER BY g.name
+WITH given AS (SELECT * FROM jsonb_to_recordset($1)
+  AS g(name text, link text, build text, keeper_error text, new boolean, capabilities text[], disks jsonb, expires timestamptz))
+INSERT INTO forge.hosts AS h (name, link, node, build, keeper_error, last_seen, capabilities, disks, disks_link, certificate_expires)
+SELECT g.name, g.link, $2, g.build, g.keeper_error, coordination.clock(), g.capabilities, g.disks, g.link, g.expires FROM given g ORDER BY g.name
 ON CONFLICT (name) DO UPDATE SET link = excluded.link, node = excluded.node, build = excluded.build, keeper_error = excluded.keeper_error,
-   disks = excluded.disks, disks_link = excluded.disks_link,
+   disks = excluded.disks, disks_link = excluded.disks_link, certificate_expires = excluded.certificate_expires,
    capabilities = CASE WHEN excluded.keeper_error = '' THEN excluded.capabilities ELSE h.capabilities END,
    last_seen = CASE WHEN excluded.keeper_error = '' OR h.last_seen IS NULL THEN excluded.last_seen ELSE h.last_seen END
  WHERE h.link = excluded.link OR (SELECT g.new FROM given g WHERE g.name = h.name)`
@@ -148,7 +150,7 @@ func (x *exchanger) take() batch {
 	for _, l := range b.links {
 		changed := !l.registered || l.keeperNews
 		if changed || renew {
-			b.hosts = append(b.hosts, hostRow{l.host, l.id, l.build, l.keeperError, !l.registered, l.capabilities, l.disks})
+			b.hosts = append(b.hosts, hostRow{l.host, l.id, l.build, l.keeperError, !l.registered, l.capabilities, l.disks, l.expires})
 		}
 		for _, r := range l.unsaved {
 			b.reports = append(b.reports, reportRow{l.host, l.id, r, r.Idle()})

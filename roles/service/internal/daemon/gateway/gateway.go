@@ -76,6 +76,7 @@ func New(cfg Config) *Gateway {
 // link is one host's session. The gateway's mutex guards the fields that follow the field end.
 type link struct {
 	id, host, build string
+	expires         time.Time // of the host's certificate
 	sending         *loop.Wake
 	end             context.CancelFunc
 
@@ -112,12 +113,13 @@ func (l *link) send(frame wire.ToHost) {
 // Serve handles one stream of a host until it ends. A panic ends only that stream.
 func (g *Gateway) Serve(ctx context.Context, from transport.Peer, s *transport.Stream) {
 	defer s.Close()
-	err := g.entry.Load().Handle(ctx, func(ctx context.Context) error { return g.dispatchStream(ctx, from.Subject.ID, s) })
+	err := g.entry.Load().Handle(ctx, func(ctx context.Context) error { return g.dispatchStream(ctx, from, s) })
 	g.Logger.Debug("a host's stream has ended", "host", from.Subject.ID, "err", err)
 }
 
 // dispatchStream reads a stream's first frame, which says whether the stream is a download, a transfer or the host's link.
-func (g *Gateway) dispatchStream(ctx context.Context, host string, s *transport.Stream) error {
+func (g *Gateway) dispatchStream(ctx context.Context, from transport.Peer, s *transport.Stream) error {
+	host := from.Subject.ID
 	first, cancel := context.WithTimeout(ctx, frameTimeout)
 	opening, err := read[wire.Opening](first, s)
 	cancel()
@@ -133,7 +135,7 @@ func (g *Gateway) dispatchStream(ctx context.Context, host string, s *transport.
 	case opening.Link != nil:
 		worker := g.entry.Load().Worker("host:" + host)
 		defer worker.Remove()
-		return worker.Run(ctx, func(ctx context.Context) error { return g.serveLink(ctx, host, *opening.Link, s) })
+		return worker.Run(ctx, func(ctx context.Context) error { return g.serveLink(ctx, from, *opening.Link, s) })
 	}
 	return nil
 }
@@ -156,10 +158,11 @@ func write[T any](ctx context.Context, s *transport.Stream, frame T) error {
 	return s.WriteFrame(ctx, text)
 }
 
-func (g *Gateway) serveLink(ctx context.Context, host string, hello wire.Hello, s *transport.Stream) error {
+func (g *Gateway) serveLink(ctx context.Context, from transport.Peer, hello wire.Hello, s *transport.Stream) error {
+	host := from.Subject.ID
 	ctx, end := context.WithCancel(ctx)
 	l := &link{
-		id: ulid.Make().String(), host: host, build: store.Text(hello.Build, 128), sending: loop.NewWake(), end: end,
+		id: ulid.Make().String(), host: host, build: store.Text(hello.Build, 128), expires: from.Expires, sending: loop.NewWake(), end: end,
 		keeperError: "its keeper has not answered yet", capabilities: []string{}, idle: map[string]bool{},
 		unsaved: map[string]wire.Report{}, reported: map[string]bool{}, stamps: map[string]wire.Stamp{}, asked: map[uint64]chan wire.Answer{},
 	}

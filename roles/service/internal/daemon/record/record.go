@@ -261,8 +261,15 @@ type Snapshot struct {
 	Used []UsedEnvironment // see readUsed
 }
 
+// CertificateExpired begins the KeeperError of a host that is absent and cannot return, because its certificate has expired.
+const CertificateExpired = "its certificate expired on "
+
 const hostsSQL = `
-SELECT name, labels, forge.host_present(h), keeper_error, CASE WHEN link IS NULL THEN '' ELSE node END, build, last_seen, capabilities,
+SELECT name, labels, forge.host_present(h),
+       CASE WHEN certificate_expires BETWEEN last_seen - interval '1 min' AND coordination.clock() AND NOT forge.host_present(h)
+            THEN '` + CertificateExpired + `' || to_char(certificate_expires AT TIME ZONE 'UTC', 'YYYY-MM-DD') || '; run: forgeyard fleet renew'
+            ELSE keeper_error END,
+       CASE WHEN link IS NULL THEN '' ELSE node END, build, last_seen, capabilities,
        CASE WHEN disks_link = link AND forge.host_present(h) THEN disks END
   FROM forge.hosts h ORDER BY name`
 
@@ -279,13 +286,16 @@ SELECT e.name AS environment, e.settings, e.set_by, e.set_at, e.deleted, coalesc
          UNION SELECT environment FROM forge.commands WHERE finished_at IS NULL))
  ORDER BY e.name`
 
-const currentRolloutsSQL = RolloutsSQL + `WHERE r.id IN (
+// currentRolloutsSQL runs each second. With a join in place of the array, the planner would merge it with a scan of all rollouts.
+// BETWEEN makes it use the environment's own index, and not search all newer rollouts for that of a quiet environment.
+// Adding 0 keeps it from reading the whole table in the order of the result.
+const currentRolloutsSQL = RolloutsSQL + `WHERE r.id = ANY (ARRAY(
   SELECT id FROM forge.rollouts WHERE finished_at IS NULL AND $1 IN ('', environment)
   UNION ALL
-  SELECT unnest(ARRAY[e.live, (SELECT id FROM forge.rollouts WHERE environment = e.name ORDER BY ordinal DESC LIMIT 1),
+  SELECT unnest(ARRAY[e.live, (SELECT id FROM forge.rollouts WHERE environment BETWEEN e.name AND e.name ORDER BY environment DESC, ordinal DESC LIMIT 1),
                       (SELECT forge.last_served(e.name) FROM forge.rollouts WHERE id = e.live AND action = 'stop')])
-    FROM forge.environments e WHERE $1 IN ('', e.name))
- ORDER BY r.ordinal`
+    FROM forge.environments e WHERE $1 IN ('', e.name)))
+ ORDER BY r.ordinal + 0`
 
 // Read reads one environment, or all if name is "", in the transaction that batch runs. Each statement has its own
 // snapshot, so only the loop of rollouts, which writes the rollouts and orders itself, sees them all at one moment.

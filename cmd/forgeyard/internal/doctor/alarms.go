@@ -1,0 +1,147 @@
+// Which of doctor's findings become notifications. This file chooses among the findings, and has no checks of its own.
+
+package doctor
+
+import (
+	"context"
+	"slices"
+	"strings"
+
+	"github.com/forgeyard/forgeyard/cluster/diagnosis"
+	"github.com/forgeyard/forgeyard/cluster/health"
+	"github.com/forgeyard/forgeyard/fsm"
+)
+
+// The codes of modules' findings that the rules below name.
+const (
+	codeFeatureInactive = "FY-SVC-027"
+	codeSecretKeys      = "FY-SECRET-021"
+	codeMigrationFails  = "FY-MIGRATE-002"
+)
+
+// comingFailures are the warnings, besides expiries, that lead to a failure if nobody acts. The other warnings are advice, or
+// describe planned work such as a drain or an upgrade.
+var comingFailures = []string{codeDisk, codeStoreSpace, codeSnapshot, codeActor, codeBrokenLink, codeSecretKeys, codeMigrationFails}
+
+// causes lists, by a finding's code, the failures that explain such a finding. Only the cause is reported.
+var causes = map[string][]string{
+	health.CodeRoleInactive: {health.CodePostgresMissing, health.CodeUnfit, codeSchema},
+	health.CodeUnfit:        {codeCertExpiry},
+	CodeContentStore:        {codeStoreSpace},
+	codeBrokenLink:          {health.CodeUnreachable},
+	codeActor:               {health.CodePostgresMissing, health.CodeRoleInactive, health.CodeStoreSite, CodeContentStore, codeStoreSpace, codeDisk},
+}
+
+func isAlarm(f health.Finding) bool {
+	aboutApplication := strings.HasPrefix(f.Code, "FY-SVC-") || strings.HasPrefix(f.Code, "FY-DOMAIN-")
+	if aboutApplication && f.Code != codeFeatureInactive { // environments and domains have their own kinds of notification
+		return false
+	}
+	announcesFailure := !f.Expires.IsZero() || slices.Contains(comingFailures, f.Code)
+	return f.Severity == failure || f.Severity == warning && announcesFailure
+}
+
+// noVerdict neither begins nor ends an alarm.
+func noVerdict() diagnosis.Alarms {
+	return diagnosis.Alarms{Ended: func(health.Finding) bool { return false }}
+}
+
+// Alarms implements diagnosis.AlarmSource.
+func (e *Examiner) Alarms(ctx context.Context) diagnosis.Alarms {
+	if !e.started() {
+		return noVerdict()
+	}
+	return alarmsOf(e.Gather(ctx))
+}
+
+func alarmsOf(in Input) (a diagnosis.Alarms) {
+	if noQuorum(in) != "" { // checks were skipped, and Outage reports the cause
+		return noVerdict()
+	}
+	all := Examine(in).Findings()
+	explained := func(f health.Finding) bool {
+		return slices.ContainsFunc(all, func(cause health.Finding) bool {
+			return cause.Severity == failure && slices.Contains(causes[f.Code], cause.Code)
+		})
+	}
+	listed := func(list []health.Finding, f health.Finding) bool {
+		return slices.ContainsFunc(list, func(g health.Finding) bool { return g.Code == f.Code && g.Subject == f.Subject && g.Severity != note })
+	}
+	for _, f := range all { // the most urgent come first
+		if isAlarm(f) && !explained(f) && !listed(a.Active, f) {
+			a.Active = append(a.Active, f)
+		}
+	}
+	a.Ended = func(f health.Finding) bool { return !listed(all, f) && in.examined(f) }
+	return a
+}
+
+// examined reports whether the input has the facts about a finding's subject.
+func (in Input) examined(f health.Finding) bool {
+	needsDatabase := !slices.Contains([]string{health.CodeUnreachable, codeCertExpiry, codeStoreSpace, codeDisk}, f.Code)
+	if needsDatabase && noDatabase(in) != "" {
+		return false
+	}
+	if f.Code == codeStoreSpace {
+		return slices.ContainsFunc(in.Nodes, func(n diagnosis.NodeFacts) bool { return n.ContentError == "" })
+	}
+	if name, isToken := strings.CutPrefix(f.Subject, "token/"); isToken { // doctor stops warning of an expired token, which is no recovery
+		tokens := slices.DeleteFunc(slices.Clone(in.View.ServiceTokens), func(t fsm.ServiceToken) bool { return t.Name != name })
+		return len(tokens) == 0 || slices.ContainsFunc(tokens, func(t fsm.ServiceToken) bool { return int64(t.Expires) > in.Now.UnixMilli() })
+	}
+	node := f.Subject
+	if kind, name, ok := strings.Cut(f.Subject, "/"); ok && f.Code == codeCertExpiry {
+		if kind != apiSubject {
+			return !in.connected()[f.Subject].IsZero() // a machine also disconnects when its certificate expires
+		}
+		node = name
+	}
+	_, silent := in.Silent[node]
+	diskHangs := slices.ContainsFunc(in.Nodes, func(n diagnosis.NodeFacts) bool { return n.Name == node && n.Machine.DiskError != "" })
+	return !silent && !diskHangs
+}
+
+// Outage implements diagnosis.AlarmSource.
+func (e *Examiner) Outage(ctx context.Context) (alarms diagnosis.Alarms, ours bool) {
+	if !e.started() {
+		return noVerdict(), false
+	}
+	status, _ := e.Status(ctx)
+	if alarms = outageOf(status); alarms.Active == nil {
+		return alarms, false
+	}
+	// This node's own checks may know more of the cause: PostgreSQL's error, or a certificate that has expired.
+	own := Input{Nodes: []diagnosis.NodeFacts{e.describe(ctx)}, Now: e.host.Now()}
+	f := &alarms.Active[0]
+	if f.Code == health.CodePostgresMissing {
+		f.Evidence = own.Nodes[0].PostgresError
+	} else if found := certificates(own); len(found) > 0 && found[0].Severity == failure {
+		f.Evidence, f.Fix = found[0].Summary, found[0].Fix
+	}
+	_, leads := e.host.Coordination.Leadership()
+	return alarms, leads || status.Read != health.ReadQuorum
+}
+
+// outageOf returns the finding that keeps the ReleaseCoordinator from sending notifications.
+func outageOf(s health.ClusterStatus) diagnosis.Alarms {
+	find := func(code string, subjects ...string) []health.Finding {
+		return slices.DeleteFunc(slices.Clone(s.Findings), func(f health.Finding) bool {
+			return f.Code != code || subjects != nil && !slices.Contains(subjects, f.Subject)
+		})
+	}
+	found := find(health.CodeNoQuorum)
+	inactive := find(health.CodeRoleInactive, fsm.ReleaseCoordinator.String())
+	if len(found) == 0 && (len(inactive) > 0 || len(s.PostgreSQL.Writable) == 0) {
+		if m := s.Maintenance.State; m == fsm.ReadOnly || m == fsm.FullMaintenance { // planned work on the database
+			return noVerdict()
+		}
+		found = slices.Concat(find(health.CodePostgresMissing), inactive)
+	}
+	// An election that happens to be running is the least likely cause of a long outage.
+	if found = append(found, find(health.CodeCannotTell)...); len(found) == 0 {
+		return diagnosis.Alarms{Ended: func(health.Finding) bool { return true }}
+	}
+	a := noVerdict()
+	a.Active = found[:1]
+	return a
+}

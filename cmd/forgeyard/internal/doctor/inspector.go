@@ -1,0 +1,75 @@
+// Inspecting this node's disk and the artifact store. A file system that hangs ignores deadlines.
+
+package doctor
+
+import (
+	"context"
+	"errors"
+	"sync"
+	"time"
+
+	"github.com/forgeyard/forgeyard/cluster/diagnosis"
+	"github.com/forgeyard/forgeyard/roles/artifact"
+)
+
+// inspector runs at most one inspection at a time, so that a hung disk does not collect a goroutine for each question.
+type inspector[T any] struct {
+	mu      sync.Mutex
+	running *inspection[T]
+}
+
+type inspection[T any] struct {
+	done  chan struct{}
+	facts T
+}
+
+// await returns the result of the running inspection, which it starts if there is none. It returns late if ctx ends first.
+func (s *inspector[T]) await(ctx context.Context, start func(func()), inspect func() T, late T) T {
+	s.mu.Lock()
+	if s.running == nil {
+		i := &inspection[T]{done: make(chan struct{})}
+		s.running = i
+		start(func() {
+			defer func() { // also after a panic, which start logs
+				s.mu.Lock()
+				defer s.mu.Unlock()
+				s.running = nil
+				close(i.done)
+			}()
+			i.facts = inspect()
+		})
+	}
+	current := s.running
+	s.mu.Unlock()
+	select {
+	case <-current.done:
+		return current.facts
+	case <-ctx.Done():
+		return late
+	}
+}
+
+func (e *Examiner) machine(ctx context.Context) diagnosis.MachineFacts {
+	late := diagnosis.MachineFacts{DataDir: e.host.DataDir, DiskError: "the disk did not answer within " + describeTimeout.Round(time.Millisecond).String()}
+	return e.ownDisk.await(ctx, e.cfg.Go, func() diagnosis.MachineFacts { return Inspect(e.host.DataDir, e.cfg.Identity, e.cfg.AuthorityFile) }, late)
+}
+
+type storeFacts struct {
+	space   diagnosis.Space
+	problem string
+}
+
+func (e *Examiner) inspectStore(ctx context.Context) storeFacts {
+	return e.store.await(ctx, e.cfg.Go, func() (facts storeFacts) {
+		ctx, cancel := context.WithTimeout(e.cfg.Running, AskTimeout) // other askers may wait for the result too
+		defer cancel()
+		err := e.host.Blobs.Health(ctx)
+		if err != nil {
+			facts.problem = err.Error()
+		}
+		if err == nil || errors.Is(err, artifact.ErrFull) { // a store that is not mounted would show another disk
+			facts.space = measureSpace(e.cfg.Settings.StoreDir)
+		}
+		return facts
+	}, storeFacts{problem: "no answer within " + describeTimeout.String()})
+}

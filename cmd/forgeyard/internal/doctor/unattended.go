@@ -1,0 +1,112 @@
+// The checks of what a fleet needs in order to be left alone: room in the artifact store, a retention, and a receiver.
+
+package doctor
+
+import (
+	"fmt"
+	"net/url"
+	"strings"
+	"syscall"
+
+	"github.com/forgeyard/forgeyard/cluster/config"
+	"github.com/forgeyard/forgeyard/cluster/diagnosis"
+	"github.com/forgeyard/forgeyard/cluster/health"
+	"github.com/forgeyard/forgeyard/fsm"
+)
+
+// Thresholds of the artifact store. docs/reference/doctor.md lists them.
+const (
+	ampleSpace  = 20 << 30 // free bytes that are enough on a disk of any size
+	ampleInodes = 100_000
+	fewInodes   = 100
+	largeStore  = 5 << 30 // bytes from which a retention is suggested
+)
+
+const retentionAdvice = `retention: (releases: "720h")`
+
+// Settings are the facts that doctor takes from the configuration of the daemon that was asked.
+type Settings struct {
+	Installed        bool // by forgeyard init; a development fleet needs no receiver
+	ReportsFailures  bool // a receiver wants the findings about the fleet
+	KeepsAllReleases bool
+	StoreDir         string // "" unless the artifact store is a directory
+}
+
+// SettingsOf returns the facts of a configuration.
+func SettingsOf(cfg config.Config) Settings {
+	s := Settings{Installed: strings.HasSuffix(cfg.DataDir, "/var/lib/forgeyard"), KeepsAllReleases: cfg.Retention.Releases == 0}
+	for _, r := range cfg.Notify.Receivers {
+		s.ReportsFailures = s.ReportsFailures || r.WantsFleet()
+	}
+	if u, err := url.Parse(cfg.CAS.URL); err == nil && u.Scheme == "file" {
+		s.StoreDir = u.Path
+	}
+	return s
+}
+
+// measureSpace returns zeros if the directory cannot be measured. It blocks while the file system does.
+func measureSpace(dir string) diagnosis.Space {
+	var fs syscall.Statfs_t
+	if dir == "" || syscall.Statfs(dir, &fs) != nil {
+		return diagnosis.Space{}
+	}
+	return diagnosis.Space{Size: fs.Blocks * uint64(fs.Bsize), Free: fs.Bavail * uint64(fs.Bsize), Inodes: fs.Files, FreeInodes: fs.Ffree}
+}
+
+// spaceSeverity returns "" if a file system has enough room, or was not measured.
+func spaceSeverity(s diagnosis.Space) health.Severity {
+	switch {
+	case s.Size == 0:
+		return ""
+	case s.Free < diskFailure, s.Inodes > 0 && s.FreeInodes < fewInodes:
+		return failure
+	case s.Free < max(diskWarning, min(s.Size/10, ampleSpace)), s.FreeInodes < min(s.Inodes/10, ampleInodes):
+		return warning
+	}
+	return ""
+}
+
+// storeSpace gives one finding for all nodes, because they share the store.
+func storeSpace(in Input) []health.Finding {
+	for _, n := range in.Nodes {
+		s := n.StoreSpace
+		f := health.Finding{
+			Code: codeStoreSpace, Severity: spaceSeverity(s), Summary: "the artifact store is nearly full",
+			Evidence: fmt.Sprintf("%d of %d MiB are free", s.Free>>20, s.Size>>20),
+			Fix:      "enlarge its disk, or delete releases: forgeyard release prune PROJECT --keep 10, then forgeyard gc run",
+		}
+		switch f.Severity {
+		case "":
+			continue
+		case failure:
+			f.Summary = "the artifact store is full"
+		}
+		if s.FreeInodes < s.Inodes/10 {
+			f.Evidence += fmt.Sprintf(", and %d of %d inodes", s.FreeInodes, s.Inodes)
+		}
+		if in.Settings.KeepsAllReleases {
+			f.Fix += "; to have old releases deleted from now on, set " + retentionAdvice
+		}
+		return []health.Finding{f}
+	}
+	if in.Settings.KeepsAllReleases && in.Database.StoredBytes >= largeStore {
+		return []health.Finding{{
+			Code: codeNoRetention, Severity: note, Fix: "to delete unneeded releases after 30 days, set " + retentionAdvice,
+			Summary: fmt.Sprintf("the artifact store has grown to %d GiB, and releases are never deleted", in.Database.StoredBytes>>30),
+		}}
+	}
+	return nil
+}
+
+func receivers(in Input) []health.Finding {
+	f := health.Finding{Code: codeNobodyTold, Severity: note}
+	switch {
+	case in.Settings.ReportsFailures && in.View.Feature < fsm.Feature7:
+		f.Summary, f.Fix = "receivers hear only of complete outages until feature version 7 is active", "forgeyard cluster activate"
+	case in.Settings.Installed && !in.Settings.ReportsFailures:
+		f.Summary, f.Fix = "no receiver is told when the fleet fails", "add one to notify.receivers; see: forgeyard explain "+codeNobodyTold
+	default:
+		return nil
+	}
+	return []health.Finding{f}
+}

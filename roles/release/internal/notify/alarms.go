@@ -1,0 +1,148 @@
+// When a finding about the fleet is news: after it has lasted a minute, when it gets worse, as a reminder, and when it has ended.
+
+package notify
+
+import (
+	"cmp"
+	"crypto/rand"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/forgeyard/forgeyard/cluster/diagnosis"
+	"github.com/forgeyard/forgeyard/cluster/health"
+	"github.com/forgeyard/forgeyard/roles/release/model"
+	"github.com/forgeyard/forgeyard/roles/store"
+)
+
+const (
+	// newsAfter is how long a finding, or its end, must last. A restart or a failover is over sooner.
+	newsAfter    = time.Minute
+	undecidedFor = 5 * time.Minute // how long a change stays pending through examinations that say nothing of it
+	day          = 24 * time.Hour
+	week         = 7 * day
+	// forgetAfter ends an alarm without a message if its subject has not been seen since, as with a machine that was removed.
+	forgetAfter = 90 * day
+)
+
+// alarm is a finding that people have been told of.
+type alarm struct {
+	Finding health.Finding
+	ToldAt  time.Time
+}
+
+type alarmKey struct{ code, subject string }
+
+func keyOf(f health.Finding) alarmKey { return alarmKey{f.Code, f.Subject} }
+
+// reminderDue reports whether a finding that is still active is to be repeated.
+func reminderDue(f health.Finding, toldAt, now time.Time) bool {
+	if inLastWeek := f.Expires.After(toldAt) && f.Expires.Sub(now) <= week; inLastWeek {
+		return now.Sub(toldAt) >= day
+	}
+	return now.Sub(toldAt) >= week
+}
+
+// change is a difference between what doctor finds and what people were told.
+type change struct {
+	alarmKey
+	told  health.Severity // "" for a new finding
+	ended bool
+}
+
+// pending remembers when each change was first seen. A successor begins anew, which only delays a message.
+type pending map[change]time.Time
+
+// alarmNews is what one examination changes.
+type alarmNews struct{ raised, ended, forgotten []health.Finding }
+
+// advance returns the news of an examination, and the changes that it has shown.
+func (p pending) advance(found diagnosis.Alarms, told []alarm, now time.Time) (news alarmNews, next pending) {
+	next = pending{}
+	hasLasted := func(c change) bool {
+		next[c] = cmp.Or(p[c], now)
+		return now.Sub(next[c]) >= newsAfter
+	}
+	inactive := map[alarmKey]alarm{}
+	for _, a := range told {
+		inactive[keyOf(a.Finding)] = a
+	}
+	for _, f := range found.Active {
+		last := inactive[keyOf(f)]
+		delete(inactive, keyOf(f))
+		due := reminderDue(f, last.ToldAt, now)
+		if newOrWorse := f.Severity.Rank() > last.Finding.Severity.Rank(); newOrWorse {
+			due = hasLasted(change{keyOf(f), last.Finding.Severity, false})
+		}
+		if due {
+			news.raised = append(news.raised, f)
+		}
+	}
+	// On a busy machine some examinations are incomplete. If they restarted the wait, a lasting failure might never be reported.
+	for c, since := range p {
+		active := slices.ContainsFunc(found.Active, func(f health.Finding) bool { return keyOf(f) == c.alarmKey })
+		undecided := !active && !found.Ended(health.Finding{Code: c.code, Subject: c.subject})
+		if undecided && now.Sub(since) < undecidedFor {
+			next[c] = since
+		}
+	}
+	for key, a := range inactive {
+		switch ended := found.Ended(a.Finding); {
+		case ended && hasLasted(change{key, a.Finding.Severity, true}):
+			news.ended = append(news.ended, a.Finding)
+		case !ended && now.Sub(a.ToldAt) > forgetAfter:
+			news.forgotten = append(news.forgotten, a.Finding)
+		}
+	}
+	return news, next
+}
+
+// messages returns one notification for each code, so that a cause which affects several machines makes one message.
+func messages(findings []health.Finding, ended bool, now time.Time) (all []model.Notification) {
+	byCode := map[string][]health.Finding{}
+	for _, f := range findings {
+		byCode[f.Code] = append(byCode[f.Code], f)
+	}
+	for _, code := range slices.Sorted(maps.Keys(byCode)) {
+		group := byCode[code]
+		slices.SortFunc(group, func(a, b health.Finding) int {
+			return cmp.Or(b.Severity.Rank()-a.Severity.Rank(), a.Expires.Compare(b.Expires), strings.Compare(a.Subject, b.Subject))
+		})
+		var subjects, summaries, fixes []string
+		for _, f := range group {
+			subjects, summaries = append(subjects, f.Subject), append(summaries, f.Summary)
+			if !slices.Contains(fixes, f.Fix) {
+				fixes = append(fixes, f.Fix)
+			}
+		}
+		n := model.Notification{
+			ID: rand.Text(), At: now, Kind: model.FleetWarning, Code: code, Subject: joinSome(subjects, ", "), Summary: joinSome(summaries, "; "),
+			Cause: group[0].Evidence, Fix: joinSome(fixes, "; also: "), Link: "/console/",
+		}
+		if ended {
+			n.Kind, n.Cause, n.Fix = model.FleetMended, "", ""
+		} else if group[0].Severity == health.SeverityFailure {
+			n.Kind = model.FleetFailing
+		}
+		all = append(all, n)
+	}
+	return all
+}
+
+func joinSome(texts []string, separator string) string {
+	const most = 20
+	if len(texts) > most {
+		texts = append(texts[:most], fmt.Sprintf("and %d more", len(texts)-most))
+	}
+	return strings.Join(texts, separator)
+}
+
+// storable shortens a finding's texts, and removes the bytes that PostgreSQL refuses. Evidence can quote any program's output.
+func storable(f health.Finding) health.Finding {
+	for _, text := range []*string{&f.Code, &f.Subject, &f.Summary, &f.Evidence, &f.Fix} {
+		*text = store.Text(*text, maxDetail)
+	}
+	return f
+}

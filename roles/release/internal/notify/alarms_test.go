@@ -1,0 +1,113 @@
+// When findings about the fleet are sent, and to whom.
+
+package notify
+
+import (
+	"fmt"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/forgeyard/forgeyard/cluster/config"
+	"github.com/forgeyard/forgeyard/cluster/diagnosis"
+	"github.com/forgeyard/forgeyard/cluster/health"
+	"github.com/forgeyard/forgeyard/roles/release/model"
+)
+
+var start = time.Date(2030, 1, 1, 0, 0, 0, 0, time.UTC)
+
+// examination is what doctor finds: w is a warning, F a failure, . nothing, and ? a subject that cannot be examined.
+func examination(state rune, expires time.Time) diagnosis.Alarms {
+	found := diagnosis.Alarms{Ended: func(health.Finding) bool { return state == '.' }}
+	if severity, ok := map[rune]health.Severity{'w': health.SeverityWarning, 'F': health.SeverityFailure}[state]; ok {
+		found.Active = []health.Finding{{Code: "FY-X", Severity: severity, Expires: expires}}
+	}
+	return found
+}
+
+func TestWhenAFindingIsNews(t *testing.T) {
+	const half = newsAfter / 2
+	for name, c := range map[string]struct {
+		step         time.Duration
+		expires      time.Time
+		states, want string // want has ! for a message, and + for that of the end
+	}{
+		"short faults":         {half, time.Time{}, "FF.FF.FF.", "---------"},
+		"a fault and its end":  {half, time.Time{}, "FFFF....", "--!---+-"},
+		"a short recovery":     {half, time.Time{}, "FFF..FFF", "--!-----"},
+		"worse, then better":   {half, time.Time{}, "wwwFFFwwwFFF", "--!--!------"},
+		"an unknown state":     {half, time.Time{}, "www????...", "--!------+"},
+		"a busy machine":       {half, time.Time{}, "F?F?.?.", "--!---+"},
+		"weekly":               {day, time.Time{}, "FFFFFFFFFF", "-!------!-"},
+		"daily before the end": {day, start.Add(11 * day), "wwwwwwwwwwwwwwwwwww", "-!--!!!!!!!!------!"},
+		"a removed machine":    {50 * day, time.Time{}, "ww??..", "-!----"},
+	} {
+		var p pending
+		var told []alarm
+		var news alarmNews
+		got := ""
+		for i, state := range c.states {
+			now, sent := start.Add(time.Duration(i)*c.step), "-"
+			switch news, p = p.advance(examination(state, c.expires), told, now); {
+			case news.raised != nil:
+				told, sent = []alarm{{news.raised[0], now}}, "!"
+			case news.ended != nil:
+				told, sent = nil, "+"
+			case news.forgotten != nil:
+				told = nil
+			}
+			got += sent
+		}
+		require.Equal(t, c.want, got, name)
+	}
+}
+
+func TestWhenAnOutageIsNews(t *testing.T) {
+	for states, want := range map[string]string{"FF.FF....": "---------", "FFFF.FFF???....": "--!----------+-"} {
+		var o outage
+		got := ""
+		for i, state := range states {
+			now, sent := start.Add(time.Duration(i)*newsAfter/2), "-"
+			if news, ended := o.due(examination(state, time.Time{}), true, now); ended {
+				o.told, sent = alarm{}, "+"
+			} else if news != nil {
+				o.told, sent = alarm{news[0], now}, "!"
+			}
+			got += sent
+		}
+		require.Equal(t, want, got, states)
+	}
+}
+
+func TestFindingsOfOneCodeShareAMessageThatFitsAChat(t *testing.T) {
+	var found []health.Finding
+	for i := range 500 {
+		found = append(found, health.Finding{Code: "FY-X", Severity: health.SeverityWarning, Subject: fmt.Sprint(i), Summary: "@everyone expires", Fix: "renew"})
+	}
+	found[300].Severity = health.SeverityFailure
+	all := messages(found, false, start)
+	require.Len(t, all, 1)
+	require.Equal(t, model.FleetFailing, all[0].Kind)
+	require.Regexp(t, "^300, .* and 480 more$", all[0].Subject)
+	text := chatText(all[0])
+	require.Contains(t, text, "`FY-X`\nFix: `renew`")
+	require.NotContains(t, text, "@everyone")
+	require.Less(t, len(text), 2000)
+}
+
+func TestFilteredReceiverGetsTheFleetsMessagesOnlyIfItAsks(t *testing.T) {
+	for _, c := range []struct {
+		receiver       config.Receiver
+		fleet, project bool
+	}{
+		{config.Receiver{}, true, true},
+		{config.Receiver{Projects: []string{"*"}}, false, true},
+		{config.Receiver{Projects: []string{"*"}, Fleet: true}, true, true},
+		{config.Receiver{Fleet: true}, true, false},
+	} {
+		r := Receiver{Receiver: c.receiver}
+		require.Equal(t, c.fleet, r.wants(model.Notification{Kind: model.FleetMended}), "%v", r)
+		require.Equal(t, c.project, r.wants(model.Notification{Kind: model.HostLost, Project: "shop"}), "%v", r)
+	}
+}

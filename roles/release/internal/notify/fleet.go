@@ -1,0 +1,83 @@
+// The loop that runs doctor's checks, and stores their findings about the fleet as notifications.
+
+package notify
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/jackc/pgx/v5"
+
+	"github.com/forgeyard/forgeyard/actors"
+	"github.com/forgeyard/forgeyard/cluster"
+	"github.com/forgeyard/forgeyard/cluster/diagnosis"
+	"github.com/forgeyard/forgeyard/fsm"
+	"github.com/forgeyard/forgeyard/roles/internal/loop"
+	"github.com/forgeyard/forgeyard/roles/internal/query"
+	"github.com/forgeyard/forgeyard/roles/module"
+)
+
+const (
+	examineEvery = 45 * time.Second
+	// confirmEvery applies while a change is pending, so that two short faults a minute apart are not taken for a long one.
+	confirmEvery = 8 * time.Second
+)
+
+// Fleet reports the failures of the fleet itself.
+type Fleet struct {
+	Host      module.Host
+	Doctor    diagnosis.AlarmSource
+	PublicURL string
+}
+
+// Loop returns the loop for the ReleaseCoordinator's role.
+func (f Fleet) Loop() actors.Loop {
+	const name = "fleet alarms"
+	return actors.Loop{Name: name, Run: func(ctx context.Context, g cluster.RoleGuard) error {
+		e := &examinations{Fleet: f}
+		return loop.Config{Name: name, Step: e.step, Rest: confirmEvery, Retry: confirmEvery, Writable: f.Host.Store.Writable, Logger: f.Host.Logger}.Run(ctx, g)
+	}}
+}
+
+// examinations is the state of one run of the loop.
+type examinations struct {
+	Fleet
+	pending pending
+}
+
+func (e *examinations) step(ctx context.Context, g cluster.RoleGuard) (time.Duration, error) {
+	if e.Host.Coordination.View().Feature < fsm.Feature7 {
+		return examineEvery, nil
+	}
+	var told []alarm
+	if err := e.Host.Store.Fenced(ctx, g, func(b *pgx.Batch) { query.Structs(b, &told, `SELECT finding, told_at FROM forge.fleet_alarms`) }); err != nil {
+		return confirmEvery, loop.Tolerated(fmt.Errorf("read the fleet's alarms: %w", err))
+	}
+	found, now := e.Doctor.Alarms(ctx), e.Host.Now()
+	for i, f := range found.Active {
+		found.Active[i] = storable(f)
+	}
+	var news alarmNews
+	news, e.pending = e.pending.advance(found, told, now)
+	if len(news.raised)+len(news.ended)+len(news.forgotten) > 0 {
+		return confirmEvery, loop.Tolerated(e.Host.Store.Fenced(ctx, g, func(b *pgx.Batch) { queueNews(b, news, now) }))
+	}
+	if len(e.pending) > 0 {
+		return confirmEvery, nil
+	}
+	return examineEvery, nil
+}
+
+func queueNews(b *pgx.Batch, news alarmNews, now time.Time) {
+	for _, f := range slices.Concat(news.raised, news.ended, news.forgotten) {
+		b.Queue(`DELETE FROM forge.fleet_alarms WHERE (code, subject) = ($1, $2)`, f.Code, f.Subject)
+	}
+	for _, f := range news.raised {
+		b.Queue(`INSERT INTO forge.fleet_alarms (code, subject, finding, told_at) VALUES ($1, $2, $3, $4)`, f.Code, f.Subject, f, now)
+	}
+	for _, n := range slices.Concat(messages(news.ended, true, now), messages(news.raised, false, now)) {
+		b.Queue(`INSERT INTO forge.notifications (id, message) VALUES ($1, $2)`, n.ID, n)
+	}
+}

@@ -1,0 +1,117 @@
+// Reporting an outage directly. Without a quorum or PostgreSQL no notification can be stored, so a daemon sends this one fact
+// itself. That needs no fence, because it changes nothing in the fleet.
+
+package notify
+
+import (
+	"cmp"
+	"context"
+	"encoding/json"
+	"errors"
+	"os"
+	"path/filepath"
+	"strings"
+	"time"
+
+	"github.com/forgeyard/forgeyard/actors"
+	"github.com/forgeyard/forgeyard/cluster/diagnosis"
+	"github.com/forgeyard/forgeyard/cluster/health"
+	"github.com/forgeyard/forgeyard/roles/release/internal/publish"
+	"github.com/forgeyard/forgeyard/roles/release/model"
+	"github.com/forgeyard/forgeyard/transport/atomicfile"
+	"github.com/forgeyard/forgeyard/transport/tasks"
+)
+
+// watchEvery is how often a daemon looks for an outage, and whether a heartbeat is due.
+const watchEvery = 10 * time.Second
+
+// outage is what one receiver has been told by this daemon. An outage whose cause changes remains the same outage.
+type outage struct {
+	told            alarm // zero if no outage is open
+	began, overFrom time.Time
+}
+
+// due returns the finding of which the receiver must be told now, if any, and whether the news is its end.
+func (o *outage) due(found diagnosis.Alarms, ours bool, now time.Time) (news []health.Finding, ended bool) {
+	if len(found.Active) > 0 {
+		o.began, o.overFrom = cmp.Or(o.began, now), time.Time{}
+		if ours && now.Sub(o.began) >= newsAfter && reminderDue(found.Active[0], o.told.ToldAt, now) {
+			return found.Active, false
+		}
+		return nil, false
+	}
+	o.began = time.Time{}
+	if o.told.ToldAt.IsZero() || !found.Ended(o.told.Finding) {
+		o.overFrom = time.Time{}
+		return nil, false
+	}
+	if o.overFrom = cmp.Or(o.overFrom, now); now.Sub(o.overFrom) < newsAfter {
+		return nil, false
+	}
+	return []health.Finding{o.told.Finding}, true
+}
+
+// OutageService returns the service that reports outages to one receiver. Each receiver has its own, so none waits for another.
+func (f Fleet) OutageService(r Receiver) actors.Service {
+	return actors.Service{Name: "outages-" + r.Name, Run: func(ctx context.Context) error {
+		s := &outageSender{Fleet: f, receiver: r, file: filepath.Join(f.Host.DataDir, "outage-"+r.Name+".json")}
+		if text, err := os.ReadFile(s.file); err == nil && json.Unmarshal(text, &s.told) != nil {
+			s.told = alarm{} // a damaged file costs one repeated or missing message
+		}
+		return watch(ctx, s.step)
+	}}
+}
+
+type outageSender struct {
+	Fleet
+	outage
+	receiver Receiver
+	file     string // holds told during an outage, because operators often restart a daemon then
+
+	id       string // of the message that is being retried
+	failures int
+	retryAt  time.Time
+}
+
+func (s *outageSender) step(ctx context.Context) {
+	found, ours := s.Doctor.Outage(ctx)
+	now := s.Host.Now()
+	news, ended := s.due(found, ours, now)
+	if news == nil {
+		s.id, s.failures, s.retryAt = "", 0, time.Time{}
+	}
+	if news == nil || now.Before(s.retryAt) {
+		return
+	}
+	n := messages(news, ended, now)[0]
+	s.id = cmp.Or(s.id, n.ID)
+	n.ID, n.Cause = s.id, strings.TrimSuffix("as seen by "+s.Host.Self.Name+": "+n.Cause, ": ")
+	if err := s.receiver.send(ctx, n, s.PublicURL); err != nil && !errors.Is(err, model.ErrRefused) {
+		pause := publish.PauseAfter(s.failures, err)
+		s.failures, s.retryAt = s.failures+1, now.Add(pause)
+		actors.ReportEvery(ctx, pause, err)
+		return
+	}
+	if ended {
+		s.told = alarm{}
+		actors.Report(ctx, os.RemoveAll(s.file))
+		return
+	}
+	s.told = alarm{news[0], now}
+	text, _ := json.Marshal(s.told) // only strings and times
+	actors.Report(ctx, atomicfile.Write(s.file, text, 0o600))
+}
+
+// watch calls step every watchEvery until ctx ends.
+func watch(ctx context.Context, step func(context.Context)) error {
+	tick := tasks.NewTicker(watchEvery)
+	defer tick.Stop()
+	for {
+		select {
+		case <-ctx.Done():
+			return nil
+		case <-tick.C:
+			step(ctx)
+		}
+	}
+}
