@@ -124,7 +124,8 @@ type collection struct {
 	report Report
 	batch  []Blob // garbage, to be checked again
 
-	garbageSQL string // keeps those of some digests that are garbage now
+	garbageSQL  string // keeps those of some digests that are garbage now
+	markedUntil string // named has the files of all releases that were created before this time; "" outside the kept area
 }
 
 func (c *collection) run(ctx context.Context) error {
@@ -256,6 +257,9 @@ func (c *collection) unreferenced(ctx context.Context, batch []Blob) (map[Digest
 	}
 	garbage := map[Digest]bool{}
 	err := c.cfg.DB.Batch(ctx, func(q *pgx.Batch) {
+		if c.markedUntil != "" {
+			q.Queue(skipMarkedSQL, c.markedUntil)
+		}
 		q.Queue(c.garbageSQL, digests).Query(func(rows pgx.Rows) error {
 			for rows.Next() {
 				var digest []byte

@@ -4,6 +4,7 @@
 //	site, question, answer  notes: see site.go
 //	blobs/sha256/ab/cdef… one blob, complete from the moment it has its name
 //	kept/sha256/ab/cdef…  one blob of a release or a deployment
+//	spare/                room for the writes of a collection on a full disk
 //	tmp/                  what is being written; leftovers of crashes
 //	trash/cdef….nonce     what a Delete is just deciding about
 //
@@ -285,6 +286,11 @@ func (s *fileStore) Now(ctx context.Context) (time.Time, error) {
 		return time.Time{}, err
 	}
 	f, err := os.CreateTemp(s.tmp(), "now-*")
+	if errors.Is(explainFile(err), ErrFull) {
+		if now, err := s.writeSpare(spareClock, 0, nil); err == nil {
+			return now, nil
+		}
+	}
 	if err != nil {
 		return time.Time{}, explainFile(err)
 	}

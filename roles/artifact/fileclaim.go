@@ -55,6 +55,9 @@ func (s *fileStore) checkMarker() error {
 			return explainFile(err)
 		}
 	}
+	if s.site != nil {
+		s.makeSpares()
+	}
 	return nil
 }
 

@@ -3,9 +3,13 @@
 package artifact
 
 import (
+	"cmp"
 	"context"
+	"math"
 
 	"github.com/jackc/pgx/v5"
+
+	"github.com/forgeyard/forgeyard/roles/artifact/model"
 )
 
 // The database lists what is needed, so that the tables of a newer build are honoured too.
@@ -15,8 +19,9 @@ const unneededSQL = `SELECT d FROM unnest($1::bytea[]) d
 // These rows keep no blob and give no access any more, so deleting them needs no fence.
 const forgetImagesSQL = `DELETE FROM forge.image_blobs b WHERE NOT forge.image_blob_needed(b)`
 
-// collectKept continues a collection in the kept area, and adds to its report. There is no marking: each batch
-// of old blobs is checked against the rows of that moment. The sweep asks MayDelete, as for any other blob.
+// collectKept continues a collection in the kept area, and adds to its report. The files of releases are marked once. Each
+// batch of other old blobs is checked against the rows of that moment, except for the releases that were marked.
+// The sweep asks MayDelete, as for any other blob.
 func (c *collection) collectKept(ctx context.Context) error {
 	if !c.report.DryRun {
 		if err := c.cfg.DB.Batch(ctx, func(b *pgx.Batch) { b.Queue(forgetImagesSQL) }); err != nil {
@@ -32,6 +37,42 @@ func (c *collection) collectKept(ctx context.Context) error {
 	}
 	k := &collection{cfg: c.cfg, scope: c.scope, cutoff: c.cutoff, report: c.report, garbageSQL: unneededSQL}
 	k.cfg.Store = area
+	if err := k.markReleases(ctx); err != nil {
+		return err
+	}
 	defer func() { c.report = k.report }()
 	return k.sweepAll(ctx)
+}
+
+// releasePage is how many releases are marked at a time. One release can have a thousand files.
+const releasePage = 200
+
+const (
+	// A release can commit after the marking has passed its ordinal. The margin is far longer than a transaction may last.
+	markedUntilSQL  = `SELECT to_json(coordination.clock() - interval '1 hour') #>> '{}'`
+	skipMarkedSQL   = `SELECT set_config('forgeyard.releases_since', $1, true)`
+	markReleasesSQL = `
+WITH page AS (SELECT ordinal, CASE WHEN deleted_at IS NULL THEN files END AS files FROM forge.releases WHERE ordinal > $1 ORDER BY ordinal LIMIT $2)
+SELECT count(*), coalesce(max(ordinal), $1), ARRAY(SELECT DISTINCT coalesce(f->>'digest', '') FROM page, jsonb_array_elements(files) f) FROM page`
+)
+
+// markReleases reads the digests of all releases' files.
+func (c *collection) markReleases(ctx context.Context) error {
+	err := c.cfg.DB.Batch(ctx, func(b *pgx.Batch) {
+		b.Queue(markedUntilSQL).QueryRow(func(row pgx.Row) error { return row.Scan(&c.markedUntil) })
+	})
+	for after, count := int64(math.MinInt64), releasePage; err == nil && count == releasePage; {
+		var digests []string
+		err = c.cfg.DB.Batch(ctx, func(b *pgx.Batch) {
+			b.Queue(markReleasesSQL, after, releasePage).QueryRow(func(row pgx.Row) error { return row.Scan(&count, &after, &digests) })
+		})
+		for _, text := range digests {
+			if d, malformed := model.ParseDigest(text); malformed == nil { // any other text names no blob
+				c.named.add(d)
+			}
+		}
+		err = cmp.Or(err, c.scope.Check())
+	}
+	c.named.seal()
+	return err
 }

@@ -9,6 +9,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/jackc/pgx/v5"
 	"github.com/stretchr/testify/require"
 )
 
@@ -69,4 +70,49 @@ func TestKeptAreaIsCollected(t *testing.T) {
 			holds(t, area, []byte(name))
 		}
 	})
+}
+
+// beforeCheck is a database that calls a function before each check of a batch of kept blobs.
+type beforeCheck struct {
+	Database
+	do func(*pgx.Batch)
+}
+
+func (d beforeCheck) Batch(ctx context.Context, queue func(*pgx.Batch)) error {
+	return d.Database.Batch(ctx, func(b *pgx.Batch) {
+		if queue(b); b.QueuedQueries[b.Len()-1].SQL == unneededSQL {
+			d.do(b)
+		}
+	})
+}
+
+func TestCollectionReadsOldReleasesOnceAndSparesALateOne(t *testing.T) {
+	p, r := newPlane(t), newFileRig(t)
+	release := func(from, to int, age string) { // the content of a release's file is its number
+		_, err := p.super.Exec(t.Context(), `INSERT INTO forge.releases (project, version, ordinal, files, created_by, created_at) OVERRIDING SYSTEM VALUE
+			SELECT 'app', n, n, jsonb_build_array(jsonb_build_object('digest', 'sha256:' || encode(sha256(n::text::bytea), 'hex'))), 'test', now() - $3::interval
+			  FROM generate_series($1::int, $2::int) n`, from, to, age)
+		require.NoError(t, err)
+	}
+	release(2, 1001, "1 year")
+	area, err := keptArea(r.Store)
+	require.NoError(t, err)
+	needed := strings.Fields("1 2 201 202 1001")
+	for _, name := range append(needed, "garbage") {
+		put(t, area, []byte(name))
+	}
+	r.pass(MinGrace + time.Minute)
+
+	c, expanded := p.collector(r.Store, unlimited()), 0
+	c.cfg.DB = beforeCheck{c.cfg.DB, func(b *pgx.Batch) {
+		release(1, 1, "1 min") // it took its ordinal before the marking, and commits only now
+		b.Queue(`SELECT count(*) FROM forge.kept_blobs()`).QueryRow(func(row pgx.Row) error { return row.Scan(&expanded) })
+	}}
+	report, err := c.Collect(t.Context(), false)
+	require.NoError(t, err)
+	require.Equal(t, 1, expanded)
+	require.EqualValues(t, 1, report.Deleted)
+	for _, name := range needed {
+		holds(t, area, []byte(name))
+	}
 }

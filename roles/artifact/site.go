@@ -44,7 +44,8 @@ func mayClaim(ctx context.Context, site Site) error {
 type Notes interface {
 	// ReadNote returns nil when there is no such note.
 	ReadNote(ctx context.Context, name string) ([]byte, error)
-	// WriteNote replaces a note in one step, durably.
+	// WriteNote replaces a note in one step, durably. On a full disk the notes "question" and "answer" are still written, but
+	// not in one step, and with trailing spaces.
 	WriteNote(ctx context.Context, name string, text []byte) error
 	RemoveNote(ctx context.Context, name string) error
 }
@@ -88,6 +89,14 @@ func (s *fileStore) WriteNote(ctx context.Context, name string, text []byte) err
 	if err := s.admit.pass(ctx); err != nil {
 		return err
 	}
+	err := s.replaceNote(name, text)
+	if errors.Is(err, ErrFull) && s.writeNoteInPlace(name, text) {
+		return nil
+	}
+	return err
+}
+
+func (s *fileStore) replaceNote(name string, text []byte) error {
 	f, err := os.CreateTemp(s.tmp(), "note-*")
 	if err != nil {
 		return explainFile(err)

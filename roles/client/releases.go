@@ -67,6 +67,11 @@ func (c *Client) PruneReleases(ctx context.Context, in release.PruneRequest) (re
 	return postOnce[release.Deletion](ctx, c, v1("releases", "prune"), in)
 }
 
+// PruneReleasesAfter is PruneReleases for one batch. after is "" at first, and then the Next of the previous answer.
+func (c *Client) PruneReleasesAfter(ctx context.Context, in release.PruneRequest, after string) (release.Deletion, error) {
+	return postOnce[release.Deletion](ctx, c, v1("releases", "prune")+"?after="+url.QueryEscape(after), in)
+}
+
 // Channels lists the publishers, and the channels of a project, or of all for "".
 func (c *Client) Channels(ctx context.Context, project string) (release.ChannelList, error) {
 	return get[release.ChannelList](ctx, c, v1("channels"), query("project", project))

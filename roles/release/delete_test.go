@@ -148,3 +148,24 @@ func TestPrune(t *testing.T) {
 	require.ElementsMatch(t, []string{"1", "2", "3"}, s.collect(), "another project has the file of 1")
 	s.ok("rollback app/stable --wait")
 }
+
+func TestPruneWorksInBatches(t *testing.T) {
+	sample.Long(t)
+	s := newStandalone(t, "")
+	s.create("first")
+	s.ok("channel set app/stable")
+	s.ok("promote app first --to stable --wait")
+	s.column(`INSERT INTO forge.releases (project, version, files, created_by)
+		SELECT project, n, files, created_by FROM forge.releases, generate_series(1, 5000) n ORDER BY n RETURNING version`)
+	s.refused("prune app --keep 2", "4898 more", "--yes")
+
+	_, answer := s.request(http.MethodPost, "/v1/releases/prune?after=", `{"project": "app", "keep": 2}`)
+	require.Regexp(t, `(?s)"499"\s*\].*"next"`, answer)
+	_, answer = s.request(http.MethodPost, "/v1/releases/prune", `{"project": "app", "keep": 3500}`)
+	require.Regexp(t, `"1500"\s*\]`, answer, "a client of an earlier release gets all batches in one answer")
+	status, _ := s.request(http.MethodPost, "/v1/releases/prune?after=soon", `{"project": "app", "keep": 2}`)
+	require.Equal(t, http.StatusBadRequest, status)
+
+	require.Len(t, strings.Fields(s.ok("prune app --keep 2 --yes -o name")), 3498)
+	require.Equal(t, "5000 4999 first", s.versions())
+}

@@ -213,8 +213,9 @@ type Deletion struct {
 	Meta
 	Project string   `json:"project"`
 	DryRun  bool     `json:"dry_run"`
-	Deleted []string `json:"deleted"` // versions, oldest first
-	Needed  []Need   `json:"needed"`  // what was not deleted because a channel needs it
+	Deleted []string `json:"deleted"`        // versions, oldest first
+	Needed  []Need   `json:"needed"`         // what was not deleted because a channel needs it
+	Next    string   `json:"next,omitempty"` // continues a prune in batches; absent after the last one
 }
 
 // Need says why a release cannot be deleted.

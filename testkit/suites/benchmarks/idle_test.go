@@ -6,6 +6,8 @@ package benchmarks
 
 import (
 	"fmt"
+	"net/http"
+	"net/http/httptest"
 	"os"
 	"path/filepath"
 	"strconv"
@@ -26,13 +28,28 @@ const (
 // BenchmarkIdleDaemon reports resident memory, CPU and context switches of the leader and of the busier follower
 // in a fleet without work. Where it is privileged the daemons reach each other directly, as in production. Otherwise
 // a relay is between them, which passes no lifelines.
-func BenchmarkIdleDaemon(b *testing.B) { idleDaemons(b, "") }
+func BenchmarkIdleDaemon(b *testing.B) { idleDaemons(b, fleet.Options{}, idleFor) }
 
 // BenchmarkIdleDaemonQuick is the cost of the timers of BenchmarkFailoverKillQuick.
-func BenchmarkIdleDaemonQuick(b *testing.B) { idleDaemons(b, quickTimers) }
+func BenchmarkIdleDaemonQuick(b *testing.B) {
+	idleDaemons(b, fleet.Options{Timers: quickTimers}, idleFor)
+}
 
-func idleDaemons(b *testing.B, timers string) {
-	f := startFleetWith(b, fleet.Options{Namespaces: fleet.Privileged(), Timers: timers})
+// BenchmarkIdleDaemonReporting has a receiver, so the fleet runs doctor's checks. It measures one whole period of them.
+func BenchmarkIdleDaemonReporting(b *testing.B) {
+	idleDaemons(b, fleet.Options{Receivers: []string{quietReceiver(b)}}, 45*time.Second)
+}
+
+// quietReceiver returns the setting of a chat that accepts every message.
+func quietReceiver(b *testing.B) string {
+	chat := httptest.NewServer(http.HandlerFunc(func(http.ResponseWriter, *http.Request) {}))
+	b.Cleanup(chat.Close)
+	return fmt.Sprintf(`Slack(name: "chat", url: %q)`, chat.URL)
+}
+
+func idleDaemons(b *testing.B, o fleet.Options, span time.Duration) {
+	o.Namespaces = fleet.Privileged()
+	f := startFleetWith(b, o)
 	leader, err := f.Leader(b.Context())
 	require.NoError(b, err)
 	<-time.After(idleAfter)
@@ -41,7 +58,7 @@ func idleDaemons(b *testing.B, timers string) {
 		for _, n := range f.Nodes() {
 			before[n] = usageOf(b, n.PID())
 		}
-		<-time.After(idleFor)
+		<-time.After(span)
 		figures := map[string]float64{}
 		for _, n := range f.Nodes() {
 			now, part := usageOf(b, n.PID()), "follower"
@@ -49,8 +66,8 @@ func idleDaemons(b *testing.B, timers string) {
 				part = "leader"
 			}
 			for unit, v := range map[string]float64{
-				"-cpu-%":      100 * (now.cpu - before[n].cpu).Seconds() / idleFor.Seconds(),
-				"-switches/s": float64(now.switches-before[n].switches) / idleFor.Seconds(),
+				"-cpu-%":      100 * (now.cpu - before[n].cpu).Seconds() / span.Seconds(),
+				"-switches/s": float64(now.switches-before[n].switches) / span.Seconds(),
 				"-MiB":        resident(b, n.PID()),
 			} {
 				figures[part+unit] = max(figures[part+unit], v)
@@ -88,16 +105,19 @@ func usageOf(b *testing.B, pid int) (sum usage) {
 
 func cpuTime(b *testing.B, pid int) time.Duration { return usageOf(b, pid).cpu }
 
-func resident(b *testing.B, pid int) float64 {
+func resident(b *testing.B, pid int) float64 { return memoryOf(b, pid, "VmRSS:") }
+
+// memoryOf returns a field of a process's status in MiB.
+func memoryOf(b *testing.B, pid int, field string) float64 {
 	text, err := os.ReadFile(fmt.Sprintf("/proc/%d/status", pid))
 	require.NoError(b, err)
 	for line := range strings.SplitSeq(string(text), "\n") {
-		if kb, ok := strings.CutPrefix(line, "VmRSS:"); ok {
+		if kb, ok := strings.CutPrefix(line, field); ok {
 			n, err := strconv.Atoi(strings.Fields(kb)[0])
 			require.NoError(b, err)
 			return float64(n) / 1024
 		}
 	}
-	b.Fatal("no VmRSS")
+	b.Fatal("no " + field)
 	return 0
 }

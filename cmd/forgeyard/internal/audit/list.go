@@ -4,6 +4,7 @@ package audit
 
 import (
 	"context"
+	"fmt"
 	"math"
 	"net/http"
 	"slices"
@@ -22,10 +23,35 @@ type Query struct {
 	Limit                 int
 }
 
-const listSQL = `
+const matchingSQL = `
 SELECT seq, at, actor, action, target, outcome, detail, node, epoch FROM coordination.audit
- WHERE seq < $1 AND at >= $2 AND strpos(actor, $3) > 0 AND strpos(action, $4) > 0 AND strpos(target, $5) > 0
- ORDER BY seq DESC LIMIT $6`
+ WHERE seq < $1 AND at >= $2 AND strpos(actor, $3) > 0 AND strpos(action, $4) > 0 AND strpos(target, $5) > 0`
+
+// byColumnSQL matches a part of a column that has few distinct values. It skips through the column's index from value to value,
+// and reads only the newest records of the values that match. BETWEEN keeps the planner from walking the primary key instead.
+const byColumnSQL = `
+WITH RECURSIVE known (value) AS (
+  SELECT min(%[1]s) FROM coordination.audit
+  UNION ALL
+  SELECT (SELECT min(%[1]s) FROM coordination.audit WHERE %[1]s > k.value) FROM known k WHERE k.value IS NOT NULL)
+SELECT a.* FROM known k, LATERAL (` + matchingSQL + ` AND %[1]s BETWEEN k.value AND k.value ORDER BY %[1]s DESC, seq DESC LIMIT $6) a
+ WHERE strpos(k.value, %[2]s) > 0`
+
+func (q Query) sql() string {
+	sql := matchingSQL
+	switch {
+	case !q.Since.IsZero() && time.Since(q.Since) < recent:
+		sql = `SELECT * FROM (` + matchingSQL + ` ORDER BY at OFFSET 0) a`
+	case q.Action != "":
+		sql = fmt.Sprintf(byColumnSQL, `action COLLATE "C"`, "$4")
+	case q.Actor != "":
+		sql = fmt.Sprintf(byColumnSQL, `actor COLLATE "C"`, "$3")
+	}
+	return sql + ` ORDER BY seq DESC LIMIT $6`
+}
+
+// recent is the span whose records are few enough to read them all by their time, whatever the other filters are.
+const recent = 32 * 24 * time.Hour
 
 // List returns the stored entries; the first page begins with those that wait on this node.
 func (l *Log) List(ctx context.Context, q Query) model.AuditList {
@@ -56,7 +82,7 @@ func (q Query) matches(e model.AuditEntry) bool {
 }
 
 func (l *Log) stored(ctx context.Context, q Query) (entries []model.AuditEntry, err error) {
-	rows, err := l.cfg.Store.Query(ctx, listSQL, q.Before, q.Since, clip(q.Actor), clip(q.Action), clip(q.Target), q.Limit)
+	rows, err := l.cfg.Store.Query(ctx, q.sql(), q.Before, q.Since, clip(q.Actor), clip(q.Action), clip(q.Target), q.Limit)
 	if err != nil {
 		return nil, err
 	}

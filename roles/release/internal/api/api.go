@@ -92,6 +92,7 @@ func Routes(cfg Config) []access.Route {
 		}),
 		post("/v1/releases/prune", access.ReleaseManage, access.Write, "release.prune", a.prune, &access.Doc{
 			Summary: "Delete old releases that no channel needs", Request: access.JSONOf[model.PruneRequest](), Response: access.JSONOf[model.Deletion](),
+			Parameters: []access.Parameter{pruneAfterParameter},
 		}),
 		get("/v1/channels", a.listChannels, &access.Doc{
 			Summary: "List channels and publishers", Response: access.JSONOf[model.ChannelList](),

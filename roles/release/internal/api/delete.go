@@ -6,7 +6,9 @@ import (
 	"cmp"
 	"context"
 	"fmt"
+	"math"
 	"net/http"
+	"strconv"
 	"strings"
 	"time"
 
@@ -45,14 +47,23 @@ func (a api) delete(w http.ResponseWriter, r *http.Request) (int, any, error) {
 	return http.StatusOK, deletion(project, found), nil
 }
 
-// pruneSQL takes the oldest first, so that two prunes lock their rows in one order.
-const pruneSQL = `
-SELECT version, coalesce(CASE WHEN $5 THEN forge.release_needed(project, version, true) ELSE forge.delete_release(project, version, true, $6) END, '')
-  FROM (SELECT * FROM (SELECT project, version, ordinal, created_at FROM forge.releases
-    WHERE project = $1 AND deleted_at IS NULL ORDER BY ordinal DESC OFFSET $2) r
-         WHERE created_at <= coordination.clock() - make_interval(secs => $3) AND ($4::text[] IS NULL OR version = ANY ($4))
-         ORDER BY ordinal OFFSET 0) oldest`
+// pruneBatch is how many releases one transaction of a prune looks at.
+const pruneBatch = 500
 
+// pruneSQL takes the oldest first, so that two prunes lock their rows in one order. Ordering by the project too, with BETWEEN
+// in place of an equality, makes the planner use the project's index and not search the releases of all projects.
+const pruneSQL = `
+SELECT version, coalesce(CASE WHEN $5 THEN forge.release_needed(project, version, true) ELSE forge.delete_release(project, version, true, $6) END, ''), ordinal
+  FROM (SELECT project, version, ordinal FROM forge.releases
+         WHERE (project, ordinal) > ($1, $7) AND project <= $1 AND deleted_at IS NULL
+           AND ordinal <= (SELECT ordinal FROM forge.releases WHERE project BETWEEN $1 AND $1 AND deleted_at IS NULL
+                            ORDER BY project DESC, ordinal DESC OFFSET $2 LIMIT 1)
+           AND created_at <= coordination.clock() - make_interval(secs => $3) AND ($4::text[] IS NULL OR version = ANY ($4))
+         ORDER BY project, ordinal LIMIT $8) oldest`
+
+var pruneAfterParameter = access.Query[string]("after", "Prune one batch only: the first if this is empty, or else the next of the previous answer.")
+
+// prune commits each batch by itself, so a prune that is interrupted keeps its progress.
 func (a api) prune(w http.ResponseWriter, r *http.Request) (int, any, error) {
 	var in model.PruneRequest
 	if err := access.ReadJSON(w, r, &in); err != nil {
@@ -62,18 +73,43 @@ func (a api) prune(w http.ResponseWriter, r *http.Request) (int, any, error) {
 	if err != nil {
 		return 0, nil, err
 	}
+	after, query := int64(math.MinInt64), r.URL.Query()
+	if text := query.Get("after"); text != "" {
+		if after, err = strconv.ParseInt(text, 10, 64); err != nil {
+			return 0, nil, access.ErrBadRequest.Because("after must be empty, or the next of the previous answer")
+		}
+	}
+	type row struct {
+		model.Need
+		Ordinal int64
+	}
 	var found []model.Need
-	err = a.write(r.Context(), func(b *pgx.Batch) {
-		collect(b, &found, pgx.RowToStructByPos[model.Need], pruneSQL, in.Project, keep, age.Seconds(), in.Versions, in.DryRun, caller(r))
-	})
-	if err != nil {
-		return 0, nil, err
+	var next string
+	limit := min(pruneBatch, cmp.Or(len(in.Versions), pruneBatch)) // the search ends as soon as it has all named versions
+	for {
+		var batch []row
+		err = a.write(r.Context(), func(b *pgx.Batch) {
+			collect(b, &batch, pgx.RowToStructByPos[row], pruneSQL, in.Project, keep, age.Seconds(), in.Versions, in.DryRun, caller(r), after, limit)
+		})
+		if err != nil {
+			break
+		}
+		for _, release := range batch {
+			found, after = append(found, release.Need), release.Ordinal
+		}
+		if len(batch) < pruneBatch || len(found) == len(in.Versions) {
+			break
+		}
+		if query.Has("after") {
+			next = strconv.FormatInt(after, 10)
+			break
+		}
 	}
 	doc := deletion(in.Project, found)
-	doc.DryRun = in.DryRun
+	doc.DryRun, doc.Next = in.DryRun, next
 	access.Describe(r.Context(), "release/"+in.Project,
 		fmt.Sprintf("dry run: %t, releases: %d (%.500s)", in.DryRun, len(doc.Deleted), strings.Join(doc.Deleted, " ")))
-	return http.StatusOK, doc, nil
+	return http.StatusOK, doc, err
 }
 
 func pruneRule(in model.PruneRequest) (keep int, age time.Duration, err error) {

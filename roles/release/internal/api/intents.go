@@ -78,8 +78,7 @@ SELECT coalesce(CASE WHEN EXISTS (
          SELECT FROM forge.promotions p JOIN forge.publications x ON x.promotion_id = p.id
           WHERE p.project = $1 AND p.channel = $2 AND p.state = 'Failed' AND p.seq > $4 AND x.state IN ('Published', 'Unknown'))
        THEN $3::text END,
-       (SELECT version FROM forge.promotions JOIN forge.releases USING (project, version)
-         WHERE project = $1 AND channel = $2 AND state = 'Published' AND version <> $3 AND deleted_at IS NULL ORDER BY seq DESC LIMIT 1), '')`
+       forge.channel_rollback_target($1, $2, $3), '')`
 
 func (a api) rollback(_ http.ResponseWriter, r *http.Request) (int, any, error) {
 	n, err := channelOf(r)

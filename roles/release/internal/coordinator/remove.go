@@ -20,13 +20,17 @@ import (
 type removal struct{ Project, Version, Publisher string }
 
 const (
-	removalsSQL = `SELECT DISTINCT ON (publisher) project, version, publisher FROM forge.removals WHERE open ORDER BY publisher, project, version`
-	ofRemoval   = ` WHERE project = $1 AND version = $2 AND publisher = $3`
-	// filesSQL also lists the project's channels that have had a pointer at the publisher.
-	filesSQL = `
-SELECT files, ARRAY(SELECT DISTINCT p.channel FROM forge.promotions p JOIN forge.publications x ON x.promotion_id = p.id
-  WHERE p.project = $1 AND x.publisher = $3)
-  FROM forge.releases WHERE project = $1 AND version = $2`
+	// removalsSQL selects the first open removal of each publisher. It skips through the index, because a prune can leave many.
+	removalsSQL = `
+WITH RECURSIVE head AS (
+  (SELECT project, version, publisher FROM forge.removals WHERE open ORDER BY publisher, project, version LIMIT 1)
+  UNION ALL
+  SELECT n.* FROM head h, LATERAL (
+    SELECT project, version, publisher FROM forge.removals WHERE open AND publisher > h.publisher ORDER BY publisher, project, version LIMIT 1) n)
+SELECT * FROM head`
+	ofRemoval = ` WHERE project = $1 AND version = $2 AND publisher = $3`
+	// filesSQL also lists the project's channels, any of which may have had a pointer at the publisher.
+	filesSQL = `SELECT files, ARRAY(SELECT name FROM forge.channels WHERE project = $1) FROM forge.releases WHERE project = $1 AND version = $2`
 )
 
 // remove makes one attempt, and waits before it returns if another is needed.
@@ -34,7 +38,7 @@ func (c *Coordinator) remove(ctx context.Context, g cluster.RoleGuard, r removal
 	var files []model.File
 	var channels []string
 	err := c.cfg.Store.Fenced(ctx, g, func(b *pgx.Batch) {
-		b.Queue(filesSQL, r.Project, r.Version, r.Publisher).QueryRow(func(row pgx.Row) error { return row.Scan(&files, &channels) })
+		b.Queue(filesSQL, r.Project, r.Version).QueryRow(func(row pgx.Row) error { return row.Scan(&files, &channels) })
 	})
 	if err != nil {
 		return err

@@ -20,14 +20,17 @@ const (
 	retentionBatch = 100
 )
 
-// expiredSQL spares each project's newest release, and takes the oldest first, in the order in which a prune locks them.
+// expiredSQL spares each project's newest release. It finds the releases by their age, so it reads none while none is due, and
+// deletes them in the order in which a prune locks them.
 const expiredSQL = `
 SELECT project || ' ' || version FROM (
-  SELECT project, version FROM forge.releases r
-   WHERE deleted_at IS NULL AND created_at <= coordination.clock() - $1::interval
-     AND EXISTS (SELECT FROM forge.releases n WHERE n.project = r.project AND n.ordinal > r.ordinal AND n.deleted_at IS NULL)
-     AND forge.release_needed(project, version, true) IS NULL
-   ORDER BY ordinal LIMIT $2) expired
+  SELECT project, version FROM (
+    SELECT * FROM (SELECT project, version, ordinal FROM forge.releases
+                    WHERE deleted_at IS NULL AND created_at <= (SELECT coordination.clock()) - $1::interval ORDER BY created_at OFFSET 0) r
+     WHERE ordinal < (SELECT n.ordinal FROM forge.releases n WHERE n.project BETWEEN r.project AND r.project AND n.deleted_at IS NULL
+                       ORDER BY n.project DESC, n.ordinal DESC LIMIT 1)
+       AND forge.release_needed(project, version, true) IS NULL LIMIT $2) oldest
+   ORDER BY ordinal OFFSET 0) expired
  WHERE forge.delete_release(project, version, true, 'retention') IS NULL`
 
 // RetentionLoop returns the loop that deletes the releases which are older than age, and which nothing needs.

@@ -4,7 +4,9 @@ package deliverycmd
 
 import (
 	"cmp"
+	"context"
 	"fmt"
+	"slices"
 	"strconv"
 	"strings"
 
@@ -62,26 +64,19 @@ func (a *app) releasePruneCommand() *cobra.Command {
 			} else if in.OlderThan == "" {
 				return shell.Usagef("for example --keep 10", "--keep or --older-than must say what stays")
 			}
-			var d model.Deletion
-			prune := func() (err error) {
-				d, err = shell.Call1(c.Context(), a.App, (*client.Client).PruneReleases, in)
-				return err
-			}
 			in.DryRun = dryRun || !yes
-			if err := prune(); err != nil {
-				return err
+			var d model.Deletion
+			err := a.prune(c.Context(), in, &d)
+			if mustAsk := !dryRun && !yes; err == nil && mustAsk && len(d.Deleted) > 0 {
+				d, err = a.pruneConfirmed(c.Context(), in, d.Deleted)
 			}
-			if !dryRun && !yes && len(d.Deleted) > 0 {
-				danger := fmt.Sprintf("this deletes these releases of %s and their published files for good: %s", in.Project, strings.Join(d.Deleted, ", "))
-				if err := a.Confirm(c.Context(), false, danger, "Delete them?"); err != nil {
-					return err
-				}
-				in.DryRun, in.Versions, d = false, d.Deleted, model.Deletion{}
-				if err := prune(); err != nil {
-					return err
-				}
+			if err == nil {
+				return a.Print(deletionResult(d))
 			}
-			return a.Print(deletionResult(d))
+			if !d.DryRun && len(d.Deleted) > 0 {
+				a.Note("at least %d releases were deleted; repeat the command to go on", len(d.Deleted))
+			}
+			return err
 		},
 	}
 	c.Flags().IntVar(&keep, "keep", 0, "keep so many of the most recently created releases")
@@ -89,6 +84,42 @@ func (a *app) releasePruneCommand() *cobra.Command {
 	c.Flags().BoolVar(&dryRun, "dry-run", false, "only say what would be deleted")
 	c.Flags().BoolVar(&yes, "yes", false, "do not ask")
 	return c
+}
+
+// prune makes one request for each batch, so that --timeout does not limit the number of releases. It adds the results to sum.
+func (a *app) prune(ctx context.Context, in model.PruneRequest, sum *model.Deletion) error {
+	for {
+		d, err := shell.Call2(ctx, a.App, (*client.Client).PruneReleasesAfter, in, sum.Next)
+		if err != nil {
+			return err
+		}
+		if sum.Project != "" {
+			d.Deleted, d.Needed = append(sum.Deleted, d.Deleted...), append(sum.Needed, d.Needed...)
+		}
+		if *sum = d; d.Next == "" {
+			return nil
+		}
+	}
+}
+
+// pruneConfirmed asks, and then deletes only the versions that a dry run has listed.
+func (a *app) pruneConfirmed(ctx context.Context, in model.PruneRequest, versions []string) (d model.Deletion, err error) {
+	const shown, perRequest = 100, 400
+	list := strings.Join(versions[:min(len(versions), shown)], ", ")
+	if len(versions) > shown {
+		list += fmt.Sprintf(" and %d more, up to %s", len(versions)-shown, versions[len(versions)-1])
+	}
+	danger := fmt.Sprintf("this deletes these releases of %s and their published files for good: %s", in.Project, list)
+	if err := a.Confirm(ctx, false, danger, "Delete them?"); err != nil {
+		return d, err
+	}
+	for some := range slices.Chunk(versions, perRequest) {
+		in.DryRun, in.Versions = false, some
+		if err := a.prune(ctx, in, &d); err != nil {
+			return d, err
+		}
+	}
+	return d, nil
 }
 
 // daysAsHours turns 90d into 2160h, and leaves any other text as it is.

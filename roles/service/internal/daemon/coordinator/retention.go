@@ -34,7 +34,8 @@ WITH old AS (
   SELECT r.id FROM forge.environments e, LATERAL (
          SELECT id, state, finished_at, row_number() OVER (ORDER BY ordinal DESC) AS place, count(number) OVER (ORDER BY ordinal DESC) AS decisions
            FROM forge.rollouts WHERE environment = e.name) r
-   WHERE r.finished_at < coordination.clock() - $1::interval AND r.id IS DISTINCT FROM e.live
+   WHERE e.name = ANY (ARRAY(SELECT DISTINCT environment FROM forge.rollouts WHERE finished_at < (SELECT coordination.clock()) - $1::interval))
+     AND r.finished_at < coordination.clock() - $1::interval AND r.id IS DISTINCT FROM e.live
      AND (e.deleted OR r.place > $2 AND (r.state <> 'live' OR r.decisions > $3))
      AND (e.deleted OR r.state <> 'live' OR r.id <> ALL (forge.return_targets(e.name)))
      AND NOT EXISTS (SELECT FROM forge.host_orders o WHERE o.environment = e.name AND r.id IN (o.wanted->>'live', o.wanted->>'rollout'))

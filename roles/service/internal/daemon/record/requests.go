@@ -120,7 +120,7 @@ SELECT $1, e.name, $3, split_part(e.name, '/', 1), x.revision->>'version', CASE 
   x.revision, $7, $8, nullif($9, ''), $10, nullif($11, ''), $12,
        CASE WHEN $13 = '' THEN 'waiting' ELSE 'refused' END, jsonb_strip_nulls(jsonb_build_object('reason', nullif($13, ''))), nullif($14, ''), $16
   FROM forge.environments e, (SELECT coalesce($4, (SELECT ` + RevisionSQL + ` - 'addresses' FROM forge.rollouts r WHERE id = $5)) AS revision) x
- WHERE e.name = $2 AND NOT e.deleted AND NOT EXISTS (SELECT FROM forge.rollouts WHERE environment = e.name AND ordinal > $15::bigint)`
+ WHERE e.name = $2 AND NOT e.deleted AND NOT EXISTS (SELECT FROM forge.rollouts WHERE environment = $2 AND ordinal > $15::bigint)`
 
 // Queue inserts the request, unless its environment is deleted. Requests of one environment commit in the order of
 // their ordinals, because each locks its row.

@@ -1,0 +1,30 @@
+// Package aged gives a fleet years of history, by copying its newest real rows.
+package aged
+
+import (
+	"context"
+	_ "embed"
+	"fmt"
+	"testing"
+
+	"github.com/jackc/pgx/v5"
+	"github.com/stretchr/testify/require"
+)
+
+// Days is the length of the history.
+const Days = 3 * 365
+
+//go:embed history.sql
+var historySQL string
+
+// Add adds perDay releases for each of Days to a database that has no added history yet. dsn must be the superuser's.
+// The releases are named old-1, old-2 and so on, and take turns among the environments that have a live rollout.
+func Add(t testing.TB, dsn string, perDay int) {
+	conn, err := pgx.Connect(t.Context(), dsn)
+	require.NoError(t, err)
+	defer conn.Close(context.Background())
+	for _, sql := range []string{fmt.Sprintf("CREATE TEMP TABLE pace AS SELECT %d AS days, %d AS per_day", Days, perDay), historySQL, "VACUUM ANALYZE"} {
+		_, err := conn.Exec(t.Context(), sql)
+		require.NoError(t, err)
+	}
+}

@@ -1,0 +1,130 @@
+//go:build e2e
+
+// A fleet with a webhook, a receiver that hangs, and a monitor of its heartbeat.
+
+package unattended
+
+import (
+	"encoding/json"
+	"fmt"
+	"io"
+	"net/http"
+	"net/http/httptest"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"slices"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"syscall"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
+	"github.com/forgeyard/forgeyard/roles/release/model"
+	"github.com/forgeyard/forgeyard/testkit/fleet"
+	"github.com/forgeyard/forgeyard/testkit/sample"
+	"github.com/forgeyard/forgeyard/testkit/scenario"
+)
+
+// promised is how soon a receiver hears of a failure, and of its end.
+const promised = 3 * time.Minute
+
+type watched struct {
+	*scenario.World
+	t            *testing.T
+	store        string
+	beats, hangs atomic.Int64
+
+	mu    sync.Mutex
+	heard []model.Notification
+}
+
+// smallDisk mounts a file system of a fixed size, so that the free space of the test's machine does not matter.
+func smallDisk(t *testing.T, size string) string {
+	dir := t.TempDir()
+	if err := syscall.Mount("tmpfs", dir, "tmpfs", 0, "size="+size); err != nil {
+		sample.Unavailable(t, "cannot mount a tmpfs: "+err.Error())
+	}
+	t.Cleanup(func() { assert.NoError(t, syscall.Unmount(dir, syscall.MNT_DETACH)) })
+	return dir
+}
+
+// starting makes fleets start in turn, because a port is free between the moment when a fleet picks it and its use.
+var starting sync.Mutex
+
+func start(t *testing.T, o fleet.Options, storeSize string) *watched {
+	starting.Lock()
+	defer starting.Unlock()
+	w := &watched{t: t, store: smallDisk(t, storeSize)}
+	server := httptest.NewServer(w)
+	t.Cleanup(server.Close)
+	o.Agents, o.CAS = 1, "file://"+w.store
+	o.Env = []string{"HOOK_SECRET=the secret of the webhook", "MONITOR=" + server.URL + "/heartbeat", "FORGEYARD_NOTIFY_HEARTBEAT=env:MONITOR"}
+	o.Receivers = []string{
+		fmt.Sprintf(`Slack(name: "hangs", url: "%s/hangs")`, server.URL),
+		fmt.Sprintf(`Webhook(name: "pager", url: "%s/pager", secret: Env("HOOK_SECRET"))`, server.URL),
+	}
+	w.World = scenario.Start(t, o)
+	return w
+}
+
+func (w *watched) ServeHTTP(_ http.ResponseWriter, r *http.Request) {
+	text, _ := io.ReadAll(r.Body) // a daemon may be killed while it sends
+	var body struct{ Data model.Notification }
+	switch {
+	case r.URL.Path == "/heartbeat":
+		w.beats.Add(1)
+	case r.URL.Path == "/hangs":
+		w.hangs.Add(1)
+		<-r.Context().Done()
+	case json.Unmarshal(text, &body) == nil:
+		w.mu.Lock()
+		defer w.mu.Unlock()
+		if !slices.ContainsFunc(w.heard, func(n model.Notification) bool { return n.ID == body.Data.ID }) {
+			w.heard = append(w.heard, body.Data)
+		}
+	}
+}
+
+// messages returns one line for each message that the webhook has received.
+func (w *watched) messages() (lines []string) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	for _, n := range w.heard {
+		lines = append(lines, fmt.Sprintf("%s %s %s | %s | %s | %s", n.Kind, n.Code, n.Subject, n.Summary, n.Cause, n.Fix))
+	}
+	return lines
+}
+
+// hears waits until each pattern matches a message of the kind.
+func (w *watched) hears(kind model.News, patterns ...string) {
+	w.t.Helper()
+	began := time.Now()
+	require.EventuallyWithT(w.t, func(c *assert.CollectT) {
+		for _, pattern := range patterns {
+			assert.Regexp(c, "(?m)^"+string(kind)+" .*"+pattern, strings.Join(w.messages(), "\n"))
+		}
+	}, promised, 250*time.Millisecond)
+	w.t.Logf("%s after %s:\n%s", kind, time.Since(began).Round(time.Second), strings.Join(w.messages(), "\n"))
+}
+
+func (w *watched) awaitBeatAfter(count int64) {
+	w.t.Helper()
+	require.Eventually(w.t, func() bool { return w.beats.Load() > count }, promised, 100*time.Millisecond, "a heartbeat")
+}
+
+// sh runs a script in the fleet's directory, as the administrator of the first daemon.
+func (w *watched) sh(script string) string {
+	w.t.Helper()
+	cmd := exec.CommandContext(w.t.Context(), "bash", "-ec", `forgeyard() { "$0" "$@"; }; `+script, scenario.Binary(w.t))
+	cmd.Dir, cmd.Env = w.Dir(), append(os.Environ(), "STORE="+w.store, "FORGEYARD_ENDPOINTS=unix://"+strings.TrimPrefix(w.Nodes()[0].Socket(), "unix://"))
+	out, err := cmd.CombinedOutput()
+	require.NoError(w.t, err, "%s\n%s", script, out)
+	return string(out)
+}
+
+func (w *watched) path(name string) string { return filepath.Join(w.Dir(), name) }
