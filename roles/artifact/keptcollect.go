@@ -13,8 +13,8 @@ import (
 )
 
 // The database lists what is needed, so that the tables of a newer build are honoured too.
-const unneededSQL = `SELECT d FROM unnest($1::bytea[]) d
- WHERE 'sha256:' || encode(d, 'hex') IN (SELECT 'sha256:' || encode(unnest($1::bytea[]), 'hex') EXCEPT SELECT forge.kept_blobs())`
+const unneededSQL = `SELECT decode(substr(digest, length('sha256:') + 1), 'hex')
+  FROM (SELECT 'sha256:' || encode(unnest($1::bytea[]), 'hex') EXCEPT SELECT forge.kept_blobs()) unneeded (digest)`
 
 // These rows keep no blob and give no access any more, so deleting them needs no fence.
 const forgetImagesSQL = `DELETE FROM forge.image_blobs b WHERE NOT forge.image_blob_needed(b)`

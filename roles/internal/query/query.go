@@ -46,6 +46,12 @@ func PlanOnce(b *pgx.Batch) {
 	b.Queue(`SELECT set_config('plan_cache_mode', 'force_generic_plan', true)`)
 }
 
+// AvoidSorts makes the rest of a batch read rows in the order of an index where it can. It suits a statement that takes the
+// next page of a large backlog, for which a cached plan would read and sort the whole backlog each time.
+func AvoidSorts(b *pgx.Batch) {
+	b.Queue(`SELECT set_config('enable_sort', 'off', true), set_config('enable_incremental_sort', 'off', true)`)
+}
+
 // UniqueViolation is the SQLSTATE of a duplicate key.
 const UniqueViolation = "23505"
 

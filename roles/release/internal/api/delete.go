@@ -15,6 +15,7 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/forgeyard/forgeyard/cluster/access"
+	"github.com/forgeyard/forgeyard/roles/internal/query"
 	"github.com/forgeyard/forgeyard/roles/release/model"
 )
 
@@ -73,8 +74,8 @@ func (a api) prune(w http.ResponseWriter, r *http.Request) (int, any, error) {
 	if err != nil {
 		return 0, nil, err
 	}
-	after, query := int64(math.MinInt64), r.URL.Query()
-	if text := query.Get("after"); text != "" {
+	after, asked := int64(math.MinInt64), r.URL.Query()
+	if text := asked.Get("after"); text != "" {
 		if after, err = strconv.ParseInt(text, 10, 64); err != nil {
 			return 0, nil, access.ErrBadRequest.Because("after must be empty, or the next of the previous answer")
 		}
@@ -89,6 +90,7 @@ func (a api) prune(w http.ResponseWriter, r *http.Request) (int, any, error) {
 	for {
 		var batch []row
 		err = a.write(r.Context(), func(b *pgx.Batch) {
+			query.AvoidSorts(b)
 			collect(b, &batch, pgx.RowToStructByPos[row], pruneSQL, in.Project, keep, age.Seconds(), in.Versions, in.DryRun, caller(r), after, limit)
 		})
 		if err != nil {
@@ -100,7 +102,7 @@ func (a api) prune(w http.ResponseWriter, r *http.Request) (int, any, error) {
 		if len(batch) < pruneBatch || len(found) == len(in.Versions) {
 			break
 		}
-		if query.Has("after") {
+		if asked.Has("after") {
 			next = strconv.FormatInt(after, 10)
 			break
 		}

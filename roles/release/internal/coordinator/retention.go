@@ -40,7 +40,10 @@ func (c *Coordinator) RetentionLoop(age time.Duration) actors.Loop {
 			return retentionEvery, nil
 		}
 		var deleted []string
-		err := c.cfg.Store.Fenced(ctx, g, func(b *pgx.Batch) { query.Column(b, &deleted, expiredSQL, age, retentionBatch) })
+		err := c.cfg.Store.Fenced(ctx, g, func(b *pgx.Batch) {
+			query.AvoidSorts(b)
+			query.Column(b, &deleted, expiredSQL, age, retentionBatch)
+		})
 		if err != nil || len(deleted) == 0 {
 			return retentionEvery, err
 		}
