@@ -37,7 +37,8 @@ func (f Fleet) Loop() actors.Loop {
 	const name = "fleet alarms"
 	return actors.Loop{Name: name, Run: func(ctx context.Context, g cluster.RoleGuard) error {
 		e := &examinations{Fleet: f}
-		return loop.Config{Name: name, Step: e.step, Rest: confirmEvery, Retry: confirmEvery, Writable: f.Host.Store.Writable, Logger: f.Host.Logger}.Run(ctx, g)
+		cfg := loop.Config{Name: name, Step: e.step, Rest: confirmEvery, Retry: confirmEvery, Writable: f.Host.Store.Writable, Logger: f.Host.Logger}
+		return cfg.Run(ctx, g)
 	}}
 }
 
