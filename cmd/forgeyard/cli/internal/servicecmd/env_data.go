@@ -23,29 +23,32 @@ import (
 
 func (a *app) envBackupCommand() *cobra.Command {
 	var create, list, check, accept, detach bool
+	run := func(ctx context.Context, name string) error {
+		switch {
+		case list:
+			return a.listSnapshots(ctx, name)
+		case check:
+			return a.runTask(ctx, name, model.BackupCheckTask, !detach)
+		case create:
+			if err := a.prepareBackup(ctx, name, model.BackupInitTask, "the repository was not created"); err != nil {
+				return err
+			}
+			a.Note("the repository is ready; keep a copy of RESTIC_PASSWORD outside of the fleet, because no backup can be read without it")
+		case accept:
+			if err := a.prepareBackup(ctx, name, model.BackupAcceptTask, "nothing was accepted"); err != nil {
+				return err
+			}
+			a.Note("the present state is accepted, so backups delete old snapshots again")
+		}
+		return a.runTask(ctx, name, model.BackupTask, !detach)
+	}
 	c := &cobra.Command{
 		Use: "backup ENV", Short: "Back up the volumes now, or list the snapshots", Args: shell.Args(1, 1, "ENV"),
 		Long: "Back up an environment to the repository that its file names under backup, and wait for the result. " +
 			"The backup is the task " + model.BackupTask + ", so forgeyard env tasks shows its history and cancels it.",
 		Example: "  forgeyard env backup db/production --init\n  forgeyard env backup db/production\n  forgeyard env backup db/production --list",
 		RunE: withEnv(func(c *cobra.Command, name string, _ []string) error {
-			switch {
-			case list:
-				return a.listSnapshots(c.Context(), name)
-			case check:
-				return a.runTask(c.Context(), name, model.BackupCheckTask, !detach)
-			case create:
-				if err := a.prepareBackup(c.Context(), name, model.BackupInitTask, "the repository was not created"); err != nil {
-					return err
-				}
-				a.Note("the repository is ready; keep a copy of RESTIC_PASSWORD outside of the fleet, because no backup can be read without it")
-			case accept:
-				if err := a.prepareBackup(c.Context(), name, model.BackupAcceptTask, "nothing was accepted"); err != nil {
-					return err
-				}
-				a.Note("the present state is accepted, so backups delete old snapshots again")
-			}
-			return a.runTask(c.Context(), name, model.BackupTask, !detach)
+			return a.withinTimeout(c, name, func() error { return run(c.Context(), name) })
 		}),
 	}
 	c.Flags().BoolVar(&create, "init", false, "create the repository first, unless it exists")
