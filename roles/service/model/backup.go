@@ -82,7 +82,8 @@ func ResticVariable(secret string) string { return strings.TrimPrefix(secret, "B
 
 var (
 	// resticVariables leaves out the variables that make restic run a command or read a file of the host.
-	resticVariables = regexp.MustCompile(`^(RESTIC_(PASSWORD|REST_USERNAME|REST_PASSWORD)|AWS_(ACCESS_KEY_ID|SECRET_ACCESS_KEY|SESSION_TOKEN|(DEFAULT_)?REGION)|` +
+	resticVariables = regexp.MustCompile(`^(RESTIC_(PASSWORD|REST_USERNAME|REST_PASSWORD)|` +
+		`AWS_(ACCESS_KEY_ID|SECRET_ACCESS_KEY|SESSION_TOKEN|(DEFAULT_)?REGION)|` +
 		`B2_ACCOUNT_(ID|KEY)|AZURE_(ACCOUNT_(NAME|KEY|SAS)|ENDPOINT_SUFFIX)|(OS|ST)_[A-Z_]{1,40})$`)
 	repositoryPattern = regexp.MustCompile(`^(s3|rest|b2|azure|swift):[[:graph:]]{1,500}$`)
 	// loginInAddress also finds a password with a slash, which a parser of URLs takes for a path.

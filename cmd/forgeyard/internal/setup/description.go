@@ -118,7 +118,8 @@ func (f *Fleet) readDescription() error {
 		if wrong := (*yaml.TypeError)(nil); !errors.As(err, &wrong) {
 			return errFolder.Because("%v", yamlsyntax.Explain(file, text, err))
 		}
-		const fields = "; it has daemons, agents, trusted_agents, deploy_hosts, agent_flags, keeper_flags, private_addresses, certificate_days and docker_access"
+		const fields = "; it has daemons, agents, trusted_agents, deploy_hosts, agent_flags, keeper_flags, " +
+			"private_addresses, certificate_days and docker_access"
 		cause := strings.NewReplacer("yaml: ", "", "unmarshal errors:\n  ", "", " in type setup.description", fields,
 			"into []string", "into a list", "into map[string]string", "into pairs like {HOST: ADDRESS}", "into int", "into a whole number").Replace(err.Error())
 		if bytes.ContainsRune(text, '\u00a0') {

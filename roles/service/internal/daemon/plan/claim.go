@@ -131,7 +131,9 @@ func (p admission) outdated(r *record.Rollout) bool {
 func (p admission) claim(r *record.Rollout) {
 	present, absent := p.snapshot.Place(p.Environment, r.Selector)
 	r.State = model.Running
-	r.Progress = record.Progress{Generation: p.term.Generation, Epoch: p.term.Epoch, Prior: p.LiveID, Hosts: present, Absent: absent, Replaces: &record.Replaced{}}
+	r.Progress = record.Progress{
+		Generation: p.term.Generation, Epoch: p.term.Epoch, Prior: p.LiveID, Hosts: present, Absent: absent, Replaces: &record.Replaced{},
+	}
 	if p.Live != nil {
 		r.Progress.Replaces = &record.Replaced{Version: p.Live.Revision.Version, Revision: p.Live.Revision.ID}
 	}

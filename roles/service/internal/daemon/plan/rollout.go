@@ -251,7 +251,8 @@ func (p *rolloutPlanner) finish(r *record.Rollout, state model.State, outcomeOf 
 	p.receipt = &model.Receipt{
 		Rollout: r.ID, Environment: p.Name, Action: r.Action, Outcome: state, Version: r.Revision.Version,
 		Revision: r.Revision.ID, Hosts: []model.HostOutcome{},
-		Reason: r.Progress.Reason, Log: r.Progress.Log, RequestedBy: r.RequestedBy, StartedAt: r.Progress.Phases[0].At, FinishedAt: p.now(), Epoch: p.term.Epoch,
+		Reason: r.Progress.Reason, Log: r.Progress.Log, RequestedBy: r.RequestedBy,
+		StartedAt: r.Progress.Phases[0].At, FinishedAt: p.now(), Epoch: p.term.Epoch,
 	}
 	p.receipt.Image, p.receipt.Snapshot = r.Revision.PinnedImage(), r.Progress.Snapshot
 	if prior := r.Progress.Replaces; prior != nil {

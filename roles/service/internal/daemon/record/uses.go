@@ -148,7 +148,8 @@ func (s Snapshot) Unreachable(uses map[string]string, hosts []string) string {
 		address, _ := s.address(used) // Addresses reports the error
 		for _, host := range hosts {
 			if theirs := s.hostsOf(used); strings.HasPrefix(address, model.LocalAddress+":") && !slices.Contains(theirs, host) {
-				return fmt.Sprintf("%s cannot reach %s, because %s has only a local address; give it one of a private network under private_addresses in fleet.yaml",
+				return fmt.Sprintf("%s cannot reach %s, because %s has only a local address; "+
+					"give it one of a private network under private_addresses in fleet.yaml",
 					host, used.Name, Names(theirs))
 			}
 		}
