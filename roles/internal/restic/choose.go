@@ -33,7 +33,14 @@ func (l Listing) Choose(e Expectation) (Snapshot, error) {
 	}
 	newest, own := l.newest(), e.Origin.own(l.Complete)
 	hasOwn := len(own) > 0 && (found || own[0].Origin.Fleet != "")
-	if e.Restored || !hasOwn || newest == own[0] || newest == last {
+	unconfirmed := found && newest.Move == 0 && newest.Origin.Fleet != ""
+	switch {
+	case e.Restored, !hasOwn, newest == last:
+		return newest, nil
+	case newest == own[0] && unconfirmed: // its host may have died before it could mark the snapshot as incomplete
+		return Snapshot{}, fmt.Errorf("the backup of the newest snapshot, %s, did not finish, so files may be missing; the last one that finished is %s",
+			newest.ShortID(), last.ShortID())
+	case newest == own[0]:
 		return newest, nil
 	}
 	return Snapshot{}, fmt.Errorf("the newest snapshot, %s, was taken by another fleet; the newest of this fleet is %s", newest.ShortID(), own[0].ShortID())

@@ -3,7 +3,6 @@
 package restic
 
 import (
-	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -204,13 +203,19 @@ func (c Client) Check(ctx context.Context, readAll bool) error {
 	if _, err = c.run(ctx, Call{Args: args}); exitCode(err) != 0 && !errors.Is(err, ErrLocked) {
 		return fmt.Errorf("%w: %w", ErrDamaged, err)
 	}
-	if err = cmp.Or(err, retagErr); err == nil {
+	if err != nil {
+		return err
+	}
+	if err = retagErr; err == nil {
 		err = c.Forget(ctx, c.Origin.own(listing.Partial))
 	}
 	if err == nil {
 		_, err = c.run(ctx, Call{Args: []string{"prune"}})
 	}
-	return err
+	if err != nil {
+		return fmt.Errorf("%w: %w", ErrNotFreed, err)
+	}
+	return nil
 }
 
 // Restore implements Repository. It takes no lock, so the lock of a machine that has died cannot delay it.

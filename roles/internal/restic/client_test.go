@@ -84,6 +84,7 @@ func TestVerdictsOnResticsAnswers(t *testing.T) {
 		{check, []answer{none, {"", "Fatal: repository contains errors", exit(1)}}, "^" + ErrDamaged.Error()},
 		{check, []answer{{"", `{"message_type":"exit_error","code":12,"message":"Fatal: wrong password"}`, exit(12)}}, "^RESTIC_PASSWORD does not open"},
 		{check, []answer{{output: `[{"id": "0123abcd"}`}}, "list of snapshots cannot be read"},
+		{check, []answer{none, {}, {"", "unable to remove data/0123 from the repository", nil}}, "^" + ErrNotFreed.Error()},
 		{check, nil, "list of snapshots cannot be read"},
 		{create, []answer{{"", "Fatal: config file already exists", exit(1)}, {output: "null"}}, ""},
 		{size, nil, "does not tell the size"},

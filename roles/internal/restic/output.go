@@ -120,7 +120,7 @@ func (c Client) explain(ctx context.Context, m messages, err error) error {
 	because := func(format string, args ...any) error { return failure{fmt.Sprintf(format, args...), err} }
 	switch {
 	case m.undeleted != "": // restic 0.17 and 0.18 exit with 0 then, and 0.19 with 3
-		return because("the repository refuses to delete files; if it is append-only, remove keep, and delete old snapshots on its server: %s", m.undeleted)
+		return fmt.Errorf("%w; if it is append-only, remove keep, and delete old snapshots on its server: %s", ErrAppendOnly, m.undeleted)
 	case err == nil:
 		return nil
 	case ctx.Err() != nil && said != "":

@@ -12,6 +12,7 @@
 //	version=VERSION    the version that was live
 //	fleet=ID           the cluster that took the snapshot (from feature version 7)
 //	sequence=G.N       its place among that cluster's snapshots (from feature version 7)
+//	move=BYTES         a move took it, and its first copy had this size (from feature version 7)
 //	extra              a caller who may not delete snapshots asked for it (from feature version 7)
 //
 // This file: the operations on a repository.
@@ -37,7 +38,7 @@ type Repository interface {
 	// Forget deletes snapshots, and fails if the repository refuses to delete one.
 	Forget(ctx context.Context, snapshots []Snapshot) error
 	// Check verifies the repository, and then deletes this fleet's partial snapshots and frees unused space. It reads a sample
-	// of the data, or with readAll all of it. If the verification fails, the error is an [ErrDamaged].
+	// of the data, or with readAll all of it. If the verification fails, the error is an [ErrDamaged], and after it an [ErrNotFreed].
 	Check(ctx context.Context, readAll bool) error
 	// Restore writes a snapshot's folders into dir.
 	Restore(ctx context.Context, id, dir string) error
@@ -45,8 +46,10 @@ type Repository interface {
 
 // Errors that callers tell apart.
 var (
-	ErrDamaged = errors.New("the check of the repository has failed")
-	ErrLocked  = errors.New("another restic keeps the repository locked")
+	ErrDamaged    = errors.New("the check of the repository has failed")
+	ErrNotFreed   = errors.New("the repository is sound, but its unused space was not freed")
+	ErrAppendOnly = errors.New("the repository refuses to delete files")
+	ErrLocked     = errors.New("another restic keeps the repository locked")
 )
 
 // Contents is what a backup copies, and how.
@@ -56,6 +59,7 @@ type Contents struct {
 	Dump    bool   // a restore must load the snapshot
 	Partial bool   // the files may be changing, so the snapshot only makes the next one quicker
 	Extra   bool   // see Snapshot.Extra
+	Move    int64  // see Snapshot.Move
 	Reread  bool   // the files' times cannot be trusted, so every file is read
 	Parent  string // the snapshot with which the files' times are compared; "": restic chooses one
 	// Urgent says that a service is down during the copy. The backup then waits for no lock, and fails after a minute

@@ -43,7 +43,8 @@ func Conclude(ctx context.Context, r Repository, taken Snapshot, policy Retentio
 	}
 	earlier := slices.DeleteFunc(taken.Origin.own(listing.Complete), func(s Snapshot) bool { return s.Is(taken.ID) })
 	outcome := Outcome{Snapshots: append([]Snapshot{taken}, earlier...)}
-	if outcome.Shrunk, err = compareSize(ctx, r, taken, earlier, policy.Baseline); err == nil && listing.Unreadable != "" {
+	outcome.Shrunk, err = compareSize(ctx, r, taken, earlier, policy.Baseline), checkNoFork(outcome.Snapshots)
+	if listing.Unreadable != "" {
 		err = fmt.Errorf("a snapshot cannot be read (%s)", listing.Unreadable)
 	}
 	if deletes := policy.Keep != (Keep{}) && !taken.Extra && !policy.Wait; deletes && err == nil && outcome.Shrunk == "" {
@@ -59,7 +60,8 @@ func Conclude(ctx context.Context, r Repository, taken Snapshot, policy Retentio
 }
 
 // compareSize describes a snapshot that is less than half as large as the one before, and returns "" for any other.
-func compareSize(ctx context.Context, r Repository, taken Snapshot, earlier []Snapshot, baseline *int64) (shrunk string, err error) {
+func compareSize(ctx context.Context, r Repository, taken Snapshot, earlier []Snapshot, baseline *int64) string {
+	var err error
 	var before int64
 	if baseline != nil {
 		before = *baseline
@@ -68,11 +70,27 @@ func compareSize(ctx context.Context, r Repository, taken Snapshot, earlier []Sn
 			before, err = r.Size(ctx, earlier[i].ID)
 		}
 	}
-	if err != nil || 2*taken.Bytes >= before {
-		return "", err
+	if err != nil { // restic's own words are in the log
+		return fmt.Sprintf("the size of the snapshot %s could not be compared with the one before it", taken.ShortID())
+	}
+	if 2*taken.Bytes >= before {
+		return ""
 	}
 	return fmt.Sprintf("the snapshot %s has %s, which is less than half of the %s before it",
-		taken.ShortID(), humanize.IBytes(uint64(taken.Bytes)), humanize.IBytes(uint64(before))), nil
+		taken.ShortID(), humanize.IBytes(uint64(taken.Bytes)), humanize.IBytes(uint64(before)))
+}
+
+// checkNoFork fails if the fleet from which this one was restored still takes snapshots, as during a rehearsal. own is newest first.
+func checkNoFork(own []Snapshot) error {
+	first := own[0] // of the present generation
+	for _, s := range own {
+		if s.Origin.Generation == first.Origin.Generation {
+			first = s
+		} else if s.Origin.Fleet != "" && s.Time.After(first.Time) {
+			return fmt.Errorf("the fleet from which this one was restored has since taken the snapshot %s; give this fleet a repository of its own", s.ShortID())
+		}
+	}
+	return nil
 }
 
 // rule keeps the last snapshot of each of a number of periods.

@@ -7,6 +7,7 @@ import (
 	"context"
 	"fmt"
 	"io/fs"
+	"strings"
 	"testing"
 	"time"
 
@@ -31,6 +32,8 @@ func TestSnapshotOfARestoreWithoutAnID(t *testing.T) {
 	a, b, foreign := at("a", "ours", 1, 0), at("b", "ours", 2, -5), at("x", "theirs", 1, 1)
 	copied := at("c", "ours", 1, -9)
 	copied.Origin.Generation++
+	moved := b
+	moved.readTags(strings.Split(Contents{Move: 100}.tags(b.Origin), ","))
 	for name, c := range map[string]struct {
 		has      []Snapshot
 		last     string
@@ -38,7 +41,8 @@ func TestSnapshotOfARestoreWithoutAnID(t *testing.T) {
 		want     string
 	}{
 		"the clock was set back":          {[]Snapshot{a, b}, "b", false, "^b"},
-		"a move has left a newer one":     {[]Snapshot{a, b}, "a", false, "^b"},
+		"a move has left a newer one":     {[]Snapshot{a, moved}, "a", false, "^b"},
+		"a backup that did not finish":    {[]Snapshot{a, b}, "a", false, "b, did not finish"},
 		"an earlier release":              {[]Snapshot{at("a", "", 0, 0), at("b", "", 0, 1)}, "a", false, "^b"},
 		"an earlier keeper took the last": {[]Snapshot{a, at("b", "", 0, 1)}, "b", false, "^b"},
 		"the last one is missing":         {[]Snapshot{a}, "b", false, "b, is missing"},
@@ -82,19 +86,20 @@ func TestWhatABackupDeletes(t *testing.T) {
 		deleted, say string
 		kept         int
 	}{
-		"nothing is in doubt":       {func(*listed, *Snapshot, *Retention) {}, "bap", "", 2},
-		"the clock was set back":    {func(_ *listed, s *Snapshot, _ *Retention) { s.Time = time.Time{} }, "bap", "", 2},
-		"half as large":             {func(_ *listed, s *Snapshot, _ *Retention) { s.Bytes = 50 }, "bap", "", 2},
-		"less than half":            {func(_ *listed, s *Snapshot, _ *Retention) { s.Bytes = 49 }, "", "less than half", 4},
-		"a second small one":        {func(_ *listed, _ *Snapshot, p *Retention) { p.Baseline = new(int64(1000)) }, "", "less than half", 4},
-		"restic lists no sizes":     {func(r *listed, _ *Snapshot, _ *Retention) { r.Complete[1].Bytes = 0 }, "", "less than half", 4},
-		"an earlier doubt":          {func(_ *listed, _ *Snapshot, p *Retention) { p.Wait = true }, "", "", 4},
-		"no keep":                   {func(_ *listed, _ *Snapshot, p *Retention) { p.Keep = Keep{} }, "", "", 4},
-		"a token that only ships":   {func(_ *listed, s *Snapshot, _ *Retention) { s.Extra = true }, "", "", 4},
-		"after that token's backup": {func(r *listed, _ *Snapshot, _ *Retention) { r.Complete[1].Extra = true }, "ap", "", 3},
-		"the new one is not there":  {func(r *listed, _ *Snapshot, _ *Retention) { r.Complete = r.Complete[1:] }, "", "does not have it", 0},
-		"one cannot be read":        {func(r *listed, _ *Snapshot, _ *Retention) { r.Unreadable = "forbidden" }, "", "cannot be read", 4},
-		"the deletion is refused":   {func(r *listed, _ *Snapshot, _ *Retention) { r.refusal = fs.ErrPermission }, "bap", "could not be deleted", 4},
+		"nothing is in doubt":        {func(*listed, *Snapshot, *Retention) {}, "bap", "", 2},
+		"the clock was set back":     {func(_ *listed, s *Snapshot, _ *Retention) { s.Time = time.Time{} }, "bap", "", 2},
+		"half as large":              {func(_ *listed, s *Snapshot, _ *Retention) { s.Bytes = 50 }, "bap", "", 2},
+		"less than half":             {func(_ *listed, s *Snapshot, _ *Retention) { s.Bytes = 49 }, "", "less than half", 4},
+		"a second small one":         {func(_ *listed, _ *Snapshot, p *Retention) { p.Baseline = new(int64(1000)) }, "", "less than half", 4},
+		"restic lists no sizes":      {func(r *listed, _ *Snapshot, _ *Retention) { r.Complete[1].Bytes = 0 }, "", "less than half", 4},
+		"an earlier doubt":           {func(_ *listed, _ *Snapshot, p *Retention) { p.Wait = true }, "", "", 4},
+		"a restored copy of a fleet": {func(_ *listed, s *Snapshot, _ *Retention) { s.Origin.Generation++ }, "", "a repository of its own", 4},
+		"no keep":                    {func(_ *listed, _ *Snapshot, p *Retention) { p.Keep = Keep{} }, "", "", 4},
+		"a token that only ships":    {func(_ *listed, s *Snapshot, _ *Retention) { s.Extra = true }, "", "", 4},
+		"after that token's backup":  {func(r *listed, _ *Snapshot, _ *Retention) { r.Complete[1].Extra = true }, "ap", "", 3},
+		"the new one is not there":   {func(r *listed, _ *Snapshot, _ *Retention) { r.Complete = r.Complete[1:] }, "", "does not have it", 0},
+		"one cannot be read":         {func(r *listed, _ *Snapshot, _ *Retention) { r.Unreadable = "forbidden" }, "", "cannot be read", 4},
+		"the deletion is refused":    {func(r *listed, _ *Snapshot, _ *Retention) { r.refusal = fs.ErrPermission }, "bap", "could not be deleted", 4},
 	} {
 		taken, policy := at("d", "ours", 3, 3), Retention{Keep: Keep{Last: 2}}
 		r := &listed{Listing: Listing{

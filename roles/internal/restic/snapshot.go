@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"io"
 	"slices"
+	"strconv"
 	"strings"
 	"time"
 )
@@ -18,6 +19,7 @@ const (
 	partialTag  = "forgeyard-partial"
 	dumpTag     = "dump"
 	extraTag    = "extra"
+	moveTag     = "move"
 	versionTag  = "version"
 	fleetTag    = "fleet"
 	sequenceTag = "sequence"
@@ -48,6 +50,8 @@ type Snapshot struct {
 	// that they push no others out.
 	Extra bool
 	Bytes int64 // of its files; 0: unknown
+	// Move is above 0 for the snapshot of a move, which the fleet does not record. It is the size of the move's first copy.
+	Move int64
 }
 
 // ShortID returns the id as restic prints it.
@@ -93,6 +97,9 @@ func (c Contents) tags(o Origin) string {
 	}
 	if o.Fleet != "" {
 		tags = append(tags, fleetTag+"="+o.Fleet, fmt.Sprintf("%s=%d.%d", sequenceTag, o.Generation, o.Number))
+		if c.Move > 0 {
+			tags = append(tags, fmt.Sprint(moveTag, "=", c.Move))
+		}
 		if c.Extra {
 			tags = append(tags, extraTag)
 		}
@@ -137,6 +144,8 @@ func (s *Snapshot) readTags(tags []string) {
 			s.Dump = true
 		case extraTag:
 			s.Extra = true
+		case moveTag:
+			s.Move, _ = strconv.ParseInt(value, 10, 64) // otherwise a restore asks for an id
 		case versionTag:
 			s.Version = value
 		case fleetTag:

@@ -43,6 +43,9 @@ func Strict(argv []string) []string {
 	if !isScript(argv) || !slices.ContainsFunc(argv, pipe.MatchString) {
 		return argv
 	}
+	if path.Base(argv[0]) == "bash" { // its long options, such as --login, must come first
+		return slices.Insert(slices.Clone(argv), slices.IndexFunc(argv, scriptFlag.MatchString), "-o", "pipefail")
+	}
 	return append([]string{argv[0], "-c", withPipefail}, argv...)
 }
 

@@ -23,6 +23,7 @@ func TestFailureInAPipeFailsTheCommand(t *testing.T) {
 		{[]string{"bash", "-e", "-c", "false | cat"}, true},
 		{[]string{"/bin/sh", "-ec", "echo 'a b' | cat"}, false},
 		{[]string{"/bin/sh", "-ec", "false || true"}, false},
+		{[]string{"bash", "--norc", "-c", "true | cat"}, false},
 		{[]string{"echo", "a | b"}, false},
 	} {
 		argv := Strict(c.argv)

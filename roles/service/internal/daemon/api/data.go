@@ -263,6 +263,9 @@ func (p place) planData(revision model.Revision, labels, hosts []string) (proble
 	if b := p.Settings.Backup; b != nil && b.Keep == (model.Keep{}) {
 		notes = append(notes, "the backup has no keep, so its repository grows without end; add keep: {last: 10, hourly: 24, daily: 30}")
 	}
+	if copiesAll := len(s.Backup.Volumes) == 0 || len(s.Backup.Volumes) == len(s.Volumes); copiesAll && len(s.Backup.Dump) > 0 {
+		notes = append(notes, "backup: all volumes are copied, so the service's own writes can hide a dump that writes nothing; check the dump in a drill")
+	}
 	notes = slices.Concat(notes, p.backupProblems(s, hosts), pipes.Notes(s), p.portNotes(revision.Uses))
 	return slices.DeleteFunc(problems, func(problem string) bool { return problem == "" }), notes
 }

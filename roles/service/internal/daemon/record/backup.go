@@ -41,7 +41,7 @@ func (b LastBackup) After(r wire.BackupResult, generation uint64, requested time
 	}
 	b.Taken, b.Generation, b.Took, b.Older, b.Shrunk = r.Taken, generation, r.Took, r.Older, cmp.Or(b.Shrunk, r.Shrunk)
 	b.At = requested
-	if b.Shrunk == "" && !r.Oversized {
+	if plausible := 2*r.Taken.Bytes >= b.Sound.Bytes; b.Shrunk == "" && !r.Oversized && plausible { // an earlier keeper compares no sizes
 		b.Sound = r.Taken
 	}
 	return b

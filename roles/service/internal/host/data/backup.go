@@ -38,6 +38,7 @@ type Backups struct {
 	rereadAt  time.Time
 	damage    string // found by the last check
 	checkedAt time.Time
+	shrunk    string // a doubt that the fleet cannot store before feature version 7
 }
 
 // Run runs one of the tasks of model.Backup. It is safe for concurrent use.
@@ -48,7 +49,7 @@ func (b *Backups) Run(ctx context.Context, job tasks.BackupJob) (result *wire.Ba
 		return nil, err
 	}
 	defer unlock()
-	if b.checkedAt.After(began) { // the daemon did not know this result when it granted the task
+	if b.checkedAt.After(began) || job.Repository.Origin.Fleet == "" { // the daemon has not stored this result yet, or cannot
 		job.Repository.Damage = b.damage
 	}
 	err = b.use(job.Repository, job.Revision, job.Task, job.Log, func(repository restic.Repository) (err error) {
@@ -61,9 +62,12 @@ func (b *Backups) Run(ctx context.Context, job tasks.BackupJob) (result *wire.Ba
 		result, err = b.backUp(ctx, repository, job)
 		return err
 	})
-	if job.Task == model.BackupCheckTask && (err == nil || errors.Is(err, restic.ErrDamaged)) {
+	sound := err == nil || errors.Is(err, restic.ErrNotFreed)
+	if job.Task == model.BackupCheckTask && (sound || errors.Is(err, restic.ErrDamaged)) {
 		b.damage, b.checkedAt = "", time.Now()
-		if err != nil {
+		if appendOnly := errors.Is(err, restic.ErrAppendOnly) && job.Repository.Keep == (model.Keep{}); sound && appendOnly {
+			_, err = fmt.Fprintln(job.Log, "== warning: the repository is sound, but refuses to delete files, so free its unused space on its server")
+		} else if !sound {
 			b.damage = err.Error()
 		}
 		result = &wire.BackupResult{Repository: job.Repository.Repository, Checked: true, Damage: b.damage}
@@ -83,9 +87,12 @@ func (b *Backups) backUp(ctx context.Context, repository restic.Repository, job 
 	if reread {
 		b.rereadAt = began
 	}
+	settings.Shrunk = cmp.Or(settings.Shrunk, b.shrunk)
 	policy := restic.Retention{Keep: restic.Keep(settings.Keep), Wait: settings.Problem(settings.Of) != "" || c.killed != ""}
 	if settings.Sound.ID != "" {
 		policy.Baseline = &settings.Sound.Bytes
+	} else if settings.Last.ID != "" && settings.Last.Dump == c.snapshot.Dump { // an earlier release has recorded it
+		policy.Baseline = &settings.Last.Bytes
 	}
 	outcome, err := restic.Conclude(ctx, repository, c.snapshot, policy)
 	if len(outcome.Snapshots) == 0 {
@@ -93,12 +100,16 @@ func (b *Backups) backUp(ctx context.Context, repository restic.Repository, job 
 	}
 	result := &wire.BackupResult{
 		Repository: settings.Repository, Taken: describe(c.snapshot), Older: max(0, len(outcome.Snapshots)-wire.MaxSnapshots), Took: time.Since(began),
-		Shrunk: outcome.Shrunk, Oversized: job.Stopped,
+		Shrunk: cmp.Or(b.shrunk, outcome.Shrunk), Oversized: job.Stopped,
 	}
 	for _, s := range outcome.Snapshots[:len(outcome.Snapshots)-result.Older] {
 		result.Snapshots = append(result.Snapshots, describe(s))
 	}
 	settings.Shrunk = cmp.Or(settings.Shrunk, outcome.Shrunk)
+	b.shrunk = ""
+	if settings.Origin.Fleet == "" {
+		b.shrunk = settings.Shrunk
+	}
 	if problem := settings.Problem(settings.Of); problem != "" {
 		return result, errors.New("the backup was stored, but " + problem)
 	}

@@ -120,3 +120,17 @@ func TestLongStopIsAProblemAndARolloutEndsIt(t *testing.T) {
 		require.Equal(t, home.Service, f.Permit().Runs)
 	})
 }
+
+func TestDoubtLastsAlthoughTheFleetCannotStoreItYet(t *testing.T) {
+	withHome(t, model.BackupSteps{}, func(t *testing.T, f *fixture) {
+		f.backUp()
+		f.write("rows/table", "")
+		for i, fleet := range []string{"", "", "activated"} {
+			f.settings.Origin.Fleet = fleet
+			result, err := f.task(model.BackupTask, false)
+			require.ErrorContains(t, err, "less than half")
+			require.NotEmpty(t, result.Shrunk)
+			require.Len(t, result.Snapshots, i+2)
+		}
+	})
+}

@@ -108,6 +108,7 @@ func (h *handover) copy(o wire.Handover, rev model.Revision, first restic.Snapsh
 		c, contents := copied{step: o.Step}, restic.Contents{Paths: allPaths(r.Folder), Version: rev.Version, Partial: true, Reread: true}
 		if o.Step == wire.Stopped {
 			contents = finalCopy(r.Folder, contents, first)
+			contents.Move = max(1, first.Bytes)
 		} else {
 			c.space = volumes.Space(r.Folder.Volumes()) + volumes.Space(r.Folder.Data())
 		}

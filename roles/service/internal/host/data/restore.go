@@ -93,7 +93,7 @@ func checkFits(s model.Snapshot, rev model.Revision, named bool) error {
 // checkSpace fails if the snapshot cannot fit beside the present volumes.
 func (r Restores) checkSpace(ctx context.Context, repository restic.Repository, s restic.Snapshot) error {
 	free, err := r.Machine.DiskFree(string(r.Folder))
-	if err == nil && s.Bytes == 0 {
+	if s.Bytes = cmp.Or(s.Bytes, s.Move); err == nil && s.Bytes == 0 {
 		s.Bytes, err = repository.Size(ctx, s.ID)
 	}
 	if err != nil || s.Bytes+spareSpace <= free {

@@ -27,7 +27,8 @@ type forcedStop struct {
 // recordStop notes how a command has ended after it was told to stop.
 func (r *Runner) recordStop(rev model.Revision, c Command, killed bool, result error) {
 	text := fmt.Sprintf("was killed, because it still ran %s after the signal to stop; make it handle that signal, or raise drain", c.Grace)
-	if exit, _ := errors.AsType[ExitError](result); !killed && exit.Code == 128+int(syscall.SIGKILL) { // as for lack of memory
+	fatal := []syscall.Signal{syscall.SIGKILL, syscall.SIGSEGV, syscall.SIGABRT, syscall.SIGBUS} // a lack of memory, or a crash
+	if exit, _ := errors.AsType[ExitError](result); !killed && slices.Contains(fatal, syscall.Signal(exit.Code-128)) {
 		killed, text = true, fmt.Sprintf("was killed while it stopped: %v", result)
 	}
 	if killed {
