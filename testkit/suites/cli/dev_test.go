@@ -29,14 +29,14 @@ type dev struct {
 }
 
 // startDev starts a fleet on free ports and waits for its banner.
-func startDev(t *testing.T, exe, temp, out string) *dev {
+func startDev(t *testing.T, exe, temp, out string, flags ...string) *dev {
 	t.Helper()
-	p, err := fleet.StartProcess("dev", exe, []string{"dev", "--port", "0"}, []string{"TMPDIR=" + temp}, temp, out)
+	p, err := fleet.StartProcess("dev", exe, append([]string{"dev", "--port", "0"}, flags...), []string{"TMPDIR=" + temp}, temp, out)
 	require.NoError(t, err)
 	t.Cleanup(func() { require.NoError(t, p.Kill()) })
 	d := &dev{Process: p, t: t, exe: exe, temp: temp, out: out}
 	require.Eventually(t, func() bool { return strings.Contains(d.output(), "Stop with Ctrl-C.") || !p.Running() },
-		2*time.Minute, 50*time.Millisecond, "no banner")
+		5*time.Minute, 50*time.Millisecond, "no banner") // the example may have to compile the standard library
 	require.True(t, p.Running(), d.output())
 	b, err := os.ReadFile(d.pointer())
 	require.NoError(t, err)
