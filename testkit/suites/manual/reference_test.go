@@ -137,8 +137,9 @@ func writeFlags(p *page, flags *pflag.FlagSet) {
 func writeSettings(t *testing.T, p *page) {
 	defaults, err := config.Load(config.Options{})
 	require.NoError(t, err)
-	p.line("# Settings\n\nEvery setting of a daemon. As a flag, `cluster.node_id` is `--cluster-node-id`. The default paths follow `data_dir`.")
-	p.line("[Configuration](../configuration.md) says how values are written, and which source wins.")
+	introduction, err := os.ReadFile("testdata/settings-introduction.txt")
+	require.NoError(t, err)
+	p.WriteString(string(introduction))
 	p.table("setting", "default", "variable", "meaning")
 	for _, s := range config.Settings() {
 		require.NotEmpty(t, s.Doc, s.Path)
