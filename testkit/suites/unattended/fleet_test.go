@@ -5,6 +5,7 @@
 package unattended
 
 import (
+	"context"
 	"encoding/json"
 	"fmt"
 	"io"
@@ -34,7 +35,7 @@ import (
 const promised = 3 * time.Minute
 
 type watched struct {
-	*scenario.World
+	*fleet.Fleet
 	t            *testing.T
 	store        string
 	beats, hangs atomic.Int64
@@ -68,7 +69,22 @@ func start(t *testing.T, o fleet.Options, storeSize string) *watched {
 		fmt.Sprintf(`Slack(name: "hangs", url: "%s/hangs")`, server.URL),
 		fmt.Sprintf(`Webhook(name: "pager", url: "%s/pager", secret: Env("HOOK_SECRET"))`, server.URL),
 	}
-	w.World = scenario.Start(t, o)
+	dir, err := os.MkdirTemp("", "fyu") // short, because unix sockets live below it
+	require.NoError(t, err)
+	o.Dir, o.Binary = dir, scenario.Binary(t)
+	ctx, cancel := context.WithTimeout(t.Context(), promised)
+	defer cancel()
+	w.Fleet, err = fleet.Start(ctx, o)
+	require.NoError(t, err, "logs are kept in %s", dir)
+	t.Cleanup(func() {
+		ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
+		defer cancel()
+		if assert.NoError(t, w.Stop(ctx)); t.Failed() {
+			t.Logf("logs are kept in %s", dir)
+			return
+		}
+		assert.NoError(t, os.RemoveAll(dir))
+	})
 	return w
 }
 
