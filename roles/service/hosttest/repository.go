@@ -30,7 +30,11 @@ func prepareVolumes(c hostprocess.Command, p program) (err error) {
 		err = errors.Join(err, os.MkdirAll(c.Folder.Volumes(name), 0o700))
 	}
 	if from, to, copies := strings.Cut(p["copy"], ":"); copies && err == nil {
-		err = errors.Join(os.RemoveAll(c.Folder.Volumes(to)), os.CopyFS(c.Folder.Volumes(to), os.DirFS(c.Folder.Volumes(from))))
+		old, _ := os.ReadDir(c.Folder.Volumes(to)) // a volume is a mount or a link, so a service can only empty it
+		for _, entry := range old {
+			err = errors.Join(err, os.RemoveAll(c.Folder.Volumes(to, entry.Name())))
+		}
+		err = errors.Join(err, os.CopyFS(c.Folder.Volumes(to), os.DirFS(c.Folder.Volumes(from))))
 		header := c.Folder.Volumes(to, ".header") // like a real dump, the copy is never empty
 		err = errors.Join(err, os.RemoveAll(header))
 		if c.Name == model.BackupTask {
