@@ -87,7 +87,8 @@ func checkNoFork(own []Snapshot) error {
 		if s.Origin.Generation == first.Origin.Generation {
 			first = s
 		} else if s.Origin.Fleet != "" && s.Time.After(first.Time) {
-			return fmt.Errorf("the fleet from which this one was restored has since taken the snapshot %s; give this fleet a repository of its own", s.ShortID())
+			return fmt.Errorf("the fleet from which this one was restored has since taken the snapshot %s; give this fleet a repository of its own",
+				s.ShortID())
 		}
 	}
 	return nil
