@@ -90,7 +90,7 @@ func comingFailures(t *testing.T) {
 	require.NoError(t, err)
 	w.sh(renew + " --days 2; forgeyard token create ci --permission run.read --ttl 1m")
 	require.NoError(t, w.Nodes()[0].Replace(t.Context(), scenario.Binary(t)))
-	findings := []string{"FY-CHECK-050.*nearly full", "FY-AUTH-012 token/ci"}
+	findings := []string{"FY-CHECK-049.*nearly full", "FY-AUTH-012 token/ci"}
 	for _, subject := range []string{"node-a", "api/node-a", "agent/agent-1", "host/host-1", "authority", "api-authority"} {
 		findings = append(findings, `FY-CHECK-026[^|]* `+subject+"[ ,]")
 	}
@@ -129,6 +129,6 @@ func fullStore(t *testing.T) {
 	w := start(t, fleet.Options{Nodes: 1}, "20m")
 	w.sh(`head -c 10M /dev/urandom >file; forgeyard release create app 1 --file file; touch -d '3 days ago' $STORE/kept/sha256/*/*
 		cat /dev/zero >$STORE/ballast || true`)
-	w.hears(model.FleetFailing, "FY-CHECK-050.*the artifact store is full")
+	w.hears(model.FleetFailing, "FY-CHECK-049.*the artifact store is full")
 	w.sh("forgeyard release prune app --keep 0 --yes; forgeyard gc run; head -c 5M /dev/urandom >file; forgeyard release create app 2 --file file")
 }

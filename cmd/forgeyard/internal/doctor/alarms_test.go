@@ -39,7 +39,7 @@ func TestOneCauseRaisesOneAlarm(t *testing.T) {
 				n := &w.Nodes[i]
 				n.StoreSpace, n.ContentError, n.Actors = diagnosis.Space{Size: 1 << 30}, "full", []diagnosis.ActorFact{{Path: "gc", Failures: 5}}
 			}
-		}, "FY-CHECK-050 "},
+		}, "FY-CHECK-049 "},
 	} {
 		w, got := healthy(), ""
 		c.fault(w)

@@ -33,7 +33,7 @@ const (
 	codePostgresVersion = "FY-CHECK-034"
 	codeSchema          = "FY-CHECK-035"
 	codeDurability      = "FY-CHECK-036"
-	codeStoreSpace      = "FY-CHECK-050"
+	codeStoreSpace      = "FY-CHECK-049"
 	codeNoRetention     = "FY-CHECK-051"
 	codeNobodyTold      = "FY-CHECK-052"
 )
